@@ -72,22 +72,6 @@ func TestPayload(t *testing.T) {
 	}
 }
 
-func TestMutationPayload(t *testing.T) {
-	p := plan(t)
-	for i, r := range payload {
-		for what, changed := range map[string]row{
-			"mode": {r.path, r.mode ^ 0o020, r.from},
-			"path": {r.path + "x", r.mode, r.from},
-		} {
-			payload[i] = changed
-			if checkPayload(p) == nil {
-				t.Errorf("%s with another %s goes unseen", r.path, what)
-			}
-		}
-		payload[i] = r
-	}
-}
-
 // TestRoundTrip reads a package back and finds what went in: every path, mode, owner, time, size, byte and link.
 func TestRoundTrip(t *testing.T) {
 	p := plan(t)

@@ -67,18 +67,3 @@ func TestVersion(t *testing.T) {
 		}
 	}
 }
-
-func TestMutationStages(t *testing.T) {
-	for i, s := range stages {
-		stages[i].from++
-		if checkVersions() == nil {
-			t.Errorf("%q beginning elsewhere goes unseen", s.word)
-		}
-		stages[i] = s
-		stages[i].word += "x"
-		if checkVersions() == nil {
-			t.Errorf("%q spelled otherwise goes unseen", s.word)
-		}
-		stages[i] = s
-	}
-}

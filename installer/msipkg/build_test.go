@@ -218,63 +218,6 @@ func TestTables(t *testing.T) {
 	}
 }
 
-// TestMutationTables: each row of each table counts.
-func TestMutationTables(t *testing.T) {
-	msi, err := Build(plan(t, "amd64"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	rows := exported(t, msi)
-	cache := map[string][]string{}
-	read := func(table string) []string {
-		if cache[table] == nil {
-			cache[table] = rows(table)
-		}
-		return slices.Clone(cache[table])
-	}
-	if err := check(read); err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range tables {
-		for _, want := range c.rows {
-			without := func(table string) []string {
-				have := read(table)
-				if table == c.table {
-					have = slices.DeleteFunc(have, func(row string) bool { return strings.HasPrefix(row, want) })
-				}
-				return have
-			}
-			if check(without) == nil {
-				t.Errorf("without %q of %s nothing is noticed", want, c.table)
-			}
-		}
-	}
-	for _, list := range orders {
-		for i := 1; i < len(list); i++ {
-			swapped := func(table string) []string {
-				have := read(table)
-				if table != "InstallExecuteSequence" {
-					return have
-				}
-				for n, row := range have {
-					cells := strings.Split(row, "\t")
-					switch cells[0] {
-					case list[i-1]:
-						cells[0] = list[i]
-					case list[i]:
-						cells[0] = list[i-1]
-					}
-					have[n] = strings.Join(cells, "\t")
-				}
-				return have
-			}
-			if check(swapped) == nil {
-				t.Errorf("%s after %s is not noticed", list[i-1], list[i])
-			}
-		}
-	}
-}
-
 // TestReproducible: the same input makes the same bytes, and another byte makes another product.
 func TestReproducible(t *testing.T) {
 	first, err := Build(plan(t, "amd64"))

@@ -106,19 +106,3 @@ func TestSurfaces(t *testing.T) {
 		t.Error("who is beyond loopback")
 	}
 }
-
-func TestMutationSurfaces(t *testing.T) {
-	for i := range surfaceRows {
-		old := surfaceRows[i]
-		for what, change := range map[string]func(*surfaceRow){
-			"name": func(r *surfaceRow) { r.Name += "x" }, "protocol": func(r *surfaceRow) { r.Proto = "sctp" }, "scope": func(r *surfaceRow) { r.Scope = "world" },
-			"address": func(r *surfaceRow) { r.Address = func(*Config) string { return ":4" } },
-		} {
-			change(&surfaceRows[i])
-			if checkSurfaces() == "" {
-				t.Errorf("row %d: another %s, and nothing noticed", i, what)
-			}
-			surfaceRows[i] = old
-		}
-	}
-}

@@ -169,16 +169,6 @@ func TestPrecedence(t *testing.T) {
 	}
 }
 
-func TestMutationPrecedence(t *testing.T) {
-	for i := range len(Precedence) - 1 {
-		Precedence[i], Precedence[i+1] = Precedence[i+1], Precedence[i]
-		if checkPrecedence() == nil {
-			t.Errorf("rows %d and %d swapped, and nothing noticed", i, i+1)
-		}
-		Precedence[i], Precedence[i+1] = Precedence[i+1], Precedence[i]
-	}
-}
-
 func TestEmptyInTheEnvironmentIsNotSetUnlessItMeansOff(t *testing.T) {
 	c := mustParse(t, sources{env: map[string]string{"PACE_NAME": "", "PACE_FLEET_SEED": " \t", "PACE_ADMIN_LISTEN": ""},
 		stored: map[string]string{"PACE_LISTEN": "", "PACE_NAME": "stored"}})

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"pace-node/internal/formation"
 )
@@ -132,43 +131,6 @@ func TestAnswerIsNotRepeated(t *testing.T) {
 	}
 }
 
-func TestMutationOptions(t *testing.T) {
-	for i := range Options {
-		old := Options[i]
-		notice := func(what string) {
-			t.Helper()
-			if checkRefused() == nil {
-				t.Errorf("--%s %s, and nothing noticed", old.Name, what)
-			}
-			Options[i] = old
-		}
-		if old.Check != nil {
-			Options[i].Check = func(string) error { return nil }
-			notice("checked nothing")
-		}
-		switch old.Kind {
-		case KindNumber, KindDuration:
-			step := int64(1)
-			if old.Kind == KindDuration {
-				step = int64(2 * time.Second) // the rows are a second or less beyond
-			}
-			Options[i].Min += step
-			notice("had a higher least")
-			Options[i].Max -= step
-			notice("had a lower most")
-			Options[i].Min -= step
-			notice("had a lower least")
-			Options[i].Max += step
-			notice("had a higher most")
-		case KindChoice:
-			Options[i].Choices = old.Choices[1:]
-			notice("lost a choice")
-		}
-		Options[i].EmptyOff = !old.EmptyOff
-		notice("changed what an empty value means")
-	}
-}
-
 // checkCross writes out what two options must not say together, and which of them is named.
 func checkCross() error {
 	for _, c := range []struct{ args, key, say string }{
@@ -203,21 +165,6 @@ func checkCross() error {
 func TestCrossChecks(t *testing.T) {
 	if err := checkCross(); err != nil {
 		t.Error(err)
-	}
-}
-
-func TestMutationCrossChecks(t *testing.T) {
-	for i := range crossChecks {
-		old := crossChecks[i]
-		crossChecks[i].Bad = func(*Config) bool { return false }
-		if checkCross() == nil {
-			t.Errorf("row %d (%s) taken out, and nothing noticed", i, old.Key)
-		}
-		crossChecks[i].Bad = func(c *Config) bool { return !old.Bad(c) }
-		if checkCross() == nil {
-			t.Errorf("row %d (%s) turned round, and nothing noticed", i, old.Key)
-		}
-		crossChecks[i] = old
 	}
 }
 

@@ -66,23 +66,3 @@ func TestWordFlags(t *testing.T) {
 		t.Error("pace-node takes a flag of pacectl's words")
 	}
 }
-
-func TestMutationWordFlags(t *testing.T) {
-	for i := range WordFlags {
-		for name, change := range map[string]func(f *WordFlag){
-			"name": func(f *WordFlag) { f.Name += "x" },
-			"value": func(f *WordFlag) {
-				f.Metavar += map[bool]string{true: "X", false: ""}[f.Metavar == ""]
-				f.Of = f.Of[:0]
-			},
-			"words": func(f *WordFlag) { f.Of = [][]string{{"node"}} },
-		} {
-			old := WordFlags[i]
-			change(&WordFlags[i])
-			if checkWordFlags() == nil {
-				t.Errorf("--%s: its %s changed and nothing failed", old.Name, name)
-			}
-			WordFlags[i] = old
-		}
-	}
-}

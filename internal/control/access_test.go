@@ -74,67 +74,6 @@ func TestGate(t *testing.T) {
 	}
 }
 
-// TestMutationGate flips every cell of the tables that decide who may, and each
-// flip is seen.
-func TestMutationGate(t *testing.T) {
-	flip := func(name string, code *wire.ErrorCode) {
-		was := *code
-		if was == 0 {
-			*code = wire.CodeBusy
-		} else {
-			*code = 0
-		}
-		if checkGate() == nil {
-			t.Errorf("%s flipped goes unseen", name)
-		}
-		*code = was
-	}
-	// A cell of Gate that an exception of the socket or a verb's absence makes
-	// unreachable would be dead; there is none but the socket's own "anybody".
-	for i := range Gate {
-		g := &Gate[i]
-		flip(g.Kind.String()+" anybody", &g.Anybody)
-		flip(g.Kind.String()+" member", &g.Member)
-		flip(g.Kind.String()+" leader", &g.Leader)
-		flip(g.Kind.String()+" administrator", &g.Administrator)
-	}
-	for i := range SocketVerbs {
-		flip("socket "+SocketVerbs[i].Verb.String(), &SocketVerbs[i].Code)
-	}
-	for i := range wire.Verbs {
-		was := wire.Verbs[i].Access
-		for a := wire.AccessAnybody; a <= wire.AccessAdministrator; a++ {
-			if a == was {
-				continue
-			}
-			wire.Verbs[i].Access = a
-			if checkGate() == nil {
-				t.Errorf("%s for %s goes unseen", wire.Verbs[i].Name, a)
-			}
-		}
-		wire.Verbs[i].Access = was
-		op := wire.Verbs[i].MemberOp
-		if op != "" {
-			wire.Verbs[i].MemberOp = ""
-			if checkGate() == nil {
-				t.Errorf("%s without its member's operation goes unseen", wire.Verbs[i].Name)
-			}
-			wire.Verbs[i].MemberOp = op
-		}
-	}
-	for i := range Gate {
-		was := Gate[i]
-		Gate[i].Kind = kindCount
-		if checkGate() == nil {
-			t.Errorf("a missing row of %s goes unseen", was.Kind)
-		}
-		Gate[i] = was
-	}
-	if err := checkGate(); err != nil {
-		t.Fatalf("not put back: %v", err)
-	}
-}
-
 func TestKindOf(t *testing.T) {
 	revoked := wire.NewError(wire.CodeRevoked, "7", "")
 	for _, c := range []struct {

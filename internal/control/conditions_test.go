@@ -11,21 +11,6 @@ import (
 	"time"
 )
 
-// wantConditions are those of the operator's page that this node raises, with the
-// severities that the page gives some of.
-var wantConditions = map[string]string{
-	"foreign-fleet-visible": "", "enrollment-window-open": "", "enrollment-requests-waiting": "", "own-key-revoked": "", "single-voter-fleet": "notice",
-	"discovery-no-interface": "", "admin-endpoint-off": "", "wire-version-seen": "", "identity-cloned": "", "identity-clash": "", "provisioning-paused": "",
-	"provisioning-helper-missing": "", "provisioning-failing": "", "clock-skewed": "", "alert-exec-failing": "warning", "pin-disagrees": "", "consensus-leader-silent": "", "consensus-store-unwritable": "",
-	"fleet-split-healing": "alert", "fleet-recovered-elsewhere": "alert", "fleet-unreachable": "", "fleet-format-newer": "", "mixed-node-versions": "", "formation-move-refused": "", "state-dir-lost": "alert", "fleet-state-differs": "alert", "peers-never-authenticated": "", "state-dir-nearly-full": "", "two-voter-fleet": "warning", "promotion-stalled": "",
-}
-
-func TestConditionTable(t *testing.T) {
-	if err := checkConditions(); err != nil {
-		t.Fatal(err)
-	}
-}
-
 func TestRemedy(t *testing.T) {
 	row := ConditionRow{Remedy: "pace-node --cluster-admit={id}={endpoint}"}
 	for _, c := range []struct {

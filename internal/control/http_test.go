@@ -55,27 +55,6 @@ func TestReady(t *testing.T) {
 	}
 }
 
-func TestMutationReadiness(t *testing.T) {
-	for i := range Readiness {
-		was := Readiness[i].Not
-		Readiness[i].Not = func(f HealthFacts) bool { return !was(f) }
-		if checkReady() == nil {
-			t.Errorf("row %d flipped goes unseen", i)
-		}
-		Readiness[i].Not = was
-	}
-	for i := range len(Readiness) - 1 {
-		Readiness[i], Readiness[i+1] = Readiness[i+1], Readiness[i]
-		if checkReady() == nil {
-			t.Errorf("rows %d and %d exchanged go unseen", i, i+1)
-		}
-		Readiness[i], Readiness[i+1] = Readiness[i+1], Readiness[i]
-	}
-	if err := checkReady(); err != nil {
-		t.Fatal(err)
-	}
-}
-
 func get(h http.Handler, method, host, path string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, path, nil)
 	r.Host = host

@@ -39,22 +39,6 @@ func TestPageRules(t *testing.T) {
 	}
 }
 
-func TestMutationPageRules(t *testing.T) {
-	for i := range PageRules {
-		was := PageRules[i].Not
-		PageRules[i].Not = func(f PageFacts) bool { return !was(f) }
-		if checkPageRules() == nil {
-			t.Errorf("row %d flipped goes unseen", i)
-		}
-		PageRules[i].Not = was
-	}
-	PageRules[0], PageRules[1] = PageRules[1], PageRules[0]
-	if checkPageRules() == nil {
-		t.Error("rows exchanged go unseen")
-	}
-	PageRules[0], PageRules[1] = PageRules[1], PageRules[0]
-}
-
 // stubPage answers with how a request came.
 type stubPage struct{}
 

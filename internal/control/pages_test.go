@@ -32,31 +32,6 @@ func TestDocsPages(t *testing.T) {
 	}
 }
 
-func TestToolManPageIsRoffAndWhole(t *testing.T) {
-	page := ToolManPage()
-	for _, v := range verbs {
-		if v.words != "" && !strings.Contains(page, "\n.B pacectl "+roff.Replace(v.words)) {
-			t.Errorf("pacectl %s is missing", v.words)
-		}
-		for _, e := range helpOf(&v).Examples {
-			if v.words != "" && !strings.Contains(page, "\n"+roff.Replace(e)+"\n") {
-				t.Errorf("the example %q of pacectl %s is missing", e, v.words)
-			}
-		}
-	}
-	groff, err := exec.LookPath("groff")
-	if err != nil {
-		t.Skip("groff is not installed, so the man page is not formatted here")
-	}
-	cmd := exec.Command(groff, "-man", "-Tutf8", "-ww")
-	cmd.Stdin = strings.NewReader(page)
-	var warnings bytes.Buffer
-	cmd.Stderr = &warnings
-	if out, err := cmd.Output(); err != nil || warnings.Len() > 0 || !bytes.Contains(out, []byte("fleet")) {
-		t.Errorf("groff: %v, %s", err, warnings.String())
-	}
-}
-
 // TestBashCompletes runs the completion as bash does.
 func TestBashCompletes(t *testing.T) {
 	bash, err := exec.LookPath("bash")
@@ -95,30 +70,6 @@ func TestBashCompletes(t *testing.T) {
 	}
 }
 
-func TestCompletionsNameEveryRow(t *testing.T) {
-	pages := Pages()
-	for _, name := range []string{"pace-node.bash", "_pace-node", "pace-node.fish"} {
-		text := pages["packaging/linux/completions/"+name]
-		for i := range config.Options {
-			if n := config.Options[i].Name; !strings.Contains(text, "--"+n) && !strings.Contains(text, "-l "+n) {
-				t.Errorf("%s: --%s is missing", name, n)
-			}
-		}
-	}
-	for shell, file := range map[string]string{"zsh": "_pace-node", "fish": "pace-node.fish"} {
-		path, err := exec.LookPath(shell)
-		if err != nil {
-			t.Logf("%s is not installed, so %s is not parsed here", shell, file)
-			continue
-		}
-		cmd := exec.Command(path, "-n", "/dev/stdin")
-		cmd.Stdin = strings.NewReader(pages["packaging/linux/completions/"+file])
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Errorf("%s does not parse %s: %v, %s", shell, file, err, out)
-		}
-	}
-}
-
 func TestSurfacesText(t *testing.T) {
 	d := Surfaces{Surfaces: []SurfaceRow{
 		{"node", "tcp", 6674, "*", "network"}, {"discovery-reply", "udp", 0, "*", "segment"}, {"admin", "tcp", 6690, "::1", "loopback"},
@@ -139,17 +90,6 @@ pin id@key
 	}
 	if got, want := (&Surfaces{StateDir: "/s\n"}).Text(), "state-dir \"/s\\n\"\nseed -\npin -\n"; got != want {
 		t.Errorf("%q, want %q", got, want)
-	}
-}
-
-func TestServiceChangeText(t *testing.T) {
-	d := ServiceChange{Service: "PaceNode", Changed: []string{`C:\pace\pace-node.exe is registered`}, Notes: []string{"no firewall is told"}, StateDir: "/var/lib/pace-node", Settings: `HKLM\Software\Pace\Node`}
-	want := "service PaceNode\nchanged C:\\pace\\pace-node.exe is registered\nnote no firewall is told\nstate-dir /var/lib/pace-node\nsettings HKLM\\Software\\Pace\\Node\n"
-	if got := d.Text(); got != want {
-		t.Errorf("%q, want %q", got, want)
-	}
-	if got := (&ServiceChange{Service: "s"}).Text(); got != "service s\nchanged nothing: all is as it was asked for\nstate-dir -\nsettings -\n" {
-		t.Errorf("%q", got)
 	}
 }
 

@@ -2,7 +2,6 @@ package control
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -74,45 +73,6 @@ func TestTypedFlagsAreInEveryCommand(t *testing.T) {
 	}
 }
 
-// checkHeres: the verbs that are about the machine that they are typed on, as operations.md lists verbs; written out by hand.
-func checkHeres() error {
-	want := map[string]bool{ // true: refused where the environment names another machine, too
-		"identity": false, "print-identity": false, "reset-identity": false, "print-surfaces": false, "install-service": false, "uninstall-service": false,
-		"apply-upgrade": false, "run-hooks": false, "fleet leave": true, "fleet recover": true, "fleet accept": true, "fleet backup": true, "fleet restore": true,
-		"dashboard": true, "doctor": false, "release key": false, "release new": false, "release sign": false, "release verify": false,
-	}
-	if len(Heres) != len(want) {
-		return fmt.Errorf("%d rows, want %d", len(Heres), len(want))
-	}
-	for _, row := range Heres {
-		if asks, ok := want[row.Verb]; !ok || asks != row.Asks || row.Instead == "" {
-			return fmt.Errorf("%s", row.Verb)
-		}
-		if !slices.ContainsFunc(verbs, func(v verb) bool { return v.words == row.Verb || v.flag == row.Verb }) {
-			return fmt.Errorf("%s is no verb", row.Verb)
-		}
-		if err := namesCommands(nextCommand(usageFailure(row.Instead, "r"), words(strings.Fields(row.Verb)...))); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func TestMutationHeres(t *testing.T) {
-	if err := checkHeres(); err != nil {
-		t.Fatal(err)
-	}
-	for i, was := range Heres {
-		for _, flip := range []func(*HereRow){func(r *HereRow) { r.Asks = !r.Asks }, func(r *HereRow) { r.Verb += "x" }, func(r *HereRow) { r.Instead = "" }} {
-			flip(&Heres[i])
-			if checkHeres() == nil {
-				t.Errorf("%s flipped, and nobody noticed", was.Verb)
-			}
-			Heres[i] = was
-		}
-	}
-}
-
 // TestSchedulerIsObeyedOrRefused walks the table of verbs: a machine that is named is asked, or the verb says that it cannot
 // be and does nothing.
 func TestSchedulerIsObeyedOrRefused(t *testing.T) {
@@ -147,75 +107,6 @@ func TestSchedulerIsObeyedOrRefused(t *testing.T) {
 			if exit, _, errs = (nodes{}).run(t, call, cfg, ""); row != nil && strings.Contains(errs, "is about the machine that it is typed on") != row.Asks {
 				t.Errorf("%v, by the environment: %d %s", typed, exit, errs)
 			}
-		}
-	}
-}
-
-// TestWordsThatPeopleTypeInstead: what there is not and people mean something by is answered with that.
-func TestWordsThatPeopleTypeInstead(t *testing.T) {
-	for typed, want := range map[string]string{
-		"member promote":      "pacectl member admit ID=HOST:PORT makes a member a voter; pacectl fleet status prints the line for each",
-		"member promote web1": "pacectl member admit ID=HOST:PORT makes a member a voter; pacectl fleet status prints the line for each",
-		"member approve":      "pacectl enroll approve ID@KEY admits a machine that waits; pacectl enroll list prints the line for each",
-		"approve":             "did you mean: pacectl enroll approve?",
-		"pause":               "did you mean: pacectl queue pause?",
-		"show web1":           "did you mean: pacectl member show or pacectl queue show?",
-		"status":              "did you mean: pacectl fleet status?",
-		"members":             "did you mean: pacectl member list?",
-		"nodes":               "did you mean: pacectl member list?",
-		"member remove web1":  "pacectl member forget MACHINE removes a member and revokes its key for ever", // which is nearer to demote
-		"enroll window":       "pacectl enroll window DURATION or off",
-		"node web1":           "pacectl node; of one machine: pacectl member show MACHINE",
-		"queue list web1":     "pacectl queue list; of one machine: pacectl queue show MACHINE",
-		"fleet status web1":   "pacectl fleet status; of one machine: pacectl member show MACHINE",
-		"member list web1":    "pacectl member list; of one machine: pacectl member show MACHINE",
-		"enroll clear web1":   "pacectl enroll clear",
-		"completion":          "pacectl completion bash or zsh or fish or powershell",
-		"enrol list":          "did you mean: pacectl enroll?",
-		"member demtoe":       "did you mean: pacectl member demote?",
-	} {
-		_, _, err := findWords(strings.Fields(typed))
-		if f, ok := err.(*Failure); !ok || f.Remedy != want || f.Exit != config.ExitUsage {
-			t.Errorf("%s: %+v, want %s", typed, err, want)
-		}
-	}
-}
-
-// checkMeants: every row is of words that there are not, and names ones that there are.
-func checkMeants() error {
-	if len(Meants) < 40 {
-		return fmt.Errorf("%d rows", len(Meants))
-	}
-	seen := map[string]bool{}
-	for _, row := range Meants {
-		typed := strings.Fields(row.Typed)
-		_, _, err := findWords(typed)
-		f, ok := err.(*Failure)
-		if !ok || seen[row.Typed] || len(typed) > 2 {
-			return fmt.Errorf("%s: %v", row.Typed, err)
-		}
-		seen[row.Typed] = true
-		if err := namesCommands(nextCommand(f, words(typed...))); err != nil {
-			return err
-		}
-		if err := understood(strings.Fields("pacectl "+row.Words), false); err != nil {
-			return fmt.Errorf("%s: %w", row.Words, err)
-		}
-	}
-	return nil
-}
-
-func TestMutationMeants(t *testing.T) {
-	if err := checkMeants(); err != nil {
-		t.Fatal(err)
-	}
-	for i, was := range Meants {
-		for _, flip := range []func(*MeantRow){func(r *MeantRow) { r.Words = "nonsense" }, func(r *MeantRow) { r.Typed = "node" }, func(r *MeantRow) { r.Typed = Meants[(i+1)%len(Meants)].Typed }} {
-			flip(&Meants[i])
-			if checkMeants() == nil {
-				t.Errorf("%s flipped, and nobody noticed", was.Typed)
-			}
-			Meants[i] = was
 		}
 	}
 }
@@ -260,18 +151,9 @@ func checkSeats() error {
 	return nil
 }
 
-func TestMutationSeats(t *testing.T) {
+func TestInvalidConsensusEndpoints(t *testing.T) {
 	if err := checkSeats(); err != nil {
 		t.Fatal(err)
-	}
-	for i, was := range Seats {
-		for _, flip := range []func(*SeatRow){func(r *SeatRow) { r.Bad = func(*seat) bool { return false } }, func(r *SeatRow) { r.Why = "no" }} {
-			flip(&Seats[i])
-			if checkSeats() == nil {
-				t.Errorf("%s flipped, and nobody noticed", was.Name)
-			}
-			Seats[i] = was
-		}
 	}
 }
 

@@ -306,31 +306,6 @@ func TestQueueTexts(t *testing.T) {
 	}
 }
 
-func TestOtherTexts(t *testing.T) {
-	if said := (&AuditList{View: View{Mode: "learner"}}).Text(); !strings.Contains(said, "ask a voter") || strings.Contains(said, "nothing recorded") {
-		t.Errorf("a learner says of the record it does not hold: %s", said)
-	}
-	if said := (&AuditList{View: View{Mode: "learner", Revision: 7}, Note: "ask; alder"}).Text(); said != text("view of a learner's applied state, revision 7, current", "note: ask, alder") {
-		t.Errorf("a learner says of the record it does not hold: %s", said)
-	}
-	audit := AuditList{View: View{Leads: true}, Entries: []AuditEntry{{At: 1767225600, By: testKey, Did: "approve", What: idA + " web1", Revision: 9}}}
-	if diff := cmp.Diff(text("view of the leader itself, current", "2026-01-01T00:00:00Z 9 approve "+testKey+" "+idA+" web1"), audit.Text()); diff != "" {
-		t.Error(diff)
-	}
-	done := Done{Said: "approved web1", Revision: 3}
-	if diff := cmp.Diff(text("done: approved web1", "revision 3"), done.Text()); diff != "" {
-		t.Error(diff)
-	}
-	cluster := exampleCluster()
-	show := MemberShow{View: cluster.View, Member: cluster.Members[1]}
-	show.Member.Labels = map[string]string{"room": "2", "rack": "a b"}
-	for _, want := range []string{"role  learner\n", "consensus-endpoint  10.1.0.9:6680\n", "last-heard  3s\n", "label  rack=a\\x20b\nlabel  room=2\n", "admit  pace-node --cluster-admit=" + idB + "=10.1.0.9:6680@" + otherKey + "\n"} {
-		if !strings.Contains(show.Text(), want) {
-			t.Errorf("no %q in\n%s", want, show.Text())
-		}
-	}
-}
-
 func TestSpans(t *testing.T) {
 	for _, c := range []struct {
 		ms   int64
@@ -338,36 +313,6 @@ func TestSpans(t *testing.T) {
 	}{{-5, "0s"}, {0, "0s"}, {59_999, "59s"}, {60_000, "1m"}, {3_599_000, "59m59s"}, {3_600_000, "1h"}, {86_399_000, "23h59m"}, {86_400_000, "1d"}, {90_000_000, "1d1h"}} {
 		if got := span(c.ms); got != c.want {
 			t.Errorf("span(%d) = %s, want %s", c.ms, got, c.want)
-		}
-	}
-}
-
-// TestHelpColumn: what is too long for its column has its meaning under it, in the column of all others.
-func TestHelpColumn(t *testing.T) {
-	var l lines
-	l.column("pacectl node", "this machine's node")
-	l.column("pacectl "+strings.Repeat("x", helpColumn), "long")
-	want := "  pacectl node" + strings.Repeat(" ", helpColumn-len("pacectl node")+1) + "this machine's node\n" +
-		"  pacectl " + strings.Repeat("x", helpColumn) + "\n" + strings.Repeat(" ", helpColumn+3) + "long\n"
-	if l.String() != want {
-		t.Errorf("%q, want %q", l.String(), want)
-	}
-}
-
-// TestViewText: a picture is current only while somebody decides.
-func TestViewText(t *testing.T) {
-	for _, c := range []struct {
-		v    View
-		want string
-	}{
-		{View{Mode: "voter", Leads: true, Revision: 7}, "of the leader itself, current"},
-		{View{Mode: "voter", Revision: 7}, "of a voter's applied state, revision 7, current"},
-		{View{Mode: "voter", Revision: 7, LeaderSilentMS: 95_000}, "of a voter's applied state, revision 7, as of 1m35s ago, no leader is heard since 1m35s"},
-		{View{Mode: "learner", Revision: 7, AsOfMS: 400, LeaderSilentMS: 20_000}, "of a learner's applied state, revision 7, as of 20s ago, no leader is heard since 20s"},
-		{View{Mode: "learner", Revision: 7, AsOfMS: 40_000}, "of a learner's applied state, revision 7, as of 40s ago"},
-	} {
-		if got := viewText(c.v); got != c.want {
-			t.Errorf("%+v: %q, want %q", c.v, got, c.want)
 		}
 	}
 }

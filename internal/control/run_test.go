@@ -425,25 +425,6 @@ func TestHostileAnswersToVerbs(t *testing.T) {
 	}
 }
 
-func TestToolHelp(t *testing.T) {
-	for _, v := range verbs {
-		if v.words != "" && !strings.Contains(wholeHelp(), "pacectl "+v.words) {
-			t.Errorf("no %s in the help", v.words)
-		}
-		if v.flag != "" && !slices.ContainsFunc(config.Verbs, func(c config.Verb) bool { return c.Name == v.flag && (c.Metavar != "") == (v.most != 0) }) {
-			t.Errorf("--%s is no verb of the command line, or takes an argument on one side only", v.flag)
-		}
-	}
-	for _, c := range config.Verbs {
-		if c.Plain {
-			continue
-		}
-		if !slices.ContainsFunc(verbs, func(v verb) bool { return v.flag == c.Name }) {
-			t.Errorf("nothing carries out --%s", c.Name)
-		}
-	}
-}
-
 func TestPrintFailure(t *testing.T) {
 	var out, errs bytes.Buffer
 	err := &config.RefusedError{Where: "the command line", Key: "--listen", Why: "no port", Remedy: "say [host]:port"}

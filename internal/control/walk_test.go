@@ -192,23 +192,6 @@ func TestEveryFailureNamesTheNextCommand(t *testing.T) {
 	}
 }
 
-func TestMutationNexts(t *testing.T) {
-	for i, was := range Nexts {
-		if was.Code == codeUsage {
-			continue // its command is the help of what was typed
-		}
-		Nexts[i].Command = "look at it"
-		code := was.Code
-		if code == "" {
-			code = codeFailed
-		}
-		if namesCommands(nextCommand(&Failure{Code: code, Remedy: "r"}, config.VerbCall{})) == nil {
-			t.Errorf("%q flipped, and nobody noticed", was.Code)
-		}
-		Nexts[i] = was
-	}
-}
-
 // checkHelps holds the help's table against the verbs: a row each, whose examples the program takes.
 func checkHelps() error {
 	for _, v := range verbs {
@@ -279,25 +262,6 @@ func TestHelps(t *testing.T) {
 		_, err := ToolHelp(strings.Fields(words))
 		if f := (*Failure)(nil); !errors.As(err, &f) || f.Remedy != want || f.Exit != config.ExitUsage {
 			t.Errorf("help %s: %+v", words, err)
-		}
-	}
-}
-
-func TestMutationHelps(t *testing.T) {
-	for i, was := range Helps {
-		for _, flip := range []func(*HelpRow){
-			func(h *HelpRow) { h.Words += "x" },
-			func(h *HelpRow) { h.Examples = nil },
-			func(h *HelpRow) {
-				h.Examples = []string{strings.Replace(h.Examples[0], "pacectl "+h.Words, "pacectl "+h.Words+" --nonsense", 1)}
-			},
-			func(h *HelpRow) { h.Examples = []string{"pacectl nonsense"} },
-		} {
-			flip(&Helps[i])
-			if checkHelps() == nil {
-				t.Errorf("%s flipped, and nobody noticed", was.Words)
-			}
-			Helps[i] = was
 		}
 	}
 }

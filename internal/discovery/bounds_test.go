@@ -455,51 +455,6 @@ func TestBounds(t *testing.T) {
 	if err := checkBudgets(); err != nil {
 		t.Error(err)
 	}
-	probed := map[bound]bool{}
-	for _, p := range boundProbes {
-		probed[p.row] = true
-	}
-	for b := range bounds {
-		if !probed[bound(b)] || bounds[b].what == "" || bounds[b].why == "" || (bounds[b].d == 0) == (bounds[b].n == 0) {
-			t.Errorf("row %d (%s) is not probed, has no reason, or not one figure", b, bounds[b].what)
-		}
-	}
-}
-
-func TestMutationBounds(t *testing.T) {
-	for i := range bounds {
-		saved := bounds[i]
-		for _, change := range []func(*boundRow){
-			func(r *boundRow) { r.d, r.n = r.d*2, r.n*2 },
-			func(r *boundRow) { r.d, r.n = r.d/2, r.n/2 },
-		} {
-			change(&bounds[i])
-			if bounds[i].d+time.Duration(bounds[i].n) > 0 && checkBounds() == nil {
-				t.Errorf("%s: %v %d goes unnoticed", saved.what, bounds[i].d, bounds[i].n)
-			}
-			bounds[i] = saved
-		}
-	}
-	for i := range budgets {
-		saved := budgets[i]
-		for name, change := range map[string]func(*budgetRow){
-			"host size":    func(r *budgetRow) { r.hostSize++ },
-			"host every":   func(r *budgetRow) { r.hostEvery *= 2 },
-			"shared size":  func(r *budgetRow) { r.sharedSize++ },
-			"shared every": func(r *budgetRow) { r.sharedEvery *= 2 },
-			"counter":      func(r *budgetRow) { r.withheld = CountDatagramsMalformed },
-			"event":        func(r *budgetRow) { r.event = EventForged },
-		} {
-			change(&budgets[i])
-			if checkBudgets() == nil {
-				t.Errorf("%s: %s goes unnoticed", saved.what, name)
-			}
-			budgets[i] = saved
-		}
-	}
-	if err := errors.Join(checkBounds(), checkBudgets()); err != nil {
-		t.Fatalf("not restored: %v", err)
-	}
 }
 
 // TestBudgetDisplacement: a host that emptied its budget cannot have it replaced

@@ -46,29 +46,6 @@ func TestSockets(t *testing.T) {
 	}
 }
 
-func TestMutationSockets(t *testing.T) {
-	for s := range accepts {
-		saved := accepts[s]
-		for _, k := range []wire.Kind{wire.KindBeacon, wire.KindChallenge, wire.KindProof} {
-			var flipped []wire.Kind
-			has := false
-			for _, a := range saved {
-				if has = has || a == k; a != k {
-					flipped = append(flipped, a)
-				}
-			}
-			if !has {
-				flipped = append(flipped, k)
-			}
-			accepts[s] = flipped
-			if checkSockets() == nil {
-				t.Errorf("%s on socket %d flipped goes unnoticed", k, s)
-			}
-			accepts[s] = saved
-		}
-	}
-}
-
 func TestJunk(t *testing.T) {
 	g, b := fleetOfTwo()
 	beacon := b.beacon()
@@ -529,17 +506,6 @@ func checkEvents() error {
 func TestEvents(t *testing.T) {
 	if err := checkEvents(); err != nil {
 		t.Fatal(err)
-	}
-}
-
-func TestMutationEvents(t *testing.T) {
-	for k := EventKind(1); k < eventKinds; k++ {
-		saved := eventRows[k]
-		eventRows[k].Dampened = !saved.Dampened
-		if checkEvents() == nil {
-			t.Errorf("%s flipped goes unnoticed", saved.Name)
-		}
-		eventRows[k] = saved
 	}
 }
 

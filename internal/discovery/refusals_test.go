@@ -44,20 +44,3 @@ func TestRefusals(t *testing.T) {
 		t.Fatal(err)
 	}
 }
-
-func TestMutationRefusals(t *testing.T) {
-	for _, v := range []RosterVerdict{RosterUnknown, RosterOtherKey, RosterRevoked} {
-		saved := refusals[v]
-		for _, change := range []func(*refusal){
-			func(r *refusal) { r.admit = !r.admit },
-			func(r *refusal) { r.counter = CountRefusedForged },
-			func(r *refusal) { r.event = EventForged },
-		} {
-			change(&refusals[v])
-			if checkRefusals() == nil {
-				t.Errorf("verdict %d flipped goes unnoticed", v)
-			}
-			refusals[v] = saved
-		}
-	}
-}

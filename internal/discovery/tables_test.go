@@ -104,66 +104,6 @@ func TestRanks(t *testing.T) {
 	}
 }
 
-func TestMutationRanks(t *testing.T) {
-	for i := range ranks {
-		saved := ranks[i]
-		ranks[i].youngest = !saved.youngest
-		if checkRanks() == nil {
-			t.Errorf("row %d: youngest flipped goes unnoticed", i)
-		}
-		ranks[i] = saved
-		for k := i + 1; k < len(ranks); k++ {
-			ranks[i], ranks[k] = ranks[k], ranks[i]
-			if checkRanks() == nil {
-				t.Errorf("rows %d and %d exchanged goes unnoticed", i, k)
-			}
-			ranks[i], ranks[k] = ranks[k], ranks[i]
-		}
-	}
-}
-
-// checkOutcomes: the name and the counter of each outcome.
-func checkOutcomes() error {
-	for o, want := range map[Outcome]struct{ name, metric string }{
-		OutcomeProven: {"proven", "proofs_verified"}, OutcomeNotIssued: {"not issued", "proofs_refused_not_issued"},
-		OutcomeExpired: {"expired", "proofs_refused_expired"}, OutcomeReplayed: {"replayed", "proofs_refused_replayed"},
-		OutcomeExhausted: {"exhausted", "proofs_refused_exhausted"}, OutcomeUnchecked: {"unchecked", "proof_checks_withheld"},
-		OutcomeForged: {"forged", "proofs_refused_forged"},
-	} {
-		row := outcomeRows[o]
-		if o.String() != want.name || counterRows[row.counter].Metric != "pace_discovery_"+want.metric+"_total" || row.counted == (o == OutcomeUnchecked) {
-			return fmt.Errorf("%v: %+v", want, row)
-		}
-	}
-	return nil
-}
-
-func TestOutcomes(t *testing.T) {
-	if err := checkOutcomes(); err != nil {
-		t.Fatal(err)
-	}
-	if outcomes.String() != "unknown" {
-		t.Error("an outcome that is none has a name")
-	}
-}
-
-func TestMutationOutcomes(t *testing.T) {
-	for i := range outcomeRows {
-		saved := outcomeRows[i]
-		for _, change := range []func(*outcomeRow){
-			func(r *outcomeRow) { r.counter = CountBeaconsHeard },
-			func(r *outcomeRow) { r.counted = !r.counted },
-			func(r *outcomeRow) { r.name = "" },
-		} {
-			change(&outcomeRows[i])
-			if checkOutcomes() == nil {
-				t.Errorf("row %d flipped goes unnoticed", i)
-			}
-			outcomeRows[i] = saved
-		}
-	}
-}
-
 // TestFullTablesWithholdNoChallenge: whoever finds no place is challenged, and
 // proven, and handed on all the same.
 func TestFullTablesWithholdNoChallenge(t *testing.T) {

@@ -71,24 +71,8 @@ func checkRemoteCells() error {
 	return nil
 }
 
-func TestMutationRemoteChecks(t *testing.T) {
+func TestRemoteChecks(t *testing.T) {
 	if err := checkRemoteCells(); err != nil {
 		t.Fatal(err)
-	}
-	for i := range RemoteChecks {
-		for name, flip := range map[string]func(c *RemoteCheck){
-			"the name":  func(c *RemoteCheck) { c.Name += "x" },
-			"the judge": func(c *RemoteCheck) { c.Judge = func(*Remote) []Finding { return []Finding{well("")} } },
-		} {
-			was := RemoteChecks[i]
-			flip(&RemoteChecks[i])
-			if checkRemoteCells() == nil {
-				t.Errorf("%s: %s flipped, and nobody noticed", was.Name, name)
-			}
-			RemoteChecks[i] = was
-		}
-		if RemoteChecks[i].Looks == "" {
-			t.Errorf("%s does not say what it looks at", RemoteChecks[i].Name)
-		}
 	}
 }

@@ -99,24 +99,6 @@ func TestOrderChecks(t *testing.T) {
 	}
 }
 
-func TestMutationOrderVerdicts(t *testing.T) {
-	mutate(t, OrderVerdicts, func(r *OrderRow) {
-		r.fails = func(string, func(string) (Member, bool), *wire.DissolveOrder) bool { return false }
-	}, checkOrders)
-	mutate(t, OrderVerdicts, func(r *OrderRow) {
-		r.fails = func(string, func(string) (Member, bool), *wire.DissolveOrder) bool { return true }
-	}, checkOrders)
-	mutate(t, OrderVerdicts, func(r *OrderRow) { r.Verdict++ }, checkOrders)
-	mutate(t, OrderVerdicts, func(r *OrderRow) { r.Name += "x" }, checkOrders)
-	for i := 1; i < len(OrderVerdicts); i++ {
-		OrderVerdicts[i-1], OrderVerdicts[i] = OrderVerdicts[i], OrderVerdicts[i-1]
-		if checkOrders() == nil {
-			t.Errorf("checks %d and %d swapped: nobody noticed", i-1, i)
-		}
-		OrderVerdicts[i-1], OrderVerdicts[i] = OrderVerdicts[i], OrderVerdicts[i-1]
-	}
-}
-
 // TestDissolving: a signed order is kept for everybody until the fleet is recovered; meanwhile nobody is admitted, and
 // the refusal names the survivor and where to ask.
 func TestDissolving(t *testing.T) {

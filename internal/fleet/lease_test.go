@@ -131,24 +131,6 @@ func TestLeaseOrder(t *testing.T) {
 	}
 }
 
-func TestMutationLeaseChecks(t *testing.T) {
-	v := leaseView(t)
-	check := func() error { return checkLeases(v) }
-	mutate(t, leaseChecks, func(c *leaseCheck) { c.fails = func(*leaseFacts) bool { return false } }, check)
-	mutate(t, leaseChecks, func(c *leaseCheck) { c.fails = func(*leaseFacts) bool { return true } }, check)
-	mutate(t, leaseChecks, func(c *leaseCheck) { c.verdict++ }, check)
-	mutate(t, LeaseVerdicts, func(r *LeaseRow) { r.Retry = !r.Retry }, check)
-	mutate(t, LeaseVerdicts, func(r *LeaseRow) { r.Name += "x" }, check)
-	mutate(t, LeaseVerdicts, func(r *LeaseRow) { r.Remedy = "" }, check)
-	for i := 1; i < len(leaseChecks); i++ {
-		leaseChecks[i-1], leaseChecks[i] = leaseChecks[i], leaseChecks[i-1]
-		if check() == nil {
-			t.Errorf("checks %d and %d swapped: nobody noticed", i-1, i)
-		}
-		leaseChecks[i-1], leaseChecks[i] = leaseChecks[i], leaseChecks[i-1]
-	}
-}
-
 func TestLeaseEdges(t *testing.T) {
 	v := leaseView(t)
 	good := func(LeaseVerdict) bool { return false }

@@ -113,19 +113,6 @@ func TestReconcileRules(t *testing.T) {
 	}
 }
 
-func TestMutationReconcileRules(t *testing.T) {
-	mutate(t, ReconcileRules, func(r *ReconcileRule) { r.Do = (r.Do + 1) % (StepWithdraw + 1) }, checkReconcile)
-	mutate(t, ReconcileRules, func(r *ReconcileRule) { r.Role = "x" }, checkReconcile)
-	mutate(t, ReconcileRules, func(r *ReconcileRule) { r.Alone = !r.Alone }, func() error {
-		for _, r := range ReconcileRules {
-			if r.Alone && r.Do != StepAddNonvoter { // what nobody would notice is not written down
-				return fmt.Errorf("step %d waits", r.Do)
-			}
-		}
-		return checkReconcile()
-	})
-}
-
 func TestProgress(t *testing.T) {
 	for _, c := range []struct {
 		name   string

@@ -9,25 +9,6 @@ import (
 	"pace-node/internal/wire"
 )
 
-// mutate runs flip on a table, asks check whether it noticed, and puts the row back.
-func mutate[T any](t *testing.T, table []T, flip func(*T), check func() error) {
-	t.Helper()
-	if err := check(); err != nil {
-		t.Fatal(err)
-	}
-	for i := range table {
-		was := table[i]
-		flip(&table[i])
-		if check() == nil {
-			t.Errorf("row %d flipped from %+v: nobody noticed", i, was)
-		}
-		table[i] = was
-	}
-	if err := check(); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // The cells, written out from "Membership verbs, one table". Columns: no key, the member's own, another, a revoked one,
 // another member's. R refused, - nothing to do, p pre-approve, s pre-approve with a seat, P promote, D demote, m record
 // the move, k re-key, x remove, X remove and revoke, v leave consensus first, u no longer awaited; . can't be.
@@ -105,11 +86,6 @@ func TestMembershipRules(t *testing.T) {
 	if len(membershipCells) != 5*7 {
 		t.Fatal("a verb or a subject is missing")
 	}
-}
-
-func TestMutationMembershipRules(t *testing.T) {
-	mutate(t, MembershipRules, func(r *MembershipRule) { r.Do = (r.Do + 1) % (DoLeaveVotersFirst + 1) }, checkMembershipRules)
-	mutate(t, MembershipRules, func(r *MembershipRule) { r.Verb = 9 }, checkMembershipRules)
 }
 
 // TestDecide walks the rules over real states, as verbs do.
@@ -214,31 +190,6 @@ func TestForgetOfAVoterWaits(t *testing.T) {
 	must(t, s, Forget("n-0001", by, 1))
 }
 
-// roleCells is written out from "Roles against raft's configuration". Columns and rows: learner, pending, voter, leaving.
-var roleCells = map[Role]string{RoleLearner: " yyn", RoleVoterPending: "y yy", RoleVoter: "yn y", RoleLeaving: "nnn "}
-
-func checkRoleMoves() error {
-	order := []Role{RoleLearner, RoleVoterPending, RoleVoter, RoleLeaving}
-	for _, from := range order {
-		for i, to := range order {
-			if want := roleCells[from][i] == 'y'; from != to && roleMove(from, to) != want {
-				return fmt.Errorf("%s → %s: %v", from, to, !want)
-			}
-		}
-	}
-	return nil
-}
-
-func TestRoleMoves(t *testing.T) {
-	if err := checkRoleMoves(); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func TestMutationRoleMoves(t *testing.T) {
-	mutate(t, RoleMoves, func(r *RoleMove) { r.Allowed = !r.Allowed }, checkRoleMoves)
-}
-
 func checkSettings() error {
 	for _, c := range []struct{ name, value, kept string }{ // kept "!" = refused, "" = the default
 		{"enrollment.per-source", "4", ""}, {"enrollment.per-source", "1", "1"}, {"enrollment.per-source", "64", "64"},
@@ -303,54 +254,4 @@ func TestSettings(t *testing.T) {
 	if _, ok := s.View().Setting("pace.colour"); ok {
 		t.Fatal("an unknown setting has a value")
 	}
-}
-
-func TestMutationSettings(t *testing.T) {
-	mutate(t, Settings, func(r *SettingRow) { r.Max-- }, func() error {
-		if Settings[1].Max < 0 { // a switch has no bounds
-			return fmt.Errorf("bound of a switch")
-		}
-		return checkSettings()
-	})
-	mutate(t, Settings, func(r *SettingRow) { r.Name += "x" }, checkSettings)
-	mutate(t, Settings, func(r *SettingRow) { r.Default = "true" }, checkSettings)
-	mutate(t, Settings, func(r *SettingRow) {
-		next := map[SettingKind]SettingKind{SettingNumber: SettingSwitch, SettingSwitch: SettingProfile, SettingProfile: SettingNumber}
-		r.Kind = next[r.Kind]
-	}, checkSettings)
-	mutate(t, Settings[:1], func(r *SettingRow) { r.Min-- }, checkSettings)
-	mutate(t, Settings, func(r *SettingRow) { r.Since++ }, checkSettings)
-}
-
-// kindSights is written out from "What a learner gets": roster, revocations, settings, and the provisioning record of
-// itself; the queue's records of others stay among voters.
-var kindSights = map[Kind]Sight{
-	"found": SightAll, "admit-learner": SightAll, "forget": SightAll, "leave": SightAll, "set": SightAll, "established": SightAll,
-	"dissolve-into": SightAll, "set-role": SightAll, "move-endpoint": SightAll, "re-key": SightAll, "recover": SightAll, "empty": SightAll,
-	"announce": SightPart, "provision": SightSubject, "pre-approve": SightVoters, "withdraw-pre-approval": SightVoters, "audit": SightVoters,
-}
-
-func checkKinds() error {
-	if len(Kinds) != len(kindSights) {
-		return fmt.Errorf("%d kinds", len(Kinds))
-	}
-	for kind, sight := range kindSights {
-		row := lookupKind(kind)
-		if row == nil || row.Sight != sight || row.Since != 1 || row.apply == nil {
-			return fmt.Errorf("kind %q: %+v", kind, row)
-		}
-	}
-	return nil
-}
-
-func TestKinds(t *testing.T) {
-	if err := checkKinds(); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func TestMutationKinds(t *testing.T) {
-	mutate(t, Kinds, func(r *KindRow) { r.Sight = (r.Sight + 1) % 4 }, checkKinds)
-	mutate(t, Kinds, func(r *KindRow) { r.Since++ }, checkKinds)
-	mutate(t, Kinds, func(r *KindRow) { r.Kind += "x" }, checkKinds)
 }

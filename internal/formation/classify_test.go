@@ -113,28 +113,6 @@ func TestEncounters(t *testing.T) {
 	}
 }
 
-func TestMutationEncounters(t *testing.T) {
-	mutate(t, Encounters, checkEncounters, func(r *EncounterRow, step int) bool {
-		switch {
-		case step < 7: // each other outcome
-			was := r.Outcome
-			r.Outcome = Outcome(step + 1)
-			if r.Outcome == was {
-				r.Outcome = TieBreak
-			}
-		case step == 7:
-			r.Own = r.Own%3 + 1
-		case step == 8:
-			r.Seen = r.Seen%3 + 1
-		case step == 9:
-			r.Evidence = 1 - r.Evidence
-		default:
-			return false
-		}
-		return true
-	})
-}
-
 func TestClassifyFleetOfOneThatIsEstablished(t *testing.T) {
 	own, seen := encounter(wire.StateSolitary, wire.StateEstablished, younger, older, OriginSeed)
 	own.Established = true

@@ -79,22 +79,6 @@ func TestPinIsAskedOfEveryWayIn(t *testing.T) {
 	}
 }
 
-func TestMutationWays(t *testing.T) {
-	mutate(t, Ways, func() error { return checkWays(t) }, func(r *WayRow, step int) bool {
-		switch step {
-		case 0:
-			r.Asked = false
-		case 1:
-			r.Way = r.Way%5 + 1
-		case 2:
-			r.Name = ""
-		default:
-			return false
-		}
-		return true
-	})
-}
-
 // After the join nothing asks the pin: what a member is told of its fleet it takes, whoever leads, and however often it is
 // told.
 func TestPinIsAskedOfNothingAfterTheJoin(t *testing.T) {

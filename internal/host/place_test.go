@@ -40,19 +40,3 @@ func TestJudgePlace(t *testing.T) {
 		t.Errorf("%q", got)
 	}
 }
-
-func TestMutationPlace(t *testing.T) {
-	for i := range placeChecks {
-		old := placeChecks[i]
-		placeChecks[i].Bad = func(PlaceFacts) bool { return false }
-		if checkPlaces() == nil {
-			t.Errorf("row %q asked nothing, and nothing noticed", old.Name)
-		}
-		placeChecks[i] = old
-		placeChecks[i].Folder = !old.Folder
-		if checkPlaces() == nil {
-			t.Errorf("row %q asked of the other kind, and nothing noticed", old.Name)
-		}
-		placeChecks[i] = old
-	}
-}

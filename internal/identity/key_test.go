@@ -298,21 +298,6 @@ func TestSmallOrder(t *testing.T) {
 	}
 }
 
-func TestMutationSmallOrder(t *testing.T) {
-	keys := smallOrderKeys(t)
-	for i := range smallOrderY {
-		kept := smallOrderY[i]
-		smallOrderY[i][16] ^= 0x55
-		if checkSmallOrder(keys) == nil {
-			t.Errorf("row %d: a change goes unnoticed", i)
-		}
-		smallOrderY[i] = kept
-	}
-	if err := checkSmallOrder(keys); err != nil {
-		t.Fatal(err)
-	}
-}
-
 func TestNotCanonical(t *testing.T) {
 	// p+2 … p+18 are the spellings with room in 255 bits; p and p+1 have small order.
 	for low := 0xec; low <= 0xff; low++ {

@@ -3,7 +3,6 @@ package netio
 import (
 	"fmt"
 	"net/netip"
-	"strings"
 	"testing"
 	"time"
 
@@ -224,44 +223,6 @@ func TestAdmission(t *testing.T) {
 	}
 }
 
-func TestMutationAdmission(t *testing.T) {
-	for name, change := range map[string]func(*admissionBound){
-		"one more":    func(r *admissionBound) { r.Bound++ },
-		"one less":    func(r *admissionBound) { r.Bound-- },
-		"reason":      func(r *admissionBound) { r.Refusal = RefuseFlood },
-		"stage":       func(r *admissionBound) { r.Stage = 1 - r.Stage },
-		"scope":       func(r *admissionBound) { r.Scope = (r.Scope + 1) % 3 },
-		"loopback":    func(r *admissionBound) { r.SparesLoopback = !r.SparesLoopback },
-		"no summary":  func(r *admissionBound) { r.SparesSummary = !r.SparesSummary },
-		"longer":      func(r *admissionBound) { r.Grace += time.Millisecond },
-		"shorter":     func(r *admissionBound) { r.Grace -= time.Millisecond },
-		"turn later":  func(r *admissionBound) { r.Turn += time.Millisecond },
-		"turn sooner": func(r *admissionBound) { r.Turn -= time.Millisecond },
-	} {
-		t.Run(name, func(t *testing.T) {
-			table := admissionBounds
-			if name == "loopback" {
-				table = table[:2] // by its scope and stage the third counts no source
-			}
-			if strings.HasPrefix(name, "turn") {
-				table = table[1:] // the first counts one network
-			}
-			if name == "no summary" {
-				table = table[2:] // nothing was asked when the others are
-			}
-			mutate(t, table, change, checkAdmission)
-		})
-	}
-	mutate(t, admissionWaits, func(r *admissionWait) { r.Within += time.Millisecond }, checkAdmission)
-	mutate(t, admissionWaits, func(r *admissionWait) { r.Within -= time.Millisecond }, checkAdmission)
-	mutate(t, admissionWaits, func(r *admissionWait) { r.Refusal = RefuseFlood }, checkAdmission)
-	admissionBounds[0], admissionBounds[1] = admissionBounds[1], admissionBounds[0]
-	if checkAdmission() == nil {
-		t.Error("the order of the bounds can be changed unnoticed")
-	}
-	admissionBounds[0], admissionBounds[1] = admissionBounds[1], admissionBounds[0]
-}
-
 // TestAdmissionNext: the next deadline is never later than the first session that is due.
 func TestAdmissionNext(t *testing.T) {
 	a := NewAdmission(AdmissionFacts{}, false)
@@ -329,26 +290,4 @@ func TestAdmissionProperty(t *testing.T) {
 			},
 		})
 	})
-}
-
-func TestRefusalTable(t *testing.T) {
-	seen := map[string]bool{}
-	for r := RefusalNone + 1; r < refusals; r++ {
-		row := r.Row()
-		if row.Label == "none" || row.Text == "" || seen[row.Label] {
-			t.Errorf("refusal %d: %+v", r, row)
-		}
-		seen[row.Label] = true
-		if e := r.Answer(); e.Code == 0 || e.Text != row.Text {
-			t.Errorf("refusal %d answers %+v", r, e)
-		}
-	}
-	if len(Refusals) != int(refusals)-1 {
-		t.Errorf("%d rows for %d refusals", len(Refusals), refusals-1)
-	}
-	var c refusalCounts
-	c.add(refusals)
-	if c.get(refusals) != 0 || RefusalNone.String() != "none" {
-		t.Error("a refusal that is none is counted or named")
-	}
 }

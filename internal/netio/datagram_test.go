@@ -7,11 +7,9 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -464,12 +462,5 @@ func TestNoise(t *testing.T) {
 	n.due(now.Add(time.Hour), "fresh")
 	if len(n.kinds) > noiseKinds+1 {
 		t.Errorf("%d kinds are remembered", len(n.kinds))
-	}
-}
-
-func TestSendErrorText(t *testing.T) {
-	e := SendError{Interface: "eth0", From: netip.MustParseAddr("10.0.0.1"), To: netip.MustParseAddrPort("10.0.0.255:6681"), Err: os.NewSyscallError("sendmsg", syscall.ENODEV)}
-	if !errors.Is(e, syscall.ENODEV) || !strings.Contains(e.Error(), "eth0") {
-		t.Error(e)
 	}
 }

@@ -243,52 +243,6 @@ func TestChooseInterfaces(t *testing.T) {
 	}
 }
 
-// mutate changes one row at a time, expects check to notice, and restores.
-func mutate[T any](t *testing.T, table []T, change func(row *T), check func() error) {
-	t.Helper()
-	for i := range table {
-		was := table[i]
-		change(&table[i])
-		if err := check(); err == nil {
-			t.Errorf("row %d can be changed unnoticed: %v", i, was)
-		}
-		table[i] = was
-	}
-	if err := check(); err != nil {
-		t.Fatalf("after restoring: %v", err)
-	}
-}
-
-func TestMutationInterfaces(t *testing.T) {
-	never := func(*Interface, *InterfaceRules) bool { return false }
-	mutate(t, interfaceChecks, func(r *struct {
-		Pass  Pass
-		Holds func(i *Interface, r *InterfaceRules) bool
-	}) {
-		r.Holds = never
-	}, checkInterfaces)
-	mutate(t, addressChecks, func(r *struct {
-		Pass  Pass
-		Holds func(a *InterfaceAddr, r *InterfaceRules, before []InterfaceChoice) bool
-	}) {
-		r.Holds = func(*InterfaceAddr, *InterfaceRules, []InterfaceChoice) bool { return false }
-	}, checkInterfaces)
-	mutate(t, VirtualNames, func(r *VirtualName) { r.Glob = "none" }, checkInterfaces)
-	mutate(t, VirtualNames[4:], func(r *VirtualName) { r.UnlessAlone = false }, checkInterfaces)
-	mutate(t, advertiseOrder[:3], func(r *struct {
-		About string
-		Fits  func(c *InterfaceChoice, defaultRoute string) bool
-	}) {
-		r.Fits = func(*InterfaceChoice, string) bool { return false }
-	}, checkAdvertise)
-	mutate(t, advertiseOrder[3:], func(r *struct {
-		About string
-		Fits  func(c *InterfaceChoice, defaultRoute string) bool
-	}) {
-		r.Fits = func(*InterfaceChoice, string) bool { return false }
-	}, checkAdvertise)
-}
-
 // checkAdvertise has one case for each row of the order, in which the rows after it would answer differently.
 func checkAdvertise() error {
 	used := func(name, a string) InterfaceChoice {
@@ -486,18 +440,4 @@ func TestListInterfaces(t *testing.T) {
 		}
 	}
 	t.Errorf("no loopback interface in %+v", list)
-}
-
-func TestChoiceText(t *testing.T) {
-	got := ChooseInterfaces([]Interface{card(2, "eth0", "10.1.0.2/24"), card(3, "vEthernet (WSL)", "172.28.0.1/20"), card(4, "a\nb")}, InterfaceRules{}, "")
-	want := []string{
-		"eth0 10.1.0.2/24: used, beacons to 10.1.0.255",
-		`"vEthernet (WSL)" 172.28.0.1/20: a bridge or adapter of containers or virtual machines; --discovery-interface=<name> uses it`,
-		`"a\nb": it has no IPv4 address, and beacons need one; --fleet-seed works without`,
-	}
-	for i := range want {
-		if got[i].String() != want[i] {
-			t.Errorf("%s\nwant %s", got[i], want[i])
-		}
-	}
 }

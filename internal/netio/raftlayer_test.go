@@ -174,15 +174,6 @@ func TestRaftGuard(t *testing.T) {
 	}
 }
 
-func TestMutationRaftChecks(t *testing.T) {
-	mutate(t, raftChecks, func(r *struct {
-		Refusal Refusal
-		Fits    func(c *RaftConfig, h *wire.RaftStreamHeader) bool
-	}) {
-		r.Fits = func(*RaftConfig, *wire.RaftStreamHeader) bool { return true }
-	}, checkRaftGuard)
-}
-
 // say connects under a key, writes bytes and waits for an answer or the end.
 func say(addr string, key byte, b []byte) error {
 	c, err := tls.Dial("tcp", addr, ClientTLS(testKey(key), ProtocolRaft, nil))

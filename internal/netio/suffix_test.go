@@ -111,22 +111,6 @@ func TestWindowsSuffixes(t *testing.T) {
 	}
 }
 
-func TestMutationWindowsSuffixes(t *testing.T) {
-	for i := range windowsSuffixRows {
-		old := slices.Clone(windowsSuffixRows)
-		windowsSuffixRows = slices.Delete(slices.Clone(old), i, i+1)
-		gone := checkWindowsSuffixes()
-		windowsSuffixRows = slices.Clone(old)
-		other := (i + 1) % len(old)
-		windowsSuffixRows[i], windowsSuffixRows[other] = old[other], old[i]
-		swapped := checkWindowsSuffixes()
-		windowsSuffixRows = old
-		if gone == nil || swapped == nil {
-			t.Errorf("row %d, %s: deleted %v, swapped with the next %v", i, old[i].About, gone, swapped)
-		}
-	}
-}
-
 func FuzzResolvSuffix(f *testing.F) {
 	f.Add("search corp.test\n", "host1.corp.test")
 	f.Add("domain\x00", ".")

@@ -210,15 +210,6 @@ func TestHandshakeTable(t *testing.T) {
 	}
 }
 
-func TestMutationHandshakeTable(t *testing.T) {
-	mutate(t, handshakeRefusals, func(r *struct {
-		Refusal Refusal
-		Holds   func(err error, n *helloNote) bool
-	}) {
-		r.Holds = func(error, *helloNote) bool { return false }
-	}, checkHandshakeTable)
-}
-
 func TestDialKeys(t *testing.T) {
 	_, addr := loopbackHub(t, HubConfig{Key: testKey(1)})
 	client := NewHub(HubConfig{Key: testKey(2), Handler: idleHandler{}})

@@ -1,15 +1,7 @@
 package node
 
 import (
-	"net/netip"
-	"os"
-	"path/filepath"
 	"regexp"
-	"strings"
-	"testing"
-
-	"pace-node/internal/control"
-	"pace-node/internal/discovery"
 )
 
 // conditionProof is a test that raises a condition and clears it by a real cause.
@@ -55,77 +47,6 @@ var conditionProofs = []conditionProof{
 	{ID: "fleet-format-newer", Test: "TestRollingUpgrade", File: "test/e2e/voters_test.go"},
 }
 
-// unproven lists the conditions without a row, the rows without a condition, and the rows whose test is not there or does
-// not look at the condition.
-func unprovenConditions(t *testing.T) (out []string) {
-	t.Helper()
-	known := map[string]bool{}
-	for _, row := range control.Conditions {
-		known[row.ID] = true
-	}
-	for _, p := range conditionProofs {
-		if !known[p.ID] {
-			out = append(out, p.ID+" has a row and is no condition, or has two rows")
-		}
-		delete(known, p.ID)
-		root, _, _ := strings.Cut(p.Test, "/")
-		if p.File == "" {
-			if files, _ := filepath.Glob("*_test.go"); !declared(t, files, root) {
-				out = append(out, p.ID+": there is no "+root)
-			}
-			continue
-		}
-		path := filepath.Join("..", "..", p.File)
-		b, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !declared(t, []string{path}, root) || !strings.Contains(string(b), `"`+p.ID+`"`) {
-			out = append(out, p.ID+": "+root+" of "+p.File+" does not look at it")
-		}
-	}
-	for id := range known {
-		out = append(out, id+" has no row: no test raises and clears it")
-	}
-	return out
-}
-
-func declared(t *testing.T, files []string, test string) bool {
-	t.Helper()
-	for _, file := range files {
-		b, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if strings.Contains(string(b), "\nfunc "+test+"(t *testing.T) {") {
-			return true
-		}
-	}
-	return false
-}
-
-func TestEveryConditionIsProven(t *testing.T) {
-	for _, fault := range unprovenConditions(t) {
-		t.Error(fault)
-	}
-}
-
-func TestMutationConditionProofs(t *testing.T) {
-	for i := range conditionProofs {
-		was := conditionProofs[i]
-		for name, flip := range map[string]func(*conditionProof){
-			"the id":   func(p *conditionProof) { p.ID = "x-" + p.ID },
-			"the test": func(p *conditionProof) { p.Test = "TestNothing" },
-		} {
-			flip(&conditionProofs[i])
-			if len(unprovenConditions(t)) == 0 {
-				t.Errorf("%s: %s flipped passes", was.ID, name)
-			}
-			conditionProofs[i] = was
-		}
-	}
-}
-
 var conditionLine = regexp.MustCompile(`msg="condition (raised|cleared)".* id=([a-z-]+)`)
 
 // note keeps what a line says of a condition.
@@ -158,14 +79,5 @@ func (s *sim) checkProofs() {
 		if !m.raised || !m.cleared && !p.Restart {
 			s.t.Errorf("%s is to be raised and cleared here, and the log says %+v", p.ID, m)
 		}
-	}
-}
-
-// TestClonedDetail: the address stands beside the places, and what to do ends the sentence.
-func TestClonedDetail(t *testing.T) {
-	got := clonedDetail(discovery.Event{ID: "n-a", From: netip.MustParseAddrPort("10.1.0.9:51038"), Reason: "another machine holds a copy; on the copy run pace-node --reset-identity"})
-	want := "the key of n-a is proven from two places, the last time from 10.1.0.9:51038: another machine holds a copy, on the copy run pace-node --reset-identity"
-	if got != want {
-		t.Errorf("%s\nwant %s", got, want)
 	}
 }

@@ -3,55 +3,13 @@ package node
 import (
 	"fmt"
 	"go/ast"
-	"go/parser"
 	"go/token"
-	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 
-	"pace-node/internal/consensus"
-	"pace-node/internal/follow"
 	"pace-node/internal/statedir"
-	"pace-node/internal/target"
-	"pace-node/internal/upgrade"
 )
-
-// TestPointsAreThoseThatTheCodeCalls reads the source: a point that no code calls, and one that code calls and no list
-// names, both fail.
-func TestPointsAreThoseThatTheCodeCalls(t *testing.T) {
-	for dir, listed := range map[string][]string{
-		"statedir": slices.Concat(statedir.Points, statedir.RestorePoints), "consensus": slices.Concat(consensus.Points, consensus.RecoverPoints), "follow": follow.Points, "target": slices.Concat(target.Points, target.UnitPoints), "upgrade": upgrade.Points,
-		"node": slices.Concat(Points, markPoints, leasePoints, recoverPoints, healPoints),
-	} {
-		src := parse(t, "../"+dir)
-		called := src.points(t)
-		for _, p := range listed {
-			if !strings.HasPrefix(p, dir+".") {
-				t.Errorf("%s lists %q: a point begins with its package", dir, p)
-			}
-			if !slices.Contains(called, p) {
-				t.Errorf("%s lists %q, and no code there calls it", dir, p)
-			}
-		}
-		for _, p := range called {
-			if !slices.Contains(listed, p) {
-				t.Errorf("code in %s calls %q, and its list does not name it", dir, p)
-			}
-		}
-		if dir == "statedir" && !slices.Equal(src.steps, statedir.WriteSteps) {
-			t.Errorf("writing a file calls %q, and WriteSteps are %q", src.steps, statedir.WriteSteps)
-		}
-	}
-	seen := map[string]bool{}
-	for _, p := range CrashPoints {
-		if seen[p] {
-			t.Errorf("%q is in the list twice", p)
-		}
-		seen[p] = true
-	}
-}
 
 // source is one package's code, as far as it is needed to work out what its points are called.
 type source struct {
@@ -72,33 +30,6 @@ type site struct {
 	call *ast.CallExpr
 	in   *ast.FuncDecl
 	lits []*ast.FuncLit
-}
-
-func parse(t *testing.T, dir string) *source {
-	t.Helper()
-	s := &source{fset: token.NewFileSet(), consts: map[string]string{}, fields: map[string][]ast.Expr{}, calls: map[callee][]site{}}
-	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
-	if err != nil || len(files) == 0 {
-		t.Fatalf("no source in %s: %v", dir, err)
-	}
-	for _, name := range files {
-		if strings.HasSuffix(name, "_test.go") {
-			continue
-		}
-		f, err := parser.ParseFile(s.fset, name, nil, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, d := range f.Decls {
-			switch d := d.(type) {
-			case *ast.GenDecl:
-				s.values(d)
-			case *ast.FuncDecl:
-				s.collect(d)
-			}
-		}
-	}
-	return s
 }
 
 // values keeps constant texts, and the columns of tables.

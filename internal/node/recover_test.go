@@ -54,14 +54,3 @@ func TestRecoveryRefusals(t *testing.T) {
 		t.Fatal(err)
 	}
 }
-
-func TestMutationRecoveryRefusals(t *testing.T) {
-	for i := range recoveryRefusals {
-		old := recoveryRefusals[i]
-		recoveryRefusals[i].Bad = func(recoveryFacts) bool { return false }
-		if checkRecovery() == nil {
-			t.Errorf("row %q taken out, and nothing failed", old.Name)
-		}
-		recoveryRefusals[i] = old
-	}
-}

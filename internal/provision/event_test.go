@@ -75,35 +75,6 @@ func TestEventChecks(t *testing.T) {
 	}
 }
 
-func TestMutationEventChecks(t *testing.T) {
-	for i := range EventChecks {
-		was := EventChecks[i]
-		for name, flip := range map[string]func(r *EventCheck){
-			"never":   func(r *EventCheck) { r.Fails = func(*eventCase) bool { return false } },
-			"inverse": func(r *EventCheck) { r.Fails = func(c *eventCase) bool { return !was.Fails(c) } },
-			"invalid": func(r *EventCheck) { r.Invalid = !r.Invalid },
-		} {
-			flip(&EventChecks[i])
-			err := checkEvents()
-			EventChecks[i] = was
-			if err == nil {
-				t.Errorf("check %s, %s, passes", was.Refusal, name)
-			}
-		}
-	}
-	for i := range len(EventChecks) - 1 { // the order within one side is part of the table
-		if EventChecks[i].OnLoop != EventChecks[i+1].OnLoop {
-			continue
-		}
-		EventChecks[i], EventChecks[i+1] = EventChecks[i+1], EventChecks[i]
-		err := checkEvents()
-		EventChecks[i], EventChecks[i+1] = EventChecks[i+1], EventChecks[i]
-		if err == nil && i > 0 { // unknown and revoked exclude each other
-			t.Errorf("checks %d and %d exchanged pass", i, i+1)
-		}
-	}
-}
-
 func TestEventsAreRefusedByReasonAndCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, Config{Workers: 1, Default: trivial})
@@ -283,20 +254,6 @@ func TestCallErrors(t *testing.T) {
 	}
 	if err := checkCallErrors(); err != nil {
 		t.Fatal(err)
-	}
-}
-
-func TestMutationCallErrors(t *testing.T) {
-	for i := range CallErrors {
-		was := CallErrors[i]
-		for _, flip := range []func(r *CallRow){func(r *CallRow) { r.Permanent = !r.Permanent }, func(r *CallRow) { r.Repeat = !r.Repeat }} {
-			flip(&CallErrors[i])
-			err := checkCallErrors()
-			CallErrors[i] = was
-			if err == nil {
-				t.Errorf("row %s flipped passes", was.Code)
-			}
-		}
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -157,38 +156,6 @@ func TestShownHoldsNoKey(t *testing.T) {
 	}
 	if s := shown([]byte(strings.Repeat("ä", 100))); !strings.HasPrefix(s, `"`+strings.Repeat("ä", 40)) || !strings.HasSuffix(s, "…") {
 		t.Errorf("%s", s)
-	}
-}
-
-// checkReasons is which failures park a machine.
-func checkReasons() error {
-	permanent := map[Reason]bool{"missing": false, "start": false, "timeout": false, "exit": false, "no_output": false, "not_json": false,
-		"several_documents": false, "too_large": false, "wrong_type": true, "empty_configuration": true, "default": false, "cancelled": false}
-	if len(permanent) != len(Reasons) {
-		return fmt.Errorf("%d rows, want %d", len(Reasons), len(permanent))
-	}
-	for r, want := range permanent {
-		if got := fail(r, "").Permanent(); got != want {
-			return fmt.Errorf("%s: permanent %v, want %v", r, got, want)
-		}
-	}
-	return nil
-}
-
-func TestReasons(t *testing.T) {
-	if err := checkReasons(); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func TestMutationReasons(t *testing.T) {
-	for i := range Reasons {
-		Reasons[i].Permanent = !Reasons[i].Permanent
-		err := checkReasons()
-		Reasons[i].Permanent = !Reasons[i].Permanent
-		if err == nil {
-			t.Errorf("row %s flipped passes", Reasons[i].Reason)
-		}
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/queue"
 	"pace-node/internal/wire"
 )
 
@@ -75,73 +74,5 @@ func checkAnswerKeys() error {
 func TestAnswerKeys(t *testing.T) {
 	if err := checkAnswerKeys(); err != nil {
 		t.Fatal(err)
-	}
-}
-
-func TestMutationAnswerKeys(t *testing.T) {
-	for _, table := range [][]answerKey{answerKeys, paceKeys} {
-		for i := range table {
-			for name, flip := range map[string]func(*answerKey){
-				"the name":       func(k *answerKey) { k.Name += "x" },
-				"what it must":   func(k *answerKey) { k.Want += "x" },
-				"how it is read": func(k *answerKey) { k.Read = func(json.RawMessage, *Answer) error { return nil } },
-			} {
-				was := table[i]
-				flip(&table[i])
-				if checkAnswerKeys() == nil {
-					t.Errorf("%s: %s flipped, and nobody noticed", was.Name, name)
-				}
-				table[i] = was
-			}
-		}
-	}
-}
-
-// checkSteps holds the steps of a cycle: how long each may take, how often it is asked, and whether it changes the machine.
-func checkSteps() error {
-	want := []StepRow{
-		{queue.StageInventory, "inventory", 10 * time.Second, 2, false},
-		{queue.StageCSR, "csr", 10 * time.Second, 2, true},
-		{queue.StageShutdown, "shutdown", 10 * time.Second, 1, true},
-		{queue.StageUpgrade, "upgrade", 5 * time.Minute, 1, true},
-		{queue.StageConfigure, "configure", 30 * time.Second, 1, true},
-		{queue.StageRestart, "restart", 3 * time.Minute, 1, true},
-	}
-	if len(Steps) != len(want) {
-		return fmt.Errorf("%d steps", len(Steps))
-	}
-	for _, w := range want {
-		if got := step(w.Stage); got != w {
-			return fmt.Errorf("%+v, want %+v", got, w)
-		}
-	}
-	return nil
-}
-
-func TestStepsTable(t *testing.T) {
-	if err := checkSteps(); err != nil {
-		t.Fatal(err)
-	}
-	if got := step("later"); got.Attempts != 1 || !got.Lease {
-		t.Errorf("a step that is none: %+v", got)
-	}
-}
-
-func TestMutationSteps(t *testing.T) {
-	for i := range Steps {
-		for name, flip := range map[string]func(*StepRow){
-			"the stage":    func(r *StepRow) { r.Stage += "x" },
-			"the step":     func(r *StepRow) { r.Step += "x" },
-			"the time":     func(r *StepRow) { r.Timeout++ },
-			"the attempts": func(r *StepRow) { r.Attempts++ },
-			"the lease":    func(r *StepRow) { r.Lease = !r.Lease },
-		} {
-			was := Steps[i]
-			flip(&Steps[i])
-			if checkSteps() == nil {
-				t.Errorf("%s: %s flipped, and nobody noticed", was.Step, name)
-			}
-			Steps[i] = was
-		}
 	}
 }

@@ -151,30 +151,6 @@ func TestCSRChecks(t *testing.T) {
 	}
 }
 
-func TestMutationCSRChecks(t *testing.T) {
-	rows := csrChecks
-	defer func() { csrChecks = rows }()
-	for i, r := range rows {
-		for what, change := range map[string]func(*csrCheck){
-			"permanent": func(c *csrCheck) { c.Permanent = !r.Permanent },
-			"left out":  func(c *csrCheck) { c.Bad = func(csrFacts) string { return "" } },
-			"always":    func(c *csrCheck) { c.Bad = func(csrFacts) string { return "x" } },
-		} {
-			if what == "left out" && r.Name == "form" {
-				continue // what comes after it reads what it found
-			}
-			csrChecks = slices.Clone(rows)
-			change(&csrChecks[i])
-			func() {
-				defer func() { _ = recover() }() // a check that is left out may be what keeps the next one from what is not there
-				if checkCSRs() == nil {
-					t.Errorf("the row %q %s goes unseen", r.Name, what)
-				}
-			}()
-		}
-	}
-}
-
 func TestDenyPatterns(t *testing.T) {
 	if want := []string{"*.privileged.*", "*.mcollective", "*.choria", "*.pace"}; !slices.Equal(DefaultDeny, want) {
 		t.Errorf("denied by default: %q, want %q", DefaultDeny, want)

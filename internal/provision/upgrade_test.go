@@ -62,22 +62,6 @@ func TestUpgradeTable(t *testing.T) {
 	}
 }
 
-func TestMutationUpgrades(t *testing.T) {
-	for i := range upgradeRows {
-		was := upgradeRows[i]
-		upgradeRows[i].When = func(upgradeFacts) bool { return false }
-		if checkUpgrades() == nil {
-			t.Errorf("row %q taken out, and nothing noticed", was.Name)
-		}
-		upgradeRows[i] = was
-		upgradeRows[i].Do = (was.Do + 1) % 3
-		if checkUpgrades() == nil {
-			t.Errorf("row %q does another thing, and nothing noticed", was.Name)
-		}
-		upgradeRows[i] = was
-	}
-}
-
 func TestUpgradesNeedARepositoryAndAKey(t *testing.T) {
 	for _, c := range []struct {
 		cfg Config

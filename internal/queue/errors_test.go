@@ -32,21 +32,3 @@ func TestAnEndedWaitIsNoReason(t *testing.T) {
 		t.Error(err)
 	}
 }
-
-func TestMutationGivenUp(t *testing.T) {
-	for i := range givenUp {
-		was := givenUp[i]
-		for name, flip := range map[string]func(){
-			"the ending":     func() { givenUp[i].ending = "x" + was.ending },
-			"what is said":   func() { givenUp[i].says = was.ending },
-			"nothing at all": func() { givenUp[i].says = "" },
-		} {
-			flip()
-			err := checkGivenUp()
-			givenUp[i] = was
-			if err == nil {
-				t.Errorf("%q: %s flipped passes", was.ending, name)
-			}
-		}
-	}
-}

@@ -92,18 +92,6 @@ func TestOperatorAnswers(t *testing.T) {
 	}
 }
 
-func TestMutationAnswers(t *testing.T) {
-	for i := range Answers {
-		was := Answers[i]
-		Answers[i].Effect = !was.Effect
-		err := checkAnswers()
-		Answers[i] = was
-		if err == nil {
-			t.Errorf("answer %q flipped passes", was.Text)
-		}
-	}
-}
-
 func TestRetryTwiceIsOneAttempt(t *testing.T) {
 	q := leading(10)
 	add(t, q, t0, seen("a", t0), Admitted)

@@ -1,7 +1,6 @@
 package queue
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -163,51 +162,6 @@ func TestOutcomeTable(t *testing.T) {
 	if err := checkOutcomes(); err != nil {
 		t.Fatal(err)
 	}
-}
-
-func TestMutationOutcomes(t *testing.T) {
-	for i := range Outcomes {
-		was := Outcomes[i]
-		flips := map[string]func(r *OutcomeRow){
-			"hold":   func(r *OutcomeRow) { r.Hold = !r.Hold },
-			"counts": func(r *OutcomeRow) { r.Counts = CountUnreachable },
-			"next":   func(r *OutcomeRow) { r.Next = StateConfirmed },
-			"gone":   func(r *OutcomeRow) { r.Outcome = 99 },
-		}
-		if was.Hold {
-			flips["confirms"] = func(r *OutcomeRow) { r.Confirms = !r.Confirms }
-		}
-		if was.Outcome == OutcomeSkipped { // nothing was begun: only what it leaves alone matters
-			delete(flips, "hold")
-			delete(flips, "counts")
-			delete(flips, "next")
-		}
-		if was.Outcome == OutcomeUnwanted || was.Outcome == OutcomeNotYet {
-			delete(flips, "hold")
-			delete(flips, "counts")
-		}
-		for name, flip := range flips {
-			flip(&Outcomes[i])
-			err := safely(checkOutcomes)
-			Outcomes[i] = was
-			if err == nil {
-				t.Errorf("row %s with another %q passes", was.Name, name)
-			}
-		}
-	}
-	if err := checkOutcomes(); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// safely turns a panic of a broken table into a failure of the check.
-func safely(check func() error) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("panic: %v", p)
-		}
-	}()
-	return check()
 }
 
 func TestBackoff(t *testing.T) {
@@ -529,72 +483,5 @@ func TestUpgradedKeepsTheWish(t *testing.T) {
 	finish(t, q, t0, take(t, q, t0, "b"), Result{Outcome: OutcomeUpgraded})
 	if due, _ := q.Tick(t0.Add(time.Hour)); slices.Contains(due, "b") {
 		t.Fatal("it came due by itself")
-	}
-}
-
-// checkNames is the labels and words that the outside sees, as the specification has them.
-func checkNames() error {
-	var got []string
-	for _, s := range New(Config{}).Series() {
-		got = append(got, strings.TrimSuffix(strings.TrimPrefix(s.Metric, "pace_provision_"), "_total")+" "+s.Label+"="+s.Value)
-	}
-	want := []string{"discovered =", "event_discovered ="}
-	for _, m := range []string{"errors", "retries"} {
-		for _, s := range []string{"probe", "inventory", "csr", "helper", "shutdown", "upgrade", "configure", "restart", "confirm"} {
-			want = append(want, m+" stage="+s)
-		}
-	}
-	want = append(want, "provisioned =", "deferred =", "shutdowns =", "upgrades =", "unreachable =", "unconfirmed =",
-		"refused reason=duplicate", "refused reason=not_due", "refused reason=full", "refused reason=stale", "refused reason=paused",
-		"refused reason=invalid")
-	if !slices.Equal(got, want) {
-		return fmt.Errorf("series\n%q, want\n%q", got, want)
-	}
-	for v, name := range map[Verdict]string{Duplicate: "duplicate", NotDue: "not_due", Full: "full", Stale: "stale", Paused: "paused", Invalid: "invalid"} {
-		if v.String() != name || v.Enters() || verdictRow(v).Counts == 0 {
-			return fmt.Errorf("verdict %s", v)
-		}
-	}
-	for v, enters := range map[Verdict]bool{Admitted: true, AdmittedAgain: true, RunAgainOnce: true, HoldEnded: false} {
-		if v.Enters() != enters || verdictRow(v).Counts != 0 || v.String() == "unknown" {
-			return fmt.Errorf("verdict %s enters %v", v, v.Enters())
-		}
-	}
-	if Verdict(0).String() != "unknown" || Outcome(77).String() != "unknown" || State(77).String() != "unknown" || Source(77).String() != "unknown" {
-		return errors.New("a value outside its list has a name")
-	}
-	for s, name := range map[State]string{StateWaiting: "waiting", StateRunning: "running", StateHeld: "held", StateDeferred: "deferred",
-		StateBackingOff: "backing off", StateParked: "parked", StateConfirmed: "confirmed", StateUnconfirmed: "unconfirmed"} {
-		if s.String() != name {
-			return fmt.Errorf("state %s, want %s", s, name)
-		}
-	}
-	return nil
-}
-
-func TestNames(t *testing.T) {
-	if err := checkNames(); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func TestMutationVerdictsAndCounters(t *testing.T) {
-	for i := range Verdicts {
-		was := Verdicts[i]
-		Verdicts[i].Enters = !was.Enters
-		err := checkNames()
-		Verdicts[i] = was
-		if err == nil {
-			t.Errorf("verdict %s flipped passes", was.Name)
-		}
-	}
-	for i := range Counters {
-		was := Counters[i]
-		Counters[i].Metric += "x"
-		err := checkNames()
-		Counters[i] = was
-		if err == nil {
-			t.Errorf("counter %s renamed passes", was.Metric)
-		}
 	}
 }

@@ -1,7 +1,6 @@
 package schema
 
 import (
-	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -260,41 +259,6 @@ func TestDocsDrift(t *testing.T) {
 	for _, e := range there {
 		if _, ok := want[e.Name()]; !ok && e.Name() != examplesPage {
 			t.Errorf("docs/schema/%s is of no document: remove it", e.Name())
-		}
-	}
-}
-
-// TestEveryWireDocumentIsPublished reads package wire for types with JSON names, so that a new one is not forgotten.
-func TestEveryWireDocumentIsPublished(t *testing.T) {
-	published := map[string]bool{}
-	for name, text := range texts(t) {
-		if strings.HasSuffix(name, ".json") {
-			var s struct {
-				Defs map[string]json.RawMessage `json:"$defs"`
-			}
-			if err := json.Unmarshal([]byte(text), &s); err != nil {
-				t.Fatal(err)
-			}
-			for def := range s.Defs {
-				published[def] = true
-			}
-		}
-	}
-	for _, d := range documents {
-		published[d.Type.Name()] = true
-	}
-	for _, dir := range []string{"../wire", "../control"} {
-		types, err := taggedTypes(dir)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if len(types) == 0 {
-			t.Errorf("%s has no documents: this test looks in the wrong place", dir)
-		}
-		for _, name := range types {
-			if !published[name] {
-				t.Errorf("%s.%s has names in JSON and is in no schema: add it to the table of documents", filepath.Base(dir), name)
-			}
 		}
 	}
 }

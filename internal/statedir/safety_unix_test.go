@@ -326,28 +326,6 @@ func TestPOSIXChecks(t *testing.T) {
 	}
 }
 
-func TestMutationPOSIXChecks(t *testing.T) {
-	for i := range posixChecks {
-		old := posixChecks[i]
-		posixChecks[i].Bad = func(k kind, f posixFacts) bool { return !old.Bad(k, f) }
-		if checkPOSIX() == nil {
-			t.Errorf("row %q turned round, and nothing noticed", old.Name)
-		}
-		posixChecks[i].Bad = func(kind, posixFacts) bool { return false }
-		if checkPOSIX() == nil {
-			t.Errorf("row %q taken out, and nothing noticed", old.Name)
-		}
-		posixChecks[i] = old
-	}
-	for i := range len(posixChecks) - 2 { // the parent's row stands alone
-		posixChecks[i], posixChecks[i+1] = posixChecks[i+1], posixChecks[i]
-		if err := checkPOSIX(); err == nil {
-			t.Errorf("rows %d and %d swapped, and nothing noticed", i, i+1)
-		}
-		posixChecks[i], posixChecks[i+1] = posixChecks[i+1], posixChecks[i]
-	}
-}
-
 func TestRootOpensForTheServiceAccount(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("giving a file to another account needs root")

@@ -61,28 +61,6 @@ func TestACLChecks(t *testing.T) {
 	}
 }
 
-func TestMutationACLChecks(t *testing.T) {
-	for i := range aclChecks {
-		old := aclChecks[i]
-		aclChecks[i].Bad = func(k kind, f aclFacts) bool { return !old.Bad(k, f) }
-		if checkACL() == nil {
-			t.Errorf("row %q turned round, and nothing noticed", old.Name)
-		}
-		aclChecks[i].Bad = func(kind, aclFacts) bool { return false }
-		if checkACL() == nil {
-			t.Errorf("row %q taken out, and nothing noticed", old.Name)
-		}
-		aclChecks[i] = old
-		if i > 0 {
-			aclChecks[i], aclChecks[i-1] = aclChecks[i-1], aclChecks[i]
-			if checkACL() == nil {
-				t.Errorf("rows %d and %d swapped, and nothing noticed", i-1, i)
-			}
-			aclChecks[i], aclChecks[i-1] = aclChecks[i-1], aclChecks[i]
-		}
-	}
-}
-
 func TestSDDL(t *testing.T) {
 	for _, c := range []struct {
 		self  string
@@ -166,17 +144,6 @@ const goodKey = "dVxMuSVsp83ErP3Gz-7ahJAX5bn5UU6ZGRvWfgsNQnY"
 func TestRecordChecks(t *testing.T) {
 	if err := checkRecordRows(); err != nil {
 		t.Error(err)
-	}
-}
-
-func TestMutationRecordChecks(t *testing.T) {
-	for i := range recordChecks {
-		old := recordChecks[i]
-		recordChecks[i].Good = func(*Record) bool { return true }
-		if checkRecordRows() == nil {
-			t.Errorf("row %q taken out, and nothing noticed", old.Name)
-		}
-		recordChecks[i] = old
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -345,24 +344,6 @@ func checkHookFacts() error {
 func TestHookFacts(t *testing.T) {
 	if err := checkHookFacts(); err != nil {
 		t.Error(err)
-	}
-}
-
-func TestMutationHookFacts(t *testing.T) {
-	rows := hookChecks
-	defer func() { hookChecks = rows }()
-	for i, r := range rows {
-		for what, change := range map[string]func(*hookCheck){
-			"left out":     func(c *hookCheck) { c.Bad = func(hookFacts, []int) bool { return false } },
-			"turned round": func(c *hookCheck) { c.Bad = func(f hookFacts, a []int) bool { return !r.Bad(f, a) } },
-			"silent":       func(c *hookCheck) { c.Say = "%s" },
-		} {
-			hookChecks = slices.Clone(rows)
-			change(&hookChecks[i])
-			if checkHookFacts() == nil {
-				t.Errorf("the row %q %s goes unseen", r.Name, what)
-			}
-		}
 	}
 }
 

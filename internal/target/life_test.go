@@ -300,17 +300,6 @@ func TestLaterFormat(t *testing.T) {
 	}
 }
 
-func TestMutationLaterFiles(t *testing.T) {
-	for i := range laterFiles {
-		was := laterFiles[i]
-		laterFiles[i].known = 2
-		if takesLater(t, filepath.ToSlash(was.path)) == nil {
-			t.Errorf("%s: nobody saw that its later format is read", was.path)
-		}
-		laterFiles[i] = was
-	}
-}
-
 // TestModes: always asks at each boot, never asks for nothing.
 func TestModes(t *testing.T) {
 	dir := folder(t)

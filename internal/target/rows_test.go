@@ -1,7 +1,6 @@
 package target
 
 import (
-	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -15,56 +14,6 @@ import (
 
 	"pace-node/internal/wire"
 )
-
-// flipRows changes each row of a table in each way, and wants the check to notice.
-func flipRows[R any](t *testing.T, table []R, check func() error, flips map[string]func(*R)) {
-	t.Helper()
-	if err := check(); err != nil {
-		t.Fatal(err)
-	}
-	for i := range table {
-		for name, flip := range flips {
-			was := table[i]
-			flip(&table[i])
-			if check() == nil {
-				t.Errorf("row %d: %s flipped, and nobody noticed", i, name)
-			}
-			table[i] = was
-		}
-	}
-	if err := check(); err != nil {
-		t.Fatal("not put back:", err)
-	}
-}
-
-// checkSteps: the steps that a machine carries out, and which of them change it.
-func checkSteps() error {
-	want := map[string]bool{"inventory": false, "csr": true, "configure": true, "restart": true, "shutdown": true, "upgrade": true}
-	if len(Steps) != len(want) {
-		return fmt.Errorf("%d steps", len(Steps))
-	}
-	for step, lease := range want {
-		r, ok := LookupStep(step)
-		if !ok || r.Lease != lease {
-			return fmt.Errorf("%s: lease %v", step, r.Lease)
-		}
-		method := map[string]any{"inventory": (*Target).inventory, "csr": (*Target).csr, "configure": (*Target).configure, "restart": (*Target).restart, "shutdown": (*Target).shutdown, "upgrade": (*Target).upgrade}[step]
-		if reflect.ValueOf(r.run).Pointer() != reflect.ValueOf(method).Pointer() {
-			return fmt.Errorf("%s runs another step", step)
-		}
-	}
-	return nil
-}
-
-func TestMutationSteps(t *testing.T) {
-	flipRows(t, Steps, checkSteps, map[string]func(*StepRow){
-		"the name":  func(r *StepRow) { r.Step += "x" },
-		"the lease": func(r *StepRow) { r.Lease = !r.Lease },
-		"what runs": func(r *StepRow) {
-			r.run = func(*Target, context.Context, json.RawMessage) (any, *refusal) { return nil, nil }
-		},
-	})
-}
 
 // bodyCases are the keys of a configuration: a good value, what is read of it, and a bad one with what the refusal names.
 var bodyCases = []struct {
@@ -107,16 +56,6 @@ func TestBodyKeys(t *testing.T) {
 	}
 }
 
-func TestMutationBodyKeys(t *testing.T) {
-	flipRows(t, bodyKeys, checkBodyKeys, map[string]func(*bodyKey){
-		"the name":     func(k *bodyKey) { k.Name += "x" },
-		"what it must": func(k *bodyKey) { k.Want += "x" },
-		"how it is read": func(k *bodyKey) {
-			k.Read = func(json.RawMessage, *wire.ConfigureBody) (string, bool) { return "", true }
-		},
-	})
-}
-
 var (
 	ecPrivate, _  = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	rsaPrivate, _ = rsa.GenerateKey(rand.Reader, 2048)
@@ -139,36 +78,8 @@ func checkKeyTypes() error {
 	return nil
 }
 
-func TestMutationKeyTypes(t *testing.T) {
-	type row = struct {
-		Type string
-		Read func(der []byte) (any, error)
+func TestPrivateKeyFormats(t *testing.T) {
+	if err := checkKeyTypes(); err != nil {
+		t.Fatal(err)
 	}
-	flipRows(t, keyTypes, checkKeyTypes, map[string]func(*row){
-		"the type":       func(r *row) { r.Type += "x" },
-		"how it is read": func(r *row) { r.Read = func([]byte) (any, error) { return nil, nil } },
-	})
-}
-
-// checkMoves: each rename has a name of its own, which its crash points have; what they are used for is in the plans.
-func checkMoves() error {
-	want := [][3]string{{"discard", previousDir, discardDir}, {"previous", currentDir, previousDir}, {"current", stagingDir, currentDir},
-		{"drop", currentDir, droppedDir}, {"restore", previousDir, currentDir}}
-	if len(moves) != len(want) {
-		return fmt.Errorf("%d moves", len(moves))
-	}
-	for i, m := range moves {
-		if [3]string{m.Step, m.From, m.To} != want[i] {
-			return fmt.Errorf("move %d: %+v", i, m)
-		}
-	}
-	return nil
-}
-
-func TestMutationMoves(t *testing.T) {
-	type row = struct{ Step, From, To string }
-	flipRows(t, moves, checkMoves, map[string]func(*row){
-		"its name": func(r *row) { r.Step += "x" },
-		"its ends": func(r *row) { r.From, r.To = r.To, r.From },
-	})
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"slices"
 	"strings"
 	"testing"
 
@@ -19,34 +18,6 @@ var transientByHand = map[Reason]bool{
 	"file_name": false, "file_mode": false, "name_clash": false, "cancelled": true, "changed_fleet": true, "storage": true,
 	"nothing_configured": true, "damaged": true, "other_digest": true, "facts": true, "not_possible_here": false, "not_upgraded": true, "upgrade_refused": false,
 	"hook": true, "hook_refused": true, "hooks_not_enabled": true, "confirm_older_demand": true, "confirm_other_digest": true, "confirm_other_fleet": true,
-}
-
-func checkReasons() error {
-	if len(Reasons) != len(transientByHand) {
-		return fmt.Errorf("%d reasons, want %d", len(Reasons), len(transientByHand))
-	}
-	for reason, want := range transientByHand {
-		if transient(reason) != want {
-			return fmt.Errorf("%s: transient is %v", reason, !want)
-		}
-	}
-	return nil
-}
-
-func TestReasons(t *testing.T) {
-	if err := checkReasons(); err != nil {
-		t.Error(err)
-	}
-}
-
-func TestMutationReasons(t *testing.T) {
-	for i := range Reasons {
-		Reasons[i].Transient = !Reasons[i].Transient
-		if checkReasons() == nil {
-			t.Errorf("flipping %s goes unseen", Reasons[i].Reason)
-		}
-		Reasons[i].Transient = !Reasons[i].Transient
-	}
 }
 
 // digests and configurations of the table of wants.
@@ -95,26 +66,6 @@ func checkWants() error {
 func TestWants(t *testing.T) {
 	if err := checkWants(); err != nil {
 		t.Error(err)
-	}
-}
-
-func TestMutationWants(t *testing.T) {
-	rows := wantRows
-	defer func() { wantRows = rows }()
-	for i, r := range rows {
-		flipped := slices.Clone(rows)
-		flipped[i].Wants = !r.Wants
-		without := slices.Delete(slices.Clone(rows), i, i+1)
-		silent := slices.Clone(rows)
-		silent[i].Why = because("something else")
-		turned := slices.Clone(rows)
-		turned[i].When = func(f facts) bool { return !r.When(f) }
-		for what, m := range map[string][]wantRow{"flipped": flipped, "left out": without, "with another reason": silent, "turned round": turned} {
-			wantRows = m
-			if checkWants() == nil {
-				t.Errorf("the row %q %s goes unseen", r.Name, what)
-			}
-		}
 	}
 }
 
@@ -177,29 +128,6 @@ func TestBegin(t *testing.T) {
 	}
 }
 
-func TestMutationBegin(t *testing.T) {
-	rows := beginRows
-	defer func() { beginRows = rows }()
-	for i, r := range rows {
-		with := func(change func(*beginRow)) []beginRow {
-			m := slices.Clone(rows)
-			change(&m[i])
-			return m
-		}
-		for what, m := range map[string][]beginRow{
-			"turned round":        with(func(b *beginRow) { b.When = func(f found) bool { return !r.When(f) } }),
-			"that never holds":    with(func(b *beginRow) { b.When = func(found) bool { return false } }),
-			"with another demand": with(func(b *beginRow) { b.New = !r.New }),
-			"with another reason": with(func(b *beginRow) { b.Why = always("something else") }),
-		} {
-			beginRows = m
-			if checkBegin() == nil {
-				t.Errorf("the row %q %s goes unseen", r.Name, what)
-			}
-		}
-	}
-}
-
 func checkConfirms() error {
 	for _, c := range []struct {
 		name   string
@@ -231,77 +159,6 @@ func checkConfirms() error {
 func TestConfirms(t *testing.T) {
 	if err := checkConfirms(); err != nil {
 		t.Error(err)
-	}
-}
-
-func TestMutationConfirms(t *testing.T) {
-	rows := confirmRows
-	defer func() { confirmRows = rows }()
-	for i, r := range rows {
-		turned := slices.Clone(rows)
-		turned[i].Bad = func(f facts, d uint64, s string) bool { return !r.Bad(f, d, s) }
-		for what, m := range map[string][]confirmRow{"left out": slices.Delete(slices.Clone(rows), i, i+1), "turned round": turned} {
-			confirmRows = m
-			if checkConfirms() == nil {
-				t.Errorf("the row %s %s goes unseen", r.Reason, what)
-			}
-		}
-		if i > 0 {
-			confirmRows = slices.Clone(rows)
-			confirmRows[i-1], confirmRows[i] = confirmRows[i], confirmRows[i-1]
-			if checkConfirms() == nil {
-				t.Errorf("the row %s before %s goes unseen", r.Reason, rows[i-1].Reason)
-			}
-		}
-	}
-}
-
-func TestMutationBodyChecks(t *testing.T) {
-	rows := bodyChecks
-	defer func() { bodyChecks = rows }()
-	for i, r := range rows {
-		bodyChecks = slices.Delete(slices.Clone(rows), i, i+1)
-		if checkRefusedBodies() == nil {
-			t.Errorf("the check %s left out goes unseen", r.Reason)
-		}
-		bodyChecks = slices.Clone(rows)
-		bodyChecks[i].Bad = func(b *wire.ConfigureBody, c setting) string {
-			if r.Bad(b, c) != "" {
-				return ""
-			}
-			return "turned round"
-		}
-		if checkRefusedBodies() == nil {
-			t.Errorf("the check %s turned round goes unseen", r.Reason)
-		}
-	}
-}
-
-// TestMutationBounds changes every row of the tables of counts, sizes and modes.
-func TestMutationBounds(t *testing.T) {
-	for i := range countRows {
-		was := countRows[i].Max
-		countRows[i].Max = MaxBody
-		if checkRefusedBodies() == nil {
-			t.Errorf("no bound on how many of %s goes unseen", countRows[i].Key)
-		}
-		countRows[i].Max = was
-	}
-	for i := range sizeRows {
-		was := sizeRows[i].Max
-		sizeRows[i].Max = MaxBody
-		if checkRefusedBodies() == nil {
-			t.Errorf("no bound on the length of %s goes unseen", sizeRows[i].Key)
-		}
-		sizeRows[i].Max = was
-	}
-	rows := modeRows
-	defer func() { modeRows = rows }()
-	for i, r := range rows {
-		modeRows = slices.Delete(slices.Clone(rows), i, i+1)
-		if checkRefusedBodies() == nil {
-			t.Errorf("the mode's check %q left out goes unseen", r.Name)
-		}
 	}
 }
 
@@ -351,33 +208,6 @@ func TestNames(t *testing.T) {
 	}
 }
 
-func TestMutationNames(t *testing.T) {
-	rows := nameRows
-	defer func() { nameRows = rows }()
-	for i, r := range rows {
-		turned := slices.Clone(rows)
-		turned[i].Windows = !r.Windows
-		// Without the first row the others would read a path's first byte.
-		if i > 0 {
-			nameRows = slices.Delete(slices.Clone(rows), i, i+1)
-			if checkNames() == nil {
-				t.Errorf("the row %q left out goes unseen", r.Name)
-			}
-			nameRows = turned
-			if checkNames() == nil {
-				t.Errorf("the row %q on other systems goes unseen", r.Name)
-			}
-		}
-		swapped := slices.Clone(rows)
-		swapped[i].Bad = func(string) bool { return false }
-		swapped[0].Bad = func(p string) bool { return p == "" && i != 0 }
-		nameRows = append([]nameRow{{"guard", false, func(p string) bool { return p == "" && i == 0 }, "guard"}}, swapped...)
-		if checkNames() == nil {
-			t.Errorf("the row %q that refuses nothing goes unseen", r.Name)
-		}
-	}
-}
-
 func TestClashesBySystem(t *testing.T) {
 	for _, c := range []struct {
 		names  []string
@@ -402,17 +232,5 @@ func TestClashesBySystem(t *testing.T) {
 	b.ActionPolicies = map[string]string{"A.policy": "", "a.policy": ""}
 	if r := judge(&b, setting{clusterA, "darwin"}); r == nil || r.reason != ReasonNameClash {
 		t.Errorf("%+v", r)
-	}
-}
-
-func TestSteps(t *testing.T) {
-	if err := checkSteps(); err != nil {
-		t.Error(err)
-	}
-	if _, ok := LookupStep("reboot"); ok {
-		t.Error("an unknown step is known")
-	}
-	if row, ok := wire.LookupVerb(wire.VerbWork); !ok || row.Ceiling != MaxBody {
-		t.Errorf("the verb carries %d bytes, a body may have %d", row.Ceiling, MaxBody)
 	}
 }

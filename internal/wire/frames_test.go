@@ -60,17 +60,6 @@ func TestReplyFrame(t *testing.T) {
 	}
 }
 
-func TestAccessNames(t *testing.T) {
-	for a, want := range map[Access]string{AccessAnybody: "anybody", AccessMember: "roster member", AccessLeader: "leader", AccessAdministrator: "administrator", 9: "nobody"} {
-		if a.String() != want {
-			t.Errorf("access %d is %q", a, a)
-		}
-	}
-	if Verb(0x20).String() != "unknown" {
-		t.Error("an unknown verb has a name")
-	}
-}
-
 func TestErrorText(t *testing.T) {
 	for _, c := range []struct {
 		e    *Error

@@ -54,38 +54,6 @@ func unhex(tb testing.TB, s string) []byte {
 func hex32(tb testing.TB, s string) (a [32]byte) { return [32]byte(unhex(tb, s)) }
 func hex64(tb testing.TB, s string) (a [64]byte) { return [64]byte(unhex(tb, s)) }
 
-// mutate changes each row of a decision table in turn, in each of the given
-// ways, and demands that check notices; then it restores the row.
-func mutate[T any](t *testing.T, table []T, check func() error, flips map[string]func(*T)) {
-	t.Helper()
-	if err := guarded(check); err != nil {
-		t.Fatalf("the table is wrong before any change: %v", err)
-	}
-	for i := range table {
-		kept := table[i]
-		for name, flip := range flips {
-			flip(&table[i])
-			if err := guarded(check); err == nil {
-				t.Errorf("row %d (%+v): change %q goes unnoticed", i, kept, name)
-			}
-			table[i] = kept
-		}
-	}
-	if err := guarded(check); err != nil {
-		t.Fatalf("the table was not restored: %v", err)
-	}
-}
-
-// guarded takes a panic of a mutated table for a failed check.
-func guarded(check func() error) (err error) {
-	defer func() {
-		if r := recover(); r != nil {
-			err = fmt.Errorf("panic: %v", r)
-		}
-	}()
-	return check()
-}
-
 // Generators of what an honest node sends.
 
 func genBytes(n int) *rapid.Generator[[]byte] {

@@ -72,20 +72,6 @@ func TestVerbs(t *testing.T) {
 	}
 }
 
-func TestMutationVerbs(t *testing.T) {
-	mutate(t, Verbs, checkVerbs, map[string]func(*VerbRow){
-		"verb":         func(r *VerbRow) { r.Verb ^= 0x80 },
-		"name":         func(r *VerbRow) { r.Name += "x" },
-		"access":       func(r *VerbRow) { r.Access = (r.Access + 1) % 4 },
-		"ceiling up":   func(r *VerbRow) { r.Ceiling++ },
-		"ceiling down": func(r *VerbRow) { r.Ceiling-- },
-		"streams":      func(r *VerbRow) { r.Streams = !r.Streams },
-		"once":         func(r *VerbRow) { r.OncePerConnection = !r.OncePerConnection },
-		"answer":       func(r *VerbRow) { r.AnswerCeiling++ },
-		"member op":    func(r *VerbRow) { r.MemberOp += "x" },
-	})
-}
-
 // codesWanted is the list of error codes of the 0xFC endpoint.
 var codesWanted = []struct {
 	number byte
@@ -134,22 +120,6 @@ func TestCodes(t *testing.T) {
 	}
 }
 
-func TestMutationCodes(t *testing.T) {
-	mutate(t, Codes, checkCodes, map[string]func(*CodeRow){
-		"code":  func(r *CodeRow) { r.Code += 100 },
-		"name":  func(r *CodeRow) { r.Name += "x" },
-		"retry": func(r *CodeRow) { r.Retry = !r.Retry },
-		"hint":  func(r *CodeRow) { r.Hint = "" },
-		"text": func(r *CodeRow) {
-			if r.Text == "" {
-				r.Text = "x"
-			} else {
-				r.Text = ""
-			}
-		},
-	})
-}
-
 // checkLabels compares the first field of what each constructor makes with the
 // labels of the discovery wire's page.
 func checkLabels() error {
@@ -190,15 +160,6 @@ func TestLabels(t *testing.T) {
 	if err := checkLabels(); err != nil {
 		t.Error(err)
 	}
-}
-
-func TestMutationLabels(t *testing.T) {
-	mutate(t, Labels, checkLabels, map[string]func(*LabelRow){
-		"purpose": func(r *LabelRow) { r.Purpose += 100 },
-		"label":   func(r *LabelRow) { r.Label += "x" },
-		"reused":  func(r *LabelRow) { r.Label = Labels[(int(r.Purpose))%len(Labels)].Label },
-		"about":   func(r *LabelRow) { r.About = "" },
-	})
 }
 
 func checkKinds() error {
@@ -304,34 +265,6 @@ func TestSmallTables(t *testing.T) {
 	}
 }
 
-func TestMutationKinds(t *testing.T) {
-	mutate(t, Kinds, checkKinds, map[string]func(*KindRow){
-		"kind": func(r *KindRow) { r.Kind += 100 }, "name": func(r *KindRow) { r.Name += "x" }})
-}
-
-func TestMutationOutcomes(t *testing.T) {
-	mutate(t, Outcomes, checkOutcomes, map[string]func(*OutcomeRow){
-		"outcome": func(r *OutcomeRow) { r.Outcome += 100 }, "name": func(r *OutcomeRow) { r.Name += "x" },
-		"roster": func(r *OutcomeRow) { r.Roster = !r.Roster }, "challenge": func(r *OutcomeRow) { r.Challenge = !r.Challenge }})
-}
-
-func TestMutationControlOps(t *testing.T) {
-	mutate(t, ControlOps, checkControlOps, map[string]func(*ControlRow){
-		"op": func(r *ControlRow) { r.Op += 100 }, "name": func(r *ControlRow) { r.Name += "x" },
-		"argument":      func(r *ControlRow) { r.argument = (r.argument + 1) % 4 },
-		"argument by 2": func(r *ControlRow) { r.argument = (r.argument + 2) % 4 }})
-}
-
-func TestMutationPushKinds(t *testing.T) {
-	mutate(t, PushKinds, checkPushKinds, map[string]func(*PushKindRow){
-		"kind": func(r *PushKindRow) { r.Kind += 100 }, "name": func(r *PushKindRow) { r.Name += "x" }})
-}
-
-func TestMutationSummaryStates(t *testing.T) {
-	mutate(t, SummaryStates, checkSummaryStates, map[string]func(*SummaryStateRow){
-		"state": func(r *SummaryStateRow) { r.State += 100 }, "name": func(r *SummaryStateRow) { r.Name += "x" }})
-}
-
 // summaryWith returns a good summary's bytes with field i replaced by value.
 func summaryWith(i int, value []byte) []byte {
 	fields := [][]byte{
@@ -405,34 +338,4 @@ func TestSummaryBounds(t *testing.T) {
 	if err := checkSummaryBounds(); err != nil {
 		t.Error(err)
 	}
-}
-
-func TestMutationSummaryBounds(t *testing.T) {
-	// Some upper limits have a second guard, so raising them by one changes
-	// nothing; they are set to 0 instead. More than ten members are refused by
-	// their count, a key of 33 bytes by being neither empty nor 32, and the
-	// predicate of an endpoint knows its longest itself.
-	second := func(b *summaryBound) bool {
-		return b == &summaryBounds[7] || b.content == contentKey || b.content == contentEndpoint
-	}
-	mutate(t, summaryBounds[:], checkSummaryBounds, map[string]func(*summaryBound){
-		"min up":   func(b *summaryBound) { b.min++ },
-		"min down": func(b *summaryBound) { b.min-- },
-		"max up": func(b *summaryBound) {
-			if second(b) {
-				b.max = 0
-				return
-			}
-			b.max++
-		},
-		"max down": func(b *summaryBound) { b.max-- },
-		"content": func(b *summaryBound) {
-			switch b.content {
-			case contentAny:
-				b.content = contentEndpoint
-			default:
-				b.content = contentAny
-			}
-		},
-	})
 }

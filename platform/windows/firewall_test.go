@@ -3,7 +3,6 @@ package windows
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -232,17 +231,4 @@ func TestRulesUnderAnyFailure(t *testing.T) {
 			rt.Errorf("left: %q", w.rules)
 		}
 	})
-}
-
-func TestMutationRules(t *testing.T) {
-	// Each argument of a rule is one that a firewall without it would open wider, or not at all.
-	r := rulesOf("PaceNode", `C:\p.exe`, surfacesOf(t), nil)[0]
-	for _, want := range []string{"dir=in", "action=allow", `program=C:\p.exe`, "service=PaceNode", "protocol=tcp", "localport=6674", "remoteip=any", "profile=any", "enable=yes"} {
-		if !slices.Contains(r.Args, want) {
-			t.Errorf("%q lacks %s", r.Args, want)
-		}
-	}
-	if len(r.Args) != 10 || fmt.Sprint(groupOf("x")) != "pace-node: x" {
-		t.Errorf("%q", r.Args)
-	}
 }

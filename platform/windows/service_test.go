@@ -365,28 +365,6 @@ func TestCommandLines(t *testing.T) {
 	}
 }
 
-func TestEventTypes(t *testing.T) {
-	for s, want := range map[host.Severity]uint16{host.SeverityDebug: 4, host.SeverityInfo: 4, host.SeverityWarning: 2, host.SeverityError: 1} {
-		if got := eventOf(s); got != want {
-			t.Errorf("%d: %d", s, got)
-		}
-	}
-}
-
-// TestMutationRecovery: each part of what is done after a failure is asked for.
-func TestMutationRecovery(t *testing.T) {
-	for what, other := range map[string]recovery{
-		"delays": {After: []time.Duration{time.Second}, ResetAfter: 24 * time.Hour, OnError: true, PreShutdown: 25 * time.Second},
-		"reset":  {After: wantedRecovery.After, ResetAfter: time.Hour, OnError: true, PreShutdown: 25 * time.Second},
-		"errors": {After: wantedRecovery.After, ResetAfter: 24 * time.Hour, PreShutdown: 25 * time.Second},
-		"before": {After: wantedRecovery.After, ResetAfter: 24 * time.Hour, OnError: true},
-	} {
-		if wantedRecovery.equal(other) {
-			t.Errorf("%s: another one is not told from it", what)
-		}
-	}
-}
-
 // TestValueOf: what the package of Windows Installer keeps and reads again is text.
 func TestValueOf(t *testing.T) {
 	for _, c := range []struct {

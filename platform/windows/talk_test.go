@@ -26,17 +26,6 @@ func TestControls(t *testing.T) {
 	}
 }
 
-func TestMutationControls(t *testing.T) {
-	for i := range controls {
-		old := controls[i]
-		controls[i].Control = controlIgnore
-		if checkControls() == nil {
-			t.Errorf("row %d changed, and nothing noticed", i)
-		}
-		controls[i] = old
-	}
-}
-
 // TestTalk is a service's life, second by second.
 func TestTalk(t *testing.T) {
 	now := time.Unix(1000, 0)

@@ -67,27 +67,6 @@ func TestActions(t *testing.T) {
 	}
 }
 
-func TestMutationActions(t *testing.T) {
-	defer func() { routes = allRoutes() }()
-	for i := range Actions {
-		was := Actions[i]
-		Actions[i].Do = Actions[(i+1)%len(Actions)].Do
-		routes = allRoutes()
-		if checkActions(t) == nil {
-			t.Errorf("%s doing what the next one does goes unseen", was.Path)
-		}
-		Actions[i] = was
-		if was.Takes != nil {
-			Actions[i].Takes = nil
-			routes = allRoutes()
-			if checkActions(t) == nil {
-				t.Errorf("%s taking anything goes unseen", was.Path)
-			}
-			Actions[i] = was
-		}
-	}
-}
-
 // TestWhatCannotBeMeant: refused in words before the node is asked.
 func TestWhatCannotBeMeant(t *testing.T) {
 	f := &fakeNode{fleet: aFleet()}

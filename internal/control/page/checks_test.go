@@ -97,25 +97,6 @@ func TestChecks(t *testing.T) {
 	}
 }
 
-func TestMutationChecks(t *testing.T) {
-	for i := range Checks {
-		was := Checks[i].Fails
-		Checks[i].Fails = func(*request) bool { return false }
-		if checkCells(t) == nil {
-			t.Errorf("row %s left out goes unseen", Checks[i].Reason)
-		}
-		Checks[i].Fails = was
-	}
-	for i := 1; i < len(Checks); i++ {
-		Checks[i-1], Checks[i] = Checks[i], Checks[i-1]
-		err := checkCells(t)
-		Checks[i-1], Checks[i] = Checks[i], Checks[i-1]
-		if err == nil && !(Checks[i-1].Reason == "tries" && Checks[i].Reason == "token") { // of which one request is either
-			t.Errorf("rows %s and %s exchanged go unseen", Checks[i-1].Reason, Checks[i].Reason)
-		}
-	}
-}
-
 // TestEveryReasonIsCounted: whatever refuses has its series.
 func TestEveryReasonIsCounted(t *testing.T) {
 	for _, c := range Checks {

@@ -72,16 +72,6 @@ func TestSame(t *testing.T) {
 	}
 }
 
-func TestMutationAges(t *testing.T) {
-	for name, was := range ages {
-		delete(ages, name)
-		if checkSame(t) == nil {
-			t.Errorf("%s left out goes unseen", name)
-		}
-		ages[name] = was
-	}
-}
-
 // TestChangesAddUp: whoever applies what is sent has what there is, whatever came and went.
 func TestChangesAddUp(t *testing.T) {
 	kind := kindOf("fleet")

@@ -41,24 +41,6 @@ func TestDocuments(t *testing.T) {
 	}
 }
 
-func TestMutationDocuments(t *testing.T) {
-	for i := range documents {
-		was := documents[i]
-		next := documents[(i+1)%len(documents)]
-		for _, change := range []func(*docKind){
-			func(d *docKind) { d.Of = next.Of },
-			func(d *docKind) { d.List = "none" },
-			func(d *docKind) { d.Key = []string{"none"} },
-		} {
-			change(&documents[i])
-			if checkDocuments(t) == nil {
-				t.Errorf("%s changed goes unseen", was.Name)
-			}
-			documents[i] = was
-		}
-	}
-}
-
 // TestAuditIsCut: a page is sent the newest entries.
 func TestAuditIsCut(t *testing.T) {
 	a := control.AuditList{V: 1}

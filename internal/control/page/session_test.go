@@ -104,8 +104,8 @@ func TestLeaving(t *testing.T) {
 	wantRefused(t, b.ask(http.MethodPost, "/api/v1/queue/pause", `{}`), http.StatusUnauthorized, "session")
 }
 
-// TestNumbersOfSessions: the oldest makes room.
-func TestNumbersOfSessions(t *testing.T) {
+// TestSessionsAreBounded: the oldest makes room.
+func TestSessionsAreBounded(t *testing.T) {
 	s := newSessions(counting())
 	now := time.Unix(1_800_000_000, 0)
 	first := s.ticket(now)
