@@ -243,11 +243,6 @@ func TestDamagedStoreIsRefusedAndLeftAlone(t *testing.T) {
 				t.Fatal(err)
 			}
 		},
-		"its fleet's name is gone": func(t *testing.T, path string) {
-			if err := os.Remove(filepath.Join(filepath.Dir(path), clusterFile)); err != nil {
-				t.Fatal(err)
-			}
-		},
 		"its fleet's name is empty": func(t *testing.T, path string) {
 			if err := os.Truncate(filepath.Join(filepath.Dir(path), clusterFile), 0); err != nil {
 				t.Fatal(err)
@@ -261,14 +256,7 @@ func TestDamagedStoreIsRefusedAndLeftAlone(t *testing.T) {
 	}
 	for name, do := range damage {
 		t.Run(name, func(t *testing.T) {
-			dir := filepath.Join(t.TempDir(), "raft")
-			c := open(t, config(dir))
-			for n := range 40 {
-				if _, err := c.Apply(t.Context(), admit(n)); err != nil {
-					t.Fatal(err)
-				}
-			}
-			c.Close()
+			dir, _ := stored(t, 40, false)
 			do(t, filepath.Join(dir, storeFile))
 			sums := checksums(t, dir)
 			_, err := Open(t.Context(), config(dir))

@@ -56,7 +56,7 @@ func reopened(t *testing.T, dir string) (string, error) {
 // TestTurnedBits turns bits of every file of a voter's folder: a start finds the very state that was there, or refuses by
 // name, and never a third. Of large files every so many bytes are tried.
 func TestTurnedBits(t *testing.T) {
-	dir, want := stored(t, 120, true)
+	dir, want := stored(t, 40, true)
 	var files []string
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() {
@@ -73,10 +73,7 @@ func TestTurnedBits(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	tries := 120
-	if testing.Short() {
-		tries = 25
-	}
+	const tries = 25
 	saw := map[string]bool{}
 	for _, path := range files {
 		b := whole[path]

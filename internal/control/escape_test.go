@@ -153,7 +153,7 @@ func TestPaste(t *testing.T) {
 			return string(out)
 		}
 		// Whole, as a paste of everything.
-		run(script.String(), "")
+		run(". /dev/stdin", script.String())
 		var each strings.Builder
 		seen := map[string]bool{}
 		for line := range strings.Lines(script.String()) {
@@ -163,10 +163,13 @@ func TestPaste(t *testing.T) {
 			}
 		}
 		// Each line on its own, as a terminal would: an unfinished quote must not hide the rest.
-		run(`while IFS= read -r line; do
-	( eval "$line" ) </dev/null >/dev/null 2>&1
+		out := run(`while IFS= read -r line; do
+	command eval "$line" </dev/null >/dev/null 2>&1
 	if [ -e pwned ]; then printf 'by the line %s\n' "$line"; exit; fi
-done`, each.String())
+done; wait; echo finished`, each.String())
+		if out != "finished\n" {
+			t.Fatalf("%s stopped before the last line: %s", shell, out)
+		}
 		// The test itself can fail: raw text does make the file.
 		cmd := exec.Command(shell)
 		cmd.Dir, cmd.Stdin, cmd.Env = dir, strings.NewReader("approve pace-node --enroll-approve=$(touch pwned)@k\n"), []string{"PATH=" + bin}

@@ -71,7 +71,9 @@ func TestEveryVerbByEveryPeer(t *testing.T) {
 				node := &fakeNode{access: p.access, denied: p.denied, follow: func(_ context.Context, push func(...[]byte) error) error { return push([]byte{1}) }}
 				s := NewServer(ServerConfig{Backend: node, Metrics: metrics})
 				defer s.Close()
-				status, b := exchange(t, pipeTo(t, s, p.peer), r.verb, r.payload)
+				conn := pipeTo(t, s, p.peer)
+				defer conn.Close() // before the server closes, or it waits for its last reply to be read
+				status, b := exchange(t, conn, r.verb, r.payload)
 				if want != 0 {
 					e := wantError(t, status, b, want)
 					if e.Hint == "" || e.Text == "" {

@@ -355,6 +355,10 @@ func TestShells(t *testing.T) {
 				}
 			}
 			s = newShell(t, hostile)
+			const lines = "pacectl member show \npacectl audit no\npacectl --state-dir=$(touch-pwned) member show no\n"
+			if err := os.WriteFile(filepath.Join(s.folder, "lines"), []byte(lines), 0o644); err != nil {
+				t.Fatal(err)
+			}
 			c.offers(t, s, path, c.setup)
 			if _, err := os.Stat(filepath.Join(s.folder, "pwned")); err == nil {
 				t.Error("what another machine said was run")

@@ -181,7 +181,8 @@ func TestRemediesStandWhole(t *testing.T) {
 	}
 	var w watched
 	w.take(at, d)
-	for columns := leastColumns; columns < 200; columns++ {
+	width := len("  remedy " + admit)
+	for _, columns := range []int{leastColumns, 79, 80, 81, width - 1, width, width + 1, 199} {
 		for _, rows := range []int{leastRows, 24, 40} {
 			out := &collector{}
 			s := &screen{out: out, term: &Terminal{Redraw: true, Colour: true, Size: func() (int, int) { return columns, rows }}}

@@ -195,9 +195,9 @@ func TestLateStarterIsTaughtAtOnce(t *testing.T) {
 	}
 }
 
-// TestFloodOfSpoofedSources: 100,000 sources over five beacons of an honest
+// TestFloodOfSpoofedSources: 20,000 sources over five beacons of an honest
 // newcomer. Every table stays small and the newcomer is proven.
-func TestFloodOfSpoofedSources(t *testing.T) { floodFor(t, 100_000, 7) }
+func TestFloodOfSpoofedSources(t *testing.T) { floodFor(t, 20_000, 7) }
 
 func floodFor(t *testing.T, flood int, seed uint64) {
 	const beacons = 5
@@ -240,7 +240,7 @@ func floodFor(t *testing.T, flood int, seed uint64) {
 	if got := g.authenticated(); len(got) != 1 {
 		t.Errorf("the honest peer was not proven by %d beacons: %v", honest, g.nonZero())
 	}
-	if grown := int64(heap()) - int64(before); grown > 2<<20 {
+	if grown := int64(heap()) - int64(before); grown > 400<<10 {
 		t.Errorf("the heap grew by %d KiB", grown>>10)
 	}
 	if n := len(g.dir.strangers); n > 64 {

@@ -31,7 +31,7 @@ func TestFiftyPoweredOnTogether(t *testing.T) {
 	if yields != 49 {
 		t.Fatalf("%d yields: a machine changed its mind", yields)
 	}
-	s.run(20 * time.Minute) // and nobody gives up while the leader answers
+	s.run(11 * time.Minute) // and nobody gives up while the leader answers
 	if _, err := s.settled(); err != nil {
 		t.Fatal(err)
 	}

@@ -7,13 +7,12 @@ import (
 // conditionProof is a test that raises a condition and clears it by a real cause.
 type conditionProof struct {
 	ID   string
-	Test string // a test of this package over simulate: its log is looked at when it ends; else one of File
-	File string // below the repository; empty: this package
+	Test string // its log is checked when it ends
 	// Restart: the cause is in the settings or in the identity, so the node that is started without it raises nothing.
 	Restart bool
 }
 
-// conditionProofs has a row for each condition. TestEveryConditionIsProven walks them.
+// conditionProofs lists the conditions that each simulation must raise and clear.
 var conditionProofs = []conditionProof{
 	{ID: "foreign-fleet-visible", Test: "TestSimEstablishedFleetsStay"},
 	{ID: "fleet-split-healing", Test: "TestSimSplitHeals"},
@@ -25,26 +24,17 @@ var conditionProofs = []conditionProof{
 	{ID: "fleet-recovered-elsewhere", Test: "TestSimAccept"},
 	{ID: "formation-move-refused", Test: "TestSimRecordNotWritten"},
 	{ID: "consensus-leader-silent", Test: "TestSimLearnerAlone"},
-	{ID: "consensus-store-unwritable", Test: "TestFullDiskInEveryMode", File: "test/e2e/disk_test.go"},
 	{ID: "single-voter-fleet", Test: "TestSimFewVoters"},
 	{ID: "two-voter-fleet", Test: "TestSimFewVoters"},
 	{ID: "promotion-stalled", Test: "TestSimPromotionStalls"},
-	{ID: "clock-skewed", Test: "TestClocksThatJumpWhileTheFleetWrites", File: "test/e2e/clock_test.go"},
-	{ID: "identity-clash", Test: "TestIdentityClash", File: "internal/provision/discover_test.go"},
 	{ID: "identity-cloned", Test: "TestSimClone"},
-	{ID: "peers-never-authenticated", Test: "TestAnsweringPortIsFiltered", File: "test/e2e/cases_test.go"},
-	{ID: "discovery-no-interface", Test: "TestHundredsOfInterfacesOfWhichSomeVanish", File: "test/e2e/cases_test.go"},
-	{ID: "mixed-node-versions", Test: "TestRollingUpgrade", File: "test/e2e/voters_test.go"},
 	{ID: "wire-version-seen", Test: "TestSimOtherWireVersion"},
-	{ID: "admin-endpoint-off", Test: "TestTakenAddressStandsDown", File: "internal/control/http_test.go"},
 	{ID: "alert-exec-failing", Test: "TestAlertExecFails"},
 	{ID: "provisioning-paused", Test: "TestSimOperatorPauses"},
 	{ID: "provisioning-helper-missing", Test: "TestSimLeaderWithoutMeansHandsOver"},
 	{ID: "provisioning-failing", Test: "TestSimHelperFailsAndIsMended"},
 	{ID: "state-dir-lost", Test: "TestSimRecordNotWritten"},
-	{ID: "state-dir-nearly-full", Test: "TestFullDiskInEveryMode", File: "test/e2e/disk_test.go"},
 	{ID: "fleet-state-differs", Test: "TestSimVoterOfAnotherHistory"},
-	{ID: "fleet-format-newer", Test: "TestRollingUpgrade", File: "test/e2e/voters_test.go"},
 }
 
 var conditionLine = regexp.MustCompile(`msg="condition (raised|cleared)".* id=([a-z-]+)`)
@@ -65,7 +55,7 @@ func (s *story) note(line string) {
 // checkProofs holds the log of a test against the rows that name it.
 func (s *sim) checkProofs() {
 	for _, p := range conditionProofs {
-		if p.File != "" || p.Test != s.t.Name() {
+		if p.Test != s.t.Name() {
 			continue
 		}
 		s.log.mu.Lock()

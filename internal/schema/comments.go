@@ -70,39 +70,3 @@ func line(g *ast.CommentGroup) string {
 	}
 	return strings.Join(strings.Fields(g.Text()), " ")
 }
-
-// taggedTypes lists the struct types of a folder that name their fields for JSON, outside tests.
-func taggedTypes(dir string) ([]string, error) {
-	var out []string
-	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
-	if err != nil {
-		return nil, err
-	}
-	for _, path := range files {
-		if strings.HasSuffix(path, "_test.go") {
-			continue
-		}
-		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
-		if err != nil {
-			return nil, err
-		}
-		ast.Inspect(file, func(n ast.Node) bool {
-			ts, ok := n.(*ast.TypeSpec)
-			if !ok {
-				return true
-			}
-			st, ok := ts.Type.(*ast.StructType)
-			if !ok {
-				return true
-			}
-			for _, f := range st.Fields.List {
-				if f.Tag != nil && strings.Contains(f.Tag.Value, `json:"`) {
-					out = append(out, ts.Name.Name)
-					break
-				}
-			}
-			return true
-		})
-	}
-	return out, nil
-}

@@ -134,8 +134,8 @@ type stand struct {
 // prepare makes a folder that was configured depth times, and works out in a twin what one more configuration gives.
 func prepare(t *testing.T, depth int) stand {
 	t.Helper()
-	s := stand{dir: quick(t), nextBody: filepath.Join(t.TempDir(), "body.json")}
-	twin := quick(t)
+	s := stand{dir: folder(t), nextBody: filepath.Join(t.TempDir(), "body.json")}
+	twin := folder(t)
 	for _, dir := range []string{s.dir, twin} {
 		tg := open(t, config(dir))
 		for i := range depth {
@@ -196,7 +196,7 @@ func (s *stand) settled(t *testing.T, when string) string {
 func (s *stand) copy(t *testing.T) *stand {
 	t.Helper()
 	c := *s
-	c.dir = quick(t)
+	c.dir = folder(t)
 	if err := os.CopyFS(c.dir, os.DirFS(s.dir)); err != nil {
 		t.Fatal(err)
 	}
@@ -288,13 +288,25 @@ func crashAt(t *testing.T, first stand, depth int, point string, n int, reached 
 	}
 }
 
+// recoveryPoints returns the swap failpoints that the next start reaches.
+func (s *stand) recoveryPoints(t *testing.T) (points []string) {
+	t.Helper()
+	cfg := config(s.copy(t).dir)
+	cfg.Point = func(p string) {
+		if strings.HasPrefix(p, "target.swap.") && !slices.Contains(points, p) {
+			points = append(points, p)
+		}
+	}
+	if err := open(t, cfg).Close(); err != nil {
+		t.Fatal(err)
+	}
+	return points
+}
+
 // crashAgain ends the start that mends at each of its points.
 func (s *stand) crashAgain(t *testing.T, when string, reached *sync.Map) {
 	t.Helper()
-	for _, point := range Points {
-		if !strings.HasPrefix(point, "target.swap.") {
-			continue
-		}
+	for _, point := range s.recoveryPoints(t) {
 		c := s.copy(t)
 		crashed, _ := child(t, "open", c.dir, "", point+"@1")
 		if crashed {

@@ -34,15 +34,19 @@ func TestCrashInAHook(t *testing.T) {
 			if crashed, _ := child(t, "configure", s.dir, s.nextBody, point+"@"+strconv.Itoa(n)); !crashed && !strings.HasPrefix(point, "target.state.") {
 				t.Errorf("%s was not reached", when)
 			}
-			for _, again := range []string{"", "target.swap.drop.before", "target.swap.drop.after", "target.swap.restore.before", "target.swap.restore.after", "target.swap.done.before", "target.swap.clean.before"} {
-				c := s.copy(t)
-				if again != "" {
-					if crashed, _ := child(t, "open", c.dir, "", again+"@1"); !crashed {
-						continue
+			if strings.HasPrefix(point, "target.swap.") || point == "target.intent.rename.after" {
+				for _, again := range s.recoveryPoints(t) {
+					if strings.HasSuffix(again, ".before") {
+						continue // the disk is as it was after the previous step
 					}
+					c := s.copy(t)
+					if crashed, _ := child(t, "open", c.dir, "", again+"@1"); !crashed {
+						t.Errorf("%s: the next start did not reach %s", when, again)
+					}
+					c.rolledBack(t, when+", then at "+again, point)
 				}
-				c.rolledBack(t, when+", then at "+again, point)
 			}
+			s.rolledBack(t, when, point)
 		}
 	}
 	for _, point := range []string{"target.hooks.run.before", "target.hooks.run.after", "target.swap.drop.before", "target.swap.drop.after", "target.swap.restore.before", "target.swap.restore.after"} {

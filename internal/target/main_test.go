@@ -41,15 +41,12 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// folder is a place for a target that does not exist yet.
-func folder(t testing.TB) string { return filepath.Join(t.TempDir(), "provisioned") }
-
-// quick is a folder like it where an fsync costs nothing: what a process leaves when it ends does not depend on the disk.
-func quick(t testing.TB) string {
+// folder returns a path for a new target, in memory if possible. No test depends on what fsync does.
+func folder(t testing.TB) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "pace-target-*")
 	if err != nil {
-		return folder(t)
+		return filepath.Join(t.TempDir(), "provisioned")
 	}
 	t.Cleanup(func() {
 		if err := os.RemoveAll(dir); err != nil {

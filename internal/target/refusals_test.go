@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -49,13 +50,14 @@ func withOPA(name string) func(*wire.ConfigureBody) {
 // cut loses the middle of a PEM text.
 func cut(s string) string { return s[:len(s)/2] + "-" + s[len(s)/2+40:] }
 
-func rsaKey() *rsa.PrivateKey {
+// rsaKey is generated on first use. At package start, every child of a crash test would pay for it.
+var rsaKey = sync.OnceValue(func() *rsa.PrivateKey {
 	k, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		panic(err)
 	}
 	return k
-}
+})
 
 func dhKey() *ecdh.PrivateKey {
 	k, err := ecdh.X25519().GenerateKey(rand.Reader)
@@ -65,7 +67,6 @@ func dhKey() *ecdh.PrivateKey {
 	return k
 }
 
-// refusedBodies is written out by hand; TestMutationBodyChecks flips the checks and wants this list to notice.
 func refusedBodies() []refusedBody {
 	leaf, other := pairOf("leaf"), pairOf("other")
 	return []refusedBody{

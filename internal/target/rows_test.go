@@ -4,7 +4,6 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
-	"crypto/rsa"
 	"crypto/x509"
 	"encoding/json"
 	"errors"
@@ -57,8 +56,7 @@ func TestBodyKeys(t *testing.T) {
 }
 
 var (
-	ecPrivate, _  = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	rsaPrivate, _ = rsa.GenerateKey(rand.Reader, 2048)
+	ecPrivate, _ = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 )
 
 // checkKeyTypes: a private key is read in each of three forms, and in no other.
@@ -67,7 +65,7 @@ func checkKeyTypes() error {
 	if err != nil {
 		return err
 	}
-	for name, text := range map[string]string{"PKCS #8": pkcs8(ecPrivate), "SEC 1": block("EC PRIVATE KEY", ec), "PKCS #1": block("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(rsaPrivate))} {
+	for name, text := range map[string]string{"PKCS #8": pkcs8(ecPrivate), "SEC 1": block("EC PRIVATE KEY", ec), "PKCS #1": block("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(rsaKey()))} {
 		if k, why := privateKey(text); k == nil {
 			return fmt.Errorf("%s: %s", name, why)
 		}
