@@ -190,8 +190,25 @@ var recoveryRefusals = []recoveryRefusal{
 		}},
 }
 
+// connectedVoters counts the voters that could elect a leader, including this machine. A voter that left by force
+// keeps its key and still accepts sessions, so it must not count. Do not call it on the event loop.
+func (n *Node) connectedVoters(ctx context.Context) (count int) {
+	ctx, cancel := context.WithTimeout(ctx, seatAskTimeout)
+	defer cancel()
+	for _, m := range n.view.Load().Voters() {
+		if m.ID == n.id {
+			if n.Mode() == formation.Voter {
+				count++
+			}
+		} else if s := n.hub.ByKey(m.Key); s != nil && !errors.Is(n.ourWord(ctx, s), errOthersWord) {
+			count++
+		}
+	}
+	return count
+}
+
 // recoverable reports what stands against a recovery here, nil for nothing. The loop's.
-func (n *Node) recoverable() *wire.Error {
+func (n *Node) recoverable(connectedVoters int) *wire.Error {
 	own, b, v := n.form.Own(), n.body, n.view.Load()
 	f := recoveryFacts{mode: own.Mode, moving: b == nil || n.inMove, applied: v.Cluster() == own.Cluster && v.Cluster() != "", voters: len(v.Voters()), silent: n.leaderSilent()}
 	f.held = v.Holds(n.id, n.key.Public())
@@ -203,11 +220,7 @@ func (n *Node) recoverable() *wire.Error {
 			f.frozen = errors.Is(b.cons.Err(), consensus.ErrFormatNewer)
 		}
 	}
-	for _, m := range v.Voters() {
-		if m.ID == n.id && own.Mode == formation.Voter || m.ID != n.id && n.hub.ByKey(m.Key) != nil {
-			f.heard++
-		}
-	}
+	f.heard = connectedVoters
 	for i := range recoveryRefusals {
 		if r := &recoveryRefusals[i]; r.Bad(f) {
 			text, hint := r.Say(f)
@@ -223,8 +236,9 @@ func (n *Node) recoveryPreview(ctx context.Context) (control.RecoverPreview, err
 	v := n.view.Load()
 	out.Cluster, out.Epoch, out.Members = v.Cluster(), v.Epoch()+1, v.Len()
 	var refused *wire.Error
+	connected := n.connectedVoters(ctx)
 	err := n.ask(ctx, func(now time.Time) {
-		refused = n.recoverable()
+		refused = n.recoverable(connected)
 		for _, m := range v.Voters() {
 			s := control.Machine{ID: m.ID, Name: m.Name, Endpoint: m.Endpoints.FC}
 			if m.ID == n.id {
@@ -262,8 +276,9 @@ func (n *Node) recoverFleet(ctx context.Context, r wire.ClusterRequest) (wire.Cl
 	var refused *wire.Error
 	var epoch uint64
 	var cluster string
+	connected := n.connectedVoters(ctx)
 	err := n.ask(ctx, func(now time.Time) {
-		if refused = n.recoverable(); refused != nil {
+		if refused = n.recoverable(connected); refused != nil {
 			return
 		}
 		v := n.view.Load()
