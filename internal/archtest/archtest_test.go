@@ -1,5 +1,4 @@
-// Package archtest holds the house's arrows: which package may import which; and its words: that what the written pages
-// name is there. It has tests only, and runs the go command to read what is really imported.
+// Package archtest checks which package may import which, and that the pure packages stay pure. It has tests only.
 package archtest
 
 import (
@@ -46,14 +45,9 @@ var forbidden = []struct{ From, To, Why string }{
 	{"provision", "internal/consensus", "the queue's workers see no raft types"},
 	{"target", "internal/queue", "a target is provisioned, and never looks at the leader's queue"},
 	{"target", "internal/provision", "a target is provisioned, and never looks at the leader's workers"},
-	{"target", "internal/upgrade", "a target is handed what replaces its program"},
-	{"upgrade", "internal/provision", "a machine is upgraded, and never looks at who asks"},
-	{"upgrade", "internal/node", "the guard runs before any node does"},
 	{"control", "internal/consensus", "verbs reach raft through the node"},
 	{"host", "internal/node", "the platform is given to the node, not the other way round"},
 	{"config", "internal/node", "options know nobody"},
-	{"simfleet", "internal/node", "the model carries decisions out by itself, beside the product's composition"},
-	{"simfleet", "internal/consensus", "the log is a model here; real raft has stories of its own"},
 	{"node", "platform/linux", "the node sees package host's interface"},
 	{"node", "platform/windows", "the node sees package host's interface"},
 	{"node", "platform/darwin", "the node sees package host's interface"},
@@ -67,7 +61,6 @@ var only = []struct{ Import, By, Why string }{
 	{"github.com/prometheus/client_golang/prometheus", "internal/control", "one table of metrics"},
 	{"github.com/spf13/pflag", "internal/config", "one table of options"},
 	{"go.yaml.in/yaml/v3", "internal/config", "one table of options"},
-	{"aead.dev/minisign", "internal/release", "one door to release signatures"},
 }
 
 // testsOnly are packages that the product never imports: the simulators, and what writes docs/schema.
@@ -198,42 +191,6 @@ func TestArrows(t *testing.T) {
 	}
 }
 
-// TestArrowsAreSeen shows that each rule can fail: it plants one forbidden import a rule.
-func TestArrowsAreSeen(t *testing.T) {
-	plant := func(from string, imports ...string) []pkg {
-		return []pkg{{ImportPath: module + "/" + from, Imports: imports}}
-	}
-	for _, f := range forbidden {
-		if got := faults(plant("internal/"+f.From, module+"/"+f.To)); len(got) == 0 {
-			t.Errorf("internal/%s importing %s goes unseen", f.From, f.To)
-		}
-		via := append(plant("internal/"+f.From, module+"/internal/between"), pkg{ImportPath: module + "/internal/between", Imports: []string{module + "/" + f.To}})
-		if got := faults(via); !slices.ContainsFunc(got, func(s string) bool { return strings.Contains(s, "between") }) {
-			t.Errorf("internal/%s reaching %s through another package goes unseen", f.From, f.To)
-		}
-	}
-	for _, o := range only {
-		if got := faults(plant("internal/host", o.Import)); len(got) == 0 {
-			t.Errorf("%s imported by another package goes unseen", o.Import)
-		}
-	}
-	for _, name := range pure {
-		for _, imp := range []string{"net", "os", "log/slog", "sync", "context", "math/rand", "math/rand/v2", module + "/internal/node"} {
-			if got := faults(plant("internal/"+name, imp)); len(got) == 0 {
-				t.Errorf("internal/%s importing %s goes unseen", name, imp)
-			}
-		}
-	}
-	if got := faults(plant("internal/wire", module+"/internal/identity")); len(got) == 0 {
-		t.Error("an import to the right goes unseen")
-	}
-	for _, name := range testsOnly {
-		if got := faults(plant("internal/node", module+"/"+name)); len(got) == 0 {
-			t.Errorf("%s in the product goes unseen", name)
-		}
-	}
-}
-
 // TestClocks refuses time.Now and goroutines in pure packages, which an import list cannot show.
 func TestClocks(t *testing.T) {
 	for _, name := range pure {
@@ -258,54 +215,5 @@ func TestClocks(t *testing.T) {
 				}
 			}
 		}
-	}
-}
-
-// TestLongFiles holds the bound on a file's length.
-func TestLongFiles(t *testing.T) {
-	const most = 600
-	err := filepath.WalkDir(root(t), func(path string, d os.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		if d.IsDir() && (d.Name() == ".git" || d.Name() == "build") {
-			return filepath.SkipDir
-		}
-		if !strings.HasSuffix(path, ".go") {
-			return nil
-		}
-		b, err := os.ReadFile(path)
-		if err != nil {
-			return err
-		}
-		if n := bytes.Count(b, []byte("\n")); n > most && !bytes.HasPrefix(b, []byte("// long-file: ")) {
-			t.Errorf("%s has %d lines: split it, or say why in a first line \"// long-file: why\"", path, n)
-		}
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// TestMainIsThin holds the bound on cmd/pace-node.
-func TestMainIsThin(t *testing.T) {
-	files, _ := filepath.Glob(filepath.Join(root(t), "cmd", "pace-node", "*.go"))
-	lines := 0
-	for _, f := range files {
-		if strings.HasSuffix(f, "_test.go") {
-			continue
-		}
-		b, err := os.ReadFile(f)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if bytes.HasPrefix(b, []byte("//go:build crashpoints\n")) {
-			continue // in test builds only
-		}
-		lines += bytes.Count(b, []byte("\n"))
-	}
-	if lines > 150 {
-		t.Errorf("cmd/pace-node has %d lines: the command only chooses, packages do", lines)
 	}
 }

@@ -22,7 +22,7 @@ import (
 	"pace-node/internal/wire"
 )
 
-// What people who run comparable systems reported, as whole nodes in virtual time. docs/verified.md has the table.
+// What people who run comparable systems reported, as whole nodes in virtual time.
 
 // elsewhere is machine i at another address.
 func (s *sim) elsewhere(i int) tweak {

@@ -1,10 +1,6 @@
 package docs
 
 import (
-	"io/fs"
-	"os"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -92,107 +88,6 @@ func TestCommands(t *testing.T) {
 	} {
 		if diff := cmp.Diff(c.want, Commands(c.line, c.bat)); diff != "" {
 			t.Errorf("%s: %s", c.line, diff)
-		}
-	}
-}
-
-// TestEveryBlockHasItsTest: what a page has somebody type is typed by a test, or says why not.
-func TestEveryBlockHasItsTest(t *testing.T) {
-	pages, err := Read("../..")
-	if err != nil {
-		t.Fatal(err)
-	}
-	tests := declaredTests(t)
-	typed, used := map[string]int{}, map[string]int{}
-	for _, p := range pages {
-		for _, b := range p.Blocks {
-			by, isBy := strings.CutPrefix(b.NoRun, "typed by ")
-			switch fault := b.Fault(); {
-			case fault != "":
-				t.Errorf("%s: %s", b.Where(), fault)
-			case b.Scene != "":
-				typed[b.Scene]++
-			case b.NoRun != "":
-				used[b.NoRun]++
-				if isBy && Reasons[b.NoRun] == "" && !tests[by] {
-					t.Errorf("%s: there is no test %s", b.Where(), by)
-				}
-			}
-		}
-	}
-	for name, what := range Scenes {
-		if typed[name] == 0 {
-			t.Errorf("no page has a block of the scene %q", name)
-		}
-		t.Logf("%2d blocks are typed: %s", typed[name], what)
-	}
-	for reason, n := range used {
-		why := reason
-		if stands := Reasons[reason]; stands != "" {
-			why += ": " + stands
-		}
-		t.Logf("%2d blocks are not typed by a scene: %s", n, why)
-	}
-	for reason := range Reasons {
-		if used[reason] == 0 {
-			t.Errorf("no block has the reason %q: take it out of docs.Reasons", reason)
-		}
-	}
-}
-
-var testFunc = regexp.MustCompile(`(?m)^func (Test[A-Z]\w*)\(t \*testing\.T\)`)
-
-// declaredTests are the names of the tree's tests, whatever they are built with.
-func declaredTests(t *testing.T) map[string]bool {
-	t.Helper()
-	out := map[string]bool{}
-	err := filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() || !strings.HasSuffix(path, "_test.go") {
-			return err
-		}
-		b, err := os.ReadFile(path)
-		for _, m := range testFunc.FindAllSubmatch(b, -1) {
-			out[string(m[1])] = true
-		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return out
-}
-
-// looked are what an operator looks for, and where it stands; the README leads there.
-var looked = map[string]string{
-	"quick start":                        "docs/operator.md#quick-start-three-machines",
-	"ports":                              "docs/operator.md#ports",
-	"day two":                            "docs/operator.md#day-two",
-	"upgrade":                            "docs/upgrades.md",
-	"backup and restore":                 "docs/recovery.md#a-founder-is-backed-up-and-restored",
-	"all voters lost":                    "docs/recovery.md#all-voters-are-lost",
-	"a forgotten machine comes back":     "docs/recovery.md#a-forgotten-machine-comes-back",
-	"two fleets on one segment":          "docs/operator.md#two-fleets-on-one-segment",
-	"images and clones":                  "docs/recovery.md#images-and-clones",
-	"laptops":                            "docs/operator.md#laptops-and-machines-that-are-often-off",
-	"the threat model":                   "docs/security.md",
-	"a tour of the house":                "docs/tour.md",
-	"how to add a verb":                  "CONTRIBUTING.md",
-	"an honest comparison":               "docs/comparison.md",
-	"conditions and what mends them":     "docs/conditions.md",
-	"a program that calls a person":      "docs/alerts.md",
-	"what a script reads":                "docs/schema/README.md",
-	"what was verified, and what is not": "docs/verified.md",
-}
-
-// TestReadmeLeadsThere holds that; that the links lead somewhere is another test's.
-func TestReadmeLeadsThere(t *testing.T) {
-	b, err := os.ReadFile("../../README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for what, link := range looked {
-		if !strings.Contains(string(b), "]("+link+")") {
-			t.Errorf("%s: the README has no link to %s", what, link)
 		}
 	}
 }

@@ -29,7 +29,7 @@ var Scenes = map[string]string{
 // must be there.
 var Reasons = map[string]string{
 	"typed by make":           "CI runs the target itself",
-	"needs macOS":             "nobody has a Mac here; docs/verified.md says what is tested of it elsewhere",
+	"needs macOS":             "see docs/install/manual-checks.md",
 	"needs Windows":           "Wine runs the package's life and the service's (test/packages); no Windows has run it",
 	"needs a Mac's developer": "certificates of Apple's developer programme",
 	"needs a package":         "built packages and a booted system; make test-packages installs them",

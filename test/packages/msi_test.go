@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// What Wine cannot show of the package is listed in docs/verified.md: what Windows Installer takes back when an upgrade fails,
+// What Wine cannot show of the package is listed in docs/install/manual-checks.md: what Windows Installer takes back when an upgrade fails,
 // repair, the effect of the tables that Wine does not know, elevation.
 
 const (

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// What Wine cannot show is listed in docs/verified.md: the firewall itself, what the manager does after a failure, the
+// What Wine cannot show is listed in docs/install/manual-checks.md: the firewall itself, what the manager does after a failure, the
 // announcement of a shutdown, access lists, an ordinary user.
 
 const (
