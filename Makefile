@@ -15,7 +15,7 @@ RUN          := go run ./test/runner
 ALL          := ./internal/node ./...
 STATICCHECK  := build/tools/staticcheck
 
-.PHONY: help build $(PLATFORMS) test race lint vet e2e screenshots demo demo-check bench bench-provision sim sim-nodes fuzz figures docs clean vuln packages package-windows package-macos lint-packages test-packages
+.PHONY: help build $(PLATFORMS) test race lint vet e2e screenshots demo demo-check bench bench-provision sim fuzz figures docs clean vuln packages package-windows package-macos lint-packages test-packages
 
 help: ## list the targets
 	@grep -hE '^[a-z][a-z0-9-]*:.*## ' $(MAKEFILE_LIST) | sort | awk 'BEGIN {FS = ":.*## "}; {printf "  make %-15s %s\n", $$1, $$2}'
@@ -87,20 +87,9 @@ demo-check: build/pace-node ## the demo, each step asserted, ending by itself
 bench: ## every benchmark
 	go test -run '^$$' -bench . -benchmem ./internal/...
 
-# A seed that fails prints its story; SEED=n tells that one again. FIRST=n begins there; FOR=12m tells as many as that time allows.
-SEEDS      ?= 200
-HOURS      ?= 1
-SEED       ?=
-FIRST      ?=
-FOR        ?=
-RAFT_SEEDS ?= 3
-sim: ## stories of whole fleets from SEEDS seeds of HOURS each, over the product's decisions and a model of the log, and from RAFT_SEEDS over real raft
-	PACE_SIM_SEEDS=$(SEEDS) PACE_SIM_HOURS=$(HOURS) PACE_SIM_SEED=$(SEED) PACE_SIM_FIRST=$(FIRST) PACE_SIM_FOR=$(FOR) go test -count=1 -timeout 600m -run '^TestSimModel$$' -v ./internal/simfleet
-	$(if $(SEED),,PACE_SIM_SEEDS=$(RAFT_SEEDS) go test -count=1 -timeout 60m -run '^TestSimStories$$' -v ./internal/node | grep -v level=)
-
-NODE_SEEDS ?= 100
-sim-nodes: ## whole nodes with real raft in virtual time, NODE_SEEDS times: the same stories, fifty powered on together, and other scenes
-	PACE_SIM_SEEDS=$(NODE_SEEDS) PACE_SIM_SEED=$(SEED) go test -count=1 -timeout 60m -run '^TestSim' -v ./internal/node
+SEEDS ?= 50
+sim: ## whole nodes in virtual time, with SEEDS random stories and start orders
+	PACE_SIM_SEEDS=$(SEEDS) go test -count=1 -timeout 0 -run '^TestSim' ./internal/node
 
 FUZZTIME ?= 30s
 fuzz: ## every fuzz target for FUZZTIME

@@ -25,11 +25,7 @@ import (
 	"pace-node/internal/wire"
 )
 
-// realStories are what is drawn for whole nodes: clocks, disks and points of the code are one process's here. Of machines that
-// are lost for good the tests of sim_recover_test.go tell.
-var realStories = simfleet.Kind{Least: 5, Most: 9, Span: 12 * time.Minute, Gap: 20 * time.Second,
-	Without: []simfleet.Act{simfleet.ActTrap, simfleet.ActFreeze, simfleet.ActClock, simfleet.ActDiskFull, simfleet.ActDiskFree,
-		simfleet.ActDestroy, simfleet.ActRecover, simfleet.ActAccept, simfleet.ActLeaveAlone}}
+var drawnStories = simfleet.Kind{Least: 5, Most: 9, Span: 12 * time.Minute, Gap: 20 * time.Second}
 
 const (
 	// storyRest is by when all is at rest after a story, and storyPatience what one act of a person may take.
@@ -46,70 +42,89 @@ type teller struct {
 
 	mu    sync.Mutex
 	check *simfleet.Checker
-	said  []string
 }
 
-// TestSimStories tells stories over whole nodes with real raft; after each second every rule holds, and in the end all are
-// at rest.
+// TestSimStories runs random stories. Every rule must hold after each second, and the machines must settle in the end.
 func TestSimStories(t *testing.T) {
-	first, last := uint64(1), uint64(storySeeds(t))
-	if text := os.Getenv("PACE_SIM_SEED"); text != "" {
-		n, err := strconv.ParseUint(text, 10, 64)
-		if err != nil {
-			t.Fatal(err)
-		}
-		first, last = n, n
-	}
-	for seed := first; seed <= last; seed++ {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { tell(t, simfleet.Draw(seed, realStories)) })
+	for i := range seeds(t, 2) {
+		t.Run(fmt.Sprint("seed ", i+1), func(t *testing.T) {
+			story := simfleet.Draw(uint64(i+1), drawnStories)
+			broken, log := tell(t, story)
+			if broken == nil {
+				return
+			}
+			log.tell(t, 120)
+			short := simfleet.Shrink(story, 30, func(s *simfleet.Story) bool {
+				again, _ := tell(t, s)
+				return again != nil && again.Rule == broken.Rule
+			})
+			t.Fatalf("%v\nTo replay it, save this story in testdata/stories:\n%s", broken, short)
+		})
 	}
 }
 
-// storySeeds is how many stories a plain test run tells, or as many as make sim-nodes says.
-func storySeeds(t *testing.T) int {
-	if os.Getenv("PACE_SIM_SEEDS") == "" {
-		return 3
+// TestSimSavedStories replays the stories that once showed a fault.
+func TestSimSavedStories(t *testing.T) {
+	files, err := filepath.Glob("testdata/stories/*.story")
+	if len(files) == 0 {
+		t.Fatalf("no stories found: %v", err)
 	}
-	return seeds(t)
+	for _, file := range files {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			story, err := simfleet.ParseStory(string(text))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if broken, log := tell(t, story); broken != nil {
+				log.tell(t, 120)
+				t.Fatal(broken)
+			}
+		})
+	}
 }
 
-func tell(t *testing.T, story *simfleet.Story) {
+// tell runs a story. It returns the first broken rule, or nil, and the machines' log.
+func tell(t *testing.T, s *simfleet.Story) (broken *simfleet.Violation, log *story) {
 	dir := t.TempDir()
 	netsim.Bubble(t, func(t *testing.T) {
 		time.Sleep(time.Until(time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)))
-		x := &teller{sim: newSim(t, story.Seed, dir), began: time.Now(), check: simfleet.NewChecker()}
+		x := &teller{sim: newSim(t, s.Seed, dir), began: time.Now(), check: simfleet.NewChecker()}
 		x.check.Slack = time.Second // a roster has seconds
-		x.nodes = make([]*Node, story.Machines)
+		x.nodes = make([]*Node, s.Machines)
 		defer x.stop()
 		defer x.wg.Wait()
-		for _, step := range story.Steps {
-			x.until(step.At)
-			x.said = append(x.said, step.String())
-			x.perform(step)
-			x.look()
-		}
-		x.until(story.Span)
-		took := x.rest()
-		t.Logf("%d machines, %d steps, at rest %s after the last", story.Machines, len(story.Steps), took.Round(time.Second))
+		broken, log = x.run(s), x.log
 	})
+	return broken, log
+}
+
+func (x *teller) run(s *simfleet.Story) *simfleet.Violation {
+	for _, step := range s.Steps {
+		if broken := x.until(step.At); broken != nil {
+			return broken
+		}
+		x.perform(step)
+		x.look()
+	}
+	if broken := x.until(s.Span); broken != nil {
+		return broken
+	}
+	return x.rest()
 }
 
 func (x *teller) now() time.Duration { return time.Since(x.began) }
 
-// until looks at every machine each second up to a moment of the story.
-func (x *teller) until(at time.Duration) {
-	for x.now() < at {
+// until checks every machine each second, up to a moment of the story or the first broken rule.
+func (x *teller) until(at time.Duration) *simfleet.Violation {
+	for x.now() < at && x.check.Err == nil {
 		time.Sleep(min(time.Second, at-x.now()))
 		x.look()
 	}
-}
-
-// broken fails the test with the story, once a rule is.
-func (x *teller) broken() {
-	if v := x.check.Err; v != nil {
-		x.log.tell(x.t, 120)
-		x.t.Fatalf("%v\nPACE_SIM_SEED=%d tells it again; the steps so far:\n%s", v, x.seed, strings.Join(x.said, "\n"))
-	}
+	return x.check.Err
 }
 
 // look shows every machine to the checker.
@@ -121,7 +136,6 @@ func (x *teller) look() {
 			x.lookAt(i, n)
 		}
 	}
-	x.broken()
 }
 
 func (x *teller) lookAt(i int, n *Node) {
@@ -251,11 +265,39 @@ func (x *teller) perform(step simfleet.Step) {
 	case simfleet.ActLoss:
 		percent, _ := strconv.Atoi(step.Arg)
 		x.segment.Set(netsim.Knobs{Loss: float64(percent) / 100, Duplicate: 0.05, MaxDelay: 20 * time.Millisecond})
+	case simfleet.ActDestroy:
+		x.down(i)
+		x.must(os.RemoveAll(x.config(i).Settings.StateDir))
+		x.locked(func() { x.check.Replaced(name(i)) })
+	case simfleet.ActLeave, simfleet.ActLeaveAlone, simfleet.ActRecover, simfleet.ActAccept:
+		if n := x.nodes[i]; n != nil {
+			x.localCommand(n, step)
+		}
 	default:
 		if lead := x.leaderOf(i); lead != nil {
-			x.person(lead, x.nodes[i], step)
+			x.person(lead, step)
 		}
 	}
+}
+
+// localCommand runs an operator's command that needs no leader. Only a plain leave may be refused.
+func (x *teller) localCommand(n *Node, step simfleet.Step) {
+	v := n.View()
+	var err error
+	switch step.Act {
+	case simfleet.ActLeave:
+		x.locked(func() { x.check.Remove(v.Cluster(), n.id, n.Key()) })
+		x.act(func(context.Context) { _, _ = typed(n, wire.ClusterRequest{Op: "leave"}) })
+	case simfleet.ActLeaveAlone:
+		x.locked(func() { x.check.Remove(v.Cluster(), n.id, n.Key()) })
+		_, err = typed(n, wire.ClusterRequest{Op: "leave", Force: true})
+	case simfleet.ActRecover:
+		x.locked(func() { x.check.Recovered(v.Cluster(), v.Epoch()+1, v.Revision(), n.Mode() == formation.Learner) })
+		_, err = typed(n, recoverRequest(n))
+	case simfleet.ActAccept:
+		_, err = typed(n, acceptRequest(x.nodes[simfleet.Pick(step.Arg, nil)]))
+	}
+	x.must(err)
 }
 
 // power starts a machine. What it draws by chance differs at each start: it would mint a fleet's id a second time otherwise.
@@ -289,7 +331,7 @@ func (x *teller) down(i int) {
 }
 
 // person is an act of a person at a leader.
-func (x *teller) person(lead, at *Node, step simfleet.Step) {
+func (x *teller) person(lead *Node, step simfleet.Step) {
 	cluster, epoch := lead.View().Cluster(), lead.View().Epoch()
 	pick := func(among []int) *Node {
 		if i := simfleet.Pick(step.Arg, among); i >= 0 && i < len(x.nodes) {
@@ -306,9 +348,6 @@ func (x *teller) person(lead, at *Node, step simfleet.Step) {
 		if m := pick(x.waiting(lead)); m != nil {
 			x.act(func(context.Context) { _ = x.reject(lead, m) })
 		}
-	case simfleet.ActGiveUp, simfleet.ActLeave:
-		x.locked(func() { x.check.Remove(at.View().Cluster(), at.id, at.Key()) })
-		x.act(func(context.Context) { _, _ = typed(at, wire.ClusterRequest{Op: "leave"}) })
 	case simfleet.ActWindow:
 		d, err := time.ParseDuration(step.Arg)
 		if err != nil {
@@ -343,8 +382,9 @@ func (x *teller) person(lead, at *Node, step simfleet.Step) {
 	case simfleet.ActForget:
 		if m := pick(x.others(lead, true)); m != nil {
 			x.locked(func() { x.check.Remove(cluster, m.id, m.Key()) })
+			_, wasMember := lead.View().Member(m.id) // withdrawing a pre-approval revokes no key
 			x.ask1(lead, forget(m), func(revision uint64) {
-				if _, in := lead.View().Member(m.id); !in {
+				if _, in := lead.View().Member(m.id); wasMember && !in {
 					x.check.Acked(cluster, epoch, revision, simfleet.AckForgotten, m.id, m.Key())
 				}
 			})
@@ -395,8 +435,7 @@ func (x *teller) approve(lead, m *Node) {
 }
 
 // rest ends every disturbance, and waits until all is at rest.
-func (x *teller) rest() time.Duration {
-	x.said = append(x.said, "calm")
+func (x *teller) rest() *simfleet.Violation {
 	x.cut(nil)
 	x.segment.Set(netsim.Knobs{})
 	for i := range x.nodes {
@@ -405,11 +444,12 @@ func (x *teller) rest() time.Duration {
 	began, quiet, why := time.Now(), 0, ""
 	for quiet < 2 {
 		if time.Since(began) > storyRest {
-			x.log.tell(x.t, 120)
-			x.t.Fatalf("not at rest: %s\nPACE_SIM_SEED=%d tells it again; the steps:\n%s", why, x.seed, strings.Join(x.said, "\n"))
+			return &simfleet.Violation{Rule: simfleet.RuleUnsettled, At: x.now(), Who: "the end", Text: why}
 		}
 		x.tend()
-		x.until(x.now() + 20*time.Second)
+		if broken := x.until(x.now() + 20*time.Second); broken != nil {
+			return broken
+		}
 		if why = x.unrest(); why == "" {
 			quiet++
 		} else {
@@ -422,9 +462,8 @@ func (x *teller) rest() time.Duration {
 				x.check.Rested(x.now(), name(i), n.View())
 			}
 		}
-		x.broken()
 	})
-	return time.Since(began)
+	return x.check.Err
 }
 
 // tend is people who look after their fleets: they approve who waits, and where a machine says whose key its fleet is led

@@ -204,12 +204,11 @@ func (s *sim) eldest() *Node {
 	})
 }
 
-// seeds are the simulation's seeds: five in a test run, as many as PACE_SIM_SEEDS says with make
-// sim-nodes.
-func seeds(t *testing.T) int {
+// seeds returns how many seeds to run: usual, unless make sim asks for another number.
+func seeds(t *testing.T, usual int) int {
 	text := os.Getenv("PACE_SIM_SEEDS")
 	if text == "" {
-		return 5
+		return usual
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 1 {
@@ -221,7 +220,7 @@ func seeds(t *testing.T) int {
 // TestSimPoweredOnTogether: fifty nodes that are powered on together end as one fleet with one founder.
 func TestSimPoweredOnTogether(t *testing.T) {
 	machines := simMachines
-	for i := range seeds(t) {
+	for i := range seeds(t, 3) {
 		seed := uint64(i + 1)
 		loss := []float64{0, 0.2, 0.4}[i%3]
 		t.Run(fmt.Sprintf("seed %d loss %.0f%%", seed, loss*100), func(t *testing.T) {

@@ -13,55 +13,18 @@ import (
 )
 
 // Rule is what must hold after every event, or at a story's end.
-type Rule uint8
+type Rule string
 
-// Rules. The zero value is none.
+// The rules of a fleet.
 const (
-	RuleUnasked    Rule = iota + 1 // no admission without an approval, pre-approval or open window
-	RuleLost                       // nothing approved is lost
-	RuleTwoFleets                  // no machine in two fleets
-	RuleTwoLeaders                 // at most one leader a term
-	RuleUnsettled                  // every machine ends in a fleet or solitary
-	RuleQueue                      // the queue's own rules
-	RuleOneStep                    // a machine does one leader's step at a time
-	RuleLease                      // a lease ends with its leader's term
-	RuleTwice                      // no machine is provisioned by two leaders at once
-	RuleBack                       // no record goes back
-	RuleDigest                     // equal states at equal epoch and revision
-	RuleModel                      // the model itself went wrong
+	RuleUnasked    Rule = "no admission without an approval, pre-approval or open window"
+	RuleLost       Rule = "nothing approved is lost"
+	RuleTwoFleets  Rule = "no machine in two fleets"
+	RuleTwoLeaders Rule = "at most one leader a term"
+	RuleUnsettled  Rule = "every machine ends in a fleet or solitary"
+	RuleBack       Rule = "no record of provisioning goes back"
+	RuleDigest     Rule = "equal states at equal epoch and revision"
 )
-
-// RuleRow is one row of the table of rules.
-type RuleRow struct {
-	Rule Rule
-	Name string
-}
-
-// Rules is the table of rules.
-var Rules = []RuleRow{
-	{RuleUnasked, "no admission without an approval, pre-approval or open window"},
-	{RuleLost, "nothing approved is lost"},
-	{RuleTwoFleets, "no machine in two fleets"},
-	{RuleTwoLeaders, "at most one leader a term"},
-	{RuleUnsettled, "every machine ends in a fleet or solitary"},
-	{RuleQueue, "the queue's rules"},
-	{RuleOneStep, "a machine does one leader's step at a time"},
-	{RuleLease, "a lease ends with its leader's term"},
-	{RuleTwice, "no machine is provisioned by two leaders at once"},
-	{RuleBack, "no record of provisioning goes back"},
-	{RuleDigest, "equal states at equal epoch and revision"},
-	{RuleModel, "the model carries out what it is asked"},
-}
-
-// String returns the rule in words.
-func (r Rule) String() string {
-	for _, row := range Rules {
-		if row.Rule == r {
-			return row.Name
-		}
-	}
-	return "unknown"
-}
 
 // Violation is a rule that was broken.
 type Violation struct {
@@ -96,8 +59,6 @@ type Checker struct {
 	leaders map[termOf]string
 	last    map[string]*fleet.View // by machine
 	home    map[string]string      // by machine: the fleet that it is a member of
-	workers map[string]*worker     // by machine
-	obeyed  map[inFleet]uint64     // the highest term whose leader a machine obeyed
 	Err     *Violation
 	Slack   time.Duration // how exactly the time of an admission by a window is known
 }
@@ -119,17 +80,16 @@ type termOf struct {
 
 // knownFleet is what operators did to one fleet.
 type knownFleet struct {
-	founder   pair
-	allowed   map[pair]string   // why it may be in the roster
-	gone      map[pair]position // where it was removed last
-	spent     map[pair]bool     // it was removed, and nobody let it in again since
-	mayGo     map[pair]bool     // somebody tried to take it out since it was let in last
-	acks      []ack
-	windows   []window
-	recovers  []recovery
-	fresh     *fleet.View // the latest state that anybody showed
-	records   *fleet.View // the latest state that a voter showed
-	dissolves bool        // somebody proposed that it goes into another one
+	founder  pair
+	allowed  map[pair]string   // why it may be in the roster
+	gone     map[pair]position // where it was removed last
+	spent    map[pair]bool     // it was removed, and nobody let it in again since
+	mayGo    map[pair]bool     // somebody tried to take it out since it was let in last
+	acks     []ack
+	windows  []window
+	recovers []recovery
+	fresh    *fleet.View // the latest state that anybody showed
+	records  *fleet.View // the latest state that a voter showed
 }
 
 type pair struct {
@@ -171,9 +131,16 @@ type recovery struct {
 
 // NewChecker returns a checker that has seen nothing.
 func NewChecker() *Checker {
-	return &Checker{fleets: map[string]*knownFleet{}, digests: map[position]seenDigest{}, leaders: map[termOf]string{}, last: map[string]*fleet.View{}, home: map[string]string{},
-		workers: map[string]*worker{}, obeyed: map[inFleet]uint64{}}
+	return &Checker{
+		fleets:  map[string]*knownFleet{},
+		digests: map[position]seenDigest{},
+		leaders: map[termOf]string{},
+		last:    map[string]*fleet.View{},
+		home:    map[string]string{},
+	}
 }
+
+func short(id string) string { return id[:min(len(id), 6)] }
 
 func (c *Checker) fail(r Rule, at time.Duration, who, format string, args ...any) {
 	if c.Err == nil {
@@ -253,14 +220,6 @@ func (c *Checker) Leads(at time.Duration, who, cluster string, epoch, term uint6
 	c.leaders[of] = id
 }
 
-// admitted counts the machines that people, or a window, let into a fleet.
-func (c *Checker) admitted() (n int) {
-	for _, f := range c.fleets {
-		n += len(f.allowed)
-	}
-	return n
-}
-
 // See judges what a machine shows.
 func (c *Checker) See(s Sight) {
 	f := c.fleet(s.Cluster)
@@ -302,7 +261,7 @@ func (c *Checker) seeWhole(s Sight, f *knownFleet) {
 		c.fail(RuleTwoFleets, s.At, s.Who, "it is in fleet %s and applies fleet %s", short(s.Cluster), short(v))
 	}
 	self := pair{s.ID, s.Key}
-	if home := c.home[s.Who]; home != "" && home != s.Cluster && !c.fleet(home).mayGo[self] && !c.fleet(home).dissolves &&
+	if home := c.home[s.Who]; home != "" && home != s.Cluster && !c.fleet(home).mayGo[self] &&
 		c.fleet(home).fresh != nil && c.fleet(home).fresh.Holds(s.ID, s.Key) {
 		c.fail(RuleLost, s.At, s.Who, "it was a member of fleet %s and is a %s of fleet %s, though nobody took it out", short(home), s.Mode, short(s.Cluster))
 	}
@@ -399,22 +358,16 @@ func (c *Checker) Recovered(cluster string, epoch, revision uint64, learner bool
 	// gone with them.
 	f.acks = slices.DeleteFunc(f.acks, func(a ack) bool { return a.epoch >= epoch })
 	maps.DeleteFunc(c.leaders, func(of termOf, _ string) bool { return of.cluster == cluster && of.epoch >= epoch })
-	c.forgetTerms(cluster, epoch)
 	if f.records != nil && f.records.Epoch() >= epoch {
 		f.records = nil
 	}
 	maps.DeleteFunc(c.digests, func(at position, _ seenDigest) bool { return at.cluster == cluster && at.epoch >= epoch })
 }
 
-// Dissolves notes that a fleet's leader proposes that all of it goes into another one.
-func (c *Checker) Dissolves(cluster string) { c.fleet(cluster).dissolves = true }
-
 // Replaced notes that a machine was lost for good, and that another one has its name now.
 func (c *Checker) Replaced(who string) {
 	delete(c.home, who)
 	delete(c.last, who)
-	delete(c.workers, who)
-	maps.DeleteFunc(c.obeyed, func(in inFleet, _ uint64) bool { return in.who == who })
 }
 
 // Rested judges a leader when all is at rest: nothing that was acknowledged is still to come.

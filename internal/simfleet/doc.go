@@ -1,8 +1,6 @@
-// Package simfleet runs stories of whole fleets, hours of them in a second, over the product's own decisions: discovery,
-// formation, enroll, fleet and queue, with a model of what carries them out (disk, network, replicated log). A story is
-// drawn from a seed; after each event the checker looks at whoever changed, and a rule that was broken is told with the
-// story that broke it, which replays.
+// Package simfleet describes test scenarios for whole fleets. A Story is a list of timed steps, such as power cuts,
+// partitions and operator commands. It is written by hand or drawn from a seed. A Checker validates the machines'
+// states while a story runs, and Shrink shortens a story that fails.
 //
-// It must never hold a rule of those packages a second time, be imported by the product, or read a clock: time and chance
-// are the story's.
+// The tests of package node run the stories on real nodes in virtual time. The product never imports this package.
 package simfleet

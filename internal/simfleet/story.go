@@ -25,7 +25,6 @@ func (s Step) String() string {
 type Story struct {
 	Seed     uint64
 	Machines int
-	Segments int
 	Span     time.Duration // until the calm
 	Steps    []Step
 }
@@ -36,7 +35,7 @@ const MostMachines = 200
 // String is the story as text, which ParseStory reads.
 func (s *Story) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "seed %d\nmachines %d\nsegments %d\nspan %s\n", s.Seed, s.Machines, s.Segments, s.Span)
+	fmt.Fprintf(&b, "seed %d\nmachines %d\nspan %s\n", s.Seed, s.Machines, s.Span)
 	for _, step := range s.Steps {
 		fmt.Fprintln(&b, step)
 	}
@@ -49,7 +48,6 @@ func ParseStory(text string) (*Story, error) {
 	heads := map[string]func(string) error{
 		"seed":     func(v string) (err error) { s.Seed, err = strconv.ParseUint(v, 10, 64); return },
 		"machines": func(v string) (err error) { s.Machines, err = strconv.Atoi(v); return },
-		"segments": func(v string) (err error) { s.Segments, err = strconv.Atoi(v); return },
 		"span":     func(v string) (err error) { s.Span, err = time.ParseDuration(v); return },
 	}
 	for i, line := range strings.Split(text, "\n") {
@@ -68,8 +66,8 @@ func ParseStory(text string) (*Story, error) {
 			return nil, fmt.Errorf("line %d of the story, %q: %w", i+1, line, err)
 		}
 	}
-	if s.Machines < 1 || s.Machines > MostMachines || s.Segments < 1 || s.Span <= 0 {
-		return nil, fmt.Errorf("a story has 1 to %d machines, a segment and a span, and this one has %d, %d and %s", MostMachines, s.Machines, s.Segments, s.Span)
+	if s.Machines < 1 || s.Machines > MostMachines || s.Span <= 0 {
+		return nil, fmt.Errorf("a story needs a span and 1 to %d machines", MostMachines)
 	}
 	for _, step := range s.Steps {
 		if step.Who >= s.Machines {
@@ -96,12 +94,14 @@ func (s *Story) parseStep(line string) error {
 	if len(f) == 4 {
 		step.Arg = f[3]
 	}
-	if actRow(step.Act) == nil {
+	if !slices.ContainsFunc(acts, func(row actRow) bool { return row.act == step.Act }) {
 		return fmt.Errorf("no act is called %q", step.Act)
 	}
 	s.Steps = append(s.Steps, step)
 	return nil
 }
+
+func nameOf(n int) string { return fmt.Sprintf("m%02d", n) }
 
 func machineOf(name string) (int, error) {
 	n, err := strconv.Atoi(strings.TrimPrefix(name, "m"))

@@ -1,5 +1,0 @@
-//go:build !race
-
-package simfleet
-
-const slowed = 1
