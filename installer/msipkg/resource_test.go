@@ -9,13 +9,20 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"unicode/utf16"
 )
 
+// built caches the results of hello by architecture.
+var built sync.Map
+
 // hello is a small program for Windows, made by Go's linker.
 func hello(t testing.TB, arch string) []byte {
 	t.Helper()
+	if data, ok := built.Load(arch); ok {
+		return []byte(data.(string))
+	}
 	out := filepath.Join(t.TempDir(), "hello.exe")
 	cmd := exec.Command("go", "build", "-trimpath", "-ldflags", "-s -w", "-o", out, "../macpkg/testdata/hello")
 	cmd.Env = append(os.Environ(), "GOOS=windows", "GOARCH="+arch, "CGO_ENABLED=0")
@@ -26,6 +33,7 @@ func hello(t testing.TB, arch string) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
+	built.Store(arch, string(data))
 	return data
 }
 

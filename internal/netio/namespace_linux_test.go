@@ -109,7 +109,7 @@ func (c *child) has(kind, from, text string) bool {
 func (s *segment) node(namespace, id string, flags ...string) *child {
 	s.t.Helper()
 	cmd := exec.Command("ip", append([]string{"netns", "exec", namespace, os.Args[0], "-test.run=^TestNamespaceChild$", "--", id}, flags...)...)
-	cmd.Env = append(os.Environ(), namespaceRole+"=node")
+	cmd.Env = append(os.Environ(), namespaceRole+"=node", "GORACE=atexit_sleep_ms=0")
 	c := &child{}
 	cmd.Stderr = &c.stderr
 	var err error

@@ -45,6 +45,9 @@ func parseTold(out, stop string) told {
 
 // TestCrashAtEveryPoint ends a real process at each point, several times over its life, and starts again.
 func TestCrashAtEveryPoint(t *testing.T) {
+	if _, err := os.Stat("/dev/shm"); err == nil {
+		t.Setenv("TMPDIR", "/dev/shm") // fsync is free there, and a process crash does not depend on it
+	}
 	reached := map[string]bool{}
 	for _, point := range Points {
 		for _, times := range []int{1, 2, archivesInLife + 1} {

@@ -36,7 +36,8 @@ func TestMain(m *testing.M) {
 func child(t *testing.T, what, dir, stop string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), childEnv+"="+what, childDirEnv+"="+dir, childStopEnv+"="+stop)
+	cmd.Env = append(os.Environ(), childEnv+"="+what, childDirEnv+"="+dir, childStopEnv+"="+stop,
+		"GORACE=atexit_sleep_ms=0") // by default, the race detector delays every clean exit by a second
 	cmd.Stderr = os.Stderr
 	return cmd
 }

@@ -29,6 +29,9 @@ func TestCrashInAHook(t *testing.T) {
 		}
 		for point, n := range counts {
 			reached = append(reached, point)
+			if strings.HasPrefix(point, "target.stage.") {
+				continue // no hook has run yet: TestCrashAtEveryPoint covers staging
+			}
 			s := first.copy(t)
 			when := fmt.Sprintf("depth %d, crash at %s@%d", depth, point, n)
 			if crashed, _ := child(t, "configure", s.dir, s.nextBody, point+"@"+strconv.Itoa(n)); !crashed && !strings.HasPrefix(point, "target.state.") {

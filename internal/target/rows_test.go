@@ -55,9 +55,7 @@ func TestBodyKeys(t *testing.T) {
 	}
 }
 
-var (
-	ecPrivate, _ = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-)
+var ecPrivate, _ = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 
 // checkKeyTypes: a private key is read in each of three forms, and in no other.
 func checkKeyTypes() error {
@@ -65,7 +63,11 @@ func checkKeyTypes() error {
 	if err != nil {
 		return err
 	}
-	for name, text := range map[string]string{"PKCS #8": pkcs8(ecPrivate), "SEC 1": block("EC PRIVATE KEY", ec), "PKCS #1": block("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(rsaKey()))} {
+	for name, text := range map[string]string{
+		"PKCS #8": pkcs8(ecPrivate),
+		"SEC 1":   block("EC PRIVATE KEY", ec),
+		"PKCS #1": block("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(rsaKey())),
+	} {
 		if k, why := privateKey(text); k == nil {
 			return fmt.Errorf("%s: %s", name, why)
 		}
