@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -202,7 +203,7 @@ func readReply(t *testing.T, c net.Conn) (wire.Status, []byte) {
 	t.Helper()
 	c.SetReadDeadline(time.Now().Add(time.Minute))
 	var h [wire.ReplyHeaderSize]byte
-	if err := readFull(c, h[:]); err != nil {
+	if _, err := io.ReadFull(c, h[:]); err != nil {
 		t.Fatalf("no reply: %v", err)
 	}
 	status, n, err := wire.ParseReplyHeader(h)
@@ -210,7 +211,7 @@ func readReply(t *testing.T, c net.Conn) (wire.Status, []byte) {
 		t.Fatal(err)
 	}
 	b := make([]byte, n)
-	if err := readFull(c, b); err != nil {
+	if _, err := io.ReadFull(c, b); err != nil {
 		t.Fatal(err)
 	}
 	return status, b

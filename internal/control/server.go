@@ -5,11 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"sync"
 	"time"
 
+	"pace-node/internal/netio"
 	"pace-node/internal/wire"
 )
 
@@ -262,7 +264,7 @@ func peerText(p Peer) string {
 	return p.Key.String() + " at " + p.Addr.String()
 }
 
-// readRequest reads one frame. Nothing is allocated before the length is judged.
+// readRequest reads one frame. It checks length and access from the header, before it reads the body.
 func (s *Server) readRequest(ctx context.Context, p Peer, stream net.Conn) (wire.VerbRow, []byte, *fault) {
 	within, stranger := memberRequestTime, false
 	if p.Local {
@@ -275,7 +277,7 @@ func (s *Server) readRequest(ctx context.Context, p Peer, stream net.Conn) (wire
 		return wire.VerbRow{}, nil, &fault{}
 	}
 	var h [wire.RequestHeaderSize]byte
-	if err := readFull(stream, h[:]); err != nil {
+	if _, err := io.ReadFull(stream, h[:]); err != nil {
 		s.cfg.Metrics.Add("pace_requests_refused_total", 1, reasonNoRequest)
 		return wire.VerbRow{}, nil, &fault{}
 	}
@@ -290,8 +292,12 @@ func (s *Server) readRequest(ctx context.Context, p Peer, stream net.Conn) (wire
 	if code != 0 {
 		return row, nil, &fault{headerError(code, h, row, most)}
 	}
-	payload := make([]byte, length)
-	if err := readFull(stream, payload); err != nil {
+	// Only the body shows whether this is a member's own operation, so dispatch checks access again.
+	if e := s.admit(p, row, row.MemberOp != ""); e != nil {
+		return row, nil, &fault{e}
+	}
+	payload, err := netio.ReadBody(stream, int(length))
+	if err != nil {
 		s.cfg.Metrics.Add("pace_requests_refused_total", 1, reasonNoRequest)
 		return row, nil, &fault{}
 	}
@@ -308,17 +314,6 @@ func headerError(code wire.ErrorCode, h [wire.RequestHeaderSize]byte, row wire.V
 		return wire.NewError(code, fmt.Sprintf("a request of %s is at most %d bytes", row.Name, most), "send less at once")
 	}
 	return wire.NewError(code, "", "")
-}
-
-func readFull(r net.Conn, b []byte) error {
-	for n := 0; n < len(b); {
-		m, err := r.Read(b[n:])
-		n += m
-		if err != nil && n < len(b) {
-			return err
-		}
-	}
-	return nil
 }
 
 func malformed(row wire.VerbRow, err error) *fault {

@@ -468,7 +468,7 @@ func FuzzServe(f *testing.F) {
 		wrote := make(chan struct{})
 		go func() { defer close(wrote); here.Write(in) }()
 		var h [wire.ReplyHeaderSize]byte
-		if err := readFull(here, h[:]); err == nil {
+		if _, err := io.ReadFull(here, h[:]); err == nil {
 			if _, _, err := wire.ParseReplyHeader(h); err != nil {
 				t.Fatalf("%x is answered with %x", in, h)
 			}

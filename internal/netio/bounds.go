@@ -57,8 +57,6 @@ const (
 	pingTimeout = 10 * time.Second
 	// streamOpenTimeout: a peer that does not accept a stream within this has hung; its session is closed.
 	streamOpenTimeout = 30 * time.Second
-	// streamCloseTimeout: a stream closed on this side only is dropped after this.
-	streamCloseTimeout = 30 * time.Second
 	// streamBacklog is how many streams may wait for the other end; a member has a handful.
 	streamBacklog = 16
 	// streamWindow is the receive window of a stream, in bytes: the least that yamux allows.
@@ -69,6 +67,21 @@ const (
 	// maxPeerStreams bounds the streams that a member has open at once, maxStrangerStreams those of anybody else.
 	maxPeerStreams     = 64
 	maxStrangerStreams = 4
+
+	// maxKeyMemory limits what one key makes this node hold over all its sessions, in bytes. Open streams, request
+	// bytes, unanswered pings and unread answers count. The session that exceeds the limit is closed.
+	maxKeyMemory = 16 << 20
+	// maxKeyMemoryForAnswers is the total above which a large answer is replaced by a "busy" error.
+	maxKeyMemoryForAnswers = 12 << 20
+	// streamCost is charged for each stream that the peer opens. It covers goroutines and one smallAnswer.
+	streamCost  = 128 << 10
+	smallAnswer = 64 << 10
+	// pingCost is charged for each unanswered ping, because yamux starts a goroutine for it.
+	pingCost = 16 << 10
+	// maxOpenStreams limits a session's streams in both directions, including those that the peer fails to close.
+	maxOpenStreams = 160
+	// readStep is the first buffer size for a body of announced length, in bytes.
+	readStep = 4 << 10
 
 	// What a peer outside the roster may send in a minute on a session: streams opened, pings, bytes on its own streams,
 	// and the bytes of one yamux frame. An honest one sends a Hello, an Enroll a minute and six pings. Without these a

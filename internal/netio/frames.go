@@ -34,8 +34,8 @@ func ReadRequest(stream net.Conn) (wire.VerbRow, []byte, *wire.Error) {
 	if length > FirstRequestCeiling {
 		_ = stream.SetReadDeadline(time.Now().Add(largePayloadWithin))
 	}
-	payload := make([]byte, length)
-	if _, err := io.ReadFull(stream, payload); err != nil {
+	payload, err := ReadBody(stream, int(length))
+	if err != nil {
 		return row, nil, readError(err, "the request ends early")
 	}
 	_ = stream.SetReadDeadline(time.Time{})
@@ -123,6 +123,7 @@ func ask(ctx context.Context, s Opener, verb wire.Verb, payload []byte) (net.Con
 				<-ended
 			}
 			_ = stream.Close()
+			_ = stream.SetReadDeadline(time.Unix(1, 0)) // Close alone does not wake a reader
 		})
 	}
 	if _, err := stream.Write(wire.AppendRequest(make([]byte, 0, wire.RequestHeaderSize+len(payload)), verb, payload)); err != nil {
@@ -162,7 +163,7 @@ func readReply(stream net.Conn, row wire.VerbRow) (wire.Status, []byte, error) {
 	if length > row.AnswerCeiling {
 		return 0, nil, fmt.Errorf("%w: %d bytes, at most %d", ErrAnswer, length, row.AnswerCeiling)
 	}
-	payload, err := readGrowing(stream, int(length))
+	payload, err := ReadBody(stream, int(length))
 	if err != nil {
 		return 0, nil, fmt.Errorf("the answer ends early: %w", err)
 	}
@@ -176,14 +177,13 @@ func readReply(stream net.Conn, row wire.VerbRow) (wire.Status, []byte, error) {
 	return status, payload, nil
 }
 
-// readGrowing reads length bytes and reserves them as they come: the length is only a claim.
-func readGrowing(r io.Reader, length int) ([]byte, error) {
-	const step = 64 << 10
-	out := make([]byte, 0, min(length, step))
+// ReadBody reads length bytes. The buffer grows as bytes arrive, because the length is only the peer's claim.
+func ReadBody(r io.Reader, length int) ([]byte, error) {
+	out := []byte{}
 	for len(out) < length {
-		n := min(step, length-len(out))
-		at := len(out)
-		out = append(out, make([]byte, n)...)
+		grown := make([]byte, min(length, max(readStep, 2*len(out))))
+		at := copy(grown, out)
+		out = grown
 		if _, err := io.ReadFull(r, out[at:]); err != nil {
 			return nil, err
 		}

@@ -180,7 +180,7 @@ func TestClaimedLengthReservesLittle(t *testing.T) {
 	r := testing.Benchmark(func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			if _, err := readGrowing(bytes.NewReader([]byte("x")), wire.MaxAnswer); err == nil {
+			if _, err := ReadBody(bytes.NewReader([]byte("x")), wire.MaxAnswer); err == nil {
 				b.Fatal("read")
 			}
 		}

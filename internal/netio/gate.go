@@ -12,18 +12,20 @@ import (
 const (
 	muxHeader  = 12
 	muxData    = 0
+	muxWindow  = 1
 	muxPing    = 2
 	muxFlagSYN = 1
 )
 
-// gate reads along with the session library and ends a session whose peer is outside the roster and sends more than the
-// library should be made to hold: it reserves a window for 12 bytes, and starts a goroutine a ping. It reads only the
-// headers; what they mean is the library's matter. Only the library's reader calls it.
+// gate follows yamux's frame headers and ends a session whose peer sends too much. yamux has no such limit: it buffers
+// a window for every stream and starts a goroutine for every ping. Every peer has a memory limit, and peers outside
+// the roster also have rate limits.
 type gate struct {
 	net.Conn
 	parity  uint32      // of the streams that the peer opens: 1 if it dialed
 	trusted func() bool // asked only when a bound is passed
 	refuse  func()      // told once
+	memory  memoryAccount
 
 	header  [muxHeader]byte
 	have    int    // bytes of header gathered
@@ -51,6 +53,9 @@ func (g *gate) Write(b []byte) (int, error) {
 			copy(g.head[:], b)
 			g.headed = true
 			return len(b), nil
+		}
+		if len(b) == muxHeader && b[1] == muxPing && b[3]&muxFlagSYN == 0 {
+			g.memory.release(pingCost)
 		}
 		return g.Conn.Write(b)
 	}
@@ -102,7 +107,7 @@ func (g *gate) pass(b []byte, now time.Time) bool {
 		b = b[n:]
 		if g.have == muxHeader {
 			g.have = 0
-			if !g.frame() && !g.trusted() {
+			if !g.frame() {
 				return false
 			}
 		}
@@ -117,8 +122,18 @@ func (g *gate) frame() bool {
 	stream := binary.BigEndian.Uint32(g.header[4:])
 	length := binary.BigEndian.Uint32(g.header[8:])
 	theirs := stream%2 == g.parity
-	if flags&muxFlagSYN != 0 && kind != muxPing {
-		g.streams++
+	var cost int64
+	if flags&muxFlagSYN != 0 {
+		switch kind {
+		case muxPing:
+			cost = pingCost
+		case muxData, muxWindow:
+			if !theirs {
+				return false // yamux accepts any stream id, and this stream's bytes would not be counted
+			}
+			g.streams++
+			cost = streamCost
+		}
 	}
 	ok := true
 	switch kind {
@@ -128,8 +143,10 @@ func (g *gate) frame() bool {
 		g.skip = length
 		if theirs {
 			g.bytes += uint64(length)
+			cost += int64(length)
 			ok = length <= floodOneFrame
 		}
 	}
-	return ok && g.streams <= floodStreams && g.pings <= floodPings && g.bytes <= floodBytes
+	ok = ok && g.streams <= floodStreams && g.pings <= floodPings && g.bytes <= floodBytes
+	return (ok || g.trusted()) && g.memory.reserve(cost, maxKeyMemory)
 }

@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/yamux"
@@ -324,6 +325,10 @@ func (h *Hub) open(conn *tls.Conn, key identity.PublicKey, dialed string) (*Sess
 			return nil, refusedError{r}
 		}
 	}
+	g.memory.total = new(atomic.Int64)
+	if others := h.byKey[key]; len(others) > 0 {
+		g.memory.total = others[0].gate.memory.total
+	}
 	var err error
 	if inbound {
 		g.parity = 1
@@ -397,11 +402,13 @@ func (h *Hub) serve(s *Session) {
 		if !h.room(s) {
 			_ = WriteError(t, h.refuse(s, RefuseStreamsFull))
 			_ = t.Close()
+			handlers.Go(t.drain)
 			continue
 		}
 		handlers.Add(1)
 		go func() {
 			defer handlers.Done()
+			defer t.drain()
 			defer s.streams.Add(-1)
 			defer t.settle() // also one that was left without an answer
 			defer t.Close()
@@ -421,6 +428,7 @@ func (h *Hub) serve(s *Session) {
 	why := s.Err()
 	h.cfg.Handler.SessionClosed(s, why)
 	handlers.Wait()
+	s.gate.memory.close()
 }
 
 // room takes a place for one more stream of the peer.

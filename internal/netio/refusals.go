@@ -30,6 +30,7 @@ const (
 	RefuseOncePerConnection
 	RefuseStreamsFull
 	RefuseFlood
+	RefuseAnswersUnread
 	RefuseRaftHeader
 	RefuseRaftCluster
 	RefuseRaftTarget
@@ -70,7 +71,9 @@ var Refusals = []RefusalRow{
 	{RefuseAnswerLate, "answer-late", 0, "a request was not answered in time", ""},
 	{RefuseOncePerConnection, "once-per-connection", wire.CodeRefusedByRule, "this verb is answered once a connection", "connect again"},
 	{RefuseStreamsFull, "streams-full", wire.CodeBusy, "too many streams are open on this session", "wait for an answer before the next request"},
-	{RefuseFlood, "flood", 0, "the peer sends more than a machine outside the roster may", ""},
+	{RefuseFlood, "flood", 0, "the peer exceeded its traffic or memory limit", ""},
+	{RefuseAnswersUnread, "answers-unread", wire.CodeBusy, "this key has too many unfinished requests",
+		"retry with fewer requests at once"},
 	{RefuseRaftHeader, "raft-header", 0, "the stream does not open with its header", ""},
 	{RefuseRaftCluster, "raft-cluster", 0, "the stream is for another cluster", ""},
 	{RefuseRaftTarget, "raft-target", 0, "the stream is for another node", ""},

@@ -146,6 +146,11 @@ func (s *Session) Open(ctx context.Context) (net.Conn, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+	if s.mux.NumStreams() >= maxOpenStreams {
+		s.hub.refuse(s, RefuseFlood)
+		s.Close(ErrFlood)
+		return nil, s.ended(ErrFlood)
+	}
 	// The library waits for room without a context, so it does so on a goroutine of its own; whoever comes first
 	// decides whether the stream is taken or closed.
 	const taken, abandoned = 1, 2
@@ -236,6 +241,7 @@ type sessionStream struct {
 	begun   atomic.Bool
 	asked   bool // admission counts a request that is to be answered
 	then    func()
+	read    atomic.Int64 // bytes taken from yamux; they count against the memory limit until drain
 }
 
 // Then has the hub call f when ServeStream has returned, before it closes the stream: what lasts as long as a session is
@@ -255,11 +261,39 @@ func (t *sessionStream) Read(b []byte) (int, error) {
 		t.ahead = t.ahead[n:]
 		return n, nil
 	}
-	return t.Stream.Read(b)
+	n, err := t.Stream.Read(b)
+	t.read.Add(int64(n))
+	return n, err
+}
+
+// drain discards what the peer still sends on its stream after this side closed it, and releases the stream's memory.
+// yamux keeps buffering until the peer closes too. A sender of a refused request can also finish and read the error.
+func (t *sessionStream) drain() {
+	memory := &t.session.gate.memory
+	memory.release(t.read.Load())
+	defer memory.release(streamCost)
+	discard := make([]byte, maxPiece)
+	for t.session.ctx.Err() == nil {
+		t.Shrink()
+		_ = t.SetReadDeadline(time.Time{}) // a canceled handler can still set a deadline
+		n, err := t.Stream.Read(discard)
+		memory.release(int64(n))
+		if errors.Is(err, io.EOF) || errors.Is(err, yamux.ErrConnectionReset) {
+			return
+		}
+	}
 }
 
 // Write implements net.Conn. The first bytes on a stream of this side are a request's header, on the peer's an answer.
+// Each call must hold whole frames, because an answer over the memory limit is replaced by an error frame.
 func (t *sessionStream) Write(b []byte) (int, error) {
+	if s := t.session; t.theirs && len(b) > smallAnswer {
+		if !s.gate.memory.reserve(int64(len(b)), maxKeyMemoryForAnswers) {
+			_ = WriteError(t, s.hub.refuse(s, RefuseAnswersUnread))
+			return 0, refusedError{RefuseAnswersUnread}
+		}
+		defer s.gate.memory.release(int64(len(b)))
+	}
 	if !t.theirs && len(b) >= wire.RequestHeaderSize && t.begun.CompareAndSwap(false, true) {
 		t.session.note(wire.Verb(b[2]))
 	}
@@ -289,7 +323,7 @@ func (t *sessionStream) settle() {
 func (t *sessionStream) admit() *wire.Error {
 	_ = t.SetReadDeadline(time.Now().Add(requestWithin))
 	var h [wire.RequestHeaderSize]byte
-	if _, err := io.ReadFull(t.Stream, h[:]); err != nil {
+	if _, err := io.ReadFull(t, h[:]); err != nil {
 		return readError(err, "no request came")
 	}
 	_ = t.SetReadDeadline(time.Time{})
@@ -358,7 +392,7 @@ func muxConfig(n *noise, keepsAlive bool) *yamux.Config {
 		ConnectionWriteTimeout: pingTimeout,
 		MaxStreamWindowSize:    streamWindow,
 		StreamOpenTimeout:      streamOpenTimeout,
-		StreamCloseTimeout:     streamCloseTimeout,
+		StreamCloseTimeout:     0, // the timer would keep a closed session and its buffers in memory
 		Logger:                 muxLog{n},
 	}
 }

@@ -1,0 +1,50 @@
+package netio
+
+import (
+	"sync"
+	"sync/atomic"
+)
+
+// memoryAccount counts the bytes that one session's peer makes this node hold.
+// All sessions of a key share one total, so more sessions do not raise the limit. The zero value counts nothing.
+type memoryAccount struct {
+	mu    sync.Mutex
+	total *atomic.Int64 // of the key; nil once the session has ended
+	held  int64         // this session's part of total
+}
+
+// reserve counts n more bytes, unless the key's total would exceed limit.
+func (a *memoryAccount) reserve(n, limit int64) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.total == nil || n == 0 {
+		return true
+	}
+	for {
+		was := a.total.Load()
+		if was+n > limit {
+			return false
+		}
+		if a.total.CompareAndSwap(was, was+n) {
+			a.held += n
+			return true
+		}
+	}
+}
+
+func (a *memoryAccount) release(n int64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.total != nil {
+		a.total.Add(-n)
+		a.held -= n
+	}
+}
+
+// close releases everything that the session still holds.
+func (a *memoryAccount) close() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.total.Add(-a.held)
+	a.total = nil
+}
