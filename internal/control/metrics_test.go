@@ -49,7 +49,7 @@ var fixed = []string{
 	"pace_discovery_proofs_refused_forged_total", "pace_enrollment_approvals_auto_total",
 	"pace_discovery_beacons_sent_total", "pace_discovery_beacons_heard_total", "pace_discovery_challenges_sent_total", "pace_discovery_proofs_sent_total",
 	"pace_discovery_proofs_verified_total", "pace_discovery_proofs_refused_replayed_total", "pace_discovery_proofs_refused_expired_total",
-	"pace_discovery_proofs_refused_exhausted_total", "pace_discovery_proof_checks_withheld_total", "pace_discovery_replies_withheld_total",
+	"pace_discovery_proof_checks_withheld_total", "pace_discovery_replies_withheld_total",
 	"pace_discovery_datagrams_refused_version_total", "pace_discovery_datagrams_malformed_total",
 	"pace_discovery_peers", "pace_discovery_foreign_fleets",
 	"pace_formation_yields_total", "pace_formation_joins_abandoned_total", "pace_formation_moves_ignored_total", "pace_formation_pin_refusals_total",

@@ -107,16 +107,16 @@ func BenchmarkJudge(b *testing.B) {
 				j.proof.Nonce[31] ^= 1
 				want = OutcomeNotIssued
 			case "replayed":
-				j.epoch.set(j.place, cookieSpent)
+				j.epoch.spent[spentCookie{0, j.proof.Key}] = true
 				want = OutcomeReplayed
 			}
 			b.ReportAllocs()
 			for b.Loop() {
 				if want == OutcomeProven {
-					j.epoch.set(j.place, cookieUnanswered)
+					clear(j.epoch.spent)
 					j.g.budgets[workCheck] = budget{shared: fullBucket(j.g.now, 128, 3*time.Millisecond)}
 				}
-				if got := j.g.judge(j.g.now, j.from, &j.proof); got != want {
+				if got := j.g.judge(j.g.now, j.from, &j.proof, false); got != want {
 					b.Fatal(got)
 				}
 			}

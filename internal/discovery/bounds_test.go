@@ -193,7 +193,8 @@ var boundProbes = []struct {
 			if err != nil {
 				return err
 			}
-			if err := wantEqual("a proof after "+d.String(), j.g.judge(j.g.now.Add(d), j.from, &j.proof), want); err != nil {
+			got := j.g.judge(j.g.now.Add(d), j.from, &j.proof, false)
+			if err := wantEqual("a proof after "+d.String(), got, want); err != nil {
 				return err
 			}
 		}

@@ -22,23 +22,11 @@ const (
 	cookieSlot = 100 * time.Millisecond
 )
 
-// cookieState is the two bits kept of a cookie.
-type cookieState uint8
-
-const (
-	cookieUnanswered cookieState = iota
-	cookieForgedOnce
-	cookieExhausted
-	cookieSpent
-)
-
-// afterForgery is what a failed signature makes of a cookie: two of them exhaust
-// it, none spends it.
-var afterForgery = [...]cookieState{
-	cookieUnanswered: cookieForgedOnce,
-	cookieForgedOnce: cookieExhausted,
-	cookieExhausted:  cookieExhausted,
-	cookieSpent:      cookieSpent,
+// spentCookie records a verified proof. A cookie is spent only for the key that signed. Otherwise anyone who saw the
+// challenge could spend it with a new key before the honest proof arrives.
+type spentCookie struct {
+	serial uint64
+	key    [32]byte
 }
 
 // keyedHash is what this package uses of an HMAC.
@@ -52,14 +40,14 @@ type keyedHash interface {
 type epoch struct {
 	mac    keyedHash // nil: no epoch
 	start  time.Time
-	base   uint64   // serial of the first cookie
-	issued int      // cookies issued
-	slots  []uint32 // slots[i] = cookies issued before start + i*cookieSlot
-	states []byte   // four cookies a byte
+	base   uint64               // serial of the first cookie
+	issued int                  // cookies issued
+	slots  []uint32             // slots[i] = cookies issued before start + i*cookieSlot
+	spent  map[spentCookie]bool // bounded by the rate of signature checks
 }
 
 // cookies issues challenges and knows which it issued without a table of them.
-// Its memory is two epochs of two bits a cookie.
+// It remembers only the verified proofs of two epochs.
 type cookies struct {
 	entropy       func([]byte)
 	next          uint64
@@ -96,9 +84,6 @@ func (c *cookies) issue(now time.Time, t *target) (nonce [32]byte) {
 	for slot := int(now.Sub(e.start) / cookieSlot); len(e.slots) <= slot; {
 		e.slots = append(e.slots, uint32(e.issued))
 	}
-	if e.issued%4 == 0 {
-		e.states = append(e.states, 0)
-	}
 	e.issued++
 	mac := e.sum(serial, t)
 	binary.BigEndian.PutUint64(nonce[:], serial)
@@ -115,7 +100,7 @@ func (c *cookies) rotate(now time.Time) {
 	c.past = c.current
 	c.current = epoch{
 		mac: hmac.New(sha256.New, key[:]), start: now, base: c.next,
-		slots: old.slots[:0], states: old.states[:0],
+		slots: old.slots[:0], spent: map[spentCookie]bool{},
 	}
 }
 
@@ -134,13 +119,4 @@ func (c *cookies) find(serial uint64) (*epoch, int) {
 func (e *epoch) issuedAt(place int) time.Time {
 	after := sort.Search(len(e.slots), func(i int) bool { return int(e.slots[i]) > place })
 	return e.start.Add(time.Duration(after-1) * cookieSlot)
-}
-
-func (e *epoch) state(place int) cookieState {
-	return cookieState(e.states[place/4] >> (place % 4 * 2) & 3)
-}
-
-func (e *epoch) set(place int, s cookieState) {
-	shift := place % 4 * 2
-	e.states[place/4] = e.states[place/4]&^(3<<shift) | byte(s)<<shift
 }

@@ -100,33 +100,10 @@ func TestCookieMemoryIsBounded(t *testing.T) {
 		c.issue(epochStart.Add(time.Duration(i)*time.Microsecond), &someTarget)
 	}
 	for _, e := range []*epoch{&c.current, &c.past} {
-		if e.issued > 65536 || len(e.states) > 16384 || cap(e.states) > 32768 || len(e.slots) > 151 {
-			t.Errorf("an epoch of %d cookies holds %d (of %d) bytes of states and %d slots", e.issued, len(e.states), cap(e.states), len(e.slots))
+		if e.issued > 65536 || len(e.spent) > 0 || len(e.slots) > 151 {
+			t.Errorf("an epoch of %d cookies holds %d spent cookies and %d slots", e.issued, len(e.spent), len(e.slots))
 		}
 	}
-}
-
-// TestCookieBits compares the packed states with a plain map.
-func TestCookieBits(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		c := cookies{entropy: entropyOf("b")}
-		n := rapid.IntRange(1, 300).Draw(t, "cookies")
-		for range n {
-			c.issue(epochStart, &someTarget)
-		}
-		want := make([]cookieState, n)
-		for range rapid.IntRange(0, 200).Draw(t, "writes") {
-			i := rapid.IntRange(0, n-1).Draw(t, "place")
-			s := cookieState(rapid.IntRange(0, 3).Draw(t, "state"))
-			c.current.set(i, s)
-			want[i] = s
-		}
-		for i := range want {
-			if got := c.current.state(i); got != want[i] {
-				t.Fatalf("cookie %d is %d, want %d", i, got, want[i])
-			}
-		}
-	})
 }
 
 // TestCookieTimes: the kept time of a challenge is never later than the true one,

@@ -15,7 +15,6 @@ const (
 	CountRefusedForged
 	CountRefusedReplayed
 	CountRefusedExpired
-	CountRefusedExhausted
 	CountRefusedNotIssued
 	CountProofChecksWithheld
 	CountRepliesWithheld
@@ -43,9 +42,8 @@ var counterRows = [counterKinds]CounterRow{
 	{CountRefusedForged, "pace_discovery_proofs_refused_forged_total", "Proofs whose signature does not verify: somebody hostile or broken."},
 	{CountRefusedReplayed, "pace_discovery_proofs_refused_replayed_total", "Proofs of a challenge that was already answered."},
 	{CountRefusedExpired, "pace_discovery_proofs_refused_expired_total", "Proofs that came too late."},
-	{CountRefusedExhausted, "pace_discovery_proofs_refused_exhausted_total", "Proofs of a challenge that two failed signatures used up."},
 	{CountRefusedNotIssued, "pace_discovery_proofs_refused_not_issued_total", "Proofs that answer no challenge of this node to that address."},
-	{CountProofChecksWithheld, "pace_discovery_proof_checks_withheld_total", "Proofs not checked for want of budget."},
+	{CountProofChecksWithheld, "pace_discovery_proof_checks_withheld_total", "Proofs delayed by the rate limit."},
 	{CountRepliesWithheld, "pace_discovery_replies_withheld_total", "Challenges and proofs not sent: over budget, larger than what asked, or nothing to announce."},
 	{CountBeaconsOverBound, "pace_discovery_beacons_over_bound_total", "Entries displaced from a full table."},
 	{CountDatagramsRefusedVersion, "pace_discovery_datagrams_refused_version_total", "Datagrams of another version of the wire: upgrade the segment's nodes together."},

@@ -40,7 +40,7 @@ const (
 	EventPeerCloned
 	// EventBudgetAnswer: proofs were not signed for want of budget. From, the last.
 	EventBudgetAnswer
-	// EventBudgetCheck: proofs were not checked for want of budget. From.
+	// EventBudgetCheck: proofs were delayed by the rate limit. From.
 	EventBudgetCheck
 	// EventBudgetChallenge: beacons were not challenged for want of budget. From.
 	EventBudgetChallenge

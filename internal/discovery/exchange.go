@@ -108,6 +108,9 @@ type Exchange struct {
 	lastExtra time.Time // zero: never
 	sweepAt   time.Time
 
+	backlog   []waitingProof
+	backlogAt time.Time // of the next check; zero while the backlog is empty
+
 	cloneAsked time.Time // zero: never
 	cloneNonce [32]byte  // of the last challenge to a node under the own id
 
@@ -180,7 +183,7 @@ func (x *Exchange) begin(now time.Time) {
 	x.out.Beacon, x.out.Send, x.out.Events = nil, x.out.Send[:0], x.out.Events[:0]
 }
 
-// Tick does what time asks for: the beacon, forgetting, lines held back.
+// Tick does what time asks for: the beacon, forgetting, waiting proofs, lines held back.
 func (x *Exchange) Tick(now time.Time) Output {
 	x.begin(now)
 	if !now.Before(x.beaconAt) {
@@ -189,13 +192,14 @@ func (x *Exchange) Tick(now time.Time) Output {
 	if !now.Before(x.sweepAt) {
 		x.sweep(now)
 	}
+	x.checkBacklog(now)
 	x.sayHeld(now)
 	return x.out
 }
 
 // Next returns when Tick wants to be called.
 func (x *Exchange) Next(time.Time) time.Time {
-	return earliest(earliest(x.beaconAt, x.sweepAt), x.nextHeld())
+	return earliest(earliest(x.beaconAt, x.sweepAt), earliest(x.backlogAt, x.nextHeld()))
 }
 
 func (x *Exchange) speak(now time.Time) {
@@ -268,7 +272,7 @@ func (x *Exchange) Handle(now time.Time, on Socket, from netip.AddrPort, local n
 	case wire.KindChallenge:
 		ok = x.handleChallenge(now, from, x.sourceFor(local), payload, len(datagram))
 	case wire.KindProof:
-		ok = x.handleProof(now, from, payload)
+		ok = x.handleProof(now, from, payload, false)
 	}
 	if !ok {
 		x.tally(CountDatagramsMalformed)
@@ -398,13 +402,16 @@ func (x *Exchange) handleChallenge(now time.Time, from netip.AddrPort, local net
 	return true
 }
 
-func (x *Exchange) handleProof(now time.Time, from netip.AddrPort, payload []byte) bool {
+func (x *Exchange) handleProof(now time.Time, from netip.AddrPort, payload []byte, paid bool) bool {
 	p, err := wire.DecodeProof(payload)
 	if err != nil || !believable(&p.Summary, from.Addr(), x.cfg.Loopback) {
 		return false
 	}
-	switch x.judge(now, from, &p) {
+	switch x.judge(now, from, &p, paid) {
 	case OutcomeProven:
+	case OutcomeUnchecked:
+		x.postpone(now, from, payload)
+		return true
 	case OutcomeForged:
 		x.say(now, Event{Kind: EventForged, From: from})
 		return true

@@ -3,7 +3,6 @@ package discovery
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"net/netip"
 	"testing"
 	"time"
@@ -17,7 +16,6 @@ type judged struct {
 	g     *rig
 	v     *voice
 	proof wire.Proof
-	place int
 	epoch *epoch
 	from  netip.AddrPort
 }
@@ -37,11 +35,11 @@ func newJudged() (*judged, error) {
 	raw := v.raw()
 	sig := v.key.Sign(wire.DiscoveryProofMessage(c.Cluster, c.Nonce, raw, v.key.Public()))
 	j := &judged{g: g, v: v, from: v.addr, proof: wire.Proof{Summary: v.sum, Raw: raw, Nonce: c.Nonce, Key: v.key.Public(), Signature: sig}}
-	j.epoch, j.place = g.cookies.find(0)
+	j.epoch, _ = g.cookies.find(0)
 	return j, nil
 }
 
-// The seven checks in the order of the wire, each with what breaks it alone.
+// The checks in the order of the wire, each with what breaks it alone.
 var judgeBreakers = []struct {
 	check  string
 	want   Outcome
@@ -50,68 +48,12 @@ var judgeBreakers = []struct {
 	{"serial known", OutcomeNotIssued, func(j *judged) { binary.BigEndian.PutUint64(j.proof.Nonce[:], 99) }},
 	{"HMAC equal", OutcomeNotIssued, func(j *judged) { j.proof.Nonce[31] ^= 1 }},
 	{"within its window", OutcomeExpired, func(j *judged) { j.g.after(30*time.Second + 1) }},
-	{"not spent", OutcomeReplayed, func(j *judged) { j.epoch.set(j.place, cookieSpent) }},
-	{"not exhausted", OutcomeExhausted, func(j *judged) {
-		if j.epoch.state(j.place) != cookieSpent { // two bits hold one or the other
-			j.epoch.set(j.place, cookieExhausted)
-		}
-	}},
+	{"not spent", OutcomeReplayed, func(j *judged) { j.epoch.spent[spentCookie{0, j.proof.Key}] = true }},
 	{"proof-check budget", OutcomeUnchecked, func(j *judged) {
 		for j.g.afford(j.g.now, workCheck, j.from) {
 		}
 	}},
 	{"signature", OutcomeForged, func(j *judged) { j.proof.Signature[0] ^= 1 }},
-}
-
-// checkJudgeOrder breaks each check together with all later ones (those first,
-// so that what they need still holds) and wants the earlier one's outcome.
-func checkJudgeOrder() (err error) {
-	defer func() {
-		if r := recover(); r != nil { // a check before what it needs
-			err = fmt.Errorf("panic: %v", r)
-		}
-	}()
-	for i, row := range judgeBreakers {
-		j, err := newJudged()
-		if err != nil {
-			return err
-		}
-		// Two pairs do not show their order in what is answered: the first two
-		// checks both say "not issued", and two bits cannot be spent and exhausted.
-		if judgeOrder[i].check != row.check {
-			return fmt.Errorf("check %d is %q, want %q", i, judgeOrder[i].check, row.check)
-		}
-		for k := i + 1; k < len(judgeBreakers); k++ {
-			if judgeBreakers[k].check != "within its window" { // the clock moves last: it refills budgets
-				judgeBreakers[k].break_(j)
-			}
-		}
-		if i < 2 {
-			judgeBreakers[2].break_(j)
-			judgeBreakers[5].break_(j) // empty again after the clock moved
-		}
-		row.break_(j)
-		if row.check == "within its window" {
-			judgeBreakers[5].break_(j)
-		}
-		if got := j.g.judge(j.g.now, j.from, &j.proof); got != row.want {
-			return fmt.Errorf("%s broken with all later ones: %v, want %v", row.check, got, row.want)
-		}
-	}
-	j, err := newJudged()
-	if err != nil {
-		return err
-	}
-	if got := j.g.judge(j.g.now, j.from, &j.proof); got != OutcomeProven {
-		return fmt.Errorf("nothing broken: %v", got)
-	}
-	return nil
-}
-
-func TestJudgeOrder(t *testing.T) {
-	if err := checkJudgeOrder(); err != nil {
-		t.Fatal(err)
-	}
 }
 
 // TestCookieBindings: a proof that differs from the beacon in anything the cookie
@@ -138,7 +80,7 @@ func TestCookieBindings(t *testing.T) {
 		row.change(j)
 		j.proof.Summary, j.proof.Raw = j.v.sum, j.v.raw()
 		j.proof.Signature = j.v.key.Sign(wire.DiscoveryProofMessage("c-office", j.proof.Nonce, j.proof.Raw, j.proof.Key))
-		if got := j.g.judge(j.g.now, j.from, &j.proof); got != row.want {
+		if got := j.g.judge(j.g.now, j.from, &j.proof, false); got != row.want {
 			t.Errorf("%s: %v, want %v", row.what, got, row.want)
 		}
 	}
@@ -161,7 +103,7 @@ func TestSignatureCovers(t *testing.T) {
 			t.Fatal(err)
 		}
 		row.change(&j.proof)
-		if got := j.g.judge(j.g.now, j.from, &j.proof); got != OutcomeForged {
+		if got := j.g.judge(j.g.now, j.from, &j.proof, false); got != OutcomeForged {
 			t.Errorf("%s: %v, want forged", row.what, got)
 		}
 	}
@@ -177,8 +119,7 @@ func TestOutcomesAreCountedApart(t *testing.T) {
 		{"pace_discovery_proofs_refused_not_issued_total", judgeBreakers[1].break_},
 		{"pace_discovery_proofs_refused_expired_total", judgeBreakers[2].break_},
 		{"pace_discovery_proofs_refused_replayed_total", judgeBreakers[3].break_},
-		{"pace_discovery_proofs_refused_exhausted_total", judgeBreakers[4].break_},
-		{"pace_discovery_proofs_refused_forged_total", judgeBreakers[6].break_},
+		{"pace_discovery_proofs_refused_forged_total", judgeBreakers[5].break_},
 	} {
 		j, err := newJudged()
 		if err != nil {

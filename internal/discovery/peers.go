@@ -129,7 +129,15 @@ func (x *Exchange) hearOwn(now time.Time, c claim) (challenge bool) {
 			delete(x.dir.strangers, at) // admitted since its proof
 			x.dir.members[id] = s
 		} else {
-			return s.hear(now, c)
+			challenge = s.hear(now, c)
+			if s.lastProof.IsZero() || x.cfg.Roster(id, s.key) == RosterHolds || !x.rosterKnows(id) {
+				return challenge
+			}
+			// Another key proved a member's id from this address. That must not stop challenges to the member.
+			if m := x.dir.members[id]; m != nil && host == m.proved.from.Addr() {
+				return m.hear(now, c)
+			}
+			return true
 		}
 	}
 	m := x.dir.members[id]

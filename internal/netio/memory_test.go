@@ -44,8 +44,12 @@ func TestOneKeyCannotFillMemory(t *testing.T) {
 		"extra bytes":                  {true, func(conn net.Conn) { streams(conn, 1, padded) }},
 		"extra bytes, then disconnect": {true, func(conn net.Conn) { streams(conn, 1, padded); conn.Close() }},
 		"stream ids of the wrong side": {true, func(conn net.Conn) { streams(conn, 2, padded) }},
-		"unread answers":               {true, func(conn net.Conn) { streams(conn, 1, wire.AppendRequest(nil, wire.VerbStatus, nil)) }},
-		"unread pings":                 {false, func(conn net.Conn) { conn.Write(slices.Repeat(frame(ping, syn, 0, 0), 20000)) }},
+		"unread answers": {true, func(conn net.Conn) {
+			streams(conn, 1, wire.AppendRequest(nil, wire.VerbStatus, nil))
+		}},
+		"unread pings": {false, func(conn net.Conn) {
+			conn.Write(slices.Repeat(frame(ping, syn, 0, 0), 20000))
+		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			netsim.Bubble(t, func(t *testing.T) {

@@ -153,7 +153,6 @@ const (
 	verified  = "pace_discovery_proofs_verified_total"
 	forged    = "pace_discovery_proofs_refused_forged_total"
 	replayed  = "pace_discovery_proofs_refused_replayed_total"
-	exhausted = "pace_discovery_proofs_refused_exhausted_total"
 	notIssued = "pace_discovery_proofs_refused_not_issued_total"
 	withheld  = "pace_discovery_replies_withheld_total"
 	challenge = "pace_discovery_challenges_sent_total"
@@ -208,12 +207,12 @@ func TestHostilePeerChangesNothing(t *testing.T) {
 		t.Errorf("it draws %d replies", len(got))
 	}
 
-	// Forged proofs: two use the challenge up, and the true one comes too late then.
+	// Forged proofs spend nothing.
 	ch := m.challenged(a, own)
 	lie := wire.EncodeProof(own, ch.Nonce, m.key.Public(), [64]byte{1})
 	m.draws("a forged proof", m.conn, a, answers, lie, forged, 1)
 	m.draws("a second one", m.conn, a, answers, lie, forged, 1)
-	m.draws("the true proof after two forged ones", m.conn, a, answers, m.proof(ch, own), exhausted, 1)
+	m.draws("the true proof after two forged ones", m.conn, a, answers, m.proof(ch, own), verified, 1)
 	m.draws("a proof for which nobody asked", m.conn, a, answers, m.proof(wire.Challenge{Cluster: before.cluster, Nonce: [32]byte{9}}, own), notIssued, 1)
 
 	// Re-aimed ones: to another machine, from another address, of another summary, and another machine's.
