@@ -387,10 +387,9 @@ func until(t *testing.T, what string, done func() (bool, string), within ...time
 	for _, d := range within {
 		patience = d
 	}
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
 	limit := time.After(patience)
-	for {
+	// Most checks start a process. Back off, so that waiting tests leave the processors to the nodes.
+	for pause := 50 * time.Millisecond; ; pause = min(pause*5/4, 500*time.Millisecond) {
 		ok, state := done()
 		if ok {
 			return
@@ -398,7 +397,7 @@ func until(t *testing.T, what string, done func() (bool, string), within ...time
 		select {
 		case <-limit:
 			t.Fatalf("still not after %s: %s (%s)", patience, what, state)
-		case <-tick.C:
+		case <-time.After(pause):
 		}
 	}
 }
