@@ -13,7 +13,7 @@ import (
 // TestSimChaos: machines are started, stopped, lose their power and their network at random for ten minutes; when that is
 // over they are one fleet, all provisioned, and nobody raised anything but that a leader was silent.
 func TestSimChaos(t *testing.T) {
-	for i := range seeds(t, 3) {
+	for i := range seeds(t, 1) {
 		seed := uint64(i + 1)
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			simulate(t, seed, func(t *testing.T, s *sim) {

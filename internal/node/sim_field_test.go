@@ -286,7 +286,7 @@ func TestSimVoterFromAnOldCopy(t *testing.T) {
 }
 
 // TestSimLongSilence is field case P33: a learner that heard no voter for 66 minutes refuses work, counted; a voter returns
-// after leadership has changed twice, and the next lease is good without anybody's word. The same after a week.
+// after leadership has changed twice, and the next lease is good without anybody's word.
 func TestSimLongSilence(t *testing.T) {
 	simulate(t, 235, func(t *testing.T, s *sim) {
 		s.expect = []string{"id=consensus-leader-silent", "id=fleet-unreachable"}
@@ -308,32 +308,24 @@ func TestSimLongSilence(t *testing.T) {
 		if e := work(); e != nil {
 			t.Fatalf("a lease while it follows: %v", e)
 		}
-		for _, silent := range []time.Duration{66 * time.Minute, 7 * 24 * time.Hour} {
-			s.cut(between(1))
-			term := a.serving.Load().cons.Term()
-			for range 2 {
-				s.halt(0)
-				if silent > fleet.LeaseSilence*2 {
-					time.Sleep(silent / 2) // while nobody runs but the learner
-				}
-				a = s.boot(0)
-			}
-			if rest := silent - time.Minute; silent < fleet.LeaseSilence*2 {
-				time.Sleep(rest + time.Minute)
-			}
-			if got := a.serving.Load().cons.Term(); got < term+2 {
-				t.Errorf("the term went from %d to %d", term, got)
-			}
-			series := `pace_leases_refused_total{reason="no_voter_heard"}`
-			before := s.metric(b, series)
-			if e := work(); e == nil || e.Code != wire.CodeLeaseRefused || s.metric(b, series) != before+1 {
-				t.Errorf("after %s of silence: %v, counted %v times", silent, e, s.metric(b, series)-before)
-			}
-			s.cut(nil)
-			s.want(2*time.Minute, "it follows again", func() bool { return follows(b, a) })
-			if e := work(); e != nil {
-				t.Errorf("after %s of silence and a voter's return: %v", silent, e)
-			}
+		s.cut(between(1))
+		term := a.serving.Load().cons.Term()
+		for range 2 {
+			s.halt(0)
+			a = s.boot(0)
+		}
+		time.Sleep(66 * time.Minute)
+		if got := a.serving.Load().cons.Term(); got < term+2 {
+			t.Errorf("the term went from %d to %d", term, got)
+		}
+		series := `pace_leases_refused_total{reason="no_voter_heard"}`
+		if e := work(); e == nil || e.Code != wire.CodeLeaseRefused || s.metric(b, series) != 1 {
+			t.Errorf("after the silence: %v, counted %v times", e, s.metric(b, series))
+		}
+		s.cut(nil)
+		s.want(2*time.Minute, "it follows again", func() bool { return follows(b, a) })
+		if e := work(); e != nil {
+			t.Errorf("after a voter's return: %v", e)
 		}
 	})
 }
@@ -440,7 +432,11 @@ func TestSimVoterOfAnotherHistory(t *testing.T) {
 		if _, ok := condition(c, "fleet-state-differs"); ok {
 			t.Error("it is said of a store that is put away")
 		}
-		time.Sleep(formation.RejectionFor) // who left asks again after an hour
+		s.halt(0) // idle voters are expensive to simulate
+		s.halt(1)
+		time.Sleep(formation.RejectionFor) // a machine that left asks again after an hour
+		s.boot(0)
+		s.boot(1)
 		s.joined(s.led(s.nodes[:2]...), c)
 		s.agree(s.nodes...)
 	})

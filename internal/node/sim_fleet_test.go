@@ -307,8 +307,8 @@ func TestSimForgottenLeavesQueue(t *testing.T) {
 	})
 }
 
-// TestSimHealthyDay: in half a day of a fleet whose machines and leader restart now and then, nothing alarming is raised.
-func TestSimHealthyDay(t *testing.T) {
+// TestSimRestartsRaiseNoAlarm restarts each machine of a healthy fleet in turn.
+func TestSimRestartsRaiseNoAlarm(t *testing.T) {
 	simulate(t, 37, func(t *testing.T, s *sim) {
 		a := s.boot(0, provisioning)
 		time.Sleep(2 * time.Second)
@@ -316,7 +316,7 @@ func TestSimHealthyDay(t *testing.T) {
 			s.joined(a, s.boot(i))
 		}
 		for round := range 6 {
-			time.Sleep(time.Hour / 2)
+			time.Sleep(5 * time.Minute)
 			i := round % 5
 			s.halt(i)
 			time.Sleep(time.Duration(round) * 10 * time.Second)

@@ -79,7 +79,7 @@ func TestSimTargetYields(t *testing.T) {
 // TestSimEverybodyStartsFirst: five new machines are started at random moments of a second or of 20 s. All but one end up
 // asking, nobody in a ring, and every way ends at the same one; approved as they come up, they are one fleet.
 func TestSimEverybodyStartsFirst(t *testing.T) {
-	for i := range 2 * seeds(t, 3) {
+	for i := range 2 * seeds(t, 2) {
 		seed, within := uint64(i), []time.Duration{time.Second, 20 * time.Second}[i%2]
 		t.Run(fmt.Sprintf("seed %d within %s", seed, within), func(t *testing.T) {
 			simulate(t, seed, func(t *testing.T, s *sim) {

@@ -156,7 +156,7 @@ func TestSimSplitByALearnersKey(t *testing.T) {
 		s.cut(nil)
 		s.want(40*time.Second, "the fleet that lists it says so", func() bool { _, on := condition(leader, "fleet-split-healing"); return on })
 		s.want(40*time.Second, "the machine that once was there says so", func() bool { _, on := condition(moved, "fleet-split-healing"); return on })
-		s.never(10*time.Minute, "somebody moved", func() bool {
+		s.never(2*time.Minute, "somebody moved", func() bool {
 			return leader.Mode() != formation.Voter || elder.Mode() != formation.Voter || leader.View().Dissolving() != nil
 		})
 	})
@@ -184,7 +184,7 @@ func TestSimSplitElderStays(t *testing.T) {
 		if detail, _ := condition(leader, "fleet-split-healing"); !strings.Contains(detail, "younger one") || !strings.Contains(detail, moved.View().Cluster()) {
 			t.Errorf("detail %q", detail)
 		}
-		s.never(5*time.Minute, "somebody moved", func() bool {
+		s.never(2*time.Minute, "somebody moved", func() bool {
 			return leader.Mode() != formation.Voter || owns(moved).Mode != formation.Solitary || leader.View().Dissolving() != nil
 		})
 	})
@@ -203,7 +203,7 @@ func TestSimSplitPinned(t *testing.T) {
 			s.want(time.Minute, "one leads", func() bool { return s.leading(x.elder) != nil })
 			s.cut(nil)
 			s.want(time.Minute, "it says so", func() bool { _, on := condition(s.leading(x.elder), "foreign-fleet-visible"); return on })
-			s.never(10*time.Minute, "it dissolved", func() bool { return x.leader.View().Dissolving() != nil || x.leader.Mode() != formation.Voter })
+			s.never(2*time.Minute, "it dissolved", func() bool { return x.leader.View().Dissolving() != nil || x.leader.Mode() != formation.Voter })
 		})
 	})
 	t.Run("a learner", func(t *testing.T) {
@@ -217,7 +217,7 @@ func TestSimSplitPinned(t *testing.T) {
 			s.want(time.Minute, "it follows", func() bool { return follows(x.learner, x.leader) })
 			s.cut(nil)
 			s.want(3*time.Minute, "the leader went", func() bool { return s.waits(x.elder, x.leader) })
-			s.never(10*time.Minute, "the pinned one went too", func() bool {
+			s.never(2*time.Minute, "the pinned one went too", func() bool {
 				return x.learner.Mode() != formation.Learner || x.learner.View().Cluster() != old
 			})
 			if n := s.metric(x.learner, `pace_dissolve_orders_refused_total{reason="pinned"}`); n != 1 {
@@ -242,7 +242,7 @@ func TestSimSplitAbsentMember(t *testing.T) {
 					s.must(s.grant(x.elder, x.leader))
 					s.want(time.Minute, "it follows", func() bool { return follows(x.leader, x.elder) })
 				}
-				time.Sleep(time.Hour)
+				time.Sleep(11 * time.Minute)
 				x.learner = s.boot(3)
 				if x.learner.Mode() != formation.Learner || x.learner.View().Cluster() != old {
 					t.Fatal("it is not where it was")

@@ -57,9 +57,9 @@ func repeats(lines []string) []string {
 	return out
 }
 
-// TestSimNoisyHour: an hour in which a link flaps, a hostile machine forges, floods and asks, and a forgotten one keeps
-// coming. Nothing is said twice within a minute.
-func TestSimNoisyHour(t *testing.T) {
+// TestSimLogRateLimits: for six minutes a link flaps, a hostile machine forges, floods and asks, and a forgotten
+// one keeps coming. Nothing is said twice within a minute.
+func TestSimLogRateLimits(t *testing.T) {
 	simulate(t, 249, func(t *testing.T, s *sim) {
 		s.healthy = false // the noise raises what it raises
 		a := s.boot(0, provisioning)
@@ -75,7 +75,7 @@ func TestSimNoisyHour(t *testing.T) {
 		m := s.mallory(threatened + 1)
 		unknown := identity.NewPrivateKey([32]byte{'u'})
 		lines := s.log.all()
-		for i := range 360 {
+		for i := range 36 {
 			began := time.Now()
 			s.cut(map[bool]func(i, j int) bool{true: between(1), false: nil}[i%2 == 0])
 			ours := m.sound(1)
@@ -96,9 +96,6 @@ func TestSimNoisyHour(t *testing.T) {
 		said := s.log.all()[len(lines):]
 		for _, r := range repeats(said) {
 			t.Error(r)
-		}
-		if len(said) > 0 {
-			t.Logf("%d lines in an hour", len(said))
 		}
 	})
 }

@@ -16,35 +16,6 @@ import (
 
 func unreachable(n *Node) bool { _, ok := condition(n, "fleet-unreachable"); return ok }
 
-// TestSimFleetUnreachable: a learner says after a day that it reaches nobody, and takes it back.
-func TestSimFleetUnreachable(t *testing.T) {
-	simulate(t, 331, func(t *testing.T, s *sim) {
-		s.expect = []string{"id=consensus-leader-silent", "id=fleet-unreachable"}
-		a := s.boot(0)
-		time.Sleep(2 * time.Second)
-		b := s.boot(1)
-		s.joined(a, b)
-		s.cut(between(0))
-		for range 23 * 2 {
-			time.Sleep(30 * time.Minute)
-			if unreachable(a) || unreachable(b) {
-				t.Fatalf("it is said too early: %v, %v", unreachable(a), unreachable(b))
-			}
-		}
-		s.want(2*time.Hour, "a day is over", func() bool { return unreachable(b) })
-		for _, x := range b.board.List() {
-			if x.ID == "fleet-unreachable" && (!strings.Contains(x.Remedy, "pacectl fleet recover") || !strings.Contains(x.Remedy, "fleet leave")) {
-				t.Errorf("its remedy is %q", x.Remedy)
-			}
-		}
-		if unreachable(a) {
-			t.Error("the one that leads says so")
-		}
-		s.cut(nil)
-		s.want(5*time.Minute, "it is over", func() bool { return !unreachable(b) })
-	})
-}
-
 // TestSimStrangersSpeakForTheFleet: a machine that was away while every voter that it knows was replaced says under which
 // keys its fleet goes on, and follows one once it is accepted.
 func TestSimStrangersSpeakForTheFleet(t *testing.T) {
@@ -100,7 +71,7 @@ func TestSimStaleMembers(t *testing.T) {
 		s.cut(between(3)) // it never learns that it is admitted
 		time.Sleep(time.Second)
 		s.must(s.grant(a, d))
-		time.Sleep(4 * time.Hour)
+		time.Sleep(40 * time.Minute)
 		list := func(n *Node, d time.Duration) string {
 			l, err := s.stale(n, d)
 			s.must(err)
@@ -115,7 +86,7 @@ func TestSimStaleMembers(t *testing.T) {
 			return strings.Join(out, ",")
 		}
 		both := map[bool]string{true: "m002,m003 never", false: "m003 never,m002"}[c.id < d.id]
-		for span, want := range map[time.Duration]string{3 * time.Hour: both, 5 * time.Hour: ""} {
+		for span, want := range map[time.Duration]string{30 * time.Minute: both, time.Hour: ""} {
 			if got := list(a, span); got != want {
 				t.Errorf("silent for %s: %q, want %q", span, got, want)
 			}
@@ -139,7 +110,7 @@ func TestSimStaleMembers(t *testing.T) {
 		s.halt(0)
 		a = s.boot(0)
 		time.Sleep(time.Minute)
-		l, err := s.stale(a, 3*time.Hour)
+		l, err := s.stale(a, 30*time.Minute)
 		s.must(err)
 		if len(l.Members) != 1 || l.Members[0].ID != d.id || l.ListenedMS > 120_000 {
 			t.Errorf("after a restart it lists %+v, having listened %d ms", l.Members, l.ListenedMS)

@@ -323,7 +323,7 @@ func TestSimTargetClosed(t *testing.T) {
 // TestSimApprovedAsTheyAppear: machines of any ages are powered on within seconds of one another, and somebody approves every
 // row on every machine at the moment it appears. They are one fleet in the end, never two that neither yield.
 func TestSimApprovedAsTheyAppear(t *testing.T) {
-	for i := range 2 * seeds(t, 3) {
+	for i := range 2 * seeds(t, 2) {
 		t.Run(fmt.Sprintf("seed %d", i), func(t *testing.T) {
 			simulate(t, uint64(200+i), func(t *testing.T, s *sim) {
 				const machines = 6

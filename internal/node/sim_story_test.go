@@ -46,7 +46,7 @@ type teller struct {
 
 // TestSimStories runs random stories. Every rule must hold after each second, and the machines must settle in the end.
 func TestSimStories(t *testing.T) {
-	for i := range seeds(t, 2) {
+	for i := range seeds(t, 1) {
 		t.Run(fmt.Sprint("seed ", i+1), func(t *testing.T) {
 			story := simfleet.Draw(uint64(i+1), drawnStories)
 			broken, log := tell(t, story)

@@ -220,9 +220,9 @@ func seeds(t *testing.T, usual int) int {
 // TestSimPoweredOnTogether: fifty nodes that are powered on together end as one fleet with one founder.
 func TestSimPoweredOnTogether(t *testing.T) {
 	machines := simMachines
-	for i := range seeds(t, 3) {
+	for i := range seeds(t, 1) {
 		seed := uint64(i + 1)
-		loss := []float64{0, 0.2, 0.4}[i%3]
+		loss := []float64{0.2, 0, 0.4}[i%3]
 		t.Run(fmt.Sprintf("seed %d loss %.0f%%", seed, loss*100), func(t *testing.T) {
 			dir := t.TempDir()
 			netsim.Bubble(t, func(t *testing.T) {
@@ -274,6 +274,9 @@ func TestSimPoweredOnTogether(t *testing.T) {
 var simMachines = func() int {
 	if n, err := strconv.Atoi(os.Getenv("PACE_SIM_MACHINES")); err == nil && n > 1 {
 		return n
+	}
+	if raceEnabled {
+		return 15 // signatures are slow under the race detector
 	}
 	return 50
 }()

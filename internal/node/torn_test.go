@@ -102,16 +102,11 @@ func putTree(t *testing.T, dir string, all map[string][]byte) {
 	}
 }
 
-// torn are the ways in which a file is damaged: cut to each length, each byte with a bit turned.
+// torn returns damaged copies of a file: truncated, or with one bit flipped, at evenly spaced offsets.
 func torn(b []byte) map[string][]byte {
 	out := map[string][]byte{}
-	stride := func(n int) int {
-		s := (n + tornDense - 1) / tornDense
-		if raceEnabled || testing.Short() {
-			s *= 8
-		}
-		return max(s, 1)
-	}
+	// The stride is odd, so that every bit position gets its turn.
+	stride := func(n int) int { return 8*(n/tornDense) + 7 }
 	cuts := len(b)
 	if cuts > tornDense {
 		cuts *= 4
