@@ -7,12 +7,16 @@ SHELL        := /bin/bash
 .DELETE_ON_ERROR:
 
 export CGO_ENABLED ?= 0
+# With the same flags everywhere, build, vet, lint and test share their compiled packages.
+export GOFLAGS += -trimpath
 VERSION      ?= $(shell git describe --tags --always --dirty 2>/dev/null | sed 's/^v//' || echo 0.0.0)
 LDFLAGS      := -s -w -X pace-node/internal/version.Version=$(VERSION)
 PLATFORMS    := linux-amd64 linux-arm64 windows-amd64 windows-arm64 darwin-amd64 darwin-arm64
 RUN          := go run ./test/runner
 # The longest package is begun first, or it would run on alone at the end.
 ALL          := ./internal/node ./...
+# These packages start no goroutines, so the race detector has nothing to find in them.
+SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|simfleet|archtest
 STATICCHECK  := build/tools/staticcheck
 
 .PHONY: help build $(PLATFORMS) test race lint vet e2e screenshots demo demo-check bench bench-provision sim fuzz figures docs clean vuln packages package-windows package-macos lint-packages test-packages
@@ -22,25 +26,26 @@ help: ## list the targets
 
 build/pace-node: $(shell find cmd internal platform -name '*.go' ! -name '*_test.go' -o -path '*/assets/*' -type f 2>/dev/null) go.mod go.sum
 	@mkdir -p build
-	go build -trimpath -ldflags '$(LDFLAGS)' -o $@ ./cmd/pace-node
+	go build -ldflags '$(LDFLAGS)' -o $@ ./cmd/pace-node
 	@ln -sf pace-node build/pacectl
 
 # The binary of a version that does not exist yet, whose fleets know one change more: rolling upgrades are tried with it.
 build/pace-node-next: build/pace-node
-	go build -trimpath -tags formatnext -ldflags '$(LDFLAGS)-next' -o $@ ./cmd/pace-node
+	go build -tags formatnext -ldflags '$(LDFLAGS)-next' -o $@ ./cmd/pace-node
 
 build: $(PLATFORMS) ## the binary for linux, windows and darwin, amd64 and arm64, into build/
 
 $(PLATFORMS):
 	@mkdir -p build/$@
-	GOOS=$(word 1,$(subst -, ,$@)) GOARCH=$(word 2,$(subst -, ,$@)) go build -trimpath -ldflags '$(LDFLAGS)' \
+	GOOS=$(word 1,$(subst -, ,$@)) GOARCH=$(word 2,$(subst -, ,$@)) go build -ldflags '$(LDFLAGS)' \
 		-o build/$@/pace-node$(if $(findstring windows,$@),.exe) ./cmd/pace-node
 
 test: ## every test that needs no root (what needs it is skipped by name)
-	$(RUN) test $(ALL)
+	$(RUN) test -vet=off $(ALL)
 
 race: ## the same under the race detector (needs a C compiler)
-	CGO_ENABLED=1 $(RUN) test -race -timeout 30m $(ALL)
+	CGO_ENABLED=1 $(RUN) test -vet=off -race -timeout 30m ./internal/node \
+		$$(go list ./... | sed 's/^pace-node/./' | grep -vE '/($(SEQUENTIAL))$$')
 
 vet: ## go vet for every system
 	for os in linux windows darwin; do for arch in amd64 arm64; do GOOS=$$os GOARCH=$$arch go vet ./...; done; done
