@@ -51,7 +51,7 @@ var tornRules = []tornRule{
 	{statedir.LockFile, asBefore},
 }
 
-// tornDense is up to which size every length and every byte is tried; of larger files as many, at a stride.
+// tornDense scales the stride with the file: it widens by 8 for every tornDense bytes.
 const tornDense = 140
 
 // remedies are words with which a way out begins.
