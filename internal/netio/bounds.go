@@ -19,7 +19,7 @@ const (
 	// MaxSessionsPerKey bounds the inbound sessions of one key that is in no roster, and MaxSessionsPerMember those of a member's:
 	// an honest machine has one, a few more while it comes back, and its doctor's. Who holds a row is no stranger any more, and
 	// one row would be as many sessions as somebody likes.
-	MaxSessionsPerKey    = 8
+	MaxSessionsPerKey    = 4
 	MaxSessionsPerMember = 32
 	// HandshakeWithin is how long a TLS handshake may take.
 	HandshakeWithin = 5 * time.Second

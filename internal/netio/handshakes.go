@@ -45,7 +45,7 @@ func (x *handshakes) begin(c net.Conn) *handshake {
 	if x.of[h.network] >= maxHandshakesPerSource && !spared && !x.displace(func(o *handshake) bool { return o.network == h.network }) {
 		return nil
 	}
-	if len(x.all) >= maxHandshakes && !x.displace(func(*handshake) bool { return true }) {
+	if len(x.all) >= maxHandshakes && !x.evictBusiest(h.network) && !x.displace(func(*handshake) bool { return true }) {
 		return nil
 	}
 	x.all = append(x.all, h)
@@ -59,11 +59,25 @@ func (x *handshakes) displace(may func(*handshake) bool) bool {
 	if at < 0 || time.Since(x.all[at].since) < handshakeGrace {
 		return false
 	}
-	h := x.all[at]
+	x.evict(x.all[at])
+	return true
+}
+
+// evictBusiest closes the oldest handshake of the busiest network, if that network holds at least two more than source.
+// It gives no grace: a few addresses that keep reconnecting would hold every place. The caller holds mu.
+func (x *handshakes) evictBusiest(source netip.Prefix) bool {
+	h := slices.MaxFunc(x.all, func(a, b *handshake) int { return x.of[a.network] - x.of[b.network] })
+	if x.of[h.network] < x.of[source]+2 {
+		return false
+	}
+	x.evict(h)
+	return true
+}
+
+func (x *handshakes) evict(h *handshake) {
 	h.gaveWay = true
 	_ = h.conn.Close()
 	x.remove(h)
-	return true
 }
 
 // end gives a place back, and reports whether it was taken away before.
