@@ -25,16 +25,23 @@ func (m *Machine) keepAsking(now time.Time) {
 		m.begin(now, AskGivenUp, Action{})
 	case now.Sub(m.lastSigned) >= AbandonAfter:
 		m.begin(now, Abandoned, Action{})
+	case m.switchToSeed(now):
 	default:
+		m.askSeed(now)
 		if !m.asking && !now.Before(m.askAgainAt) {
-			m.openAsk(0)
+			m.openAsk(now, 0)
 		}
 		m.search(now)
 	}
 }
 
 // openAsk opens the ask; hop is how many redirects led here.
-func (m *Machine) openAsk(hop int) {
+func (m *Machine) openAsk(now time.Time, hop int) {
+	if m.delaysResume(now) {
+		m.askAgainAt = now.Add(Beat)
+		return
+	}
+	m.resuming = false
 	m.askSerial++
 	m.asking, m.redirects, m.answered = true, hop, false
 	m.act(Action{Kind: ActAsk, Target: m.own.Target.clone(), Ask: m.askSerial, Hop: hop})
@@ -173,7 +180,7 @@ func (m *Machine) refresh(now time.Time, f Fleet) {
 	m.acceptKeys(next.Keys)
 	if changed {
 		m.unanswered = 0
-		m.openAsk(0)
+		m.openAsk(now, 0)
 	}
 }
 

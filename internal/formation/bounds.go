@@ -11,8 +11,13 @@ const (
 	ChoiceAfterProof = 500 * time.Millisecond
 	// DialTimeout: a dial or a lookup that takes this long has failed.
 	DialTimeout = 3 * time.Second
-	// SeedPeriod: each seed is asked at most this often.
+	// SeedPeriod: a remembered or DNS seed is asked at most this often.
 	SeedPeriod = time.Minute
+	// TypedSeedPeriod is how often a typed seed is asked until this machine has joined a fleet.
+	TypedSeedPeriod = 5 * time.Second
+	// TypedSeedWait is how long a silent typed seed delays a join request to another fleet.
+	// That fleet may auto-approve, and a join is final.
+	TypedSeedWait = 30 * time.Second
 	// SettleAfter: for this long after a fleet of one began, nobody is admitted to it: its first choice may still be to ask
 	// another. A beacon comes within 250 ms, a first proof brings the next forward, and a chain of yields takes a few of them.
 	SettleAfter = 3 * time.Second

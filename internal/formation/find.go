@@ -35,6 +35,7 @@ func (m *Machine) proven(now time.Time, f Fleet, endpoint string) {
 			m.act(Action{Kind: ActSay, Say: SaySeedIsSelf, Endpoint: endpoint, Origin: seed.Origin})
 		}
 	}
+	m.resolveSeeds(now, f, endpoint)
 	walking := m.walk != nil && endpoint != "" && m.walk.waiting == endpoint
 	if self || f.Cluster == m.own.Cluster {
 		if walking {
@@ -215,19 +216,15 @@ func (m *Machine) ask(now time.Time, endpoint string, origin Origin, requireKey 
 // look chooses whom to ask, or asks one more seed or pointer for its summary.
 func (m *Machine) look(now time.Time) {
 	if !now.Before(m.choiceAt()) && m.seedsSettled() {
-		if s := m.best(now); s != nil {
+		if s := m.best(now); s != nil && !m.delaysChoice(now, s) {
 			if m.begin(now, YieldDecided, Action{Target: m.targetOf(s.Fleet, s.asked, now)}) {
 				return
 			}
 		}
 	}
 	m.lookUp(now)
+	m.askSeed(now)
 	if now.Sub(m.lastBeat) < Beat {
-		return
-	}
-	if s := m.dueSeed(now); s != nil {
-		s.asked, s.lastAsk, m.lastBeat = true, now, now
-		m.ask(now, s.Endpoint, s.origin(), identity.PublicKey{})
 		return
 	}
 	if p := m.duePointer(now); p != "" {
@@ -250,7 +247,7 @@ func (m *Machine) candidate(now time.Time, s *sighting) bool {
 		m.targetOf(s.Fleet, s.asked, now).Endpoint != ""
 }
 
-// best returns the fleet to ask first. One that was given up lately comes after every other.
+// best returns the fleet to ask first. A typed seed's fleet comes first; after that, one that timed out comes last.
 func (m *Machine) best(now time.Time) *sighting {
 	var best *sighting
 	for _, s := range m.fleets {
@@ -265,6 +262,9 @@ func (m *Machine) best(now time.Time) *sighting {
 }
 
 func (m *Machine) before(a, b *sighting) bool {
+	if sa, sb := a.Origin == OriginSeed, b.Origin == OriginSeed; sa != sb {
+		return sa
+	}
 	_, la := m.abandoned[a.Cluster]
 	_, lb := m.abandoned[b.Cluster]
 	if la != lb {
@@ -375,16 +375,12 @@ func (m *Machine) nextLook(now time.Time, at func(time.Time)) {
 			at(m.srv.last.Add(SeedPeriod))
 		}
 	}
-	for _, s := range m.seeds {
-		switch {
-		case !s.asked:
-			at(beat)
-		case !s.self:
-			at(later(s.lastAsk.Add(SeedPeriod), beat))
-		}
-	}
+	m.nextSeed(at)
 	if !m.proofSeen {
 		return
+	}
+	if since := m.choosingSince(); m.awaitsSeed(now, since) {
+		at(since.Add(TypedSeedWait))
 	}
 	choice := later(m.choiceAt(), m.moveBlock)
 	if now.Before(choice) {

@@ -52,7 +52,9 @@ type Machine struct {
 	moveEvent  Event   // what began it, for a trigger from elsewhere
 	queued     []Event // triggers that came meanwhile
 	moveBlock  time.Time
+	lastMove   time.Time
 	asking     bool
+	resuming   bool // started as pending and has not asked yet
 	askSerial  uint64
 	askAgainAt time.Time
 	full       int  // refusals in a row because nobody more may wait
@@ -92,7 +94,7 @@ func New(cfg Config, now time.Time) *Machine {
 		revoked: map[string]bool{}, abandoned: map[string]time.Time{}, foreign: map[string]*VisibleFleet{},
 		lastBeat: now.Add(-Beat), lastPointer: now.Add(-PointerPeriod), lastSigned: now, askAgainAt: now, moveBlock: now,
 		lastWalkAt: now.Add(-WalkAgain), lastSearch: now.Add(-SearchEvery), doubted: now.Add(-WalkAgain), leaders: map[string]time.Time{}, lastLeader: now.Add(-Beat),
-		srv: lookup{on: cfg.SRV},
+		srv: lookup{on: cfg.SRV}, resuming: cfg.Own.Mode == Pending,
 	}
 	m.own.Target = cfg.Own.Target.clone()
 	for _, s := range cfg.Seeds {
@@ -158,7 +160,8 @@ func (m *Machine) PinDisagrees() bool {
 // Settling reports whether nobody is to be admitted yet: this is a fleet of one that nobody has made more of, and its first
 // choice, to ask another fleet or not, is still open. It would become two fleets that neither yield.
 func (m *Machine) Settling(now time.Time) bool {
-	return m.looking() && (m.move != nil || now.Sub(m.began) < SettleAfter || !m.seedsSettled())
+	return m.looking() && (m.move != nil || now.Sub(m.began) < SettleAfter || !m.seedsSettled() ||
+		m.delaysChoice(now, m.best(now)))
 }
 
 // ObeysDissolve reports whether this machine follows a dissolve order: the pin is asked by the key that signed it.
@@ -360,8 +363,9 @@ func (m *Machine) moved(now time.Time, own Own) {
 		// those machines were elsewhere, perhaps on their way into the fleet that it has just left.
 		m.fleets, m.proofSeen = map[string]*sighting{}, false
 	}
+	m.forgetSeedAnswers()
 	m.move, m.walk = nil, nil
-	m.moveBlock = now
+	m.moveBlock, m.lastMove = now, now
 	if own.Mode == Pending {
 		m.lastSigned, m.askAgainAt, m.redirects, m.asking, m.answerSaid, m.full = now, now, 0, false, false, 0
 		m.unanswered, m.voices, m.doubting = 0, nil, ""
@@ -471,6 +475,7 @@ func (m *Machine) Next(now time.Time) time.Time {
 		switch {
 		case m.own.Mode == Pending:
 			at(later(m.lastSigned.Add(AbandonAfter), m.moveBlock))
+			m.nextSeed(func(t time.Time) { at(later(t, m.moveBlock)) })
 			if !m.asking {
 				at(m.askAgainAt)
 			}

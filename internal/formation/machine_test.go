@@ -88,7 +88,7 @@ func TestSeedThatIsSilentHoldsTheChoiceOnlyOnce(t *testing.T) {
 	r := newRig(t, Config{Seeds: []Seed{{"blackhole:6674", OriginSeed}}})
 	r.want(r.step(Event{Kind: EvTick}), ActAskSummary)
 	r.beacon(establishedFleet(5, older))
-	out := r.wait(DialTimeout + Beat)
+	out := r.wait(TypedSeedWait)
 	if say := find(out, ActSay); say == nil || say.Say != SaySeedFailed {
 		t.Fatalf("not said: %+v", out)
 	}
@@ -97,7 +97,7 @@ func TestSeedThatIsSilentHoldsTheChoiceOnlyOnce(t *testing.T) {
 	}
 }
 
-func TestSeedsAreAskedOnceAMinuteAndTheirFailureIsSaidOnce(t *testing.T) {
+func TestSeedsAreRetriedAndTheirFailureIsSaidOnce(t *testing.T) {
 	r := newRig(t, Config{Seeds: []Seed{{"a:1", OriginSeed}, {"b:1", OriginRemembered}, {"c:1", OriginSRV}}})
 	var order []string
 	said := 0
@@ -119,7 +119,7 @@ func TestSeedsAreAskedOnceAMinuteAndTheirFailureIsSaidOnce(t *testing.T) {
 	if !slices.Equal(order[:3], []string{"a:1", "b:1", "c:1"}) {
 		t.Errorf("first asked %v", order[:3])
 	}
-	if len(order) != 15 {
+	if len(order) != 60+5+5 {
 		t.Errorf("%d asks in five minutes of three seeds: %v", len(order), order)
 	}
 	if said != 3 {

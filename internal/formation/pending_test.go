@@ -321,7 +321,7 @@ func TestRingOfThree(t *testing.T) {
 		own  uint64
 		wins bool
 	}{{older - 5, true}, {older + 5, false}, {younger + 5, false}} {
-		r := newRig(t, Config{Own: ownOf(1, c.own), Seeds: []Seed{{"10.0.0.2:6674", OriginSeed}}})
+		r := newRig(t, Config{Own: ownOf(1, c.own), Seeds: []Seed{{"10.0.0.2:6674", OriginSRV}}})
 		r.step(Event{Kind: EvTick})
 		r.answersAt("10.0.0.2:6674", solitaryFleet(2, younger))
 		ask := r.want(r.done(r.wait(ChoiceAfterProof)), ActAsk)[0]
@@ -363,7 +363,9 @@ func TestPinKeepsFromEveryOtherFleet(t *testing.T) {
 	if out[0].Why != WhyPinnedFleet || !out[0].PinKey.IsZero() {
 		t.Fatalf("%+v", out[0])
 	}
-	r.want(r.wait(30 * time.Second))
+	if move := find(r.wait(time.Minute), ActMove); move != nil {
+		t.Fatalf("%+v", move)
+	}
 	if r.m.Count(CountPinRefusals) != 1 {
 		t.Fatal("not counted")
 	}

@@ -356,8 +356,7 @@ func TestNextIsWhatIsDueFirst(t *testing.T) {
 	for _, e := range []string{"10.0.0.2:6674", "10.0.0.3:6674"} {
 		r.step(Event{Kind: EvSummaryFailed, Endpoint: e})
 	}
-	r.now = r.now.Add(20 * time.Second)
-	due(r, "a seed again, a minute after it was asked", 39*time.Second)
+	due(r, "the first seed again", TypedSeedPeriod-time.Second)
 
 	r = newRig(t, Config{})
 	r.beacon(establishedFleet(2, older))
@@ -504,7 +503,7 @@ func TestWhatBecameOfSeeds(t *testing.T) {
 	if !slices.Equal(got, []Say{SaySeedIsSelf, SaySeedFailed, 0}) {
 		t.Errorf("said are %v", got)
 	}
-	r.now = r.now.Add(time.Minute - 2*time.Second - 1) // a nanosecond before the second one's minute is over
+	r.now = r.now.Add(4*Beat - 1) // three typed seeds are asked every six beats
 	r.want(r.step(Event{Kind: EvTick}))
 	r.now = r.now.Add(1)
 	if a := r.want(r.step(Event{Kind: EvTick}), ActAskSummary)[0]; a.Endpoint != "10.0.0.2:6674" {

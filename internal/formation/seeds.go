@@ -14,6 +14,11 @@ type seedState struct {
 	typed                                  bool // by a person, whatever earlier source names it too
 	asked, settled, self, said, memberSaid bool
 	lastAsk                                time.Time
+
+	// The latest answer of a typed seed.
+	resolved bool    // it led to a fleet or back to this machine
+	target   *Target // the fleet that it led to, or nil
+	pointer  string  // if the seed is pending: the endpoint that it asks
 }
 
 // lookup is what is known of DNS as a source of seeds.
@@ -120,7 +125,7 @@ func (m *Machine) summaryFailed(now time.Time, endpoint, why string, answered id
 		m.walk = nil
 	}
 	if s := m.seed(endpoint); s != nil && s.asked {
-		s.settled = true
+		s.settled, s.resolved, s.target, s.pointer = true, false, nil, ""
 		if !s.said {
 			s.said = true
 			m.act(Action{Kind: ActSay, Say: SaySeedFailed, Endpoint: endpoint, Origin: s.Origin, Err: why})
@@ -167,17 +172,36 @@ func (m *Machine) seedsSettled() bool {
 	return !slices.ContainsFunc(m.seeds, func(s *seedState) bool { return s.typed && !s.settled })
 }
 
-// dueSeed returns the next seed to ask: typed ones that were never asked first, then by dial order what is due.
-func (m *Machine) dueSeed(now time.Time) *seedState {
+// seedDue returns when a seed is asked next. While pending, only typed seeds are due: search asks the others.
+func (m *Machine) seedDue(s *seedState) time.Time {
+	switch {
+	case s.self, m.own.Mode == Pending && (!s.typed || m.waitsAt(s)):
+		return m.started.Add(never)
+	case !s.asked:
+		return m.started
+	case s.typed: // Many typed seeds still leave every second beat to other seeds and pointers.
+		return s.lastAsk.Add(max(TypedSeedPeriod, 2*Beat*time.Duration(len(m.given[OriginSeed]))))
+	}
+	return s.lastAsk.Add(SeedPeriod)
+}
+
+// askSeed asks one due seed per beat, typed seeds first and then in dial order.
+func (m *Machine) askSeed(now time.Time) {
+	var next *seedState
 	for _, s := range m.seeds {
-		if s.typed && !s.asked {
-			return s
+		if !now.Before(m.seedDue(s)) && (next == nil || s.typed && !next.typed) {
+			next = s
 		}
 	}
-	for _, s := range m.seeds {
-		if !s.self && (!s.asked || now.Sub(s.lastAsk) >= SeedPeriod) {
-			return s
-		}
+	if next != nil && now.Sub(m.lastBeat) >= Beat {
+		next.asked, next.lastAsk, m.lastBeat = true, now, now
+		m.ask(now, next.Endpoint, next.origin(), identity.PublicKey{})
 	}
-	return nil
+}
+
+// nextSeed reports when askSeed has work.
+func (m *Machine) nextSeed(at func(time.Time)) {
+	for _, s := range m.seeds {
+		at(later(m.seedDue(s), m.lastBeat.Add(Beat)))
+	}
 }

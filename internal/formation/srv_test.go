@@ -64,9 +64,9 @@ const corp = "_pace._tcp.corp.test"
 
 // DNS is asked once a minute while this machine looks for a fleet, and costs no beat; what it names is asked in turn.
 func TestSRVIsLookedUpOnceAMinute(t *testing.T) {
-	r := newRig(t, Config{SRV: true, Seeds: []Seed{{"typed:6674", OriginSeed}}})
+	r := newRig(t, Config{SRV: true, Seeds: []Seed{{"voter:6674", OriginRemembered}}})
 	out := r.want(r.step(Event{Kind: EvTick}), ActLookupSRV, ActAskSummary)
-	if out[1].Endpoint != "typed:6674" {
+	if out[1].Endpoint != "voter:6674" {
 		t.Fatalf("%+v", out[1])
 	}
 	r.want(r.dns(corp, "one:6674", "two:6674"))
@@ -77,7 +77,7 @@ func TestSRVIsLookedUpOnceAMinute(t *testing.T) {
 		}
 		r.step(Event{Kind: EvSummaryFailed, Endpoint: want})
 	}
-	r.step(Event{Kind: EvSummaryFailed, Endpoint: "typed:6674"})
+	r.step(Event{Kind: EvSummaryFailed, Endpoint: "voter:6674"})
 	r.want(r.wait(SeedPeriod - 2*Beat - time.Millisecond))
 	// A minute later: the name again, then who is in it now.
 	out = r.wait(2 * time.Millisecond)

@@ -21,6 +21,7 @@ const (
 	Recovered                                  // `pacectl fleet recover` or restore on this machine
 	EpochAccepted                              // another recovery epoch was accepted
 	DissolvedInto                              // a split heals: this fleet dissolves into another
+	SeedAnswered                               // a typed seed names another fleet than the one that is asked
 )
 
 // TriggerRow is one row of the table of triggers.
@@ -50,6 +51,7 @@ var Triggers = []TriggerRow{
 	{Recovered, "recovered", true},
 	{EpochAccepted, "epoch-accepted", true},
 	{DissolvedInto, "dissolved-into", true},
+	{SeedAnswered, "seed-answered", false},
 }
 
 // Row returns the row of t.
@@ -104,6 +106,7 @@ var Transitions = []Transition{
 	{Pending, Rejected, Solitary, EffectRememberRejection, false},
 	{Pending, Abandoned, Solitary, EffectClearTarget, false},
 	{Pending, TargetYielded, Pending, EffectRecordTarget, false},
+	{Pending, SeedAnswered, Pending, EffectRecordTarget, false},
 	{Pending, TargetPendingHere, Solitary, EffectClearTarget, false},
 	{Pending, TargetClosed, Solitary, EffectClearTarget, false},
 	{Pending, AskGivenUp, Solitary, EffectClearTarget, false},

@@ -47,7 +47,7 @@ type lead struct {
 }
 
 // leads are whom may be asked, and from when on: whoever spoke for the fleet, the latest first, and then the seeds, which
-// are asked once a minute.
+// are asked once a minute. askSeed asks the typed seeds.
 func (m *Machine) leads(now time.Time) (all []lead) {
 	t := m.own.Target
 	add := func(l lead) {
@@ -61,7 +61,7 @@ func (m *Machine) leads(now time.Time) (all []lead) {
 		}
 	}
 	for _, s := range m.seeds {
-		if !s.self {
+		if !s.self && !s.typed {
 			l := lead{endpoint: s.Endpoint, origin: s.origin(), seed: s}
 			if s.asked {
 				l.due = s.lastAsk.Add(SeedPeriod)

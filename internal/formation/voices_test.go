@@ -126,7 +126,7 @@ func TestDoubtOfATarget(t *testing.T) {
 
 // Where no beacon reaches, the seeds are asked who leads, each once a minute.
 func TestSeedsAreAskedWhoLeads(t *testing.T) {
-	seeds := []Seed{{"10.0.0.2:6674", OriginSeed}, {"10.0.0.8:6674", OriginSeed}}
+	seeds := []Seed{{"10.0.0.2:6674", OriginSRV}, {"10.0.0.8:6674", OriginSRV}}
 	r := newRig(t, Config{Seeds: seeds})
 	r.wait(2 * Beat)
 	r.answersAt("10.0.0.2:6674", establishedFleet(2, older))
@@ -137,7 +137,7 @@ func TestSeedsAreAskedWhoLeads(t *testing.T) {
 	r.wait(SeedPeriod)
 	r.step(Event{Kind: EvAskEnded, Ask: ask.Ask})
 	out = r.unanswered(LostAsks)
-	if a := find(out, ActAskSummary); a == nil || a.Endpoint != "10.0.0.8:6674" || a.Origin != OriginSeed {
+	if a := find(out, ActAskSummary); a == nil || a.Endpoint != "10.0.0.8:6674" || a.Origin != OriginSRV {
 		t.Fatalf("%+v", out)
 	}
 	r.step(Event{Kind: EvSummaryFailed, Endpoint: "10.0.0.8:6674", Err: "refused"})

@@ -329,7 +329,7 @@ func TestSimTypedSeedWins(t *testing.T) {
 		older := s.boot(0)
 		time.Sleep(3 * time.Second)
 		c := s.boot(2, seededBy(endpointOf(1)))
-		s.want(5*time.Second, "a seed that nobody answers at gives way to the beacon", func() bool { return asks(c, older) })
+		s.want(time.Minute, "a seed that nobody answers at gives way to the beacon", func() bool { return asks(c, older) })
 		s.halt(2)
 		seeded := s.boot(1)
 		time.Sleep(2 * time.Second)
@@ -351,7 +351,7 @@ func TestSimSilentSeedIsWaitedFor(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		c := s.boot(2, seededBy(endpointOf(1)))
 		s.never(2900*time.Millisecond, "it chose before its seed failed", func() bool { return c.Mode() != formation.Solitary })
-		s.want(time.Second, "it goes on after 3 s", func() bool { return asks(c, older) })
+		s.want(formation.TypedSeedWait, "it asks the beacon's fleet", func() bool { return asks(c, older) })
 	})
 }
 
