@@ -102,6 +102,7 @@ type EnrollList struct {
 	Cluster string      `json:"cluster"`
 	Window  Window      `json:"window"`
 	Rows    []EnrollRow `json:"rows"`
+	Full    bool        `json:"full,omitempty"` // new join requests evict others or are refused
 }
 
 // EnrollRow is one machine that asked.

@@ -69,6 +69,10 @@ func (d *EnrollList) words() string {
 	} else {
 		l.add("enrollment: manual")
 	}
+	if d.Full {
+		l.add("warning: the waiting list is full; join requests from the busiest addresses are evicted first")
+		l.add("if a machine is missing, approve it by key: pace-node --cluster-admit-learner=ID@KEY")
+	}
 	if len(d.Rows) == 0 {
 		l.add("(nothing waiting)")
 	}

@@ -7,11 +7,10 @@ import (
 
 // Bounds of the waiting list. Anybody who reaches the leader can fill it, so each has a limit and a reason.
 const (
-	// MaxRows is how many undecided rows there are. They are never evicted: whoever waits keeps its place, and one more is
-	// refused by name.
-	MaxRows = 64
-	// MaxDecided is how many rejected rows, and how many approved ones, stay to be seen, outside MaxRows.
-	MaxDecided = 64
+	// MaxRows is the limit of waiting rows. It exceeds the hosts of a /24, so on such a LAN every address gets a row.
+	MaxRows = 256
+	// MaxRejected is how many rejected rows stay to be seen, outside MaxRows.
+	MaxRejected = 64
 	// DefaultPerSource is how many undecided rows one source network may hold where the setting says nothing.
 	DefaultPerSource = 4
 	// UnheardFor: an undecided row that was not heard for this long goes.

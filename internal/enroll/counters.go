@@ -11,6 +11,7 @@ const (
 	CountRejections
 	CountRequestsExpired
 	CountRequestsCleared
+	CountRequestsEvicted
 	counters
 )
 
@@ -28,6 +29,7 @@ var Counters = []CounterRow{
 	{CountRejections, "pace_enrollment_rejections_total", "rows that a person rejected"},
 	{CountRequestsExpired, "pace_enrollment_requests_expired_total", "rows that were not heard for ten minutes"},
 	{CountRequestsCleared, "pace_enrollment_requests_cleared_total", "waiting rows that a person cleared"},
+	{CountRequestsEvicted, "pace_enrollment_requests_evicted_total", "join requests evicted from a full waiting list"},
 }
 
 // RefusedMetric is the series of refused requests; its one label is the reason.
@@ -80,7 +82,7 @@ var Refusals = []RefusalRow{
 	{RefusalSignature, "signature", "the signature does not verify"},
 	{RefusalRevoked, "revoked", "the key is revoked"},
 	{RefusalRejected, "rejected", "a person rejected this id and key"},
-	{RefusalListFull, "list-full", "64 machines are waiting"},
+	{RefusalListFull, "list-full", "the waiting list is full and no busier source can be evicted"},
 }
 
 // String returns the reason, "none" for any other value.

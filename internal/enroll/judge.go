@@ -46,6 +46,7 @@ type Judgement struct {
 	Waits        bool // Row stands in the list: keep the stream open
 	Refusal      Refusal
 	Revision     uint64 // with RefusalRevoked: at which revision
+	Evicted      RowID  // the row that made room, if any: end its streams with FullError
 }
 
 // judging is one request on its way through the order.
@@ -250,12 +251,19 @@ func stepPreApproved(g *judging) bool {
 func stepList(g *judging) bool {
 	l, r := g.l, g.l.rows[g.id]
 	if r == nil {
-		if l.Waiting() >= MaxRows {
-			return g.refuse(RefusalListFull, wire.CodeWaitingListFull,
-				fmt.Sprintf("%d machines are waiting already, and that is the most", MaxRows),
-				"decide on some of them, or approve this one ahead: pace-node --cluster-admit-learner=<id>@<key>")
+		var victim *row
+		if l.Full() {
+			if victim = l.evictable(network(g.r.Source)); victim == nil {
+				g.j.Refusal, g.j.Err = RefusalListFull, FullError()
+				return true
+			}
 		}
-		r = g.newRow()
+		r = g.newRow() // before the eviction, so that a key conflict with the victim is marked
+		if victim != nil {
+			g.j.Evicted = victim.RowID()
+			delete(l.rows, g.j.Evicted)
+			l.counts[CountRequestsEvicted]++
+		}
 	} else if r.Decision == RejectedByHand {
 		r.Attempts++
 		g.j.Outcome, g.j.Refusal, g.j.Row = wire.OutcomeRejected, RefusalRejected, g.id
@@ -273,6 +281,13 @@ func stepList(g *judging) bool {
 	}
 	g.j.Outcome = wire.OutcomePending // also an approved row whose admission is being committed
 	return true
+}
+
+// FullError is the answer to a join request that a full list refused or evicted.
+func FullError() *wire.Error {
+	return wire.NewError(wire.CodeWaitingListFull,
+		fmt.Sprintf("the waiting list is full with %d join requests", MaxRows),
+		"approve this machine by key on the leader: pace-node --cluster-admit-learner=<id>@<key>")
 }
 
 func (l *List) windowOpen(now time.Time) bool {

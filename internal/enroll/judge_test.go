@@ -290,7 +290,7 @@ func TestLoopbackDemo(t *testing.T) {
 	if j := l.Judge(now, sign(r, 11), leads(), entropy()); j.Refusal != RefusalEndpointHere {
 		t.Fatalf("the wildcard: %+v", j)
 	}
-	for n := 12; n < 200; n++ {
+	for n := 12; n < MaxRows+20; n++ {
 		r := request(n)
 		r.Endpoint, r.Source = fmt.Sprintf("127.0.0.1:%d", 7000+n), local
 		l.Judge(now, sign(r, n), leads(), entropy())

@@ -128,6 +128,30 @@ func (l *List) waiting(pass func(*row) bool) int {
 // Waiting returns how many rows are undecided.
 func (l *List) Waiting() int { return l.waiting(func(*row) bool { return true }) }
 
+// Full reports whether a new join request must evict another one or be refused.
+func (l *List) Full() bool { return l.Waiting() >= MaxRows }
+
+// evictable returns the row to evict for a request from source: the newest row of the busiest source.
+// It returns nil unless the busiest source holds at least two rows more. So a source never loses its
+// oldest row, and two sources never evict each other in turn.
+func (l *List) evictable(source netip.Prefix) *row {
+	held := map[netip.Prefix]int{}
+	var victim *row
+	for _, r := range l.sorted() {
+		if r.Decision != Waiting {
+			continue
+		}
+		held[r.network]++
+		if victim == nil || held[r.network] >= held[victim.network] {
+			victim = r
+		}
+	}
+	if victim == nil || held[victim.network] < held[source]+2 {
+		return nil
+	}
+	return victim
+}
+
 // Approve approves the row of exactly this id and key, also one that was rejected. The caller commits the admission, says
 // Committed and answers the row's streams; Failed puts the row back if that can't be.
 func (l *List) Approve(now time.Time, id string, key identity.PublicKey) (RowID, error) {
@@ -345,7 +369,11 @@ func (l *List) decide(now time.Time, r *row, d Decision) {
 		}
 	}
 	slices.SortStableFunc(same, func(a, b *row) int { return a.decided.Compare(b.decided) })
-	for len(same) > MaxDecided {
+	keep := MaxRows // Auto-approve decides a full list at once, and the caller needs each row to commit it.
+	if rejected {
+		keep = MaxRejected
+	}
+	for len(same) > keep {
 		delete(l.rows, same[0].RowID())
 		same = same[1:]
 	}

@@ -137,21 +137,21 @@ func TestBounds(t *testing.T) {
 	for n := 1; n <= MaxRows; n++ {
 		d.pending(sound(n))
 	}
-	j := d.judge(sound(65))
-	if j.Refusal != RefusalListFull || !strings.Contains(j.Err.Text, "64") {
+	j := d.judge(sound(965))
+	if j.Refusal != RefusalListFull {
 		t.Fatalf("%+v", j)
 	}
 	d.pending(sound(7)) // a known row is not in the way
 	// Pre-approval works with a full list, and needs no row.
-	d.f.PreApproved = func(id string, k identity.PublicKey) bool { return id == "n-65" && k == keyOf(65) }
-	if j := d.judge(sound(65)); j.Outcome != wire.OutcomeApproved || !j.Admit || j.Auto || d.l.Waiting() != 64 {
+	d.f.PreApproved = func(id string, k identity.PublicKey) bool { return id == "n-965" && k == keyOf(965) }
+	if j := d.judge(sound(965)); j.Outcome != wire.OutcomeApproved || !j.Admit || j.Auto || d.l.Waiting() != MaxRows {
 		t.Fatalf("%+v", j)
 	}
 	// A decided row makes room.
 	if _, err := d.l.Reject(d.now, "n-1", nil); err != nil {
 		t.Fatal(err)
 	}
-	d.pending(sound(66))
+	d.pending(sound(966))
 }
 
 func TestFourASourceNetwork(t *testing.T) {
@@ -289,7 +289,7 @@ func TestRejectedStaysAnHourOutsideTheSixtyFour(t *testing.T) {
 		}
 		d.now = d.now.Add(time.Second)
 	}
-	if rows := d.l.Rows(d.now); len(rows) != MaxDecided || d.l.Count(CountRejections) != 100 {
+	if rows := d.l.Rows(d.now); len(rows) != MaxRejected || d.l.Count(CountRejections) != 100 {
 		t.Fatalf("%d rejected rows", len(rows))
 	}
 	for n := 101; n <= 100+MaxRows; n++ {
@@ -556,7 +556,7 @@ func TestListInvariants(t *testing.T) {
 					rt.Fatal("a marked row was approved by the window")
 				}
 			}
-			if waiting > MaxRows || rejected > MaxDecided || approved > MaxDecided {
+			if waiting > MaxRows || rejected > MaxRejected || approved > MaxRows {
 				rt.Fatalf("%d waiting, %d rejected, %d approved", waiting, rejected, approved)
 			}
 			for net, n := range perNetwork {

@@ -91,6 +91,9 @@ func (n *Node) Enroll(ctx context.Context, p control.Peer, r wire.EnrollRequest,
 		if j.Row != (enroll.RowID{}) {
 			n.formats[j.Row] = req.Format
 		}
+		for _, evicted := range n.waiters[j.Evicted] {
+			evicted.end(enroll.FullError())
+		}
 		if j.Waits {
 			w.row = j.Row
 			n.waiters[j.Row] = append(n.waiters[j.Row], w)
@@ -218,7 +221,7 @@ func (c candidate) request() (wire.EnrollRequest, enroll.Request) {
 func (n *Node) admitRows(ctx context.Context, b *body, rows []candidate, auto bool) (done int, revision uint64, err error) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	// All at once: the log makes durable together what is proposed together, and a full list is sixty-four.
+	// All at once: the log makes durable together what is proposed together.
 	for _, row := range rows {
 		wg.Go(func() {
 			r, req := row.request()
@@ -343,6 +346,8 @@ func (n *Node) listChanged(now time.Time) {
 	n.rowKeys.Store(&keys)
 	n.tellWaiting(rows)
 	n.board.Set(waiting > 0, "enrollment-requests-waiting", plural(waiting, "machine waits", "machines wait")+" to be admitted")
+	n.board.Set(n.list.Full(), "enrollment-list-full",
+		"the waiting list is full; join requests from the busiest addresses are evicted first")
 	left, _, open := n.list.Window(now)
 	n.board.Set(open, "enrollment-window-open", fmt.Sprintf("machines that ask are admitted unseen for %d min more", enroll.MinutesLeft(left)))
 }
@@ -371,7 +376,7 @@ func (n *Node) enrollList(ctx context.Context) (control.EnrollList, error) {
 			elsewhere = n.notLeader("the waiting list is on the leader")
 			return
 		}
-		out.Cluster = own.Cluster
+		out.Cluster, out.Full = own.Cluster, n.list.Full()
 		if left, armed, ok := n.list.Window(now); ok {
 			out.Window = control.Window{Armed: true, LeftMS: left.Milliseconds(), ArmedAt: armed.Unix()}
 		}

@@ -550,7 +550,7 @@ func TestSimSquattedID(t *testing.T) {
 			m.enroll(key, netip.AddrFrom4([4]byte{10, 78, byte(i), 1}), 0, c.id)
 		}
 		rows := s.waiting(a)
-		if len(rows) != 64 || !s.waits(a, c) {
+		if len(rows) != 101 || !s.waits(a, c) {
 			t.Errorf("%d rows, and its own is there: %v", len(rows), s.waits(a, c))
 		}
 		s.must(s.arm(a, 600))

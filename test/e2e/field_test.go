@@ -157,10 +157,10 @@ func TestAnonymousAsksAreBounded(t *testing.T) { // field case P19
 			}
 		}
 	}
-	if waiting != 64 || full != sources*asks-64 {
-		t.Errorf("%d wait, %d are refused by name; 64 fit, 4 a source", waiting, full)
+	if waiting != sources*4 || full != sources*(asks-4) {
+		t.Errorf("%d wait, %d are refused by name; want 4 a source", waiting, full)
 	}
-	if d, err := a.waiting(); err != nil || len(d.Rows) != 64 {
+	if d, err := a.waiting(); err != nil || len(d.Rows) != waiting {
 		t.Errorf("%v: %d rows", err, len(d.Rows))
 	}
 	a.holds(memory, 10)
