@@ -197,7 +197,7 @@ func TestSessionsOfOneKey(t *testing.T) {
 					t.Errorf("%d are counted, another's: %v", n, other.Err())
 				}
 				// Where one is closed there is room.
-				all[10].Close(nil)
+				all[len(all)-1].Close(nil)
 				synctest.Wait()
 				s, err := h.Dial(t.Context(), a.endpoint(), nil)
 				if err != nil {

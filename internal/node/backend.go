@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -402,4 +403,12 @@ func (n *Node) actor(p control.Peer) string {
 
 func (n *Node) isLeader() bool { return n.leader().id == n.id }
 
-func encode(v any) (json.RawMessage, error) { return json.Marshal(v) }
+// encode writes an answer without HTML escapes. They take six bytes per character,
+// so strangers could use up most of a frame with a full waiting list.
+func encode(v any) (json.RawMessage, error) {
+	var b bytes.Buffer
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false)
+	err := e.Encode(v)
+	return bytes.TrimSpace(b.Bytes()), err
+}

@@ -329,7 +329,7 @@ func TestSimTypedSeedWins(t *testing.T) {
 		older := s.boot(0)
 		time.Sleep(3 * time.Second)
 		c := s.boot(2, seededBy(endpointOf(1)))
-		s.want(time.Minute, "a seed that nobody answers at gives way to the beacon", func() bool { return asks(c, older) })
+		s.want(time.Minute, "it falls back to the beacon", func() bool { return asks(c, older) })
 		s.halt(2)
 		seeded := s.boot(1)
 		time.Sleep(2 * time.Second)

@@ -3,6 +3,7 @@ package node
 import (
 	"fmt"
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
@@ -67,6 +68,27 @@ func TestSimEvictedMachineRetries(t *testing.T) {
 			wire.EnrollControl{Op: wire.ControlReject, Argument: []byte("same-address")})
 		s.must(err)
 		s.joined(a, honest)
+	})
+}
+
+func TestSimFullListFitsOneAnswer(t *testing.T) {
+	simulate(t, 605, func(t *testing.T, s *sim) {
+		a := s.boot(0)
+		text := strings.Repeat("<", enroll.MaxName)
+		s.must(a.ask(t.Context(), func(now time.Time) {
+			for i := range enroll.MaxRows {
+				key := identity.NewPrivateKey([32]byte{1, byte(i), byte(i >> 8)})
+				r := enroll.Request{Name: text, Platform: text[:enroll.MaxPlatform], Version: text[:enroll.MaxVersion],
+					Format: 1, Source: addrOf(200 + i), SessionKey: key.Public()}
+				r.ID, r.Key, r.Endpoint = fmt.Sprintf("%064d", i), key.Public(), strings.Repeat("a", 253)+":6674"
+				r.Signature = key.Sign(r.Message())
+				a.list.Judge(now, r, enroll.Facts{Leads: true}, a.cfg.Entropy)
+			}
+		}))
+		answer, err := a.EnrollControl(t.Context(), local, wire.EnrollControl{Op: wire.ControlList})
+		if rows := len(s.rows(a)); err != nil || rows != enroll.MaxRows || len(answer) > wire.MaxAnswer/2 {
+			t.Errorf("%d rows take %d bytes: %v", rows, len(answer), err)
+		}
 	})
 }
 
