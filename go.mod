@@ -3,7 +3,6 @@ module pace-node
 go 1.26.0
 
 require (
-	aead.dev/minisign v0.3.0
 	github.com/chromedp/cdproto v0.160.1
 	github.com/chromedp/chromedp v0.23.1
 	github.com/coreos/go-systemd/v22 v22.7.0

@@ -16,18 +16,14 @@ import (
 	"pace-node/internal/host"
 	"pace-node/internal/machine"
 	"pace-node/internal/node"
-	"pace-node/internal/target"
-	"pace-node/internal/upgrade"
 	"pace-node/internal/version"
 )
 
 func main() {
-	h, stderr := newHost(), output(os.Stderr)
-	guard := upgrade.Begin(upgrade.Watch{Args: os.Args, Stderr: stderr, Point: crashPoint(), Refuse: h.Refuse, Within: serveWithin()})
-	os.Exit(guard.End(run(h, os.Args, output(os.Stdout), stderr, guard)))
+	os.Exit(run(newHost(), os.Args, output(os.Stdout), output(os.Stderr)))
 }
 
-func run(h host.Host, argv []string, stdout, stderr io.Writer, guard *upgrade.Guard) int {
+func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
 	parse, tool := config.Parse, config.IsTool(argv[0])
 	if tool {
 		parse = config.ParseTool
@@ -60,7 +56,7 @@ func run(h host.Host, argv []string, stdout, stderr io.Writer, guard *upgrade.Gu
 			err = say(stdout, "every argument can be used", true)
 		}
 	case "":
-		return serve(h, cfg, stderr, guard)
+		return serve(h, cfg, stderr)
 	default:
 		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 		defer stop()
@@ -84,18 +80,15 @@ func say(stdout io.Writer, text string, asJSON bool) error {
 }
 
 // serve runs the node until the service manager or a signal ends it.
-func serve(h host.Host, cfg config.Config, stderr io.Writer, guard *upgrade.Guard) int {
+func serve(h host.Host, cfg config.Config, stderr io.Writer) int {
 	m := machine.New(h, cfg)
 	m.Point = crashPoint()
 	state, err := m.State()
-	var upgrader target.Upgrader
-	if err == nil {
-		upgrader, err = m.Upgrader(guard)
-	}
 	if err != nil {
 		fmt.Fprintf(stderr, "pace-node: %v\n", err)
 		h.Refuse(err, config.ExitFailed)
 		return config.ExitFailed
 	}
-	return node.Serve(h, node.Service{Settings: m.Config, State: state, Mint: m.Mint(), AdminSocket: m.AdminSocket(), Hooks: m.Hooks(), Stderr: stderr, Point: m.Point, Upgrade: upgrader, Served: guard.Served})
+	return node.Serve(h, node.Service{Settings: m.Config, State: state, Mint: m.Mint(), AdminSocket: m.AdminSocket(),
+		HooksDir: h.HooksDir(m.Config.StateDir), Stderr: stderr, Point: m.Point})
 }

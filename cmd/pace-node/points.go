@@ -2,7 +2,4 @@
 
 package main
 
-import "time"
-
-func crashPoint() func(string)   { return nil }
-func serveWithin() time.Duration { return 0 }
+func crashPoint() func(string) { return nil }

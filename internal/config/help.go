@@ -3,7 +3,6 @@ package config
 import (
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 )
 
@@ -13,19 +12,14 @@ type ExitRow struct {
 	Text string
 }
 
-var exitRows = []ExitRow{
+// Exits lists the exit statuses for the help pages.
+var Exits = []ExitRow{
 	{ExitOK, "done"},
 	{ExitFailed, "failed"},
 	{ExitUsage, "the command line is not one"},
 	{ExitRefused, "refused by the fleet"},
 	{ExitNobody, "nobody answered"},
-	{ExitAgain, "the program was upgraded or rolled back: the service manager starts it again"},
 	{ExitConfig, "the configuration is refused"},
-}
-
-// ToolExits are the rows that pacectl ends with: all but the service's own.
-func ToolExits() []ExitRow {
-	return slices.DeleteFunc(slices.Clone(exitRows), func(e ExitRow) bool { return e.Code == ExitAgain })
 }
 
 const precedenceText = "A flag wins over the environment (PACE_ and the name in upper case, as in PACE_FLEET_SEED), that over what the " +
@@ -101,7 +95,7 @@ func Help(w io.Writer) error {
 	}
 	b.WriteString("\nSettings\n" + wrap(precedenceText, 2))
 	b.WriteString("\nExit status\n")
-	for _, e := range exitRows {
+	for _, e := range Exits {
 		fmt.Fprintf(&b, "  %-3d %s\n", e.Code, e.Text)
 	}
 	_, err := io.WriteString(w, b.String())
@@ -165,7 +159,7 @@ func FlagsMarkdown() string {
 	}
 	b.WriteString(examplesMarkdown())
 	b.WriteString("\n## Exit status\n\n| Status | Meaning |\n|---|---|\n")
-	for _, e := range exitRows {
+	for _, e := range Exits {
 		fmt.Fprintf(&b, "| %d | %s |\n", e.Code, e.Text)
 	}
 	return b.String()
@@ -202,7 +196,7 @@ func ManPage() string {
 		".TP\n.I /var/lib/pace\\-node\nIdentity and state.\n")
 	b.WriteString(examplesRoff())
 	b.WriteString(".SH EXIT STATUS\n")
-	for _, e := range exitRows {
+	for _, e := range Exits {
 		fmt.Fprintf(&b, ".TP\n.B %d\n%s.\n", e.Code, roff(e.Text))
 	}
 	return b.String()

@@ -51,7 +51,6 @@ type Option struct {
 	Min, Max int64    // bounds of a number or (in nanoseconds) a duration
 	Choices  []string // of a choice
 	Inline   bool     // a path, or a document itself: no refusal repeats that
-	Own      bool     // of this machine alone: provision.profile cannot hold it
 	Check    func(string) error
 
 	ownEmpty bool                 // Check has its own sentence for an empty value
@@ -169,19 +168,9 @@ var Options = []Option{
 		Shown: "*.privileged.*, *.mcollective, *.choria and *.pace, which every other one is added to",
 		Help:  "names that no machine may ask a certificate for; * stands for any run of characters",
 		Check: checkDeny, set: func(c *Config, v []string) { c.Provision.Deny = slices.Clone(v) }},
-	{Name: "provision-mode", Kind: KindChoice, Default: "auto", Choices: []string{"auto", "always", "never"}, Group: GroupProvision, Own: true,
+	{Name: "provision-mode", Kind: KindChoice, Default: "auto", Choices: []string{"auto", "always", "never"}, Group: GroupProvision,
 		Help: "whether this machine wants to be provisioned: once and when its configuration is missing, at each boot, or never",
 		set:  func(c *Config, v []string) { c.Provision.Mode = v[0] }},
-
-	{Name: "provision-upgrades", Kind: KindChoice, Default: "off", Choices: []string{"off", "required", "optional"}, Group: GroupProvision,
-		Help: "whether the leader upgrades a machine to the version that the helper names: a failure is an error (required), or a warning and the machine is configured as it is (optional)",
-		set:  func(c *Config, v []string) { c.Provision.Upgrades = v[0] }},
-	{Name: "provision-repository", Kind: KindText, Metavar: "folder|url", Group: GroupProvision,
-		Help:  "where releases are fetched from: the whole path of a folder on each machine, or an http or https address; on a machine itself it takes the leader's place",
-		Check: checkRepository, set: func(c *Config, v []string) { c.Provision.Repository = v[0] }},
-	{Name: "provision-release-key", Kind: KindText, Metavar: "key", Group: GroupProvision,
-		Help:  "the minisign key that signs releases, 56 characters that begin with RW; on a machine itself no other is trusted",
-		Check: checkReleaseKey, set: func(c *Config, v []string) { c.Provision.ReleaseKey = v[0] }},
 
 	{Name: "service-name", Kind: KindText, Metavar: "name", Group: GroupService, Except: []Origin{OriginFile},
 		Shown: "PaceNode on Windows, pace-node on Linux, io.pace.node on macOS",
@@ -224,8 +213,6 @@ var Verbs = []Verb{
 	{Name: "reset-identity", Help: "put this machine's identity away under archive/; the next start mints a new one"},
 	{Name: "install-service", Help: "register the service, keep the flags beside it as its settings, and start it; done twice, it changes nothing", Deaf: true},
 	{Name: "uninstall-service", Help: "stop and remove the service and its firewall rules; state, key and settings stay", Deaf: true, Blind: true},
-	{Name: "run-hooks", Help: "run the hooks of a configuration for the service that asks, and report to it; pace-node-hooks.service starts it, as root"},
-	{Name: "apply-upgrade", Help: "put the release that this machine's service has staged in this program's place, restart the service, and roll back what does not serve; pace-node-upgrade.service starts it, as root"},
 	{Name: "enroll-list", Help: "list the machines that wait, with the key each asked with and the line that approves it"},
 	{Name: "enroll-approve", Metavar: "<id>@<key>", Help: "approve a waiting machine whose key you have compared", Check: checkIDKey},
 	{Name: "enroll-reject", Metavar: "<id>[@<key>]", Help: "refuse a waiting machine", Check: checkIDMaybeKey},

@@ -14,7 +14,6 @@ const (
 	WordForce  = "force"
 	WordYes    = "yes"
 	WordPass   = "passphrase-file"
-	WordKey    = "key"
 	WordStale  = "stale-for"
 	WordSince  = "since"
 	WordLimit  = "limit"
@@ -39,10 +38,8 @@ var WordFlags = []WordFlag{
 		Help: "go alone, without asking the fleet, which still lists this machine then"},
 	{Name: WordYes, Metavar: "FLEET-ID", Of: [][]string{{"fleet", "leave"}, {"fleet", "recover"}, {"fleet", "accept"}, {"fleet", "restore"}, {"member", "forget"}}, Why: "which asks for the fleet's id back",
 		Help: "the fleet's id, given back without being asked for it: for scripts", Check: checkID},
-	{Name: WordPass, Metavar: "FILE", Of: [][]string{{"fleet", "backup"}, {"fleet", "restore"}, {"release", "key"}, {"release", "sign"}}, Why: "which asks the terminal for the passphrase otherwise",
+	{Name: WordPass, Metavar: "FILE", Of: [][]string{{"fleet", "backup"}, {"fleet", "restore"}}, Why: "which asks the terminal for the passphrase otherwise",
 		Help: "the file whose one line is the passphrase, - for stdin; never the passphrase itself", Check: checkPath},
-	{Name: WordKey, Metavar: "KEY", Of: [][]string{{"release", "sign"}, {"release", "verify"}}, Why: "which needs the release key",
-		Help: "the release key: to sign, the file of the secret one; to verify, the public one or its file", Check: checkPath},
 	{Name: WordStale, Metavar: "DURATION", Of: [][]string{{"member", "stale"}, {"member", "forget"}}, Why: "which are about members that were silent for long",
 		Help: "how long it was not heard, such as 720h or 30d; member forget takes every such learner, after a preview", Check: checkSpan},
 	{Name: WordSince, Metavar: "DURATION", Of: [][]string{{"audit"}}, Why: "which is about what was done",
@@ -61,7 +58,7 @@ func (f *WordFlag) Words() string {
 }
 
 // TakesFile reports whether the flag's value is, or may be, the path of a file.
-func (f *WordFlag) TakesFile() bool { return f.Name == WordPass || f.Name == WordKey }
+func (f *WordFlag) TakesFile() bool { return f.Name == WordPass }
 
 // Takes reports whether words take the flag.
 func (f *WordFlag) Takes(words []string) bool {

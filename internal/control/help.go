@@ -49,10 +49,6 @@ var Helps = []HelpRow{
 	{"queue pause", "What runs is finished. The pause outlives restarts and leaders.", []string{"pacectl queue pause", "pacectl queue pause new rack"}},
 	{"queue resume", "", []string{"pacectl queue resume"}},
 	{"queue run-helper", "It prints what the helper was given and what it answered.", []string{"pacectl queue run-helper MACHINE --dry-run"}},
-	{"release key", "Keep the secret one off the machines that it upgrades; they are told the public one by --provision-release-key.", []string{"pacectl release key release.key"}},
-	{"release new", "REPOSITORY is a folder, which a web server hands out or which lies at the same path on every machine. A version never changes once it is there.", []string{"pacectl release new /srv/releases 1.4.0 linux-amd64=build/linux-amd64/pace-node"}},
-	{"release sign", "", []string{"pacectl release sign --key=release.key /srv/releases 1.4.0"}},
-	{"release verify", "", []string{"pacectl release verify --key=release.key.pub /srv/releases 1.4.0"}},
 	{"watch", "On a terminal it is one picture that is drawn anew each second; written to a file or a pipe, a line an event: date, kind, what, id, name, severity, detail. Ctrl-C ends it.", []string{"pacectl watch", "pacectl watch --json", "pacectl watch --scheduler=HOST"}},
 	{"audit", "By is the key of the machine at which it was typed.", []string{"pacectl audit", "pacectl audit MACHINE", "pacectl audit --since=24h --limit=20"}},
 	{"dashboard", "The address is for whoever typed this: it opens the page once, within five minutes.", []string{"pacectl dashboard"}},
@@ -197,7 +193,7 @@ func wholeHelp() string {
 		l.column(typedWord(f), fmt.Sprintf("%s [%s]", f.Help, f.Words()))
 	}
 	l.add("\nExit status")
-	for _, e := range config.ToolExits() {
+	for _, e := range config.Exits {
 		l.add("  %d  %s", e.Code, e.Text)
 	}
 	return l.String()

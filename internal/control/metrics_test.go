@@ -62,7 +62,7 @@ var fixed = []string{
 	"pace_consensus_term", "pace_consensus_is_leader", "pace_consensus_commits_total", `pace_leases_refused_total{reason="expired"}`,
 	"pace_provision_discovered_total", "pace_provision_event_discovered_total", "pace_provision_discover_cycles_total", "pace_provision_discovery_errors_total",
 	`pace_provision_errors_total{stage="helper"}`, "pace_provision_provisioned_total", "pace_provision_deferred_total", "pace_provision_shutdowns_total",
-	"pace_provision_upgrades_total", "pace_provision_busy_workers", "pace_provision_work_queue_entries", "pace_provision_waiting_nodes", "pace_provision_paused",
+	"pace_provision_busy_workers", "pace_provision_work_queue_entries", "pace_provision_waiting_nodes", "pace_provision_paused",
 	`pace_provision_rpc_seconds_count{rpc="configure"}`, `pace_provision_rpc_errors_total{rpc="query"}`, "pace_provision_helper_seconds_sum",
 	`pace_provision_helper_errors_total{reason="timeout"}`, `pace_provision_refused_total{reason="duplicate"}`, `pace_provision_refused_total{reason="not_due"}`,
 	`pace_provision_refused_total{reason="full"}`, `pace_provision_refused_total{reason="stale"}`, `pace_provision_refused_total{reason="paused"}`,

@@ -61,7 +61,7 @@ func ToolManPage() string {
 		l.add("%s. Of %s.", roff.Replace(f.Help), roff.Replace(f.Words()))
 	}
 	l.add(".SH EXIT STATUS")
-	for _, e := range config.ToolExits() {
+	for _, e := range config.Exits {
 		l.add(".TP\n.B %d\n%s.", e.Code, roff.Replace(e.Text))
 	}
 	l.add(".SH SEE ALSO\n.BR pace\\-node (8)")

@@ -88,8 +88,6 @@ var Heres = []HereRow{
 	{"print-surfaces", "type pace-node --print-surfaces on that machine", false},
 	{"install-service", "type pace-node --install-service on that machine; a node finds others by --fleet-seed=HOST", false},
 	{"uninstall-service", "type pace-node --uninstall-service on that machine", false},
-	{"apply-upgrade", "leave it out: pace-node --apply-upgrade serves this machine's service", false},
-	{"run-hooks", "leave it out: pace-node --run-hooks serves this machine's service", false},
 	{"fleet leave", "type pacectl fleet leave there, without --scheduler; to remove another machine: pacectl member forget MACHINE", true},
 	{"fleet recover", "type pacectl fleet recover there, without --scheduler", true},
 	{"fleet accept", "type pacectl fleet accept there, without --scheduler", true},
@@ -97,10 +95,6 @@ var Heres = []HereRow{
 	{"fleet restore", "type pacectl fleet restore there, without --scheduler", true},
 	{"dashboard", "type pacectl dashboard on that machine: the address opens its own page", true},
 	{"doctor", "pacectl doctor HOST looks at another machine from here, and pacectl doctor typed there at that one itself", false},
-	{"release key", "leave it out: pacectl release works on files", false},
-	{"release new", "leave it out: pacectl release works on files", false},
-	{"release sign", "leave it out: pacectl release works on files", false},
-	{"release verify", "leave it out: pacectl release works on files", false},
 }
 
 // hereOf is the row of what was typed, words or a flag of pace-node first; nil: it goes to another machine where one is named.

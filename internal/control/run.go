@@ -44,12 +44,8 @@ type RunDeps struct {
 	// Install registers the service, or brings what is registered to what was
 	// asked for, and starts it.
 	Install func(ctx context.Context) (ServiceChange, error)
-	// RunHooks runs the hooks that this machine's service asks for.
-	RunHooks func(ctx context.Context) (Done, error)
 	// Uninstall stops and removes the service.
 	Uninstall func(ctx context.Context) (ServiceChange, error)
-	// ApplyUpgrade does what this machine's service has asked root for.
-	ApplyUpgrade func(ctx context.Context) (Done, error)
 	// Doctor looks at this machine, or, where host is not "", at that one from here.
 	Doctor func(ctx context.Context, host string, ask DoctorAsk) (DoctorReport, error)
 	// Terminal tells whether stderr is one; nil: it is not.
@@ -101,9 +97,7 @@ var verbs = []verb{
 	{"reset-identity", "", false, "", 0, 0, "archive this machine's identity; the next start makes a new one", (*runner).resetIdentity},
 	{"print-surfaces", "", false, "", 0, 0, "what this machine's node binds", (*runner).surfaces},
 	{"install-service", "", false, "", 0, 0, "register the service and start it", (*runner).install},
-	{"apply-upgrade", "", false, "", 0, 0, "put the release that this machine's service has staged in this program's place", (*runner).applyUpgrade},
 	{"uninstall-service", "", false, "", 0, 0, "stop and remove the service", (*runner).uninstall},
-	{"run-hooks", "", false, "", 0, 0, "run the hooks that this machine's service asks for", (*runner).runHooks},
 	{"", "node", false, "", 0, 0, "what this machine's node says of itself: its mode, key, fleet and endpoints, and what is wrong", (*runner).node},
 	{"cluster-status", "fleet status", true, "", 0, 0, "the fleet, its members, settings and conditions", (*runner).clusterStatus},
 	{"", "fleet transfer", false, "[MACHINE]", 0, 1, "have another voter lead the fleet: the one named, or any", (*runner).transfer},
@@ -134,10 +128,6 @@ var verbs = []verb{
 	{"", "queue pause", false, "[REASON]", 0, -1, "hold the queue: no further run is begun", queueVerb("pause")},
 	{"", "queue resume", false, "", 0, 0, "let a queue that was paused go on", queueVerb("resume")},
 	{"", "queue run-helper", false, "MACHINE", 1, 1, "ask the helper about a machine and configure nothing", (*runner).runHelper},
-	{"", "release key", false, "FILE", 1, 1, "make a release key: the secret one sealed in FILE, the public one in FILE.pub", (*runner).releaseKey},
-	{"", "release new", false, "REPOSITORY VERSION OS-ARCH=FILE...", 3, -1, "put a version's programs into a release repository", (*runner).releaseNew},
-	{"", "release sign", false, "REPOSITORY VERSION", 2, 2, "sign a version of a release repository", (*runner).releaseSign},
-	{"", "release verify", false, "REPOSITORY VERSION", 2, 2, "check a version's signature and each of its programs", (*runner).releaseVerify},
 	{"", "watch", false, "", 0, 0, "what happens in the fleet, live, until it is interrupted; with --json one picture", (*runner).watch},
 	{"", "audit", false, "[MACHINE]", 0, 1, "who did what in this fleet, or what was done at or to one machine", (*runner).audit},
 	{"", "doctor", false, "[HOST]", 0, 1, "what is wrong with this machine, or, from here, with another one; status 1 if something is", (*runner).doctor},

@@ -16,7 +16,7 @@ import (
 type shellCase struct{ line, want string }
 
 const (
-	allWords  = "audit|completion|dashboard|doctor|enroll|fleet|identity|member|node|queue|release|watch"
+	allWords  = "audit|completion|dashboard|doctor|enroll|fleet|identity|member|node|queue|watch"
 	theLevels = "debug|error|info|warn"
 )
 
@@ -63,10 +63,8 @@ var shellCases = []shellCase{
 	{"pacectl --config=pas", "pass word|passed"},
 	{"pacectl --config pas", "pass word|passed"},
 	{"pacectl fleet backup --passphrase-file=pas", "pass word|passed"},
-	{"pacectl release sign --key pas", "pass word|passed"},
 	{"pacectl fleet backup pas", "pass word|passed"},
 	{"pacectl fleet restore --passphrase-file=/p pas", "pass word|passed"},
-	{"pacectl release verify fo", "folder/"},
 	{"pace-node --fleet-s", "--fleet-seed"},
 	{"pace-node --enroll-l", "--enroll-list"},
 	{"pace-node --log-level=wa", "warn"},

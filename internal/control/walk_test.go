@@ -21,7 +21,6 @@ var typedArgs = map[string][]string{
 	"enroll approve": {idA + "@" + testKey}, "enroll reject": {idA}, "enroll window": {"15m"}, "enroll preapprove": {idB + "@" + otherKey},
 	"member admit": {idB + "=10.1.0.9:6680"}, "member demote": {idA}, "member show": {idA}, "member forget": {idA}, "fleet set": {"enrollment.total=64"},
 	"queue show": {idA}, "queue history": {idA}, "queue retry": {idA}, "queue drop": {idA}, "queue reprovision": {idA}, "queue run-helper": {idA},
-	"release key": {"file"}, "release new": {"file", "1.2.3", "linux-amd64=file"}, "release sign": {"file", "1.2.3"}, "release verify": {"file", "1.2.3"},
 	"completion": {"bash"},
 }
 
@@ -31,8 +30,8 @@ var typedArg = map[string]string{
 }
 
 // unasked are the verbs that ask no node: what they need is of this machine.
-var unasked = []string{"identity", "fleet restore", "release key", "release new", "release sign", "release verify", "completion", "doctor",
-	"print-identity", "reset-identity", "print-surfaces", "install-service", "uninstall-service", "apply-upgrade", "run-hooks"}
+var unasked = []string{"identity", "fleet restore", "completion", "doctor",
+	"print-identity", "reset-identity", "print-surfaces", "install-service", "uninstall-service"}
 
 // TestEveryVerbAnswersInJSON walks the table of verbs, by both names: with nobody there, refused by a node, by another machine
 // that is away, and with a word too many. Each time stdout is exactly one JSON value with reason, remedy and the status that
@@ -253,8 +252,8 @@ func TestHelps(t *testing.T) {
 		}
 	}
 	page, err = ToolHelp(nil)
-	for _, e := range config.ToolExits() {
-		if err != nil || !strings.Contains(page, fmt.Sprintf("\n  %d", e.Code)) || e.Code == config.ExitAgain {
+	for _, e := range config.Exits {
+		if err != nil || !strings.Contains(page, fmt.Sprintf("\n  %d", e.Code)) {
 			t.Errorf("pacectl help and status %d: %v", e.Code, err)
 		}
 	}

@@ -19,7 +19,7 @@ const (
 	MaxSnapshot = wire.MaxState
 	// MaxLearnerSnapshot is the most bytes of a learner's: it travels in chunks.
 	MaxLearnerSnapshot = wire.MaxSnapshot
-	// MaxCommand is the most bytes of one command: an Announce is at most 16 KiB on the wire, a profile 8 KiB.
+	// MaxCommand is the most bytes of one command: an Announce is at most 16 KiB on the wire.
 	MaxCommand = 64 << 10
 	// MaxMembers is how many machines one fleet holds.
 	MaxMembers = 5000

@@ -477,13 +477,13 @@ func TestSnapshotFits(t *testing.T) {
 	total := MaxMembers*size(m) + MaxRevoked*size(Revocation{Revision: 1 << 63}) +
 		MaxPreApproved*size(PreApproval{ID: worst(64), Seat: true, By: worst(43), At: 1 << 40}) +
 		MaxAudit*size(AuditEntry{Revision: 1 << 63, At: 1 << 40, By: worst(43), What: worst(MaxStage), Subject: worst(64), Detail: worst(MaxDetail)}) +
-		3*2*Settings[2].Max + 1024
+		1024
 	if total > MaxSnapshot {
 		t.Fatalf("the worst snapshot takes %d bytes, %d are allowed (a member %d)", total, MaxSnapshot, size(m))
 	}
 	bare := m
 	bare.Provision = Provision{}
-	learner := (MaxMembers-1)*size(bare) + size(m) + MaxRevoked*size(Revocation{Revision: 1 << 63}) + 3*2*Settings[2].Max + 1024
+	learner := (MaxMembers-1)*size(bare) + size(m) + MaxRevoked*size(Revocation{Revision: 1 << 63}) + 1024
 	if learner > MaxLearnerSnapshot {
 		t.Fatalf("a learner's worst snapshot takes %d bytes, %d are allowed (a member %d)", learner, MaxLearnerSnapshot, size(bare))
 	}

@@ -197,11 +197,6 @@ func checkSettings() error {
 		{"enrollment.per-source", "007", "7"}, {"enrollment.per-source", "", ""}, {"enrollment.per-source", "-1", "!"},
 		{"enrollment.per-source", "99999999999999999999", "!"},
 		{"provision.paused", "true", "true"}, {"provision.paused", "false", ""}, {"provision.paused", "TRUE", "!"}, {"provision.paused", "1", "!"},
-		{"provision.profile", `{"provision-workers":"4","provision-helper":"/h <x>"}`, `{"provision-helper":"/h <x>","provision-workers":"4"}`},
-		{"provision.profile", `{}`, ""}, {"provision.profile", `null`, "!"}, {"provision.profile", `{"listen":"x"}`, "!"}, {"provision.profile", `{"provision-a":1}`, "!"},
-		{"provision.profile", `{"provision-a":"\n"}`, "!"}, {"provision.profile", `{"provision-a":"b"} x`, "!"}, {"provision.profile", `text`, "!"},
-		{"provision.profile", `{"provision-a":"` + strings.Repeat("x", 8192-18) + `"}`, `{"provision-a":"` + strings.Repeat("x", 8192-18) + `"}`},
-		{"provision.profile", `{"provision-a":"` + strings.Repeat("x", 8192-17) + `"}`, "!"},
 		{"pace.colour", "blue", "!"}, {"", "", "!"},
 	} {
 		err := CheckSetting(c.name, c.value)
@@ -220,7 +215,7 @@ func checkSettings() error {
 			return fmt.Errorf("%s came with format %d", row.Name, row.Since)
 		}
 	}
-	for name, want := range map[string]string{"enrollment.per-source": "4", "provision.paused": "false", "provision.profile": ""} {
+	for name, want := range map[string]string{"enrollment.per-source": "4", "provision.paused": "false"} {
 		if got, ok := New().View().Setting(name); !ok || got != want {
 			return fmt.Errorf("%s is %q when nobody set it", name, got)
 		}
@@ -241,10 +236,6 @@ func TestSettings(t *testing.T) {
 		t.Fatalf("set: %+v", r)
 	}
 	must(t, s, Set("enrollment.per-source", "10", by, 1))
-	must(t, s, Set("provision.profile", `{"provision-helper":"/h"}`, by, 1))
-	if s.View().Profile()["provision-helper"] != "/h" {
-		t.Fatal("the profile does not read back")
-	}
 	must(t, s, Set("enrollment.per-source", "", by, 1))
 	if v, ok := s.View().Setting("enrollment.per-source"); v != "4" || !ok || s.View().SettingSet(SettingPerSource) {
 		t.Fatalf("an empty value is the default again: %q", v)

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"pace-node/internal/consensus"
@@ -286,14 +285,11 @@ func (n *Node) Cluster(ctx context.Context, p control.Peer, r wire.ClusterReques
 	}
 	switch r.Op {
 	case "set":
-		if err := checkSetting(r.Name, r.Value); err != nil {
+		if err := fleet.CheckSetting(r.Name, r.Value); err != nil {
 			return wire.ClusterAnswer{}, err
 		}
 		res, err := n.propose(ctx, fleet.Set(r.Name, r.Value, by, at))
 		value := cmp.Or(r.Value, "at its default")
-		if strings.HasPrefix(value, "{") { // a line of output holds no braces; pacectl fleet status shows the options
-			value = "as given"
-		}
 		return wire.ClusterAnswer{Revision: res.Revision, Text: fmt.Sprintf("%s is %s from now on", r.Name, value)}, err
 	case "admit-learner":
 		if len(r.Lines) > 0 {

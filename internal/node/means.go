@@ -5,54 +5,19 @@ import (
 	"errors"
 	"time"
 
-	"pace-node/internal/config"
 	"pace-node/internal/control"
-	"pace-node/internal/fleet"
 	"pace-node/internal/provision"
 	"pace-node/internal/queue"
-	"pace-node/internal/wire"
 )
 
 // means is what is known of who could provision machines. It is the loop's.
 type means struct {
-	profile string // the fleet's setting, as last followed
-	fault   error  // why this machine could not; nil: it could, or nobody has looked
-	handing bool   // leadership is being handed over for it
+	fault   error // why this machine could not; nil: it could, or nobody has looked
+	handing bool  // leadership is being handed over for it
 	queue.Means
 }
 
 const helperMissing = "provisioning-helper-missing"
-
-// checkSetting judges a setting before it is proposed; of the profile also what its options say.
-func checkSetting(name, value string) error {
-	if err := fleet.CheckSetting(name, value); err != nil {
-		return err
-	}
-	if name != fleet.SettingProvisioning {
-		return nil
-	}
-	var refused *config.RefusedError
-	if err := config.CheckProfile(fleet.ParseProfile(value)); errors.As(err, &refused) {
-		return wire.NewError(wire.CodeRefusedByRule, refused.Reason(), refused.Way())
-	}
-	return nil
-}
-
-// followProfile takes the fleet's setting provision.profile into use: what this machine was given itself stands before it.
-func (n *Node) followProfile(b *body) {
-	v := b.view()
-	text, _ := v.Setting(fleet.SettingProvisioning)
-	if text == n.means.profile {
-		return
-	}
-	n.means.profile = text
-	settings, faults := n.cfg.Settings.WithProfile(v.Profile())
-	for _, err := range faults {
-		n.log.Warn("an option of provision.profile is passed over by this version", "error", control.Sentence(err.Error()))
-	}
-	n.log.Info("provision.profile is followed")
-	n.provisioner.Configure(provisionConfig(settings))
-}
 
 // meansSeen keeps whether this machine could provision others, tells the other voters when that has changed, and shows it.
 func (n *Node) meansSeen(err error) {

@@ -66,7 +66,6 @@ func (n *Node) startProvisioner() error {
 // provisionConfig is the leader's side of what a machine was configured with.
 func provisionConfig(s config.ProvisionConfig) provision.Config {
 	return provision.Config{Interval: s.Interval, Workers: s.Workers, QueueCap: s.Queue, Helper: s.Helper, HelperTimeout: s.HelperTimeout, Default: s.Default, Component: s.Component,
-		Upgrades: provision.UpgradePolicy(s.Upgrades), Repository: s.Repository, ReleaseKey: s.ReleaseKey,
 		PKI: s.PKI, Deny: s.Deny}
 }
 
@@ -275,7 +274,6 @@ func (n *Node) leadership(now time.Time) {
 					b.saidTerm = term
 					n.log.Info("leading", "fleet", control.Word(b.cluster), "term", term)
 				}
-				n.followProfile(b)
 				n.provisioner.Lead(true)
 				n.announce(now)
 			}

@@ -16,7 +16,6 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/host"
 	"pace-node/internal/statedir"
-	"pace-node/internal/target"
 )
 
 // Service is what the command hands over to run a node until it is told to stop.
@@ -25,11 +24,9 @@ type Service struct {
 	State       statedir.Options
 	Mint        statedir.Mint
 	AdminSocket string
-	Hooks       host.Hooks
+	HooksDir    string
 	Stderr      io.Writer
 	Point       func(string) // crash points of a test build; nil: none
-	Upgrade     target.Upgrader
-	Served      func() // called once the node serves; nil: nobody asks
 }
 
 // Serve runs a node under the platform's service manager, or in the foreground, and returns the exit status.
@@ -51,10 +48,9 @@ func (s Service) run(ctx context.Context, h host.Host, logger *slog.Logger) erro
 		debug.SetGCPercent(collectAt)
 	}
 	n, err := Start(Config{
-		Settings: s.Settings, HostName: s.Settings.Name, Logger: logger, AdminSocket: s.AdminSocket, Hooks: hooksOf(s.Hooks), State: s.State, Mint: s.Mint,
+		Settings: s.Settings, HostName: s.Settings.Name, Logger: logger, AdminSocket: s.AdminSocket, HooksDir: s.HooksDir, State: s.State, Mint: s.Mint,
 		Network: SystemNetwork{Rules: s.Settings.DiscoveryInterfaces, Loopback: s.Settings.DiscoveryLoopback},
 		Entropy: func(b []byte) { rand.Read(b) }, Random: mathrand.Float64, Point: s.Point,
-		Upgrade: s.Upgrade,
 	})
 	if err != nil {
 		return err
@@ -65,9 +61,6 @@ func (s Service) run(ctx context.Context, h host.Host, logger *slog.Logger) erro
 		}
 	}
 	said(h.Ready())
-	if s.Served != nil {
-		s.Served()
-	}
 	watch, stopWatch := context.WithCancel(context.Background())
 	told, watched := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -88,14 +81,6 @@ func (s Service) run(ctx context.Context, h host.Host, logger *slog.Logger) erro
 	<-told
 	n.Stop()
 	return n.Err()
-}
-
-// hooksOf is who runs the platform's hooks.
-func hooksOf(h host.Hooks) target.Hooks {
-	if !h.Unit {
-		return target.Hooks{Dir: h.Dir}
-	}
-	return target.Hooks{Dir: h.Dir, Result: h.Report, Enable: h.Enable}
 }
 
 // statusEvery is how old the service manager's line may be: a person who reads it has just typed a command.
@@ -126,8 +111,6 @@ func exitOf(err error) int {
 		return config.ExitOK
 	case errors.As(err, &refused):
 		return config.ExitConfig
-	case errors.Is(err, ErrUpgraded):
-		return config.ExitAgain
 	}
 	return config.ExitFailed
 }

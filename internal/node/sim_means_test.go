@@ -1,15 +1,12 @@
 package node
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/queue"
@@ -20,81 +17,6 @@ func (s *sim) set(n *Node, name, value string) error {
 	return s.asked(n, wire.ClusterRequest{Op: "set", Name: name, Value: value})
 }
 
-// TestSimProfile: a setting of the fleet gives every voter its helper, takes the queue up that had nothing to provision with,
-// and says before it matters where it cannot be used.
-func TestSimProfile(t *testing.T) {
-	simulate(t, 471, func(t *testing.T, s *sim) {
-		a := s.voters(3)
-		b, c := s.nodes[1], s.nodes[2]
-		d := s.boot(3)
-		s.joined(a, d)
-		s.want(10*time.Second, "the leader says that it has nothing to provision with", func() bool { _, ok := condition(a, "provisioning-paused"); return ok })
-		time.Sleep(3 * time.Minute)
-		for _, n := range s.nodes {
-			if detail, ok := condition(n, "provisioning-helper-missing"); ok {
-				t.Errorf("%s: nobody provisions in this fleet, and it says %q", n.name, detail)
-			}
-		}
-		if s.metric(a, "pace_provision_paused") != 1 || counted(a, queue.CountDiscovered) != 0 {
-			t.Error("the queue runs")
-		}
-		for value, says := range map[string]string{
-			`{"provision-wrokers":"2"}`:     "provision-workers",
-			`{"provision-interval":"1s"}`:   "provision-interval",
-			`{"provision-mode":"always"}`:   "each machine's own",
-			`{"provision-workers":"many"}`:  "provision-workers",
-			`{"provision-workers":"2"`:      "no JSON object",
-			`{"log-level":"debug"}`:         "no provision- option",
-			`{"provision-component":"a.b"}`: "provision-component",
-		} {
-			if err := s.set(a, fleet.SettingProvisioning, value); err == nil || !strings.Contains(err.Error(), says) {
-				t.Errorf("%s: %v, want %q", value, err, says)
-			}
-		}
-		answer := filepath.Join(s.dir, "answer.json")
-		s.must(os.WriteFile(answer, []byte(`{"configuration":{"a":"b"}}`), 0o600))
-		profile := fmt.Sprintf(`{"provision-default":%q,"provision-workers":"3"}`, answer)
-		s.must(s.set(a, fleet.SettingProvisioning, profile))
-		s.want(5*time.Second, "everybody is provisioned", func() bool {
-			return provisioned(a, a) && provisioned(b, a) && provisioned(c, a) && provisioned(d, a)
-		})
-		if _, ok := condition(a, "provisioning-paused"); ok {
-			t.Error("the condition stands")
-		}
-
-		// Another leader has it as well.
-		s.halt(0)
-		var lead *Node
-		s.want(10*time.Second, "another leads", func() bool { lead = s.leading(); return lead != nil })
-		s.want(10*time.Second, "it takes a wish", func() bool {
-			_, err := lead.Queue(t.Context(), local, wire.QueueRequest{Op: "reprovision", ID: d.id})
-			return err == nil
-		})
-		s.want(10*time.Second, "the next leader provisions with it", func() bool { return s.metric(lead, "pace_provision_provisioned_total") == 1 })
-
-		// It cannot be used any more: every voter says so, a learner does not.
-		s.must(os.Remove(answer))
-		for _, n := range []*Node{b, c} {
-			s.want(2*time.Minute, n.name+" says that it could not provision", func() bool {
-				detail, ok := condition(n, "provisioning-helper-missing")
-				return ok && strings.Contains(detail, "no such file")
-			})
-		}
-		if detail, ok := condition(d, "provisioning-helper-missing"); ok {
-			t.Errorf("a learner says %q", detail)
-		}
-		s.must(s.set(lead, fleet.SettingProvisioning, ""))
-		s.want(10*time.Second, "the setting is gone", func() bool { // it is handed on, for none of them has anything to provision with
-			lead := s.leading()
-			if lead == nil {
-				return false
-			}
-			value, _ := lead.View().Setting(fleet.SettingProvisioning)
-			return value == "" && s.metric(lead, "pace_provision_paused") == 1
-		})
-	})
-}
-
 // TestSimLeaderWithoutMeansHandsOver: a leader with nothing to provision with parks nobody and has the voter lead that
 // announced that it can; one that could and cannot any more does the same.
 func TestSimLeaderWithoutMeansHandsOver(t *testing.T) {
@@ -103,7 +25,6 @@ func TestSimLeaderWithoutMeansHandsOver(t *testing.T) {
 		with := func(path string) tweak {
 			return func(c *Config) {
 				c.Settings.Provision.Default = path
-				c.Settings.Typed = map[string]config.Origin{"provision-default": config.OriginFlag}
 			}
 		}
 		for _, path := range paths {
@@ -290,7 +211,6 @@ func TestSimOnlyHelperIsTakenOut(t *testing.T) {
 				s.must(os.WriteFile(path, []byte(`{"configuration":{"a":"b"}}`), 0o600))
 				a := s.boot(0, func(c *Config) {
 					c.Settings.Provision.Default = path
-					c.Settings.Typed = map[string]config.Origin{"provision-default": config.OriginFlag}
 				})
 				time.Sleep(2 * time.Second)
 				b := s.boot(1)

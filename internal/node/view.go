@@ -103,7 +103,6 @@ func (n *Node) viewChanged(now time.Time, b *body) {
 	if m, ok := v.Member(n.id); ok {
 		n.confirmOwn(m)
 	}
-	n.followProfile(b)
 	if paused := v.Switch(fleet.SettingProvisionPaused); paused != n.paused {
 		n.paused = paused
 		n.effect(func(ctx context.Context) {

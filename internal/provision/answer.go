@@ -24,7 +24,6 @@ type Answer struct {
 	ActionPolicies       map[string]string
 	OPAPolicies          map[string]string
 	ServerClaims         json.RawMessage // an object, passed on as it is
-	Upgrade              string          // a version
 	RetryAfter           time.Duration   // 0: the backoff
 	Files                map[string]wire.WorkFile
 }
@@ -55,7 +54,6 @@ var answerKeys = []answerKey{
 	{"action_policies", wantStrings, readStrings(func(a *Answer) *map[string]string { return &a.ActionPolicies })},
 	{"opa_policies", wantStrings, readStrings(func(a *Answer) *map[string]string { return &a.OPAPolicies })},
 	{"server_claims", wantObject, readObject},
-	{"upgrade", wantText, into(func(a *Answer) *string { return &a.Upgrade })},
 	{"pace", wantObject, readPace},
 }
 
@@ -211,6 +209,11 @@ func parseAnswer(stdout []byte, show func([]byte) string) (*Answer, *Failure) {
 	var keys map[string]json.RawMessage
 	if doc[0] != '{' || json.Unmarshal(doc, &keys) != nil {
 		return nil, fail(ReasonWrongType, "its answer must be a JSON object"+show(body))
+	}
+	// Other unknown keys are ignored. Ignoring this one would report success for an upgrade that never happened.
+	if v := keys["upgrade"]; !absent(v) && string(v) != `""` {
+		return nil, fail(ReasonWrongType, `the key "upgrade" is not supported: pace-node does not upgrade machines. `+
+			"Remove the key from the answer, and upgrade with the package manager")
 	}
 	a := &Answer{}
 	for _, k := range answerKeys {

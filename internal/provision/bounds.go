@@ -83,7 +83,6 @@ var Steps = []StepRow{
 	{queue.StageCSR, wire.StepCSR, 10 * time.Second, 2, true}, // asking twice asks for the same
 	{queue.StageShutdown, wire.StepShutdown, 10 * time.Second, 1, true},
 	// A program is fetched over a slow line, and run twice before it is taken. Half a lease's life.
-	{queue.StageUpgrade, wire.StepUpgrade, 5 * time.Minute, 1, true},
 	{queue.StageConfigure, wire.StepConfigure, 30 * time.Second, 1, true},
 	{queue.StageRestart, wire.StepRestart, RestartTimeout, 1, true},
 }

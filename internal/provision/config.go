@@ -15,7 +15,7 @@ import (
 	"pace-node/internal/wire"
 )
 
-// Config is what the leader's side is configured with, on every voter alike.
+// Config holds the provisioning options. They come only from this machine's administrator, never from the fleet.
 type Config struct {
 	Interval      time.Duration // between discovery rounds; 0: one minute; below it is refused
 	Workers       int           // 0: the number of cores; below 1 is refused
@@ -26,27 +26,11 @@ type Config struct {
 	Component     string        // "": DefaultComponent
 	PKI           bool          // each machine asks for a certificate, which the helper may give it
 	Deny          []string      // patterns of names that no machine gets a certificate for, beside DefaultDeny
-	Upgrades      UpgradePolicy // "": off
-	Repository    string        // of releases; needed unless Upgrades is off
-	ReleaseKey    string        // that signs them; needed unless Upgrades is off
 }
 
 // Complete fills in what was left at zero and refuses what can't be, also a default that does not read; the error names the
 // flag and the remedy.
 func (c *Config) Complete() error {
-	if err := c.check(); err != nil {
-		return err
-	}
-	if c.Default != "" {
-		if _, err := readDefault(c.Default); err != nil {
-			return fmt.Errorf("--provision-default: %w", err)
-		}
-	}
-	return nil
-}
-
-// check is Complete without a look at any file.
-func (c *Config) check() error {
 	if c.Interval == 0 {
 		c.Interval = queue.MinInterval
 	}
@@ -61,12 +45,6 @@ func (c *Config) check() error {
 	}
 	if c.Component == "" {
 		c.Component = DefaultComponent
-	}
-	if c.Upgrades == "" {
-		c.Upgrades = UpgradesOff
-	}
-	if err := c.upgradesUsable(); err != nil {
-		return err
 	}
 	switch {
 	case c.Interval < queue.MinInterval:
@@ -90,6 +68,11 @@ func (c *Config) check() error {
 	}
 	if err := ValidateComponent(c.Component); err != nil {
 		return fmt.Errorf("--provision-component: %w", err)
+	}
+	if c.Default != "" {
+		if _, err := readDefault(c.Default); err != nil {
+			return fmt.Errorf("--provision-default: %w", err)
+		}
 	}
 	return nil
 }

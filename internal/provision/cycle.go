@@ -55,15 +55,6 @@ func (p *Provisioner) cycle(r *run) (queue.Result, string) {
 		}
 		return queue.Result{Outcome: queue.OutcomeShutdown, Stage: queue.StageShutdown}, ""
 	}
-	upgraded, f := p.upgrade(r, inventory, answer.Upgrade)
-	switch {
-	case f != nil:
-		return failed(queue.StageUpgrade, f), ""
-	case upgraded:
-		return queue.Result{Outcome: queue.OutcomeUpgraded, Stage: queue.StageUpgrade}, ""
-	case p.boundary(r):
-		return skipped, ""
-	}
 	raw, f := p.ask1(r, queue.StageConfigure, answer.body(r.info.Cluster))
 	if f != nil {
 		return failed(queue.StageConfigure, f), ""
@@ -131,18 +122,18 @@ func (p *Provisioner) runHelper(r *run, inventory json.RawMessage) (a *Answer, i
 	if err != nil {
 		return nil, nil, nil, fail(ReasonStart, "the helper's input cannot be written: "+err.Error())
 	}
-	if r.cfg.Helper == "" {
-		if r.cfg.Default == "" {
+	if p.cfg.Helper == "" {
+		if p.cfg.Default == "" {
 			return nil, input, nil, fail(ReasonDefault, ErrNothing.Error())
 		}
-		a, err := readDefault(r.cfg.Default)
+		a, err := readDefault(p.cfg.Default)
 		if err != nil {
 			return nil, input, nil, fail(ReasonDefault, "--provision-default: "+err.Error())
 		}
 		return a, input, nil, nil
 	}
 	begun := time.Now()
-	a, output, f = RunHelper(r.ctx, r.cfg.Helper, r.cfg.HelperTimeout, input)
+	a, output, f = RunHelper(r.ctx, p.cfg.Helper, p.cfg.HelperTimeout, input)
 	p.m.helperSeconds.observe(time.Since(begun))
 	return a, input, output, f
 }

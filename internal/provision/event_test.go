@@ -212,13 +212,15 @@ func TestOperatorVerbs(t *testing.T) {
 		if err != nil || !strings.Contains(string(trial.Output), `"role":"web"`) || !strings.Contains(string(trial.Input), `"identity":"idle"`) {
 			t.Fatalf("%s %s %v", trial.Input, trial.Output, err)
 		}
-		f.p.cfg.Store(func() *Config { c := *f.p.cfg.Load(); c.Helper, c.Default = "/no/such/helper", ""; return &c }())
+		synctest.Wait()
+		f.p.cfg.Helper, f.p.cfg.Default = "/no/such/helper", ""
 		_, err = f.p.TryHelper(ctx, "idle")
 		var told *wire.Error
 		if !errors.As(err, &told) || !strings.Contains(told.Text, "/no/such/helper") || told.Hint != "mend the helper, and try it again: pacectl queue run-helper idle --dry-run" {
 			t.Fatalf("a helper that fails: %v", err)
 		}
-		f.p.cfg.Store(func() *Config { c := *f.p.cfg.Load(); c.Helper, c.Default = "", ""; return &c }())
+		synctest.Wait()
+		f.p.cfg.Helper, f.p.cfg.Default = "", ""
 		if _, err = f.p.TryHelper(ctx, "idle"); !errors.As(err, &told) || !strings.Contains(told.Hint, "--install-service --provision-helper=PATH") {
 			t.Fatalf("no helper at all: %v, %+v", err, told)
 		}
@@ -276,7 +278,7 @@ func TestEverySeriesIsThereAtZero(t *testing.T) {
 			}
 		})
 		for _, want := range []string{"discovered_total", "event_discovered_total", "discover_cycles_total", "discovery_errors_total", "errors_total",
-			"provisioned_total", "deferred_total", "shutdowns_total", "upgrades_total", "busy_workers", "work_queue_entries", "waiting_nodes",
+			"provisioned_total", "deferred_total", "shutdowns_total", "busy_workers", "work_queue_entries", "waiting_nodes",
 			"paused", "rpc_seconds", "rpc_errors_total", "helper_seconds", "helper_errors_total", "refused_total", "retries_total",
 			"unreachable_total", "sighting_to_done_seconds", "oldest_entry_seconds", "leader_changes_total", "unconfirmed_total"} {
 			if !seen[want] {

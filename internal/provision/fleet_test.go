@@ -1,7 +1,6 @@
 package provision
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -47,10 +46,7 @@ type machine struct {
 	asked     map[string]int
 	log       []string
 	shutdown  bool
-	version   string // "": 1.0
 	csr       *wire.WorkAnswer
-	cannot    string // why it cannot be upgraded; "": it can
-	upgrade   wire.UpgradeBody
 	body      wire.ConfigureBody
 	working   int
 	busyUntil time.Time // a step that another leader began runs until then: every other one is refused
@@ -353,27 +349,16 @@ func (f *fakeFleet) step(m *machine, req wire.WorkRequest) (wire.WorkAnswer, err
 			return wire.WorkAnswer{}, wire.NewError(wire.CodeLeaseRefused, fmt.Sprint("digest ", serial), "")
 		}
 	}
-	var again wire.UpgradeBody
-	if a, ok := m.refuse[req.Step]; ok && (json.Unmarshal(req.Body, &again) != nil || !again.Again) {
+	if a, ok := m.refuse[req.Step]; ok {
 		return a, nil
 	}
 	switch req.Step {
 	case "inventory":
 		facts := map[string]any{"hostname": "h"}
-		if m.cannot != "" {
-			facts[wire.FactNotUpgradable] = m.cannot
-		}
-		b, _ := json.Marshal(wire.Inventory{Agents: []string{}, Facts: facts, Version: cmp.Or(m.version, "1.0"), Upgradable: m.cannot == ""})
+		b, _ := json.Marshal(wire.Inventory{Agents: []string{}, Facts: facts, Version: "1.0"})
 		return wire.WorkAnswer{OK: true, Body: b}, nil
 	case "csr":
 		return *m.csr, nil
-	case "upgrade": // it comes back under its next boot id
-		if err := json.Unmarshal(req.Body, &m.upgrade); err != nil {
-			return wire.WorkAnswer{Error: err.Error()}, nil
-		}
-		m.version, m.boot = m.upgrade.Version, m.boot+1
-		b, _ := json.Marshal(wire.UpgradeAnswer{Version: m.version})
-		return wire.WorkAnswer{OK: true, Body: b}, nil
 	case "shutdown":
 		m.shutdown, m.session = true, false
 		return wire.WorkAnswer{OK: true}, nil

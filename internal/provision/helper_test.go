@@ -71,7 +71,7 @@ func TestParseAnswer(t *testing.T) {
 		{`{"configuration":{"a":"b"},"ca":7}`, ReasonWrongType, []string{`"ca"`}},
 		{`{"configuration":{"a":"b"},"key":["SECRET"]}`, ReasonWrongType, []string{`"key"`}},
 		{`{"configuration":{"a":"b"},"ssldir":7}`, ReasonWrongType, []string{`"ssldir"`}},
-		{`{"configuration":{"a":"b"},"upgrade":true}`, ReasonWrongType, []string{`"upgrade"`}},
+		{`{"configuration":{"a":"b"},"upgrade":"2.0"}`, ReasonWrongType, []string{`"upgrade"`}},
 		{`{"configuration":{"a":"b"},"action_policies":{"a":{}}}`, ReasonWrongType, []string{`"action_policies"`}},
 		{`{"configuration":{"a":"b"},"opa_policies":"x"}`, ReasonWrongType, []string{`"opa_policies"`}},
 		{`{"configuration":{"a":"b"},"server_claims":"x"}`, ReasonWrongType, []string{`"server_claims"`}},
@@ -104,9 +104,9 @@ func TestParseAnswer(t *testing.T) {
 			t.Errorf("%q: %q", c.in, f.Text)
 		}
 	}
-	a, _ := ParseAnswer([]byte(`{"configuration":{"a":"b"},"certificate":"C","ca":"A","key":"K","server_claims":{"x":[1]},"upgrade":"2.0",
+	a, _ := ParseAnswer([]byte(`{"configuration":{"a":"b"},"certificate":"C","ca":"A","key":"K","server_claims":{"x":[1]},"upgrade":"",
 		"action_policies":{"p":"1"},"opa_policies":{"o":"2"},"pace":{"retry_after":"15m","files":{"x/y":{"text":"t","mode":"0600"}}}}`))
-	if a.RetryAfter != 15*time.Minute || a.Files["x/y"] != (wire.WorkFile{Text: "t", Mode: "0600"}) || string(a.ServerClaims) != `{"x":[1]}` || a.Upgrade != "2.0" {
+	if a.RetryAfter != 15*time.Minute || a.Files["x/y"] != (wire.WorkFile{Text: "t", Mode: "0600"}) || string(a.ServerClaims) != `{"x":[1]}` {
 		t.Fatalf("%+v", a)
 	}
 	body, err := encode(a.body("c1"))

@@ -206,7 +206,7 @@ func (t *trialFailure) Unwrap() []error {
 
 // TryHelper runs the helper for one machine and configures nothing.
 func (p *Provisioner) TryHelper(ctx context.Context, id string) (HelperTrial, error) {
-	r := &run{ctx: ctx, cancel: func() {}, cfg: p.cfg.Load()}
+	r := &run{ctx: ctx, cancel: func() {}}
 	var refused error
 	if err := p.ask(ctx, func(now time.Time) {
 		switch {

@@ -205,7 +205,7 @@ func samePublicKey(text string, r *x509.CertificateRequest) bool {
 
 // csr asks a machine for a certificate request and judges it.
 func (p *Provisioner) csr(r *run) *stepFailure {
-	if !r.cfg.PKI {
+	if !p.cfg.PKI {
 		return nil
 	}
 	raw, f := p.ask1(r, queue.StageCSR, struct{}{})
@@ -216,7 +216,7 @@ func (p *Provisioner) csr(r *run) *stepFailure {
 	if err := json.Unmarshal(raw, &answer); err != nil {
 		return &stepFailure{text: "its certificate request cannot be used: the answer is of another shape"}
 	}
-	facts := readCSR(r.job.ID, answer, r.cfg.Deny)
+	facts := readCSR(r.job.ID, answer, p.cfg.Deny)
 	for _, c := range csrChecks {
 		if why := c.Bad(facts); why != "" {
 			return &stepFailure{text: "its certificate request cannot be used: " + why, permanent: c.Permanent}

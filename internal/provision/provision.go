@@ -73,7 +73,7 @@ type Deps struct {
 
 // Provisioner is the leader's side. Its methods may be called from any goroutine.
 type Provisioner struct {
-	cfg  atomic.Pointer[Config] // complete; what it points to is not changed
+	cfg  Config // complete; never changes
 	deps Deps
 	log  *slog.Logger
 	m    *metrics
@@ -94,7 +94,6 @@ type Provisioner struct {
 	leadCtx     context.Context
 	leadCancel  context.CancelFunc
 	idle        []*worker
-	crew        int    // workers that there are, those that are to end at their next boundary left out
 	ready       []*run // probed, waiting for a worker
 	slow        []*run // to be probed for the second time
 	probing     int
@@ -116,13 +115,11 @@ type Provisioner struct {
 // run is one machine that was picked up.
 type run struct {
 	job       queue.Job
-	cfg       *Config // as it was when the machine was picked up
 	info      HelperContext
 	csr       *HelperCSR // nil without --provision-pki
 	bootID    string
 	ctx       context.Context
 	cancel    context.CancelFunc
-	again     bool                        // a person's word, also for an upgrade that was rolled back
 	second    bool                        // its first probe had no answer in time
 	stage     atomic.Pointer[queue.Stage] // that it is at, for whoever looks
 	restarts  atomic.Bool
@@ -149,15 +146,13 @@ func Start(ctx context.Context, cfg Config, deps Deps) (*Provisioner, error) {
 	if deps.Logger == nil {
 		deps.Logger = slog.New(slog.DiscardHandler)
 	}
-	p := &Provisioner{deps: deps, log: deps.Logger.With("component", "provisioner"), m: newMetrics(),
+	p := &Provisioner{cfg: cfg, deps: deps, log: deps.Logger.With("component", "provisioner"), m: newMetrics(),
 		quit: make(chan struct{}), wake: make(chan time.Duration, 1), runs: map[string]*run{},
 		awaiting: map[string]*pending{}, events: map[string]queue.Mark{}, always: map[string]bool{}, clashes: map[string]bool{}, said: map[string]failureSaid{}}
-	p.cfg.Store(&cfg)
 	p.ctx, p.cancel = context.WithCancel(ctx)
 	p.leadCtx, p.leadCancel = context.WithCancel(p.ctx)
 	p.log.Info("provisioner started", "workers", cfg.Workers, "interval", cfg.Interval, "listens_for", cfg.Component)
 	p.wg.Go(p.keepTime)
-	p.crew = cfg.Workers
 	for range cfg.Workers {
 		p.working.Go(p.work)
 	}
@@ -166,44 +161,6 @@ func Start(ctx context.Context, cfg Config, deps Deps) (*Provisioner, error) {
 		p.tick(now) // the first look at what there is to provision with
 	})
 	return p, nil
-}
-
-// Configure takes another configuration into use, of which the machines that are worked know nothing yet. One that cannot
-// be used is passed over, and said. Whether its helper or its default can be used is looked at right away.
-func (p *Provisioner) Configure(cfg Config) {
-	if err := cfg.check(); err != nil {
-		p.log.Warn("a configuration of provisioning is passed over", "error", err.Error())
-		return
-	}
-	p.post(func(now time.Time) {
-		if p.stopping.Load() {
-			return
-		}
-		p.cfg.Store(&cfg)
-		p.deps.Queue.Configure(cfg.Interval, cfg.QueueCap)
-		p.man()
-		p.nextRound = now
-		p.after(now)
-	})
-}
-
-// man brings the workers to the number that is configured: one that has a machine in hand ends after it.
-func (p *Provisioner) man() {
-	want := p.cfg.Load().Workers
-	for p.crew < want {
-		p.crew++
-		p.working.Go(p.work)
-	}
-	for p.crew > want && len(p.idle) > 0 {
-		p.dismiss(p.idle[len(p.idle)-1])
-		p.idle = p.idle[:len(p.idle)-1]
-	}
-}
-
-// dismiss ends a worker that is idle.
-func (p *Provisioner) dismiss(w *worker) {
-	p.crew--
-	close(w.hand)
 }
 
 // post runs f on the loop.
@@ -346,7 +303,7 @@ func (p *Provisioner) after(now time.Time) {
 		}
 	}
 	if now.Sub(p.nextRound) >= 0 {
-		p.nextRound = now.Add(p.cfg.Load().Interval)
+		p.nextRound = now.Add(p.cfg.Interval)
 		p.begin()
 		if p.leading {
 			p.checkFailing()
@@ -376,13 +333,9 @@ func (p *Provisioner) rearm(now time.Time) {
 // The look reads a disk, so it is not the loop's.
 func (p *Provisioner) begin() {
 	lead, leading := p.leadCtx, p.leading
-	cfg := p.cfg.Load()
 	p.wg.Go(func() {
-		err := cfg.usable()
+		err := p.cfg.usable()
 		p.post(func(now time.Time) {
-			if p.cfg.Load() != cfg {
-				return // another look is on its way
-			}
 			if p.deps.Means != nil && !p.stopping.Load() {
 				p.deps.Means(err)
 			}

@@ -19,7 +19,6 @@ type document struct {
 	ActionPolicies map[string]string `json:"action_policies,omitempty"`
 	OPAPolicies    map[string]string `json:"opa_policies,omitempty"`
 	ServerClaims   json.RawMessage   `json:"server_claims,omitempty"`
-	Upgrade        string            `json:"upgrade,omitempty"`
 	Pace           *documentPace     `json:"pace,omitempty"`
 }
 
@@ -31,7 +30,7 @@ type documentPace struct {
 // document is what a trial shows of a default, which no program printed.
 func (a *Answer) document() document {
 	d := document{Defer: a.Defer, Shutdown: a.Shutdown, Msg: a.Msg, Configuration: a.Configuration, Certificate: a.Certificate, CA: a.CA, Key: a.Key,
-		SSLDir: a.SSLDir, ActionPolicies: a.ActionPolicies, OPAPolicies: a.OPAPolicies, ServerClaims: a.ServerClaims, Upgrade: a.Upgrade}
+		SSLDir: a.SSLDir, ActionPolicies: a.ActionPolicies, OPAPolicies: a.OPAPolicies, ServerClaims: a.ServerClaims}
 	if a.RetryAfter > 0 || len(a.Files) > 0 {
 		d.Pace = &documentPace{Files: a.Files}
 		if a.RetryAfter > 0 {

@@ -13,7 +13,7 @@ func TestDocumentOfADefault(t *testing.T) {
 	for _, text := range []string{
 		trivial, `{"defer":true,"msg":"later","pace":{"retry_after":"15m0s"}}`, `{"shutdown":true}`,
 		`{"configuration":{"a":"<b>"},"certificate":"c","ca":"d","key":"e","ssldir":"f","action_policies":{"g":"h"},"opa_policies":{"i":"j"},` +
-			`"server_claims":{"k":[1]},"upgrade":"2.0","pace":{"files":{"l":{"text":"m","mode":"0640"}}}}`,
+			`"server_claims":{"k":[1]},"pace":{"files":{"l":{"text":"m","mode":"0640"}}}}`,
 	} {
 		a, f := ParseAnswer([]byte(text))
 		if f != nil {

@@ -30,7 +30,14 @@ func TestWithRealTargets(t *testing.T) {
 		}
 		f.record(id, rec)
 	}
-	f = newFleetWith(t, Config{Workers: 2, Default: answer}, func(d *Deps) {
+	path := filepath.Join(t.TempDir(), "default.json")
+	setDefault := func(text string) {
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	setDefault(answer)
+	f = newFleetWith(t, Config{Workers: 2, Default: path}, func(d *Deps) {
 		d.Call = func(ctx context.Context, id string, verb wire.Verb, payload, reply any) error {
 			tg := get(id)
 			if tg == nil {
@@ -118,9 +125,7 @@ func TestWithRealTargets(t *testing.T) {
 		t.Fatal(err)
 	}
 	until("a is provisioned again", func() bool { return f.value("provisioned_total", "") == 4 })
-	other := *f.p.cfg.Load()
-	other.Default = `{"configuration":{"a":"b"},"pace":{"files":{"../../outside":{"text":"x"}}}}`
-	f.p.Configure(other)
+	setDefault(`{"configuration":{"a":"b"},"pace":{"files":{"../../outside":{"text":"x"}}}}`)
 	if _, err := f.p.Reprovision(context.Background(), "a"); err != nil {
 		t.Fatal(err)
 	}

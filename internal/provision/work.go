@@ -29,7 +29,7 @@ func (p *Provisioner) dispatch(now time.Time) {
 		p.tell(TellRun, "begun", r.job.ID, fmt.Sprintf("attempt %d", r.job.Attempt))
 		w.hand <- r
 	}
-	for len(p.ready) < p.cfg.Load().Workers && p.probing < ProbesAtOnce {
+	for len(p.ready) < p.cfg.Workers && p.probing < ProbesAtOnce {
 		if len(p.slow) > 0 && p.probing2 < SecondProbes {
 			p.probeSlow()
 			continue
@@ -42,8 +42,7 @@ func (p *Provisioner) dispatch(now time.Time) {
 		if !ok {
 			return
 		}
-		r := &run{job: job, cfg: p.cfg.Load(), info: p.deps.Info(job.ID), bootID: job.BootID}
-		r.again = p.asksAgain(job)
+		r := &run{job: job, info: p.deps.Info(job.ID), bootID: job.BootID}
 		r.ctx, r.cancel = context.WithCancel(p.leadCtx)
 		p.runs[job.ID] = r
 		p.probe(r)
@@ -159,11 +158,7 @@ func (p *Provisioner) work() {
 		p.busy.Add(-1)
 		p.post(func(now time.Time) {
 			p.finish(now, r, res, digest)
-			if p.crew > p.cfg.Load().Workers {
-				p.dismiss(w)
-			} else {
-				p.idle = append(p.idle, w)
-			}
+			p.idle = append(p.idle, w)
 			p.after(now)
 		})
 	}

@@ -10,7 +10,7 @@ func (q *Queue) Check() error {
 			current[it.id]++
 		}
 	}
-	if len(q.heap) > q.cfg.Capacity+q.surplus {
+	if len(q.heap) > q.cfg.Capacity {
 		return fmt.Errorf("the heap holds %d of %d", len(q.heap), q.cfg.Capacity)
 	}
 	for id, e := range q.entries {

@@ -86,7 +86,7 @@ type outcomeCell struct {
 var outcomeCells = []outcomeCell{
 	{OutcomeError, 0, CountErrors, StateBackingOff, false},
 	{OutcomeDeferred, 0, CountDeferred, StateDeferred, false},
-	{OutcomeUpgraded, 0, CountUpgrades, StateNone, false},
+	{OutcomeUpgraded, 0, 0, StateNone, false},
 	{OutcomeSuccess, 60 * time.Second, 0, StateUnconfirmed, true},
 	{OutcomeShutdown, 60 * time.Second, CountShutdowns, StateNone, false},
 	{OutcomeUnwanted, 0, 0, StateNone, false},

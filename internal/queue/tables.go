@@ -120,14 +120,13 @@ const (
 	StageCSR       Stage = "csr"
 	StageHelper    Stage = "helper"
 	StageShutdown  Stage = "shutdown"
-	StageUpgrade   Stage = "upgrade"
 	StageConfigure Stage = "configure"
 	StageRestart   Stage = "restart"
 	StageConfirm   Stage = "confirm"
 )
 
 // Stages is every stage, in the order of the cycle: the closed list of the label "stage".
-var Stages = []Stage{StageProbe, StageInventory, StageCSR, StageHelper, StageShutdown, StageUpgrade, StageConfigure, StageRestart, StageConfirm}
+var Stages = []Stage{StageProbe, StageInventory, StageCSR, StageHelper, StageShutdown, StageConfigure, StageRestart, StageConfirm}
 
 // Outcome is how a run ended.
 type Outcome uint8
@@ -136,7 +135,7 @@ type Outcome uint8
 const (
 	OutcomeError    Outcome = iota + 1
 	OutcomeDeferred         // by the helper
-	OutcomeUpgraded         // success without delay: an in-place upgrade
+	OutcomeUpgraded         // success without delay: done at once, so the next round can find the machine again
 	OutcomeSuccess          // success with delay: held until it confirms
 	OutcomeShutdown         // told to shut down
 	OutcomeSkipped          // nothing was begun: leadership gone, paused or stopping
@@ -158,7 +157,7 @@ type OutcomeRow struct {
 var Outcomes = []OutcomeRow{
 	{OutcomeError, "error", false, false, CountErrors, StateBackingOff},
 	{OutcomeDeferred, "deferred", false, false, CountDeferred, StateDeferred},
-	{OutcomeUpgraded, "upgraded", false, false, CountUpgrades, StateNone},
+	{OutcomeUpgraded, "upgraded", false, false, 0, StateNone},
 	{OutcomeSuccess, "success", true, true, 0, StateUnconfirmed},
 	{OutcomeShutdown, "shutdown", true, false, CountShutdowns, StateNone},
 	{OutcomeSkipped, "skipped", false, false, 0, StateNone},
@@ -235,7 +234,6 @@ const (
 	CountProvisioned
 	CountDeferred
 	CountShutdowns
-	CountUpgrades
 	CountUnreachable
 	CountUnconfirmed
 	RefusedDuplicate
@@ -267,7 +265,6 @@ var Counters = []CounterRow{
 	{CountProvisioned, "pace_provision_provisioned_total", "", "", "Machines provisioned and confirmed."},
 	{CountDeferred, "pace_provision_deferred_total", "", "", "Machines deferred by the helper."},
 	{CountShutdowns, "pace_provision_shutdowns_total", "", "", "Machines told to shut down."},
-	{CountUpgrades, "pace_provision_upgrades_total", "", "", "Machines upgraded in place."},
 	{CountUnreachable, "pace_provision_unreachable_total", "", "", "Runs that found no session or no answer."},
 	{CountUnconfirmed, "pace_provision_unconfirmed_total", "", "", "Machines that did not confirm within the hold."},
 	{RefusedDuplicate, refusedMetric, "reason", "duplicate", refusedHelp},

@@ -49,8 +49,6 @@ var documents = []document{
 	doc[wire.ConfigureAnswer]("work-configure-answer", "Configure answer", "verb 17 Work, step configure: body of the answer"),
 	doc[wire.RestartBody]("work-restart-body", "Restart body", "verb 17 Work, step restart: body of the request"),
 	doc[wire.RestartAnswer]("work-restart-answer", "Restart answer", "verb 17 Work, step restart: body of the answer"),
-	doc[wire.UpgradeBody]("work-upgrade-body", "Upgrade body", "verb 17 Work, step upgrade: body of the request"),
-	doc[wire.UpgradeAnswer]("work-upgrade-answer", "Upgrade answer", "verb 17 Work, step upgrade: body of the answer"),
 	doc[wire.ShutdownBody]("work-shutdown-body", "Shutdown body", "verb 17 Work, step shutdown: body of the request; the answer has none"),
 	doc[wire.StatusRequest]("wire-status-request", "Status request", "verb 18 Status: request"),
 	doc[wire.ClusterRequest]("wire-cluster-request", "Cluster request", "verb 19 Cluster: request"),
@@ -81,7 +79,6 @@ var documents = []document{
 	doc[control.Surfaces]("surfaces", "Surfaces", "`pace-node --print-surfaces --json`"),
 	doc[control.ServiceChange]("service-change", "Change of the service", "`pace-node --install-service --json`, `pace-node --uninstall-service --json`"),
 	doc[control.Done]("done", "Done", "what every verb that changes something prints with `--json`; verb 11 EnrollControl and verb 1A Queue: answer of their changes"),
-	doc[control.ReleaseDocument]("release", "Release", "`pacectl release key|new|sign|verify --json`"),
 	doc[control.FailureDocument]("failure", "Failure", "what every verb prints with `--json` when it fails; the exit status is in it"),
 
 	doc[control.Health]("health", "Health", "`/healthz` and `/readyz` of `--admin-listen`"),
@@ -106,7 +103,6 @@ type helperAnswer struct {
 	ActionPolicies map[string]string `json:"action_policies,omitempty"`
 	OPAPolicies    map[string]string `json:"opa_policies,omitempty"`
 	ServerClaims   map[string]any    `json:"server_claims,omitempty"` // kept with the configuration as it is
-	Upgrade        string            `json:"upgrade,omitempty"`       // a version; read, and not acted upon by this version
 	Pace           helperExtra       `json:"pace,omitzero"`
 }
 

@@ -188,11 +188,6 @@ func TestDocumentsOfARunningFleet(t *testing.T) {
 		check(t, "failure", f.run(f.founder, config.ExitRefused, "--cluster-forget=nobody"))
 		check(t, "done", f.run(f.founder, 0, "--cluster-admit-learner="+identity.FormatAdmit("elm", identity.NewPrivateKey([32]byte{7}).Public())))
 		check(t, "done", f.run(f.founder, 0, "enroll", "window", "1m"))
-		program := filepath.Join(t.TempDir(), "program")
-		if err := os.WriteFile(program, []byte("a program"), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		check(t, "release", f.run(f.founder, 0, "release", "new", filepath.Dir(program), "1.0", "linux-amd64="+program))
 		f.until("birch follows and is provisioned", func() bool {
 			m, _ := f.founder.View().Member(id)
 			return f.other.Mode() == formation.Learner && m.Provision.LastSuccess != 0
@@ -270,8 +265,6 @@ func TestRequests(t *testing.T) {
 		{"work-configure-answer", wire.ConfigureAnswer{Digest: hex + hex}},
 		{"work-restart-body", wire.RestartBody{Digest: hex + hex}},
 		{"work-restart-answer", wire.RestartAnswer{Digest: hex + hex, Component: "server", BootID: hex}},
-		{"work-upgrade-body", wire.UpgradeBody{Version: "1.2.0", Repository: "/srv/releases", Key: "RWQf6LRCGA9i53mlYecO4IzT51TGPpvWucNSCh1CBM0QTaLn73Y7GFO3", Again: true}},
-		{"work-upgrade-answer", wire.UpgradeAnswer{Version: "1.2.0"}},
 		{"work-shutdown-body", wire.ShutdownBody{Msg: "go"}},
 		{"health", control.Health{V: 1, Status: "ok", Mode: "voter"}},
 		{"condition-list", control.ConditionList{V: 1, View: control.View{Mode: "voter"}, Conditions: []control.ConditionStatus{{ID: "clock-skewed", Severity: "warning"}}}},

@@ -27,8 +27,7 @@ const (
 	childBodyEnv = "PACE_TARGET_CHILD_BODY" // file with the body of configure
 	childStopEnv = "PACE_TARGET_CHILD_STOP" // <point>@<n>: ends at the n-th time it comes there
 
-	childHooksEnv  = "PACE_TARGET_CHILD_HOOKS"  // folder of hooks; empty: none
-	childResultEnv = "PACE_TARGET_CHILD_RESULT" // where their unit would report; empty: the child runs them
+	childHooksEnv = "PACE_TARGET_CHILD_HOOKS" // folder of hooks; empty: none
 
 	exitAtPoint = 3
 )
@@ -56,7 +55,7 @@ func childMain(what string) {
 	}
 	cfg := config(os.Getenv(childDirEnv))
 	cfg.Point = point
-	cfg.Hooks.Dir, cfg.Hooks.Result = os.Getenv(childHooksEnv), os.Getenv(childResultEnv)
+	cfg.HooksDir = os.Getenv(childHooksEnv)
 	tg, err := Open(cfg)
 	childFatal(err)
 	if what == "open" {
@@ -78,7 +77,7 @@ func childMain(what string) {
 		var out wire.ConfigureAnswer
 		childFatal(json.Unmarshal(a.Body, &out))
 		body, _ := json.Marshal(wire.RestartBody(out))
-		if a := tg.Work(context.Background(), wire.StepRestart, body); !a.OK && what != "full" && cfg.Hooks.Dir == "" {
+		if a := tg.Work(context.Background(), wire.StepRestart, body); !a.OK && what != "full" && cfg.HooksDir == "" {
 			childFatal(errors.New(a.Error))
 		}
 		tg.Confirmed(out.Digest)

@@ -18,17 +18,8 @@ import (
 	"pace-node/internal/wire"
 )
 
-// Hooks is where this machine's administrator keeps programs that run with each new configuration, and who runs them.
-type Hooks struct {
-	Dir    string // "": there are none
-	Result string // "": this process runs them; else the file in which the unit that runs them reports
-	Enable string // what switches that unit on, for people
-
-	writer func(fs.FileInfo) bool // whether a report is the unit's; nil: whether it is root's
-}
-
-// hookTimes are HooksTime and its sisters; tests have shorter ones.
-var hookTimes = struct{ hooks, taken, slack, grace time.Duration }{HooksTime, HookTaken, HookSlack, HookGrace}
+// hookTimes are HooksTime and HookGrace; tests have shorter ones.
+var hookTimes = struct{ hooks, grace time.Duration }{HooksTime, HookGrace}
 
 // Why hooks run, in HookInput.Why.
 const (
@@ -188,14 +179,10 @@ func hookInput(root *os.Root, m manifest, why, folder string) (HookInput, error)
 	return in, nil
 }
 
-// hook runs the hooks of the current configuration, or has the unit run them. It is called within a step.
+// hook runs the hooks of the current configuration with this process's rights. It is called within a step.
 func (t *Target) hook(m manifest, why string) hookOutcome {
-	h := t.cfg.Hooks
-	if h.Dir == "" {
+	if t.cfg.HooksDir == "" {
 		return hookOutcome{}
-	}
-	if h.Result != "" {
-		return t.askUnit(m.Digest, why)
 	}
 	root, err := os.OpenRoot(t.store.path(currentDir))
 	if err != nil {
@@ -224,7 +211,7 @@ func (t *Target) hook(m manifest, why string) hookOutcome {
 	defer watch.Wait()
 	defer cancel()
 	t.store.point("target.hooks.run.before")
-	o := runHooks(ctx, h.Dir, in, func(msg string, args ...any) { t.log.Info(msg, args...) })
+	o := runHooks(ctx, t.cfg.HooksDir, in, func(msg string, args ...any) { t.log.Info(msg, args...) })
 	t.store.point("target.hooks.run.after")
 	return o
 }

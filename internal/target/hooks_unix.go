@@ -3,7 +3,6 @@
 package target
 
 import (
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -95,36 +94,4 @@ func judgeHookFacts(facts []hookFacts, accepted []int) string {
 		}
 	}
 	return ""
-}
-
-func ownedByRoot(info fs.FileInfo) bool {
-	st, ok := info.Sys().(*syscall.Stat_t)
-	return ok && st.Uid == 0
-}
-
-// writeReport writes the report for the group of whoever owns the service's folder: it may hold what a hook said.
-func writeReport(path string, b []byte, owner fs.FileInfo) error {
-	st, ok := owner.Sys().(*syscall.Stat_t)
-	if !ok {
-		return errNoOwner
-	}
-	temp := path + ".new" // in a folder of root's, where one of us is at work at a time
-	if err := os.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, secretMode)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(b)
-	if err == nil {
-		err = f.Chown(-1, int(st.Gid))
-	}
-	if err == nil {
-		err = f.Chmod(reportMode)
-	}
-	if err := errors.Join(err, f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(temp, path)
 }

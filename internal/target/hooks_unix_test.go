@@ -69,7 +69,7 @@ func TestHooksRunInOrder(t *testing.T) {
 		t.Fatal(err)
 	}
 	cfg := config(folder(t))
-	cfg.Hooks = Hooks{Dir: dir}
+	cfg.HooksDir = dir
 	tg := open(t, cfg)
 	d := configure(t, tg, body("one"))
 	if contents(log) != "" {
@@ -133,10 +133,10 @@ func TestFailingHookIsRolledBack(t *testing.T) {
 			}
 			cfg := config(folder(t))
 			if c.name != "no program" {
-				cfg.Hooks = Hooks{Dir: dir}
+				cfg.HooksDir = dir
 			}
 			tg := provisioned(t, cfg, "good")
-			tg.cfg.Hooks = Hooks{Dir: dir}
+			tg.cfg.HooksDir = dir
 			was := below(tree(t, cfg.Dir), currentDir)
 			if err := os.WriteFile(log, nil, 0o600); err != nil {
 				t.Fatal(err)
@@ -161,7 +161,7 @@ func TestFailingHookIsRolledBack(t *testing.T) {
 			if diff := cmp.Diff(was, below(all, currentDir)); diff != "" {
 				t.Error(diff)
 			}
-			for _, left := range []string{droppedDir, stagingDir, intentFile, previousDir, hookRequestFile} {
+			for _, left := range []string{droppedDir, stagingDir, intentFile, previousDir} {
 				if _, ok := all[left]; ok {
 					t.Errorf("%s is left", left)
 				}
@@ -174,7 +174,7 @@ func TestFailingHookIsRolledBack(t *testing.T) {
 				t.Error(diff)
 			}
 			// The next one that its hooks take goes through, and what was rolled back to is the previous one.
-			tg.cfg.Hooks = Hooks{}
+			tg.cfg.HooksDir = ""
 			d = configure(t, tg, body("better"))
 			restart(t, tg, d)
 			tg.Confirmed(d)
@@ -190,7 +190,7 @@ func TestFailingHookIsRolledBack(t *testing.T) {
 func TestFirstConfigurationIsTakenAway(t *testing.T) {
 	dir, log := hookFolder(t, map[string]string{"x": log1 + "exit 1"})
 	cfg := config(folder(t))
-	cfg.Hooks = Hooks{Dir: dir}
+	cfg.HooksDir = dir
 	tg := open(t, cfg)
 	a := failing(t, tg, configure(t, tg, body("one")))
 	if !strings.HasSuffix(a.Error, "there was no configuration before it, and there is none again") {
@@ -214,7 +214,7 @@ func TestFirstConfigurationIsTakenAway(t *testing.T) {
 func TestWhatRanIsWhatComesBack(t *testing.T) {
 	dir, _ := hookFolder(t, map[string]string{"x": says1 + `test "$mark" = good`})
 	cfg := config(folder(t))
-	cfg.Hooks = Hooks{Dir: dir}
+	cfg.HooksDir = dir
 	tg := provisioned(t, cfg, "good")
 	was := below(tree(t, cfg.Dir), currentDir)
 	configure(t, tg, body("unused"))
@@ -233,7 +233,7 @@ func TestWhatRanIsWhatComesBack(t *testing.T) {
 func TestDamagedPreviousIsNotPutBack(t *testing.T) {
 	dir, _ := hookFolder(t, map[string]string{"x": says1 + `test "$mark" = good`})
 	cfg := config(folder(t))
-	cfg.Hooks = Hooks{Dir: dir}
+	cfg.HooksDir = dir
 	tg := provisioned(t, cfg, "good")
 	d := configure(t, tg, body("bad"))
 	if err := os.Remove(filepath.Join(cfg.Dir, previousDir, configurationFile)); err != nil {
@@ -286,7 +286,7 @@ func TestHooksAreRefused(t *testing.T) {
 			if err := c.spoil(dir); err != nil {
 				t.Fatal(err)
 			}
-			tg.cfg.Hooks = Hooks{Dir: dir}
+			tg.cfg.HooksDir = dir
 			a := failing(t, tg, configure(t, tg, body("two")))
 			if !a.Transient || !strings.Contains(a.Error, c.say) || !strings.HasSuffix(a.Error, "the configuration before it is back") || tg.Refusals()[ReasonHookRefused] != 1 {
 				t.Errorf("%+v, want %s", a, c.say)
@@ -354,7 +354,7 @@ func TestStopEndsAHook(t *testing.T) {
 	dir, log := hookFolder(t, map[string]string{"x": log1 + `sleep 600`})
 	cfg := config(folder(t))
 	tg := provisioned(t, cfg, "good")
-	tg.cfg.Hooks = Hooks{Dir: dir}
+	tg.cfg.HooksDir = dir
 	d := configure(t, tg, body("two"))
 	done := make(chan wire.WorkAnswer, 1)
 	ctx, cancel := context.WithCancel(t.Context())

@@ -48,8 +48,3 @@ func judgeHooks(dir string, hooks []hook) string {
 	}
 	return ""
 }
-
-// No unit of another account's runs hooks here: the service does.
-func ownedByRoot(fs.FileInfo) bool { return false }
-
-func writeReport(string, []byte, fs.FileInfo) error { return errNoOwner }

@@ -37,11 +37,9 @@ func (t *Target) inventory(context.Context, json.RawMessage) (any, *refusal) {
 }
 
 func (t *Target) describe() wire.Inventory {
-	facts := t.allFacts()
-	upgradable := t.upgradeFacts(facts)
 	return wire.Inventory{
 		Agents: []string{}, Classes: []string{}, Collectives: []string{collective}, DataPlugins: []string{}, Machines: []string{},
-		Facts: facts, MainCollective: collective, Upgradable: upgradable, Version: t.cfg.Version,
+		Facts: t.allFacts(), MainCollective: collective, Version: t.cfg.Version,
 	}
 }
 

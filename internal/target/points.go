@@ -30,16 +30,6 @@ func points() (all []string) {
 	return all
 }
 
-// UnitPoints are those of a machine whose hooks a unit of root's runs: a crash there leaves a request that is of no account.
-var UnitPoints = unitPoints()
-
-func unitPoints() (all []string) {
-	for _, n := range statedir.WriteSteps {
-		all = append(all, "target.hooks.request."+n)
-	}
-	return all
-}
-
 // under makes point's names begin with prefix.
 func under(point func(string), prefix string) func(string) {
 	return func(name string) { point(prefix + name) }

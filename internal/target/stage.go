@@ -362,7 +362,7 @@ func (s *store) settle() (begun bool, err error) {
 			return begun, err
 		}
 	}
-	for _, name := range []string{stagingDir, discardDir, droppedDir, hookRequestFile} {
+	for _, name := range []string{stagingDir, discardDir, droppedDir} {
 		if err := os.RemoveAll(s.path(name)); err != nil {
 			return begun, err
 		}

@@ -27,7 +27,6 @@ var Steps = []StepRow{
 	{wire.StepConfigure, true, (*Target).configure},
 	{wire.StepRestart, true, (*Target).restart},
 	{wire.StepShutdown, true, (*Target).shutdown},
-	{wire.StepUpgrade, true, (*Target).upgrade},
 }
 
 // LookupStep returns the row of a step.
@@ -89,7 +88,7 @@ func (t *Target) work(ctx context.Context, step string, body json.RawMessage, al
 	defer cancel(nil)
 	t.mu.Lock()
 	switch {
-	case t.closed || t.replaced:
+	case t.closed:
 		t.mu.Unlock()
 		return nil, refuse(ReasonClosed, "this node is stopping; try again when it is back"), nil
 	case t.running != nil:

@@ -16,8 +16,8 @@ var transientByHand = map[Reason]bool{
 	"wrong_type": false, "other_cluster": true, "empty_configuration": false, "setting_name": false, "too_many": false,
 	"too_long": false, "certificate": false, "ca": false, "key": false, "key_and_certificate": false, "policy_name": false,
 	"file_name": false, "file_mode": false, "name_clash": false, "cancelled": true, "changed_fleet": true, "storage": true,
-	"nothing_configured": true, "damaged": true, "other_digest": true, "facts": true, "not_possible_here": false, "not_upgraded": true, "upgrade_refused": false,
-	"hook": true, "hook_refused": true, "hooks_not_enabled": true, "confirm_older_demand": true, "confirm_other_digest": true, "confirm_other_fleet": true,
+	"nothing_configured": true, "damaged": true, "other_digest": true, "facts": true, "not_possible_here": false,
+	"hook": true, "hook_refused": true, "confirm_older_demand": true, "confirm_other_digest": true, "confirm_other_fleet": true,
 }
 
 // digests and configurations of the table of wants.

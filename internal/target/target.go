@@ -38,18 +38,13 @@ type Config struct {
 	Mode        string                // auto, always, never; "": auto
 	Logger      *slog.Logger          // nil: none
 	Point       func(string)          // called with each name of Points; nil: none
-	Hooks       Hooks                 // what runs with a new configuration
+	HooksDir    string                // programs that run with each new configuration; "": none
 
 	// Restarted is called after each restart of the target's side, before the step is answered: the machine announces
 	// itself again. Shutdown is called when the leader told this machine to end, before the step is answered: the process
 	// ends with 0 once the answer is sent; nil: the step is refused. Neither may wait for the step.
 	Restarted func()
 	Shutdown  func(msg string)
-
-	// Upgrade replaces this process' program; nil: nothing does. Upgraded is called once it is replaced, before the step is
-	// answered: the process ends once the answer is sent, and its service manager starts the new program.
-	Upgrade  Upgrader
-	Upgraded func(version string)
 }
 
 // Target is one node's side of provisioning. Its methods may be called from several goroutines; only Open, Work, Flush
@@ -81,7 +76,6 @@ type Target struct {
 	running   *running
 	sequence  uint64
 	closed    bool
-	replaced  bool // another program took this one's place
 	refused   map[Reason]uint64
 	said      refusalSaid // what the log was told last of a step that was not carried out
 	saidAt    time.Time

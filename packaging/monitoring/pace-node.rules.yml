@@ -96,7 +96,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} could not provision if it led"
           description: "This voter has no usable helper and no default."
-          remedy: "give it the helper that the others have, or set provision.profile for all of them"
+          remedy: "give it the helper that the others have"
       - alert: PaceProvisioningFailing
         expr: pace_condition{id="provisioning-failing"} == 1
         for: 5m

@@ -56,7 +56,7 @@ tests:
             exp_annotations:
               summary: "b could not provision if it led"
               description: "This voter has no usable helper and no default."
-              remedy: "give it the helper that the others have, or set provision.profile for all of them"
+              remedy: "give it the helper that the others have"
       - {eval_time: 12m, alertname: PaceProvisioningFailing, exp_alerts: []}
       - eval_time: 17m
         alertname: PaceProvisioningFailing

@@ -53,9 +53,9 @@ func (*system) State(ctx context.Context) (host.State, error) { return newServic
 
 func (*system) Account() (uid, gid int, ok bool) { return 0, 0, false } // the daemon is root
 
-// Hooks are beside the state: the service is root, and runs them itself.
-func (*system) Hooks(stateDir string) host.Hooks {
-	return host.Hooks{Dir: filepath.Join(stateDir, host.HooksDir)}
+// HooksDir is inside the state directory.
+func (*system) HooksDir(stateDir string) string {
+	return filepath.Join(stateDir, host.HooksDir)
 }
 
 func (*system) AdminSocket(string) string { return "" }

@@ -88,7 +88,7 @@ func (system) AdminSocket(dir string) string {
 	return adminSocket(dir, err == nil && info.IsDir())
 }
 
-func (system) Hooks(stateDir string) host.Hooks { return hooksOf(stateDir, os.Geteuid() == 0) }
+func (system) HooksDir(stateDir string) string { return hooksDir(stateDir) }
 
 func (system) Hardware() string {
 	id, err := os.ReadFile(machineID)
@@ -146,6 +146,3 @@ func (system) Log(level slog.Leveler, format string) (slog.Handler, bool) {
 func (system) RunService(run func(context.Context) error, _ func(error) int) error {
 	return host.RunUnderSignals(run)
 }
-
-// Upgrades is root's way to replace the program.
-func (system) Upgrades() host.Upgrades { return upgrades("", host.Run) }

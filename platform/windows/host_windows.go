@@ -80,9 +80,9 @@ func (s *system) Uninstall(ctx context.Context, name string) (host.Outcome, erro
 
 func (*system) Account() (uid, gid int, ok bool) { return 0, 0, false }
 
-// Hooks are beside the state: the service is LocalSystem, and runs them itself.
-func (*system) Hooks(stateDir string) host.Hooks {
-	return host.Hooks{Dir: filepath.Join(stateDir, host.HooksDir)}
+// HooksDir is inside the state directory.
+func (*system) HooksDir(stateDir string) string {
+	return filepath.Join(stateDir, host.HooksDir)
 }
 
 func (*system) AdminSocket(string) string { return "" }

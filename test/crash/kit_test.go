@@ -6,7 +6,6 @@ package crash
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -39,11 +38,8 @@ const (
 	crashStatus = 77
 )
 
-// binary is the test build; newer is the same under a later version. TestMain makes both.
-var binary, newer string
-
-// The versions of binary and newer.
-const olderVersion, newerVersion = "1.0.0", "9.0.0"
+// binary is the test build. TestMain makes it.
+var binary string
 
 func TestMain(m *testing.M) {
 	os.Exit(func() int {
@@ -53,12 +49,12 @@ func TestMain(m *testing.M) {
 			return 1
 		}
 		defer os.RemoveAll(dir)
-		binary, newer = filepath.Join(dir, "pace-node"), filepath.Join(dir, "pace-node-newer")
-		for path, version := range map[string]string{binary: olderVersion, newer: newerVersion} {
-			if out, err := exec.Command("go", "build", "-tags", "crashpoints", "-ldflags", "-s -w -X pace-node/internal/version.Version="+version, "-o", path, "pace-node/cmd/pace-node").CombinedOutput(); err != nil {
-				fmt.Fprintf(os.Stderr, "build of the test binary: %v\n%s", err, out)
-				return 1
-			}
+		binary = filepath.Join(dir, "pace-node")
+		build := exec.Command("go", "build", "-tags", "crashpoints", "-ldflags", "-s -w", "-o", binary,
+			"pace-node/cmd/pace-node")
+		if out, err := build.CombinedOutput(); err != nil {
+			fmt.Fprintf(os.Stderr, "build of the test binary: %v\n%s", err, out)
+			return 1
 		}
 		return m.Run()
 	}())
@@ -121,7 +117,6 @@ type machine struct {
 	dir      string
 	fc, raft int
 	args     []string // beside those that every node has
-	program  string   // "": the test build
 
 	log    *logFile
 	began  int // of the log, at the last start
@@ -159,7 +154,7 @@ func (n *machine) endpoint() string { return fmt.Sprintf("127.0.0.1:%d", n.fc) }
 
 // start runs the machine's process, without waiting for it to serve.
 func (n *machine) start(env ...string) error {
-	n.cmd = exec.Command(cmp.Or(n.program, binary), n.args...)
+	n.cmd = exec.Command(binary, n.args...)
 	n.cmd.Env = append(os.Environ(), env...)
 	n.cmd.Stdout, n.cmd.Stderr = n.log, n.log
 	n.began = len(n.log.String())

@@ -32,11 +32,9 @@ func newReign(t *testing.T) *reign {
 	r.next = filepath.Join(r.dir, "next")
 	r.lane.document = filepath.Join(r.dir, "document.json")
 	must(t, r.lane.give("first"))
-	upgrades, err := published()
-	must(t, err)
 	for i, name := range []string{"alder", "birch", "cedar", "dogwood"} {
 		// The helper does not end before the operator was answered.
-		args := append([]string{"--provision-helper=sh -c 'while [ -e " + r.hold() + " ]; do sleep 0.02; done; cat " + r.lane.document + "'", "--provision-pki"}, upgrades...)
+		args := []string{"--provision-helper=sh -c 'while [ -e " + r.hold() + " ]; do sleep 0.02; done; cat " + r.lane.document + "'", "--provision-pki"}
 		if i > 0 {
 			args = append(args, "--fleet-seed="+r.voters[0].endpoint())
 		}
@@ -45,7 +43,6 @@ func newReign(t *testing.T) *reign {
 		}
 		m, err := newMachine(name, r.dir, 0, args...)
 		must(t, err)
-		must(t, ownProgram(m))
 		t.Cleanup(func() {
 			if t.Failed() {
 				t.Logf("%s:\n%s", m.name, m.log.tail(40))
@@ -214,28 +211,6 @@ func (r *reign) targetEnds(t *testing.T, status int) {
 	}))
 }
 
-func (r *reign) targetRuns(t *testing.T, version string) {
-	t.Helper()
-	must(t, r.target.start())
-	must(t, r.target.ready())
-	if s, err := r.target.status(); err != nil || s.Version != version {
-		t.Fatalf("it runs %q (%v), want %s", s.Version, err, version)
-	}
-}
-
-// ownProgram gives a machine a program that an upgrade may replace, and nothing of an upgrade before.
-func ownProgram(m *machine) error {
-	dir := m.dir + ".bin"
-	if err := os.RemoveAll(dir); err != nil {
-		return err
-	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	m.program = filepath.Join(dir, "pace-node")
-	return os.Link(binary, m.program)
-}
-
 func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
@@ -245,20 +220,15 @@ func must(t *testing.T, err error) {
 
 // TestLeaderKilledAtEachStage: of three voters the leader ends at each end of each stage of a machine's cycle, without a word.
 // The machine has its old configuration or its new one at every moment, another leads, and finishes what was asked for: it
-// configures the machine, has it shut down, or upgrades it.
+// configures the machine or has it shut down.
 func TestLeaderKilledAtEachStage(t *testing.T) {
 	r := newReign(t)
 	for i, point := range node.StagePoints {
 		old, given := r.lane.given, fmt.Sprintf("greeting %d", i)
-		shutdown, upgrade := strings.HasPrefix(point, "provision.shutdown."), strings.HasPrefix(point, "provision.upgrade.")
+		shutdown := strings.HasPrefix(point, "provision.shutdown.")
 		must(t, r.lane.give(given))
-		switch {
-		case shutdown:
+		if shutdown {
 			must(t, r.lane.answer(map[string]any{"shutdown": true, "msg": "that will do"}))
-		case upgrade:
-			doc := greets(given)
-			doc["upgrade"] = newerVersion
-			must(t, r.lane.answer(doc))
 		}
 		lead := r.killed(t, point)
 		got, err := r.target.greeting()
@@ -271,27 +241,17 @@ func TestLeaderKilledAtEachStage(t *testing.T) {
 				return err == nil && (got == old || got == given), fmt.Sprintf("%s: it has %q, and had %q (%v)", point, got, old, err)
 			}))
 		}
-		switch {
-		case shutdown:
+		if shutdown {
 			r.targetEnds(t, config.ExitOK)
 			if got, err := r.target.greeting(); got != old || err != nil {
 				t.Errorf("%s: it was shut down with %q (%v), and had %q", point, got, err, old)
 			}
 			must(t, r.lane.give(given))
-			r.targetRuns(t, olderVersion)
+			must(t, r.target.start())
+			must(t, r.target.ready())
 			r.reprovision(t)
-		case upgrade:
-			r.targetEnds(t, config.ExitAgain)
-			r.targetRuns(t, newerVersion)
 		}
 		must(t, r.provisioned(given))
-		if upgrade { // for the next one it is as it was
-			must(t, r.lane.give(given))
-			must(t, r.target.stop())
-			must(t, ownProgram(r.target))
-			r.targetRuns(t, olderVersion)
-			must(t, r.provisioned(given))
-		}
 		if now := r.leader(); now == lead {
 			t.Fatalf("%s leads, and has ended", lead.name)
 		}

@@ -107,7 +107,7 @@ var programs = map[string][]func(w *workshop, text string){
 	"docs/install/linux.md": {func(w *workshop, text string) {
 		w.standIn("jq", `sed -n 's/.*"motd":"\([^"]*\)".*/\1/p'; echo`)
 		w.env = []string{}
-		w.runs(strings.ReplaceAll(text, "/etc/motd", w.dir+"/motd"), `{"configuration":{"motd":"hello"}}`)
+		w.runs(strings.ReplaceAll(text, "/srv/app/motd", w.dir+"/motd"), `{"configuration":{"motd":"hello"}}`)
 		if got, args := w.has("motd"), w.has("jq.args"); strings.TrimSpace(got) != "hello" || args != "-r\n.configuration.motd\n" {
 			w.t.Errorf("%q by jq %q", got, args)
 		}

@@ -22,7 +22,6 @@ var Scenes = map[string]string{
 	"backup":       "a founder is backed up, and restored on a new machine",
 	"forgotten":    "a forgotten machine comes back",
 	"copied":       "a copy of a machine gets an identity of its own",
-	"upgrades":     "every voter is told where releases are and whose key counts",
 }
 
 // Reasons are why a block is not typed by a scene, and what stands for it. A reason "typed by TestX" needs no row: that test

@@ -69,7 +69,7 @@ func (n *node) certificate() *x509.Certificate {
 	return c
 }
 
-// TestCertificates: a fleet whose profile asks for certificates has each machine request one under a key of its own, which
+// TestCertificates: a leader with --provision-pki has each machine request one under a key of its own, which
 // a real helper signs. Who asks for a name that is denied gets none, keeps what it had, and the operator reads which pattern it was.
 func TestCertificates(t *testing.T) {
 	t.Parallel()
@@ -80,23 +80,22 @@ func TestCertificates(t *testing.T) {
 	if c := a.certificate(); c != nil {
 		t.Fatalf("a certificate for %s, and nobody asked for any", c.Subject)
 	}
-	// What cannot be is refused by name before any voter has it, and the whole of it.
-	for value, says := range map[string]string{
-		`{"provision-pki":"perhaps"}`:        "provision-pki",
-		`{"provision-pki":"true","pki":"x"}`: "pki",
-		`{"provision-upgrades":"required"}`:  "provision-repository",
-	} {
-		if out, err := a.pacectl("fleet", "set", "provision.profile="+value); err == nil || !strings.Contains(out, says) {
-			t.Errorf("%s: %v\n%s", value, err, out)
-		}
-	}
-	profile := func(text string) {
+	restart := func(args ...string) {
 		t.Helper()
-		if out, err := a.pacectl("fleet", "set", "provision.profile="+text); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
+		a.stop()
+		a.args = append([]string{metered, "--provision-helper=" + command, "--provision-pki"}, args...)
+		a.start()
+		a.ready()
 	}
-	profile(`{"provision-pki":"true"}`)
+	// The queue refuses commands until the restarted node leads again.
+	queue := func(command string) {
+		t.Helper()
+		until(t, "the queue accepts "+command, func() (bool, string) {
+			out, err := a.pacectl("queue", command, "birch")
+			return err == nil, out
+		})
+	}
+	restart()
 	nextSecond(t)
 	b := l.hosts[1].joined(t, a, "birch")
 	b.configured("identity", b.id())
@@ -129,10 +128,8 @@ func TestCertificates(t *testing.T) {
 		}
 	}
 
-	profile(`{"provision-pki":"true","provision-deny":"*.lan ` + b.id()[:8] + `*"}`)
-	if out, err := a.pacectl("queue", "reprovision", "birch"); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	restart("--provision-deny=*.lan", "--provision-deny="+b.id()[:8]+"*")
+	queue("reprovision")
 	until(t, "the refusal is shown with its pattern", func() (bool, string) {
 		s := a.queued(b.id())
 		return strings.HasPrefix(s, "parked ") && strings.Contains(s, b.id()[:8]+"*") && strings.Contains(s, "--provision-deny"), s
@@ -145,10 +142,8 @@ func TestCertificates(t *testing.T) {
 		return got == 1, fmt.Sprint(got)
 	})
 	// Without the pattern it is served again, under another key.
-	profile(`{"provision-pki":"true"}`)
-	if out, err := a.pacectl("queue", "retry", "birch"); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	restart()
+	queue("retry")
 	until(t, "it has another certificate", func() (bool, string) {
 		c := b.certificate()
 		return c != nil && !c.Equal(first) && !c.PublicKey.(*ecdsa.PublicKey).Equal(first.PublicKey), ""

@@ -7,6 +7,7 @@ import (
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
+	"encoding/json"
 	"encoding/pem"
 	"fmt"
 	"math/big"
@@ -357,4 +358,18 @@ func TestPageFromAnotherMachineAsksForTheToken(t *testing.T) {
 	if strings.Contains(a.log.String(), token) {
 		t.Error("the token is in the log")
 	}
+}
+
+// version is what the running node says that it is.
+func (n *node) version() string {
+	n.t.Helper()
+	out, err := n.pacectl("node", "--json")
+	if err != nil {
+		return err.Error()
+	}
+	var d struct{ Version string }
+	if err := json.Unmarshal([]byte(out), &d); err != nil {
+		n.t.Fatal(err)
+	}
+	return d.Version
 }

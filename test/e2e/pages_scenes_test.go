@@ -23,7 +23,6 @@ var scenes = map[string]func(t *testing.T) *stage{
 	"backup":       backedUp,
 	"forgotten":    forgotten,
 	"copied":       copied,
-	"upgrades":     upgrades,
 }
 
 func twoMachines(t *testing.T) *stage {
@@ -90,12 +89,12 @@ func quickStart(t *testing.T) *stage {
 func dayTwo(t *testing.T) *stage {
 	command, _ := helper(t, `printf '{"configuration":{"greeting":"hello"}}'`+"\n")
 	l := newLAN(t, 4)
-	a := l.hosts[0].start(t, "alder", metered)
+	a := l.hosts[0].start(t, "alder", metered, "--provision-helper="+command)
 	nextSecond(t)
 	b := l.hosts[1].joined(t, a, "birch")
 	d, e := l.hosts[2].newNode(t, "dogwood"), l.hosts[3].start(t, "elm")
 	s := newStage(t, "alder", a, b)
-	s.says = s.as(b, "/usr/local/bin/helper", command)
+	s.says = s.as(b)
 	inventory := strings.Repeat("0", 31) + "1@" + newKey(1).Public().String() + "\n"
 	if err := os.WriteFile(filepath.Join(s.dir, "inventory.txt"), []byte(inventory), 0o600); err != nil {
 		t.Fatal(err)
@@ -264,13 +263,5 @@ func copied(t *testing.T) *stage {
 			b.asks(a)
 		}
 	}
-	return s
-}
-
-func upgrades(t *testing.T) *stage {
-	a := newLAN(t, 1).hosts[0].start(t, "alder")
-	s := newStage(t, "alder", a)
-	s.says = func() []string { return []string{"RW…", "RWR77b8aB/Ebcgy0o7LROSGkP5QWgCWzt6SCcmNS09vK9wXV1f2RhR1h"} }
-	s.after = func(string, *node) { wants(t, a.must("--cluster-status"), "provision.profile", "releases.example") }
 	return s
 }

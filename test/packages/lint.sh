@@ -72,13 +72,9 @@ for unit in "$scratch"/deb/usr/lib/systemd/system/*; do
 done
 said=$(MANPATH="$scratch/deb/usr/share/man" systemd-analyze verify "$scratch"/unit/* 2>&1 || true)
 [ -z "$said" ] || fail "systemd-analyze verify: $said"
-for unit in pace-node.service pace-node-upgrade.service; do
-	systemd-analyze security --no-pager --offline=true --threshold=15 "$scratch/unit/$unit" >"$scratch/score" || fail "the sandbox of $unit is weaker than 1.5"
-done
-# What others do for the service, with its privileges or more, is scored for the reader.
-for unit in "$scratch"/unit/*.service; do
-	systemd-analyze security --no-pager --offline=true "$unit" | tail -n 1
-done
+systemd-analyze security --no-pager --offline=true --threshold=15 "$scratch/unit/pace-node.service" >"$scratch/score" ||
+	fail "the sandbox of pace-node.service is weaker than 1.5"
+tail -n 1 "$scratch/score"
 systemd-sysusers --dry-run --root="$scratch/deb" >/dev/null 2>"$scratch/sysusers" || fail "sysusers: $(cat "$scratch/sysusers")"
 
 # Overridden tags are argued in packaging/linux/lintian-overrides. Warnings are printed and do not fail.

@@ -10,7 +10,7 @@ function __pacectl_said -d 'the words before the cursor, without flags and their
             continue
         end
         switch $word
-            case --state-dir --config --scheduler --yes --passphrase-file --key --stale-for --since --limit
+            case --state-dir --config --scheduler --yes --passphrase-file --stale-for --since --limit
                 set value 1
             case '-*'
             case '*'
@@ -46,7 +46,7 @@ function __pacectl_machines -d 'the machines that the node knows which is asked'
 end
 
 complete -c pacectl -f
-complete -c pacectl -n '__pacectl_is '\'''\''' -a 'identity node fleet enroll member queue release watch audit doctor dashboard completion'
+complete -c pacectl -n '__pacectl_is '\'''\''' -a 'identity node fleet enroll member queue watch audit doctor dashboard completion'
 complete -c pacectl -n '__pacectl_is fleet' -a status -d 'the fleet, its members, settings and conditions'
 complete -c pacectl -n '__pacectl_is fleet' -a transfer -d 'have another voter lead the fleet: the one named, or any'
 complete -c pacectl -n '__pacectl_is fleet' -a leave -d 'take this machine out of its fleet, or give up what it asks; its key is not revoked'
@@ -76,13 +76,9 @@ complete -c pacectl -n '__pacectl_is queue' -a reprovision -d 'provision a machi
 complete -c pacectl -n '__pacectl_is queue' -a pause -d 'hold the queue: no further run is begun'
 complete -c pacectl -n '__pacectl_is queue' -a resume -d 'let a queue that was paused go on'
 complete -c pacectl -n '__pacectl_is queue' -a run-helper -d 'ask the helper about a machine and configure nothing'
-complete -c pacectl -n '__pacectl_is release' -a key -d 'make a release key: the secret one sealed in FILE, the public one in FILE.pub'
-complete -c pacectl -n '__pacectl_is release' -a new -d 'put a version'\''s programs into a release repository'
-complete -c pacectl -n '__pacectl_is release' -a sign -d 'sign a version of a release repository'
-complete -c pacectl -n '__pacectl_is release' -a verify -d 'check a version'\''s signature and each of its programs'
 complete -c pacectl -n '__pacectl_is completion' -a 'bash zsh fish powershell'
 complete -c pacectl -n '__pacectl_is "fleet transfer" "member demote" "member show" "member forget" "queue show" "queue history" "queue retry" "queue drop" "queue reprovision" "queue run-helper" "audit"' -a '(__pacectl_machines)'
-complete -c pacectl -n '__pacectl_is "fleet backup" "fleet restore" "release key" "release new" "release sign" "release verify"' -F
+complete -c pacectl -n '__pacectl_is "fleet backup" "fleet restore"' -F
 complete -c pacectl -l state-dir -r -F -d 'where identity and state are kept; refused if others can write it or read the key'
 complete -c pacectl -l config -r -F -d 'a YAML file with these options as keys, underscores for dashes'
 complete -c pacectl -l scheduler -x -d 'send a verb to another machine'\''s 0xFC endpoint under this machine'\''s key'
@@ -91,7 +87,6 @@ complete -c pacectl -l dry-run -d 'may be left out: nothing is configured either
 complete -c pacectl -l force -d 'go alone, without asking the fleet, which still lists this machine then'
 complete -c pacectl -l yes -x -d 'the fleet'\''s id, given back without being asked for it: for scripts'
 complete -c pacectl -l passphrase-file -r -F -d 'the file whose one line is the passphrase, - for stdin; never the passphrase itself'
-complete -c pacectl -l key -r -F -d 'the release key: to sign, the file of the secret one; to verify, the public one or its file'
 complete -c pacectl -l stale-for -x -d 'how long it was not heard, such as 720h or 30d; member forget takes every such learner, after a preview'
 complete -c pacectl -l since -x -d 'only what was done within so long, such as 24h'
 complete -c pacectl -l limit -x -d 'only the newest so many entries'
