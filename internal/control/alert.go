@@ -40,7 +40,8 @@ func (d AlertDocument) Input() ([]byte, error) {
 func (d AlertDocument) Environment() []string {
 	return []string{
 		"PACE_ALERT_CONDITION=" + d.Condition, "PACE_ALERT_SEVERITY=" + d.Severity, "PACE_ALERT_DETAIL=" + Sentence(process.Redact(d.Detail)),
-		"PACE_ALERT_REMEDY=" + d.Remedy, "PACE_ALERT_NODE_ID=" + d.NodeID, "PACE_ALERT_NAME=" + Word(d.Name), "PACE_ALERT_FLEET_ID=" + d.FleetID,
+		"PACE_ALERT_REMEDY=" + d.Remedy, "PACE_ALERT_NODE_ID=" + d.NodeID, "PACE_ALERT_NAME=" + Word(d.Name),
+		"PACE_ALERT_FLEET_ID=" + Word(d.FleetID),
 	}
 }
 

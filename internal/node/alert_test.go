@@ -97,7 +97,8 @@ func TestWhenAPersonIsCalled(t *testing.T) {
 // and no key leaves with it.
 func TestAlertDocumentIsQuiet(t *testing.T) {
 	d := control.AlertDocument{V: control.DocumentVersion, Condition: "identity-clash", Severity: "alert", Name: "$(id)\n",
-		Detail: "`id`; $(id) \x1b[2J -----BEGIN PRIVATE KEY-----\nSECRET\n-----END PRIVATE KEY-----"}
+		FleetID: "$(id)",
+		Detail:  "`id`; $(id) \x1b[2J -----BEGIN PRIVATE KEY-----\nSECRET\n-----END PRIVATE KEY-----"}
 	in, err := d.Input()
 	if err != nil {
 		t.Fatal(err)
