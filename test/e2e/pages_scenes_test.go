@@ -91,7 +91,7 @@ func dayTwo(t *testing.T) *stage {
 	l := newLAN(t, 4)
 	a := l.hosts[0].start(t, "alder", metered, "--provision-helper="+command)
 	nextSecond(t)
-	b := l.hosts[1].joined(t, a, "birch")
+	b := l.hosts[1].joined(t, a, "birch", "--provision-helper="+command)
 	d, e := l.hosts[2].newNode(t, "dogwood"), l.hosts[3].start(t, "elm")
 	s := newStage(t, "alder", a, b)
 	s.says = s.as(b)
