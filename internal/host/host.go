@@ -26,7 +26,7 @@ type Host interface {
 	Ordinary() bool
 	// Installed tells whether the service is installed on this machine.
 	Installed() bool
-	// Account is the POSIX account of the service, where an administrator's verb must leave files to it.
+	// Account is the POSIX account of the service. Root switches to it before using the service's state directory.
 	Account() (uid, gid int, ok bool)
 	// AdminSocket is the administrators' socket that the packages made for the service's state directory, or "": then it
 	// is in the state directory.

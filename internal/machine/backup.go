@@ -38,11 +38,7 @@ func sealed(file string, made bool) error {
 
 // backup seals this machine: its record and key as they are on disk, and the fleet's state as its node gave it.
 func (m *Machine) backup(_ context.Context, file string, passphrase []byte, s control.FounderState) (control.Done, error) {
-	opt, err := m.State()
-	if err != nil {
-		return control.Done{}, err
-	}
-	record, key, err := statedir.PeekKey(m.Config.StateDir, opt)
+	record, key, err := m.readKey()
 	if err != nil {
 		return control.Done{}, err
 	}
@@ -78,8 +74,7 @@ func (m *Machine) backup(_ context.Context, file string, passphrase []byte, s co
 
 // restore puts a backup in the place of this machine's identity.
 func (m *Machine) restore(_ context.Context, file string, passphrase []byte, sure func(control.Restoring) error) (control.Done, error) {
-	opt, err := m.State()
-	if err != nil {
+	if err := m.checkStateDir(); err != nil {
 		return control.Done{}, err
 	}
 	sealed, err := statedir.ReadBackup(file)
@@ -104,8 +99,19 @@ func (m *Machine) restore(_ context.Context, file string, passphrase []byte, sur
 	if err := sure(s); err != nil {
 		return control.Done{}, err
 	}
-	to, err := statedir.Restore(m.Config.StateDir, opt, b, m.host.Hardware(), func(dir string) error {
-		return consensus.Build{Dir: dir, NodeID: self.ID, Cluster: v.Cluster(), Epoch: s.Epoch, Logger: slog.New(slog.DiscardHandler)}.FromState(b.State)
+	if err := m.createServiceDir(); err != nil {
+		return control.Done{}, err
+	}
+	build := func(dir string) error {
+		log := slog.New(slog.DiscardHandler)
+		store := consensus.Build{Dir: dir, NodeID: self.ID, Cluster: v.Cluster(), Epoch: s.Epoch, Logger: log}
+		return store.FromState(b.State)
+	}
+	var to string
+	hardware := m.host.Hardware()
+	err = m.withState(func(opt statedir.Options) (err error) {
+		to, err = statedir.Restore(m.Config.StateDir, opt, b, hardware, build)
+		return err
 	})
 	if errors.Is(err, statedir.ErrInUse) {
 		return control.Done{}, &told{err, "a node runs on this machine, and a verb does not disturb it", m.busy()}

@@ -168,12 +168,15 @@ func (m *Machine) takeFacts(facts *control.NodeFacts, n *doctor.Node) {
 
 func (m *Machine) lookAtState(f *doctor.Facts) {
 	f.State.Path = m.Config.StateDir
-	opt, err := m.State()
+	var h statedir.Health
+	err := m.withState(func(statedir.Options) error {
+		h = statedir.Examine(m.Config.StateDir)
+		return nil
+	})
 	if err != nil {
 		f.State.Unknown = whatOf(err)
 		return
 	}
-	h := statedir.Examine(m.Config.StateDir, opt)
 	f.State.Absent, f.State.Free, f.State.Size, f.State.Low = h.Absent, h.Room.Free, h.Room.Size, h.Room.Low(false)
 	switch {
 	case h.Denied:

@@ -10,7 +10,6 @@ import (
 	"errors"
 	"net"
 	"os"
-	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
@@ -20,6 +19,7 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/control"
 	"pace-node/internal/host"
+	"pace-node/internal/identity"
 	"pace-node/internal/netio"
 	"pace-node/internal/statedir"
 )
@@ -94,22 +94,6 @@ func PlainName(host string) string {
 	return strings.ToValidUTF8(host[:min(len(host), maxName)], "")
 }
 
-// State is how this process opens the state directory. As an ordinary user beside an installed service it is refused: a
-// second identity would be minted that the service never uses.
-func (m *Machine) State() (opt statedir.Options, err error) {
-	opt.Point = m.Point
-	if m.Config.StateDir == "" {
-		return opt, ErrNoStateDir
-	}
-	if m.Packaged && m.host.Ordinary() && m.host.Installed() {
-		return opt, ErrSudo
-	}
-	if uid, gid, ok := m.host.Account(); ok && filepath.Clean(m.Config.StateDir) == m.host.StateDir(false) {
-		opt.Account = &statedir.Account{UID: uid, GID: gid}
-	}
-	return opt, nil
-}
-
 // Mint is what a first start needs.
 func (m *Machine) Mint() statedir.Mint {
 	return statedir.Mint{Entropy: func(b []byte) { rand.Read(b) }, Now: time.Now(), Hardware: m.host.Hardware()}
@@ -130,11 +114,16 @@ func (m *Machine) Deps() control.RunDeps {
 }
 
 func (m *Machine) identity(context.Context) (control.Identity, error) {
-	opt, err := m.State()
-	if err != nil {
+	if err := m.createServiceDir(); err != nil {
 		return control.Identity{}, err
 	}
-	record, key, err := statedir.Identity(m.Config.StateDir, opt, m.Mint())
+	var record statedir.Record
+	var key identity.PublicKey
+	mint := m.Mint()
+	err := m.withState(func(opt statedir.Options) (err error) {
+		record, key, err = statedir.Identity(m.Config.StateDir, opt, mint)
+		return err
+	})
 	if err != nil {
 		return control.Identity{}, statedir.Explain(err, m.Config.StateDir)
 	}
@@ -158,11 +147,11 @@ func (m *Machine) address() string {
 }
 
 func (m *Machine) reset(context.Context) (control.Done, error) {
-	opt, err := m.State()
-	if err != nil {
-		return control.Done{}, err
-	}
-	to, err := statedir.Reset(m.Config.StateDir, opt)
+	var to string
+	err := m.withState(func(opt statedir.Options) (err error) {
+		to, err = statedir.Reset(m.Config.StateDir, opt)
+		return err
+	})
 	err = statedir.Explain(err, m.Config.StateDir)
 	if errors.Is(err, statedir.ErrInUse) {
 		return control.Done{}, &told{err, "a node runs on this identity, and a verb does not disturb it", m.busy()}

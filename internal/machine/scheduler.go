@@ -7,17 +7,12 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/control"
 	"pace-node/internal/netio"
-	"pace-node/internal/statedir"
 )
 
 // dialScheduler opens a session to another machine's 0xFC endpoint under this machine's key. No Hello is said on it: that
 // is the node's word, and a second session of one key that says it looks like a copied identity.
 func (m *Machine) dialScheduler(ctx context.Context, endpoint string) (control.Transport, error) {
-	opt, err := m.State()
-	if err != nil {
-		return nil, noKey(err)
-	}
-	_, key, err := statedir.PeekKey(m.Config.StateDir, opt)
+	_, key, err := m.readKey()
 	if err != nil {
 		return nil, noKey(err)
 	}

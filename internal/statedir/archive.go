@@ -76,7 +76,7 @@ func (d *Dir) archive(kind, base string, names []string) (string, error) {
 	d.point("statedir.archive.begin.before")
 	moving := d.file(filepath.Join(ArchiveDir, movingDir))
 	for _, dir := range []string{d.file(ArchiveDir), moving} {
-		if err := makeDir(dir, d.who); err != nil && !errors.Is(err, fs.ErrExist) {
+		if err := makeDir(dir); err != nil && !errors.Is(err, fs.ErrExist) {
 			return "", fmt.Errorf("archive: %w", err)
 		}
 		if err := syncDir(filepath.Dir(dir)); err != nil {
@@ -91,7 +91,7 @@ func (d *Dir) archive(kind, base string, names []string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("archive: %w", err)
 	}
-	err = writeFile(filepath.Join(moving, intentFile), append(data, '\n'), recordMode, d.who, under(d.point, "statedir.archive.intent."))
+	err = WriteFileAtomic(filepath.Join(moving, intentFile), append(data, '\n'), recordMode, under(d.point, "statedir.archive.intent."))
 	if err != nil {
 		return "", err
 	}

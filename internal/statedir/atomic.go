@@ -57,22 +57,12 @@ func quiet(string) {}
 // tempMark is inside the name of every file that is not whole yet.
 const tempMark = ".tmp-"
 
-// owner is the account that new files are given; nil keeps the process's own.
-type owner struct {
-	uid, gid int
-	alone    bool // what belongs to this process's own account is refused: the service runs as that one
-}
-
 // WriteFileAtomic puts data at path so that a reader, and a start after a power cut, finds the old bytes or the new
 // ones and never a part: temporary file in the same folder, fsync, rename, fsync of the folder. The file's mode is
 // exactly mode, whatever the umask. point (may be nil) is called around each step with the names of WriteSteps. On an
 // error the old bytes are still there and the temporary file is gone, except that after a failed "dirsync" the new
 // bytes are in place and may not survive a power cut.
-func WriteFileAtomic(path string, data []byte, mode fs.FileMode, point func(string)) error {
-	return writeFile(path, data, mode, nil, point)
-}
-
-func writeFile(path string, data []byte, mode fs.FileMode, who *owner, point func(string)) (err error) {
+func WriteFileAtomic(path string, data []byte, mode fs.FileMode, point func(string)) (err error) {
 	if point == nil {
 		point = quiet
 	}
@@ -94,7 +84,7 @@ func writeFile(path string, data []byte, mode fs.FileMode, who *owner, point fun
 	if _, err = f.Write(data); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
-	if err = give(f, mode, who); err != nil {
+	if err = setMode(f, mode); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
 	point("write.after")
@@ -121,7 +111,7 @@ func writeFile(path string, data []byte, mode fs.FileMode, who *owner, point fun
 
 // MakeFolder makes a folder that only this account may enter, and makes its name durable; one that is there is no error.
 func MakeFolder(path string) error {
-	err := makeDir(path, nil)
+	err := makeDir(path)
 	if errors.Is(err, fs.ErrExist) {
 		return nil
 	}

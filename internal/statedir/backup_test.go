@@ -373,7 +373,7 @@ func TestCrashInARestore(t *testing.T) {
 		reached++
 		_, err = os.Lstat(filepath.Join(dir, restoringDir))
 		committed := err == nil
-		if _, _, err := peekOnce(dir, nil); committed && !errors.Is(err, ErrDamaged) {
+		if _, _, err := peekOnce(dir); committed && !errors.Is(err, ErrDamaged) {
 			t.Errorf("%s: a verb reads %v in the middle of it", point, err)
 		}
 		r, _, err := Identity(dir, Options{}, mintFrom(2))

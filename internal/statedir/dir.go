@@ -18,14 +18,8 @@ import (
 // Options of Open. The zero value is a node's own start.
 type Options struct {
 	Point func(name string) // called around each durable step with a name of Points; nil = none
-	// Account is the service's account where root opens the directory for it (a verb typed with sudo): the directory may
-	// belong to it, and what is made is given to it. nil = the process's own account only.
-	Account *Account
-	Wait    time.Duration // how long to wait for another process's lock; 0 = 500 ms, negative = not at all
+	Wait  time.Duration     // how long to wait for another process's lock; 0 = 500 ms, negative = not at all
 }
-
-// Account is a POSIX user and group.
-type Account struct{ UID, GID int }
 
 // Mint is what a first start needs from outside: randomness and the date.
 type Mint struct {
@@ -37,7 +31,6 @@ type Mint struct {
 // Dir is a state directory held by this process. Its methods may be called from several goroutines.
 type Dir struct {
 	path  string
-	who   *owner
 	point func(string)
 
 	mu       sync.Mutex
@@ -63,7 +56,7 @@ func open(path string, opt Options, key kind) (*Dir, error) {
 	if err != nil {
 		return nil, fmt.Errorf("state directory: %w", err)
 	}
-	d := &Dir{path: path, point: opt.Point, who: ownerOf(opt)}
+	d := &Dir{path: path, point: opt.Point}
 	if d.point == nil {
 		d.point = quiet
 	}
@@ -104,7 +97,7 @@ func (d *Dir) create() error {
 	if err := makeParents(filepath.Dir(d.path)); err != nil {
 		return d.unusable(err)
 	}
-	if err := makeDir(d.path, d.who); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := makeDir(d.path); err != nil && !errors.Is(err, fs.ErrExist) {
 		return d.unusable(err)
 	}
 	d.point("statedir.create.made")
@@ -131,17 +124,17 @@ func makeParents(path string) error {
 // distrust checks who could have read or changed what is there. The record is looked at before the key, so that a
 // directory somebody else writes is called that and not merely readable.
 func (d *Dir) distrust(key kind) error {
-	if err := judge(filepath.Dir(d.path), kindParent, d.who); err != nil {
+	if err := judge(filepath.Dir(d.path), kindParent); err != nil {
 		return err
 	}
-	if err := judge(d.path, kindDir, d.who); err != nil {
+	if err := judge(d.path, kindDir); err != nil {
 		return err
 	}
 	for _, f := range []struct {
 		name string
 		kind kind
 	}{{LockFile, kindFile}, {ArchiveDir, kindDir}, {RecordFile, kindFile}, {KeyFile, key}} {
-		if err := judge(d.file(f.name), f.kind, d.who); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := judge(d.file(f.name), f.kind); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -164,7 +157,7 @@ func (d *Dir) takeLock(wait time.Duration) error {
 				err = writeLock(f, fmt.Appendf(nil, "%d\n", os.Getpid()))
 			}
 			if err == nil && made {
-				err = give(f, lockMode, d.who)
+				err = setMode(f, lockMode)
 			}
 			if err != nil {
 				return errors.Join(fmt.Errorf("lock %s: %w", lock, err), d.Close())
@@ -261,7 +254,7 @@ func (d *Dir) load(mint Mint) (Record, identity.PrivateKey, error) {
 	case missing.name == KeyFile:
 		var seed [32]byte
 		mint.Entropy(seed[:])
-		err := writeFile(d.file(KeyFile), encodeKey(seed), keyMode, d.who, under(d.point, "statedir.key."))
+		err := WriteFileAtomic(d.file(KeyFile), encodeKey(seed), keyMode, under(d.point, "statedir.key."))
 		if err != nil {
 			return Record{}, identity.PrivateKey{}, err
 		}
@@ -399,7 +392,7 @@ func (d *Dir) write(r Record) error {
 	if err != nil {
 		return err
 	}
-	return writeFile(d.file(RecordFile), data, recordMode, d.who, under(d.point, "statedir.record."))
+	return WriteFileAtomic(d.file(RecordFile), data, recordMode, under(d.point, "statedir.record."))
 }
 
 // Record is the record as it was last loaded or saved.

@@ -16,17 +16,13 @@ type Health struct {
 }
 
 // Examine judges a state directory as the node that is to run on it would, without its lock and without changing
-// anything. Where root looks for the service's account, only what belongs to that account is good.
-func Examine(path string, opt Options) Health {
+// anything.
+func Examine(path string) Health {
 	path, err := filepath.Abs(path)
 	if err != nil {
 		return Health{Err: err}
 	}
-	who := ownerOf(opt)
-	if who != nil {
-		who.alone = true
-	}
-	_, _, err = peek(path, who, 0)
+	_, _, err = peek(path, 0)
 	h := Health{Absent: errors.Is(err, ErrEmpty), Denied: errors.Is(err, fs.ErrPermission), Room: roomAbove(path)}
 	if !h.Absent && !h.Denied {
 		h.Err = err

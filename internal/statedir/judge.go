@@ -3,7 +3,6 @@ package statedir
 import (
 	"fmt"
 	"io/fs"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -23,9 +22,9 @@ func (k kind) dir() bool { return k == kindDir || k == kindParent }
 
 // posixFacts is what one lstat tells, and who may own the path.
 type posixFacts struct {
-	mode     fs.FileMode
-	uid      int
-	accepted []int
+	mode fs.FileMode
+	uid  int
+	self int // the effective user of this process
 }
 
 // posixCheck is one row of what makes a path unsafe, asked in order.
@@ -59,9 +58,10 @@ var posixChecks = []posixCheck{
 	{
 		Name:  "owner",
 		Kinds: []kind{kindDir, kindSecret, kindFile},
-		Bad:   func(_ kind, f posixFacts) bool { return !slices.Contains(f.accepted, f.uid) },
+		Bad:   func(_ kind, f posixFacts) bool { return f.uid != f.self },
 		Say: func(p string, f posixFacts) (string, string) {
-			return fmt.Sprintf("%s belongs to user %d, and %s runs as %d", p, f.uid, f.runs(), f.accepted[0]), ordinaryWords(p, f.accepted[0])
+			return fmt.Sprintf("%s belongs to user %d, and the node runs as %d", p, f.uid, f.self),
+				fmt.Sprintf("sudo chown -R %d %s # or give --state-dir another one", f.self, shellQuote(p))
 		},
 	},
 	{
@@ -112,19 +112,4 @@ func shellQuote(s string) string {
 		return s
 	}
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
-}
-
-// runs is whose the path has to be: this process's, or, where that only looks, the service's.
-func (f posixFacts) runs() string {
-	if f.accepted[0] == os.Geteuid() {
-		return "this process"
-	}
-	return "the service"
-}
-
-func ordinaryWords(path string, uid int) string {
-	if uid != os.Geteuid() {
-		return fmt.Sprintf("sudo chown -R %d %s # gives it to the service", uid, shellQuote(path))
-	}
-	return fmt.Sprintf("sudo chown -R %d %s # makes it yours; or give --state-dir another one", uid, shellQuote(path))
 }

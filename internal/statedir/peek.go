@@ -14,7 +14,7 @@ import (
 // Peek reads the record and the public key without the lock, beside a running node. It waits up to 2 s for one that is
 // just starting. ErrEmpty: no node has run here; otherwise the refusals of Open and Load.
 func Peek(path string) (Record, identity.PublicKey, error) {
-	record, key, err := peek(path, nil, peekWait)
+	record, key, err := peek(path, peekWait)
 	if err != nil {
 		return Record{}, identity.PublicKey{}, err
 	}
@@ -22,26 +22,18 @@ func Peek(path string) (Record, identity.PublicKey, error) {
 }
 
 // PeekKey is Peek with the private key: for a verb that speaks to another machine as this one.
-func PeekKey(path string, opt Options) (Record, identity.PrivateKey, error) {
-	return peek(path, ownerOf(opt), peekWait)
+func PeekKey(path string) (Record, identity.PrivateKey, error) {
+	return peek(path, peekWait)
 }
 
-// ownerOf is the account that root writes for.
-func ownerOf(opt Options) *owner {
-	if opt.Account == nil || os.Geteuid() != 0 {
-		return nil
-	}
-	return &owner{uid: opt.Account.UID, gid: opt.Account.GID}
-}
-
-func peek(path string, who *owner, wait time.Duration) (Record, identity.PrivateKey, error) {
+func peek(path string, wait time.Duration) (Record, identity.PrivateKey, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
 		return Record{}, identity.PrivateKey{}, err
 	}
 	again := true
 	for end := time.Now().Add(wait); ; time.Sleep(pollEvery) {
-		record, key, err := peekOnce(path, who)
+		record, key, err := peekOnce(path)
 		if err == nil {
 			return record, key, nil
 		}
@@ -58,8 +50,8 @@ func peek(path string, who *owner, wait time.Duration) (Record, identity.Private
 	}
 }
 
-func peekOnce(path string, who *owner) (Record, identity.PrivateKey, error) {
-	d := &Dir{path: path, who: who}
+func peekOnce(path string) (Record, identity.PrivateKey, error) {
+	d := &Dir{path: path}
 	err := d.distrust(kindSecret)
 	if errors.Is(err, fs.ErrNotExist) {
 		return Record{}, identity.PrivateKey{}, empty(path)
@@ -90,14 +82,13 @@ func empty(path string) error {
 // Identity is what --print-identity shows: the identity that is there, or, where nothing has run yet, the one that it
 // mints and the service will use. It never disturbs a node that runs or is just starting.
 func Identity(path string, opt Options, mint Mint) (Record, identity.PublicKey, error) {
-	who := ownerOf(opt)
-	record, key, err := peek(path, who, 0)
+	record, key, err := peek(path, 0)
 	if !errors.Is(err, ErrEmpty) {
 		return record, publicOf(key, err), err
 	}
 	d, err := Open(path, opt)
 	if errors.Is(err, ErrInUse) {
-		record, key, err = peek(path, who, peekWait)
+		record, key, err = peek(path, peekWait)
 		return record, publicOf(key, err), err
 	}
 	if err != nil {

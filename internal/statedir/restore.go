@@ -74,7 +74,7 @@ func (d *Dir) makeReady(b *Backup, hardware string, build func(dir string) error
 	if err := os.RemoveAll(fresh); err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
-	if err := makeDir(fresh, d.who); err != nil {
+	if err := makeDir(fresh); err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
 	r := b.Record
@@ -85,19 +85,16 @@ func (d *Dir) makeReady(b *Backup, hardware string, build func(dir string) error
 	if err != nil {
 		return err
 	}
-	if err := writeFile(filepath.Join(fresh, KeyFile), encodeKey(b.Seed), keyMode, d.who, under(d.point, "statedir.restore.key.")); err != nil {
+	if err := WriteFileAtomic(filepath.Join(fresh, KeyFile), encodeKey(b.Seed), keyMode, under(d.point, "statedir.restore.key.")); err != nil {
 		return err
 	}
-	if err := writeFile(filepath.Join(fresh, RecordFile), record, recordMode, d.who, under(d.point, "statedir.restore.record.")); err != nil {
+	if err := WriteFileAtomic(filepath.Join(fresh, RecordFile), record, recordMode, under(d.point, "statedir.restore.record.")); err != nil {
 		return err
 	}
 	d.point("statedir.restore.built.before")
 	store := filepath.Join(fresh, RecoveredDir)
 	if err := build(store); err != nil {
 		return err
-	}
-	if err := giveAll(store, d.who); err != nil {
-		return fmt.Errorf("restore: %w", err)
 	}
 	if err := syncDir(fresh); err != nil {
 		return fmt.Errorf("restore: %w", err)
@@ -167,14 +164,4 @@ func (d *Dir) finishRestore() (archivedTo string, err error) {
 	}
 	d.point("statedir.restore.done.after")
 	return archivedTo, nil
-}
-
-// giveAll gives a folder that was made here, and what is in it, to the account that root writes for.
-func giveAll(path string, who *owner) error {
-	return filepath.WalkDir(path, func(path string, e fs.DirEntry, err error) error {
-		if err != nil || who == nil {
-			return err
-		}
-		return os.Lchown(path, who.uid, who.gid)
-	})
 }

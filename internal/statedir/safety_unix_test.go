@@ -309,7 +309,7 @@ func checkPOSIX() error {
 		{kindParent, fs.ModeDir | 0o775, other, ""},
 	}
 	for _, c := range cells {
-		err := judgePOSIX("/s", c.kind, posixFacts{mode: c.mode, uid: c.uid, accepted: []int{own}})
+		err := judgePOSIX("/s", c.kind, posixFacts{mode: c.mode, uid: c.uid, self: own})
 		switch {
 		case err == nil && c.want != "":
 			return fmt.Errorf("kind %d mode %v uid %d: fine, want %q", c.kind, c.mode, c.uid, c.want)
@@ -323,30 +323,6 @@ func checkPOSIX() error {
 func TestPOSIXChecks(t *testing.T) {
 	if err := checkPOSIX(); err != nil {
 		t.Error(err)
-	}
-}
-
-func TestRootOpensForTheServiceAccount(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("giving a file to another account needs root")
-	}
-	account := &Account{UID: 65534, GID: 65534}
-	parent := t.TempDir()
-	path := filepath.Join(parent, "state")
-	if _, _, err := Identity(path, Options{Account: account}, mintFrom(1)); err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range []string{".", KeyFile, RecordFile, LockFile} {
-		info, err := os.Lstat(filepath.Join(path, name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if st := info.Sys().(*syscall.Stat_t); st.Uid != 65534 || st.Gid != 65534 {
-			t.Errorf("%s belongs to %d:%d, and the service cannot use it", name, st.Uid, st.Gid)
-		}
-	}
-	if _, err := Open(path, noWait); !errors.Is(err, ErrUnsafe) {
-		t.Errorf("without the account named: %v, want ErrUnsafe", err)
 	}
 }
 

@@ -23,25 +23,12 @@ func syncDir(dir string) error {
 
 func replace(from, to string) error { return os.Rename(from, to) }
 
-// give sets the exact mode, and the owner where root writes for a service account.
-func give(f *os.File, mode fs.FileMode, who *owner) error {
-	if who != nil {
-		if err := f.Chown(who.uid, who.gid); err != nil {
-			return err
-		}
-	}
-	return f.Chmod(mode)
-}
+func setMode(f *os.File, mode fs.FileMode) error { return f.Chmod(mode) }
 
 // makeDir makes one folder that is never more open than dirMode, and then exactly that.
-func makeDir(path string, who *owner) error {
+func makeDir(path string) error {
 	if err := os.Mkdir(path, dirMode); err != nil {
 		return err
-	}
-	if who != nil {
-		if err := os.Lchown(path, who.uid, who.gid); err != nil {
-			return err
-		}
 	}
 	return os.Chmod(path, dirMode)
 }
@@ -55,7 +42,7 @@ func makeParent(path string) error {
 }
 
 // judge reads a path's protection without following a link.
-func judge(path string, want kind, who *owner) error {
+func judge(path string, want kind) error {
 	info, err := os.Lstat(path)
 	if err != nil {
 		return err
@@ -64,14 +51,7 @@ func judge(path string, want kind, who *owner) error {
 	if !ok {
 		return fmt.Errorf("%s: the file system tells no owner", path)
 	}
-	accepted := []int{os.Geteuid()}
-	switch {
-	case who != nil && who.alone:
-		accepted = []int{who.uid}
-	case who != nil:
-		accepted = append(accepted, who.uid)
-	}
-	return judgePOSIX(path, want, posixFacts{mode: info.Mode(), uid: int(st.Uid), accepted: accepted})
+	return judgePOSIX(path, want, posixFacts{mode: info.Mode(), uid: int(st.Uid), self: os.Geteuid()})
 }
 
 // openLock opens the lock's file without following a link and takes the lock, which ends with the process.

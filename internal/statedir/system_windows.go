@@ -29,11 +29,11 @@ func replace(from, to string) error {
 	return nil
 }
 
-// give has nothing to do: what is made in the folder inherits the folder's access list.
-func give(*os.File, fs.FileMode, *owner) error { return nil }
+// setMode has nothing to do: what is made in the folder inherits the folder's access list.
+func setMode(*os.File, fs.FileMode) error { return nil }
 
 // makeDir makes the folder with its protection, so that it is never open first.
-func makeDir(path string, _ *owner) error {
+func makeDir(path string) error {
 	self, administrator, err := whoRuns()
 	if err != nil {
 		return err
@@ -72,7 +72,7 @@ func whoRuns() (sid string, administrator bool, err error) {
 }
 
 // judge reads a path's protection without following a link.
-func judge(path string, want kind, _ *owner) error {
+func judge(path string, want kind) error {
 	if want == kindParent {
 		return nil // a folder made with its own list is not swapped by whoever may write above it without DELETE on it
 	}

@@ -367,7 +367,7 @@ func (s *services) state(o *host.Outcome) error {
 		return &host.Refusal{Err: err, Wrong: err.Error(), Mended: "make the folder above it, or give another --state-dir"}
 	}
 	uid, gid, _ := s.account()
-	if err := os.Chown(s.at(o.StateDir), uid, gid); err != nil {
+	if err := os.Lchown(s.at(o.StateDir), uid, gid); err != nil {
 		return err
 	}
 	o.Change(o.StateDir + " is made, for the account " + account)

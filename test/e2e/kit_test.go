@@ -148,7 +148,7 @@ func (n *node) id() string {
 // key is the node's own key, out of its state directory.
 func (n *node) key() identity.PrivateKey {
 	n.t.Helper()
-	_, k, err := statedir.PeekKey(n.state(), statedir.Options{})
+	_, k, err := statedir.PeekKey(n.state())
 	if err != nil {
 		n.t.Fatal(err)
 	}

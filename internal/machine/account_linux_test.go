@@ -1,0 +1,102 @@
+package machine
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"pace-node/internal/control"
+	"pace-node/internal/doctor"
+	"pace-node/internal/statedir"
+)
+
+const serviceID = 65534
+
+type hostWithAccount struct{ fake }
+
+func (hostWithAccount) Account() (uid, gid int, ok bool) { return serviceID, serviceID, true }
+
+// TestRootUsesStateAsServiceAccount changes the user of the whole process, so it must not run in parallel.
+func TestRootUsesStateAsServiceAccount(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("switching to the service's account needs root")
+	}
+	must := func(t *testing.T, errs ...error) {
+		t.Helper()
+		if err := errors.Join(errs...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	installed := func(t *testing.T) (m *Machine, dir string) {
+		parent, err := os.MkdirTemp("/tmp", "pace") // The service's account may be unable to enter TMPDIR.
+		must(t, err, os.Chmod(parent, 0o755))
+		t.Cleanup(func() { os.RemoveAll(parent) })
+		dir = filepath.Join(parent, "state")
+		return New(hostWithAccount{fake{installed: true, service: dir}}, settings(t)), dir
+	}
+	founder, state := founded(t)
+	backup := filepath.Join(t.TempDir(), "backup")
+	_, err := founder.backup(t.Context(), backup, []byte(words), state)
+	must(t, err)
+	restore := func(m *Machine) error {
+		_, err := m.restore(t.Context(), backup, []byte(words), func(control.Restoring) error { return nil })
+		return err
+	}
+	reset := func(m *Machine) error { _, err := m.reset(t.Context()); return err }
+	identify := func(m *Machine) error { _, err := m.identity(t.Context()); return err }
+
+	for _, c := range []struct {
+		name, failpoint, swapped string
+		run                      func(*Machine) error
+	}{
+		{"restore", "statedir.restore.key.write.before", "restoring.new", restore},
+		{"reset", "statedir.archive.begin.before", statedir.ArchiveDir, reset},
+	} {
+		t.Run("link swapped in during "+c.name, func(t *testing.T) {
+			m, dir := installed(t)
+			victim, link := filepath.Join(filepath.Dir(dir), "victim"), filepath.Join(dir, c.swapped)
+			must(t, identify(m), os.Mkdir(victim, 0), os.Chmod(victim, 0o775)) // Root's group must be dropped too.
+			m.Point = func(name string) {
+				if name == c.failpoint {
+					must(t, os.RemoveAll(link), os.Symlink(victim, link))
+				}
+			}
+			if err := c.run(m); !errors.Is(err, fs.ErrPermission) {
+				t.Errorf("got %v, want permission denied", err)
+			}
+			if files, err := os.ReadDir(victim); err != nil || len(files) > 0 || os.Geteuid() != 0 {
+				t.Errorf("root's directory holds %v (%v); the user is now %d", files, err, os.Geteuid())
+			}
+		})
+	}
+
+	t.Run("control", func(t *testing.T) {
+		m, dir := installed(t)
+		must(t, restore(m))
+		_, err := m.backup(t.Context(), backup+"2", []byte(words), state) // Only root may write there.
+		must(t, err, reset(m), identify(m))
+		must(t, identify(New(hostWithAccount{}, settings(t, "--state-dir="+filepath.Join(dir, "custom")))))
+		var facts doctor.Facts
+		if m.lookAtState(&facts); facts.State.Absent || facts.State.Refused != "" || facts.State.Unknown != "" {
+			t.Errorf("doctor: %+v", facts.State)
+		}
+		must(t, filepath.Walk(dir, func(path string, info fs.FileInfo, err error) error {
+			must(t, err)
+			if owner := info.Sys().(*syscall.Stat_t); owner.Uid != serviceID || owner.Gid != serviceID {
+				t.Errorf("%s belongs to %d:%d", path, owner.Uid, owner.Gid)
+			}
+			return nil
+		}))
+	})
+
+	t.Run("node as root", func(t *testing.T) {
+		m, _ := installed(t)
+		must(t, identify(m))
+		if _, err := m.State(); !errors.Is(err, statedir.ErrUnsafe) {
+			t.Errorf("got %v, want ErrUnsafe", err)
+		}
+	})
+}

@@ -1,0 +1,42 @@
+//go:build unix
+
+package machine
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+)
+
+// controls reports whether uid owns path or a directory above it.
+func controls(uid int, path string) bool {
+	if abs, err := filepath.Abs(path); err == nil {
+		path = abs
+	}
+	if info, err := os.Stat(path); err == nil && int(info.Sys().(*syscall.Stat_t).Uid) == uid {
+		return true
+	}
+	parent := filepath.Dir(path)
+	return parent != path && controls(uid, parent)
+}
+
+// runAs runs f with the rights of another account, in all threads, and then returns to root's rights.
+// The real user stays root, so that account cannot trace this process. For the same reason f must not start a program.
+func runAs(uid, gid int, f func() error) (err error) {
+	oldGID := os.Getegid()
+	oldGroups, err := os.Getgroups()
+	if err != nil {
+		return fmt.Errorf("list the groups of this process: %w", err)
+	}
+	defer func() {
+		if back := errors.Join(syscall.Seteuid(0), syscall.Setegid(oldGID), syscall.Setgroups(oldGroups)); err == nil {
+			err = back
+		}
+	}()
+	if err := errors.Join(syscall.Setgroups([]int{gid}), syscall.Setegid(gid), syscall.Seteuid(uid)); err != nil {
+		return &told{err, "cannot switch to the service's account: " + err.Error(), "run the command as user pace-node"}
+	}
+	return f()
+}

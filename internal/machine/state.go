@@ -1,0 +1,83 @@
+package machine
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"pace-node/internal/identity"
+	"pace-node/internal/statedir"
+)
+
+// checkStateDir refuses an ordinary user beside an installed service, who would create an identity that nothing uses.
+func (m *Machine) checkStateDir() error {
+	if m.Config.StateDir == "" {
+		return ErrNoStateDir
+	}
+	if m.Packaged && m.host.Ordinary() && m.host.Installed() {
+		return ErrSudo
+	}
+	return nil
+}
+
+// State returns the options with which a node opens the state directory. Commands use withState instead.
+func (m *Machine) State() (statedir.Options, error) {
+	if err := m.checkStateDir(); err != nil {
+		return statedir.Options{}, err
+	}
+	if _, _, ok := m.rootInServiceDir(); ok {
+		return statedir.Options{}, &told{statedir.ErrUnsafe,
+			"cannot run a node as root in " + m.Config.StateDir + ": the service's account controls that directory",
+			"start the service, run sudo -u pace-node pace-node, or give another --state-dir"}
+	}
+	return statedir.Options{Point: m.Point}, nil
+}
+
+// withState runs f, which uses the state directory. In the service's directory, root runs f as the service's account.
+// That account can replace any path there with a link, which root would follow.
+func (m *Machine) withState(f func(statedir.Options) error) error {
+	if err := m.checkStateDir(); err != nil {
+		return err
+	}
+	opt := statedir.Options{Point: m.Point}
+	if uid, gid, ok := m.rootInServiceDir(); ok {
+		return runAs(uid, gid, func() error { return f(opt) })
+	}
+	return f(opt)
+}
+
+// rootInServiceDir returns the service's account if this process is root and that account controls the state directory.
+// Package statedir refuses a directory that belongs to any third account.
+func (m *Machine) rootInServiceDir() (uid, gid int, ok bool) {
+	uid, gid, ok = m.host.Account()
+	return uid, gid, ok && uid != 0 && os.Geteuid() == 0 && controls(uid, m.Config.StateDir)
+}
+
+// createServiceDir creates the service's default state directory, empty, if the service has never run.
+// The service's account cannot create it, because only root may write to the parent.
+func (m *Machine) createServiceDir() error {
+	dir := filepath.Clean(m.Config.StateDir)
+	uid, gid, ok := m.host.Account()
+	if !ok || os.Geteuid() != 0 || dir != m.host.StateDir(false) {
+		return nil
+	}
+	err := os.Mkdir(dir, 0o700)
+	if err == nil {
+		err = errors.Join(os.Lchown(dir, uid, gid), statedir.SyncFolder(filepath.Dir(dir)))
+	}
+	if err != nil && !errors.Is(err, fs.ErrExist) {
+		return statedir.Explain(fmt.Errorf("create the state directory: %w", err), dir)
+	}
+	return nil
+}
+
+// readKey reads this machine's record and private key, also while its node runs.
+func (m *Machine) readKey() (record statedir.Record, key identity.PrivateKey, err error) {
+	err = m.withState(func(statedir.Options) (err error) {
+		record, key, err = statedir.PeekKey(m.Config.StateDir)
+		return err
+	})
+	return record, key, err
+}
