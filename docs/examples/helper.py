@@ -33,5 +33,5 @@ def main():
 
 
 if __name__ == "__main__":
-    # What goes wrong goes to stderr and ends with a status that is not 0: both are in the error that the operator reads.
+    # What goes wrong goes to stderr and ends with a status that is not 0: both are in the leader's log.
     main()

@@ -122,10 +122,9 @@ func checkPath(text string) error {
 // inlineAnswer reports whether a value is a helper's answer itself and no path.
 func inlineAnswer(text string) bool { return strings.HasPrefix(strings.TrimSpace(text), "{") }
 
-// withheld is what a refusal shows of a value: all of it, but of what may be an answer, which holds whatever a
-// configuration holds, nothing.
+// withheld returns what a refusal shows of a value. Inline answers and command lines may hold secrets.
 func (o *Option) withheld(text string) string {
-	if o.Inline && strings.ContainsAny(text, "{}\"\n") {
+	if o.Metavar == "command" || o.Inline && strings.ContainsAny(text, "{}\"\n") {
 		return ""
 	}
 	return text

@@ -37,7 +37,9 @@ func (c *Config) Keep(absolute func(string) (string, error)) ([]Kept, error) {
 		if o.Kind == KindPath {
 			for i := range values {
 				if o.Inline && inlineAnswer(values[i]) {
-					continue // no path
+					return nil, &RefusedError{Where: onLine, Key: "--" + o.Name,
+						Why:    "the answer may hold secrets, and other accounts can read the service's settings",
+						Remedy: "put the answer in a file that only the service can read, and give its path"}
 				}
 				path, err := absolute(values[i])
 				if err != nil {

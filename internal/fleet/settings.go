@@ -73,6 +73,7 @@ func CheckSetting(name, value string) error {
 }
 
 // normal returns the one spelling of a value; empty, or the default, is not kept.
+// A refusal never repeats the value, which may be a secret.
 func (s *SettingRow) normal(value string) (string, *refusal) {
 	if value == "" {
 		return "", nil
@@ -82,13 +83,13 @@ func (s *SettingRow) normal(value string) (string, *refusal) {
 	case SettingNumber:
 		n, err := strconv.Atoi(value)
 		if err != nil || n < s.Min || n > s.Max {
-			r = refuse("give a number of "+strconv.Itoa(s.Min)+" to "+strconv.Itoa(s.Max), "%s=%q is out of bounds", s.Name, clip(value))
+			r = refuse("give a number of "+strconv.Itoa(s.Min)+" to "+strconv.Itoa(s.Max), "%s is out of bounds", s.Name)
 			break
 		}
 		value = strconv.Itoa(n)
 	case SettingSwitch:
 		if value != "true" && value != "false" {
-			r = refuse("give true or false", "%s=%q is neither", s.Name, clip(value))
+			r = refuse("give true or false", "%s has an invalid value", s.Name)
 		}
 	}
 	if r != nil {

@@ -241,7 +241,7 @@ func TestSettings(t *testing.T) {
 		t.Fatalf("an empty value is the default again: %q", v)
 	}
 	refused(t, s, Set("pace.colour", "blue", by, 1), "no setting")
-	refused(t, s, Set("provision.paused", "maybe", by, 1), "neither")
+	refused(t, s, Set("provision.paused", "maybe", by, 1), "invalid")
 	if _, ok := s.View().Setting("pace.colour"); ok {
 		t.Fatal("an unknown setting has a value")
 	}

@@ -144,11 +144,11 @@ func (n *Node) keepAlerting(now time.Time) {
 	a.running = true
 	doc := n.alertDoc(now, c)
 	n.effect(func(ctx context.Context) {
-		result, said := runAlert(ctx, a.argv, doc, alertTimeout)
+		result, said, stderr := runAlert(ctx, a.argv, doc, alertTimeout)
 		if result == "" { // the node stops
 			return
 		}
-		n.post(func(now time.Time) { n.alerted(now, c, result, said) })
+		n.post(func(now time.Time) { n.alerted(now, c, result, said, stderr) })
 	})
 }
 
@@ -165,7 +165,7 @@ func (n *Node) alertFound(err error) {
 }
 
 // alerted takes in how the program's run went.
-func (n *Node) alerted(now time.Time, c control.ConditionStatus, result, said string) {
+func (n *Node) alerted(now time.Time, c control.ConditionStatus, result, said, stderr string) {
 	a := &n.alerts
 	a.running = false
 	n.metrics.Add("pace_alert_runs_total", 1, result)
@@ -175,7 +175,7 @@ func (n *Node) alerted(now time.Time, c control.ConditionStatus, result, said st
 		n.log.Info("a person was called", "condition", c.ID, "detail", control.Sentence(c.Detail))
 	} else {
 		a.fault, a.failed = said, true
-		n.noise.say(now, "nobody could be called", "condition", c.ID, "error", control.Sentence(said))
+		n.noise.say(now, "nobody could be called", "condition", c.ID, "error", control.Sentence(said+stderr))
 	}
 	if given {
 		n.log.Error("calling a person is given up", "condition", c.ID, "tries", alertTries)
@@ -196,25 +196,25 @@ func (n *Node) alertDoc(now time.Time, c control.ConditionStatus) control.AlertD
 }
 
 // runAlert runs the program once. The result is a label of pace_alert_runs_total, empty where the node stops; said is what
-// went wrong.
-func runAlert(ctx context.Context, argv []string, doc control.AlertDocument, timeout time.Duration) (result, said string) {
+// went wrong. stderr may hold secrets, so it is only for the log.
+func runAlert(ctx context.Context, argv []string, doc control.AlertDocument, timeout time.Duration) (result, said, stderr string) {
 	input, err := doc.Input()
 	if err != nil {
-		return control.AlertNotStarted, err.Error()
+		return control.AlertNotStarted, err.Error(), ""
 	}
 	name := "the program " + control.Word(argv[0]) + " of --alert-exec "
 	r, err := process.Run(ctx, process.Command{Argv: argv, Env: append(process.Environment(os.Environ()), doc.Environment()...), Input: input, Timeout: timeout, MaxStderr: alertStderr})
 	switch {
 	case err != nil:
-		return control.AlertNotStarted, name + "cannot be run: " + plainCause(err)
+		return control.AlertNotStarted, name + "cannot be run: " + plainCause(err), ""
 	case r.End == process.EndCancelled:
-		return "", ""
+		return "", "", ""
 	case r.End == process.EndTimeout:
-		return control.AlertTimeout, name + "was ended after " + timeout.String() + lastSaid(r.Stderr)
+		return control.AlertTimeout, name + "was ended after " + timeout.String(), lastSaid(r.Stderr)
 	case r.Exit != nil:
-		return control.AlertFailed, name + "ended with " + process.ExitText(r.Exit) + lastSaid(r.Stderr)
+		return control.AlertFailed, name + "ended with " + process.ExitText(r.Exit), lastSaid(r.Stderr)
 	}
-	return control.AlertOK, ""
+	return control.AlertOK, "", ""
 }
 
 // plainCause is why a program cannot be started, without its path, which stands before it.

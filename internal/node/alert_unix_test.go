@@ -80,7 +80,7 @@ func TestAlertExecFails(t *testing.T) {
 		s.boot(1, seededBy(endpointOf(0)))
 		s.want(2*time.Minute, "the condition", func() bool {
 			detail, on := condition(a, alertCondition)
-			return on && strings.Contains(detail, "exit code 1: no such mailbox")
+			return on && strings.Contains(detail, "exit code 1")
 		})
 		time.Sleep(10 * time.Minute)
 		if got, counted := len(calls()), s.metric(a, `pace_alert_runs_total{result="failed"}`); got != 5 || counted != 5 {
@@ -132,12 +132,12 @@ func TestAlertExecHangs(t *testing.T) {
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	var result, said string
+	var result, said, stderr string
 	limit := time.Second
 	for ; len(calls()) == 0; limit *= 2 { // a busy machine may need more than that to start it
-		result, said = runAlert(ctx, []string{program}, control.AlertDocument{}, limit)
+		result, said, stderr = runAlert(ctx, []string{program}, control.AlertDocument{}, limit)
 	}
-	if result != control.AlertTimeout || !strings.HasSuffix(said, "was ended after "+(limit/2).String()+": still dialling") {
+	if result != control.AlertTimeout || !strings.HasSuffix(said+stderr, "was ended after "+(limit/2).String()+": still dialling") {
 		t.Errorf("%s: %s", result, said)
 	}
 	gone()
@@ -148,7 +148,7 @@ func TestAlertExecHangs(t *testing.T) {
 		}
 		stop()
 	}()
-	if result, said = runAlert(ctx, []string{program}, control.AlertDocument{}, time.Hour); result != "" || said != "" {
+	if result, said, _ = runAlert(ctx, []string{program}, control.AlertDocument{}, time.Hour); result != "" || said != "" {
 		t.Errorf("a node that stops: %s: %s", result, said)
 	}
 	gone()

@@ -311,7 +311,7 @@ func (n *Node) Queue(ctx context.Context, p control.Peer, r wire.QueueRequest) (
 		text, err = n.provisioner.Reprovision(ctx, r.ID)
 	case "run-helper":
 		var t provision.HelperTrial
-		if t, err = n.provisioner.TryHelper(ctx, r.ID); err == nil {
+		if t, err = n.provisioner.TryHelper(ctx, r.ID, p.Local); err == nil {
 			return encode(control.HelperRun{V: control.DocumentVersion, Input: t.Input, Output: t.Output, TookMS: t.Took.Milliseconds()})
 		}
 	default:

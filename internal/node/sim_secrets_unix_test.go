@@ -4,7 +4,8 @@ package node
 
 import (
 	"bytes"
-	"context"
+	"crypto/ed25519"
+	"crypto/x509"
 	"encoding/base64"
 	"encoding/hex"
 	"encoding/json"
@@ -14,6 +15,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -45,16 +47,6 @@ func (k *keptLog) String() string {
 // spellings are the forms in which bytes could get into a log.
 func spellings(b []byte) []string {
 	return []string{hex.EncodeToString(b), base64.StdEncoding.EncodeToString(b), base64.RawURLEncoding.EncodeToString(b), fmt.Sprint(b)}
-}
-
-// lastSays are the last lines that hold a text.
-func lastSays(log, text string, most int) (out []string) {
-	for line := range strings.Lines(log) {
-		if strings.Contains(line, text) {
-			out = append(out, line)
-		}
-	}
-	return out[max(0, len(out)-most):]
 }
 
 // opensPage spends a one-time address of the node's page, arms and ends the window in the session that it gives, with wrong
@@ -100,100 +92,144 @@ func opensPage(t *testing.T, n *Node) []string {
 	return out
 }
 
-// TestSimNoSecretIsLogged: machines join and are provisioned by a helper that answers well, that answers half a document,
-// that answers keys which do not fit, and that says a key on stderr; a browser opens the page. At level debug, and in every status
-// that an operator is shown, there is no private key, no value of an answer, nothing of a default, and nothing that opens the page.
-func TestSimNoSecretIsLogged(t *testing.T) {
-	dir := t.TempDir()
-	helper := filepath.Join(dir, "helper")
-	const pem = `-----BEGIN PRIVATE KEY-----\nTUlJc2VjcmV0LXBlbQ\n-----END PRIVATE KEY-----\n`
-	answer := `{"configuration":{"password":"secret-value","plugin.x":"secret-value"},"msg":"m","server_claims":{"c":"secret-claim"},
-"action_policies":{"p.policy":"secret-policy"},"pace":{"files":{"token":{"text":"secret-file","mode":"0600"}}}`
-	write := func(body string) {
-		if err := os.WriteFile(helper, []byte("#!/bin/sh\ncat >/dev/null\n"+body+"\n"), 0o700); err != nil {
-			t.Fatal(err)
+// publicSurfaces returns everything that an ordinary local account, or another member, can read from a node.
+func publicSurfaces(s *sim, n *Node, member string) map[string]string {
+	out := map[string]string{}
+	for _, what := range []string{"node", "cluster", "conditions", "audit"} {
+		doc, err := n.Status(s.t.Context(), local, wire.StatusRequest{What: what})
+		s.must(err)
+		out["status "+what] = string(doc)
+	}
+	for _, op := range []string{"list", "show", "history", "run-helper"} {
+		doc, err := n.Queue(s.t.Context(), control.Peer{}, wire.QueueRequest{Op: op, ID: member})
+		out["queue "+op] = fmt.Sprint(string(doc), err)
+	}
+	get := func(h http.Handler, path string) {
+		ctx := control.WithReach(s.t.Context(), control.Reach{Loopback: true})
+		w := httptest.NewRecorder()
+		h.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "http://127.0.0.1:6690"+path, nil))
+		if w.Code != http.StatusOK && n.isLeader() {
+			s.t.Fatalf("GET %s: %d %s", path, w.Code, w.Body)
 		}
+		out[path] = w.Body.String()
 	}
-	bodies := []string{
-		"cat <<'E'\n" + answer + "\nE",
-		"cat <<'E'\n" + answer + `,"key":"` + pem + "\"}trailing\nE",
-		"cat <<'E'\n" + answer + `,"key":"` + pem + `","certificate":"` + pem + "\"}\nE",
-		"printf -- '" + pem + "' >&2; exit 1",
+	p := n.startPage()
+	defer p.Close()
+	for _, name := range []string{"node", "fleet", "waiting", "queue", "follows", "audit"} {
+		get(p, "/api/v1/"+name)
 	}
-	write(bodies[0])
-	given := filepath.Join(dir, "default.json")
-	if err := os.WriteFile(given, []byte(`{"configuration":{"a":"secret-default"}}`), 0o600); err != nil {
-		t.Fatal(err)
+	get(n.metrics.Handler(), "/metrics")
+	return out
+}
+
+// TestSimSecretsStayPrivate plants canaries and looks for them on a leader, a voter and a learner.
+// A "secret-" canary belongs only in the provisioned files. A "printed-" canary is a program's own diagnostic output,
+// which belongs only in the local log and in the local administrator's dry run.
+func TestSimSecretsStayPrivate(t *testing.T) {
+	_, key, _ := ed25519.GenerateKey(nil)
+	der, _ := x509.MarshalPKCS8PrivateKey(key)
+	keyText := base64.StdEncoding.EncodeToString(der)
+	pem := `-----BEGIN PRIVATE KEY-----\n` + keyText + `\n-----END PRIVATE KEY-----\n`
+	answer := func(end string) string {
+		return `echo printed-stderr >&2; printf %s '{"configuration":{"password":"secret-value"},
+"server_claims":{"c":"secret-claim"},"action_policies":{"p.policy":"secret-policy"},
+"opa_policies":{"o.rego":"secret-opa"},
+"pace":{"files":{"token":{"text":"secret-file","mode":"0600"}}}` + end + "'"
 	}
+	dir := t.TempDir()
 	simulate(t, 250, func(t *testing.T, s *sim) {
+		write := func(name, text string) string {
+			s.must(os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+			return filepath.Join(dir, name)
+		}
 		log := &keptLog{}
 		debug := func(c *Config) {
 			c.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
-			c.Settings.AlertExec = "/bin/cat"
+			c.Settings.AlertExec = "/bin/sh -c 'echo printed-alert >&2; exit 1' secret-argument"
 		}
-		a := s.boot(0, debug, func(c *Config) { c.Settings.Provision.Helper = helper })
+		helper := "/bin/sh " + write("helper", "exit 1") + " --token=secret-argument"
+		fallback := write("default", `{"configuration":{"a":"secret-default"}}`)
+		hook := write("hook", "#!/bin/sh\nif grep -q refused; then echo printed-hook >&2; exit 1; fi\n")
+		s.must(os.Chmod(hook, 0o700))
+		leader := s.boot(0, debug, func(c *Config) { c.Settings.Provision.Helper = helper })
 		time.Sleep(2 * time.Second)
-		b, d := s.boot(1, debug), s.boot(2, debug, func(c *Config) { c.Settings.Provision.Default = given })
-		s.joined(a, b)
-		s.joined(a, d)
-		s.promote(a, d)
-		s.must(os.WriteFile(given, []byte(`secret-default {"configuration":`), 0o600))
-		var shown bytes.Buffer
-		look := func() {
+		learner := s.boot(1, debug, func(c *Config) { c.HooksDir = dir }) // Only the hook is executable.
+		voter := s.boot(2, debug, func(c *Config) { c.Settings.Provision.Default = fallback })
+		time.Sleep(time.Minute) // Waiting join requests run the alert command.
+		s.joined(leader, learner)
+		s.joined(leader, voter)
+		s.promote(leader, voter)
+		write("default", `secret-default {"configuration":`)
+
+		public, private := map[string]string{}, map[string]string{}
+		for _, name := range []string{"provision.profile", "provision.paused", "enrollment.per-source", "token"} {
+			set := wire.ClusterRequest{Op: "set", Name: name, Value: `{"provision-helper":"/x secret-setting"}`}
+			public["fleet set "+name] = fmt.Sprint(s.cluster(leader, set))
+		}
+		secrets := append(opensPage(t, leader), "secret-", keyText)
+		queue := func(op string) string {
+			doc, err := leader.Queue(t.Context(), local, wire.QueueRequest{Op: op, ID: learner.id})
+			return fmt.Sprint(string(doc), err)
+		}
+		for _, script := range []string{
+			answer(""),
+			"echo printed-stdout; " + answer("}"),
+			answer(`,"key":"` + pem + `"}trailing`),
+			answer(`,"key":"` + pem + `","certificate":"` + pem + `","ca":"` + pem + `"}`),
+			"printf -- '" + pem + "printed-stderr' >&2; exit 1",
+			`echo '{"configuration":{"refused":"secret-value"}}'`,
+			answer("}"),
+		} {
+			write("helper", script)
+			queue("reprovision") // One of the two is refused, depending on how the last run ended.
+			queue("retry")
+			time.Sleep(2 * time.Minute)
+			private["dry run"] += queue("run-helper")
 			for _, n := range s.nodes {
-				for _, what := range []string{"node", "cluster", "conditions", "audit"} {
-					doc, err := n.Status(context.Background(), local, wire.StatusRequest{What: what})
-					s.must(err)
-					shown.Write(doc)
+				for name, text := range publicSurfaces(s, n, learner.id) {
+					public[n.name+" "+name] += text
 				}
 			}
-			for _, r := range []wire.QueueRequest{{Op: "list"}, {Op: "show", ID: b.id}} {
-				doc, err := a.Queue(context.Background(), local, r)
-				s.must(err)
-				out, err := json.Marshal(doc)
-				s.must(err)
-				shown.Write(out)
-			}
 		}
-		for i, body := range append(bodies, "cat <<'E'\n"+answer+"}\nE") {
-			write(body)
-			_, err := a.Queue(context.Background(), local, wire.QueueRequest{Op: "reprovision", ID: b.id})
-			if err != nil && i == 0 {
-				s.must(err)
-			}
-			_, _ = a.Queue(context.Background(), local, wire.QueueRequest{Op: "retry", ID: b.id})
-			time.Sleep(2 * time.Minute)
-			look()
-		}
-		if !provisioned(b, a) {
-			t.Fatalf("it is not provisioned; the last lines that say why:\n%s", strings.Join(lastSays(log.String(), "machine was not provisioned", 3), "\n"))
-		}
-		s.must(os.WriteFile(given, []byte(`{"configuration":{"a":"secret-default"}}`), 0o600))
-		s.halt(2)
-		s.boot(2)
-		look()
-		browser := opensPage(t, a)
-		look()
-
-		secrets := []string{"secret-", "TUlJc2VjcmV0LXBlbQ", base64.StdEncoding.EncodeToString([]byte("secret-value")), "PRIVATE KEY-----\\n"}
-		secrets = append(secrets, browser...)
+		private["log"] = log.String()
 		for i, n := range s.nodes {
 			seed := n.key.Seed()
-			secrets = append(secrets, spellings(seed[:])...)
-			secrets = append(secrets, spellings(n.key.Ed25519())...)
+			secrets = slices.Concat(secrets, spellings(seed[:]), spellings(n.key.Ed25519()))
 			for name, text := range s.tree(i) {
-				if strings.HasSuffix(name, "/node-key") {
-					secrets = append(secrets, strings.Fields(string(text))...)
+				if strings.HasPrefix(name, "/consensus/") || strings.HasPrefix(name, "/follow/") {
+					public[n.name+" replicated state"] += string(text)
 				}
 			}
 		}
-		text := log.String() + shown.String()
-		if !strings.Contains(text, "level=DEBUG") || !strings.Contains(text, "machine was not provisioned") || !strings.Contains(text, "withheld") {
-			t.Fatal("the log does not hold what it is looked at for")
+
+		absent := func(surfaces map[string]string, canaries []string) {
+			for name, text := range surfaces {
+				for _, canary := range canaries {
+					if at := strings.Index(text, canary); at >= 0 {
+						t.Errorf("%s shows %q", name, text[max(0, at-40):min(len(text), at+40)])
+					}
+				}
+			}
 		}
-		for _, secret := range secrets {
-			if at := strings.Index(text, secret); len(secret) > 6 && at >= 0 {
-				t.Errorf("%q is said: %s", secret, text[max(0, at-300):min(len(text), at+len(secret)+60)])
+		absent(private, secrets)
+		absent(public, append(secrets, "printed-"))
+
+		// Control: each canary arrives where it belongs, and the surfaces were really read.
+		files := s.tree(1)
+		for i, c := range []struct{ text, want string }{
+			{string(files["/provisioned/current/configuration.json"]), "secret-value"},
+			{string(files["/provisioned/current/files/token"]), "secret-file"},
+			{private["log"], "printed-stderr"},
+			{private["log"], "printed-alert"},
+			{private["log"], "printed-hook"},
+			{private["dry run"], "printed-stderr"},
+			{private["dry run"], `"key":`},
+			{public[leader.name+" queue run-helper"], `"password":`},
+			{public[voter.name+" /api/v1/queue"], "/bin/sh"},
+			{public[learner.name+" replicated state"], "/bin/sh"},
+		} {
+			if !strings.Contains(c.text, c.want) {
+				t.Errorf("control %d: %q is missing", i, c.want)
 			}
 		}
 	})

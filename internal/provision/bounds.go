@@ -58,7 +58,7 @@ const (
 
 	// MaxStdout bounds a helper's answer.
 	MaxStdout = 1 << 20
-	// MaxStderr is how much of a helper's stderr, its end, goes into an error.
+	// MaxStderr is how much of a helper's stderr, its end, goes into the log.
 	MaxStderr = 4 << 10
 	// MaxShown is how much of a bad answer is shown, in bytes.
 	MaxShown = 80

@@ -58,7 +58,7 @@ func (c *Config) Complete() error {
 	}
 	if c.Helper != "" {
 		if _, err := process.Split(c.Helper, runtime.GOOS == "windows"); err != nil {
-			return fmt.Errorf("--provision-helper=%s: %w", quote(c.Helper), err)
+			return fmt.Errorf("--provision-helper: %w", err)
 		}
 	}
 	for _, pattern := range c.Deny {
@@ -121,8 +121,7 @@ func readDefault(text string) (*Answer, error) {
 	if len(doc) > MaxStdout {
 		return nil, fmt.Errorf("%s is larger than 1 MiB", from)
 	}
-	// What an operator wrote may hold a password anywhere, and this is said in the log and in every status.
-	a, failure := parseAnswer(doc, func([]byte) string { return "" })
+	a, failure := ParseAnswer(doc)
 	if failure != nil {
 		return nil, fmt.Errorf("%s is no helper's answer: %s", from, failure.Text)
 	}

@@ -105,37 +105,40 @@ func (p *Provisioner) inventory(r *run) (json.RawMessage, *stepFailure) {
 // helper asks the helper, or the default that stands in for it.
 func (p *Provisioner) helper(r *run, inventory json.RawMessage) (*Answer, *Failure) {
 	p.passing(queue.StageHelper, false)
-	a, _, _, f := p.runHelper(r, inventory)
+	a, _, f := p.runHelper(r, inventory)
 	if f == nil {
 		p.passing(queue.StageHelper, true)
 	}
 	if f != nil {
 		p.m.helperErrors.add(string(f.Reason))
+		if r.output = f.Output; r.output != "" {
+			f.Text += "; the leader's log has its output"
+		}
 	}
 	return a, f
 }
 
-func (p *Provisioner) runHelper(r *run, inventory json.RawMessage) (a *Answer, input, output []byte, f *Failure) {
+func (p *Provisioner) runHelper(r *run, inventory json.RawMessage) (a *Answer, input []byte, f *Failure) {
 	stage := queue.StageHelper
 	r.stage.Store(&stage)
 	input, err := encode(helperInput(r, inventory))
 	if err != nil {
-		return nil, nil, nil, fail(ReasonStart, "the helper's input cannot be written: "+err.Error())
+		return nil, nil, fail(ReasonStart, "the helper's input cannot be written: "+err.Error())
 	}
 	if p.cfg.Helper == "" {
 		if p.cfg.Default == "" {
-			return nil, input, nil, fail(ReasonDefault, ErrNothing.Error())
+			return nil, input, fail(ReasonDefault, ErrNothing.Error())
 		}
 		a, err := readDefault(p.cfg.Default)
 		if err != nil {
-			return nil, input, nil, fail(ReasonDefault, "--provision-default: "+err.Error())
+			return nil, input, fail(ReasonDefault, "--provision-default: "+err.Error())
 		}
-		return a, input, nil, nil
+		return a, input, nil
 	}
 	begun := time.Now()
-	a, output, f = RunHelper(r.ctx, p.cfg.Helper, p.cfg.HelperTimeout, input)
+	a, _, f = RunHelper(r.ctx, p.cfg.Helper, p.cfg.HelperTimeout, input)
 	p.m.helperSeconds.observe(time.Since(begun))
-	return a, input, output, f
+	return a, input, f
 }
 
 // ask1 makes one step of a machine, under its own timeout and, if it changes the machine, its own lease. It is repeated

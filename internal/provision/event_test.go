@@ -204,24 +204,24 @@ func TestOperatorVerbs(t *testing.T) {
 		if err != nil || PauseText(list.Paused) != "an operator paused it" || len(list.Entries) != 2 {
 			t.Fatalf("%+v %v", list, err)
 		}
-		if _, err := f.p.TryHelper(ctx, "nobody"); err == nil {
+		if _, err := f.p.TryHelper(ctx, "nobody", true); err == nil {
 			t.Fatal("tried for a stranger")
 		}
 		steps := len(f.get("idle").log)
-		trial, err := f.p.TryHelper(ctx, "idle")
-		if err != nil || !strings.Contains(string(trial.Output), `"role":"web"`) || !strings.Contains(string(trial.Input), `"identity":"idle"`) {
+		trial, err := f.p.TryHelper(ctx, "idle", true)
+		if err != nil || !strings.Contains(string(trial.Output), `"role":`) || !strings.Contains(string(trial.Input), `"identity":"idle"`) {
 			t.Fatalf("%s %s %v", trial.Input, trial.Output, err)
 		}
 		synctest.Wait()
 		f.p.cfg.Helper, f.p.cfg.Default = "/no/such/helper", ""
-		_, err = f.p.TryHelper(ctx, "idle")
+		_, err = f.p.TryHelper(ctx, "idle", true)
 		var told *wire.Error
 		if !errors.As(err, &told) || !strings.Contains(told.Text, "/no/such/helper") || told.Hint != "mend the helper, and try it again: pacectl queue run-helper idle --dry-run" {
 			t.Fatalf("a helper that fails: %v", err)
 		}
 		synctest.Wait()
 		f.p.cfg.Helper, f.p.cfg.Default = "", ""
-		if _, err = f.p.TryHelper(ctx, "idle"); !errors.As(err, &told) || !strings.Contains(told.Hint, "--install-service --provision-helper=PATH") {
+		if _, err = f.p.TryHelper(ctx, "idle", true); !errors.As(err, &told) || !strings.Contains(told.Hint, "--install-service --provision-helper=PATH") {
 			t.Fatalf("no helper at all: %v, %+v", err, told)
 		}
 		if log := f.get("idle").log[steps:]; !slices.Equal(log, []string{"inventory", "inventory", "inventory"}) {

@@ -55,6 +55,9 @@ var Reasons = []ReasonRow{
 type Failure struct {
 	Reason Reason
 	Text   string // a sentence, escaped, without secrets
+	// Output continues Text with what the helper printed, which may hold secrets. Text is replicated and every local
+	// account can read it. Output is only for this machine's log and administrators.
+	Output string
 }
 
 // Error returns the sentence.
@@ -78,7 +81,7 @@ const withheldRest = " … (the rest may hold passwords and keys, and is withhel
 func quote(s string) string { return strconv.Quote(s) }
 
 // shown is the beginning of a bad answer as an error may show it: what a helper printed before the document. The document
-// itself holds whatever a configuration holds, and an error goes into logs and into the state of every voter.
+// itself holds whatever a configuration holds, so it stays out of the log too.
 func shown(b []byte) string {
 	more := ""
 	if len(b) > MaxShown {
@@ -102,13 +105,13 @@ func shown(b []byte) string {
 	return quote(text) + more
 }
 
-// withStderr adds what a helper said on stderr.
-func withStderr(text string, stderr []byte) string {
+// stderrText formats a helper's stderr for Failure.Output.
+func stderrText(stderr []byte) string {
 	s := strings.TrimSpace(process.Redact(string(stderr)))
 	if s == "" {
-		return text + "; its stderr is empty"
+		return "; its stderr is empty"
 	}
-	return text + "; its stderr: " + quote(readable(s))
+	return "; its stderr: " + quote(readable(s))
 }
 
 // readable makes one line of lines, " / " between them, and of double quotes single ones: quoting leaves those as they are, and

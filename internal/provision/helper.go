@@ -18,7 +18,7 @@ import (
 func RunHelper(ctx context.Context, command string, timeout time.Duration, input []byte) (*Answer, []byte, *Failure) {
 	argv, err := process.Split(command, runtime.GOOS == "windows")
 	if err != nil {
-		return nil, nil, fail(ReasonMissing, fmt.Sprintf("the helper %s cannot be run: %v; mend --provision-helper", quote(command), err))
+		return nil, nil, fail(ReasonMissing, fmt.Sprintf("the helper cannot be run: %v; fix --provision-helper", err))
 	}
 	stdout, stderr, failure := runProcess(ctx, argv, timeout, input)
 	if failure != nil {
@@ -26,7 +26,8 @@ func RunHelper(ctx context.Context, command string, timeout time.Duration, input
 	}
 	answer, failure := ParseAnswer(stdout)
 	if failure != nil {
-		failure.Text = withStderr("the helper "+quote(argv[0])+" gave no usable answer: "+failure.Text, stderr)
+		failure.Text = "the helper " + quote(argv[0]) + " gave no usable answer: " + failure.Text
+		failure.Output += stderrText(stderr)
 		return nil, stdout, failure
 	}
 	return answer, stdout, nil
@@ -43,13 +44,16 @@ func runProcess(ctx context.Context, argv []string, timeout time.Duration, input
 	case err != nil:
 		failure = startFailure(name, err)
 	case r.End == process.EndTimeout:
-		failure = fail(ReasonTimeout, withStderr(fmt.Sprintf("%s timed out: it was ended after %s", name, timeout), stderr))
+		failure = fail(ReasonTimeout, fmt.Sprintf("%s timed out: it was ended after %s", name, timeout))
+		failure.Output = stderrText(stderr)
 	case r.End == process.EndCancelled:
 		failure = fail(ReasonCancelled, name+" was ended: the work was taken away")
 	case r.End == process.EndTooMuch:
-		failure = fail(ReasonTooLarge, withStderr(fmt.Sprintf("%s printed more than 1 MiB on stdout, beginning with %s", name, shown(stdout)), stderr))
+		failure = fail(ReasonTooLarge, name+" printed more than 1 MiB on stdout")
+		failure.Output = ", beginning with " + shown(stdout) + stderrText(stderr)
 	case r.Exit != nil:
-		failure = fail(ReasonExit, withStderr(fmt.Sprintf("%s ended with %s; its stdout was not used", name, process.ExitText(r.Exit)), stderr))
+		failure = fail(ReasonExit, fmt.Sprintf("%s ended with %s; its stdout was not used", name, process.ExitText(r.Exit)))
+		failure.Output = stderrText(stderr)
 	}
 	return stdout, stderr, failure
 }

@@ -96,11 +96,11 @@ func TestParseAnswer(t *testing.T) {
 			t.Errorf("%q: reason %s, want %s (%s)", c.in, f.Reason, c.reason, f.Text)
 		}
 		for _, s := range c.says {
-			if !strings.Contains(f.Text, s) {
+			if !strings.Contains(f.Text+f.Output, s) {
 				t.Errorf("%q: %q does not say %q", c.in, f.Text, s)
 			}
 		}
-		if strings.Contains(f.Text, "SECRET") || len(f.Text) > 600 {
+		if strings.Contains(f.Text+f.Output, "SECRET") || len(f.Output) > 600 {
 			t.Errorf("%q: %q", c.in, f.Text)
 		}
 	}
@@ -132,7 +132,7 @@ func FuzzParseAnswer(f *testing.F) {
 		switch {
 		case (a == nil) == (failure == nil):
 			t.Fatalf("%q: both or neither", b)
-		case failure != nil && !printable(failure.Text):
+		case failure != nil && !printable(failure.Text+failure.Output):
 			t.Fatalf("%q: %q holds a control character", b, failure.Text)
 		case a != nil && !a.Defer && !a.Shutdown && len(a.Configuration) == 0:
 			t.Fatalf("%q: nothing to do", b)

@@ -129,11 +129,11 @@ func TestHelpers(t *testing.T) {
 				return
 			}
 			for _, s := range c.says {
-				if !strings.Contains(f.Text, s) {
+				if !strings.Contains(f.Text+f.Output, s) {
 					t.Errorf("%q does not say %q", f.Text, s)
 				}
 			}
-			if !printable(f.Text) || strings.Contains(f.Text, "SECRET") || len(f.Text) > 3*MaxStderr {
+			if !printable(f.Text+f.Output) || strings.Contains(f.Text+f.Output, "SECRET") || len(f.Output) > 3*MaxStderr {
 				t.Errorf("%q (%d bytes)", f.Text, len(f.Text))
 			}
 		})
@@ -284,7 +284,7 @@ esac`), HelperTimeout: patience})
 			}
 		}
 	}
-	if e := f.state("three").LastError; !strings.Contains(e, "exit code 3") || !strings.Contains(e, "broken") {
+	if e := f.state("three").LastError; !strings.Contains(e, "exit code 3") || strings.Contains(e, "broken") {
 		t.Fatal(e)
 	}
 	if m := f.get("three"); m.digest != "" || !f.get("down").shutdown {

@@ -204,8 +204,9 @@ func (t *trialFailure) Unwrap() []error {
 	return []error{t.failure, wire.NewError(wire.CodeRefusedByRule, t.failure.Text, hint)}
 }
 
-// TryHelper runs the helper for one machine and configures nothing.
-func (p *Provisioner) TryHelper(ctx context.Context, id string) (HelperTrial, error) {
+// TryHelper runs the helper for one machine and configures nothing. The answer's values are withheld.
+// If local is set, the caller is this machine's administrator, and an error includes what the helper printed.
+func (p *Provisioner) TryHelper(ctx context.Context, id string, local bool) (HelperTrial, error) {
 	r := &run{ctx: ctx, cancel: func() {}}
 	var refused error
 	if err := p.ask(ctx, func(now time.Time) {
@@ -233,16 +234,19 @@ func (p *Provisioner) TryHelper(ctx context.Context, id string) (HelperTrial, er
 		return HelperTrial{}, errors.New(f.text)
 	}
 	begun := time.Now()
-	a, input, output, failure := p.runHelper(r, inventory)
-	out := HelperTrial{Input: input, Output: output, Took: time.Since(begun)}
+	a, input, failure := p.runHelper(r, inventory)
+	out := HelperTrial{Input: input, Took: time.Since(begun)}
 	if failure != nil {
+		if local {
+			failure.Text += failure.Output
+		} else if failure.Output != "" {
+			failure.Text += "; to see its output, run this command on the leader"
+		}
 		return out, &trialFailure{failure, id}
 	}
-	if output == nil {
-		var err error
-		if out.Output, err = encode(a.document()); err != nil {
-			return out, fmt.Errorf("provision: %w", err)
-		}
+	var err error
+	if out.Output, err = encode(a.redacted().document()); err != nil {
+		return out, fmt.Errorf("provision: %w", err)
 	}
 	return out, nil
 }

@@ -117,6 +117,7 @@ type run struct {
 	job       queue.Job
 	info      HelperContext
 	csr       *HelperCSR // nil without --provision-pki
+	output    string     // Failure.Output of its helper
 	bootID    string
 	ctx       context.Context
 	cancel    context.CancelFunc

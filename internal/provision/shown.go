@@ -2,9 +2,41 @@ package provision
 
 import (
 	"encoding/json"
+	"fmt"
 
 	"pace-node/internal/wire"
 )
+
+// redacted returns a copy with names and sizes in place of values. Any value may be a secret, and any voter may ask
+// for a dry run.
+func (a *Answer) redacted() *Answer {
+	out := *a
+	for _, text := range []*string{&out.Key, &out.Certificate, &out.CA} {
+		*text = withhold(*text)
+	}
+	for _, values := range []*map[string]string{&out.Configuration, &out.ActionPolicies, &out.OPAPolicies} {
+		masked := map[string]string{}
+		for name, value := range *values {
+			masked[name] = withhold(value)
+		}
+		*values = masked
+	}
+	out.Files = map[string]wire.WorkFile{}
+	for name, file := range a.Files {
+		out.Files[name] = wire.WorkFile{Text: withhold(file.Text), Mode: file.Mode}
+	}
+	if len(a.ServerClaims) > 0 {
+		out.ServerClaims = fmt.Appendf(nil, `{"withheld":"%d bytes"}`, len(a.ServerClaims))
+	}
+	return &out
+}
+
+func withhold(value string) string {
+	if value == "" {
+		return ""
+	}
+	return fmt.Sprintf("withheld, %d bytes", len(value))
+}
 
 // document is an answer as a helper prints it, without what was left out.
 type document struct {
@@ -27,7 +59,7 @@ type documentPace struct {
 	Files      map[string]wire.WorkFile `json:"files,omitempty"`
 }
 
-// document is what a trial shows of a default, which no program printed.
+// document is the answer in the form that a dry run prints.
 func (a *Answer) document() document {
 	d := document{Defer: a.Defer, Shutdown: a.Shutdown, Msg: a.Msg, Configuration: a.Configuration, Certificate: a.Certificate, CA: a.CA, Key: a.Key,
 		SSLDir: a.SSLDir, ActionPolicies: a.ActionPolicies, OPAPolicies: a.OPAPolicies, ServerClaims: a.ServerClaims}

@@ -130,11 +130,11 @@ func runHooks(ctx context.Context, dir string, in HookInput, said func(msg strin
 		case err != nil:
 			o.text = fmt.Sprintf("%s cannot be run: %s", name, plain(err))
 		case r.End == process.EndTimeout:
-			o.text = hookSaid(fmt.Sprintf("%s timed out: it was ended when all hooks together had run for %s", name, hookTimes.hooks), r.Stderr)
+			o.text = logStderr(said, fmt.Sprintf("%s timed out: it was ended when all hooks together had run for %s", name, hookTimes.hooks), r.Stderr)
 		case r.End == process.EndCancelled:
 			o.reason, o.text = ReasonClosed, name+" was ended: this node is stopping"
 		case r.Exit != nil:
-			o.text = hookSaid(fmt.Sprintf("%s ended with %s", name, process.ExitText(r.Exit)), r.Stderr)
+			o.text = logStderr(said, fmt.Sprintf("%s ended with %s", name, process.ExitText(r.Exit)), r.Stderr)
 		default:
 			said("hook ran", "hook", wire.Printable(h.name))
 			continue
@@ -147,13 +147,15 @@ func runHooks(ctx context.Context, dir string, in HookInput, said func(msg strin
 // hookRoot is the folder that a hook starts in: one that is there, and that nothing is left in by accident.
 func hookRoot(dir string) string { return filepath.VolumeName(dir) + string(filepath.Separator) }
 
-// hookSaid adds what a hook said on stderr.
-func hookSaid(text string, stderr []byte) string {
+// logStderr logs a failed hook's stderr, and returns the error text for the leader.
+// Stderr may hold secrets, and every local account on a voter can read the error text.
+func logStderr(log func(msg string, args ...any), text string, stderr []byte) string {
 	s := strings.TrimSpace(process.Redact(strings.ToValidUTF8(string(stderr), "�")))
 	if s == "" {
 		return text + "; its stderr is empty"
 	}
-	return text + "; its stderr: " + strconv.Quote(s)
+	log("hook failed", "error", text, "stderr", strconv.Quote(s))
+	return text + "; that machine's log has its stderr"
 }
 
 // hookInput reads what hooks are told of a configuration that was just found whole.

@@ -141,9 +141,14 @@ func TestPageShowsHostileWordsAsWords(t *testing.T) {
 		script = `<img src=http://10.1.0.9/x onerror=document.title='owned'>`
 		closes = `"'><b>bold</b></textarea><script>document.title='owned'</script>`
 	)
-	command, _ := helper(t, `case "$in" in *onerror*) printf '%s\n' "`+strings.NewReplacer(`"`, `\"`).Replace(closes)+`" >&2; exit 3;; esac
+	_, folder := helper(t, `case "$in" in *onerror*) exit 3;; esac
 printf '{"configuration":{"log.level":"info"},"msg":"<b>done</b>"}'
 `)
+	marked := filepath.Join(folder, "<b>bold") // The error names the helper.
+	if err := os.Symlink("helper.sh", marked); err != nil {
+		t.Fatal(err)
+	}
+	command := "'" + marked + "' " + folder
 	l := newLAN(t, 3)
 	a := l.hosts[0].start(t, "alder", metered, "--provision-helper="+command)
 	nextSecond(t)

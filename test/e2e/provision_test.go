@@ -149,9 +149,9 @@ printf '{"configuration":{"greeting":"hello"}}'`+"\n")
 	a := l.hosts[0].start(t, "alder", metered, "--provision-helper="+command)
 	nextSecond(t)
 	b := l.hosts[1].joined(t, a, "birch")
-	until(t, "the failure is shown with the helper's words", func() (bool, string) {
+	until(t, "the failure is shown without the helper's stderr", func() (bool, string) {
 		s := a.queued(b.id())
-		return strings.Contains(s, "the shelf is empty") && strings.Contains(s, "3"), s
+		return !strings.Contains(s, "the shelf is empty") && strings.Contains(s, "exit code 3"), s
 	})
 	if c := b.configuration(); c != nil {
 		t.Errorf("configured all the same: %v", c)
@@ -215,9 +215,9 @@ func TestHooks(t *testing.T) {
 		return strings.HasPrefix(string(b), "configured hello {\"role\":\"web\"}\n0\n"), string(b)
 	})
 	says("good day")
-	until(t, "the failing hook is shown with its words, and what was there is back", func() (bool, string) {
+	until(t, "the failing hook is shown, and what was there is back", func() (bool, string) {
 		s := a.queued(b.id())
-		return strings.Contains(s, `the hook "20-picky" ended with exit code 5; its stderr: "no such greeting"`) && strings.Contains(s, "the configuration before it is back, and its hooks ran"), s
+		return strings.Contains(s, `the hook "20-picky" ended with exit code 5`) && strings.Contains(s, "the configuration before it is back, and its hooks ran"), s
 	})
 	b.configured("greeting", "hello")
 	if got, err := os.ReadFile(did); err != nil || !strings.Contains(string(got), "configured good day") || !strings.Contains(string(got), "rolled-back hello") {

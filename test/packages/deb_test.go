@@ -241,7 +241,7 @@ chmod 755 /etc/pace-node/hooks.d/10-picky`)
 
 	again("bad")
 	shows("ended with exit code 5")
-	shows("no such greeting")
+	shows("exit code 5")
 	l.until(1, patience, "grep -q 'good day' /var/lib/pace-node/provisioned/current/configuration.json && test \"$(tail -n 1 /run/pace-node/did)\" = 'pace-node rolled-back good day'")
 
 	// A hook that somebody else could change is refused, and does not run.

@@ -50,7 +50,7 @@ func main() {
 	keyFile := flag.String("ca-key", "", "its private key, PEM, PKCS #8")
 	flag.Parse()
 	if err := run(os.Stdin, os.Stdout, *caFile, *keyFile); err != nil {
-		fmt.Fprintln(os.Stderr, err) // in the error that the operator reads
+		fmt.Fprintln(os.Stderr, err) // goes to the leader's log
 		os.Exit(1)
 	}
 }
