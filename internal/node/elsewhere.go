@@ -369,7 +369,7 @@ func (n *Node) acceptable(ctx context.Context, r wire.ClusterRequest) (acceptOf,
 	}
 	of.endpoints = slices.DeleteFunc(of.endpoints, func(e string) bool { return e == "" })
 	if r.Endpoint != "" {
-		of.endpoints = of.endpoints[:1]
+		of.endpoints = []string{r.Endpoint}
 	}
 	switch {
 	case !inFleet(mode):
