@@ -48,7 +48,7 @@ var Helps = []HelpRow{
 	{"queue reprovision", "For one that is configured already and shall be configured anew.", []string{"pacectl queue reprovision MACHINE"}},
 	{"queue pause", "What runs is finished. The pause outlives restarts and leaders.", []string{"pacectl queue pause", "pacectl queue pause new rack"}},
 	{"queue resume", "", []string{"pacectl queue resume"}},
-	{"queue run-helper", "It prints what the helper was given and what it answered. Values are withheld: they may be secrets.",
+	{"queue run-helper", "It prints the input and the answer of the helper. Values in the answer are withheld.",
 		[]string{"pacectl queue run-helper MACHINE --dry-run"}},
 	{"watch", "On a terminal it is one picture that is drawn anew each second; written to a file or a pipe, a line an event: date, kind, what, id, name, severity, detail. Ctrl-C ends it.", []string{"pacectl watch", "pacectl watch --json", "pacectl watch --scheduler=HOST"}},
 	{"audit", "By is the key of the machine at which it was typed.", []string{"pacectl audit", "pacectl audit MACHINE", "pacectl audit --since=24h --limit=20"}},
