@@ -168,3 +168,21 @@ func TestSimStrangerCannotPlantHook(t *testing.T) {
 		}
 	})
 }
+
+func TestSimLeaderCannotOverrideModeNever(t *testing.T) {
+	for mode, allowed := range map[string]bool{"never": false, "auto": true} {
+		t.Run(mode, func(t *testing.T) {
+			simulate(t, 484, func(t *testing.T, s *sim) {
+				leader := s.boot(0)
+				time.Sleep(2 * time.Second)
+				victim := s.boot(1, func(c *Config) { c.Settings.Provision.Mode = mode })
+				s.joined(leader, victim)
+				got := s.sendStep(leader, victim, wire.StepConfigure, wire.ConfigureBody{
+					Cluster: leader.View().Cluster(), Configuration: map[string]string{"a": "b"}})
+				if got.OK != allowed {
+					t.Errorf("configure: %+v, want OK = %v", got, allowed)
+				}
+			})
+		})
+	}
+}

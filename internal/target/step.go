@@ -84,6 +84,9 @@ func (t *Target) work(ctx context.Context, step string, body json.RawMessage, al
 	if !ok {
 		return nil, refuse(ReasonUnknownStep, fmt.Sprintf("this node does not know the step %s: it may be older than the leader", shown(step))), nil
 	}
+	if row.Lease && t.mode == ModeNever {
+		return nil, refuse(ReasonCannotDoSo, "this machine has --provision-mode=never; change it there first"), nil
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	t.mu.Lock()
