@@ -63,6 +63,9 @@ func (s *sim) voters(n int, tweaks ...tweak) *Node {
 		s.joined(a, m)
 		s.promote(a, m)
 	}
+	for _, m := range s.nodes[:n] { // Followers apply a promotion later than the leader.
+		s.want(time.Minute, m.name+" knows all voters", func() bool { return m.View().CountRole(fleet.RoleVoter) == n })
+	}
 	return a
 }
 
