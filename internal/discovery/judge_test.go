@@ -1,7 +1,6 @@
 package discovery
 
 import (
-	"encoding/binary"
 	"errors"
 	"net/netip"
 	"testing"
@@ -37,23 +36,6 @@ func newJudged() (*judged, error) {
 	j := &judged{g: g, v: v, from: v.addr, proof: wire.Proof{Summary: v.sum, Raw: raw, Nonce: c.Nonce, Key: v.key.Public(), Signature: sig}}
 	j.epoch, _ = g.cookies.find(0)
 	return j, nil
-}
-
-// The checks in the order of the wire, each with what breaks it alone.
-var judgeBreakers = []struct {
-	check  string
-	want   Outcome
-	break_ func(*judged)
-}{
-	{"serial known", OutcomeNotIssued, func(j *judged) { binary.BigEndian.PutUint64(j.proof.Nonce[:], 99) }},
-	{"HMAC equal", OutcomeNotIssued, func(j *judged) { j.proof.Nonce[31] ^= 1 }},
-	{"within its window", OutcomeExpired, func(j *judged) { j.g.after(30*time.Second + 1) }},
-	{"not spent", OutcomeReplayed, func(j *judged) { j.epoch.spent[spentCookie{0, j.proof.Key}] = true }},
-	{"proof-check budget", OutcomeUnchecked, func(j *judged) {
-		for j.g.afford(j.g.now, workCheck, j.from) {
-		}
-	}},
-	{"signature", OutcomeForged, func(j *judged) { j.proof.Signature[0] ^= 1 }},
 }
 
 // TestCookieBindings: a proof that differs from the beacon in anything the cookie
@@ -116,10 +98,10 @@ func TestOutcomesAreCountedApart(t *testing.T) {
 		change func(*judged)
 	}{
 		{"pace_discovery_proofs_verified_total", func(*judged) {}},
-		{"pace_discovery_proofs_refused_not_issued_total", judgeBreakers[1].break_},
-		{"pace_discovery_proofs_refused_expired_total", judgeBreakers[2].break_},
-		{"pace_discovery_proofs_refused_replayed_total", judgeBreakers[3].break_},
-		{"pace_discovery_proofs_refused_forged_total", judgeBreakers[5].break_},
+		{"pace_discovery_proofs_refused_not_issued_total", func(j *judged) { j.proof.Nonce[31] ^= 1 }},
+		{"pace_discovery_proofs_refused_expired_total", func(j *judged) { j.g.after(30*time.Second + 1) }},
+		{"pace_discovery_proofs_refused_replayed_total", func(j *judged) { j.epoch.spent[spentCookie{0, j.proof.Key}] = true }},
+		{"pace_discovery_proofs_refused_forged_total", func(j *judged) { j.proof.Signature[0] ^= 1 }},
 	} {
 		j, err := newJudged()
 		if err != nil {

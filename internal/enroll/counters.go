@@ -63,26 +63,25 @@ const (
 type RefusalRow struct {
 	Refusal Refusal
 	Reason  string // label of the metric
-	About   string
 }
 
 // Refusals is the table of refusals.
 var Refusals = []RefusalRow{
-	{RefusalNoHello, "no-hello", "the session has not said Hello"},
-	{RefusalFormat, "format", "the version could not read the fleet's format"},
-	{RefusalID, "id", "the id is not [A-Za-z0-9._-]{1,64}"},
-	{RefusalEndpoint, "endpoint", "the claimed endpoint is no host:port"},
-	{RefusalEndpointHere, "endpoint-here", "the claimed endpoint is loopback or the wildcard"},
-	{RefusalText, "text", "name, platform or version holds a control character or is too long"},
-	{RefusalKey, "key", "the key is not canonical, or of small order"},
-	{RefusalSessionKey, "session-key", "the key is not the session's"},
-	{RefusalSource, "source", "the source network holds its share of rows"},
-	{RefusalAskedElsewhere, "asked-elsewhere", "this node is pending or a learner itself"},
-	{RefusalNotLeader, "not-leader", "this node does not lead its fleet"},
-	{RefusalSignature, "signature", "the signature does not verify"},
-	{RefusalRevoked, "revoked", "the key is revoked"},
-	{RefusalRejected, "rejected", "a person rejected this id and key"},
-	{RefusalListFull, "list-full", "the waiting list is full and no busier source can be evicted"},
+	{RefusalNoHello, "no-hello"},               // the session has not said Hello
+	{RefusalFormat, "format"},                  // the version could not read the fleet's format
+	{RefusalID, "id"},                          // the id is not [A-Za-z0-9._-]{1,64}
+	{RefusalEndpoint, "endpoint"},              // the claimed endpoint is no host:port
+	{RefusalEndpointHere, "endpoint-here"},     // the claimed endpoint is loopback or the wildcard
+	{RefusalText, "text"},                      // name, platform or version holds a control character or is too long
+	{RefusalKey, "key"},                        // the key is not canonical, or of small order
+	{RefusalSessionKey, "session-key"},         // the key is not the session's
+	{RefusalSource, "source"},                  // the source network holds its share of rows
+	{RefusalAskedElsewhere, "asked-elsewhere"}, // this node is pending or a learner itself
+	{RefusalNotLeader, "not-leader"},           // this node does not lead its fleet
+	{RefusalSignature, "signature"},            // the signature does not verify
+	{RefusalRevoked, "revoked"},                // the key is revoked
+	{RefusalRejected, "rejected"},              // a person rejected this id and key
+	{RefusalListFull, "list-full"},             // the waiting list is full and no busier source can be evicted
 }
 
 // String returns the reason, "none" for any other value.

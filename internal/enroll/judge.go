@@ -61,29 +61,26 @@ type judging struct {
 }
 
 // Step is one step of the leader's order. It returns true when the request is answered.
-type Step struct {
-	Name string
-	run  func(*judging) bool
-}
+type Step func(*judging) bool
 
 // Order is the leader's order: the first step that answers is the answer.
 var Order = []Step{
-	{"hello", stepHello},
-	{"format", stepFormat},
-	{"id", stepID},
-	{"endpoint", stepEndpoint},
-	{"endpoint-here", stepEndpointHere},
-	{"text", stepText},
-	{"key", stepKey},
-	{"session-key", stepSessionKey},
-	{"source", stepSource},
-	{"elsewhere", stepElsewhere},
-	{"leads", stepLeads},
-	{"signature", stepSignature},
-	{"revoked", stepRevoked},
-	{"member", stepMember},
-	{"pre-approved", stepPreApproved},
-	{"list", stepList},
+	stepHello,
+	stepFormat,
+	stepID,
+	stepEndpoint,
+	stepEndpointHere,
+	stepText,
+	stepKey,
+	stepSessionKey,
+	stepSource,
+	stepElsewhere,
+	stepLeads,
+	stepSignature,
+	stepRevoked,
+	stepMember,
+	stepPreApproved,
+	stepList,
 }
 
 // Judge answers a request. entropy fills its argument with random bytes.
@@ -91,8 +88,8 @@ func (l *List) Judge(now time.Time, r Request, f Facts, entropy func([]byte)) Ju
 	l.expire(now)
 	l.counts[CountRequests]++
 	g := &judging{l: l, now: now, r: &r, f: &f, entropy: entropy, id: RowID{r.ID, r.Key}}
-	for _, s := range Order {
-		if s.run(g) {
+	for _, step := range Order {
+		if step(g) {
 			break
 		}
 	}

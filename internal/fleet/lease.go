@@ -70,25 +70,24 @@ const (
 type LeaseRow struct {
 	Verdict LeaseVerdict
 	Name    string // reason label of pace_leases_refused_total, and what error 12 says
-	Retry   bool   // the same lease may be good in a moment
 	Remedy  string // what mends it, for whoever reads why the leader could not work
 }
 
 // LeaseVerdicts names every refusal, in the order of the checks.
 var LeaseVerdicts = []LeaseRow{
-	{LeaseMalformed, "malformed", false, "bring the leader and that machine to one version"},
-	{LeaseSignerUnknown, "roster_not_applied", true, "it is asked again in a moment; if it lasts, pacectl node on that machine shows whether it follows its fleet"},
-	{LeaseNotVoter, "not_voter", false, "it is asked again by the voter that leads; pacectl fleet status shows who that is"},
-	{LeaseSignature, "signature", false, "compare the leader's key on both machines: pacectl fleet status shows it"},
-	{LeaseWrongCluster, "wrong_cluster", false, "that machine is in another fleet: pacectl node there shows which"},
-	{LeaseWrongEpoch, "wrong_epoch", false, "that machine is in another recovery epoch: pacectl node there shows which key to accept"},
-	{LeaseWrongTarget, "wrong_target", false, "the machine at that address is another one: pacectl node there shows its id"},
-	{LeaseWrongStep, "wrong_step", false, "it is asked again with a lease of its own; bring the leader and that machine to one version"},
-	{LeaseWrongDigest, "wrong_digest", false, "it is asked again with a lease of its own; bring the leader and that machine to one version"},
-	{LeaseExpired, "expired", false, "compare the clocks of the leader and of that machine: clock-skewed in pacectl fleet status names those that differ"},
-	{LeaseReplayed, "replayed", false, "it is asked again with a lease of its own"},
-	{LeaseOldTerm, "old_term", false, "it is asked again by the voter that leads now; pacectl fleet status shows who that is"},
-	{LeaseSilent, "no_voter_heard", true, "that machine hears no voter: pacectl doctor there shows why"},
+	{LeaseMalformed, "malformed", "bring the leader and that machine to one version"},
+	{LeaseSignerUnknown, "roster_not_applied", "it is asked again in a moment; if it lasts, pacectl node on that machine shows whether it follows its fleet"},
+	{LeaseNotVoter, "not_voter", "it is asked again by the voter that leads; pacectl fleet status shows who that is"},
+	{LeaseSignature, "signature", "compare the leader's key on both machines: pacectl fleet status shows it"},
+	{LeaseWrongCluster, "wrong_cluster", "that machine is in another fleet: pacectl node there shows which"},
+	{LeaseWrongEpoch, "wrong_epoch", "that machine is in another recovery epoch: pacectl node there shows which key to accept"},
+	{LeaseWrongTarget, "wrong_target", "the machine at that address is another one: pacectl node there shows its id"},
+	{LeaseWrongStep, "wrong_step", "it is asked again with a lease of its own; bring the leader and that machine to one version"},
+	{LeaseWrongDigest, "wrong_digest", "it is asked again with a lease of its own; bring the leader and that machine to one version"},
+	{LeaseExpired, "expired", "compare the clocks of the leader and of that machine: clock-skewed in pacectl fleet status names those that differ"},
+	{LeaseReplayed, "replayed", "it is asked again with a lease of its own"},
+	{LeaseOldTerm, "old_term", "it is asked again by the voter that leads now; pacectl fleet status shows who that is"},
+	{LeaseSilent, "no_voter_heard", "that machine hears no voter: pacectl doctor there shows why"},
 }
 
 // String returns the verdict's name, "ok" for a good lease.
@@ -109,16 +108,6 @@ func (v LeaseVerdict) Remedy() string {
 		}
 	}
 	return ""
-}
-
-// Retry reports whether the same lease may be good in a moment.
-func (v LeaseVerdict) Retry() bool {
-	for i := range LeaseVerdicts {
-		if LeaseVerdicts[i].Verdict == v {
-			return LeaseVerdicts[i].Retry
-		}
-	}
-	return false
 }
 
 // LeaseInput is what a lease is judged by.

@@ -15,21 +15,20 @@ import (
 var leaseOrder = []struct {
 	verdict LeaseVerdict
 	name    string
-	retry   bool
 }{
-	{LeaseMalformed, "malformed", false},
-	{LeaseSignerUnknown, "roster_not_applied", true},
-	{LeaseNotVoter, "not_voter", false},
-	{LeaseSignature, "signature", false},
-	{LeaseWrongCluster, "wrong_cluster", false},
-	{LeaseWrongEpoch, "wrong_epoch", false},
-	{LeaseWrongTarget, "wrong_target", false},
-	{LeaseWrongStep, "wrong_step", false},
-	{LeaseWrongDigest, "wrong_digest", false},
-	{LeaseExpired, "expired", false},
-	{LeaseReplayed, "replayed", false},
-	{LeaseOldTerm, "old_term", false},
-	{LeaseSilent, "no_voter_heard", true},
+	{LeaseMalformed, "malformed"},
+	{LeaseSignerUnknown, "roster_not_applied"},
+	{LeaseNotVoter, "not_voter"},
+	{LeaseSignature, "signature"},
+	{LeaseWrongCluster, "wrong_cluster"},
+	{LeaseWrongEpoch, "wrong_epoch"},
+	{LeaseWrongTarget, "wrong_target"},
+	{LeaseWrongStep, "wrong_step"},
+	{LeaseWrongDigest, "wrong_digest"},
+	{LeaseExpired, "expired"},
+	{LeaseReplayed, "replayed"},
+	{LeaseOldTerm, "old_term"},
+	{LeaseSilent, "no_voter_heard"},
 }
 
 var leaseNow = time.Unix(testCreated+5000, 0)
@@ -104,7 +103,6 @@ func checkLeases(v *View) error {
 			return slices.ContainsFunc(leaseOrder[i:], func(r struct {
 				verdict LeaseVerdict
 				name    string
-				retry   bool
 			}) bool {
 				return r.verdict == x
 			})
@@ -115,11 +113,11 @@ func checkLeases(v *View) error {
 		if err := judge(row.name+" alone", row.verdict, func(x LeaseVerdict) bool { return x == row.verdict }); err != nil {
 			return err
 		}
-		if row.verdict.String() != row.name || row.verdict.Retry() != row.retry || row.verdict.Remedy() == "" {
-			return fmt.Errorf("%s is named %s, retry %v", row.name, row.verdict, row.verdict.Retry())
+		if row.verdict.String() != row.name || row.verdict.Remedy() == "" {
+			return fmt.Errorf("%s is named %s", row.name, row.verdict)
 		}
 	}
-	if LeaseOK.String() != "ok" || LeaseOK.Retry() || LeaseOK.Remedy() != "" || len(LeaseVerdicts) != len(leaseOrder) || len(leaseChecks) != len(leaseOrder) {
+	if LeaseOK.String() != "ok" || LeaseOK.Remedy() != "" || len(LeaseVerdicts) != len(leaseOrder) || len(leaseChecks) != len(leaseOrder) {
 		return fmt.Errorf("the tables have another length")
 	}
 	return nil

@@ -13,10 +13,6 @@ import (
 	"pace-node/internal/wire"
 )
 
-func (s *sim) set(n *Node, name, value string) error {
-	return s.asked(n, wire.ClusterRequest{Op: "set", Name: name, Value: value})
-}
-
 // TestSimLeaderWithoutMeansHandsOver: a leader with nothing to provision with parks nobody and has the voter lead that
 // announced that it can; one that could and cannot any more does the same.
 func TestSimLeaderWithoutMeansHandsOver(t *testing.T) {

@@ -136,7 +136,7 @@ func (p *Provisioner) runHelper(r *run, inventory json.RawMessage) (a *Answer, i
 		return a, input, nil
 	}
 	begun := time.Now()
-	a, _, f = RunHelper(r.ctx, p.cfg.Helper, p.cfg.HelperTimeout, input)
+	a, f = RunHelper(r.ctx, p.cfg.Helper, p.cfg.HelperTimeout, input)
 	p.m.helperSeconds.observe(time.Since(begun))
 	return a, input, f
 }

@@ -15,22 +15,22 @@ import (
 // RunHelper runs a helper for one machine: input on stdin, one document from stdout. It returns when the helper itself
 // has ended; whatever it left in its group is ended with it, and a process that left the group and holds the pipe is not
 // waited for. At the deadline the whole group is ended. A cancelled ctx ends it at once.
-func RunHelper(ctx context.Context, command string, timeout time.Duration, input []byte) (*Answer, []byte, *Failure) {
+func RunHelper(ctx context.Context, command string, timeout time.Duration, input []byte) (*Answer, *Failure) {
 	argv, err := process.Split(command, runtime.GOOS == "windows")
 	if err != nil {
-		return nil, nil, fail(ReasonMissing, fmt.Sprintf("the helper cannot be run: %v; fix --provision-helper", err))
+		return nil, fail(ReasonMissing, fmt.Sprintf("the helper cannot be run: %v; fix --provision-helper", err))
 	}
 	stdout, stderr, failure := runProcess(ctx, argv, timeout, input)
 	if failure != nil {
-		return nil, stdout, failure
+		return nil, failure
 	}
 	answer, failure := ParseAnswer(stdout)
 	if failure != nil {
 		failure.Text = "the helper " + quote(argv[0]) + " gave no usable answer: " + failure.Text
 		failure.Output += stderrText(stderr)
-		return nil, stdout, failure
+		return nil, failure
 	}
-	return answer, stdout, nil
+	return answer, nil
 }
 
 func runProcess(ctx context.Context, argv []string, timeout time.Duration, input []byte) (stdout, stderr []byte, failure *Failure) {

@@ -5,7 +5,6 @@ package provision
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -121,7 +120,7 @@ func TestHelpers(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			// Whoever waited for the child in the background, a minute, would see the deadline.
-			a, _, f := RunHelper(context.Background(), script(t, c.body), patience, []byte(`{"identity":"m1"}`))
+			a, f := RunHelper(context.Background(), script(t, c.body), patience, []byte(`{"identity":"m1"}`))
 			if (f == nil) != (c.reason == "") || f != nil && f.Reason != c.reason {
 				t.Fatalf("%+v, %+v, want %q", a, f, c.reason)
 			}
@@ -138,10 +137,10 @@ func TestHelpers(t *testing.T) {
 			}
 		})
 	}
-	a, out, f := RunHelper(context.Background(), script(t, `id=$(sed 's/.*"identity":"\([^"]*\)".*/\1/'); printf '{"configuration":{"id":"%s"}}' "$id"`),
-		patience, []byte(`{"identity":"m1"}`))
-	if f != nil || a.Configuration["id"] != "m1" || !json.Valid(out) {
-		t.Fatalf("%+v %s %v", a, out, f)
+	echoID := script(t, `id=$(sed 's/.*"identity":"\([^"]*\)".*/\1/'); printf '{"configuration":{"id":"%s"}}' "$id"`)
+	a, f := RunHelper(context.Background(), echoID, patience, []byte(`{"identity":"m1"}`))
+	if f != nil || a.Configuration["id"] != "m1" {
+		t.Fatalf("%+v %v", a, f)
 	}
 }
 
@@ -149,7 +148,7 @@ func TestHelperMissing(t *testing.T) {
 	notExecutable := filepath.Join(t.TempDir(), "plain")
 	write(t, notExecutable, "#!/bin/sh\n", 0o600)
 	for command, reason := range map[string]Reason{"/does/not/exist": ReasonMissing, "no-such-program-anywhere": ReasonMissing, notExecutable: ReasonStart, `"open`: ReasonMissing} {
-		_, _, f := RunHelper(context.Background(), command, time.Second, nil)
+		_, f := RunHelper(context.Background(), command, time.Second, nil)
 		if f == nil || f.Reason != reason || !strings.Contains(f.Text, "--provision-helper") {
 			t.Errorf("%s: %+v", command, f)
 		}
@@ -181,7 +180,7 @@ func TestHelperIsEndedWithItsWholeGroup(t *testing.T) {
 				}
 			}()
 			begun := time.Now()
-			if _, _, f := RunHelper(ctx, command, patience, nil); f == nil || f.Reason != ReasonCancelled {
+			if _, f := RunHelper(ctx, command, patience, nil); f == nil || f.Reason != ReasonCancelled {
 				t.Fatalf("%+v", f)
 			}
 			if time.Since(begun) >= time.Minute {
@@ -209,13 +208,13 @@ func TestHelperCancelled(t *testing.T) {
 	})
 	// Whoever did not end it at once would see its deadline, or its own end. That it takes 100 ms at most is seen where the time
 	// is virtual, TestLeadershipLostInTheMiddle: how long a busy machine takes to end a process is not ours.
-	_, _, f := RunHelper(ctx, script(t, "echo $$ >"+list+"; sleep 60; true"), patience, nil)
+	_, f := RunHelper(ctx, script(t, "echo $$ >"+list+"; sleep 60; true"), patience, nil)
 	asked.Wait()
 	if f == nil || f.Reason != ReasonCancelled {
 		t.Fatalf("%+v", f)
 	}
 	gone(t, -pids(t, list)[0])
-	if _, _, f := RunHelper(ctx, "true", time.Second, nil); f == nil || f.Reason != ReasonCancelled {
+	if _, f := RunHelper(ctx, "true", time.Second, nil); f == nil || f.Reason != ReasonCancelled {
 		t.Fatalf("%+v", f)
 	}
 }
@@ -229,7 +228,7 @@ func TestSomebodyHoldsThePipe(t *testing.T) {
 	command := script(t, "setsid sh -c 'echo $$ >"+list+"; exec sleep 120' & while ! test -s "+list+"; do :; done; "+good)
 	begun := time.Now()
 	const timeout = 50 * time.Second
-	a, _, f := RunHelper(context.Background(), command, timeout, bytes.Repeat([]byte("x"), 1<<20)) // nor does anybody read
+	a, f := RunHelper(context.Background(), command, timeout, bytes.Repeat([]byte("x"), 1<<20)) // nor does anybody read
 	took := time.Since(begun)
 	for _, pid := range pids(t, list) {
 		defer func() {
@@ -252,7 +251,7 @@ func TestSomebodyHoldsThePipe(t *testing.T) {
 func TestTheLastWordsAreRead(t *testing.T) {
 	command := script(t, `printf '{"configuration":{"a":"'; head -c 60000 /dev/zero | tr '\0' x; printf '"}}'`)
 	for range 50 {
-		a, _, f := RunHelper(context.Background(), command, patience, nil)
+		a, f := RunHelper(context.Background(), command, patience, nil)
 		if f != nil || len(a.Configuration["a"]) != 60000 {
 			t.Fatalf("%v", f)
 		}

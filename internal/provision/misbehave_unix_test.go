@@ -148,7 +148,7 @@ func TestNoSecretReachesAHelpersNeighbours(t *testing.T) {
 	t.Setenv("PACE_ADMIN_TOKEN_FILE", "SECRET")
 	list := filepath.Join(t.TempDir(), "seen")
 	command := script(t, `cat >/dev/null; { printf '%s\n' "$#" "$@"; env; } >`+list+"; "+good)
-	if _, _, f := RunHelper(context.Background(), command+" 'an argument'", patience, []byte(`{"jwt":"`+hex.EncodeToString([]byte("SECRET"))+`"}`)); f != nil {
+	if _, f := RunHelper(context.Background(), command+" 'an argument'", patience, []byte(`{"jwt":"`+hex.EncodeToString([]byte("SECRET"))+`"}`)); f != nil {
 		t.Fatal(f)
 	}
 	b, err := os.ReadFile(list)

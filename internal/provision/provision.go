@@ -207,7 +207,7 @@ func (p *Provisioner) gained(now time.Time) {
 				continue // it never asked, and stays unknown to the queue
 			}
 			p.events[id] = queue.Mark{Boot: rec.BootCounter, Sequence: rec.Sequence}
-			p.deps.Queue.Load(now, queue.Recall(id, rec, now, 0))
+			p.deps.Queue.Load(now, queue.Recall(id, rec, now))
 			if queue.Awaits(rec) && p.deps.Queue.AwaitsConfirm(id) {
 				p.awaiting[id] = &pending{digest: rec.ConfigDigest, taken: true}
 			}

@@ -27,22 +27,20 @@ func (m Mark) After(o Mark) bool {
 type Beside struct {
 	Last              Mark
 	Digest, Component string // that a held machine is to announce, and announced; empty: nothing is awaited
-	// Clock is by how much the leader's clock is ahead of the queue's times, where these do not carry it themselves.
-	Clock time.Duration
 }
 
-// seconds is a time of the queue as a date of the leader's clock, in Unix seconds; 0 for none.
-func (b *Beside) seconds(t time.Time) int64 {
+// unixSeconds returns t in Unix seconds, or 0 for the zero time.
+func unixSeconds(t time.Time) int64 {
 	if t.IsZero() {
 		return 0
 	}
-	return t.Add(b.Clock).Unix()
+	return t.Unix()
 }
 
 // RecordOf is what the fleet's state keeps of a machine: the one way from the queue into the state. Recall is the way back.
 func RecordOf(e Entry, b Beside) fleet.Provision {
 	out := fleet.Provision{Stage: string(e.Stage), LastError: fit(e.LastError, fleet.MaxLastError), ErrorKind: string(e.Kind),
-		Attempts: e.Attempt, LastSuccess: b.seconds(e.LastSuccess), FirstSeen: b.seconds(e.FirstSeen), BootID: e.BootID, BootCounter: bootCounter(e.BootID),
+		Attempts: e.Attempt, LastSuccess: unixSeconds(e.LastSuccess), FirstSeen: unixSeconds(e.FirstSeen), BootID: e.BootID, BootCounter: bootCounter(e.BootID),
 		Sequence: b.Last.Sequence, Parked: e.State == StateParked, Asked: e.Asked, ConfigDigest: b.Digest, Component: b.Component}
 	if b.Last.Boot > out.BootCounter {
 		out.BootCounter = b.Last.Boot
@@ -51,10 +49,10 @@ func RecordOf(e Entry, b Beside) fleet.Provision {
 	}
 	switch e.State {
 	case StateBackingOff, StateDeferred, StateUnconfirmed:
-		out.Due = b.seconds(e.Due)
+		out.Due = unixSeconds(e.Due)
 	}
 	for _, h := range e.History {
-		out.Outcomes = append(out.Outcomes, fleet.Outcome{At: b.seconds(h.At), Stage: string(h.Stage), Result: h.Outcome,
+		out.Outcomes = append(out.Outcomes, fleet.Outcome{At: unixSeconds(h.At), Stage: string(h.Stage), Result: h.Outcome,
 			Error: fit(h.Error, fleet.MaxOutcomeError)})
 	}
 	return out
@@ -64,9 +62,9 @@ func RecordOf(e Entry, b Beside) fleet.Provision {
 func ConfirmedRecord(now time.Time, e Entry, b Beside) fleet.Provision {
 	out := RecordOf(e, b)
 	out.Stage, out.LastError, out.ErrorKind, out.Attempts, out.Due, out.Parked = string(StageConfirm), "", "", 0, 0, false
-	out.LastSuccess, out.FirstSeen = b.seconds(now), 0
+	out.LastSuccess, out.FirstSeen = unixSeconds(now), 0
 	out.Asked = e.State == StateWaiting && e.Source == SourceOperator // for one more run after this one
-	out.Outcomes = append(out.Outcomes, fleet.Outcome{At: b.seconds(now), Stage: string(StageConfirm), Result: PastProvisioned})
+	out.Outcomes = append(out.Outcomes, fleet.Outcome{At: unixSeconds(now), Stage: string(StageConfirm), Result: PastProvisioned})
 	if over := len(out.Outcomes) - fleet.MaxOutcomes; over > 0 {
 		out.Outcomes = out.Outcomes[over:]
 	}
@@ -74,18 +72,17 @@ func ConfirmedRecord(now time.Time, e Entry, b Beside) fleet.Provision {
 }
 
 // Recall is what a new leader, whose clock shows wall, takes over of a machine by the record that the fleet's state has of it.
-// clock is by how much that clock is ahead of the queue's times, as in Beside.
-func Recall(id string, rec fleet.Provision, wall time.Time, clock time.Duration) Known {
+func Recall(id string, rec fleet.Provision, wall time.Time) Known {
 	date := func(at int64) time.Time {
 		if at <= 0 {
 			return time.Time{}
 		}
-		return time.Unix(at, 0).Add(-clock)
+		return time.Unix(at, 0)
 	}
 	k := Known{ID: id, Attempts: rec.Attempts, Stage: Stage(rec.Stage), LastError: rec.LastError, LastSuccess: date(rec.LastSuccess),
 		FirstSeen: date(rec.FirstSeen), Kind: ErrorKind(rec.ErrorKind), BootID: rec.BootID, Asked: rec.Asked}
 	for _, o := range rec.Outcomes {
-		k.History = append(k.History, Past{At: time.Unix(o.At, 0).Add(-clock), Outcome: o.Result, Stage: Stage(o.Stage), Error: o.Error})
+		k.History = append(k.History, Past{At: time.Unix(o.At, 0), Outcome: o.Result, Stage: Stage(o.Stage), Error: o.Error})
 	}
 	if k.State = StateOf(rec); k.State == StateHeld && !Awaits(rec) {
 		k.State = StateNone // it was told to shut down, and whether it came back the first round shows

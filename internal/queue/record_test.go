@@ -81,16 +81,16 @@ func TestClockOfTheLeaderBefore(t *testing.T) {
 		if c.last != "" {
 			rec.Outcomes = []fleet.Outcome{{At: 1, Result: "error"}, {At: at.Unix(), Result: c.last}}
 		}
-		if got := Recall("n", rec, now, 0).DueIn; got != c.want {
+		if got := Recall("n", rec, now).DueIn; got != c.want {
 			t.Errorf("%s: it waits %s, want %s", c.name, got, c.want)
 		}
 	}
 }
 
-// TestRecordOf: what the fleet's state keeps of a machine, entry by entry, at a leader whose clock is an hour ahead.
+// TestRecordOf: what the fleet's state keeps of a machine, entry by entry.
 func TestRecordOf(t *testing.T) {
 	at := time.Unix(1_800_000_000, 0)
-	beside := Beside{Last: Mark{1, 7}, Clock: time.Hour}
+	beside := Beside{Last: Mark{1, 7}}
 	for _, c := range []struct {
 		name   string
 		entry  Entry
@@ -100,8 +100,8 @@ func TestRecordOf(t *testing.T) {
 		{"nothing", Entry{}, Beside{}, fleet.Provision{}},
 		{"backing off", Entry{State: StateBackingOff, Stage: StageHelper, Attempt: 2, LastError: "exit\ncode 3", Kind: KindTransient, Due: at, FirstSeen: at, BootID: bootA,
 			History: []Past{{At: at, Outcome: "error", Stage: StageHelper, Error: strings.Repeat("x", 2000)}}}, beside,
-			fleet.Provision{Stage: "helper", LastError: "exit\\ncode 3", ErrorKind: "transient", Attempts: 2, Due: 1_800_003_600, FirstSeen: 1_800_003_600,
-				BootID: bootA, BootCounter: 1, Sequence: 7, Outcomes: []fleet.Outcome{{At: 1_800_003_600, Stage: "helper", Result: "error", Error: strings.Repeat("x", fleet.MaxOutcomeError-3) + "…"}}}},
+			fleet.Provision{Stage: "helper", LastError: "exit\\ncode 3", ErrorKind: "transient", Attempts: 2, Due: 1_800_000_000, FirstSeen: 1_800_000_000,
+				BootID: bootA, BootCounter: 1, Sequence: 7, Outcomes: []fleet.Outcome{{At: 1_800_000_000, Stage: "helper", Result: "error", Error: strings.Repeat("x", fleet.MaxOutcomeError-3) + "…"}}}},
 		{"deferred", Entry{State: StateDeferred, Due: at}, Beside{}, fleet.Provision{Due: 1_800_000_000}},
 		{"unconfirmed", Entry{State: StateUnconfirmed, Due: at}, Beside{}, fleet.Provision{Due: 1_800_000_000}},
 		{"parked", Entry{State: StateParked, Due: at, Kind: KindPermanent}, Beside{}, fleet.Provision{Parked: true, ErrorKind: "permanent"}},
@@ -124,12 +124,12 @@ func TestConfirmedRecord(t *testing.T) {
 	for range fleet.MaxOutcomes {
 		e.History = append(e.History, Past{At: at, Outcome: "error"})
 	}
-	got := ConfirmedRecord(at, e, Beside{Digest: "d", Component: "server", Clock: time.Minute})
-	if n := len(got.Outcomes); n != fleet.MaxOutcomes || got.Outcomes[n-1] != (fleet.Outcome{At: 1_800_000_060, Stage: "confirm", Result: "provisioned"}) {
+	got := ConfirmedRecord(at, e, Beside{Digest: "d", Component: "server"})
+	if n := len(got.Outcomes); n != fleet.MaxOutcomes || got.Outcomes[n-1] != (fleet.Outcome{At: 1_800_000_000, Stage: "confirm", Result: "provisioned"}) {
 		t.Errorf("%d outcomes, the last %+v", n, got.Outcomes[n-1])
 	}
 	got.Outcomes = nil
-	want := fleet.Provision{Stage: "confirm", LastSuccess: 1_800_000_060, ConfigDigest: "d", Component: "server", BootID: bootA, BootCounter: 1, Asked: true}
+	want := fleet.Provision{Stage: "confirm", LastSuccess: 1_800_000_000, ConfigDigest: "d", Component: "server", BootID: bootA, BootCounter: 1, Asked: true}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("\n got %+v\nwant %+v", got, want)
 	}
@@ -138,17 +138,15 @@ func TestConfirmedRecord(t *testing.T) {
 	}
 }
 
-// TestRecallIsTheWayBack: what a leader records is what the next one takes over, whatever either's clock is ahead by.
+// TestRecallIsTheWayBack: what a leader records is what the next one takes over.
 func TestRecallIsTheWayBack(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	e := Entry{State: StateBackingOff, Stage: StageHelper, Attempt: 2, LastError: "exit code 3", Kind: KindTransient, Due: now.Add(8 * time.Second), FirstSeen: now.Add(-time.Hour),
 		LastSuccess: now.Add(-2 * time.Hour), BootID: bootA, Asked: true, History: []Past{{At: now.Add(-2 * time.Second), Outcome: "error", Stage: StageHelper, Error: "exit code 3"}}}
 	want := Known{ID: "n", State: StateBackingOff, DueIn: 8 * time.Second, Attempts: 2, Stage: StageHelper, LastError: "exit code 3", Kind: KindTransient,
 		LastSuccess: e.LastSuccess, FirstSeen: e.FirstSeen, BootID: bootA, Asked: true, History: e.History}
-	for _, clock := range []time.Duration{0, time.Hour, -3 * time.Hour} {
-		if got := Recall("n", RecordOf(e, Beside{Clock: clock}), now.Add(clock), clock); !reflect.DeepEqual(got, want) {
-			t.Errorf("ahead by %s:\n got %+v\nwant %+v", clock, got, want)
-		}
+	if got := Recall("n", RecordOf(e, Beside{}), now); !reflect.DeepEqual(got, want) {
+		t.Errorf("\n got %+v\nwant %+v", got, want)
 	}
 }
 

@@ -58,20 +58,11 @@ func rules(t *testing.T) (out []rule) {
 }
 
 type panel struct {
-	ID          int
-	Type, Title string
-	GridPos     struct{ H, W, X, Y int }
-	Targets     []struct{ Expr, RefID string }
+	Title   string
+	Targets []struct{ Expr, RefID string }
 }
 
-type dashboard struct {
-	UID, Title    string
-	SchemaVersion int
-	Panels        []panel
-	Templating    struct {
-		List []struct{ Name, Type, Definition string }
-	}
-}
+type dashboard struct{ Panels []panel }
 
 // grafana are the variables of a dashboard, with a value that Prometheus reads.
 var grafana = strings.NewReplacer("$__rate_interval", "5m", "$instance", ".*")
