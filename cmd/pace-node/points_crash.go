@@ -15,12 +15,12 @@ import (
 
 // What a test tells this build through the environment. It is in test builds only.
 const (
-	crashAt    = "PACE_CRASH_AT"    // <point>[@<n>]: the n-th passing of that point ends the process; 1 where it is left out
-	crashWhen  = "PACE_CRASH_WHEN"  // only passings while this file exists count; empty: all do
-	crashNext  = "PACE_CRASH_NEXT"  // file that names the point; whoever comes there first removes it and ends
-	crashTrace = "PACE_CRASH_TRACE" // file to which every passing that counts is appended, a line each
+	crashAt    = "PACE_CRASH_AT"    // <point>[@<n>]: exit the n-th time that this failpoint is reached (default 1)
+	crashWhen  = "PACE_CRASH_WHEN"  // failpoints count only while this file exists; empty: always
+	crashNext  = "PACE_CRASH_NEXT"  // file that names a failpoint; the first process there removes it and exits
+	crashTrace = "PACE_CRASH_TRACE" // file that gets a line for each counted failpoint
 	crashExit  = 77                 // status of a process that ended at its point
-	crashHang  = "PACE_CRASH_HANG"  // not empty: the process stays at its point, and does nothing any more
+	crashHang  = "PACE_CRASH_HANG"  // not empty: hang at the failpoint instead of exiting
 	crashFault = 70                 // status where the build itself is at fault
 )
 

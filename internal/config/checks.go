@@ -122,7 +122,7 @@ func checkPath(text string) error {
 // inlineAnswer reports whether a value is a helper's answer itself and no path.
 func inlineAnswer(text string) bool { return strings.HasPrefix(strings.TrimSpace(text), "{") }
 
-// withheld returns what a refusal shows of a value. Inline answers and command lines may hold secrets.
+// withheld returns the value for an error message, or "" for an inline answer or a command: they may hold secrets.
 func (o *Option) withheld(text string) string {
 	if o.Metavar == "command" || o.Inline && strings.ContainsAny(text, "{}\"\n") {
 		return ""

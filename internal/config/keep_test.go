@@ -12,7 +12,8 @@ import (
 func TestKeep(t *testing.T) {
 	c := mustParse(t, sources{
 		args: []string{"--install-service", "--json", "--state-dir=rel", "--fleet-seed=a", "--fleet-seed=[::1]:9", "--label=site=main hall", "--discovery=",
-			"--discovery-loopback", "--firewall-allow=10.0.0.0/8", "--provision-default=d.json", "--service-name=Pace2", "--listen=:7000"},
+			"--discovery-loopback", "--firewall-allow=10.0.0.0/8", "--provision-default=d.json",
+			"--service-name=Pace2", "--listen=:7000"},
 		env: map[string]string{"PACE_LISTEN_RAFT": ":7001"}, stored: map[string]string{"PACE_NAME": "n"},
 	})
 	got, err := c.Keep(func(path string) (string, error) { return "/cwd/" + path, nil })
@@ -32,7 +33,8 @@ func TestKeep(t *testing.T) {
 }
 
 func TestInstallStoresNoInlineAnswer(t *testing.T) {
-	c := mustParse(t, sources{args: []string{"--install-service", `--provision-default={"configuration":{"a":"canary"}}`}})
+	c := mustParse(t, sources{args: []string{"--install-service",
+		`--provision-default={"configuration":{"a":"canary"}}`}})
 	kept, err := c.Keep(func(path string) (string, error) { return path, nil })
 	if !errors.Is(err, ErrRefused) || strings.Contains(err.Error(), "canary") {
 		t.Errorf("kept %v, error %v", kept, err)

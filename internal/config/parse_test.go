@@ -73,7 +73,8 @@ func TestDefaults(t *testing.T) {
 	for _, name := range []string{"state-dir", "config", "name", "label", "listen", "listen-raft", "advertise", "discovery", "discovery-interface",
 		"discovery-reply-port", "discovery-loopback", "fleet-seed", "fleet-id", "admin-listen", "admin-tls-cert", "admin-tls-key",
 		"admin-token-file", "log-level", "log-format", "alert-exec", "provision-interval", "provision-workers", "provision-queue", "provision-helper",
-		"provision-helper-timeout", "provision-default", "provision-component", "provision-pki", "provision-deny", "provision-mode",
+		"provision-helper-timeout", "provision-default", "provision-component", "provision-pki", "provision-deny",
+		"provision-mode",
 		"service-name", "firewall-allow",
 		"scheduler", "json"} {
 		if want.Typed == nil {
@@ -107,7 +108,8 @@ func TestEveryOptionIsSetByItsFlag(t *testing.T) {
 		Advertise: "node1", Discovery: "10.1.0.2:7002", DiscoveryInterfaces: []string{"eth*", "!docker0"}, DiscoveryReplyPort: 6682,
 		DiscoveryLoopback: true, FleetSeeds: []string{"a:6674", "[::1]:9"}, FleetID: fleA + "@" + keyA, AdminListen: "",
 		AdminTLSCert: "/c", AdminTLSKey: "/k", AdminTokenFile: "/t", LogLevel: "debug", LogFormat: "json", AlertExec: "/bin/call 'a b'",
-		Provision:   ProvisionConfig{15 * time.Minute, 3, 7, "/bin/h 'a b'", 90 * time.Second, "/d.json", "other", "never", true, []string{"*.lan", "root"}},
+		Provision: ProvisionConfig{15 * time.Minute, 3, 7, "/bin/h 'a b'", 90 * time.Second, "/d.json", "other",
+			"never", true, []string{"*.lan", "root"}},
 		ServiceName: "Pace.2", FirewallAllow: []string{"10.0.0.0/8", "10.1.2.3/32", "fd00::1/128"},
 		Scheduler: "leader:6674", JSON: true, Typed: c.Typed, Flags: c.Flags,
 	}

@@ -114,7 +114,9 @@ func TestAnswerIsNotRepeated(t *testing.T) {
 		_, _, byEnv := Parse(nil, env, nil, nil)
 		_, _, byStore := Parse(nil, nil, stored(text), nil)
 		_, _, byFile := Parse([]string{"--config=/f"}, nil, nil, func(string) ([]byte, error) { return fmt.Appendf(nil, "provision_default: %q\n", text), nil })
-		for from, err := range map[string]error{"flag": byFlag, "check": checked, "env": byEnv, "store": byStore, "file": byFile} {
+		for from, err := range map[string]error{
+			"flag": byFlag, "check": checked, "env": byEnv, "store": byStore, "file": byFile,
+		} {
 			if err == nil || strings.Contains(err.Error(), "hunter2") || !strings.Contains(strings.ToLower(strings.NewReplacer("-", "_").Replace(err.Error())), "provision_default") {
 				t.Errorf("%s: %q: %v", from, text, err)
 			}
@@ -148,7 +150,10 @@ func checkCross() error {
 			return fmt.Errorf("%s: %v, want %s named with %q", c.args, err, c.key, c.say)
 		}
 	}
-	for _, args := range []string{"", "--discovery-loopback --fleet-seed=127.0.0.1:1 --fleet-seed=[::1]:2 --fleet-seed=host1", "--fleet-seed=10.1.0.2", "--listen=:0 --listen-raft=:0", "--advertise=127.0.0.1 --discovery-loopback", "--admin-tls-cert=/c --admin-tls-key=/k",
+	for _, args := range []string{"",
+		"--discovery-loopback --fleet-seed=127.0.0.1:1 --fleet-seed=[::1]:2 --fleet-seed=host1",
+		"--fleet-seed=10.1.0.2", "--listen=:0 --listen-raft=:0", "--advertise=127.0.0.1 --discovery-loopback",
+		"--admin-tls-cert=/c --admin-tls-key=/k",
 		"--discovery= --discovery-reply-port=6681", "--listen=10.1.0.2:1 --listen-raft=10.1.0.3:1"} {
 		if _, _, err := (sources{args: strings.Fields(args)}).parse(); err != nil {
 			return fmt.Errorf("%q: %w", args, err)

@@ -70,7 +70,7 @@ const (
 	maxPort          = math.MaxUint16
 )
 
-// Options is the table. A test holds its text against the specification's.
+// Options lists every option.
 var Options = []Option{
 	{Name: "state-dir", Kind: KindPath, Metavar: "folder", Group: GroupMachine, Tool: true,
 		Shown: "/var/lib/pace-node, %ProgramData%\\pace-node, /Library/Application Support/pace-node; an ordinary user's own state folder",
@@ -168,9 +168,11 @@ var Options = []Option{
 		Shown: "*.privileged.*, *.mcollective, *.choria and *.pace, which every other one is added to",
 		Help:  "names that no machine may ask a certificate for; * stands for any run of characters",
 		Check: checkDeny, set: func(c *Config, v []string) { c.Provision.Deny = slices.Clone(v) }},
-	{Name: "provision-mode", Kind: KindChoice, Default: "auto", Choices: []string{"auto", "always", "never"}, Group: GroupProvision,
-		Help: "whether this machine wants to be provisioned: once and when its configuration is missing, at each boot, or never",
-		set:  func(c *Config, v []string) { c.Provision.Mode = v[0] }},
+	{Name: "provision-mode", Kind: KindChoice, Default: "auto", Choices: []string{"auto", "always", "never"},
+		Group: GroupProvision,
+		Help: "whether this machine wants to be provisioned: once and when its configuration is missing, " +
+			"at each boot, or never",
+		set: func(c *Config, v []string) { c.Provision.Mode = v[0] }},
 
 	{Name: "service-name", Kind: KindText, Metavar: "name", Group: GroupService, Except: []Origin{OriginFile},
 		Shown: "PaceNode on Windows, pace-node on Linux, io.pace.node on macOS",
@@ -231,8 +233,6 @@ var Verbs = []Verb{
 func (o *Option) EnvName() string {
 	return "PACE_" + strings.ToUpper(strings.ReplaceAll(o.Name, "-", "_"))
 }
-
-func (o *Option) excepts(origin Origin) bool { return slices.Contains(o.Except, origin) }
 
 // Client reports that it is about the verb itself, and no setting of a node.
 func (o *Option) Client() bool { return o.Group == GroupClient }

@@ -68,7 +68,12 @@ var Conditions = []ConditionRow{
 	{"admin-endpoint-off", Warning, "sudo ss -ltnp sport = :{port} # stop the program that it shows, or give the node another port: sudo pace-node --install-service --admin-listen=127.0.0.1:6691", "Metrics and health are not served: the address of --admin-listen is taken or cannot be bound. The command shows who has its port. It is tried again every 30 seconds."},
 	{"alert-exec-failing", Warning, "ls -l {program}", "Nobody could be called when a person had to act: the program of --alert-exec is not there, may not be run by this service, takes longer than 30 seconds, or ends with another status than 0, as the detail says. A call is tried five times, a minute apart. It goes when the program can be run again, or with its next run that ends well."},
 	{"provisioning-paused", Warning, "sudo pace-node --install-service --provision-helper=PATH # or --provision-default=FILE, and a node that was started by hand takes the flag itself", "The fleet has members and its leader has nothing that it could provision them with: it parks nobody, has a voter lead that can, and goes on by itself. Or an operator paused the queue: pacectl queue resume."},
-	{"provisioning-helper-missing", Warning, "sudo pace-node --install-service --provision-helper=PATH # or --provision-default=FILE, and a node that was started by hand takes the flag itself", "This voter could not provision if it led: its helper cannot be run or its default does not read, as the detail says, or it has neither while the fleet is provisioned by another. Set the helper on each voter."},
+	{"provisioning-helper-missing", Warning,
+		"sudo pace-node --install-service --provision-helper=PATH # or --provision-default=FILE, " +
+			"and a node that was started by hand takes the flag itself",
+		"This voter could not provision if it led: its helper cannot be run or its default does not read, " +
+			"as the detail says, or it has neither while the fleet is provisioned by another. " +
+			"Set the helper on each voter."},
 	{"provisioning-failing", Warning, "pacectl queue show {id}", "Machines are parked, or have failed three times in a row and more; the detail names one, its last error, and how many there are beside it. A machine that is away or was deferred by the helper is not meant."},
 	{"state-dir-lost", Alert, "ls -ld {folder}", "The state directory, or the key or the record in it, was removed or replaced while the node runs. What the node holds in memory serves on; what it keeps from now on is lost, its lock keeps nobody out, and the next start mints a new machine. Put the directory back where it was, or stop the node and restore it from a copy."},
 	{"state-dir-nearly-full", Warning, "df -h {folder}", "The disk of the state directory has less than 64 MiB left, or less than a tenth of it where it is small. A voter that cannot write leads nothing, and a machine that cannot write is not provisioned."},
@@ -92,7 +97,9 @@ var systemRemedies = []struct{ ID, OS, Remedy string }{
 	{"admin-endpoint-off", "darwin", "sudo lsof -nP -iTCP:{port} -sTCP:LISTEN # stop the program that it shows, or give the node another port: sudo pace-node --install-service --admin-listen=127.0.0.1:6691"},
 	{"discovery-no-interface", "windows", "pace-node --install-service --fleet-seed=HOST # finds the fleet without beacons, and a node that was started by hand takes the flag itself"},
 	{"provisioning-paused", "windows", "pace-node --install-service --provision-helper=PATH # or --provision-default=FILE, and a node that was started by hand takes the flag itself"},
-	{"provisioning-helper-missing", "windows", "pace-node --install-service --provision-helper=PATH # or --provision-default=FILE, and a node that was started by hand takes the flag itself"},
+	{"provisioning-helper-missing", "windows",
+		"pace-node --install-service --provision-helper=PATH # or --provision-default=FILE, " +
+			"and a node that was started by hand takes the flag itself"},
 	{"clock-skewed", "windows", "w32tm /resync"},
 	{"clock-skewed", "darwin", "sudo sntp -sS time.apple.com"},
 	{"peers-never-authenticated", "windows", `netsh advfirewall firewall add rule name="pace-node answers" dir=in action=allow protocol=UDP localport={port}`},

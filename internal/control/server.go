@@ -292,7 +292,7 @@ func (s *Server) readRequest(ctx context.Context, p Peer, stream net.Conn) (wire
 	if code != 0 {
 		return row, nil, &fault{headerError(code, h, row, most)}
 	}
-	// Only the body shows whether this is a member's own operation, so dispatch checks access again.
+	// Any member may send row.MemberOp, but only the body names the operation. Assume it here; dispatch checks again.
 	if e := s.admit(p, row, row.MemberOp != ""); e != nil {
 		return row, nil, &fault{e}
 	}

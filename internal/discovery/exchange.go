@@ -183,7 +183,7 @@ func (x *Exchange) begin(now time.Time) {
 	x.out.Beacon, x.out.Send, x.out.Events = nil, x.out.Send[:0], x.out.Events[:0]
 }
 
-// Tick does what time asks for: the beacon, forgetting, waiting proofs, lines held back.
+// Tick sends a due beacon, expires old entries, checks waiting proofs and emits delayed log lines.
 func (x *Exchange) Tick(now time.Time) Output {
 	x.begin(now)
 	if !now.Before(x.beaconAt) {
@@ -402,12 +402,12 @@ func (x *Exchange) handleChallenge(now time.Time, from netip.AddrPort, local net
 	return true
 }
 
-func (x *Exchange) handleProof(now time.Time, from netip.AddrPort, payload []byte, paid bool) bool {
+func (x *Exchange) handleProof(now time.Time, from netip.AddrPort, payload []byte, fromBacklog bool) bool {
 	p, err := wire.DecodeProof(payload)
 	if err != nil || !believable(&p.Summary, from.Addr(), x.cfg.Loopback) {
 		return false
 	}
-	switch x.judge(now, from, &p, paid) {
+	switch x.judge(now, from, &p, fromBacklog) {
 	case OutcomeProven:
 	case OutcomeUnchecked:
 		x.postpone(now, from, payload)

@@ -47,9 +47,10 @@ func (o Outcome) String() string {
 	return outcomeRows[o].name
 }
 
-// judge verifies a proof and counts the outcome. paid means that the check was already taken from the budget.
-func (x *Exchange) judge(now time.Time, from netip.AddrPort, p *wire.Proof, paid bool) Outcome {
-	outcome := x.verify(now, from, p, paid)
+// judge verifies a proof and counts the outcome.
+// A proof from the backlog skips the rate limit, because checkBacklog has already charged for it.
+func (x *Exchange) judge(now time.Time, from netip.AddrPort, p *wire.Proof, fromBacklog bool) Outcome {
+	outcome := x.verify(now, from, p, fromBacklog)
 	if row := &outcomeRows[outcome]; row.counted {
 		x.tally(row.counter)
 	}
@@ -57,13 +58,14 @@ func (x *Exchange) judge(now time.Time, from netip.AddrPort, p *wire.Proof, paid
 }
 
 // verify runs the cheap checks first. Only a valid signature spends the cookie.
-func (x *Exchange) verify(now time.Time, from netip.AddrPort, p *wire.Proof, paid bool) Outcome {
+func (x *Exchange) verify(now time.Time, from netip.AddrPort, p *wire.Proof, fromBacklog bool) Outcome {
 	serial := binary.BigEndian.Uint64(p.Nonce[:])
 	e, place := x.cookies.find(serial)
 	if e == nil {
 		return OutcomeNotIssued
 	}
-	mac := e.sum(serial, &target{x.self.Cluster, p.Summary.Cluster, p.Summary.Node, p.Summary.RaftEndpoint, from.Addr()})
+	challenged := target{x.self.Cluster, p.Summary.Cluster, p.Summary.Node, p.Summary.RaftEndpoint, from.Addr()}
+	mac := e.sum(serial, &challenged)
 	switch {
 	case !hmac.Equal(mac[:], p.Nonce[cookieSerialSize:]):
 		return OutcomeNotIssued
@@ -71,7 +73,7 @@ func (x *Exchange) verify(now time.Time, from netip.AddrPort, p *wire.Proof, pai
 		return OutcomeExpired
 	case e.spent[spentCookie{serial, p.Key}]:
 		return OutcomeReplayed
-	case !paid && !x.afford(now, workCheck, from):
+	case !fromBacklog && !x.afford(now, workCheck, from):
 		return OutcomeUnchecked
 	case !identity.Verify(p.Key, wire.DiscoveryProofMessage(x.self.Cluster, p.Nonce, p.Raw, p.Key), p.Signature):
 		return OutcomeForged

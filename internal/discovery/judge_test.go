@@ -100,7 +100,8 @@ func TestOutcomesAreCountedApart(t *testing.T) {
 		{"pace_discovery_proofs_verified_total", func(*judged) {}},
 		{"pace_discovery_proofs_refused_not_issued_total", func(j *judged) { j.proof.Nonce[31] ^= 1 }},
 		{"pace_discovery_proofs_refused_expired_total", func(j *judged) { j.g.after(30*time.Second + 1) }},
-		{"pace_discovery_proofs_refused_replayed_total", func(j *judged) { j.epoch.spent[spentCookie{0, j.proof.Key}] = true }},
+		{"pace_discovery_proofs_refused_replayed_total",
+			func(j *judged) { j.epoch.spent[spentCookie{0, j.proof.Key}] = true }},
 		{"pace_discovery_proofs_refused_forged_total", func(j *judged) { j.proof.Signature[0] ^= 1 }},
 	} {
 		j, err := newJudged()

@@ -9,7 +9,7 @@ import (
 const (
 	// MaxRows is the limit of waiting rows. It exceeds the hosts of a /24, so on such a LAN every address gets a row.
 	MaxRows = 256
-	// MaxRejected is how many rejected rows stay to be seen, outside MaxRows.
+	// MaxRejected is how many rejected rows stay listed. They do not count against MaxRows.
 	MaxRejected = 64
 	// DefaultPerSource is how many undecided rows one source network may hold where the setting says nothing.
 	DefaultPerSource = 4

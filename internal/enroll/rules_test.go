@@ -85,7 +85,7 @@ func TestOneASourceNetwork(t *testing.T) {
 	}
 }
 
-// Whoever is approved ahead while it waits stands in the list as approved, outside the sixty-four, and would be answered pending
+// A machine that is pre-approved while it waits is listed as approved, outside MaxRows, and would be answered pending
 // with a challenge nobody guesses if its admission failed.
 func TestPreApprovedRow(t *testing.T) {
 	d := newDesk(t)

@@ -117,7 +117,8 @@ func checkLeases(v *View) error {
 			return fmt.Errorf("%s is named %s", row.name, row.verdict)
 		}
 	}
-	if LeaseOK.String() != "ok" || LeaseOK.Remedy() != "" || len(LeaseVerdicts) != len(leaseOrder) || len(leaseChecks) != len(leaseOrder) {
+	if LeaseOK.String() != "ok" || LeaseOK.Remedy() != "" || len(LeaseVerdicts) != len(leaseOrder) ||
+		len(leaseChecks) != len(leaseOrder) {
 		return fmt.Errorf("the tables have another length")
 	}
 	return nil

@@ -83,7 +83,8 @@ func (s *SettingRow) normal(value string) (string, *refusal) {
 	case SettingNumber:
 		n, err := strconv.Atoi(value)
 		if err != nil || n < s.Min || n > s.Max {
-			r = refuse("give a number of "+strconv.Itoa(s.Min)+" to "+strconv.Itoa(s.Max), "%s is out of bounds", s.Name)
+			r = refuse("give a number of "+strconv.Itoa(s.Min)+" to "+strconv.Itoa(s.Max), "%s is out of bounds",
+				s.Name)
 			break
 		}
 		value = strconv.Itoa(n)

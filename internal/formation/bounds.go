@@ -13,7 +13,7 @@ const (
 	DialTimeout = 3 * time.Second
 	// SeedPeriod: a remembered or DNS seed is asked at most this often.
 	SeedPeriod = time.Minute
-	// TypedSeedPeriod is how often a typed seed is asked until this machine has joined a fleet.
+	// TypedSeedPeriod is how often a typed seed (--fleet-seed) is asked until this machine has joined a fleet.
 	TypedSeedPeriod = 5 * time.Second
 	// TypedSeedWait is how long a silent typed seed delays a join request to another fleet.
 	// That fleet may auto-approve, and a join is final.

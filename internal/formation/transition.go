@@ -21,7 +21,7 @@ const (
 	Recovered                                  // `pacectl fleet recover` or restore on this machine
 	EpochAccepted                              // another recovery epoch was accepted
 	DissolvedInto                              // a split heals: this fleet dissolves into another
-	SeedAnswered                               // a typed seed names another fleet than the one that is asked
+	SeedAnswered                               // a typed seed names a different target for the join request
 )
 
 // TriggerRow is one row of the table of triggers.

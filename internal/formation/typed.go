@@ -8,13 +8,15 @@ import (
 	"pace-node/internal/wire"
 )
 
+// A typed seed is an address that the administrator gave with --fleet-seed, unlike a remembered or DNS seed.
+
 // prefersSeed reports whether typed seeds decide which fleet is asked. A pin or a dissolve order already names one.
 func (m *Machine) prefersSeed() bool {
 	return m.pin == nil && (m.own.Mode != Pending || m.own.OldCluster == "")
 }
 
 // resolveSeeds records where the summary from endpoint leads each typed seed.
-// A pending seed passes its rank to the fleet that it asks.
+// If the seed is itself waiting to join a fleet, that fleet counts as the seed's fleet.
 func (m *Machine) resolveSeeds(now time.Time, f Fleet, endpoint string) {
 	for _, s := range m.seeds {
 		direct := endpoint == s.Endpoint
@@ -30,7 +32,7 @@ func (m *Machine) resolveSeeds(now time.Time, f Fleet, endpoint string) {
 		case f.State != wire.StatePending:
 			s.resolved, s.target = true, m.targetOf(f, endpoint, now)
 			s.target.Origin = OriginSeed
-		case !direct: // The seed moves to the end of a longer chain by itself.
+		case !direct: // The seed's target is pending too. Wait until the seed has followed that chain.
 			s.resolved, s.target = false, nil
 		default:
 			// Another typed seed is asked in its turn. Asking it here would loop if two point at each other.
@@ -76,6 +78,7 @@ func (s *seedState) leadsTo(t *Target) bool {
 	return s.target != nil && t != nil && t.Origin == OriginSeed && t.Cluster == s.target.Cluster
 }
 
+// asksSeedFleet reports whether the join request already goes to a typed seed's fleet.
 func (m *Machine) asksSeedFleet() bool {
 	return slices.ContainsFunc(m.seeds, func(s *seedState) bool { return s.leadsTo(m.own.Target) })
 }

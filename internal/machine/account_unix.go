@@ -10,8 +10,8 @@ import (
 	"syscall"
 )
 
-// controls reports whether uid owns path or a directory above it.
-func controls(uid int, path string) bool {
+// ownsPathOrAncestor reports whether uid owns path or a directory above it.
+func ownsPathOrAncestor(uid int, path string) bool {
 	if abs, err := filepath.Abs(path); err == nil {
 		path = abs
 	}
@@ -19,7 +19,7 @@ func controls(uid int, path string) bool {
 		return true
 	}
 	parent := filepath.Dir(path)
-	return parent != path && controls(uid, parent)
+	return parent != path && ownsPathOrAncestor(uid, parent)
 }
 
 // runAs runs f with the rights of another account, in all threads, and then returns to root's rights.
@@ -31,8 +31,9 @@ func runAs(uid, gid int, f func() error) (err error) {
 		return fmt.Errorf("list the groups of this process: %w", err)
 	}
 	defer func() {
-		if back := errors.Join(syscall.Seteuid(0), syscall.Setegid(oldGID), syscall.Setgroups(oldGroups)); err == nil {
-			err = back
+		restoreErr := errors.Join(syscall.Seteuid(0), syscall.Setegid(oldGID), syscall.Setgroups(oldGroups))
+		if err == nil {
+			err = restoreErr
 		}
 	}()
 	if err := errors.Join(syscall.Setgroups([]int{gid}), syscall.Setegid(gid), syscall.Seteuid(uid)); err != nil {

@@ -4,6 +4,6 @@ import "errors"
 
 // The Windows service runs as LocalSystem, so there is no less privileged account to switch to.
 
-func controls(int, string) bool { return false }
+func ownsPathOrAncestor(int, string) bool { return false }
 
 func runAs(int, int, func() error) error { return errors.ErrUnsupported }

@@ -11,7 +11,8 @@ import (
 	"pace-node/internal/statedir"
 )
 
-// checkStateDir refuses an ordinary user beside an installed service, who would create an identity that nothing uses.
+// checkStateDir requires a state directory. If the service is installed, it refuses an ordinary user,
+// who would create an identity that the service never uses.
 func (m *Machine) checkStateDir() error {
 	if m.Config.StateDir == "" {
 		return ErrNoStateDir
@@ -52,7 +53,7 @@ func (m *Machine) withState(f func(statedir.Options) error) error {
 // Package statedir refuses a directory that belongs to any third account.
 func (m *Machine) rootInServiceDir() (uid, gid int, ok bool) {
 	uid, gid, ok = m.host.Account()
-	return uid, gid, ok && uid != 0 && os.Geteuid() == 0 && controls(uid, m.Config.StateDir)
+	return uid, gid, ok && uid != 0 && os.Geteuid() == 0 && ownsPathOrAncestor(uid, m.Config.StateDir)
 }
 
 // createServiceDir creates the service's default state directory, empty, if the service has never run.

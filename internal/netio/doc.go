@@ -25,7 +25,7 @@ var (
 	ErrReplaced = errors.New("replaced by a newer session of the same key")
 	// ErrIdle closes a stranger's session after its answer.
 	ErrIdle = errors.New("nothing more was asked on a session without a row")
-	// ErrFlood closes a session of a key outside the roster that sends more than any honest machine.
+	// ErrFlood closes a session whose peer exceeds a rate, stream or memory limit.
 	ErrFlood = errors.New("the peer exceeded its traffic or memory limit")
 	// ErrRule: an interface rule is empty.
 	ErrRule = errors.New("an interface rule is a name, !name, or a glob with * and ?")

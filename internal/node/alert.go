@@ -144,11 +144,11 @@ func (n *Node) keepAlerting(now time.Time) {
 	a.running = true
 	doc := n.alertDoc(now, c)
 	n.effect(func(ctx context.Context) {
-		result, said, stderr := runAlert(ctx, a.argv, doc, alertTimeout)
+		result, problem, stderr := runAlert(ctx, a.argv, doc, alertTimeout)
 		if result == "" { // the node stops
 			return
 		}
-		n.post(func(now time.Time) { n.alerted(now, c, result, said, stderr) })
+		n.post(func(now time.Time) { n.alerted(now, c, result, problem, stderr) })
 	})
 }
 
@@ -165,7 +165,7 @@ func (n *Node) alertFound(err error) {
 }
 
 // alerted takes in how the program's run went.
-func (n *Node) alerted(now time.Time, c control.ConditionStatus, result, said, stderr string) {
+func (n *Node) alerted(now time.Time, c control.ConditionStatus, result, problem, stderr string) {
 	a := &n.alerts
 	a.running = false
 	n.metrics.Add("pace_alert_runs_total", 1, result)
@@ -174,8 +174,8 @@ func (n *Node) alerted(now time.Time, c control.ConditionStatus, result, said, s
 		a.fault, a.failed = "", false
 		n.log.Info("a person was called", "condition", c.ID, "detail", control.Sentence(c.Detail))
 	} else {
-		a.fault, a.failed = said, true
-		n.noise.say(now, "nobody could be called", "condition", c.ID, "error", control.Sentence(said+stderr))
+		a.fault, a.failed = problem, true
+		n.noise.say(now, "nobody could be called", "condition", c.ID, "error", control.Sentence(problem+stderr))
 	}
 	if given {
 		n.log.Error("calling a person is given up", "condition", c.ID, "tries", alertTries)
@@ -195,9 +195,11 @@ func (n *Node) alertDoc(now time.Time, c control.ConditionStatus) control.AlertD
 		Mode: n.mode.Load().String(), Version: version.Version, Platform: version.Platform()}
 }
 
-// runAlert runs the program once. The result is a label of pace_alert_runs_total, empty where the node stops; said is what
-// went wrong. stderr may hold secrets, so it is only for the log.
-func runAlert(ctx context.Context, argv []string, doc control.AlertDocument, timeout time.Duration) (result, said, stderr string) {
+// runAlert runs the program once. result is a label of pace_alert_runs_total, or "" if the node is stopping.
+// problem says what failed. stderr continues that sentence and may hold secrets, so it is only for the log.
+func runAlert(
+	ctx context.Context, argv []string, doc control.AlertDocument, timeout time.Duration,
+) (result, problem, stderr string) {
 	input, err := doc.Input()
 	if err != nil {
 		return control.AlertNotStarted, err.Error(), ""

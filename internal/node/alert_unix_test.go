@@ -137,7 +137,8 @@ func TestAlertExecHangs(t *testing.T) {
 	for ; len(calls()) == 0; limit *= 2 { // a busy machine may need more than that to start it
 		result, said, stderr = runAlert(ctx, []string{program}, control.AlertDocument{}, limit)
 	}
-	if result != control.AlertTimeout || !strings.HasSuffix(said+stderr, "was ended after "+(limit/2).String()+": still dialling") {
+	if result != control.AlertTimeout ||
+		!strings.HasSuffix(said+stderr, "was ended after "+(limit/2).String()+": still dialling") {
 		t.Errorf("%s: %s", result, said)
 	}
 	gone()
@@ -148,7 +149,8 @@ func TestAlertExecHangs(t *testing.T) {
 		}
 		stop()
 	}()
-	if result, said, _ = runAlert(ctx, []string{program}, control.AlertDocument{}, time.Hour); result != "" || said != "" {
+	result, said, _ = runAlert(ctx, []string{program}, control.AlertDocument{}, time.Hour)
+	if result != "" || said != "" {
 		t.Errorf("a node that stops: %s: %s", result, said)
 	}
 	gone()

@@ -48,7 +48,8 @@ func (s Service) run(ctx context.Context, h host.Host, logger *slog.Logger) erro
 		debug.SetGCPercent(collectAt)
 	}
 	n, err := Start(Config{
-		Settings: s.Settings, HostName: s.Settings.Name, Logger: logger, AdminSocket: s.AdminSocket, HooksDir: s.HooksDir, State: s.State, Mint: s.Mint,
+		Settings: s.Settings, HostName: s.Settings.Name, Logger: logger, AdminSocket: s.AdminSocket,
+		HooksDir: s.HooksDir, State: s.State, Mint: s.Mint,
 		Network: SystemNetwork{Rules: s.Settings.DiscoveryInterfaces, Loopback: s.Settings.DiscoveryLoopback},
 		Entropy: func(b []byte) { rand.Read(b) }, Random: mathrand.Float64, Point: s.Point,
 	})

@@ -27,7 +27,8 @@ func TestSimHelperFailsAndIsMended(t *testing.T) {
 		s.joined(a, b)
 		s.want(time.Hour, "it is said", func() bool {
 			detail, ok := condition(a, "provisioning-failing")
-			return ok && (strings.HasPrefix(detail, a.id+": ") || strings.HasPrefix(detail, b.id+": ")) && strings.Contains(detail, "exit code 3")
+			return ok && (strings.HasPrefix(detail, a.id+": ") || strings.HasPrefix(detail, b.id+": ")) &&
+				strings.Contains(detail, "exit code 3")
 		})
 		for _, c := range a.board.List() {
 			if about, _, _ := strings.Cut(c.Detail, ":"); c.ID == "provisioning-failing" && c.Remedy != "pacectl queue show "+about {

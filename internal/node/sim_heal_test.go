@@ -203,7 +203,9 @@ func TestSimSplitPinned(t *testing.T) {
 			s.want(time.Minute, "one leads", func() bool { return s.leading(x.elder) != nil })
 			s.cut(nil)
 			s.want(time.Minute, "it says so", func() bool { _, on := condition(s.leading(x.elder), "foreign-fleet-visible"); return on })
-			s.never(2*time.Minute, "it dissolved", func() bool { return x.leader.View().Dissolving() != nil || x.leader.Mode() != formation.Voter })
+			s.never(2*time.Minute, "it dissolved", func() bool {
+				return x.leader.View().Dissolving() != nil || x.leader.Mode() != formation.Voter
+			})
 		})
 	})
 	t.Run("a learner", func(t *testing.T) {

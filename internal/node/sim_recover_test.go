@@ -379,7 +379,8 @@ func TestSimRecoverTwice(t *testing.T) {
 func TestSimAcceptOutsideFleetIsRefused(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, s *sim) {
 		a, b := s.boot(0), s.boot(1)
-		if _, err := typed(a, wire.ClusterRequest{Op: "accept", Key: b.Key().String(), Endpoint: endpointOf(1)}); err == nil {
+		_, err := typed(a, wire.ClusterRequest{Op: "accept", Key: b.Key().String(), Endpoint: endpointOf(1)})
+		if err == nil {
 			t.Error("a machine outside any fleet accepted a recovery")
 		}
 	})

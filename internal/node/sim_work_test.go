@@ -213,7 +213,9 @@ func TestSimLeases(t *testing.T) {
 			t.Errorf("no lease: %v", err)
 		}
 		// Each step that changes a machine, and none that only asks.
-		for step, needs := range map[string]bool{"inventory": false, "csr": true, "configure": true, "restart": true, "shutdown": true} {
+		for step, needs := range map[string]bool{
+			"inventory": false, "csr": true, "configure": true, "restart": true, "shutdown": true,
+		} {
 			before := s.metric(b, `pace_leases_refused_total{reason="malformed"}`)
 			_, err := b.Work(context.Background(), control.Peer{Key: a.Key(), ID: a.id}, wire.WorkRequest{Step: step})
 			var e *wire.Error

@@ -7,7 +7,7 @@ import (
 	"pace-node/internal/wire"
 )
 
-// TestSameSummary: a summary is another one whichever of its fields differs.
+// TestSameSummary: a change to any field makes two summaries differ.
 func TestSameSummary(t *testing.T) {
 	full := wire.Summary{Cluster: "c", Members: []string{"a", "b"}, Total: 2}
 	if !sameSummary(full, wire.Summary{Cluster: "c", Members: []string{"a", "b"}, Total: 2}) {

@@ -50,8 +50,8 @@ const (
 	// StepWait is the wait before a step is repeated within its timeout.
 	StepWait = 250 * time.Millisecond
 
-	// RestartTimeout is for a machine's hooks, and where one fails for those of the configuration before: 60 s each, and the
-	// time in which a unit takes them. It holds a worker only as long as the machine's session lives.
+	// RestartTimeout covers a machine's hooks and, if one fails, the hooks of the rollback: 60 s each, plus a margin.
+	// It holds a worker only as long as the machine's session lives.
 	RestartTimeout = 3 * time.Minute
 	// QueryWait is the wait before a machine is asked again that has not heard yet who leads.
 	QueryWait = 100 * time.Millisecond
@@ -82,7 +82,6 @@ var Steps = []StepRow{
 	{queue.StageInventory, wire.StepInventory, 10 * time.Second, 2, false},
 	{queue.StageCSR, wire.StepCSR, 10 * time.Second, 2, true}, // asking twice asks for the same
 	{queue.StageShutdown, wire.StepShutdown, 10 * time.Second, 1, true},
-	// A program is fetched over a slow line, and run twice before it is taken. Half a lease's life.
 	{queue.StageConfigure, wire.StepConfigure, 30 * time.Second, 1, true},
 	{queue.StageRestart, wire.StepRestart, RestartTimeout, 1, true},
 }

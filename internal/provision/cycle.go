@@ -111,7 +111,7 @@ func (p *Provisioner) helper(r *run, inventory json.RawMessage) (*Answer, *Failu
 	}
 	if f != nil {
 		p.m.helperErrors.add(string(f.Reason))
-		if r.output = f.Output; r.output != "" {
+		if r.helperOutput = f.Output; r.helperOutput != "" {
 			f.Text += "; the leader's log has its output"
 		}
 	}

@@ -209,7 +209,8 @@ func TestOperatorVerbs(t *testing.T) {
 		}
 		steps := len(f.get("idle").log)
 		trial, err := f.p.TryHelper(ctx, "idle", true)
-		if err != nil || !strings.Contains(string(trial.Output), `"role":`) || !strings.Contains(string(trial.Input), `"identity":"idle"`) {
+		if err != nil || !strings.Contains(string(trial.Output), `"role":`) ||
+			!strings.Contains(string(trial.Input), `"identity":"idle"`) {
 			t.Fatalf("%s %s %v", trial.Input, trial.Output, err)
 		}
 		synctest.Wait()
@@ -221,7 +222,8 @@ func TestOperatorVerbs(t *testing.T) {
 		}
 		synctest.Wait()
 		f.p.cfg.Helper, f.p.cfg.Default = "", ""
-		if _, err = f.p.TryHelper(ctx, "idle", true); !errors.As(err, &told) || !strings.Contains(told.Hint, "--install-service --provision-helper=PATH") {
+		if _, err = f.p.TryHelper(ctx, "idle", true); !errors.As(err, &told) ||
+			!strings.Contains(told.Hint, "--install-service --provision-helper=PATH") {
 			t.Fatalf("no helper at all: %v, %+v", err, told)
 		}
 		if log := f.get("idle").log[steps:]; !slices.Equal(log, []string{"inventory", "inventory", "inventory"}) {
@@ -278,7 +280,8 @@ func TestEverySeriesIsThereAtZero(t *testing.T) {
 			}
 		})
 		for _, want := range []string{"discovered_total", "event_discovered_total", "discover_cycles_total", "discovery_errors_total", "errors_total",
-			"provisioned_total", "deferred_total", "shutdowns_total", "busy_workers", "work_queue_entries", "waiting_nodes",
+			"provisioned_total", "deferred_total", "shutdowns_total", "busy_workers", "work_queue_entries",
+			"waiting_nodes",
 			"paused", "rpc_seconds", "rpc_errors_total", "helper_seconds", "helper_errors_total", "refused_total", "retries_total",
 			"unreachable_total", "sighting_to_done_seconds", "oldest_entry_seconds", "leader_changes_total", "unconfirmed_total"} {
 			if !seen[want] {

@@ -52,7 +52,8 @@ func runProcess(ctx context.Context, argv []string, timeout time.Duration, input
 		failure = fail(ReasonTooLarge, name+" printed more than 1 MiB on stdout")
 		failure.Output = ", beginning with " + shown(stdout) + stderrText(stderr)
 	case r.Exit != nil:
-		failure = fail(ReasonExit, fmt.Sprintf("%s ended with %s; its stdout was not used", name, process.ExitText(r.Exit)))
+		failure = fail(ReasonExit,
+			fmt.Sprintf("%s ended with %s; its stdout was not used", name, process.ExitText(r.Exit)))
 		failure.Output = stderrText(stderr)
 	}
 	return stdout, stderr, failure

@@ -104,9 +104,11 @@ func TestParseAnswer(t *testing.T) {
 			t.Errorf("%q: %q", c.in, f.Text)
 		}
 	}
-	a, _ := ParseAnswer([]byte(`{"configuration":{"a":"b"},"certificate":"C","ca":"A","key":"K","server_claims":{"x":[1]},"upgrade":"",
+	a, _ := ParseAnswer([]byte(`{"configuration":{"a":"b"},"certificate":"C","ca":"A","key":"K",
+		"server_claims":{"x":[1]},"upgrade":"",
 		"action_policies":{"p":"1"},"opa_policies":{"o":"2"},"pace":{"retry_after":"15m","files":{"x/y":{"text":"t","mode":"0600"}}}}`))
-	if a.RetryAfter != 15*time.Minute || a.Files["x/y"] != (wire.WorkFile{Text: "t", Mode: "0600"}) || string(a.ServerClaims) != `{"x":[1]}` {
+	if a.RetryAfter != 15*time.Minute || a.Files["x/y"] != (wire.WorkFile{Text: "t", Mode: "0600"}) ||
+		string(a.ServerClaims) != `{"x":[1]}` {
 		t.Fatalf("%+v", a)
 	}
 	body, err := encode(a.body("c1"))

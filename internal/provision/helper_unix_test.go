@@ -132,7 +132,8 @@ func TestHelpers(t *testing.T) {
 					t.Errorf("%q does not say %q", f.Text, s)
 				}
 			}
-			if !printable(f.Text+f.Output) || strings.Contains(f.Text+f.Output, "SECRET") || len(f.Output) > 3*MaxStderr {
+			if !printable(f.Text+f.Output) || strings.Contains(f.Text+f.Output, "SECRET") ||
+				len(f.Output) > 3*MaxStderr {
 				t.Errorf("%q (%d bytes)", f.Text, len(f.Text))
 			}
 		})
@@ -228,7 +229,8 @@ func TestSomebodyHoldsThePipe(t *testing.T) {
 	command := script(t, "setsid sh -c 'echo $$ >"+list+"; exec sleep 120' & while ! test -s "+list+"; do :; done; "+good)
 	begun := time.Now()
 	const timeout = 50 * time.Second
-	a, f := RunHelper(context.Background(), command, timeout, bytes.Repeat([]byte("x"), 1<<20)) // nor does anybody read
+	// The helper does not read its input either.
+	a, f := RunHelper(context.Background(), command, timeout, bytes.Repeat([]byte("x"), 1<<20))
 	took := time.Since(begun)
 	for _, pid := range pids(t, list) {
 		defer func() {

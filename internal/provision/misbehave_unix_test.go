@@ -32,8 +32,10 @@ var misbehaviours = []misbehaviour{
 	{"hangs", `sh -c 'echo $$ >>"$0.pids"; sleep 60; true' "$self"; true`, queue.StateBackingOff, queue.StageHelper, "timeout",
 		[]string{"timed out: it was ended after 5s"}},
 	{"silent", `exit 0`, queue.StateBackingOff, queue.StageHelper, "no_output", []string{"printed nothing on stdout"}},
-	{"twice", good + `; ` + good, queue.StateBackingOff, queue.StageHelper, "several_documents", []string{"more than one JSON document"}},
-	{"flood", `head -c 10000000 /dev/zero | tr '\0' x`, queue.StateBackingOff, queue.StageHelper, "too_large", []string{"more than 1 MiB on stdout"}},
+	{"twice", good + `; ` + good, queue.StateBackingOff, queue.StageHelper, "several_documents",
+		[]string{"more than one JSON document"}},
+	{"flood", `head -c 10000000 /dev/zero | tr '\0' x`, queue.StateBackingOff, queue.StageHelper, "too_large",
+		[]string{"more than 1 MiB on stdout"}},
 	{"text", `echo hello`, queue.StateBackingOff, queue.StageHelper, "not_json", []string{`not one JSON document`}},
 	{"noise", `echo connecting...; ` + good, queue.StateBackingOff, queue.StageHelper, "not_json", nil},
 	{"three", good + `; exit 3`, queue.StateBackingOff, queue.StageHelper, "exit", []string{"ended with exit code 3"}},
@@ -148,7 +150,9 @@ func TestNoSecretReachesAHelpersNeighbours(t *testing.T) {
 	t.Setenv("PACE_ADMIN_TOKEN_FILE", "SECRET")
 	list := filepath.Join(t.TempDir(), "seen")
 	command := script(t, `cat >/dev/null; { printf '%s\n' "$#" "$@"; env; } >`+list+"; "+good)
-	if _, f := RunHelper(context.Background(), command+" 'an argument'", patience, []byte(`{"jwt":"`+hex.EncodeToString([]byte("SECRET"))+`"}`)); f != nil {
+	_, f := RunHelper(context.Background(), command+" 'an argument'", patience,
+		[]byte(`{"jwt":"`+hex.EncodeToString([]byte("SECRET"))+`"}`))
+	if f != nil {
 		t.Fatal(f)
 	}
 	b, err := os.ReadFile(list)

@@ -181,7 +181,7 @@ func (p *Provisioner) Resume(ctx context.Context) error {
 	})
 }
 
-// HelperTrial is what a helper was given and what it said; nothing was configured.
+// HelperTrial is the result of a dry run: the helper's input, and its answer with the values withheld.
 type HelperTrial struct {
 	Input, Output json.RawMessage
 	Took          time.Duration

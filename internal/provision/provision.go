@@ -114,17 +114,17 @@ type Provisioner struct {
 
 // run is one machine that was picked up.
 type run struct {
-	job       queue.Job
-	info      HelperContext
-	csr       *HelperCSR // nil without --provision-pki
-	output    string     // Failure.Output of its helper
-	bootID    string
-	ctx       context.Context
-	cancel    context.CancelFunc
-	second    bool                        // its first probe had no answer in time
-	stage     atomic.Pointer[queue.Stage] // that it is at, for whoever looks
-	restarts  atomic.Bool
-	announced *wire.Announce // since the restart; the loop's
+	job          queue.Job
+	info         HelperContext
+	csr          *HelperCSR // nil without --provision-pki
+	helperOutput string     // Failure.Output of a failed helper; only for the log
+	bootID       string
+	ctx          context.Context
+	cancel       context.CancelFunc
+	second       bool                        // its first probe had no answer in time
+	stage        atomic.Pointer[queue.Stage] // that it is at, for whoever looks
+	restarts     atomic.Bool
+	announced    *wire.Announce // since the restart; the loop's
 }
 
 // pending is a held machine that has to confirm.

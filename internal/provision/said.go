@@ -18,12 +18,12 @@ type failureSaid struct {
 // are shorter, and the queue has the attempts. A look at debug shows each.
 func (p *Provisioner) sayFailure(now time.Time, r *run, res queue.Result) {
 	id, level := r.job.ID, slog.LevelWarn
-	what := sha256.Sum256([]byte(string(res.Stage) + "\x00" + res.Error + r.output))
+	what := sha256.Sum256([]byte(string(res.Stage) + "\x00" + res.Error + r.helperOutput))
 	if last, ok := p.said[id]; ok && last.what == what && now.Sub(last.at) < FailureSaid {
 		level = slog.LevelDebug
 	} else {
 		p.said[id] = failureSaid{what, now}
 	}
 	p.log.Log(p.ctx, level, "machine was not provisioned", "id", id, "stage", string(res.Stage),
-		"error", res.Error+r.output, "attempt", r.job.Attempt)
+		"error", res.Error+r.helperOutput, "attempt", r.job.Attempt)
 }

@@ -117,7 +117,8 @@ func (h *history) check() {
 		if in != q.Waiting() || gauges["pace_provision_waiting_nodes"] != float64(in) || gauges["pace_provision_work_queue_entries"] != float64(q.HeapLen()) {
 			h.fault("%v are queued, running or held, the map holds %d, the gauge says %v", states, q.Waiting(), gauges["pace_provision_waiting_nodes"])
 		}
-		if busy := int(gauges["pace_provision_busy_workers"]); busy+len(p.idle) < p.cfg.Workers || busy < states[queue.StateRunning] {
+		if busy := int(gauges["pace_provision_busy_workers"]); busy+len(p.idle) < p.cfg.Workers ||
+			busy < states[queue.StateRunning] {
 			h.fault("%v busy and %d idle of %d workers, and %v", busy, len(p.idle), p.cfg.Workers, states)
 		}
 		if !h.leading && q.Waiting()+q.HeapLen()+len(p.ready)+len(p.slow)+len(p.awaiting) != 0 {
@@ -143,8 +144,10 @@ func (h *history) settle(ids []string) {
 	time.Sleep(40 * time.Minute) // a wait after failures is at most ten
 	h.check()
 	h.sync(func(time.Time) {
-		if h.q.Waiting()+h.q.HeapLen()+len(h.p.runs)+len(h.p.awaiting) != 0 || h.p.busy.Load() != 0 || len(h.p.idle) != h.p.cfg.Workers {
-			h.fault("left: map %d, heap %d, runs %d, awaited %d, busy %d, %d idle of %d", h.q.Waiting(), h.q.HeapLen(), len(h.p.runs), len(h.p.awaiting), h.p.busy.Load(), len(h.p.idle), h.p.cfg.Workers)
+		if h.q.Waiting()+h.q.HeapLen()+len(h.p.runs)+len(h.p.awaiting) != 0 || h.p.busy.Load() != 0 ||
+			len(h.p.idle) != h.p.cfg.Workers {
+			h.fault("left: map %d, heap %d, runs %d, awaited %d, busy %d, %d idle of %d", h.q.Waiting(),
+				h.q.HeapLen(), len(h.p.runs), len(h.p.awaiting), h.p.busy.Load(), len(h.p.idle), h.p.cfg.Workers)
 		}
 	})
 	for _, id := range ids {

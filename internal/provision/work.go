@@ -148,7 +148,7 @@ func (p *Provisioner) work() {
 			}
 		}
 		if r == nil {
-			return // there is to be one worker less, or the node stops
+			return // the node stops
 		}
 		res, digest := p.cycle(r)
 		if (res.Outcome == queue.OutcomeError || res.Outcome == queue.OutcomeNotYet) && r.ctx.Err() != nil {

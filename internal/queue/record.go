@@ -40,7 +40,8 @@ func unixSeconds(t time.Time) int64 {
 // RecordOf is what the fleet's state keeps of a machine: the one way from the queue into the state. Recall is the way back.
 func RecordOf(e Entry, b Beside) fleet.Provision {
 	out := fleet.Provision{Stage: string(e.Stage), LastError: fit(e.LastError, fleet.MaxLastError), ErrorKind: string(e.Kind),
-		Attempts: e.Attempt, LastSuccess: unixSeconds(e.LastSuccess), FirstSeen: unixSeconds(e.FirstSeen), BootID: e.BootID, BootCounter: bootCounter(e.BootID),
+		Attempts: e.Attempt, LastSuccess: unixSeconds(e.LastSuccess), FirstSeen: unixSeconds(e.FirstSeen),
+		BootID: e.BootID, BootCounter: bootCounter(e.BootID),
 		Sequence: b.Last.Sequence, Parked: e.State == StateParked, Asked: e.Asked, ConfigDigest: b.Digest, Component: b.Component}
 	if b.Last.Boot > out.BootCounter {
 		out.BootCounter = b.Last.Boot
@@ -52,8 +53,9 @@ func RecordOf(e Entry, b Beside) fleet.Provision {
 		out.Due = unixSeconds(e.Due)
 	}
 	for _, h := range e.History {
-		out.Outcomes = append(out.Outcomes, fleet.Outcome{At: unixSeconds(h.At), Stage: string(h.Stage), Result: h.Outcome,
-			Error: fit(h.Error, fleet.MaxOutcomeError)})
+		out.Outcomes = append(out.Outcomes,
+			fleet.Outcome{At: unixSeconds(h.At), Stage: string(h.Stage), Result: h.Outcome,
+				Error: fit(h.Error, fleet.MaxOutcomeError)})
 	}
 	return out
 }
@@ -64,7 +66,8 @@ func ConfirmedRecord(now time.Time, e Entry, b Beside) fleet.Provision {
 	out.Stage, out.LastError, out.ErrorKind, out.Attempts, out.Due, out.Parked = string(StageConfirm), "", "", 0, 0, false
 	out.LastSuccess, out.FirstSeen = unixSeconds(now), 0
 	out.Asked = e.State == StateWaiting && e.Source == SourceOperator // for one more run after this one
-	out.Outcomes = append(out.Outcomes, fleet.Outcome{At: unixSeconds(now), Stage: string(StageConfirm), Result: PastProvisioned})
+	out.Outcomes = append(out.Outcomes,
+		fleet.Outcome{At: unixSeconds(now), Stage: string(StageConfirm), Result: PastProvisioned})
 	if over := len(out.Outcomes) - fleet.MaxOutcomes; over > 0 {
 		out.Outcomes = out.Outcomes[over:]
 	}
@@ -82,7 +85,8 @@ func Recall(id string, rec fleet.Provision, wall time.Time) Known {
 	k := Known{ID: id, Attempts: rec.Attempts, Stage: Stage(rec.Stage), LastError: rec.LastError, LastSuccess: date(rec.LastSuccess),
 		FirstSeen: date(rec.FirstSeen), Kind: ErrorKind(rec.ErrorKind), BootID: rec.BootID, Asked: rec.Asked}
 	for _, o := range rec.Outcomes {
-		k.History = append(k.History, Past{At: time.Unix(o.At, 0), Outcome: o.Result, Stage: Stage(o.Stage), Error: o.Error})
+		k.History = append(k.History,
+			Past{At: time.Unix(o.At, 0), Outcome: o.Result, Stage: Stage(o.Stage), Error: o.Error})
 	}
 	if k.State = StateOf(rec); k.State == StateHeld && !Awaits(rec) {
 		k.State = StateNone // it was told to shut down, and whether it came back the first round shows

@@ -100,8 +100,11 @@ func TestRecordOf(t *testing.T) {
 		{"nothing", Entry{}, Beside{}, fleet.Provision{}},
 		{"backing off", Entry{State: StateBackingOff, Stage: StageHelper, Attempt: 2, LastError: "exit\ncode 3", Kind: KindTransient, Due: at, FirstSeen: at, BootID: bootA,
 			History: []Past{{At: at, Outcome: "error", Stage: StageHelper, Error: strings.Repeat("x", 2000)}}}, beside,
-			fleet.Provision{Stage: "helper", LastError: "exit\\ncode 3", ErrorKind: "transient", Attempts: 2, Due: 1_800_000_000, FirstSeen: 1_800_000_000,
-				BootID: bootA, BootCounter: 1, Sequence: 7, Outcomes: []fleet.Outcome{{At: 1_800_000_000, Stage: "helper", Result: "error", Error: strings.Repeat("x", fleet.MaxOutcomeError-3) + "…"}}}},
+			fleet.Provision{Stage: "helper", LastError: "exit\\ncode 3", ErrorKind: "transient", Attempts: 2,
+				Due: 1_800_000_000, FirstSeen: 1_800_000_000,
+				BootID: bootA, BootCounter: 1, Sequence: 7,
+				Outcomes: []fleet.Outcome{{At: 1_800_000_000, Stage: "helper", Result: "error",
+					Error: strings.Repeat("x", fleet.MaxOutcomeError-3) + "…"}}}},
 		{"deferred", Entry{State: StateDeferred, Due: at}, Beside{}, fleet.Provision{Due: 1_800_000_000}},
 		{"unconfirmed", Entry{State: StateUnconfirmed, Due: at}, Beside{}, fleet.Provision{Due: 1_800_000_000}},
 		{"parked", Entry{State: StateParked, Due: at, Kind: KindPermanent}, Beside{}, fleet.Provision{Parked: true, ErrorKind: "permanent"}},
@@ -125,11 +128,13 @@ func TestConfirmedRecord(t *testing.T) {
 		e.History = append(e.History, Past{At: at, Outcome: "error"})
 	}
 	got := ConfirmedRecord(at, e, Beside{Digest: "d", Component: "server"})
-	if n := len(got.Outcomes); n != fleet.MaxOutcomes || got.Outcomes[n-1] != (fleet.Outcome{At: 1_800_000_000, Stage: "confirm", Result: "provisioned"}) {
+	if n := len(got.Outcomes); n != fleet.MaxOutcomes ||
+		got.Outcomes[n-1] != (fleet.Outcome{At: 1_800_000_000, Stage: "confirm", Result: "provisioned"}) {
 		t.Errorf("%d outcomes, the last %+v", n, got.Outcomes[n-1])
 	}
 	got.Outcomes = nil
-	want := fleet.Provision{Stage: "confirm", LastSuccess: 1_800_000_000, ConfigDigest: "d", Component: "server", BootID: bootA, BootCounter: 1, Asked: true}
+	want := fleet.Provision{Stage: "confirm", LastSuccess: 1_800_000_000, ConfigDigest: "d", Component: "server",
+		BootID: bootA, BootCounter: 1, Asked: true}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("\n got %+v\nwant %+v", got, want)
 	}

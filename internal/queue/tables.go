@@ -31,7 +31,7 @@ const (
 	OverflowRetry = 5 * time.Second
 	// MaxHistory is how many outcomes are kept of one machine.
 	MaxHistory = 20
-	// MaxErrorText bounds a kept error in bytes: 4 KiB of a helper's stderr and the sentence around it.
+	// MaxErrorText limits a stored error, in bytes.
 	MaxErrorText = 5 << 10
 )
 
@@ -126,7 +126,8 @@ const (
 )
 
 // Stages is every stage, in the order of the cycle: the closed list of the label "stage".
-var Stages = []Stage{StageProbe, StageInventory, StageCSR, StageHelper, StageShutdown, StageConfigure, StageRestart, StageConfirm}
+var Stages = []Stage{StageProbe, StageInventory, StageCSR, StageHelper, StageShutdown, StageConfigure, StageRestart,
+	StageConfirm}
 
 // Outcome is how a run ended.
 type Outcome uint8

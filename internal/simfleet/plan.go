@@ -18,7 +18,7 @@ func (d *drawing) any() int { return d.IntN(d.machines) }
 
 func (d *drawing) machine() (int, string) { return d.any(), "" }
 
-// subject draws a machine, and which of those that an act may be about there.
+// subject draws a machine and a "#n" argument, which Pick resolves to the subject of the command.
 func (d *drawing) subject() (int, string) { return d.any(), "#" + strconv.Itoa(d.IntN(d.machines)) }
 
 // group draws a machine and some others.

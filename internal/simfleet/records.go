@@ -9,11 +9,12 @@ import (
 	"pace-node/internal/queue"
 )
 
-// seeRecords judges how the records of provisioning go on from one revision to the next, as a voter holds them: the last startup
-// event that is kept is never an earlier one, and what was kept of how runs ended stays.
+// seeRecords compares a voter's provisioning records with those of the previous revision.
+// The last startup event must not get older, and recorded outcomes must stay.
 func (c *Checker) seeRecords(s Sight, f *knownFleet) {
 	v, prev := s.View, f.records
-	if s.Mode == formation.Learner || s.Moving || prev != nil && fleet.ComparePosition(v.Epoch(), v.Revision(), prev.Epoch(), prev.Revision()) <= 0 {
+	if s.Mode == formation.Learner || s.Moving ||
+		prev != nil && fleet.ComparePosition(v.Epoch(), v.Revision(), prev.Epoch(), prev.Revision()) <= 0 {
 		return
 	}
 	f.records = v
@@ -26,7 +27,8 @@ func (c *Checker) seeRecords(s Sight, f *knownFleet) {
 			continue
 		}
 		if why := backwards(&was.Provision, &m.Provision); why != "" {
-			c.fail(RuleBack, s.At, s.Who, "the record of %s (%s) in fleet %s at revision %d: %s", m.Name, short(m.ID), short(v.Cluster()), v.Revision(), why)
+			c.fail(RuleBack, s.At, s.Who, "the record of %s (%s) in fleet %s at revision %d: %s", m.Name, short(m.ID),
+				short(v.Cluster()), v.Revision(), why)
 		}
 	}
 }
@@ -39,8 +41,8 @@ func backwards(was, now *fleet.Provision) string {
 	if n := len(was.Outcomes); n == 0 || n == len(now.Outcomes) && &was.Outcomes[0] == &now.Outcomes[0] {
 		return ""
 	}
-	// What is new stands behind what was there, of which the oldest may be gone. A confirmation is known to its leader only once it is
-	// committed: what that leader writes in the moment before, at a person's word, does not hold it.
+	// New outcomes are appended, and the oldest may be dropped. A final confirmation may be lost too: the leader sees
+	// it only once it is committed, so an operator's command just before that overwrites it.
 	kept := was.Outcomes
 	if n := len(kept) - 1; kept[n].Result == queue.PastProvisioned {
 		kept = kept[:n]
@@ -49,23 +51,25 @@ func backwards(was, now *fleet.Provision) string {
 		return ""
 	}
 	for from := range kept {
-		if rest := kept[from:]; len(rest) <= len(now.Outcomes) && slices.EqualFunc(rest, now.Outcomes[:len(rest)], sameEnd) {
+		if rest := kept[from:]; len(rest) <= len(now.Outcomes) &&
+			slices.EqualFunc(rest, now.Outcomes[:len(rest)], sameOutcome) {
 			if from > 0 && len(now.Outcomes) < fleet.MaxOutcomes {
 				return "outcomes are gone, and there was room for them"
 			}
 			return ""
 		}
 	}
-	return fmt.Sprintf("how its runs ended is forgotten: there were %d, the last %s, and are %d, the last %s", len(was.Outcomes), last(was), len(now.Outcomes), last(now))
+	return fmt.Sprintf("how its runs ended is forgotten: there were %d, the last %s, and are %d, the last %s",
+		len(was.Outcomes), lastOutcome(was), len(now.Outcomes), lastOutcome(now))
 }
 
-// sameEnd compares two outcomes but for their dates: those of the queue's elapsed times move here with the clock of the leader.
-func sameEnd(a, b fleet.Outcome) bool {
+// sameOutcome compares two outcomes without their times, which depend on the leader's clock.
+func sameOutcome(a, b fleet.Outcome) bool {
 	return a.Stage == b.Stage && a.Result == b.Result && a.Error == b.Error
 }
 
-// last is how a machine's last run ended, as its record keeps it.
-func last(p *fleet.Provision) string {
+// lastOutcome describes the newest outcome in a record.
+func lastOutcome(p *fleet.Provision) string {
 	if n := len(p.Outcomes); n > 0 {
 		return fmt.Sprintf("%s at %s of %d", p.Outcomes[n-1].Result, p.Outcomes[n-1].Stage, p.Outcomes[n-1].At)
 	}

@@ -91,7 +91,8 @@ func (d *Dir) archive(kind, base string, names []string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("archive: %w", err)
 	}
-	err = WriteFileAtomic(filepath.Join(moving, intentFile), append(data, '\n'), recordMode, under(d.point, "statedir.archive.intent."))
+	err = WriteFileAtomic(filepath.Join(moving, intentFile), append(data, '\n'), recordMode,
+		under(d.point, "statedir.archive.intent."))
 	if err != nil {
 		return "", err
 	}

@@ -85,10 +85,14 @@ func (d *Dir) makeReady(b *Backup, hardware string, build func(dir string) error
 	if err != nil {
 		return err
 	}
-	if err := WriteFileAtomic(filepath.Join(fresh, KeyFile), encodeKey(b.Seed), keyMode, under(d.point, "statedir.restore.key.")); err != nil {
+	err = WriteFileAtomic(filepath.Join(fresh, KeyFile), encodeKey(b.Seed), keyMode,
+		under(d.point, "statedir.restore.key."))
+	if err != nil {
 		return err
 	}
-	if err := WriteFileAtomic(filepath.Join(fresh, RecordFile), record, recordMode, under(d.point, "statedir.restore.record.")); err != nil {
+	err = WriteFileAtomic(filepath.Join(fresh, RecordFile), record, recordMode,
+		under(d.point, "statedir.restore.record."))
+	if err != nil {
 		return err
 	}
 	d.point("statedir.restore.built.before")

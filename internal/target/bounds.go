@@ -47,7 +47,7 @@ const (
 	// MaxInventory is what one answer can carry, less the answer around it.
 	MaxInventory = wire.MaxAnswer - 1024
 
-	// MaxHookStderr is how much of a hook's stderr, its end, goes into an error.
+	// MaxHookStderr is how much of a hook's stderr, its end, goes into the log.
 	MaxHookStderr = 4 << 10
 
 	maxState    = 64 << 10 // state.json is some hundred bytes

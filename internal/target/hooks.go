@@ -130,7 +130,9 @@ func runHooks(ctx context.Context, dir string, in HookInput, said func(msg strin
 		case err != nil:
 			o.text = fmt.Sprintf("%s cannot be run: %s", name, plain(err))
 		case r.End == process.EndTimeout:
-			o.text = logStderr(said, fmt.Sprintf("%s timed out: it was ended when all hooks together had run for %s", name, hookTimes.hooks), r.Stderr)
+			text := fmt.Sprintf("%s timed out: it was ended when all hooks together had run for %s", name,
+				hookTimes.hooks)
+			o.text = logStderr(said, text, r.Stderr)
 		case r.End == process.EndCancelled:
 			o.reason, o.text = ReasonClosed, name+" was ended: this node is stopping"
 		case r.Exit != nil:

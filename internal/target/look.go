@@ -42,5 +42,6 @@ func (t *Target) Look() bool {
 
 // settled reports whether a confirmed configuration runs that is the fleet's to mend, and no step. The caller holds mu.
 func (t *Target) settled() bool {
-	return t.mode != ModeNever && !t.closed && t.running == nil && t.state.Confirmed != "" && t.state.Confirmed == t.current.manifest.Digest
+	return t.mode != ModeNever && !t.closed && t.running == nil && t.state.Confirmed != "" &&
+		t.state.Confirmed == t.current.manifest.Digest
 }

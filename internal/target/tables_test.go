@@ -17,7 +17,8 @@ var transientByHand = map[Reason]bool{
 	"too_long": false, "certificate": false, "ca": false, "key": false, "key_and_certificate": false, "policy_name": false,
 	"file_name": false, "file_mode": false, "name_clash": false, "cancelled": true, "changed_fleet": true, "storage": true,
 	"nothing_configured": true, "damaged": true, "other_digest": true, "facts": true, "not_possible_here": false,
-	"hook": true, "hook_refused": true, "confirm_older_demand": true, "confirm_other_digest": true, "confirm_other_fleet": true,
+	"hook": true, "hook_refused": true, "confirm_older_demand": true, "confirm_other_digest": true,
+	"confirm_other_fleet": true,
 }
 
 // digests and configurations of the table of wants.

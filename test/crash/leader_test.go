@@ -34,7 +34,8 @@ func newReign(t *testing.T) *reign {
 	must(t, r.lane.give("first"))
 	for i, name := range []string{"alder", "birch", "cedar", "dogwood"} {
 		// The helper does not end before the operator was answered.
-		args := []string{"--provision-helper=sh -c 'while [ -e " + r.hold() + " ]; do sleep 0.02; done; cat " + r.lane.document + "'", "--provision-pki"}
+		args := []string{"--provision-helper=sh -c 'while [ -e " + r.hold() + " ]; do sleep 0.02; done; cat " +
+			r.lane.document + "'", "--provision-pki"}
 		if i > 0 {
 			args = append(args, "--fleet-seed="+r.voters[0].endpoint())
 		}

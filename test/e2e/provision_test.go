@@ -217,7 +217,8 @@ func TestHooks(t *testing.T) {
 	says("good day")
 	until(t, "the failing hook is shown, and what was there is back", func() (bool, string) {
 		s := a.queued(b.id())
-		return strings.Contains(s, `the hook "20-picky" ended with exit code 5`) && strings.Contains(s, "the configuration before it is back, and its hooks ran"), s
+		return strings.Contains(s, `the hook "20-picky" ended with exit code 5`) &&
+			strings.Contains(s, "the configuration before it is back, and its hooks ran"), s
 	})
 	b.configured("greeting", "hello")
 	if got, err := os.ReadFile(did); err != nil || !strings.Contains(string(got), "configured good day") || !strings.Contains(string(got), "rolled-back hello") {

@@ -152,7 +152,8 @@ func TestRemoveAndPurge(t *testing.T) {
 	}
 	l.same("after purge", l.try(1, "find / -xdev -name '*pace-node*' -not -path '/proc/*' -not -path '/root/*' -not -path '/var/log/*' | sort"),
 		"/etc/pace-node\n/var/lib/pace-node-other")
-	l.run(1, "rm -r /etc/pace-node /var/lib/pace-node-other; systemctl daemon-reload; test -z \"$(systemctl list-unit-files --no-legend 'pace-node*')\"")
+	l.run(1, "rm -r /etc/pace-node /var/lib/pace-node-other; systemctl daemon-reload; "+
+		"test -z \"$(systemctl list-unit-files --no-legend 'pace-node*')\"")
 
 	l.install(1, newVersion)
 	l.run(1, "systemctl stop pace-node; mv /var/lib/pace-node /srv/kept; ln -s /srv/kept /var/lib/pace-node; dpkg -P pace-node 2>&1 | grep 'is a link'")
@@ -242,7 +243,8 @@ chmod 755 /etc/pace-node/hooks.d/10-picky`)
 	again("bad")
 	shows("ended with exit code 5")
 	shows("exit code 5")
-	l.until(1, patience, "grep -q 'good day' /var/lib/pace-node/provisioned/current/configuration.json && test \"$(tail -n 1 /run/pace-node/did)\" = 'pace-node rolled-back good day'")
+	l.until(1, patience, "grep -q 'good day' /var/lib/pace-node/provisioned/current/configuration.json && "+
+		"test \"$(tail -n 1 /run/pace-node/did)\" = 'pace-node rolled-back good day'")
 
 	// A hook that somebody else could change is refused, and does not run.
 	l.run(1, "chmod 777 /etc/pace-node/hooks.d/10-picky")
@@ -254,5 +256,6 @@ chmod 755 /etc/pace-node/hooks.d/10-picky`)
 	greeting("evening")
 
 	// A purge keeps the administrator's hooks.
-	l.run(1, "dpkg -P pace-node; systemctl daemon-reload; test -z \"$(systemctl list-unit-files --no-legend 'pace-node*')\"; test -e /etc/pace-node/hooks.d/10-picky")
+	l.run(1, "dpkg -P pace-node; systemctl daemon-reload; "+
+		"test -z \"$(systemctl list-unit-files --no-legend 'pace-node*')\"; test -e /etc/pace-node/hooks.d/10-picky")
 }

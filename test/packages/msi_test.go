@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// What Wine cannot show of the package is listed in docs/install/manual-checks.md: what Windows Installer takes back when an upgrade fails,
-// repair, the effect of the tables that Wine does not know, elevation.
+// docs/install/manual-checks.md lists what Wine cannot test: rollback of a failed upgrade, repair, elevation,
+// and the tables that Wine does not know.
 
 const (
 	settingsKey = `HKLM\Software\Pace\Node`

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// What Wine cannot show is listed in docs/install/manual-checks.md: the firewall itself, what the manager does after a failure, the
-// announcement of a shutdown, access lists, an ordinary user.
+// docs/install/manual-checks.md lists what Wine cannot test: the firewall, recovery after a failure,
+// shutdown notices, access lists and ordinary users.
 
 const (
 	wineNode  = `C:\Program Files\Pace\pace-node.exe`
