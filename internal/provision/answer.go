@@ -179,34 +179,35 @@ func octal(s string) bool {
 
 func absent(raw json.RawMessage) bool { return len(raw) == 0 || string(raw) == "null" }
 
-// ParseAnswer reads exactly one document. A failure's Output says what was printed.
+// ParseAnswer reads exactly one document. A failure never quotes stdout, which may hold secrets.
 func ParseAnswer(stdout []byte) (*Answer, *Failure) {
 	body := bytes.TrimSpace(stdout)
-	invalid := func(r Reason, text string) *Failure {
-		return &Failure{Reason: r, Text: text, Output: ": it printed " + shown(body)}
-	}
 	if len(body) == 0 {
 		return nil, fail(ReasonNoOutput, "it printed nothing on stdout; one JSON document is expected")
 	}
 	dec := json.NewDecoder(bytes.NewReader(body))
 	var doc json.RawMessage
 	if err := dec.Decode(&doc); err != nil {
-		return nil, invalid(ReasonNotJSON, "its stdout is not one JSON document")
+		at := int64(len(body))
+		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+			at = syntax.Offset
+		}
+		return nil, fail(ReasonNotJSON, fmt.Sprintf("its stdout is not one JSON document: invalid at byte %d", at))
 	}
 	if rest := bytes.TrimSpace(body[dec.InputOffset():]); len(rest) > 0 {
 		second := json.NewDecoder(bytes.NewReader(rest))
 		var other json.RawMessage
 		if err := second.Decode(&other); err == nil || errors.Is(err, io.ErrUnexpectedEOF) {
-			return nil, invalid(ReasonSeveral, "its stdout holds more than one JSON document")
+			return nil, fail(ReasonSeveral, "its stdout holds more than one JSON document")
 		}
-		return nil, invalid(ReasonNotJSON, "its stdout holds something beside one JSON document")
+		return nil, fail(ReasonNotJSON, "its stdout holds something beside one JSON document")
 	}
 	if !utf8.Valid(doc) { // the decoder would put other characters there, in a password too
-		return nil, invalid(ReasonNotJSON, "its stdout is not UTF-8, as JSON has to be")
+		return nil, fail(ReasonNotJSON, "its stdout is not UTF-8, as JSON has to be")
 	}
 	var keys map[string]json.RawMessage
 	if doc[0] != '{' || json.Unmarshal(doc, &keys) != nil {
-		return nil, invalid(ReasonWrongType, "its answer must be a JSON object")
+		return nil, fail(ReasonWrongType, "its answer must be a JSON object")
 	}
 	// Other unknown keys are ignored. Ignoring this one would report success for an upgrade that never happened.
 	if v := keys["upgrade"]; !absent(v) && string(v) != `""` {

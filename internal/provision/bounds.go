@@ -60,8 +60,6 @@ const (
 	MaxStdout = 1 << 20
 	// MaxStderr is how much of a helper's stderr, its end, goes into the log.
 	MaxStderr = 4 << 10
-	// MaxShown is how much of a bad answer is shown, in bytes.
-	MaxShown = 80
 	// MaxInventory bounds what a machine tells of itself: one answer on the wire.
 	MaxInventory = wire.MaxAnswer
 	// MaxEventAge bounds the age that an event may claim, so that arithmetic on it cannot overflow.

@@ -121,7 +121,6 @@ func readDefault(text string) (*Answer, error) {
 	if len(doc) > MaxStdout {
 		return nil, fmt.Errorf("%s is larger than 1 MiB", from)
 	}
-	// Leave failure.Output out: it may hold a password, and this error appears in every status.
 	a, failure := ParseAnswer(doc)
 	if failure != nil {
 		return nil, fmt.Errorf("%s is no helper's answer: %s", from, failure.Text)

@@ -4,7 +4,6 @@ import (
 	"io"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"pace-node/internal/process"
 )
@@ -55,7 +54,7 @@ var Reasons = []ReasonRow{
 type Failure struct {
 	Reason Reason
 	Text   string // a sentence, escaped, without secrets
-	// Output continues Text with what the helper printed, which may hold secrets. Text is replicated and every local
+	// Output continues Text with the helper's stderr, which may hold secrets. Text is replicated and every local
 	// account can read it. Output is only for this machine's log and administrators.
 	Output string
 }
@@ -75,41 +74,14 @@ func (f *Failure) Permanent() bool {
 
 func fail(r Reason, text string) *Failure { return &Failure{Reason: r, Text: text} }
 
-const withheldRest = " … (the rest may hold passwords and keys, and is withheld)"
-
 // quote escapes text that came from elsewhere.
 func quote(s string) string { return strconv.Quote(s) }
-
-// shown is the beginning of a bad answer as an error may show it: what a helper printed before the document. The document
-// itself holds whatever a configuration holds, so it stays out of the log too.
-func shown(b []byte) string {
-	more := ""
-	if len(b) > MaxShown {
-		n := MaxShown
-		for n > MaxShown-utf8.UTFMax && !utf8.RuneStart(b[n]) {
-			n--
-		}
-		b, more = b[:n], " …"
-	}
-	text := string(b)
-	if i := strings.Index(text, "-----BEGIN"); i >= 0 {
-		text, more = text[:i], withheldRest
-	}
-	if i := strings.IndexAny(text, `{["'`); i >= 0 && i+1 < len(text) {
-		end := i + 1
-		if colon := strings.IndexByte(text[i:], ':'); text[i] == '{' && colon > 0 {
-			end = i + colon // the name of its first key
-		}
-		text, more = text[:end], withheldRest
-	}
-	return quote(text) + more
-}
 
 // stderrText formats a helper's stderr for Failure.Output.
 func stderrText(stderr []byte) string {
 	s := strings.TrimSpace(process.Redact(string(stderr)))
 	if s == "" {
-		return "; its stderr is empty"
+		return ""
 	}
 	return "; its stderr: " + quote(readable(s))
 }

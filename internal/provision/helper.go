@@ -27,7 +27,7 @@ func RunHelper(ctx context.Context, command string, timeout time.Duration, input
 	answer, failure := ParseAnswer(stdout)
 	if failure != nil {
 		failure.Text = "the helper " + quote(argv[0]) + " gave no usable answer: " + failure.Text
-		failure.Output += stderrText(stderr)
+		failure.Output = stderrText(stderr)
 		return nil, failure
 	}
 	return answer, nil
@@ -50,7 +50,7 @@ func runProcess(ctx context.Context, argv []string, timeout time.Duration, input
 		failure = fail(ReasonCancelled, name+" was ended: the work was taken away")
 	case r.End == process.EndTooMuch:
 		failure = fail(ReasonTooLarge, name+" printed more than 1 MiB on stdout")
-		failure.Output = ", beginning with " + shown(stdout) + stderrText(stderr)
+		failure.Output = stderrText(stderr)
 	case r.Exit != nil:
 		failure = fail(ReasonExit,
 			fmt.Sprintf("%s ended with %s; its stdout was not used", name, process.ExitText(r.Exit)))

@@ -48,12 +48,14 @@ func TestParseAnswer(t *testing.T) {
 		{`{"shutdown":true,"msg":"x"}`, "", nil},
 		{``, ReasonNoOutput, []string{"printed nothing"}},
 		{" \n\t", ReasonNoOutput, nil},
-		{"connecting...\n" + trivial, ReasonNotJSON, []string{`"connecting...\n{`}},
+		{"connecting...\n" + trivial, ReasonNotJSON, []string{"byte 1"}},
+		{"password=SECRET", ReasonNotJSON, nil},
+		{`{"key":"SECRET",}`, ReasonNotJSON, []string{"byte 17"}},
 		{trivial + trivial, ReasonSeveral, []string{"more than one"}},
 		{trivial + "\n" + `{"a"`, ReasonSeveral, nil},
 		{trivial + "done", ReasonNotJSON, []string{"beside"}},
 		{`{"configuration":`, ReasonNotJSON, nil},
-		{"\x00\xff", ReasonNotJSON, []string{`\x00\xff`}},
+		{"\x00\xff", ReasonNotJSON, nil},
 		{`[]`, ReasonWrongType, []string{"a JSON object"}},
 		{`null`, ReasonWrongType, nil},
 		{`"text"`, ReasonWrongType, nil},
@@ -144,21 +146,6 @@ func FuzzParseAnswer(f *testing.F) {
 
 func printable(s string) bool {
 	return !strings.ContainsFunc(s, func(r rune) bool { return r < 0x20 || r == 0x7f })
-}
-
-func TestShownHoldsNoKey(t *testing.T) {
-	for _, in := range []string{
-		`{"configuration":{"a":"b"},"key":"-----BEGIN PRIVATE KEY-----\nMIIBSECRET`,
-		`{"certificate":"-----BEGIN CERTIFICATE-----\nSECRET`,
-		`{'key': 'SECRET'}`,
-	} {
-		if s := shown([]byte(in)); strings.Contains(s, "SECRET") || !strings.Contains(s, "withheld") {
-			t.Errorf("%q shown as %s", in, s)
-		}
-	}
-	if s := shown([]byte(strings.Repeat("ä", 100))); !strings.HasPrefix(s, `"`+strings.Repeat("ä", 40)) || !strings.HasSuffix(s, "…") {
-		t.Errorf("%s", s)
-	}
 }
 
 func TestHelperInputDocument(t *testing.T) {

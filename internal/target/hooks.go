@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -97,13 +98,13 @@ func listHooks(dir string) (hooks []hook, passed []string, err error) {
 // runHooks runs the hooks of a folder in the order of their names, each with the input on stdin, until one does not end
 // well. All of them have HooksTime together. Before the first one begins, each is checked: a hook that somebody other
 // than the administrator could change is refused, and then none runs.
-func runHooks(ctx context.Context, dir string, in HookInput, said func(msg string, args ...any)) hookOutcome {
+func runHooks(ctx context.Context, dir string, in HookInput, log *slog.Logger) hookOutcome {
 	hooks, passed, err := listHooks(dir)
 	if err != nil {
 		return hookOutcome{reason: ReasonHookRefused, text: fmt.Sprintf("the folder of hooks %s cannot be read: %s", shown(dir), plain(err))}
 	}
 	for _, name := range passed {
-		said("no hook: it is not a program that can be run", "file", wire.Printable(name), "folder", wire.Printable(dir))
+		log.Info("no hook: it is not a program that can be run", "file", wire.Printable(name), "folder", wire.Printable(dir))
 	}
 	if len(hooks) == 0 {
 		return hookOutcome{}
@@ -132,13 +133,13 @@ func runHooks(ctx context.Context, dir string, in HookInput, said func(msg strin
 		case r.End == process.EndTimeout:
 			text := fmt.Sprintf("%s timed out: it was ended when all hooks together had run for %s", name,
 				hookTimes.hooks)
-			o.text = logStderr(said, text, r.Stderr)
+			o.text = logStderr(log, text, r.Stderr)
 		case r.End == process.EndCancelled:
 			o.reason, o.text = ReasonClosed, name+" was ended: this node is stopping"
 		case r.Exit != nil:
-			o.text = logStderr(said, fmt.Sprintf("%s ended with %s", name, process.ExitText(r.Exit)), r.Stderr)
+			o.text = logStderr(log, fmt.Sprintf("%s ended with %s", name, process.ExitText(r.Exit)), r.Stderr)
 		default:
-			said("hook ran", "hook", wire.Printable(h.name))
+			log.Info("hook ran", "hook", wire.Printable(h.name))
 			continue
 		}
 		return o
@@ -151,12 +152,12 @@ func hookRoot(dir string) string { return filepath.VolumeName(dir) + string(file
 
 // logStderr logs a failed hook's stderr, and returns the error text for the leader.
 // Stderr may hold secrets, and every local account on a voter can read the error text.
-func logStderr(log func(msg string, args ...any), text string, stderr []byte) string {
+func logStderr(log *slog.Logger, text string, stderr []byte) string {
 	s := strings.TrimSpace(process.Redact(strings.ToValidUTF8(string(stderr), "�")))
 	if s == "" {
 		return text + "; its stderr is empty"
 	}
-	log("hook failed", "error", text, "stderr", strconv.Quote(s))
+	log.Warn("hook failed", "error", text, "stderr", strconv.Quote(s))
 	return text + "; that machine's log has its stderr"
 }
 
@@ -215,7 +216,7 @@ func (t *Target) hook(m manifest, why string) hookOutcome {
 	defer watch.Wait()
 	defer cancel()
 	t.store.point("target.hooks.run.before")
-	o := runHooks(ctx, t.cfg.HooksDir, in, func(msg string, args ...any) { t.log.Info(msg, args...) })
+	o := runHooks(ctx, t.cfg.HooksDir, in, t.log)
 	t.store.point("target.hooks.run.after")
 	return o
 }
