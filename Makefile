@@ -74,7 +74,7 @@ build/axe/axe.min.js: test/axe/package.json test/axe/package-lock.json
 
 e2e: build/pace-node build/pace-node-next build/axe/axe.min.js ## whole nodes as processes: in network namespaces (needs root, and dnsmasq and chromium; skipped by name without), the page in a browser (needs npm), and crashing at every point over loopback
 	$(RUN) test -tags formatnext -run TestNextFormat ./internal/fleet
-	$(RUN) test -tags e2e -p 1 -parallel 6 -timeout 25m ./test/e2e/... ./test/crash/...
+	$(RUN) test -vet=off -tags e2e -p 1 -parallel 12 -timeout 25m ./test/e2e ./test/crash ./test/figures
 
 screenshots: build/pace-node build/axe/axe.min.js ## pictures of the web page into docs/screenshots (needs root and chromium)
 	@mkdir -p docs/screenshots

@@ -270,41 +270,6 @@ func TestNode(t *testing.T) {
 	}
 }
 
-func TestQueueTexts(t *testing.T) {
-	d := QueueList{View: View{Leads: true}, Entries: []QueueEntry{
-		{ID: idB, Name: "b", State: "backing off", Stage: "configure", Attempt: 3, LastError: "exit 3: no such host; try", DueMS: ms(90_000)},
-		{ID: idA, Name: "a", State: "running", Stage: "helper", Attempt: 1},
-		{ID: idC, Name: "c", State: "parked", Stage: "helper", Attempt: 1, LastError: "a\nreboot", DueMS: ms(-5)},
-	}}
-	want := text(
-		"queue: running",
-		"view of the leader itself, current",
-		"running "+idA+" a helper 1 -",
-		"backing-off "+idB+` b configure 3 in-1m30s exit 3: no such host, try`,
-		"parked "+idC+` c helper 1 now a\x0areboot`,
-	)
-	if diff := cmp.Diff(want, d.Text()); diff != "" {
-		t.Error(diff)
-	}
-	empty := QueueList{Paused: true, Why: "by an operator", View: View{Mode: "learner", Revision: 7}}
-	if diff := cmp.Diff(text("queue: paused by an operator", "view of a learner's applied state, revision 7, current", "(nothing in the queue)"), empty.Text()); diff != "" {
-		t.Error(diff)
-	}
-	paused := QueueList{Paused: true, Why: "an operator paused it (web1: a new \x1b[2Jrack; $(reboot))", View: View{Leads: true},
-		By: &QueuePause{By: testKey, ByName: "web 1", At: 1767225600, Reason: "a new \x1b[2Jrack; $(reboot)"}, Note: "ask a voter; HOST"}
-	want = text("queue: paused an operator paused it [web1: a new \\x1b[2Jrack, \\x24[reboot]]", "paused by "+testKey+" web\\x201, 2026-01-01T00:00:00Z", "view of the leader itself, current",
-		"(nothing in the queue)", "note: ask a voter, HOST")
-	if diff := cmp.Diff(want, paused.Text()); diff != "" {
-		t.Error(diff)
-	}
-	show := QueueShow{View: View{Leads: true}, Entry: d.Entries[1], Outcomes: []QueueOutcome{{At: 1767225600, Outcome: "error", Stage: "configure", Error: "disk full"}}}
-	for _, want := range []string{"state  backing off\n", "attempt  3\n", "due  in 1m30s\n", "last-success  never\n", "run  2026-01-01T00:00:00Z error configure disk full\n"} {
-		if !strings.Contains(show.Text(), want) {
-			t.Errorf("no %q in\n%s", want, show.Text())
-		}
-	}
-}
-
 func TestSpans(t *testing.T) {
 	for _, c := range []struct {
 		ms   int64

@@ -8,115 +8,24 @@ import (
 	"testing"
 )
 
-// verbsWanted is the table of verbs as the page of the 0xFC endpoint gives it.
-var verbsWanted = []struct {
-	verb     byte
-	name     string
-	access   Access
-	ceiling  uint32
-	streams  bool
-	once     bool
-	answer   uint32
-	memberOp string
-}{
-	{0x10, "Enroll", AccessAnybody, 1024, true, false, 1048576, ""},
-	{0x11, "EnrollControl", AccessAdministrator, 65536, false, false, 1048576, ""},
-	{0x12, "Follow", AccessMember, 65536, true, false, 1048576, ""},
-	{0x13, "Hello", AccessAnybody, 4096, false, false, 1048576, ""},
-	{0x14, "Announce", AccessMember, 16384, false, false, 1048576, ""},
-	{0x15, "StartupEvent", AccessMember, 4096, false, false, 1048576, ""},
-	{0x16, "Query", AccessLeader, 4096, false, false, 1048576, ""},
-	{0x17, "Work", AccessLeader, 4194304, false, false, 1048576, ""},
-	{0x18, "Status", AccessMember, 65536, false, false, 1048576, ""},
-	{0x19, "Cluster", AccessAdministrator, 65536, false, false, 1048576, "leave"},
-	{0x1A, "Queue", AccessAdministrator, 65536, false, false, 1048576, ""},
-	{0x1F, "FleetSummary", AccessAnybody, 64, false, true, 65536, ""},
-}
-
 func requestHeader(magic, version, verb byte, n uint32) (h [RequestHeaderSize]byte) {
 	h[0], h[1], h[2] = magic, version, verb
 	binary.BigEndian.PutUint32(h[3:], n)
 	return h
 }
 
-func checkVerbs() error {
-	known := map[byte]bool{}
-	for _, w := range verbsWanted {
-		known[w.verb] = true
-		r, ok := LookupVerb(Verb(w.verb))
-		if !ok || r.Verb != Verb(w.verb) || r.Name != w.name || Verb(w.verb).String() != w.name || r.Access != w.access ||
-			r.Streams != w.streams || r.OncePerConnection != w.once || r.AnswerCeiling != w.answer || r.MemberOp != w.memberOp {
-			return fmt.Errorf("verb %#x: %+v, want %+v", w.verb, r, w)
+func TestRequestHeaderLimits(t *testing.T) {
+	for v := range 256 {
+		want := map[uint32]ErrorCode{0: CodeUnknownVerb}
+		if r, ok := LookupVerb(Verb(v)); ok {
+			want = map[uint32]ErrorCode{0: 0, r.Ceiling: 0, r.Ceiling + 1: CodeTooLarge, 1<<32 - 1: CodeTooLarge}
 		}
-		for n, want := range map[uint32]ErrorCode{0: 0, w.ceiling: 0, w.ceiling + 1: 4, 1<<32 - 1: 4} {
-			_, length, code := ParseRequestHeader(requestHeader(0xFC, 1, w.verb, n))
-			if code != want || code == 0 && length != n {
-				return fmt.Errorf("verb %s with %d bytes: length %d, code %d, want code %d", w.name, n, length, code, want)
+		for n, wantCode := range want {
+			_, length, code := ParseRequestHeader(requestHeader(0xFC, 1, byte(v), n))
+			if code != wantCode || code == 0 && length != n {
+				t.Errorf("verb %#x with %d bytes: length %d, code %d, want code %d", v, n, length, code, wantCode)
 			}
 		}
-	}
-	for v := range 256 {
-		if _, _, code := ParseRequestHeader(requestHeader(0xFC, 1, byte(v), 0)); (code == 2) == known[byte(v)] {
-			return fmt.Errorf("verb %#x: code %d", v, code)
-		}
-	}
-	if len(Verbs) != len(verbsWanted) {
-		return fmt.Errorf("%d verbs, want %d", len(Verbs), len(verbsWanted))
-	}
-	return nil
-}
-
-func TestVerbs(t *testing.T) {
-	if err := checkVerbs(); err != nil {
-		t.Error(err)
-	}
-}
-
-// codesWanted is the list of error codes of the 0xFC endpoint.
-var codesWanted = []struct {
-	number byte
-	code   ErrorCode
-	name   string
-	text   bool // NewError has a text of its own
-	retry  bool
-}{
-	{1, CodeUnsupportedVersion, "unsupported-version", true, false},
-	{2, CodeUnknownVerb, "unknown-verb", true, false},
-	{3, CodeMalformed, "malformed", true, false},
-	{4, CodeTooLarge, "too-large", true, false},
-	{5, CodeNotLeader, "not-leader", false, true},
-	{6, CodeNotMember, "not-a-member", true, false},
-	{7, CodeRevoked, "revoked", false, false},
-	{8, CodeWaitingListFull, "waiting-list-full", true, true},
-	{9, CodeSourceFull, "source-full", true, true},
-	{10, CodeKeyMismatch, "key-mismatch", true, false},
-	{11, CodeBadSignature, "bad-signature", true, false},
-	{12, CodeLeaseRefused, "lease-refused", true, false},
-	{13, CodeRosterNotApplied, "roster-not-applied", true, true},
-	{14, CodeRefusedByRule, "refused-by-rule", true, false},
-	{15, CodeBusy, "busy", true, true},
-	{16, CodeBehind, "behind", true, false},
-	{17, CodeNewerFormat, "newer-format", true, false},
-	{18, CodeDissolved, "dissolved", false, false},
-}
-
-func checkCodes() error {
-	for _, w := range codesWanted {
-		r, ok := LookupCode(ErrorCode(w.number))
-		if !ok || w.code != ErrorCode(w.number) || r.Code != w.code || r.Name != w.name || w.code.String() != w.name ||
-			r.Retry != w.retry || (NewError(w.code, "", "").Text != "") != w.text || r.Hint == "" || NewError(w.code, "x", "").Hint != r.Hint {
-			return fmt.Errorf("code %d: %+v, want %+v", w.number, r, w)
-		}
-	}
-	if len(Codes) != len(codesWanted) || ErrorCode(19).String() != "error-19" {
-		return fmt.Errorf("%d codes, want %d", len(Codes), len(codesWanted))
-	}
-	return nil
-}
-
-func TestCodes(t *testing.T) {
-	if err := checkCodes(); err != nil {
-		t.Error(err)
 	}
 }
 

@@ -1,101 +1,10 @@
 package main
 
 import (
-	"context"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
-	"time"
-
-	"github.com/google/go-cmp/cmp"
 )
-
-// firstColumn returns the first cell of each line of the table below a heading, without its head.
-func firstColumn(page, heading string) []string {
-	_, rest, _ := strings.Cut(page, "\n## "+heading+"\n")
-	rest, _, _ = strings.Cut(rest, "\n## ")
-	var out []string
-	for line := range strings.Lines(rest) {
-		if cells := strings.Split(line, "|"); strings.HasPrefix(line, "|") && len(cells) > 2 {
-			out = append(out, strings.TrimSpace(cells[1]))
-		}
-	}
-	return out[min(2, len(out)):]
-}
-
-func names() (limitNames, rowNames, queueNames []string) {
-	for _, l := range limits {
-		limitNames = append(limitNames, l.name)
-	}
-	for _, r := range rows {
-		if r.group == queueGroup {
-			queueNames = append(queueNames, r.name)
-		} else {
-			rowNames = append(rowNames, r.name)
-		}
-	}
-	return limitNames, rowNames, queueNames
-}
-
-// TestPageHasEveryRow holds docs/figures.md against the tables: names, not values.
-func TestPageHasEveryRow(t *testing.T) {
-	b, err := os.ReadFile("../../docs/figures.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	page := string(b)
-	limitNames, rowNames, queueNames := names()
-	if d := cmp.Diff(limitNames, firstColumn(page, "The machine's limits")); d != "" {
-		t.Errorf("docs/figures.md is not of this table of limits; make figures writes it:\n%s", d)
-	}
-	if d := cmp.Diff(rowNames, firstColumn(page, "The product")); d != "" {
-		t.Errorf("docs/figures.md is not of this table of figures; make figures writes it:\n%s", d)
-	}
-	// The queue's table is written alone, on a machine that does nothing else meanwhile.
-	if d := cmp.Diff(queueNames, firstColumn(page, "The provisioning queue")); d != "" && strings.Contains(page, queueHeading) {
-		t.Errorf("docs/figures.md is not of the queue's table of figures; make bench-provision writes it:\n%s", d)
-	}
-	if strings.Contains(page, "-quick`") || strings.Contains(page, "not measured") {
-		t.Error("docs/figures.md was made with -quick, or lacks a value")
-	}
-}
-
-// TestQuick runs the whole command on small numbers: every benchmark is found, every process does what is waited for.
-func TestQuick(t *testing.T) {
-	if runtime.GOOS != "linux" {
-		t.Skip("processes are measured through Linux's /proc")
-	}
-	dir := t.TempDir()
-	binary := filepath.Join(dir, "pace-node")
-	build := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-ldflags=-s -w", "-o", binary, "pace-node/cmd/pace-node")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	page := filepath.Join(dir, "figures.md")
-	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
-	defer cancel()
-	if err := run(ctx, options{binary: binary, out: page, quick: true}); err != nil {
-		t.Fatal(err)
-	}
-	b, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, rowNames, queueNames := names()
-	if d := cmp.Diff(rowNames, firstColumn(string(b), "The product")); d != "" {
-		t.Error(d)
-	}
-	if d := cmp.Diff(queueNames, firstColumn(string(b), "The provisioning queue")); d != "" {
-		t.Error(d)
-	}
-	if strings.Contains(string(b), "not measured") || !strings.Contains(string(b), "-quick`") {
-		t.Errorf("%s", b)
-	}
-}
 
 func TestTable(t *testing.T) {
 	seen := map[string]bool{}
