@@ -13,12 +13,22 @@ import (
 	"time"
 
 	"pace-node/internal/node"
+	"pace-node/internal/statedir"
 )
 
 // lanes is how many stories run at a time: they wait more than they work, on two cores.
-const lanes = 6
+const lanes = 8
 
 func entropy(b []byte) { cryptorand.Read(b) }
+
+// redundant reports whether a point is a step of an atomic write other than its rename. A process that ends there
+// leaves the same file in place as one that ends just before or after the rename. Package statedir tests every step.
+func redundant(point string) bool {
+	return slices.ContainsFunc(statedir.WriteSteps, func(step string) bool {
+		file, ok := strings.CutSuffix(point, "."+step)
+		return ok && !strings.HasPrefix(step, "rename.") && slices.Contains(node.CrashPoints, file+".rename.before")
+	})
+}
 
 // trials are a story's cases, from the list of the code.
 func (s *story) trials() (all []trial) {
@@ -29,7 +39,7 @@ func (s *story) trials() (all []trial) {
 			nth = 1
 		}
 		for _, p := range node.CrashPoints {
-			if strings.HasPrefix(p, prefix) {
+			if p == prefix || strings.HasPrefix(p, prefix) && !redundant(p) {
 				// A start that mends passes some of the points again: it is ended there too, once.
 				all = append(all, trial{point: p, nth: nth, limit: 2})
 			}
@@ -111,7 +121,7 @@ func TestCrashAtEveryPoint(t *testing.T) {
 		}
 	}
 	for _, p := range node.CrashPoints {
-		if !named[p] {
+		if !named[p] && !redundant(p) {
 			t.Errorf("no story comes to %s", p)
 		}
 	}
