@@ -71,6 +71,10 @@ const (
 	// maxKeyMemory limits what one key makes this node hold over all its sessions, in bytes. Open streams, request
 	// bytes, unanswered pings and unread answers count. The session that exceeds the limit is closed.
 	maxKeyMemory = 16 << 20
+	// maxStrangerMemory replaces maxKeyMemory for a key outside the roster, and maxStrangerRequests limits the request
+	// bytes in it. Anybody can hold as many such keys as the waiting list has rows.
+	maxStrangerMemory   = 12 * streamCost
+	maxStrangerRequests = 64 << 10
 	// maxKeyMemoryForAnswers is the total above which a large answer is replaced by a "busy" error.
 	maxKeyMemoryForAnswers = 12 << 20
 	// streamCost is charged for each stream that the peer opens. It covers goroutines and one smallAnswer.

@@ -25,7 +25,9 @@ type gate struct {
 	parity  uint32      // of the streams that the peer opens: 1 if it dialed
 	trusted func() bool // asked only when a bound is passed
 	refuse  func()      // told once
-	memory  memoryAccount
+
+	memory   memoryAccount
+	requests memoryAccount // the request bytes in memory
 
 	header  [muxHeader]byte
 	have    int    // bytes of header gathered
@@ -122,7 +124,7 @@ func (g *gate) frame() bool {
 	stream := binary.BigEndian.Uint32(g.header[4:])
 	length := binary.BigEndian.Uint32(g.header[8:])
 	theirs := stream%2 == g.parity
-	var cost int64
+	var cost, data int64
 	if flags&muxFlagSYN != 0 {
 		switch kind {
 		case muxPing:
@@ -143,10 +145,22 @@ func (g *gate) frame() bool {
 		g.skip = length
 		if theirs {
 			g.bytes += uint64(length)
-			cost += int64(length)
+			data = int64(length)
 			ok = length <= floodOneFrame
 		}
 	}
 	ok = ok && g.streams <= floodStreams && g.pings <= floodPings && g.bytes <= floodBytes
-	return (ok || g.trusted()) && g.memory.reserve(cost, maxKeyMemory)
+	return (ok || g.trusted()) &&
+		g.reserve(&g.memory, cost+data, maxStrangerMemory) && g.reserve(&g.requests, data, maxStrangerRequests)
+}
+
+// reserve counts n bytes. Only a trusted peer may exceed strangerLimit.
+func (g *gate) reserve(a *memoryAccount, n, strangerLimit int64) bool {
+	return a.reserve(n, strangerLimit) || g.trusted() && a.reserve(n, maxKeyMemory)
+}
+
+// releaseRequest releases n request bytes.
+func (g *gate) releaseRequest(n int64) {
+	g.memory.release(n)
+	g.requests.release(n)
 }

@@ -325,9 +325,9 @@ func (h *Hub) open(conn *tls.Conn, key identity.PublicKey, dialed string) (*Sess
 			return nil, refusedError{r}
 		}
 	}
-	g.memory.total = new(atomic.Int64)
+	g.memory.total, g.requests.total = new(atomic.Int64), new(atomic.Int64)
 	if others := h.byKey[key]; len(others) > 0 {
-		g.memory.total = others[0].gate.memory.total
+		g.memory.total, g.requests.total = others[0].gate.memory.total, others[0].gate.requests.total
 	}
 	var err error
 	if inbound {
@@ -429,6 +429,7 @@ func (h *Hub) serve(s *Session) {
 	h.cfg.Handler.SessionClosed(s, why)
 	handlers.Wait()
 	s.gate.memory.close()
+	s.gate.requests.close()
 }
 
 // room takes a place for one more stream of the peer.

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"pace-node/internal/identity"
 	"pace-node/internal/netio"
 	"pace-node/internal/netsim"
 	"pace-node/internal/wire"
@@ -99,4 +100,35 @@ func TestFinishedWorkDoesNotCountAgainstTheMemoryLimit(t *testing.T) {
 			call(t, s, wire.VerbStatus, "")
 		}
 	})
+}
+
+func TestWaitingKeyHoldsLessMemoryThanAMember(t *testing.T) {
+	for name, c := range map[string]struct{ streams, bytes int }{
+		"streams left open": {4, 0},
+		"unfinished bodies": {1, 30 << 10},
+	} {
+		for _, member := range []bool{false, true} {
+			netsim.Bubble(t, func(t *testing.T) {
+				network := netsim.NewNet()
+				a := boot(t, network, 1, func(c *netio.HubConfig) {
+					c.Admission.Member = func(identity.PublicKey) bool { return member }
+				})
+				b := boot(t, network, 2)
+				a.knows(2)
+				request := wire.AppendRequest(nil, wire.VerbWork, make([]byte, 2*c.bytes))
+				for range netio.MaxSessionsPerKey {
+					s := b.dial(a)
+					for range c.streams {
+						if stream, err := s.Open(t.Context()); err == nil {
+							stream.Write(request[:len(request)-c.bytes])
+						}
+						synctest.Wait()
+					}
+				}
+				if n := a.Refused(netio.RefuseFlood); (n == 0) != member {
+					t.Errorf("%s, member %v: %d sessions closed", name, member, n)
+				}
+			})
+		}
+	}
 }

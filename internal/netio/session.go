@@ -269,15 +269,15 @@ func (t *sessionStream) Read(b []byte) (int, error) {
 // drain discards what the peer still sends on its stream after this side closed it, and releases the stream's memory.
 // yamux keeps buffering until the peer closes too. A sender of a refused request can also finish and read the error.
 func (t *sessionStream) drain() {
-	memory := &t.session.gate.memory
-	memory.release(t.read.Load())
-	defer memory.release(streamCost)
+	g := t.session.gate
+	g.releaseRequest(t.read.Load())
+	defer g.memory.release(streamCost)
 	discard := make([]byte, maxPiece)
 	for t.session.ctx.Err() == nil {
 		t.Shrink()
 		_ = t.SetReadDeadline(time.Time{}) // a canceled handler can still set a deadline
 		n, err := t.Stream.Read(discard)
-		memory.release(int64(n))
+		g.releaseRequest(int64(n))
 		if errors.Is(err, io.EOF) || errors.Is(err, yamux.ErrConnectionReset) {
 			return
 		}
