@@ -122,6 +122,10 @@ func ask(ctx context.Context, s Opener, verb wire.Verb, payload []byte) (net.Con
 			if !unwatch() {
 				<-ended
 			}
+			if t, ok := stream.(*sessionStream); ok {
+				t.abandon()
+				return
+			}
 			_ = stream.Close()
 			_ = stream.SetReadDeadline(time.Unix(1, 0)) // Close alone does not wake a reader
 		})

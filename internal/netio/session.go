@@ -161,7 +161,7 @@ func (s *Session) Open(ctx context.Context) (net.Conn, error) {
 	if !s.hub.goes(func() {
 		defer close(done)
 		if stream, err = s.mux.OpenStream(); err == nil && !fate.CompareAndSwap(0, taken) {
-			_ = stream.Close()
+			(&sessionStream{Stream: stream, session: s}).abandon()
 		}
 	}) {
 		return nil, s.ended(ErrClosed)
@@ -242,6 +242,9 @@ type sessionStream struct {
 	asked   bool // admission counts a request that is to be answered
 	then    func()
 	read    atomic.Int64 // bytes taken from yamux; they count against the memory limit until drain
+
+	reading   sync.Mutex // held by Read on a stream that this side opened
+	abandoned bool       // guarded by reading
 }
 
 // Then has the hub call f when ServeStream has returned, before it closes the stream: what lasts as long as a session is
@@ -261,6 +264,13 @@ func (t *sessionStream) Read(b []byte) (int, error) {
 		t.ahead = t.ahead[n:]
 		return n, nil
 	}
+	if !t.theirs {
+		t.reading.Lock()
+		defer t.reading.Unlock()
+		if t.abandoned {
+			return 0, net.ErrClosed
+		}
+	}
 	n, err := t.Stream.Read(b)
 	t.read.Add(int64(n))
 	return n, err
@@ -272,12 +282,30 @@ func (t *sessionStream) drain() {
 	g := t.session.gate
 	g.releaseRequest(t.read.Load())
 	defer g.memory.release(streamCost)
-	discard := make([]byte, maxPiece)
+	t.discard(g.releaseRequest)
+}
+
+// abandon closes a stream that this side opened, wakes its reader, and discards what the peer still sends.
+// Otherwise yamux keeps a full window, outside the memory limit, for as long as the peer leaves its side open.
+func (t *sessionStream) abandon() {
+	_ = t.Close()
+	_ = t.SetReadDeadline(time.Unix(1, 0))
+	t.session.hub.goes(func() {
+		t.reading.Lock() // discard clears the deadline, so the reader must return first
+		t.abandoned = true
+		t.reading.Unlock()
+		t.discard(func(int64) {})
+	})
+}
+
+// discard reads until the peer closes the stream, and reports the size of each piece.
+func (t *sessionStream) discard(dropped func(int64)) {
+	piece := make([]byte, maxPiece)
 	for t.session.ctx.Err() == nil {
 		t.Shrink()
 		_ = t.SetReadDeadline(time.Time{}) // a canceled handler can still set a deadline
-		n, err := t.Stream.Read(discard)
-		g.releaseRequest(int64(n))
+		n, err := t.Stream.Read(piece)
+		dropped(int64(n))
 		if errors.Is(err, io.EOF) || errors.Is(err, yamux.ErrConnectionReset) {
 			return
 		}
