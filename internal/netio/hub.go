@@ -10,7 +10,6 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/yamux"
@@ -65,6 +64,7 @@ type Hub struct {
 	listeners  map[net.Listener]struct{}
 	sessions   map[uint64]*Session
 	byKey      map[identity.PublicKey][]*Session // oldest first
+	memory     map[identity.PublicKey]*keyMemory
 	handshakes handshakes
 	lingering  int
 	pairs      map[pair]struct{}
@@ -88,6 +88,7 @@ func NewHub(cfg HubConfig) *Hub {
 		listeners:  map[net.Listener]struct{}{},
 		sessions:   map[uint64]*Session{},
 		byKey:      map[identity.PublicKey][]*Session{},
+		memory:     map[identity.PublicKey]*keyMemory{},
 		handshakes: handshakes{loopback: cfg.Loopback},
 		pairs:      map[pair]struct{}{},
 		dialing:    map[identity.PublicKey]chan struct{}{},
@@ -325,10 +326,7 @@ func (h *Hub) open(conn *tls.Conn, key identity.PublicKey, dialed string) (*Sess
 			return nil, refusedError{r}
 		}
 	}
-	g.memory.total, g.requests.total = new(atomic.Int64), new(atomic.Int64)
-	if others := h.byKey[key]; len(others) > 0 {
-		g.memory.total, g.requests.total = others[0].gate.memory.total, others[0].gate.requests.total
-	}
+	h.openAccounts(s)
 	var err error
 	if inbound {
 		g.parity = 1
@@ -338,6 +336,7 @@ func (h *Hub) open(conn *tls.Conn, key identity.PublicKey, dialed string) (*Sess
 	}
 	if err != nil {
 		h.admission.Gone(s.id)
+		h.closeAccounts(s)
 		h.mu.Unlock()
 		s.cancel()
 		return nil, err
@@ -428,8 +427,9 @@ func (h *Hub) serve(s *Session) {
 	why := s.Err()
 	h.cfg.Handler.SessionClosed(s, why)
 	handlers.Wait()
-	s.gate.memory.close()
-	s.gate.requests.close()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.closeAccounts(s)
 }
 
 // room takes a place for one more stream of the peer.

@@ -1,6 +1,7 @@
 package netio_test
 
 import (
+	"context"
 	"crypto/tls"
 	"io"
 	"net"
@@ -131,4 +132,33 @@ func TestWaitingKeyHoldsLessMemoryThanAMember(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestReconnectingDoesNotResetTheMemoryLimit(t *testing.T) {
+	netsim.Bubble(t, func(t *testing.T) {
+		network := netsim.NewNet()
+		a, b := boot(t, network, 1), boot(t, network, 2)
+		a.knows(2)
+		busy := make(chan struct{})
+		a.serve = func(_ context.Context, _ *netio.Session, stream net.Conn) {
+			<-busy
+			netio.WriteReply(stream, wire.StatusOK, nil)
+		}
+		for range 3 {
+			s := b.dial(a)
+			for range 60 {
+				go netio.Call(t.Context(), s, wire.VerbHello, nil)
+			}
+			synctest.Wait()
+			s.Close(nil)
+			synctest.Wait()
+		}
+		if a.Refused(netio.RefuseFlood) == 0 {
+			t.Error("180 requests of one key are running")
+		}
+		// Control: the key is served again after its requests have ended.
+		close(busy)
+		synctest.Wait()
+		call(t, b.dial(a), wire.VerbHello, "")
+	})
 }
