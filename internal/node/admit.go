@@ -81,6 +81,12 @@ func (n *Node) Enroll(ctx context.Context, p control.Peer, r wire.EnrollRequest,
 	var j enroll.Judgement
 	var b *body
 	w := &waiter{nonce: r.Nonce, push: push, done: make(chan struct{})}
+	// Join requests enter the inbox one at a time. Anybody can send them, and the inbox outlasts a closed session.
+	select {
+	case n.joinTurn <- struct{}{}:
+	case <-ctx.Done():
+		return wire.EnrollAnswer{}, nil, ctx.Err()
+	}
 	err := n.ask(ctx, func(now time.Time) {
 		b = n.body
 		if b == nil {
@@ -101,6 +107,7 @@ func (n *Node) Enroll(ctx context.Context, p control.Peer, r wire.EnrollRequest,
 		}
 		n.listChanged(now)
 	})
+	<-n.joinTurn
 	if err != nil {
 		n.unwait(w, true) // the loop may judge it yet
 		return wire.EnrollAnswer{}, nil, err

@@ -81,6 +81,7 @@ type Node struct {
 	ctx       context.Context // ends when the node stops
 	cancel    context.CancelFunc
 	inbox     *inbox
+	joinTurn  chan struct{} // held while a join request is in the inbox
 	quit      chan struct{}
 	loopDone  chan struct{}
 	effects   sync.WaitGroup
@@ -209,7 +210,8 @@ func Start(cfg Config) (n *Node, err error) {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	n = &Node{cfg: cfg, log: cfg.Logger, started: time.Now(), inbox: newInbox(), quit: make(chan struct{}), loopDone: make(chan struct{}),
-		stopped: make(chan struct{}), waiters: map[enroll.RowID][]*waiter{}, formats: map[enroll.RowID]int{}, foreign: map[string]foreignSeen{},
+		joinTurn: make(chan struct{}, 1),
+		stopped:  make(chan struct{}), waiters: map[enroll.RowID][]*waiter{}, formats: map[enroll.RowID]int{}, foreign: map[string]foreignSeen{},
 		lastHeard:  map[string]time.Time{},
 		elsewheres: map[identity.PublicKey]elsewhere{}, askedEpoch: map[identity.PublicKey]time.Time{}}
 	n.records.n = n

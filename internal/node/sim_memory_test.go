@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"runtime"
 	"testing"
 	"time"
@@ -91,6 +92,28 @@ func TestForbiddenVerbIsRefusedFromItsHeader(t *testing.T) {
 			if refusalCode(t, err) != wire.CodeMalformed {
 				t.Fatalf("the leader's body was not decoded: %v", err)
 			}
+		}
+	})
+}
+
+func TestAbandonedJoinRequestsDoNotQueueUp(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, s *sim) {
+		leader := s.boot(0)
+		busy := make(chan struct{})
+		defer close(busy)
+		leader.post(func(time.Time) { <-busy })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		ended := make(chan struct{}, 20)
+		for range cap(ended) {
+			go func() {
+				leader.Enroll(ctx, local, wire.EnrollRequest{}, nil)
+				ended <- struct{}{}
+			}()
+		}
+		time.Sleep(2 * time.Millisecond)
+		if left := cap(ended) - len(ended); left > 1 {
+			t.Errorf("%d abandoned requests wait for the event loop", left)
 		}
 	})
 }
