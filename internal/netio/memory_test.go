@@ -1,6 +1,7 @@
 package netio_test
 
 import (
+	"context"
 	"crypto/tls"
 	"io"
 	"net"
@@ -10,6 +11,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"pace-node/internal/identity"
 	"pace-node/internal/netio"
 	"pace-node/internal/netsim"
 	"pace-node/internal/wire"
@@ -98,5 +100,65 @@ func TestFinishedWorkDoesNotCountAgainstTheMemoryLimit(t *testing.T) {
 		for range 13 {
 			call(t, s, wire.VerbStatus, "")
 		}
+	})
+}
+
+func TestWaitingKeyHoldsLessMemoryThanAMember(t *testing.T) {
+	for name, c := range map[string]struct{ streams, bytes int }{
+		"streams left open": {4, 0},
+		"unfinished bodies": {1, 30 << 10},
+	} {
+		for _, member := range []bool{false, true} {
+			netsim.Bubble(t, func(t *testing.T) {
+				network := netsim.NewNet()
+				a := boot(t, network, 1, func(c *netio.HubConfig) {
+					c.Admission.Member = func(identity.PublicKey) bool { return member }
+				})
+				b := boot(t, network, 2)
+				a.knows(2)
+				request := wire.AppendRequest(nil, wire.VerbWork, make([]byte, 2*c.bytes))
+				for range netio.MaxSessionsPerKey {
+					s := b.dial(a)
+					for range c.streams {
+						if stream, err := s.Open(t.Context()); err == nil {
+							stream.Write(request[:len(request)-c.bytes])
+						}
+						synctest.Wait()
+					}
+				}
+				if n := a.Refused(netio.RefuseFlood); (n == 0) != member {
+					t.Errorf("%s, member %v: %d sessions closed", name, member, n)
+				}
+			})
+		}
+	}
+}
+
+func TestReconnectingDoesNotResetTheMemoryLimit(t *testing.T) {
+	netsim.Bubble(t, func(t *testing.T) {
+		network := netsim.NewNet()
+		a, b := boot(t, network, 1), boot(t, network, 2)
+		a.knows(2)
+		busy := make(chan struct{})
+		a.serve = func(_ context.Context, _ *netio.Session, stream net.Conn) {
+			<-busy
+			netio.WriteReply(stream, wire.StatusOK, nil)
+		}
+		for range 3 {
+			s := b.dial(a)
+			for range 60 {
+				go netio.Call(t.Context(), s, wire.VerbHello, nil)
+			}
+			synctest.Wait()
+			s.Close(nil)
+			synctest.Wait()
+		}
+		if a.Refused(netio.RefuseFlood) == 0 {
+			t.Error("180 requests of one key are running")
+		}
+		// Control: the key is served again after its requests have ended.
+		close(busy)
+		synctest.Wait()
+		call(t, b.dial(a), wire.VerbHello, "")
 	})
 }
