@@ -43,8 +43,10 @@ $(PLATFORMS):
 test: ## every test that needs no root (what needs it is skipped by name)
 	$(RUN) test -vet=off $(ALL)
 
+# With more than one processor, the race detector itself can crash in testing/synctest (golang/go#78156).
+# It finds races on one processor too.
 race: ## the same under the race detector (needs a C compiler)
-	CGO_ENABLED=1 $(RUN) test -vet=off -race -timeout 30m ./internal/node \
+	CGO_ENABLED=1 $(RUN) test -vet=off -race -cpu 1 -timeout 30m ./internal/node \
 		$$(go list ./... | sed 's/^pace-node/./' | grep -vE '/($(SEQUENTIAL))$$')
 
 vet: ## go vet for every system

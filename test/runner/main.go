@@ -59,29 +59,20 @@ func runTests(args []string) error {
 	if err != nil {
 		return err
 	}
-	all, err := goTest(args)
+	cmd := exec.Command("go", append([]string{"test", "-json"}, args...)...)
+	cmd.Stderr = os.Stderr
+	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return err
 	}
-	for pkg, ended := range all.died { // of a run under the race detector alone
-		for again := 1; ; again++ {
-			if again > diedMost {
-				return fmt.Errorf("the race detector's own runtime ended %s %d times", pkg, again)
-			}
-			fmt.Printf("%s: the race detector's own runtime ended the process; the tests that had not ended by then run in another one (docs/decisions/0113)\n", pkg)
-			more, err := goTest(rest(args, pkg, ended))
-			if err != nil {
-				return err
-			}
-			all.passed, all.failed, all.skips = all.passed+more.passed, all.failed+more.failed, append(all.skips, more.skips...)
-			late, dead := more.died[pkg]
-			if !dead {
-				break
-			}
-			ended = append(ended, late...)
-		}
+	if err := cmd.Start(); err != nil {
+		return err
 	}
-	passed, failed, skips := all.passed, all.failed, all.skips
+	passed, failed, skips, scanErr := report(out, os.Stdout)
+	runErr := cmd.Wait()
+	if scanErr != nil {
+		return scanErr
+	}
 	bad := 0
 	for _, s := range skips {
 		why, ok := allowed[s.test]
@@ -99,6 +90,8 @@ func runTests(args []string) error {
 	switch {
 	case failed > 0:
 		return fmt.Errorf("%d failed", failed)
+	case runErr != nil:
+		return runErr
 	case bad > 0:
 		return fmt.Errorf("%d skipped without leave", bad)
 	case passed == 0:
@@ -109,67 +102,9 @@ func runTests(args []string) error {
 
 type skip struct{ test, reason string }
 
-// outcome is what a run of go test said.
-type outcome struct {
-	passed, failed int // tests
-	skips          []skip
-	broken         int                 // packages that failed, those in died too
-	died           map[string][]string // packages that the race detector's own runtime ended, and their tests that had ended before
-}
-
-// goTest runs go test and reports. It fails where go test does and neither a test nor the race detector's runtime is why.
-func goTest(args []string) (outcome, error) {
-	cmd := exec.Command("go", append([]string{"test", "-json"}, args...)...)
-	cmd.Stderr = os.Stderr
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		return outcome{}, err
-	}
-	if err := cmd.Start(); err != nil {
-		return outcome{}, err
-	}
-	all, scanErr := report(out, os.Stdout)
-	runErr := cmd.Wait()
-	if !slices.Contains(args, "-race") {
-		clear(all.died)
-	}
-	switch {
-	case scanErr != nil:
-		return all, scanErr
-	case runErr != nil && all.failed == 0 && (len(all.died) == 0 || all.broken > len(all.died)):
-		return all, runErr
-	}
-	return all, nil
-}
-
-// diedMost is how often the rest of a package is run after the race detector's own runtime ended its process.
-const diedMost = 3
-
-// tsanDied is what a process prints that the race detector's runtime ended in a bubble of testing/synctest (golang/go#78156): a
-// check of its own, a fault in its code, which is no Go code, or a fault there whose stack Go cannot read. A fault in Go code is a
-// panic, and says so; and there is no other code than Go's in this project.
-var tsanDied = regexp.MustCompile(`ThreadSanitizer: CHECK failed|` +
-	`SIGSEGV: segmentation violation\n\s*PC=0x[0-9a-f]+ m=\d+ [^\n]*\n\s*\n\s*goroutine 0 |` +
-	`fatal error: traceback did not unwind completely|` +
-	`unexpected return pc for runtime\.sigpanic `)
-
-// rest are the arguments that run the tests of one package but those that have ended.
-func rest(args []string, pkg string, ended []string) (out []string) {
-	for _, a := range args {
-		if !strings.HasPrefix(a, "./") {
-			out = append(out, a)
-		}
-	}
-	if len(ended) > 0 {
-		out = append(out, "-skip", "^("+strings.Join(ended, "|")+")$")
-	}
-	return append(out, pkg)
-}
-
 // report reads go test's events, prints what a person wants to see, and counts.
-func report(r io.Reader, w io.Writer) (outcome, error) {
-	all := outcome{died: map[string][]string{}}
-	kept, ended, failedIn := map[key][]string{}, map[string][]string{}, map[string]bool{}
+func report(r io.Reader, w io.Writer) (passed, failed int, skips []skip, err error) {
+	kept := map[key][]string{}
 	sc := bufio.NewScanner(r)
 	sc.Buffer(make([]byte, 1<<20), 16<<20)
 	for sc.Scan() {
@@ -188,47 +123,32 @@ func report(r io.Reader, w io.Writer) (outcome, error) {
 			if e.Test == "" {
 				fmt.Fprintf(w, "ok   %s (%.1fs)\n", e.Package, e.Elapsed)
 			} else {
-				all.passed++
+				passed++
 			}
 			delete(kept, k)
 		case "skip":
 			if e.Test != "" {
-				all.skips = append(all.skips, skip{e.Package + "." + e.Test, reason(kept[k])})
+				skips = append(skips, skip{e.Package + "." + e.Test, reason(kept[k])})
 			}
 			delete(kept, k)
 		case "fail":
 			if e.Test == "" {
-				all.broken++
-				said := strings.Join(kept[k], "")
-				dead := tsanDied.MatchString(said)
 				for _, t := range unended(kept, e.Package) { // the process died under them: why stands in what the last one printed
-					text := strings.Join(kept[key{e.Package, t}], "")
-					dead = dead || tsanDied.MatchString(text)
-					fmt.Fprintf(w, "%s of %s had not ended:\n%s", t, e.Package, text)
+					fmt.Fprintf(w, "%s of %s had not ended:\n%s", t, e.Package, strings.Join(kept[key{e.Package, t}], ""))
 					delete(kept, key{e.Package, t})
 				}
-				fmt.Fprintf(w, "FAIL %s (%.1fs)\n%s", e.Package, e.Elapsed, said)
-				switch {
-				case dead && !failedIn[e.Package]:
-					all.died[e.Package] = ended[e.Package]
-				case said != "" && !slices.ContainsFunc(kept[k], func(s string) bool { return strings.HasPrefix(s, "FAIL") }):
-					all.failed++
+				fmt.Fprintf(w, "FAIL %s (%.1fs)\n%s", e.Package, e.Elapsed, strings.Join(kept[k], ""))
+				if strings.Join(kept[k], "") != "" && !slices.ContainsFunc(kept[k], func(s string) bool { return strings.HasPrefix(s, "FAIL") }) {
+					failed++
 				}
 			} else {
-				all.failed++
-				failedIn[e.Package] = true
+				failed++
 				fmt.Fprint(w, strings.Join(kept[k], ""))
 			}
 			delete(kept, k)
 		}
-		switch e.Action {
-		case "pass", "fail", "skip":
-			if e.Test != "" && !strings.Contains(e.Test, "/") {
-				ended[e.Package] = append(ended[e.Package], e.Test)
-			}
-		}
 	}
-	return all, sc.Err()
+	return passed, failed, skips, sc.Err()
 }
 
 // unended are the tests of a package that have printed something and neither passed, failed nor were skipped.
