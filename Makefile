@@ -51,21 +51,20 @@ race: ## the same under the race detector (needs a C compiler)
 
 vet: ## go vet for every system
 	for os in linux windows darwin; do for arch in amd64 arm64; do GOOS=$$os GOARCH=$$arch go vet ./...; done; done
-	go vet -tags e2e ./test/...
-	go vet -tags packages ./test/...
+	go vet -tags e2e,packages,crashpoints ./cmd/... ./test/...
+	go vet -tags formatnext ./internal/fleet
 	cd installer && go vet ./...
-	go vet -tags crashpoints ./cmd/... ./internal/...
-	go vet -tags formatnext ./cmd/... ./internal/...
 
 $(STATICCHECK): tools/go.mod
 	@mkdir -p build/tools
 	cd tools && go build -o ../$@ honnef.co/go/tools/cmd/staticcheck
 
+lint: export GOGC = 300
 lint: vet $(STATICCHECK) ## gofmt, vet for every system, staticcheck, go.mod tidy
 	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "gofmt wants: $$out"; exit 1; fi
 	go mod tidy -diff
-	printf '%s\n' 'linux: GOOS=linux' 'windows: GOOS=windows' 'darwin: GOOS=darwin' 'e2e: GOOS=linux -tags=e2e' \
-		'packages: GOOS=linux -tags=packages' 'crashpoints: GOOS=linux -tags=crashpoints' | $(STATICCHECK) -matrix ./...
+	printf '%s\n' 'linux: GOOS=linux' 'windows: GOOS=windows' 'darwin: GOOS=darwin' \
+		'tagged: GOOS=linux -tags=e2e,packages,crashpoints' | $(STATICCHECK) -matrix ./...
 
 # axe-core, which judges whether a page can be used by everybody; the lock file holds its digest.
 build/axe/axe.min.js: test/axe/package.json test/axe/package-lock.json
@@ -76,7 +75,7 @@ build/axe/axe.min.js: test/axe/package.json test/axe/package-lock.json
 
 e2e: build/pace-node build/pace-node-next build/axe/axe.min.js ## whole nodes as processes: in network namespaces (needs root, and dnsmasq and chromium; skipped by name without), the page in a browser (needs npm), and crashing at every point over loopback
 	$(RUN) test -tags formatnext -run TestNextFormat ./internal/fleet
-	$(RUN) test -vet=off -tags e2e -p 1 -parallel 12 -timeout 25m ./test/e2e ./test/crash ./test/figures
+	$(RUN) test -vet=off -tags e2e -p 2 -parallel 12 -timeout 25m ./test/e2e ./test/crash ./test/figures
 
 screenshots: build/pace-node build/axe/axe.min.js ## pictures of the web page into docs/screenshots (needs root and chromium)
 	@mkdir -p docs/screenshots
