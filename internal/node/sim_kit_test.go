@@ -144,7 +144,7 @@ func (s *sim) want(limit time.Duration, what string, done func() bool) time.Dura
 		if done() {
 			return time.Since(began)
 		}
-		time.Sleep(max(10*time.Millisecond, min(time.Since(began)/100, limit-time.Since(began))))
+		time.Sleep(10 * time.Millisecond)
 	}
 	s.log.tell(s.t, 80)
 	s.t.Fatalf("not within %s: %s", limit, what)
