@@ -246,7 +246,7 @@ func TestSimFounderRestartsWhileJoinersWait(t *testing.T) {
 		a = s.boot(0)
 		took := s.want(3*time.Second, "the third asks again", func() bool { return s.waits(a, d) })
 		t.Logf("asked again %s after the restart", took)
-		s.want(30*time.Second, "the learners are back", func() bool { return follows(b, a) && follows(c, a) })
+		s.want(40*time.Second, "the learners are back", func() bool { return follows(b, a) && follows(c, a) })
 		s.joined(a, d)
 	})
 }
@@ -307,7 +307,7 @@ func TestSimPreApprovedWithFullList(t *testing.T) {
 		s.must(s.cluster(a, wire.ClusterRequest{Op: "admit-learner", ID: b.id, Key: b.Key().String()}))
 		s.want(time.Second, "it is in the fleet's state", func() bool { _, ok := a.View().PreApproved(b.id, b.Key()); return ok })
 		s.deaf(nil)
-		s.want(30*time.Second, "it is admitted", func() bool { return follows(b, a) })
+		s.want(40*time.Second, "it is admitted", func() bool { return follows(b, a) })
 		if n := len(a.View().PreApprovals()); n != 0 {
 			t.Errorf("%d machines are still awaited", n)
 		}

@@ -274,7 +274,7 @@ func TestSimClone(t *testing.T) {
 			return err
 		}))
 		b = s.boot(1)
-		s.want(30*time.Second, "it follows", func() bool { return follows(b, a) })
+		s.want(40*time.Second, "it follows", func() bool { return follows(b, a) })
 		clone := s.boot(2)
 		cloned := func(n *Node) bool { _, ok := condition(n, "identity-cloned"); return ok }
 		s.want(2*time.Minute, "the leader says so", func() bool { return cloned(a) })

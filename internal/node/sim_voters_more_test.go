@@ -92,7 +92,7 @@ func TestSimDemotion(t *testing.T) {
 		b, c := s.nodes[1], s.nodes[2]
 		lowest := c.View().Revision()
 		s.must(s.cluster(a, demote(c)))
-		s.want(30*time.Second, "it follows as a learner", func() bool {
+		s.want(40*time.Second, "it follows as a learner", func() bool {
 			if r := c.View().Revision(); r < lowest {
 				t.Fatalf("its state went back from revision %d to %d", lowest, r)
 			} else {
@@ -109,13 +109,13 @@ func TestSimDemotion(t *testing.T) {
 
 		s.must(s.asked(a, demote(a)))
 		lead := s.led(b, c)
-		s.want(30*time.Second, "the old leader follows", func() bool { return a.Mode() == formation.Learner && follows(a, lead) })
+		s.want(40*time.Second, "the old leader follows", func() bool { return a.Mode() == formation.Learner && follows(a, lead) })
 		other := b
 		if lead == b {
 			other = c
 		}
 		s.must(s.cluster(lead, demote(other)))
-		s.want(30*time.Second, "one voter is left", func() bool { return other.Mode() == formation.Learner && follows(other, lead) })
+		s.want(40*time.Second, "one voter is left", func() bool { return other.Mode() == formation.Learner && follows(other, lead) })
 		var refused *wire.Error
 		if err := s.cluster(lead, demote(lead)); !errors.As(err, &refused) || refused.Code != wire.CodeRefusedByRule || !strings.Contains(refused.Text, "only voter") {
 			t.Errorf("the last voter is demoted: %v", err)

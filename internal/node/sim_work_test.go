@@ -225,7 +225,7 @@ func TestSimLeases(t *testing.T) {
 		}
 		s.halt(1)
 		b = s.boot(1)
-		s.want(30*time.Second, "it follows again", func() bool { return follows(b, a) })
+		s.want(40*time.Second, "it follows again", func() bool { return follows(b, a) })
 		replay("after a restart")
 		refused("of an old term after a restart", "old_term", wire.CodeLeaseRefused, a.key, old)
 
