@@ -59,6 +59,8 @@ $(STATICCHECK): tools/go.mod
 	@mkdir -p build/tools
 	cd tools && go build -o ../$@ honnef.co/go/tools/cmd/staticcheck
 
+# Under -trimpath, a shared cache returns file names of other checkouts, and staticcheck reports used code as unused.
+lint: export STATICCHECK_CACHE = $(CURDIR)/build/.staticcheck
 lint: export GOGC = 300
 lint: vet $(STATICCHECK) ## gofmt, vet for every system, staticcheck, go.mod tidy
 	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "gofmt wants: $$out"; exit 1; fi
