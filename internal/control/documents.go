@@ -189,6 +189,13 @@ type MemberStatus struct {
 	// Admit is the command that would make a learner a voter; filled in when the
 	// document is printed.
 	Admit string `json:"admit,omitempty"`
+	// Configuration is "up to date", "outdated", "applying", "failed" or "held". It covers bundles and helpers.
+	// It is empty if nothing configures the machine.
+	Configuration string `json:"configuration,omitempty"`
+	// ConfigurationError is the short cause of a failure, or why the machine is held.
+	ConfigurationError string `json:"configuration_error,omitempty"`
+	// Bundle names the last bundle that the machine applied successfully, such as "20261224-1402".
+	Bundle string `json:"bundle,omitempty"`
 }
 
 // Setting is a setting of the fleet.
@@ -211,6 +218,8 @@ type ClusterStatus struct {
 	Settings   []Setting         `json:"settings"`       //
 	Conditions []ConditionStatus `json:"conditions"`     // raised ones, worst first
 	Said       string            `json:"said,omitempty"` // one more sentence of the node
+	// Rollout is absent if no bundle was pushed.
+	Rollout *Rollout `json:"rollout,omitempty"`
 }
 
 // PreApproved is a machine that may join without being asked about.

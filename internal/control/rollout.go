@@ -1,0 +1,12 @@
+package control
+
+// Rollout describes the newest bundle. Each machine's progress is in MemberStatus.Configuration.
+type Rollout struct {
+	Bundle  string `json:"bundle"`           // such as "20261224-1402"
+	Serial  int64  `json:"serial"`           // from the bundle's signed header
+	Started int64  `json:"started"`          // Unix seconds
+	Canary  string `json:"canary,omitempty"` // the machine's name; empty until one is chosen
+	Paused  bool   `json:"paused"`
+	Why     string `json:"why,omitempty"` // why the rollout is paused, or what it waits for
+	Done    bool   `json:"done"`          // every online machine that is not held has had its turn
+}
