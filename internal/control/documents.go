@@ -165,6 +165,8 @@ type View struct {
 	LeaderSilentMS int64 `json:"leader_silent_ms"`
 	VotersHeard    int   `json:"voters_heard"` // this node counts itself
 	VotersTotal    int   `json:"voters_total"`
+	// Behind is how many log entries this node knows of and has not applied yet.
+	Behind uint64 `json:"behind"`
 }
 
 // MemberStatus is one member.
@@ -359,6 +361,8 @@ type Asking struct {
 	Outcome  string `json:"outcome,omitempty"` // of the last signed answer
 	AskedMS  int64  `json:"asked_ms"`          // since it went pending
 	HeardMS  *int64 `json:"heard_ms"`          // since the last signed answer
+	// LeaderName is the name that the leader gave itself. It is empty until the leader has answered.
+	LeaderName string `json:"leader_name,omitempty"`
 }
 
 // SeedStatus is one seed and what became of it.
