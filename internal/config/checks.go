@@ -124,7 +124,7 @@ func inlineAnswer(text string) bool { return strings.HasPrefix(strings.TrimSpace
 
 // withheld returns the value for an error message, or "" for an inline answer or a command: they may hold secrets.
 func (o *Option) withheld(text string) string {
-	if o.Metavar == "command" || o.Inline && strings.ContainsAny(text, "{}\"\n") {
+	if o.Name == "join" || o.Metavar == "command" || o.Inline && strings.ContainsAny(text, "{}\"\n") {
 		return ""
 	}
 	return text

@@ -65,6 +65,7 @@ type Config struct {
 
 	FleetSeeds []string // host:port each
 	FleetID    string   // the pin as typed; "" = none
+	Join       string   // an invite, which is a secret; "" = none
 
 	AdminListen    string // host:port; "" = off
 	AdminTLSCert   string // path

@@ -30,7 +30,7 @@ func (c *Config) Keep(absolute func(string) (string, error)) ([]Kept, error) {
 	for i := range Options {
 		o := &Options[i]
 		values, typed := c.Flags[o.Name]
-		if !typed || slices.Contains(o.Except, OriginStored) {
+		if !typed || o.Name == "join" || slices.Contains(o.Except, OriginStored) {
 			continue
 		}
 		values = slices.Clone(values)

@@ -25,6 +25,13 @@ func ParseTool(args []string, env func(string) (string, bool), stored func() (ma
 	return whole(args, true, env, stored, readFile)
 }
 
+// LoadClient returns pacectl's configuration. args holds only --state-dir=, --config=, --scheduler= and --json.
+func LoadClient(args []string, env func(string) (string, bool), stored func() (map[string]Stored, error),
+	readFile func(string) ([]byte, error)) (Config, error) {
+	c, _, err := whole(args, true, env, stored, readFile)
+	return c, err
+}
+
 // whole is parse whose Config says in failure too whether the answer is to be JSON.
 func whole(args []string, tool bool, env func(string) (string, bool), stored func() (map[string]Stored, error), readFile func(string) ([]byte, error)) (Config, VerbCall, error) {
 	c, call, err := parse(args, tool, env, stored, readFile)

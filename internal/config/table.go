@@ -116,6 +116,9 @@ var Options = []Option{
 	{Name: "fleet-id", Kind: KindText, Metavar: "<cluster-id>@<key>[,<key>…]", Group: GroupDiscovery,
 		Help:  "the pin: join this fleet only, and only by what one of these keys signed",
 		Check: checkPin, set: func(c *Config, v []string) { c.FleetID = v[0] }},
+	{Name: "join", Kind: KindText, Metavar: "invite", Group: GroupDiscovery,
+		Help: "join a fleet with an invite from pacectl invite",
+		set:  func(c *Config, v []string) { c.Join = v[0] }},
 
 	{Name: "admin-listen", Kind: KindAddress, Default: "127.0.0.1:6690", Metavar: "[host]:port", Group: GroupAdmin, EmptyOff: true,
 		Help:  "/metrics, /healthz and /readyz, in plain text without a password; the web page, on loopback or with the three options below; empty turns it off",
