@@ -74,7 +74,6 @@ type Config struct {
 
 	LogLevel  string // debug, info, warn, error
 	LogFormat string // text, json
-	AlertExec string // a command line; "" = none
 
 	Provision ProvisionConfig
 

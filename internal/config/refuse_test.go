@@ -36,7 +36,6 @@ func checkRefused() error {
 		{"admin-tls-key", nil, map[string]string{`x"`: "quotation", "/k": "its certificate is not"}},
 		{"admin-token-file", []string{"/t"}, map[string]string{`x"`: "quotation"}},
 		{"log-level", []string{"debug", "info", "warn", "error"}, map[string]string{"warning": "did you mean warn?", "Info": "one of debug"}},
-		{"alert-exec", []string{"/bin/call", `/bin/call "a b" 'c"d' e\"f`}, map[string]string{`/bin/call "a`: "not closed", "call 'a": "not closed"}},
 		{"log-format", []string{"text", "json"}, map[string]string{"xml": "one of text, json"}},
 		{"provision-interval", []string{"1m", "1min", "60s", "24h"}, map[string]string{"59s": "1m to 24h", "0": "1m to 24h", "-1h": "1m to 24h", "24h1s": "1m to 24h", "1": "not a duration", "": "empty"}},
 		{"provision-workers", []string{"1", "1024"}, map[string]string{"0": "1 to 1024", "1025": "1 to 1024", "-3": "1 to 1024", "two": "1 to 1024"}},

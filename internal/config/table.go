@@ -139,10 +139,6 @@ var Options = []Option{
 		Shown: "text (under a service manager: its own fields)",
 		Help:  "how a line is written", set: func(c *Config, v []string) { c.LogFormat = v[0] }},
 
-	{Name: "alert-exec", Kind: KindText, Metavar: "command", Group: GroupLog,
-		Help:  "a program that is run when a person must act: JSON on stdin, 30 seconds; split like a shell does and run without one",
-		Check: checkCommand, set: func(c *Config, v []string) { c.AlertExec = v[0] }},
-
 	{Name: "provision-interval", Kind: KindDuration, Default: "1m", Min: minInterval, Max: maxInterval, Metavar: "duration", Group: GroupProvision,
 		Help: "how often the leader asks its members who wants provisioning",
 		set:  func(c *Config, v []string) { c.Provision.Interval = duration(v[0]) }},

@@ -66,7 +66,6 @@ var Conditions = []ConditionRow{
 	{"mixed-node-versions", Notice, "pacectl member list", "Members run different versions; the one that the detail names holds the fleet's command format back."},
 	{"wire-version-seen", Notice, "pacectl node", "Datagrams of another version of the discovery wire were heard: an older or newer node on this network that this one cannot see. Upgrade the nodes of a network together."},
 	{"admin-endpoint-off", Warning, "sudo ss -ltnp sport = :{port} # stop the program that it shows, or give the node another port: sudo pace-node --install-service --admin-listen=127.0.0.1:6691", "Metrics and health are not served: the address of --admin-listen is taken or cannot be bound. The command shows who has its port. It is tried again every 30 seconds."},
-	{"alert-exec-failing", Warning, "ls -l {program}", "Nobody could be called when a person had to act: the program of --alert-exec is not there, may not be run by this service, takes longer than 30 seconds, or ends with another status than 0, as the detail says. A call is tried five times, a minute apart. It goes when the program can be run again, or with its next run that ends well."},
 	{"provisioning-paused", Warning, "sudo pace-node --install-service --provision-helper=PATH # or --provision-default=FILE, and a node that was started by hand takes the flag itself", "The fleet has members and its leader has nothing that it could provision them with: it parks nobody, has a voter lead that can, and goes on by itself. Or an operator paused the queue: pacectl queue resume."},
 	{"provisioning-helper-missing", Warning,
 		"sudo pace-node --install-service --provision-helper=PATH # or --provision-default=FILE, " +
@@ -107,7 +106,6 @@ var systemRemedies = []struct{ ID, OS, Remedy string }{
 	{"consensus-store-unwritable", "windows", "dir {folder}"},
 	{"state-dir-nearly-full", "windows", "dir {folder}"},
 	{"state-dir-lost", "windows", "dir {folder}"},
-	{"alert-exec-failing", "windows", "dir {program}"},
 }
 
 // remedyOf is the row whose remedy fits the system and what a condition is raised with.
@@ -148,7 +146,6 @@ const sayEvery = time.Minute
 // goroutines.
 type Board struct {
 	logger *slog.Logger
-	feed   *Feed // is told what the log is told; nil: it is not
 	mu     sync.Mutex
 	raised map[string]*raised
 	spoken map[string]*spoken // never more than the table has rows
@@ -174,9 +171,6 @@ func NewBoard(logger *slog.Logger) *Board {
 	}
 	return &Board{logger: logger, raised: map[string]*raised{}, spoken: map[string]*spoken{}}
 }
-
-// Feed has what the log is told of conditions added to a feed. It is called before the board is used.
-func (b *Board) Feed(f *Feed) { b.feed = f }
 
 // Raise raises a condition, or gives a raised one another detail. args fill the
 // remedy's places in order. It is logged when it is raised and when its detail
@@ -265,11 +259,9 @@ func (b *Board) say(now time.Time, id string, s *spoken) {
 	if r != nil {
 		r.said = now
 		b.log("condition raised", r, more...)
-		b.feed.Add(Event{Kind: EventCondition, What: "raised", Severity: r.row.Severity.String(), Detail: id + ": " + r.detail})
 		return
 	}
 	row, _ := conditionRow(id)
-	b.feed.Add(Event{Kind: EventCondition, What: "cleared", Severity: row.Severity.String(), Detail: id})
 	b.logger.Info("condition cleared", append([]any{"id", id, "severity", row.Severity.String(), "after", s.stood.Round(time.Second).String()}, more...)...)
 }
 
@@ -359,7 +351,6 @@ func ConditionsMarkdown() string {
 	var b strings.Builder
 	b.WriteString("# Conditions\n\nWritten from the table in the code by `make docs`; a test fails where the two differ.\n\n" +
 		"A raised condition is in `pacectl node`, in `pacectl fleet status`, in the metric `pace_condition{id,severity}`, and in the log when it is raised and when it is cleared, each at most once a minute.\n\n" +
-		"For those of severity alert, and for `enrollment-requests-waiting`, a person must act: `--alert-exec` names a program that is run then ([alerts.md](alerts.md)).\n\n" +
 		"| Condition | Severity | What it means | Remedy |\n|---|---|---|---|\n")
 	for _, r := range Conditions {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | `%s` |\n", r.ID, r.Severity, r.About, r.Remedy)

@@ -50,7 +50,6 @@ var Helps = []HelpRow{
 	{"queue resume", "", []string{"pacectl queue resume"}},
 	{"queue run-helper", "It prints the input and the answer of the helper. Values in the answer are withheld.",
 		[]string{"pacectl queue run-helper MACHINE --dry-run"}},
-	{"watch", "On a terminal it is one picture that is drawn anew each second; written to a file or a pipe, a line an event: date, kind, what, id, name, severity, detail. Ctrl-C ends it.", []string{"pacectl watch", "pacectl watch --json", "pacectl watch --scheduler=HOST"}},
 	{"audit", "By is the key of the machine at which it was typed.", []string{"pacectl audit", "pacectl audit MACHINE", "pacectl audit --since=24h --limit=20"}},
 	{"dashboard", "The address is for whoever typed this: it opens the page once, within five minutes.", []string{"pacectl dashboard"}},
 	{"doctor", "Its node may run or not. Each finding stands with the command that mends it.", []string{"pacectl doctor", "pacectl doctor HOST"}},

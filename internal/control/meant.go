@@ -47,8 +47,6 @@ var Meants = []MeantRow{
 	{"conditions", "fleet status", "shows what is raised"},
 	{"settings", "fleet status", "lists the settings"},
 	{"config", "fleet status", "lists the settings; pace-node --help lists those of one machine"},
-	{"logs", "watch", "shows what happens; the log of this machine is the service manager's"},
-	{"events", "watch", ""},
 	{"history", "queue history MACHINE", "shows a machine's past runs; pacectl audit shows who did what"},
 	{"waiting", "enroll list", ""},
 	{"pending", "enroll list", ""},

@@ -147,9 +147,6 @@ func (d *NodeStatus) commands() []*string { return remediesOf(d.Conditions) }
 func (d *ClusterStatus) commands() []*string {
 	return append(promotions(d.Members), remediesOf(d.Conditions)...)
 }
-func (d *WatchStatus) commands() []*string {
-	return append(approvals(d.Waiting), append(promotions(d.Members), remediesOf(d.Conditions)...)...)
-}
 
 func remediesOf(raised []ConditionStatus) (out []*string) {
 	for i := range raised {

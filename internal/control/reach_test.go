@@ -23,7 +23,6 @@ func TestTypedFlagsAreInEveryCommand(t *testing.T) {
 	s.Members[1].Endpoints.FC = "10.1.0.3:6674"
 	s.Conditions = []ConditionStatus{{ID: "x", Severity: "notice", Remedy: "pacectl queue resume"}, {ID: "y", Severity: "alert", Remedy: "pace-node --reset-identity"}}
 	n.status["cluster"] = s
-	n.status["watch"] = WatchStatus{Waiting: n.list.Rows, Members: s.Members, Conditions: s.Conditions}
 	const approve, admit = "pace-node --enroll-approve=" + idB + "@" + otherKey, "pace-node --cluster-admit=" + idB + "=10.1.0.3:6680@" + otherKey
 	for _, c := range []struct {
 		call     config.VerbCall
@@ -34,12 +33,8 @@ func TestTypedFlagsAreInEveryCommand(t *testing.T) {
 		{words("fleet", "status"), []string{admit, "pacectl queue resume"}},
 		{words("member", "list"), []string{admit}},
 		{words("member", "show", "web2"), []string{admit}},
-		{words("watch"), []string{approve, admit, "pacectl queue resume"}},
 	} {
 		for _, asJSON := range []bool{true, false} {
-			if !asJSON && c.call.Words != nil && c.call.Words[0] == "watch" {
-				continue // the live one: TestWatchShowsWhatWasTyped
-			}
 			for name, w := range map[string]struct {
 				cfg  config.Config
 				want string
@@ -211,32 +206,6 @@ func TestDurationsOfEveryWord(t *testing.T) {
 			if (err == nil) != good || err != nil && (!strings.Contains(err.Error(), "720h") && !strings.Contains(err.Error(), "30d")) {
 				t.Errorf("%s=%s: %v", flag, typed, err)
 			}
-		}
-	}
-}
-
-// TestWhatAPersonTypedIsLeftAsItIs: an operator's own words, and what is quoted of another program, are escaped where they
-// could run and are otherwise what they were; only our own sentences are put into words that need no escaping.
-func TestWhatAPersonTypedIsLeftAsItIs(t *testing.T) {
-	const typed = `new rack <b>; (see wiki)`
-	const shown = `new rack \x3cb\x3e\x3b \x28see wiki\x29`
-	e := Event{Kind: EventFleet, What: "pause", Detail: typed}
-	d := AuditList{Entries: []AuditEntry{{At: 1, By: testKey, Did: "pause", What: typed}}}
-	var l lines
-	e.line(&l)
-	for name, got := range map[string]string{"audit": d.Text(), "watch": l.String(), "quoted": Sentence(`the helper says "` + typed + `"; (try <id> again)`)} {
-		if !strings.Contains(got, shown) {
-			t.Errorf("%s: %s", name, got)
-		}
-	}
-	for in, want := range map[string]string{
-		`it says "<b>"; see (<id>)`:     `it says "\x3cb\x3e", see [ID]`,
-		`it says "a\"<b>" <b>`:          `it says "a\x5c"\x3cb\x3e" B`,
-		`"unfinished <b>; (x)`:          `"unfinished B, [x]`,
-		`"one" and <two> and "<three>"`: `"one" and TWO and "\x3cthree\x3e"`,
-	} {
-		if got := Sentence(in); got != want {
-			t.Errorf("%s → %s, want %s", in, got, want)
 		}
 	}
 }

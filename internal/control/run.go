@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -128,7 +129,6 @@ var verbs = []verb{
 	{"", "queue pause", false, "[REASON]", 0, -1, "hold the queue: no further run is begun", queueVerb("pause")},
 	{"", "queue resume", false, "", 0, 0, "let a queue that was paused go on", queueVerb("resume")},
 	{"", "queue run-helper", false, "MACHINE", 1, 1, "ask the helper about a machine and configure nothing", (*runner).runHelper},
-	{"", "watch", false, "", 0, 0, "what happens in the fleet, live, until it is interrupted; with --json one picture", (*runner).watch},
 	{"", "audit", false, "[MACHINE]", 0, 1, "who did what in this fleet, or what was done at or to one machine", (*runner).audit},
 	{"", "doctor", false, "[HOST]", 0, 1, "what is wrong with this machine, or, from here, with another one; status 1 if something is", (*runner).doctor},
 	{"", "dashboard", false, "", 0, 0, "an address that opens the web page for changes, once", (*runner).dashboard},
@@ -474,4 +474,18 @@ func (r *runner) confirm(args []string, cluster, what string) error {
 		return nil
 	}
 	return usageFailure("give the fleet's id back: "+Word(cluster), "the fleet's id was not given back, so nothing was done")
+}
+
+// Terminal is what stdout is, where it is one.
+type Terminal struct {
+	Size   func() (columns, rows int)
+	Colour bool // escapes of colour are understood, and wanted
+	Redraw bool // a picture can be drawn over the last one
+}
+
+func countText(n int, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return strconv.Itoa(n) + " " + many
 }

@@ -476,7 +476,6 @@ func TestRemediesHaveTheStateDirectory(t *testing.T) {
 	remedies := map[string]pasted{
 		"node":   &NodeStatus{Conditions: []ConditionStatus{{Remedy: "pacectl node"}}},
 		"fleet":  &ClusterStatus{Conditions: []ConditionStatus{{Remedy: "pacectl node"}}},
-		"watch":  &WatchStatus{Conditions: []ConditionStatus{{Remedy: "pacectl node"}}},
 		"doctor": &DoctorReport{Findings: []DoctorFinding{{Remedy: "pacectl node"}}},
 	}
 	for name, d := range remedies {

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -431,4 +432,21 @@ func TestBusyIsToldAtATerminal(t *testing.T) {
 			}
 		})
 	}
+}
+
+type collector struct {
+	mu     sync.Mutex
+	writes []string
+}
+
+func (c *collector) Write(p []byte) (int, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.writes = append(c.writes, string(p))
+	return len(p), nil
+}
+func (c *collector) text() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return strings.Join(c.writes, "")
 }

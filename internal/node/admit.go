@@ -351,7 +351,6 @@ func (n *Node) listChanged(now time.Time) {
 	}
 	n.formats = formats
 	n.rowKeys.Store(&keys)
-	n.tellWaiting(rows)
 	n.board.Set(waiting > 0, "enrollment-requests-waiting", plural(waiting, "machine waits", "machines wait")+" to be admitted")
 	n.board.Set(n.list.Full(), "enrollment-list-full",
 		"the waiting list is full; join requests from the busiest addresses are evicted first")

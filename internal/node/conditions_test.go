@@ -29,7 +29,6 @@ var conditionProofs = []conditionProof{
 	{ID: "promotion-stalled", Test: "TestSimPromotionStalls"},
 	{ID: "identity-cloned", Test: "TestSimClone"},
 	{ID: "wire-version-seen", Test: "TestSimOtherWireVersion"},
-	{ID: "alert-exec-failing", Test: "TestAlertExecFails"},
 	{ID: "provisioning-paused", Test: "TestSimOperatorPauses"},
 	{ID: "provisioning-helper-missing", Test: "TestSimLeaderWithoutMeansHandsOver"},
 	{ID: "provisioning-failing", Test: "TestSimHelperFailsAndIsMended"},

@@ -100,7 +100,6 @@ type Node struct {
 	hub            *netio.Hub
 	server         *control.Server
 	board          *control.Board
-	feed           *control.Feed
 	metrics        *control.Metrics
 	http           *control.HTTP
 	page           *page.Page
@@ -168,9 +167,7 @@ type Node struct {
 	toldOn        map[*netio.Session]bool          // sessions with voters on which this start was told
 	queuePaused   string                           // why the queue has nothing to provision with, empty otherwise
 	noise         noise
-	alerts        alerts
 	unheard       unheard
-	lastTold      lastTold // of what a person watches
 
 	// Read by any goroutine.
 	raftPorts    raftPorts
@@ -220,8 +217,6 @@ func Start(cfg Config) (n *Node, err error) {
 	n.noise.log = n.log
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.board = control.NewBoard(n.log)
-	n.feed = control.NewFeed()
-	n.board.Feed(n.feed)
 	n.metrics = control.NewMetrics(n.board, n.log)
 	defer func() {
 		if err != nil {
@@ -249,9 +244,6 @@ func Start(cfg Config) (n *Node, err error) {
 func (n *Node) openState() error {
 	var err error
 	n.cfg.State.Point = n.cfg.Point
-	if n.alerts.argv, err = alertArgv(n.cfg.Settings.AlertExec); err != nil {
-		return err
-	}
 	if n.dir, err = statedir.Open(n.cfg.Settings.StateDir, n.cfg.State); err != nil {
 		return err
 	}

@@ -145,7 +145,6 @@ func TestSimSecretsStayPrivate(t *testing.T) {
 		log := &keptLog{}
 		debug := func(c *Config) {
 			c.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
-			c.Settings.AlertExec = "/bin/sh -c 'echo printed-alert >&2; exit 1' secret-argument"
 		}
 		helper := "/bin/sh " + write("helper", "exit 1") + " --token=secret-argument"
 		fallback := write("default", `{"configuration":{"a":"secret-default"}}`)
@@ -155,7 +154,6 @@ func TestSimSecretsStayPrivate(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		learner := s.boot(1, debug, func(c *Config) { c.HooksDir = dir }) // Only the hook is executable.
 		voter := s.boot(2, debug, func(c *Config) { c.Settings.Provision.Default = fallback })
-		time.Sleep(time.Minute) // Waiting join requests run the alert command.
 		s.joined(leader, learner)
 		s.joined(leader, voter)
 		s.promote(leader, voter)
@@ -220,7 +218,6 @@ func TestSimSecretsStayPrivate(t *testing.T) {
 			{string(files["/provisioned/current/configuration.json"]), "secret-value"},
 			{string(files["/provisioned/current/files/token"]), "secret-file"},
 			{private["log"], "printed-stderr"},
-			{private["log"], "printed-alert"},
 			{private["log"], "printed-hook"},
 			{private["dry run"], "printed-stderr"},
 			{private["dry run"], `"key":`},

@@ -43,7 +43,6 @@ func (n *Node) publish(now time.Time) {
 	if old := n.leads.Load(); old == nil || *old != l {
 		n.leads.Store(&l)
 		if old == nil || old.id != l.id {
-			n.tellLeader(l)
 			n.means.Led(now, l.id, n.id)
 			if b != nil && b.cons != nil && l.id != n.id && !l.key.IsZero() {
 				if s := n.hub.ByKey(l.key); s != nil { // a leader that just became a voter has heard no announcement of others
@@ -121,7 +120,6 @@ func (n *Node) viewChanged(now time.Time, b *body) {
 		clear(n.lastHeard)
 		n.means.Clear()
 	}
-	n.tellFleet(n.looked, v)
 	n.looked = v
 	n.dissolving(now, b, v)
 	n.admitAwaited(now, v)

@@ -100,11 +100,9 @@ func (p *Provisioner) Event(e wire.StartupEvent, answer func(wire.StartupEventAn
 		}
 		p.log.Debug("startup event", "id", e.Node, "verdict", v.String())
 		a := wire.StartupEventAnswer{Admitted: v.Enters()}
-		said := "heard"
 		if !a.Admitted {
-			a.Refused, said = v.String(), "passed-over"
+			a.Refused = v.String()
 		}
-		p.tell(TellStartup, said, e.Node, "component "+e.Component+", "+v.String())
 		answer(a)
 		p.after(now)
 	})
@@ -116,21 +114,5 @@ func (p *Provisioner) refuseEvent(id string, row EventCheck, answer func(wire.St
 		p.m.invalidEvents.Add(1)
 	}
 	p.log.Debug("startup event refused", "id", wire.Printable(id), "reason", string(row.Refusal))
-	p.post(func(time.Time) { p.tell(TellStartup, "refused", id, string(row.Refusal)) })
 	answer(wire.StartupEventAnswer{Refused: string(row.Refusal)})
-}
-
-// What Tell is told of.
-const (
-	TellStartup = "startup"
-	TellRun     = "run"
-)
-
-// ComponentProvisioner is the component of the leader's side's own startup event.
-const ComponentProvisioner = "provisioner"
-
-func (p *Provisioner) tell(kind, what, id, detail string) {
-	if p.deps.Tell != nil {
-		p.deps.Tell(kind, what, id, detail)
-	}
 }

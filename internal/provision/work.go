@@ -26,7 +26,6 @@ func (p *Provisioner) dispatch(now time.Time) {
 		w := p.idle[len(p.idle)-1]
 		p.idle = p.idle[:len(p.idle)-1]
 		p.busy.Add(1)
-		p.tell(TellRun, "begun", r.job.ID, fmt.Sprintf("attempt %d", r.job.Attempt))
 		w.hand <- r
 	}
 	for len(p.ready) < p.cfg.Workers && p.probing < ProbesAtOnce {
@@ -184,11 +183,9 @@ func (p *Provisioner) finish(now time.Time, r *run, res queue.Result, digest str
 		return
 	case queue.OutcomeError:
 		p.sayFailure(now, r, res)
-		p.tell(TellRun, "failed", id, "stage "+string(res.Stage)+": "+res.Error)
 	default:
 		delete(p.said, id)
 		p.log.Info("cycle ended", "id", id, "outcome", res.Outcome.String())
-		p.tell(TellRun, res.Outcome.String(), id, "")
 	}
 	delete(p.awaiting, id)
 	if res.Outcome == queue.OutcomeSuccess {

@@ -67,7 +67,6 @@ var documents = []document{
 	doc[control.FollowList]("follow-list", "Who follows whom", "verb 18 Status `follows`; `/api/v1/follows` of `--admin-listen`"),
 	doc[control.Dashboard]("dashboard", "Address of the web page", "verb 18 Status `dashboard`, to this machine's own administrators; `pacectl dashboard --json`"),
 	doc[page.SessionDocument]("page-session", "Session of the web page", "`/api/v1/session` of `--admin-listen`"),
-	doc[control.WatchStatus]("watch-status", "What happens", "verb 18 Status `watch`; `pacectl watch --json`"),
 	doc[control.AuditList]("audit-list", "Audit", "verb 18 Status `audit`; `pacectl audit --json`"),
 	doc[control.EnrollList]("enroll-list", "Waiting list", "verb 11 EnrollControl list: answer; `pace-node --enroll-list --json`, `pacectl enroll list --json`"),
 	doc[control.MemberList]("member-list", "Members", "`pacectl member list --json`"),
@@ -83,7 +82,6 @@ var documents = []document{
 
 	doc[control.Health]("health", "Health", "`/healthz` and `/readyz` of `--admin-listen`"),
 
-	doc[control.AlertDocument]("alert", "Alert", "stdin of `--alert-exec`"),
 	doc[target.HookInput]("hook-input", "Hook's input", "stdin of every program in `hooks.d`"),
 	doc[provision.HelperInput]("helper-input", "Helper's input", "stdin of `--provision-helper`"),
 	doc[helperAnswer]("helper-answer", "Helper's answer", "stdout of `--provision-helper`; the file of `--provision-default`"),
@@ -140,7 +138,6 @@ var fields = map[string]func(*Node){
 	"control.QueueList.V": version, "control.QueueShow.V": version, "control.HelperRun.V": version, "control.Done.V": version,
 	"control.FailureDocument.V": version, "control.Surfaces.V": version, "control.ServiceChange.V": version, "control.RecoverPreview.V": version,
 	"control.Dashboard.V": version, "control.FollowList.V": version, "page.SessionDocument.V": version,
-	"control.WatchStatus.V": version, "control.Event.Kind": words(control.EventKinds...),
 
 	"control.DoctorReport.V": version, "control.NodeFacts.V": version, "control.DoctorReport.Verdict": enum(doctor.Verdicts(), doctor.Verdict.String), "control.DoctorFinding.Verdict": enum(doctor.Verdicts(), doctor.Verdict.String),
 
@@ -157,7 +154,7 @@ var fields = map[string]func(*Node){
 	"control.SurfaceRow.Scope":         words(config.ScopeLoopback, config.ScopeSegment, config.ScopeNetwork),
 	"control.EnrollRow.Decision":       words(control.DecisionWaiting, control.DecisionApproved, control.DecisionAuto, control.DecisionRejected),
 	"wire.WorkRequest.Step":            words(wire.StepInventory, wire.StepConfigure, wire.StepRestart, wire.StepShutdown),
-	"wire.StatusRequest.What":          words("node", "cluster", "conditions", "audit", "stale", "follows", "watch", "agreement", "recover", "backup", "dashboard", "doctor"),
+	"wire.StatusRequest.What":          words("node", "cluster", "conditions", "audit", "stale", "follows", "agreement", "recover", "backup", "dashboard", "doctor"),
 
 	"wire.RosterVoter.Key": pattern(keyPattern), "wire.RosterMember.Key": pattern(keyPattern), "control.Identity.PublicKey": pattern(keyPattern),
 	"control.NodeStatus.PublicKey": pattern(keyPattern), "control.MemberStatus.Key": pattern(keyPattern), "control.EnrollRow.Key": pattern(keyPattern),

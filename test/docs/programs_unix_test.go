@@ -7,17 +7,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 )
-
-// alarm is what a program of --alert-exec is given, with words that another machine chose.
-var alarm = control.AlertDocument{V: control.DocumentVersion, Condition: "identity-clash", Severity: "alert", Detail: "two keys answer for $(touch pwned)", Remedy: "pacectl member show " + ExampleID,
-	RaisedAt: 1_796_000_000, NodeID: ExampleID, Name: "`touch pwned`", FleetID: OtherFleet, Mode: "voter", Version: "1.0.0", Platform: "linux/amd64"}
 
 // workshop is a folder in which a program of a page runs: in front of its path stand-ins that keep how they were called and
 // what they were given.
@@ -62,48 +56,6 @@ func (w *workshop) has(name string) string {
 
 // programs are what runs the programs of the pages: by page, in the page's order.
 var programs = map[string][]func(w *workshop, text string){
-	"docs/alerts.md": {func(w *workshop, text string) {
-		in, env := called(w)
-		w.env = env
-		w.standIn("curl", "cat >posted")
-		w.runs(text, in)
-		if got := w.has("posted"); got != in {
-			w.t.Errorf("posted: %s, want %s", got, in)
-		}
-		args := strings.Split(strings.TrimSpace(w.has("curl.args")), "\n")
-		for _, want := range []string{"Content-Type: application/json", "@-", "https://chat.example/hooks/pace"} {
-			if !slices.Contains(args, want) {
-				w.t.Errorf("curl is called with %q, without %q", args, want)
-			}
-		}
-		// It fails where the chat does, so that the node tries again.
-		w.standIn("curl", "cat >posted; exit 22")
-		cmd := exec.Command(filepath.Join(w.dir, "program"))
-		cmd.Dir, cmd.Env = w.dir, append(w.env, "PATH="+w.dir+":"+os.Getenv("PATH"))
-		if err := cmd.Run(); err == nil || cmd.ProcessState.ExitCode() != 22 {
-			w.t.Errorf("it ends with %v where curl ends with 22", err)
-		}
-	}, func(w *workshop, text string) {
-		in, env := called(w)
-		w.env = env
-		w.standIn("sendmail", "cat >mail")
-		w.runs(text, in)
-		said := func(name string) string {
-			for _, line := range env {
-				if value, ok := strings.CutPrefix(line, "PACE_ALERT_"+name+"="); ok {
-					return value
-				}
-			}
-			return "no " + name
-		}
-		want := fmt.Sprintf("Subject: pace-node: identity-clash on %s\n\n%s\n\nOn that machine: %s\n", said("NAME"), said("DETAIL"), alarm.Remedy)
-		if got := w.has("mail"); got != want {
-			w.t.Errorf("mailed:\n%s\nwant:\n%s", got, want)
-		}
-		if got := w.has("sendmail.args"); got != "root\n" {
-			w.t.Errorf("sendmail is called with %q", got)
-		}
-	}},
 	"docs/install/linux.md": {func(w *workshop, text string) {
 		w.standIn("jq", `sed -n 's/.*"motd":"\([^"]*\)".*/\1/p'; echo`)
 		w.env = []string{}
@@ -131,16 +83,6 @@ var programs = map[string][]func(w *workshop, text string){
 			}
 		}
 	}},
-}
-
-// called is what the node gives to a program of --alert-exec: stdin and environment.
-func called(w *workshop) (stdin string, env []string) {
-	w.t.Helper()
-	in, err := alarm.Input()
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	return string(in), alarm.Environment()
 }
 
 // TestProgramsOfThePages runs every program that a page gives to be kept (a block that begins with #!), with stand-ins for what

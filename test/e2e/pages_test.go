@@ -13,8 +13,6 @@ import (
 	"strings"
 	"testing"
 
-	"golang.org/x/sys/unix"
-
 	"pace-node/internal/config"
 	"pace-node/test/docs"
 )
@@ -113,8 +111,6 @@ func (s *stage) types(b docs.Block, typed docs.Typing) {
 		n.args = append(flags, s.always...)
 		n.start()
 		n.ready()
-	} else if live.MatchString(text) {
-		s.watches(where, n, text)
 	} else {
 		cmd := s.shell(n, text)
 		cmd.Stdin = strings.NewReader(s.fleet + "\n")
@@ -126,27 +122,6 @@ func (s *stage) types(b docs.Block, typed docs.Typing) {
 	}
 	if s.after != nil {
 		s.after(typed.Text, n)
-	}
-}
-
-// live is what goes on until somebody ends it.
-var live = regexp.MustCompile(`^(?:sudo )?pacectl watch$`)
-
-// watches runs a line until it has printed something, and ends it as Ctrl-C does.
-func (s *stage) watches(where string, n *node, text string) {
-	s.t.Helper()
-	printed := newLog(s.t)
-	cmd := s.shell(n, "exec "+strings.TrimPrefix(text, "sudo "))
-	printed.takes(cmd)
-	if err := cmd.Start(); err != nil {
-		s.t.Fatalf("%s: %v", where, err)
-	}
-	done := make(chan error, 1)
-	go func() { done <- cmd.Wait() }()
-	until(s.t, where+" prints something", func() (bool, string) { return printed.String() != "", "" })
-	cmd.Process.Signal(unix.SIGINT)
-	if err := <-done; err != nil {
-		s.t.Fatalf("%s: %v\n%s", where, err, printed)
 	}
 }
 
