@@ -67,10 +67,7 @@ type Config struct {
 	FleetID    string   // the pin as typed; "" = none
 	Join       string   // an invite, which is a secret; "" = none
 
-	AdminListen    string // host:port; "" = off
-	AdminTLSCert   string // path
-	AdminTLSKey    string // path
-	AdminTokenFile string // path
+	AdminListen string // host:port; "" = off
 
 	LogLevel  string // debug, info, warn, error
 	LogFormat string // text, json

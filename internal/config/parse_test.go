@@ -71,8 +71,8 @@ func TestDefaults(t *testing.T) {
 			Component: "provision_mode_server", Mode: "auto"},
 	}
 	for _, name := range []string{"state-dir", "config", "name", "label", "listen", "listen-raft", "advertise", "discovery", "discovery-interface",
-		"discovery-reply-port", "discovery-loopback", "fleet-seed", "fleet-id", "admin-listen", "admin-tls-cert", "admin-tls-key",
-		"admin-token-file", "log-level", "log-format", "provision-interval", "provision-workers", "provision-queue", "provision-helper",
+		"discovery-reply-port", "discovery-loopback", "fleet-seed", "fleet-id", "admin-listen",
+		"log-level", "log-format", "provision-interval", "provision-workers", "provision-queue", "provision-helper",
 		"provision-helper-timeout", "provision-default", "provision-component", "provision-pki", "provision-deny",
 		"provision-mode",
 		"service-name", "firewall-allow",
@@ -98,7 +98,7 @@ func TestEveryOptionIsSetByItsFlag(t *testing.T) {
 		"--state-dir=/s", "--name=Büro 1", "--label=site=north", "--label", "note=a b=c", "--listen=10.1.0.2:7000", "--listen-raft=[::1]:7001",
 		"--advertise=node1", "--discovery=10.1.0.2:7002", "--discovery-interface=eth*", "--discovery-interface=!docker0",
 		"--discovery-reply-port=6682", "--discovery-loopback", "--fleet-seed=a", "--fleet-seed=[::1]:9", "--fleet-id=" + fleA + "@" + keyA,
-		"--admin-listen=", "--admin-tls-cert=/c", "--admin-tls-key=/k", "--admin-token-file=/t", "--log-level=debug", "--log-format=json",
+		"--admin-listen=", "--log-level=debug", "--log-format=json",
 		"--provision-interval=15min", "--provision-workers=3", "--provision-queue=7", "--provision-helper=/bin/h 'a b'",
 		"--provision-helper-timeout=1m30s", "--provision-default=/d.json", "--provision-component=other", "--provision-mode=never", "--provision-pki", "--provision-deny=*.lan", "--provision-deny=root",
 		"--service-name=Pace.2", "--firewall-allow=10.1.2.3/8", "--firewall-allow=::ffff:10.1.2.3", "--firewall-allow=fd00::1", "--scheduler=leader", "--json", "--cluster-status",
@@ -107,7 +107,7 @@ func TestEveryOptionIsSetByItsFlag(t *testing.T) {
 		StateDir: "/s", Name: "Büro 1", Labels: map[string]string{"site": "north", "note": "a b=c"}, Listen: "10.1.0.2:7000", ListenRaft: "[::1]:7001",
 		Advertise: "node1", Discovery: "10.1.0.2:7002", DiscoveryInterfaces: []string{"eth*", "!docker0"}, DiscoveryReplyPort: 6682,
 		DiscoveryLoopback: true, FleetSeeds: []string{"a:6674", "[::1]:9"}, FleetID: fleA + "@" + keyA, AdminListen: "",
-		AdminTLSCert: "/c", AdminTLSKey: "/k", AdminTokenFile: "/t", LogLevel: "debug", LogFormat: "json",
+		LogLevel: "debug", LogFormat: "json",
 		Provision: ProvisionConfig{15 * time.Minute, 3, 7, "/bin/h 'a b'", 90 * time.Second, "/d.json", "other",
 			"never", true, []string{"*.lan", "root"}},
 		ServiceName: "Pace.2", FirewallAllow: []string{"10.0.0.0/8", "10.1.2.3/32", "fd00::1/128"},
@@ -328,7 +328,7 @@ func TestCheckArgumentsOpensNothing(t *testing.T) {
 	}
 	for _, args := range [][]string{
 		{}, {"--config=/not/there", "--state-dir=/not/there"}, {"--fleet-seed=[::1]:6674", "--provision-default=/not/there"},
-		{`--name=two words`, "--admin-tls-cert=/not", "--admin-tls-key=/not"}, {"--enroll-list"},
+		{`--name=two words`}, {"--enroll-list"},
 	} {
 		if err := parse(args...); err != nil {
 			t.Errorf("%q: %v", args, err)

@@ -32,9 +32,6 @@ func checkRefused() error {
 		{"discovery-reply-port", []string{"0", "6682", "65535"}, map[string]string{"65536": "0 to 65535", "-1": "0 to 65535", "6682x": "0 to 65535", "6681": "--discovery has the same port"}},
 		{"discovery-loopback", []string{"true", "false", "on", "OFF", "yes", "0"}, map[string]string{"maybe": "true or false", "2": "true or false"}},
 		{"admin-listen", []string{"", ":0", "[::]:6690"}, map[string]string{"6690": "host:port", ":6674": "--listen or --listen-raft has the same port", ":6680": "same port"}},
-		{"admin-tls-cert", nil, map[string]string{`x"`: "quotation", "/c": "its key is not"}},
-		{"admin-tls-key", nil, map[string]string{`x"`: "quotation", "/k": "its certificate is not"}},
-		{"admin-token-file", []string{"/t"}, map[string]string{`x"`: "quotation"}},
 		{"log-level", []string{"debug", "info", "warn", "error"}, map[string]string{"warning": "did you mean warn?", "Info": "one of debug"}},
 		{"log-format", []string{"text", "json"}, map[string]string{"xml": "one of text, json"}},
 		{"provision-interval", []string{"1m", "1min", "60s", "24h"}, map[string]string{"59s": "1m to 24h", "0": "1m to 24h", "-1h": "1m to 24h", "24h1s": "1m to 24h", "1": "not a duration", "": "empty"}},
@@ -137,8 +134,6 @@ func checkCross() error {
 		{"--admin-listen=127.0.0.1:6674", "--admin-listen", "same port"},
 		{"--admin-listen=127.0.0.1:6680", "--admin-listen", "same port"},
 		{"--discovery-reply-port=6681", "--discovery-reply-port", "--discovery has the same port"},
-		{"--admin-tls-cert=/c", "--admin-tls-cert", "its key is not"},
-		{"--admin-tls-key=/k", "--admin-tls-key", "its certificate is not"},
 		{"--advertise=127.0.0.1", "--advertise", "loopback"},
 		{"--discovery-loopback --fleet-seed=127.0.0.1:1 --fleet-seed=10.1.0.2", "--fleet-seed", "another one"},
 		{"--discovery-loopback --fleet-seed=[fd00::1]", "--fleet-seed", "another one"},
@@ -152,7 +147,6 @@ func checkCross() error {
 	for _, args := range []string{"",
 		"--discovery-loopback --fleet-seed=127.0.0.1:1 --fleet-seed=[::1]:2 --fleet-seed=host1",
 		"--fleet-seed=10.1.0.2", "--listen=:0 --listen-raft=:0", "--advertise=127.0.0.1 --discovery-loopback",
-		"--admin-tls-cert=/c --admin-tls-key=/k",
 		"--discovery= --discovery-reply-port=6681", "--listen=10.1.0.2:1 --listen-raft=10.1.0.3:1"} {
 		if _, _, err := (sources{args: strings.Fields(args)}).parse(); err != nil {
 			return fmt.Errorf("%q: %w", args, err)

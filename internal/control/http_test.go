@@ -1,169 +1,129 @@
 package control
 
 import (
-	"encoding/json"
-	"errors"
-	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 )
 
-func healthy() HealthFacts {
-	return HealthFacts{Alive: true, Loaded: true, Bound: true, Mode: "learner", LeaderID: idA, Leader: "10.1.0.2:6674", SilentFor: time.Second}
-}
-
-// wantReady is written out from the operator's page: ready once the state is
-// loaded and the sockets are bound, not once a learner or voter has heard no
-// leader for 90 s.
-var wantReady = []struct {
-	name   string
-	change func(*HealthFacts)
-	says   string
-}{
-	{"ready", func(*HealthFacts) {}, ""},
-	{"not loaded before anything else", func(f *HealthFacts) { f.Loaded, f.Bound, f.SilentFor = false, false, time.Hour }, "not loaded"},
-	{"not bound before silence", func(f *HealthFacts) { f.Bound, f.SilentFor = false, time.Hour }, "not bound"},
-	{"89.9 s of silence", func(f *HealthFacts) { f.SilentFor = 89_900 * time.Millisecond }, ""},
-	{"90 s of silence", func(f *HealthFacts) { f.SilentFor = 90 * time.Second }, "no leader"},
-	{"95 s on a voter", func(f *HealthFacts) { f.Mode, f.SilentFor = "voter", 95*time.Second }, "no leader"},
-	{"a fleet of one has no other leader", func(f *HealthFacts) { f.Mode, f.SilentFor = "solitary", time.Hour }, ""},
-	{"pending serves its own fleet of one", func(f *HealthFacts) { f.Mode, f.SilentFor = "pending", time.Hour }, ""},
-}
-
-func checkReady() error {
-	for _, c := range wantReady {
-		f := healthy()
-		c.change(&f)
-		got := ready(f)
-		if (got == "") != (c.says == "") || !strings.Contains(got, c.says) {
-			return fmt.Errorf("%s: %q", c.name, got)
-		}
-	}
-	return nil
-}
-
-func TestReady(t *testing.T) {
-	if err := checkReady(); err != nil {
-		t.Fatal(err)
+func httpConfig() HTTPConfig {
+	return HTTPConfig{
+		Addr: "127.0.0.1:0", Metrics: NewMetrics(nil, nil), Board: NewBoard(nil), Logger: slog.New(slog.DiscardHandler),
+		Page:   http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { io.Copy(io.Discard, r.Body) }),
+		Health: func() HealthFacts { return HealthFacts{Alive: true} },
+		Hosts:  func() []string { return []string{"Web1.test", ""} },
+		Listen: func(address string) (net.Listener, error) { return net.Listen("tcp", address) },
 	}
 }
 
-func get(h http.Handler, method, host, path string) *httptest.ResponseRecorder {
-	r := httptest.NewRequest(method, path, nil)
-	r.Host = host
-	w := httptest.NewRecorder()
-	h.ServeHTTP(w, r)
-	return w
-}
-
-func TestHosts(t *testing.T) {
-	metrics := NewMetrics(nil, nil)
-	h := (&HTTP{cfg: HTTPConfig{Metrics: metrics, Health: healthy, Hosts: func() []string { return []string{"web1", "Web1.corp.test"} }}}).Handler()
+func TestHTTPAccess(t *testing.T) {
+	const here, there = "127.0.0.1:1", "10.1.0.9:1"
+	handler := (&HTTP{cfg: httpConfig()}).handler()
 	for _, c := range []struct {
-		host string
-		ok   bool
+		from, host, origin, site string
+		metrics, page, api       int
 	}{
-		{"localhost:6690", true}, {"localhost", true}, {"LOCALHOST:6690", true}, {"127.0.0.1:6690", true}, {"[::1]:6690", true}, {"[::1]", true}, {"10.1.0.2:6690", true},
-		{"web1:6690", true}, {"web1.corp.test:6690", true}, {"WEB1.corp.test.", true},
-		{"evil.example:6690", false}, {"evil.example", false}, {"localhost.evil.example", false}, {"127.0.0.1.evil.example:6690", false}, {"", false},
-		{"web1.evil.example", false}, {"evil.example:6690:1", false},
+		{here, "localhost:6690", "http://localhost:6690", "same-origin", 200, 200, 200},
+		{"[::1]:1", "[::1]:6690", "", "none", 200, 200, 200},
+		{there, "10.1.0.2:6690", "", "", 200, 404, 404},
+		{there, "WEB1.test.", "", "", 200, 404, 404},
+		{there, "localhost", "", "", 200, 404, 404},
+		{here, "", "", "", 403, 403, 403},
+		{here, "localhost.evil.example", "", "", 403, 403, 403},
+		{here, "127.0.0.1.evil.example:6690", "", "", 403, 403, 403},
+		{here, "localhost:6690", "http://localhost:6691", "", 403, 403, 403},
+		{here, "localhost:6690", "null", "", 403, 403, 403},
+		{here, "localhost:6690", "", "cross-site", 200, 200, 403},
+		{here, "localhost:6690", "", "same-site", 200, 200, 403},
 	} {
-		for _, path := range []string{"/metrics", "/healthz", "/readyz", "/"} {
-			got := get(h, http.MethodGet, c.host, path).Code
-			if refused := got == http.StatusForbidden; refused == c.ok {
-				t.Errorf("Host %q on %s: %d", c.host, path, got)
+		for path, want := range map[string]int{
+			"/metrics": c.metrics, "/healthz": c.metrics, "/readyz": c.metrics, "/": c.page, "/api/state": c.api,
+		} {
+			w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, path, nil)
+			r.RemoteAddr, r.Host = c.from, c.host
+			r.Header = http.Header{"Origin": {c.origin}, "Sec-Fetch-Site": {c.site}}
+			if handler.ServeHTTP(w, r); w.Code != want {
+				t.Errorf("%+v: %s answered %d", c, path, w.Code)
 			}
 		}
 	}
-	if n := metrics.own[seriesKey("pace_admin_requests_refused_total", []string{"host"})]; n != 7*4 {
-		t.Errorf("%v counted", n)
-	}
-	none := (&HTTP{cfg: HTTPConfig{Metrics: metrics, Health: healthy}}).Handler()
-	if got := get(none, http.MethodGet, "web1", "/healthz").Code; got != http.StatusForbidden {
-		t.Errorf("a name without names: %d", got)
-	}
 }
 
-func TestOnlyReads(t *testing.T) {
-	metrics := NewMetrics(nil, nil)
-	h := (&HTTP{cfg: HTTPConfig{Metrics: metrics, Health: healthy}}).Handler()
-	for _, method := range []string{http.MethodPost, http.MethodPut, http.MethodDelete, http.MethodOptions, "BREW"} {
-		if w := get(h, method, "localhost", "/metrics"); w.Code != http.StatusMethodNotAllowed || w.Header().Get("Allow") == "" {
-			t.Errorf("%s: %d", method, w.Code)
+func TestHTTPHealth(t *testing.T) {
+	for _, c := range []struct {
+		facts          HealthFacts
+		healthy, ready int
+	}{
+		{HealthFacts{Alive: true, Mode: "learner", SilentFor: 89 * time.Second}, 200, 200},
+		{HealthFacts{Alive: true, Mode: "learner", SilentFor: 90 * time.Second}, 200, 503},
+		{HealthFacts{Alive: true, Mode: "voter", SilentFor: time.Hour}, 200, 503},
+		{HealthFacts{Alive: true, Mode: "pending", SilentFor: time.Hour}, 200, 200},
+		{HealthFacts{Mode: "solitary"}, 503, 200},
+	} {
+		h := &HTTP{cfg: httpConfig()}
+		h.cfg.Health = func() HealthFacts { return c.facts }
+		for path, want := range map[string]int{"/healthz": c.healthy, "/readyz": c.ready} {
+			w := httptest.NewRecorder()
+			h.handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost"+path, nil))
+			if w.Code != want {
+				t.Errorf("%+v: %s answered %d", c.facts, path, w.Code)
+			}
 		}
 	}
-	if w := get(h, http.MethodHead, "localhost", "/healthz"); w.Code != http.StatusOK {
-		t.Errorf("HEAD: %d", w.Code)
-	}
-	if w := get(h, http.MethodGet, "localhost", "/nothing"); w.Code != http.StatusNotFound {
-		t.Errorf("unknown path: %d", w.Code)
-	}
-	if w := get(h, http.MethodGet, "localhost", "/metrics"); w.Header().Get("X-Content-Type-Options") != "nosniff" || w.Header().Get("Cache-Control") != "no-store" {
-		t.Errorf("headers %v", w.Header())
-	}
 }
 
-func TestHealthPages(t *testing.T) {
-	facts := healthy()
-	h := (&HTTP{cfg: HTTPConfig{Metrics: NewMetrics(nil, nil), Health: func() HealthFacts { return facts }}}).Handler()
-	page := func(path string) (int, Health) {
-		w := get(h, http.MethodGet, "localhost", path)
-		var d Health
-		if err := json.Unmarshal(w.Body.Bytes(), &d); err != nil || w.Header().Get("Content-Type") != "application/json" {
-			t.Fatalf("%s: %v: %s", path, err, w.Body)
-		}
-		return w.Code, d
-	}
-	if code, d := page("/readyz"); code != 200 || d != (Health{V: 1, Status: "ok", Mode: "learner", LeaderID: idA, Leader: "10.1.0.2:6674", SilentMS: 1000}) {
-		t.Errorf("%d %+v", code, d)
-	}
-	facts.SilentFor = 95 * time.Second
-	if code, d := page("/readyz"); code != 503 || !strings.Contains(d.Status, "no leader") || d.SilentMS != 95_000 {
-		t.Errorf("%d %+v", code, d)
-	}
-	if code, _ := page("/healthz"); code != 200 {
-		t.Errorf("a node without a leader is alive: %d", code)
-	}
-	facts.Alive = false
-	if code, d := page("/healthz"); code != 503 || !strings.Contains(d.Status, "loop") {
-		t.Errorf("%d %+v", code, d)
-	}
-}
-
-func TestHTTPServesAndStops(t *testing.T) {
-	board := NewBoard(nil)
-	h := StartHTTP(HTTPConfig{Addr: "127.0.0.1:0", Metrics: NewMetrics(board, nil), Health: healthy, Board: board})
+func TestHTTPAnswersDespiteHalfSentRequests(t *testing.T) {
+	h := StartHTTP(httpConfig())
 	defer h.Close()
+	halves := []string{"", "GET / HTTP/1.1\r\nX: ", "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n{"}
+	for i := range maxHTTPConns + 10 {
+		conn, err := net.Dial("tcp", h.Addr())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		io.WriteString(conn, halves[i%len(halves)])
+	}
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	r, err := client.Get("http://" + h.Addr() + "/readyz")
-	if err != nil {
-		t.Fatal(err)
+	answer, err := client.Get("http://" + h.Addr() + "/readyz")
+	if err != nil || answer.StatusCode != http.StatusOK {
+		t.Fatal(answer, err)
 	}
-	io.Copy(io.Discard, r.Body)
-	r.Body.Close()
-	if r.StatusCode != 200 || board.Raised("admin-endpoint-off") {
-		t.Errorf("%d, %+v", r.StatusCode, board.List())
-	}
-	addr := h.Addr()
-	h.Close()
-	if _, err := client.Get("http://" + addr + "/readyz"); err == nil {
-		t.Error("it still serves")
-	}
-	off := StartHTTP(HTTPConfig{})
-	if off.Addr() != "" {
-		t.Error("nothing was to be served")
-	}
-	off.Close()
+	answer.Body.Close()
 }
 
-// quietListener accepts nobody until it is closed.
+type trackedConn struct {
+	net.Conn
+	host   byte
+	closed bool
+}
+
+func (c *trackedConn) Close() error         { c.closed = true; return nil }
+func (c *trackedConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(10, 0, 0, c.host)} }
+
+func TestHTTPFloodEvictsOnlyItsOwnConnections(t *testing.T) {
+	evicted := 0
+	limit := &connLimit{evicted: func() { evicted++ }}
+	scraper, oldest := &trackedConn{host: 1}, &trackedConn{host: 2}
+	limit.track(scraper, http.StateNew)
+	limit.track(oldest, http.StateNew)
+	for range maxHTTPConns {
+		limit.track(&trackedConn{host: 2}, http.StateNew)
+	}
+	if scraper.closed || !oldest.closed || evicted != 2 {
+		t.Errorf("scraper closed: %v, oldest closed: %v, evicted: %d", scraper.closed, oldest.closed, evicted)
+	}
+}
+
+// quietListener accepts nothing until it is closed.
 type quietListener struct {
 	closed chan struct{}
 	once   sync.Once
@@ -171,41 +131,26 @@ type quietListener struct {
 
 func (l *quietListener) Accept() (net.Conn, error) { <-l.closed; return nil, net.ErrClosed }
 func (l *quietListener) Close() error              { l.once.Do(func() { close(l.closed) }); return nil }
-func (l *quietListener) Addr() net.Addr            { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 6690} }
+func (l *quietListener) Addr() net.Addr            { return &net.TCPAddr{Port: 6690} }
 
-// TestTakenAddressStandsDown: the condition names the address and the flag, and
-// goes once the address is free.
-func TestTakenAddressStandsDown(t *testing.T) {
+func TestHTTPRetriesAnAddressInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		board := NewBoard(nil)
-		var mu sync.Mutex
-		taken := true
-		h := StartHTTP(HTTPConfig{Addr: "127.0.0.1:6690", Metrics: NewMetrics(board, nil), Health: healthy, Board: board, Listen: func(string, string) (net.Listener, error) {
-			mu.Lock()
-			defer mu.Unlock()
-			if taken {
-				return nil, errors.New("address already in use")
+		var attempts atomic.Int32
+		cfg := httpConfig()
+		cfg.Listen = func(string) (net.Listener, error) {
+			if attempts.Add(1) == 1 {
+				return nil, syscall.EADDRINUSE
 			}
 			return &quietListener{closed: make(chan struct{})}, nil
-		}})
-		l := board.List()
-		if len(l) != 1 || l[0].ID != "admin-endpoint-off" || !strings.Contains(l[0].Detail, "127.0.0.1:6690") || !strings.Contains(l[0].Detail, "--admin-listen") || h.Addr() != "" {
-			t.Fatalf("%+v", l)
 		}
-		mu.Lock()
-		taken = false
-		mu.Unlock()
+		h := StartHTTP(cfg)
+		defer h.Close()
+		if !cfg.Board.Raised("admin-endpoint-off") || h.Addr() != "" {
+			t.Error("the failure was not reported")
+		}
 		time.Sleep(httpRetry + time.Second)
-		synctest.Wait()
-		if board.Raised("admin-endpoint-off") || h.Addr() != "127.0.0.1:6690" {
-			t.Errorf("not tried again: %+v %q", board.List(), h.Addr())
+		if cfg.Board.Raised("admin-endpoint-off") || h.Addr() == "" {
+			t.Error("the address was not retried")
 		}
-		h.Close()
-
-		taken = true
-		h = StartHTTP(HTTPConfig{Addr: "127.0.0.1:6690", Metrics: NewMetrics(board, nil), Health: healthy, Board: board, Listen: func(string, string) (net.Listener, error) {
-			return nil, errors.New("in use")
-		}})
-		h.Close() // while it waits for the next try
 	})
 }

@@ -2,8 +2,9 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"net"
+	"net/netip"
+	"strconv"
 
 	"pace-node/internal/control"
 	"pace-node/internal/control/page"
@@ -11,12 +12,23 @@ import (
 	"pace-node/internal/wire"
 )
 
-// startPage makes the web page of --admin-listen.
-func (n *Node) startPage() *page.Page {
-	return page.New(page.Config{Backend: n, Leader: n.pageLeader, Credentials: n.credentials, Metrics: n.metrics, Logger: n.log, Entropy: n.cfg.Entropy})
+// startHTTP serves --admin-listen.
+func (n *Node) startHTTP() {
+	n.page = n.newPage()
+	n.http = control.StartHTTP(control.HTTPConfig{
+		Addr: n.cfg.Settings.AdminListen, Listen: n.cfg.Network.Listen,
+		Page: n.page, Metrics: n.metrics, Health: n.health, Board: n.board, Logger: n.log,
+		Hosts: func() []string { return []string{n.name, n.cfg.HostName, n.advertisedHost} },
+	})
 }
 
-// pageLeader asks a verb of the machine that leads, under this machine's key: a voter is an administrator of its fleet.
+func (n *Node) newPage() *page.Page {
+	return page.New(page.Config{
+		Backend: n, Leader: n.pageLeader, Metrics: n.metrics, Logger: n.log, Entropy: n.cfg.Entropy,
+	})
+}
+
+// pageLeader sends a request to the leader with this machine's key.
 func (n *Node) pageLeader(ctx context.Context, v wire.Verb, payload []byte) ([]byte, error) {
 	l := n.leader()
 	if l.id == "" || l.id == n.id {
@@ -24,34 +36,33 @@ func (n *Node) pageLeader(ctx context.Context, v wire.Verb, payload []byte) ([]b
 	}
 	s := n.hub.ByKey(l.key)
 	if s == nil || s.Duplicate() {
-		return nil, wire.NewError(wire.CodeBusy, "this machine has no session with the leader", "try again in a few seconds; pacectl fleet status shows the leader")
+		return nil, wire.NewError(wire.CodeBusy, "this machine is not connected to the leader", "pacectl status")
 	}
 	return netio.Call(ctx, s, v, payload)
 }
 
-// dashboard makes a one-time address of the web page.
+// dashboard returns a one-time link to the web page.
 func (n *Node) dashboard() (control.Dashboard, error) {
-	scheme, addr, why := n.http.PageAt()
-	if why != "" {
-		return control.Dashboard{}, wire.NewError(wire.CodeRefusedByRule, "the web page is not served: "+why, "pace-node --help tells of --admin-listen, --admin-tls-cert, --admin-tls-key and --admin-token-file; pacectl enroll list does the same on a terminal")
+	addr, err := netip.ParseAddrPort(n.adminAddr())
+	if err != nil && n.cfg.Settings.AdminListen != "" {
+		return control.Dashboard{}, wire.NewError(wire.CodeRefusedByRule,
+			"the web page is off, because the node cannot listen on "+n.cfg.Settings.AdminListen, "pacectl doctor")
 	}
-	host, port, err := net.SplitHostPort(addr)
-	if err != nil {
-		return control.Dashboard{}, fmt.Errorf("the web page is at no address: %w", err)
+	if addr.Addr().IsUnspecified() {
+		addr = netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), addr.Port())
 	}
-	ip := net.ParseIP(host)
-	reach := host
-	if name := n.credentials.Name(); scheme == "https" && name != "" {
-		reach = name
-	} else if ip != nil && ip.IsUnspecified() {
-		reach = n.hostToDial()
+	if !addr.Addr().IsLoopback() {
+		return control.Dashboard{}, wire.NewError(wire.CodeRefusedByRule,
+			"the web page is off, because --admin-listen does not include a loopback address",
+			"restart the node with --admin-listen=127.0.0.1:6690, or 0.0.0.0:6690 for remote metrics")
 	}
 	token, life := n.page.Ticket()
-	out := control.Dashboard{V: control.DocumentVersion, URL: scheme + "://" + net.JoinHostPort(reach, port) + "/#token=" + token, LifeMS: life.Milliseconds()}
-	if ip != nil && ip.IsLoopback() {
-		out.Tunnel = "ssh -N -L " + port + ":" + net.JoinHostPort(host, port) + " " + n.hostToDial()
-	}
-	return out, nil
+	return control.Dashboard{
+		V:      control.DocumentVersion,
+		URL:    "http://" + addr.String() + "/#token=" + token,
+		LifeMS: life.Milliseconds(),
+		Tunnel: "ssh -N -L " + strconv.Itoa(int(addr.Port())) + ":" + addr.String() + " " + n.hostToDial(),
+	}, nil
 }
 
 // hostToDial is what this machine is reached by: where its peers dial it, else its name where that can be typed.

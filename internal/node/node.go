@@ -103,7 +103,6 @@ type Node struct {
 	metrics        *control.Metrics
 	http           *control.HTTP
 	page           *page.Page
-	credentials    *control.Credentials
 	target         *target.Target
 	provisioner    *provision.Provisioner
 	provisions     atomic.Bool // there is a helper or a default that could be used, as last looked at
@@ -172,7 +171,6 @@ type Node struct {
 	// Read by any goroutine.
 	raftPorts    raftPorts
 	followers    sync.Map // *netio.Session → chan struct{}, closed when its Follow has ended
-	followed     followersElsewhere
 	view         atomic.Pointer[fleet.View]
 	serving      atomic.Pointer[body]
 	mode         atomic.Pointer[formation.Mode]
@@ -224,9 +222,6 @@ func Start(cfg Config) (n *Node, err error) {
 			n, err = nil, statedir.Explain(err, cfg.Settings.StateDir)
 		}
 	}()
-	if n.credentials, err = control.OpenCredentials(cfg.Settings, n.log); err != nil {
-		return
-	}
 	if err = n.openState(); err != nil {
 		return
 	}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"net"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -36,10 +35,7 @@ func (n *Node) serve() {
 	n.sayStart()
 	// Before anything is served that tells where it listens.
 	if n.cfg.Settings.AdminListen != "" {
-		n.page = n.startPage()
-		n.http = control.StartHTTP(control.HTTPConfig{Addr: n.cfg.Settings.AdminListen, Metrics: n.metrics, Health: n.health, Board: n.board, Logger: n.log,
-			Page: n.page, TLS: n.credentials.TLS(), Token: n.credentials.HasToken(),
-			Hosts: func() []string { return []string{n.name, n.cfg.HostName, n.advertisedHost} }, Listen: func(_, address string) (net.Listener, error) { return n.cfg.Network.Listen(address) }})
+		n.startHTTP()
 	}
 	n.recoveryDone(n.body)
 	leaving := n.rec.Leaving // the loop's from here on
@@ -208,7 +204,7 @@ const leaderSilence = 90 * time.Second
 // health is what the health pages are worked out from.
 func (n *Node) health() control.HealthFacts {
 	l := n.leader()
-	return control.HealthFacts{Alive: n.alive(), Loaded: n.view.Load() != nil, Bound: true, Mode: n.mode.Load().String(), LeaderID: l.id, Leader: l.endpoint, SilentFor: n.leaderSilent()}
+	return control.HealthFacts{Alive: n.alive(), Mode: n.mode.Load().String(), LeaderID: l.id, Leader: l.endpoint, SilentFor: n.leaderSilent()}
 }
 
 // alive reports whether the loop turns; the watchdog asks it too.

@@ -22,7 +22,6 @@ import (
 	"time"
 
 	"pace-node/internal/control"
-	"pace-node/internal/control/page"
 	"pace-node/internal/wire"
 )
 
@@ -49,47 +48,28 @@ func spellings(b []byte) []string {
 	return []string{hex.EncodeToString(b), base64.StdEncoding.EncodeToString(b), base64.RawURLEncoding.EncodeToString(b), fmt.Sprint(b)}
 }
 
-// opensPage spends a one-time address of the node's page, arms and ends the window in the session that it gives, with wrong
-// credentials before and after, and returns what nobody else may read: the token, the cookie and what the page's header carries.
+// opensPage signs in to the node's page, sends valid and invalid requests, and returns the tokens that it used.
 func opensPage(t *testing.T, n *Node) []string {
 	t.Helper()
-	p := n.startPage()
-	defer p.Close()
-	token, _ := p.Ticket()
-	spare, _ := p.Ticket()
-	var cookie *http.Cookie
-	header := "new"
-	ask := func(status int, path, body string) []byte {
-		r := httptest.NewRequest(http.MethodPost, "http://127.0.0.1:6690/api/v1/"+path, strings.NewReader(body))
-		r = r.WithContext(control.WithReach(r.Context(), control.Reach{Loopback: true}))
-		r.Header.Set("Content-Type", "application/json")
-		r.Header.Set(page.HeaderName, header)
-		if cookie != nil {
-			r.AddCookie(cookie)
-		}
-		w := httptest.NewRecorder()
-		p.ServeHTTP(w, r)
-		if w.Code != status {
+	p := n.newPage()
+	post := func(status int, path, token string) []byte {
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/api/"+path, strings.NewReader("{}"))
+		r.Header.Set("Authorization", "Bearer "+token)
+		if p.ServeHTTP(w, r); w.Code != status {
 			t.Fatalf("%s: %d %s", path, w.Code, w.Body)
-		}
-		for _, c := range w.Result().Cookies() {
-			cookie = c
 		}
 		return w.Body.Bytes()
 	}
-	var session page.SessionDocument
-	if err := json.Unmarshal(ask(http.StatusOK, "session", `{"token":"`+token+`"}`), &session); err != nil || session.Secret == "" || cookie == nil {
-		t.Fatalf("%+v, %v", session, err)
+	ticket, _ := p.Ticket()
+	var session struct{ Token string }
+	if err := json.Unmarshal(post(http.StatusOK, "session", ticket), &session); err != nil {
+		t.Fatal(err)
 	}
-	out := []string{token, spare, cookie.Value, session.Secret}
-	ask(http.StatusUnauthorized, "waiting/window", `{"minutes":"1","token":"`+spare+`"}`)
-	header = session.Secret
-	for _, minutes := range []string{"1", "0"} {
-		ask(http.StatusOK, "waiting/window", `{"minutes":"`+minutes+`"}`)
-	}
-	ask(http.StatusUnauthorized, "session", `{"token":"`+token+`"}`)
-	ask(http.StatusBadRequest, "waiting/approve", `{"id":"`+spare+`","key":"`+session.Secret+`"`)
-	return out
+	post(http.StatusUnauthorized, "session", ticket)
+	post(http.StatusUnauthorized, "actions/pause", ticket)
+	post(http.StatusOK, "actions/pause", session.Token)
+	post(http.StatusOK, "actions/resume", session.Token)
+	return []string{ticket, session.Token}
 }
 
 // publicSurfaces returns everything that an ordinary local account, or another member, can read from a node.
@@ -105,19 +85,15 @@ func publicSurfaces(s *sim, n *Node, member string) map[string]string {
 		out["queue "+op] = fmt.Sprint(string(doc), err)
 	}
 	get := func(h http.Handler, path string) {
-		ctx := control.WithReach(s.t.Context(), control.Reach{Loopback: true})
 		w := httptest.NewRecorder()
-		h.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "http://127.0.0.1:6690"+path, nil))
+		h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://127.0.0.1:6690"+path, nil))
 		if w.Code != http.StatusOK && n.isLeader() {
 			s.t.Fatalf("GET %s: %d %s", path, w.Code, w.Body)
 		}
 		out[path] = w.Body.String()
 	}
-	p := n.startPage()
-	defer p.Close()
-	for _, name := range []string{"node", "fleet", "waiting", "queue", "follows", "audit"} {
-		get(p, "/api/v1/"+name)
-	}
+	get(n.newPage(), "/api/state")
+	get(n.newPage(), "/api/machine?id="+member)
 	get(n.metrics.Handler(), "/metrics")
 	return out
 }
@@ -222,7 +198,7 @@ func TestSimSecretsStayPrivate(t *testing.T) {
 			{private["dry run"], "printed-stderr"},
 			{private["dry run"], `"key":`},
 			{public[leader.name+" queue run-helper"], `"password":`},
-			{public[voter.name+" /api/v1/queue"], "/bin/sh"},
+			{public[voter.name+" /api/state"], "/bin/sh"},
 			{public[learner.name+" replicated state"], "/bin/sh"},
 		} {
 			if !strings.Contains(c.text, c.want) {
