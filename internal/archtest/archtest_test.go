@@ -45,6 +45,7 @@ var forbidden = []struct{ From, To, Why string }{
 	{"provision", "internal/consensus", "the queue's workers see no raft types"},
 	{"target", "internal/queue", "a target is provisioned, and never looks at the leader's queue"},
 	{"target", "internal/provision", "a target is provisioned, and never looks at the leader's workers"},
+	{"bundle", "internal/netio", "code that runs as root never talks to other machines"},
 	{"control", "internal/consensus", "verbs reach raft through the node"},
 	{"host", "internal/node", "the platform is given to the node, not the other way round"},
 	{"config", "internal/node", "options know nobody"},
@@ -64,7 +65,7 @@ var only = []struct{ Import, By, Why string }{
 }
 
 // testsOnly are packages that the product never imports: the simulators, and what writes docs/schema.
-var testsOnly = []string{"internal/netsim", "internal/simfleet", "internal/schema"}
+var testsOnly = []string{"internal/netsim", "internal/simfleet", "internal/schema", "internal/bundle/bundletest"}
 
 type pkg struct {
 	ImportPath                string

@@ -21,6 +21,8 @@ type Command struct {
 	Timeout   time.Duration
 	MaxStdout int // bytes that are kept of stdout; a program that prints more is ended; 0: stdout is thrown away
 	MaxStderr int // bytes that are kept of stderr, its end
+	// MergeOutput sends stdout to stderr, like 1>&2.
+	MergeOutput bool
 }
 
 // End is why a program's run ended.
@@ -56,6 +58,9 @@ func Run(ctx context.Context, c Command) (Result, error) {
 	in, out, errs, err := pipes.open(cmd)
 	if err != nil {
 		return Result{}, err
+	}
+	if c.MergeOutput {
+		cmd.Stdout = cmd.Stderr
 	}
 	if err := cmd.Start(); err != nil {
 		return Result{}, err

@@ -28,7 +28,7 @@ const (
 )
 
 // keptByReset are the entries that stay when an identity is put away: everything else may hold the old id or key.
-var keptByReset = []string{LockFile, ArchiveDir, SocketFile, EnvFile, "lost+found"}
+var keptByReset = []string{LockFile, ArchiveDir, SocketFile, EnvFile, "lost+found", TrustedKeysFile, BundleDir}
 
 // intent is written before the first move, so that a crash between two moves is finished by the next start.
 type intent struct {

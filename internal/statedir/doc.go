@@ -23,6 +23,9 @@ const (
 	ProvisionedDir = "provisioned"    // what the fleet configured on this machine
 	RecoveredDir   = "recovered"      // a voter's store that was built by a recovery and is not in its place yet
 	EnvFile        = "pace-node.env"  // macOS keeps the installer's settings here
+
+	TrustedKeysFile = "trusted-keys" // keys that may sign bundles, unless the root unit runs them
+	BundleDir       = "bundle"       // unpacked bundles and the last result, unless the root unit runs them
 )
 
 const (

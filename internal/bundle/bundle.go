@@ -1,0 +1,121 @@
+// Package bundle packs, signs, verifies and runs bundles. A bundle is a folder with an apply script.
+//
+// A machine runs only bundles that are signed with a key that its own administrator gave it. This package enforces
+// that rule, and trusts neither the fleet nor the node that hands it the bundle.
+//
+// A bundle file has three parts: one line of JSON, the OpenSSH signature of that line including its newline, and a
+// tar.gz. The line holds the digest of the tar.gz, so the signature covers everything.
+package bundle
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+)
+
+// Size limits, in bytes.
+const (
+	MaxHead    = 8 << 10  // the JSON line and its signature
+	MaxArchive = 64 << 20 // the tar.gz
+	MaxSize    = MaxHead + MaxArchive
+)
+
+// Reasons to refuse a bundle. Nothing has run when one of them is returned.
+var (
+	ErrNoKeys    = errors.New("this machine trusts no key; run on it: pacectl trust FILE.pub")
+	ErrUntrusted = errors.New("the signing key is not trusted")
+	ErrFleet     = errors.New("the bundle was signed for another fleet")
+	ErrOlder     = errors.New("the bundle is outdated")
+	ErrDamaged   = errors.New("the bundle is invalid")
+	ErrBusy      = errors.New("another bundle is being applied")
+)
+
+// Header is the signed part of a bundle file.
+type Header struct {
+	Fleet  string `json:"fleet"`  // fleet id
+	Serial int64  `json:"serial"` // see NextSerial
+	SHA256 string `json:"sha256"` // of the tar.gz, in lowercase hex
+	Size   int64  `json:"size"`   // of the tar.gz, in bytes
+	Key    string `json:"-"`      // fingerprint of the signing key: "SHA256:…"
+	Raw    []byte `json:"-"`      // the line and its signature, as read
+}
+
+// NextSerial returns the serial for a new bundle: now in Unix seconds, or last+1 if that is higher.
+// It ignores a last that is over an hour ahead. Otherwise a hostile leader could use up the key's serials.
+func NextSerial(now time.Time, last int64) int64 {
+	if last > now.Add(time.Hour).Unix() {
+		return now.Unix()
+	}
+	return max(now.Unix(), last+1)
+}
+
+// Version formats a serial for people, in UTC: "20261224-140205".
+func Version(serial int64) string { return time.Unix(serial, 0).UTC().Format("20060102-150405") }
+
+// Sign returns the bundle file for an archive made by Pack.
+func Sign(archive []byte, fleet string, serial int64, key ssh.Signer) ([]byte, error) {
+	sum := sha256.Sum256(archive)
+	h := Header{Fleet: fleet, Serial: serial, SHA256: hex.EncodeToString(sum[:]), Size: int64(len(archive))}
+	line, err := json.Marshal(h)
+	if err != nil {
+		return nil, err
+	}
+	line = append(line, '\n')
+	signature, err := signSSH(line, key)
+	if err != nil {
+		return nil, fmt.Errorf("cannot sign with %s: %w", ssh.FingerprintSHA256(key.PublicKey()), err)
+	}
+	return slices.Concat(line, signature, archive), nil
+}
+
+// ReadHeader reads the start of a bundle file and leaves r at the tar.gz. It verifies that Header.Key signed the
+// header, but not that anybody trusts that key. Errors wrap ErrDamaged.
+func ReadHeader(r io.Reader) (Header, error) {
+	var h Header
+	var next [1]byte
+	for !bytes.HasSuffix(h.Raw, []byte("\n-----END "+signatureType+"-----\n")) {
+		if _, err := io.ReadFull(r, next[:]); err != nil || len(h.Raw) == MaxHead {
+			return Header{}, fmt.Errorf("%w: the signature is missing or incomplete", ErrDamaged)
+		}
+		h.Raw = append(h.Raw, next[0])
+	}
+	line := h.Raw[:bytes.IndexByte(h.Raw, '\n')+1]
+	key, err := verifySSH(line, h.Raw[len(line):])
+	if err != nil {
+		return Header{}, fmt.Errorf("%w: %w", ErrDamaged, err)
+	}
+	h.Key = ssh.FingerprintSHA256(key)
+	if json.Unmarshal(line, &h) != nil || !h.valid() {
+		return Header{}, fmt.Errorf("%w: the header needs fleet, serial, sha256 and a size up to 64 MiB", ErrDamaged)
+	}
+	return h, nil
+}
+
+func (h Header) valid() bool {
+	sum, _ := hex.DecodeString(h.SHA256)
+	digest := len(sum) == sha256.Size && hex.EncodeToString(sum) == h.SHA256
+	return digest && h.Fleet != "" && h.Serial > 0 && h.Size > 0 && h.Size <= MaxArchive
+}
+
+// CopyArchive copies h.Size bytes from r to w. The error wraps ErrDamaged if they are not the signed archive.
+// After any error, discard what was written.
+func (h Header) CopyArchive(w io.Writer, r io.Reader) error {
+	sum := sha256.New()
+	switch n, err := io.CopyN(io.MultiWriter(w, sum), r, h.Size); {
+	case errors.Is(err, io.EOF):
+		return fmt.Errorf("%w: the archive ends after %d of %d bytes", ErrDamaged, n, h.Size)
+	case err != nil:
+		return fmt.Errorf("cannot copy the bundle: %w", err)
+	case hex.EncodeToString(sum.Sum(nil)) != h.SHA256:
+		return fmt.Errorf("%w: the archive was changed after signing", ErrDamaged)
+	}
+	return nil
+}

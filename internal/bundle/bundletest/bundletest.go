@@ -1,0 +1,64 @@
+// Package bundletest makes keys and signed bundles for tests.
+package bundletest
+
+import (
+	"crypto/ed25519"
+	"encoding/pem"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/bundle"
+)
+
+// Key is an operator's key pair.
+type Key struct {
+	Signer ssh.Signer
+	Public bundle.Key
+	File   string // the private key; the public key is in File + ".pub"
+}
+
+// NewKey creates a key without a passphrase.
+func NewKey(t testing.TB) Key {
+	t.Helper()
+	_, private, err := ed25519.GenerateKey(nil)
+	check(t, err)
+	signer, err := ssh.NewSignerFromKey(private)
+	check(t, err)
+	block, err := ssh.MarshalPrivateKey(private, "ops")
+	check(t, err)
+	public := bundle.Key{PublicKey: signer.PublicKey(), Comment: "ops"}
+	folder := Folder(t, map[string]string{"ops": string(pem.EncodeToMemory(block)), "ops.pub": public.String() + "\n"})
+	return Key{signer, public, filepath.Join(folder, "ops")}
+}
+
+// Folder returns a temporary folder with files, given as content by relative path.
+func Folder(t testing.TB, files map[string]string) string {
+	t.Helper()
+	folder := t.TempDir()
+	for name, content := range files {
+		path := filepath.Join(folder, name)
+		check(t, os.MkdirAll(filepath.Dir(path), 0o700))
+		check(t, os.WriteFile(path, []byte(content), 0o600))
+	}
+	return folder
+}
+
+// Bundle returns a signed bundle file. files must include an apply script.
+func (k Key) Bundle(t testing.TB, fleet string, serial int64, files map[string]string) []byte {
+	t.Helper()
+	archive, err := bundle.Pack(Folder(t, files))
+	check(t, err)
+	file, err := bundle.Sign(archive, fleet, serial, k.Signer)
+	check(t, err)
+	return file
+}
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

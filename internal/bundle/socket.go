@@ -1,0 +1,222 @@
+package bundle
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"os/signal"
+	"strconv"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// The service and the root unit share only a socket. Each connection carries one call and one reply, both in JSON.
+// The bundle file directly follows a "start" call. During an upgrade the two sides run different versions, so
+// fields may be added but never changed.
+type (
+	call struct {
+		Method string `json:"method"` // start, wait or confirm
+		Job    job    `json:"job,omitzero"`
+		Run    int64  `json:"run"`
+		Phase  Phase  `json:"phase"`
+	}
+	reply struct {
+		Status  Status `json:"status"`
+		Error   string `json:"error"`
+		Refusal string `json:"refusal"` // a key of refusals
+	}
+)
+
+var refusals = map[string]error{
+	"no-keys": ErrNoKeys, "untrusted": ErrUntrusted, "fleet": ErrFleet,
+	"older": ErrOlder, "damaged": ErrDamaged, "busy": ErrBusy,
+}
+
+const (
+	maxCall        = 8 << 20 // bytes; up to 4 MiB of provisioned files, in base64
+	maxConnections = 8
+	receiveTimeout = 5 * time.Minute
+	idleTimeout    = 5 * time.Second
+)
+
+var errNoReply = errors.New("the bundle service did not reply; run: journalctl -u " + ServiceUnit)
+
+type remoteError struct{ reply reply }
+
+func (e remoteError) Error() string { return e.reply.Error }
+func (e remoteError) Unwrap() error { return refusals[e.reply.Refusal] }
+
+// client calls the root unit.
+type client struct{ home Home }
+
+func (c client) start(ctx context.Context, j job, file io.Reader) error {
+	_, err := c.call(ctx, call{Method: "start", Job: j}, file)
+	return err
+}
+
+func (c client) wait(ctx context.Context, run int64, phase Phase) (Status, error) {
+	return c.call(ctx, call{Method: "wait", Run: run, Phase: phase}, nil)
+}
+
+func (c client) confirm(ctx context.Context, run int64) error {
+	_, err := c.call(ctx, call{Method: "confirm", Run: run}, nil)
+	return err
+}
+
+func (client) close() {}
+
+func (c client) call(ctx context.Context, request call, file io.Reader) (Status, error) {
+	data, err := json.Marshal(request)
+	if err != nil {
+		return Status{}, err
+	}
+	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: c.home.Socket})
+	if err != nil {
+		if keys, err := c.home.Keys(); len(keys) == 0 {
+			return Status{}, cmp.Or(err, ErrNoKeys)
+		}
+		return Status{}, fmt.Errorf("cannot reach the bundle service: %w; run: sudo systemctl enable --now %s",
+			err, SocketUnit)
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	// Writes fail when root refuses the bundle early. The reply has the reason.
+	conn.Write(data)
+	if file != nil {
+		io.Copy(conn, file)
+		conn.CloseWrite()
+	}
+	var r reply
+	if err := json.NewDecoder(conn).Decode(&r); err != nil {
+		return Status{}, cmp.Or(ctx.Err(), errNoReply)
+	}
+	if r.Error != "" {
+		return Status{}, remoteError{r}
+	}
+	return r.Status, nil
+}
+
+// RootUnitFlag is the only argument of pace-node in the root unit.
+const RootUnitFlag = "--run-bundles"
+
+// RootUnitMain is the root unit's program, and returns its exit status. It reads none of the node's settings,
+// so it can undo a bundle that broke them.
+func RootUnitMain(stderr io.Writer) int {
+	if err := runRootUnit(slog.New(slog.NewTextHandler(stderr, nil))); err != nil {
+		fmt.Fprintln(stderr, "pace-node:", err)
+		return 1
+	}
+	return 0
+}
+
+func runRootUnit(log *slog.Logger) error {
+	if os.Getenv("LISTEN_PID") != strconv.Itoa(os.Getpid()) {
+		return fmt.Errorf("%s is only for %s; to enable it, run: sudo pacectl trust FILE.pub", RootUnitFlag, SocketUnit)
+	}
+	socket := os.NewFile(3, SocketUnit) // sd_listen_fds(3)
+	listener, err := net.FileListener(socket)
+	socket.Close() // scripts must not inherit it
+	if err != nil {
+		return err
+	}
+	defer listener.Close()
+	unix, ok := listener.(*net.UnixListener)
+	if !ok {
+		return fmt.Errorf("%s must listen on a Unix socket", SocketUnit)
+	}
+	timeout := func(name string) time.Duration {
+		d, err := time.ParseDuration(os.Getenv(name))
+		if err != nil || d <= 0 {
+			log.Warn("invalid duration; using the default", "variable", name)
+		}
+		return max(d, 0)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	o := Options{ApplyTimeout: timeout("PACE_APPLY_TIMEOUT"), ConfirmTimeout: timeout("PACE_CONFIRM_TIMEOUT"), Log: log}
+	return serve(ctx, unix, rootHome, o, idleTimeout)
+}
+
+// serve resumes an interrupted run and answers calls. It returns when ctx ends or it has nothing to do.
+// systemd keeps the socket open and starts the program again, in its newest version, for the next call.
+func serve(ctx context.Context, listener *net.UnixListener, home Home, o Options, idle time.Duration) error {
+	a := newApplier(home, o)
+	defer a.close()
+	var handlers sync.WaitGroup
+	defer handlers.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	context.AfterFunc(ctx, func() { listener.Close() })
+	if _, _, err := a.current(); err != nil {
+		a.Log.Error("cannot run bundles", "error", err) // keep serving, so that callers see the error
+	}
+	slots := make(chan struct{}, maxConnections)
+	for {
+		listener.SetDeadline(time.Now().Add(idle))
+		conn, err := listener.Accept()
+		switch {
+		case err == nil:
+			slots <- struct{}{}
+			handlers.Go(func() {
+				a.handle(ctx, conn)
+				<-slots
+			})
+		case ctx.Err() != nil:
+			return nil
+		case !errors.Is(err, os.ErrDeadlineExceeded):
+			return err
+		case len(slots) == 0:
+			if s, _, _ := a.current(); !s.Status.Phase.Running() {
+				return nil
+			}
+		}
+	}
+}
+
+func (a *applier) handle(ctx context.Context, conn net.Conn) {
+	defer conn.Close()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	context.AfterFunc(ctx, func() { conn.Close() })
+	conn.SetDeadline(time.Now().Add(receiveTimeout))
+	var c call
+	var r reply
+	decoder := json.NewDecoder(io.LimitReader(conn, maxCall))
+	err := decoder.Decode(&c)
+	switch {
+	case err != nil:
+		err = errors.New("invalid or oversized request to the bundle service")
+	case c.Method == "start":
+		err = a.start(ctx, c.Job, io.MultiReader(decoder.Buffered(), conn))
+	case c.Method == "confirm":
+		err = a.confirm(ctx, c.Run)
+	case c.Method == "wait":
+		conn.SetDeadline(time.Time{})
+		go func() {
+			conn.Read(make([]byte, 1)) // returns when either side hangs up
+			cancel()
+		}()
+		r.Status, err = a.wait(ctx, c.Run, c.Phase)
+	default:
+		err = errors.New("unknown request to the bundle service")
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	if err != nil {
+		r.Error = head(oneLine(err.Error()), maxError)
+	}
+	for name, refusal := range refusals {
+		if errors.Is(err, refusal) {
+			r.Refusal = name
+		}
+	}
+	json.NewEncoder(conn).Encode(r)
+}

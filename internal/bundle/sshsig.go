@@ -1,0 +1,91 @@
+package bundle
+
+import (
+	"bytes"
+	"crypto/rand"
+	"crypto/sha512"
+	"encoding/pem"
+	"errors"
+	"fmt"
+
+	"golang.org/x/crypto/ssh"
+)
+
+const (
+	namespace      = "pace-bundle" // keeps signatures of git commits or other files from counting here
+	signatureMagic = "SSHSIG"
+	signatureType  = "SSH SIGNATURE"
+	signatureHash  = "sha512"
+)
+
+// envelope is a signature as OpenSSH's PROTOCOL.sshsig defines it.
+type envelope struct {
+	Version                   uint32
+	Key                       []byte
+	Namespace, Reserved, Hash string
+	Signature                 []byte
+}
+
+func signedBytes(message []byte) []byte {
+	digest := sha512.Sum512(message)
+	return append([]byte(signatureMagic), ssh.Marshal(struct {
+		Namespace, Reserved, Hash string
+		Digest                    []byte
+	}{namespace, "", signatureHash, digest[:]})...)
+}
+
+// signSSH does what `ssh-keygen -Y sign -n pace-bundle` does.
+func signSSH(message []byte, key ssh.Signer) ([]byte, error) {
+	err := checkKeyType(key.PublicKey())
+	if err != nil {
+		return nil, err
+	}
+	var sig *ssh.Signature
+	if rsa, ok := key.(ssh.AlgorithmSigner); ok && key.PublicKey().Type() == ssh.KeyAlgoRSA {
+		sig, err = rsa.SignWithAlgorithm(rand.Reader, signedBytes(message), ssh.KeyAlgoRSASHA512)
+	} else {
+		sig, err = key.Sign(rand.Reader, signedBytes(message))
+	}
+	if err != nil {
+		return nil, err
+	}
+	body := ssh.Marshal(envelope{1, key.PublicKey().Marshal(), namespace, "", signatureHash, ssh.Marshal(sig)})
+	return pem.EncodeToMemory(&pem.Block{Type: signatureType, Bytes: append([]byte(signatureMagic), body...)}), nil
+}
+
+// verifySSH returns the key that signed message. The caller decides whether it trusts that key.
+func verifySSH(message, armored []byte) (ssh.PublicKey, error) {
+	malformed := errors.New("the signature is malformed")
+	block, rest := pem.Decode(armored)
+	if block == nil || block.Type != signatureType || len(rest) > 0 {
+		return nil, malformed
+	}
+	var e envelope
+	var sig ssh.Signature
+	body, ok := bytes.CutPrefix(block.Bytes, []byte(signatureMagic))
+	if !ok || ssh.Unmarshal(body, &e) != nil || e.Version != 1 || ssh.Unmarshal(e.Signature, &sig) != nil {
+		return nil, malformed
+	}
+	key, err := ssh.ParsePublicKey(e.Key)
+	switch {
+	case err != nil || checkKeyType(key) != nil:
+		return nil, malformed
+	case e.Namespace != namespace || e.Hash != signatureHash:
+		return nil, fmt.Errorf("the signature must use namespace %s and %s", namespace, signatureHash)
+	case sig.Format == ssh.KeyAlgoRSA:
+		return nil, errors.New("the signature uses SHA-1")
+	case key.Verify(signedBytes(message), &sig) != nil:
+		return nil, errors.New("the header was changed after signing")
+	}
+	return key, nil
+}
+
+// checkKeyType refuses DSA, which is weak, and certificates, whose restrictions nothing here would enforce.
+func checkKeyType(key ssh.PublicKey) error {
+	switch key.Type() {
+	case ssh.KeyAlgoED25519, ssh.KeyAlgoSKED25519, ssh.KeyAlgoRSA,
+		ssh.KeyAlgoECDSA256, ssh.KeyAlgoECDSA384, ssh.KeyAlgoECDSA521, ssh.KeyAlgoSKECDSA256:
+		return nil
+	}
+	return fmt.Errorf("key type %s is not supported; create a key with: ssh-keygen -t ed25519", key.Type())
+}
