@@ -1,5 +1,4 @@
-// Command pace-node is the service (no verb), the verbs typed as its flags, and, called pacectl, the operator's tool. Its
-// one job is to hand what was typed and what the platform gives to the packages that do the work.
+// Command pace-node is the service. Called as pacectl, it is the command line that manages a fleet.
 package main
 
 import (
@@ -8,15 +7,15 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"strings"
 	"syscall"
 
+	"pace-node/internal/cli"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 	"pace-node/internal/host"
 	"pace-node/internal/machine"
 	"pace-node/internal/node"
-	"pace-node/internal/version"
 )
 
 func main() {
@@ -24,65 +23,35 @@ func main() {
 }
 
 func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
-	parse, tool := config.Parse, config.IsTool(argv[0])
-	if tool {
-		parse = config.ParseTool
+	env := cli.Env{Host: h, Stdin: os.Stdin, Stdout: stdout, Stderr: stderr, Failpoint: crashPoint()}
+	if strings.TrimSuffix(strings.ToLower(filepath.Base(argv[0])), ".exe") == "pacectl" {
+		env.Terminal = machine.ThisTerminal()
+		return interruptible(func(ctx context.Context) int { return cli.Run(ctx, env, argv[1:]) })
 	}
-	cfg, call, err := parse(argv[1:], os.LookupEnv, h.StoredSettings, os.ReadFile)
+	cfg, call, err := config.Parse(argv[1:], os.LookupEnv, h.StoredSettings, os.ReadFile)
 	if err != nil {
-		code := control.PrintFailure(err, cfg.JSON, tool, stdout, stderr)
-		if call.Name == "" && !tool {
+		code := cli.Fail(env, cfg.JSON, err)
+		if call.Name == "" {
 			h.Refuse(err, code)
 		}
 		return code
 	}
-	switch call.Name {
-	case "help":
-		var text strings.Builder
-		if !tool {
-			err = config.Help(&text)
-		} else if page, unknown := control.ToolHelp(call.Words); unknown != nil {
-			return control.PrintFailure(unknown, cfg.JSON, tool, stdout, stderr)
-		} else {
-			text.WriteString(page)
-		}
-		if err == nil {
-			err = say(stdout, text.String(), cfg.JSON)
-		}
-	case "version":
-		err = say(stdout, fmt.Sprintf("pace-node %s %s\n", version.Version, version.Platform()), cfg.JSON)
-	case "check-arguments":
-		if cfg.JSON {
-			err = say(stdout, "every argument can be used", true)
-		}
-	case "":
-		return serve(h, cfg, stderr)
-	default:
-		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-		defer stop()
-		m := machine.New(h, cfg)
-		m.Point = crashPoint()
-		return control.Run(ctx, call, cfg, stdout, stderr, m.Deps())
+	if call.Name != "" {
+		return interruptible(func(ctx context.Context) int { return cli.RunFlag(ctx, env, cfg, call) })
 	}
-	if err != nil {
-		return config.ExitFailed
-	}
-	return config.ExitOK
+	return serve(h, cfg, env.Failpoint, stderr)
 }
 
-// say prints what needs no node: as it stands, or as the text of a document.
-func say(stdout io.Writer, text string, asJSON bool) error {
-	if asJSON {
-		return control.Print(&control.Done{Said: strings.TrimSuffix(text, "\n")}, true, stdout)
-	}
-	_, err := io.WriteString(stdout, text)
-	return err
+func interruptible(command func(context.Context) int) int {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	return command(ctx)
 }
 
 // serve runs the node until the service manager or a signal ends it.
-func serve(h host.Host, cfg config.Config, stderr io.Writer) int {
+func serve(h host.Host, cfg config.Config, failpoint func(string), stderr io.Writer) int {
 	m := machine.New(h, cfg)
-	m.Point = crashPoint()
+	m.Point = failpoint
 	state, err := m.State()
 	if err != nil {
 		fmt.Fprintf(stderr, "pace-node: %v\n", err)

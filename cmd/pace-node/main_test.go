@@ -40,8 +40,8 @@ func TestExitStatusAndStreams(t *testing.T) {
 		stdout, stderr string // parts; "" = nothing at all
 	}{
 		{"pace-node --help", 0, "--fleet-seed", ""},
-		{"/usr/bin/pacectl --help", 0, "enroll", ""},
-		{`PACECTL.EXE --help`, 0, "enroll", ""},
+		{"/usr/bin/pacectl --help", 0, "approve", ""},
+		{`PACECTL.EXE --help`, 0, "approve", ""},
 		{"pace-node --version", 0, "pace-node ", ""},
 		{"pace-node --check-arguments --listen=:1", 0, "", ""},
 		{"pace-node --check-arguments --listen=1", 78, "", "--listen"},
@@ -57,7 +57,7 @@ func TestExitStatusAndStreams(t *testing.T) {
 		{"pace-node --install-service --firewall-allow=::/0", 78, "", "that is everybody"},
 		{"pace-node --uninstall-service", 0, "service pace-node\nchanged nothing: all is as it was asked for\nstate-dir /var/lib/pace-node\nsettings /etc/default/pace-node\n", ""},
 		{"pacectl nonsense --state-dir=" + dir, 2, "", "nonsense"},
-		{"pacectl --nonsense", 2, "", "pacectl: there is no flag"},
+		{"pacectl --nonsense", 2, "", "--nonsense"},
 		{"pace-node --nonsense", 2, "", "\nremedy: pace-node --help\n"},
 	} {
 		code, out, errs := status(t, strings.Fields(c.line)...)
@@ -89,7 +89,7 @@ func TestJSONIsOneValueInFailureToo(t *testing.T) {
 
 // TestJSONIsOneValueOfEveryVerb: also of those that need no node.
 func TestJSONIsOneValueOfEveryVerb(t *testing.T) {
-	for _, line := range []string{"pace-node --version --json", "pace-node --help --json", "pacectl --help --json", "pace-node --check-arguments --listen=:1 --json"} {
+	for _, line := range []string{"pace-node --version --json", "pace-node --check-arguments --listen=:1 --json"} {
 		code, out, errs := status(t, strings.Fields(line)...)
 		var doc struct {
 			V    int

@@ -4,6 +4,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -25,6 +26,8 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"pace-node/internal/cli"
+	"pace-node/internal/machine"
 	"pace-node/internal/schema"
 	"pace-node/internal/statedir"
 )
@@ -43,7 +46,14 @@ const (
 
 func TestMain(m *testing.M) {
 	command := func() { os.Exit(run(bare{newHost()}, os.Args, os.Stdout, os.Stderr)) }
-	testscript.Main(m, map[string]func(){"pace-node": command, "pacectl": command})
+	// person is pacectl in a terminal of 60 columns. Its first argument is what gets typed, with commas for Enter.
+	person := func() {
+		typed := strings.NewReader(strings.ReplaceAll(os.Args[1], ",", "\n"))
+		env := cli.Env{Host: bare{newHost()}, Stdin: typed, Stdout: os.Stdout, Stderr: os.Stdout,
+			Terminal: machine.Terminal{Interactive: true, Width: 60}}
+		os.Exit(cli.Run(context.Background(), env, os.Args[2:]))
+	}
+	testscript.Main(m, map[string]func(){"pace-node": command, "pacectl": command, "person": person})
 }
 
 // formats is the folder of frozen state directories; scripts run in others. docs is the folder of the written pages, and

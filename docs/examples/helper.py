@@ -3,7 +3,7 @@
 
 ROLES.json maps a role to its settings, {"web": {"listen": "80"}}. A machine has the role that its label "role" names
 (pace-node --label=role=web). One without a role in the table is deferred until there is one: nothing fails meanwhile, and
-`pacectl queue list` says what is missing. It needs nothing but Python 3.
+`pacectl rollout` says what is missing. It needs nothing but Python 3.
 """
 
 import json

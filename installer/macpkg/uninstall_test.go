@@ -50,7 +50,7 @@ func TestUninstall(t *testing.T) {
 		if status != 0 {
 			t.Errorf("status %d", status)
 		}
-		says(t, printed, "are removed", "/Library/Application Support/pace-node", "/var/log/pace-node", "still lists this machine", "pacectl member forget")
+		says(t, printed, "are removed", "/Library/Application Support/pace-node", "/var/log/pace-node", "still lists this machine", "pacectl remove")
 		if strings.Contains(printed, " stays") {
 			t.Errorf("printed %s", printed)
 		}

@@ -60,7 +60,7 @@ var only = []struct{ Import, By, Why string }{
 	{"github.com/hashicorp/raft-boltdb/v2", "internal/consensus", "one door to raft's store"},
 	{"github.com/hashicorp/yamux", "internal/netio", "one door to sessions"},
 	{"github.com/prometheus/client_golang/prometheus", "internal/control", "one table of metrics"},
-	{"github.com/spf13/pflag", "internal/config", "one table of options"},
+	{"github.com/spf13/cobra", "internal/cli", "one command line"},
 	{"go.yaml.in/yaml/v3", "internal/config", "one table of options"},
 }
 

@@ -7,7 +7,7 @@ import (
 )
 
 // written holds the pages that are made from the table, below docs/.
-var written = map[string]func() string{"flags.md": FlagsMarkdown, "pace-node.8": ManPage}
+var written = map[string]func() string{"flags.md": FlagsMarkdown}
 
 func TestDocsDrift(t *testing.T) {
 	for name, text := range written {

@@ -2,95 +2,63 @@ package control
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net"
+	"syscall"
 	"time"
 
 	"pace-node/internal/netio"
 	"pace-node/internal/wire"
 )
 
-const (
-	// callTime bounds one request and its answer: a verb that needs a quorum ends
-	// within 30 s, and the rest is for the way.
-	callTime = 35 * time.Second
-	// dialTime bounds a connection.
-	dialTime = 5 * time.Second
-)
+// callTimeout is a little longer than a node waits for a quorum.
+const callTimeout = 35 * time.Second
 
-// Transport is a session to another machine's 0xFC endpoint. Each request takes
-// a stream of its own.
+// PackagedSocket is the administrators' socket of the Linux packages.
+const PackagedSocket = "/run/pace-node/admin.sock"
+
+// ErrNotRunning means that nothing listens on the administrators' socket.
+var ErrNotRunning = errors.New("pace-node is not running on this machine")
+
+// Transport opens one stream to a node for each request.
 type Transport interface {
 	Open(ctx context.Context) (net.Conn, error)
 	Close() error
 }
 
-// Client asks verbs of one node, each on a stream of its own.
+// Client sends requests to one node.
 type Client struct {
-	where string // for a person
-	open  func(ctx context.Context) (net.Conn, error)
-	close func() error
+	Transport
+	where string
 }
 
-// DialAdmin returns a client of the administrators' socket: of paths, the first
-// that exists. It connects at each call. The owner of the socket is checked
-// before anything is sent.
-func DialAdmin(paths ...string) *Client {
-	return &Client{
-		where: "this machine's node",
-		open: func(ctx context.Context) (net.Conn, error) {
-			var last error
-			for _, path := range paths {
-				c, err := dialAdmin(ctx, path)
-				if err == nil {
-					return c, nil
-				}
-				var twice *fs.PathError // it names the path too
-				if errors.As(err, &twice) {
-					err = twice.Err
-				}
-				err = fmt.Errorf("%s: %w", path, err)
-				if !errors.Is(err, fs.ErrNotExist) {
-					return nil, err
-				}
-				last = err
-			}
-			if last == nil {
-				last = fmt.Errorf("no administrators' socket is known: %w", fs.ErrNotExist)
-			}
-			return nil, last
-		},
-		close: func() error { return nil },
+// NewClient returns a client that uses t. Its errors call the node where.
+func NewClient(t Transport, where string) *Client { return &Client{t, where} }
+
+// DialAdmin returns a client of this machine's node. Each call connects to the first of paths that a node listens on,
+// after checking the socket's owner.
+func DialAdmin(paths ...string) *Client { return NewClient(adminSockets(paths), "this machine's node") }
+
+type adminSockets []string
+
+func (adminSockets) Close() error { return nil }
+
+func (paths adminSockets) Open(ctx context.Context) (net.Conn, error) {
+	for _, path := range paths {
+		conn, err := dialAdmin(ctx, path)
+		if err == nil {
+			return conn, nil
+		}
+		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ECONNREFUSED) {
+			return nil, fmt.Errorf("%s: %w", path, err)
+		}
 	}
+	return nil, ErrNotRunning
 }
 
-// PackagedSocket is the administrators' socket where the Linux packages made its
-// folder.
-const PackagedSocket = "/run/pace-node/admin.sock"
-
-// AdminPaths returns where a client looks for the administrators' socket, in
-// order. packaged says that the state directory is the platform's default one:
-// only then may it be the packaged service's socket.
-func AdminPaths(socket string, packaged bool) []string {
-	if packaged {
-		return []string{PackagedSocket, socket}
-	}
-	return []string{socket}
-}
-
-// NewClient returns a client of a session that is open. where names the other end
-// for a person.
-func NewClient(t Transport, where string) *Client {
-	return &Client{where: where, open: t.Open, close: t.Close}
-}
-
-// Close ends the session.
-func (c *Client) Close() error { return c.close() }
-
-// NobodyError: no answer came.
+// NobodyError means that no answer came.
 type NobodyError struct {
 	Where string
 	Err   error
@@ -99,82 +67,17 @@ type NobodyError struct {
 func (e *NobodyError) Error() string { return e.Where + " does not answer: " + e.Err.Error() }
 func (e *NobodyError) Unwrap() error { return e.Err }
 
-// Call sends one request and returns the answer's payload. An error frame is a
-// *wire.Error; no answer is a *NobodyError. Without a deadline in ctx it gives
-// the node 35 s.
+// Call sends one request and returns the answer's payload, within 35 seconds.
+// The error is a *wire.Error if the node refused, and a *NobodyError if it did not answer.
 func (c *Client) Call(ctx context.Context, verb wire.Verb, payload []byte) ([]byte, error) {
-	if _, ok := ctx.Deadline(); !ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, callTime)
-		defer cancel()
-	}
-	nobody := func(err error) error { return &NobodyError{Where: c.where, Err: err} }
-	var unopened error
-	answer, err := netio.Call(ctx, opener(func(ctx context.Context) (net.Conn, error) {
-		dial, cancel := context.WithTimeout(ctx, dialTime)
-		defer cancel()
-		conn, err := c.open(dial)
-		unopened = err
-		return conn, err
-	}), verb, payload)
-	var refused *wire.Error
-	switch {
-	case err == nil:
-		return answer, nil
-	case errors.As(err, &refused):
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	answer, err := netio.Call(ctx, c, verb, payload)
+	if refused, ok := errors.AsType[*wire.Error](err); ok {
 		return nil, refused
-	case errors.Is(err, netio.ErrFrameTooLarge):
-		return nil, fmt.Errorf("the request is too large: %w", err)
-	case unopened != nil:
-		return nil, nobody(unopened) // which verb could not be sent says nothing
 	}
-	return nil, nobody(err)
-}
-
-// opener makes a function an Opener.
-type opener func(ctx context.Context) (net.Conn, error)
-
-func (o opener) Open(ctx context.Context) (net.Conn, error) { return o(ctx) }
-
-// ask sends a JSON document and reads one.
-func ask[T any](ctx context.Context, call func(context.Context, wire.Verb, []byte) ([]byte, error), verb wire.Verb, request any) (T, error) {
-	var zero T
-	payload, err := json.Marshal(request)
-	if err != nil {
-		return zero, fmt.Errorf("control: encode %T: %w", request, err)
+	if err != nil && !errors.Is(err, netio.ErrFrameTooLarge) {
+		return nil, &NobodyError{Where: c.where, Err: err}
 	}
-	return answer[T](ctx, call, verb, payload)
-}
-
-// answer sends a payload and reads a JSON document.
-func answer[T any](ctx context.Context, call func(context.Context, wire.Verb, []byte) ([]byte, error), verb wire.Verb, payload []byte) (T, error) {
-	var zero T
-	b, err := call(ctx, verb, payload)
-	if err != nil {
-		return zero, err
-	}
-	doc, err := wire.DecodeDocument[T](b)
-	if err != nil {
-		return zero, fmt.Errorf("the answer of %s is no document of this version: %w", verb, err)
-	}
-	return doc, nil
-}
-
-// silentRemedy is what to do where this machine's node does not answer; RunDeps.Silent
-// knows better how the service is.
-const silentRemedy = "start the node, check --state-dir, or name another machine with --scheduler=HOST"
-
-// nobodyRemedy says what to do where no answer came.
-func nobodyRemedy(err error, socket bool) string {
-	switch {
-	case errors.Is(err, fs.ErrPermission):
-		return "run it with sudo, or as a member of the group pace-admin"
-	case errors.Is(err, ErrSocketOwner), errors.Is(err, ErrNotSocket):
-		return "look at who made that file; the node's own socket belongs to root or to the service's account"
-	case errors.Is(err, context.DeadlineExceeded):
-		return "look at the node's log, then try again"
-	case socket:
-		return silentRemedy
-	}
-	return "check that the machine runs and that TCP port 6674 reaches it"
+	return answer, err
 }

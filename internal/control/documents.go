@@ -2,6 +2,8 @@ package control
 
 import (
 	"encoding/json"
+	"net"
+	"strconv"
 
 	"pace-node/internal/wire"
 )
@@ -10,12 +12,15 @@ import (
 // a member changes its meaning or goes; a new member does not raise it.
 const DocumentVersion = 1
 
-// Printable is a document that a verb prints: as JSON with --json, else as Text.
-type Printable interface {
-	// Text returns what a person reads, whole lines. Everything in it that came
-	// from another machine is escaped.
-	Text() string
-}
+// DefaultRaftPort is the default port of --listen-raft.
+const DefaultRaftPort = 6680
+
+// Values of MemberStatus.Status.
+const (
+	Online  = "online"
+	Offline = "offline"
+	Unknown = "unknown" // a learner without a leader cannot see other learners
+)
 
 // Every time span in a document is elapsed milliseconds, every date Unix seconds;
 // both are plain numbers, so that any tool reads them. Text of other machines is
@@ -186,8 +191,7 @@ type MemberStatus struct {
 	Admitted     int64             `json:"admitted,omitempty"` // Unix seconds
 	AdmittedBy   string            `json:"admitted_by,omitempty"`
 	AdmittedMS   int64             `json:"admitted_ms,omitempty"` // elapsed since then, where this node knows it
-	// RaftPort is where a learner would open its consensus endpoint; 0 = 6680.
-	RaftPort int `json:"raft_port,omitempty"`
+	Status       string            `json:"status"`                // online, offline or unknown
 	// Admit is the command that would make a learner a voter; filled in when the
 	// document is printed.
 	Admit string `json:"admit,omitempty"`
@@ -198,6 +202,14 @@ type MemberStatus struct {
 	ConfigurationError string `json:"configuration_error,omitempty"`
 	// Bundle names the last bundle that the machine applied successfully, such as "20261224-1402".
 	Bundle string `json:"bundle,omitempty"`
+}
+
+// RaftEndpoint returns a voter's consensus endpoint, or where a learner would open one. It is "" if unknown.
+func (m *MemberStatus) RaftEndpoint() string {
+	if host, _, err := net.SplitHostPort(m.Endpoints.FC); err == nil && m.Endpoints.Raft == "" {
+		return net.JoinHostPort(host, strconv.Itoa(DefaultRaftPort))
+	}
+	return m.Endpoints.Raft
 }
 
 // Setting is a setting of the fleet.
@@ -211,15 +223,16 @@ type Setting struct {
 type ClusterStatus struct {
 	V          int               `json:"v"`
 	Cluster    string            `json:"cluster"`
-	Created    uint64            `json:"created"`        // Unix seconds
-	AgeMS      int64             `json:"age_ms"`         // by this node's clock; 0 if the clock is before it
-	Leader     *Machine          `json:"leader"`         // null during an election
-	View       View              `json:"view"`           //
-	Members    []MemberStatus    `json:"members"`        // by id
-	PreApprove []PreApproved     `json:"pre_approved"`   //
-	Settings   []Setting         `json:"settings"`       //
-	Conditions []ConditionStatus `json:"conditions"`     // raised ones, worst first
-	Said       string            `json:"said,omitempty"` // one more sentence of the node
+	Created    uint64            `json:"created"`           // Unix seconds
+	AgeMS      int64             `json:"age_ms"`            // by this node's clock; 0 if the clock is before it
+	Leader     *Machine          `json:"leader"`            // null during an election
+	View       View              `json:"view"`              //
+	Members    []MemberStatus    `json:"members"`           // by id
+	PreApprove []PreApproved     `json:"pre_approved"`      //
+	Settings   []Setting         `json:"settings"`          //
+	Conditions []ConditionStatus `json:"conditions"`        // raised ones, worst first
+	Waiting    []EnrollRow       `json:"waiting,omitempty"` // join requests; in Status "overview" on voters
+	Asks       *Asking           `json:"asks,omitempty"`    // this machine's own join request; in pacectl status
 	// Rollout is absent if no bundle was pushed.
 	Rollout *Rollout `json:"rollout,omitempty"`
 }
@@ -416,8 +429,7 @@ type AuditList struct {
 	V       int          `json:"v"`
 	View    View         `json:"view"`
 	Entries []AuditEntry `json:"entries"`
-	LeftOut int          `json:"left_out,omitempty"` // entries that were not asked for
-	Note    string       `json:"note,omitempty"`     // why this machine holds none, and whom to ask
+	Note    string       `json:"note,omitempty"` // why this machine holds none, and whom to ask
 }
 
 // QueueEntry is one machine in the provisioning queue.
@@ -492,6 +504,7 @@ type MemberShow struct {
 	V      int          `json:"v"`
 	View   View         `json:"view"`
 	Member MemberStatus `json:"member"`
+	Queue  *QueueShow   `json:"queue,omitempty"` // a learner has this only for itself
 }
 
 // StaleList is the answer of Status "stale", of the leader: the members that were silent for long.

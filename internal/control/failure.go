@@ -1,164 +1,90 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
-	"strings"
 
 	"pace-node/internal/config"
 	"pace-node/internal/wire"
 )
 
-// Failure is why a verb did not do what was asked.
+// Failure says why a command failed and what to do next.
 type Failure struct {
-	Code   string `json:"code"`   // one word: an error code's name, or nobody, usage, failed
+	Code   string `json:"code"`   // one word, such as usage, nobody or refused-by-rule
 	Reason string `json:"reason"` // never empty
 	Remedy string `json:"remedy"` // never empty
 	Exit   int    `json:"exit"`   // exit status
-	// Near are machines that a mistyped word may mean, the likeliest first; at most 3.
-	Near []NearMachine `json:"near,omitempty"`
-}
-
-// NearMachine is a machine whose name or id is nearly what was typed.
-type NearMachine struct {
-	ID   string `json:"id"`
-	Name string `json:"name,omitempty"`
 }
 
 func (f *Failure) Error() string { return f.Reason }
 
-// FailureDocument is what --json prints in failure.
+// FailureDocument is what --json prints on failure.
 type FailureDocument struct {
 	V     int     `json:"v"`
 	Error Failure `json:"error"`
 }
 
-// Codes of failures that no node sent.
-const (
-	CodeNobody    = "nobody"
-	codeUsage     = "usage"
-	codeFailed    = "failed"
-	codeAmbiguous = "ambiguous"
-	codeUnknown   = "unknown-machine"
-)
+// CodeNobody is the code of a failure where no node answered.
+const CodeNobody = "nobody"
 
-// ExitRow is how an error frame of a node ends a verb. Prefix comes before the
-// frame's text where that is a value and no sentence.
-type ExitRow struct {
-	Code   wire.ErrorCode
-	Exit   int
-	Prefix string
-	Remedy string // where the frame has no hint
-}
+const diagnoseHint = "To look for the cause, run: pacectl doctor"
 
-// Exits is the table of error frames.
-var Exits = []ExitRow{
-	{wire.CodeUnsupportedVersion, config.ExitFailed, "", "bring this program and the node to the same version"},
-	{wire.CodeUnknownVerb, config.ExitFailed, "", "bring this program and the node to the same version"},
-	{wire.CodeMalformed, config.ExitFailed, "", "bring this program and the node to the same version"},
-	{wire.CodeTooLarge, config.ExitFailed, "", "ask for less at once"},
-	{wire.CodeNotLeader, config.ExitNobody, "the leader is at ", "try again in a few seconds; pacectl fleet status shows the leader"},
-	{wire.CodeNotMember, config.ExitRefused, "", "this machine must be a member first: approve it on the leader with pace-node --enroll-list"},
-	{wire.CodeRevoked, config.ExitRefused, "this machine's key was revoked at revision ", "run pace-node --reset-identity, then let the machine ask to join anew"},
-	{wire.CodeWaitingListFull, config.ExitRefused, "", "decide the machines that wait: pace-node --enroll-list"},
-	{wire.CodeSourceFull, config.ExitRefused, "", "decide the machines that wait: pace-node --enroll-list"},
-	{wire.CodeKeyMismatch, config.ExitRefused, "", "compare the key with what pace-node --print-identity prints on that machine"},
-	{wire.CodeBadSignature, config.ExitRefused, "", "compare the key with what pace-node --print-identity prints on that machine"},
-	{wire.CodeLeaseRefused, config.ExitRefused, "", "look at pacectl node on that machine"},
-	{wire.CodeRosterNotApplied, config.ExitNobody, "", "try again in a few seconds"},
-	{wire.CodeRefusedByRule, config.ExitRefused, "", "pacectl fleet status shows what stands against it"},
-	{wire.CodeBusy, config.ExitNobody, "", "try again in a few seconds"},
-	{wire.CodeBehind, config.ExitNobody, "", "try again in a few seconds, or ask the leader with --scheduler=HOST"},
-	{wire.CodeNewerFormat, config.ExitRefused, "", "upgrade this machine"},
-	{wire.CodeDissolved, config.ExitRefused, "", "pacectl node shows the fleet that this one went into"},
-}
-
-// FailureOf turns any error of a verb into why it was not done.
-func FailureOf(err error) Failure { return *failureOf(err, true) }
-
-// failureOf turns any error of a verb into a Failure. socket says that this
-// machine's own node was asked.
-func failureOf(err error, socket bool) *Failure {
-	var f *Failure
-	var e *wire.Error
-	var nobody *NobodyError
-	var usage *config.UsageError
-	var refused *config.RefusedError
-	switch {
-	case errors.As(err, &f):
-		return f
-	case errors.As(err, &nobody):
-		exit := config.ExitNobody
-		if errors.Is(err, fs.ErrPermission) || errors.Is(err, ErrSocketOwner) || errors.Is(err, ErrNotSocket) {
-			exit = config.ExitFailed
-		}
-		return &Failure{Code: CodeNobody, Reason: nobody.Error(), Remedy: nobodyRemedy(err, socket), Exit: exit}
-	case errors.As(err, &e):
-		return failureOfFrame(e)
-	case errors.As(err, &usage):
-		return &Failure{Code: codeUsage, Reason: usage.What, Remedy: usage.Remedy, Exit: config.ExitUsage}
-	case errors.As(err, &refused):
-		return &Failure{Code: "configuration", Reason: refused.Reason(), Remedy: refused.Way(), Exit: config.ExitConfig}
-	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return &Failure{Code: CodeNobody, Reason: "no answer came in time", Remedy: "look at the node's log, then try again", Exit: config.ExitNobody}
-	}
-	if r := (remediable)(nil); errors.As(err, &r) {
-		return &Failure{Code: codeFailed, Reason: r.What(), Remedy: r.Remedy(), Exit: config.ExitFailed}
-	}
-	return &Failure{Code: codeFailed, Reason: err.Error(), Remedy: failedRemedy(err), Exit: config.ExitFailed}
-}
-
-// remediable is an error of this machine that says apart what is wrong and what mends it.
-type remediable interface {
+// explained is a local error that carries its own fix.
+type explained interface {
 	error
 	What() string
 	Remedy() string
 }
 
-func failedRemedy(err error) string {
-	if errors.Is(err, fs.ErrPermission) {
-		return "run it with sudo"
+// FailureOf turns any error of a command into a Failure.
+func FailureOf(err error) Failure {
+	if f, ok := errors.AsType[*Failure](err); ok {
+		return *f
 	}
-	return "the reason names what stands in the way"
-}
-
-func failureOfFrame(e *wire.Error) *Failure {
-	row := ExitRow{Exit: config.ExitFailed, Remedy: "bring this program and the node to the same version"}
-	for _, r := range Exits {
-		if r.Code == e.Code {
-			row = r
-		}
+	if e, ok := errors.AsType[*wire.Error](err); ok {
+		return refusalOf(e)
 	}
-	reason, remedy := strings.TrimSpace(e.Text), e.Hint
+	if e, ok := errors.AsType[*config.UsageError](err); ok {
+		return Failure{"usage", e.What, e.Remedy, config.ExitUsage}
+	}
+	if e, ok := errors.AsType[*config.RefusedError](err); ok {
+		return Failure{"configuration", e.Reason(), e.Way(), config.ExitConfig}
+	}
+	if e, ok := errors.AsType[explained](err); ok {
+		return Failure{"failed", e.What(), e.Remedy(), config.ExitFailed}
+	}
+	_, silent := errors.AsType[*NobodyError](err)
 	switch {
-	case e.Code == wire.CodeDissolved:
-		reason = "this fleet was dissolved into another"
-	case e.Code == wire.CodeNotLeader && reason == "":
-		reason = "the fleet has no leader at the moment"
-	case reason == "" && e.Code == wire.CodeRevoked:
-		reason = "this machine's key was revoked"
-	case reason == "":
-		reason = e.Code.String()
-	case isValue(reason):
-		reason = row.Prefix + reason
+	case errors.Is(err, ErrSocketOwner), errors.Is(err, ErrNotSocket):
+		return Failure{CodeNobody, err.Error(), "Check who created that file, and remove it.", config.ExitFailed}
+	case silent, errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
+		return Failure{CodeNobody, err.Error(), diagnoseHint, config.ExitNobody}
+	case errors.Is(err, fs.ErrPermission):
+		return Failure{"failed", err.Error(), "Run it as an administrator, with sudo.", config.ExitFailed}
 	}
-	return &Failure{Code: e.Code.String(), Reason: reason, Remedy: orText(remedy, row.Remedy), Exit: row.Exit}
+	return Failure{"failed", err.Error(), "Fix this and run the command again.", config.ExitFailed}
 }
 
-// isValue reports whether a frame's text is one value, an endpoint or a revision,
-// and not a sentence.
-func isValue(s string) bool { return !strings.ContainsRune(s, ' ') }
-
-func orText(s, otherwise string) string {
-	if s == "" {
-		return otherwise
+// refusalOf explains a node's error frame. For some codes, the frame's text is data rather than a sentence.
+func refusalOf(e *wire.Error) Failure {
+	f := Failure{e.Code.String(), cmp.Or(e.Text, e.Code.String()), "For details, run: pacectl status", config.ExitRefused}
+	switch e.Code {
+	case wire.CodeUnsupportedVersion, wire.CodeUnknownVerb, wire.CodeMalformed, wire.CodeTooLarge:
+		f.Exit, f.Remedy = config.ExitFailed, "Check that pacectl and the node have the same version."
+	case wire.CodeRosterNotApplied, wire.CodeBusy, wire.CodeBehind:
+		f.Exit, f.Remedy = config.ExitNobody, "Try again in a few seconds."
+	case wire.CodeNotLeader:
+		f.Exit, f.Reason = config.ExitNobody, "the fleet has no leader at the moment"
+		if e.Text != "" {
+			f.Reason = "the leader is at " + e.Text
+		}
+	case wire.CodeRevoked:
+		f.Reason = "this machine's key was revoked"
+	case wire.CodeDissolved:
+		f.Reason = "this fleet has merged into another one"
 	}
-	return s
-}
-
-// usageFailure is a command line that is not one.
-func usageFailure(remedy, format string, args ...any) *Failure {
-	return &Failure{Code: codeUsage, Reason: fmt.Sprintf(format, args...), Remedy: remedy, Exit: config.ExitUsage}
+	f.Remedy = cmp.Or(e.Hint, f.Remedy)
+	return f
 }

@@ -289,8 +289,3 @@ func contextWithCancel(t *testing.T) (context.Context, context.CancelFunc) {
 	t.Cleanup(cancel)
 	return ctx, cancel
 }
-
-// dialOnly is a machine whose --scheduler is a server in this process.
-func dialOnly(s *Server) RunDeps {
-	return RunDeps{DialScheduler: func(context.Context, string) (Transport, error) { return pipeTransport{s, Peer{}}, nil }}
-}

@@ -1,144 +1,94 @@
 package control
 
 import (
+	"cmp"
+	"encoding/json"
 	"fmt"
-	"strconv"
+	"reflect"
+	"regexp"
 	"strings"
 	"time"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
 )
 
-// Defaults that the shapes name.
-const (
-	// DefaultRaftPort is where a voter's consensus endpoint is, unless it says otherwise.
-	DefaultRaftPort = 6680
-	// neverArrivedAfter: a member without a Hello so long after its admission is shown as never arrived.
-	neverArrivedAfter = 10 * time.Minute
-)
+// Sentence makes text safe for a terminal or a log line. It escapes control characters, invisible characters and
+// invalid UTF-8, and nothing else. Calling it twice changes nothing. The result is not safe in a shell command.
+func Sentence(s string) string { return escape(s, unicode.IsPrint) }
 
-// Span is an elapsed time for a person: two units at most.
-func Span(d time.Duration) string { return span(d.Milliseconds()) }
-
-// span returns elapsed milliseconds for a person: two units at most.
-func span(ms int64) string {
-	if ms < 0 {
-		ms = 0
+// Word makes text one word that is safe in a terminal and in any shell. Empty text becomes "-".
+func Word(s string) string {
+	const most = 200 // bytes; another machine may send a name of any length
+	if len(s) > most {
+		s = strings.ToValidUTF8(s[:most], "") + "..."
 	}
-	s := ms / 1000
-	switch {
-	case s < 60:
-		return fmt.Sprintf("%ds", s)
-	case s < 3600:
-		return units(s/60, "m", s%60, "s")
-	case s < 86400:
-		return units(s/3600, "h", s%3600/60, "m")
-	}
-	return units(s/86400, "d", s%86400/3600, "h")
+	return escape(cmp.Or(s, "-"), func(r rune) bool {
+		return unicode.In(r, unicode.Letter, unicode.Digit, unicode.Mark) || strings.ContainsRune("._:/@%+=,-[]", r)
+	})
 }
 
-func units(a int64, au string, b int64, bu string) string {
-	if b == 0 {
-		return fmt.Sprintf("%d%s", a, au)
+func escape(s string, safe func(rune) bool) string {
+	var b strings.Builder
+	for len(s) > 0 {
+		r, size := utf8.DecodeRuneInString(s)
+		switch invalid := r == utf8.RuneError && size == 1; {
+		case !invalid && safe(r):
+			b.WriteRune(r)
+		case size == 1:
+			fmt.Fprintf(&b, `\x%02x`, s[0])
+		default:
+			fmt.Fprintf(&b, `\u%04x`, r)
+		}
+		s = s[size:]
 	}
-	return fmt.Sprintf("%d%s%d%s", a, au, b, bu)
+	return b.String()
 }
 
-// minutesLeft rounds up: the last minute is 1.
-func minutesLeft(ms int64) int64 {
-	if ms <= 0 {
-		return 0
+var pasteable = regexp.MustCompile(`^[\w.:/@,+\[\]][\w.:/@,+\[\]=-]*$`)
+
+// Pasteable reports whether s can stand unquoted in a command: it is one word, runs nothing, and is not a flag.
+func Pasteable(s string) bool { return pasteable.MatchString(s) }
+
+// Span formats a duration as one word with at most two units, such as "3h5m".
+func Span(d time.Duration) string {
+	s := max(int64(d/time.Second), 0)
+	amounts, units := []int64{s / 86400, s / 3600 % 24, s / 60 % 60, s % 60}, "dhms"
+	for len(amounts) > 1 && amounts[0] == 0 {
+		amounts, units = amounts[1:], units[1:]
 	}
-	return (ms + 59_999) / 60_000
+	if len(amounts) == 1 || amounts[1] == 0 {
+		return fmt.Sprintf("%d%c", amounts[0], units[0])
+	}
+	return fmt.Sprintf("%d%c%d%c", amounts[0], units[0], amounts[1], units[1])
 }
 
-// date returns Unix seconds as RFC 3339 in UTC, which is one word.
-func date(unix int64) string {
-	if unix == 0 {
-		return nothing
+// Encode returns doc as one line of JSON that is safe for a terminal.
+// If doc points to a struct, Encode first sets its version and replaces its nil lists with empty ones.
+func Encode(doc any) ([]byte, error) {
+	if v := reflect.Indirect(reflect.ValueOf(doc)); v.Kind() == reflect.Struct && v.CanSet() {
+		for field, value := range v.Fields() {
+			isList := value.Kind() == reflect.Slice && field.Type.Elem().Kind() != reflect.Uint8
+			if field.Name == "V" {
+				value.SetInt(DocumentVersion)
+			} else if isList && value.IsNil() && value.CanSet() {
+				value.Set(reflect.MakeSlice(field.Type, 0, 0))
+			}
+		}
 	}
-	return time.Unix(unix, 0).UTC().Format(time.RFC3339)
-}
-
-// heard says how long ago a machine was heard.
-func heard(ms *int64) string {
-	if ms == nil {
-		return "never"
+	raw, err := json.Marshal(doc)
+	if err != nil {
+		return nil, fmt.Errorf("encode %T: %w", doc, err)
 	}
-	return span(*ms)
-}
-
-// hostOf returns the host of host:port, with its brackets; "" if there is none.
-func hostOf(endpoint string) string {
-	i := strings.LastIndexByte(endpoint, ':')
-	if i <= 0 {
-		return ""
+	out := make([]byte, 0, len(raw)+1)
+	for _, r := range string(raw) {
+		if unicode.IsPrint(r) {
+			out = utf8.AppendRune(out, r)
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			out = fmt.Appendf(out, `\u%04x`, unit)
+		}
 	}
-	return endpoint[:i]
-}
-
-// command joins a flag of pace-node and its value to what a person can paste, ""
-// if the value cannot be pasted.
-func command(flag, value string) string {
-	if !Pasteable(value) {
-		return ""
-	}
-	return "pace-node --" + flag + "=" + value
-}
-
-// approveCommand admits a waiting machine; "" if its id or key cannot be pasted.
-func approveCommand(id, key string) string {
-	if !Pasteable(id) {
-		return ""
-	}
-	return command("enroll-approve", id+"@"+key) // a key may begin with a dash, which is none of an option behind an id
-}
-
-// AdmitCommand is the line that gives a machine a seat: what --cluster-status
-// shows beside a learner, and what the log says of an unknown key. It is "" where
-// an argument cannot be pasted. host may have brackets; port 0 is DefaultRaftPort.
-func AdmitCommand(id, host string, port int, key string) string {
-	if v := admitValue(id, host, port, key); v != "" {
-		return command("cluster-admit", v)
-	}
-	return ""
-}
-
-func admitValue(id, host string, port int, key string) string {
-	if !Pasteable(id) || !Pasteable(host) || !Pasteable(id+"@"+key) {
-		return ""
-	}
-	if port == 0 {
-		port = DefaultRaftPort
-	}
-	if strings.Contains(host, ":") && host[0] != '[' {
-		host = "[" + host + "]"
-	}
-	v := id + "=" + host + ":" + strconv.Itoa(port)
-	if key != "" {
-		v += "@" + key
-	}
-	return v
-}
-
-// lines collects whole lines of text.
-type lines struct{ strings.Builder }
-
-// add writes a line; its arguments are escaped already.
-func (l *lines) add(format string, args ...any) {
-	fmt.Fprintf(&l.Builder, format, args...)
-	l.WriteByte('\n')
-}
-
-// words writes columns separated by one space.
-func (l *lines) words(columns ...string) { l.add("%s", strings.Join(columns, " ")) }
-
-// helpColumn is the width of what is typed, in the help.
-const helpColumn = 48
-
-// column writes what is typed, and what it means beside it; under it where what is typed is longer than its column.
-func (l *lines) column(typed, means string) {
-	if len(typed) > helpColumn {
-		l.add("  %s", typed)
-		typed = ""
-	}
-	l.add("  %-*s %s", helpColumn, typed, means)
+	return append(out, '\n'), nil
 }

@@ -39,14 +39,14 @@ func TestRootUsesStateAsServiceAccount(t *testing.T) {
 	}
 	founder, state := founded(t)
 	backup := filepath.Join(t.TempDir(), "backup")
-	_, err := founder.backup(t.Context(), backup, []byte(words), state)
+	_, err := founder.Backup(t.Context(), backup, []byte(words), state)
 	must(t, err)
 	restore := func(m *Machine) error {
-		_, err := m.restore(t.Context(), backup, []byte(words), func(control.Restoring) error { return nil })
+		_, err := m.Restore(t.Context(), backup, []byte(words), func(control.Restoring) error { return nil })
 		return err
 	}
-	reset := func(m *Machine) error { _, err := m.reset(t.Context()); return err }
-	identify := func(m *Machine) error { _, err := m.identity(t.Context()); return err }
+	reset := func(m *Machine) error { _, err := m.Reset(t.Context()); return err }
+	identify := func(m *Machine) error { _, err := m.Identity(t.Context()); return err }
 
 	for _, c := range []struct {
 		name, failpoint, swapped string
@@ -76,7 +76,7 @@ func TestRootUsesStateAsServiceAccount(t *testing.T) {
 	t.Run("control", func(t *testing.T) {
 		m, dir := installed(t)
 		must(t, restore(m))
-		_, err := m.backup(t.Context(), backup+"2", []byte(words), state) // Only root may write there.
+		_, err := m.Backup(t.Context(), backup+"2", []byte(words), state) // Only root may write there.
 		must(t, err, reset(m), identify(m))
 		must(t, identify(New(hostWithAccount{}, settings(t, "--state-dir="+filepath.Join(dir, "custom")))))
 		var facts doctor.Facts

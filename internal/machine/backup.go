@@ -23,8 +23,8 @@ import (
 	"pace-node/internal/version"
 )
 
-// sealed says what is wrong with a backup's file as far as that is seen without a passphrase.
-func sealed(file string, made bool) error {
+// CheckBackupFile says what is wrong with a backup's file as far as that is seen without a passphrase.
+func CheckBackupFile(file string, made bool) error {
 	if !made {
 		_, err := statedir.ReadBackup(file)
 		return err
@@ -36,8 +36,8 @@ func sealed(file string, made bool) error {
 	return statedir.FreeForBackup(path)
 }
 
-// backup seals this machine: its record and key as they are on disk, and the fleet's state as its node gave it.
-func (m *Machine) backup(_ context.Context, file string, passphrase []byte, s control.FounderState) (control.Done, error) {
+// Backup seals this machine: its record and key as they are on disk, and the fleet's state as its node gave it.
+func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, s control.FounderState) (control.Done, error) {
 	record, key, err := m.readKey()
 	if err != nil {
 		return control.Done{}, err
@@ -72,8 +72,8 @@ func (m *Machine) backup(_ context.Context, file string, passphrase []byte, s co
 	return control.Done{Revision: v.Revision(), Said: fmt.Sprintf("this machine and fleet %s with %d members are sealed in %s; it holds this machine's key, so keep it and its passphrase apart from each other and from this machine", v.Cluster(), v.Len(), strconv.Quote(path))}, nil
 }
 
-// restore puts a backup in the place of this machine's identity.
-func (m *Machine) restore(_ context.Context, file string, passphrase []byte, sure func(control.Restoring) error) (control.Done, error) {
+// Restore puts a backup in the place of this machine's identity.
+func (m *Machine) Restore(_ context.Context, file string, passphrase []byte, sure func(control.Restoring) error) (control.Done, error) {
 	if err := m.checkStateDir(); err != nil {
 		return control.Done{}, err
 	}
@@ -129,9 +129,9 @@ func (m *Machine) restore(_ context.Context, file string, passphrase []byte, sur
 // errNoTerminal: nobody can be asked.
 var errNoTerminal error = &told{nil, "there is no terminal to ask for the passphrase", "give --" + config.WordPass + "=FILE, or --" + config.WordPass + "=- to have it read from stdin"}
 
-// passphrase reads one line from a file, or from the terminal without showing it. It never comes from the command line,
+// Passphrase reads one line from a file, or from the terminal without showing it. It never comes from the command line,
 // which every account of the machine can read.
-func (m *Machine) passphrase(file, prompt string, twice bool) ([]byte, error) {
+func (m *Machine) Passphrase(file, prompt string, twice bool) ([]byte, error) {
 	switch file {
 	case "":
 		return typedPassphrase(prompt, twice)

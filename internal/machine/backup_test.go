@@ -46,7 +46,7 @@ func founded(t *testing.T) (m *Machine, f control.FounderState) {
 func TestBackupAndRestore(t *testing.T) {
 	m, f := founded(t)
 	file := filepath.Join(t.TempDir(), "founder.backup")
-	done, err := m.backup(context.Background(), file, []byte(words), f)
+	done, err := m.Backup(context.Background(), file, []byte(words), f)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,23 +57,23 @@ func TestBackupAndRestore(t *testing.T) {
 	if b, err := os.ReadFile(file); err != nil || bytes.Contains(b, []byte(record.NodeID)) {
 		t.Errorf("%v, or the file shows the id", err)
 	}
-	if _, err := m.backup(context.Background(), file, []byte(words), f); !errors.Is(err, statedir.ErrBackup) {
+	if _, err := m.Backup(context.Background(), file, []byte(words), f); !errors.Is(err, statedir.ErrBackup) {
 		t.Errorf("written over: %v", err)
 	}
 
 	other := New(fake{}, settings(t, "--state-dir="+filepath.Join(t.TempDir(), "state")))
 	never := func(control.Restoring) error { t.Error("asked"); return nil }
-	if _, err := other.restore(context.Background(), file, []byte("another passphrase"), never); !errors.Is(err, statedir.ErrPassphrase) {
+	if _, err := other.Restore(context.Background(), file, []byte("another passphrase"), never); !errors.Is(err, statedir.ErrPassphrase) {
 		t.Errorf("a wrong passphrase: %v", err)
 	}
-	if _, err := other.restore(context.Background(), file, []byte(words), func(control.Restoring) error { return errors.ErrUnsupported }); !errors.Is(err, errors.ErrUnsupported) {
+	if _, err := other.Restore(context.Background(), file, []byte(words), func(control.Restoring) error { return errors.ErrUnsupported }); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("not confirmed: %v", err)
 	}
 	if _, err := os.Lstat(other.Config.StateDir); err == nil {
 		t.Error("something was made before it was confirmed")
 	}
 	var told control.Restoring
-	done, err = other.restore(context.Background(), file, []byte(words), func(s control.Restoring) error { told = s; return nil })
+	done, err = other.Restore(context.Background(), file, []byte(words), func(s control.Restoring) error { told = s; return nil })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +90,7 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer d.Close()
-	if _, err := other.restore(context.Background(), file, []byte(words), func(control.Restoring) error { return nil }); !errors.Is(err, statedir.ErrInUse) || !strings.Contains(err.Error(), "stop") {
+	if _, err := other.Restore(context.Background(), file, []byte(words), func(control.Restoring) error { return nil }); !errors.Is(err, statedir.ErrInUse) || !strings.Contains(err.Error(), "stop") {
 		t.Errorf("%v", err)
 	}
 }
@@ -110,7 +110,7 @@ func TestSealedLooksFirst(t *testing.T) {
 		{there, true, "is there already"}, {there, false, ""}, {none, true, ""}, {none, false, "is not there"},
 		{filepath.Join(none, "b"), true, "no folder"}, {filepath.Join(there, "b"), true, "no folder"}, {dir, true, "is there already"}, {dir, false, "cannot be read"},
 	} {
-		err := sealed(c.file, c.made)
+		err := CheckBackupFile(c.file, c.made)
 		if c.want == "" && err != nil || c.want != "" && (!errors.Is(err, statedir.ErrBackup) || !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s, to be made %v: %v, want %q", c.file, c.made, err, c.want)
 		}
@@ -124,20 +124,20 @@ func TestBackupRefuses(t *testing.T) {
 	m, f := founded(t)
 	_, g := founded(t)
 	file := func() string { return filepath.Join(t.TempDir(), "b") }
-	if _, err := m.backup(context.Background(), file(), []byte("short"), f); !errors.Is(err, statedir.ErrPassphrase) {
+	if _, err := m.Backup(context.Background(), file(), []byte("short"), f); !errors.Is(err, statedir.ErrPassphrase) {
 		t.Errorf("a weak passphrase: %v", err)
 	}
-	if _, err := m.backup(context.Background(), file(), []byte(words), g); err == nil || !strings.Contains(err.Error(), "--state-dir") {
+	if _, err := m.Backup(context.Background(), file(), []byte(words), g); err == nil || !strings.Contains(err.Error(), "--state-dir") {
 		t.Errorf("another machine's state: %v", err)
 	}
 	fresh := New(fake{}, settings(t, "--state-dir="+filepath.Join(t.TempDir(), "state")))
-	if _, err := fresh.backup(context.Background(), file(), []byte(words), f); !errors.Is(err, statedir.ErrEmpty) {
+	if _, err := fresh.Backup(context.Background(), file(), []byte(words), f); !errors.Is(err, statedir.ErrEmpty) {
 		t.Errorf("nothing there: %v", err)
 	}
-	if _, err := fresh.identity(context.Background()); err != nil {
+	if _, err := fresh.Identity(context.Background()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := fresh.backup(context.Background(), file(), []byte(words), f); !errors.Is(err, statedir.ErrBackup) {
+	if _, err := fresh.Backup(context.Background(), file(), []byte(words), f); !errors.Is(err, statedir.ErrBackup) {
 		t.Errorf("a fleet of one that nobody was in: %v", err)
 	}
 }
@@ -149,12 +149,12 @@ func TestPassphraseSources(t *testing.T) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		got, err := m.passphrase(file, "", true)
+		got, err := m.Passphrase(file, "", true)
 		if (want == "") != (err != nil) || err == nil && string(got) != want {
 			t.Errorf("%q: %q, %v", text, got, err)
 		}
 	}
-	if _, err := m.passphrase(file+".none", "", true); err == nil || !strings.Contains(err.Error(), "none") {
+	if _, err := m.Passphrase(file+".none", "", true); err == nil || !strings.Contains(err.Error(), "none") {
 		t.Errorf("%v", err)
 	}
 	r, w, err := os.Pipe()

@@ -55,8 +55,8 @@ func realEyes() eyes {
 	return eyes{probe.WatchFrames, netio.LookupSRV, probe.AskEndpoint, probe.Dials, probe.AskBeacon, netio.CurrentInterfaces, host.Run}
 }
 
-// diagnose collects what is known of this machine, has it judged, and makes the document of it.
-func (m *Machine) diagnose(ctx context.Context, host string, ask control.DoctorAsk) (control.DoctorReport, error) {
+// Diagnose collects what is known of this machine, has it judged, and makes the document of it.
+func (m *Machine) Diagnose(ctx context.Context, host string, ask control.DoctorAsk) (control.DoctorReport, error) {
 	looks := map[string]string{}
 	if host != "" {
 		r, err := m.collectRemote(ctx, host, ask, realEyes())

@@ -102,18 +102,16 @@ func (m *Machine) Mint() statedir.Mint {
 // AdminSocket is where the node listens for its administrators.
 func (m *Machine) AdminSocket() string { return m.socket() }
 
-// Deps is what the verbs need.
-func (m *Machine) Deps() control.RunDeps {
-	return control.RunDeps{
-		AdminPaths: control.AdminPaths(statedir.SocketPath(m.Config.StateDir), m.Packaged), Stdin: os.Stdin,
-		Passphrase: m.passphrase, Sealed: sealed, Backup: m.backup, Restore: m.restore, Screen: screen(os.Stdout, os.LookupEnv),
-		DialScheduler: m.dialScheduler, PeekIdentity: m.identity, ResetIdentity: m.reset, Election: control.ElectionPatience,
-		Silent: m.silent, Surfaces: m.surfaces, Install: m.install, Uninstall: m.uninstall,
-		Doctor: m.diagnose, Terminal: onTerminal,
+// AdminPaths returns where a client looks for the administrators' socket, in order.
+func (m *Machine) AdminPaths() []string {
+	if m.Packaged {
+		return []string{control.PackagedSocket, statedir.SocketPath(m.Config.StateDir)}
 	}
+	return []string{statedir.SocketPath(m.Config.StateDir)}
 }
 
-func (m *Machine) identity(context.Context) (control.Identity, error) {
+// Identity reads this machine's id and key, and creates them if no node has run yet.
+func (m *Machine) Identity(context.Context) (control.Identity, error) {
 	if err := m.createServiceDir(); err != nil {
 		return control.Identity{}, err
 	}
@@ -146,7 +144,8 @@ func (m *Machine) address() string {
 	return ""
 }
 
-func (m *Machine) reset(context.Context) (control.Done, error) {
+// Reset archives this machine's identity. It fails while a node is running.
+func (m *Machine) Reset(context.Context) (control.Done, error) {
 	var to string
 	err := m.withState(func(opt statedir.Options) (err error) {
 		to, err = statedir.Reset(m.Config.StateDir, opt)

@@ -72,8 +72,8 @@ func TestAnOrdinaryUserMintsNoSecondIdentity(t *testing.T) {
 	own := filepath.Join(t.TempDir(), "own")
 	m := New(fake{ordinary: true, installed: true, service: filepath.Join(t.TempDir(), "s"), own: own}, settings(t))
 	for name, ask := range map[string]func() error{
-		"print-identity": func() error { _, err := m.Deps().PeekIdentity(context.Background()); return err },
-		"reset-identity": func() error { _, err := m.Deps().ResetIdentity(context.Background()); return err },
+		"print-identity": func() error { _, err := m.Identity(context.Background()); return err },
+		"reset-identity": func() error { _, err := m.Reset(context.Background()); return err },
 	} {
 		if err := ask(); !errors.Is(err, ErrSudo) || !strings.Contains(err.Error(), "sudo") {
 			t.Errorf("%s: %v, want ErrSudo", name, err)
@@ -87,22 +87,22 @@ func TestAnOrdinaryUserMintsNoSecondIdentity(t *testing.T) {
 func TestIdentityIsMintedOnceAndReset(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "state")
 	m := New(fake{}, settings(t, "--state-dir="+dir, "--advertise=[fd00::7]:7000", "--listen-raft=:7001"))
-	deps := m.Deps()
-	if done, err := deps.ResetIdentity(t.Context()); !errors.Is(err, statedir.ErrEmpty) {
+	deps := m
+	if done, err := deps.Reset(t.Context()); !errors.Is(err, statedir.ErrEmpty) {
 		t.Errorf("reset of nothing: %v, %v", done, err)
 	}
-	first, err := deps.PeekIdentity(t.Context())
+	first, err := deps.Identity(t.Context())
 	if err != nil || first.Host != "fd00::7" || first.RaftPort != 7001 {
 		t.Fatalf("%+v, %v", first, err)
 	}
-	if again, err := deps.PeekIdentity(t.Context()); err != nil || again != first {
+	if again, err := deps.Identity(t.Context()); err != nil || again != first {
 		t.Errorf("%+v, %v, want the same", again, err)
 	}
-	done, err := deps.ResetIdentity(t.Context())
+	done, err := deps.Reset(t.Context())
 	if err != nil || !strings.Contains(done.Said, "identity-"+first.NodeID) {
 		t.Errorf("%+v, %v", done, err)
 	}
-	if other, err := deps.PeekIdentity(t.Context()); err != nil || other.NodeID == first.NodeID || other.PublicKey == first.PublicKey {
+	if other, err := deps.Identity(t.Context()); err != nil || other.NodeID == first.NodeID || other.PublicKey == first.PublicKey {
 		t.Errorf("%+v, %v, want another machine", other, err)
 	}
 }
@@ -119,7 +119,7 @@ func TestResetBesideARunningNode(t *testing.T) {
 	if _, _, err := d.Load(m.Mint()); err != nil {
 		t.Fatal(err)
 	}
-	_, err = m.Deps().ResetIdentity(context.Background())
+	_, err = m.Reset(context.Background())
 	var says interface{ Remedy() string }
 	if !errors.Is(err, statedir.ErrInUse) || !errors.As(err, &says) || !strings.Contains(says.Remedy(), "stop it") {
 		t.Errorf("%v, want how to stop the node first", err)

@@ -9,9 +9,9 @@ import (
 	"pace-node/internal/netio"
 )
 
-// dialScheduler opens a session to another machine's 0xFC endpoint under this machine's key. No Hello is said on it: that
+// Dial opens a session to another machine's 0xFC endpoint under this machine's key. No Hello is said on it: that
 // is the node's word, and a second session of one key that says it looks like a copied identity.
-func (m *Machine) dialScheduler(ctx context.Context, endpoint string) (control.Transport, error) {
+func (m *Machine) Dial(ctx context.Context, endpoint string) (control.Transport, error) {
 	_, key, err := m.readKey()
 	if err != nil {
 		return nil, noKey(err)

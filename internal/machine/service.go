@@ -23,8 +23,8 @@ func (m *Machine) socket() string {
 	return statedir.SocketPath(m.Config.StateDir)
 }
 
-// surfaces lists what the node of this machine's settings binds.
-func (m *Machine) surfaces(context.Context) (control.Surfaces, error) {
+// Surfaces lists what the node of this machine's settings binds.
+func (m *Machine) Surfaces(context.Context) (control.Surfaces, error) {
 	if m.Config.StateDir == "" {
 		return control.Surfaces{}, ErrNoStateDir
 	}
@@ -40,8 +40,8 @@ func (m *Machine) surfaces(context.Context) (control.Surfaces, error) {
 	return d, nil
 }
 
-// install registers this program as the service.
-func (m *Machine) install(ctx context.Context) (control.ServiceChange, error) {
+// Install registers this program as the service.
+func (m *Machine) Install(ctx context.Context) (control.ServiceChange, error) {
 	program, err := os.Executable()
 	if err == nil {
 		program, err = filepath.EvalSymlinks(program)
@@ -66,8 +66,8 @@ func (m *Machine) install(ctx context.Context) (control.ServiceChange, error) {
 	return changeOf(o), privileged(err, program, os.Args[1:])
 }
 
-// uninstall removes the service.
-func (m *Machine) uninstall(ctx context.Context) (control.ServiceChange, error) {
+// Uninstall removes the service.
+func (m *Machine) Uninstall(ctx context.Context) (control.ServiceChange, error) {
 	o, err := m.host.Uninstall(ctx, m.Config.ServiceName)
 	program := "pace-node"
 	if path, failed := os.Executable(); failed == nil {
@@ -90,8 +90,8 @@ func (m *Machine) state(ctx context.Context) host.State {
 	return st
 }
 
-// silent says what to do where this machine's node does not answer. A node whose state directory was named is no service.
-func (m *Machine) silent(ctx context.Context) string {
+// StartHint says what to do where this machine's node does not answer. A node whose state directory was named is no service.
+func (m *Machine) StartHint(ctx context.Context) string {
 	st := m.state(ctx)
 	switch {
 	case !m.Packaged || !st.Installed:

@@ -6,5 +6,20 @@ import (
 	"golang.org/x/term"
 )
 
-// onTerminal tells whether somebody sees what is written to stderr as it comes.
-func onTerminal() bool { return term.IsTerminal(int(os.Stderr.Fd())) }
+// Terminal describes where a command's output goes. The zero value is a pipe.
+type Terminal struct {
+	Interactive bool // a person can see a question and answer it
+	Colour      bool // ANSI escapes are understood and wanted
+	Width       int  // in columns; 0 means no limit
+}
+
+// ThisTerminal describes this process's standard streams. It honours NO_COLOR and TERM=dumb.
+func ThisTerminal() Terminal {
+	is := func(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
+	if !is(os.Stdout) || !is(os.Stderr) {
+		return Terminal{}
+	}
+	width, _, _ := term.GetSize(int(os.Stdout.Fd()))
+	colour := os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && understands(os.Stdout)
+	return Terminal{Interactive: is(os.Stdin), Colour: colour, Width: width}
+}

@@ -68,7 +68,13 @@ func (n *Node) Status(ctx context.Context, p control.Peer, r wire.StatusRequest)
 	case "node":
 		return n.nodeStatus(ctx)
 	case "cluster":
-		return n.clusterStatus(ctx)
+		out, err := n.clusterStatus(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return encode(out)
+	case "overview":
+		return n.overview(ctx, p)
 	case "recover":
 		if !p.Local {
 			return nil, wire.NewError(wire.CodeRefusedByRule, "a fleet is recovered on the machine that is to be its voter", "type pacectl fleet recover there")
@@ -116,7 +122,7 @@ func (n *Node) Status(ctx context.Context, p control.Peer, r wire.StatusRequest)
 	case "audit":
 		out := control.AuditList{V: control.DocumentVersion, View: n.pictured(), Entries: []control.AuditEntry{}}
 		v := n.view.Load()
-		if b := n.serving.Load(); b != nil && b.learner != nil {
+		if b := n.serving.Load(); b != nil && b.learner != nil && !n.leaderStatus(ctx, p, r.What, &out) {
 			out.Note = n.noAudit()
 		}
 		for _, e := range v.Audit() {
@@ -219,7 +225,7 @@ func (n *Node) discoveryStatus() control.DiscoveryStatus {
 	return out
 }
 
-func (n *Node) clusterStatus(ctx context.Context) (json.RawMessage, error) {
+func (n *Node) clusterStatus(ctx context.Context) (*control.ClusterStatus, error) {
 	v := n.view.Load()
 	out := control.ClusterStatus{V: control.DocumentVersion, Cluster: v.Cluster(), Created: v.Created(), Leader: n.leaderDoc(), View: n.pictured(),
 		Members: []control.MemberStatus{}, PreApprove: []control.PreApproved{}, Settings: []control.Setting{}, Conditions: n.board.List()}
@@ -238,7 +244,7 @@ func (n *Node) clusterStatus(ctx context.Context) (json.RawMessage, error) {
 		value, _ := v.Setting(row.Name)
 		out.Settings = append(out.Settings, control.Setting{Name: row.Name, Value: value, Default: !v.SettingSet(row.Name)})
 	}
-	return encode(out)
+	return &out, nil
 }
 
 // heardAll is when each member was last heard, and the time of that.
@@ -267,10 +273,14 @@ func (n *Node) memberStatus(m fleet.Member, heard, now time.Time) control.Member
 	if m.Admitted > 0 {
 		s.AdmittedMS = max(time.Now().Unix()-m.Admitted, 0) * 1000
 	}
+	s.Status = control.Offline
+	if m.Role != fleet.RoleVoter && *n.mode.Load() == formation.Learner {
+		s.Status = control.Unknown
+	}
 	switch {
 	case m.ID == n.id, n.hub.ByKey(m.Key) != nil:
 		zero := int64(0)
-		s.HeardMS = &zero
+		s.Status, s.HeardMS = control.Online, &zero
 	case !heard.IsZero():
 		ms := now.Sub(heard).Milliseconds()
 		s.HeardMS = &ms

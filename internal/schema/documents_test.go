@@ -54,9 +54,9 @@ var documents = []document{
 	doc[wire.ClusterAnswer]("wire-cluster-answer", "Cluster answer", "verb 19 Cluster: answer"),
 	doc[wire.QueueRequest]("wire-queue-request", "Queue request", "verb 1A Queue: request"),
 
-	doc[control.Identity]("identity", "Identity", "`pace-node --print-identity --json`, `pacectl identity --json`"),
+	doc[control.Identity]("identity", "Identity", "`pace-node --print-identity --json`, `pacectl key --json`"),
 	doc[control.NodeStatus]("node-status", "Node status", "verb 18 Status `node`; `pacectl node --json`"),
-	doc[control.ClusterStatus]("cluster-status", "Cluster status", "verb 18 Status `cluster`; `pace-node --cluster-status --json`, `pacectl fleet status --json`"),
+	doc[control.ClusterStatus]("cluster-status", "Cluster status", "verb 18 Status `cluster`; `pace-node --cluster-status --json`, `pacectl status --json`"),
 	doc[control.ConditionList]("condition-list", "Conditions", "verb 18 Status `conditions`"),
 	doc[control.BackupPart]("backup-part", "A part of the state that a backup holds", "verb 18 Status `backup`, to this machine's own administrators"),
 	doc[control.StaleList]("stale-list", "Members that were silent for long", "verb 18 Status `stale`; `pacectl member stale --json`"),
@@ -64,14 +64,13 @@ var documents = []document{
 	doc[control.NodeFacts]("node-facts", "What a node has seen of its network", "verb 18 Status `doctor`, to this machine's own administrators"),
 	doc[control.DoctorReport]("doctor", "Doctor's report", "`pacectl doctor --json`, `pacectl doctor HOST --json`; the exit status is 1 where the verdict is `problem`"),
 	doc[control.Dashboard]("dashboard", "Address of the web page", "verb 18 Status `dashboard`, to this machine's own administrators; `pacectl dashboard --json`"),
-	doc[control.AuditList]("audit-list", "Audit", "verb 18 Status `audit`; `pacectl audit --json`"),
-	doc[control.EnrollList]("enroll-list", "Waiting list", "verb 11 EnrollControl list: answer; `pace-node --enroll-list --json`, `pacectl enroll list --json`"),
-	doc[control.MemberList]("member-list", "Members", "`pacectl member list --json`"),
-	doc[control.MemberShow]("member-show", "Member", "`pacectl member show MACHINE --json`"),
-	doc[control.QueueList]("queue-list", "Queue", "verb 1A Queue `list`; `pacectl queue list --json`"),
-	doc[control.QueueShow]("queue-show", "Machine of the queue", "verb 1A Queue `show`, `history`; `pacectl queue show MACHINE --json`, `pacectl queue history MACHINE --json`"),
-	doc[control.HelperRun]("helper-run", "Trial of the helper", "verb 1A Queue `run-helper`; `pacectl queue run-helper MACHINE --json`"),
-	doc[control.CompletionScript]("completion", "Completion", "`pacectl completion SHELL --json`"),
+	doc[control.AuditList]("audit-list", "Audit", "verb 18 Status `audit`; `pacectl log --json`"),
+	doc[control.EnrollList]("enroll-list", "Waiting list", "verb 11 EnrollControl list: answer; `pace-node --enroll-list --json`, `pacectl approve --list --json`"),
+	doc[control.MemberList]("member-list", "Members", "`pacectl machines --json`"),
+	doc[control.MemberShow]("member-show", "Member", "`pacectl show MACHINE --json`"),
+	doc[control.QueueList]("queue-list", "Queue", "verb 1A Queue `list`; `pacectl rollout --json`"),
+	doc[control.QueueShow]("queue-show", "Machine of the queue", "verb 1A Queue `show`, `history`; `pacectl show MACHINE --json`, `pacectl show MACHINE --json`"),
+	doc[control.HelperRun]("helper-run", "Trial of the helper", "verb 1A Queue `run-helper`; `pacectl apply MACHINE --dry-run --json`"),
 	doc[control.Surfaces]("surfaces", "Surfaces", "`pace-node --print-surfaces --json`"),
 	doc[control.ServiceChange]("service-change", "Change of the service", "`pace-node --install-service --json`, `pace-node --uninstall-service --json`"),
 	doc[control.Done]("done", "Done", "what every verb that changes something prints with `--json`; verb 11 EnrollControl and verb 1A Queue: answer of their changes"),
@@ -213,7 +212,7 @@ func index() string {
 	var b strings.Builder
 	b.WriteString("# JSON Schemas\n\nWritten from the Go types and their comments by `make docs`; a test fails where the two differ.\n\n" +
 		"Every JSON document that travels between nodes, that a verb prints with `--json`, and that a provisioning helper reads and prints. " +
-		"[examples.md](examples.md) shows one of each that a person or a program of yours meets. Draft 2020-12. A member that a schema does not name may come from a later version: readers pass it over. " +
+		"Draft 2020-12. A member that a schema does not name may come from a later version: readers pass it over. " +
 		"Every time span is elapsed milliseconds (`…_ms`), every date Unix seconds. " +
 		"Payloads that are not JSON (beacons, proofs, enrollment, startup events, leases, pushes of Follow) are fields of bytes; package `internal/wire` has them.\n\n" +
 		"| Schema | Document | Where |\n|---|---|---|\n")
@@ -247,7 +246,7 @@ func TestDocsDrift(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, e := range there {
-		if _, ok := want[e.Name()]; !ok && e.Name() != examplesPage {
+		if _, ok := want[e.Name()]; !ok {
 			t.Errorf("docs/schema/%s is of no document: remove it", e.Name())
 		}
 	}

@@ -41,7 +41,7 @@ groups:
         annotations:
           summary: "no node of the fleet leads"
           description: "Nothing is admitted, changed or provisioned until most of the voters hear one another. What machines were given stays."
-          remedy: "pacectl fleet status on a voter; where voters are lost for good: docs/recovery.md"
+          remedy: "pacectl status on a voter; where voters are lost for good: docs/recovery.md"
       - alert: PaceEnrollmentWaiting
         expr: pace_enrollment_waiting > 0
         for: 1h
@@ -88,7 +88,7 @@ groups:
         annotations:
           summary: "nobody is provisioned: the queue of {{ $labels.instance }} is paused"
           description: "An operator paused it, or the leader has neither a usable helper nor a default."
-          remedy: "pacectl queue list says why; pacectl queue resume, or --provision-helper on the voters"
+          remedy: "pacectl rollout says why; pacectl rollout resume, or --provision-helper on the voters"
       - alert: PaceProvisioningHelperMissing
         expr: pace_condition{id="provisioning-helper-missing"} == 1
         for: 10m
@@ -104,14 +104,14 @@ groups:
         annotations:
           summary: "machines of the fleet fail to be provisioned"
           description: "At least one is parked, or has failed three times in a row."
-          remedy: "pacectl queue list; pacectl queue show MACHINE; pacectl queue retry MACHINE"
+          remedy: "pacectl rollout; pacectl show MACHINE; pacectl apply MACHINE"
       - alert: PaceHelperErrors
         expr: sum by (instance, reason) (increase(pace_provision_helper_errors_total{reason!="cancelled"}[15m])) > 2
         labels: {severity: warning}
         annotations:
           summary: "the helper of {{ $labels.instance }} fails: {{ $labels.reason }}"
           description: "{{ $value | humanize }} runs in a quarter of an hour gave no answer."
-          remedy: "pacectl queue run-helper MACHINE --dry-run"
+          remedy: "pacectl apply MACHINE --dry-run"
       - alert: PaceHelperSlow
         expr: histogram_quantile(0.9, sum by (instance, le) (rate(pace_provision_helper_seconds_bucket[15m]))) > 5
         for: 15m
@@ -127,7 +127,7 @@ groups:
         annotations:
           summary: "machines wait longer than the queue of {{ $labels.instance }} works them"
           description: "The oldest has waited {{ $value | humanizeDuration }}; after two intervals it is refused and seen anew."
-          remedy: "more --provision-workers, or a faster helper: pacectl queue list shows the stage that machines are at"
+          remedy: "more --provision-workers, or a faster helper: pacectl rollout shows the stage that machines are at"
       - alert: PaceProvisioningQueueFull
         expr: increase(pace_provision_refused_total{reason="full"}[10m]) > 0
         labels: {severity: warning}
@@ -141,4 +141,4 @@ groups:
         annotations:
           summary: "machines take a configuration and do not come back with it"
           description: "{{ $value | humanize }} did not say within a minute that they run what they were given. They are tried again."
-          remedy: "pacectl queue list; on such a machine: journalctl -u pace-node"
+          remedy: "pacectl rollout; on such a machine: journalctl -u pace-node"

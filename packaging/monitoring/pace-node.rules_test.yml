@@ -48,7 +48,7 @@ tests:
             exp_annotations:
               summary: "nobody is provisioned: the queue of a is paused"
               description: "An operator paused it, or the leader has neither a usable helper nor a default."
-              remedy: "pacectl queue list says why; pacectl queue resume, or --provision-helper on the voters"
+              remedy: "pacectl rollout says why; pacectl rollout resume, or --provision-helper on the voters"
       - eval_time: 11m
         alertname: PaceProvisioningHelperMissing
         exp_alerts:
@@ -65,7 +65,7 @@ tests:
             exp_annotations:
               summary: "machines of the fleet fail to be provisioned"
               description: "At least one is parked, or has failed three times in a row."
-              remedy: "pacectl queue list; pacectl queue show MACHINE; pacectl queue retry MACHINE"
+              remedy: "pacectl rollout; pacectl show MACHINE; pacectl apply MACHINE"
   - name: nobody leads
     interval: 1m
     input_series:
@@ -80,7 +80,7 @@ tests:
             exp_annotations:
               summary: "no node of the fleet leads"
               description: "Nothing is admitted, changed or provisioned until most of the voters hear one another. What machines were given stays."
-              remedy: "pacectl fleet status on a voter; where voters are lost for good: docs/recovery.md"
+              remedy: "pacectl status on a voter; where voters are lost for good: docs/recovery.md"
       - {eval_time: 20m, alertname: PaceNobodyLeads, exp_alerts: []}
   - name: enrollment and discovery
     interval: 1m
@@ -157,7 +157,7 @@ tests:
             exp_annotations:
               summary: "the helper of a fails: exit"
               description: "15 runs in a quarter of an hour gave no answer."
-              remedy: "pacectl queue run-helper MACHINE --dry-run"
+              remedy: "pacectl apply MACHINE --dry-run"
       - eval_time: 40m
         alertname: PaceHelperSlow
         exp_alerts:
@@ -182,7 +182,7 @@ tests:
             exp_annotations:
               summary: "machines wait longer than the queue of a works them"
               description: "The oldest has waited 1m 40s; after two intervals it is refused and seen anew."
-              remedy: "more --provision-workers, or a faster helper: pacectl queue list shows the stage that machines are at"
+              remedy: "more --provision-workers, or a faster helper: pacectl rollout shows the stage that machines are at"
       - {eval_time: 5m, alertname: PaceProvisioningQueueFull, exp_alerts: []}
       - eval_time: 7m
         alertname: PaceProvisioningQueueFull
@@ -200,4 +200,4 @@ tests:
             exp_annotations:
               summary: "machines take a configuration and do not come back with it"
               description: "60 did not say within a minute that they run what they were given. They are tried again."
-              remedy: "pacectl queue list; on such a machine: journalctl -u pace-node"
+              remedy: "pacectl rollout; on such a machine: journalctl -u pace-node"

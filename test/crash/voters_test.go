@@ -412,7 +412,7 @@ func isRestored(l *lane, c trial) (err error) {
 		return err
 	}
 	file := filepath.Join(l.dir, "backup-"+p.a.name)
-	if out, err := p.a.ctl(nil, "fleet", "backup", file, "--passphrase-file=-"); err != nil {
+	if out, err := p.a.ctl(nil, "backup", file, "--passphrase-file=-"); err != nil {
 		return fmt.Errorf("backup: %w: %s", err, out)
 	}
 	defer os.Remove(file)
@@ -435,7 +435,7 @@ func isRestored(l *lane, c trial) (err error) {
 	if err := v.stop(); err != nil {
 		return err
 	}
-	restore := []string{"fleet", "restore", file, "--passphrase-file=-", "--yes=" + p.fleet}
+	restore := []string{"restore", file, "--passphrase-file=-", "--yes"}
 	out, err := v.ctl([]string{"PACE_CRASH_AT=" + c.String()}, restore...)
 	var exit *exec.ExitError
 	if !errors.As(err, &exit) || exit.ExitCode() != crashStatus {

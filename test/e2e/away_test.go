@@ -122,14 +122,14 @@ func TestStaleViewSaysHowOldItIs(t *testing.T) { // field case P34
 		}
 		return raised >= silence-beat/10, fmt.Sprintf("silent for %d ms, %v, %v", d.View.LeaderSilentMS, d.Conditions, err) // rounded twice
 	})
-	for _, args := range [][]string{{"node", "--json"}, {"fleet", "status", "--json"}} {
+	for _, args := range [][]string{{"node", "--json"}, {"status", "--json"}} {
 		out, err := b.pacectl(args...)
 		var v view
 		if err != nil || json.Unmarshal([]byte(out), &v) != nil || v.View.AsOfMS < 80_000 || v.View.LeaderSilentMS < 80_000 {
 			t.Errorf("%v: %v, %+v\n%s", args, err, v.View, out)
 		}
 	}
-	for _, args := range [][]string{{"node"}, {"fleet", "status"}} {
+	for _, args := range [][]string{{"node"}, {"status"}} {
 		out, err := b.pacectl(args...)
 		if err != nil {
 			t.Errorf("%v: %v", args, err)

@@ -145,7 +145,7 @@ func TestClocksThatJumpWhileTheFleetWrites(t *testing.T) {
 	w.end(t)
 	agree(t, a, b, c, d)
 	untouched(t, "at the end", fleet.Cluster, modes)
-	if out, err := leads(t, a, b, c).pacectl("member", "stale", "--stale-for=1h"); err != nil || !strings.HasPrefix(out, "(nobody was silent ") {
+	if out, err := leads(t, a, b, c).pacectl("machines", "--offline-for=1h"); err != nil || !strings.HasPrefix(out, "(nobody was silent ") {
 		t.Errorf("somebody counts as silent: %v %s", err, out)
 	}
 	for n := range modes {
@@ -209,7 +209,7 @@ func TestFoundedIn1970(t *testing.T) {
 		a.sets(by)
 		before := a.metrics().of(t, "pace_provision_provisioned_total")
 		for _, n := range []*node{b, c} {
-			if out, err := a.pacectl("queue", "reprovision", n.id()); err != nil {
+			if out, err := a.pacectl("apply", n.id()); err != nil {
 				t.Fatalf("%d: %v %s", i, err, out)
 			}
 		}
@@ -217,7 +217,7 @@ func TestFoundedIn1970(t *testing.T) {
 			m := a.metrics()
 			for _, n := range []*node{b, c} {
 				if strings.HasPrefix(a.queued(n.id()), "backing off") { // a seat that was just taken: the run comes again by itself, later
-					a.pacectl("queue", "retry", n.id())
+					a.pacectl("apply", n.id())
 				}
 			}
 			return m.of(t, "pace_provision_provisioned_total") >= before+2, b.name + ": " + a.queued(b.id()) + ", " + c.name + ": " + a.queued(c.id())

@@ -26,7 +26,7 @@ func TestSplitHealsOnAVotersKey(t *testing.T) {
 	away.stop()
 	old := a.clusterID()
 
-	if out, err := c.pacectl("fleet", "leave", "--force", "--yes="+old); err != nil {
+	if out, err := c.pacectl("leave", "--force", "--yes"); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	c.stop()

@@ -57,7 +57,7 @@ printf '{"configuration":{"greeting":"%s"}}' "$(cat "$1/greeting")"`+"\n")
 	write("hold", "")
 	write("greeting", "good day")
 	began := lines("began." + d.id())
-	if out, err := a.pacectl("queue", "reprovision", "dogwood"); err != nil {
+	if out, err := a.pacectl("apply", "dogwood"); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	until(t, "the helper runs", func() (bool, string) { n := lines("began." + d.id()); return n > began, fmt.Sprint(n) })
@@ -79,7 +79,7 @@ printf '{"configuration":{"greeting":"%s"}}' "$(cat "$1/greeting")"`+"\n")
 	write("hold", "")
 	write("greeting", "good night")
 	began = lines("began." + d.id())
-	if out, err := lead.pacectl("queue", "reprovision", "dogwood"); err != nil {
+	if out, err := lead.pacectl("apply", "dogwood"); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	until(t, "the helper runs again", func() (bool, string) { n := lines("began." + d.id()); return n > began, fmt.Sprint(n) })

@@ -134,7 +134,7 @@ func TestNewcomersPath(t *testing.T) {
 	person.types("two-machines", "fleet status")
 
 	// It is promoted by the line that the status prints.
-	status := person.reads("pacectl fleet status")
+	status := person.reads("pacectl status")
 	admit := person.reads("pace-node --cluster-admit=")
 	until(t, "the status prints birch's line", func() (bool, string) {
 		out, _ := person.pastes(a, status.text)
@@ -192,7 +192,7 @@ func TestNewcomersPath(t *testing.T) {
 	}
 
 	// And is removed for good.
-	said, code = person.pastes(a, strings.Replace(person.reads("pacectl member forget").text, "MACHINE", "dogwood", 1))
+	said, code = person.pastes(a, strings.Replace(person.reads("pacectl remove").text, "MACHINE", "dogwood", 1))
 	if code != 0 {
 		t.Errorf("forget ends with %d: %s", code, said)
 	}

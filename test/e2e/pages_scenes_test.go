@@ -188,7 +188,7 @@ func recovering(t *testing.T) *stage {
 	s.before = func(typed string, n *node) {
 		if strings.Contains(typed, "fleet recover") {
 			until(t, "no leader is heard", func() (bool, string) {
-				out, err := b.pacectlIn("no\n", "fleet", "recover") // not given back: nothing is done
+				out, err := b.pacectlIn("no\n", "recover") // not given back: nothing is done
 				return err != nil && strings.Contains(out, "not given back"), out
 			})
 		} else {

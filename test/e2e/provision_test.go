@@ -63,7 +63,7 @@ func (n *node) provisioned(other *node) {
 
 // state of a machine in the queue, "" where it is in none.
 func (n *node) queued(id string) string {
-	out, err := n.pacectl("queue", "list", "--json")
+	out, err := n.pacectl("rollout", "--json")
 	if err != nil {
 		return ""
 	}
@@ -132,7 +132,7 @@ func TestProvisioningEndToEnd(t *testing.T) {
 	if err := replaceProgram(script, []byte(strings.Replace(string(s), "hello %s", "good day %s", 1))); err != nil {
 		t.Fatal(err)
 	}
-	if out, err := a.pacectl("queue", "reprovision", "birch"); err != nil {
+	if out, err := a.pacectl("apply", "birch"); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	b.configured("greeting", "good day "+b.id())
@@ -159,12 +159,12 @@ printf '{"configuration":{"greeting":"hello"}}'`+"\n")
 	if err := os.WriteFile(filepath.Join(folder, "go"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out, err := a.pacectl("queue", "retry", "birch"); err != nil {
+	if out, err := a.pacectl("apply", "birch"); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	b.configured("greeting", "hello")
 	// A retry of what can't be retried says so, and is no success.
-	if out, err := a.pacectl("queue", "retry", "nobody-of-that-name"); err == nil {
+	if out, err := a.pacectl("apply", "nobody-of-that-name"); err == nil {
 		t.Errorf("a retry of nobody succeeds: %s", out)
 	}
 }
@@ -205,7 +205,7 @@ func TestHooks(t *testing.T) {
 		if err := replaceProgram(s, old); err != nil { // one that failed is run again meanwhile
 			t.Fatal(err)
 		}
-		if out, err := a.pacectl("queue", "reprovision", "birch"); err != nil {
+		if out, err := a.pacectl("apply", "birch"); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
@@ -237,7 +237,7 @@ func TestHooks(t *testing.T) {
 	if err := os.Chmod(filepath.Join(hooks, "10-note"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if out, err := a.pacectl("queue", "retry", "birch"); err != nil {
+	if out, err := a.pacectl("apply", "birch"); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	b.configured("greeting", "good evening")

@@ -75,15 +75,15 @@ func TestLeaveInEachRole(t *testing.T) {
 
 	// Pending: the ask is given up, and nothing is asked back.
 	own := d.fleetID()
-	wants(t, d.ctl("fleet", "leave"), "given up", fleet)
+	wants(t, d.ctl("leave"), "given up", fleet)
 	d.inMode("solitary", nil)
 	if d.fleetID() != own {
 		t.Errorf("its own fleet is another one")
 	}
 
 	// A learner: only with the fleet's id given back.
-	c.ctlRefused(2, []string{"fleet", "leave", "--yes=" + own}, "not given back", fleet)
-	out, err := c.pacectlIn(fleet+"\n", "fleet", "leave")
+	c.ctlRefused(2, []string{"leave"})
+	out, err := c.pacectlIn(fleet+"\n", "leave")
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
@@ -94,7 +94,7 @@ func TestLeaveInEachRole(t *testing.T) {
 	}
 
 	// A voter, which leads: another one leads first.
-	a.ctl("fleet", "leave", fleet)
+	a.ctl("leave", fleet)
 	a.inMode("solitary", nil)
 	b.shows("that it leads", func(d nodeDoc) bool { return d.View.Leads })
 	if a.listedBy(b) || b.fleetID() != fleet {
@@ -103,9 +103,9 @@ func TestLeaveInEachRole(t *testing.T) {
 	b.must("--cluster-set=enrollment.per-source=9")
 
 	// The last one of a fleet goes alone.
-	b.ctl("fleet", "leave", "--yes="+fleet)
+	b.ctl("leave", "--yes")
 	b.inMode("solitary", nil)
-	b.ctlRefused(4, []string{"fleet", "leave", "--yes=" + b.fleetID()}, "fleet of its own")
+	b.ctlRefused(4, []string{"leave", "--yes"}, "fleet of its own")
 }
 
 func TestQuorumGoneForGood(t *testing.T) { // field case P28
@@ -123,7 +123,7 @@ func TestQuorumGoneForGood(t *testing.T) { // field case P28
 	for _, n := range []*node{b, c, d} {
 		n.follows(a)
 	}
-	b.ctlRefused(4, []string{"fleet", "recover", "--yes=" + fleet}, "has a leader")
+	b.ctlRefused(4, []string{"recover", "--yes"}, "has a leader")
 
 	a.kill()
 	c.kill()
@@ -133,13 +133,13 @@ func TestQuorumGoneForGood(t *testing.T) { // field case P28
 	}
 	until(t, "the verb says how many are needed, and the way out", func() (bool, string) { // while one is being elected it says so
 		_, err = b.verb("--cluster-forget=" + a.id())
-		return err != nil && strings.Contains(err.Error(), "2 of 3 voters are needed for one, and 1 heard from here") && strings.Contains(err.Error(), "pacectl fleet recover"), fmt.Sprint(err)
+		return err != nil && strings.Contains(err.Error(), "2 of 3 voters are needed for one, and 1 heard from here") && strings.Contains(err.Error(), "pacectl recover"), fmt.Sprint(err)
 	})
 	until(t, "no leader is heard", func() (bool, string) {
-		out, err = b.pacectlIn(fleet+"\n", "fleet", "recover")
+		out, err = b.pacectlIn(fleet+"\n", "recover")
 		return err == nil, out
 	})
-	wants(t, out, "may be lost: ", "recovery epoch 1", "pacectl fleet accept "+b.keyText())
+	wants(t, out, "may be lost: ", "recovery epoch 1", "pacectl recover --follow="+b.keyText())
 	b.shows("that it leads", func(d nodeDoc) bool { return d.View.Leads })
 	after, err := b.cluster()
 	if err != nil || after.Cluster != fleet || len(after.Members) != 4 || strings.Count(after.roster(), " voter") != 1 {
@@ -150,8 +150,8 @@ func TestQuorumGoneForGood(t *testing.T) { // field case P28
 
 	// The learner is told, and follows at its operator's word.
 	d.shows("the recovery", func(d nodeDoc) bool { return d.has("fleet-recovered-elsewhere") })
-	wants(t, d.ctl("node"), "pacectl fleet accept "+b.keyText())
-	wants(t, d.ctl("fleet", "accept", b.keyText(), "--yes="+fleet), "epoch 1")
+	wants(t, d.ctl("node"), "pacectl recover --follow="+b.keyText())
+	wants(t, d.ctl("recover", "--follow="+b.keyText(), "--yes"), "epoch 1")
 	d.follows(b)
 	d.shows("nothing more of it", func(d nodeDoc) bool { return !d.has("fleet-recovered-elsewhere") })
 
@@ -167,7 +167,7 @@ func TestQuorumGoneForGood(t *testing.T) { // field case P28
 		t.Errorf("%v: the voters are\n%s", err, got.roster())
 	}
 	for _, n := range []*node{a, c} {
-		n.ctl("fleet", "accept", b.keyText(), "--yes="+fleet)
+		n.ctl("recover", "--follow="+b.keyText(), "--yes")
 		n.inMode("learner", b)
 		n.follows(b)
 	}
@@ -189,22 +189,22 @@ func TestBackupRestoredOnANewMachine(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	b.ctlRefused(4, []string{"fleet", "backup", file, "--passphrase-file=" + pass}, "is a learner", id)
-	a.ctlRefused(1, []string{"fleet", "backup", file, "--passphrase-file=" + pass + ".short"}, "guards this machine's key")
-	if out, err := a.pacectlIn("five words are a passphrase\n", "fleet", "backup", file, "--passphrase-file=-"); err != nil {
+	b.ctlRefused(4, []string{"backup", file, "--passphrase-file=" + pass}, "is a learner", id)
+	a.ctlRefused(1, []string{"backup", file, "--passphrase-file=" + pass + ".short"}, "guards this machine's key")
+	if out, err := a.pacectlIn("five words are a passphrase\n", "backup", file, "--passphrase-file=-"); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	if info, err := os.Stat(file); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("%v, mode %v", err, info)
 	}
-	a.ctlRefused(1, []string{"fleet", "backup", file, "--passphrase-file=" + pass}, "is there already")
+	a.ctlRefused(1, []string{"backup", file, "--passphrase-file=" + pass}, "is there already")
 
 	a.kill()
 	c := l.hosts[2].start(t, "cedar", "--discovery=")
-	c.ctlRefused(1, []string{"fleet", "restore", file, "--passphrase-file=" + pass, "--yes=" + fleet}, "a node runs on this machine", "stop it")
+	c.ctlRefused(1, []string{"restore", file, "--passphrase-file=" + pass, "--yes"}, "a node runs on this machine", "stop it")
 	old := c.id()
 	c.stop()
-	c.ctlRefused(1, []string{"fleet", "restore", file, "--passphrase-file=" + pass + ".other", "--yes=" + fleet}, "does not open the backup")
+	c.ctlRefused(1, []string{"restore", file, "--passphrase-file=" + pass + ".other", "--yes"}, "does not open the backup")
 	sealed, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
@@ -218,10 +218,10 @@ func TestBackupRestoredOnANewMachine(t *testing.T) {
 		if err := os.WriteFile(bad, damage(), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.ctlRefused(1, []string{"fleet", "restore", bad, "--passphrase-file=" + pass, "--yes=" + fleet}, "the backup cannot be used")
+		c.ctlRefused(1, []string{"restore", bad, "--passphrase-file=" + pass, "--yes"}, "the backup cannot be used")
 	}
-	c.ctlRefused(2, []string{"fleet", "restore", file, "--passphrase-file=" + pass, "--yes=" + c.id()}, "not given back", fleet)
-	wants(t, c.ctl("fleet", "restore", file, "--passphrase-file="+pass, "--yes="+fleet), "may be lost", id, "pacectl fleet accept "+key)
+	c.ctlRefused(2, []string{"restore", file, "--passphrase-file=" + pass})
+	wants(t, c.ctl("restore", file, "--passphrase-file="+pass, "--yes"), "may be lost", id, "pacectl recover --follow="+key)
 	if c.id() != id || c.keyText() != key {
 		t.Errorf("it is %s", c.id())
 	}
@@ -234,10 +234,10 @@ func TestBackupRestoredOnANewMachine(t *testing.T) {
 	c.shows("that it leads", func(d nodeDoc) bool { return d.View.Leads && d.NodeID == id })
 	wants(t, c.must("--cluster-status"), fleet, "enrollment.per-source 9")
 	b.shows("the recovery", func(d nodeDoc) bool { return d.has("fleet-recovered-elsewhere") })
-	b.ctl("fleet", "accept", key, "--yes="+fleet)
+	b.ctl("recover", "--follow="+key, "--yes")
 	b.follows(c)
 	c.stop()
-	c.ctlRefused(1, []string{"fleet", "restore", file, "--passphrase-file=" + pass, "--yes=" + fleet}, "this machine is in the fleet", "--reset-identity")
+	c.ctlRefused(1, []string{"restore", file, "--passphrase-file=" + pass, "--yes"}, "this machine is in the fleet", "--reset-identity")
 }
 
 func TestCopiedStateBothAlive(t *testing.T) { // field cases P21 and P22
@@ -398,7 +398,6 @@ func TestSilentMembersAreForgottenAtOnce(t *testing.T) {
 	b := l.hosts[1].joined(t, a, "birch")
 	c := l.hosts[2].joined(t, a, "cedar")
 	d := l.hosts[3].joined(t, a, "dogwood")
-	fleet := a.fleetID()
 	c.kill()
 	d.kill()
 	type list struct {
@@ -407,14 +406,14 @@ func TestSilentMembersAreForgottenAtOnce(t *testing.T) {
 		} `json:"members"`
 	}
 	until(t, "both are silent for a minute", func() (bool, string) {
-		out := a.ctl("member", "stale", "--stale-for=1m", "--json")
+		out := a.ctl("machines", "--offline-for=1m", "--json")
 		var got list
 		err := json.Unmarshal([]byte(out), &got)
 		return err == nil && len(got.Members) == 2, out
 	})
-	wants(t, a.ctl("member", "stale"), "nobody was silent for 30d", "listened for")
-	a.ctlRefused(2, []string{"member", "forget", "--stale-for=1m", "--yes=" + a.id()}, "not given back", "cedar", "dogwood")
-	wants(t, a.ctl("member", "forget", "--stale-for=1m", "--yes="+fleet), "2 machines are forgotten")
+	wants(t, a.ctl("machines"), "nobody was silent for 30d", "listened for")
+	a.ctlRefused(2, []string{"remove", "--offline-for=1m"}, "cedar", "dogwood")
+	wants(t, a.ctl("remove", "--offline-for=1m", "--yes"), "2 machines are forgotten")
 	if got, err := a.cluster(); err != nil || len(got.Members) != 2 || c.listedBy(a) || d.listedBy(a) {
 		t.Errorf("%v:\n%s", err, got.roster())
 	}

@@ -154,11 +154,11 @@ func (n *node) hears(heard, total int) {
 	n.t.Helper()
 	said := fmt.Sprintf("\nvoters %d of %d heard\n", heard, total)
 	until(n.t, n.name+" says"+strings.TrimRight(said, "\n"), func() (bool, string) {
-		out, err := n.pacectl("fleet", "status")
+		out, err := n.pacectl("status")
 		return err == nil && strings.Contains(out, said), fmt.Sprint(err, out)
 	})
 	until(n.t, n.name+" says so in its document", func() (bool, string) {
-		out, err := n.pacectl("fleet", "status", "--json")
+		out, err := n.pacectl("status", "--json")
 		var d struct {
 			View struct {
 				Heard int `json:"voters_heard"`
@@ -212,7 +212,7 @@ func TestLeaderCutOffAnotherLeads(t *testing.T) {
 		if err == nil {
 			t.Fatalf("it was decided without the others: %s", out)
 		}
-		return strings.Contains(err.Error(), "pacectl fleet recover"), err.Error()
+		return strings.Contains(err.Error(), "pacectl recover"), err.Error()
 	})
 	a.host.join()
 	agree(t, lead, a, b, c)

@@ -196,7 +196,7 @@ func TestHelperInTheSandbox(t *testing.T) {
 	l.script(commandTime, "push", "1", "../../docs/examples/helper.sh", "/usr/local/bin/helper")
 	l.run(1, "chmod 755 /usr/local/bin/helper; echo PACE_PROVISION_HELPER=/usr/local/bin/helper >/etc/default/pace-node; "+
 		"DEBIAN_FRONTEND=noninteractive dpkg --force-confold -i /root/"+newVersion+".deb")
-	said := l.until(1, patience, "pacectl queue run-helper host1 --json")
+	said := l.until(1, patience, "pacectl apply host1 --dry-run --json")
 	if !strings.Contains(said, "\"v\":1") {
 		t.Errorf("the helper said %s", said)
 	}
@@ -215,7 +215,7 @@ chmod 755 /usr/local/bin/helper; echo hello >/etc/greeting; echo PACE_PROVISION_
 DEBIAN_FRONTEND=noninteractive dpkg --force-confold -i /root/`+newVersion+`.deb`)
 	greeting := func(want string) {
 		t.Helper()
-		l.until(1, patience, `grep -q '"greeting": "`+want+`"' /var/lib/pace-node/provisioned/current/configuration.json && pacectl queue show host1 --json | grep -q '"state":"\(held\|confirmed\)"'`)
+		l.until(1, patience, `grep -q '"greeting": "`+want+`"' /var/lib/pace-node/provisioned/current/configuration.json && pacectl show host1 --json | grep -q '"state":"\(held\|confirmed\)"'`)
 	}
 	greeting("hello")
 	l.same("shipped", l.run(1, "stat -c '%a %U' /etc/pace-node/hooks.d"), "755 root")
@@ -229,11 +229,11 @@ chmod 755 /etc/pace-node/hooks.d/10-picky`)
 	again := func(word string) {
 		t.Helper()
 		l.run(1, "echo '"+word+"' >/etc/greeting")
-		l.until(1, patience, "pacectl queue reprovision host1 || pacectl queue retry host1")
+		l.until(1, patience, "pacectl apply host1 || pacectl apply host1")
 	}
 	shows := func(part string) {
 		t.Helper()
-		l.until(1, patience, "pacectl queue show host1 | grep -qF '"+part+"'")
+		l.until(1, patience, "pacectl show host1 | grep -qF '"+part+"'")
 	}
 
 	again("good day")

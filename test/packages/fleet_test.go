@@ -27,7 +27,7 @@ func (l *lab) identity(host int) (id, key string) {
 func (l *lab) join(host int) {
 	l.t.Helper()
 	id, key := l.identity(host)
-	l.until(1, patience, "pacectl enroll list --json | grep -q "+id)
+	l.until(1, patience, "pacectl approve --list --json | grep -q "+id)
 	l.run(1, "pace-node --enroll-approve="+id+"@"+key)
 	l.until(host, patience, "pacectl node --json | grep -q '\"mode\":\"learner\"'")
 }
@@ -46,7 +46,7 @@ func TestThreeHostsFormAFleet(t *testing.T) {
 	l.join(3)
 	fleet, _, _ := strings.Cut(l.node(1).FleetID, "@")
 	for host := 1; host <= 3; host++ {
-		l.until(host, patience, "pacectl member list --json | grep -o '\"id\"' | wc -l | grep -qx 3")
+		l.until(host, patience, "pacectl machines --json | grep -o '\"id\"' | wc -l | grep -qx 3")
 		if got, _, _ := strings.Cut(l.node(host).FleetID, "@"); got != fleet {
 			t.Fatalf("host %d is in fleet %s, and the first in %s", host, got, fleet)
 		}
@@ -95,7 +95,7 @@ func TestThreeHostsFormAFleet(t *testing.T) {
 }
 
 // leaderKnown is a shell's question whether a host's node knows who leads.
-const leaderKnown = "pacectl fleet status --json | grep -q '\"leader\":{'"
+const leaderKnown = "pacectl status --json | grep -q '\"leader\":{'"
 
 // upgrade installs the next version on one host of three after the other. What this fleet can never do is to stand still:
 // changes are made all the while, on each host, and a leader is known. The change that only the next version knows is refused
@@ -152,10 +152,10 @@ func (l *lab) upgrade(before map[int]node) {
 		gaps = append(gaps, l.run(host, "awk 'NR > 1 && $1 - last > most { most = $1 - last } { last = $1 } END { printf \"%.1f s\", most / 1e9 }' /root/written"))
 	}
 	l.t.Logf("longest time between two changes made on one host: %s", strings.Join(gaps, ", ")) // a figure
-	l.until(1, patience, "pacectl member list --json | grep -o '\"version\":\""+nextVersion+"\"' | wc -l | grep -qx 3")
+	l.until(1, patience, "pacectl machines --json | grep -o '\"version\":\""+nextVersion+"\"' | wc -l | grep -qx 3")
 	l.until(1, patience, change)
 	for host := 1; host <= 3; host++ {
-		l.until(host, patience, "pacectl fleet status --json | grep -q '\"format.next\",\"value\":\"true\"'")
+		l.until(host, patience, "pacectl status --json | grep -q '\"format.next\",\"value\":\"true\"'")
 		l.until(host, patience, "! pacectl node --json | grep -q mixed-node-versions")
 	}
 }
@@ -190,7 +190,7 @@ func TestFirewalls(t *testing.T) {
 	l.install(2, newVersion)
 	id, _ := l.identity(2)
 	other, _ := l.identity(1)
-	l.until(1, patience, "pacectl enroll list --json | grep -q "+id+" || pacectl node --json | grep -q '\"mode\":\"pending\"'")
+	l.until(1, patience, "pacectl approve --list --json | grep -q "+id+" || pacectl node --json | grep -q '\"mode\":\"pending\"'")
 	l.run(2, "systemctl stop pace-node")
 	l.run(1, "systemctl stop firewalld")
 
@@ -199,7 +199,7 @@ func TestFirewalls(t *testing.T) {
 	l.run(1, "ufw allow from 10.79.0.0/24 to any app pace-node")
 	l.until(2, patience, open)
 	l.run(2, "systemctl start pace-node")
-	l.until(2, patience, "pacectl enroll list --json | grep -q "+other+" || pacectl node --json | grep -q '\"mode\":\"pending\"'")
+	l.until(2, patience, "pacectl approve --list --json | grep -q "+other+" || pacectl node --json | grep -q '\"mode\":\"pending\"'")
 	l.run(1, "ufw --force disable; nft flush ruleset")
 
 	// nft looks for control groups in /sys/fs/cgroup, which is the older hierarchy in these systems.

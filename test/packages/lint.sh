@@ -40,7 +40,7 @@ echo "== shellcheck"
 shellcheck -x -e SC1091,SC2119 -s sh packaging/linux/store-settings packaging/linux/deb/config packaging/linux/deb/postinst \
 	packaging/linux/deb/prerm packaging/linux/deb/postrm packaging/linux/rpm/* test/packages/lint.sh test/packages/prepare.sh ||
 	fail "shellcheck found something"
-shellcheck -s bash -e SC2207 test/packages/hosts.sh packaging/linux/completions/pace-node.bash || fail "shellcheck found something"
+shellcheck -s bash -e SC2207 test/packages/hosts.sh || fail "shellcheck found something"
 
 echo "== checksums"
 (cd "$dist" && sha256sum --quiet -c SHA256SUMS) || fail "SHA256SUMS differs from the files"

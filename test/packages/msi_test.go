@@ -414,11 +414,11 @@ func TestWindowsJoinsLinux(t *testing.T) {
 			key = strings.TrimSpace(v)
 		}
 	}
-	l.until(1, patience, "pacectl enroll list --json | grep -q "+id)
+	l.until(1, patience, "pacectl approve --list --json | grep -q "+id)
 	l.run(1, fmt.Sprintf("pace-node --enroll-approve=%s@%s", id, key))
 	w.measures(wineReady, `pace_formation_mode\{mode="learner"\} .*`, one)
 	w.measures(wineReady, `pace_fleet_members\{role="learner"\} .*`, one)
-	l.until(1, patience, `pacectl member show `+id+` --json | grep -q '"platform":"windows/amd64"'`)
+	l.until(1, patience, `pacectl show `+id+` --json | grep -q '"platform":"windows/amd64"'`)
 	if got, _ := os.ReadFile(w.path(`C:\ProgramData\pace-node\formation.json`)); !strings.Contains(string(got), `"cluster": "`+cut(founder.FleetID)+`"`) {
 		t.Errorf("in another fleet than %s: %s", founder.FleetID, got)
 	}
@@ -429,6 +429,6 @@ func TestWindowsJoinsLinux(t *testing.T) {
 	l.run(1, "pace-node --cluster-set=enrollment.per-source=8")
 	w.run("sc", "start", "PaceNode")
 	w.measures(wineReady, `pace_fleet_revision [0-9]+`, func(line string) bool {
-		return line == "pace_fleet_revision "+l.run(1, `pacectl fleet status --json | grep -o '"revision":[0-9]*' | head -n 1 | cut -d: -f2`)
+		return line == "pace_fleet_revision "+l.run(1, `pacectl status --json | grep -o '"revision":[0-9]*' | head -n 1 | cut -d: -f2`)
 	})
 }

@@ -1,92 +1,235 @@
-# Made from the tables of options and of verbs by make docs; do not edit.
-function __pacectl_said -d 'the words before the cursor, without flags and their values'
-    set -l tokens (commandline -opc)
-    set -e tokens[1]
-    set -l said
-    set -l value 0
-    for word in $tokens
-        if test $value = 1
-            set value 0
-            continue
-        end
-        switch $word
-            case --state-dir --config --scheduler --yes --passphrase-file --stale-for --since --limit
-                set value 1
-            case '-*'
-            case '*'
-                set said $said $word
+# fish completion for pacectl                              -*- shell-script -*-
+
+function __pacectl_debug
+    set -l file "$BASH_COMP_DEBUG_FILE"
+    if test -n "$file"
+        echo "$argv" >> $file
+    end
+end
+
+function __pacectl_perform_completion
+    __pacectl_debug "Starting __pacectl_perform_completion"
+
+    # Extract all args except the last one
+    set -l args (commandline -opc)
+    # Extract the last arg and escape it in case it is a space
+    set -l lastArg (string escape -- (commandline -ct))
+
+    __pacectl_debug "args: $args"
+    __pacectl_debug "last arg: $lastArg"
+
+    # Disable ActiveHelp which is not supported for fish shell
+    set -l requestComp "PACECTL_ACTIVE_HELP=0 $args[1] __complete $args[2..-1] $lastArg"
+
+    __pacectl_debug "Calling $requestComp"
+    set -l results (eval $requestComp 2> /dev/null)
+
+    # Some programs may output extra empty lines after the directive.
+    # Let's ignore them or else it will break completion.
+    # Ref: https://github.com/spf13/cobra/issues/1279
+    for line in $results[-1..1]
+        if test (string trim -- $line) = ""
+            # Found an empty line, remove it
+            set results $results[1..-2]
+        else
+            # Found non-empty line, we have our proper output
+            break
         end
     end
-    string join -- ' ' $said
+
+    set -l comps $results[1..-2]
+    set -l directiveLine $results[-1]
+
+    # For Fish, when completing a flag with an = (e.g., <program> -n=<TAB>)
+    # completions must be prefixed with the flag
+    set -l flagPrefix (string match -r -- '-.*=' "$lastArg")
+
+    __pacectl_debug "Comps: $comps"
+    __pacectl_debug "DirectiveLine: $directiveLine"
+    __pacectl_debug "flagPrefix: $flagPrefix"
+
+    for comp in $comps
+        printf "%s%s\n" "$flagPrefix" "$comp"
+    end
+
+    printf "%s\n" "$directiveLine"
 end
 
-function __pacectl_is -d 'whether those words are one of these'
-    set -l said (__pacectl_said)
-    contains -- "$said" $argv
+# this function limits calls to __pacectl_perform_completion, by caching the result behind $__pacectl_perform_completion_once_result
+function __pacectl_perform_completion_once
+    __pacectl_debug "Starting __pacectl_perform_completion_once"
+
+    if test -n "$__pacectl_perform_completion_once_result"
+        __pacectl_debug "Seems like a valid result already exists, skipping __pacectl_perform_completion"
+        return 0
+    end
+
+    set --global __pacectl_perform_completion_once_result (__pacectl_perform_completion)
+    if test -z "$__pacectl_perform_completion_once_result"
+        __pacectl_debug "No completions, probably due to a failure"
+        return 1
+    end
+
+    __pacectl_debug "Performed completions and set __pacectl_perform_completion_once_result"
+    return 0
 end
 
-function __pacectl_machines -d 'the machines that the node knows which is asked'
-    set -l tokens (commandline -opc)
-    set -l at
-    set -l want ''
-    for word in $tokens[2..-1]
-        if test -n "$want"
-            set at $at "$want=$word"
-            set want ''
-            continue
+# this function is used to clear the $__pacectl_perform_completion_once_result variable after completions are run
+function __pacectl_clear_perform_completion_once_result
+    __pacectl_debug ""
+    __pacectl_debug "========= clearing previously set __pacectl_perform_completion_once_result variable =========="
+    set --erase __pacectl_perform_completion_once_result
+    __pacectl_debug "Successfully erased the variable __pacectl_perform_completion_once_result"
+end
+
+function __pacectl_requires_order_preservation
+    __pacectl_debug ""
+    __pacectl_debug "========= checking if order preservation is required =========="
+
+    __pacectl_perform_completion_once
+    if test -z "$__pacectl_perform_completion_once_result"
+        __pacectl_debug "Error determining if order preservation is required"
+        return 1
+    end
+
+    set -l directive (string sub --start 2 $__pacectl_perform_completion_once_result[-1])
+    __pacectl_debug "Directive is: $directive"
+
+    set -l shellCompDirectiveKeepOrder 32
+    set -l keeporder (math (math --scale 0 $directive / $shellCompDirectiveKeepOrder) % 2)
+    __pacectl_debug "Keeporder is: $keeporder"
+
+    if test $keeporder -ne 0
+        __pacectl_debug "This does require order preservation"
+        return 0
+    end
+
+    __pacectl_debug "This doesn't require order preservation"
+    return 1
+end
+
+
+# This function does two things:
+# - Obtain the completions and store them in the global __pacectl_comp_results
+# - Return false if file completion should be performed
+function __pacectl_prepare_completions
+    __pacectl_debug ""
+    __pacectl_debug "========= starting completion logic =========="
+
+    # Start fresh
+    set --erase __pacectl_comp_results
+
+    __pacectl_perform_completion_once
+    __pacectl_debug "Completion results: $__pacectl_perform_completion_once_result"
+
+    if test -z "$__pacectl_perform_completion_once_result"
+        __pacectl_debug "No completion, probably due to a failure"
+        # Might as well do file completion, in case it helps
+        return 1
+    end
+
+    set -l directive (string sub --start 2 $__pacectl_perform_completion_once_result[-1])
+    set --global __pacectl_comp_results $__pacectl_perform_completion_once_result[1..-2]
+
+    __pacectl_debug "Completions are: $__pacectl_comp_results"
+    __pacectl_debug "Directive is: $directive"
+
+    set -l shellCompDirectiveError 1
+    set -l shellCompDirectiveNoSpace 2
+    set -l shellCompDirectiveNoFileComp 4
+    set -l shellCompDirectiveFilterFileExt 8
+    set -l shellCompDirectiveFilterDirs 16
+
+    if test -z "$directive"
+        set directive 0
+    end
+
+    set -l compErr (math (math --scale 0 $directive / $shellCompDirectiveError) % 2)
+    if test $compErr -eq 1
+        __pacectl_debug "Received error directive: aborting."
+        # Might as well do file completion, in case it helps
+        return 1
+    end
+
+    set -l filefilter (math (math --scale 0 $directive / $shellCompDirectiveFilterFileExt) % 2)
+    set -l dirfilter (math (math --scale 0 $directive / $shellCompDirectiveFilterDirs) % 2)
+    if test $filefilter -eq 1; or test $dirfilter -eq 1
+        __pacectl_debug "File extension filtering or directory filtering not supported"
+        # Do full file completion instead
+        return 1
+    end
+
+    set -l nospace (math (math --scale 0 $directive / $shellCompDirectiveNoSpace) % 2)
+    set -l nofiles (math (math --scale 0 $directive / $shellCompDirectiveNoFileComp) % 2)
+
+    __pacectl_debug "nospace: $nospace, nofiles: $nofiles"
+
+    # If we want to prevent a space, or if file completion is NOT disabled,
+    # we need to count the number of valid completions.
+    # To do so, we will filter on prefix as the completions we have received
+    # may not already be filtered so as to allow fish to match on different
+    # criteria than the prefix.
+    if test $nospace -ne 0; or test $nofiles -eq 0
+        set -l prefix (commandline -t | string escape --style=regex)
+        __pacectl_debug "prefix: $prefix"
+
+        set -l completions (string match -r -- "^$prefix.*" $__pacectl_comp_results)
+        set --global __pacectl_comp_results $completions
+        __pacectl_debug "Filtered completions are: $__pacectl_comp_results"
+
+        # Important not to quote the variable for count to work
+        set -l numComps (count $__pacectl_comp_results)
+        __pacectl_debug "numComps: $numComps"
+
+        if test $numComps -eq 1; and test $nospace -ne 0
+            # We must first split on \t to get rid of the descriptions to be
+            # able to check what the actual completion will be.
+            # We don't need descriptions anyway since there is only a single
+            # real completion which the shell will expand immediately.
+            set -l split (string split --max 1 \t $__pacectl_comp_results[1])
+
+            # Fish won't add a space if the completion ends with any
+            # of the following characters: @=/:.,
+            set -l lastChar (string sub -s -1 -- $split)
+            if not string match -r -q "[@=/:.,]" -- "$lastChar"
+                # In other cases, to support the "nospace" directive we trick the shell
+                # by outputting an extra, longer completion.
+                __pacectl_debug "Adding second completion to perform nospace directive"
+                set --global __pacectl_comp_results $split[1] $split[1].
+                __pacectl_debug "Completions are now: $__pacectl_comp_results"
+            end
         end
-        switch $word
-            case --state-dir --config --scheduler
-                set want $word
-            case '--state-dir=*' '--config=*' '--scheduler=*'
-                set at $at $word
+
+        if test $numComps -eq 0; and test $nofiles -eq 0
+            # To be consistent with bash and zsh, we only trigger file
+            # completion when there are no other completions
+            __pacectl_debug "Requesting file completion"
+            return 1
         end
     end
-    $tokens[1] $at completion machines 2>/dev/null
+
+    return 0
 end
 
-complete -c pacectl -f
-complete -c pacectl -n '__pacectl_is '\'''\''' -a 'identity node fleet enroll member queue watch audit doctor dashboard completion'
-complete -c pacectl -n '__pacectl_is fleet' -a status -d 'the fleet, its members, settings and conditions'
-complete -c pacectl -n '__pacectl_is fleet' -a transfer -d 'have another voter lead the fleet: the one named, or any'
-complete -c pacectl -n '__pacectl_is fleet' -a leave -d 'take this machine out of its fleet, or give up what it asks; its key is not revoked'
-complete -c pacectl -n '__pacectl_is fleet' -a recover -d 'make this machine the only voter of its fleet, whose voters are lost for good'
-complete -c pacectl -n '__pacectl_is fleet' -a accept -d 'follow the machine of that key, which recovered this machine'\''s fleet'
-complete -c pacectl -n '__pacectl_is fleet' -a backup -d 'seal this voter, its key and the fleet'\''s state into a file'
-complete -c pacectl -n '__pacectl_is fleet' -a restore -d 'make this machine, whose node is stopped, the one that a backup holds: the only voter of its fleet'
-complete -c pacectl -n '__pacectl_is enroll' -a list -d 'the machines that wait, each with its key'
-complete -c pacectl -n '__pacectl_is enroll' -a approve -d 'admit a waiting machine whose key you have compared'
-complete -c pacectl -n '__pacectl_is enroll' -a reject -d 'refuse a waiting machine'
-complete -c pacectl -n '__pacectl_is enroll' -a clear -d 'drop every row of the waiting list'
-complete -c pacectl -n '__pacectl_is enroll' -a window -d 'admit whoever asks, unseen, for at most 24h'
-complete -c pacectl -n '__pacectl_is enroll' -a preapprove -d 'admit machines before they ask'
-complete -c pacectl -n '__pacectl_is member' -a admit -d 'make a machine a voter, or record where a voter moved'
-complete -c pacectl -n '__pacectl_is member' -a demote -d 'make a voter a learner again, or take a promotion back'
-complete -c pacectl -n '__pacectl_is member' -a list -d 'the members of the fleet'
-complete -c pacectl -n '__pacectl_is member' -a show -d 'one member'
-complete -c pacectl -n '__pacectl_is member' -a stale -d 'the members that were not heard for long'
-complete -c pacectl -n '__pacectl_is member' -a forget -d 'remove a member and revoke its key for ever'
-complete -c pacectl -n '__pacectl_is fleet' -a set -d 'change a setting of the fleet'
-complete -c pacectl -n '__pacectl_is queue' -a list -d 'the provisioning queue'
-complete -c pacectl -n '__pacectl_is queue' -a show -d 'one machine of the queue'
-complete -c pacectl -n '__pacectl_is queue' -a history -d 'the past runs of one machine'
-complete -c pacectl -n '__pacectl_is queue' -a retry -d 'try a machine again now'
-complete -c pacectl -n '__pacectl_is queue' -a drop -d 'take a machine out of the queue'
-complete -c pacectl -n '__pacectl_is queue' -a reprovision -d 'provision a machine anew'
-complete -c pacectl -n '__pacectl_is queue' -a pause -d 'hold the queue: no further run is begun'
-complete -c pacectl -n '__pacectl_is queue' -a resume -d 'let a queue that was paused go on'
-complete -c pacectl -n '__pacectl_is queue' -a run-helper -d 'ask the helper about a machine and configure nothing'
-complete -c pacectl -n '__pacectl_is completion' -a 'bash zsh fish powershell'
-complete -c pacectl -n '__pacectl_is "fleet transfer" "member demote" "member show" "member forget" "queue show" "queue history" "queue retry" "queue drop" "queue reprovision" "queue run-helper" "audit"' -a '(__pacectl_machines)'
-complete -c pacectl -n '__pacectl_is "fleet backup" "fleet restore"' -F
-complete -c pacectl -l state-dir -r -F -d 'where identity and state are kept; refused if others can write it or read the key'
-complete -c pacectl -l config -r -F -d 'a YAML file with these options as keys, underscores for dashes'
-complete -c pacectl -l scheduler -x -d 'send a verb to another machine'\''s 0xFC endpoint under this machine'\''s key'
-complete -c pacectl -l json -d 'answer a verb with exactly one JSON value on stdout, in failure too'
-complete -c pacectl -l dry-run -d 'may be left out: nothing is configured either way'
-complete -c pacectl -l force -d 'go alone, without asking the fleet, which still lists this machine then'
-complete -c pacectl -l yes -x -d 'the fleet'\''s id, given back without being asked for it: for scripts'
-complete -c pacectl -l passphrase-file -r -F -d 'the file whose one line is the passphrase, - for stdin; never the passphrase itself'
-complete -c pacectl -l stale-for -x -d 'how long it was not heard, such as 720h or 30d; member forget takes every such learner, after a preview'
-complete -c pacectl -l since -x -d 'only what was done within so long, such as 24h'
-complete -c pacectl -l limit -x -d 'only the newest so many entries'
+# Since Fish completions are only loaded once the user triggers them, we trigger them ourselves
+# so we can properly delete any completions provided by another script.
+# Only do this if the program can be found, or else fish may print some errors; besides,
+# the existing completions will only be loaded if the program can be found.
+if type -q "pacectl"
+    # The space after the program name is essential to trigger completion for the program
+    # and not completion of the program name itself.
+    # Also, we use '> /dev/null 2>&1' since '&>' is not supported in older versions of fish.
+    complete --do-complete "pacectl " > /dev/null 2>&1
+end
+
+# Remove any pre-existing completions for the program since we will be handling all of them.
+complete -c pacectl -e
+
+# this will get called after the two calls below and clear the $__pacectl_perform_completion_once_result global
+complete -c pacectl -n '__pacectl_clear_perform_completion_once_result'
+# The call to __pacectl_prepare_completions will setup __pacectl_comp_results
+# which provides the program's completion choices.
+# If this doesn't require order preservation, we don't use the -k flag
+complete -c pacectl -n 'not __pacectl_requires_order_preservation && __pacectl_prepare_completions' -f -a '$__pacectl_comp_results'
+# otherwise we use the -k flag
+complete -k -c pacectl -n '__pacectl_requires_order_preservation && __pacectl_prepare_completions' -f -a '$__pacectl_comp_results'

@@ -1,0 +1,235 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/config"
+	"pace-node/internal/control"
+	"pace-node/internal/identity"
+	"pace-node/internal/wire"
+)
+
+type joinRequest = control.EnrollRow
+
+func requestName(r joinRequest) string { return cmp.Or(r.Name, r.ID) }
+
+func approvalHint(asks *control.Asking) string {
+	return "On " + control.Word(cmp.Or(asks.LeaderName, hostOf(asks.Endpoint))) + ", run: pacectl approve"
+}
+
+func (a *app) keyCmd() *cobra.Command {
+	return &cobra.Command{
+		Use:         "key",
+		Short:       "Show this machine's key, to compare when it joins",
+		SuggestFor:  []string{"identity", "id", "fingerprint"},
+		Args:        takes(0, 0),
+		Annotations: thisMachineOnly,
+		RunE: func(*cobra.Command, []string) error {
+			node, err := fetch[control.NodeStatus](a, "node")
+			if err != nil {
+				return err
+			}
+			return a.print(node, func(t *text) {
+				t.line("The key of %s:", node.Name)
+				t.key(node.PublicKey)
+				if node.Asks != nil && node.Asks.HeardMS != nil {
+					t.line("It is waiting for approval. %s", approvalHint(node.Asks))
+				}
+			})
+		},
+	}
+}
+
+func (a *app) approveCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "approve [MACHINE]",
+		Short: "Let machines join the fleet, after you compare their keys",
+		Example: "  pacectl approve                    review all join requests\n" +
+			"  pacectl approve desk-7 --key=KEY   approve one without a question\n" +
+			"  pacectl approve --all-for=15m      auto-approve joins for 15 minutes",
+		SuggestFor: []string{"enroll", "accept", "add", "admit"},
+		Args:       takes(0, 1),
+	}
+	key := cmd.Flags().String("key", "", "the `KEY` that \"pacectl key\" shows on the machine")
+	onlyList := cmd.Flags().Bool("list", false, "list the join requests and change nothing")
+	allFor := cmd.Flags().String("all-for", "", "auto-approve joins for `DURATION` (up to 24h), or off")
+	cmd.MarkFlagsMutuallyExclusive("key", "list", "all-for")
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if cmd.Flags().Changed("all-for") {
+			if err := takes(0, 0)(cmd, args); err != nil {
+				return err
+			}
+			return a.done(a.autoApprove(*allFor))
+		}
+		all, waiting, err := a.joinRequests(args)
+		switch {
+		case err != nil:
+			return err
+		case cmd.Flags().Changed("key"):
+			return a.done(a.approveByKey(waiting, *key))
+		case a.interactive() && !*onlyList && len(waiting) > 0:
+			return a.review(waiting)
+		case len(args) > 0 && !*onlyList:
+			return usageError(`Run "pacectl key" on that machine, and add --key="KEY" here.`,
+				"approving without a terminal needs the machine's key")
+		}
+		return a.print(all, func(t *text) { a.printRequests(t, all, waiting) })
+	}
+	return cmd
+}
+
+// joinRequests returns the leader's list and the requests that wait. If args names a machine, it returns that
+// machine's requests instead, including a rejected one, and fails if there are none.
+func (a *app) joinRequests(args []string) (*control.EnrollList, []joinRequest, error) {
+	all, err := enroll[control.EnrollList](a, wire.ControlList, nil)
+	if err != nil {
+		return nil, nil, err
+	}
+	if all.Full {
+		a.note("the waiting list is full, so some join requests may be missing")
+	}
+	if len(args) == 0 {
+		return all, filter(all.Rows, func(r joinRequest) bool { return r.Decision == control.DecisionWaiting }), nil
+	}
+	named := filter(all.Rows, func(r joinRequest) bool {
+		open := r.Decision == control.DecisionWaiting || r.Decision == control.DecisionRejected
+		return open && refersTo(args[0], r.ID, r.Name)
+	})
+	if len(named) == 0 {
+		return nil, nil, refusal("unknown-machine", "To see the join requests, run: pacectl approve --list",
+			"there is no join request from %q", args[0])
+	}
+	return all, named, nil
+}
+
+func (a *app) printRequests(t *text, all *control.EnrollList, waiting []joinRequest) {
+	if all.Window.Armed {
+		t.line("Joins are auto-approved for another %s.", duration(all.Window.LeftMS))
+	}
+	if len(waiting) == 0 {
+		t.line("No machine is waiting to join. If you expect one, run \"pacectl status\" on it.")
+		return
+	}
+	t.table(each(waiting, func(r joinRequest) []styled {
+		return []styled{bold(requestName(r)), dim(ago(r.AgeMS)), plain(r.Source), plain(r.Key)}
+	}), 4, "NAME", "ASKED", "FROM", "KEY")
+	for _, r := range waiting {
+		warnAbout(t, r)
+	}
+	t.line("\nCompare with \"pacectl key\" on the machine, then run: %s", a.hint("pacectl approve NAME --key=KEY"))
+}
+
+// warnAbout adds what is suspicious about a join request.
+func warnAbout(t *text, r joinRequest) {
+	warn := func(suspicious bool, why string) {
+		if suspicious {
+			t.line("%s  %s %s", yellow("WARNING"), requestName(r), why)
+		}
+	}
+	warn(r.KeyConflict, "has the id of another machine, with a different key")
+	warn(r.KeyRejected || r.Decision == control.DecisionRejected, "has a key that was rejected before")
+	warn(r.NameOf != nil, "has the name of a machine that is already in the fleet")
+	warn(r.AddressDiffers, "says it is at "+r.Endpoint+", but asks from "+r.Source)
+}
+
+// review asks about each request. Only the whole word "yes" approves.
+func (a *app) review(waiting []joinRequest) error {
+	for i, r := range waiting {
+		t := &text{Terminal: a.Terminal}
+		position := pick(len(waiting) > 1, fmt.Sprintf("%d of %d: ", i+1, len(waiting)), "")
+		t.line("%s%s asked to join %s, from %s.", position, bold(requestName(r)), ago(r.AgeMS), r.Source)
+		warnAbout(t, r)
+		t.line("Run \"pacectl key\" on it. It must show exactly this:")
+		t.key(r.Key)
+		fmt.Fprint(a.Stderr, pick(i > 0, "\n", ""), t.String())
+		answer, ok := a.ask("Does it match? (yes, no, Enter to skip) ")
+		for ok && answer != "yes" && answer != "no" && answer != "" {
+			answer, ok = a.ask("Type yes or no, or press Enter to skip: ")
+		}
+		if !ok {
+			return exitStatus(config.ExitFailed)
+		}
+		if answer == "" {
+			continue
+		}
+		op := pick(answer == "yes", wire.ControlApprove, wire.ControlReject)
+		if err := a.done(a.decide(op, r.ID, r.Key)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// parseKey reads a public key, with or without the spaces between its groups.
+func parseKey(typed string) (identity.PublicKey, error) {
+	key, err := identity.ParsePublicKey(strings.Join(strings.Fields(typed), ""))
+	if err != nil {
+		return key, usageError(`Copy all 43 characters from "pacectl key" on that machine.`, "invalid key %q", typed)
+	}
+	return key, nil
+}
+
+func (a *app) approveByKey(waiting []joinRequest, typed string) (*control.Done, error) {
+	key, err := parseKey(typed)
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range waiting {
+		if r.Key == key.String() {
+			return a.decide(wire.ControlApprove, r.ID, r.Key)
+		}
+	}
+	return nil, refusal(wire.CodeKeyMismatch.String(), "Check for a typo. If there is no typo, do not approve it.",
+		"the key does not match the join request; nothing was approved")
+}
+
+// decide approves or rejects the request with this id and key.
+func (a *app) decide(op wire.ControlOp, id, typedKey string) (*control.Done, error) {
+	key, err := parseKey(typedKey)
+	if err != nil {
+		return nil, err
+	}
+	return enroll[control.Done](a, op, wire.AppendControlMember(nil, id, key))
+}
+
+func (a *app) autoApprove(typed string) (*control.Done, error) {
+	if typed == "off" {
+		return enroll[control.Done](a, wire.ControlWindowOff, nil)
+	}
+	d, err := config.ParseDuration(typed)
+	if err != nil || d <= 0 {
+		return nil, usageError("Use a duration such as 15m, or off.", "invalid duration %q", typed)
+	}
+	seconds := (d-1)/time.Second + 1
+	return enroll[control.Done](a, wire.ControlWindow, strconv.AppendInt(nil, int64(seconds), 10))
+}
+
+func (a *app) rejectCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "reject MACHINE",
+		Short: "Refuse a machine that wants to join",
+	}
+	all := cmd.Flags().Bool("all", false, "clear all join requests; the machines may ask again at once")
+	cmd.Args = oneUnless("all")
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if *all {
+			return a.done(enroll[control.Done](a, wire.ControlClear, nil))
+		}
+		_, named, err := a.joinRequests(args)
+		if err != nil {
+			return err
+		}
+		if len(named) > 1 {
+			return usageError("To review each one by its key, run: pacectl approve",
+				"%s matches %d join requests", args[0], len(named))
+		}
+		return a.done(a.decide(wire.ControlReject, named[0].ID, named[0].Key))
+	}
+	return cmd
+}

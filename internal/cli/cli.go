@@ -1,0 +1,272 @@
+// Package cli is the command line: pacectl for people, and the one-shot flags of pace-node for scripts.
+//
+// A command fetches one document from the node and prints it, as text or with --json as JSON. The text of pacectl may
+// change with any version. The JSON and the lines in scripts.go may not.
+package cli
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"pace-node/internal/config"
+	"pace-node/internal/control"
+	"pace-node/internal/host"
+	"pace-node/internal/machine"
+	"pace-node/internal/version"
+)
+
+// Env is the process that a command runs in.
+type Env struct {
+	Host           host.Host
+	Stdin          io.Reader
+	Stdout, Stderr io.Writer
+	Terminal       machine.Terminal
+	Failpoint      func(name string) // called at each failpoint of a write; may be nil
+}
+
+// app is one run of one command.
+type app struct {
+	Env
+	ctx     context.Context
+	machine *machine.Machine // nil until the settings are loaded
+	client  *control.Client  // nil until the first request
+	input   *bufio.Reader
+
+	json       bool
+	via        string   // the host to run on, over ssh
+	reachedVia string   // on that host: the name that the person typed for it
+	nodeFlags  []string // flags that a suggested command needs to reach the same node
+	script     bool     // called through a flag of pace-node
+}
+
+// exitStatus ends a command that has already printed its result.
+type exitStatus int
+
+func (s exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(s)) }
+
+// Run runs pacectl with args, which exclude the program name, and returns the exit status.
+func Run(ctx context.Context, env Env, args []string) int {
+	a := &app{Env: env, ctx: ctx}
+	root := a.commands()
+	root.SetArgs(append([]string{}, args...)) // cobra reads os.Args if given nil
+	parsed := false
+	root.PersistentPreRunE = func(cmd *cobra.Command, words []string) error {
+		if err := cmd.ValidateFlagGroups(); err != nil {
+			return err
+		}
+		parsed = true
+		return a.prepare(cmd, words)
+	}
+	cmd, err := root.ExecuteC()
+	if err != nil && !parsed {
+		a.json = a.json || slices.Contains(args, "--json")
+		if _, explained := errors.AsType[*control.Failure](err); !explained {
+			err = usageError("For usage, run: "+cmd.CommandPath()+" --help", "%v", err)
+		}
+	}
+	return a.finish(err)
+}
+
+func init() { cobra.EnableCommandSorting = false }
+
+// commands builds the command tree. To add a command, list it here.
+func (a *app) commands() *cobra.Command {
+	root := &cobra.Command{
+		Use:     "pacectl",
+		Long:    "pacectl manages a fleet of machines. Without a command, it shows the status.",
+		Version: version.Version + " " + version.Platform(),
+		Args:    unknownCommand,
+		RunE:    func(*cobra.Command, []string) error { return a.status() },
+
+		SilenceErrors:              true,
+		SilenceUsage:               true,
+		SuggestionsMinimumDistance: 2,
+	}
+	root.SetOut(a.Stdout)
+	root.SetErr(a.Stderr)
+	group := func(title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+		for _, cmd := range commands {
+			cmd.GroupID = title
+			if strings.Contains(cmd.Use, "MACHINE") && cmd.ValidArgsFunction == nil {
+				cmd.ValidArgsFunction = a.completeMachine
+			}
+			root.AddCommand(cmd)
+		}
+	}
+	group("Look", a.statusCmd(), a.machinesCmd(), a.showCmd(), a.logCmd(), a.doctorCmd(), a.dashboardCmd(), a.nodeCmd())
+	group("Join", a.keyCmd(), a.approveCmd(), a.rejectCmd())
+	group("Machines", a.promoteCmd(), a.demoteCmd(), a.removeCmd(), a.leaveCmd())
+	group("Configuration", a.rolloutCmd(), a.applyCmd(), a.setCmd())
+	group("Emergencies", a.backupCmd(), a.restoreCmd(), a.recoverCmd())
+
+	flags := root.PersistentFlags()
+	flags.BoolVar(&a.json, "json", false, "print one JSON value, for scripts")
+	flags.StringVar(&a.via, "via", "", "run the command on `HOST`, over ssh")
+	flags.String("state-dir", "", "use the node that keeps its state in `FOLDER`")
+	flags.String("config", "", "read the node's options from `FILE`")
+	flags.String("scheduler", "", "ask the node on `HOST`, with this machine's key")
+	flags.StringVar(&a.reachedVia, "reached-via", "", "")
+	for _, name := range []string{"config", "scheduler", "reached-via"} {
+		flags.Lookup(name).Hidden = true
+	}
+	return root
+}
+
+func unknownCommand(cmd *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+	hint := "To list the commands, run: " + cmd.CommandPath() + " --help"
+	if similar := cmd.SuggestionsFor(args[0]); len(similar) > 0 {
+		hint = "Did you mean " + strings.Join(similar, " or ") + "?"
+	}
+	return usageError(hint, "unknown command %q", args[0])
+}
+
+// takes requires between least and most arguments.
+func takes(least, most int) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		switch {
+		case len(args) < least || slices.Contains(args, ""):
+			return usageError("Usage: "+cmd.UseLine(), "an argument is missing")
+		case len(args) > most:
+			return usageError("Usage: "+cmd.UseLine(), "unexpected argument %q", args[most])
+		}
+		return nil
+	}
+}
+
+// Annotations of commands.
+var (
+	// thisMachineOnly marks a command that acts on the machine it runs on, so --scheduler cannot redirect it.
+	thisMachineOnly = map[string]string{"local": "yes"}
+	// handlesVia marks a command that reads local files, so it runs here and calls a.ssh itself.
+	handlesVia = map[string]string{"via": "yes"}
+)
+
+// prepare loads the settings for a command. With --via, it runs the command over ssh and returns an exitStatus.
+func (a *app) prepare(cmd *cobra.Command, words []string) error {
+	if cmd.Flags().Changed("via") && a.via == "" {
+		return usageError("Name a host, such as --via=root@alder", "--via is empty")
+	}
+	if a.via != "" && cmd.Annotations["via"] == "" {
+		args := strings.Fields(cmd.CommandPath())[1:]
+		cmd.Flags().Visit(func(f *pflag.Flag) {
+			if f.Name != "via" {
+				args = append(args, "--"+f.Name+"="+f.Value.String())
+			}
+		})
+		if err := a.ssh(nil, a.Stdout, slices.Concat(args, []string{"--"}, words)...); err != nil {
+			return err
+		}
+		return exitStatus(config.ExitOK)
+	}
+	if cmd.Name() == "help" { // help must work when the settings are broken
+		return nil
+	}
+	var flags []string
+	for _, name := range []string{"state-dir", "config", "scheduler"} {
+		if f := cmd.Flags().Lookup(name); f != nil && f.Changed {
+			flags = append(flags, "--"+name+"="+f.Value.String())
+		}
+	}
+	cfg, err := config.LoadClient(flags, os.LookupEnv, a.Host.StoredSettings, os.ReadFile)
+	if err != nil {
+		return err
+	}
+	a.nodeFlags = flags
+	return a.use(cfg, cmd.Annotations["local"] != "")
+}
+
+// use adopts the settings. If local is set, they must not name another machine.
+func (a *app) use(cfg config.Config, local bool) error {
+	a.json = a.json || cfg.JSON
+	if local && cfg.Scheduler != "" {
+		return usageError("Run it on that machine, without --scheduler or PACE_SCHEDULER.",
+			"this command only acts on this machine, but --scheduler names %s", cfg.Scheduler)
+	}
+	a.machine = machine.New(a.Host, cfg)
+	a.machine.Point = a.Failpoint
+	return nil
+}
+
+// ssh runs pacectl with args on the --via host. If stdin is nil, the remote command gets this process's input and
+// terminal. If the remote command fails, the error is its exitStatus.
+func (a *app) ssh(stdin io.Reader, stdout io.Writer, args ...string) error {
+	command := []string{"pacectl"}
+	for _, arg := range slices.Concat([]string{"--reached-via=" + a.via}, a.nodeFlags, args) {
+		command = append(command, host.ShellQuote(arg))
+	}
+	terminal := "-T"
+	if stdin == nil {
+		stdin = a.Stdin
+		if a.interactive() {
+			terminal = "-t"
+		}
+	}
+	ssh := exec.CommandContext(a.ctx, "ssh", terminal, "--", a.via, strings.Join(command, " "))
+	ssh.Stdin, ssh.Stdout, ssh.Stderr = stdin, stdout, a.Stderr
+	err := ssh.Run()
+	if err == nil {
+		return nil
+	}
+	const shellErrors = 126 // from here on, a status comes from the shell or from ssh
+	if status := ssh.ProcessState.ExitCode(); status > 0 && status < shellErrors {
+		return exitStatus(status)
+	}
+	return &control.Failure{
+		Code: control.CodeNobody, Exit: config.ExitNobody,
+		Reason: fmt.Sprintf("cannot run pacectl on %s over ssh: %v", a.via, err),
+		Remedy: "Check that pace-node is installed there, and that this works: ssh " + host.ShellQuote(a.via),
+	}
+}
+
+// finish prints err, if any, and returns the exit status.
+func (a *app) finish(err error) int {
+	a.disconnect()
+	if status, printed := errors.AsType[exitStatus](err); printed || err == nil {
+		return int(status)
+	}
+	f := control.FailureOf(err)
+	switch {
+	case a.json:
+		_ = a.print(&control.FailureDocument{Error: f}, nil) // the status reports the failure anyway
+	case a.script:
+		fmt.Fprintf(a.Stderr, "pace-node: %s\nremedy: %s\n", control.Sentence(f.Reason), control.Sentence(f.Remedy))
+	default:
+		t := &text{Terminal: a.Terminal}
+		t.line("%s %s", red("error:"), f.Reason)
+		t.line("%s", a.hint(f.Remedy))
+		fmt.Fprint(a.Stderr, t.String())
+	}
+	return f.Exit
+}
+
+func usageError(hint, format string, args ...any) error {
+	return &control.Failure{Code: "usage", Exit: config.ExitUsage, Reason: fmt.Sprintf(format, args...), Remedy: hint}
+}
+
+func refusal(code, hint, format string, args ...any) error {
+	return &control.Failure{Code: code, Exit: config.ExitRefused, Reason: fmt.Sprintf(format, args...), Remedy: hint}
+}
+
+// oneUnless requires one argument, or none if the flag is set.
+func oneUnless(flag string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if f := cmd.Flags().Lookup(flag); f.Value.String() != f.DefValue {
+			return takes(0, 0)(cmd, args)
+		}
+		return takes(1, 1)(cmd, args)
+	}
+}

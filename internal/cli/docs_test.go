@@ -1,0 +1,134 @@
+package cli
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/config"
+	"pace-node/test/docs"
+)
+
+func commandTree() *cobra.Command { return (&app{Env: Env{Stdout: io.Discard}}).commands() }
+
+const exitStatuses = `0   success
+1   failure
+2   invalid usage
+4   the fleet refused
+5   no answer, or no leader
+78  invalid configuration
+`
+
+func manSection(w io.Writer, heading, body string) {
+	roff := strings.NewReplacer(`\`, `\e`, "-", `\-`, "…", "...", "\n.", "\n\\&.", "\n'", "\n\\&'")
+	fmt.Fprintf(w, "%s\n.nf\n%s\n.fi\n", heading, roff.Replace(strings.TrimSpace(body)))
+}
+
+func pacectlManual(w io.Writer) error {
+	root := commandTree()
+	fmt.Fprint(w, ".TH PACECTL 1 \"\" pace-node\n.SH NAME\npacectl \\- manage a fleet of machines\n")
+	manSection(w, ".SH DESCRIPTION", root.Long+"\n\n"+root.UsageString())
+	fmt.Fprintln(w, ".SH COMMANDS")
+	for _, cmd := range root.Commands() {
+		usage, _, _ := strings.Cut(cmd.UsageString(), "Global Flags:")
+		manSection(w, ".SS "+cmd.Name(), pick(cmd.Long != "", cmd.Long, cmd.Short+".")+"\n\n"+usage)
+	}
+	manSection(w, ".SH EXIT STATUS", exitStatuses)
+	_, err := fmt.Fprintln(w, ".SH SEE ALSO\n.BR pace\\-node (8)")
+	return err
+}
+
+func nodeManual(w io.Writer) error {
+	var help strings.Builder
+	err := config.Help(&help)
+	fmt.Fprint(w, ".TH PACE-NODE 8 \"\" pace-node\n.SH NAME\npace-node \\- make machines one fleet and configure them\n")
+	manSection(w, ".SH DESCRIPTION", help.String())
+	fmt.Fprintln(w, ".SH SEE ALSO\n.BR pacectl (1)")
+	return err
+}
+
+// TestDocsGenerated checks that the packaged man pages and completions are current. make docs writes them.
+func TestDocsGenerated(t *testing.T) {
+	const completions = "packaging/linux/completions/"
+	root := commandTree()
+	for name, generate := range map[string]func(io.Writer) error{
+		"docs/pacectl.1":             pacectlManual,
+		"docs/pace-node.8":           nodeManual,
+		completions + "pacectl.bash": func(w io.Writer) error { return root.GenBashCompletionV2(w, true) },
+		completions + "pacectl.fish": func(w io.Writer) error { return root.GenFishCompletion(w, true) },
+		completions + "_pacectl":     root.GenZshCompletion,
+	} {
+		var want bytes.Buffer
+		path, err := filepath.Join("../..", name), generate(&want)
+		if os.Getenv("PACE_WRITE_DOCS") != "" {
+			err = errors.Join(err, os.WriteFile(path, want.Bytes(), 0o644))
+		}
+		if got, _ := os.ReadFile(path); err != nil || !bytes.Equal(got, want.Bytes()) {
+			t.Errorf("%s is out of date (%v): run make docs", name, err)
+		}
+	}
+}
+
+// checkCommand fails if argv has an unknown command or flag. It ignores values, which may be placeholders.
+func checkCommand(argv []string, nodeHelp string) error {
+	help := nodeHelp
+	if argv[0] == "pacectl" {
+		root := commandTree()
+		root.InitDefaultHelpCmd()
+		root.InitDefaultCompletionCmd()
+		cmd, rest, _ := root.Find(argv[1:])
+		if cmd.HasSubCommands() && len(rest) > 0 && regexp.MustCompile(`^[a-z-]*[a-z]$`).MatchString(rest[0]) &&
+			rest[0][0] != '-' {
+			return fmt.Errorf("unknown command %q", rest[0])
+		}
+		help = cmd.UsageString() + " --help --version --config --scheduler "
+	}
+	for _, arg := range argv[1:] {
+		flag := regexp.MustCompile(`^--[a-z-]+`).FindString(arg)
+		if flag != "" && !regexp.MustCompile(flag+`[^a-z-]`).MatchString(help) {
+			return fmt.Errorf("unknown flag %s", flag)
+		}
+	}
+	return nil
+}
+
+func TestCommandsInDocsExist(t *testing.T) {
+	var nodeHelp strings.Builder
+	pages, err := docs.Read("../..")
+	if err := errors.Join(err, config.Help(&nodeHelp)); err != nil {
+		t.Fatal(err)
+	}
+	checked := 0
+	check := func(page string, line int, text string, bat bool) {
+		for _, argv := range docs.Commands(text, bat) {
+			checked++
+			if err := checkCommand(argv, nodeHelp.String()); err != nil {
+				t.Errorf("%s:%d: %s: %v", page, line, text, err)
+			}
+		}
+	}
+	for _, page := range pages {
+		for _, block := range page.Blocks {
+			if !block.Typed() {
+				continue
+			}
+			for _, typed := range block.Typings() {
+				check(page.Path, typed.Line, typed.Text, block.Lang == "bat")
+			}
+		}
+		for _, span := range page.Spans {
+			check(page.Path, span.Line, span.Text, false)
+		}
+	}
+	if checked == 0 {
+		t.Error("found no commands")
+	}
+}

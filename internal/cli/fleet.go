@@ -1,0 +1,153 @@
+package cli
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/config"
+	"pace-node/internal/control"
+)
+
+type member = control.MemberStatus
+
+// fleet is the fleet's status, with its members sorted by name.
+type fleet struct {
+	*control.ClusterStatus
+	self    member         // the machine that answered
+	nameUse map[string]int // how many members have each name, in lower case
+}
+
+func (a *app) fleet() (*fleet, error) {
+	status, err := fetch[control.ClusterStatus](a, "overview")
+	if err != nil {
+		return nil, err
+	}
+	f := &fleet{ClusterStatus: status, nameUse: map[string]int{}}
+	slices.SortStableFunc(f.Members, func(x, y member) int { return cmp.Compare(x.Name, y.Name) })
+	for _, m := range f.Members {
+		f.nameUse[strings.ToLower(m.Name)]++
+		if m.Self {
+			f.self = m
+		}
+	}
+	return f, nil
+}
+
+// member fetches the fleet and finds one machine in it.
+func (a *app) member(word string) (*fleet, member, error) {
+	f, err := a.fleet()
+	if err != nil {
+		return nil, member{}, err
+	}
+	m, err := f.find(word)
+	return f, m, err
+}
+
+// minPrefix is the shortest id prefix that names a machine. A shorter one could be a mistyped name, such as "fee".
+const minPrefix = 6
+
+// refersTo reports whether a typed word is a machine's name, its id or a prefix of its id.
+func refersTo(word, id, name string) bool {
+	return word == id || strings.EqualFold(word, name) || len(word) >= minPrefix && strings.HasPrefix(id, word)
+}
+
+// find returns the one member that word refers to. Machines choose their own names and ids, so any overlap is an
+// error, unless word is a whole id that nobody would take for a name.
+func (f *fleet) find(word string) (member, error) {
+	found := filter(f.Members, func(m member) bool { return refersTo(word, m.ID, m.Name) })
+	const usualID = 32
+	exact := slices.IndexFunc(found, func(m member) bool { return m.ID == word })
+	if exact >= 0 && len(word) >= usualID {
+		return found[exact], nil
+	}
+	if len(found) == 1 {
+		return found[0], nil
+	}
+	if len(found) > 1 {
+		return member{}, &control.Failure{Code: "ambiguous", Exit: config.ExitUsage,
+			Reason: word + " matches " + count(len(found), "machine"),
+			Remedy: "Use one of their ids: " + list(each(found, func(m member) string { return control.Word(m.ID) }))}
+	}
+	hint := "To list the machines, run: pacectl machines"
+	if similar := f.similar(word); len(similar) > 0 {
+		hint = "Did you mean " + strings.Join(similar[:min(len(similar), 3)], " or ") + "?"
+	}
+	return member{}, refusal("unknown-machine", hint, "there is no machine %q", word)
+}
+
+// similar returns the names closest to a mistyped word. It borrows cobra's suggestions for commands.
+func (f *fleet) similar(word string) []string {
+	names := &cobra.Command{SuggestionsMinimumDistance: 1}
+	for _, m := range f.Members {
+		names.AddCommand(&cobra.Command{Use: f.arg(m), Run: func(*cobra.Command, []string) {}})
+	}
+	if closest := names.SuggestionsFor(word); len(closest) > 0 {
+		return closest
+	}
+	names.SuggestionsMinimumDistance = 2
+	return names.SuggestionsFor(word)
+}
+
+// matching returns the members that have a label (role=web), a state (offline, failed), a role or part of a name.
+func (f *fleet) matching(word string) []member {
+	return filter(f.Members, func(m member) bool {
+		if strings.Contains(word, "=") {
+			return slices.Contains(labels(m), word)
+		}
+		return word == m.Status || word == m.Configuration || word == m.Role || strings.Contains(m.Name, word)
+	})
+}
+
+func (f *fleet) uniqueName(m member) bool {
+	return m.Name != "" && f.nameUse[strings.ToLower(m.Name)] == 1
+}
+
+// name is what people read. The id appears only if the name does not identify the machine.
+func (f *fleet) name(m member) string {
+	if f.uniqueName(m) {
+		return m.Name
+	}
+	return strings.TrimSpace(m.Name + " (" + m.ID[:min(len(m.ID), minPrefix)] + ")")
+}
+
+// arg names a machine in a command to paste.
+func (f *fleet) arg(m member) string {
+	return pick(f.uniqueName(m) && control.Pasteable(m.Name), m.Name, control.Word(m.ID))
+}
+
+func (f *fleet) role(m member) string {
+	if f.Leader != nil && f.Leader.ID == m.ID {
+		return m.Role + ", leader"
+	}
+	return pick(m.Role == "voter-pending", "becoming a voter", m.Role)
+}
+
+func labels(m member) []string {
+	return each(slices.Sorted(maps.Keys(m.Labels)), func(key string) string { return key + "=" + m.Labels[key] })
+}
+
+func lastSeen(m member) string {
+	if m.HeardMS == nil {
+		return "unknown"
+	}
+	return pick(m.Status == control.Online, "now", ago(*m.HeardMS))
+}
+
+func (a *app) completeMachine(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
+	if a.via != "" || a.prepare(cmd, nil) != nil {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	f, err := a.fleet()
+	if err != nil {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	names := each(f.Members, f.arg)
+	if cmd.GroupID == "Join" {
+		names = each(f.Waiting, requestName)
+	}
+	return filter(names, control.Pasteable), cobra.ShellCompDirectiveNoFileComp
+}

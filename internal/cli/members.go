@@ -1,0 +1,210 @@
+package cli
+
+import (
+	"cmp"
+	"math"
+	"net"
+	"net/netip"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/control"
+	"pace-node/internal/wire"
+)
+
+func yesFlag(cmd *cobra.Command) *bool {
+	return cmd.Flags().Bool("yes", false, "do not ask for confirmation")
+}
+
+// changeEach changes the members one by one, stops at the first error, and prints what was done.
+func (a *app) changeEach(members []member, do func(member) (*control.Done, error)) error {
+	var said []string
+	var revision uint64
+	for _, m := range members {
+		d, err := do(m)
+		if err != nil {
+			for _, s := range said {
+				a.note("done before the error: %s", s)
+			}
+			return err
+		}
+		said, revision = append(said, d.Said), d.Revision
+	}
+	return a.print(&control.Done{Said: strings.Join(said, "\n"), Revision: revision}, func(t *text) {
+		for _, s := range said {
+			t.line("%s", a.hint(s))
+		}
+	})
+}
+
+func (a *app) promoteCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "promote MACHINE...",
+		Short: "Make machines voters",
+		Long: "Make machines voters. Choose machines that stay on.\n" +
+			"Three voters survive the loss of one. Two voters survive the loss of none.",
+		Example: "  pacectl promote core-2 core-3\n  pacectl promote core-2 --leader",
+	}
+	address := cmd.Flags().String("address", "", "the `HOST:PORT` where other voters reach it")
+	leader := cmd.Flags().Bool("leader", false, "hand leadership to this voter")
+	cmd.MarkFlagsMutuallyExclusive("address", "leader")
+	cmd.Args = func(_ *cobra.Command, args []string) error {
+		return takes(1, pick(*leader || *address != "", 1, math.MaxInt))(cmd, args)
+	}
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		f, err := a.fleet()
+		if err != nil {
+			return err
+		}
+		members := make([]member, len(args))
+		for i, word := range args {
+			if members[i], err = f.find(word); err != nil {
+				return err
+			}
+		}
+		if *address != "" {
+			if err := f.checkVoterAddress(members[0].ID, *address); err != nil {
+				return err
+			}
+		}
+		op := pick(*leader, "transfer", "admit")
+		return a.changeEach(members, func(m member) (*control.Done, error) {
+			return change(a.call, wire.ClusterRequest{Op: op, ID: m.ID, Endpoint: *address})
+		})
+	}
+	return cmd
+}
+
+func hostOf(endpoint string) string {
+	host, _, _ := net.SplitHostPort(endpoint)
+	return host
+}
+
+// checkVoterAddress refuses a typed consensus address that cannot work for the machine with this id.
+func (f *fleet) checkVoterAddress(id, address string) error {
+	const hint = "Use the machine's own address and its --listen-raft port, such as 192.0.2.7:6680."
+	ip, _ := netip.ParseAddr(hostOf(address))
+	self, _ := netip.ParseAddr(hostOf(f.self.Endpoints.FC))
+	if !wire.ValidEndpoint(address) || ip.IsValid() && !ip.IsGlobalUnicast() && !(ip.IsLoopback() && self.IsLoopback()) {
+		return usageError(hint, "other voters cannot connect to %q", address)
+	}
+	for _, m := range f.Members {
+		if m.Endpoints.FC == address || m.Endpoints.Raft == address && m.Role != "learner" && m.ID != id {
+			return usageError(hint, "%s already uses %s", f.name(m), address)
+		}
+	}
+	return nil
+}
+
+func (a *app) demoteCmd() *cobra.Command {
+	return &cobra.Command{
+		Use:   "demote MACHINE",
+		Short: "Make a voter a learner",
+		Args:  takes(1, 1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			_, m, err := a.member(args[0])
+			if err != nil {
+				return err
+			}
+			return a.done(change(a.call, wire.ClusterRequest{Op: "admit-learner", ID: m.ID}))
+		},
+	}
+}
+
+func (a *app) removeCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:        "remove MACHINE",
+		Short:      "Remove a machine and revoke its key for good",
+		Example:    "  pacectl remove desk-5\n  pacectl remove --offline-for=30d",
+		SuggestFor: []string{"forget", "delete", "rm", "revoke"},
+		Args:       oneUnless("offline-for"),
+	}
+	yes := yesFlag(cmd)
+	offlineFor := cmd.Flags().String("offline-for", "", "remove all learners that are offline for `DURATION`")
+	remove := func(m member) (*control.Done, error) {
+		return change(a.call, wire.ClusterRequest{Op: "forget", ID: m.ID})
+	}
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		f, err := a.fleet()
+		if err != nil {
+			return err
+		}
+		if len(args) == 1 {
+			m, err := f.find(args[0])
+			if err != nil {
+				return err
+			}
+			explanation := "This removes " + f.name(m) + " from the fleet and revokes its key for good."
+			if err := a.confirm(*yes, f.arg(m), explanation); err != nil {
+				return err
+			}
+			return a.done(remove(m))
+		}
+		learners, err := a.offlineFor(filter(f.Members, func(m member) bool { return m.Role == "learner" }), *offlineFor)
+		if err != nil || len(learners) == 0 {
+			return a.done(&control.Done{Said: "No learner has been offline for " + *offlineFor}, err)
+		}
+		explanation := "This removes " + count(len(learners), "machine") + " and revokes each key for good."
+		if err := a.confirm(*yes, "remove", append(each(learners, f.name), explanation)...); err != nil {
+			return err
+		}
+		return a.changeEach(learners, remove)
+	}
+	return cmd
+}
+
+func (a *app) leaveCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:         "leave",
+		Short:       "Take this machine out of its fleet, or withdraw its join request",
+		Args:        takes(0, 0),
+		Annotations: thisMachineOnly,
+	}
+	yes := yesFlag(cmd)
+	force := cmd.Flags().Bool("force", false, "leave without telling the fleet, which still lists this machine")
+	cmd.RunE = func(*cobra.Command, []string) error {
+		node, err := fetch[control.NodeStatus](a, "node")
+		if err != nil {
+			return err
+		}
+		explanation := "This takes " + node.Name + " out of its fleet. To come back, it needs a new approval."
+		if err := a.confirm(*yes || node.Asks != nil, node.Name, explanation); err != nil {
+			return err
+		}
+		return a.done(change(a.callNode, wire.ClusterRequest{Op: "leave", Force: *force}))
+	}
+	return cmd
+}
+
+func (a *app) setCmd() *cobra.Command {
+	return &cobra.Command{
+		Use:     "set [NAME=VALUE]",
+		Short:   "Show or change the fleet's settings",
+		Long:    "Show the fleet's settings, or change one. An empty value restores the default.",
+		Example: "  pacectl set enrollment.per-source=64",
+		Args:    takes(0, 1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			if len(args) == 1 {
+				return a.done(a.set(args[0]))
+			}
+			f, err := a.fleet()
+			if err != nil {
+				return err
+			}
+			return a.print(f.ClusterStatus, func(t *text) {
+				t.table(each(f.Settings, func(s control.Setting) []styled {
+					return []styled{plain(s.Name), plain(cmp.Or(s.Value, "-") + pick(s.Default, " (default)", ""))}
+				}), 2, "NAME", "VALUE")
+			})
+		},
+	}
+}
+
+func (a *app) set(assignment string) (*control.Done, error) {
+	name, value, ok := strings.Cut(assignment, "=")
+	if !ok || name == "" {
+		return nil, usageError("To list the settings, run: pacectl set", "%q is not NAME=VALUE", assignment)
+	}
+	return change(a.call, wire.ClusterRequest{Op: "set", Name: name, Value: value})
+}

@@ -1,0 +1,261 @@
+package cli
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"pace-node/internal/control"
+	"pace-node/internal/host"
+	"pace-node/internal/machine"
+)
+
+// text collects output for people. It escapes every string argument, so other machines cannot control the terminal.
+type text struct {
+	strings.Builder
+	machine.Terminal
+}
+
+// styled is a string with an ANSI style. The style only repeats what the words say.
+type styled struct{ code, text string }
+
+func plain(s string) styled  { return styled{"", s} }
+func bold(s string) styled   { return styled{"1", s} }
+func dim(s string) styled    { return styled{"2", s} }
+func red(s string) styled    { return styled{"31", s} }
+func yellow(s string) styled { return styled{"33", s} }
+
+func (s styled) width() int { return utf8.RuneCountInString(control.Sentence(s.text)) }
+
+func (t *text) paint(s styled) string {
+	if !t.Colour || s.code == "" {
+		return control.Sentence(s.text)
+	}
+	return "\x1b[" + s.code + "m" + control.Sentence(s.text) + "\x1b[0m"
+}
+
+// line adds one line. Arguments may be styled.
+func (t *text) line(format string, args ...any) {
+	safe := slices.Clone(args)
+	for i, arg := range args {
+		switch arg := arg.(type) {
+		case string:
+			safe[i] = t.paint(plain(arg))
+		case styled:
+			safe[i] = t.paint(arg)
+		}
+	}
+	t.WriteString(strings.TrimRight(fmt.Sprintf(format, safe...), " ") + "\n")
+}
+
+func (t *text) section(title string) { t.line("\n%s", bold(title)) }
+
+// table adds aligned rows of equal length, below headings if there are any.
+// If the terminal is too narrow, it drops columns from the right, but keeps at least keep of them.
+func (t *text) table(rows [][]styled, keep int, headings ...string) {
+	if len(headings) > 0 {
+		rows = append([][]styled{each(headings, bold)}, rows...)
+	}
+	if len(rows) == 0 {
+		return
+	}
+	const gap = 2
+	var widths []int
+	for column, total := 0, -gap; column < len(rows[0]); column++ {
+		width := 0
+		for _, row := range rows {
+			width = max(width, row[column].width())
+		}
+		total += gap + width
+		if t.Width > 0 && total > t.Width && column >= keep {
+			break
+		}
+		widths = append(widths, width)
+	}
+	for _, row := range rows {
+		line := ""
+		for column, width := range widths {
+			line += t.paint(row[column]) + strings.Repeat(" ", width+gap-row[column].width())
+		}
+		t.WriteString(strings.TrimRight(line, " ") + "\n")
+	}
+}
+
+// key adds a public key in the one shape that people compare: four groups of four characters per line.
+func (t *text) key(key string) {
+	t.line("")
+	for groups := range slices.Chunk(keyGroups(key), 4) {
+		t.line("    %s", bold(strings.Join(groups, " ")))
+	}
+	t.line("")
+}
+
+var keyGroup = regexp.MustCompile(`.{1,4}`)
+
+func keyGroups(key string) []string { return keyGroup.FindAllString(key, -1) }
+
+// print writes doc, a pointer to a document, as JSON if --json is set. Otherwise it writes what render adds.
+func (a *app) print(doc any, render func(*text)) error {
+	t := &text{Terminal: a.Terminal}
+	if a.json {
+		encoded, err := control.Encode(doc)
+		if err != nil {
+			return err
+		}
+		t.Write(encoded)
+	} else {
+		render(t)
+	}
+	_, err := io.WriteString(a.Stdout, t.String())
+	return err
+}
+
+// done prints the outcome of a change.
+func (a *app) done(d *control.Done, err error) error {
+	if err != nil {
+		return err
+	}
+	return a.print(d, func(t *text) {
+		if !a.script {
+			t.line("%s", a.hint(d.Said))
+			return
+		}
+		t.line("done: %s", d.Said)
+		if d.Revision != 0 {
+			t.line("revision %d", d.Revision)
+		}
+	})
+}
+
+// note prints a remark on stderr.
+func (a *app) note(format string, args ...any) {
+	fmt.Fprintln(a.Stderr, "note:", control.Sentence(fmt.Sprintf(format, args...)))
+}
+
+var (
+	suggestedCommand = regexp.MustCompile(`(^|: |run )(sudo )?pacectl `)
+	otherMachine     = regexp.MustCompile(`\b[Oo]n [^:]*: |\bthere\b|^Usage: |--help`)
+)
+
+// hint adds what a suggested pacectl command needs to work in the same shell: sudo, --via or --state-dir.
+// It leaves a command for another machine alone.
+func (a *app) hint(s string) string {
+	if otherMachine.MatchString(s) {
+		return s
+	}
+	words := append([]string{"pacectl"}, a.nodeFlags...)
+	if via := a.via + a.reachedVia; via != "" {
+		words = append(words, "--via="+via)
+	} else if os.Getenv("SUDO_USER") != "" && os.Geteuid() == 0 {
+		words = append([]string{"sudo"}, words...)
+	}
+	if len(words) == 1 {
+		return s
+	}
+	command := strings.Join(each(words, host.ShellQuote), " ")
+	return suggestedCommand.ReplaceAllString(s, "${1}"+strings.ReplaceAll(command, "$", "$$")+" ")
+}
+
+func (a *app) interactive() bool { return a.Terminal.Interactive && !a.json }
+
+// ask prints a question and returns the answer. It returns false at the end of input and on an interrupt.
+func (a *app) ask(question string) (answer string, ok bool) {
+	fmt.Fprint(a.Stderr, control.Sentence(question))
+	if a.input == nil {
+		a.input = bufio.NewReader(a.Stdin)
+	}
+	answers := make(chan string, 1)
+	go func() {
+		defer close(answers)
+		if line, err := a.input.ReadString('\n'); err == nil {
+			answers <- strings.TrimSpace(line)
+		}
+	}()
+	select {
+	case answer, ok = <-answers:
+	case <-a.ctx.Done():
+	}
+	if !ok {
+		fmt.Fprintln(a.Stderr)
+	}
+	return answer, ok
+}
+
+// confirm explains a change that cannot be undone and has the person type word, unless yes is set.
+func (a *app) confirm(yes bool, word string, explanation ...string) error {
+	if yes {
+		return nil
+	}
+	if !a.json {
+		fmt.Fprintln(a.Stderr, strings.Join(each(explanation, control.Sentence), "\n"))
+	}
+	if !a.interactive() {
+		return usageError("Run it in a terminal, or add --yes.", "this needs confirmation; nothing was changed")
+	}
+	if answer, ok := a.ask("Type " + word + " to confirm: "); !ok || answer != word {
+		return usageError("Run it again and type "+word+".", "confirmation did not match; nothing was changed")
+	}
+	return nil
+}
+
+// duration rounds milliseconds down to one unit: "3 days".
+func duration(ms int64) string {
+	switch d := time.Duration(max(ms, 0)) * time.Millisecond; {
+	case d < time.Minute:
+		return count(int(d.Seconds()), "second")
+	case d < time.Hour:
+		return count(int(d.Minutes()), "minute")
+	case d < 48*time.Hour:
+		return count(int(d.Hours()), "hour")
+	default:
+		return count(int(d.Hours()/24), "day")
+	}
+}
+
+func ago(ms int64) string {
+	if ms < 1000 {
+		return "just now"
+	}
+	return duration(ms) + " ago"
+}
+
+func since(unix int64) string { return ago(time.Since(time.Unix(unix, 0)).Milliseconds()) }
+
+func count(n int, noun string) string { return fmt.Sprint(n, " ", pick(n == 1, noun, noun+"s")) }
+
+// list names a few things: "a, b and c", or "a, b, c, d, e and 7 more".
+func list(names []string) string {
+	const most = 6
+	if len(names) > most {
+		names = append(slices.Clone(names[:most-1]), fmt.Sprint(len(names)-most+1, " more"))
+	}
+	if last := len(names) - 1; last > 0 {
+		return strings.Join(names[:last], ", ") + " and " + names[last]
+	}
+	return strings.Join(names, "")
+}
+
+func pick[T any](condition bool, yes, no T) T {
+	if condition {
+		return yes
+	}
+	return no
+}
+
+func each[T, U any](items []T, convert func(T) U) []U {
+	out := make([]U, len(items))
+	for i, item := range items {
+		out[i] = convert(item)
+	}
+	return out
+}
+
+func filter[T any](items []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(items), func(item T) bool { return !keep(item) })
+}

@@ -1,0 +1,147 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/control"
+	"pace-node/internal/machine"
+	"pace-node/internal/wire"
+)
+
+const passphrasePrompt = "Passphrase of the backup: "
+
+func passphraseFlag(cmd *cobra.Command) *string {
+	return cmd.Flags().String("passphrase-file", "", "read the passphrase from `FILE`, or - for stdin")
+}
+
+func (a *app) backupCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:         "backup FILE",
+		Short:       "Save this voter's key and the fleet's state, encrypted",
+		Args:        takes(1, 1),
+		Annotations: thisMachineOnly,
+	}
+	passphraseFile := passphraseFlag(cmd)
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if err := machine.CheckBackupFile(args[0], true); err != nil {
+			return err
+		}
+		state, err := a.fetchState()
+		if err != nil {
+			return err
+		}
+		passphrase, err := a.machine.Passphrase(*passphraseFile, passphrasePrompt, true)
+		if err != nil {
+			return err
+		}
+		d, err := a.machine.Backup(a.ctx, args[0], passphrase, state)
+		return a.done(&d, err)
+	}
+	return cmd
+}
+
+// fetchState downloads the fleet's state from this machine's node, in parts.
+func (a *app) fetchState() (s control.FounderState, err error) {
+	for {
+		req := wire.StatusRequest{What: "backup", Offset: uint64(len(s.State)), Revision: s.Revision}
+		part, err := request[control.BackupPart](a.callNode, wire.VerbStatus, req)
+		if err != nil {
+			return s, err
+		}
+		s.Cluster, s.Epoch, s.Revision, s.Members = part.Cluster, part.Epoch, part.Revision, part.Members
+		s.State = append(s.State, part.Bytes...)
+		size := uint64(len(s.State))
+		if part.Total > wire.MaxState || part.Offset != req.Offset || len(part.Bytes) == 0 || size > part.Total {
+			return s, errors.New("the node sent an invalid part of the fleet's state")
+		}
+		if size == part.Total {
+			return s, nil
+		}
+	}
+}
+
+func (a *app) restoreCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:         "restore FILE",
+		Short:       "Bring a saved voter back on this machine",
+		Long:        "Make this machine the voter that a backup holds. Stop pace-node first.",
+		Args:        takes(1, 1),
+		Annotations: thisMachineOnly,
+	}
+	yes, passphraseFile := yesFlag(cmd), passphraseFlag(cmd)
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if err := machine.CheckBackupFile(args[0], false); err != nil {
+			return err
+		}
+		passphrase, err := a.machine.Passphrase(*passphraseFile, passphrasePrompt, false)
+		if err != nil {
+			return err
+		}
+		d, err := a.machine.Restore(a.ctx, args[0], passphrase, func(b control.Restoring) error {
+			name := cmp.Or(b.Name, b.ID)
+			return a.confirm(*yes, name,
+				fmt.Sprintf("This backup of %s was made %s, with %s.", name, since(b.At), count(b.Members, "machine")),
+				"This machine takes its identity and becomes the fleet's only voter. Later changes are lost.",
+				"If the original machine still runs, stop it for good first.")
+		})
+		return a.done(&d, err)
+	}
+	return cmd
+}
+
+func (a *app) recoverCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "recover",
+		Short: "Bring back a fleet that lost its voters",
+		Long: "Bring back a fleet whose voters are lost for good.\n" +
+			"Run it on one machine, which becomes the only voter.\n" +
+			"Then run it with --follow and that machine's key on each of the others.",
+		Args:        takes(0, 0),
+		Annotations: thisMachineOnly,
+	}
+	yes := yesFlag(cmd)
+	follow := cmd.Flags().String("follow", "", "follow the recovered machine that has this `KEY`")
+	address := cmd.Flags().String("address", "", "with --follow: that machine's `HOST:PORT`")
+	cmd.RunE = func(*cobra.Command, []string) error {
+		if cmd.Flags().Changed("follow") || cmd.Flags().Changed("address") {
+			return a.followRecovered(*follow, *address, *yes)
+		}
+		preview, err := request[control.RecoverPreview](a.callNode, wire.VerbStatus, wire.StatusRequest{What: "recover"})
+		if err != nil {
+			return err
+		}
+		lines := []string{"This makes this machine the only voter of " + count(preview.Members, "machine") + "."}
+		for _, v := range preview.Voters {
+			name := cmp.Or(v.Machine.Name, v.Machine.ID)
+			lines = append(lines, "  "+name+" stops voting. Last seen: "+lastSeen(member{HeardMS: v.HeardMS}))
+		}
+		for _, lost := range preview.Lost {
+			lines = append(lines, "  May be lost: "+lost)
+		}
+		if err := a.confirm(*yes, "recover", lines...); err != nil {
+			return err
+		}
+		return a.done(change(a.callNode, wire.ClusterRequest{Op: "recover", ID: preview.Cluster}))
+	}
+	return cmd
+}
+
+func (a *app) followRecovered(typedKey, address string, yes bool) error {
+	key, err := parseKey(typedKey)
+	if err != nil {
+		return err
+	}
+	if address != "" && !wire.ValidEndpoint(address) {
+		return usageError("Use HOST:PORT, such as --address=192.0.2.7:6674", "invalid address %q", address)
+	}
+	err = a.confirm(yes, "follow", "This machine will follow "+key.String()+" instead of the voters it knows.",
+		`First compare that key with "pacectl key" on the recovered machine.`)
+	if err != nil {
+		return err
+	}
+	return a.done(change(a.callNode, wire.ClusterRequest{Op: "accept", Key: key.String(), Endpoint: address}))
+}

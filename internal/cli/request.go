@@ -1,0 +1,154 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	"pace-node/internal/config"
+	"pace-node/internal/control"
+	"pace-node/internal/wire"
+)
+
+const (
+	electionTimeout = 10 * time.Second // several times as long as an election
+	electionPoll    = 500 * time.Millisecond
+	dialTimeout     = 5 * time.Second
+	maxRedirects    = 2 // to the leader, and once more if leadership has just moved
+)
+
+// call sends one request to the node. It follows redirects to the leader, and waits for an election to end.
+func (a *app) call(verb wire.Verb, payload []byte) ([]byte, error) {
+	deadline := time.Now().Add(electionTimeout)
+	for {
+		answer, retry, err := a.callLeader(verb, payload)
+		if !retry || time.Now().After(deadline) || !a.sleep(electionPoll) {
+			return answer, err
+		}
+		a.disconnect()
+	}
+}
+
+// callLeader makes one attempt. It sets retry if no leader was reached, which means that nothing was changed.
+func (a *app) callLeader(verb wire.Verb, payload []byte) (answer []byte, retry bool, err error) {
+	for redirects := 0; ; redirects++ {
+		answer, err = a.callNode(verb, payload)
+		refused, ok := errors.AsType[*wire.Error](err)
+		if !ok || refused.Code != wire.CodeNotLeader {
+			return answer, false, err
+		}
+		leader := refused.Text
+		if redirects == maxRedirects || !wire.ValidEndpoint(leader) {
+			return nil, true, err
+		}
+		if a.script {
+			a.note("not the leader, asking the leader at %s", leader)
+		}
+		if err := a.connect(leader); err != nil {
+			return nil, control.FailureOf(err).Code == control.CodeNobody, err
+		}
+	}
+}
+
+// callNode sends one request and follows no redirect.
+func (a *app) callNode(verb wire.Verb, payload []byte) ([]byte, error) {
+	if a.client == nil {
+		if err := a.connect(a.machine.Config.Scheduler); err != nil {
+			return nil, err
+		}
+	}
+	answer, err := a.client.Call(a.ctx, verb, payload)
+	if errors.Is(err, control.ErrNotRunning) {
+		return nil, &control.Failure{Code: control.CodeNobody, Exit: config.ExitNobody,
+			Reason: control.ErrNotRunning.Error(), Remedy: a.machine.StartHint(a.ctx)}
+	}
+	if errors.Is(err, fs.ErrPermission) {
+		return nil, &control.Failure{Code: control.CodeNobody, Exit: config.ExitFailed,
+			Reason: "permission denied: only administrators may talk to pace-node",
+			Remedy: "Run it with sudo, or as a member of the group pace-admin. On Windows, run it as administrator."}
+	}
+	return answer, err
+}
+
+// connect selects the node at endpoint for the next requests, or this machine's node if endpoint is empty.
+func (a *app) connect(endpoint string) error {
+	a.disconnect()
+	if endpoint == "" {
+		a.client = control.DialAdmin(a.machine.AdminPaths()...)
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(a.ctx, dialTimeout)
+	defer cancel()
+	session, err := a.machine.Dial(ctx, endpoint)
+	if err != nil {
+		return &control.NobodyError{Where: "the machine at " + endpoint, Err: err}
+	}
+	a.client = control.NewClient(session, "the machine at "+endpoint)
+	return nil
+}
+
+func (a *app) disconnect() {
+	if a.client != nil {
+		a.client.Close()
+		a.client = nil
+	}
+}
+
+// sleep waits for d. It returns false if the command was interrupted.
+func (a *app) sleep(d time.Duration) bool {
+	select {
+	case <-a.ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+// caller is app.call or app.callNode.
+type caller func(wire.Verb, []byte) ([]byte, error)
+
+// request sends a JSON request and decodes the answer.
+func request[T any](call caller, verb wire.Verb, req any) (*T, error) {
+	payload, err := json.Marshal(req)
+	if err != nil {
+		return nil, err
+	}
+	return decode[T](call(verb, payload))
+}
+
+func decode[T any](answer []byte, err error) (*T, error) {
+	if err != nil {
+		return nil, err
+	}
+	doc, err := wire.DecodeDocument[T](answer)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the node's answer: %w", err)
+	}
+	return &doc, nil
+}
+
+func fetch[T any](a *app, what string) (*T, error) {
+	return request[T](a.call, wire.VerbStatus, wire.StatusRequest{What: what})
+}
+
+func enroll[T any](a *app, op wire.ControlOp, argument []byte) (*T, error) {
+	req := wire.EnrollControl{Op: op, Argument: argument}
+	return decode[T](a.call(wire.VerbEnrollControl, req.Append(nil)))
+}
+
+func queue[T any](a *app, op, id string) (*T, error) {
+	return request[T](a.call, wire.VerbQueue, wire.QueueRequest{Op: op, ID: id})
+}
+
+// change asks for one change of the fleet.
+func change(call caller, req wire.ClusterRequest) (*control.Done, error) {
+	answer, err := request[wire.ClusterAnswer](call, wire.VerbCluster, req)
+	if err != nil {
+		return nil, err
+	}
+	return &control.Done{Said: cmp.Or(answer.Text, "done"), Revision: answer.Revision}, nil
+}

@@ -1,0 +1,113 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/control"
+)
+
+func (a *app) rolloutCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:        "rollout",
+		Short:      "Show, pause or resume the rollout; hold a machine",
+		SuggestFor: []string{"queue"},
+		Args:       unknownCommand,
+		RunE:       func(*cobra.Command, []string) error { return a.rollout() },
+	}
+	forFleet := func(cmd *cobra.Command, _ []string) error { return a.done(queue[control.Done](a, cmd.Name(), "")) }
+	forMachine := func(cmd *cobra.Command, args []string) error {
+		_, m, err := a.member(args[0])
+		if err != nil {
+			return err
+		}
+		return a.done(queue[control.Done](a, cmd.Name(), m.ID))
+	}
+	cmd.AddCommand(
+		&cobra.Command{Use: "pause", Short: "Configure no more machines", Args: takes(0, 0), RunE: forFleet},
+		&cobra.Command{Use: "resume", Short: "Continue a paused rollout", Args: takes(0, 0), RunE: forFleet},
+		&cobra.Command{Use: "hold MACHINE", Short: "Keep a machine out of rollouts",
+			Args: takes(1, 1), RunE: forMachine, ValidArgsFunction: a.completeMachine},
+		&cobra.Command{Use: "release MACHINE", Short: "Include a held machine again",
+			Args: takes(1, 1), RunE: forMachine, ValidArgsFunction: a.completeMachine},
+	)
+	return cmd
+}
+
+func (a *app) rollout() error {
+	f, err := a.fleet()
+	if err != nil {
+		return err
+	}
+	q, err := queue[control.QueueList](a, "list", "")
+	if err != nil {
+		return err
+	}
+	return a.print(q, func(t *text) {
+		f.warnIfStale(t)
+		t.line("%d of %d machines are up to date.\n", len(f.inState("up to date")), len(f.Members))
+		var rows [][]styled
+		for _, word := range []string{"up to date", "failed", "applying", "outdated", "held"} {
+			if members := f.inState(word); len(members) > 0 {
+				rows = append(rows, []styled{state(word), plain(fmt.Sprint(len(members))), plain(list(each(members, f.name)))})
+			}
+		}
+		t.table(rows, 3)
+		if q.By != nil {
+			t.line("\nThe rollout is paused. %s", f.onVoter(a, "To resume", "pacectl rollout resume"))
+		}
+	})
+}
+
+func (a *app) applyCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:        "apply MACHINE|LABEL=VALUE",
+		Short:      "Apply the configuration again, now",
+		Example:    "  pacectl apply build-3\n  pacectl apply role=web\n  pacectl apply --all",
+		SuggestFor: []string{"retry", "reprovision"},
+		Args:       oneUnless("all"),
+	}
+	all := cmd.Flags().Bool("all", false, "apply on every machine")
+	dryRun := cmd.Flags().Bool("dry-run", false, "try the helper for one machine and change nothing")
+	cmd.MarkFlagsMutuallyExclusive("all", "dry-run")
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if *dryRun {
+			return a.tryHelper(args[0])
+		}
+		f, err := a.fleet()
+		if err != nil {
+			return err
+		}
+		members := f.Members
+		if !*all {
+			if members = f.matching(args[0]); len(members) == 0 || !strings.Contains(args[0], "=") {
+				m, err := f.find(args[0])
+				if err != nil {
+					return err
+				}
+				members = []member{m}
+			}
+		}
+		return a.changeEach(members, func(m member) (*control.Done, error) {
+			return queue[control.Done](a, "reprovision", m.ID)
+		})
+	}
+	return cmd
+}
+
+func (a *app) tryHelper(word string) error {
+	_, m, err := a.member(word)
+	if err != nil {
+		return err
+	}
+	run, err := queue[control.HelperRun](a, "run-helper", m.ID)
+	if err != nil {
+		return err
+	}
+	return a.print(run, func(t *text) {
+		t.line("The helper answered in %d ms. Nothing was changed.\n", run.TookMS)
+		t.line("Input   %s\nOutput  %s", string(run.Input), string(run.Output))
+	})
+}

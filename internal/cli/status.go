@@ -1,0 +1,271 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/config"
+	"pace-node/internal/control"
+	"pace-node/internal/wire"
+)
+
+const (
+	followInterval = 2 * time.Second
+	smallFleet     = 10 // up to this size, status lists every machine
+	maxFailures    = 5  // status shows this many failed machines and counts the others
+)
+
+func (a *app) statusCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:        "status",
+		Short:      "Show the fleet's health and what needs attention",
+		SuggestFor: []string{"fleet", "watch", "health"},
+		Args:       takes(0, 0),
+	}
+	follow := cmd.Flags().Bool("follow", false, "refresh every 2 seconds, until Ctrl-C")
+	cmd.RunE = func(*cobra.Command, []string) error {
+		for {
+			if *follow && a.Terminal.Colour && !a.json {
+				fmt.Fprint(a.Stdout, "\x1b[H\x1b[J") // clear the screen
+			}
+			if err := a.status(); err != nil || !*follow || !a.sleep(followInterval) {
+				return err
+			}
+		}
+	}
+	return cmd
+}
+
+// problem is one thing that needs a person, with one command to paste.
+type problem struct {
+	label       styled
+	what, toFix string
+}
+
+// severityLabels covers the severities of conditions and the verdicts of doctor.
+var severityLabels = map[string]styled{
+	"alert": red("FAILED"), "problem": red("FAILED"), "warning": yellow("WARNING"),
+	"notice": dim("NOTE"), "unknown": dim("SKIPPED"), "ok": dim("OK"),
+}
+
+func (a *app) status() error {
+	f, err := a.fleet()
+	if err != nil {
+		return err
+	}
+	node, err := fetch[control.NodeStatus](a, "node")
+	if err != nil {
+		return err
+	}
+	f.Asks = node.Asks
+	return a.print(f.ClusterStatus, func(t *text) {
+		problems, notes := f.problems()
+		f.summary(t, len(problems))
+		if len(problems) > 0 {
+			t.section("NEEDS ATTENTION")
+			a.printProblems(t, problems)
+		}
+		if len(notes) > 0 {
+			t.line("")
+			a.printProblems(t, notes)
+		}
+		current := len(f.inState("up to date"))
+		if f.Rollout != nil && current < len(f.Members) {
+			t.section("ROLLOUT")
+			t.line("  %d of %d machines are up to date: %s", current, len(f.Members), a.hint("pacectl rollout"))
+		}
+		switch offline := f.inState(control.Offline); {
+		case len(f.Members) > 1 && len(f.Members) <= smallFleet:
+			t.line("")
+			f.table(t, f.Members)
+		case len(offline) > 0:
+			t.section("OFFLINE")
+			t.line("  %s", list(each(offline, f.name)))
+		}
+	})
+}
+
+// inState returns the members with a status (offline) or a configuration state (failed).
+func (f *fleet) inState(state string) []member {
+	return filter(f.Members, func(m member) bool { return m.Status == state || m.Configuration == state })
+}
+
+func (f *fleet) leaderless() bool { return f.Leader == nil || f.View.LeaderSilentMS > 0 }
+
+// summary answers "is it working?".
+func (f *fleet) summary(t *text, problems int) {
+	self := f.name(f.self)
+	attention := ""
+	if problems > 0 {
+		attention = count(problems, "thing") + pick(problems == 1, " needs", " need") + " your attention."
+	}
+	joinFails := slices.ContainsFunc(f.Conditions, func(c control.ConditionStatus) bool { return c.ID == "join-failing" })
+	switch {
+	case f.Asks != nil && joinFails:
+		t.line("%s", bold(self+" found a fleet at "+f.Asks.Endpoint+", but cannot join it."))
+	case f.Asks != nil && f.Asks.HeardMS == nil:
+		t.line("%s", bold(self+" found a fleet at "+f.Asks.Endpoint+" and is asking to join."))
+	case f.Asks != nil:
+		t.line("%s It asked %s. Its key is:", bold(self+" is waiting for approval."), ago(f.Asks.AskedMS))
+		t.key(f.self.Key)
+		t.line("%s", approvalHint(f.Asks))
+	case f.leaderless():
+		t.line("%s Changes have to wait, and this view may be out of date.", bold(self+" cannot reach a leader."))
+		t.line("It reaches %d of %s. A leader needs %d.",
+			f.View.VotersHeard, count(f.View.VotersTotal, "voter"), f.View.VotersTotal/2+1)
+	case len(f.Members) == 1:
+		t.line("%s It is the only machine in its fleet.", bold(self+" is working."))
+		if len(f.Waiting) == 0 {
+			t.line("To add a machine, install pace-node on it. It finds this fleet and asks to join.")
+		}
+	default:
+		t.line("%s %s", bold("The fleet is working."), attention)
+		t.line("%s, %d online. %s, led by %s.", count(len(f.Members), "machine"), len(f.inState(control.Online)),
+			count(f.View.VotersTotal, "voter"), cmp.Or(f.Leader.Name, f.Leader.ID))
+	}
+}
+
+// problems returns what needs a person, and the notices that can wait.
+func (f *fleet) problems() (problems, notes []problem) {
+	failed := f.inState("failed")
+	for _, m := range failed[:min(len(failed), maxFailures)] {
+		what := f.name(m) + " could not apply its configuration: " + m.ConfigurationError
+		problems = append(problems, problem{red("FAILED"), what, "pacectl show " + f.arg(m)})
+	}
+	if more := len(failed) - maxFailures; more > 0 {
+		what := count(more, "more machine") + " failed"
+		problems = append(problems, problem{red("FAILED"), what, "pacectl machines failed"})
+	}
+	for _, c := range f.Conditions {
+		p := problem{severityLabels[c.Severity], c.Detail, c.Remedy}
+		switch {
+		case c.ID == "enrollment-requests-waiting", c.ID == "provisioning-failing" && len(failed) > 0:
+			// These have lines of their own.
+		case c.Severity == "notice":
+			notes = append(notes, p)
+		default:
+			p.what += " (started " + ago(c.SinceMS) + ")"
+			problems = append(problems, p)
+		}
+	}
+	for _, m := range f.inState(control.Offline) {
+		if m.Role == "voter" {
+			what := "The voter " + f.name(m) + " is offline"
+			problems = append(problems, problem{yellow("WARNING"), what, "On " + f.arg(m) + ": pacectl doctor"})
+		}
+	}
+	if n := len(f.Waiting); n > 0 {
+		what := list(each(f.Waiting, requestName)) + pick(n == 1, " wants", " want") + " to join"
+		problems = append(problems, problem{bold("JOIN"), what, "pacectl approve"})
+	}
+	return problems, notes
+}
+
+// printProblems wraps each description to the terminal. It never wraps a command, so that it copies well.
+func (a *app) printProblems(t *text, problems []problem) {
+	const indent = "           "
+	for _, p := range problems {
+		lines := wrap(p.what, t.Width-len(indent))
+		t.line("  %s%s%s", p.label, indent[2+p.label.width():], lines[0])
+		if p.toFix != "" {
+			lines = append(lines, a.hint(p.toFix))
+		}
+		for _, line := range lines[1:] {
+			t.line(indent+"%s", line)
+		}
+	}
+}
+
+// wrap breaks s at spaces into at least one line. A width below 1 means no limit.
+func wrap(s string, width int) (lines []string) {
+	for width > 0 && len(s) > width {
+		space := strings.LastIndexByte(s[:width+1], ' ')
+		if space < 0 {
+			break
+		}
+		lines, s = append(lines, s[:space]), s[space+1:]
+	}
+	return append(lines, s)
+}
+
+func (a *app) doctorCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:         "doctor [HOST]",
+		Short:       "Diagnose this machine, or the connection to another one",
+		Long:        "List problems and how to fix them. The exit status is 1 if a check failed.",
+		Args:        takes(0, 1),
+		Annotations: thisMachineOnly,
+	}
+	all := cmd.Flags().Bool("all", false, "also list the checks that passed")
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		node := control.DialAdmin(a.machine.AdminPaths()...)
+		report, err := a.machine.Diagnose(a.ctx, strings.Join(args, ""), control.DoctorAsk{
+			Node:     statusOf[control.NodeStatus](node, "node"),
+			Facts:    statusOf[control.NodeFacts](node, "doctor"),
+			Progress: func(string) {},
+		})
+		if err != nil {
+			return err
+		}
+		err = a.print(&report, func(t *text) { a.printReport(t, report, *all) })
+		if err == nil && report.Verdict == "problem" {
+			return exitStatus(config.ExitFailed)
+		}
+		return err
+	}
+	return cmd
+}
+
+// statusOf fetches a status for doctor, which explains connection errors itself.
+func statusOf[T any](node *control.Client, what string) func(context.Context) (T, error) {
+	return func(ctx context.Context) (T, error) {
+		call := func(verb wire.Verb, payload []byte) ([]byte, error) { return node.Call(ctx, verb, payload) }
+		doc, err := request[T](call, wire.VerbStatus, wire.StatusRequest{What: what})
+		return *cmp.Or(doc, new(T)), err
+	}
+}
+
+func (a *app) printReport(t *text, report control.DoctorReport, all bool) {
+	verdicts := map[string]int{}
+	var findings []problem
+	for _, f := range report.Findings {
+		verdicts[f.Verdict]++
+		if all || f.Verdict != "ok" {
+			findings = append(findings, problem{severityLabels[f.Verdict], f.Detail, f.Remedy})
+		}
+	}
+	bad := verdicts["problem"] + verdicts["warning"]
+	verdict := cmp.Or(report.Target, "This machine") + pick(bad == 0, " is fine.", " has "+count(bad, "problem")+".")
+	t.line("%s %s passed.", bold(verdict), count(verdicts["ok"], "check"))
+	if len(findings) > 0 {
+		t.line("")
+		a.printProblems(t, findings)
+	}
+}
+
+func (a *app) dashboardCmd() *cobra.Command {
+	return &cobra.Command{
+		Use:         "dashboard",
+		Short:       "Print a link that opens the web page for changes",
+		Args:        takes(0, 0),
+		Annotations: thisMachineOnly,
+		RunE: func(*cobra.Command, []string) error {
+			d, err := fetch[control.Dashboard](a, "dashboard")
+			if err != nil {
+				return err
+			}
+			return a.print(d, func(t *text) {
+				t.line("%s\n\nOpen this link within %s. It works once.", d.URL, duration(d.LifeMS))
+				if d.Tunnel != "" {
+					t.line("To open it on another machine, first run there: %s", d.Tunnel)
+				}
+			})
+		},
+	}
+}
