@@ -188,6 +188,9 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 	if err != nil {
 		return err
 	}
+	if j.Attempt != "" && j.Attempt == s.Status.Attempt && j.Fleet == s.Status.Fleet {
+		return nil
+	}
 	if s.Status.Phase.Running() {
 		return ErrBusy
 	}
@@ -209,7 +212,7 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 	}
 	s.Newest = newest
 	s.Trying = &unpacked{Header: h, Signer: h.Key, Run: run, Env: j.environment()}
-	s.Status = Status{Phase: Applying, Run: run, Fleet: h.Fleet, Serial: h.Serial}
+	s.Status = Status{Phase: Applying, Run: run, Attempt: j.Attempt, Fleet: h.Fleet, Serial: h.Serial}
 	if s.Good != nil && s.Good.Fleet == h.Fleet {
 		s.Status.Current = s.Good.Serial
 	}

@@ -31,7 +31,8 @@ func (p Phase) Running() bool { return p == Applying || p == Confirming || p == 
 // Status describes the last run on this machine. It survives restarts.
 type Status struct {
 	Phase   Phase  `json:"phase"`
-	Run     int64  `json:"run"` // counts this machine's runs, from 1
+	Run     int64  `json:"run"`     // counts this machine's runs, from 1
+	Attempt string `json:"attempt"` // from the Request
 	Fleet   string `json:"fleet"`
 	Serial  int64  `json:"serial"`
 	Current int64  `json:"current"` // serial of the confirmed bundle; 0 if there is none or going back to it failed
@@ -47,6 +48,9 @@ type Request struct {
 	Labels      map[string]string `json:"labels"`  // $PACE_LABEL_name
 	Provisioned string            `json:"-"`       // a folder that may be missing; $PACE_PROVISIONED is a copy of it
 	Upgrade     string            `json:"upgrade"` // $PACE_UPGRADE
+	// Attempt is an optional id. If the last run had the same id, Start does nothing and Finish returns that
+	// run's result. Otherwise a bundle that restarts the node would run again and again.
+	Attempt string `json:"attempt"`
 }
 
 // job is a Request with the content of its provisioned folder. Root never opens a path that the service controls.
