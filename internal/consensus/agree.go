@@ -63,7 +63,8 @@ func (c *Consensus) Diverged(why error) {
 	}
 	c.fsm.mu.Unlock()
 	if first {
-		c.cfg.Logger.Error("stopped: this voter's state differs from the leader's", "error", why.Error())
+		c.cfg.Logger.Error("This voter's data differs from the leader's, so it stopped applying changes. Run: "+
+			"pacectl doctor", "error", why.Error())
 		go c.halt()
 	}
 }

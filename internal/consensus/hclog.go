@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"log"
@@ -44,20 +45,35 @@ func (s *said) again(msg string, now time.Time) bool {
 	return true
 }
 
-// peerWords are raft's errors that say no more than that another voter is away, or that a stream ended: each voter that
-// restarts causes them.
-var peerWords = map[string]slog.Level{
-	"failed to decode incoming command": slog.LevelDebug, "failed to flush response": slog.LevelDebug,
-	"failed to pipeline appendEntries": slog.LevelDebug, "failed to start pipeline replication to": slog.LevelDebug,
-	"failed to heartbeat to": slog.LevelWarn, "failed to appendEntries to": slog.LevelWarn, "failed to make requestVote RPC": slog.LevelWarn,
-	"failed to install snapshot": slog.LevelWarn, "failed to send snapshot to": slog.LevelWarn,
+// routineErrors are raft's errors that any restart or hand-over causes, with the level and text that they get instead.
+var routineErrors = map[string]struct {
+	level slog.Level
+	text  string
+}{
+	"failed to decode incoming command":       {level: slog.LevelDebug},
+	"failed to flush response":                {level: slog.LevelDebug},
+	"failed to pipeline appendEntries":        {level: slog.LevelDebug},
+	"failed to start pipeline replication to": {level: slog.LevelDebug},
+
+	"failed to heartbeat to":         {slog.LevelWarn, voterUnreachable},
+	"failed to appendEntries to":     {slog.LevelWarn, voterUnreachable},
+	"failed to make requestVote RPC": {slog.LevelWarn, voterUnreachable},
+	"failed to install snapshot":     {slog.LevelWarn, snapshotFailed},
+	"failed to send snapshot to":     {slog.LevelWarn, snapshotFailed},
+
+	"peer has newer term, stopping replication": {slog.LevelInfo, "Another voter is taking over leadership"},
 }
+
+const (
+	voterUnreachable = "Cannot reach another voter. Retrying"
+	snapshotFailed   = "Cannot copy the fleet's state between voters. Retrying"
+)
 
 func (r *raftLog) at(level hclog.Level, msg string) slog.Level {
 	switch level {
 	case hclog.Error:
-		if l, ok := peerWords[msg]; ok {
-			return l
+		if routine, ok := routineErrors[msg]; ok {
+			return routine.level
 		}
 		return slog.LevelError
 	case hclog.Warn:
@@ -71,10 +87,11 @@ func (r *raftLog) at(level hclog.Level, msg string) slog.Level {
 // Log implements hclog.Logger.
 func (r *raftLog) Log(level hclog.Level, msg string, args ...any) {
 	ctx, l := context.Background(), r.at(level, msg)
-	if !r.log.Enabled(ctx, l) || l >= slog.LevelWarn && !r.said.again(msg, time.Now()) {
+	msg = cmp.Or(routineErrors[msg].text, "raft: "+msg)
+	if !r.log.Enabled(ctx, l) || l >= slog.LevelInfo && !r.said.again(msg, time.Now()) {
 		return
 	}
-	r.log.Log(ctx, l, "raft: "+msg, append(append([]any(nil), r.args...), args...)...)
+	r.log.Log(ctx, l, msg, append(append([]any(nil), r.args...), args...)...)
 }
 
 func (r *raftLog) Trace(msg string, args ...any) { r.Log(hclog.Trace, msg, args...) }

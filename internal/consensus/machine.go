@@ -77,7 +77,8 @@ func (m *machine) Apply(l *raft.Log) any {
 		// would make this voter's state differ from the others'.
 		m.failed = fmt.Errorf("%w (log index %d): %v; upgrade this machine", ErrFormatNewer, l.Index, err)
 		m.mu.Unlock()
-		m.c.cfg.Logger.Error("stopped before a log entry that this version cannot apply", "index", l.Index, "err", err)
+		m.c.cfg.Logger.Error("The fleet uses a newer data format. "+
+			"This voter applies no more changes until you upgrade pace-node", "index", l.Index, "err", err)
 		go m.c.halt()
 		return applied{err: m.failed}
 	}
@@ -167,7 +168,8 @@ func (m *machine) Restore(rc io.ReadCloser) error {
 		m.mu.Lock()
 		m.failed = fmt.Errorf("%w: a snapshot from another voter: %v; upgrade this machine", ErrFormatNewer, err)
 		m.mu.Unlock()
-		m.c.cfg.Logger.Error("stopped before a snapshot that this version cannot take over", "err", err)
+		m.c.cfg.Logger.Error(
+			"Cannot load the fleet's snapshot. This voter applies no more changes. Run: pacectl doctor", "err", err)
 		go m.c.halt()
 	}
 	if err != nil {

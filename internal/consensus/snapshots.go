@@ -150,7 +150,8 @@ func checkWhole(cfg Config, path string, first, last uint64) (culprit string, er
 		return "", err
 	}
 	if len(bad) > 0 {
-		cfg.Logger.Warn("a snapshot does not read; what is kept beside it is used", "snapshot", strings.Join(bad, "; "))
+		cfg.Logger.Warn("A snapshot is damaged. Using the remaining snapshots and the log",
+			"snapshot", strings.Join(bad, "; "))
 	}
 	culprit = path
 	if len(bad) > 0 {

@@ -40,7 +40,7 @@ func (s *Server) ServeAdmin(l net.Listener) error {
 			if errors.Is(err, net.ErrClosed) || s.ctx.Err() != nil {
 				return ErrStopped
 			}
-			s.cfg.Logger.Warn("administrators' socket cannot accept", "error", err)
+			s.cfg.Logger.Warn("Cannot accept a connection from pacectl. Retrying", "error", err)
 			select {
 			case <-time.After(acceptPause):
 			case <-s.ctx.Done():

@@ -179,7 +179,8 @@ func NewBoard(logger *slog.Logger) *Board {
 func (b *Board) Raise(id, detail string, args ...string) {
 	row, ok := conditionRow(id)
 	if !ok {
-		b.logger.Error("condition without a row", "id", id)
+		b.logger.Error("Ignoring the unknown health check "+id+". Please report this bug",
+			"event", "condition-unknown", "id", id)
 		return
 	}
 	remedy := Remedy(remedyOf(row, runtime.GOOS, args), args...)
@@ -198,7 +199,7 @@ func (b *Board) Raise(id, detail string, args ...string) {
 	r.detail, r.remedy = detail, remedy
 	if now.Sub(r.said) >= sayEvery {
 		r.said = now
-		b.log("condition changed", r)
+		b.log("condition-changed", r)
 	}
 }
 
@@ -258,11 +259,17 @@ func (b *Board) say(now time.Time, id string, s *spoken) {
 	*last, s.held = now, 0
 	if r != nil {
 		r.said = now
-		b.log("condition raised", r, more...)
+		b.log("condition-raised", r, more...)
 		return
 	}
 	row, _ := conditionRow(id)
-	b.logger.Info("condition cleared", append([]any{"id", id, "severity", row.Severity.String(), "after", s.stood.Round(time.Second).String()}, more...)...)
+	level := slog.LevelInfo
+	if row.Severity == Notice {
+		level = slog.LevelDebug
+	}
+	b.logger.Log(context.Background(), level, "Resolved: "+strings.ReplaceAll(id, "-", " "),
+		append([]any{"event", "condition-cleared",
+			"id", id, "severity", row.Severity.String(), "after", s.stood.Round(time.Second).String()}, more...)...)
 }
 
 // Set raises or clears by a flag.
@@ -274,12 +281,19 @@ func (b *Board) Set(on bool, id, detail string, args ...string) {
 	}
 }
 
-func (b *Board) log(msg string, r *raised, more ...any) {
+func (b *Board) log(event string, r *raised, more ...any) {
 	level := slog.LevelWarn
-	if r.row.Severity == Notice {
+	if r.row.ID == "enrollment-requests-waiting" {
 		level = slog.LevelInfo
+	} else if r.row.Severity == Notice {
+		level = slog.LevelDebug // Advice belongs in pacectl status.
 	}
-	b.logger.Log(context.Background(), level, msg, append([]any{"id", r.row.ID, "severity", r.row.Severity.String(), "detail", Sentence(r.detail), "remedy", r.remedy}, more...)...)
+	msg := Sentence(r.detail)
+	if r.remedy != "" {
+		msg += ". Next step: " + r.remedy
+	}
+	b.logger.Log(context.Background(), level, msg, append([]any{"event", event, "id", r.row.ID,
+		"severity", r.row.Severity.String(), "detail", Sentence(r.detail), "remedy", r.remedy}, more...)...)
 }
 
 // List returns what is raised, worst first, then in the table's order.

@@ -44,13 +44,13 @@ func TestRemedy(t *testing.T) {
 func TestBoardLogsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		b := NewBoard(slog.New(slog.NewTextHandler(&log, nil)))
+		b := NewBoard(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug})))
 		lines := func() int { return strings.Count(log.String(), "\n") }
 		b.Clear("single-voter-fleet")
 		for range 5 {
 			b.Raise("single-voter-fleet", "2 members", idA, "10.1.0.2:6680")
 		}
-		if lines() != 1 || !strings.Contains(log.String(), "condition raised") || !strings.Contains(log.String(), "cluster-admit="+idA+"=10.1.0.2:6680") {
+		if lines() != 1 || !strings.Contains(log.String(), "event=condition-raised") || !strings.Contains(log.String(), "cluster-admit="+idA+"=10.1.0.2:6680") {
 			t.Fatalf("raised:\n%s", log.String())
 		}
 		b.Raise("single-voter-fleet", "3 members", idA, "10.1.0.2:6680")
@@ -59,7 +59,7 @@ func TestBoardLogsOnce(t *testing.T) {
 		}
 		time.Sleep(sayEvery)
 		b.Raise("single-voter-fleet", "4 members", idA, "10.1.0.2:6680")
-		if lines() != 2 || !strings.Contains(log.String(), "condition changed") {
+		if lines() != 2 || !strings.Contains(log.String(), "event=condition-changed") {
 			t.Fatalf("a change:\n%s", log.String())
 		}
 		if l := b.List(); len(l) != 1 || l[0].Detail != "4 members" || l[0].SinceMS != sayEvery.Milliseconds() {
@@ -67,7 +67,8 @@ func TestBoardLogsOnce(t *testing.T) {
 		}
 		b.Clear("single-voter-fleet")
 		b.Clear("single-voter-fleet")
-		if lines() != 3 || !strings.Contains(log.String(), "condition cleared") || len(b.List()) != 0 || b.Raised("single-voter-fleet") {
+		if lines() != 3 || !strings.Contains(log.String(), "event=condition-cleared") || len(b.List()) != 0 ||
+			b.Raised("single-voter-fleet") {
 			t.Fatalf("cleared:\n%s", log.String())
 		}
 		b.Raise("single-voter-fleet", "again")
@@ -89,7 +90,7 @@ func TestBoardThatFlaps(t *testing.T) {
 	for _, ends := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			var log bytes.Buffer
-			b := NewBoard(slog.New(slog.NewTextHandler(&log, nil)))
+			b := NewBoard(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug})))
 			const minutes, changes = 10, 6000
 			for i := range changes {
 				b.Set(i%2 == 0, "mixed-node-versions", "web1 holds the format back")
@@ -126,7 +127,7 @@ func TestBoardThatFlaps(t *testing.T) {
 			if ends {
 				want++
 			}
-			if last := of[len(of)-1]; stands != want || strings.Contains(last, "condition raised") != ends {
+			if last := of[len(of)-1]; stands != want || strings.Contains(last, "event=condition-raised") != ends {
 				t.Errorf("the lines stand for %d of %d changes, and the last is %s", stands, want, last)
 			}
 		})

@@ -161,7 +161,8 @@ func (m *Metrics) strange(key string) {
 		return
 	}
 	m.unknown[key] = true
-	m.logger.Error("metric without a row", "series", strings.ReplaceAll(key, keySeparator, " "))
+	m.logger.Error("Ignoring an unknown metric. Please report this bug",
+		"series", strings.ReplaceAll(key, keySeparator, " "))
 }
 
 // Unknown returns the series that were given without a row in the table, for
@@ -191,7 +192,7 @@ func (l promLog) Println(v ...any) {
 			return
 		}
 	}
-	l.Error("metrics cannot be gathered", "error", strings.TrimSpace(fmt.Sprintln(v...)))
+	l.Error("Cannot collect metrics. The next scrape tries again", "error", strings.TrimSpace(fmt.Sprintln(v...)))
 }
 
 // gone reports whether whoever asked has closed the connection: anybody may, and it is no fault of this node.

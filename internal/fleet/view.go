@@ -290,3 +290,21 @@ func (v *View) holderBack(own int) string {
 	}
 	return holder
 }
+
+// NameOf returns a member's name for a message or a suggested command. It returns id instead if there is no such
+// member, or if the name is ambiguous or unsafe to paste into a shell.
+func (v *View) NameOf(id string) string {
+	m, ok := v.Member(id)
+	if !ok || !wire.ValidID(m.Name) || m.Name[0] == '-' {
+		return id
+	}
+	if _, taken := v.Member(m.Name); taken {
+		return id
+	}
+	for other := range v.Named(m.Name) {
+		if other.ID != id {
+			return id
+		}
+	}
+	return m.Name
+}

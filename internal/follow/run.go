@@ -47,7 +47,6 @@ type runner struct {
 	whole    bool                 // the next request asks for a snapshot
 	failures int
 	begun    bool
-	saying   saying
 }
 
 // round waits, dials one voter and follows it to the end.
@@ -63,7 +62,6 @@ func (r *runner) round(ctx context.Context) error {
 	if err := sleep(ctx, wait); err != nil {
 		return err
 	}
-	r.saying.tell(r.l.cfg.Logger, time.Now())
 	voter, ok := r.next()
 	if !ok {
 		r.failures++
@@ -124,9 +122,9 @@ func (r *runner) judge(ctx context.Context, voter fleet.Member, s *session, err 
 	case (errors.Is(err, errGap) || errors.Is(err, errDiverged)) && !s.retry:
 		// Once at the same voter; if its snapshot does not help, it is a failure like any other.
 		r.whole, r.again = true, &voter
-		l.cfg.Logger.Info("asking for a snapshot", "voter", voter.ID, "why", err.Error())
+		l.cfg.Logger.Debug("Requesting a snapshot", "voter", voter.ID, "why", err.Error())
 	case errors.Is(err, ErrDisk):
-		l.cfg.Logger.Error("the followed state could not be written", "err", err.Error())
+		l.cfg.Logger.Error("Cannot save the fleet's state. Retrying", "err", err.Error())
 		l.reopen()
 	case errors.Is(err, errEpoch):
 		l.reopen() // the entry that changed it may be applied in memory
@@ -139,7 +137,7 @@ func (r *runner) judge(ctx context.Context, voter fleet.Member, s *session, err 
 		st.Following, st.Failures, st.LastError = "", r.failures, text
 	})
 	if ctx.Err() == nil && r.failures == 1 {
-		r.saying.change(l.cfg.Logger, time.Now(), voter.ID, false, text)
+		l.cfg.Logger.Debug("Stopped following a voter", "voter", voter.ID, "why", text)
 	}
 }
 
@@ -149,7 +147,8 @@ func (l *Learner) reopen() {
 	was := l.View()
 	l.store.close()
 	if err := l.open(); err != nil {
-		l.cfg.Logger.Error("the followed state does not read after a failed write", "err", err.Error())
+		l.cfg.Logger.Error("Cannot read the fleet's state after a failed write. "+
+			"Check the disk, then restart pace-node", "err", err.Error())
 		return
 	}
 	if v := l.View(); v.Revision() != was.Revision() {
@@ -242,7 +241,8 @@ func number(s string) uint64 {
 }
 
 func (l *Learner) forgotten(revision uint64, revoked bool) error {
-	l.cfg.Logger.Warn("this machine is a member of its fleet no more", "fleet", l.cfg.Cluster, "revision", revision, "key-revoked", revoked)
+	l.cfg.Logger.Debug("A voter reports that this machine was removed", "fleet", l.cfg.Cluster, "revision", revision,
+		"key-revoked", revoked)
 	if l.cfg.OnForgotten != nil {
 		l.cfg.OnForgotten(revision, revoked)
 	}
@@ -255,7 +255,8 @@ func (l *Learner) freeze(err error) {
 		return
 	}
 	l.setStatus(func(s *Status) { s.Frozen = true })
-	l.cfg.Logger.Warn("the fleet writes a later format; this machine keeps what it has until it is upgraded", "err", err.Error())
+	l.cfg.Logger.Warn("The fleet uses a newer data format. This machine gets no updates until you upgrade pace-node",
+		"err", err.Error())
 	if l.cfg.OnFormatNewer != nil {
 		l.cfg.OnFormatNewer(err)
 	}

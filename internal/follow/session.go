@@ -147,9 +147,8 @@ func (s *session) take(p received) error {
 	})
 	if !s.heard {
 		s.heard = true
-		s.r.saying.change(s.l.cfg.Logger, now, s.voter.ID, true, "")
+		s.l.cfg.Logger.Debug("Following a voter", "voter", s.voter.ID)
 	}
-	s.r.saying.tell(s.l.cfg.Logger, now)
 	switch kind {
 	case wire.PushHeartbeat:
 		return s.heartbeat(p.bytes, now)
@@ -348,7 +347,8 @@ func (s *session) install(snapshot []byte, revision uint64) error {
 	l.snapshots.Add(1)
 	s.healthy = true
 	l.publish(wholeEntry(was, v))
-	l.cfg.Logger.Info("the fleet's state is applied", "voter", s.voter.ID, "revision", v.Revision(), "bytes", len(snapshot))
+	l.cfg.Logger.Debug("Received the fleet's state", "event", "state-applied", "voter", s.voter.ID,
+		"revision", v.Revision(), "bytes", len(snapshot))
 	if !l.holdsSelf(v) {
 		return l.forgotten(v.Revision(), l.revoked(v))
 	}

@@ -143,13 +143,13 @@ type SayRow struct {
 
 // Says is the table of lines.
 var Says = []SayRow{
-	{SaySeedFailed, "seed did not answer", true},
-	{SaySeedIsSelf, "seed is this machine itself, skipped", false},
-	{SaySeedNotFollowed, "seed not followed: this machine is in a fleet already; forget it there, or run `pacectl fleet leave`, to move it", true},
+	{SaySeedFailed, "Cannot reach a seed. Retrying", true},
+	{SaySeedIsSelf, "The seed is this machine itself. Skipping it", false},
+	{SaySeedNotFollowed, "Ignoring a seed: this machine is already in a fleet. To move it, run: pacectl leave", true},
 	{SaySRVFailed, "DNS did not answer for seeds", false},
-	{SayTargetRefused, "the fleet that was asked is not the one of --fleet-id, ask given up", true},
-	{SayAnswerRefused, "enrollment answer not proven, ignored", true},
-	{SayMoveRefused, "formation record not written, nothing was changed", true},
+	{SayTargetRefused, "The fleet does not match --fleet-id. Cancelling the join request", true},
+	{SayAnswerRefused, "Ignoring an unverified answer to the join request. Retrying", true},
+	{SayMoveRefused, "Cannot save this machine's membership. Nothing was changed", true},
 }
 
 // String returns the line, "unknown" for any other value.

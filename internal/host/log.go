@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"log/slog"
 	"strings"
 	"sync"
@@ -38,6 +37,9 @@ func SeverityOf(level slog.Level) Severity {
 // NewLines is a handler that hands on each record as one line, without the time and level, which the log that it is for has
 // fields of its own for. say is called by one goroutine at a time. format is text or json.
 func NewLines(level slog.Leveler, format string, say func(Severity, string) error) slog.Handler {
+	if format != "json" {
+		return NewText(level, func(l Line) error { return say(l.Severity, l.Full()) })
+	}
 	sink := &lineSink{say: say}
 	bare := &slog.HandlerOptions{Level: level, ReplaceAttr: func(groups []string, a slog.Attr) slog.Attr {
 		if _, own := a.Value.Any().(slog.Level); own && len(groups) == 0 && a.Key == slog.LevelKey {
@@ -45,10 +47,7 @@ func NewLines(level slog.Leveler, format string, say func(Severity, string) erro
 		}
 		return a
 	}}
-	if format == "json" {
-		return lineHandler{slog.NewJSONHandler(&sink.buf, bare), sink}
-	}
-	return lineHandler{slog.NewTextHandler(&sink.buf, bare), sink}
+	return lineHandler{slog.NewJSONHandler(&sink.buf, bare), sink}
 }
 
 type lineSink struct {
@@ -82,15 +81,6 @@ func (h lineHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 // WithGroup implements slog.Handler.
 func (h lineHandler) WithGroup(name string) slog.Handler {
 	return lineHandler{h.Handler.WithGroup(name), h.sink}
-}
-
-// NewStderr is a handler of whole lines for a stderr that nobody reads for us.
-func NewStderr(w io.Writer, level slog.Leveler, format string) slog.Handler {
-	opts := &slog.HandlerOptions{Level: level}
-	if format == "json" {
-		return slog.NewJSONHandler(w, opts)
-	}
-	return slog.NewTextHandler(w, opts)
 }
 
 // Queue stands between the program and a log that may be slow: nothing that is logged waits for it. What does not fit is
@@ -131,7 +121,7 @@ func (q *Queue) Say(s Severity, line string) error {
 	}
 	if q.lost > 0 {
 		select {
-		case q.lines <- queued{SeverityWarning, fmt.Sprintf("msg=\"lines of the log were lost\" lines=%d", q.lost)}:
+		case q.lines <- queued{SeverityWarning, fmt.Sprintf("The system log is too slow. Dropped %d lines", q.lost)}:
 			q.lost = 0
 		default:
 		}

@@ -34,7 +34,7 @@ func TestLines(t *testing.T) {
 	log.Info("one", "time", 1)
 	log.WithGroup("g").Error("two", "level", 2, "text", "x\ny")
 	slog.New(NewLines(slog.LevelDebug, "json", say)).Debug("three", "n", 3)
-	want := []string{`1 msg=one node="a b" time=1`, `3 msg=two node="a b" g.level=2 g.text="x\ny"`, `0 {"msg":"three","n":3}`}
+	want := []string{`1 one  node="a b" time=1`, `3 two  node="a b" g.level=2 g.text=x\ny`, `0 {"msg":"three","n":3}`}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
 	}
@@ -56,7 +56,7 @@ func TestLinesFromManyGoroutines(t *testing.T) {
 	}
 	all.Wait()
 	for line, n := range seen {
-		if n != 100 || !strings.HasPrefix(line, "msg=said n=") {
+		if n != 100 || !strings.HasPrefix(line, "said  n=") {
 			t.Errorf("%q %d times", line, n)
 		}
 	}
@@ -111,7 +111,7 @@ func TestQueue(t *testing.T) {
 		synctest.Wait()
 		q.Say(SeverityInfo, "y")
 		q.Close(time.Second)
-		if d := cmp.Diff([]string{"x", "x", "x", `msg="lines of the log were lost" lines=2`, "y"}, got); d != "" {
+		if d := cmp.Diff([]string{"x", "x", "x", `The system log is too slow. Dropped 2 lines`, "y"}, got); d != "" {
 			t.Error(d)
 		}
 	})

@@ -140,7 +140,7 @@ func OpenDatagram(cfg DatagramConfig) (*Datagrams, error) {
 	}
 	choices, route, err := p.list()
 	if err != nil { // a system that starts may not have its network's own parts yet; it is asked again with every Relist
-		p.noise.say("list", "interfaces could not be listed yet", slog.Any("error", err))
+		p.noise.say("list", "Cannot list the network interfaces. Retrying", slog.Any("error", err))
 	}
 	if e := p.rules.Exact; err == nil && !cfg.Loopback && !e.IsUnspecified() && !slices.ContainsFunc(choices, func(c InterfaceChoice) bool { return c.Addr.Addr() == e }) {
 		return nil, fmt.Errorf("--discovery=%s: no interface of this machine has that address; 0.0.0.0:%d listens on every one", cfg.Listen, cfg.Listen.Port())
@@ -233,7 +233,7 @@ func (p *Datagrams) list() ([]InterfaceChoice, string, error) {
 func (p *Datagrams) Relist() bool {
 	choices, route, err := p.list()
 	if err != nil {
-		p.noise.say("list", "interfaces could not be listed, the earlier choice stays", slog.Any("error", err))
+		p.noise.say("list", "Cannot list the network interfaces. Using the previous list", slog.Any("error", err))
 		return false
 	}
 	p.mu.Lock()
@@ -278,16 +278,18 @@ func (p *Datagrams) announce(message string, choices []InterfaceChoice) {
 	if more := len(choices) - len(names); more > 0 {
 		attrs = append(attrs, "more", more)
 	}
-	log.Info(message, attrs...)
+	log.Debug(message, attrs...)
 	if !used {
-		log.Warn("no interface can carry beacons; machines find this one only by --fleet-seed", "interfaces", names)
+		log.Debug("No interface can send beacons. Other machines need --fleet-seed to find this one",
+			"interfaces", names)
 	}
 }
 
 // complain writes a line for each address that failed, once a minute.
 func (p *Datagrams) complain(failed []SendError) {
 	for _, e := range failed {
-		p.noise.say("socket "+e.Interface, "no answering socket for an address", slog.String("interface", e.Interface),
+		p.noise.say("socket "+e.Interface, "Cannot open a discovery socket for an address. "+
+			"Discovery continues without it", slog.String("interface", e.Interface),
 			slog.String("address", e.From.String()), slog.Any("error", e.Err))
 	}
 }
@@ -310,7 +312,7 @@ func (p *Datagrams) Beacon(b []byte) []SendError {
 		}
 		p.sendErrors.Add(1)
 		failed = append(failed, e)
-		p.noise.say("beacon "+c.Name, "a beacon could not be sent", slog.String("interface", c.Name),
+		p.noise.say("beacon "+c.Name, "Cannot send a discovery beacon. Retrying", slog.String("interface", c.Name),
 			slog.String("from", e.From.String()), slog.String("to", e.To.String()), slog.Any("error", e.Err))
 	}
 	return failed

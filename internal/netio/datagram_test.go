@@ -387,7 +387,7 @@ func TestOpenLogsSockets(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer q.Close()
-	for _, want := range []string{"no interface can carry beacons", "tun0 10.8.0.2/32: point-to-point", "--fleet-seed"} {
+	for _, want := range []string{"tun0 10.8.0.2/32: point-to-point", "--fleet-seed"} {
 		if !strings.Contains(text.String(), want) {
 			t.Errorf("%q is not in:\n%s", want, &text)
 		}
@@ -435,7 +435,9 @@ func (l *lockedText) String() string {
 	return l.b.String()
 }
 
-func (l *lockedText) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
+func (l *lockedText) logger() *slog.Logger {
+	return slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{Level: slog.LevelDebug}))
+}
 
 func TestNoise(t *testing.T) {
 	n := newNoise(nil)

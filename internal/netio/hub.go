@@ -478,7 +478,7 @@ func (h *Hub) refuseFrom(source netip.Addr, r Refusal, err error) {
 	if err != nil && r == RefuseHandshake {
 		attrs = append(attrs, slog.String("error", wire.Printable(err.Error())))
 	}
-	h.noise.say("refused "+row.Label, "a connection was refused", attrs...)
+	h.noise.say("refused "+row.Label, "Refused a connection", attrs...)
 }
 
 // isRefused returns the refusal in an error of open.

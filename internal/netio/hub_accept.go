@@ -51,7 +51,8 @@ func acceptAll(ctx context.Context, l net.Listener, n *noise, f func(net.Conn)) 
 		case errors.Is(err, net.ErrClosed):
 			return err
 		}
-		n.say("accept", "a connection could not be accepted", slog.String("listener", l.Addr().String()), slog.Any("error", err))
+		n.say("accept", "Cannot accept a connection. Retrying", slog.String("listener", l.Addr().String()),
+			slog.Any("error", err))
 		t := time.NewTimer(pause)
 		select {
 		case <-t.C:
@@ -319,7 +320,7 @@ func (h *Hub) compare(older, newer *Session) {
 	}
 	h.pairs[both] = struct{}{}
 	h.mu.Unlock()
-	h.noise.say("duplicate", "two sessions of one key both answer: the identity may be cloned",
+	h.noise.say("duplicate", "Two machines use the same key, so the identity may be cloned. Run: pacectl doctor",
 		slog.String("key", older.peer.String()), slog.String("older", older.remote.String()), slog.String("newer", newer.remote.String()))
 	if h.cfg.Duplicate != nil {
 		h.cfg.Duplicate(older, newer)

@@ -87,7 +87,8 @@ func NewRaftLayer(cfg RaftConfig) *RaftLayer {
 	go func() {
 		defer l.wait.Done()
 		if err := acceptAll(l.ctx, cfg.Listen, l.noise, l.begin); err != nil {
-			l.noise.say("listener", "the consensus port stopped listening", slog.Any("error", err))
+			l.noise.say("listener", "The voter port stopped listening. Restart pace-node to reopen it",
+				slog.Any("error", err))
 		}
 	}()
 	return l
@@ -396,5 +397,5 @@ func (l *RaftLayer) refuse(source netip.Addr, r Refusal, err error) {
 	if err != nil && (r == RefuseRaftGuard || r == RefuseHandshake) {
 		attrs = append(attrs, slog.String("error", wire.Printable(err.Error())))
 	}
-	l.noise.say("refused "+row.Label, "a consensus stream was refused", attrs...)
+	l.noise.say("refused "+row.Label, "Refused a connection to the voter port", attrs...)
 }

@@ -119,7 +119,8 @@ func (n *Node) Enroll(ctx context.Context, p control.Peer, r wire.EnrollRequest,
 		if _, err := n.admit(ctx, b, j.Row, r, req, j.Auto); err != nil {
 			n.post(func(now time.Time) { n.list.Failed(now, j.Row); n.listChanged(now) })
 			n.post(func(now time.Time) {
-				n.noise.say(now, "admission not committed", "id", control.Word(r.ID), "error", control.Sentence(err.Error()))
+				n.noise.say(now, "Cannot save an approval. The machine has not joined yet", "id", control.Word(r.ID),
+					"error", control.Sentence(err.Error()))
 			})
 			ans := n.answer(b, wire.OutcomePending, r.ID, r.Key, r.Nonce, j.Challenge, j.HasChallenge, nil)
 			return ans, n.keepOpen(ctx, w, j.Waits), nil
@@ -193,7 +194,13 @@ func (n *Node) admit(ctx context.Context, b *body, row enroll.RowID, r wire.Enro
 	if err != nil {
 		return 0, err
 	}
-	n.log.Info("machine admitted", "id", row.ID, "name", control.Word(req.Name), "key", row.Key.String(), "from", req.Source.String(), "by-window", auto)
+	how := "approved"
+	if auto {
+		how = "auto-approved"
+	}
+	n.log.Info(control.Word(req.Name)+" at "+req.Source.String()+" was "+how, "event", "approved",
+		"id", row.ID, "name", control.Word(req.Name), "key", row.Key.String(), "from", req.Source.String(),
+		"by-window", auto)
 	return res.Revision, nil
 }
 
@@ -207,7 +214,8 @@ func (n *Node) answer(b *body, outcome wire.Outcome, id string, key, nonce, chal
 func (n *Node) approval(b *body, id string, key, nonce [32]byte) wire.EnrollAnswer {
 	roster, err := json.Marshal(b.view().Roster(id))
 	if err != nil {
-		n.log.Error("roster not encoded", "error", err.Error())
+		n.log.Error("Cannot encode the list of voters. New machines cannot finish joining. Please report this bug",
+			"error", err.Error())
 	}
 	return n.answer(b, wire.OutcomeApproved, id, key, nonce, [32]byte{}, false, roster)
 }
@@ -275,7 +283,8 @@ func (n *Node) admitAwaited(now time.Time, v *fleet.View) {
 	n.effect(func(ctx context.Context) {
 		if _, _, err := n.admitRows(ctx, b, rows, false); err != nil {
 			n.post(func(now time.Time) {
-				n.noise.say(now, "admission not committed", "error", control.Sentence(err.Error()))
+				n.noise.say(now, "Cannot save an approval. The machine has not joined yet",
+					"error", control.Sentence(err.Error()))
 			})
 		}
 	})
@@ -564,7 +573,8 @@ func (n *Node) arm(ctx context.Context, p control.Peer, c wire.EnrollControl) (s
 	if err = errors.Join(err, refused); err != nil {
 		return "", res.Revision, refuse(err)
 	}
-	n.log.Warn("auto-approve window armed: every unmarked machine that asks is admitted", "for", d)
+	n.log.Warn("Auto-approving joins for "+control.Span(d)+". To stop, run: pacectl approve --all-for=off",
+		"event", "auto-approve", "for", d)
 	admitted, last, err := n.admitRows(ctx, b, rows, true)
 	return fmt.Sprintf("machines that ask are admitted unseen for %s, and %s", d, plural(admitted, "that waited is admitted", "that waited are admitted")), max(res.Revision, last), err
 }
@@ -585,7 +595,8 @@ func (n *Node) rowsOf(now time.Time, ids ...enroll.RowID) []candidate {
 func (n *Node) audit(_ context.Context, what, subject, detail, by string) {
 	n.effect(func(ctx context.Context) {
 		if _, err := n.propose(ctx, fleet.Audit(what, subject, detail, by, time.Now().Unix())); err != nil {
-			n.log.Warn("audit entry not written", "what", what, "error", err.Error())
+			n.log.Warn("Cannot record an action. It will be missing from pacectl log", "what", what,
+				"error", err.Error())
 		}
 	})
 }

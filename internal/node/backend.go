@@ -114,7 +114,8 @@ func (n *Node) Follow(ctx context.Context, p control.Peer, r wire.FollowRequest)
 		err := f.Run(ctx, push)
 		if e := (*wire.Error)(nil); errors.As(err, &e) && e.Code == wire.CodeTooLarge {
 			n.post(func(now time.Time) {
-				n.noise.say(now, "the fleet's state is too large to be sent", "to", m.ID, "error", control.Sentence(e.Error()))
+				n.noise.say(now, "The fleet's state is too large to send. Learners stay out of date until it shrinks",
+					"to", m.ID, "error", control.Sentence(e.Error()))
 			})
 		}
 		n.followers.CompareAndDelete(p.Session, ended)

@@ -183,7 +183,7 @@ func (b *body) openLearner(rec statedir.Record) error {
 		if archiveErr != nil {
 			return errors.Join(err, archiveErr)
 		}
-		b.n.log.Warn("the followed state is of before this machine's last approval: put away, a voter sends it again", "to", to)
+		b.n.log.Warn("Archived an outdated copy of the fleet's state. A voter will send a new one", "to", to)
 		err = b.follow(rec)
 	}
 	if err != nil {
@@ -263,7 +263,8 @@ func (b *body) start() {
 	}
 	b.wait.Go(func() {
 		if err := b.learner.Run(b.ctx, n.dialVoter); err != nil && b.ctx.Err() == nil && !errors.Is(err, follow.ErrForgotten) {
-			n.log.Error("following the fleet ended", "error", err.Error())
+			n.log.Error("Stopped receiving updates from the fleet. Fix the cause, then restart pace-node",
+				"error", err.Error())
 		}
 	})
 }
@@ -322,12 +323,12 @@ func (b *body) close() {
 	}
 	if b.learner != nil {
 		if err := b.learner.Close(); err != nil {
-			b.n.log.Error("closing the followed state", "error", err.Error())
+			b.n.log.Error("Cannot close the learner's database. Continuing", "error", err.Error())
 		}
 	}
 	if b.cons != nil {
 		if err := b.cons.Close(); err != nil {
-			b.n.log.Error("closing the consensus store", "error", err.Error())
+			b.n.log.Error("Cannot close the voter's database. Continuing", "error", err.Error())
 		}
 	}
 	b.wait.Wait()
@@ -483,7 +484,7 @@ func (n *Node) archiveOthers(rec statedir.Record) error {
 		if err != nil {
 			return fmt.Errorf("put the store in %s away under archive/: %w", path, err)
 		}
-		n.log.Info("store archived", "fleet", owner, "to", to)
+		n.log.Debug("Archived the previous fleet's data", "fleet", owner, "to", to)
 	}
 	return nil
 }

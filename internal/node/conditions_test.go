@@ -36,7 +36,7 @@ var conditionProofs = []conditionProof{
 	{ID: "fleet-state-differs", Test: "TestSimVoterOfAnotherHistory"},
 }
 
-var conditionLine = regexp.MustCompile(`msg="condition (raised|cleared)".* id=([a-z-]+)`)
+var conditionLine = regexp.MustCompile(`event=condition-(raised|cleared).* id=([a-z-]+)`)
 
 // note keeps what a line says of a condition.
 func (s *story) note(line string) {

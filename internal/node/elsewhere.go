@@ -311,7 +311,8 @@ func (n *Node) accept(ctx context.Context, r wire.ClusterRequest) (wire.ClusterA
 				"type pacectl fleet accept there, with the key that pacectl node prints here; or go without this machine's state: pacectl fleet leave --force, and let it ask to join")
 			return
 		}
-		n.log.Warn("another recovery epoch is accepted", "key", of.key.String(), "epoch", roster.Epoch, "revision", roster.Revision)
+		n.log.Warn("Following the recovered fleet. Its state will replace this machine's copy",
+			"event", "recovery-accepted", "key", of.key.String(), "epoch", roster.Epoch, "revision", roster.Revision)
 		n.step(now, formation.Event{Kind: formation.EvTrigger, Trigger: formation.EpochAccepted, Roster: raw, From: of.key})
 	}); err != nil {
 		return wire.ClusterAnswer{}, err

@@ -94,7 +94,8 @@ func (n *Node) heal(now time.Time) {
 		err := n.proposeDissolve(ctx, b, f)
 		n.post(func(now time.Time) { h.busy = false })
 		if err != nil && ctx.Err() == nil {
-			n.log.Warn("the fleet is split, and could not be dissolved into the other part yet", "survivor", control.Word(f.Cluster), "error", control.Sentence(err.Error()), "again-in", healEvery.String())
+			n.log.Warn("The fleet is split and cannot merge yet. Retrying", "survivor", control.Word(f.Cluster),
+				"error", control.Sentence(err.Error()), "again-in", healEvery.String())
 		}
 	})
 }
@@ -128,7 +129,9 @@ func (n *Node) proposeDissolve(ctx context.Context, b *body, f formation.Visible
 		return err
 	}
 	n.point("node.heal.proposed.after")
-	n.log.Warn("the fleet is split: this part dissolves into the other", "fleet", control.Word(b.cluster), "survivor", control.Word(got.Cluster), "leader", control.Word(got.Leader.Endpoint),
+	n.log.Warn("The fleet is split. This part will merge into the fleet "+shortID(got.Cluster), "event", "split",
+		"fleet", control.Word(b.cluster), "survivor", control.Word(got.Cluster),
+		"leader", control.Word(got.Leader.Endpoint),
 		"shown-by", control.Word(f.Witness), "key", f.WitnessKey.String())
 	return nil
 }
@@ -165,7 +168,9 @@ func (n *Node) dissolving(now time.Time, b *body, v *fleet.View) {
 			o.since = now.Add(lingerLeast)
 		}
 	}
-	n.log.Warn("this fleet dissolves into another", "fleet", control.Word(b.cluster), "survivor", control.Word(d.Survivor), "leader", control.Word(d.LeaderEndpoint), "signer", control.Word(d.Signer), "waits-for", len(o.waiting))
+	n.log.Warn("Merging into the fleet "+shortID(d.Survivor)+". This machine will ask to join it", "event", "merging",
+		"fleet", control.Word(b.cluster), "survivor", control.Word(d.Survivor),
+		"leader", control.Word(d.LeaderEndpoint), "signer", control.Word(d.Signer), "waits-for", len(o.waiting))
 	n.showForeign()
 	n.effect(func(ctx context.Context) {
 		n.point("node.heal.acknowledged.before")
@@ -189,7 +194,8 @@ func (n *Node) obey(now time.Time, b *body, d *wire.DissolveOrder, raw []byte) *
 	if h.refused != string(raw) {
 		h.refused = string(raw)
 		n.metrics.Add("pace_dissolve_orders_refused_total", 1, "pinned")
-		n.log.Warn("dissolve order not obeyed: --fleet-id does not name who signed it", "survivor", control.Word(d.Survivor), "signer", control.Word(d.Signer), "key", signer.Key.String())
+		n.log.Warn("Ignoring an order to merge into another fleet: its signer is not in --fleet-id",
+			"survivor", control.Word(d.Survivor), "signer", control.Word(d.Signer), "key", signer.Key.String())
 		n.step(now, o.event()) // formation refuses it, and shows why
 	}
 	return nil
@@ -284,7 +290,8 @@ func (n *Node) goOnObeying(now time.Time) {
 		return
 	}
 	if len(o.waiting) > 0 {
-		n.log.Info("not every member has acknowledged the dissolve order; those are told when they come", "members", len(o.waiting))
+		n.log.Info("Some machines have not confirmed the merge. They will be told when they reconnect",
+			"members", len(o.waiting))
 	}
 	o.began = true
 	n.step(now, o.event())
@@ -343,7 +350,8 @@ func (n *Node) showDissolved(rec statedir.Record) {
 	}
 	o, err := wire.DecodeDissolveOrder(rec.Order)
 	if err != nil { // no record is read, nor written, whose order does not
-		n.log.Error("the dissolve order in the formation record does not read; members that were away are not told", "error", err.Error())
+		n.log.Error("Cannot read the saved merge order. On machines that missed the merge, run: "+
+			"pacectl leave --force", "error", err.Error())
 		return
 	}
 	n.dissolved.Store(&dissolvedInto{cluster: rec.OldCluster, order: o})
@@ -377,7 +385,8 @@ func (n *Node) toldDissolved(voter string, err error) {
 		}
 		if verdict != "" {
 			n.metrics.Add("pace_dissolve_orders_refused_total", 1, verdict)
-			n.noise.say(now, "dissolve order of a voter not obeyed", "voter", control.Word(voter), "reason", verdict)
+			n.noise.say(now, "Ignoring an invalid order to merge into another fleet", "voter", control.Word(voter),
+				"reason", verdict)
 			return
 		}
 		if d := b.view().Dissolving(); d != nil && n.healing.obeying != nil && n.healing.obeying.body == b {
@@ -387,7 +396,9 @@ func (n *Node) toldDissolved(voter string, err error) {
 		if o == nil {
 			return
 		}
-		n.log.Warn("the fleet was dissolved into another while this machine was away", "fleet", control.Word(b.cluster), "survivor", control.Word(order.Survivor), "told-by", control.Word(voter))
+		n.log.Warn("The fleet merged into "+shortID(order.Survivor)+
+			" while this machine was offline. Asking to join it", "event", "merged", "fleet", control.Word(b.cluster),
+			"survivor", control.Word(order.Survivor), "told-by", control.Word(voter))
 		o.told, o.until = true, now // there is nobody to wait for
 		n.goOnObeying(now)
 	})

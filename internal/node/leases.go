@@ -181,7 +181,9 @@ func (n *Node) spendLease(ctx context.Context, p control.Peer, w wire.WorkReques
 	case verdict == fleet.LeaseSignerUnknown:
 		return wire.NewError(wire.CodeRosterNotApplied, verdict.String(), verdict.Remedy())
 	case verdict != fleet.LeaseOK:
-		n.log.Warn("lease refused", "step", control.Word(w.Step), "reason", verdict.String())
+		n.log.Warn("Refused the step "+control.Word(w.Step)+": its lease is invalid ("+verdict.String()+
+			"). Waiting for the leader to retry", "event", "lease-refused", "step", control.Word(w.Step),
+			"reason", verdict.String())
 		return wire.NewError(wire.CodeLeaseRefused, verdict.String(), verdict.Remedy())
 	}
 	return nil

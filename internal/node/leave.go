@@ -280,7 +280,7 @@ func (n *Node) left(now time.Time, b *body) {
 	if b == nil || n.body != b || own.Mode != formation.Learner && own.Mode != formation.Voter {
 		return
 	}
-	n.log.Warn("this machine leaves its fleet and becomes a fleet of its own", "fleet", control.Word(b.cluster))
+	n.log.Info("Leaving the fleet "+shortID(b.cluster), "event", "leaving", "fleet", control.Word(b.cluster))
 	n.step(now, formation.Event{Kind: formation.EvTrigger, Trigger: formation.Left})
 }
 
@@ -296,9 +296,11 @@ func (n *Node) goOnLeaving(ctx context.Context) {
 		cancel()
 		var refused *wire.Error
 		if errors.As(err, &refused) {
-			n.log.Warn("the fleet does not let this machine leave", "error", control.Sentence(refused.Text))
+			n.log.Warn("The fleet refused the request to leave. This machine stays a member",
+				"error", control.Sentence(refused.Text))
 			if err := n.setLeaving(ctx, false); err != nil {
-				n.log.Error("formation record not written", "error", err.Error())
+				n.log.Error("Cannot save this machine's membership. The last change may be lost at the next start",
+					"error", err.Error())
 			}
 			return
 		}

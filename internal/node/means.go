@@ -84,7 +84,8 @@ func (n *Node) handQueueOver(why string) {
 		return
 	}
 	n.means.handing = true
-	n.log.Info("leadership is handed to a voter that can provision", "to", able[0], "why", control.Sentence(why))
+	n.log.Info("Handing leadership to "+n.nameOf(able[0])+", which can configure machines", "event", "handing-over",
+		"to", able[0], "why", control.Sentence(why))
 	n.effect(func(ctx context.Context) {
 		var err error
 		for _, id := range able {
@@ -95,7 +96,8 @@ func (n *Node) handQueueOver(why string) {
 		n.post(func(time.Time) {
 			n.means.handing = false
 			if err != nil {
-				n.log.Warn("leadership was not handed to a voter that can provision", "error", err.Error())
+				n.log.Warn("Cannot hand leadership to a voter that can configure machines. Provisioning stays paused",
+					"error", err.Error())
 			}
 		})
 	})

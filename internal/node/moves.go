@@ -70,7 +70,7 @@ func (n *Node) sayOnce(a formation.Action) {
 			if row.Warn {
 				n.log.Warn(row.Text, attrs...)
 			} else {
-				n.log.Info(row.Text, attrs...)
+				n.log.Debug(row.Text, append(attrs, "event", "seed-skipped")...)
 			}
 		}
 	}
@@ -90,7 +90,8 @@ func (n *Node) move(now time.Time, a formation.Action) {
 		return
 	}
 	n.inMove = true
-	n.log.Info("moving", "from", tr.From.String(), "to", tr.To.String(), "because", tr.On.String(), "fleet", control.Word(rec.Cluster), "target", targetText(a.Target))
+	n.log.Debug("Changing mode", "event", "moving", "from", tr.From.String(), "to", tr.To.String(),
+		"because", tr.On.String(), "fleet", control.Word(rec.Cluster), "target", targetText(a.Target))
 	old, was := n.body, n.view.Load()
 	if tr.Rebuild {
 		// From here on nothing is proposed to the store that is about to be put away.
@@ -169,7 +170,7 @@ func (n *Node) rebuild(ctx context.Context, rec statedir.Record) (*body, statedi
 		if ctx.Err() != nil {
 			return nil, rec, ctx.Err()
 		}
-		n.log.Error("the move is recorded but its store could not be opened; trying again", "error", err.Error(), "again-in", rebuildAgain)
+		n.log.Error("Cannot open the fleet's database. Retrying", "error", err.Error(), "again-in", rebuildAgain)
 		n.board.Raise("formation-move-refused", err.Error(), n.dir.Path())
 		select {
 		case <-ctx.Done():
@@ -203,7 +204,8 @@ func (n *Node) moved(now time.Time, a formation.Action, rec statedir.Record) {
 		n.changedFleet(now, was.Cluster, rec.Cluster)
 	}
 	if a.Revoked {
-		n.log.Warn("the fleet says that this machine's key is revoked; it is not asked again under this key", "fleet", control.Word(was.Cluster))
+		n.log.Warn("The fleet has revoked this machine's key. To join again, stop the node and run: "+
+			"pace-node --reset-identity", "event", "revoked", "fleet", control.Word(was.Cluster))
 	}
 	n.recoveryDone(n.body)
 	n.showDissolved(rec)
@@ -211,7 +213,7 @@ func (n *Node) moved(now time.Time, a formation.Action, rec statedir.Record) {
 	n.refreshSelf(now)
 	n.publish(now)
 	n.tellAwaiting(own)
-	n.log.Info("moved", "mode", own.Mode.String(), "fleet", control.Word(rec.Cluster))
+	n.logMove(a, rec.Cluster)
 }
 
 // changedFleet drops everything that belonged to the fleet that was left.
@@ -241,7 +243,8 @@ func (n *Node) keepRecordThen(change func(*statedir.Record), then func(error)) {
 	n.records.put(func(context.Context) {
 		err := n.dir.Save(rec)
 		if err != nil {
-			n.log.Error("formation record not written", "error", err.Error())
+			n.log.Error("Cannot save this machine's membership. The last change may be lost at the next start",
+				"error", err.Error())
 		}
 		if then != nil {
 			then(err)

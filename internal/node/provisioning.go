@@ -34,6 +34,8 @@ func (n *Node) startProvisioner() error {
 	}
 	n.queue = queue.New(queue.Config{Interval: cfg.Interval, Capacity: cfg.QueueCap, Rand: n.cfg.Random})
 	p, err := provision.Start(n.ctx, cfg, provision.Deps{
+		Self: n.id,
+		Name: n.nameOf,
 		Post: func(f func(now time.Time)) { n.post(f) }, Queue: n.queue, Members: n.reachable, Call: n.callMember, Lease: n.lease,
 		Record: n.recordProvision, Info: n.helperContext, Cluster: func() string { return n.view.Load().Cluster() },
 		MemberKey: func(id string) (identity.PublicKey, provision.Standing) {
@@ -271,7 +273,9 @@ func (n *Node) leadership(now time.Time) {
 				// barriers end at once.
 				if term := b.cons.Term(); term != b.saidTerm {
 					b.saidTerm = term
-					n.log.Info("leading", "fleet", control.Word(b.cluster), "term", term)
+					if b.cons.View().Len() > 1 {
+						n.log.Info(n.name+" is now the leader", "event", "leading", "fleet", b.cluster, "term", term)
+					}
 				}
 				n.provisioner.Lead(true)
 				n.announce(now)
@@ -322,7 +326,8 @@ func (n *Node) Queue(ctx context.Context, p control.Peer, r wire.QueueRequest) (
 	if r.Op == "pause" || r.Op == "resume" { // whoever asks next is shown who did it, and the reason
 		what := "queue-" + r.Op
 		if _, err := n.propose(ctx, fleet.Audit(what, "", r.Reason, n.actor(p), time.Now().Unix())); err != nil {
-			n.log.Warn("audit entry not written", "what", what, "error", err.Error())
+			n.log.Warn("Cannot record an action. It will be missing from pacectl log", "what", what,
+				"error", err.Error())
 		}
 	} else {
 		n.audit(ctx, "queue-"+r.Op, r.ID, r.Reason, n.actor(p))

@@ -79,7 +79,8 @@ func (n *Node) showCloned(now time.Time) {
 		n.movedSince = now
 	}
 	if moved && now.Sub(n.movedSince) >= hardwareTrust {
-		n.log.Info("this state directory was moved to this machine: nobody else speaks under its key", "after", hardwareTrust.String())
+		n.log.Info("No other machine uses this key. Assuming that the state directory moved to new hardware",
+			"event", "new-hardware", "after", hardwareTrust.String())
 		is := n.cfg.Mint.Hardware
 		n.keepRecord(func(rec *statedir.Record) { rec.Hardware = is })
 		moved = false

@@ -97,19 +97,25 @@ func (b *body) reconcileOnce() bool {
 	m, _ := in.View.Member(id)
 	if err := b.take(ctx, step, id, m, reports[id]); err != nil {
 		if b.ctx.Err() == nil {
-			n.log.Info("a change of the fleet's voters waits", "step", stepNames[step], "id", control.Word(id), "error", err.Error())
+			n.log.Info("Cannot change the role of "+n.nameOf(id)+" yet. Retrying", "step", stepNames[step],
+				"id", control.Word(id), "error", err.Error())
 		}
 		return false
 	}
-	n.log.Info("the fleet's voters", "step", stepNames[step], "id", control.Word(id), "name", control.Word(m.Name))
+	n.log.Info(control.Word(in.View.NameOf(id))+" "+stepNames[step], "event", "voters-changed",
+		"step", stepNames[step], "id", control.Word(id), "name", control.Word(m.Name))
 	return step != fleet.StepHandOver
 }
 
 // stepNames are the words of the log.
 var stepNames = map[fleet.ReconcileStep]string{
-	fleet.StepRecordVoter: "recorded as a voter", fleet.StepHandOver: "hands leadership over", fleet.StepRemoveSeat: "taken out of consensus",
-	fleet.StepFinish: "removed from the roster", fleet.StepAddNonvoter: "is sent the log", fleet.StepMakeVoter: "is given a vote",
-	fleet.StepWithdraw: "promotion withdrawn",
+	fleet.StepRecordVoter: "is now a voter",
+	fleet.StepHandOver:    "handed over leadership",
+	fleet.StepRemoveSeat:  "no longer votes",
+	fleet.StepFinish:      "was removed from the fleet",
+	fleet.StepAddNonvoter: "is catching up to become a voter",
+	fleet.StepMakeVoter:   "has caught up",
+	fleet.StepWithdraw:    "stays a learner: its promotion timed out",
 }
 
 // take makes one change.

@@ -39,7 +39,7 @@ func (n *Node) takeStores(rec statedir.Record) (statedir.Record, error) {
 		if err != nil {
 			return rec, fmt.Errorf("put the stores of before another epoch was accepted away under archive/: %w", err)
 		}
-		n.log.Info("stores archived: another recovery epoch was accepted", "fleet", rec.Cluster, "to", to)
+		n.log.Info("Archived the old data before following the recovered fleet", "fleet", rec.Cluster, "to", to)
 		rec.PutAway = false
 		if err := n.dir.Save(rec); err != nil {
 			return rec, err
@@ -77,7 +77,7 @@ func (n *Node) placeRecovered(rec statedir.Record) error {
 	if err != nil {
 		return fmt.Errorf("put the stores that were recovered from away under archive/: %w", err)
 	}
-	n.log.Info("stores archived: the fleet is recovered from them", "fleet", rec.Cluster, "to", to)
+	n.log.Info("Archived the old data before recovering the fleet", "fleet", rec.Cluster, "to", to)
 	n.point("node.recover.away.after")
 	n.point("node.recover.place.before")
 	if err := os.Rename(built, at(statedir.ConsensusDir)); err != nil {
@@ -287,7 +287,8 @@ func (n *Node) recoverFleet(ctx context.Context, r wire.ClusterRequest) (wire.Cl
 			refused = wire.NewError(wire.CodeRefusedByRule, "the fleet's id that was given back is not this fleet's, so nothing was done", "give back "+cluster)
 			return
 		}
-		n.log.Warn("this machine recovers its fleet: it becomes its only voter", "fleet", cluster, "epoch", epoch, "revision", v.Revision())
+		n.log.Warn("Recovering the fleet. This machine will be its only voter", "event", "recovering",
+			"fleet", cluster, "epoch", epoch, "revision", v.Revision())
 		n.step(now, formation.Event{Kind: formation.EvTrigger, Trigger: formation.Recovered})
 	})
 	if err != nil {

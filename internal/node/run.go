@@ -56,14 +56,16 @@ func (n *Node) serve() {
 					})
 				}
 			}); err != nil {
-				n.log.Info("this system does not tell of link changes; interfaces are listed now and then", "every", relistPeriod.String(), "error", err.Error())
+				n.log.Debug("Cannot watch for network changes. Polling instead", "every", relistPeriod.String(),
+					"error", err.Error())
 			}
 		})
 	}
 	if n.cfg.AdminSocket != "" {
 		n.serving0.Go(func() {
 			if err := n.server.ServeAdmin(n.adminListener); err != nil && n.ctx.Err() == nil {
-				n.log.Error("administrators' socket stopped", "error", err.Error())
+				n.log.Error("The admin socket closed. pacectl will not work until you restart pace-node",
+					"error", err.Error())
 			}
 		})
 	}
@@ -77,7 +79,8 @@ func (n *Node) step1(e formation.Event) { n.post(func(now time.Time) { n.step(no
 
 // sayStart is the start-up line: every surface.
 func (n *Node) sayStart() {
-	attrs := []any{"version", version.Version, "node-id", n.id, "name", n.name, "mode", n.mode.Load().String(), "fleet", n.rec.Cluster, "key", n.key.Public().String(),
+	attrs := []any{"event", "started", "version", version.Version, "node-id", n.id, "name", n.name,
+		"mode", n.mode.Load().String(), "fleet", n.rec.Cluster, "key", n.key.Public().String(),
 		"listen", n.fcListener.Addr().String(), "advertised", n.fcEndpoint(), "state-dir", n.dir.Path(), "admin-socket", n.cfg.AdminSocket, "admin-listen", cmp.Or(n.adminAddr(), n.cfg.Settings.AdminListen)}
 	if n.body.cons != nil {
 		attrs = append(attrs, "listen-raft", n.body.layer.Addr().String())
@@ -97,7 +100,11 @@ func (n *Node) sayStart() {
 	if n.pin != nil {
 		attrs = append(attrs, "fleet-pin", n.pin.String())
 	}
-	n.log.Info("pace-node serves", attrs...)
+	n.log.Info("pace-node "+version.Version+" started on "+n.name, attrs...)
+	if n.port != nil {
+		n.log.Info(fmt.Sprintf("Discovery listens on UDP %s and answers on UDP %s",
+			n.port.ListenerAddr(), n.port.AnsweringAddr()), "event", "discovering")
+	}
 }
 
 func (n *Node) datagrams() <-chan netio.Received {
@@ -217,7 +224,7 @@ func (n *Node) Alive() bool { return n.alive() }
 
 // fail stops the node for a fault that it cannot serve with.
 func (n *Node) fail(err error) {
-	n.log.Error("stopping", "error", err.Error())
+	n.log.Error("Stopping because of an error", "error", err.Error())
 	n.failure.CompareAndSwap(nil, &err)
 	go n.Stop()
 }
@@ -248,9 +255,10 @@ func (n *Node) Stop() {
 		}
 		n.target.Close()
 		if err := n.dir.Close(); err != nil {
-			n.log.Error("state directory not released", "error", err.Error())
+			n.log.Error("Cannot unlock the state directory. It is unlocked when this process exits",
+				"error", err.Error())
 		}
-		n.log.Info("stopped", "node-id", n.id)
+		n.log.Info("pace-node stopped", "event", "stopped", "node-id", n.id)
 		close(n.stopped)
 	})
 	<-n.stopped
@@ -263,7 +271,8 @@ func (n *Node) stepAside(ctx context.Context) {
 		return
 	}
 	if err := b.handOver(ctx, ""); err != nil && b.leads() { // it may have lost it meanwhile
-		n.log.Warn("leadership not handed over before the stop", "error", err.Error())
+		n.log.Warn("Cannot hand over leadership: "+err.Error()+". The other voters will elect a leader",
+			"event", "handover-failed", "error", err.Error())
 	}
 }
 
@@ -272,7 +281,8 @@ const shutDownAfter = 500 * time.Millisecond
 
 // shutDown ends the process with success, at the word of the fleet's leader; the service manager leaves it down.
 func (n *Node) shutDown(msg string) {
-	n.log.Warn("told to shut down by the fleet", "message", control.Sentence(msg))
+	n.log.Warn("The leader told this node to shut down. It stays down until you start it",
+		"message", control.Sentence(msg))
 	go func() {
 		select {
 		case <-time.After(shutDownAfter):

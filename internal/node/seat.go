@@ -55,7 +55,7 @@ func (b *body) keepSeat() {
 	defer tick.Stop()
 	defer func() {
 		if err := b.seat.Load().close(); err != nil {
-			b.n.log.Error("closing the seat", "error", err.Error())
+			b.n.log.Error("Cannot close the database of an unfinished promotion. Continuing", "error", err.Error())
 		}
 	}()
 	for b.ctx.Err() == nil {
@@ -85,9 +85,9 @@ func (b *body) tendSeat() {
 		if s != nil {
 			b.seat.Store(nil)
 			if err := s.close(); err != nil {
-				n.log.Error("closing the seat", "error", err.Error())
+				n.log.Error("Cannot close the database of an unfinished promotion. Continuing", "error", err.Error())
 			}
-			n.log.Info("no longer to be a voter: the consensus port is closed", "role", string(m.Role))
+			n.log.Debug("Promotion cancelled. Closed the voter port", "role", string(m.Role))
 		}
 		b.seatSaid.Store(nil)
 		return
@@ -97,13 +97,14 @@ func (b *body) tendSeat() {
 		if s, err = b.openSeat(); err != nil {
 			said := err.Error()
 			if old := b.seatSaid.Swap(&said); old == nil || *old != said {
-				n.log.Warn("this machine is to be a voter, and its seat could not be opened; trying again", "error", said)
+				n.log.Warn("Cannot prepare this machine to become a voter. Retrying", "error", said)
 			}
 			return
 		}
 		b.seatSaid.Store(nil)
 		b.seat.Store(s)
-		n.log.Info("to be a voter: the consensus port is open", "listen", s.layer.Addr().String(), "role", string(m.Role))
+		n.log.Debug("Promotion started. Opened the voter port", "listen", s.layer.Addr().String(),
+			"role", string(m.Role))
 	}
 	s.layer.Recheck()
 	if s.cons.IsLeader() {
@@ -225,7 +226,7 @@ func (n *Node) keepState(old *body) {
 		err = follow.Install(dir, n.cfg.NoSync, n.point, v.SnapshotFor(n.id), v.Epoch(), old.cons.Term())
 	}
 	if err != nil && !errors.Is(err, context.Canceled) {
-		n.log.Warn("the state was not kept for following: a voter sends it again", "error", err.Error())
+		n.log.Warn("Cannot keep the fleet's state after the demotion. A voter will send it again", "error", err.Error())
 	}
 }
 

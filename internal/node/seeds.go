@@ -168,7 +168,7 @@ func (n *Node) lookupSRV(ctx context.Context) {
 			for i, w := range e.Endpoints {
 				words[i] = control.Word(w)
 			}
-			n.log.Info("DNS names seeds", "name", control.Word(e.Endpoint), "seeds", words, "left-out", left)
+			n.log.Debug("Found seeds in DNS", "name", control.Word(e.Endpoint), "seeds", words, "left-out", left)
 		}
 		n.step(now, e)
 	})

@@ -117,7 +117,8 @@ func (n *Node) openAsk(now time.Time, a formation.Action) {
 			text := ""
 			if err != nil {
 				text = err.Error()
-				n.noise.say(now, "ask not answered", "endpoint", control.Word(a.Target.Endpoint), "error", control.Sentence(text))
+				n.noise.say(now, "The join request got no answer. Retrying",
+					"endpoint", control.Word(a.Target.Endpoint), "error", control.Sentence(text))
 			}
 			var refused *wire.Error
 			full := errors.As(err, &refused) && (refused.Code == wire.CodeWaitingListFull || refused.Code == wire.CodeSourceFull)

@@ -36,7 +36,8 @@ func (n *Node) exchanged(now time.Time, out discovery.Output) {
 	}
 	for _, d := range out.Send {
 		if err := n.port.Send(d.To, d.Local, d.Bytes); err != nil {
-			n.noise.say(now, "datagram not sent", "to", d.To.String(), "error", err.Error())
+			n.noise.say(now, "Cannot send a discovery packet. Retrying at the next beacon", "to", d.To.String(),
+				"error", err.Error())
 		}
 	}
 	for _, e := range out.Events {
@@ -64,20 +65,26 @@ func (n *Node) heard(now time.Time, e discovery.Event) {
 		if e.Admit != "" { // an id or a host that cannot be pasted has no line
 			admit = "pace-node " + e.Admit
 		}
-		n.log.Warn("proof under a key that the roster does not hold: a machine that nobody admitted", "id", control.Word(e.ID), "from", e.From.String(),
+		n.log.Warn("Ignoring a machine that claims to be in this fleet with an unknown key", "id", control.Word(e.ID),
+			"from", e.From.String(),
 			"key", e.Key.String(), "reason", e.Reason, "stands-for", e.Count, "to-admit", admit)
 	case discovery.EventRevokedKey:
-		n.log.Warn("proof under a revoked key, which is never admitted again", "id", control.Word(e.ID), "from", e.From.String(), "key", e.Key.String(), "reason", e.Reason, "stands-for", e.Count)
+		n.log.Warn("Ignoring a removed machine with a revoked key. It needs a new identity to join again",
+			"id", control.Word(e.ID), "from", e.From.String(), "key", e.Key.String(), "reason", e.Reason,
+			"stands-for", e.Count)
 	case discovery.EventVersionSeen:
-		n.log.Warn("datagram of another version of the discovery wire; upgrade the segment's nodes together", "from", e.From.String(), "version", e.Version, "stands-for", e.Count)
+		n.log.Warn("Ignoring a machine with another discovery version. Upgrade all machines on this network",
+			"from", e.From.String(), "version", e.Version, "stands-for", e.Count)
 		n.versionSeen = now
 		n.board.Raise("wire-version-seen", e.From.Addr().String()+" speaks another version of the discovery wire")
 	case discovery.EventSelfCloned, discovery.EventPeerCloned:
 		n.cloned(now, e.ID, clonedDetail(e))
 	case discovery.EventSummaryWithheld:
-		n.log.Warn("this machine announces nothing", "reason", e.Reason, "stands-for", e.Count)
+		n.log.Warn("Cannot announce this machine. Other machines will not discover it", "reason", e.Reason,
+			"stands-for", e.Count)
 	default:
-		n.log.Info("discovery", "what", e.Kind.String(), "from", e.From.String(), "stands-for", e.Count)
+		n.log.Info("Ignoring discovery packets", "what", e.Kind.String(), "from", e.From.String(),
+			"stands-for", e.Count)
 	}
 }
 
@@ -222,7 +229,7 @@ func (n *Node) moveTo(now time.Time, addr netip.Addr) {
 		return
 	}
 	if n.address.IsValid() || !addr.IsValid() {
-		n.log.Info("this machine's address moved", "from", n.address.String(), "to", addr.String())
+		n.log.Info("This machine's address changed", "from", n.address.String(), "to", addr.String())
 	}
 	n.address = addr
 	n.addressText.Store(&addr)
@@ -273,7 +280,8 @@ func (n *Node) sayInterfaces() {
 		if c.Used {
 			used++
 			if !slices.ContainsFunc(before, func(o netio.InterfaceChoice) bool { return o.Used && o.Name == c.Name && o.Addr == c.Addr }) {
-				n.log.Info("interface used for discovery", "interface", c.Name, "address", c.Addr.String(), "broadcast", c.Broadcast.String())
+				n.log.Debug("Using an interface for discovery", "interface", c.Name, "address", c.Addr.String(),
+					"broadcast", c.Broadcast.String())
 			}
 			continue
 		}
@@ -284,10 +292,11 @@ func (n *Node) sayInterfaces() {
 		if c.Addr.IsValid() {
 			address = c.Addr.String()
 		}
-		n.log.Info("interface passed over", "interface", c.Name, "address", address, "why", c.Why)
+		n.log.Debug("Skipping an interface", "event", "interface-skipped", "interface", c.Name, "address", address,
+			"why", c.Why)
 	}
 	if len(before) == 0 && said > interfacesSaid {
-		n.log.Info("more interfaces passed over", "more", said-interfacesSaid)
+		n.log.Debug("Skipping more interfaces", "more", said-interfacesSaid)
 	}
 	n.board.Set(used == 0, "discovery-no-interface", "no interface can carry a beacon, which needs IPv4 and broadcast: "+passedOver(n.choices))
 }

@@ -58,7 +58,7 @@ func (s Service) run(ctx context.Context, h host.Host, logger *slog.Logger) erro
 	}
 	said := func(err error) {
 		if err != nil {
-			logger.Warn("service manager not told", "error", err.Error())
+			logger.Warn("Cannot notify the service manager. It may restart this node", "error", err.Error())
 		}
 	}
 	said(h.Ready())
@@ -128,11 +128,6 @@ func (s Service) logger(h host.Host) *slog.Logger {
 		return slog.New(slog.NewMultiHandler(own, plain))
 	}
 	return slog.New(own)
-}
-
-// NewLogger is the node's log on a stream: text or JSON lines with constant messages and facts in attributes.
-func NewLogger(w io.Writer, level, format string) *slog.Logger {
-	return slog.New(host.NewStderr(w, levelOf(level), format))
 }
 
 func levelOf(text string) slog.Level {

@@ -55,9 +55,9 @@ func (quietHost) Log(slog.Leveler, string) (slog.Handler, bool) { return nil, fa
 // TestLogIsAsItWasAsked: --log-level and --log-format reach the handler that a node writes through.
 func TestLogIsAsItWasAsked(t *testing.T) {
 	for _, c := range []struct{ level, format, want string }{
-		{"debug", "text", "level=DEBUG msg=d\nlevel=INFO msg=i\nlevel=WARN msg=w\nlevel=ERROR msg=e\n"},
-		{"info", "text", "level=INFO msg=i\nlevel=WARN msg=w\nlevel=ERROR msg=e\n"},
-		{"warn", "text", "level=WARN msg=w\nlevel=ERROR msg=e\n"},
+		{"debug", "text", "DEBUG d\nINFO  i\nWARN  w\nERROR e\n"},
+		{"info", "text", "INFO  i\nWARN  w\nERROR e\n"},
+		{"warn", "text", "WARN  w\nERROR e\n"},
 		{"error", "json", `{"level":"ERROR","msg":"e"}` + "\n"},
 	} {
 		var out bytes.Buffer
@@ -67,7 +67,8 @@ func TestLogIsAsItWasAsked(t *testing.T) {
 		log.Info("i")
 		log.Warn("w")
 		log.Error("e")
-		if got := regexp.MustCompile(`time=\S+ |"time":"[^"]*",`).ReplaceAllString(out.String(), ""); got != c.want {
+		if got := regexp.MustCompile(`[\d-]+ [\d:]+ |"time":"[^"]*",`).ReplaceAllString(out.String(),
+			""); got != c.want {
 			t.Errorf("%s, %s:\n%swant\n%s", c.level, c.format, got, c.want)
 		}
 	}

@@ -21,7 +21,7 @@ func (s *sim) movesBecause(name string) string {
 	s.log.mu.Lock()
 	defer s.log.mu.Unlock()
 	for _, line := range slices.Backward(s.log.lines) {
-		if strings.Contains(line, "msg=moving on="+name+" ") {
+		if strings.Contains(line, " on="+name+" event=moving ") {
 			_, rest, _ := strings.Cut(line, "because=")
 			because, _, _ := strings.Cut(rest, " ")
 			return because

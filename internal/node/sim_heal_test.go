@@ -121,7 +121,7 @@ func TestSimSplitOrderOnceAMinute(t *testing.T) {
 		x := splitFleets(s)
 		s.expect = append(s.expect, "id=consensus-leader-silent")
 		s.cut(outside(0)) // the elder itself is not reached: its learner speaks for it
-		said := func() int { return s.log.count("could not be dissolved into the other part yet") }
+		said := func() int { return s.log.count("cannot merge yet") }
 		s.want(2*time.Minute, "it was tried", func() bool { return said() > 0 })
 		first := said()
 		time.Sleep(5 * time.Minute)

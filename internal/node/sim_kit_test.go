@@ -45,9 +45,9 @@ func simulate(t *testing.T, seed uint64, f func(t *testing.T, s *sim)) {
 // alarming reports whether a line is one that a healthy run does not hold: a condition of severity alert, one that no table
 // holds, or anything that speaks of a copied identity.
 func alarming(line string) bool {
-	raised := strings.Contains(line, `msg="condition raised"`) || strings.Contains(line, `msg="condition changed"`)
+	raised := strings.Contains(line, `event=condition-raised`) || strings.Contains(line, `event=condition-changed`)
 	return raised && (strings.Contains(line, "severity=alert") || strings.Contains(line, "id=identity-cloned")) ||
-		strings.Contains(line, `msg="condition without a row"`) || strings.Contains(line, "the identity may be cloned")
+		strings.Contains(line, `event=condition-unknown`) || strings.Contains(line, "the identity may be cloned")
 }
 
 // checkAlarms fails the test for every alarm that it is not about.

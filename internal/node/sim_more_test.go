@@ -366,7 +366,8 @@ func TestSimOtherWireVersion(t *testing.T) {
 		}
 		lines := 0
 		for _, line := range s.log.lines {
-			if strings.Contains(line, "another version of the discovery wire") && strings.Contains(line, addrOf(7).String()) && strings.Contains(line, "version=2") {
+			if strings.Contains(line, "another discovery version") && strings.Contains(line, addrOf(7).String()) &&
+				strings.Contains(line, "version=2") {
 				lines++
 			}
 		}

@@ -81,6 +81,9 @@ func (s *story) Write(b []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	line := strings.TrimRight(string(b), "\n")
+	if strings.Contains(line, " level=DEBUG ") && !strings.Contains(line, " event=") {
+		return len(b), nil
+	}
 	s.lines = append(s.lines, line)
 	s.note(line)
 	if alarming(line) {
@@ -121,7 +124,7 @@ func (s *sim) config(i int) Config {
 	var mu sync.Mutex
 	return Config{
 		Settings: settings(filepath.Join(s.dir, name), name), HostName: name,
-		Logger:  slog.New(slog.NewTextHandler(s.log, &slog.HandlerOptions{Level: slog.LevelInfo})).With("on", name),
+		Logger:  slog.New(slog.NewTextHandler(s.log, &slog.HandlerOptions{Level: slog.LevelDebug})).With("on", name),
 		Network: &simNet{s: s, addr: netip.AddrFrom4([4]byte{10, 77, byte(i / 200), byte(i%200 + 1)})},
 		Entropy: func(b []byte) {
 			mu.Lock()

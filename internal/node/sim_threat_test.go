@@ -134,7 +134,7 @@ func TestSimThreats(t *testing.T) {
 				s.counts(a, "another key", map[string]float64{metricUnknown: 1}, func() { m.proves(key, 0, stranger) })
 				time.Sleep(2 * time.Second)
 			}
-			if n := lines("proof under a key that the roster does not hold"); n > 3 {
+			if n := lines("to-admit="); n > 3 {
 				t.Errorf("%d lines in a minute", n)
 			}
 			// Junk, each kind counted as what it is.

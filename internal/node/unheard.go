@@ -47,7 +47,8 @@ func (n *Node) openUnheard(dir string) {
 	}
 	if err != nil || u.Seconds < 0 {
 		u.Cluster, u.Seconds = "", 0
-		n.log.Warn("for how long no voter was heard before this start is not known", "file", u.path, "error", errText(err))
+		n.log.Warn("Cannot read the time of the last contact with a voter. Counting from now", "file", u.path,
+			"error", errText(err))
 	}
 }
 
@@ -73,12 +74,14 @@ func (n *Node) keepUnheard(cluster string, alone time.Duration) {
 	}
 	raw, err := json.Marshal(u)
 	if err != nil {
-		n.log.Error("for how long no voter was heard is not written", "error", err.Error())
+		n.log.Error("Cannot save the time of the last contact with a voter. It may be wrong after a restart",
+			"error", err.Error())
 		return
 	}
 	n.records.put(func(context.Context) {
 		if err := statedir.WriteFileAtomic(u.path, statedir.Seal(unheardMagic, unheardFormat, append(raw, '\n')), 0o600, func(string) {}); err != nil {
-			n.log.Warn("for how long no voter was heard is not written", "error", err.Error())
+			n.log.Warn("Cannot save the time of the last contact with a voter. It may be wrong after a restart",
+				"error", err.Error())
 		}
 	})
 }

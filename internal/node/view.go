@@ -265,7 +265,8 @@ func (n *Node) forgotten(now time.Time, b *body, revision uint64, revoked bool) 
 		n.left(now, b)
 		return
 	}
-	n.log.Warn("the fleet has forgotten this machine: it becomes a fleet of its own", "fleet", control.Word(b.cluster), "revision", revision)
+	n.log.Warn("This machine was removed from the fleet "+shortID(b.cluster)+". It continues on its own",
+		"event", "removed", "fleet", control.Word(b.cluster), "revision", revision)
 	n.step(now, formation.Event{Kind: formation.EvForgotten})
 }
 

@@ -28,7 +28,7 @@ func (p *Provisioner) round(now time.Time) {
 	if why := p.deps.Queue.PausedBy(); why != 0 {
 		if why != p.pauseSaid { // the condition says that it lasts
 			p.pauseSaid = why
-			p.log.Info("members are not asked: provisioning is paused", "why", PauseText(why))
+			p.log.Debug("Provisioning is paused. Skipping the search for unconfigured machines", "why", PauseText(why))
 		}
 		return
 	}
@@ -151,7 +151,8 @@ func (p *Provisioner) found(now time.Time, all []heard) {
 			clashes[h.answer.ID] = true // two machines answer for one id: neither is taken
 		case h.answer.ID != h.asked:
 			p.m.discoveryErrors.Add(1)
-			p.log.Warn("member answers under another id", "id", h.asked, "answered_as", wire.Printable(h.answer.ID))
+			p.log.Warn("Ignoring an answer of "+p.name(h.asked)+": it carries another machine's id", "id", h.asked,
+				"answered_as", wire.Printable(h.answer.ID))
 		case h.answer.Wants:
 			p.noteWhy(h.asked, h.answer.Why)
 			if w := p.awaiting[h.asked]; w != nil && w.taken {
@@ -168,7 +169,8 @@ func (p *Provisioner) found(now time.Time, all []heard) {
 	}
 	for id := range clashes {
 		p.raise("identity-clash", wire.Printable(id))
-		p.log.Warn("two machines answer for one id; neither is provisioned", "id", wire.Printable(id))
+		p.log.Warn("Two machines answer as "+p.name(id)+". Neither is configured until one gets a new identity",
+			"id", wire.Printable(id))
 	}
 	if len(clashes) == 0 && len(p.clashes) > 0 {
 		p.clearCondition("identity-clash")

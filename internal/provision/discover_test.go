@@ -287,7 +287,9 @@ func TestAlwaysModeRebootIsNoFailure(t *testing.T) {
 func TestPauseIsSaidOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		f := newFleetWith(t, Config{Workers: 1, Default: trivial}, func(d *Deps) { d.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
+		f := newFleetWith(t, Config{Workers: 1, Default: trivial}, func(d *Deps) {
+			d.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
+		})
 		defer f.close()
 		said := func() int { return strings.Count(log.String(), "does not lead the fleet") }
 		for range 100 {

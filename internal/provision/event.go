@@ -95,7 +95,8 @@ func (p *Provisioner) Event(e wire.StartupEvent, answer func(wire.StartupEventAn
 		if v == queue.HoldEnded {
 			delete(p.awaiting, e.Node)
 			last, _ := p.deps.Queue.Entry(e.Node)
-			p.log.Warn("machine started again within the hold", "id", e.Node, "stage", string(last.Stage), "error", last.LastError)
+			p.log.Warn(p.name(e.Node)+" restarted right after it was configured. The next attempt is delayed",
+				"id", e.Node, "stage", string(last.Stage), "error", last.LastError)
 			p.record(e.Node)
 		}
 		p.log.Debug("startup event", "id", e.Node, "verdict", v.String())

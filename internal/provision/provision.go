@@ -44,6 +44,10 @@ type Deps struct {
 	// Record writes a machine's outcome into the fleet's state, as an effect.
 	Record func(id string, p fleet.Provision)
 	Info   func(id string) HelperContext
+	// Name returns what messages call a machine. It is called from any goroutine; nil uses the id.
+	Name func(id string) string
+	// Self is this machine's id.
+	Self string
 	// Cluster is the id of the fleet that this node leads.
 	Cluster func() string
 	// MemberKey returns a member's key by the applied roster.
@@ -149,7 +153,7 @@ func Start(ctx context.Context, cfg Config, deps Deps) (*Provisioner, error) {
 		awaiting: map[string]*pending{}, events: map[string]queue.Mark{}, always: map[string]bool{}, clashes: map[string]bool{}, said: map[string]failureSaid{}}
 	p.ctx, p.cancel = context.WithCancel(ctx)
 	p.leadCtx, p.leadCancel = context.WithCancel(p.ctx)
-	p.log.Info("provisioner started", "workers", cfg.Workers, "interval", cfg.Interval, "listens_for", cfg.Component)
+	p.log.Debug("Provisioner started", "workers", cfg.Workers, "interval", cfg.Interval, "listens_for", cfg.Component)
 	p.wg.Go(p.keepTime)
 	for range cfg.Workers {
 		p.working.Go(p.work)
@@ -213,7 +217,7 @@ func (p *Provisioner) gained(now time.Time) {
 	p.unsure, p.nothing = true, ""
 	p.deps.Queue.Pause(queue.PauseNothingToProvisionWith)
 	p.deps.Queue.Resume(queue.PauseNoLeadership)
-	p.log.Info("leadership gained: provisioning begins")
+	p.log.Debug("Provisioning starts on this leader", "event", "provisioning-started")
 	p.nextRound = now // one round at once
 }
 
@@ -244,7 +248,7 @@ func (p *Provisioner) lost() {
 		p.nothing = ""
 		p.clearCondition("provisioning-paused")
 	}
-	p.log.Info("leadership lost: provisioning ends here")
+	p.log.Debug("Provisioning stops: this machine no longer leads", "event", "provisioning-stopped")
 }
 
 // abandon gives up a run that no worker has.
@@ -292,7 +296,8 @@ func (p *Provisioner) after(now time.Time) {
 		for _, id := range unconfirmed {
 			delete(p.awaiting, id)
 			p.carries.Delete(id)
-			p.log.Warn("machine did not confirm its configuration", "id", id)
+			p.log.Warn(p.name(id)+" did not confirm its configuration. It will be retried", "event", "unconfirmed",
+				"id", id)
 			p.record(id)
 		}
 		if len(unconfirmed) > 0 {
@@ -357,12 +362,12 @@ func (p *Provisioner) checkMeans(err error) {
 		p.nothing = ""
 		p.deps.Queue.Resume(queue.PauseNothingToProvisionWith)
 		p.clearCondition("provisioning-paused")
-		p.log.Info("provisioning resumes: there is a helper or a default again")
+		p.log.Debug("Provisioning resumes")
 	case err != nil && p.nothing == "":
 		p.nothing = err.Error()
 		p.deps.Queue.Pause(queue.PauseNothingToProvisionWith)
 		p.raise("provisioning-paused", p.nothing)
-		p.log.Warn("provisioning pauses: this leader has nothing to provision with", "why", p.nothing)
+		p.log.Debug("Provisioning pauses: no usable helper or default", "why", p.nothing)
 	case err != nil && p.nothing != err.Error():
 		p.nothing = err.Error()
 		p.raise("provisioning-paused", p.nothing)
@@ -477,7 +482,11 @@ func (p *Provisioner) confirm(now time.Time, id string, a *wire.Announce) {
 		if p.failing {
 			p.checkFailing()
 		}
-		p.log.Info("machine provisioned", "id", id, "digest", w.digest)
+		level := slog.LevelInfo
+		if id == p.deps.Self {
+			level = slog.LevelDebug // This machine logs its own configuration when it applies it.
+		}
+		p.log.Log(p.ctx, level, "Configured "+p.name(id), "event", "provisioned", "id", id, "digest", w.digest)
 	}
 	if p.deps.Commit == nil {
 		p.deps.Record(id, rec)
@@ -492,7 +501,8 @@ func (p *Provisioner) confirm(now time.Time, id string, a *wire.Announce) {
 			w.committing = false
 			p.carries.CompareAndDelete(id, w.digest)
 			if err != nil {
-				p.log.Warn("confirmation was not committed", "id", id, "error", err)
+				p.log.Warn("Cannot record that "+p.name(id)+" is configured. It stays in the queue", "id", id,
+					"error", err)
 				if p.awaiting[id] == w && p.leading {
 					p.record(id)
 				}
@@ -511,7 +521,8 @@ func (p *Provisioner) Quiesce(ctx context.Context) {
 	p.quiesceOnce.Do(func() {
 		p.stopping.Store(true)
 		if busy := p.busy.Load(); busy > 0 {
-			p.log.Info("this node stops: machines that are worked reach the end of their stage", "machines", busy, "at_most", StopPatience)
+			p.log.Info("Waiting for running configuration steps before stopping", "event", "draining",
+				"machines", busy, "at_most", StopPatience)
 		}
 		patience, cancel := context.WithTimeout(ctx, StopPatience)
 		defer cancel()
@@ -529,7 +540,8 @@ func (p *Provisioner) Quiesce(ctx context.Context) {
 		case <-idle:
 		case <-patience.Done():
 			if busy := p.busy.Load(); busy > 0 {
-				p.log.Warn("machines are still worked; their runs are cancelled within a stage", "machines", busy)
+				p.log.Warn("Cancelling unfinished configuration steps. The next leader will retry them",
+					"event", "drain-timeout", "machines", busy)
 			}
 		}
 	})

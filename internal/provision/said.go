@@ -24,6 +24,16 @@ func (p *Provisioner) sayFailure(now time.Time, r *run, res queue.Result) {
 	} else {
 		p.said[id] = failureSaid{what, now}
 	}
-	p.log.Log(p.ctx, level, "machine was not provisioned", "id", id, "stage", string(res.Stage),
+	next := "To see the next attempt, run: pacectl show " + p.name(id)
+	p.log.Log(p.ctx, level, "Cannot configure "+p.name(id)+": "+res.Error+r.helperOutput+". "+next,
+		"event", "provision-failed", "id", id, "stage", string(res.Stage),
 		"error", res.Error+r.helperOutput, "attempt", r.job.Attempt)
+}
+
+// name is what messages call a machine.
+func (p *Provisioner) name(id string) string {
+	if p.deps.Name == nil {
+		return id
+	}
+	return p.deps.Name(id)
 }

@@ -23,7 +23,8 @@ func TestTheSameFailureIsSaidOnceAMinute(t *testing.T) {
 		said := func(id, why string) (n int) {
 			f.sync(func(time.Time) {
 				for line := range strings.Lines(log.String()) {
-					if strings.Contains(line, `msg="machine was not provisioned"`) && strings.Contains(line, " id="+id+" ") && strings.Contains(line, why) {
+					if strings.Contains(line, `event=provision-failed`) && strings.Contains(line, " id="+id+" ") &&
+						strings.Contains(line, why) {
 						n++
 					}
 				}

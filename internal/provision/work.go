@@ -185,7 +185,7 @@ func (p *Provisioner) finish(now time.Time, r *run, res queue.Result, digest str
 		p.sayFailure(now, r, res)
 	default:
 		delete(p.said, id)
-		p.log.Info("cycle ended", "id", id, "outcome", res.Outcome.String())
+		p.log.Debug("Provisioning cycle ended", "id", id, "outcome", res.Outcome.String())
 	}
 	delete(p.awaiting, id)
 	if res.Outcome == queue.OutcomeSuccess {

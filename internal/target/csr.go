@@ -69,7 +69,8 @@ func (t *Target) requestKey() (crypto.Signer, error) {
 		if key, why := privateKey(text); why == "" {
 			return key, nil
 		}
-		t.log.Warn("key of certificate requests does not read; another one is made", "file", t.store.path(requestKeyFile))
+		t.log.Warn("Cannot read the key for certificate requests. Creating a new one",
+			"file", t.store.path(requestKeyFile))
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

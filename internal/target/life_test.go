@@ -561,7 +561,7 @@ func TestTheSameRefusalIsSaidOnceAMinute(t *testing.T) {
 			if a := tg.Work(t.Context(), step, json.RawMessage(`{"digest":"x"}`)); a.OK {
 				t.Fatalf("%s is carried out", step)
 			}
-			return strings.Count(log.String(), "step not carried out")
+			return strings.Count(log.String(), "event=step-failed")
 		}
 		for i, c := range []struct {
 			step  string

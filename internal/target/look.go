@@ -36,7 +36,8 @@ func (t *Target) Look() bool {
 	}
 	t.current, t.restarted, t.suspect = c, false, ""
 	t.demand(amiss)
-	t.log.Warn("what was provisioned is not there any more as it was; this machine wants provisioning", "why", amiss, "mode", string(t.mode))
+	t.log.Warn("The configuration on disk was changed or removed. Requesting it again", "why", amiss,
+		"mode", string(t.mode))
 	return true
 }
 

@@ -146,7 +146,7 @@ func (t *Target) keeper() {
 			return
 		}
 		if err := t.save(); err != nil {
-			t.log.Error("record of provisioning not written; it is tried again", "error", err.Error())
+			t.log.Error("Cannot save the configuration status. Retrying", "error", err.Error())
 			retry.Reset(saveRetry)
 		}
 	}

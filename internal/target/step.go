@@ -75,7 +75,9 @@ func (t *Target) WorkUnder(ctx context.Context, step string, body json.RawMessag
 		t.said, t.saidAt = said, now
 	}
 	t.mu.Unlock()
-	t.log.Log(ctx, level, "step not carried out", "step", wire.Printable(shown(step)), "reason", string(r.reason), "error", r.text)
+	t.log.Log(ctx, level, "Cannot run the step "+wire.Printable(shown(step))+": "+r.text+
+		". Reporting this to the leader", "event", "step-failed", "step", wire.Printable(shown(step)),
+		"reason", string(r.reason), "error", r.text)
 	return wire.WorkAnswer{Error: r.text, Transient: transient(r.reason)}, nil
 }
 
@@ -204,12 +206,12 @@ func (t *Target) configure(ctx context.Context, raw json.RawMessage) (any, *refu
 	}
 	t.mu.Unlock()
 	if err := t.requestAnswered(body.Key); err != nil {
-		t.log.Warn("the key of a request that was answered is not removed; the next request does it", "error", err.Error())
+		t.log.Warn("Cannot remove a used certificate request key. The next request removes it", "error", err.Error())
 	}
 	if err := t.store.finish(); err != nil {
-		t.log.Warn("what a swap needed is not removed; the next step or start does it", "error", err.Error())
+		t.log.Warn("Cannot remove temporary files. Retrying at the next step or start", "error", err.Error())
 	}
-	t.log.Info("new configuration is in place", "digest", m.Digest, "files", len(m.Files))
+	t.log.Debug("Wrote the new configuration", "digest", m.Digest, "files", len(m.Files))
 	return wire.ConfigureAnswer{Digest: m.Digest}, nil
 }
 
@@ -238,7 +240,7 @@ func (t *Target) settle() error {
 // rollBack removes what was staged.
 func (t *Target) rollBack(ctx context.Context, err error) *refusal {
 	if gone := t.store.unstage(); gone != nil {
-		t.log.Warn("what was staged is not removed; the next step or start does it", "error", gone.Error())
+		t.log.Warn("Cannot remove staged files. Retrying at the next step or start", "error", gone.Error())
 	}
 	return failed(ctx, err)
 }
@@ -287,7 +289,7 @@ func (t *Target) restart(ctx context.Context, raw json.RawMessage) (any, *refusa
 	t.mu.Lock()
 	answer := wire.RestartAnswer{Digest: c.manifest.Digest, Component: t.component(), BootID: hex.EncodeToString(t.boot[:])}
 	t.mu.Unlock()
-	t.log.Info("target restarted with its configuration", "digest", answer.Digest)
+	t.log.Debug("Loaded the new configuration", "digest", answer.Digest)
 	if t.cfg.Restarted != nil {
 		t.cfg.Restarted()
 	}
@@ -323,7 +325,7 @@ func (t *Target) takeBack(o hookOutcome) *refusal {
 		return refuse(o.reason, o.text+"; and the configuration before it could not be put back: "+wire.Printable(err.Error()))
 	}
 	if err := t.store.finish(); err != nil {
-		t.log.Warn("what a roll-back needed is not removed; the next step or start does it", "error", err.Error())
+		t.log.Warn("Cannot clean up after a rollback. Retrying at the next step or start", "error", err.Error())
 	}
 	if c.missing() {
 		return refuse(o.reason, o.text+"; there was no configuration before it, and there is none again")
@@ -336,7 +338,7 @@ func (t *Target) takeBack(o hookOutcome) *refusal {
 		text += ", and its hooks ran"
 	}
 	t.inForce(c.manifest.Digest)
-	t.log.Warn("configuration rolled back", "digest", c.manifest.Digest)
+	t.log.Warn("The new configuration failed. Continuing with the previous one", "digest", c.manifest.Digest)
 	return refuse(o.reason, text)
 }
 
@@ -351,7 +353,7 @@ func (t *Target) shutdown(_ context.Context, raw json.RawMessage) (any, *refusal
 	if t.cfg.Shutdown == nil {
 		return nil, refuse(ReasonCannotDoSo, "this process cannot be told to shut down: stop its service on the machine itself")
 	}
-	t.log.Info("the leader told this machine to shut down", "msg", wire.Printable(body.Msg))
+	t.log.Debug("Received the shutdown step", "msg", wire.Printable(body.Msg))
 	t.cfg.Shutdown(body.Msg)
 	return struct{}{}, nil
 }

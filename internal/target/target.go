@@ -122,10 +122,12 @@ func Open(cfg Config) (*Target, error) {
 	t.current = load(t.store.path(currentDir))
 	read, err := readState(cfg.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		t.log.Warn("record of provisioning does not read; this machine wants provisioning", "file", filepath.Join(cfg.Dir, stateFile), "error", err.Error())
+		t.log.Warn("Cannot read the configuration status. Requesting the configuration again",
+			"file", filepath.Join(cfg.Dir, stateFile), "error", err.Error())
 	}
 	if t.current.damage != "" {
-		t.log.Warn("provisioned configuration is damaged", "what", t.current.damage)
+		t.log.Warn("The configuration on disk is damaged. To replace it, run pacectl apply with this machine's name",
+			"what", t.current.damage)
 	}
 	var changed bool
 	t.state, changed = begin(read, err, t.current, cfg.Cluster, t.mode)
@@ -308,7 +310,7 @@ func (t *Target) Confirmed(digest string) {
 	}
 	t.state.Confirmed, t.state.Asked = digest, ""
 	t.keep()
-	t.log.Info("provisioned configuration is confirmed", "digest", digest)
+	t.log.Info(fmt.Sprintf("Configuration %.8s applied", digest), "event", "configured", "digest", digest)
 }
 
 // ChangeFleet tells that this machine is in another fleet now: a step that runs ends at its boundary, what is provisioned
@@ -320,7 +322,8 @@ func (t *Target) ChangeFleet(cluster string) {
 		return
 	}
 	if !wire.ValidID(cluster) {
-		t.log.Error("change of fleet without a fleet's id is passed over", "cluster", wire.Printable(cluster))
+		t.log.Error("Ignoring a change to a fleet with an invalid id. Please report this bug",
+			"cluster", wire.Printable(cluster))
 		return
 	}
 	t.state.Cluster = cluster
@@ -328,7 +331,7 @@ func (t *Target) ChangeFleet(cluster string) {
 	if t.running != nil {
 		t.running.cancel(errChangedFleet)
 	}
-	t.log.Info("this machine wants provisioning in another fleet", "cluster", wire.Printable(cluster))
+	t.log.Debug("Requesting a configuration from the new fleet", "cluster", wire.Printable(cluster))
 }
 
 // Reprovision makes the machine want provisioning again, until a configuration that was begun after it is confirmed.
@@ -348,7 +351,7 @@ func (t *Target) Reprovision(reason string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.demand(why)
-	t.log.Info("reprovision asked for", "why", why, "mode", string(t.mode))
+	t.log.Debug("Requesting the configuration again", "why", why, "mode", string(t.mode))
 }
 
 // demand asks for a configuration that is begun from now on. The caller holds mu.

@@ -78,7 +78,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refused to be worked: {{ $labels.reason }}"
           description: "A leader sent work under a lease that this machine does not take."
-          remedy: "on that machine: journalctl -u pace-node | grep 'lease refused'"
+          remedy: "on that machine: journalctl -u pace-node | grep 'its lease'"
   - name: pace-node-provisioning
     rules:
       - alert: PaceProvisioningPaused

@@ -135,7 +135,7 @@ tests:
             exp_annotations:
               summary: "b refused to be worked: expired"
               description: "A leader sent work under a lease that this machine does not take."
-              remedy: "on that machine: journalctl -u pace-node | grep 'lease refused'"
+              remedy: "on that machine: journalctl -u pace-node | grep 'its lease'"
   - name: the helper
     interval: 1m
     input_series:

@@ -86,8 +86,9 @@ func TestLoggers(t *testing.T) {
 		}
 	}
 	want := []string{
-		"-t pace-node -p daemon.notice|msg=one\nmsg=three\n", "-t pace-node -p daemon.err|msg=two text=\"a\\nb\"\nstill there\n", "-t pace-node -p daemon.notice|msg=four\n",
-		"-t pace-node -p daemon.warning|msg=five\n", "-t pace-node -p daemon.debug|msg=six\n", "-t pace-node -p daemon.err|",
+		"-t pace-node -p daemon.notice|one\nthree\n", "-t pace-node -p daemon.err|two  text=a\\nb\nstill there\n",
+		"-t pace-node -p daemon.notice|four\n",
+		"-t pace-node -p daemon.warning|five\n", "-t pace-node -p daemon.debug|six\n", "-t pace-node -p daemon.err|",
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)

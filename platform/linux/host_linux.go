@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
-	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -131,16 +130,16 @@ func (system) WatchdogEvery() time.Duration {
 // Refuse implements host.Host: systemd keeps what is written to stderr.
 func (system) Refuse(error, int) {}
 
-// Log is the journal, through stderr: it takes the severity from a line's beginning.
+// Log is the journal, if stderr is connected to it.
 func (system) Log(level slog.Leveler, format string) (slog.Handler, bool) {
 	var stat unix.Stat_t
 	if err := unix.Fstat(int(os.Stderr.Fd()), &stat); err != nil || !journalled(os.Getenv("JOURNAL_STREAM"), stat.Dev, stat.Ino) {
 		return nil, true
 	}
-	return host.NewLines(level, format, func(s host.Severity, line string) error {
-		_, err := io.WriteString(os.Stderr, journalLine(s, line))
-		return err
-	}), false
+	if format == "json" {
+		return host.NewLines(level, format, streamToJournal), false
+	}
+	return host.NewText(level, sendToJournal), false
 }
 
 func (system) RunService(run func(context.Context) error, _ func(error) int) error {

@@ -36,7 +36,7 @@ func untouched(t *testing.T, what string, cluster string, modes map[*node]string
 
 // shown is the year that the node's log shows at its start.
 func (n *node) shown() string {
-	_, at, _ := strings.Cut(lineWith(n.log.String(), "pace-node serves"), "time=")
+	_, at, _ := strings.Cut(lineWith(n.log.String(), "event=started"), "time=")
 	return at[:min(4, len(at))]
 }
 
@@ -227,8 +227,8 @@ func TestFoundedIn1970(t *testing.T) {
 		t.Errorf("the leader refused %v leases", got)
 	}
 	for _, n := range []*node{b, c} {
-		if strings.Contains(n.log.String(), "lease refused") {
-			t.Errorf("%s refused a lease: %s", n.name, lineWith(n.log.String(), "lease refused"))
+		if strings.Contains(n.log.String(), "event=lease-refused") {
+			t.Errorf("%s refused a lease: %s", n.name, lineWith(n.log.String(), "event=lease-refused"))
 		}
 	}
 	if s, err := e.status(); err != nil || s.Mode != "solitary" {

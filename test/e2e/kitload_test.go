@@ -3,10 +3,12 @@
 package e2e
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -31,12 +33,43 @@ func newLog(t *testing.T) *logFile {
 // takes has a command print into it.
 func (l *logFile) takes(cmd *exec.Cmd) { cmd.Stdout, cmd.Stderr = l.f, l.f }
 
+// String returns the complete lines so far, with JSON records rewritten as key=value for easy matching.
 func (l *logFile) String() string {
 	b, err := os.ReadFile(l.f.Name())
 	if err != nil {
 		return err.Error()
 	}
-	return string(b)
+	var out strings.Builder
+	for line := range strings.Lines(string(b)) {
+		if strings.HasSuffix(line, "\n") {
+			out.WriteString(keyValues(line))
+		}
+	}
+	return out.String()
+}
+
+// keyValues rewrites a JSON log record as key=value pairs in the same order. Other lines stay as they are.
+func keyValues(line string) string {
+	if !strings.HasPrefix(line, `{"time":`) {
+		return line
+	}
+	dec := json.NewDecoder(strings.NewReader(line))
+	dec.UseNumber()
+	dec.Token()
+	var pairs []string
+	for dec.More() {
+		var value any
+		key, err := dec.Token()
+		if err != nil || dec.Decode(&value) != nil {
+			return line
+		}
+		text := fmt.Sprint(value)
+		if text == "" || strings.ContainsAny(text, " =\"\n") {
+			text = strconv.Quote(text)
+		}
+		pairs = append(pairs, fmt.Sprintf("%s=%s", key, text))
+	}
+	return strings.Join(pairs, " ") + "\n"
 }
 
 // writeProgram writes a file that is run soon. A process that is started while the file is open for writing holds it open

@@ -249,7 +249,7 @@ func (h *host) start(t *testing.T, name string, args ...string) *node {
 // start runs the process, without waiting for it to serve.
 func (n *node) start() {
 	n.t.Helper()
-	args := []string{cmp.Or(n.binary, binary), "--state-dir=" + n.dir, "--name=" + n.name}
+	args := []string{cmp.Or(n.binary, binary), "--state-dir=" + n.dir, "--name=" + n.name, "--log-format=json"}
 	if !slices.ContainsFunc(n.args, func(a string) bool { return strings.HasPrefix(a, "--admin-listen=") }) {
 		args = append(args, "--admin-listen=")
 	}

@@ -93,7 +93,7 @@ printf '{"configuration":{"greeting":"%s"}}' "$(cat "$1/greeting")"`+"\n")
 			t.Fatalf("it ended in the middle of a stage:\n%s", lead.log)
 		default:
 		}
-		return strings.Contains(lead.log.String(), "machines that are worked reach the end of their stage"), ""
+		return strings.Contains(lead.log.String(), "event=draining"), ""
 	})
 	if err := os.Remove(filepath.Join(folder, "hold")); err != nil {
 		t.Fatal(err)
@@ -102,7 +102,7 @@ printf '{"configuration":{"greeting":"%s"}}' "$(cat "$1/greeting")"`+"\n")
 	if n := lines("ended." + d.id()); n == ended {
 		t.Error("the helper was ended in the middle")
 	}
-	if bad := "machines are still worked"; strings.Contains(lead.log.String(), bad) { // that it hands over is TestStoppedLeaderHandsOver
+	if bad := "event=drain-timeout"; strings.Contains(lead.log.String(), bad) { // that it hands over is TestStoppedLeaderHandsOver
 		t.Errorf("it says %q:\n%s", bad, lead.log)
 	}
 	next := leads(t, others(lead, a, b, c)...)

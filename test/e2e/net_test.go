@@ -40,7 +40,7 @@ func TestContainerBridgesBesideTheCard(t *testing.T) { // field case P01
 		h.ip("addr", "add", addr, "brd", "+", "dev", name)
 		h.ip("link", "set", name, "up")
 	}
-	a := h.start(t, "alder", metered)
+	a := h.start(t, "alder", metered, "--log-level=debug")
 	b := l.hosts[1].start(t, "birch", metered)
 	proven(t, a, b)
 	log := a.log.String()
@@ -48,7 +48,8 @@ func TestContainerBridgesBesideTheCard(t *testing.T) { // field case P01
 		t.Error("the start does not say that the card is used")
 	}
 	for _, name := range []string{"docker0", "virbr0"} { // each with its reason, and not chosen
-		if line := lineWith(log, "interface passed over", "interface="+name+" "); !strings.Contains(line, "why=\"a bridge or adapter of containers") {
+		if line := lineWith(log, "event=interface-skipped", "interface="+name+" "); !strings.Contains(line,
+			"why=\"a bridge or adapter of containers") {
 			t.Errorf("the start does not say why %s is passed over: %q", name, line)
 		}
 	}
@@ -91,14 +92,15 @@ func TestPrefixLengthsAndOddHosts(t *testing.T) { // field case P04
 			h.ip("link", "set", "eth2", "up")
 			h.nft(fmt.Sprintf(`table inet seen { counter right {}; counter wrong {};
 				chain out { type filter hook output priority 0; udp dport 6681 ip daddr %s counter name right accept; udp dport 6681 counter name wrong; }; }`, c.broadcast))
-			a := h.start(t, "alder", metered)
+			a := h.start(t, "alder", metered, "--log-level=debug")
 			b := l.hosts[1].start(t, "birch", metered)
 			proven(t, a, b)
 			if seen := h.counters("seen"); seen["right"].Packets == 0 || seen["wrong"].Packets != 0 {
 				t.Errorf("%d beacons to %s, %d elsewhere", seen["right"].Packets, c.broadcast, seen["wrong"].Packets)
 			}
 			for _, addr := range []string{"10.9.0.0", "10.9.0.9"} {
-				if line := lineWith(a.log.String(), "interface passed over", addr); !strings.Contains(line, "why=") || strings.Contains(line, `why=""`) {
+				if line := lineWith(a.log.String(), "event=interface-skipped", addr); !strings.Contains(line,
+					"why=") || strings.Contains(line, `why=""`) {
 					t.Errorf("%s is not passed over with its reason: %q", addr, line)
 				}
 			}
@@ -134,7 +136,7 @@ func TestTwoAddressesOnOneCard(t *testing.T) { // field case P08
 	b.approve(a)
 	b.inMode("learner", a)
 	// The primary address is advertised, and each has the other authenticated.
-	if line := lineWith(a.log.String(), "pace-node serves"); !strings.Contains(line, "advertised=10.1.0.2:6674") {
+	if line := lineWith(a.log.String(), "event=started"); !strings.Contains(line, "advertised=10.1.0.2:6674") {
 		t.Errorf("advertised is not the primary address: %s", line)
 	}
 	for _, n := range []*node{a, b} {
@@ -197,7 +199,8 @@ func TestVPNThatTakesTheDefaultRoute(t *testing.T) { // field case P02
 	nextSecond(t)
 	b := l.hosts[1].start(t, "birch", metered)
 	proven(t, a, b)
-	if line := lineWith(strings.SplitAfterN(a.log.String(), "pace-node serves", 2)[1], "pace-node serves"); !strings.Contains(line, "advertised=10.1.0.2:6674") {
+	if line := lineWith(strings.SplitAfterN(a.log.String(), "event=started", 2)[1],
+		"event=started"); !strings.Contains(line, "advertised=10.1.0.2:6674") {
 		t.Errorf("advertised by way of the VPN: %s", line)
 	}
 	if seen := h.counters("seen"); seen["tun"].Packets != 0 || seen["lan"].Packets == 0 {

@@ -278,7 +278,7 @@ func TestSharedSeedThatIsTheMachineItself(t *testing.T) { // field case P07
 		h.etc("hosts", "127.0.0.1 localhost\n"+l.hosts[0].addr.String()+" node1\n")
 	}
 	const seed = "--fleet-seed=node1"
-	a := l.hosts[0].start(t, "node1", seed)
+	a := l.hosts[0].start(t, "node1", seed, "--log-level=debug")
 	until(t, "node1 knows itself", func() (bool, string) {
 		out, err := a.pacectl("node")
 		return err == nil && strings.Contains(out, "this machine itself"), out

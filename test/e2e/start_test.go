@@ -65,7 +65,7 @@ func TestStartLineNamesEverySurface(t *testing.T) {
 		{"--listen=:8674", "--listen-raft=:8680", "--discovery=", "--admin-listen="},
 	} {
 		n := l.hosts[0].start(t, "alder", args...)
-		line := lineWith(n.log.String(), "pace-node serves")
+		line := lineWith(n.log.String(), "event=started")
 		says := map[string]string{}
 		for _, m := range logAttr.FindAllStringSubmatch(line, -1) {
 			if _, twice := says[m[1]]; twice {

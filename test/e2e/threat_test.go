@@ -260,7 +260,9 @@ func TestThreats(t *testing.T) {
 			m.proves(a, m.key, m.speaksFor(cluster, "mallory"), unknownKey)
 			// The line names the key, and the command to paste: whole, so that nothing is left to be found out.
 			admit := fmt.Sprintf(`to-admit="pace-node --cluster-admit=mallory=%s:6680@%s"`, mallory.addr, m.key.Public())
-			if line := lineWith(a.log.String(), "a machine that nobody admitted", "key="+m.key.Public().String()); !strings.Contains(line, " "+admit) || !strings.Contains(line, "from="+mallory.addr.String()+":") {
+			if line := lineWith(a.log.String(), "unknown key",
+				"key="+m.key.Public().String()); !strings.Contains(line, " "+admit) ||
+				!strings.Contains(line, "from="+mallory.addr.String()+":") {
 				t.Errorf("the log says %q, want %s", line, admit)
 			}
 			small, _ := wire.EncodeChallenge("x", [32]byte{1}, 90)
@@ -425,7 +427,7 @@ func TestThreats(t *testing.T) {
 			now := a.metrics().of(t, revokedKey)
 			return now == was+1, fmt.Sprint(now)
 		})
-		line := lineWith(a.log.String(), "proof under a revoked key, which is never admitted again", "key="+key.Public().String())
+		line := lineWith(a.log.String(), "revoked key", "key="+key.Public().String())
 		wants(t, line, "from="+mallory.addr.String()+":", "pace-node --reset-identity")
 		if strings.Contains(line, "cluster-admit") {
 			t.Errorf("a revoked key is given a way in: %s", line)

@@ -293,7 +293,7 @@ func TestVotersAreForgotten(t *testing.T) {
 func TestStoppedLeaderHandsOver(t *testing.T) {
 	t.Parallel()
 	l := newLAN(t, 3)
-	a, b, c := threeVoters(t, l)
+	a, b, c := threeVoters(t, l, "--log-level=debug")
 	w := writes(a, b, c)
 	w.goesOn(t)
 	// Others on a busy machine may not take it over in the three seconds that they are given: then whoever leads next is stopped.
@@ -304,7 +304,8 @@ func TestStoppedLeaderHandsOver(t *testing.T) {
 		lead.stop()
 		// Whoever leads then was told to, by the one that went: no election timeout passed, and none of the two waited for one.
 		ends := lead.log.String()[from:]
-		handed = !strings.Contains(ends, "leadership not handed over") && strings.Contains(ends, "leadership lost")
+		handed = !strings.Contains(ends, "event=handover-failed") &&
+			strings.Contains(ends, "event=provisioning-stopped")
 		w.goesOn(t)
 		leads(t, others(lead, a, b, c)...)
 		lead.start()

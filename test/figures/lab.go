@@ -36,10 +36,10 @@ const (
 // The log lines that tell what has happened. The time that a line carries is the node's own, so reading it late costs
 // the measure nothing.
 const (
-	sayServes    = "pace-node serves"
-	sayRaised    = "condition raised"
-	sayApplied   = "the fleet's state is applied"
-	sayConfirmed = "provisioned configuration is confirmed"
+	sayServes    = "started"
+	sayRaised    = "condition-raised"
+	sayApplied   = "state-applied"
+	sayConfirmed = "configured"
 	idWaiting    = "enrollment-requests-waiting"
 )
 
@@ -72,7 +72,7 @@ type node struct {
 // event is a line of a node's log.
 type event struct {
 	Time        time.Time
-	Msg, ID     string
+	Event, ID   string
 	Mode, Fleet string
 }
 
@@ -140,7 +140,8 @@ func (l *lab) holds(port int) bool {
 // start forks the process and returns at once.
 func (n *node) start() error {
 	args := append([]string{"--state-dir=" + n.dir, "--name=" + n.name, fmt.Sprintf("--listen=127.0.0.1:%d", n.fc), fmt.Sprintf("--listen-raft=127.0.0.1:%d", n.raft),
-		fmt.Sprintf("--discovery=:%d", n.lab.beacons), "--discovery-loopback", fmt.Sprintf("--admin-listen=127.0.0.1:%d", n.http), "--log-format=json",
+		fmt.Sprintf("--discovery=:%d", n.lab.beacons), "--discovery-loopback", fmt.Sprintf(
+			"--admin-listen=127.0.0.1:%d", n.http), "--log-format=json", "--log-level=debug",
 		// What an installed package or a shell has set for a node of this machine is not for these.
 		"--discovery-reply-port=0", "--config=" + n.lab.config}, n.flags...)
 	cmd := exec.Command(n.lab.m.binary, args...)
@@ -211,7 +212,7 @@ func (n *node) await(ctx context.Context, what string, match func(event) bool) (
 
 // says is await for a message.
 func (n *node) says(ctx context.Context, msg string) (event, error) {
-	return n.await(ctx, msg, func(e event) bool { return e.Msg == msg })
+	return n.await(ctx, msg, func(e event) bool { return e.Event == msg })
 }
 
 func (n *node) last() string {

@@ -160,7 +160,7 @@ func (p *pair) join(ctx context.Context, provision bool) error {
 	if err := p.younger.start(); err != nil {
 		return err
 	}
-	asked, err := p.elder.await(ctx, idWaiting, func(e event) bool { return e.Msg == sayRaised && e.ID == idWaiting })
+	asked, err := p.elder.await(ctx, idWaiting, func(e event) bool { return e.Event == sayRaised && e.ID == idWaiting })
 	if err != nil {
 		return err
 	}

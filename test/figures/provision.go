@@ -26,8 +26,8 @@ const (
 	workersLive  = 32 // a worker waits for a machine most of the time
 	workersDead  = 4
 	// sayProvisions and sayBegins are lines of a leader's log.
-	sayProvisions = "machine provisioned"
-	sayBegins     = "leadership gained: provisioning begins"
+	sayProvisions = "provisioned"
+	sayBegins     = "provisioning-started"
 )
 
 // sizes of what is measured; -quick shows only that it works.
@@ -99,7 +99,7 @@ func (n *node) times(ctx context.Context, msg string, count int, match func(even
 	err = lookUntil(ctx, fmt.Sprintf("%s says %q %d times", n.name, msg, count), func() (bool, error) {
 		all := n.said()
 		for ; at < len(all); at++ {
-			if e := all[at]; e.Msg == msg && (match == nil || match(e)) {
+			if e := all[at]; e.Event == msg && (match == nil || match(e)) {
 				out = append(out, e.Time)
 			}
 		}
@@ -335,7 +335,7 @@ func (m *measurer) latency(ctx context.Context, leader *node, ms *machines) erro
 	one := ms.all[0]
 	said := 0
 	for _, e := range leader.said() {
-		if e.Msg == sayProvisions && e.ID == one.id {
+		if e.Event == sayProvisions && e.ID == one.id {
 			said++
 		}
 	}
@@ -467,7 +467,7 @@ func provisionFailover(ctx context.Context, m *measurer, sizes provisionSizes) e
 	<-leader.done
 	begins := func(v *node) (time.Time, bool) {
 		for _, e := range v.said() {
-			if e.Msg == sayBegins && e.Time.After(killed) {
+			if e.Event == sayBegins && e.Time.After(killed) {
 				return e.Time, true
 			}
 		}

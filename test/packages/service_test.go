@@ -73,7 +73,8 @@ func TestServiceOfBareProgram(t *testing.T) {
 	l.same("another setting", l.changed(1, "--install-service --name=x --log-level=debug"), "/etc/default/pace-node holds PACE_NAME, PACE_LOG_LEVEL\npace-node.service is restarted")
 	l.stays("after a restart", 1, before)
 	// The journal has the severities; the lines have neither time nor level.
-	l.same("severities", l.until(1, patience, "journalctl -q -u pace-node -o json --output-fields=PRIORITY,MESSAGE | grep 'msg=' | grep -o '\"PRIORITY\":\"[0-9]\"' | sort -u | grep -c -e 4 -e 6"), "2")
+	l.same("priority and fields", l.until(1, patience,
+		"journalctl -q -u pace-node PRIORITY=6 PACE_EVENT=started -n 1 -o json | grep -c PACE_NODE_ID"), "1")
 	l.same("fields of the journal's own", l.run(1, "journalctl -q -u pace-node -o cat | grep -c -e ' level=' -e '^time=' || true"), "0")
 
 	// Another version in its place.

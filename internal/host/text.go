@@ -1,0 +1,155 @@
+package host
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"os"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"golang.org/x/term"
+)
+
+// Line is one log record as text. Nothing in it can end a line or control a terminal.
+//
+// A field named "event" gives a record a stable name for scripts. It also marks the message as complete: people
+// don't need the other fields.
+type Line struct {
+	Time     time.Time
+	Severity Severity
+	Message  string
+	Fields   []Field
+
+	complete bool
+}
+
+// Field is one attribute of a Line.
+type Field struct{ Key, Value string }
+
+// Full returns the message followed by every field as key=value.
+func (l Line) Full() string {
+	var b strings.Builder
+	b.WriteString(l.Message)
+	if len(l.Fields) > 0 {
+		b.WriteByte(' ')
+	}
+	for _, f := range l.Fields {
+		if f.Value == "" || strings.ContainsAny(f.Value, ` "=`) {
+			f.Value = strconv.Quote(f.Value)
+		}
+		b.WriteString(" " + f.Key + "=" + f.Value)
+	}
+	return b.String()
+}
+
+// Short returns only the message if it is complete and the log level is above debug. Otherwise it returns Full.
+func (l Line) Short() string {
+	if l.complete {
+		return l.Message
+	}
+	return l.Full()
+}
+
+// NewText returns a handler that passes each record to write, one at a time.
+func NewText(level slog.Leveler, write func(Line) error) slog.Handler {
+	return textHandler{level: level, write: write, mu: new(sync.Mutex)}
+}
+
+type textHandler struct {
+	level  slog.Leveler
+	write  func(Line) error
+	mu     *sync.Mutex
+	group  string
+	fields []Field
+}
+
+// Enabled implements slog.Handler.
+func (h textHandler) Enabled(_ context.Context, level slog.Level) bool {
+	return level >= h.level.Level()
+}
+
+// Handle implements slog.Handler.
+func (h textHandler) Handle(_ context.Context, r slog.Record) error {
+	line := Line{Time: r.Time, Severity: SeverityOf(r.Level), Message: escape(r.Message), Fields: slices.Clip(h.fields)}
+	for a := range r.Attrs {
+		line.Fields = append(line.Fields, h.field(a))
+		if a.Key == "event" {
+			line.complete = h.level.Level() > slog.LevelDebug
+		}
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.write(line)
+}
+
+// WithAttrs implements slog.Handler.
+func (h textHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	h.fields = slices.Clip(h.fields)
+	for _, a := range attrs {
+		h.fields = append(h.fields, h.field(a))
+	}
+	return h
+}
+
+// WithGroup implements slog.Handler.
+func (h textHandler) WithGroup(name string) slog.Handler {
+	h.group += name + "."
+	return h
+}
+
+func (h textHandler) field(a slog.Attr) Field {
+	return Field{escape(h.group + a.Key), escape(a.Value.Resolve().String())}
+}
+
+// escape replaces control characters, invisible characters and invalid UTF-8 by Go escapes.
+func escape(s string) string {
+	var b strings.Builder
+	for len(s) > 0 {
+		r, size := utf8.DecodeRuneInString(s)
+		char := s[:size]
+		if r == utf8.RuneError || !strconv.IsPrint(r) {
+			char = strings.Trim(strconv.Quote(char), `"`)
+		}
+		b.WriteString(char)
+		s = s[size:]
+	}
+	return b.String()
+}
+
+var levelStyles = map[Severity]struct{ name, colour string }{
+	SeverityDebug:   {"DEBUG", "2"},
+	SeverityInfo:    {"INFO ", "0"},
+	SeverityWarning: {"WARN ", "33"},
+	SeverityError:   {"ERROR", "31"},
+}
+
+// NewStderr returns a handler for a terminal or a file. format is "text" or "json".
+// Text has colour only on a terminal, and the date everywhere else.
+func NewStderr(w io.Writer, level slog.Leveler, format string) slog.Handler {
+	if format == "json" {
+		return slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level})
+	}
+	layout, colour := time.DateTime, false
+	if f, ok := w.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+		layout = time.TimeOnly
+		colour = os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && runtime.GOOS != "windows"
+	}
+	paint := func(code, text string) string {
+		if !colour {
+			return text
+		}
+		return "\x1b[" + code + "m" + text + "\x1b[0m"
+	}
+	return NewText(level, func(l Line) error {
+		style := levelStyles[l.Severity]
+		prefix := paint("2", l.Time.Format(layout)) + " " + paint(style.colour, style.name)
+		_, err := io.WriteString(w, prefix+" "+l.Short()+"\n")
+		return err
+	})
+}

@@ -1,0 +1,44 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+
+	"pace-node/internal/control"
+	"pace-node/internal/formation"
+)
+
+// shortID is the start of a fleet's id: enough for a person to tell two fleets apart.
+func shortID(id string) string { return control.Word(fmt.Sprintf("%.8s", id)) }
+
+// nameOf is a member's name for a message, or its id if the name is unknown or ambiguous.
+func (n *Node) nameOf(id string) string { return control.Word(n.View().NameOf(id)) }
+
+// logMove logs a finished change of mode. fleetID is the fleet that this machine is in now.
+func (n *Node) logMove(a formation.Action, fleetID string) {
+	tr := a.Transition
+	level, msg := slog.LevelInfo, fmt.Sprintf("%s is now a %s of the fleet %s", n.name, tr.To, shortID(fleetID))
+	var leader string
+	switch {
+	case tr.To == formation.Pending && a.Target != nil:
+		leader, _, _ = net.SplitHostPort(a.Target.Endpoint)
+		leader = control.Word(leader)
+		msg = fmt.Sprintf("Found the fleet %s at %s and asked to join", shortID(a.Target.Cluster), leader)
+	case tr.On == formation.Approved:
+		msg = "Approved: " + msg
+	case tr.On == formation.Rejected:
+		level, msg = slog.LevelWarn, "The fleet rejected the join request. This machine keeps looking for a fleet"
+	case tr.From == formation.Pending && tr.To == formation.Solitary:
+		msg = "Gave up the join request. This machine keeps looking for a fleet"
+	case tr.To == formation.Solitary:
+		msg = n.name + " is now the only machine in a new fleet"
+	}
+	n.log.Log(context.Background(), level, msg, "event", "moved", "from", tr.From.String(), "mode", tr.To.String(),
+		"because", tr.On.String(), "fleet", fleetID, "target", targetText(a.Target))
+	if leader != "" {
+		n.log.Info("Waiting for approval. On "+leader+", run: pacectl approve",
+			"event", "waiting", "key", n.key.Public().String())
+	}
+}
