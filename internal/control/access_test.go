@@ -33,6 +33,7 @@ var wantGate = []struct {
 	{0x18, nm, rv, ok, ok, ok, ok}, // Status: roster member, and administrators read it
 	{0x19, nm, rv, ru, ok, ok, ok}, // Cluster: administrator
 	{0x1A, nm, rv, ru, ok, ok, ok}, // Queue: administrator
+	{0x1B, ok, ok, ok, ok, ok, ok}, // Redeem: anybody
 	{0x1F, ok, ok, ok, ok, ok, ok}, // FleetSummary: anybody
 }
 

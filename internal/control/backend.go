@@ -28,6 +28,8 @@ type Backend interface {
 	// returns; it must return once ctx has ended. push sends a later answer; what
 	// is pushed before Enroll has returned follows the first answer.
 	Enroll(ctx context.Context, p Peer, r wire.EnrollRequest, push func(wire.EnrollAnswer) error) (first wire.EnrollAnswer, wait func() error, err error)
+	// Redeem uses an invite to pre-approve the peer. An error means that a retry may succeed.
+	Redeem(ctx context.Context, p Peer, r wire.RedeemRequest) (wire.RedeemAnswer, error)
 	// EnrollControl answers list with the JSON of EnrollList, every other
 	// operation with the JSON of Done.
 	EnrollControl(ctx context.Context, p Peer, c wire.EnrollControl) ([]byte, error)

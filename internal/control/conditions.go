@@ -48,6 +48,7 @@ var Conditions = []ConditionRow{
 		"The waiting list is full. Block addresses that you do not know. " +
 			"If a machine is missing, approve it by key with --cluster-admit-learner."},
 	{"enrollment-requests-waiting", Notice, "pace-node --enroll-list", "Machines wait for a person's word. Compare each key with what --print-identity printed on that machine."},
+	{"invite-failed", Warning, "sudo pacectl join NEW-INVITE", "The invite was refused, or no voter answers."},
 	{"own-key-revoked", Alert, "pace-node --reset-identity", "The fleet named in the detail has forgotten this machine: its key is never admitted there again. The reset makes it a new machine, which can ask anew."},
 	{"pin-disagrees", Alert, "pacectl node # shows the pin of this fleet as fleet-id, and the one that is set as fleet-pin", "The pin that is set does not admit the fleet that this machine is in. It serves on, takes no work, and the pin or the membership has to be set right: pacectl node prints the pin of this fleet."},
 	{"fleet-unreachable", Alert, "pacectl fleet accept {key}", "No voter of this machine's fleet was heard for a day: if they are lost for good, one machine recovers the fleet (pacectl fleet recover), and who is to be alone leaves it. Or machines speak for this fleet whose keys its roster here does not hold, while none of its own voters is heard: the detail names the keys, and one is followed only at a person's word, after it was compared."},

@@ -167,6 +167,10 @@ func (f *fakeNode) Queue(_ context.Context, _ Peer, r wire.QueueRequest) (json.R
 	return EncodeDocument(Done{V: 1, Said: r.Op + " " + r.ID})
 }
 
+func (f *fakeNode) Redeem(context.Context, Peer, wire.RedeemRequest) (wire.RedeemAnswer, error) {
+	return wire.RedeemAnswer{}, nil
+}
+
 func (f *fakeNode) FleetSummary(_ context.Context, _ Peer, nonce [32]byte) (wire.FleetSummaryAnswer, error) {
 	return wire.FleetSummaryAnswer{Raw: nonce[:], Key: nonce}, f.saw("FleetSummary")
 }

@@ -368,6 +368,7 @@ var handlers = map[wire.Verb]handler{
 	wire.VerbFollow:        (*Server).follow,
 	wire.VerbFleetSummary:  (*Server).fleetSummary,
 	wire.VerbStartupEvent:  (*Server).startupEvent,
+	wire.VerbRedeem:        document(Backend.Redeem),
 	wire.VerbHello: document(func(b Backend, ctx context.Context, p Peer, r wire.Hello) (wire.Hello, error) {
 		return b.Hello(ctx, p, r)
 	}),

@@ -136,6 +136,15 @@ func applyAdmit(ch *change) *refusal {
 }
 
 func applyPreApprove(ch *change) *refusal {
+	if r := ch.preApprove(""); r != nil {
+		return r
+	}
+	ch.audit("pre-approve", ch.cmd.ID, ch.cmd.Key.String())
+	return nil
+}
+
+// preApprove records the command's machine as approved. invite is the id of the invite that it used, or empty.
+func (ch *change) preApprove(invite string) *refusal {
 	c, v := ch.cmd, ch.next
 	r := checkID(c.ID)
 	if r == nil {
@@ -153,7 +162,7 @@ func applyPreApprove(ch *change) *refusal {
 	if ch.member(c.ID) != nil {
 		return refuse("pacectl member show "+c.ID, "%s is a member already", c.ID)
 	}
-	p := PreApproval{ID: c.ID, Key: *c.Key, Seat: c.Seat, By: c.By, At: c.At}
+	p := PreApproval{ID: c.ID, Key: *c.Key, Seat: c.Seat, By: c.By, At: c.At, Invite: invite}
 	if c.Endpoints != nil {
 		if r := checkEndpoints(*c.Endpoints); r != nil {
 			return r
@@ -172,7 +181,6 @@ func applyPreApprove(ch *change) *refusal {
 	}
 	ch.changed |= ChangedPreApproved
 	ch.establish()
-	ch.audit("pre-approve", c.ID, c.Key.String())
 	return nil
 }
 
@@ -435,6 +443,8 @@ func applyRecover(ch *change) *refusal {
 	if _, r := ch.known(c.ID); r != nil {
 		return r
 	}
+	v.invites = nil // An old backup must not bring back a revoked or used invite.
+	ch.dropEndedApprovals()
 	v.epoch++
 	v.dissolving = nil // who recovers a fleet means it to stay
 	ch.changed |= ChangedEpoch

@@ -20,6 +20,9 @@ const (
 	KindAdmitLearner Kind = "admit-learner"
 	KindPreApprove   Kind = "pre-approve"
 	KindUnapprove    Kind = "withdraw-pre-approval"
+	KindInvite       Kind = "invite"
+	KindRevokeInvite Kind = "revoke-invite"
+	KindUseInvite    Kind = "use-invite"
 	KindForget       Kind = "forget"
 	KindLeave        Kind = "leave"
 	KindSet          Kind = "set"
@@ -60,6 +63,9 @@ var Kinds = []KindRow{
 	{KindAdmitLearner, 1, SightAll, applyAdmit},
 	{KindPreApprove, 1, SightVoters, applyPreApprove},
 	{KindUnapprove, 1, SightVoters, applyUnapprove},
+	{KindInvite, 1, SightVoters, applyInvite},
+	{KindRevokeInvite, 1, SightVoters, applyRevokeInvite},
+	{KindUseInvite, 1, SightVoters, applyUseInvite},
 	{KindForget, 1, SightAll, applyForget},
 	{KindLeave, 1, SightAll, applyLeave},
 	{KindSet, 1, SightAll, applySet},
@@ -88,7 +94,7 @@ func lookupKind(k Kind) *KindRow {
 type Command struct {
 	V    int    `json:"v"`
 	Kind Kind   `json:"kind"`
-	At   int64  `json:"at,omitempty"` // Unix seconds, the leader's clock; shown, never decided by
+	At   int64  `json:"at,omitempty"` // Unix seconds, the leader's clock; it decides only whether an invite has expired
 	By   string `json:"by,omitempty"` // text of the key that acted
 
 	Cluster  string              `json:"cluster,omitempty"`
@@ -104,6 +110,7 @@ type Command struct {
 	Endpoints *wire.Endpoints `json:"endpoints,omitempty"`
 	Auto      bool            `json:"auto,omitempty"`
 	Seat      bool            `json:"seat,omitempty"`
+	Invite    *Invite         `json:"invite,omitempty"`
 	Role      Role            `json:"role,omitempty"`
 	OwnWish   bool            `json:"own_wish,omitempty"`
 	Value     string          `json:"value,omitempty"`

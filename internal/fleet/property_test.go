@@ -40,6 +40,12 @@ func drawCommand(t *rapid.T) []byte {
 		c = AdmitLearner(id, k, text, "linux/arm64", "2", e, rapid.IntRange(0, 2).Draw(t, "format"), by, at, flag)
 	case KindPreApprove:
 		c = PreApprove(id, k, flag, by, at)
+	case KindInvite:
+		c = CreateInvite(Invite{Hash: InviteHash(nil), Expires: at + 1000, Uses: n}, by, at)
+	case KindRevokeInvite:
+		c = RevokeInvite(InviteHash(nil)[:8], by, at)
+	case KindUseInvite:
+		c = UseInvite(InviteHash(nil), id, k, by, at)
 	case KindUnapprove:
 		c = Unapprove(id, by, at)
 	case KindForget:

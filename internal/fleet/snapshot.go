@@ -28,6 +28,7 @@ type snapshotBody struct {
 	Members     []Member       `json:"members,omitempty"`
 	Revoked     []Revocation   `json:"revoked,omitempty"`
 	Pre         []PreApproval  `json:"pre_approved,omitempty"`
+	Invites     []Invite       `json:"invites,omitempty"`
 	Settings    []settingValue `json:"settings,omitempty"`
 	Audit       []AuditEntry   `json:"audit,omitempty"`
 	Order       []byte         `json:"order,omitempty"`          // the pending dissolve order
@@ -42,7 +43,7 @@ func (s *State) SnapshotFor(learner string) []byte { return s.cur.SnapshotFor(le
 
 // Snapshot is State.Snapshot at this revision; it may run beside later commands.
 func (v *View) Snapshot() []byte {
-	return v.encode(func(m *Member) Member { return *m }, v.pre, v.audit)
+	return v.encode(func(m *Member) Member { return *m }, v.pre, v.invites, v.audit)
 }
 
 // SnapshotFor is State.SnapshotFor at this revision.
@@ -53,12 +54,13 @@ func (v *View) SnapshotFor(learner string) []byte {
 			out.Provision = Provision{}
 		}
 		return out
-	}, nil, nil)
+	}, nil, nil, nil)
 }
 
-func (v *View) encode(member func(*Member) Member, pre []PreApproval, audit []AuditEntry) []byte {
+func (v *View) encode(member func(*Member) Member, pre []PreApproval, invites []Invite, audit []AuditEntry) []byte {
 	body := snapshotBody{Cluster: v.cluster, Created: v.created, Epoch: v.epoch, Revision: v.revision, Format: v.format,
 		Established: v.established, Members: make([]Member, len(v.members)), Revoked: v.revoked, Pre: pre, Settings: v.settings, Audit: audit}
+	body.Invites = invites
 	if d := v.dissolving; d != nil {
 		body.Order, body.OrderAt = d.Raw, d.Revision
 	}
@@ -127,6 +129,9 @@ func (b *snapshotBody) view() (v *View, why string) {
 		established: b.Established, revoked: b.Revoked, pre: b.Pre, settings: b.Settings, audit: b.Audit}
 	if len(b.Members) > MaxMembers || len(b.Revoked) > MaxRevoked || len(b.Pre) > MaxPreApproved || len(b.Audit) > MaxAudit || b.Format < 0 {
 		return nil, "it is beyond a bound"
+	}
+	if v.invites = b.Invites; len(v.invites) > MaxInvites {
+		return nil, "it has too many invites"
 	}
 	if len(b.Order) > 0 {
 		if v.dissolving = readDissolution(b.Order, b.OrderAt); v.dissolving == nil || v.dissolving.OldCluster != b.Cluster || b.OrderAt > b.Revision {

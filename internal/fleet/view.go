@@ -25,6 +25,8 @@ type PreApproval struct {
 	Raft string             `json:"raft,omitempty"` // its consensus endpoint, where an operator named it
 	By   string             `json:"by,omitempty"`
 	At   int64              `json:"at,omitempty"` // Unix seconds
+	// Invite is the id of the invite that the machine used; empty if a person approved it.
+	Invite string `json:"invite,omitempty"`
 }
 
 // AuditEntry is one act of an operator, or of the window.
@@ -65,6 +67,7 @@ type View struct {
 	keys        []keyRef       // by key
 	revoked     []Revocation   // by key
 	pre         []PreApproval  // by id, then key
+	invites     []Invite       // oldest first
 	settings    []settingValue // by name; only what was set
 	audit       []AuditEntry   // oldest first
 	dissolving  *Dissolution   // pending, or nil

@@ -14,6 +14,9 @@ func (m *Machine) keepAsking(now time.Time) {
 	switch {
 	case t == nil: // no record of ours reads so; there is nobody to ask
 		m.begin(now, AskGivenUp, Action{})
+	case m.pinnedByInvite() && !m.pin.Admits(t.Cluster, t.Keys...):
+		m.begin(now, AskGivenUp, Action{})
+		delete(m.rejections, t.Cluster) // The old target may have the id of the invite's fleet.
 	case !m.pin.lets(WayRecord, t.Cluster, t.Keys...):
 		m.count(CountPinRefusals)
 		why, key := WhyPinnedFleet, identity.PublicKey{}

@@ -23,6 +23,9 @@ type VisibleFleet struct {
 
 // raise reports a fleet; the action comes once, and again when what is said of it changes.
 func (m *Machine) raise(now time.Time, f Fleet, why Why, pinKey identity.PublicKey) {
+	if m.pinnedByInvite() { // The administrator has chosen a fleet, so other fleets need no attention.
+		return
+	}
 	old, ok := m.foreign[f.Cluster]
 	if !ok && len(m.foreign) >= MaxForeign {
 		m.count(CountFleetsOverBound)

@@ -34,6 +34,10 @@ type Machine struct {
 	started    time.Time
 	began      time.Time // of the own fleet of one, in this process
 
+	// The pin and typed seeds without those of an invite.
+	configuredPin   *Pin
+	configuredSeeds []string
+
 	fleets     map[string]*sighting // by cluster id
 	inflight   map[string]inflight  // summaries asked for, by endpoint
 	rejections map[string]time.Time // until when
@@ -102,6 +106,7 @@ func New(cfg Config, now time.Time) *Machine {
 			m.given[s.Origin] = append(m.given[s.Origin], s.Endpoint)
 		}
 	}
+	m.configuredPin, m.configuredSeeds = cfg.Pin, m.given[OriginSeed]
 	m.reseed()
 	for _, r := range cfg.Rejections {
 		m.hold(now, r.Cluster, min(r.Left, RejectionFor))

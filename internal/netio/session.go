@@ -371,7 +371,8 @@ func (t *sessionStream) admit() *wire.Error {
 // note remembers what the session is for.
 func (s *Session) note(v wire.Verb) {
 	use := useLasting
-	if row, _ := wire.LookupVerb(v); v == wire.VerbFleetSummary || v == wire.VerbStatus || row.Access == wire.AccessAdministrator {
+	brief := v == wire.VerbFleetSummary || v == wire.VerbStatus || v == wire.VerbRedeem
+	if row, _ := wire.LookupVerb(v); brief || row.Access == wire.AccessAdministrator {
 		use = useProbe
 	}
 	for {

@@ -39,15 +39,8 @@ func (n *Node) facts(now time.Time) enroll.Facts {
 	f := enroll.Facts{
 		Leads: n.body.leads() && (own.Mode == formation.Solitary || own.Mode == formation.Voter), LeaderEndpoint: n.leader().endpoint,
 		FormatInUse: v.FormatInUse(), Revoked: v.Revoked, Holds: v.Holds,
-		// A machine that was admitted since under the same id is not put out by a word that is older than its admission.
-		PreApproved: func(id string, key identity.PublicKey) bool {
-			if m, ok := v.Member(id); ok && m.Key != key {
-				return false
-			}
-			_, ok := v.PreApproved(id, key)
-			return ok
-		},
-		MemberID: func(id string) bool { _, ok := v.Member(id); return ok },
+		PreApproved: func(id string, key identity.PublicKey) bool { return v.MayJoin(id, key, now.Unix()) },
+		MemberID:    func(id string) bool { _, ok := v.Member(id); return ok },
 		MemberNamed: func(name string) (string, time.Time, bool) {
 			for m := range v.Named(name) {
 				return m.ID, n.heardOf(now, m), true
@@ -269,7 +262,7 @@ func (n *Node) admitAwaited(now time.Time, v *fleet.View) {
 	}
 	var ids []enroll.RowID
 	for _, r := range n.list.Rows(now) {
-		if _, awaited := v.PreApproved(r.ID, r.Key); awaited && r.Decision == enroll.Waiting {
+		if v.MayJoin(r.ID, r.Key, now.Unix()) && r.Decision == enroll.Waiting {
 			if id, err := n.list.Approve(now, r.ID, r.Key); err == nil {
 				ids = append(ids, id)
 			}

@@ -31,6 +31,8 @@ func (n *Node) localOp(op string) func(context.Context, wire.ClusterRequest) (wi
 	switch op {
 	case "leave":
 		return n.leave
+	case "join":
+		return n.invitee.join
 	case "recover":
 		return n.recoverFleet
 	case "accept":
@@ -148,7 +150,13 @@ func (n *Node) leave(ctx context.Context, r wire.ClusterRequest) (wire.ClusterAn
 	if err != nil {
 		return wire.ClusterAnswer{}, err
 	}
+	invited := false
+	if err := n.ask(ctx, func(time.Time) { invited = n.invitee.stop() }); err != nil {
+		return wire.ClusterAnswer{}, err
+	}
 	switch {
+	case own.Mode == formation.Solitary && invited:
+		return wire.ClusterAnswer{Text: "This machine has discarded its invite."}, nil
 	case own.Mode == formation.Pending:
 		return n.giveUpAsk(ctx, own)
 	case own.Mode == formation.Solitary:

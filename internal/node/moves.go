@@ -194,6 +194,9 @@ func (n *Node) moved(now time.Time, a formation.Action, rec statedir.Record) {
 	if !slices.Equal(was.Remembered, rec.Remembered) {
 		n.step(now, formation.Event{Kind: formation.EvRemembered, Endpoints: rec.Remembered})
 	}
+	if own.Established {
+		n.invitee.stop()
+	}
 	n.step(now, formation.Event{Kind: formation.EvMoved, Own: own})
 	n.mode.Store(&own.Mode)
 	if a.Transition.From == formation.Solitary && own.Target != nil {

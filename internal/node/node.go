@@ -126,6 +126,7 @@ type Node struct {
 	formats     map[enroll.RowID]int
 	body        *body
 	asking      *asking
+	invitee     invitee
 	admittedBy  identity.PublicKey
 	inMove      bool
 	afterMove   []recordChange
@@ -367,6 +368,10 @@ func (n *Node) openFleet() error {
 		fc.Rejections = append(fc.Rejections, formation.Rejection{Cluster: r.Cluster, Left: time.Duration(r.LeftSeconds) * time.Second})
 	}
 	n.form = formation.New(fc, now)
+	n.invitee.n = n
+	if err := n.invitee.open(); err != nil {
+		return err
+	}
 	n.mode.Store(&own.Mode)
 	n.list = enroll.NewList(enroll.ListConfig{LoopbackOK: loopback, PerSource: func() int { return n.view.Load().Number(fleet.SettingPerSource) }}, now)
 	n.exchange = discovery.New(discovery.Config{Loopback: loopback, Entropy: n.cfg.Entropy, Roster: n.roster, OwnAddress: n.ownAddress, Broadcast: n.broadcast, Key: n.key}, now, discovery.Self{})

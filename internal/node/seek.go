@@ -102,9 +102,10 @@ func (n *Node) openAsk(now time.Time, a formation.Action) {
 	ctx, cancel := context.WithCancel(n.ctx)
 	n.asking = &asking{serial: a.Ask, cancel: cancel, began: now}
 	n.refreshSelf(now)
+	pin := n.form.Pin()
 	n.effect(func(context.Context) {
 		defer cancel()
-		err := n.runAsk(ctx, a)
+		err := n.runAsk(ctx, a, pin)
 		if ctx.Err() != nil {
 			return
 		}
@@ -135,7 +136,7 @@ func (n *Node) closeAsk() {
 }
 
 // runAsk opens the ask and feeds each answer until the stream ends.
-func (n *Node) runAsk(ctx context.Context, a formation.Action) error {
+func (n *Node) runAsk(ctx context.Context, a formation.Action, pin *formation.Pin) error {
 	first, stop := context.WithTimeout(ctx, askTimeout)
 	defer stop()
 	s, err := n.dialTarget(first, a.Target)
@@ -150,7 +151,7 @@ func (n *Node) runAsk(ctx context.Context, a formation.Action) error {
 			s.Close(errReleased)
 		}
 	}()
-	if key := s.Peer(); n.pin != nil && !n.pin.Holds(key) { // never asked, nor told who this is
+	if key := s.Peer(); pin != nil && !pin.Holds(key) { // never asked, nor told who this is
 		n.post(func(now time.Time) {
 			n.step(now, formation.Event{Kind: formation.EvKeyRefused, Ask: a.Ask, Endpoint: s.RemoteAddr().String(), From: key})
 		})

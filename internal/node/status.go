@@ -93,6 +93,8 @@ func (n *Node) Status(ctx context.Context, p control.Peer, r wire.StatusRequest)
 			return nil, err
 		}
 		return encode(out)
+	case "invites":
+		return n.listInvites()
 	case "stale":
 		out, err := n.staleMembers(ctx, r)
 		if err != nil {

@@ -140,6 +140,7 @@ var errRevoked = errors.New("the fleet has forgotten this machine")
 
 // established keeps for ever that the own fleet of one is more than that.
 func (n *Node) established(now time.Time) {
+	n.invitee.stop()
 	n.keepRecord(func(rec *statedir.Record) { rec.Established = true })
 	n.step(now, formation.Event{Kind: formation.EvEstablished})
 }

@@ -72,6 +72,19 @@ type Roster struct {
 	Self     RosterMember  `json:"self"` // the joiner
 }
 
+// RedeemRequest is the request of Redeem. It uses an invite to pre-approve the key of the session.
+type RedeemRequest struct {
+	Fleet  string `json:"fleet"`
+	ID     string `json:"id"` // of the joining machine
+	Secret []byte `json:"secret"`
+}
+
+// RedeemAnswer is the answer of Redeem.
+type RedeemAnswer struct {
+	LeaderKey string `json:"leader_key"`
+	Refused   string `json:"refused,omitempty"` // the reason; empty if the machine is approved
+}
+
 // FollowRequest is the request of Follow: from where to go on.
 type FollowRequest struct {
 	Epoch    uint64 `json:"epoch"`
@@ -121,14 +134,17 @@ type StatusRequest struct {
 
 // ClusterRequest is the request of Cluster.
 type ClusterRequest struct {
-	Op       string   `json:"op"` // admit, admit-learner, forget, set, transfer, leave
+	// Op is admit, admit-learner, forget, set, transfer, leave, invite, revoke-invite, use-invite or join.
+	Op       string   `json:"op"`
 	ID       string   `json:"id,omitempty"`
 	Key      string   `json:"key,omitempty"`
 	Endpoint string   `json:"endpoint,omitempty"`
 	Name     string   `json:"name,omitempty"`
 	Value    string   `json:"value,omitempty"`
-	Lines    []string `json:"lines,omitempty"` // <id>@<key> each
-	Force    bool     `json:"force,omitempty"` // leave: go without the fleet's word
+	Seconds  int64    `json:"seconds,omitempty"` // invite: how long it lasts
+	Uses     int      `json:"uses,omitempty"`    // invite: for how many machines
+	Lines    []string `json:"-"`                 // unused; goes with control/verbs.go
+	Force    bool     `json:"force,omitempty"`   // leave: go without the fleet's word; join: don't wait
 }
 
 // ClusterAnswer is the answer of Cluster.

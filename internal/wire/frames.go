@@ -33,6 +33,7 @@ const (
 	VerbStatus        Verb = 0x18
 	VerbCluster       Verb = 0x19
 	VerbQueue         Verb = 0x1A
+	VerbRedeem        Verb = 0x1B
 	VerbFleetSummary  Verb = 0x1F
 )
 
@@ -88,6 +89,7 @@ var Verbs = []VerbRow{
 	{VerbStatus, "Status", AccessMember, 64 << 10, false, false, MaxAnswer, ""},
 	{VerbCluster, "Cluster", AccessAdministrator, 64 << 10, false, false, MaxAnswer, "leave"},
 	{VerbQueue, "Queue", AccessAdministrator, 64 << 10, false, false, MaxAnswer, ""},
+	{VerbRedeem, "Redeem", AccessAnybody, 1 << 10, false, true, 4 << 10, ""},
 	{VerbFleetSummary, "FleetSummary", AccessAnybody, 64, false, true, fleetSummaryAnswerCeiling, ""},
 }
 

@@ -137,10 +137,9 @@ func lookUntil(ctx context.Context, what string, done func() (bool, error)) erro
 
 // preapprove records machines as those that are admitted when they ask.
 func (n *node) preapprove(ctx context.Context, lines []string) error {
-	for len(lines) > 0 {
-		part := lines[:min(len(lines), 400)]
-		lines = lines[len(part):]
-		if err := n.cluster(ctx, wire.ClusterRequest{Op: "admit-learner", Lines: part}); err != nil {
+	for _, line := range lines {
+		id, key, _ := strings.Cut(line, "@")
+		if err := n.cluster(ctx, wire.ClusterRequest{Op: "admit-learner", ID: id, Key: key}); err != nil {
 			return err
 		}
 	}

@@ -1,0 +1,145 @@
+package fleet
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"slices"
+
+	"pace-node/internal/identity"
+)
+
+const (
+	// MaxInvites is how many invites are kept. Expired and revoked ones stay until their place is needed.
+	MaxInvites = 256
+	// MaxInviteSeconds is the longest life of an invite: 365 days.
+	MaxInviteSeconds = 365 * 24 * 60 * 60
+
+	hintNewInvite = "create a new invite on a voter: pacectl invite"
+)
+
+// Invite lets machines that know a secret approve themselves as learners. Only voters hold invites.
+type Invite struct {
+	Hash    string `json:"hash"`    // see InviteHash
+	Expires int64  `json:"expires"` // Unix seconds
+	Uses    int    `json:"uses"`    // how many machines may use it in all
+	Used    int    `json:"used,omitempty"`
+	Revoked bool   `json:"revoked,omitempty"`
+}
+
+// InviteHash returns the SHA-256 of an invite's secret, in hex.
+func InviteHash(secret []byte) string {
+	sum := sha256.Sum256(secret)
+	return hex.EncodeToString(sum[:])
+}
+
+// ID returns the invite's public name: the first 8 digits of its hash.
+func (i Invite) ID() string { return i.Hash[:min(8, len(i.Hash))] }
+
+// Active reports whether the invite is neither revoked nor expired at now (Unix seconds). It may be used up.
+func (i Invite) Active(now int64) bool { return !i.Revoked && now < i.Expires }
+
+// Invites returns all invites, oldest first.
+func (v *View) Invites() []Invite { return slices.Clone(v.invites) }
+
+func (v *View) inviteIndex(id string) int {
+	return slices.IndexFunc(v.invites, func(i Invite) bool { return i.ID() == id })
+}
+
+// MayJoin reports whether a pre-approval lets this machine join at now (Unix seconds).
+// A pre-approval never replaces a member, and it ends with the invite that made it.
+func (v *View) MayJoin(id string, key identity.PublicKey, now int64) bool {
+	p, ok := v.Awaited(id, key)
+	if m := v.record(id); !ok || m != nil && m.Key != key {
+		return false
+	}
+	at := v.inviteIndex(p.Invite)
+	return p.Invite == "" || at >= 0 && v.invites[at].Active(now)
+}
+
+// CreateInvite records an invite.
+func CreateInvite(i Invite, by string, at int64) Command {
+	return Command{Kind: KindInvite, Invite: &i, By: by, At: at}
+}
+
+// RevokeInvite ends the invite with this id. Machines that have joined with it stay.
+func RevokeInvite(id, by string, at int64) Command {
+	return Command{Kind: KindRevokeInvite, Value: id, By: by, At: at}
+}
+
+// UseInvite spends one use of the invite with this hash to pre-approve a machine. A repeat spends nothing.
+func UseInvite(hash, id string, key identity.PublicKey, by string, at int64) Command {
+	return Command{Kind: KindUseInvite, Value: hash, ID: id, Key: &key, By: by, At: at}
+}
+
+func applyInvite(ch *change) *refusal {
+	i, v, now := ch.cmd.Invite, ch.next, ch.cmd.At
+	switch {
+	case i == nil || len(i.Hash) != MaxDigest || v.inviteIndex(i.ID()) >= 0:
+		return refuse(hintNewInvite, "the invite's id is invalid or taken")
+	case i.Uses < 1 || i.Uses > MaxMembers:
+		return refuse("pacectl invite --uses=10", "an invite must allow 1 to %d machines", MaxMembers)
+	case i.Expires <= now || i.Expires > now+MaxInviteSeconds:
+		return refuse("pacectl invite --for=7d", "an invite must last between 1 second and 365 days")
+	}
+	v.invites = slices.Clone(v.invites)
+	if len(v.invites) >= MaxInvites {
+		v.invites = slices.DeleteFunc(v.invites, func(old Invite) bool { return !old.Active(now) })
+	}
+	if len(v.invites) >= MaxInvites {
+		return refuse("revoke some: pacectl invite list", "the fleet has reached its limit of %d invites", MaxInvites)
+	}
+	v.invites = append(v.invites, *i)
+	ch.dropEndedApprovals()
+	ch.establish()
+	ch.audit("invite", "", i.ID())
+	return ch.closed()
+}
+
+func applyRevokeInvite(ch *change) *refusal {
+	v := ch.next
+	at := v.inviteIndex(ch.cmd.Value)
+	if at < 0 {
+		return refuse("pacectl invite list", "no invite has that id")
+	}
+	v.invites = slices.Clone(v.invites)
+	v.invites[at].Revoked = true
+	ch.dropEndedApprovals()
+	ch.audit("revoke-invite", "", ch.cmd.Value)
+	return nil
+}
+
+func applyUseInvite(ch *change) *refusal {
+	c, v := ch.cmd, ch.next
+	if r := checkKey(c.Key); r != nil {
+		return r
+	}
+	at := slices.IndexFunc(v.invites, func(i Invite) bool { return i.Hash == c.Value })
+	switch {
+	case v.Holds(c.ID, *c.Key) || v.MayJoin(c.ID, *c.Key, c.At):
+		return nil
+	case at < 0:
+		return refuse(hintNewInvite, "the fleet does not know this invite")
+	case v.invites[at].Revoked:
+		return refuse(hintNewInvite, "the invite was revoked")
+	case !v.invites[at].Active(c.At):
+		return refuse(hintNewInvite, "the invite has expired")
+	case v.invites[at].Used >= v.invites[at].Uses:
+		return refuse(hintNewInvite, "the invite is used up")
+	}
+	id := v.invites[at].ID()
+	if r := ch.preApprove(id); r != nil {
+		return r
+	}
+	v.invites = slices.Clone(v.invites)
+	v.invites[at].Used++
+	ch.audit("use-invite", c.ID, id)
+	return nil
+}
+
+// dropEndedApprovals removes the pre-approvals of invites that have ended.
+func (ch *change) dropEndedApprovals() {
+	v := ch.next
+	v.pre = slices.DeleteFunc(slices.Clone(v.pre), func(p PreApproval) bool {
+		return p.Invite != "" && !v.MayJoin(p.ID, p.Key, ch.cmd.At)
+	})
+}

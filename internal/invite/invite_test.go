@@ -1,0 +1,40 @@
+package invite
+
+import (
+	"reflect"
+	"testing"
+
+	"pace-node/internal/identity"
+)
+
+func sample() *Invite {
+	key := identity.NewPrivateKey([32]byte{1}).Public()
+	return &Invite{Fleet: identity.NewID([16]byte{2}), Secret: [16]byte{3}, Trust: []byte("key"),
+		Voters: []Voter{{key, "10.0.0.1:6674"}, {key, "[fd00::1]:6674"}}}
+}
+
+func TestParseDetectsCopyMistakes(t *testing.T) {
+	text := sample().Encode()
+	for _, pasted := range []string{text, "PACE_JOIN=" + text + "\n", text[:70] + "\r\n  " + text[70:]} {
+		if got, err := Parse(pasted); err != nil || !reflect.DeepEqual(got, sample()) {
+			t.Errorf("Parse(%q) = %v, %v", pasted, got, err)
+		}
+	}
+	for i := range text {
+		for _, wrong := range []string{text[:i], text[:i] + text[i+1:], text[:i] + "x" + text[i+1:]} {
+			if _, err := Parse(wrong); err == nil && wrong != text {
+				t.Errorf("accepted %q", wrong)
+			}
+		}
+	}
+}
+
+func TestStoredInviteHasNoKeyToTrust(t *testing.T) {
+	dir := t.TempDir()
+	if err := sample().Save(dir); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := Load(dir); err != nil || got.Secret != sample().Secret || len(got.Trust) != 0 {
+		t.Errorf("Load = %v, %v", got, err)
+	}
+}
