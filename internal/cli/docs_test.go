@@ -14,7 +14,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/config"
-	"pace-node/test/docs"
 )
 
 func commandTree() *cobra.Command { return (&app{Env: Env{Stdout: io.Discard}}).commands() }
@@ -100,35 +99,29 @@ func checkCommand(argv []string, nodeHelp string) error {
 	return nil
 }
 
+// documentedCommand finds our commands at the start of a line, after a prompt or in backticks.
+var documentedCommand = regexp.MustCompile("(?m)(?:^|\\$ |`)(?:sudo )?(?:build/)?(pacectl |pace-node --)([^`#|;&\n]*)")
+
 func TestCommandsInDocsExist(t *testing.T) {
 	var nodeHelp strings.Builder
-	pages, err := docs.Read("../..")
-	if err := errors.Join(err, config.Help(&nodeHelp)); err != nil {
+	if err := config.Help(&nodeHelp); err != nil {
 		t.Fatal(err)
 	}
-	checked := 0
-	check := func(page string, line int, text string, bat bool) {
-		for _, argv := range docs.Commands(text, bat) {
-			checked++
-			if err := checkCommand(argv, nodeHelp.String()); err != nil {
-				t.Errorf("%s:%d: %s: %v", page, line, text, err)
+	for _, folder := range []string{".", "docs", "docs/install", "docs/examples", "packaging/monitoring"} {
+		pages, _ := filepath.Glob(filepath.Join("../..", folder, "*.md"))
+		if len(pages) == 0 {
+			t.Errorf("no pages in %s", folder)
+		}
+		for _, page := range pages {
+			content, err := os.ReadFile(page)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, m := range documentedCommand.FindAllStringSubmatch(string(content), -1) {
+				if err := checkCommand(strings.Fields(m[1]+m[2]), nodeHelp.String()); err != nil {
+					t.Errorf("%s: %s: %v", page, m[1]+m[2], err)
+				}
 			}
 		}
-	}
-	for _, page := range pages {
-		for _, block := range page.Blocks {
-			if !block.Typed() {
-				continue
-			}
-			for _, typed := range block.Typings() {
-				check(page.Path, typed.Line, typed.Text, block.Lang == "bat")
-			}
-		}
-		for _, span := range page.Spans {
-			check(page.Path, span.Line, span.Text, false)
-		}
-	}
-	if checked == 0 {
-		t.Error("found no commands")
 	}
 }

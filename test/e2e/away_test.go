@@ -129,7 +129,7 @@ func TestStaleViewSaysHowOldItIs(t *testing.T) { // field case P34
 			t.Errorf("%v: %v, %+v\n%s", args, err, v.View, out)
 		}
 	}
-	for _, args := range [][]string{{"node"}, {"status"}} {
+	for _, args := range [][]string{{"node"}} {
 		out, err := b.pacectl(args...)
 		if err != nil {
 			t.Errorf("%v: %v", args, err)

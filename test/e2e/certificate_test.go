@@ -88,10 +88,10 @@ func TestCertificates(t *testing.T) {
 		a.ready()
 	}
 	// The queue refuses commands until the restarted node leads again.
-	queue := func(command string) {
+	apply := func() {
 		t.Helper()
-		until(t, "the queue accepts "+command, func() (bool, string) {
-			out, err := a.pacectl("queue", command, "birch")
+		until(t, "the queue accepts the command", func() (bool, string) {
+			out, err := a.pacectl("apply", "birch")
 			return err == nil, out
 		})
 	}
@@ -129,7 +129,7 @@ func TestCertificates(t *testing.T) {
 	}
 
 	restart("--provision-deny=*.lan", "--provision-deny="+b.id()[:8]+"*")
-	queue("reprovision")
+	apply()
 	until(t, "the refusal is shown with its pattern", func() (bool, string) {
 		s := a.queued(b.id())
 		return strings.HasPrefix(s, "parked ") && strings.Contains(s, b.id()[:8]+"*") && strings.Contains(s, "--provision-deny"), s
@@ -143,7 +143,7 @@ func TestCertificates(t *testing.T) {
 	})
 	// Without the pattern it is served again, under another key.
 	restart()
-	queue("retry")
+	apply()
 	until(t, "it has another certificate", func() (bool, string) {
 		c := b.certificate()
 		return c != nil && !c.Equal(first) && !c.PublicKey.(*ecdsa.PublicKey).Equal(first.PublicKey), ""

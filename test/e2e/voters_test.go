@@ -154,7 +154,7 @@ func (n *node) hears(heard, total int) {
 	n.t.Helper()
 	said := fmt.Sprintf("\nvoters %d of %d heard\n", heard, total)
 	until(n.t, n.name+" says"+strings.TrimRight(said, "\n"), func() (bool, string) {
-		out, err := n.pacectl("status")
+		out, err := n.verb("--cluster-status")
 		return err == nil && strings.Contains(out, said), fmt.Sprint(err, out)
 	})
 	until(n.t, n.name+" says so in its document", func() (bool, string) {
