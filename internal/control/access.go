@@ -1,207 +1,97 @@
 package control
 
 import (
-	"fmt"
+	"cmp"
 	"net/netip"
 
 	"pace-node/internal/identity"
 	"pace-node/internal/wire"
 )
 
-// Peer is who sent a request.
+// Peer is the sender of a request.
 type Peer struct {
-	Local   bool               // the administrators' socket; the other members are then zero
-	Key     identity.PublicKey // TLS key of the session
-	ID      string             // as it said in Hello; a label, never a credential
-	Addr    netip.AddrPort     // address of the session
-	Session any                // the session itself, comparable; what "one a connection" counts by
+	Local   bool               // on the admin socket; the other fields are then zero
+	Key     identity.PublicKey // the session's TLS key
+	ID      string             // from its Hello; a label, never a credential
+	Addr    netip.AddrPort     // the session's remote address
+	Session any                // the *netio.Session
 }
 
-// Kind is what a peer is to this node at the moment of a request.
-type Kind uint8
+// peerKind is a peer's role at the time of a request.
+type peerKind string
 
-// Kinds of peer.
 const (
-	KindStranger Kind = iota // a key outside the roster, waiting or not
-	KindRevoked              // a key that was forgotten
-	KindLearner
-	KindVoter  // a voter that this node does not know to lead
-	KindLeader // the leader by the applied roster and its heartbeats
-	KindLocal  // the administrators' socket
-	kindCount
+	kindStranger peerKind = "a stranger" // also a machine that waits for approval
+	kindRevoked  peerKind = "a removed machine"
+	kindLearner  peerKind = "a learner"
+	kindVoter    peerKind = "a voter"
+	kindLeader   peerKind = "the leader"
+	kindLocal    peerKind = "the admin socket"
 )
 
-// String returns the name of the kind.
-func (k Kind) String() string {
-	return [kindCount]string{"stranger", "revoked", "learner", "voter", "leader", "administrators' socket"}[k]
-}
-
-// GateRow says, for one kind of peer, with which code a verb of each access is
-// refused; 0 is let in.
-type GateRow struct {
-	Kind                                   Kind
-	Anybody, Member, Leader, Administrator wire.ErrorCode
-}
-
-// Gate is the table of kinds. What each verb asks for is the access column of
-// wire.Verbs. A member that asks for what only the leader may is told to come
-// again: it may lead since a moment, before its first heartbeat arrived here, or
-// before the entry was applied here that makes it a voter.
-var Gate = []GateRow{
-	{KindStranger, 0, wire.CodeNotMember, wire.CodeNotMember, wire.CodeNotMember},
-	{KindRevoked, 0, wire.CodeRevoked, wire.CodeRevoked, wire.CodeRevoked},
-	{KindLearner, 0, 0, wire.CodeRosterNotApplied, wire.CodeRefusedByRule},
-	{KindVoter, 0, 0, wire.CodeRosterNotApplied, 0},
-	{KindLeader, 0, 0, 0, 0},
-	{KindLocal, 0, wire.CodeRefusedByRule, wire.CodeRefusedByRule, 0},
-}
-
-// SocketRow is a verb that the administrators' socket treats otherwise than its
-// row in Gate says.
-type SocketRow struct {
-	Verb wire.Verb
-	Code wire.ErrorCode // 0: let in
-	Why  string
-}
-
-// SocketVerbs is the table of those: a person may ask for the status, and a
-// person is no machine that could join.
-var SocketVerbs = []SocketRow{
-	{wire.VerbStatus, 0, "the status is what administrators read"},
-	{wire.VerbEnroll, wire.CodeRefusedByRule, "only a machine asks to enroll, by its own key over its own session"},
-}
-
-// gateText is what a refusal says, by its code.
-var gateText = []struct {
-	Code       wire.ErrorCode
-	Text, Hint string
-}{
-	{wire.CodeNotMember, "%s is for members of the fleet, and this key is not in its roster", "approve the machine first: pace-node --enroll-list on the leader"},
-	{wire.CodeRevoked, "", "a revoked key is never admitted again: run pace-node --reset-identity on that machine"},
-	{wire.CodeRefusedByRule, "%s is not for %s", "run it on a voter of the fleet: pacectl fleet status names them"},
-	{wire.CodeRosterNotApplied, "%s is for the leader, and this node has not yet heard that this member leads", "try again in a few seconds"},
-}
-
-// kindOf reads what Backend.Access said: the highest access of the key, or why
-// it has none.
-func kindOf(p Peer, role wire.Access, err *wire.Error) Kind {
-	switch {
-	case p.Local:
-		return KindLocal
-	case err != nil && err.Code == wire.CodeRevoked:
-		return KindRevoked
-	case err != nil:
-		return KindStranger
+// classify returns the peer's kind, and the backend's reason if it gave one for denying access.
+func (s *Server) classify(p Peer) (peerKind, *wire.Error) {
+	if p.Local {
+		return kindLocal, nil
+	}
+	switch role, denied := s.cfg.Backend.Access(p); {
+	case denied != nil && denied.Code == wire.CodeRevoked:
+		return kindRevoked, denied
+	case denied != nil:
+		return kindStranger, denied
 	case role == wire.AccessMember:
-		return KindLearner
+		return kindLearner, nil
 	case role == wire.AccessAdministrator:
-		return KindVoter
+		return kindVoter, nil
 	case role == wire.AccessLeader:
-		return KindLeader
+		return kindLeader, nil
 	}
-	return KindStranger
+	return kindStranger, nil
 }
 
-// judge returns the code with which a verb is refused to a kind of peer, 0 if it
-// is let in. memberOp says that the request is the one operation that a member
-// may ask for itself.
-func judge(row wire.VerbRow, kind Kind, memberOp bool) wire.ErrorCode {
-	access := row.Access
-	if memberOp && row.MemberOp != "" && kind == KindLearner {
-		access = wire.AccessMember
+// allowed reports whether this kind of peer may send the verb. memberOp says that the request is verb.MemberOp.
+func allowed(verb wire.VerbRow, kind peerKind, memberOp bool) bool {
+	public, admin := verb.Access == wire.AccessAnybody, verb.Access == wire.AccessAdministrator
+	switch kind {
+	case kindLocal: // The socket has no key, so it cannot join or act as a member.
+		return admin || verb.Verb == wire.VerbStatus || (public && verb.Verb != wire.VerbEnroll)
+	case kindLeader:
+		return true
+	case kindVoter:
+		return public || verb.Access == wire.AccessMember || admin
+	case kindLearner:
+		return public || verb.Access == wire.AccessMember || (memberOp && verb.MemberOp != "")
 	}
-	if kind == KindLocal {
-		for _, s := range SocketVerbs {
-			if s.Verb == row.Verb {
-				return s.Code
-			}
-		}
-	}
-	for _, g := range Gate {
-		if g.Kind != kind {
-			continue
-		}
-		switch access {
-		case wire.AccessAnybody:
-			return g.Anybody
-		case wire.AccessMember:
-			return g.Member
-		case wire.AccessLeader:
-			return g.Leader
-		case wire.AccessAdministrator:
-			return g.Administrator
-		}
-	}
-	return wire.CodeRefusedByRule // a row that is missing lets nobody in
+	return public
 }
 
-// admit asks the backend who p is, now, and judges the verb.
-func (s *Server) admit(p Peer, row wire.VerbRow, memberOp bool) *wire.Error {
-	var role wire.Access
-	var said *wire.Error
-	if !p.Local && row.Access != wire.AccessAnybody {
-		role, said = s.cfg.Backend.Access(p)
-	}
-	kind := kindOf(p, role, said)
-	code := judge(row, kind, memberOp)
-	if code == 0 {
+// authorize returns why p may not send the verb now, or nil.
+func (s *Server) authorize(p Peer, verb wire.VerbRow, memberOp bool) error {
+	const approve = "to add the machine, run pacectl approve on a voter"
+	switch kind, denied := s.classify(p); {
+	case allowed(verb, kind, memberOp):
 		return nil
+	case kind == kindRevoked:
+		const reset = "to join again, run pace-node --reset-identity on the removed machine"
+		return wire.NewError(denied.Code, denied.Text, cmp.Or(denied.Hint, reset))
+	case denied != nil && denied.Code == wire.CodeDissolved:
+		return denied // It tells a former member where the fleet went.
+	case denied != nil && denied.Code == wire.CodeNotMember:
+		return wire.NewError(denied.Code, denied.Text, cmp.Or(denied.Hint, approve))
+	case kind == kindStranger:
+		return wire.NewError(wire.CodeNotMember, "this machine is not in the fleet", approve)
+	case kind != kindLocal && verb.Access == wire.AccessLeader:
+		// The sender may have won an election that this node has not heard of yet.
+		return wire.NewError(wire.CodeRosterNotApplied,
+			"only the leader may send "+verb.Name+", and the sender is not known to lead", "try again in a few seconds")
+	default:
+		return wire.NewError(wire.CodeRefusedByRule,
+			string(kind)+" may not make this request", "run it on a voter; pacectl machines lists them")
 	}
-	if said != nil && said.Code == wire.CodeDissolved {
-		return said // who speaks as a member of the fleet that was is told where it went
-	}
-	if said != nil && said.Code == code {
-		if said.Hint == "" {
-			return wire.NewError(code, said.Text, hintOf(code))
-		}
-		return said
-	}
-	return refusal(code, row, kind)
 }
 
-// verbText says for a person what a verb is for, where the wire's name does not.
-func verbText(row wire.VerbRow) string {
-	switch row.Verb {
-	case wire.VerbEnrollControl:
-		return "the waiting list"
-	case wire.VerbCluster:
-		return "changing the fleet"
-	case wire.VerbQueue:
-		return "steering the queue"
-	}
-	return row.Name
-}
-
-func refusal(code wire.ErrorCode, row wire.VerbRow, kind Kind) *wire.Error {
-	for _, g := range gateText {
-		if g.Code != code {
-			continue
-		}
-		text := g.Text
-		switch code {
-		case wire.CodeRefusedByRule:
-			text = fmt.Sprintf(g.Text, verbText(row), article(kind))
-		case wire.CodeRevoked:
-		default:
-			text = fmt.Sprintf(g.Text, verbText(row))
-		}
-		return wire.NewError(code, text, g.Hint)
-	}
-	return wire.NewError(code, "", "")
-}
-
-func article(kind Kind) string {
-	if kind == KindLocal {
-		return "the administrators' socket"
-	}
-	return "a " + kind.String()
-}
-
-func hintOf(code wire.ErrorCode) string {
-	for _, g := range gateText {
-		if g.Code == code {
-			return g.Hint
-		}
-	}
-	return ""
+// isMemberOp reports whether body is the operation that any member may request for itself.
+func isMemberOp(p Peer, verb wire.VerbRow, body []byte) bool {
+	r, err := wire.DecodeDocument[wire.ClusterRequest](body)
+	return err == nil && r.Op == verb.MemberOp && (r.ID == "" || r.ID == p.ID)
 }

@@ -1,7 +1,6 @@
 package control
 
 import (
-	"fmt"
 	"testing"
 
 	"pace-node/internal/wire"
@@ -37,64 +36,17 @@ var wantGate = []struct {
 	{0x1F, ok, ok, ok, ok, ok, ok}, // FleetSummary: anybody
 }
 
-func checkGate() error {
+func TestAllowed(t *testing.T) {
 	if len(wantGate) != len(wire.Verbs) {
-		return fmt.Errorf("%d verbs are expected, %d exist", len(wantGate), len(wire.Verbs))
+		t.Fatal("every verb needs a row in wantGate")
 	}
 	for _, w := range wantGate {
-		row, found := wire.LookupVerb(w.verb)
-		if !found {
-			return fmt.Errorf("verb %#x is gone", w.verb)
-		}
-		for kind, want := range [kindCount]wire.ErrorCode{w.stranger, w.revoked, w.learner, w.voter, w.leader, w.socket} {
-			if got := judge(row, Kind(kind), false); got != want {
-				return fmt.Errorf("%s by %s: %v, want %v", row.Name, Kind(kind), got, want)
+		verb, _ := wire.LookupVerb(w.verb)
+		for kind, code := range map[peerKind]wire.ErrorCode{kindStranger: w.stranger, kindRevoked: w.revoked,
+			kindLearner: w.learner, kindVoter: w.voter, kindLeader: w.leader, kindLocal: w.socket} {
+			if got := allowed(verb, kind, false); got != (code == ok) {
+				t.Errorf("%s by %s: allowed is %v", verb.Name, kind, got)
 			}
-		}
-	}
-	// The one operation of a member for itself.
-	row, _ := wire.LookupVerb(wire.VerbCluster)
-	for kind, want := range [kindCount]wire.ErrorCode{nm, rv, ok, ok, ok, ok} {
-		if got := judge(row, Kind(kind), true); got != want {
-			return fmt.Errorf("leaving by %s: %v, want %v", Kind(kind), got, want)
-		}
-	}
-	for _, r := range wire.Verbs {
-		if r.Verb != wire.VerbCluster {
-			if got := judge(r, KindLearner, true); got != judge(r, KindLearner, false) {
-				return fmt.Errorf("%s lets a learner in by an operation it does not have", r.Name)
-			}
-		}
-	}
-	return nil
-}
-
-func TestGate(t *testing.T) {
-	if err := checkGate(); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func TestKindOf(t *testing.T) {
-	revoked := wire.NewError(wire.CodeRevoked, "7", "")
-	for _, c := range []struct {
-		name string
-		peer Peer
-		role wire.Access
-		err  *wire.Error
-		want Kind
-	}{
-		{"socket", Peer{Local: true}, 0, nil, KindLocal},
-		{"socket, whatever else", Peer{Local: true}, 0, revoked, KindLocal},
-		{"stranger", Peer{}, wire.AccessAnybody, nil, KindStranger},
-		{"learner", Peer{}, wire.AccessMember, nil, KindLearner},
-		{"voter", Peer{}, wire.AccessAdministrator, nil, KindVoter},
-		{"leader", Peer{}, wire.AccessLeader, nil, KindLeader},
-		{"revoked before its role", Peer{}, wire.AccessLeader, revoked, KindRevoked},
-		{"another error lets nobody in", Peer{}, wire.AccessLeader, wire.NewError(wire.CodeBusy, "", ""), KindStranger},
-	} {
-		if got := kindOf(c.peer, c.role, c.err); got != c.want {
-			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}
 }

@@ -4,9 +4,9 @@ package control
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"os/user"
@@ -17,219 +17,147 @@ import (
 	"time"
 )
 
-// The packages make this folder for the service's account and this group, whose
-// members may then speak to the node without being root.
 const (
-	runtimeDir   = "/run/pace-node"
+	runtimeDir   = "/run/pace-node" // the Linux packages create this directory, the group and the user
 	adminGroup   = "pace-admin"
 	serviceUser  = "pace-node"
-	soloMode     = 0o600
-	groupMode    = 0o660
-	staleTimeout = 2 * time.Second // for another node to take our connection
-	adminLook    = 5 * time.Second // how often it is looked whether the socket still has its name
+	staleTimeout = 2 * time.Second // for another node to accept a connection
+	socketCheck  = 5 * time.Second // how often Accept checks that the socket file still exists
 )
 
-// ListenAdmin opens the administrators' socket. It has its mode (0600, or 0660
-// for group pace-admin in /run/pace-node) before anybody can connect. A socket
-// that a dead node left is replaced; one that is answered, or a file that is no
-// socket, is refused.
+// ListenAdmin opens the admin socket with mode 0600, or 0660 for the group pace-admin in /run/pace-node.
+// It replaces a dead node's socket. If the path is taken, the error wraps ErrInUse or ErrNotSocket.
 func ListenAdmin(path string) (net.Listener, error) {
-	switch fi, err := os.Lstat(path); {
-	case errors.Is(err, os.ErrNotExist):
-	case err != nil:
-		return nil, fmt.Errorf("administrators' socket %s: %w", path, err)
-	case fi.Mode().Type() != os.ModeSocket:
-		return nil, fmt.Errorf("administrators' socket %s: %w", path, ErrNotSocket)
-	default:
-		if c, err := net.DialTimeout("unix", path, staleTimeout); err == nil {
-			c.Close()
-			return nil, fmt.Errorf("administrators' socket %s: %w", path, ErrInUse)
-		} else if !errors.Is(err, syscall.ECONNREFUSED) && !errors.Is(err, os.ErrNotExist) {
-			return nil, fmt.Errorf("administrators' socket %s: %w", path, err)
-		}
-	}
 	l := &unixListener{path: path}
-	inner, made, err := openAdmin(path)
-	if err != nil {
-		return nil, err
+	if err := l.open(); err != nil {
+		return nil, fmt.Errorf("cannot open the admin socket %s: %w", path, err)
 	}
-	l.inner, l.made = inner, made
 	return l, nil
 }
 
-// openAdmin puts a socket of our own at a path.
-func openAdmin(path string) (*net.UnixListener, os.FileInfo, error) {
-	// A folder that only we can enter holds the socket until its mode is set;
-	// a rename then shows it, and replaces a stale one, in one step.
-	nest, err := makeNest(filepath.Dir(path))
-	if err != nil {
-		return nil, nil, fmt.Errorf("administrators' socket %s: %w", path, err)
-	}
-	defer os.RemoveAll(nest)
-	early := filepath.Join(nest, "s")
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: early, Net: "unix"})
-	if err != nil {
-		return nil, nil, fmt.Errorf("administrators' socket %s: %w", path, err)
-	}
-	l.SetUnlinkOnClose(false)
-	if err = protect(path, early); err == nil {
-		err = os.Rename(early, path)
-	}
-	if err != nil {
-		l.Close()
-		return nil, nil, fmt.Errorf("administrators' socket %s: %w", path, err)
-	}
-	made, err := os.Lstat(path)
-	if err != nil {
-		l.Close()
-		return nil, nil, fmt.Errorf("administrators' socket %s: %w", path, err)
-	}
-	return l, made, nil
-}
-
-// makeNest makes a folder of mode 0700 whose name is no longer than the socket's
-// own: the path of a socket has 103 bytes on macOS.
-func makeNest(dir string) (string, error) {
-	const letters, size, tries = "0123456789abcdefghijklmnopqrstuvwxyz", 5, 16
-	var err error
-	for range tries {
-		name := []byte(".a")
-		for range size {
-			name = append(name, letters[rand.IntN(len(letters))])
-		}
-		nest := filepath.Join(dir, string(name))
-		if err = os.Mkdir(nest, 0o700); err == nil {
-			return nest, nil
-		}
-		if !errors.Is(err, os.ErrExist) {
-			return "", err
-		}
-	}
-	return "", err
-}
-
-// protect sets the mode and, where the packages want it, the group.
-func protect(path, early string) error {
-	if filepath.Dir(path) == runtimeDir {
-		if g, err := user.LookupGroup(adminGroup); err == nil {
-			gid, err := strconv.Atoi(g.Gid)
-			if err != nil {
-				return err
-			}
-			if err := os.Chown(early, -1, gid); err == nil {
-				return os.Chmod(early, groupMode)
-			}
-			// The account is not in the group: the node still serves root and itself.
-		}
-	}
-	return os.Chmod(early, soloMode)
-}
-
-// unixListener removes its socket when it is closed, if it is still its own, and makes it anew where somebody removed it: a
-// program that cleans a temporary folder, or a hand. Without its name nobody could ask this node anything, or stop it by a verb.
+// unixListener recreates its socket file if something deletes it, such as a cleaner of temporary files.
 type unixListener struct {
-	path string
-
-	mu     sync.Mutex
-	inner  *net.UnixListener
-	made   os.FileInfo
-	closed bool
+	path  string
+	mu    sync.Mutex
+	inner *net.UnixListener
+	file  os.FileInfo // nil after Close
 }
 
-// Accept implements net.Listener.
+func (l *unixListener) open() error {
+	if info, err := os.Lstat(l.path); err == nil && info.Mode().Type() != os.ModeSocket {
+		return ErrNotSocket
+	}
+	if c, err := net.DialTimeout("unix", l.path, staleTimeout); err == nil {
+		c.Close()
+		return ErrInUse
+	} else if !errors.Is(err, syscall.ECONNREFUSED) && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	// A private directory hides the socket until its mode is set. The name is short: macOS allows 103 bytes.
+	private := filepath.Join(filepath.Dir(l.path), "."+rand.Text()[:6])
+	if err := os.Mkdir(private, 0o700); err != nil {
+		return err
+	}
+	defer os.RemoveAll(private)
+	hidden := filepath.Join(private, "s")
+	inner, err := net.ListenUnix("unix", &net.UnixAddr{Name: hidden, Net: "unix"})
+	if err != nil {
+		return err
+	}
+	inner.SetUnlinkOnClose(false)
+	file, err := os.Lstat(hidden)
+	if err == nil {
+		err = publishSocket(hidden, l.path)
+	}
+	if err != nil {
+		inner.Close()
+		return err
+	}
+	l.inner, l.file = inner, file
+	return nil
+}
+
+// publishSocket sets the socket's permissions and then moves it to path.
+func publishSocket(hidden, path string) error {
+	mode := os.FileMode(0o600)
+	if group, err := user.LookupGroup(adminGroup); err == nil && filepath.Dir(path) == runtimeDir {
+		// Chown fails if this account is not in the group. The node then serves only root and itself.
+		if gid, err := strconv.Atoi(group.Gid); err == nil && os.Chown(hidden, -1, gid) == nil {
+			mode = 0o660
+		}
+	}
+	if err := os.Chmod(hidden, mode); err != nil {
+		return err
+	}
+	return os.Rename(hidden, path)
+}
+
+// Accept must be called from one goroutine at a time.
 func (l *unixListener) Accept() (net.Conn, error) {
 	for {
-		l.mu.Lock()
-		inner := l.inner
-		l.mu.Unlock()
-		inner.SetDeadline(time.Now().Add(adminLook))
-		c, err := inner.Accept()
-		if !errors.Is(err, os.ErrDeadlineExceeded) {
+		l.inner.SetDeadline(time.Now().Add(socketCheck))
+		if c, err := l.inner.Accept(); !errors.Is(err, os.ErrDeadlineExceeded) {
 			return c, err
 		}
 		l.renew()
 	}
 }
 
-// renew makes the socket anew where its name is gone. Where that fails, as without its folder, it is tried again.
 func (l *unixListener) renew() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if _, err := os.Lstat(l.path); l.closed || !errors.Is(err, os.ErrNotExist) {
-		return
-	}
-	if inner, made, err := openAdmin(l.path); err == nil {
-		l.inner.Close()
-		l.inner, l.made = inner, made
+	old := l.inner
+	if _, err := os.Lstat(l.path); l.file != nil && errors.Is(err, os.ErrNotExist) && l.open() == nil {
+		old.Close()
 	}
 }
 
-// Close implements net.Listener.
+// Close also removes the socket file, unless another node has replaced it.
 func (l *unixListener) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.closed {
-		l.closed = true
-		if now, err := os.Lstat(l.path); err == nil && os.SameFile(now, l.made) {
-			os.Remove(l.path)
-		}
+	if now, err := os.Lstat(l.path); err == nil && os.SameFile(now, l.file) {
+		os.Remove(l.path)
 	}
+	l.file = nil
 	return l.inner.Close()
 }
 
-// Addr returns the path that clients use.
 func (l *unixListener) Addr() net.Addr { return &net.UnixAddr{Name: l.path, Net: "unix"} }
 
-// dialAdmin connects to the administrators' socket. Its owner, and that of the
-// process behind it, is root, this account or the service's, else nothing is sent.
+// dialAdmin connects to the admin socket. Both the file and the listening process must have a trusted owner.
 func dialAdmin(ctx context.Context, path string) (net.Conn, error) {
-	fi, err := os.Lstat(path)
-	if err != nil {
+	switch info, err := os.Lstat(path); {
+	case err != nil:
 		return nil, err
-	}
-	if fi.Mode().Type() != os.ModeSocket {
+	case info.Mode().Type() != os.ModeSocket:
 		return nil, ErrNotSocket
-	}
-	if st, ok := fi.Sys().(*syscall.Stat_t); !ok || !trustedOwner(st.Uid) {
+	case !trustedOwner(info.Sys().(*syscall.Stat_t).Uid):
 		return nil, ErrSocketOwner
 	}
-	var d net.Dialer
-	c, err := d.DialContext(ctx, "unix", path)
-	if err != nil {
-		return nil, err
-	}
-	uid, err := peerUID(c.(*net.UnixConn))
-	if err == nil && !trustedOwner(uid) {
-		err = ErrSocketOwner
-	}
-	if err != nil {
+	c, err := new(net.Dialer).DialContext(ctx, "unix", path)
+	if err == nil && !trustedPeer(c.(*net.UnixConn)) {
 		c.Close()
-		return nil, err
+		return nil, ErrSocketOwner
 	}
-	return c, nil
+	return c, err
 }
 
-// accountOf says whose process has connected. One that the system does not tell,
-// since it is gone, is nobody's.
-func accountOf(c net.Conn) account {
-	u, ok := c.(*net.UnixConn)
-	if !ok {
-		return account{}
+func trustedPeer(c *net.UnixConn) (trusted bool) {
+	if raw, err := c.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { // A failure leaves the peer untrusted.
+			peer, err := peerCredentials(fd)
+			trusted = err == nil && trustedOwner(peer.Uid)
+		})
 	}
-	uid, err := peerUID(u)
-	if err != nil {
-		return account{uid: nobodysUID, other: true}
-	}
-	return account{uid: uid, other: uid != 0 && uint64(uid) != uint64(os.Geteuid())}
+	return trusted
 }
 
-// nobodysUID is no account's: (uid_t)-1.
-const nobodysUID = 1<<32 - 1
-
+// trustedOwner reports whether uid is root, this account or the service.
 func trustedOwner(uid uint32) bool {
 	if uid == 0 || uint64(uid) == uint64(os.Geteuid()) {
 		return true
 	}
 	u, err := user.Lookup(serviceUser)
-	return err == nil && u.Uid == strconv.FormatUint(uint64(uid), 10)
+	return err == nil && u.Uid == fmt.Sprint(uid)
 }

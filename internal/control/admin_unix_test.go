@@ -33,7 +33,7 @@ func TestSocketModeAndCleanliness(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if fi.Mode().Type() != os.ModeSocket || fi.Mode().Perm() != soloMode {
+	if fi.Mode().Type() != os.ModeSocket || fi.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v", fi.Mode())
 	}
 	left, _ := os.ReadDir(filepath.Dir(path))
@@ -161,9 +161,8 @@ func TestPeerOwner(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	uid, err := peerUID(c.(*net.UnixConn))
-	if err != nil || uid != uint32(os.Geteuid()) {
-		t.Errorf("uid %d, %v", uid, err)
+	if !trustedPeer(c.(*net.UnixConn)) {
+		t.Error("this process is not trusted")
 	}
 }
 
@@ -214,8 +213,8 @@ func TestManyAskers(t *testing.T) {
 	}
 	defer silent.Close()
 	var wait sync.WaitGroup
-	fails := make(chan error, 3*localStreams)
-	for range 3 * localStreams {
+	fails := make(chan error, maxAdminConns+8)
+	for range maxAdminConns + 8 {
 		wait.Go(func() {
 			for begun := time.Now(); ; {
 				_, err := DialAdmin(path).Call(context.Background(), wire.VerbStatus, []byte(`{"what":"node"}`))
@@ -275,7 +274,7 @@ func TestAcceptGoesOn(t *testing.T) {
 	if err := s.ServeAdmin(l); !errors.Is(err, ErrStopped) || l.fails != 3 {
 		t.Errorf("%v after %d", err, l.fails)
 	}
-	if time.Since(began) < 2*acceptPause {
+	if time.Since(began) < 2*acceptBackoff {
 		t.Error("it spins")
 	}
 }
@@ -316,7 +315,7 @@ func TestSocketIsMadeAnew(t *testing.T) {
 	if err := <-accepted; err != nil {
 		t.Fatal(err)
 	}
-	if fi, err := os.Lstat(path); err != nil || fi.Mode() != os.ModeSocket|soloMode {
+	if fi, err := os.Lstat(path); err != nil || fi.Mode() != os.ModeSocket|0o600 {
 		t.Errorf("%v %v", fi, err)
 	}
 	if err := os.Remove(path); err != nil {

@@ -14,67 +14,56 @@ import (
 )
 
 const (
-	pipeBuffer = 64 << 10 // bytes each way; what is beyond waits in the writer
-	// pipeBusyPause is waited before another try while every instance is taken.
-	pipeBusyPause = 50 * time.Millisecond
+	pipeBuffer    = 64 << 10              // bytes in each direction
+	pipeBusyPause = 50 * time.Millisecond // between retries while every instance of the pipe is in use
 )
 
-// ListenAdmin opens the administrators' pipe of that name. A pipe of this name
-// that somebody else has opened first is refused.
+// ListenAdmin opens the admin pipe for SYSTEM, Administrators and this account.
+// The error wraps ErrInUse if another process has created the pipe.
 func ListenAdmin(path string) (net.Listener, error) {
-	sid, err := ordinaryUserSID()
-	if err != nil {
-		return nil, fmt.Errorf("administrators' pipe %s: %w", path, err)
-	}
-	sd, err := windows.SecurityDescriptorFromString(pipeSDDL(sid))
-	if err != nil {
-		return nil, fmt.Errorf("administrators' pipe %s: %w", path, err)
-	}
-	name, err := windows.UTF16PtrFromString(path)
-	if err != nil {
-		return nil, fmt.Errorf("administrators' pipe %s: %w", path, err)
-	}
-	closing, err := windows.CreateEvent(nil, 1, 0, nil)
-	if err != nil {
-		return nil, fmt.Errorf("administrators' pipe %s: %w", path, err)
-	}
-	l := &pipeListener{path: path, name: name, sd: sd, closing: closing}
-	if l.next, err = l.instance(windows.FILE_FLAG_FIRST_PIPE_INSTANCE); err != nil {
-		windows.CloseHandle(closing)
-		if errors.Is(err, windows.ERROR_ACCESS_DENIED) || errors.Is(err, windows.ERROR_PIPE_BUSY) {
-			err = ErrInUse
-		}
-		return nil, fmt.Errorf("administrators' pipe %s: %w", path, err)
+	l := &pipeListener{path: path}
+	if err := l.open(); err != nil {
+		return nil, fmt.Errorf("cannot open the admin pipe %s: %w", path, err)
 	}
 	return l, nil
 }
 
-// ordinaryUserSID returns this process's user, "" where it is SYSTEM or an
-// elevated administrator, whom the pipe's list holds anyway.
-func ordinaryUserSID() (string, error) {
+func (l *pipeListener) open() error {
 	token := windows.GetCurrentProcessToken()
-	if token.IsElevated() {
-		return "", nil
-	}
 	u, err := token.GetTokenUser()
 	if err != nil {
-		return "", err
+		return err
 	}
-	if u.User.Sid.IsWellKnown(windows.WinLocalSystemSid) {
-		return "", nil
+	access := "D:P(A;;GA;;;SY)(A;;GA;;;BA)"
+	if !token.IsElevated() && !u.User.Sid.IsWellKnown(windows.WinLocalSystemSid) {
+		access += "(A;;GA;;;" + u.User.Sid.String() + ")"
 	}
-	return u.User.Sid.String(), nil
+	if l.sd, err = windows.SecurityDescriptorFromString(access); err != nil {
+		return err
+	}
+	if l.name, err = windows.UTF16PtrFromString(l.path); err != nil {
+		return err
+	}
+	if l.closing, err = windows.CreateEvent(nil, 1, 0, nil); err != nil {
+		return err
+	}
+	if l.next, err = l.instance(windows.FILE_FLAG_FIRST_PIPE_INSTANCE); err != nil {
+		windows.CloseHandle(l.closing)
+	}
+	if errors.Is(err, windows.ERROR_ACCESS_DENIED) || errors.Is(err, windows.ERROR_PIPE_BUSY) {
+		return ErrInUse
+	}
+	return err
 }
 
-// pipeListener keeps one instance ready, so that a client always finds one. One
-// goroutine accepts; Close may be called from any.
+// pipeListener keeps one instance of the pipe ready, so a client always finds one.
 type pipeListener struct {
 	path    string
 	name    *uint16
 	sd      *windows.SECURITY_DESCRIPTOR
 	closing windows.Handle // event: the listener is closed
 
-	accepting sync.Mutex // held by Accept; next is its own
+	accepting sync.Mutex // guards next
 	next      windows.Handle
 	once      sync.Once
 }
@@ -110,14 +99,9 @@ func (l *pipeListener) Accept() (net.Conn, error) {
 	h := l.next
 	var err error
 	if l.next, err = l.instance(0); err != nil {
-		l.next = 0 // made anew by the next Accept
+		l.next = 0 // The next Accept retries.
 	}
-	f := os.NewFile(uintptr(h), l.path)
-	if f == nil {
-		windows.CloseHandle(h)
-		return nil, os.ErrInvalid
-	}
-	return &pipeConn{File: f, addr: pipeAddr(l.path)}, nil
+	return pipeConn{os.NewFile(uintptr(h), l.path)}, nil
 }
 
 // connect waits until a client has opened the instance, or the listener closes.
@@ -170,19 +154,14 @@ type pipeAddr string
 func (pipeAddr) Network() string  { return "pipe" }
 func (a pipeAddr) String() string { return string(a) }
 
-// pipeConn is one end of a pipe; its file is opened for overlapped use, so that
-// deadlines work.
-type pipeConn struct {
-	*os.File
-	addr pipeAddr
-}
+// pipeConn is one end of a pipe. It uses overlapped I/O, so deadlines work.
+type pipeConn struct{ *os.File }
 
-func (c *pipeConn) LocalAddr() net.Addr  { return c.addr }
-func (c *pipeConn) RemoteAddr() net.Addr { return c.addr }
+func (c pipeConn) LocalAddr() net.Addr  { return pipeAddr(c.Name()) }
+func (c pipeConn) RemoteAddr() net.Addr { return pipeAddr(c.Name()) }
 
-// dialAdmin opens the administrators' pipe. Its owner is SYSTEM, Administrators
-// or this account, else nothing is sent; the other end may learn who we are, and
-// not act as us.
+// dialAdmin connects to the admin pipe, whose owner must be SYSTEM, Administrators or this account.
+// The server can identify the client but cannot impersonate it.
 func dialAdmin(ctx context.Context, path string) (net.Conn, error) {
 	name, err := windows.UTF16PtrFromString(path)
 	if err != nil {
@@ -206,17 +185,9 @@ func dialAdmin(ctx context.Context, path string) (net.Conn, error) {
 			windows.CloseHandle(h)
 			return nil, err
 		}
-		f := os.NewFile(uintptr(h), path)
-		if f == nil {
-			windows.CloseHandle(h)
-			return nil, os.ErrInvalid
-		}
-		return &pipeConn{File: f, addr: pipeAddr(path)}, nil
+		return pipeConn{os.NewFile(uintptr(h), path)}, nil
 	}
 }
-
-// accountOf tells nobody apart: the pipe's list holds SYSTEM, administrators and this process's own account alone.
-func accountOf(net.Conn) account { return account{} }
 
 func trustedPipe(h windows.Handle) error {
 	sd, err := windows.GetSecurityInfo(h, windows.SE_KERNEL_OBJECT, windows.OWNER_SECURITY_INFORMATION)

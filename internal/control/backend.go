@@ -7,51 +7,37 @@ import (
 	"pace-node/internal/wire"
 )
 
-// Backend is the node behind the verbs. Each call is made on the stream's own
-// goroutine; it may be made by many at once. ctx ends when the asker's stream
-// ends or the server stops, and an answer is worthless after that.
+// Backend is the node that answers requests. Calls are concurrent. ctx ends with the stream or the server.
 //
-// An error that is a *wire.Error is answered as it is; a context's error becomes
-// busy, any other one refused-by-rule with its text. Text that another machine
-// chose may stand in any document raw: it is escaped where it is printed.
+// A *wire.Error is sent unchanged, a context error as "busy", and any other error as "refused-by-rule".
+// Documents may hold raw text from other machines, so escape it before printing.
 type Backend interface {
-	// Access says who the key of p is by the applied roster, asked again at
-	// every request: AccessAnybody outside the roster, AccessMember for a
-	// learner, AccessAdministrator for a voter, AccessLeader for the voter that
-	// a heartbeat names as leader. A revoked key is an error of code revoked whose
-	// text says at which revision. It is never asked about the socket.
+	// Access returns the current role of p's key: AccessAnybody for a stranger, AccessMember for a learner,
+	// AccessAdministrator for a voter, or AccessLeader. A removed machine gets CodeRevoked. p is never local.
 	Access(p Peer) (wire.Access, *wire.Error)
 
-	// Hello is kept with the session, and answered with this node's own.
+	// Hello stores the peer's Hello with the session and returns this node's.
 	Hello(ctx context.Context, p Peer, h wire.Hello) (wire.Hello, error)
-	// Enroll judges an ask. wait, if not nil, keeps the stream open until it
-	// returns; it must return once ctx has ended. push sends a later answer; what
-	// is pushed before Enroll has returned follows the first answer.
-	Enroll(ctx context.Context, p Peer, r wire.EnrollRequest, push func(wire.EnrollAnswer) error) (first wire.EnrollAnswer, wait func() error, err error)
+	// Enroll answers a join request. If wait is not nil, the stream stays open until wait returns or ctx ends.
+	// push sends a later answer. It blocks until the first answer is sent, so call it from another goroutine.
+	Enroll(ctx context.Context, p Peer, r wire.EnrollRequest, push func(wire.EnrollAnswer) error) (
+		first wire.EnrollAnswer, wait func() error, err error)
 	// Redeem uses an invite to pre-approve the peer. An error means that a retry may succeed.
 	Redeem(ctx context.Context, p Peer, r wire.RedeemRequest) (wire.RedeemAnswer, error)
-	// EnrollControl answers list with the JSON of EnrollList, every other
-	// operation with the JSON of Done.
+	// EnrollControl returns the JSON of EnrollList for "list", and of Done for other operations.
 	EnrollControl(ctx context.Context, p Peer, c wire.EnrollControl) ([]byte, error)
-	// Follow judges a Follow; its error is the answer. serve then pushes encoded
-	// wire push payloads until ctx or the following ends; an error before its
-	// first push is the answer as well, one after it ends the stream as an error
-	// frame. It is called with a shallow stack, where nothing else is kept: a
-	// voter holds one for each learner.
+	// Follow accepts a follower. serve then pushes encoded payloads, from one goroutine, until it fails or ctx ends.
+	// A voter runs one serve for each learner, so keep its stack small.
 	Follow(ctx context.Context, p Peer, r wire.FollowRequest) (serve func(push func(...[]byte) error) error, err error)
 	Announce(ctx context.Context, p Peer, a wire.Announce) error
 	StartupEvent(ctx context.Context, p Peer, e wire.StartupEvent) (wire.StartupEventAnswer, error)
 	Query(ctx context.Context, p Peer) (wire.QueryAnswer, error)
 	Work(ctx context.Context, p Peer, w wire.WorkRequest) (wire.WorkAnswer, error)
-	// Status answers "node" with NodeStatus, "cluster" with ClusterStatus,
-	// "conditions" with ConditionList, "audit" with AuditList, each as JSON.
+	// Status returns the JSON document that r.What names, such as NodeStatus or ClusterStatus.
 	Status(ctx context.Context, p Peer, r wire.StatusRequest) (json.RawMessage, error)
-	// Cluster answers in words as well: Text is the sentence that a person reads.
+	// Cluster changes the fleet. The answer's Text is a sentence for the administrator.
 	Cluster(ctx context.Context, p Peer, r wire.ClusterRequest) (wire.ClusterAnswer, error)
-	// Queue answers list with QueueList, show and history with QueueShow,
-	// run-helper with HelperRun, retry, drop, pause, resume and reprovision with
-	// Done, each as JSON. A verb that had no effect is an error that says why, or
-	// a Done whose text says "nothing to do".
+	// Queue returns the JSON of QueueList, QueueShow, HelperRun or Done, depending on r.Op.
 	Queue(ctx context.Context, p Peer, r wire.QueueRequest) (json.RawMessage, error)
 	FleetSummary(ctx context.Context, p Peer, nonce [32]byte) (wire.FleetSummaryAnswer, error)
 }

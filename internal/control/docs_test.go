@@ -10,7 +10,7 @@ import (
 // PACE_WRITE_DOCS=1 writes them.
 func TestDocs(t *testing.T) {
 	for path, want := range map[string]string{
-		"../../docs/metrics.md":    MetricsMarkdown(),
+		"../../docs/metrics.md":    metricsMarkdown(),
 		"../../docs/conditions.md": ConditionsMarkdown(),
 	} {
 		if os.Getenv("PACE_WRITE_DOCS") != "" {

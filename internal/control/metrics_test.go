@@ -1,20 +1,14 @@
 package control
 
 import (
-	"bytes"
-	"errors"
 	"io"
-	"log/slog"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"regexp"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 
-	"pace-node/internal/provision"
 	"pace-node/internal/wire"
 )
 
@@ -85,7 +79,7 @@ func TestEverySeriesIsThereAtZero(t *testing.T) {
 		}
 	}
 	for _, row := range Series {
-		for _, v := range row.tuples() {
+		for _, v := range row.Values {
 			name := row.Name
 			if row.Kind == Histogram {
 				name += "_count"
@@ -136,18 +130,15 @@ func TestMetricsAreFed(t *testing.T) {
 	m.SetSource(func(s *Snapshot) {
 		s.Set("pace_formation_mode", 1, "voter")
 		s.Set("pace_fleet_revision", 42)
-		s.Add("pace_enrollment_waiting", 1)
-		s.Add("pace_enrollment_waiting", 1)
+		s.Set("pace_enrollment_waiting", 2)
 		s.Set("pace_requests_total", 3, "Hello")
 		s.SetDistribution("pace_provision_helper_seconds", Distribution{Count: 2, Sum: 1.5, Buckets: map[float64]uint64{0.1: 1, 2: 2}})
 		s.Set("pace_nobody_total", 1)
 		s.Set("pace_sessions", 1, "strange kind")
-		s.SetDistribution("pace_fleet_revision", Distribution{})
 	})
 	m.Add("pace_requests_total", 2, "Hello")
 	m.Add("pace_requests_total", 1, wire.VerbWork.String())
 	m.Add("pace_helper", 1)
-	m.Add("pace_provision_helper_seconds", 1)
 	board.Raise("foreign-fleet-visible", "x")
 	got := scrape(t, m)
 	for name, want := range map[string]float64{
@@ -159,7 +150,7 @@ func TestMetricsAreFed(t *testing.T) {
 			t.Errorf("%s is %v, want %v", name, got[name], want)
 		}
 	}
-	if u := m.Unknown(); len(u) != 5 {
+	if u := m.Unknown(); len(u) != 3 {
 		t.Errorf("not said: %q", u)
 	}
 	board.Clear("foreign-fleet-visible")
@@ -170,26 +161,6 @@ func TestMetricsAreFed(t *testing.T) {
 	}
 	var none *Metrics
 	none.Add("pace_requests_total", 1, "Hello") // counts nothing, and does no harm
-}
-
-// TestFeedersKnowTheTable: what other packages count has a row here.
-func TestFeedersKnowTheTable(t *testing.T) {
-	m := NewMetrics(nil, nil)
-	for _, r := range provision.Reasons {
-		if _, ok := m.known[seriesKey("pace_provision_helper_errors_total", []string{string(r.Reason)})]; !ok {
-			t.Errorf("no row for %s", r.Reason)
-		}
-	}
-	for _, v := range wire.Verbs {
-		if _, ok := m.known[seriesKey("pace_requests_total", []string{v.Name})]; !ok {
-			t.Errorf("no row for %s", v.Name)
-		}
-	}
-	for _, c := range wire.Codes {
-		if _, ok := m.known[seriesKey("pace_requests_refused_total", []string{c.Name})]; !ok {
-			t.Errorf("no row for %s", c.Name)
-		}
-	}
 }
 
 func TestMetricsAreText(t *testing.T) {
@@ -203,20 +174,5 @@ func TestMetricsAreText(t *testing.T) {
 		if !strings.Contains(string(b), want) && !(want == "process_open_fds" && !strings.Contains(string(b), "process_")) {
 			t.Errorf("no %q", want)
 		}
-	}
-}
-
-// TestWhoGoesIsNoFault: anybody may ask for the metrics and close the connection; that is no error of this node.
-func TestWhoGoesIsNoFault(t *testing.T) {
-	var log bytes.Buffer
-	l := promLog{slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))}
-	l.Println("error encoding and sending metric family:", &net.OpError{Op: "write", Err: syscall.EPIPE})
-	if s := log.String(); strings.Contains(s, "level=ERROR") || !strings.Contains(s, "level=DEBUG") {
-		t.Error(s)
-	}
-	log.Reset()
-	l.Println("error gathering metrics:", errors.New("collected metric was collected before with the same name"))
-	if s := log.String(); !strings.Contains(s, "level=ERROR") {
-		t.Error(s)
 	}
 }

@@ -49,24 +49,30 @@ func requests(t *testing.T) []struct {
 // TestEveryVerbByEveryPeer sends each verb as each kind of peer and compares what
 // the backend saw with the table that is written out from the spec.
 func TestEveryVerbByEveryPeer(t *testing.T) {
-	peers := [kindCount]struct {
+	for _, verb := range wire.Verbs {
+		if handlers[verb.Verb] == nil {
+			t.Errorf("%s has no handler", verb.Name)
+		}
+	}
+	peers := [...]struct {
+		kind   peerKind
 		peer   Peer
 		access wire.Access
 		denied *wire.Error
 	}{
-		KindStranger: {}, KindRevoked: {denied: wire.NewError(wire.CodeRevoked, "17", "")},
-		KindLearner: {access: wire.AccessMember}, KindVoter: {access: wire.AccessAdministrator},
-		KindLeader: {access: wire.AccessLeader}, KindLocal: {peer: Peer{Local: true}},
+		{kind: kindStranger}, {kind: kindRevoked, denied: wire.NewError(wire.CodeRevoked, "17", "")},
+		{kind: kindLearner, access: wire.AccessMember}, {kind: kindVoter, access: wire.AccessAdministrator},
+		{kind: kindLeader, access: wire.AccessLeader}, {kind: kindLocal, peer: Peer{Local: true}},
 	}
 	for _, r := range requests(t) {
 		for kind, p := range peers {
 			var want wire.ErrorCode
 			for _, w := range wantGate {
 				if w.verb == r.verb {
-					want = [kindCount]wire.ErrorCode{w.stranger, w.revoked, w.learner, w.voter, w.leader, w.socket}[kind]
+					want = [...]wire.ErrorCode{w.stranger, w.revoked, w.learner, w.voter, w.leader, w.socket}[kind]
 				}
 			}
-			t.Run(r.verb.String()+" by "+Kind(kind).String(), func(t *testing.T) {
+			t.Run(r.verb.String()+" by "+string(p.kind), func(t *testing.T) {
 				metrics := NewMetrics(nil, nil)
 				node := &fakeNode{access: p.access, denied: p.denied, follow: func(_ context.Context, push func(...[]byte) error) error { return push([]byte{1}) }}
 				s := NewServer(ServerConfig{Backend: node, Metrics: metrics})
@@ -79,7 +85,7 @@ func TestEveryVerbByEveryPeer(t *testing.T) {
 					if e.Hint == "" || e.Text == "" {
 						t.Errorf("a refusal without text or hint: %+v", e)
 					}
-					if Kind(kind) == KindRevoked && e.Text != "17" {
+					if p.kind == kindRevoked && e.Text != "17" {
 						t.Errorf("the revision is lost: %q", e.Text)
 					}
 					if len(node.seen()) != 0 {
@@ -151,7 +157,7 @@ func TestHeaderOrder(t *testing.T) {
 }
 
 func TestStrangersSendLittle(t *testing.T) {
-	big := make([]byte, strangerRequestMost+1)
+	big := make([]byte, maxStrangerRequest+1)
 	for _, c := range []struct {
 		access wire.Access
 		want   wire.ErrorCode
@@ -180,30 +186,6 @@ func TestMalformedPayloads(t *testing.T) {
 			}
 			s.Close()
 		}
-	}
-}
-
-func TestOneAConnection(t *testing.T) {
-	s := NewServer(ServerConfig{Backend: &fakeNode{}})
-	defer s.Close()
-	r := wire.FleetSummaryRequest{}
-	one, two := new(int), new(int)
-	status, _ := exchange(t, pipeTo(t, s, Peer{Session: one}), wire.VerbFleetSummary, r.Append(nil))
-	if status != wire.StatusOK {
-		t.Fatalf("first: %d", status)
-	}
-	status, b := exchange(t, pipeTo(t, s, Peer{Session: one}), wire.VerbFleetSummary, r.Append(nil))
-	wantError(t, status, b, wire.CodeRefusedByRule)
-	if status, _ = exchange(t, pipeTo(t, s, Peer{Session: two}), wire.VerbFleetSummary, r.Append(nil)); status != wire.StatusOK {
-		t.Fatalf("another session: %d", status)
-	}
-	if status, _ = exchange(t, pipeTo(t, s, Peer{Session: one}), wire.VerbHello, []byte("{}")); status != wire.StatusOK {
-		t.Fatalf("another verb: %d", status)
-	}
-	s.SessionClosed(one)
-	s.SessionClosed(two)
-	if len(s.once) != 0 {
-		t.Errorf("%d sessions are still remembered", len(s.once))
 	}
 }
 
@@ -261,30 +243,26 @@ func TestEnrollRedirectAtTheEnd(t *testing.T) {
 type earlyNode struct{ fakeNode }
 
 func (n *earlyNode) Enroll(_ context.Context, _ Peer, _ wire.EnrollRequest, push func(wire.EnrollAnswer) error) (wire.EnrollAnswer, func() error, error) {
-	var err error
-	for range earlyPushes {
-		err = errors.Join(err, push(wire.EnrollAnswer{Outcome: wire.OutcomeRejected}))
-	}
-	if push(wire.EnrollAnswer{Outcome: wire.OutcomeRejected}) == nil {
-		err = errors.New("one too many was taken")
-	}
-	return wire.EnrollAnswer{Outcome: wire.OutcomePending}, func() error { return nil }, err
+	pushed := make(chan error, 1)
+	go func() { pushed <- push(wire.EnrollAnswer{Outcome: wire.OutcomeRejected}) }()
+	synctest.Wait()
+	return wire.EnrollAnswer{Outcome: wire.OutcomePending}, func() error { return <-pushed }, nil
 }
 
 func TestPushBeforeTheFirstAnswer(t *testing.T) {
-	s := NewServer(ServerConfig{Backend: &earlyNode{}})
-	defer s.Close()
-	conn := pipeTo(t, s, Peer{})
-	r := wire.EnrollRequest{ID: "joiner", Endpoint: "10.1.0.2:6674", Role: wire.RoleLearner}
-	status, b := exchange(t, conn, wire.VerbEnroll, r.Append(nil))
-	if a, err := wire.DecodeEnrollAnswer(b); status != wire.StatusOK || err != nil || a.Outcome != wire.OutcomePending {
-		t.Fatalf("first: %d %v %v", status, a.Outcome, err)
-	}
-	for range earlyPushes {
+	synctest.Test(t, func(t *testing.T) {
+		s := NewServer(ServerConfig{Backend: &earlyNode{}})
+		defer s.Close()
+		conn := pipeTo(t, s, Peer{})
+		r := wire.EnrollRequest{ID: "joiner", Endpoint: "10.1.0.2:6674", Role: wire.RoleLearner}
+		status, b := exchange(t, conn, wire.VerbEnroll, r.Append(nil))
+		if a, err := wire.DecodeEnrollAnswer(b); status != wire.StatusOK || err != nil || a.Outcome != wire.OutcomePending {
+			t.Fatalf("first: %d %v %v", status, a.Outcome, err)
+		}
 		if status, _ = readReply(t, conn); status != wire.StatusPush {
 			t.Fatalf("status %d", status)
 		}
-	}
+	})
 }
 
 func TestFollowPushes(t *testing.T) {
@@ -392,7 +370,7 @@ func TestBackendErrors(t *testing.T) {
 }
 
 func TestAnswerTooLarge(t *testing.T) {
-	node := &fakeNode{status: map[string]any{"cluster": strings.Repeat("x", wire.MaxAnswer)}}
+	node := &fakeNode{status: map[string]any{"cluster": strings.Repeat("x", wire.MaxStatusAnswer)}}
 	s := NewServer(ServerConfig{Backend: node})
 	defer s.Close()
 	status, b := exchange(t, pipeTo(t, s, Peer{Local: true}), wire.VerbStatus, []byte(`{"what":"cluster"}`))
@@ -407,10 +385,10 @@ func TestSlowAsker(t *testing.T) {
 		send  []byte
 		after time.Duration
 	}{
-		{"nothing", nil, strangerRequestTime},
-		{"half a header", []byte{0xFC, 1}, strangerRequestTime},
-		{"half a payload", wire.AppendRequest(nil, wire.VerbHello, make([]byte, 100))[:50], strangerRequestTime},
-		{"no answer taken", wire.AppendRequest(nil, wire.VerbHello, []byte("{}")), answerTime},
+		{"nothing", nil, requestTimeout},
+		{"half a header", []byte{0xFC, 1}, requestTimeout},
+		{"half a payload", wire.AppendRequest(nil, wire.VerbHello, make([]byte, 100))[:50], requestTimeout},
+		{"no answer taken", wire.AppendRequest(nil, wire.VerbHello, []byte("{}")), answerTimeout},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -503,16 +481,16 @@ func (h *halfOpen) Write(b []byte) (int, error)      { return len(b), nil }
 func TestAskerHasGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn := &halfOpen{}
-		out := &replier{ctx: t.Context(), stream: conn, poll: true}
-		if err := out.pushImplicit([]byte("one")); err != nil {
+		out := &request{ctx: t.Context(), stream: conn, verb: wire.VerbRow{AnswerCeiling: wire.MaxAnswer}}
+		if err := out.pushToFollower([]byte("one")); err != nil {
 			t.Fatal(err)
 		}
 		conn.closed = true
-		if err := out.pushImplicit([]byte("two")); err != nil {
+		if err := out.pushToFollower([]byte("two")); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(pollEvery)
-		if err := out.pushImplicit([]byte("three")); !errors.Is(err, errGone) {
+		if err := out.pushToFollower([]byte("three")); !errors.Is(err, errGone) {
 			t.Fatal(err)
 		}
 	})

@@ -23,13 +23,14 @@ type CounterRow struct {
 
 // Counters is the table of counters; refusals are counted by reason beside them, as RefusedMetric.
 var Counters = []CounterRow{
-	{CountRequests, "pace_enrollment_requests_total", "requests to enroll that were judged"},
-	{CountApprovalsManual, "pace_enrollment_approvals_manual_total", "machines that a person approved, ahead or while they waited"},
-	{CountApprovalsAuto, "pace_enrollment_approvals_auto_total", "machines that the auto-approve window admitted"},
-	{CountRejections, "pace_enrollment_rejections_total", "rows that a person rejected"},
-	{CountRequestsExpired, "pace_enrollment_requests_expired_total", "rows that were not heard for ten minutes"},
-	{CountRequestsCleared, "pace_enrollment_requests_cleared_total", "waiting rows that a person cleared"},
-	{CountRequestsEvicted, "pace_enrollment_requests_evicted_total", "join requests evicted from a full waiting list"},
+	{CountRequests, "pace_enrollment_requests_total", "Join requests received."},
+	{CountApprovalsManual, "pace_enrollment_approvals_manual_total", "Machines approved by an administrator."},
+	{CountApprovalsAuto, "pace_enrollment_approvals_auto_total", "Machines approved automatically."},
+	{CountRejections, "pace_enrollment_rejections_total", "Join requests rejected by an administrator."},
+	{CountRequestsExpired, "pace_enrollment_requests_expired_total", "Join requests not renewed for ten minutes."},
+	{CountRequestsCleared, "pace_enrollment_requests_cleared_total", "Join requests cleared by an administrator."},
+	{CountRequestsEvicted, "pace_enrollment_requests_evicted_total",
+		"Join requests evicted from a full waiting list."},
 }
 
 // RefusedMetric is the series of refused requests; its one label is the reason.

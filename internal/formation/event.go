@@ -211,11 +211,15 @@ type CounterRow struct {
 
 // Counters is the table of counters.
 var Counters = []CounterRow{
-	{CountYields, "pace_formation_yields_total", "times this node decided to ask another fleet"},
-	{CountJoinsAbandoned, "pace_formation_joins_abandoned_total", "asks given up after ten minutes without a signed answer"},
-	{CountMovesIgnored, "pace_formation_moves_ignored_total", "triggers that the table of transitions does not know in the mode they met"},
-	{CountPinRefusals, "pace_formation_pin_refusals_total", "ways into a fleet that --fleet-id refused"},
-	{CountAdmissionsRefused, "pace_formation_admissions_refused_total", "enrollment answers that did not verify, or that nobody waited for"},
-	{CountEndpointsRefused, "pace_formation_endpoints_refused_total", "loopback or wildcard endpoints that another machine's summary named"},
-	{CountFleetsOverBound, "pace_formation_fleets_over_bound_total", "proven fleets that gave way in a full table"},
+	{CountYields, "pace_formation_yields_total", "Times this node decided to join another fleet."},
+	{CountJoinsAbandoned, "pace_formation_joins_abandoned_total",
+		"Join requests abandoned after ten minutes without an answer."},
+	{CountMovesIgnored, "pace_formation_moves_ignored_total",
+		"Events ignored because they do not apply in this mode."},
+	{CountPinRefusals, "pace_formation_pin_refusals_total", "Joins that --fleet-id prevented."},
+	{CountAdmissionsRefused, "pace_formation_admissions_refused_total",
+		"Invalid or unexpected answers to join requests."},
+	{CountEndpointsRefused, "pace_formation_endpoints_refused_total",
+		"Loopback or wildcard addresses sent by other machines."},
+	{CountFleetsOverBound, "pace_formation_fleets_over_bound_total", "Verified fleets evicted from a full table."},
 }

@@ -29,7 +29,7 @@ func ReadRequest(stream net.Conn) (wire.VerbRow, []byte, *wire.Error) {
 	}
 	row, length, code := wire.ParseRequestHeader(h)
 	if code != 0 {
-		return row, nil, headerError(code, row, h)
+		return row, nil, HeaderError(code, row, h)
 	}
 	if length > FirstRequestCeiling {
 		_ = stream.SetReadDeadline(time.Now().Add(largePayloadWithin))
@@ -42,15 +42,15 @@ func ReadRequest(stream net.Conn) (wire.VerbRow, []byte, *wire.Error) {
 	return row, payload, nil
 }
 
-// headerError says what is wrong with a request's header.
-func headerError(code wire.ErrorCode, row wire.VerbRow, h [wire.RequestHeaderSize]byte) *wire.Error {
+// HeaderError explains the code that wire.ParseRequestHeader returned for h.
+func HeaderError(code wire.ErrorCode, row wire.VerbRow, h [wire.RequestHeaderSize]byte) *wire.Error {
 	switch code {
 	case wire.CodeTooLarge:
-		return wire.NewError(code, fmt.Sprintf("%s takes %d bytes, this request has %d", row.Name, row.Ceiling, binary.BigEndian.Uint32(h[3:])), "")
+		return wire.NewError(code, fmt.Sprintf("%s takes at most %d bytes, this request has %d", row.Name, row.Ceiling, binary.BigEndian.Uint32(h[3:])), "")
 	case wire.CodeUnsupportedVersion:
-		return wire.NewError(code, fmt.Sprintf("this node speaks protocol versions %d to %d, the request has %d", wire.OldestProtocolVersion, wire.ProtocolVersion, h[1]), "use programs whose versions are neighbours")
+		return wire.NewError(code, fmt.Sprintf("this node speaks protocol versions %d to %d, the request has %d", wire.OldestProtocolVersion, wire.ProtocolVersion, h[1]), "upgrade the older machine")
 	case wire.CodeUnknownVerb:
-		return wire.NewError(code, fmt.Sprintf("verb %#02x is unknown to this node", h[2]), "")
+		return wire.NewError(code, fmt.Sprintf("verb %#02x is unknown to this node", h[2]), "upgrade this node")
 	}
 	return wire.NewError(code, "", "")
 }

@@ -44,7 +44,6 @@ func (n *Node) SessionOpened(s *netio.Session) {
 
 // SessionClosed implements netio.Handler.
 func (n *Node) SessionClosed(s *netio.Session, why error) {
-	n.server.SessionClosed(s)
 	if m, ok := n.view.Load().ByKey(s.Peer()); ok {
 		n.post(func(now time.Time) {
 			if _, still := n.view.Load().Member(m.ID); still {

@@ -26,6 +26,8 @@ const (
 	MaxSnapshotChunks = MaxSnapshot / (16 << 10)
 	// MaxAnswer is the ceiling of one answer or push frame.
 	MaxAnswer = 1 << 20
+	// MaxStatusAnswer replaces MaxAnswer for Status, which can list every machine.
+	MaxStatusAnswer = 8 << 20
 	// SnapshotChunkSize is the most snapshot bytes that fit one push beside the
 	// other fields of a chunk.
 	SnapshotChunkSize = MaxAnswer - snapshotChunkOverhead

@@ -86,7 +86,7 @@ var Verbs = []VerbRow{
 	{VerbStartupEvent, "StartupEvent", AccessMember, 4 << 10, false, false, MaxAnswer, ""},
 	{VerbQuery, "Query", AccessLeader, 4 << 10, false, false, MaxAnswer, ""},
 	{VerbWork, "Work", AccessLeader, 4 << 20, false, false, MaxAnswer, ""},
-	{VerbStatus, "Status", AccessMember, 64 << 10, false, false, MaxAnswer, ""},
+	{VerbStatus, "Status", AccessMember, 64 << 10, false, false, MaxStatusAnswer, ""},
 	{VerbCluster, "Cluster", AccessAdministrator, 64 << 10, false, false, MaxAnswer, "leave"},
 	{VerbQueue, "Queue", AccessAdministrator, 64 << 10, false, false, MaxAnswer, ""},
 	{VerbRedeem, "Redeem", AccessAnybody, 1 << 10, false, true, 4 << 10, ""},
@@ -156,7 +156,7 @@ func AppendReply(dst []byte, s Status, payload []byte) []byte {
 	return AppendField(append(dst, byte(s)), payload)
 }
 
-// ParseReplyHeader reads the header of a reply. A length beyond MaxAnswer is
+// ParseReplyHeader reads the header of a reply. A length beyond MaxStatusAnswer is
 // ErrTooLarge, another status ErrMalformed; then the payload must not be read.
 // The asker compares the length with the verb's AnswerCeiling as well.
 func ParseReplyHeader(h [ReplyHeaderSize]byte) (Status, uint32, error) {
@@ -164,7 +164,7 @@ func ParseReplyHeader(h [ReplyHeaderSize]byte) (Status, uint32, error) {
 	if !s.Valid() {
 		return 0, 0, ErrMalformed
 	}
-	if n > MaxAnswer {
+	if n > MaxStatusAnswer {
 		return 0, 0, ErrTooLarge
 	}
 	return s, n, nil

@@ -49,8 +49,8 @@ func TestReplyFrame(t *testing.T) {
 		}
 	}
 	for h, want := range map[[ReplyHeaderSize]byte]error{
-		{1, 0, 0x10, 0, 0}:          nil,
-		{1, 0, 0x10, 0, 1}:          ErrTooLarge,
+		{1, 0, 0x80, 0, 0}:          nil,
+		{1, 0, 0x80, 0, 1}:          ErrTooLarge,
 		{4, 0xff, 0xff, 0xff, 0xff}: ErrTooLarge,
 		{9, 0xff, 0xff, 0xff, 0xff}: ErrMalformed,
 	} {

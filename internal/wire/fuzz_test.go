@@ -143,7 +143,7 @@ func FuzzReplyHeader(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var h [ReplyHeaderSize]byte
 		copy(h[:], b)
-		if s, n, err := ParseReplyHeader(h); err == nil && (n > MaxAnswer || !s.Valid()) {
+		if s, n, err := ParseReplyHeader(h); err == nil && (n > MaxStatusAnswer || !s.Valid()) {
 			t.Fatal("a frame beyond its ceiling", s, n)
 		}
 	})

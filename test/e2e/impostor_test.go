@@ -181,8 +181,8 @@ type impostorSessions struct{ *control.Server }
 func (s *impostorSessions) ServeStream(ctx context.Context, n *netio.Session, stream net.Conn) {
 	s.Server.ServeStream(ctx, control.Peer{Key: n.Peer(), Addr: n.RemoteAddr(), Session: n}, stream)
 }
-func (s *impostorSessions) SessionOpened(n *netio.Session)          { fmt.Println("session", n.Peer()) }
-func (s *impostorSessions) SessionClosed(n *netio.Session, _ error) { s.Server.SessionClosed(n) }
+func (s *impostorSessions) SessionOpened(n *netio.Session)      { fmt.Println("session", n.Peer()) }
+func (s *impostorSessions) SessionClosed(*netio.Session, error) {}
 
 // liar answers the verbs of a machine that looks for a fleet; every other one is for members, and it has none.
 type liar struct {
