@@ -7,49 +7,9 @@ import (
 	"pace-node/internal/wire"
 )
 
-// reach says who can dial an endpoint.
-type reach uint8
-
-const (
-	reachAnybody  reach = iota
-	reachLoopback       // this machine only
-	reachNobody         // wildcard, multicast, or a number that some resolvers read as one of those
-)
-
 var reachWhy = [...]string{
-	reachAnybody:  "",
-	reachLoopback: "is a loopback address, which other machines cannot dial",
-	reachNobody:   "is no address that another machine can dial",
-}
-
-// reachOf judges a host:port that the wire accepted; empty is anybody's.
-func reachOf(endpoint string) reach {
-	colon := strings.LastIndexByte(endpoint, ':')
-	if colon < 0 {
-		return reachAnybody
-	}
-	host := strings.TrimSuffix(strings.TrimPrefix(endpoint[:colon], "["), "]")
-	if a, err := netip.ParseAddr(host); err == nil {
-		a = a.Unmap()
-		switch {
-		case a.IsLoopback():
-			return reachLoopback
-		case a.IsUnspecified(), a.IsMulticast(), a == limitedBroadcast:
-			return reachNobody
-		}
-		return reachAnybody
-	}
-	name := strings.ToLower(strings.TrimSuffix(host, "."))
-	last := name[strings.LastIndexByte(name, '.')+1:]
-	switch {
-	case last == "localhost", last == "localdomain" && strings.HasPrefix(name, "localhost"):
-		return reachLoopback
-	case last == "" || last[0] >= '0' && last[0] <= '9' && strings.Trim(last, "0123456789abcdefx") == "":
-		// "127.1", "0x7f000001", "0": older resolvers read these as addresses, and
-		// no host name ends in a number.
-		return reachNobody
-	}
-	return reachAnybody
+	wire.ReachLoopback: "is a loopback address, which other machines cannot dial",
+	wire.ReachNobody:   "is no address that another machine can dial",
 }
 
 var limitedBroadcast = netip.AddrFrom4([4]byte{255, 255, 255, 255})
@@ -71,12 +31,12 @@ func dialables(s *wire.Summary) [4]struct{ what, endpoint string } {
 // it may be.
 func withholds(s *wire.Summary, loopback bool) string {
 	for _, d := range dialables(s) {
-		r := reachOf(d.endpoint)
-		if r == reachAnybody || r == reachLoopback && loopback {
+		r := wire.ReachOf(d.endpoint)
+		if d.endpoint == "" || r == wire.ReachOthers || r == wire.ReachLoopback && loopback {
 			continue
 		}
 		remedy := "; set --advertise=<host>[:<port>] to an address of this machine on the segment"
-		if r == reachLoopback {
+		if r == wire.ReachLoopback {
 			remedy += ", or --discovery-loopback for several nodes on one machine"
 		}
 		return d.what + " " + wire.Printable(d.endpoint) + " " + reachWhy[r] + remedy
@@ -88,7 +48,11 @@ func withholds(s *wire.Summary, loopback bool) string {
 // machine elsewhere; a loopback one only comes from this machine.
 func believable(s *wire.Summary, from netip.Addr, loopback bool) bool {
 	for _, d := range dialables(s) {
-		if r := reachOf(d.endpoint); r == reachNobody || r == reachLoopback && !(loopback && from.IsLoopback()) {
+		if d.endpoint == "" {
+			continue
+		}
+		r := wire.ReachOf(d.endpoint)
+		if r == wire.ReachNobody || r == wire.ReachLoopback && !(loopback && from.IsLoopback()) {
 			return false
 		}
 	}

@@ -55,11 +55,11 @@ func FuzzEndpoint(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		r := reachOf(s)
+		r := wire.ReachOf(s)
 		if !wire.ValidEndpoint(s) {
 			return
 		}
-		if a, err := netip.ParseAddrPort(s); err == nil && (r == reachAnybody) == (a.Addr().Unmap().IsLoopback() || a.Addr().Unmap().IsUnspecified()) && !a.Addr().IsMulticast() && a.Addr().Unmap() != limitedBroadcast {
+		if a, err := netip.ParseAddrPort(s); err == nil && (r == wire.ReachOthers) == (a.Addr().Unmap().IsLoopback() || a.Addr().Unmap().IsUnspecified()) && !a.Addr().IsMulticast() && a.Addr().Unmap() != limitedBroadcast {
 			t.Errorf("%q is %d", s, r)
 		}
 	})

@@ -132,17 +132,14 @@ func stepEndpoint(g *judging) bool {
 }
 
 func stepEndpointHere(g *judging) bool {
-	if !here(g.r.Endpoint) || g.l.cfg.LoopbackOK && g.r.Source.Unmap().IsLoopback() && loopback(g.r.Endpoint) {
+	reach := wire.ReachOf(g.r.Endpoint)
+	sameMachine := g.l.cfg.LoopbackOK && g.r.Source.Unmap().IsLoopback()
+	if reach == wire.ReachOthers || reach == wire.ReachLoopback && sameMachine {
 		return false
 	}
 	return g.refuse(RefusalEndpointHere, wire.CodeRefusedByRule,
 		fmt.Sprintf("the machine at %s claims the endpoint %.80q, where every other machine would reach itself", g.r.Source, g.r.Endpoint),
 		"correct --advertise on that machine, and leave --discovery-loopback out")
-}
-
-func loopback(endpoint string) bool {
-	a, err := netip.ParseAddr(hostOf(endpoint))
-	return err == nil && a.Unmap().IsLoopback()
 }
 
 func stepText(g *judging) bool {

@@ -28,17 +28,6 @@ func hostOf(endpoint string) string {
 	return strings.TrimSuffix(strings.TrimPrefix(endpoint[:at], "["), "]")
 }
 
-// here reports whether an endpoint names loopback or the wildcard: whoever dials it reaches itself.
-func here(endpoint string) bool {
-	host := hostOf(endpoint)
-	if a, err := netip.ParseAddr(host); err == nil {
-		a = a.Unmap()
-		return a.IsLoopback() || a.IsUnspecified()
-	}
-	host = strings.ToLower(strings.TrimSuffix(host, "."))
-	return host == "localhost" || strings.HasSuffix(host, ".localhost")
-}
-
 // disagrees reports whether a claimed endpoint is an address other than the one the request came from.
 func disagrees(endpoint string, source netip.Addr) bool {
 	a, err := netip.ParseAddr(hostOf(endpoint))

@@ -74,7 +74,7 @@ func (m *Machine) reachable(f Fleet) Fleet {
 		return f
 	}
 	for _, endpoint := range []*string{&f.Leader.Endpoint, &f.Pointer.Endpoint, &f.SpeakerEndpoint} {
-		if *endpoint != "" && Unreachable(*endpoint) {
+		if *endpoint != "" && wire.ReachOf(*endpoint) != wire.ReachOthers {
 			*endpoint = ""
 			m.count(CountEndpointsRefused)
 		}

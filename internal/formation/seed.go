@@ -182,33 +182,8 @@ func ParseSeed(text string) (hostport string, err error) {
 	if !wire.ValidEndpoint(hostport) {
 		return refuse(ErrSeedHost)
 	}
-	if addr, ok := hostAddr(hostport); ok && addr.IsUnspecified() {
+	if wire.ReachOf(hostport) == wire.ReachNobody {
 		return refuse(ErrSeedWildcard)
 	}
 	return hostport, nil
-}
-
-// splitHost returns the host of host:port without brackets.
-func splitHost(endpoint string) string {
-	at := strings.LastIndexByte(endpoint, ':')
-	if at < 0 {
-		return endpoint
-	}
-	return strings.TrimSuffix(strings.TrimPrefix(endpoint[:at], "["), "]")
-}
-
-// hostAddr returns the address of an endpoint whose host is one.
-func hostAddr(endpoint string) (netip.Addr, bool) {
-	addr, err := netip.ParseAddr(splitHost(endpoint))
-	return addr.Unmap(), err == nil
-}
-
-// Unreachable reports whether an endpoint of another machine names loopback or the wildcard: whoever dials it reaches
-// itself.
-func Unreachable(endpoint string) bool {
-	if addr, ok := hostAddr(endpoint); ok {
-		return addr.IsLoopback() || addr.IsUnspecified()
-	}
-	host := strings.ToLower(strings.TrimSuffix(splitHost(endpoint), "."))
-	return host == "localhost" || strings.HasSuffix(host, ".localhost")
 }

@@ -181,15 +181,3 @@ func TestOrderSeeds(t *testing.T) {
 		t.Fatal(cmp.Diff(want, got))
 	}
 }
-
-func TestUnreachable(t *testing.T) {
-	for endpoint, want := range map[string]bool{
-		"127.0.0.1:1": true, "127.9.9.9:1": true, "[::1]:1": true, "0.0.0.0:1": true, "[::]:1": true, "localhost:1": true,
-		"LocalHost.:1": true, "x.localhost:1": true, "[::ffff:127.0.0.1]:1": true,
-		"10.1.0.2:1": false, "office-a:1": false, "[fd00::1]:1": false, "localhost.example:1": false,
-	} {
-		if got := Unreachable(endpoint); got != want {
-			t.Errorf("%s: %v", endpoint, got)
-		}
-	}
-}
