@@ -38,8 +38,10 @@ func ParseEnvFile(name string, data []byte) (map[string]Setting, error) {
 
 var lineEnd = regexp.MustCompile(`\r+(\n|$)`)
 
-// unixLines ends lines as POSIX does, also where an editor of Windows was at work.
-func unixLines(data []byte) string { return string(lineEnd.ReplaceAll(data, []byte("$1"))) }
+// unixLines removes the byte order mark and the carriage returns that Windows editors add.
+func unixLines(data []byte) string {
+	return strings.TrimPrefix(lineEnd.ReplaceAllString(string(data), "$1"), "\ufeff")
+}
 
 type envReader struct {
 	text string

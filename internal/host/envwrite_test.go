@@ -98,3 +98,13 @@ func FuzzSetEnvFile(f *testing.F) {
 		}
 	})
 }
+
+func TestSettingsFileWithByteOrderMark(t *testing.T) {
+	data, err := SetEnvFile("f", []byte("\ufeffPACE_NAME=a\r\n"), map[string]string{"PACE_LISTEN": ":1"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := ParseEnvFile("f", data); err != nil || got["PACE_NAME"].Value != "a" {
+		t.Errorf("got %v, %v", got, err)
+	}
+}

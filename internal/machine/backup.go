@@ -155,7 +155,7 @@ func firstLine(r io.Reader) ([]byte, error) {
 			break
 		}
 		if n == 1 {
-			if line = append(line, b[0]); len(line) > statedir.MaxPassphrase+1 {
+			if line = append(line, b[0]); len(line) > statedir.MaxPassphrase+len("\ufeff\r") {
 				break
 			}
 		}
@@ -166,7 +166,10 @@ func firstLine(r io.Reader) ([]byte, error) {
 			return nil, err
 		}
 	}
-	line = bytes.TrimSuffix(line, []byte("\r"))
+	if bytes.HasPrefix(line, []byte("\xff\xfe")) || bytes.HasPrefix(line, []byte("\xfe\xff")) {
+		return nil, &told{nil, "the passphrase file is encoded as UTF-16", "save it as UTF-8"}
+	}
+	line = bytes.TrimSuffix(bytes.TrimPrefix(line, []byte("\ufeff")), []byte("\r"))
 	return line, statedir.CheckPassphrase(line)
 }
 

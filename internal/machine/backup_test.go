@@ -145,7 +145,10 @@ func TestBackupRefuses(t *testing.T) {
 func TestPassphraseSources(t *testing.T) {
 	m := New(fake{}, settings(t, "--state-dir="+t.TempDir()))
 	file := filepath.Join(t.TempDir(), "pass")
-	for text, want := range map[string]string{words + "\n": words, words: words, words + "\r\nand more\n": words, "short\n": "", "\n": "", strings.Repeat("x", 5000): ""} {
+	for text, want := range map[string]string{
+		words + "\n": words, words: words, words + "\r\nand more\n": words, "\ufeff" + words + "\r\n": words,
+		"\xff\xfe" + words: "", "short\n": "", "\n": "", strings.Repeat("x", 5000): "",
+	} {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
