@@ -92,6 +92,9 @@ func (m *Machine) state(ctx context.Context) host.State {
 
 // StartHint says what to do where this machine's node does not answer. A node whose state directory was named is no service.
 func (m *Machine) StartHint(ctx context.Context) string {
+	if err := m.besideSystemNode(); err != nil {
+		return err.Error()
+	}
 	st := m.state(ctx)
 	switch {
 	case !m.Packaged || !st.Installed:

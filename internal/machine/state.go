@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 
 	"pace-node/internal/identity"
 	"pace-node/internal/statedir"
@@ -21,6 +22,23 @@ func (m *Machine) checkStateDir() error {
 		return ErrSudo
 	}
 	return nil
+}
+
+// besideSystemNode returns an error if an ordinary user has no node, but root has started one without a service.
+// The user cannot look into root's state directory, so its existence is the only evidence.
+func (m *Machine) besideSystemNode() error {
+	if !m.Packaged || !m.host.Ordinary() || m.host.Installed() {
+		return nil
+	}
+	system := m.host.StateDir(false)
+	if _, err := os.Stat(system); err != nil {
+		return nil
+	}
+	if _, _, err := statedir.Peek(m.Config.StateDir); !errors.Is(err, statedir.ErrEmpty) {
+		return nil
+	}
+	return &told{ErrSudo, "this machine's node belongs to the administrator and keeps its identity in " + system,
+		sudo(runtime.GOOS) + ", or give --state-dir for a node of your own"}
 }
 
 // State returns the options with which a node opens the state directory. Commands use withState instead.
@@ -40,6 +58,9 @@ func (m *Machine) State() (statedir.Options, error) {
 // That account can replace any path there with a link, which root would follow.
 func (m *Machine) withState(f func(statedir.Options) error) error {
 	if err := m.checkStateDir(); err != nil {
+		return err
+	}
+	if err := m.besideSystemNode(); err != nil {
 		return err
 	}
 	opt := statedir.Options{Point: m.Point}
