@@ -14,7 +14,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
 	"pace-node/internal/config"
 	"pace-node/internal/control"
@@ -70,28 +69,10 @@ func New(h host.Host, cfg config.Config) *Machine {
 	if m.Packaged {
 		m.Config.StateDir = h.StateDir(h.Ordinary() && !h.Installed())
 	}
-	if name, err := os.Hostname(); err == nil && cfg.Name == "" {
-		m.Config.Name = PlainName(name)
+	if cfg.Name == "" {
+		m.Config.Name = host.Name()
 	}
 	return m
-}
-
-// maxName is what --name may have, in bytes.
-const maxName = 64
-
-// PlainName makes of a host name what --name would accept: the first label where the whole is too long, and nothing but
-// text.
-func PlainName(host string) string {
-	if len(host) > maxName {
-		host, _, _ = strings.Cut(host, ".")
-	}
-	host = strings.TrimSpace(strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return -1
-		}
-		return r
-	}, strings.ToValidUTF8(host, "")))
-	return strings.ToValidUTF8(host[:min(len(host), maxName)], "")
 }
 
 // Mint is what a first start needs.

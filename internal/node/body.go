@@ -164,7 +164,8 @@ func (b *body) newLayer(listener net.Listener) *netio.RaftLayer {
 // founder is this machine as the first member of its own fleet, reached by other voters at raftPort.
 func (n *Node) founder(raftPort uint16) fleet.Member {
 	return fleet.Member{
-		ID: n.id, Key: n.key.Public(), Name: n.name, Labels: n.cfg.Settings.Labels, Role: fleet.RoleVoter, Platform: version.Platform(),
+		ID: n.id, Key: n.key.Public(), Name: n.currentName(),
+		Labels: n.cfg.Settings.Labels, Role: fleet.RoleVoter, Platform: version.Platform(),
 		Version: version.Version, Format: fleet.Format, Endpoints: wire.Endpoints{FC: n.fcEndpoint(), Raft: n.endpoint(raftPort)}, Admitted: time.Now().Unix(), AdmittedBy: n.key.Public().String(),
 	}
 }

@@ -18,7 +18,7 @@ func (n *Node) startHTTP() {
 	n.http = control.StartHTTP(control.HTTPConfig{
 		Addr: n.cfg.Settings.AdminListen, Listen: n.cfg.Network.Listen,
 		Page: n.page, Metrics: n.metrics, Health: n.health, Board: n.board, Logger: n.log,
-		Hosts: func() []string { return []string{n.name, n.cfg.HostName, n.advertisedHost} },
+		Hosts: func() []string { return []string{n.currentName(), n.advertisedHost} },
 	})
 }
 
@@ -70,8 +70,8 @@ func (n *Node) hostToDial() string {
 	if host, _, err := net.SplitHostPort(n.fcEndpoint()); err == nil && !n.cfg.Settings.DiscoveryLoopback {
 		return host
 	}
-	if control.Pasteable(n.cfg.HostName) {
-		return n.cfg.HostName
+	if name := n.currentName(); control.Pasteable(name) {
+		return name
 	}
 	return "HOST"
 }

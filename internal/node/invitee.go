@@ -231,7 +231,7 @@ func (e *invitee) join(ctx context.Context, r wire.ClusterRequest) (wire.Cluster
 		}
 	}
 	err = cmp.Or(inv.Check(n.dir.Record(), n.cfg.Settings.FleetID), invite.Remove(n.dir.Path()))
-	return wire.ClusterAnswer{Text: n.name + " has joined the fleet."}, err
+	return wire.ClusterAnswer{Text: n.currentName() + " has joined the fleet."}, err
 }
 
 // wait returns nil once this machine is in a fleet, or the error of the first attempt.

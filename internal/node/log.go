@@ -19,7 +19,8 @@ func (n *Node) nameOf(id string) string { return control.Word(n.View().NameOf(id
 // logMove logs a finished change of mode. fleetID is the fleet that this machine is in now.
 func (n *Node) logMove(a formation.Action, fleetID string) {
 	tr := a.Transition
-	level, msg := slog.LevelInfo, fmt.Sprintf("%s is now a %s of the fleet %s", n.name, tr.To, shortID(fleetID))
+	level, msg := slog.LevelInfo, fmt.Sprintf("%s is now a %s of the fleet %s",
+		n.currentName(), tr.To, shortID(fleetID))
 	var leader string
 	switch {
 	case tr.To == formation.Pending && a.Target != nil:
@@ -33,7 +34,7 @@ func (n *Node) logMove(a formation.Action, fleetID string) {
 	case tr.From == formation.Pending && tr.To == formation.Solitary:
 		msg = "Gave up the join request. This machine keeps looking for a fleet"
 	case tr.To == formation.Solitary:
-		msg = n.name + " is now the only machine in a new fleet"
+		msg = n.currentName() + " is now the only machine in a new fleet"
 	}
 	n.log.Log(context.Background(), level, msg, "event", "moved", "from", tr.From.String(), "mode", tr.To.String(),
 		"because", tr.On.String(), "fleet", fleetID, "target", targetText(a.Target))

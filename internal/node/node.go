@@ -53,7 +53,7 @@ var tick = formation.Event{Kind: formation.EvTick}
 // Config is what a node is started with.
 type Config struct {
 	Settings config.Config
-	HostName string // used where no --name is given
+	HostName func() string // the current host name, which replaces Settings.Name; nil if --name is given
 	Logger   *slog.Logger
 	Network  Network
 	// AdminSocket is where the administrators' socket is opened; empty: none is.
@@ -75,7 +75,7 @@ type Node struct {
 	dir     *statedir.Dir
 	key     identity.PrivateKey
 	id      string
-	name    string
+	name    string // at the start; see currentName
 	started time.Time
 
 	ctx       context.Context // ends when the node stops
@@ -257,7 +257,7 @@ func (n *Node) openState() error {
 	n.id = n.rec.NodeID
 	n.showDissolved(n.rec)
 	n.openUnheard(n.dir.Path())
-	n.name = cmp.Or(n.cfg.Settings.Name, n.cfg.HostName, n.id)
+	n.name = cmp.Or(n.cfg.Settings.Name, n.id)
 	// A crash may have come between a record and the stores' move.
 	if n.rec, err = n.takeStores(n.rec); err != nil {
 		return err
@@ -265,7 +265,8 @@ func (n *Node) openState() error {
 	if n.leases, err = openLeases(n.dir.Path(), n.rec.Cluster, n.point); err != nil {
 		return err
 	}
-	n.target, err = target.Open(target.Config{Dir: filepath.Join(n.dir.Path(), statedir.ProvisionedDir), NodeID: n.id, Name: n.name, Labels: n.cfg.Settings.Labels,
+	n.target, err = target.Open(target.Config{Dir: filepath.Join(n.dir.Path(), statedir.ProvisionedDir), NodeID: n.id,
+		Name: n.currentName, Labels: n.cfg.Settings.Labels,
 		Version: version.Version, Platform: version.Platform(), Cluster: n.rec.Cluster, BootCounter: counter, Entropy: n.cfg.Entropy, Facts: n.cfg.Facts,
 		Mode: n.cfg.Settings.Provision.Mode, Logger: n.log, Point: n.cfg.Point, HooksDir: n.cfg.HooksDir,
 		Restarted: func() { n.post(n.announce) }, Shutdown: n.shutDown})

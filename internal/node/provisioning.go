@@ -274,7 +274,8 @@ func (n *Node) leadership(now time.Time) {
 				if term := b.cons.Term(); term != b.saidTerm {
 					b.saidTerm = term
 					if b.cons.View().Len() > 1 {
-						n.log.Info(n.name+" is now the leader", "event", "leading", "fleet", b.cluster, "term", term)
+						n.log.Info(n.currentName()+" is now the leader",
+							"event", "leading", "fleet", b.cluster, "term", term)
 					}
 				}
 				n.provisioner.Lead(true)

@@ -83,6 +83,7 @@ var errReleased = errors.New("done with it")
 
 // asking is the joiner's side of enrollment at the fleet that formation chose: one ask, in its own goroutine.
 type asking struct {
+	name   string // of this machine, as the request gives it
 	serial uint64
 	cancel context.CancelFunc
 	began  time.Time
@@ -100,7 +101,7 @@ func (n *Node) openAsk(now time.Time, a formation.Action) {
 		})
 	}
 	ctx, cancel := context.WithCancel(n.ctx)
-	n.asking = &asking{serial: a.Ask, cancel: cancel, began: now}
+	n.asking = &asking{serial: a.Ask, cancel: cancel, began: now, name: n.currentName()}
 	n.refreshSelf(now)
 	pin := n.form.Pin()
 	n.effect(func(context.Context) {
@@ -307,7 +308,8 @@ func (n *Node) hello(ctx context.Context, s *netio.Session) error {
 }
 
 func (n *Node) ownHello() wire.Hello {
-	h := wire.Hello{ID: n.id, Name: n.name, Platform: version.Platform(), Version: version.Version, Wire: []int{wire.ProtocolVersion},
+	h := wire.Hello{ID: n.id, Name: n.currentName(),
+		Platform: version.Platform(), Version: version.Version, Wire: []int{wire.ProtocolVersion},
 		Format: fleet.Format, Endpoints: n.endpoints(), ClockMS: time.Now().UnixMilli()}
 	if v := n.view.Load(); v != nil {
 		h.Cluster, h.Epoch = v.Cluster(), v.Epoch()

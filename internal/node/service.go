@@ -47,8 +47,12 @@ func (s Service) run(ctx context.Context, h host.Host, logger *slog.Logger) erro
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(collectAt)
 	}
+	var hostName func() string
+	if s.Settings.Typed["name"] == config.OriginDefault {
+		hostName = host.Name
+	}
 	n, err := Start(Config{
-		Settings: s.Settings, HostName: s.Settings.Name, Logger: logger, AdminSocket: s.AdminSocket,
+		Settings: s.Settings, HostName: hostName, Logger: logger, AdminSocket: s.AdminSocket,
 		HooksDir: s.HooksDir, State: s.State, Mint: s.Mint,
 		Network: SystemNetwork{Rules: s.Settings.DiscoveryInterfaces, Loopback: s.Settings.DiscoveryLoopback},
 		Entropy: func(b []byte) { rand.Read(b) }, Random: mathrand.Float64, Point: s.Point,

@@ -212,7 +212,8 @@ func (n *Node) announcement() wire.Announce {
 	wants, why := n.wants(n.target.Wants())
 	boot := n.target.BootID()
 	return wire.Announce{
-		Name: n.name, Labels: n.cfg.Settings.Labels, Platform: version.Platform(), Version: version.Version, Format: fleet.Format,
+		Name:   n.currentName(),
+		Labels: n.cfg.Settings.Labels, Platform: version.Platform(), Version: version.Version, Format: fleet.Format,
 		Endpoints: wire.Endpoints{FC: n.fcEndpoint(), Raft: n.endpoint(n.consensusPort())}, Component: n.target.Component(), BootID: hexText(boot[:]), Sequence: n.target.Sequence(),
 		ConfigDigest: n.target.Digest(), Wants: wants, WantsWhy: why, Provisions: n.provisions.Load(),
 	}

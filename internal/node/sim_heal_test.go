@@ -312,7 +312,7 @@ func TestSimSplitLeaderLingers(t *testing.T) {
 				var mute atomic.Bool
 				x := splitFleets(s, func(cfg *Config) {
 					cfg.Point = func(name string) {
-						if mute.Load() && cfg.HostName == "m003" && name == "follow.append.before" {
+						if mute.Load() && cfg.Settings.Name == "m003" && name == "follow.append.before" {
 							<-hold // a disk that hangs
 						}
 					}

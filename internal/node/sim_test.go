@@ -123,9 +123,9 @@ func (s *sim) config(i int) Config {
 	rng := rand.New(rand.NewPCG(s.seed, uint64(i)))
 	var mu sync.Mutex
 	return Config{
-		Settings: settings(filepath.Join(s.dir, name), name), HostName: name,
-		Logger:  slog.New(slog.NewTextHandler(s.log, &slog.HandlerOptions{Level: slog.LevelDebug})).With("on", name),
-		Network: &simNet{s: s, addr: netip.AddrFrom4([4]byte{10, 77, byte(i / 200), byte(i%200 + 1)})},
+		Settings: settings(filepath.Join(s.dir, name), name),
+		Logger:   slog.New(slog.NewTextHandler(s.log, &slog.HandlerOptions{Level: slog.LevelDebug})).With("on", name),
+		Network:  &simNet{s: s, addr: netip.AddrFrom4([4]byte{10, 77, byte(i / 200), byte(i%200 + 1)})},
 		Entropy: func(b []byte) {
 			mu.Lock()
 			defer mu.Unlock()

@@ -157,7 +157,8 @@ func (n *Node) Status(ctx context.Context, p control.Peer, r wire.StatusRequest)
 func (n *Node) nodeStatus(ctx context.Context) (json.RawMessage, error) {
 	v := n.view.Load()
 	out := control.NodeStatus{
-		V: control.DocumentVersion, Version: version.Version, NodeID: n.id, Name: n.name, PublicKey: n.key.Public().String(), FleetPin: n.cfg.Settings.FleetID,
+		V: control.DocumentVersion, Version: version.Version, NodeID: n.id, Name: n.currentName(),
+		PublicKey: n.key.Public().String(), FleetPin: n.cfg.Settings.FleetID,
 		Leader: n.leaderDoc(), View: n.pictured(), Voters: len(v.Voters()), Learners: v.CountRole(fleet.RoleLearner), StateDir: n.dir.Path(),
 		UptimeMS: time.Since(n.started).Milliseconds(), Conditions: n.board.List(),
 		Endpoints: control.Endpoints{Advertised: n.fcEndpoint(), Listen: n.fcListener.Addr().String(), Admin: n.adminAddr()},

@@ -1,7 +1,11 @@
 package node
 
 import (
+	"cmp"
 	"time"
+
+	"pace-node/internal/formation"
+	"pace-node/internal/wire"
 )
 
 // What a machine says of itself may be said to voters of whom none leads, as when a whole fleet is powered on, or be lost
@@ -41,8 +45,23 @@ func (n *Node) keepTelling(now time.Time) {
 	if n.body == nil || n.inMove || v == nil {
 		return
 	}
+	if a := n.asking; a != nil && a.last == wire.OutcomePending && a.name != n.currentName() {
+		// The leader learns a waiting machine's name only from a new join request.
+		n.closeAsk()
+		n.step(now, formation.Event{Kind: formation.EvAskEnded, Ask: a.serial})
+		return
+	}
 	m, ok := n.ownRecord(v)
 	if n.telling.due(now, n.leader().id, ok && n.announceChanges(m, n.announcement())) {
 		n.announce(now)
 	}
+}
+
+// currentName returns this machine's name. Without --name it follows the host name, which cloud-init or DHCP may
+// set after the node has started.
+func (n *Node) currentName() string {
+	if n.cfg.HostName == nil {
+		return n.name
+	}
+	return cmp.Or(n.cfg.HostName(), n.name)
 }

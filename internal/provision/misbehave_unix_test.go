@@ -81,7 +81,8 @@ func TestMisbehavingHelpers(t *testing.T) {
 	})
 	for _, m := range misbehaviours {
 		f.add(m.name)
-		tg, err := target.Open(target.Config{Dir: filepath.Join(dir, m.name), NodeID: m.name, Name: m.name, Version: "1.0", Platform: "linux/amd64",
+		tg, err := target.Open(target.Config{Dir: filepath.Join(dir, m.name), NodeID: m.name,
+			Name: func() string { return m.name }, Version: "1.0", Platform: "linux/amd64",
 			Cluster: testCluster, BootCounter: 1, Mode: "auto"})
 		if err != nil {
 			t.Fatal(err)

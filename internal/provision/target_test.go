@@ -57,7 +57,8 @@ func TestWithRealTargets(t *testing.T) {
 		if dirs[id] == "" {
 			dirs[id] = filepath.Join(t.TempDir(), "provisioned")
 		}
-		tg, err := target.Open(target.Config{Dir: dirs[id], NodeID: id, Name: "host-" + id, Version: "1.0", Platform: "linux/amd64",
+		tg, err := target.Open(target.Config{Dir: dirs[id], NodeID: id,
+			Name: func() string { return "host-" + id }, Version: "1.0", Platform: "linux/amd64",
 			Cluster: testCluster, BootCounter: boot, Mode: mode, Restarted: func() {
 				// As a node does: it says what it is once the target's side is up again.
 				go func() {

@@ -51,13 +51,15 @@ func (t *Target) allFacts() map[string]any {
 	}
 	f := map[string]any{
 		"id":        t.cfg.NodeID,
-		"name":      t.cfg.Name,
 		"labels":    labels,
 		"os":        runtime.GOOS,
 		"arch":      runtime.GOARCH,
 		"platform":  t.cfg.Platform,
 		"cpus":      runtime.NumCPU(),
 		"addresses": addresses(),
+	}
+	if t.cfg.Name != nil {
+		f["name"] = t.cfg.Name()
 	}
 	if host, err := os.Hostname(); err == nil {
 		f["hostname"] = host

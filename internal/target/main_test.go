@@ -57,7 +57,8 @@ func folder(t testing.TB) string {
 }
 
 func config(dir string) Config {
-	return Config{Dir: dir, NodeID: nodeID, Name: "host", Labels: map[string]string{"site": "a"}, Version: "1.2.3", Cluster: clusterA,
+	return Config{Dir: dir, NodeID: nodeID, Name: func() string { return "host" },
+		Labels: map[string]string{"site": "a"}, Version: "1.2.3", Cluster: clusterA,
 		BootCounter: 7, Entropy: func(b []byte) { copy(b, "entropy!") }}
 }
 

@@ -27,7 +27,7 @@ import (
 type Config struct {
 	Dir         string // <state-dir>/provisioned; made if it is not there
 	NodeID      string
-	Name        string            // for people
+	Name        func() string     // the machine's current name; may be nil
 	Labels      map[string]string // for people
 	Version     string
 	Platform    string                // GOOS/GOARCH

@@ -1,0 +1,28 @@
+package node
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+func TestSimNameFollowsHostName(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, s *sim) {
+		var hostName atomic.Value
+		hostName.Store("ubuntu")
+		leader := s.boot(0)
+		time.Sleep(5 * time.Second)
+		joiner := s.boot(1, func(c *Config) { c.HostName = func() string { return hostName.Load().(string) } })
+		s.want(time.Minute, "a join request", func() bool { return s.waits(leader, joiner) })
+
+		hostName.Store("web1")
+		s.want(time.Minute, "the new name in the request", func() bool { return s.rows(leader)[0].Name == "web1" })
+		s.joined(leader, joiner)
+
+		hostName.Store("web2")
+		s.want(time.Minute, "the new name in the fleet", func() bool {
+			m, _ := leader.View().Member(joiner.id)
+			return m.Name == "web2"
+		})
+	})
+}
