@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -303,7 +304,7 @@ func (n *Node) openSockets() error {
 	if s.Advertise != "" {
 		host, port, err := net.SplitHostPort(s.Advertise)
 		if err != nil {
-			host, port = s.Advertise, ""
+			host, port = strings.Trim(s.Advertise, "[]"), ""
 		}
 		n.advertisedHost, n.advertisedPort = host, portOf(":"+port)
 	} else if addr, ok := n.cfg.Network.Address(n.port); ok {

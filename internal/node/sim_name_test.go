@@ -26,3 +26,13 @@ func TestSimNameFollowsHostName(t *testing.T) {
 		})
 	})
 }
+
+func TestSimAdvertiseIPv6WithoutPort(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, s *sim) {
+		n := s.boot(0, func(c *Config) { c.Settings.Advertise = "[fd00::1]" })
+		s.want(time.Minute, "the address in the fleet's state", func() bool {
+			m, _ := n.View().Member(n.id)
+			return m.Endpoints.FC == "[fd00::1]:6674"
+		})
+	})
+}
