@@ -19,7 +19,7 @@ ALL          := ./internal/node ./...
 SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|simfleet|archtest
 STATICCHECK  := build/tools/staticcheck
 
-.PHONY: help build $(PLATFORMS) test race lint vet e2e screenshots demo demo-check bench bench-provision sim fuzz figures docs clean vuln packages package-windows package-macos lint-packages test-packages
+.PHONY: help build $(PLATFORMS) test race lint vet e2e page screenshots demo demo-check bench bench-provision sim fuzz figures docs clean vuln packages package-windows package-macos lint-packages test-packages
 
 help: ## list the targets
 	@grep -hE '^[a-z][a-z0-9-]*:.*## ' $(MAKEFILE_LIST) | sort | awk 'BEGIN {FS = ":.*## "}; {printf "  make %-15s %s\n", $$1, $$2}'
@@ -79,7 +79,10 @@ e2e: build/pace-node build/pace-node-next build/axe/axe.min.js ## whole nodes as
 	$(RUN) test -tags formatnext -run TestNextFormat ./internal/fleet
 	$(RUN) test -vet=off -tags e2e -p 2 -parallel 12 -timeout 25m ./test/e2e ./test/crash ./test/figures
 
-screenshots: build/pace-node build/axe/axe.min.js ## pictures of the web page into docs/screenshots (needs root and chromium)
+page: ## rebuild the web page's committed files from web/ (needs npm)
+	cd web && npm ci --ignore-scripts --no-audit --no-fund && node build.js
+
+screenshots: build/pace-node build/axe/axe.min.js ## pictures of the web page into docs/screenshots (needs root, chromium and fonts-inter)
 	@mkdir -p docs/screenshots
 	PACE_SCREENSHOTS=$(CURDIR)/docs/screenshots go test -count=1 -tags e2e -run '^TestPageLooksRightEverywhere$$' ./test/e2e
 

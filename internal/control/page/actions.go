@@ -48,7 +48,7 @@ func (p *Page) serveAction(w http.ResponseWriter, r *http.Request) {
 	w.Write(done)
 }
 
-// act makes one change and returns a control.Done. Changes to the fleet's membership, except joins, need pacectl.
+// act makes one change and returns a control.Done.
 func (p *Page) act(ctx context.Context, action string, machine target) ([]byte, error) {
 	switch action {
 	case "approve":
@@ -57,6 +57,12 @@ func (p *Page) act(ctx context.Context, action string, machine target) ([]byte, 
 		return p.decide(ctx, wire.ControlReject, machine)
 	case "stop-auto-approve":
 		return p.enroll(ctx, wire.EnrollControl{Op: wire.ControlWindowOff})
+	case "promote":
+		return p.promote(ctx, machine.ID)
+	case "demote":
+		return p.cluster(ctx, wire.ClusterRequest{Op: "admit-learner", ID: machine.ID})
+	case "remove":
+		return p.cluster(ctx, wire.ClusterRequest{Op: "forget", ID: machine.ID})
 	case "pause", "resume", "release", "reprovision":
 		request := wire.QueueRequest{Op: action, ID: machine.ID}
 		done, err := p.cfg.Backend.Queue(ctx, local, request)
@@ -82,6 +88,34 @@ func (p *Page) enroll(ctx context.Context, request wire.EnrollControl) ([]byte, 
 		return validJSON(p.cfg.Leader(ctx, wire.VerbEnrollControl, request.Append(nil)))
 	}
 	return answer, err
+}
+
+func (p *Page) promote(ctx context.Context, id string) ([]byte, error) {
+	encoded, err := p.cfg.Backend.Status(ctx, local, wire.StatusRequest{What: "cluster"})
+	if err != nil {
+		return nil, err
+	}
+	fleet, err := wire.DecodeDocument[control.ClusterStatus](encoded)
+	if err != nil {
+		return nil, err
+	}
+	for _, m := range fleet.Members {
+		if m.ID == id && m.RaftEndpoint() != "" {
+			return p.cluster(ctx, wire.ClusterRequest{Op: "admit", ID: id, Endpoint: m.RaftEndpoint()})
+		}
+	}
+	return nil, errors.New("the machine's address is unknown; try again when it is online")
+}
+
+func (p *Page) cluster(ctx context.Context, request wire.ClusterRequest) ([]byte, error) {
+	answer, err := p.cfg.Backend.Cluster(ctx, local, request)
+	if needsLeader(err) {
+		return p.askLeader(ctx, wire.VerbCluster, request)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(answer)
 }
 
 func (p *Page) askLeader(ctx context.Context, verb wire.Verb, request any) ([]byte, error) {

@@ -91,5 +91,5 @@ func (p *Page) signOut(w http.ResponseWriter, r *http.Request) {
 
 func (p *Page) unauthorized(w http.ResponseWriter, reason, text string) {
 	p.cfg.Metrics.Add("pace_admin_requests_refused_total", 1, reason)
-	fail(w, http.StatusUnauthorized, errors.New(text+" For a new link, run: pacectl dashboard"))
+	fail(w, http.StatusUnauthorized, errors.New(text+" Run pacectl dashboard for a new link"))
 }

@@ -55,8 +55,8 @@ func (p *Page) serveState(w http.ResponseWriter, r *http.Request) {
 	w.Write(state)
 }
 
-// buildState returns a JSON object: now (Unix milliseconds), node (NodeStatus), fleet (ClusterStatus),
-// joins (EnrollList, or null if this machine cannot read it) and audit (AuditList).
+// buildState returns a JSON object: now (Unix milliseconds), node (NodeStatus), fleet (ClusterStatus)
+// and audit (AuditList).
 func (p *Page) buildState(ctx context.Context) ([]byte, error) {
 	// Other pages share the result, so a closed tab must not cut it short.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), readTimeout)
@@ -71,17 +71,13 @@ func (p *Page) buildState(ctx context.Context) ([]byte, error) {
 	}
 	brief, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
-	joins, err := p.enroll(brief, wire.EnrollControl{Op: wire.ControlList})
+	// Only the leader hears from every machine. The backend would ask it too, but would decode its answer.
+	fleet, err := p.askLeader(brief, wire.VerbStatus, wire.StatusRequest{What: "overview"})
 	if err != nil {
-		joins = []byte("null")
+		fleet, err = p.cfg.Backend.Status(ctx, local, wire.StatusRequest{What: "overview"})
 	}
-	// Only the leader hears from every machine.
-	fleet, err := p.askLeader(brief, wire.VerbStatus, wire.StatusRequest{What: "cluster"})
-	if err != nil {
-		fleet, err = p.cfg.Backend.Status(ctx, local, wire.StatusRequest{What: "cluster"})
-	}
-	const layout = `{"now":%d,"node":%s,"joins":%s,"audit":%s,"fleet":%s}`
-	return fmt.Appendf(nil, layout, time.Now().UnixMilli(), node, joins, audit, fleet), err
+	const layout = `{"now":%d,"node":%s,"audit":%s,"fleet":%s}`
+	return fmt.Appendf(nil, layout, time.Now().UnixMilli(), node, audit, fleet), err
 }
 
 // serveMachine answers with the QueueShow of ?id=, or null if the machine's history is not available.

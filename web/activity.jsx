@@ -1,0 +1,80 @@
+// Activity: the fleet's audit log in words.
+import { useState } from 'preact/hooks';
+import { ago, capital, nameOf } from './format.js';
+import { MachineLink, Section } from './parts.jsx';
+import { store } from './store.js';
+
+const aboutMachine = {
+  found: 'started the fleet',
+  approve: 'was approved',
+  'approve-auto': 'was approved automatically',
+  'pre-approve': 'was approved in advance',
+  'withdraw-pre-approval': 'is no longer approved in advance',
+  reject: 'was rejected',
+  forget: 'was removed',
+  leave: 'left the fleet',
+  move: 'changed its address',
+  're-key': 'has a new key',
+  recover: 'recovered the fleet',
+  'queue-reprovision': 'was asked to apply its configuration',
+  'queue-retry': 'was asked to try again',
+  'queue-hold': 'was put on hold',
+  'queue-release': 'was released',
+};
+
+// describe returns an audit entry in words, or null if another entry says the same.
+function describe({ did, what, subject = '' }) {
+  const detail = what.slice(subject.length).trim();
+  const machine = store.fleet.byID.get(subject);
+  const formerName = ['approve', 'approve-auto', 'forget', 'leave'].includes(did) && detail;
+  const who = machine ? <MachineLink machine={machine} /> : <b>{formerName || subject.slice(0, 8)}</b>;
+  if (aboutMachine[did]) return <>{who} {aboutMachine[did]}</>;
+  switch (did) {
+    case 'role': return / (voter|learner)$/.test(detail) ? <>{who} became a {detail.split(' ').at(-1)}</> : null;
+    case 'set': return detail.startsWith('provision.paused=') ? null : <>Setting changed: <code>{detail}</code></>;
+    case 'push': return <>Rollout of <code class="bundle">{detail.split(' ')[0]}</code> started</>;
+    case 'queue-pause': return 'The rollout was paused';
+    case 'queue-resume': return 'The rollout was resumed';
+    case 'window': return `Automatic approval: ${detail}`;
+    case 'established': return null;
+    default: return <>{capital(did.replaceAll('-', ' '))}: {who} {detail}</>;
+  }
+}
+
+export const auditEvents = (entries) =>
+  entries.map((entry) => ({ at: entry.at * 1000, text: describe(entry) })).filter((event) => event.text);
+
+// Timeline shows the newest events first. An event is { at: Unix milliseconds, text }.
+export function Timeline({ events }) {
+  const [limit, setLimit] = useState(8);
+  if (events.length === 0) {
+    return <p class="muted">{store.fleet.node.mode === 'learner' ? 'Only voters keep a history.' : 'Nothing recent.'}</p>;
+  }
+  const newest = [...events].sort((a, b) => a.at - b.at).reverse().slice(0, limit);
+  return (
+    <>
+      <ol class="activity">
+        {newest.map(({ at, text }) => (
+          <li>
+            <span>{text}</span>
+            <time dateTime={new Date(at).toJSON()} title={new Date(at).toLocaleString()}>
+              {ago(store.fleet.now - at).replace(/minutes?/, 'min')}
+            </time>
+          </li>
+        ))}
+      </ol>
+      {events.length > limit && (
+        <button class="plain small accent" onClick={() => setLimit(limit + 50)}>Show older activity</button>
+      )}
+    </>
+  );
+}
+
+export function Activity() {
+  const { audit, joins, now } = store.fleet;
+  const asked = joins.slice(0, 3).map((join) => ({
+    at: now - join.age_ms,
+    text: <><span class="name">{nameOf(join)}</span> asked to join</>,
+  }));
+  return <Section id="activity" title="Activity"><Timeline events={[...auditEvents(audit), ...asked]} /></Section>;
+}

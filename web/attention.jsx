@@ -1,0 +1,106 @@
+// Needs attention: each item is a sentence and the one thing to do.
+import { ago, count, duration, nameOf, names, sentence } from './format.js';
+import { Action, Copy, Icon, Section } from './parts.jsx';
+import { canChange, inState, joinLink, machineLink, showMachines } from './store.js';
+
+const show = (machine) => <a class="button" href={machineLink(machine)}><span>Show {machine.name}</span></a>;
+
+function failures() {
+  const failed = inState('failed');
+  if (failed.length > 3) {
+    return [{
+      id: 'provisioning-failing',
+      icon: 'bad',
+      title: `${count(failed.length, 'machine')} could not apply their configuration`,
+      text: sentence(names(failed)),
+      action: <button onClick={() => showMachines('failed')}>Show them</button>,
+    }];
+  }
+  return failed.map((machine) => ({
+    id: 'provisioning-failing',
+    key: machine.id,
+    icon: 'bad',
+    title: `${machine.name} could not apply its configuration`,
+    text: machine.configuration_error,
+    action: show(machine),
+  }));
+}
+
+// An offline learner is normal: it may be a laptop.
+const offlineVoters = () => inState('offline').filter((m) => m.role === 'voter').map((machine) => ({
+  id: 'voter-offline',
+  key: machine.id,
+  icon: 'warn',
+  title: `The voter ${machine.name} is offline`,
+  text: 'The fleet needs more than half of its voters to make changes.',
+  action: show(machine),
+}));
+
+const joinRequests = ({ joins }) => joins.length > 0 && {
+  id: 'enrollment-requests-waiting',
+  icon: 'join',
+  title: `${count(joins.length, 'machine wants', 'machines want')} to join`,
+  text: (
+    <>
+      {joins.slice(0, 3).map((join, i) => (
+        <>{i > 0 && ', '}<span class="name">{nameOf(join)}</span> {i === 0 && 'asked '}{ago(join.age_ms)}</>
+      ))}
+      {joins.length > 3 && `, and ${joins.length - 3} more`}.
+    </>
+  ),
+  action: <a class={canChange() ? 'button primary' : 'button'} href={joinLink(joins[0])}>Compare keys</a>,
+};
+
+const autoApproval = ({ node }) => node.auto_approve.armed && {
+  id: 'enrollment-window-open',
+  icon: 'warn',
+  title: 'Any machine can join without approval',
+  text: `Automatic approval ends in ${duration(node.auto_approve.left_ms)}.`,
+  action: <Action name="stop-auto-approve" done="Automatic approval is off.">Turn it off</Action>,
+};
+
+const ownRequest = ({ node }) => node.asks && {
+  id: 'pending',
+  icon: 'join',
+  title: `${node.name} is waiting to join another fleet`,
+  text: <>On that fleet's leader ({node.asks.endpoint}), run: <code>pacectl approve</code></>,
+  action: <Copy text="pacectl approve">Copy command</Copy>,
+};
+
+function healthCheck({ id, severity, detail, remedy }, node) {
+  const [title, ...rest] = detail.split(/(?<=\.) /);
+  return {
+    id,
+    icon: { alert: 'bad', warning: 'warn' }[severity] ?? 'info',
+    serious: severity === 'alert',
+    title: title.replace(/\.$/, ''),
+    text: <>{rest.join(' ')} {remedy && <>On {node.name}, run: <code>{remedy}</code></>}</>,
+    action: remedy && <Copy text={remedy}>Copy command</Copy>,
+  };
+}
+
+// attentionItems returns the list, worst first. An item with a button replaces the health check that has its id.
+// Health checks come from this node only: a command to paste must not come from another machine.
+export function attentionItems(fleet) {
+  const items = [...failures(), ...offlineVoters(), joinRequests(fleet), autoApproval(fleet), ownRequest(fleet)]
+    .filter(Boolean);
+  const checks = (fleet.node.conditions ?? []).filter((check) => !items.some((item) => item.id === check.id));
+  const rank = (item) => ['bad', 'warn', 'join', 'info'].indexOf(item.icon);
+  return [...checks.map((check) => healthCheck(check, fleet.node)), ...items].sort((a, b) => rank(a) - rank(b));
+}
+
+export const Attention = ({ items }) => (
+  <Section id="attention" title="Needs attention">
+    {items.length === 0 ? <p class="card nothing"><Icon name="good" /> Nothing right now.</p> : (
+      <ul class="card attention">
+        {items.map((item) => (
+          <li key={`${item.id} ${item.key}`}>
+            <Icon name={item.icon} />
+            <div><h3>{item.title}</h3><p class="muted">{item.text}</p></div>
+            {item.action}
+          </li>
+        ))}
+      </ul>
+    )}
+  </Section>
+);

@@ -1,0 +1,85 @@
+// Machines: the searchable list.
+import { useMemo, useState } from 'preact/hooks';
+import { capital, lastSeen, number } from './format.js';
+import { Icon, MachineLink } from './parts.jsx';
+import { hasState, showMachines, store, update } from './store.js';
+
+const pageSize = 50; // drawing more rows makes typing slow
+const maxLabels = 200; // in the menu; the search finds the others
+const states = ['online', 'offline', 'up to date', 'behind', 'outdated', 'applying', 'failed', 'held'];
+const columns = ['Name', 'Role', 'Status', 'Configuration', 'Last seen', 'Version', 'Labels'];
+const icons = { failed: 'bad', outdated: 'clock', applying: 'half', held: 'pause' };
+
+function Row({ machine }) {
+  const icon = icons[machine.configuration];
+  return (
+    <tr>
+      <th scope="row"><MachineLink machine={machine} /></th>
+      <td class={machine.role === 'learner' ? 'role muted' : 'role'}>{machine.title}</td>
+      <td class="status"><span class={machine.status === 'online' ? 'on muted' : ''}>{capital(machine.status)}</span></td>
+      <td class={`config ${icon ?? 'muted'}`}>
+        {icon && <Icon name={icon} />}{capital(machine.configuration ?? 'not configured')}
+      </td>
+      <td class="seen muted">{lastSeen(machine)}</td>
+      <td class="version muted">{machine.version}</td>
+      <td class="labels muted">{machine.labels.map((label) => <><span>{label}</span> </>)}</td>
+    </tr>
+  );
+}
+
+function matching(machines, { text, state, label }) {
+  const words = text.toLowerCase().split(/\s+/);
+  const hasWord = (m, word) => m.search.includes(word) || (word.length >= 6 && m.id.startsWith(word));
+  return machines.filter((m) =>
+    (!state || hasState(m, state)) && (!label || m.labels.includes(label)) && words.every((word) => hasWord(m, word)));
+}
+
+export function Machines() {
+  const { fleet: { machines, labels }, filter } = store;
+  const [expanded, setExpanded] = useState({}); // applies until the filter changes
+  const limit = expanded.filter === filter ? expanded.limit : pageSize;
+  const found = useMemo(() => matching(machines, filter), [machines, filter]);
+  const bind = (field) => ({
+    value: filter[field],
+    onInput: (event) => update({ filter: { ...filter, [field]: event.target.value } }),
+  });
+  return (
+    <section id="machines" aria-labelledby="h-machines">
+      <div class="bar" role="search">
+        <h2 id="h-machines" tabindex="-1">
+          Machines{' '}
+          <span class="muted" role="status">
+            {found.length < machines.length && `${number(found.length)} of `}{number(machines.length)}
+          </span>
+        </h2>
+        <input id="find" type="search" aria-label="Search machines" aria-keyshortcuts="/" autocomplete="off"
+          spellcheck={false} placeholder="Search name, address, label" {...bind('text')} />
+        <select aria-label="Status" {...bind('state')}>
+          <option value="">Any status</option>
+          {states.map((state) => <option value={state}>{capital(state)}</option>)}
+        </select>
+        <select aria-label="Label" hidden={labels.length === 0} {...bind('label')}>
+          <option value="">Any label</option>
+          {labels.slice(0, maxLabels).map((label) => <option key={label} value={label}>{label}</option>)}
+        </select>
+      </div>
+      <div class="card">
+        <table hidden={found.length === 0}>
+          <thead><tr>{columns.map((column) => <th scope="col">{column}</th>)}</tr></thead>
+          <tbody>{found.slice(0, limit).map((machine) => <Row key={machine.id} machine={machine} />)}</tbody>
+        </table>
+        {found.length === 0 && (
+          <p class="nothing">
+            No machine matches. <button class="quiet" onClick={() => showMachines('')}>Clear the search</button>
+          </p>
+        )}
+        {found.length > limit && (
+          <p class="nothing more muted">
+            Showing {number(limit)} of {number(found.length)}.
+            <button name="more" onClick={() => setExpanded({ filter, limit: limit + 4 * pageSize })}>Show more</button>
+          </p>
+        )}
+      </div>
+    </section>
+  );
+}

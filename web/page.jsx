@@ -1,0 +1,100 @@
+// The page answers three questions: is all well, what needs me, and which machines are behind?
+import { render } from 'preact';
+import { Activity } from './activity.jsx';
+import { Approve } from './approve.jsx';
+import { Attention, attentionItems } from './attention.jsx';
+import { count, duration, nameOf, number } from './format.js';
+import { Machines } from './machines.jsx';
+import { Panel } from './panel.jsx';
+import { Message } from './parts.jsx';
+import { Rollout } from './rollout.jsx';
+import { followAddress, inState, refresh, signOut, store } from './store.js';
+
+function Verdict({ items }) {
+  const { node, leader } = store.fleet;
+  if (store.lost) {
+    return (
+      <p id="lost" class="bad">
+        <strong>No connection to {node.name} for {duration(Date.now() - store.updated)}.</strong>{' '}
+        This is how things were then.
+      </p>
+    );
+  }
+  const needs = items.length > 0 && `${count(items.length, 'thing needs', 'things need')} your attention.`;
+  if (!leader) return <p class="bad"><strong>The fleet has no leader.</strong> Changes wait until it has one.</p>;
+  if (items.some((item) => item.serious)) return <p class="bad">There is a problem. <strong>{needs}</strong></p>;
+  if (needs) return <p>Working normally. <strong>{needs}</strong></p>;
+  const offline = inState('offline').length;
+  if (offline) return <p>Working normally. {count(offline, 'machine is', 'machines are')} offline.</p>;
+  return <p>Everything is working.</p>;
+}
+
+function Session() {
+  const { node, leader } = store.fleet;
+  if (store.lost) return <p class="small muted">Reconnecting. Check your ssh tunnel, if you use one.</p>;
+  if (!store.sessionEnds || node.mode === 'learner') {
+    const voter = leader ? nameOf(leader) : 'a voter';
+    const where = node.mode === 'learner' ? voter : node.name;
+    if (store.signInError) return <p id="refused" class="small bad" role="alert">{store.signInError}</p>;
+    return (
+      <p id="view-only" class="small muted">View only. To make changes, run <code>pacectl dashboard</code> on {where}.</p>
+    );
+  }
+  const ends = new Date(store.sessionEnds).toTimeString().slice(0, 5);
+  return (
+    <p class="row small muted">
+      You can make changes until {ends} <button name="sign-out" class="quiet" onClick={signOut}>Sign out</button>
+    </p>
+  );
+}
+
+function Page() {
+  const { fleet, route, lost } = store;
+  if (!fleet) {
+    return <header><div><h1>The fleet</h1><p>{lost ? 'The node does not answer. Retrying…' : 'Loading…'}</p></div></header>;
+  }
+  const items = attentionItems(fleet);
+  const urgent = items.filter((item) => item.icon !== 'info');
+  const badge = lost ? 'no connection' : urgent.length;
+  document.title = badge ? `(${badge}) The fleet` : 'The fleet';
+  const machine = fleet.byID.get(route.get('machine'));
+  // The key is part of the address, so it cannot change while a person compares it.
+  const join = fleet.joins.find((j) => j.id === route.get('approve') && j.key === route.get('key'));
+  const unknown = inState('unknown').length;
+  return (
+    <>
+      <a class="skip" href="#h-machines">Skip to the machines</a>
+      <header>
+        <div>
+          <h1>The fleet</h1>
+          <Verdict items={urgent} />
+          <p class="muted small">
+            {count(fleet.machines.length, 'machine')}, {number(inState('online').length)} online
+            {unknown > 0 && `, ${number(unknown)} unknown`}. {count(fleet.node.voters, 'voter')}
+            {fleet.leader && `, led by ${nameOf(fleet.leader)}`}.
+          </p>
+        </div>
+        <Session />
+      </header>
+      <main class={lost ? 'stale' : ''}>
+        <Attention items={items} />
+        <Rollout />
+        <Machines />
+        <Activity />
+      </main>
+      {machine && <Panel key={machine.id} machine={machine} />}
+      {join && <Approve key={join.id + join.key} join={join} />}
+      <Message />
+    </>
+  );
+}
+
+store.render = () => render(<Page />, document.getElementById('page'));
+addEventListener('hashchange', followAddress);
+addEventListener('visibilitychange', () => document.hidden || refresh());
+addEventListener('keydown', (event) => {
+  if (event.key !== '/' || event.target.closest('input, dialog')) return;
+  event.preventDefault();
+  document.getElementById('find')?.focus();
+});
+followAddress().then(refresh);

@@ -1,0 +1,115 @@
+// The side panel with one machine's details.
+import { useEffect, useState } from 'preact/hooks';
+import { auditEvents, Timeline } from './activity.jsx';
+import { ago, capital, duration, keyGroups, lastSeen, platform } from './format.js';
+import { Action, Dialog } from './parts.jsx';
+import { act, canChange, go, request, store } from './store.js';
+
+const questions = {
+  remove: (name) => ({
+    title: `Remove ${name}?`,
+    text: 'Its key is revoked for good. To join again, it needs a new identity and your approval.',
+    button: 'Remove it',
+  }),
+  promote: (name) => ({
+    title: `Make ${name} a voter?`,
+    text: 'A voter can lead the fleet and approve machines. Choose three or five machines that stay on.',
+    button: 'Make it a voter',
+  }),
+  demote: (name) => ({
+    title: `Make ${name} a learner?`,
+    text: 'It stays in the fleet, but can no longer lead it or approve machines.',
+    button: 'Make it a learner',
+  }),
+};
+
+function Confirm({ action, machine, onClose }) {
+  const { title, text, button } = questions[action](machine.name);
+  async function confirm() {
+    if (!await act(action, { id: machine.id })) return;
+    onClose();
+    if (action === 'remove') go();
+  }
+  return (
+    <Dialog id="confirm" title={title} onClose={onClose}>
+      <p>{text}</p>
+      <p class="row actions">
+        <button onClick={onClose}>Cancel</button>
+        <button name="confirm" class={`primary ${action}`} aria-disabled={store.busy} onClick={confirm}>{button}</button>
+      </p>
+    </Dialog>
+  );
+}
+
+const outcomes = {
+  success: 'Received its configuration',
+  provisioned: 'Applied its configuration',
+  unconfirmed: 'Did not confirm its configuration in time',
+  deferred: 'The helper asked to wait',
+};
+
+const runEvent = ({ at, outcome, error }) => ({
+  at: at * 1000,
+  text: outcome === 'error'
+    ? <><span class="bad">Failed:</span> {error}</>
+    : outcomes[outcome] ?? capital(outcome.replaceAll('_', ' ')),
+});
+
+function Failure({ machine, queue }) {
+  const last = queue?.outcomes?.at(-1);
+  const due = queue?.entry.due_ms;
+  return (
+    <div class="problem">
+      <h3 class="bad">Configuration failed {last?.error && ago(store.fleet.now - last.at * 1000)}</h3>
+      <p>{machine.configuration_error}</p>
+      {due > 0 && <p class="small muted">The next try is in {duration(due)}.</p>}
+      <p><Action name="reprovision" id={machine.id} primary>Try again now</Action></p>
+    </div>
+  );
+}
+
+export function Panel({ machine }) {
+  const { id, configuration } = machine;
+  const [queue, setQueue] = useState(null);
+  const [question, setQuestion] = useState('');
+  useEffect(() => {
+    // The header reports a lost connection.
+    request('GET', `machine?id=${encodeURIComponent(id)}`).then(({ data }) => setQueue(data), () => {});
+  }, [machine]);
+  const facts = {
+    Configuration: [machine.bundle, configuration === 'failed' && machine.bundle ? 'outdated' : configuration]
+      .filter(Boolean).join(', ') || 'not configured',
+    Reason: configuration !== 'failed' && machine.configuration_error,
+    'Last seen': lastSeen(machine),
+    Version: machine.version,
+    Platform: platform(machine.platform),
+    Address: machine.endpoints.fc,
+    ID: <code>{id}</code>,
+    Key: <code class="key">{keyGroups(machine.key).map((group) => <><span>{group}</span> </>)}</code>,
+  };
+  const events = auditEvents(store.fleet.audit.filter((entry) => entry.subject === id));
+  const asks = (name) => ({ name, onClick: () => setQuestion(name) });
+  return (
+    <>
+      <Dialog id="panel" title={machine.name}>
+        <p class="muted">{[capital(machine.status), machine.title.toLowerCase(), ...machine.labels].join(', ')}</p>
+        {configuration === 'failed' && <Failure machine={machine} queue={queue} />}
+        <dl>{Object.entries(facts).map(([name, value]) => value && <><dt>{name}</dt><dd>{value}</dd></>)}</dl>
+        <h3>History</h3>
+        <Timeline events={[...events, ...(queue?.outcomes ?? []).map(runEvent)]} />
+        {canChange() && (
+          <p class="row actions">
+            <button class="quiet danger" {...asks('remove')}>Remove…</button>
+            {machine.role === 'learner'
+              ? <button {...asks('promote')}>Make it a voter…</button>
+              : <button {...asks('demote')}>Make it a learner…</button>}
+            {configuration === 'held' && <Action name="release" id={id}>Release</Action>}
+            {configuration === 'outdated' && <Action name="reprovision" id={id}>Apply now</Action>}
+            {configuration === 'up to date' && <Action name="reprovision" id={id}>Apply again</Action>}
+          </p>
+        )}
+      </Dialog>
+      {question && <Confirm action={question} machine={machine} onClose={() => setQuestion('')} />}
+    </>
+  );
+}

@@ -1,0 +1,86 @@
+// Small components that several sections use.
+import { useLayoutEffect, useRef } from 'preact/hooks';
+import { act, canChange, go, machineLink, say, store, update } from './store.js';
+
+const circle = 'M8 1.75a6.25 6.25 0 0 1 0 12.5 6.25 6.25 0 0 1 0-12.5';
+const icons = {
+  bad: `${circle}M5.9 5.9l4.2 4.2m0-4.2-4.2 4.2`,
+  warn: 'M8 2 1.75 13.25h12.5zM8 6.5v3M8 11.4v.1',
+  good: `${circle}M5.25 8.25l2 2 3.5-4`,
+  info: `${circle}M8 7.5V11M8 5v.1`,
+  join: 'M5 7.75a3.25 3.25 0 0 1 0 6.5 3.25 3.25 0 0 1 0-6.5M7.4 8.6l6-6M11 5l2 2',
+  clock: `${circle}M8 4.5V8l2.25 1.5`,
+  pause: `${circle}M6.5 6v4M9.5 6v4`,
+  half: circle,
+  close: 'm3.5 3.5 9 9m0-9-9 9',
+};
+
+export const Icon = ({ name }) => (
+  <svg aria-hidden="true" viewBox="0 0 16 16" class={name}>
+    <path d={icons[name]} />
+    {name === 'half' && <path d="M8 1.75a6.25 6.25 0 0 1 0 12.5z" fill="currentColor" />}
+  </svg>
+);
+
+export const Section = ({ id, title, children }) => (
+  <section id={id} aria-labelledby={`h-${id}`}>
+    <h2 id={`h-${id}`}>{title}</h2>
+    {children}
+  </section>
+);
+
+export const MachineLink = ({ machine }) => <a class="name" href={machineLink(machine)}>{machine.name}</a>;
+
+// Action is a button that makes a change. It is absent on a read-only page.
+export const Action = ({ name, id, done, primary, children }) => canChange() && (
+  <button name={name} class={primary && 'primary'} aria-disabled={store.busy} onClick={() => act(name, { id }, done)}>
+    {children}
+  </button>
+);
+
+export function Copy({ text, ...props }) {
+  async function copy() {
+    try {
+      await navigator.clipboard.writeText(text);
+      say('Copied.');
+    } catch {
+      say('The browser does not allow copying. Select the command and copy it yourself.', true);
+    }
+  }
+  return <button onClick={copy} {...props} />;
+}
+
+export const Command = ({ text }) => (
+  <p class="command"><code>{text}</code> <Copy class="quiet" text={text}>Copy</Copy></p>
+);
+
+export const Message = () => (
+  <p class="message" role="status">
+    {store.busy ? 'Working…' : store.message?.text}
+    {store.message?.failed && <button onClick={() => update({ message: null })}>Dismiss</button>}
+  </p>
+);
+
+// Dialog opens with the focus on its title, so a stray Enter confirms nothing.
+export function Dialog({ id, title, onClose = go, children }) {
+  const ref = useRef();
+  useLayoutEffect(() => {
+    const dialog = ref.current;
+    dialog.showModal();
+    dialog.querySelector('h2').focus();
+    return () => dialog.close(); // gives the focus back
+  }, []);
+  const onBackdrop = (event) => event.target === ref.current && onClose();
+  return (
+    <dialog ref={ref} id={id} aria-labelledby={`h-${id}`} onCancel={() => onClose()} onMouseDown={onBackdrop}>
+      <div>
+        <div class="title">
+          <h2 id={`h-${id}`} tabindex="-1">{title}</h2>
+          <button class="quiet" aria-label="Close" onClick={() => onClose()}><Icon name="close" /></button>
+        </div>
+        {children}
+        <Message />
+      </div>
+    </dialog>
+  );
+}

@@ -1,0 +1,77 @@
+// Rollout: how many machines have the newest configuration.
+import { ago, count, number, sentence } from './format.js';
+import { Action, Command, Icon, Section } from './parts.jsx';
+import { canChange, inState, showMachines, store } from './store.js';
+
+const colours = { 'up to date': 'good', failed: 'bad', applying: 'accent', held: 'warn', outdated: '' };
+
+function Canary({ name }) {
+  const state = store.fleet.machines.find((m) => m.name === name)?.configuration;
+  const verdict = { 'up to date': 'is fine', failed: 'failed' }[state] ?? 'goes first';
+  return <>The canary, <span class="name">{name}</span>, {verdict}.</>;
+}
+
+function Progress() {
+  const { rollout, paused, now } = store.fleet;
+  const parts = [];
+  let total = 0;
+  for (const [state, colour] of Object.entries(colours)) {
+    const size = inState(state).length;
+    if (size) parts.push({ state, colour, size, start: total });
+    total += size;
+  }
+  const current = inState('up to date').length;
+  if (!paused && !rollout && total === 0) {
+    return (
+      <div class="card padded">
+        <p>Nothing was pushed yet. To configure your machines, run:</p>
+        <Command text="pacectl push FOLDER" />
+      </div>
+    );
+  }
+  if (!paused && total > 0 && current === total) {
+    const who = total === store.fleet.machines.length ? 'All machines' : 'All configured machines';
+    return (
+      <p id="done" class="card nothing">
+        <Icon name="good" />
+        <span>{who} {rollout ? <>have <code class="bundle">{rollout.bundle}</code></> : 'are up to date'}.</span>
+      </p>
+    );
+  }
+  const percent = (n) => `${(100 * n) / total}%`;
+  return (
+    <div class="card rollout">
+      <div>
+        <h3>{number(current)} of {count(total, 'machine')} {current === 1 ? 'is' : 'are'} up to date</h3>
+        {rollout && (
+          <p class="small muted"><code>{rollout.bundle}</code>, started {ago(now - rollout.started * 1000)}</p>
+        )}
+      </div>
+      <svg class="progress" aria-hidden="true">
+        {parts.map((p) => p.colour && <rect class={p.colour} x={percent(p.start)} width={percent(p.size)} height="8" />)}
+      </svg>
+      <ul class="counts small">
+        {parts.map(({ state, colour, size }) => (
+          <li key={state}>
+            <button class="plain" name={state} onClick={() => showMachines(state)}>
+              <b class={colour}>{number(size)}</b> {state}
+            </button>
+          </li>
+        ))}
+      </ul>
+      <p class="small muted">
+        {paused && <strong class="warn">Paused. </strong>}
+        {rollout?.why ? sentence(rollout.why) : rollout?.canary && <Canary name={rollout.canary} />}
+      </p>
+      {canChange() && (
+        <p>
+          {paused
+            ? <Action name="resume" done="The rollout continues." primary>Resume</Action>
+            : <Action name="pause" done="The rollout is paused.">Pause</Action>}
+        </p>
+      )}
+    </div>
+  );
+}
+
+export const Rollout = () => <Section id="rollout" title="Rollout"><Progress /></Section>;

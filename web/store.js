@@ -1,0 +1,150 @@
+// The page's state, and every request to the node.
+import { capital, nameOf, sentence } from './format.js';
+
+export const store = {
+  fleet: null, // see toFleet
+  updated: 0, // when the node last answered, by the browser's clock
+  lost: false,
+  sessionEnds: 0, // 0 without a session
+  signInError: '',
+  route: new URLSearchParams(), // the open dialog
+  filter: { text: '', state: '', label: '' },
+  message: null, // { text, failed }
+  busy: false,
+  render() {},
+};
+
+export function update(changes) {
+  Object.assign(store, changes);
+  store.render();
+}
+
+export const canChange = () => store.sessionEnds > 0 && !store.lost && store.fleet.node.mode !== 'learner';
+
+export async function request(method, path, { body, token = sessionStorage.getItem('token') } = {}) {
+  const response = await fetch(`api/${path}`, {
+    method,
+    headers: token ? { Authorization: `Bearer ${token}` } : {},
+    body: JSON.stringify(body),
+    signal: AbortSignal.timeout(method === 'GET' ? 15_000 : 40_000),
+  }).catch(() => {
+    throw new Error('The node did not answer. To check it, run: pacectl doctor');
+  });
+  // Invisible characters could make one machine's name look like another's.
+  const data = JSON.parse((await response.text()).replace(/\p{Cf}/gu, '\ufffd'));
+  if (!response.ok) throw new Error(sentence(data.error) + (data.hint ? ` Next: ${data.hint}` : ''));
+  return { data, headers: response.headers };
+}
+
+const compare = new Intl.Collator('en', { numeric: true }).compare;
+
+// toFleet sorts and indexes once per refresh, so a key press only has to filter.
+function toFleet({ now, node, fleet, audit }) {
+  const machines = fleet.members.map((member) => {
+    const labels = Object.entries(member.labels ?? {}).map((pair) => pair.join('='));
+    const role = member.role === 'voter-pending' ? 'Becoming a voter' : capital(member.role);
+    const title = member.id === fleet.leader?.id ? `${role}, leader` : role;
+    const search = [member.name, member.endpoints.fc, member.version, title, ...labels].join(' ').toLowerCase();
+    return { ...member, name: nameOf(member), labels, title, search };
+  });
+  machines.sort((a, b) => compare(a.name, b.name));
+  return {
+    now,
+    node,
+    machines,
+    leader: fleet.leader,
+    rollout: fleet.rollout,
+    paused: fleet.rollout?.paused || fleet.settings?.some((s) => s.name === 'provision.paused' && s.value === 'true'),
+    joins: fleet.waiting ?? [],
+    audit: audit.entries ?? [],
+    byID: new Map(machines.map((m) => [m.id, m])),
+    labels: [...new Set(machines.flatMap((m) => m.labels))].sort(compare),
+  };
+}
+
+export function hasState(machine, state) {
+  if (state === 'behind') return Boolean(machine.configuration) && machine.configuration !== 'up to date';
+  return machine.status === state || machine.configuration === state;
+}
+
+export const inState = (state) => store.fleet.machines.filter((m) => hasState(m, state));
+
+let refreshTimer;
+let newestRefresh = 0;
+
+// refresh polls at the pace that the node asks for. A hidden tab polls once a minute, to keep its title current.
+export async function refresh() {
+  clearTimeout(refreshTimer);
+  const turn = ++newestRefresh;
+  let changes;
+  let wait = 2000;
+  try {
+    const { data, headers } = await request('GET', 'state');
+    const session = Number(headers.get('Pace-Session-Ms'));
+    wait = Number(headers.get('Pace-Refresh-Ms')) + 50;
+    changes = { fleet: toFleet(data), updated: Date.now(), lost: false, sessionEnds: session && Date.now() + session };
+  } catch {
+    changes = { lost: true };
+  }
+  if (turn !== newestRefresh) return;
+  refreshTimer = setTimeout(refresh, document.hidden ? 60_000 : wait);
+  update(changes);
+}
+
+// say shows a message. An error stays until it is dismissed.
+export function say(text, failed = false) {
+  const message = { text, failed };
+  update({ message });
+  if (!failed) setTimeout(() => store.message === message && update({ message: null }), 5000);
+}
+
+// act makes a change and reports whether it succeeded. `done` replaces the node's own confirmation.
+export async function act(action, body = {}, done = '') {
+  if (store.busy) return false;
+  update({ busy: true, message: null });
+  try {
+    const { data } = await request('POST', `actions/${action}`, { body });
+    say(done || sentence(data.text));
+    return true;
+  } catch (error) {
+    say(error.message, true);
+    return false;
+  } finally {
+    await refresh();
+    update({ busy: false });
+  }
+}
+
+export async function signOut() {
+  await request('DELETE', 'session').catch(() => {}); // forgetting the token is enough
+  sessionStorage.removeItem('token');
+  refresh();
+}
+
+// The open dialog is part of the address, so Back closes it and a link opens it.
+export const machineLink = (machine) => `#machine=${encodeURIComponent(machine.id)}`;
+export const joinLink = (join) => `#${new URLSearchParams({ approve: join.id, key: join.key })}`;
+
+export function go(link = '') {
+  history.replaceState(null, '', location.pathname + link);
+  update({ route: new URLSearchParams(link.slice(1)), message: store.message?.failed ? null : store.message });
+}
+
+export async function followAddress() {
+  const token = new URLSearchParams(location.hash.slice(1)).get('token');
+  go(token ? '' : location.hash);
+  if (!token) return;
+  try {
+    const { data } = await request('POST', 'session', { token });
+    sessionStorage.setItem('token', data.token);
+    update({ signInError: '' });
+  } catch (error) {
+    update({ signInError: error.message });
+  }
+  refresh();
+}
+
+export function showMachines(state) {
+  update({ filter: { text: '', state, label: '' } });
+  document.getElementById('h-machines').focus();
+}
