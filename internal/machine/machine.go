@@ -9,7 +9,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"net"
-	"os"
 	"runtime"
 	"strconv"
 	"strings"
