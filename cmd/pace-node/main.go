@@ -59,5 +59,5 @@ func serve(h host.Host, cfg config.Config, failpoint func(string), stderr io.Wri
 		return config.ExitFailed
 	}
 	return node.Serve(h, node.Service{Settings: m.Config, State: state, Mint: m.Mint(), AdminSocket: m.AdminSocket(),
-		HooksDir: h.HooksDir(m.Config.StateDir), Stderr: stderr, Point: m.Point})
+		Stderr: stderr, Point: m.Point})
 }

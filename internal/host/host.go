@@ -14,9 +14,6 @@ import (
 // Setting is one value that the installer stored, and where: "/etc/default/pace-node line 3", `HKLM\Software\Pace\Node`.
 type Setting = struct{ Value, Where string }
 
-// HooksDir is the folder of hooks in a state directory, where the platform has no place of its own for them.
-const HooksDir = "hooks.d"
-
 // Host is one platform. platform/linux, platform/windows and platform/darwin implement it.
 type Host interface {
 	// StateDir is where state is kept when nobody says: of the service, or (user) of the account that runs this. "" = the
@@ -31,8 +28,6 @@ type Host interface {
 	// AdminSocket is the administrators' socket that the packages made for the service's state directory, or "": then it
 	// is in the state directory.
 	AdminSocket(stateDir string) string
-	// HooksDir returns the folder of hooks for a node with that state directory.
-	HooksDir(stateDir string) string
 	// Hardware is a digest that stays with this machine and differs from another's, or "" if unknown. Machines cloned from
 	// one image may share it: it can tell that a directory moved, never that two are one.
 	Hardware() string

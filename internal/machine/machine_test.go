@@ -29,7 +29,6 @@ func (f fake) Installed() bool                           { return f.installed }
 func (f fake) Account() (uid, gid int, ok bool)          { return 0, 0, false }
 func (f fake) State(context.Context) (host.State, error) { return host.State{}, nil }
 func (f fake) Hardware() string                          { return "aa" }
-func (f fake) HooksDir(stateDir string) string           { return stateDir + "/hooks.d" }
 
 func settings(t *testing.T, args ...string) config.Config {
 	t.Helper()

@@ -59,7 +59,6 @@ type Config struct {
 	Network  Network
 	// AdminSocket is where the administrators' socket is opened; empty: none is.
 	AdminSocket string
-	HooksDir    string                // programs that run with each new configuration; "": none
 	State       statedir.Options      // how the state directory is opened; its Point is set from Point
 	Mint        statedir.Mint         // what a first start mints with; the zero value takes Entropy and the clock
 	Entropy     func([]byte)          // unpredictable bytes
@@ -269,7 +268,7 @@ func (n *Node) openState() error {
 	n.target, err = target.Open(target.Config{Dir: filepath.Join(n.dir.Path(), statedir.ProvisionedDir), NodeID: n.id,
 		Name: n.currentName, Labels: n.cfg.Settings.Labels,
 		Version: version.Version, Platform: version.Platform(), Cluster: n.rec.Cluster, BootCounter: counter, Entropy: n.cfg.Entropy, Facts: n.cfg.Facts,
-		Mode: n.cfg.Settings.Provision.Mode, Logger: n.log, Point: n.cfg.Point, HooksDir: n.cfg.HooksDir,
+		Mode: n.cfg.Settings.Provision.Mode, Logger: n.log, Point: n.cfg.Point,
 		Restarted: func() { n.post(n.announce) }, Shutdown: n.shutDown})
 	return err
 }

@@ -24,7 +24,6 @@ type Service struct {
 	State       statedir.Options
 	Mint        statedir.Mint
 	AdminSocket string
-	HooksDir    string
 	Stderr      io.Writer
 	Point       func(string) // crash points of a test build; nil: none
 }
@@ -53,7 +52,7 @@ func (s Service) run(ctx context.Context, h host.Host, logger *slog.Logger) erro
 	}
 	n, err := Start(Config{
 		Settings: s.Settings, HostName: hostName, Logger: logger, AdminSocket: s.AdminSocket,
-		HooksDir: s.HooksDir, State: s.State, Mint: s.Mint,
+		State: s.State, Mint: s.Mint,
 		Network: SystemNetwork{Rules: s.Settings.DiscoveryInterfaces, Loopback: s.Settings.DiscoveryLoopback},
 		Entropy: func(b []byte) { rand.Read(b) }, Random: mathrand.Float64, Point: s.Point,
 	})

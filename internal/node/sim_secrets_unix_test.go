@@ -124,11 +124,9 @@ func TestSimSecretsStayPrivate(t *testing.T) {
 		}
 		helper := "/bin/sh " + write("helper", "exit 1") + " --token=secret-argument"
 		fallback := write("default", `{"configuration":{"a":"secret-default"}}`)
-		hook := write("hook", "#!/bin/sh\nif grep -q refused; then echo printed-hook >&2; exit 1; fi\n")
-		s.must(os.Chmod(hook, 0o700))
 		leader := s.boot(0, debug, func(c *Config) { c.Settings.Provision.Helper = helper })
 		time.Sleep(2 * time.Second)
-		learner := s.boot(1, debug, func(c *Config) { c.HooksDir = dir }) // Only the hook is executable.
+		learner := s.boot(1, debug)
 		voter := s.boot(2, debug, func(c *Config) { c.Settings.Provision.Default = fallback })
 		s.joined(leader, learner)
 		s.joined(leader, voter)
@@ -151,7 +149,6 @@ func TestSimSecretsStayPrivate(t *testing.T) {
 			answer(`,"key":"` + pem + `"}trailing`),
 			answer(`,"key":"` + pem + `","certificate":"` + pem + `","ca":"` + pem + `"}`),
 			"printf -- '" + pem + "printed-stderr' >&2; exit 1",
-			`echo '{"configuration":{"refused":"secret-value"}}'`,
 			answer("}"),
 		} {
 			write("helper", script)
@@ -194,7 +191,6 @@ func TestSimSecretsStayPrivate(t *testing.T) {
 			{string(files["/provisioned/current/configuration.json"]), "secret-value"},
 			{string(files["/provisioned/current/files/token"]), "secret-file"},
 			{private["log"], "printed-stderr"},
-			{private["log"], "printed-hook"},
 			{private["dry run"], "printed-stderr"},
 			{private["dry run"], `"key":`},
 			{public[leader.name+" queue run-helper"], `"password":`},

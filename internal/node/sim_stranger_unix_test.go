@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/bundle"
+	"pace-node/internal/bundle/bundletest"
 	"pace-node/internal/fleet"
 	"pace-node/internal/target"
 	"pace-node/internal/wire"
@@ -41,7 +43,7 @@ func (s *sim) sendStep(leader, to *Node, step string, body any) (answer wire.Wor
 	return answer
 }
 
-// tracedScript writes a valid helper or hook. ran reports whether it ran since the last call.
+// tracedScript writes a valid helper. ran reports whether it ran since the last call.
 func (s *sim) tracedScript() (path string, ran func() bool) {
 	path = filepath.Join(s.t.TempDir(), "script")
 	text := "#!/bin/sh\n: >'" + path + ".ran'\n" + `echo '{"configuration":{"a":"b"}}'`
@@ -126,15 +128,17 @@ func TestSimStrangerCannotReplaceProgram(t *testing.T) {
 	})
 }
 
-// On macOS and Windows the hooks are in the state directory, next to the files that a leader writes.
-func TestSimStrangerCannotPlantHook(t *testing.T) {
+// On macOS and Windows the trusted keys are in the state directory, next to the files that a leader writes.
+func TestSimStrangerCannotPlantKey(t *testing.T) {
 	simulate(t, 483, func(t *testing.T, s *sim) {
-		hooks := filepath.Join(s.dirOf(1), "hooks.d")
-		stranger, victim := s.strangerAndVictim(provisioning, func(c *Config) { c.HooksDir = hooks })
-		s.must(os.Mkdir(hooks, 0o700))
+		home, key := bundle.Locate(s.dirOf(1)), bundletest.NewKey(t).Public
+		stranger, victim := s.strangerAndVictim(provisioning)
 		script, ran := s.tracedScript()
-		text, err := os.ReadFile(script)
-		s.must(err)
+		trusted := func() bool {
+			keys, err := home.Keys()
+			s.must(err)
+			return len(keys) > 0
+		}
 		restart := func() {
 			got := s.sendStep(stranger, victim, wire.StepRestart, wire.RestartBody{Digest: victim.target.Digest()})
 			if !got.OK {
@@ -145,26 +149,26 @@ func TestSimStrangerCannotPlantHook(t *testing.T) {
 			path, mode string
 			stored     bool
 		}{
-			{"../../../hooks.d/x", "0755", false},
-			{`..\..\..\hooks.d\x`, "0755", false},
-			{filepath.Join(hooks, "x"), "0755", false},
+			{"../../../trusted-keys", "0755", false},
+			{`..\..\..\trusted-keys`, "0755", false},
+			{home.KeysFile, "0755", false},
 			{"x", "4755", false},
 			{"x", "0777", false},
-			{"hooks.d/x", "0755", true},
+			{"trusted-keys", "0755", true},
 		} {
 			got := s.sendStep(stranger, victim, wire.StepConfigure, wire.ConfigureBody{
 				Cluster: stranger.View().Cluster(), Configuration: map[string]string{"provision-helper": script},
-				Files: map[string]wire.WorkFile{c.path: {Text: string(text), Mode: c.mode}}})
+				Files: map[string]wire.WorkFile{c.path: {Text: key.String(), Mode: c.mode}}})
 			if got.OK != c.stored {
 				t.Errorf("%s with mode %s: %+v", c.path, c.mode, got)
 			}
-			if restart(); ran() {
-				t.Errorf("%s was executed", c.path)
+			if restart(); ran() || trusted() {
+				t.Errorf("%s: the helper ran or the key is trusted", c.path)
 			}
 		}
-		s.must(os.Rename(script, filepath.Join(hooks, "x")))
-		if restart(); !ran() {
-			t.Error("control: the administrator's hook did not run")
+		s.must(home.Trust(t.Context(), key))
+		if !trusted() {
+			t.Error("control: the administrator's key is not trusted")
 		}
 	})
 }

@@ -1,4 +1,4 @@
-// Package process runs one program of somebody else's to its end: a helper, a hook, a new binary's check of itself.
+// Package process runs one program of somebody else's to its end: a helper or a bundle's script.
 // Its one job is that nothing of it is left: the program has a group of its own (a job object on Windows), which is ended as a
 // whole at a deadline, and what it prints is bounded.
 //

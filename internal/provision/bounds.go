@@ -50,7 +50,7 @@ const (
 	// StepWait is the wait before a step is repeated within its timeout.
 	StepWait = 250 * time.Millisecond
 
-	// RestartTimeout covers a machine's hooks and, if one fails, the hooks of the rollback: 60 s each, plus a margin.
+	// RestartTimeout bounds the restart step.
 	// It holds a worker only as long as the machine's session lives.
 	RestartTimeout = 3 * time.Minute
 	// QueryWait is the wait before a machine is asked again that has not heard yet who leads.

@@ -262,15 +262,15 @@ func TestASeatedVoterIsTriedSoon(t *testing.T) {
 	}
 }
 
-// TestBusyMachinesCostNoWorker: a leader is gone while machines run their hooks, which may take a minute. The next one leaves them to
+// TestBusyMachinesCostNoWorker: a leader is gone while machines run a slow step. The next one leaves them to
 // that, without a worker and without a failure, goes on with whoever is free, and finishes them as soon as they are.
 func TestBusyMachinesCostNoWorker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, Config{Workers: 2, Default: trivial})
 		defer f.close()
-		const hooks = 20 * time.Second
+		const slowStep = 20 * time.Second
 		for _, id := range []string{"a", "b"} { // as many as there are workers
-			f.add(id, func(m *machine) { m.busyUntil = time.Now().Add(hooks) })
+			f.add(id, func(m *machine) { m.busyUntil = time.Now().Add(slowStep) })
 		}
 		f.p.Lead(true)
 		time.Sleep(3 * time.Second) // both are known, and have been tried
@@ -284,7 +284,7 @@ func TestBusyMachinesCostNoWorker(t *testing.T) {
 			}
 		}
 		f.provisioned(8, 2*time.Second)
-		f.provisioned(10, hooks+queue.NotYetWait+time.Second)
+		f.provisioned(10, slowStep+queue.NotYetWait+time.Second)
 		for _, s := range queue.Stages {
 			f.want("errors_total", string(s), 0)
 		}
@@ -296,7 +296,7 @@ func TestBusyMachinesCostNoWorker(t *testing.T) {
 	})
 }
 
-// TestBusyForGoodIsSeen: one that is busy for longer than any hook may take fails with that as its reason.
+// TestBusyForGoodIsSeen: one that is busy for longer than any step may take fails with that as its reason.
 func TestBusyForGoodIsSeen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, Config{Workers: 1, Default: trivial})

@@ -78,7 +78,6 @@ var documents = []document{
 
 	doc[control.Health]("health", "Health", "`/healthz` and `/readyz` of `--admin-listen`"),
 
-	doc[target.HookInput]("hook-input", "Hook's input", "stdin of every program in `hooks.d`"),
 	doc[provision.HelperInput]("helper-input", "Helper's input", "stdin of `--provision-helper`"),
 	doc[helperAnswer]("helper-answer", "Helper's answer", "stdout of `--provision-helper`; the file of `--provision-default`"),
 }

@@ -22,7 +22,7 @@ const (
 	MaxPEM = 64 << 10
 	// MaxCA bounds the authorities: a whole public bundle is 220 KiB.
 	MaxCA = 512 << 10
-	// MaxClaims bounds the server's claims: they are handed to every hook.
+	// MaxClaims bounds the server's claims.
 	MaxClaims = 64 << 10
 	// MaxPolicies is how many policies of one kind there are.
 	MaxPolicies = 256
@@ -47,21 +47,9 @@ const (
 	// MaxInventory is what one answer can carry, less the answer around it.
 	MaxInventory = wire.MaxAnswer - 1024
 
-	// MaxHookStderr is how much of a hook's stderr, its end, goes into the log.
-	MaxHookStderr = 4 << 10
-
 	maxState    = 64 << 10 // state.json is some hundred bytes
 	maxIntent   = 64 << 10 // swap.json too
 	maxManifest = 4 << 20  // a row a file, with the longest path
-)
-
-// Times of hooks.
-const (
-	// HooksTime is what all hooks of one configuration have together: a service that is restarted, not a machine that is
-	// installed. With a roll-back and its hooks it stays inside the leader's step.
-	HooksTime = 60 * time.Second
-	// HookGrace is what a hook that runs has left when this process is to end: the service manager waits 20 s.
-	HookGrace = 5 * time.Second
 )
 
 // refusalEvery is how often the log says of the same step that it was not carried out for the same reason.
@@ -85,7 +73,6 @@ const (
 	previousDir = "previous"
 	stagingDir  = "staging"
 	discardDir  = "discard"   // the previous one before the last, while it is removed
-	droppedDir  = "dropped"   // one that was never taken into use, or that a hook failed with, while it is removed
 	intentFile  = "swap.json" // there while a swap is under way
 	stateFile   = "state.json"
 	// requestKeyFile holds the key of a certificate request that no configuration has answered yet.

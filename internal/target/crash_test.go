@@ -27,8 +27,6 @@ const (
 	childBodyEnv = "PACE_TARGET_CHILD_BODY" // file with the body of configure
 	childStopEnv = "PACE_TARGET_CHILD_STOP" // <point>@<n>: ends at the n-th time it comes there
 
-	childHooksEnv = "PACE_TARGET_CHILD_HOOKS" // folder of hooks; empty: none
-
 	exitAtPoint = 3
 )
 
@@ -55,7 +53,6 @@ func childMain(what string) {
 	}
 	cfg := config(os.Getenv(childDirEnv))
 	cfg.Point = point
-	cfg.HooksDir = os.Getenv(childHooksEnv)
 	tg, err := Open(cfg)
 	childFatal(err)
 	if what == "open" {
@@ -77,7 +74,7 @@ func childMain(what string) {
 		var out wire.ConfigureAnswer
 		childFatal(json.Unmarshal(a.Body, &out))
 		body, _ := json.Marshal(wire.RestartBody(out))
-		if a := tg.Work(context.Background(), wire.StepRestart, body); !a.OK && what != "full" && cfg.HooksDir == "" {
+		if a := tg.Work(context.Background(), wire.StepRestart, body); !a.OK && what != "full" {
 			childFatal(errors.New(a.Error))
 		}
 		tg.Confirmed(out.Digest)
@@ -246,9 +243,9 @@ func TestCrashAtEveryPoint(t *testing.T) {
 	}
 }
 
-// elsewhere are points that other tests come to: of a swap that is taken back, and of hooks.
+// elsewhere are points that other tests come to: of a swap that is taken back, and of certificate requests.
 func elsewhere(point string) bool {
-	for _, prefix := range []string{"target.swap.back.", "target.swap.drop.", "target.swap.restore.", "target.hooks.", "target.csr."} {
+	for _, prefix := range []string{"target.swap.back.", "target.csr."} {
 		if strings.HasPrefix(point, prefix) {
 			return true
 		}

@@ -38,7 +38,7 @@ func fullFrom(stop string) func(string) {
 func TestDiskFull(t *testing.T) {
 	first := prepare(t, 2)
 	for _, point := range append([]string{""}, Points...) {
-		if strings.HasPrefix(point, "target.hooks.") || strings.HasPrefix(point, "target.csr.") {
+		if strings.HasPrefix(point, "target.csr.") {
 			continue // no configuration comes there
 		}
 		t.Run(point, func(t *testing.T) {

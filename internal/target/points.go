@@ -23,7 +23,6 @@ func points() (all []string) {
 	for _, n := range statedir.WriteSteps {
 		all = append(all, "target.state."+n)
 	}
-	around("hooks.run")
 	for _, n := range statedir.WriteSteps {
 		all = append(all, "target.csr."+n)
 	}

@@ -39,8 +39,6 @@ const (
 	ReasonOtherDigest   Reason = "other_digest"
 	ReasonFacts         Reason = "facts"
 	ReasonCannotDoSo    Reason = "not_possible_here"
-	ReasonHook          Reason = "hook"                 // a hook did not end well
-	ReasonHookRefused   Reason = "hook_refused"         // a hook that others than the administrator could change
 	ReasonStaleConfirm  Reason = "confirm_older_demand" // a confirmation of what was configured before the last demand
 	ReasonOtherConfirm  Reason = "confirm_other_digest"
 	ReasonForeignConfig Reason = "confirm_other_fleet"
@@ -83,8 +81,6 @@ var Reasons = []ReasonRow{
 	{ReasonOtherDigest, true},
 	{ReasonFacts, true},
 	{ReasonCannotDoSo, false},
-	{ReasonHook, true},
-	{ReasonHookRefused, true},
 	{ReasonStaleConfirm, true},
 	{ReasonOtherConfirm, true},
 	{ReasonForeignConfig, true},

@@ -183,64 +183,27 @@ func (s *store) move(step, from, to string) error {
 	return s.at("swap."+step, func() error { return rename(s.path(from), s.path(to)) })
 }
 
-// The renames that a configuration is put in place by, or taken away, by their place in moves.
+// Indexes of moves.
 const (
 	moveDiscard = iota
 	movePrevious
 	moveCurrent
-	moveDrop
-	moveRestore
 )
 
-// moves is the table of renames.
+// moves are the renames that put a staged configuration in place. After a crash, the folders show which are left.
 var moves = []struct{ Step, From, To string }{
 	{"discard", previousDir, discardDir},
 	{"previous", currentDir, previousDir},
 	{"current", stagingDir, currentDir},
-	{"drop", currentDir, droppedDir},
-	{"restore", previousDir, currentDir},
 }
 
-// swapPlan is how a configuration is put in place, and its name in the intent.
-type swapPlan struct {
-	Name  string
-	Moves []int // of moves
-}
-
-// swapPlans is the table of them. Which of a plan's moves a crash left out can be told from what is there: none is made
-// whose source is gone or whose place is taken, and the last one alone leaves nothing of the others to do.
-var swapPlans = []swapPlan{
-	// The current one is in use: it becomes the previous one.
-	{"swap", []int{moveDiscard, movePrevious, moveCurrent}},
-	// The current one was never taken into use: the previous one stays, so that a hook that fails finds what ran before.
-	{"replace", []int{moveDrop, moveCurrent}},
-	// A hook failed with the current one: the previous one is put back.
-	{"back", []int{moveDrop, moveRestore}},
-	// A hook failed with the first one: there is nothing to put back.
-	{"away", []int{moveDrop}},
-}
-
-// planOf is the plan of an intent; an older version's names none.
-func planOf(name string) (swapPlan, bool) {
-	for _, p := range swapPlans {
-		if p.Name == name || name == "" {
-			return p, true
-		}
-	}
-	return swapPlan{}, false
-}
-
-// stages reports whether a plan puts a staged configuration in place.
-func (p swapPlan) stages() bool { return p.Moves[len(p.Moves)-1] == moveCurrent }
-
-// forward does what is left of a plan; done holds the moves that were made, for undo.
-func (s *store) forward(p swapPlan) (done []int, err error) {
+// forward does the remaining moves; done holds the moves that were made, for undo.
+func (s *store) forward() (done []int, err error) {
 	current, err := s.there(currentDir)
 	if err != nil {
 		return nil, err
 	}
-	for _, i := range p.Moves {
-		m := moves[i]
+	for i, m := range moves {
 		if i != moveCurrent {
 			from, err := s.there(m.From)
 			if err != nil {
@@ -286,7 +249,7 @@ func (s *store) finish() error {
 		return err
 	}
 	return s.at("swap.clean", func() error {
-		return errors.Join(os.RemoveAll(s.path(discardDir)), os.RemoveAll(s.path(droppedDir)))
+		return os.RemoveAll(s.path(discardDir))
 	})
 }
 
@@ -295,8 +258,7 @@ const intentFormat = 1
 // intent is swap.json: from its being there until its going, the configuration that it names is to be the current one.
 type intent struct {
 	Format int    `json:"format"`
-	Digest string `json:"digest"`         // of the staged or the previous one; "" where none is to be there
-	Plan   string `json:"plan,omitempty"` // of swapPlans; "": the first
+	Digest string `json:"digest"` // of the staged configuration
 }
 
 func decodeIntent(b []byte) (intent, error) {
@@ -306,9 +268,6 @@ func decodeIntent(b []byte) (intent, error) {
 	}
 	if in.Format != intentFormat {
 		return intent{}, fmt.Errorf("format %d, and this version reads %d", in.Format, intentFormat)
-	}
-	if _, ok := planOf(in.Plan); !ok {
-		return intent{}, errors.New("it names a plan that this version does not know")
 	}
 	return in, nil
 }
@@ -323,13 +282,13 @@ func (s *store) writeIntent(in intent) error {
 
 var errUndone = errors.New("target: a swap could be neither made nor taken back")
 
-// carry carries out a plan, after which the configuration with this digest is the current one. After an error everything is
-// as before, except after errUndone: then settle, at the next step or start, ends what was begun.
-func (s *store) carry(p swapPlan, digest string) error {
-	if err := s.writeIntent(intent{intentFormat, digest, p.Name}); err != nil {
+// swap makes the staged configuration, which has this digest, the current one. After an error nothing has changed,
+// except after errUndone: then settle finishes the swap at the next step or start.
+func (s *store) swap(digest string) error {
+	if err := s.writeIntent(intent{intentFormat, digest}); err != nil {
 		return errors.Join(err, s.dropIntent())
 	}
-	done, err := s.forward(p)
+	done, err := s.forward()
 	if err != nil {
 		if back := s.undo(done); back != nil {
 			return fmt.Errorf("%w: %w; %w", errUndone, err, back)
@@ -362,7 +321,7 @@ func (s *store) settle() (begun bool, err error) {
 			return begun, err
 		}
 	}
-	for _, name := range []string{stagingDir, discardDir, droppedDir} {
+	for _, name := range []string{stagingDir, discardDir} {
 		if err := os.RemoveAll(s.path(name)); err != nil {
 			return begun, err
 		}
@@ -372,11 +331,6 @@ func (s *store) settle() (begun bool, err error) {
 
 func (s *store) resume() error {
 	in, readErr := s.readIntent()
-	p, _ := planOf(in.Plan)
-	if readErr == nil && !p.stages() {
-		_, err := s.forward(p)
-		return err
-	}
 	staged := load(s.path(stagingDir))
 	if staged.missing() {
 		if is, err := s.there(currentDir); err != nil || is {
@@ -385,18 +339,10 @@ func (s *store) resume() error {
 	}
 	// Not what an earlier swap meant that could not remove its intent.
 	if readErr == nil && staged.whole() && staged.manifest.Digest == in.Digest {
-		_, err := s.forward(p)
+		_, err := s.forward()
 		return err
 	}
-	if readErr != nil {
-		if dropped, err := s.there(droppedDir); err != nil {
-			return err
-		} else if dropped { // no other plan drops one
-			p, _ = planOf("replace")
-		}
-	}
-	for _, i := range slices.Backward(p.Moves[:len(p.Moves)-1]) {
-		m := moves[i]
+	for _, m := range slices.Backward(moves[:moveCurrent]) {
 		from, err := s.there(m.From)
 		if err != nil {
 			return err

@@ -1,7 +1,6 @@
 package target
 
 import (
-	"context"
 	"crypto/rand"
 	"encoding/binary"
 	"encoding/hex"
@@ -38,7 +37,6 @@ type Config struct {
 	Mode        string                // auto, always, never; "": auto
 	Logger      *slog.Logger          // nil: none
 	Point       func(string)          // called with each name of Points; nil: none
-	HooksDir    string                // programs that run with each new configuration; "": none
 
 	// Restarted is called after each restart of the target's side, before the step is answered: the machine announces
 	// itself again. Shutdown is called when the leader told this machine to end, before the step is answered: the process
@@ -56,8 +54,6 @@ type Target struct {
 	log   *slog.Logger
 	store store
 
-	ending   context.Context // ends when this node begins to stop
-	end      context.CancelFunc
 	quit     chan struct{}
 	quitOnce sync.Once
 	changed  chan struct{}
@@ -110,7 +106,6 @@ func Open(cfg Config) (*Target, error) {
 	for _, r := range Reasons {
 		t.refused[r.Reason] = 0
 	}
-	t.ending, t.end = context.WithCancel(context.Background())
 	binary.BigEndian.PutUint64(t.boot[:8], cfg.BootCounter)
 	cfg.Entropy(t.boot[8:])
 	if err := t.refuseLater(); err != nil { // before anything is changed
@@ -357,7 +352,6 @@ func (t *Target) Reprovision(reason string) {
 // demand asks for a configuration that is begun from now on. The caller holds mu.
 func (t *Target) demand(why string) {
 	t.issued++
-	t.state.Used = t.state.inUse()
 	t.state.Demand, t.state.Asked, t.state.Confirmed = t.issued, why, ""
 	t.keep()
 }
@@ -381,7 +375,6 @@ func (t *Target) Stop() {
 	if t.running != nil {
 		t.running.cancel(ErrClosed)
 	}
-	t.end()
 }
 
 // Close ends a running step at its boundary, waits for it and writes what is not on disk yet.

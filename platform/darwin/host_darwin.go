@@ -11,7 +11,6 @@ import (
 	"os"
 	"os/exec"
 	"path"
-	"path/filepath"
 	"time"
 
 	"pace-node/internal/host"
@@ -52,11 +51,6 @@ func (*system) Uninstall(ctx context.Context, name string) (host.Outcome, error)
 func (*system) State(ctx context.Context) (host.State, error) { return newServices().status(ctx) }
 
 func (*system) Account() (uid, gid int, ok bool) { return 0, 0, false } // the daemon is root
-
-// HooksDir is inside the state directory.
-func (*system) HooksDir(stateDir string) string {
-	return filepath.Join(stateDir, host.HooksDir)
-}
 
 func (*system) AdminSocket(string) string { return "" }
 

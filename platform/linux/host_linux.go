@@ -87,8 +87,6 @@ func (system) AdminSocket(dir string) string {
 	return adminSocket(dir, err == nil && info.IsDir())
 }
 
-func (system) HooksDir(stateDir string) string { return hooksDir(stateDir) }
-
 func (system) Hardware() string {
 	id, err := os.ReadFile(machineID)
 	if err != nil || len(bytes.TrimSpace(id)) == 0 {

@@ -18,7 +18,6 @@ const (
 	settings    = "/etc/default/pace-node"   // written by the packages' scripts
 	runtimeDir  = "/run/pace-node"           // RuntimeDirectory= of the unit, for group pace-admin
 	socketName  = "admin.sock"               // the unit's mode is 0660
-	systemHooks = "/etc/pace-node/hooks.d"   // of the packages; root's
 	machineID   = "/etc/machine-id"          // 32 hex digits and a line end; of the installation
 	unitName    = "pace-node.service"        // what the packages install
 	userState   = ".local/state"             // XDG_STATE_HOME's default
@@ -53,14 +52,6 @@ func adminSocket(dir string, made bool) string {
 		return filepath.Join(runtimeDir, socketName)
 	}
 	return ""
-}
-
-// hooksDir is in /etc for the service, and inside the state directory for any other node.
-func hooksDir(dir string) string {
-	if filepath.Clean(dir) != systemState {
-		return filepath.Join(dir, host.HooksDir)
-	}
-	return systemHooks
 }
 
 // statusLine is the STATUS= word: one line, bounded.

@@ -80,11 +80,6 @@ func (s *system) Uninstall(ctx context.Context, name string) (host.Outcome, erro
 
 func (*system) Account() (uid, gid int, ok bool) { return 0, 0, false }
 
-// HooksDir is inside the state directory.
-func (*system) HooksDir(stateDir string) string {
-	return filepath.Join(stateDir, host.HooksDir)
-}
-
 func (*system) AdminSocket(string) string { return "" }
 
 func (*system) Hardware() string {

@@ -54,7 +54,6 @@ var contents = []row{
 	{packaging, "store-settings", "/usr/libexec/pace-node/store-settings", kindFile, 0o755, ""},
 	{packaging, "pace-node.default", "/etc/default/pace-node", kindConfig, 0o644, ""},
 	{text, "", "/etc/pace-node", kindDir, 0o755, ""},
-	{text, "", "/etc/pace-node/hooks.d", kindDir, 0o755, ""},
 	{packaging, "pace-node.yaml", "/etc/pace-node/pace-node.yaml", kindConfig, 0o644, ""},
 	{packaging, "firewalld/pace-node.xml", "/usr/lib/firewalld/services/pace-node.xml", kindFile, 0o644, ""},
 	{packaging, "ufw/pace-node", "/etc/ufw/applications.d/pace-node", kindConfig, 0o644, ""},
