@@ -10,6 +10,12 @@ var (
 	// Unit is the Linux packages' unit. Its program is /usr/bin/pace-node.
 	//go:embed linux/pace-node.service
 	Unit string
+	// BundleSocket activates BundleService.
+	//go:embed linux/pace-node-bundle.socket
+	BundleSocket string
+	// BundleService runs bundles as root. Its program is /usr/bin/pace-node.
+	//go:embed linux/pace-node-bundle.service
+	BundleService string
 	// Sysusers makes the account and the group that the unit names.
 	//go:embed linux/pace-node.sysusers
 	Sysusers string

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 
+	"pace-node/internal/bundle"
 	"pace-node/internal/cli"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
@@ -27,6 +28,9 @@ func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
 	if strings.TrimSuffix(strings.ToLower(filepath.Base(argv[0])), ".exe") == "pacectl" {
 		env.Terminal = machine.ThisTerminal()
 		return interruptible(func(ctx context.Context) int { return cli.Run(ctx, env, argv[1:]) })
+	}
+	if len(argv) == 2 && argv[1] == bundle.RootUnitFlag {
+		return bundle.RootUnitMain(stderr)
 	}
 	cfg, call, err := config.Parse(argv[1:], os.LookupEnv, h.StoredSettings, os.ReadFile)
 	if err != nil {

@@ -129,7 +129,7 @@ func (a *applier) save(s state) error {
 func (a *applier) saveOrLog(s state) bool {
 	err := a.save(s)
 	if err != nil {
-		a.Log.Error("cannot save the bundle's progress", "error", err)
+		a.Log.Error("Cannot save the bundle's progress", "error", err)
 	}
 	return err == nil
 }
@@ -142,7 +142,7 @@ func (a *applier) publishLocked(s state) {
 	if s.Status.Error != "" {
 		attributes = append(attributes, "error", s.Status.Error, "output", s.Status.Output)
 	}
-	a.Log.Info(string(s.Status.Phase), attributes...)
+	a.Log.Info("Bundle "+string(s.Status.Phase), attributes...)
 }
 
 func (a *applier) launchLocked(s state) {

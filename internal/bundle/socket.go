@@ -82,8 +82,7 @@ func (c client) call(ctx context.Context, request call, file io.Reader) (Status,
 		if keys, err := c.home.Keys(); len(keys) == 0 {
 			return Status{}, cmp.Or(err, ErrNoKeys)
 		}
-		return Status{}, fmt.Errorf("cannot reach the bundle service: %w; run: sudo systemctl enable --now %s",
-			err, SocketUnit)
+		return Status{}, fmt.Errorf("cannot reach the bundle service: %w; run: sudo systemctl start %s", err, SocketUnit)
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
@@ -134,7 +133,7 @@ func runRootUnit(log *slog.Logger) error {
 	timeout := func(name string) time.Duration {
 		d, err := time.ParseDuration(os.Getenv(name))
 		if err != nil || d <= 0 {
-			log.Warn("invalid duration; using the default", "variable", name)
+			log.Warn("Invalid duration; using the default", "variable", name)
 		}
 		return max(d, 0)
 	}
@@ -155,7 +154,7 @@ func serve(ctx context.Context, listener *net.UnixListener, home Home, o Options
 	defer cancel()
 	context.AfterFunc(ctx, func() { listener.Close() })
 	if _, _, err := a.current(); err != nil {
-		a.Log.Error("cannot run bundles", "error", err) // keep serving, so that callers see the error
+		a.Log.Error("Cannot run bundles", "error", err) // keep serving, so that callers see the error
 	}
 	slots := make(chan struct{}, maxConnections)
 	for {

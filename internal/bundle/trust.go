@@ -22,14 +22,15 @@ type Home struct {
 	Socket   string // of that unit
 }
 
-// The systemd units that run bundles as root. They are enabled only while a key is trusted.
+// The systemd units that run bundles as root. They start only if RootKeysFile exists.
 const (
-	SocketUnit  = "pace-node-bundle.socket"
-	ServiceUnit = "pace-node-bundle.service"
+	SocketUnit   = "pace-node-bundle.socket"
+	ServiceUnit  = "pace-node-bundle.service"
+	RootKeysFile = "/etc/pace-node/trusted-keys"
 )
 
 var rootHome = Home{
-	KeysFile: "/etc/pace-node/trusted-keys",
+	KeysFile: RootKeysFile,
 	Dir:      "/var/lib/pace-node-bundle",
 	RootUnit: true,
 	Socket:   "/run/pace-node-bundle.sock",
@@ -80,7 +81,7 @@ func indexKey(keys []Key, fingerprint string) int {
 	return slices.IndexFunc(keys, func(k Key) bool { return k.Fingerprint() == fingerprint })
 }
 
-// Trust lets key sign bundles for this machine, and enables the root unit if there is one. It is safe to repeat.
+// Trust lets key sign bundles for this machine, and starts the root unit's socket, if any. It is safe to repeat.
 // The error wraps fs.ErrPermission if this account may not change the keys.
 func (h Home) Trust(ctx context.Context, key Key) error {
 	if err := checkKeyType(key); err != nil {
@@ -96,7 +97,7 @@ func (h Home) Trust(ctx context.Context, key Key) error {
 	if err := h.writeKeys(keys); err != nil {
 		return err
 	}
-	return h.systemctl(ctx, "enable", SocketUnit)
+	return h.systemctl(ctx, "start", SocketUnit)
 }
 
 // Distrust removes a key. No script that it signed starts afterwards. Removing the last key stops the root unit.
@@ -112,12 +113,12 @@ func (h Home) Distrust(ctx context.Context, fingerprint string) error {
 	if err := h.writeKeys(keys); err != nil || len(keys) > 0 {
 		return err
 	}
-	return h.systemctl(ctx, "disable", SocketUnit, ServiceUnit)
+	return h.systemctl(ctx, "stop", SocketUnit)
 }
 
 func (h Home) writeKeys(keys []Key) error {
 	if h.RootUnit && os.Geteuid() != 0 {
-		return fmt.Errorf("cannot change %s: %w; run the command with sudo", h.KeysFile, fs.ErrPermission)
+		return fmt.Errorf("cannot change %s: %w", h.KeysFile, fs.ErrPermission)
 	}
 	if len(keys) == 0 {
 		return os.Remove(h.KeysFile)
@@ -137,12 +138,9 @@ func (h Home) writeKeys(keys []Key) error {
 }
 
 func (h Home) systemctl(ctx context.Context, args ...string) error {
-	if !h.RootUnit {
-		return nil
-	}
 	// While an image is being built, systemd is not running.
-	if _, err := os.Stat("/run/systemd/system"); err == nil {
-		args = append(args, "--now")
+	if _, err := os.Stat("/run/systemd/system"); err != nil || !h.RootUnit {
+		return nil
 	}
 	if out, err := exec.CommandContext(ctx, "systemctl", args...).CombinedOutput(); err != nil {
 		return fmt.Errorf("saved the keys, but systemctl %s failed: %w: %s",

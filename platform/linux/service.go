@@ -103,7 +103,7 @@ func (s *services) ours(path string) bool {
 func (s *services) own() (names []string) {
 	found, _ := filepath.Glob(s.at(ownUnits) + "/*" + unitSuffix)
 	for _, path := range found {
-		if name := filepath.Base(path); s.ours(filepath.Join(ownUnits, name)) {
+		if name := filepath.Base(path); bundleUnits[name] == "" && s.ours(filepath.Join(ownUnits, name)) {
 			names = append(names, strings.TrimSuffix(name, unitSuffix))
 		}
 	}
@@ -227,7 +227,7 @@ func (s *services) enablePackaged(ctx context.Context, o *host.Outcome, r host.R
 	reload := false
 	switch {
 	case s.ours(shadow):
-		if err := os.Remove(s.at(shadow)); err != nil {
+		if err := errors.Join(os.Remove(s.at(shadow)), s.removeBundleUnits()); err != nil {
 			return err
 		}
 		o.Change(shadow + " is removed: it hid the package's unit")
@@ -291,7 +291,11 @@ func (s *services) installUnit(ctx context.Context, o *host.Outcome, r host.Regi
 		}
 		o.Change(unit + " runs " + r.Program)
 	}
-	return s.bringUp(ctx, o, r.Program, wrote)
+	changed, err := s.writeBundleUnits(r.Program)
+	if err != nil {
+		return err
+	}
+	return s.bringUp(ctx, o, r.Program, wrote || changed)
 }
 
 // mayRun refuses a program that the unit cannot run, or that others could put another one in the place of.
@@ -510,7 +514,7 @@ func (s *services) uninstall(ctx context.Context, name string) (host.Outcome, er
 		if err := s.disable(ctx, &o); err != nil {
 			return o, err
 		}
-		if err := os.Remove(s.at(unit)); err != nil {
+		if err := errors.Join(os.Remove(s.at(unit)), s.removeBundleUnits()); err != nil {
 			return o, err
 		}
 		o.Change(unit + " is removed")
@@ -546,6 +550,9 @@ func (s *services) disable(ctx context.Context, o *host.Outcome) error {
 					Mended: "sudo systemctl kill -s KILL " + unit + ", then this again"}
 			}
 			o.Change(unit + " is stopped")
+		}
+		if err := s.stopBundleSocket(ctx, o); err != nil {
+			return err
 		}
 	}
 	if r, err := s.systemctl(ctx, "is-enabled", "--quiet", unit); err != nil {

@@ -45,7 +45,7 @@ esac
 `
 
 // moved are the folders of the machine that a script in the scratch folder sees elsewhere.
-var moved = []string{"/etc/default", "/run/systemd/system", "/var/lib/", "/usr/libexec/pace-node", "/usr/share/debconf", "/usr/bin/pace-node", "/usr/bin/.pace-node", "/etc/systemd/system", "/proc/self/mountinfo"}
+var moved = []string{"/etc/default", "/etc/pace-node", "/run/systemd/system", "/var/lib/", "/usr/libexec/pace-node", "/usr/share/debconf", "/usr/bin/pace-node", "/usr/bin/.pace-node", "/etc/systemd/system", "/proc/self/mountinfo"}
 
 // scratch is a machine that is a folder.
 type scratch struct {
@@ -158,10 +158,10 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 		{"deb/postinst", "", sysd, 0, "", ""},
 		{"deb/postinst", "something-new 1", sysd, 0, "", ""},
 
-		{"deb/prerm", "remove", sysd, 0, "deb-systemd-invoke stop pace-node.service", ""},
-		{"deb/prerm", "remove in-favour other 1", sysd, 0, "deb-systemd-invoke stop pace-node.service", ""},
+		{"deb/prerm", "remove", sysd, 0, "deb-systemd-invoke stop pace-node.service pace-node-bundle.socket", ""},
+		{"deb/prerm", "remove in-favour other 1", sysd, 0, "deb-systemd-invoke stop pace-node.service pace-node-bundle.socket", ""},
 		{"deb/prerm", "remove", image, 0, "", ""},
-		{"deb/prerm", "remove", sysd + " unstoppable", 0, "deb-systemd-invoke stop pace-node.service", ""},
+		{"deb/prerm", "remove", sysd + " unstoppable", 0, "deb-systemd-invoke stop pace-node.service pace-node-bundle.socket", ""},
 		{"deb/prerm", "upgrade 0.0.2-1", sysd, 0, "", ""},
 		{"deb/prerm", "failed-upgrade 0.0.1-1 0.0.2-1", sysd, 0, "", ""},
 		{"deb/prerm", "failed-upgrade 0.0.1-1", sysd, 0, "", ""},
@@ -200,7 +200,7 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 		{"rpm/post", "2", sysd, 0, "systemd-sysusers pace-node.conf; systemctl --system daemon-reload", ""},
 		{"rpm/post", "3", sysd, 0, "systemd-sysusers pace-node.conf; systemctl --system daemon-reload", ""},
 		{"rpm/post", "2", image, 0, "systemd-sysusers pace-node.conf", ""},
-		{"rpm/preun", "0", sysd, 0, "systemctl --no-reload disable --now pace-node.service", ""},
+		{"rpm/preun", "0", sysd, 0, "systemctl --no-reload disable --now pace-node.service pace-node-bundle.socket", ""},
 		{"rpm/preun", "0", image, 0, "systemctl --no-reload disable pace-node.service", ""},
 		{"rpm/preun", "1", sysd, 0, "", ""},
 		{"rpm/preun", "2", sysd, 0, "", ""},

@@ -49,6 +49,8 @@ var contents = []row{
 	{made, "pace-node", "/usr/bin/pace-node", kindFile, 0o755, ""},
 	{text, "pace-node", "/usr/bin/pacectl", kindLink, 0, ""},
 	{packaging, "pace-node.service", "/usr/lib/systemd/system/pace-node.service", kindFile, 0o644, ""},
+	{packaging, "pace-node-bundle.service", "/usr/lib/systemd/system/pace-node-bundle.service", kindFile, 0o644, ""},
+	{packaging, "pace-node-bundle.socket", "/usr/lib/systemd/system/pace-node-bundle.socket", kindFile, 0o644, ""},
 	{packaging, "pace-node.preset", "/usr/lib/systemd/system-preset/80-pace-node.preset", kindFile, 0o644, "rpm"},
 	{packaging, "pace-node.sysusers", "/usr/lib/sysusers.d/pace-node.conf", kindFile, 0o644, ""},
 	{packaging, "store-settings", "/usr/libexec/pace-node/store-settings", kindFile, 0o755, ""},
