@@ -71,6 +71,7 @@ var documents = []document{
 	doc[control.QueueList]("queue-list", "Queue", "verb 1A Queue `list`; `pacectl rollout --json`"),
 	doc[control.QueueShow]("queue-show", "Machine of the queue", "verb 1A Queue `show`, `history`; `pacectl show MACHINE --json`, `pacectl show MACHINE --json`"),
 	doc[control.HelperRun]("helper-run", "Trial of the helper", "verb 1A Queue `run-helper`; `pacectl apply MACHINE --dry-run --json`"),
+	doc[control.TrustList]("trust-list", "Trusted keys", "`pacectl trust --json`"),
 	doc[control.Surfaces]("surfaces", "Surfaces", "`pace-node --print-surfaces --json`"),
 	doc[control.ServiceChange]("service-change", "Change of the service", "`pace-node --install-service --json`, `pace-node --uninstall-service --json`"),
 	doc[control.Done]("done", "Done", "what every verb that changes something prints with `--json`; verb 11 EnrollControl and verb 1A Queue: answer of their changes"),

@@ -1,0 +1,87 @@
+package cli
+
+import (
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/bundle"
+	"pace-node/internal/control"
+)
+
+func (a *app) trustCmd() *cobra.Command {
+	var remove bool
+	cmd := &cobra.Command{
+		Use:   "trust [FILE.pub]",
+		Short: "Let an SSH key sign bundles for this machine, or list the keys",
+		Long: "Let an SSH key sign bundles for this machine. The key's owner can then run anything here.\n" +
+			"Without a file, list the trusted keys. The file - is standard input. With --via, the file is read here.",
+		Example:     "  sudo pacectl trust ops.pub\n  sudo pacectl trust --remove SHA256:k17ivk...",
+		Annotations: map[string]string{"local": "yes", "via": "yes"},
+		Args:        func(cmd *cobra.Command, args []string) error { return takes(pick(remove, 1, 0), 1)(cmd, args) },
+		RunE:        func(_ *cobra.Command, args []string) error { return a.trust(strings.Join(args, ""), remove) },
+	}
+	cmd.Flags().BoolVar(&remove, "remove", false, "stop trusting the key, given as a file or a fingerprint")
+	return cmd
+}
+
+func (a *app) trust(arg string, remove bool) (err error) {
+	var key bundle.Key
+	fingerprint := arg
+	if arg != "" && !(remove && strings.HasPrefix(arg, "SHA256:")) {
+		if key, err = a.readPublicKey(arg); err != nil {
+			return err
+		}
+		fingerprint = key.Fingerprint()
+	}
+	if a.via != "" {
+		input, args := "", pick(a.json, []string{"trust", "--json"}, []string{"trust"})
+		if remove {
+			args = append(args, "--remove", fingerprint)
+		} else if arg != "" {
+			input, args = key.String(), append(args, "-")
+		}
+		return a.ssh(strings.NewReader(input), a.Stdout, args...)
+	}
+	home := bundle.Locate(a.machine.Config.StateDir)
+	switch {
+	case arg == "":
+		return a.listTrusted(home)
+	case remove:
+		said := "This machine no longer trusts " + fingerprint
+		return a.done(&control.Done{Said: said}, home.Distrust(a.ctx, fingerprint))
+	}
+	said := "This machine now runs bundles signed with " + fingerprint
+	return a.done(&control.Done{Said: said}, home.Trust(a.ctx, key))
+}
+
+func (a *app) readPublicKey(file string) (bundle.Key, error) {
+	if file != "-" {
+		return bundle.LoadKey(file)
+	}
+	line, err := io.ReadAll(io.LimitReader(a.Stdin, bundle.MaxHead))
+	if err != nil {
+		return bundle.Key{}, err
+	}
+	return bundle.ParseKey(line)
+}
+
+func (a *app) listTrusted(home bundle.Home) error {
+	keys, err := home.Keys()
+	if err != nil {
+		return err
+	}
+	doc := control.TrustList{Keys: each(keys, func(k bundle.Key) control.TrustedKey {
+		return control.TrustedKey{Fingerprint: k.Fingerprint(), Key: k.String()}
+	})}
+	return a.print(&doc, func(t *text) {
+		if len(keys) == 0 {
+			t.line("This machine trusts no key, so it runs no bundles.")
+			t.line("%s", a.hint("To add a key, run: pacectl trust FILE.pub"))
+		}
+		for _, key := range keys {
+			t.line("%s  %s", key.Fingerprint(), key.Comment)
+		}
+	})
+}
