@@ -11,30 +11,18 @@ import (
 	"time"
 )
 
-func TestRemedy(t *testing.T) {
-	row := ConditionRow{Remedy: "pace-node --cluster-admit={id}={endpoint}"}
-	for _, c := range []struct {
-		args []string
-		want string
-	}{
-		{nil, "pace-node --cluster-admit=ID=ENDPOINT"},
-		{[]string{"web1"}, "pace-node --cluster-admit=web1=ENDPOINT"},
-		{[]string{"web1", "10.1.0.2:6680@" + testKey}, "pace-node --cluster-admit=web1=10.1.0.2:6680@" + testKey},
-		{[]string{"$(touch pwned)", "h:1"}, `pace-node --cluster-admit=ID=h:1 # ID is \x24\x28touch\x20pwned\x29, which cannot be pasted`},
-		{[]string{"--help", "h:1"}, `pace-node --cluster-admit=ID=h:1 # ID is --help, which cannot be pasted`},
-		{[]string{"{endpoint}", "h:1"}, `pace-node --cluster-admit=ID=h:1 # ID is \x7bendpoint\x7d, which cannot be pasted`},
+func TestCommandIsSafeToPaste(t *testing.T) {
+	for _, c := range []struct{ template, arg, want string }{
+		{"show {machine} {more}", "web1", "show web1 MORE"},
+		{"show {machine}", "$(touch pwned)", "show MACHINE"},
+		{"show {machine}", "--help", "show MACHINE"},
+		{"show {machine}", "{machine}", "show MACHINE"},
+		{"--follow={key}", "-abc", "--follow=-abc"},
+		{"cd {folder}", "/Application Support", `cd "/Application Support"`},
+		{"cd {folder}", "/a $b", "cd FOLDER"},
 	} {
-		if got := Remedy(row, c.args...); got != c.want {
-			t.Errorf("%q → %s, want %s", c.args, got, c.want)
-		}
-	}
-	accept := ConditionRow{Remedy: "pacectl fleet accept {key}"}
-	for key, want := range map[string]string{
-		"-" + testKey[1:]: "pacectl fleet accept -" + testKey[1:],
-		"--help":          "pacectl fleet accept KEY # KEY is --help, which cannot be pasted",
-	} {
-		if got := Remedy(accept, key); got != want {
-			t.Errorf("%q → %s, want %s", key, got, want)
+		if got := Command(c.template, c.arg); got != c.want {
+			t.Errorf("%q with %q is %q, want %q", c.template, c.arg, got, c.want)
 		}
 	}
 }
@@ -48,17 +36,17 @@ func TestBoardLogsOnce(t *testing.T) {
 		lines := func() int { return strings.Count(log.String(), "\n") }
 		b.Clear("single-voter-fleet")
 		for range 5 {
-			b.Raise("single-voter-fleet", "2 members", idA, "10.1.0.2:6680")
+			b.Raise("single-voter-fleet", "2 members")
 		}
-		if lines() != 1 || !strings.Contains(log.String(), "event=condition-raised") || !strings.Contains(log.String(), "cluster-admit="+idA+"=10.1.0.2:6680") {
+		if lines() != 1 || !strings.Contains(log.String(), "event=condition-raised") {
 			t.Fatalf("raised:\n%s", log.String())
 		}
-		b.Raise("single-voter-fleet", "3 members", idA, "10.1.0.2:6680")
+		b.Raise("single-voter-fleet", "3 members")
 		if lines() != 1 {
 			t.Fatalf("a change within the minute:\n%s", log.String())
 		}
 		time.Sleep(sayEvery)
-		b.Raise("single-voter-fleet", "4 members", idA, "10.1.0.2:6680")
+		b.Raise("single-voter-fleet", "4 members")
 		if lines() != 2 || !strings.Contains(log.String(), "event=condition-changed") {
 			t.Fatalf("a change:\n%s", log.String())
 		}

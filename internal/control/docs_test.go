@@ -6,12 +6,11 @@ import (
 	"testing"
 )
 
-// TestDocs holds docs/metrics.md and docs/conditions.md against the tables;
+// TestDocs holds docs/metrics.md against the tables;
 // PACE_WRITE_DOCS=1 writes them.
 func TestDocs(t *testing.T) {
 	for path, want := range map[string]string{
-		"../../docs/metrics.md":    metricsMarkdown(),
-		"../../docs/conditions.md": ConditionsMarkdown(),
+		"../../docs/metrics.md": metricsMarkdown(),
 	} {
 		if os.Getenv("PACE_WRITE_DOCS") != "" {
 			if err := os.WriteFile(path, []byte(want), 0o644); err != nil {

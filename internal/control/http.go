@@ -104,7 +104,8 @@ func (h *HTTP) listen() net.Listener {
 func (h *HTTP) reportDown(err error) {
 	h.addr.Store("")
 	_, port, _ := net.SplitHostPort(h.cfg.Addr)
-	h.cfg.Board.Raise("admin-endpoint-off", fmt.Sprintf("%s (--admin-listen): %v", h.cfg.Addr, err), port)
+	h.cfg.Board.Raise("admin-endpoint-off",
+		fmt.Sprintf("The web page and metrics are off: cannot use --admin-listen=%s: %v", h.cfg.Addr, err), port)
 }
 
 func (h *HTTP) serve(ctx context.Context, listener net.Listener) {

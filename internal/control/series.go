@@ -59,6 +59,9 @@ var rpcs = []string{"query", "inventory", "csr", "shutdown", "configure", "resta
 var Series = slices.Concat(ownSeries, derivedSeries())
 
 var ownSeries = []SeriesRow{
+	counter("pace_discovery_send_errors_total", "Datagrams that could not be sent."),
+	counter("pace_discovery_receive_errors_total", "Errors while receiving datagrams."),
+	counter("pace_discovery_receive_dropped_total", "Datagrams dropped because the receive queue was full."),
 	gauge("pace_discovery_peers", "Machines found by discovery, authenticated or not."),
 	gauge("pace_discovery_foreign_fleets", "Other fleets that were verified recently."),
 	gauge("pace_formation_mode", "1 for the mode that this node is in.").

@@ -1,5 +1,7 @@
 package discovery
 
+import "pace-node/internal/wire"
+
 // Counter names one counter of the exchange.
 type Counter uint8
 
@@ -32,7 +34,7 @@ type CounterRow struct {
 }
 
 var counterRows = [counterKinds]CounterRow{
-	{CountBeaconsSent, "pace_discovery_beacons_sent_total", "Beacons sent."},
+	{CountBeaconsSent, "pace_discovery_beacons_sent_total", "Beacons sent on at least one interface."},
 	{CountBeaconsHeard, "pace_discovery_beacons_heard_total", "Well-formed beacons of other nodes."},
 	{CountChallengesSent, "pace_discovery_challenges_sent_total", "Challenges sent."},
 	{CountProofsSent, "pace_discovery_proofs_sent_total", "Challenges answered with a proof."},
@@ -63,6 +65,18 @@ func (x *Exchange) Count(c Counter) uint64 {
 		return 0
 	}
 	return x.counts[c]
+}
+
+// SendFailed takes a datagram of the last Output out of its sent counter. Call it before the next Count.
+func (x *Exchange) SendFailed(datagram []byte) {
+	switch kind, _, _ := wire.ParseDatagram(datagram); kind {
+	case wire.KindBeacon:
+		x.counts[CountBeaconsSent]--
+	case wire.KindChallenge:
+		x.counts[CountChallengesSent]--
+	case wire.KindProof:
+		x.counts[CountProofsSent]--
+	}
 }
 
 func (x *Exchange) tally(c Counter) { x.counts[c]++ }

@@ -1,109 +1,147 @@
 package doctor
 
 import (
+	"cmp"
 	"fmt"
-	"strconv"
+	"strings"
+	"time"
+
+	"pace-node/internal/formation"
 )
 
-// Checks is the table of what is looked at on this machine, in the order in which a start meets it.
+const (
+	runDoctor = "sudo pacectl doctor"
+	install   = "sudo pace-node --install-service"
+	setSeed   = install + " --fleet-seed=HOST"
+	syncClock = "sudo timedatectl set-ntp true"
+
+	// clockSlack is the clock difference that leases tolerate.
+	clockSlack = 30 * time.Second
+)
+
+// Checks lists the checks of this machine.
 var Checks = []Check{
-	{"node", "whether the node runs and answers", nil, judgeNode},
-	{"state-directory", "who may change and read the state directory, whether it can be read, and whether it is still there", []string{"state-dir-lost", "formation-move-refused"}, judgeState},
-	{"disk", "the room on the disk of the state directory", []string{"state-dir-nearly-full", "consensus-store-unwritable"}, judgeDisk},
-	{"ports", "whether the endpoints can be bound, and who has them", []string{"admin-endpoint-off"}, judgePorts},
-	{"interfaces", "which interfaces carry beacons", []string{"discovery-no-interface"}, judgeInterfaces},
-	{"netmask", "whether this machine and the others take the same address for the segment's broadcast address", nil, judgeNetmask},
-	{"segment", "whether own beacons leave and others' arrive", nil, judgeSegment},
-	{"firewall", "whether what arrives reaches the node, and answers come back", []string{"peers-never-authenticated"}, judgeFirewall},
-	{"wire-version", "whether the machines of the segment speak one version of the discovery wire", []string{"wire-version-seen"}, judgeVersion},
-	{"clock", "this machine's clock against those of the machines that it is connected to", []string{"clock-skewed"}, judgeClock},
-	{"names", "whether DNS answers when it is asked for seeds", nil, judgeNames},
-	{"seeds", "whether each seed, typed or of DNS, answers", nil, judgeSeeds},
-	{"nat", "under which address other machines see this one", nil, judgeNAT},
-	{"pin", "whether --fleet-id admits a fleet that is heard", []string{"pin-disagrees"}, judgePin},
-	{"voters", "whether enough voters answer, and are enough", []string{"single-voter-fleet", "two-voter-fleet", "promotion-stalled", "consensus-leader-silent", "fleet-unreachable"}, judgeVoters},
-	{"provisioning", "whether machines are provisioned", []string{"provisioning-paused", "provisioning-helper-missing", "provisioning-failing"}, judgeProvisioning},
-	{"fleet", "everything else that the node reports of its fleet", nil, judgeFleet},
+	{"node", "whether the node runs", checkNode, nil},
+	{"state-directory", "permissions and files", checkState, []string{"state-dir-lost", "formation-move-refused"}},
+	{"disk", "free space", checkDisk, []string{"state-dir-nearly-full", "consensus-store-unwritable"}},
+	{"ports", "whether the node can open its ports", checkPorts, []string{"admin-endpoint-off"}},
+	{"interfaces", "where beacons are sent", checkInterfaces, []string{"discovery-no-interface", "beacons-failing"}},
+	{"discovery", "whether other machines are heard", checkDiscovery,
+		[]string{"nobody-heard", "peers-never-authenticated", "wire-version-seen"}},
+	{"firewall", "whether the firewall allows the node's ports", checkFirewall, nil},
+	{"clock", "the date and time", checkClock, []string{"clock-skewed"}},
+	{"seeds", "whether seeds answer", checkSeeds, []string{"seed-failing"}},
+	{"nat", "the address that other machines see", checkNAT, nil},
+	{"voters", "whether enough voters answer", checkVoters,
+		[]string{"single-voter-fleet", "two-voter-fleet", "promotion-stalled", "fleet-unreachable"}},
+	{"fleet", "membership and the node's other warnings", checkFleet, nil},
 }
 
-func judgeNode(f *Facts) []Finding {
-	s := f.Silent
-	switch {
+func checkNode(f *Facts) []Finding {
+	switch s := f.Silent; {
 	case f.Node != nil:
-		return []Finding{well("it answers as " + f.Node.Mode + ", version " + f.Node.Version)}
+		return passed("The node is running version " + f.Node.Version)
 	case s.Forbidden:
-		return []Finding{found(Unknown, "the node is there and does not talk to this account: "+s.Err, "sudo pacectl doctor")}
+		return found(Unknown, "This account is not allowed to talk to the node", runDoctor)
 	case s.Service == "":
-		return []Finding{found(Problem, "no node answers, and no service is installed: "+s.Err, "sudo pace-node --install-service # or start it by hand: pace-node")}
+		return found(Problem, "The node is not running, and no service is installed", install)
 	case s.Running:
-		return []Finding{found(Problem, "the service "+s.Service+" runs and its node does not answer: "+s.Err, s.Log)}
+		return found(Problem, "The service "+s.Service+" is running but does not answer: "+s.Err, s.Log)
+	default:
+		return found(Problem, "The service "+s.Service+" is not running", s.Start)
 	}
-	return []Finding{found(Problem, "the service "+s.Service+" does not run: "+s.Err, s.Start)}
 }
 
-func judgeState(f *Facts) []Finding {
-	s := f.State
-	switch {
+func checkState(f *Facts) []Finding {
+	switch s := f.State; {
 	case s.Unknown != "":
-		return []Finding{found(Unknown, "the state directory could not be looked at: "+s.Unknown, "sudo pacectl doctor")}
+		return found(Unknown, "Cannot check the state directory: "+s.Unknown, runDoctor)
 	case s.Refused != "":
-		return []Finding{found(Problem, s.Refused, s.Remedy)}
+		return found(Problem, "The node cannot use its state: "+s.Refused, s.Remedy)
 	case s.Absent:
-		return []Finding{{Verdict: OK, Detail: "there is none yet: the first start makes it"}}
+		return passed("The first start will create the state directory")
 	}
-	return []Finding{well("it is its owner's alone, and whole")}
+	return passed("The state directory's permissions and files are OK")
 }
 
-func judgeDisk(f *Facts) []Finding {
+func checkDisk(f *Facts) []Finding {
 	s := f.State
+	free := fmt.Sprintf("%d MiB of %d MiB are free", s.Free>>20, s.Size>>20)
 	switch {
 	case s.Size == 0:
-		return []Finding{found(Unknown, "the system does not tell how much room there is", "")}
+		return found(Unknown, "Cannot measure the free disk space", "")
 	case s.Low:
-		return []Finding{found(Problem, fmt.Sprintf("%d MiB of %d MiB are free: what a node keeps may not be written", s.Free>>20, s.Size>>20), "df -h {folder}", s.Path)}
+		return found(Problem, "The disk is nearly full: "+free, "df -h {folder}", s.Path)
 	}
-	return []Finding{well(fmt.Sprintf("%d MiB of %d MiB are free", s.Free>>20, s.Size>>20))}
+	return passed("The disk has enough space: " + free)
 }
 
-// holders shows who has a port, on each system.
-var holders = []struct {
-	OS, TCP, UDP string
-}{
-	{"linux", "sudo ss -ltnp sport = :{port}", "sudo ss -lunp sport = :{port}"},
-	{"darwin", "sudo lsof -nP -iTCP:{port} -sTCP:LISTEN", "sudo lsof -nP -iUDP:{port}"},
-	{"windows", "netstat -abno -p TCP", "netstat -abno -p UDP"},
-}
-
-func showHolder(os, proto string) string {
-	for _, h := range holders {
-		if h.OS == os {
-			if proto == "tcp" {
-				return h.TCP
-			}
-			return h.UDP
-		}
-	}
-	return ""
-}
-
-func judgePorts(f *Facts) (out []Finding) {
+func checkPorts(f *Facts) (out []Finding) {
 	for _, p := range f.Ports {
-		port := strconv.Itoa(int(p.Number))
-		what := fmt.Sprintf("%s port %s (%s, --%s)", p.Proto, port, p.Surface, p.Flag)
+		port := fmt.Sprintf("%s port %d (--%s)", strings.ToUpper(p.Proto), p.Number, p.Flag)
 		switch {
-		case p.Taken && p.Holder != "":
-			out = append(out, found(Problem, what+" is taken by "+p.Holder, showHolder(f.OS, p.Proto)+" # then stop that program, or give the node another port", port))
 		case p.Taken:
-			out = append(out, found(Problem, what+" is taken by another program", showHolder(f.OS, p.Proto)+" # then stop that program, or give the node another port", port))
+			out = append(out, found(Problem, port+" is in use by "+cmp.Or(p.Holder, "another program"),
+				"sudo ss -ltunp sport = :{port}", fmt.Sprint(p.Number))...)
 		case p.Err != "":
-			out = append(out, found(Problem, what+" cannot be bound: "+p.Err, "pace-node --print-surfaces # and set --"+p.Flag))
+			out = append(out, found(Problem, port+" cannot be opened: "+p.Err, "pace-node --print-surfaces")...)
 		}
-	}
-	if out == nil && f.Node != nil {
-		return []Finding{well("the node has them")}
 	}
 	if out == nil {
-		return []Finding{well("they are free for a node")}
+		return passed("No other program uses the node's ports")
 	}
 	return out
+}
+
+func checkClock(f *Facts) []Finding {
+	if f.Now.Unix() < int64(formation.EarliestCreated) {
+		return found(Problem, "The date is wrong: "+f.Now.UTC().Format(time.DateOnly), syncClock)
+	}
+	if f.Node == nil || len(f.Node.Sessions) == 0 {
+		return passed("The date is plausible")
+	}
+	differing := 0
+	for _, s := range f.Node.Sessions {
+		if s.ClockAhead.Abs() <= clockSlack {
+			continue
+		}
+		if differing++; 2*differing >= len(f.Node.Sessions) {
+			return clockDiffers(s.Address, s.ClockAhead)
+		}
+	}
+	return passed("The clock agrees with most connected machines")
+}
+
+func clockDiffers(host string, by time.Duration) []Finding {
+	detail := fmt.Sprintf("The clocks of this machine and %s differ by %s", host, by.Abs().Round(time.Second))
+	return found(Warning, detail, syncClock)
+}
+
+func checkVoters(f *Facts) []Finding {
+	n := f.Node
+	if n == nil || n.VotersTotal == 0 {
+		return nil
+	}
+	count := fmt.Sprintf("%d of %d voters answer", n.VotersHeard, n.VotersTotal)
+	if !n.Leader && n.VotersHeard <= n.VotersTotal/2 {
+		return found(Problem, "Only "+count+". Start the others, or recover if they are lost for good",
+			"pacectl recover")
+	}
+	return passed(count)
+}
+
+func checkFleet(f *Facts) []Finding {
+	switch n := f.Node; {
+	case n == nil:
+		return nil
+	case n.Approver != "":
+		return found(Notice, "This machine is waiting for approval", "On {leader}: pacectl approve", n.Approver)
+	case n.Joins != "":
+		return found(Notice, "The fleet at "+n.Joins+" has not answered the join request yet",
+			"pacectl doctor {host}", n.Joins)
+	case n.alone():
+		return passed("This is the only machine in its fleet")
+	default:
+		return passed(fmt.Sprintf("This machine is a %s in a fleet of %d", n.Mode, n.Members))
+	}
 }

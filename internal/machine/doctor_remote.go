@@ -1,9 +1,11 @@
 package machine
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"net"
-	"runtime"
+	"os"
 	"strconv"
 	"strings"
 
@@ -19,9 +21,9 @@ const beaconPort = 6681
 func (m *Machine) collectRemote(ctx context.Context, host string, ask control.DoctorAsk, see eyes) (doctor.Remote, error) {
 	endpoint, err := formation.ParseSeed(host)
 	if err != nil {
-		return doctor.Remote{}, &told{err, "it is no machine that could be looked at: " + err.Error(), "pacectl doctor HOST, or HOST:PORT where its 0xFC endpoint is not at tcp 6674"}
+		return doctor.Remote{}, &told{err, "invalid host: " + err.Error(), "pacectl doctor HOST[:PORT]"}
 	}
-	r := doctor.Remote{OS: runtime.GOOS, Endpoint: endpoint}
+	var r doctor.Remote
 	r.Host, r.Port, _ = net.SplitHostPort(endpoint)
 	if node, err := ask.Node(ctx); err == nil { // where none runs, there is nothing to compare with
 		r.OwnCluster, _, _ = strings.Cut(node.FleetID, "@")
@@ -32,16 +34,13 @@ func (m *Machine) collectRemote(ctx context.Context, host string, ask control.Do
 	e := see.endpoint(limited, endpoint)
 	cancel()
 	r.NameErr, r.ConnectErr, r.TLSErr, r.AnswerErr = textOf(e.NameErr), textOf(e.ConnectErr), textOf(e.TLSErr), textOf(e.AnswerErr)
-	if len(e.Addresses) != 1 || e.Addresses[0] != r.Host {
-		r.Addresses = e.Addresses
-	}
-	if e.NameErr != nil {
+	late := cmp.Or(e.TLSErr, e.AnswerErr)
+	r.Stalled = errors.Is(late, context.DeadlineExceeded) || errors.Is(late, os.ErrDeadlineExceeded)
+	if cmp.Or(e.NameErr, e.ConnectErr, late) != nil {
 		return r, nil
 	}
-	if e.ConnectErr == nil && e.TLSErr == nil {
-		r.Key = e.Key.String()
-	}
-	r.ID, r.Name, r.Version, r.Wire, r.ClockAhead = e.Hello.ID, e.Hello.Name, e.Hello.Version, e.Hello.Wire, e.Offset
+	r.Key = e.Key.String()
+	r.Name, r.Version, r.Wire, r.ClockAhead = e.Hello.Name, e.Hello.Version, e.Hello.Wire, e.Offset
 	r.Cluster, r.State, r.Leader, r.Members = e.Summary.Cluster, e.Summary.State.String(), e.Summary.Leader.ID, e.Summary.Total
 	if _, port, err := net.SplitHostPort(e.Summary.RaftEndpoint); err == nil {
 		r.Raft = net.JoinHostPort(r.Host, port) // nobody has this machine dial where another one says
@@ -53,8 +52,7 @@ func (m *Machine) collectRemote(ctx context.Context, host string, ask control.Do
 	ask.Progress("sending it a beacon")
 	limited, cancel = context.WithTimeout(ctx, seedTime)
 	defer cancel()
-	r.UDPErr = textOf(see.beacon(limited, net.JoinHostPort(r.Host, strconv.Itoa(beaconPort))))
-	r.UDP = r.UDPErr == ""
+	r.UDP = see.beacon(limited, net.JoinHostPort(r.Host, strconv.Itoa(beaconPort))) == nil
 	return r, nil
 }
 

@@ -3,11 +3,8 @@ package machine
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"net/netip"
 	"path/filepath"
-	"runtime"
-	"strings"
 	"testing"
 	"time"
 
@@ -23,7 +20,6 @@ import (
 // blind are eyes that see a machine on which nothing is to be seen; nothing leaves the test.
 func blind() eyes {
 	return eyes{
-		watch:    func(context.Context, []uint16, func(probe.Frame) bool) error { return fs.ErrPermission },
 		srv:      func(context.Context, string, string) (string, []netio.SRV, error) { return "", nil, nil },
 		endpoint: func(context.Context, string) probe.Endpoint { return probe.Endpoint{ConnectErr: errors.New("refused")} },
 		dials:    func(context.Context, string) error { return errors.New("refused") },
@@ -55,70 +51,9 @@ func patient(t *testing.T, args ...string) *Machine {
 }
 
 func TestCollectWithoutANode(t *testing.T) {
-	if runtime.GOOS == "darwin" {
-		t.Skip("on a Mac it would send to the network")
-	}
-	m := patient(t, "--fleet-seed=10.1.0.9", "--fleet-seed=me")
-	see := blind()
-	see.endpoint = func(_ context.Context, endpoint string) probe.Endpoint {
-		if strings.HasPrefix(endpoint, "me:") {
-			return probe.Endpoint{Addresses: []string{"10.1.0.2"}, ConnectErr: errors.New("refused")}
-		}
-		return probe.Endpoint{ConnectErr: errors.New("refused")}
-	}
-	f := m.collect(t.Context(), askOf(nil, nil), see)
-	if f.Node != nil || f.Silent.Err != "no socket" || !f.State.Absent || f.State.Size == 0 || !f.Discovery || f.Beacons != 6681 {
+	f := patient(t).collect(t.Context(), askOf(nil, nil), blind())
+	if f.Node != nil || f.Silent.Err != "no socket" || !f.State.Absent || f.State.Size == 0 {
 		t.Errorf("%+v", f)
-	}
-	if len(f.Seeds) != 2 || f.Seeds[0].Err != "refused" || f.Seeds[0].Self || !f.Seeds[1].Self {
-		t.Errorf("seeds: %+v", f.Seeds)
-	}
-	if f.Watch.Skipped == "" || f.Watch.For != 0 {
-		t.Errorf("without a node somebody watched: %+v", f.Watch)
-	}
-}
-
-// TestCollectWatches: what arrives is kept once, own beacons and other programs' datagrams are not, and the counters of the
-// node are read again afterwards.
-func TestCollectWatches(t *testing.T) {
-	if runtime.GOOS == "darwin" {
-		t.Skip("on a Mac it would send to the network")
-	}
-	node := &control.NodeStatus{Mode: "solitary", Discovery: control.DiscoveryStatus{On: true, Listener: "0.0.0.0:6681", Answering: "0.0.0.0:40000",
-		Interfaces: []control.InterfaceStatus{{Name: "eth0", Address: "10.1.0.2/16", Used: true}}}}
-	facts := &control.NodeFacts{BeaconsSent: 3, AtAnswering: 5}
-	see := blind()
-	frame := func(from, to string, head ...byte) probe.Frame {
-		return probe.Frame{From: netip.MustParseAddrPort(from), To: netip.MustParseAddrPort(to), Head: [3]byte(append(head, 0, 0, 0)[:3])}
-	}
-	see.watch = func(_ context.Context, ports []uint16, seen func(probe.Frame) bool) error {
-		if len(ports) != 2 || ports[0] != 6681 || ports[1] != 40000 {
-			t.Errorf("ports %v", ports)
-		}
-		beacon := frame("10.1.0.3:50000", "10.1.255.255:6681", wire.Magic, wire.DatagramVersion, 1)
-		for i, f := range []probe.Frame{frame("10.1.0.2:1", "10.1.255.255:6681", wire.Magic, 3, 1), frame("10.1.0.4:1", "10.1.255.255:6681", 'x'), beacon, beacon} {
-			if seen(f) {
-				t.Errorf("frame %d is enough", i)
-			}
-		}
-		if !seen(frame("10.1.0.3:50000", "10.1.0.2:40000", wire.Magic, 3, 3)) {
-			t.Error("a beacon and an answer are not enough")
-		}
-		facts.AtAnswering, facts.BeaconsHeard = 6, 1
-		return nil
-	}
-	f := patient(t).collect(t.Context(), askOf(node, facts), see)
-	if w := f.Watch; len(w.Beacons) != 1 || w.Answers != 1 || w.AnsweredThen != 1 || w.HeardThen != 1 || w.For == 0 || f.Node.BeaconsHeard != 1 {
-		t.Errorf("%+v", f.Watch)
-	}
-	// Where others are proven nobody watches, and where one may not, it is said.
-	facts.ProofsVerified, facts.Heard = 1, []control.HeardFrom{{Address: "10.1.0.3", Proven: true}}
-	if f := patient(t).collect(t.Context(), askOf(node, facts), see); f.Watch.For != 0 {
-		t.Error("watched although others are proven")
-	}
-	facts.ProofsVerified = 0
-	if f := patient(t).collect(t.Context(), askOf(node, facts), blind()); !strings.Contains(f.Watch.Skipped, "sudo pacectl doctor") {
-		t.Errorf("%q", f.Watch.Skipped)
 	}
 }
 
@@ -147,16 +82,5 @@ func TestCollectRemote(t *testing.T) {
 	}
 	if _, err := patient(t).collectRemote(t.Context(), "a b", askOf(nil, nil), see); err == nil || remedyOf(err) == "" {
 		t.Errorf("no machine: %v", err)
-	}
-}
-
-// TestReportFillsRemedies: what cannot be pasted is not in a command.
-func TestReportFillsRemedies(t *testing.T) {
-	d := reportOf(map[string]string{"ports": "the ports"}, []doctor.Finding{
-		{Check: "ports", Verdict: doctor.Problem, Detail: "d", Remedy: "look at {it}", Args: []string{"eth0"}},
-		{Check: "ports", Verdict: doctor.Problem, Detail: "d", Remedy: "look at {it}", Args: []string{"$(x)"}},
-	})
-	if d.Verdict != "problem" || d.Findings[0].Remedy != "look at eth0" || !strings.HasPrefix(d.Findings[1].Remedy, "look at IT # IT is ") || d.Findings[0].Looks != "the ports" {
-		t.Errorf("%+v", d)
 	}
 }

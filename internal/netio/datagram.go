@@ -76,6 +76,7 @@ type DatagramConfig struct {
 	bound    bool                                 // a socket for each address even where packet info works
 	grouped  bool                                 // loopback by multicast even where broadcast works
 	received int                                  // 0: receiveQueue
+	fault    func() error                         // tests only: an error that replaces a received datagram
 }
 
 // DatagramStats is counted since the port was opened.
@@ -340,6 +341,9 @@ func (p *Datagrams) read(c *net.UDPConn, answering bool, fixed netip.Addr) {
 	pause := retryLeast
 	for {
 		n, from, index, dst, err := receive(c, b, oob)
+		if err == nil && p.cfg.fault != nil {
+			err = p.cfg.fault()
+		}
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}

@@ -353,11 +353,13 @@ func (n *Node) listChanged(now time.Time) {
 	}
 	n.formats = formats
 	n.rowKeys.Store(&keys)
-	n.board.Set(waiting > 0, "enrollment-requests-waiting", plural(waiting, "machine waits", "machines wait")+" to be admitted")
+	n.board.Set(waiting > 0, "enrollment-requests-waiting",
+		plural(waiting, "machine wants", "machines want")+" to join")
 	n.board.Set(n.list.Full(), "enrollment-list-full",
-		"the waiting list is full; join requests from the busiest addresses are evicted first")
+		"The list of join requests is full, so requests from the busiest addresses are dropped")
 	left, _, open := n.list.Window(now)
-	n.board.Set(open, "enrollment-window-open", fmt.Sprintf("machines that ask are admitted unseen for %d min more", enroll.MinutesLeft(left)))
+	n.board.Set(open, "enrollment-window-open",
+		fmt.Sprintf("Every join request is auto-approved for another %d min", enroll.MinutesLeft(left)))
 }
 
 // EnrollControl implements control.Backend.

@@ -303,6 +303,9 @@ func (n *Node) Cluster(ctx context.Context, p control.Peer, r wire.ClusterReques
 	case "admit-learner":
 		return n.decide(ctx, v, fleet.VerbAdmitLearner, r, by, at)
 	case "admit":
+		if m, ok := v.Member(r.ID); ok && m.Role == fleet.RoleLearner && r.Endpoint == "" {
+			r.Endpoint = n.promotionEndpoint(m)
+		}
 		return n.decide(ctx, v, fleet.VerbAdmit, r, by, at)
 	case "forget":
 		return n.decide(ctx, v, fleet.VerbForget, r, by, at)

@@ -216,7 +216,7 @@ func (b *body) follow(rec statedir.Record) error {
 			})
 		},
 		OnRefused:     func(voter string, e *wire.Error) { b.n.toldDissolved(voter, e) },
-		OnFormatNewer: func(err error) { b.n.board.Raise("fleet-format-newer", err.Error()) },
+		OnFormatNewer: func(err error) { b.n.board.Raise("fleet-format-newer", upgradeNeeded+err.Error()) },
 		Rand:          b.n.cfg.Random,
 	})
 	return err
@@ -410,7 +410,8 @@ func (b *body) resolve(id string) (endpoints []string, key identity.PublicKey, e
 	}
 	var proven string
 	_ = b.n.ask(b.ctx, func(time.Time) { _, proven, _ = b.n.exchange.Lookup(id) }) // a node that stops proves nothing
-	return raftEndpoints(proven, m.Endpoints.Raft, b.n.voterDials.candidates(m.Key)), m.Key, nil
+	others := append(b.n.sessionEndpoints(m), b.n.voterDials.candidates(m.Key)...)
+	return raftEndpoints(proven, m.Endpoints.Raft, others), m.Key, nil
 }
 
 // raftEndpoints are where to try a voter's consensus port, in order: what its own datagrams proved lately, what the roster

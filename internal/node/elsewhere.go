@@ -233,16 +233,17 @@ func (n *Node) showElsewhere(now time.Time) {
 	var args []string
 	for _, key := range recovered {
 		e := n.elsewheres[key]
-		what := fmt.Sprintf("speaks for this fleet in recovery epoch %d, and this machine is in %d", e.epoch, b.recoveryEpoch())
+		what := fmt.Sprintf("The fleet was recovered (epoch %d)", e.epoch)
 		if !e.member {
-			what = fmt.Sprintf("leads this fleet too, in the same recovery epoch %d: it was recovered twice, or an old backup was restored beside a recovery, and the two states go apart", b.recoveryEpoch())
+			what = fmt.Sprintf("The fleet has a second leader in the same recovery epoch %d", b.recoveryEpoch())
 		}
-		said = append(said, fmt.Sprintf("%s (key %s, at %s) %s", control.Word(e.id), key, control.Word(e.endpoint), what))
+		said = append(said,
+			fmt.Sprintf("%s on %s at %s, with the key %s", what, machineWord(v, e.id), control.Word(e.endpoint), key))
 		if args == nil {
-			args = []string{key.String(), e.id}
+			args = []string{key.String()}
 		}
 	}
-	n.board.Set(len(said) > 0, "fleet-recovered-elsewhere", strings.Join(said, "; "), args...)
+	n.board.Set(len(said) > 0, "fleet-recovered-elsewhere", strings.Join(said, ". "), args...)
 }
 
 // recoveredAlready says which members have recovered this fleet and speak for it: to recover it here too makes two of it. It

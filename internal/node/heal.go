@@ -416,14 +416,13 @@ func (n *Node) judgeOrder(b *body, o *wire.DissolveOrder) string {
 
 // splitText is what the condition says of one fleet, and of the order that is being obeyed.
 func splitText(a formation.Action) string {
-	speaker := control.Word(a.Fleet.Speaker)
 	switch a.Why {
 	case formation.WhySplitYields:
-		return ": " + speaker + " speaks for it under a voter's key of this fleet; it is the older one, so this fleet's leader dissolves this fleet into it"
+		return " shares a voter with this fleet and is older, so this fleet merges into it"
 	case formation.WhySplitStays:
-		return ": " + speaker + " speaks for it under a voter's key of this fleet; it is the younger one, so it is for that fleet to come here"
+		return " shares a voter with this fleet and is newer, so it must merge into this fleet"
 	}
-	return " holds a machine of this fleet, or was once asked by this machine, which decides nothing"
+	return " may have split from this fleet, and will not merge by itself"
 }
 
 // clusterOf is the fleet that a session's peer last said it is in.

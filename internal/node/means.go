@@ -57,23 +57,14 @@ func (n *Node) able() []string {
 }
 
 // showHelper raises that this voter could not provision if it led, before it matters. Where nothing is configured that is
-// only worth saying if the fleet provisions: another voter could, or somebody was provisioned.
+// only worth saying if another voter has a helper.
 func (n *Node) showHelper() {
 	fault := n.means.fault
 	missing := fault != nil && n.body != nil && n.body.cons != nil
 	if missing && errors.Is(fault, provision.ErrNothing) {
-		missing = len(n.able()) > 0 || !n.body.leads() && n.provisionedAnybody()
+		missing = len(n.able()) > 0
 	}
-	n.board.Set(missing, helperMissing, errText(fault))
-}
-
-func (n *Node) provisionedAnybody() bool {
-	for m := range n.body.view().Members() {
-		if m.Provision.LastSuccess != 0 {
-			return true
-		}
-	}
-	return false
+	n.board.Set(missing, helperMissing, "This voter cannot provision machines when it leads: "+errText(fault))
 }
 
 // handQueueOver has a voter lead that announced that it could provision, since this one cannot. Without one the queue stays

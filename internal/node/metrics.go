@@ -42,6 +42,7 @@ func (n *Node) measure(s *control.Snapshot) {
 	for reason, count := range n.leases.counts() {
 		s.Set("pace_leases_refused_total", float64(count), reason)
 	}
+	n.measureDatagrams(s)
 	b := n.serving.Load()
 	switch {
 	case b == nil:

@@ -75,7 +75,7 @@ func (n *Node) sayOnce(a formation.Action) {
 		}
 	}
 	if a.Say == formation.SayMoveRefused {
-		n.board.Raise("formation-move-refused", "the formation record could not be written: "+a.Err, n.dir.Path())
+		n.board.Raise("formation-move-refused", "Cannot write to the state directory: "+a.Err, n.dir.Path())
 	}
 }
 
@@ -171,7 +171,7 @@ func (n *Node) rebuild(ctx context.Context, rec statedir.Record) (*body, statedi
 			return nil, rec, ctx.Err()
 		}
 		n.log.Error("Cannot open the fleet's database. Retrying", "error", err.Error(), "again-in", rebuildAgain)
-		n.board.Raise("formation-move-refused", err.Error(), n.dir.Path())
+		n.board.Raise("formation-move-refused", "Cannot open the fleet's database: "+err.Error(), n.dir.Path())
 		select {
 		case <-ctx.Done():
 			return nil, rec, ctx.Err()
@@ -360,15 +360,15 @@ type foreignSeen struct {
 }
 
 func (n *Node) foreignVisible(a formation.Action) {
-	detail, split := "fleet "+control.Word(a.Fleet.Cluster), false
+	detail, split := "Fleet "+control.Word(a.Fleet.Cluster), false
 	switch a.Why {
 	case formation.WhySplitYields, formation.WhySplitStays, formation.WhySplitByHand:
 		split = true
 		detail += splitText(a)
 	case formation.WhyNeitherYields:
-		detail += " is established too, and neither yields"
+		detail += " is a separate fleet on this network"
 	case formation.WhyPinnedFleet:
-		detail += " is not the one of --fleet-id"
+		detail += " does not match --fleet-id"
 	default:
 		detail += unpinnedText(a)
 	}
@@ -389,8 +389,10 @@ func (n *Node) showForeign() {
 		}
 	}
 	if o := n.healing.obeying; o != nil && o.body == n.body {
-		split = append(split, fmt.Sprintf("this fleet dissolves into fleet %s at %s; %s acknowledged it yet", control.Word(o.target.Cluster), control.Word(o.target.Endpoint), plural(len(o.waiting), "member has not", "members have not")))
+		split = append(split, fmt.Sprintf("This fleet is merging into fleet %s at %s and waits for %s",
+			control.Word(o.target.Cluster), control.Word(o.target.Endpoint),
+			plural(len(o.waiting), "machine", "machines")))
 	}
-	n.board.Set(len(others) > 0, "foreign-fleet-visible", strings.Join(others, "; "), n.id)
-	n.board.Set(len(split) > 0, "fleet-split-healing", strings.Join(split, "; "))
+	n.board.Set(len(others) > 0, "foreign-fleet-visible", strings.Join(others, ". "))
+	n.board.Set(len(split) > 0, "fleet-split-healing", strings.Join(split, ". "))
 }

@@ -146,13 +146,12 @@ type Node struct {
 	address     netip.Addr
 	choices     []netio.InterfaceChoice // of discovery, as last listed
 	versionSeen time.Time
-	arrived     [2]uint64 // datagrams by the socket that they came to, discovery.Socket
 	dirLooked   time.Time // when looking at the state directory began last
 	dirLooking  bool
 	// The same of the configuration that runs.
 	configLooked  time.Time
 	configLooking bool
-	unproven      unproven
+	checks        checks
 	telling       telling
 	clonedSeen    time.Time
 	clonedID      string // whose key that is
@@ -382,7 +381,7 @@ func (n *Node) openFleet() error {
 		Admission: netio.AdmissionFacts{Known: n.known, Member: n.member},
 		Duplicate: func(older, newer *netio.Session) {
 			n.post(func(now time.Time) {
-				n.cloned(now, n.idOf(newer.Peer()), cloneText(newer.Peer(), older.RemoteAddr().String(), newer.RemoteAddr().String()))
+				n.cloned(now, n.idOf(newer.Peer()), cloneText(older.RemoteAddr().String(), newer.RemoteAddr().String()))
 			})
 		}})
 	if err := n.startProvisioner(); err != nil {

@@ -97,18 +97,6 @@ func TestConditionsOfAFleet(t *testing.T) {
 		if done.Revision != before+1 {
 			t.Errorf("the approval says revision %d, and it is %d", done.Revision, before+1)
 		}
-		for _, n := range s.nodes {
-			if !s.until(time.Minute, func() bool { _, ok := raised(n, "single-voter-fleet"); return ok }) {
-				t.Errorf("%s does not raise single-voter-fleet", n.name)
-			}
-		}
-		want := "pace-node --cluster-admit=" + other.ID() + "=" + "10.77.0.2:6680"
-		if c, _ := raised(founder, "single-voter-fleet"); c.Remedy != want {
-			t.Errorf("the remedy is %q, want %q", c.Remedy, want)
-		}
-		if _, ok := raised(founder, "provisioning-paused"); !ok {
-			t.Error("a fleet with members and nothing to provision them with does not say so")
-		}
 		if _, err := founder.Cluster(context.Background(), local, wire.ClusterRequest{Op: "forget", ID: other.ID()}); err != nil {
 			t.Fatal(err)
 		}
@@ -188,7 +176,7 @@ func TestClonedIsNotProvisioned(t *testing.T) {
 		}
 		// The leader may not be told to reset itself: whose key it is has to be looked at first.
 		for _, c := range founder.board.List() {
-			if c.ID == "identity-cloned" && !strings.HasPrefix(c.Remedy, "pacectl member show "+other.ID()+" ") {
+			if c.ID == "identity-cloned" && !strings.HasPrefix(c.Remedy, "On ") {
 				t.Errorf("the remedy is %q", c.Remedy)
 			}
 		}

@@ -120,7 +120,7 @@ func TestSimPauseSaysWho(t *testing.T) {
 		raised := func(text string) bool {
 			for _, c := range a.board.List() {
 				if c.ID == pausedCondition {
-					return c.Detail == text
+					return text != "" && strings.Contains(c.Detail, text)
 				}
 			}
 			return text == ""
@@ -132,7 +132,7 @@ func TestSimPauseSaysWho(t *testing.T) {
 		if by := list.By; !list.Paused || list.Why != why || by == nil || by.By != a.key.Public().String() || by.ByName != a.name || by.Reason != reason || by.At == 0 {
 			t.Errorf("%+v, by %+v", list, list.By)
 		}
-		s.want(5*time.Second, "the condition says it", func() bool { return raised(why) })
+		s.want(5*time.Second, "the condition says it", func() bool { return raised(reason) })
 		s.want(5*time.Second, "the other voter says it", func() bool { list, _ := s.queueOf(b); return list.Paused && list.Why == why && list.By != nil })
 		s.want(5*time.Second, "another leader would say it", func() bool { by := pausedBy(b.View()); return by != nil && by.Reason == reason })
 		ask(wire.QueueRequest{Op: "resume"})

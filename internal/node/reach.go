@@ -48,10 +48,12 @@ func (n *Node) reachFleet(now time.Time) {
 	alone := now.Sub(n.reached)
 	n.keepUnheard(b.cluster, alone)
 	if keys, where := n.strangers(); len(keys) > 0 && n.leaderSilent() >= leaderSilence {
-		n.board.Raise("fleet-unreachable", fmt.Sprintf("this fleet, %s, is led under keys that its roster here does not hold as a voter's: %s; none of the voters that it holds is heard", control.Word(b.cluster), where), keys[0].String())
+		n.board.RaiseWith("fleet-unreachable", "No known voter answers, and unknown keys claim to lead: "+where,
+			control.Command(control.FollowKey, keys[0].String()))
 		return
 	}
-	n.board.Set(alone >= unreachableAfter, "fleet-unreachable", fmt.Sprintf("no voter of the fleet %s was heard for %s", control.Word(b.cluster), alone.Truncate(time.Hour)))
+	n.board.Set(alone >= unreachableAfter, "fleet-unreachable",
+		fmt.Sprintf("No voter has answered for %d hours. Recover only if they are lost for good", alone/time.Hour))
 }
 
 // cloned notes that the key of the machine id is spoken from two places.
@@ -71,7 +73,7 @@ func (n *Node) hardwareMoved() bool {
 // belongs here. The loop's.
 func (n *Node) showCloned(now time.Time) {
 	for _, p := range n.hub.Duplicates() { // as long as both live
-		n.clonedSeen, n.clonedID, n.clonedSaid = now, n.idOf(p[0].Peer()), cloneText(p[0].Peer(), p[0].RemoteAddr().String(), p[1].RemoteAddr().String())
+		n.clonedSeen, n.clonedID, n.clonedSaid = now, n.idOf(p[0].Peer()), cloneText(p[0].RemoteAddr().String(), p[1].RemoteAddr().String())
 	}
 	twice := !n.clonedSeen.IsZero() && now.Sub(n.clonedSeen) <= seenFor
 	moved := n.hardwareMoved()
@@ -91,9 +93,11 @@ func (n *Node) showCloned(now time.Time) {
 	}
 	switch {
 	case twice:
-		n.board.Raise("identity-cloned", n.clonedSaid, n.clonedID)
+		name := machineWord(n.view.Load(), n.clonedID)
+		n.board.Raise("identity-cloned", "Two machines use the key of "+name+": "+n.clonedSaid)
 	case moved:
-		n.board.Raise("identity-cloned", "this state directory was made on another machine: if it was copied here, this is the copy; if it was moved, this goes "+hardwareTrust.String()+" after the fleet has heard nobody else under its key", n.id)
+		n.board.Raise("identity-cloned",
+			"The state directory comes from another machine. If it was moved and not copied, this clears in an hour")
 	default:
 		n.board.Clear("identity-cloned")
 	}
@@ -142,7 +146,5 @@ func (n *Node) idOf(key identity.PublicKey) string {
 	return m.ID
 }
 
-// cloneText says where one key is spoken from.
-func cloneText(key identity.PublicKey, older, newer string) string {
-	return "the key " + key.String() + " has live sessions from " + older + " and " + newer
-}
+// cloneText names the addresses of two sessions that use one key.
+func cloneText(older, newer string) string { return older + " and " + newer }

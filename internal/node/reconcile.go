@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -224,39 +225,38 @@ type stall struct {
 }
 
 func stallText(m fleet.Member, r *fleet.SeatReport, withdrawn bool) string {
-	text := control.Word(m.ID) + " " + control.Word(m.Name)
+	name := control.Word(cmp.Or(m.Name, m.ID))
+	text := "The promotion of " + name + " is stuck:"
 	if withdrawn {
-		text += " was to become a voter and stays a learner: within " + fleet.PromotionPatience.String()
-	} else {
-		text += " is to become a voter: so far"
+		text = "The promotion timed out, so " + name + " stays a learner:"
 	}
 	port := m.Endpoints.Raft
-	if r != nil && r.Endpoint != "" {
+	if r != nil && port == "" {
 		port = r.Endpoint
 	}
 	switch {
 	case r == nil:
-		return text + " it did not answer; its consensus port is " + control.Word(port)
+		return text + " it does not answer at " + control.Word(port)
 	case !r.Open && r.Said != "":
 		return text + " its consensus port " + control.Word(port) + " did not open: " + control.Sentence(r.Said)
 	case !r.Open:
 		return text + " its consensus port " + control.Word(port) + " did not open"
 	case r.Counted == 0:
-		return text + " nothing reached its consensus port " + control.Word(port) + ": let TCP through to it from the voters"
+		return text + " nothing reached its consensus port " + control.Word(port)
 	}
-	return text + fmt.Sprintf(" its log came to revision %d of %d, over its consensus port %s", r.Counted, r.Followed, control.Word(port))
+	return text + fmt.Sprintf(" it has received %d of %d changes at %s", r.Counted, r.Followed, control.Word(port))
 }
 
 // showStalled raises promotions that stand still.
 func (b *body) showStalled(v *fleet.View, reports map[string]*fleet.SeatReport) {
-	detail, id, raft := "", "", ""
+	detail, id := "", ""
 	add := func(who fleet.Member, text string) {
 		if detail != "" {
-			detail += "; "
+			detail += ". "
 		}
 		detail += text
 		if id == "" {
-			id, raft = who.ID, who.Endpoints.Raft
+			id = machineWord(v, who.ID)
 		}
 	}
 	for key, w := range b.withdrawn {
@@ -273,5 +273,5 @@ func (b *body) showStalled(v *fleet.View, reports map[string]*fleet.SeatReport) 
 			add(m, stallText(m, reports[key], false))
 		}
 	}
-	b.n.board.Set(detail != "", "promotion-stalled", detail, id, raft)
+	b.n.board.Set(detail != "", "promotion-stalled", detail, id)
 }

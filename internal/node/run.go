@@ -138,25 +138,26 @@ func (n *Node) beat(now time.Time) {
 	}
 	if b := n.body; b != nil {
 		silent := n.leaderSilent()
-		n.board.Set(silent >= leaderSilence, "consensus-leader-silent", fmt.Sprintf("no leader was heard for %s", silent.Truncate(time.Second)))
+		n.board.Set(silent >= leaderSilence, "consensus-leader-silent",
+			"No contact with a leader for "+silent.Truncate(time.Second).String())
 		offset, known := b.clockOffset(now)
 		n.board.Set(known && offset.Abs() > fleet.LeaseSlack, "clock-skewed", skewText(offset))
 	}
 	if err := n.body.writeErr(); err != nil {
-		n.board.Raise("consensus-store-unwritable", err.Error(), n.dir.Path())
+		n.board.Raise("consensus-store-unwritable", "Cannot write the fleet's log: "+err.Error(), n.dir.Path())
 	} else {
 		n.board.Clear("consensus-store-unwritable")
 	}
 	if b := n.body; b != nil && b.cons != nil && b.cons.Err() != nil {
-		id := "fleet-format-newer"
+		id, detail := "fleet-format-newer", upgradeNeeded+b.cons.Err().Error()
 		if errors.Is(b.cons.Err(), consensus.ErrDiverged) {
-			id = "fleet-state-differs"
+			id, detail = "fleet-state-differs", "This machine has stopped voting: its state differs from the leader's"
 		}
-		n.board.Raise(id, b.cons.Err().Error())
+		n.board.Raise(id, detail)
 	}
 	n.lookAtDir(now)
 	n.lookAtConfiguration(now)
-	n.lookAtProofs(now)
+	n.checkHealth(now)
 	n.keepTelling(now)
 	n.board.Say()
 }
@@ -173,10 +174,13 @@ func (n *Node) lookAtDir(now time.Time) {
 		room, err := n.dir.Room()
 		n.post(func(time.Time) {
 			n.dirLooking = false
-			if n.board.Set(lost != nil, "state-dir-lost", "what this node keeps from now on is lost with its next end: "+errText(lost), n.dir.Path()); lost != nil || err != nil {
+			n.board.Set(lost != nil, "state-dir-lost",
+				"Restore the state directory before the next restart: "+errText(lost), n.dir.Path())
+			if lost != nil || err != nil {
 				return
 			}
-			n.board.Set(room.Low(n.board.Raised("state-dir-nearly-full")), "state-dir-nearly-full", fmt.Sprintf("%d MiB of %d MiB are free", room.Free>>20, room.Size>>20), n.dir.Path())
+			n.board.Set(room.Low(n.board.Raised("state-dir-nearly-full")), "state-dir-nearly-full",
+				fmt.Sprintf("The disk is nearly full: %d MiB of %d MiB are free", room.Free>>20, room.Size>>20), n.dir.Path())
 		})
 	})
 }
@@ -204,6 +208,8 @@ func errText(err error) string {
 	}
 	return err.Error()
 }
+
+const upgradeNeeded = "Upgrade pace-node on this machine: "
 
 // leaderSilence is after how long without a leader the condition is raised, and readiness ends.
 const leaderSilence = 90 * time.Second
@@ -337,7 +343,7 @@ func skewText(offset time.Duration) string {
 	if offset < 0 {
 		way = "behind"
 	}
-	return fmt.Sprintf("the leader's clock is %s %s this machine's", far, way)
+	return fmt.Sprintf("The leader's clock is %s %s this machine's", far, way)
 }
 
 // noiseEvery is how often a repeated line is said.

@@ -197,6 +197,9 @@ func (n *Node) seedStatus() []control.SeedStatus {
 		if s.Say != 0 {
 			status.Said = s.Say.String()
 		}
+		if err := n.checks.seeds[s.Endpoint]; err != nil && s.Say == formation.SaySeedFailed {
+			status.Said, _ = explainFailure(s.Endpoint, "", err)
+		}
 		out = append(out, status)
 	}
 	if n.srv.name != "" {
@@ -224,20 +227,20 @@ func (n *Node) pinToPaste() *formation.Pin {
 
 // unpinnedText says which key stands against the pin, and what to do if it is no stranger's.
 func unpinnedText(a formation.Action) string {
-	text := " speaks under the key "
+	text := " uses the key "
 	switch a.Why {
 	case formation.WhyAnswerUnpinned:
-		text = " answers this machine's ask under the key "
+		text = " answered the join request with the key "
 	case formation.WhyLeaderUnpinned:
-		text = " is to be led by a machine that answers under the key "
+		text = " has a leader with the key "
 	case formation.WhyOrderUnpinned:
-		text = " is where this fleet is told to dissolve into, by the key "
+		text = " is the target of a merge ordered by the key "
 	case formation.WhyPinnedKey:
 		if !a.Fleet.SpeakerKey.IsZero() && a.Fleet.SpeakerKey != a.PinKey {
-			text = " is spoken for under the key " + a.Fleet.SpeakerKey.String() + ", which says that it is led under the key "
+			text = " uses the key " + a.Fleet.SpeakerKey.String() + " and names a leader with the key "
 		}
 	}
-	return text + a.PinKey.String() + ", which --fleet-id does not name: add it there if it is that fleet's voter's, else somebody claims to be that fleet"
+	return text + a.PinKey.String() + ", which --fleet-id does not name. Add the key only if it belongs to your voter"
 }
 
 // memberEndpoints are where to try a member, best first: where it has proven to be, where it was reached last, where the

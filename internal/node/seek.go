@@ -32,6 +32,7 @@ func (n *Node) askSummary(ctx context.Context, a formation.Action) {
 	}
 	f, err := n.fetchSummary(ctx, a.Endpoint, want, a.Origin)
 	n.post(func(now time.Time) {
+		n.seedTried(a.Endpoint, err)
 		if err != nil {
 			e := formation.Event{Kind: formation.EvSummaryFailed, Endpoint: a.Endpoint, Err: err.Error()}
 			var other *netio.PeerKeyError
@@ -89,9 +90,15 @@ type asking struct {
 	began  time.Time
 	last   wire.Outcome
 	heard  time.Time // last signed answer
+	fleet  string    // the id of the fleet that is asked
+	peer   string    // the name of the machine that this attempt reached, or ""
 }
 
 func (n *Node) openAsk(now time.Time, a formation.Action) {
+	next := &asking{serial: a.Ask, began: now, fleet: a.Target.Cluster, name: n.currentName()}
+	if old := n.asking; old != nil && old.fleet == next.fleet { // a retry
+		next.began, next.last, next.heard = old.began, old.last, old.heard
+	}
 	n.closeAsk()
 	if r := targetRecord(a.Target); n.rec.Target == nil || !sameTarget(n.rec.Target, r) {
 		n.keepRecord(func(rec *statedir.Record) {
@@ -101,7 +108,7 @@ func (n *Node) openAsk(now time.Time, a formation.Action) {
 		})
 	}
 	ctx, cancel := context.WithCancel(n.ctx)
-	n.asking = &asking{serial: a.Ask, cancel: cancel, began: now, name: n.currentName()}
+	next.cancel, n.asking = cancel, next
 	n.refreshSelf(now)
 	pin := n.form.Pin()
 	n.effect(func(context.Context) {
@@ -111,6 +118,9 @@ func (n *Node) openAsk(now time.Time, a formation.Action) {
 			return
 		}
 		n.post(func(now time.Time) {
+			if err != nil && n.asking == next {
+				n.joinFailed(now, a.Target.Endpoint, err)
+			}
 			var redirect *wire.Error
 			if errors.As(err, &redirect) && redirect.Code == wire.CodeNotLeader {
 				n.step(now, formation.Event{Kind: formation.EvRedirect, Ask: a.Ask, Endpoint: redirect.Text})
@@ -161,6 +171,11 @@ func (n *Node) runAsk(ctx context.Context, a formation.Action, pin *formation.Pi
 	if err := n.hello(first, s); err != nil {
 		return err
 	}
+	n.post(func(time.Time) {
+		if h, _, _ := s.Hello(); n.asking != nil && n.asking.serial == a.Ask {
+			n.asking.peer = h.Name
+		}
+	})
 	ask := n.nextAsk(a.Target)
 	if key := s.Peer(); !slices.Contains(a.Target.Keys, key) {
 		// A redirect's target: its answers count only once its own word proved that it speaks for the fleet that is asked.
@@ -257,6 +272,7 @@ func (n *Node) readAnswers(a formation.Action, ask *enroll.Ask, first []byte, ne
 		n.post(func(now time.Time) {
 			if n.asking != nil && n.asking.serial == a.Ask {
 				n.asking.last, n.asking.heard = outcome, now
+				n.clearJoinFailures()
 			}
 			if outcome == wire.OutcomeApproved {
 				n.admittedBy = signer

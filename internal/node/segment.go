@@ -26,16 +26,16 @@ func (n *Node) datagram(now time.Time, d netio.Received) {
 	if d.Answering {
 		on = discovery.SocketAnswering
 	}
-	n.arrived[on]++
 	n.exchanged(now, n.exchange.Handle(now, on, d.From, d.Local, d.Bytes))
 }
 
 func (n *Node) exchanged(now time.Time, out discovery.Output) {
 	if out.Beacon != nil {
-		n.port.Beacon(out.Beacon) // what could not be sent is said there, once a minute
+		n.sendBeacon(out.Beacon)
 	}
 	for _, d := range out.Send {
 		if err := n.port.Send(d.To, d.Local, d.Bytes); err != nil {
+			n.exchange.SendFailed(d.Bytes)
 			n.noise.say(now, "Cannot send a discovery packet. Retrying at the next beacon", "to", d.To.String(),
 				"error", err.Error())
 		}
@@ -76,9 +76,10 @@ func (n *Node) heard(now time.Time, e discovery.Event) {
 		n.log.Warn("Ignoring a machine with another discovery version. Upgrade all machines on this network",
 			"from", e.From.String(), "version", e.Version, "stands-for", e.Count)
 		n.versionSeen = now
-		n.board.Raise("wire-version-seen", e.From.Addr().String()+" speaks another version of the discovery wire")
+		n.board.Raise("wire-version-seen",
+			"The machine at "+e.From.Addr().String()+" runs an incompatible version of pace-node")
 	case discovery.EventSelfCloned, discovery.EventPeerCloned:
-		n.cloned(now, e.ID, clonedDetail(e))
+		n.cloned(now, e.ID, "one is at "+e.From.Addr().String())
 	case discovery.EventSummaryWithheld:
 		n.log.Warn("Cannot announce this machine. Other machines will not discover it", "reason", e.Reason,
 			"stands-for", e.Count)
@@ -86,11 +87,6 @@ func (n *Node) heard(now time.Time, e discovery.Event) {
 		n.log.Info("Ignoring discovery packets", "what", e.Kind.String(), "from", e.From.String(),
 			"stands-for", e.Count)
 	}
-}
-
-// clonedDetail says of a key that two machines hold where the other one speaks, and what the exchange knows of it.
-func clonedDetail(e discovery.Event) string {
-	return "the key of " + control.Word(e.ID) + " is proven from two places, the last time from " + e.From.String() + ": " + control.Sentence(e.Reason)
 }
 
 // summary is what this node says of its fleet. While it is pending the leader slots point at the fleet that was asked.
@@ -269,16 +265,15 @@ const interfacesSaid = 32
 // sayInterfaces says at the start which interfaces discovery beacons on, and why each other one was passed over; later only
 // which one is used that was not. What else changes is one line of netio's, once a minute.
 func (n *Node) sayInterfaces() {
+	defer n.checkDiscovery(time.Now())
 	if n.port == nil {
-		n.board.Set(n.discoveryOff != "", "discovery-no-interface", "discovery is off until the next start: "+n.discoveryOff)
 		return
 	}
 	before := n.choices
 	n.choices = n.port.Interfaces()
-	used, said := 0, 0
+	said := 0
 	for _, c := range n.choices {
 		if c.Used {
-			used++
 			if !slices.ContainsFunc(before, func(o netio.InterfaceChoice) bool { return o.Used && o.Name == c.Name && o.Addr == c.Addr }) {
 				n.log.Debug("Using an interface for discovery", "interface", c.Name, "address", c.Addr.String(),
 					"broadcast", c.Broadcast.String())
@@ -298,7 +293,6 @@ func (n *Node) sayInterfaces() {
 	if len(before) == 0 && said > interfacesSaid {
 		n.log.Debug("Skipping more interfaces", "more", said-interfacesSaid)
 	}
-	n.board.Set(used == 0, "discovery-no-interface", "no interface can carry a beacon, which needs IPv4 and broadcast: "+passedOver(n.choices))
 }
 
 // passedOver is why no interface is used, reason by reason, with some of the names each.

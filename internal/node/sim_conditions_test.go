@@ -38,7 +38,7 @@ func TestSimFewVoters(t *testing.T) {
 				remedy = r.Remedy
 			}
 		}
-		if remedy != "pace-node --cluster-admit="+c.id+"="+raftEndpointOf(2) {
+		if remedy != "pacectl promote "+c.name {
 			t.Errorf("the remedy is %q", remedy)
 		}
 		s.promote(a, c)

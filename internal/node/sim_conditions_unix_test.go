@@ -27,11 +27,12 @@ func TestSimHelperFailsAndIsMended(t *testing.T) {
 		s.joined(a, b)
 		s.want(time.Hour, "it is said", func() bool {
 			detail, ok := condition(a, "provisioning-failing")
-			return ok && (strings.HasPrefix(detail, a.id+": ") || strings.HasPrefix(detail, b.id+": ")) &&
+			return ok && (strings.Contains(detail, a.name) || strings.Contains(detail, b.name)) &&
 				strings.Contains(detail, "exit code 3")
 		})
 		for _, c := range a.board.List() {
-			if about, _, _ := strings.Cut(c.Detail, ":"); c.ID == "provisioning-failing" && c.Remedy != "pacectl queue show "+about {
+			about := strings.TrimPrefix(c.Remedy, "pacectl show ")
+			if c.ID == "provisioning-failing" && !strings.Contains(c.Detail, about) {
 				t.Errorf("the remedy is %q", c.Remedy)
 			}
 		}

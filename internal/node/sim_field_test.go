@@ -346,7 +346,7 @@ func TestSimPromotionThatStandsStill(t *testing.T) {
 				return false
 			}
 			detail, ok := condition(lead, "promotion-stalled")
-			return ok && strings.Contains(detail, gone.id)
+			return ok && strings.Contains(detail, gone.name)
 		})
 		lead := s.led(s.nodes[:3]...)
 		other := slices.IndexFunc(s.nodes[:3], func(n *Node) bool { return n != lead })

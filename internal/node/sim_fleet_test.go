@@ -250,7 +250,7 @@ func TestSimLearnerAlone(t *testing.T) {
 func TestSimSolitaryIsQuiet(t *testing.T) {
 	simulate(t, 34, func(t *testing.T, s *sim) {
 		a := s.boot(0)
-		s.never(2*time.Minute, "it raises a condition", func() bool { return len(a.board.List()) > 0 })
+		s.never(2*time.Minute, "it warns", func() bool { return warns(a) })
 		b := s.boot(1)
 		s.joined(a, b)
 		paused := func(n *Node) bool { _, ok := condition(n, "provisioning-paused"); return ok }

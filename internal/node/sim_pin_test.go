@@ -85,7 +85,7 @@ func TestSimPinKeepsFromEveryOther(t *testing.T) {
 		p := s.boot(2, pinned(cluster, key))
 		s.want(20*time.Second, "it says whom it saw", func() bool {
 			said, ok := condition(p, "foreign-fleet-visible")
-			return ok && strings.Contains(said, older.View().Cluster()) && strings.Contains(said, "is not the one of --fleet-id")
+			return ok && strings.Contains(said, older.View().Cluster()) && strings.Contains(said, "--fleet-id")
 		})
 		s.never(5*time.Minute, "it asked another fleet", func() bool { return p.Mode() != formation.Solitary })
 		if s.metric(p, "pace_formation_pin_refusals_total") == 0 {

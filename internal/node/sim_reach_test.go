@@ -39,7 +39,7 @@ func TestSimStrangersSpeakForTheFleet(t *testing.T) {
 			t.Errorf("it is %s and says %q", b.Mode(), detail)
 		}
 		for _, x := range b.board.List() {
-			if x.ID == "fleet-unreachable" && x.Remedy != "pacectl fleet accept "+c.Key().String() {
+			if x.ID == "fleet-unreachable" && x.Remedy != "pacectl recover --follow="+c.Key().String() {
 				t.Errorf("its remedy is %q", x.Remedy)
 			}
 		}

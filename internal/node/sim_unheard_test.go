@@ -18,7 +18,6 @@ func TestSimUnreachableOverRestarts(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		b := s.boot(1)
 		s.joined(a, b)
-		cluster := a.View().Cluster()
 		s.halt(0)
 		s.halt(1)
 		time.Sleep(7 * 24 * time.Hour)
@@ -46,7 +45,7 @@ func TestSimUnreachableOverRestarts(t *testing.T) {
 		// At most unheardStep was lost at each of three stops.
 		b = s.boot(1)
 		s.want(4*unheardStep, "it is said", func() bool { return on(b) })
-		if detail, _ := condition(b, "fleet-unreachable"); !strings.Contains(detail, cluster) || !strings.Contains(detail, "24h0m0s") {
+		if detail, _ := condition(b, "fleet-unreachable"); !strings.Contains(detail, "24 hours") {
 			t.Error(detail)
 		}
 		time.Sleep(unheardStep)

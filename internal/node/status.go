@@ -31,6 +31,7 @@ func (n *Node) own(ctx context.Context) (formation.Own, error) {
 func (n *Node) pictured() control.View {
 	v := n.view.Load()
 	out := control.View{Mode: n.mode.Load().String(), Leads: n.isLeader(), Epoch: v.Epoch(), Revision: v.Revision(), VotersTotal: len(v.Voters())}
+	out.Behind = n.behind(v)
 	b := n.serving.Load()
 	switch {
 	case b == nil:
@@ -185,6 +186,7 @@ func (n *Node) nodeStatus(ctx context.Context) (json.RawMessage, error) {
 				if !n.asking.heard.IsZero() {
 					ms := now.Sub(n.asking.heard).Milliseconds()
 					a.HeardMS, a.Outcome = &ms, n.asking.last.String()
+					a.LeaderName = n.asking.peer
 				}
 			}
 			out.Asks = a
@@ -273,6 +275,9 @@ func (n *Node) heardAll(ctx context.Context) (heard map[string]time.Time, now ti
 func (n *Node) memberStatus(m fleet.Member, heard, now time.Time) control.MemberStatus {
 	s := control.MemberStatus{ID: m.ID, Key: m.Key.String(), Name: m.Name, Labels: m.Labels, Role: string(m.Role), Platform: m.Platform, Version: m.Version,
 		Provisioning: provisioningText(m), Endpoints: m.Endpoints, Self: m.ID == n.id, Arrived: m.Arrived, Admitted: m.Admitted, AdmittedBy: m.AdmittedBy}
+	if m.Role == fleet.RoleLearner {
+		s.Endpoints.Raft = n.promotionEndpoint(m)
+	}
 	if m.Admitted > 0 {
 		s.AdmittedMS = max(time.Now().Unix()-m.Admitted, 0) * 1000
 	}

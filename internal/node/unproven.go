@@ -49,11 +49,11 @@ func (n *Node) lookAtProofs(now time.Time) {
 	if n.port == nil {
 		return
 	}
-	on := n.unproven.look(now, n.exchange.Count(discovery.CountBeaconsHeard), n.exchange.Count(discovery.CountChallengesSent), n.exchange.Count(discovery.CountProofsVerified))
+	on := n.checks.unproven.look(now, n.exchange.Count(discovery.CountBeaconsHeard), n.exchange.Count(discovery.CountChallengesSent), n.exchange.Count(discovery.CountProofsVerified))
 	if !on && !n.board.Raised(unprovenCondition) {
 		return
 	}
 	port := fmt.Sprint(n.port.AnsweringAddr().Port())
-	n.board.Set(on, unprovenCondition, "beacons of other machines are heard and none of them completes its proof: a firewall here does not let UDP to port "+port+
-		" pass, this node's answering port, or one over there does not; --discovery-reply-port fixes the port", port)
+	n.board.Set(on, unprovenCondition,
+		"Other machines are heard but cannot be authenticated. A firewall may block UDP port "+port)
 }

@@ -5,15 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"strconv"
 	"strings"
 	"time"
 
 	"pace-node/internal/control"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
-	"pace-node/internal/queue"
+	"pace-node/internal/provision"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 )
@@ -171,52 +169,34 @@ func (n *Node) confirmOwn(m fleet.Member) {
 
 // showFleet raises what the fleet's state alone shows.
 func (n *Node) showFleet(v *fleet.View, own formation.Own) {
-	voters := v.Voters()
-	n.board.Set(v.Len() > 1 && len(voters) == 1, "single-voter-fleet", fmt.Sprintf("%s on one voter", plural(v.Len()-1, "machine depends", "machines depend")), n.seatFor(v)...)
-	n.board.Set(len(voters) == 2, "two-voter-fleet", "both of two voters must answer for anything to be decided: losing either stops the fleet, so two are worse than one", n.seatFor(v)...)
+	n.checkVoters(v)
 	n.showPaused()
 	if holder := v.HolderBack(); holder != "" {
-		n.board.Raise("mixed-node-versions", control.Word(holder)+" runs a version that holds the fleet's format back")
+		n.board.Raise("mixed-node-versions", "An older version of pace-node runs on "+machineWord(v, holder))
 	} else {
 		n.board.Clear("mixed-node-versions")
 	}
 	n.pinDisagrees.Store(n.form.PinDisagrees())
-	n.board.Set(n.pinDisagrees.Load(), "pin-disagrees", "--fleet-id does not admit the fleet "+control.Word(own.Cluster)+", which this machine is in; it takes no work")
+	n.board.Set(n.pinDisagrees.Load(), "pin-disagrees",
+		"This machine takes no work, because --fleet-id does not match its fleet "+control.Word(own.Cluster))
 }
 
-// seatFor is the id of a learner and the consensus endpoint that it would open, for the remedy of a fleet of one voter: of one
-// that has a session here, if any has. One that has just been admitted has not said where that is: it is the usual port of where
-// it asked from.
-func (n *Node) seatFor(v *fleet.View) (seat []string) {
-	for m := range v.Members() {
-		if m.Role != fleet.RoleLearner {
-			continue
-		}
-		live := m.ID == n.id || n.hub != nil && n.hub.ByKey(m.Key) != nil
-		if seat != nil && !live {
-			continue
-		}
-		if m.Endpoints.Raft != "" {
-			seat = []string{m.ID, m.Endpoints.Raft}
-		} else if host, _, err := net.SplitHostPort(m.Endpoints.FC); err == nil {
-			seat = []string{m.ID, net.JoinHostPort(host, strconv.Itoa(control.DefaultRaftPort))}
-		}
-		if live && seat != nil && seat[0] == m.ID {
-			return seat
-		}
-	}
-	return seat
-}
-
-// showPaused raises that a leader's queue stands, for want of means or by an operator's word, where there is somebody to
-// provision: a fleet of one need not provision itself.
+// showPaused reports why the leader configures nobody. A fleet without a helper is normal.
 func (n *Node) showPaused() {
-	why, by := n.queuePaused, []string(nil)
 	v := n.view.Load()
-	if n.paused && n.body.leads() && v != nil {
-		why, by = pauseText(queue.PauseOperator, pausedBy(v)), []string{control.PausedByOperator}
+	switch {
+	case v == nil || v.Len() < 2:
+		n.board.Clear(pausedCondition)
+	case n.paused && n.body.leads():
+		detail := "The rollout is paused"
+		if by := pausedBy(v); by != nil && by.Reason != "" {
+			detail += ": " + by.Reason
+		}
+		n.board.RaiseWith(pausedCondition, detail, "pacectl rollout resume")
+	default:
+		broken := n.queuePaused != "" && n.queuePaused != provision.ErrNothing.Error()
+		n.board.Set(broken, pausedCondition, "Provisioning has stopped: "+n.queuePaused)
 	}
-	n.board.Set(why != "" && v != nil && v.Len() > 1, pausedCondition, why, by...)
 }
 
 // pausedCondition is the one of the queue's conditions that depends on who is in the fleet.
@@ -229,8 +209,15 @@ func (n *Node) queueRaises(id, detail string) {
 		n.showPaused()
 		return
 	}
-	about, _, _ := strings.Cut(detail, ":")
-	n.board.Raise(id, detail, about)
+	about, why, _ := strings.Cut(detail, ":")
+	name := machineWord(n.view.Load(), about)
+	switch id {
+	case "identity-clash":
+		detail = "Two machines with different keys claim to be " + name
+	case "provisioning-failing":
+		detail = "Provisioning of " + name + " fails:" + why
+	}
+	n.board.Raise(id, detail, name)
 }
 
 func (n *Node) queueClears(id string) {
@@ -251,7 +238,8 @@ func (n *Node) showOwn() {
 		}
 		all += control.Word(c)
 	}
-	n.board.Set(all != "", "own-key-revoked", "this machine's key is revoked in "+all)
+	n.board.Set(all != "", "own-key-revoked",
+		"This machine was removed from fleet "+all+" and needs a new identity to join it again")
 	if v := n.view.Load(); v != nil {
 		n.showFleet(v, n.form.Own())
 	}

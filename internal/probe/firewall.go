@@ -3,6 +3,7 @@ package probe
 import (
 	"context"
 	"encoding/json"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -25,6 +26,12 @@ const (
 	socketFw    = "/usr/libexec/ApplicationFirewall/socketfilterfw"
 	netsh       = "netsh"
 	ruleName    = "PaceNode node tcp/6674"
+)
+
+// Rules that allow the node's default port or its service.
+var (
+	nftRule      = regexp.MustCompile(`\b(6674|pace-node)\b.* accept`)
+	iptablesRule = regexp.MustCompile(`\b6674\b.* -j ACCEPT`)
 )
 
 // AskFirewall asks the firewalls of a system, the ones that manage others first. program is the node's.
@@ -51,19 +58,25 @@ func AskFirewall(ctx context.Context, goos, program string, run host.Runner) Fir
 func linuxFirewall(says func(string, ...string) (string, bool)) Firewall {
 	if _, ok := says(firewallCmd, "--state"); ok {
 		_, admits := says(firewallCmd, "--query-service=pace-node")
-		return Firewall{Kind: "firewalld", Admits: admits}
+		_, byPort := says(firewallCmd, "--query-port=6674/tcp")
+		return Firewall{Kind: "firewalld", Admits: admits || byPort}
 	}
 	if out, ok := says(ufw, "status"); ok && strings.Contains(out, "Status: active") {
 		return Firewall{Kind: "ufw", Admits: strings.Contains(out, "pace-node") || strings.Contains(out, "6681")}
 	}
 	if out, ok := says(nft, "-j", "list", "ruleset"); ok && json.Valid([]byte(out)) {
-		return dropsIn(out)
+		w := dropsIn(out)
+		if w.Kind != "" {
+			rules, _ := says(nft, "list", "chain", w.Family, w.Table, w.Chain)
+			w.Admits = nftRule.MatchString(rules)
+		}
+		return w
 	} else if ok { // too long to be kept whole: the chains alone tell of their policies
 		out, _ = says(nft, "-j", "list", "chains")
 		return dropsIn(out)
 	}
 	if out, ok := says(iptables, "-S", "INPUT"); ok && (strings.Contains(out, "-P INPUT DROP") || strings.Contains(out, "-j DROP") || strings.Contains(out, "-j REJECT")) {
-		return Firewall{Kind: "iptables"}
+		return Firewall{Kind: "iptables", Admits: iptablesRule.MatchString(out)}
 	}
 	return Firewall{}
 }

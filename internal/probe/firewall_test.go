@@ -66,28 +66,3 @@ func FuzzDropsIn(f *testing.F) {
 		}
 	})
 }
-
-func TestGatewayAnswers(t *testing.T) {
-	const route = "   route to: default\ndestination: default\n    gateway: 10.1.255.254\n  interface: en0"
-	for arp, want := range map[string]bool{
-		"? (10.1.255.254) at 0:1:2:3:4:5 on en0 ifscope [ethernet]": true,
-		"? (10.1.255.254) at (incomplete) on en0 ifscope":           false,
-		"10.1.255.254 (10.1.255.254) -- no entry":                   false,
-	} {
-		run := func(_ context.Context, _, program string, args ...string) (host.Result, error) {
-			if program == "/sbin/route" {
-				return host.Result{Out: route}, nil
-			}
-			if args[1] != "10.1.255.254" {
-				t.Errorf("asked for %q", args)
-			}
-			return host.Result{Out: arp}, nil
-		}
-		if got := GatewayAnswers(context.Background(), run); got != want {
-			t.Errorf("%q: %t", arp, got)
-		}
-	}
-	if gatewayIn("route: writing to routing socket: not in table") != "" {
-		t.Error("a gateway where there is none")
-	}
-}

@@ -37,7 +37,7 @@ fail() {
 }
 
 echo "== shellcheck"
-shellcheck -x -e SC1091,SC2119 -s sh packaging/linux/store-settings packaging/linux/deb/config packaging/linux/deb/postinst \
+shellcheck -x -e SC1091,SC2119 -s sh packaging/linux/firewall-hint packaging/linux/store-settings packaging/linux/deb/config packaging/linux/deb/postinst \
 	packaging/linux/deb/prerm packaging/linux/deb/postrm packaging/linux/rpm/* test/packages/lint.sh test/packages/prepare.sh ||
 	fail "shellcheck found something"
 shellcheck -s bash -e SC2207 test/packages/hosts.sh || fail "shellcheck found something"

@@ -62,8 +62,31 @@ func newScratch(t *testing.T) *scratch {
 	s.write("usr/share/debconf/confmodule", debconf)
 	s.write("usr/bin/pace-node", program)
 	s.write("usr/libexec/pace-node/store-settings", s.moved(packaged(t, "store-settings")))
+	s.write("usr/libexec/pace-node/firewall-hint", packaged(t, "firewall-hint"))
+	for _, name := range []string{"firewall-cmd", "ufw", "nft", "iptables"} {
+		s.write("fake/"+name, "#!/bin/sh\nexit 1\n")
+	}
 	s.write("proc/self/mountinfo", "22 1 0:20 / / rw - ext4 /dev/vda rw\n")
 	return s
+}
+
+func TestInstallNamesTheFirewallCommand(t *testing.T) {
+	for _, c := range []struct{ tool, script, want string }{
+		{"ufw", "echo Status: inactive", ""},
+		{"ufw", "echo Status: active", "sudo ufw allow pace-node"},
+		{"ufw", "echo Status: active; echo pace-node ALLOW", ""},
+		{"firewall-cmd", `[ "$1" = --state ]`, "--add-service=pace-node"},
+		{"iptables", "echo -P INPUT DROP", "sudo iptables -I INPUT"},
+	} {
+		for script, arg := range map[string]string{"deb/postinst": "configure", "rpm/post": "1"} {
+			s := newScratch(t)
+			s.write("fake/"+c.tool, "#!/bin/sh\n"+c.script+"\n")
+			status, _, said := s.run(script, nil, arg)
+			if status != 0 || !strings.Contains(said, c.want) || strings.Contains(said, "firewall") != (c.want != "") {
+				t.Errorf("%s with %q: status %d, %q", script, c.script, status, said)
+			}
+		}
+	}
 }
 
 func packaged(t *testing.T, name string) string {

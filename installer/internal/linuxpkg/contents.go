@@ -53,6 +53,7 @@ var contents = []row{
 	{packaging, "pace-node-bundle.socket", "/usr/lib/systemd/system/pace-node-bundle.socket", kindFile, 0o644, ""},
 	{packaging, "pace-node.preset", "/usr/lib/systemd/system-preset/80-pace-node.preset", kindFile, 0o644, "rpm"},
 	{packaging, "pace-node.sysusers", "/usr/lib/sysusers.d/pace-node.conf", kindFile, 0o644, ""},
+	{packaging, "firewall-hint", "/usr/libexec/pace-node/firewall-hint", kindFile, 0o755, ""},
 	{packaging, "store-settings", "/usr/libexec/pace-node/store-settings", kindFile, 0o755, ""},
 	{packaging, "pace-node.default", "/etc/default/pace-node", kindConfig, 0o644, ""},
 	{text, "", "/etc/pace-node", kindDir, 0o755, ""},
