@@ -15,7 +15,6 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/provision"
-	"pace-node/internal/target"
 	"pace-node/internal/wire"
 )
 
