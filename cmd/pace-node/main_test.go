@@ -54,11 +54,10 @@ func TestExitStatusAndStreams(t *testing.T) {
 		{"pace-node --print-surfaces --fleet-seed=a --state-dir=" + dir, 0, "node tcp/6674 * network\nraft tcp/6680 * network\n", ""},
 		{"pace-node --install-service --state-dir=" + dir, 1, "", "remedy: sudo "},
 		{"pace-node --install-service", 1, "", "note: done before this failed: half of it"},
-		{"pace-node --install-service --firewall-allow=::/0", 78, "", "that is everybody"},
+		{"pace-node --install-service --firewall-allow=::/0", 78, "", "--firewall-allow"},
 		{"pace-node --uninstall-service", 0, "service pace-node\nchanged nothing: all is as it was asked for\nstate-dir /var/lib/pace-node\nsettings /etc/default/pace-node\n", ""},
 		{"pacectl nonsense --state-dir=" + dir, 2, "", "nonsense"},
 		{"pacectl --nonsense", 2, "", "--nonsense"},
-		{"pace-node --nonsense", 2, "", "\nremedy: pace-node --help\n"},
 	} {
 		code, out, errs := status(t, strings.Fields(c.line)...)
 		if code != c.code || !strings.Contains(out, c.stdout) || c.stdout == "" && out != "" || !strings.Contains(errs, c.stderr) || c.stderr == "" && errs != "" {

@@ -6,441 +6,186 @@ import (
 	"fmt"
 	"net/netip"
 	"path"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
+	"pace-node/internal/process"
 	"pace-node/internal/wire"
 )
 
-// Bounds of texts, in bytes. Name and labels travel in an Announce of at most 16 KiB.
-const (
-	maxName       = 64
-	maxLabelKey   = 64
-	maxLabelValue = 256
-	maxLabels     = 32
-	maxText       = 4096
-	maxAllow      = 64 // networks; all of them stand in each rule's command line
-)
+const idForm = "up to 64 letters, digits, dots, dashes or underscores"
 
-// What is wrong with a value. Each says the right form.
-var (
-	errEmpty      = errors.New("it is empty; leave it out to have the default")
-	errControl    = errors.New("it holds a control character, or is not UTF-8")
-	errQuote      = errors.New(`it holds a quotation mark: on Windows a backslash before the closing quote does that; leave the last backslash out`)
-	errTooLong    = errors.New("it is too long")
-	errSwitch     = errors.New("not true or false")
-	errPortForm   = errors.New("not host:port, as in :6674, 10.1.0.2:6674 or [fd00::1]:6674")
-	errListenHost = errors.New("the host of an address to listen on is an IP address of this machine, localhost, or empty for all; an IPv6 address stands in brackets, as in [::1]:6674")
-	errPort       = errors.New("a port is a number from 0 to 65535; 0 lets the kernel choose")
-	errDiscovery  = errors.New(`discovery is addr:port exactly, as in :6681, with an IPv4 address or none; the empty text turns it off`)
-	errAdvertise  = errors.New("it is not host[:port] that others could dial, as in 10.1.0.2, node1:6674 or [fd00::1]:6674")
-	errWildcard   = errors.New("that is every address of this machine, and nobody can dial it; name one")
-	errPattern    = errors.New("not an interface: a name, a pattern such as eth* or enp[0-3]s*, or !name")
-	errLabel      = errors.New("a label is key=value: a key of 1 to 64 of A-Z a-z 0-9 . _ - and a value of at most 256 bytes")
-	errName       = errors.New("a name has 1 to 64 bytes, no control character, and no space at its ends")
-	errComponent  = errors.New("a component is one word of at most 64 bytes without `.`, `>`, `*`, a space or a control character")
-	errDeny       = errors.New("a pattern is one word of at most 255 bytes, as *.internal: names are matched whole, and * stands for any run of characters")
-	errIDKey      = errors.New("write it as <id>@<key>, as --print-identity and --enroll-list print it")
-	errID         = errors.New("an id is 1 to 64 of A-Z a-z 0-9 . _ -, as --cluster-status prints it")
-	errAdmit      = errors.New("write it as <id>=<host>:<port>[@<key>], as --cluster-status and --print-identity print it")
-	errSetting    = errors.New("write it as <name>=<value>")
-	errWindow     = errors.New("write a duration above 0 and at most 24h, as in 15min, 30m or 24h, or off")
-	errService    = errors.New("a service's name is 1 to 64 of A-Z a-z 0-9 . _ -, and begins with a letter or digit")
-	errAllow      = errors.New("it is not an address or a network, as in 10.1.2.3, 10.0.0.0/8 or fd00::/8")
-	errAllowAll   = errors.New("that is everybody, as leaving it out is; name the networks that may reach this machine")
-	errAnswer     = errors.New("it begins with { as a helper's answer does, and is not one JSON document: a shell takes the quotation marks unless the whole stands in single quotes; or write it to a file and give its path")
-	errCommand    = errors.New("a quotation mark in it is not closed")
-)
-
-// check asks everything about one value: its kind's bounds, then its own check.
-func (o *Option) check(text string) error {
-	if text == "" {
-		switch {
-		case o.EmptyOff:
-			return nil
-		case o.ownEmpty:
-			return o.Check(text)
-		}
-		return errEmpty
-	}
-	if len(text) > maxText {
-		return errTooLong
-	}
-	if !wire.ValidText(text) {
-		return errControl
-	}
-	switch o.Kind {
-	case KindSwitch:
-		if _, err := parseSwitch(text); err != nil {
-			return err
-		}
-	case KindChoice:
-		if !slices.Contains(o.Choices, text) {
-			return fmt.Errorf("it is one of %s%s", strings.Join(o.Choices, ", "), suggest(text, o.Choices))
-		}
-	case KindNumber:
-		n, err := strconv.ParseInt(text, 10, 64)
-		if err != nil || n < o.Min || n > o.Max {
-			return fmt.Errorf("a number from %s belongs there", o.bounds())
-		}
-	case KindDuration:
-		d, err := ParseDuration(text)
-		if err != nil {
-			return err
-		}
-		if int64(d) < o.Min || int64(d) > o.Max {
-			return fmt.Errorf("a duration from %s belongs there", o.bounds())
-		}
-	}
-	if o.Check != nil {
-		return o.Check(text)
-	}
-	return nil
+// checkPath catches "C:\dir\", which Windows passes on with the closing quote.
+func checkPath(s string) error {
+	return expect(!strings.Contains(s, `"`), "a path without quotation marks; on Windows, remove the last backslash")
 }
 
-func parseSwitch(text string) (bool, error) {
-	switch strings.ToLower(text) {
-	case "true", "yes", "on", "1":
-		return true, nil
-	case "false", "no", "off", "0":
-		return false, nil
+func isInlineJSON(s string) bool { return strings.HasPrefix(strings.TrimSpace(s), "{") }
+
+func checkAnswer(s string) error {
+	if isInlineJSON(s) {
+		return expect(json.Valid([]byte(s)), "valid JSON; put it in single quotes, or give the path of a file")
 	}
-	return false, errSwitch
+	return checkPath(s)
 }
 
-func checkPath(text string) error {
-	if strings.Contains(text, `"`) {
-		return errQuote
-	}
-	return nil
+func checkName(s string) error {
+	return expect(len(s) <= 64 && strings.TrimSpace(s) == s, "up to 64 bytes, with no space at either end")
 }
 
-// inlineAnswer reports whether a value is a helper's answer itself and no path.
-func inlineAnswer(text string) bool { return strings.HasPrefix(strings.TrimSpace(text), "{") }
-
-// withheld returns the value for an error message, or "" for an inline answer or a command: they may hold secrets.
-func (o *Option) withheld(text string) string {
-	if o.Name == "join" || o.Metavar == "command" || o.Inline && strings.ContainsAny(text, "{}\"\n") {
-		return ""
-	}
-	return text
+func checkServiceName(s string) error {
+	return expect(wire.ValidID(s) && !strings.ContainsAny(s[:1], "._-"), idForm+", starting with a letter or digit")
 }
 
-func checkAnswer(text string) error {
-	if !inlineAnswer(text) {
-		return checkPath(text)
-	}
-	if !json.Valid([]byte(text)) {
-		return errAnswer
-	}
-	return nil
+func checkComponent(s string) error {
+	return expect(len(s) <= wire.MaxID && !strings.ContainsAny(s, ".>* "), "one word of up to 64 bytes, without . > *")
 }
 
-func checkName(text string) error {
-	if len(text) > maxName || strings.TrimSpace(text) != text {
-		return errName
-	}
-	return nil
+func checkCommand(s string) error {
+	_, err := process.Split(s, runtime.GOOS == "windows")
+	return expect(err == nil, "a program and its arguments, with all quotation marks closed")
 }
 
-func checkLabel(text string) error {
-	key, value, found := strings.Cut(text, "=")
-	if !found || !wire.ValidID(key) || len(value) > maxLabelValue {
-		return errLabel
-	}
-	return nil
-}
-
-func checkLabels(values []string) error {
-	seen := map[string]bool{}
-	for _, v := range values {
-		key, _, _ := strings.Cut(v, "=")
-		if seen[key] {
-			return fmt.Errorf("the label %s is given twice", clip(key))
-		}
-		seen[key] = true
-	}
-	if len(seen) > maxLabels {
-		return fmt.Errorf("at most %d labels are told to the fleet", maxLabels)
-	}
-	return nil
-}
-
-// hostPort takes an address apart; host may be empty, and stands without its brackets.
-func hostPort(text string) (host string, port uint16, err error) {
-	at := strings.LastIndexByte(text, ':')
-	if at < 0 {
-		return "", 0, errPortForm
-	}
-	host = text[:at]
-	if inner, ok := strings.CutPrefix(host, "["); ok {
-		if host, ok = strings.CutSuffix(inner, "]"); !ok || !strings.Contains(host, ":") {
-			return "", 0, errPortForm
-		}
-	} else if strings.ContainsAny(host, ":]") {
-		return "", 0, errListenHost
-	}
-	n, err := strconv.ParseUint(text[at+1:], 10, 16)
-	if err != nil {
-		return "", 0, errPort
-	}
-	return host, uint16(n), nil
-}
-
-func checkListen(text string) error {
-	host, _, err := hostPort(text)
-	if err != nil {
-		return err
-	}
-	if host == "" || host == "localhost" {
-		return nil
-	}
-	if _, err := netip.ParseAddr(host); err != nil {
-		return errListenHost
-	}
-	return nil
-}
-
-func checkDiscovery(text string) error {
-	host, port, err := hostPort(text)
-	if err != nil || port == 0 {
-		return errDiscovery
-	}
-	if host == "" {
-		return nil
-	}
-	if addr, err := netip.ParseAddr(host); err != nil || !addr.Is4() {
-		return errDiscovery
-	}
-	return nil
-}
-
-// checkAdvertise asks the seeds' own grammar, as other machines will.
-func checkAdvertise(text string) error {
-	_, err := formation.ParseSeed(text)
-	switch {
-	case errors.Is(err, formation.ErrSeedWildcard):
-		return errWildcard
-	case err != nil:
-		return errAdvertise
-	}
-	return nil
-}
-
-func checkInterface(text string) error {
-	name := strings.TrimPrefix(text, "!")
-	if _, err := path.Match(name, ""); err != nil || name == "" || strings.ContainsAny(name, "/ ,") {
-		return errPattern
-	}
-	return nil
-}
-
-func checkSeed(text string) error {
-	_, err := formation.ParseSeed(text)
+func checkPin(s string) error {
+	_, err := formation.ParsePin(s)
 	return err
 }
 
-func seed(text string) string {
-	hostport, _ := formation.ParseSeed(text)
-	return hostport
+func parseDeny(s string) (string, error) {
+	return s, expect(len(s) <= 255 && !strings.ContainsAny(s, " ;"), "patterns of up to 255 bytes, such as *.lan,root")
 }
 
-func checkPin(text string) error {
-	_, err := formation.ParsePin(text)
-	return err
+func parseInterface(s string) (string, error) {
+	name := strings.TrimPrefix(s, "!")
+	_, err := path.Match(name, "")
+	return s, expect(err == nil && name != "" && !strings.ContainsAny(name, "/ ;"), "names such as eth0,wl*,!docker0")
 }
 
-func checkServiceName(text string) error {
-	first := text[0] | 0x20
-	if !wire.ValidID(text) || (first < 'a' || first > 'z') && (text[0] < '0' || text[0] > '9') {
-		return errService
-	}
-	return nil
-}
-
-// parseAllow reads an address, which stands for itself alone, or a network.
-func parseAllow(text string) (netip.Prefix, error) {
-	prefix, err := netip.ParsePrefix(text)
-	if err != nil {
-		addr, err := netip.ParseAddr(text)
-		if err != nil || addr.Zone() != "" {
-			return netip.Prefix{}, errAllow
-		}
+// parseNetwork returns an address or a network in CIDR form.
+func parseNetwork(s string) (string, error) {
+	prefix, _ := netip.ParsePrefix(s)
+	if addr, err := netip.ParseAddr(s); err == nil && addr.Zone() == "" {
 		prefix = netip.PrefixFrom(addr, addr.BitLen())
 	}
 	if prefix.Addr().Is4In6() {
-		bits := prefix.Bits() - 96
-		if bits < 0 {
-			return netip.Prefix{}, errAllow
-		}
-		prefix = netip.PrefixFrom(prefix.Addr().Unmap(), bits)
+		prefix = netip.PrefixFrom(prefix.Addr().Unmap(), prefix.Bits()-96)
 	}
 	if prefix.Bits() == 0 || prefix.Addr().IsUnspecified() && prefix.IsSingleIP() {
-		return netip.Prefix{}, errAllowAll
+		return "", errors.New("to allow all networks, leave this option out")
 	}
-	return prefix.Masked(), nil
+	return prefix.Masked().String(), expect(prefix.IsValid(), "an address or network, such as 10.1.2.3 or 10.0.0.0/8")
 }
 
-func checkAllow(text string) error {
-	_, err := parseAllow(text)
-	return err
-}
-
-func checkAllows(values []string) error {
-	if len(values) > maxAllow {
-		return fmt.Errorf("at most %d networks fit into a rule", maxAllow)
+// splitListen splits an address to listen on. host is an IP address, "localhost", or "*" for all addresses.
+func splitListen(s string) (host string, port uint16, ok bool) {
+	if digits, found := strings.CutPrefix(s, "localhost:"); found {
+		n, err := strconv.ParseUint(digits, 10, 16)
+		return "localhost", uint16(n), err == nil
 	}
-	return nil
-}
-
-func checkComponent(text string) error {
-	if len(text) > wire.MaxID || strings.ContainsAny(text, ".>* ") {
-		return errComponent
+	if strings.HasPrefix(s, ":") {
+		s = "0.0.0.0" + s
 	}
-	return nil
-}
-
-// checkDeny finds what provision.ValidateDeny does.
-func checkDeny(text string) error {
-	if len(text) > maxDeny || strings.ContainsAny(text, " \t") {
-		return errDeny
+	addr, err := netip.ParseAddrPort(s)
+	if addr.Addr().IsUnspecified() {
+		return "*", addr.Port(), true
 	}
-	return nil
+	return addr.Addr().String(), addr.Port(), err == nil
 }
 
-// checkCommand finds what can be found without splitting: provision does that.
-func checkCommand(text string) error {
-	var quote rune
-	escaped := false
-	for _, r := range text {
-		switch {
-		case escaped:
-			escaped = false
-		case r == '\\' && quote != '\'':
-			escaped = true
-		case quote == 0 && (r == '\'' || r == '"'):
-			quote = r
-		case r == quote:
-			quote = 0
+func checkListen(s string) error {
+	_, _, ok := splitListen(s)
+	return expect(ok, "[IP]:PORT with a port up to 65535, such as :6674, 10.1.0.2:6674 or [fd00::1]:6674")
+}
+
+func checkDiscovery(s string) error {
+	host, port, ok := splitListen(s)
+	return expect(ok && port != 0 && host != "localhost" && s[0] != '[', `[IPv4]:PORT such as :6681, or "" for off`)
+}
+
+func checkAdvertise(s string) error {
+	_, err := formation.ParseSeed(s)
+	return expect(err == nil, "an address that other machines can dial, such as 10.1.0.2, node1:6674 or [fd00::1]")
+}
+
+func checkID(s string) error { return expect(wire.ValidID(s), "an id of "+idForm) }
+
+func checkIDAndKey(s string) error {
+	_, _, err := identity.ParseAdmit(s)
+	return expect(err == nil, "ID@KEY with a key of 43 characters, as --enroll-list prints it")
+}
+
+func checkIDMaybeKey(s string) error {
+	if strings.Contains(s, "@") {
+		return checkIDAndKey(s)
+	}
+	return checkID(s)
+}
+
+func checkAdmit(s string) error {
+	id, rest, _ := strings.Cut(s, "=")
+	endpoint, key, hasKey := strings.Cut(rest, "@")
+	_, err := identity.ParsePublicKey(key)
+	return expect(wire.ValidID(id) && wire.ValidEndpoint(endpoint) && (!hasKey || err == nil),
+		"ID=HOST:PORT[@KEY], as --print-identity prints it")
+}
+
+func checkSetting(s string) error {
+	name, _, found := strings.Cut(s, "=")
+	return expect(found && wire.ValidID(name), "NAME=VALUE")
+}
+
+// checkWindow leaves the upper limit to the leader.
+func checkWindow(s string) error {
+	d, _ := ParseDuration(s)
+	return expect(d > 0 || s == "off", "a duration such as 15m or 24h, or off")
+}
+
+// checkCombinations refuses values that are valid alone but not together.
+func (l *loader) checkCombinations() error {
+	refuse := func(name, why string) error {
+		s := l.applied[name]
+		return s.refuse(strings.Join(s.values, ","), errors.New(why))
+	}
+	collision := func(a, b string) error {
+		if l.config.Typed[a] == OriginDefault {
+			a, b = b, a // name the option that was set
 		}
+		return refuse(a, "--"+b+" has the same port")
 	}
-	if quote != 0 {
-		return errCommand
-	}
-	return nil
-}
-
-func checkID(text string) error {
-	if !wire.ValidID(text) {
-		return errID
-	}
-	return nil
-}
-
-func checkIDKey(text string) error {
-	if !strings.Contains(text, "@") {
-		return errIDKey
-	}
-	_, _, err := identity.ParseAdmit(text)
-	return err
-}
-
-func checkIDMaybeKey(text string) error {
-	if strings.Contains(text, "@") {
-		return checkIDKey(text)
-	}
-	return checkID(text)
-}
-
-func checkAdmit(text string) error {
-	id, rest, found := strings.Cut(text, "=")
-	if !found || !wire.ValidID(id) {
-		return errAdmit
-	}
-	endpoint, key, keyed := strings.Cut(rest, "@")
-	if keyed {
-		if _, err := identity.ParsePublicKey(key); err != nil {
-			return err
-		}
-	}
-	if !wire.ValidEndpoint(endpoint) {
-		return errAdmit
+	c := l.config
+	advertised, _ := formation.ParseSeed(c.Advertise)
+	switch {
+	case samePort(c.ListenRaft, c.Listen):
+		return collision("listen-raft", "listen")
+	case samePort(c.AdminListen, c.Listen):
+		return collision("admin-listen", "listen")
+	case samePort(c.AdminListen, c.ListenRaft):
+		return collision("admin-listen", "listen-raft")
+	case samePort(c.Discovery, fmt.Sprintf(":%d", c.DiscoveryReplyPort)):
+		return collision("discovery-reply-port", "discovery")
+	case isLoopback(advertised) && !c.DiscoveryLoopback:
+		return refuse("advertise", "other machines cannot dial loopback; for a local test, add --discovery-loopback")
+	case c.DiscoveryLoopback && slices.ContainsFunc(c.FleetSeeds, isRemoteIP):
+		return refuse("fleet-seed", "--discovery-loopback allows only seeds on this machine")
+	case len(c.FirewallAllow) > 64:
+		return refuse("firewall-allow", "a firewall rule holds at most 64 networks")
 	}
 	return nil
 }
 
-func checkSetting(text string) error {
-	name, _, found := strings.Cut(text, "=")
-	if !found || !wire.ValidID(name) {
-		return errSetting
-	}
-	return nil
-}
-
-// checkWindow asks the form only: the leader holds the bound, and refuses by name.
-func checkWindow(text string) error {
-	if text == "off" {
-		return nil
-	}
-	if d, err := ParseDuration(text); err != nil || d <= time.Duration(0) {
-		return errWindow
-	}
-	return nil
-}
-
-// crossCheck is one row of what two options must not say together, asked in order. Key is the one named.
-type crossCheck struct {
-	Key string
-	Bad func(c *Config) bool
-	Why string
-}
-
-var crossChecks = []crossCheck{
-	{"listen-raft", func(c *Config) bool { return samePort(c.Listen, c.ListenRaft) },
-		"--listen has the same port; give one of them another"},
-	{"admin-listen", func(c *Config) bool {
-		return samePort(c.AdminListen, c.Listen) || samePort(c.AdminListen, c.ListenRaft)
-	},
-		"--listen or --listen-raft has the same port; give one of them another"},
-	{"discovery-reply-port", func(c *Config) bool { return samePort(c.Discovery, ":"+strconv.Itoa(int(c.DiscoveryReplyPort))) },
-		"--discovery has the same port, and two sockets on one port do not both hear what is sent to it; give one of them another"},
-	{"advertise", func(c *Config) bool { return loopback(c.Advertise) && !c.DiscoveryLoopback },
-		"other machines cannot dial this machine's loopback; name an address of a network, or give --discovery-loopback for several nodes on one machine"},
-	{"fleet-seed", func(c *Config) bool { return c.DiscoveryLoopback && slices.ContainsFunc(c.FleetSeeds, elsewhere) },
-		"--discovery-loopback keeps this node to its own machine, and this names an address of another one; leave one of the two out"},
-}
-
-// elsewhere says whether a seed is the address of another machine; of a name nobody knows it yet.
-func elsewhere(seed string) bool {
-	host, _, err := hostPort(seed)
-	_, literal := netip.ParseAddr(host)
-	return err == nil && literal == nil && !onLoopback(host)
-}
-
-// samePort says whether two addresses to listen on would collide: equal ports that are not 0, on hosts that overlap.
 func samePort(a, b string) bool {
-	ha, pa, errA := hostPort(a)
-	hb, pb, errB := hostPort(b)
-	return errA == nil && errB == nil && pa == pb && pa != 0 && (ha == hb || every(ha) || every(hb))
+	hostA, portA, _ := splitListen(a)
+	hostB, portB, _ := splitListen(b)
+	return portA != 0 && portA == portB && (hostA == hostB || hostA == "*" || hostB == "*")
 }
 
-func every(host string) bool {
-	addr, err := netip.ParseAddr(host)
-	return host == "" || err == nil && addr.IsUnspecified()
-}
+func isLoopback(endpoint string) bool { return wire.ReachOf(endpoint) == wire.ReachLoopback }
 
-func loopback(advertise string) bool {
-	hostport, err := formation.ParseSeed(advertise)
-	if err != nil {
-		return false
-	}
-	host, _, err := hostPort(hostport)
-	if err != nil {
-		return false
-	}
-	return onLoopback(host)
+func isRemoteIP(endpoint string) bool {
+	_, err := netip.ParseAddrPort(endpoint)
+	return err == nil && !isLoopback(endpoint)
 }

@@ -2,27 +2,29 @@ package config
 
 import (
 	"os"
-	"path/filepath"
+	"strings"
 	"testing"
 )
 
-// written holds the pages that are made from the table, below docs/.
-var written = map[string]func() string{"flags.md": FlagsMarkdown}
-
-func TestDocsDrift(t *testing.T) {
-	for name, text := range written {
-		path := filepath.Join("..", "..", "docs", name)
-		if os.Getenv("PACE_WRITE_DOCS") != "" {
-			if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.WriteFile(path, []byte(text()), 0o644); err != nil {
-				t.Fatal(err)
-			}
+func TestDocsFlags(t *testing.T) {
+	const path = "../../docs/flags.md"
+	var help strings.Builder
+	if err := Help(&help); err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.SplitSeq(help.String(), "\n") {
+		if len(line) > 100 {
+			t.Errorf("wider than 100 columns: %s", line)
 		}
-		got, err := os.ReadFile(path)
-		if err != nil || string(got) != text() {
-			t.Errorf("docs/%s differs from the table of options (%v): run make docs", name, err)
+	}
+	want := "# Flags and settings\n\nThis is `pace-node --help`. `make docs` writes this page.\n\n" +
+		"```text\n" + help.String() + "```\n"
+	if os.Getenv("PACE_WRITE_DOCS") != "" {
+		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
 		}
+	}
+	if got, err := os.ReadFile(path); string(got) != want {
+		t.Errorf("docs/flags.md is out of date (%v): run make docs", err)
 	}
 }

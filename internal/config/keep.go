@@ -1,66 +1,61 @@
 package config
 
 import (
-	"slices"
+	"errors"
 	"strings"
+	"unicode"
 )
 
-// Kept is one setting as an installer stores it.
+// Kept is one setting that --install-service stores.
 type Kept struct {
-	Key    string   // PACE_FLEET_SEED
-	Values []string // as typed; several only of a repeatable option
-	List   bool     // the option is repeatable
+	Key    string   // such as PACE_FLEET_SEED
+	Values []string // exactly one, unless List is set
+	List   bool
 }
 
-// Text is the one text that a store without lists holds. It reads back as the same values.
+// Text returns the values as one string, which Parse reads back as the same values.
 func (k Kept) Text() string {
-	if !k.List {
-		return k.Values[0]
-	}
-	if slices.ContainsFunc(k.Values, func(v string) bool { return strings.ContainsAny(v, " \t") }) {
-		return strings.Join(k.Values, "\n") + "\n" // a line end tells that values are lines, also where there is only one
+	if k.List && strings.ContainsFunc(strings.Join(k.Values, ""), unicode.IsSpace) {
+		return strings.Join(k.Values, "\n") + "\n"
 	}
 	return strings.Join(k.Values, " ")
 }
 
-// Keep lists what was typed on the command line and may be stored, in the table's order. Paths are put through absolute,
-// since whoever reads them starts in another folder.
+// Keep returns the flags that --install-service stores. It passes paths through absolute, because the service
+// starts in another directory. The error is a *RefusedError.
 func (c *Config) Keep(absolute func(string) (string, error)) ([]Kept, error) {
-	var out []Kept
-	for i := range Options {
-		o := &Options[i]
-		values, typed := c.Flags[o.Name]
-		if !typed || o.Name == "join" || slices.Contains(o.Except, OriginStored) {
+	var kept []Kept
+	_, o := declare()
+	for _, opt := range o.all {
+		values := c.Flags[opt.name]
+		if values == nil || opt.has(notKept|perCommand|oneShot) {
 			continue
 		}
-		values = slices.Clone(values)
-		if o.Kind == KindPath {
-			for i := range values {
-				if o.Inline && inlineAnswer(values[i]) {
-					return nil, &RefusedError{Where: onLine, Key: "--" + o.Name,
-						Why:    "the answer may hold secrets, and other accounts can read the service's settings",
-						Remedy: "put the answer in a file that only the service can read, and give its path"}
-				}
-				path, err := absolute(values[i])
-				if err != nil {
-					return nil, &RefusedError{Where: onLine, Key: "--" + o.Name, Value: values[i], Why: err.Error(), Remedy: "give the whole path", Err: err}
-				}
-				values[i] = path
+		if opt.has(isPath) {
+			path, err := absolute(values[0])
+			if opt.has(secret) && isInlineJSON(values[0]) {
+				err = errors.New("other accounts can read stored settings; give the path of a private JSON file")
 			}
+			if err != nil {
+				return nil, setting{option: opt, origin: OriginFlag}.refuse(values[0], err)
+			}
+			values = []string{path}
 		}
-		out = append(out, Kept{Key: o.EnvName(), Values: values, List: o.Repeat})
+		kept = append(kept, Kept{Key: opt.key(OriginStored), Values: values, List: opt.list})
 	}
-	return out, nil
+	return kept, nil
 }
 
-// Unkept lists the options, as they are named in the environment, that the environment states and an install does not keep.
+// Unkept returns the names of the settings in the environment, which --install-service ignores.
 func Unkept(env func(string) (string, bool)) []string {
-	var out []string
-	for i := range Options {
-		o := &Options[i]
-		if text, ok := env(o.EnvName()); ok && text != "" && !o.Client() {
-			out = append(out, o.EnvName())
+	var names []string
+	_, o := declare()
+	for _, opt := range o.all {
+		if name := opt.key(OriginStored); name != "" {
+			if s, _ := env(name); s != "" {
+				names = append(names, name)
+			}
 		}
 	}
-	return out
+	return names
 }

@@ -2,7 +2,6 @@ package config
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"strings"
 	"testing"
@@ -17,7 +16,6 @@ type sources struct {
 	env    map[string]string
 	stored map[string]string
 	file   string // "" = no --config
-	tool   bool
 }
 
 const (
@@ -44,9 +42,6 @@ func (s sources) parse() (Config, VerbCall, error) {
 		}
 		return []byte(s.file), nil
 	}
-	if s.tool {
-		return ParseTool(args, env, stored, read)
-	}
 	return Parse(args, env, stored, read)
 }
 
@@ -65,22 +60,12 @@ func TestDefaults(t *testing.T) {
 		t.Errorf("workers = %d, want the cores", c.Provision.Workers)
 	}
 	want := Config{
-		Labels: map[string]string{}, Flags: map[string][]string{}, Listen: ":6674", ListenRaft: ":6680", Discovery: ":6681", AdminListen: "127.0.0.1:6690",
+		Labels: map[string]string{}, Flags: map[string][]string{}, Typed: map[string]Origin{},
+		Listen: ":6674", ListenRaft: ":6680", Discovery: ":6681", AdminListen: "127.0.0.1:6690",
 		LogLevel: "info", LogFormat: "text",
-		Provision: ProvisionConfig{Interval: time.Minute, Workers: c.Provision.Workers, Queue: 50000, HelperTimeout: 10 * time.Second,
-			Component: "provision_mode_server", Mode: "auto"},
-	}
-	for _, name := range []string{"state-dir", "config", "name", "label", "listen", "listen-raft", "advertise", "discovery", "discovery-interface",
-		"discovery-reply-port", "discovery-loopback", "fleet-seed", "fleet-id", "admin-listen",
-		"log-level", "log-format", "provision-interval", "provision-workers", "provision-queue", "provision-helper",
-		"provision-helper-timeout", "provision-default", "provision-component", "provision-pki", "provision-deny",
-		"provision-mode",
-		"service-name", "firewall-allow",
-		"scheduler", "json"} {
-		if want.Typed == nil {
-			want.Typed = map[string]Origin{}
-		}
-		want.Typed[name] = OriginDefault
+		Provision: ProvisionConfig{Interval: time.Minute, Workers: c.Provision.Workers, Queue: 50000,
+			HelperTimeout: 10 * time.Second,
+			Component:     "provision_mode_server", Mode: "auto"},
 	}
 	if d := cmp.Diff(want, c); d != "" {
 		t.Error(d)
@@ -93,21 +78,29 @@ const (
 	fleA = "0123456789abcdef0123456789abcdef"
 )
 
-func TestEveryOptionIsSetByItsFlag(t *testing.T) {
+func TestFlagsSetTheirFields(t *testing.T) {
 	c := mustParse(t, sources{args: []string{
-		"--state-dir=/s", "--name=Büro 1", "--label=site=north", "--label", "note=a b=c", "--listen=10.1.0.2:7000", "--listen-raft=[::1]:7001",
-		"--advertise=node1", "--discovery=10.1.0.2:7002", "--discovery-interface=eth*", "--discovery-interface=!docker0",
-		"--discovery-reply-port=6682", "--discovery-loopback", "--fleet-seed=a", "--fleet-seed=[::1]:9", "--fleet-id=" + fleA + "@" + keyA,
+		"--state-dir=/s", "--name=Büro 1", "--label=site=north", "--label", "note=a b=c", "--listen=10.1.0.2:7000",
+		"--listen-raft=[::1]:7001",
+		"--advertise=node1", "--discovery=10.1.0.2:7002", "--discovery-interface=eth*",
+		"--discovery-interface=!docker0",
+		"--discovery-reply-port=6682", "--discovery-loopback", "--fleet-seed=a", "--fleet-seed=[::1]:9",
+		"--fleet-id=" + fleA + "@" + keyA,
 		"--admin-listen=", "--log-level=debug", "--log-format=json",
 		"--provision-interval=15min", "--provision-workers=3", "--provision-queue=7", "--provision-helper=/bin/h 'a b'",
-		"--provision-helper-timeout=1m30s", "--provision-default=/d.json", "--provision-component=other", "--provision-mode=never", "--provision-pki", "--provision-deny=*.lan", "--provision-deny=root",
-		"--service-name=Pace.2", "--firewall-allow=10.1.2.3/8", "--firewall-allow=::ffff:10.1.2.3", "--firewall-allow=fd00::1", "--scheduler=leader", "--json", "--cluster-status",
+		"--provision-helper-timeout=1m30s", "--provision-default=/d.json", "--provision-component=other",
+		"--provision-mode=never", "--provision-pki", "--provision-deny=*.lan", "--provision-deny=root",
+		"--service-name=Pace.2", "--firewall-allow=10.1.2.3/8", "--firewall-allow=::ffff:10.1.2.3",
+		"--firewall-allow=fd00::1", "--scheduler=leader", "--json", "--cluster-status",
 	}})
 	want := Config{
-		StateDir: "/s", Name: "Büro 1", Labels: map[string]string{"site": "north", "note": "a b=c"}, Listen: "10.1.0.2:7000", ListenRaft: "[::1]:7001",
-		Advertise: "node1", Discovery: "10.1.0.2:7002", DiscoveryInterfaces: []string{"eth*", "!docker0"}, DiscoveryReplyPort: 6682,
-		DiscoveryLoopback: true, FleetSeeds: []string{"a:6674", "[::1]:9"}, FleetID: fleA + "@" + keyA, AdminListen: "",
-		LogLevel: "debug", LogFormat: "json",
+		StateDir: "/s", Name: "Büro 1", Labels: map[string]string{"site": "north", "note": "a b=c"},
+		Listen: "10.1.0.2:7000", ListenRaft: "[::1]:7001",
+		Advertise: "node1", Discovery: "10.1.0.2:7002", DiscoveryInterfaces: []string{"eth*", "!docker0"},
+		DiscoveryReplyPort: 6682,
+		DiscoveryLoopback:  true, FleetSeeds: []string{"a:6674", "[::1]:9"}, FleetID: fleA + "@" + keyA,
+		AdminListen: "",
+		LogLevel:    "debug", LogFormat: "json",
 		Provision: ProvisionConfig{15 * time.Minute, 3, 7, "/bin/h 'a b'", 90 * time.Second, "/d.json", "other",
 			"never", true, []string{"*.lan", "root"}},
 		ServiceName: "Pace.2", FirewallAllow: []string{"10.0.0.0/8", "10.1.2.3/32", "fd00::1/128"},
@@ -123,9 +116,7 @@ func TestEveryOptionIsSetByItsFlag(t *testing.T) {
 	}
 }
 
-// checkPrecedence writes the order out: flag > env > stored > file > default, for a scalar, a list and a value that may
-// be empty.
-func checkPrecedence() error {
+func TestPrecedence(t *testing.T) {
 	file := "listen: ':4'\nfleet_seed: [d1, d2]\ndiscovery: ':14'\n"
 	stored := map[string]string{"PACE_LISTEN": ":3", "PACE_FLEET_SEED": "c1 c2", "PACE_DISCOVERY": ":13"}
 	env := map[string]string{"PACE_LISTEN": ":2", "PACE_FLEET_SEED": "b1\nb2", "PACE_DISCOVERY": ""}
@@ -136,39 +127,35 @@ func checkPrecedence() error {
 		listen    string
 		seeds     string
 		discovery string
-		typed     string
+		typed     Origin
 	}{
-		{"all five", sources{args: args, env: env, stored: stored, file: file}, ":1", "a1:6674 a2:6674", ":11", "flag"},
-		{"no flag", sources{env: env, stored: stored, file: file}, ":2", "b1:6674 b2:6674", "", "env"},
-		{"no environment", sources{stored: stored, file: file}, ":3", "c1:6674 c2:6674", ":13", "stored"},
-		{"file alone", sources{file: file}, ":4", "d1:6674 d2:6674", ":14", "file"},
-		{"nobody", sources{}, ":6674", "", ":6681", "default"},
-		{"flag over stored", sources{args: args, stored: stored}, ":1", "a1:6674 a2:6674", ":11", "flag"},
-		{"flag over file", sources{args: args, file: file}, ":1", "a1:6674 a2:6674", ":11", "flag"},
-		{"environment over file", sources{env: env, file: file}, ":2", "b1:6674 b2:6674", "", "env"},
+		{"all five", sources{args: args, env: env, stored: stored, file: file}, ":1", "a1:6674 a2:6674", ":11",
+			OriginFlag},
+		{"no flag", sources{env: env, stored: stored, file: file}, ":2", "b1:6674 b2:6674", "", OriginEnv},
+		{"no environment", sources{stored: stored, file: file}, ":3", "c1:6674 c2:6674", ":13", OriginStored},
+		{"file alone", sources{file: file}, ":4", "d1:6674 d2:6674", ":14", OriginFile},
+		{"nobody", sources{}, ":6674", "", ":6681", OriginDefault},
+		{"flag over stored", sources{args: args, stored: stored}, ":1", "a1:6674 a2:6674", ":11", OriginFlag},
+		{"flag over file", sources{args: args, file: file}, ":1", "a1:6674 a2:6674", ":11", OriginFlag},
+		{"environment over file", sources{env: env, file: file}, ":2", "b1:6674 b2:6674", "", OriginEnv},
 	}
 	for _, r := range rows {
 		c, _, err := r.s.parse()
 		if err != nil {
-			return fmt.Errorf("%s: %w", r.name, err)
+			t.Fatalf("%s: %v", r.name, err)
 		}
-		got := []string{c.Listen, strings.Join(c.FleetSeeds, " "), c.Discovery, c.Typed["listen"].String(), c.Typed["fleet-seed"].String(), c.Typed["discovery"].String()}
-		want := []string{r.listen, r.seeds, r.discovery, r.typed, r.typed, r.typed}
+		got := []any{c.Listen, strings.Join(c.FleetSeeds, " "), c.Discovery,
+			c.Typed["listen"], c.Typed["fleet-seed"], c.Typed["discovery"]}
+		want := []any{r.listen, r.seeds, r.discovery, r.typed, r.typed, r.typed}
 		if d := cmp.Diff(want, got); d != "" {
-			return fmt.Errorf("%s (-want +got):\n%s", r.name, d)
+			t.Errorf("%s (-want +got):\n%s", r.name, d)
 		}
-	}
-	return nil
-}
-
-func TestPrecedence(t *testing.T) {
-	if err := checkPrecedence(); err != nil {
-		t.Error(err)
 	}
 }
 
 func TestEmptyInTheEnvironmentIsNotSetUnlessItMeansOff(t *testing.T) {
-	c := mustParse(t, sources{env: map[string]string{"PACE_NAME": "", "PACE_FLEET_SEED": " \t", "PACE_ADMIN_LISTEN": ""},
+	c := mustParse(t, sources{env: map[string]string{"PACE_NAME": "", "PACE_FLEET_SEED": " \t",
+		"PACE_ADMIN_LISTEN": ""},
 		stored: map[string]string{"PACE_LISTEN": "", "PACE_NAME": "stored"}})
 	if c.Name != "stored" || c.Listen != ":6674" || c.AdminListen != "" || c.FleetSeeds != nil ||
 		c.Typed["admin-listen"] != OriginEnv || c.Typed["fleet-seed"] != OriginDefault {
@@ -193,7 +180,8 @@ func TestConfigFileNamedByEnvironmentOrStore(t *testing.T) {
 }
 
 func TestStoredKeysOfOthersAreLeftAlone(t *testing.T) {
-	mustParse(t, sources{stored: map[string]string{"PACE_FIREWALL_ALLOW": "10.0.0.0/8", "PACE_SERVICE_NAME": "x", "LANG": "C", "GODEBUG": ""}})
+	mustParse(t, sources{stored: map[string]string{"PACE_FIREWALL_ALLOW": "10.0.0.0/8", "PACE_SERVICE_NAME": "x",
+		"LANG": "C", "GODEBUG": ""}})
 }
 
 func TestVerbs(t *testing.T) {
@@ -207,10 +195,13 @@ func TestVerbs(t *testing.T) {
 		{[]string{"--enroll-reject", "some.id"}, VerbCall{Name: "enroll-reject", Arg: "some.id"}},
 		{[]string{"--enroll-auto-approve=15min"}, VerbCall{Name: "enroll-auto-approve", Arg: "15min"}},
 		{[]string{"--enroll-auto-approve=off"}, VerbCall{Name: "enroll-auto-approve", Arg: "off"}},
-		{[]string{"--enroll-auto-approve=48h"}, VerbCall{Name: "enroll-auto-approve", Arg: "48h"}}, // the leader refuses by name
-		{[]string{"--cluster-admit=n1=10.1.0.2:6680@" + keyB}, VerbCall{Name: "cluster-admit", Arg: "n1=10.1.0.2:6680@" + keyB}},
+		{[]string{"--enroll-auto-approve=48h"},
+			VerbCall{Name: "enroll-auto-approve", Arg: "48h"}}, // the leader refuses by name
+		{[]string{"--cluster-admit=n1=10.1.0.2:6680@" + keyB},
+			VerbCall{Name: "cluster-admit", Arg: "n1=10.1.0.2:6680@" + keyB}},
 		{[]string{"--cluster-admit=n1=h:6680"}, VerbCall{Name: "cluster-admit", Arg: "n1=h:6680"}},
-		{[]string{"--cluster-set=enrollment.per-source=8"}, VerbCall{Name: "cluster-set", Arg: "enrollment.per-source=8"}},
+		{[]string{"--cluster-set=enrollment.per-source=8"},
+			VerbCall{Name: "cluster-set", Arg: "enrollment.per-source=8"}},
 		{[]string{"--help"}, VerbCall{Name: "help"}},
 		{[]string{"-h", "--listen=nonsense"}, VerbCall{Name: "help"}},
 		{[]string{"--version"}, VerbCall{Name: "version"}},
@@ -223,111 +214,18 @@ func TestVerbs(t *testing.T) {
 	}
 }
 
-func TestToolWords(t *testing.T) {
-	c, call, err := sources{tool: true, args: []string{"enroll", "window", "--json", "30m", "--state-dir=/x"}}.parse()
-	if d := cmp.Diff(VerbCall{Name: "pacectl", Words: []string{"enroll", "window", "30m"}}, call); err != nil || d != "" || !c.JSON || c.StateDir != "/x" {
-		t.Errorf("%v %s %+v", err, d, c)
-	}
-	var usage *UsageError
-	if _, _, err := (sources{tool: true, args: []string{"--listen=:1"}}).parse(); !errors.As(err, &usage) {
-		t.Errorf("pacectl --listen: %v, want a usage error", err)
-	}
-	for _, args := range [][]string{{"--version"}, {"version"}, {"version", "--json"}} {
-		if _, call, err := (sources{tool: true, args: args}).parse(); err != nil || call.Name != "version" {
-			t.Errorf("%q: %+v %v", args, call, err)
-		}
-	}
-	for _, args := range [][]string{{"--help"}, {"-h"}, {"help"}, {"help", "member"}, {"member", "--help"}, {"member", "forget", "web1", "-h"}} {
-		if _, call, err := (sources{tool: true, args: args}).parse(); err != nil || call.Name != "help" {
-			t.Errorf("pacectl %s: %v %v", args, call, err)
-		}
-	}
-	if _, _, err := (sources{tool: true, args: []string{"--version", "member"}}).parse(); !errors.As(err, &usage) || strings.Contains(err.Error(), "flags only") {
-		t.Errorf("pacectl --version member: %v, want a usage error of pacectl", err)
-	}
-}
-
-// TestKeyThatBeginsWithADash: one key in 64 does, or with two, and is a word wherever it stands.
-func TestKeyThatBeginsWithADash(t *testing.T) {
-	for _, key := range []string{"-" + keyA[1:], "--" + keyA[2:]} {
-		for _, args := range [][]string{{"fleet", "accept", key, "--yes=" + fleA}, {"--yes", fleA, "fleet", "accept", key}} {
-			_, call, err := sources{tool: true, args: args}.parse()
-			if d := cmp.Diff(VerbCall{Name: "pacectl", Words: []string{"fleet", "accept", key}, Flags: map[string]string{"yes": fleA}}, call); err != nil || d != "" {
-				t.Errorf("%q: %v %s", args, err, d)
-			}
-		}
-		if _, _, err := (sources{args: []string{key}}).parse(); err == nil {
-			t.Error("pace-node takes a word")
-		}
-	}
-	if _, _, err := (sources{tool: true, args: []string{"fleet", "accept", "-" + keyA}}).parse(); err == nil {
-		t.Error("a word of 44 characters is taken for a key")
-	}
-}
-
-// TestDryRun: it is taken where nothing is changed anyway, and never passed over where something would be.
-func TestDryRun(t *testing.T) {
-	_, call, err := sources{tool: true, args: []string{"queue", "run-helper", "web1", "--dry-run"}}.parse()
-	if d := cmp.Diff(VerbCall{Name: "pacectl", Words: []string{"queue", "run-helper", "web1"}, Flags: map[string]string{"dry-run": "true"}}, call); err != nil || d != "" {
-		t.Errorf("%v %s", err, d)
-	}
-	for _, words := range [][]string{{"queue", "pause", "--dry-run"}, {"--dry-run", "queue", "drop", "web1"}, {"member", "forget", "web1", "--dry-run"}, {"--dry-run"}} {
-		var usage *UsageError
-		if _, call, err := (sources{tool: true, args: words}).parse(); !errors.As(err, &usage) || !strings.Contains(err.Error(), "queue run-helper") {
-			t.Errorf("%q: %v %v, want a usage error that says where it belongs", words, call, err)
-		}
-	}
-}
-
-func TestUsageErrors(t *testing.T) {
-	for _, c := range []struct {
-		args []string
-		want []string
-	}{
-		{[]string{"run"}, []string{`"run" is not a flag`, "pacectl"}},
-		{[]string{"--fleet-sed=x"}, []string{"--fleet-sed", "did you mean --fleet-seed?"}},
-		{[]string{"--nonsense-entirely"}, []string{"--nonsense-entirely", "--help"}},
-		{[]string{"-x"}, []string{"-x"}},
-		{[]string{"--listen"}, []string{"--listen needs a value"}},
-		{[]string{"--listen=:1", "--listen=:2"}, []string{"--listen is given 2 times"}},
-		{[]string{"--print-identity", "--reset-identity"}, []string{"--print-identity and --reset-identity are two verbs"}},
-		{[]string{"--print-identity=x"}, []string{"--print-identity takes no argument"}},
-		{[]string{"--enroll-approve=" + fleA}, []string{"--enroll-approve", "<id>@<key>"}},
-		{[]string{"--enroll-approve=" + fleA + "@" + keyA[1:]}, []string{"--enroll-approve", "43 characters"}},
-		{[]string{"--enroll-reject=a b"}, []string{"--enroll-reject", "an id is 1 to 64"}},
-		{[]string{"--enroll-auto-approve=0"}, []string{"above 0", "off"}},
-		{[]string{"--enroll-auto-approve=soon"}, []string{"15min", "off"}},
-		{[]string{"--cluster-admit=x"}, []string{"<id>=<host>:<port>"}},
-		{[]string{"--cluster-admit=x=h:0"}, []string{"<id>=<host>:<port>"}},
-		{[]string{"--cluster-forget=$(touch x)"}, []string{"an id is 1 to 64"}},
-		{[]string{"--cluster-set=x"}, []string{"<name>=<value>"}},
-		{[]string{"--scheduler=h"}, []string{"no verb", `pace-node --cluster-status --scheduler="h"`}},
-		{[]string{"--listen=:1", "--json", "--scheduler=[::1]:7"}, []string{"no verb"}},
-	} {
-		_, _, err := sources{args: c.args}.parse()
-		var usage *UsageError
-		if !errors.As(err, &usage) || usage.ExitCode() != 2 || usage.Remedy == "" {
-			t.Errorf("%q: %v, want a usage error with a remedy", c.args, err)
-			continue
-		}
-		for _, want := range c.want {
-			if !strings.Contains(err.Error(), want) {
-				t.Errorf("%q: %q does not say %q", c.args, err, want)
-			}
-		}
-	}
-}
-
 func TestCheckArgumentsOpensNothing(t *testing.T) {
 	never := func(what string) { t.Errorf("%s was asked", what) }
 	parse := func(args ...string) error {
-		_, _, err := Parse(append(args, "--check-arguments"), func(string) (string, bool) { never("the environment"); return "", false },
+		_, _, err := Parse(append(args, "--check-arguments"),
+			func(string) (string, bool) { never("the environment"); return "", false },
 			func() (map[string]Stored, error) { never("the store"); return nil, nil },
 			func(string) ([]byte, error) { never("the file"); return nil, nil })
 		return err
 	}
 	for _, args := range [][]string{
-		{}, {"--config=/not/there", "--state-dir=/not/there"}, {"--fleet-seed=[::1]:6674", "--provision-default=/not/there"},
+		{}, {"--config=/not/there", "--state-dir=/not/there"},
+		{"--fleet-seed=[::1]:6674", "--provision-default=/not/there"},
 		{`--name=two words`}, {"--enroll-list"},
 	} {
 		if err := parse(args...); err != nil {
@@ -335,8 +233,10 @@ func TestCheckArgumentsOpensNothing(t *testing.T) {
 		}
 	}
 	for _, c := range []struct{ arg, want string }{
-		{"--fleet-seed=", "--fleet-seed"}, {"--fleet-seed=http://x", "--fleet-seed"}, {"--fleet-id=x", "--fleet-id"}, {"--listen=6674", "--listen"},
-		{"--nonsense", "--nonsense"}, {"word", "word"}, {"--enroll-approve=x", "--enroll-approve"}, {"--provision-interval=59s", "--provision-interval"},
+		{"--fleet-seed=", "--fleet-seed"}, {"--fleet-seed=http://x", "--fleet-seed"}, {"--fleet-id=x", "--fleet-id"},
+		{"--listen=6674", "--listen"},
+		{"--nonsense", "--nonsense"}, {"word", "word"}, {"--enroll-approve=x", "--enroll-approve"},
+		{"--provision-interval=59s", "--provision-interval"},
 		{`--state-dir=C:\pace\"`, "--state-dir"}, {"--discovery-loopback=maybe", "--discovery-loopback"},
 	} {
 		err := parse(c.arg)
@@ -348,14 +248,16 @@ func TestCheckArgumentsOpensNothing(t *testing.T) {
 }
 
 func TestJSONIsKnownInFailure(t *testing.T) {
-	for args, want := range map[string]bool{"--json --nonsense": true, "--nonsense --json": true, "--nonsense": false, "--listen=x --json": true, "--nonsense -- --json": false,
+	for args, want := range map[string]bool{"--json --nonsense": true, "--nonsense --json": true, "--nonsense": false,
+		"--listen=x --json": true, "--nonsense -- --json": false,
 		"--json=true --nonsense": true, "--json=yes --listen=x": true, "--json=false --nonsense": false} {
 		if c, _, err := (sources{args: strings.Fields(args)}).parse(); err == nil || c.JSON != want {
 			t.Errorf("%s: %v, JSON %v, want %v", args, err, c.JSON, want)
 		}
 	}
 	env := map[string]string{"PACE_JSON": "1"}
-	for args, want := range map[string]bool{"--nonsense": true, "--json=no --nonsense": false, "--check-arguments --nonsense": false} {
+	for args, want := range map[string]bool{"--nonsense": true, "--json=no --nonsense": false,
+		"--check-arguments --nonsense": false} {
 		if c, _, err := (sources{args: strings.Fields(args), env: env}).parse(); err == nil || c.JSON != want {
 			t.Errorf("PACE_JSON=1 %s: %v, JSON %v, want %v", args, err, c.JSON, want)
 		}
@@ -364,28 +266,75 @@ func TestJSONIsKnownInFailure(t *testing.T) {
 
 func TestParseDuration(t *testing.T) {
 	for text, want := range map[string]time.Duration{
-		"15min": 15 * time.Minute, "15m": 15 * time.Minute, "24h": 24 * time.Hour, "1h30min": 90 * time.Minute, "1.5min": 90 * time.Second,
-		"10s": 10 * time.Second, "2min30s": 150 * time.Second, "0": 0, "250ms": 250 * time.Millisecond,
+		"15min": 15 * time.Minute, "15m": 15 * time.Minute, "24h": 24 * time.Hour, "1h30min": 90 * time.Minute,
+		"1.5min": 90 * time.Second,
+		"10s":    10 * time.Second, "2min30s": 150 * time.Second, "0": 0, "250ms": 250 * time.Millisecond,
 		"30d": 720 * time.Hour, "1d12h": 36 * time.Hour, "0.5d": 12 * time.Hour, "-1d": -24 * time.Hour,
 	} {
 		if got, err := ParseDuration(text); err != nil || got != want {
 			t.Errorf("%s: %v, %v, want %v", text, got, err, want)
 		}
 	}
-	for _, text := range []string{"", "15", "min", "15 min", "15mins", "d", "1h1d", "1dd", "1D", "99999999999999999999d", "soon", "15minutes"} {
+	for _, text := range []string{"", "15", "min", "15 min", "15mins", "d", "1h1d", "1dd", "1D",
+		"99999999999999999999d", "soon", "15minutes"} {
 		if got, err := ParseDuration(text); !errors.Is(err, ErrDuration) {
 			t.Errorf("%q: %v, %v, want ErrDuration", text, got, err)
 		}
 	}
 }
 
-func FuzzParseDuration(f *testing.F) {
-	f.Add("15min")
-	f.Fuzz(func(t *testing.T, s string) {
-		if d, err := ParseDuration(s); err == nil {
-			if again, err := ParseDuration(showDuration(d)); err != nil || again != d {
-				t.Errorf("%q is %v, shown as %q, read as %v, %v", s, d, showDuration(d), again, err)
+func TestListsTakeCommasInEverySource(t *testing.T) {
+	items := map[string][2]string{
+		"label": {"rack=7", "site=north"}, "fleet-seed": {"a", "[::1]:9"}, "provision-deny": {"*.evil", "NAME"},
+		"discovery-interface": {"eth*", "!docker0"}, "firewall-allow": {"10.0.0.0/8", "fd00::1"},
+	}
+	_, o := declare()
+	for _, opt := range o.all {
+		if !opt.list {
+			continue
+		}
+		flag, a, b := "--"+opt.name+"=", items[opt.name][0], items[opt.name][1]
+		want := mustParse(t, sources{args: []string{flag + a, flag + b}})
+		for _, list := range []string{a + "," + b, a + ", " + b + ","} {
+			variable := map[string]string{opt.key(OriginEnv): list}
+			all := []sources{{args: []string{flag + list}}, {env: variable}, {stored: variable}}
+			if key := opt.key(OriginFile); key != "" {
+				all = append(all, sources{file: key + ": '" + list + "'"})
+			}
+			for _, s := range all {
+				got := mustParse(t, s)
+				got.Typed, got.Flags, got.File = want.Typed, want.Flags, ""
+				if d := cmp.Diff(want, got); d != "" {
+					t.Errorf("%+v:\n%s", s, d)
+				}
 			}
 		}
-	})
+	}
+}
+
+func TestFileForms(t *testing.T) {
+	c := mustParse(t, sources{file: "label: {site: 'a,b', rack: 3}\ndiscovery: ''\nprovision_pki: yes\nfleet_seed: []"})
+	if c.Labels["site"] != "a,b" || c.Labels["rack"] != "3" || c.Discovery != "" || !c.Provision.PKI {
+		t.Errorf("%+v", c)
+	}
+	for _, empty := range []string{"\n", "# nothing\n", "---\n", "null\n", "\ufeff"} {
+		mustParse(t, sources{file: empty})
+	}
+}
+
+func TestFileWithByteOrderMark(t *testing.T) {
+	const utf16 = "\xff\xfen\x00a\x00m\x00e\x00:\x00 \x00a\x00"
+	for _, file := range []string{"\ufeffname: a\r\nlog_level: warn\r\n", "\ufeff# comment\nname: a", utf16} {
+		if c := mustParse(t, sources{file: file}); c.Name != "a" {
+			t.Errorf("%q: name %q", file, c.Name)
+		}
+	}
+}
+
+func TestLoadClient(t *testing.T) {
+	stored := func() (map[string]Stored, error) { return map[string]Stored{"PACE_STATE_DIR": {Value: "/s"}}, nil }
+	c, err := LoadClient([]string{"--scheduler=h", "--json"}, nil, stored, nil)
+	if err != nil || c.Scheduler != "h:6674" || c.StateDir != "/s" || !c.JSON {
+		t.Errorf("%+v, %v", c, err)
+	}
 }

@@ -15,7 +15,6 @@ import (
 
 	"golang.org/x/term"
 
-	"pace-node/internal/config"
 	"pace-node/internal/consensus"
 	"pace-node/internal/control"
 	"pace-node/internal/fleet"
@@ -127,7 +126,8 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte, sur
 }
 
 // errNoTerminal: nobody can be asked.
-var errNoTerminal error = &told{nil, "there is no terminal to ask for the passphrase", "give --" + config.WordPass + "=FILE, or --" + config.WordPass + "=- to have it read from stdin"}
+var errNoTerminal error = &told{nil, "there is no terminal to ask for the passphrase",
+	"give --passphrase-file=FILE, or --passphrase-file=- to read it from stdin"}
 
 // Passphrase reads one line from a file, or from the terminal without showing it. It never comes from the command line,
 // which every account of the machine can read.

@@ -30,8 +30,8 @@ func TestCheck(t *testing.T) {
 		{program + ` PACE_FLEET_ID=0123`, config.ExitConfig, "PACE_FLEET_ID"},
 		{program + ` PACE_FLEET_SED=a`, config.ExitConfig, "PACE_FLEET_SEED"},
 		{program + ` words`, config.ExitConfig, "words"},
-		{program, config.ExitConfig, "not a flag"},
-		{`"` + program, config.ExitConfig, "not a flag"},
+		{program, config.ExitConfig, "unexpected argument"},
+		{`"` + program, config.ExitConfig, "unexpected argument"},
 	} {
 		said := ""
 		status := check(c.line, func(text string) { said += text })

@@ -1,0 +1,85 @@
+package config
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+)
+
+// Exit statuses of pace-node and pacectl.
+const (
+	ExitOK      = 0
+	ExitFailed  = 1
+	ExitUsage   = 2  // invalid usage
+	ExitRefused = 4  // the fleet refused the request
+	ExitNobody  = 5  // no node answered
+	ExitConfig  = 78 // invalid configuration (EX_CONFIG); the service manager does not retry
+)
+
+var (
+	// ErrUsage matches every *UsageError.
+	ErrUsage = errors.New("invalid usage")
+	// ErrRefused matches every *RefusedError.
+	ErrRefused = errors.New("invalid configuration")
+)
+
+const seeHelp = "see pace-node --help"
+
+// UsageError reports a malformed command line.
+type UsageError struct{ What, Remedy string }
+
+func (e *UsageError) Error() string { return e.What + "; " + e.Remedy }
+func (e *UsageError) Unwrap() error { return ErrUsage }
+
+// ExitCode returns ExitUsage.
+func (e *UsageError) ExitCode() int { return ExitUsage }
+
+// RefusedError reports an invalid value, key or file. Only Why is always set.
+type RefusedError struct {
+	Where  string // "environment", or a file and line; "" for the command line
+	Key    string // as spelled there: --listen, PACE_LISTEN or listen
+	Value  string // "" if it may be a secret
+	Why    string
+	Remedy string
+	Err    error // the cause
+}
+
+func (e *RefusedError) Error() string {
+	if e.Remedy == "" {
+		return e.Reason()
+	}
+	return e.Reason() + "; " + e.Remedy
+}
+
+func (e *RefusedError) Unwrap() []error { return []error{ErrRefused, e.Err} }
+
+// Reason says what is invalid, where and why.
+func (e *RefusedError) Reason() string {
+	text := e.Why
+	if e.Value != "" {
+		text = fmt.Sprintf("invalid %s %s: %s", e.Key, quote(e.Value), text)
+	} else if e.Key != "" {
+		text = fmt.Sprintf("invalid %s: %s", e.Key, text)
+	}
+	if e.Where != "" {
+		text = e.Where + ": " + text
+	}
+	return text
+}
+
+// Way says how to fix the error. It is never empty.
+func (e *RefusedError) Way() string {
+	return cmp.Or(e.Remedy, "correct or remove the setting; "+seeHelp)
+}
+
+// ExitCode returns ExitConfig.
+func (e *RefusedError) ExitCode() int { return ExitConfig }
+
+// quote quotes and shortens user input for an error message.
+func quote(text string) string {
+	const limit = 80
+	if len(text) > limit {
+		return fmt.Sprintf("%q...", text[:limit])
+	}
+	return fmt.Sprintf("%q", text)
+}

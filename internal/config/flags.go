@@ -1,0 +1,127 @@
+package config
+
+import (
+	"cmp"
+	"io"
+	"strings"
+
+	"github.com/spf13/pflag"
+)
+
+// trait changes how an option is read or stored.
+type trait uint8
+
+const (
+	emptyIsOff trait = 1 << iota // "" is a valid value
+	isPath                       // --install-service stores the absolute path
+	secret                       // errors never show the value
+	notKept                      // --install-service does not store it
+	notInFile                    // the YAML file cannot set it
+	perCommand                   // applies to one command, so only a flag or the environment can set it
+	oneShot                      // a command in the form of a flag
+)
+
+// option is one flag. It implements pflag.Value.
+type option struct {
+	value
+	name, placeholder string
+	traits            trait
+}
+
+func (o *option) String() string { return o.initial }
+func (o *option) Type() string   { return cmp.Or(o.placeholder, "bool") }
+
+// has reports whether the option has any of the traits.
+func (o *option) has(t trait) bool { return o.traits&t != 0 }
+
+// key returns the option's spelling in a source, or "" if that source cannot set it.
+func (o *option) key(in Origin) string {
+	underscored := strings.ReplaceAll(o.name, "-", "_")
+	switch {
+	case in == OriginFlag:
+		return "--" + o.name
+	case o.has(oneShot), o.has(perCommand) && in != OriginEnv, o.has(notInFile) && in == OriginFile:
+		return ""
+	case in == OriginFile:
+		return underscored
+	}
+	return "PACE_" + strings.ToUpper(underscored)
+}
+
+// options holds the declarations, in the order of the help.
+type options struct {
+	all    []*option
+	groups []*pflag.FlagSet // each named by its heading
+}
+
+// group starts a section of the help.
+func (o *options) group(heading string) {
+	set := pflag.NewFlagSet(heading, pflag.ContinueOnError)
+	set.SortFlags = false
+	o.groups = append(o.groups, set)
+}
+
+// add declares an option. spec is "name=PLACEHOLDER", or "name" for a boolean.
+func (o *options) add(spec string, v value, usage string, traits ...trait) {
+	opt := &option{value: v}
+	opt.name, opt.placeholder, _ = strings.Cut(spec, "=")
+	for _, t := range traits {
+		opt.traits |= t
+	}
+	if v.list {
+		opt.placeholder += ",..."
+	}
+	o.all = append(o.all, opt)
+	flag := o.groups[len(o.groups)-1].VarPF(opt, opt.name, "", usage)
+	if opt.placeholder == "" {
+		flag.NoOptDefVal = "true"
+	}
+}
+
+// verb declares a one-shot flag. check is nil if the flag takes no value.
+func (o *options) verb(spec string, check func(string) error, usage string) {
+	if check == nil {
+		check = func(s string) error { return expect(s == "true", "no value") }
+	}
+	o.add(spec, value{set: check}, usage, oneShot)
+}
+
+// find returns the option that a source spells as key, or nil.
+func (o *options) find(in Origin, key string) *option {
+	for _, opt := range o.all {
+		if key != "" && opt.key(in) == key {
+			return opt
+		}
+	}
+	return nil
+}
+
+const helpHeader = `Usage: pace-node [flags]
+
+Runs this machine's node, which finds other machines and forms a fleet with them. No flag is needed.
+To see or manage the fleet, use pacectl. Start with "pacectl status".
+`
+
+const helpFooter = `
+An option can be set in four places. The first one wins:
+  1. a flag               --fleet-seed=a,b
+  2. the environment      PACE_FLEET_SEED=a,b
+  3. stored settings      the same, in /etc/default/pace-node, pace-node.env (macOS) or the registry
+  4. the --config file    fleet_seed: [a, b]
+Write TIME as 90s, 15m or 24h.
+
+Exit status: 0 OK, 1 failed, 2 invalid usage, 4 refused, 5 no answer, 78 invalid configuration.
+`
+
+// Help writes the text of pace-node --help, at most 100 columns wide.
+func Help(w io.Writer) error {
+	const unused = "    " // pflag's column for one-letter flags
+	_, o := declare()
+	help := helpHeader
+	for _, group := range o.groups {
+		section := "\n" + group.Name() + ":\n" + group.FlagUsagesWrapped(100+len(unused))
+		help += strings.ReplaceAll(section, "\n"+unused, "\n")
+	}
+	_, err := io.WriteString(w, help+helpFooter)
+	return err
+}

@@ -1,0 +1,161 @@
+package config
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// loader fills a Config from one source after another, highest priority first.
+type loader struct {
+	config    *Config
+	options   *options
+	arguments []string           // those that are not flags
+	applied   map[string]setting // by option name
+}
+
+func newLoader() *loader {
+	c, o := declare()
+	return &loader{config: c, options: o, applied: map[string]setting{}}
+}
+
+// setting is what one source says about one option.
+type setting struct {
+	option *option
+	origin Origin
+	where  string
+	values []string
+}
+
+func (s setting) refuse(value string, err error) error {
+	if s.option.has(secret) {
+		value = ""
+	}
+	// Package formation appends the value to its errors.
+	why := strings.TrimSuffix(err.Error(), ": "+quote(value))
+	return &RefusedError{Where: s.where, Key: s.option.key(s.origin), Value: value, Why: why, Err: err}
+}
+
+func (l *loader) load(verb string, env func(string) (string, bool), stored func() (map[string]Stored, error),
+	readFile func(string) ([]byte, error)) error {
+	// The service will not see this shell's environment, and the flags will replace its stored settings.
+	forService := verb == "install-service" || verb == "uninstall-service"
+	for _, opt := range l.options.all {
+		if values := l.config.Flags[opt.name]; values != nil && !opt.has(oneShot) {
+			if err := l.apply(setting{opt, OriginFlag, "", values}); err != nil {
+				return err
+			}
+		}
+		if env == nil || opt.has(oneShot) || forService && !opt.has(perCommand) {
+			continue
+		}
+		if s, ok := env(opt.key(OriginEnv)); ok {
+			if err := l.applyVariable(opt, OriginEnv, "environment", s); err != nil {
+				return err
+			}
+		}
+	}
+	if stored != nil {
+		if err := l.loadStored(stored, forService); err != nil {
+			return err
+		}
+	}
+	if name := l.config.File; name != "" && readFile != nil {
+		data, err := readFile(name)
+		if err != nil {
+			return l.applied["config"].refuse(name, err)
+		}
+		if err := l.loadFile(name, data); err != nil {
+			return err
+		}
+	}
+	return l.checkCombinations()
+}
+
+// apply sets an option unless an earlier source has. An overridden value is still validated, because it takes
+// effect as soon as the override is removed.
+func (l *loader) apply(s setting) error {
+	target := s.option
+	if _, overridden := l.applied[target.name]; overridden {
+		_, scratch := declare()
+		target = scratch.find(s.origin, target.key(s.origin))
+	} else {
+		l.applied[target.name] = s
+		l.config.Typed[target.name] = s.origin
+	}
+	for _, v := range s.values {
+		if err := target.Set(v); err != nil {
+			return s.refuse(v, err)
+		}
+	}
+	return nil
+}
+
+// applyVariable applies a PACE_NAME variable. An empty one counts as unset, unless empty means off.
+// Besides commas, line ends separate the items of a list. If there is no line end, spaces do.
+func (l *loader) applyVariable(opt *option, origin Origin, where, s string) error {
+	values := []string{s}
+	if opt.list && strings.Contains(s, "\n") {
+		values = strings.FieldsFunc(s, func(r rune) bool { return r == '\n' || r == '\r' })
+	} else if opt.list {
+		values = strings.Fields(s)
+	}
+	if len(values) == 0 || s == "" && !opt.has(emptyIsOff) {
+		return nil
+	}
+	return l.apply(setting{opt, origin, where, opt.splitCommas(strings.Join(values, ","))})
+}
+
+// splitCommas returns the items of a list, or else s alone. A list without items yields "", which Set refuses.
+func (o *option) splitCommas(s string) []string {
+	if !o.list {
+		return []string{s}
+	}
+	var items []string
+	for item := range strings.SplitSeq(s, ",") {
+		if item = strings.TrimSpace(item); item != "" {
+			items = append(items, item)
+		}
+	}
+	if items == nil {
+		return []string{""}
+	}
+	return items
+}
+
+func (l *loader) loadStored(read func() (map[string]Stored, error), flagsReplace bool) error {
+	stored, err := read()
+	if err != nil {
+		return &RefusedError{Why: "cannot read the settings: " + err.Error(), Err: err}
+	}
+	for _, key := range slices.Sorted(maps.Keys(stored)) {
+		if !strings.HasPrefix(key, "PACE_") {
+			continue
+		}
+		opt := l.options.find(OriginStored, key)
+		if opt == nil {
+			return &RefusedError{Where: stored[key].Where, Why: "unknown setting " + quote(key)}
+		}
+		if flagsReplace && l.config.Typed[opt.name] == OriginFlag {
+			continue
+		}
+		if err := l.applyVariable(opt, OriginStored, stored[key].Where, stored[key].Value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// storedFromArguments returns the PACE_NAME=VALUE arguments of --check-arguments.
+func (l *loader) storedFromArguments() (map[string]Stored, error) {
+	stored := map[string]Stored{}
+	for _, arg := range l.arguments {
+		key, s, _ := strings.Cut(arg, "=")
+		if _, twice := stored[key]; twice {
+			return nil, errors.New(key + " is given twice")
+		}
+		stored[key] = Stored{Value: s}
+	}
+	return stored, nil
+}

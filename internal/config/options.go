@@ -1,0 +1,106 @@
+package config
+
+import (
+	"runtime"
+	"time"
+
+	"pace-node/internal/formation"
+)
+
+// declare returns all options and one-shot flags, bound to a new Config that holds the defaults.
+func declare() (*Config, *options) {
+	c := &Config{
+		Labels: map[string]string{}, Typed: map[string]Origin{}, Flags: map[string][]string{},
+		Listen: ":6674", ListenRaft: ":6680", Discovery: ":6681", AdminListen: "127.0.0.1:6690",
+		LogLevel: "info", LogFormat: "text",
+		Provision: ProvisionConfig{
+			Interval: time.Minute, Queue: 50000, HelperTimeout: 10 * time.Second,
+			Component: "provision_mode_server", Mode: "auto",
+		},
+	}
+	o := &options{}
+	o.declareNode(c)
+	o.declareProvisioning(&c.Provision)
+	o.declareCommands(c)
+	c.Provision.Workers = runtime.NumCPU() // set last, so that the help is the same on every machine
+	return c, o
+}
+
+func (o *options) declareNode(c *Config) {
+	o.group("This machine")
+	o.add("state-dir=DIR", text(&c.StateDir, checkPath), "where to keep identity and state", isPath)
+	o.add("config=FILE", text(&c.File, checkPath), "read options from a YAML file", isPath, notInFile)
+	o.add("name=NAME", text(&c.Name, checkName), "machine name (default: the host name)")
+	o.add("label=KEY=VALUE", labels(c.Labels), "labels for selecting machines")
+	o.add("log-level=LEVEL", choice(&c.LogLevel, "debug", "info", "warn", "error"), "debug, info, warn or error")
+	o.add("log-format=FORMAT", choice(&c.LogFormat, "text", "json"), "text or json")
+
+	o.group("Network")
+	o.add("listen=[IP]:PORT", text(&c.Listen, checkListen), "where other machines connect")
+	o.add("listen-raft=[IP]:PORT", text(&c.ListenRaft, checkListen), "where other voters connect")
+	o.add("advertise=HOST[:PORT]", text(&c.Advertise, checkAdvertise), "address that others dial (default: detected)")
+	o.add("admin-listen=[IP]:PORT", text(&c.AdminListen, checkListen),
+		`metrics, health, dashboard; "" is off`, emptyIsOff)
+
+	o.group("Finding the fleet")
+	o.add("join=INVITE", text(&c.Join, nil), "join with an invite from pacectl invite", secret, notKept)
+	o.add("fleet-seed=HOST[:PORT]", list(&c.FleetSeeds, formation.ParseSeed), "machines to contact first")
+	o.add("fleet-id=ID@KEY,...", text(&c.FleetID, checkPin), "join only this fleet; see pacectl node on a voter")
+	o.add("discovery=[IP]:PORT", text(&c.Discovery, checkDiscovery), `UDP address for beacons; "" is off`, emptyIsOff)
+	o.add("discovery-interface=NAME", list(&c.DiscoveryInterfaces, parseInterface),
+		"interfaces to use, such as eth* or !docker0")
+	o.add("discovery-reply-port=PORT", number(&c.DiscoveryReplyPort, 0, 65535),
+		"UDP port for replies (default: any; packages use 6682)")
+	o.add("discovery-loopback", boolean(&c.DiscoveryLoopback), "find only nodes on this machine, for tests")
+}
+
+func (o *options) declareProvisioning(p *ProvisionConfig) {
+	o.group("Provisioning with a helper")
+	o.add("provision-helper=COMMAND", text(&p.Helper, checkCommand),
+		"prints a machine's configuration; runs without a shell", secret)
+	o.add("provision-helper-timeout=TIME", duration(&p.HelperTimeout, 100*time.Millisecond, 10*time.Minute),
+		"time limit for the helper")
+	o.add("provision-default=FILE|JSON", text(&p.Default, checkAnswer),
+		"answer to use if there is no helper", isPath, secret)
+	o.add("provision-mode=MODE", choice(&p.Mode, "auto", "always", "never"),
+		"auto, always (at each boot) or never")
+	o.add("provision-interval=TIME", duration(&p.Interval, time.Minute, 24*time.Hour),
+		"how often the leader looks for work")
+	o.add("provision-workers=N", number(&p.Workers, 1, 1024), "machines at a time (default: the number of cores)")
+	o.add("provision-queue=N", number(&p.Queue, 1, 1_000_000), "maximum queue length")
+	o.add("provision-component=NAME", text(&p.Component, checkComponent), "startup event source")
+	o.add("provision-pki", boolean(&p.PKI), "pass each machine's certificate request to the helper")
+	o.add("provision-deny=PATTERN", list(&p.Deny, parseDeny),
+		"certificate names to refuse, besides *.privileged.*, *.mcollective, *.choria and *.pace")
+}
+
+func (o *options) declareCommands(c *Config) {
+	o.group("Service")
+	o.verb("install-service", nil, "install and start the service; store the other flags")
+	o.verb("uninstall-service", nil, "remove the service; keep its state and settings")
+	o.add("service-name=NAME", text(&c.ServiceName, checkServiceName), "use another name for the service", notInFile)
+	o.add("firewall-allow=NETWORK", list(&c.FirewallAllow, parseNetwork),
+		"open the firewall only to these (default: to all)", notInFile)
+
+	o.group("For scripts")
+	o.verb("print-identity", nil,
+		"print this machine's id and key, creating them if needed; its cluster-admit line makes the machine a voter")
+	o.verb("print-surfaces", nil, "print the ports and sockets that the node opens")
+	o.verb("check-arguments", nil, "only validate flags and PACE_NAME=VALUE arguments")
+	o.verb("reset-identity", nil, "archive the identity; the next start creates one")
+	o.verb("enroll-list", nil, "list join requests")
+	o.verb("enroll-approve=ID@KEY", checkIDAndKey, "approve a join request; compare the key first")
+	o.verb("enroll-reject=ID[@KEY]", checkIDMaybeKey, "reject a join request")
+	o.verb("enroll-clear", nil, "drop all join requests; machines may ask again")
+	o.verb("enroll-auto-approve=TIME|off", checkWindow, "approve every join request, for up to 24h")
+	o.verb("cluster-status", nil, "print the fleet's machines, settings and warnings")
+	o.verb("cluster-admit=ID=HOST:PORT[@KEY]", checkAdmit, "make a machine a voter")
+	o.verb("cluster-admit-learner=ID[@KEY]", checkIDMaybeKey, "approve a machine in advance, or demote a voter")
+	o.verb("cluster-forget=ID", checkID, "remove a machine and revoke its key permanently")
+	o.verb("cluster-set=NAME=VALUE", checkSetting, "change a fleet setting")
+	o.add("scheduler=HOST[:PORT]", typed(&c.Scheduler, formation.ParseSeed),
+		"send the command to another machine", perCommand)
+	o.add("json", boolean(&c.JSON), "print the result or error as one JSON value", perCommand)
+	o.verb("version", nil, "print the version")
+	o.verb("help", nil, "print this help")
+}

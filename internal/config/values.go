@@ -1,0 +1,136 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"pace-node/internal/wire"
+)
+
+// value binds an option to a field of Config.
+type value struct {
+	set     func(string) error
+	initial string // the default, for the help
+	list    bool   // set appends
+}
+
+// Set validates one value, or one item of a list, and stores it.
+func (o *option) Set(s string) error {
+	switch {
+	case s == "" && !o.has(emptyIsOff):
+		return errors.New("the value is empty")
+	case len(s) > 4096:
+		return errors.New("the value is longer than 4096 bytes")
+	case !wire.ValidText(s):
+		return errors.New("expected UTF-8 text without control characters")
+	}
+	return o.set(s)
+}
+
+// expect returns an error that describes the valid form, unless ok.
+func expect(ok bool, form string) error {
+	if ok {
+		return nil
+	}
+	return errors.New("expected " + form)
+}
+
+func typed[T any](field *T, parse func(string) (T, error)) value {
+	return value{initial: fmt.Sprint(*field), set: func(s string) (err error) {
+		*field, err = parse(s)
+		return err
+	}}
+}
+
+// text stores a string unchanged. check may be nil, and is never called with "".
+func text(field *string, check func(string) error) value {
+	return typed(field, func(s string) (string, error) {
+		if s == "" || check == nil {
+			return s, nil
+		}
+		return s, check(s)
+	})
+}
+
+func choice(field *string, choices ...string) value {
+	return text(field, func(s string) error {
+		return expect(slices.Contains(choices, s), "one of "+strings.Join(choices, ", "))
+	})
+}
+
+func boolean(field *bool) value { return typed(field, parseBool) }
+
+func parseBool(s string) (bool, error) {
+	switch strings.ToLower(s) {
+	case "true", "yes", "on", "1":
+		return true, nil
+	case "false", "no", "off", "0":
+		return false, nil
+	}
+	return false, errors.New("expected true or false")
+}
+
+func number[T int | uint16](field *T, low, high int) value {
+	return typed(field, func(s string) (T, error) {
+		n, err := strconv.Atoi(s)
+		return T(n), expect(err == nil && low <= n && n <= high, fmt.Sprintf("a number from %d to %d", low, high))
+	})
+}
+
+func duration(field *time.Duration, low, high time.Duration) value {
+	return typed(field, func(s string) (time.Duration, error) {
+		d, err := ParseDuration(s)
+		return d, expect(err == nil && low <= d && d <= high, fmt.Sprintf("a duration from %v to %v", low, high))
+	})
+}
+
+func list(field *[]string, parse func(string) (string, error)) value {
+	return value{list: true, set: func(s string) error {
+		item, err := parse(s)
+		*field = append(*field, item)
+		return err
+	}}
+}
+
+// labels has limits because all labels must fit into one wire.Announce.
+func labels(field map[string]string) value {
+	return value{list: true, set: func(s string) error {
+		key, val, found := strings.Cut(s, "=")
+		if !found || !wire.ValidID(key) || len(val) > 256 {
+			return errors.New("expected KEY=VALUE,... with keys of " + idForm + " and values of up to 256 bytes")
+		}
+		if _, twice := field[key]; twice {
+			return fmt.Errorf("label %s is given twice", key)
+		}
+		field[key] = val
+		return expect(len(field) <= 32, "at most 32 labels")
+	}}
+}
+
+// ErrDuration is the error of ParseDuration.
+var ErrDuration = errors.New("expected a duration such as 90s, 15m, 1h30m or 30d")
+
+var (
+	minutes = regexp.MustCompile(`([0-9.])min([0-9.]|$)`) // must not turn 15mins into 15ms
+	days    = regexp.MustCompile(`^([+-]?[0-9.]+)d(.*)$`)
+)
+
+// ParseDuration is time.ParseDuration with two more units: "min", and a leading "d" of 24 hours.
+func ParseDuration(s string) (time.Duration, error) {
+	s = minutes.ReplaceAllString(s, "${1}m${2}")
+	if m := days.FindStringSubmatch(s); m != nil {
+		if n, err := strconv.ParseFloat(m[1], 64); err == nil {
+			s = strconv.FormatFloat(n*24, 'f', -1, 64) + "h" + m[2]
+		}
+	}
+	d, err := time.ParseDuration(s)
+	if err != nil {
+		return 0, ErrDuration
+	}
+	return d, nil
+}
