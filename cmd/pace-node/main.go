@@ -62,6 +62,12 @@ func serve(h host.Host, cfg config.Config, failpoint func(string), stderr io.Wri
 		h.Refuse(err, config.ExitFailed)
 		return config.ExitFailed
 	}
+	if err := m.AcceptJoinOption(context.Background(), stderr); err != nil {
+		fmt.Fprintf(stderr, "pace-node: --join: %v\n", err)
+		h.Refuse(err, config.ExitConfig)
+		return config.ExitConfig
+	}
+	os.Unsetenv("PACE_JOIN") // Child processes must not inherit the secret.
 	return node.Serve(h, node.Service{Settings: m.Config, State: state, Mint: m.Mint(), AdminSocket: m.AdminSocket(),
 		Stderr: stderr, Point: m.Point})
 }

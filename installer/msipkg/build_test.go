@@ -128,6 +128,7 @@ var orders = [][]string{
 	{"SaveFirewallAllow", "AppSearch", "RestoreFirewallAllow", "ClearFirewallAllow"},
 	// Everything is judged before the first action that changes anything.
 	{"LaunchConditions", "CheckFleetSeed", "CheckFleetId", "CheckReplyPort", "CheckFirewallAllow", "CostInitialize", "InstallValidate", "InstallInitialize"},
+	{"UndoService", "JoinFleet", "ApplyService"}, // The invite is stored before the service starts.
 	{"ApplySettings", "CostInitialize"},
 	// A new service is registered, told how to recover, given its rules, and started.
 	{"StopServices", "InstallFiles", "WriteRegistryValues", "InstallServices", "MsiConfigureServices", "UndoService", "ApplyService", "StartServices"},

@@ -76,7 +76,7 @@ func TestMembershipRules(t *testing.T) {
 	if err := checkMembershipRules(); err != nil {
 		t.Fatal(err)
 	}
-	if len(membershipCells) != 5*7 {
+	if len(membershipCells) != 4*7 {
 		t.Fatal("a verb or a subject is missing")
 	}
 }

@@ -16,6 +16,18 @@ type Registration struct {
 	Surfaces []config.Surface // what the firewall is told of
 	Allow    []string         // networks that may reach them; empty = everybody
 	StateDir string           // where state is kept, if that is not the platform's place; "" = it is
+
+	// BeforeStart, if not nil, runs once the service's account exists and before the service starts.
+	// If it reports a change, a running service is restarted.
+	BeforeStart func(*Outcome) error
+}
+
+// Prepare runs BeforeStart, if it is set.
+func (r Registration) Prepare(o *Outcome) error {
+	if r.BeforeStart == nil {
+		return nil
+	}
+	return r.BeforeStart(o)
 }
 
 // Outcome is what an install or a removal did.

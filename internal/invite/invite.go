@@ -18,10 +18,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"golang.org/x/crypto/cryptobyte"
 
+	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
 	"pace-node/internal/statedir"
@@ -62,8 +64,8 @@ func (i *Invite) Encode() string {
 		b.AddUint16(uint16(len(field)))
 		b.AddBytes(field)
 	}
-	fleet, _ := hex.DecodeString(i.Fleet) // Parse refuses the result of an invalid id.
-	b.AddBytes(fleet)
+	id, _ := hex.DecodeString(i.Fleet) // Parse refuses the result of an invalid id.
+	b.AddBytes(id)
 	b.AddBytes(i.Secret[:])
 	b.AddUint8(uint8(len(i.Voters)))
 	for _, v := range i.Voters {
@@ -91,12 +93,12 @@ func Parse(text string) (*Invite, error) {
 	}
 	var (
 		i     Invite
-		fleet [16]byte
+		id    [16]byte
 		count uint8
 		field cryptobyte.String
 	)
 	s := cryptobyte.String(raw[:end])
-	if !s.CopyBytes(fleet[:]) || !s.CopyBytes(i.Secret[:]) || !s.ReadUint8(&count) || count < 1 || count > MaxVoters {
+	if !s.CopyBytes(id[:]) || !s.CopyBytes(i.Secret[:]) || !s.ReadUint8(&count) || count < 1 || count > MaxVoters {
 		return nil, ErrInvalid
 	}
 	for range count {
@@ -110,9 +112,17 @@ func Parse(text string) (*Invite, error) {
 	if !s.ReadUint16LengthPrefixed(&field) || !s.Empty() {
 		return nil, ErrInvalid
 	}
-	i.Fleet, i.Trust = identity.NewID(fleet), field
+	i.Fleet, i.Trust = identity.NewID(id), field
 	return &i, nil
 }
+
+var pattern = regexp.MustCompile(prefix + `[\w-]*`)
+
+// Redact replaces every invite in text with the word INVITE.
+func Redact(text string) string { return pattern.ReplaceAllString(text, "INVITE") }
+
+// ID returns the public name of the invite, which pacectl invite revoke takes.
+func (i *Invite) ID() string { return fleet.Invite{Hash: fleet.InviteHash(i.Secret[:])}.ID() }
 
 // Pin returns a new pin with the invite's fleet and voters.
 func (i *Invite) Pin() *formation.Pin {

@@ -12,6 +12,7 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/control"
 	"pace-node/internal/host"
+	"pace-node/internal/invite"
 	"pace-node/internal/statedir"
 )
 
@@ -59,8 +60,14 @@ func (m *Machine) Install(ctx context.Context) (control.ServiceChange, error) {
 			return control.ServiceChange{}, err
 		}
 	}
+	if err := m.addInvite(ctx, &r); err != nil {
+		return control.ServiceChange{}, err
+	}
 	o, err := m.host.Install(ctx, r)
 	for _, name := range config.Unkept(os.LookupEnv) {
+		if name == "PACE_JOIN" {
+			continue
+		}
 		o.Note(name + " is in this shell's environment, which the service does not have: give the flag to keep it")
 	}
 	return changeOf(o), privileged(err, program, os.Args[1:])
@@ -132,7 +139,7 @@ func asAdministrator(goos, program string, args []string) string {
 	}
 	words := []string{"sudo", host.ShellQuote(program)}
 	for _, arg := range args {
-		words = append(words, host.ShellQuote(arg))
+		words = append(words, host.ShellQuote(invite.Redact(arg)))
 	}
 	return strings.Join(words, " ")
 }

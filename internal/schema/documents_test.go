@@ -65,6 +65,10 @@ var documents = []document{
 	doc[control.Dashboard]("dashboard", "Address of the web page", "verb 18 Status `dashboard`, to this machine's own administrators; `pacectl dashboard --json`"),
 	doc[control.AuditList]("audit-list", "Audit", "verb 18 Status `audit`; `pacectl log --json`"),
 	doc[control.EnrollList]("enroll-list", "Waiting list", "verb 11 EnrollControl list: answer; `pace-node --enroll-list --json`, `pacectl approve --list --json`"),
+	doc[control.NewInvite]("invite", "New invite", "`pacectl invite --json`"),
+	doc[control.InviteList]("invite-list", "Invites", "`pacectl invite list --json`"),
+	doc[wire.RedeemRequest]("wire-redeem-request", "Redeem an invite", "verb 1B Redeem: request"),
+	doc[wire.RedeemAnswer]("wire-redeem-answer", "Result of redeeming an invite", "verb 1B Redeem: answer"),
 	doc[control.MemberList]("member-list", "Members", "`pacectl machines --json`"),
 	doc[control.MemberShow]("member-show", "Member", "`pacectl show MACHINE --json`"),
 	doc[control.QueueList]("queue-list", "Queue", "verb 1A Queue `list`; `pacectl rollout --json`"),
@@ -130,6 +134,7 @@ const (
 var fields = map[string]func(*Node){
 	"control.Identity.V": version, "control.NodeStatus.V": version, "control.ClusterStatus.V": version, "control.ConditionList.V": version,
 	"control.AuditList.V": version, "control.EnrollList.V": version, "control.MemberList.V": version, "control.MemberShow.V": version,
+	"control.NewInvite.V": version, "control.InviteList.V": version,
 	"control.QueueList.V": version, "control.QueueShow.V": version, "control.HelperRun.V": version, "control.Done.V": version,
 	"control.FailureDocument.V": version, "control.Surfaces.V": version, "control.ServiceChange.V": version, "control.RecoverPreview.V": version,
 	"control.Dashboard.V": version,

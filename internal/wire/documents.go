@@ -135,16 +135,15 @@ type StatusRequest struct {
 // ClusterRequest is the request of Cluster.
 type ClusterRequest struct {
 	// Op is admit, admit-learner, forget, set, transfer, leave, invite, revoke-invite, use-invite or join.
-	Op       string   `json:"op"`
-	ID       string   `json:"id,omitempty"`
-	Key      string   `json:"key,omitempty"`
-	Endpoint string   `json:"endpoint,omitempty"`
-	Name     string   `json:"name,omitempty"`
-	Value    string   `json:"value,omitempty"`
-	Seconds  int64    `json:"seconds,omitempty"` // invite: how long it lasts
-	Uses     int      `json:"uses,omitempty"`    // invite: for how many machines
-	Lines    []string `json:"-"`                 // unused; goes with control/verbs.go
-	Force    bool     `json:"force,omitempty"`   // leave: go without the fleet's word; join: don't wait
+	Op       string `json:"op"`
+	ID       string `json:"id,omitempty"`
+	Key      string `json:"key,omitempty"`
+	Endpoint string `json:"endpoint,omitempty"`
+	Name     string `json:"name,omitempty"`
+	Value    string `json:"value,omitempty"`
+	Seconds  int64  `json:"seconds,omitempty"` // invite: how long it lasts
+	Uses     int    `json:"uses,omitempty"`    // invite: for how many machines
+	Force    bool   `json:"force,omitempty"`   // leave: go without the fleet's word; join: don't wait
 }
 
 // ClusterAnswer is the answer of Cluster.

@@ -213,6 +213,9 @@ func (s *services) install(ctx context.Context, r host.Registration) (host.Outco
 		o.Note("macOS's application firewall knows programs and no addresses: --firewall-allow does nothing with it")
 	}
 	s.tellFirewall(ctx, &o, program)
+	if err := r.Prepare(&o); err != nil {
+		return o, err
+	}
 	return o, s.load(ctx, &o, plist, text)
 }
 

@@ -31,6 +31,9 @@ func (s *services) installOther(o *host.Outcome, r host.Registration) error {
 	if err := s.keep(o, r); err != nil {
 		return err
 	}
+	if err := r.Prepare(o); err != nil {
+		return err
+	}
 	changed := len(o.Did) > 0
 	script, err := os.ReadFile(s.at(m.Script()))
 	switch {

@@ -238,6 +238,9 @@ func (s *services) enablePackaged(ctx context.Context, o *host.Outcome, r host.R
 	if err := s.keep(o, r); err != nil {
 		return err
 	}
+	if err := r.Prepare(o); err != nil {
+		return err
+	}
 	return s.bringUp(ctx, o, "", reload)
 }
 
@@ -293,6 +296,9 @@ func (s *services) installUnit(ctx context.Context, o *host.Outcome, r host.Regi
 	}
 	changed, err := s.writeBundleUnits(r.Program)
 	if err != nil {
+		return err
+	}
+	if err := r.Prepare(o); err != nil {
 		return err
 	}
 	return s.bringUp(ctx, o, r.Program, wrote || changed)

@@ -226,6 +226,9 @@ func (s *services) install(ctx context.Context, r host.Registration) (host.Outco
 	if err := s.register(&o, r.Program, have, there); err != nil {
 		return o, err
 	}
+	if err := r.Prepare(&o); err != nil {
+		return o, err
+	}
 	restart := len(o.Did) > 0 // the firewall alone is no reason
 	if err := s.firewall(ctx, &o, rulesOf(o.Service, r.Program, r.Surfaces, r.Allow), held); err != nil {
 		return o, err

@@ -1,0 +1,172 @@
+package cli
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/bundle"
+	"pace-node/internal/config"
+	"pace-node/internal/control"
+	"pace-node/internal/invite"
+	"pace-node/internal/wire"
+)
+
+func (a *app) inviteCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "invite", Args: unknownCommand, Annotations: handlesVia,
+		Short:   "Create a string that lets machines join without approval",
+		Example: "  pacectl invite --for=7d --uses=60 --key=ops.pub",
+	}
+	lasts := cmd.Flags().String("for", "24h", "expire after `DURATION`, at most 365d")
+	uses := cmd.Flags().Int("uses", 1, "let `N` machines join")
+	key := cmd.Flags().String("key", "", "make the machines trust the SSH key in `FILE`")
+	cmd.RunE = func(*cobra.Command, []string) error { return a.invite(*lasts, *uses, *key) }
+	cmd.AddCommand(&cobra.Command{
+		Use: "list", Short: "List the invites that are not expired or revoked", Args: takes(0, 0),
+		RunE: func(*cobra.Command, []string) error { return a.listInvites() },
+	}, &cobra.Command{
+		Use: "revoke ID", Short: "End an invite; machines that joined with it stay", Args: takes(1, 1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			return a.done(change(a.call, wire.ClusterRequest{Op: "revoke-invite", ID: args[0]}))
+		},
+	})
+	return cmd
+}
+
+func (a *app) invite(lasts string, uses int, keyFile string) error {
+	d, err := config.ParseDuration(lasts)
+	if err != nil {
+		return usageError("Give a duration, such as --for=7d", "invalid --for: %v", err)
+	}
+	var doc control.NewInvite
+	var trust []byte
+	if keyFile != "" {
+		key, err := bundle.LoadKey(keyFile)
+		if err != nil {
+			return usageError("Name a public SSH key, such as --key=ops.pub", "%v", err)
+		}
+		trust, doc.Key = key.Marshal(), key.Fingerprint()
+	}
+	inv, err := a.requestInvite(int64(d.Seconds()), uses)
+	if err != nil {
+		return err
+	}
+	inv.Trust = trust // Always overwrite it: a hacked voter must not add its own key.
+	doc.Invite, doc.ID = inv.Encode(), inv.ID()
+	err = a.print(&doc, func(t *text) { t.line("PACE_JOIN=%s", doc.Invite) })
+	if !a.json {
+		fmt.Fprintf(a.Stderr, "\nInvite %s lets %s join within %s. Keep it secret.\n%s\n%s\n",
+			doc.ID, count(uses, "machine"), duration(d.Milliseconds()),
+			pick(doc.Key == "", "It has no key to trust. For bundles, add --key=FILE.pub.", "Key to trust: "+doc.Key),
+			"On a new machine, set PACE_JOIN when you install, or run: sudo pacectl join INVITE")
+	}
+	return err
+}
+
+func (a *app) requestInvite(seconds int64, uses int) (*invite.Invite, error) {
+	if a.via == "" {
+		done, err := change(a.call, wire.ClusterRequest{Op: "invite", Seconds: seconds, Uses: uses})
+		if err != nil {
+			return nil, err
+		}
+		return invite.Parse(done.Said)
+	}
+	// Print nothing that the other machine wrote as it is: it could show an invite with its own key.
+	var out, messages bytes.Buffer
+	remote := *a
+	remote.Stderr = &messages
+	err := remote.ssh(strings.NewReader(""), &out,
+		"invite", "--json", fmt.Sprintf("--for=%ds", seconds), fmt.Sprint("--uses=", uses))
+	if err == nil {
+		doc, err := decode[control.NewInvite](out.Bytes(), nil)
+		if err != nil {
+			return nil, err
+		}
+		return invite.Parse(doc.Invite)
+	}
+	return nil, remoteFailure(err, out.Bytes(), messages.String())
+}
+
+// remoteFailure explains why pacectl invite --json failed over ssh, without any invite in the text.
+func remoteFailure(err error, stdout []byte, stderr string) error {
+	f := control.FailureOf(err)
+	if doc, _ := decode[control.FailureDocument](stdout, nil); doc != nil && doc.Error.Reason != "" {
+		status, _ := errors.AsType[exitStatus](err)
+		doc.Error.Exit = cmp.Or(int(status), f.Exit)
+		f = doc.Error
+	} else if stderr != "" {
+		f.Reason += ": " + strings.TrimSpace(stderr)
+	}
+	f.Reason, f.Remedy = invite.Redact(f.Reason), invite.Redact(f.Remedy)
+	return &f
+}
+
+func (a *app) listInvites() error {
+	doc, err := fetch[control.InviteList](a, "invites")
+	if err != nil {
+		return err
+	}
+	return a.print(doc, func(t *text) {
+		if len(doc.Invites) == 0 {
+			t.line("%s", a.hint("There are no invites. To create one, run: pacectl invite"))
+			return
+		}
+		t.table(each(doc.Invites, func(i control.InviteStatus) []styled {
+			left := duration(time.Until(time.Unix(i.Expires, 0)).Milliseconds())
+			return []styled{bold(i.ID), plain(fmt.Sprint(i.Used, " of ", i.Uses)), plain("in " + left)}
+		}), 3, "ID", "USED", "EXPIRES")
+	})
+}
+
+func (a *app) joinCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "join [INVITE]", Args: takes(0, 1), Annotations: map[string]string{"via": "yes", "local": "yes"},
+		Short: "Join a fleet with an invite, and trust the invite's key",
+		Long: "Join a fleet with an invite, and trust the invite's key.\n\n" +
+			"Other accounts can see arguments. To hide the invite, set PACE_JOIN, or give - to read it from stdin.",
+	}
+	noWait := cmd.Flags().Bool("no-wait", false, "return at once; the node need not be running")
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		return a.join(cmp.Or(strings.Join(args, ""), os.Getenv("PACE_JOIN")), *noWait)
+	}
+	return cmd
+}
+
+func (a *app) join(typed string, noWait bool) error {
+	if typed == "-" {
+		a.Stdin = io.MultiReader(a.Stdin, strings.NewReader("\n")) // A pipe may end without a newline.
+		typed, _ = a.ask(pick(a.interactive(), "Invite: ", ""))
+	}
+	inv, err := invite.Parse(typed)
+	if err != nil {
+		return usageError("To create an invite, run this on a voter: pacectl invite", "%v", err)
+	}
+	if a.via != "" {
+		return a.ssh(strings.NewReader(inv.Encode()), a.Stdout,
+			"join", fmt.Sprint("--json=", a.json), fmt.Sprint("--no-wait=", noWait), "-")
+	}
+	fingerprint, err := a.machine.AcceptInvite(a.ctx, inv)
+	if err != nil {
+		return err
+	}
+	if fingerprint != "" && !a.json {
+		fmt.Fprintln(a.Stdout, "This machine trusts", fingerprint)
+	}
+	done, err := change(a.callNode, wire.ClusterRequest{Op: "join", Force: noWait})
+	if err != nil && control.FailureOf(err).Code == control.CodeNobody {
+		const stored = "The invite is stored. This machine joins when pace-node starts."
+		if noWait {
+			return a.done(&control.Done{Said: stored}, nil)
+		}
+		a.note(stored)
+	}
+	return a.done(done, err)
+}
