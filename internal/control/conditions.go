@@ -19,11 +19,10 @@ const (
 	Notice Severity = iota
 	Warning
 	Alert
-	severityCount
 )
 
 // String returns the severity's word.
-func (s Severity) String() string { return [severityCount]string{"notice", "warning", "alert"}[s] }
+func (s Severity) String() string { return [...]string{"notice", "warning", "alert"}[s] }
 
 // ConditionRow defines one health check.
 type ConditionRow struct {
@@ -45,7 +44,7 @@ var Conditions = []ConditionRow{
 	{"enrollment-list-full", Warning, "pacectl approve --list"},
 	{"enrollment-requests-waiting", Notice, "pacectl approve"},
 	{"invite-failed", Warning, "sudo pacectl join NEW-INVITE"},
-	{"own-key-revoked", Alert, "sudo pace-node --reset-identity"},
+	{"own-key-revoked", Alert, resetService},
 	{"pin-disagrees", Alert, "pacectl node"},
 	{"fleet-unreachable", Alert, "pacectl recover"},
 	{"fleet-recovered-elsewhere", Alert, FollowKey},
@@ -56,8 +55,8 @@ var Conditions = []ConditionRow{
 	{"two-voter-fleet", Warning, ""},
 	{"promotion-stalled", Warning, "On {machine}: sudo pacectl doctor"},
 	{"clock-skewed", Warning, syncClock},
-	{"identity-clash", Alert, "On the copy: sudo pace-node --reset-identity"},
-	{"identity-cloned", Alert, "On the copy: sudo pace-node --reset-identity"},
+	{"identity-clash", Alert, "On the copy: " + resetService},
+	{"identity-cloned", Alert, "On the copy: " + resetService},
 	{"peers-never-authenticated", Warning, "sudo pacectl doctor"},
 	{"discovery-no-interface", Warning, "sudo pace-node --install-service --fleet-seed=HOST"},
 	{"mixed-node-versions", Notice, "pacectl machines"},
@@ -81,6 +80,8 @@ const (
 	showFolder = "ls -ld {folder}"
 	showPort   = "sudo ss -ltunp sport = :{port}"
 	syncClock  = "sudo timedatectl set-ntp true"
+
+	resetService = "sudo systemctl stop pace-node && sudo pace-node --reset-identity && sudo systemctl start pace-node"
 )
 
 // systemCommands translates templates for other systems.
@@ -98,6 +99,9 @@ var commandField = regexp.MustCompile(`\{[a-z]+\}`)
 // If the argument is missing or unsafe to paste, the placeholder's name appears in capitals.
 func Command(template string, args ...string) string {
 	template = cmp.Or(systemCommands[runtime.GOOS][template], template)
+	if runtime.GOOS != "linux" { // The reset itself says how to stop the node there.
+		template = strings.Replace(template, resetService, "sudo pace-node --reset-identity", 1)
+	}
 	if runtime.GOOS == "windows" {
 		template = strings.TrimPrefix(template, "sudo ")
 	}
@@ -115,154 +119,73 @@ func Command(template string, args ...string) string {
 	})
 }
 
-// conditionRow returns the row of an id.
-func conditionRow(id string) (ConditionRow, bool) {
-	for _, r := range Conditions {
-		if r.ID == id {
-			return r, true
-		}
-	}
-	return ConditionRow{}, false
-}
-
-// sayEvery is how often one condition is said to be raised, to be cleared, and to
-// have another detail. What changes faster, as by a member that says now this and now
-// that, is said afterwards, with how often it changed.
+// sayEvery limits how often the log reports that one condition was raised, changed or cleared.
 const sayEvery = time.Minute
 
-// Board holds the conditions that are raised. It may be used from many
-// goroutines.
+// Board holds the state of all conditions. It is safe for concurrent use.
 type Board struct {
 	logger *slog.Logger
 	mu     sync.Mutex
-	raised map[string]*raised
-	spoken map[string]*spoken // never more than the table has rows
+	states map[string]*conditionState // by id; the map itself never changes
 }
 
-type raised struct {
+type conditionState struct {
 	row            ConditionRow
+	raised         bool
 	detail, remedy string
-	since, said    time.Time
+	since          time.Time
+	logged         map[string]time.Time // by event
+	unlogged       int                  // how often it was raised or cleared since the last log line
 }
 
-// spoken is what the log was told of one condition.
-type spoken struct {
-	raised, cleared time.Time // last said so
-	held            int       // raisings and clearings since that it was not told of
-	stood           time.Duration
-}
-
-// NewBoard makes an empty board. A nil logger logs nothing.
+// NewBoard returns a board with nothing raised. A nil logger logs nothing.
 func NewBoard(logger *slog.Logger) *Board {
-	if logger == nil {
-		logger = slog.New(slog.DiscardHandler)
+	b := &Board{logger: cmp.Or(logger, slog.New(slog.DiscardHandler)), states: map[string]*conditionState{}}
+	for _, row := range Conditions {
+		b.states[row.ID] = &conditionState{row: row, logged: map[string]time.Time{}}
 	}
-	return &Board{logger: logger, raised: map[string]*raised{}, spoken: map[string]*spoken{}}
+	return b
 }
 
 // Raise raises or updates a condition with its usual remedy, filled with args. detail is one plain sentence.
 func (b *Board) Raise(id, detail string, args ...string) {
-	row, _ := conditionRow(id)
-	b.RaiseWith(id, detail, Command(row.Remedy, args...))
+	remedy := ""
+	if c := b.states[id]; c != nil {
+		remedy = Command(c.row.Remedy, args...)
+	}
+	b.RaiseWith(id, detail, remedy)
 }
 
 // RaiseWith is Raise with another remedy, which must be safe to paste. An unknown id only logs an error.
 func (b *Board) RaiseWith(id, detail, remedy string) {
-	row, ok := conditionRow(id)
-	if !ok {
-		b.logger.Error("Ignoring the unknown health check "+id+". Please report this bug",
-			"event", "condition-unknown", "id", id)
-		return
-	}
-	now := time.Now()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	r := b.raised[id]
-	if r == nil {
-		b.raised[id] = &raised{row: row, detail: detail, remedy: remedy, since: now, said: now}
-		b.changed(now, id)
-		return
-	}
-	if r.detail == detail && r.remedy == remedy {
-		return
-	}
-	r.detail, r.remedy = detail, remedy
-	if now.Sub(r.said) >= sayEvery {
-		r.said = now
-		b.log("condition-changed", r)
+	switch c := b.states[id]; {
+	case c == nil:
+		b.logger.Error("Ignoring the unknown health check "+id+". Please report this bug",
+			"event", "condition-unknown", "id", id)
+	case !c.raised:
+		c.raised, c.detail, c.remedy, c.since = true, detail, remedy, time.Now()
+		c.unlogged++
+		b.log(c)
+	case c.detail != detail || c.remedy != remedy:
+		c.detail, c.remedy = detail, remedy
+		b.log(c)
 	}
 }
 
-// Clear takes a condition back; one that is not raised is left alone.
+// Clear clears a condition if it is raised.
 func (b *Board) Clear(id string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	r := b.raised[id]
-	if r == nil {
-		return
-	}
-	now := time.Now()
-	delete(b.raised, id)
-	if s := b.spoken[id]; s != nil {
-		s.stood = now.Sub(r.since)
-	}
-	b.changed(now, id)
-}
-
-// Say says what was held back and may be said now. The node calls it every second.
-func (b *Board) Say() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	now := time.Now()
-	for id, s := range b.spoken {
-		if s.held > 0 {
-			b.say(now, id, s)
-		}
+	if c := b.states[id]; c != nil && c.raised {
+		c.raised = false
+		c.unlogged++
+		b.log(c)
 	}
 }
 
-// changed is called when a condition was raised or cleared.
-func (b *Board) changed(now time.Time, id string) {
-	s := b.spoken[id]
-	if s == nil {
-		s = &spoken{}
-		b.spoken[id] = s
-	}
-	s.held++
-	b.say(now, id, s)
-}
-
-// say tells the log how a condition stands, unless it was told so within sayEvery.
-func (b *Board) say(now time.Time, id string, s *spoken) {
-	r := b.raised[id]
-	last := &s.cleared
-	if r != nil {
-		last = &s.raised
-	}
-	if !last.IsZero() && now.Sub(*last) < sayEvery {
-		return
-	}
-	var more []any
-	if s.held > 1 {
-		more = []any{"stands-for", s.held}
-	}
-	*last, s.held = now, 0
-	if r != nil {
-		r.said = now
-		b.log("condition-raised", r, more...)
-		return
-	}
-	row, _ := conditionRow(id)
-	level := slog.LevelInfo
-	if row.Severity == Notice {
-		level = slog.LevelDebug
-	}
-	b.logger.Log(context.Background(), level, "Resolved: "+strings.ReplaceAll(id, "-", " "),
-		append([]any{"event", "condition-cleared",
-			"id", id, "severity", row.Severity.String(), "after", s.stood.Round(time.Second).String()}, more...)...)
-}
-
-// Set raises or clears by a flag.
+// Set raises the condition if on is true, and clears it otherwise.
 func (b *Board) Set(on bool, id, detail string, args ...string) {
 	if on {
 		b.Raise(id, detail, args...)
@@ -271,31 +194,58 @@ func (b *Board) Set(on bool, id, detail string, args ...string) {
 	}
 }
 
-func (b *Board) log(event string, r *raised, more ...any) {
-	level := slog.LevelWarn
-	if r.row.ID == "enrollment-requests-waiting" {
-		level = slog.LevelInfo
-	} else if r.row.Severity == Notice {
-		level = slog.LevelDebug // Advice belongs in pacectl status.
+// Say logs the changes that the rate limit has delayed. The node calls it every second.
+func (b *Board) Say() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, c := range b.states {
+		if c.unlogged > 0 {
+			b.log(c)
+		}
 	}
-	msg := Sentence(r.detail)
-	if r.remedy != "" {
-		msg += ". Next step: " + r.remedy
-	}
-	b.logger.Log(context.Background(), level, msg, append([]any{"event", event, "id", r.row.ID,
-		"severity", r.row.Severity.String(), "detail", Sentence(r.detail), "remedy", r.remedy}, more...)...)
 }
 
-// List returns what is raised, worst first, then in the table's order.
+// log logs a condition's state, unless the rate limit forbids it.
+func (b *Board) log(c *conditionState) {
+	event, level, msg := "condition-raised", slog.LevelWarn, Sentence(c.detail)
+	if c.remedy != "" {
+		msg += ". Next step: " + c.remedy
+	}
+	if !c.raised {
+		event, level, msg = "condition-cleared", slog.LevelInfo, "Resolved: "+strings.ReplaceAll(c.row.ID, "-", " ")
+	} else if c.unlogged == 0 {
+		event = "condition-changed"
+	}
+	if time.Since(c.logged[event]) < sayEvery {
+		return
+	}
+	c.logged[event], c.logged["condition-changed"] = time.Now(), time.Now()
+	if c.raised && c.row.ID == "enrollment-requests-waiting" {
+		level = slog.LevelInfo
+	} else if c.row.Severity == Notice {
+		level = slog.LevelDebug // Advice belongs in pacectl status.
+	}
+	attrs := []any{"event", event, "id", c.row.ID, "severity", c.row.Severity.String()}
+	if c.raised {
+		attrs = append(attrs, "detail", Sentence(c.detail), "remedy", c.remedy)
+	}
+	if c.unlogged > 1 {
+		attrs = append(attrs, "stands-for", c.unlogged)
+	}
+	c.unlogged = 0
+	b.logger.Log(context.Background(), level, msg, attrs...)
+}
+
+// List returns the raised conditions, worst first and then in the order of Conditions.
 func (b *Board) List() []ConditionStatus {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	out := make([]ConditionStatus, 0, len(b.raised))
+	out := []ConditionStatus{}
 	for _, severity := range []Severity{Alert, Warning, Notice} {
 		for _, row := range Conditions {
-			if r := b.raised[row.ID]; r != nil && row.Severity == severity {
-				out = append(out, ConditionStatus{ID: row.ID, Severity: severity.String(), Detail: r.detail,
-					Remedy: r.remedy, SinceMS: time.Since(r.since).Milliseconds()})
+			if c := b.states[row.ID]; c.raised && row.Severity == severity {
+				out = append(out, ConditionStatus{ID: row.ID, Severity: severity.String(), Detail: c.detail,
+					Remedy: c.remedy, SinceMS: time.Since(c.since).Milliseconds()})
 			}
 		}
 	}
@@ -306,5 +256,5 @@ func (b *Board) List() []ConditionStatus {
 func (b *Board) Raised(id string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.raised[id] != nil
+	return b.states[id] != nil && b.states[id].raised
 }

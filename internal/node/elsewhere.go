@@ -243,7 +243,8 @@ func (n *Node) showElsewhere(now time.Time) {
 			args = []string{key.String()}
 		}
 	}
-	n.board.Set(len(said) > 0, "fleet-recovered-elsewhere", strings.Join(said, ". "), args...)
+	n.board.Set(len(said) > 0, "fleet-recovered-elsewhere",
+		strings.Join(said, ". ")+". Follow it only if you meant to recover and the key matches", args...)
 }
 
 // recoveredAlready says which members have recovered this fleet and speak for it: to recover it here too makes two of it. It

@@ -178,6 +178,7 @@ type Node struct {
 	self         atomic.Pointer[wire.Summary]
 	rowKeys      atomic.Pointer[map[identity.PublicKey]bool]
 	addressText  atomic.Pointer[netip.Addr]
+	movedFrom    atomic.Value // the netip.Addr that was advertised before addressText
 	pinDisagrees atomic.Bool
 	dissolved    atomic.Pointer[dissolvedInto] // nil: no order was obeyed
 	backup       backupState

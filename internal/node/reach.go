@@ -48,7 +48,8 @@ func (n *Node) reachFleet(now time.Time) {
 	alone := now.Sub(n.reached)
 	n.keepUnheard(b.cluster, alone)
 	if keys, where := n.strangers(); len(keys) > 0 && n.leaderSilent() >= leaderSilence {
-		n.board.RaiseWith("fleet-unreachable", "No known voter answers, and unknown keys claim to lead: "+where,
+		n.board.RaiseWith("fleet-unreachable",
+			"No known voter answers. Compare the key before you follow an unknown leader: "+where,
 			control.Command(control.FollowKey, keys[0].String()))
 		return
 	}

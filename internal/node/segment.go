@@ -227,6 +227,7 @@ func (n *Node) moveTo(now time.Time, addr netip.Addr) {
 	if n.address.IsValid() || !addr.IsValid() {
 		n.log.Info("This machine's address changed", "from", n.address.String(), "to", addr.String())
 	}
+	n.movedFrom.Store(n.address)
 	n.address = addr
 	n.addressText.Store(&addr)
 	n.refreshSelf(now)

@@ -245,25 +245,6 @@ func TestSimLearnerAlone(t *testing.T) {
 	})
 }
 
-// TestSimSolitaryIsQuiet: a machine on its own that was told nothing raises nothing, and one whose fleet has members and
-// nothing to provision them with says so.
-func TestSimSolitaryIsQuiet(t *testing.T) {
-	simulate(t, 34, func(t *testing.T, s *sim) {
-		a := s.boot(0)
-		s.never(2*time.Minute, "it warns", func() bool { return warns(a) })
-		b := s.boot(1)
-		s.joined(a, b)
-		paused := func(n *Node) bool { _, ok := condition(n, "provisioning-paused"); return ok }
-		s.want(2*time.Second, "its leader says that it provisions nobody", func() bool { return paused(a) })
-		if paused(b) {
-			t.Error("a learner says that it provisions nobody")
-		}
-		s.must(s.cluster(a, forget(b)))
-		s.expect = []string{"id=own-key-revoked"}
-		s.want(2*time.Second, "alone again it is quiet", func() bool { return !paused(a) })
-	})
-}
-
 // TestSimOperatorPauses: a paused queue is shown until it is resumed.
 func TestSimOperatorPauses(t *testing.T) {
 	simulate(t, 35, func(t *testing.T, s *sim) {

@@ -107,9 +107,7 @@ func TestHealthNobodyHeard(t *testing.T) {
 		a, b := s.voters(1), s.boot(1)
 		s.wantCondition(a, "nobody-heard", "firewall")
 		s.wantCondition(b, "nobody-heard", "firewall")
-		if warns(a) {
-			t.Errorf("a machine alone is unhealthy: %+v", a.board.List())
-		}
+		s.never(2*time.Minute, "a machine alone is unhealthy", func() bool { return warns(a) })
 		s.cut(nil)
 		s.wantCleared(a, "nobody-heard")
 		s.wantCleared(b, "nobody-heard")

@@ -53,12 +53,15 @@ func (n *Node) announcedEndpoints() wire.Endpoints {
 		return own
 	}
 	for _, c := range n.port.Interfaces() {
+		if c.Pass == netio.PassDown || n.movedFrom.Load() == c.Addr.Addr() { // A voter still follows its route.
+			continue
+		}
 		at := wire.Endpoints{
 			FC:   netip.AddrPortFrom(c.Addr.Addr(), n.fcPort).String(),
 			Raft: netip.AddrPortFrom(c.Addr.Addr(), n.consensusPort()).String(),
 		}
 		uses := func(s *netio.Session) bool { return s.LocalAddr().Addr() == c.Addr.Addr() }
-		if at == m.Endpoints && c.Pass != netio.PassDown && slices.ContainsFunc(n.voterSessions(), uses) {
+		if at == m.Endpoints && slices.ContainsFunc(n.voterSessions(), uses) {
 			return at
 		}
 	}
