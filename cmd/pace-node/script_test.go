@@ -26,6 +26,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"pace-node/internal/bundle/bundletest"
 	"pace-node/internal/cli"
 	"pace-node/internal/machine"
 	"pace-node/internal/schema"
@@ -87,6 +88,12 @@ func TestScripts(t *testing.T) {
 			return err
 		},
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
+			"sshkey": func(ts *testscript.TestScript, _ bool, args []string) { // writes FILE and FILE.pub
+				key := bundletest.NewKey(t)
+				for _, suffix := range []string{"", ".pub"} {
+					ts.Check(os.WriteFile(ts.MkAbs(args[0]+suffix), []byte(ts.ReadFile(key.File+suffix)), 0o600))
+				}
+			},
 			"start": start, "again": again, "term": term, "at": at, "exits": exits, "answers": answers, "await": await, "capture": capture, "prints": prints, "onejson": oneJSON, "mode": mode, "frozen": frozen, "conforms": conforms,
 		},
 		RequireUniqueNames: true,

@@ -46,6 +46,7 @@ var forbidden = []struct{ From, To, Why string }{
 	{"target", "internal/queue", "a target is provisioned, and never looks at the leader's queue"},
 	{"target", "internal/provision", "a target is provisioned, and never looks at the leader's workers"},
 	{"bundle", "internal/netio", "code that runs as root never talks to other machines"},
+	{"rollout", "internal/consensus", "rollouts reach raft through the node"},
 	{"control", "internal/consensus", "verbs reach raft through the node"},
 	{"host", "internal/node", "the platform is given to the node, not the other way round"},
 	{"config", "internal/node", "options know nobody"},

@@ -107,7 +107,7 @@ func (a *app) commands() *cobra.Command {
 	group("Look", a.statusCmd(), a.machinesCmd(), a.showCmd(), a.logCmd(), a.doctorCmd(), a.dashboardCmd(), a.nodeCmd())
 	group("Join", a.keyCmd(), a.approveCmd(), a.rejectCmd(), a.inviteCmd(), a.joinCmd())
 	group("Machines", a.promoteCmd(), a.demoteCmd(), a.removeCmd(), a.leaveCmd())
-	group("Configuration", a.trustCmd(), a.rolloutCmd(), a.applyCmd(), a.setCmd())
+	group("Configuration", a.trustCmd(), a.pushCmd(), a.rolloutCmd(), a.applyCmd(), a.setCmd())
 	group("Emergencies", a.backupCmd(), a.restoreCmd(), a.recoverCmd())
 
 	flags := root.PersistentFlags()

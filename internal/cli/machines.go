@@ -135,6 +135,12 @@ func (a *app) printMachine(t *text, f *fleet, d *control.MemberShow) {
 	}
 	t.line("")
 	t.table(filter(facts, func(row []styled) bool { return row[1].text != "" }), 2)
+	if history.Output != "" {
+		t.section("OUTPUT OF APPLY")
+		for line := range strings.Lines(history.Output) {
+			t.line("  %s", strings.TrimRight(line, "\r\n"))
+		}
+	}
 	if len(history.Outcomes) > 0 {
 		t.section("HISTORY")
 		t.table(each(history.Outcomes, func(o control.QueueOutcome) []styled {
@@ -172,6 +178,10 @@ var logSentences = map[string]string{
 	"move":                  "{name} moved to {detail}",
 	"set":                   "{detail} was set",
 	"recover":               "{name} recovered the fleet",
+	"push":                  "{detail} was pushed",
+	"apply-failed":          "{name} failed: {detail}",
+	"hold":                  "{name} was held",
+	"release":               "{name} was released",
 	"queue-pause":           "The rollout was paused",
 	"queue-resume":          "The rollout was resumed",
 	"queue-reprovision":     "{name} was told to apply its configuration again",

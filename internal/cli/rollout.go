@@ -1,12 +1,14 @@
 package cli
 
 import (
-	"fmt"
+	"cmp"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/control"
+	fleetstate "pace-node/internal/fleet"
 )
 
 func (a *app) rolloutCmd() *cobra.Command {
@@ -45,20 +47,40 @@ func (a *app) rollout() error {
 	if err != nil {
 		return err
 	}
+	q.Rollout = f.Rollout
 	return a.print(q, func(t *text) {
 		f.warnIfStale(t)
-		t.line("%d of %d machines are up to date.\n", len(f.inState("up to date")), len(f.Members))
-		var rows [][]styled
-		for _, word := range []string{"up to date", "failed", "applying", "outdated", "held"} {
-			if members := f.inState(word); len(members) > 0 {
-				rows = append(rows, []styled{state(word), plain(fmt.Sprint(len(members))), plain(list(each(members, f.name)))})
-			}
+		if r := f.Rollout; r != nil {
+			t.line("Configuration %s was pushed %s.", r.Bundle, since(r.Started))
 		}
-		t.table(rows, 3)
-		if q.By != nil {
-			t.line("\nThe rollout is paused. %s", f.onVoter(a, "To resume", "pacectl rollout resume"))
-		}
+		a.printRollout(t, f)
 	})
+}
+
+// printRollout shows how far the fleet is, what failed, and what to do next.
+func (a *app) printRollout(t *text, f *fleet) {
+	t.line("%d of %d up to date\n", len(f.inState("up to date")), len(f.Members))
+	for _, word := range []string{"up to date", "failed", "applying", "outdated", "held"} {
+		if members := f.inState(word); len(members) > 0 {
+			t.line("%s %*d  %s", state(word), 14-len(word), len(members), list(each(members, f.name)))
+		}
+	}
+	stuck := append(f.inState("failed"), f.inState("held")...)
+	for _, m := range stuck[:min(len(stuck), fleetstate.MaxFailures)] {
+		t.line("\n%s %s: %s", bold(f.name(m)), state(m.Configuration), m.ConfigurationError)
+		if m.Configuration == "failed" && m.Bundle != "" {
+			t.line("Its last good configuration is %s.", m.Bundle)
+		}
+	}
+	const resume = "pacectl rollout resume"
+	switch r := cmp.Or(f.Rollout, &control.Rollout{}); {
+	case slices.Contains(f.Settings, control.Setting{Name: fleetstate.SettingProvisionPaused, Value: "true"}):
+		t.line("\npaused: an operator paused the rollout\n%s", f.onVoter(a, "To resume", resume))
+	case r.Paused:
+		t.line("\npaused: %s\nPush a fix. %s", r.Why, f.onVoter(a, "To continue anyway", resume))
+	case r.Why != "":
+		t.line("\nwaiting: %s\nThe rollout continues by itself when that changes.", r.Why)
+	}
 }
 
 func (a *app) applyCmd() *cobra.Command {

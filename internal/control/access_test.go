@@ -33,6 +33,9 @@ var wantGate = []struct {
 	{0x19, nm, rv, ru, ok, ok, ok}, // Cluster: administrator
 	{0x1A, nm, rv, ru, ok, ok, ok}, // Queue: administrator
 	{0x1B, ok, ok, ok, ok, ok, ok}, // Redeem: anybody
+	{0x1C, nm, rv, ru, ok, ok, ok}, // Push: administrator
+	{0x1D, nm, rv, ry, ry, ok, ru}, // BundleOrder: leader
+	{0x1E, nm, rv, ok, ok, ok, ru}, // BundlePart: roster member
 	{0x1F, ok, ok, ok, ok, ok, ok}, // FleetSummary: anybody
 }
 

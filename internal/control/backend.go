@@ -39,6 +39,8 @@ type Backend interface {
 	Cluster(ctx context.Context, p Peer, r wire.ClusterRequest) (wire.ClusterAnswer, error)
 	// Queue returns the JSON of QueueList, QueueShow, HelperRun or Done, depending on r.Op.
 	Queue(ctx context.Context, p Peer, r wire.QueueRequest) (json.RawMessage, error)
+	// Bundle answers Push, BundleOrder and BundlePart. Package rollout defines their payloads.
+	Bundle(ctx context.Context, p Peer, verb wire.Verb, payload []byte) ([]byte, error)
 	FleetSummary(ctx context.Context, p Peer, nonce [32]byte) (wire.FleetSummaryAnswer, error)
 }
 

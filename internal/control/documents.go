@@ -200,7 +200,7 @@ type MemberStatus struct {
 	Configuration string `json:"configuration,omitempty"`
 	// ConfigurationError is the short cause of a failure, or why the machine is held.
 	ConfigurationError string `json:"configuration_error,omitempty"`
-	// Bundle names the last bundle that the machine applied successfully, such as "20261224-1402".
+	// Bundle names the last bundle that the machine applied successfully, such as "20261224-140205".
 	Bundle string `json:"bundle,omitempty"`
 }
 
@@ -442,6 +442,8 @@ type QueueList struct {
 	By      *QueuePause  `json:"paused_by,omitempty"` // the operator who paused it, as long as the audit holds that
 	Entries []QueueEntry `json:"entries"`
 	Note    string       `json:"note,omitempty"` // what this list leaves out, and whom to ask
+	// Rollout is added by "pacectl rollout" if a bundle was pushed.
+	Rollout *Rollout `json:"rollout,omitempty"`
 }
 
 // QueuePause is an operator's word that paused the queue.
@@ -472,6 +474,7 @@ type QueueShow struct {
 	Wants     string          `json:"wants,omitempty"` // on the machine itself: why it wants provisioning
 	Outcomes  []QueueOutcome  `json:"outcomes"`        // oldest first, at most 20
 	Helper    json.RawMessage `json:"helper,omitempty"`
+	Output    string          `json:"output,omitempty"` // the end of what the latest bundle's apply printed
 }
 
 // HelperRun is the answer of Queue run-helper: what the helper was given and

@@ -171,6 +171,8 @@ func (f *fakeNode) Redeem(context.Context, Peer, wire.RedeemRequest) (wire.Redee
 	return wire.RedeemAnswer{}, nil
 }
 
+func (f *fakeNode) Bundle(context.Context, Peer, wire.Verb, []byte) ([]byte, error) { return nil, nil }
+
 func (f *fakeNode) FleetSummary(_ context.Context, _ Peer, nonce [32]byte) (wire.FleetSummaryAnswer, error) {
 	return wire.FleetSummaryAnswer{Raw: nonce[:], Key: nonce}, f.saw("FleetSummary")
 }

@@ -87,6 +87,9 @@ type handler func(ctx context.Context, b Backend, r *request, body []byte) error
 var handlers = map[wire.Verb]handler{
 	wire.VerbEnroll:        handleEnroll,
 	wire.VerbFollow:        handleFollow,
+	wire.VerbPush:          bundleVerb(wire.VerbPush),
+	wire.VerbBundleOrder:   bundleVerb(wire.VerbBundleOrder),
+	wire.VerbBundlePart:    bundleVerb(wire.VerbBundlePart),
 	wire.VerbRedeem:        document(Backend.Redeem),
 	wire.VerbHello:         document(Backend.Hello),
 	wire.VerbWork:          document(Backend.Work),
@@ -142,6 +145,13 @@ func document[In, Out any](call backendCall[In, Out]) handler {
 		}
 		return wire.DecodeDocument[In](body)
 	}, call)
+}
+
+func bundleVerb(verb wire.Verb) handler {
+	return unary(func(body []byte) ([]byte, error) { return body, nil },
+		func(b Backend, ctx context.Context, p Peer, body []byte) ([]byte, error) {
+			return b.Bundle(ctx, p, verb, body)
+		})
 }
 
 func handleEnroll(ctx context.Context, b Backend, r *request, body []byte) error {

@@ -35,6 +35,14 @@ const (
 	KindRecover      Kind = "recover"
 	KindAudit        Kind = "audit"
 	KindDissolveInto Kind = "dissolve-into"
+	KindPush         Kind = "push"
+	KindGrant        Kind = "grant"
+	KindReport       Kind = "report"
+	KindFinish       Kind = "finish"
+	KindResume       Kind = "resume"
+	KindHold         Kind = "hold"
+	KindRelease      Kind = "release"
+	KindReapply      Kind = "reapply"
 	KindEmpty        Kind = "empty"
 )
 
@@ -78,6 +86,14 @@ var Kinds = []KindRow{
 	{KindRecover, 1, SightAll, applyRecover},
 	{KindAudit, 1, SightVoters, applyAudit},
 	{KindDissolveInto, 1, SightAll, applyDissolveInto},
+	{KindPush, 1, SightVoters, applyPush},
+	{KindGrant, 1, SightVoters, applyGrant},
+	{KindReport, 1, SightVoters, applyReport},
+	{KindFinish, 1, SightVoters, applyFinish},
+	{KindResume, 1, SightVoters, applyResume},
+	{KindHold, 1, SightVoters, applyHold},
+	{KindRelease, 1, SightVoters, applyHold},
+	{KindReapply, 1, SightVoters, applyReapply},
 	{KindEmpty, 1, SightAll, applyEmpty},
 }
 
@@ -119,6 +135,10 @@ type Command struct {
 	Provision *Provision      `json:"provision,omitempty"`
 	What      string          `json:"what,omitempty"`
 	Order     []byte          `json:"order,omitempty"` // as it is signed
+
+	Bundle  Bundle   `json:"bundle,omitzero"`
+	IDs     []string `json:"ids,omitempty"`
+	Reports []Report `json:"reports,omitempty"`
 }
 
 // Boot is the part of an announcement that belongs to provisioning.

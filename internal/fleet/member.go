@@ -42,6 +42,7 @@ type Member struct {
 	Arrived    bool               `json:"arrived,omitempty"`     // has announced itself since its admission
 	OwnWish    bool               `json:"own_wish,omitempty"`    // leaving at its own wish: its key is not revoked
 	Provision  Provision          `json:"provision,omitzero"`
+	Deployment Deployment         `json:"deployment,omitzero"`
 }
 
 // Provision is where a member stands with the provisioning queue. It is not part of what learners share.

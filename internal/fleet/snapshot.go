@@ -33,6 +33,7 @@ type snapshotBody struct {
 	Audit       []AuditEntry   `json:"audit,omitempty"`
 	Order       []byte         `json:"order,omitempty"`          // the pending dissolve order
 	OrderAt     uint64         `json:"order_revision,omitempty"` // of its entry
+	Rollout     *Rollout       `json:"rollout,omitempty"`
 }
 
 // Snapshot returns the whole state as a voter keeps it.
@@ -48,8 +49,11 @@ func (v *View) Snapshot() []byte {
 
 // SnapshotFor is State.SnapshotFor at this revision.
 func (v *View) SnapshotFor(learner string) []byte {
-	return v.encode(func(m *Member) Member {
+	shared := *v
+	shared.rollout = nil
+	return shared.encode(func(m *Member) Member {
 		out := *m
+		out.Deployment = Deployment{}
 		if m.ID != learner {
 			out.Provision = Provision{}
 		}
@@ -61,6 +65,7 @@ func (v *View) encode(member func(*Member) Member, pre []PreApproval, invites []
 	body := snapshotBody{Cluster: v.cluster, Created: v.created, Epoch: v.epoch, Revision: v.revision, Format: v.format,
 		Established: v.established, Members: make([]Member, len(v.members)), Revoked: v.revoked, Pre: pre, Settings: v.settings, Audit: audit}
 	body.Invites = invites
+	body.Rollout = v.rollout
 	if d := v.dissolving; d != nil {
 		body.Order, body.OrderAt = d.Raw, d.Revision
 	}
@@ -133,6 +138,7 @@ func (b *snapshotBody) view() (v *View, why string) {
 	if v.invites = b.Invites; len(v.invites) > MaxInvites {
 		return nil, "it has too many invites"
 	}
+	v.rollout = b.Rollout
 	if len(b.Order) > 0 {
 		if v.dissolving = readDissolution(b.Order, b.OrderAt); v.dissolving == nil || v.dissolving.OldCluster != b.Cluster || b.OrderAt > b.Revision {
 			return nil, "its dissolve order is not valid"

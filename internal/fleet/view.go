@@ -71,6 +71,7 @@ type View struct {
 	settings    []settingValue // by name; only what was set
 	audit       []AuditEntry   // oldest first
 	dissolving  *Dissolution   // pending, or nil
+	rollout     *Rollout       // nil until the first push
 }
 
 // Cluster returns the cluster id, empty before the fleet is founded.

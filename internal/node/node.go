@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pace-node/internal/bundle"
 	"pace-node/internal/config"
 	"pace-node/internal/control"
 	"pace-node/internal/control/page"
@@ -26,6 +27,7 @@ import (
 	"pace-node/internal/netio"
 	"pace-node/internal/provision"
 	"pace-node/internal/queue"
+	"pace-node/internal/rollout"
 	"pace-node/internal/statedir"
 	"pace-node/internal/target"
 	"pace-node/internal/version"
@@ -65,6 +67,7 @@ type Config struct {
 	Random      func() float64        // 0..1, for jitter
 	Facts       func() map[string]any // of this machine, for its inventory
 	Point       func(name string)     // called at each crash point; nil: none
+	Bundles     bundle.Options        // how bundles run in this process; tests only
 	NoSync      bool                  // leaves out the fsyncs of the stores; tests only
 }
 
@@ -107,6 +110,7 @@ type Node struct {
 	provisioner    *provision.Provisioner
 	provisions     atomic.Bool // there is a helper or a default that could be used, as last looked at
 	queue          *queue.Queue
+	rollout        *rollout.Service
 	leases         *leaseBook
 	fcListener     net.Listener
 	adminListener  net.Listener // nil: none
@@ -269,7 +273,8 @@ func (n *Node) openState() error {
 		Name: n.currentName, Labels: n.cfg.Settings.Labels,
 		Version: version.Version, Platform: version.Platform(), Cluster: n.rec.Cluster, BootCounter: counter, Entropy: n.cfg.Entropy, Facts: n.cfg.Facts,
 		Mode: n.cfg.Settings.Provision.Mode, Logger: n.log, Point: n.cfg.Point,
-		Restarted: func() { n.post(n.announce) }, Shutdown: n.shutDown})
+		Upgradable: func() bool { return n.rollout.Able() },
+		Restarted:  func() { n.post(n.announce) }, Shutdown: n.shutDown})
 	return err
 }
 
@@ -385,6 +390,7 @@ func (n *Node) openFleet() error {
 				n.cloned(now, n.idOf(newer.Peer()), cloneText(older.RemoteAddr().String(), newer.RemoteAddr().String()))
 			})
 		}})
+	n.rollout = n.newRollout()
 	if err := n.startProvisioner(); err != nil {
 		return err
 	}

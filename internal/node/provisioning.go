@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strconv"
 	"time"
 
 	"pace-node/internal/config"
@@ -53,6 +52,7 @@ func (n *Node) startProvisioner() error {
 			})
 		},
 		Load:     n.recordedRuns,
+		Upgrade:  n.rollout.Upgrade,
 		Passing:  n.cfg.Point,
 		Raise:    n.queueRaises,
 		Clear:    n.queueClears,
@@ -134,6 +134,7 @@ func (n *Node) recordAnnounce(id string, a wire.Announce) {
 			}
 		}
 		n.provisioner.Announce(id, a)
+		n.rollout.Announced(id)
 	})
 }
 
@@ -143,6 +144,7 @@ func (n *Node) announced(now time.Time, id string, a wire.Announce) {
 	n.meansHeard(id, a.Provisions)
 	if n.body.leads() {
 		n.provisioner.Announce(id, a)
+		n.rollout.Announced(id)
 	}
 }
 
@@ -253,6 +255,7 @@ func (n *Node) leadership(now time.Time) {
 	n.showHelper()
 	if !leads {
 		n.provisioner.Lead(false)
+		n.rollout.Lead(false)
 		elsewhere := n.leader().endpoint
 		if own := n.form.Own(); own.Target != nil {
 			elsewhere = own.Target.Endpoint
@@ -279,6 +282,7 @@ func (n *Node) leadership(now time.Time) {
 					}
 				}
 				n.provisioner.Lead(true)
+				n.rollout.Lead(true)
 				n.announce(now)
 			}
 		})
@@ -308,11 +312,10 @@ func (n *Node) Queue(ctx context.Context, p control.Peer, r wire.QueueRequest) (
 		text, err = "the queue is paused, and what runs is finished", n.pauseQueue(ctx, true, n.actor(p))
 	case "resume":
 		text, err = "the queue goes on", n.pauseQueue(ctx, false, n.actor(p))
+	case "hold", "release":
+		return n.hold(ctx, r.ID, r.Op == "hold", n.actor(p))
 	case "reprovision":
-		if r.ID == n.id {
-			n.target.Reprovision(r.Reason)
-		}
-		text, err = n.provisioner.Reprovision(ctx, r.ID)
+		text, err = n.reapply(ctx, r)
 	case "run-helper":
 		var t provision.HelperTrial
 		if t, err = n.provisioner.TryHelper(ctx, r.ID, p.Local); err == nil {
@@ -334,17 +337,6 @@ func (n *Node) Queue(ctx context.Context, p control.Peer, r wire.QueueRequest) (
 		n.audit(ctx, "queue-"+r.Op, r.ID, r.Reason, n.actor(p))
 	}
 	return encode(control.Done{V: control.DocumentVersion, Said: text, Revision: n.view.Load().Revision()})
-}
-
-// pauseQueue keeps the operator's pause in the fleet's settings, so that a restart and another leader keep it.
-func (n *Node) pauseQueue(ctx context.Context, paused bool, by string) error {
-	if n.view.Load().Switch(fleet.SettingProvisionPaused) == paused {
-		return wire.NewError(wire.CodeRefusedByRule, "the queue is in that state already: nothing to do", "pacectl queue list")
-	}
-	if _, err := n.propose(ctx, fleet.Set(fleet.SettingProvisionPaused, strconv.FormatBool(paused), by, time.Now().Unix())); err != nil {
-		return err
-	}
-	return n.followPause(ctx)
 }
 
 // followPause makes the queue follow the setting.

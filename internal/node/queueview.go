@@ -130,6 +130,9 @@ func (n *Node) queueShow(ctx context.Context, id string) (json.RawMessage, error
 		return nil, notMember(id)
 	}
 	out := n.shown(time.Now(), m)
+	if m.Deployment.Tried.Serial != 0 {
+		out.Output = n.rollout.Output(ctx, id)
+	}
 	if ok {
 		out.Entry = queueEntry(v, e, time.Now())
 	}
@@ -202,7 +205,11 @@ func (n *Node) queueElsewhere(ctx context.Context, r wire.QueueRequest) (json.Ra
 		case !voter && r.ID != n.id:
 			return nil, wire.NewError(wire.CodeRefusedByRule, "a learner holds the record of its own provisioning only", "ask on a voter: pacectl fleet status names them")
 		}
-		return encode(n.shown(now, m))
+		out := n.shown(now, m)
+		if m.ID == n.id {
+			out.Output = n.rollout.Output(ctx, m.ID)
+		}
+		return encode(out)
 	}
 	out := control.QueueList{V: control.DocumentVersion, View: n.pictured(), Entries: []control.QueueEntry{}}
 	if v.Switch(fleet.SettingProvisionPaused) {

@@ -40,6 +40,7 @@ func (n *Node) serve() {
 	n.recoveryDone(n.body)
 	leaving := n.rec.Leaving // the loop's from here on
 	go n.loop()
+	n.effect(n.rollout.Run)
 	n.serving0.Go(func() {
 		if err := n.hub.Serve(n.fcListener); err != nil && n.ctx.Err() == nil {
 			n.fail(fmt.Errorf("the 0xFC endpoint stopped: %w", err))
@@ -170,6 +171,9 @@ func (n *Node) lookAtDir(now time.Time) {
 	}
 	n.dirLooked, n.dirLooking = now, true
 	n.effect(func(context.Context) {
+		if n.rollout.BecameAble() {
+			n.post(n.announce)
+		}
 		lost := n.dir.Lost()
 		room, err := n.dir.Room()
 		n.post(func(time.Time) {

@@ -118,9 +118,9 @@ func TestSimStrangerCannotReplaceProgram(t *testing.T) {
 		s.must(os.WriteFile(answer, []byte(`{"configuration":{"a":"c"},"upgrade":"999999.0"}`), 0o600))
 		_, err := stranger.Queue(t.Context(), local, wire.QueueRequest{Op: "reprovision", ID: victim.id})
 		s.must(err)
-		s.want(2*time.Minute, "the queue shows the invalid key", func() bool {
+		s.want(2*time.Minute, "the queue shows that no bundle can upgrade", func() bool {
 			_, entries := s.queueOf(stranger)
-			return entries[victim.id].State == "parked" && strings.Contains(entries[victim.id].LastError, "upgrade")
+			return strings.Contains(entries[victim.id].LastError, "upgrade")
 		})
 		if victim.target.Digest() != digest {
 			t.Error("the invalid answer was applied")

@@ -240,8 +240,11 @@ func (n *Node) clusterStatus(ctx context.Context) (*control.ClusterStatus, error
 		return nil, err
 	}
 	for m := range v.Members() {
-		out.Members = append(out.Members, n.memberStatus(m, heard[m.ID], now))
+		s := n.memberStatus(m, heard[m.ID], now)
+		n.addConfiguration(&s, v, m)
+		out.Members = append(out.Members, s)
 	}
+	out.Rollout = n.rolloutStatus(v)
 	for _, p := range v.PreApprovals() {
 		out.PreApprove = append(out.PreApprove, control.PreApproved{ID: p.ID, Key: p.Key.String(), Seat: p.Seat})
 	}

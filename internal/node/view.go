@@ -119,6 +119,7 @@ func (n *Node) viewChanged(now time.Time, b *body) {
 		n.means.Clear()
 	}
 	n.looked = v
+	n.rollout.Changed()
 	n.dissolving(now, b, v)
 	n.admitAwaited(now, v)
 	if b.layer != nil {
@@ -270,5 +271,6 @@ func (n *Node) greeted(now time.Time, p control.Peer, h wire.Hello) {
 	n.acknowledged(now, m.ID, h.Revision)
 	if n.body.leads() {
 		n.provisioner.SessionUp(m.ID)
+		n.rollout.Changed()
 	}
 }

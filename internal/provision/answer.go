@@ -24,6 +24,7 @@ type Answer struct {
 	ActionPolicies       map[string]string
 	OPAPolicies          map[string]string
 	ServerClaims         json.RawMessage // an object, passed on as it is
+	Upgrade              string          // the version of pace-node that the machine should run
 	RetryAfter           time.Duration   // 0: the backoff
 	Files                map[string]wire.WorkFile
 }
@@ -54,6 +55,7 @@ var answerKeys = []answerKey{
 	{"action_policies", wantStrings, readStrings(func(a *Answer) *map[string]string { return &a.ActionPolicies })},
 	{"opa_policies", wantStrings, readStrings(func(a *Answer) *map[string]string { return &a.OPAPolicies })},
 	{"server_claims", wantObject, readObject},
+	{"upgrade", "a version, such as 1.4.0", readUpgrade},
 	{"pace", wantObject, readPace},
 }
 
@@ -208,11 +210,6 @@ func ParseAnswer(stdout []byte) (*Answer, *Failure) {
 	var keys map[string]json.RawMessage
 	if doc[0] != '{' || json.Unmarshal(doc, &keys) != nil {
 		return nil, fail(ReasonWrongType, "its answer must be a JSON object")
-	}
-	// Other unknown keys are ignored. Ignoring this one would report success for an upgrade that never happened.
-	if v := keys["upgrade"]; !absent(v) && string(v) != `""` {
-		return nil, fail(ReasonWrongType, `the key "upgrade" is not supported: pace-node does not upgrade machines. `+
-			"Remove the key from the answer, and upgrade with the package manager")
 	}
 	a := &Answer{}
 	for _, k := range answerKeys {

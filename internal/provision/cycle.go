@@ -54,6 +54,8 @@ func (p *Provisioner) cycle(r *run) (queue.Result, string) {
 			return failed(queue.StageShutdown, f), ""
 		}
 		return queue.Result{Outcome: queue.OutcomeShutdown, Stage: queue.StageShutdown}, ""
+	case answer.Upgrade != "" && !runsVersion(inventory, answer.Upgrade):
+		return p.upgrade(r, answer.Upgrade), ""
 	}
 	raw, f := p.ask1(r, queue.StageConfigure, answer.body(r.info.Cluster))
 	if f != nil {

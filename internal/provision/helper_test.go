@@ -73,7 +73,7 @@ func TestParseAnswer(t *testing.T) {
 		{`{"configuration":{"a":"b"},"ca":7}`, ReasonWrongType, []string{`"ca"`}},
 		{`{"configuration":{"a":"b"},"key":["SECRET"]}`, ReasonWrongType, []string{`"key"`}},
 		{`{"configuration":{"a":"b"},"ssldir":7}`, ReasonWrongType, []string{`"ssldir"`}},
-		{`{"configuration":{"a":"b"},"upgrade":"2.0"}`, ReasonWrongType, []string{`"upgrade"`}},
+		{`{"configuration":{"a":"b"},"upgrade":"2.0; reboot"}`, ReasonWrongType, []string{`"upgrade"`}},
 		{`{"configuration":{"a":"b"},"action_policies":{"a":{}}}`, ReasonWrongType, []string{`"action_policies"`}},
 		{`{"configuration":{"a":"b"},"opa_policies":"x"}`, ReasonWrongType, []string{`"opa_policies"`}},
 		{`{"configuration":{"a":"b"},"server_claims":"x"}`, ReasonWrongType, []string{`"server_claims"`}},

@@ -29,6 +29,8 @@ const (
 // Post, Queue, Members, Info, Load, Record, Commit, Raise, Clear, Means and HandOver are the loop's: everything but Post is
 // called only inside it, and must not wait. Call, Lease, MemberKey and Cluster are called from any goroutine.
 type Deps struct {
+	// Upgrade has the fleet's bundle install a version on a machine. requested is false while an earlier request waits.
+	Upgrade func(ctx context.Context, id, version string) (requested bool, err error)
 	// Post runs a function on the node's event loop; now keeps its monotonic reading. It must run whatever is posted
 	// until Stop has returned.
 	Post  func(func(now time.Time))

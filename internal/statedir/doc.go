@@ -21,6 +21,7 @@ const (
 	ConsensusDir   = "consensus"      // a voter's log, term and snapshots
 	FollowDir      = "follow"         // a learner's applied state
 	ProvisionedDir = "provisioned"    // what the fleet configured on this machine
+	RolloutDir     = "rollout"        // bundle files, by digest
 	RecoveredDir   = "recovered"      // a voter's store that was built by a recovery and is not in its place yet
 	EnvFile        = "pace-node.env"  // macOS keeps the installer's settings here
 

@@ -40,6 +40,7 @@ func (t *Target) describe() wire.Inventory {
 	return wire.Inventory{
 		Agents: []string{}, Classes: []string{}, Collectives: []string{collective}, DataPlugins: []string{}, Machines: []string{},
 		Facts: t.allFacts(), MainCollective: collective, Version: t.cfg.Version,
+		Upgradable: t.cfg.Upgradable != nil && t.cfg.Upgradable(),
 	}
 }
 

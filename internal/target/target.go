@@ -24,6 +24,8 @@ import (
 
 // Config is what a target is opened with.
 type Config struct {
+	Upgradable func() bool // reports whether this machine accepts bundles; may be nil
+
 	Dir         string // <state-dir>/provisioned; made if it is not there
 	NodeID      string
 	Name        func() string     // the machine's current name; may be nil

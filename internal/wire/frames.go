@@ -34,6 +34,9 @@ const (
 	VerbCluster       Verb = 0x19
 	VerbQueue         Verb = 0x1A
 	VerbRedeem        Verb = 0x1B
+	VerbPush          Verb = 0x1C
+	VerbBundleOrder   Verb = 0x1D
+	VerbBundlePart    Verb = 0x1E
 	VerbFleetSummary  Verb = 0x1F
 )
 
@@ -90,6 +93,9 @@ var Verbs = []VerbRow{
 	{VerbCluster, "Cluster", AccessAdministrator, 64 << 10, false, false, MaxAnswer, "leave"},
 	{VerbQueue, "Queue", AccessAdministrator, 64 << 10, false, false, MaxAnswer, ""},
 	{VerbRedeem, "Redeem", AccessAnybody, 1 << 10, false, true, 4 << 10, ""},
+	{VerbPush, "Push", AccessAdministrator, 512 << 10, false, false, MaxAnswer, ""},
+	{VerbBundleOrder, "BundleOrder", AccessLeader, 4 << 10, false, false, 64 << 10, ""},
+	{VerbBundlePart, "BundlePart", AccessMember, 4 << 10, false, false, MaxAnswer, ""},
 	{VerbFleetSummary, "FleetSummary", AccessAnybody, 64, false, true, fleetSummaryAnswerCeiling, ""},
 }
 

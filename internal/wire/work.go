@@ -30,7 +30,7 @@ type Inventory struct {
 	Machines       []string       `json:"machines"`
 	Facts          map[string]any `json:"facts"`
 	MainCollective string         `json:"main_collective"`
-	Upgradable     bool           `json:"upgradable"` // always false: a helper must not answer "upgrade"
+	Upgradable     bool           `json:"upgradable"` // the machine accepts bundles, which install upgrades
 	Version        string         `json:"version"`
 }
 

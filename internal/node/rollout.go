@@ -1,0 +1,175 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"pace-node/internal/bundle"
+	"pace-node/internal/control"
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/netio"
+	"pace-node/internal/provision"
+	"pace-node/internal/queue"
+	"pace-node/internal/rollout"
+	"pace-node/internal/statedir"
+	"pace-node/internal/wire"
+)
+
+func (n *Node) newRollout() *rollout.Service {
+	dir := n.dir.Path()
+	return rollout.New(rollout.Config{
+		Node: rolloutNode{n}, Dir: filepath.Join(dir, statedir.RolloutDir), Logger: n.log,
+		Home: bundle.Locate(dir), Runner: n.cfg.Bundles,
+		Machine: func() bundle.Request {
+			return bundle.Request{Name: n.currentName(), Labels: n.cfg.Settings.Labels,
+				Provisioned: filepath.Join(dir, statedir.ProvisionedDir, "current")}
+		},
+	})
+}
+
+// rolloutNode implements rollout.Node.
+type rolloutNode struct{ *Node }
+
+func (n rolloutNode) Propose(ctx context.Context, c fleet.Command) error {
+	_, err := n.propose(ctx, c)
+	return err
+}
+
+// session returns the session with a machine. It returns nil if there is none, or if two machines share the key.
+func (n rolloutNode) session(id string) *netio.Session {
+	m, _ := n.View().Member(id)
+	if s := n.hub.ByKey(m.Key); s != nil && !s.Duplicate() {
+		return s
+	}
+	return nil
+}
+
+func (n rolloutNode) Connected(id string) bool { return n.session(id) != nil }
+
+func (n rolloutNode) Call(ctx context.Context, id string, verb wire.Verb, payload []byte) ([]byte, error) {
+	s := n.session(id)
+	if s == nil {
+		return nil, provision.ErrUnreachable
+	}
+	return netio.Call(ctx, s, verb, payload)
+}
+
+func (n rolloutNode) HasHelper() bool { return n.provisions.Load() }
+
+func (n rolloutNode) RefusesWork() string {
+	if n.pinDisagrees.Load() {
+		return pinDisagreesText
+	}
+	return ""
+}
+
+// Bundle implements control.Backend.
+func (n *Node) Bundle(ctx context.Context, p control.Peer, verb wire.Verb, payload []byte) ([]byte, error) {
+	switch {
+	case verb == wire.VerbBundlePart:
+		return n.rollout.ServePart(payload)
+	case verb == wire.VerbBundleOrder:
+		return n.rollout.ServeOrder(ctx, payload)
+	case !n.isLeader():
+		return nil, n.notLeading("Push on a voter.")
+	case n.Mode() == formation.Pending:
+		return nil, wire.NewError(wire.CodeRefusedByRule, "this machine is waiting to join another fleet",
+			"Push on a voter of that fleet.")
+	}
+	r, err := wire.DecodeDocument[rollout.PushRequest](payload)
+	if err != nil {
+		return nil, err
+	}
+	return nil, n.rollout.Push(ctx, r, n.actor(p))
+}
+
+// pauseQueue pauses or resumes both the queue and the rollout. Resuming also continues after failures.
+func (n *Node) pauseQueue(ctx context.Context, paused bool, by string) error {
+	v := n.View()
+	var commands []fleet.Command
+	if r := v.Rollout(); !paused && r != nil && r.Stopped != "" {
+		commands = append(commands, fleet.ResumeRollout())
+	}
+	if v.Switch(fleet.SettingProvisionPaused) != paused {
+		value := strconv.FormatBool(paused)
+		commands = append(commands, fleet.Set(fleet.SettingProvisionPaused, value, by, time.Now().Unix()))
+	}
+	switch {
+	case commands == nil && paused:
+		return wire.NewError(wire.CodeRefusedByRule, "the rollout is already paused", "pacectl rollout")
+	case commands == nil:
+		return wire.NewError(wire.CodeRefusedByRule, "the rollout is not paused", "pacectl rollout")
+	}
+	for _, c := range commands {
+		if _, err := n.propose(ctx, c); err != nil {
+			return err
+		}
+	}
+	return n.followPause(ctx)
+}
+
+func (n *Node) hold(ctx context.Context, id string, held bool, by string) ([]byte, error) {
+	result, err := n.propose(ctx, fleet.Hold(id, held, by, time.Now().Unix()))
+	if err != nil {
+		return nil, err
+	}
+	m, _ := n.View().Member(id)
+	said := cmp.Or(m.Name, id) + " gets bundles again."
+	if held {
+		said = cmp.Or(m.Name, id) + " gets no bundles until you release it."
+	}
+	return encode(control.Done{V: control.DocumentVersion, Said: said, Revision: result.Revision})
+}
+
+// reapply runs the helper and the bundle again for one machine, as far as the fleet has them.
+func (n *Node) reapply(ctx context.Context, r wire.QueueRequest) (said string, err error) {
+	v := n.View()
+	m, member := v.Member(r.ID)
+	bundled := member && v.Rollout() != nil
+	if !bundled || n.provisions.Load() && !m.Deployment.Held {
+		if r.ID == n.id {
+			n.target.Reprovision(r.Reason)
+		}
+		if said, err = n.provisioner.Reprovision(ctx, r.ID); err != nil || !bundled {
+			return said, err
+		}
+	}
+	return cmp.Or(m.Name, m.ID) + " will apply its configuration again.", n.rollout.Reapply(ctx, m, "")
+}
+
+// addConfiguration fills in the state of m's configuration. A learner does not hold the records for that.
+func (n *Node) addConfiguration(s *control.MemberStatus, v *fleet.View, m fleet.Member) {
+	if n.Mode() == formation.Learner {
+		return
+	}
+	s.Configuration, s.ConfigurationError = queue.Configuration(v.Rollout(), m, n.provisions.Load())
+	if serial := m.Deployment.Serial; serial != 0 {
+		s.Bundle = bundle.Version(serial)
+	}
+}
+
+func (n *Node) rolloutStatus(v *fleet.View) *control.Rollout {
+	r := v.Rollout()
+	if r == nil {
+		return nil
+	}
+	out := &control.Rollout{Bundle: bundle.Version(r.Newest.Serial), Serial: r.Newest.Serial, Started: r.Started,
+		Done: r.Done(), Paused: r.Stopped != "", Why: cmp.Or(r.Stopped, n.rollout.Waiting())}
+	if !out.Paused && v.Switch(fleet.SettingProvisionPaused) {
+		out.Paused, out.Why = true, "an operator paused it"
+	}
+	for _, b := range r.Batches {
+		m, _ := v.Member(b.First)
+		name := cmp.Or(m.Name, b.First)
+		if b.Canary {
+			out.Canary = name
+		}
+		out.Batches = append(out.Batches, control.RolloutBatch{Canary: b.Canary, First: name, Machines: b.Size,
+			Applied: b.Applied, Seconds: max(b.Ended-b.Started, 0)})
+	}
+	return out
+}

@@ -1,0 +1,169 @@
+// Package rollout brings signed bundles to the machines of a fleet.
+//
+// An operator uploads a bundle to the leader. The leader has the voters copy it, and records its digest in the
+// replicated state. The leader then grants turns by the rules in package queue. A machine with a turn fetches the file
+// from a voter and hands it to package bundle, which alone decides whether it may run.
+//
+// A turn is committed before it starts, and asking a machine twice for one turn runs it once. So the leader can change
+// and any node can restart at any time.
+package rollout
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pace-node/internal/bundle"
+	"pace-node/internal/fleet"
+	"pace-node/internal/wire"
+)
+
+const (
+	probeTimeout = 5 * time.Second
+	minBackoff   = 250 * time.Millisecond
+	maxBackoff   = 30 * time.Second
+)
+
+// Node is what a Service needs from its node. Any goroutine may call the methods.
+type Node interface {
+	ID() string
+	View() *fleet.View
+	// Propose commits a command. It fails unless this node leads.
+	Propose(context.Context, fleet.Command) error
+	// Connected reports whether there is a session with another machine.
+	Connected(id string) bool
+	// Call sends one request over that session.
+	Call(ctx context.Context, id string, verb wire.Verb, payload []byte) ([]byte, error)
+	// HasHelper reports whether a helper or a default provisions machines while this node leads.
+	HasHelper() bool
+	// RefusesWork returns why this machine takes no work from its fleet, or "".
+	RefusesWork() string
+}
+
+// Config configures a Service.
+type Config struct {
+	Node    Node
+	Dir     string // where bundle files are kept; created on first use
+	Home    bundle.Home
+	Runner  bundle.Options
+	Machine func() bundle.Request // returns this machine's Name, Labels and Provisioned
+	Logger  *slog.Logger
+}
+
+// Service is one node's part in rollouts. It is safe for concurrent use.
+type Service struct {
+	cfg    Config
+	node   Node
+	store  *store
+	runner *bundle.Runner
+	jobs   chan job
+
+	leads      atomic.Bool
+	toldUnable atomic.Bool            // this machine told a leader that it accepts no bundle
+	waiting    atomic.Pointer[string] // see Waiting
+	announced  sync.Map               // ids of machines that the leader should probe again
+
+	wakeLeader, wakeCopier signal
+}
+
+// New returns a Service that does nothing until Run is called.
+func New(cfg Config) *Service {
+	return &Service{
+		cfg: cfg, node: cfg.Node, store: newStore(cfg.Dir), runner: bundle.NewRunner(cfg.Home, cfg.Runner),
+		jobs: make(chan job), wakeLeader: make(signal, 1), wakeCopier: make(signal, 1),
+	}
+}
+
+// Run works until ctx ends.
+func (s *Service) Run(ctx context.Context) {
+	var wg sync.WaitGroup
+	wg.Go(func() { s.runJobs(ctx) })
+	wg.Go(func() { s.keepCopies(ctx) })
+	for s.wakeLeader.wait(ctx, nil) {
+		if s.leads.Load() {
+			s.lead(ctx)
+		}
+	}
+	wg.Wait()
+	s.runner.Close()
+}
+
+// Lead says whether this node leads and has applied everything that earlier leaders committed. It never blocks.
+func (s *Service) Lead(leads bool) {
+	s.leads.Store(leads)
+	s.wakeLeader.send()
+}
+
+// Changed says that the replicated state or the set of sessions has changed. It never blocks.
+func (s *Service) Changed() {
+	if v := s.node.View(); v != nil && v.Rollout() != nil {
+		s.wakeLeader.send()
+		s.wakeCopier.send()
+	}
+}
+
+// Announced says that a machine has announced itself, so it may have started to trust a key. It never blocks.
+func (s *Service) Announced(id string) {
+	s.announced.Store(id, true)
+	s.Changed()
+}
+
+// Waiting returns why the rollout cannot continue although it is not paused, or "". Only the leader knows.
+func (s *Service) Waiting() string {
+	if why := s.waiting.Load(); why != nil {
+		return *why
+	}
+	return ""
+}
+
+func (s *Service) connected(id string) bool { return id == s.node.ID() || s.node.Connected(id) }
+
+// order sends an order to a machine, which may be this one.
+func (s *Service) order(ctx context.Context, id string, o order) (reply, error) {
+	if id == s.node.ID() {
+		return s.obey(ctx, o)
+	}
+	answer, err := s.call(ctx, id, wire.VerbBundleOrder, o)
+	if err != nil {
+		return reply{}, err
+	}
+	return wire.DecodeDocument[reply](answer)
+}
+
+func (s *Service) call(ctx context.Context, id string, verb wire.Verb, request any) ([]byte, error) {
+	payload, err := json.Marshal(request)
+	if err != nil {
+		return nil, err
+	}
+	return s.node.Call(ctx, id, verb, payload)
+}
+
+// signal wakes one goroutine. Its capacity must be 1.
+type signal chan struct{}
+
+func (s signal) send() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}
+
+// wait waits for the signal or for timeout, which may be nil. It returns false if ctx has ended.
+func (s signal) wait(ctx context.Context, timeout <-chan time.Time) bool {
+	select {
+	case <-s:
+	case <-timeout:
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+func sleep(ctx context.Context, d time.Duration) bool { return signal(nil).wait(ctx, time.After(d)) }
+
+// backoff returns the wait after a number of earlier failures.
+func backoff(failures int) time.Duration { return min(minBackoff<<min(failures, 16), maxBackoff) }
+
+func refuse(text, hint string) error { return wire.NewError(wire.CodeRefusedByRule, text, hint) }

@@ -1,0 +1,154 @@
+package rollout
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"pace-node/internal/bundle"
+	"pace-node/internal/fleet"
+	"pace-node/internal/statedir"
+)
+
+// PartSize is how many bytes of a bundle travel in one request or answer.
+const PartSize = 256 << 10
+
+const partialSuffix = ".partial"
+
+var errInterrupted = refuse("the transfer of the bundle was interrupted", "Push again.")
+
+// store keeps bundle files under their digests. A file gets its name only when it is complete and verified.
+type store struct {
+	dir         string
+	downloading chan struct{} // held during a download
+
+	mu     sync.Mutex
+	needed []string // digests that the fleet refers to
+	latest string   // digest of the latest transfer, which the fleet may not refer to yet
+}
+
+func newStore(dir string) *store { return &store{dir: dir, downloading: make(chan struct{}, 1)} }
+
+// Identify returns the digest and size of a bundle file. It leaves Serial unset.
+func Identify(file []byte) fleet.Bundle {
+	sum := sha256.Sum256(file)
+	return fleet.Bundle{Digest: hex.EncodeToString(sum[:]), Size: int64(len(file))}
+}
+
+// path validates b, which comes from another machine, and returns where its file belongs.
+func (s *store) path(b fleet.Bundle) (string, error) {
+	sum, err := hex.DecodeString(b.Digest)
+	if err != nil || len(sum) != sha256.Size || b.Size <= 0 || b.Size > bundle.MaxSize {
+		return "", errors.New("the bundle's digest or size is invalid")
+	}
+	return filepath.Join(s.dir, b.Digest), nil
+}
+
+func (s *store) open(b fleet.Bundle) (*os.File, error) {
+	path, err := s.path(b)
+	if err != nil {
+		return nil, err
+	}
+	return os.Open(path)
+}
+
+func (s *store) has(b fleet.Bundle) bool {
+	path, err := s.path(b)
+	if err != nil {
+		return false
+	}
+	info, err := os.Stat(path)
+	return err == nil && info.Size() == b.Size
+}
+
+func (s *store) readPart(b fleet.Bundle, offset int64) ([]byte, error) {
+	f, err := s.open(b)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	if offset < 0 || offset >= b.Size {
+		return nil, errors.New("the offset is outside the bundle")
+	}
+	part := make([]byte, min(PartSize, b.Size-offset))
+	_, err = f.ReadAt(part, offset)
+	return part, err
+}
+
+// writePart adds the next part of b. Offset 0 starts over, and discards any other transfer that is not needed.
+func (s *store) writePart(b fleet.Bundle, offset int64, part []byte) error {
+	path, err := s.path(b)
+	if err != nil {
+		return err
+	}
+	if int64(len(part)) != min(PartSize, b.Size-offset) {
+		return errors.New("a part of the bundle has the wrong size")
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	flags := os.O_RDWR
+	if offset == 0 {
+		if err := statedir.MakeFolder(s.dir); err != nil {
+			return err
+		}
+		s.latest = b.Digest
+		s.prune()
+		flags |= os.O_CREATE | os.O_TRUNC
+	}
+	f, err := os.OpenFile(path+partialSuffix, flags, 0o600)
+	if errors.Is(err, os.ErrNotExist) {
+		return errInterrupted
+	} else if err != nil {
+		return err
+	}
+	defer f.Close()
+	if _, err := f.WriteAt(part, offset); err != nil || offset+int64(len(part)) < b.Size {
+		return err
+	}
+	return s.complete(f, b, path)
+}
+
+// complete verifies the partial file f and moves it to path, durably.
+func (s *store) complete(f *os.File, b fleet.Bundle, path string) error {
+	sum := sha256.New()
+	if _, err := io.Copy(sum, io.NewSectionReader(f, 0, b.Size)); err != nil {
+		return err
+	}
+	if hex.EncodeToString(sum.Sum(nil)) != b.Digest {
+		return refuse("the bundle does not match its digest", "Push again.")
+	}
+	if err := errors.Join(f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(f.Name(), path); err != nil {
+		return err
+	}
+	return statedir.SyncFolder(s.dir)
+}
+
+// keep deletes all files but those with the given digests and the latest transfer.
+func (s *store) keep(digests []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !slices.Equal(s.needed, digests) {
+		s.needed = digests
+		s.prune()
+	}
+}
+
+// prune ignores errors, because the next transfer prunes again.
+func (s *store) prune() {
+	entries, _ := os.ReadDir(s.dir)
+	for _, e := range entries {
+		digest := strings.TrimSuffix(e.Name(), partialSuffix)
+		if digest != s.latest && !slices.Contains(s.needed, digest) {
+			_ = os.Remove(filepath.Join(s.dir, e.Name()))
+		}
+	}
+}
