@@ -59,6 +59,9 @@ func (r Request) environment() []string {
 
 // runScript runs a script of b, if b has it. It returns the end of the output. The error starts with name.
 func (a *applier) runScript(b *unpacked, name string) (string, error) {
+	if err := a.ctx.Err(); err != nil {
+		return "", err
+	}
 	script := findScript(a.path(b.Run, filesDir), name, runtime.GOOS)
 	if script == "" && name == "undo" {
 		return "", nil
@@ -94,9 +97,6 @@ func (a *applier) runScript(b *unpacked, name string) (string, error) {
 
 // execute runs a script in its folder. Processes that the script leaves in the background are killed.
 func execute(ctx context.Context, script string, env []string, out io.Writer) error {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
 	command := process.Command{
 		Argv:        []string{script},
 		Dir:         filepath.Dir(script),

@@ -1,0 +1,4 @@
+package bundle
+
+// Serve is the root unit's loop.
+var Serve = serve
