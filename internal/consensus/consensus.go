@@ -176,7 +176,9 @@ func Open(ctx context.Context, cfg Config) (*Consensus, error) {
 	c := &Consensus{cfg: cfg, store: store, lead: make(chan bool, 1), done: make(chan struct{}), started: make(chan struct{}), opened: time.Now()}
 	c.fsm = newMachine(c)
 	snaps := &watched{SnapshotStore: files, fsm: c.fsm, dir: filepath.Join(cfg.Dir, snapshotsDir), step: cfg.sealing}
-	c.trans = newTransport(cfg.Layer, cfg.NodeID, logger)
+	g := &guard{c: c, snapshots: snaps}
+	g.term.start, _ = summing{store}.GetUint64(keyTerm) // A new store has no term, and checkStore has read any other.
+	c.trans = newTransport(cfg.Layer, cfg.NodeID, g, logger)
 
 	conf := raft.DefaultConfig()
 	conf.LocalID = raft.ServerID(cfg.NodeID)
@@ -208,6 +210,7 @@ func Open(ctx context.Context, cfg Config) (*Consensus, error) {
 	if c.raft, err = raft.NewRaft(conf, c.fsm, c.durable, c.durable, snaps, c.trans); err != nil {
 		return fail(damaged(culprit, err))
 	}
+	c.trans.wait.Go(c.trans.pump)
 	close(c.started)
 	leaders := make(chan raft.Observation, 8)
 	c.raft.RegisterObserver(raft.NewObserver(leaders, false, func(o *raft.Observation) bool {

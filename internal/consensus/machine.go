@@ -163,14 +163,9 @@ func (m *machine) Restore(rc io.ReadCloser) error {
 		return nil // recalled at the start, and more after it
 	}
 	m.mu.Unlock()
-	st, err := fleet.Restore(b)
+	st, err := restoreFleet(b, m.c.cfg.Cluster)
 	if errors.Is(err, fleet.ErrFormatNewer) && !m.recalling {
-		m.mu.Lock()
-		m.failed = fmt.Errorf("%w: a snapshot from another voter: %v; upgrade this machine", ErrFormatNewer, err)
-		m.mu.Unlock()
-		m.c.cfg.Logger.Error(
-			"Cannot load the fleet's snapshot. This voter applies no more changes. Run: pacectl doctor", "err", err)
-		go m.c.halt()
+		m.stopForFormat(err)
 	}
 	if err != nil {
 		return err
@@ -188,6 +183,17 @@ func (m *machine) Restore(rc io.ReadCloser) error {
 	m.mu.Unlock()
 	m.publish(v)
 	return nil
+}
+
+// stopForFormat stops raft, because another voter sent data in a newer format.
+func (m *machine) stopForFormat(err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.failed == nil {
+		m.failed = fmt.Errorf("%w: %v; upgrade this machine", ErrFormatNewer, err)
+		m.c.cfg.Logger.Error("Stopped voting: the fleet uses a newer format. Upgrade this machine", "error", err)
+		go m.c.halt()
+	}
 }
 
 type saved []byte

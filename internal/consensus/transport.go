@@ -13,11 +13,12 @@ import (
 // transport is raft's network transport, with one door more: a fleet of one tells itself to lead.
 type transport struct {
 	*raft.NetworkTransport
-	rpc  chan raft.RPC
-	done chan struct{}
-	wait sync.WaitGroup
-	once sync.Once
-	err  error
+	guard *guard
+	rpc   chan raft.RPC
+	done  chan struct{}
+	wait  sync.WaitGroup
+	once  sync.Once
+	err   error
 }
 
 // streams makes raft's addresses, which are node ids here, the layer's.
@@ -48,26 +49,27 @@ func (a idAddr) String() string  { return string(a) }
 // Addr implements net.Listener.
 func (n named) Addr() net.Addr { return idAddr(n.id) }
 
-func newTransport(layer Layer, id string, logger hclog.Logger) *transport {
-	t := &transport{
+func newTransport(layer Layer, id string, g *guard, logger hclog.Logger) *transport {
+	return &transport{
 		NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 			Stream: named{streams{layer}, id}, MaxPool: 2, Timeout: transportTimeout, Logger: logger,
 		}),
-		rpc:  make(chan raft.RPC),
-		done: make(chan struct{}),
+		guard: g,
+		rpc:   make(chan raft.RPC),
+		done:  make(chan struct{}),
 	}
-	t.wait.Add(1)
-	go t.pump()
-	return t
 }
 
+// pump passes valid requests to raft. Start it once raft runs.
 func (t *transport) pump() {
-	defer t.wait.Done()
 	for {
 		select {
 		case <-t.done:
 			return
 		case r := <-t.NetworkTransport.Consumer():
+			if !t.guard.allow(&r) {
+				continue
+			}
 			select {
 			case t.rpc <- r:
 			case <-t.done:
