@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"pace-node/internal/wire"
 )
 
 // A snapshot is a head of snapshotHead bytes and a body: magic (8), format (u32), length of the body (u64), SHA-256 of the
@@ -35,6 +37,15 @@ type snapshotBody struct {
 	OrderAt     uint64         `json:"order_revision,omitempty"` // of its entry
 	Rollout     *Rollout       `json:"rollout,omitempty"`
 }
+
+// listLimits bounds a snapshot's lists, by JSON name, before they are decoded.
+// A list that can be longer than otherListLimit needs an entry.
+var listLimits = map[string]int{
+	"members": MaxMembers, "revoked": MaxRevoked, "pre_approved": MaxPreApproved, "audit": MaxAudit,
+	"invites": MaxInvites, "labels": MaxLabels, "outcomes": MaxOutcomes,
+}
+
+const otherListLimit = 128
 
 // Snapshot returns the whole state as a voter keeps it.
 func (s *State) Snapshot() []byte { return s.cur.Snapshot() }
@@ -111,6 +122,9 @@ func Restore(b []byte) (*State, error) {
 	}
 	if got := sha256.Sum256(raw); !bytes.Equal(got[:], sum) {
 		return nil, fmt.Errorf("its digest differs: %w", ErrSnapshot)
+	}
+	if err := wire.CheckLists(raw, listLimits, otherListLimit); err != nil {
+		return nil, fmt.Errorf("%w: %v", ErrSnapshot, err)
 	}
 	var body snapshotBody
 	dec := json.NewDecoder(bytes.NewReader(raw))

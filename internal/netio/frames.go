@@ -94,9 +94,16 @@ func Call(ctx context.Context, s Opener, verb wire.Verb, payload []byte) ([]byte
 		return nil, callError(ctx, verb, err)
 	case status != wire.StatusOK:
 		return nil, fmt.Errorf("%s: a push came in place of an answer: %w", verb, ErrAnswer)
+	case verb == wire.VerbStatus:
+		if err := wire.CheckLists(reply, nil, maxStatusList); err != nil {
+			return nil, fmt.Errorf("%s: %w: %w", verb, ErrAnswer, err)
+		}
 	}
 	return reply, nil
 }
+
+// maxStatusList is longer than any list in a fleet's state. It limits the memory that decoding a status takes.
+const maxStatusList = 1 << 16
 
 // ask opens a stream and sends the request. stop closes the stream and waits for what watches ctx.
 func ask(ctx context.Context, s Opener, verb wire.Verb, payload []byte) (net.Conn, func(), wire.VerbRow, error) {
