@@ -159,7 +159,8 @@ func (s summing) GetLog(index uint64, l *raft.Log) error {
 	return checkEntry(index, l)
 }
 
-// checkLog reads every entry of a log, and gives its bounds.
+// checkLog reads the log's newest unbroken run of entries, and returns its bounds.
+// A voter that caught up by snapshot has a gap before that run. checkWhole verifies that a snapshot covers the gap.
 func checkLog(logs raft.LogStore) (first, last uint64, err error) {
 	if first, err = logs.FirstIndex(); err != nil {
 		return 0, 0, err
@@ -167,9 +168,12 @@ func checkLog(logs raft.LogStore) (first, last uint64, err error) {
 	if last, err = logs.LastIndex(); err != nil || first == 0 {
 		return first, last, err
 	}
-	for i := first; i <= last; i++ {
+	for i := last; i >= first; i-- {
 		var l raft.Log
 		if err := logs.GetLog(i, &l); err != nil {
+			if errors.Is(err, raft.ErrLogNotFound) && i < last {
+				return i + 1, last, nil
+			}
 			if errors.Is(err, raft.ErrLogNotFound) {
 				err = fmt.Errorf("entry %d of its log is missing", i)
 			}
