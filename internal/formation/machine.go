@@ -277,7 +277,11 @@ func (m *Machine) trigger(now time.Time, e Event) {
 			return
 		}
 	case EpochAccepted: // an approval by another name: it is a way into a fleet
-		if !m.pin.lets(WayAnswer, m.own.Cluster, e.From) {
+		cluster := m.own.Cluster
+		if a.Target = e.Target.clone(); a.Target != nil { // The machine returns to a former fleet.
+			cluster = a.Target.Cluster
+		}
+		if !m.pin.lets(WayAnswer, cluster, e.From) {
 			m.count(CountPinRefusals)
 			return
 		}
@@ -376,6 +380,7 @@ func (m *Machine) moved(now time.Time, own Own) {
 		m.unanswered, m.voices, m.doubting = 0, nil, ""
 	}
 	delete(m.fleets, own.Cluster)
+	delete(m.revoked, own.Cluster) // The fleet took this machine back, so the revocation was false.
 	if _, ok := m.foreign[own.Cluster]; ok {
 		m.dropForeign(own.Cluster)
 	}

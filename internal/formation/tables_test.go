@@ -14,10 +14,12 @@ type cell struct {
 // wantTransitions is the page's table: per mode and trigger; what is not here is ignored.
 var wantTransitions = map[Mode]map[Trigger]cell{
 	Solitary: {
+		EpochAccepted:           {Learner, EffectArchive, true},
 		YieldDecided:            {Pending, EffectRecordTarget, false},
 		OwnFleetRecordedMachine: {Voter, EffectNone, false},
 	},
 	Pending: {
+		EpochAccepted:           {Learner, EffectArchive, true},
 		Approved:                {Learner, EffectDissolve, true},
 		Rejected:                {Solitary, EffectRememberRejection, false},
 		Abandoned:               {Solitary, EffectClearTarget, false},

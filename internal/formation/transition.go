@@ -119,6 +119,8 @@ var Transitions = []Transition{
 	{Voter, Left, Solitary, EffectMintNew, true},
 	{Learner, Recovered, Voter, EffectArchiveEpoch, true},
 	{Voter, Recovered, Voter, EffectArchiveEpoch, true},
+	{Solitary, EpochAccepted, Learner, EffectArchive, true},
+	{Pending, EpochAccepted, Learner, EffectArchive, true},
 	{Learner, EpochAccepted, Learner, EffectArchive, true},
 	{Voter, EpochAccepted, Learner, EffectArchive, true},
 	{Learner, DissolvedInto, Pending, EffectMintAndAsk, true},

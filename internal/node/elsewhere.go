@@ -285,9 +285,13 @@ type acceptOf struct {
 	voter     bool // it is a voter of this machine's own state
 	silent    bool // no voter of it is heard
 	twice     bool // it leads this very epoch beside a leader that is heard here
+	// refetch is set unless this machine is a voter. Its copy of the state may be forged, and replacing it loses no vote.
+	refetch bool
+	former  []string // outside a fleet: the fleets that this machine left or was removed from
 }
 
-// accept has this machine follow the voter of another recovery epoch, at its operator's word.
+// accept replaces this machine's state with that of the leader whose key the administrator gave.
+// It follows a recovery, and also undoes what a hostile voter told this machine.
 func (n *Node) accept(ctx context.Context, r wire.ClusterRequest) (wire.ClusterAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, acceptTimeout)
 	defer cancel()
@@ -299,23 +303,30 @@ func (n *Node) accept(ctx context.Context, r wire.ClusterRequest) (wire.ClusterA
 	if err != nil {
 		return wire.ClusterAnswer{}, err
 	}
+	if !n.pin.Admits(roster.Cluster, of.key) {
+		return wire.ClusterAnswer{}, wire.NewError(wire.CodeRefusedByRule,
+			"--fleet-id does not allow that fleet and key", "add the key to --fleet-id: "+of.key.String())
+	}
+	var b *body
 	var refused *wire.Error
 	if err := n.ask(ctx, func(now time.Time) {
-		b := n.body
-		if b == nil || n.inMove {
+		b = n.body
+		if b == nil || n.inMove || b.cluster != of.cluster || of.refetch && n.Mode() == formation.Voter {
 			refused = wire.NewError(wire.CodeBusy, "this machine is changing its place in a fleet", "try again in a few seconds")
 			return
 		}
 		epoch, revision := b.position()
 		// Of two states that went apart in one epoch neither is the newer: whoever types this says which one goes on.
-		if twin := of.twice && roster.Epoch == epoch; b.cluster != of.cluster || !twin && fleet.ComparePosition(roster.Epoch, roster.Revision, epoch, revision) <= 0 {
+		either := (of.twice || of.refetch) && roster.Epoch == epoch
+		if !either && fleet.ComparePosition(roster.Epoch, roster.Revision, epoch, revision) <= 0 {
 			refused = wire.NewError(wire.CodeRefusedByRule, fmt.Sprintf("that machine's state is at revision %d of recovery epoch %d, and this one's at %d of %d: the older one accepts the newer", roster.Revision, roster.Epoch, revision, epoch),
 				"type pacectl fleet accept there, with the key that pacectl node prints here; or go without this machine's state: pacectl fleet leave --force, and let it ask to join")
 			return
 		}
 		n.log.Warn("Following the recovered fleet. Its state will replace this machine's copy",
 			"event", "recovery-accepted", "key", of.key.String(), "epoch", roster.Epoch, "revision", roster.Revision)
-		n.step(now, formation.Event{Kind: formation.EvTrigger, Trigger: formation.EpochAccepted, Roster: raw, From: of.key})
+		n.step(now, formation.Event{Kind: formation.EvTrigger, Trigger: formation.EpochAccepted, Roster: raw,
+			From: of.key, Target: &formation.Target{Cluster: roster.Cluster}})
 	}); err != nil {
 		return wire.ClusterAnswer{}, err
 	}
@@ -323,12 +334,13 @@ func (n *Node) accept(ctx context.Context, r wire.ClusterRequest) (wire.ClusterA
 		return wire.ClusterAnswer{}, refused
 	}
 	done := func(o formation.Own) bool {
-		return o.Mode == formation.Learner && n.body != nil && n.body.learner != nil && n.body.recoveryEpoch() == roster.Epoch && !n.rec.PutAway && n.acceptedBy() == of.key
+		return o.Mode == formation.Learner && n.body != b && n.body != nil && n.body.learner != nil &&
+			n.body.recoveryEpoch() == roster.Epoch && !n.rec.PutAway && n.acceptedBy() == of.key
 	}
 	if err := n.until(ctx, done); err != nil {
 		return wire.ClusterAnswer{}, wire.NewError(wire.CodeBusy, fmt.Sprintf("it is recorded and not finished within %s (%v); it goes on by itself", acceptTimeout, err), "pacectl node shows what stands in its way")
 	}
-	return wire.ClusterAnswer{Revision: roster.Revision, Text: fmt.Sprintf("this machine follows %s, in recovery epoch %d of fleet %s; what it held before is in its archive", of.key, roster.Epoch, of.cluster)}, nil
+	return wire.ClusterAnswer{Revision: roster.Revision, Text: fmt.Sprintf("this machine follows %s, in recovery epoch %d of fleet %s; what it held before is in its archive", of.key, roster.Epoch, roster.Cluster)}, nil
 }
 
 // acceptedBy is the key that signed this machine's last admission. The loop's.
@@ -350,11 +362,18 @@ func (n *Node) acceptable(ctx context.Context, r wire.ClusterRequest) (acceptOf,
 	if err := n.ask(ctx, func(now time.Time) {
 		b, own := n.body, n.form.Own()
 		mode = own.Mode
-		if b == nil || !inFleet(mode) {
+		if b == nil {
+			return
+		}
+		of.cluster, of.refetch = b.cluster, mode != formation.Voter
+		if !inFleet(mode) {
+			of.former = slices.Clone(n.rec.RevokedIn)
+			for _, r := range n.rec.Rejections {
+				of.former = append(of.former, r.Cluster)
+			}
 			return
 		}
 		v := b.view()
-		of.cluster = b.cluster
 		of.epoch, of.revision = b.position()
 		of.own, of.silent, of.twice = key == n.key.Public(), n.leaderSilent() >= leaderSilence, n.ledTwice(now, key)
 		revoked, gone = v.Revoked(key)
@@ -375,7 +394,7 @@ func (n *Node) acceptable(ctx context.Context, r wire.ClusterRequest) (acceptOf,
 		of.endpoints = []string{r.Endpoint}
 	}
 	switch {
-	case !inFleet(mode):
+	case !inFleet(mode) && len(of.former) == 0:
 		return refuse("this machine is a fleet of its own: it asks to join another by itself, or by --fleet-seed", "pacectl node shows what it asks")
 	case of.own:
 		return refuse("that is this machine's own key", "type it on the other machines")
@@ -431,12 +450,15 @@ func (n *Node) rosterOf(ctx context.Context, of acceptOf) (roster wire.Roster, r
 		}
 		h, _, _ = s.Hello()
 	}
+	if slices.Contains(of.former, h.Cluster) {
+		of.cluster = h.Cluster
+	}
 	switch {
 	case h.Cluster != of.cluster:
 		return refuse("that machine is in fleet "+control.Word(h.Cluster)+", and this one is in "+of.cluster, "to move this machine there: pacectl fleet leave, then let it ask to join")
 	case h.Epoch < of.epoch:
 		return refuse(fmt.Sprintf("that machine is in recovery epoch %d, and this one in %d: the older one accepts the newer", h.Epoch, of.epoch), "type pacectl fleet accept there, with the key that pacectl node prints here")
-	case h.Epoch == of.epoch && !of.twice && (of.voter || !of.silent):
+	case h.Epoch == of.epoch && !of.twice && !of.refetch && (of.voter || !of.silent):
 		return refuse(fmt.Sprintf("that machine is in recovery epoch %d as this one is, so there is nothing to accept", h.Epoch), "pacectl fleet status shows whom this machine follows")
 	}
 	var nonce [32]byte

@@ -142,7 +142,7 @@ func (b *body) dialLink(m fleet.Member) {
 // leader holds this machine as a learner, nil where none does.
 func (b *body) askRosters() (learner *wire.Roster) {
 	n := b.n
-	asked, strangers := 0, 0
+	asked, strangers, revoked, known := 0, 0, 0, 0
 	for _, m := range b.voters() {
 		if m.ID == n.id {
 			continue
@@ -165,12 +165,18 @@ func (b *body) askRosters() (learner *wire.Roster) {
 		switch {
 		case err == nil:
 			b.toldBy(r)
+			if r.Cluster == b.cluster {
+				known++
+			}
 		case out && refused.Code == wire.CodeRevoked:
-			n.post(func(now time.Time) { n.outOfFleet(now, b, true, 0) })
-			return nil
+			revoked++
 		case out:
 			strangers++
 		}
+	}
+	if revoked > known { // One hostile voter must not remove a voter that the others still know.
+		n.post(func(now time.Time) { n.outOfFleet(now, b, true, 0) })
+		return nil
 	}
 	// One voter may be behind and not know this machine yet; most of them are not.
 	if 2*strangers > asked {

@@ -111,11 +111,15 @@ func (n *Node) recordAfter(now time.Time, a formation.Action) (statedir.Record, 
 	case formation.EffectArchiveEpoch:
 		rec = n.recoveryRecord(rec, a.Transition.From)
 	case formation.EffectArchive:
-		roster, err := enroll.CheckRoster(a.Roster, n.rec.Cluster, n.id, n.key.Public())
+		if a.Target != nil {
+			rec.Cluster = a.Target.Cluster
+		}
+		roster, err := enroll.CheckRoster(a.Roster, rec.Cluster, n.id, n.key.Public())
 		if err != nil {
 			return rec, err
 		}
-		rec.PutAway, rec.Established = true, true
+		rec.PutAway, rec.Established, rec.Created = rec.Cluster == n.rec.Cluster, true, roster.Created
+		rec.RevokedIn = slices.DeleteFunc(slices.Clone(rec.RevokedIn), func(c string) bool { return c == rec.Cluster })
 		rec.Joined = &statedir.Joined{Signer: a.From.String(), Roster: json.RawMessage(a.Roster), At: now.Unix()}
 		rec.Remembered = n.rememberedIn(roster)
 	case formation.EffectAdoptSeat:

@@ -187,7 +187,7 @@ func TestSimAcceptRefused(t *testing.T) {
 			s.refusedWith(err, words...)
 		}
 		accept(c, c, "", "own key")
-		accept(c, d, "", "epoch 0", "nothing to accept")
+		accept(c, d, "")
 		accept(b, c, "", "older one accepts the newer", "type pacectl fleet accept there")
 		_, err := typed(c, wire.ClusterRequest{Op: "accept", Key: "x"})
 		s.refusedWith(err, "key")
@@ -203,7 +203,6 @@ func TestSimAcceptRefused(t *testing.T) {
 		}
 		_, err = typed(c, acceptRequest(b))
 		s.must(err)
-		accept(c, b, "", "nothing to accept")
 	})
 }
 
