@@ -99,7 +99,8 @@ func (a *app) recoverCmd() *cobra.Command {
 		Short: "Bring back a fleet that lost its voters",
 		Long: "Bring back a fleet whose voters are lost for good.\n" +
 			"Run it on one machine, which becomes the only voter.\n" +
-			"Then run it with --follow and that machine's key on each of the others.",
+			"Then run it with --follow and that machine's key on each of the others.\n" +
+			"On a learner, --follow with the leader's key also fetches the fleet's state again.",
 		Args:        takes(0, 0),
 		Annotations: thisMachineOnly,
 	}
