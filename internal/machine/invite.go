@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/bundle"
+	"pace-node/internal/config"
 	"pace-node/internal/host"
 	"pace-node/internal/invite"
 	"pace-node/internal/statedir"
@@ -88,12 +90,16 @@ func (m *Machine) AcceptJoinOption(ctx context.Context, stderr io.Writer) error 
 	return err
 }
 
-// addInvite makes an install accept the invite of --join, if there is one.
+// addInvite makes an install accept the invite of --join or PACE_JOIN, if there is one.
 func (m *Machine) addInvite(ctx context.Context, r *host.Registration) error {
-	if m.Config.Join == "" {
+	text := os.Getenv("PACE_JOIN")
+	if m.Config.Typed["join"] == config.OriginFlag { // A stored invite is old, and its key may have been removed.
+		text = m.Config.Join
+	}
+	if text == "" {
 		return nil
 	}
-	inv, err := invite.Parse(m.Config.Join)
+	inv, err := invite.Parse(text)
 	if err != nil {
 		return err
 	}

@@ -69,9 +69,12 @@ func (e *invitee) open() error {
 	return nil
 }
 
+// active reports whether an invite is in use. Event loop only.
+func (e *invitee) active() bool { return e.cancel != nil }
+
 // start replaces the current invite. result, if not nil, receives the outcome of the first attempt. Event loop only.
 func (e *invitee) start(now time.Time, inv *invite.Invite, result chan<- error) {
-	if e.cancel != nil {
+	if e.active() {
 		e.cancel()
 	}
 	ctx, cancel := context.WithCancel(e.n.ctx)
@@ -96,7 +99,7 @@ func (e *invitee) start(now time.Time, inv *invite.Invite, result chan<- error) 
 
 // stop deletes the invite and reports whether there was one. Event loop only.
 func (e *invitee) stop() bool {
-	if e.cancel == nil {
+	if !e.active() {
 		return false
 	}
 	n := e.n

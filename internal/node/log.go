@@ -38,7 +38,7 @@ func (n *Node) logMove(a formation.Action, fleetID string) {
 	}
 	n.log.Log(context.Background(), level, msg, "event", "moved", "from", tr.From.String(), "mode", tr.To.String(),
 		"because", tr.On.String(), "fleet", fleetID, "target", targetText(a.Target))
-	if leader != "" {
+	if leader != "" && !n.invitee.active() {
 		n.log.Info("Waiting for approval. On "+leader+", run: pacectl approve",
 			"event", "waiting", "key", n.key.Public().String())
 	}
