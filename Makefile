@@ -87,7 +87,7 @@ screenshots: build/pace-node build/axe/axe.min.js ## pictures of the web page in
 	PACE_SCREENSHOTS=$(CURDIR)/docs/screenshots go test -count=1 -tags e2e -run '^TestPageLooksRightEverywhere$$' ./test/e2e
 
 # Built and then run: go run would make Ctrl-C, its proper end, an error.
-demo: build/pace-node ## four nodes on this machine find one another, join and are provisioned; runs until Ctrl-C
+demo: build/pace-node ## four nodes on this machine join, apply a bundle and stop a broken one; runs until Ctrl-C
 	@go build -o build/tools/demo ./test/demo
 	@build/tools/demo -binary build/pace-node
 

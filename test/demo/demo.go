@@ -1,0 +1,221 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/control"
+)
+
+const (
+	// waitTimeout bounds each wait. On a busy machine, a lost attempt may be retried only a minute later.
+	waitTimeout = 3 * time.Minute
+	// The ports lie below the ephemeral range, so no outgoing connection takes one before its node binds it.
+	firstPort, lastPort = 12000, 20000
+)
+
+// demo runs nodes and commands. After the first error, which stays in err, it starts no more processes.
+type demo struct {
+	ctx    context.Context // ends on Ctrl-C and when a node exits
+	cancel context.CancelCauseFunc
+	err    error
+
+	binary, dir      string
+	port, beaconPort int // port is the last one handed out
+	nodes            sync.WaitGroup
+}
+
+func newDemo(ctx context.Context, binary string) (*demo, error) {
+	binary, err := filepath.Abs(binary)
+	if err != nil {
+		return nil, err
+	}
+	dir, err := os.MkdirTemp("", "pace-demo-")
+	if err != nil {
+		return nil, err
+	}
+	d := &demo{binary: binary, dir: dir, port: firstPort + rand.IntN(lastPort-firstPort-1000)}
+	d.ctx, d.cancel = context.WithCancelCause(ctx)
+	d.beaconPort = d.freePort()
+	return d, nil
+}
+
+// stop ends the nodes and deletes all files.
+func (d *demo) stop() {
+	d.cancel(nil)
+	d.nodes.Wait()
+	os.RemoveAll(d.dir)
+}
+
+// ok records err and reports whether everything has succeeded so far.
+func (d *demo) ok(err error) bool {
+	d.err = cmp.Or(d.err, context.Cause(d.ctx), err)
+	return d.err == nil
+}
+
+func (d *demo) require(holds bool, format string, args ...any) {
+	if !holds {
+		d.ok(fmt.Errorf(format, args...))
+	}
+}
+
+func (d *demo) await(what string, done func() bool) {
+	for began := time.Now(); d.ok(nil) && !done(); time.Sleep(50 * time.Millisecond) {
+		d.require(time.Since(began) < waitTimeout, "timed out waiting for %s", what)
+	}
+}
+
+// freePort returns a new port that is free for TCP and UDP.
+func (d *demo) freePort() int {
+	for d.port++; d.port < lastPort; d.port++ {
+		tcp, err := net.Listen("tcp4", fmt.Sprint("127.0.0.1:", d.port))
+		if err != nil {
+			continue
+		}
+		tcp.Close()
+		if udp, err := net.ListenPacket("udp4", fmt.Sprint(":", d.port)); err == nil {
+			udp.Close()
+			return d.port
+		}
+	}
+	d.ok(errors.New("no free port on loopback"))
+	return 0
+}
+
+func (d *demo) path(name string) string { return filepath.Join(d.dir, name) }
+
+func (d *demo) write(name, content string, mode os.FileMode) {
+	d.ok(os.MkdirAll(filepath.Dir(d.path(name)), 0o700))
+	d.ok(os.WriteFile(d.path(name), []byte(content), mode))
+}
+
+func (d *demo) read(name string) string {
+	content, err := os.ReadFile(d.path(name))
+	d.ok(err)
+	return string(content)
+}
+
+// writeKey creates name and name.pub, as ssh-keygen would.
+func (d *demo) writeKey(name string) {
+	public, private, err := ed25519.GenerateKey(nil)
+	if !d.ok(err) {
+		return
+	}
+	if block, err := ssh.MarshalPrivateKey(private, ""); d.ok(err) {
+		d.write(name, string(pem.EncodeToMemory(block)), 0o600)
+	}
+	if key, err := ssh.NewPublicKey(public); d.ok(err) {
+		d.write(name+".pub", string(ssh.MarshalAuthorizedKey(key)), 0o644)
+	}
+}
+
+// command prepares a program on a machine. It drops the user's PACE_ variables, which may name a real fleet.
+func (d *demo) command(ctx context.Context, machine, program string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Dir = d.dir
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "PACE_") })
+	cmd.Env = append(cmd.Env, "PACE_STATE_DIR="+d.path("machines/"+machine+"/state"))
+	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
+	cmd.WaitDelay = 20 * time.Second
+	return cmd
+}
+
+// start runs a machine's node and waits until it answers.
+func (d *demo) start(machine string, flags ...string) {
+	log, err := os.Create(d.path(machine + ".log"))
+	if !d.ok(err) {
+		return
+	}
+	defer log.Close()
+	prompt(machine, slices.Concat([]string{"pace-node"}, flags, []string{"&"})...)
+	flags = append(flags, "--name="+machine, fmt.Sprint("--discovery=:", d.beaconPort), "--discovery-loopback",
+		"--discovery-reply-port=0") // An installed package sets a fixed port, which only one node can bind.
+	for _, option := range []string{"listen", "listen-raft", "admin-listen"} {
+		flags = append(flags, fmt.Sprintf("--%s=127.0.0.1:%d", option, d.freePort()))
+	}
+	cmd := d.command(d.ctx, machine, d.binary, flags...)
+	cmd.Stdout, cmd.Stderr = log, log
+	if err := cmd.Start(); err != nil {
+		d.ok(err)
+		return
+	}
+	d.nodes.Go(func() { d.cancel(fmt.Errorf("%s exited: %v", machine, cmd.Wait())) })
+	d.await(machine+" to start", func() bool { return query[control.NodeStatus](d, machine, "node").Mode != "" })
+}
+
+// pacectl runs a command on a machine and returns its exit status.
+func (d *demo) pacectl(machine string, stdout, stderr io.Writer, args ...string) int {
+	ctx, cancel := context.WithTimeout(d.ctx, waitTimeout)
+	defer cancel()
+	cmd := d.command(ctx, machine, filepath.Join(filepath.Dir(d.binary), "pacectl"), args...)
+	cmd.Stdout, cmd.Stderr = stdout, stderr
+	if err := cmd.Run(); cmd.ProcessState == nil {
+		d.ok(err)
+	}
+	return cmd.ProcessState.ExitCode()
+}
+
+// query returns the JSON answer of a pacectl command, or the zero value if the command fails.
+func query[T any](d *demo, machine string, args ...string) (doc T) {
+	var out bytes.Buffer
+	if d.ok(nil) && d.pacectl(machine, &out, nil, append(args, "--json")...) == 0 {
+		d.ok(json.Unmarshal(out.Bytes(), &doc))
+	}
+	return doc
+}
+
+// show runs a pacectl command for the audience and returns its output.
+func (d *demo) show(machine string, wantStatus int, args ...string) string {
+	if !d.ok(nil) {
+		return ""
+	}
+	prompt(machine, append([]string{"pacectl"}, args...)...)
+	var out strings.Builder
+	both := io.MultiWriter(&out, screen{})
+	status := d.pacectl(machine, both, both, args...)
+	d.require(status == wantStatus, "pacectl %s exited with status %d, want %d", args[0], status, wantStatus)
+	return out.String()
+}
+
+func prompt(machine string, words ...string) {
+	fmt.Fprintf(screen{}, "%s$ %s\n", machine, strings.Join(words, " "))
+}
+
+var invitePattern = regexp.MustCompile(`(pace1-[\w-]{12})[\w-]+`)
+
+// screen writes to stdout and shortens invites.
+type screen struct{}
+
+func (screen) Write(p []byte) (int, error) {
+	_, err := os.Stdout.Write(invitePattern.ReplaceAll(p, []byte("${1}...")))
+	return len(p), err
+}
+
+// printLogs prints the end of each node's log.
+func (d *demo) printLogs() {
+	for _, name := range names {
+		if log, err := os.ReadFile(d.path(name + ".log")); err == nil {
+			lines := strings.Split(strings.TrimSpace(string(log)), "\n")
+			fmt.Printf("\n--- %s.log\n%s\n", name, strings.Join(lines[max(0, len(lines)-40):], "\n"))
+		}
+	}
+}
