@@ -285,7 +285,7 @@ type acceptOf struct {
 	voter     bool // it is a voter of this machine's own state
 	silent    bool // no voter of it is heard
 	twice     bool // it leads this very epoch beside a leader that is heard here
-	// refetch is set unless this machine is a voter. Its copy of the state may be forged, and replacing it loses no vote.
+	// refetch is set unless this machine is a voter. Its state may be forged, and replacing it loses no vote.
 	refetch bool
 	former  []string // outside a fleet: the fleets that this machine left or was removed from
 }

@@ -70,7 +70,8 @@ func (s *sim) takesWork(n, leader *Node) bool {
 	lease, err := leader.lease(n.id, wire.StepCSR, body)
 	s.must(err)
 	work := wire.WorkRequest{Step: wire.StepCSR, Lease: lease, Body: body}
-	return follows(n, leader) && leader.callMember(s.t.Context(), n.id, wire.VerbWork, work, new(wire.WorkAnswer)) == nil
+	return follows(n, leader) &&
+		leader.callMember(s.t.Context(), n.id, wire.VerbWork, work, new(wire.WorkAnswer)) == nil
 }
 
 func (s *sim) refetch(n, leader *Node) error {
