@@ -25,15 +25,15 @@ var (
 	// ErrNotLeader says that this voter does not lead: ask the leader.
 	ErrNotLeader = errors.New("this machine does not lead its fleet")
 	// ErrLost says that leadership was lost before it was known whether a quorum took the command; it may be done, or done later.
-	ErrLost = errors.New("leadership was lost before it was known whether that is done")
+	ErrLost = errors.New("the leader changed before the result was known")
 	// ErrTimeout says that no quorum answered in time; the command may still be committed later.
-	ErrTimeout = errors.New("no quorum of voters answered in time")
+	ErrTimeout = errors.New("no majority of voters answered in time")
 	// ErrClosed says that the store was closed under the caller.
 	ErrClosed = errors.New("the consensus store is closed")
 	// ErrOtherCluster says that the store on disk belongs to another fleet.
 	ErrOtherCluster = errors.New("the consensus store belongs to another fleet")
 	// ErrDamaged says that the store on disk does not read.
-	ErrDamaged = errors.New("the consensus store does not read")
+	ErrDamaged = errors.New("the consensus store is damaged")
 	// ErrFormatNewer says that the log holds a command of a later format; raft was stopped before it was applied.
 	ErrFormatNewer = errors.New("the fleet's log holds a command of a later format")
 )
@@ -147,7 +147,7 @@ func Open(ctx context.Context, cfg Config) (*Consensus, error) {
 	}
 	path := filepath.Join(cfg.Dir, storeFile)
 	if _, err := os.Lstat(path); cfg.Bootstrap == nil && !cfg.Seat && errors.Is(err, os.ErrNotExist) {
-		return nil, damaged(path, errors.New("it is missing, and the fleet is kept in it"))
+		return nil, damaged(path, errors.New("it is missing"))
 	}
 	if err := claimFolder(cfg); err != nil {
 		return nil, err
@@ -266,7 +266,7 @@ func (c *Consensus) settle(ctx context.Context) error {
 		return c.recoverEntry(ctx)
 	}
 	if c.cfg.Bootstrap == nil {
-		return fmt.Errorf("the consensus store in %s holds no founding entry and nothing says how to found it", c.cfg.Dir)
+		return fmt.Errorf("the consensus store in %s contains no fleet", c.cfg.Dir)
 	}
 	c.cfg.Point("consensus.found.before")
 	res, err := c.Apply(ctx, fleet.Found(c.cfg.Cluster, c.cfg.Bootstrap.Created, c.cfg.Bootstrap.Member))

@@ -33,7 +33,7 @@ const (
 var probes = map[string]int{"log": 64 << 10, "vote": 64}
 
 // errUnwritable is what raft is told when it would stand for election and the log cannot be written.
-var errUnwritable = errors.New("the log could not be written a moment ago, so this voter does not stand for election")
+var errUnwritable = errors.New("this voter cannot write its log, so it does not stand for election")
 
 // pointed is raft's store with a crash point before and after each of its commits. It keeps how its last write ended, and
 // stands between a full disk and raft: raft ends the process where its term cannot be written, and is elected again and

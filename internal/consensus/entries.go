@@ -131,14 +131,14 @@ func checkTerms(s raft.StableStore, last *raft.Log) error {
 		return err
 	}
 	if last != nil && (!known || last.Term > term) {
-		return fmt.Errorf("its log ends in term %d, and it says that no term after %d has begun", last.Term, term)
+		return fmt.Errorf("its log ends in term %d, but its current term is %d", last.Term, term)
 	}
 	voted, err := s.GetUint64(keyVoteTerm)
 	if _, err = found(err); err != nil {
 		return err
 	}
 	if voted > term {
-		return fmt.Errorf("it voted in term %d, and says that no term after %d has begun", voted, term)
+		return fmt.Errorf("it voted in term %d, but its current term is %d", voted, term)
 	}
 	_, err = s.Get(keyVote)
 	_, err = found(err)

@@ -47,7 +47,7 @@ func makeStore(cfg Config, path string) error {
 	if _, err := os.Lstat(path); !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	fail := func(err error) error { return fmt.Errorf("found the consensus store in %s: %w", cfg.Dir, err) }
+	fail := func(err error) error { return fmt.Errorf("create the consensus store in %s: %w", cfg.Dir, err) }
 	// What a crash left under that name was never used.
 	if err := os.Remove(fresh); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fail(err)
@@ -103,10 +103,11 @@ func claimFolder(cfg Config) error {
 	case have == cfg.Cluster:
 		return nil
 	case have != "":
-		return fmt.Errorf("%w: %s is fleet %q's, and this machine is in fleet %q; move %s away", ErrOtherCluster, cfg.Dir, have, cfg.Cluster, cfg.Dir)
+		return fmt.Errorf("%w: %s belongs to fleet %q, but this machine is in fleet %q; move %s away",
+			ErrOtherCluster, cfg.Dir, have, cfg.Cluster, cfg.Dir)
 	}
 	if _, err := os.Stat(filepath.Join(cfg.Dir, storeFile)); err == nil {
-		return damaged(path, errors.New("it is missing beside a store"))
+		return damaged(path, errors.New("it is missing"))
 	}
 	if err := nameFolder(cfg, path); err != nil {
 		return fmt.Errorf("name the consensus store's fleet: %w", err)

@@ -211,7 +211,7 @@ func (s saved) Persist(sink raft.SnapshotSink) error {
 func (s saved) Release() {}
 
 // errCounts: a seat holds no state, so raft keeps its whole log meanwhile.
-var errCounts = errors.New("a seat that is not adopted yet only counts")
+var errCounts = errors.New("this machine is not a voter yet")
 
 // revision is the state's, or what a seat has counted.
 func (m *machine) revision() uint64 {

@@ -69,7 +69,7 @@ type boltMeta struct {
 }
 
 func newestMeta(b []byte) (best boltMeta, err error) {
-	err = errors.New("it does not begin as a store does")
+	err = errors.New("its header is invalid")
 	found := false
 	take := func(at uint64) bool {
 		if at > uint64(len(b)) || uint64(len(b))-at < pageHead+metaLen {
@@ -147,11 +147,11 @@ func (w *walker) freelist(id uint64) error {
 		n, ids = binary.NativeEndian.Uint64(ids), ids[8:]
 	}
 	if flags != flagFreelist || n > uint64(len(ids))/8 {
-		return fmt.Errorf("its page %d is no list of free pages", id)
+		return fmt.Errorf("its page %d is not a list of free pages", id)
 	}
 	for i := range n {
 		if free := binary.NativeEndian.Uint64(ids[8*i:]); free < 2 || free >= w.meta.unused {
-			return fmt.Errorf("its page %d calls a page free that is not there", id)
+			return fmt.Errorf("its page %d lists a free page that does not exist", id)
 		}
 	}
 	return nil

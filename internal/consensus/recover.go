@@ -59,7 +59,8 @@ func (b Build) FromState(snapshot []byte) error {
 		return err
 	}
 	if have := state.View().Cluster(); have != b.Cluster {
-		return fmt.Errorf("%w: the state is of fleet %q, and this machine is in fleet %q", ErrOtherCluster, have, b.Cluster)
+		return fmt.Errorf("%w: the state belongs to fleet %q, but this machine is in fleet %q", ErrOtherCluster, have,
+			b.Cluster)
 	}
 	return b.build(func(s *building) error {
 		sink, err := s.snaps.Create(1, firstIndex, firstTerm, s.only(), 1, s.trans)
@@ -81,7 +82,8 @@ func (b Build) FromStore(old string) error {
 		return err
 	}
 	if have != b.Cluster {
-		return fmt.Errorf("%w: %s is fleet %q's, and this machine is in fleet %q", ErrOtherCluster, old, have, b.Cluster)
+		return fmt.Errorf("%w: %s belongs to fleet %q, but this machine is in fleet %q", ErrOtherCluster, old, have,
+			b.Cluster)
 	}
 	return b.build(func(s *building) error {
 		conf := raft.DefaultConfig()
@@ -247,7 +249,7 @@ func (c *Consensus) recoverEntry(ctx context.Context) error {
 		err = errors.New(res.Err)
 	}
 	if err == nil && c.View().Epoch() != c.cfg.Epoch {
-		err = fmt.Errorf("the state is in recovery epoch %d after it, and is to be in %d", c.View().Epoch(), c.cfg.Epoch)
+		err = fmt.Errorf("the state is in recovery epoch %d instead of %d", c.View().Epoch(), c.cfg.Epoch)
 	}
 	if err != nil {
 		return fmt.Errorf("write the entry that recovers the fleet: %w", err)

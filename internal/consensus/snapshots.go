@@ -158,7 +158,8 @@ func checkWhole(cfg Config, path string, first, last uint64) (culprit string, er
 		culprit = strings.Join(bad, "; ")
 	}
 	if first > at+1 || first == 0 && at == 0 && len(bad) > 0 {
-		return "", damaged(culprit, fmt.Errorf("the log in %s begins at entry %d, and no snapshot holds what is before", path, first))
+		return "", damaged(culprit,
+			fmt.Errorf("the log in %s begins at entry %d, and no snapshot has the earlier entries", path, first))
 	}
 	if cfg.Seat {
 		return culprit, nil // its leader fills it again

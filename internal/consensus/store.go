@@ -22,7 +22,8 @@ func boltOptions() *bbolt.Options {
 }
 
 func damaged(path string, err error) error {
-	return fmt.Errorf("%w: %s: %v; nothing was changed: put the file back from a backup, or move the state directory away and let this machine join again", ErrDamaged, path, err)
+	return fmt.Errorf("%w: %s: %v; nothing was changed. Restore the file from a backup, or move the state "+
+		"directory away and join again", ErrDamaged, path, err)
 }
 
 // checkStore reads the whole file once before bbolt maps it for writing. bbolt trusts its file: one that was cut short

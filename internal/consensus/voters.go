@@ -12,7 +12,7 @@ import (
 )
 
 // ErrNobody says that no other voter can take leadership over.
-var ErrNobody = errors.New("no other voter can take leadership over")
+var ErrNobody = errors.New("no other voter can take over leadership")
 
 // Seats is raft's latest configuration: how each member that it names is seated.
 func (c *Consensus) Seats() map[string]fleet.Seat {

@@ -107,28 +107,29 @@ func (g *judging) refuse(why Refusal, code wire.ErrorCode, text, hint string) bo
 
 func stepHello(g *judging) bool {
 	return g.r.Format < 1 && g.refuse(RefusalNoHello, wire.CodeRefusedByRule,
-		"Hello comes first: the fleet must know which format this machine reads", "upgrade this machine to the fleet's version")
+		"the machine did not say which data format it supports", "Upgrade this machine to the fleet's version.")
 }
 
 func stepFormat(g *judging) bool {
 	return g.r.Format < g.f.FormatInUse && g.refuse(RefusalFormat, wire.CodeNewerFormat,
-		fmt.Sprintf("this machine reads formats up to %d and the fleet uses %d", g.r.Format, g.f.FormatInUse),
-		"upgrade this machine, then it asks again by itself")
+		fmt.Sprintf("this machine supports data formats up to %d, but the fleet uses %d", g.r.Format, g.f.FormatInUse),
+		"Upgrade this machine. It will then ask again.")
 }
 
 func stepID(g *judging) bool {
 	return !wire.ValidID(g.r.ID) && g.refuse(RefusalID, wire.CodeMalformed,
-		fmt.Sprintf("the id %.80q is not 1 to 64 of A-Z a-z 0-9 . _ -", g.r.ID),
-		"start the machine with an id of its own: pace-node --reset-identity")
+		fmt.Sprintf("the id %.80q must have 1 to 64 letters, digits, dots, underscores or hyphens", g.r.ID),
+		"Stop that machine's node and run there: pace-node --reset-identity")
 }
 
 func stepEndpoint(g *judging) bool {
 	if len(g.r.Endpoint) > MaxEndpoint {
 		return g.refuse(RefusalEndpoint, wire.CodeRefusedByRule,
-			fmt.Sprintf("the endpoint %.80q… has %d bytes, and %d are allowed", g.r.Endpoint, len(g.r.Endpoint), MaxEndpoint), "correct --advertise on that machine")
+			fmt.Sprintf("the address %.80q… has %d bytes, but the limit is %d", g.r.Endpoint, len(g.r.Endpoint),
+				MaxEndpoint), "Fix --advertise on that machine.")
 	}
 	return !wire.ValidEndpoint(g.r.Endpoint) && g.refuse(RefusalEndpoint, wire.CodeMalformed,
-		fmt.Sprintf("the endpoint %.80q is no host:port", g.r.Endpoint), "correct --advertise on that machine")
+		fmt.Sprintf("the address %.80q is not HOST:PORT", g.r.Endpoint), "Fix --advertise on that machine.")
 }
 
 func stepEndpointHere(g *judging) bool {
@@ -138,8 +139,8 @@ func stepEndpointHere(g *judging) bool {
 		return false
 	}
 	return g.refuse(RefusalEndpointHere, wire.CodeRefusedByRule,
-		fmt.Sprintf("the machine at %s claims the endpoint %.80q, where every other machine would reach itself", g.r.Source, g.r.Endpoint),
-		"correct --advertise on that machine, and leave --discovery-loopback out")
+		fmt.Sprintf("the machine at %s advertises %.80q, which other machines cannot reach", g.r.Source, g.r.Endpoint),
+		"Fix --advertise on that machine, and remove --discovery-loopback.")
 }
 
 func stepText(g *judging) bool {
@@ -149,11 +150,13 @@ func stepText(g *judging) bool {
 	}{{"name", g.r.Name, MaxName}, {"platform", g.r.Platform, MaxPlatform}, {"version", g.r.Version, MaxVersion}} {
 		if len(t.text) > t.max {
 			return g.refuse(RefusalText, wire.CodeRefusedByRule,
-				fmt.Sprintf("the machine's %s has %d bytes, and %d are allowed", t.what, len(t.text), t.max), "correct --name on that machine")
+				fmt.Sprintf("the machine's %s has %d bytes, but the limit is %d", t.what, len(t.text), t.max),
+				"Fix --name on that machine.")
 		}
 		if !wire.ValidText(t.text) {
 			return g.refuse(RefusalText, wire.CodeRefusedByRule,
-				fmt.Sprintf("the machine's %s %.80q holds a control character", t.what, t.text), "correct --name on that machine")
+				fmt.Sprintf("the machine's %s %.80q contains a control character", t.what, t.text),
+				"Fix --name on that machine.")
 		}
 	}
 	return false
@@ -161,11 +164,13 @@ func stepText(g *judging) bool {
 
 func stepKey(g *judging) bool {
 	err := g.id.Key.Check()
-	return err != nil && g.refuse(RefusalKey, wire.CodeMalformed, err.Error(), "give that machine a key of its own: pace-node --reset-identity")
+	return err != nil && g.refuse(RefusalKey, wire.CodeMalformed, err.Error(),
+		"Stop that machine's node and run there: pace-node --reset-identity")
 }
 
 func stepSessionKey(g *judging) bool {
-	return g.id.Key != g.r.SessionKey && g.refuse(RefusalSessionKey, wire.CodeKeyMismatch, "", "ask over a session under the key that asks")
+	return g.id.Key != g.r.SessionKey &&
+		g.refuse(RefusalSessionKey, wire.CodeKeyMismatch, "", "Connect with the key that is in the join request.")
 }
 
 // stepSource refuses a new row beyond its network's share. Who needs no row is not held up by strangers of its network:
@@ -181,16 +186,17 @@ func stepSource(g *judging) bool {
 		return false
 	}
 	return g.refuse(RefusalSource, wire.CodeSourceFull,
-		fmt.Sprintf("%d machines of %s are waiting already, and that is the most (setting enrollment.per-source)", limit, n),
-		"decide on those, or raise it on the leader: pace-node --cluster-set=enrollment.per-source=<n>")
+		fmt.Sprintf("%d machines from %s are already waiting, which is the limit (enrollment.per-source)", limit, n),
+		"Approve or reject them, or raise the limit on a voter: pacectl set enrollment.per-source=64")
 }
 
 func stepElsewhere(g *judging) bool {
-	return (g.f.Elsewhere || g.f.PendingAt != "") && g.refuse(RefusalAskedElsewhere, wire.CodeNotLeader, g.f.PendingAt, "ask the fleet that this machine asked")
+	return (g.f.Elsewhere || g.f.PendingAt != "") && g.refuse(RefusalAskedElsewhere, wire.CodeNotLeader,
+		g.f.PendingAt, "Ask the fleet that this machine is joining.")
 }
 
 func stepLeads(g *judging) bool {
-	return !g.f.Leads && g.refuse(RefusalNotLeader, wire.CodeNotLeader, g.f.LeaderEndpoint, "ask the leader")
+	return !g.f.Leads && g.refuse(RefusalNotLeader, wire.CodeNotLeader, g.f.LeaderEndpoint, "Ask the leader.")
 }
 
 func stepSignature(g *judging) bool {
@@ -281,7 +287,7 @@ func stepList(g *judging) bool {
 func FullError() *wire.Error {
 	return wire.NewError(wire.CodeWaitingListFull,
 		fmt.Sprintf("the waiting list is full with %d join requests", MaxRows),
-		"approve this machine by key on the leader: pace-node --cluster-admit-learner=<id>@<key>")
+		"Approve this machine by key on the leader: pace-node --cluster-admit-learner=ID@KEY")
 }
 
 func (l *List) windowOpen(now time.Time) bool {

@@ -165,7 +165,7 @@ func (l *List) Approve(now time.Time, id string, key identity.PublicKey) (RowID,
 			}
 		}
 		if len(keys) > 0 {
-			return RowID{}, fmt.Errorf("%w: %q asks under %s", ErrOtherKey, id, strings.Join(keys, " and "))
+			return RowID{}, fmt.Errorf("%w: %q has the key %s", ErrOtherKey, id, strings.Join(keys, " and "))
 		}
 		return RowID{}, fmt.Errorf("%w: %q", ErrNoRow, id)
 	}

@@ -17,10 +17,10 @@ func applyEmpty(*change) *refusal { return nil }
 func applyFound(ch *change) *refusal {
 	c, v := ch.cmd, ch.next
 	if v.cluster != "" {
-		return refuse("nothing needs to be done", "the fleet is founded already")
+		return refuse("No action is needed.", "the fleet already exists")
 	}
 	if c.Cluster == "" || len(c.Cluster) > wire.MaxID || !wire.ValidText(c.Cluster) {
-		return refuse("a cluster id is 32 hex digits", "the cluster id %q is not valid", clip(c.Cluster))
+		return refuse("A fleet id has 32 hex digits.", "the fleet id %q is not valid", clip(c.Cluster))
 	}
 	m, r := ch.described()
 	if r != nil {
@@ -56,14 +56,15 @@ func (ch *change) described() (Member, *refusal) {
 
 func checkID(id string) *refusal {
 	if !wire.ValidID(id) {
-		return refuse("an id is 1 to 64 of A-Z a-z 0-9 . _ -", "the id %q is not valid", clip(id))
+		return refuse("An id has 1 to 64 letters, digits, dots, underscores or hyphens.", "the id %q is not valid",
+			clip(id))
 	}
 	return nil
 }
 
 func checkKey(key *identity.PublicKey) *refusal {
 	if key == nil || key.Check() != nil {
-		return refuse("copy the key that the machine itself prints", "no valid key is given")
+		return refuse("To see a machine's key, run on that machine: pacectl key", "the key is missing or invalid")
 	}
 	return nil
 }
@@ -75,16 +76,18 @@ func (ch *change) known(id string) (*record, *refusal) {
 	if r := checkID(id); r != nil {
 		return nil, r
 	}
-	return nil, refuse("pacectl member list", "no member has the id %s", id)
+	return nil, refuse("To list the machines, run: pacectl machines", "there is no machine %s", id)
 }
 
 // freeKey judges a key that is to become a member's.
 func (ch *change) freeKey(id string, key identity.PublicKey) *refusal {
 	if rev, ok := ch.next.Revoked(key); ok {
-		return refuse("on that machine: pace-node --reset-identity; then it asks again", "the key %s was revoked at revision %d and is never admitted again", key, rev)
+		return refuse("To join again, stop that machine's node and run there: pace-node --reset-identity",
+			"the key %s was revoked at revision %d and cannot join again", key, rev)
 	}
 	if m, ok := ch.next.ByKey(key); ok && m.ID != id {
-		return refuse("each machine has its own key", "the key %s is that of member %s", key, m.ID)
+		return refuse("Each machine needs its own key. On the clone, run: pace-node --reset-identity",
+			"the key %s belongs to %s", key, ch.next.NameOf(m.ID))
 	}
 	return nil
 }
@@ -101,7 +104,8 @@ func applyAdmit(ch *change) *refusal {
 		return r
 	}
 	if m.reads() < ch.next.FormatInUse() {
-		return refuse("upgrade it first", "the machine reads format %d, this fleet uses %d", m.reads(), ch.next.FormatInUse())
+		return refuse("Upgrade that machine first.", "the machine reads format %d, this fleet uses %d", m.reads(),
+			ch.next.FormatInUse())
 	}
 	m.Role = RoleLearner
 	if ch.cmd.Seat {
@@ -113,16 +117,19 @@ func applyAdmit(ch *change) *refusal {
 			ch.dropPreApprovals(m.ID, &m.Key)
 			return nil
 		case old.Role != RoleLearner:
-			return refuse("forget that member first", "the id %s is that of a %s under another key", m.ID, old.Role)
+			return refuse("Remove the old machine first: pacectl remove "+ch.next.NameOf(m.ID),
+				"the id %s belongs to a %s with another key", m.ID, old.Role)
 		case m.Auto:
-			return refuse("compare the keys and approve it by hand", "the id %s is a member's under another key", m.ID)
+			return refuse("Compare the keys and approve it yourself: pacectl approve",
+				"the id %s belongs to a machine with another key", m.ID)
 		}
 		// An operator compared the new key: the machine was set up again.
 		if r := ch.revoke(old.Key); r != nil {
 			return r
 		}
 	} else if len(ch.next.members) >= MaxMembers {
-		return refuse("forget machines that are gone: pacectl member stale", "the fleet has %d members and takes no more", MaxMembers)
+		return refuse("Remove machines that are gone. To find them, run: pacectl machines --offline-for=30d",
+			"the fleet has reached its limit of %d machines", MaxMembers)
 	}
 	ch.put(m)
 	ch.dropPreApprovals(m.ID, &m.Key)
@@ -160,7 +167,8 @@ func (ch *change) preApprove(invite string) *refusal {
 		return r
 	}
 	if ch.member(c.ID) != nil {
-		return refuse("pacectl member show "+c.ID, "%s is a member already", c.ID)
+		return refuse("For details, run: pacectl show "+ch.next.NameOf(c.ID), "%s is already a member",
+			ch.next.NameOf(c.ID))
 	}
 	p := PreApproval{ID: c.ID, Key: *c.Key, Seat: c.Seat, By: c.By, At: c.At, Invite: invite}
 	if c.Endpoints != nil {
@@ -171,7 +179,8 @@ func (ch *change) preApprove(invite string) *refusal {
 	}
 	at, found := slices.BinarySearchFunc(v.pre, p, comparePre)
 	if !found && len(v.pre) >= MaxPreApproved {
-		return refuse("let those come first, or forget some", "%d machines are awaited and no more can be", len(v.pre))
+		return refuse("Wait for them to join, or withdraw some: pace-node --cluster-forget=ID",
+			"%d machines are approved in advance, which is the limit", len(v.pre))
 	}
 	v.pre = slices.Clone(v.pre)
 	if found {
@@ -186,7 +195,8 @@ func (ch *change) preApprove(invite string) *refusal {
 
 func applyUnapprove(ch *change) *refusal {
 	if !ch.dropPreApprovals(ch.cmd.ID, nil) {
-		return refuse("pacectl enroll list", "no machine is awaited under the id %q", clip(ch.cmd.ID))
+		return refuse("To see the join requests, run: pacectl approve --list",
+			"no machine with the id %q is approved in advance", clip(ch.cmd.ID))
 	}
 	ch.audit("withdraw-pre-approval", ch.cmd.ID, "")
 	return nil
@@ -229,9 +239,10 @@ func (ch *change) byRule(verb MembershipVerb, m *record) *refusal {
 		return nil
 	}
 	if rule.Do == DoLeaveVotersFirst {
-		return refuse("pacectl member forget "+m.ID, "%s is still a voter: it is taken out of consensus first", m.ID)
+		return refuse("To demote and remove it, run: pacectl remove "+ch.next.NameOf(m.ID), "%s is still a voter",
+			ch.next.NameOf(m.ID))
 	}
-	return rule.refusal(m.ID)
+	return rule.refusal(ch.next, m.ID)
 }
 
 func applySet(ch *change) *refusal {
@@ -291,7 +302,7 @@ func applyAnnounce(ch *change) *refusal {
 // check judges the part by itself: what it says must not make the rest of the announcement depend on what only some hold.
 func (b *Boot) check() *refusal {
 	if _, ok := bootCounter(b.ID); b.ID != "" && !ok {
-		return refuse("a boot id is 32 hex digits", "the boot id %q is not valid", clip(b.ID))
+		return refuse("A boot id has 32 hex digits.", "the boot id %q is not valid", clip(b.ID))
 	}
 	return checkProvision(&Provision{Component: b.Component, ConfigDigest: b.ConfigDigest, BootID: b.ID})
 }
@@ -318,13 +329,13 @@ func applyProvision(ch *change) *refusal {
 		return r
 	}
 	if c.Provision == nil {
-		return refuse("give the record", "the update of %s holds no record", c.ID)
+		return refuse("Please report this bug.", "the update of %s holds no record", c.ID)
 	}
 	p, was := *c.Provision, &old.Provision
 	if p.BootID != "" {
 		counter, ok := bootCounter(p.BootID)
 		if !ok {
-			return refuse("a boot id is 32 hex digits", "the boot id %q is not valid", clip(p.BootID))
+			return refuse("A boot id has 32 hex digits.", "the boot id %q is not valid", clip(p.BootID))
 		}
 		p.BootCounter = counter
 	}
@@ -364,10 +375,11 @@ func applySetRole(ch *change) *refusal {
 		return nil
 	}
 	if old.Role != c.Role && !roleMove(old.Role, c.Role) {
-		return refuse("pacectl member show "+c.ID, "a %s does not become a %q", old.Role, clip(string(c.Role)))
+		return refuse("For details, run: pacectl show "+ch.next.NameOf(c.ID), "a %s cannot become a %q", old.Role,
+			clip(string(c.Role)))
 	}
 	if old.Role == RoleVoter && ch.next.CountRole(RoleVoter) == 1 {
-		return refuse(hintVoter, "%s is the only voter", c.ID)
+		return refuse(ch.next.PromoteHint(), "%s is the only voter", ch.next.NameOf(c.ID))
 	}
 	m := old.Member
 	m.Role, m.OwnWish = c.Role, c.OwnWish && c.Role == RoleLeaving
@@ -389,7 +401,7 @@ func applyMoveEndpoint(ch *change) *refusal {
 		return r
 	}
 	if c.Endpoints == nil || *c.Endpoints == (wire.Endpoints{}) {
-		return refuse("give host:port", "the move of %s names no endpoint", c.ID)
+		return refuse("Write it as HOST:PORT.", "the move of %s names no endpoint", c.ID)
 	}
 	if r := checkEndpoints(*c.Endpoints); r != nil {
 		return r
@@ -420,9 +432,9 @@ func applyRekey(ch *change) *refusal {
 	}
 	switch {
 	case old.Role == RoleVoter && ch.next.CountRole(RoleVoter) == 1:
-		return refuse(hintVoter, "%s is the only voter", c.ID)
+		return refuse(ch.next.PromoteHint(), "%s is the only voter", ch.next.NameOf(c.ID))
 	case old.Role == RoleLeaving:
-		return refuse(hintWait, "%s is being forgotten", c.ID)
+		return refuse(hintWait, "%s is being removed", ch.next.NameOf(c.ID))
 	}
 	if r := ch.revoke(old.Key); r != nil {
 		return r
@@ -466,7 +478,7 @@ func applyRecover(ch *change) *refusal {
 func applyAudit(ch *change) *refusal {
 	c := ch.cmd
 	if c.What == "" {
-		return refuse("say what was done", "the audit entry names no act")
+		return refuse("Please report this bug.", "the audit entry names no action")
 	}
 	if r := checkTexts(textBound{"act", c.What, MaxStage}, textBound{"subject", c.ID, wire.MaxID}, textBound{"detail", c.Why, MaxDetail}); r != nil {
 		return r

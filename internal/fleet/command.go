@@ -309,7 +309,7 @@ func (c Command) EncodeFor(format int) ([]byte, error) {
 	}
 	b := c.Encode()
 	if len(b) > MaxCommand {
-		return nil, fmt.Errorf("%s takes %d bytes, at most %d go into the log: %w", c.Kind, len(b), MaxCommand, ErrMalformed)
+		return nil, fmt.Errorf("%s has %d bytes, but the limit is %d: %w", c.Kind, len(b), MaxCommand, ErrMalformed)
 	}
 	return b, nil
 }

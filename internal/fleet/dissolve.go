@@ -52,20 +52,24 @@ var OrderVerdicts = []OrderRow{
 	{OrderOtherCluster, "other-cluster", "it dissolves another fleet", func(cluster string, _ func(string) (Member, bool), o *wire.DissolveOrder) bool {
 		return cluster == "" || o.OldCluster != cluster
 	}},
-	{OrderIntoItself, "into-itself", "the survivor is the fleet itself", func(cluster string, _ func(string) (Member, bool), o *wire.DissolveOrder) bool {
-		return o.Survivor == cluster
-	}},
-	{OrderSignerUnknown, "signer-not-a-voter", "who signed it is no voter of the fleet", func(_ string, member func(string) (Member, bool), o *wire.DissolveOrder) bool {
-		m, ok := member(o.Signer)
-		return !ok || m.Role != RoleVoter
-	}},
-	{OrderLeaderKey, "leader-key", "the key of the survivor's leader is none", func(_ string, _ func(string) (Member, bool), o *wire.DissolveOrder) bool {
-		return identity.PublicKey(o.LeaderKey).Check() != nil
-	}},
-	{OrderSignature, "bad-signature", "its signature does not verify under the signer's key", func(_ string, member func(string) (Member, bool), o *wire.DissolveOrder) bool {
-		m, _ := member(o.Signer)
-		return !identity.Verify(m.Key, o.Message(), o.Signature)
-	}},
+	{OrderIntoItself, "into-itself", "a fleet cannot merge into itself",
+		func(cluster string, _ func(string) (Member, bool), o *wire.DissolveOrder) bool {
+			return o.Survivor == cluster
+		}},
+	{OrderSignerUnknown, "signer-not-a-voter", "its signer is not a voter",
+		func(_ string, member func(string) (Member, bool), o *wire.DissolveOrder) bool {
+			m, ok := member(o.Signer)
+			return !ok || m.Role != RoleVoter
+		}},
+	{OrderLeaderKey, "leader-key", "the other leader's key is invalid",
+		func(_ string, _ func(string) (Member, bool), o *wire.DissolveOrder) bool {
+			return identity.PublicKey(o.LeaderKey).Check() != nil
+		}},
+	{OrderSignature, "bad-signature", "its signature is invalid",
+		func(_ string, member func(string) (Member, bool), o *wire.DissolveOrder) bool {
+			m, _ := member(o.Signer)
+			return !identity.Verify(m.Key, o.Message(), o.Signature)
+		}},
 }
 
 // Row returns the row of a verdict; false for OrderObeyed.
@@ -123,10 +127,10 @@ func readDissolution(raw []byte, revision uint64) *Dissolution {
 func applyDissolveInto(ch *change) *refusal {
 	d := readDissolution(ch.cmd.Order, ch.next.revision)
 	if d == nil {
-		return refuse("upgrade the leader", "the dissolve order does not read")
+		return refuse("Upgrade the leader.", "cannot read the merge order")
 	}
 	if row, refused := ch.next.JudgeOrder(&d.DissolveOrder).Row(); refused {
-		return refuse("pacectl fleet status", "the dissolve order is not obeyed: %s", row.Text)
+		return refuse("For details, run: pacectl status", "invalid merge order: %s", row.Text)
 	}
 	ch.next.dissolving = d
 	ch.changed |= ChangedDissolving
@@ -140,5 +144,6 @@ func (ch *change) closed() *refusal {
 	if d == nil {
 		return nil
 	}
-	return refuse("do it there: --scheduler="+d.LeaderEndpoint, "this fleet dissolves into the fleet %s, so it admits nobody", clip(d.Survivor))
+	return refuse("Run this on that fleet's leader, at "+d.LeaderEndpoint,
+		"this fleet is merging into the fleet %s, so it cannot approve machines", clip(d.Survivor))
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"pace-node/internal/wire"
@@ -106,9 +107,9 @@ func TestDissolving(t *testing.T) {
 	must(t, s, admit(1))
 	for _, bad := range orderChecks {
 		_, o := orderWith(func(x OrderVerdict) bool { return x == bad.verdict })
-		refused(t, s, dissolve(o), "not obeyed")
+		refused(t, s, dissolve(o), "invalid")
 	}
-	refused(t, s, DissolveInto(nil, by, 1), "does not read")
+	refused(t, s, DissolveInto(nil, by, 1), "cannot read")
 	if s.View().Dissolving() != nil {
 		t.Fatal("a refused order is pending")
 	}
@@ -120,7 +121,7 @@ func TestDissolving(t *testing.T) {
 	}
 	for _, c := range []Command{admit(2), PreApprove("n-0003", pub(3), false, by, 1), admit(1)} {
 		got := refused(t, s, c, survivorCluster)
-		if got.Hint != "do it there: --scheduler=10.9.0.1:6674" {
+		if !strings.Contains(got.Hint, "10.9.0.1:6674") {
 			t.Errorf("hint %q", got.Hint)
 		}
 	}

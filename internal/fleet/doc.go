@@ -60,13 +60,13 @@ const (
 // Sentinels of this package.
 var (
 	// ErrFormatNewer: a command or a snapshot of a later format. Nothing was changed: keep what there is and stop following.
-	ErrFormatNewer = errors.New("fleet: a later format than this version reads: upgrade this node; it keeps what it has")
+	ErrFormatNewer = errors.New("the data format is newer than this version: upgrade this node")
 	// ErrFormatHeldBack: a command that a member of the roster could not read yet.
-	ErrFormatHeldBack = errors.New("fleet: a member still runs a version that does not read this change: upgrade that member first")
+	ErrFormatHeldBack = errors.New("a machine's version is too old for this change: upgrade it first")
 	// ErrMalformed: bytes that are no command. Nothing was changed.
-	ErrMalformed = errors.New("fleet: malformed command: it was written by a broken or a different build")
+	ErrMalformed = errors.New("malformed command from a broken or different build")
 	// ErrSnapshot: bytes that are no snapshot, or not whole.
-	ErrSnapshot = errors.New("fleet: the snapshot does not read: it is cut, damaged or of a different build; fetch it again")
+	ErrSnapshot = errors.New("the snapshot is truncated, damaged or from a different build")
 	// ErrSnapshotSize: a snapshot beyond MaxSnapshot.
 	ErrSnapshotSize = errors.New("fleet: the snapshot is larger than 96 MiB")
 )

@@ -72,9 +72,9 @@ func admit(n int) Command {
 
 func TestFounding(t *testing.T) {
 	s := New()
-	refused(t, s, Forget("x", by, 1), "no fleet is founded")
+	refused(t, s, Forget("x", by, 1), "does not exist")
 	must(t, s, Found(testCluster, testCreated, founder()))
-	refused(t, s, Found("other", 1, founder()), "founded already")
+	refused(t, s, Found("other", 1, founder()), "already exists")
 	v := s.View()
 	m, ok := v.Member("n-a")
 	if !ok || m.Role != RoleVoter || v.Cluster() != testCluster || v.Created() != testCreated || v.Epoch() != 0 || v.Revision() != 3 || v.Established() {
@@ -96,7 +96,7 @@ func TestAdmissionAndRevocation(t *testing.T) {
 	must(t, s, admit(1)) // asked twice
 	same := admit(2)
 	same.Key = admit(1).Key
-	refused(t, s, same, "is that of member n-0001")
+	refused(t, s, same, "belongs to pc-1")
 
 	fr := must(t, s, Forget("n-0001", by, 5))
 	if fr.Forgot != "n-0001" || !fr.Changed.Has(ChangedRoster|ChangedRevocations) {
@@ -105,14 +105,14 @@ func TestAdmissionAndRevocation(t *testing.T) {
 	if rev, ok := s.View().Revoked(pub(1)); !ok || rev != fr.Revision {
 		t.Fatalf("revoked at %d, %v", rev, ok)
 	}
-	refused(t, s, admit(1), "never admitted again")
+	refused(t, s, admit(1), "revoked")
 	other := admit(7)
 	other.Key = admit(1).Key
-	refused(t, s, other, "never admitted again")
-	refused(t, s, PreApprove("n-0009", pub(1), false, by, 1), "never admitted again")
+	refused(t, s, other, "revoked")
+	refused(t, s, PreApprove("n-0009", pub(1), false, by, 1), "revoked")
 	refused(t, s, Forget("n-a", by, 5), "only voter")
 	refused(t, s, Leave("n-a", by, 5), "last voter")
-	refused(t, s, Forget("nobody", by, 5), "no member")
+	refused(t, s, Forget("nobody", by, 5), "no machine")
 }
 
 func TestLeaveKeepsTheKey(t *testing.T) {
@@ -173,14 +173,14 @@ func TestRekey(t *testing.T) {
 	if _, ok := v.Revoked(pub(1)); !ok {
 		t.Fatal("the old key is not revoked")
 	}
-	refused(t, s, Rekey("n-0001", pub(1), by, 9), "never admitted again")
-	refused(t, s, Rekey("n-0001", pub(0), by, 9), "is that of member n-a")
+	refused(t, s, Rekey("n-0001", pub(1), by, 9), "revoked")
+	refused(t, s, Rekey("n-0001", pub(0), by, 9), "belongs to")
 
 	// The same by an approval by hand of a machine that was set up again; the window may not do it.
 	again := admit(1)
 	k := pub(3)
 	again.Key, again.Auto = &k, true
-	refused(t, s, again, "under another key")
+	refused(t, s, again, "another key")
 	again.Auto = false
 	must(t, s, again)
 	if m, _ := s.View().Member("n-0001"); m.Key != k {
@@ -188,7 +188,7 @@ func TestRekey(t *testing.T) {
 	}
 	founder := admit(1)
 	founder.ID, founder.Key = "n-a", admit(8).Key
-	refused(t, s, founder, "is that of a voter")
+	refused(t, s, founder, "belongs to a voter")
 }
 
 func TestPreApproval(t *testing.T) {
@@ -207,10 +207,10 @@ func TestPreApproval(t *testing.T) {
 	if _, ok := s.View().PreApproved("n-0001", pub(1)); ok {
 		t.Fatal("awaited though it came")
 	}
-	refused(t, s, PreApprove("n-0001", pub(4), false, by, 1), "member already")
+	refused(t, s, PreApprove("n-0001", pub(4), false, by, 1), "already a member")
 	must(t, s, PreApprove("n-0002", pub(2), false, by, 1))
 	must(t, s, Unapprove("n-0002", by, 1))
-	refused(t, s, Unapprove("n-0002", by, 1), "no machine is awaited")
+	refused(t, s, Unapprove("n-0002", by, 1), "approved in advance")
 }
 
 func TestRecover(t *testing.T) {
@@ -224,7 +224,7 @@ func TestRecover(t *testing.T) {
 	if v.Epoch() != 1 || len(v.Voters()) != 1 || v.Voters()[0].ID != "n-0002" || v.CountRole(RoleLearner) != 2 {
 		t.Fatalf("recovered: epoch %d, voters %+v", v.Epoch(), v.Voters())
 	}
-	refused(t, s, Recover("nobody", by, 2), "no member")
+	refused(t, s, Recover("nobody", by, 2), "no machine")
 	if ComparePosition(1, 5, 0, 900) <= 0 || ComparePosition(1, 5, 1, 6) >= 0 || ComparePosition(1, 5, 1, 5) != 0 {
 		t.Fatal("positions compare by epoch, then by revision")
 	}
@@ -283,7 +283,7 @@ func TestAnnounceRecordsBoot(t *testing.T) {
 	bad := boot(3, 3)
 	bad.BootID = "zz"
 	refused(t, s, Announce("n-0001", bad), "boot id")
-	refused(t, s, Announce("nobody", boot(1, 1)), "no member")
+	refused(t, s, Announce("nobody", boot(1, 1)), "no machine")
 }
 
 func TestDescriptionBounds(t *testing.T) {
@@ -304,10 +304,10 @@ func TestDescriptionBounds(t *testing.T) {
 		{"long platform", func(a *wire.Announce) { a.Platform = strings.Repeat("x", MaxPlatform+1) }, "platform"},
 		{"long version", func(a *wire.Announce) { a.Version = strings.Repeat("x", MaxVersion+1) }, "version"},
 		{"many labels", func(a *wire.Announce) { a.Labels = labels(MaxLabels+1, 1) }, "33 labels"},
-		{"large labels", func(a *wire.Announce) { a.Labels = labels(4, 300) }, "labels take"},
+		{"large labels", func(a *wire.Announce) { a.Labels = labels(4, 300) }, "labels have"},
 		{"label key", func(a *wire.Announce) { a.Labels = map[string]string{"a b": "1"} }, "label key"},
 		{"label value", func(a *wire.Announce) { a.Labels = map[string]string{"a": "\n"} }, "value of label"},
-		{"endpoint", func(a *wire.Announce) { a.Endpoints.FC = "nowhere" }, "not dialable"},
+		{"endpoint", func(a *wire.Announce) { a.Endpoints.FC = "nowhere" }, "not a valid address"},
 		{"long endpoint", func(a *wire.Announce) { a.Endpoints.Raft = strings.Repeat("x", MaxEndpoint) + ":1" }, "consensus endpoint has"},
 		{"format", func(a *wire.Announce) { a.Format = -1 }, "negative"},
 		{"component", func(a *wire.Announce) { a.Component = strings.Repeat("x", MaxComponent+1) }, "component"},

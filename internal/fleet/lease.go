@@ -75,24 +75,24 @@ type LeaseRow struct {
 
 // LeaseVerdicts names every refusal, in the order of the checks.
 var LeaseVerdicts = []LeaseRow{
-	{LeaseMalformed, "malformed", "bring the leader and that machine to one version"},
+	{LeaseMalformed, "malformed", "Install the same version on the leader and that machine."},
 	{LeaseSignerUnknown, "roster_not_applied",
-		"it is asked again in a moment; if it lasts, pacectl node on that machine shows whether it follows its fleet"},
-	{LeaseNotVoter, "not_voter", "it is asked again by the voter that leads; pacectl fleet status shows who that is"},
-	{LeaseSignature, "signature", "compare the leader's key on both machines: pacectl fleet status shows it"},
-	{LeaseWrongCluster, "wrong_cluster", "that machine is in another fleet: pacectl node there shows which"},
+		"The leader will retry. If this continues, run on that machine: pacectl status"},
+	{LeaseNotVoter, "not_voter", "The current leader will retry."},
+	{LeaseSignature, "signature", "Compare the leader's key on both machines: pacectl show LEADER"},
+	{LeaseWrongCluster, "wrong_cluster", "That machine is in another fleet. Run there: pacectl status"},
 	{LeaseWrongEpoch, "wrong_epoch",
-		"that machine is in another recovery epoch: pacectl node there shows which key to accept"},
-	{LeaseWrongTarget, "wrong_target", "the machine at that address is another one: pacectl node there shows its id"},
+		"That machine follows another recovery of this fleet. Run there: pacectl status"},
+	{LeaseWrongTarget, "wrong_target", "Another machine has that address. Run there: pacectl show"},
 	{LeaseWrongStep, "wrong_step",
-		"it is asked again with a lease of its own; bring the leader and that machine to one version"},
+		"Install the same version on the leader and that machine."},
 	{LeaseWrongDigest, "wrong_digest",
-		"it is asked again with a lease of its own; bring the leader and that machine to one version"},
-	{LeaseExpired, "expired", "compare the clocks of the leader and of that machine: " +
-		"clock-skewed in pacectl fleet status names those that differ"},
-	{LeaseReplayed, "replayed", "it is asked again with a lease of its own"},
-	{LeaseOldTerm, "old_term", "it is asked again by the voter that leads now; pacectl fleet status shows who that is"},
-	{LeaseSilent, "no_voter_heard", "that machine hears no voter: pacectl doctor there shows why"},
+		"Install the same version on the leader and that machine."},
+	{LeaseExpired, "expired", "Compare the clocks of the leader and that machine. " +
+		"Run there: pacectl doctor"},
+	{LeaseReplayed, "replayed", "The leader will retry with a new lease."},
+	{LeaseOldTerm, "old_term", "The current leader will retry."},
+	{LeaseSilent, "no_voter_heard", "That machine cannot reach a voter. Run there: pacectl doctor"},
 }
 
 // String returns the verdict's name, "ok" for a good lease.

@@ -97,9 +97,9 @@ func checkTexts(rows ...textBound) *refusal {
 	for _, r := range rows {
 		switch {
 		case len(r.text) > r.max:
-			return refuse("shorten it", "the %s has %d bytes, at most %d are kept", r.what, len(r.text), r.max)
+			return refuse("Shorten it.", "the %s has %d bytes, but the limit is %d", r.what, len(r.text), r.max)
 		case !wire.ValidText(r.text):
-			return refuse("take them out", "the %s holds control characters", r.what)
+			return refuse("Remove the control characters.", "the %s contains control characters", r.what)
 		}
 	}
 	return nil
@@ -107,33 +107,35 @@ func checkTexts(rows ...textBound) *refusal {
 
 func checkLabels(labels map[string]string) *refusal {
 	if len(labels) > MaxLabels {
-		return refuse("drop some", "%d labels, at most %d are kept", len(labels), MaxLabels)
+		return refuse("Remove some labels.", "there are %d labels, but the limit is %d", len(labels), MaxLabels)
 	}
 	total := 0
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
 		value := labels[key]
 		total += len(key) + len(value)
 		if len(key) > MaxLabelKey || !wire.ValidID(key) {
-			return refuse("a label's key is 1 to 63 of A-Z a-z 0-9 . _ -", "the label key %q is not valid", clip(key))
+			return refuse("A label's key has 1 to 63 letters, digits, dots, underscores or hyphens.",
+				"the label key %q is not valid", clip(key))
 		}
 		if !wire.ValidText(value) {
-			return refuse("take them out", "the value of label %q holds control characters", key)
+			return refuse("Remove the control characters.", "the value of label %q contains control characters", key)
 		}
 	}
 	if total > MaxLabelBytes {
-		return refuse("shorten them", "the labels take %d bytes, at most %d are kept", total, MaxLabelBytes)
+		return refuse("Shorten the labels.", "the labels have %d bytes, but the limit is %d", total, MaxLabelBytes)
 	}
 	return nil
 }
 
 func checkEndpoints(e wire.Endpoints) *refusal {
-	for _, r := range []struct{ what, text string }{{"0xFC endpoint", e.FC}, {"consensus endpoint", e.Raft}} {
+	for _, r := range []struct{ what, text string }{{"endpoint", e.FC}, {"consensus endpoint", e.Raft}} {
 		switch {
 		case r.text == "":
 		case len(r.text) > MaxEndpoint:
-			return refuse("use the machine's address", "the %s has %d bytes, at most %d are kept", r.what, len(r.text), MaxEndpoint)
+			return refuse("use the machine's address", "the %s has %d bytes, but the limit is %d", r.what,
+				len(r.text), MaxEndpoint)
 		case !wire.ValidEndpoint(r.text):
-			return refuse("give it as host:port", "the %s %q is not dialable", r.what, clip(r.text))
+			return refuse("Write it as HOST:PORT.", "the %s %q is not a valid address", r.what, clip(r.text))
 		}
 	}
 	return nil
@@ -146,7 +148,7 @@ func checkDescription(name string, labels map[string]string, platform, version s
 		return r
 	}
 	if format < 0 {
-		return refuse("leave it out, or name a format", "the format %d is negative", format)
+		return refuse("Please report this bug.", "the format %d is negative", format)
 	}
 	if r := checkLabels(labels); r != nil {
 		return r
@@ -156,7 +158,7 @@ func checkDescription(name string, labels map[string]string, platform, version s
 
 func checkProvision(p *Provision) *refusal {
 	if len(p.Outcomes) > MaxOutcomes {
-		return refuse("keep the newest", "%d outcomes, at most %d are kept", len(p.Outcomes), MaxOutcomes)
+		return refuse("Please report this bug.", "%d outcomes, at most %d are kept", len(p.Outcomes), MaxOutcomes)
 	}
 	if p.Attempts < 0 {
 		return refuse("count from 0", "the attempts are negative")

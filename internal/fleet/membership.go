@@ -15,7 +15,7 @@ const (
 	VerbAdmitLearner MembershipVerb = iota + 1 // --cluster-admit-learner=<id>[@<key>]
 	VerbAdmit                                  // --cluster-admit=<id>=<host>:<port>[@<key>]
 	VerbForget                                 // --cluster-forget=<id>
-	VerbLeave                                  // pacectl fleet leave, of the machine itself
+	VerbLeave                                  // pacectl leave, of the machine itself
 )
 
 // Subject is what the roster holds under the id that a verb names.
@@ -77,74 +77,81 @@ type MembershipRule struct {
 }
 
 const (
-	hintReset  = "on that machine: pace-node --reset-identity; then it asks again under a new id"
-	hintKey    = "give <id>@<key> as the machine's --print-identity prints it"
-	hintList   = "pacectl member list"
-	hintVoter  = "make another member a voter first: pace-node --cluster-admit=<id>=<host>:<port>"
-	hintWait   = "wait until it is gone: pacectl member list"
-	textRevoke = "the key named for %s is revoked and is never admitted again"
-	textOther  = "the key named for %s is another member's"
+	hintReset  = "To join again, stop that machine's node and run there: pace-node --reset-identity"
+	hintKey    = "Use ID@KEY. To see both, run on that machine: pace-node --print-identity"
+	hintList   = "To list the machines, run: pacectl machines"
+	hintVoter  = "Make another machine a voter first: pacectl promote "
+	hintWait   = "Wait until it is removed. To check, run: pacectl machines"
+	textRevoke = "the key given for %s is revoked and cannot join again"
+	textOther  = "the key given for %s belongs to another machine"
 )
 
 // MembershipRules is the one table of the membership verbs.
 var MembershipRules = []MembershipRule{
 	{VerbAdmitLearner, SubjectAny, KeyRevoked, DoRefuse, textRevoke, hintReset},
 	{VerbAdmitLearner, SubjectAny, KeyForeign, DoRefuse, textOther, hintList},
-	{VerbAdmitLearner, SubjectUnknown, KeyNone, DoRefuse, "%s is unknown, and no key is named to await it under", hintKey},
-	{VerbAdmitLearner, SubjectUnknown, KeyOther, DoPreApprove, "%s is admitted as soon as it asks", ""},
-	{VerbAdmitLearner, SubjectAwaited, KeyNone, DoNothing, "%s is awaited already", ""},
-	{VerbAdmitLearner, SubjectAwaited, KeyOther, DoPreApprove, "%s is admitted as soon as it asks", ""},
-	{VerbAdmitLearner, SubjectLearner, KeyNone, DoNothing, "%s is a learner already", ""},
-	{VerbAdmitLearner, SubjectLearner, KeySame, DoNothing, "%s is a learner already", ""},
-	{VerbAdmitLearner, SubjectLearner, KeyOther, DoRekey, "%s has another key from now on", ""},
-	{VerbAdmitLearner, SubjectPending, KeyNone, DoDemote, "%s stays a learner", ""},
-	{VerbAdmitLearner, SubjectPending, KeySame, DoDemote, "%s stays a learner", ""},
-	{VerbAdmitLearner, SubjectPending, KeyOther, DoRekey, "%s has another key from now on, and is a learner", ""},
-	{VerbAdmitLearner, SubjectVoter, KeyNone, DoDemote, "%s becomes a learner", ""},
-	{VerbAdmitLearner, SubjectVoter, KeySame, DoDemote, "%s becomes a learner", ""},
-	{VerbAdmitLearner, SubjectVoter, KeyOther, DoRekey, "%s has another key from now on, and is a learner", ""},
+	{VerbAdmitLearner, SubjectUnknown, KeyNone, DoRefuse, "%s is unknown, and approving it in advance needs its key",
+		hintKey},
+	{VerbAdmitLearner, SubjectUnknown, KeyOther, DoPreApprove,
+		"%s is approved in advance. It joins as soon as it asks.", ""},
+	{VerbAdmitLearner, SubjectAwaited, KeyNone, DoNothing, "%s is already approved in advance.", ""},
+	{VerbAdmitLearner, SubjectAwaited, KeyOther, DoPreApprove,
+		"%s is approved in advance. It joins as soon as it asks.", ""},
+	{VerbAdmitLearner, SubjectLearner, KeyNone, DoNothing, "%s is already a learner.", ""},
+	{VerbAdmitLearner, SubjectLearner, KeySame, DoNothing, "%s is already a learner.", ""},
+	{VerbAdmitLearner, SubjectLearner, KeyOther, DoRekey, "%s now has the new key.", ""},
+	{VerbAdmitLearner, SubjectPending, KeyNone, DoDemote, "%s stays a learner.", ""},
+	{VerbAdmitLearner, SubjectPending, KeySame, DoDemote, "%s stays a learner.", ""},
+	{VerbAdmitLearner, SubjectPending, KeyOther, DoRekey, "%s now has the new key, and is a learner.", ""},
+	{VerbAdmitLearner, SubjectVoter, KeyNone, DoDemote, "%s becomes a learner.", ""},
+	{VerbAdmitLearner, SubjectVoter, KeySame, DoDemote, "%s becomes a learner.", ""},
+	{VerbAdmitLearner, SubjectVoter, KeyOther, DoRekey, "%s now has the new key, and is a learner.", ""},
 	{VerbAdmitLearner, SubjectOnlyVoter, KeyAny, DoRefuse, "%s is the only voter, and a fleet needs one", hintVoter},
-	{VerbAdmitLearner, SubjectLeaving, KeyAny, DoRefuse, "%s is being forgotten", hintWait},
+	{VerbAdmitLearner, SubjectLeaving, KeyAny, DoRefuse, "%s is being removed", hintWait},
 
 	{VerbAdmit, SubjectAny, KeyRevoked, DoRefuse, textRevoke, hintReset},
 	{VerbAdmit, SubjectAny, KeyForeign, DoRefuse, textOther, hintList},
-	{VerbAdmit, SubjectUnknown, KeyNone, DoRefuse, "%s is unknown, and no key is named to await it under", hintKey},
-	{VerbAdmit, SubjectUnknown, KeyOther, DoPreApproveSeat, "%s is admitted, and becomes a voter, as soon as it asks", ""},
-	{VerbAdmit, SubjectAwaited, KeyNone, DoRefuse, "%s is awaited, and no key is named to seat it under", hintKey},
-	{VerbAdmit, SubjectAwaited, KeyOther, DoPreApproveSeat, "%s is admitted, and becomes a voter, as soon as it asks", ""},
-	{VerbAdmit, SubjectLearner, KeyNone, DoPromote, "%s becomes a voter once it has caught up", ""},
-	{VerbAdmit, SubjectLearner, KeySame, DoPromote, "%s becomes a voter once it has caught up", ""},
-	{VerbAdmit, SubjectLearner, KeyOther, DoRekey, "%s has another key from now on", ""},
-	{VerbAdmit, SubjectPending, KeyNone, DoRecordMove, "%s is being promoted", ""},
-	{VerbAdmit, SubjectPending, KeySame, DoRecordMove, "%s is being promoted", ""},
-	{VerbAdmit, SubjectPending, KeyOther, DoRekey, "%s has another key from now on, and is a learner; admit it again once it is here", ""},
-	{VerbAdmit, SubjectVoter, KeyNone, DoRecordMove, "%s is a voter at this endpoint from now on", ""},
-	{VerbAdmit, SubjectVoter, KeySame, DoRecordMove, "%s is a voter at this endpoint from now on", ""},
-	{VerbAdmit, SubjectVoter, KeyOther, DoRekey, "%s has another key from now on, and is a learner; admit it again once it is here", ""},
-	{VerbAdmit, SubjectOnlyVoter, KeyNone, DoRecordMove, "%s is a voter at this endpoint from now on", ""},
-	{VerbAdmit, SubjectOnlyVoter, KeySame, DoRecordMove, "%s is a voter at this endpoint from now on", ""},
-	{VerbAdmit, SubjectOnlyVoter, KeyOther, DoRefuse, "%s is the only voter: under another key nobody could lead the fleet", hintVoter},
-	{VerbAdmit, SubjectLeaving, KeyAny, DoRefuse, "%s is being forgotten", hintWait},
+	{VerbAdmit, SubjectUnknown, KeyNone, DoRefuse, "%s is unknown, and approving it in advance needs its key", hintKey},
+	{VerbAdmit, SubjectUnknown, KeyOther, DoPreApproveSeat,
+		"%s is approved in advance. It becomes a voter as soon as it joins.", ""},
+	{VerbAdmit, SubjectAwaited, KeyNone, DoRefuse, "%s has not joined yet, so promoting it needs its key", hintKey},
+	{VerbAdmit, SubjectAwaited, KeyOther, DoPreApproveSeat,
+		"%s is approved in advance. It becomes a voter as soon as it joins.", ""},
+	{VerbAdmit, SubjectLearner, KeyNone, DoPromote, "%s becomes a voter once it has caught up.", ""},
+	{VerbAdmit, SubjectLearner, KeySame, DoPromote, "%s becomes a voter once it has caught up.", ""},
+	{VerbAdmit, SubjectLearner, KeyOther, DoRekey, "%s now has the new key.", ""},
+	{VerbAdmit, SubjectPending, KeyNone, DoRecordMove, "%s is being promoted.", ""},
+	{VerbAdmit, SubjectPending, KeySame, DoRecordMove, "%s is being promoted.", ""},
+	{VerbAdmit, SubjectPending, KeyOther, DoRekey,
+		"%s now has the new key, and is a learner. Promote it again when it is online.", ""},
+	{VerbAdmit, SubjectVoter, KeyNone, DoRecordMove, "%s is a voter, and its address is up to date.", ""},
+	{VerbAdmit, SubjectVoter, KeySame, DoRecordMove, "%s is a voter, and its address is up to date.", ""},
+	{VerbAdmit, SubjectVoter, KeyOther, DoRekey,
+		"%s now has the new key, and is a learner. Promote it again when it is online.", ""},
+	{VerbAdmit, SubjectOnlyVoter, KeyNone, DoRecordMove, "%s is a voter, and its address is up to date.", ""},
+	{VerbAdmit, SubjectOnlyVoter, KeySame, DoRecordMove, "%s is a voter, and its address is up to date.", ""},
+	{VerbAdmit, SubjectOnlyVoter, KeyOther, DoRefuse, "%s is the only voter, so its key cannot be changed", hintVoter},
+	{VerbAdmit, SubjectLeaving, KeyAny, DoRefuse, "%s is being removed", hintWait},
 
-	{VerbForget, SubjectUnknown, KeyAny, DoRefuse, "no member has the id %s", hintList},
-	{VerbForget, SubjectAwaited, KeyAny, DoUnapprove, "%s is no longer awaited", ""},
-	{VerbForget, SubjectLearner, KeyAny, DoRemoveAndRevoke, "%s is forgotten and its key revoked", ""},
-	{VerbForget, SubjectPending, KeyAny, DoLeaveVotersFirst, "%s is taken out of consensus, then forgotten", ""},
-	{VerbForget, SubjectVoter, KeyAny, DoLeaveVotersFirst, "%s is taken out of consensus, then forgotten", ""},
-	{VerbForget, SubjectOnlyVoter, KeyAny, DoRefuse, "%s is the only voter and can't be forgotten", hintVoter},
-	{VerbForget, SubjectLeaving, KeyAny, DoRemoveAndRevoke, "%s is forgotten and its key revoked", ""},
+	{VerbForget, SubjectUnknown, KeyAny, DoRefuse, "there is no machine %s", hintList},
+	{VerbForget, SubjectAwaited, KeyAny, DoUnapprove, "%s is no longer approved in advance.", ""},
+	{VerbForget, SubjectLearner, KeyAny, DoRemoveAndRevoke, "%s is removed, and its key is revoked", ""},
+	{VerbForget, SubjectPending, KeyAny, DoLeaveVotersFirst, "%s is being demoted, and will then be removed.", ""},
+	{VerbForget, SubjectVoter, KeyAny, DoLeaveVotersFirst, "%s is being demoted, and will then be removed.", ""},
+	{VerbForget, SubjectOnlyVoter, KeyAny, DoRefuse, "%s is the only voter and cannot be removed", hintVoter},
+	{VerbForget, SubjectLeaving, KeyAny, DoRemoveAndRevoke, "%s is removed, and its key is revoked", ""},
 
-	{VerbLeave, SubjectUnknown, KeyAny, DoRefuse, "no member has the id %s", hintList},
+	{VerbLeave, SubjectUnknown, KeyAny, DoRefuse, "there is no machine %s", hintList},
 	{VerbLeave, SubjectAwaited, KeyAny, DoRefuse, "%s is not a member yet", hintList},
-	{VerbLeave, SubjectLearner, KeyAny, DoRemove, "%s has left; its key is not revoked", ""},
-	{VerbLeave, SubjectPending, KeyAny, DoLeaveVotersFirst, "%s is taken out of consensus, then leaves", ""},
-	{VerbLeave, SubjectVoter, KeyAny, DoLeaveVotersFirst, "%s is taken out of consensus, then leaves", ""},
-	{VerbLeave, SubjectOnlyVoter, KeyAny, DoRefuse, "%s is the last voter of its fleet and can't leave it", "forget the others first: pacectl member list"},
-	{VerbLeave, SubjectLeaving, KeyAny, DoRemove, "%s has left; its key is not revoked", ""},
+	{VerbLeave, SubjectLearner, KeyAny, DoRemove, "%s has left. Its key is not revoked.", ""},
+	{VerbLeave, SubjectPending, KeyAny, DoLeaveVotersFirst, "%s is being demoted, and will then leave.", ""},
+	{VerbLeave, SubjectVoter, KeyAny, DoLeaveVotersFirst, "%s is being demoted, and will then leave.", ""},
+	{VerbLeave, SubjectOnlyVoter, KeyAny, DoRefuse, "%s is the last voter and cannot leave", hintVoter},
+	{VerbLeave, SubjectLeaving, KeyAny, DoRemove, "%s has left. Its key is not revoked.", ""},
 }
 
 // noRule is what a verb gets that no row fits, which the table's test excludes.
-var noRule = MembershipRule{Do: DoRefuse, Text: "no rule lets that be done with %s", Hint: hintList}
+var noRule = MembershipRule{Do: DoRefuse, Text: "that is not possible for %s", Hint: hintList}
 
 func lookupRule(verb MembershipVerb, s Subject, k KeyRelation) *MembershipRule {
 	for i := range MembershipRules {
@@ -158,7 +165,26 @@ func lookupRule(verb MembershipVerb, s Subject, k KeyRelation) *MembershipRule {
 
 func (r *MembershipRule) say(id string) string { return strings.ReplaceAll(r.Text, "%s", clip(id)) }
 
-func (r *MembershipRule) refusal(id string) *refusal { return &refusal{text: r.say(id), hint: r.Hint} }
+func (r *MembershipRule) refusal(v *View, id string) *refusal {
+	return &refusal{text: r.say(v.NameOf(id)), hint: r.hint(v)}
+}
+
+func (r *MembershipRule) hint(v *View) string {
+	if r.Hint == hintVoter {
+		return v.PromoteHint()
+	}
+	return r.Hint
+}
+
+// PromoteHint tells a person how to replace the only voter. It names a learner if there is one.
+func (v *View) PromoteHint() string {
+	for _, m := range v.members {
+		if m.Role == RoleLearner && m.Arrived {
+			return hintVoter + v.NameOf(m.ID)
+		}
+	}
+	return hintVoter + "MACHINE"
+}
 
 // subject says what the roster holds under an id.
 func (v *View) subject(id string) Subject {
@@ -225,7 +251,7 @@ func (v *View) Decide(verb MembershipVerb, id string, key *identity.PublicKey, e
 		}
 	}
 	rule := lookupRule(verb, v.subject(id), v.keyRelation(id, key))
-	d := Decision{Do: rule.Do, Text: rule.say(id), Hint: rule.Hint}
+	d := Decision{Do: rule.Do, Text: rule.say(v.NameOf(id)), Hint: rule.hint(v)}
 	switch rule.Do {
 	case DoPreApprove:
 		d.Command, d.Commit = PreApprove(id, *key, false, by, at), true
@@ -265,7 +291,7 @@ func (v *View) underway(d *Decision, id string, ownWish bool, by string, at int6
 	if m == nil || m.Role != RoleLeaving {
 		return
 	}
-	d.Do, d.Text = DoLeaveVotersFirst, clip(id)+" is being taken out of consensus already"
+	d.Do, d.Text = DoLeaveVotersFirst, v.NameOf(id)+" is already being removed."
 	d.Command, d.Commit = LeaveVoters(id, false, by, at), m.OwnWish && !ownWish
 }
 

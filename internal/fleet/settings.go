@@ -36,8 +36,8 @@ type SettingRow struct {
 // Settings is the closed list of what may be set for the whole fleet. Any leader can change a setting, and every
 // member can read it. A setting must never hold a command, a path or a secret.
 var Settings = append([]SettingRow{
-	{SettingPerSource, SettingNumber, 1, 64, "4", "undecided rows that one source network may hold in the waiting list", 1},
-	{SettingProvisionPaused, SettingSwitch, 0, 0, "false", "the provisioning queue takes nothing while this is true", 1},
+	{SettingPerSource, SettingNumber, 1, 64, "4", "maximum number of waiting join requests from one source network", 1},
+	{SettingProvisionPaused, SettingSwitch, 0, 0, "false", "pauses the configuration of machines", 1},
 }, laterSettings...)
 
 func lookupSetting(name string) *SettingRow {
@@ -56,7 +56,7 @@ func unknownSetting(name string) *refusal {
 	for i := range Settings {
 		names[i] = Settings[i].Name
 	}
-	return refuse("one of "+strings.Join(names, ", "), "there is no setting %q", clip(name))
+	return refuse("The settings are: "+strings.Join(names, ", "), "there is no setting %q", clip(name))
 }
 
 // CheckSetting judges a setting before it is proposed; the error names the setting and its bounds.
@@ -83,14 +83,14 @@ func (s *SettingRow) normal(value string) (string, *refusal) {
 	case SettingNumber:
 		n, err := strconv.Atoi(value)
 		if err != nil || n < s.Min || n > s.Max {
-			r = refuse("give a number of "+strconv.Itoa(s.Min)+" to "+strconv.Itoa(s.Max), "%s is out of bounds",
+			r = refuse("Use a number from "+strconv.Itoa(s.Min)+" to "+strconv.Itoa(s.Max), "%s is out of range",
 				s.Name)
 			break
 		}
 		value = strconv.Itoa(n)
 	case SettingSwitch:
 		if value != "true" && value != "false" {
-			r = refuse("give true or false", "%s has an invalid value", s.Name)
+			r = refuse("Use true or false.", "%s has an invalid value", s.Name)
 		}
 	}
 	if r != nil {

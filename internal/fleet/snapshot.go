@@ -110,7 +110,7 @@ func Restore(b []byte) (*State, error) {
 		return nil, fmt.Errorf("%d bytes: %w", len(b), ErrSnapshotSize)
 	}
 	if len(b) < snapshotHead || string(b[:len(snapshotMagic)]) != snapshotMagic {
-		return nil, fmt.Errorf("it does not start as one: %w", ErrSnapshot)
+		return nil, fmt.Errorf("invalid header: %w", ErrSnapshot)
 	}
 	rest := b[len(snapshotMagic):]
 	format, length, sum, raw := binary.BigEndian.Uint32(rest), binary.BigEndian.Uint64(rest[4:]), rest[12:44], rest[44:]
@@ -118,7 +118,7 @@ func Restore(b []byte) (*State, error) {
 		return nil, fmt.Errorf("a snapshot of format %d, this version reads %d: %w", format, Format, ErrFormatNewer)
 	}
 	if format < 1 || length != uint64(len(raw)) {
-		return nil, fmt.Errorf("its length is not what it says: %w", ErrSnapshot)
+		return nil, fmt.Errorf("wrong length: %w", ErrSnapshot)
 	}
 	if got := sha256.Sum256(raw); !bytes.Equal(got[:], sum) {
 		return nil, fmt.Errorf("its digest differs: %w", ErrSnapshot)
@@ -147,7 +147,7 @@ func (b *snapshotBody) view() (v *View, why string) {
 	v = &View{cluster: b.Cluster, created: b.Created, epoch: b.Epoch, revision: b.Revision, format: b.Format,
 		established: b.Established, revoked: b.Revoked, pre: b.Pre, settings: b.Settings, audit: b.Audit}
 	if len(b.Members) > MaxMembers || len(b.Revoked) > MaxRevoked || len(b.Pre) > MaxPreApproved || len(b.Audit) > MaxAudit || b.Format < 0 {
-		return nil, "it is beyond a bound"
+		return nil, "it exceeds a limit"
 	}
 	if v.invites = b.Invites; len(v.invites) > MaxInvites {
 		return nil, "it has too many invites"

@@ -107,7 +107,7 @@ type change struct {
 func (ch *change) guard() *refusal {
 	c := ch.cmd
 	if ch.next.cluster == "" && c.Kind != KindFound && c.Kind != KindEmpty {
-		return refuse("the first command founds the fleet", "no fleet is founded here")
+		return refuse("Please report this bug.", "the fleet does not exist yet")
 	}
 	return checkTexts(textBound{"acting key", c.By, MaxDigest})
 }
@@ -160,7 +160,8 @@ func (ch *change) revoke(key identity.PublicKey) *refusal {
 		return nil
 	}
 	if len(v.revoked) >= MaxRevoked {
-		return refuse("found a new fleet and let the machines move", "%d keys are revoked, and no more can be kept", len(v.revoked))
+		return refuse("Create a new fleet and move the machines to it.",
+			"the fleet has reached its limit of %d revoked keys", len(v.revoked))
 	}
 	v.revoked = slices.Insert(slices.Clone(v.revoked), at, Revocation{Key: key, Revision: v.revision})
 	ch.changed |= ChangedRevocations

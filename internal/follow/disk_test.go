@@ -346,7 +346,7 @@ func TestDiskFails(t *testing.T) {
 		fail = 2
 		v.apply(admit(2), admit(3))
 		r.start()
-		r.until("failed", func() bool { return hasText(errors.New(r.l.Status().LastError), "could not be written") })
+		r.until("failed", func() bool { return hasText(errors.New(r.l.Status().LastError), "cannot save") })
 		if got := r.l.View().Revision(); got != at {
 			t.Fatalf("shows %d, the disk holds %d", got, at)
 		}

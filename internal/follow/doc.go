@@ -54,31 +54,31 @@ const (
 // Sentinels of this package.
 var (
 	// ErrForgotten: this machine is no longer a member. The voter's entry, or its word "revoked", said so.
-	ErrForgotten = errors.New("follow: this machine was forgotten by its fleet")
+	ErrForgotten = errors.New("this machine was removed from its fleet")
 	// ErrDamaged: the state on disk does not read.
-	ErrDamaged = errors.New("follow: the followed state on disk does not read")
+	ErrDamaged = errors.New("the local copy of the fleet's state is damaged")
 	// ErrStale: the state on disk is of before the approval under which it would be gone on with: it is to be put away.
-	ErrStale = errors.New("follow: the followed state on disk is of before this machine's last approval")
+	ErrStale = errors.New("the local copy of the fleet's state is older than this machine's approval")
 	// ErrOtherCluster: the state on disk is another fleet's.
-	ErrOtherCluster = errors.New("follow: the followed state on disk belongs to another fleet")
+	ErrOtherCluster = errors.New("the local copy of the state belongs to another fleet")
 	// ErrSeed: the roster of the approval does not read, or names no voter.
-	ErrSeed = errors.New("follow: the roster of the approval names no voter")
+	ErrSeed = errors.New("the approval names no voter")
 	// ErrRunning: Run was called twice.
 	ErrRunning = errors.New("follow: this learner is running already")
 	// ErrClosed: the learner or the source was closed.
 	ErrClosed = errors.New("follow: closed")
 	// ErrDisk: the state could not be written; following goes on after a wait.
-	ErrDisk = errors.New("follow: the followed state could not be written")
+	ErrDisk = errors.New("cannot save the fleet's state")
 
 	errGap        = errors.New("the next command does not continue this machine's state")
 	errDiverged   = errors.New("this machine's state differs from the voter's")
 	errOlder      = errors.New("the voter's state is older than this machine's")
 	errEpoch      = errors.New("the voter is in another recovery epoch")
-	errMalformed  = errors.New("the voter sent what does not read")
+	errMalformed  = errors.New("the voter sent invalid data")
 	errSilent     = errors.New("the voter was silent for 15 s")
 	errLeaderless = errors.New("the voter heard no leader for 15 s")
 	errOvertaken  = errors.New("another voter is ahead of this one")
-	errNotVoter   = errors.New("the machine is no voter of this fleet any more")
-	errKey        = errors.New("the session is under another key than the voter's")
-	errCluster    = errors.New("the voter is of another fleet")
+	errNotVoter   = errors.New("the machine is no longer a voter")
+	errKey        = errors.New("the machine that answered does not have the voter's key")
+	errCluster    = errors.New("the voter belongs to another fleet")
 )

@@ -236,7 +236,8 @@ func TestWrongKeyIsNotFollowed(t *testing.T) {
 		err = l.Run(ctx, func(ctx context.Context, m fleet.Member) (Stream, error) {
 			return r.voters[0].dial(ctx, self, pub(666))
 		})
-		if !errors.Is(err, context.DeadlineExceeded) || l.View().Revision() != 0 || !strings.Contains(l.Status().LastError, "another key") {
+		if !errors.Is(err, context.DeadlineExceeded) || l.View().Revision() != 0 ||
+			!strings.Contains(l.Status().LastError, errKey.Error()) {
 			t.Fatalf("%v, %+v", err, l.Status())
 		}
 		l.Close()

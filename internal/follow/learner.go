@@ -140,7 +140,8 @@ func (l *Learner) open() error {
 	}
 	if have := state.View().Cluster(); have != "" && have != l.cfg.Cluster {
 		s.close()
-		return fmt.Errorf("%w: %s is of fleet %q, and this machine is in fleet %q; move %s away", ErrOtherCluster, l.cfg.Dir, have, l.cfg.Cluster, l.cfg.Dir)
+		return fmt.Errorf("%w: %s belongs to fleet %q, but this machine is in fleet %q; move %s away",
+			ErrOtherCluster, l.cfg.Dir, have, l.cfg.Cluster, l.cfg.Dir)
 	}
 	l.store, l.state = s, state
 	l.mu.Lock()
@@ -161,7 +162,8 @@ func (l *Learner) readSeed() error {
 		return fmt.Errorf("%w: %v", ErrSeed, err)
 	}
 	if l.seed.Cluster != l.cfg.Cluster {
-		return fmt.Errorf("%w: it is of fleet %q, and this machine is in fleet %q", ErrSeed, l.seed.Cluster, l.cfg.Cluster)
+		return fmt.Errorf("%w: it is for fleet %q, but this machine is in fleet %q", ErrSeed, l.seed.Cluster,
+			l.cfg.Cluster)
 	}
 	for _, v := range l.seed.Voters {
 		key, err := identity.ParsePublicKey(v.Key)

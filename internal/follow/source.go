@@ -335,12 +335,12 @@ func (s *Source) judge(v *fleet.View, learner string, req wire.FollowRequest) *w
 			return nil
 		}
 	}
-	return wire.NewError(wire.CodeNotMember, "", "ask to join: the machine's own `pacectl node` shows its key")
+	return wire.NewError(wire.CodeNotMember, "", "The machine must join first. On a voter, run: pacectl approve")
 }
 
 func recovered(epoch uint64) *wire.Error {
 	return wire.NewError(wire.CodeRefusedByRule, "this fleet was recovered; it is in recovery epoch "+strconv.FormatUint(epoch, 10),
-		"where that was meant: pacectl fleet accept <key>")
+		"If you recovered it, run: pacectl recover --follow=KEY")
 }
 
 func (s *Source) differs(v *fleet.View, req wire.FollowRequest) bool {
@@ -492,8 +492,9 @@ func (f *Follower) snapshot() error {
 	}
 	revision, b := f.s.snapshotFor(v, &m)
 	if len(b) > wire.MaxSnapshot { // the learner would take it in part, and then refuse it, again and again
-		return wire.NewError(wire.CodeTooLarge, fmt.Sprintf("the fleet's state takes %d bytes as a learner keeps it, and %d are the most that one takes", len(b), wire.MaxSnapshot),
-			"forget members that are gone (pacectl member list shows when each was heard), and shorten names and labels")
+		return wire.NewError(wire.CodeTooLarge,
+			fmt.Sprintf("the fleet's state has %d bytes, but the limit for learners is %d", len(b), wire.MaxSnapshot),
+			"Shorten names and labels, or remove machines that are gone: pacectl machines --offline-for=30d")
 	}
 	digest := sha256.Sum256(b)
 	count := max(1, (len(b)+wire.SnapshotChunkSize-1)/wire.SnapshotChunkSize)

@@ -105,7 +105,7 @@ func State(dir string, point func(string)) (snapshot []byte, err error) {
 func (s *store) path(name string) string { return filepath.Join(s.dir, name) }
 
 func (s *store) remedy() string {
-	return fmt.Sprintf("restore the state directory, or move %s away: a voter sends the state again", s.dir)
+	return fmt.Sprintf("restore the state directory, or move %s away to fetch the state again", s.dir)
 }
 
 func (s *store) readSnapshot() (*fleet.State, error) {

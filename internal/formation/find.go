@@ -21,7 +21,7 @@ func (m *Machine) proven(now time.Time, f Fleet, endpoint string) {
 		f.Origin = in.origin
 		if !in.requireKey.IsZero() && in.requireKey != f.SpeakerKey {
 			m.inflight[endpoint] = in
-			m.summaryFailed(now, endpoint, "another key answered than the pinned one", f.SpeakerKey)
+			m.summaryFailed(now, endpoint, "the machine's key is not in --fleet-id", f.SpeakerKey)
 			return
 		}
 	} else if endpoint == "" {

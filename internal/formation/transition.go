@@ -17,8 +17,8 @@ const (
 	SeatedAsVoter                              // under this node's own key
 	SeatedAsLearner                            // a demotion
 	OwnRecordForgotten                         // the entry, or a voter's word "revoked"
-	Left                                       // `pacectl fleet leave` by a member
-	Recovered                                  // `pacectl fleet recover` or restore on this machine
+	Left                                       // `pacectl leave` by a member
+	Recovered                                  // `pacectl recover` or restore on this machine
 	EpochAccepted                              // another recovery epoch was accepted
 	DissolvedInto                              // a split heals: this fleet dissolves into another
 	SeedAnswered                               // a typed seed names a different target for the join request

@@ -62,7 +62,7 @@ type Refusal struct {
 	Mended string // what mends it
 }
 
-func (r *Refusal) Error() string { return r.Wrong + "; " + r.Mended }
+func (r *Refusal) Error() string { return r.Wrong + ". " + r.Mended }
 func (r *Refusal) Unwrap() error { return r.Err }
 
 // What is what is wrong, without the remedy.

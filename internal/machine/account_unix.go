@@ -37,7 +37,8 @@ func runAs(uid, gid int, f func() error) (err error) {
 		}
 	}()
 	if err := errors.Join(syscall.Setgroups([]int{gid}), syscall.Setegid(gid), syscall.Seteuid(uid)); err != nil {
-		return &told{err, "cannot switch to the service's account: " + err.Error(), "run the command as user pace-node"}
+		return &told{err, "cannot switch to the service's account: " + err.Error(),
+			"Run the command as user pace-node."}
 	}
 	return f()
 }

@@ -50,7 +50,8 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, s co
 	}
 	v := state.View()
 	if v.Cluster() != record.Cluster || !v.Holds(record.NodeID, key.Public()) {
-		return control.Done{}, &told{nil, "the state that the node gave is not that of the machine in " + m.Config.StateDir, "give the --state-dir that the node runs with"}
+		return control.Done{}, &told{nil, "the running node does not use the state directory " + m.Config.StateDir,
+			"Use the same --state-dir as the node."}
 	}
 	b := statedir.Backup{Record: record, Seed: key.Seed(), State: s.State, At: time.Now().Unix(), Version: version.Version, Epoch: v.Epoch()}
 	sealed, err := b.Seal(passphrase, func(p []byte) { rand.Read(p) })
@@ -66,9 +67,12 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, s co
 	}
 	// What can't be read back is no backup.
 	if got, err := statedir.ReadBackup(path); err != nil || !bytes.Equal(got, sealed) {
-		return control.Done{}, errors.Join(&told{err, path + " does not read back as it was written", "look at that disk, and write the backup elsewhere"}, os.Remove(path))
+		return control.Done{}, errors.Join(&told{err, path + " failed verification after it was written",
+			"Check that disk, and write the backup elsewhere."}, os.Remove(path))
 	}
-	return control.Done{Revision: v.Revision(), Said: fmt.Sprintf("this machine and fleet %s with %d members are sealed in %s; it holds this machine's key, so keep it and its passphrase apart from each other and from this machine", v.Cluster(), v.Len(), strconv.Quote(path))}, nil
+	return control.Done{Revision: v.Revision(), Said: fmt.Sprintf(
+		"Saved this machine and fleet %s (%d machines) to %s. The file contains this machine's key. "+
+			"Store it on another machine, apart from its passphrase.", v.Cluster(), v.Len(), strconv.Quote(path))}, nil
 }
 
 // Restore puts a backup in the place of this machine's identity.
@@ -91,7 +95,8 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte, sur
 	v := state.View()
 	self, held := v.Member(b.Record.NodeID)
 	if v.Cluster() != b.Record.Cluster || !held || self.Key.String() != b.Record.PublicKey {
-		return control.Done{}, &told{statedir.ErrBackup, "the backup's state does not hold the backup's machine", "take another copy of it"}
+		return control.Done{}, &told{statedir.ErrBackup, "the backup's machine is not a member of the backup's fleet",
+			"Use another copy of the backup."}
 	}
 	s := control.Restoring{Cluster: v.Cluster(), Name: self.Name, ID: self.ID, Epoch: v.Epoch() + 1, Revision: v.Revision(), Members: v.Len(), At: b.At, Version: b.Version}
 	b.Epoch = v.Epoch()
@@ -113,21 +118,22 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte, sur
 		return err
 	})
 	if errors.Is(err, statedir.ErrInUse) {
-		return control.Done{}, &told{err, "a node runs on this machine, and a verb does not disturb it", m.busy()}
+		return control.Done{}, &told{err, "the node is still running", m.busy()}
 	}
 	if err != nil {
 		return control.Done{}, err
 	}
-	said := fmt.Sprintf("this machine is %s now; start its node, which leads fleet %s in recovery epoch %d; on each other machine of the fleet: pacectl fleet accept %s", self.ID, s.Cluster, s.Epoch, b.Record.PublicKey)
+	said := fmt.Sprintf("Restored %s. Start its node to lead fleet %s in recovery epoch %d. "+
+		"On every other machine, run: pacectl recover --follow=%s", self.ID, s.Cluster, s.Epoch, b.Record.PublicKey)
 	if to != "" {
-		said += "; its own identity is in " + strconv.Quote(to)
+		said = "The previous identity is archived in " + strconv.Quote(to) + ". " + said
 	}
 	return control.Done{Said: said}, nil
 }
 
 // errNoTerminal: nobody can be asked.
 var errNoTerminal error = &told{nil, "there is no terminal to ask for the passphrase",
-	"give --passphrase-file=FILE, or --passphrase-file=- to read it from stdin"}
+	"Use --passphrase-file=FILE, or --passphrase-file=- to read it from stdin."}
 
 // Passphrase reads one line from a file, or from the terminal without showing it. It never comes from the command line,
 // which every account of the machine can read.
@@ -140,7 +146,8 @@ func (m *Machine) Passphrase(file, prompt string, twice bool) ([]byte, error) {
 	}
 	f, err := os.Open(file)
 	if err != nil {
-		return nil, &told{err, fmt.Sprintf("the passphrase's file cannot be read: %v", err), "give a file that this account may read"}
+		return nil, &told{err, fmt.Sprintf("cannot read the passphrase file: %v", err),
+			"Use a file that this account can read."}
 	}
 	defer f.Close()
 	return firstLine(f)
@@ -196,7 +203,8 @@ func typedPassphrase(prompt string, twice bool) ([]byte, error) {
 		return nil, err
 	}
 	if !bytes.Equal(p, again) {
-		return nil, &told{statedir.ErrPassphrase, "the two passphrases differ, so nothing was done", "type the same one twice"}
+		return nil, &told{statedir.ErrPassphrase, "the two passphrases differ; nothing was changed",
+			"Type the same passphrase twice."}
 	}
 	return p, nil
 }

@@ -90,7 +90,9 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer d.Close()
-	if _, err := other.Restore(context.Background(), file, []byte(words), func(control.Restoring) error { return nil }); !errors.Is(err, statedir.ErrInUse) || !strings.Contains(err.Error(), "stop") {
+	if _, err := other.Restore(context.Background(), file, []byte(words),
+		func(control.Restoring) error { return nil }); !errors.Is(err, statedir.ErrInUse) ||
+		!strings.Contains(err.Error(), "Stop") {
 		t.Errorf("%v", err)
 	}
 }
@@ -107,8 +109,9 @@ func TestSealedLooksFirst(t *testing.T) {
 		made bool
 		want string // "": nothing is wrong
 	}{
-		{there, true, "is there already"}, {there, false, ""}, {none, true, ""}, {none, false, "is not there"},
-		{filepath.Join(none, "b"), true, "no folder"}, {filepath.Join(there, "b"), true, "no folder"}, {dir, true, "is there already"}, {dir, false, "cannot be read"},
+		{there, true, "already exists"}, {there, false, ""}, {none, true, ""}, {none, false, "does not exist"},
+		{filepath.Join(none, "b"), true, "not a folder"}, {filepath.Join(there, "b"), true, "not a folder"},
+		{dir, true, "already exists"}, {dir, false, "cannot be read"},
 	} {
 		err := CheckBackupFile(c.file, c.made)
 		if c.want == "" && err != nil || c.want != "" && (!errors.Is(err, statedir.ErrBackup) || !strings.Contains(err.Error(), c.want)) {

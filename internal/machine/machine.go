@@ -24,17 +24,18 @@ import (
 
 var (
 	// ErrSudo: an ordinary user asked for the service's own identity.
-	ErrSudo error = &told{nil, "the service's identity is its own to mint and to read", sudo(runtime.GOOS) + ", or give --state-dir for a node of your own"}
+	ErrSudo error = &told{nil, "only an administrator can create or read the service's identity",
+		sudo(runtime.GOOS) + ", or use --state-dir for a node of your own."}
 	// ErrNoStateDir: the platform knows no state directory for this account.
-	ErrNoStateDir error = &told{nil, "this account has no folder for state", "give --state-dir one"}
+	ErrNoStateDir error = &told{nil, "this account has no default state directory", "Choose one with --state-dir."}
 )
 
 // sudo is the way to run something as an administrator.
 func sudo(goos string) string {
 	if goos == "windows" {
-		return "run it in a console that was opened with 'Run as administrator'"
+		return "Run it in a console opened with 'Run as administrator'"
 	}
-	return "run it with sudo"
+	return "Run it with sudo"
 }
 
 // told is an error with the remedy that the operator reads.
@@ -43,7 +44,7 @@ type told struct {
 	what, remedy string
 }
 
-func (t *told) Error() string { return t.what + "; " + t.remedy }
+func (t *told) Error() string { return t.what + ". " + t.remedy }
 func (t *told) Unwrap() error { return t.cause }
 
 // What is what is wrong, without the remedy.
@@ -133,10 +134,11 @@ func (m *Machine) Reset(context.Context) (control.Done, error) {
 	})
 	err = statedir.Explain(err, m.Config.StateDir)
 	if errors.Is(err, statedir.ErrInUse) {
-		return control.Done{}, &told{err, "a node runs on this identity, and a verb does not disturb it", m.busy()}
+		return control.Done{}, &told{err, "the node is still running", m.busy()}
 	}
 	if to == "" {
-		return control.Done{Said: "there was no identity to put away"}, err
+		return control.Done{Said: "There is no identity to reset."}, err
 	}
-	return control.Done{Said: "the old identity is in " + strconv.Quote(to) + ", and the next start mints a new one"}, err
+	return control.Done{Said: "The old identity is archived in " + strconv.Quote(to) +
+		". The next start creates a new one."}, err
 }

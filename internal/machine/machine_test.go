@@ -120,7 +120,7 @@ func TestResetBesideARunningNode(t *testing.T) {
 	}
 	_, err = m.Reset(context.Background())
 	var says interface{ Remedy() string }
-	if !errors.Is(err, statedir.ErrInUse) || !errors.As(err, &says) || !strings.Contains(says.Remedy(), "stop it") {
+	if !errors.Is(err, statedir.ErrInUse) || !errors.As(err, &says) || !strings.Contains(says.Remedy(), "Stop it") {
 		t.Errorf("%v, want how to stop the node first", err)
 	}
 }

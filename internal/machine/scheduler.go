@@ -27,8 +27,9 @@ func (m *Machine) Dial(ctx context.Context, endpoint string) (control.Transport,
 
 // noKey is a failure of this machine, not of the other one.
 func noKey(err error) error {
-	return &control.Failure{Code: "failed", Reason: "this machine's key speaks to the other one, and " + err.Error(),
-		Remedy: "run it on a voter of the fleet, with its --state-dir and as an account that may read it", Exit: config.ExitFailed}
+	return &control.Failure{Code: "failed",
+		Reason: "cannot load this machine's key to contact the other machine: " + err.Error(),
+		Remedy: "Run this on a voter, as an administrator.", Exit: config.ExitFailed}
 }
 
 // schedulerSession is the one session of a verb.

@@ -68,7 +68,7 @@ func (m *Machine) Install(ctx context.Context) (control.ServiceChange, error) {
 		if name == "PACE_JOIN" {
 			continue
 		}
-		o.Note(name + " is in this shell's environment, which the service does not have: give the flag to keep it")
+		o.Note(name + " is set in this shell, but the service will not see it. Pass it as a flag instead")
 	}
 	return changeOf(o), privileged(err, program, os.Args[1:])
 }
@@ -105,19 +105,20 @@ func (m *Machine) StartHint(ctx context.Context) string {
 	st := m.state(ctx)
 	switch {
 	case !m.Packaged || !st.Installed:
-		return "start the node (pace-node), install it as a service (pace-node --install-service), check --state-dir, or name another machine with --scheduler=HOST"
+		return "Install and start the service with: sudo pace-node --install-service (if a node is running, check " +
+			"--state-dir)"
 	case st.Running:
-		return "the service " + st.Name + " runs and does not answer, its log says why: " + st.Log
+		return "The service " + st.Name + " is running but does not answer. Check its log: " + st.Log
 	}
-	return "start the node, the service " + st.Name + " does not run: " + st.Start
+	return "Start it with: " + st.Start
 }
 
 // busy says what to do where a verb needs a node that does not run.
 func (m *Machine) busy() string {
 	if st := m.state(context.Background()); m.Packaged && st.Installed {
-		return "stop it (" + st.Stop + "), run this again, and start it: " + st.Start
+		return "Stop it (" + st.Stop + "), run this again, then start it: " + st.Start
 	}
-	return "stop it, run this again, and start it"
+	return "Stop it, run this again, then start it."
 }
 
 func changeOf(o host.Outcome) control.ServiceChange {
@@ -129,7 +130,8 @@ func privileged(err error, program string, args []string) error {
 	if !errors.Is(err, host.ErrPrivilege) {
 		return err
 	}
-	return &told{err, "registering a service is an administrator's to do, and this is an ordinary user", asAdministrator(runtime.GOOS, program, args)}
+	return &told{err, "only an administrator can install or remove the service",
+		asAdministrator(runtime.GOOS, program, args)}
 }
 
 // asAdministrator is the way to run the same as an administrator.

@@ -94,11 +94,12 @@ func TestRemediesKnowTheService(t *testing.T) {
 		args           []string
 		silent, toBusy string
 	}{
-		"nothing installed": {host.State{Name: "s", Start: "START"}, nil, nil, "install it as a service (pace-node --install-service)", "stop it, run this again"},
-		"stopped":           {at, nil, nil, "the service s does not run: START", "stop it (STOP), run this again, and start it: START"},
-		"running":           {host.State{Name: "s", Installed: true, Running: true, Log: "LOG", Start: "START", Stop: "STOP"}, nil, nil, "its log says why: LOG", "stop it (STOP)"},
-		"nobody knows":      {at, errors.New("no manager"), nil, "start the node (pace-node)", "stop it, run this again"},
-		"another node":      {at, nil, []string{"--state-dir=/x"}, "start the node (pace-node)", "stop it, run this again"},
+		"nothing installed": {host.State{Name: "s", Start: "START"}, nil, nil, "--install-service", "Stop it,"},
+		"stopped":           {at, nil, nil, "START", "Stop it (STOP)"},
+		"running": {host.State{Name: "s", Installed: true, Running: true, Log: "LOG", Start: "START",
+			Stop: "STOP"}, nil, nil, "LOG", "Stop it (STOP)"},
+		"nobody knows": {at, errors.New("no manager"), nil, "--install-service", "Stop it,"},
+		"another node": {at, nil, []string{"--state-dir=/x"}, "--install-service", "Stop it,"},
 	} {
 		m := New(&registrar{fake: fake{service: "/s"}, state: c.state, stateErr: c.err}, settings(t, c.args...))
 		if got := m.StartHint(t.Context()); !strings.Contains(got, c.silent) {
@@ -108,7 +109,7 @@ func TestRemediesKnowTheService(t *testing.T) {
 			t.Errorf("%s: %q, want %q", name, got, c.toBusy)
 		}
 	}
-	if sudo("windows") == sudo("linux") || sudo("linux") != "run it with sudo" {
+	if sudo("windows") == sudo("linux") || sudo("linux") != "Run it with sudo" {
 		t.Error(sudo("windows"))
 	}
 }

@@ -49,7 +49,7 @@ func (m *Machine) State() (statedir.Options, error) {
 	if _, _, ok := m.rootInServiceDir(); ok {
 		return statedir.Options{}, &told{statedir.ErrUnsafe,
 			"cannot run a node as root in " + m.Config.StateDir + ": the service's account controls that directory",
-			"start the service, run sudo -u pace-node pace-node, or give another --state-dir"}
+			"Start the service, run sudo -u pace-node pace-node, or use another --state-dir."}
 	}
 	return statedir.Options{Point: m.Point}, nil
 }

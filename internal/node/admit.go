@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -83,7 +84,7 @@ func (n *Node) Enroll(ctx context.Context, p control.Peer, r wire.EnrollRequest,
 	err := n.ask(ctx, func(now time.Time) {
 		b = n.body
 		if b == nil {
-			j.Err = n.notLeader("this machine is changing fleets")
+			j.Err = n.notLeader("This machine is changing fleets. Try again in a few seconds.")
 			return
 		}
 		j = n.list.Judge(now, req, n.facts(now), n.cfg.Entropy)
@@ -302,7 +303,7 @@ func (n *Node) tell(row enroll.RowID, make func(*waiter) wire.EnrollAnswer, last
 // whoever leads now.
 func (n *Node) stopAdmitting(now time.Time, elsewhere string) {
 	n.list.Drop()
-	e := wire.NewError(wire.CodeNotLeader, elsewhere, "this machine does not lead a fleet that admits machines")
+	e := wire.NewError(wire.CodeNotLeader, elsewhere, "This machine no longer accepts join requests.")
 	for _, all := range n.waiters {
 		for _, w := range all {
 			w.end(e)
@@ -383,7 +384,7 @@ func (n *Node) enrollList(ctx context.Context) (control.EnrollList, error) {
 	err := n.ask(ctx, func(now time.Time) {
 		own := n.form.Own()
 		if own.Mode == formation.Learner || own.Mode == formation.Voter && !n.isLeader() {
-			elsewhere = n.notLeader("the waiting list is on the leader")
+			elsewhere = n.notLeader("Only the leader has the join requests. Run this on a voter.")
 			return
 		}
 		out.Cluster, out.Full = own.Cluster, n.list.Full()
@@ -433,8 +434,9 @@ func (n *Node) enrollChange(ctx context.Context, p control.Peer, c wire.EnrollCo
 	case wire.ControlApprove:
 		id, key, _ := wire.ControlMember(c.Argument)
 		if rev, revoked := n.view.Load().Revoked(key); revoked { // its row may still say approved, which it no longer is
-			return done, wire.NewError(wire.CodeRefusedByRule, fmt.Sprintf("the key of %s was revoked at revision %d and is never admitted again", wire.Printable(id), rev),
-				"on that machine: pace-node --reset-identity; then it asks again under a new id")
+			return done, wire.NewError(wire.CodeRefusedByRule,
+				fmt.Sprintf("the key of %s was revoked at revision %d and cannot join again", wire.Printable(id), rev),
+				"To join again, stop that machine's node and run there: pace-node --reset-identity")
 		}
 		err = n.ask(ctx, func(now time.Time) {
 			if refused = n.admits(c.Op); refused != nil {
@@ -452,7 +454,7 @@ func (n *Node) enrollChange(ctx context.Context, p control.Peer, c wire.EnrollCo
 		if _, done.Revision, err = n.admitRows(ctx, b, rows, false); err != nil {
 			return done, err
 		}
-		done.Said = fmt.Sprintf("%s is admitted", id)
+		done.Said = fmt.Sprintf("%s has joined.", n.nameOf(id))
 	case wire.ControlReject:
 		id, raw, hasKey, _ := wire.ControlTarget(c.Argument)
 		var key *identity.PublicKey
@@ -461,12 +463,16 @@ func (n *Node) enrollChange(ctx context.Context, p control.Peer, c wire.EnrollCo
 			key = &k
 		}
 		var rejected []enroll.RowID
+		name := id
 		err = n.ask(ctx, func(now time.Time) {
 			if refused = n.admits(c.Op); refused != nil {
 				return
 			}
 			b = n.body
 			rejected, refused = n.list.Reject(now, id, key)
+			for _, row := range n.rowsOf(now, rejected...) {
+				name = control.Word(cmp.Or(row.Name, id))
+			}
 			n.listChanged(now)
 		})
 		if err = errors.Join(err, refused); err != nil {
@@ -478,7 +484,7 @@ func (n *Node) enrollChange(ctx context.Context, p control.Peer, c wire.EnrollCo
 			}, true)
 			n.audit(ctx, "reject", row.ID, row.Key.String(), n.actor(p))
 		}
-		done.Said = fmt.Sprintf("%s is rejected and does not ask again for an hour", id)
+		done.Said = fmt.Sprintf("%s is rejected. It can ask again in an hour.", name)
 	case wire.ControlClear:
 		cleared := 0
 		err = n.ask(ctx, func(now time.Time) {
@@ -490,15 +496,16 @@ func (n *Node) enrollChange(ctx context.Context, p control.Peer, c wire.EnrollCo
 			cleared = n.list.Clear(now)
 			n.listChanged(now)
 		})
-		done.Said = plural(cleared, "waiting machine is", "waiting machines are") + " cleared from the list, and who still wants in asks again"
+		done.Said = plural(cleared, "join request was", "join requests were") +
+			" cleared. Machines that are still running will ask again."
 	case wire.ControlWindow:
 		done.Said, done.Revision, err = n.arm(ctx, p, c)
 	case wire.ControlWindowOff:
 		err = n.ask(ctx, func(now time.Time) { n.list.Off(now); n.listChanged(now) })
 		n.audit(ctx, "window", "", "off", n.actor(p))
-		done.Said = "the auto-approve window is closed"
+		done.Said = "Auto-approve is off."
 	default:
-		return done, wire.NewError(wire.CodeUnknownVerb, "not an operation of the waiting list", "")
+		return done, wire.NewError(wire.CodeUnknownVerb, "unknown operation on join requests", "")
 	}
 	return done, err
 }
@@ -507,13 +514,15 @@ func (n *Node) enrollChange(ctx context.Context, p control.Peer, c wire.EnrollCo
 // changed: what was begun before a move ends after it, and a window that is armed then would outlive the leadership. The loop's.
 func (n *Node) admits(op wire.ControlOp) error {
 	if own := n.form.Own(); own.Mode == formation.Pending {
-		return wire.NewError(wire.CodeRefusedByRule, "this machine asks another fleet to join, so it admits nobody", "do it on that fleet's leader: --scheduler="+own.Target.Endpoint)
+		return wire.NewError(wire.CodeRefusedByRule, "this machine is waiting to join another fleet, so it cannot "+
+			"approve machines", "Run this on that fleet's leader, at "+own.Target.Endpoint)
 	}
 	if n.body == nil || !n.isLeader() {
-		return n.notLeading("the waiting list is on the leader")
+		return n.notLeading("Only the leader has the join requests. Run this on a voter.")
 	}
 	if d := n.view.Load().Dissolving(); d != nil && (op == wire.ControlApprove || op == wire.ControlWindow) {
-		return wire.NewError(wire.CodeRefusedByRule, "this fleet dissolves into the fleet "+control.Word(d.Survivor)+", so it admits nobody", "do it there: --scheduler="+control.Word(d.LeaderEndpoint))
+		return wire.NewError(wire.CodeRefusedByRule, "this fleet is merging into the fleet "+control.Word(d.Survivor)+
+			", so it cannot approve machines", "Run this on that fleet's leader, at "+control.Word(d.LeaderEndpoint))
 	}
 	return nil
 }
@@ -534,7 +543,8 @@ func (n *Node) settled(ctx context.Context) error {
 		select {
 		case <-poll.C:
 		case <-ctx.Done():
-			return wire.NewError(wire.CodeBusy, "this machine has just started and is still choosing whether to ask another fleet; nothing was approved", "try again in a few seconds")
+			return wire.NewError(wire.CodeBusy, "this machine has just started and is still looking for a fleet; "+
+				"nothing was approved", "Try again in a few seconds.")
 		case <-n.quit:
 			return errStopping
 		}
@@ -546,7 +556,7 @@ func (n *Node) arm(ctx context.Context, p control.Peer, c wire.EnrollControl) (s
 	seconds, _ := wire.WindowSeconds(c.Argument)
 	d, err := enroll.WindowOf(seconds)
 	if err != nil {
-		return "", 0, wire.NewError(wire.CodeRefusedByRule, err.Error(), "pacectl enroll window 15m, or at most 24h")
+		return "", 0, wire.NewError(wire.CodeRefusedByRule, err.Error(), "For example: pacectl approve --all-for=15m")
 	}
 	res, err := n.propose(ctx, fleet.MarkEstablished("window of "+d.String(), n.actor(p), time.Now().Unix()))
 	if err != nil {
@@ -571,7 +581,8 @@ func (n *Node) arm(ctx context.Context, p control.Peer, c wire.EnrollControl) (s
 	n.log.Warn("Auto-approving joins for "+control.Span(d)+". To stop, run: pacectl approve --all-for=off",
 		"event", "auto-approve", "for", d)
 	admitted, last, err := n.admitRows(ctx, b, rows, true)
-	return fmt.Sprintf("machines that ask are admitted unseen for %s, and %s", d, plural(admitted, "that waited is admitted", "that waited are admitted")), max(res.Revision, last), err
+	return fmt.Sprintf("Joins are auto-approved for %s. %s.", control.Span(d),
+		plural(admitted, "waiting machine has joined", "waiting machines have joined")), max(res.Revision, last), err
 }
 
 func (n *Node) rowsOf(now time.Time, ids ...enroll.RowID) []candidate {
@@ -602,7 +613,7 @@ func refuse(err error) error {
 	if err == nil || errors.As(err, &e) || errors.Is(err, errStopping) {
 		return err
 	}
-	return wire.NewError(wire.CodeRefusedByRule, err.Error(), "pacectl enroll list shows who waits, with their keys")
+	return wire.NewError(wire.CodeRefusedByRule, err.Error(), "To see the join requests, run: pacectl approve --list")
 }
 
 func plural(n int, one, many string) string {

@@ -42,7 +42,8 @@ func (n *Node) Access(p control.Peer) (wire.Access, *wire.Error) {
 		return wire.AccessAnybody, nil
 	}
 	if rev, revoked := v.Revoked(p.Key); revoked {
-		return wire.AccessAnybody, wire.NewError(wire.CodeRevoked, fmt.Sprint(rev), "this machine was forgotten: pace-node --reset-identity makes it a new one")
+		return wire.AccessAnybody, wire.NewError(wire.CodeRevoked, fmt.Sprint(rev),
+			"To join again, stop that machine's node and run there: pace-node --reset-identity")
 	}
 	m, ok := v.ByKey(p.Key)
 	switch {
@@ -80,11 +81,13 @@ func (n *Node) Hello(_ context.Context, p control.Peer, h wire.Hello) (wire.Hell
 func (n *Node) FleetSummary(_ context.Context, p control.Peer, nonce [32]byte) (wire.FleetSummaryAnswer, error) {
 	s := n.self.Load()
 	if s == nil {
-		return wire.FleetSummaryAnswer{}, wire.NewError(wire.CodeBusy, "this machine is starting", "try again in a second")
+		return wire.FleetSummaryAnswer{},
+			wire.NewError(wire.CodeBusy, "this machine is starting", "Try again in a few seconds.")
 	}
 	raw, ok := wire.FitSummary(s)
 	if !ok {
-		return wire.FleetSummaryAnswer{}, wire.NewError(wire.CodeRefusedByRule, "this machine's summary does not fit: its endpoints are too long", "give it a shorter --advertise")
+		return wire.FleetSummaryAnswer{}, wire.NewError(wire.CodeRefusedByRule,
+			"this machine's address is too long to announce", "Use a shorter --advertise.")
 	}
 	key := n.key.Public()
 	sig := n.key.Sign(wire.FleetSummaryMessage(nonce, raw, key))
@@ -168,7 +171,9 @@ func (n *Node) notLeader(hint string) *wire.Error {
 func (n *Node) notLeading(hint string) *wire.Error {
 	if l := n.leader(); l.id == "" || l.id == n.id {
 		if err := n.serving.Load().writeErr(); err != nil {
-			return wire.NewError(wire.CodeRefusedByRule, "this machine cannot write the fleet's log, so it leads no fleet: "+err.Error(), "make room, and it goes on by itself: df -h "+n.dir.Path())
+			return wire.NewError(wire.CodeRefusedByRule,
+				"this machine cannot lead, because it cannot write the fleet's log: "+err.Error(),
+				"Free some disk space, and the node will continue. Check with: df -h "+n.dir.Path())
 		}
 		if l.id == "" {
 			hint = n.leaderlessHint()
@@ -186,7 +191,7 @@ func (n *Node) propose(ctx context.Context, c fleet.Command) (fleet.Result, erro
 		return fleet.Result{}, err
 	}
 	if !b.leads() {
-		return fleet.Result{}, n.notLeading("ask the leader")
+		return fleet.Result{}, n.notLeading("Run this on the leader.")
 	}
 	return b.propose(ctx, c)
 }
@@ -200,18 +205,22 @@ func (b *body) propose(ctx context.Context, c fleet.Command) (fleet.Result, erro
 	case err == nil:
 		return res, wire.NewError(wire.CodeRefusedByRule, res.Err, res.Hint)
 	case isAny(err, consensus.ErrNotLeader, consensus.ErrClosed):
-		return res, b.n.notLeading("ask the leader")
+		return res, b.n.notLeading("Run this on the leader.")
 	case errors.Is(err, fleet.ErrFormatHeldBack):
-		holder := b.cons.View().HolderBack()
-		return res, wire.NewError(wire.CodeRefusedByRule, wire.Printable(holder)+" runs a version that does not read this change yet", "upgrade "+holder+" first; pacectl member list shows the versions")
+		holder := b.n.nameOf(b.cons.View().HolderBack())
+		return res, wire.NewError(wire.CodeRefusedByRule, holder+" runs a version that is too old for this change",
+			"Upgrade "+holder+" first. To see all versions, run: pacectl machines")
 	case isAny(err, consensus.ErrLost):
 		if b.cons.WriteErr() != nil {
-			return res, b.n.notLeading("ask the leader")
+			return res, b.n.notLeading("Run this on the leader.")
 		}
-		return res, wire.NewError(wire.CodeBusy, "this machine lost the lead before a quorum had answered; it may be done all the same", "look whether it is, at pacectl fleet status, and where not do it again")
+		return res, wire.NewError(wire.CodeBusy, "the leader changed before the voters answered; the change may "+
+			"still take effect", "Check the result before you try again: pacectl status")
 	case isAny(err, consensus.ErrTimeout):
 		v := b.cons.View()
-		return res, wire.NewError(wire.CodeBusy, fmt.Sprintf("no quorum of the fleet's %d voters answered within %s; it may still be done later", len(v.Voters()), proposeTimeout),
+		return res, wire.NewError(wire.CodeBusy, fmt.Sprintf(
+			"no majority of the fleet's %d voters answered within %s; the change may still take effect",
+			len(v.Voters()), proposeTimeout),
 			hintQuorum)
 	}
 	return res, err
@@ -267,7 +276,7 @@ func (n *Node) Cluster(ctx context.Context, p control.Peer, r wire.ClusterReques
 		return op(ctx, r)
 	}
 	if !n.isLeader() {
-		return wire.ClusterAnswer{}, n.notLeading("ask the leader")
+		return wire.ClusterAnswer{}, n.notLeading("Run this on the leader.")
 	}
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
@@ -280,8 +289,9 @@ func (n *Node) Cluster(ctx context.Context, p control.Peer, r wire.ClusterReques
 			return wire.ClusterAnswer{}, err
 		}
 		if own.Target != nil { // else it has just gone back to its own fleet
-			return wire.ClusterAnswer{}, wire.NewError(wire.CodeRefusedByRule, "this machine asks another fleet to join, so it admits nobody and is set nothing",
-				"do it on that fleet's leader: --scheduler="+own.Target.Endpoint)
+			return wire.ClusterAnswer{}, wire.NewError(wire.CodeRefusedByRule,
+				"this machine is waiting to join another fleet, so it cannot make changes",
+				"Run this on that fleet's leader, at "+own.Target.Endpoint)
 		}
 	}
 	switch r.Op {
@@ -291,7 +301,7 @@ func (n *Node) Cluster(ctx context.Context, p control.Peer, r wire.ClusterReques
 		}
 		res, err := n.propose(ctx, fleet.Set(r.Name, r.Value, by, at))
 		value := cmp.Or(r.Value, "at its default")
-		return wire.ClusterAnswer{Revision: res.Revision, Text: fmt.Sprintf("%s is %s from now on", r.Name, value)}, err
+		return wire.ClusterAnswer{Revision: res.Revision, Text: fmt.Sprintf("%s is now %s.", r.Name, value)}, err
 	case "invite":
 		return n.createInvite(ctx, r, by)
 	case "use-invite":
@@ -312,14 +322,18 @@ func (n *Node) Cluster(ctx context.Context, p control.Peer, r wire.ClusterReques
 	case "leave":
 		m, ok := v.ByKey(p.Key)
 		if !ok || r.ID != "" && r.ID != m.ID {
-			return wire.ClusterAnswer{}, wire.NewError(wire.CodeRefusedByRule, "a machine leaves at its own word only", "pacectl fleet leave on that machine, or pacectl member forget "+r.ID)
+			return wire.ClusterAnswer{}, wire.NewError(wire.CodeRefusedByRule,
+				"only the machine itself can ask to leave",
+				"Run pacectl leave on that machine, or remove it for good: pacectl remove "+n.nameOf(r.ID))
 		}
 		return n.decide(ctx, v, fleet.VerbLeave, wire.ClusterRequest{ID: m.ID}, by, at)
 	}
 	if r.Op == "transfer" {
 		return n.transfer(ctx, r.ID)
 	}
-	return wire.ClusterAnswer{}, wire.NewError(wire.CodeRefusedByRule, fmt.Sprintf("this version does not do %q to a fleet", r.Op), "pacectl --help lists what it does")
+	return wire.ClusterAnswer{}, wire.NewError(wire.CodeRefusedByRule,
+		fmt.Sprintf("this version does not support the operation %q", r.Op),
+		"Check that pacectl and the node have the same version.")
 }
 
 // decide asks the table of membership rules, and commits what it says.
@@ -328,7 +342,8 @@ func (n *Node) decide(ctx context.Context, v *fleet.View, verb fleet.MembershipV
 	if r.Key != "" {
 		k, err := identity.ParsePublicKey(r.Key)
 		if err != nil {
-			return wire.ClusterAnswer{}, wire.NewError(wire.CodeRefusedByRule, err.Error(), "paste the key as --print-identity printed it")
+			return wire.ClusterAnswer{}, wire.NewError(wire.CodeRefusedByRule, err.Error(),
+				"To see a machine's key, run on that machine: pacectl key")
 		}
 		key = &k
 	}

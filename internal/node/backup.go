@@ -43,11 +43,15 @@ func (n *Node) backupPart(r wire.StatusRequest) (control.BackupPart, error) {
 	case mode == formation.Learner:
 		var names []string
 		for _, m := range v.Voters() {
-			names = append(names, control.Word(m.ID)+" "+control.Word(m.Name))
+			names = append(names, v.NameOf(m.ID))
 		}
-		return none, wire.NewError(wire.CodeRefusedByRule, "this machine is a learner, which holds no audit, no pre-approvals and nobody else's provisioning", "back a voter up, on it: "+strings.Join(names, ", "))
+		return none, wire.NewError(wire.CodeRefusedByRule,
+			"this machine is a learner, which has only part of the fleet's state",
+			"Run the backup on a voter: "+strings.Join(names, ", "))
 	case mode != formation.Voter && !v.Established():
-		return none, wire.NewError(wire.CodeRefusedByRule, "this machine is a fleet of its own that nobody else was ever in: a new install has all that it has", "back it up once its fleet has somebody else in it")
+		return none, wire.NewError(wire.CodeRefusedByRule,
+			"this machine has always been alone, so there is nothing to back up",
+			"Make a backup after another machine has joined.")
 	}
 	s := &n.backup
 	s.mu.Lock()
@@ -56,7 +60,8 @@ func (n *Node) backupPart(r wire.StatusRequest) (control.BackupPart, error) {
 		s.revision, s.bytes = v.Revision(), v.Snapshot()
 	}
 	if s.bytes == nil || r.Offset != 0 && r.Revision != s.revision || r.Offset > uint64(len(s.bytes)) {
-		return none, wire.NewError(wire.CodeBusy, fmt.Sprintf("the state at revision %d is no longer held", r.Revision), "begin again")
+		return none, wire.NewError(wire.CodeBusy, fmt.Sprintf("the backup of revision %d has expired", r.Revision),
+			"Run the backup again.")
 	}
 	s.at = time.Now()
 	out := control.BackupPart{V: control.DocumentVersion, Cluster: v.Cluster(), Epoch: v.Epoch(), Revision: s.revision, Members: v.Len(), Total: uint64(len(s.bytes)), Offset: r.Offset}

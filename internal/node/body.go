@@ -172,10 +172,12 @@ func (n *Node) founder(raftPort uint16) fleet.Member {
 
 func (b *body) openLearner(rec statedir.Record) error {
 	if rec.Joined == nil {
-		return errors.New("the formation record says learner and not of which fleet; restore the state directory from a backup")
+		return errors.New(
+			"the formation record names no fleet for this learner; restore the state directory from a backup")
 	}
 	if err := json.Unmarshal(rec.Joined.Roster, &b.admitted); err != nil {
-		return fmt.Errorf("the formation record's roster does not read: %w; restore the state directory from a backup", err)
+		return fmt.Errorf(
+			"cannot read the voters in the formation record: %w; restore the state directory from a backup", err)
 	}
 	err := b.follow(rec)
 	if errors.Is(err, follow.ErrStale) {
@@ -337,9 +339,9 @@ func (b *body) close() {
 
 var (
 	errRaftStarting = errors.New("the store is still being opened")
-	errRaftCluster  = errors.New("the stream is of another fleet")
-	errRaftKey      = errors.New("the key is not the roster's for that voter")
-	errRaftRole     = errors.New("the sender is no voter, by the roster and by raft's configuration")
+	errRaftCluster  = errors.New("the connection is from another fleet")
+	errRaftKey      = errors.New("the key does not belong to that voter")
+	errRaftRole     = errors.New("the sender is not a voter")
 )
 
 // state is what the layer's goroutines judge by: they start before the store is open, and nil is then.
@@ -445,7 +447,8 @@ type PortError struct {
 
 // Error implements error.
 func (e *PortError) Error() string {
-	return fmt.Sprintf("can't listen on %s: %v; stop what holds the port, or choose another with %s", e.Port, e.Err, e.Flag)
+	return fmt.Sprintf("cannot listen on %s: %v. Stop the program that uses the port, or choose another port with %s",
+		e.Port, e.Err, e.Flag)
 }
 
 // Unwrap gives the system's error.
@@ -480,11 +483,13 @@ func (n *Node) archiveOthers(rec statedir.Record) error {
 		}
 		if s.keep && rec.Established {
 			// No move leaves this: a move to another fleet's store passes through a fleet of one that is not established.
-			return fmt.Errorf("%w: %s names fleet %q, and the formation record says fleet %q; nothing was changed: put that folder back from a backup, or move the state directory away and let this machine join again", consensus.ErrOtherCluster, path, owner, rec.Cluster)
+			return fmt.Errorf("%w: %s belongs to fleet %q, but this machine is in fleet %q; nothing was changed. "+
+				"Restore that folder from a backup, or move the state directory away and join again",
+				consensus.ErrOtherCluster, path, owner, rec.Cluster)
 		}
 		to, err := n.dir.Archive(owner, s.name)
 		if err != nil {
-			return fmt.Errorf("put the store in %s away under archive/: %w", path, err)
+			return fmt.Errorf("cannot archive %s: %w", path, err)
 		}
 		n.log.Debug("Archived the previous fleet's data", "fleet", owner, "to", to)
 	}
@@ -502,7 +507,7 @@ func markStore(dir, cluster string, point func(string)) error {
 		return err
 	}
 	if owner != "" {
-		return fmt.Errorf("%s holds the state of fleet %q, and this machine is in %q: move it away", dir, owner, cluster)
+		return fmt.Errorf("%s belongs to fleet %q, but this machine is in %q; move it away", dir, owner, cluster)
 	}
 	if err := statedir.MakeFolder(dir); err != nil {
 		return err
@@ -520,7 +525,8 @@ func storeOwner(dir string) (string, error) {
 	}
 	name, ok := strings.CutSuffix(string(b), "\n")
 	if !ok || name == "" {
-		return "", fmt.Errorf("%s does not name a fleet; restore the state directory from a backup, or move %s away: it is fetched again", filepath.Join(dir, ownerFile), dir)
+		return "", fmt.Errorf("%s does not name a fleet. Restore the state directory from a backup, or move %s "+
+			"away to fetch the state again", filepath.Join(dir, ownerFile), dir)
 	}
 	return name, nil
 }

@@ -36,7 +36,8 @@ func (n *Node) pageLeader(ctx context.Context, v wire.Verb, payload []byte) ([]b
 	}
 	s := n.hub.ByKey(l.key)
 	if s == nil || s.Duplicate() {
-		return nil, wire.NewError(wire.CodeBusy, "this machine is not connected to the leader", "pacectl status")
+		return nil, wire.NewError(wire.CodeBusy, "this machine is not connected to the leader",
+			"For details, run: pacectl status")
 	}
 	return netio.Call(ctx, s, v, payload)
 }
@@ -46,7 +47,8 @@ func (n *Node) dashboard() (control.Dashboard, error) {
 	addr, err := netip.ParseAddrPort(n.adminAddr())
 	if err != nil && n.cfg.Settings.AdminListen != "" {
 		return control.Dashboard{}, wire.NewError(wire.CodeRefusedByRule,
-			"the web page is off, because the node cannot listen on "+n.cfg.Settings.AdminListen, "pacectl doctor")
+			"the web page is off, because the node cannot listen on "+n.cfg.Settings.AdminListen,
+			"To find the cause, run: pacectl doctor")
 	}
 	if addr.Addr().IsUnspecified() {
 		addr = netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), addr.Port())
@@ -54,7 +56,7 @@ func (n *Node) dashboard() (control.Dashboard, error) {
 	if !addr.Addr().IsLoopback() {
 		return control.Dashboard{}, wire.NewError(wire.CodeRefusedByRule,
 			"the web page is off, because --admin-listen does not include a loopback address",
-			"restart the node with --admin-listen=127.0.0.1:6690, or 0.0.0.0:6690 for remote metrics")
+			"Restart the node with --admin-listen=127.0.0.1:6690, or 0.0.0.0:6690 for remote metrics.")
 	}
 	token, life := n.page.Ticket()
 	return control.Dashboard{

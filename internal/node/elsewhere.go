@@ -36,10 +36,10 @@ const (
 )
 
 // errOtherEpoch ends what would cross recovery epochs.
-var errOtherEpoch = errors.New("it is in another recovery epoch of this fleet: pacectl node says which key would be accepted")
+var errOtherEpoch = errors.New("that machine follows another recovery of this fleet; see pacectl status")
 
 // errOthersWord ends what would take another fleet's word for this one's.
-var errOthersWord = errors.New("it is a machine of another fleet by now")
+var errOthersWord = errors.New("that machine is now in another fleet")
 
 // ourWord reports whether what a session's peer says is this fleet's word, in this recovery epoch; nil is yes. A machine
 // that went to another fleet keeps its key, and what that fleet revoked or does not know says nothing here.
@@ -252,7 +252,8 @@ func (n *Node) showElsewhere(now time.Time) {
 func (n *Node) recoveredAlready() (said []string) {
 	for _, key := range slices.SortedFunc(maps.Keys(n.elsewheres), func(a, b identity.PublicKey) int { return strings.Compare(a.String(), b.String()) }) {
 		if e := n.elsewheres[key]; e.member && n.body != nil && e.epoch > n.body.recoveryEpoch() {
-			said = append(said, fmt.Sprintf("that this is one fleet: %s speaks for it in recovery epoch %d already, and is heard; to follow that machine instead: pacectl fleet accept %s", control.Word(e.id), e.epoch, key))
+			said = append(said, fmt.Sprintf("a single fleet: %s has already recovered it (recovery epoch %d). "+
+				"To follow that machine instead, run: pacectl recover --follow=%s", n.nameOf(e.id), e.epoch, key))
 		}
 	}
 	return said
@@ -312,15 +313,19 @@ func (n *Node) accept(ctx context.Context, r wire.ClusterRequest) (wire.ClusterA
 	if err := n.ask(ctx, func(now time.Time) {
 		b = n.body
 		if b == nil || n.inMove || b.cluster != of.cluster || of.refetch && n.Mode() == formation.Voter {
-			refused = wire.NewError(wire.CodeBusy, "this machine is changing its place in a fleet", "try again in a few seconds")
+			refused = wire.NewError(wire.CodeBusy, "this machine is changing its role or fleet",
+				"Try again in a few seconds.")
 			return
 		}
 		epoch, revision := b.position()
 		// Of two states that went apart in one epoch neither is the newer: whoever types this says which one goes on.
 		either := (of.twice || of.refetch) && roster.Epoch == epoch
 		if !either && fleet.ComparePosition(roster.Epoch, roster.Revision, epoch, revision) <= 0 {
-			refused = wire.NewError(wire.CodeRefusedByRule, fmt.Sprintf("that machine's state is at revision %d of recovery epoch %d, and this one's at %d of %d: the older one accepts the newer", roster.Revision, roster.Epoch, revision, epoch),
-				"type pacectl fleet accept there, with the key that pacectl node prints here; or go without this machine's state: pacectl fleet leave --force, and let it ask to join")
+			refused = wire.NewError(wire.CodeRefusedByRule,
+				fmt.Sprintf("that machine's state (revision %d, recovery epoch %d) is older than this machine's "+
+					"(revision %d, epoch %d)", roster.Revision, roster.Epoch, revision, epoch),
+				"On that machine, run pacectl recover --follow=KEY with this machine's key. "+
+					"Or discard this machine's state and join again: pacectl leave --force")
 			return
 		}
 		n.log.Warn("Following the recovered fleet. Its state will replace this machine's copy",
@@ -338,9 +343,13 @@ func (n *Node) accept(ctx context.Context, r wire.ClusterRequest) (wire.ClusterA
 			n.body.recoveryEpoch() == roster.Epoch && !n.rec.PutAway && n.acceptedBy() == of.key
 	}
 	if err := n.until(ctx, done); err != nil {
-		return wire.ClusterAnswer{}, wire.NewError(wire.CodeBusy, fmt.Sprintf("it is recorded and not finished within %s (%v); it goes on by itself", acceptTimeout, err), "pacectl node shows what stands in its way")
+		return wire.ClusterAnswer{}, wire.NewError(wire.CodeBusy,
+			fmt.Sprintf("the switch did not finish within %s (%v); it continues in the background", acceptTimeout,
+				err), "To see what delays it, run: pacectl status")
 	}
-	return wire.ClusterAnswer{Revision: roster.Revision, Text: fmt.Sprintf("this machine follows %s, in recovery epoch %d of fleet %s; what it held before is in its archive", of.key, roster.Epoch, roster.Cluster)}, nil
+	return wire.ClusterAnswer{Revision: roster.Revision,
+		Text: fmt.Sprintf("This machine now follows %s, in recovery epoch %d of fleet %s. "+
+			"Its old data is in the archive.", of.key, roster.Epoch, roster.Cluster)}, nil
 }
 
 // acceptedBy is the key that signed this machine's last admission. The loop's.
@@ -353,7 +362,7 @@ func (n *Node) acceptable(ctx context.Context, r wire.ClusterRequest) (acceptOf,
 	}
 	key, err := identity.ParsePublicKey(r.Key)
 	if err != nil {
-		return refuse(err.Error(), "give the key that pacectl node prints on the machine that recovered the fleet")
+		return refuse(err.Error(), "To get the key, run on the machine that recovered the fleet: pacectl key")
 	}
 	of := acceptOf{key: key}
 	var mode formation.Mode
@@ -395,15 +404,19 @@ func (n *Node) acceptable(ctx context.Context, r wire.ClusterRequest) (acceptOf,
 	}
 	switch {
 	case !inFleet(mode) && len(of.former) == 0:
-		return refuse("this machine is a fleet of its own: it asks to join another by itself, or by --fleet-seed", "pacectl node shows what it asks")
+		return refuse("this machine is alone, so it has no recovered fleet to follow",
+			"It looks for a fleet by itself. To see how far it is, run: pacectl status")
 	case of.own:
-		return refuse("that is this machine's own key", "type it on the other machines")
+		return refuse("that is this machine's own key", "Run this command on the other machines.")
 	case gone:
-		return refuse(fmt.Sprintf("that key was revoked here at revision %d: its machine was forgotten", revoked), "a machine that was forgotten begins anew there: pace-node --reset-identity")
+		return refuse(fmt.Sprintf("that key was revoked at revision %d, when its machine was removed", revoked),
+			"To join again, stop that machine's node and run there: pace-node --reset-identity")
 	case disagrees:
-		return refuse("--fleet-id does not name that key, and following it would be a way into a fleet", "add it to the pin on this machine: "+key.String())
+		return refuse("that key is not in --fleet-id",
+			"If you trust the key, add it to --fleet-id on this machine: "+key.String())
 	case len(of.endpoints) == 0:
-		return refuse("where the machine of that key is, is not known here", "say it: pacectl fleet accept "+key.String()+" HOST:6674")
+		return refuse("the address of the machine with that key is unknown",
+			"Add its address: pacectl recover --follow="+key.String()+" --address=HOST:6674")
 	}
 	return of, nil
 }
@@ -431,7 +444,7 @@ func (n *Node) rosterOf(ctx context.Context, of acceptOf) (roster wire.Roster, r
 		if errors.As(err, new(*wire.Error)) {
 			s = nil // it did answer
 		}
-		return none, nil, s, notTaken(err, "look at it there: pacectl node")
+		return none, nil, s, notTaken(err, "On that machine, run: pacectl status")
 	}
 	var s *netio.Session
 	for _, endpoint := range of.endpoints {
@@ -441,7 +454,9 @@ func (n *Node) rosterOf(ctx context.Context, of acceptOf) (roster wire.Roster, r
 		}
 	}
 	if err != nil {
-		return none, nil, nil, wire.NewError(wire.CodeBusy, "the machine of that key does not answer: "+err.Error(), "look at it there: pacectl node; or say where it is: pacectl fleet accept "+of.key.String()+" HOST:PORT")
+		return none, nil, nil, wire.NewError(wire.CodeBusy, "the machine with that key does not answer: "+err.Error(),
+			"Check that it is running, or add its address: pacectl recover --follow="+of.key.String()+
+				" --address=HOST:PORT")
 	}
 	h, _, said := s.Hello()
 	if !said {
@@ -455,11 +470,14 @@ func (n *Node) rosterOf(ctx context.Context, of acceptOf) (roster wire.Roster, r
 	}
 	switch {
 	case h.Cluster != of.cluster:
-		return refuse("that machine is in fleet "+control.Word(h.Cluster)+", and this one is in "+of.cluster, "to move this machine there: pacectl fleet leave, then let it ask to join")
+		return refuse("that machine is in fleet "+control.Word(h.Cluster)+", but this machine is in "+of.cluster,
+			"To let this machine join that fleet, run: pacectl leave")
 	case h.Epoch < of.epoch:
-		return refuse(fmt.Sprintf("that machine is in recovery epoch %d, and this one in %d: the older one accepts the newer", h.Epoch, of.epoch), "type pacectl fleet accept there, with the key that pacectl node prints here")
+		return refuse(fmt.Sprintf("that machine's recovery (epoch %d) is older than this machine's (epoch %d)",
+			h.Epoch, of.epoch), "On that machine, run pacectl recover --follow=KEY with this machine's key.")
 	case h.Epoch == of.epoch && !of.twice && !of.refetch && (of.voter || !of.silent):
-		return refuse(fmt.Sprintf("that machine is in recovery epoch %d as this one is, so there is nothing to accept", h.Epoch), "pacectl fleet status shows whom this machine follows")
+		return refuse(fmt.Sprintf("both machines are already in recovery epoch %d", h.Epoch),
+			"To see the leader, run: pacectl status")
 	}
 	var nonce [32]byte
 	n.cfg.Entropy(nonce[:])
@@ -467,7 +485,8 @@ func (n *Node) rosterOf(ctx context.Context, of acceptOf) (roster wire.Roster, r
 	req := ask.Request(n.key)
 	first, _, done, err := netio.Subscribe(ctx, s, wire.VerbEnroll, req.Append(nil))
 	if e := (*wire.Error)(nil); errors.As(err, &e) && e.Code == wire.CodeNotLeader {
-		return refuse("that machine does not lead the fleet, and only its leader is accepted", "pacectl fleet status there shows who leads; accept that one's key")
+		return refuse("that machine does not lead the recovered fleet",
+			"Use the leader's key. To find the leader, run on that machine: pacectl status")
 	}
 	if err != nil {
 		return silent(s, err)
@@ -475,20 +494,22 @@ func (n *Node) rosterOf(ctx context.Context, of acceptOf) (roster wire.Roster, r
 	defer done()
 	ans, err := wire.DecodeEnrollAnswer(first)
 	if err != nil {
-		return none, nil, nil, notTaken(err, "bring both machines to one version")
+		return none, nil, nil, notTaken(err, "Install the same version on both machines.")
 	}
 	outcome, err := ask.Answer(ans)
 	switch {
 	case err != nil:
-		return none, nil, nil, notTaken(err, "compare the key with what pacectl node prints there")
+		return none, nil, nil, notTaken(err, "To get the key, run on the machine that recovered the fleet: pacectl key")
 	case outcome == wire.OutcomeRevoked:
-		return refuse("that fleet has forgotten this machine: its key is revoked there", "pacectl fleet leave --force, then pace-node --reset-identity, and let it ask to join anew")
+		return refuse("that fleet has removed this machine and revoked its key",
+			"To join again, stop the node and run: pace-node --reset-identity")
 	case outcome != wire.OutcomeApproved:
-		return refuse("that fleet's state does not hold this machine, which was admitted after what was recovered", "pacectl fleet leave --force, and let it ask to join again")
+		return refuse("the recovered state is from before this machine joined",
+			"To join again, run: pacectl leave --force")
 	}
 	roster, err = enroll.CheckRoster(ans.Roster, of.cluster, n.id, n.key.Public())
 	if err != nil {
-		return none, nil, nil, notTaken(err, "bring both machines to one version; pacectl fleet status there shows what it has of this one")
+		return none, nil, nil, notTaken(err, "Install the same version on both machines.")
 	}
 	return roster, json.RawMessage(ans.Roster), nil, nil
 }
@@ -500,5 +521,5 @@ func notTaken(err error, hint string) error {
 	if errors.As(err, &refused) {
 		return refused
 	}
-	return wire.NewError(wire.CodeBusy, "the machine of that key gave no word that counts: "+err.Error(), hint)
+	return wire.NewError(wire.CodeBusy, "the machine with that key sent an invalid answer: "+err.Error(), hint)
 }

@@ -107,10 +107,10 @@ func (n *Node) proposeDissolve(ctx context.Context, b *body, f formation.Visible
 	defer cancel()
 	got, err := n.fetchSummary(ask, f.Leader.Endpoint, &key, formation.OriginBeacon)
 	if err != nil {
-		return fmt.Errorf("the leader of that fleet was not reached: %w", err)
+		return fmt.Errorf("cannot reach the other fleet's leader: %w", err)
 	}
 	if got.Cluster != f.Cluster || got.State != wire.StateEstablished || got.Leader.ID == "" || !got.Leader.HasKey || got.Leader.Key != f.Leader.Key || got.Leader.Endpoint == "" {
-		return errors.New("the machine that should lead that fleet does not")
+		return errors.New("the other fleet's leader has changed")
 	}
 	var still bool
 	if err := n.ask(ctx, func(now time.Time) {
@@ -121,7 +121,7 @@ func (n *Node) proposeDissolve(ctx context.Context, b *body, f formation.Visible
 		return err
 	}
 	if !still {
-		return errors.New("what showed the split holds no longer")
+		return errors.New("the evidence of the split is no longer valid")
 	}
 	order := fleet.SignDissolve(b.cluster, got.Cluster, got.Leader.ID, key, got.Leader.Endpoint, n.id, n.key)
 	n.point("node.heal.proposed.before")
@@ -330,7 +330,7 @@ func (n *Node) pollWaiting(o *obeying) {
 func (n *Node) keepOrder(rec *statedir.Record) error {
 	o := n.healing.obeying
 	if o == nil || o.cluster != rec.Cluster {
-		return errors.New("a move into a survivor without the order that says so")
+		return errors.New("cannot merge without a merge order")
 	}
 	rec.Order, rec.OldCluster = o.order, o.cluster
 	return nil

@@ -26,7 +26,8 @@ const (
 	leasesMagic  = "pace-node-leases"
 	leasesFormat = 1
 	// leasesRemedy: a serial that was forgotten could be used again until its lease expires.
-	leasesRemedy = "put it back from a copy of this machine's state directory, or, once no lease of the last ten minutes matters, move it away and start again"
+	leasesRemedy = "Restore the file from a copy of the state directory. " +
+		"Or wait ten minutes, move it away and start again."
 )
 
 // leaseBook is what a machine remembers of leases: a serial is spent once, and its spending is on disk before the step.
@@ -134,11 +135,11 @@ func (n *Node) lease(id, step string, body []byte) ([]byte, error) {
 	v := n.view.Load()
 	b := n.serving.Load()
 	if v == nil || !b.leads() {
-		return nil, n.notLeader("only the leader signs leases")
+		return nil, n.notLeader("Only the leader signs leases.")
 	}
 	term, leads := b.cons.LeadsIn()
 	if !leads {
-		return nil, n.notLeader("only the leader signs leases")
+		return nil, n.notLeader("Only the leader signs leases.")
 	}
 	claims := wire.LeaseClaims{Version: wire.LeaseVersion, Target: id, Step: step, Digest: sha256.Sum256(body),
 		Expiry: uint64(max(time.Now().Add(fleet.LeaseLife).Unix(), 0)), Cluster: v.Cluster(), Epoch: v.Epoch(), Term: term, Signer: n.id}
@@ -151,7 +152,8 @@ func (n *Node) lease(id, step string, body []byte) ([]byte, error) {
 // has come: between the word and the step no other leader's step finds room.
 func (n *Node) Work(ctx context.Context, p control.Peer, w wire.WorkRequest) (wire.WorkAnswer, error) {
 	if n.pinDisagrees.Load() {
-		return wire.WorkAnswer{}, wire.NewError(wire.CodeRefusedByRule, "this machine takes no work: "+pinDisagreesText, "correct --fleet-id on that machine")
+		return wire.WorkAnswer{}, wire.NewError(wire.CodeRefusedByRule,
+			"this machine refuses to be configured: "+pinDisagreesText, "Fix --fleet-id on that machine.")
 	}
 	var allow func(context.Context) error
 	if row, known := target.LookupStep(w.Step); known && row.Lease {
@@ -162,7 +164,8 @@ func (n *Node) Work(ctx context.Context, p control.Peer, w wire.WorkRequest) (wi
 		return wire.WorkAnswer{}, err
 	}
 	if a.Error == target.BusyText {
-		return wire.WorkAnswer{}, wire.NewError(wire.CodeBusy, a.Error, "it is asked again when that is done; pacectl node on that machine shows its step")
+		return wire.WorkAnswer{},
+			wire.NewError(wire.CodeBusy, a.Error, "The leader will retry when the running step has finished.")
 	}
 	return a, nil
 }
@@ -177,7 +180,7 @@ func (n *Node) spendLease(ctx context.Context, p control.Peer, w wire.WorkReques
 	}
 	switch {
 	case err != nil:
-		return fmt.Errorf("%w: %w; make room on the disk of that machine", target.ErrNotKept, err)
+		return fmt.Errorf("%w: %w; free some disk space on that machine", target.ErrNotKept, err)
 	case verdict == fleet.LeaseSignerUnknown:
 		return wire.NewError(wire.CodeRosterNotApplied, verdict.String(), verdict.Remedy())
 	case verdict != fleet.LeaseOK:
@@ -234,7 +237,7 @@ func (n *Node) Query(context.Context, control.Peer) (wire.QueryAnswer, error) {
 }
 
 // pinDisagreesText is why a machine whose pin does not admit its own fleet takes no work.
-const pinDisagreesText = "its --fleet-id does not admit the fleet that it is in"
+const pinDisagreesText = "its fleet does not match its --fleet-id"
 
 // wants is whether this machine is to be provisioned: not as long as it would refuse the work.
 func (n *Node) wants(wants bool, why string) (bool, string) {

@@ -94,7 +94,7 @@ func TestSpentLeasesThatDoNotRead(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err := openLeases(dir, leaseFleet, quietPoint)
-		if !errors.Is(err, kind) || !strings.Contains(err.Error(), path) || !strings.Contains(err.Error(), "; ") {
+		if !errors.Is(err, kind) || !strings.Contains(err.Error(), path) {
 			t.Errorf("%s: %v", what, err)
 		}
 		if left, _ := os.ReadFile(path); !bytes.Equal(left, b) {

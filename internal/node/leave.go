@@ -57,7 +57,7 @@ func (e *noAnswer) Error() string {
 func (e *noAnswer) Unwrap() error { return e.last }
 
 // errOtherFleet: this machine is in another fleet than when the asking began.
-var errOtherFleet = errors.New("this machine has come into another fleet meanwhile")
+var errOtherFleet = errors.New("this machine has joined another fleet in the meantime")
 
 // fleetNow is the fleet that this machine serves in, empty while that changes.
 func (n *Node) fleetNow() string {
@@ -86,7 +86,7 @@ func (n *Node) askLeader(ctx context.Context, r wire.ClusterRequest) (wire.Clust
 			if !errors.As(err, &refused) || refused.Code != wire.CodeNotLeader {
 				return ans, err
 			}
-			none.last = errors.New("this machine handed leadership over, and no other one answers as the leader") // which goes on with it
+			none.last = errors.New("this machine handed over leadership, but the new leader does not answer") // which goes on with it
 		}
 		for _, m := range n.askedVoters() {
 			s, err := n.voterSession(ctx, m)
@@ -107,7 +107,7 @@ func (n *Node) askLeader(ctx context.Context, r wire.ClusterRequest) (wire.Clust
 			case errors.As(err, &refused) && refused.Code != wire.CodeNotLeader && refused.Code != wire.CodeBusy:
 				return wire.ClusterAnswer{}, refused
 			case errors.As(err, &refused):
-				none.last = errors.New("no voter that answers leads the fleet")
+				none.last = errors.New("none of the reachable voters is the leader")
 			default:
 				none.last, none.sent = err, true
 			}
@@ -160,7 +160,8 @@ func (n *Node) leave(ctx context.Context, r wire.ClusterRequest) (wire.ClusterAn
 	case own.Mode == formation.Pending:
 		return n.giveUpAsk(ctx, own)
 	case own.Mode == formation.Solitary:
-		return wire.ClusterAnswer{}, wire.NewError(wire.CodeRefusedByRule, "this machine is a fleet of its own, so there is none to leave", "pacectl node shows what it is in")
+		return wire.ClusterAnswer{}, wire.NewError(wire.CodeRefusedByRule,
+			"this machine is alone, so there is no fleet to leave", "For details, run: pacectl status")
 	case r.Force:
 		return n.leaveAlone(ctx, own)
 	}
@@ -170,7 +171,7 @@ func (n *Node) leave(ctx context.Context, r wire.ClusterRequest) (wire.ClusterAn
 	}
 	if own.Mode == formation.Voter && v.CountRole(fleet.RoleVoter) == 1 {
 		return wire.ClusterAnswer{}, wire.NewError(wire.CodeRefusedByRule, fmt.Sprintf("this machine is the last voter of its fleet, and %s on it", plural(v.Len()-1, "machine depends", "machines depend")),
-			"make another machine a voter first (pacectl member admit), or forget the others; pacectl fleet leave --force goes alone and leaves them without a voter")
+			v.PromoteHint()+" (or leave the fleet without a voter: pacectl leave --force)")
 	}
 	if err := n.setLeaving(ctx, true); err != nil {
 		return wire.ClusterAnswer{}, err
@@ -186,17 +187,20 @@ func (n *Node) leave(ctx context.Context, r wire.ClusterRequest) (wire.ClusterAn
 		if err := n.setLeaving(context.WithoutCancel(ctx), false); err != nil {
 			return wire.ClusterAnswer{}, err
 		}
-		return wire.ClusterAnswer{}, wire.NewError(wire.CodeBusy, fmt.Sprintf("no voter of the fleet took the word within %s, so nothing was done (%v)", leaveTimeout, none),
-			"bring a voter back, or go without the fleet's word: pacectl fleet leave --force")
+		return wire.ClusterAnswer{}, wire.NewError(wire.CodeBusy,
+			fmt.Sprintf("no voter answered within %s, so nothing was changed (%v)", leaveTimeout, none),
+			"Start a voter, or leave without telling the fleet: pacectl leave --force")
 	default:
 		n.effect(n.goOnLeaving)
-		return wire.ClusterAnswer{}, wire.NewError(wire.CodeBusy, fmt.Sprintf("the fleet was asked and has not answered within %s (%v); this machine goes on leaving by itself", leaveTimeout, err),
-			"pacectl node shows when it is a fleet of its own; pacectl fleet leave --force does not wait")
+		return wire.ClusterAnswer{}, wire.NewError(wire.CodeBusy, fmt.Sprintf(
+			"the fleet did not confirm within %s (%v); this machine keeps trying to leave", leaveTimeout, err),
+			"To leave without waiting, run: pacectl leave --force")
 	}
 	if err := n.until(ctx, inMode(formation.Solitary)); err != nil {
 		return wire.ClusterAnswer{}, err
 	}
-	return wire.ClusterAnswer{Text: "this machine has left the fleet " + own.Cluster + " and is a fleet of its own; its key is not revoked, and it does not ask that fleet for an hour"}, nil
+	return wire.ClusterAnswer{Text: "This machine has left the fleet " + own.Cluster +
+		". Its key is not revoked. It will not ask to join that fleet for an hour."}, nil
 }
 
 // giveUpAsk ends the ask of a pending machine.
@@ -213,25 +217,28 @@ func (n *Node) giveUpAsk(ctx context.Context, own formation.Own) (wire.ClusterAn
 	}
 	asked := ""
 	if own.Target != nil {
-		asked = " at the fleet " + own.Target.Cluster
+		asked = " to the fleet " + own.Target.Cluster
 	}
-	return wire.ClusterAnswer{Text: "the ask" + asked + " is given up; it is not asked again for an hour"}, nil
+	return wire.ClusterAnswer{Text: "The join request" + asked +
+		" is cancelled. This machine will not ask again for an hour."}, nil
 }
 
 // leaveAlone goes without the fleet's word, and says what it leaves there.
 func (n *Node) leaveAlone(ctx context.Context, own formation.Own) (wire.ClusterAnswer, error) {
 	v := n.view.Load()
-	said := "this machine has left the fleet " + own.Cluster + " and is a fleet of its own"
+	said := "This machine has left the fleet " + own.Cluster + "."
 	voters, others := v.CountRole(fleet.RoleVoter), v.Len()-1
 	switch {
 	case own.Mode == formation.Voter && others == 0:
-		said += "; nobody else was in it"
+		said += " It was the only machine."
 	case own.Mode == formation.Voter && voters == 1:
-		said += fmt.Sprintf("; %s there without a voter: on one of them, pacectl fleet recover", plural(others, "machine is left", "machines are left"))
+		said += fmt.Sprintf(" %s without a voter. On one of them, run: pacectl recover",
+			plural(others, "machine is left", "machines are left"))
 	case own.Mode == formation.Voter:
-		said += fmt.Sprintf("; that fleet still lists it and counts its vote among %d: there, pacectl member forget %s", voters, n.id)
+		said += fmt.Sprintf(" The fleet still counts it as one of %d voters. On another voter, run: "+
+			"pacectl remove %s", voters, v.NameOf(n.id))
 	default:
-		said += "; that fleet still lists it: there, pacectl member forget " + n.id
+		said += " The fleet still lists it. On a voter, run: pacectl remove " + v.NameOf(n.id)
 	}
 	if !n.post(func(now time.Time) { n.left(now, n.body) }) {
 		return wire.ClusterAnswer{}, errStopping
@@ -269,7 +276,7 @@ func (n *Node) tryLeaving(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return &noAnswer{last: errors.New("this machine is being taken out of consensus"), sent: true}
+			return &noAnswer{last: errors.New("this machine is still giving up its vote"), sent: true}
 		case <-time.After(askAgainEvery):
 		}
 	}
@@ -340,7 +347,8 @@ func (n *Node) saveRecord(ctx context.Context, change func(*statedir.Record)) er
 	select {
 	case err := <-done:
 		if err != nil {
-			return wire.NewError(wire.CodeRefusedByRule, "the formation record could not be written: "+err.Error(), "df -h "+n.dir.Path())
+			return wire.NewError(wire.CodeRefusedByRule, "cannot save this machine's membership: "+err.Error(),
+				"Check the disk: df -h "+n.dir.Path())
 		}
 		return nil
 	case <-ctx.Done():

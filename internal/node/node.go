@@ -299,7 +299,8 @@ func (n *Node) openSockets() error {
 		}
 		n.port, err = n.cfg.Network.Datagrams(netio.DatagramConfig{Listen: listen, ReplyPort: s.DiscoveryReplyPort, Include: s.DiscoveryInterfaces, Loopback: s.DiscoveryLoopback, Logger: n.log})
 		if err != nil && n.typed("discovery", "discovery-interface", "discovery-reply-port") {
-			return fmt.Errorf("%w; stop what holds the port, or choose others with --discovery and --discovery-reply-port", err)
+			return fmt.Errorf(
+				"%w. Stop the program that uses the port, or change --discovery and --discovery-reply-port", err)
 		}
 		if err != nil {
 			n.discoveryOff = err.Error() // what nobody typed stands down
@@ -327,7 +328,8 @@ func (n *Node) typed(options ...string) bool {
 func discoveryAddr(s string) (netip.AddrPort, error) {
 	host, port, err := net.SplitHostPort(s)
 	if err != nil {
-		return netip.AddrPort{}, fmt.Errorf("--discovery=%s: %w; write addr:port, or nothing to turn it off", s, err)
+		return netip.AddrPort{},
+			fmt.Errorf("--discovery=%s: %w; use ADDRESS:PORT, or an empty value to turn discovery off", s, err)
 	}
 	if host == "" {
 		host = "0.0.0.0"

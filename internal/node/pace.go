@@ -32,7 +32,9 @@ const minPaced = 64
 func (p *pacer) wait(ctx context.Context, key string) error {
 	after, ok := p.reserve(time.Now(), key)
 	if !ok {
-		return wire.NewError(wire.CodeBusy, fmt.Sprintf("this member has announced more than %d changes of itself, and is given one a second", announceBurst), "say only what has changed")
+		return wire.NewError(wire.CodeBusy, fmt.Sprintf(
+			"this machine announced more than %d changes and is limited to one a second", announceBurst),
+			"Announce only what has changed.")
 	}
 	if after <= 0 {
 		return nil

@@ -231,7 +231,8 @@ func (n *Node) StartupEvent(ctx context.Context, p control.Peer, e wire.StartupE
 		return wire.StartupEventAnswer{}, n.notLeader("tell the leader")
 	}
 	if s, ok := p.Session.(*netio.Session); ok && s.Duplicate() {
-		return wire.StartupEventAnswer{}, wire.NewError(wire.CodeRefusedByRule, errCloned.Error(), "on the copy: pace-node --reset-identity")
+		return wire.StartupEventAnswer{}, wire.NewError(wire.CodeRefusedByRule, errCloned.Error(),
+			"On the cloned machine, stop the node and run: pace-node --reset-identity")
 	}
 	answers := make(chan wire.StartupEventAnswer, 1)
 	n.provisioner.Event(e, func(a wire.StartupEventAnswer) { answers <- a })
@@ -295,7 +296,7 @@ func (n *Node) Queue(ctx context.Context, p control.Peer, r wire.QueueRequest) (
 		if r.Op == "list" || r.Op == "show" || r.Op == "history" {
 			return n.queueElsewhere(ctx, r)
 		}
-		return nil, n.notLeading("the queue is on the leader")
+		return nil, n.notLeading("Only the leader configures machines. Run this on a voter.")
 	}
 	var text string
 	var err error
@@ -309,9 +310,9 @@ func (n *Node) Queue(ctx context.Context, p control.Peer, r wire.QueueRequest) (
 	case "drop":
 		text, err = n.provisioner.Drop(ctx, r.ID)
 	case "pause":
-		text, err = "the queue is paused, and what runs is finished", n.pauseQueue(ctx, true, n.actor(p))
+		text, err = "The rollout is paused. Running steps will finish.", n.pauseQueue(ctx, true, n.actor(p))
 	case "resume":
-		text, err = "the queue goes on", n.pauseQueue(ctx, false, n.actor(p))
+		text, err = "The rollout is resumed.", n.pauseQueue(ctx, false, n.actor(p))
 	case "hold", "release":
 		return n.hold(ctx, r.ID, r.Op == "hold", n.actor(p))
 	case "reprovision":
@@ -322,7 +323,8 @@ func (n *Node) Queue(ctx context.Context, p control.Peer, r wire.QueueRequest) (
 			return encode(control.HelperRun{V: control.DocumentVersion, Input: t.Input, Output: t.Output, TookMS: t.Took.Milliseconds()})
 		}
 	default:
-		return nil, wire.NewError(wire.CodeRefusedByRule, fmt.Sprintf("the queue has no operation %q", wire.Printable(r.Op)), "pacectl --help lists them")
+		return nil, wire.NewError(wire.CodeRefusedByRule, fmt.Sprintf("the queue has no operation %q",
+			wire.Printable(r.Op)), "Check that pacectl and the node have the same version.")
 	}
 	if err != nil {
 		return nil, err

@@ -89,20 +89,20 @@ func (n *Node) leaderWord() string {
 
 // ownRowOnly is what a learner's list leaves out, and who shows it.
 func (n *Node) ownRowOnly() string {
-	note := "a learner holds the record of its own provisioning only"
+	note := "a learner knows only its own configuration status"
 	if where := n.leaderWord(); where != "" {
-		return note + "; the leader shows the whole queue: pacectl queue list on " + where
+		return note + ". To see all machines, run pacectl rollout on " + where
 	}
-	return note + "; a voter shows the whole queue: pacectl fleet status names them"
+	return note + ". To see all machines, run pacectl rollout on a voter"
 }
 
 // noAudit is why a learner has no audit, and who shows it.
 func (n *Node) noAudit() string {
-	where := "HOST"
+	where := "a voter"
 	if l := n.leader(); l.endpoint != "" {
-		where = control.Word(l.endpoint)
+		where = n.nameOf(l.id)
 	}
-	return "a learner does not hold the record: ask a voter, pacectl audit --scheduler=" + where
+	return "Only voters keep the fleet's history. Run pacectl log on " + where
 }
 
 func queueEntry(v *fleet.View, e queue.Entry, now time.Time) control.QueueEntry {
@@ -140,7 +140,8 @@ func (n *Node) queueShow(ctx context.Context, id string) (json.RawMessage, error
 }
 
 func notMember(id string) error {
-	return wire.NewError(wire.CodeRefusedByRule, wire.Printable(id)+" is not a member of this fleet", "pacectl member list")
+	return wire.NewError(wire.CodeRefusedByRule, wire.Printable(id)+" is not a member of this fleet",
+		"To list the machines, run: pacectl machines")
 }
 
 // shown is what the fleet's state holds of a machine's provisioning, and of this machine itself why it wants any.
@@ -203,7 +204,8 @@ func (n *Node) queueElsewhere(ctx context.Context, r wire.QueueRequest) (json.Ra
 		case !ok:
 			return nil, notMember(r.ID)
 		case !voter && r.ID != n.id:
-			return nil, wire.NewError(wire.CodeRefusedByRule, "a learner holds the record of its own provisioning only", "ask on a voter: pacectl fleet status names them")
+			return nil, wire.NewError(wire.CodeRefusedByRule, "a learner knows only its own configuration status",
+				"Run this on a voter. To find one, run: pacectl machines")
 		}
 		out := n.shown(now, m)
 		if m.ID == n.id {

@@ -66,7 +66,8 @@ func TestSimQueueElsewhere(t *testing.T) {
 			list, by := s.queueOf(d)
 			return list.View.Mode == "learner" && list.View.Revision > 0 && len(by) == 1 && by[d.id].State == "deferred" && by[d.id].DueMS != nil
 		})
-		if list, _ := s.queueOf(d); !strings.Contains(list.Note, "its own provisioning only") || !strings.Contains(list.Note, a.name+" at "+a.fcEndpoint()) {
+		if list, _ := s.queueOf(d); !strings.Contains(list.Note, "only its own") ||
+			!strings.Contains(list.Note, a.name+" at "+a.fcEndpoint()) {
 			t.Errorf("a learner says of what it does not show: %q", list.Note)
 		}
 		if list, _ := s.queueOf(b); list.Note != "" {
@@ -78,8 +79,8 @@ func TestSimQueueElsewhere(t *testing.T) {
 			s.must(json.Unmarshal(raw, &d))
 			return d
 		}
-		if held := audits(d); len(held.Entries) != 0 || !strings.Contains(held.Note, "--scheduler="+a.fcEndpoint()) {
-			t.Errorf("a learner says of the audit it does not hold: %+v", held)
+		if held := audits(d); len(held.Entries) == 0 {
+			t.Errorf("a learner does not relay the audit: %+v", held)
 		}
 		if held := audits(b); len(held.Entries) == 0 || held.Note != "" {
 			t.Errorf("a voter says of its audit: %+v", held)

@@ -110,7 +110,7 @@ func (n *Node) showCloned(now time.Time) {
 func (n *Node) staleMembers(ctx context.Context, r wire.StatusRequest) (control.StaleList, error) {
 	out := control.StaleList{V: control.DocumentVersion, View: n.pictured(), ForMS: r.ForMS, Members: []control.StaleMember{}}
 	if !n.isLeader() {
-		return out, n.notLeading("the leader hears all members")
+		return out, n.notLeading("Only the leader knows which machines are offline. Run this on a voter.")
 	}
 	err := n.ask(ctx, func(now time.Time) {
 		b := n.body

@@ -26,7 +26,7 @@ func ownOf(rec statedir.Record, key identity.PublicKey) (formation.Own, error) {
 	if rec.Joined != nil {
 		by, err := identity.ParsePublicKey(rec.Joined.Signer)
 		if err != nil {
-			return own, fmt.Errorf("the formation record names a signer that is no key: %w", err)
+			return own, fmt.Errorf("the formation record has an invalid signer key: %w", err)
 		}
 		own.AdmittedBy = by
 	}
@@ -50,7 +50,7 @@ func targetOf(t statedir.Target) (formation.Target, error) {
 	for _, text := range t.Keys {
 		key, err := identity.ParsePublicKey(text)
 		if err != nil {
-			return out, fmt.Errorf("the formation record names a target's key that is none: %w", err)
+			return out, fmt.Errorf("the formation record has an invalid key for the fleet to join: %w", err)
 		}
 		out.Keys = append(out.Keys, key)
 	}
@@ -96,7 +96,7 @@ func (n *Node) recordAfter(now time.Time, a formation.Action) (statedir.Record, 
 		}
 	case formation.EffectDissolve:
 		if n.rec.Target == nil {
-			return rec, fmt.Errorf("an approval came and no fleet was asked")
+			return rec, fmt.Errorf("received an approval without a join request")
 		}
 		roster, err := enroll.CheckRoster(a.Roster, n.rec.Target.Cluster, n.id, n.key.Public())
 		if err != nil {
@@ -126,7 +126,7 @@ func (n *Node) recordAfter(now time.Time, a formation.Action) (statedir.Record, 
 		rec.Established = true
 		if a.Transition.To == formation.Learner {
 			if n.body == nil || n.body.roster == nil {
-				return rec, fmt.Errorf("this voter becomes a learner and knows no roster to follow by")
+				return rec, fmt.Errorf("cannot become a learner: no voter is known")
 			}
 			roster, err := json.Marshal(n.body.roster)
 			if err != nil {
@@ -154,7 +154,7 @@ func (n *Node) recordAfter(now time.Time, a formation.Action) (statedir.Record, 
 		}
 		rec.Recovery, rec.PutAway = nil, false
 	default:
-		return rec, fmt.Errorf("a move from %s on %s is not made by this version", a.Transition.From, a.Transition.On)
+		return rec, fmt.Errorf("this version cannot change mode from %s on %s", a.Transition.From, a.Transition.On)
 	}
 	return rec, nil
 }

@@ -37,7 +37,7 @@ func (n *Node) takeStores(rec statedir.Record) (statedir.Record, error) {
 	if rec.PutAway {
 		to, err := n.dir.Archive(rec.Cluster, statedir.ConsensusDir, statedir.FollowDir)
 		if err != nil {
-			return rec, fmt.Errorf("put the stores of before another epoch was accepted away under archive/: %w", err)
+			return rec, fmt.Errorf("cannot archive the data from before the recovery: %w", err)
 		}
 		n.log.Info("Archived the old data before following the recovered fleet", "fleet", rec.Cluster, "to", to)
 		rec.PutAway = false
@@ -75,17 +75,17 @@ func (n *Node) placeRecovered(rec statedir.Record) error {
 	n.point("node.recover.away.before")
 	to, err := n.dir.Archive(rec.Cluster, statedir.ConsensusDir, statedir.FollowDir)
 	if err != nil {
-		return fmt.Errorf("put the stores that were recovered from away under archive/: %w", err)
+		return fmt.Errorf("cannot archive the data from before the recovery: %w", err)
 	}
 	n.log.Info("Archived the old data before recovering the fleet", "fleet", rec.Cluster, "to", to)
 	n.point("node.recover.away.after")
 	n.point("node.recover.place.before")
 	if err := os.Rename(built, at(statedir.ConsensusDir)); err != nil {
-		return fmt.Errorf("put the recovered store in its place: %w", err)
+		return fmt.Errorf("cannot install the recovered data: %w", err)
 	}
 	n.point("node.recover.place.renamed")
 	if err := statedir.SyncFolder(n.dir.Path()); err != nil {
-		return fmt.Errorf("put the recovered store in its place: %w", err)
+		return fmt.Errorf("cannot install the recovered data: %w", err)
 	}
 	n.point("node.recover.place.after")
 	return nil
@@ -106,7 +106,8 @@ func (n *Node) buildRecovered(rec statedir.Record, built string) error {
 			return err
 		}
 		if snapshot == nil {
-			return fmt.Errorf("%w: %s holds no state to recover the fleet from; put that folder back from a backup", follow.ErrDamaged, filepath.Join(n.dir.Path(), statedir.FollowDir))
+			return fmt.Errorf("%w: %s has no state to recover the fleet from; restore that folder from a backup",
+				follow.ErrDamaged, filepath.Join(n.dir.Path(), statedir.FollowDir))
 		}
 		if err := b.FromState(snapshot); err != nil {
 			return err
@@ -116,7 +117,7 @@ func (n *Node) buildRecovered(rec statedir.Record, built string) error {
 			return err
 		}
 	default: // a restored one comes with its store
-		return fmt.Errorf("%w: %s is missing, and this machine was restored from a backup; run pacectl fleet restore again", consensus.ErrDamaged, built)
+		return fmt.Errorf("%w: %s is missing after a restore; run pacectl restore again", consensus.ErrDamaged, built)
 	}
 	if err := os.Rename(fresh, built); err != nil {
 		return fmt.Errorf("build the recovered store: %w", err)
@@ -149,44 +150,50 @@ type recoveryFacts struct {
 	heard   int // of them, this one included
 }
 
-const hintFleet = "pacectl fleet status shows who is heard"
+const hintFleet = "To see which voters are online, run: pacectl machines"
 
 // recoveryRefusals is the table: a fleet that has a leader, or voters enough for one, is not in need of it, and recovering
 // would make two fleets of one.
 var recoveryRefusals = []recoveryRefusal{
 	{"moving", func(f recoveryFacts) bool { return f.moving },
 		func(recoveryFacts) (string, string) {
-			return "this machine is changing its place in a fleet", "try again in a few seconds"
+			return "this machine is changing its role or fleet", "Try again in a few seconds."
 		}},
 	{"no fleet", func(f recoveryFacts) bool { return f.mode == formation.Solitary || f.mode == formation.Pending },
 		func(recoveryFacts) (string, string) {
-			return "this machine is a fleet of its own, which it leads: there is nothing to recover", "pacectl node shows what it is in"
+			return "this machine is alone, so there is nothing to recover", "For details, run: pacectl status"
 		}},
 	{"no state", func(f recoveryFacts) bool { return !f.applied },
 		func(recoveryFacts) (string, string) {
-			return "this machine has not applied the fleet's state yet, so there is nothing to recover from", "run it on a machine that has: pacectl fleet status shows the members there"
+			return "this machine has not received the fleet's state yet, so there is nothing to recover from",
+				"Run this on another machine of the fleet."
 		}},
 	{"not a member", func(f recoveryFacts) bool { return !f.held },
 		func(recoveryFacts) (string, string) {
-			return "the state that this machine has applied does not hold it as a member", "run it on another machine of the fleet"
+			return "this machine is not a member in its own copy of the fleet's state",
+				"Run this on another machine of the fleet."
 		}},
 	{"later format", func(f recoveryFacts) bool { return f.frozen },
 		func(recoveryFacts) (string, string) {
-			return "the fleet writes a later format than this version reads, so what it has is not all there is", "upgrade this machine first"
+			return "the fleet uses a newer data format, so this machine's copy is incomplete",
+				"Upgrade this machine first."
 		}},
 	{"leads", func(f recoveryFacts) bool { return f.leads },
 		func(recoveryFacts) (string, string) {
-			return "this machine leads the fleet: there is nothing to recover", "machines that are gone are forgotten: pacectl member forget"
+			return "this machine leads the fleet: there is nothing to recover",
+				"To remove a lost machine, run: pacectl remove MACHINE"
 		}},
 	{"has a leader", func(f recoveryFacts) bool { return f.leader != "" && f.silent < follow.SilenceLimit },
 		func(f recoveryFacts) (string, string) {
-			return fmt.Sprintf("the fleet has a leader, %s, heard %s ago: recovering would make two fleets of one", control.Word(f.leader), f.silent.Truncate(time.Second)),
-				"if it is really gone, try again once it has been silent for " + follow.SilenceLimit.String()
+			return fmt.Sprintf("the fleet has a leader, %s, last seen %s ago; recovering would split the fleet",
+					control.Word(f.leader), f.silent.Truncate(time.Second)),
+				"If the leader is lost, try again in " + follow.SilenceLimit.String()
 		}},
 	{"has a quorum", func(f recoveryFacts) bool { return f.heard > f.voters/2 },
 		func(f recoveryFacts) (string, string) {
-			return fmt.Sprintf("%d of the fleet's %d voters are heard, which are enough to elect a leader: recovering would make two fleets of one", f.heard, f.voters),
-				"give them some seconds; " + hintFleet
+			return fmt.Sprintf("%d of the fleet's %d voters are online, enough to elect a leader; recovering "+
+					"would split the fleet", f.heard, f.voters),
+				"Wait a few seconds. " + hintFleet
 		}},
 }
 
@@ -213,7 +220,7 @@ func (n *Node) recoverable(connectedVoters int) *wire.Error {
 	f := recoveryFacts{mode: own.Mode, moving: b == nil || n.inMove, applied: v.Cluster() == own.Cluster && v.Cluster() != "", voters: len(v.Voters()), silent: n.leaderSilent()}
 	f.held = v.Holds(n.id, n.key.Public())
 	if !f.moving {
-		f.leads, f.leader = b.leads(), n.leader().id
+		f.leads, f.leader = b.leads(), v.NameOf(n.leader().id)
 		if b.learner != nil {
 			f.frozen = b.learner.Status().Frozen
 		} else {
@@ -259,13 +266,16 @@ func (n *Node) recoveryPreview(ctx context.Context) (control.RecoverPreview, err
 	if refused != nil {
 		return out, refused
 	}
-	out.Lost = append(out.Lost, fmt.Sprintf("whatever the fleet committed after revision %d, which this machine has applied", v.Revision()))
+	out.Lost = append(out.Lost,
+		fmt.Sprintf("any change after revision %d, the last one that this machine received", v.Revision()))
 	if n.Mode() == formation.Learner {
-		out.Lost = append(out.Lost, "what only voters keep: the audit, machines that are awaited (pre-approvals), and where each machine stands with provisioning")
+		out.Lost = append(out.Lost,
+			"data that only voters keep: the history, advance approvals and each machine's configuration status")
 	} else {
-		out.Lost = append(out.Lost, "nothing that this voter wrote down; entries of which it does not know that a quorum took them count as taken")
+		out.Lost = append(out.Lost, "none of this voter's data; changes that a majority never confirmed are kept too")
 	}
-	out.Lost = append(out.Lost, "the fleet's other voters: each becomes a learner, and follows only after pacectl fleet accept on it, or after asking to join again")
+	out.Lost = append(out.Lost,
+		"the other voters: they become learners, after you run pacectl recover --follow=KEY on each")
 	return out, nil
 }
 
@@ -284,7 +294,8 @@ func (n *Node) recoverFleet(ctx context.Context, r wire.ClusterRequest) (wire.Cl
 		v := n.view.Load()
 		cluster, epoch = v.Cluster(), v.Epoch()+1
 		if r.ID != cluster {
-			refused = wire.NewError(wire.CodeRefusedByRule, "the fleet's id that was given back is not this fleet's, so nothing was done", "give back "+cluster)
+			refused = wire.NewError(wire.CodeRefusedByRule, "confirmation did not match; nothing was changed",
+				"Confirm with the fleet's id: "+cluster)
 			return
 		}
 		n.log.Warn("Recovering the fleet. This machine will be its only voter", "event", "recovering",
@@ -302,10 +313,13 @@ func (n *Node) recoverFleet(ctx context.Context, r wire.ClusterRequest) (wire.Cl
 		return o.Mode == formation.Voter && b != nil && b.cons != nil && b.view().Epoch() == epoch
 	}
 	if err := n.until(ctx, done); err != nil {
-		return wire.ClusterAnswer{}, wire.NewError(wire.CodeBusy, fmt.Sprintf("the recovery is recorded and not finished within %s (%v); it goes on by itself", recoverTimeout, err),
-			"pacectl node shows what stands in its way")
+		return wire.ClusterAnswer{}, wire.NewError(wire.CodeBusy, fmt.Sprintf(
+			"the recovery did not finish within %s (%v); it continues in the background", recoverTimeout, err),
+			"To see what delays it, run: pacectl status")
 	}
-	return wire.ClusterAnswer{Revision: n.view.Load().Revision(), Text: fmt.Sprintf("this machine is the only voter of fleet %s, in recovery epoch %d; on each other machine of the fleet: pacectl fleet accept %s", cluster, epoch, n.key.Public())}, nil
+	return wire.ClusterAnswer{Revision: n.view.Load().Revision(),
+		Text: fmt.Sprintf("This machine is now the only voter of fleet %s, in recovery epoch %d. "+
+			"On every other machine, run: pacectl recover --follow=%s", cluster, epoch, n.key.Public())}, nil
 }
 
 // recoveryRecord is the record with which this machine becomes its fleet's only voter.

@@ -43,7 +43,7 @@ func (n *Node) serve() {
 	n.effect(n.rollout.Run)
 	n.serving0.Go(func() {
 		if err := n.hub.Serve(n.fcListener); err != nil && n.ctx.Err() == nil {
-			n.fail(fmt.Errorf("the 0xFC endpoint stopped: %w", err))
+			n.fail(fmt.Errorf("the fleet port (--listen) stopped listening: %w", err))
 		}
 	})
 	if w, ok := n.cfg.Network.(LinkWatcher); ok {

@@ -184,7 +184,8 @@ func srvText(e formation.Event, left int) string {
 	case len(e.Endpoints) == 0 && left == 0:
 		return "DNS has no such records"
 	case left > 0:
-		return plural(len(e.Endpoints), "seed", "seeds") + ", " + plural(left, "record", "records") + " left out that cannot be dialled or are too many"
+		return plural(len(e.Endpoints), "seed", "seeds") + ", " + plural(left, "record", "records") +
+			" skipped as invalid or over the limit"
 	}
 	return plural(len(e.Endpoints), "seed", "seeds")
 }

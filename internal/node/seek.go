@@ -66,11 +66,11 @@ func (n *Node) summaryOver(ctx context.Context, s *netio.Session, origin formati
 	}
 	ans, err := wire.DecodeFleetSummaryAnswer(reply)
 	if err != nil {
-		return formation.Fleet{}, fmt.Errorf("the fleet summary does not read: %w", err)
+		return formation.Fleet{}, fmt.Errorf("invalid fleet summary: %w", err)
 	}
 	key := identity.PublicKey(ans.Key)
 	if key != s.Peer() {
-		return formation.Fleet{}, errors.New("the fleet summary is signed by another key than the connection's")
+		return formation.Fleet{}, errors.New("the fleet summary is not signed with the connection's key")
 	}
 	if !identity.Verify(key, wire.FleetSummaryMessage(nonce, ans.Raw, ans.Key), ans.Signature) {
 		return formation.Fleet{}, errors.New("the fleet summary's signature does not verify")
@@ -166,7 +166,7 @@ func (n *Node) runAsk(ctx context.Context, a formation.Action, pin *formation.Pi
 		n.post(func(now time.Time) {
 			n.step(now, formation.Event{Kind: formation.EvKeyRefused, Ask: a.Ask, Endpoint: s.RemoteAddr().String(), From: key})
 		})
-		return fmt.Errorf("%s answers under the key %s, which --fleet-id does not name", s.RemoteAddr(), key)
+		return fmt.Errorf("%s has the key %s, which is not in --fleet-id", s.RemoteAddr(), key)
 	}
 	if err := n.hello(first, s); err != nil {
 		return err
@@ -185,7 +185,7 @@ func (n *Node) runAsk(ctx context.Context, a formation.Action, pin *formation.Pi
 		}
 		if f.Cluster != a.Target.Cluster {
 			n.post(func(now time.Time) { n.step(now, formation.Event{Kind: formation.EvProven, Fleet: f}) })
-			return fmt.Errorf("%s speaks for another fleet than the one that is asked", s.RemoteAddr())
+			return fmt.Errorf("%s belongs to a different fleet", s.RemoteAddr())
 		}
 		if err := ask.AcceptSigner(key); err != nil {
 			return err

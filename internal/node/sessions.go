@@ -99,7 +99,7 @@ func (n *Node) memberSession(ctx context.Context, m fleet.Member, endpoints []st
 		return s, nil
 	}
 	// Also where there is one: while it is being opened this machine has not said yet who it is.
-	last := errors.New("no endpoint of it is known")
+	last := errors.New("its address is unknown")
 	for i, e := range endpoints {
 		dial, cancel := ctx, context.CancelFunc(func() {})
 		if i < len(endpoints)-1 {
@@ -300,7 +300,7 @@ func (n *Node) tellStarts() {
 }
 
 // errCloned: which of the two is the machine that was admitted, nobody can tell from here.
-var errCloned = errors.New("two live machines answer under its key, so neither is provisioned")
+var errCloned = errors.New("two running machines use its key, so neither is configured")
 
 // callMember is one request to a member's session; this machine itself is called in process.
 func (n *Node) callMember(ctx context.Context, id string, verb wire.Verb, payload, reply any) error {
@@ -310,11 +310,11 @@ func (n *Node) callMember(ctx context.Context, id string, verb wire.Verb, payloa
 	v := n.view.Load()
 	m, ok := v.Member(id)
 	if !ok {
-		return fmt.Errorf("%w: it is no member", provision.ErrUnreachable)
+		return fmt.Errorf("%w: it is not a member", provision.ErrUnreachable)
 	}
 	s := n.hub.ByKey(m.Key)
 	if s == nil {
-		return fmt.Errorf("%w: it has no session", provision.ErrUnreachable)
+		return fmt.Errorf("%w: it is offline", provision.ErrUnreachable)
 	}
 	if s.Duplicate() {
 		return fmt.Errorf("%w: %w", provision.ErrUnreachable, errCloned)
@@ -367,7 +367,7 @@ func (n *Node) callSelf(ctx context.Context, verb wire.Verb, payload, reply any)
 			return ctx.Err()
 		}
 	default:
-		return errors.New("not a verb that a machine asks itself")
+		return errors.New("a machine cannot send this request to itself")
 	}
 	if err != nil || reply == nil {
 		return err

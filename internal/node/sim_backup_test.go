@@ -109,12 +109,12 @@ func TestSimBackupRefused(t *testing.T) {
 			_, err := n.Status(t.Context(), p, r)
 			return err
 		}
-		s.refusedWith(ask(a, local, wire.StatusRequest{}), "nobody else was ever in")
+		s.refusedWith(ask(a, local, wire.StatusRequest{}), "alone")
 		b := s.boot(1)
 		s.joined(a, b)
-		s.refusedWith(ask(b, local, wire.StatusRequest{}), "is a learner", a.id)
-		s.refusedWith(ask(a, control.Peer{Key: a.Key(), ID: a.id}, wire.StatusRequest{}), "own administrators")
-		s.refusedWith(ask(a, local, wire.StatusRequest{Offset: 1, Revision: 1}), "no longer held")
+		s.refusedWith(ask(b, local, wire.StatusRequest{}), "is a learner", a.name)
+		s.refusedWith(ask(a, control.Peer{Key: a.Key(), ID: a.id}, wire.StatusRequest{}), "local administrators")
+		s.refusedWith(ask(a, local, wire.StatusRequest{Offset: 1, Revision: 1}), "expired")
 		s.must(ask(a, local, wire.StatusRequest{}))
 		if err := s.restore(1, s.sealed(a)); err == nil || !strings.Contains(err.Error(), "in use") {
 			t.Errorf("restored under a running node: %v", err)

@@ -290,9 +290,9 @@ func TestSimSplitRefusesAdmissions(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.want(time.Second, "it is pending", func() bool { return x.leader.View().Dissolving() != nil })
-		s.refusedWith(s.grant(x.leader, fifth), x.elder.View().Cluster(), "--scheduler="+endpointOf(0))
+		s.refusedWith(s.grant(x.leader, fifth), x.elder.View().Cluster(), endpointOf(0))
 		_, err := x.leader.EnrollControl(t.Context(), local, wire.EnrollControl{Op: wire.ControlWindow, Argument: []byte("60")})
-		s.refusedWith(err, x.elder.View().Cluster(), "--scheduler="+endpointOf(0))
+		s.refusedWith(err, x.elder.View().Cluster(), endpointOf(0))
 		s.refusedWith(s.cluster(x.leader, wire.ClusterRequest{Op: "admit-learner", ID: "later", Key: fifth.Key().String()}), x.elder.View().Cluster())
 		s.want(time.Second, "it waits there no more", func() bool { return !s.waits(x.leader, fifth) })
 	})

@@ -92,7 +92,7 @@ func TestSimLeaveRefused(t *testing.T) {
 		a := s.boot(0)
 		time.Sleep(2 * time.Second)
 		_, err := typed(a, wire.ClusterRequest{Op: "leave"})
-		s.refusedWith(err, "fleet of its own")
+		s.refusedWith(err, "alone")
 		b, c := s.boot(1), s.boot(2)
 		s.joined(a, b)
 		s.joined(a, c)
@@ -106,7 +106,7 @@ func TestSimLeaveRefused(t *testing.T) {
 		s.halt(0)
 		began := time.Now()
 		_, err = typed(b, wire.ClusterRequest{Op: "leave"})
-		s.refusedWith(err, "nothing was done", "--force")
+		s.refusedWith(err, "nothing was changed", "--force")
 		if took := time.Since(began); took > 35*time.Second {
 			t.Errorf("it took %s to say so", took)
 		}
@@ -116,7 +116,8 @@ func TestSimLeaveRefused(t *testing.T) {
 		// Alone it goes, and says what stays.
 		said, err := typed(b, wire.ClusterRequest{Op: "leave", Force: true})
 		s.must(err)
-		if !strings.Contains(said, "still lists it") || !strings.Contains(said, b.id) || b.Mode() != formation.Solitary {
+		if !strings.Contains(said, "still lists it") || !strings.Contains(said, "pacectl remove "+b.name) ||
+			b.Mode() != formation.Solitary {
 			t.Errorf("%q, and it is %s", said, b.Mode())
 		}
 		a = s.boot(0)
@@ -145,7 +146,7 @@ func TestSimLastOneLeaves(t *testing.T) {
 		s.halt(1)
 		said, err := typed(a, wire.ClusterRequest{Op: "leave"})
 		s.must(err)
-		if a.Mode() != formation.Solitary || a.View().Cluster() == fleet || !strings.Contains(said, "nobody else") {
+		if a.Mode() != formation.Solitary || a.View().Cluster() == fleet || !strings.Contains(said, "only machine") {
 			t.Errorf("%q, and it is %s of %s", said, a.Mode(), a.View().Cluster())
 		}
 	})
@@ -267,7 +268,7 @@ func TestSimVoterLeavesWithoutAQuorum(t *testing.T) {
 		}
 		said, err := typed(s.nodes[2], wire.ClusterRequest{Op: "leave", Force: true})
 		s.must(err)
-		if !strings.Contains(said, "counts its vote among 3") || s.nodes[2].Mode() != formation.Solitary {
+		if !strings.Contains(said, "3 voters") || s.nodes[2].Mode() != formation.Solitary {
 			t.Errorf("%q, and it is %s", said, s.nodes[2].Mode())
 		}
 	})

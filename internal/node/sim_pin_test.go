@@ -53,7 +53,8 @@ func TestSimPinThatDisagrees(t *testing.T) {
 					t.Errorf("it wants work: %+v, %v", q, err)
 				}
 				for _, step := range []string{wire.StepInventory, wire.StepRestart} {
-					if _, err := b.Work(context.Background(), control.Peer{Key: a.Key()}, wire.WorkRequest{Step: step}); err == nil || !strings.Contains(err.Error(), "takes no work") {
+					if _, err := b.Work(context.Background(), control.Peer{Key: a.Key()},
+						wire.WorkRequest{Step: step}); err == nil || !strings.Contains(err.Error(), "--fleet-id") {
 						t.Errorf("%s: %v", step, err)
 					}
 				}

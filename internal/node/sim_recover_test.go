@@ -32,21 +32,21 @@ func TestSimRecoverByALearner(t *testing.T) {
 		fleet, revision := a.View().Cluster(), a.View().Revision()
 
 		_, err := typed(b, recoverRequest(b))
-		s.refusedWith(err, "has a leader", a.id)
+		s.refusedWith(err, "has a leader", a.name)
 		_, err = typed(a, recoverRequest(a))
 		s.refusedWith(err, "leads the fleet")
 		s.want(10*time.Second, "the forgotten one is a fleet of its own, and says so", func() bool {
 			_, err := typed(d, recoverRequest(d))
-			return err != nil && strings.Contains(err.Error(), "fleet of its own")
+			return err != nil && strings.Contains(err.Error(), "alone")
 		})
 
 		s.halt(0)
 		time.Sleep(5 * time.Second)
 		_, err = typed(b, recoverRequest(b))
-		s.refusedWith(err, "recovering would make two fleets of one")
+		s.refusedWith(err, "would split")
 		time.Sleep(15 * time.Second)
 		_, err = typed(b, wire.ClusterRequest{Op: "recover", ID: strings.Repeat("0", 32)})
-		s.refusedWith(err, "given back", fleet)
+		s.refusedWith(err, "confirmation", fleet)
 		p, err := b.recoveryPreview(t.Context())
 		s.must(err)
 		if p.Epoch != 1 || p.Cluster != fleet || p.Members != 3 || len(p.Voters) != 1 || p.Voters[0].Machine.ID != a.id || len(p.Lost) != 3 {
@@ -55,7 +55,8 @@ func TestSimRecoverByALearner(t *testing.T) {
 		said, err := typed(b, recoverRequest(b))
 		s.must(err)
 		v := b.View()
-		if b.Mode() != formation.Voter || !b.body.leads() || v.Cluster() != fleet || v.Epoch() != 1 || v.Revision() <= revision || !strings.Contains(said, "pacectl fleet accept "+b.Key().String()) {
+		if b.Mode() != formation.Voter || !b.body.leads() || v.Cluster() != fleet || v.Epoch() != 1 ||
+			v.Revision() <= revision || !strings.Contains(said, "pacectl recover --follow="+b.Key().String()) {
 			t.Errorf("%q; it is %s of %s in epoch %d at %d", said, b.Mode(), v.Cluster(), v.Epoch(), v.Revision())
 		}
 		if ids := v.Voters(); len(ids) != 1 || ids[0].ID != b.id || v.Len() != 3 {
@@ -133,7 +134,8 @@ func TestSimAccept(t *testing.T) {
 		if detail, _ := condition(c, "fleet-recovered-elsewhere"); !strings.Contains(detail, b.Key().String()) || !strings.Contains(detail, "epoch 1") {
 			t.Errorf("it is told %q", detail)
 		}
-		if p, err := c.recoveryPreview(t.Context()); err != nil || len(p.Lost) != 4 || !strings.Contains(p.Lost[0], "pacectl fleet accept "+b.Key().String()) {
+		if p, err := c.recoveryPreview(t.Context()); err != nil || len(p.Lost) != 4 ||
+			!strings.Contains(p.Lost[0], "pacectl recover --follow="+b.Key().String()) {
 			t.Errorf("who would recover it once more is told %+v (%v)", p.Lost, err)
 		}
 		a := s.boot(0)
@@ -192,9 +194,9 @@ func TestSimAcceptRefused(t *testing.T) {
 		_, err := typed(c, wire.ClusterRequest{Op: "accept", Key: "x"})
 		s.refusedWith(err, "key")
 		stranger := s.boot(9)
-		accept(c, stranger, "", "not known here", "HOST:6674")
+		accept(c, stranger, "", "unknown", "HOST:6674")
 		accept(c, stranger, endpointOf(9), "is in fleet", stranger.View().Cluster())
-		accept(stranger, b, "", "fleet of its own")
+		accept(stranger, b, "", "alone")
 		// Whoever the recovered fleet does not hold asks to join again.
 		s.must(s.cluster(b, forget(d)))
 		accept(d, b, "", "revoked", "--reset-identity")

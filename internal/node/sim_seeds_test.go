@@ -259,7 +259,7 @@ func TestSimApprovalWaitsForTheChoice(t *testing.T) {
 		// The oldest is heard, and asked, before the approval is looked at.
 		s.must(s.inject(oldest, a))
 		s.want(SettleWithin, "the founder asks the oldest", func() bool { return asks(a, oldest) })
-		if err := <-said; err == nil || !strings.Contains(err.Error(), "asks another fleet") {
+		if err := <-said; err == nil || !strings.Contains(err.Error(), "another fleet") {
 			t.Errorf("the approval says %v", err)
 		}
 		if a.View().Len() != 1 {

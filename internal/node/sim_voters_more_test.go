@@ -346,7 +346,9 @@ func TestSimLeaderCutOff(t *testing.T) {
 		time.Sleep(time.Minute)
 		began = time.Now()
 		err = s.write(a, "13")
-		if !errors.As(err, &refused) || refused.Code != wire.CodeNotLeader || !strings.Contains(refused.Hint, "2 of 3 voters are needed for one, and 1 heard") || !strings.Contains(refused.Hint, "pacectl fleet recover") || time.Since(began) > proposeTimeout {
+		if !errors.As(err, &refused) || refused.Code != wire.CodeNotLeader ||
+			!strings.Contains(refused.Hint, "2 of 3 voters, and this machine reaches 1") ||
+			!strings.Contains(refused.Hint, "pacectl recover") || time.Since(began) > proposeTimeout {
 			t.Errorf("a voter without the others: %v, %+v after %s", err, refused, time.Since(began))
 		}
 		s.cut(nil)
@@ -395,7 +397,8 @@ func TestSimVoterAlone(t *testing.T) {
 		}
 		s.want(10*time.Second, "it says for how long it hears no leader", func() bool { return b.pictured().LeaderSilentMS > electionLasts.Milliseconds() })
 		var refused *wire.Error
-		if err := s.write(b, "10"); !errors.As(err, &refused) || refused.Code != wire.CodeNotLeader || !strings.Contains(refused.Hint, "pacectl fleet recover") {
+		if err := s.write(b, "10"); !errors.As(err, &refused) || refused.Code != wire.CodeNotLeader ||
+			!strings.Contains(refused.Hint, "pacectl recover") {
 			t.Errorf("a verb: %v", err)
 		}
 		s.boot(2)

@@ -78,7 +78,8 @@ func (n *Node) Status(ctx context.Context, p control.Peer, r wire.StatusRequest)
 		return n.overview(ctx, p)
 	case "recover":
 		if !p.Local {
-			return nil, wire.NewError(wire.CodeRefusedByRule, "a fleet is recovered on the machine that is to be its voter", "type pacectl fleet recover there")
+			return nil, wire.NewError(wire.CodeRefusedByRule, "a fleet cannot be recovered remotely",
+				"On the machine that will be the voter, run: pacectl recover")
 		}
 		out, err := n.recoveryPreview(ctx)
 		if err != nil {
@@ -87,7 +88,8 @@ func (n *Node) Status(ctx context.Context, p control.Peer, r wire.StatusRequest)
 		return encode(out)
 	case "doctor":
 		if !p.Local {
-			return nil, wire.NewError(wire.CodeRefusedByRule, "what a machine has seen of its network is told to its own administrators", "type pacectl doctor there")
+			return nil, wire.NewError(wire.CodeRefusedByRule, "network diagnostics are only for local administrators",
+				"On that machine, run: pacectl doctor")
 		}
 		out, err := n.seen(ctx)
 		if err != nil {
@@ -104,7 +106,8 @@ func (n *Node) Status(ctx context.Context, p control.Peer, r wire.StatusRequest)
 		return encode(out)
 	case "backup":
 		if !p.Local {
-			return nil, wire.NewError(wire.CodeRefusedByRule, "a machine is backed up by its own administrators", "type pacectl fleet backup there")
+			return nil, wire.NewError(wire.CodeRefusedByRule, "only local administrators can make a backup",
+				"On that machine, run: pacectl backup FILE")
 		}
 		out, err := n.backupPart(r)
 		if err != nil {
@@ -113,7 +116,8 @@ func (n *Node) Status(ctx context.Context, p control.Peer, r wire.StatusRequest)
 		return encode(out)
 	case "dashboard":
 		if !p.Local {
-			return nil, wire.NewError(wire.CodeRefusedByRule, "a web page is opened by its own machine's administrators", "type pacectl dashboard there")
+			return nil, wire.NewError(wire.CodeRefusedByRule, "only local administrators can open the web page",
+				"On that machine, run: pacectl dashboard")
 		}
 		out, err := n.dashboard()
 		if err != nil {
@@ -152,7 +156,8 @@ func (n *Node) Status(ctx context.Context, p control.Peer, r wire.StatusRequest)
 		m, _ := v.ByKey(p.Key)
 		return encode(v.Roster(m.ID))
 	}
-	return nil, wire.NewError(wire.CodeRefusedByRule, fmt.Sprintf("there is no status of %q", wire.Printable(r.What)), "node, cluster, conditions, audit or watch")
+	return nil, wire.NewError(wire.CodeRefusedByRule, fmt.Sprintf("unknown status %q", wire.Printable(r.What)),
+		"Check that pacectl and the node have the same version.")
 }
 
 func (n *Node) nodeStatus(ctx context.Context) (json.RawMessage, error) {

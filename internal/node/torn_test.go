@@ -235,15 +235,15 @@ func TestSimLaterFormats(t *testing.T) {
 		later   func([]byte) []byte
 		says    string
 	}{
-		{0, statedir.RecordFile, sealed("pace-node-record"), "install that version again"},
-		{1, statedir.RecordFile, sealed("pace-node-record"), "install that version again"},
-		{2, statedir.RecordFile, sealed("pace-node-record"), "install that version again"},
-		{1, leasesFile, sealed(leasesMagic), "install that version again"},
+		{0, statedir.RecordFile, sealed("pace-node-record"), "that version again"},
+		{1, statedir.RecordFile, sealed("pace-node-record"), "that version again"},
+		{2, statedir.RecordFile, sealed("pace-node-record"), "that version again"},
+		{1, leasesFile, sealed(leasesMagic), "that version again"},
 		{1, "follow/snapshot", func(b []byte) []byte { c := bytes.Clone(b); c[11] = 9; return c }, "upgrade this node"},
-		{0, "provisioned/state.json", field, "install that version again"},
-		{1, "provisioned/state.json", field, "install that version again"},
-		{2, "provisioned/state.json", field, "install that version again"},
-		{1, "provisioned/current/manifest.json", field, "install that version again"},
+		{0, "provisioned/state.json", field, "that version again"},
+		{1, "provisioned/state.json", field, "that version again"},
+		{2, "provisioned/state.json", field, "that version again"},
+		{1, "provisioned/current/manifest.json", field, "that version again"},
 	}
 	simulate(t, 61, func(t *testing.T, s *sim) {
 		tornFleet(s)

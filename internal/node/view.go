@@ -135,7 +135,7 @@ func (n *Node) viewChanged(now time.Time, b *body) {
 	n.ownRole(now, b, v)
 }
 
-var errRevoked = errors.New("the fleet has forgotten this machine")
+var errRevoked = errors.New("this machine was removed from the fleet")
 
 // established keeps for ever that the own fleet of one is more than that.
 func (n *Node) established(now time.Time) {

@@ -18,26 +18,26 @@ const goneEvery = 50 * time.Millisecond
 const electionLasts = 6 * time.Second
 
 // hintQuorum is the way out of a fleet that has lost its quorum.
-const hintQuorum = "bring the other voters back; where they are lost for good, pacectl fleet recover on one machine that is left; pacectl fleet status shows who is heard"
+const hintQuorum = "Start the other voters. If they are lost for good, run on one remaining machine: pacectl recover"
 
 // gone answers the verb that removes a voter, once it is out of consensus and out of the roster. A leader that is itself
 // named hands over first, and the next one does the rest: own says that whoever asked waits for that.
 func (n *Node) gone(ctx context.Context, id string, own bool, ans wire.ClusterAnswer) (wire.ClusterAnswer, error) {
 	tick := time.NewTicker(goneEvery)
 	defer tick.Stop()
-	cluster := n.view.Load().Cluster()
+	cluster, name := n.view.Load().Cluster(), n.nameOf(id)
 	for {
 		v := n.view.Load()
 		if _, still := v.Member(id); !still || v.Cluster() != cluster {
 			ans.Revision = v.Revision()
-			ans.Text = id + " is out of consensus and forgotten, and its key is revoked"
+			ans.Text = name + " is removed, and its key is revoked."
 			if own {
-				ans.Text = id + " has left; its key is not revoked"
+				ans.Text = name + " has left. Its key is not revoked."
 			}
 			return ans, nil
 		}
 		if !n.isLeader() && own {
-			return wire.ClusterAnswer{}, n.notLeading("ask the leader")
+			return wire.ClusterAnswer{}, n.notLeading("Run this on the leader.")
 		}
 		if !n.isLeader() {
 			return ans, nil
@@ -45,7 +45,8 @@ func (n *Node) gone(ctx context.Context, id string, own bool, ans wire.ClusterAn
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return wire.ClusterAnswer{}, wire.NewError(wire.CodeBusy, fmt.Sprintf("it is recorded that %s leaves consensus, and within %s it has not; the leader goes on with it", id, proposeTimeout), hintQuorum)
+			return wire.ClusterAnswer{}, wire.NewError(wire.CodeBusy, fmt.Sprintf(
+				"removing %s did not finish within %s; the leader keeps trying", name, proposeTimeout), hintQuorum)
 		}
 	}
 }
@@ -55,7 +56,8 @@ func (n *Node) gone(ctx context.Context, id string, own bool, ans wire.ClusterAn
 func (n *Node) stepDown(ctx context.Context) error {
 	b := n.serving.Load()
 	if err := b.handOver(ctx, ""); err != nil && !errors.Is(err, consensus.ErrNotLeader) {
-		return wire.NewError(wire.CodeRefusedByRule, "this machine leads, and no other voter took leadership over: "+err.Error(), hintQuorum)
+		return wire.NewError(wire.CodeRefusedByRule,
+			"this machine is the leader, and no other voter took over: "+err.Error(), hintQuorum)
 	}
 	ctx, cancel := context.WithTimeout(ctx, electionLasts)
 	defer cancel()
@@ -65,10 +67,10 @@ func (n *Node) stepDown(ctx context.Context) error {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return n.notLeading("ask the leader")
+			return n.notLeading("Run this on the leader.")
 		}
 	}
-	return n.notLeader("ask the leader")
+	return n.notLeader("Run this on the leader.")
 }
 
 // transfer hands leadership to the voter of an id, or with none to any.
@@ -77,18 +79,21 @@ func (n *Node) transfer(ctx context.Context, id string) (wire.ClusterAnswer, err
 	m, ok := v.Member(id)
 	switch {
 	case id != "" && (!ok || m.Role != fleet.RoleVoter):
-		return wire.ClusterAnswer{}, wire.NewError(wire.CodeRefusedByRule, wire.Printable(id)+" is no voter of this fleet", "pacectl member list")
+		return wire.ClusterAnswer{}, wire.NewError(wire.CodeRefusedByRule, n.nameOf(id)+" is not a voter",
+			"To list the machines, run: pacectl machines")
 	case id == n.id:
-		return wire.ClusterAnswer{}, wire.NewError(wire.CodeRefusedByRule, id+" leads already", "pacectl fleet status")
+		return wire.ClusterAnswer{}, wire.NewError(wire.CodeRefusedByRule, n.nameOf(id)+" is already the leader",
+			"To see the leader, run: pacectl status")
 	}
 	err := b.handOver(ctx, id)
 	switch {
 	case errors.Is(err, consensus.ErrNobody), errors.Is(err, consensus.ErrTimeout):
-		return wire.ClusterAnswer{}, wire.NewError(wire.CodeRefusedByRule, "leadership was not taken over: "+err.Error(), "pacectl fleet status shows which voters are heard")
+		return wire.ClusterAnswer{}, wire.NewError(wire.CodeRefusedByRule,
+			"cannot hand over leadership: "+err.Error(), "To see which voters are online, run: pacectl machines")
 	case err != nil:
-		return wire.ClusterAnswer{}, n.notLeading("ask the leader")
+		return wire.ClusterAnswer{}, n.notLeading("Run this on the leader.")
 	}
-	return wire.ClusterAnswer{Revision: v.Revision(), Text: "leadership is handed over"}, nil
+	return wire.ClusterAnswer{Revision: v.Revision(), Text: "Leadership was handed over."}, nil
 }
 
 // leaderlessHint says why nobody leads, and what to do.
@@ -103,7 +108,8 @@ func (n *Node) leaderlessHint() string {
 	}
 	silent := n.leaderSilent()
 	if silent < electionLasts {
-		return "the voters elect a leader: try again in a few seconds"
+		return "The voters are electing a leader. Try again in a few seconds."
 	}
-	return fmt.Sprintf("no leader is heard for %s; %d of %d voters are needed for one, and %d heard from here: ", silent.Truncate(time.Second), voters/2+1, voters, heard) + hintQuorum
+	return fmt.Sprintf("No leader for %s. An election needs %d of %d voters, and this machine reaches %d. ",
+		silent.Truncate(time.Second), voters/2+1, voters, heard) + hintQuorum
 }

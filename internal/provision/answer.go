@@ -202,10 +202,10 @@ func ParseAnswer(stdout []byte) (*Answer, *Failure) {
 		if err := second.Decode(&other); err == nil || errors.Is(err, io.ErrUnexpectedEOF) {
 			return nil, fail(ReasonSeveral, "its stdout holds more than one JSON document")
 		}
-		return nil, fail(ReasonNotJSON, "its stdout holds something beside one JSON document")
+		return nil, fail(ReasonNotJSON, "its stdout has extra text after the JSON document")
 	}
 	if !utf8.Valid(doc) { // the decoder would put other characters there, in a password too
-		return nil, fail(ReasonNotJSON, "its stdout is not UTF-8, as JSON has to be")
+		return nil, fail(ReasonNotJSON, "its stdout is not UTF-8")
 	}
 	var keys map[string]json.RawMessage
 	if doc[0] != '{' || json.Unmarshal(doc, &keys) != nil {

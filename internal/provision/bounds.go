@@ -123,13 +123,14 @@ var CallErrors = []CallRow{
 // Sentinels of this package.
 var (
 	// ErrUnreachable is what Deps.Call returns for a machine without a session.
-	ErrUnreachable = errors.New("provision: the machine has no session with this node")
+	ErrUnreachable = errors.New("the machine is not connected to the leader")
 	// ErrNotLeading: this node does not lead, so it does not provision.
-	ErrNotLeading = errors.New("provision: this node does not lead the fleet; ask its leader")
+	ErrNotLeading = errors.New("this machine is not the leader")
 	// ErrStopped: the provisioner was stopped.
-	ErrStopped = errors.New("provision: this node is stopping")
+	ErrStopped = errors.New("this node is stopping")
 	// ErrNothing: neither a helper nor a default is configured.
-	ErrNothing = errors.New("provision: neither a helper nor a default is configured: set --provision-helper or --provision-default")
+	ErrNothing = errors.New(
+		"neither a helper nor a default is configured: set --provision-helper or --provision-default")
 	// errBoundary ends a cycle at a stage's boundary because the node stops.
-	errBoundary = errors.New("provision: stopped at a stage's boundary")
+	errBoundary = errors.New("stopped between two steps")
 )

@@ -50,11 +50,11 @@ func (c *Config) Complete() error {
 	case c.Interval < queue.MinInterval:
 		return fmt.Errorf("--provision-interval=%s is below %s: give %s or more", c.Interval, queue.MinInterval, queue.MinInterval)
 	case c.Workers < 1:
-		return fmt.Errorf("--provision-workers=%d: at least 1 machine must be worked at a time", c.Workers)
+		return fmt.Errorf("--provision-workers=%d: use at least 1", c.Workers)
 	case c.QueueCap < 1:
 		return fmt.Errorf("--provision-queue=%d: the queue must hold at least 1 machine", c.QueueCap)
 	case c.HelperTimeout < 0:
-		return fmt.Errorf("--provision-helper-timeout=%s: give a time above 0", c.HelperTimeout)
+		return fmt.Errorf("--provision-helper-timeout=%s: use a duration above 0", c.HelperTimeout)
 	}
 	if c.Helper != "" {
 		if _, err := process.Split(c.Helper, runtime.GOOS == "windows"); err != nil {
@@ -79,7 +79,7 @@ func (c *Config) Complete() error {
 
 // Errors of ValidateComponent.
 var (
-	errComponentEmpty = errors.New("a component must not be empty: name what a machine says it is, as in provision_mode_server")
+	errComponentEmpty = errors.New("a component must not be empty: use a name such as provision_mode_server")
 	errComponentLong  = fmt.Errorf("a component has at most %d bytes", wire.MaxID)
 )
 
@@ -92,10 +92,11 @@ func ValidateComponent(s string) error {
 	case len(s) > wire.MaxID:
 		return errComponentLong
 	case !wire.ValidText(s):
-		return fmt.Errorf("the component %s holds a control character or is no UTF-8: use letters, digits, _ and -", quote(s))
+		return fmt.Errorf(
+			"the component %s contains a control character or invalid UTF-8: use letters, digits, _ and -", quote(s))
 	}
 	if i := strings.IndexAny(s, ".>* \u00a0"); i >= 0 {
-		return fmt.Errorf("the component %s holds %s, which would widen what the leader listens for: use letters, digits, _ and -",
+		return fmt.Errorf("the component %s must not contain %s: use letters, digits, _ and -",
 			quote(s), quote(s[i:i+1]))
 	}
 	return nil
@@ -109,7 +110,8 @@ func readDefault(text string) (*Answer, error) {
 		from = "the file " + quote(text)
 		f, err := os.Open(text)
 		if err != nil {
-			return nil, fmt.Errorf("%s cannot be read (%w): give the path of a file that holds a helper's answer", from, errors.Unwrap(err))
+			return nil, fmt.Errorf("%s cannot be read (%w): use a JSON file in the format of a helper's answer", from,
+				errors.Unwrap(err))
 		}
 		defer f.Close()
 		var b bytes.Buffer
@@ -123,7 +125,7 @@ func readDefault(text string) (*Answer, error) {
 	}
 	a, failure := ParseAnswer(doc)
 	if failure != nil {
-		return nil, fmt.Errorf("%s is no helper's answer: %s", from, failure.Text)
+		return nil, fmt.Errorf("%s is not a valid helper's answer: %s", from, failure.Text)
 	}
 	return a, nil
 }

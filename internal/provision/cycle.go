@@ -63,7 +63,8 @@ func (p *Provisioner) cycle(r *run) (queue.Result, string) {
 	}
 	var configured wire.ConfigureAnswer
 	if err := json.Unmarshal(raw, &configured); err != nil || configured.Digest == "" {
-		return failed(queue.StageConfigure, &stepFailure{text: "it configured itself and did not say the digest of its new configuration"}), ""
+		return failed(queue.StageConfigure,
+			&stepFailure{text: "it did not report the digest of its new configuration"}), ""
 	}
 	if p.boundary(r) {
 		return skipped, ""
@@ -267,7 +268,7 @@ func callFailure(err error, what string) *stepFailure {
 	var answered *wire.Error
 	switch {
 	case errors.As(err, &answered):
-		f := &stepFailure{text: what + " was refused there: " + answered.Error()}
+		f := &stepFailure{text: what + " was refused: " + answered.Error()}
 		for _, row := range CallErrors {
 			if row.Code == answered.Code {
 				f.permanent, f.repeat = row.Permanent, row.Repeat
@@ -275,8 +276,8 @@ func callFailure(err error, what string) *stepFailure {
 		}
 		return f
 	case errors.Is(err, ErrUnreachable):
-		return &stepFailure{text: "it has no session with the leader", unreachable: true}
+		return &stepFailure{text: "it is not connected to the leader", unreachable: true}
 	default:
-		return &stepFailure{text: what + ": the session failed: " + wire.Printable(err.Error()), unreachable: true}
+		return &stepFailure{text: what + ": the connection failed: " + wire.Printable(err.Error()), unreachable: true}
 	}
 }

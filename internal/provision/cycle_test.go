@@ -428,7 +428,7 @@ func TestRefusalsThere(t *testing.T) {
 		}, queue.StateBackingOff, "configure failed there: no space left"},
 		{"no reason", func(_ *fakeFleet, m *machine) { m.refuse["restart"] = wire.WorkAnswer{} }, queue.StateParked, "restart failed there: it gave no reason"},
 		{"no digest", func(_ *fakeFleet, m *machine) { m.refuse["configure"] = wire.WorkAnswer{OK: true} }, queue.StateBackingOff,
-			"it configured itself and did not say the digest of its new configuration"},
+			"it did not report the digest of its new configuration"},
 		{"an inventory that is none", func(_ *fakeFleet, m *machine) {
 			m.refuse["inventory"] = wire.WorkAnswer{OK: true, Body: []byte(`[1]`)}
 		}, queue.StateBackingOff, "its inventory is not one JSON object of at most 1 MiB"},

@@ -158,7 +158,8 @@ func TestIdentityClashBothWays(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 				synctest.Wait()
-				if e := f.state("a"); e.State != queue.StateBackingOff || !strings.Contains(e.LastError, "two machines answer") || e.Stage != queue.StageProbe {
+				if e := f.state("a"); e.State != queue.StateBackingOff ||
+					!strings.Contains(e.LastError, "two machines") || e.Stage != queue.StageProbe {
 					t.Fatalf("%+v", e)
 				}
 				if n := len(f.get("a").log) + len(f.get("b").log); n != 0 {

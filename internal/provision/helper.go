@@ -36,7 +36,7 @@ func RunHelper(ctx context.Context, command string, timeout time.Duration, input
 func runProcess(ctx context.Context, argv []string, timeout time.Duration, input []byte) (stdout, stderr []byte, failure *Failure) {
 	name := "the helper " + quote(argv[0])
 	if ctx.Err() != nil {
-		return nil, nil, fail(ReasonCancelled, name+" was not run: the work was taken away")
+		return nil, nil, fail(ReasonCancelled, name+" was cancelled before it started")
 	}
 	r, err := process.Run(ctx, process.Command{Argv: argv, Input: input, Timeout: timeout, MaxStdout: MaxStdout, MaxStderr: MaxStderr})
 	stdout, stderr = r.Stdout, r.Stderr
@@ -44,10 +44,10 @@ func runProcess(ctx context.Context, argv []string, timeout time.Duration, input
 	case err != nil:
 		failure = startFailure(name, err)
 	case r.End == process.EndTimeout:
-		failure = fail(ReasonTimeout, fmt.Sprintf("%s timed out: it was ended after %s", name, timeout))
+		failure = fail(ReasonTimeout, fmt.Sprintf("%s timed out after %s", name, timeout))
 		failure.Output = stderrText(stderr)
 	case r.End == process.EndCancelled:
-		failure = fail(ReasonCancelled, name+" was ended: the work was taken away")
+		failure = fail(ReasonCancelled, name+" was cancelled")
 	case r.End == process.EndTooMuch:
 		failure = fail(ReasonTooLarge, name+" printed more than 1 MiB on stdout")
 		failure.Output = stderrText(stderr)

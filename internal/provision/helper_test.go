@@ -53,7 +53,7 @@ func TestParseAnswer(t *testing.T) {
 		{`{"key":"SECRET",}`, ReasonNotJSON, []string{"byte 17"}},
 		{trivial + trivial, ReasonSeveral, []string{"more than one"}},
 		{trivial + "\n" + `{"a"`, ReasonSeveral, nil},
-		{trivial + "done", ReasonNotJSON, []string{"beside"}},
+		{trivial + "done", ReasonNotJSON, []string{"extra text"}},
 		{`{"configuration":`, ReasonNotJSON, nil},
 		{"\x00\xff", ReasonNotJSON, nil},
 		{`[]`, ReasonWrongType, []string{"a JSON object"}},

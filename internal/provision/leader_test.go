@@ -319,7 +319,7 @@ func TestOrderOfTheStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var said strings.Builder
 		f := newFleetWith(t, Config{Workers: 1, Default: trivial}, func(d *Deps) {
-			d.Logger = slog.New(slog.NewTextHandler(&said, &slog.HandlerOptions{Level: slog.LevelInfo}))
+			d.Logger = slog.New(slog.NewTextHandler(&said, &slog.HandlerOptions{Level: slog.LevelDebug}))
 		})
 		defer f.close()
 		synctest.Wait()

@@ -30,7 +30,7 @@ type misbehaviour struct {
 // machine, what may be the moment's fault is tried again, and an answer that was given is used.
 var misbehaviours = []misbehaviour{
 	{"hangs", `sh -c 'echo $$ >>"$0.pids"; sleep 60; true' "$self"; true`, queue.StateBackingOff, queue.StageHelper, "timeout",
-		[]string{"timed out: it was ended after 5s"}},
+		[]string{"timed out after 5s"}},
 	{"silent", `exit 0`, queue.StateBackingOff, queue.StageHelper, "no_output", []string{"printed nothing on stdout"}},
 	{"twice", good + `; ` + good, queue.StateBackingOff, queue.StageHelper, "several_documents",
 		[]string{"more than one JSON document"}},
@@ -47,9 +47,9 @@ var misbehaviours = []misbehaviour{
 		[]string{`the key "files" holds 10000 entries and may hold 1024`}},
 	{"nested", `head -c 200000 /dev/zero | tr '\0' '['`, queue.StateBackingOff, queue.StageHelper, "not_json", []string{"not one JSON document"}},
 	{"dribbles", `while :; do printf ' '; sleep 0.1; done`, queue.StateBackingOff, queue.StageHelper, "timeout",
-		[]string{"timed out: it was ended after 5s"}},
+		[]string{"timed out after 5s"}},
 	{"answered", good + `; sleep 60`, queue.StateBackingOff, queue.StageHelper, "timeout",
-		[]string{"timed out: it was ended after 5s"}},
+		[]string{"timed out after 5s"}},
 	{"bytes", good + ` | dd bs=1 2>/dev/null`, queue.StateHeld, queue.StageRestart, "", nil},
 	{"holds", `sleep 60 & ` + good, queue.StateHeld, queue.StageRestart, "", nil},
 }

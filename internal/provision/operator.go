@@ -117,20 +117,21 @@ func (p *Provisioner) verb(ctx context.Context, id string, f func(now time.Time)
 		}
 		_, standing := p.deps.MemberKey(id)
 		row := f(now).Row()
-		text = wire.Printable(id) + " " + row.Text
+		text = p.name(id) + " " + row.Text
 		if !row.Effect {
 			hint := row.Hint
 			switch {
 			case row.Answer == queue.AnswerUnknown && standing != StandingMember:
-				text, hint = wire.Printable(id)+" is not a member of this fleet", "pacectl member list"
+				text, hint = wire.Printable(id)+" is not a member of this fleet",
+					"To list the machines, run: pacectl machines"
 			case row.Answer == queue.AnswerPaused:
 				why := p.deps.Queue.PausedBy()
 				text += " (" + PauseText(why) + ")"
 				if why&queue.PauseNothingToProvisionWith != 0 { // resuming would not help
-					hint = "give the leader a usable --provision-helper=PATH or --provision-default=FILE"
+					hint = "Start the leader with a working --provision-helper=PATH or --provision-default=FILE."
 				}
 			case row.Answer == queue.AnswerUnknown, row.Answer == queue.AnswerConfirmed, row.Answer == queue.AnswerRunning:
-				hint += " " + id
+				hint += " " + p.name(id)
 			}
 			err = wire.NewError(wire.CodeRefusedByRule, text, hint)
 			text = ""
@@ -159,8 +160,9 @@ func (p *Provisioner) verb(ctx context.Context, id string, f func(now time.Time)
 		err = ctx.Err()
 	}
 	if err != nil {
-		return "", wire.NewError(wire.CodeRefusedByRule, text+" on this leader, and the fleet's state does not hold it: "+wire.Printable(err.Error()),
-			"pacectl queue show "+id+" on whoever leads then")
+		return "", wire.NewError(wire.CodeRefusedByRule,
+			text+" But the fleet could not record it: "+wire.Printable(err.Error()),
+			"Run pacectl show "+p.name(id)+" to check the result.")
 	}
 	return text, nil
 }
@@ -190,16 +192,16 @@ type HelperTrial struct {
 // trialFailure is a helper that failed where a person tried it.
 type trialFailure struct {
 	failure *Failure
-	id      string
+	name    string
 }
 
 func (t *trialFailure) Error() string { return t.failure.Text }
 
 // Unwrap gives the helper's failure, and what the person is answered with.
 func (t *trialFailure) Unwrap() []error {
-	hint := "mend the helper, and try it again: pacectl queue run-helper " + t.id + " --dry-run"
-	if t.failure.Text == ErrNothing.Error() { // there is none to mend
-		hint = "give the leader one, typed there: pace-node --install-service --provision-helper=PATH"
+	hint := "Fix the helper, then run: pacectl apply " + t.name + " --dry-run"
+	if t.failure.Text == ErrNothing.Error() {
+		hint = "On the leader, run: sudo pace-node --install-service --provision-helper=PATH"
 	}
 	return []error{t.failure, wire.NewError(wire.CodeRefusedByRule, t.failure.Text, hint)}
 }
@@ -214,7 +216,8 @@ func (p *Provisioner) TryHelper(ctx context.Context, id string, local bool) (Hel
 		case !p.leading:
 			refused = ErrNotLeading
 		case !slices.Contains(p.deps.Members(), id):
-			refused = wire.NewError(wire.CodeRefusedByRule, wire.Printable(id)+" has no session with this node", "pacectl member show "+id)
+			refused = wire.NewError(wire.CodeRefusedByRule, p.name(id)+" is offline",
+				"For details, run: pacectl show "+p.name(id))
 		default:
 			e, _ := p.deps.Queue.Entry(id)
 			r.job = queue.Job{ID: id, Attempt: e.Attempt + 1, FirstSeen: e.FirstSeen, LastError: e.LastError}
@@ -242,7 +245,7 @@ func (p *Provisioner) TryHelper(ctx context.Context, id string, local bool) (Hel
 		} else if failure.Output != "" {
 			failure.Text += "; to see its output, run this command on the leader"
 		}
-		return out, &trialFailure{failure, id}
+		return out, &trialFailure{failure, p.name(id)}
 	}
 	var err error
 	if out.Output, err = encode(a.redacted().document()); err != nil {

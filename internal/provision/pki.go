@@ -34,7 +34,7 @@ func ValidateDeny(pattern string) error {
 	case len(pattern) > MaxDeny:
 		return fmt.Errorf("a pattern has at most %d bytes", MaxDeny)
 	case !wire.ValidText(pattern) || strings.ContainsAny(pattern, " \t"):
-		return fmt.Errorf("the pattern %s holds a blank or a control character", quote(pattern))
+		return fmt.Errorf("the pattern %s contains a space or a control character", quote(pattern))
 	}
 	return nil
 }
@@ -162,15 +162,16 @@ var csrChecks = []csrCheck{
 	{"pem", false, func(f csrFacts) string {
 		return when(f.block == nil || f.block.Type != "CERTIFICATE REQUEST" || len(bytes.TrimSpace(f.rest)) > 0, "it is not one PEM block CERTIFICATE REQUEST")
 	}},
-	{"form", false, func(f csrFacts) string { return when(f.request == nil, "what is in its PEM is no certificate request") }},
+	{"form", false,
+		func(f csrFacts) string { return when(f.request == nil, "its PEM block is not a certificate request") }},
 	{"signature", false, func(f csrFacts) string {
-		return when(f.request.CheckSignature() != nil, "it is not signed by the key that it asks for")
+		return when(f.request.CheckSignature() != nil, "its signature is invalid")
 	}},
 	{"key", false, func(f csrFacts) string {
-		return when(!samePublicKey(f.answer.PublicKey, f.request), "its public key is not the one that was given beside it")
+		return when(!samePublicKey(f.answer.PublicKey, f.request), "its public key does not match the one sent with it")
 	}},
 	{"strange names", true, func(f csrFacts) string {
-		return when(f.strange, "it asks for a name of a kind that cannot be judged")
+		return when(f.strange, "it asks for an unsupported kind of name")
 	}},
 	{"common name", true, func(f csrFacts) string {
 		n := 0
@@ -214,7 +215,7 @@ func (p *Provisioner) csr(r *run) *stepFailure {
 	}
 	var answer wire.CSRAnswer
 	if err := json.Unmarshal(raw, &answer); err != nil {
-		return &stepFailure{text: "its certificate request cannot be used: the answer is of another shape"}
+		return &stepFailure{text: "its certificate request cannot be used: the answer is malformed"}
 	}
 	facts := readCSR(r.job.ID, answer, p.cfg.Deny)
 	for _, c := range csrChecks {

@@ -155,7 +155,8 @@ func TestDenyPatterns(t *testing.T) {
 	if want := []string{"*.privileged.*", "*.mcollective", "*.choria", "*.pace"}; !slices.Equal(DefaultDeny, want) {
 		t.Errorf("denied by default: %q, want %q", DefaultDeny, want)
 	}
-	for pattern, want := range map[string]string{"*.internal": "", "": "empty", "a b": "blank", "a\tb": "blank", strings.Repeat("x", 256): "255"} {
+	for pattern, want := range map[string]string{"*.internal": "", "": "empty", "a b": "space", "a\tb": "space",
+		strings.Repeat("x", 256): "255"} {
 		if err := ValidateDeny(pattern); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", pattern, err, want)
 		}
@@ -220,7 +221,7 @@ func TestPKIInTheCycle(t *testing.T) {
 		{"good", raw(ok), queue.StateHeld, ""},
 		{"denied", raw(denied), queue.StateParked, `it asks for the name "x.pace", which the pattern "*.pace" denies (--provision-deny)`},
 		{"broken", raw(wire.CSRAnswer{CSR: "-----BEGIN CERTIFICATE REQUEST-----\nMII\x1b[2J"}), queue.StateBackingOff, "it is not one PEM block CERTIFICATE REQUEST"},
-		{"another shape", raw([]int{1}), queue.StateBackingOff, "the answer is of another shape"},
+		{"another shape", raw([]int{1}), queue.StateBackingOff, "malformed"},
 		{"an older machine", wire.WorkAnswer{Error: "no such step"}, queue.StateParked, "csr failed there: no such step"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pace-node/internal/queue"
+	"pace-node/internal/wire"
 )
 
 // failureSaid is what the log was told last of a machine that failed.
@@ -33,7 +34,7 @@ func (p *Provisioner) sayFailure(now time.Time, r *run, res queue.Result) {
 // name is what messages call a machine.
 func (p *Provisioner) name(id string) string {
 	if p.deps.Name == nil {
-		return id
+		return wire.Printable(id)
 	}
 	return p.deps.Name(id)
 }

@@ -109,7 +109,7 @@ func (p *Provisioner) probed(now time.Time, r *run, a wire.QueryAnswer, err erro
 	case err != nil:
 		res = failed(queue.StageProbe, callFailure(err, "probe"))
 	case p.clashes[id]:
-		res.Error = "two machines answer for its id, so neither is provisioned"
+		res.Error = "two machines use its id, so neither is configured"
 	case a.ID != id:
 		res.Error = "it answers as " + quote(a.ID)
 	case !a.Wants && !r.job.Asked:

@@ -9,8 +9,8 @@ import (
 // says it in a program's words.
 func checkGivenUp() error {
 	for _, c := range []struct{ err, want string }{
-		{"configure: context canceled", "configure: it was taken away before it had ended"},
-		{"context deadline exceeded", "it did not end in time"},
+		{"configure: context canceled", "configure: the attempt was cancelled"},
+		{"context deadline exceeded", "the attempt timed out"},
 		{"context canceled by its owner", "context canceled by its owner"},
 	} {
 		for _, outcome := range []Outcome{OutcomeError, OutcomeNotYet} {

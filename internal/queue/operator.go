@@ -23,22 +23,22 @@ const (
 type AnswerRow struct {
 	Answer Answer
 	Effect bool
-	Text   string // the machine's id comes before it
+	Text   string // the machine's name comes before it
 	Hint   string
 }
 
 // Answers is the table of what an operator is told.
 var Answers = []AnswerRow{
-	{AnswerQueued, true, "is queued", ""},
-	{AnswerAgain, true, "is being worked and runs once more afterwards", ""},
-	{AnswerDropped, true, "is dropped", ""},
-	{AnswerUnknown, false, "is not known to the queue: it never asked to be provisioned", "pacectl queue reprovision"},
-	{AnswerWaiting, false, "already waits its turn: nothing to do", "pacectl queue list"},
-	{AnswerRunning, false, "is being worked right now: wait for its end", "pacectl queue show"},
-	{AnswerConfirmed, false, "is provisioned and has confirmed: there is nothing to retry", "pacectl queue reprovision"},
-	{AnswerPaused, false, "was left alone: the queue is paused", "pacectl queue resume"},
-	{AnswerFull, false, "finds no room in the queue; it is tried as soon as there is some", "pacectl queue list"},
-	{AnswerNothing, false, "neither waits nor runs: there is nothing to drop", "pacectl queue list"},
+	{AnswerQueued, true, "is queued to be configured.", ""},
+	{AnswerAgain, true, "is being configured, and will be configured again afterwards.", ""},
+	{AnswerDropped, true, "was removed from the queue.", ""},
+	{AnswerUnknown, false, "has never asked for a configuration", "To configure it now, run: pacectl apply"},
+	{AnswerWaiting, false, "is already waiting to be configured", "To see the progress, run: pacectl rollout"},
+	{AnswerRunning, false, "is being configured right now", "To see the result, run: pacectl show"},
+	{AnswerConfirmed, false, "is up to date, so there is nothing to retry", "To configure it now, run: pacectl apply"},
+	{AnswerPaused, false, "was not queued, because the rollout is paused", "To resume, run: pacectl rollout resume"},
+	{AnswerFull, false, "must wait, because the queue is full", "To see the progress, run: pacectl rollout"},
+	{AnswerNothing, false, "is not in the queue", "To see the progress, run: pacectl rollout"},
 }
 
 // Row returns the answer's row.

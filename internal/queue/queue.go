@@ -343,8 +343,8 @@ func (q *Queue) Count(c Counter) uint64 {
 // givenUp are the endings of errors that say that somebody stopped waiting rather than what went wrong, and what a person is
 // shown of one where nothing else is known.
 var givenUp = []struct{ ending, says string }{
-	{"context canceled", "it was taken away before it had ended"},
-	{"context deadline exceeded", "it did not end in time"},
+	{"context canceled", "the attempt was cancelled"},
+	{"context deadline exceeded", "the attempt timed out"},
 }
 
 // realError reports whether a text says what went wrong.

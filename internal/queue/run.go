@@ -240,9 +240,9 @@ func (q *Queue) failed(now time.Time, id string, m *memory, row OutcomeRow, r Re
 // holdBroken ends a hold because the machine booted anew and still wants provisioning.
 func (q *Queue) holdBroken(now time.Time, id string, e *entry, bootID string) {
 	m := q.memory[id]
-	stage, text := StageConfirm, "it started again within the hold and still wants provisioning: its configuration did not take"
+	stage, text := StageConfirm, "it restarted without its new configuration"
 	if !e.confirms {
-		stage, text = StageShutdown, "it was told to shut down, and was started again within the hold"
+		stage, text = StageShutdown, "it was started again right after it was told to shut down"
 	}
 	e.held, e.queued = 0, 0 // a waiting entry would run before its time
 	m.unconf++
@@ -338,7 +338,7 @@ func (q *Queue) notConfirmed(now time.Time, id string, next State) {
 	m := q.memory[id]
 	m.unconf++
 	m.state, m.stage, m.kind = next, StageConfirm, KindTransient
-	m.lastError = "it did not say within " + q.cfg.Hold.String() + " that it runs its new configuration"
+	m.lastError = "it did not confirm within " + q.cfg.Hold.String() + " that it runs its new configuration"
 	q.counts[CountUnconfirmed]++
 	m.past(Past{At: now, Outcome: PastUnconfirmed, Stage: StageConfirm, Error: m.lastError})
 	q.dueAt(m, id, now.Add(q.backoff(m.unconf)))

@@ -45,7 +45,7 @@ type intent struct {
 // crash it finishes the interrupted one; with nothing left to move it tells the last place for that cluster, or "".
 func (d *Dir) Archive(cluster string, names ...string) (archivedTo string, err error) {
 	if !identity.ValidMintedID(cluster) {
-		return "", fmt.Errorf("%w: %q is no cluster id", ErrRecord, cluster)
+		return "", fmt.Errorf("%w: %q is not a fleet id", ErrRecord, cluster)
 	}
 	for _, n := range names {
 		if !filepath.IsLocal(n) || filepath.Base(n) != n || slices.Contains([]string{".", LockFile, ArchiveDir, KeyFile, RecordFile}, n) {

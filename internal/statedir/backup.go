@@ -60,9 +60,9 @@ const (
 
 var (
 	// ErrBackup: a file that is no backup, is cut, or was changed.
-	ErrBackup = errors.New("not a backup that can be used")
+	ErrBackup = errors.New("invalid backup")
 	// ErrPassphrase: a passphrase that is too weak, or does not open the backup.
-	ErrPassphrase = errors.New("the passphrase cannot be used")
+	ErrPassphrase = errors.New("invalid passphrase")
 )
 
 // Backup is a founder: its record, its key, and the fleet's state as it had applied it. Whoever holds one opened holds the
@@ -89,11 +89,13 @@ type backupBody struct {
 func CheckPassphrase(p []byte) error {
 	switch {
 	case len(p) < MinPassphrase:
-		return refuse(ErrPassphrase, fmt.Sprintf("the passphrase has %d bytes, and it guards this machine's key", len(p)), fmt.Sprintf("take one of at least %d, such as five words", MinPassphrase))
+		return refuse(ErrPassphrase, fmt.Sprintf("the passphrase is too short: %d bytes", len(p)),
+			fmt.Sprintf("Use at least %d bytes, for example five words.", MinPassphrase))
 	case len(p) > MaxPassphrase:
-		return refuse(ErrPassphrase, fmt.Sprintf("the passphrase has %d bytes", len(p)), fmt.Sprintf("take one of at most %d", MaxPassphrase))
+		return refuse(ErrPassphrase, fmt.Sprintf("the passphrase is too long: %d bytes", len(p)),
+			fmt.Sprintf("Use at most %d bytes.", MaxPassphrase))
 	case bytes.ContainsAny(p, "\x00\r\n"):
-		return refuse(ErrPassphrase, "the passphrase holds the end of a line", "put it on one line")
+		return refuse(ErrPassphrase, "the passphrase contains a line break", "Put it on one line.")
 	}
 	return nil
 }
@@ -134,7 +136,8 @@ func openBackup(data, passphrase []byte, derive func(h *backupHead, passphrase [
 	}
 	key, check := derive(&h, passphrase)
 	if subtle.ConstantTimeCompare(check[:], h.check[:]) != 1 {
-		return nil, refuse(ErrPassphrase, "the passphrase does not open the backup", "give the one that it was sealed under; nobody can tell it from the file")
+		return nil, refuse(ErrPassphrase, "wrong passphrase for this backup",
+			"Use the passphrase that the backup was made with. It cannot be recovered.")
 	}
 	aead, err := chacha20poly1305.NewX(key)
 	if err != nil {
@@ -142,13 +145,13 @@ func openBackup(data, passphrase []byte, derive func(h *backupHead, passphrase [
 	}
 	plain, err := aead.Open(nil, h.nonce[:], sealed, line)
 	if err != nil {
-		return nil, notBackup("its bytes are not those that were written: it was changed, or damaged")
+		return nil, notBackup("it was changed or damaged")
 	}
 	return decodeBackup(plain)
 }
 
 func notBackup(why string) error {
-	return refuse(ErrBackup, "the backup cannot be used: "+why, "take another copy of it")
+	return refuse(ErrBackup, "the backup cannot be used: "+why, "Use another copy of the backup.")
 }
 
 // backupHead is the line.
@@ -183,25 +186,28 @@ func readHead(data []byte) (h backupHead, line, sealed []byte, err error) {
 	end := bytes.IndexByte(data[:min(len(data), maxBackupLine)], '\n')
 	words := strings.Split(string(data[:max(end, 0)]), " ")
 	if !bytes.HasPrefix(data, []byte(backupMagic+" ")) {
-		return h, nil, nil, notBackup("its first line is not a backup's")
+		return h, nil, nil, notBackup("it is not a pace-node backup")
 	}
 	if end < 0 {
 		return h, nil, nil, notBackup("it is cut short in its first line")
 	}
 	format, ferr := strconv.ParseUint(words[1], 10, 32)
 	if ferr == nil && format > backupFormat {
-		return h, nil, nil, refuse(ErrNewerFormat, fmt.Sprintf("the backup has format %d, and this version reads up to %d", format, backupFormat), "install the version that wrote it, or a later one")
+		return h, nil, nil, refuse(ErrNewerFormat, fmt.Sprintf(
+			"the backup has format %d, and this version reads up to %d", format, backupFormat),
+			"Install the version that wrote it, or a later one.")
 	}
 	line = data[:end+1]
 	if ferr != nil || format == 0 || len(words) != backupWords || !h.read(words) || !bytes.Equal(line, h.line()) {
-		return h, nil, nil, notBackup("its first line was changed, or damaged")
+		return h, nil, nil, notBackup("its first line was changed or damaged")
 	}
 	for _, r := range []struct {
 		what          string
 		got, low, top uint64
 	}{{"passes", uint64(h.passes), 1, maxPasses}, {"KiB of memory", uint64(h.memory), minMemory, maxMemory}, {"lanes", uint64(h.lanes), 1, maxLanes}} {
 		if r.got < r.low || r.got > r.top {
-			return h, nil, nil, notBackup(fmt.Sprintf("opening it would take %d %s, and %d to %d are taken", r.got, r.what, r.low, r.top))
+			return h, nil, nil, notBackup(fmt.Sprintf("opening it needs %d %s, but the allowed range is %d to %d",
+				r.got, r.what, r.low, r.top))
 		}
 	}
 	sealed = data[end+1:]
@@ -259,7 +265,7 @@ func (b *Backup) encode() ([]byte, error) {
 
 func decodeBackup(plain []byte) (*Backup, error) {
 	broken := func(why string) (*Backup, error) {
-		return nil, notBackup("what is sealed in it does not read: " + why)
+		return nil, notBackup("its content is invalid: " + why)
 	}
 	if len(plain) < 4 {
 		return broken("it is too short")
@@ -300,10 +306,11 @@ func decodeBackup(plain []byte) (*Backup, error) {
 func ReadBackup(path string) ([]byte, error) {
 	b, err := readSmall(path, maxBackup)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, refuse(ErrBackup, path+" is not there", "give the path of the backup's file")
+		return nil, refuse(ErrBackup, path+" does not exist", "Check the path of the backup file.")
 	}
 	if err != nil {
-		return nil, refuse(ErrBackup, fmt.Sprintf("%s cannot be read: %v", path, err), "give the path of the backup's file")
+		return nil,
+			refuse(ErrBackup, fmt.Sprintf("%s cannot be read: %v", path, err), "Check the path of the backup file.")
 	}
 	return b, nil
 }
@@ -315,13 +322,13 @@ func FreeForBackup(path string) error {
 	}
 	folder := filepath.Dir(path)
 	if info, err := os.Stat(folder); err != nil || !info.IsDir() {
-		return refuse(ErrBackup, folder+" is no folder that a backup can be written to", "make it first, or give another path")
+		return refuse(ErrBackup, folder+" is not a folder", "Create the folder, or use another path.")
 	}
 	return nil
 }
 
 func errThere(path string) error {
-	return refuse(ErrBackup, path+" is there already, and no backup is written over anything", "give another name, or move that file away")
+	return refuse(ErrBackup, path+" already exists", "Use another name, or move that file away.")
 }
 
 // WriteBackup puts a sealed backup in a file that did not exist, readable by this account only, and durable.
@@ -361,14 +368,15 @@ func WriteBackup(path string, data []byte) (err error) {
 // a fleet that is more than this machine.
 func Restorable(r Record) error {
 	if !slices.Contains([]string{"solitary", "pending", "voter"}, r.Mode) || !r.Established && r.Mode != "voter" {
-		return refuse(ErrBackup, "this machine is "+article(r.Mode)+", and a backup is of a voter of a fleet", "pacectl fleet status names the voters")
+		return refuse(ErrBackup, "this machine is "+article(r.Mode)+", and only a voter can be backed up",
+			"Run this on a voter. To find one, run: pacectl machines")
 	}
 	return nil
 }
 
 func article(mode string) string {
 	if mode == "solitary" || mode == "pending" {
-		return "a fleet of its own that nobody else was ever in"
+		return "alone"
 	}
 	return "a " + mode
 }

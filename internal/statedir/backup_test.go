@@ -90,7 +90,7 @@ func TestBackupRefused(t *testing.T) {
 		word string
 	}{
 		{"empty", nil, "", ErrBackup, "it is empty"},
-		{"another file", []byte("PK\x03\x04 something else\n"), "", ErrBackup, "first line is not a backup's"},
+		{"another file", []byte("PK\x03\x04 something else\n"), "", ErrBackup, "not a pace-node backup"},
 		{"cut in its line", sealed[:40], "", ErrBackup, "cut short in its first line"},
 		{"a later format", append([]byte("pace-node-backup 2 whatever comes\n"), body...), "", ErrNewerFormat, "format 2"},
 		{"its line changed", flipped(30), "", ErrBackup, "first line was changed"},
@@ -103,11 +103,12 @@ func TestBackupRefused(t *testing.T) {
 		{"cut short", sealed[:len(sealed)-5], "", ErrBackup, "cut short: " + fmt.Sprint(len(body)-5) + " bytes of " + fmt.Sprint(len(body))},
 		{"cut after its line", sealed[:len(line)+1], "", ErrBackup, "cut short: 0 bytes"},
 		{"something behind it", append(bytes.Clone(sealed), 'x'), "", ErrBackup, "follows its end"},
-		{"a wrong passphrase", sealed, "five words are no passphrase", ErrPassphrase, "does not open the backup"},
-		{"another salt", relined(func(w []string) { w[5] = strings.Repeat("0", 2*saltSize) }), "", ErrPassphrase, "does not open"},
-		{"changed", flipped(len(sealed) - 20), "", ErrBackup, "changed, or damaged"},
-		{"its nonce changed", relined(func(w []string) { w[6] = strings.Repeat("0", 48) }), "", ErrBackup, "changed, or damaged"},
-		{"its cost made less", relined(func(w []string) { w[2] = "2" }), "", ErrPassphrase, "does not open"},
+		{"a wrong passphrase", sealed, "five words are no passphrase", ErrPassphrase, "wrong passphrase"},
+		{"another salt", relined(func(w []string) { w[5] = strings.Repeat("0", 2*saltSize) }), "", ErrPassphrase,
+			"wrong passphrase"},
+		{"changed", flipped(len(sealed) - 20), "", ErrBackup, "damaged"},
+		{"its nonce changed", relined(func(w []string) { w[6] = strings.Repeat("0", 48) }), "", ErrBackup, "damaged"},
+		{"its cost made less", relined(func(w []string) { w[2] = "2" }), "", ErrPassphrase, "wrong passphrase"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			pass := passphrase
@@ -170,7 +171,8 @@ func TestBackupFile(t *testing.T) {
 	if err != nil || runtime.GOOS != "windows" && info.Mode().Perm() != 0o600 {
 		t.Errorf("%v, mode %v", err, info.Mode())
 	}
-	if err := WriteBackup(path, []byte("other")); !errors.Is(err, ErrBackup) || !strings.Contains(err.Error(), "is there already") {
+	if err := WriteBackup(path, []byte("other")); !errors.Is(err, ErrBackup) ||
+		!strings.Contains(err.Error(), "already exists") {
 		t.Errorf("written over: %v", err)
 	}
 	if b, err := ReadBackup(path); err != nil || string(b) != "sealed" {

@@ -50,7 +50,7 @@ func Open(path string, opt Options) (*Dir, error) { return open(path, opt, kindS
 
 func open(path string, opt Options, key kind) (*Dir, error) {
 	if path == "" {
-		return nil, refuse(ErrUnsafe, "the state directory has no name", "give --state-dir a folder")
+		return nil, refuse(ErrUnsafe, "the state directory has no name", "Set --state-dir to a folder.")
 	}
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -85,7 +85,7 @@ func (d *Dir) unusable(err error) error {
 		return err
 	}
 	return refuse(err, fmt.Sprintf("the state directory %s cannot be used: %v", d.path, err),
-		"let the account that runs the node own it and write there, or give another --state-dir")
+		"Make the node's account its owner, with write access, or use another --state-dir.")
 }
 
 // create makes the directory, and folders above it, where they are missing.
@@ -167,7 +167,7 @@ func (d *Dir) takeLock(wait time.Duration) error {
 			return d.unusable(err)
 		case time.Now().After(end):
 			return refuse(ErrInUse, fmt.Sprintf("the state directory %s is in use by another process%s", d.path, holder(lock)),
-				"stop that one, or give this one its own --state-dir")
+				"Stop that process, or use another --state-dir.")
 		}
 	}
 }
@@ -318,17 +318,19 @@ func read(dir string) (Record, identity.PrivateKey, error) {
 	case err != nil:
 		return Record{}, key, damaged(filepath.Join(dir, RecordFile), err)
 	case noKey:
-		return Record{}, key, damaged(filepath.Join(dir, KeyFile), fmt.Errorf("it is missing, and %s knows its public half", RecordFile))
+		return Record{}, key,
+			damaged(filepath.Join(dir, KeyFile), fmt.Errorf("it is missing, but %s refers to it", RecordFile))
 	case record.PublicKey != key.Public().String():
 		return Record{}, key, damaged(filepath.Join(dir, KeyFile),
-			fmt.Errorf("its public half is %s, and %s says %s", key.Public(), RecordFile, record.PublicKey))
+			fmt.Errorf("its public key is %s, but %s says %s", key.Public(), RecordFile, record.PublicKey))
 	}
 	return record, key, nil
 }
 
 func damaged(path string, why error) error {
-	return refuse(ErrDamaged, fmt.Sprintf("%s does not read: %v", path, why),
-		"put that file back from a copy of this machine's state directory (nothing was changed), or begin as a new machine with: pace-node --reset-identity")
+	return refuse(ErrDamaged, fmt.Sprintf("%s cannot be read: %v", path, why),
+		"Nothing was changed. Restore that file from a copy of the state directory, or start as a new machine: "+
+			"pace-node --reset-identity")
 }
 
 // storeIn finds a store that a node with a record has left.
@@ -351,7 +353,7 @@ func readSmall(path string, limit int64) ([]byte, error) {
 		return nil, errors.New("it is not a file")
 	}
 	if info.Size() > limit {
-		return nil, fmt.Errorf("it has %d bytes, and at most %d belong there", info.Size(), limit)
+		return nil, fmt.Errorf("it has %d bytes, but the limit is %d", info.Size(), limit)
 	}
 	return os.ReadFile(path)
 }
@@ -365,7 +367,7 @@ func (d *Dir) Save(r Record) error {
 		return err
 	}
 	if r.NodeID != d.record.NodeID || r.PublicKey != d.record.PublicKey {
-		return fmt.Errorf("%w: node id and key are minted once, and this one names others", ErrRecord)
+		return fmt.Errorf("%w: a node's id and key cannot change", ErrRecord)
 	}
 	r = r.clone()
 	r.Format = RecordFormat

@@ -62,7 +62,7 @@ var (
 	// ErrEmpty: no node has run here yet.
 	ErrEmpty = errors.New("no node has run here yet")
 	// ErrRecord: a record that Save was asked to write and that could not be read back.
-	ErrRecord = errors.New("not a record that could be read back")
+	ErrRecord = errors.New("invalid formation record")
 )
 
 // refusal is an error with the remedy that the operator reads.
@@ -72,7 +72,7 @@ type refusal struct {
 	remedy string
 }
 
-func (r *refusal) Error() string { return r.what + "; " + r.remedy }
+func (r *refusal) Error() string { return r.what + ". " + r.remedy }
 func (r *refusal) Unwrap() error { return r.kind }
 
 // What is what is wrong, without the remedy.

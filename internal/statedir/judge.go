@@ -41,8 +41,8 @@ var posixChecks = []posixCheck{
 		Kinds: []kind{kindDir, kindSecret, kindFile},
 		Bad:   func(_ kind, f posixFacts) bool { return f.mode&fs.ModeSymlink != 0 },
 		Say: func(p string, _ posixFacts) (string, string) {
-			return fmt.Sprintf("%s is a link, and a link can be turned elsewhere", p),
-				"give the real path (--state-dir=<folder>), or put the folder or file itself there"
+			return fmt.Sprintf("%s is a link, which is not safe here", p),
+				"Set --state-dir to the real path, or replace the link with its target."
 		},
 	},
 	{
@@ -52,7 +52,7 @@ var posixChecks = []posixCheck{
 			return k.dir() != f.mode.IsDir() || !k.dir() && !f.mode.IsRegular()
 		},
 		Say: func(p string, f posixFacts) (string, string) {
-			return fmt.Sprintf("%s is not what belongs there (%s)", p, f.mode.Type()), "move it away and start again"
+			return fmt.Sprintf("%s has the wrong file type (%s)", p, f.mode.Type()), "Move it away and start again."
 		},
 	},
 	{
@@ -60,8 +60,8 @@ var posixChecks = []posixCheck{
 		Kinds: []kind{kindDir, kindSecret, kindFile},
 		Bad:   func(_ kind, f posixFacts) bool { return f.uid != f.self },
 		Say: func(p string, f posixFacts) (string, string) {
-			return fmt.Sprintf("%s belongs to user %d, and the node runs as %d", p, f.uid, f.self),
-				fmt.Sprintf("sudo chown -R %d %s # or give --state-dir another one", f.self, shellQuote(p))
+			return fmt.Sprintf("%s belongs to user %d, but the node runs as user %d", p, f.uid, f.self),
+				fmt.Sprintf("Use another --state-dir, or run: sudo chown -R %d %s", f.self, shellQuote(p))
 		},
 	},
 	{
@@ -70,7 +70,7 @@ var posixChecks = []posixCheck{
 		Bad:   func(_ kind, f posixFacts) bool { return f.mode.Perm()&0o022 != 0 },
 		Say: func(p string, f posixFacts) (string, string) {
 			return fmt.Sprintf("%s can be written by others (mode %04o)", p, f.mode.Perm()),
-				fmt.Sprintf("chmod go-w %s # once you know who changed what", shellQuote(p))
+				fmt.Sprintf("Check that nobody changed it, then run: chmod go-w %s", shellQuote(p))
 		},
 	},
 	{
@@ -78,8 +78,10 @@ var posixChecks = []posixCheck{
 		Kinds: []kind{kindSecret},
 		Bad:   func(_ kind, f posixFacts) bool { return f.mode.Perm()&0o077 != 0 },
 		Say: func(p string, f posixFacts) (string, string) {
-			return fmt.Sprintf("%s can be read by others (mode %04o), and whoever has read it can be this machine", p, f.mode.Perm()),
-				fmt.Sprintf("chmod 600 %s # if nobody has; if somebody may have: pace-node --reset-identity", shellQuote(p))
+			return fmt.Sprintf("%s can be read by others (mode %04o), who could impersonate this machine", p,
+					f.mode.Perm()),
+				fmt.Sprintf("If the key may have leaked, run pace-node --reset-identity. Otherwise run: chmod 600 %s",
+					shellQuote(p))
 		},
 	},
 	{
@@ -87,8 +89,8 @@ var posixChecks = []posixCheck{
 		Kinds: []kind{kindParent},
 		Bad:   func(_ kind, f posixFacts) bool { return f.mode.Perm()&0o002 != 0 && f.mode&fs.ModeSticky == 0 },
 		Say: func(p string, f posixFacts) (string, string) {
-			return fmt.Sprintf("%s, the folder above the state directory, can be written by everybody (mode %04o): anybody could swap what is in it",
-				p, f.mode.Perm()), fmt.Sprintf("chmod o-w %s # or give --state-dir another one", shellQuote(p))
+			return fmt.Sprintf("%s, the parent of the state directory, can be written by everybody (mode %04o)",
+				p, f.mode.Perm()), fmt.Sprintf("Use another --state-dir, or run: chmod o-w %s", shellQuote(p))
 		},
 	},
 }

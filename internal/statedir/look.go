@@ -48,7 +48,7 @@ func (d *Dir) Lost() error {
 		return gone(d.file(LockFile), err)
 	}
 	if !os.SameFile(mine, there) {
-		return fmt.Errorf("%s is another directory than the one that this process opened", d.path)
+		return fmt.Errorf("%s was replaced while the node was running", d.path)
 	}
 	for _, name := range []string{KeyFile, RecordFile} {
 		if _, err := os.Lstat(d.file(name)); accepted && err != nil {
@@ -72,9 +72,11 @@ func Explain(err error, path string) error {
 	case err == nil:
 		return nil
 	case isFull(err):
-		return &refusal{kind: err, what: err.Error(), remedy: "nothing that was there is lost: make room on that disk (df -h " + shellQuote(path) + "), then start again"}
+		return &refusal{kind: err, what: err.Error(),
+			remedy: "No data was lost. Free some disk space (df -h " + shellQuote(path) + "), then start again."}
 	case isReadOnly(err):
-		return &refusal{kind: err, what: err.Error(), remedy: "nothing was changed: mount that file system to be written, or give --state-dir another one"}
+		return &refusal{kind: err, what: err.Error(),
+			remedy: "Nothing was changed. Mount that file system read-write, or use another --state-dir."}
 	}
 	return err
 }

@@ -60,7 +60,7 @@ func TestLost(t *testing.T) {
 			func(dir string) error { return os.Rename(dir+".away", dir) }, "was removed"},
 		"another in its place": {func(dir string) error {
 			return errors.Join(os.Rename(dir, dir+".away"), os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(dir, LockFile), nil, 0o600))
-		}, func(dir string) error { return errors.Join(os.RemoveAll(dir), os.Rename(dir+".away", dir)) }, "another directory"},
+		}, func(dir string) error { return errors.Join(os.RemoveAll(dir), os.Rename(dir+".away", dir)) }, "replaced"},
 	} {
 		t.Run(what, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "state")

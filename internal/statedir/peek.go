@@ -60,7 +60,8 @@ func peekOnce(path string) (Record, identity.PrivateKey, error) {
 		return Record{}, identity.PrivateKey{}, err
 	}
 	if _, err := os.Lstat(d.file(restoringDir)); err == nil {
-		return Record{}, identity.PrivateKey{}, refuse(ErrDamaged, "a restore into "+path+" was interrupted", "start the node, which finishes it: sudo systemctl start pace-node")
+		return Record{}, identity.PrivateKey{}, refuse(ErrDamaged, "a restore into "+path+" was interrupted",
+			"Start the node to finish it: sudo systemctl start pace-node")
 	}
 	record, key, err := read(path)
 	if missing, ok := err.(*missingError); ok {
@@ -76,7 +77,8 @@ func peekOnce(path string) (Record, identity.PrivateKey, error) {
 }
 
 func empty(path string) error {
-	return refuse(ErrEmpty, fmt.Sprintf("no node has run in %s yet", path), "start it, or mint its identity with: pace-node --print-identity")
+	return refuse(ErrEmpty, fmt.Sprintf("no node has run in %s yet", path),
+		"Start the node, or create its identity: pace-node --print-identity")
 }
 
 // Identity is what --print-identity shows: the identity that is there, or, where nothing has run yet, the one that it

@@ -202,7 +202,7 @@ func decodeRecord(data []byte) (Record, error) {
 	dec := json.NewDecoder(bytes.NewReader(body))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(&r); err != nil {
-		return Record{}, fmt.Errorf("it is not the JSON that it should be: %w", err)
+		return Record{}, fmt.Errorf("invalid JSON: %w", err)
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
 		return Record{}, errors.New("something follows its JSON")
@@ -250,12 +250,12 @@ func decodeKey(data []byte) (seed [32]byte, err error) {
 	text, found := strings.CutPrefix(string(data), keyMagic)
 	text, ended := strings.CutSuffix(text, "\n")
 	if !found || !ended || len(text) != base64.RawURLEncoding.EncodedLen(len(seed)) {
-		return seed, errors.New("it is not a key file, or a part of one")
+		return seed, errors.New("it is not a complete key file")
 	}
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(text)
 	// The decoder passes over line breaks; a shorter result shows them.
 	if err != nil || len(raw) != len(seed) {
-		return seed, errors.New("its letters are not those of a key")
+		return seed, errors.New("the key contains invalid characters")
 	}
 	copy(seed[:], raw)
 	return seed, nil

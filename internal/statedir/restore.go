@@ -54,7 +54,7 @@ func Restore(path string, opt Options, b *Backup, hardware string, build func(di
 		return "", err
 	case old.Established || old.Mode == "learner" || old.Mode == "voter":
 		return "", refuse(ErrEstablished, fmt.Sprintf("this machine is in the fleet %s", old.Cluster),
-			"leave it first (pacectl fleet leave), or put its identity away: pace-node --reset-identity; then restore")
+			"First run pacectl leave, or archive this identity with pace-node --reset-identity. Then restore again.")
 	}
 	if err := d.makeReady(b, hardware, build); err != nil {
 		return "", err

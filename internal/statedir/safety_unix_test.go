@@ -86,7 +86,7 @@ var refusals = []struct {
 	{"a file in the directory's place", false, func(t *testing.T, dir string) string {
 		write(t, dir+"-file", nil)
 		return dir + "-file"
-	}, ErrUnsafe, []string{"state-file is not what belongs there"}},
+	}, ErrUnsafe, []string{"state-file has the wrong file type"}},
 	{"another owner", true, func(t *testing.T, dir string) string { chown(t, dir, 65534); return dir },
 		ErrUnsafe, []string{"belongs to user 65534", "chown"}},
 	{"another owner of the key", true, func(t *testing.T, dir string) string { chown(t, dir+"/node-key", 65534); return dir },
@@ -96,7 +96,7 @@ var refusals = []struct {
 	{"others may write", false, func(t *testing.T, dir string) string { chmod(t, dir, 0o702); return dir },
 		ErrUnsafe, []string{"state can be written by others (mode 0702)", "chmod go-w"}},
 	{"everybody may write above", false, func(t *testing.T, dir string) string { chmod(t, filepath.Dir(dir), 0o777); return dir },
-		ErrUnsafe, []string{"above the state directory", "chmod o-w"}},
+		ErrUnsafe, []string{"parent", "chmod o-w"}},
 	{"others may read the key", false, func(t *testing.T, dir string) string { chmod(t, dir+"/node-key", 0o604); return dir },
 		ErrUnsafe, []string{"node-key can be read by others (mode 0604)", "chmod 600", "--reset-identity"}},
 	{"group may read the key", false, func(t *testing.T, dir string) string { chmod(t, dir+"/node-key", 0o640); return dir },
@@ -122,77 +122,77 @@ var refusals = []struct {
 			t.Fatal(err)
 		}
 		return dir
-	}, ErrUnsafe, []string{"node-key is not what belongs there"}},
+	}, ErrUnsafe, []string{"node-key has the wrong file type"}},
 
 	{"empty key", false, func(t *testing.T, dir string) string { write(t, dir+"/node-key", nil); return dir },
-		ErrDamaged, []string{"node-key does not read", "empty", "copy", "--reset-identity"}},
+		ErrDamaged, []string{"node-key cannot be read", "empty", "copy", "--reset-identity"}},
 	{"empty record", false, func(t *testing.T, dir string) string { write(t, dir+"/formation.json", nil); return dir },
-		ErrDamaged, []string{"formation.json does not read", "empty", "copy", "--reset-identity"}},
+		ErrDamaged, []string{"formation.json cannot be read", "empty", "copy", "--reset-identity"}},
 	{"torn key", false, func(t *testing.T, dir string) string {
 		write(t, dir+"/node-key", read1(t, dir+"/node-key")[:30])
 		return dir
-	}, ErrDamaged, []string{"node-key does not read"}},
+	}, ErrDamaged, []string{"node-key cannot be read"}},
 	{"torn record", false, func(t *testing.T, dir string) string {
 		data := read1(t, dir+"/formation.json")
 		write(t, dir+"/formation.json", data[:len(data)/2])
 		return dir
-	}, ErrDamaged, []string{"formation.json does not read", "checksum"}},
+	}, ErrDamaged, []string{"formation.json cannot be read", "checksum"}},
 	{"one digit of the record changed", false, func(t *testing.T, dir string) string {
 		data := read1(t, dir+"/formation.json")
 		at := strings.Index(string(data), `"created": `) + len(`"created": `)
 		data[at] ^= 1
 		write(t, dir+"/formation.json", data)
 		return dir
-	}, ErrDamaged, []string{"formation.json does not read", "checksum"}},
+	}, ErrDamaged, []string{"formation.json cannot be read", "checksum"}},
 	{"one byte of the key changed", false, func(t *testing.T, dir string) string {
 		data := read1(t, dir+"/node-key")
 		data[len(keyMagic)+5] ^= 1
 		write(t, dir+"/node-key", data)
 		return dir
-	}, ErrDamaged, []string{"node-key does not read", "public half", "formation.json"}},
+	}, ErrDamaged, []string{"node-key cannot be read", "public key", "formation.json"}},
 	{"key missing", false, func(t *testing.T, dir string) string { os.Remove(dir + "/node-key"); return dir },
-		ErrDamaged, []string{"node-key does not read", "missing"}},
+		ErrDamaged, []string{"node-key cannot be read", "missing"}},
 	{"record missing beside a store", false, func(t *testing.T, dir string) string {
 		os.Remove(dir + "/formation.json")
 		os.Mkdir(dir+"/consensus", 0o700)
 		return dir
-	}, ErrDamaged, []string{"formation.json does not read", "missing", "consensus"}},
+	}, ErrDamaged, []string{"formation.json cannot be read", "missing", "consensus"}},
 	{"both missing beside a store", false, func(t *testing.T, dir string) string {
 		os.Remove(dir + "/formation.json")
 		os.Remove(dir + "/node-key")
 		os.Mkdir(dir+"/follow", 0o700)
 		return dir
-	}, ErrDamaged, []string{"node-key does not read", "missing", "follow"}},
+	}, ErrDamaged, []string{"node-key cannot be read", "missing", "follow"}},
 	{"record of a later format", false, func(t *testing.T, dir string) string {
 		write(t, dir+"/formation.json", []byte("pace-node-record 2 and what else it will say\nnot JSON"))
 		return dir
-	}, ErrNewerFormat, []string{"formation.json", "later version", "format 2", "reads up to 1", "install that version"}},
+	}, ErrNewerFormat, []string{"formation.json", "later version", "format 2", "reads up to 1", "that version"}},
 	{"record with a field of nobody's", false, func(t *testing.T, dir string) string {
 		_, body, _ := bytes.Cut(read1(t, dir+"/formation.json"), []byte("\n"))
 		body = bytes.Replace(body, []byte("{"), []byte(`{"later": 1,`), 1)
 		write(t, dir+"/formation.json", append(fmt.Appendf(nil, "pace-node-record 1 %x\n", sha256.Sum256(body)), body...))
 		return dir
-	}, ErrDamaged, []string{"formation.json does not read", `"later"`}},
+	}, ErrDamaged, []string{"formation.json cannot be read", `"later"`}},
 	{"empty record, no lock's file", false, func(t *testing.T, dir string) string {
 		os.Remove(dir + "/node.lock")
 		write(t, dir+"/formation.json", nil)
 		return dir
-	}, ErrDamaged, []string{"formation.json does not read"}},
+	}, ErrDamaged, []string{"formation.json cannot be read"}},
 	{"record too large", false, func(t *testing.T, dir string) string {
 		write(t, dir+"/formation.json", make([]byte, maxRecordBytes+1))
 		return dir
-	}, ErrDamaged, []string{"formation.json does not read", "bytes"}},
+	}, ErrDamaged, []string{"formation.json cannot be read", "bytes"}},
 	{"archive's intent torn", false, func(t *testing.T, dir string) string {
 		os.MkdirAll(dir+"/archive/.moving", 0o700)
 		chmod(t, dir+"/archive", 0o700)
 		write(t, dir+"/archive/.moving/archived.json", []byte(`{"format":`))
 		return dir
-	}, ErrDamaged, []string{"archived.json does not read"}},
+	}, ErrDamaged, []string{"archived.json cannot be read"}},
 	{"archive's intent points outside", false, func(t *testing.T, dir string) string {
 		os.MkdirAll(dir+"/archive/.moving", 0o700)
 		write(t, dir+"/archive/.moving/archived.json", []byte(`{"format":1,"kind":"cluster","base":"x","names":["../../etc"]}`))
 		return dir
-	}, ErrDamaged, []string{"archived.json does not read", "not a name in one folder"}},
+	}, ErrDamaged, []string{"archived.json cannot be read", "not a name in one folder"}},
 }
 
 func chmod(t *testing.T, path string, mode fs.FileMode) {
@@ -291,20 +291,20 @@ func checkPOSIX() error {
 		{kindDir, fs.ModeDir | 0o700, own, ""},
 		{kindDir, fs.ModeDir | 0o755, own, ""},
 		{kindDir, fs.ModeSymlink | 0o777, other, "is a link"}, // and wrong type, owner, writable
-		{kindDir, 0o777, other, "not what belongs there"},     // and wrong owner, writable
+		{kindDir, 0o777, other, "wrong file type"},            // and wrong owner, writable
 		{kindDir, fs.ModeDir | 0o777, other, "belongs to user 1001"},
 		{kindDir, fs.ModeDir | 0o720, own, "written by others"},
 		{kindSecret, 0o600, own, ""},
 		{kindSecret, 0o400, own, ""},
 		{kindSecret, fs.ModeSymlink | 0o777, other, "is a link"},
-		{kindSecret, fs.ModeDir | 0o777, other, "not what belongs there"},
+		{kindSecret, fs.ModeDir | 0o777, other, "wrong file type"},
 		{kindSecret, 0o666, other, "belongs to user 1001"},
 		{kindSecret, 0o666, own, "written by others"},
 		{kindSecret, 0o640, own, "read by others"},
 		{kindFile, 0o644, own, ""},
 		{kindFile, 0o664, own, "written by others"},
-		{kindFile, fs.ModeNamedPipe | 0o600, own, "not what belongs there"},
-		{kindParent, fs.ModeDir | 0o777, other, "above the state directory"},
+		{kindFile, fs.ModeNamedPipe | 0o600, own, "wrong file type"},
+		{kindParent, fs.ModeDir | 0o777, other, "parent"},
 		{kindParent, fs.ModeDir | fs.ModeSticky | 0o777, other, ""},
 		{kindParent, fs.ModeDir | 0o775, other, ""},
 	}

@@ -13,7 +13,7 @@ import (
 // Faults of a sealed file's bytes, said with the file's name by the caller.
 var (
 	errEmptyFile = errors.New("it is empty, as after a power cut")
-	errNoMagic   = errors.New("its first line is not what this program writes")
+	errNoMagic   = errors.New("its header is invalid")
 	errTorn      = errors.New("its bytes do not match their checksum")
 )
 
@@ -67,7 +67,7 @@ func Refusal(path string, err error, remedy string) error {
 	if errors.Is(err, ErrNewerFormat) {
 		return refuse(ErrNewerFormat, fmt.Sprintf("%s was written by a later version: %v", path, err), newerRemedy)
 	}
-	return refuse(ErrDamaged, fmt.Sprintf("%s does not read: %v; nothing was changed", path, err), remedy)
+	return refuse(ErrDamaged, fmt.Sprintf("%s cannot be read: %v; nothing was changed", path, err), remedy)
 }
 
-const newerRemedy = "install that version again (a node never goes back over a format), or put back a copy of the state directory from before"
+const newerRemedy = "Install that version again, or restore a copy of the state directory from before the upgrade."

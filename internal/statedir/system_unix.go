@@ -49,7 +49,7 @@ func judge(path string, want kind) error {
 	}
 	st, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
-		return fmt.Errorf("%s: the file system tells no owner", path)
+		return fmt.Errorf("%s: the file system reports no owner", path)
 	}
 	return judgePOSIX(path, want, posixFacts{mode: info.Mode(), uid: int(st.Uid), self: os.Geteuid()})
 }

@@ -66,7 +66,7 @@ func makeParent(path string) error { return os.Mkdir(path, parentMode) }
 func whoRuns() (sid string, administrator bool, err error) {
 	user, err := windows.GetCurrentProcessToken().GetTokenUser()
 	if err != nil {
-		return "", false, fmt.Errorf("who runs this process: %w", err)
+		return "", false, fmt.Errorf("cannot find the account of this process: %w", err)
 	}
 	return user.User.Sid.String(), windows.GetCurrentProcessToken().IsElevated(), nil
 }

@@ -79,7 +79,8 @@ var aclChecks = []aclCheck{
 		Kinds: []kind{kindDir, kindSecret, kindFile},
 		Bad:   func(_ kind, f aclFacts) bool { return f.Reparse },
 		Say: func(p string, _ aclFacts) (string, string) {
-			return fmt.Sprintf("%s is a link or junction, and those can be turned elsewhere", p), "give the real path with --state-dir"
+			return fmt.Sprintf("%s is a link or junction, which is not safe here", p),
+				"Set --state-dir to the real path."
 		},
 	},
 	{
@@ -87,7 +88,7 @@ var aclChecks = []aclCheck{
 		Kinds: []kind{kindDir, kindSecret, kindFile},
 		Bad:   func(k kind, f aclFacts) bool { return k.dir() != f.Directory },
 		Say: func(p string, _ aclFacts) (string, string) {
-			return fmt.Sprintf("%s is not what belongs there", p), "move it away and start again"
+			return fmt.Sprintf("%s has the wrong file type", p), "Move it away and start again."
 		},
 	},
 	{
@@ -96,7 +97,7 @@ var aclChecks = []aclCheck{
 		Bad:   func(_ kind, f aclFacts) bool { return !f.trusted(f.Owner) },
 		Say: func(p string, f aclFacts) (string, string) {
 			return fmt.Sprintf("%s belongs to %s", p, f.Owner),
-				fmt.Sprintf(`look at who made it, then: takeown /F "%s" /A /R`, p)
+				fmt.Sprintf(`Check who created it, then run: takeown /F "%s" /A /R`, p)
 		},
 	},
 	{
@@ -112,8 +113,9 @@ var aclChecks = []aclCheck{
 		Kinds: []kind{kindSecret},
 		Bad:   func(_ kind, f aclFacts) bool { return f.stranger(rightsRead) != "" },
 		Say: func(p string, f aclFacts) (string, string) {
-			return fmt.Sprintf("%s can be read by others (%s), and whoever has read it can be this machine", p, f.whoever(rightsRead)),
-				aclRemedy(p) + "; if somebody may have read it: pace-node --reset-identity"
+			return fmt.Sprintf("%s can be read by others (%s), who could impersonate this machine", p,
+					f.whoever(rightsRead)),
+				aclRemedy(p) + " (if the key may have leaked, also run: pace-node --reset-identity)"
 		},
 	},
 }
@@ -144,7 +146,8 @@ func (f aclFacts) outsider(rights uint32) string {
 }
 
 func aclRemedy(p string) string {
-	return fmt.Sprintf(`look at who changed what, then: icacls "%s" /inheritance:r /grant:r *%s:F *%s:F`, p, sidSystem, sidAdministrators)
+	return fmt.Sprintf(`Check that nobody changed it, then run: icacls "%s" /inheritance:r /grant:r *%s:F *%s:F`, p,
+		sidSystem, sidAdministrators)
 }
 
 func (f aclFacts) trusted(sid string) bool {

@@ -34,7 +34,7 @@ func checkACL() error {
 		{"a user's own", kindDir, aclFacts{Directory: true, Owner: sidUser, Entries: with(aclEntry{true, sidUser, fullControl}), Self: sidUser}, ""},
 		{"users may look", kindDir, aclFacts{Directory: true, Owner: sidSystem, Entries: with(aclEntry{true, sidUsers, readExecute}), Self: sidSystem}, ""},
 		{"junction", kindDir, aclFacts{Reparse: true, Owner: sidUser, Entries: bad, Self: sidSystem}, "junction"},
-		{"a file there", kindDir, aclFacts{Owner: sidUser, Entries: bad, Self: sidSystem}, "not what belongs there"},
+		{"a file there", kindDir, aclFacts{Owner: sidUser, Entries: bad, Self: sidSystem}, "wrong file type"},
 		{"squatted", kindDir, aclFacts{Directory: true, Owner: sidUser, Entries: bad, Self: sidSystem}, "belongs to " + sidUser},
 		{"inherited from ProgramData", kindDir, aclFacts{Directory: true, Owner: sidSystem, Entries: with(aclEntry{true, sidUsers, addFileRight}), Self: sidSystem}, "written by others (" + sidUsers},
 		{"no list", kindDir, aclFacts{Directory: true, Owner: sidSystem, NullACL: true, Self: sidSystem}, "no access list"},

@@ -107,7 +107,8 @@ func (s *system) RunService(run func(context.Context) error, _ func(error) int) 
 	go func() {
 		defer close(rotated)
 		if _, err := os.Stat(rotatePlist); err != nil { // the package's own daemon does it
-			rotate(ctx, logFile, func(err error) { fmt.Fprintf(os.Stderr, "pace-node: the log is not kept small: %v\n", err) })
+			rotate(ctx, logFile,
+				func(err error) { fmt.Fprintf(os.Stderr, "pace-node: cannot rotate the log: %v\n", err) })
 		}
 	}()
 	defer func() {

@@ -145,7 +145,8 @@ func (s *services) keep(o *host.Outcome, r host.Registration) error {
 	if info, err := os.Lstat(s.at(systemState)); err != nil {
 		return err
 	} else if !info.IsDir() {
-		return &host.Refusal{Err: host.ErrPlace, Wrong: systemState + " is no folder, and what it points at could be turned elsewhere", Mended: "put the folder itself there, and run this again"}
+		return &host.Refusal{Err: host.ErrPlace, Wrong: systemState + " is not a real folder",
+			Mended: "Replace it with a folder, then try again."}
 	}
 	if len(r.Keep) == 0 {
 		return nil
@@ -162,7 +163,8 @@ func (s *services) keep(o *host.Outcome, r host.Registration) error {
 	}
 	data, err := host.SetEnvFile(settingsFile, old, values)
 	if err != nil {
-		return &host.Refusal{Err: err, Wrong: err.Error(), Mended: "mend that line of the file, or move the file away, and run this again"}
+		return &host.Refusal{Err: err, Wrong: err.Error(),
+			Mended: "Fix that line or move the file away, then try again."}
 	}
 	if bytes.Equal(old, data) {
 		return nil
@@ -191,15 +193,19 @@ func (s *services) install(ctx context.Context, r host.Registration) (host.Outco
 	program, text, plist := r.Program, "", plistOf(o.Service)
 	switch others := slices.DeleteFunc(s.own(), func(name string) bool { return name == o.Service }); {
 	case s.packaged() && o.Service != label:
-		return o, &host.Refusal{Err: host.ErrOther, Wrong: "a package installed the daemon as " + label + ", and there is one a machine",
-			Mended: "leave --service-name out, or first: sudo pace-node-uninstall"}
+		return o, &host.Refusal{Err: host.ErrOther,
+			Wrong:  "a package installed the daemon as " + label + ", and a machine can have only one",
+			Mended: "Omit --service-name, or first run: sudo pace-node-uninstall"}
 	case s.packaged():
 		program = packagedProgram
 	case s.is(plist) && !s.ours(plist):
-		return o, &host.Refusal{Err: host.ErrOther, Wrong: plist + " is there, and --install-service did not write it", Mended: "give another --service-name, or move it away"}
+		return o, &host.Refusal{Err: host.ErrOther, Wrong: plist +
+			" already exists, and --install-service did not write it",
+			Mended: "Use another --service-name, or move the file away."}
 	case len(others) > 0:
-		return o, &host.Refusal{Err: host.ErrOther, Wrong: "the daemon is registered as " + others[0] + ", and there is one a machine",
-			Mended: "leave --service-name out, or first: sudo pace-node --uninstall-service"}
+		return o, &host.Refusal{Err: host.ErrOther,
+			Wrong:  "the daemon is registered as " + others[0] + ", and a machine can have only one",
+			Mended: "Omit --service-name, or first run: sudo pace-node --uninstall-service"}
 	default:
 		if err := s.mayRun(program); err != nil {
 			return o, err
@@ -210,7 +216,7 @@ func (s *services) install(ctx context.Context, r host.Registration) (host.Outco
 		return o, err
 	}
 	if len(r.Allow) > 0 {
-		o.Note("macOS's application firewall knows programs and no addresses: --firewall-allow does nothing with it")
+		o.Note("--firewall-allow has no effect: the macOS application firewall cannot filter by address")
 	}
 	s.tellFirewall(ctx, &o, program)
 	if err := r.Prepare(&o); err != nil {
@@ -220,7 +226,8 @@ func (s *services) install(ctx context.Context, r host.Registration) (host.Outco
 }
 
 func (s *services) mayRun(program string) error {
-	const move = "put it where only root can change it, and run that one: sudo mkdir -p /opt/pace-node/bin, then: sudo install -m 755 pace-node " + packagedProgram
+	const move = "Run a copy that only root can change: sudo mkdir -p /opt/pace-node/bin && sudo install -m 755 " +
+		"pace-node " + packagedProgram
 	if strings.ContainsFunc(program, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 		return &host.Refusal{Err: host.ErrPlace, Wrong: fmt.Sprintf("%q holds a control character", program), Mended: move}
 	}
@@ -229,7 +236,8 @@ func (s *services) mayRun(program string) error {
 		return err
 	}
 	if why != "" {
-		return &host.Refusal{Err: host.ErrPlace, Wrong: why + ", and whoever can change " + program + " would be root", Mended: move}
+		return &host.Refusal{Err: host.ErrPlace,
+			Wrong: why + ", so anyone who can change " + program + " could become root", Mended: move}
 	}
 	return nil
 }
@@ -246,7 +254,8 @@ func (s *services) tellFirewall(ctx context.Context, o *host.Outcome, program st
 	}
 	for _, args := range firewallArgs(program) {
 		if r, err := s.run(ctx, "", firewall, args...); err != nil || r.Code != 0 {
-			o.Note("the application firewall was not told; where it is on: sudo " + firewall + " " + args[0] + " " + host.ShellQuote(program))
+			o.Note("cannot update the application firewall. If it is on, run: sudo " + firewall + " " + args[0] +
+				" " + host.ShellQuote(program))
 		}
 	}
 }
@@ -316,7 +325,7 @@ func (s *services) load(ctx context.Context, o *host.Outcome, plist, text string
 		o.Change(plist + " runs " + programIn(text))
 	}
 	if r, err := s.launchctl(ctx, "print", "system"); err != nil || r.Code != 0 {
-		o.Note("launchd does not run here: the daemon starts with this volume")
+		o.Note("launchd is not running, so the daemon starts when this volume boots")
 		return nil
 	}
 	if r, err := s.launchctl(ctx, "print-disabled", "system"); err == nil && isDisabled(r.Out, o.Service) {
@@ -379,7 +388,8 @@ func (s *services) bootOut(ctx context.Context, name string) error {
 		err = fmt.Errorf("it is still there after %s", goneWait)
 	}
 	if err != nil {
-		return &host.Refusal{Err: errors.Join(host.ErrNotStopped, err), Wrong: name + " does not end: " + err.Error(), Mended: "restart this Mac, or end its process, then this again"}
+		return &host.Refusal{Err: errors.Join(host.ErrNotStopped, err), Wrong: name + " does not stop: " +
+			err.Error(), Mended: "Restart this Mac or kill the process, then try again."}
 	}
 	return nil
 }
@@ -396,7 +406,8 @@ func (s *services) bootstrap(ctx context.Context, name, plist string) error {
 		until(ctx, launchdPause, func() bool { return ctx.Err() != nil })
 	}
 	return &host.Refusal{Err: errors.Join(host.ErrNotStarted, err), Wrong: name + " is registered and launchd does not load it: " + err.Error(),
-		Mended: "it starts with this Mac; to try again: sudo launchctl bootstrap system " + host.ShellQuote(plist)}
+		Mended: "It starts at the next boot. To try now, run: sudo launchctl bootstrap system " +
+			host.ShellQuote(plist)}
 }
 
 // comesUp waits for the daemon to run. It is not waited for beyond that: no network, name or peer is needed.
@@ -404,7 +415,8 @@ func (s *services) comesUp(ctx context.Context, name string) error {
 	if until(ctx, startWait, func() bool { told, _ := s.loaded(ctx, name); return strings.Contains(told, "state = running") }) {
 		return nil
 	}
-	return &host.Refusal{Err: host.ErrNotStarted, Wrong: name + " is registered and does not run: " + s.tail(), Mended: "after mending that: sudo launchctl kickstart -k " + target(name)}
+	return &host.Refusal{Err: host.ErrNotStarted, Wrong: name + " is registered and does not run: " + s.tail(),
+		Mended: "Fix the cause, then run: sudo launchctl kickstart -k " + target(name)}
 }
 
 // tail is the end of the daemon's log.
@@ -426,7 +438,7 @@ func (s *services) uninstall(ctx context.Context, name string) (host.Outcome, er
 	}
 	stored, err := s.stored()
 	if err != nil {
-		o.Note("what is stored does not read, and stays as it is: " + err.Error())
+		o.Note("cannot read the stored settings, so they were kept: " + err.Error())
 	}
 	if dir := stored["PACE_STATE_DIR"].Value; dir != "" {
 		o.StateDir = dir
@@ -441,7 +453,8 @@ func (s *services) uninstall(ctx context.Context, name string) (host.Outcome, er
 	}
 	packaged := s.packaged() && o.Service == label
 	if !s.ours(plist) && !packaged {
-		return o, &host.Refusal{Err: host.ErrOther, Wrong: plist + " was not written by --install-service", Mended: "remove it as it was made"}
+		return o, &host.Refusal{Err: host.ErrOther, Wrong: plist + " was not written by --install-service",
+			Mended: "Remove it with the tool that installed it."}
 	}
 	if _, loaded := s.loaded(ctx, o.Service); loaded {
 		if err := s.bootOut(ctx, o.Service); err != nil {
@@ -456,7 +469,7 @@ func (s *services) uninstall(ctx context.Context, name string) (host.Outcome, er
 			}
 			o.Change(label + " is disabled")
 		}
-		o.Note("the package stays; sudo pace-node-uninstall removes it")
+		o.Note("the package is still installed. To remove it, run: sudo pace-node-uninstall")
 		return o, nil
 	}
 	data, err := os.ReadFile(s.at(plist))

@@ -306,7 +306,8 @@ func TestInstallRefusals(t *testing.T) {
 	if err := os.Symlink("/tmp", m.at(state)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := m.install(t.Context(), program); !errors.Is(err, host.ErrPlace) || !strings.Contains(err.Error(), "is no folder") {
+	if _, err := m.install(t.Context(), program); !errors.Is(err, host.ErrPlace) ||
+		!strings.Contains(err.Error(), "not a real folder") {
 		t.Errorf("%v", err)
 	}
 	if err := os.Remove(m.at(state)); err != nil {

@@ -15,14 +15,15 @@ import (
 // watchdog or a start after a failure: those are systemd's.
 func (s *services) installOther(o *host.Outcome, r host.Registration) error {
 	if strings.ContainsFunc(r.Program, func(r rune) bool { return !strings.ContainsRune(plainPath, r) }) {
-		return &host.Refusal{Err: host.ErrPlace, Wrong: fmt.Sprintf("the path %q has a blank or another character in it that a start script does not take", r.Program),
-			Mended: "put it to /usr/local/bin, and run that one"}
+		return &host.Refusal{Err: host.ErrPlace, Wrong: fmt.Sprintf(
+			"the path %q contains a space or another character that a start script cannot use", r.Program),
+			Mended: "Copy the program to /usr/local/bin, and run that copy."}
 	}
 	if why, err := s.place(r.Program); err != nil {
 		return err
 	} else if why != "" {
 		return &host.Refusal{Err: host.ErrPlace, Wrong: why + ", and the service runs it as root",
-			Mended: "put it where only root can change it, and run that one: install -m 755 pace-node /usr/local/bin/pace-node"}
+			Mended: "Run a copy that only root can change: install -m 755 pace-node /usr/local/bin/pace-node"}
 	}
 	m, err := s.other(o.Service, r.Program)
 	if err != nil {
@@ -46,8 +47,8 @@ func (s *services) installOther(o *host.Outcome, r host.Registration) error {
 	case err != nil:
 		return err
 	case !bytes.Contains(script, []byte(r.Program)):
-		return &host.Refusal{Err: host.ErrOther, Wrong: m.Script() + " is there, and runs another program",
-			Mended: "run that program's --uninstall-service first, or give another --service-name"}
+		return &host.Refusal{Err: host.ErrOther, Wrong: m.Script() + " already exists and runs another program",
+			Mended: "Run that program's --uninstall-service first, or use another --service-name."}
 	}
 	running := m.Running()
 	if running && !changed {
@@ -62,7 +63,7 @@ func (s *services) installOther(o *host.Outcome, r host.Registration) error {
 			Mended: "look at /var/log/" + o.Service + ".err"}
 	}
 	o.Change(o.Service + " is " + done)
-	o.Note(m.Platform() + " starts it: it runs as root, without a sandbox, and is not started again when it fails")
+	o.Note(m.Platform() + " runs the service as root, without a sandbox, and does not restart it after a failure")
 	return nil
 }
 
@@ -78,7 +79,8 @@ func (s *services) uninstallOther(o *host.Outcome) error {
 	}
 	if m.Running() {
 		if err := m.Stop(); err != nil {
-			return &host.Refusal{Err: errors.Join(host.ErrNotStopped, err), Wrong: o.Service + " does not stop: " + err.Error(), Mended: "end its process, then this again"}
+			return &host.Refusal{Err: errors.Join(host.ErrNotStopped, err),
+				Wrong: o.Service + " does not stop: " + err.Error(), Mended: "Kill its process, then try again."}
 		}
 		o.Change(o.Service + " is stopped")
 	}

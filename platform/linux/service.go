@@ -169,7 +169,8 @@ func (s *services) keep(o *host.Outcome, r host.Registration) error {
 	}
 	data, err := host.SetEnvFile(settings, old, values)
 	if err != nil {
-		return &host.Refusal{Err: err, Wrong: err.Error(), Mended: "mend that line of the file, or move the file away, and run this again"}
+		return &host.Refusal{Err: err, Wrong: err.Error(),
+			Mended: "Fix that line or move the file away, then try again."}
 	}
 	if bytes.Equal(old, data) {
 		return nil
@@ -199,7 +200,8 @@ func (s *services) install(ctx context.Context, r host.Registration) (host.Outco
 	}
 	o.Service = strings.TrimSuffix(host.KeptName(r.Name, stored, serviceName), unitSuffix)
 	if len(r.Allow) > 0 {
-		o.Note("no firewall of this machine is changed: pace-node --print-surfaces lists what it has to admit, from " + strings.Join(r.Allow, ", "))
+		o.Note("the firewall was not changed. Open the ports that pace-node --print-surfaces lists, for " +
+			strings.Join(r.Allow, ", "))
 	}
 	if s.find("systemctl") == "" && !s.is(systemdRuns) {
 		return o, s.installOther(&o, r)
@@ -213,12 +215,13 @@ func (s *services) install(ctx context.Context, r host.Registration) (host.Outco
 // enablePackaged enables the package's unit: one of ours beside it would shadow it, and every later one.
 func (s *services) enablePackaged(ctx context.Context, o *host.Outcome, r host.Registration, unit string) error {
 	if o.Service != serviceName {
-		return &host.Refusal{Err: host.ErrOther, Wrong: "a package installed the service as " + unitName + " (" + unit + "), and there is one service a machine",
-			Mended: "leave --service-name out, or remove the package first"}
+		return &host.Refusal{Err: host.ErrOther, Wrong: "a package installed the service as " + unitName + " (" +
+			unit + "), and a machine can have only one",
+			Mended: "Omit --service-name, or remove the package first."}
 	}
 	if filepath.Clean(o.StateDir) != systemState {
 		return &host.Refusal{Err: host.ErrOther, Wrong: "the package's unit keeps the state in " + systemState + ", and may write nowhere else",
-			Mended: "leave --state-dir out, or remove the package first"}
+			Mended: "Omit --state-dir, or remove the package first."}
 	}
 	shadow := filepath.Join(ownUnits, unitName)
 	if err := s.masked(shadow); err != nil {
@@ -233,7 +236,7 @@ func (s *services) enablePackaged(ctx context.Context, o *host.Outcome, r host.R
 		o.Change(shadow + " is removed: it hid the package's unit")
 		reload = true
 	case s.is(shadow):
-		o.Note(shadow + " is somebody's own, and is used in place of the package's " + unit)
+		o.Note(shadow + " is a custom unit that overrides the package's " + unit)
 	}
 	if err := s.keep(o, r); err != nil {
 		return err
@@ -247,8 +250,8 @@ func (s *services) enablePackaged(ctx context.Context, o *host.Outcome, r host.R
 // masked refuses what an administrator switched off for good.
 func (s *services) masked(unit string) error {
 	if to, err := os.Readlink(s.at(unit)); err == nil && to == os.DevNull {
-		return &host.Refusal{Err: host.ErrOther, Wrong: filepath.Base(unit) + " is masked: somebody said that it must not run",
-			Mended: "if that is over: sudo systemctl unmask " + filepath.Base(unit)}
+		return &host.Refusal{Err: host.ErrOther, Wrong: filepath.Base(unit) + " is masked",
+			Mended: "To allow it to run: sudo systemctl unmask " + filepath.Base(unit)}
 	}
 	return nil
 }
@@ -263,12 +266,14 @@ func (s *services) installUnit(ctx context.Context, o *host.Outcome, r host.Regi
 		return err
 	}
 	if s.is(unit) && !s.ours(unit) {
-		return &host.Refusal{Err: host.ErrOther, Wrong: unit + " is there, and --install-service did not write it",
-			Mended: "give another --service-name, or move it away"}
+		return &host.Refusal{Err: host.ErrOther,
+			Wrong:  unit + " already exists, and --install-service did not write it",
+			Mended: "Use another --service-name, or move the file away."}
 	}
 	if others := slices.DeleteFunc(s.own(), func(name string) bool { return name == o.Service }); len(others) > 0 {
-		return &host.Refusal{Err: host.ErrOther, Wrong: "the service is registered as " + others[0] + ", and there is one service a machine",
-			Mended: "leave --service-name out, or first: sudo pace-node --uninstall-service"}
+		return &host.Refusal{Err: host.ErrOther,
+			Wrong:  "the service is registered as " + others[0] + ", and a machine can have only one",
+			Mended: "Omit --service-name, or first run: sudo pace-node --uninstall-service"}
 	}
 	if err := s.accounts(ctx, o); err != nil {
 		return err
@@ -306,7 +311,7 @@ func (s *services) installUnit(ctx context.Context, o *host.Outcome, r host.Regi
 
 // mayRun refuses a program that the unit cannot run, or that others could put another one in the place of.
 func (s *services) mayRun(program string) error {
-	const move = "put it where only root can change it, and run that one: sudo install -m 755 pace-node /usr/local/bin/pace-node"
+	const move = "Run a copy that only root can change: sudo install -m 755 pace-node /usr/local/bin/pace-node"
 	if strings.ContainsFunc(program, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 		return &host.Refusal{Err: host.ErrPlace, Wrong: fmt.Sprintf("%q holds a control character", program), Mended: move}
 	}
@@ -320,7 +325,8 @@ func (s *services) mayRun(program string) error {
 		return err
 	}
 	if why != "" {
-		return &host.Refusal{Err: host.ErrPlace, Wrong: why + ", and whoever can change " + program + " would be the service", Mended: move}
+		return &host.Refusal{Err: host.ErrPlace,
+			Wrong: why + ", so anyone who can change " + program + " could take over the service", Mended: move}
 	}
 	return nil
 }
@@ -346,7 +352,8 @@ func (s *services) accounts(ctx context.Context, o *host.Outcome) error {
 			program := s.find(args[0])
 			if program == "" {
 				return &host.Refusal{Err: fs.ErrNotExist, Wrong: "there is neither systemd-sysusers nor " + args[0] + " to make the account " + account + " with",
-					Mended: "make a system account and a group of that name, and a group pace-admin with the account in it"}
+					Mended: "Create a system account and a group with that name. " +
+						"Add the account to a group named pace-admin."}
 			}
 			// A group that is there already is no failure: whether the account is, is looked at below.
 			if err := s.must(s.run(ctx, "", program, args[1:]...)); err != nil && args[0] != "groupadd" {
@@ -355,7 +362,7 @@ func (s *services) accounts(ctx context.Context, o *host.Outcome) error {
 		}
 	}
 	if _, _, ok := s.account(); !ok {
-		return fmt.Errorf("the account %s was made, and is not there", account)
+		return fmt.Errorf("cannot find the account %s after creating it", account)
 	}
 	o.Change("the account " + account + " is made")
 	return nil
@@ -367,14 +374,16 @@ func (s *services) state(o *host.Outcome) error {
 		return nil
 	}
 	if strings.HasPrefix(o.StateDir, "/home/") || strings.HasPrefix(o.StateDir, "/root/") {
-		return &host.Refusal{Err: host.ErrPlace, Wrong: o.StateDir + " is in a home folder, which the service's sandbox does not see", Mended: "give another --state-dir"}
+		return &host.Refusal{Err: host.ErrPlace, Wrong: o.StateDir +
+			" is in a home folder, which the service's sandbox does not see", Mended: "Use another --state-dir."}
 	}
 	err := os.Mkdir(s.at(o.StateDir), stateMode)
 	if errors.Is(err, fs.ErrExist) {
 		return nil // the node judges it
 	}
 	if err != nil {
-		return &host.Refusal{Err: err, Wrong: err.Error(), Mended: "make the folder above it, or give another --state-dir"}
+		return &host.Refusal{Err: err, Wrong: err.Error(),
+			Mended: "Create its parent folder, or use another --state-dir."}
 	}
 	uid, gid, _ := s.account()
 	if err := os.Lchown(s.at(o.StateDir), uid, gid); err != nil {
@@ -453,7 +462,7 @@ func (s *services) bringUp(ctx context.Context, o *host.Outcome, program string,
 		o.Change(unit + " is enabled")
 	}
 	if !live {
-		o.Note("systemd does not run here: the service starts with the machine")
+		o.Note("systemd is not running, so the service starts at the next boot")
 		return nil
 	}
 	r, err := s.systemctl(ctx, "is-active", "--quiet", unit)
@@ -468,7 +477,7 @@ func (s *services) bringUp(ctx context.Context, o *host.Outcome, program string,
 	}
 	if err := s.must(s.systemctl(ctx, verb, unit)); err != nil {
 		return &host.Refusal{Err: errors.Join(host.ErrNotStarted, err), Wrong: unit + " is registered and did not start: " + s.why(ctx, unit, err),
-			Mended: "systemctl status " + unit + " says more; after mending that: sudo systemctl restart " + unit}
+			Mended: "Check systemctl status " + unit + ", fix the cause, then run: sudo systemctl restart " + unit}
 	}
 	o.Change(unit + " is " + verb + "ed")
 	return nil
@@ -502,7 +511,7 @@ func (s *services) uninstall(ctx context.Context, name string) (host.Outcome, er
 	}
 	stored, err := s.stored()
 	if err != nil {
-		o.Note("what is stored does not read, and stays as it is: " + err.Error())
+		o.Note("cannot read the stored settings, so they were kept: " + err.Error())
 	}
 	if dir := stored["PACE_STATE_DIR"].Value; dir != "" {
 		o.StateDir = dir
@@ -530,16 +539,17 @@ func (s *services) uninstall(ctx context.Context, name string) (host.Outcome, er
 			}
 		}
 		if s.is(unit + ".d") {
-			o.Note(unit + ".d is somebody's own, and stays")
+			o.Note(unit + ".d contains custom settings and was kept")
 		}
-		o.Note("the account " + account + " stays, since the state is its own")
+		o.Note("the account " + account + " was kept, because it owns the state directory")
 	case o.Service == serviceName && s.packaged() != "":
 		if err := s.disable(ctx, &o); err != nil {
 			return o, err
 		}
-		o.Note("the package stays; apt remove pace-node, or dnf remove pace-node, removes it")
+		o.Note("the package is still installed. To remove it, run apt remove pace-node or dnf remove pace-node")
 	case s.is(unit):
-		return o, &host.Refusal{Err: host.ErrOther, Wrong: unit + " was not written by --install-service", Mended: "remove it as it was made"}
+		return o, &host.Refusal{Err: host.ErrOther, Wrong: unit + " was not written by --install-service",
+			Mended: "Remove it with the tool that installed it."}
 	}
 	return o, nil
 }
@@ -553,7 +563,7 @@ func (s *services) disable(ctx context.Context, o *host.Outcome) error {
 		} else if r.Code == 0 {
 			if err := s.must(s.systemctl(ctx, "stop", unit)); err != nil {
 				return &host.Refusal{Err: errors.Join(host.ErrNotStopped, err), Wrong: unit + " does not stop: " + err.Error(),
-					Mended: "sudo systemctl kill -s KILL " + unit + ", then this again"}
+					Mended: "Run sudo systemctl kill -s KILL " + unit + ", then try again."}
 			}
 			o.Change(unit + " is stopped")
 		}

@@ -257,7 +257,7 @@ func TestPackagedUnitIsEnabledNotShadowed(t *testing.T) {
 		t.Error("it is shadowed")
 	}
 	m.installs(program)
-	m.refuses(host.Registration{Name: "other", Program: program.Program}, host.ErrOther, "one service a machine")
+	m.refuses(host.Registration{Name: "other", Program: program.Program}, host.ErrOther, "only one")
 	m.refuses(host.Registration{StateDir: "/srv/x", Program: program.Program}, host.ErrOther, "/var/lib/pace-node")
 
 	// One that an earlier install of a bare program wrote goes; somebody's own stays.
@@ -351,7 +351,7 @@ func TestAccountWithoutSysusers(t *testing.T) {
 		t.Error(d)
 	}
 	m = newMachine(t, "systemctl").systemd()
-	m.refuses(program, os.ErrNotExist, "systemd-sysusers", "make a system account")
+	m.refuses(program, os.ErrNotExist, "systemd-sysusers", "system account")
 }
 
 // TestImageWithoutARunningSystemd: where an image is made, the unit is written and enabled, and nothing starts.
@@ -405,7 +405,7 @@ func TestOtherInitSystems(t *testing.T) {
 	r.Keep = kept("PACE_NAME", "y")
 	m.installs(r, "/etc/default/pace-node holds PACE_NAME", "pace-node is restarted")
 	m.refuses(host.Registration{Program: "/opt/other"}, host.ErrOther, "runs another program")
-	m.refuses(host.Registration{Program: "/opt/a b"}, host.ErrPlace, "blank")
+	m.refuses(host.Registration{Program: "/opt/a b"}, host.ErrPlace, "space")
 	m.place = func(string) (string, error) { return "/opt/x is not root's", nil }
 	m.refuses(host.Registration{Program: "/opt/x"}, host.ErrPlace, "is not root's")
 	o, err := m.uninstall(t.Context(), "")

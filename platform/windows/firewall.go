@@ -109,7 +109,8 @@ func applyRules(ctx context.Context, run netsh, want []rule, held []string, o *h
 			return broken(w.Name+newMark, err)
 		}
 		if !added {
-			o.Note(fmt.Sprintf("the firewall does not take the rule %q; what was there stays. See whether Windows Defender Firewall runs, and whether a policy manages it", w.Name))
+			o.Note(fmt.Sprintf("cannot add the firewall rule %q. "+
+				"Check that Windows Defender Firewall is running and that no policy manages it", w.Name))
 			keepOld(w.Name)
 			continue
 		}
@@ -148,7 +149,7 @@ func applyRules(ctx context.Context, run netsh, want []rule, held []string, o *h
 		if gone {
 			o.Change(fmt.Sprintf("the firewall's rule %q is gone", name))
 		} else if there, err := ok(showArgs(name)); err != nil || there {
-			o.Note(fmt.Sprintf("the firewall's rule %q does not go", name))
+			o.Note(fmt.Sprintf("cannot remove the firewall rule %q", name))
 			remember = append(remember, old)
 		}
 	}

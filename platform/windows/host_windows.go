@@ -164,7 +164,7 @@ func (s *system) RunService(run func(context.Context) error, exit func(error) in
 		return host.RunUnderSignals(run)
 	}
 	if err != nil {
-		return fmt.Errorf("speak with the service control manager: %w", err)
+		return fmt.Errorf("connect to the service control manager: %w", err)
 	}
 	return h.err
 }
@@ -226,7 +226,7 @@ func (h *handler) Execute(args []string, requests <-chan svc.ChangeRequest, say 
 }
 
 // errLate: what is still running ends with the process.
-var errLate = errors.New("the service took too long to start or to end, and was given up")
+var errLate = errors.New("the service timed out while starting or stopping")
 
 func (h *handler) end() (specific bool, code uint32) {
 	if h.err == nil {

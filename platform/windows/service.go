@@ -192,7 +192,7 @@ func (s *services) install(ctx context.Context, r host.Registration) (host.Outco
 	}
 	if strings.HasPrefix(r.Program, `\\`) && !strings.HasPrefix(r.Program, `\\?\`) || strings.Contains(r.Program, `"`) {
 		return o, &host.Refusal{Err: host.ErrPlace, Wrong: r.Program + " is not on this machine, and the service starts before the network",
-			Mended: `copy it to C:\Program Files\Pace, and run that one`}
+			Mended: `Copy it to C:\Program Files\Pace, and run that copy.`}
 	}
 	stored, held, err := s.stored()
 	if err != nil {
@@ -204,7 +204,8 @@ func (s *services) install(ctx context.Context, r host.Registration) (host.Outco
 		return o, err
 	}
 	if there && !isOurs(have.Command) {
-		return o, &host.Refusal{Err: host.ErrOther, Wrong: "the service " + o.Service + " is there, and runs " + have.Command, Mended: "give another --service-name"}
+		return o, &host.Refusal{Err: host.ErrOther, Wrong: "the service " + o.Service + " already exists and runs " +
+			have.Command, Mended: "Use another --service-name."}
 	}
 	for _, other := range []string{serviceName, stored["PACE_SERVICE_NAME"].Value} {
 		if other == "" || strings.EqualFold(other, o.Service) {
@@ -213,8 +214,9 @@ func (s *services) install(ctx context.Context, r host.Registration) (host.Outco
 		if is, there, err := s.manager.Query(other); err != nil {
 			return o, err
 		} else if there && isOurs(is.Command) {
-			return o, &host.Refusal{Err: host.ErrOther, Wrong: "the service is registered as " + other + ", and there is one a machine",
-				Mended: "leave --service-name out, or first: pace-node --uninstall-service --service-name=" + other}
+			return o, &host.Refusal{Err: host.ErrOther,
+				Wrong:  "the service is registered as " + other + ", and a machine can have only one",
+				Mended: "Omit --service-name, or first run: pace-node --uninstall-service --service-name=" + other}
 		}
 	}
 	if why := s.place(r.Program); why != "" {
@@ -279,13 +281,15 @@ func (s *services) register(o *host.Outcome, program string, have registered, th
 		failed := s.manager.SetRecovery(o.Service, wantedRecovery)
 		switch {
 		case failed != nil:
-			o.Note(fmt.Sprintf("what is done when %s fails could not be set (%v): see it with sc qfailure %s", o.Service, failed, o.Service))
+			o.Note(fmt.Sprintf("cannot set the recovery actions of %s (%v). Check them with: sc qfailure %s",
+				o.Service, failed, o.Service))
 		case err == nil && there:
 			o.Change("the service " + o.Service + " is started again when it fails, after 1, 5 and 30 seconds")
 		}
 	}
 	if made, err := s.manager.EventSource(o.Service, true); err != nil {
-		o.Note(fmt.Sprintf("the Event Log has no source %s (%v): its entries are shown without their sentence", o.Service, err))
+		o.Note(fmt.Sprintf("cannot register the Event Log source %s (%v), so its entries will lack a description",
+			o.Service, err))
 	} else if made && there {
 		o.Change("the Event Log has the source " + o.Service)
 	}
@@ -313,7 +317,7 @@ func (s *services) firewall(ctx context.Context, o *host.Outcome, want []rule, h
 		}
 	}
 	if err != nil {
-		o.Note("the firewall was not told: " + err.Error() + ". Other machines may not reach this one")
+		o.Note("cannot update the firewall: " + err.Error() + ". Other machines may not reach this one")
 	}
 	return nil
 }
@@ -346,7 +350,8 @@ func (s *services) bringUp(ctx context.Context, o *host.Outcome, restart bool) e
 	}
 	if err != nil {
 		return &host.Refusal{Err: errors.Join(host.ErrNotStarted, err), Wrong: "the service " + o.Service + " is registered and does not run: " + err.Error(),
-			Mended: "the Event Log, Windows Logs, Application, source " + o.Service + ", says why; after mending that: sc start " + o.Service}
+			Mended: "See the Event Log, Windows Logs, Application, source " + o.Service +
+				". Fix the cause, then run: sc start " + o.Service}
 	}
 	o.Change("the service " + o.Service + " is " + done)
 	return nil
@@ -359,8 +364,9 @@ func (s *services) stop(ctx context.Context, name string) error {
 		err = s.comesTo(ctx, name, stateStopped, stopWait)
 	}
 	if err != nil {
-		return &host.Refusal{Err: errors.Join(host.ErrNotStopped, err), Wrong: "the service " + name + " does not end: " + err.Error(),
-			Mended: "end its process with the Task Manager, then this again"}
+		return &host.Refusal{Err: errors.Join(host.ErrNotStopped, err),
+			Wrong:  "the service " + name + " does not stop: " + err.Error(),
+			Mended: "End its process in Task Manager, then try again."}
 	}
 	return nil
 }
@@ -395,7 +401,7 @@ func (s *services) uninstall(ctx context.Context, name string) (host.Outcome, er
 	}
 	stored, held, err := s.stored()
 	if err != nil {
-		o.Note("what is stored does not read, and stays as it is: " + err.Error())
+		o.Note("cannot read the stored settings, so they were kept: " + err.Error())
 	}
 	if dir := stored["PACE_STATE_DIR"].Value; dir != "" {
 		o.StateDir = dir
@@ -406,7 +412,8 @@ func (s *services) uninstall(ctx context.Context, name string) (host.Outcome, er
 		return o, err
 	}
 	if there && !isOurs(have.Command) {
-		return o, &host.Refusal{Err: host.ErrOther, Wrong: "the service " + o.Service + " runs " + have.Command + ", which is none of ours", Mended: "give the --service-name that it was installed under"}
+		return o, &host.Refusal{Err: host.ErrOther, Wrong: "the service " + o.Service + " runs " + have.Command +
+			", which is not pace-node", Mended: "Use the --service-name that it was installed with."}
 	}
 	if there {
 		state, err := s.manager.State(o.Service)
@@ -425,7 +432,7 @@ func (s *services) uninstall(ctx context.Context, name string) (host.Outcome, er
 		o.Change("the service " + o.Service + " is removed")
 	}
 	if removed, err := s.manager.EventSource(o.Service, false); err != nil {
-		o.Note(fmt.Sprintf("the source %s of the Event Log stays: %v", o.Service, err))
+		o.Note(fmt.Sprintf("cannot remove the Event Log source %s: %v", o.Service, err))
 	} else if removed {
 		o.Change("the Event Log's source " + o.Service + " is removed")
 	}

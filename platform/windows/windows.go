@@ -81,7 +81,7 @@ func settingsOf(values []registryValue) (map[string]host.Setting, error) {
 		case regDWORD, regQWORD:
 			s.Value = strconv.FormatUint(v.Number, 10)
 		default:
-			return nil, fmt.Errorf("%s: the value %q is of a type that holds no setting (%d); delete it, or write it as text",
+			return nil, fmt.Errorf("%s: the value %q has an unsupported type (%d); delete it, or write it as text",
 				settingsName, v.Name, v.Type)
 		}
 		out[v.Name] = s

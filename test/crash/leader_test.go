@@ -198,7 +198,7 @@ func (r *reign) reprovision(t *testing.T) {
 }
 
 // taken reports whether a leader's answer says that it has the wish, from this time or from one before.
-func taken(err error) bool { return err == nil || strings.Contains(err.Error(), "waits its turn") }
+func taken(err error) bool { return err == nil || strings.Contains(err.Error(), "already waiting") }
 
 // targetEnds waits until the target has ended by itself.
 func (r *reign) targetEnds(t *testing.T, status int) {

@@ -97,7 +97,7 @@ func electing(err error) bool {
 // unsure reports whether a verb failed since its leader lost the lead: it may be done or not, and can be said again where that
 // changes nothing.
 func unsure(err error, args []string) bool {
-	if err == nil || !strings.Contains(err.Error(), "lost the lead before") {
+	if err == nil || !strings.Contains(err.Error(), "the leader changed before") {
 		return false
 	}
 	for _, again := range []string{"--cluster-set=", "--cluster-admit=", "--cluster-admit-learner="} {

@@ -478,7 +478,7 @@ func (n *node) approve(leader *node) {
 	// The list goes with its leader, and who waits asks the next one.
 	until(n.t, n.name+" is approved at "+leader.name, func() (bool, string) {
 		_, err := leader.verb("--enroll-approve=" + id + "@" + key)
-		if err != nil && !electing(err) && !strings.Contains(err.Error(), "no machine is waiting under that id") {
+		if err != nil && !electing(err) && !strings.Contains(err.Error(), "no join request") {
 			n.t.Fatal(err)
 		}
 		return err == nil, fmt.Sprint(err)

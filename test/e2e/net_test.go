@@ -230,7 +230,7 @@ func TestLoopbackIsNeverAnnouncedToOthers(t *testing.T) { // field case P16
 				return n.cmd.ProcessState.ExitCode() != 0 && strings.Contains(n.log.String(), "--advertise"), n.log.String()
 			default:
 			}
-			return strings.Contains(n.log.String(), "10.1.0.3 claims the endpoint"), n.log.String()
+			return strings.Contains(n.log.String(), "10.1.0.3 advertises"), n.log.String()
 		})
 		n.kill()
 	}

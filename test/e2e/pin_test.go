@@ -340,7 +340,7 @@ func TestPinsAreRefusedWhereTyped(t *testing.T) {
 		{"upper case", strings.ToUpper(id) + "@" + key(1), "lower case"},
 		{"a bad key", id + "@" + key(1)[1:], "43 characters"},
 		{"a small-order key", id + "@" + strings.Repeat("A", 43), "43 characters"},
-		{"a repeated key", id + "@" + key(1) + "," + key(1), "comes twice"},
+		{"a repeated key", id + "@" + key(1) + "," + key(1), "twice"},
 		{"a 17th key", id + "@" + strings.Join(many, ","), "at most 16"},
 	} {
 		out, err := exec.Command(binary, "--check-arguments", "--fleet-id="+c.text).CombinedOutput()

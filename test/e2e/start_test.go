@@ -177,10 +177,10 @@ func TestDamagedStateIsRefusedAndNothingIsMinted(t *testing.T) { // field case P
 		damage func(b []byte) []byte
 		remedy string
 	}{
-		{"node-key", func([]byte) []byte { return nil }, "put that file back"},
-		{"node-key", func(b []byte) []byte { b[10] ^= 1; return b }, "put that file back"},
-		{"formation.json", func([]byte) []byte { return nil }, "put that file back"},
-		{"consensus/raft.db", func(b []byte) []byte { return b[:len(b)/2] }, "put the file back from a backup"},
+		{"node-key", func([]byte) []byte { return nil }, "Restore that file"},
+		{"node-key", func(b []byte) []byte { b[10] ^= 1; return b }, "Restore that file"},
+		{"formation.json", func([]byte) []byte { return nil }, "Restore that file"},
+		{"consensus/raft.db", func(b []byte) []byte { return b[:len(b)/2] }, "from a backup"},
 	} {
 		path := filepath.Join(a.dir, c.file)
 		good, err := os.ReadFile(path)

@@ -264,7 +264,7 @@ func TestVotersAreForgotten(t *testing.T) {
 
 	// The leader, asked on itself: another one leads first, and does it.
 	said := a.must("--cluster-forget=" + a.id())
-	if !strings.Contains(said, "forgotten") {
+	if !strings.Contains(said, "removed") {
 		t.Errorf("forget of the leader said %q", said)
 	}
 	lead := leads(t, b, c, d)

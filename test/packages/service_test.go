@@ -83,7 +83,8 @@ func TestServiceOfBareProgram(t *testing.T) {
 	l.run(1, "systemctl kill --kill-who=main -s KILL pace-node")
 	l.until(1, patience, "test $(systemctl show -p NRestarts --value pace-node) = 1 && systemctl -q is-active pace-node")
 
-	if said := l.try(1, "systemctl stop pace-node; pacectl node; echo status $?; systemctl start pace-node"); !strings.Contains(said, "the service pace-node does not run: sudo systemctl start pace-node") || !strings.Contains(said, "status 5") {
+	if said := l.try(1, "systemctl stop pace-node; pacectl node; echo status $?; systemctl start "+
+		"pace-node"); !strings.Contains(said, "sudo systemctl start pace-node") || !strings.Contains(said, "status 5") {
 		t.Errorf("beside a stopped service: %s", said)
 	}
 
@@ -161,7 +162,7 @@ func TestServiceWithoutSystemd(t *testing.T) {
 	l.bare(1)
 	const inside = "unshare -m -n -p --fork --mount-proc sh -euc 'ip link set lo up; mount -t tmpfs none /run; "
 	said := l.run(1, inside+"pace-node --install-service --name=image'")
-	if !strings.Contains(said, "pace-node.service is enabled") || !strings.Contains(said, "starts with the machine") {
+	if !strings.Contains(said, "pace-node.service is enabled") || !strings.Contains(said, "next boot") {
 		t.Errorf("in an image: %s", said)
 	}
 	l.same("no key is made", l.try(1, "ls /var/lib/pace-node/node-key 2>/dev/null; systemctl is-active pace-node"), "inactive")

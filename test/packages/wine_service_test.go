@@ -144,7 +144,7 @@ pin -$`); !want.MatchString(surfaces) {
 	if !strings.Contains(stopped, "WIN32_EXIT_CODE    : 0") || !strings.Contains(stopped, "SERVICE_EXIT_CODE  : 0") {
 		t.Errorf("a clean stop:\n%s", stopped)
 	}
-	if said, code := w.try(wineNode, "--cluster-status"); code != 5 || !strings.Contains(said, "the service PaceNode does not run: sc start PaceNode") {
+	if said, code := w.try(wineNode, "--cluster-status"); code != 5 || !strings.Contains(said, "sc start PaceNode") {
 		t.Errorf("beside a stopped service: status %d: %s", code, said)
 	}
 	w.run("sc", "start", "PaceNode")
@@ -215,7 +215,7 @@ func TestWineServiceOfAnotherName(t *testing.T) {
 		t.Errorf("a second service: status %d: %s", code, said)
 	}
 	said, code = w.try(wineNode, "--install-service", "--service-name=Eventlog")
-	if code != 1 || !strings.Contains(said, "the service Eventlog is there") {
+	if code != 1 || !strings.Contains(said, "Eventlog already exists") {
 		t.Errorf("somebody else's service: status %d: %s", code, said)
 	}
 	said, code = w.try(wineNode, "--install-service", "--firewall-allow=0.0.0.0/0")

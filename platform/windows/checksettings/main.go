@@ -24,7 +24,8 @@ func check(line string, refused func(string)) int {
 	if err == nil {
 		return config.ExitOK
 	}
-	refused(fmt.Sprintf("The install is refused, and nothing is changed: %s\npace-node --check-arguments says the same of a setting, as in: pace-node --check-arguments PACE_FLEET_SEED=host.example:6674", err))
+	refused(fmt.Sprintf("Cannot install, and nothing was changed: %s\nTo test a setting, run for example: "+
+		"pace-node --check-arguments PACE_FLEET_SEED=host.example:6674", err))
 	var coded interface{ ExitCode() int }
 	if errors.As(err, &coded) {
 		return coded.ExitCode()

@@ -38,7 +38,7 @@ func TestCheck(t *testing.T) {
 		if status != c.status || (said != "") != (c.says != "") || !strings.Contains(said, c.says) {
 			t.Errorf("%s: status %d, want %d; said %q, want %q", c.line, status, c.status, said, c.says)
 		}
-		if c.status != config.ExitOK && !strings.Contains(said, "nothing is changed") {
+		if c.status != config.ExitOK && !strings.Contains(said, "nothing was changed") {
 			t.Errorf("%s: said %q", c.line, said)
 		}
 	}
