@@ -66,7 +66,7 @@ func (a *app) sign(folder, keyFile string) ([]byte, error) {
 	}
 	archive, err := bundle.Pack(folder)
 	if err != nil {
-		return nil, usageError("For an example, run: pacectl push --help", "%v", err)
+		return nil, usageError("Name a folder that has a script called apply.", "%v", err)
 	}
 	key, err := bundle.LoadSigner(keyFile, nil)
 	if err != nil {
@@ -75,6 +75,9 @@ func (a *app) sign(folder, keyFile string) ([]byte, error) {
 	status, err := a.statusVia()
 	if err != nil {
 		return nil, err
+	}
+	if status.View.Mode == "learner" {
+		return nil, refusal("refused-by-rule", "Run it on a voter, or add --via=VOTER.", "a learner cannot push")
 	}
 	last := cmp.Or(status.Rollout, &control.Rollout{}).Serial
 	return bundle.Sign(archive, status.Cluster, bundle.NextSerial(time.Now(), last), key)
@@ -87,8 +90,7 @@ func (a *app) statusVia() (*control.ClusterStatus, error) {
 	}
 	var out bytes.Buffer
 	err := a.ssh(strings.NewReader(""), &out, "status", "--json")
-	if failed, _ := decode[control.FailureDocument](out.Bytes(), nil); err != nil && failed != nil {
-		failed.Error.Exit = max(failed.Error.Exit, config.ExitFailed)
+	if failed, _ := decode[control.FailureDocument](out.Bytes(), nil); failed != nil && failed.Error.Exit != 0 {
 		return nil, &failed.Error
 	}
 	return decode[control.ClusterStatus](out.Bytes(), err)
@@ -147,8 +149,17 @@ func (a *app) followRollout(serial int64) error {
 				pick(b.Applied == b.Machines, "up to date", fmt.Sprint(b.Machines-b.Applied, " failed")), b.Seconds)
 		}
 		if r.Done || r.Paused && idle || !r.Paused && time.Since(moved) > stallTimeout {
-			err := a.print(f.ClusterStatus, func(t *text) { a.printRollout(t, f) })
-			return cmp.Or(err, pick[error](r.Done && len(f.inState("failed")) == 0, nil, exitStatus(config.ExitFailed)))
+			err := a.print(f.ClusterStatus, func(t *text) {
+				if n := len(f.Members); len(f.inState("up to date")) == n {
+					t.line("%d of %d up to date", n, n)
+				} else {
+					a.printRollout(t, f)
+				}
+			})
+			if r.Done && len(f.inState("failed")) == 0 {
+				return err
+			}
+			return exitStatus(config.ExitFailed)
 		}
 	}
 	return &control.Failure{Code: "interrupted", Exit: config.ExitFailed,

@@ -47,7 +47,9 @@ func (a *app) rollout() error {
 	if err != nil {
 		return err
 	}
-	q.Rollout = f.Rollout
+	if r := f.Rollout; r != nil { // Without a helper, the queue always counts as paused.
+		q.Rollout, q.Paused, q.Why = r, r.Paused, r.Why
+	}
 	return a.print(q, func(t *text) {
 		f.warnIfStale(t)
 		if r := f.Rollout; r != nil {

@@ -467,6 +467,9 @@ func TestSnapshotFits(t *testing.T) {
 	for range MaxOutcomes {
 		m.Provision.Outcomes = append(m.Provision.Outcomes, Outcome{At: 1 << 40, Stage: worst(MaxStage), Result: worst(MaxStage), Error: worst(MaxOutcomeError)})
 	}
+	m.Deployment = Deployment{Serial: 1 << 40, Tried: Bundle{1 << 40, worst(MaxDigest), 1 << 40}, Turn: 1 << 63,
+		Error: worst(MaxLastError), Upgrade: worst(MaxVersion), Unable: worst(MaxOutcomeError),
+		Lost: true, Again: true, Held: true}
 	size := func(v any) int {
 		b, err := json.Marshal(v)
 		if err != nil {
@@ -482,7 +485,7 @@ func TestSnapshotFits(t *testing.T) {
 		t.Fatalf("the worst snapshot takes %d bytes, %d are allowed (a member %d)", total, MaxSnapshot, size(m))
 	}
 	bare := m
-	bare.Provision = Provision{}
+	bare.Provision, bare.Deployment = Provision{}, Deployment{}
 	learner := (MaxMembers-1)*size(bare) + size(m) + MaxRevoked*size(Revocation{Revision: 1 << 63}) + 1024
 	if learner > MaxLearnerSnapshot {
 		t.Fatalf("a learner's worst snapshot takes %d bytes, %d are allowed (a member %d)", learner, MaxLearnerSnapshot, size(bare))

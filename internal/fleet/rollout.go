@@ -12,6 +12,8 @@ const (
 	MaxFailures = 3
 	// MaxReports is how many reports always fit into one command.
 	MaxReports = 48
+	// MaxSerialAhead is how far a serial may be ahead of the leader's clock, in seconds.
+	MaxSerialAhead = 3600
 	// maxBatches limits Rollout.Batches. Later batches run, but are not listed.
 	maxBatches = 100
 )
@@ -153,11 +155,12 @@ func applyPush(ch *change) *refusal {
 		textBound{"canary", c.Value, MaxDetail}); r != nil {
 		return r
 	}
-	if c.Bundle.Serial <= old.Newest.Serial {
+	// A bundle from the future, pushed under a wrong clock, must not block all later pushes.
+	if c.Bundle.Serial <= old.Newest.Serial && old.Newest.Serial <= c.At+MaxSerialAhead {
 		return refuse("Check this machine's clock, and push again.", "the bundle is not newer than the fleet's")
 	}
 	if !slices.ContainsFunc(ch.next.members, func(m *record) bool { return m.Matches(c.Value) }) {
-		return refuse("pacectl machines", "no machine matches the canary %q", c.Value)
+		return refuse("To list the labels, run: pacectl machines", "no machine matches the canary %q", c.Value)
 	}
 	for _, m := range ch.next.members {
 		if m.Deployment.Upgrade != "" { // The helper asks again if it still wants that version.

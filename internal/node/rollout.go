@@ -138,7 +138,11 @@ func (n *Node) reapply(ctx context.Context, r wire.QueueRequest) (said string, e
 			return said, err
 		}
 	}
-	return cmp.Or(m.Name, m.ID) + " will apply its configuration again.", n.rollout.Reapply(ctx, m, "")
+	said = cmp.Or(m.Name, m.ID) + " will apply its configuration again."
+	if why := m.Deployment.Unable; why != "" {
+		said += " For now it is held: " + why
+	}
+	return said, n.rollout.Reapply(ctx, m, "")
 }
 
 // addConfiguration fills in the state of m's configuration. A learner does not hold the records for that.

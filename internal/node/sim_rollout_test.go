@@ -314,6 +314,7 @@ func TestSimRolloutSkipsOfflineAndHeld(t *testing.T) {
 
 func TestSimRolloutCanaryIsCutOff(t *testing.T) {
 	simulateSite(t, 1, 1, func(t *testing.T, s *site) {
+		s.expect = append(s.expect, "consensus-leader-silent")
 		s.push("good", "")
 		s.done()
 		s.push("firewall", "")

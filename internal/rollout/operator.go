@@ -16,12 +16,8 @@ import (
 	"pace-node/internal/queue"
 )
 
-const (
-	// PushTimeout bounds an upload. Its last request waits for the voters to copy the file.
-	PushTimeout = 10 * time.Minute
-	// maxSerialAhead keeps a wrong clock from blocking all later pushes.
-	maxSerialAhead = time.Hour
-)
+// PushTimeout bounds an upload. Its last request waits for the voters to copy the file.
+const PushTimeout = 10 * time.Minute
 
 // PushRequest is the request of wire.VerbPush: one part of a bundle. The last part starts the rollout.
 type PushRequest struct {
@@ -80,7 +76,7 @@ func (s *Service) inspect(b fleet.Bundle) (bundle.Header, error) {
 		return h, err
 	case h.Fleet != s.node.View().Cluster():
 		return h, refuse("the bundle is signed for another fleet", "Push its folder to this fleet.")
-	case h.Serial > time.Now().Add(maxSerialAhead).Unix():
+	case h.Serial > time.Now().Unix()+fleet.MaxSerialAhead:
 		return h, refuse("the bundle was signed in the future", "Check the clocks of this machine and the leader.")
 	}
 	return h, h.CopyArchive(io.Discard, r)
@@ -121,11 +117,11 @@ func (s *Service) Reapply(ctx context.Context, m fleet.Member, upgrade string) e
 	d.Again = true
 	switch r := v.Rollout(); {
 	case r == nil:
-		return refuse("no bundle was pushed", "pacectl push FOLDER")
+		return refuse("no bundle was pushed", "To push one, run: pacectl push FOLDER")
 	case d.Held:
-		return refuse(name+" is held", "pacectl rollout release "+m.ID)
+		return refuse(name+" is held", "To release it, run: pacectl rollout release "+m.ID)
 	case v.Switch(fleet.SettingProvisionPaused), r.Stopped != "" && queue.BundleFor(r, d).Serial == 0:
-		return refuse("the rollout is paused", "pacectl rollout resume")
+		return refuse("the rollout is paused", "To resume it, run: pacectl rollout resume")
 	}
 	s.Announced(m.ID)
 	return s.node.Propose(ctx, fleet.Reapply(m.ID, upgrade))

@@ -5,6 +5,7 @@
 //	go run ./test/figures -binary build/pace-node -out docs/figures.md
 //	go run ./test/figures -binary build/pace-node -only '^start'     # some figures, printed
 //	go run ./test/figures -binary build/pace-node -only '^prov-' -out docs/figures.md     # the queue's table of the page
+//	go run ./test/figures -binary build/pace-node -rollout 200     # a bundle of 1 MiB to 200 machines
 package main
 
 import (
@@ -28,6 +29,8 @@ import (
 type options struct {
 	binary, out, only string
 	quick             bool
+
+	rolloutMachines, rolloutMiB int
 }
 
 func main() {
@@ -36,6 +39,8 @@ func main() {
 	flag.StringVar(&o.out, "out", "", "the page to write; empty: printed")
 	flag.StringVar(&o.only, "only", "", "measure only the figures whose id matches this regular expression, and print them")
 	flag.BoolVar(&o.quick, "quick", false, "once each, small and short: shows that the command works, and measures nothing worth keeping")
+	flag.IntVar(&o.rolloutMachines, "rollout", 0, "only push a bundle to `N` machines (2 or more) and print figures")
+	flag.IntVar(&o.rolloutMiB, "rollout-mib", 1, "the size of that bundle, in MiB")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -71,6 +76,9 @@ func run(ctx context.Context, o options) error {
 	defer os.RemoveAll(dir)
 
 	m := &measurer{options: o, root: root, dir: dir, began: time.Now(), wanted: map[string]bool{}, figures: map[string]figure{}, limits: map[string][]float64{}}
+	if o.rolloutMachines > 1 {
+		return m.measureRollout(ctx)
+	}
 	wanted := m.wanted
 	for _, r := range rows {
 		if only == nil || only.MatchString(r.id) {
