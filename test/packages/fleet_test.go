@@ -6,7 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
+
+	"pace-node/internal/bundle/bundletest"
 )
 
 // identity is what a host's machine is admitted by.
@@ -32,7 +33,7 @@ func (l *lab) join(host int) {
 	l.until(host, patience, "pacectl node --json | grep -q '\"mode\":\"learner\"'")
 }
 
-// TestThreeHostsFormAFleet, and keep it through an upgrade of each, crashes, a pulled cable and a power cut.
+// TestThreeHostsFormAFleet, and keep it through good and bad bundles, an upgrade, crashes and power cuts.
 func TestThreeHostsFormAFleet(t *testing.T) {
 	l := boot(t, 3)
 	l.push("deb", 1, 2, 3)
@@ -41,9 +42,19 @@ func TestThreeHostsFormAFleet(t *testing.T) {
 	// Founding times count whole seconds, and the first host is to be the oldest.
 	l.until(2, patience, "test $(date +%s) -gt "+l.run(1, "date +%s"))
 	l.install(2, oldVersion)
-	l.install(3, oldVersion)
 	l.join(2)
-	l.join(3)
+	ops := bundletest.NewKey(t).File
+	l.trust(1, ops)
+	l.trust(2, ops)
+	l.pushExample(ops)
+	// With an invite, installing is enough to join, trust the key and get the bundle.
+	l.install(3, oldVersion, l.run(1, "pacectl invite --key=/srv/ops.pub 2>/dev/null"))
+	l.until(3, patience, "test -s "+exampleFile)
+	l.waitMachines(3, "up to date")
+	l.serviceCannotBecomeRoot(3)
+	l.canaryGoesBack("exit 100")
+	l.cutOffMachineComesBack()
+
 	fleet, _, _ := strings.Cut(l.node(1).FleetID, "@")
 	for host := 1; host <= 3; host++ {
 		l.until(host, patience, "pacectl machines --json | grep -o '\"id\"' | wc -l | grep -qx 3")
@@ -77,8 +88,13 @@ func TestThreeHostsFormAFleet(t *testing.T) {
 	l.script(commandTime, "join", "3")
 	l.until(3, patience, leads)
 
+	// The power fails in the middle of a bundle, which starts over after the boot.
+	l.writeScript("apply", "if [ $PACE_NAME = host3 ] && mkdir /root/interrupted; then sleep 3600; fi")
+	l.run(1, "rm /root/site/pace-node.deb; systemd-run --quiet "+pushSite)
+	l.until(3, patience, "test -d /root/interrupted")
 	l.script(bootTime, "crash", "3")
 	l.script(bootTime, "boot", "3")
+	l.waitMachines(3, "up to date")
 	l.until(3, patience, "systemctl -q is-active pace-node && "+leads)
 	if after := l.node(3); after.NodeID != before[3].NodeID || cut(after.FleetID) != fleet {
 		t.Errorf("after a power cut %+v, before %+v", after, before[3])
@@ -92,19 +108,23 @@ func TestThreeHostsFormAFleet(t *testing.T) {
 	for host := 1; host <= 3; host++ {
 		l.until(host, patience, leads)
 	}
+
+	// Root's process exits when it is idle. Its socket goes with the last key, and with the package.
+	l.until(1, patience, "test -S "+rootSocket+" && ! systemctl -q is-active pace-node-bundle.service")
+	l.run(1, "pacectl trust --remove /srv/ops.pub && test ! -e "+rootSocket)
+	l.run(2, "dpkg --purge pace-node")
+	l.same("after a purge", l.try(2, "ls -d "+rootSocket+" /etc/pace-node /var/lib/pace-node* 2>/dev/null"), "")
 }
 
 // leaderKnown is a shell's question whether a host's node knows who leads.
 const leaderKnown = "pacectl status --json | grep -q '\"leader\":{'"
 
-// upgrade installs the next version on one host of three after the other. What this fleet can never do is to stand still:
-// changes are made all the while, on each host, and a leader is known. The change that only the next version knows is refused
-// as long as one host has the older one, and accepted afterwards.
+// upgrade has a bundle install the next version on three voters, one at a time, while each of them keeps writing.
+// A change that only the next version knows is refused until the last voter has that version.
 func (l *lab) upgrade(before map[int]node) {
 	l.t.Helper()
 	const writer = "i=0; while :; do i=$((i % 60 + 1)); pace-node --cluster-set=enrollment.per-source=$i >/dev/null 2>&1 && date +%s%N; sleep 0.2; done"
 	for host := 1; host <= 3; host++ {
-		l.pushFrom("next", nextVersion, "deb", host)
 		l.run(host, "echo '"+writer+"' >/root/writer; systemd-run --quiet --unit=writer -p StandardOutput=append:/root/written sh /root/writer")
 	}
 	written := func(host int) string { return l.run(host, "wc -l </root/written") }
@@ -117,28 +137,26 @@ func (l *lab) upgrade(before map[int]node) {
 	}
 	goOn("before", 1, 2, 3)
 	const change = "pace-node --cluster-set=format.next=true"
-	for host := 1; host <= 3; host++ {
+	l.pushUpgrade()
+	var upgraded []int
+	for range 3 {
+		host := l.nextToUpgrade()
 		others := []int{host%3 + 1, (host+1)%3 + 1}
-		if host > 1 {
-			l.until(1, patience, "pacectl node --json | grep -q mixed-node-versions")
-			if said := l.try(1, change+"; echo status $?"); !strings.Contains(said, "remedy: ") || strings.HasSuffix(said, "status 0") {
+		goOn(fmt.Sprintf("host %d is away", host), others...)
+		if len(upgraded) > 0 {
+			l.until(upgraded[0], patience, "pacectl node --json | grep -q mixed-node-versions")
+			if said := l.try(upgraded[0], change+"; echo status $?"); !strings.Contains(said, "remedy: ") || strings.HasSuffix(said, "status 0") {
 				l.t.Errorf("a change that host %d cannot read: %s", host, said)
 			}
 		}
-		// While it is away the two others go on.
-		l.run(host, "systemctl stop pace-node")
-		goOn(fmt.Sprintf("host %d is away", host), others...)
-		l.run(host, "systemctl start pace-node")
-		l.until(host, patience, leaderKnown)
-		began := time.Now()
-		l.install(host, nextVersion)
-		l.t.Logf("host %d upgraded in %s", host, time.Since(began).Round(time.Millisecond))
+		for _, other := range others {
+			l.run(other, "test ! -e /root/waiting")
+		}
+		l.run(host, "touch /root/continue")
+		l.until(host, patience, "test -e /root/upgraded")
+		upgraded = append(upgraded, host)
 		l.same("upgraded", l.run(host, "systemctl is-active pace-node; tail -n 1 /etc/default/pace-node; tail -n 1 /etc/pace-node/pace-node.yaml"),
 			fmt.Sprintf("active\n# edited on host %d\nlabel: [host=h%d]", host, host))
-		goOn(fmt.Sprintf("host %d is upgraded", host), 1, 2, 3)
-		for asked := 1; asked <= 3; asked++ {
-			l.until(asked, patience, leaderKnown)
-		}
 		after, want := l.node(host), before[host]
 		want.Version = nextVersion
 		after.Mode, want.Mode = "", "" // a voter that leads is one that does not, a moment later
@@ -146,8 +164,12 @@ func (l *lab) upgrade(before map[int]node) {
 			l.t.Errorf("host %d after the upgrade: %+v, before %+v", host, after, want)
 		}
 	}
+	l.same("exit status of push", l.until(1, patience, "grep . /root/push.status"), "0")
+	l.t.Log(l.run(1, "cat /root/push.log"))
+	goOn("after", 1, 2, 3)
 	var gaps []string
 	for host := 1; host <= 3; host++ {
+		l.same("runs of the upgrade", l.run(host, "cat /root/upgraded"), "once")
 		l.run(host, "systemctl stop writer")
 		gaps = append(gaps, l.run(host, "awk 'NR > 1 && $1 - last > most { most = $1 - last } { last = $1 } END { printf \"%.1f s\", most / 1e9 }' /root/written"))
 	}

@@ -7,6 +7,8 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"pace-node/internal/bundle/bundletest"
 )
 
 // bare builds the program of this tree, and puts it into a host as an administrator would.
@@ -119,7 +121,13 @@ func TestServiceOfBareProgram(t *testing.T) {
 	if said := l.try(1, "pace-node --install-service --service-name=dbus; echo status $?"); !strings.Contains(said, "status 1") {
 		t.Errorf("somebody else's: %s", said)
 	}
-	l.same("its removal", l.changed(1, "--uninstall-service"), "corp-pace.service is stopped\ncorp-pace.service is disabled\n/etc/systemd/system/corp-pace.service is removed")
+	ops := bundletest.NewKey(t).File
+	l.trust(1, ops)
+	l.script(commandTime, "push", "1", ops, "/root/ops")
+	l.run(1, "mkdir /root/site")
+	l.writeScript("apply", "touch /root/applied")
+	l.run(1, pushSite+" && test -e /root/applied")
+	l.same("its removal", l.changed(1, "--uninstall-service"), "corp-pace.service is stopped\npace-node-bundle.socket is stopped\ncorp-pace.service is disabled\n/etc/systemd/system/corp-pace.service is removed")
 }
 
 // TestServiceBesideThePackage: a packaged unit is enabled, and never hidden.
