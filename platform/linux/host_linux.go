@@ -141,5 +141,8 @@ func (system) Log(level slog.Leveler, format string) (slog.Handler, bool) {
 }
 
 func (system) RunService(run func(context.Context) error, _ func(error) int) error {
+	if os.Getpid() == 1 {
+		return runAsProcessOne()
+	}
 	return host.RunUnderSignals(run)
 }

@@ -1,0 +1,45 @@
+package linux
+
+import (
+	"fmt"
+	"os"
+	"os/signal"
+	"syscall"
+)
+
+// runAsProcessOne runs this program again as a child, forwards signals to it and reaps orphans.
+// It exits with the child's status, and returns only if the child cannot start.
+//
+// The node cannot reap orphans itself: waiting for any child would take exit statuses away from os/exec.
+func runAsProcessOne() error {
+	signals, exited := make(chan os.Signal, 2), make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT)
+	signal.Notify(exited, syscall.SIGCHLD)
+	program, err := os.Executable()
+	if err != nil {
+		return fmt.Errorf("cannot run as process 1 without /proc: %w", err)
+	}
+	child, err := os.StartProcess(program, os.Args, &os.ProcAttr{
+		Files: []*os.File{os.Stdin, os.Stdout, os.Stderr},
+		Sys:   &syscall.SysProcAttr{Setsid: true}, // or Ctrl-C would reach it twice, which skips the clean shutdown
+	})
+	if err != nil {
+		return fmt.Errorf("cannot start the node from process 1: %w", err)
+	}
+	for {
+		var status syscall.WaitStatus
+		switch pid, _ := syscall.Wait4(-1, &status, syscall.WNOHANG, nil); {
+		case pid == child.Pid && status.Signaled():
+			os.Exit(128 + int(status.Signal()))
+		case pid == child.Pid:
+			os.Exit(status.ExitStatus())
+		case pid > 0:
+			continue // one SIGCHLD can stand for several children
+		}
+		select {
+		case s := <-signals:
+			_ = child.Signal(s) // fails only if the child has exited
+		case <-exited:
+		}
+	}
+}
