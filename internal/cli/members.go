@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"math"
 	"net"
-	"net/netip"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -84,9 +83,9 @@ func hostOf(endpoint string) string {
 // checkVoterAddress refuses a typed consensus address that cannot work for the machine with this id.
 func (f *fleet) checkVoterAddress(id, address string) error {
 	const hint = "Use the machine's own address and its --listen-raft port, such as 192.0.2.7:6680."
-	ip, _ := netip.ParseAddr(hostOf(address))
-	self, _ := netip.ParseAddr(hostOf(f.self.Endpoints.FC))
-	if !wire.ValidEndpoint(address) || ip.IsValid() && !ip.IsGlobalUnicast() && !(ip.IsLoopback() && self.IsLoopback()) {
+	reach := wire.ReachOf(address)
+	sameMachine := reach == wire.ReachLoopback && wire.ReachOf(f.self.Endpoints.FC) == wire.ReachLoopback
+	if !wire.ValidEndpoint(address) || reach != wire.ReachOthers && !sameMachine {
 		return usageError(hint, "other voters cannot connect to %q", address)
 	}
 	for _, m := range f.Members {
