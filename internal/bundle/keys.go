@@ -32,7 +32,7 @@ func (k Key) String() string {
 
 // ParseKey parses the content of a .pub file: exactly one key, without authorized_keys options.
 func ParseKey(line []byte) (Key, error) {
-	key, comment, options, rest, err := ssh.ParseAuthorizedKey(line)
+	key, comment, options, rest, err := ssh.ParseAuthorizedKey(bytes.TrimPrefix(line, []byte("\ufeff")))
 	if err != nil || len(options) > 0 || len(bytes.TrimSpace(rest)) > 0 {
 		return Key{}, errors.New("expected one public SSH key, such as the content of ~/.ssh/id_ed25519.pub")
 	}

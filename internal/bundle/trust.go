@@ -64,7 +64,7 @@ func (h Home) Keys() ([]Key, error) {
 		return nil, fmt.Errorf("cannot use the trusted keys: %w", err)
 	}
 	var keys []Key
-	for i, line := range strings.Split(string(data), "\n") {
+	for i, line := range strings.Split(strings.TrimPrefix(string(data), "\ufeff"), "\n") {
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
 			continue
 		}

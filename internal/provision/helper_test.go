@@ -41,6 +41,8 @@ func TestParseAnswer(t *testing.T) {
 		says   []string
 	}{
 		{trivial, "", nil},
+		{"\ufeff" + trivial, "", nil},
+		{"\xff\xfe{\x00}\x00", ReasonNotJSON, []string{"UTF-16"}},
 		{" \n" + trivial + "\n\n", "", nil},
 		{`{"configuration":{"a":"b"},"unknown":[1,2,{}],"certificate":null,"ssldir":"/anything"}`, "", nil},
 		{`{"defer":true}`, "", nil},
