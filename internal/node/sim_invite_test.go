@@ -213,7 +213,7 @@ func TestSimInviteCannotReplaceALaterMember(t *testing.T) {
 		s.joined(a, victim)
 		(&mallory{s: s}).enroll(key, addrOf(9), 0, victim.id)
 		s.must(s.write(a, "9")) // Any change makes the leader look at pre-approvals again.
-		s.never(3*time.Second, "the victim is replaced", func() bool { return !a.View().Holds(victim.id, victim.Key()) })
+		s.never(3*time.Second, "it is replaced", func() bool { return !a.View().Holds(victim.id, victim.Key()) })
 	})
 }
 

@@ -22,7 +22,7 @@ func TestInviteAtInstall(t *testing.T) {
 	l.install(2, newVersion, setting)
 	joined()
 	l.run(2, "grep -qF '"+key+"' "+trusted+" && systemctl is-active pace-node-bundle.socket")
-	l.same("copies of the invite", l.run(2, "grep -rlsE 'pace1-[A-Za-z0-9_-]{40}' /etc /var/log /var/cache/debconf; :"), "")
+	l.same("leaks", l.run(2, "grep -rlsE 'pace1-[A-Za-z0-9_-]{40}' /etc /var/log /var/cache/debconf; :"), "")
 
 	l.run(2, "pacectl leave --yes && rm "+trusted+" && "+setting+" pace-node --install-service")
 	joined()
