@@ -82,7 +82,8 @@ func (c client) call(ctx context.Context, request call, file io.Reader) (Status,
 		if keys, err := c.home.Keys(); len(keys) == 0 {
 			return Status{}, cmp.Or(err, ErrNoKeys)
 		}
-		return Status{}, fmt.Errorf("cannot reach the bundle service: %w; run: sudo systemctl start %s", err, SocketUnit)
+		return Status{}, fmt.Errorf("cannot reach the bundle service: %w; run: sudo systemctl start %s",
+			err, SocketUnit)
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
