@@ -197,6 +197,13 @@ func TestSimRolloutCanaryFails(t *testing.T) {
 			t.Errorf("the canary shows %+v", got)
 		}
 
+		// A voter that starts from a snapshot knows of the failure too.
+		state, err := fleet.Restore(s.leader().View().Snapshot())
+		s.must(err)
+		if m, _ := state.View().Member(canary.id); m.Deployment.Error == "" || state.View().Rollout().Stopped == "" {
+			t.Error("the snapshot lost the rollout")
+		}
+
 		// Neither a late joiner nor "pacectl apply" spreads the bad bundle.
 		late := s.add()
 		s.wantState(late, queue.Held)

@@ -29,6 +29,7 @@ var answerCases = []struct {
 	{"action_policies", `{"a":"b"}`, Answer{ActionPolicies: map[string]string{"a": "b"}}, `{"a":null}`, "an object whose values are all strings"},
 	{"opa_policies", `{"a":"b"}`, Answer{OPAPolicies: map[string]string{"a": "b"}}, `"x"`, "an object whose values are all strings"},
 	{"server_claims", `{"a":1}`, Answer{ServerClaims: json.RawMessage(`{"a":1}`)}, `[1]`, "an object"},
+	{"upgrade", `"1.4.0"`, Answer{Upgrade: "1.4.0"}, `"../x"`, "a version, such as 1.4.0"},
 	{"pace", `{}`, Answer{}, `1`, "an object"},
 	{"pace.retry_after", `"15m"`, Answer{RetryAfter: 15 * time.Minute}, `-1`, `seconds above 0, or a duration as in "15m"`},
 	{"pace.files", `{"a":{"text":"t","mode":"0644"}}`, Answer{Files: map[string]wire.WorkFile{"a": {Text: "t", Mode: "0644"}}}, `{"a":{"text":"t","mode":"9999"}}`,

@@ -43,6 +43,7 @@ type document struct {
 	Defer          bool              `json:"defer,omitempty"`
 	Shutdown       bool              `json:"shutdown,omitempty"`
 	Msg            string            `json:"msg,omitempty"`
+	Upgrade        string            `json:"upgrade,omitempty"` // a version for the bundle to install
 	Configuration  map[string]string `json:"configuration,omitempty"`
 	Certificate    string            `json:"certificate,omitempty"`
 	CA             string            `json:"ca,omitempty"`
@@ -62,7 +63,8 @@ type documentPace struct {
 // document is the answer in the form that a dry run prints.
 func (a *Answer) document() document {
 	d := document{Defer: a.Defer, Shutdown: a.Shutdown, Msg: a.Msg, Configuration: a.Configuration, Certificate: a.Certificate, CA: a.CA, Key: a.Key,
-		SSLDir: a.SSLDir, ActionPolicies: a.ActionPolicies, OPAPolicies: a.OPAPolicies, ServerClaims: a.ServerClaims}
+		Upgrade: a.Upgrade,
+		SSLDir:  a.SSLDir, ActionPolicies: a.ActionPolicies, OPAPolicies: a.OPAPolicies, ServerClaims: a.ServerClaims}
 	if a.RetryAfter > 0 || len(a.Files) > 0 {
 		d.Pace = &documentPace{Files: a.Files}
 		if a.RetryAfter > 0 {

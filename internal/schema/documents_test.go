@@ -92,6 +92,7 @@ type helperAnswer struct {
 	Defer          bool              `json:"defer,omitempty"`         // the machine is left as it is and comes due again later; wins over shutdown
 	Shutdown       bool              `json:"shutdown,omitempty"`      // the machine's node ends with status 0 and stays down
 	Msg            string            `json:"msg,omitempty"`           // why it is deferred, or what the machine logs before it ends
+	Upgrade        string            `json:"upgrade,omitempty"`       // a version for the bundle to install
 	Configuration  map[string]string `json:"configuration,omitempty"` // written as provisioned/current/configuration.json
 	Certificate    string            `json:"certificate,omitempty"`   // PEM, the machine's own first
 	CA             string            `json:"ca,omitempty"`            // PEM
