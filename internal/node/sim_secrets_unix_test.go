@@ -148,6 +148,7 @@ func TestSimSecretsStayPrivate(t *testing.T) {
 			"echo printed-stdout; " + answer("}"),
 			answer(`,"key":"` + pem + `"}trailing`),
 			answer(`,"key":"` + pem + `","certificate":"` + pem + `","ca":"` + pem + `"}`),
+			answer(`,"key":"` + pem + `","defer":true}`), // not validated, so the dry run shows it
 			"printf -- '" + pem + "printed-stderr' >&2; exit 1",
 			answer("}"),
 		} {

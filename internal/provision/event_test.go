@@ -230,7 +230,8 @@ func TestOperatorVerbs(t *testing.T) {
 			!strings.Contains(told.Hint, "--install-service --provision-helper=PATH") {
 			t.Fatalf("no helper at all: %v, %+v", err, told)
 		}
-		if log := f.get("idle").log[steps:]; !slices.Equal(log, []string{"inventory", "inventory", "inventory"}) {
+		if log := f.get("idle").log[steps:]; !slices.Equal(log,
+			[]string{"inventory", "configure", "inventory", "inventory"}) {
 			t.Fatalf("three trials did %v", log)
 		}
 	})

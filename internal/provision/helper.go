@@ -42,7 +42,7 @@ func runProcess(ctx context.Context, argv []string, timeout time.Duration, input
 	stdout, stderr = r.Stdout, r.Stderr
 	switch {
 	case err != nil:
-		failure = startFailure(name, err)
+		failure = startFailure(name, argv[0], err)
 	case r.End == process.EndTimeout:
 		failure = fail(ReasonTimeout, fmt.Sprintf("%s timed out after %s", name, timeout))
 		failure.Output = stderrText(stderr)
@@ -54,12 +54,18 @@ func runProcess(ctx context.Context, argv []string, timeout time.Duration, input
 	case r.Exit != nil:
 		failure = fail(ReasonExit,
 			fmt.Sprintf("%s ended with %s; its stdout was not used", name, process.ExitText(r.Exit)))
+		if problem := scriptProblem(argv[0], r.Exit); problem != "" { // "#!/usr/bin/env sh\r" starts, then fails
+			failure.Text += "; " + problem
+		}
 		failure.Output = stderrText(stderr)
 	}
 	return stdout, stderr, failure
 }
 
-func startFailure(name string, err error) *Failure {
+func startFailure(name, program string, err error) *Failure {
+	if problem := scriptProblem(program, err); problem != "" {
+		return fail(ReasonStart, name+" cannot be run: "+problem)
+	}
 	reason := ReasonStart
 	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
 		reason = ReasonMissing

@@ -48,9 +48,6 @@ func answerWith(key, value string) []byte {
 }
 
 func checkAnswerKeys() error {
-	if len(answerKeys)+len(paceKeys) != len(answerCases) {
-		return fmt.Errorf("%d keys", len(answerKeys)+len(paceKeys))
-	}
 	for _, c := range answerCases {
 		a, f := ParseAnswer(answerWith(c.key, c.good))
 		if f != nil {

@@ -206,7 +206,8 @@ func (t *trialFailure) Unwrap() []error {
 	return []error{t.failure, wire.NewError(wire.CodeRefusedByRule, t.failure.Text, hint)}
 }
 
-// TryHelper runs the helper for one machine and configures nothing. The answer's values are withheld.
+// TryHelper runs the helper for one machine, which validates the answer without applying it.
+// The answer's values are withheld.
 // If local is set, the caller is this machine's administrator, and an error includes what the helper printed.
 func (p *Provisioner) TryHelper(ctx context.Context, id string, local bool) (HelperTrial, error) {
 	r := &run{ctx: ctx, cancel: func() {}}
@@ -239,6 +240,15 @@ func (p *Provisioner) TryHelper(ctx context.Context, id string, local bool) (Hel
 	begun := time.Now()
 	a, input, failure := p.runHelper(r, inventory)
 	out := HelperTrial{Input: input, Took: time.Since(begun)}
+	if failure == nil && !a.Defer && !a.Shutdown {
+		// Only the machine can validate everything: it knows its system's file names and its own keys.
+		body := a.body(r.info.Cluster)
+		body.DryRun = true
+		if _, f := p.ask1(r, queue.StageConfigure, body); f != nil {
+			return out, wire.NewError(wire.CodeRefusedByRule, f.text,
+				"Nothing was changed. Fix this, then run: pacectl apply "+p.name(id)+" --dry-run")
+		}
+	}
 	if failure != nil {
 		if local {
 			failure.Text += failure.Output

@@ -34,6 +34,9 @@ var bodyKeys = []bodyKey{
 	{"server_claims", wantObject, readClaims},
 	{"files", wantFiles, readFiles},
 	{"cluster", wantText, readText(func(b *wire.ConfigureBody) *string { return &b.Cluster })},
+	{"dry_run", "true or false", func(raw json.RawMessage, b *wire.ConfigureBody) (string, bool) {
+		return "", json.Unmarshal(raw, &b.DryRun) == nil
+	}},
 	// ssldir is not read: whatever it is, certificates have one place here.
 }
 

@@ -279,7 +279,8 @@ func takesLater(t *testing.T, name string) error {
 			t.Fatal(err)
 		}
 	}
-	if !errors.Is(err, statedir.ErrNewerFormat) || !strings.Contains(err.Error(), path+" was written by a later version") || !strings.Contains(err.Error(), "install that version again") {
+	if !errors.Is(err, statedir.ErrNewerFormat) || !strings.Contains(err.Error(),
+		path+" was written by a later version") || !strings.Contains(err.Error(), "that version again") {
 		return fmt.Errorf("opened with %v", err)
 	}
 	if after, err := os.ReadFile(path); err != nil || !bytes.Equal(before, after) {

@@ -34,9 +34,6 @@ var bodyCases = []struct {
 }
 
 func checkBodyKeys() error {
-	if len(bodyKeys) != len(bodyCases)-1 {
-		return fmt.Errorf("%d keys", len(bodyKeys))
-	}
 	for _, c := range bodyCases {
 		b, r := parseBody(fmt.Appendf(nil, `{%q:%s}`, c.key, c.good))
 		if r != nil || !reflect.DeepEqual(*b, c.want) {

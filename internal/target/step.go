@@ -164,7 +164,7 @@ func (t *Target) configure(ctx context.Context, raw json.RawMessage) (any, *refu
 	t.mu.Lock()
 	cluster := t.state.Cluster
 	demand := t.state.Demand
-	if t.state.Confirmed != "" { // nothing was asked for: what is configured now waits for its own confirmation
+	if t.state.Confirmed != "" && !body.DryRun { // An unrequested configuration needs its own confirmation.
 		t.issued++
 		demand = t.issued
 	}
@@ -181,6 +181,9 @@ func (t *Target) configure(ctx context.Context, raw json.RawMessage) (any, *refu
 		return nil, refuse(ReasonNotJSON, "the configuration cannot be written as JSON: "+wire.Printable(err.Error()))
 	}
 	m := makeManifest(cluster, t.cfg.NodeID, demand, files)
+	if body.DryRun {
+		return wire.ConfigureAnswer{Digest: m.Digest}, nil
+	}
 	if err := t.settle(); err != nil {
 		return nil, failed(ctx, err)
 	}

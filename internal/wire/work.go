@@ -60,6 +60,7 @@ type ConfigureBody struct {
 	ServerClaims   json.RawMessage     `json:"server_claims,omitempty"` // an object
 	Files          map[string]WorkFile `json:"files,omitempty"`         // by relative path, parts joined by "/"
 	Cluster        string              `json:"cluster"`                 // the fleet that it belongs to
+	DryRun         bool                `json:"dry_run,omitempty"`       // validate only
 }
 
 // ConfigureAnswer is the answer of the step configure.

@@ -1,0 +1,47 @@
+package provision
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"runtime"
+	"strings"
+	"syscall"
+)
+
+// byteOrderMark is what Windows editors and PowerShell put at the start of UTF-8 text.
+const byteOrderMark = "\ufeff"
+
+// scriptProblem explains a failure of program by a mistake in its first line, or returns "".
+// The system reports these mistakes as "no such file" or "exec format error", which misleads people.
+func scriptProblem(program string, failure error) string {
+	path, err := exec.LookPath(program)
+	if err != nil || runtime.GOOS == "windows" {
+		return ""
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return ""
+	}
+	defer f.Close()
+	head, _ := io.ReadAll(io.LimitReader(f, 256))
+	line, _, _ := strings.Cut(string(head), "\n")
+	interpreter, isScript := strings.CutPrefix(line, "#!")
+	switch {
+	case strings.HasPrefix(line, byteOrderMark):
+		return "it starts with a byte order mark; save it as UTF-8 without one"
+	case isScript && strings.HasSuffix(line, "\r"):
+		return "it has Windows line endings (CRLF); convert it with dos2unix"
+	case isScript && errors.Is(failure, fs.ErrNotExist):
+		interpreter, _, _ = strings.Cut(strings.TrimSpace(interpreter), " ")
+		return "its interpreter " + quote(interpreter) + " does not exist; install it or fix the first line"
+	case !isScript && errors.Is(failure, syscall.ENOEXEC):
+		if strings.Contains(string(head), "\x00") {
+			return "it is neither a UTF-8 script nor a program for this system and processor"
+		}
+		return "it has no #! line; add a first line such as #!/bin/sh"
+	}
+	return ""
+}
