@@ -319,7 +319,8 @@ func membershipLines(t *text, d *control.NodeStatus) {
 	if d.View.VotersTotal > 1 {
 		t.line("voters  %d of %d heard", d.View.VotersHeard, d.View.VotersTotal)
 	}
-	t.line("auto-approve  %s", pick(d.Window.Armed, fmt.Sprint(minutesLeft(d.Window), " min left"), "off"))
+	off := pick(d.Window.AskOn == "", "off", "unknown here; run pacectl node on "+d.Window.AskOn)
+	t.line("auto-approve  %s", pick(d.Window.Armed, fmt.Sprint(minutesLeft(d.Window), " min left"), off))
 	if asks := d.Asks; asks != nil {
 		t.line("asks  fleet %s since %s, last signed answer %s %s",
 			words(asks.Cluster, "at", asks.Endpoint), span(asks.AskedMS), words(asks.Outcome), heard(asks.HeardMS, " ago"))

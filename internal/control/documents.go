@@ -71,6 +71,8 @@ type Window struct {
 	Armed   bool  `json:"armed"`
 	LeftMS  int64 `json:"left_ms,omitempty"`
 	ArmedAt int64 `json:"armed_at,omitempty"` // Unix seconds
+	// AskOn is the machine to ask instead, if this one is not the leader. Only the leader knows the window.
+	AskOn string `json:"ask_on,omitempty"`
 }
 
 // Decisions of an enrollment row.

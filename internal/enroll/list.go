@@ -236,6 +236,15 @@ func (l *List) Failed(now time.Time, id RowID) {
 	}
 }
 
+// ForgetApprovals removes the approved rows of machines that are gone, so that their next join request is a new one.
+func (l *List) ForgetApprovals(gone func(RowID) bool) {
+	for id, r := range l.rows {
+		if (r.Decision == ApprovedManually || r.Decision == ApprovedAuto) && gone(id) {
+			delete(l.rows, id)
+		}
+	}
+}
+
 // Clear removes every row, decided ones too, and returns how many were waiting. The caller closes the streams of Rows
 // first; whoever still wants in asks again.
 func (l *List) Clear(time.Time) int {

@@ -183,6 +183,8 @@ func (n *Node) nodeStatus(ctx context.Context) (json.RawMessage, error) {
 		own := n.form.Own()
 		if left, armed, ok := n.list.Window(now); ok {
 			out.Window = control.Window{Armed: true, LeftMS: left.Milliseconds(), ArmedAt: armed.Unix()}
+		} else if l := n.leader(); l.id != n.id && (own.Mode == formation.Learner || own.Mode == formation.Voter) {
+			out.Window.AskOn = cmp.Or(v.NameOf(l.id), "the leader")
 		}
 		if own.Target != nil {
 			a := &control.Asking{Cluster: own.Target.Cluster, Leader: own.Target.LeaderID, Endpoint: own.Target.Endpoint}

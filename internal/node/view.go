@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pace-node/internal/control"
+	"pace-node/internal/enroll"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/provision"
@@ -109,6 +110,9 @@ func (n *Node) viewChanged(now time.Time, b *body) {
 		})
 	}
 	if n.looked != nil && n.looked.Cluster() == v.Cluster() {
+		n.list.ForgetApprovals(func(r enroll.RowID) bool {
+			return n.looked.Holds(r.ID, r.Key) && !v.Holds(r.ID, r.Key)
+		})
 		for _, id := range v.Gone(n.looked) {
 			delete(n.lastHeard, id)
 			n.means.Gone(id)
