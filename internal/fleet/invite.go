@@ -77,9 +77,9 @@ func applyInvite(ch *change) *refusal {
 	case i == nil || len(i.Hash) != MaxDigest || v.inviteIndex(i.ID()) >= 0:
 		return refuse(hintNewInvite, "the invite's id is invalid or taken")
 	case i.Uses < 1 || i.Uses > MaxMembers:
-		return refuse("pacectl invite --uses=10", "an invite must allow 1 to %d machines", MaxMembers)
+		return refuse("For example: pacectl invite --uses=10", "an invite must allow 1 to %d machines", MaxMembers)
 	case i.Expires <= now || i.Expires > now+MaxInviteSeconds:
-		return refuse("pacectl invite --for=7d", "an invite must last between 1 second and 365 days")
+		return refuse("For example: pacectl invite --for=7d", "an invite must last between 1 second and 365 days")
 	}
 	v.invites = slices.Clone(v.invites)
 	if len(v.invites) >= MaxInvites {
@@ -99,7 +99,7 @@ func applyRevokeInvite(ch *change) *refusal {
 	v := ch.next
 	at := v.inviteIndex(ch.cmd.Value)
 	if at < 0 {
-		return refuse("pacectl invite list", "no invite has that id")
+		return refuse("To see the invites, run: pacectl invite list", "no invite has that id")
 	}
 	v.invites = slices.Clone(v.invites)
 	v.invites[at].Revoked = true

@@ -249,7 +249,8 @@ func (e *invitee) wait(ctx context.Context, result <-chan error) error {
 	case <-ctx.Done():
 	}
 	if e.n.until(ctx, func(own formation.Own) bool { return own.Established }) != nil {
-		return wire.NewError(wire.CodeBusy, "this machine has not joined yet and keeps trying", "pacectl status")
+		return wire.NewError(wire.CodeBusy, "this machine has not joined yet and keeps trying",
+			"To see why, run: pacectl status")
 	}
 	return nil
 }

@@ -21,12 +21,10 @@ func (n *Node) logMove(a formation.Action, fleetID string) {
 	tr := a.Transition
 	level, msg := slog.LevelInfo, fmt.Sprintf("%s is now a %s of the fleet %s",
 		n.currentName(), tr.To, shortID(fleetID))
-	var leader string
 	switch {
 	case tr.To == formation.Pending && a.Target != nil:
-		leader, _, _ = net.SplitHostPort(a.Target.Endpoint)
-		leader = control.Word(leader)
-		msg = fmt.Sprintf("Found the fleet %s at %s and asked to join", shortID(a.Target.Cluster), leader)
+		host, _, _ := net.SplitHostPort(a.Target.Endpoint)
+		msg = fmt.Sprintf("Found the fleet %s at %s and asked to join", shortID(a.Target.Cluster), control.Word(host))
 	case tr.On == formation.Approved:
 		msg = "Approved: " + msg
 	case tr.On == formation.Rejected:
@@ -38,8 +36,12 @@ func (n *Node) logMove(a formation.Action, fleetID string) {
 	}
 	n.log.Log(context.Background(), level, msg, "event", "moved", "from", tr.From.String(), "mode", tr.To.String(),
 		"because", tr.On.String(), "fleet", fleetID, "target", targetText(a.Target))
-	if leader != "" && !n.invitee.active() {
-		n.log.Info("Waiting for approval. On "+leader+", run: pacectl approve",
+}
+
+// logWaiting logs that a leader has listed this machine's join request.
+func (n *Node) logWaiting(leader string) {
+	if !n.invitee.active() {
+		n.log.Info("Waiting for approval. On "+control.Word(leader)+", run: pacectl approve",
 			"event", "waiting", "key", n.key.Public().String())
 	}
 }

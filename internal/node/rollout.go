@@ -100,9 +100,11 @@ func (n *Node) pauseQueue(ctx context.Context, paused bool, by string) error {
 	}
 	switch {
 	case commands == nil && paused:
-		return wire.NewError(wire.CodeRefusedByRule, "the rollout is already paused", "pacectl rollout")
+		return wire.NewError(wire.CodeRefusedByRule, "the rollout is already paused",
+			"To see the progress, run: pacectl rollout")
 	case commands == nil:
-		return wire.NewError(wire.CodeRefusedByRule, "the rollout is not paused", "pacectl rollout")
+		return wire.NewError(wire.CodeRefusedByRule, "the rollout is not paused",
+			"To see the progress, run: pacectl rollout")
 	}
 	for _, c := range commands {
 		if _, err := n.propose(ctx, c); err != nil {

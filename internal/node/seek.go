@@ -271,6 +271,9 @@ func (n *Node) readAnswers(a formation.Action, ask *enroll.Ask, first []byte, ne
 		signer := identity.PublicKey(ans.Signer)
 		n.post(func(now time.Time) {
 			if n.asking != nil && n.asking.serial == a.Ask {
+				if outcome == wire.OutcomePending && n.asking.heard.IsZero() {
+					n.logWaiting(n.asking.peer)
+				}
 				n.asking.last, n.asking.heard = outcome, now
 				n.clearJoinFailures()
 			}

@@ -39,7 +39,7 @@ func TestSimLogOfAJoinHasAtMostSevenPlainLines(t *testing.T) {
 					}
 				}
 				for _, want := range []string{
-					b.port.ListenerAddr().String(), b.port.AnsweringAddr().String(), "pacectl approve",
+					b.port.ListenerAddr().String(), b.port.AnsweringAddr().String(), "pacectl approve", a.name,
 				} {
 					if joiner.count(want) == 0 {
 						t.Errorf("no line contains %q", want)

@@ -190,7 +190,7 @@ func TestSimAcceptRefused(t *testing.T) {
 		}
 		accept(c, c, "", "own key")
 		accept(c, d, "")
-		accept(b, c, "", "older one accepts the newer", "type pacectl fleet accept there")
+		accept(b, c, "", "older", "--follow")
 		_, err := typed(c, wire.ClusterRequest{Op: "accept", Key: "x"})
 		s.refusedWith(err, "key")
 		stranger := s.boot(9)

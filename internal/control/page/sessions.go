@@ -80,7 +80,7 @@ func (p *Page) signIn(w http.ResponseWriter, r *http.Request) {
 		p.unauthorized(w, "token", "This link has expired or was already used.")
 		return
 	}
-	p.cfg.Logger.Info("web page opened for changes")
+	p.cfg.Logger.Info("An administrator signed in to the web page")
 	json.NewEncoder(w).Encode(map[string]string{"token": p.sessions.issue()})
 }
 
