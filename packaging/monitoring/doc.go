@@ -1,3 +1,2 @@
-// Package monitoring holds what a monitoring system reads: alert rules for Prometheus and a dashboard for Grafana. It has
-// tests only, which hold both against the registry's table and have promtool judge them.
+// Package monitoring holds Prometheus alert rules, a Grafana dashboard, and their tests.
 package monitoring

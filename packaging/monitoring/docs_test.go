@@ -10,18 +10,19 @@ import (
 
 const (
 	readmeFile = "README.md"
-	alertsHead = "\n## Alerts\n\nWritten from the rules by `make docs`; a test fails where the two differ.\n\n| Alert | Severity | When | What it means | What to type |\n|---|---|---|---|---|\n"
+	alertsHead = "\n## Alerts\n\n`make docs` writes this table from the rules.\n\n" +
+		"| Alert | Severity | When | Meaning | Fix |\n|---|---|---|---|---|\n"
 )
 
 var value = regexp.MustCompile(`\{\{ *\$value[^}]*\}\}`)
 var label = regexp.MustCompile(`\{\{ *\$labels\.([a-z_]+) *\}\}`)
 
-// alertsMarkdown is a row a rule, in the file's order. Labels of an alert stand in it as their names.
+// alertsMarkdown returns a table with one row per rule. It shows labels by name.
 func alertsMarkdown(all []rule) string {
 	var b strings.Builder
 	b.WriteString(alertsHead)
 	cell := func(s string) string {
-		s = value.ReplaceAllString(label.ReplaceAllString(s, "*$1*"), "*so many*")
+		s = value.ReplaceAllString(label.ReplaceAllString(s, "*$1*"), "*N*")
 		return strings.ReplaceAll(strings.Join(strings.Fields(s), " "), "|", `\|`)
 	}
 	for _, r := range all {
@@ -35,7 +36,7 @@ func alertsMarkdown(all []rule) string {
 	return b.String()
 }
 
-// TestDocsAlerts holds the page's table against the rules. PACE_WRITE_DOCS=1 writes it.
+// TestDocsAlerts checks that the README matches the rules. PACE_WRITE_DOCS=1 writes it.
 func TestDocsAlerts(t *testing.T) {
 	b, err := os.ReadFile(readmeFile)
 	if err != nil {

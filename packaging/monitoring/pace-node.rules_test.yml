@@ -16,7 +16,7 @@ tests:
           - exp_labels: {severity: critical, job: pace-node, instance: 'birch:6690'}
             exp_annotations:
               summary: "birch:6690 does not answer"
-              description: "The node serves no metrics: it is stopped, the machine is away, or --admin-listen is taken."
+              description: "The node is stopped, the machine is offline, or the port of --admin-listen is in use."
               remedy: "on that machine: systemctl status pace-node; journalctl -u pace-node"
   - name: conditions
     interval: 1m
@@ -33,39 +33,39 @@ tests:
         alertname: PaceConditionAlert
         exp_alerts:
           - exp_labels: {severity: critical, instance: a, id: identity-cloned}
-            exp_annotations: {summary: "a raises identity-cloned", description: "docs/conditions.md says what it means.", remedy: "on that machine: pacectl node"}
+            exp_annotations: {summary: "a reports identity-cloned", description: "See docs/conditions.md.", remedy: "on that machine: pacectl status"}
       - {eval_time: 29m, alertname: PaceConditionWarning, exp_alerts: []}
       - eval_time: 31m
         alertname: PaceConditionWarning
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, id: clock-skewed}
-            exp_annotations: {summary: "a raises clock-skewed", description: "docs/conditions.md says what it means.", remedy: "on that machine: pacectl node"}
+            exp_annotations: {summary: "a reports clock-skewed", description: "See docs/conditions.md.", remedy: "on that machine: pacectl status"}
       - {eval_time: 9m, alertname: PaceProvisioningPaused, exp_alerts: []}
       - eval_time: 11m
         alertname: PaceProvisioningPaused
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, id: provisioning-paused}
             exp_annotations:
-              summary: "nobody is provisioned: the queue of a is paused"
-              description: "An operator paused it, or the leader has neither a usable helper nor a default."
-              remedy: "pacectl rollout says why; pacectl rollout resume, or --provision-helper on the voters"
+              summary: "The rollout on a is paused"
+              description: "Machines get no new configuration until it continues."
+              remedy: "pacectl rollout shows why; fix the cause, then run pacectl rollout resume"
       - eval_time: 11m
         alertname: PaceProvisioningHelperMissing
         exp_alerts:
           - exp_labels: {severity: warning, instance: b, id: provisioning-helper-missing}
             exp_annotations:
-              summary: "b could not provision if it led"
-              description: "This voter has no usable helper and no default."
-              remedy: "give it the helper that the others have"
+              summary: "b has no working helper"
+              description: "This voter cannot provision machines as the leader."
+              remedy: "set the same --provision-helper on every voter"
       - {eval_time: 12m, alertname: PaceProvisioningFailing, exp_alerts: []}
       - eval_time: 17m
         alertname: PaceProvisioningFailing
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, id: provisioning-failing}
             exp_annotations:
-              summary: "machines of the fleet fail to be provisioned"
-              description: "At least one is parked, or has failed three times in a row."
-              remedy: "pacectl rollout; pacectl show MACHINE; pacectl apply MACHINE"
+              summary: "Provisioning is failing"
+              description: "A machine failed three times in a row, or its retries have stopped."
+              remedy: "pacectl machines failed; pacectl show MACHINE; pacectl apply MACHINE"
   - name: nobody leads
     interval: 1m
     input_series:
@@ -78,9 +78,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: pace-node}
             exp_annotations:
-              summary: "no node of the fleet leads"
-              description: "Nothing is admitted, changed or provisioned until most of the voters hear one another. What machines were given stays."
-              remedy: "pacectl status on a voter; where voters are lost for good: docs/recovery.md"
+              summary: "The fleet has no leader"
+              description: "Nothing can change until most voters are back. Machines keep their configuration."
+              remedy: "on a voter: pacectl status; if voters are lost for good, see docs/recovery.md"
       - {eval_time: 20m, alertname: PaceNobodyLeads, exp_alerts: []}
   - name: enrollment and discovery
     interval: 1m
@@ -98,27 +98,27 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, instance: a}
             exp_annotations:
-              summary: "machines wait for a person's word on a"
-              description: "2 machines have asked to join. Compare each key with what the machine itself prints."
-              remedy: "pace-node --enroll-list"
+              summary: "Machines are waiting for approval on a"
+              description: "2 machines have asked to join. Compare their keys before you approve them."
+              remedy: "on a voter: pacectl approve"
       - {eval_time: 5m, alertname: PaceForgedProofs, exp_alerts: []}
       - eval_time: 7m
         alertname: PaceForgedProofs
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
-              summary: "a heard a forged proof"
-              description: "Something on this network signs in another machine's name. No forged proof is believed; find who sends it."
-              remedy: "journalctl -u pace-node | grep forged"
+              summary: "a received a forged discovery proof"
+              description: "It was refused. Somebody on this network may be posing as another machine."
+              remedy: "find the sender's address in that machine's log: journalctl -u pace-node"
       - {eval_time: 30m, alertname: PaceForgedProofs, exp_alerts: []}
       - eval_time: 7m
         alertname: PaceRevokedKey
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: "a hears a machine that was forgotten"
-              description: "A revoked key still speaks: a machine that was forgotten still runs, or its key was copied."
-              remedy: "on that machine: pace-node --reset-identity, or switch it off"
+              summary: "a hears a removed machine"
+              description: "The removed machine is still running, or its key was copied."
+              remedy: "stop the node on the removed machine, and run there: pace-node --reset-identity"
       - {eval_time: 14m, alertname: PaceFollowsLate, exp_alerts: []}
       - eval_time: 17m
         alertname: PaceFollowsLate
@@ -126,15 +126,15 @@ tests:
           - exp_labels: {severity: warning, instance: b}
             exp_annotations:
               summary: "b is behind the fleet's state"
-              description: "It has lacked 3 revisions for ten minutes."
-              remedy: "on that machine: pacectl node; df -h of its state directory"
+              description: "It has been missing 3 revisions for ten minutes."
+              remedy: "on that machine: pacectl doctor"
       - eval_time: 7m
         alertname: PaceLeasesRefused
         exp_alerts:
           - exp_labels: {severity: warning, instance: b, reason: expired}
             exp_annotations:
-              summary: "b refused to be worked: expired"
-              description: "A leader sent work under a lease that this machine does not take."
+              summary: "b refused work from the leader: expired"
+              description: "A provisioning step came with an invalid lease."
               remedy: "on that machine: journalctl -u pace-node | grep 'its lease'"
   - name: the helper
     interval: 1m
@@ -155,17 +155,17 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, reason: exit}
             exp_annotations:
-              summary: "the helper of a fails: exit"
-              description: "15 runs in a quarter of an hour gave no answer."
+              summary: "The helper on a fails: exit"
+              description: "15 runs failed in 15 minutes."
               remedy: "pacectl apply MACHINE --dry-run"
       - eval_time: 40m
         alertname: PaceHelperSlow
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: "the helper of a is slow"
-              description: "One run in ten takes 9.111s; at --provision-helper-timeout (10s) it is ended."
-              remedy: "look at what the helper waits for; --provision-workers sets how many run at once"
+              summary: "The helper on a is slow"
+              description: "One run in ten takes 9.111s or more. The default timeout is 10s."
+              remedy: "speed up the helper, or raise --provision-helper-timeout"
   - name: the queue
     interval: 1m
     input_series:
@@ -180,24 +180,24 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: "machines wait longer than the queue of a works them"
-              description: "The oldest has waited 1m 40s; after two intervals it is refused and seen anew."
-              remedy: "more --provision-workers, or a faster helper: pacectl rollout shows the stage that machines are at"
+              summary: "The queue on a is falling behind"
+              description: "The oldest entry has waited 1m 40s. Entries expire after two intervals."
+              remedy: "raise --provision-workers, or speed up the helper"
       - {eval_time: 5m, alertname: PaceProvisioningQueueFull, exp_alerts: []}
       - eval_time: 7m
         alertname: PaceProvisioningQueueFull
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, reason: full}
             exp_annotations:
-              summary: "the queue of a is full"
-              description: "Machines find no room. They are tried first when there is some."
-              remedy: "a larger --provision-queue on every voter"
+              summary: "The queue on a is full"
+              description: "New machines must wait until there is room."
+              remedy: "raise --provision-queue on every voter"
       - {eval_time: 5m, alertname: PaceUnconfirmed, exp_alerts: []}
       - eval_time: 60m
         alertname: PaceUnconfirmed
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: "machines take a configuration and do not come back with it"
-              description: "60 did not say within a minute that they run what they were given. They are tried again."
-              remedy: "pacectl rollout; on such a machine: journalctl -u pace-node"
+              summary: "Machines do not confirm their configuration"
+              description: "60 machines did not confirm within a minute. The leader will retry."
+              remedy: "pacectl machines failed; pacectl show MACHINE"
