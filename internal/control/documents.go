@@ -8,8 +8,7 @@ import (
 	"pace-node/internal/wire"
 )
 
-// DocumentVersion is "v" of every document that a verb prints. It is raised when
-// a member changes its meaning or goes; a new member does not raise it.
+// DocumentVersion is "v" in every document. Raise it when a field changes or is removed, not when one is added.
 const DocumentVersion = 1
 
 // DefaultRaftPort is the default port of --listen-raft.
@@ -22,23 +21,19 @@ const (
 	Unknown = "unknown" // a learner without a leader cannot see other learners
 )
 
-// Every time span in a document is elapsed milliseconds, every date Unix seconds;
-// both are plain numbers, so that any tool reads them. Text of other machines is
-// raw in JSON, where encoding keeps it harmless.
+// Durations are milliseconds, and dates are Unix seconds. Text from other machines must be escaped before it is shown.
 
 // Identity is what --print-identity prints.
 type Identity struct {
-	V         int    `json:"v"`
-	NodeID    string `json:"node_id"`
-	PublicKey string `json:"public_key"` // key text
-	// Host is what the node advertises, without a port; RaftPort is --listen-raft's.
-	Host     string `json:"host"`
-	RaftPort int    `json:"raft_port"`
-	// ClusterAdmit is filled in when the document is printed.
-	ClusterAdmit string `json:"cluster_admit"`
+	V            int    `json:"v"`
+	NodeID       string `json:"node_id"`
+	PublicKey    string `json:"public_key"` // base64url
+	Host         string `json:"host"`       // advertised, without a port
+	RaftPort     int    `json:"raft_port"`
+	ClusterAdmit string `json:"cluster_admit"` // the value for --cluster-admit
 }
 
-// Surfaces is what --print-surfaces prints: what a node of this machine's settings binds.
+// Surfaces is what --print-surfaces prints: the ports and sockets that the node opens.
 type Surfaces struct {
 	V        int          `json:"v"`
 	Surfaces []SurfaceRow `json:"surfaces"`
@@ -47,12 +42,12 @@ type Surfaces struct {
 	Pin      string       `json:"pin,omitempty"`
 }
 
-// SurfaceRow is one endpoint.
+// SurfaceRow is one port or socket.
 type SurfaceRow struct {
 	Name  string `json:"name"`           // node, raft, discovery-beacon, discovery-reply, admin, admin-socket
 	Proto string `json:"proto"`          // tcp, udp, unix, pipe
-	Port  int    `json:"port,omitempty"` // left out: chosen by the kernel, or none
-	Bind  string `json:"bind"`           // an address, * for every one, or a path
+	Port  int    `json:"port,omitempty"` // absent for a socket or a random port
+	Bind  string `json:"bind"`           // an address, * for all, or a path
 	Scope string `json:"scope"`          // loopback, segment, network
 }
 
@@ -60,13 +55,13 @@ type SurfaceRow struct {
 type ServiceChange struct {
 	V        int      `json:"v"`
 	Service  string   `json:"service"`
-	Changed  []string `json:"changed"` // a sentence each; empty = nothing was to be done
+	Changed  []string `json:"changed"` // one sentence per change
 	Notes    []string `json:"notes"`
 	StateDir string   `json:"state_dir"`
-	Settings string   `json:"settings"` // a file, or a key of the registry
+	Settings string   `json:"settings"` // a file or a registry key
 }
 
-// Window is the auto-approve window.
+// Window says whether join requests are auto-approved, and for how long.
 type Window struct {
 	Armed   bool  `json:"armed"`
 	LeftMS  int64 `json:"left_ms,omitempty"`
@@ -75,7 +70,7 @@ type Window struct {
 	AskOn string `json:"ask_on,omitempty"`
 }
 
-// Decisions of an enrollment row.
+// Values of EnrollRow.Decision.
 const (
 	DecisionWaiting  = "waiting"
 	DecisionApproved = "approved"
@@ -83,7 +78,7 @@ const (
 	DecisionRejected = "rejected"
 )
 
-// FounderState is what a backup holds of the fleet.
+// FounderState is the fleet's state in a backup.
 type FounderState struct {
 	Cluster  string
 	Epoch    uint64
@@ -92,18 +87,18 @@ type FounderState struct {
 	State    []byte
 }
 
-// Restoring is what a backup holds, as its reader tells before anything is changed.
+// Restoring describes a backup before it is restored.
 type Restoring struct {
 	Cluster  string
 	Name, ID string
-	Epoch    uint64 // that the restore would begin
+	Epoch    uint64 // the recovery epoch after the restore
 	Revision uint64
 	Members  int
 	At       int64 // Unix seconds; when it was written
 	Version  string
 }
 
-// EnrollList is the answer of EnrollControl list.
+// EnrollList lists the join requests.
 type EnrollList struct {
 	V       int         `json:"v"`
 	Cluster string      `json:"cluster"`
@@ -112,42 +107,40 @@ type EnrollList struct {
 	Full    bool        `json:"full,omitempty"` // new join requests evict others or are refused
 }
 
-// EnrollRow is one machine that asked.
+// EnrollRow is one join request.
 type EnrollRow struct {
 	Decision string `json:"decision"` // waiting, approved, auto-approved, rejected
 	ID       string `json:"id"`
-	Key      string `json:"key"` // key text
+	Key      string `json:"key"` // base64url
 	Name     string `json:"name,omitempty"`
 	Platform string `json:"platform,omitempty"`
 	Version  string `json:"version,omitempty"`
-	Endpoint string `json:"endpoint"` // 0xFC endpoint as claimed
-	Source   string `json:"source"`   // address that the ask came from
-	AgeMS    int64  `json:"age_ms"`   // since the first ask
-	HeardMS  int64  `json:"heard_ms"` // since the last
+	Endpoint string `json:"endpoint"` // host:port, as the machine claims
+	Source   string `json:"source"`   // where the request came from
+	AgeMS    int64  `json:"age_ms"`   // since the first request
+	HeardMS  int64  `json:"heard_ms"` // since the latest request
 	Attempts uint64 `json:"attempts"`
-	// AddressDiffers: claimed endpoint and source disagree.
+	// AddressDiffers is set if the endpoint and the source disagree.
 	AddressDiffers bool `json:"address_differs,omitempty"`
-	// KeyConflict: another row, or a member, has this id under another key.
+	// KeyConflict is set if another request or a member has this id with another key.
 	KeyConflict bool `json:"key_conflict,omitempty"`
-	// KeyRejected: a person rejected this key under another id; the window does not admit it.
+	// KeyRejected is set if this key was rejected under another id. It is then not auto-approved.
 	KeyRejected bool `json:"key_rejected,omitempty"`
 	// NameOf is the member that has the same name.
 	NameOf *NameClash `json:"name_of,omitempty"`
-	// ArmedAt says when the window that admitted this row was armed, Unix seconds.
+	// ArmedAt is when auto-approve was turned on, if it approved this request. Unix seconds.
 	ArmedAt int64 `json:"armed_at,omitempty"`
-	// Approve is the command that would admit it; filled in when the document is
-	// printed, empty when decided or when it cannot be pasted.
+	// Approve is the command that approves a waiting request. Only --enroll-list sets it.
 	Approve string `json:"approve,omitempty"`
 }
 
-// NameClash names a member whose name a waiting machine has too.
+// NameClash is a member with the same name as a waiting machine.
 type NameClash struct {
 	ID      string `json:"id"`
 	HeardMS *int64 `json:"heard_ms"` // null: never heard
 }
 
-// Done is the answer of a verb that changes something: a sentence of what was
-// done, and the fleet's revision where the state changed.
+// Done is the result of a change. Revision is set if the fleet's state changed.
 type Done struct {
 	V        int    `json:"v"`
 	Said     string `json:"text"`
@@ -158,19 +151,19 @@ type Done struct {
 type Machine struct {
 	ID       string `json:"id"`
 	Name     string `json:"name,omitempty"`
-	Endpoint string `json:"endpoint,omitempty"` // 0xFC
+	Endpoint string `json:"endpoint,omitempty"` // host:port
 }
 
-// View says how old the picture is that a document shows.
+// View says how current the answering node's information is.
 type View struct {
 	Mode     string `json:"mode"` // solitary, pending, learner, voter
 	Leads    bool   `json:"leads"`
 	Epoch    uint64 `json:"epoch"`
 	Revision uint64 `json:"revision"`
-	AsOfMS   int64  `json:"as_of_ms"` // age of the picture; 0 where this node leads
-	// LeaderSilentMS is for how long no leader was heard; 0 while one is heard.
+	AsOfMS   int64  `json:"as_of_ms"` // age of the information; 0 on the leader
+	// LeaderSilentMS is the time without a leader, or 0.
 	LeaderSilentMS int64 `json:"leader_silent_ms"`
-	VotersHeard    int   `json:"voters_heard"` // this node counts itself
+	VotersHeard    int   `json:"voters_heard"` // including this node
 	VotersTotal    int   `json:"voters_total"`
 	// Behind is how many log entries this node knows of and has not applied yet.
 	Behind uint64 `json:"behind"`
@@ -189,13 +182,12 @@ type MemberStatus struct {
 	Endpoints    wire.Endpoints    `json:"endpoints"`
 	HeardMS      *int64            `json:"heard_ms"`           // null: not heard since this node started
 	Self         bool              `json:"self,omitempty"`     // the node that answers
-	Arrived      bool              `json:"arrived"`            // it has said Hello since its admission
+	Arrived      bool              `json:"arrived"`            // it has connected since its approval
 	Admitted     int64             `json:"admitted,omitempty"` // Unix seconds
 	AdmittedBy   string            `json:"admitted_by,omitempty"`
-	AdmittedMS   int64             `json:"admitted_ms,omitempty"` // elapsed since then, where this node knows it
+	AdmittedMS   int64             `json:"admitted_ms,omitempty"` // since its approval, if known
 	Status       string            `json:"status"`                // online, offline or unknown
-	// Admit is the command that would make a learner a voter; filled in when the
-	// document is printed.
+	// Admit is the command that promotes a learner. Only --cluster-status sets it.
 	Admit string `json:"admit,omitempty"`
 	// Configuration is "up to date", "outdated", "applying", "failed" or "held". It covers bundles and helpers.
 	// It is empty if nothing configures the machine.
@@ -221,32 +213,32 @@ type Setting struct {
 	Default bool   `json:"default,omitempty"` // nobody has set it
 }
 
-// ClusterStatus is the answer of Status "cluster".
+// ClusterStatus describes the fleet. It answers Status "cluster" and "overview".
 type ClusterStatus struct {
 	V          int               `json:"v"`
 	Cluster    string            `json:"cluster"`
-	Created    uint64            `json:"created"`           // Unix seconds
-	AgeMS      int64             `json:"age_ms"`            // by this node's clock; 0 if the clock is before it
-	Leader     *Machine          `json:"leader"`            // null during an election
-	View       View              `json:"view"`              //
-	Members    []MemberStatus    `json:"members"`           // by id
-	PreApprove []PreApproved     `json:"pre_approved"`      //
-	Settings   []Setting         `json:"settings"`          //
-	Conditions []ConditionStatus `json:"conditions"`        // raised ones, worst first
+	Created    uint64            `json:"created"` // Unix seconds
+	AgeMS      int64             `json:"age_ms"`  // by this node's clock; never negative
+	Leader     *Machine          `json:"leader"`  // null during an election
+	View       View              `json:"view"`
+	Members    []MemberStatus    `json:"members"` // sorted by id
+	PreApprove []PreApproved     `json:"pre_approved"`
+	Settings   []Setting         `json:"settings"`
+	Conditions []ConditionStatus `json:"conditions"`        // worst first
 	Waiting    []EnrollRow       `json:"waiting,omitempty"` // join requests; in Status "overview" on voters
 	Asks       *Asking           `json:"asks,omitempty"`    // this machine's own join request; in pacectl status
 	// Rollout is absent if no bundle was pushed.
 	Rollout *Rollout `json:"rollout,omitempty"`
 }
 
-// PreApproved is a machine that may join without being asked about.
+// PreApproved is a machine that was approved in advance.
 type PreApproved struct {
 	ID   string `json:"id"`
 	Key  string `json:"key"`
 	Seat bool   `json:"seat,omitempty"` // as a voter
 }
 
-// ConditionStatus is a raised condition.
+// ConditionStatus is a health check that has something to report.
 type ConditionStatus struct {
 	ID       string `json:"id"`
 	Severity string `json:"severity"` // notice, warning, alert
@@ -255,41 +247,41 @@ type ConditionStatus struct {
 	SinceMS  int64  `json:"since_ms"`
 }
 
-// RecoverPreview is the answer of Status "recover", to this machine's own administrators: what a recovery would do here.
+// RecoverPreview says what a recovery on this machine would do. It answers Status "recover".
 type RecoverPreview struct {
 	V       int            `json:"v"`
 	Cluster string         `json:"cluster"`
-	Epoch   uint64         `json:"epoch"` // the recovery epoch that it would begin
+	Epoch   uint64         `json:"epoch"` // the new recovery epoch
 	View    View           `json:"view"`
-	Voters  []RecoverVoter `json:"voters"`  // the others
-	Members int            `json:"members"` // of the fleet, this machine included
-	Lost    []string       `json:"lost"`    // what it may lose, a sentence each
+	Voters  []RecoverVoter `json:"voters"`  // without this machine
+	Members int            `json:"members"` // including this machine
+	Lost    []string       `json:"lost"`    // what may be lost, in sentences
 }
 
-// BackupPart is the answer of Status "backup", to this machine's own administrators: a part of the fleet's state.
+// BackupPart is one part of the fleet's state. It answers Status "backup".
 type BackupPart struct {
 	V        int    `json:"v"`
 	Cluster  string `json:"cluster"`
 	Epoch    uint64 `json:"epoch"`
 	Revision uint64 `json:"revision"`
 	Members  int    `json:"members"`
-	Total    uint64 `json:"total"` // bytes of the whole
+	Total    uint64 `json:"total"` // size of all parts, in bytes
 	Offset   uint64 `json:"offset"`
 	Bytes    []byte `json:"bytes"` // base64
 }
 
-// RecoverVoter is another voter of a fleet that is to be recovered.
+// RecoverVoter is a voter that a recovery would demote.
 type RecoverVoter struct {
 	Machine Machine `json:"machine"`
 	HeardMS *int64  `json:"heard_ms"` // null: not heard since this node started
 }
 
-// InterfaceStatus is one network interface that discovery used or passed over.
+// InterfaceStatus is a network interface that discovery uses or skips.
 type InterfaceStatus struct {
 	Name    string `json:"name"`
 	Address string `json:"address,omitempty"` // with its prefix length
 	Used    bool   `json:"used"`
-	Why     string `json:"why,omitempty"` // it was passed over
+	Why     string `json:"why,omitempty"` // why it is skipped
 }
 
 // DiscoveryStatus is the state of discovery.
@@ -309,9 +301,9 @@ type NodeStatus struct {
 	NodeID    string    `json:"node_id"`
 	Name      string    `json:"name"`
 	PublicKey string    `json:"public_key"`
-	FleetID   string    `json:"fleet_id"`  // the pin to paste: <cluster-id>@<key>[,<key>…]; "" while no voter is known
+	FleetID   string    `json:"fleet_id"`  // the value for --fleet-id; "" if no voter is known
 	FleetPin  string    `json:"fleet_pin"` // the pin that is set, "" if none
-	Leader    *Machine  `json:"leader"`    // null while none is heard
+	Leader    *Machine  `json:"leader"`    // null if no leader is heard
 	View      View      `json:"view"`
 	Voters    int       `json:"voters"`
 	Learners  int       `json:"learners"`
@@ -327,44 +319,44 @@ type NodeStatus struct {
 	Conditions []ConditionStatus `json:"conditions"`
 }
 
-// NodeFacts is the answer of Status "doctor", to this machine's own administrators: what the node has seen of its network.
+// NodeFacts is what the node has seen of its network. It answers Status "doctor".
 type NodeFacts struct {
 	V            int            `json:"v"`
 	BeaconsSent  uint64         `json:"beacons_sent"`
 	BeaconsHeard uint64         `json:"beacons_heard"`
-	Heard        []HeardFrom    `json:"heard"`    // by address
-	Sessions     []SessionFacts `json:"sessions"` // that said Hello
+	Heard        []HeardFrom    `json:"heard"`    // sorted by address
+	Sessions     []SessionFacts `json:"sessions"` // only those that sent Hello
 }
 
-// HeardFrom is an address that beacons of other machines come from.
+// HeardFrom is an address that sends beacons.
 type HeardFrom struct {
 	Address string `json:"address"`
-	HeardMS int64  `json:"heard_ms"` // since the last one
-	Proven  bool   `json:"proven"`   // something from there was proven within 90 s
+	HeardMS int64  `json:"heard_ms"` // since the latest beacon
+	Proven  bool   `json:"proven"`   // it sent a valid proof in the last 90 seconds
 }
 
 // SessionFacts is a session as this node sees it.
 type SessionFacts struct {
-	ID           string `json:"id"` // as it was said in Hello
+	ID           string `json:"id"` // as claimed in Hello
 	Address      string `json:"address"`
 	Inbound      bool   `json:"inbound"`
-	ClockAheadMS int64  `json:"clock_ahead_ms"` // by how much the other clock is ahead; negative: behind
-	Seen         string `json:"seen,omitempty"` // of an outbound one: the address that the other end says it came from
+	ClockAheadMS int64  `json:"clock_ahead_ms"` // the other clock minus this one
+	Seen         string `json:"seen,omitempty"` // outbound only: this machine's address as the other end sees it
 }
 
-// Asking is the fleet that a pending node asks.
+// Asking is this machine's own join request.
 type Asking struct {
 	Cluster  string `json:"cluster"`
 	Leader   string `json:"leader,omitempty"`
 	Endpoint string `json:"endpoint"`
 	Outcome  string `json:"outcome,omitempty"` // of the last signed answer
-	AskedMS  int64  `json:"asked_ms"`          // since it went pending
+	AskedMS  int64  `json:"asked_ms"`          // since the first request
 	HeardMS  *int64 `json:"heard_ms"`          // since the last signed answer
 	// LeaderName is the name that the leader gave itself. It is empty until the leader has answered.
 	LeaderName string `json:"leader_name,omitempty"`
 }
 
-// SeedStatus is one seed and what became of it.
+// SeedStatus is one seed and the result of contacting it.
 type SeedStatus struct {
 	Endpoint string `json:"endpoint"`
 	Origin   string `json:"origin"`
@@ -373,18 +365,18 @@ type SeedStatus struct {
 
 // Endpoints is where this node serves.
 type Endpoints struct {
-	Advertised string `json:"advertised"` // 0xFC, as told to peers; "" while withheld
+	Advertised string `json:"advertised"` // the host:port that others dial; "" if there is none
 	Listen     string `json:"listen"`
-	Raft       string `json:"raft,omitempty"` // "" while no consensus port is open
+	Raft       string `json:"raft,omitempty"` // absent if the consensus port is closed
 	Admin      string `json:"admin,omitempty"`
 }
 
-// PeersStatus counts what discovery and sessions know.
+// PeersStatus counts other machines, fleets and sessions.
 type PeersStatus struct {
 	Heard         int `json:"heard"`         // by beacon
-	Authenticated int `json:"authenticated"` // proven under a roster key
+	Authenticated int `json:"authenticated"` // members that proved their key
 	ForeignFleets int `json:"foreign_fleets"`
-	// ForeignClear: none is reported, and a beacon period has passed since the start, so that none is there to be heard.
+	// ForeignClear is set if no other fleet is visible after at least one beacon period.
 	ForeignClear bool `json:"foreign_clear"`
 	Sessions     int  `json:"sessions"`
 }
@@ -396,18 +388,16 @@ type ConditionList struct {
 	Conditions []ConditionStatus `json:"conditions"`
 }
 
-// AuditEntry is one entry of the fleet's audit ring.
+// AuditEntry is one entry of pacectl log.
 type AuditEntry struct {
 	At       int64  `json:"at"` // Unix seconds, the leader's clock
-	By       string `json:"by"` // key text, or what acted
+	By       string `json:"by"` // usually the key of the machine that acted
 	Did      string `json:"did"`
 	What     string `json:"what"`
 	Revision uint64 `json:"revision"`
-	// Subject is the id of the machine that it was done to, ByName and Name are what that machine and the one it was done
-	// at are called now; each is left out where there is none.
-	Subject string `json:"subject,omitempty"`
-	ByName  string `json:"by_name,omitempty"`
-	Name    string `json:"name,omitempty"`
+	Subject  string `json:"subject,omitempty"` // the affected machine's id
+	ByName   string `json:"by_name,omitempty"` // the acting machine's current name
+	Name     string `json:"name,omitempty"`    // the affected machine's current name
 }
 
 // AuditList is the answer of Status "audit", oldest first.
@@ -415,7 +405,7 @@ type AuditList struct {
 	V       int          `json:"v"`
 	View    View         `json:"view"`
 	Entries []AuditEntry `json:"entries"`
-	Note    string       `json:"note,omitempty"` // why this machine holds none, and whom to ask
+	Note    string       `json:"note,omitempty"` // why the list is empty here, and where to ask
 }
 
 // QueueEntry is one machine in the provisioning queue.
@@ -423,34 +413,35 @@ type QueueEntry struct {
 	ID            string `json:"id"`
 	Name          string `json:"name,omitempty"`
 	State         string `json:"state"`           // one of QueueStates
-	Stage         string `json:"stage,omitempty"` // of a running machine the one that it is at, else that of its last run
+	Stage         string `json:"stage,omitempty"` // of the current or the latest run
 	Attempt       int    `json:"attempt"`         // finished runs since the last confirmation
 	LastError     string `json:"last_error,omitempty"`
-	DueMS         *int64 `json:"due_ms"`          // null: not waiting for a time; negative: overdue
-	LastSuccessMS *int64 `json:"last_success_ms"` // elapsed; null: never
-	Again         bool   `json:"again,omitempty"` // it runs, and once more afterwards
+	DueMS         *int64 `json:"due_ms"`          // until the next run; null: not scheduled; negative: overdue
+	LastSuccessMS *int64 `json:"last_success_ms"` // null: never
+	Again         bool   `json:"again,omitempty"` // another run follows the current one
 }
 
-// QueueStates are the states of a queue entry, in the order of the list. A machine of the state none is in no list: it never
-// asked, or is done with.
-var QueueStates = []string{"running", "waiting", "held", "deferred", "backing off", "parked", "unconfirmed", "confirmed", "none"}
+// QueueStates are the values of QueueEntry.State. Machines in state "none" are not listed.
+var QueueStates = []string{
+	"running", "waiting", "held", "deferred", "backing off", "parked", "unconfirmed", "confirmed", "none",
+}
 
 // QueueList is the answer of Queue list.
 type QueueList struct {
 	V       int          `json:"v"`
 	View    View         `json:"view"`
 	Paused  bool         `json:"paused"`
-	Why     string       `json:"why,omitempty"`       // it is paused
-	By      *QueuePause  `json:"paused_by,omitempty"` // the operator who paused it, as long as the audit holds that
+	Why     string       `json:"why,omitempty"`       // why it is paused
+	By      *QueuePause  `json:"paused_by,omitempty"` // absent once the log has dropped the entry
 	Entries []QueueEntry `json:"entries"`
-	Note    string       `json:"note,omitempty"` // what this list leaves out, and whom to ask
+	Note    string       `json:"note,omitempty"` // what is missing here, and where to ask
 	// Rollout is added by "pacectl rollout" if a bundle was pushed.
 	Rollout *Rollout `json:"rollout,omitempty"`
 }
 
-// QueuePause is an operator's word that paused the queue.
+// QueuePause says who paused the queue.
 type QueuePause struct {
-	By     string `json:"by"` // key text: names may change hands
+	By     string `json:"by"` // the machine's key
 	ByName string `json:"by_name,omitempty"`
 	At     int64  `json:"at"`               // Unix seconds, the leader's clock
 	Reason string `json:"reason,omitempty"` // as it was typed
@@ -462,25 +453,22 @@ type QueueOutcome struct {
 	Outcome string `json:"outcome"`
 	Stage   string `json:"stage,omitempty"`
 	Error   string `json:"error,omitempty"`
-	TookMS  int64  `json:"took_ms,omitempty"`
 }
 
-// QueueShow is the answer of Queue show and of Queue history.
+// QueueShow is one machine's provisioning history. It answers Queue show.
 type QueueShow struct {
-	V         int             `json:"v"`
-	View      View            `json:"view"`
-	Entry     QueueEntry      `json:"entry"`
-	Component string          `json:"component,omitempty"`
-	BootID    string          `json:"boot_id,omitempty"`
-	Digest    string          `json:"config_digest,omitempty"`
-	Wants     string          `json:"wants,omitempty"` // on the machine itself: why it wants provisioning
-	Outcomes  []QueueOutcome  `json:"outcomes"`        // oldest first, at most 20
-	Helper    json.RawMessage `json:"helper,omitempty"`
-	Output    string          `json:"output,omitempty"` // the end of what the latest bundle's apply printed
+	V         int            `json:"v"`
+	View      View           `json:"view"`
+	Entry     QueueEntry     `json:"entry"`
+	Component string         `json:"component,omitempty"`
+	BootID    string         `json:"boot_id,omitempty"`
+	Digest    string         `json:"config_digest,omitempty"`
+	Wants     string         `json:"wants,omitempty"`  // on the machine itself: why it wants provisioning
+	Outcomes  []QueueOutcome `json:"outcomes"`         // oldest first, at most 20
+	Output    string         `json:"output,omitempty"` // the end of what the latest bundle's apply printed
 }
 
-// HelperRun is the answer of Queue run-helper: what the helper was given and
-// what it said; nothing was configured.
+// HelperRun is the input and the redacted output of a dry run. It answers Queue run-helper.
 type HelperRun struct {
 	V      int             `json:"v"`
 	Input  json.RawMessage `json:"input"`
@@ -488,7 +476,7 @@ type HelperRun struct {
 	TookMS int64           `json:"took_ms"`
 }
 
-// MemberShow is what `pacectl member show` prints.
+// MemberShow is what pacectl show prints.
 type MemberShow struct {
 	V      int          `json:"v"`
 	View   View         `json:"view"`
@@ -496,27 +484,27 @@ type MemberShow struct {
 	Queue  *QueueShow   `json:"queue,omitempty"` // a learner has this only for itself
 }
 
-// StaleList is the answer of Status "stale", of the leader: the members that were silent for long.
+// StaleList lists machines that have been offline for a while. It answers Status "stale" on the leader.
 type StaleList struct {
 	V          int           `json:"v"`
 	View       View          `json:"view"`
 	Cluster    string        `json:"cluster"`
-	ForMS      int64         `json:"for_ms"`      // silent for at least so long
-	ListenedMS int64         `json:"listened_ms"` // for how long this leader has listened; longer silence it cannot know
-	Members    []StaleMember `json:"members"`     // by id
+	ForMS      int64         `json:"for_ms"`      // the minimum offline time
+	ListenedMS int64         `json:"listened_ms"` // the longest offline time that this leader can know
+	Members    []StaleMember `json:"members"`     // sorted by id
 }
 
-// StaleMember is a member that was silent for long.
+// StaleMember is an offline machine.
 type StaleMember struct {
 	ID           string `json:"id"`
 	Name         string `json:"name,omitempty"`
 	Role         string `json:"role"` // voter, learner, voter-pending, leaving
 	Key          string `json:"key"`
-	SilentMS     int64  `json:"silent_ms"`               // at least
-	NeverArrived bool   `json:"never_arrived,omitempty"` // it has not said Hello since its admission
+	SilentMS     int64  `json:"silent_ms"`               // offline for at least this long
+	NeverArrived bool   `json:"never_arrived,omitempty"` // it has not connected since its approval
 }
 
-// MemberList is what `pacectl member list` prints.
+// MemberList is what pacectl machines prints.
 type MemberList struct {
 	V       int            `json:"v"`
 	View    View           `json:"view"`

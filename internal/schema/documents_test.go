@@ -20,7 +20,7 @@ import (
 
 const folder = "../../docs/schema"
 
-// document is one published document: a file of docs/schema, the Go type behind it, and where it travels or is printed.
+// document is one file of docs/schema, its Go type, and where it is used.
 type document struct {
 	File, Title string
 	Type        reflect.Type
@@ -33,80 +33,80 @@ func doc[T any](file, title, where string) document {
 
 // documents is the table of what is published.
 var documents = []document{
-	doc[wire.Hello]("wire-hello", "Hello", "verb 13 Hello: request and answer"),
-	doc[wire.Announce]("wire-announce", "Announce", "verb 14 Announce: request; the answer is empty"),
-	doc[wire.Roster]("wire-roster", "Roster", "verb 10 Enroll: the roster bytes of an approval, whose SHA-256 the answer signs"),
-	doc[wire.FollowRequest]("wire-follow-request", "Follow request", "verb 12 Follow: request; the pushes are fields"),
-	doc[wire.StartupEventAnswer]("wire-startup-event-answer", "Startup event answer", "verb 15 StartupEvent: answer; the request is fields"),
-	doc[wire.QueryAnswer]("wire-query-answer", "Query answer", "verb 16 Query: answer; the request is empty"),
-	doc[wire.WorkRequest]("wire-work-request", "Work request", "verb 17 Work: request"),
-	doc[wire.WorkAnswer]("wire-work-answer", "Work answer", "verb 17 Work: answer"),
-	doc[wire.Inventory]("work-inventory", "Inventory", "verb 17 Work, step inventory: body of the answer; and, as a string, in the helper's input"),
-	doc[wire.CSRAnswer]("work-csr-answer", "Certificate request", "verb 17 Work, step csr: body of the answer; and in the helper's input"),
-	doc[wire.ConfigureBody]("work-configure-body", "Configure body", "verb 17 Work, step configure: body of the request"),
-	doc[wire.ConfigureAnswer]("work-configure-answer", "Configure answer", "verb 17 Work, step configure: body of the answer"),
-	doc[wire.RestartBody]("work-restart-body", "Restart body", "verb 17 Work, step restart: body of the request"),
-	doc[wire.RestartAnswer]("work-restart-answer", "Restart answer", "verb 17 Work, step restart: body of the answer"),
-	doc[wire.ShutdownBody]("work-shutdown-body", "Shutdown body", "verb 17 Work, step shutdown: body of the request; the answer has none"),
-	doc[wire.StatusRequest]("wire-status-request", "Status request", "verb 18 Status: request"),
-	doc[wire.ClusterRequest]("wire-cluster-request", "Cluster request", "verb 19 Cluster: request"),
-	doc[wire.ClusterAnswer]("wire-cluster-answer", "Cluster answer", "verb 19 Cluster: answer"),
-	doc[wire.QueueRequest]("wire-queue-request", "Queue request", "verb 1A Queue: request"),
+	doc[control.ClusterStatus]("cluster-status", "Fleet status",
+		"`pacectl status`, `pacectl push`, `pacectl set`, `pace-node --cluster-status`"),
+	doc[control.MemberList]("member-list", "Machines", "`pacectl machines`"),
+	doc[control.MemberShow]("member-show", "Machine", "`pacectl show`"),
+	doc[control.AuditList]("audit-list", "Log", "`pacectl log`"),
+	doc[control.DoctorReport]("doctor", "Doctor's report", "`pacectl doctor`"),
+	doc[control.Dashboard]("dashboard", "Link to the web page", "`pacectl dashboard`"),
+	doc[control.NodeStatus]("node-status", "Node status", "`pacectl node`, `pacectl key`"),
+	doc[control.EnrollList]("enroll-list", "Join requests", "`pacectl approve --list`, `pace-node --enroll-list`"),
+	doc[control.NewInvite]("invite", "New invite", "`pacectl invite`"),
+	doc[control.InviteList]("invite-list", "Invites", "`pacectl invite list`"),
+	doc[control.TrustList]("trust-list", "Trusted keys", "`pacectl trust`"),
+	doc[control.QueueList]("queue-list", "Rollout and queue", "`pacectl rollout`"),
+	doc[control.HelperRun]("helper-run", "Dry run of the helper", "`pacectl apply MACHINE --dry-run`"),
+	doc[control.Identity]("identity", "Identity", "`pace-node --print-identity`"),
+	doc[control.Surfaces]("surfaces", "Ports and sockets", "`pace-node --print-surfaces`"),
+	doc[control.ServiceChange]("service-change", "Service changes",
+		"`pace-node --install-service`, `pace-node --uninstall-service`"),
+	doc[control.Done]("done", "Result of a change", "other commands that change something"),
+	doc[control.FailureDocument]("failure", "Error", "a command that cannot do its job"),
 
-	doc[control.Identity]("identity", "Identity", "`pace-node --print-identity --json`, `pacectl key --json`"),
-	doc[control.NodeStatus]("node-status", "Node status", "verb 18 Status `node`; `pacectl node --json`"),
-	doc[control.ClusterStatus]("cluster-status", "Cluster status", "verb 18 Status `cluster`; `pace-node --cluster-status --json`, `pacectl status --json`"),
-	doc[control.ConditionList]("condition-list", "Conditions", "verb 18 Status `conditions`"),
-	doc[control.BackupPart]("backup-part", "A part of the state that a backup holds", "verb 18 Status `backup`, to this machine's own administrators"),
-	doc[control.StaleList]("stale-list", "Members that were silent for long", "verb 18 Status `stale`; `pacectl member stale --json`"),
-	doc[control.RecoverPreview]("recover-preview", "What a recovery would do", "verb 18 Status `recover`, to this machine's own administrators"),
-	doc[control.NodeFacts]("node-facts", "What a node has seen of its network", "verb 18 Status `doctor`, to this machine's own administrators"),
-	doc[control.DoctorReport]("doctor", "Doctor's report", "`pacectl doctor --json`, `pacectl doctor HOST --json`; the exit status is 1 where the verdict is `problem`"),
-	doc[control.Dashboard]("dashboard", "Address of the web page", "verb 18 Status `dashboard`, to this machine's own administrators; `pacectl dashboard --json`"),
-	doc[control.AuditList]("audit-list", "Audit", "verb 18 Status `audit`; `pacectl log --json`"),
-	doc[control.EnrollList]("enroll-list", "Waiting list", "verb 11 EnrollControl list: answer; `pace-node --enroll-list --json`, `pacectl approve --list --json`"),
-	doc[control.NewInvite]("invite", "New invite", "`pacectl invite --json`"),
-	doc[control.InviteList]("invite-list", "Invites", "`pacectl invite list --json`"),
-	doc[wire.RedeemRequest]("wire-redeem-request", "Redeem an invite", "verb 1B Redeem: request"),
-	doc[wire.RedeemAnswer]("wire-redeem-answer", "Result of redeeming an invite", "verb 1B Redeem: answer"),
-	doc[control.MemberList]("member-list", "Members", "`pacectl machines --json`"),
-	doc[control.MemberShow]("member-show", "Member", "`pacectl show MACHINE --json`"),
-	doc[control.QueueList]("queue-list", "Queue", "verb 1A Queue `list`; `pacectl rollout --json`"),
-	doc[control.QueueShow]("queue-show", "Machine of the queue", "verb 1A Queue `show`, `history`; `pacectl show MACHINE --json`, `pacectl show MACHINE --json`"),
-	doc[control.HelperRun]("helper-run", "Trial of the helper", "verb 1A Queue `run-helper`; `pacectl apply MACHINE --dry-run --json`"),
-	doc[control.TrustList]("trust-list", "Trusted keys", "`pacectl trust --json`"),
-	doc[control.Surfaces]("surfaces", "Surfaces", "`pace-node --print-surfaces --json`"),
-	doc[control.ServiceChange]("service-change", "Change of the service", "`pace-node --install-service --json`, `pace-node --uninstall-service --json`"),
-	doc[control.Done]("done", "Done", "what every verb that changes something prints with `--json`; verb 11 EnrollControl and verb 1A Queue: answer of their changes"),
-	doc[control.FailureDocument]("failure", "Failure", "what every verb prints with `--json` when it fails; the exit status is in it"),
-
-	doc[control.Health]("health", "Health", "`/healthz` and `/readyz` of `--admin-listen`"),
-
+	doc[control.Health]("health", "Health", "`/healthz`, `/readyz`"),
 	doc[provision.HelperInput]("helper-input", "Helper's input", "stdin of `--provision-helper`"),
-	doc[helperAnswer]("helper-answer", "Helper's answer", "stdout of `--provision-helper`; the file of `--provision-default`"),
+	doc[helperAnswer]("helper-answer", "Helper's answer", "stdout of `--provision-helper`, or `--provision-default`"),
+	doc[wire.Inventory]("work-inventory", "Inventory", "in the helper's input, as a string; Work `inventory`"),
+	doc[wire.CSRAnswer]("work-csr-answer", "Certificate request", "in the helper's input; Work `csr`"),
+
+	doc[wire.Hello]("wire-hello", "Hello", "verb Hello, both ways"),
+	doc[wire.Announce]("wire-announce", "Announcement", "verb Announce"),
+	doc[wire.Roster]("wire-roster", "Roster", "verb Enroll, in an approval"),
+	doc[wire.RedeemRequest]("wire-redeem-request", "Redeem request", "verb Redeem"),
+	doc[wire.RedeemAnswer]("wire-redeem-answer", "Redeem answer", "verb Redeem"),
+	doc[wire.FollowRequest]("wire-follow-request", "Follow request", "verb Follow"),
+	doc[wire.StartupEventAnswer]("wire-startup-event-answer", "Startup event answer", "verb StartupEvent"),
+	doc[wire.QueryAnswer]("wire-query-answer", "Query answer", "verb Query"),
+	doc[wire.WorkRequest]("wire-work-request", "Work request", "verb Work"),
+	doc[wire.WorkAnswer]("wire-work-answer", "Work answer", "verb Work"),
+	doc[wire.ConfigureBody]("work-configure-body", "Configure request", "verb Work `configure`"),
+	doc[wire.ConfigureAnswer]("work-configure-answer", "Configure answer", "verb Work `configure`"),
+	doc[wire.RestartBody]("work-restart-body", "Restart request", "verb Work `restart`"),
+	doc[wire.RestartAnswer]("work-restart-answer", "Restart answer", "verb Work `restart`"),
+	doc[wire.ShutdownBody]("work-shutdown-body", "Shutdown request", "verb Work `shutdown`"),
+	doc[wire.StatusRequest]("wire-status-request", "Status request", "verb Status"),
+	doc[control.ConditionList]("condition-list", "Health checks", "verb Status `conditions`"),
+	doc[control.BackupPart]("backup-part", "Part of a backup", "verb Status `backup`"),
+	doc[control.StaleList]("stale-list", "Offline machines", "verb Status `stale`"),
+	doc[control.RecoverPreview]("recover-preview", "Recovery preview", "verb Status `recover`"),
+	doc[control.NodeFacts]("node-facts", "Network facts", "verb Status `doctor`"),
+	doc[wire.ClusterRequest]("wire-cluster-request", "Cluster request", "verb Cluster"),
+	doc[wire.ClusterAnswer]("wire-cluster-answer", "Cluster answer", "verb Cluster"),
+	doc[wire.QueueRequest]("wire-queue-request", "Queue request", "verb Queue"),
+	doc[control.QueueShow]("queue-show", "Provisioning history", "verb Queue `show`"),
 }
 
-// What a helper prints: one JSON object. Keys that are not named here are passed over. An answer that
-// neither defers nor shuts down holds a configuration with at least one setting.
+// A helper prints one JSON object. It needs defer, shutdown or a configuration. Unknown keys are ignored.
 type helperAnswer struct {
-	Defer          bool              `json:"defer,omitempty"`         // the machine is left as it is and comes due again later; wins over shutdown
-	Shutdown       bool              `json:"shutdown,omitempty"`      // the machine's node ends with status 0 and stays down
-	Msg            string            `json:"msg,omitempty"`           // why it is deferred, or what the machine logs before it ends
+	Defer          bool              `json:"defer,omitempty"`         // retry later; overrides shutdown
+	Shutdown       bool              `json:"shutdown,omitempty"`      // the node exits with status 0 and stays off
+	Msg            string            `json:"msg,omitempty"`           // the reason for defer or shutdown
 	Upgrade        string            `json:"upgrade,omitempty"`       // a version for the bundle to install
-	Configuration  map[string]string `json:"configuration,omitempty"` // written as provisioned/current/configuration.json
+	Configuration  map[string]string `json:"configuration,omitempty"` // stored as configuration.json
 	Certificate    string            `json:"certificate,omitempty"`   // PEM, the machine's own first
 	CA             string            `json:"ca,omitempty"`            // PEM
 	Key            string            `json:"key,omitempty"`           // PEM
 	SSLDir         string            `json:"ssldir,omitempty"`        // any value means provisioned/current/ssl
 	ActionPolicies map[string]string `json:"action_policies,omitempty"`
 	OPAPolicies    map[string]string `json:"opa_policies,omitempty"`
-	ServerClaims   map[string]any    `json:"server_claims,omitempty"` // kept with the configuration as it is
+	ServerClaims   map[string]any    `json:"server_claims,omitempty"` // stored unchanged
 	Pace           helperExtra       `json:"pace,omitzero"`
 }
 
-// What this program adds to the document.
+// Extensions of pace-node.
 type helperExtra struct {
-	RetryAfter string                   `json:"retry_after,omitempty"` // with defer: seconds above 0, or a duration as in "15m"
+	RetryAfter string                   `json:"retry_after,omitempty"` // with defer: seconds, or text such as "15m"
 	Files      map[string]wire.WorkFile `json:"files,omitempty"`       // by relative path, parts joined by "/"
 }
 
@@ -154,8 +154,10 @@ var fields = map[string]func(*Node){
 	"control.SurfaceRow.Proto":         words("tcp", "udp", "unix", "pipe"),
 	"control.SurfaceRow.Scope":         words(config.ScopeLoopback, config.ScopeSegment, config.ScopeNetwork),
 	"control.EnrollRow.Decision":       words(control.DecisionWaiting, control.DecisionApproved, control.DecisionAuto, control.DecisionRejected),
-	"wire.WorkRequest.Step":            words(wire.StepInventory, wire.StepConfigure, wire.StepRestart, wire.StepShutdown),
-	"wire.StatusRequest.What":          words("node", "cluster", "conditions", "audit", "stale", "agreement", "recover", "backup", "dashboard", "doctor"),
+	"wire.WorkRequest.Step": words(wire.StepInventory, wire.StepCSR, wire.StepConfigure,
+		wire.StepRestart, wire.StepShutdown),
+	"wire.StatusRequest.What": words("node", "cluster", "overview", "conditions", "audit", "invites", "stale",
+		"roster", "seat", "agreement", "recover", "backup", "dashboard", "doctor"),
 
 	"wire.RosterVoter.Key": pattern(keyPattern), "wire.RosterMember.Key": pattern(keyPattern), "control.Identity.PublicKey": pattern(keyPattern),
 	"control.NodeStatus.PublicKey": pattern(keyPattern), "control.MemberStatus.Key": pattern(keyPattern), "control.EnrollRow.Key": pattern(keyPattern),
@@ -166,7 +168,6 @@ var fields = map[string]func(*Node){
 
 	"control.HelperRun.Input":   func(n *Node) { n.Type = "object" },
 	"control.HelperRun.Output":  func(n *Node) { n.Type = "object" },
-	"control.QueueShow.Helper":  func(n *Node) { n.Type = "object" },
 	"wire.WorkRequest.Body":     func(n *Node) { n.Type = "object" },
 	"wire.WorkAnswer.Body":      func(n *Node) { n.Type = "object" },
 	"provision.HelperInput.JWT": func(n *Node) { n.AnyOf, n.Type = nil, "null" },
@@ -215,11 +216,10 @@ func texts(t *testing.T) map[string]string {
 
 func index() string {
 	var b strings.Builder
-	b.WriteString("# JSON Schemas\n\nWritten from the Go types and their comments by `make docs`; a test fails where the two differ.\n\n" +
-		"Every JSON document that travels between nodes, that a verb prints with `--json`, and that a provisioning helper reads and prints. " +
-		"Draft 2020-12. A member that a schema does not name may come from a later version: readers pass it over. " +
-		"Every time span is elapsed milliseconds (`…_ms`), every date Unix seconds. " +
-		"Payloads that are not JSON (beacons, proofs, enrollment, startup events, leases, pushes of Follow) are fields of bytes; package `internal/wire` has them.\n\n" +
+	b.WriteString("# JSON schemas\n\n" +
+		"These describe the output of `--json`, a helper's JSON, and the [protocol's](../protocol.md) JSON.\n" +
+		"Durations are milliseconds (`…_ms`), and dates are Unix seconds. Ignore fields that you don't know.\n\n" +
+		"`make docs` writes this folder from the Go types, as JSON Schema draft 2020-12.\n\n" +
 		"| Schema | Document | Where |\n|---|---|---|\n")
 	for _, d := range documents {
 		fmt.Fprintf(&b, "| [%s.json](%s.json) | %s | %s |\n", d.File, d.File, d.Title, d.Where)
