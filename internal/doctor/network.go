@@ -36,7 +36,8 @@ func checkDiscovery(f *Facts) []Finding {
 	}
 	for _, from := range n.Unproven {
 		if n.alone() && !slices.ContainsFunc(f.Interfaces, func(i Interface) bool { return i.Addr.Contains(from) }) {
-			return found(Problem, "Beacons arrive from "+from.String()+", outside this subnet. Compare the netmasks", "")
+			return found(Problem,
+				"Beacons arrive from "+from.String()+", outside this subnet. Compare the netmasks", "")
 		}
 	}
 	return passed(fmt.Sprintf("Beacons: %d sent, %d heard", n.BeaconsSent, n.BeaconsHeard))

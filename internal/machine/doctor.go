@@ -92,8 +92,8 @@ func reportOf(looks map[string]string, findings []doctor.Finding) control.Doctor
 	d := control.DoctorReport{Verdict: doctor.Worst(findings).String()}
 	for _, f := range findings {
 		remedy := control.Command(f.Remedy, f.Args...)
-		d.Findings = append(d.Findings, control.DoctorFinding{Check: f.Check, Looks: looks[f.Check], Verdict: f.Verdict.String(),
-			Detail: f.Detail, Remedy: remedy})
+		d.Findings = append(d.Findings, control.DoctorFinding{Check: f.Check, Looks: looks[f.Check],
+			Verdict: f.Verdict.String(), Detail: f.Detail, Remedy: remedy})
 	}
 	return d
 }

@@ -50,12 +50,18 @@ func (n *Node) checkDiscovery(now time.Time) {
 	case searching && n.port != nil && !usable:
 		n.board.Raise("discovery-no-interface",
 			"Discovery needs a network interface with IPv4 broadcast ("+passedOver(n.choices)+")")
+	case n.port != nil && !usable && n.fcEndpoint() == "" && !slices.ContainsFunc(n.choices, hasAddress):
+		n.board.RaiseWith("discovery-no-interface", "This machine has no network address", "")
 	default:
 		n.board.Clear("discovery-no-interface")
 	}
 	silent := now.Sub(n.started) >= nobodyHeardAfter && n.exchange.Count(discovery.CountBeaconsHeard) == 0
 	n.board.Set(searching && usable && silent && !n.cfg.Settings.DiscoveryLoopback, "nobody-heard",
 		"No other machine was heard. If you expect one, check the firewall and the netmask")
+}
+
+func hasAddress(c netio.InterfaceChoice) bool {
+	return c.Pass != netio.PassDown && c.Addr.Addr().IsGlobalUnicast()
 }
 
 // beaconInterfaces counts the interfaces that discovery uses.

@@ -132,9 +132,13 @@ func (e *invitee) attempt(ctx context.Context, inv *invite.Invite) error {
 		if ctx.Err() != nil {
 			return
 		}
-		if problem != nil {
-			n.board.Raise(inviteFailed, problem.Text)
-		} else {
+		switch {
+		case answer == nil: // A new invite would not help.
+			n.board.RaiseWith(inviteFailed, "Cannot use the invite yet: "+err.Error(),
+				control.Command("pacectl doctor {host}", inv.Voters[0].Endpoint))
+		case problem != nil:
+			n.board.Raise(inviteFailed, "The invite was refused: "+problem.Text)
+		default:
 			n.board.Clear(inviteFailed)
 		}
 		if answer != nil {
@@ -167,7 +171,8 @@ func (e *invitee) askVoters(ctx context.Context, inv *invite.Invite) (refusal *r
 		}
 		answer, err := e.redeem(ctx, inv, endpoint)
 		if err != nil {
-			failure = cmp.Or(failure, fmt.Errorf("voter at %s: %w", endpoint, err))
+			why, _ := explainFailure(endpoint, "", err)
+			failure = cmp.Or(failure, fmt.Errorf("voter at %s: %s", endpoint, why))
 		} else if answer.refused == "" {
 			return answer, nil
 		}

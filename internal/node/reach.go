@@ -74,7 +74,8 @@ func (n *Node) hardwareMoved() bool {
 // belongs here. The loop's.
 func (n *Node) showCloned(now time.Time) {
 	for _, p := range n.hub.Duplicates() { // as long as both live
-		n.clonedSeen, n.clonedID, n.clonedSaid = now, n.idOf(p[0].Peer()), cloneText(p[0].RemoteAddr().String(), p[1].RemoteAddr().String())
+		n.clonedSeen, n.clonedID = now, n.idOf(p[0].Peer())
+		n.clonedSaid = cloneText(p[0].RemoteAddr().String(), p[1].RemoteAddr().String())
 	}
 	twice := !n.clonedSeen.IsZero() && now.Sub(n.clonedSeen) <= seenFor
 	moved := n.hardwareMoved()

@@ -184,7 +184,8 @@ func (n *Node) lookAtDir(now time.Time) {
 				return
 			}
 			n.board.Set(room.Low(n.board.Raised("state-dir-nearly-full")), "state-dir-nearly-full",
-				fmt.Sprintf("The disk is nearly full: %d MiB of %d MiB are free", room.Free>>20, room.Size>>20), n.dir.Path())
+				fmt.Sprintf("The disk is nearly full: %d MiB of %d MiB are free", room.Free>>20, room.Size>>20),
+				n.dir.Path())
 		})
 	})
 }

@@ -10,7 +10,8 @@ import (
 
 // seen is what the node has seen of its network, for who asks what is wrong.
 func (n *Node) seen(ctx context.Context) (control.NodeFacts, error) {
-	out := control.NodeFacts{V: control.DocumentVersion, Heard: []control.HeardFrom{}, Sessions: []control.SessionFacts{}}
+	out := control.NodeFacts{V: control.DocumentVersion, Heard: []control.HeardFrom{},
+		Sessions: []control.SessionFacts{}}
 	for _, s := range n.hub.Sessions() {
 		h, offset, ok := s.Hello()
 		if !ok {

@@ -181,7 +181,8 @@ func TestSimSplitElderStays(t *testing.T) {
 		s.must(s.cluster(moved, wire.ClusterRequest{Op: "set", Name: fleet.SettingPerSource, Value: "5"}))
 		s.cut(nil)
 		s.want(40*time.Second, "it says so", func() bool { _, on := condition(leader, "fleet-split-healing"); return on })
-		if detail, _ := condition(leader, "fleet-split-healing"); !strings.Contains(detail, "is newer") || !strings.Contains(detail, moved.View().Cluster()) {
+		if detail, _ := condition(leader, "fleet-split-healing"); !strings.Contains(detail, "is newer") ||
+			!strings.Contains(detail, moved.View().Cluster()) {
 			t.Errorf("detail %q", detail)
 		}
 		s.never(2*time.Minute, "somebody moved", func() bool {

@@ -49,7 +49,8 @@ func (n *Node) lookAtProofs(now time.Time) {
 	if n.port == nil {
 		return
 	}
-	on := n.checks.unproven.look(now, n.exchange.Count(discovery.CountBeaconsHeard), n.exchange.Count(discovery.CountChallengesSent), n.exchange.Count(discovery.CountProofsVerified))
+	on := n.checks.unproven.look(now, n.exchange.Count(discovery.CountBeaconsHeard),
+		n.exchange.Count(discovery.CountChallengesSent), n.exchange.Count(discovery.CountProofsVerified))
 	if !on && !n.board.Raised(unprovenCondition) {
 		return
 	}
