@@ -183,8 +183,8 @@ func absent(raw json.RawMessage) bool { return len(raw) == 0 || string(raw) == "
 
 // ParseAnswer reads exactly one document. A failure never quotes stdout, which may hold secrets.
 func ParseAnswer(stdout []byte) (*Answer, *Failure) {
-	if bytes.HasPrefix(stdout, []byte("\xff\xfe")) { // what ">" writes in Windows PowerShell
-		return nil, fail(ReasonNotJSON, "it is encoded as UTF-16; use UTF-8")
+	if bytes.HasPrefix(stdout, []byte("\xff\xfe")) || bytes.HasPrefix(stdout, []byte("\xfe\xff")) {
+		return nil, fail(ReasonNotJSON, "the answer is encoded as UTF-16; write it as UTF-8")
 	}
 	body := bytes.TrimSpace(bytes.TrimPrefix(stdout, []byte(byteOrderMark)))
 	if len(body) == 0 {
