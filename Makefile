@@ -19,7 +19,7 @@ ALL          := ./internal/node ./...
 SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|simfleet|archtest
 STATICCHECK  := build/tools/staticcheck
 
-.PHONY: help build $(PLATFORMS) test race lint vet e2e page screenshots demo demo-check bench bench-provision sim fuzz figures docs clean vuln packages package-windows package-macos lint-packages test-packages
+.PHONY: help build $(PLATFORMS) test race lint vet e2e page bench-page screenshots demo demo-check bench bench-provision sim fuzz figures docs clean vuln packages package-windows package-macos lint-packages test-packages
 
 help: ## list the targets
 	@grep -hE '^[a-z][a-z0-9-]*:.*## ' $(MAKEFILE_LIST) | sort | awk 'BEGIN {FS = ":.*## "}; {printf "  make %-15s %s\n", $$1, $$2}'
@@ -81,6 +81,9 @@ e2e: build/pace-node build/pace-node-next build/axe/axe.min.js ## whole nodes as
 
 page: ## rebuild the web page's committed files from web/ (needs npm)
 	cd web && npm ci --ignore-scripts --no-audit --no-fund && node build.js
+
+bench-page: build/pace-node ## key press latency and processor use of the web page with 5,000 machines (needs root and chromium)
+	PACE_BENCH=1 go test -count=1 -v -timeout 20m -tags e2e -run TestPageBenchmark ./test/e2e
 
 screenshots: build/pace-node build/axe/axe.min.js ## pictures of the web page into docs/screenshots (needs root, chromium and fonts-inter)
 	@mkdir -p docs/screenshots

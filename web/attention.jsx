@@ -59,11 +59,13 @@ const autoApproval = ({ node }) => node.auto_approve.armed && {
   action: <Action name="stop-auto-approve" done="Automatic approval is off.">Turn it off</Action>,
 };
 
-const ownRequest = ({ node }) => node.asks && {
+const raised = (node, id) => node.conditions?.some((check) => check.id === id);
+
+const ownRequest = ({ node }) => node.asks?.heard_ms != null && !raised(node, 'join-failing') && {
   id: 'pending',
   icon: 'join',
   title: `${node.name} is waiting to join another fleet`,
-  text: <>On that fleet's leader ({node.asks.endpoint}), run: <code>pacectl approve</code></>,
+  text: <>On {node.asks.leader_name || node.asks.endpoint}, run: <code>pacectl approve</code></>,
   action: <Copy text="pacectl approve">Copy command</Copy>,
 };
 

@@ -63,6 +63,8 @@ func startBrowser() (err error) {
 		chromedp.NoSandbox, // Chromium starts as root only so; what it shows here is our own page
 		chromedp.DisableGPU,
 		chromedp.WindowSize(1280, 900),
+		chromedp.Flag("disable-lcd-text", true), // smaller screenshots
+		chromedp.Flag("font-render-hinting", "none"),
 		chromedp.Flag("disable-component-update", true),
 		chromedp.Flag("disable-features", "Translate,AutofillServerCommunication,MediaRouter,OptimizationHints"),
 		chromedp.Flag("hide-scrollbars", true), // as on a phone: no width of theirs in what is measured

@@ -3,49 +3,209 @@
 package e2e
 
 import (
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/chromedp/chromedp/kb"
+
+	"pace-node/internal/control"
 )
 
-// pageAddress is where a node that is started with metered has its page, seen from its own host.
+// pageAddress is the page of a node that was started with metered, seen from its own host.
 const pageAddress = "http://127.0.0.1:6690/"
 
-func TestBrowserReachesOnlyWhatItIsSentTo(t *testing.T) {
-	t.Parallel()
-	needChromium(t)
-	l := newLAN(t, 1)
-	a := l.hosts[0].start(t, "alder", metered)
-	b := l.hosts[0].browse(t)
-	b.open(pageAddress + "healthz")
-	b.waits("that the node is well", "document.body.innerText.includes('\"status\":\"ok\"')")
-	if got := eval[string](b, "document.body.innerText"); !strings.Contains(got, a.id()) {
-		t.Errorf("/healthz in a browser: %s", got)
-	}
-	// What the browser complains of is noticed.
-	b.expects("404")
-	b.open(pageAddress + "metrics/nowhere")
-	until(t, "the browser complains of what is not there", func() (bool, string) { return len(b.complaints()) > 0, "" })
-	if got := b.reached(); !slices.Equal(got, []string{"127.0.0.1:6690"}) {
-		t.Errorf("the browser opened connections to %q", got)
-	}
-}
-
-// dashboard types `pacectl dashboard` on the node and returns the address that it prints.
+// dashboard returns a one-time link to the node's page.
 func (n *node) dashboard() string {
 	n.t.Helper()
-	out, err := n.pacectl("dashboard")
-	address, _, _ := strings.Cut(out, "\n")
-	if err != nil || !strings.HasPrefix(address, pageAddress+"#token=") {
+	var link control.Dashboard
+	out, err := n.pacectl("dashboard", "--json")
+	if err != nil || json.Unmarshal([]byte(out), &link) != nil {
 		n.t.Fatalf("pacectl dashboard: %v: %s", err, out)
 	}
-	return address
+	return link.URL
 }
 
-// printedKey is the key that a person reads on the machine itself.
-func (n *node) printedKey() string {
-	n.t.Helper()
-	_, rest, _ := strings.Cut(n.must("--print-identity"), "public-key ")
-	key, _, _ := strings.Cut(rest, "\n")
-	return key
+const compareKeys = `#attention [href^="#approve="]`
+
+func rowOf(id string) string { return `tbody [href="#machine=` + id + `"]` }
+
+// approves compares the key of the only join request and approves it, using the keyboard.
+func (b *tab) approves(n *node) {
+	b.t.Helper()
+	b.activate(compareKeys)
+	b.shows("#approve .groups", n.key().Public().String())
+	b.activate("[name=approve]")
+	b.shows(rowOf(n.id()), n.name)
+	b.counts("dialog", 0)
+}
+
+// serve runs an HTTP server in the host until the test ends.
+func (h *host) serve(t *testing.T, address string, handler http.Handler) *http.Server {
+	t.Helper()
+	var listener net.Listener
+	var err error
+	if h.in(func() { listener, err = net.Listen("tcp4", address) }); err != nil {
+		t.Fatal(err)
+	}
+	server := &http.Server{Handler: handler}
+	go server.Serve(listener)
+	t.Cleanup(func() { server.Close() })
+	return server
+}
+
+func TestPageManagesMachinesByKeyboard(t *testing.T) {
+	t.Parallel()
+	needChromium(t)
+	l := newLAN(t, 3)
+	alder := l.hosts[0].start(t, "alder", metered)
+	nextSecond(t)
+	birch := l.hosts[1].start(t, "birch", metered)
+
+	// Without the link, the page is read-only.
+	b := l.hosts[0].browse(t)
+	b.open(pageAddress)
+	b.activate(compareKeys)
+	b.shows("#approve", "birch")
+	b.counts("[name=approve]", 0)
+	b.press(kb.Escape)
+	b.counts(compareKeys+":focus", 1)
+
+	link := alder.dashboard()
+	b.open(link)
+	b.approves(birch)
+	birch.inMode("learner", alder)
+	birch.arrived(alder)
+	if got := eval[string](b, "location.href + document.cookie"); got != pageAddress {
+		t.Errorf("the address or a cookie keeps a secret: %s", got)
+	}
+	b.press("/" + kb.Backspace + "bir") // chromedp types the shortcut even though the page consumes it
+	b.counts("tbody tr", 1)
+	b.activate(rowOf(birch.id()))
+	b.activate("[name=promote]")
+	b.activate("[name=confirm]")
+	birch.inMode("voter", alder)
+
+	// A voter's page passes changes on to the leader.
+	cedar := l.hosts[2].start(t, "cedar")
+	voter := l.hosts[1].browse(t)
+	voter.open(birch.dashboard())
+	voter.approves(cedar)
+	cedar.inMode("learner", alder)
+	voter.activate(rowOf(cedar.id()))
+	voter.activate("[name=remove]")
+	voter.activate("[name=confirm]")
+	voter.counts("tbody tr", 2)
+
+	b.activate("[name=demote]")
+	b.activate("[name=confirm]")
+	birch.inMode("learner", alder)
+	voter.shows("#view-only")
+
+	// The page survives a restart. The session and the link do not.
+	b.expects("ERR_")
+	b.expects("503")
+	b.expects("401")
+	alder.stop()
+	b.shows("#lost")
+	alder.start()
+	b.shows("#view-only")
+	b.open(link)
+	b.shows("#refused")
+}
+
+// Field case P40.
+func TestPageShowsAFailureAndHostileText(t *testing.T) {
+	t.Parallel()
+	needChromium(t)
+	const hostile = `"'><img src=http://10.1.0.9/x onerror=alert(1)>`
+	_, folder := helper(t, `case "$in" in *onerror*) [ -e "$1/fixed" ] || exit 3;; esac
+printf '{"configuration":{"a":"b"}}'`)
+	program := filepath.Join(folder, "<img>") // The error names the helper.
+	if err := os.Symlink("helper.sh", program); err != nil {
+		t.Fatal(err)
+	}
+	l := newLAN(t, 2)
+	alder := l.hosts[0].start(t, "alder", metered, "--provision-helper='"+program+"' "+folder)
+	nextSecond(t)
+	stranger := l.hosts[1].start(t, hostile, "--label=rack="+hostile)
+	b := l.hosts[0].browse(t)
+	b.open(alder.dashboard())
+	b.approves(stranger)
+	b.click(`#attention [href^="#machine="]`)
+	b.shows("#panel", "rack="+hostile)
+	b.shows("#panel .problem", "<img>")
+	b.counts("img", 0)
+	b.screenshot("../real-fail") //TMP
+
+	if err := os.WriteFile(filepath.Join(folder, "fixed"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	// The node's own retry may come first and remove the button.
+	eval[bool](b, "!document.querySelector('.problem button')?.click()")
+	stranger.configured("a", "b")
+	b.shows("#rollout #done")
+	b.counts(".problem, .message button", 0)
+	if got := b.reached(); !slices.Equal(got, []string{"127.0.0.1:6690"}) {
+		t.Errorf("the page connected to %q", got)
+	}
+}
+
+// Field case P42.
+func TestPageRefusesOtherSitesAndMachines(t *testing.T) {
+	t.Parallel()
+	needChromium(t)
+	l := newLAN(t, 2)
+	alder := l.hosts[0].start(t, "alder", "--admin-listen=0.0.0.0:6690")
+	wantRefused := func(reason string, least float64) {
+		t.Helper()
+		if got := alder.metrics().of(t, `pace_admin_requests_refused_total{reason="`+reason+`"}`); got < least {
+			t.Errorf("%v requests were refused for their %s, want %v", got, reason, least)
+		}
+	}
+	b := l.hosts[0].browse(t)
+	b.names["evil.example"] = "127.0.0.1"
+	b.expects("") // Chromium reports everything that it blocks.
+	b.open(alder.dashboard())
+	b.shows("[name=sign-out]")
+	if _, err := try[string](b, "document.createElement('p').innerHTML = '<b>'"); err == nil {
+		t.Error("the content policy allows markup from text")
+	}
+	// The other site fails even if it knows the session's token.
+	requests := fmt.Sprintf(`Promise.allSettled([
+		fetch('%[1]sapi/state'),
+		fetch('%[1]sapi/actions/pause', {method: 'POST', body: '{}', headers: {Authorization: 'Bearer %[2]s'}}),
+	]).then((all) => all.filter((r) => r.value?.ok).length)`, pageAddress, eval[string](b, "sessionStorage.token"))
+	if got := eval[int](b, requests); got != 2 {
+		t.Fatalf("control: %d of the page's own 2 requests succeeded", got)
+	}
+	l.hosts[0].serve(t, "127.0.0.1:8081", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `<!doctype html><iframe src="`+pageAddress+`"></iframe>`)
+	}))
+	b.open("http://127.0.0.1:8081/")
+	if got := eval[int](b, requests); got != 0 {
+		t.Errorf("%d requests of another site succeeded", got)
+	}
+	wantRefused("origin", 2)
+	until(t, "the browser refuses the frame", func() (bool, string) {
+		all := strings.Join(b.complaints(), "\n")
+		return strings.Contains(all, "frame-ancestors"), all
+	})
+	b.open("http://evil.example:6690/")
+	wantRefused("host", 1)
+
+	remote := &http.Client{Transport: &http.Transport{DialContext: l.hosts[1].dial, DisableKeepAlives: true}}
+	for path, want := range map[string]int{"": 404, "api/state": 404, "metrics": 200, "healthz": 200, "readyz": 200} {
+		answer, err := remote.Get(fmt.Sprintf("http://%s:6690/%s", l.hosts[0].addr, path))
+		if err != nil || answer.StatusCode != want {
+			t.Fatalf("/%s from another machine: %v, %v", path, answer, err)
+		}
+		answer.Body.Close()
+	}
 }

@@ -3,219 +3,180 @@
 package e2e
 
 import (
-	"bytes"
-	"cmp"
 	"context"
+	"crypto/rand"
+	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"image"
-	"image/color"
-	"image/png"
-	"maps"
+	"log/slog"
 	"os"
-	"path/filepath"
-	"slices"
 	"strings"
+	"sync"
+	"testing"
+	"time"
 
-	"github.com/chromedp/cdproto/emulation"
-	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
+
+	"pace-node/internal/control"
+	"pace-node/internal/control/page"
+	"pace-node/internal/wire"
 )
 
-// Widths at which the page is looked at, CSS pixels: the narrowest phone that is sold, and a desk.
-const (
-	phone = 360
-	desk  = 1280
-)
+// exampleFleet is a backend with 24 invented machines in the middle of a rollout.
+type exampleFleet struct {
+	control.Backend
+	mu    sync.Mutex
+	node  control.NodeStatus
+	fleet control.ClusterStatus
+	audit control.AuditList
+}
 
-// look sets the window's width and the colours that the person prefers.
-func (b *tab) look(width int64, scheme string) {
-	b.t.Helper()
-	var options []chromedp.EmulateViewportOption
-	height := int64(900)
-	if width == phone {
-		options, height = []chromedp.EmulateViewportOption{chromedp.EmulateMobile, chromedp.EmulateTouch}, 780
-	}
-	if err := chromedp.Do(b.ctx, chromedp.EmulateViewport(width, height, options...)); err != nil {
-		b.t.Fatal(err)
-	}
-	_, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{
-		{Name: "prefers-color-scheme", Value: scheme}, {Name: "prefers-reduced-motion", Value: "reduce"},
+const exampleError = "apply exited with status 1: no space left on /var"
+
+func exampleID(name string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte(name))) }
+func minutesAgo(n int64) int64     { return time.Now().Unix() - 60*n }
+
+func (f *exampleFleet) Status(_ context.Context, _ control.Peer, r wire.StatusRequest) (json.RawMessage, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return json.Marshal(map[string]any{"node": f.node, "overview": f.fleet, "audit": f.audit}[r.What])
+}
+
+func (f *exampleFleet) Queue(context.Context, control.Peer, wire.QueueRequest) (json.RawMessage, error) {
+	return json.Marshal(control.QueueShow{Outcomes: []control.QueueOutcome{
+		{At: minutesAgo(9 * 24 * 60), Outcome: "provisioned"},
+		{At: minutesAgo(2), Outcome: "error", Error: exampleError},
 	}})
-	if err != nil {
-		b.t.Fatal(err)
-	}
 }
 
-// fits reports what is wider than the window.
-func (b *tab) fits(what string) {
+func (f *exampleFleet) change(edit func()) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	edit()
+}
+
+func newExampleFleet() *exampleFleet {
+	f := &exampleFleet{}
+	f.node = control.NodeStatus{Name: "core-1", Mode: "voter", Voters: 3, Conditions: []control.ConditionStatus{{
+		ID: "state-dir-nearly-full", Severity: "warning",
+		Detail: "The disk has only 48 MB left.", Remedy: "df -h /var/lib/pace-node",
+	}}}
+	f.fleet.Leader = &control.Machine{ID: exampleID("core-1"), Name: "core-1"}
+	f.fleet.Rollout = &control.Rollout{Bundle: "20261224-140205", Started: minutesAgo(14), Canary: "web-1"}
+	for i, name := range strings.Fields(`build-1 build-2 build-3 build-4 core-1 core-2 core-3 db-1 db-2 db-3
+		desk-1 desk-2 desk-3 desk-4 desk-5 desk-6 edge-1 edge-2 web-1 web-2 web-3 web-4 web-5 web-6`) {
+		role, _, _ := strings.Cut(name, "-")
+		m := control.MemberStatus{
+			ID: exampleID(name), Key: newKey(byte(i)).Public().String(), Name: name, Role: "learner",
+			Status: control.Online, Configuration: "up to date", Bundle: "20261215-091044", Version: "1.4.2",
+			Platform: "linux/amd64", Endpoints: wire.Endpoints{FC: fmt.Sprintf("10.20.1.%d:6674", 31+i)},
+			Labels: map[string]string{"role": role, "site": []string{"oslo", "oslo", "bergen"}[i%3]},
+		}
+		switch {
+		case name == "build-3":
+			m.Configuration, m.ConfigurationError = "failed", exampleError
+		case name == "build-4", name == "desk-4":
+			m.Configuration = "applying"
+		case name == "db-2":
+			m.Configuration, m.Status, m.HeardMS = "outdated", control.Offline, new((72 * time.Hour).Milliseconds())
+		case role == "core":
+			m.Configuration, m.Role = "outdated", "voter"
+		case role == "db", role == "edge":
+			m.Configuration = "outdated"
+		}
+		f.fleet.Members = append(f.fleet.Members, m)
+	}
+	for i, name := range []string{"desk-7", "edge-3"} {
+		f.fleet.Waiting = append(f.fleet.Waiting, control.EnrollRow{
+			ID: exampleID(name), Key: newKey(byte(99 + i)).Public().String(), Name: name,
+			Platform: "darwin/arm64", Source: "10.20.4.17", AgeMS: int64(4+60*i) * 60_000,
+		})
+	}
+	for i, name := range []string{"desk-6", "desk-5", "web-6", "web-5", "build-3"} {
+		f.audit.Entries = append(f.audit.Entries,
+			control.AuditEntry{At: minutesAgo(2000 << i), Did: "approve", Subject: exampleID(name)})
+	}
+	voter := exampleID("core-3")
+	f.audit.Entries = append(f.audit.Entries,
+		control.AuditEntry{At: minutesAgo(1500), Did: "role", Subject: voter, What: voter + " learner → voter"},
+		control.AuditEntry{At: minutesAgo(14), Did: "push", What: f.fleet.Rollout.Bundle})
+	return f
+}
+
+// inspect checks a state at three widths, light and dark. To save time, axe sees all six only in `make screenshots`.
+func (b *tab) inspect(state string, pictures bool) {
 	b.t.Helper()
-	type box struct {
-		Width, Page int
-		Out         []string
-	}
-	got := eval[box](b, `(() => {
-		const width = document.documentElement.clientWidth, out = [];
-		for (const e of document.querySelectorAll('body *')) {
-			const r = e.getBoundingClientRect();
-			if (r.width && r.right > width + 1 && out.length < 5) out.push(e.tagName + '.' + e.className + ' ' + Math.round(r.right) + ': ' + e.textContent.slice(0, 40));
+	for size, width := range map[string]int64{"desktop": desktop, "tablet": tablet, "phone": phone} {
+		for _, scheme := range []string{"light", "dark"} {
+			view := size + "-" + scheme
+			name := strings.TrimSuffix(strings.TrimPrefix(state+"-"+view, "-"), "-light")
+			b.look(width, scheme)
+			b.fits(name)
+			if view == "desktop-light" || view == "phone-dark" || os.Getenv("PACE_SCREENSHOTS") != "" {
+				b.axe(name)
+			}
+			if pictures {
+				b.screenshot(name)
+			}
 		}
-		return {Width: width, Page: document.documentElement.scrollWidth, Out: out};
-	})()`)
-	if got.Page > got.Width || len(got.Out) > 0 {
-		b.t.Errorf("%s: the page is %d pixels wide in a window of %d: %q", what, got.Page, got.Width, got.Out)
 	}
+	b.look(desktop, "light")
 }
 
-// axe has axe-core judge the page: nothing that it calls serious or critical may be there.
-func (b *tab) axe(what string) {
-	b.t.Helper()
-	if !eval[bool](b, "typeof axe === 'object'") {
-		path := filepath.Join("..", "..", "build", "axe", "axe.min.js")
-		source, err := os.ReadFile(path)
-		if err != nil {
-			b.t.Fatalf("%v: make build/axe/axe.min.js fetches it", err)
-		}
-		eval[chromedp.Void](b, string(source))
-	}
-	type finding struct {
-		ID, Impact, Help string
-		Nodes            []struct{ HTML, FailureSummary string }
-	}
-	found := eval[[]finding](b, `axe.run(document, {resultTypes: ['violations']}).then((r) => r.violations.map((v) => ({ID: v.id, Impact: v.impact, Help: v.help,
-		Nodes: v.nodes.slice(0, 3).map((n) => ({HTML: n.html.slice(0, 200), FailureSummary: n.failureSummary}))})))`)
-	for _, f := range found {
-		text := fmt.Sprintf("%s: axe: %s (%s): %s", what, f.ID, f.Impact, f.Help)
-		for _, n := range f.Nodes {
-			text += "\n    " + n.HTML + "\n    " + n.FailureSummary
-		}
-		if f.Impact == "serious" || f.Impact == "critical" {
-			b.t.Error(text)
-		} else {
-			b.t.Log(text)
-		}
-	}
-}
-
-// press sends keys to whatever has the focus.
-func (b *tab) press(keys string) {
-	b.t.Helper()
-	if err := chromedp.Do(b.ctx, chromedp.KeyEvent(keys)); err != nil {
-		b.t.Fatal(err)
-	}
-}
-
-// focused is the label, or else the text, of what has the focus.
-const focused = `(document.activeElement.getAttribute('aria-label') || document.activeElement.textContent || '').trim()`
-
-// tabTo presses Tab until what has this label has the focus.
-func (b *tab) tabTo(label string) {
-	b.t.Helper()
-	var passed []string
-	for range 200 {
-		b.press(kb.Tab)
-		at := eval[string](b, focused)
-		if at == label {
-			return
-		}
-		passed = append(passed, at)
-	}
-	b.t.Fatalf("Tab never comes to %q; it comes to %q", label, slices.Compact(passed))
-}
-
-// button is the selector of the button of this label.
-func button(label string) chromedp.CSS {
-	return chromedp.CSS(`button[aria-label="` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(label) + `"]`)
-}
-
-// click clicks with the mouse, once it can be clicked. What a page that is live shows moves under the mouse: a click that came
-// to something else is made again.
-func (b *tab) click(on chromedp.CSS) {
-	b.t.Helper()
-	b.waits(string(on), fmt.Sprintf("document.querySelector(%s)", quoted(string(on))))
-	watch := fmt.Sprintf(`(() => { document.removeEventListener('click', window.paceWatch, true); window.paceHit = false;
-		window.paceWatch = (e) => { window.paceHit ||= e.target.closest(%s) !== null; }; document.addEventListener('click', window.paceWatch, true); return true; })()`, quoted(string(on)))
-	until(b.t, "a click on "+string(on), func() (bool, string) {
-		if _, err := try[bool](b, watch); err != nil {
-			return false, err.Error()
-		}
-		ctx, cancel := context.WithTimeout(b.ctx, patience/4)
-		defer cancel()
-		if err := chromedp.Do(ctx, chromedp.Click(on, chromedp.NodeVisible)); err != nil {
-			return false, err.Error()
-		}
-		hit, err := try[bool](b, "window.paceWatch === undefined || window.paceHit") // undefined: it led to another page
-		return hit && err == nil, fmt.Sprintf("it came to something else (%v)", err)
+func TestPageLooksRightEverywhere(t *testing.T) {
+	t.Parallel()
+	needChromium(t)
+	f, host := newExampleFleet(), newLAN(t, 1).hosts[0]
+	p := page.New(page.Config{
+		Backend: f, Logger: slog.New(slog.DiscardHandler), Entropy: func(b []byte) { rand.Read(b) },
+		Leader: func(context.Context, wire.Verb, []byte) ([]byte, error) { return nil, errors.ErrUnsupported },
 	})
-}
+	server := host.serve(t, "127.0.0.1:6690", p)
+	ticket, _ := p.Ticket()
+	b := host.browse(t)
+	b.open(pageAddress + "#token=" + ticket)
+	b.shows("[name=sign-out]")
+	b.inspect("", true)
 
-func quoted(s string) string {
-	b, _ := json.Marshal(s)
-	return string(b)
-}
+	b.click(compareKeys)
+	b.shows("#approve")
+	b.inspect("approve", true)
+	// If the key changes during the comparison, the dialog closes.
+	f.change(func() { f.fleet.Waiting[0].Key = newKey(200).Public().String() })
+	b.counts("dialog", 0)
 
-// shows waits until a part of the page has all words in it.
-func (b *tab) shows(part string, words ...string) {
-	b.t.Helper()
-	list, _ := json.Marshal(words)
-	b.waits(fmt.Sprintf("%q in %s", words, part), fmt.Sprintf("%s.every((w) => document.querySelector(%s).textContent.includes(w))", list, quoted(part)))
-}
+	b.click(`#attention [href^="#machine="]`)
+	b.shows("#panel .activity .bad")
+	b.inspect("machine", true)
 
-// pictured writes what the window shows into the folder that PACE_SCREENSHOTS names: make screenshots. part is where the window
-// begins, a selector; empty where it stands.
-func (b *tab) pictured(name, part string) {
-	b.t.Helper()
-	folder := os.Getenv("PACE_SCREENSHOTS")
-	if folder == "" {
-		return
-	}
-	if part != "" {
-		eval[chromedp.Void](b, "document.querySelector("+quoted(part)+").scrollIntoView()")
-	}
-	shot, err := chromedp.Run(b.ctx, chromedp.CaptureScreenshot())
-	if err == nil {
-		shot, err = fewerColours(shot)
-	}
-	if err == nil {
-		err = os.WriteFile(filepath.Join(folder, name+".png"), shot, 0o644)
-	}
-	if err != nil {
-		b.t.Fatal(err)
-	}
-}
-
-// fewerColours writes a picture with the 256 colours that it has most of, each other one as the nearest of them: a third of the bytes.
-func fewerColours(in []byte) ([]byte, error) {
-	whole, err := png.Decode(bytes.NewReader(in))
-	if err != nil {
-		return nil, err
-	}
-	count := map[color.RGBA]int{}
-	area := whole.Bounds()
-	at := func(x, y int) color.RGBA { return color.RGBAModel.Convert(whole.At(x, y)).(color.RGBA) }
-	for y := area.Min.Y; y < area.Max.Y; y++ {
-		for x := area.Min.X; x < area.Max.X; x++ {
-			count[at(x, y)]++
-		}
-	}
-	most := slices.SortedFunc(maps.Keys(count), func(a, b color.RGBA) int {
-		return cmp.Or(count[b]-count[a], int(a.R)-int(b.R), int(a.G)-int(b.G), int(a.B)-int(b.B))
+	long := strings.Repeat("W", 63)
+	f.change(func() {
+		m := &f.fleet.Members[2]
+		m.Name, m.Version, m.ConfigurationError = "\u202e"+long, long, long+long
+		m.Labels[long], f.fleet.Waiting[0].Name = long, long
 	})
-	var palette color.Palette
-	for _, c := range most[:min(256, len(most))] {
-		palette = append(palette, c)
-	}
-	nearest := map[color.RGBA]uint8{}
-	for c := range count {
-		nearest[c] = uint8(palette.Index(c))
-	}
-	small := image.NewPaletted(area, palette)
-	for y := area.Min.Y; y < area.Max.Y; y++ {
-		for x := area.Min.X; x < area.Max.X; x++ {
-			small.SetColorIndex(x, y, nearest[at(x, y)])
+	b.click("[name=remove]")
+	b.shows("#confirm", "\ufffd"+long)
+	b.inspect("long-names", false)
+	b.press(kb.Escape)
+	b.counts("dialog", 1)
+	b.press(kb.Escape)
+	b.counts("dialog", 0)
+
+	f.change(func() {
+		f.node.Conditions, f.fleet.Waiting, f.fleet.Members = nil, nil, newExampleFleet().fleet.Members
+		for i := range f.fleet.Members {
+			f.fleet.Members[i].Configuration, f.fleet.Members[i].Status = "up to date", control.Online
 		}
-	}
-	var out bytes.Buffer
-	err = (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&out, small)
-	return out.Bytes(), err
+	})
+	b.shows("#done")
+	b.click("[name=sign-out]")
+	b.shows("#view-only")
+	b.inspect("calm", true)
+
+	b.expects("ERR_")
+	server.Close()
+	b.shows("#lost")
+	b.inspect("lost", true)
 }
