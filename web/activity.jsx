@@ -18,8 +18,10 @@ const aboutMachine = {
   recover: 'recovered the fleet',
   'queue-reprovision': 'was asked to apply its configuration',
   'queue-retry': 'was asked to try again',
-  'queue-hold': 'was put on hold',
-  'queue-release': 'was released',
+  hold: 'was put on hold',
+  'apply-failed': 'failed to apply its configuration',
+  'use-invite': 'used an invite',
+  release: 'was released',
 };
 
 // describe returns an audit entry in words, or null if another entry says the same.
@@ -35,6 +37,8 @@ function describe({ did, what, subject = '' }) {
     case 'push': return <>Rollout of <code class="bundle">{detail.split(' ')[0]}</code> started</>;
     case 'queue-pause': return 'The rollout was paused';
     case 'queue-resume': return 'The rollout was resumed';
+    case 'invite': return 'An invite was created';
+    case 'revoke-invite': return 'An invite was revoked';
     case 'window': return `Automatic approval: ${detail}`;
     case 'established': return null;
     default: return <>{capital(did.replaceAll('-', ' '))}: {who} {detail}</>;
@@ -48,7 +52,7 @@ export const auditEvents = (entries) =>
 export function Timeline({ events }) {
   const [limit, setLimit] = useState(8);
   if (events.length === 0) {
-    return <p class="muted">{store.fleet.node.mode === 'learner' ? 'Only voters keep a history.' : 'Nothing recent.'}</p>;
+    return <p class="muted">{store.fleet.node.mode === 'learner' ? 'Only voters keep this.' : 'Nothing recent.'}</p>;
   }
   const newest = [...events].sort((a, b) => a.at - b.at).reverse().slice(0, limit);
   return (

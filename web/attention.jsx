@@ -36,6 +36,16 @@ const offlineVoters = () => inState('offline').filter((m) => m.role === 'voter')
   action: show(machine),
 }));
 
+const pausedRollout = ({ paused }) => paused && {
+  id: 'provisioning-paused',
+  icon: 'warn',
+  title: 'The rollout is paused',
+  text: inState('failed').length
+    ? 'Push a fix. If you resume instead, the other machines get this configuration.'
+    : 'Machines get no new configuration.',
+  action: <Action name="resume" done="The rollout continues.">Resume</Action>,
+};
+
 const joinRequests = ({ joins }) => joins.length > 0 && {
   id: 'enrollment-requests-waiting',
   icon: 'join',
@@ -43,7 +53,7 @@ const joinRequests = ({ joins }) => joins.length > 0 && {
   text: (
     <>
       {joins.slice(0, 3).map((join, i) => (
-        <>{i > 0 && ', '}<span class="name">{nameOf(join)}</span> {i === 0 && 'asked '}{ago(join.age_ms)}</>
+        <>{i > 0 && ', '}<span class="name">{nameOf(join)}</span> asked {ago(join.age_ms)}</>
       ))}
       {joins.length > 3 && `, and ${joins.length - 3} more`}.
     </>
@@ -71,21 +81,23 @@ const ownRequest = ({ node }) => node.asks?.heard_ms != null && !raised(node, 'j
 
 function healthCheck({ id, severity, detail, remedy }, node) {
   const [title, ...rest] = detail.split(/(?<=\.) /);
+  // Split at the last colon, so that no part of a machine's name ends up in the command.
+  const [, where = node.name, command] = remedy.match(/^(?:On (.*): )?(.*)$/s);
   return {
     id,
     icon: { alert: 'bad', warning: 'warn' }[severity] ?? 'info',
     serious: severity === 'alert',
     title: title.replace(/\.$/, ''),
-    text: <>{rest.join(' ')} {remedy && <>On {node.name}, run: <code>{remedy}</code></>}</>,
-    action: remedy && <Copy text={remedy}>Copy command</Copy>,
+    text: <>{rest.join(' ')} {remedy && <>On {where}, run: <code>{command}</code></>}</>,
+    action: remedy && <Copy text={command}>Copy command</Copy>,
   };
 }
 
 // attentionItems returns the list, worst first. An item with a button replaces the health check that has its id.
 // Health checks come from this node only: a command to paste must not come from another machine.
 export function attentionItems(fleet) {
-  const items = [...failures(), ...offlineVoters(), joinRequests(fleet), autoApproval(fleet), ownRequest(fleet)]
-    .filter(Boolean);
+  const items = [failures, offlineVoters, pausedRollout, joinRequests, autoApproval, ownRequest]
+    .flatMap((find) => find(fleet) || []);
   const checks = (fleet.node.conditions ?? []).filter((check) => !items.some((item) => item.id === check.id));
   const rank = (item) => ['bad', 'warn', 'join', 'info'].indexOf(item.icon);
   return [...checks.map((check) => healthCheck(check, fleet.node)), ...items].sort((a, b) => rank(a) - rank(b));

@@ -16,9 +16,9 @@ function Row({ machine }) {
     <tr>
       <th scope="row"><MachineLink machine={machine} /></th>
       <td class={machine.role === 'learner' ? 'role muted' : 'role'}>{machine.title}</td>
-      <td class="status"><span class={machine.status === 'online' ? 'on muted' : ''}>{capital(machine.status)}</span></td>
+      <td class="status"><span class={machine.status}>{capital(machine.status)}</span></td>
       <td class={`config ${icon ?? 'muted'}`}>
-        {icon && <Icon name={icon} />}{capital(machine.configuration ?? 'not configured')}
+        {icon && <Icon name={icon} />}{capital(machine.configuration ?? store.fleet.unconfigured)}
       </td>
       <td class="seen muted">{lastSeen(machine)}</td>
       <td class="version muted">{machine.version}</td>

@@ -24,8 +24,8 @@ function Verdict({ items }) {
   if (!leader) return <p class="bad"><strong>The fleet has no leader.</strong> Changes wait until it has one.</p>;
   if (items.some((item) => item.serious)) return <p class="bad">There is a problem. <strong>{needs}</strong></p>;
   if (needs) return <p>Working normally. <strong>{needs}</strong></p>;
-  const offline = inState('offline').length;
-  if (offline) return <p>Working normally. {count(offline, 'machine is', 'machines are')} offline.</p>;
+  const state = ['behind', 'offline'].find((name) => inState(name).length);
+  if (state) return <p>Working normally. {count(inState(state).length, 'machine is', 'machines are')} {state}.</p>;
   return <p>Everything is working.</p>;
 }
 
@@ -37,7 +37,9 @@ function Session() {
     const where = node.mode === 'learner' ? voter : node.name;
     if (store.signInError) return <p id="refused" class="small bad" role="alert">{store.signInError}</p>;
     return (
-      <p id="view-only" class="small muted">View only. To make changes, run <code>pacectl dashboard</code> on {where}.</p>
+      <p id="view-only" class="small muted">
+        View only. To make changes, run <code>pacectl dashboard</code> on {where}.
+      </p>
     );
   }
   const ends = new Date(store.sessionEnds).toTimeString().slice(0, 5);
@@ -51,7 +53,7 @@ function Session() {
 function Page() {
   const { fleet, route, lost } = store;
   if (!fleet) {
-    return <header><div><h1>The fleet</h1><p>{lost ? 'The node does not answer. Retrying…' : 'Loading…'}</p></div></header>;
+    return <header><div><h1>The fleet</h1><p>{lost ? 'No connection. Retrying…' : 'Loading…'}</p></div></header>;
   }
   const items = attentionItems(fleet);
   const urgent = items.filter((item) => item.icon !== 'info');

@@ -35,7 +35,7 @@ function Confirm({ action, machine, onClose }) {
       <p>{text}</p>
       <p class="row actions">
         <button onClick={onClose}>Cancel</button>
-        <button name="confirm" class={`primary ${action}`} aria-disabled={store.busy} onClick={confirm}>{button}</button>
+        <button name="confirm" class={`primary ${action}`} onClick={confirm}>{button}</button>
       </p>
     </Dialog>
   );
@@ -55,12 +55,13 @@ const runEvent = ({ at, outcome, error }) => ({
     : outcomes[outcome] ?? capital(outcome.replaceAll('_', ' ')),
 });
 
-function Failure({ machine, queue }) {
-  const last = queue?.outcomes?.at(-1);
+function Failure({ machine, queue, audit }) {
+  const last = Math.max(0, ...[...audit, ...queue?.outcomes ?? []]
+    .filter((event) => event.error || event.did === 'apply-failed').map((event) => event.at));
   const due = queue?.entry.due_ms;
   return (
     <div class="problem">
-      <h3 class="bad">Configuration failed {last?.error && ago(store.fleet.now - last.at * 1000)}</h3>
+      <h3 class="bad">Configuration failed {last > 0 && ago(store.fleet.now - last * 1000)}</h3>
       <p>{machine.configuration_error}</p>
       {due > 0 && <p class="small muted">The next try is in {duration(due)}.</p>}
       <p><Action name="reprovision" id={machine.id} primary>Try again now</Action></p>
@@ -73,12 +74,13 @@ export function Panel({ machine }) {
   const [queue, setQueue] = useState(null);
   const [question, setQuestion] = useState('');
   useEffect(() => {
+    if (!store.sessionEnds) return;
     // The header reports a lost connection.
     request('GET', `machine?id=${encodeURIComponent(id)}`).then(({ data }) => setQueue(data), () => {});
   }, [machine]);
   const facts = {
     Configuration: [machine.bundle, configuration === 'failed' && machine.bundle ? 'outdated' : configuration]
-      .filter(Boolean).join(', ') || 'not configured',
+      .filter(Boolean).join(', ') || store.fleet.unconfigured,
     Reason: configuration !== 'failed' && machine.configuration_error,
     'Last seen': lastSeen(machine),
     Version: machine.version,
@@ -87,23 +89,23 @@ export function Panel({ machine }) {
     ID: <code>{id}</code>,
     Key: <code class="key">{keyGroups(machine.key).map((group) => <><span>{group}</span> </>)}</code>,
   };
-  const events = auditEvents(store.fleet.audit.filter((entry) => entry.subject === id));
+  const audit = store.fleet.audit.filter((entry) => entry.subject === id);
   const asks = (name) => ({ name, onClick: () => setQuestion(name) });
   return (
     <>
       <Dialog id="panel" title={machine.name}>
         <p class="muted">{[capital(machine.status), machine.title.toLowerCase(), ...machine.labels].join(', ')}</p>
-        {configuration === 'failed' && <Failure machine={machine} queue={queue} />}
+        {configuration === 'failed' && <Failure machine={machine} queue={queue} audit={audit} />}
         <dl>{Object.entries(facts).map(([name, value]) => value && <><dt>{name}</dt><dd>{value}</dd></>)}</dl>
+        {queue?.output && <><h3>Output of the last run</h3><pre><code>{queue.output}</code></pre></>}
         <h3>History</h3>
-        <Timeline events={[...events, ...(queue?.outcomes ?? []).map(runEvent)]} />
+        <Timeline events={[...auditEvents(audit), ...(queue?.outcomes ?? []).map(runEvent)]} />
         {canChange() && (
           <p class="row actions">
             <button class="quiet danger" {...asks('remove')}>Remove…</button>
             {machine.role === 'learner'
               ? <button {...asks('promote')}>Make it a voter…</button>
               : <button {...asks('demote')}>Make it a learner…</button>}
-            {configuration === 'held' && <Action name="release" id={id}>Release</Action>}
             {configuration === 'outdated' && <Action name="reprovision" id={id}>Apply now</Action>}
             {configuration === 'up to date' && <Action name="reprovision" id={id}>Apply again</Action>}
           </p>

@@ -55,7 +55,7 @@ export const Command = ({ text }) => (
 );
 
 export const Message = () => (
-  <p class="message" role="status">
+  <p class="message" role="status" data-busy={store.busy}>
     {store.busy ? 'Working…' : store.message?.text}
     {store.message?.failed && <button onClick={() => update({ message: null })}>Dismiss</button>}
   </p>

@@ -1,7 +1,7 @@
 // Rollout: how many machines have the newest configuration.
 import { ago, count, number, sentence } from './format.js';
 import { Action, Command, Icon, Section } from './parts.jsx';
-import { canChange, inState, showMachines, store } from './store.js';
+import { inState, showMachines, store } from './store.js';
 
 const colours = { 'up to date': 'good', failed: 'bad', applying: 'accent', held: 'warn', outdated: '' };
 
@@ -21,6 +21,7 @@ function Progress() {
     total += size;
   }
   const current = inState('up to date').length;
+  if (store.fleet.unconfigured === 'unknown') return <p class="card nothing">Unknown until the leader answers.</p>;
   if (!paused && !rollout && total === 0) {
     return (
       <div class="card padded">
@@ -48,7 +49,9 @@ function Progress() {
         )}
       </div>
       <svg class="progress" aria-hidden="true">
-        {parts.map((p) => p.colour && <rect class={p.colour} x={percent(p.start)} width={percent(p.size)} height="8" />)}
+        {parts.map(({ colour, start, size }) => colour && (
+          <rect class={colour} x={percent(start)} width={percent(size)} height="100%" />
+        ))}
       </svg>
       <ul class="counts small">
         {parts.map(({ state, colour, size }) => (
@@ -60,16 +63,10 @@ function Progress() {
         ))}
       </ul>
       <p class="small muted">
-        {paused && <strong class="warn">Paused. </strong>}
+        {paused && <strong class="warn">Paused{rollout?.why ? ':' : '.'} </strong>}
         {rollout?.why ? sentence(rollout.why) : rollout?.canary && <Canary name={rollout.canary} />}
       </p>
-      {canChange() && (
-        <p>
-          {paused
-            ? <Action name="resume" done="The rollout continues." primary>Resume</Action>
-            : <Action name="pause" done="The rollout is paused.">Pause</Action>}
-        </p>
-      )}
+      {!paused && <p><Action name="pause" done="The rollout is paused.">Pause</Action></p>}
     </div>
   );
 }

@@ -55,6 +55,7 @@ function toFleet({ now, node, fleet, audit }) {
     leader: fleet.leader,
     rollout: fleet.rollout,
     paused: fleet.rollout?.paused || fleet.settings?.some((s) => s.name === 'provision.paused' && s.value === 'true'),
+    unconfigured: fleet.view.mode === 'learner' ? 'unknown' : 'not configured', // a learner has no such records
     joins: fleet.waiting ?? [],
     audit: audit.entries ?? [],
     byID: new Map(machines.map((m) => [m.id, m])),

@@ -93,7 +93,6 @@ func publicSurfaces(s *sim, n *Node, member string) map[string]string {
 		out[path] = w.Body.String()
 	}
 	get(n.newPage(), "/api/state")
-	get(n.newPage(), "/api/machine?id="+member)
 	get(n.metrics.Handler(), "/metrics")
 	return out
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/chromedp/chromedp/kb"
 
+	"pace-node/internal/bundle/bundletest"
 	"pace-node/internal/control"
 )
 
@@ -124,8 +125,8 @@ func TestPageManagesMachinesByKeyboard(t *testing.T) {
 func TestPageShowsAFailureAndHostileText(t *testing.T) {
 	t.Parallel()
 	needChromium(t)
-	const hostile = `"'><img src=http://10.1.0.9/x onerror=alert(1)>`
-	_, folder := helper(t, `case "$in" in *onerror*) [ -e "$1/fixed" ] || exit 3;; esac
+	const hostile = `'><img src=http://10.1.0.9/x onerror=alert(1)>`
+	_, folder := helper(t, `case "$in" in *onerror*) exit 3;; esac
 printf '{"configuration":{"a":"b"}}'`)
 	program := filepath.Join(folder, "<img>") // The error names the helper.
 	if err := os.Symlink("helper.sh", program); err != nil {
@@ -141,20 +142,54 @@ printf '{"configuration":{"a":"b"}}'`)
 	b.click(`#attention [href^="#machine="]`)
 	b.shows("#panel", "rack="+hostile)
 	b.shows("#panel .problem", "<img>")
+	b.shows("#panel .activity .bad")
 	b.counts("img", 0)
-	b.screenshot("../real-fail") //TMP
-
-	if err := os.WriteFile(filepath.Join(folder, "fixed"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	// The node's own retry may come first and remove the button.
-	eval[bool](b, "!document.querySelector('.problem button')?.click()")
-	stranger.configured("a", "b")
-	b.shows("#rollout #done")
-	b.counts(".problem, .message button", 0)
 	if got := b.reached(); !slices.Equal(got, []string{"127.0.0.1:6690"}) {
 		t.Errorf("the page connected to %q", got)
 	}
+}
+
+func TestPageFollowsARollout(t *testing.T) {
+	t.Parallel()
+	needChromium(t)
+	l := newLAN(t, 2)
+	alder := l.hosts[0].start(t, "alder", metered)
+	nextSecond(t)
+	birch := l.hosts[1].joined(t, alder, "birch")
+	key, site, gates := bundletest.NewKey(t), t.TempDir(), t.TempDir()
+	for _, n := range []*node{alder, birch} {
+		if out, err := n.pacectl("trust", key.File+".pub"); err != nil {
+			t.Fatal(out, err)
+		}
+	}
+	script := "#!/bin/sh\ncd " + gates + `
+[ -e fixed ] || { echo '<img> installing'; echo 'no package ngnix'; exit 100; }
+while [ -e fixed ] && [ ! -e finish ]; do sleep 0.1; done`
+	if err := writeProgram(filepath.Join(site, "apply"), []byte(script)); err != nil {
+		t.Fatal(err)
+	}
+	b := l.hosts[0].browse(t)
+	b.open(alder.dashboard())
+	if out, _ := alder.pacectl("push", site, "--key="+key.File, "--canary=birch"); !strings.Contains(out, "ngnix") {
+		t.Fatalf("the canary did not fail: %s", out)
+	}
+	b.shows("#attention", "birch", "ngnix")
+	b.click("#rollout [name=failed]")
+	b.counts("tbody tr", 1)
+	b.activate(rowOf(birch.id()))
+	b.shows("#panel pre", "<img> installing")
+	b.fits("a paused rollout")
+	b.axe("a paused rollout")
+	b.press(kb.Escape)
+
+	sh(t, "touch", filepath.Join(gates, "fixed"))
+	b.activate("[name=resume]")
+	b.shows("#rollout [name=applying]", "1")
+	sh(t, "touch", filepath.Join(gates, "finish"))
+	b.shows("#rollout [name='up to date']", "1")
+	b.activate(rowOf(birch.id()))
+	b.activate(".problem [name=reprovision]")
+	b.shows("#rollout #done")
 }
 
 // Field case P42.

@@ -48,7 +48,8 @@ func TestPageBenchmark(t *testing.T) {
 	leader.must("--enroll-auto-approve=1h")
 	for i := 1; i < fleet.MaxMembers; i++ {
 		high, low := byte(i>>8), byte(i)
-		c := host.clientFrom(t, identity.NewPrivateKey([32]byte{high, low}), netip.AddrFrom4([4]byte{127, 1, high, low}))
+		key := identity.NewPrivateKey([32]byte{high, low})
+		c := host.clientFrom(t, key, netip.AddrFrom4([4]byte{127, 1, high, low}))
 		name, endpoint := fmt.Sprintf("web-%d", i), fmt.Sprintf("10.9.%d.%d:6674", high, low)
 		join := wire.EnrollRequest{ID: exampleID(name), Endpoint: endpoint, Role: wire.RoleLearner, Key: c.key.Public()}
 		join.Signature = c.key.Sign(join.Message())

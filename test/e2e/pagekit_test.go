@@ -100,6 +100,7 @@ func (b *tab) press(keys string) {
 // activate presses Tab until the selector has the focus, then Enter.
 func (b *tab) activate(selector string) {
 	b.t.Helper()
+	b.counts("[data-busy=true]", 0) // The page makes one change at a time.
 	b.shows(selector)
 	for range 50 {
 		if eval[bool](b, "document.activeElement.matches("+quoted(selector)+")") {

@@ -32,7 +32,7 @@ type exampleFleet struct {
 	audit control.AuditList
 }
 
-const exampleError = "apply exited with status 1: no space left on /var"
+const exampleError = "apply exited with status 1: No space left on /var"
 
 func exampleID(name string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte(name))) }
 func minutesAgo(n int64) int64     { return time.Now().Unix() - 60*n }
@@ -44,10 +44,7 @@ func (f *exampleFleet) Status(_ context.Context, _ control.Peer, r wire.StatusRe
 }
 
 func (f *exampleFleet) Queue(context.Context, control.Peer, wire.QueueRequest) (json.RawMessage, error) {
-	return json.Marshal(control.QueueShow{Outcomes: []control.QueueOutcome{
-		{At: minutesAgo(9 * 24 * 60), Outcome: "provisioned"},
-		{At: minutesAgo(2), Outcome: "error", Error: exampleError},
-	}})
+	return json.Marshal(control.QueueShow{Output: "Installing nginx\nNo space left on /var\n"})
 }
 
 func (f *exampleFleet) change(edit func()) {
@@ -60,7 +57,7 @@ func newExampleFleet() *exampleFleet {
 	f := &exampleFleet{}
 	f.node = control.NodeStatus{Name: "core-1", Mode: "voter", Voters: 3, Conditions: []control.ConditionStatus{{
 		ID: "state-dir-nearly-full", Severity: "warning",
-		Detail: "The disk has only 48 MB left.", Remedy: "df -h /var/lib/pace-node",
+		Detail: "The disk has only 48 MB left", Remedy: "df -h /var/lib/pace-node",
 	}}}
 	f.fleet.Leader = &control.Machine{ID: exampleID("core-1"), Name: "core-1"}
 	f.fleet.Rollout = &control.Rollout{Bundle: "20261224-140205", Started: minutesAgo(14), Canary: "web-1"}
@@ -100,6 +97,7 @@ func newExampleFleet() *exampleFleet {
 	voter := exampleID("core-3")
 	f.audit.Entries = append(f.audit.Entries,
 		control.AuditEntry{At: minutesAgo(1500), Did: "role", Subject: voter, What: voter + " learner → voter"},
+		control.AuditEntry{At: minutesAgo(2), Did: "apply-failed", Subject: exampleID("build-3")},
 		control.AuditEntry{At: minutesAgo(14), Did: "push", What: f.fleet.Rollout.Bundle})
 	return f
 }
@@ -147,7 +145,7 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 	b.counts("dialog", 0)
 
 	b.click(`#attention [href^="#machine="]`)
-	b.shows("#panel .activity .bad")
+	b.shows("#panel pre")
 	b.inspect("machine", true)
 
 	long := strings.Repeat("W", 63)
@@ -155,9 +153,11 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 		m := &f.fleet.Members[2]
 		m.Name, m.Version, m.ConfigurationError = "\u202e"+long, long, long+long
 		m.Labels[long], f.fleet.Waiting[0].Name = long, long
+		f.node.Conditions[0].Remedy = "On a: reboot; b: uptime"
 	})
 	b.click("[name=remove]")
 	b.shows("#confirm", "\ufffd"+long)
+	b.waits("a command without the machine's name", "document.querySelector('#attention code').innerText === 'uptime'")
 	b.inspect("long-names", false)
 	b.press(kb.Escape)
 	b.counts("dialog", 1)

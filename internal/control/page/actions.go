@@ -28,10 +28,6 @@ type target struct {
 }
 
 func (p *Page) serveAction(w http.ResponseWriter, r *http.Request) {
-	if p.sessions.remaining(r) <= 0 {
-		p.unauthorized(w, "session", "You are signed out.")
-		return
-	}
 	var machine target
 	if json.NewDecoder(http.MaxBytesReader(w, r.Body, maxActionBytes)).Decode(&machine) != nil {
 		fail(w, http.StatusBadRequest, errors.New("invalid request; reload the page"))
@@ -63,7 +59,7 @@ func (p *Page) act(ctx context.Context, action string, machine target) ([]byte, 
 		return p.cluster(ctx, wire.ClusterRequest{Op: "admit-learner", ID: machine.ID})
 	case "remove":
 		return p.cluster(ctx, wire.ClusterRequest{Op: "forget", ID: machine.ID})
-	case "pause", "resume", "release", "reprovision":
+	case "pause", "resume", "reprovision":
 		request := wire.QueueRequest{Op: action, ID: machine.ID}
 		done, err := p.cfg.Backend.Queue(ctx, local, request)
 		if needsLeader(err) {

@@ -58,10 +58,10 @@ func New(cfg Config) *Page {
 	p.mux.Handle("GET /page.css", asset("page.css", "text/css"))
 	p.mux.Handle("GET /icon.svg", asset("icon.svg", "image/svg+xml"))
 	p.mux.HandleFunc("GET /api/state", p.serveState)
-	p.mux.HandleFunc("GET /api/machine", p.serveMachine)
+	p.mux.HandleFunc("GET /api/machine", p.signedIn(p.serveMachine))
 	p.mux.HandleFunc("POST /api/session", p.signIn)
 	p.mux.HandleFunc("DELETE /api/session", p.signOut)
-	p.mux.HandleFunc("POST /api/actions/{action}", p.serveAction)
+	p.mux.HandleFunc("POST /api/actions/{action}", p.signedIn(p.serveAction))
 	return p
 }
 

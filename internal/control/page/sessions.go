@@ -89,6 +89,16 @@ func (p *Page) signOut(w http.ResponseWriter, r *http.Request) {
 	w.Write([]byte("{}"))
 }
 
+func (p *Page) signedIn(next http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if p.sessions.remaining(r) <= 0 {
+			p.unauthorized(w, "session", "You are signed out.")
+			return
+		}
+		next(w, r)
+	}
+}
+
 func (p *Page) unauthorized(w http.ResponseWriter, reason, text string) {
 	p.cfg.Metrics.Add("pace_admin_requests_refused_total", 1, reason)
 	fail(w, http.StatusUnauthorized, errors.New(text+" Run pacectl dashboard for a new link"))

@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/control"
 	"pace-node/internal/wire"
 )
 
@@ -81,11 +80,11 @@ func (p *Page) buildState(ctx context.Context) ([]byte, error) {
 }
 
 // serveMachine answers with the QueueShow of ?id=, or null if the machine's history is not available.
+// It needs a session, because a script's output may contain secrets.
 func (p *Page) serveMachine(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), readTimeout)
 	defer cancel()
-	// A reader needs no session, so it must not see what only administrators may see.
-	show, err := p.cfg.Backend.Queue(ctx, control.Peer{}, wire.QueueRequest{Op: "show", ID: r.FormValue("id")})
+	show, err := p.cfg.Backend.Queue(ctx, local, wire.QueueRequest{Op: "show", ID: r.FormValue("id")})
 	if err != nil {
 		show = []byte("null")
 	}
