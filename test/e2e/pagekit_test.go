@@ -35,9 +35,8 @@ func (b *tab) look(width int64, scheme string) {
 	if err := chromedp.Do(b.ctx, chromedp.EmulateViewport(width, height, options...)); err != nil {
 		b.t.Fatal(err)
 	}
-	_, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{
-		{Name: "prefers-color-scheme", Value: scheme}, {Name: "prefers-reduced-motion", Value: "reduce"},
-	}})
+	media := []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}
+	_, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: media})
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -54,7 +53,7 @@ func (b *tab) fits(what string) {
 		const width = document.documentElement.clientWidth, out = [];
 		for (const e of document.querySelectorAll('body *')) {
 			const r = e.getBoundingClientRect();
-			if (r.width && r.right > width + 1 && out.length < 5) out.push(e.tagName + '.' + e.className + ' ' + Math.round(r.right) + ': ' + e.textContent.slice(0, 40));
+			if (r.width && r.right > width + 1 && out.length < 5) out.push(e.outerHTML.slice(0, 80));
 		}
 		return {Width: width, Page: document.documentElement.scrollWidth, Out: out};
 	})()`)
@@ -78,8 +77,7 @@ func (b *tab) axe(what string) {
 		ID, Impact, Help string
 		Nodes            []struct{ HTML, FailureSummary string }
 	}
-	found := eval[[]finding](b, `axe.run(document, {resultTypes: ['violations']}).then((r) => r.violations.map((v) => ({ID: v.id, Impact: v.impact, Help: v.help,
-		Nodes: v.nodes.slice(0, 3).map((n) => ({HTML: n.html.slice(0, 200), FailureSummary: n.failureSummary}))})))`)
+	found := eval[[]finding](b, "axe.run(document, {resultTypes: ['violations']}).then((r) => r.violations)")
 	for _, f := range found {
 		text := fmt.Sprintf("%s: axe: %s (%s): %s", what, f.ID, f.Impact, f.Help)
 		for _, n := range f.Nodes {
@@ -119,13 +117,12 @@ func (b *tab) counts(selector string, n int) {
 	b.waits(condition, condition)
 }
 
-// click clicks with the mouse, once it can be clicked. What a page that is live shows moves under the mouse: a click that came
-// to something else is made again.
+// click clicks with the mouse. It retries if the page moved and the click missed.
 func (b *tab) click(on chromedp.CSS) {
 	b.t.Helper()
 	b.waits(string(on), fmt.Sprintf("document.querySelector(%s)", quoted(string(on))))
-	watch := fmt.Sprintf(`(() => { document.removeEventListener('click', window.paceWatch, true); window.paceHit = false;
-		window.paceWatch = (e) => { window.paceHit ||= e.target.closest(%s) !== null; }; document.addEventListener('click', window.paceWatch, true); return true; })()`, quoted(string(on)))
+	watch := fmt.Sprintf(`window.hit = false;
+		!addEventListener('click', (e) => { hit = !!e.target.closest(%s); }, {capture: true, once: true})`, quoted(string(on)))
 	until(b.t, "a click on "+string(on), func() (bool, string) {
 		if _, err := try[bool](b, watch); err != nil {
 			return false, err.Error()
@@ -135,7 +132,7 @@ func (b *tab) click(on chromedp.CSS) {
 		if err := chromedp.Do(ctx, chromedp.Click(on, chromedp.NodeVisible)); err != nil {
 			return false, err.Error()
 		}
-		hit, err := try[bool](b, "window.paceWatch === undefined || window.paceHit") // undefined: it led to another page
+		hit, err := try[bool](b, "hit")
 		return hit && err == nil, fmt.Sprintf("it came to something else (%v)", err)
 	})
 }
@@ -149,7 +146,8 @@ func quoted(s string) string {
 func (b *tab) shows(part string, words ...string) {
 	b.t.Helper()
 	list, _ := json.Marshal(append(words, "")) // without words, the part must still exist
-	b.waits(fmt.Sprintf("%q in %s", words, part), fmt.Sprintf("%s.every((w) => document.querySelector(%s).textContent.includes(w))", list, quoted(part)))
+	b.waits(fmt.Sprintf("%q in %s", words, part),
+		fmt.Sprintf("%s.every((w) => document.querySelector(%s).textContent.includes(w))", list, quoted(part)))
 }
 
 // screenshot saves the window in the folder PACE_SCREENSHOTS, if that is set.
@@ -177,7 +175,7 @@ func (b *tab) screenshot(name string) {
 	}
 }
 
-// fewerColours writes a picture with the 256 colours that it has most of, each other one as the nearest of them: a third of the bytes.
+// fewerColours shrinks a PNG by giving it a palette.
 func fewerColours(in []byte) ([]byte, error) {
 	whole, err := png.Decode(bytes.NewReader(in))
 	if err != nil {
@@ -195,8 +193,12 @@ func fewerColours(in []byte) ([]byte, error) {
 		return cmp.Or(count[b]-count[a], int(a.R)-int(b.R), int(a.G)-int(b.G), int(a.B)-int(b.B))
 	})
 	var palette color.Palette
-	for _, c := range most[:min(256, len(most))] {
-		palette = append(palette, c)
+	taken := map[[3]uint8]bool{}
+	for i, c := range most {
+		// After the main colours, keep one per shade. Otherwise the greys of text crowd out small icons.
+		if shade := [3]uint8{c.R / 24, c.G / 24, c.B / 24}; len(palette) < 256 && (i < 16 || !taken[shade]) {
+			palette, taken[shade] = append(palette, c), true
+		}
 	}
 	nearest := map[color.RGBA]uint8{}
 	for c := range count {
