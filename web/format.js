@@ -1,6 +1,6 @@
 // Turns values into words.
 
-export const number = (n) => n.toLocaleString('en');
+export const number = new Intl.NumberFormat('en').format;
 export const count = (n, one, many = `${one}s`) => `${number(n)} ${n === 1 ? one : many}`;
 export const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 export const sentence = (text) => (/[.!?…]$/.test(text) ? text : `${text}.`);

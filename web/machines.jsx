@@ -12,7 +12,7 @@ const icons = { failed: 'bad', outdated: 'clock', applying: 'half', held: 'pause
 
 function Row({ machine }) {
   const icon = icons[machine.configuration];
-  return (
+  return useMemo(() => (
     <tr>
       <th scope="row"><MachineLink machine={machine} /></th>
       <td class={machine.role === 'learner' ? 'role muted' : 'role'}>{machine.title}</td>
@@ -24,7 +24,7 @@ function Row({ machine }) {
       <td class="version muted">{machine.version}</td>
       <td class="labels muted">{machine.labels.map((label) => <><span>{label}</span> </>)}</td>
     </tr>
-  );
+  ), [machine]);
 }
 
 function matching(machines, { text, state, label }) {
@@ -39,6 +39,8 @@ export function Machines() {
   const [expanded, setExpanded] = useState({}); // applies until the filter changes
   const limit = expanded.filter === filter ? expanded.limit : pageSize;
   const found = useMemo(() => matching(machines, filter), [machines, filter]);
+  const labelOptions = useMemo(
+    () => labels.slice(0, maxLabels).map((label) => <option key={label} value={label}>{label}</option>), [labels]);
   const bind = (field) => ({
     value: filter[field],
     onInput: (event) => update({ filter: { ...filter, [field]: event.target.value } }),
@@ -60,7 +62,7 @@ export function Machines() {
         </select>
         <select aria-label="Label" hidden={labels.length === 0} {...bind('label')}>
           <option value="">Any label</option>
-          {labels.slice(0, maxLabels).map((label) => <option key={label} value={label}>{label}</option>)}
+          {labelOptions}
         </select>
       </div>
       <div class="card">

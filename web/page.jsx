@@ -1,5 +1,6 @@
 // The page answers three questions: is all well, what needs me, and which machines are behind?
 import { render } from 'preact';
+import { useMemo } from 'preact/hooks';
 import { Activity } from './activity.jsx';
 import { Approve } from './approve.jsx';
 import { Attention, attentionItems } from './attention.jsx';
@@ -52,6 +53,7 @@ function Session() {
 
 function Page() {
   const { fleet, route, lost } = store;
+  const activity = useMemo(() => <Activity />, [fleet]); // too slow to redraw on every key press
   if (!fleet) {
     return <header><div><h1>The fleet</h1><p>{lost ? 'No connection. Retrying…' : 'Loading…'}</p></div></header>;
   }
@@ -82,7 +84,7 @@ function Page() {
         <Attention items={items} />
         <Rollout />
         <Machines />
-        <Activity />
+        {activity}
       </main>
       {machine && <Panel key={machine.id} machine={machine} />}
       {join && <Approve key={join.id + join.key} join={join} />}

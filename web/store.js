@@ -58,6 +58,7 @@ function toFleet({ now, node, fleet, audit }) {
     unconfigured: fleet.view.mode === 'learner' ? 'unknown' : 'not configured', // a learner has no such records
     joins: fleet.waiting ?? [],
     audit: audit.entries ?? [],
+    byState: {}, // filled by inState
     byID: new Map(machines.map((m) => [m.id, m])),
     labels: [...new Set(machines.flatMap((m) => m.labels))].sort(compare),
   };
@@ -68,7 +69,10 @@ export function hasState(machine, state) {
   return machine.status === state || machine.configuration === state;
 }
 
-export const inState = (state) => store.fleet.machines.filter((m) => hasState(m, state));
+export function inState(state) {
+  store.fleet.byState[state] ??= store.fleet.machines.filter((m) => hasState(m, state));
+  return store.fleet.byState[state];
+}
 
 let refreshTimer;
 let newestRefresh = 0;
