@@ -55,7 +55,7 @@ func exported(t *testing.T, msi []byte) func(table string) []string {
 	}
 }
 
-// tables are the rows that install.md asks for, written out by hand.
+// tables are the rows that the package must have.
 var tables = []struct {
 	table string
 	rows  []string

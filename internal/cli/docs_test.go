@@ -107,7 +107,8 @@ func TestCommandsInDocsExist(t *testing.T) {
 	if err := config.Help(&nodeHelp); err != nil {
 		t.Fatal(err)
 	}
-	for _, folder := range []string{".", "docs", "docs/install", "docs/examples", "packaging/monitoring"} {
+	folders := []string{".", "docs", "docs/design", "docs/install", "docs/examples", "packaging/monitoring"}
+	for _, folder := range folders {
 		pages, _ := filepath.Glob(filepath.Join("../..", folder, "*.md"))
 		if len(pages) == 0 {
 			t.Errorf("no pages in %s", folder)
