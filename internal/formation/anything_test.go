@@ -84,6 +84,12 @@ func TestAnythingGoes(t *testing.T) {
 					if want, ok := Next(m.own.Mode, a.Transition.On); !ok || want != a.Transition {
 						rt.Fatalf("%+v is not in the table for %v", a.Transition, m.own.Mode)
 					}
+					if a.Transition.On == EpochAccepted { // It may name a former fleet, and only its signer counts.
+						if a.Target != nil && !m.pin.Admits(a.Target.Cluster, a.From) {
+							rt.Fatal("back into a fleet that the pin does not admit")
+						}
+						continue
+					}
 					if needs := a.Transition.To == Pending || a.Transition.On == Approved; needs != (a.Target != nil) || needs && a.Target.Endpoint == "" {
 						rt.Fatalf("%v with the target %+v", a.Transition.On, a.Target)
 					}

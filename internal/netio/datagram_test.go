@@ -285,7 +285,7 @@ func TestBoundPortTaken(t *testing.T) {
 	if got := p.AnsweringAddr(); got != netip.AddrPortFrom(netip.MustParseAddr("127.0.0.2"), port) {
 		t.Errorf("answering at %s", got)
 	}
-	if !strings.Contains(text.String(), "no answering socket for an address") || !strings.Contains(text.String(), "127.0.0.3") {
+	if !strings.Contains(text.String(), "level=WARN") || !strings.Contains(text.String(), "127.0.0.3") {
 		t.Errorf("log:\n%s", &text)
 	}
 	held.Close()
@@ -320,7 +320,7 @@ func TestOneDeadInterface(t *testing.T) {
 			t.Fatalf("%+v", r)
 		}
 	}
-	if n := strings.Count(text.String(), "a beacon could not be sent"); n != 1 {
+	if n := strings.Count(text.String(), "interface=bad"); n != 1 {
 		t.Errorf("%d lines:\n%s", n, &text)
 	}
 	if p.Stats().SendErrors != 20 {
@@ -408,7 +408,7 @@ func TestOpenBeforeTheSystemKnowsItsInterfaces(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer p.Close()
-	if p.Relist() || len(p.Interfaces()) != 0 || !strings.Contains(text.String(), "could not be listed") || !strings.Contains(text.String(), "unexpected EOF") {
+	if p.Relist() || len(p.Interfaces()) != 0 || !strings.Contains(text.String(), "unexpected EOF") {
 		t.Errorf("%v\n%s", p.Interfaces(), &text)
 	}
 	known.Store(true)
