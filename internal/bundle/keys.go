@@ -84,7 +84,7 @@ func LoadSigner(file string, passphrase func(file string) ([]byte, error)) (ssh.
 		if signer := agentSigner(nil); signer != nil {
 			return signer, nil
 		}
-		return nil, errors.New("no key in ~/.ssh or the ssh agent; pass --key=FILE, or run: ssh-keygen -t ed25519")
+		return nil, errors.New("no key in ~/.ssh or the ssh agent")
 	}
 	private := strings.TrimSuffix(file, ".pub")
 	var signer ssh.Signer

@@ -38,7 +38,7 @@ func (a *app) keyCmd() *cobra.Command {
 			return a.print(node, func(t *text) {
 				t.line("The key of %s:", node.Name)
 				t.key(node.PublicKey)
-				if node.Asks != nil && node.Asks.HeardMS != nil {
+				if node.Asks != nil && node.Asks.HeardMS != nil && !joinFails(node.Conditions) {
 					t.line("It is waiting for approval. %s", approvalHint(node.Asks))
 				}
 			})
@@ -114,6 +114,9 @@ func (a *app) printRequests(t *text, all *control.EnrollList, waiting []joinRequ
 	}
 	if len(waiting) == 0 {
 		t.line("No machine is waiting to join. If you expect one, run \"pacectl status\" on it.")
+		if node, err := fetch[control.NodeStatus](a, "node"); err == nil && node.Asks != nil {
+			t.line("This machine has itself asked to join. %s", approvalHint(node.Asks))
+		}
 		return
 	}
 	t.table(each(waiting, func(r joinRequest) []styled {

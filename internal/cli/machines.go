@@ -125,7 +125,8 @@ func (a *app) printMachine(t *text, f *fleet, d *control.MemberShow) {
 	facts := [][]styled{
 		{dim("Role"), plain(f.role(m))},
 		{dim("Labels"), plain(strings.Join(labels(m), " "))},
-		{dim("Configuration"), state(strings.TrimPrefix(m.Bundle+", "+m.Configuration, ", "))},
+		{dim("Configuration"), state(m.Configuration)},
+		{dim("Last applied"), plain(m.Bundle)},
 		{dim("Last seen"), plain(lastSeen(m))},
 		{dim("Version"), plain(m.Version)},
 		{dim("Platform"), plain(m.Platform)},

@@ -70,7 +70,7 @@ func (a *app) sign(folder, keyFile string) ([]byte, error) {
 	}
 	key, err := bundle.LoadSigner(keyFile, nil)
 	if err != nil {
-		return nil, usageError("Name your ssh key with --key=FILE.", "%v", err)
+		return nil, usageError("Name your ssh key with --key=FILE, or create one with ssh-keygen.", "%v", err)
 	}
 	status, err := a.statusVia()
 	if err != nil {

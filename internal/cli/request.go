@@ -47,11 +47,24 @@ func (a *app) callLeader(verb wire.Verb, payload []byte) (answer []byte, retry b
 		}
 		if a.script {
 			a.note("not the leader, asking the leader at %s", leader)
+		} else if err := a.refuseLearner(verb); err != nil && redirects == 0 {
+			return nil, false, err
 		}
 		if err := a.connect(leader); err != nil {
 			return nil, control.FailureOf(err).Code == control.CodeNobody, err
 		}
 	}
+}
+
+// refuseLearner names the leader, if this machine is a learner and the leader would refuse its request.
+func (a *app) refuseLearner(verb wire.Verb) error {
+	node, err := request[control.NodeStatus](a.callNode, wire.VerbStatus, wire.StatusRequest{What: "node"})
+	local := a.machine.Config.Scheduler == ""
+	if err != nil || !local || verb == wire.VerbStatus || node.Mode != "learner" || node.Leader == nil {
+		return nil
+	}
+	return refusal(wire.CodeRefusedByRule.String(), "Run it on "+node.Leader.Name+".",
+		"only a voter can do this, and %s is a learner", node.Name)
 }
 
 // callNode sends one request and follows no redirect.

@@ -54,6 +54,8 @@ func (a *app) rollout() error {
 		f.warnIfStale(t)
 		if r := f.Rollout; r != nil {
 			t.line("Configuration %s was pushed %s.", r.Bundle, since(r.Started))
+		} else {
+			t.line("Nothing was pushed yet. %s", f.onVoter(a, "To start", "pacectl push FOLDER"))
 		}
 		a.printRollout(t, f)
 	})
@@ -70,9 +72,6 @@ func (a *app) printRollout(t *text, f *fleet) {
 	stuck := append(f.inState("failed"), f.inState("held")...)
 	for _, m := range stuck[:min(len(stuck), fleetstate.MaxFailures)] {
 		t.line("\n%s %s: %s", bold(f.name(m)), state(m.Configuration), m.ConfigurationError)
-		if m.Configuration == "failed" && m.Bundle != "" {
-			t.line("Its last good configuration is %s.", m.Bundle)
-		}
 	}
 	const resume = "pacectl rollout resume"
 	switch r := cmp.Or(f.Rollout, &control.Rollout{}); {

@@ -77,7 +77,7 @@ func (a *app) status() error {
 		}
 		current := len(f.inState("up to date"))
 		if f.Rollout != nil && current < len(f.Members) {
-			t.section("ROLLOUT")
+			t.section(pick(f.Rollout.Paused, "ROLLOUT (paused)", "ROLLOUT"))
 			t.line("  %d of %d machines are up to date: %s", current, len(f.Members), a.hint("pacectl rollout"))
 		}
 		switch offline := f.inState(control.Offline); {
@@ -98,6 +98,10 @@ func (f *fleet) inState(state string) []member {
 
 func (f *fleet) leaderless() bool { return f.Leader == nil || f.View.LeaderSilentMS > 0 }
 
+func joinFails(conditions []control.ConditionStatus) bool {
+	return slices.ContainsFunc(conditions, func(c control.ConditionStatus) bool { return c.ID == "join-failing" })
+}
+
 // summary answers "is it working?".
 func (f *fleet) summary(t *text, problems int) {
 	self := f.name(f.self)
@@ -105,9 +109,8 @@ func (f *fleet) summary(t *text, problems int) {
 	if problems > 0 {
 		attention = count(problems, "thing") + pick(problems == 1, " needs", " need") + " your attention."
 	}
-	joinFails := slices.ContainsFunc(f.Conditions, func(c control.ConditionStatus) bool { return c.ID == "join-failing" })
 	switch {
-	case f.Asks != nil && joinFails:
+	case f.Asks != nil && joinFails(f.Conditions):
 		t.line("%s", bold(self+" found a fleet at "+f.Asks.Endpoint+", but cannot join it."))
 	case f.Asks != nil && f.Asks.HeardMS == nil:
 		t.line("%s", bold(self+" found a fleet at "+f.Asks.Endpoint+" and is asking to join."))
@@ -204,6 +207,11 @@ func (a *app) doctorCmd() *cobra.Command {
 	}
 	all := cmd.Flags().Bool("all", false, "also list the checks that passed")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if len(args) > 0 {
+			if _, m, err := a.member(args[0]); err == nil { // A member's name needs no DNS.
+				args[0] = cmp.Or(m.Endpoints.FC, args[0])
+			}
+		}
 		node := control.DialAdmin(a.machine.AdminPaths()...)
 		report, err := a.machine.Diagnose(a.ctx, strings.Join(args, ""), control.DoctorAsk{
 			Node:     statusOf[control.NodeStatus](node, "node"),
@@ -241,7 +249,8 @@ func (a *app) printReport(t *text, report control.DoctorReport, all bool) {
 		}
 	}
 	bad := verdicts["problem"] + verdicts["warning"]
-	verdict := cmp.Or(report.Target, "This machine") + pick(bad == 0, " is fine.", " has "+count(bad, "problem")+".")
+	noun := pick(verdicts["problem"] > 0, "problem", "warning")
+	verdict := cmp.Or(report.Target, "This machine") + pick(bad == 0, " is fine.", " has "+count(bad, noun)+".")
 	t.line("%s %s passed.", bold(verdict), count(verdicts["ok"], "check"))
 	if len(findings) > 0 {
 		t.line("")
@@ -263,7 +272,7 @@ func (a *app) dashboardCmd() *cobra.Command {
 			return a.print(d, func(t *text) {
 				t.line("%s\n\nOpen this link within %s. It works once.", d.URL, duration(d.LifeMS))
 				if d.Tunnel != "" {
-					t.line("To open it on another machine, first run there: %s", d.Tunnel)
+					t.line("To open it on another machine, first run there:\n%s", d.Tunnel)
 				}
 			})
 		},

@@ -59,7 +59,15 @@ func checkFirewall(f *Facts) []Finding {
 		verdict = Warning
 	}
 	remedy, args := openPorts(w, f.Ports)
-	return found(verdict, "The firewall ("+w.Kind+") is active and may block the node's ports", remedy, args...)
+	detail := "The firewall (" + w.Kind + ") is active and may block the node's ports"
+	if w.Kind == "nft" || w.Kind == "iptables" {
+		detail += ". This command opens them until the next reboot"
+	}
+	if !slices.ContainsFunc(f.Ports, func(p Port) bool { return p.Number == 6682 }) &&
+		w.Kind != "windows" && w.Kind != "macos" {
+		detail += ". One UDP port changes at each start, unless you set --discovery-reply-port=6682"
+	}
+	return found(verdict, detail, remedy, args...)
 }
 
 // openPorts returns the command that opens the public ports, and the arguments for its placeholders.

@@ -392,6 +392,9 @@ func readRaftHeader(r io.Reader) ([]byte, error) {
 // only what the guard says.
 func (l *RaftLayer) refuse(source netip.Addr, r Refusal, err error) {
 	l.counts.add(r)
+	if r == RefuseHandshake && errors.Is(err, io.EOF) { // a port check, such as pacectl doctor HOST
+		return
+	}
 	row := r.Row()
 	attrs := []slog.Attr{slog.String("reason", row.Label), slog.String("source", source.String()), slog.String("why", row.Text)}
 	if err != nil && (r == RefuseRaftGuard || r == RefuseHandshake) {

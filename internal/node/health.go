@@ -55,9 +55,16 @@ func (n *Node) checkDiscovery(now time.Time) {
 	default:
 		n.board.Clear("discovery-no-interface")
 	}
-	silent := now.Sub(n.started) >= nobodyHeardAfter && n.exchange.Count(discovery.CountBeaconsHeard) == 0
-	n.board.Set(searching && usable && silent && !n.cfg.Settings.DiscoveryLoopback, "nobody-heard",
-		"No other machine was heard. If you expect one, check the firewall and the netmask")
+	silent := now.Sub(n.started) >= nobodyHeardAfter && n.exchange.Count(discovery.CountProofsVerified) == 0
+	switch {
+	case !searching || !usable || !silent || n.cfg.Settings.DiscoveryLoopback:
+		n.board.Clear("nobody-heard")
+	case n.exchange.Count(discovery.CountBeaconsHeard) > 0:
+		n.board.Raise("nobody-heard", "Another machine was heard but does not answer. Check the firewall on both")
+	default:
+		n.board.Raise("nobody-heard",
+			"No other machine was heard. If you expect one, check the firewall and the netmask")
+	}
 }
 
 func hasAddress(c netio.InterfaceChoice) bool {

@@ -139,7 +139,11 @@ func (s *Service) apply(ctx context.Context, o order) reply {
 	case err != nil:
 		return reply{Error: err.Error()}
 	case status.Phase != bundle.Applied:
-		return reply{Error: cmp.Or(status.Error, "apply did not finish"), Broken: status.Current == 0}
+		cause := cmp.Or(status.Error, "apply did not finish")
+		if status.Current != 0 && status.Current != status.Serial {
+			cause += " (went back to " + bundle.Version(status.Current) + ")"
+		}
+		return reply{Error: cause, Broken: status.Current == 0}
 	}
 	return reply{}
 }
