@@ -161,3 +161,39 @@ func TestDamagedStateRefusesBundles(t *testing.T) {
 		m.applies(m.bundle(1, "old"))
 	})
 }
+
+// A fleet's id is only a claim of the leader or the service's account.
+func TestSwitchingFleetsAllowsNoDowngrade(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		foreign := func(serial int64) []byte {
+			return m.key.Bundle(t, "other", serial, files{"apply": m.script("foreign")})
+		}
+		old := m.bundle(10, "old")
+		m.applies(old)
+		m.applies(m.bundle(20, "current"))
+		m.request.Fleet = "other"
+		m.refuses("older, for the other fleet", foreign(15), bundle.ErrOlder)
+		m.applies(foreign(30)) // control, and the reason to use one key per fleet
+		m.request.Fleet = fleet
+		m.refuses("older, after switching back", old, bundle.ErrOlder)
+		m.ran("old current foreign")
+	})
+}
+
+// A hacked leader skips its own validation of the helper's answer.
+func TestUpgradeIsAVersionOrEmpty(t *testing.T) {
+	m := newMachine(t, socketPath(t))
+	file := m.bundle(1, "apply", `printf %s "$PACE_UPGRADE"`)
+	for sent, want := range map[string]string{
+		"1.4.0-rc1":             "1.4.0-rc1",
+		"1.4.0-":                "", // apt-get install would remove the package
+		"1@evil.example":        "",
+		"1\u02ba\u01c0calc":     "", // Windows can convert these letters to " and |
+		strings.Repeat("1", 65): "",
+	} {
+		m.request.Upgrade = sent
+		if got := m.applies(file).Output; got != want {
+			t.Errorf("%q became %q, want %q", sent, got, want)
+		}
+	}
+}

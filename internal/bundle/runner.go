@@ -40,14 +40,14 @@ type Status struct {
 	Output  string `json:"output"`  // the last 4 KiB of stdout and stderr; may contain control characters
 }
 
-// Request describes this machine to a bundle. In Name, Labels and Upgrade, scripts see "_" in place of
+// Request describes this machine to a bundle. In Name and Labels, scripts see "_" in place of
 // any character except letters, digits and _.,:@+~-, and in place of a leading -.~@+.
 type Request struct {
 	Fleet       string            `json:"fleet"`   // id of this machine's fleet
 	Name        string            `json:"name"`    // $PACE_NAME
 	Labels      map[string]string `json:"labels"`  // $PACE_LABEL_name
 	Provisioned string            `json:"-"`       // a folder that may be missing; $PACE_PROVISIONED is a copy of it
-	Upgrade     string            `json:"upgrade"` // $PACE_UPGRADE
+	Upgrade     string            `json:"upgrade"` // $PACE_UPGRADE, which is empty unless this is a version
 	// Attempt is an optional id. If the last run had the same id, Start does nothing and Finish returns that
 	// run's result. Otherwise a bundle that restarts the node would run again and again.
 	Attempt string `json:"attempt"`

@@ -39,6 +39,7 @@ func findScript(folder, name, goos string) string {
 var (
 	unsafeInName  = regexp.MustCompile(`[^A-Za-z0-9_]`)
 	unsafeInValue = regexp.MustCompile(`^[-.~@+]|[^\pL\pN_.,:@+~-]`)
+	validVersion  = regexp.MustCompile(`^(\d:)?[0-9A-Za-z]([\w.+~-]{0,62}[0-9A-Za-z])?$`)
 )
 
 // environment returns the request's variables for a script. Their values are not signed, so each becomes a plain
@@ -49,7 +50,7 @@ func (r Request) environment() []string {
 		env = append(env, unsafeInName.ReplaceAllString(name, "_")+"="+unsafeInValue.ReplaceAllString(value, "_"))
 	}
 	set("PACE_NAME", r.Name)
-	set("PACE_UPGRADE", r.Upgrade)
+	set("PACE_UPGRADE", validVersion.FindString(r.Upgrade))
 	for name, value := range r.Labels {
 		set("PACE_LABEL_"+name, value)
 	}
