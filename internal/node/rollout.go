@@ -16,6 +16,7 @@ import (
 	"pace-node/internal/queue"
 	"pace-node/internal/rollout"
 	"pace-node/internal/statedir"
+	"pace-node/internal/target"
 	"pace-node/internal/wire"
 )
 
@@ -63,6 +64,9 @@ func (n rolloutNode) HasHelper() bool { return n.provisions.Load() }
 func (n rolloutNode) RefusesWork() string {
 	if n.pinDisagrees.Load() {
 		return pinDisagreesText
+	}
+	if n.cfg.Settings.Provision.Mode == string(target.ModeNever) {
+		return "it runs with --provision-mode=never"
 	}
 	return ""
 }

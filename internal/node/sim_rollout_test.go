@@ -18,6 +18,7 @@ import (
 	"pace-node/internal/bundle/bundletest"
 	"pace-node/internal/control"
 	"pace-node/internal/fleet"
+	"pace-node/internal/netio"
 	"pace-node/internal/queue"
 	"pace-node/internal/rollout"
 	"pace-node/internal/statedir"
@@ -456,5 +457,57 @@ func TestSimThreatLyingLabels(t *testing.T) {
 			t.Error("a learner gave an order")
 		}
 		s.must(s.upload(next, "")) // control
+	})
+}
+
+func TestSimModeNeverRefusesBundles(t *testing.T) {
+	simulateSite(t, 1, 1, func(t *testing.T, s *site) {
+		frozen := s.add(func(c *Config) { c.Settings.Provision.Mode = "never" })
+		s.trust(frozen)
+		file := s.push("v1", "")
+		s.wantRuns("v1", 2) // control: the other two machines
+		s.wantState(frozen, queue.Held)
+		if s.force(s.leader(), frozen, file) == nil {
+			t.Error("the leader overrode the mode")
+		}
+	})
+}
+
+func TestSimThreatOutsiderGetsNoBundle(t *testing.T) {
+	simulateSite(t, 1, 1, func(t *testing.T, s *site) {
+		leader, member, outsider := s.nodes[0], s.nodes[1], s.boot(2)
+		request := map[string]any{"op": "copy", "bundle": rollout.Identify(s.push("v1", ""))}
+		send := func(verb wire.Verb) error {
+			session, err := outsider.hub.Dial(t.Context(), leader.fcEndpoint(), nil)
+			s.must(err)
+			defer session.Close(errReleased)
+			payload, _ := json.Marshal(request)
+			_, err = netio.Call(t.Context(), session, verb, payload)
+			return err
+		}
+		for _, verb := range []wire.Verb{wire.VerbBundlePart, wire.VerbBundleOrder, wire.VerbPush} {
+			if code := refusalCode(t, send(verb)); code != wire.CodeNotMember {
+				t.Errorf("%v ended with %v", verb, code)
+			}
+		}
+		s.must(member.callMember(t.Context(), leader.id, wire.VerbBundlePart, request, nil)) // control
+	})
+}
+
+func TestSimThreatLearnerStallsRolloutUntilHeld(t *testing.T) {
+	simulateSite(t, 1, 0, func(t *testing.T, s *site) {
+		staller := s.boot(1, func(c *Config) {
+			c.Bundles.Exec = func(ctx context.Context, _ string, _ []string, _ io.Writer) error {
+				<-ctx.Done()
+				return ctx.Err()
+			}
+		})
+		s.joined(s.nodes[0], staller)
+		s.trust(staller)
+		s.push("v1", "")
+		s.wantState(staller, queue.Applying)
+		s.wantRuns("v1", 0)
+		s.steer("hold", staller.id)
+		s.wantRuns("v1", 1)
 	})
 }

@@ -21,6 +21,10 @@ const PartSize = 256 << 10
 
 const partialSuffix = ".partial"
 
+// maxNeeded covers the newest bundle, the good one and two that are still being applied.
+// Without a limit, a forged state could fill the disk.
+const maxNeeded = 4
+
 var errInterrupted = refuse("the transfer of the bundle was interrupted", "Push again.")
 
 // store keeps bundle files under their digests. A file gets its name only when it is complete and verified.
@@ -132,8 +136,9 @@ func (s *store) complete(f *os.File, b fleet.Bundle, path string) error {
 	return statedir.SyncFolder(s.dir)
 }
 
-// keep deletes all files but those with the given digests and the latest transfer.
+// keep deletes all files but those with the first maxNeeded digests and the latest transfer.
 func (s *store) keep(digests []string) {
+	digests = digests[:min(len(digests), maxNeeded)]
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !slices.Equal(s.needed, digests) {
