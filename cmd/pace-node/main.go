@@ -3,6 +3,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -15,6 +16,7 @@ import (
 	"pace-node/internal/cli"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
+	"pace-node/internal/invite"
 	"pace-node/internal/machine"
 	"pace-node/internal/node"
 )
@@ -36,7 +38,7 @@ func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
 	if err != nil {
 		code := cli.Fail(env, cfg.JSON, err)
 		if call.Name == "" {
-			h.Refuse(err, code)
+			h.Refuse(errors.New(invite.Redact(err.Error())), code)
 		}
 		return code
 	}

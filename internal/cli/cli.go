@@ -21,6 +21,7 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/control"
 	"pace-node/internal/host"
+	"pace-node/internal/invite"
 	"pace-node/internal/machine"
 	"pace-node/internal/version"
 )
@@ -208,14 +209,14 @@ func (a *app) ssh(stdin io.Reader, stdout io.Writer, args ...string) error {
 	for _, arg := range slices.Concat([]string{"--reached-via=" + a.via}, a.nodeFlags, args) {
 		command = append(command, host.ShellQuote(arg))
 	}
-	terminal := "-T"
+	options := "-aT" // never forward the ssh agent: the host could sign bundles with it
 	if stdin == nil {
 		stdin = a.Stdin
 		if a.interactive() {
-			terminal = "-t"
+			options = "-at"
 		}
 	}
-	ssh := exec.CommandContext(a.ctx, "ssh", terminal, "--", a.via, strings.Join(command, " "))
+	ssh := exec.CommandContext(a.ctx, "ssh", options, "--", a.via, strings.Join(command, " "))
 	ssh.Stdin, ssh.Stdout, ssh.Stderr = stdin, stdout, a.Stderr
 	err := ssh.Run()
 	if err == nil {
@@ -239,6 +240,7 @@ func (a *app) finish(err error) int {
 		return int(status)
 	}
 	f := control.FailureOf(err)
+	f.Code, f.Reason, f.Remedy = invite.Redact(f.Code), invite.Redact(f.Reason), invite.Redact(f.Remedy)
 	switch {
 	case a.json:
 		_ = a.print(&control.FailureDocument{Error: f}, nil) // the status reports the failure anyway

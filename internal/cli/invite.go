@@ -85,17 +85,14 @@ func (a *app) requestInvite(seconds int64, uses int) (*invite.Invite, error) {
 	remote.Stderr = &messages
 	err := remote.ssh(strings.NewReader(""), &out,
 		"invite", "--json", fmt.Sprintf("--for=%ds", seconds), fmt.Sprint("--uses=", uses))
-	if err == nil {
-		doc, err := decode[control.NewInvite](out.Bytes(), nil)
-		if err != nil {
-			return nil, err
-		}
-		return invite.Parse(doc.Invite)
+	doc, err := decode[control.NewInvite](out.Bytes(), err)
+	if err != nil {
+		return nil, remoteFailure(err, out.Bytes(), messages.String())
 	}
-	return nil, remoteFailure(err, out.Bytes(), messages.String())
+	return invite.Parse(doc.Invite)
 }
 
-// remoteFailure explains why pacectl invite --json failed over ssh, without any invite in the text.
+// remoteFailure explains why pacectl invite --json failed over ssh. finish redacts any invite in the text.
 func remoteFailure(err error, stdout []byte, stderr string) error {
 	f := control.FailureOf(err)
 	if doc, _ := decode[control.FailureDocument](stdout, nil); doc != nil && doc.Error.Reason != "" {
@@ -105,7 +102,6 @@ func remoteFailure(err error, stdout []byte, stderr string) error {
 	} else if stderr != "" {
 		f.Reason += ": " + strings.TrimSpace(stderr)
 	}
-	f.Reason, f.Remedy = invite.Redact(f.Reason), invite.Redact(f.Remedy)
 	return &f
 }
 

@@ -92,6 +92,8 @@ const (
 	MaxSeedText = 260
 	// maxSeedHost is the longest DNS name, in bytes; an address in brackets is shorter.
 	maxSeedHost = 253
+	// maxSeedLabel is the longest DNS label. It keeps an invite that was given as a seed out of the log and the status.
+	maxSeedLabel = 63
 )
 
 // DefaultPort is the port of a seed that names none.

@@ -162,10 +162,10 @@ func ParseSeed(text string) (hostport string, err error) {
 		}
 		host, port, hasPort = strings.Cut(text, ":")
 	}
-	switch {
+	switch label, _, _ := strings.Cut(host, "."); {
 	case host == "":
 		return refuse(ErrSeedNoHost)
-	case len(host) > maxSeedHost:
+	case len(host) > maxSeedHost, len(label) > maxSeedLabel && host[0] != '[':
 		return refuse(ErrSeedHost)
 	}
 	if !hasPort {

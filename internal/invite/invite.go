@@ -116,7 +116,8 @@ func Parse(text string) (*Invite, error) {
 	return &i, nil
 }
 
-var pattern = regexp.MustCompile(prefix + `[\w-]*`)
+// pattern matches from the length at which the secret begins, so that a host name such as pace1-web stays readable.
+var pattern = regexp.MustCompile(prefix + `[\w-]{22,}`)
 
 // Redact replaces every invite in text with the word INVITE.
 func Redact(text string) string { return pattern.ReplaceAllString(text, "INVITE") }
