@@ -6,10 +6,12 @@ import (
 	"io"
 	"log"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 )
 
 // raftLog is hclog's interface over slog, so that raft's lines have the form of all others. raft's info level tells of
@@ -84,9 +86,24 @@ func (r *raftLog) at(level hclog.Level, msg string) slog.Level {
 	}
 }
 
+// tooEarlyToWarn reports whether a log argument is a machine that is being promoted, or the backoff of the first
+// failed heartbeats. The leader often dials a new voter just before it is ready. Later heartbeats still warn.
+func tooEarlyToWarn(arg any) bool {
+	switch arg := arg.(type) {
+	case raft.Server:
+		return arg.Suffrage == raft.Nonvoter
+	case time.Duration:
+		return arg < 50*time.Millisecond
+	}
+	return false
+}
+
 // Log implements hclog.Logger.
 func (r *raftLog) Log(level hclog.Level, msg string, args ...any) {
 	ctx, l := context.Background(), r.at(level, msg)
+	if routineErrors[msg].text == voterUnreachable && slices.ContainsFunc(args, tooEarlyToWarn) {
+		l = slog.LevelDebug
+	}
 	msg = cmp.Or(routineErrors[msg].text, "raft: "+msg)
 	if !r.log.Enabled(ctx, l) || l >= slog.LevelInfo && !r.said.again(msg, time.Now()) {
 		return

@@ -4,6 +4,9 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
 )
 
 // raft reports the newer term only if a heartbeat races with the hand-over, so whole nodes rarely show it.
@@ -16,6 +19,22 @@ func TestHandOverIsNotAnError(t *testing.T) {
 		hclogOver(slog.New(slog.NewTextHandler(&out, nil))).Error(msg)
 		if !strings.Contains(out.String(), "level="+level) {
 			t.Errorf("got %q, want level %s", &out, level)
+		}
+	}
+}
+
+func TestPromotionIsNotAWarning(t *testing.T) {
+	for arg, warns := range map[any]bool{
+		raft.Server{Suffrage: raft.Nonvoter}: false,
+		raft.Server{Suffrage: raft.Voter}:    true,
+		10 * time.Millisecond:                false,
+		time.Second:                          true,
+	} {
+		var out strings.Builder
+		log := hclogOver(slog.New(slog.NewTextHandler(&out, nil)))
+		log.Error("failed to appendEntries to", "arg", arg)
+		if strings.Contains(out.String(), "level=WARN") != warns {
+			t.Errorf("%v: got %q", arg, &out)
 		}
 	}
 }
