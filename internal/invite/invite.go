@@ -82,8 +82,9 @@ func checksum(body []byte) []byte {
 	return sum[:checksumSize]
 }
 
-// Parse decodes an invite or returns ErrInvalid. It ignores white space and a leading "PACE_JOIN=".
+// Parse decodes an invite or returns ErrInvalid. It ignores white space, a byte order mark and a leading "PACE_JOIN=".
 func Parse(text string) (*Invite, error) {
+	text = strings.TrimPrefix(text, "\ufeff")
 	text = strings.TrimPrefix(strings.Join(strings.Fields(text), ""), "PACE_JOIN=")
 	text, ok := strings.CutPrefix(text, prefix)
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(text)

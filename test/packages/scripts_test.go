@@ -261,7 +261,8 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 				case "environment":
 					env = append(env, "PACE_FLEET_SEED=a.example")
 				case "seeded":
-					s.write("etc/default/pace-node", "# PACE_FLEET_SEED=old\nPACE_FLEET_SEED=\"a.example b.example:7000\"\n")
+					s.write("etc/default/pace-node",
+						"\ufeffPACE_FLEET_SEED=\"a.example b.example:7000\"\n# PACE_FLEET_SEED=old\n")
 				case state:
 					s.write("var/lib/pace-node/node-key", "key")
 					stays = true
@@ -320,6 +321,10 @@ func TestStoreSettings(t *testing.T) {
 		{"one is there", "PACE_FLEET_SEED=old\n", []string{"PACE_FLEET_SEED=new"}, nil, 0, "PACE_FLEET_SEED=old\n"},
 		{"one is there, exported", "  export PACE_FLEET_SEED = 'old'\n", []string{"PACE_FLEET_SEED=new"}, nil, 0, "  export PACE_FLEET_SEED = 'old'\n"},
 		{"an empty one is there", "X=1\nPACE_FLEET_SEED=\nY=2", []string{"PACE_FLEET_SEED=new"}, nil, 0, "X=1\nY=2\nPACE_FLEET_SEED=\"new\"\n"},
+		{"one after a byte order mark", "\ufeffPACE_FLEET_SEED=old\n", []string{"PACE_FLEET_SEED=new"}, nil, 0,
+			"\ufeffPACE_FLEET_SEED=old\n"},
+		{"an empty one after a byte order mark", "\ufeffPACE_FLEET_SEED=\n", []string{"PACE_FLEET_SEED=new"}, nil, 0,
+			"PACE_FLEET_SEED=\"new\"\n"},
 		{"an empty quoted one", "PACE_FLEET_SEED=\"\"\n", []string{"PACE_FLEET_SEED=new"}, nil, 0, "PACE_FLEET_SEED=\"new\"\n"},
 		{"a longer name is another's", "PACE_FLEET_SEED_X=1\n", []string{"PACE_FLEET_SEED=new"}, nil, 0, "PACE_FLEET_SEED_X=1\nPACE_FLEET_SEED=\"new\"\n"},
 		{"no file", "", []string{"PACE_FLEET_SEED=new"}, nil, 0, "PACE_FLEET_SEED=\"new\"\n"},
