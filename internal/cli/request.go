@@ -76,8 +76,7 @@ func (a *app) callNode(verb wire.Verb, payload []byte) ([]byte, error) {
 	}
 	answer, err := a.client.Call(a.ctx, verb, payload)
 	if errors.Is(err, control.ErrNotRunning) {
-		return nil, &control.Failure{Code: control.CodeNobody, Exit: config.ExitNobody,
-			Reason: control.ErrNotRunning.Error(), Remedy: a.machine.StartHint(a.ctx)}
+		return nil, a.machine.NoAnswer(a.ctx)
 	}
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, &control.Failure{Code: control.CodeNobody, Exit: config.ExitFailed,

@@ -97,11 +97,18 @@ func (m *Machine) state(ctx context.Context) host.State {
 	return st
 }
 
+// NoAnswer returns the error to show when nothing listens on the administrators' socket.
+func (m *Machine) NoAnswer(ctx context.Context) error {
+	failure := control.Failure{Reason: control.ErrNotRunning.Error(), Remedy: m.StartHint(ctx)}
+	if err := m.besideSystemNode(); err != nil {
+		failure = control.FailureOf(err)
+	}
+	failure.Code, failure.Exit = control.CodeNobody, config.ExitNobody
+	return &failure
+}
+
 // StartHint says what to do where this machine's node does not answer. A node whose state directory was named is no service.
 func (m *Machine) StartHint(ctx context.Context) string {
-	if err := m.besideSystemNode(); err != nil {
-		return err.Error()
-	}
 	st := m.state(ctx)
 	switch {
 	case !m.Packaged || !st.Installed:

@@ -3,8 +3,10 @@ package machine
 import (
 	"errors"
 	"path/filepath"
+	"strings"
 	"testing"
 
+	"pace-node/internal/control"
 	"pace-node/internal/statedir"
 )
 
@@ -15,6 +17,9 @@ func TestOrdinaryUserBesideRootsNode(t *testing.T) {
 	}
 	if _, _, err := statedir.Peek(h.own); !errors.Is(err, statedir.ErrEmpty) {
 		t.Errorf("an unused identity was created: %v", err)
+	}
+	if f := control.FailureOf(New(h, settings(t)).NoAnswer(t.Context())); !strings.Contains(f.Reason, h.service) {
+		t.Errorf("the reason does not point to root's node: %+v", f)
 	}
 
 	// A user who has a node gets that node's identity.
