@@ -9,6 +9,9 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"runtime"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -17,10 +20,11 @@ import (
 	"pace-node/internal/wire"
 )
 
-// liar answers under a voter's key. It sends push to followers, or calls everybody revoked if push is nil.
+// liar answers under a voter's key. It sends pushes to followers, or calls everybody revoked if there are none.
 type liar struct {
 	mute
-	hello, push []byte
+	hello  []byte
+	pushes [][]byte
 }
 
 func (l liar) ServeStream(_ context.Context, _ *netio.Session, stream net.Conn) {
@@ -28,16 +32,18 @@ func (l liar) ServeStream(_ context.Context, _ *netio.Session, stream net.Conn) 
 	switch verb, _, _ := netio.ReadRequest(stream); {
 	case verb.Verb == wire.VerbHello:
 		netio.WriteReply(stream, wire.StatusOK, l.hello)
-	case l.push == nil:
+	case l.pushes == nil:
 		netio.WriteError(stream, wire.NewError(wire.CodeRevoked, "7", ""))
 	case verb.Verb == wire.VerbFollow:
 		netio.WriteReply(stream, wire.StatusOK, nil)
-		netio.WriteReply(stream, wire.StatusPush, l.push)
+		for _, push := range l.pushes {
+			netio.WriteReply(stream, wire.StatusPush, push)
+		}
 	}
 }
 
 // lieAs replaces machine i with a liar for some time.
-func (s *sim) lieAs(i int, push []byte, during time.Duration) {
+func (s *sim) lieAs(i int, pushes [][]byte, during time.Duration) {
 	s.expect = append(s.expect, "id=consensus-leader-silent", "id=own-key-revoked")
 	n := s.nodes[i]
 	hello, err := json.Marshal(n.ownHello())
@@ -45,23 +51,29 @@ func (s *sim) lieAs(i int, push []byte, during time.Duration) {
 	s.halt(i)
 	listener, err := s.config(i).Network.Listen(endpointOf(i))
 	s.must(err)
-	hub := netio.NewHub(netio.HubConfig{Key: n.key, Handler: liar{hello: hello, push: push}})
+	hub := netio.NewHub(netio.HubConfig{Key: n.key, Handler: liar{hello: hello, pushes: pushes}})
 	defer hub.Close()
 	go hub.Serve(listener)
 	time.Sleep(during)
 }
 
-// stateAtRevision returns a push of n's state with a false revision.
-func stateAtRevision(n *Node, revision uint64) []byte {
-	const magicAndFormat, head = 12, 52
+// forgedState returns the pushes of n's state with a false revision and extra empty members.
+func forgedState(n *Node, revision uint64, extra int) (pushes [][]byte) {
+	const magicAndFormat, head, members = 12, 52, `"members":[`
 	v := n.View()
 	field := func(r uint64) []byte { return fmt.Appendf(nil, `"revision":%d`, r) }
 	body := bytes.Replace(v.Snapshot()[head:], field(v.Revision()), field(revision), 1)
+	body = bytes.Replace(body, []byte(members), []byte(members+strings.Repeat("{}, ", extra)), 1)
 	sum := sha256.Sum256(body)
 	state := binary.BigEndian.AppendUint64(v.Snapshot()[:magicAndFormat], uint64(len(body)))
 	state = append(append(state, sum[:]...), body...)
-	chunk := wire.SnapshotChunk{Revision: revision, Count: 1, Digest: sha256.Sum256(state), Bytes: state}
-	return chunk.Append(nil)
+	parts := slices.Collect(slices.Chunk(state, wire.SnapshotChunkSize))
+	chunk := wire.SnapshotChunk{Revision: revision, Count: uint32(len(parts)), Digest: sha256.Sum256(state)}
+	for i, part := range parts {
+		chunk.Index, chunk.Bytes = uint32(i), part
+		pushes = append(pushes, chunk.Append(nil))
+	}
+	return pushes
 }
 
 // takesWork reports whether n follows the leader and accepts its leases.
@@ -82,13 +94,13 @@ func (s *sim) refetch(n, leader *Node) error {
 }
 
 func TestSimRecoverUndoesAVotersLie(t *testing.T) {
-	for name, lie := range map[string]func(*Node) []byte{
-		"revoked":  func(*Node) []byte { return nil },
-		"revision": func(n *Node) []byte { return stateAtRevision(n, math.MaxUint64-1) },
-		"term": func(n *Node) []byte {
+	for name, lie := range map[string]func(*Node) [][]byte{
+		"revoked":  func(*Node) [][]byte { return nil },
+		"revision": func(n *Node) [][]byte { return forgedState(n, math.MaxUint64-1, 0) },
+		"term": func(n *Node) [][]byte {
 			beat := wire.Heartbeat{Cluster: n.View().Cluster(), Term: math.MaxUint64, LeaderID: n.id,
 				LeaderEndpoint: n.fcEndpoint()}
-			return beat.Append(nil)
+			return [][]byte{beat.Append(nil)}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -161,5 +173,31 @@ func TestSimFalselyRevokedVoterReturns(t *testing.T) {
 		s.want(2*time.Minute, "it votes again", func() bool {
 			return victim.Mode() == formation.Voter && victim.View().Digest() == leader.View().Digest()
 		})
+	})
+}
+
+func TestSimLearnerRefusesAMillionMembers(t *testing.T) {
+	simulate(t, 905, func(t *testing.T, s *sim) {
+		voter, learner := s.voters(1), s.boot(1)
+		s.joined(voter, learner)
+		const revision = 1000
+		pushes := forgedState(voter, revision, 1e6)
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		s.lieAs(0, pushes, 5*time.Second)
+		runtime.ReadMemStats(&after)
+		// Receiving the state takes at least its 4 MiB. Decoding it once would take over 1,600 MiB.
+		if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib < 4 || mib > 800 {
+			t.Errorf("allocated %d MiB", mib)
+		}
+		voter = s.boot(0)
+		s.want(time.Minute, "the learner still works", func() bool {
+			return follows(learner, voter) && s.takesWork(learner, voter)
+		})
+
+		s.lieAs(0, forgedState(voter, revision, 0), time.Minute)
+		if learner.View().Revision() != revision {
+			t.Error("control: the state without the extra members was refused")
+		}
 	})
 }
