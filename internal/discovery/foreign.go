@@ -207,7 +207,7 @@ type Foreign struct {
 func (x *Exchange) Foreign(now time.Time) []Foreign {
 	out := make([]Foreign, 0, len(x.proven.fleets))
 	for _, f := range x.proven.fleets {
-		if !within(now, f.lastBeacon, boundForgotten) {
+		if !within(now, f.lastBeacon, boundForgotten) || x.joined(f) {
 			continue
 		}
 		v := Foreign{Summary: f.summary, Key: f.key, From: f.from, LastBeacon: f.lastBeacon, LastProof: f.lastProof}
@@ -220,6 +220,12 @@ func (x *Exchange) Foreign(now time.Time) []Foreign {
 	}
 	slices.SortFunc(out, func(a, b Foreign) int { return strings.Compare(a.Summary.Cluster, b.Summary.Cluster) })
 	return out
+}
+
+// joined reports whether this machine has joined f, or f's only machine has joined this fleet.
+func (x *Exchange) joined(f *fleet) bool {
+	return f.summary.Cluster == x.self.Cluster ||
+		f.summary.State != wire.StateEstablished && x.cfg.Roster(f.summary.Node, f.key) == RosterHolds
 }
 
 // ForeignUnproven returns how many other clusters beacon and have proven nothing.

@@ -3,6 +3,7 @@ package enroll
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
 	"pace-node/internal/identity"
@@ -317,14 +318,37 @@ func (g *judging) refresh(r *row) {
 	r.Source, r.heard = g.r.Source, g.now
 	r.Attempts++
 	r.EndpointDiffers = disagrees(r.Endpoint, r.Source)
-	if g.f.MemberID != nil && g.f.MemberID(r.ID) {
-		r.ConflictMember = true
+	g.l.markClashes(r, g.f)
+	g.entropy(r.challenge[:])
+}
+
+// Review updates the waiting rows after the fleet's state has changed. It approves and returns the rows of machines
+// that are members by now, as after a change of key. The caller answers their streams.
+func (l *List) Review(now time.Time, f Facts) (members []RowID) {
+	for _, r := range l.sorted() {
+		switch {
+		case r.Decision != Waiting:
+		case f.Holds != nil && f.Holds(r.ID, r.Key):
+			l.decide(now, r, ApprovedManually)
+			members = append(members, r.RowID())
+		case r.ConflictMember || r.NameOf != "": // Only these, because a search by name reads every member.
+			l.markClashes(r, &f)
+		}
 	}
+	return members
+}
+
+// markClashes records whether a member has the row's id or name.
+func (l *List) markClashes(r *row, f *Facts) {
+	taken := f.MemberID != nil && f.MemberID(r.ID)
+	if r.ConflictMember && !taken { // The former member's own join request no longer counts either.
+		r.ConflictRow = slices.ContainsFunc(l.sorted(), func(other *row) bool { return other != r && other.ID == r.ID })
+	}
+	r.ConflictMember = taken
 	r.NameOf, r.NameHeard = "", time.Time{}
-	if g.f.MemberNamed != nil && r.Name != "" {
-		if id, heard, ok := g.f.MemberNamed(r.Name); ok {
+	if f.MemberNamed != nil && r.Name != "" {
+		if id, heard, ok := f.MemberNamed(r.Name); ok {
 			r.NameOf, r.NameHeard = id, heard
 		}
 	}
-	g.entropy(r.challenge[:])
 }

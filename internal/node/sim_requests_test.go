@@ -1,6 +1,7 @@
 package node
 
 import (
+	"encoding/hex"
 	"encoding/json"
 	"io/fs"
 	"os"
@@ -96,5 +97,53 @@ func TestSimAnswersNameMachines(t *testing.T) {
 			s.want(time.Minute, "the new name", func() bool { m, _ := a.View().Member(b.id); return m.Name == name })
 			s.refusedWith(s.cluster(a, demote(a)), "pacectl promote "+b.id)
 		}
+	})
+}
+
+// reinstall gives machine i a new key under its old id, and waits until leader lists its join request.
+func (s *sim) reinstall(i int, leader *Node) *Node {
+	id, err := hex.DecodeString(s.nodes[i].id)
+	s.must(err)
+	s.halt(i)
+	s.must(os.RemoveAll(s.config(i).Settings.StateDir))
+	n := s.boot(i, func(c *Config) { c.Mint.Entropy, c.Mint.Now = func(b []byte) { copy(b, id) }, time.Now() })
+	s.want(time.Minute, "it asks to join", func() bool { return s.waits(leader, n) })
+	return n
+}
+
+func TestSimClashEndsWhenTheMemberIsRemoved(t *testing.T) {
+	simulate(t, 1207, func(t *testing.T, s *sim) {
+		a, old := s.voters(1), s.boot(1)
+		s.joined(a, old)
+		s.reinstall(1, a)
+		if row := s.rows(a)[0]; !row.KeyConflict || row.NameOf == nil {
+			t.Fatalf("control: no clash in %+v", row)
+		}
+		s.must(s.cluster(a, forget(old)))
+		s.want(time.Second, "the clash ends", func() bool {
+			row := s.rows(a)[0]
+			return !row.KeyConflict && row.NameOf == nil
+		})
+	})
+}
+
+func TestSimWaitingMachineJoinsWhenItIsRekeyed(t *testing.T) {
+	simulate(t, 1208, func(t *testing.T, s *sim) {
+		a := s.voters(1)
+		s.joined(a, s.boot(1))
+		b := s.reinstall(1, a)
+		s.must(s.cluster(a, wire.ClusterRequest{Op: "admit-learner", ID: b.id, Key: b.Key().String()}))
+		s.want(3*time.Second, "it joins", func() bool { return follows(b, a) && !s.waits(a, b) })
+	})
+}
+
+func TestSimJoinLeavesNoForeignFleet(t *testing.T) {
+	simulate(t, 1209, func(t *testing.T, s *sim) {
+		a, b := s.voters(1), s.boot(1)
+		const foreign = "pace_discovery_foreign_fleets"
+		count := func() float64 { return s.metric(a, foreign) + s.metric(b, foreign) }
+		s.want(time.Minute, "control: each sees the other's fleet", func() bool { return count() == 2 })
+		s.joined(a, b)
+		s.want(2*time.Second, "no foreign fleet", func() bool { return count() == 0 })
 	})
 }

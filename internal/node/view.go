@@ -125,6 +125,7 @@ func (n *Node) viewChanged(now time.Time, b *body) {
 	n.looked = v
 	n.rollout.Changed()
 	n.dissolving(now, b, v)
+	n.reviewRequests(now, b)
 	n.admitAwaited(now, v)
 	if b.layer != nil {
 		b.layer.Recheck()
@@ -137,6 +138,17 @@ func (n *Node) viewChanged(now time.Time, b *body) {
 	b.nudge()
 	b.link()
 	n.ownRole(now, b, v)
+}
+
+// reviewRequests makes the join requests follow the fleet's state. A machine with an open stream does not ask again.
+func (n *Node) reviewRequests(now time.Time, b *body) {
+	if n.list.Waiting() == 0 {
+		return
+	}
+	for _, row := range n.list.Review(now, n.facts(now)) {
+		n.tell(row, func(w *waiter) wire.EnrollAnswer { return n.approval(b, row.ID, row.Key, w.nonce) }, true)
+		n.listChanged(now)
+	}
 }
 
 var errRevoked = errors.New("this machine was removed from the fleet")
