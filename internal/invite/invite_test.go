@@ -15,7 +15,9 @@ func sample() *Invite {
 
 func TestParseDetectsCopyMistakes(t *testing.T) {
 	text := sample().Encode()
-	for _, pasted := range []string{text, "\ufeff" + text, "PACE_JOIN=" + text + "\n", text[:70] + "\r\n  " + text[70:]} {
+	for _, pasted := range []string{
+		text, "\ufeff" + text, "PACE_JOIN=" + text + "\n", text[:70] + "\r\n  " + text[70:],
+	} {
 		if got, err := Parse(pasted); err != nil || !reflect.DeepEqual(got, sample()) {
 			t.Errorf("Parse(%q) = %v, %v", pasted, got, err)
 		}
