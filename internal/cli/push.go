@@ -77,7 +77,8 @@ func (a *app) sign(folder, keyFile string) ([]byte, error) {
 		return nil, err
 	}
 	if status.View.Mode == "learner" {
-		return nil, refusal("refused-by-rule", "Run it on a voter, or add --via=VOTER.", "a learner cannot push")
+		voter := control.Word(cmp.Or(status.Leader, &control.Machine{Name: "VOTER"}).Name)
+		return nil, refusal("refused-by-rule", "Run it on "+voter+", or add --via="+voter, "a learner cannot push")
 	}
 	last := cmp.Or(status.Rollout, &control.Rollout{}).Serial
 	return bundle.Sign(archive, status.Cluster, bundle.NextSerial(time.Now(), last), key)

@@ -85,7 +85,8 @@ func conditionsOf(f *Facts, check string) (out []Finding) {
 		verdict := cmp.Or(severities[c.Severity], Unknown)
 		switch {
 		case c.ID == "nobody-heard":
-			c.Remedy = setSeed
+			c.Remedy = "On the other machine: " + runDoctor
+			c.Detail += ". Across a router, start the node with --fleet-seed=HOST"
 		case c.Remedy == runDoctor, "sudo "+c.Remedy == runDoctor: // The person is running it already.
 			c.Remedy = ""
 		case slices.Contains([]string{"join-failing", "seed-failing", "state-dir-nearly-full"}, c.ID):

@@ -71,7 +71,8 @@ func checkName(r *Remote) []Finding {
 
 func checkTCP(r *Remote) []Finding {
 	if r.ConnectErr != "" {
-		return found(Problem, "TCP port "+r.Port+" is unreachable: "+r.ConnectErr, doctorThere, r.Host)
+		detail := "TCP port " + r.Port + " is unreachable: " + r.ConnectErr + ". Check the firewall on both machines"
+		return found(Problem, detail, doctorThere, r.Host)
 	}
 	return passed("TCP port " + r.Port + " is open")
 }

@@ -187,7 +187,8 @@ func TestSimTornFiles(t *testing.T) {
 						if !strings.Contains(text, filepath.FromSlash(name)) && !strings.Contains(text, filepath.Dir(filepath.FromSlash(name))) {
 							t.Errorf("%s: the refusal names another file: %s", where, text)
 						}
-						if !slices.ContainsFunc(remedies, func(w string) bool { return strings.Contains(text, w) }) {
+						suggests := func(w string) bool { return strings.Contains(strings.ToLower(text), w) }
+						if !slices.ContainsFunc(remedies, suggests) {
 							t.Errorf("%s: the refusal says no way out: %s", where, text)
 						}
 						if left := readTree(t, dir); !bytes.Equal(left[name], cases[how]) {

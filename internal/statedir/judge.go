@@ -61,7 +61,7 @@ var posixChecks = []posixCheck{
 		Bad:   func(_ kind, f posixFacts) bool { return f.uid != f.self },
 		Say: func(p string, f posixFacts) (string, string) {
 			return fmt.Sprintf("%s belongs to user %d, but the node runs as user %d", p, f.uid, f.self),
-				fmt.Sprintf("Use another --state-dir, or run: sudo chown -R %d %s", f.self, shellQuote(p))
+				fmt.Sprintf("sudo chown -R %d %s # or use another --state-dir", f.self, shellQuote(p))
 		},
 	},
 	{
@@ -90,7 +90,7 @@ var posixChecks = []posixCheck{
 		Bad:   func(_ kind, f posixFacts) bool { return f.mode.Perm()&0o002 != 0 && f.mode&fs.ModeSticky == 0 },
 		Say: func(p string, f posixFacts) (string, string) {
 			return fmt.Sprintf("%s, the parent of the state directory, can be written by everybody (mode %04o)",
-				p, f.mode.Perm()), fmt.Sprintf("Use another --state-dir, or run: chmod o-w %s", shellQuote(p))
+				p, f.mode.Perm()), fmt.Sprintf("chmod o-w %s # or use another --state-dir", shellQuote(p))
 		},
 	},
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"pace-node/internal/control"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 )
@@ -269,7 +270,7 @@ func acceptsAsLearner(l *lane, c trial) (err error) {
 		return err
 	}
 	if err := v.until("it follows the one that recovered the fleet", func() (bool, string) {
-		said := v.change(wire.ClusterRequest{Op: "accept", Key: s.PublicKey, Endpoint: p.b.endpoint()})
+		said := v.followRecovered(s, p.b.endpoint())
 		if ok, state := v.inMode("learner", p.fleet); !ok {
 			return false, fmt.Sprint(said, state)
 		}
@@ -287,4 +288,12 @@ func acceptsAsLearner(l *lane, c trial) (err error) {
 		return err
 	}
 	return v.end("learner", p.fleet, own+"/"+statedir.ConsensusDir, p.fleet+"/"+statedir.FollowDir)
+}
+
+// followRecovered runs recover --follow, unless it took effect already. A second run would fetch the state again.
+func (n *machine) followRecovered(leader control.NodeStatus, endpoint string) error {
+	if own, err := n.status(); err != nil || own.View.Epoch == leader.View.Epoch {
+		return err
+	}
+	return n.change(wire.ClusterRequest{Op: "accept", Key: leader.PublicKey, Endpoint: endpoint})
 }

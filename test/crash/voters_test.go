@@ -364,7 +364,7 @@ func accepts(l *lane, c trial) (err error) {
 		return err
 	}
 	if err := p.a.until("it follows the one that recovered the fleet", func() (bool, string) {
-		said := p.a.change(wire.ClusterRequest{Op: "accept", Key: s.PublicKey, Endpoint: p.b.endpoint()})
+		said := p.a.followRecovered(s, p.b.endpoint())
 		if ok, state := p.a.inMode("learner", p.fleet); !ok {
 			return false, fmt.Sprint(said, state)
 		}

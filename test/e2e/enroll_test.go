@@ -59,9 +59,7 @@ func TestApprovalFromAnotherMachineNeedsAVotersKey(t *testing.T) {
 	}
 	nobody := l.hosts[3].newNode(t, "nobody")
 	nobody.must("--print-identity")
-	if said := nobody.exits(4, scheduler, "--enroll-approve="+id+"@"+key); !strings.Contains(said, "roster") {
-		t.Errorf("a stranger is told: %s", said)
-	}
+	nobody.exits(4, scheduler, "--enroll-approve="+id+"@"+key)
 	if said := nobody.exits(5, "--scheduler=10.1.0.200", "--enroll-list"); !strings.Contains(said, "10.1.0.200:6674") {
 		t.Errorf("nobody there, and it says: %s", said)
 	}

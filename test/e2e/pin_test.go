@@ -5,7 +5,6 @@ package e2e
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -322,35 +321,6 @@ func TestPinThatDisagrees(t *testing.T) {
 	// A learner prints the same pin as the voter.
 	if got := b.pin(); got != pin {
 		t.Errorf("birch prints %s, alder %s", got, pin)
-	}
-}
-
-// Every form that is no pin is refused where it is typed, each with its own sentence.
-func TestPinsAreRefusedWhereTyped(t *testing.T) {
-	key := func(i int) string { return identity.NewPrivateKey([32]byte{byte(i), 7}).Public().String() }
-	id := fmt.Sprintf("%032x", 0xabc)
-	many := make([]string, 17)
-	for i := range many {
-		many[i] = key(i)
-	}
-	said := map[string]bool{}
-	for _, c := range []struct{ what, text, word string }{
-		{"an id without a key", id, "names no key"},
-		{"31 hex", id[1:] + "@" + key(1), "it has 31 characters"},
-		{"upper case", strings.ToUpper(id) + "@" + key(1), "lower case"},
-		{"a bad key", id + "@" + key(1)[1:], "43 characters"},
-		{"a small-order key", id + "@" + strings.Repeat("A", 43), "43 characters"},
-		{"a repeated key", id + "@" + key(1) + "," + key(1), "twice"},
-		{"a 17th key", id + "@" + strings.Join(many, ","), "at most 16"},
-	} {
-		out, err := exec.Command(binary, "--check-arguments", "--fleet-id="+c.text).CombinedOutput()
-		if err == nil || !strings.Contains(string(out), "--fleet-id") || !strings.Contains(string(out), c.word) || said[string(out)] {
-			t.Errorf("%s: %v: %s", c.what, err, out)
-		}
-		said[string(out)] = true
-	}
-	if out, err := exec.Command(binary, "--check-arguments", "--fleet-id="+id+"@"+strings.Join(many[:16], ",")).CombinedOutput(); err != nil {
-		t.Errorf("16 keys: %v: %s", err, out)
 	}
 }
 

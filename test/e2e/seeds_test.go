@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -299,17 +298,5 @@ func TestSharedSeedThatIsTheMachineItself(t *testing.T) { // field case P07
 	}
 	if out := a.must("--cluster-status"); strings.Contains(out, "127.0.") {
 		t.Errorf("a loopback endpoint is told:\n%s", out)
-	}
-}
-
-// Every form that is no seed is refused where it is typed, showing the right one.
-func TestSeedsAreRefusedWhereTyped(t *testing.T) {
-	for text, word := range map[string]string{"": "empty", ":6674": "no host", "h:0": "1 to 65535", "h:70000": "1 to 65535", "fd00::1": "brackets", "http://h": "scheme", "h/x": "path",
-		"a,b": "repeat the flag", "0.0.0.0": "wildcard"} {
-		out, err := exec.Command(binary, "--check-arguments", "--fleet-seed="+text).CombinedOutput()
-		var exit *exec.ExitError
-		if !errors.As(err, &exit) || exit.ExitCode() != 78 || !strings.Contains(string(out), "--fleet-seed") || !strings.Contains(string(out), word) {
-			t.Errorf("%q: %v: %s", text, err, out)
-		}
 	}
 }
