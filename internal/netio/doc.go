@@ -26,7 +26,7 @@ var (
 	// ErrIdle closes a stranger's session after its answer.
 	ErrIdle = errors.New("nothing more was asked on a session without a row")
 	// ErrFlood closes a session whose peer exceeds a rate, stream or memory limit.
-	ErrFlood = errors.New("the peer exceeded its traffic or memory limit")
+	ErrFlood = errors.New("the other machine exceeded its traffic or memory limit")
 	// ErrRule: an interface rule is empty.
 	ErrRule = errors.New("an interface rule is a name, !name, or a glob with * and ?")
 	// ErrNoAddress: no interface has an address that could be told to peers.

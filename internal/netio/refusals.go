@@ -9,7 +9,7 @@ import (
 // Refusal is why a connection, a session or a stream was refused. The zero value is none.
 type Refusal uint8
 
-// Refusals of the sessions' port and of the consensus port, and of what answers where this machine dials.
+// Refusals on the node port, on the consensus port, and of outgoing connections.
 const (
 	RefusalNone Refusal = iota
 	RefuseHandshakesFull
@@ -42,8 +42,7 @@ const (
 	refusals
 )
 
-// RefusalRow is one row of the table of refusals. Code is 0 where the peer is told nothing: there is no stream to tell
-// it on, or it speaks another protocol.
+// RefusalRow describes one refusal. Code is 0 if the other machine gets no answer.
 type RefusalRow struct {
 	Refusal Refusal
 	Label   string // of pace_sessions_refused_total{reason}
@@ -54,34 +53,34 @@ type RefusalRow struct {
 
 // Refusals is the table of refusals.
 var Refusals = []RefusalRow{
-	{RefuseHandshakesFull, "handshakes-full", 0, "too many handshakes are under way", ""},
-	{RefuseHandshakeLate, "handshake-late", 0, "the handshake was not finished in time", ""},
-	{RefuseTLSVersion, "tls-version", 0, "the peer does not speak TLS 1.3", ""},
-	{RefuseALPN, "protocol", 0, "the peer does not speak this protocol", ""},
-	{RefuseNoCertificate, "no-certificate", 0, "the peer showed no certificate", ""},
-	{RefuseCertificateKind, "certificate-kind", 0, "the peer's certificate holds no Ed25519 key", ""},
-	{RefuseKey, "key", 0, "the peer's key is one that no honest machine has", ""},
+	{RefuseHandshakesFull, "handshakes-full", 0, "too many handshakes are in progress", ""},
+	{RefuseHandshakeLate, "handshake-late", 0, "the handshake timed out", ""},
+	{RefuseTLSVersion, "tls-version", 0, "the other machine does not support TLS 1.3", ""},
+	{RefuseALPN, "protocol", 0, "the other machine uses a different protocol", ""},
+	{RefuseNoCertificate, "no-certificate", 0, "the other machine sent no certificate", ""},
+	{RefuseCertificateKind, "certificate-kind", 0, "the certificate has no Ed25519 key", ""},
+	{RefuseKey, "key", 0, "the other machine's key is invalid or weak", ""},
 	{RefuseHandshake, "handshake", 0, "the handshake failed", ""},
-	{RefuseSourceFull, "source-full", wire.CodeSourceFull, "too many sessions of this network are open", "ask again in a minute, or approve what is waiting there"},
-	{RefuseStrangersFull, "strangers-full", wire.CodeBusy, "too many machines outside the roster are connected", "ask again in a minute"},
-	{RefuseSummaryReserve, "summary-reserve", wire.CodeBusy, "too many machines outside the roster are connected; the rest is kept for FleetSummary", "ask again in a minute"},
-	{RefuseKeyFull, "key-full", 0, "too many sessions of this key are open; the oldest gave way", ""},
+	{RefuseSourceFull, "source-full", wire.CodeSourceFull, "too many connections come from this network", "retry in a minute, or approve the waiting machines"},
+	{RefuseStrangersFull, "strangers-full", wire.CodeBusy, "too many unapproved machines are connected", "retry in a minute"},
+	{RefuseSummaryReserve, "summary-reserve", wire.CodeBusy, "too many unapproved machines are connected; only FleetSummary is answered", "retry in a minute"},
+	{RefuseKeyFull, "key-full", 0, "this key has too many connections; the oldest was closed", ""},
 	{RefuseFirstRequestLate, "first-request-late", 0, "no request came in time", ""},
-	{RefuseFirstRequestTooLarge, "first-request-too-large", wire.CodeTooLarge, "the first request of a machine outside the roster is at most 4 KiB", "send Hello first"},
+	{RefuseFirstRequestTooLarge, "first-request-too-large", wire.CodeTooLarge, "the first request of an unapproved machine must not exceed 4 KiB", "send Hello first"},
 	{RefuseAnswerLate, "answer-late", 0, "a request was not answered in time", ""},
-	{RefuseOncePerConnection, "once-per-connection", wire.CodeRefusedByRule, "this verb is answered once a connection", "connect again"},
+	{RefuseOncePerConnection, "once-per-connection", wire.CodeRefusedByRule, "this request is allowed once per connection", "connect again"},
 	{RefuseStreamsFull, "streams-full", wire.CodeBusy, "too many streams are open on this session", "wait for an answer before the next request"},
-	{RefuseFlood, "flood", 0, "the peer exceeded its traffic or memory limit", ""},
+	{RefuseFlood, "flood", 0, "the other machine exceeded its traffic or memory limit", ""},
 	{RefuseAnswersUnread, "answers-unread", wire.CodeBusy, "this key has too many unfinished requests",
 		"retry with fewer requests at once"},
-	{RefuseRaftHeader, "raft-header", 0, "the stream does not open with its header", ""},
-	{RefuseRaftCluster, "raft-cluster", 0, "the stream is for another cluster", ""},
+	{RefuseRaftHeader, "raft-header", 0, "the stream has no valid header", ""},
+	{RefuseRaftCluster, "raft-cluster", 0, "the stream is for another fleet", ""},
 	{RefuseRaftTarget, "raft-target", 0, "the stream is for another node", ""},
 	{RefuseRaftSource, "raft-source", 0, "the stream claims to come from this node", ""},
-	{RefuseRaftEpoch, "raft-epoch", 0, "the stream is of another recovery epoch", ""},
-	{RefuseRaftGuard, "raft-roster", 0, "the roster does not hold that key for that id as a voter", ""},
+	{RefuseRaftEpoch, "raft-epoch", 0, "the stream is from another recovery epoch", ""},
+	{RefuseRaftGuard, "raft-roster", 0, "no voter has that id and key", ""},
 	{RefuseRaftBacklog, "raft-backlog", 0, "too many streams wait for raft", ""},
-	{RefusePeerKey, "peer-key", 0, "another machine answers where a peer was dialed", ""},
+	{RefusePeerKey, "peer-key", 0, "the machine at that address has an unexpected key", ""},
 }
 
 // Row returns the row of r, with the label "none" for a value that is in no row.

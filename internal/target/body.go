@@ -122,16 +122,16 @@ func sorted[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m))
 func parseBody(raw []byte) (*wire.ConfigureBody, *refusal) {
 	switch {
 	case len(raw) > MaxBody:
-		return nil, refuse(ReasonTooLarge, fmt.Sprintf("the body has %d bytes and may have %d: give the machine less in one configuration", len(raw), MaxBody))
+		return nil, refuse(ReasonTooLarge, fmt.Sprintf("the request has %d bytes; the limit is %d", len(raw), MaxBody))
 	case !utf8.Valid(raw):
-		return nil, refuse(ReasonNotUTF8, "the body is not UTF-8, and JSON is")
+		return nil, refuse(ReasonNotUTF8, "the request is not UTF-8")
 	}
 	if !json.Valid(raw) {
-		return nil, refuse(ReasonNotJSON, "the body is not one JSON document")
+		return nil, refuse(ReasonNotJSON, "the request is not one JSON document")
 	}
 	keys, ok := object(raw)
 	if !ok {
-		return nil, refuse(ReasonNotJSON, "the body is not a JSON object")
+		return nil, refuse(ReasonNotJSON, "the request is not a JSON object")
 	}
 	b := &wire.ConfigureBody{}
 	for _, k := range bodyKeys {

@@ -78,7 +78,7 @@ var countRows = []countRow{
 func checkCounts(b *wire.ConfigureBody, _ setting) string {
 	for _, r := range countRows {
 		if n := r.Of(b); n > r.Max {
-			return fmt.Sprintf("the key %q holds %d entries and may hold %d", r.Key, n, r.Max)
+			return fmt.Sprintf("the key %q has %d entries; the limit is %d", r.Key, n, r.Max)
 		}
 	}
 	return ""
@@ -90,9 +90,9 @@ func checkSettings(b *wire.ConfigureBody, _ setting) string {
 		case name == "":
 			return `the key "configuration" holds a setting without a name`
 		case len(name) > MaxSettingName:
-			return fmt.Sprintf("the name of the setting %s has %d bytes and may have %d", shown(name), len(name), MaxSettingName)
+			return fmt.Sprintf("the name of the setting %s has %d bytes; the limit is %d", shown(name), len(name), MaxSettingName)
 		case !wire.ValidText(name):
-			return fmt.Sprintf("the name of the setting %s holds a control character", shown(name))
+			return fmt.Sprintf("the name of the setting %s contains a control character", shown(name))
 		}
 	}
 	return ""
@@ -147,7 +147,7 @@ func checkSizes(b *wire.ConfigureBody, _ setting) string {
 			if name != "" {
 				key = r.Key + "[" + shown(name) + "]"
 			}
-			return fmt.Sprintf("the key %s has %d bytes and may have %d", key, len(text), r.Max)
+			return fmt.Sprintf("the key %s has %d bytes; the limit is %d", key, len(text), r.Max)
 		}
 	}
 	return ""
@@ -163,13 +163,13 @@ func checkPolicyNames(b *wire.ConfigureBody, c setting) string {
 			switch {
 			case why != "":
 			case strings.Contains(name, "/"):
-				why = "is a path: policies have one folder"
+				why = "is a path; use a plain file name"
 			case !strings.HasSuffix(name, kind.suffix) || name == kind.suffix:
 				why = "must end in " + kind.suffix + " after a name"
 			default:
 				continue
 			}
-			return fmt.Sprintf("the key %s holds the name %s, which %s", kind.key, shown(name), why)
+			return fmt.Sprintf("the key %s has the name %s, which %s", kind.key, shown(name), why)
 		}
 	}
 	return ""
@@ -178,7 +178,7 @@ func checkPolicyNames(b *wire.ConfigureBody, c setting) string {
 func checkFileNames(b *wire.ConfigureBody, c setting) string {
 	for _, name := range sorted(b.Files) {
 		if why := badName(name, c.system); why != "" {
-			return fmt.Sprintf("the key files holds the path %s, which %s", shown(name), why)
+			return fmt.Sprintf("the key files has the path %s, which %s", shown(name), why)
 		}
 	}
 	return ""
@@ -193,8 +193,8 @@ type modeRow struct {
 
 var modeRows = []modeRow{
 	{"form", func(_ string, _ fs.FileMode, ok bool) bool { return !ok }, `is not four octal digits, as in "0640"`},
-	{"open", func(_ string, m fs.FileMode, _ bool) bool { return m&^fileModeMax != 0 }, "lets others write: 0755 is the most"},
-	{"unreadable", func(_ string, m fs.FileMode, _ bool) bool { return m&fileModeMin == 0 }, "does not let its owner read: 0400 is the least"},
+	{"open", func(_ string, m fs.FileMode, _ bool) bool { return m&^fileModeMax != 0 }, "allows more than 0755"},
+	{"unreadable", func(_ string, m fs.FileMode, _ bool) bool { return m&fileModeMin == 0 }, "does not let its owner read it"},
 }
 
 func checkFileModes(b *wire.ConfigureBody, _ setting) string {

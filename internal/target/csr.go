@@ -41,11 +41,11 @@ func (t *Target) csr(ctx context.Context, _ json.RawMessage) (any, *refusal) {
 	}
 	der, err := x509.CreateCertificateRequest(rand.Reader, &template, key)
 	if err != nil {
-		return nil, refuse(ReasonFacts, "the certificate request cannot be made: "+wire.Printable(err.Error()))
+		return nil, refuse(ReasonFacts, "cannot create the certificate request: "+wire.Printable(err.Error()))
 	}
 	public, err := x509.MarshalPKIXPublicKey(key.Public())
 	if err != nil {
-		return nil, refuse(ReasonFacts, "the certificate request cannot be made: "+wire.Printable(err.Error()))
+		return nil, refuse(ReasonFacts, "cannot create the certificate request: "+wire.Printable(err.Error()))
 	}
 	text := func(kind string, der []byte) string {
 		return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
@@ -113,7 +113,7 @@ func (t *Target) ownKey(b *wire.ConfigureBody) *refusal {
 	}
 	request, err := t.keptKey(requestKeyFile)
 	if err != nil {
-		return refuse(ReasonStorage, "the key of this machine's request cannot be read: "+plain(err))
+		return refuse(ReasonStorage, "cannot read the key of the certificate request: "+plain(err))
 	}
 	candidates := false
 	for _, text := range []string{request, t.currentKey()} {
@@ -128,7 +128,7 @@ func (t *Target) ownKey(b *wire.ConfigureBody) *refusal {
 		}
 	}
 	if candidates {
-		return refuse(ReasonPair, `the key "certificate" is for none of this machine's own keys, and there is no "key": make it from the request that this machine gave`)
+		return refuse(ReasonPair, `"certificate" matches no key of this machine; sign its request, or add "key"`)
 	}
 	return nil
 }

@@ -20,10 +20,10 @@ const collective = "provisioning"
 func (t *Target) Inventory() (json.RawMessage, error) {
 	b, err := json.Marshal(t.describe())
 	if err != nil {
-		return nil, fmt.Errorf("target: the inventory cannot be written: %w", err)
+		return nil, fmt.Errorf("target: cannot encode the inventory: %w", err)
 	}
 	if len(b) > MaxInventory {
-		return nil, fmt.Errorf("target: the inventory has %d bytes and may have %d: give the machine fewer labels", len(b), MaxInventory)
+		return nil, fmt.Errorf("target: the inventory has %d bytes; the limit is %d, so use fewer labels", len(b), MaxInventory)
 	}
 	return b, nil
 }

@@ -149,7 +149,7 @@ func allSpoiled() []spoiled {
 	write := func(path, text string) error { return os.WriteFile(path, []byte(text), 0o600) }
 	return []spoiled{
 		{"folder removed", WhyMissing, in("."), os.RemoveAll},
-		{"folder is a file", WhyDamaged + ": it is no folder (----------)", in("."), func(p string) error {
+		{"folder is a file", WhyDamaged + ": it is not a folder (----------)", in("."), func(p string) error {
 			if err := os.RemoveAll(p); err != nil {
 				return err
 			}
@@ -159,14 +159,14 @@ func allSpoiled() []spoiled {
 		{"manifest empty", WhyDamaged + ": manifest.json does not read: unexpected end of JSON input", in(manifestFile), func(p string) error { return os.Truncate(p, 0) }},
 		{"manifest of no version", WhyDamaged + ": manifest.json does not read: format 0, and this version reads 1", in(manifestFile),
 			func(p string) error { return replaceIn(p, `"format": 1`, `"format": 0`) }},
-		{"manifest with another mode", WhyDamaged + ": manifest.json does not read: its digest is not that of its rows", in(manifestFile),
+		{"manifest with another mode", WhyDamaged + ": manifest.json does not read: its digest does not match its files", in(manifestFile),
 			func(p string) error { return replaceIn(p, `"mode": "0755"`, `"mode": "0700"`) }},
 		{"file removed", WhyDamaged + `: "ssl/private.pem" is missing`, in(keyFile), os.Remove},
-		{"file emptied", WhyDamaged + `: "configuration.json" is not what was provisioned`, in(configurationFile), func(p string) error { return os.Truncate(p, 0) }},
+		{"file emptied", WhyDamaged + `: "configuration.json" was changed`, in(configurationFile), func(p string) error { return os.Truncate(p, 0) }},
 		{"file grown", WhyDamaged + `: "files/plain" is longer than it was`, in("files/plain"), func(p string) error { return write(p, "x") }},
-		{"byte changed", WhyDamaged + `: "policies/main.rego" is not what was provisioned`, in("policies/main.rego"),
+		{"byte changed", WhyDamaged + `: "policies/main.rego" was changed`, in("policies/main.rego"),
 			func(p string) error { return replaceIn(p, "main", "mein") }},
-		{"file is a folder", WhyDamaged + `: "files/run.sh" is no file (d---------)`, in("files/run.sh"), func(p string) error {
+		{"file is a folder", WhyDamaged + `: "files/run.sh" is not a regular file (d---------)`, in("files/run.sh"), func(p string) error {
 			if err := os.Remove(p); err != nil {
 				return err
 			}
@@ -399,10 +399,10 @@ func TestOpenRefuses(t *testing.T) {
 		say    string
 	}{
 		"no folder":  {func(c *Config) { c.Dir = "" }, "no folder"},
-		"node id":    {func(c *Config) { c.NodeID = "a b" }, `"a b" is no node id`},
-		"cluster":    {func(c *Config) { c.Cluster = "" }, `"" is no cluster id`},
+		"node id":    {func(c *Config) { c.NodeID = "a b" }, `"a b" is not a valid node id`},
+		"cluster":    {func(c *Config) { c.Cluster = "" }, `"" is not a valid fleet id`},
 		"mode":       {func(c *Config) { c.Mode = "sometimes" }, `and not "sometimes"`},
-		"a file":     {func(c *Config) { c.Dir = file }, "it is no folder"},
+		"a file":     {func(c *Config) { c.Dir = file }, "it is not a folder"},
 		"no parent":  {func(c *Config) { c.Dir = filepath.Join(file, "x") }, "make it usable"},
 		"no parents": {func(c *Config) { c.Dir = filepath.Join(filepath.Dir(file), "x", "y") }, "make it usable"},
 	} {

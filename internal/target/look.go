@@ -21,22 +21,22 @@ func (t *Target) Look() bool {
 	if t.begun != begun || !t.settled() {
 		return false
 	}
-	amiss := ""
+	damage := ""
 	switch {
 	case c.missing():
-		amiss = WhyMissing
+		damage = WhyMissing
 	case c.damage != "":
-		amiss = WhyDamaged + ": " + c.damage
+		damage = WhyDamaged + ": " + c.damage
 	case c.manifest.Digest != t.state.Confirmed:
-		amiss = WhyUnconfirmed // another one was put there
+		damage = WhyUnconfirmed // another one was put there
 	}
 	before := t.suspect
-	if t.suspect = amiss; amiss == "" || amiss != before {
+	if t.suspect = damage; damage == "" || damage != before {
 		return false
 	}
 	t.current, t.restarted, t.suspect = c, false, ""
-	t.demand(amiss)
-	t.log.Warn("The configuration on disk was changed or removed. Requesting it again", "why", amiss,
+	t.demand(damage)
+	t.log.Warn("The configuration on disk was changed or removed. Requesting it again", "why", damage,
 		"mode", string(t.mode))
 	return true
 }

@@ -82,7 +82,7 @@ func encodeManifest(m manifest) ([]byte, error) {
 	return append(b, '\n'), err
 }
 
-var errManifest = errors.New("it holds what this program never writes")
+var errManifest = errors.New("its content is invalid")
 
 func decodeManifest(b []byte) (manifest, error) {
 	var m manifest
@@ -103,7 +103,7 @@ func decodeManifest(b []byte) (manifest, error) {
 		}
 	}
 	if digestOf(m.Files) != m.Digest {
-		return manifest{}, errors.New("its digest is not that of its rows")
+		return manifest{}, errors.New("its digest does not match its files")
 	}
 	return m, nil
 }
@@ -129,7 +129,7 @@ func load(dir string) configured {
 	case err != nil:
 		return configured{damage: "the folder cannot be read: " + plain(err)}
 	case !info.IsDir():
-		return configured{damage: "it is no folder (" + info.Mode().Type().String() + ")"}
+		return configured{damage: "it is not a folder (" + info.Mode().Type().String() + ")"}
 	}
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -142,7 +142,7 @@ func load(dir string) configured {
 	}
 	m, err := decodeManifest(b)
 	if err != nil {
-		return configured{damage: manifestFile + " does not read: " + wire.Printable(err.Error())}
+		return configured{damage: manifestFile + " is invalid: " + wire.Printable(err.Error())}
 	}
 	for _, r := range m.Files {
 		if damage := checkRow(root, r); damage != "" {
@@ -159,7 +159,7 @@ func checkRow(root *os.Root, r manifestRow) string {
 	}
 	sum := sha256.Sum256(b)
 	if int64(len(b)) != r.Size || hex.EncodeToString(sum[:]) != r.SHA256 {
-		return "is not what was provisioned"
+		return "was changed"
 	}
 	if !hasModes {
 		return ""
@@ -170,7 +170,7 @@ func checkRow(root *os.Root, r manifestRow) string {
 		return "cannot be read: " + plain(err)
 	}
 	if info.Mode().Perm()&^want != 0 {
-		return fmt.Sprintf("is open to more than it may (mode %s, not %s)", modeText(info.Mode()), r.Mode)
+		return fmt.Sprintf("has unsafe permissions (mode %s, not %s)", modeText(info.Mode()), r.Mode)
 	}
 	return ""
 }
@@ -184,7 +184,7 @@ func readIn(root *os.Root, name string, max int64) ([]byte, string) {
 	case err != nil:
 		return nil, "cannot be read: " + plain(err)
 	case !info.Mode().IsRegular():
-		return nil, "is no file (" + info.Mode().Type().String() + ")"
+		return nil, "is not a regular file (" + info.Mode().Type().String() + ")"
 	case info.Size() > max:
 		return nil, "is longer than it was"
 	}
@@ -207,7 +207,7 @@ func readSmall(path string, max int64) ([]byte, error) {
 		return nil, err
 	}
 	if !info.Mode().IsRegular() || info.Size() > max {
-		return nil, fmt.Errorf("%s is no small file", path)
+		return nil, fmt.Errorf("%s is too large or not a regular file", path)
 	}
 	return os.ReadFile(path)
 }

@@ -20,18 +20,18 @@ type nameRow struct {
 // folder, or another drive, is refused on all of them.
 var nameRows = []nameRow{
 	{"empty", false, func(p string) bool { return p == "" }, "is empty"},
-	{"text", false, func(p string) bool { return !wire.ValidText(p) }, "holds a control character"},
+	{"text", false, func(p string) bool { return !wire.ValidText(p) }, "contains a control character"},
 	{"long", false, func(p string) bool { return len(p) > MaxPath }, fmt.Sprintf("is longer than %d bytes", MaxPath)},
 	{"deep", false, func(p string) bool { return strings.Count(p, "/") >= MaxDepth }, fmt.Sprintf("has more than %d parts", MaxDepth)},
-	{"absolute", false, func(p string) bool { return p[0] == '/' }, "is absolute: paths are relative to the folder of files"},
-	{"backslash", false, func(p string) bool { return strings.Contains(p, `\`) }, `holds a backslash: parts are joined by "/"`},
-	{"dots", false, anyPart(func(s string) bool { return s == ".." || s == "." }), `holds the part "." or "..": paths stay inside the folder of files`},
-	{"hollow", false, anyPart(func(s string) bool { return s == "" }), `holds an empty part: there is a "/" too many`},
-	{"part", false, anyPart(func(s string) bool { return len(s) > MaxPart }), fmt.Sprintf("holds a part longer than %d bytes", MaxPart)},
-	{"character", true, func(p string) bool { return strings.ContainsAny(p, `<>:"|?*`) }, `holds one of < > : " | ? *, which Windows keeps for itself`},
+	{"absolute", false, func(p string) bool { return p[0] == '/' }, "is absolute; use a relative path"},
+	{"backslash", false, func(p string) bool { return strings.Contains(p, `\`) }, `contains a backslash; use "/"`},
+	{"dots", false, anyPart(func(s string) bool { return s == ".." || s == "." }), `contains "." or ".."`},
+	{"hollow", false, anyPart(func(s string) bool { return s == "" }), `has an extra "/"`},
+	{"part", false, anyPart(func(s string) bool { return len(s) > MaxPart }), fmt.Sprintf("has a part longer than %d bytes", MaxPart)},
+	{"character", true, func(p string) bool { return strings.ContainsAny(p, `<>:"|?*`) }, `contains one of < > : " | ? *; Windows forbids them`},
 	{"ending", true, anyPart(func(s string) bool { return strings.HasSuffix(s, ".") || strings.HasSuffix(s, " ") }),
-		"holds a part that ends with a dot or a blank, which Windows drops"},
-	{"device", true, anyPart(device), "holds the name of a Windows device"},
+		"has a part that ends with a dot or a space; Windows forbids that"},
+	{"device", true, anyPart(device), "contains the name of a Windows device"},
 }
 
 // badName says what is wrong with a path on a system, "" if nothing is.

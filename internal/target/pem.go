@@ -45,15 +45,15 @@ func certificates(text string) (out []*x509.Certificate, why string) {
 	case len(all) == 0:
 		return nil, "is not PEM"
 	case !whole:
-		return nil, "holds a PEM block that is cut or garbled"
+		return nil, "has an incomplete or invalid PEM block"
 	}
 	for i, b := range all {
 		if b.Type != certificateType {
-			return nil, fmt.Sprintf("holds a block %s where only certificates belong", shown(b.Type))
+			return nil, fmt.Sprintf("has a block %s; only certificates are allowed", shown(b.Type))
 		}
 		c, err := x509.ParseCertificate(b.Bytes)
 		if err != nil {
-			return nil, fmt.Sprintf("holds a block, number %d, that is no certificate", i+1)
+			return nil, fmt.Sprintf("has an invalid certificate in block %d", i+1)
 		}
 		out = append(out, c)
 	}
@@ -67,11 +67,11 @@ func privateKey(text string) (key crypto.Signer, why string) {
 	case len(all) == 0:
 		return nil, "is not PEM"
 	case !whole:
-		return nil, "holds a PEM block that is cut or garbled"
+		return nil, "has an incomplete or invalid PEM block"
 	}
 	all = slices.DeleteFunc(all, func(b *pem.Block) bool { return b.Type == parametersType })
 	if len(all) != 1 {
-		return nil, fmt.Sprintf("holds %d keys and must hold one", len(all))
+		return nil, fmt.Sprintf("has %d keys; expected one", len(all))
 	}
 	b := all[0]
 	if b.Type == "ENCRYPTED PRIVATE KEY" || b.Headers["DEK-Info"] != "" {
@@ -84,11 +84,11 @@ func privateKey(text string) (key crypto.Signer, why string) {
 		k, err := t.Read(b.Bytes)
 		signer, ok := k.(crypto.Signer)
 		if err != nil || !ok {
-			return nil, "is not a private key that signs"
+			return nil, "is not a valid signing key"
 		}
 		return signer, ""
 	}
-	return nil, fmt.Sprintf("is a block %s and no private key", shown(b.Type))
+	return nil, fmt.Sprintf("is a block %s, not a private key", shown(b.Type))
 }
 
 func checkCertificates(name, text string) string {
@@ -130,7 +130,7 @@ func checkPair(certificate, key string) string {
 		return `the key "key" ` + why
 	}
 	if !belong(private, chain[0]) {
-		return `the keys "key" and "certificate" do not belong together: the first certificate must be the key's own`
+		return `"key" does not match the first certificate in "certificate"`
 	}
 	return ""
 }

@@ -6,7 +6,7 @@ import (
 	"unicode/utf8"
 )
 
-// Reason is why a step was refused or did not end well. It is the label that refusals are counted under.
+// Reason is why a step was refused or failed. Metrics use it as a label.
 type Reason string
 
 // The reasons.
@@ -50,8 +50,7 @@ type ReasonRow struct {
 	Transient bool // the same request may succeed later
 }
 
-// Reasons is the table of refusals. What is wrong in the body stays wrong; what lies in the moment or in this machine is
-// worth another try.
+// Reasons lists the refusals. An invalid request is permanent. A problem on this machine is worth a retry.
 var Reasons = []ReasonRow{
 	{ReasonUnknownStep, false},
 	{ReasonClosed, true},
@@ -106,22 +105,21 @@ func (r *refusal) Error() string { return r.text }
 
 func refuse(r Reason, text string) *refusal { return &refusal{r, text} }
 
-// What a caller may ask about an error of this package with errors.Is.
+// Errors to match with errors.Is.
 var (
-	// ErrConfig: Open was given something that it cannot work with.
-	ErrConfig = errors.New("target: not a usable configuration of the target")
+	// ErrConfig means that Open got an invalid Config.
+	ErrConfig = errors.New("target: invalid options")
 	// ErrFolder: the folder cannot be used.
-	ErrFolder = errors.New("target: the folder of the provisioned configuration cannot be used")
-	// ErrNotKept is what a permission is refused with that could not be written down: the disk is full, and may not be later.
-	ErrNotKept = errors.New("the lease could not be recorded as spent")
+	ErrFolder = errors.New("target: cannot use the configuration folder")
+	// ErrNotKept means that a lease could not be saved, for example on a full disk. A retry may succeed.
+	ErrNotKept = errors.New("cannot record the lease as used")
 	// ErrClosed: the target was closed.
 	ErrClosed = errors.New("target: this node is stopping")
 	// errChangedFleet ends a step at its boundary.
 	errChangedFleet = errors.New("target: this machine changed fleet")
 )
 
-// BusyText is the error of a step that another one keeps waiting. A node that wants to say so on the wire compares an
-// answer's Error with it.
+// BusyText is the Error of an answer when another step is running.
 const BusyText = "another step is running on this machine; try again when it has ended"
 
 // shown quotes a name that came from elsewhere, shortened.

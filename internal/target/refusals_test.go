@@ -259,7 +259,7 @@ func refusedDocuments() []refusedDocument {
 		return fmt.Appendf(nil, `{"configuration":{"a":"1"},"cluster":%q,%q:%s}`, clusterA, key, value)
 	}
 	return []refusedDocument{
-		{"too large, not UTF-8, not JSON", append(bytes.Repeat([]byte(" "), 4<<20), 0xff), ReasonTooLarge, "4194305 bytes and may have 4194304"},
+		{"too large, not UTF-8, not JSON", append(bytes.Repeat([]byte(" "), 4<<20), 0xff), ReasonTooLarge, "4194305 bytes; the limit is 4194304"},
 		{"not UTF-8, not JSON", []byte("{\xff"), ReasonNotUTF8, "not UTF-8"},
 		{"not UTF-8 in a string", wrong("x", "\"\xff\""), ReasonNotUTF8, "not UTF-8"},
 		{"nothing", nil, ReasonNotJSON, "not one JSON document"},

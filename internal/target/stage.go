@@ -51,7 +51,7 @@ func (s *store) stage(ctx context.Context, m manifest, files []planned) error {
 	return s.at("stage.check", func() error {
 		c := load(s.path(stagingDir))
 		if !c.whole() || c.manifest.Digest != m.Digest {
-			return fmt.Errorf("what was written does not read back: %s", c.damage)
+			return fmt.Errorf("cannot verify the written files: %s", c.damage)
 		}
 		return nil
 	})
@@ -144,7 +144,7 @@ func makeFolders(root *os.Root, dir string, made map[string]bool) error {
 }
 
 // errClash: the file system takes two names of one plan for the same file.
-var errClash = errors.New("target: two names are one file here")
+var errClash = errors.New("target: two names refer to the same file")
 
 func writeNew(root *os.Root, path string, data []byte, mode fs.FileMode) (err error) {
 	f, err := root.OpenFile(filepath.FromSlash(path), os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode&secretMode)
@@ -280,7 +280,7 @@ func (s *store) writeIntent(in intent) error {
 	return statedir.WriteFileAtomic(s.path(intentFile), append(b, '\n'), secretMode, under(s.point, "target.intent."))
 }
 
-var errUndone = errors.New("target: a swap could be neither made nor taken back")
+var errUndone = errors.New("target: cannot finish or undo the change")
 
 // swap makes the staged configuration, which has this digest, the current one. After an error nothing has changed,
 // except after errUndone: then settle finishes the swap at the next step or start.

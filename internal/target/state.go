@@ -41,7 +41,7 @@ func decodeState(b []byte) (state, error) {
 		return state{}, fmt.Errorf("format %d, and this version reads %d", s.Format, stateFormat)
 	}
 	if !wire.ValidID(s.Cluster) || !validDemand(s.Demand) || s.Confirmed != "" && !validDigest(s.Confirmed) || !wire.ValidText(s.Asked) {
-		return state{}, errors.New("it holds what this program never writes")
+		return state{}, errors.New("its content is invalid")
 	}
 	return s, nil
 }

@@ -58,9 +58,9 @@ func (t *Target) WorkUnder(ctx context.Context, step string, body json.RawMessag
 	if r == nil {
 		var err error
 		if raw, err = json.Marshal(answer); err != nil {
-			r = refuse(ReasonFacts, "the answer cannot be written: "+wire.Printable(err.Error()))
+			r = refuse(ReasonFacts, "cannot encode the answer: "+wire.Printable(err.Error()))
 		} else if len(raw) > MaxInventory {
-			r = refuse(ReasonFacts, fmt.Sprintf("the answer has %d bytes and may have %d", len(raw), MaxInventory))
+			r = refuse(ReasonFacts, fmt.Sprintf("the answer has %d bytes; the limit is %d", len(raw), MaxInventory))
 		}
 	}
 	if r == nil {
@@ -135,7 +135,7 @@ func ended(err error) *refusal {
 	case errors.Is(err, ErrClosed):
 		return refuse(ReasonClosed, "this node is stopping; nothing was changed here")
 	default:
-		return refuse(ReasonCancelled, "the step was given up by whoever asked for it; nothing was changed here")
+		return refuse(ReasonCancelled, "the leader cancelled the step; nothing was changed here")
 	}
 }
 
@@ -148,10 +148,10 @@ func failed(ctx context.Context, err error) *refusal {
 	case errors.Is(err, errClash):
 		return refuse(ReasonNameClash, wire.Printable(err.Error()))
 	case errors.Is(err, errUndone):
-		return refuse(ReasonStorage, "the new configuration could be neither put in place nor taken back; the next step or start of this node ends it: "+wire.Printable(err.Error()))
+		return refuse(ReasonStorage, "cannot install or undo the configuration; the next step or start retries: "+wire.Printable(err.Error()))
 	default:
-		return refuse(ReasonStorage, "the configuration cannot be written, and what was there is untouched: "+wire.Printable(err.Error())+
-			"; make room on that disk, or let the account of this node write there")
+		return refuse(ReasonStorage, "cannot write the configuration; the old one is untouched: "+wire.Printable(err.Error())+
+			"; check the free disk space and the folder's permissions")
 	}
 }
 
@@ -178,7 +178,7 @@ func (t *Target) configure(ctx context.Context, raw json.RawMessage) (any, *refu
 	}
 	files, err := plan(body)
 	if err != nil {
-		return nil, refuse(ReasonNotJSON, "the configuration cannot be written as JSON: "+wire.Printable(err.Error()))
+		return nil, refuse(ReasonNotJSON, "cannot encode the configuration: "+wire.Printable(err.Error()))
 	}
 	m := makeManifest(cluster, t.cfg.NodeID, demand, files)
 	if body.DryRun {
@@ -256,7 +256,7 @@ func (t *Target) restart(ctx context.Context, raw json.RawMessage) (any, *refusa
 		return nil, refuse(ReasonWrongType, `the key "digest" must be the 64 hex digits of the configuration to come up with`)
 	}
 	if err := t.settle(); err != nil {
-		return nil, refuse(ReasonStorage, "the folder of the configuration cannot be put in order: "+wire.Printable(err.Error()))
+		return nil, refuse(ReasonStorage, "cannot repair the configuration folder: "+wire.Printable(err.Error()))
 	}
 	c := t.reload()
 	switch {
@@ -265,7 +265,7 @@ func (t *Target) restart(ctx context.Context, raw json.RawMessage) (any, *refusa
 	case c.damage != "":
 		return nil, refuse(ReasonDamaged, "the configuration on this machine is damaged: "+c.damage+"; configure it again")
 	case c.manifest.Digest != body.Digest:
-		return nil, refuse(ReasonOtherDigest, fmt.Sprintf("this machine holds the configuration %s, not %s: configure it again", c.manifest.Digest, body.Digest))
+		return nil, refuse(ReasonOtherDigest, fmt.Sprintf("this machine has the configuration %s, not %s: configure it again", c.manifest.Digest, body.Digest))
 	}
 	if err := context.Cause(ctx); err != nil { // the boundary: from here the step completes
 		return nil, ended(err)
@@ -290,7 +290,7 @@ func (t *Target) shutdown(_ context.Context, raw json.RawMessage) (any, *refusal
 		}
 	}
 	if t.cfg.Shutdown == nil {
-		return nil, refuse(ReasonCannotDoSo, "this process cannot be told to shut down: stop its service on the machine itself")
+		return nil, refuse(ReasonCannotDoSo, "this node cannot be shut down remotely; stop its service on the machine")
 	}
 	t.log.Debug("Received the shutdown step", "msg", wire.Printable(body.Msg))
 	t.cfg.Shutdown(body.Msg)

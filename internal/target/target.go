@@ -177,11 +177,11 @@ func check(cfg *Config) error {
 	case cfg.Dir == "":
 		return fmt.Errorf("%w: no folder is given", ErrConfig)
 	case !wire.ValidID(cfg.NodeID):
-		return fmt.Errorf("%w: %s is no node id", ErrConfig, shown(cfg.NodeID))
+		return fmt.Errorf("%w: %s is not a valid node id", ErrConfig, shown(cfg.NodeID))
 	case !wire.ValidID(cfg.Cluster):
-		return fmt.Errorf("%w: %s is no cluster id", ErrConfig, shown(cfg.Cluster))
+		return fmt.Errorf("%w: %s is not a valid fleet id", ErrConfig, shown(cfg.Cluster))
 	case !slices.Contains(Modes, Mode(cfg.Mode)):
-		return fmt.Errorf("%w: --provision-mode is auto, always or never, and not %s", ErrConfig, shown(cfg.Mode))
+		return fmt.Errorf("%w: --provision-mode must be auto, always or never, not %s", ErrConfig, shown(cfg.Mode))
 	}
 	if cfg.Entropy == nil {
 		cfg.Entropy = func(b []byte) { _, _ = rand.Read(b) } // never fails: it ends the process instead
@@ -207,7 +207,7 @@ func (t *Target) openFolder() error {
 		return err
 	}
 	if !info.IsDir() {
-		return fmt.Errorf("it is no folder (%s)", info.Mode().Type())
+		return fmt.Errorf("it is not a folder (%s)", info.Mode().Type())
 	}
 	if hasModes && info.Mode().Perm() != folderMode {
 		if err := os.Chmod(t.cfg.Dir, folderMode); err != nil {

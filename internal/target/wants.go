@@ -23,7 +23,7 @@ const (
 	WhyDamaged      = "provisioned configuration damaged" // followed by ": " and what
 	WhyUnconfirmed  = "configuration not confirmed"
 	WhyAlways       = wire.WantsAlways
-	WhyRecordUnread = "the record of what was provisioned does not read"
+	WhyRecordUnread = "configuration status unreadable"
 	whyNever        = "--provision-mode=never"
 )
 
