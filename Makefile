@@ -1,5 +1,4 @@
-# pace-node: every target runs as an ordinary user without root, except where its line says otherwise.
-# `make` alone lists them.
+# Run `make` to list the targets. A target needs root only if its description says so.
 
 SHELL        := /bin/bash
 .SHELLFLAGS  := -eu -o pipefail -c
@@ -13,7 +12,7 @@ VERSION      ?= $(shell git describe --tags --always --dirty 2>/dev/null | sed '
 LDFLAGS      := -s -w -X pace-node/internal/version.Version=$(VERSION)
 PLATFORMS    := linux-amd64 linux-arm64 windows-amd64 windows-arm64 darwin-amd64 darwin-arm64
 RUN          := go run ./test/runner
-# The longest package is begun first, or it would run on alone at the end.
+# Start the slowest package first, so that the others run beside it.
 ALL          := ./internal/node ./...
 # These packages start no goroutines, so the race detector has nothing to find in them.
 SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|simfleet|archtest
@@ -29,23 +28,23 @@ build/pace-node: $(shell find cmd internal platform -name '*.go' ! -name '*_test
 	go build -ldflags '$(LDFLAGS)' -o $@ ./cmd/pace-node
 	@ln -sf pace-node build/pacectl
 
-# The binary of a version that does not exist yet, whose fleets know one change more: rolling upgrades are tried with it.
+# A simulated next version with one more state change, for testing rolling upgrades.
 build/pace-node-next: build/pace-node
 	go build -tags formatnext -ldflags '$(LDFLAGS)-next' -o $@ ./cmd/pace-node
 
-build: $(PLATFORMS) ## the binary for linux, windows and darwin, amd64 and arm64, into build/
+build: $(PLATFORMS) ## build for Linux, Windows and macOS (amd64 and arm64) into build/
 
 $(PLATFORMS):
 	@mkdir -p build/$@
 	GOOS=$(word 1,$(subst -, ,$@)) GOARCH=$(word 2,$(subst -, ,$@)) go build -ldflags '$(LDFLAGS)' \
 		-o build/$@/pace-node$(if $(findstring windows,$@),.exe) ./cmd/pace-node
 
-test: ## every test that needs no root (what needs it is skipped by name)
+test: ## run the tests that need no root
 	$(RUN) test -vet=off $(ALL)
 
 # With more than one processor, the race detector itself can crash in testing/synctest (golang/go#78156).
 # It finds races on one processor too.
-race: ## the same under the race detector (needs a C compiler)
+race: ## run the tests with the race detector (needs a C compiler)
 	CGO_ENABLED=1 $(RUN) test -vet=off -race -cpu 1 -timeout 30m ./internal/node \
 		$$(go list ./... | sed 's/^pace-node/./' | grep -vE '/($(SEQUENTIAL))$$')
 
@@ -68,14 +67,14 @@ lint: vet $(STATICCHECK) ## gofmt, vet for every system, staticcheck, go.mod tid
 	printf '%s\n' 'linux: GOOS=linux' 'windows: GOOS=windows' 'darwin: GOOS=darwin' \
 		'tagged: GOOS=linux -tags=e2e,packages,crashpoints' | $(STATICCHECK) -matrix ./...
 
-# axe-core, which judges whether a page can be used by everybody; the lock file holds its digest.
+# axe-core checks the page's accessibility. The lock file has its digest.
 build/axe/axe.min.js: test/axe/package.json test/axe/package-lock.json
 	@mkdir -p build/axe
 	cp test/axe/package.json test/axe/package-lock.json build/axe/
 	cd build/axe && npm ci --ignore-scripts --no-audit --no-fund
 	cp build/axe/node_modules/axe-core/axe.min.js $@
 
-e2e: build/pace-node build/pace-node-next build/axe/axe.min.js ## whole nodes as processes: in network namespaces (needs root, and dnsmasq and chromium; skipped by name without), the page in a browser (needs npm), and crashing at every point over loopback
+e2e: build/pace-node build/pace-node-next build/axe/axe.min.js ## run the network, browser and crash tests (needs root, dnsmasq, chromium and npm)
 	$(RUN) test -tags formatnext -run TestNextFormat ./internal/fleet
 	$(RUN) test -vet=off -tags e2e -p 2 -parallel 12 -timeout 25m ./test/e2e ./test/crash ./test/figures
 
@@ -89,52 +88,53 @@ screenshots: build/pace-node build/axe/axe.min.js ## pictures of the web page in
 	@mkdir -p docs/screenshots
 	PACE_SCREENSHOTS=$(CURDIR)/docs/screenshots go test -count=1 -tags e2e -run '^TestPageLooksRightEverywhere$$' ./test/e2e
 
-# Built and then run: go run would make Ctrl-C, its proper end, an error.
+# Avoid go run, which reports Ctrl-C as an error.
 demo: build/pace-node ## four nodes on this machine join, apply a bundle and stop a broken one; runs until Ctrl-C
 	@go build -o build/tools/demo ./test/demo
 	@build/tools/demo -binary build/pace-node
 
-demo-check: build/pace-node ## the demo, each step asserted, ending by itself
+demo-check: build/pace-node ## run the demo, check each step and exit
 	@go build -o build/tools/demo ./test/demo
 	@build/tools/demo -binary build/pace-node -check
 
-bench: ## every benchmark
+bench: ## run all benchmarks
 	go test -run '^$$' -bench . -benchmem ./internal/...
 
 SEEDS ?= 50
-sim: ## whole nodes in virtual time, with SEEDS random stories and start orders
+sim: ## simulate SEEDS random scenarios in virtual time
 	PACE_SIM_SEEDS=$(SEEDS) go test -count=1 -timeout 0 -run '^TestSim' ./internal/node
 
 FUZZTIME ?= 30s
-fuzz: ## every fuzz target for FUZZTIME
+fuzz: ## run each fuzz target for FUZZTIME
 	$(RUN) fuzz -time $(FUZZTIME) ./internal/...
 	go build -o build/tools/runner ./test/runner && cd installer && ../build/tools/runner fuzz -time $(FUZZTIME) ./internal/linuxpkg ./macpkg ./msipkg
 
 figures: build/pace-node ## measure against the goals, and write docs/figures.md (fourteen minutes)
 	go run ./test/figures -binary build/pace-node -out docs/figures.md
 
-bench-provision: build/pace-node ## the provisioning queue over hundreds of real sessions: rates, memory, dead machines, failover, latency; into docs/figures.md (six minutes)
+bench-provision: build/pace-node ## measure provisioning, and update docs/figures.md (six minutes)
 	go run ./test/figures -binary build/pace-node -only '^prov-' -out docs/figures.md
 
 DOCS := ./internal/cli ./internal/config ./internal/control ./internal/schema ./packaging/monitoring
-docs: ## write the generated pages of docs/ again: flags, man page, metrics, conditions, schemas, alerts
+docs: ## regenerate the reference pages, man pages, completions and schemas
 	PACE_WRITE_DOCS=1 go test -count=1 -run '^TestDocs' $(DOCS)
 
-packages: ## deb, rpm, msi and pkg for amd64 and arm64, bills of materials and SHA256SUMS into dist/ (built twice and compared)
+packages: ## build deb, rpm, msi and pkg files into dist/, and check that they are reproducible
 	@mkdir -p build/tools && go build -o build/tools/runner ./test/runner
 	cd installer && go vet ./... && ../build/tools/runner test ./... && go run ./cmd/mkpackages -out ../dist -twice
 	$(MAKE) package-windows
 	$(MAKE) package-macos
 
-# Signed where SIGN_CERTIFICATE and SIGN_KEY (PEM files) are given; SIGN_TIMESTAMP is a time stamping service, and ends the comparison.
-package-windows: ## Windows' packages into dist/ (wixl, msitools), with bills of materials, read back and compared
+# To sign, set SIGN_CERTIFICATE and SIGN_KEY to PEM files.
+# SIGN_TIMESTAMP names a timestamp service, and turns off the reproducibility check.
+package-windows: ## build and verify the Windows packages in dist/ (needs wixl and msitools)
 	cd installer && go run ./cmd/mkmsi -out ../dist $(if $(SIGN_CERTIFICATE),-certificate '$(abspath $(SIGN_CERTIFICATE))' -key '$(abspath $(SIGN_KEY))') \
 		$(if $(SIGN_TIMESTAMP),-timestamp '$(SIGN_TIMESTAMP)',-twice)
 	cd installer && go run ./cmd/mkmacpkg sums ../dist
 
-# MACOS_PROGRAM is a universal program that somebody signed, packed in place of the one that is built here.
+# To pack an already signed universal binary, set MACOS_PROGRAM.
 package-macos: export SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct)
-package-macos: darwin-amd64 darwin-arm64 ## macOS's package into dist/, with bills of materials, read back and compared
+package-macos: darwin-amd64 darwin-arm64 ## build and verify the macOS package in dist/
 	cd installer && go build -o ../build/tools/mkmacpkg ./cmd/mkmacpkg
 	build/tools/mkmacpkg universal -o build/darwin-universal/pace-node build/darwin-amd64/pace-node build/darwin-arm64/pace-node
 	rm -f dist/pace-node-*.pkg dist/pace-node_*_darwin_*.cdx.json
@@ -145,17 +145,17 @@ package-macos: darwin-amd64 darwin-arm64 ## macOS's package into dist/, with bil
 	build/tools/mkmacpkg check 'dist/pace-node-$(VERSION).pkg'
 	build/tools/mkmacpkg sums dist
 
-lint-packages: ## lintian, rpmlint, shellcheck and systemd-analyze over what make packages built
+lint-packages: ## check the built packages with lintian, rpmlint, shellcheck and systemd-analyze
 	test/packages/lint.sh dist
 
-test-packages: ## the packages in booted Debian systems with systemd, in namespaces of their own (needs root)
+test-packages: ## test the packages in Debian containers with systemd (needs root)
 	test/packages/prepare.sh
 	$(RUN) test -count=1 -tags packages -parallel 4 -timeout 30m ./test/packages
 
 VULNDB ?= v0.0.0-20261105234957-e22db6528018
-vuln: ## known vulnerabilities, by the database's module
+vuln: ## check for known vulnerabilities
 	cd tools && go build -o ../build/tools/govulncheck golang.org/x/vuln/cmd/govulncheck && go mod download golang.org/x/vulndb@$(VULNDB)
 	build/tools/govulncheck -db file://$$(go env GOMODCACHE)/golang.org/x/vulndb@$(VULNDB)/data/osv ./...
 
-clean: ## remove what was built
+clean: ## delete the build output
 	rm -rf build

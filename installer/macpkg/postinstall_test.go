@@ -49,7 +49,7 @@ func TestUpgrade(t *testing.T) {
 		}
 		m.lay(m.root)
 		log := m.postinstall()
-		says(t, log, "was there and is kept", firstIsRunning)
+		says(t, log, "already exists and was kept", firstIsRunning)
 		m.called(slices.Concat([]string{firewallAdd, firewallOpen, bootOutRotate}, seconds(3), []string{bootRotate, bootOutNode}, seconds(3), []string{bootNode})...)
 		if m.read(stateFolder+"/node-key") != "the key" || m.read(settingsFile) != "PACE_FLEET_SEED=\"10.1.2.3 [::1]:6674\"\n" || m.perm(settingsFile) != 0o640 {
 			t.Errorf("state and settings are not what they were: %q, %v", m.read(settingsFile), m.perm(settingsFile))
@@ -87,7 +87,7 @@ var loading = []struct {
 	{
 		"the old one does not end", map[string]string{"loaded.io.pace.node": "state = running", "stuck.io.pace.node": ""},
 		slices.Concat([]string{bootRotate, bootOutNode}, seconds(40), []string{"launchctl kickstart -k system/io.pace.node"}),
-		[]string{"did not end within 40 seconds", firstIsRunning},
+		[]string{"did not stop within 40 seconds", firstIsRunning},
 	},
 	{
 		"the rotation does not end", map[string]string{"loaded.io.pace.node.rotate": "state = running", "stuck.io.pace.node.rotate": ""},
@@ -96,15 +96,15 @@ var loading = []struct {
 	{
 		"it ends right after its start", map[string]string{"crashes.io.pace.node": ""},
 		slices.Concat([]string{bootRotate, bootNode}, seconds(10)),
-		[]string{"io.pace.node does not run", "the last words of the daemon", "launchctl kickstart -k system/io.pace.node"},
+		[]string{"io.pace.node is not running", "the last words of the daemon", "launchctl kickstart -k system/io.pace.node"},
 	},
 	{
 		"disabled", map[string]string{"disabled": "disabled services = {\n\t\"io.pace.node.rotate\" => enabled\n\t\"io.pace.node\" => disabled\n}\n"},
-		[]string{bootRotate}, []string{"io.pace.node is disabled and stays as it is", "launchctl enable system/io.pace.node"},
+		[]string{bootRotate}, []string{"io.pace.node is disabled and was not started", "launchctl enable system/io.pace.node"},
 	},
 	{
 		"disabled and running", map[string]string{"disabled": "\t\"io.pace.node\" => true\n", "loaded.io.pace.node": "state = running"},
-		[]string{bootRotate}, []string{"io.pace.node is disabled and stays as it is"},
+		[]string{bootRotate}, []string{"io.pace.node is disabled and was not started"},
 	},
 	{
 		"another daemon is disabled", map[string]string{"disabled": "\t\"io.pace.node2\" => disabled\n\t\"xio.pace.node\" => disabled\n\t\"io.pace.node\" => enabled\n"},
@@ -161,7 +161,7 @@ func TestPayloadWithoutFunctions(t *testing.T) {
 	shells(t, func(t *testing.T, shell []string) {
 		m := newMac(t, shell)
 		m.check(os.Remove(filepath.Join(m.root, "opt/pace-node/libexec/launchd.sh")))
-		says(t, m.postinstall(), "launchd.sh is missing: the daemon starts with this Mac")
+		says(t, m.postinstall(), "launchd.sh is missing. The daemon starts at the next boot.")
 		m.called(firewallAdd, firewallOpen)
 	})
 }
@@ -198,7 +198,7 @@ func TestSettingsBefore(t *testing.T) {
 		m.write(settingsFile, "PACE_FLEET_SEED=host\n", 0o644)
 		m.check(os.Chmod(filepath.Join(m.root, stateFolder), 0o755))
 		log := m.postinstall()
-		says(t, log, "was there and is kept", firstIsRunning)
+		says(t, log, "already exists and was kept", firstIsRunning)
 		if m.read(settingsFile) != "PACE_FLEET_SEED=host\n" || m.perm(settingsFile) != 0o644 || m.perm(stateFolder) != fs.ModeDir|0o700 {
 			t.Errorf("%q, %v in %v", m.read(settingsFile), m.perm(settingsFile), m.perm(stateFolder))
 		}
@@ -261,7 +261,7 @@ func TestFirewallRefuses(t *testing.T) {
 	shells(t, func(t *testing.T, shell []string) {
 		m := newMac(t, shell)
 		m.note("socketfilterfw.fails", "", 0o644) // as under an MDM that keeps the firewall
-		says(t, m.postinstall(), "the application firewall was not told: sudo", firstIsRunning)
+		says(t, m.postinstall(), "cannot configure the application firewall. Run: sudo", firstIsRunning)
 		m.called(firewallAdd, firewallOpen, bootRotate, bootNode)
 	})
 }

@@ -1,5 +1,5 @@
-# Options of pace-node, one a line, named as the flags are with underscores for dashes: man 8 pace-node lists them.
-# /etc/default/pace-node wins over this file. After a change: systemctl restart pace-node
+# Options for pace-node. Each key is a flag's name with underscores. For all options, see: man 8 pace-node
+# /etc/default/pace-node overrides this file. After a change, run: sudo systemctl restart pace-node
 #
 # label:
 #   - site=north

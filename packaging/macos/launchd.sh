@@ -1,9 +1,9 @@
-# Functions over launchctl for postinstall and pace-node-uninstall. They expect say, and labels of the system's domain.
+# launchctl helpers for postinstall and pace-node-uninstall. The caller defines say.
 # shellcheck shell=sh
 
 gone_seconds=40 # the plist's ExitTimeOut is 20
 
-# running: whether there is a launchd to talk to. There is none in a folder that is made into an image.
+# launchd_runs fails while an image is being built.
 launchd_runs() { launchctl print system >/dev/null 2>&1; }
 
 loaded() { launchctl print "system/$1" >/dev/null 2>&1; }
@@ -13,15 +13,14 @@ disabled() {
 	launchctl print-disabled system 2>/dev/null | grep -E "\"$1\" => (disabled|true)" >/dev/null
 }
 
-# boot_out LABEL: ends it and waits until it is gone. Its own answer says little: a daemon that takes its time to end makes
-# bootout say "Operation now in progress".
+# boot_out LABEL: stops the daemon and waits for it. Ignores the status of bootout, which fails if the daemon is slow.
 boot_out() {
 	loaded "$1" || return 0
 	launchctl bootout "system/$1" || :
 	waited=0
 	while loaded "$1"; do
 		if [ "$waited" -ge "$gone_seconds" ]; then
-			say "$1 did not end within $gone_seconds seconds"
+			say "$1 did not stop within $gone_seconds seconds"
 			return 1
 		fi
 		sleep 1
