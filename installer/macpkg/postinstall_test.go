@@ -54,7 +54,7 @@ func TestUpgrade(t *testing.T) {
 		if m.read(stateFolder+"/node-key") != "the key" || m.read(settingsFile) != "PACE_FLEET_SEED=\"10.1.2.3 [::1]:6674\"\n" || m.perm(settingsFile) != 0o640 {
 			t.Errorf("state and settings are not what they were: %q, %v", m.read(settingsFile), m.perm(settingsFile))
 		}
-		if strings.Contains(log, "is there already") {
+		if strings.Contains(log, "already exists") {
 			t.Errorf("its own links are taken for somebody else's:\n%s", log)
 		}
 	})
@@ -112,7 +112,7 @@ var loading = []struct {
 	},
 	{
 		"no launchd", map[string]string{"no-launchd": ""},
-		nil, []string{"there is no launchd here"},
+		nil, []string{"launchd is not running"},
 	},
 }
 
@@ -139,7 +139,7 @@ func TestNothingOfMacOSIsThere(t *testing.T) {
 		m := newMac(t, shell)
 		m.check(os.Remove(filepath.Join(m.stubs, "launchctl")))
 		m.check(os.RemoveAll(filepath.Join(m.root, "usr/libexec")))
-		says(t, m.postinstall(), "there is no launchd here")
+		says(t, m.postinstall(), "launchd is not running")
 		m.called()
 
 		m.check(os.RemoveAll(filepath.Join(m.root, "private/var")))
@@ -181,7 +181,7 @@ func TestAnotherVolume(t *testing.T) {
 		}
 		here := *m
 		here.root = other
-		says(t, here.read("private/var/log/pace-node-install.log"), "is not the volume that runs")
+		says(t, here.read("private/var/log/pace-node-install.log"), "is not the startup volume")
 		if here.perm(settingsFile) != 0o600 {
 			t.Errorf("settings %v", here.perm(settingsFile))
 		}
@@ -204,7 +204,7 @@ func TestSettingsBefore(t *testing.T) {
 		}
 
 		m.check(os.Chmod(filepath.Join(m.root, settingsFile), 0o666))
-		says(t, m.postinstall(), "others can write it, or could")
+		says(t, m.postinstall(), "may have changed it")
 
 		m.check(os.Remove(filepath.Join(m.root, settingsFile)))
 		m.check(os.Symlink("/nowhere", filepath.Join(m.root, settingsFile)))
@@ -232,7 +232,7 @@ func TestStateNotOurs(t *testing.T) {
 		elsewhere := t.TempDir()
 		m.check(os.Remove(filepath.Join(m.root, stateFolder)))
 		m.check(os.Symlink(elsewhere, filepath.Join(m.root, stateFolder)))
-		says(t, m.postinstall(), "is a link: the daemon refuses it", firstIsRunning)
+		says(t, m.postinstall(), "is a link", firstIsRunning)
 		if entries, err := os.ReadDir(elsewhere); err != nil || len(entries) > 0 {
 			t.Errorf("%v, %v", entries, err)
 		}

@@ -74,7 +74,7 @@ func TestUninstallsItself(t *testing.T) {
 		m := newMac(t, shell)
 		m.installed()
 		args := slices.Concat(shell[1:], []string{filepath.Join(m.root, "opt/pace-node/bin/pace-node-uninstall")})
-		says(t, output(t, exec.Command(shell[0], args...)), "are removed", "to remove what was kept")
+		says(t, output(t, exec.Command(shell[0], args...)), "are removed", "to delete the state")
 		if got := m.left(); !slices.Equal(got, whatStays) {
 			t.Errorf("left: %q", got)
 		}
@@ -90,7 +90,7 @@ func TestUninstallKeepsOthers(t *testing.T) {
 		m.check(os.Remove(filepath.Join(m.root, "usr/local/bin/pace-node")))
 		m.check(os.Symlink("/elsewhere/pace-node", filepath.Join(m.root, "usr/local/bin/pace-node")))
 		status, printed := m.run("pace-node-uninstall")
-		says(t, printed, "/opt/pace-node stays")
+		says(t, printed, "/opt/pace-node was kept")
 		want := slices.Sorted(slices.Values(slices.Concat(whatStays, []string{"opt/pace-node", "opt/pace-node/bin", "opt/pace-node/bin/theirs", "usr/local/bin/pace-node", "usr/local/bin/pacectl"})))
 		if got := slices.Sorted(slices.Values(m.left())); status != 0 || !slices.Equal(got, want) {
 			t.Errorf("%d, left %q", status, got)
@@ -110,7 +110,7 @@ func TestUninstallRefuses(t *testing.T) {
 			}
 		}
 		for _, args := range [][]string{{"--purge"}, {"--help", "x"}, {"a", "b"}} {
-			if status, printed := m.run("pace-node-uninstall", args...); status != 2 || !strings.Contains(printed, "is not understood") {
+			if status, printed := m.run("pace-node-uninstall", args...); status != 2 || !strings.Contains(printed, "unexpected argument") {
 				t.Errorf("%q: %d, %q", args, status, printed)
 			}
 		}

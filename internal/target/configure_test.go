@@ -177,7 +177,7 @@ func TestFolderGone(t *testing.T) {
 	if err := os.Rename(dir+"-away", dir); err != nil {
 		t.Fatal(err)
 	}
-	if a.OK || !a.Transient || !strings.Contains(a.Error, "cannot be written") || tg.Refusals()[ReasonStorage] != 1 {
+	if a.OK || !a.Transient || !strings.Contains(a.Error, "cannot write") || tg.Refusals()[ReasonStorage] != 1 {
 		t.Errorf("%+v", a)
 	}
 	if d := cmp.Diff(was, tree(t, dir)); d != "" {
@@ -201,7 +201,7 @@ func TestSwapStuck(t *testing.T) {
 	stuck = true
 	a := tg.Work(t.Context(), wire.StepConfigure, encode(t, body("two")))
 	stuck = false
-	if a.OK || !a.Transient || !strings.Contains(a.Error, "neither put in place nor taken back") {
+	if a.OK || !a.Transient || !strings.Contains(a.Error, "cannot install or undo") {
 		t.Errorf("%+v", a)
 	}
 	if want, _ := tg.Wants(); !want || tg.Digest() != "" {

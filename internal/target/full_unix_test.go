@@ -73,7 +73,7 @@ func fullAt(t *testing.T, first stand, point string) {
 		t.Errorf("%+v", a)
 	}
 	if !a.OK {
-		if !a.Transient || !strings.Contains(a.Error, "make room") || !strings.Contains(a.Error, "untouched") {
+		if !a.Transient || !strings.Contains(a.Error, "disk space") || !strings.Contains(a.Error, "untouched") {
 			t.Errorf("%+v", a)
 		}
 		if d := cmp.Diff(was, tree(t, s.dir)); d != "" {

@@ -156,10 +156,10 @@ func allSpoiled() []spoiled {
 			return write(p, "x")
 		}},
 		{"manifest removed", WhyDamaged + ": manifest.json is missing", in(manifestFile), os.Remove},
-		{"manifest empty", WhyDamaged + ": manifest.json does not read: unexpected end of JSON input", in(manifestFile), func(p string) error { return os.Truncate(p, 0) }},
-		{"manifest of no version", WhyDamaged + ": manifest.json does not read: format 0, and this version reads 1", in(manifestFile),
+		{"manifest empty", WhyDamaged + ": manifest.json is invalid: unexpected end of JSON input", in(manifestFile), func(p string) error { return os.Truncate(p, 0) }},
+		{"manifest of no version", WhyDamaged + ": manifest.json is invalid: format 0, and this version reads 1", in(manifestFile),
 			func(p string) error { return replaceIn(p, `"format": 1`, `"format": 0`) }},
-		{"manifest with another mode", WhyDamaged + ": manifest.json does not read: its digest does not match its files", in(manifestFile),
+		{"manifest with another mode", WhyDamaged + ": manifest.json is invalid: its digest does not match its files", in(manifestFile),
 			func(p string) error { return replaceIn(p, `"mode": "0755"`, `"mode": "0700"`) }},
 		{"file removed", WhyDamaged + `: "ssl/private.pem" is missing`, in(keyFile), os.Remove},
 		{"file emptied", WhyDamaged + `: "configuration.json" was changed`, in(configurationFile), func(p string) error { return os.Truncate(p, 0) }},

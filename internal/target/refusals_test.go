@@ -74,14 +74,14 @@ func refusedBodies() []refusedBody {
 		{"no cluster", func(b *wire.ConfigureBody) { b.Cluster = "" }, ReasonOtherCluster, `"cluster" names the fleet ""`},
 		{"no settings", func(b *wire.ConfigureBody) { b.Configuration = nil }, ReasonEmpty, `"configuration" is empty`},
 		{"empty settings", func(b *wire.ConfigureBody) { b.Configuration = map[string]string{} }, ReasonEmpty, `"configuration" is empty`},
-		{"4097 settings", func(b *wire.ConfigureBody) { b.Configuration = times(4097, "s") }, ReasonTooMany, `"configuration" holds 4097 entries and may hold 4096`},
-		{"257 action policies", func(b *wire.ConfigureBody) { b.ActionPolicies = times(257, "p") }, ReasonTooMany, `"action_policies" holds 257`},
-		{"257 rego policies", func(b *wire.ConfigureBody) { b.OPAPolicies = times(257, "p") }, ReasonTooMany, `"opa_policies" holds 257`},
+		{"4097 settings", func(b *wire.ConfigureBody) { b.Configuration = times(4097, "s") }, ReasonTooMany, `"configuration" has 4097`},
+		{"257 action policies", func(b *wire.ConfigureBody) { b.ActionPolicies = times(257, "p") }, ReasonTooMany, `"action_policies" has 257`},
+		{"257 rego policies", func(b *wire.ConfigureBody) { b.OPAPolicies = times(257, "p") }, ReasonTooMany, `"opa_policies" has 257`},
 		{"1025 files", func(b *wire.ConfigureBody) {
 			for i := range 1025 {
 				b.Files[fmt.Sprint(i)] = wire.WorkFile{}
 			}
-		}, ReasonTooMany, `"files" holds 1028`},
+		}, ReasonTooMany, `"files" has 1028`},
 		{"nameless setting", func(b *wire.ConfigureBody) { b.Configuration[""] = "x" }, ReasonSettingName, "without a name"},
 		{"long setting name", func(b *wire.ConfigureBody) { b.Configuration[strings.Repeat("n", 257)] = "" }, ReasonSettingName, `setting "nnn`},
 		{"setting name with a line end", func(b *wire.ConfigureBody) { b.Configuration["a\nb"] = "x" }, ReasonSettingName, `setting "a\nb"`},
@@ -121,30 +121,30 @@ func refusedBodies() []refusedBody {
 		{"set-id", withFile("m", "4755"), ReasonFileMode, `"4755", which is not four`},
 		{"no octal digit", withFile("m", "0648"), ReasonFileMode, `"0648", which is not four`},
 		{"sign", withFile("m", "0+44"), ReasonFileMode, `"0+44", which is not four`},
-		{"group writes", withFile("m", "0664"), ReasonFileMode, `"0664", which lets others write`},
-		{"everybody writes", withFile("m", "0646"), ReasonFileMode, `"0646", which lets others write`},
+		{"group writes", withFile("m", "0664"), ReasonFileMode, `"0664", which allows more`},
+		{"everybody writes", withFile("m", "0646"), ReasonFileMode, `"0646", which allows more`},
 		{"owner cannot read", withFile("m", "0200"), ReasonFileMode, `"0200", which does not let its owner read`},
 
 		{"file through a file", func(b *wire.ConfigureBody) { withFile("d", "")(b); withFile("d/e/f", "")(b) }, ReasonNameClash, `"d/e/f" goes through "d"`},
 
 		{"certificate no PEM", func(b *wire.ConfigureBody) { b.Certificate = "hello" }, ReasonCertificate, `"certificate" is not PEM`},
-		{"certificate cut", func(b *wire.ConfigureBody) { b.Certificate = leaf.cert + cut(other.cert) }, ReasonCertificate, "cut or garbled"},
+		{"certificate cut", func(b *wire.ConfigureBody) { b.Certificate = leaf.cert + cut(other.cert) }, ReasonCertificate, "invalid PEM"},
 		{"certificate cut before a whole one", func(b *wire.ConfigureBody) { b.Certificate = cut(other.cert) + leaf.cert }, ReasonCertificate, `"certificate"`},
-		{"certificate is a key", func(b *wire.ConfigureBody) { b.Certificate = leaf.key }, ReasonCertificate, `"PRIVATE KEY" where only certificates belong`},
-		{"certificate of nonsense", func(b *wire.ConfigureBody) { b.Certificate = block(certificateType, []byte("nonsense")) }, ReasonCertificate, "number 1, that is no certificate"},
+		{"certificate is a key", func(b *wire.ConfigureBody) { b.Certificate = leaf.key }, ReasonCertificate, `"PRIVATE KEY"; only certificates`},
+		{"certificate of nonsense", func(b *wire.ConfigureBody) { b.Certificate = block(certificateType, []byte("nonsense")) }, ReasonCertificate, "block 1"},
 		{"ca no PEM", func(b *wire.ConfigureBody) { b.CA = "hello" }, ReasonCA, `"ca" is not PEM`},
-		{"ca of nonsense", func(b *wire.ConfigureBody) { b.CA = leaf.cert + block(certificateType, []byte("nonsense")) }, ReasonCA, `"ca" holds a block, number 2`},
+		{"ca of nonsense", func(b *wire.ConfigureBody) { b.CA = leaf.cert + block(certificateType, []byte("nonsense")) }, ReasonCA, `"ca" has an invalid certificate in block 2`},
 		{"key no PEM", func(b *wire.ConfigureBody) { b.Key = "hello" }, ReasonKey, `"key" is not PEM`},
 		{"key cut", func(b *wire.ConfigureBody) { b.Key = leaf.key[:len(leaf.key)/2] }, ReasonKey, `"key" is not PEM`},
-		{"key is a certificate", func(b *wire.ConfigureBody) { b.Key = leaf.cert }, ReasonKey, `is a block "CERTIFICATE" and no private key`},
-		{"two keys", func(b *wire.ConfigureBody) { b.Key = leaf.key + other.key }, ReasonKey, "holds 2 keys"},
-		{"key of nonsense", func(b *wire.ConfigureBody) { b.Key = block("PRIVATE KEY", []byte("nonsense")) }, ReasonKey, "not a private key that signs"},
-		{"key that does not sign", func(b *wire.ConfigureBody) { b.Key = pkcs8(dhKey()) }, ReasonKey, "not a private key that signs"},
+		{"key is a certificate", func(b *wire.ConfigureBody) { b.Key = leaf.cert }, ReasonKey, `is a block "CERTIFICATE", not a private key`},
+		{"two keys", func(b *wire.ConfigureBody) { b.Key = leaf.key + other.key }, ReasonKey, "has 2 keys"},
+		{"key of nonsense", func(b *wire.ConfigureBody) { b.Key = block("PRIVATE KEY", []byte("nonsense")) }, ReasonKey, "not a valid signing key"},
+		{"key that does not sign", func(b *wire.ConfigureBody) { b.Key = pkcs8(dhKey()) }, ReasonKey, "not a valid signing key"},
 		{"encrypted key", func(b *wire.ConfigureBody) { b.Key = block("ENCRYPTED PRIVATE KEY", []byte("x")) }, ReasonKey, "is encrypted"},
-		{"other key", func(b *wire.ConfigureBody) { b.Key = other.key }, ReasonPair, "do not belong together"},
-		{"key of another kind", func(b *wire.ConfigureBody) { b.Key = pkcs8(edKey()) }, ReasonPair, "do not belong together"},
-		{"chain in the wrong order", func(b *wire.ConfigureBody) { b.Certificate = other.cert + leaf.cert }, ReasonPair, "do not belong together"},
-		{"certificate alone", func(b *wire.ConfigureBody) { b.Key, b.Certificate = "", other.cert }, ReasonPair, `no "key"`},
+		{"other key", func(b *wire.ConfigureBody) { b.Key = other.key }, ReasonPair, "does not match"},
+		{"key of another kind", func(b *wire.ConfigureBody) { b.Key = pkcs8(edKey()) }, ReasonPair, "does not match"},
+		{"chain in the wrong order", func(b *wire.ConfigureBody) { b.Certificate = other.cert + leaf.cert }, ReasonPair, "does not match"},
+		{"certificate alone", func(b *wire.ConfigureBody) { b.Key, b.Certificate = "", other.cert }, ReasonPair, `add "key"`},
 		{"key alone", func(b *wire.ConfigureBody) { b.Certificate = "" }, ReasonPair, `no "certificate" for it`},
 	}
 }
@@ -210,7 +210,7 @@ func TestRefusalsChangeNothing(t *testing.T) {
 	refuse("restart without a digest", wire.StepRestart, []byte(`{}`), ReasonWrongType, `"digest"`)
 	refuse("restart without a body", wire.StepRestart, nil, ReasonWrongType, `"digest"`)
 	refuse("restart with another digest", wire.StepRestart, []byte(`{"digest":"`+strings.Repeat("ab", 32)+`"}`), ReasonOtherDigest, "not abab")
-	refuse("shutdown", wire.StepShutdown, []byte(`{}`), ReasonCannotDoSo, "cannot be told to shut down")
+	refuse("shutdown", wire.StepShutdown, []byte(`{}`), ReasonCannotDoSo, "cannot be shut down")
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if a := tg.Work(ctx, wire.StepConfigure, encode(t, body("two"))); a.OK || !a.Transient || tg.Refusals()[ReasonCancelled] != 1 {

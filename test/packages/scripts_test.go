@@ -168,7 +168,7 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 		{"deb/postinst", "configure 0.0.1-1", image, 0, readied, ""},
 		{"deb/postinst", "configure 0.0.1-1", sysd + " removed", 0, readied + reload + start, ""},
 		{"deb/postinst", "configure 0.0.1-1", sysd + " disabled", 0, noted + reload + restart, ""},
-		{"deb/postinst", "configure", sysd + " unstartable", 0, readied + reload + start, "systemctl status pace-node.service says why"},
+		{"deb/postinst", "configure", sysd + " unstartable", 0, readied + reload + start, "systemctl status pace-node.service"},
 		{"deb/postinst", "configure 0.0.1-1", sysd + " unstartable", 0, readied + reload + restart, "did not restart"},
 		{"deb/postinst", "configure", sysd + " refused", 1, "", "PACE_FLEET_SEED is refused: that is bad"},
 		{"deb/postinst", "abort-upgrade 0.0.2-1", sysd, 0, "", ""},
