@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,10 +68,11 @@ type NobodyError struct {
 func (e *NobodyError) Error() string { return e.Where + " does not answer: " + e.Err.Error() }
 func (e *NobodyError) Unwrap() error { return e.Err }
 
-// Call sends one request and returns the answer's payload, within 35 seconds.
+// Call sends one request and returns the answer's payload. If ctx has no deadline, it waits 35 seconds.
 // The error is a *wire.Error if the node refused, and a *NobodyError if it did not answer.
 func (c *Client) Call(ctx context.Context, verb wire.Verb, payload []byte) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	deadline, _ := ctx.Deadline()
+	ctx, cancel := context.WithDeadline(ctx, cmp.Or(deadline, time.Now().Add(callTimeout)))
 	defer cancel()
 	answer, err := netio.Call(ctx, c, verb, payload)
 	if refused, ok := errors.AsType[*wire.Error](err); ok {
