@@ -54,7 +54,7 @@ func (p *Page) act(ctx context.Context, action string, machine target) ([]byte, 
 	case "stop-auto-approve":
 		return p.enroll(ctx, wire.EnrollControl{Op: wire.ControlWindowOff})
 	case "promote":
-		return p.promote(ctx, machine.ID)
+		return p.cluster(ctx, wire.ClusterRequest{Op: "admit", ID: machine.ID})
 	case "demote":
 		return p.cluster(ctx, wire.ClusterRequest{Op: "admit-learner", ID: machine.ID})
 	case "remove":
@@ -84,23 +84,6 @@ func (p *Page) enroll(ctx context.Context, request wire.EnrollControl) ([]byte, 
 		return validJSON(p.cfg.Leader(ctx, wire.VerbEnrollControl, request.Append(nil)))
 	}
 	return answer, err
-}
-
-func (p *Page) promote(ctx context.Context, id string) ([]byte, error) {
-	encoded, err := p.cfg.Backend.Status(ctx, local, wire.StatusRequest{What: "cluster"})
-	if err != nil {
-		return nil, err
-	}
-	fleet, err := wire.DecodeDocument[control.ClusterStatus](encoded)
-	if err != nil {
-		return nil, err
-	}
-	for _, m := range fleet.Members {
-		if m.ID == id && m.RaftEndpoint() != "" {
-			return p.cluster(ctx, wire.ClusterRequest{Op: "admit", ID: id, Endpoint: m.RaftEndpoint()})
-		}
-	}
-	return nil, errors.New("the machine's address is unknown; try again when it is online")
 }
 
 func (p *Page) cluster(ctx context.Context, request wire.ClusterRequest) ([]byte, error) {
