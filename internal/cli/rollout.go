@@ -114,7 +114,11 @@ func (a *app) applyCmd() *cobra.Command {
 			}
 		}
 		return a.changeEach(members, func(m member) (*control.Done, error) {
-			return queue[control.Done](a, "reprovision", m.ID)
+			done, err := queue[control.Done](a, "reprovision", m.ID)
+			if err != nil && len(members) > 1 && m.Configuration == "held" {
+				return &control.Done{Said: f.name(m) + " is held and was skipped."}, nil
+			}
+			return done, err
 		})
 	}
 	return cmd
