@@ -35,7 +35,7 @@ type Status struct {
 	Attempt string `json:"attempt"` // from the Request
 	Fleet   string `json:"fleet"`
 	Serial  int64  `json:"serial"`
-	Current int64  `json:"current"` // serial of the confirmed bundle; 0 if there is none or going back to it failed
+	Current int64  `json:"current"` // serial of the confirmed bundle; 0 without one, or if going back to it failed
 	Error   string `json:"error"`   // one printable line of at most 400 bytes
 	Output  string `json:"output"`  // the last 4 KiB of stdout and stderr; may contain control characters
 }

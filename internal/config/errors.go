@@ -67,8 +67,8 @@ func (e *RefusedError) Reason() string {
 	return text
 }
 
-// Way says how to fix the error. It is never empty.
-func (e *RefusedError) Way() string {
+// Hint says how to fix the error. It is never empty.
+func (e *RefusedError) Hint() string {
 	return cmp.Or(e.Remedy, "correct or remove the setting; "+seeHelp)
 }
 

@@ -35,7 +35,7 @@ type Client struct {
 	where string
 }
 
-// NewClient returns a client that uses t. Its errors call the node where.
+// NewClient returns a client that uses t. where names the node in error messages.
 func NewClient(t Transport, where string) *Client { return &Client{t, where} }
 
 // DialAdmin returns a client of this machine's node. Each call connects to the first of paths that a node listens on,

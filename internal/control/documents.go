@@ -365,7 +365,7 @@ type SeedStatus struct {
 
 // Endpoints is where this node serves.
 type Endpoints struct {
-	Advertised string `json:"advertised"` // the host:port that others dial; "" if there is none
+	Advertised string `json:"advertised"` // the host:port that others dial; may be ""
 	Listen     string `json:"listen"`
 	Raft       string `json:"raft,omitempty"` // absent if the consensus port is closed
 	Admin      string `json:"admin,omitempty"`

@@ -50,7 +50,7 @@ func FailureOf(err error) Failure {
 		return Failure{"usage", e.What, e.Remedy, config.ExitUsage}
 	}
 	if e, ok := errors.AsType[*config.RefusedError](err); ok {
-		return Failure{"configuration", e.Reason(), e.Way(), config.ExitConfig}
+		return Failure{"configuration", e.Reason(), e.Hint(), config.ExitConfig}
 	}
 	if e, ok := errors.AsType[explained](err); ok {
 		return Failure{"failed", e.What(), e.Remedy(), config.ExitFailed}

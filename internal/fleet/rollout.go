@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// MaxFailures is how many failed machines stop a rollout.
+	// MaxFailures is how many failed turns stop a rollout.
 	MaxFailures = 3
 	// MaxReports is how many reports always fit into one command.
 	MaxReports = 48
@@ -52,6 +52,7 @@ type Batch struct {
 }
 
 // Deployment is where one machine stands with bundles. Only voters hold it.
+// A turn is the leader's permission for one machine to apply one bundle once.
 type Deployment struct {
 	Serial  int64  `json:"serial,omitempty"`  // of the last bundle that the machine applied successfully
 	Tried   Bundle `json:"tried,omitzero"`    // the bundle of the latest turn

@@ -55,21 +55,21 @@ func (o *Outcome) Change(sentence string) { o.Did = append(o.Did, sentence) }
 // Note notes something that a person should know.
 func (o *Outcome) Note(sentence string) { o.Notes = append(o.Notes, sentence) }
 
-// Refusal is an error that says apart what is wrong and what mends it.
+// Refusal is an error with a separate cause and fix.
 type Refusal struct {
-	Err    error  // beneath, or nil
-	Wrong  string // what is wrong, and why
-	Mended string // what mends it
+	Err   error  // the wrapped error, or nil
+	Wrong string // what is wrong, and why
+	Fix   string // what to do next
 }
 
-func (r *Refusal) Error() string { return r.Wrong + ". " + r.Mended }
+func (r *Refusal) Error() string { return r.Wrong + ". " + r.Fix }
 func (r *Refusal) Unwrap() error { return r.Err }
 
-// What is what is wrong, without the remedy.
+// What returns the cause without the fix.
 func (r *Refusal) What() string { return r.Wrong }
 
-// Remedy is what mends it, by itself.
-func (r *Refusal) Remedy() string { return r.Mended }
+// Remedy returns the fix.
+func (r *Refusal) Remedy() string { return r.Fix }
 
 var (
 	// ErrPrivilege: an ordinary user asked for what only an administrator may do.

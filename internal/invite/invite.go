@@ -160,7 +160,7 @@ func (i *Invite) Save(stateDir string) error {
 	return statedir.WriteFileAtomic(filepath.Join(stateDir, File), []byte(stored.Encode()), 0o600, func(string) {})
 }
 
-// Load returns the stored invite, or nil if there is none.
+// Load returns the stored invite, or nil if no invite is stored.
 func Load(stateDir string) (*Invite, error) {
 	path := filepath.Join(stateDir, File)
 	text, err := os.ReadFile(path)

@@ -107,7 +107,7 @@ func (m *Machine) NoAnswer(ctx context.Context) error {
 	return &failure
 }
 
-// StartHint says what to do where this machine's node does not answer. A node whose state directory was named is no service.
+// StartHint says how to start this machine's node. With an explicit state directory, it assumes no service.
 func (m *Machine) StartHint(ctx context.Context) string {
 	st := m.state(ctx)
 	switch {

@@ -86,7 +86,7 @@ func (n *Node) askLeader(ctx context.Context, r wire.ClusterRequest) (wire.Clust
 			if !errors.As(err, &refused) || refused.Code != wire.CodeNotLeader {
 				return ans, err
 			}
-			none.last = errors.New("this machine handed over leadership, but the new leader does not answer") // which goes on with it
+			none.last = errors.New("this machine handed over leadership, but the new leader does not answer")
 		}
 		for _, m := range n.askedVoters() {
 			s, err := n.voterSession(ctx, m)

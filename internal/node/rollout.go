@@ -40,7 +40,7 @@ func (n rolloutNode) Propose(ctx context.Context, c fleet.Command) error {
 	return err
 }
 
-// session returns the session with a machine. It returns nil if there is none, or if two machines share the key.
+// session returns the session with a machine. It returns nil if it is offline, or if two machines share the key.
 func (n rolloutNode) session(id string) *netio.Session {
 	m, _ := n.View().Member(id)
 	if s := n.hub.ByKey(m.Key); s != nil && !s.Duplicate() {

@@ -90,7 +90,7 @@ func TestSimAnswersNameMachines(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		s.refusedWith(s.cluster(a, demote(a)), a.name, "pacectl promote "+b.name)
 
-		// A name that is ambiguous or unsafe to paste gives way to the id.
+		// A name that is ambiguous or unsafe to paste is replaced by the id.
 		for _, name := range []string{a.name, a.id, "x;reboot", "--leader"} {
 			s.halt(1)
 			s.boot(1, func(c *Config) { c.Settings.Name = name })

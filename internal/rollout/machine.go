@@ -43,15 +43,15 @@ func (s *Service) ServeOrder(ctx context.Context, payload []byte) ([]byte, error
 	if err != nil {
 		return nil, err
 	}
-	r, err := s.obey(ctx, o)
+	r, err := s.execute(ctx, o)
 	if err != nil {
 		return nil, err
 	}
 	return json.Marshal(r)
 }
 
-// obey carries out an order. An error means that there is no result yet, so the leader asks again.
-func (s *Service) obey(ctx context.Context, o order) (reply, error) {
+// execute carries out an order. An error means that there is no result yet, so the leader asks again.
+func (s *Service) execute(ctx context.Context, o order) (reply, error) {
 	switch o.Op {
 	case "probe":
 		why := s.unable()

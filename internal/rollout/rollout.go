@@ -124,7 +124,7 @@ func (s *Service) connected(id string) bool { return id == s.node.ID() || s.node
 // order sends an order to a machine, which may be this one.
 func (s *Service) order(ctx context.Context, id string, o order) (reply, error) {
 	if id == s.node.ID() {
-		return s.obey(ctx, o)
+		return s.execute(ctx, o)
 	}
 	answer, err := s.call(ctx, id, wire.VerbBundleOrder, o)
 	if err != nil {

@@ -105,7 +105,7 @@ var aclChecks = []aclCheck{
 		Kinds: []kind{kindDir, kindSecret, kindFile},
 		Bad:   func(_ kind, f aclFacts) bool { return f.NullACL || f.stranger(rightsChange) != "" },
 		Say: func(p string, f aclFacts) (string, string) {
-			return fmt.Sprintf("%s can be written by others (%s)", p, f.whoever(rightsChange)), aclRemedy(p)
+			return fmt.Sprintf("%s can be written by others (%s)", p, f.accountsWith(rightsChange)), aclRemedy(p)
 		},
 	},
 	{
@@ -114,7 +114,7 @@ var aclChecks = []aclCheck{
 		Bad:   func(_ kind, f aclFacts) bool { return f.stranger(rightsRead) != "" },
 		Say: func(p string, f aclFacts) (string, string) {
 			return fmt.Sprintf("%s can be read by others (%s), who could impersonate this machine", p,
-					f.whoever(rightsRead)),
+					f.accountsWith(rightsRead)),
 				aclRemedy(p) + " (if the key may have leaked, also run: pace-node --reset-identity)"
 		},
 	},
@@ -165,7 +165,7 @@ func (f aclFacts) stranger(rights uint32) string {
 	return ""
 }
 
-func (f aclFacts) whoever(rights uint32) string {
+func (f aclFacts) accountsWith(rights uint32) string {
 	if f.NullACL {
 		return "it has no access list"
 	}

@@ -146,7 +146,7 @@ func (s *services) keep(o *host.Outcome, r host.Registration) error {
 		return err
 	} else if !info.IsDir() {
 		return &host.Refusal{Err: host.ErrPlace, Wrong: systemState + " is not a real folder",
-			Mended: "Replace it with a folder, then try again."}
+			Fix: "Replace it with a folder, then try again."}
 	}
 	if len(r.Keep) == 0 {
 		return nil
@@ -164,7 +164,7 @@ func (s *services) keep(o *host.Outcome, r host.Registration) error {
 	data, err := host.SetEnvFile(settingsFile, old, values)
 	if err != nil {
 		return &host.Refusal{Err: err, Wrong: err.Error(),
-			Mended: "Fix that line or move the file away, then try again."}
+			Fix: "Fix that line or move the file away, then try again."}
 	}
 	if bytes.Equal(old, data) {
 		return nil
@@ -194,18 +194,18 @@ func (s *services) install(ctx context.Context, r host.Registration) (host.Outco
 	switch others := slices.DeleteFunc(s.own(), func(name string) bool { return name == o.Service }); {
 	case s.packaged() && o.Service != label:
 		return o, &host.Refusal{Err: host.ErrOther,
-			Wrong:  "a package installed the daemon as " + label + ", and a machine can have only one",
-			Mended: "Omit --service-name, or first run: sudo pace-node-uninstall"}
+			Wrong: "a package installed the daemon as " + label + ", and a machine can have only one",
+			Fix:   "Omit --service-name, or first run: sudo pace-node-uninstall"}
 	case s.packaged():
 		program = packagedProgram
 	case s.is(plist) && !s.ours(plist):
 		return o, &host.Refusal{Err: host.ErrOther, Wrong: plist +
 			" already exists, and --install-service did not write it",
-			Mended: "Use another --service-name, or move the file away."}
+			Fix: "Use another --service-name, or move the file away."}
 	case len(others) > 0:
 		return o, &host.Refusal{Err: host.ErrOther,
-			Wrong:  "the daemon is registered as " + others[0] + ", and a machine can have only one",
-			Mended: "Omit --service-name, or first run: sudo pace-node --uninstall-service"}
+			Wrong: "the daemon is registered as " + others[0] + ", and a machine can have only one",
+			Fix:   "Omit --service-name, or first run: sudo pace-node --uninstall-service"}
 	default:
 		if err := s.mayRun(program); err != nil {
 			return o, err
@@ -229,7 +229,7 @@ func (s *services) mayRun(program string) error {
 	const move = "Run a copy that only root can change: sudo mkdir -p /opt/pace-node/bin && sudo install -m 755 " +
 		"pace-node " + packagedProgram
 	if strings.ContainsFunc(program, func(r rune) bool { return r < ' ' || r == 0x7f }) {
-		return &host.Refusal{Err: host.ErrPlace, Wrong: fmt.Sprintf("%q holds a control character", program), Mended: move}
+		return &host.Refusal{Err: host.ErrPlace, Wrong: fmt.Sprintf("%q holds a control character", program), Fix: move}
 	}
 	why, err := s.place(program)
 	if err != nil {
@@ -237,7 +237,7 @@ func (s *services) mayRun(program string) error {
 	}
 	if why != "" {
 		return &host.Refusal{Err: host.ErrPlace,
-			Wrong: why + ", so anyone who can change " + program + " could become root", Mended: move}
+			Wrong: why + ", so anyone who can change " + program + " could become root", Fix: move}
 	}
 	return nil
 }
@@ -389,7 +389,7 @@ func (s *services) bootOut(ctx context.Context, name string) error {
 	}
 	if err != nil {
 		return &host.Refusal{Err: errors.Join(host.ErrNotStopped, err), Wrong: name + " does not stop: " +
-			err.Error(), Mended: "Restart this Mac or kill the process, then try again."}
+			err.Error(), Fix: "Restart this Mac or kill the process, then try again."}
 	}
 	return nil
 }
@@ -406,7 +406,7 @@ func (s *services) bootstrap(ctx context.Context, name, plist string) error {
 		until(ctx, launchdPause, func() bool { return ctx.Err() != nil })
 	}
 	return &host.Refusal{Err: errors.Join(host.ErrNotStarted, err), Wrong: name + " is registered and launchd does not load it: " + err.Error(),
-		Mended: "It starts at the next boot. To try now, run: sudo launchctl bootstrap system " +
+		Fix: "It starts at the next boot. To try now, run: sudo launchctl bootstrap system " +
 			host.ShellQuote(plist)}
 }
 
@@ -416,7 +416,7 @@ func (s *services) comesUp(ctx context.Context, name string) error {
 		return nil
 	}
 	return &host.Refusal{Err: host.ErrNotStarted, Wrong: name + " is registered and does not run: " + s.tail(),
-		Mended: "Fix the cause, then run: sudo launchctl kickstart -k " + target(name)}
+		Fix: "Fix the cause, then run: sudo launchctl kickstart -k " + target(name)}
 }
 
 // tail is the end of the daemon's log.
@@ -454,7 +454,7 @@ func (s *services) uninstall(ctx context.Context, name string) (host.Outcome, er
 	packaged := s.packaged() && o.Service == label
 	if !s.ours(plist) && !packaged {
 		return o, &host.Refusal{Err: host.ErrOther, Wrong: plist + " was not written by --install-service",
-			Mended: "Remove it with the tool that installed it."}
+			Fix: "Remove it with the tool that installed it."}
 	}
 	if _, loaded := s.loaded(ctx, o.Service); loaded {
 		if err := s.bootOut(ctx, o.Service); err != nil {

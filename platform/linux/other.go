@@ -17,13 +17,13 @@ func (s *services) installOther(o *host.Outcome, r host.Registration) error {
 	if strings.ContainsFunc(r.Program, func(r rune) bool { return !strings.ContainsRune(plainPath, r) }) {
 		return &host.Refusal{Err: host.ErrPlace, Wrong: fmt.Sprintf(
 			"the path %q contains a space or another character that a start script cannot use", r.Program),
-			Mended: "Copy the program to /usr/local/bin, and run that copy."}
+			Fix: "Copy the program to /usr/local/bin, and run that copy."}
 	}
 	if why, err := s.place(r.Program); err != nil {
 		return err
 	} else if why != "" {
 		return &host.Refusal{Err: host.ErrPlace, Wrong: why + ", and the service runs it as root",
-			Mended: "Run a copy that only root can change: install -m 755 pace-node /usr/local/bin/pace-node"}
+			Fix: "Run a copy that only root can change: install -m 755 pace-node /usr/local/bin/pace-node"}
 	}
 	m, err := s.other(o.Service, r.Program)
 	if err != nil {
@@ -48,7 +48,7 @@ func (s *services) installOther(o *host.Outcome, r host.Registration) error {
 		return err
 	case !bytes.Contains(script, []byte(r.Program)):
 		return &host.Refusal{Err: host.ErrOther, Wrong: m.Script() + " already exists and runs another program",
-			Mended: "Run that program's --uninstall-service first, or use another --service-name."}
+			Fix: "Run that program's --uninstall-service first, or use another --service-name."}
 	}
 	running := m.Running()
 	if running && !changed {
@@ -60,7 +60,7 @@ func (s *services) installOther(o *host.Outcome, r host.Registration) error {
 	}
 	if err := start(); err != nil {
 		return &host.Refusal{Err: errors.Join(host.ErrNotStarted, err), Wrong: o.Service + " is registered with " + m.Platform() + " and did not start: " + err.Error(),
-			Mended: "look at /var/log/" + o.Service + ".err"}
+			Fix: "look at /var/log/" + o.Service + ".err"}
 	}
 	o.Change(o.Service + " is " + done)
 	o.Note(m.Platform() + " runs the service as root, without a sandbox, and does not restart it after a failure")
@@ -80,7 +80,7 @@ func (s *services) uninstallOther(o *host.Outcome) error {
 	if m.Running() {
 		if err := m.Stop(); err != nil {
 			return &host.Refusal{Err: errors.Join(host.ErrNotStopped, err),
-				Wrong: o.Service + " does not stop: " + err.Error(), Mended: "Kill its process, then try again."}
+				Wrong: o.Service + " does not stop: " + err.Error(), Fix: "Kill its process, then try again."}
 		}
 		o.Change(o.Service + " is stopped")
 	}

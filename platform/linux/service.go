@@ -170,7 +170,7 @@ func (s *services) keep(o *host.Outcome, r host.Registration) error {
 	data, err := host.SetEnvFile(settings, old, values)
 	if err != nil {
 		return &host.Refusal{Err: err, Wrong: err.Error(),
-			Mended: "Fix that line or move the file away, then try again."}
+			Fix: "Fix that line or move the file away, then try again."}
 	}
 	if bytes.Equal(old, data) {
 		return nil
@@ -217,11 +217,11 @@ func (s *services) enablePackaged(ctx context.Context, o *host.Outcome, r host.R
 	if o.Service != serviceName {
 		return &host.Refusal{Err: host.ErrOther, Wrong: "a package installed the service as " + unitName + " (" +
 			unit + "), and a machine can have only one",
-			Mended: "Omit --service-name, or remove the package first."}
+			Fix: "Omit --service-name, or remove the package first."}
 	}
 	if filepath.Clean(o.StateDir) != systemState {
 		return &host.Refusal{Err: host.ErrOther, Wrong: "the package's unit keeps the state in " + systemState + ", and may write nowhere else",
-			Mended: "Omit --state-dir, or remove the package first."}
+			Fix: "Omit --state-dir, or remove the package first."}
 	}
 	shadow := filepath.Join(ownUnits, unitName)
 	if err := s.masked(shadow); err != nil {
@@ -251,7 +251,7 @@ func (s *services) enablePackaged(ctx context.Context, o *host.Outcome, r host.R
 func (s *services) masked(unit string) error {
 	if to, err := os.Readlink(s.at(unit)); err == nil && to == os.DevNull {
 		return &host.Refusal{Err: host.ErrOther, Wrong: filepath.Base(unit) + " is masked",
-			Mended: "To allow it to run: sudo systemctl unmask " + filepath.Base(unit)}
+			Fix: "To allow it to run: sudo systemctl unmask " + filepath.Base(unit)}
 	}
 	return nil
 }
@@ -267,13 +267,13 @@ func (s *services) installUnit(ctx context.Context, o *host.Outcome, r host.Regi
 	}
 	if s.is(unit) && !s.ours(unit) {
 		return &host.Refusal{Err: host.ErrOther,
-			Wrong:  unit + " already exists, and --install-service did not write it",
-			Mended: "Use another --service-name, or move the file away."}
+			Wrong: unit + " already exists, and --install-service did not write it",
+			Fix:   "Use another --service-name, or move the file away."}
 	}
 	if others := slices.DeleteFunc(s.own(), func(name string) bool { return name == o.Service }); len(others) > 0 {
 		return &host.Refusal{Err: host.ErrOther,
-			Wrong:  "the service is registered as " + others[0] + ", and a machine can have only one",
-			Mended: "Omit --service-name, or first run: sudo pace-node --uninstall-service"}
+			Wrong: "the service is registered as " + others[0] + ", and a machine can have only one",
+			Fix:   "Omit --service-name, or first run: sudo pace-node --uninstall-service"}
 	}
 	if err := s.accounts(ctx, o); err != nil {
 		return err
@@ -313,11 +313,11 @@ func (s *services) installUnit(ctx context.Context, o *host.Outcome, r host.Regi
 func (s *services) mayRun(program string) error {
 	const move = "Run a copy that only root can change: sudo install -m 755 pace-node /usr/local/bin/pace-node"
 	if strings.ContainsFunc(program, func(r rune) bool { return r < ' ' || r == 0x7f }) {
-		return &host.Refusal{Err: host.ErrPlace, Wrong: fmt.Sprintf("%q holds a control character", program), Mended: move}
+		return &host.Refusal{Err: host.ErrPlace, Wrong: fmt.Sprintf("%q holds a control character", program), Fix: move}
 	}
 	for _, dir := range hidden {
 		if strings.HasPrefix(program, dir+"/") {
-			return &host.Refusal{Err: host.ErrPlace, Wrong: program + " is below " + dir + ", which the service's sandbox does not see", Mended: move}
+			return &host.Refusal{Err: host.ErrPlace, Wrong: program + " is below " + dir + ", which the service's sandbox does not see", Fix: move}
 		}
 	}
 	why, err := s.place(program)
@@ -326,7 +326,7 @@ func (s *services) mayRun(program string) error {
 	}
 	if why != "" {
 		return &host.Refusal{Err: host.ErrPlace,
-			Wrong: why + ", so anyone who can change " + program + " could take over the service", Mended: move}
+			Wrong: why + ", so anyone who can change " + program + " could take over the service", Fix: move}
 	}
 	return nil
 }
@@ -352,7 +352,7 @@ func (s *services) accounts(ctx context.Context, o *host.Outcome) error {
 			program := s.find(args[0])
 			if program == "" {
 				return &host.Refusal{Err: fs.ErrNotExist, Wrong: "there is neither systemd-sysusers nor " + args[0] + " to make the account " + account + " with",
-					Mended: "Create a system account and a group with that name. " +
+					Fix: "Create a system account and a group with that name. " +
 						"Add the account to a group named pace-admin."}
 			}
 			// A group that is there already is no failure: whether the account is, is looked at below.
@@ -375,7 +375,7 @@ func (s *services) state(o *host.Outcome) error {
 	}
 	if strings.HasPrefix(o.StateDir, "/home/") || strings.HasPrefix(o.StateDir, "/root/") {
 		return &host.Refusal{Err: host.ErrPlace, Wrong: o.StateDir +
-			" is in a home folder, which the service's sandbox does not see", Mended: "Use another --state-dir."}
+			" is in a home folder, which the service's sandbox does not see", Fix: "Use another --state-dir."}
 	}
 	err := os.Mkdir(s.at(o.StateDir), stateMode)
 	if errors.Is(err, fs.ErrExist) {
@@ -383,7 +383,7 @@ func (s *services) state(o *host.Outcome) error {
 	}
 	if err != nil {
 		return &host.Refusal{Err: err, Wrong: err.Error(),
-			Mended: "Create its parent folder, or use another --state-dir."}
+			Fix: "Create its parent folder, or use another --state-dir."}
 	}
 	uid, gid, _ := s.account()
 	if err := os.Lchown(s.at(o.StateDir), uid, gid); err != nil {
@@ -477,7 +477,7 @@ func (s *services) bringUp(ctx context.Context, o *host.Outcome, program string,
 	}
 	if err := s.must(s.systemctl(ctx, verb, unit)); err != nil {
 		return &host.Refusal{Err: errors.Join(host.ErrNotStarted, err), Wrong: unit + " is registered and did not start: " + s.why(ctx, unit, err),
-			Mended: "Check systemctl status " + unit + ", fix the cause, then run: sudo systemctl restart " + unit}
+			Fix: "Check systemctl status " + unit + ", fix the cause, then run: sudo systemctl restart " + unit}
 	}
 	o.Change(unit + " is " + verb + "ed")
 	return nil
@@ -549,7 +549,7 @@ func (s *services) uninstall(ctx context.Context, name string) (host.Outcome, er
 		o.Note("the package is still installed. To remove it, run apt remove pace-node or dnf remove pace-node")
 	case s.is(unit):
 		return o, &host.Refusal{Err: host.ErrOther, Wrong: unit + " was not written by --install-service",
-			Mended: "Remove it with the tool that installed it."}
+			Fix: "Remove it with the tool that installed it."}
 	}
 	return o, nil
 }
@@ -563,7 +563,7 @@ func (s *services) disable(ctx context.Context, o *host.Outcome) error {
 		} else if r.Code == 0 {
 			if err := s.must(s.systemctl(ctx, "stop", unit)); err != nil {
 				return &host.Refusal{Err: errors.Join(host.ErrNotStopped, err), Wrong: unit + " does not stop: " + err.Error(),
-					Mended: "Run sudo systemctl kill -s KILL " + unit + ", then try again."}
+					Fix: "Run sudo systemctl kill -s KILL " + unit + ", then try again."}
 			}
 			o.Change(unit + " is stopped")
 		}

@@ -192,7 +192,7 @@ func (s *services) install(ctx context.Context, r host.Registration) (host.Outco
 	}
 	if strings.HasPrefix(r.Program, `\\`) && !strings.HasPrefix(r.Program, `\\?\`) || strings.Contains(r.Program, `"`) {
 		return o, &host.Refusal{Err: host.ErrPlace, Wrong: r.Program + " is not on this machine, and the service starts before the network",
-			Mended: `Copy it to C:\Program Files\Pace, and run that copy.`}
+			Fix: `Copy it to C:\Program Files\Pace, and run that copy.`}
 	}
 	stored, held, err := s.stored()
 	if err != nil {
@@ -205,7 +205,7 @@ func (s *services) install(ctx context.Context, r host.Registration) (host.Outco
 	}
 	if there && !isOurs(have.Command) {
 		return o, &host.Refusal{Err: host.ErrOther, Wrong: "the service " + o.Service + " already exists and runs " +
-			have.Command, Mended: "Use another --service-name."}
+			have.Command, Fix: "Use another --service-name."}
 	}
 	for _, other := range []string{serviceName, stored["PACE_SERVICE_NAME"].Value} {
 		if other == "" || strings.EqualFold(other, o.Service) {
@@ -215,8 +215,8 @@ func (s *services) install(ctx context.Context, r host.Registration) (host.Outco
 			return o, err
 		} else if there && isOurs(is.Command) {
 			return o, &host.Refusal{Err: host.ErrOther,
-				Wrong:  "the service is registered as " + other + ", and a machine can have only one",
-				Mended: "Omit --service-name, or first run: pace-node --uninstall-service --service-name=" + other}
+				Wrong: "the service is registered as " + other + ", and a machine can have only one",
+				Fix:   "Omit --service-name, or first run: pace-node --uninstall-service --service-name=" + other}
 		}
 	}
 	if why := s.place(r.Program); why != "" {
@@ -350,7 +350,7 @@ func (s *services) bringUp(ctx context.Context, o *host.Outcome, restart bool) e
 	}
 	if err != nil {
 		return &host.Refusal{Err: errors.Join(host.ErrNotStarted, err), Wrong: "the service " + o.Service + " is registered and does not run: " + err.Error(),
-			Mended: "See the Event Log, Windows Logs, Application, source " + o.Service +
+			Fix: "See the Event Log, Windows Logs, Application, source " + o.Service +
 				". Fix the cause, then run: sc start " + o.Service}
 	}
 	o.Change("the service " + o.Service + " is " + done)
@@ -365,8 +365,8 @@ func (s *services) stop(ctx context.Context, name string) error {
 	}
 	if err != nil {
 		return &host.Refusal{Err: errors.Join(host.ErrNotStopped, err),
-			Wrong:  "the service " + name + " does not stop: " + err.Error(),
-			Mended: "End its process in Task Manager, then try again."}
+			Wrong: "the service " + name + " does not stop: " + err.Error(),
+			Fix:   "End its process in Task Manager, then try again."}
 	}
 	return nil
 }
@@ -413,7 +413,7 @@ func (s *services) uninstall(ctx context.Context, name string) (host.Outcome, er
 	}
 	if there && !isOurs(have.Command) {
 		return o, &host.Refusal{Err: host.ErrOther, Wrong: "the service " + o.Service + " runs " + have.Command +
-			", which is not pace-node", Mended: "Use the --service-name that it was installed with."}
+			", which is not pace-node", Fix: "Use the --service-name that it was installed with."}
 	}
 	if there {
 		state, err := s.manager.State(o.Service)

@@ -71,8 +71,8 @@ func (n *node) finds(verdict, check, detail, remedy string) (d report) {
 	return d
 }
 
-// mends pastes the remedy of a finding into a shell of the node's machine, as root, and returns what that prints.
-func (d report) mends(n *node, check string) string {
+// fixes pastes the remedy of a finding into a shell of the node's machine, as root, and returns what that prints.
+func (d report) fixes(n *node, check string) string {
 	n.t.Helper()
 	out, err := d.pastes(n, check)
 	if err != nil {
@@ -129,7 +129,7 @@ func TestDoctorPortTaken(t *testing.T) {
 	if d := holder.doctor(); d.Verdict == "problem" || d.of("ports") != "ok" || d.of("node") != "ok" {
 		t.Errorf("the machine whose ports they are: %s", d.text)
 	}
-	wants(t, d.mends(second, "ports"), "pace-node", fmt.Sprintf("pid=%d,", holder.cmd.Process.Pid))
+	wants(t, d.fixes(second, "ports"), "pace-node", fmt.Sprintf("pid=%d,", holder.cmd.Process.Pid))
 	holder.stop()
 	second.well("ports")
 }
@@ -145,7 +145,7 @@ func TestDoctorStateDirectoryOfAnother(t *testing.T) {
 	n.refused(patience, 1)
 	d := n.doctor()
 	d.finds(t, "problem", "state-directory", "12345", "chown -R 0 "+n.dir)
-	d.mends(n, "state-directory")
+	d.fixes(n, "state-directory")
 	n.well("state-directory")
 	n.start()
 	n.ready()
@@ -165,7 +165,7 @@ func TestDoctorDiskNearlyFull(t *testing.T) {
 	n.stop()
 	d := n.doctor()
 	d.finds(t, "problem", "disk", "MiB of ", "df -h "+n.dir)
-	wants(t, d.mends(n, "disk"), n.disk.at)
+	wants(t, d.fixes(n, "disk"), n.disk.at)
 	n.disk.empty()
 	n.well("disk")
 }
@@ -178,7 +178,7 @@ func TestDoctorFirewallDropsAnswers(t *testing.T) { // field case P10
 	nextSecond(t)
 	b := l.hosts[1].start(t, "birch", metered)
 	d := a.finds("notice", "firewall", "nft", "sudo nft insert rule inet fw in udp dport ")
-	d.mends(a, "firewall")
+	d.fixes(a, "firewall")
 	proven(t, a, b)
 	a.well("firewall")
 }
@@ -200,7 +200,7 @@ func TestDoctorInputFirewall(t *testing.T) {
 		n.shows("that nobody was heard", func(d nodeDoc) bool { return d.has("nobody-heard") })
 	}
 	// One machine follows doctor's advice, and the other one follows the package's.
-	a.finds("warning", "firewall", "nft", "").mends(a, "firewall")
+	a.finds("warning", "firewall", "nft", "").fixes(a, "firewall")
 	hint := func() string {
 		return sh(t, "ip", "netns", "exec", l.hosts[1].ns, "sh", "../../packaging/linux/firewall-hint")
 	}
@@ -222,7 +222,7 @@ func TestDoctorBeaconsNotPermitted(t *testing.T) {
 	h := newLAN(t, 1).hosts[0]
 	h.filter("output", "udp dport 6681 drop")
 	a := h.start(t, "alder", metered)
-	a.finds("warning", "interfaces", "operation not permitted", "nft").mends(a, "interfaces")
+	a.finds("warning", "interfaces", "operation not permitted", "nft").fixes(a, "interfaces")
 	m := a.metrics()
 	sent, failed := m.of(t, "pace_discovery_beacons_sent_total"), m.of(t, "pace_discovery_send_errors_total")
 	if sent != 0 || failed == 0 {
@@ -290,7 +290,7 @@ func TestDoctorClientIsolation(t *testing.T) { // field case P09
 		return a.metrics().of(t, "pace_discovery_beacons_sent_total") >= 2, ""
 	})
 	d := a.finds("notice", "discovery", "", "--fleet-seed=HOST")
-	d.mends(a, "discovery") // on the machine that is to join, and with the host that is meant:
+	d.fixes(a, "discovery") // on the machine that is to join, and with the host that is meant:
 	nextSecond(t)
 	b := l.hosts[1].start(t, "birch", "--fleet-seed="+l.hosts[0].addr.String())
 	b.approve(a)
@@ -309,7 +309,7 @@ func TestDoctorBehindNAT(t *testing.T) {
 	b.approve(a)
 	b.inMode("learner", a)
 	d := b.finds("notice", "nat", "", "--advertise=10.1.255.254")
-	d.mends(b, "nat")
+	d.fixes(b, "nat")
 	b.stop()
 	b.args = append(b.args, "--advertise=10.1.255.254:6674")
 	b.start()
