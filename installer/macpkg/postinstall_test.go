@@ -54,7 +54,7 @@ func TestUpgrade(t *testing.T) {
 		if m.read(stateFolder+"/node-key") != "the key" || m.read(settingsFile) != "PACE_FLEET_SEED=\"10.1.2.3 [::1]:6674\"\n" || m.perm(settingsFile) != 0o640 {
 			t.Errorf("state and settings are not what they were: %q, %v", m.read(settingsFile), m.perm(settingsFile))
 		}
-		if strings.Contains(log, "already exists") {
+		if strings.Contains(log, "The program is at") {
 			t.Errorf("its own links are taken for somebody else's:\n%s", log)
 		}
 	})
@@ -96,11 +96,13 @@ var loading = []struct {
 	{
 		"it ends right after its start", map[string]string{"crashes.io.pace.node": ""},
 		slices.Concat([]string{bootRotate, bootNode}, seconds(10)),
-		[]string{"io.pace.node is not running", "the last words of the daemon", "launchctl kickstart -k system/io.pace.node"},
+		[]string{"io.pace.node is not running", "the last words of the daemon",
+			"launchctl kickstart -k system/io.pace.node"},
 	},
 	{
 		"disabled", map[string]string{"disabled": "disabled services = {\n\t\"io.pace.node.rotate\" => enabled\n\t\"io.pace.node\" => disabled\n}\n"},
-		[]string{bootRotate}, []string{"io.pace.node is disabled and was not started", "launchctl enable system/io.pace.node"},
+		[]string{bootRotate}, []string{"io.pace.node is disabled and was not started",
+			"launchctl enable system/io.pace.node"},
 	},
 	{
 		"disabled and running", map[string]string{"disabled": "\t\"io.pace.node\" => true\n", "loaded.io.pace.node": "state = running"},
@@ -246,7 +248,7 @@ func TestLinksTaken(t *testing.T) {
 		m.write("usr/local/bin/pacectl", "#!/bin/sh\n", 0o755)
 		m.check(os.Symlink("../Cellar/pace/bin/pace-node", filepath.Join(m.root, "usr/local/bin/pace-node"))) // dangling
 		log := m.postinstall()
-		says(t, log, "pacectl is there already and was left", "pace-node is there already and was left", firstIsRunning)
+		says(t, log, "pacectl already exists", "pace-node already exists", firstIsRunning)
 		to, err := os.Readlink(filepath.Join(m.root, "usr/local/bin/pace-node"))
 		if err != nil || to != "../Cellar/pace/bin/pace-node" || m.read("usr/local/bin/pacectl") != "#!/bin/sh\n" {
 			t.Errorf("%q, %v", to, err)

@@ -50,8 +50,9 @@ func TestUninstall(t *testing.T) {
 		if status != 0 {
 			t.Errorf("status %d", status)
 		}
-		says(t, printed, "are removed", "/Library/Application Support/pace-node", "/var/log/pace-node", "still lists this machine", "pacectl remove")
-		if strings.Contains(printed, " stays") {
+		says(t, printed, "are removed", "/Library/Application Support/pace-node", "/var/log/pace-node",
+			"still lists this machine", "pacectl remove")
+		if strings.Contains(printed, " was kept") {
 			t.Errorf("printed %s", printed)
 		}
 		m.called(bootOutRotate, bootOutNode, oneSecond, oneSecond, "socketfilterfw --remove /opt/pace-node/bin/pace-node", "pkgutil --forget io.pace.node")
@@ -110,7 +111,8 @@ func TestUninstallRefuses(t *testing.T) {
 			}
 		}
 		for _, args := range [][]string{{"--purge"}, {"--help", "x"}, {"a", "b"}} {
-			if status, printed := m.run("pace-node-uninstall", args...); status != 2 || !strings.Contains(printed, "unexpected argument") {
+			if status, printed := m.run("pace-node-uninstall", args...); status != 2 ||
+				!strings.Contains(printed, "unexpected argument") {
 				t.Errorf("%q: %d, %q", args, status, printed)
 			}
 		}

@@ -48,7 +48,8 @@ func pacectlManual(w io.Writer) error {
 func nodeManual(w io.Writer) error {
 	var help strings.Builder
 	err := config.Help(&help)
-	fmt.Fprint(w, ".TH PACE-NODE 8 \"\" pace-node\n.SH NAME\npace-node \\- make machines one fleet and configure them\n")
+	fmt.Fprint(w, ".TH PACE-NODE 8 \"\" pace-node\n"+
+		".SH NAME\npace-node \\- make machines one fleet and configure them\n")
 	manSection(w, ".SH DESCRIPTION", help.String())
 	fmt.Fprintln(w, ".SH SEE ALSO\n.BR pacectl (1)")
 	return err

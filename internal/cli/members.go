@@ -140,7 +140,8 @@ func (a *app) removeCmd() *cobra.Command {
 			}
 			return a.done(remove(m))
 		}
-		learners, err := a.offlineFor(filter(f.Members, func(m member) bool { return m.Role == "learner" }), *offlineFor)
+		isLearner := func(m member) bool { return m.Role == "learner" }
+		learners, err := a.offlineFor(filter(f.Members, isLearner), *offlineFor)
 		if err != nil || len(learners) == 0 {
 			return a.done(&control.Done{Said: "No learner has been offline for " + *offlineFor}, err)
 		}

@@ -111,7 +111,8 @@ func (a *app) recoverCmd() *cobra.Command {
 		if cmd.Flags().Changed("follow") || cmd.Flags().Changed("address") {
 			return a.followRecovered(*follow, *address, *yes)
 		}
-		preview, err := request[control.RecoverPreview](a.callNode, wire.VerbStatus, wire.StatusRequest{What: "recover"})
+		preview, err := request[control.RecoverPreview](a.callNode, wire.VerbStatus,
+			wire.StatusRequest{What: "recover"})
 		if err != nil {
 			return err
 		}

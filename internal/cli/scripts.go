@@ -185,7 +185,8 @@ func (a *app) printEnrollList() error {
 		return err
 	}
 	for i, r := range d.Rows {
-		d.Rows[i].Approve = pick(r.Decision == control.DecisionWaiting, a.flagCommand("enroll-approve", r.ID+"@"+r.Key), "")
+		waiting := r.Decision == control.DecisionWaiting
+		d.Rows[i].Approve = pick(waiting, a.flagCommand("enroll-approve", r.ID+"@"+r.Key), "")
 	}
 	return a.print(d, func(t *text) {
 		window := fmt.Sprintf("auto-approve (%d min left)", minutesLeft(d.Window))
@@ -244,7 +245,8 @@ func (a *app) printClusterStatus() error {
 	}
 	return a.print(d, func(t *text) {
 		leader := cmp.Or(d.Leader, &control.Machine{ID: "none"})
-		t.line("fleet %s age %s leader %s revision %d", words(d.Cluster), span(d.AgeMS), words(leader.ID), d.View.Revision)
+		t.line("fleet %s age %s leader %s revision %d", words(d.Cluster), span(d.AgeMS), words(leader.ID),
+			d.View.Revision)
 		t.line("view %s", viewLine(d.View))
 		if d.View.VotersTotal > 1 {
 			t.line("voters %d of %d heard", d.View.VotersHeard, d.View.VotersTotal)
@@ -323,7 +325,8 @@ func membershipLines(t *text, d *control.NodeStatus) {
 	t.line("auto-approve  %s", pick(d.Window.Armed, fmt.Sprint(minutesLeft(d.Window), " min left"), off))
 	if asks := d.Asks; asks != nil {
 		t.line("asks  fleet %s since %s, last signed answer %s %s",
-			words(asks.Cluster, "at", asks.Endpoint), span(asks.AskedMS), words(asks.Outcome), heard(asks.HeardMS, " ago"))
+			words(asks.Cluster, "at", asks.Endpoint), span(asks.AskedMS), words(asks.Outcome),
+			heard(asks.HeardMS, " ago"))
 	}
 }
 

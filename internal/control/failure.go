@@ -69,7 +69,8 @@ func FailureOf(err error) Failure {
 
 // refusalOf explains a node's error frame. For some codes, the frame's text is data rather than a sentence.
 func refusalOf(e *wire.Error) Failure {
-	f := Failure{e.Code.String(), cmp.Or(e.Text, e.Code.String()), "For details, run: pacectl status", config.ExitRefused}
+	f := Failure{e.Code.String(), cmp.Or(e.Text, e.Code.String()), "For details, run: pacectl status",
+		config.ExitRefused}
 	switch e.Code {
 	case wire.CodeUnsupportedVersion, wire.CodeUnknownVerb, wire.CodeMalformed, wire.CodeTooLarge:
 		f.Exit, f.Remedy = config.ExitFailed, "Check that pacectl and the node have the same version."

@@ -256,7 +256,8 @@ func TestPushBeforeTheFirstAnswer(t *testing.T) {
 		conn := pipeTo(t, s, Peer{})
 		r := wire.EnrollRequest{ID: "joiner", Endpoint: "10.1.0.2:6674", Role: wire.RoleLearner}
 		status, b := exchange(t, conn, wire.VerbEnroll, r.Append(nil))
-		if a, err := wire.DecodeEnrollAnswer(b); status != wire.StatusOK || err != nil || a.Outcome != wire.OutcomePending {
+		if a, err := wire.DecodeEnrollAnswer(b); status != wire.StatusOK || err != nil ||
+			a.Outcome != wire.OutcomePending {
 			t.Fatalf("first: %d %v %v", status, a.Outcome, err)
 		}
 		if status, _ = readReply(t, conn); status != wire.StatusPush {

@@ -59,7 +59,8 @@ func FuzzEndpoint(f *testing.F) {
 		if !wire.ValidEndpoint(s) {
 			return
 		}
-		if a, err := netip.ParseAddrPort(s); err == nil && (r == wire.ReachOthers) == (a.Addr().Unmap().IsLoopback() || a.Addr().Unmap().IsUnspecified()) && !a.Addr().IsMulticast() && a.Addr().Unmap() != limitedBroadcast {
+		if a, err := netip.ParseAddrPort(s); err == nil && (r == wire.ReachOthers) == (a.Addr().Unmap().IsLoopback() ||
+			a.Addr().Unmap().IsUnspecified()) && !a.Addr().IsMulticast() && a.Addr().Unmap() != limitedBroadcast {
 			t.Errorf("%q is %d", s, r)
 		}
 	})

@@ -36,7 +36,8 @@ func CheckBackupFile(file string, made bool) error {
 }
 
 // Backup seals this machine: its record and key as they are on disk, and the fleet's state as its node gave it.
-func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, s control.FounderState) (control.Done, error) {
+func (m *Machine) Backup(_ context.Context, file string, passphrase []byte,
+	s control.FounderState) (control.Done, error) {
 	record, key, err := m.readKey()
 	if err != nil {
 		return control.Done{}, err
@@ -76,7 +77,8 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, s co
 }
 
 // Restore puts a backup in the place of this machine's identity.
-func (m *Machine) Restore(_ context.Context, file string, passphrase []byte, sure func(control.Restoring) error) (control.Done, error) {
+func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
+	sure func(control.Restoring) error) (control.Done, error) {
 	if err := m.checkStateDir(); err != nil {
 		return control.Done{}, err
 	}

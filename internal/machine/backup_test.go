@@ -63,17 +63,20 @@ func TestBackupAndRestore(t *testing.T) {
 
 	other := New(fake{}, settings(t, "--state-dir="+filepath.Join(t.TempDir(), "state")))
 	never := func(control.Restoring) error { t.Error("asked"); return nil }
-	if _, err := other.Restore(context.Background(), file, []byte("another passphrase"), never); !errors.Is(err, statedir.ErrPassphrase) {
+	if _, err := other.Restore(context.Background(), file, []byte("another passphrase"), never); !errors.Is(err,
+		statedir.ErrPassphrase) {
 		t.Errorf("a wrong passphrase: %v", err)
 	}
-	if _, err := other.Restore(context.Background(), file, []byte(words), func(control.Restoring) error { return errors.ErrUnsupported }); !errors.Is(err, errors.ErrUnsupported) {
+	if _, err := other.Restore(context.Background(), file, []byte(words),
+		func(control.Restoring) error { return errors.ErrUnsupported }); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("not confirmed: %v", err)
 	}
 	if _, err := os.Lstat(other.Config.StateDir); err == nil {
 		t.Error("something was made before it was confirmed")
 	}
 	var told control.Restoring
-	done, err = other.Restore(context.Background(), file, []byte(words), func(s control.Restoring) error { told = s; return nil })
+	done, err = other.Restore(context.Background(), file, []byte(words),
+		func(s control.Restoring) error { told = s; return nil })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -130,7 +133,8 @@ func TestBackupRefuses(t *testing.T) {
 	if _, err := m.Backup(context.Background(), file(), []byte("short"), f); !errors.Is(err, statedir.ErrPassphrase) {
 		t.Errorf("a weak passphrase: %v", err)
 	}
-	if _, err := m.Backup(context.Background(), file(), []byte(words), g); err == nil || !strings.Contains(err.Error(), "--state-dir") {
+	if _, err := m.Backup(context.Background(), file(), []byte(words), g); err == nil ||
+		!strings.Contains(err.Error(), "--state-dir") {
 		t.Errorf("another machine's state: %v", err)
 	}
 	fresh := New(fake{}, settings(t, "--state-dir="+filepath.Join(t.TempDir(), "state")))

@@ -101,7 +101,8 @@ func TestIdentityIsMintedOnceAndReset(t *testing.T) {
 	if err != nil || !strings.Contains(done.Said, "identity-"+first.NodeID) {
 		t.Errorf("%+v, %v", done, err)
 	}
-	if other, err := deps.Identity(t.Context()); err != nil || other.NodeID == first.NodeID || other.PublicKey == first.PublicKey {
+	if other, err := deps.Identity(t.Context()); err != nil || other.NodeID == first.NodeID ||
+		other.PublicKey == first.PublicKey {
 		t.Errorf("%+v, %v, want another machine", other, err)
 	}
 }

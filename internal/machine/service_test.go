@@ -45,7 +45,8 @@ func (*registrar) AdminSocket(dir string) string {
 
 func TestSurfacesOfSettings(t *testing.T) {
 	h := &registrar{fake: fake{service: "/service", own: "/own"}}
-	got, err := New(h, settings(t, "--fleet-seed=a", "--discovery-reply-port=6682", "--listen=10.0.0.1:7000")).Surfaces(t.Context())
+	got, err := New(h, settings(t, "--fleet-seed=a", "--discovery-reply-port=6682",
+		"--listen=10.0.0.1:7000")).Surfaces(t.Context())
 	want := control.Surfaces{StateDir: "/service", Seeds: []string{"a:6674"}, Surfaces: []control.SurfaceRow{
 		{Name: "node", Proto: "tcp", Port: 7000, Bind: "10.0.0.1", Scope: "network"}, {Name: "raft", Proto: "tcp", Port: 6680, Bind: "*", Scope: "network"},
 		{Name: "discovery-beacon", Proto: "udp", Port: 6681, Bind: "*", Scope: "segment"}, {Name: "discovery-reply", Proto: "udp", Port: 6682, Bind: "*", Scope: "segment"},
@@ -54,7 +55,8 @@ func TestSurfacesOfSettings(t *testing.T) {
 	if d := cmp.Diff(want, got); err != nil || d != "" {
 		t.Errorf("%v\n%s", err, d)
 	}
-	if _, err := New(&registrar{fake: fake{ordinary: true}}, settings(t)).Surfaces(t.Context()); !errors.Is(err, ErrNoStateDir) {
+	if _, err := New(&registrar{fake: fake{ordinary: true}}, settings(t)).Surfaces(t.Context()); !errors.Is(err,
+		ErrNoStateDir) {
 		t.Errorf("%v", err)
 	}
 }
@@ -62,7 +64,8 @@ func TestSurfacesOfSettings(t *testing.T) {
 func TestInstallAsksForWhatWasTyped(t *testing.T) {
 	t.Setenv("PACE_NAME", "from the shell")
 	h := &registrar{fake: fake{service: "/service"}, outcome: host.Outcome{Service: "s", Did: []string{"done"}, StateDir: "/service", Settings: "/e"}}
-	got, err := New(h, settings(t, "--install-service", "--fleet-seed=a", "--config=c.yaml", "--service-name=x", "--firewall-allow=10.0.0.0/8")).Install(t.Context())
+	got, err := New(h, settings(t, "--install-service", "--fleet-seed=a", "--config=c.yaml", "--service-name=x",
+		"--firewall-allow=10.0.0.0/8")).Install(t.Context())
 	if err != nil || got.Service != "s" || len(got.Changed) != 1 || len(got.Notes) != 1 || !strings.Contains(got.Notes[0], "PACE_NAME") {
 		t.Errorf("%+v, %v", got, err)
 	}
@@ -75,10 +78,12 @@ func TestInstallAsksForWhatWasTyped(t *testing.T) {
 	if d := cmp.Diff(want, h.asked); d != "" || len(h.asked.Surfaces) != 5 {
 		t.Error(d)
 	}
-	if _, err := New(h, settings(t, "--install-service", "--state-dir=rel")).Install(t.Context()); err != nil || h.asked.StateDir != filepath.Join(here, "rel") {
+	if _, err := New(h, settings(t, "--install-service", "--state-dir=rel")).Install(t.Context()); err != nil ||
+		h.asked.StateDir != filepath.Join(here, "rel") {
 		t.Errorf("%+v, %v", h.asked, err)
 	}
-	if _, err := New(h, settings(t, "--uninstall-service", "--service-name=y")).Uninstall(t.Context()); err != nil || h.removed != "y" {
+	if _, err := New(h, settings(t, "--uninstall-service", "--service-name=y")).Uninstall(t.Context()); err != nil ||
+		h.removed != "y" {
 		t.Errorf("%q, %v", h.removed, err)
 	}
 }

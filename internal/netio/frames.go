@@ -46,9 +46,11 @@ func ReadRequest(stream net.Conn) (wire.VerbRow, []byte, *wire.Error) {
 func HeaderError(code wire.ErrorCode, row wire.VerbRow, h [wire.RequestHeaderSize]byte) *wire.Error {
 	switch code {
 	case wire.CodeTooLarge:
-		return wire.NewError(code, fmt.Sprintf("%s takes at most %d bytes, this request has %d", row.Name, row.Ceiling, binary.BigEndian.Uint32(h[3:])), "")
+		return wire.NewError(code, fmt.Sprintf("%s takes at most %d bytes, this request has %d", row.Name, row.Ceiling,
+			binary.BigEndian.Uint32(h[3:])), "")
 	case wire.CodeUnsupportedVersion:
-		return wire.NewError(code, fmt.Sprintf("this node speaks protocol versions %d to %d, the request has %d", wire.OldestProtocolVersion, wire.ProtocolVersion, h[1]), "upgrade the older machine")
+		return wire.NewError(code, fmt.Sprintf("this node speaks protocol versions %d to %d, the request has %d",
+			wire.OldestProtocolVersion, wire.ProtocolVersion, h[1]), "upgrade the older machine")
 	case wire.CodeUnknownVerb:
 		return wire.NewError(code, fmt.Sprintf("verb %#02x is unknown to this node", h[2]), "upgrade this node")
 	}

@@ -54,8 +54,10 @@ func TestReadRequest(t *testing.T) {
 		{"then the version", request(0xFC, 9, 0x77, 1<<31, "x"), wire.CodeUnsupportedVersion, 1, "this node speaks protocol versions 1 to 1, the request has 9"},
 		{"version 0", request(0xFC, 0, 0x13, 2, "{}"), wire.CodeUnsupportedVersion, 2, "this node speaks protocol versions 1 to 1, the request has 0"},
 		{"then the verb", request(0xFC, 1, 0x77, 1<<31, "x"), wire.CodeUnknownVerb, 1, "verb 0x77 is unknown to this node"},
-		{"then the length", request(0xFC, 1, 0x10, 1025, "x"), wire.CodeTooLarge, 1, "Enroll takes at most 1024 bytes, this request has 1025"},
-		{"4 GiB claimed", request(0xFC, 1, 0x17, 1<<32-1, "x"), wire.CodeTooLarge, 1, "Work takes at most 4194304 bytes, this request has 4294967295"},
+		{"then the length", request(0xFC, 1, 0x10, 1025, "x"), wire.CodeTooLarge, 1,
+			"Enroll takes at most 1024 bytes, this request has 1025"},
+		{"4 GiB claimed", request(0xFC, 1, 0x17, 1<<32-1, "x"), wire.CodeTooLarge, 1,
+			"Work takes at most 4194304 bytes, this request has 4294967295"},
 		{"less than claimed", request(0xFC, 1, 0x13, 5, "{}"), wire.CodeMalformed, 0, "the request ends early"},
 	} {
 		conn := memory(c.in)

@@ -46,9 +46,12 @@ func (n *Node) enrollList(ctx context.Context) (control.EnrollList, error) {
 			out.Window = control.Window{Armed: true, LeftMS: left.Milliseconds(), ArmedAt: armed.Unix()}
 		}
 		for _, r := range n.list.Rows(now) {
-			row := control.EnrollRow{Decision: decisions[r.Decision], ID: r.ID, Key: r.Key.String(), Name: r.Name, Platform: r.Platform, Version: r.Version,
-				Endpoint: r.Endpoint, Source: r.Source.String(), AgeMS: r.Age.Milliseconds(), HeardMS: r.Heard.Milliseconds(), Attempts: uint64(r.Attempts),
-				AddressDiffers: r.EndpointDiffers, KeyConflict: r.ConflictRow || r.ConflictMember, KeyRejected: r.KeyRejected}
+			row := control.EnrollRow{Decision: decisions[r.Decision], ID: r.ID, Key: r.Key.String(), Name: r.Name,
+				Platform: r.Platform, Version: r.Version,
+				Endpoint: r.Endpoint, Source: r.Source.String(), AgeMS: r.Age.Milliseconds(),
+				HeardMS: r.Heard.Milliseconds(), Attempts: uint64(r.Attempts),
+				AddressDiffers: r.EndpointDiffers, KeyConflict: r.ConflictRow || r.ConflictMember,
+				KeyRejected: r.KeyRejected}
 			if r.NameOf != "" {
 				row.NameOf = &control.NameClash{ID: r.NameOf}
 				if !r.NameHeard.IsZero() {
@@ -87,7 +90,7 @@ func (n *Node) enrollChange(ctx context.Context, p control.Peer, c wire.EnrollCo
 	switch c.Op {
 	case wire.ControlApprove:
 		id, key, _ := wire.ControlMember(c.Argument)
-		if rev, revoked := n.view.Load().Revoked(key); revoked { // its row may still say approved, which it no longer is
+		if rev, revoked := n.view.Load().Revoked(key); revoked { // its row may still say approved
 			return done, wire.NewError(wire.CodeRefusedByRule,
 				fmt.Sprintf("the key of %s was revoked at revision %d and cannot join again", wire.Printable(id), rev),
 				"To join again, stop that machine's node and run there: pace-node --reset-identity")
@@ -206,7 +209,8 @@ func (n *Node) settled(ctx context.Context) error {
 }
 
 // arm starts auto-approval. It first marks the fleet as established.
-func (n *Node) arm(ctx context.Context, p control.Peer, c wire.EnrollControl) (said string, revision uint64, err error) {
+func (n *Node) arm(ctx context.Context, p control.Peer,
+	c wire.EnrollControl) (said string, revision uint64, err error) {
 	seconds, _ := wire.WindowSeconds(c.Argument)
 	d, err := enroll.WindowOf(seconds)
 	if err != nil {

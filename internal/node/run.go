@@ -222,7 +222,8 @@ const leaderSilence = 90 * time.Second
 // health is what the health pages are worked out from.
 func (n *Node) health() control.HealthFacts {
 	l := n.leader()
-	return control.HealthFacts{Alive: n.alive(), Mode: n.mode.Load().String(), LeaderID: l.id, Leader: l.endpoint, SilentFor: n.leaderSilent()}
+	return control.HealthFacts{Alive: n.alive(), Mode: n.mode.Load().String(), LeaderID: l.id, Leader: l.endpoint,
+		SilentFor: n.leaderSilent()}
 }
 
 // alive reports whether the loop turns; the watchdog asks it too.

@@ -73,7 +73,8 @@ func TestSimBetweenTwoModes(t *testing.T) {
 					}
 				}
 				// What these answer is no matter here, as long as the machine goes on.
-				for _, what := range []string{"node", "cluster", "recover", "doctor", "stale", "conditions", "audit", "seat", "agreement", "roster"} {
+				for _, what := range []string{"node", "cluster", "recover", "doctor", "stale", "conditions", "audit",
+					"seat", "agreement", "roster"} {
 					_, _ = a.Status(t.Context(), local, wire.StatusRequest{What: what})
 					_, _ = a.Status(t.Context(), member, wire.StatusRequest{What: what})
 				}

@@ -295,7 +295,8 @@ func TestSimPreApprovedWithFullList(t *testing.T) {
 		s.must(a.ask(context.Background(), func(now time.Time) {
 			for i := range enroll.MaxRows {
 				key := identity.NewPrivateKey([32]byte{1, byte(i)})
-				r := wire.EnrollRequest{ID: fmt.Sprintf("stranger-%d", i), Endpoint: fmt.Sprintf("10.78.%d.1:6674", i), Role: wire.RoleLearner, Key: key.Public()}
+				r := wire.EnrollRequest{ID: fmt.Sprintf("stranger-%d", i), Endpoint: fmt.Sprintf("10.78.%d.1:6674", i),
+					Role: wire.RoleLearner, Key: key.Public()}
 				r.Signature = key.Sign(r.Message())
 				a.list.Judge(now, enroll.Request{EnrollRequest: r, Format: fleet.Format, Source: addrOf(200 + i), SessionKey: key.Public()}, a.facts(now), a.cfg.Entropy)
 			}

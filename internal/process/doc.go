@@ -1,6 +1,5 @@
-// Package process runs one program of somebody else's to its end: a helper or a bundle's script.
-// Its one job is that nothing of it is left: the program has a group of its own (a job object on Windows), which is ended as a
-// whole at a deadline, and what it prints is bounded.
+// Package process runs a helper or a bundle's script, and limits its output.
+// The program gets its own process group (a job object on Windows), so a timeout also stops its children.
 //
 // It must never judge what was printed, nor run a shell that nobody named.
 package process

@@ -26,8 +26,8 @@ const (
 
 // Deps is what the leader's side is given.
 //
-// Post, Queue, Members, Info, Load, Record, Commit, Raise, Clear, Means and HandOver are the loop's: everything but Post is
-// called only inside it, and must not wait. Call, Lease, MemberKey and Cluster are called from any goroutine.
+// Queue, Members, Info, Load, Record, Commit, Raise, Clear, Means and HandOver run in the event loop and must not
+// block. Any goroutine may call Post, Call, Lease, MemberKey and Cluster.
 type Deps struct {
 	// Upgrade has the fleet's bundle install a version on a machine. requested is false while an earlier request waits.
 	Upgrade func(ctx context.Context, id, version string) (requested bool, err error)

@@ -90,7 +90,8 @@ func checkSettings(b *wire.ConfigureBody, _ setting) string {
 		case name == "":
 			return `the key "configuration" holds a setting without a name`
 		case len(name) > MaxSettingName:
-			return fmt.Sprintf("the name of the setting %s has %d bytes; the limit is %d", shown(name), len(name), MaxSettingName)
+			return fmt.Sprintf("the name of the setting %s has %d bytes; the limit is %d", shown(name), len(name),
+				MaxSettingName)
 		case !wire.ValidText(name):
 			return fmt.Sprintf("the name of the setting %s contains a control character", shown(name))
 		}
@@ -194,7 +195,8 @@ type modeRow struct {
 var modeRows = []modeRow{
 	{"form", func(_ string, _ fs.FileMode, ok bool) bool { return !ok }, `is not four octal digits, as in "0640"`},
 	{"open", func(_ string, m fs.FileMode, _ bool) bool { return m&^fileModeMax != 0 }, "allows more than 0755"},
-	{"unreadable", func(_ string, m fs.FileMode, _ bool) bool { return m&fileModeMin == 0 }, "does not let its owner read it"},
+	{"unreadable", func(_ string, m fs.FileMode, _ bool) bool { return m&fileModeMin == 0 },
+		"does not let its owner read it"},
 }
 
 func checkFileModes(b *wire.ConfigureBody, _ setting) string {

@@ -97,7 +97,8 @@ func TestCertificateOfItsOwnKey(t *testing.T) {
 	_, other := ownRequest(t)
 	was := atRest(t, tg)
 	foreign := signed("foreign", other)
-	if a := tg.Work(t.Context(), wire.StepConfigure, encode(t, foreign)); a.OK || !strings.Contains(a.Error, "matches no key") || tg.Refusals()[ReasonPair] != 1 {
+	if a := tg.Work(t.Context(), wire.StepConfigure, encode(t, foreign)); a.OK ||
+		!strings.Contains(a.Error, "matches no key") || tg.Refusals()[ReasonPair] != 1 {
 		t.Errorf("a certificate for another machine: %+v", a)
 	}
 	if d := cmp.Diff(was, tree(t, dir)); d != "" {

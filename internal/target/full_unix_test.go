@@ -122,7 +122,8 @@ func TestModesOnDisk(t *testing.T) {
 func TestOpenerKey(t *testing.T) {
 	tg := provisioned(t, config(folder(t)), "one")
 	key := filepath.Join(tg.cfg.Dir, currentDir, filepath.FromSlash(keyFile))
-	for mode, why := range map[os.FileMode]string{0o400: "", 0o640: WhyDamaged + `: "ssl/private.pem" has unsafe permissions (mode 0640, not 0600)`} {
+	for mode, why := range map[os.FileMode]string{0o400: "",
+		0o640: WhyDamaged + `: "ssl/private.pem" has unsafe permissions (mode 0640, not 0600)`} {
 		if err := os.Chmod(key, mode); err != nil {
 			t.Fatal(err)
 		}
@@ -136,7 +137,8 @@ func TestOpenerKey(t *testing.T) {
 	if err := os.Symlink("/etc/hostname", key); err != nil {
 		t.Fatal(err)
 	}
-	if c := load(filepath.Join(tg.cfg.Dir, currentDir)); c.damage != `"ssl/private.pem" is not a regular file (L---------)` {
+	if c := load(filepath.Join(tg.cfg.Dir,
+		currentDir)); c.damage != `"ssl/private.pem" is not a regular file (L---------)` {
 		t.Errorf("a link: %s", c.damage)
 	}
 }

@@ -23,7 +23,8 @@ func (t *Target) Inventory() (json.RawMessage, error) {
 		return nil, fmt.Errorf("target: cannot encode the inventory: %w", err)
 	}
 	if len(b) > MaxInventory {
-		return nil, fmt.Errorf("target: the inventory has %d bytes; the limit is %d, so use fewer labels", len(b), MaxInventory)
+		return nil, fmt.Errorf("target: the inventory has %d bytes; the limit is %d, so use fewer labels", len(b),
+			MaxInventory)
 	}
 	return b, nil
 }

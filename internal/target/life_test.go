@@ -156,22 +156,27 @@ func allSpoiled() []spoiled {
 			return write(p, "x")
 		}},
 		{"manifest removed", WhyDamaged + ": manifest.json is missing", in(manifestFile), os.Remove},
-		{"manifest empty", WhyDamaged + ": manifest.json is invalid: unexpected end of JSON input", in(manifestFile), func(p string) error { return os.Truncate(p, 0) }},
-		{"manifest of no version", WhyDamaged + ": manifest.json is invalid: format 0, and this version reads 1", in(manifestFile),
+		{"manifest empty", WhyDamaged + ": manifest.json is invalid: unexpected end of JSON input", in(manifestFile),
+			func(p string) error { return os.Truncate(p, 0) }},
+		{"manifest of no version", WhyDamaged + ": manifest.json is invalid: format 0, and this version reads 1",
+			in(manifestFile),
 			func(p string) error { return replaceIn(p, `"format": 1`, `"format": 0`) }},
-		{"manifest with another mode", WhyDamaged + ": manifest.json is invalid: its digest does not match its files", in(manifestFile),
+		{"manifest with another mode", WhyDamaged + ": manifest.json is invalid: its digest does not match its files",
+			in(manifestFile),
 			func(p string) error { return replaceIn(p, `"mode": "0755"`, `"mode": "0700"`) }},
 		{"file removed", WhyDamaged + `: "ssl/private.pem" is missing`, in(keyFile), os.Remove},
-		{"file emptied", WhyDamaged + `: "configuration.json" was changed`, in(configurationFile), func(p string) error { return os.Truncate(p, 0) }},
+		{"file emptied", WhyDamaged + `: "configuration.json" was changed`, in(configurationFile),
+			func(p string) error { return os.Truncate(p, 0) }},
 		{"file grown", WhyDamaged + `: "files/plain" is longer than it was`, in("files/plain"), func(p string) error { return write(p, "x") }},
 		{"byte changed", WhyDamaged + `: "policies/main.rego" was changed`, in("policies/main.rego"),
 			func(p string) error { return replaceIn(p, "main", "mein") }},
-		{"file is a folder", WhyDamaged + `: "files/run.sh" is not a regular file (d---------)`, in("files/run.sh"), func(p string) error {
-			if err := os.Remove(p); err != nil {
-				return err
-			}
-			return os.Mkdir(p, 0o700)
-		}},
+		{"file is a folder", WhyDamaged + `: "files/run.sh" is not a regular file (d---------)`, in("files/run.sh"),
+			func(p string) error {
+				if err := os.Remove(p); err != nil {
+					return err
+				}
+				return os.Mkdir(p, 0o700)
+			}},
 	}
 }
 
@@ -401,7 +406,7 @@ func TestOpenRefuses(t *testing.T) {
 		"no folder":  {func(c *Config) { c.Dir = "" }, "no folder"},
 		"node id":    {func(c *Config) { c.NodeID = "a b" }, `"a b" is not a valid node id`},
 		"cluster":    {func(c *Config) { c.Cluster = "" }, `"" is not a valid fleet id`},
-		"mode":       {func(c *Config) { c.Mode = "sometimes" }, `and not "sometimes"`},
+		"mode":       {func(c *Config) { c.Mode = "sometimes" }, `not "sometimes"`},
 		"a file":     {func(c *Config) { c.Dir = file }, "it is not a folder"},
 		"no parent":  {func(c *Config) { c.Dir = filepath.Join(file, "x") }, "make it usable"},
 		"no parents": {func(c *Config) { c.Dir = filepath.Join(filepath.Dir(file), "x", "y") }, "make it usable"},

@@ -74,9 +74,12 @@ func refusedBodies() []refusedBody {
 		{"no cluster", func(b *wire.ConfigureBody) { b.Cluster = "" }, ReasonOtherCluster, `"cluster" names the fleet ""`},
 		{"no settings", func(b *wire.ConfigureBody) { b.Configuration = nil }, ReasonEmpty, `"configuration" is empty`},
 		{"empty settings", func(b *wire.ConfigureBody) { b.Configuration = map[string]string{} }, ReasonEmpty, `"configuration" is empty`},
-		{"4097 settings", func(b *wire.ConfigureBody) { b.Configuration = times(4097, "s") }, ReasonTooMany, `"configuration" has 4097`},
-		{"257 action policies", func(b *wire.ConfigureBody) { b.ActionPolicies = times(257, "p") }, ReasonTooMany, `"action_policies" has 257`},
-		{"257 rego policies", func(b *wire.ConfigureBody) { b.OPAPolicies = times(257, "p") }, ReasonTooMany, `"opa_policies" has 257`},
+		{"4097 settings", func(b *wire.ConfigureBody) { b.Configuration = times(4097, "s") }, ReasonTooMany,
+			`"configuration" has 4097`},
+		{"257 action policies", func(b *wire.ConfigureBody) { b.ActionPolicies = times(257, "p") }, ReasonTooMany,
+			`"action_policies" has 257`},
+		{"257 rego policies", func(b *wire.ConfigureBody) { b.OPAPolicies = times(257, "p") }, ReasonTooMany,
+			`"opa_policies" has 257`},
 		{"1025 files", func(b *wire.ConfigureBody) {
 			for i := range 1025 {
 				b.Files[fmt.Sprint(i)] = wire.WorkFile{}
@@ -128,23 +131,34 @@ func refusedBodies() []refusedBody {
 		{"file through a file", func(b *wire.ConfigureBody) { withFile("d", "")(b); withFile("d/e/f", "")(b) }, ReasonNameClash, `"d/e/f" goes through "d"`},
 
 		{"certificate no PEM", func(b *wire.ConfigureBody) { b.Certificate = "hello" }, ReasonCertificate, `"certificate" is not PEM`},
-		{"certificate cut", func(b *wire.ConfigureBody) { b.Certificate = leaf.cert + cut(other.cert) }, ReasonCertificate, "invalid PEM"},
+		{"certificate cut", func(b *wire.ConfigureBody) { b.Certificate = leaf.cert + cut(other.cert) },
+			ReasonCertificate, "invalid PEM"},
 		{"certificate cut before a whole one", func(b *wire.ConfigureBody) { b.Certificate = cut(other.cert) + leaf.cert }, ReasonCertificate, `"certificate"`},
-		{"certificate is a key", func(b *wire.ConfigureBody) { b.Certificate = leaf.key }, ReasonCertificate, `"PRIVATE KEY"; only certificates`},
-		{"certificate of nonsense", func(b *wire.ConfigureBody) { b.Certificate = block(certificateType, []byte("nonsense")) }, ReasonCertificate, "block 1"},
+		{"certificate is a key", func(b *wire.ConfigureBody) { b.Certificate = leaf.key }, ReasonCertificate,
+			`"PRIVATE KEY"; only certificates`},
+		{"certificate of nonsense",
+			func(b *wire.ConfigureBody) { b.Certificate = block(certificateType, []byte("nonsense")) },
+			ReasonCertificate, "block 1"},
 		{"ca no PEM", func(b *wire.ConfigureBody) { b.CA = "hello" }, ReasonCA, `"ca" is not PEM`},
-		{"ca of nonsense", func(b *wire.ConfigureBody) { b.CA = leaf.cert + block(certificateType, []byte("nonsense")) }, ReasonCA, `"ca" has an invalid certificate in block 2`},
+		{"ca of nonsense", func(b *wire.ConfigureBody) {
+			b.CA = leaf.cert + block(certificateType, []byte("nonsense"))
+		}, ReasonCA, `"ca" has an invalid certificate in block 2`},
 		{"key no PEM", func(b *wire.ConfigureBody) { b.Key = "hello" }, ReasonKey, `"key" is not PEM`},
 		{"key cut", func(b *wire.ConfigureBody) { b.Key = leaf.key[:len(leaf.key)/2] }, ReasonKey, `"key" is not PEM`},
-		{"key is a certificate", func(b *wire.ConfigureBody) { b.Key = leaf.cert }, ReasonKey, `is a block "CERTIFICATE", not a private key`},
+		{"key is a certificate", func(b *wire.ConfigureBody) { b.Key = leaf.cert }, ReasonKey,
+			`is a block "CERTIFICATE", not a private key`},
 		{"two keys", func(b *wire.ConfigureBody) { b.Key = leaf.key + other.key }, ReasonKey, "has 2 keys"},
-		{"key of nonsense", func(b *wire.ConfigureBody) { b.Key = block("PRIVATE KEY", []byte("nonsense")) }, ReasonKey, "not a valid signing key"},
-		{"key that does not sign", func(b *wire.ConfigureBody) { b.Key = pkcs8(dhKey()) }, ReasonKey, "not a valid signing key"},
+		{"key of nonsense", func(b *wire.ConfigureBody) { b.Key = block("PRIVATE KEY", []byte("nonsense")) }, ReasonKey,
+			"not a valid signing key"},
+		{"key that does not sign", func(b *wire.ConfigureBody) { b.Key = pkcs8(dhKey()) }, ReasonKey,
+			"not a valid signing key"},
 		{"encrypted key", func(b *wire.ConfigureBody) { b.Key = block("ENCRYPTED PRIVATE KEY", []byte("x")) }, ReasonKey, "is encrypted"},
 		{"other key", func(b *wire.ConfigureBody) { b.Key = other.key }, ReasonPair, "does not match"},
 		{"key of another kind", func(b *wire.ConfigureBody) { b.Key = pkcs8(edKey()) }, ReasonPair, "does not match"},
-		{"chain in the wrong order", func(b *wire.ConfigureBody) { b.Certificate = other.cert + leaf.cert }, ReasonPair, "does not match"},
-		{"certificate alone", func(b *wire.ConfigureBody) { b.Key, b.Certificate = "", other.cert }, ReasonPair, `add "key"`},
+		{"chain in the wrong order", func(b *wire.ConfigureBody) { b.Certificate = other.cert + leaf.cert }, ReasonPair,
+			"does not match"},
+		{"certificate alone", func(b *wire.ConfigureBody) { b.Key, b.Certificate = "", other.cert }, ReasonPair,
+			`"key"`},
 		{"key alone", func(b *wire.ConfigureBody) { b.Certificate = "" }, ReasonPair, `no "certificate" for it`},
 	}
 }
@@ -259,7 +273,8 @@ func refusedDocuments() []refusedDocument {
 		return fmt.Appendf(nil, `{"configuration":{"a":"1"},"cluster":%q,%q:%s}`, clusterA, key, value)
 	}
 	return []refusedDocument{
-		{"too large, not UTF-8, not JSON", append(bytes.Repeat([]byte(" "), 4<<20), 0xff), ReasonTooLarge, "4194305 bytes; the limit is 4194304"},
+		{"too large, not UTF-8, not JSON", append(bytes.Repeat([]byte(" "), 4<<20), 0xff), ReasonTooLarge,
+			"4194305 bytes; the limit is 4194304"},
 		{"not UTF-8, not JSON", []byte("{\xff"), ReasonNotUTF8, "not UTF-8"},
 		{"not UTF-8 in a string", wrong("x", "\"\xff\""), ReasonNotUTF8, "not UTF-8"},
 		{"nothing", nil, ReasonNotJSON, "not one JSON document"},

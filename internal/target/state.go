@@ -40,7 +40,8 @@ func decodeState(b []byte) (state, error) {
 	if s.Format != stateFormat {
 		return state{}, fmt.Errorf("format %d, and this version reads %d", s.Format, stateFormat)
 	}
-	if !wire.ValidID(s.Cluster) || !validDemand(s.Demand) || s.Confirmed != "" && !validDigest(s.Confirmed) || !wire.ValidText(s.Asked) {
+	if !wire.ValidID(s.Cluster) || !validDemand(s.Demand) || s.Confirmed != "" && !validDigest(s.Confirmed) ||
+		!wire.ValidText(s.Asked) {
 		return state{}, errors.New("its content is invalid")
 	}
 	return s, nil

@@ -148,10 +148,12 @@ func failed(ctx context.Context, err error) *refusal {
 	case errors.Is(err, errClash):
 		return refuse(ReasonNameClash, wire.Printable(err.Error()))
 	case errors.Is(err, errUndone):
-		return refuse(ReasonStorage, "cannot install or undo the configuration; the next step or start retries: "+wire.Printable(err.Error()))
+		return refuse(ReasonStorage,
+			"cannot install or undo the configuration; the next step or start retries: "+wire.Printable(err.Error()))
 	default:
-		return refuse(ReasonStorage, "cannot write the configuration; the old one is untouched: "+wire.Printable(err.Error())+
-			"; check the free disk space and the folder's permissions")
+		return refuse(ReasonStorage,
+			"cannot write the configuration; the old one is untouched: "+wire.Printable(err.Error())+
+				"; check the free disk space and the folder's permissions")
 	}
 }
 
@@ -265,7 +267,9 @@ func (t *Target) restart(ctx context.Context, raw json.RawMessage) (any, *refusa
 	case c.damage != "":
 		return nil, refuse(ReasonDamaged, "the configuration on this machine is damaged: "+c.damage+"; configure it again")
 	case c.manifest.Digest != body.Digest:
-		return nil, refuse(ReasonOtherDigest, fmt.Sprintf("this machine has the configuration %s, not %s: configure it again", c.manifest.Digest, body.Digest))
+		return nil, refuse(ReasonOtherDigest,
+			fmt.Sprintf("this machine has the configuration %s, not %s: configure it again", c.manifest.Digest,
+				body.Digest))
 	}
 	if err := context.Cause(ctx); err != nil { // the boundary: from here the step completes
 		return nil, ended(err)

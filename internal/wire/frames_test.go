@@ -148,7 +148,8 @@ func TestDocumentNames(t *testing.T) {
 		{WorkRequest{Step: "inventory"}, `{"step":"inventory"}`},
 		{WorkAnswer{OK: true, Error: "e", Transient: true, Body: json.RawMessage(`[]`)}, `{"ok":true,"error":"e","transient":true,"body":[]}`},
 		{StatusRequest{What: "node"}, `{"what":"node"}`},
-		{ClusterRequest{Op: "set", ID: "n", Key: "k", Endpoint: "a:1", Name: "provision.paused", Value: "true"}, `{"op":"set","id":"n","key":"k","endpoint":"a:1","name":"provision.paused","value":"true"}`},
+		{ClusterRequest{Op: "set", ID: "n", Key: "k", Endpoint: "a:1", Name: "provision.paused", Value: "true"},
+			`{"op":"set","id":"n","key":"k","endpoint":"a:1","name":"provision.paused","value":"true"}`},
 		{ClusterAnswer{Revision: 1, Text: "t"}, `{"revision":1,"text":"t"}`},
 		{QueueRequest{Op: "drop", ID: "n", Reason: "r"}, `{"op":"drop","id":"n","reason":"r"}`},
 	} {

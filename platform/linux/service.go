@@ -317,7 +317,8 @@ func (s *services) mayRun(program string) error {
 	}
 	for _, dir := range hidden {
 		if strings.HasPrefix(program, dir+"/") {
-			return &host.Refusal{Err: host.ErrPlace, Wrong: program + " is below " + dir + ", which the service's sandbox does not see", Fix: move}
+			return &host.Refusal{Err: host.ErrPlace,
+				Wrong: program + " is below " + dir + ", which the service's sandbox does not see", Fix: move}
 		}
 	}
 	why, err := s.place(program)

@@ -145,7 +145,8 @@ func TestClocksThatJumpWhileTheFleetWrites(t *testing.T) {
 	w.end(t)
 	agree(t, a, b, c, d)
 	untouched(t, "at the end", fleet.Cluster, modes)
-	if out, err := leads(t, a, b, c).pacectl("machines", "--offline-for=1h"); err != nil || strings.Contains(out, "STATUS") {
+	if out, err := leads(t, a, b, c).pacectl("machines", "--offline-for=1h"); err != nil ||
+		strings.Contains(out, "STATUS") {
 		t.Errorf("somebody counts as silent: %v %s", err, out)
 	}
 	for n := range modes {

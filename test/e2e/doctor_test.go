@@ -173,7 +173,8 @@ func TestDoctorDiskNearlyFull(t *testing.T) {
 func TestDoctorFirewallDropsAnswers(t *testing.T) { // field case P10
 	t.Parallel()
 	l := newLAN(t, 2)
-	l.hosts[0].nft(`table inet fw { chain in { type filter hook input priority 0; meta l4proto udp udp dport != 6681 drop; }; }`)
+	l.hosts[0].nft(`table inet fw { chain in { type filter hook input priority 0; ` +
+		`meta l4proto udp udp dport != 6681 drop; }; }`)
 	a := l.hosts[0].start(t, "alder", metered)
 	nextSecond(t)
 	b := l.hosts[1].start(t, "birch", metered)
@@ -377,7 +378,8 @@ func TestDoctorAnotherMachine(t *testing.T) {
 	d = b.doctor(l.hosts[0].addr.String())
 	d.finds(t, "notice", "udp", "6681", "pacectl doctor")
 	d.finds(t, "warning", "consensus", "10.1.0.2:6680", "pacectl doctor")
-	b.doctor(l.hosts[0].addr.String()+":6690").finds(t, "problem", "tcp", "6690", "pacectl doctor") // its metrics are for itself alone
+	// its metrics are for itself alone
+	b.doctor(l.hosts[0].addr.String()+":6690").finds(t, "problem", "tcp", "6690", "pacectl doctor")
 	var stranger net.Listener
 	l.hosts[2].in(func() { stranger, _ = net.Listen("tcp4", "10.1.0.4:6674") })
 	if stranger == nil {

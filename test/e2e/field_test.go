@@ -84,7 +84,8 @@ func TestTwoGrownFleetsSayThatTheyMeet(t *testing.T) { // field case P13
 	}
 	until(t, "birch says that its seed is not followed", func() (bool, string) {
 		out, err := b2.pacectl("node")
-		return err == nil && strings.Contains(out, a1.endpoint()) && strings.Contains(out, "pacectl leave"), fmt.Sprint(err, out)
+		return err == nil && strings.Contains(out, a1.endpoint()) && strings.Contains(out, "pacectl leave"),
+			fmt.Sprint(err, out)
 	})
 	b2.follows(b1)
 	a2.follows(a1)

@@ -380,7 +380,8 @@ func TestKeysBeyondTheirRole(t *testing.T) {
 			got := c.metrics().of(t, refusedSessions(netio.RefusePeerKey))
 			return got >= 2, fmt.Sprint(got)
 		})
-		wants(t, c.log.String(), "the machine at that address has an unexpected key", "reason=peer-key", "source="+a.host.addr.String())
+		wants(t, c.log.String(), "the machine at that address has an unexpected key", "reason=peer-key",
+			"source="+a.host.addr.String())
 		select {
 		case what := <-thief.followed:
 			t.Errorf("it is followed: %s", what)

@@ -102,7 +102,8 @@ printf '{"configuration":{"greeting":"%s"}}' "$(cat "$1/greeting")"`+"\n")
 	if n := lines("ended." + d.id()); n == ended {
 		t.Error("the helper was ended in the middle")
 	}
-	if bad := "event=drain-timeout"; strings.Contains(lead.log.String(), bad) { // that it hands over is TestStoppedLeaderHandsOver
+	if bad := "event=drain-timeout"; strings.Contains(lead.log.String(),
+		bad) { // that it hands over is TestStoppedLeaderHandsOver
 		t.Errorf("it says %q:\n%s", bad, lead.log)
 	}
 	next := leads(t, others(lead, a, b, c)...)

@@ -122,7 +122,8 @@ func (b *tab) click(on chromedp.CSS) {
 	b.t.Helper()
 	b.waits(string(on), fmt.Sprintf("document.querySelector(%s)", quoted(string(on))))
 	watch := fmt.Sprintf(`window.hit = false;
-		!addEventListener('click', (e) => { hit = !!e.target.closest(%s); }, {capture: true, once: true})`, quoted(string(on)))
+		!addEventListener('click', (e) => { hit = !!e.target.closest(%s); }, {capture: true, once: true})`,
+		quoted(string(on)))
 	until(b.t, "a click on "+string(on), func() (bool, string) {
 		if _, err := try[bool](b, watch); err != nil {
 			return false, err.Error()

@@ -145,7 +145,8 @@ func (l *lab) upgrade(before map[int]node) {
 		goOn(fmt.Sprintf("host %d is away", host), others...)
 		if len(upgraded) > 0 {
 			l.until(upgraded[0], patience, "pacectl node --json | grep -q mixed-node-versions")
-			if said := l.try(upgraded[0], change+"; echo status $?"); !strings.Contains(said, "remedy: ") || strings.HasSuffix(said, "status 0") {
+			if said := l.try(upgraded[0], change+"; echo status $?"); !strings.Contains(said, "remedy: ") ||
+				strings.HasSuffix(said, "status 0") {
 				l.t.Errorf("a change that host %d cannot read: %s", host, said)
 			}
 		}
@@ -212,7 +213,8 @@ func TestFirewalls(t *testing.T) {
 	l.install(2, newVersion)
 	id, _ := l.identity(2)
 	other, _ := l.identity(1)
-	l.until(1, patience, "pacectl approve --list --json | grep -q "+id+" || pacectl node --json | grep -q '\"mode\":\"pending\"'")
+	l.until(1, patience, "pacectl approve --list --json | grep -q "+id+
+		" || pacectl node --json | grep -q '\"mode\":\"pending\"'")
 	l.run(2, "systemctl stop pace-node")
 	l.run(1, "systemctl stop firewalld")
 
@@ -221,7 +223,8 @@ func TestFirewalls(t *testing.T) {
 	l.run(1, "ufw allow from 10.79.0.0/24 to any app pace-node")
 	l.until(2, patience, open)
 	l.run(2, "systemctl start pace-node")
-	l.until(2, patience, "pacectl approve --list --json | grep -q "+other+" || pacectl node --json | grep -q '\"mode\":\"pending\"'")
+	l.until(2, patience, "pacectl approve --list --json | grep -q "+other+
+		" || pacectl node --json | grep -q '\"mode\":\"pending\"'")
 	l.run(1, "ufw --force disable; nft flush ruleset")
 
 	// nft looks for control groups in /sys/fs/cgroup, which is the older hierarchy in these systems.

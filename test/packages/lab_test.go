@@ -47,7 +47,9 @@ func boot(t *testing.T, hosts int) *lab {
 	t.Cleanup(func() {
 		if t.Failed() {
 			for i := 1; i <= hosts; i++ {
-				t.Logf("host %d:\n%s", i, l.try(i, "journalctl --no-pager -n 30 -u 'pace-node*' | cut -c1-200; systemctl status pace-node --no-pager -n 0"))
+				t.Logf("host %d:\n%s", i,
+					l.try(i, "journalctl --no-pager -n 30 -u 'pace-node*' | cut -c1-200; "+
+						"systemctl status pace-node --no-pager -n 0"))
 			}
 		}
 		l.script(bootTime, "down")

@@ -429,6 +429,7 @@ func TestWindowsJoinsLinux(t *testing.T) {
 	l.run(1, "pace-node --cluster-set=enrollment.per-source=8")
 	w.run("sc", "start", "PaceNode")
 	w.measures(wineReady, `pace_fleet_revision [0-9]+`, func(line string) bool {
-		return line == "pace_fleet_revision "+l.run(1, `pacectl status --json | grep -o '"revision":[0-9]*' | head -n 1 | cut -d: -f2`)
+		return line == "pace_fleet_revision "+l.run(1,
+			`pacectl status --json | grep -o '"revision":[0-9]*' | head -n 1 | cut -d: -f2`)
 	})
 }

@@ -45,7 +45,8 @@ esac
 `
 
 // moved are the folders of the machine that a script in the scratch folder sees elsewhere.
-var moved = []string{"/etc/default", "/etc/pace-node", "/run/systemd/system", "/var/lib/", "/usr/libexec/pace-node", "/usr/share/debconf", "/usr/bin/pace-node", "/usr/bin/.pace-node", "/etc/systemd/system", "/proc/self/mountinfo"}
+var moved = []string{"/etc/default", "/etc/pace-node", "/run/systemd/system", "/var/lib/", "/usr/libexec/pace-node",
+	"/usr/share/debconf", "/usr/bin/pace-node", "/usr/bin/.pace-node", "/etc/systemd/system", "/proc/self/mountinfo"}
 
 // scratch is a machine that is a folder.
 type scratch struct {
@@ -168,7 +169,8 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 		{"deb/postinst", "configure 0.0.1-1", image, 0, readied, ""},
 		{"deb/postinst", "configure 0.0.1-1", sysd + " removed", 0, readied + reload + start, ""},
 		{"deb/postinst", "configure 0.0.1-1", sysd + " disabled", 0, noted + reload + restart, ""},
-		{"deb/postinst", "configure", sysd + " unstartable", 0, readied + reload + start, "systemctl status pace-node.service"},
+		{"deb/postinst", "configure", sysd + " unstartable", 0, readied + reload + start,
+			"systemctl status pace-node.service"},
 		{"deb/postinst", "configure 0.0.1-1", sysd + " unstartable", 0, readied + reload + restart, "did not restart"},
 		{"deb/postinst", "configure", sysd + " refused", 1, "", "PACE_FLEET_SEED is refused: that is bad"},
 		{"deb/postinst", "abort-upgrade 0.0.2-1", sysd, 0, "", ""},
@@ -182,9 +184,11 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 		{"deb/postinst", "something-new 1", sysd, 0, "", ""},
 
 		{"deb/prerm", "remove", sysd, 0, "deb-systemd-invoke stop pace-node.service pace-node-bundle.socket", ""},
-		{"deb/prerm", "remove in-favour other 1", sysd, 0, "deb-systemd-invoke stop pace-node.service pace-node-bundle.socket", ""},
+		{"deb/prerm", "remove in-favour other 1", sysd, 0,
+			"deb-systemd-invoke stop pace-node.service pace-node-bundle.socket", ""},
 		{"deb/prerm", "remove", image, 0, "", ""},
-		{"deb/prerm", "remove", sysd + " unstoppable", 0, "deb-systemd-invoke stop pace-node.service pace-node-bundle.socket", ""},
+		{"deb/prerm", "remove", sysd + " unstoppable", 0,
+			"deb-systemd-invoke stop pace-node.service pace-node-bundle.socket", ""},
 		{"deb/prerm", "upgrade 0.0.2-1", sysd, 0, "", ""},
 		{"deb/prerm", "failed-upgrade 0.0.1-1 0.0.2-1", sysd, 0, "", ""},
 		{"deb/prerm", "failed-upgrade 0.0.1-1", sysd, 0, "", ""},
@@ -223,7 +227,8 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 		{"rpm/post", "2", sysd, 0, "systemd-sysusers pace-node.conf; systemctl --system daemon-reload", ""},
 		{"rpm/post", "3", sysd, 0, "systemd-sysusers pace-node.conf; systemctl --system daemon-reload", ""},
 		{"rpm/post", "2", image, 0, "systemd-sysusers pace-node.conf", ""},
-		{"rpm/preun", "0", sysd, 0, "systemctl --no-reload disable --now pace-node.service pace-node-bundle.socket", ""},
+		{"rpm/preun", "0", sysd, 0, "systemctl --no-reload disable --now pace-node.service pace-node-bundle.socket",
+			""},
 		{"rpm/preun", "0", image, 0, "systemctl --no-reload disable pace-node.service", ""},
 		{"rpm/preun", "1", sysd, 0, "", ""},
 		{"rpm/preun", "2", sysd, 0, "", ""},

@@ -127,7 +127,9 @@ func TestServiceOfBareProgram(t *testing.T) {
 	l.run(1, "mkdir /root/site")
 	l.writeScript("apply", "touch /root/applied")
 	l.run(1, pushSite+" && test -e /root/applied")
-	l.same("its removal", l.changed(1, "--uninstall-service"), "corp-pace.service is stopped\npace-node-bundle.socket is stopped\ncorp-pace.service is disabled\n/etc/systemd/system/corp-pace.service is removed")
+	l.same("its removal", l.changed(1, "--uninstall-service"),
+		"corp-pace.service is stopped\npace-node-bundle.socket is stopped\ncorp-pace.service is disabled\n"+
+			"/etc/systemd/system/corp-pace.service is removed")
 }
 
 // TestServiceBesideThePackage: a packaged unit is enabled, and never hidden.

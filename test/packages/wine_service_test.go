@@ -176,7 +176,8 @@ pin -$`); !want.MatchString(surfaces) {
 	if said := w.untilSays(wineReady, "STOPPED", "sc", "query", "PaceNode"); !strings.Contains(said, "SERVICE_EXIT_CODE  : 78") {
 		t.Errorf("refused settings:\n%s", said)
 	}
-	if said, code := w.try(wineNode, "--install-service"); code != 78 || !strings.Contains(said, `HKLM\Software\Pace\Node: invalid PACE_LISTEN`) {
+	if said, code := w.try(wineNode, "--install-service"); code != 78 ||
+		!strings.Contains(said, `HKLM\Software\Pace\Node: invalid PACE_LISTEN`) {
 		t.Errorf("status %d: %s", code, said)
 	}
 	w.says("changed", []string{`HKLM\Software\Pace\Node holds PACE_LISTEN`, `the firewall has the rule "PaceNode node tcp/6674"`, `the firewall's rule "PaceNode node tcp/7000" is gone`, "the service PaceNode is started"},
