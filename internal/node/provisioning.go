@@ -293,7 +293,7 @@ func (n *Node) leadership(now time.Time) {
 // Queue implements control.Backend.
 func (n *Node) Queue(ctx context.Context, p control.Peer, r wire.QueueRequest) (json.RawMessage, error) {
 	if !n.isLeader() {
-		if r.Op == "list" || r.Op == "show" || r.Op == "history" {
+		if r.Op == "list" || r.Op == "show" {
 			return n.queueElsewhere(ctx, r)
 		}
 		return nil, n.notLeading("Only the leader configures machines. Run this on a voter.")
@@ -303,12 +303,8 @@ func (n *Node) Queue(ctx context.Context, p control.Peer, r wire.QueueRequest) (
 	switch r.Op {
 	case "list":
 		return n.queueList(ctx)
-	case "show", "history":
+	case "show":
 		return n.queueShow(ctx, r.ID)
-	case "retry":
-		text, err = n.provisioner.Retry(ctx, r.ID)
-	case "drop":
-		text, err = n.provisioner.Drop(ctx, r.ID)
 	case "pause":
 		text, err = "The rollout is paused. Running steps will finish.", n.pauseQueue(ctx, true, n.actor(p))
 	case "resume":

@@ -78,7 +78,7 @@ func TestSimBetweenTwoModes(t *testing.T) {
 					_, _ = a.Status(t.Context(), local, wire.StatusRequest{What: what})
 					_, _ = a.Status(t.Context(), member, wire.StatusRequest{What: what})
 				}
-				for _, op := range []string{"list", "show", "history", "retry", "drop", "pause", "resume", "reprovision"} {
+				for _, op := range []string{"list", "show", "pause", "resume", "reprovision"} {
 					_, _ = a.Queue(t.Context(), local, wire.QueueRequest{Op: op, ID: b.id})
 				}
 				_, _ = a.Query(t.Context(), member)

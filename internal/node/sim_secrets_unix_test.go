@@ -80,7 +80,7 @@ func publicSurfaces(s *sim, n *Node, member string) map[string]string {
 		s.must(err)
 		out["status "+what] = string(doc)
 	}
-	for _, op := range []string{"list", "show", "history", "run-helper"} {
+	for _, op := range []string{"list", "show", "run-helper"} {
 		doc, err := n.Queue(s.t.Context(), control.Peer{}, wire.QueueRequest{Op: op, ID: member})
 		out["queue "+op] = fmt.Sprint(string(doc), err)
 	}
@@ -152,8 +152,7 @@ func TestSimSecretsStayPrivate(t *testing.T) {
 			answer("}"),
 		} {
 			write("helper", script)
-			queue("reprovision") // One of the two is refused, depending on how the last run ended.
-			queue("retry")
+			queue("reprovision")
 			time.Sleep(2 * time.Minute)
 			private["dry run"] += queue("run-helper")
 			for _, n := range s.nodes {

@@ -392,7 +392,7 @@ func (x *teller) person(lead *Node, step simfleet.Step) {
 	case simfleet.ActSet:
 		key, value, _ := strings.Cut(step.Arg, "=")
 		x.ask1(lead, wire.ClusterRequest{Op: "set", Name: key, Value: value}, nil)
-	case simfleet.ActPause, simfleet.ActReprovision, simfleet.ActRetry, simfleet.ActDrop:
+	case simfleet.ActPause, simfleet.ActReprovision:
 		x.queueVerb(lead, step)
 	}
 }

@@ -145,7 +145,7 @@ func TestOperatorVerbs(t *testing.T) {
 		defer f.close()
 		f.add("parked", func(m *machine) { m.refuse["configure"] = wire.WorkAnswer{Error: "no PEM"} })
 		f.add("idle", func(m *machine) { m.wants = false })
-		if _, err := f.p.Retry(ctx, "parked"); !errors.Is(err, ErrNotLeading) {
+		if _, err := f.p.Reprovision(ctx, "parked"); !errors.Is(err, ErrNotLeading) {
 			t.Fatalf("without leadership: %v", err)
 		}
 		f.p.Lead(true)
@@ -164,29 +164,11 @@ func TestOperatorVerbs(t *testing.T) {
 			}
 			sentences[e.Text] = name
 		}
-		refuse("a stranger", f.p.Retry, "stranger", "pacectl machines")
-		refuse("never asked", f.p.Retry, "idle", "pacectl apply idle")
-		f.with("parked", func(m *machine) {
-			delete(m.refuse, "configure")
-			m.fail["configure"] = func(int) error { return errHang }
-		})
-		if text, err := f.p.Retry(ctx, "parked"); err != nil || text == "" {
-			t.Fatalf("%q %v", text, err)
-		}
-		time.Sleep(time.Second)
-		synctest.Wait()
-		refuse("running", f.p.Retry, "parked", "pacectl show parked")
-		if text, err := f.p.Drop(ctx, "parked"); err != nil || text == "" {
-			t.Fatalf("%q %v", text, err)
-		}
-		synctest.Wait()
-		f.want("busy_workers", "", 0) // its run is cancelled
-		f.with("parked", func(m *machine) { delete(m.fail, "configure") })
+		f.with("parked", func(m *machine) { delete(m.refuse, "configure") })
 		if _, err := f.p.Reprovision(ctx, "parked"); err != nil {
 			t.Fatal(err)
 		}
 		f.provisioned(1, time.Second)
-		refuse("confirmed", f.p.Retry, "parked", "pacectl apply parked")
 		// A machine that does not want anything is provisioned when a person says so.
 		if _, err := f.p.Reprovision(ctx, "idle"); err != nil {
 			t.Fatal(err)

@@ -151,20 +151,6 @@ func TestAWishOutlivesTheLeader(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		synctest.Wait()
 
-		// Dropped is dropped for the next leader too.
-		f.with("a", func(m *machine) { m.wants = false; m.fail["configure"] = func(int) error { return errHang } })
-		if _, err := f.p.Reprovision(ctx, "a"); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := f.p.Drop(ctx, "a"); err != nil {
-			t.Fatal(err)
-		}
-		f.p.Lead(false)
-		f.p.Lead(true)
-		time.Sleep(5 * time.Minute)
-		synctest.Wait()
-		f.want("waiting_nodes", "", 0)
-
 		// What the state does not hold is no success.
 		f.mu.Lock()
 		f.commitErr = errors.New("no quorum")

@@ -76,24 +76,7 @@ func (p *Provisioner) atStage(e *queue.Entry) {
 	}
 }
 
-// Retry, Drop and Reprovision are the operator's verbs on one machine. A verb without an effect is an error that says
-// why, a *wire.Error with a hint.
-func (p *Provisioner) Retry(ctx context.Context, id string) (string, error) {
-	return p.verb(ctx, id, func(now time.Time) queue.Answer { return p.deps.Queue.Retry(now, id) })
-}
-
-// Drop takes a machine out of the queue and cancels its run.
-func (p *Provisioner) Drop(ctx context.Context, id string) (string, error) {
-	return p.verb(ctx, id, func(time.Time) queue.Answer {
-		a := p.deps.Queue.Drop(id)
-		if a == queue.AnswerDropped {
-			p.letGo(id)
-		}
-		return a
-	})
-}
-
-// Reprovision runs a member's cycle whatever its state.
+// Reprovision runs a member's cycle whatever its state. A request without effect returns a *wire.Error.
 func (p *Provisioner) Reprovision(ctx context.Context, id string) (string, error) {
 	return p.verb(ctx, id, func(now time.Time) queue.Answer {
 		if _, standing := p.deps.MemberKey(id); standing != StandingMember {
@@ -130,8 +113,6 @@ func (p *Provisioner) verb(ctx context.Context, id string, f func(now time.Time)
 				if why&queue.PauseNothingToProvisionWith != 0 { // resuming would not help
 					hint = "Start the leader with a working --provision-helper=PATH or --provision-default=FILE."
 				}
-			case row.Answer == queue.AnswerUnknown, row.Answer == queue.AnswerConfirmed, row.Answer == queue.AnswerRunning:
-				hint += " " + p.name(id)
 			}
 			err = wire.NewError(wire.CodeRefusedByRule, text, hint)
 			text = ""

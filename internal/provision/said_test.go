@@ -1,7 +1,6 @@
 package provision
 
 import (
-	"context"
 	"log/slog"
 	"strings"
 	"testing"
@@ -54,17 +53,6 @@ func TestTheSameFailureIsSaidOnceAMinute(t *testing.T) {
 		synctest.Wait()
 		if said("a", "read-only file system") != 1 || said("a", "no space left") != 1 || said("b", "no space left") != 2 {
 			t.Errorf("after 80 s:\n%s", log.String())
-		}
-		// A person's word begins anew: what was dropped is news when it fails again.
-		if _, err := f.p.Drop(context.Background(), "b"); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := f.p.Reprovision(context.Background(), "b"); err != nil {
-			t.Fatal(err)
-		}
-		synctest.Wait()
-		if n := said("b", "no space left"); n != 3 {
-			t.Errorf("after it was dropped: said %d times", n)
 		}
 		f.p.Lead(false)
 		f.sync(func(time.Time) {

@@ -87,9 +87,7 @@ var deeds = map[string]func(h *history, id string, n int){
 	"mends":    func(h *history, id string, _ int) { h.change(id, func(m *machine) { delete(m.refuse, "configure") }) },
 	"reach":    func(h *history, id string, _ int) { h.p.SessionUp(id) },
 	"removed":  func(h *history, id string, _ int) { h.p.Removed(id) },
-	"retry":    func(h *history, id string, _ int) { h.verb(h.p.Retry, id) },
 	"again":    func(h *history, id string, _ int) { h.verb(h.p.Reprovision, id) },
-	"drop":     func(h *history, id string, _ int) { h.verb(h.p.Drop, id) },
 	"pause":    func(h *history, _ string, _ int) { _ = h.p.Pause(context.Background()) },
 	"resume":   func(h *history, _ string, _ int) { _ = h.p.Resume(context.Background()) },
 	"discover": func(h *history, _ string, _ int) { h.p.Discover() },
@@ -139,7 +137,7 @@ func (h *history) settle(ids []string) {
 	h.lead(true)
 	synctest.Wait()
 	for _, id := range ids {
-		_, _ = h.p.Retry(context.Background(), id) // of those that are parked
+		_, _ = h.p.Reprovision(context.Background(), id) // of those that are parked
 	}
 	time.Sleep(40 * time.Minute) // a wait after failures is at most ten
 	h.check()

@@ -43,7 +43,7 @@ func TestRule1NotDue(t *testing.T) {
 		add(t, q, late, event("a", late, bootA), NotDue)
 		add(t, q, late, event("a", late, bootB), Admitted) // a new boot makes a parked one due
 		q = parked()
-		if a := q.Retry(late, "a"); a != AnswerQueued { // and so does a person
+		if a := q.Reprovision(late, "a"); a != AnswerQueued { // and so does a person
 			t.Fatalf("Retry = %v", a.Row())
 		}
 		sound(t, q)
@@ -295,7 +295,7 @@ func TestRule5BootDuringTheHold(t *testing.T) {
 	})
 	t.Run("an operator overrides hold and backoff", func(t *testing.T) {
 		q := held()
-		if a := q.Retry(now, "a"); a != AnswerQueued {
+		if a := q.Reprovision(now, "a"); a != AnswerQueued {
 			t.Fatalf("Retry of a held one: %s", a.Row().Text)
 		}
 		state(t, q, "a", StateWaiting)

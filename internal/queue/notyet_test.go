@@ -14,7 +14,7 @@ func TestRefusedForNow(t *testing.T) {
 	add(t, q, t0, seen("a", t0), Admitted)
 	for range 4 { // it waits the longer for each of these
 		finish(t, q, t0, take(t, q, t0, "a"), Result{Outcome: OutcomeError, Stage: StageHelper, Error: "exit 3"})
-		q.Retry(t0, "a")
+		q.Reprovision(t0, "a")
 	}
 	now := t0
 	var first time.Time
@@ -50,7 +50,7 @@ func TestRefusedForNow(t *testing.T) {
 		t.Fatalf("after %s: %+v", now.Sub(first), e)
 	}
 	// Whatever else happens begins its patience anew.
-	q.Retry(now, "a")
+	q.Reprovision(now, "a")
 	finish(t, q, now, take(t, q, now, "a"), Result{Outcome: OutcomeUnwanted})
 	now = now.Add(time.Hour)
 	add(t, q, now, seen("a", now), Admitted)

@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// checkAnswers is an operator's retry, drop and reprovision in every state: never 0 without an effect, and each refusal
-// with its own sentence.
+// checkAnswers tries Reprovision in every state. It must report success only if it has an effect.
 func checkAnswers() error {
 	fresh := func(prepare func(q *Queue)) *Queue {
 		q := leading(10)
@@ -27,50 +26,29 @@ func checkAnswers() error {
 	parked := end(Result{Outcome: OutcomeError, Stage: StageHelper, Error: "x", Permanent: true})
 	held := end(Result{Outcome: OutcomeSuccess, Stage: StageRestart})
 	for _, c := range []struct {
-		name                     string
-		prepare                  func(q *Queue)
-		retry, reprovision, drop Answer
+		name        string
+		prepare     func(q *Queue)
+		reprovision Answer
 	}{
-		{"unknown", func(*Queue) {}, AnswerUnknown, AnswerQueued, AnswerUnknown},
-		{"waiting", put, AnswerWaiting, AnswerWaiting, AnswerDropped},
-		{"running", func(q *Queue) { run(q) }, AnswerRunning, AnswerAgain, AnswerDropped},
-		{"held", held, AnswerQueued, AnswerQueued, AnswerDropped},
-		{"confirmed", func(q *Queue) { held(q); q.Confirmed(t0, "a") }, AnswerConfirmed, AnswerQueued, AnswerDropped},
-		{"confirmed long ago", func(q *Queue) { held(q); q.Confirmed(t0, "a"); q.Tick(t0.Add(time.Minute)) }, AnswerConfirmed, AnswerQueued, AnswerNothing},
-		{"parked", parked, AnswerQueued, AnswerQueued, AnswerDropped},
-		{"deferred", end(Result{Outcome: OutcomeDeferred, Stage: StageHelper}), AnswerQueued, AnswerQueued, AnswerDropped},
-		{"backing off", end(Result{Outcome: OutcomeError, Stage: StageHelper}), AnswerQueued, AnswerQueued, AnswerDropped},
-		{"shut down", func(q *Queue) { end(Result{Outcome: OutcomeShutdown})(q); q.Tick(t0.Add(time.Minute)) }, AnswerQueued, AnswerQueued, AnswerNothing},
-		{"paused", func(q *Queue) { parked(q); q.Pause(PauseOperator) }, AnswerPaused, AnswerPaused, AnswerDropped},
-		{"full", func(q *Queue) { parked(q); q.cfg.Capacity = 1; q.Add(t0, seen("b", t0)) }, AnswerFull, AnswerFull, AnswerDropped},
+		{"unknown", func(*Queue) {}, AnswerQueued},
+		{"waiting", put, AnswerWaiting},
+		{"running", func(q *Queue) { run(q) }, AnswerAgain},
+		{"held", held, AnswerQueued},
+		{"confirmed", func(q *Queue) { held(q); q.Confirmed(t0, "a") }, AnswerQueued},
+		{"confirmed long ago", func(q *Queue) { held(q); q.Confirmed(t0, "a"); q.Tick(t0.Add(time.Minute)) }, AnswerQueued},
+		{"parked", parked, AnswerQueued},
+		{"deferred", end(Result{Outcome: OutcomeDeferred, Stage: StageHelper}), AnswerQueued},
+		{"backing off", end(Result{Outcome: OutcomeError, Stage: StageHelper}), AnswerQueued},
+		{"shut down", func(q *Queue) { end(Result{Outcome: OutcomeShutdown})(q); q.Tick(t0.Add(time.Minute)) }, AnswerQueued},
+		{"paused", func(q *Queue) { parked(q); q.Pause(PauseOperator) }, AnswerPaused},
+		{"full", func(q *Queue) { parked(q); q.cfg.Capacity = 1; q.Add(t0, seen("b", t0)) }, AnswerFull},
 	} {
 		q := fresh(c.prepare)
 		was := q.gen
-		if got := q.Retry(t0, "a"); got != c.retry {
-			return fmt.Errorf("%s: retry says %q", c.name, got.Row().Text)
-		} else if got.Row().Effect != (q.gen > was) {
-			return fmt.Errorf("%s: retry says %q with %d new runs", c.name, got.Row().Text, q.gen-was)
-		}
-		q = fresh(c.prepare)
-		was = q.gen
 		if got := q.Reprovision(t0, "a"); got != c.reprovision {
 			return fmt.Errorf("%s: reprovision says %q", c.name, got.Row().Text)
 		} else if got.Row().Effect != (q.gen > was) {
 			return fmt.Errorf("%s: reprovision says %q with %d new runs", c.name, got.Row().Text, q.gen-was)
-		}
-		q = fresh(c.prepare)
-		before, _ := q.Entry("a")
-		waiting := q.Waiting()
-		got := q.Drop("a")
-		if got != c.drop {
-			return fmt.Errorf("%s: drop says %q", c.name, got.Row().Text)
-		}
-		if e, _ := q.Entry("a"); got.Row().Effect && e.State != StateNone && e.State != StateConfirmed {
-			return fmt.Errorf("%s: dropped, and %q", c.name, e.State)
-		}
-		after, _ := q.Entry("a")
-		if got.Row().Effect != (before.State != after.State || waiting != q.Waiting()) {
-			return fmt.Errorf("%s: drop says %q, and it was %q, is %q", c.name, got.Row().Text, before.State, after.State)
 		}
 		if err := faults(q); err != nil {
 			return err
@@ -96,21 +74,21 @@ func TestRetryTwiceIsOneAttempt(t *testing.T) {
 	q := leading(10)
 	add(t, q, t0, seen("a", t0), Admitted)
 	finish(t, q, t0, take(t, q, t0, "a"), Result{Outcome: OutcomeError, Stage: StageHelper, Error: "x", Permanent: true})
-	if a := q.Retry(t0, "a"); a != AnswerQueued {
+	if a := q.Reprovision(t0, "a"); a != AnswerQueued {
 		t.Fatal(a.Row().Text)
 	}
-	if a := q.Retry(t0, "a"); a != AnswerWaiting {
+	if a := q.Reprovision(t0, "a"); a != AnswerWaiting {
 		t.Fatal(a.Row().Text)
 	}
 	take(t, q, t0, "a")
 	none(t, q, t0)
 }
 
-func TestDropOfARunningOneEndsIt(t *testing.T) {
+func TestRemovingARunningMachineEndsItsRun(t *testing.T) {
 	q := leading(10)
 	add(t, q, t0, seen("a", t0), Admitted)
 	j := take(t, q, t0, "a")
-	if a := q.Drop("a"); a != AnswerDropped || q.IsCurrent("a", j.Generation) {
+	if q.Removed("a"); q.IsCurrent("a", j.Generation) {
 		t.Fatal("still current")
 	}
 	add(t, q, t0, seen("a", t0), Admitted)
@@ -140,7 +118,7 @@ func TestEntries(t *testing.T) {
 }
 
 // TestAskedStaysUntilConfirmed: what a person asked for is tried again after a failure, also where the machine itself says
-// that it wants nothing, until a run is confirmed or the machine is dropped.
+// that it wants nothing, until a run is confirmed or the machine is removed.
 func TestAskedStaysUntilConfirmed(t *testing.T) {
 	failed := Result{Outcome: OutcomeError, Stage: StageConfigure, Error: "x", Unreachable: true}
 	q := leading(10)
@@ -183,7 +161,7 @@ func TestAskedStaysUntilConfirmed(t *testing.T) {
 	finish(t, q, now, j, Result{Outcome: OutcomeSuccess, Stage: StageRestart})
 	q.Confirmed(now, "a")
 	next(true, failed)
-	q.Drop("a")
+	q.Removed("a")
 	add(t, q, now, seen("a", now), Admitted)
 	next(false, failed)
 }

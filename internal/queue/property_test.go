@@ -118,14 +118,9 @@ func TestInvariants(t *testing.T) {
 			},
 			"operator": func(t *rapid.T) {
 				x := id.Draw(t, "id")
-				switch rapid.IntRange(0, 3).Draw(t, "verb") {
-				case 0:
-					w.q.Retry(w.now, x)
-				case 1:
+				if rapid.Bool().Draw(t, "reprovision") {
 					w.q.Reprovision(w.now, x)
-				case 2:
-					w.q.Drop(x)
-				case 3:
+				} else {
 					w.q.Removed(x)
 				}
 			},

@@ -212,7 +212,7 @@ func TestTheLastRealErrorIsKept(t *testing.T) {
 		{"", "helper: exit code 3"},
 		{"refused there", "refused there"},
 	} {
-		q.Retry(now, "a")
+		q.Reprovision(now, "a")
 		if _, known := q.Entry("a"); !known {
 			add(t, q, now, seen("a", now), Admitted)
 		}

@@ -41,8 +41,6 @@ const (
 	ActSet         Act = "set"   // set m03 enrollment.per-source=6
 	ActPause       Act = "pause" // pause or resume the queue
 	ActReprovision Act = "reprovision"
-	ActRetry       Act = "retry"
-	ActDrop        Act = "drop"
 )
 
 type actRow struct {
@@ -70,9 +68,7 @@ var acts = []actRow{
 	{ActLeave, 7, (*drawing).machine},
 	{ActSet, 3, (*drawing).setting},
 	{ActPause, 2, (*drawing).machine},
-	{ActReprovision, 5, (*drawing).subject},
-	{ActRetry, 4, (*drawing).subject},
-	{ActDrop, 2, (*drawing).subject},
+	{ActReprovision, 11, (*drawing).subject},
 	// These are never drawn: they can end a quorum, and only a written story knows how to recover it.
 	{act: ActDestroy},
 	{act: ActLeaveAlone},

@@ -154,7 +154,7 @@ type ClusterAnswer struct {
 
 // QueueRequest is the request of Queue.
 type QueueRequest struct {
-	Op     string `json:"op"` // list, show, history, retry, drop, pause, resume, reprovision, run-helper
+	Op     string `json:"op"` // list, show, pause, resume, hold, release, reprovision, run-helper
 	ID     string `json:"id,omitempty"`
 	Reason string `json:"reason,omitempty"`
 }

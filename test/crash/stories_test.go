@@ -270,7 +270,7 @@ func (l *lane) provisioned(v *victim) (bool, string) {
 		return false, err.Error()
 	}
 	if q.Entry.State == "backing off" {
-		l.founder.queue("retry", id)
+		l.founder.queue("reprovision", id)
 	}
 	got, err := v.greeting()
 	if err != nil || got != v.later {
