@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"pace-node/internal/statedir"
@@ -19,6 +20,11 @@ const (
 	maxUnpacked = 256 << 20 // bytes of all files together
 	maxFiles    = 4096
 	maxPath     = 512 // bytes
+)
+
+var (
+	privateKey    = regexp.MustCompile(`^\s*-----BEGIN [A-Z ]*PRIVATE KEY-----`)
+	shebangWithCR = regexp.MustCompile(`^#!.*\r\n`)
 )
 
 // quota counts the files of one folder. Pack and unpack share it, so a push fails before a machine would.
@@ -65,7 +71,7 @@ func readFolder(folder string, visit func(name string, mode fs.FileMode, data []
 }
 
 // Pack returns folder as a tar.gz. The same files always give the same bytes. Empty folders and .git are left out.
-// It fails without an apply script, on links and private SSH keys, and above the size limits.
+// It fails without a usable apply script, on links and private keys, and above the size limits.
 func Pack(folder string) ([]byte, error) {
 	if _, err := os.ReadDir(folder); err != nil {
 		return nil, fmt.Errorf("cannot pack the bundle: %w", err)
@@ -77,8 +83,11 @@ func Pack(folder string) ([]byte, error) {
 	zipped := gzip.NewWriter(&archive)
 	files := tar.NewWriter(zipped)
 	err := readFolder(folder, func(name string, mode fs.FileMode, data []byte) error {
-		if bytes.HasPrefix(data, []byte("-----BEGIN OPENSSH PRIVATE KEY-----")) {
+		if privateKey.Match(data) {
 			return fmt.Errorf("%q is a private key, and every machine can read a bundle; move it elsewhere", name)
+		}
+		if (name == "apply" || name == "undo") && shebangWithCR.Match(data) {
+			return fmt.Errorf("%q has Windows line endings (CRLF); save it with Unix line endings (LF)", name)
 		}
 		h := tar.Header{Name: name, Mode: 0o644, Size: int64(len(data))}
 		// Windows has no executable bit, so scripts are also recognized by name and first line.

@@ -130,3 +130,21 @@ func TestPack(t *testing.T) {
 		}
 	}
 }
+
+func TestPackRefusesPEMKeysAndCRLF(t *testing.T) {
+	for _, c := range []struct {
+		name, content string
+		packs         bool
+	}{
+		{"id_rsa", "-----BEGIN RSA PRIVATE KEY-----\n", false},
+		{"ops.pem", "-----BEGIN PRIVATE KEY-----\n", false},
+		{"ca.pem", "-----BEGIN CERTIFICATE-----\n", true},
+		{"undo", "#!/bin/sh -e\r\n", false},
+		{"apply.cmd", "echo\r\n", true},
+	} {
+		_, err := bundle.Pack(bundletest.Folder(t, files{"apply": "#!/bin/sh\n", c.name: c.content}))
+		if (err == nil) != c.packs {
+			t.Errorf("%s: error %v, want packs = %v", c.name, err, c.packs)
+		}
+	}
+}

@@ -66,7 +66,7 @@ func (a *app) sign(folder, keyFile string) ([]byte, error) {
 	}
 	archive, err := bundle.Pack(folder)
 	if err != nil {
-		return nil, usageError("Name a folder that has a script called apply.", "%v", err)
+		return nil, usageError("Nothing was pushed. For help, run: pacectl push --help", "%v", err)
 	}
 	key, err := bundle.LoadSigner(keyFile, nil)
 	if err != nil {
