@@ -14,6 +14,8 @@ import (
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/crypto/ssh/agent"
 	"golang.org/x/term"
+
+	"pace-node/internal/process"
 )
 
 // Key is an operator's public SSH key.
@@ -159,11 +161,8 @@ func dialAgent() (io.ReadWriteCloser, error) {
 }
 
 func askPassphrase(file string) ([]byte, error) {
-	stdin := int(os.Stdin.Fd())
-	if !term.IsTerminal(stdin) {
+	if !term.IsTerminal(int(os.Stdin.Fd())) {
 		return nil, errors.New("the key needs a passphrase, and there is no terminal")
 	}
-	fmt.Fprintf(os.Stderr, "Passphrase for %s: ", file)
-	defer fmt.Fprintln(os.Stderr)
-	return term.ReadPassword(stdin)
+	return process.AskPassphrase("Passphrase for " + file + ": ")
 }

@@ -222,6 +222,11 @@ func (a *app) ssh(stdin io.Reader, stdout io.Writer, args ...string) error {
 	if err == nil {
 		return nil
 	}
+	if a.ctx.Err() != nil {
+		return &control.Failure{Code: "interrupted", Exit: config.ExitFailed,
+			Reason: "interrupted; anything that " + a.via + " has started continues",
+			Remedy: "To check, run: pacectl status --via=" + host.ShellQuote(a.via)}
+	}
 	const shellErrors = 126 // from here on, a status comes from the shell or from ssh
 	if status := ssh.ProcessState.ExitCode(); status > 0 && status < shellErrors {
 		return exitStatus(status)

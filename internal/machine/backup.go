@@ -18,6 +18,7 @@ import (
 	"pace-node/internal/consensus"
 	"pace-node/internal/control"
 	"pace-node/internal/fleet"
+	"pace-node/internal/process"
 	"pace-node/internal/statedir"
 	"pace-node/internal/version"
 )
@@ -187,20 +188,14 @@ func typedPassphrase(prompt string, twice bool) ([]byte, error) {
 	if !term.IsTerminal(fd) {
 		return nil, errNoTerminal
 	}
-	ask := func(prompt string) ([]byte, error) {
-		fmt.Fprint(os.Stderr, prompt)
-		p, err := term.ReadPassword(fd)
-		fmt.Fprintln(os.Stderr)
-		return p, err
-	}
-	p, err := ask(prompt)
+	p, err := process.AskPassphrase(prompt)
 	if err != nil {
 		return nil, err
 	}
 	if err := statedir.CheckPassphrase(p); err != nil || !twice {
 		return p, err
 	}
-	again, err := ask("Once more: ")
+	again, err := process.AskPassphrase("Once more: ")
 	if err != nil {
 		return nil, err
 	}
