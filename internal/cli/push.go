@@ -21,6 +21,7 @@ import (
 
 const (
 	pushPoll       = 100 * time.Millisecond // plus a millisecond per machine
+	quietTimeout   = 20 * time.Second       // after this long without output, push says what it waits for
 	stallTimeout   = 15 * time.Second       // for a rollout that waits for a canary or a voter
 	restartTimeout = 10 * time.Minute       // for a node that does not answer: the bundle may restart it
 )
@@ -128,6 +129,7 @@ func (a *app) progress(format string, args ...any) {
 // followRollout prints each batch that ends, until the rollout is done, paused or stuck.
 func (a *app) followRollout(serial int64) error {
 	printed, heard, moved := 0, time.Now(), time.Now()
+	lastLine, awaited := time.Now(), ""
 	for wait := pushPoll; time.Since(heard) < restartTimeout && a.sleep(wait); {
 		f, err := a.fleet()
 		if err != nil || f.leaderless() || f.Rollout == nil || f.Rollout.Serial < serial {
@@ -148,6 +150,11 @@ func (a *app) followRollout(serial int64) error {
 			a.progress("%-8s %-12s %-10s %3ds", pick(b.Canary, "canary", fmt.Sprint("batch ", printed)),
 				pick(b.Machines == 1, b.First, count(b.Machines, "machine")),
 				pick(b.Applied == b.Machines, "up to date", fmt.Sprint(b.Machines-b.Applied, " failed")), b.Seconds)
+			lastLine = heard
+		}
+		if what := f.awaited(); what != awaited && !r.Done && r.Why == "" && time.Since(lastLine) > quietTimeout {
+			a.progress("waiting for %s", what)
+			lastLine, awaited = heard, what
 		}
 		if r.Done || r.Paused && idle || !r.Paused && time.Since(moved) > stallTimeout {
 			err := a.print(f.ClusterStatus, func(t *text) {
@@ -165,4 +172,12 @@ func (a *app) followRollout(serial int64) error {
 	}
 	return &control.Failure{Code: "interrupted", Exit: config.ExitFailed,
 		Reason: "stopped watching, but the rollout continues", Remedy: "To see it, run: pacectl rollout"}
+}
+
+// awaited names what a running rollout waits for.
+func (f *fleet) awaited() string {
+	if applying := f.inState("applying"); len(applying) > 0 {
+		return "apply to finish on " + list(each(applying, f.name))
+	}
+	return "the leader to reach the machines"
 }

@@ -292,8 +292,13 @@ func (n *Node) leadership(now time.Time) {
 
 // Queue implements control.Backend.
 func (n *Node) Queue(ctx context.Context, p control.Peer, r wire.QueueRequest) (json.RawMessage, error) {
+	reads := r.Op == "list" || r.Op == "show"
+	if !reads && r.Op != "run-helper" && n.Mode() == formation.Pending {
+		// A change would establish this machine's own fleet, which ends its join request.
+		return nil, errWaitingToJoin
+	}
 	if !n.isLeader() {
-		if r.Op == "list" || r.Op == "show" {
+		if reads {
 			return n.queueElsewhere(ctx, r)
 		}
 		return nil, n.notLeading("Only the leader configures machines. Run this on a voter.")

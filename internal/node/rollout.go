@@ -20,6 +20,9 @@ import (
 	"pace-node/internal/wire"
 )
 
+var errWaitingToJoin = wire.NewError(wire.CodeRefusedByRule, "this machine is waiting to join another fleet",
+	"Run this on a voter of that fleet.")
+
 func (n *Node) newRollout() *rollout.Service {
 	dir := n.dir.Path()
 	return rollout.New(rollout.Config{
@@ -81,8 +84,7 @@ func (n *Node) Bundle(ctx context.Context, p control.Peer, verb wire.Verb, paylo
 	case !n.isLeader():
 		return nil, n.notLeading("Push on a voter.")
 	case n.Mode() == formation.Pending:
-		return nil, wire.NewError(wire.CodeRefusedByRule, "this machine is waiting to join another fleet",
-			"Push on a voter of that fleet.")
+		return nil, errWaitingToJoin
 	}
 	r, err := wire.DecodeDocument[rollout.PushRequest](payload)
 	if err != nil {

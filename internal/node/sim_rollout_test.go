@@ -511,3 +511,28 @@ func TestSimThreatLearnerStallsRolloutUntilHeld(t *testing.T) {
 		s.wantRuns("v1", 1)
 	})
 }
+
+func TestSimStoppedRolloutWarns(t *testing.T) {
+	simulateSite(t, 3, 1, func(_ *testing.T, s *site) {
+		s.push("bad m003", "")
+		first := s.leader()
+		s.wantCondition(first, pausedCondition, "")
+		s.halt(slices.Index(s.nodes, first))
+		s.want(time.Minute, "another leader", func() bool { return s.leading() != nil })
+		s.wantCondition(s.leader(), pausedCondition, "")
+		s.push("fix", "")
+		s.wantCleared(s.leader(), pausedCondition)
+	})
+}
+
+func TestSimPauseOnAWaitingMachineKeepsItsJoinRequest(t *testing.T) {
+	simulateSite(t, 1, 1, func(t *testing.T, s *site) {
+		leader := s.leader()
+		joiner := s.boot(len(s.nodes))
+		s.want(time.Minute, "a join request", func() bool { return s.waits(leader, joiner) })
+		if _, err := joiner.Queue(t.Context(), local, wire.QueueRequest{Op: "pause"}); err == nil {
+			t.Error("a waiting machine paused its own fleet")
+		}
+		s.joined(leader, joiner)
+	})
+}

@@ -202,6 +202,8 @@ func (n *Node) showFleet(v *fleet.View, own formation.Own) {
 func (n *Node) showPaused() {
 	v := n.view.Load()
 	switch {
+	case v != nil && v.Rollout() != nil && v.Rollout().Stopped != "" && n.body.leads():
+		n.board.RaiseWith(pausedCondition, "The rollout is paused: "+v.Rollout().Stopped, "pacectl rollout")
 	case v == nil || v.Len() < 2:
 		n.board.Clear(pausedCondition)
 	case n.paused && n.body.leads():

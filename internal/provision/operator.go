@@ -111,7 +111,8 @@ func (p *Provisioner) verb(ctx context.Context, id string, f func(now time.Time)
 				why := p.deps.Queue.PausedBy()
 				text += " (" + PauseText(why) + ")"
 				if why&queue.PauseNothingToProvisionWith != 0 { // resuming would not help
-					hint = "Start the leader with a working --provision-helper=PATH or --provision-default=FILE."
+					text = "there is nothing to apply: the fleet has no bundle and no working helper"
+					hint = "Start the leader with --provision-helper=PATH, or run: pacectl push FOLDER"
 				}
 			}
 			err = wire.NewError(wire.CodeRefusedByRule, text, hint)

@@ -54,7 +54,11 @@ func NextRolloutStep(v *fleet.View, f RolloutFacts) RolloutStep {
 		if canary.Grant != nil {
 			return canary
 		}
-		waiting = cmp.Or(canary.Waiting, "no machine can be the canary: it must be online, trust a key and not be held")
+		waiting = "no machine can be the canary: it must be online, trust a key, and not be held or failed"
+		if r.CanaryRule != "" {
+			waiting = "the chosen canary is offline, held or removed. To choose another, push again"
+		}
+		waiting = cmp.Or(canary.Waiting, waiting)
 	}
 	size := (v.Len() + batchesPerFleet - 1) / batchesPerFleet
 	for _, b := range []fleet.Bundle{r.Newest, r.Good} {

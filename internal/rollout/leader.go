@@ -47,6 +47,7 @@ func (s *Service) lead(ctx context.Context) {
 	defer s.waiting.Store(nil)
 	defer l.workers.Wait()
 	defer cancel()
+	reconnected := time.After(settleTime)
 	var retry <-chan time.Time
 	for failures := 0; s.leads.Load(); {
 		settled, err := l.step(ctx)
@@ -64,6 +65,7 @@ func (s *Service) lead(ctx context.Context) {
 			return
 		case <-s.wakeLeader:
 			sleep(ctx, stepGap)
+		case <-reconnected:
 		case <-retry:
 			retry = nil
 			maps.DeleteFunc(l.answers, func(_ string, answered bool) bool { return !answered })
