@@ -54,6 +54,8 @@ func (a *app) rollout() error {
 		f.warnIfStale(t)
 		if r := f.Rollout; r != nil {
 			t.line("Configuration %s was pushed %s.", r.Bundle, since(r.Started))
+		} else if f.leaderless() && f.View.Mode == "learner" {
+			return // Only voters store the rollout.
 		} else {
 			t.line("Nothing was pushed yet. %s", f.onVoter(a, "To start", "pacectl push FOLDER"))
 		}

@@ -536,3 +536,21 @@ func TestSimPauseOnAWaitingMachineKeepsItsJoinRequest(t *testing.T) {
 		s.joined(leader, joiner)
 	})
 }
+
+// pacectl push waits while any machine is applying, so a held learner must not count.
+func TestSimRolloutShowsAHangingLearnerAsHeld(t *testing.T) {
+	simulateSite(t, 1, 0, func(_ *testing.T, s *site) {
+		learner := s.boot(1, func(c *Config) {
+			c.Bundles.Exec = func(ctx context.Context, _ string, _ []string, _ io.Writer) error {
+				<-ctx.Done()
+				return ctx.Err()
+			}
+		})
+		s.joined(s.nodes[0], learner)
+		s.trust(learner)
+		s.push("hangs", learner.id)
+		s.wantState(learner, queue.Applying)
+		s.steer("hold", learner.id)
+		s.wantState(learner, queue.Held)
+	})
+}

@@ -139,6 +139,8 @@ func Configuration(r *fleet.Rollout, m fleet.Member, helper bool) (state, cause 
 	d, p := &m.Deployment, &m.Provision
 	outdated := r != nil && (d.Serial != r.Newest.Serial || d.Again)
 	switch {
+	case d.Turn != 0 && d.Held && m.Role == fleet.RoleLearner: // The rollout does not wait for it, so push must not.
+		return Held, "an operator holds it, and its apply is still running"
 	case d.Turn != 0:
 		return Applying, ""
 	case d.Held:
