@@ -27,14 +27,14 @@ type Bundle struct {
 
 // Rollout is the progress of the newest bundle. Only voters hold it.
 type Rollout struct {
-	Newest     Bundle  `json:"newest"`
-	Good       Bundle  `json:"good,omitzero"`         // the last bundle whose rollout finished
-	Started    int64   `json:"started"`               // Unix seconds
-	CanaryRule string  `json:"canary_rule,omitempty"` // a machine's id or LABEL=VALUE; empty allows any machine
-	Proven     bool    `json:"proven,omitempty"`      // a machine has applied Newest
-	Failures   int     `json:"failures,omitempty"`    // since the push or the last resume
-	Stopped    string  `json:"stopped,omitempty"`     // why failures stopped the rollout
-	Batches    []Batch `json:"batches,omitempty"`     // oldest first
+	Newest     Bundle   `json:"newest"`
+	Good       Bundle   `json:"good,omitzero"`         // the last bundle whose rollout finished
+	Started    int64    `json:"started"`               // Unix seconds
+	CanaryRule string   `json:"canary_rule,omitempty"` // a machine's id or LABEL=VALUE; empty allows any machine
+	Proven     bool     `json:"proven,omitempty"`      // a machine has applied Newest
+	Failed     []string `json:"failed,omitempty"`      // ids since the push or resume, up to MaxFailures
+	Stopped    string   `json:"stopped,omitempty"`     // why failures stopped the rollout
+	Batches    []Batch  `json:"batches,omitempty"`     // oldest first
 }
 
 // Done reports whether the rollout of the newest bundle has finished. Machines that were offline may still follow.
@@ -231,15 +231,19 @@ func (ch *change) endTurn(d *Deployment, report Report) {
 			r.Batches[i].Applied++
 		}
 	}
+	// A machine counts once, and only by its latest result.
+	r.Failed = slices.DeleteFunc(slices.Clone(r.Failed), func(id string) bool { return id == report.ID })
 	if applied {
 		r.Proven = true
 		return
 	}
-	r.Failures++
+	if len(r.Failed) < MaxFailures {
+		r.Failed = append(r.Failed, report.ID)
+	}
 	if !r.Proven {
 		r.Stopped = "the canary failed"
-	} else if r.Failures >= MaxFailures {
-		r.Stopped = fmt.Sprintf("%d machines failed", r.Failures)
+	} else if len(r.Failed) >= MaxFailures {
+		r.Stopped = fmt.Sprintf("%d machines failed", MaxFailures)
 	}
 }
 
@@ -252,7 +256,7 @@ func applyFinish(ch *change) *refusal {
 
 func applyResume(ch *change) *refusal {
 	if r := ch.editRollout(); r != nil {
-		r.Stopped, r.Failures, r.CanaryRule = "", 0, ""
+		r.Stopped, r.Failed, r.CanaryRule = "", nil, ""
 	}
 	return nil
 }

@@ -228,6 +228,8 @@ func TestSimRolloutThreeFailures(t *testing.T) {
 	simulateSite(t, 1, 5, func(t *testing.T, s *site) {
 		s.push("two m002 m003", s.nodes[1].id)
 		s.wantRuns("two", 6)
+		s.steer("reprovision", s.nodes[2].id) // A third failure, but not a third machine.
+		s.wantRuns("two", 7)
 		s.wantPaused(false)
 
 		s.push("four m002 m003 m004 m005", s.nodes[1].id)
