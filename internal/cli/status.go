@@ -34,8 +34,13 @@ func (a *app) statusCmd() *cobra.Command {
 			if *follow && a.Terminal.Colour && !a.json {
 				fmt.Fprint(a.Stdout, "\x1b[H\x1b[J") // clear the screen
 			}
-			if err := a.status(); err != nil || !*follow || !a.sleep(followInterval) {
+			err := a.status()
+			if !*follow {
 				return err
+			}
+			a.finish(err) // Print it and go on: the node may be restarting.
+			if !a.sleep(followInterval) {
+				return nil
 			}
 		}
 	}

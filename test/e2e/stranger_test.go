@@ -121,6 +121,10 @@ var gate = []struct {
 	{wire.VerbCluster, wire.CodeNotMember, wire.CodeRefusedByRule},
 	{wire.VerbQueue, wire.CodeNotMember, wire.CodeRefusedByRule},
 	{wire.VerbFleetSummary, 0, 0},
+	{wire.VerbRedeem, 0, 0},
+	{wire.VerbPush, wire.CodeNotMember, wire.CodeRefusedByRule},
+	{wire.VerbBundleOrder, wire.CodeNotMember, wire.CodeRosterNotApplied},
+	{wire.VerbBundlePart, wire.CodeNotMember, 0},
 }
 
 func TestStrangerCanNeitherFeedNorVoteNorAppend(t *testing.T) {
