@@ -127,12 +127,13 @@ export async function signOut() {
 }
 
 // The open dialog is part of the address, so Back closes it and a link opens it.
-export const machineLink = (machine) => `#machine=${encodeURIComponent(machine.id)}`;
-export const joinLink = (join) => `#${new URLSearchParams({ approve: join.id, key: join.key })}`;
+// "#/" tells accessibility tools that these are routes, not links to an element.
+export const machineLink = (machine) => `#/machine=${encodeURIComponent(machine.id)}`;
+export const joinLink = (join) => `#/${new URLSearchParams({ approve: join.id, key: join.key })}`;
 
 export function go(link = '') {
   history.replaceState(null, '', location.pathname + link);
-  update({ route: new URLSearchParams(link.slice(1)), message: store.message?.failed ? null : store.message });
+  update({ route: new URLSearchParams(link.slice(2)), message: store.message?.failed ? null : store.message });
 }
 
 export async function followAddress() {

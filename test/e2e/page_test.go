@@ -33,9 +33,9 @@ func (n *node) dashboard() string {
 	return link.URL
 }
 
-const compareKeys = `#attention [href^="#approve="]`
+const compareKeys = `#attention [href^="#/approve="]`
 
-func rowOf(id string) string { return `tbody [href="#machine=` + id + `"]` }
+func rowOf(id string) string { return `tbody [href="#/machine=` + id + `"]` }
 
 // approves compares the key of the only join request and approves it, using the keyboard.
 func (b *tab) approves(n *node) {
@@ -139,7 +139,7 @@ printf '{"configuration":{"a":"b"}}'`)
 	b := l.hosts[0].browse(t)
 	b.open(alder.dashboard())
 	b.approves(stranger)
-	b.click(`#attention [href^="#machine="]`)
+	b.click(`#attention [href^="#/machine="]`)
 	b.shows("#panel", "rack="+hostile)
 	b.shows("#panel .problem", "<img>")
 	b.shows("#panel .activity .bad")

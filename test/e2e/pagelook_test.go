@@ -144,7 +144,7 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 	f.change(func() { f.fleet.Waiting[0].Key = newKey(200).Public().String() })
 	b.counts("dialog", 0)
 
-	b.click(`#attention [href^="#machine="]`)
+	b.click(`#attention [href^="#/machine="]`)
 	b.shows("#panel pre")
 	b.inspect("machine", true)
 
