@@ -88,6 +88,7 @@ func (g *guard) check(rpc *raft.RPC) error {
 	case *raft.RequestPreVoteRequest:
 		return g.term.check("term", r.Term)
 	case *raft.RequestVoteRequest:
+		//lint:ignore SA1019 a hostile voter can still send this field
 		if max(len(r.Addr), len(r.Candidate)) > wire.MaxID { // Raft stores one of them as its vote.
 			return errors.New("the candidate's id is too long")
 		}

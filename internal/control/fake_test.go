@@ -45,12 +45,6 @@ func (f *fakeNode) saw(what string) error {
 	return f.fail
 }
 
-func (f *fakeNode) setFail(err error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.fail = err
-}
-
 func (f *fakeNode) seen() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -288,10 +282,4 @@ func serveAdmin(t *testing.T, b Backend) (path string, s *Server) {
 		}
 	})
 	return path, s
-}
-
-func contextWithCancel(t *testing.T) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(context.Background())
-	t.Cleanup(cancel)
-	return ctx, cancel
 }

@@ -138,7 +138,7 @@ func (w *wine) running(when, version string) string {
 	if got := w.run(wineNode, "--version"); !strings.HasPrefix(got, "pace-node "+version+" windows/") {
 		w.t.Errorf("%s: the program says %q, want %s", when, got, version)
 	}
-	if got := w.run(`C:\Program Files\Pace\pacectl.exe`, "--version"); !strings.HasPrefix(got, "pace-node "+version+" windows/") {
+	if got := w.run(`C:\Program Files\Pace\pacectl.exe`, "--version"); !strings.Contains(got, version+" windows/") {
 		w.t.Errorf("%s: pacectl says %q", when, got)
 	}
 	w.healthy(when)

@@ -95,7 +95,8 @@ pin -$`); !want.MatchString(surfaces) {
 	}
 
 	w.says("changed", []string{
-		`HKLM\Software\Pace\Node holds PACE_NAME, PACE_LABEL, PACE_DISCOVERY_REPLY_PORT, PACE_FLEET_SEED`, `the service PaceNode runs ` + wineNode,
+		`HKLM\Software\Pace\Node holds PACE_NAME, PACE_LABEL, PACE_FLEET_SEED, PACE_DISCOVERY_REPLY_PORT`,
+		`the service PaceNode runs ` + wineNode,
 		`the firewall has the rule "PaceNode node tcp/6674"`, `the firewall has the rule "PaceNode raft tcp/6680"`,
 		`the firewall has the rule "PaceNode discovery-beacon udp/6681"`, `the firewall has the rule "PaceNode discovery-reply udp/6682"`, "the service PaceNode is started",
 	}, "--install-service", "--name=win one", `--label=site=main hall "1"`, "--discovery-reply-port=6682", "--fleet-seed=[::1]:6674", "--fleet-seed=10.0.0.9")
