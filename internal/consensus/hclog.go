@@ -3,6 +3,7 @@ package consensus
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
 	"log"
 	"log/slog"
@@ -98,11 +99,20 @@ func tooEarlyToWarn(arg any) bool {
 	return false
 }
 
+// stopping reports whether a log argument is an error that only says that this node is shutting down.
+func stopping(arg any) bool {
+	err, _ := arg.(error)
+	return errors.Is(err, ErrClosed) || errors.Is(err, raft.ErrRaftShutdown)
+}
+
 // Log implements hclog.Logger.
 func (r *raftLog) Log(level hclog.Level, msg string, args ...any) {
 	ctx, l := context.Background(), r.at(level, msg)
 	if routineErrors[msg].text == voterUnreachable && slices.ContainsFunc(args, tooEarlyToWarn) {
 		l = slog.LevelDebug
+	}
+	if slices.ContainsFunc(args, stopping) {
+		l = min(l, slog.LevelDebug)
 	}
 	msg = cmp.Or(routineErrors[msg].text, "raft: "+msg)
 	if !r.log.Enabled(ctx, l) || l >= slog.LevelInfo && !r.said.again(msg, time.Now()) {
