@@ -17,7 +17,6 @@ const aboutMachine = {
   're-key': 'has a new key',
   recover: 'recovered the fleet',
   'queue-reprovision': 'was asked to apply its configuration',
-  'queue-retry': 'was asked to try again',
   hold: 'was put on hold',
   'apply-failed': 'failed to apply its configuration',
   'use-invite': 'used an invite',

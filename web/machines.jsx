@@ -4,7 +4,7 @@ import { capital, lastSeen, number } from './format.js';
 import { Icon, MachineLink } from './parts.jsx';
 import { hasState, showMachines, store, update } from './store.js';
 
-const pageSize = 50; // drawing more rows makes typing slow
+const pageSize = 30; // drawing more rows makes typing slow
 const maxLabels = 200; // in the menu; the search finds the others
 const states = ['online', 'offline', 'up to date', 'behind', 'outdated', 'applying', 'failed', 'held'];
 const columns = ['Name', 'Role', 'Status', 'Configuration', 'Last seen', 'Version', 'Labels'];

@@ -14,8 +14,8 @@ const (
 	readTimeout   = 10 * time.Second
 	leaderTimeout = 2 * time.Second // then the page shows what this machine knows
 	// stateRate is how many bytes of state the node builds per second at most, however many pages are open.
-	// A small fleet refreshes every second, and 5,000 machines about every 10 seconds.
-	stateRate = 250_000
+	// A small fleet refreshes every second, and 5,000 machines about every 20 seconds.
+	stateRate = 125_000
 )
 
 // stateCache holds the backend's documents as encoded JSON. Decoding them would cost more than building them.
