@@ -44,7 +44,7 @@ var misbehaviours = []misbehaviour{
 	{"path", `printf '{"configuration":{"a":"b"},"pace":{"files":{"../../outside":{"text":"x"}}}}'`, queue.StateParked, queue.StageConfigure, "",
 		[]string{"../../outside"}},
 	{"many", `printf '{"configuration":{"a":"b"},"pace":{"files":{'; seq 1 10000 | sed 's/.*/"f&":{"text":"x"}/' | paste -sd, -; printf '}}}'`, queue.StateParked, queue.StageConfigure, "",
-		[]string{`the key "files" holds 10000 entries and may hold 1024`}},
+		[]string{`the key "files" has 10000 entries`}},
 	{"nested", `head -c 200000 /dev/zero | tr '\0' '['`, queue.StateBackingOff, queue.StageHelper, "not_json", []string{"not one JSON document"}},
 	{"dribbles", `while :; do printf ' '; sleep 0.1; done`, queue.StateBackingOff, queue.StageHelper, "timeout",
 		[]string{"timed out after 5s"}},
