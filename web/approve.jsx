@@ -18,7 +18,9 @@ export function Approve({ join }) {
   const next = () => go(following && joinLink(following));
   const decide = (action, result) => async (event) => {
     if (event.detail > 1) return; // a double click must not decide the next request too
-    if (await act(action, { id: join.id, key: join.key }, `${name} was ${result}.`)) next();
+    const { route } = store;
+    const decided = await act(action, { id: join.id, key: join.key }, `${name} was ${result}.`);
+    if (decided && route === store.route) next(); // the reader may have moved on meanwhile
   };
   return (
     <Dialog id="approve" title={<>Let <bdi>{name}</bdi> join?</>}>

@@ -1,9 +1,14 @@
 // Needs attention: each item is a sentence and the one thing to do.
-import { ago, count, duration, nameOf, names, sentence } from './format.js';
+import { ago, count, duration, explainFailure, nameOf, names, sentence } from './format.js';
 import { Action, Copy, Icon, Section } from './parts.jsx';
-import { canChange, inState, joinLink, machineLink, showMachines } from './store.js';
+import { canChange, inState, joinLink, machineLink, showMachines, store } from './store.js';
 
 const show = (machine) => <a class="button" href={machineLink(machine)}><span>Show {machine.name}</span></a>;
+
+function failureText(machine) {
+  const { cause, outcome } = explainFailure(machine.configuration_error);
+  return `${cause} ${outcome}`;
+}
 
 function failures() {
   const failed = inState('failed');
@@ -21,7 +26,7 @@ function failures() {
     key: machine.id,
     icon: 'bad',
     title: `${machine.name} could not apply its configuration`,
-    text: machine.configuration_error,
+    text: failureText(machine),
     action: show(machine),
   }));
 }
@@ -41,7 +46,7 @@ const pausedRollout = ({ paused }) => paused && {
   icon: 'warn',
   title: 'The rollout is paused',
   text: inState('failed').length
-    ? 'Push a fix. If you resume instead, the other machines get this configuration.'
+    ? 'Push a fix or the previous folder. If you resume instead, the other machines get this configuration.'
     : 'Machines get no new configuration.',
   action: <Action name="resume" done="The rollout continues.">Resume</Action>,
 };
@@ -80,7 +85,10 @@ const ownRequest = ({ node }) => node.asks?.heard_ms != null && !raised(node, 'j
 };
 
 function healthCheck({ id, severity, detail, remedy }, node) {
-  const [title, ...rest] = detail.split(/(?<=\.) /);
+  const [title, ...rest] = detail
+    .replace(/^The (disk|state directory)\b/, (subject) => `${subject} of ${node.name}`)
+    .replace(/^This machine\b/, () => node.name)
+    .split(/(?<=\.) /);
   // Split at the last colon, so that no part of a machine's name ends up in the command.
   const [, where = node.name, command] = remedy.match(/^(?:On (.*): )?(.*)$/s);
   return {
@@ -88,7 +96,7 @@ function healthCheck({ id, severity, detail, remedy }, node) {
     icon: { alert: 'bad', warning: 'warn' }[severity] ?? 'info',
     serious: severity === 'alert',
     title: title.replace(/\.$/, ''),
-    text: <>{rest.join(' ')} {remedy && <>On {where}, run: <code>{command}</code></>}</>,
+    text: <>{rest.join(' ')} {remedy ? <>On {where}, run: <code>{command}</code></> : `Seen on ${node.name}.`}</>,
     action: remedy && <Copy text={command}>Copy command</Copy>,
   };
 }
@@ -103,9 +111,13 @@ export function attentionItems(fleet) {
   return [...checks.map((check) => healthCheck(check, fleet.node)), ...items].sort((a, b) => rank(a) - rank(b));
 }
 
+const Nothing = () => (store.lost
+  ? <p class="card nothing"><Icon name="clock" /> Unknown until the connection is back.</p>
+  : <p class="card nothing"><Icon name="good" /> Nothing right now.</p>);
+
 export const Attention = ({ items }) => (
   <Section id="attention" title="Needs attention">
-    {items.length === 0 ? <p class="card nothing"><Icon name="good" /> Nothing right now.</p> : (
+    {items.length === 0 ? <Nothing /> : (
       <ul class="card attention">
         {items.map((item) => (
           <li key={`${item.id} ${item.key}`}>

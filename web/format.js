@@ -27,6 +27,15 @@ export function lastSeen(machine) {
 export const platform = (text = '') =>
   text.replace(/^(linux|windows|darwin)\//, (_, system) => `${system === 'darwin' ? 'macOS' : capital(system)}, `);
 
+// explainFailure splits a machine's error into two sentences: the cause, and the outcome if it is known.
+export function explainFailure(error = '') {
+  const [, cause, previous] = error.match(/^(?:apply exited with status \d+: )?(.*?)( \(went back to [\d-]+\))?$/s);
+  return {
+    cause: cause && sentence(cause.replace(/^(apply|check) (?=exited|timed out|failed|did not)/, 'Its $1 script ')),
+    outcome: previous ? 'It went back to the previous configuration.' : '',
+  };
+}
+
 // names lists up to three machines: "a, b, c, and 4 more".
 export function names(machines) {
   const shown = machines.slice(0, 3).map(nameOf);

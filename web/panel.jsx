@@ -1,9 +1,9 @@
 // The side panel with one machine's details.
-import { useEffect, useState } from 'preact/hooks';
+import { useState } from 'preact/hooks';
 import { auditEvents, Timeline } from './activity.jsx';
-import { ago, capital, duration, keyGroups, lastSeen, platform } from './format.js';
+import { ago, capital, duration, explainFailure, keyGroups, lastSeen, platform } from './format.js';
 import { Action, Dialog } from './parts.jsx';
-import { act, canChange, go, request, store } from './store.js';
+import { act, canChange, go, loadRuns, store } from './store.js';
 
 const questions = {
   remove: (name) => ({
@@ -26,9 +26,10 @@ const questions = {
 function Confirm({ action, machine, onClose }) {
   const { title, text, button } = questions[action](machine.name);
   async function confirm() {
+    const { route } = store;
     if (!await act(action, { id: machine.id })) return;
     onClose();
-    if (action === 'remove') go();
+    if (action === 'remove' && route === store.route) go();
   }
   return (
     <Dialog id="confirm" title={title} onClose={onClose}>
@@ -48,21 +49,27 @@ const outcomes = {
   deferred: 'The helper asked to wait',
 };
 
+const failed = (error) => <><span class="bad">Failed:</span> {error}</>;
+
 const runEvent = ({ at, outcome, error }) => ({
   at: at * 1000,
-  text: outcome === 'error'
-    ? <><span class="bad">Failed:</span> {error}</>
-    : outcomes[outcome] ?? capital(outcome.replaceAll('_', ' ')),
+  text: outcome === 'error' ? failed(error) : outcomes[outcome] ?? capital(outcome.replaceAll('_', ' ')),
 });
+
+const historyEvents = (entry) => (entry.did === 'apply-failed'
+  ? [{ at: entry.at * 1000, text: failed(explainFailure(entry.what.slice(entry.subject.length).trim()).cause) }]
+  : auditEvents([entry]));
 
 function Failure({ machine, queue, audit }) {
   const last = Math.max(0, ...[...audit, ...queue?.outcomes ?? []]
     .filter((event) => event.error || event.did === 'apply-failed').map((event) => event.at));
-  const due = queue?.entry.due_ms;
+  const due = queue ? queue.loaded + queue.entry.due_ms - Date.now() : 0;
+  const { cause, outcome } = explainFailure(machine.configuration_error);
   return (
     <div class="problem">
       <h3 class="bad">Configuration failed {last > 0 && ago(store.fleet.now - last * 1000)}</h3>
-      <p>{machine.configuration_error}</p>
+      <p>{cause}</p>
+      {outcome && <p class="small muted">{outcome}</p>}
       {due > 0 && <p class="small muted">The next try is in {duration(due)}.</p>}
       <p><Action name="reprovision" id={machine.id} primary>Try again now</Action></p>
     </div>
@@ -71,13 +78,8 @@ function Failure({ machine, queue, audit }) {
 
 export function Panel({ machine }) {
   const { id, configuration } = machine;
-  const [queue, setQueue] = useState(null);
+  const queue = store.runs;
   const [question, setQuestion] = useState('');
-  useEffect(() => {
-    if (!store.sessionEnds) return;
-    // The header reports a lost connection.
-    request('GET', `machine?id=${encodeURIComponent(id)}`).then(({ data }) => setQueue(data), () => {});
-  }, [machine]);
   const facts = {
     Configuration: [machine.bundle, configuration === 'failed' && machine.bundle ? 'outdated' : configuration]
       .filter(Boolean).join(', ') || store.fleet.unconfigured,
@@ -99,7 +101,8 @@ export function Panel({ machine }) {
         <dl>{Object.entries(facts).map(([name, value]) => value && <><dt>{name}</dt><dd>{value}</dd></>)}</dl>
         {queue?.output && <><h3>Output of the last run</h3><pre><code>{queue.output}</code></pre></>}
         <h3>History</h3>
-        <Timeline events={[...auditEvents(audit), ...(queue?.outcomes ?? []).map(runEvent)]} />
+        <Timeline events={[...audit.flatMap(historyEvents), ...(queue?.outcomes ?? []).map(runEvent)]} />
+        {queue && <p><button class="plain small accent" onClick={loadRuns}>Check for newer runs</button></p>}
         {canChange() && (
           <p class="row actions">
             <button class="quiet danger" {...asks('remove')}>Remove…</button>

@@ -65,7 +65,11 @@ function Progress() {
       <p class="small muted">
         {paused && <strong class="warn">Paused{rollout?.why ? ':' : '.'} </strong>}
         {rollout?.why ? sentence(rollout.why) : rollout?.canary && <Canary name={rollout.canary} />}
+        {rollout && !paused && !rollout.done && ' The rollout pauses when the canary or 3 machines fail.'}
       </p>
+      {rollout && paused && (
+        <p class="small muted">To roll back, push the previous folder: <code>pacectl push FOLDER</code></p>
+      )}
       {!paused && <p><Action name="pause" done="The rollout is paused.">Pause</Action></p>}
     </div>
   );

@@ -5,7 +5,8 @@ export const store = {
   fleet: null, // see toFleet
   updated: 0, // when the node last answered, by the browser's clock
   lost: false,
-  sessionEnds: 0, // 0 without a session
+  sessionEnds: Number(sessionStorage.getItem('ends')), // 0 without a session
+  runs: null, // see loadRuns
   signInError: '',
   route: new URLSearchParams(), // the open dialog
   filter: { text: '', state: '', label: '' },
@@ -21,15 +22,26 @@ export function update(changes) {
 
 export const canChange = () => store.sessionEnds > 0 && !store.lost && store.fleet.node.mode !== 'learner';
 
-export async function request(method, path, { body, token = sessionStorage.getItem('token') } = {}) {
+function forgetSession() {
+  sessionStorage.clear();
+  update({ sessionEnds: 0, runs: null });
+}
+
+// Send the token only for what the person does, never on a timer:
+// after an ssh tunnel drops, another user of this computer can listen on its port.
+const sessionToken = () => sessionStorage.getItem('token');
+
+async function request(method, path, { body, token } = {}) {
   const response = await fetch(`api/${path}`, {
     method,
     headers: token ? { Authorization: `Bearer ${token}` } : {},
     body: JSON.stringify(body),
     signal: AbortSignal.timeout(method === 'GET' ? 15_000 : 40_000),
   }).catch(() => {
+    forgetSession(); // whoever answers next may not be the node
     throw new Error('The node did not answer. To check it, run: pacectl doctor');
   });
+  if (response.status === 401 && token === sessionToken()) forgetSession();
   // Invisible characters could make one machine's name look like another's.
   const data = JSON.parse((await response.text()).replace(/\p{Cf}/gu, '\ufffd'));
   if (!response.ok) throw new Error(sentence(data.error) + (data.hint ? ` Next: ${data.hint}` : ''));
@@ -80,20 +92,30 @@ let newestRefresh = 0;
 // refresh polls at the pace that the node asks for. A hidden tab polls once a minute, to keep its title current.
 export async function refresh() {
   clearTimeout(refreshTimer);
+  if (store.sessionEnds && store.sessionEnds < Date.now()) forgetSession();
   const turn = ++newestRefresh;
   let changes;
   let wait = 2000;
   try {
     const { data, headers } = await request('GET', 'state');
-    const session = Number(headers.get('Pace-Session-Ms'));
     wait = Number(headers.get('Pace-Refresh-Ms')) + 50;
-    changes = { fleet: toFleet(data), updated: Date.now(), lost: false, sessionEnds: session && Date.now() + session };
+    changes = { fleet: toFleet(data), updated: Date.now(), lost: false };
   } catch {
+    forgetSession();
     changes = { lost: true };
   }
   if (turn !== newestRefresh) return;
   refreshTimer = setTimeout(refresh, document.hidden ? 60_000 : wait);
   update(changes);
+}
+
+// loadRuns fetches the open machine's recent runs and their output. It sends the token, so refresh must not call it.
+export async function loadRuns() {
+  const { route } = store;
+  if (!store.sessionEnds || !route.has('machine')) return;
+  const path = `machine?id=${encodeURIComponent(route.get('machine'))}`;
+  const answer = await request('GET', path, { token: sessionToken() }).catch(() => {}); // the header reports it
+  if (answer?.data && route === store.route) update({ runs: { ...answer.data, loaded: Date.now() } });
 }
 
 // say shows a message. An error stays until it is dismissed.
@@ -108,22 +130,22 @@ export async function act(action, body = {}, done = '') {
   if (store.busy) return false;
   update({ busy: true, message: null });
   try {
-    const { data } = await request('POST', `actions/${action}`, { body });
+    const { data } = await request('POST', `actions/${action}`, { body, token: sessionToken() });
     say(done || sentence(data.text));
     return true;
   } catch (error) {
     say(error.message, true);
     return false;
   } finally {
+    loadRuns();
     await refresh();
     update({ busy: false });
   }
 }
 
 export async function signOut() {
-  await request('DELETE', 'session').catch(() => {}); // forgetting the token is enough
-  sessionStorage.removeItem('token');
-  refresh();
+  await request('DELETE', 'session', { token: sessionToken() }).catch(() => {}); // forgetting the token is enough
+  forgetSession();
 }
 
 // The open dialog is part of the address, so Back closes it and a link opens it.
@@ -133,7 +155,9 @@ export const joinLink = (join) => `#/${new URLSearchParams({ approve: join.id, k
 
 export function go(link = '') {
   history.replaceState(null, '', location.pathname + link);
-  update({ route: new URLSearchParams(link.slice(2)), message: store.message?.failed ? null : store.message });
+  const message = store.message?.failed ? null : store.message;
+  update({ route: new URLSearchParams(link.slice(2)), runs: null, message });
+  loadRuns();
 }
 
 export async function followAddress() {
@@ -142,8 +166,10 @@ export async function followAddress() {
   if (!token) return;
   try {
     const { data } = await request('POST', 'session', { token });
+    const sessionEnds = Date.now() + data.life_ms;
     sessionStorage.setItem('token', data.token);
-    update({ signInError: '' });
+    sessionStorage.setItem('ends', sessionEnds);
+    update({ signInError: '', sessionEnds });
   } catch (error) {
     update({ signInError: error.message });
   }

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -11,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/chromedp/chromedp/kb"
@@ -121,6 +123,50 @@ func TestPageManagesMachinesByKeyboard(t *testing.T) {
 	b.shows("#refused")
 }
 
+func TestPageActsOnlyWhenThePersonDoes(t *testing.T) {
+	t.Parallel()
+	needChromium(t)
+	f, host := newExampleFleet(), newLAN(t, 1).hosts[0]
+	p := f.page()
+	var tokens atomic.Int32
+	approval, finishApproval := context.WithCancel(t.Context())
+	server := host.serve(t, "127.0.0.1:6690", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Authorization") != "" {
+			tokens.Add(1)
+		}
+		if r.URL.Path == "/api/actions/approve" {
+			<-approval.Done()
+			fmt.Fprint(w, "{}")
+			return
+		}
+		p.ServeHTTP(w, r)
+	}))
+	ticket, _ := p.Ticket()
+	b := host.browse(t)
+	b.open(pageAddress + "#token=" + ticket)
+
+	// A slow approval does not replace the dialog that was opened meanwhile.
+	b.activate(compareKeys)
+	b.activate("[name=approve]")
+	b.press(kb.Escape)
+	b.click(`#attention [href^="#/machine="]`)
+	b.shows("#panel pre")
+	finishApproval()
+	b.counts("[data-busy=true]", 0)
+	f.change(func() { f.fleet.Members[2].Version = "9.9.9" })
+	b.shows("#panel", "9.9.9")
+	if got := tokens.Load(); got > 4 {
+		t.Errorf("%d requests had a token, want only sign-in, approval, and the panel before and after it", got)
+	}
+
+	b.expects("ERR_")
+	server.Close()
+	b.shows("#lost")
+	if eval[int](b, "sessionStorage.length") != 0 {
+		t.Error("the page keeps its session after losing the connection")
+	}
+}
+
 // Field case P40.
 func TestPageShowsAFailureAndHostileText(t *testing.T) {
 	t.Parallel()
@@ -174,6 +220,8 @@ while [ -e fixed ] && [ ! -e finish ]; do sleep 0.1; done`
 		t.Fatalf("the canary did not fail: %s", out)
 	}
 	b.shows("#attention", "birch", "ngnix")
+	b.shows("#attention [name=resume]")
+	b.waits("one item for the pause", "document.querySelector('#attention').innerText.match(/paused/g).length === 1")
 	b.click("#rollout [name=failed]")
 	b.counts("tbody tr", 1)
 	b.activate(rowOf(birch.id()))

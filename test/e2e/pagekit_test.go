@@ -165,7 +165,7 @@ func (b *tab) screenshot(name string) {
 		}
 	}
 	shot, err := chromedp.Run(b.ctx, chromedp.CaptureScreenshot())
-	if err == nil {
+	if err == nil && !eval[bool](b, "!!document.querySelector('dialog')") { // A palette would band its shadow.
 		shot, err = fewerColours(shot)
 	}
 	if err == nil {

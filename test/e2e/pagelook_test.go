@@ -32,7 +32,7 @@ type exampleFleet struct {
 	audit control.AuditList
 }
 
-const exampleError = "apply exited with status 1: No space left on /var"
+const exampleError = "apply exited with status 1: No space left on /var (went back to 20261215-091044)"
 
 func exampleID(name string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte(name))) }
 func minutesAgo(n int64) int64     { return time.Now().Unix() - 60*n }
@@ -53,11 +53,18 @@ func (f *exampleFleet) change(edit func()) {
 	edit()
 }
 
+func (f *exampleFleet) page() *page.Page {
+	return page.New(page.Config{
+		Backend: f, Logger: slog.New(slog.DiscardHandler), Entropy: func(b []byte) { rand.Read(b) },
+		Leader: func(context.Context, wire.Verb, []byte) ([]byte, error) { return nil, errors.ErrUnsupported },
+	})
+}
+
 func newExampleFleet() *exampleFleet {
 	f := &exampleFleet{}
 	f.node = control.NodeStatus{Name: "core-1", Mode: "voter", Voters: 3, Conditions: []control.ConditionStatus{{
 		ID: "state-dir-nearly-full", Severity: "warning",
-		Detail: "The disk has only 48 MB left", Remedy: "df -h /var/lib/pace-node",
+		Detail: "The disk is nearly full: 48 MiB of 20480 MiB are free", Remedy: "df -h /var/lib/pace-node",
 	}}}
 	f.fleet.Leader = &control.Machine{ID: exampleID("core-1"), Name: "core-1"}
 	f.fleet.Rollout = &control.Rollout{Bundle: "20261224-140205", Started: minutesAgo(14), Canary: "web-1"}
@@ -94,10 +101,10 @@ func newExampleFleet() *exampleFleet {
 		f.audit.Entries = append(f.audit.Entries,
 			control.AuditEntry{At: minutesAgo(2000 << i), Did: "approve", Subject: exampleID(name)})
 	}
-	voter := exampleID("core-3")
+	voter, failed := exampleID("core-3"), exampleID("build-3")
 	f.audit.Entries = append(f.audit.Entries,
 		control.AuditEntry{At: minutesAgo(1500), Did: "role", Subject: voter, What: voter + " learner → voter"},
-		control.AuditEntry{At: minutesAgo(2), Did: "apply-failed", Subject: exampleID("build-3")},
+		control.AuditEntry{At: minutesAgo(2), Did: "apply-failed", Subject: failed, What: failed + " " + exampleError},
 		control.AuditEntry{At: minutesAgo(14), Did: "push", What: f.fleet.Rollout.Bundle})
 	return f
 }
@@ -126,10 +133,7 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 	t.Parallel()
 	needChromium(t)
 	f, host := newExampleFleet(), newLAN(t, 1).hosts[0]
-	p := page.New(page.Config{
-		Backend: f, Logger: slog.New(slog.DiscardHandler), Entropy: func(b []byte) { rand.Read(b) },
-		Leader: func(context.Context, wire.Verb, []byte) ([]byte, error) { return nil, errors.ErrUnsupported },
-	})
+	p := f.page()
 	server := host.serve(t, "127.0.0.1:6690", p)
 	ticket, _ := p.Ticket()
 	b := host.browse(t)
@@ -146,6 +150,7 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 
 	b.click(`#attention [href^="#/machine="]`)
 	b.shows("#panel pre")
+	b.shows("#panel .activity .bad")
 	b.inspect("machine", true)
 
 	long := strings.Repeat("W", 63)

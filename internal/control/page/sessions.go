@@ -81,7 +81,7 @@ func (p *Page) signIn(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	p.cfg.Logger.Info("An administrator signed in to the web page")
-	json.NewEncoder(w).Encode(map[string]string{"token": p.sessions.issue()})
+	json.NewEncoder(w).Encode(map[string]any{"token": p.sessions.issue(), "life_ms": p.sessions.life.Milliseconds()})
 }
 
 func (p *Page) signOut(w http.ResponseWriter, r *http.Request) {

@@ -42,7 +42,7 @@ func (c *stateCache) invalidate() {
 	c.expires = time.Time{}
 }
 
-// serveState answers with everything on the main page. Headers say when to ask again and when the session ends.
+// serveState answers with everything on the main page. A header says when to ask again.
 func (p *Page) serveState(w http.ResponseWriter, r *http.Request) {
 	state, expires, err := p.cache.get(func() ([]byte, error) { return p.buildState(r.Context()) })
 	if err != nil {
@@ -50,7 +50,6 @@ func (p *Page) serveState(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Pace-Refresh-Ms", fmt.Sprint(time.Until(expires).Milliseconds()))
-	w.Header().Set("Pace-Session-Ms", fmt.Sprint(p.sessions.remaining(r).Milliseconds()))
 	w.Write(state)
 }
 
