@@ -290,9 +290,10 @@ func acceptsAsLearner(l *lane, c trial) (err error) {
 	return v.end("learner", p.fleet, own+"/"+statedir.ConsensusDir, p.fleet+"/"+statedir.FollowDir)
 }
 
-// followRecovered runs recover --follow, unless it took effect already. A second run would fetch the state again.
+// followRecovered runs recover --follow, unless it is recorded already. A second run would fetch the state again.
 func (n *machine) followRecovered(leader control.NodeStatus, endpoint string) error {
-	if own, err := n.status(); err != nil || own.View.Epoch == leader.View.Epoch {
+	record, _, err := statedir.Peek(n.dir)
+	if err != nil || record.Joined != nil && record.Joined.Signer == leader.PublicKey {
 		return err
 	}
 	return n.change(wire.ClusterRequest{Op: "accept", Key: leader.PublicKey, Endpoint: endpoint})

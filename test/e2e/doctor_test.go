@@ -290,8 +290,7 @@ func TestDoctorClientIsolation(t *testing.T) { // field case P09
 	until(t, "it has sent beacons", func() (bool, string) {
 		return a.metrics().of(t, "pace_discovery_beacons_sent_total") >= 2, ""
 	})
-	d := a.finds("notice", "discovery", "", "--fleet-seed=HOST")
-	d.fixes(a, "discovery") // on the machine that is to join, and with the host that is meant:
+	a.finds("notice", "discovery", "--fleet-seed=HOST", "pacectl doctor")
 	nextSecond(t)
 	b := l.hosts[1].start(t, "birch", "--fleet-seed="+l.hosts[0].addr.String())
 	b.approve(a)
