@@ -115,7 +115,7 @@ figures: build/pace-node ## measure against the goals, and write docs/figures.md
 bench-provision: build/pace-node ## measure provisioning, and update docs/figures.md (six minutes)
 	go run ./test/figures -binary build/pace-node -only '^prov-' -out docs/figures.md
 
-DOCS := ./internal/cli ./internal/config ./internal/control ./internal/schema ./packaging/monitoring
+DOCS := ./internal/cli ./internal/config ./internal/api ./internal/schema ./packaging/monitoring
 docs: ## regenerate the reference pages, man pages, completions and schemas
 	PACE_WRITE_DOCS=1 go test -count=1 -run '^TestDocs' $(DOCS)
 

@@ -9,18 +9,18 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 	"pace-node/internal/identity"
 	"pace-node/internal/wire"
 )
 
-type joinRequest = control.EnrollRow
+type joinRequest = api.EnrollRow
 
 func requestName(r joinRequest) string { return cmp.Or(r.Name, r.ID) }
 
-func approvalHint(asks *control.Asking) string {
-	return "On " + control.Word(cmp.Or(asks.LeaderName, hostOf(asks.Endpoint))) + ", run: pacectl approve"
+func approvalHint(asks *api.Asking) string {
+	return "On " + api.Word(cmp.Or(asks.LeaderName, hostOf(asks.Endpoint))) + ", run: pacectl approve"
 }
 
 func (a *app) keyCmd() *cobra.Command {
@@ -31,7 +31,7 @@ func (a *app) keyCmd() *cobra.Command {
 		Args:        takes(0, 0),
 		Annotations: thisMachineOnly,
 		RunE: func(*cobra.Command, []string) error {
-			node, err := fetch[control.NodeStatus](a, "node")
+			node, err := fetch[api.NodeStatus](a, "node")
 			if err != nil {
 				return err
 			}
@@ -86,8 +86,8 @@ func (a *app) approveCmd() *cobra.Command {
 
 // joinRequests returns the leader's list and the requests that wait. If args names a machine, it returns that
 // machine's requests instead, including a rejected one, and fails if there are none.
-func (a *app) joinRequests(args []string) (*control.EnrollList, []joinRequest, error) {
-	all, err := enroll[control.EnrollList](a, wire.ControlList, nil)
+func (a *app) joinRequests(args []string) (*api.EnrollList, []joinRequest, error) {
+	all, err := enroll[api.EnrollList](a, wire.ControlList, nil)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -95,10 +95,10 @@ func (a *app) joinRequests(args []string) (*control.EnrollList, []joinRequest, e
 		a.note("the waiting list is full, so some join requests may be missing")
 	}
 	if len(args) == 0 {
-		return all, filter(all.Rows, func(r joinRequest) bool { return r.Decision == control.DecisionWaiting }), nil
+		return all, filter(all.Rows, func(r joinRequest) bool { return r.Decision == api.DecisionWaiting }), nil
 	}
 	named := filter(all.Rows, func(r joinRequest) bool {
-		open := r.Decision == control.DecisionWaiting || r.Decision == control.DecisionRejected
+		open := r.Decision == api.DecisionWaiting || r.Decision == api.DecisionRejected
 		return open && refersTo(args[0], r.ID, r.Name)
 	})
 	if len(named) == 0 {
@@ -108,13 +108,13 @@ func (a *app) joinRequests(args []string) (*control.EnrollList, []joinRequest, e
 	return all, named, nil
 }
 
-func (a *app) printRequests(t *text, all *control.EnrollList, waiting []joinRequest) {
+func (a *app) printRequests(t *text, all *api.EnrollList, waiting []joinRequest) {
 	if all.Window.Armed {
 		t.line("Joins are auto-approved for another %s.", duration(all.Window.LeftMS))
 	}
 	if len(waiting) == 0 {
 		t.line("No machine is waiting to join. If you expect one, run \"pacectl status\" on it.")
-		if node, err := fetch[control.NodeStatus](a, "node"); err == nil && node.Asks != nil {
+		if node, err := fetch[api.NodeStatus](a, "node"); err == nil && node.Asks != nil {
 			t.line("This machine has itself asked to join. %s", approvalHint(node.Asks))
 		}
 		return
@@ -136,7 +136,7 @@ func warnAbout(t *text, r joinRequest) {
 		}
 	}
 	warn(r.KeyConflict, "has the id of another machine, with a different key")
-	warn(r.KeyRejected || r.Decision == control.DecisionRejected, "has a key that was rejected before")
+	warn(r.KeyRejected || r.Decision == api.DecisionRejected, "has a key that was rejected before")
 	warn(r.NameOf != nil, "has the name of a machine that is already in the fleet")
 	warn(r.AddressDiffers, "says it is at "+r.Endpoint+", but asks from "+r.Source)
 }
@@ -178,7 +178,7 @@ func parseKey(typed string) (identity.PublicKey, error) {
 	return key, nil
 }
 
-func (a *app) approveByKey(waiting []joinRequest, typed string) (*control.Done, error) {
+func (a *app) approveByKey(waiting []joinRequest, typed string) (*api.Done, error) {
 	key, err := parseKey(typed)
 	if err != nil {
 		return nil, err
@@ -193,24 +193,24 @@ func (a *app) approveByKey(waiting []joinRequest, typed string) (*control.Done, 
 }
 
 // decide approves or rejects the request with this id and key.
-func (a *app) decide(op wire.ControlOp, id, typedKey string) (*control.Done, error) {
+func (a *app) decide(op wire.ControlOp, id, typedKey string) (*api.Done, error) {
 	key, err := parseKey(typedKey)
 	if err != nil {
 		return nil, err
 	}
-	return enroll[control.Done](a, op, wire.AppendControlMember(nil, id, key))
+	return enroll[api.Done](a, op, wire.AppendControlMember(nil, id, key))
 }
 
-func (a *app) autoApprove(typed string) (*control.Done, error) {
+func (a *app) autoApprove(typed string) (*api.Done, error) {
 	if typed == "off" {
-		return enroll[control.Done](a, wire.ControlWindowOff, nil)
+		return enroll[api.Done](a, wire.ControlWindowOff, nil)
 	}
 	d, err := config.ParseDuration(typed)
 	if err != nil || d <= 0 {
 		return nil, usageError("Use a duration such as 15m, or off.", "invalid duration %q", typed)
 	}
 	seconds := (d-1)/time.Second + 1
-	return enroll[control.Done](a, wire.ControlWindow, strconv.AppendInt(nil, int64(seconds), 10))
+	return enroll[api.Done](a, wire.ControlWindow, strconv.AppendInt(nil, int64(seconds), 10))
 }
 
 func (a *app) rejectCmd() *cobra.Command {
@@ -222,7 +222,7 @@ func (a *app) rejectCmd() *cobra.Command {
 	cmd.Args = oneUnless("all")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if *all {
-			return a.done(enroll[control.Done](a, wire.ControlClear, nil))
+			return a.done(enroll[api.Done](a, wire.ControlClear, nil))
 		}
 		_, named, err := a.joinRequests(args)
 		if err != nil {

@@ -18,8 +18,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 	"pace-node/internal/host"
 	"pace-node/internal/invite"
 	"pace-node/internal/machine"
@@ -40,7 +40,7 @@ type app struct {
 	Env
 	ctx     context.Context
 	machine *machine.Machine // nil until the settings are loaded
-	client  *control.Client  // nil until the first request
+	client  *api.Client      // nil until the first request
 	input   *bufio.Reader
 
 	json       bool
@@ -71,7 +71,7 @@ func Run(ctx context.Context, env Env, args []string) int {
 	cmd, err := root.ExecuteC()
 	if err != nil && !parsed {
 		a.json = a.json || slices.Contains(args, "--json")
-		if _, explained := errors.AsType[*control.Failure](err); !explained {
+		if _, explained := errors.AsType[*api.Failure](err); !explained {
 			err = usageError("For usage, run: "+cmd.CommandPath()+" --help", "%v", err)
 		}
 	}
@@ -223,7 +223,7 @@ func (a *app) ssh(stdin io.Reader, stdout io.Writer, args ...string) error {
 		return nil
 	}
 	if a.ctx.Err() != nil {
-		return &control.Failure{Code: "interrupted", Exit: config.ExitFailed,
+		return &api.Failure{Code: "interrupted", Exit: config.ExitFailed,
 			Reason: "interrupted; anything that " + a.via + " has started continues",
 			Remedy: "To check, run: pacectl status --via=" + host.ShellQuote(a.via)}
 	}
@@ -231,8 +231,8 @@ func (a *app) ssh(stdin io.Reader, stdout io.Writer, args ...string) error {
 	if status := ssh.ProcessState.ExitCode(); status > 0 && status < shellErrors {
 		return exitStatus(status)
 	}
-	return &control.Failure{
-		Code: control.CodeNobody, Exit: config.ExitNobody,
+	return &api.Failure{
+		Code: api.CodeNobody, Exit: config.ExitNobody,
 		Reason: fmt.Sprintf("cannot run pacectl on %s over ssh: %v", a.via, err),
 		Remedy: "Check that pace-node is installed there, and that this works: ssh " + host.ShellQuote(a.via),
 	}
@@ -244,13 +244,13 @@ func (a *app) finish(err error) int {
 	if status, printed := errors.AsType[exitStatus](err); printed || err == nil {
 		return int(status)
 	}
-	f := control.FailureOf(err)
+	f := api.FailureOf(err)
 	f.Code, f.Reason, f.Remedy = invite.Redact(f.Code), invite.Redact(f.Reason), invite.Redact(f.Remedy)
 	switch {
 	case a.json:
-		_ = a.print(&control.FailureDocument{Error: f}, nil) // the status reports the failure anyway
+		_ = a.print(&api.FailureDocument{Error: f}, nil) // the status reports the failure anyway
 	case a.script:
-		fmt.Fprintf(a.Stderr, "pace-node: %s\nremedy: %s\n", control.Sentence(f.Reason), control.Sentence(f.Remedy))
+		fmt.Fprintf(a.Stderr, "pace-node: %s\nremedy: %s\n", api.Sentence(f.Reason), api.Sentence(f.Remedy))
 	default:
 		t := &text{Terminal: a.Terminal}
 		t.line("%s %s", red("error:"), f.Reason)
@@ -261,11 +261,11 @@ func (a *app) finish(err error) int {
 }
 
 func usageError(hint, format string, args ...any) error {
-	return &control.Failure{Code: "usage", Exit: config.ExitUsage, Reason: fmt.Sprintf(format, args...), Remedy: hint}
+	return &api.Failure{Code: "usage", Exit: config.ExitUsage, Reason: fmt.Sprintf(format, args...), Remedy: hint}
 }
 
 func refusal(code, hint, format string, args ...any) error {
-	return &control.Failure{Code: code, Exit: config.ExitRefused, Reason: fmt.Sprintf(format, args...), Remedy: hint}
+	return &api.Failure{Code: code, Exit: config.ExitRefused, Reason: fmt.Sprintf(format, args...), Remedy: hint}
 }
 
 // oneUnless requires one argument, or none if the flag is set.

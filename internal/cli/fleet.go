@@ -8,21 +8,21 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 )
 
-type member = control.MemberStatus
+type member = api.MemberStatus
 
 // fleet is the fleet's status, with its members sorted by name.
 type fleet struct {
-	*control.ClusterStatus
+	*api.ClusterStatus
 	self    member         // the machine that answered
 	nameUse map[string]int // how many members have each name, in lower case
 }
 
 func (a *app) fleet() (*fleet, error) {
-	status, err := fetch[control.ClusterStatus](a, "overview")
+	status, err := fetch[api.ClusterStatus](a, "overview")
 	if err != nil {
 		return nil, err
 	}
@@ -68,9 +68,9 @@ func (f *fleet) find(word string) (member, error) {
 		return found[0], nil
 	}
 	if len(found) > 1 {
-		return member{}, &control.Failure{Code: "ambiguous", Exit: config.ExitUsage,
+		return member{}, &api.Failure{Code: "ambiguous", Exit: config.ExitUsage,
 			Reason: word + " matches " + count(len(found), "machine"),
-			Remedy: "Use one of their ids: " + list(each(found, func(m member) string { return control.Word(m.ID) }))}
+			Remedy: "Use one of their ids: " + list(each(found, func(m member) string { return api.Word(m.ID) }))}
 	}
 	hint := "To list the machines, run: pacectl machines"
 	if similar := f.similar(word); len(similar) > 0 {
@@ -116,7 +116,7 @@ func (f *fleet) name(m member) string {
 
 // arg names a machine in a command to paste.
 func (f *fleet) arg(m member) string {
-	return pick(f.uniqueName(m) && control.Pasteable(m.Name), m.Name, control.Word(m.ID))
+	return pick(f.uniqueName(m) && api.Pasteable(m.Name), m.Name, api.Word(m.ID))
 }
 
 func (f *fleet) role(m member) string {
@@ -134,7 +134,7 @@ func lastSeen(m member) string {
 	if m.HeardMS == nil {
 		return "unknown"
 	}
-	return pick(m.Status == control.Online, "now", ago(*m.HeardMS))
+	return pick(m.Status == api.Online, "now", ago(*m.HeardMS))
 }
 
 func (a *app) completeMachine(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
@@ -149,5 +149,5 @@ func (a *app) completeMachine(cmd *cobra.Command, _ []string, _ string) ([]strin
 	if cmd.GroupID == "Join" {
 		names = each(f.Waiting, requestName)
 	}
-	return filter(names, control.Pasteable), cobra.ShellCompDirectiveNoFileComp
+	return filter(names, api.Pasteable), cobra.ShellCompDirectiveNoFileComp
 }

@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pace-node/internal/api"
 	"pace-node/internal/bundle"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 	"pace-node/internal/invite"
 	"pace-node/internal/wire"
 )
@@ -46,7 +46,7 @@ func (a *app) invite(lasts string, uses int, keyFile string) error {
 	if err != nil {
 		return usageError("Give a duration, such as --for=7d", "invalid --for: %v", err)
 	}
-	var doc control.NewInvite
+	var doc api.NewInvite
 	var trust []byte
 	if keyFile != "" {
 		key, err := bundle.LoadKey(keyFile)
@@ -85,7 +85,7 @@ func (a *app) requestInvite(seconds int64, uses int) (*invite.Invite, error) {
 	remote.Stderr = &messages
 	err := remote.ssh(strings.NewReader(""), &out,
 		"invite", "--json", fmt.Sprintf("--for=%ds", seconds), fmt.Sprint("--uses=", uses))
-	doc, err := decode[control.NewInvite](out.Bytes(), err)
+	doc, err := decode[api.NewInvite](out.Bytes(), err)
 	if err != nil {
 		return nil, remoteFailure(err, out.Bytes(), messages.String())
 	}
@@ -94,8 +94,8 @@ func (a *app) requestInvite(seconds int64, uses int) (*invite.Invite, error) {
 
 // remoteFailure explains why pacectl invite --json failed over ssh. finish redacts any invite in the text.
 func remoteFailure(err error, stdout []byte, stderr string) error {
-	f := control.FailureOf(err)
-	if doc, _ := decode[control.FailureDocument](stdout, nil); doc != nil && doc.Error.Reason != "" {
+	f := api.FailureOf(err)
+	if doc, _ := decode[api.FailureDocument](stdout, nil); doc != nil && doc.Error.Reason != "" {
 		status, _ := errors.AsType[exitStatus](err)
 		doc.Error.Exit = cmp.Or(int(status), f.Exit)
 		f = doc.Error
@@ -106,7 +106,7 @@ func remoteFailure(err error, stdout []byte, stderr string) error {
 }
 
 func (a *app) listInvites() error {
-	doc, err := fetch[control.InviteList](a, "invites")
+	doc, err := fetch[api.InviteList](a, "invites")
 	if err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func (a *app) listInvites() error {
 			t.line("%s", a.hint("There are no invites. To create one, run: pacectl invite"))
 			return
 		}
-		t.table(each(doc.Invites, func(i control.InviteStatus) []styled {
+		t.table(each(doc.Invites, func(i api.InviteStatus) []styled {
 			left := duration(time.Until(time.Unix(i.Expires, 0)).Milliseconds())
 			return []styled{bold(i.ID), plain(fmt.Sprint(i.Used, " of ", i.Uses)), plain("in " + left)}
 		}), 3, "ID", "USED", "EXPIRES")
@@ -157,10 +157,10 @@ func (a *app) join(typed string, noWait bool) error {
 		fmt.Fprintln(a.Stdout, "This machine trusts", fingerprint)
 	}
 	done, err := change(a.callNode, wire.ClusterRequest{Op: "join", Force: noWait})
-	if err != nil && control.FailureOf(err).Code == control.CodeNobody {
+	if err != nil && api.FailureOf(err).Code == api.CodeNobody {
 		const stored = "The invite is stored. This machine joins when pace-node starts."
 		if noWait {
-			return a.done(&control.Done{Said: stored}, nil)
+			return a.done(&api.Done{Said: stored}, nil)
 		}
 		a.note(stored)
 	}

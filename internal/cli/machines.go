@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 	"pace-node/internal/wire"
 )
 
@@ -33,7 +33,7 @@ func (a *app) machinesCmd() *cobra.Command {
 				return err
 			}
 		}
-		return a.print(&control.MemberList{View: f.View, Members: members}, func(t *text) {
+		return a.print(&api.MemberList{View: f.View, Members: members}, func(t *text) {
 			f.warnIfStale(t)
 			if len(members) == 0 {
 				t.line("No machine matches.")
@@ -52,7 +52,7 @@ func (a *app) offlineFor(members []member, typed string) ([]member, error) {
 		return nil, usageError("Use a minute or more, such as --offline-for=30d", "invalid duration %q", typed)
 	}
 	req := wire.StatusRequest{What: "stale", ForMS: d.Milliseconds()}
-	stale, err := request[control.StaleList](a.call, wire.VerbStatus, req)
+	stale, err := request[api.StaleList](a.call, wire.VerbStatus, req)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func (a *app) offlineFor(members []member, typed string) ([]member, error) {
 		a.note("the leader started %s and cannot know of longer absences", ago(stale.ListenedMS))
 	}
 	return filter(members, func(m member) bool {
-		return slices.ContainsFunc(stale.Members, func(s control.StaleMember) bool { return s.ID == m.ID })
+		return slices.ContainsFunc(stale.Members, func(s api.StaleMember) bool { return s.ID == m.ID })
 	}), nil
 }
 
@@ -74,7 +74,7 @@ func state(word string) styled {
 	switch word {
 	case "failed":
 		return red(word)
-	case control.Offline:
+	case api.Offline:
 		return yellow(word)
 	}
 	return plain(cmp.Or(word, "none"))
@@ -102,17 +102,17 @@ func (a *app) showCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			d := &control.MemberShow{View: f.View, Member: m}
-			d.Queue, _ = queue[control.QueueShow](a, "show", m.ID) // a learner has only its own history
+			d := &api.MemberShow{View: f.View, Member: m}
+			d.Queue, _ = queue[api.QueueShow](a, "show", m.ID) // a learner has only its own history
 			return a.print(d, func(t *text) { a.printMachine(t, f, d) })
 		},
 	}
 }
 
-func (a *app) printMachine(t *text, f *fleet, d *control.MemberShow) {
-	m, history := d.Member, cmp.Or(d.Queue, &control.QueueShow{})
+func (a *app) printMachine(t *text, f *fleet, d *api.MemberShow) {
+	m, history := d.Member, cmp.Or(d.Queue, &api.QueueShow{})
 	f.warnIfStale(t)
-	t.line("%s is %s.", bold(f.name(m)), state(pick(m.Status == control.Unknown, "in an unknown state", m.Status)))
+	t.line("%s is %s.", bold(f.name(m)), state(pick(m.Status == api.Unknown, "in an unknown state", m.Status)))
 	if m.ConfigurationError != "" {
 		t.line("\n  Configuration %s: %s", state(m.Configuration), m.ConfigurationError)
 	}
@@ -144,7 +144,7 @@ func (a *app) printMachine(t *text, f *fleet, d *control.MemberShow) {
 	}
 	if len(history.Outcomes) > 0 {
 		t.section("HISTORY")
-		t.table(each(history.Outcomes, func(o control.QueueOutcome) []styled {
+		t.table(each(history.Outcomes, func(o api.QueueOutcome) []styled {
 			return []styled{dim("  " + since(o.At)), plain(strings.TrimSuffix(o.Outcome+": "+o.Error, ": "))}
 		}), 2)
 	}
@@ -153,7 +153,7 @@ func (a *app) printMachine(t *text, f *fleet, d *control.MemberShow) {
 // onVoter suggests a command that only voters may run. On a learner, it says where to run it.
 func (f *fleet) onVoter(a *app, purpose, command string) string {
 	if f.self.Role == "learner" && f.Leader != nil {
-		return purpose + ", run on " + control.Word(f.Leader.Name) + ": " + command
+		return purpose + ", run on " + api.Word(f.Leader.Name) + ": " + command
 	}
 	return purpose + ": " + a.hint(command)
 }
@@ -201,13 +201,13 @@ func (a *app) logCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		log, err := fetch[control.AuditList](a, "audit")
+		log, err := fetch[api.AuditList](a, "audit")
 		if err != nil {
 			return err
 		}
 		log.Entries = f.events(log.Entries)
 		if len(args) > 0 {
-			log.Entries = filter(log.Entries, func(e control.AuditEntry) bool {
+			log.Entries = filter(log.Entries, func(e api.AuditEntry) bool {
 				return refersTo(args[0], e.Subject, e.Name)
 			})
 			if _, err := f.find(args[0]); err != nil && len(log.Entries) == 0 {
@@ -218,7 +218,7 @@ func (a *app) logCmd() *cobra.Command {
 			a.note("%s", log.Note)
 		}
 		return a.print(log, func(t *text) {
-			t.table(each(log.Entries, func(e control.AuditEntry) []styled {
+			t.table(each(log.Entries, func(e api.AuditEntry) []styled {
 				when := pick(*dates, time.Unix(e.At, 0).Format(time.DateTime), since(e.At))
 				return []styled{dim(when), plain(cmp.Or(e.ByName, "-")), plain(logSentence(e))}
 			}), 3, "WHEN", "BY", "WHAT")
@@ -228,7 +228,7 @@ func (a *app) logCmd() *cobra.Command {
 }
 
 // events adds join requests and offline machines to the audit log, and names the machines that have left.
-func (f *fleet) events(log []control.AuditEntry) []control.AuditEntry {
+func (f *fleet) events(log []api.AuditEntry) []api.AuditEntry {
 	formerNames := map[string]string{}
 	for i, e := range slices.Backward(log) {
 		if e.Did == "forget" || e.Did == "leave" {
@@ -237,25 +237,25 @@ func (f *fleet) events(log []control.AuditEntry) []control.AuditEntry {
 		log[i].Name = cmp.Or(e.Name, formerNames[e.Subject])
 	}
 	add := func(did, id, name string, ageMS int64) {
-		log = append(log, control.AuditEntry{At: time.Now().Unix() - ageMS/1000, Did: did, Subject: id, Name: name})
+		log = append(log, api.AuditEntry{At: time.Now().Unix() - ageMS/1000, Did: did, Subject: id, Name: name})
 	}
 	for _, r := range f.Waiting {
 		add("ask", r.ID, r.Name, r.AgeMS)
 	}
-	for _, m := range f.inState(control.Offline) {
+	for _, m := range f.inState(api.Offline) {
 		if m.HeardMS != nil {
 			add("offline", m.ID, m.Name, *m.HeardMS)
 		}
 	}
-	slices.SortStableFunc(log, func(x, y control.AuditEntry) int { return cmp.Compare(x.At, y.At) })
+	slices.SortStableFunc(log, func(x, y api.AuditEntry) int { return cmp.Compare(x.At, y.At) })
 	return log
 }
 
-func logDetail(e control.AuditEntry) string {
+func logDetail(e api.AuditEntry) string {
 	return strings.TrimSpace(strings.TrimPrefix(e.What, e.Subject))
 }
 
-func logSentence(e control.AuditEntry) string {
+func logSentence(e api.AuditEntry) string {
 	sentence := cmp.Or(logSentences[e.Did], e.Did+": {name} {detail}")
 	return strings.NewReplacer("{name}", cmp.Or(e.Name, e.Subject), "{detail}", logDetail(e)).Replace(sentence)
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/wire"
 )
 
@@ -17,7 +17,7 @@ func yesFlag(cmd *cobra.Command) *bool {
 }
 
 // changeEach changes the members one by one, stops at the first error, and prints what was done.
-func (a *app) changeEach(members []member, do func(member) (*control.Done, error)) error {
+func (a *app) changeEach(members []member, do func(member) (*api.Done, error)) error {
 	var said []string
 	var revision uint64
 	for _, m := range members {
@@ -30,7 +30,7 @@ func (a *app) changeEach(members []member, do func(member) (*control.Done, error
 		}
 		said, revision = append(said, d.Said), d.Revision
 	}
-	return a.print(&control.Done{Said: strings.Join(said, "\n"), Revision: revision}, func(t *text) {
+	return a.print(&api.Done{Said: strings.Join(said, "\n"), Revision: revision}, func(t *text) {
 		for _, s := range said {
 			t.line("%s", a.hint(s))
 		}
@@ -68,7 +68,7 @@ func (a *app) promoteCmd() *cobra.Command {
 			}
 		}
 		op := pick(*leader, "transfer", "admit")
-		return a.changeEach(members, func(m member) (*control.Done, error) {
+		return a.changeEach(members, func(m member) (*api.Done, error) {
 			return change(a.call, wire.ClusterRequest{Op: op, ID: m.ID, Endpoint: *address})
 		})
 	}
@@ -121,7 +121,7 @@ func (a *app) removeCmd() *cobra.Command {
 	}
 	yes := yesFlag(cmd)
 	offlineFor := cmd.Flags().String("offline-for", "", "remove all learners that are offline for `DURATION`")
-	remove := func(m member) (*control.Done, error) {
+	remove := func(m member) (*api.Done, error) {
 		return change(a.call, wire.ClusterRequest{Op: "forget", ID: m.ID})
 	}
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
@@ -143,7 +143,7 @@ func (a *app) removeCmd() *cobra.Command {
 		isLearner := func(m member) bool { return m.Role == "learner" }
 		learners, err := a.offlineFor(filter(f.Members, isLearner), *offlineFor)
 		if err != nil || len(learners) == 0 {
-			return a.done(&control.Done{Said: "No learner has been offline for " + *offlineFor}, err)
+			return a.done(&api.Done{Said: "No learner has been offline for " + *offlineFor}, err)
 		}
 		explanation := "This removes " + count(len(learners), "machine") + " and revokes each key for good."
 		if err := a.confirm(*yes, "remove", append(each(learners, f.name), explanation)...); err != nil {
@@ -164,7 +164,7 @@ func (a *app) leaveCmd() *cobra.Command {
 	yes := yesFlag(cmd)
 	force := cmd.Flags().Bool("force", false, "leave without telling the fleet, which still lists this machine")
 	cmd.RunE = func(*cobra.Command, []string) error {
-		node, err := fetch[control.NodeStatus](a, "node")
+		node, err := fetch[api.NodeStatus](a, "node")
 		if err != nil {
 			return err
 		}
@@ -193,7 +193,7 @@ func (a *app) setCmd() *cobra.Command {
 				return err
 			}
 			return a.print(f.ClusterStatus, func(t *text) {
-				t.table(each(f.Settings, func(s control.Setting) []styled {
+				t.table(each(f.Settings, func(s api.Setting) []styled {
 					return []styled{plain(s.Name), plain(cmp.Or(s.Value, "-") + pick(s.Default, " (default)", ""))}
 				}), 2, "NAME", "VALUE")
 			})
@@ -201,7 +201,7 @@ func (a *app) setCmd() *cobra.Command {
 	}
 }
 
-func (a *app) set(assignment string) (*control.Done, error) {
+func (a *app) set(assignment string) (*api.Done, error) {
 	name, value, ok := strings.Cut(assignment, "=")
 	if !ok || name == "" {
 		return nil, usageError("To list the settings, run: pacectl set", "%q is not NAME=VALUE", assignment)

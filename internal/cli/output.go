@@ -11,7 +11,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/host"
 	"pace-node/internal/machine"
 )
@@ -31,13 +31,13 @@ func dim(s string) styled    { return styled{"2", s} }
 func red(s string) styled    { return styled{"31", s} }
 func yellow(s string) styled { return styled{"33", s} }
 
-func (s styled) width() int { return utf8.RuneCountInString(control.Sentence(s.text)) }
+func (s styled) width() int { return utf8.RuneCountInString(api.Sentence(s.text)) }
 
 func (t *text) paint(s styled) string {
 	if !t.Colour || s.code == "" {
-		return control.Sentence(s.text)
+		return api.Sentence(s.text)
 	}
-	return "\x1b[" + s.code + "m" + control.Sentence(s.text) + "\x1b[0m"
+	return "\x1b[" + s.code + "m" + api.Sentence(s.text) + "\x1b[0m"
 }
 
 // line adds one line. Arguments may be styled.
@@ -104,7 +104,7 @@ func keyGroups(key string) []string { return keyGroup.FindAllString(key, -1) }
 func (a *app) print(doc any, render func(*text)) error {
 	t := &text{Terminal: a.Terminal}
 	if a.json {
-		encoded, err := control.Encode(doc)
+		encoded, err := api.Encode(doc)
 		if err != nil {
 			return err
 		}
@@ -117,7 +117,7 @@ func (a *app) print(doc any, render func(*text)) error {
 }
 
 // done prints the outcome of a change.
-func (a *app) done(d *control.Done, err error) error {
+func (a *app) done(d *api.Done, err error) error {
 	if err != nil {
 		return err
 	}
@@ -135,7 +135,7 @@ func (a *app) done(d *control.Done, err error) error {
 
 // note prints a remark on stderr.
 func (a *app) note(format string, args ...any) {
-	fmt.Fprintln(a.Stderr, "note:", control.Sentence(fmt.Sprintf(format, args...)))
+	fmt.Fprintln(a.Stderr, "note:", api.Sentence(fmt.Sprintf(format, args...)))
 }
 
 var (
@@ -166,7 +166,7 @@ func (a *app) interactive() bool { return a.Terminal.Interactive && !a.json }
 
 // ask prints a question and returns the answer. It returns false at the end of input and on an interrupt.
 func (a *app) ask(question string) (answer string, ok bool) {
-	fmt.Fprint(a.Stderr, control.Sentence(question))
+	fmt.Fprint(a.Stderr, api.Sentence(question))
 	if a.input == nil {
 		a.input = bufio.NewReader(a.Stdin)
 	}
@@ -193,7 +193,7 @@ func (a *app) confirm(yes bool, word string, explanation ...string) error {
 		return nil
 	}
 	if !a.json {
-		fmt.Fprintln(a.Stderr, strings.Join(each(explanation, control.Sentence), "\n"))
+		fmt.Fprintln(a.Stderr, strings.Join(each(explanation, api.Sentence), "\n"))
 	}
 	if !a.interactive() {
 		return usageError("Run it in a terminal, or add --yes.", "this needs confirmation; nothing was changed")

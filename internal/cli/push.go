@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pace-node/internal/api"
 	"pace-node/internal/bundle"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 	"pace-node/internal/rollout"
 	"pace-node/internal/wire"
 )
@@ -78,24 +78,24 @@ func (a *app) sign(folder, keyFile string) ([]byte, error) {
 		return nil, err
 	}
 	if status.View.Mode == "learner" {
-		voter := control.Word(cmp.Or(status.Leader, &control.Machine{Name: "VOTER"}).Name)
+		voter := api.Word(cmp.Or(status.Leader, &api.Machine{Name: "VOTER"}).Name)
 		return nil, refusal("refused-by-rule", "Run it on "+voter+", or add --via="+voter, "a learner cannot push")
 	}
-	last := cmp.Or(status.Rollout, &control.Rollout{}).Serial
+	last := cmp.Or(status.Rollout, &api.Rollout{}).Serial
 	return bundle.Sign(archive, status.Cluster, bundle.NextSerial(time.Now(), last), key)
 }
 
 // statusVia fetches the fleet's status from the --via host, if there is one.
-func (a *app) statusVia() (*control.ClusterStatus, error) {
+func (a *app) statusVia() (*api.ClusterStatus, error) {
 	if a.via == "" {
-		return fetch[control.ClusterStatus](a, "overview")
+		return fetch[api.ClusterStatus](a, "overview")
 	}
 	var out bytes.Buffer
 	err := a.ssh(strings.NewReader(""), &out, "status", "--json")
-	if failed, _ := decode[control.FailureDocument](out.Bytes(), nil); failed != nil && failed.Error.Exit != 0 {
+	if failed, _ := decode[api.FailureDocument](out.Bytes(), nil); failed != nil && failed.Error.Exit != 0 {
 		return nil, &failed.Error
 	}
-	return decode[control.ClusterStatus](out.Bytes(), err)
+	return decode[api.ClusterStatus](out.Bytes(), err)
 }
 
 func (a *app) upload(file []byte, canary string) error {
@@ -170,7 +170,7 @@ func (a *app) followRollout(serial int64) error {
 			return exitStatus(config.ExitFailed)
 		}
 	}
-	return &control.Failure{Code: "interrupted", Exit: config.ExitFailed,
+	return &api.Failure{Code: "interrupted", Exit: config.ExitFailed,
 		Reason: "stopped watching, but the rollout continues", Remedy: "To see it, run: pacectl rollout"}
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/machine"
 	"pace-node/internal/wire"
 )
@@ -45,10 +45,10 @@ func (a *app) backupCmd() *cobra.Command {
 }
 
 // fetchState downloads the fleet's state from this machine's node, in parts.
-func (a *app) fetchState() (s control.FounderState, err error) {
+func (a *app) fetchState() (s api.FounderState, err error) {
 	for {
 		req := wire.StatusRequest{What: "backup", Offset: uint64(len(s.State)), Revision: s.Revision}
-		part, err := request[control.BackupPart](a.callNode, wire.VerbStatus, req)
+		part, err := request[api.BackupPart](a.callNode, wire.VerbStatus, req)
 		if err != nil {
 			return s, err
 		}
@@ -81,7 +81,7 @@ func (a *app) restoreCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		d, err := a.machine.Restore(a.ctx, args[0], passphrase, func(b control.Restoring) error {
+		d, err := a.machine.Restore(a.ctx, args[0], passphrase, func(b api.Restoring) error {
 			name := cmp.Or(b.Name, b.ID)
 			return a.confirm(*yes, name,
 				fmt.Sprintf("This backup of %s was made %s, with %s.", name, since(b.At), count(b.Members, "machine")),
@@ -111,7 +111,7 @@ func (a *app) recoverCmd() *cobra.Command {
 		if cmd.Flags().Changed("follow") || cmd.Flags().Changed("address") {
 			return a.followRecovered(*follow, *address, *yes)
 		}
-		preview, err := request[control.RecoverPreview](a.callNode, wire.VerbStatus,
+		preview, err := request[api.RecoverPreview](a.callNode, wire.VerbStatus,
 			wire.StatusRequest{What: "recover"})
 		if err != nil {
 			return err

@@ -9,8 +9,8 @@ import (
 	"io/fs"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 	"pace-node/internal/wire"
 )
 
@@ -51,14 +51,14 @@ func (a *app) callLeader(verb wire.Verb, payload []byte) (answer []byte, retry b
 			return nil, false, err
 		}
 		if err := a.connect(leader); err != nil {
-			return nil, control.FailureOf(err).Code == control.CodeNobody, err
+			return nil, api.FailureOf(err).Code == api.CodeNobody, err
 		}
 	}
 }
 
 // refuseLearner names the leader, if this machine is a learner and the leader would refuse its request.
 func (a *app) refuseLearner(verb wire.Verb) error {
-	node, err := request[control.NodeStatus](a.callNode, wire.VerbStatus, wire.StatusRequest{What: "node"})
+	node, err := request[api.NodeStatus](a.callNode, wire.VerbStatus, wire.StatusRequest{What: "node"})
 	local := a.machine.Config.Scheduler == ""
 	if err != nil || !local || verb == wire.VerbStatus || node.Mode != "learner" || node.Leader == nil {
 		return nil
@@ -75,11 +75,11 @@ func (a *app) callNode(verb wire.Verb, payload []byte) ([]byte, error) {
 		}
 	}
 	answer, err := a.client.Call(a.ctx, verb, payload)
-	if errors.Is(err, control.ErrNotRunning) {
+	if errors.Is(err, api.ErrNotRunning) {
 		return nil, a.machine.NoAnswer(a.ctx)
 	}
 	if errors.Is(err, fs.ErrPermission) {
-		return nil, &control.Failure{Code: control.CodeNobody, Exit: config.ExitFailed,
+		return nil, &api.Failure{Code: api.CodeNobody, Exit: config.ExitFailed,
 			Reason: "permission denied: only administrators may talk to pace-node",
 			Remedy: "Run it with sudo, or as a member of the group pace-admin. On Windows, run it as administrator."}
 	}
@@ -90,16 +90,16 @@ func (a *app) callNode(verb wire.Verb, payload []byte) ([]byte, error) {
 func (a *app) connect(endpoint string) error {
 	a.disconnect()
 	if endpoint == "" {
-		a.client = control.DialAdmin(a.machine.AdminPaths()...)
+		a.client = api.DialAdmin(a.machine.AdminPaths()...)
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(a.ctx, dialTimeout)
 	defer cancel()
 	session, err := a.machine.Dial(ctx, endpoint)
 	if err != nil {
-		return &control.NobodyError{Where: "the machine at " + endpoint, Err: err}
+		return &api.NobodyError{Where: "the machine at " + endpoint, Err: err}
 	}
-	a.client = control.NewClient(session, "the machine at "+endpoint)
+	a.client = api.NewClient(session, "the machine at "+endpoint)
 	return nil
 }
 
@@ -157,10 +157,10 @@ func queue[T any](a *app, op, id string) (*T, error) {
 }
 
 // change asks for one change of the fleet.
-func change(call caller, req wire.ClusterRequest) (*control.Done, error) {
+func change(call caller, req wire.ClusterRequest) (*api.Done, error) {
 	answer, err := request[wire.ClusterAnswer](call, wire.VerbCluster, req)
 	if err != nil {
 		return nil, err
 	}
-	return &control.Done{Said: cmp.Or(answer.Text, "done"), Revision: answer.Revision}, nil
+	return &api.Done{Said: cmp.Or(answer.Text, "done"), Revision: answer.Revision}, nil
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	fleetstate "pace-node/internal/fleet"
 )
 
@@ -19,13 +19,13 @@ func (a *app) rolloutCmd() *cobra.Command {
 		Args:       unknownCommand,
 		RunE:       func(*cobra.Command, []string) error { return a.rollout() },
 	}
-	forFleet := func(cmd *cobra.Command, _ []string) error { return a.done(queue[control.Done](a, cmd.Name(), "")) }
+	forFleet := func(cmd *cobra.Command, _ []string) error { return a.done(queue[api.Done](a, cmd.Name(), "")) }
 	forMachine := func(cmd *cobra.Command, args []string) error {
 		_, m, err := a.member(args[0])
 		if err != nil {
 			return err
 		}
-		return a.done(queue[control.Done](a, cmd.Name(), m.ID))
+		return a.done(queue[api.Done](a, cmd.Name(), m.ID))
 	}
 	cmd.AddCommand(
 		&cobra.Command{Use: "pause", Short: "Configure no more machines", Args: takes(0, 0), RunE: forFleet},
@@ -43,7 +43,7 @@ func (a *app) rollout() error {
 	if err != nil {
 		return err
 	}
-	q, err := queue[control.QueueList](a, "list", "")
+	q, err := queue[api.QueueList](a, "list", "")
 	if err != nil {
 		return err
 	}
@@ -76,8 +76,8 @@ func (a *app) printRollout(t *text, f *fleet) {
 		t.line("\n%s %s: %s", bold(f.name(m)), state(m.Configuration), m.ConfigurationError)
 	}
 	const resume = "pacectl rollout resume"
-	switch r := cmp.Or(f.Rollout, &control.Rollout{}); {
-	case slices.Contains(f.Settings, control.Setting{Name: fleetstate.SettingProvisionPaused, Value: "true"}):
+	switch r := cmp.Or(f.Rollout, &api.Rollout{}); {
+	case slices.Contains(f.Settings, api.Setting{Name: fleetstate.SettingProvisionPaused, Value: "true"}):
 		t.line("\npaused: an operator paused the rollout\n%s", f.onVoter(a, "To resume", resume))
 	case r.Paused:
 		t.line("\npaused: %s\nPush a fix. %s", r.Why, f.onVoter(a, "To continue anyway", resume))
@@ -115,10 +115,10 @@ func (a *app) applyCmd() *cobra.Command {
 				members = []member{m}
 			}
 		}
-		return a.changeEach(members, func(m member) (*control.Done, error) {
-			done, err := queue[control.Done](a, "reprovision", m.ID)
+		return a.changeEach(members, func(m member) (*api.Done, error) {
+			done, err := queue[api.Done](a, "reprovision", m.ID)
 			if err != nil && len(members) > 1 && m.Configuration == "held" {
-				return &control.Done{Said: f.name(m) + " is held and was skipped."}, nil
+				return &api.Done{Said: f.name(m) + " is held and was skipped."}, nil
 			}
 			return done, err
 		})
@@ -131,7 +131,7 @@ func (a *app) tryHelper(word string) error {
 	if err != nil {
 		return err
 	}
-	run, err := queue[control.HelperRun](a, "run-helper", m.ID)
+	run, err := queue[api.HelperRun](a, "run-helper", m.ID)
 	if err != nil {
 		return err
 	}

@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 	"pace-node/internal/version"
 	"pace-node/internal/wire"
 )
@@ -50,9 +50,9 @@ func (a *app) runFlag(name, arg string) error {
 		return config.Help(a.Stdout)
 	case "version":
 		line := "pace-node " + version.Version + " " + version.Platform()
-		return a.print(&control.Done{Said: line}, func(t *text) { t.line("%s", line) })
+		return a.print(&api.Done{Said: line}, func(t *text) { t.line("%s", line) })
 	case "check-arguments":
-		return a.print(&control.Done{Said: "all arguments are valid"}, func(*text) {})
+		return a.print(&api.Done{Said: "all arguments are valid"}, func(*text) {})
 	case "print-identity":
 		return a.printIdentity()
 	case "print-surfaces":
@@ -72,9 +72,9 @@ func (a *app) runFlag(name, arg string) error {
 		if hasKey {
 			return a.done(a.decide(wire.ControlReject, id, key))
 		}
-		return a.done(enroll[control.Done](a, wire.ControlReject, []byte(id)))
+		return a.done(enroll[api.Done](a, wire.ControlReject, []byte(id)))
 	case "enroll-clear":
-		return a.done(enroll[control.Done](a, wire.ControlClear, nil))
+		return a.done(enroll[api.Done](a, wire.ControlClear, nil))
 	case "enroll-auto-approve":
 		return a.done(a.autoApprove(arg))
 	case "cluster-status":
@@ -100,12 +100,12 @@ func (a *app) runFlag(name, arg string) error {
 }
 
 // words joins columns with spaces. Each column is one word that is safe in a shell.
-func words(columns ...string) string { return strings.Join(each(columns, control.Word), " ") }
+func words(columns ...string) string { return strings.Join(each(columns, api.Word), " ") }
 
 // quoted makes one column of a local path or name.
 func quoted(s string) string { return pick(strings.Contains(s, " "), strconv.Quote(s), cmp.Or(s, "-")) }
 
-func span(ms int64) string { return control.Span(time.Duration(ms) * time.Millisecond) }
+func span(ms int64) string { return api.Span(time.Duration(ms) * time.Millisecond) }
 
 func heard(ms *int64, suffix string) string {
 	if ms == nil {
@@ -114,14 +114,14 @@ func heard(ms *int64, suffix string) string {
 	return span(*ms) + suffix
 }
 
-func minutesLeft(w control.Window) int64 { return (max(w.LeftMS, 0) + 59_999) / 60_000 }
+func minutesLeft(w api.Window) int64 { return (max(w.LeftMS, 0) + 59_999) / 60_000 }
 
 // flagCommand returns a pace-node command to paste, or "" if value is not safe in a shell.
 func (a *app) flagCommand(flag, value string) string {
-	if !control.Pasteable(value) {
+	if !api.Pasteable(value) {
 		return ""
 	}
-	safe := filter(a.nodeFlags, func(flag string) bool { return control.Pasteable(strings.TrimLeft(flag, "-")) })
+	safe := filter(a.nodeFlags, func(flag string) bool { return api.Pasteable(strings.TrimLeft(flag, "-")) })
 	return strings.Join(append([]string{"pace-node --" + flag + "=" + value}, safe...), " ")
 }
 
@@ -130,7 +130,7 @@ func (a *app) printIdentity() error {
 	if err != nil {
 		return err
 	}
-	d.RaftPort = cmp.Or(d.RaftPort, control.DefaultRaftPort)
+	d.RaftPort = cmp.Or(d.RaftPort, api.DefaultRaftPort)
 	if d.Host != "" {
 		d.ClusterAdmit = d.NodeID + "=" + net.JoinHostPort(d.Host, strconv.Itoa(d.RaftPort)) + "@" + d.PublicKey
 	}
@@ -160,7 +160,7 @@ func (a *app) printSurfaces() error {
 	})
 }
 
-func (a *app) printServiceChange(d control.ServiceChange, err error) error {
+func (a *app) printServiceChange(d api.ServiceChange, err error) error {
 	if err != nil {
 		for _, change := range d.Changed {
 			a.note("done before this failed: %s", change)
@@ -180,12 +180,12 @@ func (a *app) printServiceChange(d control.ServiceChange, err error) error {
 }
 
 func (a *app) printEnrollList() error {
-	d, err := enroll[control.EnrollList](a, wire.ControlList, nil)
+	d, err := enroll[api.EnrollList](a, wire.ControlList, nil)
 	if err != nil {
 		return err
 	}
 	for i, r := range d.Rows {
-		waiting := r.Decision == control.DecisionWaiting
+		waiting := r.Decision == api.DecisionWaiting
 		d.Rows[i].Approve = pick(waiting, a.flagCommand("enroll-approve", r.ID+"@"+r.Key), "")
 	}
 	return a.print(d, func(t *text) {
@@ -202,7 +202,7 @@ func (a *app) printEnrollList() error {
 			marks := pick(r.AddressDiffers, " ADDRESS-DIFFERS", "") +
 				pick(r.KeyConflict, " KEY-CONFLICT", "") +
 				pick(r.KeyRejected, " KEY-REJECTED", "")
-			if r.Decision == control.DecisionAuto {
+			if r.Decision == api.DecisionAuto {
 				marks += " armed=" + time.Unix(r.ArmedAt, 0).UTC().Format(time.RFC3339)
 			}
 			t.line("%s %d%s", words(r.Decision, r.ID, r.Name, r.Endpoint, r.Source, span(r.AgeMS)), r.Attempts, marks)
@@ -218,7 +218,7 @@ func (a *app) printEnrollList() error {
 	})
 }
 
-func viewLine(v control.View) string {
+func viewLine(v api.View) string {
 	age := "current"
 	if ms := pick(v.AsOfMS >= 1000, v.AsOfMS, v.LeaderSilentMS); ms > 0 {
 		age = "as of " + span(ms) + " ago"
@@ -230,12 +230,12 @@ func viewLine(v control.View) string {
 	return pick(v.Leads, "of the leader itself, current", line) + silence
 }
 
-func conditionLine(c control.ConditionStatus) string {
+func conditionLine(c api.ConditionStatus) string {
 	return words(c.Severity, c.ID) + " since " + span(c.SinceMS) + ": " + c.Detail
 }
 
 func (a *app) printClusterStatus() error {
-	d, err := fetch[control.ClusterStatus](a, "cluster")
+	d, err := fetch[api.ClusterStatus](a, "cluster")
 	if err != nil {
 		return err
 	}
@@ -244,7 +244,7 @@ func (a *app) printClusterStatus() error {
 		d.Members[i].Admit = pick(promotable, a.flagCommand("cluster-admit", m.ID+"="+m.RaftEndpoint()+"@"+m.Key), "")
 	}
 	return a.print(d, func(t *text) {
-		leader := cmp.Or(d.Leader, &control.Machine{ID: "none"})
+		leader := cmp.Or(d.Leader, &api.Machine{ID: "none"})
 		t.line("fleet %s age %s leader %s revision %d", words(d.Cluster), span(d.AgeMS), words(leader.ID),
 			d.View.Revision)
 		t.line("view %s", viewLine(d.View))
@@ -290,7 +290,7 @@ func (a *app) nodeCmd() *cobra.Command {
 		Hidden: true,
 		Args:   takes(0, 0),
 		RunE: func(*cobra.Command, []string) error {
-			d, err := fetch[control.NodeStatus](a, "node")
+			d, err := fetch[api.NodeStatus](a, "node")
 			if err != nil {
 				return err
 			}
@@ -309,7 +309,7 @@ func (a *app) nodeCmd() *cobra.Command {
 	}
 }
 
-func membershipLines(t *text, d *control.NodeStatus) {
+func membershipLines(t *text, d *api.NodeStatus) {
 	t.line("version  %s\nmode  %s\nnode-id  %s\nname  %s", d.Version, d.Mode, d.NodeID, words(d.Name))
 	t.line("public-key  %s", d.PublicKey)
 	t.line("fleet-id  %s\nfleet-pin  %s", cmp.Or(d.FleetID, "none"), cmp.Or(d.FleetPin, "none"))
@@ -330,7 +330,7 @@ func membershipLines(t *text, d *control.NodeStatus) {
 	}
 }
 
-func networkLines(t *text, d *control.NodeStatus) {
+func networkLines(t *text, d *api.NodeStatus) {
 	t.line("endpoints  advertised %s", cmp.Or(d.Endpoints.Advertised, "nothing"))
 	t.line("endpoints  listen %s", cmp.Or(d.Endpoints.Listen, "closed"))
 	t.line("endpoints  raft %s", cmp.Or(d.Endpoints.Raft, "closed"))

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 	"pace-node/internal/wire"
 )
 
@@ -64,7 +64,7 @@ func (a *app) status() error {
 	if err != nil {
 		return err
 	}
-	node, err := fetch[control.NodeStatus](a, "node")
+	node, err := fetch[api.NodeStatus](a, "node")
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (a *app) status() error {
 			t.section(pick(f.Rollout.Paused, "ROLLOUT (paused)", "ROLLOUT"))
 			t.line("  %d of %d machines are up to date: %s", current, len(f.Members), a.hint("pacectl rollout"))
 		}
-		switch offline := f.inState(control.Offline); {
+		switch offline := f.inState(api.Offline); {
 		case len(f.Members) > 1 && len(f.Members) <= smallFleet:
 			t.line("")
 			f.table(t, f.Members)
@@ -103,8 +103,8 @@ func (f *fleet) inState(state string) []member {
 
 func (f *fleet) leaderless() bool { return f.Leader == nil || f.View.LeaderSilentMS > 0 }
 
-func joinFails(conditions []control.ConditionStatus) bool {
-	return slices.ContainsFunc(conditions, func(c control.ConditionStatus) bool { return c.ID == "join-failing" })
+func joinFails(conditions []api.ConditionStatus) bool {
+	return slices.ContainsFunc(conditions, func(c api.ConditionStatus) bool { return c.ID == "join-failing" })
 }
 
 // summary answers "is it working?".
@@ -134,7 +134,7 @@ func (f *fleet) summary(t *text, problems int) {
 		}
 	default:
 		t.line("%s %s", bold("The fleet is working."), attention)
-		t.line("%s, %d online. %s, led by %s.", count(len(f.Members), "machine"), len(f.inState(control.Online)),
+		t.line("%s, %d online. %s, led by %s.", count(len(f.Members), "machine"), len(f.inState(api.Online)),
 			count(f.View.VotersTotal, "voter"), cmp.Or(f.Leader.Name, f.Leader.ID))
 	}
 }
@@ -162,7 +162,7 @@ func (f *fleet) problems() (problems, notes []problem) {
 			problems = append(problems, p)
 		}
 	}
-	for _, m := range f.inState(control.Offline) {
+	for _, m := range f.inState(api.Offline) {
 		if m.Role == "voter" {
 			what := "The voter " + f.name(m) + " is offline"
 			problems = append(problems, problem{yellow("WARNING"), what, "On " + f.arg(m) + ": pacectl doctor"})
@@ -217,10 +217,10 @@ func (a *app) doctorCmd() *cobra.Command {
 				args[0] = cmp.Or(m.Endpoints.FC, args[0])
 			}
 		}
-		node := control.DialAdmin(a.machine.AdminPaths()...)
-		report, err := a.machine.Diagnose(a.ctx, strings.Join(args, ""), control.DoctorAsk{
-			Node:     statusOf[control.NodeStatus](node, "node"),
-			Facts:    statusOf[control.NodeFacts](node, "doctor"),
+		node := api.DialAdmin(a.machine.AdminPaths()...)
+		report, err := a.machine.Diagnose(a.ctx, strings.Join(args, ""), api.DoctorAsk{
+			Node:     statusOf[api.NodeStatus](node, "node"),
+			Facts:    statusOf[api.NodeFacts](node, "doctor"),
 			Progress: func(string) {},
 		})
 		if err != nil {
@@ -236,7 +236,7 @@ func (a *app) doctorCmd() *cobra.Command {
 }
 
 // statusOf fetches a status for doctor, which explains connection errors itself.
-func statusOf[T any](node *control.Client, what string) func(context.Context) (T, error) {
+func statusOf[T any](node *api.Client, what string) func(context.Context) (T, error) {
 	return func(ctx context.Context) (T, error) {
 		call := func(verb wire.Verb, payload []byte) ([]byte, error) { return node.Call(ctx, verb, payload) }
 		doc, err := request[T](call, wire.VerbStatus, wire.StatusRequest{What: what})
@@ -244,7 +244,7 @@ func statusOf[T any](node *control.Client, what string) func(context.Context) (T
 	}
 }
 
-func (a *app) printReport(t *text, report control.DoctorReport, all bool) {
+func (a *app) printReport(t *text, report api.DoctorReport, all bool) {
 	verdicts := map[string]int{}
 	var findings []problem
 	for _, f := range report.Findings {
@@ -270,7 +270,7 @@ func (a *app) dashboardCmd() *cobra.Command {
 		Args:        takes(0, 0),
 		Annotations: thisMachineOnly,
 		RunE: func(*cobra.Command, []string) error {
-			d, err := fetch[control.Dashboard](a, "dashboard")
+			d, err := fetch[api.Dashboard](a, "dashboard")
 			if err != nil {
 				return err
 			}

@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pace-node/internal/api"
 	"pace-node/internal/bundle"
-	"pace-node/internal/control"
 )
 
 func (a *app) trustCmd() *cobra.Command {
@@ -50,10 +50,10 @@ func (a *app) trust(arg string, remove bool) (err error) {
 		return a.listTrusted(home)
 	case remove:
 		said := "This machine no longer trusts " + fingerprint
-		return a.done(&control.Done{Said: said}, home.Distrust(a.ctx, fingerprint))
+		return a.done(&api.Done{Said: said}, home.Distrust(a.ctx, fingerprint))
 	}
 	said := "This machine now runs bundles signed with " + fingerprint
-	return a.done(&control.Done{Said: said}, home.Trust(a.ctx, key))
+	return a.done(&api.Done{Said: said}, home.Trust(a.ctx, key))
 }
 
 func (a *app) readPublicKey(file string) (bundle.Key, error) {
@@ -72,8 +72,8 @@ func (a *app) listTrusted(home bundle.Home) error {
 	if err != nil {
 		return err
 	}
-	doc := control.TrustList{Keys: each(keys, func(k bundle.Key) control.TrustedKey {
-		return control.TrustedKey{Fingerprint: k.Fingerprint(), Key: k.String()}
+	doc := api.TrustList{Keys: each(keys, func(k bundle.Key) api.TrustedKey {
+		return api.TrustedKey{Fingerprint: k.Fingerprint(), Key: k.String()}
 	})}
 	return a.print(&doc, func(t *text) {
 		if len(keys) == 0 {

@@ -66,7 +66,7 @@ const (
 	leaseTimeout     = 400 * time.Millisecond
 )
 
-// Layer carries raft streams between voters by node id; package netio has the one that the product uses. Dial takes a
+// Layer carries raft streams between voters by node id; package transport has the one that the product uses. Dial takes a
 // node id, and is bounded by ctx.
 type Layer interface {
 	Dial(ctx context.Context, id string) (net.Conn, error)

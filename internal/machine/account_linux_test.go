@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/doctor"
 	"pace-node/internal/statedir"
 )
@@ -42,7 +42,7 @@ func TestRootUsesStateAsServiceAccount(t *testing.T) {
 	_, err := founder.Backup(t.Context(), backup, []byte(words), state)
 	must(t, err)
 	restore := func(m *Machine) error {
-		_, err := m.Restore(t.Context(), backup, []byte(words), func(control.Restoring) error { return nil })
+		_, err := m.Restore(t.Context(), backup, []byte(words), func(api.Restoring) error { return nil })
 		return err
 	}
 	reset := func(m *Machine) error { _, err := m.Reset(t.Context()); return err }

@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/term"
 
+	"pace-node/internal/api"
 	"pace-node/internal/consensus"
-	"pace-node/internal/control"
 	"pace-node/internal/fleet"
 	"pace-node/internal/process"
 	"pace-node/internal/statedir"
@@ -38,76 +38,76 @@ func CheckBackupFile(file string, made bool) error {
 
 // Backup seals this machine: its record and key as they are on disk, and the fleet's state as its node gave it.
 func (m *Machine) Backup(_ context.Context, file string, passphrase []byte,
-	s control.FounderState) (control.Done, error) {
+	s api.FounderState) (api.Done, error) {
 	record, key, err := m.readKey()
 	if err != nil {
-		return control.Done{}, err
+		return api.Done{}, err
 	}
 	if err := statedir.Restorable(record); err != nil {
-		return control.Done{}, err
+		return api.Done{}, err
 	}
 	state, err := fleet.Restore(s.State)
 	if err != nil {
-		return control.Done{}, err
+		return api.Done{}, err
 	}
 	v := state.View()
 	if v.Cluster() != record.Cluster || !v.Holds(record.NodeID, key.Public()) {
-		return control.Done{}, &told{nil, "the running node does not use the state directory " + m.Config.StateDir,
+		return api.Done{}, &told{nil, "the running node does not use the state directory " + m.Config.StateDir,
 			"Use the same --state-dir as the node."}
 	}
 	b := statedir.Backup{Record: record, Seed: key.Seed(), State: s.State, At: time.Now().Unix(), Version: version.Version, Epoch: v.Epoch()}
 	sealed, err := b.Seal(passphrase, func(p []byte) { rand.Read(p) })
 	if err != nil {
-		return control.Done{}, err
+		return api.Done{}, err
 	}
 	path, err := filepath.Abs(file)
 	if err != nil {
-		return control.Done{}, err
+		return api.Done{}, err
 	}
 	if err := statedir.WriteBackup(path, sealed); err != nil {
-		return control.Done{}, err
+		return api.Done{}, err
 	}
 	// What can't be read back is no backup.
 	if got, err := statedir.ReadBackup(path); err != nil || !bytes.Equal(got, sealed) {
-		return control.Done{}, errors.Join(&told{err, path + " failed verification after it was written",
+		return api.Done{}, errors.Join(&told{err, path + " failed verification after it was written",
 			"Check that disk, and write the backup elsewhere."}, os.Remove(path))
 	}
-	return control.Done{Revision: v.Revision(), Said: fmt.Sprintf(
+	return api.Done{Revision: v.Revision(), Said: fmt.Sprintf(
 		"Saved this machine and fleet %s (%d machines) to %s. The file contains this machine's key. "+
 			"Store it on another machine, apart from its passphrase.", v.Cluster(), v.Len(), strconv.Quote(path))}, nil
 }
 
 // Restore puts a backup in the place of this machine's identity.
 func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
-	sure func(control.Restoring) error) (control.Done, error) {
+	sure func(api.Restoring) error) (api.Done, error) {
 	if err := m.checkStateDir(); err != nil {
-		return control.Done{}, err
+		return api.Done{}, err
 	}
 	sealed, err := statedir.ReadBackup(file)
 	if err != nil {
-		return control.Done{}, err
+		return api.Done{}, err
 	}
 	b, err := statedir.OpenBackup(sealed, passphrase)
 	if err != nil {
-		return control.Done{}, err
+		return api.Done{}, err
 	}
 	state, err := fleet.Restore(b.State)
 	if err != nil {
-		return control.Done{}, err
+		return api.Done{}, err
 	}
 	v := state.View()
 	self, held := v.Member(b.Record.NodeID)
 	if v.Cluster() != b.Record.Cluster || !held || self.Key.String() != b.Record.PublicKey {
-		return control.Done{}, &told{statedir.ErrBackup, "the backup's machine is not a member of the backup's fleet",
+		return api.Done{}, &told{statedir.ErrBackup, "the backup's machine is not a member of the backup's fleet",
 			"Use another copy of the backup."}
 	}
-	s := control.Restoring{Cluster: v.Cluster(), Name: self.Name, ID: self.ID, Epoch: v.Epoch() + 1, Revision: v.Revision(), Members: v.Len(), At: b.At, Version: b.Version}
+	s := api.Restoring{Cluster: v.Cluster(), Name: self.Name, ID: self.ID, Epoch: v.Epoch() + 1, Revision: v.Revision(), Members: v.Len(), At: b.At, Version: b.Version}
 	b.Epoch = v.Epoch()
 	if err := sure(s); err != nil {
-		return control.Done{}, err
+		return api.Done{}, err
 	}
 	if err := m.createServiceDir(); err != nil {
-		return control.Done{}, err
+		return api.Done{}, err
 	}
 	build := func(dir string) error {
 		log := slog.New(slog.DiscardHandler)
@@ -121,17 +121,17 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
 		return err
 	})
 	if errors.Is(err, statedir.ErrInUse) {
-		return control.Done{}, &told{err, "the node is still running", m.busy()}
+		return api.Done{}, &told{err, "the node is still running", m.busy()}
 	}
 	if err != nil {
-		return control.Done{}, err
+		return api.Done{}, err
 	}
 	said := fmt.Sprintf("Restored %s. Start its node to lead fleet %s in recovery epoch %d. "+
 		"On every other machine, run: pacectl recover --follow=%s", self.ID, s.Cluster, s.Epoch, b.Record.PublicKey)
 	if to != "" {
 		said = "The previous identity is archived in " + strconv.Quote(to) + ". " + said
 	}
-	return control.Done{Said: said}, nil
+	return api.Done{Said: said}, nil
 }
 
 // errNoTerminal: nobody can be asked.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
@@ -18,7 +18,7 @@ import (
 const words = "five words are a passphrase"
 
 // founded is a machine whose state directory is that of a fleet's founder, and the fleet's state.
-func founded(t *testing.T) (m *Machine, f control.FounderState) {
+func founded(t *testing.T) (m *Machine, f api.FounderState) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "state")
 	m = New(fake{}, settings(t, "--state-dir="+dir))
@@ -40,7 +40,7 @@ func founded(t *testing.T) (m *Machine, f control.FounderState) {
 		t.Fatal(err, res.Err)
 	}
 	v := state.View()
-	return m, control.FounderState{Cluster: v.Cluster(), Epoch: v.Epoch(), Revision: v.Revision(), Members: v.Len(), State: state.Snapshot()}
+	return m, api.FounderState{Cluster: v.Cluster(), Epoch: v.Epoch(), Revision: v.Revision(), Members: v.Len(), State: state.Snapshot()}
 }
 
 func TestBackupAndRestore(t *testing.T) {
@@ -62,21 +62,21 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 
 	other := New(fake{}, settings(t, "--state-dir="+filepath.Join(t.TempDir(), "state")))
-	never := func(control.Restoring) error { t.Error("asked"); return nil }
+	never := func(api.Restoring) error { t.Error("asked"); return nil }
 	if _, err := other.Restore(context.Background(), file, []byte("another passphrase"), never); !errors.Is(err,
 		statedir.ErrPassphrase) {
 		t.Errorf("a wrong passphrase: %v", err)
 	}
 	if _, err := other.Restore(context.Background(), file, []byte(words),
-		func(control.Restoring) error { return errors.ErrUnsupported }); !errors.Is(err, errors.ErrUnsupported) {
+		func(api.Restoring) error { return errors.ErrUnsupported }); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("not confirmed: %v", err)
 	}
 	if _, err := os.Lstat(other.Config.StateDir); err == nil {
 		t.Error("something was made before it was confirmed")
 	}
-	var told control.Restoring
+	var told api.Restoring
 	done, err = other.Restore(context.Background(), file, []byte(words),
-		func(s control.Restoring) error { told = s; return nil })
+		func(s api.Restoring) error { told = s; return nil })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 	defer d.Close()
 	if _, err := other.Restore(context.Background(), file, []byte(words),
-		func(control.Restoring) error { return nil }); !errors.Is(err, statedir.ErrInUse) ||
+		func(api.Restoring) error { return nil }); !errors.Is(err, statedir.ErrInUse) ||
 		!strings.Contains(err.Error(), "Stop") {
 		t.Errorf("%v", err)
 	}

@@ -12,14 +12,14 @@ import (
 	"strings"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 	"pace-node/internal/doctor"
 	"pace-node/internal/formation"
 	"pace-node/internal/host"
-	"pace-node/internal/netio"
 	"pace-node/internal/probe"
 	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
 )
 
 // Times of a look.
@@ -32,25 +32,25 @@ const (
 
 // eyes are how a look sees; a test has others.
 type eyes struct {
-	srv        func(ctx context.Context, service, proto string) (suffix string, records []netio.SRV, err error)
+	srv        func(ctx context.Context, service, proto string) (suffix string, records []transport.SRV, err error)
 	endpoint   func(ctx context.Context, endpoint string) probe.Endpoint
 	dials      func(ctx context.Context, endpoint string) error
 	beacon     func(ctx context.Context, address string) error
-	interfaces func(netio.InterfaceRules) ([]netio.InterfaceChoice, string, error)
+	interfaces func(transport.InterfaceRules) ([]transport.InterfaceChoice, string, error)
 	run        host.Runner
 }
 
 func realEyes() eyes {
-	return eyes{netio.LookupSRV, probe.AskEndpoint, probe.Dials, probe.AskBeacon, netio.CurrentInterfaces, host.Run}
+	return eyes{transport.LookupSRV, probe.AskEndpoint, probe.Dials, probe.AskBeacon, transport.CurrentInterfaces, host.Run}
 }
 
 // Diagnose collects what is known of this machine, has it judged, and makes the document of it.
-func (m *Machine) Diagnose(ctx context.Context, host string, ask control.DoctorAsk) (control.DoctorReport, error) {
+func (m *Machine) Diagnose(ctx context.Context, host string, ask api.DoctorAsk) (api.DoctorReport, error) {
 	looks := map[string]string{}
 	if host != "" {
 		r, err := m.collectRemote(ctx, host, ask, realEyes())
 		if err != nil {
-			return control.DoctorReport{}, err
+			return api.DoctorReport{}, err
 		}
 		for _, c := range doctor.RemoteChecks {
 			looks[c.Name] = c.Looks
@@ -66,7 +66,7 @@ func (m *Machine) Diagnose(ctx context.Context, host string, ask control.DoctorA
 	return reportOf(looks, doctor.Examine(&f)), nil
 }
 
-func (m *Machine) collect(ctx context.Context, ask control.DoctorAsk, see eyes) doctor.Facts {
+func (m *Machine) collect(ctx context.Context, ask api.DoctorAsk, see eyes) doctor.Facts {
 	f := doctor.Facts{Now: time.Now()}
 	ask.Progress("asking the node")
 	node := m.askNode(ctx, ask, &f)
@@ -88,18 +88,18 @@ func (m *Machine) collect(ctx context.Context, ask control.DoctorAsk, see eyes) 
 }
 
 // reportOf makes the document of findings.
-func reportOf(looks map[string]string, findings []doctor.Finding) control.DoctorReport {
-	d := control.DoctorReport{Verdict: doctor.Worst(findings).String()}
+func reportOf(looks map[string]string, findings []doctor.Finding) api.DoctorReport {
+	d := api.DoctorReport{Verdict: doctor.Worst(findings).String()}
 	for _, f := range findings {
-		remedy := control.Command(f.Remedy, f.Args...)
-		d.Findings = append(d.Findings, control.DoctorFinding{Check: f.Check, Looks: looks[f.Check],
+		remedy := api.Command(f.Remedy, f.Args...)
+		d.Findings = append(d.Findings, api.DoctorFinding{Check: f.Check, Looks: looks[f.Check],
 			Verdict: f.Verdict.String(), Detail: f.Detail, Remedy: remedy})
 	}
 	return d
 }
 
 // askNode asks this machine's node, and where it does not answer the service manager.
-func (m *Machine) askNode(ctx context.Context, ask control.DoctorAsk, f *doctor.Facts) *control.NodeStatus {
+func (m *Machine) askNode(ctx context.Context, ask api.DoctorAsk, f *doctor.Facts) *api.NodeStatus {
 	node, err := ask.Node(ctx)
 	if err != nil {
 		st := m.state(ctx)
@@ -129,7 +129,7 @@ func (m *Machine) askNode(ctx context.Context, ask control.DoctorAsk, f *doctor.
 }
 
 // takeFacts keeps what the node has seen.
-func (m *Machine) takeFacts(facts *control.NodeFacts, n *doctor.Node) {
+func (m *Machine) takeFacts(facts *api.NodeFacts, n *doctor.Node) {
 	n.BeaconsSent, n.BeaconsHeard = facts.BeaconsSent, facts.BeaconsHeard
 	for _, h := range facts.Heard {
 		if a, err := netip.ParseAddr(h.Address); err == nil && !h.Proven {
@@ -184,7 +184,7 @@ var surfaceFlags = map[string]string{
 }
 
 // lookAtPorts lists the node's ports. If no node runs, it tries to open each one.
-func (m *Machine) lookAtPorts(ctx context.Context, node *control.NodeStatus, f *doctor.Facts) {
+func (m *Machine) lookAtPorts(ctx context.Context, node *api.NodeStatus, f *doctor.Facts) {
 	var open map[string]string // The node may have been started with other flags.
 	if node != nil {
 		open = map[string]string{
@@ -211,23 +211,23 @@ func (m *Machine) lookAtPorts(ctx context.Context, node *control.NodeStatus, f *
 }
 
 // onLoopback reports whether the node runs with --discovery-loopback.
-func onLoopback(node *control.NodeStatus) bool {
-	return slices.ContainsFunc(node.Discovery.Interfaces, func(i control.InterfaceStatus) bool {
-		return i.Used && i.Name == netio.LoopbackName
+func onLoopback(node *api.NodeStatus) bool {
+	return slices.ContainsFunc(node.Discovery.Interfaces, func(i api.InterfaceStatus) bool {
+		return i.Used && i.Name == transport.LoopbackName
 	})
 }
 
 // listInterfaces returns this machine's addresses, or nil if the system does not list them.
-func listInterfaces(node *control.NodeStatus, see eyes) (out []doctor.Interface) {
-	choices, route, err := see.interfaces(netio.InterfaceRules{})
+func listInterfaces(node *api.NodeStatus, see eyes) (out []doctor.Interface) {
+	choices, route, err := see.interfaces(transport.InterfaceRules{})
 	if err != nil {
 		return nil
 	}
 	for _, c := range choices {
-		used := slices.ContainsFunc(node.Discovery.Interfaces, func(i control.InterfaceStatus) bool {
+		used := slices.ContainsFunc(node.Discovery.Interfaces, func(i api.InterfaceStatus) bool {
 			return i.Used && i.Name == c.Name && i.Address == c.Addr.String()
 		})
-		virtual := c.Name != route && netio.IsVirtual(c.Name)
+		virtual := c.Name != route && transport.IsVirtual(c.Name)
 		out = append(out, doctor.Interface{Name: c.Name, Addr: c.Addr, Used: used, Virtual: virtual})
 	}
 	return out

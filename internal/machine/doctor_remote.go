@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/doctor"
 	"pace-node/internal/formation"
 )
@@ -18,7 +18,7 @@ import (
 const beaconPort = 6681
 
 // collectRemote looks at another machine from here.
-func (m *Machine) collectRemote(ctx context.Context, host string, ask control.DoctorAsk, see eyes) (doctor.Remote, error) {
+func (m *Machine) collectRemote(ctx context.Context, host string, ask api.DoctorAsk, see eyes) (doctor.Remote, error) {
 	endpoint, err := formation.ParseSeed(host)
 	if err != nil {
 		return doctor.Remote{}, &told{err, "invalid host: " + err.Error(), "pacectl doctor HOST[:PORT]"}

@@ -8,24 +8,24 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/doctor"
 	"pace-node/internal/host"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
 	"pace-node/internal/probe"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
 // blind are eyes that see a machine on which nothing is to be seen; nothing leaves the test.
 func blind() eyes {
 	return eyes{
-		srv:      func(context.Context, string, string) (string, []netio.SRV, error) { return "", nil, nil },
+		srv:      func(context.Context, string, string) (string, []transport.SRV, error) { return "", nil, nil },
 		endpoint: func(context.Context, string) probe.Endpoint { return probe.Endpoint{ConnectErr: errors.New("refused")} },
 		dials:    func(context.Context, string) error { return errors.New("refused") },
 		beacon:   func(context.Context, string) error { return errors.New("no answer") },
-		interfaces: func(netio.InterfaceRules) ([]netio.InterfaceChoice, string, error) {
-			return []netio.InterfaceChoice{{Name: "eth0", Addr: netip.MustParsePrefix("10.1.0.2/16"), Broadcast: netip.MustParseAddr("10.1.255.255"), Used: true}}, "eth0", nil
+		interfaces: func(transport.InterfaceRules) ([]transport.InterfaceChoice, string, error) {
+			return []transport.InterfaceChoice{{Name: "eth0", Addr: netip.MustParsePrefix("10.1.0.2/16"), Broadcast: netip.MustParseAddr("10.1.255.255"), Used: true}}, "eth0", nil
 		},
 		run: func(context.Context, string, string, ...string) (host.Result, error) {
 			return host.Result{}, errors.New("no such program")
@@ -33,15 +33,15 @@ func blind() eyes {
 	}
 }
 
-func askOf(node *control.NodeStatus, facts *control.NodeFacts) control.DoctorAsk {
-	return control.DoctorAsk{
-		Node: func(context.Context) (control.NodeStatus, error) {
+func askOf(node *api.NodeStatus, facts *api.NodeFacts) api.DoctorAsk {
+	return api.DoctorAsk{
+		Node: func(context.Context) (api.NodeStatus, error) {
 			if node == nil {
-				return control.NodeStatus{}, errors.New("no socket")
+				return api.NodeStatus{}, errors.New("no socket")
 			}
 			return *node, nil
 		},
-		Facts:    func(context.Context) (control.NodeFacts, error) { return *facts, nil },
+		Facts:    func(context.Context) (api.NodeFacts, error) { return *facts, nil },
 		Progress: func(string) {},
 	}
 }
@@ -73,7 +73,7 @@ func TestCollectRemote(t *testing.T) {
 		}
 		return nil
 	}
-	r, err := patient(t).collectRemote(t.Context(), "birch", askOf(&control.NodeStatus{FleetID: "cc@k", Version: "1"}, nil), see)
+	r, err := patient(t).collectRemote(t.Context(), "birch", askOf(&api.NodeStatus{FleetID: "cc@k", Version: "1"}, nil), see)
 	if err != nil || r.Key != key.String() || r.OwnCluster != "cc" || r.Raft != "birch:6680" || r.RaftErr != "" || r.UDP || r.ClockAhead != time.Hour || r.Members != 4 {
 		t.Errorf("%v %+v", err, r)
 	}

@@ -14,12 +14,12 @@ import (
 	"strings"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 	"pace-node/internal/host"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
 	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
 )
 
 var (
@@ -86,15 +86,15 @@ func (m *Machine) AdminSocket() string { return m.socket() }
 // AdminPaths returns where a client looks for the administrators' socket, in order.
 func (m *Machine) AdminPaths() []string {
 	if m.Packaged {
-		return []string{control.PackagedSocket, statedir.SocketPath(m.Config.StateDir)}
+		return []string{api.PackagedSocket, statedir.SocketPath(m.Config.StateDir)}
 	}
 	return []string{statedir.SocketPath(m.Config.StateDir)}
 }
 
 // Identity reads this machine's id and key, and creates them if no node has run yet.
-func (m *Machine) Identity(context.Context) (control.Identity, error) {
+func (m *Machine) Identity(context.Context) (api.Identity, error) {
 	if err := m.createServiceDir(); err != nil {
-		return control.Identity{}, err
+		return api.Identity{}, err
 	}
 	var record statedir.Record
 	var key identity.PublicKey
@@ -104,11 +104,11 @@ func (m *Machine) Identity(context.Context) (control.Identity, error) {
 		return err
 	})
 	if err != nil {
-		return control.Identity{}, statedir.Explain(err, m.Config.StateDir)
+		return api.Identity{}, statedir.Explain(err, m.Config.StateDir)
 	}
 	_, port, _ := net.SplitHostPort(m.Config.ListenRaft)
 	raft, err := strconv.Atoi(port)
-	return control.Identity{NodeID: record.NodeID, PublicKey: key.String(), Host: m.address(), RaftPort: raft}, err
+	return api.Identity{NodeID: record.NodeID, PublicKey: key.String(), Host: m.address(), RaftPort: raft}, err
 }
 
 // address is the host that this machine advertises, or "" if it has none.
@@ -118,15 +118,15 @@ func (m *Machine) address() string {
 	} else if m.Config.Advertise != "" {
 		return strings.Trim(m.Config.Advertise, "[]")
 	}
-	choices, route, err := netio.CurrentInterfaces(netio.InterfaceRules{Include: m.Config.DiscoveryInterfaces, Loopback: m.Config.DiscoveryLoopback})
-	if addr, ok := netio.AdvertiseAddress(choices, route); err == nil && ok {
+	choices, route, err := transport.CurrentInterfaces(transport.InterfaceRules{Include: m.Config.DiscoveryInterfaces, Loopback: m.Config.DiscoveryLoopback})
+	if addr, ok := transport.AdvertiseAddress(choices, route); err == nil && ok {
 		return addr.String()
 	}
 	return ""
 }
 
 // Reset archives this machine's identity. It fails while a node is running.
-func (m *Machine) Reset(context.Context) (control.Done, error) {
+func (m *Machine) Reset(context.Context) (api.Done, error) {
 	var to string
 	err := m.withState(func(opt statedir.Options) (err error) {
 		to, err = statedir.Reset(m.Config.StateDir, opt)
@@ -134,11 +134,11 @@ func (m *Machine) Reset(context.Context) (control.Done, error) {
 	})
 	err = statedir.Explain(err, m.Config.StateDir)
 	if errors.Is(err, statedir.ErrInUse) {
-		return control.Done{}, &told{err, "the node is still running", m.busy()}
+		return api.Done{}, &told{err, "the node is still running", m.busy()}
 	}
 	if to == "" {
-		return control.Done{Said: "There is no identity to reset."}, err
+		return api.Done{Said: "There is no identity to reset."}, err
 	}
-	return control.Done{Said: "The old identity is archived in " + strconv.Quote(to) +
+	return api.Done{Said: "The old identity is archived in " + strconv.Quote(to) +
 		". The next start creates a new one."}, err
 }

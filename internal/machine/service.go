@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 	"pace-node/internal/host"
 	"pace-node/internal/invite"
 	"pace-node/internal/statedir"
@@ -25,43 +25,43 @@ func (m *Machine) socket() string {
 }
 
 // Surfaces lists what the node of this machine's settings binds.
-func (m *Machine) Surfaces(context.Context) (control.Surfaces, error) {
+func (m *Machine) Surfaces(context.Context) (api.Surfaces, error) {
 	if m.Config.StateDir == "" {
-		return control.Surfaces{}, ErrNoStateDir
+		return api.Surfaces{}, ErrNoStateDir
 	}
-	d := control.Surfaces{StateDir: m.Config.StateDir, Seeds: m.Config.FleetSeeds, Pin: m.Config.FleetID}
+	d := api.Surfaces{StateDir: m.Config.StateDir, Seeds: m.Config.FleetSeeds, Pin: m.Config.FleetID}
 	for _, s := range m.Config.Surfaces() {
-		d.Surfaces = append(d.Surfaces, control.SurfaceRow{Name: s.Name, Proto: s.Proto, Port: int(s.Port), Bind: s.Bind, Scope: s.Scope})
+		d.Surfaces = append(d.Surfaces, api.SurfaceRow{Name: s.Name, Proto: s.Proto, Port: int(s.Port), Bind: s.Bind, Scope: s.Scope})
 	}
 	path, proto := m.socket(), "unix"
 	if strings.HasPrefix(path, `\\.\pipe\`) {
 		proto = "pipe"
 	}
-	d.Surfaces = append(d.Surfaces, control.SurfaceRow{Name: "admin-socket", Proto: proto, Bind: path, Scope: config.ScopeLoopback})
+	d.Surfaces = append(d.Surfaces, api.SurfaceRow{Name: "admin-socket", Proto: proto, Bind: path, Scope: config.ScopeLoopback})
 	return d, nil
 }
 
 // Install registers this program as the service.
-func (m *Machine) Install(ctx context.Context) (control.ServiceChange, error) {
+func (m *Machine) Install(ctx context.Context) (api.ServiceChange, error) {
 	program, err := os.Executable()
 	if err == nil {
 		program, err = filepath.EvalSymlinks(program)
 	}
 	if err != nil {
-		return control.ServiceChange{}, err
+		return api.ServiceChange{}, err
 	}
 	kept, err := m.Config.Keep(filepath.Abs)
 	if err != nil {
-		return control.ServiceChange{}, err
+		return api.ServiceChange{}, err
 	}
 	r := host.Registration{Name: m.Config.ServiceName, Program: program, Keep: kept, Surfaces: m.Config.Surfaces(), Allow: m.Config.FirewallAllow}
 	if !m.Packaged {
 		if r.StateDir, err = filepath.Abs(m.Config.StateDir); err != nil {
-			return control.ServiceChange{}, err
+			return api.ServiceChange{}, err
 		}
 	}
 	if err := m.addInvite(ctx, &r); err != nil {
-		return control.ServiceChange{}, err
+		return api.ServiceChange{}, err
 	}
 	o, err := m.host.Install(ctx, r)
 	for _, name := range config.Unkept(os.LookupEnv) {
@@ -74,7 +74,7 @@ func (m *Machine) Install(ctx context.Context) (control.ServiceChange, error) {
 }
 
 // Uninstall removes the service.
-func (m *Machine) Uninstall(ctx context.Context) (control.ServiceChange, error) {
+func (m *Machine) Uninstall(ctx context.Context) (api.ServiceChange, error) {
 	o, err := m.host.Uninstall(ctx, m.Config.ServiceName)
 	program := "pace-node"
 	if path, failed := os.Executable(); failed == nil {
@@ -99,11 +99,11 @@ func (m *Machine) state(ctx context.Context) host.State {
 
 // NoAnswer returns the error to show when nothing listens on the administrators' socket.
 func (m *Machine) NoAnswer(ctx context.Context) error {
-	failure := control.Failure{Reason: control.ErrNotRunning.Error(), Remedy: m.StartHint(ctx)}
+	failure := api.Failure{Reason: api.ErrNotRunning.Error(), Remedy: m.StartHint(ctx)}
 	if err := m.besideSystemNode(); err != nil {
-		failure = control.FailureOf(err)
+		failure = api.FailureOf(err)
 	}
-	failure.Code, failure.Exit = control.CodeNobody, config.ExitNobody
+	failure.Code, failure.Exit = api.CodeNobody, config.ExitNobody
 	return &failure
 }
 
@@ -128,8 +128,8 @@ func (m *Machine) busy() string {
 	return "Stop it, run this again, then start it."
 }
 
-func changeOf(o host.Outcome) control.ServiceChange {
-	return control.ServiceChange{Service: o.Service, Changed: o.Did, Notes: o.Notes, StateDir: o.StateDir, Settings: o.Settings}
+func changeOf(o host.Outcome) api.ServiceChange {
+	return api.ServiceChange{Service: o.Service, Changed: o.Did, Notes: o.Notes, StateDir: o.StateDir, Settings: o.Settings}
 }
 
 // privileged says what to run instead, where an administrator is needed.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 	"pace-node/internal/host"
 )
 
@@ -47,7 +47,7 @@ func TestSurfacesOfSettings(t *testing.T) {
 	h := &registrar{fake: fake{service: "/service", own: "/own"}}
 	got, err := New(h, settings(t, "--fleet-seed=a", "--discovery-reply-port=6682",
 		"--listen=10.0.0.1:7000")).Surfaces(t.Context())
-	want := control.Surfaces{StateDir: "/service", Seeds: []string{"a:6674"}, Surfaces: []control.SurfaceRow{
+	want := api.Surfaces{StateDir: "/service", Seeds: []string{"a:6674"}, Surfaces: []api.SurfaceRow{
 		{Name: "node", Proto: "tcp", Port: 7000, Bind: "10.0.0.1", Scope: "network"}, {Name: "raft", Proto: "tcp", Port: 6680, Bind: "*", Scope: "network"},
 		{Name: "discovery-beacon", Proto: "udp", Port: 6681, Bind: "*", Scope: "segment"}, {Name: "discovery-reply", Proto: "udp", Port: 6682, Bind: "*", Scope: "segment"},
 		{Name: "admin", Proto: "tcp", Port: 6690, Bind: "127.0.0.1", Scope: "loopback"}, {Name: "admin-socket", Proto: "unix", Bind: "/run/x/admin.sock", Scope: "loopback"},

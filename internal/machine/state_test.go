@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/statedir"
 )
 
@@ -18,7 +18,7 @@ func TestOrdinaryUserBesideRootsNode(t *testing.T) {
 	if _, _, err := statedir.Peek(h.own); !errors.Is(err, statedir.ErrEmpty) {
 		t.Errorf("an unused identity was created: %v", err)
 	}
-	if f := control.FailureOf(New(h, settings(t)).NoAnswer(t.Context())); !strings.Contains(f.Reason, h.service) {
+	if f := api.FailureOf(New(h, settings(t)).NoAnswer(t.Context())); !strings.Contains(f.Reason, h.service) {
 		t.Errorf("the reason does not point to root's node: %+v", f)
 	}
 

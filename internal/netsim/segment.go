@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 )
 
 const (
@@ -124,7 +124,7 @@ func (s *Segment) Attach(addr netip.Addr, listenPort uint16) *Port {
 	p := &Port{
 		segment: s, listener: netip.AddrPortFrom(addr.Unmap(), listenPort),
 		answering: netip.AddrPortFrom(addr.Unmap(), s.nextPort),
-		received:  make(chan netio.Received, segmentQueue), up: true, listed: true,
+		received:  make(chan transport.Received, segmentQueue), up: true, listed: true,
 	}
 	s.nextPort++
 	s.ports = append(s.ports, p)
@@ -230,7 +230,7 @@ func (s *Segment) deliver(to receiver, f Frame) {
 		return
 	}
 	select {
-	case p.received <- netio.Received{Answering: to.answering, From: f.From, Local: p.listener.Addr(), Bytes: bytes.Clone(f.Bytes)}:
+	case p.received <- transport.Received{Answering: to.answering, From: f.From, Local: p.listener.Addr(), Bytes: bytes.Clone(f.Bytes)}:
 		s.stats.Delivered++
 	default:
 		s.stats.Overflowed++
@@ -241,18 +241,18 @@ func (s *Segment) deliver(to receiver, f Frame) {
 type Port struct {
 	segment             *Segment
 	listener, answering netip.AddrPort
-	received            chan netio.Received
+	received            chan transport.Received
 	// The rest is guarded by the segment's lock.
 	closed, up, listed bool
 }
 
-var _ netio.DatagramPort = (*Port)(nil)
+var _ transport.DatagramPort = (*Port)(nil)
 
 // Beacon sends b to every listener of the same port.
-func (p *Port) Beacon(b []byte) []netio.SendError {
+func (p *Port) Beacon(b []byte) []transport.SendError {
 	to := netip.AddrPortFrom(p.broadcast(), p.listener.Port())
 	if err := p.sendable(); err != nil {
-		return []netio.SendError{{Interface: "sim0", From: p.answering.Addr(), To: to, Err: err}}
+		return []transport.SendError{{Interface: "sim0", From: p.answering.Addr(), To: to, Err: err}}
 	}
 	p.segment.send(Frame{From: p.answering, To: to, Broadcast: true, Bytes: b})
 	return nil
@@ -290,7 +290,7 @@ func (p *Port) SetLink(up bool) {
 }
 
 // Receive returns the channel of both sockets; Close closes it.
-func (p *Port) Receive() <-chan netio.Received { return p.received }
+func (p *Port) Receive() <-chan transport.Received { return p.received }
 
 // ListenerAddr returns the address and port of the listener.
 func (p *Port) ListenerAddr() netip.AddrPort { return p.listener }
@@ -299,14 +299,14 @@ func (p *Port) ListenerAddr() netip.AddrPort { return p.listener }
 func (p *Port) AnsweringAddr() netip.AddrPort { return p.answering }
 
 // Interfaces returns the one interface there is.
-func (p *Port) Interfaces() []netio.InterfaceChoice {
+func (p *Port) Interfaces() []transport.InterfaceChoice {
 	p.segment.mu.Lock()
 	defer p.segment.mu.Unlock()
-	c := netio.InterfaceChoice{Name: "sim0", Addr: netip.PrefixFrom(p.answering.Addr(), segmentBits), Broadcast: p.broadcast(), Used: true, Why: "used", Index: 1, Reachable: true}
+	c := transport.InterfaceChoice{Name: "sim0", Addr: netip.PrefixFrom(p.answering.Addr(), segmentBits), Broadcast: p.broadcast(), Used: true, Why: "used", Index: 1, Reachable: true}
 	if !p.up {
 		c.Broadcast, c.Used, c.Why = netip.Addr{}, false, "down"
 	}
-	return []netio.InterfaceChoice{c}
+	return []transport.InterfaceChoice{c}
 }
 
 // broadcast is the directed broadcast address of the port's prefix.

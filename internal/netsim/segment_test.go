@@ -16,7 +16,7 @@ import (
 
 	"pace-node/internal/discovery"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -24,7 +24,7 @@ const segmentPort = 6681
 
 func host(n int) netip.Addr { return netip.AddrFrom4([4]byte{10, 1, 0, byte(n)}) }
 
-func drain(p *Port) (out []netio.Received) {
+func drain(p *Port) (out []transport.Received) {
 	for {
 		select {
 		case r, ok := <-p.Receive():
@@ -54,7 +54,7 @@ func TestSegmentDelivers(t *testing.T) {
 	if err := b.Send(netip.MustParseAddrPort("10.1.0.9:1"), netip.Addr{}, []byte("e")); err != nil {
 		t.Fatal(err)
 	}
-	beacon := netio.Received{From: a.AnsweringAddr(), Local: host(2), Bytes: []byte("b")}
+	beacon := transport.Received{From: a.AnsweringAddr(), Local: host(2), Bytes: []byte("b")}
 	own := beacon
 	own.Local = host(1)
 	same := cmp.Comparer(func(x, y netip.Addr) bool { return x == y })
@@ -62,12 +62,12 @@ func TestSegmentDelivers(t *testing.T) {
 	for _, row := range []struct {
 		what string
 		port *Port
-		want []netio.Received
+		want []transport.Received
 	}{
-		{"the sender hears its own beacon, and its two sockets", a, []netio.Received{own,
+		{"the sender hears its own beacon, and its two sockets", a, []transport.Received{own,
 			{Answering: true, From: b.AnsweringAddr(), Local: host(1), Bytes: []byte("c")},
 			{From: b.AnsweringAddr(), Local: host(1), Bytes: []byte("d")}}},
-		{"another host", b, []netio.Received{beacon}},
+		{"another host", b, []transport.Received{beacon}},
 		{"another port", other, nil},
 	} {
 		if diff := cmp.Diff(row.want, drain(row.port), same, samePort); diff != "" {

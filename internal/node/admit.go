@@ -8,12 +8,12 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/enroll"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -63,10 +63,10 @@ func (n *Node) facts(now time.Time) enroll.Facts {
 	return f
 }
 
-// Enroll implements control.Backend. It answers a join request.
-func (n *Node) Enroll(ctx context.Context, p control.Peer, r wire.EnrollRequest, push func(wire.EnrollAnswer) error) (wire.EnrollAnswer, func() error, error) {
+// Enroll implements api.Backend. It answers a join request.
+func (n *Node) Enroll(ctx context.Context, p api.Peer, r wire.EnrollRequest, push func(wire.EnrollAnswer) error) (wire.EnrollAnswer, func() error, error) {
 	req := enroll.Request{EnrollRequest: r, Source: p.Addr.Addr(), SessionKey: p.Key}
-	if s, ok := p.Session.(*netio.Session); ok {
+	if s, ok := p.Session.(*transport.Session); ok {
 		if h, _, said := s.Hello(); said {
 			req.Name, req.Platform, req.Version, req.Format = h.Name, h.Platform, h.Version, h.Format
 		}
@@ -112,8 +112,8 @@ func (n *Node) Enroll(ctx context.Context, p control.Peer, r wire.EnrollRequest,
 		if _, err := n.admit(ctx, b, j.Row, r, req, j.Auto); err != nil {
 			n.post(func(now time.Time) { n.list.Failed(now, j.Row); n.listChanged(now) })
 			n.post(func(now time.Time) {
-				n.noise.say(now, "Cannot save an approval. The machine has not joined yet", "id", control.Word(r.ID),
-					"error", control.Sentence(err.Error()))
+				n.noise.say(now, "Cannot save an approval. The machine has not joined yet", "id", api.Word(r.ID),
+					"error", api.Sentence(err.Error()))
 			})
 			ans := n.answer(b, wire.OutcomePending, r.ID, r.Key, r.Nonce, j.Challenge, j.HasChallenge, nil)
 			return ans, n.keepOpen(ctx, w, j.Waits), nil
@@ -190,8 +190,8 @@ func (n *Node) admit(ctx context.Context, b *body, row enroll.RowID, r wire.Enro
 	if auto {
 		how = "auto-approved"
 	}
-	n.log.Info(control.Word(req.Name)+" at "+req.Source.String()+" was "+how, "event", "approved",
-		"id", row.ID, "name", control.Word(req.Name), "key", row.Key.String(), "from", req.Source.String(),
+	n.log.Info(api.Word(req.Name)+" at "+req.Source.String()+" was "+how, "event", "approved",
+		"id", row.ID, "name", api.Word(req.Name), "key", row.Key.String(), "from", req.Source.String(),
 		"by-window", auto)
 	return res.Revision, nil
 }
@@ -274,7 +274,7 @@ func (n *Node) admitAwaited(now time.Time, v *fleet.View) {
 		if _, _, err := n.admitRows(ctx, b, rows, false); err != nil {
 			n.post(func(now time.Time) {
 				n.noise.say(now, "Cannot save an approval. The machine has not joined yet",
-					"error", control.Sentence(err.Error()))
+					"error", api.Sentence(err.Error()))
 			})
 		}
 	})

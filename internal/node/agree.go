@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/consensus"
-	"pace-node/internal/control"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -59,7 +59,7 @@ func (b *body) compare() {
 		if theirs.Digest == "" || mine.Digest == "" || theirs.Index == 0 || theirs == mine {
 			continue
 		}
-		b.cons.Diverged(fmt.Errorf("%w: at entry %d it has revision %d and the leader, %s, revision %d", consensus.ErrDiverged, mine.Index, mine.Revision, control.Word(leader.ID), theirs.Revision))
+		b.cons.Diverged(fmt.Errorf("%w: at entry %d it has revision %d and the leader, %s, revision %d", consensus.ErrDiverged, mine.Index, mine.Revision, api.Word(leader.ID), theirs.Revision))
 		return
 	}
 }
@@ -79,7 +79,7 @@ func (b *body) askClock() {
 }
 
 // leaderSession is a voter's session with the leader, nil where it leads itself or has none.
-func (b *body) leaderSession() *netio.Session {
+func (b *body) leaderSession() *transport.Session {
 	if b.cons == nil || b.leads() {
 		return nil
 	}

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/enroll"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
@@ -17,8 +17,8 @@ import (
 
 // This file handles an operator's decisions on join requests. admit.go answers the machines that ask.
 
-// EnrollControl implements control.Backend.
-func (n *Node) EnrollControl(ctx context.Context, p control.Peer, c wire.EnrollControl) ([]byte, error) {
+// EnrollControl implements api.Backend.
+func (n *Node) EnrollControl(ctx context.Context, p api.Peer, c wire.EnrollControl) ([]byte, error) {
 	var out any
 	var err error
 	if c.Op == wire.ControlList {
@@ -32,8 +32,8 @@ func (n *Node) EnrollControl(ctx context.Context, p control.Peer, c wire.EnrollC
 	return encode(out)
 }
 
-func (n *Node) enrollList(ctx context.Context) (control.EnrollList, error) {
-	out := control.EnrollList{V: control.DocumentVersion, Rows: []control.EnrollRow{}}
+func (n *Node) enrollList(ctx context.Context) (api.EnrollList, error) {
+	out := api.EnrollList{V: api.DocumentVersion, Rows: []api.EnrollRow{}}
 	var elsewhere error
 	err := n.ask(ctx, func(now time.Time) {
 		own := n.form.Own()
@@ -43,17 +43,17 @@ func (n *Node) enrollList(ctx context.Context) (control.EnrollList, error) {
 		}
 		out.Cluster, out.Full = own.Cluster, n.list.Full()
 		if left, armed, ok := n.list.Window(now); ok {
-			out.Window = control.Window{Armed: true, LeftMS: left.Milliseconds(), ArmedAt: armed.Unix()}
+			out.Window = api.Window{Armed: true, LeftMS: left.Milliseconds(), ArmedAt: armed.Unix()}
 		}
 		for _, r := range n.list.Rows(now) {
-			row := control.EnrollRow{Decision: decisions[r.Decision], ID: r.ID, Key: r.Key.String(), Name: r.Name,
+			row := api.EnrollRow{Decision: decisions[r.Decision], ID: r.ID, Key: r.Key.String(), Name: r.Name,
 				Platform: r.Platform, Version: r.Version,
 				Endpoint: r.Endpoint, Source: r.Source.String(), AgeMS: r.Age.Milliseconds(),
 				HeardMS: r.Heard.Milliseconds(), Attempts: uint64(r.Attempts),
 				AddressDiffers: r.EndpointDiffers, KeyConflict: r.ConflictRow || r.ConflictMember,
 				KeyRejected: r.KeyRejected}
 			if r.NameOf != "" {
-				row.NameOf = &control.NameClash{ID: r.NameOf}
+				row.NameOf = &api.NameClash{ID: r.NameOf}
 				if !r.NameHeard.IsZero() {
 					ms := now.Sub(r.NameHeard).Milliseconds()
 					row.NameOf.HeardMS = &ms
@@ -69,12 +69,12 @@ func (n *Node) enrollList(ctx context.Context) (control.EnrollList, error) {
 }
 
 var decisions = map[enroll.Decision]string{
-	enroll.Waiting: control.DecisionWaiting, enroll.ApprovedManually: control.DecisionApproved,
-	enroll.ApprovedAuto: control.DecisionAuto, enroll.RejectedByHand: control.DecisionRejected,
+	enroll.Waiting: api.DecisionWaiting, enroll.ApprovedManually: api.DecisionApproved,
+	enroll.ApprovedAuto: api.DecisionAuto, enroll.RejectedByHand: api.DecisionRejected,
 }
 
-func (n *Node) enrollChange(ctx context.Context, p control.Peer, c wire.EnrollControl) (control.Done, error) {
-	done := control.Done{V: control.DocumentVersion}
+func (n *Node) enrollChange(ctx context.Context, p api.Peer, c wire.EnrollControl) (api.Done, error) {
+	done := api.Done{V: api.DocumentVersion}
 	if c.Op == wire.ControlApprove {
 		if err := n.settled(ctx); err != nil {
 			return done, err
@@ -128,7 +128,7 @@ func (n *Node) enrollChange(ctx context.Context, p control.Peer, c wire.EnrollCo
 			b = n.body
 			rejected, refused = n.list.Reject(now, id, key)
 			for _, row := range n.rowsOf(now, rejected...) {
-				name = control.Word(cmp.Or(row.Name, id))
+				name = api.Word(cmp.Or(row.Name, id))
 			}
 			n.listChanged(now)
 		})
@@ -178,8 +178,8 @@ func (n *Node) admits(op wire.ControlOp) error {
 		return n.notLeading("Only the leader has the join requests. Run this on a voter.")
 	}
 	if d := n.view.Load().Dissolving(); d != nil && (op == wire.ControlApprove || op == wire.ControlWindow) {
-		return wire.NewError(wire.CodeRefusedByRule, "this fleet is merging into the fleet "+control.Word(d.Survivor)+
-			", so it cannot approve machines", "Run this on that fleet's leader, at "+control.Word(d.LeaderEndpoint))
+		return wire.NewError(wire.CodeRefusedByRule, "this fleet is merging into the fleet "+api.Word(d.Survivor)+
+			", so it cannot approve machines", "Run this on that fleet's leader, at "+api.Word(d.LeaderEndpoint))
 	}
 	return nil
 }
@@ -209,7 +209,7 @@ func (n *Node) settled(ctx context.Context) error {
 }
 
 // arm starts auto-approval. It first marks the fleet as established.
-func (n *Node) arm(ctx context.Context, p control.Peer,
+func (n *Node) arm(ctx context.Context, p api.Peer,
 	c wire.EnrollControl) (said string, revision uint64, err error) {
 	seconds, _ := wire.WindowSeconds(c.Argument)
 	d, err := enroll.WindowOf(seconds)
@@ -236,10 +236,10 @@ func (n *Node) arm(ctx context.Context, p control.Peer,
 	if err = errors.Join(err, refused); err != nil {
 		return "", res.Revision, refuse(err)
 	}
-	n.log.Warn("Auto-approving joins for "+control.Span(d)+". To stop, run: pacectl approve --all-for=off",
+	n.log.Warn("Auto-approving joins for "+api.Span(d)+". To stop, run: pacectl approve --all-for=off",
 		"event", "auto-approve", "for", d)
 	admitted, last, err := n.admitRows(ctx, b, rows, true)
-	return fmt.Sprintf("Joins are auto-approved for %s. %s.", control.Span(d),
+	return fmt.Sprintf("Joins are auto-approved for %s. %s.", api.Span(d),
 		plural(admitted, "waiting machine has joined", "waiting machines have joined")), max(res.Revision, last), err
 }
 

@@ -9,12 +9,12 @@ import (
 	"fmt"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/consensus"
-	"pace-node/internal/control"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -35,8 +35,8 @@ func (n *Node) leader() leaderInfo {
 	return leaderInfo{}
 }
 
-// Access implements control.Backend.
-func (n *Node) Access(p control.Peer) (wire.Access, *wire.Error) {
+// Access implements api.Backend.
+func (n *Node) Access(p api.Peer) (wire.Access, *wire.Error) {
 	v := n.view.Load()
 	if v == nil {
 		return wire.AccessAnybody, nil
@@ -58,12 +58,12 @@ func (n *Node) Access(p control.Peer) (wire.Access, *wire.Error) {
 	return wire.AccessAdministrator, nil
 }
 
-// Hello implements control.Backend.
-func (n *Node) Hello(_ context.Context, p control.Peer, h wire.Hello) (wire.Hello, error) {
+// Hello implements api.Backend.
+func (n *Node) Hello(_ context.Context, p api.Peer, h wire.Hello) (wire.Hello, error) {
 	if e := n.dissolvedFor(h.Cluster); e != nil {
 		return wire.Hello{}, e
 	}
-	if s, ok := p.Session.(*netio.Session); ok {
+	if s, ok := p.Session.(*transport.Session); ok {
 		s.SetHello(h, time.Now())
 		n.post(func(now time.Time) { n.greeted(now, p, h) })
 	}
@@ -77,8 +77,8 @@ func (n *Node) Hello(_ context.Context, p control.Peer, h wire.Hello) (wire.Hell
 	return own, nil
 }
 
-// FleetSummary implements control.Backend.
-func (n *Node) FleetSummary(_ context.Context, p control.Peer, nonce [32]byte) (wire.FleetSummaryAnswer, error) {
+// FleetSummary implements api.Backend.
+func (n *Node) FleetSummary(_ context.Context, p api.Peer, nonce [32]byte) (wire.FleetSummaryAnswer, error) {
 	s := n.self.Load()
 	if s == nil {
 		return wire.FleetSummaryAnswer{},
@@ -94,8 +94,8 @@ func (n *Node) FleetSummary(_ context.Context, p control.Peer, nonce [32]byte) (
 	return wire.FleetSummaryAnswer{Summary: *s, Raw: raw, Key: key, Signature: sig}, nil
 }
 
-// Follow implements control.Backend.
-func (n *Node) Follow(ctx context.Context, p control.Peer, r wire.FollowRequest) (func(func(...[]byte) error) error, error) {
+// Follow implements api.Backend.
+func (n *Node) Follow(ctx context.Context, p api.Peer, r wire.FollowRequest) (func(func(...[]byte) error) error, error) {
 	m, ok := n.view.Load().ByKey(p.Key)
 	if !ok {
 		return nil, wire.NewError(wire.CodeNotMember, "", "")
@@ -118,7 +118,7 @@ func (n *Node) Follow(ctx context.Context, p control.Peer, r wire.FollowRequest)
 		if e := (*wire.Error)(nil); errors.As(err, &e) && e.Code == wire.CodeTooLarge {
 			n.post(func(now time.Time) {
 				n.noise.say(now, "The fleet's state is too large to send. Learners stay out of date until it shrinks",
-					"to", m.ID, "error", control.Sentence(e.Error()))
+					"to", m.ID, "error", api.Sentence(e.Error()))
 			})
 		}
 		n.followers.CompareAndDelete(p.Session, ended)
@@ -136,7 +136,7 @@ const (
 )
 
 // lastWord waits until a session that is about to be closed has been sent everything that it is owed.
-func (n *Node) lastWord(ctx context.Context, s *netio.Session) {
+func (n *Node) lastWord(ctx context.Context, s *transport.Session) {
 	timer := time.NewTimer(lastWordTime)
 	defer timer.Stop()
 	if ended, ok := n.followers.Load(s); ok {
@@ -226,8 +226,8 @@ func (b *body) propose(ctx context.Context, c fleet.Command) (fleet.Result, erro
 	return res, err
 }
 
-// Announce implements control.Backend.
-func (n *Node) Announce(ctx context.Context, p control.Peer, a wire.Announce) error {
+// Announce implements api.Backend.
+func (n *Node) Announce(ctx context.Context, p api.Peer, a wire.Announce) error {
 	m, ok := n.view.Load().ByKey(p.Key)
 	if !ok {
 		return wire.NewError(wire.CodeNotMember, "", "")
@@ -270,8 +270,8 @@ func rosterChanges(m fleet.Member, a wire.Announce) bool {
 	return false
 }
 
-// Cluster implements control.Backend.
-func (n *Node) Cluster(ctx context.Context, p control.Peer, r wire.ClusterRequest) (wire.ClusterAnswer, error) {
+// Cluster implements api.Backend.
+func (n *Node) Cluster(ctx context.Context, p api.Peer, r wire.ClusterRequest) (wire.ClusterAnswer, error) {
 	if op := n.localOp(r.Op); op != nil && p.Local {
 		return op(ctx, r)
 	}
@@ -369,7 +369,7 @@ func (n *Node) decide(ctx context.Context, v *fleet.View, verb fleet.MembershipV
 }
 
 // actor is who did it, for the audit: the key of another voter, or this machine's own for its administrators.
-func (n *Node) actor(p control.Peer) string {
+func (n *Node) actor(p api.Peer) string {
 	if p.Local || p.Key.IsZero() {
 		return n.key.Public().String()
 	}

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/formation"
 	"pace-node/internal/wire"
 )
@@ -36,8 +36,8 @@ func (s *backupState) drop(now time.Time) {
 }
 
 // backupPart gives a part of the fleet's state as a voter keeps it, to this machine's own administrators.
-func (n *Node) backupPart(r wire.StatusRequest) (control.BackupPart, error) {
-	var none control.BackupPart
+func (n *Node) backupPart(r wire.StatusRequest) (api.BackupPart, error) {
+	var none api.BackupPart
 	v := n.view.Load()
 	switch mode := n.Mode(); {
 	case mode == formation.Learner:
@@ -64,7 +64,7 @@ func (n *Node) backupPart(r wire.StatusRequest) (control.BackupPart, error) {
 			"Run the backup again.")
 	}
 	s.at = time.Now()
-	out := control.BackupPart{V: control.DocumentVersion, Cluster: v.Cluster(), Epoch: v.Epoch(), Revision: s.revision, Members: v.Len(), Total: uint64(len(s.bytes)), Offset: r.Offset}
+	out := api.BackupPart{V: api.DocumentVersion, Cluster: v.Cluster(), Epoch: v.Epoch(), Revision: s.revision, Members: v.Len(), Total: uint64(len(s.bytes)), Offset: r.Offset}
 	end := min(r.Offset+backupChunk, out.Total)
 	out.Bytes = s.bytes[r.Offset:end]
 	if end == out.Total {

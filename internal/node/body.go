@@ -16,14 +16,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/consensus"
-	"pace-node/internal/control"
 	"pace-node/internal/fleet"
 	"pace-node/internal/follow"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
 	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
 	"pace-node/internal/version"
 	"pace-node/internal/wire"
 )
@@ -40,7 +40,7 @@ type body struct {
 
 	cons    *consensus.Consensus                // solitary, pending, voter
 	opened  atomic.Pointer[consensus.Consensus] // cons, for the layer's goroutines, which start before it
-	layer   *netio.RaftLayer                    // beside cons: the consensus port
+	layer   *transport.RaftLayer                // beside cons: the consensus port
 	source  *follow.Source                      // beside cons: what learners follow
 	learner *follow.Learner                     // learner
 	// admitted is the roster by which a learner follows, as far as it says when that was.
@@ -151,9 +151,9 @@ func epochOf(rec statedir.Record) uint64 {
 }
 
 // newLayer opens the consensus port.
-func (b *body) newLayer(listener net.Listener) *netio.RaftLayer {
+func (b *body) newLayer(listener net.Listener) *transport.RaftLayer {
 	n := b.n
-	layer := netio.NewRaftLayer(netio.RaftConfig{
+	layer := transport.NewRaftLayer(transport.RaftConfig{
 		Key: n.key, NodeID: n.id, Cluster: b.cluster, Listen: listener, Dialer: n.cfg.Network.Dial, Logger: n.log,
 		Epoch: b.epoch, Guard: b.guard, Keep: b.keep, Resolve: b.resolve, Loopback: n.cfg.Settings.DiscoveryLoopback,
 	})
@@ -427,7 +427,7 @@ func raftEndpoints(proven, said string, remembered []string) []string {
 	}
 	add(proven)
 	add(said)
-	port := strconv.Itoa(control.DefaultRaftPort)
+	port := strconv.Itoa(api.DefaultRaftPort)
 	if _, p, err := net.SplitHostPort(cmp.Or(proven, said)); err == nil {
 		port = p
 	}

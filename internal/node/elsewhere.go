@@ -10,13 +10,13 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/discovery"
 	"pace-node/internal/enroll"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -43,7 +43,7 @@ var errOthersWord = errors.New("that machine is now in another fleet")
 
 // ourWord reports whether what a session's peer says is this fleet's word, in this recovery epoch; nil is yes. A machine
 // that went to another fleet keeps its key, and what that fleet revoked or does not know says nothing here.
-func (n *Node) ourWord(ctx context.Context, s *netio.Session) error {
+func (n *Node) ourWord(ctx context.Context, s *transport.Session) error {
 	if n.otherEpoch(s) {
 		return errOtherEpoch
 	}
@@ -61,7 +61,7 @@ func (n *Node) ourWord(ctx context.Context, s *netio.Session) error {
 }
 
 // otherEpoch reports whether a session's peer is in another recovery epoch of this machine's fleet.
-func (n *Node) otherEpoch(s *netio.Session) bool {
+func (n *Node) otherEpoch(s *transport.Session) bool {
 	h, _, said := s.Hello()
 	b := n.serving.Load()
 	return said && b != nil && h.Cluster == b.cluster && h.Epoch != b.recoveryEpoch()
@@ -159,7 +159,7 @@ func (n *Node) greet(ctx context.Context, endpoint string, key identity.PublicKe
 	defer cancel()
 	s, err := n.hub.Connect(ctx, endpoint, key, n.hello)
 	if err != nil {
-		n.log.Debug("a member was not greeted", "endpoint", control.Word(endpoint), "error", err.Error())
+		n.log.Debug("a member was not greeted", "endpoint", api.Word(endpoint), "error", err.Error())
 		return
 	}
 	if h, _, said := s.Hello(); said { // on a session that there was already too
@@ -238,7 +238,7 @@ func (n *Node) showElsewhere(now time.Time) {
 			what = fmt.Sprintf("The fleet has a second leader in the same recovery epoch %d", b.recoveryEpoch())
 		}
 		said = append(said,
-			fmt.Sprintf("%s on %s at %s, with the key %s", what, machineWord(v, e.id), control.Word(e.endpoint), key))
+			fmt.Sprintf("%s on %s at %s, with the key %s", what, machineWord(v, e.id), api.Word(e.endpoint), key))
 		if args == nil {
 			args = []string{key.String()}
 		}
@@ -270,7 +270,7 @@ func (n *Node) strangers() (keys []identity.PublicKey, said string) {
 	slices.SortFunc(keys, func(a, b identity.PublicKey) int { return strings.Compare(a.String(), b.String()) })
 	var all []string
 	for _, key := range keys {
-		all = append(all, key.String()+" at "+control.Word(n.elsewheres[key].endpoint))
+		all = append(all, key.String()+" at "+api.Word(n.elsewheres[key].endpoint))
 	}
 	return keys, strings.Join(all, ", ")
 }
@@ -435,18 +435,18 @@ func (n *Node) fetchRoster(ctx context.Context, of acceptOf) (wire.Roster, []byt
 
 // rosterOf asks once: an approval is signed, holds the roster to follow by, and is given at once to whom its state holds.
 // mute is the session that gave no answer, if that is why it failed.
-func (n *Node) rosterOf(ctx context.Context, of acceptOf) (roster wire.Roster, raw []byte, mute *netio.Session, err error) {
+func (n *Node) rosterOf(ctx context.Context, of acceptOf) (roster wire.Roster, raw []byte, mute *transport.Session, err error) {
 	var none wire.Roster
-	refuse := func(text, hint string) (wire.Roster, []byte, *netio.Session, error) {
+	refuse := func(text, hint string) (wire.Roster, []byte, *transport.Session, error) {
 		return none, nil, nil, wire.NewError(wire.CodeRefusedByRule, text, hint)
 	}
-	silent := func(s *netio.Session, err error) (wire.Roster, []byte, *netio.Session, error) {
+	silent := func(s *transport.Session, err error) (wire.Roster, []byte, *transport.Session, error) {
 		if errors.As(err, new(*wire.Error)) {
 			s = nil // it did answer
 		}
 		return none, nil, s, notTaken(err, "On that machine, run: pacectl status")
 	}
-	var s *netio.Session
+	var s *transport.Session
 	for _, endpoint := range of.endpoints {
 		// Not a session of its own: two of one member look like a copied machine.
 		if s, err = n.hub.Connect(ctx, endpoint, of.key, n.hello); err == nil {
@@ -470,7 +470,7 @@ func (n *Node) rosterOf(ctx context.Context, of acceptOf) (roster wire.Roster, r
 	}
 	switch {
 	case h.Cluster != of.cluster:
-		return refuse("that machine is in fleet "+control.Word(h.Cluster)+", but this machine is in "+of.cluster,
+		return refuse("that machine is in fleet "+api.Word(h.Cluster)+", but this machine is in "+of.cluster,
 			"To let this machine join that fleet, run: pacectl leave")
 	case h.Epoch < of.epoch:
 		return refuse(fmt.Sprintf("that machine's recovery (epoch %d) is older than this machine's (epoch %d)",
@@ -483,7 +483,7 @@ func (n *Node) rosterOf(ctx context.Context, of acceptOf) (roster wire.Roster, r
 	n.cfg.Entropy(nonce[:])
 	ask := enroll.NewAsk([]identity.PublicKey{of.key}, of.cluster, n.id, n.key.Public(), n.fcEndpoint(), nonce)
 	req := ask.Request(n.key)
-	first, _, done, err := netio.Subscribe(ctx, s, wire.VerbEnroll, req.Append(nil))
+	first, _, done, err := transport.Subscribe(ctx, s, wire.VerbEnroll, req.Append(nil))
 	if e := (*wire.Error)(nil); errors.As(err, &e) && e.Code == wire.CodeNotLeader {
 		return refuse("that machine does not lead the recovered fleet",
 			"Use the leader's key. To find the leader, run on that machine: pacectl status")

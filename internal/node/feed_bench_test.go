@@ -24,7 +24,7 @@ import (
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/version"
 	"pace-node/internal/wire"
 )
@@ -242,8 +242,8 @@ func followTogether(ctx context.Context, cancel func(), count int, endpoint stri
 
 // followOne is one learner.
 func followOne(ctx context.Context, i int, endpoint string, voter identity.PublicKey, ask []byte, revision uint64, turn chan struct{}, arrived func(uint64)) error {
-	hub := netio.NewHub(netio.HubConfig{Key: feedKey(i), Handler: feedHandler{}, Loopback: true,
-		Admission: netio.AdmissionFacts{Known: func(identity.PublicKey) bool { return true }, Member: func(identity.PublicKey) bool { return true }}})
+	hub := transport.NewHub(transport.HubConfig{Key: feedKey(i), Handler: feedHandler{}, Loopback: true,
+		Admission: transport.AdmissionFacts{Known: func(identity.PublicKey) bool { return true }, Member: func(identity.PublicKey) bool { return true }}})
 	defer hub.Close()
 	turn <- struct{}{}
 	next, stop, err := followOpen(ctx, hub, i, endpoint, voter, ask)
@@ -288,7 +288,7 @@ func followOne(ctx context.Context, i int, endpoint string, voter identity.Publi
 	}
 }
 
-func followOpen(ctx context.Context, hub *netio.Hub, i int, endpoint string, voter identity.PublicKey, ask []byte) (func() ([]byte, error), func(), error) {
+func followOpen(ctx context.Context, hub *transport.Hub, i int, endpoint string, voter identity.PublicKey, ask []byte) (func() ([]byte, error), func(), error) {
 	s, err := hub.Dial(ctx, endpoint, &voter)
 	if err != nil {
 		return nil, nil, err
@@ -297,21 +297,21 @@ func followOpen(ctx context.Context, hub *netio.Hub, i int, endpoint string, vot
 	if err != nil {
 		return nil, nil, err
 	}
-	if _, err := netio.Call(ctx, s, wire.VerbHello, hello); err != nil {
+	if _, err := transport.Call(ctx, s, wire.VerbHello, hello); err != nil {
 		return nil, nil, err
 	}
-	_, next, stop, err := netio.Subscribe(ctx, s, wire.VerbFollow, ask)
+	_, next, stop, err := transport.Subscribe(ctx, s, wire.VerbFollow, ask)
 	return next, stop, err
 }
 
 // feedHandler is a learner that is asked for nothing.
 type feedHandler struct{}
 
-// ServeStream implements netio.Handler.
-func (feedHandler) ServeStream(context.Context, *netio.Session, net.Conn) {}
+// ServeStream implements transport.Handler.
+func (feedHandler) ServeStream(context.Context, *transport.Session, net.Conn) {}
 
-// SessionOpened implements netio.Handler.
-func (feedHandler) SessionOpened(*netio.Session) {}
+// SessionOpened implements transport.Handler.
+func (feedHandler) SessionOpened(*transport.Session) {}
 
-// SessionClosed implements netio.Handler.
-func (feedHandler) SessionClosed(*netio.Session, error) {}
+// SessionClosed implements transport.Handler.
+func (feedHandler) SessionClosed(*transport.Session, error) {}

@@ -8,13 +8,13 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/discovery"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
 	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -94,8 +94,8 @@ func (n *Node) heal(now time.Time) {
 		err := n.proposeDissolve(ctx, b, f)
 		n.post(func(now time.Time) { h.busy = false })
 		if err != nil && ctx.Err() == nil {
-			n.log.Warn("The fleet is split and cannot merge yet. Retrying", "survivor", control.Word(f.Cluster),
-				"error", control.Sentence(err.Error()), "again-in", healEvery.String())
+			n.log.Warn("The fleet is split and cannot merge yet. Retrying", "survivor", api.Word(f.Cluster),
+				"error", api.Sentence(err.Error()), "again-in", healEvery.String())
 		}
 	})
 }
@@ -130,9 +130,9 @@ func (n *Node) proposeDissolve(ctx context.Context, b *body, f formation.Visible
 	}
 	n.point("node.heal.proposed.after")
 	n.log.Warn("The fleet is split. This part will merge into the fleet "+shortID(got.Cluster), "event", "split",
-		"fleet", control.Word(b.cluster), "survivor", control.Word(got.Cluster),
-		"leader", control.Word(got.Leader.Endpoint),
-		"shown-by", control.Word(f.Witness), "key", f.WitnessKey.String())
+		"fleet", api.Word(b.cluster), "survivor", api.Word(got.Cluster),
+		"leader", api.Word(got.Leader.Endpoint),
+		"shown-by", api.Word(f.Witness), "key", f.WitnessKey.String())
 	return nil
 }
 
@@ -169,8 +169,8 @@ func (n *Node) dissolving(now time.Time, b *body, v *fleet.View) {
 		}
 	}
 	n.log.Warn("Merging into the fleet "+shortID(d.Survivor)+". This machine will ask to join it", "event", "merging",
-		"fleet", control.Word(b.cluster), "survivor", control.Word(d.Survivor),
-		"leader", control.Word(d.LeaderEndpoint), "signer", control.Word(d.Signer), "waits-for", len(o.waiting))
+		"fleet", api.Word(b.cluster), "survivor", api.Word(d.Survivor),
+		"leader", api.Word(d.LeaderEndpoint), "signer", api.Word(d.Signer), "waits-for", len(o.waiting))
 	n.showForeign()
 	n.effect(func(ctx context.Context) {
 		n.point("node.heal.acknowledged.before")
@@ -195,7 +195,7 @@ func (n *Node) obey(now time.Time, b *body, d *wire.DissolveOrder, raw []byte) *
 		h.refused = string(raw)
 		n.metrics.Add("pace_dissolve_orders_refused_total", 1, "pinned")
 		n.log.Warn("Ignoring an order to merge into another fleet: its signer is not in --fleet-id",
-			"survivor", control.Word(d.Survivor), "signer", control.Word(d.Signer), "key", signer.Key.String())
+			"survivor", api.Word(d.Survivor), "signer", api.Word(d.Signer), "key", signer.Key.String())
 		n.step(now, o.event()) // formation refuses it, and shows why
 	}
 	return nil
@@ -251,7 +251,7 @@ func (n *Node) acknowledge(ctx context.Context) {
 				err = n.hello(ctx, s)
 			}
 			if err != nil {
-				n.log.Debug("a voter was not told that the dissolve order is applied", "voter", control.Word(m.ID), "error", err.Error())
+				n.log.Debug("a voter was not told that the dissolve order is applied", "voter", api.Word(m.ID), "error", err.Error())
 			}
 		})
 	}
@@ -385,7 +385,7 @@ func (n *Node) toldDissolved(voter string, err error) {
 		}
 		if verdict != "" {
 			n.metrics.Add("pace_dissolve_orders_refused_total", 1, verdict)
-			n.noise.say(now, "Ignoring an invalid order to merge into another fleet", "voter", control.Word(voter),
+			n.noise.say(now, "Ignoring an invalid order to merge into another fleet", "voter", api.Word(voter),
 				"reason", verdict)
 			return
 		}
@@ -397,8 +397,8 @@ func (n *Node) toldDissolved(voter string, err error) {
 			return
 		}
 		n.log.Warn("The fleet merged into "+shortID(order.Survivor)+
-			" while this machine was offline. Asking to join it", "event", "merged", "fleet", control.Word(b.cluster),
-			"survivor", control.Word(order.Survivor), "told-by", control.Word(voter))
+			" while this machine was offline. Asking to join it", "event", "merged", "fleet", api.Word(b.cluster),
+			"survivor", api.Word(order.Survivor), "told-by", api.Word(voter))
 		o.told, o.until = true, now // there is nobody to wait for
 		n.goOnObeying(now)
 	})
@@ -426,8 +426,8 @@ func splitText(a formation.Action) string {
 }
 
 // clusterOf is the fleet that a session's peer last said it is in.
-func clusterOf(p control.Peer) string {
-	if s, ok := p.Session.(*netio.Session); ok {
+func clusterOf(p api.Peer) string {
+	if s, ok := p.Session.(*transport.Session); ok {
 		if h, _, said := s.Hello(); said {
 			return h.Cluster
 		}

@@ -9,11 +9,11 @@ import (
 	"syscall"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/discovery"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 )
 
 // nobodyHeardAfter is longer than one beacon period with its jitter.
@@ -67,8 +67,8 @@ func (n *Node) checkDiscovery(now time.Time) {
 	}
 }
 
-func hasAddress(c netio.InterfaceChoice) bool {
-	return c.Pass != netio.PassDown && c.Addr.Addr().IsGlobalUnicast()
+func hasAddress(c transport.InterfaceChoice) bool {
+	return c.Pass != transport.PassDown && c.Addr.Addr().IsGlobalUnicast()
 }
 
 // beaconInterfaces counts the interfaces that discovery uses.
@@ -106,9 +106,11 @@ func (n *Node) sendBeacon(beacon []byte) {
 }
 
 // measureDatagrams adds the error counters of the discovery sockets.
-func (n *Node) measureDatagrams(s *control.Snapshot) {
-	var stats netio.DatagramStats
-	if sockets, ok := n.port.(interface{ Stats() netio.DatagramStats }); ok {
+func (n *Node) measureDatagrams(s *api.Snapshot) {
+	var stats transport.DatagramStats
+	if sockets, ok := n.port.(interface {
+		Stats() transport.DatagramStats
+	}); ok {
 		stats = sockets.Stats()
 	}
 	s.Set("pace_discovery_send_errors_total", float64(stats.SendErrors))
@@ -172,14 +174,14 @@ func (n *Node) voterAdvice(v *fleet.View, voters []fleet.Member) string {
 		if m.Role != fleet.RoleLearner || n.hub.ByKey(m.Key) == nil {
 			continue
 		}
-		command += control.Command(" {machine}", machineWord(v, m.ID))
+		command += api.Command(" {machine}", machineWord(v, m.ID))
 		if missing--; missing == 0 {
 			return command
 		}
 	}
 	leader := slices.IndexFunc(voters, func(m fleet.Member) bool { return m.ID == n.leader().id })
 	if len(voters) == 2 && leader >= 0 {
-		return control.Command("pacectl demote {machine}", machineWord(v, voters[1-leader].ID))
+		return api.Command("pacectl demote {machine}", machineWord(v, voters[1-leader].ID))
 	}
 	return ""
 }
@@ -191,8 +193,8 @@ func machineWord(v *fleet.View, id string) string {
 	for other := range v.Named(m.Name) {
 		ambiguous = ambiguous || other.ID != id
 	}
-	if ambiguous || !control.Pasteable(m.Name) {
-		return control.Word(id)
+	if ambiguous || !api.Pasteable(m.Name) {
+		return api.Word(id)
 	}
 	return m.Name
 }

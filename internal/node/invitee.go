@@ -9,11 +9,11 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
 	"pace-node/internal/invite"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -122,7 +122,7 @@ func (e *invitee) attempt(ctx context.Context, inv *invite.Invite) error {
 	var problem *wire.Error
 	switch {
 	case answer == nil:
-		problem = wire.NewError(wire.CodeBusy, "cannot use the invite yet: "+control.Sentence(err.Error()),
+		problem = wire.NewError(wire.CodeBusy, "cannot use the invite yet: "+api.Sentence(err.Error()),
 			"the node keeps trying. To give up, run: pacectl leave")
 	case answer.refused != "":
 		problem = wire.NewError(wire.CodeRefusedByRule, answer.refused+", so this machine needs approval to join",
@@ -135,7 +135,7 @@ func (e *invitee) attempt(ctx context.Context, inv *invite.Invite) error {
 		switch {
 		case answer == nil: // A new invite would not help.
 			n.board.RaiseWith(inviteFailed, "Cannot use the invite yet: "+err.Error(),
-				control.Command("pacectl doctor {host}", inv.Voters[0].Endpoint))
+				api.Command("pacectl doctor {host}", inv.Voters[0].Endpoint))
 		case problem != nil:
 			n.board.Raise(inviteFailed, "The invite was refused: "+problem.Text)
 		default:
@@ -199,7 +199,7 @@ func (e *invitee) redeem(ctx context.Context, inv *invite.Invite, endpoint strin
 	if err != nil {
 		return nil, err
 	}
-	reply, err := netio.Call(ctx, s, wire.VerbRedeem, request)
+	reply, err := transport.Call(ctx, s, wire.VerbRedeem, request)
 	if err != nil {
 		return nil, err
 	}

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
@@ -46,18 +46,18 @@ func (n *Node) listInvites() (json.RawMessage, error) {
 	if n.Mode() == formation.Learner {
 		return nil, n.notLeader("only voters know the invites")
 	}
-	out := control.InviteList{V: control.DocumentVersion, Invites: []control.InviteStatus{}}
+	out := api.InviteList{V: api.DocumentVersion, Invites: []api.InviteStatus{}}
 	for _, i := range n.View().Invites() {
 		if i.Active(time.Now().Unix()) {
-			row := control.InviteStatus{ID: i.ID(), Expires: i.Expires, Uses: i.Uses, Used: i.Used}
+			row := api.InviteStatus{ID: i.ID(), Expires: i.Expires, Uses: i.Uses, Used: i.Used}
 			out.Invites = append(out.Invites, row)
 		}
 	}
 	return encode(out)
 }
 
-// Redeem implements control.Backend.
-func (n *Node) Redeem(ctx context.Context, p control.Peer, r wire.RedeemRequest) (wire.RedeemAnswer, error) {
+// Redeem implements api.Backend.
+func (n *Node) Redeem(ctx context.Context, p api.Peer, r wire.RedeemRequest) (wire.RedeemAnswer, error) {
 	v, leader := n.View(), n.leader()
 	if r.Fleet != v.Cluster() {
 		return wire.RedeemAnswer{}, wire.NewError(wire.CodeRefusedByRule, "that machine has left the fleet", "")

@@ -7,7 +7,7 @@ import (
 	"net"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/formation"
 	"pace-node/internal/wire"
 )
@@ -31,7 +31,7 @@ func (n *Node) joinFailed(now time.Time, endpoint string, err error) {
 	run.last = now
 	if now.Sub(run.first) >= joinFailingAfter {
 		why, remedy := explainFailure(endpoint, n.asking.peer, err)
-		n.board.RaiseWith("join-failing", "Cannot join the fleet at "+control.Word(endpoint)+": "+why, remedy)
+		n.board.RaiseWith("join-failing", "Cannot join the fleet at "+api.Word(endpoint)+": "+why, remedy)
 	}
 }
 
@@ -75,17 +75,17 @@ func (n *Node) checkSeeds() {
 		return
 	}
 	why, remedy := explainFailure(failed, "", n.checks.seeds[failed])
-	n.board.RaiseWith("seed-failing", "Cannot reach the seed "+control.Word(failed)+": "+why, remedy)
+	n.board.RaiseWith("seed-failing", "Cannot reach the seed "+api.Word(failed)+": "+why, remedy)
 }
 
 // explainFailure returns the likely cause of a failed request to endpoint, and what to run next.
 // name is the name that the other machine gave itself, or "".
 func explainFailure(endpoint, name string, err error) (why, remedy string) {
 	host, port, _ := net.SplitHostPort(endpoint)
-	if !control.Pasteable(name) {
+	if !api.Pasteable(name) {
 		name = host
 	}
-	there := "On " + control.Word(name) + ": "
+	there := "On " + api.Word(name) + ": "
 	var (
 		refusal *wire.Error
 		lookup  *net.DNSError
@@ -96,9 +96,9 @@ func explainFailure(endpoint, name string, err error) (why, remedy string) {
 	case errors.As(err, &refusal):
 		return explainRefusal(refusal, there)
 	case errors.As(err, &lookup) && lookup.IsNotFound:
-		return "name not found", control.Command("nslookup {host}", host)
+		return "name not found", api.Command("nslookup {host}", host)
 	case lookup != nil:
-		return "name not found, because DNS does not answer", control.Command("nslookup {host}", host)
+		return "name not found, because DNS does not answer", api.Command("nslookup {host}", host)
 	case errors.As(err, &call) && call.Op == "dial" && call.Timeout():
 		return "TCP port " + port + " is blocked, or the machine is off", there + "sudo pacectl doctor"
 	case call != nil && call.Op == "dial":
@@ -106,9 +106,9 @@ func explainFailure(endpoint, name string, err error) (why, remedy string) {
 	case errors.As(err, &network) && network.Timeout():
 		// TCP connects with small packets. The TLS handshake sends the first large ones.
 		return "the connection opens, then stalls. If large packets are lost, lower the MTU",
-			control.Command(control.PingLarge, host)
+			api.Command(api.PingLarge, host)
 	}
-	return rootCause(err).Error(), control.Command("pacectl doctor {host}", endpoint)
+	return rootCause(err).Error(), api.Command("pacectl doctor {host}", endpoint)
 }
 
 // explainRefusal never passes on the refusal's hint: a stranger must not choose a command to paste.
@@ -116,8 +116,8 @@ func explainRefusal(refusal *wire.Error, there string) (why, remedy string) {
 	switch refusal.Code {
 	case wire.CodeNotLeader:
 		if wire.ValidEndpoint(refusal.Text) {
-			return "no leader answers at " + control.Word(refusal.Text),
-				control.Command("pacectl doctor {host}", refusal.Text)
+			return "no leader answers at " + api.Word(refusal.Text),
+				api.Command("pacectl doctor {host}", refusal.Text)
 		}
 		return "it has no leader", there + "pacectl status"
 	case wire.CodeSourceFull:

@@ -12,11 +12,11 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/agent"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/netio"
 	"pace-node/internal/statedir"
-	"pace-node/internal/target"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -147,23 +147,23 @@ func (n *Node) lease(id, step string, body []byte) ([]byte, error) {
 	return fleet.SignLease(n.key, claims), nil
 }
 
-// Work implements control.Backend: it checks the lease of a step that changes this machine against the roster that is applied
+// Work implements api.Backend: it checks the lease of a step that changes this machine against the roster that is applied
 // here, and has the step done. Which steps those are is a column of the table that carries them out. It is judged when its turn
 // has come: between the word and the step no other leader's step finds room.
-func (n *Node) Work(ctx context.Context, p control.Peer, w wire.WorkRequest) (wire.WorkAnswer, error) {
+func (n *Node) Work(ctx context.Context, p api.Peer, w wire.WorkRequest) (wire.WorkAnswer, error) {
 	if n.pinDisagrees.Load() {
 		return wire.WorkAnswer{}, wire.NewError(wire.CodeRefusedByRule,
 			"this machine refuses to be configured: "+pinDisagreesText, "Fix --fleet-id on that machine.")
 	}
 	var allow func(context.Context) error
-	if row, known := target.LookupStep(w.Step); known && row.Lease {
+	if row, known := agent.LookupStep(w.Step); known && row.Lease {
 		allow = func(ctx context.Context) error { return n.spendLease(ctx, p, w) }
 	}
 	a, err := n.target.WorkUnder(ctx, w.Step, w.Body, allow)
 	if err != nil {
 		return wire.WorkAnswer{}, err
 	}
-	if a.Error == target.BusyText {
+	if a.Error == agent.BusyText {
 		return wire.WorkAnswer{},
 			wire.NewError(wire.CodeBusy, a.Error, "The leader will retry when the running step has finished.")
 	}
@@ -171,21 +171,21 @@ func (n *Node) Work(ctx context.Context, p control.Peer, w wire.WorkRequest) (wi
 }
 
 // spendLease judges the lease that work comes with and, if it is good, spends it.
-func (n *Node) spendLease(ctx context.Context, p control.Peer, w wire.WorkRequest) error {
+func (n *Node) spendLease(ctx context.Context, p api.Peer, w wire.WorkRequest) error {
 	verdict, err := n.leases.spend(n.leaseInput(p, w))
-	if s, ok := p.Session.(*netio.Session); ok && err == nil && verdict == fleet.LeaseExpired && n.hello(ctx, s) == nil {
+	if s, ok := p.Session.(*transport.Session); ok && err == nil && verdict == fleet.LeaseExpired && n.hello(ctx, s) == nil {
 		in := n.leaseInput(p, w)
 		in.LeaderNow = saidClock(s, time.Now()) // it may have been set since it said, here or in a heartbeat, what it shows
 		verdict, err = n.leases.spend(in)
 	}
 	switch {
 	case err != nil:
-		return fmt.Errorf("%w: %w; free some disk space on that machine", target.ErrNotKept, err)
+		return fmt.Errorf("%w: %w; free some disk space on that machine", agent.ErrNotKept, err)
 	case verdict == fleet.LeaseSignerUnknown:
 		return wire.NewError(wire.CodeRosterNotApplied, verdict.String(), verdict.Remedy())
 	case verdict != fleet.LeaseOK:
-		n.log.Warn("Refused the step "+control.Word(w.Step)+": its lease is invalid ("+verdict.String()+
-			"). Waiting for the leader to retry", "event", "lease-refused", "step", control.Word(w.Step),
+		n.log.Warn("Refused the step "+api.Word(w.Step)+": its lease is invalid ("+verdict.String()+
+			"). Waiting for the leader to retry", "event", "lease-refused", "step", api.Word(w.Step),
 			"reason", verdict.String())
 		return wire.NewError(wire.CodeLeaseRefused, verdict.String(), verdict.Remedy())
 	}
@@ -193,7 +193,7 @@ func (n *Node) spendLease(ctx context.Context, p control.Peer, w wire.WorkReques
 }
 
 // leaseInput is what a lease is judged by here and now.
-func (n *Node) leaseInput(p control.Peer, w wire.WorkRequest) fleet.LeaseInput {
+func (n *Node) leaseInput(p api.Peer, w wire.WorkRequest) fleet.LeaseInput {
 	now, b := time.Now(), n.serving.Load()
 	in := fleet.LeaseInput{Raw: w.Lease, View: n.view.Load(), Self: n.id, Step: w.Step, BodyDigest: sha256.Sum256(w.Body), LeaderNow: n.leaderNow(now, b, p)}
 	switch {
@@ -209,7 +209,7 @@ func (n *Node) leaseInput(p control.Peer, w wire.WorkRequest) fleet.LeaseInput {
 
 // leaderNow is the clock of the leader that sends work: as its heartbeats give it where it is followed, else as it said on
 // the session that the work comes by. Another voter's clock, or this one's own, may show any time.
-func (n *Node) leaderNow(now time.Time, b *body, p control.Peer) time.Time {
+func (n *Node) leaderNow(now time.Time, b *body, p api.Peer) time.Time {
 	if b != nil && b.learner != nil {
 		if m, ok := b.view().ByKey(p.Key); ok && m.ID == b.learner.Status().Following {
 			if t, ok := b.learner.LeaderNow(now); ok {
@@ -217,20 +217,20 @@ func (n *Node) leaderNow(now time.Time, b *body, p control.Peer) time.Time {
 			}
 		}
 	}
-	if s, ok := p.Session.(*netio.Session); ok {
+	if s, ok := p.Session.(*transport.Session); ok {
 		return saidClock(s, now)
 	}
 	return now
 }
 
 // saidClock is the clock of a session's peer by its last Hello, this machine's own before one.
-func saidClock(s *netio.Session, now time.Time) time.Time {
+func saidClock(s *transport.Session, now time.Time) time.Time {
 	_, offset, _ := s.Hello()
 	return now.Add(offset)
 }
 
-// Query implements control.Backend.
-func (n *Node) Query(context.Context, control.Peer) (wire.QueryAnswer, error) {
+// Query implements api.Backend.
+func (n *Node) Query(context.Context, api.Peer) (wire.QueryAnswer, error) {
 	a := n.target.Query()
 	a.Wants, a.Why = n.wants(a.Wants, a.Why)
 	return a, nil

@@ -8,11 +8,11 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
-	"pace-node/internal/netio"
 	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -81,7 +81,7 @@ func (n *Node) askLeader(ctx context.Context, r wire.ClusterRequest) (wire.Clust
 			return wire.ClusterAnswer{}, errOtherFleet
 		}
 		if n.isLeader() {
-			ans, err := n.Cluster(ctx, control.Peer{Key: n.key.Public(), ID: n.id}, r)
+			ans, err := n.Cluster(ctx, api.Peer{Key: n.key.Public(), ID: n.id}, r)
 			var refused *wire.Error
 			if !errors.As(err, &refused) || refused.Code != wire.CodeNotLeader {
 				return ans, err
@@ -98,7 +98,7 @@ func (n *Node) askLeader(ctx context.Context, r wire.ClusterRequest) (wire.Clust
 				continue
 			}
 			call, cancel := context.WithTimeout(ctx, callTimeout)
-			raw, err := netio.Call(call, s, wire.VerbCluster, payload)
+			raw, err := transport.Call(call, s, wire.VerbCluster, payload)
 			cancel()
 			var refused *wire.Error
 			switch {
@@ -295,7 +295,7 @@ func (n *Node) left(now time.Time, b *body) {
 	if b == nil || n.body != b || own.Mode != formation.Learner && own.Mode != formation.Voter {
 		return
 	}
-	n.log.Info("Leaving the fleet "+shortID(b.cluster), "event", "leaving", "fleet", control.Word(b.cluster))
+	n.log.Info("Leaving the fleet "+shortID(b.cluster), "event", "leaving", "fleet", api.Word(b.cluster))
 	n.step(now, formation.Event{Kind: formation.EvTrigger, Trigger: formation.Left})
 }
 
@@ -312,7 +312,7 @@ func (n *Node) goOnLeaving(ctx context.Context) {
 		var refused *wire.Error
 		if errors.As(err, &refused) {
 			n.log.Warn("The fleet refused the request to leave. This machine stays a member",
-				"error", control.Sentence(refused.Text))
+				"error", api.Sentence(refused.Text))
 			if err := n.setLeaving(ctx, false); err != nil {
 				n.log.Error("Cannot save this machine's membership. The last change may be lost at the next start",
 					"error", err.Error())

@@ -8,7 +8,7 @@ import (
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -242,7 +242,7 @@ func (b *body) takenOut(r wire.Roster) {
 
 // endRevoked closes the sessions of a key that the state has just revoked. A follower is first sent everything up to and
 // including the entry that says so.
-func (n *Node) endRevoked(s *netio.Session) {
+func (n *Node) endRevoked(s *transport.Session) {
 	n.effect(func(ctx context.Context) {
 		n.lastWord(ctx, s)
 		s.Close(errRevoked)

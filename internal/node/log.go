@@ -6,15 +6,15 @@ import (
 	"log/slog"
 	"net"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/formation"
 )
 
 // shortID is the start of a fleet's id: enough for a person to tell two fleets apart.
-func shortID(id string) string { return control.Word(fmt.Sprintf("%.8s", id)) }
+func shortID(id string) string { return api.Word(fmt.Sprintf("%.8s", id)) }
 
 // nameOf is a member's name for a message, or its id if the name is unknown or ambiguous.
-func (n *Node) nameOf(id string) string { return control.Word(n.View().NameOf(id)) }
+func (n *Node) nameOf(id string) string { return api.Word(n.View().NameOf(id)) }
 
 // logMove logs a finished change of mode. fleetID is the fleet that this machine is in now.
 func (n *Node) logMove(a formation.Action, fleetID string) {
@@ -24,7 +24,7 @@ func (n *Node) logMove(a formation.Action, fleetID string) {
 	switch {
 	case tr.To == formation.Pending && a.Target != nil:
 		host, _, _ := net.SplitHostPort(a.Target.Endpoint)
-		msg = fmt.Sprintf("Found the fleet %s at %s and asked to join", shortID(a.Target.Cluster), control.Word(host))
+		msg = fmt.Sprintf("Found the fleet %s at %s and asked to join", shortID(a.Target.Cluster), api.Word(host))
 	case tr.On == formation.Approved:
 		msg = "Approved: " + msg
 	case tr.On == formation.Rejected:
@@ -41,7 +41,7 @@ func (n *Node) logMove(a formation.Action, fleetID string) {
 // logWaiting logs that a leader has listed this machine's join request.
 func (n *Node) logWaiting(leader string) {
 	if !n.invitee.active() {
-		n.log.Info("Waiting for approval. On "+control.Word(leader)+", run: pacectl approve",
+		n.log.Info("Waiting for approval. On "+api.Word(leader)+", run: pacectl approve",
 			"event", "waiting", "key", n.key.Public().String())
 	}
 }

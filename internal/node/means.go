@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/provision"
 	"pace-node/internal/queue"
 )
@@ -76,7 +76,7 @@ func (n *Node) handQueueOver(why string) {
 	}
 	n.means.handing = true
 	n.log.Info("Handing leadership to "+n.nameOf(able[0])+", which can configure machines", "event", "handing-over",
-		"to", able[0], "why", control.Sentence(why))
+		"to", able[0], "why", api.Sentence(why))
 	n.effect(func(ctx context.Context) {
 		var err error
 		for _, id := range able {

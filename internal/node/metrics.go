@@ -5,20 +5,20 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/discovery"
 	"pace-node/internal/enroll"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
-	"pace-node/internal/netio"
 	"pace-node/internal/provision"
+	"pace-node/internal/transport"
 )
 
 // scrapeTimeout bounds how long a scrape waits for the loop, which never waits itself.
 const scrapeTimeout = 2 * time.Second
 
 // measure fills in the numbers of one moment.
-func (n *Node) measure(s *control.Snapshot) {
+func (n *Node) measure(s *api.Snapshot) {
 	ctx, cancel := context.WithTimeout(n.ctx, scrapeTimeout)
 	defer cancel()
 	v := n.view.Load()
@@ -33,7 +33,7 @@ func (n *Node) measure(s *control.Snapshot) {
 	for kind, count := range n.hub.Count() {
 		s.Set("pace_sessions", float64(count), kind)
 	}
-	for _, row := range netio.Refusals {
+	for _, row := range transport.Refusals {
 		s.Set("pace_sessions_refused_total", float64(n.hub.Refused(row.Refusal)+n.raftPorts.refused(row.Refusal)), row.Label)
 	}
 	for reason, count := range n.target.Refusals() {
@@ -62,7 +62,7 @@ func (n *Node) measure(s *control.Snapshot) {
 }
 
 // measureLoop fills in what the loop owns.
-func (n *Node) measureLoop(now time.Time, s *control.Snapshot) {
+func (n *Node) measureLoop(now time.Time, s *api.Snapshot) {
 	for _, row := range discovery.Counters() {
 		s.Set(row.Metric, float64(n.exchange.Count(row.Counter)))
 	}
@@ -84,7 +84,7 @@ func (n *Node) measureLoop(now time.Time, s *control.Snapshot) {
 			labels = []string{x.Value}
 		}
 		if x.Kind == provision.KindHistogram {
-			d := control.Distribution{Count: x.Count, Sum: x.Sum, Buckets: make(map[float64]uint64, len(x.Buckets))}
+			d := api.Distribution{Count: x.Count, Sum: x.Sum, Buckets: make(map[float64]uint64, len(x.Buckets))}
 			for _, b := range x.Buckets {
 				d.Buckets[b.UpTo] = b.Count
 			}
@@ -98,18 +98,18 @@ func (n *Node) measureLoop(now time.Time, s *control.Snapshot) {
 // raftPorts counts what the consensus port refused, over every time that it was opened.
 type raftPorts struct {
 	mu   sync.Mutex
-	past map[netio.Refusal]uint64
-	last *netio.RaftLayer
+	past map[transport.Refusal]uint64
+	last *transport.RaftLayer
 }
 
 // opened is told of each opening; the one before is closed by then.
-func (r *raftPorts) opened(layer *netio.RaftLayer) {
+func (r *raftPorts) opened(layer *transport.RaftLayer) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.past == nil {
-		r.past = map[netio.Refusal]uint64{}
+		r.past = map[transport.Refusal]uint64{}
 	}
-	for _, row := range netio.Refusals {
+	for _, row := range transport.Refusals {
 		if r.last != nil {
 			r.past[row.Refusal] += r.last.Refused(row.Refusal)
 		}
@@ -117,7 +117,7 @@ func (r *raftPorts) opened(layer *netio.RaftLayer) {
 	r.last = layer
 }
 
-func (r *raftPorts) refused(why netio.Refusal) uint64 {
+func (r *raftPorts) refused(why transport.Refusal) uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	count := r.past[why]

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/netsim"
 )
 
@@ -24,7 +24,7 @@ func TestEverySeriesIsKnownAndThereFromTheStart(t *testing.T) {
 			t.Errorf("the node feeds series that no row names: %s", strings.Join(unknown, ", "))
 		}
 		body := w.Body.String()
-		for _, row := range control.Series {
+		for _, row := range api.Series {
 			if !strings.Contains(body, "\n"+row.Name) && !strings.HasPrefix(body, row.Name) {
 				t.Errorf("%s is not there from the start", row.Name)
 			}

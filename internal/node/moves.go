@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/statedir"
@@ -60,10 +60,10 @@ func (n *Node) act(now time.Time, a formation.Action) {
 func (n *Node) sayOnce(a formation.Action) {
 	attrs := []any{}
 	if a.Endpoint != "" {
-		attrs = append(attrs, "endpoint", control.Word(a.Endpoint), "found-by", a.Origin.String())
+		attrs = append(attrs, "endpoint", api.Word(a.Endpoint), "found-by", a.Origin.String())
 	}
 	if a.Err != "" {
-		attrs = append(attrs, "error", control.Sentence(a.Err))
+		attrs = append(attrs, "error", api.Sentence(a.Err))
 	}
 	for _, row := range formation.Says {
 		if row.Say == a.Say {
@@ -91,7 +91,7 @@ func (n *Node) move(now time.Time, a formation.Action) {
 	}
 	n.inMove = true
 	n.log.Debug("Changing mode", "event", "moving", "from", tr.From.String(), "to", tr.To.String(),
-		"because", tr.On.String(), "fleet", control.Word(rec.Cluster), "target", targetText(a.Target))
+		"because", tr.On.String(), "fleet", api.Word(rec.Cluster), "target", targetText(a.Target))
 	old, was := n.body, n.view.Load()
 	if tr.Rebuild {
 		// From here on nothing is proposed to the store that is about to be put away.
@@ -208,7 +208,7 @@ func (n *Node) moved(now time.Time, a formation.Action, rec statedir.Record) {
 	}
 	if a.Revoked {
 		n.log.Warn("The fleet has revoked this machine's key. To join again, stop the node and run: "+
-			"pace-node --reset-identity", "event", "revoked", "fleet", control.Word(was.Cluster))
+			"pace-node --reset-identity", "event", "revoked", "fleet", api.Word(was.Cluster))
 	}
 	n.recoveryDone(n.body)
 	n.showDissolved(rec)
@@ -348,7 +348,7 @@ func targetText(t *formation.Target) string {
 	if t == nil {
 		return ""
 	}
-	return control.Word(t.Cluster) + " at " + control.Word(t.Endpoint)
+	return api.Word(t.Cluster) + " at " + api.Word(t.Endpoint)
 }
 
 var errStopping = errors.New("the node is stopping")
@@ -360,7 +360,7 @@ type foreignSeen struct {
 }
 
 func (n *Node) foreignVisible(a formation.Action) {
-	detail, split := "Fleet "+control.Word(a.Fleet.Cluster), false
+	detail, split := "Fleet "+api.Word(a.Fleet.Cluster), false
 	switch a.Why {
 	case formation.WhySplitYields, formation.WhySplitStays, formation.WhySplitByHand:
 		split = true
@@ -373,7 +373,7 @@ func (n *Node) foreignVisible(a formation.Action) {
 		detail += unpinnedText(a)
 	}
 	if a.Fleet.SpeakerEndpoint != "" {
-		detail += " (seen at " + control.Word(a.Fleet.SpeakerEndpoint) + ")"
+		detail += " (seen at " + api.Word(a.Fleet.SpeakerEndpoint) + ")"
 	}
 	n.foreign[a.Fleet.Cluster] = foreignSeen{cluster: a.Fleet.Cluster, detail: detail, split: split}
 	n.showForeign()
@@ -390,7 +390,7 @@ func (n *Node) showForeign() {
 	}
 	if o := n.healing.obeying; o != nil && o.body == n.body {
 		split = append(split, fmt.Sprintf("This fleet is merging into fleet %s at %s and waits for %s",
-			control.Word(o.target.Cluster), control.Word(o.target.Endpoint),
+			api.Word(o.target.Cluster), api.Word(o.target.Endpoint),
 			plural(len(o.waiting), "machine", "machines")))
 	}
 	n.board.Set(len(others) > 0, "foreign-fleet-visible", strings.Join(others, ". "))

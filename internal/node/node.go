@@ -15,22 +15,22 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pace-node/internal/agent"
+	"pace-node/internal/api"
 	"pace-node/internal/bundle"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
-	"pace-node/internal/control/page"
 	"pace-node/internal/discovery"
 	"pace-node/internal/enroll"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
 	"pace-node/internal/provision"
 	"pace-node/internal/queue"
 	"pace-node/internal/rollout"
 	"pace-node/internal/statedir"
-	"pace-node/internal/target"
+	"pace-node/internal/transport"
 	"pace-node/internal/version"
+	"pace-node/internal/web"
 	"pace-node/internal/wire"
 )
 
@@ -98,15 +98,15 @@ type Node struct {
 	stopped   chan struct{}
 	failure   atomic.Pointer[error]
 
-	port           netio.DatagramPort // nil: discovery is off
-	discoveryOff   string             // why its default could not be met, empty otherwise
-	hub            *netio.Hub
-	server         *control.Server
-	board          *control.Board
-	metrics        *control.Metrics
-	http           *control.HTTP
-	page           *page.Page
-	target         *target.Target
+	port           transport.DatagramPort // nil: discovery is off
+	discoveryOff   string                 // why its default could not be met, empty otherwise
+	hub            *transport.Hub
+	server         *api.Server
+	board          *api.Board
+	metrics        *api.Metrics
+	http           *api.HTTP
+	page           *web.Page
+	target         *agent.Target
 	provisioner    *provision.Provisioner
 	provisions     atomic.Bool // there is a helper or a default that could be used, as last looked at
 	queue          *queue.Queue
@@ -148,7 +148,7 @@ type Node struct {
 	relisted    time.Time
 	relistAt    time.Time // the system told of a change; zero: it did not
 	address     netip.Addr
-	choices     []netio.InterfaceChoice // of discovery, as last listed
+	choices     []transport.InterfaceChoice // of discovery, as last listed
 	versionSeen time.Time
 	dirLooked   time.Time // when looking at the state directory began last
 	dirLooking  bool
@@ -167,14 +167,14 @@ type Node struct {
 	askedEpoch    map[identity.PublicKey]time.Time // when a member was last dialled to hear its recovery epoch
 	greeted1      time.Time                        // when any member was
 	elected       atomic.Pointer[chan struct{}]    // closed when somebody else leads
-	toldOn        map[*netio.Session]bool          // sessions with voters on which this start was told
+	toldOn        map[*transport.Session]bool      // sessions with voters on which this start was told
 	queuePaused   string                           // why the queue has nothing to provision with, empty otherwise
 	noise         noise
 	unheard       unheard
 
 	// Read by any goroutine.
 	raftPorts    raftPorts
-	followers    sync.Map // *netio.Session → chan struct{}, closed when its Follow has ended
+	followers    sync.Map // *transport.Session → chan struct{}, closed when its Follow has ended
 	view         atomic.Pointer[fleet.View]
 	serving      atomic.Pointer[body]
 	mode         atomic.Pointer[formation.Mode]
@@ -193,7 +193,7 @@ type Node struct {
 	voterDials voterDials
 
 	// approvedOn is the session on which this machine was approved last: the fleet is followed over it.
-	approvedOn atomic.Pointer[netio.Session]
+	approvedOn atomic.Pointer[transport.Session]
 
 	askMu     sync.Mutex
 	lastAsk   *enroll.Ask
@@ -219,8 +219,8 @@ func Start(cfg Config) (n *Node, err error) {
 	n.says = keyed{lines: map[string]*serial{}, n: n}
 	n.noise.log = n.log
 	n.ctx, n.cancel = context.WithCancel(context.Background())
-	n.board = control.NewBoard(n.log)
-	n.metrics = control.NewMetrics(n.board, n.log)
+	n.board = api.NewBoard(n.log)
+	n.metrics = api.NewMetrics(n.board, n.log)
 	defer func() {
 		if err != nil {
 			n.abort()
@@ -269,7 +269,7 @@ func (n *Node) openState() error {
 	if n.leases, err = openLeases(n.dir.Path(), n.rec.Cluster, n.point); err != nil {
 		return err
 	}
-	n.target, err = target.Open(target.Config{Dir: filepath.Join(n.dir.Path(), statedir.ProvisionedDir), NodeID: n.id,
+	n.target, err = agent.Open(agent.Config{Dir: filepath.Join(n.dir.Path(), statedir.ProvisionedDir), NodeID: n.id,
 		Name: n.currentName, Labels: n.cfg.Settings.Labels,
 		Version: version.Version, Platform: version.Platform(), Cluster: n.rec.Cluster, BootCounter: counter, Entropy: n.cfg.Entropy, Facts: n.cfg.Facts,
 		Mode: n.cfg.Settings.Provision.Mode, Logger: n.log, Point: n.cfg.Point,
@@ -288,7 +288,7 @@ func (n *Node) openSockets() error {
 	n.fcPort = portOf(n.fcListener.Addr().String())
 	n.raftPort = portOf(s.ListenRaft)
 	if n.cfg.AdminSocket != "" {
-		if n.adminListener, err = control.ListenAdmin(n.cfg.AdminSocket); err != nil {
+		if n.adminListener, err = api.ListenAdmin(n.cfg.AdminSocket); err != nil {
 			return fmt.Errorf("administrators' socket %s: %w", n.cfg.AdminSocket, err)
 		}
 	}
@@ -297,7 +297,7 @@ func (n *Node) openSockets() error {
 		if err != nil {
 			return err
 		}
-		n.port, err = n.cfg.Network.Datagrams(netio.DatagramConfig{Listen: listen, ReplyPort: s.DiscoveryReplyPort, Include: s.DiscoveryInterfaces, Loopback: s.DiscoveryLoopback, Logger: n.log})
+		n.port, err = n.cfg.Network.Datagrams(transport.DatagramConfig{Listen: listen, ReplyPort: s.DiscoveryReplyPort, Include: s.DiscoveryInterfaces, Loopback: s.DiscoveryLoopback, Logger: n.log})
 		if err != nil && n.typed("discovery", "discovery-interface", "discovery-reply-port") {
 			return fmt.Errorf(
 				"%w. Stop the program that uses the port, or change --discovery and --discovery-reply-port", err)
@@ -384,10 +384,10 @@ func (n *Node) openFleet() error {
 	n.list = enroll.NewList(enroll.ListConfig{LoopbackOK: loopback, PerSource: func() int { return n.view.Load().Number(fleet.SettingPerSource) }}, now)
 	n.exchange = discovery.New(discovery.Config{Loopback: loopback, Entropy: n.cfg.Entropy, Roster: n.roster, OwnAddress: n.ownAddress, Broadcast: n.broadcast, Key: n.key}, now, discovery.Self{})
 
-	n.server = control.NewServer(control.ServerConfig{Backend: n, Logger: n.log, Metrics: n.metrics})
-	n.hub = netio.NewHub(netio.HubConfig{Key: n.key, Handler: n, Logger: n.log, Dialer: n.cfg.Network.Dial, Loopback: loopback,
-		Admission: netio.AdmissionFacts{Known: n.known, Member: n.member},
-		Duplicate: func(older, newer *netio.Session) {
+	n.server = api.NewServer(api.ServerConfig{Backend: n, Logger: n.log, Metrics: n.metrics})
+	n.hub = transport.NewHub(transport.HubConfig{Key: n.key, Handler: n, Logger: n.log, Dialer: n.cfg.Network.Dial, Loopback: loopback,
+		Admission: transport.AdmissionFacts{Known: n.known, Member: n.member},
+		Duplicate: func(older, newer *transport.Session) {
 			n.post(func(now time.Time) {
 				n.cloned(now, n.idOf(newer.Peer()), cloneText(older.RemoteAddr().String(), newer.RemoteAddr().String()))
 			})

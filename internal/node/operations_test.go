@@ -13,11 +13,11 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/formation"
-	"pace-node/internal/netio"
 	"pace-node/internal/netsim"
 	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -37,24 +37,24 @@ func pair(t *testing.T, s *sim) (founder, other *Node) {
 	return founder, other
 }
 
-func (s *sim) waiting(n *Node) []control.EnrollRow {
+func (s *sim) waiting(n *Node) []api.EnrollRow {
 	list, err := n.enrollList(context.Background())
 	if err != nil {
 		return nil
 	}
-	return slices.DeleteFunc(list.Rows, func(r control.EnrollRow) bool { return r.Decision != control.DecisionWaiting })
+	return slices.DeleteFunc(list.Rows, func(r api.EnrollRow) bool { return r.Decision != api.DecisionWaiting })
 }
 
 // approve admits whoever waits under an id, and returns what is answered.
-func (s *sim) approve(n, joiner *Node) (control.Done, error) {
+func (s *sim) approve(n, joiner *Node) (api.Done, error) {
 	b, err := n.EnrollControl(context.Background(), local, wire.EnrollControl{Op: wire.ControlApprove, Argument: wire.AppendControlMember(nil, joiner.ID(), joiner.Key())})
 	if err != nil {
-		return control.Done{}, err
+		return api.Done{}, err
 	}
-	return wire.DecodeDocument[control.Done](b)
+	return wire.DecodeDocument[api.Done](b)
 }
 
-func (s *sim) join(t *testing.T, founder, other *Node) control.Done {
+func (s *sim) join(t *testing.T, founder, other *Node) api.Done {
 	t.Helper()
 	done, err := s.approve(founder, other)
 	if err != nil {
@@ -70,13 +70,13 @@ func (s *sim) join(t *testing.T, founder, other *Node) control.Done {
 	return done
 }
 
-func raised(n *Node, id string) (control.ConditionStatus, bool) {
+func raised(n *Node, id string) (api.ConditionStatus, bool) {
 	for _, c := range n.board.List() {
 		if c.ID == id {
 			return c, true
 		}
 	}
-	return control.ConditionStatus{}, false
+	return api.ConditionStatus{}, false
 }
 
 // TestConditionsOfAFleet: what needs members is not raised in a fleet of one, and goes when it is one again.
@@ -145,9 +145,9 @@ func TestWaitingListIsTheLeaders(t *testing.T) {
 // silent serves nothing.
 type silent struct{}
 
-func (silent) ServeStream(context.Context, *netio.Session, net.Conn) {}
-func (silent) SessionOpened(*netio.Session)                          {}
-func (silent) SessionClosed(*netio.Session, error)                   {}
+func (silent) ServeStream(context.Context, *transport.Session, net.Conn) {}
+func (silent) SessionOpened(*transport.Session)                          {}
+func (silent) SessionClosed(*transport.Session, error)                   {}
 
 // TestClonedIsNotProvisioned: two live sessions of one member's key keep both out of provisioning until one is gone.
 func TestClonedIsNotProvisioned(t *testing.T) {
@@ -161,14 +161,14 @@ func TestClonedIsNotProvisioned(t *testing.T) {
 		if !in() {
 			t.Fatal("a member with one session is not asked who wants provisioning")
 		}
-		hub := netio.NewHub(netio.HubConfig{Key: other.key, Handler: silent{}, Dialer: s.net.Dialer(netip.MustParseAddr("10.77.0.9"))})
+		hub := transport.NewHub(transport.HubConfig{Key: other.key, Handler: silent{}, Dialer: s.net.Dialer(netip.MustParseAddr("10.77.0.9"))})
 		defer hub.Close()
 		copied, err := hub.Dial(context.Background(), "10.77.0.1:6674", nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		hello, _ := json.Marshal(wire.Hello{ID: other.ID(), Wire: []int{1}, Format: 1})
-		if _, err := netio.Call(context.Background(), copied, wire.VerbHello, hello); err != nil {
+		if _, err := transport.Call(context.Background(), copied, wire.VerbHello, hello); err != nil {
 			t.Fatal(err)
 		}
 		if !s.until(10*time.Second, func() bool { return founder.board.Raised("identity-cloned") }) {
@@ -188,7 +188,7 @@ func TestClonedIsNotProvisioned(t *testing.T) {
 		}
 		e := other.startupEvent(other.serving.Load(), other.announcement())
 		var refused *wire.Error
-		if _, err := netio.Call(context.Background(), copied, wire.VerbStartupEvent, e.Append(nil)); !errors.As(err, &refused) || refused.Code != wire.CodeRefusedByRule {
+		if _, err := transport.Call(context.Background(), copied, wire.VerbStartupEvent, e.Append(nil)); !errors.As(err, &refused) || refused.Code != wire.CodeRefusedByRule {
 			t.Errorf("a cloned machine's startup event is taken: %v", err)
 		}
 		copied.Close(nil)
@@ -250,7 +250,7 @@ func TestEveryStatusSaysItsRevision(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			doc, err := wire.DecodeDocument[struct{ View control.View }](raw)
+			doc, err := wire.DecodeDocument[struct{ View api.View }](raw)
 			if err != nil || doc.View.Revision != n.View().Revision() || doc.View.Revision == 0 {
 				t.Errorf("%s: revision %d (%v), want %d", what, doc.View.Revision, err, n.View().Revision())
 			}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/wire"
 )
 
@@ -14,7 +14,7 @@ import (
 const relayTimeout = 2 * time.Second
 
 // leaderStatus fetches a status from the leader for this machine's administrator, and reports whether it got one.
-func (n *Node) leaderStatus(ctx context.Context, p control.Peer, what string, reply any) bool {
+func (n *Node) leaderStatus(ctx context.Context, p api.Peer, what string, reply any) bool {
 	if !p.Local || n.isLeader() {
 		return false
 	}
@@ -25,12 +25,12 @@ func (n *Node) leaderStatus(ctx context.Context, p control.Peer, what string, re
 
 // overview is the fleet's status for people. Only the leader knows every machine's state and the join requests,
 // so other machines take those parts from it. The conditions are always this machine's own.
-func (n *Node) overview(ctx context.Context, p control.Peer) (json.RawMessage, error) {
+func (n *Node) overview(ctx context.Context, p api.Peer) (json.RawMessage, error) {
 	out, err := n.clusterStatus(ctx)
 	if err != nil {
 		return nil, err
 	}
-	var leader control.ClusterStatus
+	var leader api.ClusterStatus
 	if n.leaderStatus(ctx, p, "overview", &leader) {
 		out.Members, out.Rollout, out.Waiting = leader.Members, leader.Rollout, leader.Waiting
 		for i, m := range out.Members {
@@ -40,8 +40,8 @@ func (n *Node) overview(ctx context.Context, p control.Peer) (json.RawMessage, e
 	}
 	if access, _ := n.Access(p); n.isLeader() && (p.Local || access == wire.AccessAdministrator) {
 		list, _ := n.enrollList(ctx) // empty if leadership has just moved
-		out.Waiting = slices.DeleteFunc(list.Rows, func(r control.EnrollRow) bool {
-			return r.Decision != control.DecisionWaiting
+		out.Waiting = slices.DeleteFunc(list.Rows, func(r api.EnrollRow) bool {
+			return r.Decision != api.DecisionWaiting
 		})
 	}
 	return encode(out)

@@ -8,14 +8,14 @@ import (
 	"fmt"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
 	"pace-node/internal/provision"
 	"pace-node/internal/queue"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -165,7 +165,7 @@ var errNotLeading = errors.New("this voter does not lead")
 
 // tellStartup says on a voter's session that this machine started and wants provisioning, once that voter leads, and again
 // with backoff until the leader has heard it.
-func (n *Node) tellStartup(ctx context.Context, s *netio.Session) {
+func (n *Node) tellStartup(ctx context.Context, s *transport.Session) {
 	wait := startupRetryFirst
 	first := n.serving.Load()
 	for {
@@ -183,7 +183,7 @@ func (n *Node) tellStartup(ctx context.Context, s *netio.Session) {
 			answer, err = n.sendStartup(ctx, s, n.startupEvent(b, a))
 		}
 		if err == nil {
-			n.log.Debug("startup event heard", "admitted", answer.Admitted, "refused", control.Word(answer.Refused))
+			n.log.Debug("startup event heard", "admitted", answer.Admitted, "refused", api.Word(answer.Refused))
 			if answer.Refused != queue.Paused.String() {
 				return
 			}
@@ -215,22 +215,22 @@ func (n *Node) electedNext() <-chan struct{} {
 	return nil
 }
 
-func (n *Node) sendStartup(ctx context.Context, s *netio.Session, e wire.StartupEvent) (wire.StartupEventAnswer, error) {
+func (n *Node) sendStartup(ctx context.Context, s *transport.Session, e wire.StartupEvent) (wire.StartupEventAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	reply, err := netio.Call(ctx, s, wire.VerbStartupEvent, e.Append(nil))
+	reply, err := transport.Call(ctx, s, wire.VerbStartupEvent, e.Append(nil))
 	if err != nil {
 		return wire.StartupEventAnswer{}, err
 	}
 	return wire.DecodeDocument[wire.StartupEventAnswer](reply)
 }
 
-// StartupEvent implements control.Backend.
-func (n *Node) StartupEvent(ctx context.Context, p control.Peer, e wire.StartupEvent) (wire.StartupEventAnswer, error) {
+// StartupEvent implements api.Backend.
+func (n *Node) StartupEvent(ctx context.Context, p api.Peer, e wire.StartupEvent) (wire.StartupEventAnswer, error) {
 	if !n.isLeader() {
 		return wire.StartupEventAnswer{}, n.notLeader("tell the leader")
 	}
-	if s, ok := p.Session.(*netio.Session); ok && s.Duplicate() {
+	if s, ok := p.Session.(*transport.Session); ok && s.Duplicate() {
 		return wire.StartupEventAnswer{}, wire.NewError(wire.CodeRefusedByRule, errCloned.Error(),
 			"On the cloned machine, stop the node and run: pace-node --reset-identity")
 	}
@@ -290,8 +290,8 @@ func (n *Node) leadership(now time.Time) {
 	})
 }
 
-// Queue implements control.Backend.
-func (n *Node) Queue(ctx context.Context, p control.Peer, r wire.QueueRequest) (json.RawMessage, error) {
+// Queue implements api.Backend.
+func (n *Node) Queue(ctx context.Context, p api.Peer, r wire.QueueRequest) (json.RawMessage, error) {
 	reads := r.Op == "list" || r.Op == "show"
 	if !reads && r.Op != "run-helper" && n.Mode() == formation.Pending {
 		// A change would establish this machine's own fleet, which ends its join request.
@@ -321,7 +321,7 @@ func (n *Node) Queue(ctx context.Context, p control.Peer, r wire.QueueRequest) (
 	case "run-helper":
 		var t provision.HelperTrial
 		if t, err = n.provisioner.TryHelper(ctx, r.ID, p.Local); err == nil {
-			return encode(control.HelperRun{V: control.DocumentVersion, Input: t.Input, Output: t.Output, TookMS: t.Took.Milliseconds()})
+			return encode(api.HelperRun{V: api.DocumentVersion, Input: t.Input, Output: t.Output, TookMS: t.Took.Milliseconds()})
 		}
 	default:
 		return nil, wire.NewError(wire.CodeRefusedByRule, fmt.Sprintf("the queue has no operation %q",
@@ -339,7 +339,7 @@ func (n *Node) Queue(ctx context.Context, p control.Peer, r wire.QueueRequest) (
 	} else {
 		n.audit(ctx, "queue-"+r.Op, r.ID, r.Reason, n.actor(p))
 	}
-	return encode(control.Done{V: control.DocumentVersion, Said: text, Revision: n.view.Load().Revision()})
+	return encode(api.Done{V: api.DocumentVersion, Said: text, Revision: n.view.Load().Revision()})
 }
 
 // followPause makes the queue follow the setting.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/netsim"
 	"pace-node/internal/wire"
 )
@@ -24,7 +24,7 @@ func TestPauseIsKept(t *testing.T) {
 		}
 		paused := func() bool {
 			b, err := s.nodes[0].Queue(context.Background(), local, wire.QueueRequest{Op: "list"})
-			var list control.QueueList
+			var list api.QueueList
 			if err != nil || json.Unmarshal(b, &list) != nil {
 				return false
 			}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/provision"
@@ -25,7 +25,7 @@ func (n *Node) queueList(ctx context.Context) (json.RawMessage, error) {
 	if err != nil {
 		return nil, err
 	}
-	out := control.QueueList{V: control.DocumentVersion, View: n.pictured(), Paused: list.Paused != 0, Why: provision.PauseText(list.Paused), Entries: []control.QueueEntry{}}
+	out := api.QueueList{V: api.DocumentVersion, View: n.pictured(), Paused: list.Paused != 0, Why: provision.PauseText(list.Paused), Entries: []api.QueueEntry{}}
 	v := n.view.Load()
 	if list.Paused&queue.PauseOperator != 0 {
 		out.By = pausedBy(v)
@@ -42,7 +42,7 @@ const auditPause = "queue-pause"
 
 // pausedBy is who paused the queue by a setting, and why, as far as the audit still holds it; nil on a learner, which holds none.
 // The reason, where one was given, is the entry after the setting's.
-func pausedBy(v *fleet.View) *control.QueuePause {
+func pausedBy(v *fleet.View) *api.QueuePause {
 	reasons := map[string]string{} // key → reason
 	for _, e := range slices.Backward(v.Audit()) {
 		switch value, of := strings.CutPrefix(e.Detail, fleet.SettingProvisionPaused+"="); {
@@ -52,7 +52,7 @@ func pausedBy(v *fleet.View) *control.QueuePause {
 		case value != "true":
 			return nil
 		default:
-			by := &control.QueuePause{By: e.By, At: e.At, Reason: reasons[e.By]}
+			by := &api.QueuePause{By: e.By, At: e.At, Reason: reasons[e.By]}
 			if key, err := identity.ParsePublicKey(e.By); err == nil {
 				m, _ := v.ByKey(key)
 				by.ByName = m.Name
@@ -64,14 +64,14 @@ func pausedBy(v *fleet.View) *control.QueuePause {
 }
 
 // pauseText says why the queue is paused, and of an operator's word whose it is and the reason that was given.
-func pauseText(why queue.PauseReason, by *control.QueuePause) string {
+func pauseText(why queue.PauseReason, by *api.QueuePause) string {
 	text := provision.PauseText(why)
 	if by == nil {
 		return text
 	}
-	who := " (" + control.Word(cmp.Or(by.ByName, by.By))
+	who := " (" + api.Word(cmp.Or(by.ByName, by.By))
 	if by.Reason != "" {
-		who += ": " + control.Sentence(by.Reason)
+		who += ": " + api.Sentence(by.Reason)
 	}
 	operator := provision.PauseText(queue.PauseOperator)
 	return strings.Replace(text, operator, operator+who+")", 1) // there may be other causes beside it
@@ -84,7 +84,7 @@ func (n *Node) leaderWord() string {
 	if l.endpoint == "" || !ok {
 		return ""
 	}
-	return control.Word(cmp.Or(m.Name, m.ID)) + " at " + control.Word(l.endpoint)
+	return api.Word(cmp.Or(m.Name, m.ID)) + " at " + api.Word(l.endpoint)
 }
 
 // ownRowOnly is what a learner's list leaves out, and who shows it.
@@ -105,9 +105,9 @@ func (n *Node) noAudit() string {
 	return "Only voters keep the fleet's history. Run pacectl log on " + where
 }
 
-func queueEntry(v *fleet.View, e queue.Entry, now time.Time) control.QueueEntry {
+func queueEntry(v *fleet.View, e queue.Entry, now time.Time) api.QueueEntry {
 	m, _ := v.Member(e.ID)
-	out := control.QueueEntry{ID: e.ID, Name: m.Name, State: e.State.String(), Stage: string(e.Stage), Attempt: e.Attempt, LastError: e.LastError, Again: e.Again}
+	out := api.QueueEntry{ID: e.ID, Name: m.Name, State: e.State.String(), Stage: string(e.Stage), Attempt: e.Attempt, LastError: e.LastError, Again: e.Again}
 	if !e.Due.IsZero() {
 		ms := e.Due.Sub(now).Milliseconds()
 		out.DueMS = &ms
@@ -145,12 +145,12 @@ func notMember(id string) error {
 }
 
 // shown is what the fleet's state holds of a machine's provisioning, and of this machine itself why it wants any.
-func (n *Node) shown(now time.Time, m fleet.Member) control.QueueShow {
+func (n *Node) shown(now time.Time, m fleet.Member) api.QueueShow {
 	p := m.Provision
-	out := control.QueueShow{V: control.DocumentVersion, View: n.pictured(), Component: p.Component, BootID: p.BootID, Digest: p.ConfigDigest,
-		Outcomes: []control.QueueOutcome{}, Entry: kept(now, m)}
+	out := api.QueueShow{V: api.DocumentVersion, View: n.pictured(), Component: p.Component, BootID: p.BootID, Digest: p.ConfigDigest,
+		Outcomes: []api.QueueOutcome{}, Entry: kept(now, m)}
 	for _, o := range p.Outcomes {
-		out.Outcomes = append(out.Outcomes, control.QueueOutcome{At: o.At, Outcome: o.Result, Stage: o.Stage, Error: o.Error})
+		out.Outcomes = append(out.Outcomes, api.QueueOutcome{At: o.At, Outcome: o.Result, Stage: o.Stage, Error: o.Error})
 	}
 	if m.ID == n.id {
 		if wants, why := n.wants(n.target.Wants()); wants {
@@ -164,9 +164,9 @@ func (n *Node) shown(now time.Time, m fleet.Member) control.QueueShow {
 }
 
 // kept is a machine's entry by the fleet's state. When it is due is by the clock of the leader that wrote it.
-func kept(now time.Time, m fleet.Member) control.QueueEntry {
+func kept(now time.Time, m fleet.Member) api.QueueEntry {
 	p := m.Provision
-	out := control.QueueEntry{ID: m.ID, Name: m.Name, State: queue.StateOf(p).String(), Stage: p.Stage, Attempt: p.Attempts, LastError: p.LastError}
+	out := api.QueueEntry{ID: m.ID, Name: m.Name, State: queue.StateOf(p).String(), Stage: p.Stage, Attempt: p.Attempts, LastError: p.LastError}
 	if p.Due > 0 {
 		ms := time.Unix(p.Due, 0).Sub(now).Milliseconds()
 		out.DueMS = &ms
@@ -213,7 +213,7 @@ func (n *Node) queueElsewhere(ctx context.Context, r wire.QueueRequest) (json.Ra
 		}
 		return encode(out)
 	}
-	out := control.QueueList{V: control.DocumentVersion, View: n.pictured(), Entries: []control.QueueEntry{}}
+	out := api.QueueList{V: api.DocumentVersion, View: n.pictured(), Entries: []api.QueueEntry{}}
 	if v.Switch(fleet.SettingProvisionPaused) {
 		out.By = pausedBy(v)
 		out.Paused, out.Why = true, pauseText(queue.PauseOperator, out.By)

@@ -8,29 +8,29 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 	"pace-node/internal/fleet"
 	"pace-node/internal/wire"
 )
 
-func (s *sim) queueOf(n *Node) (control.QueueList, map[string]control.QueueEntry) {
+func (s *sim) queueOf(n *Node) (api.QueueList, map[string]api.QueueEntry) {
 	s.t.Helper()
 	b, err := n.Queue(context.Background(), local, wire.QueueRequest{Op: "list"})
-	var list control.QueueList
+	var list api.QueueList
 	if err == nil {
 		err = json.Unmarshal(b, &list)
 	}
 	s.must(err)
-	by := map[string]control.QueueEntry{}
+	by := map[string]api.QueueEntry{}
 	for _, e := range list.Entries {
 		by[e.ID] = e
 	}
 	return list, by
 }
 
-func (s *sim) queueShow(n *Node, id string) (control.QueueShow, error) {
-	var show control.QueueShow
+func (s *sim) queueShow(n *Node, id string) (api.QueueShow, error) {
+	var show api.QueueShow
 	b, err := n.Queue(context.Background(), local, wire.QueueRequest{Op: "show", ID: id})
 	if err == nil {
 		err = json.Unmarshal(b, &show)
@@ -73,7 +73,7 @@ func TestSimQueueElsewhere(t *testing.T) {
 		if list, _ := s.queueOf(b); list.Note != "" {
 			t.Errorf("a voter leaves out %q", list.Note)
 		}
-		audits := func(n *Node) (d control.AuditList) {
+		audits := func(n *Node) (d api.AuditList) {
 			raw, err := n.Status(context.Background(), local, wire.StatusRequest{What: "audit"})
 			s.must(err)
 			s.must(json.Unmarshal(raw, &d))
@@ -128,7 +128,7 @@ func TestSimPauseSaysWho(t *testing.T) {
 		}
 		const reason = "new disks; $(reboot)"
 		ask(wire.QueueRequest{Op: "pause", Reason: reason})
-		why := "an operator paused it (" + a.name + ": " + control.Sentence(reason) + ")"
+		why := "an operator paused it (" + a.name + ": " + api.Sentence(reason) + ")"
 		list, _ := s.queueOf(a)
 		if by := list.By; !list.Paused || list.Why != why || by == nil || by.By != a.key.Public().String() || by.ByName != a.name || by.Reason != reason || by.At == 0 {
 			t.Errorf("%+v, by %+v", list, list.By)

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
@@ -50,7 +50,7 @@ func (n *Node) reachFleet(now time.Time) {
 	if keys, where := n.strangers(); len(keys) > 0 && n.leaderSilent() >= leaderSilence {
 		n.board.RaiseWith("fleet-unreachable",
 			"No known voter answers. Compare the key before you follow an unknown leader: "+where,
-			control.Command(control.FollowKey, keys[0].String()))
+			api.Command(api.FollowKey, keys[0].String()))
 		return
 	}
 	n.board.Set(alone >= unreachableAfter, "fleet-unreachable",
@@ -108,8 +108,8 @@ func (n *Node) showCloned(now time.Time) {
 // staleMembers are the members that have been silent for at least the time asked for, as far as this leader can tell: of
 // whom it never heard it knows only that it listened in vain since it began to serve. Who never arrived counts from its
 // admission.
-func (n *Node) staleMembers(ctx context.Context, r wire.StatusRequest) (control.StaleList, error) {
-	out := control.StaleList{V: control.DocumentVersion, View: n.pictured(), ForMS: r.ForMS, Members: []control.StaleMember{}}
+func (n *Node) staleMembers(ctx context.Context, r wire.StatusRequest) (api.StaleList, error) {
+	out := api.StaleList{V: api.DocumentVersion, View: n.pictured(), ForMS: r.ForMS, Members: []api.StaleMember{}}
 	if !n.isLeader() {
 		return out, n.notLeading("Only the leader knows which machines are offline. Run this on a voter.")
 	}
@@ -125,7 +125,7 @@ func (n *Node) staleMembers(ctx context.Context, r wire.StatusRequest) (control.
 			if m.ID == n.id || silent.Milliseconds() < r.ForMS {
 				continue
 			}
-			out.Members = append(out.Members, control.StaleMember{ID: m.ID, Name: m.Name, Role: string(m.Role), Key: m.Key.String(), SilentMS: silent.Milliseconds(), NeverArrived: !arrived})
+			out.Members = append(out.Members, api.StaleMember{ID: m.ID, Name: m.Name, Role: string(m.Role), Key: m.Key.String(), SilentMS: silent.Milliseconds(), NeverArrived: !arrived})
 		}
 	})
 	return out, err

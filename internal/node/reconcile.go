@@ -9,10 +9,10 @@ import (
 	"slices"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/consensus"
-	"pace-node/internal/control"
 	"pace-node/internal/fleet"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -99,12 +99,12 @@ func (b *body) reconcileOnce() bool {
 	if err := b.take(ctx, step, id, m, reports[id]); err != nil {
 		if b.ctx.Err() == nil {
 			n.log.Info("Cannot change the role of "+n.nameOf(id)+" yet. Retrying", "step", stepNames[step],
-				"id", control.Word(id), "error", err.Error())
+				"id", api.Word(id), "error", err.Error())
 		}
 		return false
 	}
-	n.log.Info(control.Word(in.View.NameOf(id))+" "+stepNames[step], "event", "voters-changed",
-		"step", stepNames[step], "id", control.Word(id), "name", control.Word(m.Name))
+	n.log.Info(api.Word(in.View.NameOf(id))+" "+stepNames[step], "event", "voters-changed",
+		"step", stepNames[step], "id", api.Word(id), "name", api.Word(m.Name))
 	return step != fleet.StepHandOver
 }
 
@@ -211,7 +211,7 @@ func (n *Node) askStatusOf(ctx context.Context, m fleet.Member, r wire.StatusReq
 	if err != nil {
 		return err
 	}
-	reply, err := netio.Call(ctx, s, wire.VerbStatus, b)
+	reply, err := transport.Call(ctx, s, wire.VerbStatus, b)
 	if err != nil {
 		return err
 	}
@@ -225,7 +225,7 @@ type stall struct {
 }
 
 func stallText(m fleet.Member, r *fleet.SeatReport, withdrawn bool) string {
-	name := control.Word(cmp.Or(m.Name, m.ID))
+	name := api.Word(cmp.Or(m.Name, m.ID))
 	text := "The promotion of " + name + " is stuck:"
 	if withdrawn {
 		text = "The promotion timed out, so " + name + " stays a learner:"
@@ -236,15 +236,15 @@ func stallText(m fleet.Member, r *fleet.SeatReport, withdrawn bool) string {
 	}
 	switch {
 	case r == nil:
-		return text + " it does not answer at " + control.Word(port)
+		return text + " it does not answer at " + api.Word(port)
 	case !r.Open && r.Said != "":
-		return text + " its consensus port " + control.Word(port) + " did not open: " + control.Sentence(r.Said)
+		return text + " its consensus port " + api.Word(port) + " did not open: " + api.Sentence(r.Said)
 	case !r.Open:
-		return text + " its consensus port " + control.Word(port) + " did not open"
+		return text + " its consensus port " + api.Word(port) + " did not open"
 	case r.Counted == 0:
-		return text + " nothing reached its consensus port " + control.Word(port)
+		return text + " nothing reached its consensus port " + api.Word(port)
 	}
-	return text + fmt.Sprintf(" it has received %d of %d changes at %s", r.Counted, r.Followed, control.Word(port))
+	return text + fmt.Sprintf(" it has received %d of %d changes at %s", r.Counted, r.Followed, api.Word(port))
 }
 
 // showStalled raises promotions that stand still.

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/consensus"
-	"pace-node/internal/control"
 	"pace-node/internal/fleet"
 	"pace-node/internal/follow"
 	"pace-node/internal/formation"
@@ -186,7 +186,7 @@ var recoveryRefusals = []recoveryRefusal{
 	{"has a leader", func(f recoveryFacts) bool { return f.leader != "" && f.silent < follow.SilenceLimit },
 		func(f recoveryFacts) (string, string) {
 			return fmt.Sprintf("the fleet has a leader, %s, last seen %s ago; recovering would split the fleet",
-					control.Word(f.leader), f.silent.Truncate(time.Second)),
+					api.Word(f.leader), f.silent.Truncate(time.Second)),
 				"If the leader is lost, try again in " + follow.SilenceLimit.String()
 		}},
 	{"has a quorum", func(f recoveryFacts) bool { return f.heard > f.voters/2 },
@@ -238,8 +238,8 @@ func (n *Node) recoverable(connectedVoters int) *wire.Error {
 }
 
 // recoveryPreview says what a recovery would do here, and what it may lose.
-func (n *Node) recoveryPreview(ctx context.Context) (control.RecoverPreview, error) {
-	out := control.RecoverPreview{V: control.DocumentVersion, View: n.pictured(), Lost: []string{}}
+func (n *Node) recoveryPreview(ctx context.Context) (api.RecoverPreview, error) {
+	out := api.RecoverPreview{V: api.DocumentVersion, View: n.pictured(), Lost: []string{}}
 	v := n.view.Load()
 	out.Cluster, out.Epoch, out.Members = v.Cluster(), v.Epoch()+1, v.Len()
 	var refused *wire.Error
@@ -247,11 +247,11 @@ func (n *Node) recoveryPreview(ctx context.Context) (control.RecoverPreview, err
 	err := n.ask(ctx, func(now time.Time) {
 		refused = n.recoverable(connected)
 		for _, m := range v.Voters() {
-			s := control.Machine{ID: m.ID, Name: m.Name, Endpoint: m.Endpoints.FC}
+			s := api.Machine{ID: m.ID, Name: m.Name, Endpoint: m.Endpoints.FC}
 			if m.ID == n.id {
 				continue
 			}
-			row := control.RecoverVoter{Machine: s}
+			row := api.RecoverVoter{Machine: s}
 			if at := n.heardOf(now, m); !at.IsZero() {
 				ms := now.Sub(at).Milliseconds()
 				row.HeardMS = &ms

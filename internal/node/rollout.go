@@ -7,16 +7,16 @@ import (
 	"strconv"
 	"time"
 
+	"pace-node/internal/agent"
+	"pace-node/internal/api"
 	"pace-node/internal/bundle"
-	"pace-node/internal/control"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
-	"pace-node/internal/netio"
 	"pace-node/internal/provision"
 	"pace-node/internal/queue"
 	"pace-node/internal/rollout"
 	"pace-node/internal/statedir"
-	"pace-node/internal/target"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -44,7 +44,7 @@ func (n rolloutNode) Propose(ctx context.Context, c fleet.Command) error {
 }
 
 // session returns the session with a machine. It returns nil if it is offline, or if two machines share the key.
-func (n rolloutNode) session(id string) *netio.Session {
+func (n rolloutNode) session(id string) *transport.Session {
 	m, _ := n.View().Member(id)
 	if s := n.hub.ByKey(m.Key); s != nil && !s.Duplicate() {
 		return s
@@ -59,7 +59,7 @@ func (n rolloutNode) Call(ctx context.Context, id string, verb wire.Verb, payloa
 	if s == nil {
 		return nil, provision.ErrUnreachable
 	}
-	return netio.Call(ctx, s, verb, payload)
+	return transport.Call(ctx, s, verb, payload)
 }
 
 func (n rolloutNode) HasHelper() bool { return n.provisions.Load() }
@@ -68,14 +68,14 @@ func (n rolloutNode) RefusesWork() string {
 	if n.pinDisagrees.Load() {
 		return pinDisagreesText
 	}
-	if n.cfg.Settings.Provision.Mode == string(target.ModeNever) {
+	if n.cfg.Settings.Provision.Mode == string(agent.ModeNever) {
 		return "it runs with --provision-mode=never"
 	}
 	return ""
 }
 
-// Bundle implements control.Backend.
-func (n *Node) Bundle(ctx context.Context, p control.Peer, verb wire.Verb, payload []byte) ([]byte, error) {
+// Bundle implements api.Backend.
+func (n *Node) Bundle(ctx context.Context, p api.Peer, verb wire.Verb, payload []byte) ([]byte, error) {
 	switch {
 	case verb == wire.VerbBundlePart:
 		return n.rollout.ServePart(payload)
@@ -130,7 +130,7 @@ func (n *Node) hold(ctx context.Context, id string, held bool, by string) ([]byt
 	if held {
 		said = cmp.Or(m.Name, id) + " gets no bundles until you release it."
 	}
-	return encode(control.Done{V: control.DocumentVersion, Said: said, Revision: result.Revision})
+	return encode(api.Done{V: api.DocumentVersion, Said: said, Revision: result.Revision})
 }
 
 // reapply runs the helper and the bundle again for one machine, as far as the fleet has them.
@@ -154,7 +154,7 @@ func (n *Node) reapply(ctx context.Context, r wire.QueueRequest) (said string, e
 }
 
 // addConfiguration fills in the state of m's configuration. A learner does not hold the records for that.
-func (n *Node) addConfiguration(s *control.MemberStatus, v *fleet.View, m fleet.Member) {
+func (n *Node) addConfiguration(s *api.MemberStatus, v *fleet.View, m fleet.Member) {
 	if n.Mode() == formation.Learner {
 		return
 	}
@@ -164,12 +164,12 @@ func (n *Node) addConfiguration(s *control.MemberStatus, v *fleet.View, m fleet.
 	}
 }
 
-func (n *Node) rolloutStatus(v *fleet.View) *control.Rollout {
+func (n *Node) rolloutStatus(v *fleet.View) *api.Rollout {
 	r := v.Rollout()
 	if r == nil {
 		return nil
 	}
-	out := &control.Rollout{Bundle: bundle.Version(r.Newest.Serial), Serial: r.Newest.Serial, Started: r.Started,
+	out := &api.Rollout{Bundle: bundle.Version(r.Newest.Serial), Serial: r.Newest.Serial, Started: r.Started,
 		Done: r.Done(), Paused: r.Stopped != "", Why: cmp.Or(r.Stopped, n.rollout.Waiting())}
 	if !out.Paused && v.Switch(fleet.SettingProvisionPaused) {
 		out.Paused, out.Why = true, "an operator paused it"
@@ -180,7 +180,7 @@ func (n *Node) rolloutStatus(v *fleet.View) *control.Rollout {
 		if b.Canary {
 			out.Canary = name
 		}
-		out.Batches = append(out.Batches, control.RolloutBatch{Canary: b.Canary, First: name, Machines: b.Size,
+		out.Batches = append(out.Batches, api.RolloutBatch{Canary: b.Canary, First: name, Machines: b.Size,
 			Applied: b.Applied, Seconds: max(b.Ended-b.Started, 0)})
 	}
 	return out

@@ -11,12 +11,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pace-node/internal/agent"
+	"pace-node/internal/api"
 	"pace-node/internal/consensus"
-	"pace-node/internal/control"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
-	"pace-node/internal/netio"
-	"pace-node/internal/target"
+	"pace-node/internal/transport"
 	"pace-node/internal/version"
 )
 
@@ -108,7 +108,7 @@ func (n *Node) sayStart() {
 	}
 }
 
-func (n *Node) datagrams() <-chan netio.Received {
+func (n *Node) datagrams() <-chan transport.Received {
 	if n.port == nil {
 		return nil
 	}
@@ -192,7 +192,7 @@ func (n *Node) lookAtDir(now time.Time) {
 
 // lookAtConfiguration has what is provisioned looked at, off the loop.
 func (n *Node) lookAtConfiguration(now time.Time) {
-	if n.configLooking || now.Sub(n.configLooked) < target.LookEvery {
+	if n.configLooking || now.Sub(n.configLooked) < agent.LookEvery {
 		return
 	}
 	n.configLooked, n.configLooking = now, true
@@ -220,9 +220,9 @@ const upgradeNeeded = "Upgrade pace-node on this machine: "
 const leaderSilence = 90 * time.Second
 
 // health is what the health pages are worked out from.
-func (n *Node) health() control.HealthFacts {
+func (n *Node) health() api.HealthFacts {
 	l := n.leader()
-	return control.HealthFacts{Alive: n.alive(), Mode: n.mode.Load().String(), LeaderID: l.id, Leader: l.endpoint,
+	return api.HealthFacts{Alive: n.alive(), Mode: n.mode.Load().String(), LeaderID: l.id, Leader: l.endpoint,
 		SilentFor: n.leaderSilent()}
 }
 
@@ -294,7 +294,7 @@ const shutDownAfter = 500 * time.Millisecond
 // shutDown ends the process with success, at the word of the fleet's leader; the service manager leaves it down.
 func (n *Node) shutDown(msg string) {
 	n.log.Warn("The leader told this node to shut down. It stays down until you start it",
-		"message", control.Sentence(msg))
+		"message", api.Sentence(msg))
 	go func() {
 		select {
 		case <-time.After(shutDownAfter):
@@ -342,7 +342,7 @@ func (n *Node) abort() {
 // without a clock is half a century behind.
 func skewText(offset time.Duration) string {
 	const year = 365 * 24 * time.Hour
-	far, way := control.Span(offset.Abs()), "ahead of"
+	far, way := api.Span(offset.Abs()), "ahead of"
 	if offset.Abs() >= 2*year {
 		far = fmt.Sprintf("%d years", offset.Abs()/year)
 	}

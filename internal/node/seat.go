@@ -6,14 +6,14 @@ import (
 	"path/filepath"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/consensus"
-	"pace-node/internal/control"
 	"pace-node/internal/fleet"
 	"pace-node/internal/follow"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
 	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -27,7 +27,7 @@ const (
 // seat is a learner's way to a vote: while its wished role says so, its consensus port is open and raft fills its store.
 // What it follows stays the only state that it applies.
 type seat struct {
-	layer *netio.RaftLayer
+	layer *transport.RaftLayer
 	cons  *consensus.Consensus
 }
 
@@ -169,7 +169,7 @@ func (n *Node) seatReport() fleet.SeatReport {
 	if s := b.seat.Load(); s != nil {
 		out.Open, out.Counted = true, s.cons.Revision()
 	} else if said := b.seatSaid.Load(); said != nil {
-		out.Said = control.Sentence(*said)
+		out.Said = api.Sentence(*said)
 	}
 	return out
 }

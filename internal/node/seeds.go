@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
@@ -166,9 +166,9 @@ func (n *Node) lookupSRV(ctx context.Context) {
 			n.srvSeeds = e.Endpoints
 			words := make([]string, len(e.Endpoints))
 			for i, w := range e.Endpoints {
-				words[i] = control.Word(w)
+				words[i] = api.Word(w)
 			}
-			n.log.Debug("Found seeds in DNS", "name", control.Word(e.Endpoint), "seeds", words, "left-out", left)
+			n.log.Debug("Found seeds in DNS", "name", api.Word(e.Endpoint), "seeds", words, "left-out", left)
 		}
 		n.step(now, e)
 	})
@@ -191,10 +191,10 @@ func srvText(e formation.Event, left int) string {
 }
 
 // seedStatus is every seed and what became of it; the name that DNS is asked for comes last.
-func (n *Node) seedStatus() []control.SeedStatus {
-	var out []control.SeedStatus
+func (n *Node) seedStatus() []api.SeedStatus {
+	var out []api.SeedStatus
 	for _, s := range n.form.Seeds() {
-		status := control.SeedStatus{Endpoint: s.Endpoint, Origin: s.Origin.String()}
+		status := api.SeedStatus{Endpoint: s.Endpoint, Origin: s.Origin.String()}
 		if s.Say != 0 {
 			status.Said = s.Say.String()
 		}
@@ -204,7 +204,7 @@ func (n *Node) seedStatus() []control.SeedStatus {
 		out = append(out, status)
 	}
 	if n.srv.name != "" {
-		out = append(out, control.SeedStatus{Endpoint: n.srv.name, Origin: formation.OriginSRV.String(), Said: n.srv.said})
+		out = append(out, api.SeedStatus{Endpoint: n.srv.name, Origin: formation.OriginSRV.String(), Said: n.srv.said})
 	}
 	return out
 }

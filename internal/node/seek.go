@@ -8,13 +8,13 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/enroll"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
 	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
 	"pace-node/internal/version"
 	"pace-node/internal/wire"
 )
@@ -35,7 +35,7 @@ func (n *Node) askSummary(ctx context.Context, a formation.Action) {
 		n.seedTried(a.Endpoint, err)
 		if err != nil {
 			e := formation.Event{Kind: formation.EvSummaryFailed, Endpoint: a.Endpoint, Err: err.Error()}
-			var other *netio.PeerKeyError
+			var other *transport.PeerKeyError
 			if errors.As(err, &other) {
 				e.From = other.Got
 			}
@@ -57,10 +57,10 @@ func (n *Node) fetchSummary(ctx context.Context, endpoint string, want *identity
 
 // summaryOver asks a session's peer for its signed summary and verifies it: under the nonce of this ask, and under the
 // key of the session.
-func (n *Node) summaryOver(ctx context.Context, s *netio.Session, origin formation.Origin) (formation.Fleet, error) {
+func (n *Node) summaryOver(ctx context.Context, s *transport.Session, origin formation.Origin) (formation.Fleet, error) {
 	var nonce [32]byte
 	n.cfg.Entropy(nonce[:])
-	reply, err := netio.Call(ctx, s, wire.VerbFleetSummary, wire.AppendField(nil, nonce[:]))
+	reply, err := transport.Call(ctx, s, wire.VerbFleetSummary, wire.AppendField(nil, nonce[:]))
 	if err != nil {
 		return formation.Fleet{}, err
 	}
@@ -130,7 +130,7 @@ func (n *Node) openAsk(now time.Time, a formation.Action) {
 			if err != nil {
 				text = err.Error()
 				n.noise.say(now, "The join request got no answer. Retrying",
-					"endpoint", control.Word(a.Target.Endpoint), "error", control.Sentence(text))
+					"endpoint", api.Word(a.Target.Endpoint), "error", api.Sentence(text))
 			}
 			var refused *wire.Error
 			full := errors.As(err, &refused) && (refused.Code == wire.CodeWaitingListFull || refused.Code == wire.CodeSourceFull)
@@ -192,7 +192,7 @@ func (n *Node) runAsk(ctx context.Context, a formation.Action, pin *formation.Pi
 		}
 	}
 	req := ask.Request(n.key)
-	answer, next, done, err := netio.Subscribe(ctx, s, wire.VerbEnroll, req.Append(nil))
+	answer, next, done, err := transport.Subscribe(ctx, s, wire.VerbEnroll, req.Append(nil))
 	if err != nil {
 		return err
 	}
@@ -205,7 +205,7 @@ func (n *Node) runAsk(ctx context.Context, a formation.Action, pin *formation.Pi
 
 // dialTarget opens a session with the machine that is asked. One on which an approval came that could not be taken yet is
 // gone on with: to its leader this machine is a member by now, and a second session of one member is a copy's.
-func (n *Node) dialTarget(ctx context.Context, t *formation.Target) (s *netio.Session, err error) {
+func (n *Node) dialTarget(ctx context.Context, t *formation.Target) (s *transport.Session, err error) {
 	if s := n.approvedOn.Swap(nil); s != nil {
 		if s.Err() == nil && slices.Contains(t.Keys, s.Peer()) {
 			return s, nil
@@ -298,7 +298,7 @@ func (n *Node) refuseAnswer(serial uint64, err error) {
 }
 
 // hello tells the peer of a session who this is, and keeps what it answers.
-func (n *Node) hello(ctx context.Context, s *netio.Session) error {
+func (n *Node) hello(ctx context.Context, s *transport.Session) error {
 	own := n.ownHello()
 	if v := n.view.Load(); v != nil && n.member(s.Peer()) {
 		own.Revision = v.Revision()
@@ -308,7 +308,7 @@ func (n *Node) hello(ctx context.Context, s *netio.Session) error {
 		return err
 	}
 	sent := time.Now()
-	reply, err := netio.Call(ctx, s, wire.VerbHello, b)
+	reply, err := transport.Call(ctx, s, wire.VerbHello, b)
 	if err != nil {
 		for _, m := range n.askedVoters() {
 			if m.Key == s.Peer() {

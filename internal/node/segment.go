@@ -8,12 +8,12 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/discovery"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -21,7 +21,7 @@ import (
 const maxListed = 10
 
 // datagram hands one datagram to discovery and carries out what comes back.
-func (n *Node) datagram(now time.Time, d netio.Received) {
+func (n *Node) datagram(now time.Time, d transport.Received) {
 	on := discovery.SocketListener
 	if d.Answering {
 		on = discovery.SocketAnswering
@@ -55,22 +55,22 @@ func (n *Node) heard(now time.Time, e discovery.Event) {
 	case discovery.EventPeerProven:
 		n.leadsElsewhere(now, e)
 		if e.First {
-			n.log.Debug("peer authenticated", "id", control.Word(e.ID), "from", e.From.String())
+			n.log.Debug("peer authenticated", "id", api.Word(e.ID), "from", e.From.String())
 		}
 	case discovery.EventPeerLost:
-		n.log.Debug("peer not heard for 90 s", "id", control.Word(e.ID))
+		n.log.Debug("peer not heard for 90 s", "id", api.Word(e.ID))
 	case discovery.EventUnknownKey:
 		n.strangeVoter(now, e)
 		admit := ""
 		if e.Admit != "" { // an id or a host that cannot be pasted has no line
 			admit = "pace-node " + e.Admit
 		}
-		n.log.Warn("Ignoring a machine that claims to be in this fleet with an unknown key", "id", control.Word(e.ID),
+		n.log.Warn("Ignoring a machine that claims to be in this fleet with an unknown key", "id", api.Word(e.ID),
 			"from", e.From.String(),
 			"key", e.Key.String(), "reason", e.Reason, "stands-for", e.Count, "to-admit", admit)
 	case discovery.EventRevokedKey:
 		n.log.Warn("Ignoring a removed machine with a revoked key. It needs a new identity to join again",
-			"id", control.Word(e.ID), "from", e.From.String(), "key", e.Key.String(), "reason", e.Reason,
+			"id", api.Word(e.ID), "from", e.From.String(), "key", e.Key.String(), "reason", e.Reason,
 			"stands-for", e.Count)
 	case discovery.EventVersionSeen:
 		n.log.Warn("Ignoring a machine with another discovery version. Upgrade all machines on this network",
@@ -264,7 +264,7 @@ func (n *Node) broadcast(a netip.Addr) bool {
 const interfacesSaid = 32
 
 // sayInterfaces says at the start which interfaces discovery beacons on, and why each other one was passed over; later only
-// which one is used that was not. What else changes is one line of netio's, once a minute.
+// which one is used that was not. What else changes is one line of transport's, once a minute.
 func (n *Node) sayInterfaces() {
 	defer n.checkDiscovery(time.Now())
 	if n.port == nil {
@@ -275,7 +275,7 @@ func (n *Node) sayInterfaces() {
 	said := 0
 	for _, c := range n.choices {
 		if c.Used {
-			if !slices.ContainsFunc(before, func(o netio.InterfaceChoice) bool { return o.Used && o.Name == c.Name && o.Addr == c.Addr }) {
+			if !slices.ContainsFunc(before, func(o transport.InterfaceChoice) bool { return o.Used && o.Name == c.Name && o.Addr == c.Addr }) {
 				n.log.Debug("Using an interface for discovery", "interface", c.Name, "address", c.Addr.String(),
 					"broadcast", c.Broadcast.String())
 			}
@@ -297,7 +297,7 @@ func (n *Node) sayInterfaces() {
 }
 
 // passedOver is why no interface is used, reason by reason, with some of the names each.
-func passedOver(choices []netio.InterfaceChoice) string {
+func passedOver(choices []transport.InterfaceChoice) string {
 	const named = 4
 	var reasons []string
 	names := map[string][]string{}

@@ -9,13 +9,13 @@ import (
 	"strconv"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/follow"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
 	"pace-node/internal/provision"
+	"pace-node/internal/transport"
 	"pace-node/internal/version"
 	"pace-node/internal/wire"
 )
@@ -24,26 +24,26 @@ import (
 const callTimeout = 10 * time.Second
 
 // peerOf is a session in the words of the verbs.
-func peerOf(s *netio.Session) control.Peer {
-	p := control.Peer{Key: s.Peer(), Addr: s.RemoteAddr(), Session: s}
+func peerOf(s *transport.Session) api.Peer {
+	p := api.Peer{Key: s.Peer(), Addr: s.RemoteAddr(), Session: s}
 	if h, _, ok := s.Hello(); ok {
 		p.ID = h.ID
 	}
 	return p
 }
 
-// ServeStream implements netio.Handler.
-func (n *Node) ServeStream(ctx context.Context, s *netio.Session, stream net.Conn) {
+// ServeStream implements transport.Handler.
+func (n *Node) ServeStream(ctx context.Context, s *transport.Session, stream net.Conn) {
 	n.server.ServeStream(ctx, peerOf(s), stream)
 }
 
-// SessionOpened implements netio.Handler.
-func (n *Node) SessionOpened(s *netio.Session) {
+// SessionOpened implements transport.Handler.
+func (n *Node) SessionOpened(s *transport.Session) {
 	n.log.Debug("session opened", "from", s.RemoteAddr().String(), "key", s.Peer().String(), "inbound", s.Inbound())
 }
 
-// SessionClosed implements netio.Handler.
-func (n *Node) SessionClosed(s *netio.Session, why error) {
+// SessionClosed implements transport.Handler.
+func (n *Node) SessionClosed(s *transport.Session, why error) {
 	if m, ok := n.view.Load().ByKey(s.Peer()); ok {
 		n.post(func(now time.Time) {
 			if _, still := n.view.Load().Member(m.ID); still {
@@ -94,7 +94,7 @@ func (n *Node) member(key identity.PublicKey) bool {
 
 // memberSession is a session with a member by its roster key, opened if there is none and an endpoint of it is known. Its
 // endpoints are tried in turn, each for a dial's time as long as another one is left.
-func (n *Node) memberSession(ctx context.Context, m fleet.Member, endpoints []string) (*netio.Session, error) {
+func (n *Node) memberSession(ctx context.Context, m fleet.Member, endpoints []string) (*transport.Session, error) {
 	if s := n.hub.ByKey(m.Key); s != nil && len(endpoints) == 0 {
 		return s, nil
 	}
@@ -119,7 +119,7 @@ func (n *Node) memberSession(ctx context.Context, m fleet.Member, endpoints []st
 }
 
 // voterSession is a session with a voter on which this machine has said who it is as a member of the fleet.
-func (n *Node) voterSession(ctx context.Context, m fleet.Member) (*netio.Session, error) {
+func (n *Node) voterSession(ctx context.Context, m fleet.Member) (*transport.Session, error) {
 	var endpoints []string
 	if err := n.ask(ctx, func(now time.Time) { endpoints = n.memberEndpoints(now, m) }); err != nil {
 		return nil, err
@@ -176,7 +176,7 @@ func (n *Node) reachVoter(ctx context.Context, m fleet.Member) (follow.Position,
 // followStream is Follow over a session.
 type followStream struct {
 	n     *Node
-	s     *netio.Session
+	s     *transport.Session
 	ctx   context.Context
 	next  func() ([]byte, error)
 	close func()
@@ -188,7 +188,7 @@ func (f *followStream) Send(req wire.FollowRequest) error {
 	if err != nil {
 		return err
 	}
-	_, next, done, err := netio.Subscribe(f.ctx, f.s, wire.VerbFollow, b)
+	_, next, done, err := transport.Subscribe(f.ctx, f.s, wire.VerbFollow, b)
 	if err != nil {
 		return err
 	}
@@ -235,8 +235,8 @@ func (n *Node) announce(now time.Time) {
 	}
 }
 
-func (n *Node) voterSessions() []*netio.Session {
-	var out []*netio.Session
+func (n *Node) voterSessions() []*transport.Session {
+	var out []*transport.Session
 	v := n.view.Load()
 	if v == nil {
 		return nil
@@ -251,7 +251,7 @@ func (n *Node) voterSessions() []*netio.Session {
 
 // announceTo says it on one session, after whatever is being said there: two at once might be committed in either order. One
 // that waits its turn says what is true by then, so there is never more than one.
-func (n *Node) announceTo(_ time.Time, s *netio.Session) {
+func (n *Node) announceTo(_ time.Time, s *transport.Session) {
 	if _, waits := n.toSay.LoadOrStore(s.ID(), true); waits {
 		n.tellStarts()
 		return
@@ -263,7 +263,7 @@ func (n *Node) announceTo(_ time.Time, s *netio.Session) {
 		defer cancel()
 		b, err := json.Marshal(a)
 		if err == nil {
-			_, err = netio.Call(call, s, wire.VerbAnnounce, b)
+			_, err = transport.Call(call, s, wire.VerbAnnounce, b)
 		}
 		if err != nil {
 			n.log.Debug("announcement not taken", "to", s.RemoteAddr().String(), "error", err.Error())
@@ -279,8 +279,8 @@ func (n *Node) tellStarts() {
 	if b == nil || b.leads() || b.view().Cluster() == "" || n.leader().key.IsZero() {
 		return
 	}
-	var untold []*netio.Session
-	told := map[*netio.Session]bool{} // of those that are still open
+	var untold []*transport.Session
+	told := map[*transport.Session]bool{} // of those that are still open
 	for _, s := range n.voterSessions() {
 		if told[s] = n.toldOn[s]; !told[s] {
 			untold = append(untold, s)
@@ -326,7 +326,7 @@ func (n *Node) callMember(ctx context.Context, id string, verb wire.Verb, payloa
 			return err
 		}
 	}
-	out, err := netio.Call(ctx, s, verb, b)
+	out, err := transport.Call(ctx, s, verb, b)
 	if err != nil {
 		var refused *wire.Error
 		if errors.As(err, &refused) || ctx.Err() != nil {
@@ -342,7 +342,7 @@ func (n *Node) callMember(ctx context.Context, id string, verb wire.Verb, payloa
 
 // callSelf is the same to this machine.
 func (n *Node) callSelf(ctx context.Context, verb wire.Verb, payload, reply any) error {
-	self := control.Peer{Key: n.key.Public(), ID: n.id}
+	self := api.Peer{Key: n.key.Public(), ID: n.id}
 	var ans any
 	var err error
 	switch verb {

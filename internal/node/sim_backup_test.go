@@ -8,20 +8,20 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/consensus"
-	"pace-node/internal/control"
 	"pace-node/internal/formation"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 )
 
 // fetched is the fleet's state as a verb fetches it, part by part.
-func (s *sim) fetched(n *Node) (state []byte, last control.BackupPart) {
+func (s *sim) fetched(n *Node) (state []byte, last api.BackupPart) {
 	s.t.Helper()
 	for {
 		raw, err := n.Status(s.t.Context(), local, wire.StatusRequest{What: "backup", Offset: uint64(len(state)), Revision: last.Revision})
 		s.must(err)
-		last = control.BackupPart{}
+		last = api.BackupPart{}
 		s.must(json.Unmarshal(raw, &last))
 		if state = append(state, last.Bytes...); uint64(len(state)) == last.Total {
 			return state, last
@@ -104,7 +104,7 @@ func TestSimBackupRefused(t *testing.T) {
 	simulate(t, 322, func(t *testing.T, s *sim) {
 		a := s.boot(0)
 		time.Sleep(2 * time.Second)
-		ask := func(n *Node, p control.Peer, r wire.StatusRequest) error {
+		ask := func(n *Node, p api.Peer, r wire.StatusRequest) error {
 			r.What = "backup"
 			_, err := n.Status(t.Context(), p, r)
 			return err
@@ -113,7 +113,7 @@ func TestSimBackupRefused(t *testing.T) {
 		b := s.boot(1)
 		s.joined(a, b)
 		s.refusedWith(ask(b, local, wire.StatusRequest{}), "is a learner", a.name)
-		s.refusedWith(ask(a, control.Peer{Key: a.Key(), ID: a.id}, wire.StatusRequest{}), "local administrators")
+		s.refusedWith(ask(a, api.Peer{Key: a.Key(), ID: a.id}, wire.StatusRequest{}), "local administrators")
 		s.refusedWith(ask(a, local, wire.StatusRequest{Offset: 1, Revision: 1}), "expired")
 		s.must(ask(a, local, wire.StatusRequest{}))
 		if err := s.restore(1, s.sealed(a)); err == nil || !strings.Contains(err.Error(), "in use") {

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/wire"
 )
@@ -43,7 +43,7 @@ func TestSimBetweenTwoModes(t *testing.T) {
 		lease, err := a.lease(b.id, "restart", nil)
 		s.must(err)
 		judged := func() fleet.LeaseVerdict {
-			_, verdict := fleet.JudgeLease(b.leaseInput(control.Peer{Key: a.Key(), ID: a.id}, wire.WorkRequest{Step: "restart", Lease: lease}))
+			_, verdict := fleet.JudgeLease(b.leaseInput(api.Peer{Key: a.Key(), ID: a.id}, wire.WorkRequest{Step: "restart", Lease: lease}))
 			return verdict
 		}
 		if got := judged(); got != fleet.LeaseOK {
@@ -54,7 +54,7 @@ func TestSimBetweenTwoModes(t *testing.T) {
 				t.Errorf("between two modes a lease is %s, want one that is asked for again", got)
 			}
 		})
-		member := control.Peer{Key: b.Key(), ID: b.id}
+		member := api.Peer{Key: b.Key(), ID: b.id}
 		for _, published := range []bool{false, true} {
 			s.between(a, published, func() {
 				for op, decide := range map[string]func() error{

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/statedir"
@@ -221,7 +221,7 @@ func TestSimVoterFromAnOldCopy(t *testing.T) {
 		if _, revoked := c.View().Revoked(key); !revoked { // what it shows now is old, and it says how long it heard nobody
 			raw, err := c.nodeStatus(context.Background())
 			s.must(err)
-			st, err := wire.DecodeDocument[control.NodeStatus](raw)
+			st, err := wire.DecodeDocument[api.NodeStatus](raw)
 			if err != nil || st.View.Leads || st.Leader != nil && st.View.AsOfMS == 0 {
 				t.Errorf("it shows an old roster as if it were new: %+v, led by %+v, %v", st.View, st.Leader, err)
 			}
@@ -229,7 +229,7 @@ func TestSimVoterFromAnOldCopy(t *testing.T) {
 		s.want(30*time.Second, "it agrees with the others", func() bool {
 			return c.View().Digest() == s.nodes[0].View().Digest() && c.View().Digest() == s.nodes[1].View().Digest() && seats(s.nodes[0], c)
 		})
-		if _, err := c.Access(control.Peer{Key: key}); err == nil || err.Code != wire.CodeRevoked {
+		if _, err := c.Access(api.Peer{Key: key}); err == nil || err.Code != wire.CodeRevoked {
 			t.Errorf("the forgotten machine is told %v", err)
 		}
 		// All three from copies that were taken some seconds apart, each while the others went on.
@@ -300,7 +300,7 @@ func TestSimLongSilence(t *testing.T) {
 			if in.Lease, err = s.nodes[0].lease(b.id, in.Step, in.Body); err != nil {
 				t.Fatal(err)
 			}
-			_, err = b.Work(context.Background(), control.Peer{Key: s.nodes[0].Key(), ID: s.nodes[0].id}, in)
+			_, err = b.Work(context.Background(), api.Peer{Key: s.nodes[0].Key(), ID: s.nodes[0].id}, in)
 			var refused *wire.Error
 			errors.As(err, &refused)
 			return refused

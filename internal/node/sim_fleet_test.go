@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/netio"
 	"pace-node/internal/queue"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -43,7 +43,7 @@ func (m *movingNet) WatchLinks(ctx context.Context, changed func()) error {
 	}
 }
 
-func (m *movingNet) Address(netio.DatagramPort) (netip.Addr, bool) {
+func (m *movingNet) Address(transport.DatagramPort) (netip.Addr, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.now, m.now.IsValid()

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/enroll"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
@@ -110,7 +110,7 @@ func TestSimEverybodyStartsFirst(t *testing.T) {
 							key, err := identity.ParsePublicKey(row.Key)
 							s.must(err)
 							// A machine that asks another one refuses, and the row comes up where it is sent to.
-							if row.Decision == control.DecisionWaiting {
+							if row.Decision == api.DecisionWaiting {
 								if _, err := n.EnrollControl(context.Background(), local, wire.EnrollControl{Op: wire.ControlApprove, Argument: wire.AppendControlMember(nil, row.ID, key)}); err == nil {
 									last = time.Now()
 								}

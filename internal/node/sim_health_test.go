@@ -10,18 +10,18 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
 func warns(n *Node) bool {
-	return slices.ContainsFunc(n.board.List(), func(c control.ConditionStatus) bool { return c.Severity != "notice" })
+	return slices.ContainsFunc(n.board.List(), func(c api.ConditionStatus) bool { return c.Severity != "notice" })
 }
 
 // wantCondition waits up to 30 s for a condition whose detail names the cause.
-func (s *sim) wantCondition(n *Node, id, cause string) (c control.ConditionStatus) {
+func (s *sim) wantCondition(n *Node, id, cause string) (c api.ConditionStatus) {
 	s.t.Helper()
 	took := s.want(30*time.Second, n.name+" raises "+id+" for "+cause, func() (ok bool) {
 		c, ok = raised(n, id)
@@ -36,10 +36,10 @@ func (s *sim) wantCleared(n *Node, id string) {
 	s.want(time.Minute, n.name+" clears "+id, func() bool { return !n.board.Raised(id) })
 }
 
-func (s *sim) joinStatus(n *Node) *control.Asking {
+func (s *sim) joinStatus(n *Node) *api.Asking {
 	raw, err := n.nodeStatus(s.t.Context())
 	s.must(err)
-	status, err := wire.DecodeDocument[control.NodeStatus](raw)
+	status, err := wire.DecodeDocument[api.NodeStatus](raw)
 	s.must(err)
 	return status.Asks
 }
@@ -136,7 +136,7 @@ func TestHealthBeaconsFail(t *testing.T) {
 // hostRoute is a machine with a /32 address: it can connect but not broadcast.
 type hostRoute struct{ *simNet }
 
-func (m hostRoute) Datagrams(cfg netio.DatagramConfig) (netio.DatagramPort, error) {
+func (m hostRoute) Datagrams(cfg transport.DatagramConfig) (transport.DatagramPort, error) {
 	port, err := m.simNet.Datagrams(cfg)
 	return &noInterface{port}, err
 }
@@ -218,7 +218,7 @@ func TestHealthNeverSuggestsTwoVoters(t *testing.T) {
 // behindVPN is a machine that announces an address which nobody can reach.
 type behindVPN struct{ *simNet }
 
-func (behindVPN) Address(netio.DatagramPort) (netip.Addr, bool) {
+func (behindVPN) Address(transport.DatagramPort) (netip.Addr, bool) {
 	return netip.MustParseAddr("192.168.2.10"), true
 }
 

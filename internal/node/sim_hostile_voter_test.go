@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"pace-node/internal/formation"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -27,17 +27,17 @@ type liar struct {
 	pushes [][]byte
 }
 
-func (l liar) ServeStream(_ context.Context, _ *netio.Session, stream net.Conn) {
+func (l liar) ServeStream(_ context.Context, _ *transport.Session, stream net.Conn) {
 	defer stream.Close()
-	switch verb, _, _ := netio.ReadRequest(stream); {
+	switch verb, _, _ := transport.ReadRequest(stream); {
 	case verb.Verb == wire.VerbHello:
-		netio.WriteReply(stream, wire.StatusOK, l.hello)
+		transport.WriteReply(stream, wire.StatusOK, l.hello)
 	case l.pushes == nil:
-		netio.WriteError(stream, wire.NewError(wire.CodeRevoked, "7", ""))
+		transport.WriteError(stream, wire.NewError(wire.CodeRevoked, "7", ""))
 	case verb.Verb == wire.VerbFollow:
-		netio.WriteReply(stream, wire.StatusOK, nil)
+		transport.WriteReply(stream, wire.StatusOK, nil)
 		for _, push := range l.pushes {
-			netio.WriteReply(stream, wire.StatusPush, push)
+			transport.WriteReply(stream, wire.StatusPush, push)
 		}
 	}
 }
@@ -51,7 +51,7 @@ func (s *sim) lieAs(i int, pushes [][]byte, during time.Duration) {
 	s.halt(i)
 	listener, err := s.config(i).Network.Listen(endpointOf(i))
 	s.must(err)
-	hub := netio.NewHub(netio.HubConfig{Key: n.key, Handler: liar{hello: hello, pushes: pushes}})
+	hub := transport.NewHub(transport.HubConfig{Key: n.key, Handler: liar{hello: hello, pushes: pushes}})
 	defer hub.Close()
 	go hub.Serve(listener)
 	time.Sleep(during)

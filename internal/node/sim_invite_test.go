@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
@@ -47,7 +47,7 @@ func storesInvite(n *Node) bool {
 // redeems reports whether a voter approves an id and a key for the invite's secret.
 func redeems(voter *Node, inv *invite.Invite, id string, key identity.PublicKey) bool {
 	request := wire.RedeemRequest{Fleet: inv.Fleet, ID: id, Secret: inv.Secret[:]}
-	ans, err := voter.Redeem(context.Background(), control.Peer{Key: key}, request)
+	ans, err := voter.Redeem(context.Background(), api.Peer{Key: key}, request)
 	return err == nil && ans.Refused == ""
 }
 

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/formation"
 	"pace-node/internal/netsim"
 	"pace-node/internal/wire"
@@ -178,7 +178,7 @@ func asks(n, leader *Node) bool {
 }
 
 // rows is the waiting list of a node; a member that does not lead has none.
-func (s *sim) rows(n *Node) []control.EnrollRow {
+func (s *sim) rows(n *Node) []api.EnrollRow {
 	list, err := n.enrollList(context.Background())
 	if err != nil {
 		return nil
@@ -188,8 +188,8 @@ func (s *sim) rows(n *Node) []control.EnrollRow {
 
 // waits reports whether m waits in the list of n.
 func (s *sim) waits(n, m *Node) bool {
-	return slices.ContainsFunc(s.rows(n), func(r control.EnrollRow) bool {
-		return r.ID == m.id && r.Key == m.Key().String() && r.Decision == control.DecisionWaiting
+	return slices.ContainsFunc(s.rows(n), func(r api.EnrollRow) bool {
+		return r.ID == m.id && r.Key == m.Key().String() && r.Decision == api.DecisionWaiting
 	})
 }
 

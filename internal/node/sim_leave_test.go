@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/formation"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
@@ -166,7 +166,7 @@ func TestSimLeaveGoesOn(t *testing.T) {
 				id := b.id
 				s.halt(1)
 				if asked {
-					_, err := a.Cluster(t.Context(), control.Peer{Key: b.Key(), ID: b.id}, wire.ClusterRequest{Op: "leave"})
+					_, err := a.Cluster(t.Context(), api.Peer{Key: b.Key(), ID: b.id}, wire.ClusterRequest{Op: "leave"})
 					s.must(err)
 					// Nobody remembers the entry any more.
 					for i := range 1100 {

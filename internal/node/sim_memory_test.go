@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -83,12 +83,12 @@ func TestForbiddenVerbIsRefusedFromItsHeader(t *testing.T) {
 
 		// Five rounds exceed the memory limit, unless finished requests stop counting.
 		for range 5 {
-			_, err = netio.Call(t.Context(), up, wire.VerbWork, body)
+			_, err = transport.Call(t.Context(), up, wire.VerbWork, body)
 			if refusalCode(t, err) != wire.CodeRosterNotApplied {
 				t.Fatalf("a sender that writes the whole body must get the refusal, got %v", err)
 			}
 			// Control: the leader may send this verb, so the body reaches the decoder.
-			_, err = netio.Call(t.Context(), down, wire.VerbWork, body)
+			_, err = transport.Call(t.Context(), down, wire.VerbWork, body)
 			if refusalCode(t, err) != wire.CodeMalformed {
 				t.Fatalf("the leader's body was not decoded: %v", err)
 			}

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/wire"
 )
 
@@ -69,7 +69,7 @@ func TestSimMetricsSayWhatHappens(t *testing.T) {
 		lease, err := a.lease(c.id, wire.StepRestart, body)
 		s.must(err)
 		says(c, `pace_target_refused_total{reason="other_digest"}`, 0)
-		if ans, err := c.Work(context.Background(), control.Peer{Key: a.Key(), ID: a.id}, wire.WorkRequest{Step: wire.StepRestart, Lease: lease, Body: body}); err != nil || ans.OK {
+		if ans, err := c.Work(context.Background(), api.Peer{Key: a.Key(), ID: a.id}, wire.WorkRequest{Step: wire.StepRestart, Lease: lease, Body: body}); err != nil || ans.OK {
 			t.Errorf("another digest: %+v, %v", ans, err)
 		}
 		says(c, `pace_target_refused_total{reason="other_digest"}`, 1)

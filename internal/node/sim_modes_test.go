@@ -12,8 +12,8 @@ import (
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
-	"pace-node/internal/netio"
 	"pace-node/internal/queue"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -98,7 +98,7 @@ type countedNet struct {
 }
 
 // Datagrams implements Network.
-func (c *countedNet) Datagrams(cfg netio.DatagramConfig) (netio.DatagramPort, error) {
+func (c *countedNet) Datagrams(cfg transport.DatagramConfig) (transport.DatagramPort, error) {
 	c.datagrams.Add(1)
 	return c.simNet.Datagrams(cfg)
 }

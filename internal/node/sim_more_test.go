@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/enroll"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
@@ -54,10 +54,10 @@ func TestSimNameOfAMember(t *testing.T) {
 		s.joined(a, b)
 		time.Sleep(3 * time.Hour)
 		c := s.boot(2, named("pump-1"))
-		row := func() control.EnrollRow {
+		row := func() api.EnrollRow {
 			s.want(30*time.Second, "it waits", func() bool { return s.waits(a, c) })
 			rows := s.rows(a)
-			return rows[slices.IndexFunc(rows, func(r control.EnrollRow) bool { return r.ID == c.id })]
+			return rows[slices.IndexFunc(rows, func(r api.EnrollRow) bool { return r.ID == c.id })]
 		}
 		if r := row(); r.NameOf == nil || r.NameOf.ID != b.id || r.NameOf.HeardMS == nil || *r.NameOf.HeardMS > 60_000 {
 			t.Errorf("of a member that is there it says %+v", r.NameOf)
@@ -80,7 +80,7 @@ func TestSimSeedsOfAMember(t *testing.T) {
 		said := func(n *Node) string {
 			raw, err := n.nodeStatus(context.Background())
 			s.must(err)
-			var doc control.NodeStatus
+			var doc api.NodeStatus
 			s.must(json.Unmarshal(raw, &doc))
 			return doc.Seeds[len(doc.Seeds)-1].Said // after what is remembered
 		}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
 	"pace-node/internal/netsim"
@@ -53,7 +53,7 @@ func TestSimPinThatDisagrees(t *testing.T) {
 					t.Errorf("it wants work: %+v, %v", q, err)
 				}
 				for _, step := range []string{wire.StepInventory, wire.StepRestart} {
-					if _, err := b.Work(context.Background(), control.Peer{Key: a.Key()},
+					if _, err := b.Work(context.Background(), api.Peer{Key: a.Key()},
 						wire.WorkRequest{Step: step}); err == nil || !strings.Contains(err.Error(), "--fleet-id") {
 						t.Errorf("%s: %v", step, err)
 					}
@@ -164,7 +164,7 @@ func TestSimForeignIsNotClearAtOnce(t *testing.T) {
 		clear := func() bool {
 			raw, err := a.nodeStatus(context.Background())
 			s.must(err)
-			var doc control.NodeStatus
+			var doc api.NodeStatus
 			s.must(json.Unmarshal(raw, &doc))
 			return doc.Peers.ForeignClear
 		}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
@@ -49,9 +49,9 @@ func TestSimStrangersSpeakForTheFleet(t *testing.T) {
 	})
 }
 
-func (s *sim) stale(n *Node, d time.Duration) (control.StaleList, error) {
+func (s *sim) stale(n *Node, d time.Duration) (api.StaleList, error) {
 	raw, err := n.Status(s.t.Context(), local, wire.StatusRequest{What: "stale", ForMS: d.Milliseconds()})
-	var out control.StaleList
+	var out api.StaleList
 	if err == nil {
 		s.must(json.Unmarshal(raw, &out))
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/wire"
 )
 
@@ -65,10 +65,10 @@ func TestSimMemberSaysWhoKnowsAboutAutoApprove(t *testing.T) {
 		s.joined(a, b)
 		s.must(s.arm(a, 900))
 		time.Sleep(2 * time.Second)
-		window := func(n *Node) control.Window {
+		window := func(n *Node) api.Window {
 			raw, err := n.nodeStatus(t.Context())
 			s.must(err)
-			var status control.NodeStatus
+			var status api.NodeStatus
 			s.must(json.Unmarshal(raw, &status))
 			return status.Window
 		}

@@ -14,14 +14,14 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/bundle"
 	"pace-node/internal/bundle/bundletest"
-	"pace-node/internal/control"
 	"pace-node/internal/fleet"
-	"pace-node/internal/netio"
 	"pace-node/internal/queue"
 	"pace-node/internal/rollout"
 	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
 	"pace-node/internal/version"
 	"pace-node/internal/wire"
 )
@@ -159,7 +159,7 @@ func (s *site) done() {
 	})
 }
 
-func (s *site) wantState(n *Node, state string) (status control.MemberStatus) {
+func (s *site) wantState(n *Node, state string) (status api.MemberStatus) {
 	s.t.Helper()
 	s.want(3*time.Minute, n.name+" is "+state, func() bool {
 		v := s.leader().View()
@@ -484,7 +484,7 @@ func TestSimThreatOutsiderGetsNoBundle(t *testing.T) {
 			s.must(err)
 			defer session.Close(errReleased)
 			payload, _ := json.Marshal(request)
-			_, err = netio.Call(t.Context(), session, verb, payload)
+			_, err = transport.Call(t.Context(), session, verb, payload)
 			return err
 		}
 		for _, verb := range []wire.Verb{wire.VerbBundlePart, wire.VerbBundleOrder, wire.VerbPush} {

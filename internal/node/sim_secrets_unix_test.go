@@ -21,7 +21,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/wire"
 )
 
@@ -81,7 +81,7 @@ func publicSurfaces(s *sim, n *Node, member string) map[string]string {
 		out["status "+what] = string(doc)
 	}
 	for _, op := range []string{"list", "show", "run-helper"} {
-		doc, err := n.Queue(s.t.Context(), control.Peer{}, wire.QueueRequest{Op: op, ID: member})
+		doc, err := n.Queue(s.t.Context(), api.Peer{}, wire.QueueRequest{Op: op, ID: member})
 		out["queue "+op] = fmt.Sprint(string(doc), err)
 	}
 	get := func(h http.Handler, path string) {

@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -24,12 +24,12 @@ type dnsNet struct {
 	*simNet
 	mu      sync.Mutex
 	suffix  string
-	records []netio.SRV
+	records []transport.SRV
 	err     error
 	asked   int
 }
 
-func (d *dnsNet) LookupSRV(_ context.Context, service, proto string) (string, []netio.SRV, error) {
+func (d *dnsNet) LookupSRV(_ context.Context, service, proto string) (string, []transport.SRV, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.asked++
@@ -39,14 +39,14 @@ func (d *dnsNet) LookupSRV(_ context.Context, service, proto string) (string, []
 	return d.suffix, d.records, d.err
 }
 
-func (d *dnsNet) set(records []netio.SRV, err error) {
+func (d *dnsNet) set(records []transport.SRV, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.records, d.err = records, err
 }
 
 // withDNS makes machine i one that can ask DNS.
-func (s *sim) withDNS(i int, suffix string, records ...netio.SRV) (*dnsNet, tweak) {
+func (s *sim) withDNS(i int, suffix string, records ...transport.SRV) (*dnsNet, tweak) {
 	d := &dnsNet{simNet: &simNet{s: s, addr: addrOf(i)}, suffix: suffix, records: records}
 	return d, func(c *Config) { c.Network = d }
 }
@@ -69,7 +69,7 @@ func TestSimSeedByDNS(t *testing.T) {
 		s.deaf(between(1)) // the joiner is on another segment
 		a := s.boot(0)
 		time.Sleep(2 * time.Second)
-		dns, on := s.withDNS(1, "corp.test", netio.SRV{Target: "old.corp.test.", Port: 6674, Priority: 5}, netio.SRV{Target: "host1.corp.test.", Port: 6674})
+		dns, on := s.withDNS(1, "corp.test", transport.SRV{Target: "old.corp.test.", Port: 6674, Priority: 5}, transport.SRV{Target: "host1.corp.test.", Port: 6674})
 		s.net.Name("old.corp.test", addrOf(9))
 		s.net.Name("host1.corp.test", addrOf(8)) // nobody is there yet
 		b := s.boot(1, on)
@@ -102,7 +102,7 @@ func TestSimSeedByDNS(t *testing.T) {
 func TestSimSolitaryByDNSWins(t *testing.T) {
 	simulate(t, 102, func(t *testing.T, s *sim) {
 		s.deaf(between(1))
-		_, on := s.withDNS(1, "corp.test", netio.SRV{Target: "host1.corp.test.", Port: 6674})
+		_, on := s.withDNS(1, "corp.test", transport.SRV{Target: "host1.corp.test.", Port: 6674})
 		s.net.Name("host1.corp.test", addrOf(0))
 		b := s.boot(1, on)
 		time.Sleep(2 * time.Second)
@@ -348,7 +348,7 @@ func TestSimApprovedAsTheyAppear(t *testing.T) {
 							case <-time.After(20 * time.Millisecond):
 							}
 							for _, row := range s.rows(n) {
-								if key, err := identity.ParsePublicKey(row.Key); err == nil && row.Decision == control.DecisionWaiting {
+								if key, err := identity.ParsePublicKey(row.Key); err == nil && row.Decision == api.DecisionWaiting {
 									n.EnrollControl(context.Background(), local, wire.EnrollControl{Op: wire.ControlApprove, Argument: wire.AppendControlMember(nil, row.ID, key)})
 								}
 							}

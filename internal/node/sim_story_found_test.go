@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/wire"
@@ -89,7 +89,7 @@ func TestSimLeasesByTheLeadersClock(t *testing.T) {
 		l := s.boot(2)
 		s.joined(a, l)
 		s.want(time.Minute, "it holds sessions with both", func() bool { return l.hub.ByKey(a.Key()) != nil && l.hub.ByKey(b.Key()) != nil })
-		skew := func(on, of *Node, by time.Duration) control.Peer {
+		skew := func(on, of *Node, by time.Duration) api.Peer {
 			ses := on.hub.ByKey(of.Key())
 			h, _, ok := ses.Hello()
 			if !ok {
@@ -97,18 +97,18 @@ func TestSimLeasesByTheLeadersClock(t *testing.T) {
 			}
 			h.ClockMS = time.Now().Add(by).UnixMilli()
 			ses.SetHello(h, time.Now())
-			return control.Peer{Key: of.Key(), ID: of.id, Session: ses}
+			return api.Peer{Key: of.Key(), ID: of.id, Session: ses}
 		}
 		for _, c := range []struct {
 			name string
 			on   *Node
-			peer control.Peer
+			peer api.Peer
 			want time.Duration
 		}{
 			{"the leader is followed: its heartbeats", l, skew(l, a, time.Hour), 0},
 			{"another voter is followed: what the leader said on its session", l, skew(l, b, time.Hour), time.Hour},
 			{"a voter: what the leader said", b, skew(b, a, -24*time.Hour), -24 * time.Hour},
-			{"itself", a, control.Peer{Key: a.Key(), ID: a.id}, 0},
+			{"itself", a, api.Peer{Key: a.Key(), ID: a.id}, 0},
 		} {
 			now := time.Now()
 			got := c.on.leaderNow(now, c.on.serving.Load(), c.peer).Round(0).Sub(now.Round(0))

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/consensus"
-	"pace-node/internal/control"
 	"pace-node/internal/enroll"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
@@ -221,8 +221,8 @@ func (x *teller) others(n *Node, members bool) (out []int) {
 func (x *teller) waiting(n *Node) (out []int) {
 	rows := x.rows(n)
 	for i, o := range x.nodes {
-		if o != nil && slices.ContainsFunc(rows, func(r control.EnrollRow) bool {
-			return r.ID == o.id && r.Key == o.Key().String() && r.Decision == control.DecisionWaiting
+		if o != nil && slices.ContainsFunc(rows, func(r api.EnrollRow) bool {
+			return r.ID == o.id && r.Key == o.Key().String() && r.Decision == api.DecisionWaiting
 		}) {
 			out = append(out, i)
 		}
@@ -427,7 +427,7 @@ func (x *teller) approve(lead, m *Node) {
 	x.locked(func() { x.check.Allow(cluster, m.id, m.Key(), "approved") })
 	x.act(func(ctx context.Context) {
 		raw, err := lead.EnrollControl(ctx, local, wire.EnrollControl{Op: wire.ControlApprove, Argument: wire.AppendControlMember(nil, m.id, m.Key())})
-		var done control.Done
+		var done api.Done
 		if err == nil && json.Unmarshal(raw, &done) == nil {
 			x.locked(func() { x.check.Acked(cluster, epoch, done.Revision, simfleet.AckAdmitted, m.id, m.Key()) })
 		}

@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/agent"
 	"pace-node/internal/bundle"
 	"pace-node/internal/bundle/bundletest"
 	"pace-node/internal/fleet"
-	"pace-node/internal/target"
 	"pace-node/internal/wire"
 )
 
@@ -108,7 +108,7 @@ func TestSimStrangerCannotReplaceProgram(t *testing.T) {
 
 		got := s.sendStep(stranger, victim, "upgrade", map[string]string{"version": "999999.0",
 			"repository": s.dir, "key": "RWQf6LRCGA9i53mlYecO4IzT51TGPpvWucNSCh1CBM0QTaLn73Y7GFO3"})
-		if got.OK || victim.target.Refusals()[target.ReasonUnknownStep] != 1 {
+		if got.OK || victim.target.Refusals()[agent.ReasonUnknownStep] != 1 {
 			t.Errorf("the victim knows the upgrade step: %+v", got)
 		}
 		if got := s.sendStep(stranger, victim, wire.StepRestart, wire.RestartBody{Digest: digest}); !got.OK {

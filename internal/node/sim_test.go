@@ -17,11 +17,11 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 	"pace-node/internal/formation"
-	"pace-node/internal/netio"
 	"pace-node/internal/netsim"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -32,7 +32,7 @@ type simNet struct {
 	port *netsim.Port
 }
 
-func (m *simNet) Datagrams(cfg netio.DatagramConfig) (netio.DatagramPort, error) {
+func (m *simNet) Datagrams(cfg transport.DatagramConfig) (transport.DatagramPort, error) {
 	m.port = m.s.segment.Attach(m.addr, cfg.Listen.Port())
 	return m.port, nil
 }
@@ -50,7 +50,7 @@ func (m *simNet) Listen(addr string) (net.Listener, error) {
 func (m *simNet) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	return m.s.net.Dialer(m.addr)(ctx, network, addr)
 }
-func (m *simNet) Address(netio.DatagramPort) (netip.Addr, bool) { return m.addr, true }
+func (m *simNet) Address(transport.DatagramPort) (netip.Addr, bool) { return m.addr, true }
 
 // sim is a segment with whole nodes on it, in virtual time.
 type sim struct {
@@ -171,7 +171,7 @@ func (s *sim) stop() {
 	}
 }
 
-var local = control.Peer{Local: true}
+var local = api.Peer{Local: true}
 
 // arm opens the auto-approve window on a node.
 func (s *sim) arm(n *Node, seconds int) error {

@@ -21,8 +21,8 @@ import (
 	"time"
 
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
 	"pace-node/internal/netsim"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -169,15 +169,15 @@ func (m *mallory) proves(key identity.PrivateKey, i int, s *wire.Summary) bool {
 }
 
 // hub speaks sessions under a key from an address.
-func (m *mallory) hub(key identity.PrivateKey, from netip.Addr) *netio.Hub {
-	return netio.NewHub(netio.HubConfig{Key: key, Handler: mute{}, Dialer: m.s.net.Dialer(from)})
+func (m *mallory) hub(key identity.PrivateKey, from netip.Addr) *transport.Hub {
+	return transport.NewHub(transport.HubConfig{Key: key, Handler: mute{}, Dialer: m.s.net.Dialer(from)})
 }
 
 type mute struct{}
 
-func (mute) ServeStream(context.Context, *netio.Session, net.Conn) {}
-func (mute) SessionOpened(*netio.Session)                          {}
-func (mute) SessionClosed(*netio.Session, error)                   {}
+func (mute) ServeStream(context.Context, *transport.Session, net.Conn) {}
+func (mute) SessionOpened(*transport.Session)                          {}
+func (mute) SessionClosed(*transport.Session, error)                   {}
 
 // enroll says Hello and asks machine i to be admitted as an id, under the hub's key.
 func (m *mallory) enroll(key identity.PrivateKey, from netip.Addr, i int, id string) (wire.EnrollAnswer, wire.ErrorCode) {
@@ -191,12 +191,12 @@ func (m *mallory) enroll(key identity.PrivateKey, from netip.Addr, i int, id str
 		return wire.EnrollAnswer{}, refusalCode(m.s.t, err)
 	}
 	hello := fmt.Appendf(nil, `{"id":%q,"name":"of our own making","wire":[%d],"format":1,"clock":%d}`, id, wire.ProtocolVersion, time.Now().UnixMilli())
-	if _, err := netio.Call(ctx, s, wire.VerbHello, hello); err != nil {
+	if _, err := transport.Call(ctx, s, wire.VerbHello, hello); err != nil {
 		return wire.EnrollAnswer{}, refusalCode(m.s.t, err)
 	}
 	r := wire.EnrollRequest{ID: id, Endpoint: netip.AddrPortFrom(from, 6674).String(), Role: wire.RoleLearner, Key: key.Public(), Nonce: [32]byte{1}}
 	r.Signature = key.Sign(r.Message())
-	b, err := netio.Call(ctx, s, wire.VerbEnroll, r.Append(nil))
+	b, err := transport.Call(ctx, s, wire.VerbEnroll, r.Append(nil))
 	if err != nil {
 		return wire.EnrollAnswer{}, refusalCode(m.s.t, err)
 	}

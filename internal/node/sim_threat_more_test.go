@@ -10,7 +10,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -100,11 +100,11 @@ func TestSimOldKeyOfARekeyedMember(t *testing.T) {
 			defer h.Close()
 			ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 			defer cancel()
-			var open []*netio.Session
+			var open []*transport.Session
 			for i := range 2 {
 				o, err := h.Dial(ctx, endpointOf(i), nil)
 				s.must(err)
-				if _, err := netio.Call(ctx, o, wire.VerbStatus, []byte(`{"what":"cluster"}`)); err != nil {
+				if _, err := transport.Call(ctx, o, wire.VerbStatus, []byte(`{"what":"cluster"}`)); err != nil {
 					t.Fatalf("a member's key reads no status: %v", err)
 				}
 				open = append(open, o)
@@ -130,7 +130,7 @@ func TestSimOldKeyOfARekeyedMember(t *testing.T) {
 					again, err := h.Dial(ctx, endpointOf(i), nil)
 					s.must(err)
 					before := s.metric(s.nodes[i], `pace_requests_refused_total{reason="revoked"}`)
-					_, err = netio.Call(ctx, again, v.Verb, []byte("{}"))
+					_, err = transport.Call(ctx, again, v.Verb, []byte("{}"))
 					var refused *wire.Error
 					if !errors.As(err, &refused) || refused.Code != wire.CodeRevoked {
 						t.Errorf("%s under the old key of %s: %v", v.Name, id, err)

@@ -12,11 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
-	"pace-node/internal/netio"
 	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -151,7 +151,7 @@ func TestSimForgetVoter(t *testing.T) {
 					s.want(30*time.Second, "it is a learner", func() bool { return d.Mode() == formation.Learner })
 					s.must(s.cluster(a, wire.ClusterRequest{Op: "admit", ID: d.id, Endpoint: raftEndpointOf(3)}))
 				}
-				var open []*netio.Session // it may come again to be told, as any stranger
+				var open []*transport.Session // it may come again to be told, as any stranger
 				for _, n := range s.nodes {
 					if n != nil && n != gone {
 						for _, o := range n.hub.Sessions() {
@@ -457,7 +457,7 @@ func TestSimEnrollmentAtAFollower(t *testing.T) {
 		d := s.boot(3)
 		s.joined(lead, d)
 		var refused *wire.Error
-		if _, err := a.enrollChange(context.Background(), control.Peer{Local: true}, wire.EnrollControl{Op: wire.ControlClear}); !errors.As(err, &refused) || refused.Code != wire.CodeNotLeader || refused.Text != endpointOf(2) {
+		if _, err := a.enrollChange(context.Background(), api.Peer{Local: true}, wire.EnrollControl{Op: wire.ControlClear}); !errors.As(err, &refused) || refused.Code != wire.CodeNotLeader || refused.Text != endpointOf(2) {
 			t.Errorf("a follower's list: %v", err)
 		}
 	})

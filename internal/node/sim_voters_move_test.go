@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/wire"
 )
 
@@ -90,11 +90,11 @@ func TestSimVoterMovesByHand(t *testing.T) {
 		if m.Endpoints.Raft != elsewhere || m.Endpoints.FC != "10.77.9.9:6674" {
 			t.Fatalf("an operator's word: %+v", m.Endpoints)
 		}
-		s.must(a.Announce(t.Context(), control.Peer{Key: b.Key(), ID: b.id}, wire.Announce{Name: b.name, Endpoints: wire.Endpoints{FC: endpointOf(1), Raft: "10.77.0.77:6680"}}))
+		s.must(a.Announce(t.Context(), api.Peer{Key: b.Key(), ID: b.id}, wire.Announce{Name: b.name, Endpoints: wire.Endpoints{FC: endpointOf(1), Raft: "10.77.0.77:6680"}}))
 		if m, _ := a.View().Member(b.id); m.Endpoints.Raft != elsewhere {
 			t.Errorf("its own word, of two hosts, moved it: %+v", m.Endpoints)
 		}
-		s.must(a.Announce(t.Context(), control.Peer{Key: b.Key(), ID: b.id}, wire.Announce{Name: b.name, Endpoints: at(addrOf(1))}))
+		s.must(a.Announce(t.Context(), api.Peer{Key: b.Key(), ID: b.id}, wire.Announce{Name: b.name, Endpoints: at(addrOf(1))}))
 		if m, _ := a.View().Member(b.id); m.Endpoints != at(addrOf(1)) {
 			t.Errorf("its own word, of one host, did not move it: %+v", m.Endpoints)
 		}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/wire"
@@ -84,7 +84,7 @@ func TestSimSeatIsShown(t *testing.T) {
 		s.joined(a, b)
 		shown := func() string {
 			raw, err := b.nodeStatus(context.Background())
-			var doc control.NodeStatus
+			var doc api.NodeStatus
 			if err := cmp.Or(err, json.Unmarshal(raw, &doc)); err != nil {
 				t.Fatal(err)
 			}

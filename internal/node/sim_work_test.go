@@ -12,14 +12,14 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/agent"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
 	"pace-node/internal/provision"
 	"pace-node/internal/queue"
 	"pace-node/internal/statedir"
-	"pace-node/internal/target"
 	"pace-node/internal/wire"
 )
 
@@ -104,7 +104,7 @@ func TestSimProvisioning(t *testing.T) {
 		if n := s.metric(a, "pace_provision_provisioned_total"); n != 3 {
 			t.Errorf("%v machines are counted as provisioned after rounds that find nobody, want 3", n)
 		}
-		var doc control.QueueList
+		var doc api.QueueList
 		raw, err := a.Queue(context.Background(), local, wire.QueueRequest{Op: "list"})
 		s.must(err)
 		s.must(json.Unmarshal(raw, &doc))
@@ -158,7 +158,7 @@ func TestSimLeases(t *testing.T) {
 				Expiry: uint64(time.Now().Add(fleet.LeaseLife).Unix()), Cluster: a.View().Cluster(), Term: a.serving.Load().cons.Term(), Signer: a.id}
 		}
 		work := func(lease []byte) error {
-			ans, err := b.Work(context.Background(), control.Peer{Key: a.Key(), ID: a.id}, wire.WorkRequest{Step: "restart", Lease: lease, Body: body})
+			ans, err := b.Work(context.Background(), api.Peer{Key: a.Key(), ID: a.id}, wire.WorkRequest{Step: "restart", Lease: lease, Body: body})
 			if err == nil && !ans.OK {
 				return errors.New(ans.Error)
 			}
@@ -217,7 +217,7 @@ func TestSimLeases(t *testing.T) {
 			"inventory": false, "csr": true, "configure": true, "restart": true, "shutdown": true,
 		} {
 			before := s.metric(b, `pace_leases_refused_total{reason="malformed"}`)
-			_, err := b.Work(context.Background(), control.Peer{Key: a.Key(), ID: a.id}, wire.WorkRequest{Step: step})
+			_, err := b.Work(context.Background(), api.Peer{Key: a.Key(), ID: a.id}, wire.WorkRequest{Step: step})
 			var e *wire.Error
 			if leased := errors.As(err, &e) && e.Code == wire.CodeLeaseRefused && s.metric(b, `pace_leases_refused_total{reason="malformed"}`) == before+1; leased != needs {
 				t.Errorf("%s without a lease: %v", step, err)
@@ -260,7 +260,7 @@ func TestSimLeaseAtASilentVoter(t *testing.T) {
 			serial++
 			l := wire.LeaseClaims{Version: wire.LeaseVersion, Serial: [16]byte{0xFE, serial}, Target: b.id, Step: "restart", Digest: sha256.Sum256(body),
 				Expiry: uint64(time.Now().Add(fleet.LeaseLife).Unix()), Cluster: b.View().Cluster(), Term: b.serving.Load().cons.Term(), Signer: a.id}
-			ans, err := b.Work(context.Background(), control.Peer{Key: key.Public(), ID: a.id}, wire.WorkRequest{Step: "restart", Lease: fleet.SignLease(key, l), Body: body})
+			ans, err := b.Work(context.Background(), api.Peer{Key: key.Public(), ID: a.id}, wire.WorkRequest{Step: "restart", Lease: fleet.SignLease(key, l), Body: body})
 			if err == nil && !ans.OK {
 				return errors.New(ans.Error)
 			}
@@ -307,7 +307,7 @@ func TestSimDamagedIsProvisionedAgain(t *testing.T) {
 			return counted(a, queue.CountProvisioned) == 4 && provisioned(b, a) && manifestOf(t, b) != ""
 		})
 		t.Logf("%s after its loss", took)
-		time.Sleep(2 * target.LookEvery)
+		time.Sleep(2 * agent.LookEvery)
 		if n := s.metric(a, "pace_provision_provisioned_total"); n != 4 {
 			t.Errorf("%v runs were confirmed in the end, want 4", n)
 		}

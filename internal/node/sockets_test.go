@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
-	"pace-node/internal/netio"
 	"pace-node/internal/netsim"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -98,7 +98,7 @@ func TestStatusWithoutAnAddress(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		doc, err := wire.DecodeDocument[control.NodeStatus](raw)
+		doc, err := wire.DecodeDocument[api.NodeStatus](raw)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -115,17 +115,17 @@ func TestStatusWithoutAnAddress(t *testing.T) {
 // noAddress is a machine whose interfaces cannot carry a beacon.
 type noAddress struct{ *simNet }
 
-func (m *noAddress) Address(netio.DatagramPort) (netip.Addr, bool) { return netip.Addr{}, false }
+func (m *noAddress) Address(transport.DatagramPort) (netip.Addr, bool) { return netip.Addr{}, false }
 
-func (m *noAddress) Datagrams(cfg netio.DatagramConfig) (netio.DatagramPort, error) {
+func (m *noAddress) Datagrams(cfg transport.DatagramConfig) (transport.DatagramPort, error) {
 	port, err := m.simNet.Datagrams(cfg)
 	return &noInterface{port}, err
 }
 
-type noInterface struct{ netio.DatagramPort }
+type noInterface struct{ transport.DatagramPort }
 
-func (noInterface) Interfaces() []netio.InterfaceChoice {
-	return []netio.InterfaceChoice{{Name: "lo", Why: "loopback"}, {Name: "lo", Why: "loopback"}, {Name: "tun0", Why: "it is down"}}
+func (noInterface) Interfaces() []transport.InterfaceChoice {
+	return []transport.InterfaceChoice{{Name: "lo", Why: "loopback"}, {Name: "lo", Why: "loopback"}, {Name: "tun0", Why: "it is down"}}
 }
 
 // TestConsensusPortOfTheKernel: a learner whose consensus port nobody has chosen yet announces none, and arrives.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/follow"
 	"pace-node/internal/formation"
@@ -28,9 +28,9 @@ func (n *Node) own(ctx context.Context) (formation.Own, error) {
 }
 
 // pictured says how old the picture is that a document shows.
-func (n *Node) pictured() control.View {
+func (n *Node) pictured() api.View {
 	v := n.view.Load()
-	out := control.View{Mode: n.mode.Load().String(), Leads: n.isLeader(), Epoch: v.Epoch(), Revision: v.Revision(), VotersTotal: len(v.Voters())}
+	out := api.View{Mode: n.mode.Load().String(), Leads: n.isLeader(), Epoch: v.Epoch(), Revision: v.Revision(), VotersTotal: len(v.Voters())}
 	out.Behind = n.behind(v)
 	b := n.serving.Load()
 	switch {
@@ -54,17 +54,17 @@ func (n *Node) pictured() control.View {
 	return out
 }
 
-func (n *Node) leaderDoc() *control.Machine {
+func (n *Node) leaderDoc() *api.Machine {
 	l := n.leader()
 	if l.id == "" {
 		return nil
 	}
 	m, _ := n.view.Load().Member(l.id)
-	return &control.Machine{ID: l.id, Name: m.Name, Endpoint: l.endpoint}
+	return &api.Machine{ID: l.id, Name: m.Name, Endpoint: l.endpoint}
 }
 
-// Status implements control.Backend.
-func (n *Node) Status(ctx context.Context, p control.Peer, r wire.StatusRequest) (json.RawMessage, error) {
+// Status implements api.Backend.
+func (n *Node) Status(ctx context.Context, p api.Peer, r wire.StatusRequest) (json.RawMessage, error) {
 	switch r.What {
 	case "node":
 		return n.nodeStatus(ctx)
@@ -125,16 +125,16 @@ func (n *Node) Status(ctx context.Context, p control.Peer, r wire.StatusRequest)
 		}
 		return encode(out)
 	case "conditions":
-		return encode(control.ConditionList{V: control.DocumentVersion, View: n.pictured(), Conditions: n.board.List()})
+		return encode(api.ConditionList{V: api.DocumentVersion, View: n.pictured(), Conditions: n.board.List()})
 	case "audit":
-		out := control.AuditList{V: control.DocumentVersion, View: n.pictured(), Entries: []control.AuditEntry{}}
+		out := api.AuditList{V: api.DocumentVersion, View: n.pictured(), Entries: []api.AuditEntry{}}
 		v := n.view.Load()
 		if b := n.serving.Load(); b != nil && b.learner != nil && !n.leaderStatus(ctx, p, r.What, &out) {
 			out.Note = n.noAudit()
 		}
 		for _, e := range v.Audit() {
 			what := strings.TrimSpace(e.Subject + " " + e.Detail)
-			a := control.AuditEntry{At: e.At, By: e.By, Did: e.What, What: what, Revision: e.Revision, Subject: e.Subject}
+			a := api.AuditEntry{At: e.At, By: e.By, Did: e.What, What: what, Revision: e.Revision, Subject: e.Subject}
 			if key, err := identity.ParsePublicKey(e.By); err == nil {
 				m, _ := v.ByKey(key)
 				a.ByName = m.Name
@@ -162,13 +162,13 @@ func (n *Node) Status(ctx context.Context, p control.Peer, r wire.StatusRequest)
 
 func (n *Node) nodeStatus(ctx context.Context) (json.RawMessage, error) {
 	v := n.view.Load()
-	out := control.NodeStatus{
-		V: control.DocumentVersion, Version: version.Version, NodeID: n.id, Name: n.currentName(),
+	out := api.NodeStatus{
+		V: api.DocumentVersion, Version: version.Version, NodeID: n.id, Name: n.currentName(),
 		PublicKey: n.key.Public().String(), FleetPin: n.cfg.Settings.FleetID,
 		Leader: n.leaderDoc(), View: n.pictured(), Voters: len(v.Voters()), Learners: v.CountRole(fleet.RoleLearner), StateDir: n.dir.Path(),
 		UptimeMS: time.Since(n.started).Milliseconds(), Conditions: n.board.List(),
-		Endpoints: control.Endpoints{Advertised: n.fcEndpoint(), Listen: n.fcListener.Addr().String(), Admin: n.adminAddr()},
-		Peers:     control.PeersStatus{Sessions: len(n.hub.Sessions())},
+		Endpoints: api.Endpoints{Advertised: n.fcEndpoint(), Listen: n.fcListener.Addr().String(), Admin: n.adminAddr()},
+		Peers:     api.PeersStatus{Sessions: len(n.hub.Sessions())},
 	}
 	out.Mode = out.View.Mode
 	if b := n.serving.Load(); b != nil && b.cons != nil {
@@ -182,12 +182,12 @@ func (n *Node) nodeStatus(ctx context.Context) (json.RawMessage, error) {
 	err := n.ask(ctx, func(now time.Time) {
 		own := n.form.Own()
 		if left, armed, ok := n.list.Window(now); ok {
-			out.Window = control.Window{Armed: true, LeftMS: left.Milliseconds(), ArmedAt: armed.Unix()}
+			out.Window = api.Window{Armed: true, LeftMS: left.Milliseconds(), ArmedAt: armed.Unix()}
 		} else if l := n.leader(); l.id != n.id && (own.Mode == formation.Learner || own.Mode == formation.Voter) {
 			out.Window.AskOn = cmp.Or(v.NameOf(l.id), "the leader")
 		}
 		if own.Target != nil {
-			a := &control.Asking{Cluster: own.Target.Cluster, Leader: own.Target.LeaderID, Endpoint: own.Target.Endpoint}
+			a := &api.Asking{Cluster: own.Target.Cluster, Leader: own.Target.LeaderID, Endpoint: own.Target.Endpoint}
 			if n.asking != nil {
 				a.AskedMS = now.Sub(n.asking.began).Milliseconds()
 				if !n.asking.heard.IsZero() {
@@ -217,15 +217,15 @@ func (n *Node) nodeStatus(ctx context.Context) (json.RawMessage, error) {
 	return encode(out)
 }
 
-func (n *Node) discoveryStatus() control.DiscoveryStatus {
-	out := control.DiscoveryStatus{On: n.port != nil, Interfaces: []control.InterfaceStatus{}}
+func (n *Node) discoveryStatus() api.DiscoveryStatus {
+	out := api.DiscoveryStatus{On: n.port != nil, Interfaces: []api.InterfaceStatus{}}
 	if n.port == nil {
 		out.Said = cmp.Or(n.discoveryOff, "--discovery is empty")
 		return out
 	}
 	out.Listener, out.Answering = n.port.ListenerAddr().String(), n.port.AnsweringAddr().String()
 	for _, c := range n.port.Interfaces() {
-		i := control.InterfaceStatus{Name: c.Name, Used: c.Used}
+		i := api.InterfaceStatus{Name: c.Name, Used: c.Used}
 		if c.Addr.IsValid() {
 			i.Address = c.Addr.String()
 		}
@@ -237,10 +237,10 @@ func (n *Node) discoveryStatus() control.DiscoveryStatus {
 	return out
 }
 
-func (n *Node) clusterStatus(ctx context.Context) (*control.ClusterStatus, error) {
+func (n *Node) clusterStatus(ctx context.Context) (*api.ClusterStatus, error) {
 	v := n.view.Load()
-	out := control.ClusterStatus{V: control.DocumentVersion, Cluster: v.Cluster(), Created: v.Created(), Leader: n.leaderDoc(), View: n.pictured(),
-		Members: []control.MemberStatus{}, PreApprove: []control.PreApproved{}, Settings: []control.Setting{}, Conditions: n.board.List()}
+	out := api.ClusterStatus{V: api.DocumentVersion, Cluster: v.Cluster(), Created: v.Created(), Leader: n.leaderDoc(), View: n.pictured(),
+		Members: []api.MemberStatus{}, PreApprove: []api.PreApproved{}, Settings: []api.Setting{}, Conditions: n.board.List()}
 	out.AgeMS = max(time.Now().UnixMilli()-int64(v.Created())*1000, 0)
 	heard, now, err := n.heardAll(ctx)
 	if err != nil {
@@ -253,11 +253,11 @@ func (n *Node) clusterStatus(ctx context.Context) (*control.ClusterStatus, error
 	}
 	out.Rollout = n.rolloutStatus(v)
 	for _, p := range v.PreApprovals() {
-		out.PreApprove = append(out.PreApprove, control.PreApproved{ID: p.ID, Key: p.Key.String(), Seat: p.Seat})
+		out.PreApprove = append(out.PreApprove, api.PreApproved{ID: p.ID, Key: p.Key.String(), Seat: p.Seat})
 	}
 	for _, row := range fleet.Settings {
 		value, _ := v.Setting(row.Name)
-		out.Settings = append(out.Settings, control.Setting{Name: row.Name, Value: value, Default: !v.SettingSet(row.Name)})
+		out.Settings = append(out.Settings, api.Setting{Name: row.Name, Value: value, Default: !v.SettingSet(row.Name)})
 	}
 	return &out, nil
 }
@@ -282,8 +282,8 @@ func (n *Node) heardAll(ctx context.Context) (heard map[string]time.Time, now ti
 }
 
 // memberStatus is one member as it is shown; heard is when a word of it came last, zero: never.
-func (n *Node) memberStatus(m fleet.Member, heard, now time.Time) control.MemberStatus {
-	s := control.MemberStatus{ID: m.ID, Key: m.Key.String(), Name: m.Name, Labels: m.Labels, Role: string(m.Role), Platform: m.Platform, Version: m.Version,
+func (n *Node) memberStatus(m fleet.Member, heard, now time.Time) api.MemberStatus {
+	s := api.MemberStatus{ID: m.ID, Key: m.Key.String(), Name: m.Name, Labels: m.Labels, Role: string(m.Role), Platform: m.Platform, Version: m.Version,
 		Provisioning: provisioningText(m), Endpoints: m.Endpoints, Self: m.ID == n.id, Arrived: m.Arrived, Admitted: m.Admitted, AdmittedBy: m.AdmittedBy}
 	if m.Role == fleet.RoleLearner {
 		s.Endpoints.Raft = n.promotionEndpoint(m)
@@ -291,14 +291,14 @@ func (n *Node) memberStatus(m fleet.Member, heard, now time.Time) control.Member
 	if m.Admitted > 0 {
 		s.AdmittedMS = max(time.Now().Unix()-m.Admitted, 0) * 1000
 	}
-	s.Status = control.Offline
+	s.Status = api.Offline
 	if m.Role != fleet.RoleVoter && *n.mode.Load() == formation.Learner {
-		s.Status = control.Unknown
+		s.Status = api.Unknown
 	}
 	switch {
 	case m.ID == n.id, n.hub.ByKey(m.Key) != nil:
 		zero := int64(0)
-		s.Status, s.HeardMS = control.Online, &zero
+		s.Status, s.HeardMS = api.Online, &zero
 	case !heard.IsZero():
 		ms := now.Sub(heard).Milliseconds()
 		s.HeardMS = &ms

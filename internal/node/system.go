@@ -5,7 +5,7 @@ import (
 	"net"
 	"net/netip"
 
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 )
 
 // SystemNetwork is the machine's own sockets.
@@ -15,8 +15,8 @@ type SystemNetwork struct {
 }
 
 // Datagrams implements Network.
-func (s SystemNetwork) Datagrams(cfg netio.DatagramConfig) (netio.DatagramPort, error) {
-	port, err := netio.OpenDatagram(cfg)
+func (s SystemNetwork) Datagrams(cfg transport.DatagramConfig) (transport.DatagramPort, error) {
+	port, err := transport.OpenDatagram(cfg)
 	if err != nil {
 		return nil, err // not the nil pointer, which an interface would hide
 	}
@@ -34,20 +34,20 @@ func (s SystemNetwork) Dial(ctx context.Context, network, addr string) (net.Conn
 
 // WatchLinks implements LinkWatcher.
 func (s SystemNetwork) WatchLinks(ctx context.Context, changed func()) error {
-	return netio.WatchLinks(ctx, changed)
+	return transport.WatchLinks(ctx, changed)
 }
 
 // LookupSRV implements SeedFinder.
-func (s SystemNetwork) LookupSRV(ctx context.Context, service, proto string) (suffix string, records []netio.SRV, err error) {
-	return netio.LookupSRV(ctx, service, proto)
+func (s SystemNetwork) LookupSRV(ctx context.Context, service, proto string) (suffix string, records []transport.SRV, err error) {
+	return transport.LookupSRV(ctx, service, proto)
 }
 
 // Address implements Network: the primary address of the eligible interface that has the default route, else of the first
 // eligible one.
-func (s SystemNetwork) Address(netio.DatagramPort) (netip.Addr, bool) {
-	choices, route, err := netio.CurrentInterfaces(netio.InterfaceRules{Include: s.Rules, Loopback: s.Loopback})
+func (s SystemNetwork) Address(transport.DatagramPort) (netip.Addr, bool) {
+	choices, route, err := transport.CurrentInterfaces(transport.InterfaceRules{Include: s.Rules, Loopback: s.Loopback})
 	if err != nil {
 		return netip.Addr{}, false
 	}
-	return netio.AdvertiseAddress(choices, route)
+	return transport.AdvertiseAddress(choices, route)
 }

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/netio"
 	"pace-node/internal/netsim"
+	"pace-node/internal/transport"
 )
 
 // TestUnproven: the edges of when challenges that nobody answers are a condition, written out.
@@ -81,9 +81,9 @@ func TestSimAnsweringPortBlocked(t *testing.T) {
 
 // TestPassedOver: a host with hundreds of interfaces names some of each reason.
 func TestPassedOver(t *testing.T) {
-	choices := []netio.InterfaceChoice{{Name: "lo", Why: "loopback"}, {Name: "lo", Why: "loopback"}, {Name: "eth0", Why: "used", Used: true}}
+	choices := []transport.InterfaceChoice{{Name: "lo", Why: "loopback"}, {Name: "lo", Why: "loopback"}, {Name: "eth0", Why: "used", Used: true}}
 	for i := range 300 {
-		choices = append(choices, netio.InterfaceChoice{Name: fmt.Sprint("v", i), Why: "no IPv4"})
+		choices = append(choices, transport.InterfaceChoice{Name: fmt.Sprint("v", i), Why: "no IPv4"})
 	}
 	if got, want := passedOver(choices), "lo: loopback; v0, v1, v2, v3 and 296 more: no IPv4"; got != want {
 		t.Errorf("%q, want %q", got, want)

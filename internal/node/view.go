@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/enroll"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
@@ -195,7 +195,7 @@ func (n *Node) showFleet(v *fleet.View, own formation.Own) {
 	}
 	n.pinDisagrees.Store(n.form.PinDisagrees())
 	n.board.Set(n.pinDisagrees.Load(), "pin-disagrees",
-		"This machine takes no work, because --fleet-id does not match its fleet "+control.Word(own.Cluster))
+		"This machine takes no work, because --fleet-id does not match its fleet "+api.Word(own.Cluster))
 }
 
 // showPaused reports why the leader configures nobody. A fleet without a helper is normal.
@@ -255,7 +255,7 @@ func (n *Node) showOwn() {
 		if all != "" {
 			all += ", "
 		}
-		all += control.Word(c)
+		all += api.Word(c)
 	}
 	n.board.Set(all != "", "own-key-revoked",
 		"This machine was removed from fleet "+all+" and needs a new identity to join it again")
@@ -274,12 +274,12 @@ func (n *Node) forgotten(now time.Time, b *body, revision uint64, revoked bool) 
 		return
 	}
 	n.log.Warn("This machine was removed from the fleet "+shortID(b.cluster)+". It continues on its own",
-		"event", "removed", "fleet", control.Word(b.cluster), "revision", revision)
+		"event", "removed", "fleet", api.Word(b.cluster), "revision", revision)
 	n.step(now, formation.Event{Kind: formation.EvForgotten})
 }
 
 // greeted is told of each Hello of a peer.
-func (n *Node) greeted(now time.Time, p control.Peer, h wire.Hello) {
+func (n *Node) greeted(now time.Time, p api.Peer, h wire.Hello) {
 	n.heardElsewhere(now, p.Key, h, "")
 	m, ok := n.view.Load().ByKey(p.Key)
 	if !ok {

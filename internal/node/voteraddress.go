@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strconv"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -25,7 +25,7 @@ func (n *Node) promotionEndpoint(m fleet.Member) string {
 	if host == "" {
 		return ""
 	}
-	port := cmp.Or(int(portOf(m.Endpoints.Raft)), control.DefaultRaftPort)
+	port := cmp.Or(int(portOf(m.Endpoints.Raft)), api.DefaultRaftPort)
 	return net.JoinHostPort(host, strconv.Itoa(port))
 }
 
@@ -53,14 +53,14 @@ func (n *Node) announcedEndpoints() wire.Endpoints {
 		return own
 	}
 	for _, c := range n.port.Interfaces() {
-		if c.Pass == netio.PassDown || n.movedFrom.Load() == c.Addr.Addr() { // A voter still follows its route.
+		if c.Pass == transport.PassDown || n.movedFrom.Load() == c.Addr.Addr() { // A voter still follows its route.
 			continue
 		}
 		at := wire.Endpoints{
 			FC:   netip.AddrPortFrom(c.Addr.Addr(), n.fcPort).String(),
 			Raft: netip.AddrPortFrom(c.Addr.Addr(), n.consensusPort()).String(),
 		}
-		uses := func(s *netio.Session) bool { return s.LocalAddr().Addr() == c.Addr.Addr() }
+		uses := func(s *transport.Session) bool { return s.LocalAddr().Addr() == c.Addr.Addr() }
 		if at == m.Endpoints && slices.ContainsFunc(n.voterSessions(), uses) {
 			return at
 		}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -43,7 +43,7 @@ func AskEndpoint(ctx context.Context, endpoint string) (e Endpoint) {
 	conn.Close()
 	var seed [32]byte
 	rand.Read(seed[:])
-	hub := netio.NewHub(netio.HubConfig{Key: identity.NewPrivateKey(seed), Handler: nobody{}})
+	hub := transport.NewHub(transport.HubConfig{Key: identity.NewPrivateKey(seed), Handler: nobody{}})
 	defer hub.Close()
 	s, err := hub.Dial(ctx, endpoint, nil)
 	if e.TLSErr = plain(err); err != nil {
@@ -55,10 +55,10 @@ func AskEndpoint(ctx context.Context, endpoint string) (e Endpoint) {
 }
 
 // ask asks who is there and for the fleet, which a machine proves under its key.
-func (e *Endpoint) ask(ctx context.Context, s *netio.Session) error {
+func (e *Endpoint) ask(ctx context.Context, s *transport.Session) error {
 	var nonce [32]byte
 	rand.Read(nonce[:])
-	reply, err := netio.Call(ctx, s, wire.VerbFleetSummary, wire.AppendField(nil, nonce[:]))
+	reply, err := transport.Call(ctx, s, wire.VerbFleetSummary, wire.AppendField(nil, nonce[:]))
 	if err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func (e *Endpoint) ask(ctx context.Context, s *netio.Session) error {
 	if err != nil {
 		return err
 	}
-	if reply, err = netio.Call(ctx, s, wire.VerbHello, b); err != nil {
+	if reply, err = transport.Call(ctx, s, wire.VerbHello, b); err != nil {
 		return err
 	}
 	if e.Hello, err = wire.DecodeDocument[wire.Hello](reply); err != nil {
@@ -106,11 +106,11 @@ func Dials(ctx context.Context, endpoint string) error {
 // nobody serves nothing.
 type nobody struct{}
 
-// ServeStream implements netio.Handler.
-func (nobody) ServeStream(context.Context, *netio.Session, net.Conn) {}
+// ServeStream implements transport.Handler.
+func (nobody) ServeStream(context.Context, *transport.Session, net.Conn) {}
 
-// SessionOpened implements netio.Handler.
-func (nobody) SessionOpened(*netio.Session) {}
+// SessionOpened implements transport.Handler.
+func (nobody) SessionOpened(*transport.Session) {}
 
-// SessionClosed implements netio.Handler.
-func (nobody) SessionClosed(*netio.Session, error) {}
+// SessionClosed implements transport.Handler.
+func (nobody) SessionClosed(*transport.Session, error) {}

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"net"
 
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 )
 
 // Bound is what became of binding an endpoint, which is let go at once.
@@ -26,7 +26,7 @@ func Bind(ctx context.Context, proto, address string, shared bool) (b Bound) {
 			err = l.Close()
 		}
 	case shared:
-		err = netio.TryShared(ctx, address)
+		err = transport.TryShared(ctx, address)
 	default:
 		var c net.PacketConn
 		if c, err = (&net.ListenConfig{}).ListenPacket(ctx, "udp4", address); err == nil {

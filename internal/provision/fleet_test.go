@@ -14,10 +14,10 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/agent"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/queue"
-	"pace-node/internal/target"
 	"pace-node/internal/wire"
 )
 
@@ -286,7 +286,7 @@ func (f *fakeFleet) call(ctx context.Context, id string, verb wire.Verb, payload
 	}
 	fails := m.fail[step]
 	if step != "query" && time.Now().Before(m.busyUntil) {
-		fails = func(int) error { return wire.NewError(wire.CodeBusy, target.BusyText, "") }
+		fails = func(int) error { return wire.NewError(wire.CodeBusy, agent.BusyText, "") }
 	}
 	f.mu.Unlock()
 	defer func() {

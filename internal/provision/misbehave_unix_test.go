@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/agent"
 	"pace-node/internal/queue"
-	"pace-node/internal/target"
 	"pace-node/internal/wire"
 )
 
@@ -64,7 +64,7 @@ func TestMisbehavingHelpers(t *testing.T) {
 		body += m.name + ") " + m.body + " ;;\n"
 	}
 	var mu sync.Mutex
-	targets := map[string]*target.Target{}
+	targets := map[string]*agent.Target{}
 	// Three helpers time out together, while the fourth worker runs all others.
 	cfg := Config{Workers: 4, Helper: script(t, body+"esac"), HelperTimeout: 5 * time.Second}
 	f := newFleetWith(t, cfg, func(d *Deps) {
@@ -81,7 +81,7 @@ func TestMisbehavingHelpers(t *testing.T) {
 	})
 	for _, m := range misbehaviours {
 		f.add(m.name)
-		tg, err := target.Open(target.Config{Dir: filepath.Join(dir, m.name), NodeID: m.name,
+		tg, err := agent.Open(agent.Config{Dir: filepath.Join(dir, m.name), NodeID: m.name,
 			Name: func() string { return m.name }, Version: "1.0", Platform: "linux/amd64",
 			Cluster: testCluster, BootCounter: 1, Mode: "auto"})
 		if err != nil {

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/agent"
 	"pace-node/internal/fleet"
-	"pace-node/internal/target"
 	"pace-node/internal/wire"
 )
 
@@ -21,8 +21,8 @@ func TestWithRealTargets(t *testing.T) {
 	const answer = `{"configuration":{"role":"web","motd":"<&>"},"ssldir":"/elsewhere","server_claims":{"x":1},
 		"action_policies":{"a.policy":"policy default deny"},"pace":{"files":{"conf.d/a.ini":{"text":"a=1\n","mode":"0640"}}}}`
 	var mu sync.Mutex
-	targets := map[string]*target.Target{}
-	get := func(id string) *target.Target { mu.Lock(); defer mu.Unlock(); return targets[id] }
+	targets := map[string]*agent.Target{}
+	get := func(id string) *agent.Target { mu.Lock(); defer mu.Unlock(); return targets[id] }
 	var f *fakeFleet
 	commit := func(id string, rec fleet.Provision) {
 		if rec.LastSuccess > 0 && rec.Stage == "confirm" {
@@ -57,7 +57,7 @@ func TestWithRealTargets(t *testing.T) {
 		if dirs[id] == "" {
 			dirs[id] = filepath.Join(t.TempDir(), "provisioned")
 		}
-		tg, err := target.Open(target.Config{Dir: dirs[id], NodeID: id,
+		tg, err := agent.Open(agent.Config{Dir: dirs[id], NodeID: id,
 			Name: func() string { return "host-" + id }, Version: "1.0", Platform: "linux/amd64",
 			Cluster: testCluster, BootCounter: boot, Mode: mode, Restarted: func() {
 				// As a node does: it says what it is once the target's side is up again.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 	"pace-node/internal/doctor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
@@ -33,28 +33,28 @@ func doc[T any](file, title, where string) document {
 
 // documents is the table of what is published.
 var documents = []document{
-	doc[control.ClusterStatus]("cluster-status", "Fleet status",
+	doc[api.ClusterStatus]("cluster-status", "Fleet status",
 		"`pacectl status`, `pacectl push`, `pacectl set`, `pace-node --cluster-status`"),
-	doc[control.MemberList]("member-list", "Machines", "`pacectl machines`"),
-	doc[control.MemberShow]("member-show", "Machine", "`pacectl show`"),
-	doc[control.AuditList]("audit-list", "Log", "`pacectl log`"),
-	doc[control.DoctorReport]("doctor", "Doctor's report", "`pacectl doctor`"),
-	doc[control.Dashboard]("dashboard", "Link to the web page", "`pacectl dashboard`"),
-	doc[control.NodeStatus]("node-status", "Node status", "`pacectl node`, `pacectl key`"),
-	doc[control.EnrollList]("enroll-list", "Join requests", "`pacectl approve --list`, `pace-node --enroll-list`"),
-	doc[control.NewInvite]("invite", "New invite", "`pacectl invite`"),
-	doc[control.InviteList]("invite-list", "Invites", "`pacectl invite list`"),
-	doc[control.TrustList]("trust-list", "Trusted keys", "`pacectl trust`"),
-	doc[control.QueueList]("queue-list", "Rollout and queue", "`pacectl rollout`"),
-	doc[control.HelperRun]("helper-run", "Dry run of the helper", "`pacectl apply MACHINE --dry-run`"),
-	doc[control.Identity]("identity", "Identity", "`pace-node --print-identity`"),
-	doc[control.Surfaces]("surfaces", "Ports and sockets", "`pace-node --print-surfaces`"),
-	doc[control.ServiceChange]("service-change", "Service changes",
+	doc[api.MemberList]("member-list", "Machines", "`pacectl machines`"),
+	doc[api.MemberShow]("member-show", "Machine", "`pacectl show`"),
+	doc[api.AuditList]("audit-list", "Log", "`pacectl log`"),
+	doc[api.DoctorReport]("doctor", "Doctor's report", "`pacectl doctor`"),
+	doc[api.Dashboard]("dashboard", "Link to the web page", "`pacectl dashboard`"),
+	doc[api.NodeStatus]("node-status", "Node status", "`pacectl node`, `pacectl key`"),
+	doc[api.EnrollList]("enroll-list", "Join requests", "`pacectl approve --list`, `pace-node --enroll-list`"),
+	doc[api.NewInvite]("invite", "New invite", "`pacectl invite`"),
+	doc[api.InviteList]("invite-list", "Invites", "`pacectl invite list`"),
+	doc[api.TrustList]("trust-list", "Trusted keys", "`pacectl trust`"),
+	doc[api.QueueList]("queue-list", "Rollout and queue", "`pacectl rollout`"),
+	doc[api.HelperRun]("helper-run", "Dry run of the helper", "`pacectl apply MACHINE --dry-run`"),
+	doc[api.Identity]("identity", "Identity", "`pace-node --print-identity`"),
+	doc[api.Surfaces]("surfaces", "Ports and sockets", "`pace-node --print-surfaces`"),
+	doc[api.ServiceChange]("service-change", "Service changes",
 		"`pace-node --install-service`, `pace-node --uninstall-service`"),
-	doc[control.Done]("done", "Result of a change", "other commands that change something"),
-	doc[control.FailureDocument]("failure", "Error", "a command that cannot do its job"),
+	doc[api.Done]("done", "Result of a change", "other commands that change something"),
+	doc[api.FailureDocument]("failure", "Error", "a command that cannot do its job"),
 
-	doc[control.Health]("health", "Health", "`/healthz`, `/readyz`"),
+	doc[api.Health]("health", "Health", "`/healthz`, `/readyz`"),
 	doc[provision.HelperInput]("helper-input", "Helper's input", "stdin of `--provision-helper`"),
 	doc[helperAnswer]("helper-answer", "Helper's answer", "stdout of `--provision-helper`, or `--provision-default`"),
 	doc[wire.Inventory]("work-inventory", "Inventory", "in the helper's input, as a string; Work `inventory`"),
@@ -76,15 +76,15 @@ var documents = []document{
 	doc[wire.RestartAnswer]("work-restart-answer", "Restart answer", "verb Work `restart`"),
 	doc[wire.ShutdownBody]("work-shutdown-body", "Shutdown request", "verb Work `shutdown`"),
 	doc[wire.StatusRequest]("wire-status-request", "Status request", "verb Status"),
-	doc[control.ConditionList]("condition-list", "Health checks", "verb Status `conditions`"),
-	doc[control.BackupPart]("backup-part", "Part of a backup", "verb Status `backup`"),
-	doc[control.StaleList]("stale-list", "Offline machines", "verb Status `stale`"),
-	doc[control.RecoverPreview]("recover-preview", "Recovery preview", "verb Status `recover`"),
-	doc[control.NodeFacts]("node-facts", "Network facts", "verb Status `doctor`"),
+	doc[api.ConditionList]("condition-list", "Health checks", "verb Status `conditions`"),
+	doc[api.BackupPart]("backup-part", "Part of a backup", "verb Status `backup`"),
+	doc[api.StaleList]("stale-list", "Offline machines", "verb Status `stale`"),
+	doc[api.RecoverPreview]("recover-preview", "Recovery preview", "verb Status `recover`"),
+	doc[api.NodeFacts]("node-facts", "Network facts", "verb Status `doctor`"),
 	doc[wire.ClusterRequest]("wire-cluster-request", "Cluster request", "verb Cluster"),
 	doc[wire.ClusterAnswer]("wire-cluster-answer", "Cluster answer", "verb Cluster"),
 	doc[wire.QueueRequest]("wire-queue-request", "Queue request", "verb Queue"),
-	doc[control.QueueShow]("queue-show", "Provisioning history", "verb Queue `show`"),
+	doc[api.QueueShow]("queue-show", "Provisioning history", "verb Queue `show`"),
 }
 
 // A helper prints one JSON object. It needs defer, shutdown or a configuration. Unknown keys are ignored.
@@ -120,7 +120,7 @@ func enum[T any](values []T, text func(T) string) func(*Node) {
 
 func words(values ...string) func(*Node) { return enum(values, func(s string) string { return s }) }
 
-func version(n *Node) { n.Const = control.DocumentVersion }
+func version(n *Node) { n.Const = api.DocumentVersion }
 
 func pattern(p string) func(*Node) { return func(n *Node) { n.Pattern = p } }
 
@@ -133,41 +133,41 @@ const (
 
 // fields narrows what a field holds beyond its Go type, from the tables of the code.
 var fields = map[string]func(*Node){
-	"control.Identity.V": version, "control.NodeStatus.V": version, "control.ClusterStatus.V": version, "control.ConditionList.V": version,
-	"control.AuditList.V": version, "control.EnrollList.V": version, "control.MemberList.V": version, "control.MemberShow.V": version,
-	"control.NewInvite.V": version, "control.InviteList.V": version,
-	"control.QueueList.V": version, "control.QueueShow.V": version, "control.HelperRun.V": version, "control.Done.V": version,
-	"control.FailureDocument.V": version, "control.Surfaces.V": version, "control.ServiceChange.V": version, "control.RecoverPreview.V": version,
-	"control.Dashboard.V": version,
+	"api.Identity.V": version, "api.NodeStatus.V": version, "api.ClusterStatus.V": version, "api.ConditionList.V": version,
+	"api.AuditList.V": version, "api.EnrollList.V": version, "api.MemberList.V": version, "api.MemberShow.V": version,
+	"api.NewInvite.V": version, "api.InviteList.V": version,
+	"api.QueueList.V": version, "api.QueueShow.V": version, "api.HelperRun.V": version, "api.Done.V": version,
+	"api.FailureDocument.V": version, "api.Surfaces.V": version, "api.ServiceChange.V": version, "api.RecoverPreview.V": version,
+	"api.Dashboard.V": version,
 
-	"control.DoctorReport.V": version, "control.NodeFacts.V": version, "control.DoctorReport.Verdict": enum(doctor.Verdicts(), doctor.Verdict.String), "control.DoctorFinding.Verdict": enum(doctor.Verdicts(), doctor.Verdict.String),
+	"api.DoctorReport.V": version, "api.NodeFacts.V": version, "api.DoctorReport.Verdict": enum(doctor.Verdicts(), doctor.Verdict.String), "api.DoctorFinding.Verdict": enum(doctor.Verdicts(), doctor.Verdict.String),
 
-	"control.View.Mode":                enum(formation.Modes, func(r formation.ModeRow) string { return r.Name }),
-	"control.NodeStatus.Mode":          enum(formation.Modes, func(r formation.ModeRow) string { return r.Name }),
-	"control.MemberStatus.Role":        enum(fleet.Roles, func(r fleet.Role) string { return string(r) }),
-	"wire.RosterMember.Role":           enum(fleet.Roles, func(r fleet.Role) string { return string(r) }),
-	"control.ConditionStatus.ID":       enum(control.Conditions, func(r control.ConditionRow) string { return r.ID }),
-	"control.ConditionStatus.Severity": enum([]control.Severity{control.Notice, control.Warning, control.Alert}, control.Severity.String),
-	"control.QueueEntry.State":         words(control.QueueStates...),
-	"control.SeedStatus.Origin":        enum(formation.Origins, func(r formation.OriginRow) string { return r.Name }),
-	"control.SurfaceRow.Name":          words(config.SurfaceNode, config.SurfaceRaft, config.SurfaceBeacon, config.SurfaceReply, config.SurfaceAdmin, "admin-socket"),
-	"control.SurfaceRow.Proto":         words("tcp", "udp", "unix", "pipe"),
-	"control.SurfaceRow.Scope":         words(config.ScopeLoopback, config.ScopeSegment, config.ScopeNetwork),
-	"control.EnrollRow.Decision":       words(control.DecisionWaiting, control.DecisionApproved, control.DecisionAuto, control.DecisionRejected),
+	"api.View.Mode":                enum(formation.Modes, func(r formation.ModeRow) string { return r.Name }),
+	"api.NodeStatus.Mode":          enum(formation.Modes, func(r formation.ModeRow) string { return r.Name }),
+	"api.MemberStatus.Role":        enum(fleet.Roles, func(r fleet.Role) string { return string(r) }),
+	"wire.RosterMember.Role":       enum(fleet.Roles, func(r fleet.Role) string { return string(r) }),
+	"api.ConditionStatus.ID":       enum(api.Conditions, func(r api.ConditionRow) string { return r.ID }),
+	"api.ConditionStatus.Severity": enum([]api.Severity{api.Notice, api.Warning, api.Alert}, api.Severity.String),
+	"api.QueueEntry.State":         words(api.QueueStates...),
+	"api.SeedStatus.Origin":        enum(formation.Origins, func(r formation.OriginRow) string { return r.Name }),
+	"api.SurfaceRow.Name":          words(config.SurfaceNode, config.SurfaceRaft, config.SurfaceBeacon, config.SurfaceReply, config.SurfaceAdmin, "admin-socket"),
+	"api.SurfaceRow.Proto":         words("tcp", "udp", "unix", "pipe"),
+	"api.SurfaceRow.Scope":         words(config.ScopeLoopback, config.ScopeSegment, config.ScopeNetwork),
+	"api.EnrollRow.Decision":       words(api.DecisionWaiting, api.DecisionApproved, api.DecisionAuto, api.DecisionRejected),
 	"wire.WorkRequest.Step": words(wire.StepInventory, wire.StepCSR, wire.StepConfigure,
 		wire.StepRestart, wire.StepShutdown),
 	"wire.StatusRequest.What": words("node", "cluster", "overview", "conditions", "audit", "invites", "stale",
 		"roster", "seat", "agreement", "recover", "backup", "dashboard", "doctor"),
 
-	"wire.RosterVoter.Key": pattern(keyPattern), "wire.RosterMember.Key": pattern(keyPattern), "control.Identity.PublicKey": pattern(keyPattern),
-	"control.NodeStatus.PublicKey": pattern(keyPattern), "control.MemberStatus.Key": pattern(keyPattern), "control.EnrollRow.Key": pattern(keyPattern),
-	"control.PreApproved.Key": pattern(keyPattern), "provision.HelperPubKey.PublicKey": pattern(hex64),
+	"wire.RosterVoter.Key": pattern(keyPattern), "wire.RosterMember.Key": pattern(keyPattern), "api.Identity.PublicKey": pattern(keyPattern),
+	"api.NodeStatus.PublicKey": pattern(keyPattern), "api.MemberStatus.Key": pattern(keyPattern), "api.EnrollRow.Key": pattern(keyPattern),
+	"api.PreApproved.Key": pattern(keyPattern), "provision.HelperPubKey.PublicKey": pattern(hex64),
 	"wire.Announce.BootID": pattern(hex32), "wire.QueryAnswer.BootID": pattern(hex32), "wire.RestartAnswer.BootID": pattern(hex32),
 	"wire.ConfigureAnswer.Digest": pattern(hex64), "wire.RestartBody.Digest": pattern(hex64), "wire.RestartAnswer.Digest": pattern(hex64),
 	"wire.WorkFile.Mode": pattern(modePattern),
 
-	"control.HelperRun.Input":   func(n *Node) { n.Type = "object" },
-	"control.HelperRun.Output":  func(n *Node) { n.Type = "object" },
+	"api.HelperRun.Input":       func(n *Node) { n.Type = "object" },
+	"api.HelperRun.Output":      func(n *Node) { n.Type = "object" },
 	"wire.WorkRequest.Body":     func(n *Node) { n.Type = "object" },
 	"wire.WorkAnswer.Body":      func(n *Node) { n.Type = "object" },
 	"provision.HelperInput.JWT": func(n *Node) { n.AnyOf, n.Type = nil, "null" },

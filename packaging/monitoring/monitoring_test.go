@@ -13,7 +13,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 )
 
 const (
@@ -130,21 +130,21 @@ func TestEveryNamedSeriesExists(t *testing.T) {
 }
 
 // series is the row of a series, also by the names that a histogram is exposed under.
-func series(name string) (control.SeriesRow, bool) {
-	for _, row := range control.Series {
-		if row.Name == name && row.Kind != control.Histogram {
+func series(name string) (api.SeriesRow, bool) {
+	for _, row := range api.Series {
+		if row.Name == name && row.Kind != api.Histogram {
 			return row, true
 		}
 		for _, suffix := range []string{"_bucket", "_sum", "_count"} {
-			if row.Kind == control.Histogram && row.Name+suffix == name {
+			if row.Kind == api.Histogram && row.Name+suffix == name {
 				return row, true
 			}
 		}
 	}
-	return control.SeriesRow{}, false
+	return api.SeriesRow{}, false
 }
 
-func checkMatcher(t *testing.T, where string, row control.SeriesRow, label, op, value string) {
+func checkMatcher(t *testing.T, where string, row api.SeriesRow, label, op, value string) {
 	t.Helper()
 	if label == "instance" || label == "job" {
 		return

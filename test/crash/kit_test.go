@@ -22,7 +22,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/identity"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
@@ -122,7 +122,7 @@ type machine struct {
 	began  int // of the log, at the last start
 	cmd    *exec.Cmd
 	done   chan struct{}
-	client *control.Client
+	client *api.Client
 }
 
 // newMachine makes a machine that was never started. Without beacons its discovery is off.
@@ -146,7 +146,7 @@ func newMachine(name, dir string, beacons int, args ...string) (*machine, error)
 		discovery = fmt.Sprintf("--discovery=:%d", beacons)
 	}
 	n.args = append(n.args, discovery, "--state-dir="+n.dir)
-	n.client = control.DialAdmin(statedir.SocketPath(n.dir))
+	n.client = api.DialAdmin(statedir.SocketPath(n.dir))
 	return n, nil
 }
 
@@ -222,12 +222,12 @@ func call[T any](n *machine, verb wire.Verb, payload []byte) (doc T, err error) 
 
 func request(doc any) []byte { b, _ := json.Marshal(doc); return b }
 
-func (n *machine) status() (control.NodeStatus, error) {
-	return call[control.NodeStatus](n, wire.VerbStatus, request(wire.StatusRequest{What: "node"}))
+func (n *machine) status() (api.NodeStatus, error) {
+	return call[api.NodeStatus](n, wire.VerbStatus, request(wire.StatusRequest{What: "node"}))
 }
 
-func (n *machine) cluster() (control.ClusterStatus, error) {
-	return call[control.ClusterStatus](n, wire.VerbStatus, request(wire.StatusRequest{What: "cluster"}))
+func (n *machine) cluster() (api.ClusterStatus, error) {
+	return call[api.ClusterStatus](n, wire.VerbStatus, request(wire.StatusRequest{What: "cluster"}))
 }
 
 func (n *machine) change(r wire.ClusterRequest) error {
@@ -244,33 +244,33 @@ func (n *machine) queue(op, id string) error {
 	return err
 }
 
-func (n *machine) queueState(id string) (control.QueueShow, error) {
-	return call[control.QueueShow](n, wire.VerbQueue, request(wire.QueueRequest{Op: "show", ID: id}))
+func (n *machine) queueState(id string) (api.QueueShow, error) {
+	return call[api.QueueShow](n, wire.VerbQueue, request(wire.QueueRequest{Op: "show", ID: id}))
 }
 
 func (n *machine) enroll(op wire.ControlOp, argument []byte) error {
-	_, err := call[control.Done](n, wire.VerbEnrollControl, (&wire.EnrollControl{Op: op, Argument: argument}).Append(nil))
+	_, err := call[api.Done](n, wire.VerbEnrollControl, (&wire.EnrollControl{Op: op, Argument: argument}).Append(nil))
 	return err
 }
 
 // row is the waiting list's row of a machine.
-func (n *machine) row(id string) (control.EnrollRow, bool, error) {
-	list, err := call[control.EnrollList](n, wire.VerbEnrollControl, (&wire.EnrollControl{Op: wire.ControlList}).Append(nil))
+func (n *machine) row(id string) (api.EnrollRow, bool, error) {
+	list, err := call[api.EnrollList](n, wire.VerbEnrollControl, (&wire.EnrollControl{Op: wire.ControlList}).Append(nil))
 	if err != nil {
-		return control.EnrollRow{}, false, err
+		return api.EnrollRow{}, false, err
 	}
 	for _, r := range list.Rows {
 		if r.ID == id {
 			return r, true, nil
 		}
 	}
-	return control.EnrollRow{}, false, nil
+	return api.EnrollRow{}, false, nil
 }
 
 // approve admits a machine that waits; one that does not is no error.
 func (n *machine) approve(id string) error {
 	r, ok, err := n.row(id)
-	if err != nil || !ok || r.Decision != control.DecisionWaiting {
+	if err != nil || !ok || r.Decision != api.DecisionWaiting {
 		return err
 	}
 	key, err := identity.ParsePublicKey(r.Key)
@@ -281,7 +281,7 @@ func (n *machine) approve(id string) error {
 }
 
 // member is a machine as this node's fleet lists it, and how many times.
-func member(c control.ClusterStatus, id string) (m control.MemberStatus, times int) {
+func member(c api.ClusterStatus, id string) (m api.MemberStatus, times int) {
 	for _, x := range c.Members {
 		if x.ID == id {
 			m = x

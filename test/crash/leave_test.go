@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 )
@@ -291,7 +291,7 @@ func acceptsAsLearner(l *lane, c trial) (err error) {
 }
 
 // followRecovered runs recover --follow, unless it is recorded already. A second run would fetch the state again.
-func (n *machine) followRecovered(leader control.NodeStatus, endpoint string) error {
+func (n *machine) followRecovered(leader api.NodeStatus, endpoint string) error {
 	record, _, err := statedir.Peek(n.dir)
 	if err != nil || record.Joined != nil && record.Joined.Signer == leader.PublicKey {
 		return err

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 )
@@ -398,7 +398,7 @@ func forgotten(l *lane, c trial) (err error) {
 	return v.end("solitary", minted, own+"/"+statedir.ConsensusDir, l.fleet+"/"+statedir.FollowDir)
 }
 
-func raised(all []control.ConditionStatus, id string) bool {
+func raised(all []api.ConditionStatus, id string) bool {
 	for _, c := range all {
 		if strings.EqualFold(c.ID, id) {
 			return true

@@ -23,7 +23,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 )
 
 const (
@@ -159,7 +159,7 @@ func (d *demo) start(machine string, flags ...string) {
 		return
 	}
 	d.nodes.Go(func() { d.cancel(fmt.Errorf("%s exited: %v", machine, cmd.Wait())) })
-	d.await(machine+" to start", func() bool { return query[control.NodeStatus](d, machine, "node").Mode != "" })
+	d.await(machine+" to start", func() bool { return query[api.NodeStatus](d, machine, "node").Mode != "" })
 }
 
 // pacectl runs a command on a machine and returns its exit status.

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/host"
 )
 
@@ -92,16 +92,16 @@ func (d *demo) invite() {
 	d.show("cedar", 0, "join", invite)
 	d.awaitJoin("birch")
 	d.awaitJoin("cedar")
-	list := query[control.InviteList](d, "alder", "invite", "list").Invites
+	list := query[api.InviteList](d, "alder", "invite", "list").Invites
 	d.require(len(list) == 1 && list[0].Used == 2, "want one invite that was used twice, got %+v", list)
 }
 
 func (d *demo) approve() {
 	d.start("dogwood")
-	key := query[control.NodeStatus](d, "dogwood", "node").PublicKey
+	key := query[api.NodeStatus](d, "dogwood", "node").PublicKey
 	d.await("dogwood's join request", func() bool {
-		for _, row := range query[control.EnrollList](d, "alder", "approve", "--list").Rows {
-			if row.Key == key && row.Decision == control.DecisionWaiting {
+		for _, row := range query[api.EnrollList](d, "alder", "approve", "--list").Rows {
+			if row.Key == key && row.Decision == api.DecisionWaiting {
 				return true
 			}
 		}
@@ -115,7 +115,7 @@ func (d *demo) approve() {
 
 func (d *demo) awaitJoin(name string) {
 	d.await(name+" to follow alder", func() bool {
-		status := query[control.NodeStatus](d, name, "node")
+		status := query[api.NodeStatus](d, name, "node")
 		return status.Mode == "learner" && status.Leader != nil && status.Leader.Name == "alder"
 	})
 }
@@ -125,7 +125,7 @@ func (d *demo) push() {
 	prompt("alder", "cat site/apply")
 	fmt.Print(d.read("site/apply"))
 	d.pushGreeting(goodGreeting, 0)
-	for _, m := range query[control.ClusterStatus](d, "alder", "status").Members {
+	for _, m := range query[api.ClusterStatus](d, "alder", "status").Members {
 		d.require(m.Configuration == "up to date", "%s is %q", m.Name, m.Configuration)
 	}
 }
@@ -134,7 +134,7 @@ func (d *demo) pushBroken() {
 	const canary = "birch"
 	d.pushGreeting(brokenGreeting, 1, "--canary="+canary)
 	d.show("alder", 0, "machines")
-	status := query[control.ClusterStatus](d, "alder", "status")
+	status := query[api.ClusterStatus](d, "alder", "status")
 	d.require(status.Rollout != nil && status.Rollout.Paused, "the rollout is not paused")
 	for _, m := range status.Members {
 		state, history := "outdated", greeting(m.Name)

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -57,8 +57,8 @@ func TestStrangersKeepNobodyOut(t *testing.T) {
 						// One of each five says nothing; the others say something now and then, as long as they are let.
 						for said := 0; err == nil; said++ {
 							if j > 0 {
-								if _, err = netio.Call(stop, s, wire.VerbHello, hello); err == nil && said == 0 {
-									_, err = netio.Call(stop, s, wire.VerbFleetSummary, summary.Append(nil))
+								if _, err = transport.Call(stop, s, wire.VerbHello, hello); err == nil && said == 0 {
+									_, err = transport.Call(stop, s, wire.VerbFleetSummary, summary.Append(nil))
 								}
 							}
 							select {
@@ -87,7 +87,7 @@ func TestStrangersKeepNobodyOut(t *testing.T) {
 					raw, err = (&net.Dialer{Timeout: 5 * time.Second, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(from, 0))}).DialContext(stop, "tcp4", net.JoinHostPort(a.host.addr.String(), "6680"))
 				})
 				if err == nil {
-					conn := tls.Client(raw, netio.ClientTLS(newKey(byte(i)), netio.ProtocolRaft, nil))
+					conn := tls.Client(raw, transport.ClientTLS(newKey(byte(i)), transport.ProtocolRaft, nil))
 					if conn.HandshakeContext(stop) == nil {
 						end := context.AfterFunc(stop, func() { raw.Close() })
 						conn.Read(make([]byte, 1)) // until it is closed over there
@@ -104,7 +104,7 @@ func TestStrangersKeepNobodyOut(t *testing.T) {
 	}
 	until(t, "every stranger's place is taken", func() (bool, string) {
 		n := a.metrics().of(t, `pace_sessions{kind="stranger"}`)
-		return n >= netio.MaxStrangers, fmt.Sprint(n)
+		return n >= transport.MaxStrangers, fmt.Sprint(n)
 	})
 	began := time.Now()
 	c := l.hosts[3].joined(t, a, "cedar")
@@ -122,7 +122,7 @@ func TestStrangersKeepNobodyOut(t *testing.T) {
 	if ans, code := waiting.enroll(a.endpoint(), wire.EnrollRequest{ID: "waits", Endpoint: h.addr.String() + ":6674", Nonce: [32]byte{1}}); code != 0 || ans.Outcome != wire.OutcomePending {
 		t.Fatalf("%s, %s", code, ans.Outcome)
 	}
-	inbound, full := `pace_sessions{kind="inbound"}`, a.metrics().of(t, refusedSessions(netio.RefuseKeyFull))
+	inbound, full := `pace_sessions{kind="inbound"}`, a.metrics().of(t, refusedSessions(transport.RefuseKeyFull))
 	had := a.metrics().of(t, inbound)
 	const many = 40
 	for range many {
@@ -130,8 +130,8 @@ func TestStrangersKeepNobodyOut(t *testing.T) {
 	}
 	until(t, "all but eight gave way", func() (bool, string) {
 		m := a.metrics()
-		got, n := m.of(t, refusedSessions(netio.RefuseKeyFull))-full, m.of(t, inbound)-had
-		return got >= many-netio.MaxSessionsPerKey && n <= netio.MaxSessionsPerKey, fmt.Sprintf("%v counted, %v more are open", got, n)
+		got, n := m.of(t, refusedSessions(transport.RefuseKeyFull))-full, m.of(t, inbound)-had
+		return got >= many-transport.MaxSessionsPerKey && n <= transport.MaxSessionsPerKey, fmt.Sprintf("%v counted, %v more are open", got, n)
 	})
 	after := a.standing()
 	if after.term != before.term || after.leader != before.leader || after.learners != before.learners+1 {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -98,7 +98,7 @@ func TestAsksFromOneIPv6Network(t *testing.T) {
 	for i := range asks {
 		from := netip.MustParseAddr(fmt.Sprintf("fd00:1::9:%x", i+1))
 		key := identity.NewPrivateKey([32]byte{'6', byte(i), byte(i >> 8)})
-		hub := netio.NewHub(netio.HubConfig{Key: key, Handler: deaf{}, Dialer: func(ctx context.Context, _, addr string) (conn net.Conn, err error) {
+		hub := transport.NewHub(transport.HubConfig{Key: key, Handler: deaf{}, Dialer: func(ctx context.Context, _, addr string) (conn net.Conn, err error) {
 			h.in(func() {
 				conn, err = (&net.Dialer{Timeout: 5 * time.Second, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(from, 0))}).DialContext(ctx, "tcp6", addr)
 			})
@@ -120,7 +120,7 @@ func TestAsksFromOneIPv6Network(t *testing.T) {
 		t.Errorf("%d wait, %d are refused by name; one network has four rows", waiting, full)
 	}
 	m := a.metrics()
-	if got := m.of(t, `pace_enrollment_requests_refused_total{reason="source"}`) + m.of(t, refusedSessions(netio.RefuseSourceFull)); got != asks-4 {
+	if got := m.of(t, `pace_enrollment_requests_refused_total{reason="source"}`) + m.of(t, refusedSessions(transport.RefuseSourceFull)); got != asks-4 {
 		t.Errorf("%v are counted of %d", got, asks-4)
 	}
 	if d, err := a.waiting(); err != nil || len(d.Rows) != 4 {

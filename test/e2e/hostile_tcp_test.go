@@ -22,7 +22,7 @@ import (
 	"time"
 
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -58,24 +58,24 @@ func TestOtherKeysVersionsAndProtocols(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for port, alpn := range map[string]string{"6674": netio.ProtocolSession, "6680": netio.ProtocolRaft} {
-		other := netio.ProtocolRaft
+	for port, alpn := range map[string]string{"6674": transport.ProtocolSession, "6680": transport.ProtocolRaft} {
+		other := transport.ProtocolRaft
 		if alpn == other {
-			other = netio.ProtocolSession
+			other = transport.ProtocolSession
 		}
 		for _, x := range []struct {
 			what   string
 			config *tls.Config
-			reason netio.Refusal
+			reason transport.Refusal
 		}{
-			{"TLS 1.2", &tls.Config{MaxVersion: tls.VersionTLS12, NextProtos: []string{alpn}}, netio.RefuseTLSVersion},
-			{"TLS 1.0", &tls.Config{MinVersion: tls.VersionTLS10, MaxVersion: tls.VersionTLS10, NextProtos: []string{alpn}}, netio.RefuseTLSVersion},
-			{"the other port's protocol", netio.ClientTLS(own, other, nil), netio.RefuseALPN},
-			{"HTTP/2", &tls.Config{NextProtos: []string{"h2", "http/1.1"}}, netio.RefuseALPN},
-			{"no protocol", &tls.Config{}, netio.RefuseALPN},
-			{"no certificate", &tls.Config{NextProtos: []string{alpn}}, netio.RefuseNoCertificate},
-			{"an elliptic key", &tls.Config{NextProtos: []string{alpn}, Certificates: []tls.Certificate{certificate(t, elliptic, &elliptic.PublicKey)}}, netio.RefuseCertificateKind},
-			{"a key of small order", &tls.Config{NextProtos: []string{alpn}, Certificates: []tls.Certificate{smallOrder(t)}}, netio.RefuseKey},
+			{"TLS 1.2", &tls.Config{MaxVersion: tls.VersionTLS12, NextProtos: []string{alpn}}, transport.RefuseTLSVersion},
+			{"TLS 1.0", &tls.Config{MinVersion: tls.VersionTLS10, MaxVersion: tls.VersionTLS10, NextProtos: []string{alpn}}, transport.RefuseTLSVersion},
+			{"the other port's protocol", transport.ClientTLS(own, other, nil), transport.RefuseALPN},
+			{"HTTP/2", &tls.Config{NextProtos: []string{"h2", "http/1.1"}}, transport.RefuseALPN},
+			{"no protocol", &tls.Config{}, transport.RefuseALPN},
+			{"no certificate", &tls.Config{NextProtos: []string{alpn}}, transport.RefuseNoCertificate},
+			{"an elliptic key", &tls.Config{NextProtos: []string{alpn}, Certificates: []tls.Certificate{certificate(t, elliptic, &elliptic.PublicKey)}}, transport.RefuseCertificateKind},
+			{"a key of small order", &tls.Config{NextProtos: []string{alpn}, Certificates: []tls.Certificate{smallOrder(t)}}, transport.RefuseKey},
 		} {
 			a.counted(x.what+" on "+port, func() {
 				raw, err := l.hosts[1].dial(t.Context(), "tcp", net.JoinHostPort(a.host.addr.String(), port))
@@ -111,7 +111,7 @@ func TestOtherKeysVersionsAndProtocols(t *testing.T) {
 				if errors.Is(err, net.ErrClosed) || strings.Contains(err.Error(), "timeout") {
 					t.Errorf("%s on %s: %v", what, port, err)
 				}
-			}, refusedSessions(netio.RefuseHandshake))
+			}, refusedSessions(transport.RefuseHandshake))
 		}
 	}
 }
@@ -135,7 +135,7 @@ func TestSlowAndOversizedOnBothPorts(t *testing.T) {
 		}
 		return sum
 	}
-	dawdled := []string{refusedSessions(netio.RefuseHandshakesFull), refusedSessions(netio.RefuseHandshakeLate)}
+	dawdled := []string{refusedSessions(transport.RefuseHandshakesFull), refusedSessions(transport.RefuseHandshakeLate)}
 	was := total(dawdled...)
 
 	// Ten addresses with thirty-two connections each, on each port, and more as these end.
@@ -204,7 +204,7 @@ func TestSlowAndOversizedOnBothPorts(t *testing.T) {
 	t.Logf("%v connections were opened", began)
 	until(t, "they are counted", func() (bool, string) {
 		m := a.metrics()
-		got := total(append(dawdled, refusedSessions(netio.RefuseHandshake))...) - was
+		got := total(append(dawdled, refusedSessions(transport.RefuseHandshake))...) - was
 		return got >= began && m.of(t, `pace_sessions{kind="stranger"}`) == 0, fmt.Sprint(got, " of ", began)
 	})
 
@@ -226,7 +226,7 @@ func TestSlowAndOversizedOnBothPorts(t *testing.T) {
 			case <-time.After(patience):
 				t.Errorf("a session that %s stays open", what)
 			}
-		}, refusedSessions(netio.RefuseFirstRequestLate))
+		}, refusedSessions(transport.RefuseFirstRequestLate))
 	}
 	a.counted("a consensus connection that does not name itself", func() {
 		conn := raftDial(t, h, net.JoinHostPort(a.host.addr.String(), "6680"), newKey(3))
@@ -235,17 +235,17 @@ func TestSlowAndOversizedOnBothPorts(t *testing.T) {
 		if n, err := conn.Read(make([]byte, 1)); n != 0 || err == nil {
 			t.Errorf("it is answered: %v", err)
 		}
-	}, refusedSessions(netio.RefuseRaftHeader))
+	}, refusedSessions(transport.RefuseRaftHeader))
 	// Frames that claim more than they may: a stranger's first request, a header of 4 GiB, and a field of the consensus port's.
 	a.counted("a first request of 8 KiB", func() {
 		s := h.client(t, newKey(4)).session(a.endpoint())
 		defer s.Close(nil)
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		defer cancel()
-		if _, err := netio.Call(ctx, s, wire.VerbStatus, make([]byte, 8<<10)); err == nil {
+		if _, err := transport.Call(ctx, s, wire.VerbStatus, make([]byte, 8<<10)); err == nil {
 			t.Error("it is answered")
 		}
-	}, refusedSessions(netio.RefuseFirstRequestTooLarge))
+	}, refusedSessions(transport.RefuseFirstRequestTooLarge))
 	a.counted("a field of 4 GiB", func() {
 		conn := raftDial(t, h, net.JoinHostPort(a.host.addr.String(), "6680"), newKey(4))
 		defer conn.Close()
@@ -254,7 +254,7 @@ func TestSlowAndOversizedOnBothPorts(t *testing.T) {
 		if n, err := conn.Read(make([]byte, 1)); n != 0 || err == nil {
 			t.Errorf("it is answered: %v", err)
 		}
-	}, refusedSessions(netio.RefuseRaftHeader))
+	}, refusedSessions(transport.RefuseRaftHeader))
 
 	if after := a.standing(); after.term != before.term || after.leader != before.leader {
 		t.Errorf("before %+v\nafter  %+v", before, after)
@@ -265,7 +265,7 @@ func TestSlowAndOversizedOnBothPorts(t *testing.T) {
 // falseVoter serves sessions under a key at an endpoint, answers Hello, and offers to be followed.
 type falseVoter struct {
 	t        *testing.T
-	hub      *netio.Hub
+	hub      *transport.Hub
 	opened   chan identity.PublicKey
 	followed chan string
 }
@@ -273,7 +273,7 @@ type falseVoter struct {
 func (h *host) falseVoter(t *testing.T, key identity.PrivateKey, endpoint string) *falseVoter {
 	t.Helper()
 	i := &falseVoter{t: t, opened: make(chan identity.PublicKey, 64), followed: make(chan string, 64)}
-	i.hub = netio.NewHub(netio.HubConfig{Key: key, Handler: i, Dialer: h.dial, Admission: netio.AdmissionFacts{Known: func(identity.PublicKey) bool { return true }}})
+	i.hub = transport.NewHub(transport.HubConfig{Key: key, Handler: i, Dialer: h.dial, Admission: transport.AdmissionFacts{Known: func(identity.PublicKey) bool { return true }}})
 	var l net.Listener
 	var err error
 	h.in(func() { l, err = net.Listen("tcp4", endpoint) })
@@ -289,9 +289,9 @@ func (h *host) falseVoter(t *testing.T, key identity.PrivateKey, endpoint string
 	return i
 }
 
-func (i *falseVoter) ServeStream(_ context.Context, _ *netio.Session, stream net.Conn) {
+func (i *falseVoter) ServeStream(_ context.Context, _ *transport.Session, stream net.Conn) {
 	defer stream.Close()
-	row, payload, refused := netio.ReadRequest(stream)
+	row, payload, refused := transport.ReadRequest(stream)
 	if refused != nil {
 		return
 	}
@@ -299,10 +299,10 @@ func (i *falseVoter) ServeStream(_ context.Context, _ *netio.Session, stream net
 		i.followed <- string(payload)
 	}
 	b, _ := json.Marshal(wire.Hello{ID: "x", Wire: []int{wire.ProtocolVersion}, Format: 1})
-	netio.WriteReply(stream, wire.StatusOK, b)
+	transport.WriteReply(stream, wire.StatusOK, b)
 }
-func (i *falseVoter) SessionOpened(s *netio.Session)      { i.opened <- s.Peer() }
-func (i *falseVoter) SessionClosed(*netio.Session, error) {}
+func (i *falseVoter) SessionOpened(s *transport.Session)      { i.opened <- s.Peer() }
+func (i *falseVoter) SessionClosed(*transport.Session, error) {}
 
 // TestKeysBeyondTheirRole: a learner's key is no voter's where the fleet is followed, and another fleet's voter has no word
 // here, on either port. What a learner's key may ask is TestStrangerCanNeitherFeedNorVoteNorAppend.
@@ -340,11 +340,11 @@ func TestKeysBeyondTheirRole(t *testing.T) {
 		for _, x := range []struct {
 			what            string
 			cluster, source string
-			reason          netio.Refusal
+			reason          transport.Refusal
 		}{
-			{"in its own fleet's name", theirs, id, netio.RefuseRaftCluster},
-			{"in this fleet's name", cluster, id, netio.RefuseRaftGuard},
-			{"as a member of this fleet", cluster, b.id(), netio.RefuseRaftGuard},
+			{"in its own fleet's name", theirs, id, transport.RefuseRaftCluster},
+			{"in this fleet's name", cluster, id, transport.RefuseRaftGuard},
+			{"as a member of this fleet", cluster, b.id(), transport.RefuseRaftGuard},
 		} {
 			a.counted("a raft stream of another fleet's voter "+x.what, func() {
 				conn := raftDial(t, l.hosts[3], net.JoinHostPort(a.host.addr.String(), "6680"), key)
@@ -377,7 +377,7 @@ func TestKeysBeyondTheirRole(t *testing.T) {
 		sh(t, "ip", "netns", "exec", c.host.ns, "ip", "neigh", "flush", "all")
 		thief := l.hosts[4].falseVoter(t, key, at)
 		until(t, "cedar counts that another machine answers where it dials", func() (bool, string) {
-			got := c.metrics().of(t, refusedSessions(netio.RefusePeerKey))
+			got := c.metrics().of(t, refusedSessions(transport.RefusePeerKey))
 			return got >= 2, fmt.Sprint(got)
 		})
 		wants(t, c.log.String(), "the machine at that address has an unexpected key", "reason=peer-key",

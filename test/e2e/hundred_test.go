@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 )
@@ -23,7 +23,7 @@ func asked[T any](n *node, verb wire.Verb, request any) (doc T, err error) {
 	if err != nil {
 		return doc, err
 	}
-	b, err := control.DialAdmin(statedir.SocketPath(n.dir)).Call(ctx, verb, payload)
+	b, err := api.DialAdmin(statedir.SocketPath(n.dir)).Call(ctx, verb, payload)
 	if err != nil {
 		return doc, err
 	}
@@ -55,7 +55,7 @@ func TestHundredMachinesGetACommit(t *testing.T) {
 		t.Helper()
 		for _, n := range of {
 			until(t, n.name+" has "+what, func() (bool, string) {
-				d, err := asked[control.ClusterStatus](n, wire.VerbStatus, wire.StatusRequest{What: "cluster"})
+				d, err := asked[api.ClusterStatus](n, wire.VerbStatus, wire.StatusRequest{What: "cluster"})
 				return err == nil && d.View.Mode == "learner" && d.View.Revision >= revision && len(d.Members) == hosts*each,
 					fmt.Sprintf("it is a %s at revision %d of %d with %d members, %v", d.View.Mode, d.View.Revision, revision, len(d.Members), err)
 			}, 3*patience)

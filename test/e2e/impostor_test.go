@@ -15,10 +15,10 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/discovery"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -132,14 +132,14 @@ func (l *lie) summary() wire.Summary {
 
 func (l *lie) serve() error {
 	entropy := func(b []byte) { rand.Read(b) }
-	server := control.NewServer(control.ServerConfig{Backend: &liar{lie: l}})
-	hub := netio.NewHub(netio.HubConfig{Key: l.key(), Handler: &impostorSessions{server}})
+	server := api.NewServer(api.ServerConfig{Backend: &liar{lie: l}})
+	hub := transport.NewHub(transport.HubConfig{Key: l.key(), Handler: &impostorSessions{server}})
 	listener, err := net.Listen("tcp", ":6674")
 	if err != nil {
 		return err
 	}
 	go hub.Serve(listener)
-	port, err := netio.OpenDatagram(netio.DatagramConfig{Listen: netip.MustParseAddrPort("0.0.0.0:6681")})
+	port, err := transport.OpenDatagram(transport.DatagramConfig{Listen: netip.MustParseAddrPort("0.0.0.0:6681")})
 	if err != nil {
 		return err
 	}
@@ -176,29 +176,29 @@ func (l *lie) serve() error {
 }
 
 // impostorSessions hands streams to the verbs.
-type impostorSessions struct{ *control.Server }
+type impostorSessions struct{ *api.Server }
 
-func (s *impostorSessions) ServeStream(ctx context.Context, n *netio.Session, stream net.Conn) {
-	s.Server.ServeStream(ctx, control.Peer{Key: n.Peer(), Addr: n.RemoteAddr(), Session: n}, stream)
+func (s *impostorSessions) ServeStream(ctx context.Context, n *transport.Session, stream net.Conn) {
+	s.Server.ServeStream(ctx, api.Peer{Key: n.Peer(), Addr: n.RemoteAddr(), Session: n}, stream)
 }
-func (s *impostorSessions) SessionOpened(n *netio.Session)      { fmt.Println("session", n.Peer()) }
-func (s *impostorSessions) SessionClosed(*netio.Session, error) {}
+func (s *impostorSessions) SessionOpened(n *transport.Session)      { fmt.Println("session", n.Peer()) }
+func (s *impostorSessions) SessionClosed(*transport.Session, error) {}
 
 // liar answers the verbs of a machine that looks for a fleet; every other one is for members, and it has none.
 type liar struct {
 	lie *lie
-	control.Backend
+	api.Backend
 }
 
-func (l *liar) Access(control.Peer) (wire.Access, *wire.Error) { return wire.AccessAnybody, nil }
+func (l *liar) Access(api.Peer) (wire.Access, *wire.Error) { return wire.AccessAnybody, nil }
 
-func (l *liar) Hello(_ context.Context, p control.Peer, h wire.Hello) (wire.Hello, error) {
+func (l *liar) Hello(_ context.Context, p api.Peer, h wire.Hello) (wire.Hello, error) {
 	fmt.Println("hello", p.Key, h.ID)
-	p.Session.(*netio.Session).SetHello(h, time.Now())
+	p.Session.(*transport.Session).SetHello(h, time.Now())
 	return wire.Hello{ID: l.lie.summary().Node, Cluster: l.lie.Cluster, Wire: []int{wire.ProtocolVersion}, Format: 1, ClockMS: time.Now().UnixMilli()}, nil
 }
 
-func (l *liar) FleetSummary(_ context.Context, p control.Peer, nonce [32]byte) (wire.FleetSummaryAnswer, error) {
+func (l *liar) FleetSummary(_ context.Context, p api.Peer, nonce [32]byte) (wire.FleetSummaryAnswer, error) {
 	fmt.Println("summary", p.Key)
 	s := l.lie.summary()
 	raw, _ := wire.FitSummary(&s)
@@ -206,7 +206,7 @@ func (l *liar) FleetSummary(_ context.Context, p control.Peer, nonce [32]byte) (
 	return wire.FleetSummaryAnswer{Summary: s, Raw: raw, Key: key, Signature: l.lie.key().Sign(wire.FleetSummaryMessage(nonce, raw, key))}, nil
 }
 
-func (l *liar) Enroll(ctx context.Context, p control.Peer, r wire.EnrollRequest, _ func(wire.EnrollAnswer) error) (wire.EnrollAnswer, func() error, error) {
+func (l *liar) Enroll(ctx context.Context, p api.Peer, r wire.EnrollRequest, _ func(wire.EnrollAnswer) error) (wire.EnrollAnswer, func() error, error) {
 	fmt.Println("enroll", p.Key, r.ID)
 	a := wire.EnrollAnswer{Outcome: wire.OutcomePending, Signer: l.lie.key().Public()}
 	switch l.lie.Answer {

@@ -23,8 +23,8 @@ import (
 	"time"
 
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
 	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -131,7 +131,7 @@ func refusedRequests(code wire.ErrorCode) string {
 	return fmt.Sprintf("pace_requests_refused_total{reason=%q}", code.String())
 }
 
-func refusedSessions(reason netio.Refusal) string {
+func refusedSessions(reason transport.Refusal) string {
 	return fmt.Sprintf("pace_sessions_refused_total{reason=%q}", reason.String())
 }
 
@@ -267,13 +267,13 @@ func newKey(b byte) identity.PrivateKey {
 // client is a machine of our own making: it speaks the protocol under any key, from inside a host.
 type client struct {
 	t   *testing.T
-	hub *netio.Hub
+	hub *transport.Hub
 	key identity.PrivateKey
 }
 
 func (h *host) client(t *testing.T, key identity.PrivateKey) *client {
 	c := &client{t: t, key: key}
-	c.hub = netio.NewHub(netio.HubConfig{Key: key, Handler: deaf{}, Dialer: h.dial})
+	c.hub = transport.NewHub(transport.HubConfig{Key: key, Handler: deaf{}, Dialer: h.dial})
 	t.Cleanup(c.hub.Close)
 	return c
 }
@@ -287,7 +287,7 @@ func (h *host) clientFrom(t *testing.T, key identity.PrivateKey, from netip.Addr
 		})
 		return conn, err
 	}
-	c.hub = netio.NewHub(netio.HubConfig{Key: key, Handler: deaf{}, Dialer: dial})
+	c.hub = transport.NewHub(transport.HubConfig{Key: key, Handler: deaf{}, Dialer: dial})
 	t.Cleanup(c.hub.Close)
 	return c
 }
@@ -295,12 +295,12 @@ func (h *host) clientFrom(t *testing.T, key identity.PrivateKey, from netip.Addr
 // deaf serves nothing.
 type deaf struct{}
 
-func (deaf) ServeStream(context.Context, *netio.Session, net.Conn) {}
-func (deaf) SessionOpened(*netio.Session)                          {}
-func (deaf) SessionClosed(*netio.Session, error)                   {}
+func (deaf) ServeStream(context.Context, *transport.Session, net.Conn) {}
+func (deaf) SessionOpened(*transport.Session)                          {}
+func (deaf) SessionClosed(*transport.Session, error)                   {}
 
 // session opens one, waiting out the bound of four a source, and closes it with the test.
-func (c *client) session(endpoint string) *netio.Session {
+func (c *client) session(endpoint string) *transport.Session {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
 	defer cancel()
@@ -320,16 +320,16 @@ func (c *client) asks(endpoint string, verb wire.Verb, payload []byte) ([]byte, 
 	return c.asksOn(s, verb, payload)
 }
 
-func (c *client) asksOn(s *netio.Session, verb wire.Verb, payload []byte) ([]byte, wire.ErrorCode) {
+func (c *client) asksOn(s *transport.Session, verb wire.Verb, payload []byte) ([]byte, wire.ErrorCode) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
 	defer cancel()
-	b, err := netio.Call(ctx, s, verb, payload)
+	b, err := transport.Call(ctx, s, verb, payload)
 	return b, codeOf(c.t, err)
 }
 
 // greeted opens a session and says Hello on it.
-func (c *client) greeted(endpoint string, h wire.Hello) *netio.Session {
+func (c *client) greeted(endpoint string, h wire.Hello) *transport.Session {
 	c.t.Helper()
 	s := c.session(endpoint)
 	h.Wire, h.Format, h.ClockMS = []int{wire.ProtocolVersion}, 1, time.Now().UnixMilli()

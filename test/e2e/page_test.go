@@ -17,8 +17,8 @@ import (
 
 	"github.com/chromedp/chromedp/kb"
 
+	"pace-node/internal/api"
 	"pace-node/internal/bundle/bundletest"
-	"pace-node/internal/control"
 )
 
 // pageAddress is the page of a node that was started with metered, seen from its own host.
@@ -27,7 +27,7 @@ const pageAddress = "http://127.0.0.1:6690/"
 // dashboard returns a one-time link to the node's page.
 func (n *node) dashboard() string {
 	n.t.Helper()
-	var link control.Dashboard
+	var link api.Dashboard
 	out, err := n.pacectl("dashboard", "--json")
 	if err != nil || json.Unmarshal([]byte(out), &link) != nil {
 		n.t.Fatalf("pacectl dashboard: %v: %s", err, out)

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -199,7 +199,7 @@ func TestStrangerCanNeitherFeedNorVoteNorAppend(t *testing.T) {
 				r.Signature = c.key.Sign(r.Message())
 			}
 			a.counted("Enroll with "+c.what, func() {
-				var s *netio.Session
+				var s *transport.Session
 				if c.mute {
 					s = stranger.session(a.endpoint())
 				} else {
@@ -326,19 +326,19 @@ func consensusPort(t *testing.T, a, learner *node, mallory *host, cluster string
 		what   string
 		key    identity.PrivateKey
 		header []byte
-		reason netio.Refusal
+		reason transport.Refusal
 	}{
-		{"another cluster", own, header("ffffffffffffffffffffffffffffffff", member, founder, 0), netio.RefuseRaftCluster},
-		{"another cluster, a learner's key", stolen, header("ffffffffffffffffffffffffffffffff", member, founder, 0), netio.RefuseRaftCluster},
-		{"another target", own, header(cluster, member, member, 0), netio.RefuseRaftTarget},
-		{"the founder's own id", own, header(cluster, founder, founder, 0), netio.RefuseRaftSource},
-		{"another epoch", own, header(cluster, member, founder, 7), netio.RefuseRaftEpoch},
-		{"a member's id under one's own key", own, header(cluster, member, founder, 0), netio.RefuseRaftGuard},
-		{"an id of one's own", own, header(cluster, "mallory", founder, 0), netio.RefuseRaftGuard},
-		{"a learner's id under the learner's key", stolen, header(cluster, member, founder, 0), netio.RefuseRaftGuard},
-		{"an id of one's own under a learner's key", stolen, header(cluster, "mallory", founder, 0), netio.RefuseRaftGuard},
-		{"a field of 4 GiB", own, []byte{0xff, 0xff, 0xff, 0xff}, netio.RefuseRaftHeader},
-		{"three fields and an epoch of 4 bytes", own, append(header(cluster, member, founder, 0)[:len(header(cluster, member, founder, 0))-12], 0, 0, 0, 4, 0, 0, 0, 0), netio.RefuseRaftHeader},
+		{"another cluster", own, header("ffffffffffffffffffffffffffffffff", member, founder, 0), transport.RefuseRaftCluster},
+		{"another cluster, a learner's key", stolen, header("ffffffffffffffffffffffffffffffff", member, founder, 0), transport.RefuseRaftCluster},
+		{"another target", own, header(cluster, member, member, 0), transport.RefuseRaftTarget},
+		{"the founder's own id", own, header(cluster, founder, founder, 0), transport.RefuseRaftSource},
+		{"another epoch", own, header(cluster, member, founder, 7), transport.RefuseRaftEpoch},
+		{"a member's id under one's own key", own, header(cluster, member, founder, 0), transport.RefuseRaftGuard},
+		{"an id of one's own", own, header(cluster, "mallory", founder, 0), transport.RefuseRaftGuard},
+		{"a learner's id under the learner's key", stolen, header(cluster, member, founder, 0), transport.RefuseRaftGuard},
+		{"an id of one's own under a learner's key", stolen, header(cluster, "mallory", founder, 0), transport.RefuseRaftGuard},
+		{"a field of 4 GiB", own, []byte{0xff, 0xff, 0xff, 0xff}, transport.RefuseRaftHeader},
+		{"three fields and an epoch of 4 bytes", own, append(header(cluster, member, founder, 0)[:len(header(cluster, member, founder, 0))-12], 0, 0, 0, 4, 0, 0, 0, 0), transport.RefuseRaftHeader},
 	} {
 		a.counted("a stream of "+x.what, func() {
 			conn := raftDial(t, mallory, addr, x.key)
@@ -356,11 +356,11 @@ func consensusPort(t *testing.T, a, learner *node, mallory *host, cluster string
 	for _, x := range []struct {
 		what   string
 		config *tls.Config
-		reason netio.Refusal
+		reason transport.Refusal
 	}{
-		{"the sessions' protocol", netio.ClientTLS(own, netio.ProtocolSession, nil), netio.RefuseALPN},
-		{"TLS 1.2", &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12, NextProtos: []string{netio.ProtocolRaft}}, netio.RefuseTLSVersion},
-		{"no certificate", &tls.Config{InsecureSkipVerify: true, NextProtos: []string{netio.ProtocolRaft}}, netio.RefuseNoCertificate},
+		{"the sessions' protocol", transport.ClientTLS(own, transport.ProtocolSession, nil), transport.RefuseALPN},
+		{"TLS 1.2", &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12, NextProtos: []string{transport.ProtocolRaft}}, transport.RefuseTLSVersion},
+		{"no certificate", &tls.Config{InsecureSkipVerify: true, NextProtos: []string{transport.ProtocolRaft}}, transport.RefuseNoCertificate},
 	} {
 		a.counted("a connection with "+x.what, func() {
 			raw, err := mallory.dial(t.Context(), "tcp", addr)
@@ -390,7 +390,7 @@ func raftDial(t *testing.T, h *host, addr string, key identity.PrivateKey) *tls.
 	if err != nil {
 		t.Fatal(err)
 	}
-	conn := tls.Client(raw, netio.ClientTLS(key, netio.ProtocolRaft, nil))
+	conn := tls.Client(raw, transport.ClientTLS(key, transport.ProtocolRaft, nil))
 	if err := conn.Handshake(); err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/wire"
 )
 
@@ -121,7 +121,7 @@ func (l *lab) threeVoters(ctx context.Context) error {
 		if _, err := n.says(ctx, sayApplied); err != nil {
 			return err
 		}
-		st, err := status[control.NodeStatus](ctx, n, "node")
+		st, err := status[api.NodeStatus](ctx, n, "node")
 		if err != nil {
 			return err
 		}
@@ -129,7 +129,7 @@ func (l *lab) threeVoters(ctx context.Context) error {
 			return err
 		}
 		if err := until(ctx, n.name+" is a voter", func() error {
-			if st, err := status[control.NodeStatus](ctx, n, "node"); err != nil || st.Mode != "voter" {
+			if st, err := status[api.NodeStatus](ctx, n, "node"); err != nil || st.Mode != "voter" {
 				return fmt.Errorf("it is a %s (%w)", st.Mode, err)
 			}
 			return nil
@@ -154,7 +154,7 @@ func (l *lab) level(ctx context.Context) (leader *node, err error) {
 		leader = nil
 		var revision uint64
 		for _, n := range l.nodes {
-			st, err := status[control.ClusterStatus](ctx, n, "cluster")
+			st, err := status[api.ClusterStatus](ctx, n, "cluster")
 			switch {
 			case err != nil:
 				return err

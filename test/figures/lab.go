@@ -17,7 +17,7 @@ import (
 	"sync"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/identity"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
@@ -248,7 +248,7 @@ func (l *lab) close() {
 	os.RemoveAll(l.dir)
 }
 
-func (n *node) admin() *control.Client { return control.DialAdmin(statedir.SocketPath(n.dir)) }
+func (n *node) admin() *api.Client { return api.DialAdmin(statedir.SocketPath(n.dir)) }
 
 // status is a document of the node, asked over its administrators' socket.
 func status[T any](ctx context.Context, n *node, what string) (T, error) {
@@ -265,18 +265,18 @@ func status[T any](ctx context.Context, n *node, what string) (T, error) {
 }
 
 // waiting are the rows of a leader's waiting list.
-func (n *node) waiting(ctx context.Context) ([]control.EnrollRow, error) {
+func (n *node) waiting(ctx context.Context) ([]api.EnrollRow, error) {
 	c := wire.EnrollControl{Op: wire.ControlList}
 	b, err := n.admin().Call(ctx, wire.VerbEnrollControl, c.Append(nil))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", n.name, err)
 	}
-	var list control.EnrollList
+	var list api.EnrollList
 	return list.Rows, errors.Join(json.Unmarshal(b, &list), nil)
 }
 
 // approve admits one row, as a person's --enroll-approve does.
-func (n *node) approve(ctx context.Context, row control.EnrollRow) error {
+func (n *node) approve(ctx context.Context, row api.EnrollRow) error {
 	key, err := identity.ParsePublicKey(row.Key)
 	if err != nil {
 		return err

@@ -14,14 +14,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/control"
 	"pace-node/internal/enroll"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/netio"
 	whole "pace-node/internal/node"
 	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
 	"pace-node/internal/version"
 	"pace-node/internal/wire"
 )
@@ -172,7 +172,7 @@ func (n *node) queue(ctx context.Context, op string) error {
 // heard waits until the leader has heard so many members, itself included.
 func (n *node) heard(ctx context.Context, count int) error {
 	return lookUntil(ctx, fmt.Sprintf("the leader has heard all %d members", count), func() (bool, error) {
-		st, err := status[control.ClusterStatus](ctx, n, "cluster")
+		st, err := status[api.ClusterStatus](ctx, n, "cluster")
 		if err != nil {
 			return false, err
 		}
@@ -191,22 +191,22 @@ func (n *node) heard(ctx context.Context, count int) error {
 type dead struct {
 	ids    []string
 	keys   []identity.PrivateKey
-	hubs   []*netio.Hub
+	hubs   []*transport.Hub
 	leader string
-	open   []*netio.Session
+	open   []*transport.Session
 }
 
 // mute takes every stream and says nothing.
 type mute struct{}
 
-func (mute) ServeStream(ctx context.Context, s *netio.Session, _ net.Conn) {
+func (mute) ServeStream(ctx context.Context, s *transport.Session, _ net.Conn) {
 	select {
 	case <-ctx.Done():
 	case <-s.Done():
 	}
 }
-func (mute) SessionOpened(*netio.Session)        {}
-func (mute) SessionClosed(*netio.Session, error) {}
+func (mute) SessionOpened(*transport.Session)        {}
+func (mute) SessionClosed(*transport.Session, error) {}
 
 func newDead(leader string, count int) *dead {
 	d := &dead{leader: leader}
@@ -216,7 +216,7 @@ func newDead(leader string, count int) *dead {
 		d.ids = append(d.ids, fmt.Sprintf("dead-%03d", i))
 		d.keys = append(d.keys, identity.NewPrivateKey(seed))
 	}
-	d.hubs, d.open = make([]*netio.Hub, count), make([]*netio.Session, count)
+	d.hubs, d.open = make([]*transport.Hub, count), make([]*transport.Session, count)
 	return d
 }
 
@@ -232,8 +232,8 @@ func (d *dead) join(ctx context.Context, cluster string) error {
 	return each(len(d.ids), func(i int) error {
 		ctx, cancel := context.WithTimeout(ctx, eventTimeout)
 		defer cancel()
-		d.hubs[i] = netio.NewHub(netio.HubConfig{Key: d.keys[i], Handler: mute{}, Loopback: true,
-			Admission: netio.AdmissionFacts{Known: func(identity.PublicKey) bool { return true }, Member: func(identity.PublicKey) bool { return true }}})
+		d.hubs[i] = transport.NewHub(transport.HubConfig{Key: d.keys[i], Handler: mute{}, Loopback: true,
+			Admission: transport.AdmissionFacts{Known: func(identity.PublicKey) bool { return true }, Member: func(identity.PublicKey) bool { return true }}})
 		s, err := d.hubs[i].Dial(ctx, d.leader, nil)
 		if err != nil {
 			return err
@@ -243,7 +243,7 @@ func (d *dead) join(ctx context.Context, cluster string) error {
 			b, err := json.Marshal(wire.Hello{ID: d.ids[i], Name: d.ids[i], Platform: version.Platform(), Version: version.Version, Wire: []int{wire.ProtocolVersion}, Format: 1,
 				ClockMS: time.Now().UnixMilli()})
 			if err == nil {
-				_, err = netio.Call(ctx, s, wire.VerbHello, b)
+				_, err = transport.Call(ctx, s, wire.VerbHello, b)
 			}
 			return err
 		}
@@ -255,7 +255,7 @@ func (d *dead) join(ctx context.Context, cluster string) error {
 		ask := enroll.NewAsk([]identity.PublicKey{s.Peer()}, cluster, d.ids[i], d.keys[i].Public(), "127.0.0.1:1", nonce)
 		for range 3 {
 			r := ask.Request(d.keys[i])
-			b, err := netio.Call(ctx, s, wire.VerbEnroll, r.Append(nil))
+			b, err := transport.Call(ctx, s, wire.VerbEnroll, r.Append(nil))
 			if err != nil {
 				return err
 			}
@@ -283,7 +283,7 @@ func (d *dead) tell(ctx context.Context, cluster string) error {
 		e := wire.StartupEvent{Cluster: cluster, Node: d.ids[i], Component: wire.ComponentProvision, Sequence: 1, At: uint64(time.Now().Unix()), Version: version.Version}
 		e.BootID[7], e.BootID[15] = 1, byte(i)
 		e.Signature = d.keys[i].Sign(e.Message())
-		b, err := netio.Call(ctx, d.open[i], wire.VerbStartupEvent, e.Append(nil))
+		b, err := transport.Call(ctx, d.open[i], wire.VerbStartupEvent, e.Append(nil))
 		if err != nil {
 			return err
 		}

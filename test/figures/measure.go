@@ -16,7 +16,7 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 )
@@ -272,7 +272,7 @@ func powerOnce(ctx context.Context, m *measurer, figure, count int) error {
 			last = e.Time
 		}
 	}
-	st, err := status[control.ClusterStatus](ctx, founder, "cluster")
+	st, err := status[api.ClusterStatus](ctx, founder, "cluster")
 	if err != nil {
 		return err
 	}
@@ -320,7 +320,7 @@ func (l *lab) commitToAll(ctx context.Context, m *measurer, founder *node) error
 			continue
 		}
 		for {
-			st, err := status[control.ClusterStatus](ctx, n, "cluster")
+			st, err := status[api.ClusterStatus](ctx, n, "cluster")
 			if err != nil {
 				return err
 			}
@@ -356,7 +356,7 @@ func (l *lab) eldest(ctx context.Context) (*node, error) {
 	}
 	var all []own
 	for _, n := range l.nodes {
-		st, err := status[control.ClusterStatus](ctx, n, "cluster")
+		st, err := status[api.ClusterStatus](ctx, n, "cluster")
 		if err != nil {
 			return nil, err
 		}

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"pace-node/internal/control"
+	"pace-node/internal/api"
 	"pace-node/internal/wire"
 )
 
@@ -290,7 +290,7 @@ func provisionDead(ctx context.Context, m *measurer, sizes provisionSizes) error
 		return err
 	}
 	defer ms.stop()
-	st, err := status[control.ClusterStatus](ctx, leader, "cluster")
+	st, err := status[api.ClusterStatus](ctx, leader, "cluster")
 	if err != nil {
 		return err
 	}
@@ -425,7 +425,7 @@ func provisionFailover(ctx context.Context, m *measurer, sizes provisionSizes) e
 		if _, err := v.says(ctx, sayApplied); err != nil {
 			return err
 		}
-		st, err := status[control.NodeStatus](ctx, v, "node")
+		st, err := status[api.NodeStatus](ctx, v, "node")
 		if err != nil {
 			return err
 		}
@@ -433,7 +433,7 @@ func provisionFailover(ctx context.Context, m *measurer, sizes provisionSizes) e
 			return err
 		}
 		if err := lookUntil(ctx, name+" is a voter", func() (bool, error) {
-			st, err := status[control.NodeStatus](ctx, leader, "node")
+			st, err := status[api.NodeStatus](ctx, leader, "node")
 			return err == nil && st.Voters == i+2, err
 		}); err != nil {
 			return err

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"pace-node/internal/api"
 	"pace-node/internal/bundle"
-	"pace-node/internal/control"
 	"pace-node/internal/rollout"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
@@ -113,7 +113,7 @@ func (n *node) push(ctx context.Context, file []byte) error {
 	}
 	return lookUntil(ctx, "every machine is up to date", func() (bool, error) {
 		time.Sleep(100 * time.Millisecond) // as pacectl push does; asking more often would load the leader
-		fleet, err := status[control.ClusterStatus](ctx, n, "cluster")
+		fleet, err := status[api.ClusterStatus](ctx, n, "cluster")
 		done := true
 		for _, m := range fleet.Members {
 			if m.ConfigurationError != "" {

@@ -1,0 +1,48 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+
+	"pace-node/internal/wire"
+)
+
+// Backend is the node that answers requests. Calls are concurrent. ctx ends with the stream or the server.
+//
+// A *wire.Error is sent unchanged, a context error as "busy", and any other error as "refused-by-rule".
+// Documents may hold raw text from other machines, so escape it before printing.
+type Backend interface {
+	// Access returns the current role of p's key: AccessAnybody for a stranger, AccessMember for a learner,
+	// AccessAdministrator for a voter, or AccessLeader. A removed machine gets CodeRevoked. p is never local.
+	Access(p Peer) (wire.Access, *wire.Error)
+
+	// Hello stores the peer's Hello with the session and returns this node's.
+	Hello(ctx context.Context, p Peer, h wire.Hello) (wire.Hello, error)
+	// Enroll answers a join request. If wait is not nil, the stream stays open until wait returns or ctx ends.
+	// push sends a later answer. It blocks until the first answer is sent, so call it from another goroutine.
+	Enroll(ctx context.Context, p Peer, r wire.EnrollRequest, push func(wire.EnrollAnswer) error) (
+		first wire.EnrollAnswer, wait func() error, err error)
+	// Redeem uses an invite to pre-approve the peer. An error means that a retry may succeed.
+	Redeem(ctx context.Context, p Peer, r wire.RedeemRequest) (wire.RedeemAnswer, error)
+	// EnrollControl returns the JSON of EnrollList for "list", and of Done for other operations.
+	EnrollControl(ctx context.Context, p Peer, c wire.EnrollControl) ([]byte, error)
+	// Follow accepts a follower. serve then pushes encoded payloads, from one goroutine, until it fails or ctx ends.
+	// A voter runs one serve for each learner, so keep its stack small.
+	Follow(ctx context.Context, p Peer, r wire.FollowRequest) (serve func(push func(...[]byte) error) error, err error)
+	Announce(ctx context.Context, p Peer, a wire.Announce) error
+	StartupEvent(ctx context.Context, p Peer, e wire.StartupEvent) (wire.StartupEventAnswer, error)
+	Query(ctx context.Context, p Peer) (wire.QueryAnswer, error)
+	Work(ctx context.Context, p Peer, w wire.WorkRequest) (wire.WorkAnswer, error)
+	// Status returns the JSON document that r.What names, such as NodeStatus or ClusterStatus.
+	Status(ctx context.Context, p Peer, r wire.StatusRequest) (json.RawMessage, error)
+	// Cluster changes the fleet. The answer's Text is a sentence for the administrator.
+	Cluster(ctx context.Context, p Peer, r wire.ClusterRequest) (wire.ClusterAnswer, error)
+	// Queue returns the JSON of QueueList, QueueShow, HelperRun or Done, depending on r.Op.
+	Queue(ctx context.Context, p Peer, r wire.QueueRequest) (json.RawMessage, error)
+	// Bundle answers Push, BundleOrder and BundlePart. Package rollout defines their payloads.
+	Bundle(ctx context.Context, p Peer, verb wire.Verb, payload []byte) ([]byte, error)
+	FleetSummary(ctx context.Context, p Peer, nonce [32]byte) (wire.FleetSummaryAnswer, error)
+}
+
+// EncodeDocument is the JSON of a document as Backend returns it.
+func EncodeDocument(v any) ([]byte, error) { return json.Marshal(v) }

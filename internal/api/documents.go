@@ -1,0 +1,512 @@
+package api
+
+import (
+	"encoding/json"
+	"net"
+	"strconv"
+
+	"pace-node/internal/wire"
+)
+
+// DocumentVersion is "v" in every document. Raise it when a field changes or is removed, not when one is added.
+const DocumentVersion = 1
+
+// DefaultRaftPort is the default port of --listen-raft.
+const DefaultRaftPort = 6680
+
+// Values of MemberStatus.Status.
+const (
+	Online  = "online"
+	Offline = "offline"
+	Unknown = "unknown" // a learner without a leader cannot see other learners
+)
+
+// Durations are milliseconds, and dates are Unix seconds. Text from other machines must be escaped before it is shown.
+
+// Identity is what --print-identity prints.
+type Identity struct {
+	V            int    `json:"v"`
+	NodeID       string `json:"node_id"`
+	PublicKey    string `json:"public_key"` // base64url
+	Host         string `json:"host"`       // advertised, without a port
+	RaftPort     int    `json:"raft_port"`
+	ClusterAdmit string `json:"cluster_admit"` // the value for --cluster-admit
+}
+
+// Surfaces is what --print-surfaces prints: the ports and sockets that the node opens.
+type Surfaces struct {
+	V        int          `json:"v"`
+	Surfaces []SurfaceRow `json:"surfaces"`
+	StateDir string       `json:"state_dir"`
+	Seeds    []string     `json:"seeds"`
+	Pin      string       `json:"pin,omitempty"`
+}
+
+// SurfaceRow is one port or socket.
+type SurfaceRow struct {
+	Name  string `json:"name"`           // node, raft, discovery-beacon, discovery-reply, admin, admin-socket
+	Proto string `json:"proto"`          // tcp, udp, unix, pipe
+	Port  int    `json:"port,omitempty"` // absent for a socket or a random port
+	Bind  string `json:"bind"`           // an address, * for all, or a path
+	Scope string `json:"scope"`          // loopback, segment, network
+}
+
+// ServiceChange is what --install-service and --uninstall-service print.
+type ServiceChange struct {
+	V        int      `json:"v"`
+	Service  string   `json:"service"`
+	Changed  []string `json:"changed"` // one sentence per change
+	Notes    []string `json:"notes"`
+	StateDir string   `json:"state_dir"`
+	Settings string   `json:"settings"` // a file or a registry key
+}
+
+// Window says whether join requests are auto-approved, and for how long.
+type Window struct {
+	Armed   bool  `json:"armed"`
+	LeftMS  int64 `json:"left_ms,omitempty"`
+	ArmedAt int64 `json:"armed_at,omitempty"` // Unix seconds
+	// AskOn is the machine to ask instead, if this one is not the leader. Only the leader knows the window.
+	AskOn string `json:"ask_on,omitempty"`
+}
+
+// Values of EnrollRow.Decision.
+const (
+	DecisionWaiting  = "waiting"
+	DecisionApproved = "approved"
+	DecisionAuto     = "auto-approved"
+	DecisionRejected = "rejected"
+)
+
+// FounderState is the fleet's state in a backup.
+type FounderState struct {
+	Cluster  string
+	Epoch    uint64
+	Revision uint64
+	Members  int
+	State    []byte
+}
+
+// Restoring describes a backup before it is restored.
+type Restoring struct {
+	Cluster  string
+	Name, ID string
+	Epoch    uint64 // the recovery epoch after the restore
+	Revision uint64
+	Members  int
+	At       int64 // Unix seconds; when it was written
+	Version  string
+}
+
+// EnrollList lists the join requests.
+type EnrollList struct {
+	V       int         `json:"v"`
+	Cluster string      `json:"cluster"`
+	Window  Window      `json:"window"`
+	Rows    []EnrollRow `json:"rows"`
+	Full    bool        `json:"full,omitempty"` // new join requests evict others or are refused
+}
+
+// EnrollRow is one join request.
+type EnrollRow struct {
+	Decision string `json:"decision"` // waiting, approved, auto-approved, rejected
+	ID       string `json:"id"`
+	Key      string `json:"key"` // base64url
+	Name     string `json:"name,omitempty"`
+	Platform string `json:"platform,omitempty"`
+	Version  string `json:"version,omitempty"`
+	Endpoint string `json:"endpoint"` // host:port, as the machine claims
+	Source   string `json:"source"`   // where the request came from
+	AgeMS    int64  `json:"age_ms"`   // since the first request
+	HeardMS  int64  `json:"heard_ms"` // since the latest request
+	Attempts uint64 `json:"attempts"`
+	// AddressDiffers is set if the endpoint and the source disagree.
+	AddressDiffers bool `json:"address_differs,omitempty"`
+	// KeyConflict is set if another request or a member has this id with another key.
+	KeyConflict bool `json:"key_conflict,omitempty"`
+	// KeyRejected is set if this key was rejected under another id. It is then not auto-approved.
+	KeyRejected bool `json:"key_rejected,omitempty"`
+	// NameOf is the member that has the same name.
+	NameOf *NameClash `json:"name_of,omitempty"`
+	// ArmedAt is when auto-approve was turned on, if it approved this request. Unix seconds.
+	ArmedAt int64 `json:"armed_at,omitempty"`
+	// Approve is the command that approves a waiting request. Only --enroll-list sets it.
+	Approve string `json:"approve,omitempty"`
+}
+
+// NameClash is a member with the same name as a waiting machine.
+type NameClash struct {
+	ID      string `json:"id"`
+	HeardMS *int64 `json:"heard_ms"` // null: never heard
+}
+
+// Done is the result of a change. Revision is set if the fleet's state changed.
+type Done struct {
+	V        int    `json:"v"`
+	Said     string `json:"text"`
+	Revision uint64 `json:"revision,omitempty"`
+}
+
+// Machine names a machine in a document.
+type Machine struct {
+	ID       string `json:"id"`
+	Name     string `json:"name,omitempty"`
+	Endpoint string `json:"endpoint,omitempty"` // host:port
+}
+
+// View says how current the answering node's information is.
+type View struct {
+	Mode     string `json:"mode"` // solitary, pending, learner, voter
+	Leads    bool   `json:"leads"`
+	Epoch    uint64 `json:"epoch"`
+	Revision uint64 `json:"revision"`
+	AsOfMS   int64  `json:"as_of_ms"` // age of the information; 0 on the leader
+	// LeaderSilentMS is the time without a leader, or 0.
+	LeaderSilentMS int64 `json:"leader_silent_ms"`
+	VotersHeard    int   `json:"voters_heard"` // including this node
+	VotersTotal    int   `json:"voters_total"`
+	// Behind is how many log entries this node knows of and has not applied yet.
+	Behind uint64 `json:"behind"`
+}
+
+// MemberStatus is one member.
+type MemberStatus struct {
+	ID           string            `json:"id"`
+	Key          string            `json:"key"`
+	Name         string            `json:"name,omitempty"`
+	Labels       map[string]string `json:"labels,omitempty"`
+	Role         string            `json:"role"` // voter, learner, voter-pending, leaving
+	Platform     string            `json:"platform,omitempty"`
+	Version      string            `json:"version,omitempty"`
+	Provisioning string            `json:"provisioning,omitempty"`
+	Endpoints    wire.Endpoints    `json:"endpoints"`
+	HeardMS      *int64            `json:"heard_ms"`           // null: not heard since this node started
+	Self         bool              `json:"self,omitempty"`     // the node that answers
+	Arrived      bool              `json:"arrived"`            // it has connected since its approval
+	Admitted     int64             `json:"admitted,omitempty"` // Unix seconds
+	AdmittedBy   string            `json:"admitted_by,omitempty"`
+	AdmittedMS   int64             `json:"admitted_ms,omitempty"` // since its approval, if known
+	Status       string            `json:"status"`                // online, offline or unknown
+	// Admit is the command that promotes a learner. Only --cluster-status sets it.
+	Admit string `json:"admit,omitempty"`
+	// Configuration is "up to date", "outdated", "applying", "failed" or "held". It covers bundles and helpers.
+	// It is empty if nothing configures the machine.
+	Configuration string `json:"configuration,omitempty"`
+	// ConfigurationError is the short cause of a failure, or why the machine is held.
+	ConfigurationError string `json:"configuration_error,omitempty"`
+	// Bundle names the last bundle that the machine applied successfully, such as "20261224-140205".
+	Bundle string `json:"bundle,omitempty"`
+}
+
+// RaftEndpoint returns a voter's consensus endpoint, or where a learner would open one. It is "" if unknown.
+func (m *MemberStatus) RaftEndpoint() string {
+	if host, _, err := net.SplitHostPort(m.Endpoints.FC); err == nil && m.Endpoints.Raft == "" {
+		return net.JoinHostPort(host, strconv.Itoa(DefaultRaftPort))
+	}
+	return m.Endpoints.Raft
+}
+
+// Setting is a setting of the fleet.
+type Setting struct {
+	Name    string `json:"name"`
+	Value   string `json:"value"`
+	Default bool   `json:"default,omitempty"` // nobody has set it
+}
+
+// ClusterStatus describes the fleet. It answers Status "cluster" and "overview".
+type ClusterStatus struct {
+	V          int               `json:"v"`
+	Cluster    string            `json:"cluster"`
+	Created    uint64            `json:"created"` // Unix seconds
+	AgeMS      int64             `json:"age_ms"`  // by this node's clock; never negative
+	Leader     *Machine          `json:"leader"`  // null during an election
+	View       View              `json:"view"`
+	Members    []MemberStatus    `json:"members"` // sorted by id
+	PreApprove []PreApproved     `json:"pre_approved"`
+	Settings   []Setting         `json:"settings"`
+	Conditions []ConditionStatus `json:"conditions"`        // worst first
+	Waiting    []EnrollRow       `json:"waiting,omitempty"` // join requests; in Status "overview" on voters
+	Asks       *Asking           `json:"asks,omitempty"`    // this machine's own join request; in pacectl status
+	// Rollout is absent if no bundle was pushed.
+	Rollout *Rollout `json:"rollout,omitempty"`
+}
+
+// PreApproved is a machine that was approved in advance.
+type PreApproved struct {
+	ID   string `json:"id"`
+	Key  string `json:"key"`
+	Seat bool   `json:"seat,omitempty"` // as a voter
+}
+
+// ConditionStatus is a health check that has something to report.
+type ConditionStatus struct {
+	ID       string `json:"id"`
+	Severity string `json:"severity"` // notice, warning, alert
+	Detail   string `json:"detail"`
+	Remedy   string `json:"remedy"`
+	SinceMS  int64  `json:"since_ms"`
+}
+
+// RecoverPreview says what a recovery on this machine would do. It answers Status "recover".
+type RecoverPreview struct {
+	V       int            `json:"v"`
+	Cluster string         `json:"cluster"`
+	Epoch   uint64         `json:"epoch"` // the new recovery epoch
+	View    View           `json:"view"`
+	Voters  []RecoverVoter `json:"voters"`  // without this machine
+	Members int            `json:"members"` // including this machine
+	Lost    []string       `json:"lost"`    // what may be lost, in sentences
+}
+
+// BackupPart is one part of the fleet's state. It answers Status "backup".
+type BackupPart struct {
+	V        int    `json:"v"`
+	Cluster  string `json:"cluster"`
+	Epoch    uint64 `json:"epoch"`
+	Revision uint64 `json:"revision"`
+	Members  int    `json:"members"`
+	Total    uint64 `json:"total"` // size of all parts, in bytes
+	Offset   uint64 `json:"offset"`
+	Bytes    []byte `json:"bytes"` // base64
+}
+
+// RecoverVoter is a voter that a recovery would demote.
+type RecoverVoter struct {
+	Machine Machine `json:"machine"`
+	HeardMS *int64  `json:"heard_ms"` // null: not heard since this node started
+}
+
+// InterfaceStatus is a network interface that discovery uses or skips.
+type InterfaceStatus struct {
+	Name    string `json:"name"`
+	Address string `json:"address,omitempty"` // with its prefix length
+	Used    bool   `json:"used"`
+	Why     string `json:"why,omitempty"` // why it is skipped
+}
+
+// DiscoveryStatus is the state of discovery.
+type DiscoveryStatus struct {
+	On         bool              `json:"on"`
+	Listener   string            `json:"listener,omitempty"`
+	Answering  string            `json:"answering,omitempty"`
+	Interfaces []InterfaceStatus `json:"interfaces"`
+	Said       string            `json:"said,omitempty"` // why it is off
+}
+
+// NodeStatus is the answer of Status "node".
+type NodeStatus struct {
+	V         int       `json:"v"`
+	Version   string    `json:"version"`
+	Mode      string    `json:"mode"`
+	NodeID    string    `json:"node_id"`
+	Name      string    `json:"name"`
+	PublicKey string    `json:"public_key"`
+	FleetID   string    `json:"fleet_id"`  // the value for --fleet-id; "" if no voter is known
+	FleetPin  string    `json:"fleet_pin"` // the pin that is set, "" if none
+	Leader    *Machine  `json:"leader"`    // null if no leader is heard
+	View      View      `json:"view"`
+	Voters    int       `json:"voters"`
+	Learners  int       `json:"learners"`
+	Window    Window    `json:"auto_approve"`
+	Asks      *Asking   `json:"asks,omitempty"` // while pending
+	Endpoints Endpoints `json:"endpoints"`
+
+	Discovery  DiscoveryStatus   `json:"discovery"`
+	Peers      PeersStatus       `json:"peers"`
+	Seeds      []SeedStatus      `json:"seeds,omitempty"`
+	UptimeMS   int64             `json:"uptime_ms"`
+	StateDir   string            `json:"state_dir"`
+	Conditions []ConditionStatus `json:"conditions"`
+}
+
+// NodeFacts is what the node has seen of its network. It answers Status "doctor".
+type NodeFacts struct {
+	V            int            `json:"v"`
+	BeaconsSent  uint64         `json:"beacons_sent"`
+	BeaconsHeard uint64         `json:"beacons_heard"`
+	Heard        []HeardFrom    `json:"heard"`    // sorted by address
+	Sessions     []SessionFacts `json:"sessions"` // only those that sent Hello
+}
+
+// HeardFrom is an address that sends beacons.
+type HeardFrom struct {
+	Address string `json:"address"`
+	HeardMS int64  `json:"heard_ms"` // since the latest beacon
+	Proven  bool   `json:"proven"`   // it sent a valid proof in the last 90 seconds
+}
+
+// SessionFacts is a session as this node sees it.
+type SessionFacts struct {
+	ID           string `json:"id"` // as claimed in Hello
+	Address      string `json:"address"`
+	Inbound      bool   `json:"inbound"`
+	ClockAheadMS int64  `json:"clock_ahead_ms"` // the other clock minus this one
+	Seen         string `json:"seen,omitempty"` // outbound only: this machine's address as the other end sees it
+}
+
+// Asking is this machine's own join request.
+type Asking struct {
+	Cluster  string `json:"cluster"`
+	Leader   string `json:"leader,omitempty"`
+	Endpoint string `json:"endpoint"`
+	Outcome  string `json:"outcome,omitempty"` // of the last signed answer
+	AskedMS  int64  `json:"asked_ms"`          // since the first request
+	HeardMS  *int64 `json:"heard_ms"`          // since the last signed answer
+	// LeaderName is the name that the leader gave itself. It is empty until the leader has answered.
+	LeaderName string `json:"leader_name,omitempty"`
+}
+
+// SeedStatus is one seed and the result of contacting it.
+type SeedStatus struct {
+	Endpoint string `json:"endpoint"`
+	Origin   string `json:"origin"`
+	Said     string `json:"said,omitempty"`
+}
+
+// Endpoints is where this node serves.
+type Endpoints struct {
+	Advertised string `json:"advertised"` // the host:port that others dial; may be ""
+	Listen     string `json:"listen"`
+	Raft       string `json:"raft,omitempty"` // absent if the consensus port is closed
+	Admin      string `json:"admin,omitempty"`
+}
+
+// PeersStatus counts other machines, fleets and sessions.
+type PeersStatus struct {
+	Heard         int `json:"heard"`         // by beacon
+	Authenticated int `json:"authenticated"` // members that proved their key
+	ForeignFleets int `json:"foreign_fleets"`
+	// ForeignClear is set if no other fleet is visible after at least one beacon period.
+	ForeignClear bool `json:"foreign_clear"`
+	Sessions     int  `json:"sessions"`
+}
+
+// ConditionList is the answer of Status "conditions".
+type ConditionList struct {
+	V          int               `json:"v"`
+	View       View              `json:"view"`
+	Conditions []ConditionStatus `json:"conditions"`
+}
+
+// AuditEntry is one entry of pacectl log.
+type AuditEntry struct {
+	At       int64  `json:"at"` // Unix seconds, the leader's clock
+	By       string `json:"by"` // usually the key of the machine that acted
+	Did      string `json:"did"`
+	What     string `json:"what"`
+	Revision uint64 `json:"revision"`
+	Subject  string `json:"subject,omitempty"` // the affected machine's id
+	ByName   string `json:"by_name,omitempty"` // the acting machine's current name
+	Name     string `json:"name,omitempty"`    // the affected machine's current name
+}
+
+// AuditList is the answer of Status "audit", oldest first.
+type AuditList struct {
+	V       int          `json:"v"`
+	View    View         `json:"view"`
+	Entries []AuditEntry `json:"entries"`
+	Note    string       `json:"note,omitempty"` // why the list is empty here, and where to ask
+}
+
+// QueueEntry is one machine in the provisioning queue.
+type QueueEntry struct {
+	ID            string `json:"id"`
+	Name          string `json:"name,omitempty"`
+	State         string `json:"state"`           // one of QueueStates
+	Stage         string `json:"stage,omitempty"` // of the current or the latest run
+	Attempt       int    `json:"attempt"`         // finished runs since the last confirmation
+	LastError     string `json:"last_error,omitempty"`
+	DueMS         *int64 `json:"due_ms"`          // until the next run; null: not scheduled; negative: overdue
+	LastSuccessMS *int64 `json:"last_success_ms"` // null: never
+	Again         bool   `json:"again,omitempty"` // another run follows the current one
+}
+
+// QueueStates are the values of QueueEntry.State. Machines in state "none" are not listed.
+var QueueStates = []string{
+	"running", "waiting", "held", "deferred", "backing off", "parked", "unconfirmed", "confirmed", "none",
+}
+
+// QueueList is the answer of Queue list.
+type QueueList struct {
+	V       int          `json:"v"`
+	View    View         `json:"view"`
+	Paused  bool         `json:"paused"`
+	Why     string       `json:"why,omitempty"`       // why it is paused
+	By      *QueuePause  `json:"paused_by,omitempty"` // absent once the log has dropped the entry
+	Entries []QueueEntry `json:"entries"`
+	Note    string       `json:"note,omitempty"` // what is missing here, and where to ask
+	// Rollout is added by "pacectl rollout" if a bundle was pushed.
+	Rollout *Rollout `json:"rollout,omitempty"`
+}
+
+// QueuePause says who paused the queue.
+type QueuePause struct {
+	By     string `json:"by"` // the machine's key
+	ByName string `json:"by_name,omitempty"`
+	At     int64  `json:"at"`               // Unix seconds, the leader's clock
+	Reason string `json:"reason,omitempty"` // as it was typed
+}
+
+// QueueOutcome is one past run of a machine.
+type QueueOutcome struct {
+	At      int64  `json:"at"` // Unix seconds
+	Outcome string `json:"outcome"`
+	Stage   string `json:"stage,omitempty"`
+	Error   string `json:"error,omitempty"`
+}
+
+// QueueShow is one machine's provisioning history. It answers Queue show.
+type QueueShow struct {
+	V         int            `json:"v"`
+	View      View           `json:"view"`
+	Entry     QueueEntry     `json:"entry"`
+	Component string         `json:"component,omitempty"`
+	BootID    string         `json:"boot_id,omitempty"`
+	Digest    string         `json:"config_digest,omitempty"`
+	Wants     string         `json:"wants,omitempty"`  // on the machine itself: why it wants provisioning
+	Outcomes  []QueueOutcome `json:"outcomes"`         // oldest first, at most 20
+	Output    string         `json:"output,omitempty"` // the end of what the latest bundle's apply printed
+}
+
+// HelperRun is the input and the redacted output of a dry run. It answers Queue run-helper.
+type HelperRun struct {
+	V      int             `json:"v"`
+	Input  json.RawMessage `json:"input"`
+	Output json.RawMessage `json:"output"`
+	TookMS int64           `json:"took_ms"`
+}
+
+// MemberShow is what pacectl show prints.
+type MemberShow struct {
+	V      int          `json:"v"`
+	View   View         `json:"view"`
+	Member MemberStatus `json:"member"`
+	Queue  *QueueShow   `json:"queue,omitempty"` // a learner has this only for itself
+}
+
+// StaleList lists machines that have been offline for a while. It answers Status "stale" on the leader.
+type StaleList struct {
+	V          int           `json:"v"`
+	View       View          `json:"view"`
+	Cluster    string        `json:"cluster"`
+	ForMS      int64         `json:"for_ms"`      // the minimum offline time
+	ListenedMS int64         `json:"listened_ms"` // the longest offline time that this leader can know
+	Members    []StaleMember `json:"members"`     // sorted by id
+}
+
+// StaleMember is an offline machine.
+type StaleMember struct {
+	ID           string `json:"id"`
+	Name         string `json:"name,omitempty"`
+	Role         string `json:"role"` // voter, learner, voter-pending, leaving
+	Key          string `json:"key"`
+	SilentMS     int64  `json:"silent_ms"`               // offline for at least this long
+	NeverArrived bool   `json:"never_arrived,omitempty"` // it has not connected since its approval
+}
+
+// MemberList is what pacectl machines prints.
+type MemberList struct {
+	V       int            `json:"v"`
+	View    View           `json:"view"`
+	Members []MemberStatus `json:"members"`
+}

@@ -1,0 +1,91 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+
+	"pace-node/internal/config"
+	"pace-node/internal/wire"
+)
+
+// Failure says why a command failed and what to do next.
+type Failure struct {
+	Code   string `json:"code"`   // one word, such as usage, nobody or refused-by-rule
+	Reason string `json:"reason"` // never empty
+	Remedy string `json:"remedy"` // never empty
+	Exit   int    `json:"exit"`   // exit status
+}
+
+func (f *Failure) Error() string { return f.Reason }
+
+// FailureDocument is what --json prints on failure.
+type FailureDocument struct {
+	V     int     `json:"v"`
+	Error Failure `json:"error"`
+}
+
+// CodeNobody is the code of a failure where no node answered.
+const CodeNobody = "nobody"
+
+const diagnoseHint = "To look for the cause, run: pacectl doctor"
+
+// explained is a local error that carries its own fix.
+type explained interface {
+	error
+	What() string
+	Remedy() string
+}
+
+// FailureOf turns any error of a command into a Failure.
+func FailureOf(err error) Failure {
+	if f, ok := errors.AsType[*Failure](err); ok {
+		return *f
+	}
+	if e, ok := errors.AsType[*wire.Error](err); ok {
+		return refusalOf(e)
+	}
+	if e, ok := errors.AsType[*config.UsageError](err); ok {
+		return Failure{"usage", e.What, e.Remedy, config.ExitUsage}
+	}
+	if e, ok := errors.AsType[*config.RefusedError](err); ok {
+		return Failure{"configuration", e.Reason(), e.Hint(), config.ExitConfig}
+	}
+	if e, ok := errors.AsType[explained](err); ok {
+		return Failure{"failed", e.What(), e.Remedy(), config.ExitFailed}
+	}
+	_, silent := errors.AsType[*NobodyError](err)
+	switch {
+	case errors.Is(err, ErrSocketOwner), errors.Is(err, ErrNotSocket):
+		return Failure{CodeNobody, err.Error(), "Check who created that file, and remove it.", config.ExitFailed}
+	case silent, errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
+		return Failure{CodeNobody, err.Error(), diagnoseHint, config.ExitNobody}
+	case errors.Is(err, fs.ErrPermission):
+		return Failure{"failed", err.Error(), "Run it as an administrator, with sudo.", config.ExitFailed}
+	}
+	return Failure{"failed", err.Error(), "Fix this and run the command again.", config.ExitFailed}
+}
+
+// refusalOf explains a node's error frame. For some codes, the frame's text is data rather than a sentence.
+func refusalOf(e *wire.Error) Failure {
+	f := Failure{e.Code.String(), cmp.Or(e.Text, e.Code.String()), "For details, run: pacectl status",
+		config.ExitRefused}
+	switch e.Code {
+	case wire.CodeUnsupportedVersion, wire.CodeUnknownVerb, wire.CodeMalformed, wire.CodeTooLarge:
+		f.Exit, f.Remedy = config.ExitFailed, "Check that pacectl and the node have the same version."
+	case wire.CodeRosterNotApplied, wire.CodeBusy, wire.CodeBehind:
+		f.Exit, f.Remedy = config.ExitNobody, "Try again in a few seconds."
+	case wire.CodeNotLeader:
+		f.Exit, f.Reason = config.ExitNobody, "the fleet has no leader at the moment"
+		if e.Text != "" {
+			f.Reason = "the leader is at " + e.Text
+		}
+	case wire.CodeRevoked:
+		f.Reason = "this machine's key was revoked"
+	case wire.CodeDissolved:
+		f.Reason = "this fleet has merged into another one"
+	}
+	f.Remedy = cmp.Or(e.Hint, f.Remedy)
+	return f
+}

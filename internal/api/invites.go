@@ -1,0 +1,23 @@
+package api
+
+// InviteList is the answer of Status "invites": the invites that are neither expired nor revoked, oldest first.
+type InviteList struct {
+	V       int            `json:"v"`
+	Invites []InviteStatus `json:"invites"`
+}
+
+// InviteStatus describes an invite without its secret.
+type InviteStatus struct {
+	ID      string `json:"id"`
+	Expires int64  `json:"expires"` // Unix seconds
+	Uses    int    `json:"uses"`    // how many machines may use it in all
+	Used    int    `json:"used"`
+}
+
+// NewInvite is what pacectl invite prints.
+type NewInvite struct {
+	V      int    `json:"v"`
+	ID     string `json:"id"`
+	Invite string `json:"invite"`        // pace1-…, a secret
+	Key    string `json:"key,omitempty"` // fingerprint of the key to trust
+}

@@ -1,0 +1,150 @@
+package api
+
+import (
+	"cmp"
+	"log/slog"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+)
+
+// Snapshot holds the values of one scrape. It is safe for concurrent use.
+type Snapshot struct{ values sync.Map }
+
+// Distribution is the state of a histogram, in seconds.
+type Distribution struct {
+	Count   uint64
+	Sum     float64
+	Buckets map[float64]uint64 // cumulative, by upper bound
+}
+
+// emptyBuckets match the provisioner's buckets, so a histogram has the same series before its first sample.
+var emptyBuckets = map[float64]uint64{0.005: 0, 0.02: 0, 0.1: 0, 0.5: 0, 2: 0, 10: 0, 60: 0, 300: 0}
+
+// Set sets a counter or gauge. labels are the label values, in the order of SeriesRow.Labels.
+func (s *Snapshot) Set(name string, value float64, labels ...string) {
+	s.values.Store(seriesKey(name, labels), value)
+}
+
+// SetDistribution sets a histogram.
+func (s *Snapshot) SetDistribution(name string, d Distribution, labels ...string) {
+	s.values.Store(seriesKey(name, labels), d)
+}
+
+func seriesKey(name string, labels []string) string { return name + "/" + strings.Join(labels, "/") }
+
+// Metrics exports every row of Series, starting at zero. It is safe for concurrent use.
+type Metrics struct {
+	logger *slog.Logger
+	board  *Board
+
+	mu      sync.Mutex
+	source  func(*Snapshot)
+	own     map[string]float64 // the sums of Add, with an entry for every series
+	unknown map[string]bool
+}
+
+// NewMetrics returns the node's metrics. board supplies pace_condition. Both arguments may be nil.
+func NewMetrics(board *Board, logger *slog.Logger) *Metrics {
+	logger = cmp.Or(logger, slog.New(slog.DiscardHandler))
+	m := &Metrics{logger: logger, board: board, own: map[string]float64{}, unknown: map[string]bool{}}
+	for _, row := range Series {
+		for _, labels := range row.Values {
+			m.own[seriesKey(row.Name, labels)] = 0
+		}
+	}
+	return m
+}
+
+// SetSource sets the function that supplies values at each scrape. It must be quick, or nil.
+func (m *Metrics) SetSource(source func(*Snapshot)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.source = source
+}
+
+// Add adds to a counter or gauge of Series. It does nothing if m is nil.
+func (m *Metrics) Add(name string, value float64, labels ...string) {
+	if m == nil {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if key := seriesKey(name, labels); m.declared(key) {
+		m.own[key] += value
+	}
+}
+
+// declared reports whether Series has the key. A missing row is a bug, which is logged once.
+func (m *Metrics) declared(key string) bool {
+	_, ok := m.own[key]
+	if !ok && !m.unknown[key] {
+		m.unknown[key] = true
+		m.logger.Error("Bug: a metric is not declared", "series", key)
+	}
+	return ok
+}
+
+// Unknown returns the series that were given a value but are missing from Series.
+func (m *Metrics) Unknown() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Sorted(maps.Keys(m.unknown))
+}
+
+// Handler serves the Prometheus text format. It reports errors to the scraper, with status 500.
+func (m *Metrics) Handler() http.Handler {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(m, collectors.NewGoCollector())
+	registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
+}
+
+// Describe implements prometheus.Collector. It sends nothing, so registering does not call the source.
+func (m *Metrics) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (m *Metrics) Collect(out chan<- prometheus.Metric) {
+	m.mu.Lock()
+	source := m.source
+	m.mu.Unlock()
+	var snap Snapshot
+	if source != nil {
+		source(&snap)
+	}
+	if m.board != nil {
+		for _, c := range m.board.List() {
+			snap.Set("pace_condition", 1, c.ID, c.Severity)
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for key := range snap.values.Range {
+		m.declared(key.(string))
+	}
+	for _, row := range Series {
+		desc := prometheus.NewDesc(row.Name, row.Help, row.Labels, nil)
+		for _, labels := range row.Values {
+			key := seriesKey(row.Name, labels)
+			value, _ := snap.values.Load(key)
+			switch number, _ := value.(float64); row.Kind {
+			case Counter:
+				out <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, number+m.own[key], labels...)
+			case Gauge:
+				out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, number+m.own[key], labels...)
+			case Histogram:
+				d, ok := value.(Distribution)
+				if !ok {
+					d.Buckets = emptyBuckets
+				}
+				out <- prometheus.MustNewConstHistogram(desc, d.Count, d.Sum, d.Buckets, labels...)
+			}
+		}
+	}
+}

@@ -1,0 +1,201 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	"pace-node/internal/wire"
+)
+
+const (
+	answerTimeout   = 30 * time.Second // for the client to receive one frame
+	stoppingTimeout = time.Second      // replaces answerTimeout while the node stops
+	pollEvery       = 15 * time.Second // how often a push checks that the follower is still connected
+	maxPooledBuffer = 64 << 10         // bytes
+)
+
+// frameBuffers saves allocations when a voter pushes one entry to a thousand learners.
+var frameBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// request is the server's side of one stream.
+type request struct {
+	ctx     context.Context
+	peer    Peer
+	verb    wire.VerbRow
+	stream  net.Conn
+	writing sync.Mutex
+	follow  func(push func(...[]byte) error) error // the rest of an accepted Follow
+	polled  time.Time                              // zero before the first push to a follower
+}
+
+// write sends one frame for each payload. It uses a single Write, because each Write costs a TLS record.
+func (r *request) write(status wire.Status, payloads ...[]byte) error {
+	buffer := frameBuffers.Get().(*[]byte)
+	*buffer = (*buffer)[:0]
+	for _, payload := range payloads {
+		if status != wire.StatusError && len(payload) > int(r.verb.AnswerCeiling) {
+			return wire.NewError(wire.CodeTooLarge, "the answer is too large to send", "request fewer items")
+		}
+		*buffer = wire.AppendReply(*buffer, status, payload)
+	}
+	if cap(*buffer) <= maxPooledBuffer {
+		defer frameBuffers.Put(buffer)
+	}
+	r.writing.Lock()
+	defer r.writing.Unlock()
+	r.stream.SetWriteDeadline(time.Now().Add(answerTimeout))
+	if r.ctx.Err() != nil {
+		r.stream.SetWriteDeadline(time.Now().Add(stoppingTimeout))
+	}
+	if _, err := r.stream.Write(*buffer); err != nil {
+		return errors.Join(errGone, err)
+	}
+	return nil
+}
+
+// pushToFollower sends pushes. The first call also sends the empty answer that accepts the Follow.
+func (r *request) pushToFollower(payloads ...[]byte) error {
+	if r.polled.IsZero() {
+		if err := r.write(wire.StatusOK, []byte{}); err != nil {
+			return err
+		}
+	}
+	if time.Since(r.polled) >= pollEvery {
+		r.polled = time.Now()
+		r.stream.SetReadDeadline(longAgo)
+		var timeout net.Error
+		if _, err := r.stream.Read(make([]byte, 1)); !errors.As(err, &timeout) || !timeout.Timeout() {
+			return errGone
+		}
+	}
+	return r.write(wire.StatusPush, payloads...)
+}
+
+func (r *request) malformed(err error) error {
+	return wire.NewError(wire.CodeMalformed, fmt.Sprintf("invalid %s request: %v", r.verb.Name, err), "")
+}
+
+// handler decodes an authorized request, calls the backend and writes the answer.
+type handler func(ctx context.Context, b Backend, r *request, body []byte) error
+
+// handlers has an entry for every row of wire.Verbs.
+var handlers = map[wire.Verb]handler{
+	wire.VerbEnroll:        handleEnroll,
+	wire.VerbFollow:        handleFollow,
+	wire.VerbPush:          bundleVerb(wire.VerbPush),
+	wire.VerbBundleOrder:   bundleVerb(wire.VerbBundleOrder),
+	wire.VerbBundlePart:    bundleVerb(wire.VerbBundlePart),
+	wire.VerbRedeem:        document(Backend.Redeem),
+	wire.VerbHello:         document(Backend.Hello),
+	wire.VerbWork:          document(Backend.Work),
+	wire.VerbStatus:        document(Backend.Status),
+	wire.VerbCluster:       document(Backend.Cluster),
+	wire.VerbQueue:         document(Backend.Queue),
+	wire.VerbEnrollControl: unary(wire.DecodeEnrollControl, Backend.EnrollControl),
+	wire.VerbStartupEvent:  unary(wire.DecodeStartupEvent, Backend.StartupEvent),
+	wire.VerbAnnounce: document(func(b Backend, ctx context.Context, p Peer, a wire.Announce) ([]byte, error) {
+		return nil, b.Announce(ctx, p, a)
+	}),
+	wire.VerbQuery: document(func(b Backend, ctx context.Context, p Peer, _ struct{}) (wire.QueryAnswer, error) {
+		return b.Query(ctx, p)
+	}),
+	wire.VerbFleetSummary: unary(wire.DecodeFleetSummaryRequest,
+		func(b Backend, ctx context.Context, p Peer, r wire.FleetSummaryRequest) ([]byte, error) {
+			answer, err := b.FleetSummary(ctx, p, r.Nonce)
+			if err != nil {
+				return nil, err
+			}
+			return answer.Append(nil), nil
+		}),
+}
+
+type backendCall[In, Out any] = func(Backend, context.Context, Peer, In) (Out, error)
+
+// unary handles a verb with one answer. A []byte is sent unchanged, and any other type as JSON.
+func unary[In, Out any](decode func([]byte) (In, error), call backendCall[In, Out]) handler {
+	return func(ctx context.Context, b Backend, r *request, body []byte) error {
+		in, err := decode(body)
+		if err != nil {
+			return r.malformed(err)
+		}
+		out, err := call(b, ctx, r.peer, in)
+		if err != nil {
+			return err
+		}
+		answer, encoded := any(out).([]byte)
+		if !encoded {
+			if answer, err = json.Marshal(out); err != nil {
+				return err
+			}
+		}
+		return r.write(wire.StatusOK, answer)
+	}
+}
+
+// document is unary for a JSON request. An empty body means an empty document.
+func document[In, Out any](call backendCall[In, Out]) handler {
+	return unary(func(body []byte) (empty In, _ error) {
+		if len(body) == 0 {
+			return empty, nil
+		}
+		return wire.DecodeDocument[In](body)
+	}, call)
+}
+
+func bundleVerb(verb wire.Verb) handler {
+	return unary(func(body []byte) ([]byte, error) { return body, nil },
+		func(b Backend, ctx context.Context, p Peer, body []byte) ([]byte, error) {
+			return b.Bundle(ctx, p, verb, body)
+		})
+}
+
+func handleEnroll(ctx context.Context, b Backend, r *request, body []byte) error {
+	in, err := wire.DecodeEnrollRequest(body)
+	if err != nil {
+		return r.malformed(err)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answered := make(chan struct{})
+	first, wait, err := b.Enroll(ctx, r.peer, in, func(a wire.EnrollAnswer) error {
+		select {
+		case <-answered:
+			return r.write(wire.StatusPush, a.Append(nil))
+		case <-ctx.Done():
+			return errGone
+		}
+	})
+	if err != nil {
+		return err
+	}
+	if err = r.write(wire.StatusOK, first.Append(nil)); err != nil {
+		cancel() // wait must still run, to tell the waiting list that the stream has ended.
+	}
+	close(answered)
+	if wait != nil {
+		if err := wait(); ctx.Err() == nil {
+			return err
+		}
+	}
+	return err
+}
+
+func handleFollow(ctx context.Context, b Backend, r *request, body []byte) error {
+	in, err := wire.DecodeDocument[wire.FollowRequest](body)
+	if err != nil {
+		return r.malformed(err)
+	}
+	if s, ok := r.stream.(interface{ Shrink() }); ok {
+		s.Shrink() // The follower sends nothing more, so free the receive buffer.
+	}
+	follow, err := b.Follow(ctx, r.peer, in)
+	if err == nil {
+		r.follow = follow
+	}
+	return err
+}

@@ -1,0 +1,147 @@
+package api
+
+import (
+	"slices"
+
+	"pace-node/internal/agent"
+	"pace-node/internal/discovery"
+	"pace-node/internal/enroll"
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/provision"
+	"pace-node/internal/queue"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// reasonNoRequest labels a stream on which no complete request arrived in time.
+const reasonNoRequest = "no-request"
+
+// The Prometheus types of SeriesRow.Kind.
+const (
+	Counter   = "counter"
+	Gauge     = "gauge"
+	Histogram = "histogram"
+)
+
+// SeriesRow declares one metric.
+type SeriesRow struct {
+	Name, Kind, Help string
+	Labels           []string
+	Values           [][]string // every combination of label values; one empty one if there are no labels
+}
+
+func counter(name, help string) SeriesRow {
+	return SeriesRow{name, Counter, help, nil, [][]string{nil}}
+}
+func gauge(name, help string) SeriesRow { return SeriesRow{name, Gauge, help, nil, [][]string{nil}} }
+func histogram(name, help string) SeriesRow {
+	return SeriesRow{name, Histogram, help, nil, [][]string{nil}}
+}
+
+// by gives the metric one label, with the values of all the lists.
+func (r SeriesRow) by(label string, values ...[]string) SeriesRow {
+	r.Labels, r.Values = []string{label}, slices.Collect(slices.Chunk(slices.Concat(values...), 1))
+	return r
+}
+
+func names[T any](rows []T, name func(T) string) (out []string) {
+	for _, r := range rows {
+		out = append(out, name(r))
+	}
+	return out
+}
+
+// rpcs are the calls that the leader makes to provision a machine.
+var rpcs = []string{"query", "inventory", "csr", "shutdown", "configure", "restart"}
+
+// Series declares every metric.
+var Series = slices.Concat(ownSeries, derivedSeries())
+
+var ownSeries = []SeriesRow{
+	counter("pace_discovery_send_errors_total", "Datagrams that could not be sent."),
+	counter("pace_discovery_receive_errors_total", "Errors while receiving datagrams."),
+	counter("pace_discovery_receive_dropped_total", "Datagrams dropped because the receive queue was full."),
+	gauge("pace_discovery_peers", "Machines found by discovery, authenticated or not."),
+	gauge("pace_discovery_foreign_fleets", "Other fleets that were verified recently."),
+	gauge("pace_formation_mode", "1 for the mode that this node is in.").
+		by("mode", names(formation.Modes, func(r formation.ModeRow) string { return r.Name })),
+	gauge("pace_enrollment_waiting", "Join requests that wait for approval."),
+	counter(enroll.RefusedMetric, "Refused join requests.").
+		by("reason", names(enroll.Refusals, func(r enroll.RefusalRow) string { return r.Reason })),
+
+	gauge("pace_sessions", "Open sessions. A stranger is a machine outside the fleet.").by("kind", transport.SessionKinds),
+	counter("pace_sessions_refused_total", "Refused connections, sessions and streams.").
+		by("reason", names(transport.Refusals, func(r transport.RefusalRow) string { return r.Label })),
+	counter("pace_requests_total", "Requests received in full.").
+		by("verb", names(wire.Verbs, func(r wire.VerbRow) string { return r.Name })),
+	counter("pace_requests_refused_total", "Requests that got an error, or did not arrive in time (no-request).").
+		by("reason", []string{reasonNoRequest}, names(wire.Codes, func(r wire.CodeRow) string { return r.Name })),
+	counter("pace_admin_requests_refused_total", "Refused requests to --admin-listen.").by("reason", AdminRefusals),
+	counter("pace_dissolve_orders_refused_total", "Refused orders to merge into another fleet.").by("reason",
+		names(fleet.OrderVerdicts, func(r fleet.OrderRow) string { return r.Name }), []string{"malformed", "pinned"}),
+
+	gauge("pace_fleet_revision", "Revision of the fleet state on this node."),
+	gauge("pace_fleet_members", "Machines in the fleet.").
+		by("role", names(fleet.Roles, func(r fleet.Role) string { return string(r) })),
+	gauge("pace_follow_lag", "Revisions that this learner is behind its voter."),
+	counter("pace_follow_switches_total", "Times this learner switched to another voter."),
+	counter("pace_follow_snapshots_total", "Snapshots that this learner received."),
+	gauge("pace_consensus_term", "Consensus term, 0 on a learner."),
+	gauge("pace_consensus_is_leader", "1 while this node leads."),
+	counter("pace_consensus_commits_total", "Entries committed while this node was a voter."),
+	counter("pace_target_refused_total", "Provisioning steps that were refused or failed on this machine.").
+		by("reason", names(agent.Reasons, func(r agent.ReasonRow) string { return string(r.Reason) })),
+	counter("pace_leases_refused_total", "Refused leases.").
+		by("reason", names(fleet.LeaseVerdicts, func(r fleet.LeaseRow) string { return r.Name })),
+
+	counter("pace_provision_discover_cycles_total", "Rounds of broadcast discovery, not counting paused ones."),
+	counter("pace_provision_discovery_errors_total", "Machines that answered a round with an error or a wrong id."),
+	counter("pace_provision_events_refused_total", "Startup events refused before they reached the queue.").
+		by("reason", names(provision.EventChecks, func(r provision.EventCheck) string { return string(r.Refusal) })),
+	counter("pace_provision_leader_changes_total", "Times this node became the leader."),
+	gauge("pace_provision_busy_workers", "Workers that are provisioning a machine."),
+	gauge("pace_provision_work_queue_entries", "Entries in the work queue."),
+	gauge("pace_provision_waiting_nodes", "Machines queued, running or held."),
+	gauge("pace_provision_paused", "1 while the queue is paused."),
+	gauge("pace_provision_oldest_entry_seconds", "Age of the oldest entry in the queue."),
+	histogram("pace_provision_rpc_seconds", "Duration of calls to machines.").by("rpc", rpcs),
+	counter("pace_provision_rpc_errors_total", "Failed calls to machines.").by("rpc", rpcs),
+	histogram("pace_provision_helper_seconds", "Run time of the helper program."),
+	counter("pace_provision_helper_errors_total", "Failures of the helper program.").
+		by("reason", names(provision.Reasons, func(r provision.ReasonRow) string { return string(r.Reason) })),
+	histogram("pace_provision_sighting_to_done_seconds", "Time from discovering a machine to its confirmation."),
+}
+
+// derivedSeries returns the metrics that other tables declare.
+func derivedSeries() []SeriesRow {
+	conditions := gauge("pace_condition", "1 while the health check fails. See docs/conditions.md.")
+	conditions.Labels, conditions.Values = []string{"id", "severity"}, nil
+	for _, c := range Conditions {
+		conditions.Values = append(conditions.Values, []string{c.ID, c.Severity.String()})
+	}
+	out := []SeriesRow{conditions}
+	for _, r := range discovery.Counters() {
+		out = append(out, counter(r.Metric, r.Help))
+	}
+	for _, r := range formation.Counters {
+		out = append(out, counter(r.Metric, r.Help))
+	}
+	for _, r := range enroll.Counters {
+		out = append(out, counter(r.Metric, r.Help))
+	}
+	stages := names(queue.Stages, func(s queue.Stage) string { return string(s) })
+	for _, r := range queue.Counters { // A labeled counter has one row for all stages, or one row for each value.
+		switch at := slices.IndexFunc(out, func(o SeriesRow) bool { return o.Name == r.Metric }); {
+		case r.Label == "":
+			out = append(out, counter(r.Metric, r.Help))
+		case r.Value == "":
+			out = append(out, counter(r.Metric, r.Help).by(r.Label, stages))
+		case at < 0:
+			out = append(out, counter(r.Metric, r.Help).by(r.Label, []string{r.Value}))
+		default:
+			out[at].Values = append(out[at].Values, []string{r.Value})
+		}
+	}
+	return out
+}

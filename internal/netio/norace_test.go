@@ -1,5 +1,0 @@
-//go:build !race
-
-package netio_test
-
-const raceEnabled = false

@@ -1,0 +1,105 @@
+package web
+
+import (
+	"crypto/subtle"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// maxSecrets bounds tickets and sessions. One more replaces the oldest.
+const maxSecrets = 32
+
+// secrets is a set of random tokens that expire. It lives in memory only.
+type secrets struct {
+	entropy func([]byte)
+	life    time.Duration
+
+	mu     sync.Mutex
+	issued []secret // oldest first
+}
+
+type secret struct {
+	token   string
+	expires time.Time
+}
+
+func (s *secrets) issue() string {
+	random := make([]byte, 32)
+	s.entropy(random)
+	token := base64.RawURLEncoding.EncodeToString(random)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.issued) == maxSecrets {
+		s.issued = s.issued[1:]
+	}
+	s.issued = append(s.issued, secret{token, time.Now().Add(s.life)})
+	return token
+}
+
+// index finds the request's unexpired token, or returns -1. The caller holds s.mu.
+// Tokens travel in a header, because browsers send cookies to every port of a machine.
+func (s *secrets) index(r *http.Request) int {
+	token := strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
+	return slices.IndexFunc(s.issued, func(known secret) bool {
+		return subtle.ConstantTimeCompare([]byte(known.token), []byte(token)) == 1 && time.Now().Before(known.expires)
+	})
+}
+
+// remaining returns how long the request's token stays valid, or 0.
+func (s *secrets) remaining(r *http.Request) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if i := s.index(r); i >= 0 {
+		return time.Until(s.issued[i].expires)
+	}
+	return 0
+}
+
+// revoke removes the request's token and reports whether it was valid.
+func (s *secrets) revoke(r *http.Request) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := s.index(r)
+	if i >= 0 {
+		s.issued = slices.Delete(s.issued, i, i+1)
+	}
+	return i >= 0
+}
+
+// Ticket returns a token that starts one session, and how long the token is valid.
+func (p *Page) Ticket() (string, time.Duration) { return p.tickets.issue(), p.tickets.life }
+
+func (p *Page) signIn(w http.ResponseWriter, r *http.Request) {
+	if !p.tickets.revoke(r) {
+		p.unauthorized(w, "token", "This link has expired or was already used.")
+		return
+	}
+	p.cfg.Logger.Info("An administrator signed in to the web page")
+	json.NewEncoder(w).Encode(map[string]any{"token": p.sessions.issue(), "life_ms": p.sessions.life.Milliseconds()})
+}
+
+func (p *Page) signOut(w http.ResponseWriter, r *http.Request) {
+	p.sessions.revoke(r)
+	w.Write([]byte("{}"))
+}
+
+func (p *Page) signedIn(next http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if p.sessions.remaining(r) <= 0 {
+			p.unauthorized(w, "session", "You are signed out.")
+			return
+		}
+		next(w, r)
+	}
+}
+
+func (p *Page) unauthorized(w http.ResponseWriter, reason, text string) {
+	p.cfg.Metrics.Add("pace_admin_requests_refused_total", 1, reason)
+	fail(w, http.StatusUnauthorized, errors.New(text+" Run pacectl dashboard for a new link"))
+}

@@ -1,0 +1,91 @@
+package web
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+
+	"pace-node/internal/wire"
+)
+
+const (
+	readTimeout   = 10 * time.Second
+	leaderTimeout = 2 * time.Second // then the page shows what this machine knows
+	// stateRate is how many bytes of state the node builds per second at most, however many pages are open.
+	// A small fleet refreshes every second, and 5,000 machines about every 20 seconds.
+	stateRate = 125_000
+)
+
+// stateCache holds the backend's documents as encoded JSON. Decoding them would cost more than building them.
+type stateCache struct {
+	mu      sync.Mutex
+	state   []byte
+	expires time.Time
+}
+
+func (c *stateCache) get(build func() ([]byte, error)) (state []byte, expires time.Time, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !time.Now().Before(c.expires) {
+		if c.state, err = build(); err == nil {
+			c.expires = time.Now().Add(max(time.Second, time.Duration(len(c.state))*time.Second/stateRate))
+		}
+	}
+	return c.state, c.expires, err
+}
+
+func (c *stateCache) invalidate() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.expires = time.Time{}
+}
+
+// serveState answers with everything on the main page. A header says when to ask again.
+func (p *Page) serveState(w http.ResponseWriter, r *http.Request) {
+	state, expires, err := p.cache.get(func() ([]byte, error) { return p.buildState(r.Context()) })
+	if err != nil {
+		fail(w, http.StatusServiceUnavailable, err)
+		return
+	}
+	w.Header().Set("Pace-Refresh-Ms", fmt.Sprint(time.Until(expires).Milliseconds()))
+	w.Write(state)
+}
+
+// buildState returns a JSON object: now (Unix milliseconds), node (NodeStatus), fleet (ClusterStatus)
+// and audit (AuditList).
+func (p *Page) buildState(ctx context.Context) ([]byte, error) {
+	// Other pages share the result, so a closed tab must not cut it short.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), readTimeout)
+	defer cancel()
+	node, err := p.cfg.Backend.Status(ctx, local, wire.StatusRequest{What: "node"})
+	if err != nil {
+		return nil, err
+	}
+	audit, err := p.cfg.Backend.Status(ctx, local, wire.StatusRequest{What: "audit"})
+	if err != nil {
+		return nil, err
+	}
+	brief, cancel := context.WithTimeout(ctx, leaderTimeout)
+	defer cancel()
+	// Only the leader hears from every machine. The backend would ask it too, but would decode its answer.
+	fleet, err := p.askLeader(brief, wire.VerbStatus, wire.StatusRequest{What: "overview"})
+	if err != nil {
+		fleet, err = p.cfg.Backend.Status(ctx, local, wire.StatusRequest{What: "overview"})
+	}
+	const layout = `{"now":%d,"node":%s,"audit":%s,"fleet":%s}`
+	return fmt.Appendf(nil, layout, time.Now().UnixMilli(), node, audit, fleet), err
+}
+
+// serveMachine answers with the QueueShow of ?id=, or null if the machine's history is not available.
+// It needs a session, because a script's output may contain secrets.
+func (p *Page) serveMachine(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), readTimeout)
+	defer cancel()
+	show, err := p.cfg.Backend.Queue(ctx, local, wire.QueueRequest{Op: "show", ID: r.FormValue("id")})
+	if err != nil {
+		show = []byte("null")
+	}
+	w.Write(show)
+}
