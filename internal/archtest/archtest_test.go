@@ -120,6 +120,9 @@ func faults(all []pkg) []string {
 	}
 	for i, name := range pure {
 		for _, imp := range direct["internal/"+name] {
+			if imp == module+"/internal/limit" {
+				continue // pure except for Log, which TestClocks refuses
+			}
 			if inner, ok := ours(imp); ok {
 				if at := slices.Index(pure, strings.TrimPrefix(inner, "internal/")); at < 0 || at >= i {
 					out = append(out, fmt.Sprintf("internal/%s imports %s: a pure package imports only pure packages to its left", name, inner))
@@ -210,7 +213,8 @@ func TestClocks(t *testing.T) {
 			}
 			for i, line := range strings.Split(string(b), "\n") {
 				code, _, _ := strings.Cut(line, "//")
-				for _, bad := range []string{"time.Now", "time.Since", "time.Until", "time.After", "time.Sleep", "time.NewTimer", "time.Tick", "\tgo "} {
+				for _, bad := range []string{"time.Now", "time.Since", "time.Until", "time.After", "time.Sleep",
+					"time.NewTimer", "time.Tick", "limit.Log", "limit.NewLog", "\tgo "} {
 					if strings.Contains(code, bad) {
 						t.Errorf("%s:%d has %q: now is an argument, and pure code starts nothing", filepath.Base(file), i+1, strings.TrimSpace(bad))
 					}

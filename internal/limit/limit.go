@@ -1,0 +1,56 @@
+// Package limit has the project's backoff, token bucket and log rate limiter.
+// Backoff and Bucket take time and randomness as arguments, so pure packages may use them. They may not use Log.
+package limit
+
+import "time"
+
+// Backoff is a delay that doubles with each failure.
+type Backoff struct {
+	First, Max time.Duration
+	// Jitter spreads each delay by this fraction in both directions, so that machines do not retry together.
+	Jitter float64
+}
+
+// Delay returns the wait after a number of consecutive failures: First after one, and never more than Max.
+// random is in [0, 1).
+func (b Backoff) Delay(failures int, random float64) time.Duration {
+	delay := b.First
+	for ; failures > 1 && delay < b.Max; failures-- {
+		delay *= 2
+	}
+	middle := float64(min(delay, b.Max))
+	low, high := middle*(1-b.Jitter), min(middle*(1+b.Jitter), float64(b.Max))
+	return time.Duration(low + random*(high-low))
+}
+
+// Rate describes a token bucket: it holds Burst tokens, and gains one each Every.
+type Rate struct {
+	Burst int
+	Every time.Duration
+}
+
+// Bucket is a token bucket. The zero value is full. It is not safe for concurrent use.
+type Bucket struct {
+	fullAt time.Time
+}
+
+// Tokens returns how many tokens the bucket holds.
+func (b Bucket) Tokens(now time.Time, rate Rate) int {
+	if !b.fullAt.After(now) {
+		return rate.Burst
+	}
+	missing := (b.fullAt.Sub(now) + rate.Every - 1) / rate.Every
+	return max(rate.Burst-int(missing), 0)
+}
+
+// Take removes one token, and reports whether there was one.
+func (b *Bucket) Take(now time.Time, rate Rate) bool {
+	if b.Tokens(now, rate) == 0 {
+		return false
+	}
+	if b.fullAt.Before(now) {
+		b.fullAt = now
+	}
+	b.fullAt = b.fullAt.Add(rate.Every)
+	return true
+}

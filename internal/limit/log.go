@@ -1,0 +1,74 @@
+package limit
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	logInterval = time.Minute
+	maxLogKeys  = 256 // further keys share one entry, so a key may come from the network
+)
+
+// Log writes at most one line a minute for each key. The line's "count" attribute is the number of calls since the
+// key's previous line. Log is safe for concurrent use, and starts no timer.
+type Log struct {
+	logger *slog.Logger
+
+	mu   sync.Mutex
+	keys map[string]logEntry
+}
+
+type logEntry struct {
+	next       time.Time
+	suppressed int
+}
+
+// NewLog returns a Log that writes to logger. A nil logger discards everything.
+func NewLog(logger *slog.Logger) *Log {
+	if logger == nil {
+		logger = slog.New(slog.DiscardHandler)
+	}
+	return &Log{logger: logger, keys: map[string]logEntry{}}
+}
+
+// Info logs at level info.
+func (l *Log) Info(key, message string, args ...any) { l.At(slog.LevelInfo, key, message, args...) }
+
+// Warn logs at level warn.
+func (l *Log) Warn(key, message string, args ...any) { l.At(slog.LevelWarn, key, message, args...) }
+
+// At logs at the given level. args are as for slog.Logger.Log.
+func (l *Log) At(level slog.Level, key, message string, args ...any) {
+	ctx := context.Background()
+	if !l.logger.Enabled(ctx, level) {
+		return
+	}
+	if count, ok := l.allow(time.Now(), key); ok {
+		l.logger.Log(ctx, level, message, append(slices.Clip(args), "count", count)...)
+	}
+}
+
+func (l *Log) allow(now time.Time, key string) (count int, ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	if _, known := l.keys[key]; !known && len(l.keys) >= maxLogKeys {
+		key = ""
+	}
+	entry := l.keys[key]
+	if now.Before(entry.next) {
+		entry.suppressed++
+		l.keys[key] = entry
+		return 0, false
+	}
+	if len(l.keys) >= maxLogKeys {
+		maps.DeleteFunc(l.keys, func(_ string, e logEntry) bool { return !now.Before(e.next) })
+	}
+	l.keys[key] = logEntry{next: now.Add(logInterval)}
+	return entry.suppressed + 1, true
+}
