@@ -226,3 +226,10 @@ func without(refs []keyRef, k identity.PublicKey) []keyRef {
 func ComparePosition(epochA, revisionA, epochB, revisionB uint64) int {
 	return cmp.Or(cmp.Compare(epochA, epochB), cmp.Compare(revisionA, revisionB))
 }
+
+// Skip raises the revision by n, as n empty commands would.
+func (s *State) Skip(n uint64) {
+	next := *s.cur
+	next.revision += n
+	s.cur = &next
+}

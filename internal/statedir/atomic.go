@@ -138,3 +138,11 @@ func SweepTemp(dir string) error {
 
 // SyncFolder makes what was renamed or made in a folder durable.
 func SyncFolder(path string) error { return syncDir(path) }
+
+// Rename moves a file or folder, and makes the move durable.
+func Rename(from, to string) error {
+	if err := replace(from, to); err != nil {
+		return err
+	}
+	return errors.Join(syncDir(filepath.Dir(to)), syncDir(filepath.Dir(from)))
+}
