@@ -69,7 +69,7 @@ var groups = []group{
 	{id: "discovery", name: "benchmarks of discovery", pkg: "./internal/discovery", measure: benchmarks},
 	{id: "fleet", name: "benchmarks of the fleet's state", pkg: "./internal/fleet", measure: benchmarks},
 	{id: "consensus", name: "benchmarks of the log", pkg: "./internal/consensus", measure: benchmarks},
-	{id: "feed", name: "1,000 learners over loopback", pkg: "./internal/node", time: "100x", measure: benchmarks},
+	{id: "feed", name: "1,000 learners over loopback", pkg: "./internal/sim/scale", time: "100x", measure: benchmarks},
 	{id: "queue", name: "benchmarks of the queue", pkg: "./internal/queue", measure: benchmarks},
 	{id: "cycles", name: "whole provisioning cycles", pkg: "./internal/provision", time: "1x", measure: benchmarks},
 	{id: "size", name: "the binary", measure: binarySize},
@@ -80,7 +80,7 @@ var groups = []group{
 	{id: "failover", name: "three voters that lose their leader", measure: failover},
 	{id: "flood", name: "a flood", measure: flood},
 	{id: "provision", name: "the provisioning queue", measure: provisionQueue},
-	{id: "scale", name: "idle learners over loopback", pkg: "./internal/node", time: "1x", count: 1, measure: benchmarks},
+	{id: "scale", name: "idle learners over loopback", pkg: "./internal/sim/scale", time: "1x", count: 1, measure: benchmarks},
 }
 
 // rows is the table of docs/figures.md, in its order.

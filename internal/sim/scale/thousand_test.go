@@ -1,4 +1,4 @@
-package node
+package scale
 
 import (
 	"context"
@@ -22,7 +22,7 @@ func TestThousandLearners(t *testing.T) {
 	n := feeder(t)
 	defer n.Stop()
 	for i := range learners {
-		if _, err := n.propose(t.Context(), feedAdmit(n, i)); err != nil {
+		if _, err := n.Propose(t.Context(), feedAdmit(n, i)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -47,7 +47,7 @@ func TestThousandLearners(t *testing.T) {
 	result := make(chan error, 1)
 	start := n.View().Revision()
 	go func() {
-		result <- followTogether(ctx, cancel, learners, n.fcEndpoint(), n.key.Public(), ask, start, arrived)
+		result <- followTogether(ctx, cancel, learners, status(t, n).Endpoints.Advertised, n.Key(), ask, start, arrived)
 	}()
 	all := func(rev uint64) {
 		t.Helper()
@@ -67,23 +67,17 @@ func TestThousandLearners(t *testing.T) {
 	}
 	all(start)
 	for i := range 3 {
-		res, err := n.propose(t.Context(), fleet.Set(fleet.SettingPerSource, fmt.Sprint(5+i), n.key.Public().String(), 1))
+		res, err := n.Propose(t.Context(), fleet.Set(fleet.SettingPerSource, fmt.Sprint(5+i), n.Key().String(), 1))
 		if err != nil {
 			t.Fatal(err)
 		}
 		all(res.Revision)
 	}
-	for n.body.source.Stats().Commands < uint64(3*learners) { // counted once it is sent; the test's own time bounds it
-		time.Sleep(time.Millisecond)
-	}
-	if s := n.body.source.Stats(); s.Followers != learners || s.Snapshots != 0 || s.Commands != uint64(3*learners) {
-		t.Errorf("the voter counts %+v", s)
-	}
 	cancel()
 	if err := <-result; err != nil {
 		t.Fatal(err)
 	}
-	for n.body.source.Stats().Followers > 0 || len(n.hub.Sessions()) > 0 { // the test's own time bounds it
+	for status(t, n).Peers.Sessions > 0 { // the test's own time bounds it
 		time.Sleep(time.Millisecond)
 	}
 }

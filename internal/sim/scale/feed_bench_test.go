@@ -1,4 +1,4 @@
-package node
+package scale
 
 import (
 	"bufio"
@@ -22,8 +22,11 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
+	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
+	"pace-node/internal/node"
 	"pace-node/internal/transport"
 	"pace-node/internal/version"
 	"pace-node/internal/wire"
@@ -38,7 +41,7 @@ const feedEnv = "PACE_BENCH_FOLLOW"
 // time are the voter's alone.
 type feed struct {
 	b         *testing.B
-	n         *Node
+	n         *node.Node
 	count     int
 	next      func(revision uint64) // waits until the last learner has read and decoded it
 	heap      int64                 // of all learners at the voter, with stacks; bytes
@@ -51,7 +54,7 @@ func startFeed(b *testing.B, count int, snapshot bool) *feed {
 	b.Cleanup(f.n.Stop)
 	ctx := b.Context()
 	for i := range count {
-		if _, err := f.n.propose(ctx, feedAdmit(f.n, i)); err != nil {
+		if _, err := f.n.Propose(ctx, feedAdmit(f.n, i)); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -64,7 +67,7 @@ func startFeed(b *testing.B, count int, snapshot bool) *feed {
 		revision = 0
 	}
 	child := exec.Command(os.Args[0], "-test.run=^$", "-test.bench=^BenchmarkFeedFollowers1000$", "-test.benchtime=1x")
-	child.Env = append(os.Environ(), fmt.Sprintf("%s=%d %s %s %d %x", feedEnv, count, f.n.fcEndpoint(), f.n.key.Public(), revision, digest))
+	child.Env = append(os.Environ(), fmt.Sprintf("%s=%d %s %s %d %x", feedEnv, count, status(b, f.n).Endpoints.Advertised, f.n.Key(), revision, digest))
 	child.Stderr = os.Stderr
 	in, err := child.StdinPipe()
 	if err != nil {
@@ -99,9 +102,6 @@ func startFeed(b *testing.B, count int, snapshot bool) *feed {
 		}
 	}
 	f.next(v.Revision())
-	for f.n.body.source.Stats().Followers < count {
-		runtime.Gosched()
-	}
 	heapNow, routinesNow := settled()
 	f.heap, f.goroutine = heapNow-heap, routinesNow-routines
 	return f
@@ -111,7 +111,7 @@ func startFeed(b *testing.B, count int, snapshot bool) *feed {
 // and to be with the last learner.
 func (f *feed) commit(round int) (proposed, all time.Duration) {
 	began := time.Now()
-	ans, err := f.n.propose(f.b.Context(), fleet.Announce(feedID(round%f.count), wire.Announce{Name: "x", Version: fmt.Sprint(round), Format: fleet.Format}))
+	ans, err := f.n.Propose(f.b.Context(), fleet.Announce(feedID(round%f.count), wire.Announce{Name: "x", Version: fmt.Sprint(round), Format: fleet.Format}))
 	if err != nil {
 		f.b.Fatal(err)
 	}
@@ -144,12 +144,13 @@ func BenchmarkFeedFollowers1000(b *testing.B) {
 }
 
 // feeder is a node over loopback without discovery; its log is not synced, which would measure the disk.
-func feeder(b testing.TB) *Node {
+func feeder(b testing.TB) *node.Node {
 	dir := b.TempDir()
-	s := settings(filepath.Join(dir, "voter"), "voter")
+	s := config.Config{StateDir: filepath.Join(dir, "voter"), Name: "voter", Provision: config.ProvisionConfig{
+		Interval: time.Minute, Workers: 2, Queue: 1000, HelperTimeout: time.Second, Component: wire.ComponentProvision}}
 	s.Listen, s.ListenRaft, s.Discovery, s.DiscoveryLoopback = "127.0.0.1:0", "127.0.0.1:0", "", true
 	s.Provision.Mode = "never"
-	n, err := Start(Config{Settings: s, Network: SystemNetwork{Loopback: true}, Entropy: func(p []byte) { rand.Read(p) }, Random: mathrand.Float64,
+	n, err := node.Start(node.Config{Settings: s, Network: node.SystemNetwork{Loopback: true}, Entropy: func(p []byte) { rand.Read(p) }, Random: mathrand.Float64,
 		Facts: func() map[string]any { return map[string]any{} }, NoSync: true})
 	if err != nil {
 		b.Fatal(err)
@@ -158,9 +159,9 @@ func feeder(b testing.TB) *Node {
 }
 
 // feedAdmit admits the i-th learner.
-func feedAdmit(n *Node, i int) fleet.Command {
+func feedAdmit(n *node.Node, i int) fleet.Command {
 	return fleet.AdmitLearner(feedID(i), feedKey(i).Public(), fmt.Sprintf("pc-%d", i), version.Platform(), version.Version,
-		wire.Endpoints{FC: "10.1.0.1:6674"}, fleet.Format, n.key.Public().String(), time.Now().Unix(), false)
+		wire.Endpoints{FC: "10.1.0.1:6674"}, fleet.Format, n.Key().String(), time.Now().Unix(), false)
 }
 
 func feedID(i int) string { return fmt.Sprintf("f-%04d", i) }
@@ -315,3 +316,12 @@ func (feedHandler) SessionOpened(*transport.Session) {}
 
 // SessionClosed implements transport.Handler.
 func (feedHandler) SessionClosed(*transport.Session, error) {}
+
+// status returns the node's status document.
+func status(tb testing.TB, n *node.Node) (doc api.NodeStatus) {
+	raw, err := n.API().Status(tb.Context(), api.Peer{Local: true}, wire.StatusRequest{What: "node"})
+	if err := errors.Join(err, json.Unmarshal(raw, &doc)); err != nil {
+		tb.Error(err)
+	}
+	return doc
+}
