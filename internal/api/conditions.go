@@ -67,7 +67,6 @@ var Conditions = []ConditionRow{
 	{"provisioning-failing", Warning, "pacectl show {machine}"},
 	{"state-dir-lost", Alert, showFolder},
 	{"state-dir-nearly-full", Warning, showDisk},
-	{"fleet-state-differs", Alert, "pacectl leave"},
 	{"fleet-format-newer", Alert, "pacectl machines"},
 }
 

@@ -27,7 +27,6 @@ type machine struct {
 	mu      sync.Mutex // guards what a learner's stream reads: ring and state
 	state   *fleet.State
 	ring    []Entry
-	recent  []recent
 	failed  error
 	index   uint64 // raft's, of the last entry applied
 	opening uint64 // raft's, of the snapshot that is read next
@@ -90,7 +89,6 @@ func (m *machine) Apply(l *raft.Log) any {
 		m.ring = m.ring[:ringSize-1]
 	}
 	m.ring = append(m.ring, entry)
-	m.note(l.Index, view)
 	m.mu.Unlock()
 	m.mark.set(l.Index)
 	m.c.heard.Add(1) // before it is shown: who sees the state finds its commands counted
@@ -178,8 +176,7 @@ func (m *machine) Restore(rc io.ReadCloser) error {
 		m.mu.Unlock()
 		return nil
 	}
-	m.state, m.ring, m.recent = st, nil, nil
-	m.note(at, v)
+	m.state, m.ring = st, nil
 	m.mu.Unlock()
 	m.publish(v)
 	return nil

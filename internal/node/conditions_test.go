@@ -33,7 +33,6 @@ var conditionProofs = []conditionProof{
 	{ID: "provisioning-helper-missing", Test: "TestSimLeaderWithoutMeansHandsOver"},
 	{ID: "provisioning-failing", Test: "TestSimHelperFailsAndIsMended"},
 	{ID: "state-dir-lost", Test: "TestSimRecordNotWritten"},
-	{ID: "fleet-state-differs", Test: "TestSimVoterOfAnotherHistory"},
 }
 
 var conditionLine = regexp.MustCompile(`event=condition-(raised|cleared).* id=([a-z-]+)`)

@@ -140,7 +140,7 @@ func (n *Node) behind(v *fleet.View) uint64 {
 // checkCatchingUp reports entries that have been missing for a whole beat. A shorter lag is normal.
 func (n *Node) checkCatchingUp(v *fleet.View) {
 	behind := n.behind(v)
-	stopped := n.board.Raised("fleet-format-newer") || n.board.Raised("fleet-state-differs")
+	stopped := n.board.Raised("fleet-format-newer")
 	n.board.Set(behind > 0 && v.Revision() < n.checks.newest && !stopped, "catching-up",
 		"This machine is catching up with the fleet: "+plural(int(behind), "change", "changes")+" to go")
 	n.checks.newest = v.Revision() + behind

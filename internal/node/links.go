@@ -47,9 +47,8 @@ func (b *body) keepLinks() {
 		case <-b.links:
 		}
 		b.dialLinks(links)
-		if !b.leads() && time.Since(compared) >= agreeEvery {
+		if !b.leads() && time.Since(compared) >= clockEvery {
 			compared = time.Now()
-			b.compare()
 			b.askClock()
 		}
 		if b.leads() || b.cons.LastContact() < tellSilence {

@@ -13,7 +13,6 @@ import (
 
 	"pace-node/internal/agent"
 	"pace-node/internal/api"
-	"pace-node/internal/consensus"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/transport"
@@ -150,11 +149,7 @@ func (n *Node) beat(now time.Time) {
 		n.board.Clear("consensus-store-unwritable")
 	}
 	if b := n.body; b != nil && b.cons != nil && b.cons.Err() != nil {
-		id, detail := "fleet-format-newer", upgradeNeeded+b.cons.Err().Error()
-		if errors.Is(b.cons.Err(), consensus.ErrDiverged) {
-			id, detail = "fleet-state-differs", "This machine has stopped voting: its state differs from the leader's"
-		}
-		n.board.Raise(id, detail)
+		n.board.Raise("fleet-format-newer", upgradeNeeded+b.cons.Err().Error())
 	}
 	n.lookAtDir(now)
 	n.lookAtConfiguration(now)

@@ -74,7 +74,7 @@ func TestSimBetweenTwoModes(t *testing.T) {
 				}
 				// What these answer is no matter here, as long as the machine goes on.
 				for _, what := range []string{"node", "cluster", "recover", "doctor", "stale", "conditions", "audit",
-					"seat", "agreement", "roster"} {
+					"seat", "roster"} {
 					_, _ = a.Status(t.Context(), local, wire.StatusRequest{What: what})
 					_, _ = a.Status(t.Context(), member, wire.StatusRequest{What: what})
 				}

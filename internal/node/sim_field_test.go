@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -196,10 +195,10 @@ func TestSimWholeFleetMovesWhileOff(t *testing.T) {
 
 // TestSimVoterFromAnOldCopy is field case P31: a voter whose disk is put back to a moment before a machine was forgotten and
 // another admitted agrees with the others again, lets the forgotten one in nowhere, and shows its old roster only with how
-// long it heard no leader; and all three put back to copies of different seconds are one history or none.
+// long it heard no leader.
 func TestSimVoterFromAnOldCopy(t *testing.T) {
 	simulate(t, 234, func(t *testing.T, s *sim) {
-		s.expect = []string{"id=own-key-revoked", "id=consensus-leader-silent", "id=fleet-state-differs"}
+		s.expect = []string{"id=own-key-revoked", "id=consensus-leader-silent"}
 		a := s.voters(3)
 		gone := s.boot(3)
 		s.joined(a, gone)
@@ -231,56 +230,6 @@ func TestSimVoterFromAnOldCopy(t *testing.T) {
 		})
 		if _, err := c.Access(api.Peer{Key: key}); err == nil || err.Code != wire.CodeRevoked {
 			t.Errorf("the forgotten machine is told %v", err)
-		}
-		// All three from copies that were taken some seconds apart, each while the others went on.
-		for i := range 3 {
-			s.halt(i)
-			s.copyDir(s.dirOf(i), s.dirOf(i)+".old")
-			s.boot(i)
-			lead := s.led(s.nodes[:3]...)
-			s.must(s.asked(lead, wire.ClusterRequest{Op: "set", Name: "enrollment.per-source", Value: fmt.Sprint(20 + i)}))
-			s.agree(s.nodes[:3]...)
-		}
-		for i := range 3 {
-			s.halt(i)
-			s.copyDir(s.dirOf(i)+".old", s.dirOf(i))
-		}
-		for i := range 3 {
-			s.boot(i)
-		}
-		// One history, or a voter that stops since it holds another: never two rosters.
-		lead = s.led(s.nodes[:3]...)
-		s.must(s.asked(lead, wire.ClusterRequest{Op: "set", Name: "enrollment.per-source", Value: "40"}))
-		s.want(time.Minute, "each holds the leader's state, or has stopped", func() bool {
-			for _, n := range s.nodes[:3] {
-				_, stopped := condition(n, "fleet-state-differs")
-				if !stopped && n.View().Digest() != lead.View().Digest() {
-					return false
-				}
-			}
-			return true
-		})
-		s.never(2*time.Minute, "two of them lead", func() bool {
-			n := 0
-			for _, v := range s.nodes[:3] {
-				if v.isLeader() && v.serving.Load().leads() {
-					n++
-				}
-			}
-			return n > 1
-		})
-		for i := range 5 { // a learner goes back to no revision: it takes that history once it is no shorter than its own
-			s.must(s.asked(s.led(lead), wire.ClusterRequest{Op: "set", Name: "enrollment.per-source", Value: fmt.Sprint(41 + i)}))
-		}
-		s.want(time.Minute, "the learner has that history", func() bool { return fresh.View().Digest() == lead.View().Digest() })
-		// What the condition's remedy says: one that stopped leaves, and is admitted anew.
-		for i, n := range s.nodes[:3] {
-			if _, stopped := condition(n, "fleet-state-differs"); !stopped {
-				continue
-			}
-			t.Logf("machine %d stopped", i)
-			s.must(s.asked(n, wire.ClusterRequest{Op: "leave"}))
-			s.want(time.Minute, "it is alone", func() bool { return n.Mode() == formation.Solitary })
 		}
 	})
 }
@@ -365,79 +314,5 @@ func TestSimPromotionThatStandsStill(t *testing.T) {
 		if got := lead.serving.Load().cons.Seats(); len(got) != 4 || got[gone.id] != fleet.SeatNone {
 			t.Errorf("raft holds %v", got)
 		}
-	})
-}
-
-// TestSimVoterOfAnotherHistory: the disks of two of three voters are put back to a moment before a change that the third one has
-// applied. The two go on without it; the third finds that it differs, stops, and is a member again after it left and asked anew.
-func TestSimVoterOfAnotherHistory(t *testing.T) {
-	simulate(t, 237, func(t *testing.T, s *sim) {
-		s.expect = []string{"id=fleet-state-differs"}
-		a := s.voters(3)
-		s.must(s.write(a, "5"))
-		s.agree(s.nodes...)
-		for i := range 3 {
-			s.halt(i)
-			s.copyDir(s.dirOf(i), s.dirOf(i)+".old")
-		}
-		// Raft itself puts the third right where its entries are of another term, and has the third win where its log is longer. The
-		// fault needs other entries of the same term, and more of them: two lives that begin from the same disks, in the same term.
-		term := func() uint64 { return s.leading().serving.Load().cons.Term() }
-		live := func(fits func() bool) *Node {
-			for {
-				for i := range 3 {
-					s.copyDir(s.dirOf(i)+".old", s.dirOf(i))
-					s.boot(i)
-				}
-				if lead := s.led(s.nodes...); fits() {
-					return lead
-				}
-				for i := range 3 {
-					s.halt(i)
-				}
-			}
-		}
-		stop := func() {
-			for _, i := range []int{2, 0, 1} { // the third first: who stops as leader hands over in a later term
-				s.halt(i)
-			}
-		}
-		lead := live(func() bool { return s.leading() != s.nodes[2] })
-		s.must(s.asked(lead, wire.ClusterRequest{Op: "set", Name: fleet.SettingProvisionPaused, Value: "true"}))
-		s.agree(s.nodes...)
-		first, last := term(), s.nodes[2].serving.Load().cons.Applied()
-		stop()
-		s.copyDir(s.dirOf(2), s.dirOf(2)+".first")
-		lead = live(func() bool { return term() == first })
-		for v := 40; lead.serving.Load().cons.Applied() < last+10; v++ {
-			s.must(s.write(lead, strconv.Itoa(v)))
-		}
-		s.agree(s.nodes...)
-		stop()
-		s.copyDir(s.dirOf(2)+".first", s.dirOf(2))
-		s.boot(0)
-		s.boot(1)
-		s.led(s.nodes[:2]...)
-		c := s.boot(2)
-		s.want(time.Minute, "the third finds that it differs", func() bool {
-			_, ok := condition(c, "fleet-state-differs")
-			return ok
-		})
-		s.never(time.Minute, "it leads", func() bool { return c.serving.Load().leads() })
-		lead = s.led(s.nodes[:2]...)
-		s.must(s.write(lead, "31"))
-		// What the condition's remedy says.
-		s.must(s.cluster(c, wire.ClusterRequest{Op: "leave"}))
-		s.want(time.Minute, "it is alone", func() bool { return c.Mode() == formation.Solitary })
-		if _, ok := condition(c, "fleet-state-differs"); ok {
-			t.Error("it is said of a store that is put away")
-		}
-		s.halt(0) // idle voters are expensive to simulate
-		s.halt(1)
-		time.Sleep(formation.RejectionFor) // a machine that left asks again after an hour
-		s.boot(0)
-		s.boot(1)
-		s.joined(s.led(s.nodes[:2]...), c)
-		s.agree(s.nodes...)
 	})
 }

@@ -157,7 +157,7 @@ var fields = map[string]func(*Node){
 	"wire.WorkRequest.Step": words(wire.StepInventory, wire.StepCSR, wire.StepConfigure,
 		wire.StepRestart, wire.StepShutdown),
 	"wire.StatusRequest.What": words("node", "cluster", "overview", "conditions", "audit", "invites", "stale",
-		"roster", "seat", "agreement", "recover", "backup", "dashboard", "doctor"),
+		"roster", "seat", "recover", "backup", "dashboard", "doctor"),
 
 	"wire.RosterVoter.Key": pattern(keyPattern), "wire.RosterMember.Key": pattern(keyPattern), "api.Identity.PublicKey": pattern(keyPattern),
 	"api.NodeStatus.PublicKey": pattern(keyPattern), "api.MemberStatus.Key": pattern(keyPattern), "api.EnrollRow.Key": pattern(keyPattern),

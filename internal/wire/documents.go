@@ -128,7 +128,7 @@ type WorkAnswer struct {
 type StatusRequest struct {
 	What     string `json:"what"`               // recover, backup, dashboard and doctor are local only
 	Offset   uint64 `json:"offset,omitempty"`   // backup: of the part
-	Revision uint64 `json:"revision,omitempty"` // backup: of which state a part behind the first is; agreement: the entry of the log
+	Revision uint64 `json:"revision,omitempty"` // backup: of which state a part behind the first is
 	ForMS    int64  `json:"for_ms,omitempty"`   // stale: how long a member has been silent at least
 }
 

@@ -26,7 +26,7 @@ func untouched(t *testing.T, what string, cluster string, modes map[*node]string
 		if d.Mode != mode || !strings.HasPrefix(d.FleetID, cluster+"@") {
 			t.Errorf("%s: %s is a %s of %s", what, n.name, d.Mode, d.FleetID)
 		}
-		for _, wrong := range []string{"fleet-unreachable", "fleet-state-differs", "identity-cloned", "own-key-revoked", "fleet-split-healing", "consensus-leader-silent"} {
+		for _, wrong := range []string{"fleet-unreachable", "identity-cloned", "own-key-revoked", "fleet-split-healing", "consensus-leader-silent"} {
 			if d.has(wrong) {
 				t.Errorf("%s: %s raises %s", what, n.name, wrong)
 			}
