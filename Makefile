@@ -115,8 +115,8 @@ figures: build/pace-node ## measure against the goals, and write docs/figures.md
 bench-provision: build/pace-node ## measure provisioning, and update docs/figures.md (six minutes)
 	go run ./test/figures -binary build/pace-node -only '^prov-' -out docs/figures.md
 
-DOCS := ./internal/cli ./internal/config ./internal/api ./internal/schema ./packaging/monitoring
-docs: ## regenerate the reference pages, man pages, completions and schemas
+DOCS := ./internal/cli ./internal/api ./docs/schema ./packaging/monitoring
+docs: ## regenerate the list of metrics, the completions and the schemas
 	PACE_WRITE_DOCS=1 go test -count=1 -run '^TestDocs' $(DOCS)
 
 packages: ## build deb, rpm, msi and pkg files into dist/, and check that they are reproducible

@@ -26,10 +26,10 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"pace-node/docs/schema"
 	"pace-node/internal/bundle/bundletest"
 	"pace-node/internal/cli"
 	"pace-node/internal/machine"
-	"pace-node/internal/schema"
 	"pace-node/internal/statedir"
 )
 
@@ -414,8 +414,6 @@ func conforms(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 1 || len(args) > 3 {
 		ts.Fatalf("usage: conforms schema [path [text]]")
 	}
-	page, err := os.ReadFile(filepath.Join(docs, "schema", args[0]+".json"))
-	ts.Check(err)
 	document := []byte(ts.ReadFile("stdout"))
 	if len(args) > 1 {
 		var whole any
@@ -430,7 +428,7 @@ func conforms(ts *testscript.TestScript, neg bool, args []string) {
 			ts.Check(err)
 		}
 	}
-	if err := schema.Check(page, document, true); err != nil {
+	if err := schema.Validate(args[0], document); err != nil {
 		ts.Fatalf("%s: %v in\n%s", args[0], err, document)
 	}
 }

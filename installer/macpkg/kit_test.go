@@ -70,7 +70,7 @@ func plan(t testing.TB) Plan {
 	}
 	p.License = read("../../LICENSE")
 	for _, page := range []string{"pacectl.1", "pace-node.8"} {
-		p.Pages[page] = read("../../docs/" + page)
+		p.Pages[page] = []byte(".TH " + page + "\n")
 	}
 	return p
 }

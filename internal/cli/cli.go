@@ -277,3 +277,6 @@ func oneUnless(flag string) cobra.PositionalArgs {
 		return takes(1, 1)(cmd, args)
 	}
 }
+
+// Commands returns pacectl's command tree, for generating documentation.
+func Commands() *cobra.Command { return (&app{Env: Env{Stdout: io.Discard}}).commands() }

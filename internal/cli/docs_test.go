@@ -11,57 +11,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spf13/cobra"
-
 	"pace-node/internal/config"
 )
 
-func commandTree() *cobra.Command { return (&app{Env: Env{Stdout: io.Discard}}).commands() }
-
-const exitStatuses = `0   success
-1   failure
-2   invalid usage
-4   the fleet refused
-5   no answer, or no leader
-78  invalid configuration
-`
-
-func manSection(w io.Writer, heading, body string) {
-	roff := strings.NewReplacer(`\`, `\e`, "-", `\-`, "…", "...", "\n.", "\n\\&.", "\n'", "\n\\&'")
-	fmt.Fprintf(w, "%s\n.nf\n%s\n.fi\n", heading, roff.Replace(strings.TrimSpace(body)))
-}
-
-func pacectlManual(w io.Writer) error {
-	root := commandTree()
-	fmt.Fprint(w, ".TH PACECTL 1 \"\" pace-node\n.SH NAME\npacectl \\- manage a fleet of machines\n")
-	manSection(w, ".SH DESCRIPTION", root.Long+"\n\n"+root.UsageString())
-	fmt.Fprintln(w, ".SH COMMANDS")
-	for _, cmd := range root.Commands() {
-		usage, _, _ := strings.Cut(cmd.UsageString(), "Global Flags:")
-		manSection(w, ".SS "+cmd.Name(), pick(cmd.Long != "", cmd.Long, cmd.Short+".")+"\n\n"+usage)
-	}
-	manSection(w, ".SH EXIT STATUS", exitStatuses)
-	_, err := fmt.Fprintln(w, ".SH SEE ALSO\n.BR pace\\-node (8)")
-	return err
-}
-
-func nodeManual(w io.Writer) error {
-	var help strings.Builder
-	err := config.Help(&help)
-	fmt.Fprint(w, ".TH PACE-NODE 8 \"\" pace-node\n"+
-		".SH NAME\npace-node \\- make machines one fleet and configure them\n")
-	manSection(w, ".SH DESCRIPTION", help.String())
-	fmt.Fprintln(w, ".SH SEE ALSO\n.BR pacectl (1)")
-	return err
-}
-
-// TestDocsGenerated checks that the packaged man pages and completions are current. make docs writes them.
+// TestDocsGenerated checks that the packaged completions are current. make docs writes them.
 func TestDocsGenerated(t *testing.T) {
 	const completions = "packaging/linux/completions/"
-	root := commandTree()
+	root := Commands()
 	for name, generate := range map[string]func(io.Writer) error{
-		"docs/pacectl.1":             pacectlManual,
-		"docs/pace-node.8":           nodeManual,
 		completions + "pacectl.bash": func(w io.Writer) error { return root.GenBashCompletionV2(w, true) },
 		completions + "pacectl.fish": func(w io.Writer) error { return root.GenFishCompletion(w, true) },
 		completions + "_pacectl":     root.GenZshCompletion,
@@ -81,7 +38,7 @@ func TestDocsGenerated(t *testing.T) {
 func checkCommand(argv []string, nodeHelp string) error {
 	help := nodeHelp
 	if argv[0] == "pacectl" {
-		root := commandTree()
+		root := Commands()
 		root.InitDefaultHelpCmd()
 		root.InitDefaultCompletionCmd()
 		cmd, rest, _ := root.Find(argv[1:])

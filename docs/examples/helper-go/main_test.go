@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/schema"
+	"pace-node/docs/schema"
 )
 
 func newKey(t *testing.T) *ecdsa.PrivateKey {
@@ -78,11 +78,7 @@ func input(t *testing.T, commonName string) string {
 
 func conforms(t *testing.T, name string, doc []byte) {
 	t.Helper()
-	page, err := os.ReadFile(filepath.Join("..", "..", "schema", name+".json"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := schema.Check(page, doc, true); err != nil {
+	if err := schema.Validate(name, doc); err != nil {
 		t.Errorf("%s: %v\n%s", name, err, doc)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"pace-node/installer/internal/linuxpkg"
+	"pace-node/installer/internal/manual"
 	"pace-node/installer/macpkg"
 )
 
@@ -80,9 +81,6 @@ func universal(out string, programs []string) error {
 	return write(out, fat, 0o755)
 }
 
-// pages of the manual, in docs/.
-var pages = []string{"pacectl.1", "pace-node.8"}
-
 // made is SOURCE_DATE_EPOCH.
 func made() (uint32, error) {
 	text := os.Getenv("SOURCE_DATE_EPOCH")
@@ -98,17 +96,15 @@ func build(out, version, binary, root string) error {
 	if err != nil {
 		return err
 	}
-	p := macpkg.Plan{Describe: version, Made: when, Data: os.DirFS(filepath.Join(root, "packaging", "macos")), Pages: map[string][]byte{}}
+	p := macpkg.Plan{Describe: version, Made: when, Data: os.DirFS(filepath.Join(root, "packaging", "macos"))}
 	if p.Binary, err = os.ReadFile(binary); err != nil {
 		return err
 	}
 	if p.License, err = os.ReadFile(filepath.Join(root, "LICENSE")); err != nil {
 		return err
 	}
-	for _, name := range pages {
-		if p.Pages[name], err = os.ReadFile(filepath.Join(root, "docs", name)); err != nil {
-			return err
-		}
+	if p.Pages, err = manual.Pages(root); err != nil {
+		return err
 	}
 	data, err := macpkg.Build(p)
 	if err != nil {

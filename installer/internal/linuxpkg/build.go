@@ -17,6 +17,8 @@ import (
 	_ "github.com/goreleaser/nfpm/v2/deb" // registers the format
 	"github.com/goreleaser/nfpm/v2/files"
 	_ "github.com/goreleaser/nfpm/v2/rpm" // registers the format
+
+	"pace-node/installer/internal/manual"
 )
 
 const (
@@ -64,14 +66,15 @@ func (b *Build) Binary() (string, error) {
 
 // Derive writes what rows made by this program have as source, beside the binary. Packages are made after it.
 func (b *Build) Derive() error {
-	for dst, src := range map[string]string{
-		"pace-node.8.gz": "docs/pace-node.8", "pacectl.1.gz": "docs/pacectl.1", "changelog.gz": "CHANGELOG.md",
-	} {
-		data, err := os.ReadFile(b.path(src))
-		if err != nil {
-			return err
-		}
-		if err := os.WriteFile(b.temp(dst), squeeze(data), 0o644); err != nil {
+	docs, err := manual.Pages(b.Root)
+	if err != nil {
+		return err
+	}
+	if docs["changelog"], err = os.ReadFile(b.path("CHANGELOG.md")); err != nil {
+		return err
+	}
+	for file, data := range docs {
+		if err := os.WriteFile(b.temp(file+".gz"), squeeze(data), 0o644); err != nil {
 			return err
 		}
 	}

@@ -1,24 +1,24 @@
 package schema
 
 import (
+	"cmp"
+	"encoding/json"
 	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
 	"os"
 	"path/filepath"
 	"reflect"
-	"slices"
 	"strings"
 	"testing"
 
+	"github.com/google/jsonschema-go/jsonschema"
+
 	"pace-node/internal/api"
-	"pace-node/internal/config"
-	"pace-node/internal/doctor"
-	"pace-node/internal/fleet"
-	"pace-node/internal/formation"
 	"pace-node/internal/provision"
 	"pace-node/internal/wire"
 )
-
-const folder = "../../docs/schema"
 
 // document is one file of docs/schema, its Go type, and where it is used.
 type document struct {
@@ -31,7 +31,7 @@ func doc[T any](file, title, where string) document {
 	return document{file, title, reflect.TypeFor[T](), where}
 }
 
-// documents is the table of what is published.
+// documents lists the published schemas.
 var documents = []document{
 	doc[api.ClusterStatus]("cluster-status", "Fleet status",
 		"`pacectl status`, `pacectl push`, `pacectl set`, `pace-node --cluster-status`"),
@@ -106,112 +106,93 @@ type helperAnswer struct {
 
 // Extensions of pace-node.
 type helperExtra struct {
-	RetryAfter string                   `json:"retry_after,omitempty"` // with defer: seconds, or text such as "15m"
+	RetryAfter duration                 `json:"retry_after,omitempty"` // with defer: seconds, or text such as "15m"
 	Files      map[string]wire.WorkFile `json:"files,omitempty"`       // by relative path, parts joined by "/"
 }
 
-func enum[T any](values []T, text func(T) string) func(*Node) {
-	return func(n *Node) {
-		for _, v := range values {
-			n.Enum = append(n.Enum, text(v))
+type duration string
+
+var options = &jsonschema.ForOptions{TypeSchemas: map[reflect.Type]*jsonschema.Schema{
+	reflect.TypeFor[[]byte]():          {Type: "string", ContentEncoding: "base64"},
+	reflect.TypeFor[json.RawMessage](): {Type: "object"},
+	reflect.TypeFor[duration]():        {Types: []string{"number", "string"}},
+}}
+
+// comments holds Go comments by "package.Type" and "package.Type.Field".
+type comments map[string]string
+
+func (c comments) read(file *ast.File) {
+	add := func(key string, group *ast.CommentGroup) { c[key] = strings.Join(strings.Fields(group.Text()), " ") }
+	var decl *ast.GenDecl
+	for node := range ast.Preorder(file) {
+		switch node := node.(type) {
+		case *ast.GenDecl:
+			decl = node
+		case *ast.TypeSpec:
+			key := file.Name.Name + "." + node.Name.Name
+			add(key, cmp.Or(node.Doc, decl.Doc))
+			if s, ok := node.Type.(*ast.StructType); ok {
+				for _, field := range s.Fields.List {
+					for _, name := range field.Names {
+						add(key+"."+name.Name, cmp.Or(field.Doc, field.Comment))
+					}
+				}
+			}
 		}
 	}
 }
 
-func words(values ...string) func(*Node) { return enum(values, func(s string) string { return s }) }
-
-func version(n *Node) { n.Const = api.DocumentVersion }
-
-func pattern(p string) func(*Node) { return func(n *Node) { n.Pattern = p } }
-
-const (
-	keyPattern  = `^[A-Za-z0-9_-]{43}$`
-	hex32       = `^[0-9a-f]{32}$`
-	hex64       = `^[0-9a-f]{64}$`
-	modePattern = `^0[0-7]{3}$`
-)
-
-// fields narrows what a field holds beyond its Go type, from the tables of the code.
-var fields = map[string]func(*Node){
-	"api.Identity.V": version, "api.NodeStatus.V": version, "api.ClusterStatus.V": version, "api.ConditionList.V": version,
-	"api.AuditList.V": version, "api.EnrollList.V": version, "api.MemberList.V": version, "api.MemberShow.V": version,
-	"api.NewInvite.V": version, "api.InviteList.V": version,
-	"api.QueueList.V": version, "api.QueueShow.V": version, "api.HelperRun.V": version, "api.Done.V": version,
-	"api.FailureDocument.V": version, "api.Surfaces.V": version, "api.ServiceChange.V": version, "api.RecoverPreview.V": version,
-	"api.Dashboard.V": version,
-
-	"api.DoctorReport.V": version, "api.NodeFacts.V": version, "api.DoctorReport.Verdict": enum(doctor.Verdicts(), doctor.Verdict.String), "api.DoctorFinding.Verdict": enum(doctor.Verdicts(), doctor.Verdict.String),
-
-	"api.View.Mode":                enum(formation.Modes, func(r formation.ModeRow) string { return r.Name }),
-	"api.NodeStatus.Mode":          enum(formation.Modes, func(r formation.ModeRow) string { return r.Name }),
-	"api.MemberStatus.Role":        enum(fleet.Roles, func(r fleet.Role) string { return string(r) }),
-	"wire.RosterMember.Role":       enum(fleet.Roles, func(r fleet.Role) string { return string(r) }),
-	"api.ConditionStatus.ID":       enum(api.Conditions, func(r api.ConditionRow) string { return r.ID }),
-	"api.ConditionStatus.Severity": enum([]api.Severity{api.Notice, api.Warning, api.Alert}, api.Severity.String),
-	"api.QueueEntry.State":         words(api.QueueStates...),
-	"api.SeedStatus.Origin":        enum(formation.Origins, func(r formation.OriginRow) string { return r.Name }),
-	"api.SurfaceRow.Name":          words(config.SurfaceNode, config.SurfaceRaft, config.SurfaceBeacon, config.SurfaceReply, config.SurfaceAdmin, "admin-socket"),
-	"api.SurfaceRow.Proto":         words("tcp", "udp", "unix", "pipe"),
-	"api.SurfaceRow.Scope":         words(config.ScopeLoopback, config.ScopeSegment, config.ScopeNetwork),
-	"api.EnrollRow.Decision":       words(api.DecisionWaiting, api.DecisionApproved, api.DecisionAuto, api.DecisionRejected),
-	"wire.WorkRequest.Step": words(wire.StepInventory, wire.StepCSR, wire.StepConfigure,
-		wire.StepRestart, wire.StepShutdown),
-	"wire.StatusRequest.What": words("node", "cluster", "overview", "conditions", "audit", "invites", "stale",
-		"roster", "seat", "recover", "backup", "dashboard", "doctor"),
-
-	"wire.RosterVoter.Key": pattern(keyPattern), "wire.RosterMember.Key": pattern(keyPattern), "api.Identity.PublicKey": pattern(keyPattern),
-	"api.NodeStatus.PublicKey": pattern(keyPattern), "api.MemberStatus.Key": pattern(keyPattern), "api.EnrollRow.Key": pattern(keyPattern),
-	"api.PreApproved.Key": pattern(keyPattern), "provision.HelperPubKey.PublicKey": pattern(hex64),
-	"wire.Announce.BootID": pattern(hex32), "wire.QueryAnswer.BootID": pattern(hex32), "wire.RestartAnswer.BootID": pattern(hex32),
-	"wire.ConfigureAnswer.Digest": pattern(hex64), "wire.RestartBody.Digest": pattern(hex64), "wire.RestartAnswer.Digest": pattern(hex64),
-	"wire.WorkFile.Mode": pattern(modePattern),
-
-	"api.HelperRun.Input":       func(n *Node) { n.Type = "object" },
-	"api.HelperRun.Output":      func(n *Node) { n.Type = "object" },
-	"wire.WorkRequest.Body":     func(n *Node) { n.Type = "object" },
-	"wire.WorkAnswer.Body":      func(n *Node) { n.Type = "object" },
-	"provision.HelperInput.JWT": func(n *Node) { n.AnyOf, n.Type = nil, "null" },
-	"schema.helperExtra.RetryAfter": func(n *Node) {
-		n.Type, n.AnyOf = "", []*Node{{Type: "number"}, {Type: "string"}}
-	},
-	"schema.helperAnswer.Configuration": func(n *Node) { n.MinProperties = 1 },
+// refine adds the comments of t to its schema. It also allows unknown fields, and forbids null for a list.
+func (c comments) refine(s *jsonschema.Schema, t reflect.Type) {
+	switch kind := t.Kind(); {
+	case kind == reflect.Pointer:
+		c.refine(s, t.Elem())
+	case s.Items != nil:
+		s.Type, s.Types = "array", nil
+		c.refine(s.Items, t.Elem())
+	case kind == reflect.Map:
+		c.refine(s.AdditionalProperties, t.Elem())
+	case kind == reflect.Struct:
+		s.AdditionalProperties, s.Description = nil, cmp.Or(s.Description, c[t.String()])
+		for _, field := range reflect.VisibleFields(t) {
+			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+			if property := s.Properties[name]; property != nil {
+				property.Description = c[t.String()+"."+field.Name]
+				c.refine(property, field.Type)
+			}
+		}
+	}
 }
 
-func writer(t *testing.T) *Writer {
+func must(t *testing.T, err error) {
 	t.Helper()
-	c, err := ReadComments("../wire", "../control", "../control/page", "../provision", "../target", ".")
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &Writer{Comments: c, Fields: fields}
 }
 
-// texts are the pages of docs/schema by their names.
-func texts(t *testing.T) map[string]string {
-	t.Helper()
-	w := writer(t)
-	out := map[string]string{}
+// generate returns the content of this folder by file name.
+func generate(t *testing.T) map[string]string {
+	c := comments{}
+	for _, dir := range []string{"../../internal/wire", "../../internal/api", "../../internal/provision", "."} {
+		paths, _ := filepath.Glob(dir + "/*.go")
+		for _, path := range paths {
+			file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ParseComments)
+			must(t, err)
+			c.read(file)
+		}
+	}
+	files := map[string]string{"README.md": index()}
 	for _, d := range documents {
-		n, err := w.Document(d.Type, d.Title)
-		if err != nil {
-			t.Fatalf("%s: %v", d.File, err)
-		}
-		if d.Type == reflect.TypeFor[helperAnswer]() {
-			yes := func(name string) *Node {
-				return &Node{Properties: Members{{name, &Node{Const: true}}}, Required: []string{name}}
-			}
-			n.AnyOf = []*Node{{Required: []string{"configuration"}}, yes("defer"), yes("shutdown")}
-		}
-		if out[d.File+".json"], err = n.Text(); err != nil {
-			t.Fatal(err)
-		}
+		s, err := jsonschema.ForType(d.Type, options)
+		must(t, err)
+		s.Schema, s.Title = "https://json-schema.org/draft/2020-12/schema", d.Title
+		c.refine(s, d.Type)
+		text, err := json.MarshalIndent(s, "", "  ")
+		must(t, err)
+		files[d.File+".json"] = string(text) + "\n"
 	}
-	if unused := w.Unused(); len(unused) > 0 {
-		slices.Sort(unused)
-		t.Errorf("the table of fields names what no document has: %v", unused)
-	}
-	out["README.md"] = index()
-	return out
+	return files
 }
 
 func index() string {
@@ -227,32 +208,21 @@ func index() string {
 	return b.String()
 }
 
-// TestDocsDrift holds docs/schema against the types; PACE_WRITE_DOCS=1 writes it.
-func TestDocsDrift(t *testing.T) {
-	want := texts(t)
-	if os.Getenv("PACE_WRITE_DOCS") != "" {
-		if err := os.MkdirAll(folder, 0o755); err != nil {
-			t.Fatal(err)
+// TestDocsSchemas checks that the schemas match the Go types. make docs writes them.
+func TestDocsSchemas(t *testing.T) {
+	files := generate(t)
+	for name, want := range files {
+		if os.Getenv("PACE_WRITE_DOCS") != "" {
+			must(t, os.WriteFile(name, []byte(want), 0o644))
 		}
-		for name, text := range want {
-			if err := os.WriteFile(filepath.Join(folder, name), []byte(text), 0o644); err != nil {
-				t.Fatal(err)
-			}
+		if got, _ := os.ReadFile(name); string(got) != want {
+			t.Errorf("docs/schema/%s is out of date: run make docs", name)
 		}
 	}
-	for name, text := range want {
-		b, err := os.ReadFile(filepath.Join(folder, name))
-		if err != nil || strings.ReplaceAll(string(b), "\r\n", "\n") != text {
-			t.Errorf("docs/schema/%s differs from the types (%v): run make docs", name, err)
-		}
-	}
-	there, err := os.ReadDir(folder)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, e := range there {
-		if _, ok := want[e.Name()]; !ok {
-			t.Errorf("docs/schema/%s is of no document: remove it", e.Name())
+	present, _ := filepath.Glob("*.json")
+	for _, name := range present {
+		if files[name] == "" {
+			t.Errorf("docs/schema/%s has no Go type: remove it", name)
 		}
 	}
 }
