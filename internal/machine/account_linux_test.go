@@ -52,7 +52,7 @@ func TestRootUsesStateAsServiceAccount(t *testing.T) {
 		name, failpoint, swapped string
 		run                      func(*Machine) error
 	}{
-		{"restore", "statedir.restore.key.write.before", "restoring.new", restore},
+		{"restore", "statedir.restore.begin.after", "restoring", restore},
 		{"reset", "statedir.archive.begin.before", statedir.ArchiveDir, reset},
 	} {
 		t.Run("link swapped in during "+c.name, func(t *testing.T) {

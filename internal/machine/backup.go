@@ -3,7 +3,6 @@ package machine
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -23,22 +22,17 @@ import (
 	"pace-node/internal/version"
 )
 
-// CheckBackupFile says what is wrong with a backup's file as far as that is seen without a passphrase.
-func CheckBackupFile(file string, made bool) error {
-	if !made {
-		_, err := statedir.ReadBackup(file)
-		return err
+// CheckBackupFile checks that a backup can be created or read, before the user types a passphrase.
+func CheckBackupFile(file string, create bool) error {
+	if create {
+		return statedir.FreeForBackup(file)
 	}
-	path, err := filepath.Abs(file)
-	if err != nil {
-		return err
-	}
-	return statedir.FreeForBackup(path)
+	_, err := statedir.ReadBackup(file)
+	return err
 }
 
-// Backup seals this machine: its record and key as they are on disk, and the fleet's state as its node gave it.
-func (m *Machine) Backup(_ context.Context, file string, passphrase []byte,
-	s api.FounderState) (api.Done, error) {
+// Backup writes an encrypted file with the record and key from disk, and the state s from the running node.
+func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, s api.FounderState) (api.Done, error) {
 	record, key, err := m.readKey()
 	if err != nil {
 		return api.Done{}, err
@@ -55,8 +49,11 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte,
 		return api.Done{}, &told{nil, "the running node does not use the state directory " + m.Config.StateDir,
 			"Use the same --state-dir as the node."}
 	}
-	b := statedir.Backup{Record: record, Seed: key.Seed(), State: s.State, At: time.Now().Unix(), Version: version.Version, Epoch: v.Epoch()}
-	sealed, err := b.Seal(passphrase, func(p []byte) { rand.Read(p) })
+	b := statedir.Backup{
+		Record: record, Seed: key.Seed(), State: s.State, Epoch: v.Epoch(),
+		At: time.Now().Unix(), Version: version.Version,
+	}
+	sealed, err := b.Seal(passphrase)
 	if err != nil {
 		return api.Done{}, err
 	}
@@ -67,19 +64,14 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte,
 	if err := statedir.WriteBackup(path, sealed); err != nil {
 		return api.Done{}, err
 	}
-	// What can't be read back is no backup.
-	if got, err := statedir.ReadBackup(path); err != nil || !bytes.Equal(got, sealed) {
-		return api.Done{}, errors.Join(&told{err, path + " failed verification after it was written",
-			"Check that disk, and write the backup elsewhere."}, os.Remove(path))
-	}
 	return api.Done{Revision: v.Revision(), Said: fmt.Sprintf(
 		"Saved this machine and fleet %s (%d machines) to %s. The file contains this machine's key. "+
 			"Store it on another machine, apart from its passphrase.", v.Cluster(), v.Len(), strconv.Quote(path))}, nil
 }
 
-// Restore puts a backup in the place of this machine's identity.
+// Restore replaces this machine's identity with a backup, if confirm returns nil.
 func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
-	sure func(api.Restoring) error) (api.Done, error) {
+	confirm func(api.Restoring) error) (api.Done, error) {
 	if err := m.checkStateDir(); err != nil {
 		return api.Done{}, err
 	}
@@ -96,14 +88,17 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
 		return api.Done{}, err
 	}
 	v := state.View()
-	self, held := v.Member(b.Record.NodeID)
-	if v.Cluster() != b.Record.Cluster || !held || self.Key.String() != b.Record.PublicKey {
+	self, ok := v.Member(b.Record.NodeID)
+	if v.Cluster() != b.Record.Cluster || !ok || self.Key.String() != b.Record.PublicKey {
 		return api.Done{}, &told{statedir.ErrBackup, "the backup's machine is not a member of the backup's fleet",
 			"Use another copy of the backup."}
 	}
-	s := api.Restoring{Cluster: v.Cluster(), Name: self.Name, ID: self.ID, Epoch: v.Epoch() + 1, Revision: v.Revision(), Members: v.Len(), At: b.At, Version: b.Version}
+	s := api.Restoring{
+		Cluster: v.Cluster(), Name: self.Name, ID: self.ID, Epoch: v.Epoch() + 1, Revision: v.Revision(),
+		Members: v.Len(), At: b.At, Version: b.Version,
+	}
 	b.Epoch = v.Epoch()
-	if err := sure(s); err != nil {
+	if err := confirm(s); err != nil {
 		return api.Done{}, err
 	}
 	if err := m.createServiceDir(); err != nil {
@@ -115,9 +110,8 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
 		return store.FromState(b.State)
 	}
 	var to string
-	hardware := m.host.Hardware()
 	err = m.withState(func(opt statedir.Options) (err error) {
-		to, err = statedir.Restore(m.Config.StateDir, opt, b, hardware, build)
+		to, err = statedir.Restore(m.Config.StateDir, opt, b, build)
 		return err
 	})
 	if errors.Is(err, statedir.ErrInUse) {
@@ -126,20 +120,16 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
 	if err != nil {
 		return api.Done{}, err
 	}
-	said := fmt.Sprintf("Restored %s. Start its node to lead fleet %s in recovery epoch %d. "+
+	message := fmt.Sprintf("Restored %s. Start its node to lead fleet %s in recovery epoch %d. "+
 		"On every other machine, run: pacectl recover --follow=%s", self.ID, s.Cluster, s.Epoch, b.Record.PublicKey)
 	if to != "" {
-		said = "The previous identity is archived in " + strconv.Quote(to) + ". " + said
+		message = "The previous identity is archived in " + strconv.Quote(to) + ". " + message
 	}
-	return api.Done{Said: said}, nil
+	return api.Done{Said: message}, nil
 }
 
-// errNoTerminal: nobody can be asked.
-var errNoTerminal error = &told{nil, "there is no terminal to ask for the passphrase",
-	"Use --passphrase-file=FILE, or --passphrase-file=- to read it from stdin."}
-
-// Passphrase reads one line from a file, or from the terminal without showing it. It never comes from the command line,
-// which every account of the machine can read.
+// Passphrase reads one line from a file, or from the terminal without echo.
+// It is never a flag, because every account can read command lines.
 func (m *Machine) Passphrase(file, prompt string, twice bool) ([]byte, error) {
 	switch file {
 	case "":
@@ -156,28 +146,22 @@ func (m *Machine) Passphrase(file, prompt string, twice bool) ([]byte, error) {
 	return firstLine(f)
 }
 
-// firstLine reads a line byte by byte: what follows it is somebody else's.
+// firstLine reads a line byte by byte, because the answer to the next prompt may follow it.
 func firstLine(r io.Reader) ([]byte, error) {
 	var line []byte
-	for b := make([]byte, 1); ; {
-		n, err := r.Read(b)
-		if n == 1 && b[0] == '\n' {
-			break
-		}
-		if n == 1 {
-			if line = append(line, b[0]); len(line) > statedir.MaxPassphrase+len("\ufeff\r") {
-				break
-			}
-		}
-		if errors.Is(err, io.EOF) {
+	for len(line) <= 2*statedir.MaxPassphrase {
+		var b [1]byte
+		_, err := io.ReadFull(r, b[:])
+		if errors.Is(err, io.EOF) || b[0] == '\n' {
 			break
 		}
 		if err != nil {
 			return nil, err
 		}
+		line = append(line, b[0])
 	}
 	if bytes.HasPrefix(line, []byte("\xff\xfe")) || bytes.HasPrefix(line, []byte("\xfe\xff")) {
-		return nil, &told{nil, "the passphrase file is encoded as UTF-16", "save it as UTF-8"}
+		return nil, &told{nil, "the passphrase file is encoded as UTF-16", "Save it as UTF-8."}
 	}
 	line = bytes.TrimSuffix(bytes.TrimPrefix(line, []byte("\ufeff")), []byte("\r"))
 	return line, statedir.CheckPassphrase(line)
@@ -186,7 +170,8 @@ func firstLine(r io.Reader) ([]byte, error) {
 func typedPassphrase(prompt string, twice bool) ([]byte, error) {
 	fd := int(os.Stdin.Fd())
 	if !term.IsTerminal(fd) {
-		return nil, errNoTerminal
+		return nil, &told{nil, "there is no terminal to ask for the passphrase",
+			"Use --passphrase-file=FILE, or --passphrase-file=- to read it from stdin."}
 	}
 	p, err := process.AskPassphrase(prompt)
 	if err != nil {

@@ -84,7 +84,7 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Errorf("%+v %q", told, done.Said)
 	}
 	got, gotKey, err := statedir.Peek(other.Config.StateDir)
-	if err != nil || got.NodeID != record.NodeID || gotKey != key || got.Recovery == nil || got.Recovery.Epoch != 1 || got.Hardware != "aa" {
+	if err != nil || got.NodeID != record.NodeID || gotKey != key || got.Recovery == nil || got.Recovery.Epoch != 1 {
 		t.Errorf("%v %+v", err, got)
 	}
 	// A node that runs is not disturbed.

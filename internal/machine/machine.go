@@ -77,7 +77,7 @@ func New(h host.Host, cfg config.Config) *Machine {
 
 // Mint is what a first start needs.
 func (m *Machine) Mint() statedir.Mint {
-	return statedir.Mint{Entropy: func(b []byte) { rand.Read(b) }, Now: time.Now(), Hardware: m.host.Hardware()}
+	return statedir.Mint{Entropy: func(b []byte) { rand.Read(b) }, Now: time.Now()}
 }
 
 // AdminSocket is where the node listens for its administrators.

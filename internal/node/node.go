@@ -160,7 +160,6 @@ type Node struct {
 	clonedSeen    time.Time
 	clonedID      string // whose key that is
 	clonedSaid    string
-	movedSince    time.Time // since when this directory, made on other hardware, is the only one under its key
 	reached       time.Time // when a voter of the fleet was last heard
 	confirmed     string
 	elsewheres    map[identity.PublicKey]elsewhere // who speaks for this fleet and is no voter of it here

@@ -9,16 +9,12 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 )
 
 const (
 	// unreachableAfter is after how long without any voter a member says that its fleet is out of reach.
 	unreachableAfter = 24 * time.Hour
-	// hardwareTrust is how long a state directory that came to other hardware has to be the only one under its key, with a
-	// leader in sight, before it counts as moved and not as copied.
-	hardwareTrust = time.Hour
 )
 
 // reachFleet raises that this machine reaches nobody who could lead its fleet: for a day, or at once where strangers speak
@@ -63,43 +59,17 @@ func (n *Node) cloned(now time.Time, id, said string) {
 	n.showCloned(now)
 }
 
-// hardwareMoved reports whether the state directory was made on other hardware than it is on now, as far as both are known.
-func (n *Node) hardwareMoved() bool {
-	was, is := n.rec.Hardware, n.cfg.Mint.Hardware
-	return was != "" && is != "" && was != is
-}
-
-// showCloned raises that this identity may be a copy: its key is spoken from two places, or its directory came to other
-// hardware. A directory that was moved and not copied is the only one under its key; after an hour in its fleet's sight it
-// belongs here. The loop's.
+// showCloned warns while two machines use one key. Event loop only.
 func (n *Node) showCloned(now time.Time) {
 	for _, p := range n.hub.Duplicates() { // as long as both live
 		n.clonedSeen, n.clonedID = now, n.idOf(p[0].Peer())
 		n.clonedSaid = cloneText(p[0].RemoteAddr().String(), p[1].RemoteAddr().String())
 	}
 	twice := !n.clonedSeen.IsZero() && now.Sub(n.clonedSeen) <= seenFor
-	moved := n.hardwareMoved()
-	if moved && (n.movedSince.IsZero() || twice || n.leaderSilent() >= leaderSilence) {
-		n.movedSince = now
-	}
-	if moved && now.Sub(n.movedSince) >= hardwareTrust {
-		n.log.Info("No other machine uses this key. Assuming that the state directory moved to new hardware",
-			"event", "new-hardware", "after", hardwareTrust.String())
-		is := n.cfg.Mint.Hardware
-		n.keepRecord(func(rec *statedir.Record) { rec.Hardware = is })
-		moved = false
-	}
-	if n.rec.Hardware == "" && n.cfg.Mint.Hardware != "" && !n.inMove { // of before it could be told
-		is := n.cfg.Mint.Hardware
-		n.keepRecord(func(rec *statedir.Record) { rec.Hardware = is })
-	}
 	switch {
 	case twice:
 		name := machineWord(n.view.Load(), n.clonedID)
 		n.board.Raise("identity-cloned", "Two machines use the key of "+name+": "+n.clonedSaid)
-	case moved:
-		n.board.Raise("identity-cloned",
-			"The state directory comes from another machine. If it was moved and not copied, this clears in an hour")
 	default:
 		n.board.Clear("identity-cloned")
 	}

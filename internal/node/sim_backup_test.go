@@ -34,7 +34,7 @@ func (s *sim) sealed(n *Node) *statedir.Backup {
 	s.t.Helper()
 	state, last := s.fetched(n)
 	b := statedir.Backup{Record: n.dir.Record(), Seed: n.key.Seed(), State: state, At: time.Now().Unix(), Epoch: last.Epoch}
-	file, err := b.Seal([]byte("five words are a passphrase"), n.cfg.Entropy)
+	file, err := b.Seal([]byte("five words are a passphrase"))
 	s.must(err)
 	got, err := statedir.OpenBackup(file, []byte("five words are a passphrase"))
 	s.must(err)
@@ -44,7 +44,7 @@ func (s *sim) sealed(n *Node) *statedir.Backup {
 // restore puts a backup in the place of machine i, which does not run.
 func (s *sim) restore(i int, b *statedir.Backup) error {
 	dir := filepath.Join(s.dir, fmt.Sprintf("m%03d", i))
-	_, err := statedir.Restore(dir, statedir.Options{}, b, "the hardware of "+dir, func(at string) error {
+	_, err := statedir.Restore(dir, statedir.Options{}, b, func(at string) error {
 		return consensus.Build{Dir: at, NodeID: b.Record.NodeID, Cluster: b.Record.Cluster, Epoch: b.Epoch + 1}.FromState(b.State)
 	})
 	return err

@@ -81,7 +81,7 @@ func (c *crash) restart() *Node {
 }
 
 // recordPoints are those of a move that writes the record and nothing else at which what is on disk differs.
-var recordPoints = []string{"node.move.record.before", "statedir.record.write.after", "statedir.record.rename.after", "node.move.record.after"}
+var recordPoints = []string{"node.move.record.before", "statedir.record.rename.before", "statedir.record.rename.after", "node.move.record.after"}
 
 // TestSimCrashInAMove: from each point of its record each of these moves is finished, or begins anew, at the next start.
 func TestSimCrashInAMove(t *testing.T) {

@@ -197,7 +197,7 @@ func TestSimLeaveWithoutAnAnswer(t *testing.T) {
 			dir = c.Settings.StateDir
 			c.Point = func(name string) {
 				// The wish is written; then the answer, and the entry, never come.
-				if name == "statedir.record.dirsync.after" {
+				if name == "statedir.record.rename.after" {
 					if rec, _, err := statedir.Peek(dir); err == nil && rec.Leaving && cut.CompareAndSwap(false, true) {
 						s.cut(between(0, 1))
 					}

@@ -1,6 +1,7 @@
 package statedir
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,318 +10,187 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"pace-node/internal/identity"
 )
 
 const (
-	movingDir     = ".moving"       // an archive that is not whole yet
-	doomedPrefix  = ".doomed-"      // an archive that is being removed
-	intentFile    = "archived.json" // in each archive: what it is
-	identityStart = "identity-"     // archives of a whole identity
-	intentFormat  = 1               // format of intentFile
-	clusterKind   = "cluster"       // a fleet's stores
-	identityKind  = "identity"      // everything, put away by --reset-identity
-	unknownID     = "unknown"       // an identity whose record does not read
-	maxSuffix     = 10_000          // names tried: far above what is kept
-	maxIntent     = 1 << 20         // bytes
+	journalFile    = "archiving.json"
+	stagingDir     = "restoring" // holds the files of a restore until the journal installs them
+	identityPrefix = "identity-" // starts the name of an archived identity
+
+	// keptArchives limits the archived fleets, because a stranger's fleet can approve and remove a machine repeatedly.
+	keptArchives = 8
 )
 
-// keptByReset are the entries that stay when an identity is put away: everything else may hold the old id or key.
-var keptByReset = []string{LockFile, ArchiveDir, SocketFile, EnvFile, "lost+found", TrustedKeysFile, BundleDir}
-
-// intent is written before the first move, so that a crash between two moves is finished by the next start.
-type intent struct {
-	Format int      `json:"format"`
-	Kind   string   `json:"kind"` // clusterKind, identityKind
-	Base   string   `json:"base"` // folder name without -2, -3
-	Names  []string `json:"names"`
-	Number uint64   `json:"number"` // rises by one each archive: which are the last 8
-	At     int64    `json:"at"`     // Unix seconds, for people
+// keptByReset lists the entries that outlive an identity. Any other entry may hold the old id or key.
+var keptByReset = []string{
+	LockFile, ArchiveDir, SocketFile, EnvFile, TrustedKeysFile, BundleDir, stagingDir, "lost+found",
 }
 
-// Archive puts the entries named (a fleet's stores, closed by now) away under archive/<cluster>[-2…] and tells where;
-// nothing is deleted but the archives beyond the last 8. Names that do not exist are passed over. Called again after a
-// crash it finishes the interrupted one; with nothing left to move it tells the last place for that cluster, or "".
-func (d *Dir) Archive(cluster string, names ...string) (archivedTo string, err error) {
-	if !identity.ValidMintedID(cluster) {
-		return "", fmt.Errorf("%w: %q is not a fleet id", ErrRecord, cluster)
+// journal makes several renames atomic. It is written before the first rename, and Open replays it after a crash.
+type journal struct {
+	Folder  string   `json:"folder"`            // in ArchiveDir
+	Archive []string `json:"archive,omitempty"` // entries to move into Folder
+	Install []string `json:"install,omitempty"` // entries to move out of stagingDir afterwards
+}
+
+func (j *journal) replacesIdentity() bool { return strings.HasPrefix(j.Folder, identityPrefix) }
+
+func readJournal(dir string) (j journal, err error) {
+	data, err := readFile(filepath.Join(dir, journalFile), maxRecordBytes)
+	if err == nil {
+		err = json.Unmarshal(data, &j)
 	}
-	for _, n := range names {
-		if !filepath.IsLocal(n) || filepath.Base(n) != n || slices.Contains([]string{".", LockFile, ArchiveDir, KeyFile, RecordFile}, n) {
-			return "", fmt.Errorf("%w: %q is not an entry that can be archived", ErrRecord, n)
-		}
+	if err == nil && !(plainName(j.Folder) && all(j.Archive, plainName) && all(j.Install, plainName)) {
+		err = errors.New("it names a path outside the state directory")
+	}
+	return j, err
+}
+
+func plainName(name string) bool {
+	return filepath.IsLocal(name) && filepath.Base(name) == name && name != "."
+}
+
+// Archive moves a fleet's closed stores to archive/FLEET-ID, or FLEET-ID-2 and so on, and returns that folder.
+// It skips missing names, and returns "" if all are missing.
+func (d *Dir) Archive(fleetID string, names ...string) (string, error) {
+	isStore := func(name string) bool {
+		return plainName(name) && name != KeyFile && name != RecordFile && !slices.Contains(keptByReset, name)
+	}
+	if !identity.ValidMintedID(fleetID) || !all(names, isStore) {
+		return "", fmt.Errorf("%w: cannot archive %q of fleet %q", ErrRecord, names, fleetID)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := d.usable(); err != nil {
+	if d.lock == nil {
+		return "", os.ErrClosed
+	}
+	if err := d.finishJournal(); err != nil { // An earlier call may have failed halfway.
 		return "", err
 	}
-	return d.archive(clusterKind, cluster, names)
+	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !exists(d.file(name)) })
+	return d.commit(journal{Folder: fleetID, Archive: names})
 }
 
-func (d *Dir) archive(kind, base string, names []string) (string, error) {
-	if err := d.finishArchive(); err != nil {
-		return "", err
+// Reset archives this machine's identity, even a damaged one, so that the next start creates a new one.
+// It returns the archive's folder, or "" if there was nothing to archive.
+func Reset(path string, opt Options) (string, error) {
+	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+		return "", empty(path)
 	}
-	var there []string
-	for _, n := range names {
-		if _, err := os.Lstat(d.file(n)); err == nil && !slices.Contains(there, n) {
-			there = append(there, n)
-		}
-	}
-	if len(there) == 0 {
-		return d.lastArchive(kind, base), nil
-	}
-	d.point("statedir.archive.begin.before")
-	moving := d.file(filepath.Join(ArchiveDir, movingDir))
-	for _, dir := range []string{d.file(ArchiveDir), moving} {
-		if err := makeDir(dir); err != nil && !errors.Is(err, fs.ErrExist) {
-			return "", fmt.Errorf("archive: %w", err)
-		}
-		if err := syncDir(filepath.Dir(dir)); err != nil {
-			return "", fmt.Errorf("archive: %w", err)
-		}
-	}
-	in := intent{Format: intentFormat, Kind: kind, Base: base, Names: there, At: time.Now().Unix(), Number: 1}
-	for _, a := range d.archives() {
-		in.Number = max(in.Number, a.Number+1)
-	}
-	data, err := json.MarshalIndent(in, "", "  ")
-	if err != nil {
-		return "", fmt.Errorf("archive: %w", err)
-	}
-	err = WriteFileAtomic(filepath.Join(moving, intentFile), append(data, '\n'), recordMode,
-		under(d.point, "statedir.archive.intent."))
+	d, err := open(path, opt, kindFile) // A key that others can read is a reason to reset.
 	if err != nil {
 		return "", err
 	}
-	return d.carryOut(in)
+	defer d.Close()
+	return d.replaceIdentity()
 }
 
-// finishArchive completes what a crash interrupted.
-func (d *Dir) finishArchive() error {
-	root := d.file(ArchiveDir)
-	entries, err := os.ReadDir(root)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
+// replaceIdentity archives the current identity, and installs the named entries of stagingDir.
+func (d *Dir) replaceIdentity(install ...string) (string, error) {
+	entries, err := os.ReadDir(d.path)
 	if err != nil {
-		return fmt.Errorf("archive: %w", err)
+		return "", err
+	}
+	j := journal{Folder: identityPrefix + "unknown", Install: install}
+	if record, err := readRecord(d.path); err == nil {
+		j.Folder = identityPrefix + record.NodeID
 	}
 	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), doomedPrefix) {
-			if err := os.RemoveAll(filepath.Join(root, e.Name())); err != nil {
-				return fmt.Errorf("archive: %w", err)
-			}
+		if !slices.Contains(keptByReset, e.Name()) {
+			j.Archive = append(j.Archive, e.Name())
 		}
 	}
-	moving := filepath.Join(root, movingDir)
-	if _, err := os.Lstat(moving); errors.Is(err, fs.ErrNotExist) {
-		return errors.Join(d.prune(clusterKind), d.prune(identityKind)) // a crash may have come between the last name and these
-	}
-	in, err := readIntent(moving)
-	switch {
-	case errors.Is(err, fs.ErrNotExist): // interrupted before anything was to move
-		if err := SweepTemp(moving); err != nil {
-			return fmt.Errorf("archive: %w", err)
-		}
-		if err := os.Remove(moving); err != nil {
-			return damaged(moving, fmt.Errorf("it holds files and no %s", intentFile))
-		}
-		return syncDir(root)
-	case errors.Is(err, ErrNewerFormat):
-		return Refusal(filepath.Join(moving, intentFile), err, "")
-	case err != nil:
-		return damaged(filepath.Join(moving, intentFile), err)
-	}
-	_, err = d.carryOut(in)
-	return err
+	return d.commit(j)
 }
 
-// carryOut moves what the intent names, gives the archive its name, and removes the oldest beyond the last 8.
-func (d *Dir) carryOut(in intent) (string, error) {
-	root := d.file(ArchiveDir)
-	moving := filepath.Join(root, movingDir)
-	for _, n := range in.Names {
-		to := filepath.Join(moving, n)
-		if _, err := os.Lstat(to); err == nil {
-			continue // moved before the crash; what now has that name in the state directory is newer
-		}
-		d.point("statedir.archive.move.before")
-		if err := os.Rename(d.file(n), to); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return "", fmt.Errorf("archive: %w (is it still open?)", err)
-		}
-		d.point("statedir.archive.move.after")
+// commit gives j an unused folder, writes j and carries it out. It returns the folder, or "" if j archives nothing.
+func (d *Dir) commit(j journal) (string, error) {
+	if len(j.Archive)+len(j.Install) == 0 {
+		return "", nil
 	}
-	d.point("statedir.archive.sync.before")
-	for _, dir := range []string{moving, d.path} {
-		if err := syncDir(dir); err != nil {
-			return "", fmt.Errorf("archive: %w", err)
-		}
+	d.failpoint("archive.begin.before")
+	for base, n := j.Folder, 2; exists(d.file(ArchiveDir, j.Folder)); n++ {
+		j.Folder = fmt.Sprintf("%s-%d", base, n)
 	}
-	d.point("statedir.archive.sync.after")
-	to := ""
-	for i := 1; i <= maxSuffix && to == ""; i++ {
-		name := in.Base
-		if i > 1 {
-			name = fmt.Sprintf("%s-%d", in.Base, i)
-		}
-		if _, err := os.Lstat(filepath.Join(root, name)); errors.Is(err, fs.ErrNotExist) {
-			to = filepath.Join(root, name)
-		}
+	data, err := json.Marshal(j)
+	if err != nil {
+		return "", err
 	}
-	if to == "" {
-		return "", fmt.Errorf("archive: %s has no free name for %s; move old ones away", root, in.Base)
+	if err := d.writeFile(journalFile, data, "archive.intent"); err != nil {
+		return "", err
 	}
-	d.point("statedir.archive.name.before")
-	if err := os.Rename(moving, to); err != nil {
-		return "", fmt.Errorf("archive: %w", err)
+	if err := d.finishJournal(); err != nil || len(j.Archive) == 0 {
+		return "", err
 	}
-	d.point("statedir.archive.name.renamed")
-	if err := syncDir(root); err != nil {
-		return "", fmt.Errorf("archive: %w", err)
-	}
-	d.point("statedir.archive.name.after")
-	return to, d.prune(in.Kind)
+	return d.file(ArchiveDir, j.Folder), nil
 }
 
-// prune removes the oldest archives of a kind beyond the last 8.
-func (d *Dir) prune(kind string) error {
-	var mine []archived
-	for _, a := range d.archives() {
-		if a.Kind == kind {
-			mine = append(mine, a)
+// finishJournal carries out the journal, if there is one. It always removes stagingDir, which may hold a key.
+func (d *Dir) finishJournal() error {
+	j, err := readJournal(d.path)
+	if err == nil {
+		if err := d.replay(j); err != nil {
+			return fmt.Errorf("archive: %w", err)
+		}
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return Refusal(d.file(journalFile), err, "Delete that file, and try again.")
+	}
+	return os.RemoveAll(d.file(stagingDir))
+}
+
+func (d *Dir) replay(j journal) error {
+	folder := d.file(ArchiveDir, j.Folder)
+	for _, name := range j.Archive {
+		if err := cmp.Or(MakeFolder(d.file(ArchiveDir)), MakeFolder(folder)); err != nil {
+			return err
+		}
+		d.failpoint("archive.move.before")
+		if err := moveOnce(d.file(name), filepath.Join(folder, name)); err != nil {
+			return err
+		}
+		d.failpoint("archive.move.after")
+	}
+	for _, name := range j.Install {
+		if err := moveOnce(d.file(stagingDir, name), d.file(name)); err != nil {
+			return err
+		}
+		d.failpoint("restore.place.after")
+	}
+	if !j.replacesIdentity() {
+		if err := d.prune(j.Folder); err != nil {
+			return err
 		}
 	}
-	for _, a := range mine[:max(0, len(mine)-keptArchives)] {
-		doomed := filepath.Join(filepath.Dir(a.path), doomedPrefix+filepath.Base(a.path))
-		d.point("statedir.archive.prune.before")
-		if err := os.Rename(a.path, doomed); err != nil {
-			return fmt.Errorf("archive: %w", err)
-		}
-		d.point("statedir.archive.prune.renamed")
-		if err := os.RemoveAll(doomed); err != nil {
-			return fmt.Errorf("archive: %w", err)
-		}
-		d.point("statedir.archive.prune.after")
+	return cmp.Or(os.Remove(d.file(journalFile)), SyncFolder(d.path))
+}
+
+// moveOnce skips a move that happened before a crash. If from exists again by then, it is a newer file.
+func moveOnce(from, to string) error {
+	if exists(to) {
+		return nil
+	}
+	if err := Rename(from, to); !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
 	return nil
 }
 
-type archived struct {
-	intent
-	path string
-}
-
-// archives lists those that this package made, oldest first. A folder without its intent is somebody else's and stays.
-func (d *Dir) archives() []archived {
+// prune deletes the oldest archived fleets beyond keptArchives. It keeps newest even if the clock has gone back.
+func (d *Dir) prune(newest string) error {
 	entries, err := os.ReadDir(d.file(ArchiveDir))
-	if err != nil {
-		return nil
-	}
-	var all []archived
+	var older []fs.FileInfo
 	for _, e := range entries {
-		if !e.IsDir() || strings.HasPrefix(e.Name(), ".") {
-			continue
-		}
-		path := d.file(filepath.Join(ArchiveDir, e.Name()))
-		if in, err := readIntent(path); err == nil {
-			all = append(all, archived{in, path})
+		id, _, _ := strings.Cut(e.Name(), "-")
+		if info, err := e.Info(); err == nil && identity.ValidMintedID(id) && e.Name() != newest {
+			older = append(older, info)
 		}
 	}
-	slices.SortFunc(all, func(a, b archived) int {
-		if a.Number != b.Number {
-			if a.Number < b.Number {
-				return -1
-			}
-			return 1
-		}
-		return strings.Compare(a.path, b.path)
-	})
-	return all
-}
-
-func (d *Dir) lastArchive(kind, base string) string {
-	last := ""
-	for _, a := range d.archives() {
-		if a.Kind == kind && a.Base == base {
-			last = a.path
-		}
+	slices.SortStableFunc(older, func(a, b fs.FileInfo) int { return a.ModTime().Compare(b.ModTime()) })
+	for ; len(older) >= keptArchives && err == nil; older = older[1:] {
+		d.failpoint("archive.prune.before")
+		err = os.RemoveAll(d.file(ArchiveDir, older[0].Name()))
 	}
-	return last
-}
-
-func readIntent(dir string) (intent, error) {
-	data, err := readSmall(filepath.Join(dir, intentFile), maxIntent)
-	if err != nil {
-		return intent{}, err
-	}
-	return decodeIntent(data)
-}
-
-func decodeIntent(data []byte) (in intent, err error) {
-	if err := json.Unmarshal(data, &in); err != nil {
-		return intent{}, err
-	}
-	if in.Format > intentFormat {
-		return intent{}, Newer(uint64(in.Format), intentFormat)
-	}
-	if in.Format != intentFormat {
-		return intent{}, fmt.Errorf("format %d, and this version reads %d", in.Format, intentFormat)
-	}
-	for _, n := range append([]string{in.Base}, in.Names...) {
-		if !filepath.IsLocal(n) || filepath.Base(n) != n || n == "." {
-			return intent{}, fmt.Errorf("%q is not a name in one folder", n)
-		}
-	}
-	return in, nil
-}
-
-// ResetIdentity puts everything that belongs to this machine's identity away under archive/identity-<id>[-2…], also
-// where it no longer reads; the next start mints a new one. ErrInUse while a node runs; nothing to put away is no error.
-func ResetIdentity(path string, opts ...Options) error {
-	var opt Options
-	if len(opts) > 0 {
-		opt = opts[0]
-	}
-	_, err := Reset(path, opt)
 	return err
-}
-
-// Reset is ResetIdentity, and tells where the old identity is now; "" where there was none.
-func Reset(path string, opt Options) (archivedTo string, err error) {
-	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
-		return "", empty(path)
-	}
-	d, err := open(path, opt, kindFile) // a key that others could read is a reason to reset
-	if err != nil {
-		return "", err
-	}
-	entries, err := os.ReadDir(d.path)
-	if err != nil {
-		return "", errors.Join(err, d.Close())
-	}
-	var names []string
-	for _, e := range entries {
-		if !slices.Contains(keptByReset, e.Name()) {
-			names = append(names, e.Name())
-		}
-	}
-	archivedTo, err = d.archive(identityKind, identityStart+d.nameForReset(), names)
-	return archivedTo, errors.Join(err, d.Close())
-}
-
-// nameForReset is the id of the identity that is put away, as far as anything tells it.
-func (d *Dir) nameForReset() string {
-	data, err := readSmall(d.file(RecordFile), maxRecordBytes)
-	if err != nil {
-		return unknownID
-	}
-	record, err := decodeRecord(data)
-	if err != nil {
-		return unknownID
-	}
-	return record.NodeID
 }

@@ -1,213 +1,155 @@
 package statedir
 
 import (
-	"bytes"
-	"errors"
-	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
-func store(t *testing.T, dir, name, content string) {
-	t.Helper()
-	if err := os.Mkdir(filepath.Join(dir, name), 0o700); err != nil {
-		t.Fatal(err)
+func buildStore(dir string) error { return write(filepath.Join(dir, "log"), "store") }
+
+func TestArchive(t *testing.T) {
+	d := start(t, newPath(t))
+	for _, folder := range []string{fleetID(1), fleetID(1) + "-2"} {
+		must(t, buildStore(d.file(ConsensusDir)))
+		to, err := d.Archive(fleetID(1), ConsensusDir, FollowDir)
+		must(t, err)
+		equal(t, to, d.file(ArchiveDir, folder))
+		equal(t, files(t, to), map[string]string{"consensus/log": "store"})
 	}
-	write(t, filepath.Join(dir, name, "log"), []byte(content))
+	to, err := d.Archive(fleetID(1), ConsensusDir)
+	must(t, err)
+	equal(t, to, "")
 }
 
-func TestArchiveNames(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "state")
-	d := mustOpen(t, path, Options{})
-	mustLoad(t, d)
-	a, b := strings.Repeat("a", 32), strings.Repeat("b", 32)
-	if to, err := d.Archive(a, ConsensusDir); err != nil || to != "" {
-		t.Errorf("nothing to move: %q, %v, want no place", to, err)
-	}
-	for i, c := range []struct{ cluster, want string }{{a, a}, {a, a + "-2"}, {b, b}, {a, a + "-3"}} {
-		store(t, path, ConsensusDir, fmt.Sprint("round ", i))
-		store(t, path, FollowDir, "followed")
-		to, err := d.Archive(c.cluster, ConsensusDir, "not-there", FollowDir)
-		if err != nil || to != filepath.Join(path, "archive", c.want) {
-			t.Fatalf("round %d: %q, %v, want %s", i, to, err, c.want)
-		}
-		if got := string(read1(t, filepath.Join(to, ConsensusDir, "log"))); got != fmt.Sprint("round ", i) {
-			t.Errorf("round %d holds %q", i, got)
-		}
-		read1(t, filepath.Join(to, FollowDir, "log"))
-		again, err := d.Archive(c.cluster, ConsensusDir, FollowDir)
-		if err != nil || again != to {
-			t.Errorf("asked again: %q, %v, want %q", again, err, to)
-		}
-	}
-	if _, err := os.Lstat(filepath.Join(path, ConsensusDir)); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the store is still there: %v", err)
-	}
-}
-
-func TestArchiveKeepsTheLastEightAndOthersFolders(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "state")
-	d := mustOpen(t, path, Options{})
-	mustLoad(t, d)
-	foreign := filepath.Join(path, "archive", "mine")
-	if err := os.MkdirAll(foreign, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	for i := range 11 {
-		store(t, path, ConsensusDir, fmt.Sprint(i))
-		if _, err := d.Archive(fmt.Sprintf("%032x", 100-i), ConsensusDir); err != nil { // names fall while time passes
-			t.Fatal(err)
-		}
-	}
-	var kept []string
-	entries, _ := os.ReadDir(filepath.Join(path, "archive"))
-	for _, e := range entries {
-		if e.Name() != "mine" {
-			kept = append(kept, string(read1(t, filepath.Join(path, "archive", e.Name(), ConsensusDir, "log"))))
-		}
-	}
-	diff(t, "kept, by name", []string{"10", "9", "8", "7", "6", "5", "4", "3"}, kept)
-	if _, err := os.Stat(foreign); err != nil {
-		t.Errorf("a folder that is not ours went: %v", err)
-	}
-}
-
-func TestArchiveRefusesNamesThatAreNotAStore(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "state")
-	d := mustOpen(t, path, Options{})
-	mustLoad(t, d)
+func TestArchiveMovesOnlyStores(t *testing.T) {
+	d := start(t, newPath(t))
 	for _, name := range []string{"", ".", "..", "../x", "a/b", "/etc", KeyFile, RecordFile, LockFile, ArchiveDir} {
-		if _, err := d.Archive(zeroes, name); !errors.Is(err, ErrRecord) {
-			t.Errorf("%q: %v, want ErrRecord", name, err)
-		}
+		_, err := d.Archive(fleetID(1), name)
+		wantErr(t, err, ErrRecord)
 	}
-	if _, err := d.Archive("../../etc", ConsensusDir); !errors.Is(err, ErrRecord) {
-		t.Errorf("a path as cluster id: %v", err)
+	_, err := d.Archive("../../etc", ConsensusDir)
+	wantErr(t, err, ErrRecord)
+
+	must(t, d.Close(), write(d.file(journalFile), `{"folder":"x","archive":["../../etc"]}`))
+	wantRefusal(t, d.path, journalFile, ErrDamaged)
+}
+
+func TestOnlyTheOldestFleetIsPruned(t *testing.T) {
+	d := start(t, newPath(t))
+	folders := []string{"notes", identityPrefix + fleetID(1)}
+	for i := range keptArchives {
+		folders = append(folders, fleetID(100-i))
+	}
+	for i, name := range folders {
+		date := time.Now().AddDate(1, 0, i) // The clock has gone back since.
+		must(t, buildStore(d.file(ArchiveDir, name)), os.Chtimes(d.file(ArchiveDir, name), date, date))
+	}
+	must(t, buildStore(d.file(FollowDir)))
+	_, err := d.Archive(fleetID(1), FollowDir)
+	must(t, err)
+	for _, name := range append(folders, fleetID(1)) {
+		equal(t, exists(d.file(ArchiveDir, name)), name != fleetID(100))
 	}
 }
 
-const zeroes = "00000000000000000000000000000000"
-
-func TestArchiveFinishesAnInterruptedOneAndKeepsWhatIsNewer(t *testing.T) {
-	path, _ := started(t)
-	moving := filepath.Join(path, "archive", movingDir)
-	if err := os.MkdirAll(filepath.Join(moving, ConsensusDir), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	write(t, filepath.Join(moving, ConsensusDir, "log"), []byte("old"))
-	write(t, filepath.Join(moving, intentFile), []byte(`{"format":1,"kind":"cluster","base":"`+zeroes+`","names":["consensus","follow"],"number":1,"at":1}`))
-	store(t, path, ConsensusDir, "new") // made after the crash
-	store(t, path, FollowDir, "old too")
-	mustOpen(t, path, Options{})
-	for name, want := range map[string]string{
-		"consensus/log": "new", "archive/" + zeroes + "/consensus/log": "old", "archive/" + zeroes + "/follow/log": "old too",
-	} {
-		if got := string(read1(t, filepath.Join(path, name))); got != want {
-			t.Errorf("%s holds %q, want %q", name, got, want)
+func TestResetKeepsOnlySettings(t *testing.T) {
+	d := stopped(t)
+	must(t, write(d.file("unknown"), ""), write(d.file(EnvFile), ""), write(d.file(TrustedKeysFile), ""))
+	before := files(t, d.path)
+	to, err := Reset(d.path, Options{})
+	must(t, err)
+	for name := range before {
+		kept := name == LockFile || name == EnvFile || name == TrustedKeysFile
+		if exists(d.file(name)) != kept || exists(filepath.Join(to, name)) == kept {
+			t.Errorf("%s is in the wrong place", name)
 		}
 	}
 }
 
-func TestResetIdentityLeavesNoTraceOutsideTheArchive(t *testing.T) {
-	path, first := started(t)
-	for round := range 2 {
-		d := mustOpen(t, path, Options{})
-		r, key, err := d.Load(mintFrom(uint64(100 * round)))
-		if err != nil {
-			t.Fatal(err)
-		}
-		store(t, path, ProvisionedDir, "for "+r.NodeID)
-		store(t, path, ConsensusDir, "of "+key.Public().String())
-		write(t, filepath.Join(path, "left-by-somebody"), []byte(r.NodeID))
-		write(t, filepath.Join(path, EnvFile), []byte("PACE_NAME=x\n"))
-		d.Close()
-		if err := ResetIdentity(path); err != nil {
-			t.Fatal(err)
-		}
-		seed := key.Seed()
-		for name := range tree(t, path) {
-			full := filepath.Join(path, name)
-			if info, _ := os.Stat(full); strings.HasPrefix(name, "archive") || info.IsDir() {
-				continue
+// afterCrashes copies the directory at each failpoint that run reaches, starts from the copy, and calls check.
+func afterCrashes(t *testing.T, path string, run func(Options) error, check func(*testing.T, *Dir)) {
+	crashes := 0
+	must(t, run(Options{Point: func(failpoint string) {
+		crashes++
+		t.Run(failpoint, func(t *testing.T) {
+			equal(t, slices.Contains(slices.Concat(Points, RestorePoints), failpoint), true)
+			crashed := newPath(t)
+			for name, content := range files(t, path) {
+				must(t, write(filepath.Join(crashed, name), content))
 			}
-			data := read1(t, full)
-			for what, old := range map[string][]byte{
-				"id": []byte(r.NodeID), "key": []byte(r.PublicKey), "cluster": []byte(r.Cluster),
-				"seed": bytes.TrimSpace(encodeKey(seed))[len(keyMagic):],
-			} {
-				if bytes.Contains(data, old) {
-					t.Errorf("round %d: %s still holds the old %s", round, name, what)
+			peeked, _, err := Peek(crashed)
+			d := start(t, crashed)
+			if err == nil { // Commands must not see an identity that the node will not use.
+				equal(t, peeked, d.Record())
+			}
+			for name := range files(t, crashed) {
+				if name == journalFile || strings.Contains(name, tempMark) || strings.Contains(name, stagingDir) {
+					t.Errorf("%s is left over", name)
 				}
 			}
-		}
-		read1(t, filepath.Join(path, EnvFile)) // settings stay
-		archived := filepath.Join(path, "archive", "identity-"+r.NodeID)
-		for _, name := range []string{KeyFile, RecordFile, "consensus/log", "provisioned/log", "left-by-somebody"} {
-			read1(t, filepath.Join(archived, name))
-		}
-		if round > 0 && (r.NodeID == first.NodeID || r.PublicKey == first.PublicKey || r.Cluster == first.Cluster) {
-			t.Errorf("after the reset it is still %+v", r)
-		}
-	}
-	if err := ResetIdentity(path); err != nil {
-		t.Errorf("with nothing to reset: %v", err)
+			check(t, d)
+		})
+	}}))
+	if crashes == 0 {
+		t.Error("no failpoint was reached")
 	}
 }
 
-func TestResetIdentityIsTheWayOutOfDamage(t *testing.T) {
-	for name, damage := range map[string]func(dir string){
-		"empty key":    func(dir string) { write(t, dir+"/"+KeyFile, nil) },
-		"empty record": func(dir string) { write(t, dir+"/"+RecordFile, nil) },
-		"readable key": func(dir string) { os.Chmod(dir+"/"+KeyFile, 0o644) },
-		"no key":       func(dir string) { os.Remove(dir + "/" + KeyFile) },
-	} {
-		path, old := started(t)
-		damage(path)
-		if err := ResetIdentity(path); err != nil {
-			t.Errorf("%s: %v", name, err)
-			continue
+func TestCrashInFirstStartKeepsTheKey(t *testing.T) {
+	path := newPath(t)
+	afterCrashes(t, path, func(opt Options) error {
+		_, _, err := Identity(path, opt, mint)
+		return err
+	}, func(t *testing.T, d *Dir) {
+		if key, ok := files(t, path)[KeyFile]; ok {
+			equal(t, files(t, d.path)[KeyFile], key)
 		}
-		r, _, err := mustOpen(t, path, Options{}).Load(mintFrom(300))
-		if err != nil || r.NodeID == old.NodeID {
-			t.Errorf("%s: %v, id %s", name, err, r.NodeID)
-		}
-	}
-	missing := filepath.Join(t.TempDir(), "state")
-	if err := ResetIdentity(missing); !errors.Is(err, ErrEmpty) {
-		t.Errorf("nothing there: %v, want ErrEmpty", err)
-	}
-	if _, err := os.Lstat(missing); !errors.Is(err, fs.ErrNotExist) {
-		t.Error("it was made by a reset")
-	}
+	})
 }
 
-func TestSocketPath(t *testing.T) {
-	long := "/srv/" + strings.Repeat("x", 85) // with /admin.sock exactly 101 bytes
-	for _, c := range []struct{ goos, dir, want string }{
-		{"linux", "/var/lib/pace-node", "/var/lib/pace-node/admin.sock"},
-		{"darwin", "/Library/Application Support/pace-node", "/Library/Application Support/pace-node/admin.sock"},
-		{"linux", long[:89], long[:89] + "/admin.sock"}, // 100 bytes
-		{"linux", long, ""}, // short, hashed, and another for another folder,
-		{"windows", `C:\ProgramData\pace-node`, `\\.\pipe\pace-node-`},
-	} {
-		got := socketPath(c.goos, c.dir)
-		if c.goos == "windows" {
-			if !strings.HasPrefix(got, c.want) || got != socketPath(c.goos, strings.ToUpper(c.dir)) || len(got) != len(c.want)+16 {
-				t.Errorf("windows: %q", got)
+func TestArchiveIsAtomic(t *testing.T) {
+	old := start(t, newPath(t))
+	must(t, buildStore(old.file(ConsensusDir)), buildStore(old.file(FollowDir)))
+	afterCrashes(t, old.path, func(opt Options) error {
+		old.options = opt
+		_, err := old.Archive(fleetID(1), ConsensusDir, FollowDir)
+		return err
+	}, func(t *testing.T, d *Dir) {
+		moved := exists(d.file(ArchiveDir))
+		for _, name := range []string{ConsensusDir, FollowDir} {
+			equal(t, exists(d.file(name)), !moved)
+			equal(t, exists(d.file(ArchiveDir, fleetID(1), name, "log")), moved)
+		}
+	})
+}
+
+func TestResetAndRestoreAreAtomic(t *testing.T) {
+	for _, restore := range []bool{false, true} {
+		old := stopped(t)
+		must(t, buildStore(old.file(ConsensusDir)))
+		before := files(t, old.path)
+		afterCrashes(t, old.path, func(opt Options) (err error) {
+			if restore {
+				_, err = Restore(old.path, opt, exampleBackup(), buildStore)
+			} else {
+				_, err = Reset(old.path, opt)
 			}
-			continue
-		}
-		if len(c.dir) == len(long) {
-			if len(got) > 100 || !strings.HasPrefix(got, "/tmp/pace-node-") || got == socketPath(c.goos, c.dir+"y") {
-				t.Errorf("%s: %q", c.dir, got)
+			return err
+		}, func(t *testing.T, d *Dir) {
+			if d.Record().PublicKey == old.Record().PublicKey {
+				equal(t, files(t, d.path), before)
+				return
 			}
-			continue
-		}
-		if got != c.want {
-			t.Errorf("%s: %q, want %q", c.dir, got, c.want)
-		}
+			archived := files(t, d.file(ArchiveDir, identityPrefix+old.Record().NodeID))
+			archived[LockFile] = before[LockFile]
+			equal(t, archived, before)
+			if restore {
+				wantRestored(t, d)
+			}
+		})
 	}
 }

@@ -1,216 +1,295 @@
 package statedir
 
 import (
-	"encoding/json"
+	"bytes"
+	"crypto/rand"
 	"errors"
+	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
-	"pace-node/internal/identity"
+	"github.com/google/go-cmp/cmp"
+
 	"pace-node/internal/wire"
 )
 
-func TestFirstStartMintsAndLaterStartsReadBack(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "a", "b", "state")
-	d := mustOpen(t, path, Options{})
-	r, key := mustLoad(t, d)
-	want := Record{
-		Format: 1, NodeID: r.NodeID, PublicKey: key.Public().String(), Mode: "solitary",
-		Cluster: r.Cluster, Created: 1782907200, Hardware: "aa", // 2026-07-01 12:00 UTC
-	}
-	diff(t, "first record", want, r)
-	if !identity.ValidMintedID(r.NodeID) || !identity.ValidMintedID(r.Cluster) || r.NodeID == r.Cluster {
-		t.Errorf("ids %q and %q are not two minted ones", r.NodeID, r.Cluster)
-	}
-	if err := d.Close(); err != nil {
-		t.Fatal(err)
-	}
+var mint = Mint{Entropy: func(b []byte) { rand.Read(b) }, Now: time.Unix(1790000000, 0)}
 
-	again := mustOpen(t, path, Options{})
-	r2, key2, err := again.Load(mintFrom(1000))
-	if err != nil {
+func fleetID(n int) string { return fmt.Sprintf("%032x", n) }
+
+func must(t testing.TB, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
 		t.Fatal(err)
 	}
-	diff(t, "second start", r, r2)
-	if key2.Seed() != key.Seed() {
-		t.Error("the second start has another key")
-	}
-	diff(t, "entries", []string{".", "formation.json", "node-key", "node.lock"}, names(tree(t, path)))
 }
 
-func TestSaveKeepsEveryFieldByteForByte(t *testing.T) {
-	path, r := started(t)
-	d := mustOpen(t, path, Options{})
-	mustLoad(t, d)
-	r.Mode = "pending"
-	r.Established = true
-	r.Target = &Target{Cluster: "an other fleet", Created: 7, State: 2, LeaderID: "leader-1", Endpoint: "10.1.0.9:6674",
-		Keys: []string{r.PublicKey}, Origin: "fleet-seed"}
-	// White space and signs that a JSON writer would change: the roster's signature is over these bytes.
-	r.Joined = &Joined{Signer: r.PublicKey, Roster: json.RawMessage("{\n  \"a\" : \"<&>\" }"), At: 1782907200}
-	r.Rejections = []Rejection{{Cluster: strings.Repeat("b", 32), At: 5, LeftSeconds: 3600}}
-	r.RevokedIn = []string{strings.Repeat("c", 32)}
-	r.Remembered = []string{"10.1.0.9:6674", "[fd00::1]:6674"}
-	r.OldCluster = strings.Repeat("d", 32)
-	r.Order = (&wire.DissolveOrder{OldCluster: r.OldCluster, Survivor: "s", LeaderID: "n", LeaderEndpoint: "h:1", Signer: "m", Signature: [64]byte{0, 1, 0xff}}).Append(nil)
-	if err := d.Save(r); err != nil {
-		t.Fatal(err)
+func wantErr(t *testing.T, got, want error) {
+	t.Helper()
+	if !errors.Is(got, want) {
+		t.Fatalf("got error %v, want %v", got, want)
 	}
-	diff(t, "Record", r, d.Record())
-	d.Close()
-	d2 := mustOpen(t, path, Options{})
-	got, _ := mustLoad(t, d2)
-	diff(t, "after a start", r, got)
 }
 
-func TestSaveRefuses(t *testing.T) {
-	path, r := started(t)
-	d := mustOpen(t, path, Options{})
-	if err := d.Save(r); !errors.Is(err, ErrRecord) {
-		t.Errorf("Save before Load: %v, want ErrRecord", err)
+func equal[T any](t *testing.T, got, want T) {
+	t.Helper()
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("-want +got:\n%s", diff)
 	}
-	mustLoad(t, d)
-	before := tree(t, path)
-	other := strings.Repeat("0", 32)
-	for name, change := range map[string]func(*Record){
-		"another node id":      func(r *Record) { r.NodeID = other },
-		"another key":          func(r *Record) { r.PublicKey = identity.NewPrivateKey([32]byte{1}).Public().String() },
-		"unknown mode":         func(r *Record) { r.Mode = "leader" },
-		"cluster of 31":        func(r *Record) { r.Cluster = other[1:] },
-		"pending, no target":   func(r *Record) { r.Mode = "pending" },
-		"target, not pending":  func(r *Record) { r.Target = &Target{Cluster: other, Endpoint: "h:1", Keys: []string{r.PublicKey}} },
-		"remembered port 0":    func(r *Record) { r.Remembered = []string{"h:0"} },
-		"revoked in nothing":   func(r *Record) { r.RevokedIn = []string{""} },
-		"waiting less than no": func(r *Record) { r.Rejections = []Rejection{{Cluster: other, LeftSeconds: -1}} },
-		"joined by no key":     func(r *Record) { r.Joined = &Joined{Signer: "me"} },
-		"roster is no JSON":    func(r *Record) { r.Joined = &Joined{Signer: r.PublicKey, Roster: []byte("{")} },
-		"larger than is read":  func(r *Record) { r.RevokedIn = slices.Repeat([]string{other}, maxRecordBytes/len(other)) },
-		"order of nothing":     func(r *Record) { r.Order, r.OldCluster = []byte{0, 1, 0xff}, other },
+}
+
+func newPath(t *testing.T) string { return filepath.Join(t.TempDir(), "state") }
+
+// start opens and loads a directory, as a node does.
+func start(t *testing.T, path string) *Dir {
+	t.Helper()
+	d, err := Open(path, Options{})
+	must(t, err)
+	t.Cleanup(func() { d.Close() })
+	_, _, err = d.Load(mint)
+	must(t, err)
+	return d
+}
+
+// stopped returns a directory in which a node has run.
+func stopped(t *testing.T) *Dir {
+	d := start(t, newPath(t))
+	must(t, d.Close())
+	return d
+}
+
+// files returns the content of the regular files below dir, by relative path.
+func files(t *testing.T, dir string) map[string]string {
+	all := map[string]string{}
+	must(t, fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {
+		if err != nil || !e.Type().IsRegular() {
+			return err
+		}
+		data, err := os.ReadFile(filepath.Join(dir, name))
+		all[name] = string(data)
+		return err
+	}))
+	return all
+}
+
+func write(path, content string) error {
+	return errors.Join(os.MkdirAll(filepath.Dir(path), dirMode), os.WriteFile(path, []byte(content), fileMode))
+}
+
+// wantRefusal checks that a start fails with an error that names the file, and changes nothing.
+func wantRefusal(t *testing.T, path, file string, want error) {
+	t.Helper()
+	before := files(t, path)
+	d, err := Open(path, Options{})
+	if err == nil {
+		_, _, err = d.Load(mint)
+		d.Close()
+	}
+	wantErr(t, err, want)
+	if !strings.Contains(err.Error(), filepath.Join(path, file)) {
+		t.Errorf("%q does not name %s", err, file)
+	}
+	equal(t, files(t, path), before)
+}
+
+func TestRecordSurvivesRestart(t *testing.T) {
+	d := start(t, newPath(t))
+	r := d.Record()
+	r.Mode, r.OldCluster = "pending", fleetID(1)
+	r.Target = &Target{Cluster: "another fleet", Endpoint: "10.1.0.9:6674", Keys: []string{r.PublicKey}}
+	r.Joined = &Joined{Signer: r.PublicKey, Roster: []byte("{\n \"signed\" : \"<&>\" }")}
+	r.Rejections = []Rejection{{Cluster: fleetID(2), LeftSeconds: 3600}}
+	order := wire.DissolveOrder{
+		OldCluster: r.OldCluster, Survivor: "s", LeaderID: "n", LeaderEndpoint: "h:1", Signer: "m",
+	}
+	r.Order = order.Append(nil)
+	must(t, d.Save(r), d.Close())
+
+	d.Record().Target.Keys[0] = "changes only the copy"
+	equal(t, d.Record(), r)
+	wantErr(t, d.Save(r), os.ErrClosed)
+	equal(t, start(t, d.path).Record(), r)
+}
+
+func TestBootCounterNeverDecreases(t *testing.T) {
+	d := start(t, newPath(t))
+	old := d.Record()
+	boot, err := d.NextBoot()
+	must(t, err, d.Save(old), d.Close())
+	equal(t, boot, 1)
+	equal(t, start(t, d.path).Record().BootCounter, 1)
+}
+
+func TestSaveRefusesInvalidRecords(t *testing.T) {
+	d := start(t, newPath(t))
+	before := files(t, d.path)
+	for name, edit := range map[string]func(*Record){
+		"another id":     func(r *Record) { r.NodeID = fleetID(1) },
+		"another key":    func(r *Record) { r.PublicKey = exampleBackup().Record.PublicKey },
+		"mode":           func(r *Record) { r.Mode = "leader" },
+		"fleet id":       func(r *Record) { r.Cluster = "../x" },
+		"missing target": func(r *Record) { r.Mode = "pending" },
+		"endpoint":       func(r *Record) { r.Remembered = []string{"h:0"} },
+		"signer":         func(r *Record) { r.Joined = &Joined{Signer: "me"} },
+		"order":          func(r *Record) { r.Order, r.OldCluster = []byte{1}, fleetID(1) },
+		"too large":      func(r *Record) { r.RevokedIn = slices.Repeat([]string{fleetID(1)}, maxRecordBytes/32) },
 	} {
-		bad := r.clone()
-		change(&bad)
-		if err := d.Save(bad); !errors.Is(err, ErrRecord) {
-			t.Errorf("%s: %v, want ErrRecord", name, err)
-		}
+		r := d.Record()
+		edit(&r)
+		t.Run(name, func(t *testing.T) { wantErr(t, d.Save(r), ErrRecord) })
 	}
-	diff(t, "files after refused saves", before, tree(t, path))
-	d.Close()
-	if err := d.Save(r); !errors.Is(err, os.ErrClosed) {
-		t.Errorf("Save after Close: %v", err)
-	}
+	equal(t, files(t, d.path), before)
 }
 
-func TestBootCounterNeverGoesBack(t *testing.T) {
-	path, r := started(t)
-	d := mustOpen(t, path, Options{})
-	if _, err := d.NextBoot(); !errors.Is(err, ErrRecord) {
-		t.Errorf("NextBoot before Load: %v", err)
-	}
-	mustLoad(t, d)
-	for want := uint64(1); want <= 3; want++ {
-		if got, err := d.NextBoot(); err != nil || got != want {
-			t.Fatalf("NextBoot = %d, %v, want %d", got, err, want)
-		}
-	}
-	if err := d.Save(r); err != nil { // r still says 0
-		t.Fatal(err)
-	}
-	d.Close()
-	d2 := mustOpen(t, path, Options{})
-	if got, _ := mustLoad(t, d2); got.BootCounter != 3 {
-		t.Errorf("boot counter = %d after a save of an older record, want 3", got.BootCounter)
-	}
-}
-
-func TestFailedWriteLeavesTheOldRecord(t *testing.T) {
-	path, r := started(t)
-	d := mustOpen(t, path, Options{})
-	mustLoad(t, d)
-	before := read1(t, filepath.Join(path, RecordFile))
-	// A folder in the way makes the rename fail, as a full disk makes the write fail.
-	if err := os.Remove(filepath.Join(path, RecordFile)); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.MkdirAll(filepath.Join(path, RecordFile, "x"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+func TestFailedSaveChangesNothing(t *testing.T) {
+	d := start(t, newPath(t))
+	must(t, os.Remove(d.file(RecordFile)), write(d.file(RecordFile, "blocks-the-rename"), ""))
+	before, r := files(t, d.path), d.Record()
 	r.Established = true
-	if err := d.Save(r); err == nil {
-		t.Fatal("a write onto a folder went well")
+	if d.Save(r) == nil || d.Record().Established {
+		t.Error("the record counts as saved")
 	}
-	if d.Record().Established {
-		t.Error("what was not written is called the record")
-	}
-	os.RemoveAll(filepath.Join(path, RecordFile))
-	write(t, filepath.Join(path, RecordFile), before)
-	for _, name := range names(tree(t, path)) {
-		if strings.Contains(name, tempMark) {
-			t.Errorf("%s was left behind", name)
+	equal(t, files(t, d.path), before)
+}
+
+func TestDamageIsRefusedUntilReset(t *testing.T) {
+	for name, damage := range map[string]func(path, old string) error{
+		"missing":   func(path, _ string) error { return os.Remove(path) },
+		"empty":     func(path, _ string) error { return write(path, "") },
+		"truncated": func(path, old string) error { return write(path, old[:len(old)/2]) },
+		"flipped":   func(path, old string) error { return write(path, old[:30]+string(old[30]^1)+old[31:]) },
+		"huge":      func(path, _ string) error { return os.Truncate(path, maxRecordBytes+1) },
+	} {
+		for _, file := range []string{KeyFile, RecordFile} {
+			t.Run(name+" "+file, func(t *testing.T) {
+				d := stopped(t)
+				must(t, buildStore(d.file(FollowDir)), damage(d.file(file), files(t, d.path)[file]))
+				wantRefusal(t, d.path, file, ErrDamaged)
+				wantErr(t, Examine(d.path).Err, ErrDamaged)
+
+				_, err := Reset(d.path, Options{})
+				must(t, err)
+				start(t, d.path)
+			})
 		}
 	}
 }
 
-func TestSweepTempRemovesOnlyUnfinishedFiles(t *testing.T) {
-	path, _ := started(t)
-	write(t, filepath.Join(path, ".formation.json.tmp-0011"), []byte("half"))
-	write(t, filepath.Join(path, "notes.tmp-1"), []byte("mine"))
-	d := mustOpen(t, path, Options{})
-	mustLoad(t, d)
-	diff(t, "entries", []string{".", "formation.json", "node-key", "node.lock", "notes.tmp-1"}, names(tree(t, path)))
+func TestNewerRecordIsRefused(t *testing.T) {
+	d := stopped(t)
+	must(t, write(d.file(RecordFile), "pace-node-record 2 another layout"))
+	wantRefusal(t, d.path, RecordFile, ErrNewerFormat)
 }
 
-func TestHardwareMoved(t *testing.T) {
-	for _, c := range []struct {
-		record, here string
-		want         bool
+func TestLock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := start(t, newPath(t))
+		wantRefusal(t, d.path, "", ErrInUse)
+		_, err := Reset(d.path, Options{})
+		if !errors.Is(err, ErrInUse) || !strings.Contains(err.Error(), fmt.Sprint("pid ", os.Getpid())) {
+			t.Errorf("got %v, want ErrInUse with the pid", err)
+		}
+		time.AfterFunc(lockWait/2, func() { d.Close() })
+		start(t, d.path)
+	})
+}
+
+func TestIdentityWaitsForStartingNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, err := Open(newPath(t), Options{})
+		must(t, err)
+		defer d.Close()
+		time.AfterFunc(time.Second, func() { d.Load(mint) })
+		r, _, err := Identity(d.path, Options{}, mint)
+		must(t, err)
+		equal(t, r, d.Record())
+	})
+}
+
+func TestConcurrentCommandsCreateOneIdentity(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		path := newPath(t)
+		records, errs := make([]Record, 8), make([]error, 8)
+		var wg sync.WaitGroup
+		for i := range records {
+			wg.Go(func() { records[i], _, errs[i] = Identity(path, Options{}, mint) })
+		}
+		wg.Wait()
+		must(t, errs...)
+		equal(t, records, slices.Repeat([]Record{start(t, path).Record()}, 8))
+	})
+}
+
+func TestExamineAndResetCreateNothing(t *testing.T) {
+	path := newPath(t)
+	_, err := Reset(path, Options{})
+	wantErr(t, err, ErrEmpty)
+	if h := Examine(path); !h.Absent || h.Err != nil || h.Room.Size == 0 || exists(path) {
+		t.Errorf("got %+v, exists: %v", h, exists(path))
+	}
+}
+
+func TestLowDiskSpace(t *testing.T) {
+	equal(t, Room{63 << 20, 1 << 40}.Low(false), true)
+	equal(t, Room{80 << 20, 1 << 40}.Low(false), false)
+	equal(t, Room{80 << 20, 1 << 40}.Low(true), true)
+	equal(t, Room{2 << 20, 10 << 20}.Low(true), false)
+	equal(t, Room{}.Low(true), false)
+}
+
+func TestSocketPathIsShortAndUnique(t *testing.T) {
+	long := strings.Repeat("/folder", 20)
+	if path := SocketPath(long); len(path) > maxSocketPath || path == SocketPath(long+"2") {
+		t.Error(path)
+	}
+}
+
+func TestWindowsPermissions(t *testing.T) {
+	const self, other, read, modify = "S-1-5-21-1", "S-1-5-21-2", 0x120089, 0x1301bf
+	for name, c := range map[string]struct {
+		list acl
+		kind kind
+		want error
 	}{
-		{"aa", "aa", false},
-		{"aa", "bb", true},
-		{"", "bb", false}, // made before the machine could be told apart
-		{"aa", "", false}, // this platform tells nothing
+		"private key":     {acl{owner: self, grants: []grant{{self, modify}, {sidSystem, modify}}}, kindSecret, nil},
+		"readable file":   {acl{owner: sidAdministrators, grants: []grant{{other, read}}}, kindFile, nil},
+		"readable key":    {acl{owner: self, grants: []grant{{other, read}}}, kindSecret, ErrUnsafe},
+		"writable file":   {acl{owner: self, grants: []grant{{other, modify}}}, kindFile, ErrUnsafe},
+		"no access list":  {acl{owner: self, grants: []grant{{sidEveryone, rightsAll}}}, kindFile, ErrUnsafe},
+		"another owner":   {acl{owner: other, dir: true}, kindDir, ErrUnsafe},
+		"junction":        {acl{owner: self, dir: true, link: true}, kindDir, ErrUnsafe},
+		"file for folder": {acl{owner: self}, kindDir, ErrUnsafe},
 	} {
-		if got := HardwareMoved(Record{Hardware: c.record}, c.here); got != c.want {
-			t.Errorf("HardwareMoved(%q, %q) = %v", c.record, c.here, got)
-		}
+		t.Run(name, func(t *testing.T) { wantErr(t, c.list.check(`C:\state`, c.kind, self), c.want) })
 	}
 }
 
-func TestTenDirectoriesOfOneMachineAreTenMachines(t *testing.T) {
-	seen := map[string]bool{}
-	for i := range 10 {
-		d := mustOpen(t, filepath.Join(t.TempDir(), "state"), Options{})
-		r, _, err := d.Load(mintFrom(uint64(1000 * i)))
-		if err != nil {
-			t.Fatal(err)
+func FuzzRecord(f *testing.F) {
+	good, err := encodeRecord(&exampleBackup().Record)
+	must(f, err)
+	f.Add(good)
+	f.Add(good[bytes.IndexByte(good, '\n'):])
+	f.Fuzz(func(t *testing.T, data []byte) {
+		decodeRecord(data)
+		if r, err := decodeRecord(Seal(recordMagic, RecordFormat, data)); err == nil {
+			_, err = encodeRecord(&r)
+			must(t, err)
 		}
-		if seen[r.NodeID] || seen[r.PublicKey] || HardwareMoved(r, "aa") {
-			t.Errorf("directory %d: record %+v is not a machine of its own", i, r)
-		}
-		seen[r.NodeID], seen[r.PublicKey] = true, true
-	}
+	})
 }
 
-// The frozen directory of format 1 must be readable by every later version.
-func TestFrozenFormat1(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "state")
-	if err := os.CopyFS(dir, os.DirFS("testdata/format-1")); err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range []string{KeyFile, RecordFile} {
-		if err := os.Chmod(filepath.Join(dir, name), 0o600); err != nil {
-			t.Fatal(err)
+func FuzzKey(f *testing.F) {
+	f.Add(encodeKey([32]byte{1}))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		if seed, err := decodeKey(data); err == nil {
+			equal(t, encodeKey(seed), data)
 		}
-	}
-	if err := os.Chmod(dir, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	d := mustOpen(t, dir, Options{})
-	r, key := mustLoad(t, d)
-	if r.NodeID != "5a1f0e7c9b3d4286a0c1e2f384756abc" || r.BootCounter != 12 || r.Mode != "learner" ||
-		string(r.Joined.Roster) != "{\"cluster\": \"0123456789abcdef0123456789abcdef\"}\n" || key.Public().String() != r.PublicKey {
-		t.Errorf("the frozen record reads as %+v", r)
-	}
+	})
 }

@@ -2,264 +2,199 @@ package statedir
 
 import (
 	"bytes"
-	"encoding/base64"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
+	"path/filepath"
 	"slices"
-	"strings"
 
 	"pace-node/internal/identity"
 	"pace-node/internal/wire"
 )
 
-// RecordFormat is the format that this version writes, and the latest that it reads. A field that an older version
-// must not lose raises it.
-const RecordFormat = 1
+const (
+	// RecordFormat is the format that this version writes, and the newest that it reads. A new field raises it.
+	RecordFormat = 1
 
-// Record is what a node knows of itself across starts, beside its key. It is written whole before the node acts on it.
+	recordMagic    = "pace-node-record"
+	maxRecordBytes = 4 << 20
+)
+
+// Record is what a node remembers across restarts, besides its key. A node saves the record before it acts on it.
 type Record struct {
-	Format      int         `json:"format"`                // RecordFormat
-	NodeID      string      `json:"node_id"`               // 32 lowercase hex, minted once
-	PublicKey   string      `json:"public_key"`            // public half of the key file, 43 characters
-	BootCounter uint64      `json:"boot_counter"`          // starts of this node so far
-	Mode        string      `json:"mode"`                  // one of Modes
-	Cluster     string      `json:"cluster"`               // the fleet this node is in: 32 lowercase hex
-	Created     uint64      `json:"created"`               // when that fleet was founded, as its summary carries it
-	Established bool        `json:"established"`           // the fleet has once recorded another machine
-	Target      *Target     `json:"target,omitempty"`      // the fleet asked; present exactly while pending
-	Joined      *Joined     `json:"joined,omitempty"`      // how this node was admitted; nil for a founder
-	Rejections  []Rejection `json:"rejections,omitempty"`  // fleets not asked for a while
-	RevokedIn   []string    `json:"revoked_in,omitempty"`  // fleets that called this key revoked: never asked again
-	Remembered  []string    `json:"remembered,omitempty"`  // 0xFC endpoints of the fleet's voters, host:port
-	Order       []byte      `json:"order,omitempty"`       // the signed dissolve order obeyed, as it came
+	Format      int         `json:"format"`
+	NodeID      string      `json:"node_id"`
+	PublicKey   string      `json:"public_key"`
+	BootCounter uint64      `json:"boot_counter"`          // number of starts so far
+	Mode        string      `json:"mode"`                  // solitary, pending, learner or voter
+	Cluster     string      `json:"cluster"`               // the fleet's id
+	Created     uint64      `json:"created"`               // the fleet's creation time, in Unix seconds
+	Established bool        `json:"established"`           // the fleet no longer asks to join others
+	Target      *Target     `json:"target,omitempty"`      // set exactly while pending
+	Joined      *Joined     `json:"joined,omitempty"`      // nil on the machine that created the fleet
+	Rejections  []Rejection `json:"rejections,omitempty"`  // fleets to avoid for a while
+	RevokedIn   []string    `json:"revoked_in,omitempty"`  // fleets that revoked this key
+	Remembered  []string    `json:"remembered,omitempty"`  // the voters' endpoints
+	Order       []byte      `json:"order,omitempty"`       // the signed dissolve order that this node obeyed
 	OldCluster  string      `json:"old_cluster,omitempty"` // the fleet that Order dissolved
-	PutAway     bool        `json:"put_away,omitempty"`    // the fleet's stores are of before another epoch was accepted: archived before any is opened
-	Recovery    *Recovery   `json:"recovery,omitempty"`    // a recovery that is not finished yet
-	Leaving     bool        `json:"leaving,omitempty"`     // an operator had this machine leave its fleet, and no voter has said yet that it is gone
-	Hardware    string      `json:"hardware,omitempty"`    // digest of the machine at the first start, empty if unknown
+	PutAway     bool        `json:"put_away,omitempty"`    // the stores are from another epoch: archive them first
+	Recovery    *Recovery   `json:"recovery,omitempty"`    // an unfinished recovery
+	Leaving     bool        `json:"leaving,omitempty"`     // leaving was requested, but no voter has confirmed it
 }
 
-// Recovery is how this machine becomes the only voter of its fleet.
+// Target is the fleet that a pending node asks to join.
+type Target struct {
+	Cluster  string   `json:"cluster"`
+	Created  uint64   `json:"created"`
+	State    uint8    `json:"state"` // a wire.SummaryState
+	LeaderID string   `json:"leader_id"`
+	Endpoint string   `json:"endpoint"`
+	Fallback string   `json:"fallback,omitempty"` // another address of the machine at Endpoint
+	Keys     []string `json:"keys"`               // keys that may sign the answer
+	Origin   string   `json:"origin"`             // how the fleet was found
+}
+
+// Joined is the approval with which this node joined its fleet.
+type Joined struct {
+	Signer string `json:"signer"`           // the key that signed it; checked against the pin at every start
+	Roster []byte `json:"roster,omitempty"` // JSON, exactly as it was signed
+	At     int64  `json:"at"`               // Unix seconds
+}
+
+// Rejection is a fleet that rejected this node.
+type Rejection struct {
+	Cluster     string `json:"cluster"`
+	At          int64  `json:"at"`           // Unix seconds; for display only
+	LeftSeconds int64  `json:"left_seconds"` // remaining wait; not a date, because clocks jump
+}
+
+// Recovery describes how this machine becomes the only voter of its fleet.
 type Recovery struct {
-	Epoch uint64 `json:"epoch"` // the recovery epoch that it begins
-	From  string `json:"from"`  // what it is built from: "learner" and "voter" are the stores of those modes, "backup" is built already
+	Epoch uint64 `json:"epoch"` // the new epoch
+	From  string `json:"from"`  // the source of the state
 }
 
-// What a recovery may be built from.
+// Values of Recovery.From.
 const (
 	FromLearner = "learner"
 	FromVoter   = "voter"
 	FromBackup  = "backup"
 )
 
-// Target is the fleet that a pending node asks.
-type Target struct {
-	Cluster  string   `json:"cluster"`
-	Created  uint64   `json:"created"`
-	State    uint8    `json:"state"` // wire.SummaryState
-	LeaderID string   `json:"leader_id"`
-	Endpoint string   `json:"endpoint"`           // 0xFC, host:port
-	Fallback string   `json:"fallback,omitempty"` // another address of the machine at Endpoint, tried where that can't be dialled
-	Keys     []string `json:"keys"`               // accepted signers of its answers, 43 characters each
-	Origin   string   `json:"origin"`             // where it was found
-}
-
-// Joined is how this node was admitted to its fleet.
-type Joined struct {
-	Signer string          // key that signed the admission; a pin is asked about it at every start
-	Roster json.RawMessage // the approved roster, byte for byte as it was signed
-	At     int64           // Unix seconds
-}
-
-// joinedFile carries the roster as base64: JSON inside JSON would be written anew, and its signature would not fit it.
-type joinedFile struct {
-	Signer string `json:"signer"`
-	Roster []byte `json:"roster,omitempty"`
-	At     int64  `json:"at"`
-}
-
-// MarshalJSON writes the form of the record's file.
-func (j Joined) MarshalJSON() ([]byte, error) {
-	return json.Marshal(joinedFile{Signer: j.Signer, Roster: j.Roster, At: j.At})
-}
-
-// UnmarshalJSON reads the form of the record's file; an unknown field is an error.
-func (j *Joined) UnmarshalJSON(data []byte) error {
-	var f joinedFile
-	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(&f); err != nil {
-		return err
-	}
-	*j = Joined{Signer: f.Signer, Roster: f.Roster, At: f.At}
-	return nil
-}
-
-// Rejection is a fleet that said no.
-type Rejection struct {
-	Cluster     string `json:"cluster"`
-	At          int64  `json:"at"`           // Unix seconds, for people
-	LeftSeconds int64  `json:"left_seconds"` // of waiting, when this was written: a deadline is elapsed time, never a date
-}
-
-// Modes are the words of Record.Mode.
-var Modes = []string{"solitary", "pending", "learner", "voter"}
-
-// recordCheck is one row of what a record must hold, asked in order.
-type recordCheck struct {
-	Name string
-	Good func(r *Record) bool
-}
-
-var recordChecks = []recordCheck{
-	{"format", func(r *Record) bool { return r.Format == RecordFormat }},
-	{"node_id", func(r *Record) bool { return identity.ValidMintedID(r.NodeID) }},
-	{"public_key", func(r *Record) bool { _, err := identity.ParsePublicKey(r.PublicKey); return err == nil }},
-	{"mode", func(r *Record) bool { return slices.Contains(Modes, r.Mode) }},
-	{"cluster", func(r *Record) bool { return identity.ValidMintedID(r.Cluster) }},
-	{"target", func(r *Record) bool { return (r.Target != nil) == (r.Mode == "pending") }},
-	{"target.cluster", func(r *Record) bool { return r.Target == nil || validCluster(r.Target.Cluster) }},
-	{"target.endpoint", func(r *Record) bool { return r.Target == nil || wire.ValidEndpoint(r.Target.Endpoint) }},
-	{"target.fallback", func(r *Record) bool {
-		return r.Target == nil || r.Target.Fallback == "" || wire.ValidEndpoint(r.Target.Fallback)
-	}},
-	{"target.keys", func(r *Record) bool { return r.Target == nil || validKeys(r.Target.Keys) }},
-	{"joined.signer", func(r *Record) bool { return r.Joined == nil || validKeys([]string{r.Joined.Signer}) }},
-	{"joined.roster", func(r *Record) bool {
-		return r.Joined == nil || len(r.Joined.Roster) == 0 || json.Valid(r.Joined.Roster)
-	}},
-	{"recovery", func(r *Record) bool {
-		return r.Recovery == nil || r.Mode == "voter" && r.Recovery.Epoch > 0 && slices.Contains([]string{FromLearner, FromVoter, FromBackup}, r.Recovery.From)
-	}},
-	{"rejections", func(r *Record) bool {
-		return !slices.ContainsFunc(r.Rejections, func(x Rejection) bool { return !validCluster(x.Cluster) || x.LeftSeconds < 0 })
-	}},
-	{"revoked_in", func(r *Record) bool {
-		return !slices.ContainsFunc(r.RevokedIn, func(s string) bool { return !validCluster(s) })
-	}},
-	{"old_cluster", func(r *Record) bool {
-		return (r.OldCluster == "") == (len(r.Order) == 0) && (r.OldCluster == "" || validCluster(r.OldCluster))
-	}},
-	// Members of that fleet that were away are told by it: one that does not read would leave them without a word.
-	{"order", func(r *Record) bool {
-		if len(r.Order) == 0 {
-			return true
-		}
-		o, err := wire.DecodeDissolveOrder(r.Order)
-		return err == nil && o.OldCluster == r.OldCluster
-	}},
-	{"remembered", func(r *Record) bool {
-		return !slices.ContainsFunc(r.Remembered, func(s string) bool { return !wire.ValidEndpoint(s) })
-	}},
-}
-
-func validKeys(keys []string) bool {
-	for _, k := range keys {
-		if _, err := identity.ParsePublicKey(k); err != nil {
-			return false
+// validate returns ErrRecord with the names of the invalid fields.
+func (r *Record) validate() error {
+	var invalid []string
+	check := func(field string, ok bool) {
+		if !ok {
+			invalid = append(invalid, field)
 		}
 	}
-	return len(keys) > 0
-}
+	check("format", r.Format == RecordFormat)
+	check("node_id", identity.ValidMintedID(r.NodeID))
+	check("public_key", validKey(r.PublicKey))
+	check("mode", slices.Contains([]string{"solitary", "pending", "learner", "voter"}, r.Mode))
+	check("cluster", identity.ValidMintedID(r.Cluster))
+	check("target", (r.Target != nil) == (r.Mode == "pending"))
+	check("rejections", all(r.Rejections, func(x Rejection) bool {
+		return validFleetID(x.Cluster) && x.LeftSeconds >= 0
+	}))
+	check("revoked_in", all(r.RevokedIn, validFleetID))
+	check("remembered", all(r.Remembered, wire.ValidEndpoint))
 
-// check names the first field that does not hold what it must.
-func (r *Record) check() error {
-	for _, c := range recordChecks {
-		if !c.Good(r) {
-			return fmt.Errorf("%w: field %q", ErrRecord, c.Name)
-		}
+	if t := r.Target; t != nil {
+		check("target.cluster", validFleetID(t.Cluster))
+		check("target.endpoint", wire.ValidEndpoint(t.Endpoint))
+		check("target.fallback", t.Fallback == "" || wire.ValidEndpoint(t.Fallback))
+		check("target.keys", len(t.Keys) > 0 && all(t.Keys, validKey))
+	}
+	if j := r.Joined; j != nil {
+		check("joined.signer", validKey(j.Signer))
+		check("joined.roster", len(j.Roster) == 0 || json.Valid(j.Roster))
+	}
+	if r.Recovery != nil {
+		check("recovery", r.Mode == "voter" && r.Recovery.Epoch > 0)
+		check("recovery.from", slices.Contains([]string{FromLearner, FromVoter, FromBackup}, r.Recovery.From))
+	}
+	if len(r.Order) > 0 || r.OldCluster != "" {
+		order, err := wire.DecodeDissolveOrder(r.Order)
+		check("order", err == nil && validFleetID(r.OldCluster) && order.OldCluster == r.OldCluster)
+	}
+
+	if len(invalid) > 0 {
+		return fmt.Errorf("%w: fields %q", ErrRecord, invalid)
 	}
 	return nil
 }
 
-// recordMagic begins the file's first line, which is Seal's.
-const recordMagic = "pace-node-record"
+func all[T any](list []T, valid func(T) bool) bool {
+	return !slices.ContainsFunc(list, func(x T) bool { return !valid(x) })
+}
 
+func validKey(text string) bool {
+	_, err := identity.ParsePublicKey(text)
+	return err == nil
+}
+
+// validFleetID accepts any id that another fleet can put in its summary.
+func validFleetID(id string) bool { return id != "" && len(id) <= wire.MaxID && wire.ValidText(id) }
+
+// encodeRecord refuses a record that the next start could not read.
 func encodeRecord(r *Record) ([]byte, error) {
-	if err := r.check(); err != nil {
+	if err := r.validate(); err != nil {
 		return nil, err
 	}
 	body, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrRecord, err)
+		return nil, err
 	}
-	body = append(body, '\n')
-	out := Seal(recordMagic, RecordFormat, body)
-	if len(out) > maxRecordBytes {
-		return nil, fmt.Errorf("%w: %d bytes, and at most %d are read", ErrRecord, len(out), maxRecordBytes)
+	data := Seal(recordMagic, RecordFormat, append(body, '\n'))
+	if len(data) > maxRecordBytes {
+		return nil, fmt.Errorf("%w: it has %d bytes, but the limit is %d", ErrRecord, len(data), maxRecordBytes)
 	}
-	return out, nil
+	return data, nil
 }
 
-func decodeRecord(data []byte) (Record, error) {
-	body, err := Unseal(recordMagic, RecordFormat, data)
+func decodeRecord(data []byte) (r Record, err error) {
+	if err := unsealJSON(recordMagic, RecordFormat, data, &r); err != nil {
+		return Record{}, err
+	}
+	return r, r.validate()
+}
+
+func readRecord(dir string) (Record, error) {
+	data, err := readFile(filepath.Join(dir, RecordFile), maxRecordBytes)
 	if err != nil {
 		return Record{}, err
 	}
-	var r Record
-	dec := json.NewDecoder(bytes.NewReader(body))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(&r); err != nil {
-		return Record{}, fmt.Errorf("invalid JSON: %w", err)
-	}
-	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return Record{}, errors.New("something follows its JSON")
-	}
-	if err := r.check(); err != nil {
-		return Record{}, err
-	}
-	return r, nil
+	return decodeRecord(data)
 }
 
-// clone copies everything that a caller could change.
+// unsealJSON refuses unknown fields, because the next write would lose them.
+func unsealJSON(magic string, known uint64, data []byte, v any) error {
+	body, err := Unseal(magic, known, data)
+	if err != nil {
+		return err
+	}
+	decoder := json.NewDecoder(bytes.NewReader(body))
+	decoder.DisallowUnknownFields()
+	return decoder.Decode(v)
+}
+
+// clone returns a deep copy.
 func (r Record) clone() Record {
 	if r.Target != nil {
-		t := *r.Target
-		t.Keys = slices.Clone(t.Keys)
-		r.Target = &t
+		r.Target = new(*r.Target)
+		r.Target.Keys = slices.Clone(r.Target.Keys)
 	}
 	if r.Joined != nil {
-		j := *r.Joined
-		j.Roster = bytes.Clone(j.Roster)
-		r.Joined = &j
+		r.Joined = new(*r.Joined)
+		r.Joined.Roster = slices.Clone(r.Joined.Roster)
 	}
 	if r.Recovery != nil {
-		v := *r.Recovery
-		r.Recovery = &v
+		r.Recovery = new(*r.Recovery)
 	}
 	r.Rejections = slices.Clone(r.Rejections)
 	r.RevokedIn = slices.Clone(r.RevokedIn)
 	r.Remembered = slices.Clone(r.Remembered)
-	r.Order = bytes.Clone(r.Order)
+	r.Order = slices.Clone(r.Order)
 	return r
 }
-
-// keyMagic begins the key file: "<magic> 1 <seed, 43 characters of base64url>" and a line end.
-const keyMagic = "pace-node-key 1 "
-
-func encodeKey(seed [32]byte) []byte {
-	return []byte(keyMagic + base64.RawURLEncoding.EncodeToString(seed[:]) + "\n")
-}
-
-func decodeKey(data []byte) (seed [32]byte, err error) {
-	if len(data) == 0 {
-		return seed, errEmptyFile
-	}
-	text, found := strings.CutPrefix(string(data), keyMagic)
-	text, ended := strings.CutSuffix(text, "\n")
-	if !found || !ended || len(text) != base64.RawURLEncoding.EncodedLen(len(seed)) {
-		return seed, errors.New("it is not a complete key file")
-	}
-	raw, err := base64.RawURLEncoding.Strict().DecodeString(text)
-	// The decoder passes over line breaks; a shorter result shows them.
-	if err != nil || len(raw) != len(seed) {
-		return seed, errors.New("the key contains invalid characters")
-	}
-	copy(seed[:], raw)
-	return seed, nil
-}
-
-// validCluster accepts what another fleet may call itself in a summary; our own ids are stricter.
-func validCluster(s string) bool { return len(s) > 0 && len(s) <= wire.MaxID && wire.ValidText(s) }

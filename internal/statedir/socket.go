@@ -2,46 +2,27 @@ package statedir
 
 import (
 	"crypto/sha256"
-	"encoding/hex"
+	"fmt"
 	"path/filepath"
 	"runtime"
 	"strings"
 )
 
-const (
-	// socketTemp is a fixed folder: TMPDIR differs between a service and the shell that looks for its socket.
-	socketTemp = "/tmp"
-	pipePrefix = `\\.\pipe\pace-node-`
-	hashHex    = 16 // digits of the path's SHA-256 in a short name: 64 bits, for at most some directories a machine
-)
+// maxSocketPath is below the limit of every system. The lowest is 104 bytes.
+const maxSocketPath = 100
 
-// SocketPath is where the node of a state directory listens for its administrators: <state-dir>/admin.sock, or, over 100
-// bytes, a short hashed path under the temporary folder; on Windows the name of a pipe. A client checks the owner of
-// what it finds there before it speaks.
+// SocketPath returns the admin socket, or on Windows the named pipe, of the node that uses stateDir.
+// The path may be in a shared folder, so a client must check the socket's owner.
 func SocketPath(stateDir string) string {
 	if abs, err := filepath.Abs(stateDir); err == nil {
 		stateDir = abs
 	}
-	return socketPath(runtime.GOOS, stateDir)
-}
-
-func socketPath(goos, dir string) string {
-	if goos == "windows" {
-		return pipePrefix + shortHash(strings.ToLower(dir)) // the file system there does not tell cases apart
+	if runtime.GOOS == "windows" {
+		return fmt.Sprintf(`\\.\pipe\pace-node-%.8x`, sha256.Sum256([]byte(strings.ToLower(stateDir))))
 	}
-	if path := dir + "/" + SocketFile; len(path) <= maxSocketPath {
+	if path := filepath.Join(stateDir, SocketFile); len(path) <= maxSocketPath {
 		return path
 	}
-	return socketTemp + "/pace-node-" + shortHash(dir) + ".sock"
-}
-
-func shortHash(s string) string {
-	sum := sha256.Sum256([]byte(s))
-	return hex.EncodeToString(sum[:])[:hashHex]
-}
-
-// HardwareMoved tells whether the record was made on another machine than the one with this digest: the directory was
-// moved, or copied. Unknown on either side is no.
-func HardwareMoved(r Record, hardware string) bool {
-	return r.Hardware != "" && hardware != "" && r.Hardware != hardware
+	// Not TMPDIR, because it differs between a service and a shell.
+	return fmt.Sprintf("/tmp/pace-node-%.8x.sock", sha256.Sum256([]byte(stateDir)))
 }

@@ -3,88 +3,99 @@
 package statedir
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 )
 
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
+// SyncFolder makes the names in a folder durable.
+func SyncFolder(path string) error {
+	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
-	defer d.Close()
-	return d.Sync()
+	defer f.Close()
+	return f.Sync()
 }
 
-func replace(from, to string) error { return os.Rename(from, to) }
+// Rename moves a file or folder durably.
+func Rename(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	source, target := filepath.Dir(from), filepath.Dir(to)
+	if source == target {
+		return SyncFolder(target)
+	}
+	return cmp.Or(SyncFolder(target), SyncFolder(source))
+}
 
 func setMode(f *os.File, mode fs.FileMode) error { return f.Chmod(mode) }
 
-// makeDir makes one folder that is never more open than dirMode, and then exactly that.
-func makeDir(path string) error {
+func makePrivateDir(path string) error {
 	if err := os.Mkdir(path, dirMode); err != nil {
 		return err
 	}
-	return os.Chmod(path, dirMode)
+	return os.Chmod(path, dirMode) // The umask may have removed the owner's rights.
 }
 
-// makeParent makes a folder above the state directory.
-func makeParent(path string) error {
-	if err := os.Mkdir(path, parentMode); err != nil {
-		return err
-	}
-	return os.Chmod(path, parentMode)
-}
-
-// judge reads a path's protection without following a link.
-func judge(path string, want kind) error {
+func checkPath(path string, k kind) error {
 	info, err := os.Lstat(path)
 	if err != nil {
 		return err
 	}
-	st, ok := info.Sys().(*syscall.Stat_t)
-	if !ok {
-		return fmt.Errorf("%s: the file system reports no owner", path)
+	mode, quoted := info.Mode(), shellQuote(path)
+	detail := fmt.Sprintf("mode %04o", mode.Perm())
+	owner, self := int(info.Sys().(*syscall.Stat_t).Uid), os.Geteuid()
+
+	switch {
+	case k == kindParent:
+		if mode&0o002 != 0 && mode&fs.ModeSticky == 0 {
+			return writableByOthers(path+", the parent of the state directory,", detail, "chmod o-w "+quoted)
+		}
+	case mode&fs.ModeSymlink != 0:
+		return unsafeLink(path)
+	case k == kindDir && !mode.IsDir(), k != kindDir && !mode.IsRegular():
+		return wrongType(path)
+	case owner != self:
+		return refuse(ErrUnsafe, fmt.Sprintf("%s belongs to user %d, but the node runs as user %d", path, owner, self),
+			fmt.Sprintf("sudo chown -R %d %s # or use another --state-dir", self, quoted))
+	case mode&0o022 != 0:
+		return writableByOthers(path, detail, "chmod go-w "+quoted)
+	case k == kindSecret && mode&0o077 != 0:
+		return readableByOthers(path, detail, "chmod 600 "+quoted)
 	}
-	return judgePOSIX(path, want, posixFacts{mode: info.Mode(), uid: int(st.Uid), self: os.Geteuid()})
+	return nil
 }
 
-// openLock opens the lock's file without following a link and takes the lock, which ends with the process.
-func openLock(path string) (f *os.File, created bool, err error) {
-	for {
-		flags := os.O_RDWR | unix.O_NOFOLLOW | unix.O_NONBLOCK
-		f, err = os.OpenFile(path, flags, 0)
-		created = false
-		if errors.Is(err, fs.ErrNotExist) {
-			f, err = os.OpenFile(path, flags|os.O_CREATE|os.O_EXCL, lockMode)
-			created = err == nil
-			if errors.Is(err, fs.ErrExist) {
-				continue // somebody made it in between
-			}
-		}
-		if err != nil {
-			return nil, false, err
-		}
-		if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-			f.Close()
-			if errors.Is(err, unix.EWOULDBLOCK) {
-				return nil, false, ErrInUse
-			}
-			return nil, false, fmt.Errorf("lock %s: %w", path, err)
-		}
-		// Whoever held it may have removed the file that we opened: a lock on that one keeps nobody out.
-		mine, err1 := f.Stat()
-		there, err2 := os.Lstat(path)
-		if err1 == nil && err2 == nil && os.SameFile(mine, there) {
-			return f, created, nil
-		}
-		f.Close()
+// openLock opens and locks a file, or returns ErrInUse. The lock ends with the process.
+func openLock(path string) (*os.File, error) {
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|unix.O_NOFOLLOW|unix.O_NONBLOCK, fileMode)
+	if err != nil {
+		return nil, err
 	}
+	if err = cmp.Or(unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB), f.Chmod(fileMode)); err == nil {
+		return f, nil
+	}
+	f.Close()
+	if errors.Is(err, unix.EWOULDBLOCK) {
+		return nil, ErrInUse
+	}
+	return nil, fmt.Errorf("lock %s: %w", path, err)
 }
 
-func removeLock(path string) { os.Remove(path) }
+func diskSpace(path string) (Room, error) {
+	var s unix.Statfs_t
+	err := unix.Statfs(path, &s)
+	return Room{Free: uint64(s.Bavail) * uint64(s.Bsize), Size: uint64(s.Blocks) * uint64(s.Bsize)}, err
+}
+
+func isFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
+
+func isReadOnly(err error) bool { return errors.Is(err, unix.EROFS) }

@@ -1,6 +1,7 @@
 package statedir
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,170 +12,165 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// Windows has no fsync of a folder; replace asks for a write-through instead.
-func syncDir(string) error { return nil }
+// sidInstaller is TrustedInstaller, which owns the system's folders.
+const sidInstaller = "S-1-5-80-956008885-3418522649-1831038044-1853292631-2271478464"
 
-func replace(from, to string) error {
-	a, err := windows.UTF16PtrFromString(from)
-	if err != nil {
-		return err
+// SyncFolder does nothing, because Windows cannot sync a folder. Rename writes through instead.
+func SyncFolder(string) error { return nil }
+
+// Rename moves a file or folder durably.
+func Rename(from, to string) error {
+	source, sourceErr := windows.UTF16PtrFromString(from)
+	target, err := windows.UTF16PtrFromString(to)
+	if err = cmp.Or(sourceErr, err); err == nil {
+		err = windows.MoveFileEx(source, target, windows.MOVEFILE_REPLACE_EXISTING|windows.MOVEFILE_WRITE_THROUGH)
 	}
-	b, err := windows.UTF16PtrFromString(to)
 	if err != nil {
-		return err
-	}
-	if err := windows.MoveFileEx(a, b, windows.MOVEFILE_REPLACE_EXISTING|windows.MOVEFILE_WRITE_THROUGH); err != nil {
 		return &os.LinkError{Op: "rename", Old: from, New: to, Err: err}
 	}
 	return nil
 }
 
-// setMode has nothing to do: what is made in the folder inherits the folder's access list.
+// setMode does nothing, because a file inherits its folder's access list.
 func setMode(*os.File, fs.FileMode) error { return nil }
 
-// makeDir makes the folder with its protection, so that it is never open first.
-func makeDir(path string) error {
-	self, administrator, err := whoRuns()
+// makePrivateDir creates a folder for SYSTEM, Administrators and this account. It inherits no rights.
+func makePrivateDir(path string) error {
+	const access = "D:PAI(A;OICI;FA;;;SY)(A;OICI;FA;;;BA)"
+	self, err := currentSID()
 	if err != nil {
 		return err
 	}
-	name, err := windows.UTF16PtrFromString(path)
+	if self != sidSystem && !windows.GetCurrentProcessToken().IsElevated() {
+		return createDirectory(path, "O:"+self+"G:"+self+access+"(A;OICI;FA;;;"+self+")")
+	}
+	err = createDirectory(path, "O:SYG:SY"+access)
+	if errors.Is(err, windows.ERROR_INVALID_OWNER) || errors.Is(err, windows.ERROR_PRIVILEGE_NOT_HELD) {
+		// Without the restore privilege, an administrator cannot make SYSTEM the owner.
+		return createDirectory(path, "O:BAG:SY"+access)
+	}
+	return err
+}
+
+func createDirectory(path, sddl string) error {
+	name, nameErr := windows.UTF16PtrFromString(path)
+	descriptor, err := windows.SecurityDescriptorFromString(sddl)
+	if err = cmp.Or(nameErr, err); err == nil {
+		attributes := windows.SecurityAttributes{SecurityDescriptor: descriptor}
+		attributes.Length = uint32(unsafe.Sizeof(attributes))
+		err = windows.CreateDirectory(name, &attributes)
+	}
 	if err != nil {
-		return err
-	}
-	var last error
-	for _, sddl := range sddlChoices(self, administrator) {
-		sd, err := windows.SecurityDescriptorFromString(sddl)
-		if err != nil {
-			return fmt.Errorf("protection of %s: %w", path, err)
-		}
-		sa := &windows.SecurityAttributes{Length: uint32(unsafe.Sizeof(windows.SecurityAttributes{})), SecurityDescriptor: sd}
-		last = windows.CreateDirectory(name, sa)
-		if !errors.Is(last, windows.ERROR_INVALID_OWNER) && !errors.Is(last, windows.ERROR_PRIVILEGE_NOT_HELD) {
-			break
-		}
-	}
-	if last != nil {
-		return &os.PathError{Op: "mkdir", Path: path, Err: last}
+		return &os.PathError{Op: "mkdir", Path: path, Err: err}
 	}
 	return nil
 }
 
-func makeParent(path string) error { return os.Mkdir(path, parentMode) }
-
-// whoRuns tells the account of this process, and whether it acts as an administrator.
-func whoRuns() (sid string, administrator bool, err error) {
+func currentSID() (string, error) {
 	user, err := windows.GetCurrentProcessToken().GetTokenUser()
 	if err != nil {
-		return "", false, fmt.Errorf("cannot find the account of this process: %w", err)
+		return "", fmt.Errorf("cannot find the account of this process: %w", err)
 	}
-	return user.User.Sid.String(), windows.GetCurrentProcessToken().IsElevated(), nil
+	return user.User.Sid.String(), nil
 }
 
-// judge reads a path's protection without following a link.
-func judge(path string, want kind) error {
-	if want == kindParent {
-		return nil // a folder made with its own list is not swapped by whoever may write above it without DELETE on it
+func checkPath(path string, k kind) error {
+	if k == kindParent {
+		return nil // Write access to the parent does not allow renaming a folder that has its own access list.
 	}
-	facts, err := readACL(path, true)
-	if err != nil {
-		return err
+	self, selfErr := currentSID()
+	list, err := readACL(path, 0)
+	if err := cmp.Or(selfErr, err); err != nil {
+		return fmt.Errorf("cannot read the permissions of %s: %w", path, err)
 	}
-	return judgeACL(path, want, facts)
+	return list.check(path, k, self)
 }
 
-// Outsider names somebody other than SYSTEM, Administrators and Windows' own installer who may change a program, or put
-// another one in its place; "" where there is nobody.
+// Outsider returns an unprivileged account that can change or replace a program, or "" if there is none.
 func Outsider(program string) (string, error) {
-	for path, rights := range map[string]uint32{program: rightsChange, filepath.Dir(program): rightsReplace} {
-		facts, err := readACL(path, false)
-		if err != nil {
-			return "", err
-		}
-		if who := facts.outsider(rights); who != "" {
-			return who, nil
-		}
+	file, fileErr := readACL(program, windows.INHERIT_ONLY_ACE)
+	folder, err := readACL(filepath.Dir(program), windows.INHERIT_ONLY_ACE)
+	if err := cmp.Or(fileErr, err); err != nil {
+		return "", fmt.Errorf("cannot read the permissions of %s: %w", program, err)
 	}
-	return "", nil
+	return cmp.Or(file.outsider(rightsChange, sidInstaller), folder.outsider(rightsReplace, sidInstaller)), nil
 }
 
-// readACL reads a path's protection. What a folder's list only hands down to what is made in it is left out unless handed.
-func readACL(path string, handed bool) (facts aclFacts, err error) {
+// readACL leaves out the entries that have one of skipFlags.
+func readACL(path string, skipFlags uint8) (acl, error) {
 	name, err := windows.UTF16PtrFromString(path)
 	if err != nil {
-		return facts, err
+		return acl{}, err
 	}
 	attributes, err := windows.GetFileAttributes(name)
 	if err != nil {
-		return facts, &os.PathError{Op: "stat", Path: path, Err: err}
+		return acl{}, err
 	}
-	self, _, err := whoRuns()
+	descriptor, err := windows.GetNamedSecurityInfo(path, windows.SE_FILE_OBJECT,
+		windows.OWNER_SECURITY_INFORMATION|windows.DACL_SECURITY_INFORMATION)
 	if err != nil {
-		return facts, err
+		return acl{}, err
 	}
-	facts = aclFacts{
-		Reparse:   attributes&windows.FILE_ATTRIBUTE_REPARSE_POINT != 0,
-		Directory: attributes&windows.FILE_ATTRIBUTE_DIRECTORY != 0,
-		Self:      self,
-	}
-	sd, err := windows.GetNamedSecurityInfo(path, windows.SE_FILE_OBJECT, windows.OWNER_SECURITY_INFORMATION|windows.DACL_SECURITY_INFORMATION)
+	owner, _, err := descriptor.Owner()
 	if err != nil {
-		return facts, fmt.Errorf("the access list of %s: %w", path, err)
+		return acl{}, err
 	}
-	sid, _, err := sd.Owner()
-	if err != nil {
-		return facts, fmt.Errorf("the owner of %s: %w", path, err)
+	list := acl{
+		link:  attributes&windows.FILE_ATTRIBUTE_REPARSE_POINT != 0,
+		dir:   attributes&windows.FILE_ATTRIBUTE_DIRECTORY != 0,
+		owner: owner.String(),
 	}
-	facts.Owner = sid.String()
-	dacl, _, err := sd.DACL()
-	switch {
-	case errors.Is(err, windows.ERROR_OBJECT_NOT_FOUND) || err == nil && dacl == nil:
-		facts.NullACL = true
-	case err != nil:
-		return facts, fmt.Errorf("the access list of %s: %w", path, err)
-	default:
-		for i := range uint32(dacl.AceCount) {
-			var ace *windows.ACCESS_ALLOWED_ACE
-			if err := windows.GetAce(dacl, i, &ace); err != nil {
-				return facts, fmt.Errorf("the access list of %s: %w", path, err)
-			}
-			if !handed && ace.Header.AceFlags&windows.INHERIT_ONLY_ACE != 0 {
-				continue
-			}
-			facts.Entries = append(facts.Entries, aclEntry{
-				Allow: ace.Header.AceType == windows.ACCESS_ALLOWED_ACE_TYPE,
-				SID:   (*windows.SID)(unsafe.Pointer(&ace.SidStart)).String(),
-				Mask:  uint32(ace.Mask),
-			})
+
+	dacl, _, err := descriptor.DACL()
+	if err != nil && !errors.Is(err, windows.ERROR_OBJECT_NOT_FOUND) {
+		return acl{}, err
+	}
+	if dacl == nil { // Without a list, everyone has all rights.
+		list.grants = []grant{{sidEveryone, rightsAll}}
+		return list, nil
+	}
+	for i := range uint32(dacl.AceCount) {
+		var ace *windows.ACCESS_ALLOWED_ACE
+		if err := windows.GetAce(dacl, i, &ace); err != nil {
+			return acl{}, err
+		}
+		if ace.Header.AceType == windows.ACCESS_ALLOWED_ACE_TYPE && ace.Header.AceFlags&skipFlags == 0 {
+			sid := (*windows.SID)(unsafe.Pointer(&ace.SidStart))
+			list.grants = append(list.grants, grant{sid.String(), uint32(ace.Mask)})
 		}
 	}
-	return facts, nil
+	return list, nil
 }
 
-// lockOffset is far beyond the text of the file: a locked range cannot be read by others, and they want the process id.
-const lockOffset = 1 << 30
-
-// openLock opens the lock's file and takes the lock, which ends with the process.
-func openLock(path string) (f *os.File, created bool, err error) {
-	f, err = os.OpenFile(path, os.O_RDWR, 0)
-	if errors.Is(err, fs.ErrNotExist) {
-		f, err = os.OpenFile(path, os.O_RDWR|os.O_CREATE, lockMode)
-		created = err == nil
-	}
+// openLock opens and locks a file, or returns ErrInUse. The lock ends with the process.
+func openLock(path string) (*os.File, error) {
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, fileMode)
 	if err != nil {
-		return nil, false, err
+		return nil, err
 	}
-	at := &windows.Overlapped{Offset: lockOffset}
-	err = windows.LockFileEx(windows.Handle(f.Fd()), windows.LOCKFILE_EXCLUSIVE_LOCK|windows.LOCKFILE_FAIL_IMMEDIATELY, 0, 1, 0, at)
-	if err != nil {
-		f.Close()
-		if errors.Is(err, windows.ERROR_LOCK_VIOLATION) || errors.Is(err, windows.ERROR_IO_PENDING) {
-			return nil, false, ErrInUse
-		}
-		return nil, false, fmt.Errorf("lock %s: %w", path, err)
+	// Others cannot read a locked range, so lock a byte far beyond the pid.
+	const flags = windows.LOCKFILE_EXCLUSIVE_LOCK | windows.LOCKFILE_FAIL_IMMEDIATELY
+	err = windows.LockFileEx(windows.Handle(f.Fd()), flags, 0, 1, 0, &windows.Overlapped{Offset: 1 << 30})
+	if err == nil {
+		return f, nil
 	}
-	return f, created, nil
+	f.Close()
+	if errors.Is(err, windows.ERROR_LOCK_VIOLATION) || errors.Is(err, windows.ERROR_IO_PENDING) {
+		return nil, ErrInUse
+	}
+	return nil, fmt.Errorf("lock %s: %w", path, err)
 }
 
-// removeLock leaves the file: removing one that another process may have open is not possible here, and harmless to skip.
-func removeLock(string) {}
+func diskSpace(path string) (room Room, err error) {
+	name, err := windows.UTF16PtrFromString(path)
+	if err == nil {
+		err = windows.GetDiskFreeSpaceEx(name, &room.Free, &room.Size, nil)
+	}
+	return room, err
+}
+
+func isFull(err error) bool {
+	return errors.Is(err, windows.ERROR_DISK_FULL) || errors.Is(err, windows.ERROR_HANDLE_DISK_FULL)
+}
+
+func isReadOnly(err error) bool { return errors.Is(err, windows.ERROR_WRITE_PROTECT) }

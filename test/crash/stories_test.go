@@ -42,7 +42,7 @@ var stories = []story{
 	{name: "rejected", run: rejected, hits: []string{"statedir.record.", "node.move.record."}},
 	{name: "approved", run: approved, hits: []string{
 		"statedir.record.", "node.move.", "statedir.archive.begin.", "statedir.archive.intent.", "statedir.archive.move.",
-		"statedir.archive.sync.", "statedir.archive.name.", "node.mark.", "follow.snapshot.", "follow.log.", "follow.append.", "target.state.",
+		"node.mark.", "follow.snapshot.", "follow.log.", "follow.append.", "target.state.",
 		"node.lease.", "target.csr.", "target.stage.", "target.intent.", "target.swap.current.", "target.swap.sync.", "target.swap.done.", "target.swap.clean."}},
 	{name: "approved with archives to prune", run: prunes, hits: []string{"statedir.archive.prune."}},
 	{name: "follows", run: follows, hits: []string{"follow.append."}},
@@ -54,7 +54,7 @@ var stories = []story{
 	{name: "staging damaged in mid-swap", run: damagedStaging, hits: []string{"target.swap.back."}},
 	{name: "forgotten", run: forgotten, hits: []string{
 		"statedir.record.", "node.move.", "statedir.archive.begin.", "statedir.archive.intent.", "statedir.archive.move.",
-		"statedir.archive.sync.", "statedir.archive.name.", "consensus.cluster-file.", "consensus.store.", "consensus.found.",
+		"consensus.cluster-file.", "consensus.store.", "consensus.found.",
 		"consensus.commit.", "consensus.log.", "consensus.term.", "target.state."}},
 	{name: "its fleet dissolves", run: dissolves, hits: []string{"statedir.record.", "node.move.", "node.heal.acknowledged."}},
 	{name: "dissolves its fleet", run: dissolver, hits: []string{"node.heal.", "node.move.record.", "node.move.closed."}},

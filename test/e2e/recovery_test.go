@@ -353,38 +353,6 @@ func leftBy(t *testing.T, dir string) map[string]string {
 	return out
 }
 
-func TestDirectoryOnOtherHardware(t *testing.T) { // field case P23
-	t.Parallel()
-	l := newLAN(t, 2)
-	a := l.hosts[0].start(t, "alder")
-	nextSecond(t)
-	b := l.hosts[1].joined(t, a, "birch")
-	b.stop()
-	d, err := statedir.Open(b.dir, statedir.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	r, _, err := d.Load(statedir.Mint{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if r.Hardware == "" {
-		t.Skip("this machine tells nothing that stays with it: no /etc/machine-id")
-	}
-	r.Hardware = strings.Repeat("0", len(r.Hardware))
-	if err := d.Save(r); err != nil {
-		t.Fatal(err)
-	}
-	if err := d.Close(); err != nil {
-		t.Fatal(err)
-	}
-	b.start()
-	b.ready()
-	b.shows("that it may be a copy", func(d nodeDoc) bool { return d.has("identity-cloned") })
-	b.inMode("learner", a)
-	b.follows(a)
-}
-
 func TestSilentMembersAreForgottenAtOnce(t *testing.T) {
 	t.Parallel()
 	l := newLAN(t, 4)

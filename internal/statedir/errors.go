@@ -1,0 +1,86 @@
+package statedir
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+)
+
+// Errors to test for with errors.Is. The returned errors also name the path and the fix.
+var (
+	ErrInUse       = errors.New("the state directory is in use")
+	ErrUnsafe      = errors.New("the state directory is not safe to use")
+	ErrDamaged     = errors.New("the state directory is damaged")
+	ErrNewerFormat = errors.New("the file is too new")
+	ErrEmpty       = errors.New("no node has run here yet")
+	ErrRecord      = errors.New("invalid formation record")
+	ErrEstablished = errors.New("this machine is in a fleet")
+	ErrBackup      = errors.New("invalid backup")
+	ErrPassphrase  = errors.New("invalid passphrase")
+)
+
+// fixableError tells the operator what is wrong, and how to fix it.
+type fixableError struct {
+	cause     error
+	what, fix string
+}
+
+func (e *fixableError) Error() string  { return e.what + ". " + e.fix }
+func (e *fixableError) Unwrap() error  { return e.cause }
+func (e *fixableError) What() string   { return e.what }
+func (e *fixableError) Remedy() string { return e.fix }
+
+func refuse(cause error, what, fix string) error { return &fixableError{cause, what, fix} }
+
+// Newer returns the ErrNewerFormat for a file whose format is above known.
+func Newer(format, known uint64) error {
+	return fmt.Errorf("%w: it has format %d, and this version reads up to %d", ErrNewerFormat, format, known)
+}
+
+// Refusal returns the ErrNewerFormat or ErrDamaged for a file that cannot be read. fix applies to ErrDamaged.
+func Refusal(path string, err error, fix string) error {
+	if errors.Is(err, ErrNewerFormat) {
+		return refuse(ErrNewerFormat, fmt.Sprintf("%s was written by a later version: %v", path, err),
+			"Install that version again, or restore a copy of the state directory from before the upgrade.")
+	}
+	return refuse(ErrDamaged, fmt.Sprintf("%s cannot be read: %v; nothing was changed", path, err), fix)
+}
+
+func damaged(path string, err error) error {
+	return Refusal(path, err,
+		"Restore that file from a copy of the state directory, or start as a new machine: pace-node --reset-identity")
+}
+
+func unusable(path string, err error) error {
+	return refuse(err, fmt.Sprintf("the state directory %s cannot be used: %v", path, err),
+		"Make the node's account its owner, with write access, or use another --state-dir.")
+}
+
+func empty(path string) error {
+	return refuse(ErrEmpty, "no node has run in "+path+" yet",
+		"Start the node, or create its identity: pace-node --print-identity")
+}
+
+// Explain adds a fix to the error of a full or read-only disk. It returns other errors unchanged.
+func Explain(err error, path string) error {
+	switch {
+	case isFull(err):
+		return refuse(err, err.Error(),
+			"No data was lost. Free some disk space (df -h "+shellQuote(path)+"), then start again.")
+	case isReadOnly(err):
+		return refuse(err, err.Error(),
+			"Nothing was changed. Mount that file system read-write, or use another --state-dir.")
+	}
+	return err
+}
+
+var plainPath = regexp.MustCompile(`^[\w./][\w./:@%+=,-]*$`)
+
+// shellQuote makes a path safe to paste into sh.
+func shellQuote(path string) string {
+	if plainPath.MatchString(path) {
+		return path
+	}
+	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+}

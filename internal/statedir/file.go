@@ -1,0 +1,132 @@
+package statedir
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// WriteSteps lists the failpoints of WriteFileAtomic.
+var WriteSteps = []string{"rename.before", "rename.after"}
+
+// tempMark is part of the name of every temporary file.
+const tempMark = ".tmp-"
+
+// WriteFileAtomic replaces a file durably. Readers see the old or the new content, also after a power cut.
+// The file gets exactly mode, whatever the umask. failpoint may be nil.
+func WriteFileAtomic(path string, data []byte, mode fs.FileMode, failpoint func(string)) error {
+	if failpoint == nil {
+		failpoint = func(string) {}
+	}
+	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+tempMark)
+	if err != nil {
+		return fmt.Errorf("write %s: %w", path, err)
+	}
+	if err = writeAndClose(f, data, mode); err == nil {
+		failpoint("rename.before")
+		err = Rename(f.Name(), path)
+	}
+	if err != nil {
+		os.Remove(f.Name())
+		return fmt.Errorf("write %s: %w", path, err)
+	}
+	failpoint("rename.after")
+	return nil
+}
+
+func writeAndClose(f *os.File, data []byte, mode fs.FileMode) error {
+	_, err := f.Write(data)
+	return cmp.Or(err, setMode(f, mode), f.Sync(), f.Close())
+}
+
+// SweepTemp removes the temporary files that a crash left in dir. Only the folder's sole writer may call it.
+func SweepTemp(dir string) error {
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if e.Type().IsRegular() && strings.HasPrefix(e.Name(), ".") && strings.Contains(e.Name(), tempMark) {
+			err = errors.Join(err, os.Remove(filepath.Join(dir, e.Name())))
+		}
+	}
+	return err
+}
+
+// MakeFolder durably creates a folder that only this account can enter. An existing folder is not an error.
+func MakeFolder(path string) error {
+	err := makePrivateDir(path)
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return SyncFolder(filepath.Dir(path))
+}
+
+// makeParents is a durable os.MkdirAll that ignores the umask.
+func makeParents(path string) error {
+	parent := filepath.Dir(path)
+	if exists(path) || parent == path {
+		return nil
+	}
+	if err := makeParents(parent); err != nil {
+		return err
+	}
+	err := os.Mkdir(path, 0o755)
+	if err == nil {
+		return cmp.Or(os.Chmod(path, 0o755), SyncFolder(parent))
+	}
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	}
+	return err
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+// readFile reads a regular file of at most limit bytes.
+func readFile(path string, limit int64) ([]byte, error) {
+	info, err := os.Lstat(path)
+	switch {
+	case err != nil:
+		return nil, err
+	case !info.Mode().IsRegular():
+		return nil, errors.New("it is not a file")
+	case info.Size() > limit:
+		return nil, fmt.Errorf("it has %d bytes, but the limit is %d", info.Size(), limit)
+	}
+	return os.ReadFile(path)
+}
+
+// Seal puts a header line before body: "MAGIC FORMAT SHA-256".
+func Seal(magic string, format uint64, body []byte) []byte {
+	return append([]byte(header(magic, format, body)+"\n"), body...)
+}
+
+// Unseal verifies and removes the header that Seal wrote. A format above known is ErrNewerFormat.
+func Unseal(magic string, known uint64, data []byte) ([]byte, error) {
+	line, body, _ := bytes.Cut(data, []byte("\n"))
+	var format uint64
+	_, err := fmt.Sscanf(string(line), magic+" %d", &format)
+	switch {
+	case err != nil || format == 0:
+		return nil, errors.New("it is empty, or its header is invalid")
+	case format > known:
+		return nil, Newer(format, known)
+	case string(line) != header(magic, format, body):
+		return nil, errors.New("its checksum is wrong")
+	}
+	return body, nil
+}
+
+func header(magic string, format uint64, body []byte) string {
+	return fmt.Sprintf("%s %d %x", magic, format, sha256.Sum256(body))
+}

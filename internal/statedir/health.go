@@ -1,0 +1,68 @@
+package statedir
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// Room is the disk space of a file system, in bytes. It is zero if unknown.
+type Room struct{ Free, Size uint64 }
+
+// Low reports whether less than 64 MiB, or a tenth of a small disk, is free.
+// If space was low before, the threshold is 50% higher, so that the warning does not flap.
+func (r Room) Low(wasLow bool) bool {
+	threshold := min(64<<20, r.Size/10)
+	if wasLow {
+		threshold += threshold / 2
+	}
+	return r.Free < threshold
+}
+
+// Room returns the disk space of the directory's file system.
+func (d *Dir) Room() (Room, error) { return diskSpace(d.path) }
+
+// Lost returns an error if the directory, the key or the record was removed or replaced since Load.
+func (d *Dir) Lost() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.lock == nil {
+		return nil
+	}
+	for _, name := range []string{"", LockFile, KeyFile, RecordFile} {
+		if _, err := os.Lstat(d.file(name)); errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("%s was removed", d.file(name))
+		}
+	}
+	locked, lockedErr := d.lock.Stat()
+	current, err := os.Lstat(d.file(LockFile))
+	if err := cmp.Or(lockedErr, err); err != nil || os.SameFile(locked, current) {
+		return err
+	}
+	return fmt.Errorf("%s was replaced while the node was running", d.path)
+}
+
+// Health is the result of Examine.
+type Health struct {
+	Absent bool  // no node has run there yet
+	Denied bool  // this account may not look
+	Err    error // why a node would refuse to start
+	Room   Room  // of the nearest folder that exists
+}
+
+// Examine checks a state directory as a node would, but does not lock or change it.
+func Examine(path string) Health {
+	_, _, err := Peek(path)
+	h := Health{Absent: errors.Is(err, ErrEmpty), Denied: errors.Is(err, fs.ErrPermission)}
+	if !h.Absent && !h.Denied {
+		h.Err = err
+	}
+	for !exists(path) && filepath.Dir(path) != path {
+		path = filepath.Dir(path)
+	}
+	h.Room, _ = diskSpace(path)
+	return h
+}

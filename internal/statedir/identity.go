@@ -1,0 +1,121 @@
+package statedir
+
+import (
+	"bytes"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"pace-node/internal/identity"
+)
+
+const (
+	// keyPrefix starts the key file. The seed follows in base64url.
+	keyPrefix   = "pace-node-key 1 "
+	maxKeyBytes = 256
+)
+
+func encodeKey(seed [32]byte) []byte {
+	return []byte(keyPrefix + base64.RawURLEncoding.EncodeToString(seed[:]) + "\n")
+}
+
+func decodeKey(data []byte) (seed [32]byte, err error) {
+	raw, err := base64.RawURLEncoding.AppendDecode(nil, bytes.TrimPrefix(data, []byte(keyPrefix)))
+	copy(seed[:], raw)
+	if err != nil || !bytes.Equal(data, encodeKey(seed)) {
+		return seed, errors.New("it is empty, incomplete or not a key file")
+	}
+	return seed, nil
+}
+
+func readKey(dir string) (identity.PrivateKey, error) {
+	data, err := readFile(filepath.Join(dir, KeyFile), maxKeyBytes)
+	if err != nil {
+		return identity.PrivateKey{}, err
+	}
+	seed, err := decodeKey(data)
+	if err != nil {
+		return identity.PrivateKey{}, err
+	}
+	return identity.NewPrivateKey(seed), nil
+}
+
+// readIdentity reads the record and its key. It returns ErrEmpty until a first start has written both.
+//
+// A first start writes the key, the record and the stores, in that order.
+// Reading them in reverse order gives a consistent result even without the lock.
+func readIdentity(dir string) (Record, identity.PrivateKey, error) {
+	var used string // proof that a node has run here
+	for _, name := range []string{ConsensusDir, FollowDir, ProvisionedDir, RecoveredDir, RecordFile} {
+		if exists(filepath.Join(dir, name)) {
+			used = name
+		}
+	}
+	record, recordErr := readRecord(dir)
+	key, keyErr := readKey(dir)
+
+	name, err := KeyFile, keyErr
+	if keyErr == nil {
+		name, err = RecordFile, recordErr
+	}
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && used == "":
+		return Record{}, identity.PrivateKey{}, empty(dir)
+	case errors.Is(err, fs.ErrNotExist):
+		err = fmt.Errorf("it is missing, but %s shows that a node has run here", used)
+	case err == nil && record.PublicKey != key.Public().String():
+		name = KeyFile
+		err = fmt.Errorf("its public key is %s, but %s says %s", key.Public(), RecordFile, record.PublicKey)
+	}
+	if err != nil {
+		return Record{}, identity.PrivateKey{}, damaged(filepath.Join(dir, name), err)
+	}
+	return record, key, nil
+}
+
+// PeekKey reads the record and the private key without the lock, so it works while a node runs.
+// It returns ErrEmpty if no node has run yet, and otherwise the errors of Open and Load.
+func PeekKey(path string) (Record, identity.PrivateKey, error) {
+	path, err := filepath.Abs(path)
+	if err == nil {
+		err = checkPermissions(path, kindSecret)
+	}
+	if err != nil {
+		return Record{}, identity.PrivateKey{}, err
+	}
+	if j, err := readJournal(path); err == nil && j.replacesIdentity() {
+		return Record{}, identity.PrivateKey{}, refuse(ErrDamaged, "a reset or restore of "+path+" was interrupted",
+			"Start the node to finish it: sudo systemctl start pace-node")
+	}
+	return readIdentity(path)
+}
+
+// Peek is PeekKey for callers that need only the public key.
+func Peek(path string) (Record, identity.PublicKey, error) {
+	record, key, err := PeekKey(path)
+	if err != nil {
+		return Record{}, identity.PublicKey{}, err
+	}
+	return record, key.Public(), nil
+}
+
+// Identity is like Peek, but creates the identity if there is none.
+// If another process is creating it, Identity waits for up to 2.5 seconds.
+func Identity(path string, opt Options, mint Mint) (Record, identity.PublicKey, error) {
+	for range 5 {
+		if _, _, err := Peek(path); !errors.Is(err, ErrEmpty) {
+			break
+		}
+		d, err := Open(path, opt)
+		if err == nil {
+			_, _, err = d.Load(mint)
+			d.Close()
+		}
+		if err != nil && !errors.Is(err, ErrInUse) {
+			return Record{}, identity.PublicKey{}, err
+		}
+	}
+	return Peek(path)
+}
