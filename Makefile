@@ -32,6 +32,16 @@ build/pace-node: $(shell find cmd internal platform -name '*.go' ! -name '*_test
 build/pace-node-next: build/pace-node
 	go build -tags formatnext -ldflags '$(LDFLAGS)-next' -o $@ ./cmd/pace-node
 
+# A build that exits at a chosen failpoint, and one whose date the tests can set.
+build/pace-node-crash: build/pace-node
+	go build -tags crashpoints -ldflags '$(LDFLAGS)' -o $@ ./cmd/pace-node
+
+build/pace-node-clock: build/pace-node test/e2e/system/build-clock.sh
+	test/e2e/system/build-clock.sh $@
+
+build/tools/helper-go: $(wildcard docs/examples/helper-go/*.go)
+	go build -o $@ ./docs/examples/helper-go
+
 build: $(PLATFORMS) ## build for Linux, Windows and macOS (amd64 and arm64) into build/
 
 $(PLATFORMS):
@@ -74,19 +84,20 @@ build/axe/axe.min.js: test/axe/package.json test/axe/package-lock.json
 	cd build/axe && npm ci --ignore-scripts --no-audit --no-fund
 	cp build/axe/node_modules/axe-core/axe.min.js $@
 
-e2e: build/pace-node build/pace-node-next build/axe/axe.min.js ## run the network, browser and crash tests (needs root, dnsmasq, chromium and npm)
+e2e: build/pace-node-next build/pace-node-crash build/pace-node-clock build/tools/helper-go
+e2e: build/pace-node build/axe/axe.min.js ## run the network, browser and crash tests (needs root, dnsmasq, chromium and npm)
 	$(RUN) test -tags formatnext -run TestNextFormat ./internal/fleet
-	$(RUN) test -vet=off -tags e2e -p 2 -parallel 12 -timeout 25m ./test/e2e ./test/crash ./test/figures
+	$(RUN) test -vet=off -count=1 -tags e2e -p 1 -parallel 32 ./test/e2e/... ./test/crash ./test/figures
 
 page: ## rebuild the web page's committed files from web/ (needs npm)
 	cd web && npm ci --ignore-scripts --no-audit --no-fund && node build.js
 
 bench-page: build/pace-node ## key press latency and processor use of the web page with 5,000 machines (needs root and chromium)
-	PACE_BENCH=1 go test -count=1 -v -timeout 20m -tags e2e -run TestPageBenchmark ./test/e2e
+	PACE_BENCH=1 go test -count=1 -v -timeout 20m -tags e2e -run TestPageBenchmark ./test/e2e/page
 
 screenshots: build/pace-node build/axe/axe.min.js ## pictures of the web page into docs/screenshots (needs root, chromium and fonts-inter)
 	@mkdir -p docs/screenshots
-	PACE_SCREENSHOTS=$(CURDIR)/docs/screenshots go test -count=1 -tags e2e -run '^TestPageLooksRightEverywhere$$' ./test/e2e
+	PACE_SCREENSHOTS=$(CURDIR)/docs/screenshots go test -count=1 -tags e2e -run '^TestPageLooksRightEverywhere$$' ./test/e2e/layout
 
 # Avoid go run, which reports Ctrl-C as an error.
 demo: build/pace-node ## four nodes on this machine join, apply a bundle and stop a broken one; runs until Ctrl-C

@@ -1,130 +1,180 @@
 //go:build e2e
 
+// Package crash ends real nodes at their failpoints, restarts them, and checks that they finish what they were doing.
+//
+// Each scenario first runs without a crash, to trace the failpoints that it passes. Then it runs once for each of them.
+// So a new failpoint needs no change here.
 package crash
 
 import (
-	cryptorand "crypto/rand"
 	"fmt"
+	"os"
 	"slices"
-	"strconv"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"testing"
-	"time"
 
-	"pace-node/internal/node"
-	"pace-node/internal/statedir"
+	"pace-node/test/lab"
 )
 
-// lanes is how many stories run at a time: they wait more than they work, on two cores.
-const lanes = 8
+// crashStatus is the exit status of a process that reached its failpoint.
+const crashStatus = 77
 
-func entropy(b []byte) { cryptorand.Read(b) }
+// pair is two machines on a host of their own. birch asks to join alder's fleet.
+type pair struct {
+	t            *testing.T
+	alder, birch *lab.Node
+	dir          string
+}
 
-// redundant reports whether a point is a step of an atomic write other than its rename. A process that ends there
-// leaves the same file in place as one that ends just before or after the rename. Package statedir tests every step.
-func redundant(point string) bool {
-	return slices.ContainsFunc(statedir.WriteSteps, func(step string) bool {
-		file, ok := strings.CutSuffix(point, "."+step)
-		return ok && !strings.HasPrefix(step, "rename.") && slices.Contains(node.CrashPoints, file+".rename.before")
+func newPair(t *testing.T) *pair {
+	host := lab.NewHost(t)
+	p := &pair{t: t, dir: host.Dir}
+	p.alder = host.LoopbackNode("alder", "--discovery=", "--provision-helper=cat "+p.dir+"/answer")
+	p.birch = host.LoopbackNode("birch", "--discovery=", "--fleet-seed="+p.alder.Endpoint)
+	p.setGreeting("old")
+	return p
+}
+
+// setGreeting makes the helper put a text into two files.
+func (p *pair) setGreeting(text string) {
+	answer := fmt.Sprintf(`{"configuration":{"greeting":%q},"pace":{"files":{"motd":{"text":%[1]q}}}}`, text)
+	lab.Check(p.t, os.Rename(lab.WriteFile(p.t, p.dir+"/next", answer), p.dir+"/answer"))
+}
+
+// scenario is one change to a machine's durable state.
+type scenario struct {
+	// prepare runs once. Every trial starts with a copy of the state directories that it leaves.
+	prepare func(*pair)
+	// run makes the change, and checks the result.
+	run func(*trial)
+}
+
+// trial is one run of a scenario.
+type trial struct {
+	*pair
+	failpoint string // as NAME@N, for the Nth time that the victim passes it; empty for none
+	victim    *lab.Node
+	crashed   bool
+}
+
+// test crashes the victim at each failpoint of the scenario.
+func (s scenario) test(t *testing.T) {
+	t.Parallel()
+	template := newPair(t)
+	if s.prepare != nil {
+		s.prepare(template)
+		template.birch.Stop()
+		template.alder.Stop()
+	}
+	try := func(t *testing.T, failpoint string) *trial {
+		r := &trial{pair: newPair(t), failpoint: failpoint}
+		if s.prepare != nil {
+			r.alder.Host.Run("cp", "-a", template.alder.Dir, r.alder.Dir)
+			r.birch.Host.Run("cp", "-a", template.birch.Dir, r.birch.Dir)
+		}
+		s.run(r)
+		return r
+	}
+
+	// Timing decides whether a run passes some failpoints, so a single trial may miss its crash.
+	var started, crashes atomic.Int32
+	t.Cleanup(func() {
+		t.Logf("%d crashes in %d trials", crashes.Load(), started.Load())
+		if crashes.Load() == 0 {
+			t.Error("no trial reached its failpoint")
+		}
 	})
-}
-
-// trials are a story's cases, from the list of the code.
-func (s *story) trials() (all []trial) {
-	for _, hit := range s.hits {
-		prefix, times, _ := strings.Cut(hit, "@")
-		nth, err := strconv.Atoi(times)
-		if err != nil {
-			nth = 1
-		}
-		for _, p := range node.CrashPoints {
-			if p == prefix || strings.HasPrefix(p, prefix) && !redundant(p) {
-				// A start that mends passes some of the points again: it is ended there too, once.
-				all = append(all, trial{point: p, nth: nth, limit: 2})
-			}
-		}
-	}
-	return all
-}
-
-func (t trial) String() string {
-	if t.nth > 1 {
-		return fmt.Sprintf("%s@%d", t.point, t.nth)
-	}
-	return t.point
-}
-
-// work is what one lane does at a time.
-type work struct {
-	name string
-	run  func(t *testing.T, l *lane)
-}
-
-// share gives the work to the lanes.
-func share(t *testing.T, all []work) {
-	todo := make(chan work)
-	var wait sync.WaitGroup
-	for range min(lanes, len(all)) {
-		l, err := newLane()
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(l.close)
-		wait.Go(func() {
-			for w := range todo {
-				t.Run(w.name, func(t *testing.T) { w.run(t, l) })
+	for _, failpoint := range try(t, "").tracedFailpoints() {
+		t.Run(failpoint, func(t *testing.T) {
+			t.Parallel()
+			started.Add(1)
+			if try(t, failpoint).crashed {
+				crashes.Add(1)
 			}
 		})
 	}
-	// A fleet's age counts in whole seconds: what is founded from now on is younger.
-	for began := time.Now().Unix(); time.Now().Unix() == began; {
-		time.Sleep(pollEvery)
-	}
-	for _, w := range all {
-		todo <- w
-	}
-	close(todo)
-	wait.Wait()
 }
 
-// TestCrashAtEveryPoint ends a real node at each point of the code's list, in each move in which it comes there, and starts
-// it again.
-func TestCrashAtEveryPoint(t *testing.T) {
-	named := map[string]bool{}
-	var all []work
-	for _, s := range stories {
-		trials := s.trials()
-		for _, hit := range s.hits {
-			prefix, _, _ := strings.Cut(hit, "@")
-			if !slices.ContainsFunc(trials, func(c trial) bool { return strings.HasPrefix(c.point, prefix) }) {
-				t.Errorf("%s: no point begins with %s", s.name, prefix)
-			}
-		}
-		one := func(t *testing.T, l *lane, c trial) {
-			if err := s.run(l, c); err != nil {
-				t.Errorf("%s, crash at %s: %v", s.name, c, err)
-			}
-		}
-		for _, c := range trials {
-			named[c.point] = true
-			if !s.together {
-				all = append(all, work{s.name + "/" + c.String(), func(t *testing.T, l *lane) { one(t, l, c) }})
-			}
-		}
-		if s.together {
-			all = append(all, work{s.name, func(t *testing.T, l *lane) {
-				for _, c := range trials {
-					t.Run(c.String(), func(t *testing.T) { one(t, l, c) })
-				}
-			}})
+// tracedFailpoints returns the first pass of each failpoint, and every pass of those in the state directory.
+// It skips those named *.before, where the disk looks as it did after the previous step.
+func (r *trial) tracedFailpoints() (failpoints []string) {
+	r.alder.Kill()
+	r.birch.Kill()
+	trace, err := os.ReadFile(r.dir + "/trace")
+	lab.Check(r.t, err)
+
+	passes := map[string]int{}
+	for _, name := range strings.Fields(string(trace)) {
+		passes[name]++
+		if (passes[name] == 1 || strings.HasPrefix(name, "statedir.")) && !strings.HasSuffix(name, ".before") {
+			failpoints = append(failpoints, fmt.Sprint(name, "@", passes[name]))
 		}
 	}
-	for _, p := range node.CrashPoints {
-		if !named[p] && !redundant(p) {
-			t.Errorf("no story comes to %s", p)
-		}
+	return failpoints
+}
+
+// choose makes a node the victim. Call it before the node starts.
+func (r *trial) choose(victim *lab.Node) *lab.Node {
+	r.victim = victim
+	victim.Binary = lab.Built("pace-node-crash")
+	victim.Env = []string{
+		"PACE_CRASH_AT=" + r.failpoint, "PACE_CRASH_WHEN=" + r.dir + "/armed", "PACE_CRASH_TRACE=" + r.dir + "/trace",
 	}
-	t.Logf("%d crashes at %d points", len(all), len(node.CrashPoints))
-	share(t, all)
+	return victim
+}
+
+// change enables the failpoints, and repeats an action until the victim's state meets the goal.
+// The action may fail: after a crash, an administrator would also just try again.
+// On return, the victim has restarted at least once, still meets the goal, and has kept its identity.
+func (r *trial) change(action func(), goal func(lab.Fleet) bool) {
+	r.t.Helper()
+	var before lab.Status
+	lab.WriteFile(r.t, r.dir+"/armed", "")
+	if r.victim.Running() {
+		before, _ = lab.Query[lab.Status](r.victim, "--print-identity")
+	} else {
+		r.victim.Launch()
+	}
+
+	action()
+	lab.Until(r.t, "the change is complete", func() (bool, any) {
+		if !r.victim.Running() {
+			r.restart(crashStatus)
+		}
+		fleet, err := lab.Query[lab.Fleet](r.victim, "--cluster-status")
+		if err != nil {
+			return false, err
+		}
+		if goal(fleet) {
+			return true, nil
+		}
+		action()
+		return false, fleet
+	})
+
+	// A node may delay some writes until it stops.
+	r.victim.Terminate()
+	r.restart(0, crashStatus)
+	after := r.victim.AwaitFleet("keeps the change after a restart", goal).Member(r.victim.Name)
+	if before.ID != "" && (after.ID != before.ID || after.Key != before.Key) {
+		r.t.Errorf("the identity changed from %+v to %+v", before, after)
+	}
+}
+
+// restart waits for the victim to exit with an expected status, and starts it without failpoints.
+func (r *trial) restart(expected ...int) {
+	r.t.Helper()
+	status := r.victim.Wait()
+	if !slices.Contains(expected, status) {
+		r.t.Fatalf("%s exited with status %d", r.victim.Name, status)
+	}
+	r.crashed = r.crashed || status == crashStatus
+
+	motd, _ := os.ReadFile(r.victim.Provisioned("files/motd"))
+	if greeting := r.victim.Greeting(); greeting != string(motd) {
+		r.t.Errorf("the configuration mixes %q and %q", greeting, motd)
+	}
+	r.victim.Env = nil
+	r.victim.Launch()
 }

@@ -1,0 +1,180 @@
+//go:build e2e
+
+// Package doctor breaks real machines and networks. pacectl doctor must name the cause, and its fix must work.
+package doctor
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+
+	"pace-node/test/lab"
+)
+
+type finding struct{ Check, Verdict, Detail, Remedy string }
+
+// diagnose runs doctor until a check has one of the verdicts. The check "" stands for the whole report.
+func diagnose(t *testing.T, n *lab.Node, check, verdicts string, target ...string) (found finding) {
+	t.Helper()
+	lab.Until(t, fmt.Sprintf("check %q is %s on %s", check, verdicts, n.Name), func() (bool, any) {
+		var report struct {
+			Verdict  string
+			Findings []finding
+		}
+		out, err := n.Try(append([]string{"doctor", "--json"}, target...)...)
+		if json.Unmarshal([]byte(out), &report) != nil || (err != nil) != (report.Verdict == "problem") {
+			t.Fatalf("doctor must fail exactly when it finds a problem: %v\n%s", err, out)
+		}
+		for _, found = range append(report.Findings, finding{Verdict: report.Verdict}) {
+			if found.Check == check && strings.Contains(verdicts, found.Verdict) {
+				return true, nil
+			}
+		}
+		return false, out
+	})
+	return found
+}
+
+// paste runs a suggested command on the node's machine.
+func paste(t *testing.T, n *lab.Node, command string) string {
+	t.Helper()
+	if strings.Contains(command, "install-service") || strings.Contains(command, "systemctl") {
+		t.Fatalf("%q would change the real machine", command)
+	}
+	out, err := n.Host.Output(n.Shell(command))
+	lab.Check(t, err)
+	return out
+}
+
+func TestPortInUse(t *testing.T) {
+	t.Parallel()
+	host := lab.NewLAN(t).Host()
+	first, second := host.Node("first").Start(), host.Node("second")
+	diagnose(t, first, "ports", "ok")
+
+	remedy := diagnose(t, second, "ports", "problem").Remedy
+	lab.Contains(t, paste(t, second, remedy), fmt.Sprintf("pid=%d,", first.PID()))
+	first.Stop()
+	diagnose(t, second, "ports", "ok")
+}
+
+func TestStateDirectoryOfAnotherUser(t *testing.T) {
+	t.Parallel()
+	n := lab.NewLAN(t).Host().Node("alder").Start()
+	n.Stop()
+	lab.Check(t, os.Chown(n.Dir, 12345, 12345))
+	n.FailsToStart(n.Dir)
+
+	paste(t, n, diagnose(t, n, "state-directory", "problem").Remedy)
+	n.Start()
+}
+
+func TestDiskNearlyFull(t *testing.T) {
+	t.Parallel()
+	n := lab.NewLAN(t).Host().Node("alder")
+	disk := lab.TempDir(t)
+	n.Host.Mount("tmpfs", disk, "size=32m,mode=0755")
+	n.Dir = disk + "/state"
+	diagnose(t, n.Start(), "disk", "ok")
+
+	n.Host.Run("fallocate", "--length=31M", disk+"/filler")
+	lab.Contains(t, paste(t, n, diagnose(t, n, "disk", "problem").Remedy), disk)
+	n.Raises("state-dir-nearly-full")
+}
+
+// One machine follows doctor's advice, and the other one follows the package's.
+func TestInputFirewall(t *testing.T) {
+	t.Parallel()
+	lan := lab.NewLAN(t)
+	a, b := lan.Host(), lan.Host()
+	for _, host := range []*lab.Host{a, b} {
+		host.Filter("input", "policy drop; ct state established,related accept; iifname lo accept")
+	}
+	alder := a.Node("alder").Found()
+	paste(t, alder, diagnose(t, alder, "firewall", "notice or warning").Remedy)
+	diagnose(t, alder, "firewall", "ok")
+
+	birch, hint := b.Node("birch", "--discovery-reply-port=6682"), lab.Source("packaging/linux/firewall-hint")
+	for line := range strings.Lines(b.Run("sh", hint)) {
+		if strings.HasPrefix(line, "  sudo ") {
+			paste(t, birch, line)
+		}
+	}
+	if out := b.Run("sh", hint); out != "" {
+		t.Errorf("with open ports, the package prints %q", out)
+	}
+	birch.Join(alder)
+}
+
+func TestBeaconsNotPermitted(t *testing.T) {
+	t.Parallel()
+	host := lab.NewLAN(t).Host()
+	host.Filter("output", "udp dport 6681 drop")
+	n := host.Node("alder").Start()
+
+	found := diagnose(t, n, "interfaces", "warning")
+	lab.Contains(t, found.Detail, "operation not permitted")
+	paste(t, n, found.Remedy)
+	n.AwaitMetric("pace_discovery_send_errors_total", 1)
+	if sent := n.Metric("pace_discovery_beacons_sent_total"); sent != 0 {
+		t.Errorf("%v beacons count as sent", sent)
+	}
+}
+
+func TestJoinFails(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ cause, rule, remoteCheck string }{
+		{"TCP port 6674", "tcp dport 6674 drop", "tcp"},
+		{"MTU", "meta length > 1200 drop", "identity"},
+	} {
+		t.Run(c.cause, func(t *testing.T) {
+			t.Parallel()
+			lan := lab.NewLAN(t)
+			alder := lan.Host().Node("alder").Found()
+			alder.Host.Filter("input", c.rule)
+			birch := lan.Host().Node("birch").Start()
+
+			lab.Contains(t, diagnose(t, birch, c.remoteCheck, "problem", alder.Host.Addr).Detail, c.cause)
+			birch.Raises("join-failing")
+			lab.Contains(t, diagnose(t, birch, "fleet", "problem").Detail, c.cause)
+		})
+	}
+}
+
+func TestFleetWithoutBroadcastIsHealthy(t *testing.T) {
+	t.Parallel()
+	lan := lab.NewLAN(t)
+	a, b := lan.Host(), lan.Host()
+	for _, host := range []*lab.Host{a, b} {
+		host.SetAddress(host.Addr + "/32")
+		host.IP("route add default dev eth0")
+	}
+	alder := a.Node("alder").Found()
+	alder.Raises("discovery-no-interface")
+
+	birch := b.Node("birch", "--fleet-seed="+a.Addr).Join(alder)
+	diagnose(t, alder, "", "ok")
+	diagnose(t, birch, "", "ok")
+}
+
+func TestAnotherMachine(t *testing.T) {
+	t.Parallel()
+	lan := lab.NewLAN(t)
+	alder := lan.Host().Node("alder").Found()
+	birch := lan.Host().Node("birch").Join(alder)
+	diagnose(t, birch, "", "ok", alder.Host.Addr)
+	if s := alder.Status(); s.Has("identity-cloned") || s.Has("foreign-fleet-visible") {
+		t.Errorf("doctor raised a false alarm: %+v", s.Conditions)
+	}
+
+	alder.Host.Filter("input", "tcp dport 6680 reject with tcp reset")
+	diagnose(t, birch, "consensus", "warning", alder.Host.Addr)
+
+	other := lan.Host()
+	diagnose(t, birch, "tcp", "problem", other.Addr)
+	other.Serve(":6674", http.NotFoundHandler())
+	diagnose(t, birch, "identity", "problem", other.Addr)
+}

@@ -1,0 +1,110 @@
+//go:build e2e
+
+package layout
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/identity"
+	"pace-node/internal/web"
+	"pace-node/internal/wire"
+)
+
+// exampleFleet is a backend with 24 invented machines in the middle of a rollout.
+type exampleFleet struct {
+	api.Backend
+	mu    sync.Mutex
+	node  api.NodeStatus
+	fleet api.ClusterStatus
+	audit api.AuditList
+}
+
+const exampleError = "apply exited with status 1: No space left on /var (went back to 20261215-091044)"
+
+func exampleID(name string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte(name))) }
+func exampleKey(n byte) string {
+	return identity.NewPrivateKey([32]byte{'e', '2', 'e', n}).Public().String()
+}
+func minutesAgo(n int64) int64 { return time.Now().Unix() - 60*n }
+
+func (f *exampleFleet) Status(_ context.Context, _ api.Peer, r wire.StatusRequest) (json.RawMessage, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return json.Marshal(map[string]any{"node": f.node, "overview": f.fleet, "audit": f.audit}[r.What])
+}
+
+func (f *exampleFleet) Queue(context.Context, api.Peer, wire.QueueRequest) (json.RawMessage, error) {
+	return json.Marshal(api.QueueShow{Output: "Installing nginx\nNo space left on /var\n"})
+}
+
+func (f *exampleFleet) change(edit func()) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	edit()
+}
+
+func (f *exampleFleet) page() *web.Page {
+	return web.New(web.Config{
+		Backend: f, Logger: slog.New(slog.DiscardHandler), Entropy: func(b []byte) { rand.Read(b) },
+		Leader: func(context.Context, wire.Verb, []byte) ([]byte, error) { return nil, errors.ErrUnsupported },
+	})
+}
+
+func newExampleFleet() *exampleFleet {
+	f := &exampleFleet{}
+	f.node = api.NodeStatus{Name: "core-1", Mode: "voter", Voters: 3, Conditions: []api.ConditionStatus{{
+		ID: "state-dir-nearly-full", Severity: "warning",
+		Detail: "The disk is nearly full: 48 MiB of 20480 MiB are free", Remedy: "df -h /var/lib/pace-node",
+	}}}
+	f.fleet.Leader = &api.Machine{ID: exampleID("core-1"), Name: "core-1"}
+	f.fleet.Rollout = &api.Rollout{Bundle: "20261224-140205", Started: minutesAgo(14), Canary: "web-1"}
+	for i, name := range strings.Fields(`build-1 build-2 build-3 build-4 core-1 core-2 core-3 db-1 db-2 db-3
+		desk-1 desk-2 desk-3 desk-4 desk-5 desk-6 edge-1 edge-2 web-1 web-2 web-3 web-4 web-5 web-6`) {
+		role, _, _ := strings.Cut(name, "-")
+		m := api.MemberStatus{
+			ID: exampleID(name), Key: exampleKey(byte(i)), Name: name, Role: "learner",
+			Status: api.Online, Configuration: "up to date", Bundle: "20261215-091044", Version: "1.4.2",
+			Platform: "linux/amd64", Endpoints: wire.Endpoints{FC: fmt.Sprintf("10.20.1.%d:6674", 31+i)},
+			Labels: map[string]string{"role": role, "site": []string{"oslo", "oslo", "bergen"}[i%3]},
+		}
+		switch {
+		case name == "build-3":
+			m.Configuration, m.ConfigurationError = "failed", exampleError
+		case name == "build-4", name == "desk-4":
+			m.Configuration = "applying"
+		case name == "db-2":
+			m.Configuration, m.Status, m.HeardMS = "outdated", api.Offline, new((72 * time.Hour).Milliseconds())
+		case role == "core":
+			m.Configuration, m.Role = "outdated", "voter"
+		case role == "db", role == "edge":
+			m.Configuration = "outdated"
+		}
+		f.fleet.Members = append(f.fleet.Members, m)
+	}
+	for i, name := range []string{"desk-7", "edge-3"} {
+		f.fleet.Waiting = append(f.fleet.Waiting, api.EnrollRow{
+			ID: exampleID(name), Key: exampleKey(byte(99 + i)), Name: name,
+			Platform: "darwin/arm64", Source: "10.20.4.17", AgeMS: int64(4+60*i) * 60_000,
+		})
+	}
+	for i, name := range []string{"desk-6", "desk-5", "web-6", "web-5", "build-3"} {
+		f.audit.Entries = append(f.audit.Entries,
+			api.AuditEntry{At: minutesAgo(2000 << i), Did: "approve", Subject: exampleID(name)})
+	}
+	voter, failed := exampleID("core-3"), exampleID("build-3")
+	f.audit.Entries = append(f.audit.Entries,
+		api.AuditEntry{At: minutesAgo(1500), Did: "role", Subject: voter, What: voter + " learner → voter"},
+		api.AuditEntry{At: minutesAgo(2), Did: "apply-failed", Subject: failed, What: failed + " " + exampleError},
+		api.AuditEntry{At: minutesAgo(14), Did: "push", What: f.fleet.Rollout.Bundle})
+	return f
+}

@@ -1,0 +1,143 @@
+//go:build e2e
+
+// Package layout checks the web page in Chromium with an invented fleet, which can be put into any state.
+package layout
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/chromedp/chromedp/kb"
+
+	"pace-node/internal/api"
+	"pace-node/test/lab"
+	"pace-node/test/lab/browser"
+)
+
+const (
+	pageAddress = "http://127.0.0.1:6690/"
+	compareKeys = `#attention [href^="#/approve="]`
+)
+
+// inspect checks a state at three widths, light and dark. To save time, axe sees all six only in `make screenshots`.
+func inspect(b *browser.Tab, state string, pictures bool) {
+	for size, width := range map[string]int64{"desktop": browser.Desktop, "tablet": browser.Tablet, "phone": browser.Phone} {
+		for _, scheme := range []string{"light", "dark"} {
+			view := size + "-" + scheme
+			name := strings.TrimSuffix(strings.TrimPrefix(state+"-"+view, "-"), "-light")
+			b.Look(width, scheme)
+			b.Fits(name)
+			if view == "desktop-light" || view == "phone-dark" || os.Getenv("PACE_SCREENSHOTS") != "" {
+				b.Axe(name)
+			}
+			if pictures {
+				b.Screenshot(name)
+			}
+		}
+	}
+	b.Look(browser.Desktop, "light")
+}
+
+func TestPageLooksRightEverywhere(t *testing.T) {
+	t.Parallel()
+	f, host := newExampleFleet(), lab.NewHost(t)
+	p := f.page()
+	server := host.Serve("127.0.0.1:6690", p)
+	ticket, _ := p.Ticket()
+	b := browser.New(t, host)
+	b.Open(pageAddress + "#token=" + ticket)
+	b.Shows("[name=sign-out]")
+	inspect(b, "", true)
+
+	b.Click(compareKeys)
+	b.Shows("#approve")
+	inspect(b, "approve", true)
+	// If the key changes during the comparison, the dialog closes.
+	f.change(func() { f.fleet.Waiting[0].Key = exampleKey(200) })
+	b.Counts("dialog", 0)
+
+	b.Click(`#attention [href^="#/machine="]`)
+	b.Shows("#panel pre")
+	b.Shows("#panel .activity .bad")
+	inspect(b, "machine", true)
+
+	long := strings.Repeat("W", 63)
+	f.change(func() {
+		m := &f.fleet.Members[2]
+		m.Name, m.Version, m.ConfigurationError = "\u202e"+long, long, long+long
+		m.Labels[long], f.fleet.Waiting[0].Name = long, long
+		f.node.Conditions[0].Remedy = "On a: reboot; b: uptime"
+	})
+	b.Click("[name=remove]")
+	b.Shows("#confirm", "\ufffd"+long)
+	b.Waits("a command without the machine's name", "document.querySelector('#attention code').innerText === 'uptime'")
+	inspect(b, "long-names", false)
+	b.Press(kb.Escape)
+	b.Counts("dialog", 1)
+	b.Press(kb.Escape)
+	b.Counts("dialog", 0)
+
+	f.change(func() {
+		f.node.Conditions, f.fleet.Waiting, f.fleet.Members = nil, nil, newExampleFleet().fleet.Members
+		for i := range f.fleet.Members {
+			f.fleet.Members[i].Configuration, f.fleet.Members[i].Status = "up to date", api.Online
+		}
+	})
+	b.Shows("#done")
+	b.Click("[name=sign-out]")
+	b.Shows("#view-only")
+	inspect(b, "calm", true)
+
+	b.Expects("ERR_")
+	server.Close()
+	b.Shows("#lost")
+	inspect(b, "lost", true)
+}
+
+func TestPageActsOnlyWhenThePersonDoes(t *testing.T) {
+	t.Parallel()
+	f, host := newExampleFleet(), lab.NewHost(t)
+	p := f.page()
+	var tokens atomic.Int32
+	approval, finishApproval := context.WithCancel(t.Context())
+	server := host.Serve("127.0.0.1:6690", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Authorization") != "" {
+			tokens.Add(1)
+		}
+		if r.URL.Path == "/api/actions/approve" {
+			<-approval.Done()
+			fmt.Fprint(w, "{}")
+			return
+		}
+		p.ServeHTTP(w, r)
+	}))
+	ticket, _ := p.Ticket()
+	b := browser.New(t, host)
+	b.Open(pageAddress + "#token=" + ticket)
+
+	// A slow approval does not replace the dialog that was opened meanwhile.
+	b.Activate(compareKeys)
+	b.Activate("[name=approve]")
+	b.Press(kb.Escape)
+	b.Click(`#attention [href^="#/machine="]`)
+	b.Shows("#panel pre")
+	finishApproval()
+	b.Counts("[data-busy=true]", 0)
+	f.change(func() { f.fleet.Members[2].Version = "9.9.9" })
+	b.Shows("#panel", "9.9.9")
+	if got := tokens.Load(); got > 4 {
+		t.Errorf("%d requests had a token, want only sign-in, approval, and the panel before and after it", got)
+	}
+
+	b.Expects("ERR_")
+	server.Close()
+	b.Shows("#lost")
+	if browser.Eval[int](b, "sessionStorage.length") != 0 {
+		t.Error("the page keeps its session after losing the connection")
+	}
+}

@@ -1,0 +1,89 @@
+//go:build e2e
+
+package network
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"pace-node/test/lab"
+)
+
+// routedHosts returns hosts at 10.1.0.2 and 10.2.0.2, and the router between them. No beacon passes the router.
+func routedHosts(t *testing.T) (near, far, router *lab.Host) {
+	first, second := lab.NewLAN(t), lab.NewLAN(t)
+	near, far, router = first.Host(), second.Host(), lab.NewHost(t)
+	first.Connect(router, "eth0", "10.1.255.254/16")
+	second.Connect(router, "eth1", "10.2.255.254/16")
+	router.Run("sysctl", "-w", "net.ipv4.ip_forward=1")
+	far.SetAddress("10.2.0.2/16")
+	far.IP("route add default via 10.2.255.254")
+	return near, far, router
+}
+
+// serveDNS runs a name server for the domain "test".
+func serveDNS(t *testing.T, host *lab.Host, records ...string) {
+	cmd := lab.Command("dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--local=/test/")
+	cmd.Args = append(cmd.Args, records...)
+	host.Background(cmd)
+	lab.Until(t, "the name server listens", func() (bool, any) {
+		sockets := host.Run("ss", "-lun")
+		return strings.Contains(sockets, ":53 "), sockets
+	})
+}
+
+func TestSeedBehindNAT(t *testing.T) {
+	t.Parallel()
+	near, far, router := routedHosts(t)
+	router.Run("nft", "table ip nat { chain c { type nat hook postrouting priority 100; oifname eth0 masquerade; }; }")
+	alder := near.Node("alder").Found()
+	birch := far.Node("birch", "--fleet-seed="+near.Addr).Join(alder)
+	lab.Until(t, "doctor suggests the router's address", func() (bool, any) {
+		report, _ := birch.Try("doctor", "--json")
+		return strings.Contains(report, "--advertise=10.1.255.254"), report
+	})
+
+	// A member no longer needs its seed.
+	birch.Stop()
+	birch.Flags = nil
+	alder.Commit(birch.Start())
+}
+
+func TestSRVRecordsNameTheFleet(t *testing.T) {
+	t.Parallel()
+	near, far, router := routedHosts(t)
+	serveDNS(t, router,
+		"--srv-host=_pace._tcp.corp.test,gone.corp.test,6674,0", "--host-record=gone.corp.test,10.1.0.200",
+		"--srv-host=_pace._tcp.corp.test,alder.corp.test,6674,10", "--host-record=alder.corp.test,"+near.Addr)
+	far.ReplaceFile("/etc/resolv.conf", "search corp.test other.test\nnameserver 10.2.255.254\n")
+	far.Node("birch").Join(near.Node("alder").Found())
+}
+
+func TestIPv6Only(t *testing.T) {
+	t.Parallel()
+	lan := lab.NewLAN(t)
+	a, b, c := lan.Host(), lan.Host(), lan.Host()
+	for i, host := range []*lab.Host{a, b, c} {
+		host.SetAddress(fmt.Sprintf("fd00:1::%d/64", i+1))
+	}
+	serveDNS(t, a, "--srv-host=_pace._tcp.corp.test,alder.corp.test,6674", "--host-record=alder.corp.test,"+a.Addr)
+	c.ReplaceFile("/etc/resolv.conf", "search corp.test\nnameserver "+a.Addr+"\n")
+
+	alder := a.Node("alder").Found()
+	wantAdvertised(t, b.Node("by-seed", "--fleet-seed="+alder.Endpoint).Join(alder))
+	wantAdvertised(t, c.Node("by-dns").Join(alder))
+}
+
+// All machines share one configuration. On Debian, the seed's own name resolves to 127.0.1.1.
+func TestSeedNamesTheMachineItself(t *testing.T) {
+	t.Parallel()
+	lan := lab.NewLAN(t)
+	a, b := lan.Host(), lan.Host()
+	a.ReplaceFile("/etc/hosts", "127.0.1.1 alder\n")
+	b.ReplaceFile("/etc/hosts", a.Addr+" alder\n")
+
+	alder := a.Node("alder", "--fleet-seed=alder").Found()
+	b.Node("birch", "--fleet-seed=alder", "--discovery=").Join(alder)
+	wantAdvertised(t, alder)
+}

@@ -1,0 +1,212 @@
+//go:build e2e
+
+// Package page uses the web page of real nodes in Chromium.
+package page
+
+import (
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp/kb"
+
+	"pace-node/internal/bundle/bundletest"
+	"pace-node/test/lab"
+	"pace-node/test/lab/browser"
+)
+
+const (
+	pageAddress = "http://127.0.0.1:6690/"
+	compareKeys = `#attention [href^="#/approve="]`
+)
+
+// dashboard returns a one-time link to the node's page.
+func dashboard(t *testing.T, n *lab.Node) string {
+	t.Helper()
+	link, err := lab.Query[struct{ URL string }](n, "dashboard")
+	lab.Check(t, err)
+	return link.URL
+}
+
+func rowOf(id string) string { return `tbody [href="#/machine=` + id + `"]` }
+
+// approves compares the key of the only join request and approves it, using the keyboard.
+func approves(b *browser.Tab, n *lab.Node) {
+	b.Activate(compareKeys)
+	b.Shows("#approve .groups", n.Status().Key)
+	b.Activate("[name=approve]")
+	b.Shows(rowOf(n.Status().ID), n.Name)
+	b.Counts("dialog", 0)
+}
+
+func TestPageManagesMachinesByKeyboard(t *testing.T) {
+	t.Parallel()
+	lan := lab.NewLAN(t)
+	alder := lan.Host().Node("alder").Found()
+	birch := lan.Host().Node("birch").Start()
+
+	// Without the link, the page is read-only.
+	b := browser.New(t, alder.Host)
+	b.Open(pageAddress)
+	b.Activate(compareKeys)
+	b.Shows("#approve", "birch")
+	b.Counts("[name=approve]", 0)
+	b.Press(kb.Escape)
+	b.Counts(compareKeys+":focus", 1)
+
+	link := dashboard(t, alder)
+	b.Open(link)
+	approves(b, birch)
+	birch.Becomes("learner")
+	alder.AwaitFleet("hears from birch", func(f lab.Fleet) bool { return f.Member("birch").Arrived })
+	if got := browser.Eval[string](b, "location.href + document.cookie"); got != pageAddress {
+		t.Errorf("the address or a cookie keeps a secret: %s", got)
+	}
+	b.Press("/" + kb.Backspace + "bir") // chromedp types the shortcut even though the page consumes it
+	b.Counts("tbody tr", 1)
+	b.Activate(rowOf(birch.Status().ID))
+	b.Activate("[name=promote]")
+	b.Activate("[name=confirm]")
+	birch.Becomes("voter")
+
+	// A voter's page passes changes on to the leader.
+	cedar := lan.Host().Node("cedar").Start()
+	voter := browser.New(t, birch.Host)
+	voter.Open(dashboard(t, birch))
+	approves(voter, cedar)
+	cedar.Becomes("learner")
+	voter.Activate(rowOf(cedar.Status().ID))
+	voter.Activate("[name=remove]")
+	voter.Activate("[name=confirm]")
+	voter.Counts("tbody tr", 2)
+
+	b.Activate("[name=demote]")
+	b.Activate("[name=confirm]")
+	birch.Becomes("learner")
+	voter.Shows("#view-only")
+
+	// The page survives a restart. The session and the link do not.
+	b.Expects("ERR_")
+	b.Expects("503")
+	b.Expects("401")
+	alder.Stop()
+	b.Shows("#lost")
+	alder.Start()
+	b.Shows("#view-only")
+	b.Open(link)
+	b.Shows("#refused")
+}
+
+func TestPageShowsAFailureAndHostileText(t *testing.T) {
+	t.Parallel()
+	const hostile = `'><img src=http://10.1.0.9/x onerror=alert(1)>`
+	// The error names the helper.
+	program := lab.Script(t, t.TempDir()+"/<img>", `grep -q onerror && exit 3; echo '{"configuration":{"a":"b"}}'`)
+	lan := lab.NewLAN(t)
+	alder := lan.Host().Node("alder", "--provision-helper='"+program+"'").Found()
+	stranger := lan.Host().Node(hostile, "--label=rack="+hostile).Start()
+	b := browser.New(t, alder.Host)
+	b.Open(dashboard(t, alder))
+	approves(b, stranger)
+	b.Click(`#attention [href^="#/machine="]`)
+	b.Shows("#panel", "rack="+hostile)
+	b.Shows("#panel .problem", "<img>")
+	b.Shows("#panel .activity .bad")
+	b.Counts("img", 0)
+	hosts := `[...new Set(performance.getEntriesByType('resource').map((r) => new URL(r.name).host))]`
+	if got := browser.Eval[[]string](b, hosts); !slices.Equal(got, []string{"127.0.0.1:6690"}) {
+		t.Errorf("the page connected to %q", got)
+	}
+}
+
+func TestPageFollowsARollout(t *testing.T) {
+	t.Parallel()
+	lan := lab.NewLAN(t)
+	alder := lan.Host().Node("alder").Found()
+	birch := lan.Host().Node("birch").Join(alder)
+	key, site, gates := bundletest.NewKey(t), t.TempDir(), t.TempDir()
+	for _, n := range []*lab.Node{alder, birch} {
+		n.Run("trust", key.File+".pub")
+	}
+	script := "cd " + gates + `
+[ -e fixed ] || { echo '<img> installing'; echo 'no package ngnix'; exit 100; }
+while [ -e fixed ] && [ ! -e finish ]; do sleep 0.1; done`
+	lab.Script(t, site+"/apply", script)
+	b := browser.New(t, alder.Host)
+	b.Open(dashboard(t, alder))
+	_, err := alder.Try("push", site, "--key="+key.File, "--canary=birch")
+	lab.Contains(t, fmt.Sprint(err), "ngnix")
+	b.Shows("#attention", "birch", "ngnix")
+	b.Shows("#attention [name=resume]")
+	b.Waits("one item for the pause", "document.querySelector('#attention').innerText.match(/paused/g).length === 1")
+	b.Click("#rollout [name=failed]")
+	b.Counts("tbody tr", 1)
+	b.Activate(rowOf(birch.Status().ID))
+	b.Shows("#panel pre", "<img> installing")
+	b.Fits("a paused rollout")
+	b.Axe("a paused rollout")
+	b.Press(kb.Escape)
+
+	alder.Host.Run("touch", filepath.Join(gates, "fixed"))
+	b.Activate("[name=resume]")
+	b.Shows("#rollout [name=applying]", "1")
+	alder.Host.Run("touch", filepath.Join(gates, "finish"))
+	b.Shows("#rollout [name='up to date']", "1")
+	b.Activate(rowOf(birch.Status().ID))
+	b.Activate(".problem [name=reprovision]")
+	b.Shows("#rollout #done")
+}
+
+func TestPageRefusesOtherSitesAndMachines(t *testing.T) {
+	t.Parallel()
+	lan := lab.NewLAN(t)
+	alder := lan.Host().Node("alder")
+	alder.Admin = "0.0.0.0:6690"
+	alder.Start()
+	alder.Admin = "127.0.0.1:6690"
+	wantRefused := func(reason string, least float64) {
+		t.Helper()
+		if got := alder.Metric(`pace_admin_requests_refused_total{reason="` + reason + `"}`); got < least {
+			t.Errorf("%v requests were refused for their %s, want %v", got, reason, least)
+		}
+	}
+	b := browser.New(t, alder.Host)
+	b.Expects("") // Chromium reports everything that it blocks.
+	b.Open(dashboard(t, alder))
+	b.Shows("[name=sign-out]")
+	if _, err := browser.Try[string](b, "document.createElement('p').innerHTML = '<b>'"); err == nil {
+		t.Error("the content policy allows markup from text")
+	}
+	// The other site fails even if it knows the session's token.
+	requests := fmt.Sprintf(`Promise.allSettled([
+		fetch('%[1]sapi/state'),
+		fetch('%[1]sapi/actions/pause', {method: 'POST', body: '{}', headers: {Authorization: 'Bearer %[2]s'}}),
+	]).then((all) => all.filter((r) => r.value?.ok).length)`, pageAddress, browser.Eval[string](b, "sessionStorage.token"))
+	if got := browser.Eval[int](b, requests); got != 2 {
+		t.Fatalf("control: %d of the page's own 2 requests succeeded", got)
+	}
+	alder.Host.Serve("127.0.0.1:8081", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `<!doctype html><iframe src="`+pageAddress+`"></iframe>`)
+	}))
+	b.Open("http://127.0.0.1:8081/")
+	if got := browser.Eval[int](b, requests); got != 0 {
+		t.Errorf("%d requests of another site succeeded", got)
+	}
+	wantRefused("origin", 2)
+	lab.Until(t, "the browser refuses the frame", func() (bool, any) {
+		all := strings.Join(b.Complaints(), "\n")
+		return strings.Contains(all, "frame-ancestors"), all
+	})
+	b.Open("http://evil.example:6690/")
+	wantRefused("host", 1)
+
+	remote := lan.Host()
+	for path, want := range map[string]int{"": 404, "api/state": 404, "metrics": 200, "healthz": 200, "readyz": 200} {
+		if got, body := remote.Get("http://" + alder.Host.Addr + ":6690/" + path); got != want {
+			t.Errorf("/%s from another machine: status %d, want %d: %s", path, got, want, body)
+		}
+	}
+}

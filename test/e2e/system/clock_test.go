@@ -1,0 +1,71 @@
+//go:build e2e
+
+package system
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"testing"
+	"time"
+
+	"pace-node/test/lab"
+)
+
+// jump is longer than any timeout in these tests.
+const jump = 7 * time.Hour
+
+// nodeWithClock prepares a node whose date is off by skew. See build-clock.sh.
+func nodeWithClock(t *testing.T, lan *lab.LAN, name string, skew time.Duration, flags ...string) *lab.Node {
+	n := lan.Host().Node(name, flags...)
+	n.Binary, n.Env = lab.Built("pace-node-clock"), []string{"PACE_E2E_CLOCK=" + n.Host.Dir + "/clock"}
+	setClock(t, n, skew)
+	return n
+}
+
+func setClock(t *testing.T, n *lab.Node, skew time.Duration) {
+	path := n.Host.Dir + "/clock"
+	lab.Check(t, os.Rename(lab.WriteFile(t, path+".new", fmt.Sprint(int64(skew.Seconds()))), path))
+	time.Sleep(100 * time.Millisecond) // The node reads the file every 50 ms.
+}
+
+// backTo1970 returns the skew of a board without a clock chip.
+func backTo1970() time.Duration { return time.Until(time.Unix(20, 0)) }
+
+func TestClockJumpsDoNotDisturbTheFleet(t *testing.T) {
+	t.Parallel()
+	lan := lab.NewLAN(t)
+	alder, birch := nodeWithClock(t, lan, "alder", 0), nodeWithClock(t, lan, "birch", 0)
+	lab.Voters(alder, birch)
+	cedar := nodeWithClock(t, lan, "cedar", backTo1970()).Join(alder)
+	cedar.Raises("clock-skewed")
+
+	for _, n := range []*lab.Node{alder, birch, cedar} {
+		for _, skew := range []time.Duration{jump, -jump, 0} {
+			setClock(t, n, skew)
+			alder.Commit(birch, cedar)
+			if status, body := n.Host.Get("http://" + n.Admin + "/healthz"); status != http.StatusOK {
+				t.Errorf("%s is unhealthy after a jump to %s: %s", n.Name, skew, body)
+			}
+			if s := n.Status(); s.Has("consensus-leader-silent") || s.Has("identity-cloned") {
+				t.Errorf("%s raises %v after a jump to %s", n.Name, s.Conditions, skew)
+			}
+		}
+	}
+}
+
+func TestFleetFoundedIn1970(t *testing.T) {
+	t.Parallel()
+	lan := lab.NewLAN(t)
+	alder := nodeWithClock(t, lan, "alder", backTo1970(), `--provision-default={"configuration":{"greeting":"hi"}}`)
+	alder.Start().Commit()
+	lan.Host().Node("birch").Join(alder).AwaitGreeting("hi")
+
+	// Auto-approve counts elapsed time. Setting the date neither ends nor extends it.
+	alder.Run("--enroll-auto-approve=1h")
+	setClock(t, alder, 0)
+	lan.Host().Node("cedar").Start().AwaitGreeting("hi")
+	alder.Run("--enroll-auto-approve=1s")
+	setClock(t, alder, -jump)
+	alder.Clears("enrollment-window-open")
+}
