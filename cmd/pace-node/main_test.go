@@ -17,7 +17,7 @@ type bare struct{ host.Host }
 func (bare) StoredSettings() (map[string]host.Setting, error) { return nil, nil }
 func (bare) Installed() bool                                  { return false }
 func (bare) Install(context.Context, host.Registration) (host.Outcome, error) {
-	return host.Outcome{Service: "pace-node", Did: []string{"half of it"}}, host.ErrPrivilege
+	return host.Outcome{Service: "pace-node", Changes: []string{"half of it"}}, host.ErrPrivilege
 }
 func (bare) State(context.Context) (host.State, error) { return host.State{}, nil }
 func (bare) Uninstall(context.Context, string) (host.Outcome, error) {
@@ -55,7 +55,7 @@ func TestExitStatusAndStreams(t *testing.T) {
 		{"pace-node --install-service --state-dir=" + dir, 1, "", "remedy: sudo "},
 		{"pace-node --install-service", 1, "", "note: done before this failed: half of it"},
 		{"pace-node --install-service --firewall-allow=::/0", 78, "", "--firewall-allow"},
-		{"pace-node --uninstall-service", 0, "service pace-node\nchanged nothing: all is as it was asked for\nstate-dir /var/lib/pace-node\nsettings /etc/default/pace-node\n", ""},
+		{"pace-node --uninstall-service", 0, "service pace-node\nchanged nothing\nstate-dir /var/lib/pace-node\nsettings /etc/default/pace-node\n", ""},
 		{"pacectl nonsense --state-dir=" + dir, 2, "", "nonsense"},
 		{"pacectl --nonsense", 2, "", "--nonsense"},
 	} {

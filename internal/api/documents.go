@@ -46,7 +46,7 @@ type Surfaces struct {
 type SurfaceRow struct {
 	Name  string `json:"name"`           // node, raft, discovery-beacon, discovery-reply, admin, admin-socket
 	Proto string `json:"proto"`          // tcp, udp, unix, pipe
-	Port  int    `json:"port,omitempty"` // absent for a socket or a random port
+	Port  uint16 `json:"port,omitempty"` // absent for a socket or a random port
 	Bind  string `json:"bind"`           // an address, * for all, or a path
 	Scope string `json:"scope"`          // loopback, segment, network
 }

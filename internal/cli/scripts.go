@@ -148,7 +148,7 @@ func (a *app) printSurfaces() error {
 		for _, s := range d.Surfaces {
 			port := "-"
 			if s.Proto == "tcp" || s.Proto == "udp" {
-				port = pick(s.Port == 0, "any", strconv.Itoa(s.Port))
+				port = pick(s.Port == 0, "any", strconv.Itoa(int(s.Port)))
 			}
 			t.line("%s %s/%s %s %s", s.Name, s.Proto, port, quoted(s.Bind), s.Scope)
 		}
@@ -169,7 +169,7 @@ func (a *app) printServiceChange(d api.ServiceChange, err error) error {
 	}
 	return a.print(&d, func(t *text) {
 		t.line("service %s", quoted(d.Service))
-		for _, change := range pick(len(d.Changed) > 0, d.Changed, []string{"nothing: all is as it was asked for"}) {
+		for _, change := range pick(len(d.Changed) > 0, d.Changed, []string{"nothing"}) {
 			t.line("changed %s", change)
 		}
 		for _, note := range d.Notes {

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,7 +11,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/wire"
+	"pace-node/internal/doctor"
 )
 
 const (
@@ -217,12 +216,7 @@ func (a *app) doctorCmd() *cobra.Command {
 				args[0] = cmp.Or(m.Endpoints.FC, args[0])
 			}
 		}
-		node := api.DialAdmin(a.machine.AdminPaths()...)
-		report, err := a.machine.Diagnose(a.ctx, strings.Join(args, ""), api.DoctorAsk{
-			Node:     statusOf[api.NodeStatus](node, "node"),
-			Facts:    statusOf[api.NodeFacts](node, "doctor"),
-			Progress: func(string) {},
-		})
+		report, err := doctor.Diagnose(a.ctx, a.machine, strings.Join(args, ""))
 		if err != nil {
 			return err
 		}
@@ -233,15 +227,6 @@ func (a *app) doctorCmd() *cobra.Command {
 		return err
 	}
 	return cmd
-}
-
-// statusOf fetches a status for doctor, which explains connection errors itself.
-func statusOf[T any](node *api.Client, what string) func(context.Context) (T, error) {
-	return func(ctx context.Context) (T, error) {
-		call := func(verb wire.Verb, payload []byte) ([]byte, error) { return node.Call(ctx, verb, payload) }
-		doc, err := request[T](call, wire.VerbStatus, wire.StatusRequest{What: what})
-		return *cmp.Or(doc, new(T)), err
-	}
 }
 
 func (a *app) printReport(t *text, report api.DoctorReport, all bool) {

@@ -115,8 +115,8 @@ func TestSurfaces(t *testing.T) {
 	if got := (Surface{Port: 0}).PortText() + (Surface{Port: 1}).PortText(); got != "any1" {
 		t.Errorf("%q", got)
 	}
-	if (Surface{Scope: ScopeLoopback}).Beyond() || !(Surface{Scope: ScopeSegment}).Beyond() ||
-		!(Surface{Scope: ScopeNetwork}).Beyond() {
+	if (Surface{Scope: ScopeLoopback}).Public() || !(Surface{Scope: ScopeSegment}).Public() ||
+		!(Surface{Scope: ScopeNetwork}).Public() {
 		t.Error("who is beyond loopback")
 	}
 }

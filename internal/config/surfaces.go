@@ -38,8 +38,8 @@ func (s Surface) PortText() string {
 	return strconv.Itoa(int(s.Port))
 }
 
-// Beyond reports whether other machines can reach the surface.
-func (s Surface) Beyond() bool { return s.Scope != ScopeLoopback }
+// Public reports whether other machines can reach the surface.
+func (s Surface) Public() bool { return s.Scope != ScopeLoopback }
 
 // Surfaces lists the node's ports. It includes the raft port on a learner, because a promotion opens it.
 func (c *Config) Surfaces() []Surface {

@@ -1,147 +1,149 @@
 package doctor
 
 import (
-	"cmp"
+	"errors"
 	"fmt"
+	"io/fs"
 	"strings"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/formation"
 )
 
 const (
 	runDoctor = "sudo pacectl doctor"
 	install   = "sudo pace-node --install-service"
-	setSeed   = install + " --fleet-seed=HOST"
 	syncClock = "sudo timedatectl set-ntp true"
 
-	// clockSlack is the clock difference that leases tolerate.
-	clockSlack = 30 * time.Second
+	maxClockSkew = 30 * time.Second
 )
 
-// Checks lists the checks of this machine.
-var Checks = []Check{
-	{"node", "whether the node runs", checkNode, nil},
-	{"state-directory", "permissions and files", checkState, []string{"state-dir-lost", "formation-move-refused"}},
-	{"disk", "free space", checkDisk, []string{"state-dir-nearly-full", "consensus-store-unwritable"}},
-	{"ports", "whether the node can open its ports", checkPorts, []string{"admin-endpoint-off"}},
-	{"interfaces", "where beacons are sent", checkInterfaces, []string{"discovery-no-interface", "beacons-failing"}},
-	{"discovery", "whether other machines are heard", checkDiscovery,
-		[]string{"nobody-heard", "peers-never-authenticated", "wire-version-seen"}},
-	{"firewall", "whether the firewall allows the node's ports", checkFirewall, nil},
-	{"clock", "the date and time", checkClock, []string{"clock-skewed"}},
-	{"seeds", "whether seeds answer", checkSeeds, []string{"seed-failing"}},
-	{"nat", "the address that other machines see", checkNAT, nil},
-	{"voters", "whether enough voters answer", checkVoters,
+// checks lists the checks of this machine.
+var checks = []struct {
+	name       string
+	run        func(*facts) findings // returns nothing if the check does not apply
+	conditions []string              // the node's health checks on this topic; "fleet" gets all others
+}{
+	{"node", checkNode, nil},
+	{"state-directory", checkState, []string{"state-dir-lost", "formation-move-refused"}},
+	{"disk", checkDisk, []string{"state-dir-nearly-full", "consensus-store-unwritable"}},
+	{"ports", checkPorts, []string{"admin-endpoint-off"}},
+	{"interfaces", checkInterfaces, []string{"discovery-no-interface", "beacons-failing"}},
+	{"discovery", checkDiscovery, []string{"nobody-heard", "peers-never-authenticated", "wire-version-seen"}},
+	{"firewall", checkFirewall, nil},
+	{"clock", checkClock, []string{"clock-skewed"}},
+	{"seeds", checkSeeds, []string{"seed-failing"}},
+	{"nat", checkNAT, nil},
+	{"voters", checkVoters,
 		[]string{"single-voter-fleet", "two-voter-fleet", "promotion-stalled", "fleet-unreachable"}},
-	{"fleet", "membership and the node's other warnings", checkFleet, nil},
+	{"fleet", checkFleet, nil},
 }
 
-func checkNode(f *Facts) []Finding {
-	switch s := f.Silent; {
-	case f.Node != nil:
-		return passed("The node is running version " + f.Node.Version)
-	case s.Forbidden:
-		return found(Unknown, "This account is not allowed to talk to the node", runDoctor)
-	case s.Service == "":
-		return found(Problem, "The node is not running, and no service is installed", install)
+func checkNode(f *facts) findings {
+	switch s := f.service; {
+	case f.running():
+		return passed("The node is running version " + f.node.Version)
+	case errors.Is(f.nodeErr, fs.ErrPermission):
+		return found(unknown, "This account is not allowed to talk to the node", runDoctor)
+	case !s.Installed:
+		return found(problem, "The node is not running, and no service is installed", install)
 	case s.Running:
-		return found(Problem, "The service "+s.Service+" is running but does not answer: "+s.Err, s.Log)
+		return found(problem, "The service "+s.Name+" is running but does not answer: "+f.nodeErr.Error(), s.Log)
 	default:
-		return found(Problem, "The service "+s.Service+" is not running", s.Start)
+		return found(problem, "The service "+s.Name+" is not running", s.Start)
 	}
 }
 
-func checkState(f *Facts) []Finding {
-	switch s := f.State; {
-	case s.Unknown != "":
-		return found(Unknown, "Cannot check the state directory: "+s.Unknown, runDoctor)
-	case s.Refused != "":
-		return found(Problem, "The node cannot use its state: "+s.Refused, s.Remedy)
-	case s.Absent:
+func checkState(f *facts) findings {
+	switch {
+	case f.stateErr != nil:
+		return found(unknown, "Cannot check the state directory: "+api.FailureOf(f.stateErr).Reason, runDoctor)
+	case f.state.Denied:
+		return found(unknown, "This account is not allowed to read "+f.stateDir, runDoctor)
+	case f.state.Err != nil:
+		failure := api.FailureOf(f.state.Err)
+		return found(problem, "The node cannot use its state: "+failure.Reason, failure.Remedy)
+	case f.state.Absent:
 		return passed("The first start will create the state directory")
 	}
 	return passed("The state directory's permissions and files are OK")
 }
 
-func checkDisk(f *Facts) []Finding {
-	s := f.State
-	free := fmt.Sprintf("%d MiB of %d MiB are free", s.Free>>20, s.Size>>20)
+func checkDisk(f *facts) findings {
+	disk := f.state.Room
+	free := fmt.Sprintf("%d MiB of %d MiB are free", disk.Free>>20, disk.Size>>20)
 	switch {
-	case s.Size == 0:
-		return found(Unknown, "Cannot measure the free disk space", "")
-	case s.Low:
-		return found(Problem, "The disk is nearly full: "+free, "df -h {folder}", s.Path)
+	case disk.Size == 0:
+		return found(unknown, "Cannot measure the free disk space", "")
+	case disk.Low(false):
+		return found(problem, "The disk is nearly full: "+free, "df -h {folder}", f.stateDir)
 	}
 	return passed("The disk has enough space: " + free)
 }
 
-func checkPorts(f *Facts) (out []Finding) {
-	for _, p := range f.Ports {
-		port := fmt.Sprintf("%s port %d (--%s)", strings.ToUpper(p.Proto), p.Number, p.Flag)
-		switch {
-		case p.Taken:
-			out = append(out, found(Problem, port+" is in use by "+cmp.Or(p.Holder, "another program"),
-				"sudo ss -ltunp sport = :{port}", fmt.Sprint(p.Number))...)
-		case p.Err != "":
-			out = append(out, found(Problem, port+" cannot be opened: "+p.Err, "pace-node --print-surfaces")...)
+func checkPorts(f *facts) (all findings) {
+	for _, p := range f.ports {
+		if p.err != nil {
+			detail := fmt.Sprintf("%s port %d (%s) is in use or unavailable: %s",
+				strings.ToUpper(p.Proto), p.Port, p.Name, cause(p.err))
+			all = append(all, found(problem, detail, "sudo ss -ltunp sport = :{port}", p.PortText())...)
 		}
 	}
-	if out == nil {
+	if all == nil {
 		return passed("No other program uses the node's ports")
 	}
-	return out
+	return all
 }
 
-func checkClock(f *Facts) []Finding {
-	if f.Now.Unix() < int64(formation.EarliestCreated) {
-		return found(Problem, "The date is wrong: "+f.Now.UTC().Format(time.DateOnly), syncClock)
-	}
-	if f.Node == nil || len(f.Node.Sessions) == 0 {
-		return passed("The date is plausible")
+// checkClock blames this machine only if at least half of its sessions disagree with it.
+func checkClock(f *facts) findings {
+	if f.now.Unix() < int64(formation.EarliestCreated) {
+		return found(problem, "The date is wrong: "+f.now.UTC().Format(time.DateOnly), syncClock)
 	}
 	differing := 0
-	for _, s := range f.Node.Sessions {
-		if s.ClockAhead.Abs() <= clockSlack {
-			continue
-		}
-		if differing++; 2*differing >= len(f.Node.Sessions) {
-			return clockDiffers(s.Address, s.ClockAhead)
+	for _, s := range f.network.Sessions {
+		if ahead := time.Duration(s.ClockAheadMS) * time.Millisecond; ahead.Abs() > maxClockSkew {
+			if differing++; 2*differing >= len(f.network.Sessions) {
+				return compareClock(s.Address, ahead)
+			}
 		}
 	}
-	return passed("The clock agrees with most connected machines")
+	return passed("The date and time are plausible")
 }
 
-func clockDiffers(host string, by time.Duration) []Finding {
-	detail := fmt.Sprintf("The clocks of this machine and %s differ by %s", host, by.Abs().Round(time.Second))
-	return found(Warning, detail, syncClock)
+func compareClock(other string, ahead time.Duration) findings {
+	if ahead.Abs() <= maxClockSkew {
+		return passed("The clocks agree")
+	}
+	detail := fmt.Sprintf("The clocks of this machine and %s differ by %s", other, ahead.Abs().Round(time.Second))
+	return found(warning, detail, syncClock)
 }
 
-func checkVoters(f *Facts) []Finding {
-	n := f.Node
-	if n == nil || n.VotersTotal == 0 {
+func checkVoters(f *facts) findings {
+	view := f.node.View
+	count := fmt.Sprintf("%d of %d voters answer", view.VotersHeard, view.VotersTotal)
+	switch leaderless := f.node.Leader == nil || view.LeaderSilentMS > 0; {
+	case view.VotersTotal == 0:
 		return nil
-	}
-	count := fmt.Sprintf("%d of %d voters answer", n.VotersHeard, n.VotersTotal)
-	if !n.Leader && n.VotersHeard <= n.VotersTotal/2 {
-		return found(Problem, "Only "+count+". Start the others, or recover if they are lost for good",
+	case leaderless && view.VotersHeard <= view.VotersTotal/2:
+		return found(problem, "Only "+count+". Start the others, or recover if they are lost for good",
 			"pacectl recover")
 	}
 	return passed(count)
 }
 
-func checkFleet(f *Facts) []Finding {
-	switch n := f.Node; {
-	case n == nil:
+func checkFleet(f *facts) findings {
+	switch join := f.node.Asks; {
+	case !f.running():
 		return nil
-	case n.Approver != "":
-		return found(Notice, "This machine is waiting for approval", "On {leader}: pacectl approve", n.Approver)
-	case n.Joins != "":
-		return found(Notice, "The fleet at "+n.Joins+" has not answered the join request yet",
-			"pacectl doctor {host}", n.Joins)
-	case n.alone():
+	case join != nil && join.LeaderName != "":
+		return found(notice, "This machine is waiting for approval", "On {leader}: pacectl approve", join.LeaderName)
+	case join != nil && join.Endpoint != "":
+		return found(notice, "The fleet at "+join.Endpoint+" has not answered the join request yet",
+			"pacectl doctor {host}", join.Endpoint)
+	case f.alone():
 		return passed("This is the only machine in its fleet")
-	default:
-		return passed(fmt.Sprintf("This machine is a %s in a fleet of %d", n.Mode, n.Members))
 	}
+	return passed(fmt.Sprintf("This machine is a %s in a fleet of %d", f.node.Mode, f.node.Voters+f.node.Learners))
 }

@@ -1,87 +1,100 @@
 package doctor
 
 import (
+	"context"
+	"io/fs"
+	"net"
 	"net/netip"
 	"strings"
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
 // failures lists the checks that did not pass.
-func failures(all []Finding) string {
+func failures(all findings) string {
 	var out []string
 	for _, f := range all {
-		if f.Verdict != OK {
-			out = append(out, f.Check+" "+f.Verdict.String())
+		if f.Verdict != ok {
+			out = append(out, f.Check+" "+f.Verdict)
 		}
 	}
 	return strings.Join(out, ", ")
 }
 
-func TestExamine(t *testing.T) {
-	raise := func(f *Facts, id, severity string) { f.Node.Conditions = []Condition{{ID: id, Severity: severity}} }
+func TestLocalChecks(t *testing.T) {
+	var f facts
+	type sessions = []api.SessionFacts
+	raise := func(id, severity string) { f.node.Conditions = []api.ConditionStatus{{ID: id, Severity: severity}} }
+	waiting, nat := &api.Asking{LeaderName: "alder"}, sessions{{Seen: "192.0.2.1"}}
 	for i, c := range []struct {
 		want   string
-		change func(*Facts)
+		change func()
 	}{
-		{"", func(*Facts) {}},
-		{"node problem", func(f *Facts) { f.Node = nil }},
-		{"node unknown", func(f *Facts) { f.Node, f.Silent.Forbidden = nil, true }},
-		{"state-directory problem", func(f *Facts) { f.State.Refused = "wrong owner" }},
-		{"disk problem", func(f *Facts) { f.State.Low = true; raise(f, "state-dir-nearly-full", "warning") }},
-		{"ports problem", func(f *Facts) { f.Ports = []Port{{Taken: true}} }},
-		{"interfaces warning", func(f *Facts) { f.Interfaces[0].Virtual = true }},
-		{"", func(f *Facts) { f.Interfaces[0].Virtual, f.Node.Mode = true, "learner" }},
-		{"", func(f *Facts) { f.Interfaces[0].Used, f.Node.Mode = false, "learner" }},
-		{"discovery problem", func(f *Facts) { f.Node.Unproven = []netip.Addr{netip.MustParseAddr("10.2.0.1")} }},
-		{"discovery notice", func(f *Facts) { raise(f, "nobody-heard", "notice") }},
-		{"firewall warning, discovery notice", func(f *Facts) {
-			f.Firewall.Kind = "ufw"
-			raise(f, "nobody-heard", "notice")
-		}},
-		{"", func(f *Facts) { f.Firewall = Firewall{Kind: "ufw", Admits: true} }},
-		{"firewall unknown", func(f *Facts) { f.Firewall.Hidden = true }},
-		{"clock problem", func(f *Facts) { f.Now = time.Unix(0, 0) }},
-		{"clock warning", func(f *Facts) { f.Node.Sessions = []Session{{ClockAhead: -time.Hour}} }},
-		{"", func(f *Facts) { f.Node.Sessions = []Session{{ClockAhead: time.Hour}, {}, {}} }},
-		{"seeds notice", func(f *Facts) { f.SRVErr = "timeout" }},
-		{"nat notice", func(f *Facts) { f.Node.Sessions = []Session{{Seen: "192.0.2.1"}} }},
-		{"", func(f *Facts) { f.Node.Sessions, f.Node.Advertised = []Session{{Seen: "192.0.2.1"}}, "192.0.2.1:1" }},
-		{"voters problem", func(f *Facts) { f.Node.VotersHeard, f.Node.VotersTotal = 1, 2 }},
-		{"fleet notice", func(f *Facts) { f.Node.Approver = "alder" }},
-		{"fleet problem", func(f *Facts) { f.Node.Approver = "alder"; raise(f, "join-failing", "warning") }},
-		{"fleet warning", func(f *Facts) { raise(f, "of-a-later-version", "warning") }},
+		{"", func() {}},
+		{"node problem", func() { f.nodeErr = api.ErrNotRunning }},
+		{"node unknown", func() { f.nodeErr = fs.ErrPermission }},
+		{"state-directory problem", func() { f.state.Err = fs.ErrInvalid }},
+		{"disk problem", func() { f.state.Room.Free = 0; raise("state-dir-nearly-full", "warning") }},
+		{"ports problem", func() { f.ports = []port{{err: fs.ErrExist}} }},
+		{"interfaces warning", func() { f.node.Discovery.Interfaces[0].Name = "docker0" }},
+		{"", func() { f.node.Discovery.Interfaces[0].Name, f.node.Mode = "docker0", "learner" }},
+		{"", func() { f.node.Discovery.Interfaces, f.node.Mode = nil, "learner" }},
+		{"discovery problem", func() { f.network.Heard = []api.HeardFrom{{Address: "10.2.0.1"}} }},
+		{"discovery notice", func() { raise("nobody-heard", "notice") }},
+		{"firewall warning, discovery notice", func() { f.firewall.kind = "ufw"; raise("nobody-heard", "notice") }},
+		{"", func() { f.firewall = firewall{kind: "ufw", allows: true} }},
+		{"firewall unknown", func() { f.firewallHidden = true }},
+		{"clock problem", func() { f.now = time.Unix(0, 0) }},
+		{"clock warning", func() { f.network.Sessions = sessions{{ClockAheadMS: -60_000}} }},
+		{"", func() { f.network.Sessions = sessions{{ClockAheadMS: 60_000}, {}, {}} }},
+		{"seeds notice", func() { f.srvErr = context.DeadlineExceeded }},
+		{"nat notice", func() { f.network.Sessions = nat }},
+		{"", func() { f.network.Sessions, f.node.Endpoints.Advertised = nat, "192.0.2.1:1" }},
+		{"voters problem", func() { f.node.View = api.View{VotersHeard: 1, VotersTotal: 2} }},
+		{"fleet notice", func() { f.node.Asks = waiting }},
+		{"fleet problem", func() { f.node.Asks = waiting; raise("join-failing", "warning") }},
+		{"fleet warning", func() { raise("of-a-later-version", "warning") }},
 	} {
-		f := Facts{
-			Now: time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC), State: State{Size: 1 << 30},
-			Node:       &Node{Mode: "solitary", Discovery: true, Advertised: "10.1.0.2:6674"},
-			Interfaces: []Interface{{Name: "eth0", Addr: netip.MustParsePrefix("10.1.0.2/16"), Used: true}},
-		}
-		c.change(&f)
-		if got := failures(Examine(&f)); got != c.want {
+		f = facts{now: time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)}
+		f.state.Room.Size, f.state.Room.Free = 1<<30, 1<<30
+		f.node.Mode, f.node.Endpoints.Advertised = "solitary", "10.1.0.2:6674"
+		f.node.Discovery = api.DiscoveryStatus{On: true, Interfaces: []api.InterfaceStatus{{Name: "eth0", Used: true}}}
+		f.interfaces = []transport.InterfaceChoice{{Addr: netip.MustParsePrefix("10.1.0.2/16")}}
+		c.change()
+		if got := failures(examine(&f).Findings); got != c.want {
 			t.Errorf("case %d: %q, want %q", i, got, c.want)
 		}
 	}
 }
 
-func TestExamineRemote(t *testing.T) {
-	for want, change := range map[string]func(*Remote){
-		"":                  func(*Remote) {},
-		"name problem":      func(r *Remote) { *r = Remote{NameErr: "no such host"} },
-		"tcp problem":       func(r *Remote) { *r = Remote{ConnectErr: "refused"} },
-		"identity problem":  func(r *Remote) { *r = Remote{TLSErr: "not TLS"} },
-		"version problem":   func(r *Remote) { r.Wire = nil },
-		"clock warning":     func(r *Remote) { r.ClockAhead = time.Hour },
-		"udp notice":        func(r *Remote) { r.UDP = false },
-		"consensus warning": func(r *Remote) { r.RaftErr = "refused" },
-		"fleet warning":     func(r *Remote) { r.Leader = "" },
-		"fleet notice":      func(r *Remote) { r.OwnCluster = "other" },
+// test/e2e covers the remote checks that need a network.
+func TestRemoteChecks(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	for want, change := range map[string]func(*remote){
+		"":                  func(*remote) {},
+		"version problem":   func(r *remote) { r.hello.Wire = nil },
+		"consensus warning": func(r *remote) { r.summary.RaftEndpoint = "127.0.0.1:0" },
+		"fleet warning":     func(r *remote) { r.summary.Leader.ID = "" },
+		"fleet notice":      func(r *remote) { r.local.FleetID = "other@key" },
 	} {
-		r := Remote{Leader: "a", Wire: []int{wire.ProtocolVersion}, Raft: "birch:6680", UDP: true}
+		r := remote{host: "127.0.0.1", hello: wire.Hello{Wire: []int{wire.ProtocolVersion}}}
+		r.summary.Leader.ID = "a"
+		// The host that the other machine names must be ignored.
+		r.summary.RaftEndpoint = strings.Replace(listener.Addr().String(), "127.0.0.1", "127.0.0.2", 1)
 		change(&r)
-		if got := failures(ExamineRemote(&r)); got != want {
+		var all findings
+		all.add("version", r.checkVersion())
+		all.add("consensus", r.checkConsensus(t.Context()))
+		all.add("fleet", r.checkFleet())
+		if got := failures(all); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}

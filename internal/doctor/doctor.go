@@ -1,112 +1,101 @@
-// Package doctor turns facts about a machine into findings, each with a verdict and a fix.
-//
-// It is pure: package machine collects the facts. What a running node observes arrives as conditions.
+// Package doctor diagnoses this machine, or the connection to another one, and suggests fixes. It changes nothing.
+// It runs outside the node, because it is needed most when the node does not start.
 package doctor
 
 import (
 	"cmp"
+	"context"
 	"slices"
+
+	"pace-node/internal/api"
+	"pace-node/internal/machine"
 )
 
-// Verdict is the result of a check.
-type Verdict uint8
-
-// Verdicts, from the best to the worst.
+// The values of api.DoctorFinding.Verdict.
 const (
-	OK      Verdict = iota
-	Unknown         // the check could not run
-	Notice          // worth knowing
-	Warning         // may cause trouble
-	Problem         // broken
+	ok      = "ok"
+	unknown = "unknown" // the check could not run
+	notice  = "notice"
+	warning = "warning"
+	problem = "problem"
 )
 
-// String returns the verdict's name in reports.
-func (v Verdict) String() string {
-	return [...]string{"ok", "unknown", "notice", "warning", "problem"}[v]
+func rank(verdict string) int {
+	return slices.Index([]string{ok, unknown, notice, warning, problem}, verdict)
 }
 
-// Verdicts lists all verdicts, from the best to the worst.
-func Verdicts() []Verdict { return []Verdict{OK, Unknown, Notice, Warning, Problem} }
+type findings []api.DoctorFinding
 
-// Finding is one result of a check.
-type Finding struct {
-	Check   string
-	Verdict Verdict
-	Detail  string   // a sentence; text from other machines is not escaped
-	Remedy  string   // a Linux command as a template for control.Command, or ""
-	Args    []string // for the template
+// found returns one finding. remedy and args are passed to api.Command.
+func found(verdict, detail, remedy string, args ...string) findings {
+	return findings{{Verdict: verdict, Detail: detail, Remedy: api.Command(remedy, args...)}}
 }
 
-func found(v Verdict, detail, remedy string, args ...string) []Finding {
-	return []Finding{{Verdict: v, Detail: detail, Remedy: remedy, Args: args}}
-}
+func passed(detail string) findings { return found(ok, detail, "") }
 
-func passed(detail string) []Finding { return found(OK, detail, "") }
-
-// Check is one health check of this machine.
-type Check struct {
-	Name, Looks string
-	Run         func(f *Facts) []Finding // returns nothing if the check does not apply
-	Conditions  []string                 // the node's conditions that belong to this check
-}
-
-// Examine runs all checks and adds the node's conditions. It returns the worst findings first.
-func Examine(f *Facts) []Finding {
-	var out []Finding
-	for _, c := range Checks {
-		findings := conditionsOf(f, c.Name)
-		// A check adds to the node's conditions only what is worse.
-		if own := c.Run(f); len(findings) == 0 || Worst(own) > Worst(findings) {
-			findings = append(findings, own...)
-		}
-		for _, finding := range findings {
-			finding.Check = c.Name
-			out = append(out, finding)
-		}
+// add appends the results of a check, and reports whether they are free of problems.
+func (all *findings) add(check string, results findings) bool {
+	for _, f := range results {
+		f.Check = check
+		*all = append(*all, f)
 	}
-	return worstFirst(out)
+	return results.worst() < rank(problem)
 }
 
-var severities = map[string]Verdict{"notice": Notice, "warning": Warning, "alert": Problem}
-
-// conditionsOf returns the conditions of one check as findings. Conditions that no check lists belong to "fleet".
-func conditionsOf(f *Facts, check string) (out []Finding) {
-	if f.Node == nil {
-		return nil
-	}
-	for _, c := range f.Node.Conditions {
-		owner := "fleet"
-		if i := slices.IndexFunc(Checks, func(k Check) bool { return slices.Contains(k.Conditions, c.ID) }); i >= 0 {
-			owner = Checks[i].Name
-		}
-		if owner != check {
-			continue
-		}
-		verdict := cmp.Or(severities[c.Severity], Unknown)
-		switch {
-		case c.ID == "nobody-heard":
-			c.Remedy = "On the other machine: " + runDoctor
-			c.Detail += ". Across a router, start the node with --fleet-seed=HOST"
-		case c.Remedy == runDoctor, "sudo "+c.Remedy == runDoctor: // The person is running it already.
-			c.Remedy = ""
-		case slices.Contains([]string{"join-failing", "seed-failing", "state-dir-nearly-full"}, c.ID):
-			verdict = Problem
-		}
-		out = append(out, found(verdict, c.Detail, c.Remedy)...)
-	}
-	return out
-}
-
-// Worst returns the worst verdict of the findings.
-func Worst(all []Finding) Verdict {
-	v := OK
+// worst returns the highest rank, or -1 if there are no findings.
+func (all findings) worst() int {
+	worst := -1
 	for _, f := range all {
-		v = max(v, f.Verdict)
+		worst = max(worst, rank(f.Verdict))
 	}
-	return v
+	return worst
 }
 
-func worstFirst(all []Finding) []Finding {
-	slices.SortStableFunc(all, func(a, b Finding) int { return cmp.Compare(b.Verdict, a.Verdict) })
-	return all
+func (all findings) report(target string) api.DoctorReport {
+	slices.SortStableFunc(all, func(a, b api.DoctorFinding) int { return rank(b.Verdict) - rank(a.Verdict) })
+	return api.DoctorReport{Target: target, Verdict: all[0].Verdict, Findings: all}
+}
+
+// Diagnose checks the connection to target, which is HOST[:PORT]. If target is "", it checks this machine.
+func Diagnose(ctx context.Context, m *machine.Machine, target string) (api.DoctorReport, error) {
+	if target != "" {
+		return diagnoseRemote(ctx, m, target)
+	}
+	return examine(collect(ctx, m)), nil
+}
+
+// examine merges the checks with the node's own health checks. A check adds only what is worse.
+func examine(f *facts) api.DoctorReport {
+	raised := map[string]findings{}
+	for _, c := range f.node.Conditions {
+		owner := "fleet"
+		for _, check := range checks {
+			if slices.Contains(check.conditions, c.ID) {
+				owner = check.name
+			}
+		}
+		raised[owner] = append(raised[owner], fromCondition(c)...)
+	}
+	var all findings
+	for _, check := range checks {
+		all.add(check.name, raised[check.name])
+		if own := check.run(f); own.worst() > raised[check.name].worst() {
+			all.add(check.name, own)
+		}
+	}
+	return all.report("")
+}
+
+func fromCondition(c api.ConditionStatus) findings {
+	verdict := map[string]string{"notice": notice, "warning": warning, "alert": problem}[c.Severity]
+	switch {
+	case c.ID == "nobody-heard":
+		c.Remedy = "On the other machine: " + runDoctor
+		c.Detail += ". Across a router, start the node with --fleet-seed=HOST"
+	case c.Remedy == api.Command(runDoctor): // The user is already running it.
+		c.Remedy = ""
+	case c.ID == "join-failing", c.ID == "seed-failing", c.ID == "state-dir-nearly-full":
+		verdict = problem
+	}
+	return found(cmp.Or(verdict, unknown), c.Detail, c.Remedy)
 }

@@ -1,99 +1,146 @@
 package doctor
 
 import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"io/fs"
+	"net"
 	"net/netip"
+	"os"
+	"runtime"
 	"slices"
+	"strings"
 	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	"pace-node/internal/formation"
+	"pace-node/internal/host"
+	"pace-node/internal/machine"
+	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
 )
 
-// Facts describes this machine. Unknown values are zero.
-type Facts struct {
-	Now        time.Time
-	Node       *Node // nil if the node does not answer
-	Silent     Silent
-	State      State
-	Ports      []Port
-	Interfaces []Interface
-	Firewall   Firewall
-	SRVErr     string // why the DNS lookup of seeds failed
+// probeTimeout limits each question to DNS or to another machine.
+const probeTimeout = 5 * time.Second
+
+// facts is the input of the checks.
+type facts struct {
+	now time.Time
+
+	node    api.NodeStatus
+	network api.NodeFacts
+	nodeErr error      // why the node does not answer
+	service host.State // set only if the node does not answer
+
+	stateDir string
+	state    statedir.Health
+	stateErr error // why the state directory could not be checked
+
+	ports      []port
+	interfaces []transport.InterfaceChoice
+	route      string // the default route's interface
+	srvErr     error  // from looking up seeds in DNS
+
+	firewall       firewall
+	firewallHidden bool // this account may not read the rules
 }
 
-// Silent says why the node does not answer.
-type Silent struct {
-	Forbidden  bool   // this account may not use the node's socket
-	Service    string // "" if no service is installed
-	Running    bool   // according to the service manager
-	Start, Log string // commands that start the service and show its log
-	Err        string
+type port struct {
+	config.Surface
+	err error // why it cannot be opened
 }
 
-// Condition is a condition that the node has raised.
-type Condition struct{ ID, Severity, Detail, Remedy string }
+func (f *facts) running() bool { return f.nodeErr == nil }
+func (f *facts) alone() bool   { return f.node.Mode == formation.Solitary.String() }
 
-// Node is what the running node reports.
-type Node struct {
-	Mode, Version             string
-	Conditions                []Condition
-	Leader                    bool // it leads, or hears a leader
-	VotersHeard, VotersTotal  int
-	Members                   int
-	Discovery                 bool // it uses beacons on a real network
-	BeaconsSent, BeaconsHeard uint64
-	Unproven                  []netip.Addr // sources of beacons that were never authenticated
-	Sessions                  []Session
-	Joins                     string // the endpoint at which it asks to join
-	Approver                  string // the name of the leader that has its join request
-	Advertised                string // host:port
+func (f *facts) raised(id string) bool {
+	return slices.ContainsFunc(f.node.Conditions, func(c api.ConditionStatus) bool { return c.ID == id })
 }
 
-// alone reports whether a node runs that has found no fleet.
-func (n *Node) alone() bool { return n != nil && n.Mode == "solitary" }
-
-func (n *Node) raises(ids ...string) bool {
-	return n != nil && slices.ContainsFunc(n.Conditions, func(c Condition) bool { return slices.Contains(ids, c.ID) })
+// onLoopback reports whether the node runs with --discovery-loopback.
+func (f *facts) onLoopback() bool {
+	return slices.ContainsFunc(f.node.Discovery.Interfaces, func(i api.InterfaceStatus) bool {
+		return i.Used && i.Name == transport.LoopbackName
+	})
 }
 
-// Session is a connection with another machine.
-type Session struct {
-	Address    string
-	ClockAhead time.Duration // the other clock minus this one
-	Seen       string        // this machine's address as the other machine sees it
+func collect(ctx context.Context, m *machine.Machine) *facts {
+	f := &facts{now: time.Now(), stateDir: m.Config.StateDir}
+	if f.nodeErr = localStatus(ctx, m, "node", &f.node); f.running() {
+		_ = localStatus(ctx, m, "doctor", &f.network) // The checks accept missing facts.
+		f.interfaces, f.route, _ = transport.CurrentInterfaces(transport.InterfaceRules{})
+	} else {
+		f.service = m.Service(ctx)
+	}
+	f.state, f.stateErr = m.ExamineState()
+	f.collectPorts(ctx, m.Config.Surfaces())
+
+	program, _ := os.Executable()
+	f.firewall = detectFirewall(ctx, runtime.GOOS, program, host.Run)
+	f.firewallHidden = runtime.GOOS == "linux" && os.Geteuid() != 0
+
+	if f.alone() && !f.onLoopback() {
+		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+		defer cancel()
+		_, _, f.srvErr = transport.LookupSRV(ctx, formation.SRVService, formation.SRVProto)
+	}
+	return f
 }
 
-// State describes the state directory.
-type State struct {
-	Path            string
-	Absent          bool
-	Refused, Remedy string // why a node would refuse the directory, and the fix
-	Unknown         string // why it could not be checked
-	Free, Size      uint64 // bytes of its disk
-	Low             bool
+func localStatus(ctx context.Context, m *machine.Machine, what string, answer any) error {
+	request, _ := json.Marshal(wire.StatusRequest{What: what})
+	reply, err := api.DialAdmin(m.AdminPaths()...).Call(ctx, wire.VerbStatus, request)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(reply, answer)
 }
 
-// Port is a port that the node uses. It is tested only while no node runs.
-type Port struct {
-	Proto  string // tcp or udp
-	Number uint16
-	Flag   string // the option that sets it
-	Public bool   // other machines connect to it
-	Taken  bool
-	Holder string // the program and process that have it
-	Err    string // any other reason why it cannot be opened
+// collectPorts lists the node's ports. If no node runs, it tries to open each one.
+func (f *facts) collectPorts(ctx context.Context, surfaces []config.Surface) {
+	actual := map[string]string{ // The node may have been started with other flags.
+		config.SurfaceNode: f.node.Endpoints.Listen, config.SurfaceRaft: f.node.Endpoints.Raft,
+		config.SurfaceBeacon: f.node.Discovery.Listener, config.SurfaceReply: f.node.Discovery.Answering,
+	}
+	for _, s := range surfaces {
+		p := port{Surface: s}
+		if address, err := netip.ParseAddrPort(actual[s.Name]); err == nil {
+			p.Port = address.Port()
+		}
+		if p.Port == 0 {
+			continue
+		}
+		if !f.running() && !errors.Is(f.nodeErr, fs.ErrPermission) {
+			p.err = tryListen(ctx, s)
+		}
+		f.ports = append(f.ports, p)
+	}
 }
 
-// Interface is one address of a network interface.
-type Interface struct {
-	Name    string
-	Addr    netip.Prefix
-	Used    bool // the node sends beacons on it
-	Virtual bool // it belongs to containers or virtual machines
+func tryListen(ctx context.Context, s config.Surface) (err error) {
+	var socket io.Closer
+	switch address := net.JoinHostPort(strings.TrimPrefix(s.Bind, "*"), s.PortText()); {
+	case s.Name == config.SurfaceBeacon:
+		return transport.TryShared(ctx, address)
+	case s.Proto == "tcp":
+		socket, err = net.Listen("tcp", address)
+	default:
+		socket, err = net.ListenPacket("udp4", address)
+	}
+	if err != nil {
+		return err
+	}
+	return socket.Close()
 }
 
-// Firewall is this machine's active input firewall.
-type Firewall struct {
-	Kind                 string // firewalld, ufw, nft, iptables, windows or macos; "" if none was found
-	Family, Table, Chain string // the nft chain that drops packets
-	Admits               bool   // it has a rule for the node
-	Hidden               bool   // this account may not read the rules
-	Program              string // the node's executable
+// cause returns a network error's text without the addresses.
+func cause(err error) string {
+	if op, isOp := errors.AsType[*net.OpError](err); isOp {
+		return op.Err.Error()
+	}
+	return err.Error()
 }

@@ -1,101 +1,97 @@
-// Package host names what the platform gives a node: its folders, what the installer stored, and the service manager's
-// words. Its one job is that interface and the decisions that are the same everywhere.
-//
-// It must never know the node: the node is handed a Host and asks it.
+// Package host is the interface to the operating system: default directories, stored settings, the system log and the
+// service manager. It has the logic that all systems share, and platform/* has the rest.
 package host
 
 import (
 	"context"
-	"errors"
 	"log/slog"
+	"os"
+	"os/signal"
+	"syscall"
 	"time"
 )
 
-// Setting is one value that the installer stored, and where: "/etc/default/pace-node line 3", `HKLM\Software\Pace\Node`.
-type Setting = struct{ Value, Where string }
-
-// Host is one platform. platform/linux, platform/windows and platform/darwin implement it.
+// Host is one operating system.
 type Host interface {
-	// StateDir is where state is kept when nobody says: of the service, or (user) of the account that runs this. "" = the
-	// platform knows none for this account.
+	// StateDir returns the default state directory of the service, or of the current user. It may be "".
 	StateDir(user bool) string
-	// Ordinary tells whether this process runs as an ordinary user: neither an administrator nor the service's account.
+	// Ordinary reports whether this process runs as neither an administrator nor the service's account.
 	Ordinary() bool
-	// Installed tells whether the service is installed on this machine.
-	Installed() bool
-	// Account is the POSIX account of the service. Root switches to it before using the service's state directory.
+	// Account returns the service's own POSIX account, if it has one.
 	Account() (uid, gid int, ok bool)
-	// AdminSocket is the administrators' socket that the packages made for the service's state directory, or "": then it
-	// is in the state directory.
+	// AdminSocket returns the admin socket's path, or "" if the socket is in the state directory.
 	AdminSocket(stateDir string) string
-	// Hardware is a digest that stays with this machine and differs from another's, or "" if unknown. Machines cloned from
-	// one image may share it: it can tell that a directory moved, never that two are one.
-	Hardware() string
-	// StoredSettings is what the installer stored, by PACE_ name. Nothing stored is no error.
-	StoredSettings() (map[string]Setting, error)
 
-	// Install registers the service, or brings what is registered to what is asked for, and starts it. Done twice, it
-	// changes nothing. The outcome of a failure says what was done before it. Errors: ErrPrivilege, or a *Refusal.
+	// Service implements and documents the next five methods.
+	StoredSettings() (map[string]Setting, error)
+	Installed() bool
+	State(ctx context.Context) (State, error)
 	Install(ctx context.Context, r Registration) (Outcome, error)
-	// Uninstall stops and removes the service; state, key and settings stay. name is "" for the one that is registered.
-	// What is not there is no error.
 	Uninstall(ctx context.Context, name string) (Outcome, error)
 
-	// State asks the service manager about the service. An error is a manager that does not answer; the commands are
-	// there all the same.
-	State(ctx context.Context) (State, error)
-
-	// Ready tells the service manager that the state directory is open and the sockets are bound.
-	Ready() error
-	// Status tells it one line for people.
-	Status(text string) error
-	// Stopping tells it that the end has begun.
-	Stopping() error
-	// WatchdogEvery is how often WatchdogPing is due; 0 = nobody watches.
-	WatchdogEvery() time.Duration
-	// WatchdogPing tells the service manager that the program is alive.
-	WatchdogPing() error
-	// Refuse tells the service manager that the program does not start and why, with its exit status, where what stands on
-	// stderr would reach nobody. It returns at once where no service manager asks.
+	// RunService calls run, and cancels its context on a request to stop. exit maps an error to an exit status.
+	RunService(run func(context.Context) error, exit func(error) int) error
+	// Refuse reports a failure before RunService to a service manager that ignores stderr.
 	Refuse(why error, exit int)
-	// Log is the service manager's own log, once RunService runs the program: lines without the fields that it has itself.
-	// nil: there is none. beside tells that stderr is to hear the same.
-	Log(level slog.Leveler, format string) (h slog.Handler, beside bool)
-	// RunService runs the program until it ends by itself or the service manager or a signal ends ctx, and returns what run
-	// returned. exit gives the status that a service manager is told for an error.
-	RunService(run func(ctx context.Context) error, exit func(error) int) error
+	// Log returns a handler for the system log, or nil to use stderr. Call it inside RunService.
+	Log(level slog.Leveler, format string) slog.Handler
+
+	// Ready, Status, Stopping and WatchdogPing notify the service manager.
+	Ready() error
+	Status(text string) error
+	Stopping() error
+	WatchdogPing() error
+	// WatchdogEvery returns the watchdog's timeout, or 0 if there is no watchdog.
+	WatchdogEvery() time.Duration
 }
 
-// ErrEnvFile: a file of settings that is not one.
-var ErrEnvFile = errors.New("not a file of NAME=value lines")
+// Defaults implements the methods of Host that only some systems need.
+type Defaults struct{}
 
-// Watch sends the service manager's watchdog a word at half of what it asks for, as long as alive returns nil in that
-// time: alive goes once through the event loop. It returns when ctx ends, or at once where nobody watches; it starts
-// nothing, so the caller waits for it. failed (may be nil) is told each word that was not sent, and why.
+func (Defaults) Account() (uid, gid int, ok bool)      { return 0, 0, false }
+func (Defaults) AdminSocket(string) string             { return "" }
+func (Defaults) Refuse(error, int)                     {}
+func (Defaults) Log(slog.Leveler, string) slog.Handler { return nil }
+func (Defaults) Ready() error                          { return nil }
+func (Defaults) Status(string) error                   { return nil }
+func (Defaults) Stopping() error                       { return nil }
+func (Defaults) WatchdogPing() error                   { return nil }
+func (Defaults) WatchdogEvery() time.Duration          { return 0 }
+
+// RunUnderSignals calls run, and cancels its context on SIGTERM or Ctrl-C. A second signal kills the process.
+func RunUnderSignals(run func(context.Context) error) error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	context.AfterFunc(ctx, stop)
+	return run(ctx)
+}
+
+// Watch pings the watchdog twice per timeout while alive succeeds, and calls failed for each missed ping.
+// It returns when ctx ends, or at once if there is no watchdog.
 func Watch(ctx context.Context, h Host, alive func(context.Context) error, failed func(error)) {
-	every := h.WatchdogEvery() / 2
-	if every <= 0 {
-		return
-	}
-	ticker := time.NewTicker(every)
-	defer ticker.Stop()
-	for {
+	for every := h.WatchdogEvery() / 2; every > 0 && ctx.Err() == nil; {
 		round, cancel := context.WithTimeout(ctx, every)
 		err := alive(round)
-		cancel()
-		if ctx.Err() != nil {
-			return
-		}
 		if err == nil {
 			err = h.WatchdogPing()
 		}
-		if err != nil && failed != nil {
+		if err != nil && ctx.Err() == nil {
 			failed(err)
 		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
+		<-round.Done()
+		cancel()
 	}
 }
+
+// WithFix returns an error that says what failed and how to fix it. cause may be nil.
+func WithFix(cause error, what, fix string) error { return &fixableError{cause, what, fix} }
+
+type fixableError struct {
+	cause     error
+	what, fix string
+}
+
+func (e *fixableError) Error() string  { return e.what + ". " + e.fix }
+func (e *fixableError) Unwrap() error  { return e.cause }
+func (e *fixableError) What() string   { return e.what }
+func (e *fixableError) Remedy() string { return e.fix }

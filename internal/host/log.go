@@ -1,153 +1,169 @@
 package host
 
 import (
-	"bytes"
 	"context"
-	"fmt"
+	"encoding/json"
+	"io"
 	"log/slog"
+	"os"
+	"runtime"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
+
+	"golang.org/x/term"
 )
 
-// Severity is a level as service managers' logs grade it.
-type Severity uint8
+// Line is one log record as text. Nothing in it can end a line or control a terminal.
+//
+// A field named "event" gives a record a stable name for scripts. It also marks the message as complete: people
+// don't need the other fields.
+type Line struct {
+	Time    time.Time
+	Level   slog.Level
+	Message string
+	Fields  []Field
 
-// The severities that a line of ours can have.
-const (
-	SeverityDebug Severity = iota
-	SeverityInfo
-	SeverityWarning
-	SeverityError
-)
-
-// SeverityOf grades a level of slog; levels in between count as the one below.
-func SeverityOf(level slog.Level) Severity {
-	switch {
-	case level >= slog.LevelError:
-		return SeverityError
-	case level >= slog.LevelWarn:
-		return SeverityWarning
-	case level >= slog.LevelInfo:
-		return SeverityInfo
-	}
-	return SeverityDebug
+	complete bool
 }
 
-// NewLines is a handler that hands on each record as one line, without the time and level, which the log that it is for has
-// fields of its own for. say is called by one goroutine at a time. format is text or json.
-func NewLines(level slog.Leveler, format string, say func(Severity, string) error) slog.Handler {
-	if format != "json" {
-		return NewText(level, func(l Line) error { return say(l.Severity, l.Full()) })
+// Field is one attribute of a Line.
+type Field struct{ Key, Value string }
+
+// Full returns the message followed by every field as key=value.
+func (l Line) Full() string {
+	var b strings.Builder
+	b.WriteString(l.Message)
+	if len(l.Fields) > 0 {
+		b.WriteByte(' ')
 	}
-	sink := &lineSink{say: say}
-	bare := &slog.HandlerOptions{Level: level, ReplaceAttr: func(groups []string, a slog.Attr) slog.Attr {
-		if _, own := a.Value.Any().(slog.Level); own && len(groups) == 0 && a.Key == slog.LevelKey {
-			return slog.Attr{}
+	for _, f := range l.Fields {
+		if f.Value == "" || strings.ContainsAny(f.Value, ` "=`) {
+			f.Value = strconv.Quote(f.Value)
 		}
-		return a
-	}}
-	return lineHandler{slog.NewJSONHandler(&sink.buf, bare), sink}
+		b.WriteString(" " + f.Key + "=" + f.Value)
+	}
+	return b.String()
 }
 
-type lineSink struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-	say func(Severity, string) error
+// Short returns only the message if it is complete and the log level is above debug. Otherwise it returns Full.
+func (l Line) Short() string {
+	if l.complete {
+		return l.Message
+	}
+	return l.Full()
 }
 
-type lineHandler struct {
-	slog.Handler
-	sink *lineSink
+// NewLog returns a handler that passes each record to write, one at a time.
+// If format is "json", the message is the whole record as JSON.
+func NewLog(level slog.Leveler, format string, write func(Line) error) slog.Handler {
+	if format == "json" {
+		return slog.NewJSONHandler(jsonLines(write), &slog.HandlerOptions{Level: level})
+	}
+	return textHandler{level: level, write: write, mu: new(sync.Mutex)}
+}
+
+// jsonLines relies on slog writing each record with one call.
+type jsonLines func(Line) error
+
+func (write jsonLines) Write(record []byte) (int, error) {
+	var header struct{ Level slog.Level }
+	_ = json.Unmarshal(record, &header) // An unreadable level counts as info.
+	return len(record), write(Line{Level: header.Level, Message: strings.TrimSpace(string(record))})
+}
+
+type textHandler struct {
+	level  slog.Leveler
+	write  func(Line) error
+	mu     *sync.Mutex
+	group  string
+	fields []Field
+}
+
+// Enabled implements slog.Handler.
+func (h textHandler) Enabled(_ context.Context, level slog.Level) bool {
+	return level >= h.level.Level()
 }
 
 // Handle implements slog.Handler.
-func (h lineHandler) Handle(ctx context.Context, r slog.Record) error {
-	h.sink.mu.Lock()
-	defer h.sink.mu.Unlock()
-	h.sink.buf.Reset()
-	r.Time = time.Time{} // which handlers leave out
-	if err := h.Handler.Handle(ctx, r); err != nil {
-		return err
+func (h textHandler) Handle(_ context.Context, r slog.Record) error {
+	line := Line{Time: r.Time, Level: r.Level, Message: escape(r.Message), Fields: slices.Clip(h.fields)}
+	for a := range r.Attrs {
+		line.Fields = append(line.Fields, h.field(a))
+		if a.Key == "event" {
+			line.complete = h.level.Level() > slog.LevelDebug
+		}
 	}
-	return h.sink.say(SeverityOf(r.Level), strings.TrimSuffix(h.sink.buf.String(), "\n"))
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.write(line)
 }
 
 // WithAttrs implements slog.Handler.
-func (h lineHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return lineHandler{h.Handler.WithAttrs(attrs), h.sink}
+func (h textHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	h.fields = slices.Clip(h.fields)
+	for _, a := range attrs {
+		h.fields = append(h.fields, h.field(a))
+	}
+	return h
 }
 
 // WithGroup implements slog.Handler.
-func (h lineHandler) WithGroup(name string) slog.Handler {
-	return lineHandler{h.Handler.WithGroup(name), h.sink}
+func (h textHandler) WithGroup(name string) slog.Handler {
+	h.group += name + "."
+	return h
 }
 
-// Queue stands between the program and a log that may be slow: nothing that is logged waits for it. What does not fit is
-// counted and told with the next line that does.
-type Queue struct {
-	lines chan queued
-	done  chan struct{}
-	say   func(Severity, string) error
-
-	mu     sync.Mutex
-	lost   int
-	closed bool
+func (h textHandler) field(a slog.Attr) Field {
+	return Field{escape(h.group + a.Key), escape(a.Value.Resolve().String())}
 }
 
-type queued struct {
-	severity Severity
-	line     string
-}
-
-// NewQueue starts the one goroutine that calls say, with room for size lines; Close ends it.
-func NewQueue(size int, say func(Severity, string) error) *Queue {
-	q := &Queue{lines: make(chan queued, size), done: make(chan struct{}), say: say}
-	go func() {
-		defer close(q.done)
-		for l := range q.lines {
-			_ = q.say(l.severity, l.line) // a log that does not take a line can be told of nothing
+// escape replaces control characters, invisible characters and invalid UTF-8 by Go escapes.
+func escape(s string) string {
+	var b strings.Builder
+	for len(s) > 0 {
+		r, size := utf8.DecodeRuneInString(s)
+		char := s[:size]
+		if r == utf8.RuneError || !strconv.IsPrint(r) {
+			char = strings.Trim(strconv.Quote(char), `"`)
 		}
-	}()
-	return q
+		b.WriteString(char)
+		s = s[size:]
+	}
+	return b.String()
 }
 
-// Say puts a line in the queue, and never waits.
-func (q *Queue) Say(s Severity, line string) error {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.closed {
-		return nil
+var levelStyles = map[slog.Level]struct{ name, colour string }{
+	slog.LevelDebug: {"DEBUG", "2"},
+	slog.LevelInfo:  {"INFO ", "0"},
+	slog.LevelWarn:  {"WARN ", "33"},
+	slog.LevelError: {"ERROR", "31"},
+}
+
+// NewStderr returns a handler for a terminal or a file. format is "text" or "json".
+// Text has colour only on a terminal, and the date everywhere else.
+func NewStderr(w io.Writer, level slog.Leveler, format string) slog.Handler {
+	if format == "json" {
+		return slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level})
 	}
-	if q.lost > 0 {
-		select {
-		case q.lines <- queued{SeverityWarning, fmt.Sprintf("The system log is too slow. Dropped %d lines", q.lost)}:
-			q.lost = 0
-		default:
+	layout, colour := time.DateTime, false
+	if f, ok := w.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+		layout = time.TimeOnly
+		colour = os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && runtime.GOOS != "windows"
+	}
+	paint := func(code, text string) string {
+		if !colour {
+			return text
 		}
+		return "\x1b[" + code + "m" + text + "\x1b[0m"
 	}
-	select {
-	case q.lines <- queued{s, line}:
-	default:
-		q.lost++
-	}
-	return nil
-}
-
-// Close waits for what was said to be written, at most so long, and reports whether it all was.
-func (q *Queue) Close(wait time.Duration) bool {
-	q.mu.Lock()
-	if !q.closed {
-		q.closed = true
-		close(q.lines)
-	}
-	q.mu.Unlock()
-	late := time.NewTimer(wait)
-	defer late.Stop()
-	select {
-	case <-q.done:
-		return true
-	case <-late.C:
-		return false
-	}
+	return NewLog(level, format, func(l Line) error {
+		style := levelStyles[l.Level]
+		prefix := paint("2", l.Time.Format(layout)) + " " + paint(style.colour, style.name)
+		_, err := io.WriteString(w, prefix+" "+l.Short()+"\n")
+		return err
+	})
 }

@@ -1,116 +1,212 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"pace-node/internal/config"
 )
 
-// Registration is the service as an administrator wants it.
-type Registration struct {
-	Name     string           // "" = the one that is remembered, else the platform's own
-	Program  string           // whole path of the program, links resolved
-	Keep     []config.Kept    // settings to store; what is stored and not named here stays
-	Surfaces []config.Surface // what the firewall is told of
-	Allow    []string         // networks that may reach them; empty = everybody
-	StateDir string           // where state is kept, if that is not the platform's place; "" = it is
+// ErrPrivilege means that an ordinary user tried to change the service.
+var ErrPrivilege = errors.New("only an administrator can install or remove the service")
 
-	// BeforeStart, if not nil, runs once the service's account exists and before the service starts.
-	// If it reports a change, a running service is restarted.
+// Manager is a service manager, such as systemd. Every method is safe to repeat.
+type Manager interface {
+	// Lookup reports whether a service exists, and whether it belongs to pace-node. It runs no program.
+	Lookup(name string) (exists, ours bool)
+	// Query describes a service. It does not set Name and Installed.
+	Query(ctx context.Context, name string) State
+	// Prepare validates r, and creates what must exist before the settings are stored.
+	Prepare(ctx context.Context, r Registration, o *Outcome) error
+	// Register creates or updates the service, and enables it.
+	Register(ctx context.Context, r Registration, o *Outcome) error
+	// OpenFirewall reports failures as notes, because a policy may manage the firewall.
+	OpenFirewall(ctx context.Context, r Registration, o *Outcome)
+	// Restart starts or restarts the service, and waits until it runs.
+	Restart(ctx context.Context, name string) error
+	// Stop stops the service if it runs, and waits for it.
+	Stop(ctx context.Context, name string) error
+	// Unregister undoes Register and OpenFirewall. It leaves a package's files in place.
+	Unregister(ctx context.Context, name string, o *Outcome) error
+}
+
+// Registration describes the service to install.
+type Registration struct {
+	Name     string           // "" keeps the current name
+	Program  string           // absolute path, without links
+	StateDir string           // "" is the default
+	Keep     []config.Kept    // settings to add or replace
+	Surfaces []config.Surface // ports to open in the firewall
+	Allow    []string         // networks that may reach them; empty means all
+
+	// BeforeStart, if not nil, runs after the service's account is created. A change restarts the service.
 	BeforeStart func(*Outcome) error
 }
 
-// Prepare runs BeforeStart, if it is set.
-func (r Registration) Prepare(o *Outcome) error {
-	if r.BeforeStart == nil {
-		return nil
+// State describes the service.
+type State struct {
+	Name               string
+	Installed, Running bool
+	Outdated           bool   // the running program was replaced on disk
+	Offline            bool   // the service manager is not running, as in an image build
+	Start, Stop, Log   string // commands to suggest
+}
+
+// Outcome reports what Install or Uninstall did, even after a failure.
+type Outcome struct {
+	Service, StateDir, Settings string
+	Changes, Notes              []string
+}
+
+// Changef records a change.
+func (o *Outcome) Changef(format string, args ...any) {
+	o.Changes = append(o.Changes, fmt.Sprintf(format, args...))
+}
+
+// Notef records advice for the administrator.
+func (o *Outcome) Notef(format string, args ...any) {
+	o.Notes = append(o.Notes, fmt.Sprintf(format, args...))
+}
+
+// Service installs and removes this machine's one service.
+type Service struct {
+	Manager                 Manager
+	Settings                SettingsStore
+	DefaultName, DefaultDir string
+	Privileged              bool // this process runs as an administrator
+}
+
+// StoredSettings returns the service's settings by their PACE_ names.
+func (s Service) StoredSettings() (map[string]Setting, error) { return s.Settings.Read() }
+
+// name returns the requested name, the stored one or the default.
+func (s Service) name(requested string) string {
+	stored, _ := s.Settings.Read()
+	return strings.TrimSuffix(cmp.Or(requested, stored["PACE_SERVICE_NAME"].Value, s.DefaultName), ".service")
+}
+
+// Installed reports whether the service exists.
+func (s Service) Installed() bool {
+	exists, _ := s.Manager.Lookup(s.name(""))
+	return exists
+}
+
+// State asks the service manager about the service.
+func (s Service) State(ctx context.Context) (State, error) {
+	name := s.name("")
+	state := s.Manager.Query(ctx, name)
+	state.Name, state.Installed = name, s.Installed()
+	return state, ctx.Err()
+}
+
+// checkAccess requires an administrator, and protects services that another tool installed.
+func (s Service) checkAccess(name string) error {
+	if !s.Privileged {
+		return ErrPrivilege
+	}
+	if exists, ours := s.Manager.Lookup(name); exists && !ours {
+		return WithFix(nil, "the service "+name+" already exists, and pace-node did not install it",
+			"Use another --service-name, or remove it with the tool that installed it.")
+	}
+	return nil
+}
+
+// Install creates or updates the service, and starts it. Repeating it changes nothing.
+func (s Service) Install(ctx context.Context, r Registration) (Outcome, error) {
+	r.Name, r.StateDir = s.name(r.Name), cmp.Or(r.StateDir, s.DefaultDir)
+	o := Outcome{Service: r.Name, StateDir: r.StateDir, Settings: s.Settings.String()}
+	if err := s.register(ctx, r, &o); err != nil {
+		return o, err
+	}
+	changed := len(o.Changes) > 0 // Firewall changes need no restart.
+	s.Manager.OpenFirewall(ctx, r, &o)
+
+	state := s.Manager.Query(ctx, r.Name)
+	if state.Offline {
+		o.Notef("the service manager is not running, so the service starts at the next boot")
+		return o, nil
+	}
+	if state.Running && !changed && !state.Outdated {
+		return o, nil
+	}
+	if err := s.Manager.Restart(ctx, r.Name); err != nil {
+		return o, WithFix(err, "the service "+r.Name+" is installed but did not start: "+err.Error(),
+			"Fix the cause, then run this command again. For details, see: "+state.Log)
+	}
+	if state.Running {
+		o.Changef("restarted %s", r.Name)
+	} else {
+		o.Changef("started %s", r.Name)
+	}
+	return o, nil
+}
+
+func (s Service) register(ctx context.Context, r Registration, o *Outcome) error {
+	if err := s.checkAccess(r.Name); err != nil {
+		return err
+	}
+	for _, other := range []string{s.DefaultName, s.name("")} {
+		if _, ours := s.Manager.Lookup(other); ours && other != r.Name {
+			return WithFix(nil, "the service is registered as "+other+", and a machine can have only one",
+				"Use --service-name="+other+", or first uninstall that service or its package.")
+		}
+	}
+	if err := s.Manager.Prepare(ctx, r, o); err != nil {
+		return err
+	}
+	if err := s.store(r.Keep, o); err != nil {
+		return err
+	}
+	if err := s.Manager.Register(ctx, r, o); err != nil || r.BeforeStart == nil {
+		return err
 	}
 	return r.BeforeStart(o)
 }
 
-// Outcome is what an install or a removal did.
-type Outcome struct {
-	Service  string   // the service's name
-	Did      []string // what was changed, a sentence each; empty = nothing was to be done
-	Notes    []string // what a person should know beside it
-	StateDir string   // where identity and state are
-	Settings string   // where the settings are: a file, or a key of the registry
-}
-
-// State is the service as the service manager knows it, and the commands that an administrator types about it.
-type State struct {
-	Name      string
-	Installed bool
-	Running   bool
-	Start     string // starts it
-	Stop      string // ends it
-	Log       string // shows what it said last
-}
-
-// Change notes something that was changed.
-func (o *Outcome) Change(sentence string) { o.Did = append(o.Did, sentence) }
-
-// Note notes something that a person should know.
-func (o *Outcome) Note(sentence string) { o.Notes = append(o.Notes, sentence) }
-
-// Refusal is an error with a separate cause and fix.
-type Refusal struct {
-	Err   error  // the wrapped error, or nil
-	Wrong string // what is wrong, and why
-	Fix   string // what to do next
-}
-
-func (r *Refusal) Error() string { return r.Wrong + ". " + r.Fix }
-func (r *Refusal) Unwrap() error { return r.Err }
-
-// What returns the cause without the fix.
-func (r *Refusal) What() string { return r.Wrong }
-
-// Remedy returns the fix.
-func (r *Refusal) Remedy() string { return r.Fix }
-
-var (
-	// ErrPrivilege: an ordinary user asked for what only an administrator may do.
-	ErrPrivilege = errors.New("only an administrator registers a service")
-	// ErrPlace: the program lies where a service cannot, or must not, run it from.
-	ErrPlace = errors.New("the program cannot be a service where it is")
-	// ErrOther: a service is there that is not the one to be changed.
-	ErrOther = errors.New("another service is in the way")
-	// ErrNotStarted: the service is registered, and does not run.
-	ErrNotStarted = errors.New("the service does not run")
-	// ErrNotStopped: the service does not end.
-	ErrNotStopped = errors.New("the service does not end")
-)
-
-// Result is what a program of the system did.
-type Result struct {
-	Code int    // exit status
-	Out  string // what it printed, without blanks at the ends
-}
-
-// Runner runs a program of the system by its path, with input on its stdin. An error is a program that could not be run or
-// did not end in time; a status other than 0 is none.
-type Runner func(ctx context.Context, input, program string, args ...string) (Result, error)
-
-// KeptName is the name among what is kept, else the one that is stored, else the platform's own.
-func KeptName(wanted string, stored map[string]Setting, own string) string {
-	if wanted != "" {
-		return wanted
+// store writes the settings that differ from the stored ones.
+func (s Service) store(settings []config.Kept, o *Outcome) error {
+	stored, err := s.Settings.Read()
+	var keys []string
+	values := map[string]string{}
+	for _, setting := range settings {
+		if old, ok := stored[setting.Key]; !ok || old.Value != setting.Text() {
+			keys, values[setting.Key] = append(keys, setting.Key), setting.Text()
+		}
 	}
-	if s := stored[serviceNameKey].Value; s != "" {
-		return s
+	if err != nil || keys == nil {
+		return err
 	}
-	return own
+	if err := s.Settings.Write(values); err != nil {
+		return fmt.Errorf("cannot write %s: %w", s.Settings, err)
+	}
+	o.Changef("stored %s in %s", strings.Join(keys, ", "), s.Settings)
+	return nil
 }
 
-const serviceNameKey = "PACE_SERVICE_NAME"
-
-// ShellQuote makes a word that can be pasted into a POSIX shell, whatever is in it.
-func ShellQuote(s string) string {
-	if s != "" && strings.Trim(s, "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_./:@%+=,-") == "" {
-		return s
+// Uninstall stops and removes the service, even if its settings are invalid. It keeps state and settings.
+func (s Service) Uninstall(ctx context.Context, name string) (Outcome, error) {
+	name = s.name(name)
+	stored, err := s.Settings.Read()
+	dir := cmp.Or(stored["PACE_STATE_DIR"].Value, s.DefaultDir)
+	o := Outcome{Service: name, StateDir: dir, Settings: s.Settings.String()}
+	if err != nil {
+		o.Notef("cannot read the settings (%v). If the service has another name, pass --service-name", err)
 	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+	if err := s.checkAccess(name); err != nil {
+		return o, err
+	}
+	state := s.Manager.Query(ctx, name)
+	if exists, _ := s.Manager.Lookup(name); exists && !state.Offline {
+		if err := s.Manager.Stop(ctx, name); err != nil {
+			return o, WithFix(err, "cannot stop "+name+": "+err.Error(), "Kill its process, then try again.")
+		}
+		if state.Running {
+			o.Changef("stopped %s", name)
+		}
+	}
+	err = s.Manager.Unregister(ctx, name, &o)
+	return o, err
 }

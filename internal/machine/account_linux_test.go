@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"pace-node/internal/api"
-	"pace-node/internal/doctor"
 	"pace-node/internal/statedir"
 )
 
@@ -79,9 +78,8 @@ func TestRootUsesStateAsServiceAccount(t *testing.T) {
 		_, err := m.Backup(t.Context(), backup+"2", []byte(words), state) // Only root may write there.
 		must(t, err, reset(m), identify(m))
 		must(t, identify(New(hostWithAccount{}, settings(t, "--state-dir="+filepath.Join(dir, "custom")))))
-		var facts doctor.Facts
-		if m.lookAtState(&facts); facts.State.Absent || facts.State.Refused != "" || facts.State.Unknown != "" {
-			t.Errorf("doctor: %+v", facts.State)
+		if health, err := m.ExamineState(); err != nil || health.Absent || health.Denied || health.Err != nil {
+			t.Errorf("doctor: %+v, %v", health, err)
 		}
 		must(t, filepath.Walk(dir, func(path string, info fs.FileInfo, err error) error {
 			must(t, err)

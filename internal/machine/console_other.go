@@ -4,5 +4,5 @@ package machine
 
 import "os"
 
-// understands says whether a terminal takes escapes.
-func understands(*os.File) bool { return true }
+// enableANSI reports whether a terminal supports ANSI escapes.
+func enableANSI(*os.File) bool { return true }

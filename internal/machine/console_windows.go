@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// understands has a console take escapes, and says whether it does: those before Windows 10 do not.
-func understands(f *os.File) bool {
+// enableANSI turns on ANSI escapes, and reports whether the console supports them.
+func enableANSI(f *os.File) bool {
 	h := windows.Handle(f.Fd())
 	var mode uint32
 	if windows.GetConsoleMode(h, &mode) != nil {

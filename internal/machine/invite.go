@@ -109,9 +109,9 @@ func (m *Machine) addInvite(ctx context.Context, r *host.Registration) error {
 			return err
 		}
 		if fingerprint != "" {
-			o.Change("this machine trusts " + fingerprint)
+			o.Changef("this machine trusts %s", fingerprint)
 		}
-		o.Change("the invite is stored until this machine has joined")
+		o.Changef("the invite is stored until this machine has joined")
 		return nil
 	}
 	return nil

@@ -1,10 +1,9 @@
-// Package machine is this machine as its verbs see it: where the state directory is, who may open it, the identity in it
-// and the address that it advertises. Its one job is to give the verbs' implementation what it needs of this machine.
-//
-// It must never start a node, nor change anything that a running one uses; the service is the platform's to register.
+// Package machine implements the commands that act on this machine without a running node, such as install, reset and
+// restore. It decides which state directory they use, and under which account.
 package machine
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -23,14 +22,14 @@ import (
 )
 
 var (
-	// ErrSudo: an ordinary user asked for the service's own identity.
+	// ErrSudo means that an ordinary user asked for the service's own identity.
 	ErrSudo error = &told{nil, "only an administrator can create or read the service's identity",
 		sudo(runtime.GOOS) + ", or use --state-dir for a node of your own."}
-	// ErrNoStateDir: the platform knows no state directory for this account.
+	// ErrNoStateDir means that this account has no home directory.
 	ErrNoStateDir error = &told{nil, "this account has no default state directory", "Choose one with --state-dir."}
 )
 
-// sudo is the way to run something as an administrator.
+// sudo says how to run a command as an administrator.
 func sudo(goos string) string {
 	if goos == "windows" {
 		return "Run it in a console opened with 'Run as administrator'"
@@ -53,17 +52,17 @@ func (t *told) What() string { return t.what }
 // Remedy is the sentence that mends it, by itself.
 func (t *told) Remedy() string { return t.remedy }
 
-// Machine is a platform and what it runs under.
+// Machine is the local machine with its configuration.
 type Machine struct {
 	host host.Host
-	// Config is what was typed, with the platform's state directory and the host's name filled in.
+	// Config has the default state directory and name filled in.
 	Config   config.Config
-	Packaged bool // the state directory is the platform's, and nobody typed it
-	// Point is called at each crash point of a verb that writes; nil: none.
+	Packaged bool // the state directory is the default one
+	// Point is called at each failpoint. It may be nil.
 	Point func(string)
 }
 
-// New fills in what only the platform knows. Beside an installed service an ordinary user's verbs mean that service.
+// New fills in the system's defaults. If the service is installed, an ordinary user's commands refer to it.
 func New(h host.Host, cfg config.Config) *Machine {
 	m := &Machine{host: h, Config: cfg, Packaged: cfg.StateDir == ""}
 	if m.Packaged {
@@ -75,13 +74,24 @@ func New(h host.Host, cfg config.Config) *Machine {
 	return m
 }
 
-// Mint is what a first start needs.
+// Mint returns the inputs for creating an identity.
 func (m *Machine) Mint() statedir.Mint {
 	return statedir.Mint{Entropy: func(b []byte) { rand.Read(b) }, Now: time.Now()}
 }
 
-// AdminSocket is where the node listens for its administrators.
-func (m *Machine) AdminSocket() string { return m.socket() }
+// ExamineState checks the state directory without changing it.
+func (m *Machine) ExamineState() (health statedir.Health, err error) {
+	err = m.withState(func(statedir.Options) error {
+		health = statedir.Examine(m.Config.StateDir)
+		return nil
+	})
+	return health, err
+}
+
+// AdminSocket returns where the node listens for commands.
+func (m *Machine) AdminSocket() string {
+	return cmp.Or(m.host.AdminSocket(m.Config.StateDir), statedir.SocketPath(m.Config.StateDir))
+}
 
 // AdminPaths returns where a client looks for the administrators' socket, in order.
 func (m *Machine) AdminPaths() []string {
@@ -118,7 +128,8 @@ func (m *Machine) address() string {
 	} else if m.Config.Advertise != "" {
 		return strings.Trim(m.Config.Advertise, "[]")
 	}
-	choices, route, err := transport.CurrentInterfaces(transport.InterfaceRules{Include: m.Config.DiscoveryInterfaces, Loopback: m.Config.DiscoveryLoopback})
+	rules := transport.InterfaceRules{Include: m.Config.DiscoveryInterfaces, Loopback: m.Config.DiscoveryLoopback}
+	choices, route, err := transport.CurrentInterfaces(rules)
 	if addr, ok := transport.AdvertiseAddress(choices, route); err == nil && ok {
 		return addr.String()
 	}

@@ -20,6 +20,6 @@ func ThisTerminal() Terminal {
 		return Terminal{}
 	}
 	width, _, _ := term.GetSize(int(os.Stdout.Fd()))
-	colour := os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && understands(os.Stdout)
+	colour := os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && enableANSI(os.Stdout)
 	return Terminal{Interactive: is(os.Stdin), Colour: colour, Width: width}
 }

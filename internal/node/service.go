@@ -122,15 +122,10 @@ func exitOf(err error) int {
 // logger writes to the service manager's own log, to stderr, or to both, as the platform has it.
 func (s Service) logger(h host.Host) *slog.Logger {
 	level := levelOf(s.Settings.LogLevel)
-	own, beside := h.Log(level, s.Settings.LogFormat)
-	plain := host.NewStderr(s.Stderr, level, s.Settings.LogFormat)
-	switch {
-	case own == nil:
-		return slog.New(plain)
-	case beside:
-		return slog.New(slog.NewMultiHandler(own, plain))
+	if system := h.Log(level, s.Settings.LogFormat); system != nil {
+		return slog.New(system)
 	}
-	return slog.New(own)
+	return slog.New(host.NewStderr(s.Stderr, level, s.Settings.LogFormat))
 }
 
 func levelOf(text string) slog.Level {

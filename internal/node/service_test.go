@@ -50,7 +50,7 @@ func TestStatusIsToldWhenItChanges(t *testing.T) {
 // quietHost is a machine whose service manager keeps no log of its own.
 type quietHost struct{ host.Host }
 
-func (quietHost) Log(slog.Leveler, string) (slog.Handler, bool) { return nil, false }
+func (quietHost) Log(slog.Leveler, string) slog.Handler { return nil }
 
 // TestLogIsAsItWasAsked: --log-level and --log-format reach the handler that a node writes through.
 func TestLogIsAsItWasAsked(t *testing.T) {

@@ -1,143 +1,101 @@
 package linux
 
 import (
-	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"errors"
-	"io/fs"
+	"fmt"
 	"log/slog"
 	"os"
 	"os/user"
 	"path/filepath"
+	"regexp"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
-	"golang.org/x/sys/unix"
+	"github.com/coreos/go-systemd/v22/journal"
 
 	"pace-node/internal/host"
 )
 
-type system struct{}
+// These must match the files in packaging/linux.
+const (
+	serviceName  = "pace-node"
+	accountName  = "pace-node"
+	stateDir     = "/var/lib/pace-node"
+	runtimeDir   = "/run/pace-node"
+	settingsFile = "/etc/default/pace-node"
+)
 
-// New is this platform.
-func New() host.Host { return system{} }
-
-func (system) StateDir(user bool) string {
-	home, _ := os.UserHomeDir()
-	return stateDir(user, os.Getenv("XDG_STATE_HOME"), home)
+type system struct {
+	host.Defaults
+	host.Service
 }
 
-func (s system) Ordinary() bool {
-	uid, _, ok := s.Account()
-	return os.Geteuid() != 0 && !(ok && os.Geteuid() == uid)
+// New returns this machine's Host.
+func New() host.Host {
+	var manager host.Manager = systemd{run: runTool, account: system{}.Account}
+	if findTool("systemctl") == "" && !host.Exists(bootedDir) {
+		manager = initScript{}
+	}
+	return system{Service: host.Service{
+		Manager:     manager,
+		Settings:    host.EnvFile{Path: settingsFile, Mode: 0o644}, // Every user's pacectl reads it.
+		DefaultName: serviceName,
+		DefaultDir:  stateDir,
+		Privileged:  os.Geteuid() == 0,
+	}}
 }
 
-func (s system) services() *services {
-	return &services{euid: os.Geteuid(), run: host.Run, find: find, account: s.Account, place: host.CheckPlace, other: newInit, exe: processProgram}
-}
-
-func (s system) Installed() bool { return s.services().installed() }
-
-// Install implements host.Host.
-func (s system) Install(ctx context.Context, r host.Registration) (host.Outcome, error) {
-	return s.services().install(ctx, r)
-}
-
-// Uninstall implements host.Host.
-func (s system) Uninstall(ctx context.Context, name string) (host.Outcome, error) {
-	return s.services().uninstall(ctx, name)
-}
-
-// State implements host.Host.
-func (s system) State(ctx context.Context) (host.State, error) { return s.services().status(ctx) }
-
-func find(program string) string {
-	for _, dir := range programDirs {
-		path := filepath.Join(dir, program)
-		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o111 != 0 {
-			return path
+// findTool returns the path of a system tool, or "". It ignores PATH, which the caller controls.
+func findTool(name string) string {
+	for _, dir := range []string{"/usr/bin/", "/bin/", "/usr/sbin/", "/sbin/"} {
+		if info, err := os.Stat(dir + name); err == nil && info.Mode().IsRegular() && info.Mode()&0o111 != 0 {
+			return dir + name
 		}
 	}
 	return ""
 }
 
-func processProgram(pid string) string {
-	path, err := os.Readlink(filepath.Join("/proc", pid, "exe"))
-	if err != nil {
-		return ""
+func runTool(ctx context.Context, name string, args ...string) (string, error) {
+	if path := findTool(name); path != "" {
+		return host.Run(ctx, path, args...)
 	}
-	return path
+	return "", fmt.Errorf("%s is not installed", name)
+}
+
+func (system) StateDir(user bool) string {
+	switch xdg, home := os.Getenv("XDG_STATE_HOME"), os.Getenv("HOME"); {
+	case !user:
+		return stateDir
+	case filepath.IsAbs(xdg):
+		return filepath.Join(xdg, "pace-node")
+	case home != "":
+		return filepath.Join(home, ".local/state/pace-node")
+	}
+	return ""
+}
+
+func (s system) Ordinary() bool {
+	uid, _, _ := s.Account()
+	return os.Geteuid() != 0 && os.Geteuid() != uid
 }
 
 func (system) Account() (uid, gid int, ok bool) {
-	u, err := user.Lookup(account)
+	u, err := user.Lookup(accountName)
 	if err != nil {
 		return 0, 0, false
 	}
-	uid, err1 := strconv.Atoi(u.Uid)
-	gid, err2 := strconv.Atoi(u.Gid)
-	return uid, gid, err1 == nil && err2 == nil
+	uid, uidErr := strconv.Atoi(u.Uid)
+	gid, gidErr := strconv.Atoi(u.Gid)
+	return uid, gid, uidErr == nil && gidErr == nil
 }
 
 func (system) AdminSocket(dir string) string {
-	info, err := os.Lstat(runtimeDir)
-	return adminSocket(dir, err == nil && info.IsDir())
-}
-
-func (system) Hardware() string {
-	id, err := os.ReadFile(machineID)
-	if err != nil || len(bytes.TrimSpace(id)) == 0 {
-		return ""
+	if info, err := os.Lstat(runtimeDir); err == nil && info.IsDir() && filepath.Clean(dir) == stateDir {
+		return runtimeDir + "/admin.sock"
 	}
-	sum := sha256.Sum256(append([]byte(hardwareTag), bytes.TrimSpace(id)...))
-	return hex.EncodeToString(sum[:])
-}
-
-func (system) StoredSettings() (map[string]host.Setting, error) {
-	data, err := os.ReadFile(settings)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	return host.ParseEnvFile(settings, data)
-}
-
-func notify(state string) error {
-	_, err := daemon.SdNotify(false, state)
-	return err
-}
-
-func (system) Ready() error             { return notify(daemon.SdNotifyReady) }
-func (system) Status(text string) error { return notify(statusLine(text)) }
-func (system) Stopping() error          { return notify(daemon.SdNotifyStopping) }
-func (system) WatchdogPing() error      { return notify(daemon.SdNotifyWatchdog) }
-
-func (system) WatchdogEvery() time.Duration {
-	every, err := daemon.SdWatchdogEnabled(false)
-	if err != nil {
-		return 0 // a manager that writes no number does not watch
-	}
-	return every
-}
-
-// Refuse implements host.Host: systemd keeps what is written to stderr.
-func (system) Refuse(error, int) {}
-
-// Log is the journal, if stderr is connected to it.
-func (system) Log(level slog.Leveler, format string) (slog.Handler, bool) {
-	var stat unix.Stat_t
-	if err := unix.Fstat(int(os.Stderr.Fd()), &stat); err != nil || !journalled(os.Getenv("JOURNAL_STREAM"), stat.Dev, stat.Ino) {
-		return nil, true
-	}
-	if format == "json" {
-		return host.NewLines(level, format, streamToJournal), false
-	}
-	return host.NewText(level, sendToJournal), false
+	return ""
 }
 
 func (system) RunService(run func(context.Context) error, _ func(error) int) error {
@@ -145,4 +103,50 @@ func (system) RunService(run func(context.Context) error, _ func(error) int) err
 		return runAsProcessOne()
 	}
 	return host.RunUnderSignals(run)
+}
+
+// notify sends one line to systemd. A line break would start a second message.
+func notify(line string) error {
+	_, err := daemon.SdNotify(false, strings.ReplaceAll(line, "\n", " "))
+	return err
+}
+
+func (system) Ready() error             { return notify(daemon.SdNotifyReady) }
+func (system) Status(text string) error { return notify("STATUS=" + text) }
+func (system) Stopping() error          { return notify(daemon.SdNotifyStopping) }
+func (system) WatchdogPing() error      { return notify(daemon.SdNotifyWatchdog) }
+
+func (system) WatchdogEvery() time.Duration {
+	every, _ := daemon.SdWatchdogEnabled(false) // An invalid value gives 0.
+	return every
+}
+
+func (system) Log(level slog.Leveler, format string) slog.Handler {
+	if connected, _ := journal.StderrIsJournalStream(); !connected {
+		return nil
+	}
+	return host.NewLog(level, format, sendToJournal)
+}
+
+var priorities = map[slog.Level]journal.Priority{
+	slog.LevelDebug: journal.PriDebug,
+	slog.LevelInfo:  journal.PriInfo,
+	slog.LevelWarn:  journal.PriWarning,
+	slog.LevelError: journal.PriErr,
+}
+
+var notInFieldName = regexp.MustCompile(`[^A-Z0-9]`)
+
+// sendToJournal stores a line's fields as journal fields: node-id becomes PACE_NODE_ID.
+// If the journal's socket is unavailable, the line goes to stderr.
+func sendToJournal(l host.Line) error {
+	fields := map[string]string{"SYSLOG_IDENTIFIER": "pace-node"}
+	for _, f := range l.Fields {
+		fields["PACE_"+notInFieldName.ReplaceAllString(strings.ToUpper(f.Key), "_")] = f.Value
+	}
+	if journal.Send(l.Short(), priorities[l.Level], fields) == nil {
+		return nil
+	}
+	_, err := fmt.Fprintf(os.Stderr, "<%d>%s\n", priorities[l.Level], l.Full())
+	return err
 }

@@ -2,8 +2,6 @@ package windows
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -15,20 +13,42 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/windows"
-	"golang.org/x/sys/windows/registry"
 	"golang.org/x/sys/windows/svc"
 	"golang.org/x/sys/windows/svc/eventlog"
 
 	"pace-node/internal/host"
 )
 
+const (
+	serviceName = "PaceNode"
+	eventID     = 1 // EventCreate.exe, the source's message file, accepts 1 to 1000
+
+	startTimeout = 90 * time.Second // as in the systemd unit
+	stopTimeout  = 20 * time.Second
+	waitHint     = 10 * time.Second // how long the service control manager waits for the next checkpoint
+)
+
 type system struct {
+	host.Defaults
+	host.Service
 	ready  chan struct{}
-	events *host.Queue // to the Event Log; nil: the manager did not start this process
+	events *eventlog.Log // nil outside a service
 }
 
-// New is this platform.
-func New() host.Host { return &system{ready: make(chan struct{}, 1)} }
+// New returns this machine's Host.
+func New() host.Host {
+	s := &system{ready: make(chan struct{}, 1)}
+	s.Service = host.Service{
+		Manager:     manager{},
+		Settings:    settings{},
+		DefaultName: serviceName,
+		DefaultDir:  s.StateDir(false),
+		Privileged:  windows.GetCurrentProcessToken().IsElevated(),
+	}
+	return s
+}
+
+func (s *system) Ordinary() bool { return !s.Privileged }
 
 func (*system) StateDir(user bool) string {
 	folder := windows.FOLDERID_ProgramData
@@ -39,235 +59,131 @@ func (*system) StateDir(user bool) string {
 	if err != nil {
 		return ""
 	}
-	return filepath.Join(path, folderName)
+	return filepath.Join(path, "pace-node")
 }
 
-func (*system) Ordinary() bool { return !windows.GetCurrentProcessToken().IsElevated() }
-
-// Installed implements host.Host. An ordinary user may not always look, and is told then that there is one.
-func (*system) Installed() bool {
-	name := serviceName
-	if values, err := readSettings(); err == nil {
-		for _, v := range values {
-			if v.Name == "PACE_SERVICE_NAME" && v.Text != "" {
-				name = v.Text
-			}
-		}
-	}
-	s, there, err := open(name, windows.SERVICE_QUERY_STATUS)
-	if there {
-		s.Close()
-	}
-	return there || errors.Is(err, windows.ERROR_ACCESS_DENIED)
-}
-
-// State implements host.Host.
-func (s *system) State(context.Context) (host.State, error) { return s.services().status() }
-
-func (s *system) services() *services {
-	return &services{admin: !s.Ordinary(), state: s.StateDir(false), manager: machine{}, netsh: runNetsh, place: place}
-}
-
-// Install implements host.Host.
-func (s *system) Install(ctx context.Context, r host.Registration) (host.Outcome, error) {
-	return s.services().install(ctx, r)
-}
-
-// Uninstall implements host.Host.
-func (s *system) Uninstall(ctx context.Context, name string) (host.Outcome, error) {
-	return s.services().uninstall(ctx, name)
-}
-
-func (*system) Account() (uid, gid int, ok bool) { return 0, 0, false }
-
-func (*system) AdminSocket(string) string { return "" }
-
-func (*system) Hardware() string {
-	key, err := registry.OpenKey(registry.LOCAL_MACHINE, hardwareKey, registry.QUERY_VALUE|registry.WOW64_64KEY)
-	if err != nil {
-		return ""
-	}
-	defer key.Close()
-	id, _, err := key.GetStringValue(hardwareName)
-	if err != nil || id == "" {
-		return ""
-	}
-	sum := sha256.Sum256([]byte(hardwareTag + id))
-	return hex.EncodeToString(sum[:])
-}
-
-func (*system) StoredSettings() (map[string]host.Setting, error) {
-	values, err := readSettings()
-	if err != nil {
-		return nil, err
-	}
-	return settingsOf(values)
-}
-
-// Ready makes the service report that it runs; without a service manager nobody listens.
 func (s *system) Ready() error {
 	select {
 	case s.ready <- struct{}{}:
-	default: // said already
+	default:
 	}
 	return nil
 }
 
-func (*system) Status(string) error          { return nil }
-func (*system) Stopping() error              { return nil }
-func (*system) WatchdogEvery() time.Duration { return 0 }
-func (*system) WatchdogPing() error          { return nil }
-
-// Refuse tells the manager of a start that is refused, with its status, and the Event Log why.
 func (s *system) Refuse(why error, exit int) {
 	_ = s.RunService(func(context.Context) error { return why }, func(error) int { return exit })
 }
 
-// Log is the Event Log, once the manager runs the program.
-func (s *system) Log(level slog.Leveler, format string) (slog.Handler, bool) {
+func (s *system) Log(level slog.Leveler, format string) slog.Handler {
 	if s.events == nil {
-		return nil, true
+		return nil
 	}
-	return host.NewLines(level, format, s.events.Say), false
-}
-
-// startedByManager reports whether the service control manager started this process. Windows' own answer wants the manager
-// to be in session 0, which it is not everywhere; its name alone is enough, since whoever is no service is told so by it.
-func startedByManager() bool {
-	if is, err := svc.IsWindowsService(); err == nil && is {
-		return true
-	}
-	snapshot, err := windows.CreateToolhelp32Snapshot(windows.TH32CS_SNAPPROCESS, 0)
-	if err != nil {
-		return false
-	}
-	defer windows.CloseHandle(snapshot)
-	entry := windows.ProcessEntry32{Size: uint32(unsafe.Sizeof(windows.ProcessEntry32{}))}
-	names, parent := map[uint32]string{}, uint32(0)
-	for err = windows.Process32First(snapshot, &entry); err == nil; err = windows.Process32Next(snapshot, &entry) {
-		names[entry.ProcessID] = windows.UTF16ToString(entry.ExeFile[:])
-		if entry.ProcessID == windows.GetCurrentProcessId() {
-			parent = entry.ParentProcessID
+	return host.NewLog(level, format, func(l host.Line) error {
+		switch l.Level {
+		case slog.LevelError:
+			return s.events.Error(eventID, l.Full())
+		case slog.LevelWarn:
+			return s.events.Warning(eventID, l.Full())
 		}
-	}
-	return strings.EqualFold(names[parent], managerFile)
+		return s.events.Info(eventID, l.Full())
+	})
 }
 
-// RunService speaks with the service control manager, or, where that did not start this process, obeys signals.
 func (s *system) RunService(run func(context.Context) error, exit func(error) int) error {
-	if !startedByManager() {
+	if !startedAsService() {
 		return host.RunUnderSignals(run)
 	}
 	h := &handler{system: s, run: run, exit: exit}
-	err := svc.Run(serviceName, h)
-	if errors.Is(err, windows.ERROR_FAILED_SERVICE_CONTROLLER_CONNECT) {
+	if err := svc.Run(serviceName, h); errors.Is(err, windows.ERROR_FAILED_SERVICE_CONTROLLER_CONNECT) {
 		return host.RunUnderSignals(run)
-	}
-	if err != nil {
-		return fmt.Errorf("connect to the service control manager: %w", err)
+	} else if err != nil {
+		return fmt.Errorf("cannot connect to the service control manager: %w", err)
 	}
 	return h.err
 }
 
-// handler is the service's conversation with the service control manager.
+// startedAsService reports whether the parent process is the service control manager.
+// svc.IsWindowsService also requires session 0, which not every system uses for services.
+func startedAsService() bool {
+	snapshot, err := windows.CreateToolhelp32Snapshot(windows.TH32CS_SNAPPROCESS, 0)
+	if err != nil {
+		return true // svc.Run will find out.
+	}
+	defer windows.CloseHandle(snapshot)
+	parent := uint32(os.Getppid())
+	entry := windows.ProcessEntry32{Size: uint32(unsafe.Sizeof(windows.ProcessEntry32{}))}
+	for err = windows.Process32First(snapshot, &entry); err == nil; err = windows.Process32Next(snapshot, &entry) {
+		if entry.ProcessID == parent {
+			return strings.EqualFold(windows.UTF16ToString(entry.ExeFile[:]), "services.exe")
+		}
+	}
+	return false
+}
+
+// handler implements svc.Handler.
 type handler struct {
 	*system
 	run  func(context.Context) error
 	exit func(error) int
-	err  error // what run returned, after Execute
+	err  error // the result of run
 }
 
-// Execute reports running once Ready was called, and each second of starting and ending a checkpoint, so that no install and
-// no shutdown waits for a service that says nothing. The manager's words are only taken here: what they set off runs beside.
-func (h *handler) Execute(args []string, requests <-chan svc.ChangeRequest, say chan<- svc.Status) (specific bool, code uint32) {
-	talk := begin(time.Now())
-	report := func() {
-		say <- svc.Status{State: svc.State(talk.State), Accepts: svc.Accepted(talk.Accepts), CheckPoint: talk.CheckPoint, WaitHint: uint32(talk.WaitHint / time.Millisecond)}
-	}
-	report()
+func (h *handler) Execute(args []string, requests <-chan svc.ChangeRequest, report chan<- svc.Status) (bool, uint32) {
 	name := serviceName
 	if len(args) > 0 && args[0] != "" {
 		name = args[0]
 	}
-	defer h.openEvents(name)()
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	ended := make(chan error, 1)
-	go func() { ended <- h.run(ctx) }()
-	beat := time.NewTicker(beatEvery)
-	defer beat.Stop()
-	for {
-		select {
-		case h.err = <-ended:
-			return h.end()
-		case <-h.ready:
-			if talk.ready(time.Now()) {
-				report()
-			}
-		case request := <-requests:
-			tell, stop := talk.heard(time.Now(), uint32(request.Cmd))
-			if tell {
-				report()
-			}
-			if stop {
-				cancel()
-			}
-		case <-beat.C:
-			tell, late := talk.beat(time.Now())
-			if tell {
-				report()
-			}
-			if late {
-				h.err = errLate
-				return h.end()
-			}
-		}
-	}
-}
-
-// errLate: what is still running ends with the process.
-var errLate = errors.New("the service timed out while starting or stopping")
-
-func (h *handler) end() (specific bool, code uint32) {
-	if h.err == nil {
+	h.events, _ = eventlog.Open(name) // The service also runs without a log.
+	if h.err = h.supervise(requests, report); h.err == nil {
 		return false, 0
 	}
 	if h.events != nil {
-		_ = h.events.Say(host.SeverityError, "pace-node ends: "+h.err.Error())
+		h.events.Error(eventID, "pace-node stopped: "+h.err.Error())
 	}
 	return true, uint32(h.exit(h.err))
 }
 
-// openEvents opens the Event Log's source, and returns how to close it.
-func (s *system) openEvents(name string) func() {
-	log, err := eventlog.Open(name)
-	if err != nil {
-		return func() {} // nobody could be told of it
-	}
-	s.events = host.NewQueue(eventQueue, func(severity host.Severity, line string) error {
-		switch eventOf(severity) {
-		case eventError:
-			return log.Error(eventID, line)
-		case eventWarning:
-			return log.Warning(eventID, line)
-		}
-		return log.Info(eventID, line)
-	})
-	return func() {
-		if s.events.Close(eventWait) {
-			log.Close()
+// supervise runs the node and reports its state, with a checkpoint every second while it starts or stops.
+func (h *handler) supervise(requests <-chan svc.ChangeRequest, report chan<- svc.Status) error {
+	const accepts = svc.AcceptStop | svc.AcceptShutdown | svc.AcceptPreShutdown
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	done := make(chan error, 1)
+	go func() { done <- h.run(ctx) }()
+
+	hint := uint32(waitHint.Milliseconds())
+	status := svc.Status{State: svc.StartPending, WaitHint: hint}
+	checkpoint, timeout := time.Tick(time.Second), time.After(startTimeout)
+	for {
+		report <- status
+		select {
+		case err := <-done:
+			return err
+		case <-timeout:
+			return errors.New("the service timed out while starting or stopping")
+		case <-checkpoint:
+			status.CheckPoint++
+		case <-h.ready:
+			if status.State == svc.StartPending {
+				status = svc.Status{State: svc.Running, Accepts: accepts}
+				checkpoint, timeout = nil, nil
+			}
+		case r := <-requests:
+			if (r.Cmd == svc.Stop || r.Cmd == svc.Shutdown || r.Cmd == svc.PreShutdown) && ctx.Err() == nil {
+				status = svc.Status{State: svc.StopPending, WaitHint: hint}
+				checkpoint, timeout = time.Tick(time.Second), time.After(stopTimeout)
+				cancel()
+			}
 		}
 	}
 }
 
-// stream is a standard stream that may lead nowhere: an installer starts this program without any, and what was done is
-// done all the same.
-type stream struct{ file *os.File }
+// Output wraps a standard stream so that writing succeeds even if it is missing, as it is under Windows Installer.
+func Output(f *os.File) io.Writer { return optionalStream{f} }
 
-// Output is a standard stream of this process to write to.
-func Output(f *os.File) io.Writer { return stream{f} }
+type optionalStream struct{ file *os.File }
 
-func (s stream) Write(p []byte) (int, error) {
+func (s optionalStream) Write(p []byte) (int, error) {
 	n, err := s.file.Write(p)
 	if errors.Is(err, windows.ERROR_INVALID_HANDLE) {
 		return len(p), nil

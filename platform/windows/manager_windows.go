@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 	"unsafe"
 
-	"github.com/kardianos/service"
 	"golang.org/x/sys/windows"
-	"golang.org/x/sys/windows/registry"
+	"golang.org/x/sys/windows/svc"
 	"golang.org/x/sys/windows/svc/eventlog"
 	"golang.org/x/sys/windows/svc/mgr"
 
@@ -19,310 +19,213 @@ import (
 	"pace-node/internal/statedir"
 )
 
-// eventKey holds the sources of the Event Log.
-const eventKey = `SYSTEM\CurrentControlSet\Services\EventLog\Application\`
-
-// machine implements manager.
-type machine struct{}
-
-// open opens a service; false: there is none of that name.
-func open(name string, access uint32) (*mgr.Service, bool, error) {
-	manager, err := windows.OpenSCManager(nil, nil, windows.SC_MANAGER_CONNECT)
-	if err != nil {
-		return nil, false, fmt.Errorf("the service control manager: %w", err)
-	}
-	defer windows.CloseServiceHandle(manager)
-	text, err := windows.UTF16PtrFromString(name)
-	if err != nil {
-		return nil, false, err
-	}
-	handle, err := windows.OpenService(manager, text, access)
-	if errors.Is(err, windows.ERROR_SERVICE_DOES_NOT_EXIST) {
-		return nil, false, nil
-	}
-	if err != nil {
-		return nil, false, fmt.Errorf("the service %s: %w", name, err)
-	}
-	return &mgr.Service{Handle: handle, Name: name}, true, nil
+// serviceConfig must match packaging/windows/pace-node.wxs.
+var serviceConfig = mgr.Config{
+	ServiceType:      windows.SERVICE_WIN32_OWN_PROCESS,
+	StartType:        mgr.StartAutomatic,
+	ErrorControl:     mgr.ErrorNormal,
+	ServiceStartName: "LocalSystem",
+	DisplayName:      "Pace fleet node",
+	Description:      "Finds the machines of its fleet, follows the fleet's state, and is provisioned by its leader.",
 }
 
-// with opens a service that must be there.
-func with(name string, access uint32, do func(s *mgr.Service) error) error {
-	s, there, err := open(name, access)
+// manager implements host.Manager with the service control manager.
+type manager struct{}
+
+// withService opens a service with only the given rights, so that an ordinary user can query it.
+func withService(name string, access uint32, use func(*mgr.Service) error) error {
+	scm, err := windows.OpenSCManager(nil, nil, windows.SC_MANAGER_CONNECT)
 	if err != nil {
 		return err
 	}
-	if !there {
-		return fmt.Errorf("the service %s: %w", name, windows.ERROR_SERVICE_DOES_NOT_EXIST)
-	}
-	defer s.Close()
-	return do(s)
-}
-
-// config2 reads one of the further configurations of a service.
-func config2(s *mgr.Service, level uint32) ([]byte, error) {
-	for n := uint32(1024); ; {
-		b := make([]byte, n)
-		err := windows.QueryServiceConfig2(s.Handle, level, &b[0], n, &n)
-		if !errors.Is(err, windows.ERROR_INSUFFICIENT_BUFFER) || n <= uint32(len(b)) {
-			return b, err
-		}
-	}
-}
-
-func (machine) Query(name string) (registered, bool, error) {
-	s, there, err := open(name, windows.SERVICE_QUERY_CONFIG)
-	if err != nil || !there {
-		return registered{}, false, err
-	}
-	defer s.Close()
-	for n := uint32(1024); ; {
-		b := make([]byte, n)
-		p := (*windows.QUERY_SERVICE_CONFIG)(unsafe.Pointer(&b[0]))
-		err := windows.QueryServiceConfig(s.Handle, p, n, &n)
-		if errors.Is(err, windows.ERROR_INSUFFICIENT_BUFFER) && n > uint32(len(b)) {
-			continue
-		}
-		if err != nil {
-			return registered{}, false, fmt.Errorf("the service %s: %w", name, err)
-		}
-		out := registered{
-			Command: windows.UTF16PtrToString(p.BinaryPathName), Start: p.StartType, Type: p.ServiceType,
-			Account: windows.UTF16PtrToString(p.ServiceStartName), Display: windows.UTF16PtrToString(p.DisplayName),
-		}
-		if d, err := config2(s, windows.SERVICE_CONFIG_DESCRIPTION); err == nil {
-			out.Description = windows.UTF16PtrToString((*windows.SERVICE_DESCRIPTION)(unsafe.Pointer(&d[0])).Description)
-		}
-		return out, true, nil
-	}
-}
-
-// library is the service as kardianos/service has it.
-func library(name, program string) (service.Service, error) {
-	return service.New(nil, &service.Config{Name: name, DisplayName: displayName, Description: description, Executable: program})
-}
-
-func (machine) Create(name, program string) error {
-	s, err := library(name, program)
+	defer windows.CloseServiceHandle(scm)
+	handle, err := windows.OpenService(scm, windows.StringToUTF16Ptr(name), access)
 	if err != nil {
 		return err
 	}
-	return s.Install()
+	defer windows.CloseServiceHandle(handle)
+	return use(&mgr.Service{Handle: handle, Name: name})
 }
 
-func (machine) Change(name string, to registered) error {
-	return with(name, windows.SERVICE_CHANGE_CONFIG, func(s *mgr.Service) error {
-		command, err := windows.UTF16PtrFromString(to.Command)
-		if err != nil {
+// readConfig reads the basic configuration only, because mgr.Service.Config needs calls that Wine lacks.
+func readConfig(name string) (c mgr.Config, err error) {
+	err = withService(name, windows.SERVICE_QUERY_CONFIG, func(s *mgr.Service) error {
+		size := uint32(8 << 10) // the documented maximum
+		raw := (*windows.QUERY_SERVICE_CONFIG)(unsafe.Pointer(&make([]byte, size)[0]))
+		if err := windows.QueryServiceConfig(s.Handle, raw, size, &size); err != nil {
 			return err
 		}
-		account, err := windows.UTF16PtrFromString(to.Account)
-		if err != nil {
-			return err
-		}
-		display, err := windows.UTF16PtrFromString(to.Display)
-		if err != nil {
-			return err
-		}
-		if err := windows.ChangeServiceConfig(s.Handle, to.Type, to.Start, windows.SERVICE_NO_CHANGE, command, nil, nil, nil, account, nil, display); err != nil {
-			return err
-		}
-		text, err := windows.UTF16PtrFromString(to.Description)
-		if err != nil {
-			return err
-		}
-		d := windows.SERVICE_DESCRIPTION{Description: text}
-		return windows.ChangeServiceConfig2(s.Handle, windows.SERVICE_CONFIG_DESCRIPTION, (*byte)(unsafe.Pointer(&d)))
-	})
-}
-
-// Delete is the library's removal. It also removes the source of the Event Log, whose absence is no failure here.
-func (machine) Delete(name string) error {
-	s, err := library(name, "")
-	if err != nil {
-		return err
-	}
-	failed := s.Uninstall()
-	if _, err := s.Status(); errors.Is(err, service.ErrNotInstalled) || errors.Is(err, windows.ERROR_SERVICE_MARKED_FOR_DELETE) {
+		c.ServiceType, c.StartType = raw.ServiceType, raw.StartType
+		c.BinaryPathName = strings.Trim(windows.UTF16PtrToString(raw.BinaryPathName), `" `)
+		c.ServiceStartName = windows.UTF16PtrToString(raw.ServiceStartName)
+		c.DisplayName = windows.UTF16PtrToString(raw.DisplayName)
 		return nil
-	}
-	return failed
-}
-
-func (machine) State(name string) (state uint32, err error) {
-	return state, errors.Join(err, with(name, windows.SERVICE_QUERY_STATUS, func(s *mgr.Service) error {
-		status, err := s.Query()
-		state = uint32(status.State)
-		return err
-	}))
-}
-
-func (machine) Start(name string) error {
-	s, err := library(name, "")
-	if err != nil {
-		return err
-	}
-	return s.Start()
-}
-
-// Stop asks, and does not wait: the library's own wait has no end.
-func (machine) Stop(name string) error {
-	return with(name, windows.SERVICE_STOP|windows.SERVICE_QUERY_STATUS, func(s *mgr.Service) error {
-		var status windows.SERVICE_STATUS
-		err := windows.ControlService(s.Handle, windows.SERVICE_CONTROL_STOP, &status)
-		if errors.Is(err, windows.ERROR_SERVICE_NOT_ACTIVE) || errors.Is(err, windows.ERROR_SERVICE_CANNOT_ACCEPT_CTRL) {
-			return nil // it ended by itself, or ends
-		}
-		return err
 	})
+	return c, err
 }
 
-func (machine) Recovery(name string) (out recovery, err error) {
-	err = with(name, windows.SERVICE_QUERY_CONFIG, func(s *mgr.Service) error {
-		actions, err := s.RecoveryActions()
-		if err != nil {
+// settledState waits while the service is starting or stopping, and returns its state. It returns 0 after an error.
+func settledState(ctx context.Context, name string) svc.State {
+	var status svc.Status
+	host.Poll(ctx, startTimeout+waitHint, func() bool {
+		status = svc.Status{}
+		err := withService(name, windows.SERVICE_QUERY_STATUS, func(s *mgr.Service) (err error) {
+			status, err = s.Query()
 			return err
-		}
-		for _, a := range actions {
-			if a.Type != mgr.ServiceRestart {
-				return nil // somebody else's, and not what is wanted
+		})
+		return err != nil || status.State != svc.StartPending && status.State != svc.StopPending
+	})
+	return status.State
+}
+
+func (manager) Lookup(name string) (exists, ours bool) {
+	c, err := readConfig(name)
+	exists = err == nil || errors.Is(err, windows.ERROR_ACCESS_DENIED)
+	runsNode := strings.Contains(strings.ToLower(c.BinaryPathName), `\pace-node.exe`)
+	return exists, runsNode || c.DisplayName == serviceConfig.DisplayName
+}
+
+func (manager) Query(ctx context.Context, name string) host.State {
+	return host.State{
+		Running: settledState(ctx, name) == svc.Running,
+		Start:   "sc start " + name,
+		Stop:    "sc stop " + name,
+		Log:     "the Event Log, Windows Logs, Application, source " + name,
+	}
+}
+
+func (manager) Prepare(_ context.Context, r host.Registration, o *host.Outcome) error {
+	const move = `Copy it to C:\Program Files\Pace, and run that copy.`
+	if strings.HasPrefix(r.Program, `\\`) && !strings.HasPrefix(r.Program, `\\?\`) {
+		return host.WithFix(nil, r.Program+" is on a network share, and the service starts before the network", move)
+	}
+	if account, _ := statedir.Outsider(r.Program); account != "" {
+		if sid, err := windows.StringToSid(account); err == nil {
+			if name, _, _, err := sid.LookupAccount(""); err == nil {
+				account = name
 			}
-			out.After = append(out.After, a.Delay)
 		}
-		reset, err := s.ResetPeriod()
-		if err != nil {
-			return err
-		}
-		out.ResetAfter = time.Duration(reset) * time.Second
-		if out.OnError, err = s.RecoveryActionsOnNonCrashFailures(); err != nil {
-			return err
-		}
-		b, err := config2(s, windows.SERVICE_CONFIG_PRESHUTDOWN_INFO)
-		if err != nil {
-			return err
-		}
-		out.PreShutdown = time.Duration(*(*uint32)(unsafe.Pointer(&b[0]))) * time.Millisecond
-		return nil
-	})
-	return out, err
-}
-
-func (machine) SetRecovery(name string, to recovery) error {
-	// SERVICE_START: who lets the manager start a service must be allowed to.
-	return with(name, windows.SERVICE_CHANGE_CONFIG|windows.SERVICE_START, func(s *mgr.Service) error {
-		var actions []mgr.RecoveryAction
-		for _, after := range to.After {
-			actions = append(actions, mgr.RecoveryAction{Type: mgr.ServiceRestart, Delay: after})
-		}
-		wait := uint32(to.PreShutdown / time.Millisecond)
-		return errors.Join(
-			s.SetRecoveryActions(actions, uint32(to.ResetAfter/time.Second)),
-			s.SetRecoveryActionsOnNonCrashFailures(to.OnError),
-			windows.ChangeServiceConfig2(s.Handle, windows.SERVICE_CONFIG_PRESHUTDOWN_INFO, (*byte)(unsafe.Pointer(&wait))),
-		)
-	})
-}
-
-func (machine) EventSource(name string, wanted bool) (changed bool, err error) {
-	key, err := registry.OpenKey(registry.LOCAL_MACHINE, eventKey+name, registry.QUERY_VALUE)
-	there := err == nil
-	if there {
-		key.Close()
-	}
-	switch {
-	case there == wanted:
-		return false, nil
-	case wanted:
-		return true, eventlog.InstallAsEventCreate(name, eventlog.Error|eventlog.Warning|eventlog.Info)
-	}
-	return true, eventlog.Remove(name)
-}
-
-func (machine) Settings() ([]registryValue, error) { return readSettings() }
-
-func (machine) Keep(v registryValue) error {
-	key, _, err := registry.CreateKey(registry.LOCAL_MACHINE, settingsKey, registry.SET_VALUE|registry.WOW64_64KEY)
-	if err != nil {
-		return err
-	}
-	defer key.Close()
-	if v.Type == regMultiSZ {
-		return key.SetStringsValue(v.Name, v.List)
-	}
-	return key.SetStringValue(v.Name, v.Text)
-}
-
-func (machine) Forget(name string) error {
-	key, err := registry.OpenKey(registry.LOCAL_MACHINE, settingsKey, registry.SET_VALUE|registry.WOW64_64KEY)
-	if errors.Is(err, registry.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	defer key.Close()
-	if err := key.DeleteValue(name); !errors.Is(err, registry.ErrNotExist) {
-		return err
+		o.Notef("%s can change %s, which runs as LocalSystem. %s", account, r.Program, move)
 	}
 	return nil
 }
 
-// readSettings reads the values of the settings' key. A value of a type that is none of ours comes with its type alone.
-func readSettings() ([]registryValue, error) {
-	key, err := registry.OpenKey(registry.LOCAL_MACHINE, settingsKey, registry.QUERY_VALUE|registry.WOW64_64KEY)
-	if errors.Is(err, registry.ErrNotExist) {
-		return nil, nil
+func (manager) Register(_ context.Context, r host.Registration, o *host.Outcome) error {
+	have, err := readConfig(r.Name)
+	current := strings.EqualFold(have.BinaryPathName, r.Program) &&
+		strings.EqualFold(have.ServiceStartName, serviceConfig.ServiceStartName) &&
+		have.StartType == serviceConfig.StartType && have.ServiceType == serviceConfig.ServiceType
+	if errors.Is(err, windows.ERROR_SERVICE_DOES_NOT_EXIST) {
+		err = createService(r)
+	} else if err == nil && !current {
+		err = updateService(r)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", settingsName, err)
+		return fmt.Errorf("cannot register the service %s: %w", r.Name, err)
 	}
-	defer key.Close()
-	names, err := key.ReadValueNames(-1)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", settingsName, err)
+	if !current {
+		o.Changef("set %s to run %s", r.Name, r.Program)
 	}
-	var values []registryValue
-	for _, name := range names {
-		v := registryValue{Name: name}
-		if _, v.Type, err = key.GetValue(name, nil); err == nil {
-			switch v.Type {
-			case regSZ, regExpandSZ:
-				if v.Text, _, err = key.GetStringValue(name); err == nil && v.Type == regExpandSZ {
-					v.Text, err = registry.ExpandString(v.Text)
-				}
-			case regMultiSZ:
-				v.List, _, err = key.GetStringsValue(name)
-			case regDWORD, regQWORD:
-				v.Number, _, err = key.GetIntegerValue(name)
-			}
-		}
-		if err != nil {
-			return nil, fmt.Errorf("%s: value %q: %w", settingsName, name, err)
-		}
-		values = append(values, v)
+	if err := withService(r.Name, windows.SERVICE_CHANGE_CONFIG|windows.SERVICE_START, setRecovery); err != nil {
+		o.Notef("cannot set the recovery actions (%v). Check them with: sc qfailure %s", err, r.Name)
 	}
-	return values, nil
+	// This fails if the source exists. Without a source, entries only lack their description.
+	_ = eventlog.InstallAsEventCreate(r.Name, eventlog.Error|eventlog.Warning|eventlog.Info)
+	return nil
 }
 
-// runNetsh runs netsh of the system folder.
-func runNetsh(ctx context.Context, args ...string) (host.Result, error) {
-	folder, err := windows.GetSystemDirectory()
+func createService(r host.Registration) error {
+	scm, err := mgr.Connect()
 	if err != nil {
-		return host.Result{}, err
+		return err
 	}
-	return host.Run(ctx, "", filepath.Join(folder, netshPath), args...)
+	defer scm.Disconnect()
+	s, err := scm.CreateService(r.Name, r.Program, serviceConfig)
+	if err != nil {
+		return err
+	}
+	return s.Close()
 }
 
-// place names who else could change the program.
-func place(program string) string {
-	who, err := statedir.Outsider(program)
-	if err != nil || who == "" {
-		return ""
-	}
-	if sid, err := windows.StringToSid(who); err == nil {
-		if name, domain, _, err := sid.LookupAccount(""); err == nil {
-			who = strings.TrimPrefix(domain+`\`+name, `\`)
+func updateService(r host.Registration) error {
+	return withService(r.Name, windows.SERVICE_CHANGE_CONFIG, func(s *mgr.Service) error {
+		c, text := serviceConfig, windows.StringToUTF16Ptr
+		return windows.ChangeServiceConfig(s.Handle, c.ServiceType, c.StartType, c.ErrorControl,
+			text(`"`+r.Program+`"`), nil, nil, nil, text(c.ServiceStartName), nil, text(c.DisplayName))
+	})
+}
+
+// setRecovery restarts the service after any failure, and gives it time to hand over leadership before a shutdown.
+func setRecovery(s *mgr.Service) error {
+	const resetAfter = 24 * 60 * 60 // seconds without a failure
+	waitMS := uint32((stopTimeout + waitHint/2).Milliseconds())
+	return errors.Join(
+		s.SetRecoveryActions([]mgr.RecoveryAction{
+			{Type: mgr.ServiceRestart, Delay: time.Second},
+			{Type: mgr.ServiceRestart, Delay: 5 * time.Second},
+			{Type: mgr.ServiceRestart, Delay: 30 * time.Second},
+		}, resetAfter),
+		s.SetRecoveryActionsOnNonCrashFailures(true),
+		windows.ChangeServiceConfig2(s.Handle, windows.SERVICE_CONFIG_PRESHUTDOWN_INFO,
+			(*byte)(unsafe.Pointer(&waitMS))),
+	)
+}
+
+// OpenFirewall records its rules in the registry, because netsh can only delete a rule by its exact name.
+func (manager) OpenFirewall(ctx context.Context, r host.Registration, o *host.Outcome) {
+	const value = "FirewallRules"
+	netsh := firewall(func(action, name string, args ...string) bool {
+		dir, err := windows.GetSystemDirectory()
+		if err == nil {
+			args = append([]string{"advfirewall", "firewall", action, "rule", "name=" + name}, args...)
+			_, err = host.Run(ctx, filepath.Join(dir, "netsh.exe"), args...)
+		}
+		return err == nil
+	})
+	stored, _ := settings{}.Read()
+	old := splitLines(stored[value].Value)
+	if current := netsh.update(old, firewallRules(r), o); !slices.Equal(old, current) {
+		if err := (settings{}).Write(map[string]string{value: joinLines(current)}); err != nil {
+			o.Notef("cannot record the firewall rules, so an uninstall may leave them behind: %v", err)
 		}
 	}
-	return who + " can change " + program
+}
+
+func (m manager) Restart(ctx context.Context, name string) error {
+	if err := m.Stop(ctx, name); err != nil {
+		return err
+	}
+	err := withService(name, windows.SERVICE_START, func(s *mgr.Service) error { return s.Start() })
+	if err == nil && settledState(ctx, name) != svc.Running {
+		return errors.New("it exited or timed out")
+	}
+	return err
+}
+
+func (manager) Stop(ctx context.Context, name string) error {
+	stopped := func() bool { return settledState(ctx, name) == svc.Stopped }
+	if stopped() {
+		return nil
+	}
+	err := withService(name, windows.SERVICE_STOP, func(s *mgr.Service) error {
+		_, err := s.Control(svc.Stop)
+		return err
+	})
+	if !host.Poll(ctx, stopTimeout+waitHint, stopped) {
+		return errors.Join(errors.New("timed out waiting for the service to stop"), err)
+	}
+	return nil
+}
+
+func (m manager) Unregister(ctx context.Context, name string, o *host.Outcome) error {
+	switch err := withService(name, windows.DELETE, (*mgr.Service).Delete); {
+	case err == nil:
+		o.Changef("removed %s", name)
+	case errors.Is(err, windows.ERROR_SERVICE_DOES_NOT_EXIST), errors.Is(err, windows.ERROR_SERVICE_MARKED_FOR_DELETE):
+	default:
+		return fmt.Errorf("cannot remove the service %s: %w", name, err)
+	}
+	_ = eventlog.Remove(name)                   // The source may not exist.
+	m.OpenFirewall(ctx, host.Registration{}, o) // No ports means no rules.
+	return nil
 }

@@ -50,8 +50,8 @@ func TestServiceOfBareProgram(t *testing.T) {
 	l.same("nothing was changed", l.try(1, "systemctl list-unit-files --no-legend 'pace-node*'; ls /etc/default/pace-node /var/lib/pace-node 2>/dev/null; id -u pace-node 2>/dev/null"), "")
 
 	l.same("installed", l.changed(1, "--install-service --fleet-seed=10.79.0.77 --fleet-seed=[fd00::1]:6674 --label='site=main hall'"),
-		"the account pace-node is made\n/etc/default/pace-node holds PACE_LABEL, PACE_FLEET_SEED\n/etc/systemd/system/pace-node.service runs /usr/local/bin/pace-node\n"+
-			"pace-node.service is enabled\npace-node.service is started")
+		"created the account pace-node\nstored PACE_LABEL, PACE_FLEET_SEED in /etc/default/pace-node\nset /etc/systemd/system/pace-node.service to run /usr/local/bin/pace-node\n"+
+			"enabled pace-node\nstarted pace-node")
 	l.same("state", l.run(1, "systemctl is-active pace-node; systemctl is-enabled pace-node; stat -c '%a %U %G' /var/lib/pace-node /var/lib/pace-node/node-key /run/pace-node/admin.sock"),
 		"active\nenabled\n700 pace-node pace-node\n600 pace-node pace-node\n660 pace-node pace-admin")
 	before := l.node(1)
@@ -72,7 +72,7 @@ func TestServiceOfBareProgram(t *testing.T) {
 	l.same("the process", l.run(1, "systemctl show -p InvocationID --value pace-node"), process)
 	l.same("as a document", l.run(1, "pace-node --install-service --json | grep -o '\"changed\":\\[\\]'"), `"changed":[]`)
 
-	l.same("another setting", l.changed(1, "--install-service --name=x --log-level=debug"), "/etc/default/pace-node holds PACE_NAME, PACE_LOG_LEVEL\npace-node.service is restarted")
+	l.same("another setting", l.changed(1, "--install-service --name=x --log-level=debug"), "stored PACE_NAME, PACE_LOG_LEVEL in /etc/default/pace-node\nrestarted pace-node")
 	l.stays("after a restart", 1, before)
 	// The journal has the severities; the lines have neither time nor level.
 	l.same("priority and fields", l.until(1, patience,
@@ -81,7 +81,7 @@ func TestServiceOfBareProgram(t *testing.T) {
 
 	// Another version in its place.
 	l.run(1, "cp /usr/local/bin/pace-node /usr/local/bin/.new && mv /usr/local/bin/.new /usr/local/bin/pace-node")
-	l.same("a replaced program", l.changed(1, "--install-service"), "pace-node.service is restarted")
+	l.same("a replaced program", l.changed(1, "--install-service"), "restarted pace-node")
 	l.run(1, "systemctl kill --kill-who=main -s KILL pace-node")
 	l.until(1, patience, "test $(systemctl show -p NRestarts --value pace-node) = 1 && systemctl -q is-active pace-node")
 
@@ -95,14 +95,14 @@ func TestServiceOfBareProgram(t *testing.T) {
 	if !strings.Contains(said, "did not start") || !strings.Contains(said, "10.9.9.9:6674") || !strings.Contains(said, "status 1") {
 		t.Errorf("an address of another machine: %s", said)
 	}
-	l.same("mended", l.changed(1, "--install-service --listen=:6674"), "/etc/default/pace-node holds PACE_LISTEN\npace-node.service is started")
+	l.same("mended", l.changed(1, "--install-service --listen=:6674"), "stored PACE_LISTEN in /etc/default/pace-node\nstarted pace-node")
 	l.run(1, "echo PACE_LISTEN=nonsense >>/etc/default/pace-node")
 	if said := l.try(1, "pace-node --install-service; echo status $?"); !strings.Contains(said, "/etc/default/pace-node line") || !strings.Contains(said, "status 78") {
 		t.Errorf("settings that the service refuses: %s", said)
 	}
 
 	// Whatever stands in the settings, it can be removed.
-	l.same("removed", l.changed(1, "--uninstall-service"), "pace-node.service is stopped\npace-node.service is disabled\n/etc/systemd/system/pace-node.service is removed")
+	l.same("removed", l.changed(1, "--uninstall-service"), "stopped pace-node\ndisabled pace-node\nremoved /etc/systemd/system/pace-node.service")
 	l.same("left", l.try(1, "systemctl list-unit-files --no-legend 'pace-node*'; pidof pace-node; ls /etc/systemd/system/pace-node.service 2>/dev/null; ls /etc/default/pace-node /var/lib/pace-node/node-key"),
 		"/etc/default/pace-node\n/var/lib/pace-node/node-key")
 	l.same("removed again", l.changed(1, "--uninstall-service"), nothing)
@@ -112,8 +112,8 @@ func TestServiceOfBareProgram(t *testing.T) {
 
 	// Another name and another place, remembered.
 	l.same("another name", l.changed(1, "--install-service --service-name=corp-pace --state-dir=/srv/pace"),
-		"/etc/default/pace-node holds PACE_STATE_DIR, PACE_SERVICE_NAME\n/srv/pace is made, for the account pace-node\n/etc/systemd/system/corp-pace.service runs /usr/local/bin/pace-node\n"+
-			"corp-pace.service is enabled\ncorp-pace.service is started")
+		"stored PACE_STATE_DIR, PACE_SERVICE_NAME in /etc/default/pace-node\ncreated /srv/pace\nset /etc/systemd/system/corp-pace.service to run /usr/local/bin/pace-node\n"+
+			"enabled corp-pace\nstarted corp-pace")
 	l.same("its state", l.run(1, "stat -c '%a %U' /srv/pace /srv/pace/node-key"), "700 pace-node\n600 pace-node")
 	if said := l.try(1, "pace-node --install-service --service-name=pace-node; echo status $?"); !strings.Contains(said, "registered as corp-pace") || !strings.Contains(said, "status 1") {
 		t.Errorf("a second service: %s", said)
@@ -128,8 +128,8 @@ func TestServiceOfBareProgram(t *testing.T) {
 	l.writeScript("apply", "touch /root/applied")
 	l.run(1, pushSite+" && test -e /root/applied")
 	l.same("its removal", l.changed(1, "--uninstall-service"),
-		"corp-pace.service is stopped\npace-node-bundle.socket is stopped\ncorp-pace.service is disabled\n"+
-			"/etc/systemd/system/corp-pace.service is removed")
+		"stopped corp-pace\nstopped pace-node-bundle.socket\ndisabled corp-pace\n"+
+			"removed /etc/systemd/system/corp-pace.service")
 }
 
 // TestServiceBesideThePackage: a packaged unit is enabled, and never hidden.
@@ -141,7 +141,7 @@ func TestServiceBesideThePackage(t *testing.T) {
 	before := l.node(1)
 	l.run(1, "DEBIAN_FRONTEND=noninteractive dpkg --force-confold -i /root/"+newVersion+".deb")
 	l.same("hidden by the earlier one", l.run(1, "systemctl show -p FragmentPath --value pace-node"), "/etc/systemd/system/pace-node.service")
-	l.same("shown", l.changed(1, "--install-service"), "/etc/systemd/system/pace-node.service is removed: it hid the package's unit\npace-node.service is restarted")
+	l.same("shown", l.changed(1, "--install-service"), "removed /etc/systemd/system/pace-node.service\nrestarted pace-node")
 	unit := l.run(1, "systemctl show -p FragmentPath --value pace-node")
 	if !strings.HasSuffix(unit, "lib/systemd/system/pace-node.service") || strings.HasPrefix(unit, "/etc") {
 		t.Errorf("the unit is %s", unit)
@@ -149,14 +149,14 @@ func TestServiceBesideThePackage(t *testing.T) {
 	l.stays("beside the package", 1, before)
 	l.same("again", l.changed(1, "--install-service"), nothing)
 	l.run(1, "systemctl disable --now pace-node")
-	l.same("disabled, and asked for", l.changed(1, "--install-service --name=late"), "/etc/default/pace-node holds PACE_NAME\npace-node.service is enabled\npace-node.service is started")
+	l.same("disabled, and asked for", l.changed(1, "--install-service --name=late"), "stored PACE_NAME in /etc/default/pace-node\nenabled pace-node\nstarted pace-node")
 	l.same("not hidden", l.run(1, "systemctl show -p FragmentPath --value pace-node; systemctl is-enabled pace-node"), unit+"\nenabled")
 	for _, flags := range []string{"--service-name=other", "--state-dir=/srv/x"} {
 		if said := l.try(1, "pace-node --install-service "+flags+"; echo status $?"); !strings.Contains(said, "package") || !strings.Contains(said, "status 1") {
 			t.Errorf("%s beside the package: %s", flags, said)
 		}
 	}
-	l.same("switched off", l.changed(1, "--uninstall-service"), "pace-node.service is stopped\npace-node.service is disabled")
+	l.same("switched off", l.changed(1, "--uninstall-service"), "stopped pace-node\ndisabled pace-node")
 	l.same("the package stays", l.try(1, "systemctl is-enabled pace-node; systemctl is-active pace-node; dpkg -s pace-node | grep ^Status; ls /var/lib/pace-node/node-key"),
 		"disabled\ninactive\nStatus: install ok installed\n/var/lib/pace-node/node-key")
 	l.run(1, "systemctl mask pace-node")
@@ -172,7 +172,7 @@ func TestServiceWithoutSystemd(t *testing.T) {
 	l.bare(1)
 	const inside = "unshare -m -n -p --fork --mount-proc sh -euc 'ip link set lo up; mount -t tmpfs none /run; "
 	said := l.run(1, inside+"pace-node --install-service --name=image'")
-	if !strings.Contains(said, "pace-node.service is enabled") || !strings.Contains(said, "next boot") {
+	if !strings.Contains(said, "enabled pace-node") || !strings.Contains(said, "next boot") {
 		t.Errorf("in an image: %s", said)
 	}
 	l.same("no key is made", l.try(1, "ls /var/lib/pace-node/node-key 2>/dev/null; systemctl is-active pace-node"), "inactive")
@@ -184,8 +184,8 @@ func TestServiceWithoutSystemd(t *testing.T) {
 	said = l.run(1, inside+"mount --bind /dev/null /usr/bin/systemctl; "+
 		"pace-node --install-service; for i in $(seq 1200); do pacectl node >/dev/null 2>&1 && break; sleep 0.1; done; pacectl node | grep ^mode; service pace-node status; ls -l /etc/rc2.d/S50pace-node; "+
 		"pace-node --install-service; pace-node --install-service --name=y; pacectl --version; pace-node --uninstall-service; ls /etc/init.d/pace-node /etc/rc2.d/S50pace-node 2>&1 || true; ps ax | grep -c [/]usr/local/bin/pace-node || true'")
-	for _, want := range []string{"/etc/init.d/pace-node runs /usr/local/bin/pace-node", "pace-node is started", "solitary", "Running", "S50pace-node -> /etc/init.d/pace-node", nothing,
-		"pace-node is restarted", "pace-node is stopped", "/etc/init.d/pace-node is removed", "cannot access '/etc/init.d/pace-node'", "cannot access '/etc/rc2.d/S50pace-node'"} {
+	for _, want := range []string{"set /etc/init.d/pace-node to run /usr/local/bin/pace-node", "started pace-node", "solitary", "Running", "S50pace-node -> /etc/init.d/pace-node", nothing,
+		"restarted pace-node", "stopped pace-node", "removed /etc/init.d/pace-node", "cannot access '/etc/init.d/pace-node'", "cannot access '/etc/rc2.d/S50pace-node'"} {
 		if !strings.Contains(said, want) {
 			t.Errorf("by System V's scripts: there is no %q in\n%s", want, said)
 		}

@@ -71,7 +71,7 @@ func (w *wine) healthy(when string) {
 	}
 }
 
-const nothing = "nothing: all is as it was asked for"
+const nothing = "nothing"
 
 // TestWineService is the life of the service: registered with settings, asked for twice, stopped, started, changed, after a
 // restart of the machine, refused its settings, mended, removed.
@@ -95,10 +95,10 @@ pin -$`); !want.MatchString(surfaces) {
 	}
 
 	w.says("changed", []string{
-		`HKLM\Software\Pace\Node holds PACE_NAME, PACE_LABEL, PACE_FLEET_SEED, PACE_DISCOVERY_REPLY_PORT`,
-		`the service PaceNode runs ` + wineNode,
-		`the firewall has the rule "PaceNode node tcp/6674"`, `the firewall has the rule "PaceNode raft tcp/6680"`,
-		`the firewall has the rule "PaceNode discovery-beacon udp/6681"`, `the firewall has the rule "PaceNode discovery-reply udp/6682"`, "the service PaceNode is started",
+		`stored PACE_NAME, PACE_LABEL, PACE_FLEET_SEED, PACE_DISCOVERY_REPLY_PORT in HKLM\Software\Pace\Node`,
+		`set PaceNode to run ` + wineNode,
+		`added the firewall rule "PaceNode node tcp/6674"`, `added the firewall rule "PaceNode raft tcp/6680"`,
+		`added the firewall rule "PaceNode discovery-beacon udp/6681"`, `added the firewall rule "PaceNode discovery-reply udp/6682"`, "started PaceNode",
 	}, "--install-service", "--name=win one", `--label=site=main hall "1"`, "--discovery-reply-port=6682", "--fleet-seed=[::1]:6674", "--fleet-seed=10.0.0.9")
 	w.untilSays(wineReady, "RUNNING", "sc", "query", "PaceNode")
 	w.healthy("installed")
@@ -155,9 +155,9 @@ pin -$`); !want.MatchString(surfaces) {
 	}
 
 	// Another port: one restart, one other rule, and the old one goes.
-	w.says("changed", []string{`HKLM\Software\Pace\Node holds PACE_LISTEN, PACE_FIREWALL_ALLOW`, `the firewall has the rule "PaceNode node tcp/7000"`,
-		`the firewall has the rule "PaceNode raft tcp/6680"`, `the firewall has the rule "PaceNode discovery-beacon udp/6681"`, `the firewall has the rule "PaceNode discovery-reply udp/6682"`,
-		`the firewall's rule "PaceNode node tcp/6674" is gone`, "the service PaceNode is restarted"}, "--install-service", "--listen=:7000", "--firewall-allow=10.0.0.0/8", "--firewall-allow=fd00::1")
+	w.says("changed", []string{`stored PACE_LISTEN, PACE_FIREWALL_ALLOW in HKLM\Software\Pace\Node`, `added the firewall rule "PaceNode node tcp/7000"`,
+		`added the firewall rule "PaceNode raft tcp/6680"`, `added the firewall rule "PaceNode discovery-beacon udp/6681"`, `added the firewall rule "PaceNode discovery-reply udp/6682"`,
+		`removed the firewall rule "PaceNode node tcp/6674"`, "restarted PaceNode"}, "--install-service", "--listen=:7000", "--firewall-allow=10.0.0.0/8", "--firewall-allow=fd00::1")
 	for _, rule := range w.lines(`C:\netsh-rules.txt`) {
 		if !strings.Contains(rule, "|remoteip=10.0.0.0/8,fd00::1/128|") || strings.Contains(rule, "6674") {
 			t.Errorf("%s", rule)
@@ -181,13 +181,13 @@ pin -$`); !want.MatchString(surfaces) {
 		!strings.Contains(said, `HKLM\Software\Pace\Node: invalid PACE_LISTEN`) {
 		t.Errorf("status %d: %s", code, said)
 	}
-	w.says("changed", []string{`HKLM\Software\Pace\Node holds PACE_LISTEN`, `the firewall has the rule "PaceNode node tcp/6674"`, `the firewall's rule "PaceNode node tcp/7000" is gone`, "the service PaceNode is started"},
+	w.says("changed", []string{`stored PACE_LISTEN in HKLM\Software\Pace\Node`, `added the firewall rule "PaceNode node tcp/6674"`, `removed the firewall rule "PaceNode node tcp/7000"`, "started PaceNode"},
 		"--install-service", "--listen=:6674")
 
 	// Whatever stands in the settings, the service can be removed; settings, state and key stay.
 	w.run("reg", "add", `HKLM\Software\Pace\Node`, "/v", "PACE_LISTEN", "/d", "nonsense", "/f")
-	gone := w.says("changed", []string{"the service PaceNode is stopped", "the service PaceNode is removed", `the firewall's rule "PaceNode node tcp/6674" is gone`, `the firewall's rule "PaceNode raft tcp/6680" is gone`,
-		`the firewall's rule "PaceNode discovery-beacon udp/6681" is gone`, `the firewall's rule "PaceNode discovery-reply udp/6682" is gone`}, "--uninstall-service")
+	gone := w.says("changed", []string{"stopped PaceNode", "removed PaceNode", `removed the firewall rule "PaceNode node tcp/6674"`, `removed the firewall rule "PaceNode raft tcp/6680"`,
+		`removed the firewall rule "PaceNode discovery-beacon udp/6681"`, `removed the firewall rule "PaceNode discovery-reply udp/6682"`}, "--uninstall-service")
 	if !strings.Contains(gone, "state-dir C:\\ProgramData\\pace-node\nsettings HKLM\\Software\\Pace\\Node") {
 		t.Errorf("%s", gone)
 	}
@@ -250,7 +250,7 @@ func TestWineServiceOfAnotherName(t *testing.T) {
 		time.Sleep(100 * time.Millisecond) // a poll of another system: there is nothing to wait on
 	}
 	said, code = w.try(wineNode, "--install-service")
-	if code != 1 || !strings.Contains(said, "is registered and does not run") || !strings.Contains(said, "source PaceNode") {
+	if code != 1 || !strings.Contains(said, "did not start") || !strings.Contains(said, "source PaceNode") {
 		t.Errorf("a port that is taken: status %d: %s", code, said)
 	}
 	if said := w.untilSays(wineReady, "STOPPED", "sc", "query", "PaceNode"); !strings.Contains(said, "SERVICE_EXIT_CODE  : 1 ") {

@@ -1,13 +1,10 @@
-// Command checksettings is what the Windows package asks before it changes anything: checksettings NAME=VALUE judges one
-// setting as pace-node --check-arguments does, ends with that status, and says in the Application log why it refuses.
+// Command checksettings validates one NAME=VALUE setting before the Windows package changes anything.
+// It reports errors in the Application log, and must never open a window.
 //
-// Its one job is to get the value whole: everything behind NAME= up to the end of the command line is the value, with
-// quotes, blanks and backslashes as they are, since Windows Installer can't quote what it puts into a command line. It must
-// never open a window: Windows Installer runs it, with nobody there to see one.
+// The value is the raw rest of the command line, because Windows Installer cannot quote arguments.
 package main
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -17,7 +14,7 @@ import (
 
 func main() { os.Exit(check(commandLine(), report)) }
 
-// check judges the setting of a command line, program included, and returns the exit status. refused is told why not.
+// check validates the setting in a command line and returns the exit status. It passes any error to refused.
 func check(line string, refused func(string)) int {
 	setting := argument(line)
 	_, _, err := config.Parse([]string{"--check-arguments", setting}, nil, nil, nil)
@@ -26,14 +23,10 @@ func check(line string, refused func(string)) int {
 	}
 	refused(fmt.Sprintf("Cannot install, and nothing was changed: %s\nTo test a setting, run for example: "+
 		"pace-node --check-arguments PACE_FLEET_SEED=host.example:6674", err))
-	var coded interface{ ExitCode() int }
-	if errors.As(err, &coded) {
-		return coded.ExitCode()
-	}
-	return config.ExitFailed
+	return config.ExitConfig
 }
 
-// argument is what stands behind the program's name, up to the end of the line.
+// argument returns the command line without the program's name.
 func argument(line string) string {
 	if rest, quoted := strings.CutPrefix(line, `"`); quoted {
 		_, line, _ = strings.Cut(rest, `"`)

@@ -12,7 +12,7 @@ func TestCheck(t *testing.T) {
 	for _, c := range []struct {
 		line   string
 		status int
-		says   string // "" = nothing is refused
+		want   string // "" = nothing is refused
 	}{
 		{program + ` PACE_FLEET_SEED=fleet.example`, config.ExitOK, ""},
 		{`"` + program + `" PACE_FLEET_SEED=fleet.example`, config.ExitOK, ""},
@@ -33,13 +33,13 @@ func TestCheck(t *testing.T) {
 		{program, config.ExitConfig, "unexpected argument"},
 		{`"` + program, config.ExitConfig, "unexpected argument"},
 	} {
-		said := ""
-		status := check(c.line, func(text string) { said += text })
-		if status != c.status || (said != "") != (c.says != "") || !strings.Contains(said, c.says) {
-			t.Errorf("%s: status %d, want %d; said %q, want %q", c.line, status, c.status, said, c.says)
+		logged := ""
+		status := check(c.line, func(text string) { logged += text })
+		if status != c.status || (logged != "") != (c.want != "") || !strings.Contains(logged, c.want) {
+			t.Errorf("%s: status %d, want %d; logged %q, want %q", c.line, status, c.status, logged, c.want)
 		}
-		if c.status != config.ExitOK && !strings.Contains(said, "nothing was changed") {
-			t.Errorf("%s: said %q", c.line, said)
+		if c.status != config.ExitOK && !strings.Contains(logged, "nothing was changed") {
+			t.Errorf("%s: logged %q", c.line, logged)
 		}
 	}
 }

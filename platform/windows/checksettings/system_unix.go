@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// commandLine puts the words together again, so that the program can be tried where there is no Windows.
+// commandLine joins the arguments, for testing on other systems.
 func commandLine() string { return strings.Join(os.Args, " ") }
 
 func report(text string) { fmt.Fprintln(os.Stderr, text) }

@@ -10,15 +10,15 @@ const (
 	eventID = 1
 )
 
-// commandLine is this process's, as it was given.
+// commandLine returns the unparsed command line.
 func commandLine() string { return windows.UTF16PtrToString(windows.GetCommandLine()) }
 
-// report writes to the Application log. Where that is not to be had, the exit status has to do.
+// report writes to the Application log. If that fails, the exit status still reports the error.
 func report(text string) {
 	log, err := eventlog.Open(source)
 	if err != nil {
 		return
 	}
 	defer log.Close()
-	log.Error(eventID, text) // nobody is there to be told of a failure
+	log.Error(eventID, text)
 }

@@ -1,0 +1,52 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+)
+
+const (
+	nftDrops = `{"nftables":[{"metainfo":{"version":"1.1"}},{"table":{"family":"inet","name":"fw"}},
+		{"chain":{"family":"inet","table":"fw","name":"out","hook":"output","policy":"drop"}},
+		{"chain":{"family":"inet","table":"fw","name":"in","hook":"input","policy":"accept"}},
+		{"rule":{"family":"inet","table":"fw","chain":"in","expr":[{"match":{}},{"drop":null}]}}]}`
+	nftPolicy = `{"nftables":[
+		{"chain":{"family":"ip","table":"filter","name":"INPUT","hook":"input","policy":"drop"}}]}`
+	nftCounts = `{"nftables":[{"chain":{"family":"inet","table":"seen","name":"in","hook":"input","policy":"accept"}},
+		{"rule":{"family":"inet","table":"seen","chain":"in","expr":[{"counter":{}},{"accept":null}]}},
+		{"rule":{"family":"inet","table":"seen","chain":"other","expr":[{"drop":null}]}}]}`
+)
+
+func TestDetectFirewall(t *testing.T) {
+	type outputs = map[string]string // by command; other commands fail
+	const nft, firewalld, mac = "nft -j list ruleset", "firewall-cmd --state", macFirewall + " --getglobalstate"
+	for _, c := range []struct {
+		goos, want string
+		outputs    outputs
+	}{
+		{"linux", "{firewalld false []}", outputs{firewalld: "", nft: nftDrops}},
+		{"linux", "{firewalld true []}", outputs{firewalld: "", "firewall-cmd --query-service=pace-node": ""}},
+		{"linux", "{ufw false []}", outputs{"ufw status": "Status: active\n22/tcp ALLOW"}},
+		{"linux", "{ufw true []}", outputs{"ufw status": "Status: active\npace-node ALLOW"}},
+		{"linux", "{nft false [inet fw in]}", outputs{"ufw status": "Status: inactive", nft: nftDrops}},
+		{"linux", "{nft false [ip filter INPUT]}", outputs{nft: nftPolicy}},
+		{"linux", "{ false []}", outputs{nft: nftCounts, "iptables -S INPUT": "-P INPUT ACCEPT"}},
+		{"linux", "{iptables false []}", outputs{nft: "{", "iptables -S INPUT": "-P INPUT DROP"}},
+		{"windows", "{windows false []}", nil},
+		{"darwin", "{ false []}", outputs{mac: "Firewall is disabled."}},
+		{"darwin", "{macos true [/pace-node]}", outputs{mac: "enabled", macFirewall + " --listapps": "1 : /pace-node"}},
+	} {
+		run := func(_ context.Context, program string, args ...string) (string, error) {
+			if out, known := c.outputs[program+" "+strings.Join(args, " ")]; known {
+				return out, nil
+			}
+			return "", errors.New("no such program")
+		}
+		if got := fmt.Sprint(detectFirewall(t.Context(), c.goos, "/pace-node", run)); got != c.want {
+			t.Errorf("%v: got %s, want %s", c.outputs, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,144 @@
+package host
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"pace-node/internal/config"
+)
+
+// Setting is a stored value and its location.
+type Setting = config.Stored
+
+// SettingsStore holds the service's settings. String names it for people.
+type SettingsStore interface {
+	Read() (map[string]Setting, error)
+	Write(values map[string]string) error // keeps all other settings
+	String() string
+}
+
+// EnvFile is a SettingsStore in the format of systemd's EnvironmentFile: NAME=value lines, with shell quoting and no
+// expansion. A missing file is empty.
+type EnvFile struct {
+	Path string
+	Mode fs.FileMode // of a new file
+}
+
+// envPart matches one part of a value: a quoted string, an escaped character or a plain one.
+const envPart = `(?s:'[^']*'|"(?:[^"\\]|\\.)*"|\\(?:.|$)|[^'"\\\n])`
+
+var (
+	envComment    = regexp.MustCompile(`^[ \t]*(?:[#;].*)?(?:\n|$)`)
+	envAssignment = regexp.MustCompile(
+		`^[ \t]*(?:export +)?([A-Za-z_]\w*)[ \t]*=[ \t]*(` + envPart + `*?)[ \t]*(?:\n|$)`)
+	envParts       = regexp.MustCompile(envPart)
+	carriageReturn = regexp.MustCompile(`\r+(\n|$)`)
+
+	envEscaper   = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "$", `\$`, "`", "\\`")
+	envUnescaper = strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\$`, "$", "\\`", "`", "\\\n", "")
+)
+
+// envEntry is an assignment, which may span lines, or a comment or blank line, which has no key.
+type envEntry struct {
+	text, key string
+	Setting
+}
+
+func (f EnvFile) String() string { return f.Path }
+
+func (f EnvFile) parse() (entries []envEntry, err error) {
+	data, err := os.ReadFile(f.Path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	if len(data) > 1<<20 || !utf8.Valid(data) {
+		return nil, fmt.Errorf("%s: expected at most 1 MiB of UTF-8 text", f)
+	}
+	text := strings.TrimPrefix(carriageReturn.ReplaceAllString(string(data), "$1"), "\ufeff")
+	for line := 1; text != ""; {
+		entry := envEntry{text: envComment.FindString(text)}
+		entry.Where = fmt.Sprintf("%s line %d", f, line)
+		if m := envAssignment.FindStringSubmatch(text); m != nil {
+			entry.text, entry.key, entry.Value = m[0], m[1], envParts.ReplaceAllStringFunc(m[2], unquote)
+		} else if entry.text == "" {
+			return nil, fmt.Errorf("%s: expected NAME=value, with all quotation marks closed", entry.Where)
+		}
+		entries = append(entries, entry)
+		text, line = text[len(entry.text):], line+strings.Count(entry.text, "\n")
+	}
+	return entries, nil
+}
+
+func unquote(part string) string {
+	switch part[0] {
+	case '\'':
+		return part[1 : len(part)-1]
+	case '"':
+		return envUnescaper.Replace(part[1 : len(part)-1])
+	case '\\':
+		return strings.TrimPrefix(part[1:], "\n")
+	}
+	return part
+}
+
+// Read returns the last value of each name.
+func (f EnvFile) Read() (map[string]Setting, error) {
+	entries, err := f.parse()
+	settings := map[string]Setting{}
+	for _, entry := range entries {
+		settings[entry.key] = entry.Setting
+	}
+	delete(settings, "")
+	return settings, err
+}
+
+// Write replaces each name's first assignment or "#NAME=" placeholder, or else appends a line. It keeps comments.
+func (f EnvFile) Write(values map[string]string) error {
+	entries, err := f.parse()
+	if err != nil {
+		return err
+	}
+	text, pending := "", maps.Clone(values)
+	for _, entry := range entries {
+		key := entry.key
+		if key == "" && strings.HasSuffix(entry.text, "=\n") {
+			key = strings.Trim(entry.text, "# =\n")
+		}
+		if value, ok := pending[key]; ok {
+			text += envLine(key, value)
+			delete(pending, key)
+		} else if _, replaced := values[entry.key]; !replaced {
+			text += strings.TrimSuffix(entry.text, "\n") + "\n"
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(pending)) {
+		if strings.HasSuffix(text, "\\\n") {
+			text += "\n" // Otherwise the last line would continue into the new one.
+		}
+		text += envLine(key, pending[key])
+	}
+
+	if target, err := filepath.EvalSymlinks(f.Path); err == nil {
+		f.Path = target
+	}
+	if info, err := os.Stat(f.Path); err == nil {
+		f.Mode = info.Mode().Perm()
+	}
+	_, err = UpdateFile(f.Path, text, f.Mode)
+	return err
+}
+
+func envLine(key, value string) string {
+	if ShellQuote(value) != value {
+		value = `"` + envEscaper.Replace(value) + `"`
+	}
+	return key + "=" + value + "\n"
+}

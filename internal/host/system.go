@@ -1,0 +1,77 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	"pace-node/internal/statedir"
+)
+
+// Runner is the type of Run, which tests replace.
+type Runner func(ctx context.Context, program string, args ...string) (string, error)
+
+// Run runs a system tool in the C locale and returns its trimmed output. Any exit status but 0 is an error.
+func Run(ctx context.Context, program string, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute) // systemd waits 90 s for a service to start
+	defer cancel()
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Env = append(os.Environ(), "LC_ALL=C", "SYSTEMD_COLORS=0")
+	cmd.WaitDelay = time.Second
+	out, err := cmd.Output()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		reason, _, _ := strings.Cut(string(exit.Stderr), "\n")
+		err = fmt.Errorf("%s: %w: %s", cmd, err, reason)
+	}
+	return strings.TrimSpace(string(out)), err
+}
+
+// Poll calls done until it returns true, and reports whether that happened in time.
+func Poll(ctx context.Context, timeout time.Duration, done func() bool) bool {
+	for deadline := time.Now().Add(timeout); !done(); time.Sleep(200 * time.Millisecond) {
+		if ctx.Err() != nil || time.Now().After(deadline) {
+			return false
+		}
+	}
+	return true
+}
+
+// Exists reports whether a file exists. It follows links.
+func Exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// FileContains reports whether a file is readable and contains text.
+func FileContains(path, text string) bool {
+	data, _ := os.ReadFile(path)
+	return strings.Contains(string(data), text)
+}
+
+// UpdateFile replaces a file atomically, unless it already has this content.
+func UpdateFile(path, content string, mode fs.FileMode) (changed bool, err error) {
+	if old, err := os.ReadFile(path); err == nil && string(old) == content {
+		return false, nil
+	}
+	if err = os.MkdirAll(filepath.Dir(path), 0o755); err == nil {
+		err = statedir.WriteFileAtomic(path, []byte(content), mode, nil)
+	}
+	return err == nil, err
+}
+
+var shellWord = regexp.MustCompile(`^[\w./:@%+=,-]+$`)
+
+// ShellQuote returns s as one word for a POSIX shell.
+func ShellQuote(s string) string {
+	if shellWord.MatchString(s) {
+		return s
+	}
+	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+}

@@ -1,0 +1,46 @@
+package machine
+
+import (
+	"context"
+	"net"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	"pace-node/internal/transport"
+)
+
+// Dial connects to another machine with this machine's key.
+// It sends no Hello, because a second session that does would look like a clone.
+func (m *Machine) Dial(ctx context.Context, endpoint string) (api.Transport, error) {
+	_, key, err := m.readKey()
+	if err != nil {
+		return nil, &api.Failure{Code: "failed",
+			Reason: "cannot load this machine's key to contact the other machine: " + err.Error(),
+			Remedy: "Run this on a voter, as an administrator.", Exit: config.ExitFailed}
+	}
+	hub := transport.NewHub(transport.HubConfig{Key: key, Handler: NoHandler{}})
+	session, err := hub.Dial(ctx, endpoint, nil)
+	if err != nil {
+		hub.Close()
+		return nil, err
+	}
+	return connection{session, hub}, nil
+}
+
+// connection is a session that owns its hub.
+type connection struct {
+	*transport.Session
+	hub *transport.Hub
+}
+
+func (c connection) Close() error {
+	c.hub.Close()
+	return nil
+}
+
+// NoHandler is a transport.Handler that answers no requests.
+type NoHandler struct{}
+
+func (NoHandler) ServeStream(context.Context, *transport.Session, net.Conn) {}
+func (NoHandler) SessionOpened(*transport.Session)                          {}
+func (NoHandler) SessionClosed(*transport.Session, error)                   {}

@@ -1,0 +1,85 @@
+//go:build unix
+
+package darwin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"time"
+
+	"pace-node/internal/host"
+)
+
+// These must match the files in packaging/macos.
+const (
+	serviceName     = "io.pace.node"
+	stateDir        = "/Library/Application Support/pace-node"
+	packagedProgram = "/opt/pace-node/bin/pace-node"
+	logFile         = "/var/log/pace-node.log"
+	maxLogSize      = 10 << 20
+)
+
+type system struct {
+	host.Defaults
+	host.Service
+}
+
+// New returns this machine's Host.
+func New() host.Host {
+	return system{Service: host.Service{
+		Manager:     launchd{run: host.Run},
+		Settings:    host.EnvFile{Path: stateDir + "/pace-node.env", Mode: 0o600},
+		DefaultName: serviceName,
+		DefaultDir:  stateDir,
+		Privileged:  os.Geteuid() == 0,
+	}}
+}
+
+func (s system) Ordinary() bool { return !s.Privileged }
+
+func (system) StateDir(user bool) string {
+	if !user {
+		return stateDir
+	}
+	if home, err := os.UserHomeDir(); err == nil {
+		return home + stateDir
+	}
+	return ""
+}
+
+func (s system) StoredSettings() (map[string]host.Setting, error) {
+	settings, err := s.Settings.Read()
+	if errors.Is(err, fs.ErrPermission) && s.Ordinary() {
+		return nil, nil // Only root can open the folder, and a user's own node does not need it.
+	}
+	return settings, err
+}
+
+// RunService also rotates the daemon's log, unless the package's job does.
+func (s system) RunService(run func(context.Context) error, _ func(error) int) error {
+	if s.Privileged && os.Getppid() == 1 && !host.Exists(launchd{}.plist(serviceName+".rotate")) {
+		go func() {
+			for ; ; time.Sleep(time.Hour) {
+				if err := rotateLog(logFile); err != nil {
+					fmt.Fprintln(os.Stderr, "pace-node: cannot rotate the log:", err)
+				}
+			}
+		}()
+	}
+	return host.RunUnderSignals(run)
+}
+
+// rotateLog copies and truncates a large log, because launchd keeps it open. On a full disk, it only truncates.
+func rotateLog(path string) error {
+	if info, err := os.Lstat(path); err != nil || info.Size() <= maxLogSize {
+		return nil
+	}
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(os.WriteFile(path+".0", data, 0o600), os.Truncate(path, 0))
+}

@@ -1,0 +1,182 @@
+//go:build unix
+
+package darwin
+
+import (
+	"context"
+	"errors"
+	"html"
+	"os"
+	"regexp"
+	"strings"
+	"time"
+
+	"pace-node/internal/host"
+	"pace-node/packaging"
+)
+
+const (
+	launchctl = "/bin/launchctl"
+	firewall  = "/usr/libexec/ApplicationFirewall/socketfilterfw"
+
+	startTimeout = 10 * time.Second
+	stopTimeout  = 40 * time.Second // twice the plist's ExitTimeOut
+
+	// plistMark is in the plist that --install-service writes. No other plist is ever changed or removed.
+	plistMark = "<!-- Written by pace-node's install-service. -->\n"
+)
+
+var plistProgram = regexp.MustCompile(`<key>ProgramArguments</key>\s*<array>\s*<string>([^<]*)</string>`)
+
+// launchd implements host.Manager. It uses the package's plist if that exists, and otherwise writes a copy of it.
+type launchd struct {
+	root string // a prefix for system paths, in tests
+	run  host.Runner
+}
+
+func (l launchd) plist(name string) string {
+	return l.root + "/Library/LaunchDaemons/" + name + ".plist"
+}
+
+func (l launchd) wrote(name string) bool { return host.FileContains(l.plist(name), plistMark) }
+
+func (l launchd) packaged(name string) bool {
+	return name == serviceName && host.Exists(l.root+packagedProgram) && host.Exists(l.plist(name)) && !l.wrote(name)
+}
+
+// inspect reports whether launchd has loaded the daemon, and whether it runs.
+func (l launchd) inspect(ctx context.Context, name string) (loaded, running bool) {
+	out, err := l.run(ctx, launchctl, "print", "system/"+name)
+	return err == nil, strings.Contains(out, "state = running")
+}
+
+// disabled accepts "true" as well, which launchctl printed before macOS 13.
+func (l launchd) disabled(ctx context.Context, name string) bool {
+	out, _ := l.run(ctx, launchctl, "print-disabled", "system")
+	return strings.Contains(out, `"`+name+`" => disabled`) || strings.Contains(out, `"`+name+`" => true`)
+}
+
+func (l launchd) Lookup(name string) (exists, ours bool) {
+	return host.Exists(l.plist(name)), l.wrote(name) || l.packaged(name)
+}
+
+func (l launchd) Query(ctx context.Context, name string) host.State {
+	loaded, running := l.inspect(ctx, name)
+	state := host.State{
+		Running: running,
+		Start:   "sudo launchctl kickstart -k system/" + name,
+		Stop:    "sudo launchctl bootout system/" + name,
+		Log:     "sudo tail " + logFile,
+	}
+	if !loaded {
+		_, err := l.run(ctx, launchctl, "print", "system")
+		state.Offline, state.Start = err != nil, "sudo launchctl bootstrap system "+l.plist(name)
+	}
+	return state
+}
+
+func (l launchd) Prepare(_ context.Context, r host.Registration, o *host.Outcome) error {
+	if err := host.CheckProgram(r.Program); err != nil && !l.packaged(r.Name) {
+		return host.WithFix(err, err.Error(), "Run a copy that only root can change: "+
+			"sudo mkdir -p /opt/pace-node/bin && sudo install -m 755 pace-node "+packagedProgram)
+	}
+	info, err := os.Lstat(l.root + stateDir)
+	if err != nil {
+		return os.Mkdir(l.root+stateDir, 0o700) // It holds the settings file.
+	}
+	if !info.IsDir() {
+		return host.WithFix(nil, stateDir+" is not a real folder", "Replace it with a folder, then try again.")
+	}
+	return nil
+}
+
+func (l launchd) Register(ctx context.Context, r host.Registration, o *host.Outcome) error {
+	if l.disabled(ctx, r.Name) {
+		if _, err := l.run(ctx, launchctl, "enable", "system/"+r.Name); err != nil {
+			return err
+		}
+		o.Changef("enabled %s", r.Name)
+	}
+	if l.packaged(r.Name) {
+		return nil
+	}
+	text := strings.NewReplacer(
+		packagedProgram, html.EscapeString(r.Program),
+		">"+serviceName+"<", ">"+r.Name+"<",
+		"<plist ", plistMark+"<plist ",
+	).Replace(packaging.Daemon)
+	if changed, err := host.UpdateFile(l.plist(r.Name), text, 0o644); !changed {
+		return err
+	}
+	o.Changef("set %s to run %s", l.plist(r.Name), r.Program)
+	return l.Stop(ctx, r.Name) // launchd reads a plist only when it loads the daemon.
+}
+
+func (l launchd) OpenFirewall(ctx context.Context, r host.Registration, o *host.Outcome) {
+	if len(r.Allow) > 0 {
+		o.Notef("--firewall-allow has no effect: the macOS application firewall cannot filter by address")
+	}
+	l.updateFirewall(ctx, r.Name, "--add", o)
+	l.updateFirewall(ctx, r.Name, "--unblockapp", o)
+}
+
+// updateFirewall applies an action to the program that the plist names.
+func (l launchd) updateFirewall(ctx context.Context, name, action string, o *host.Outcome) {
+	text, _ := os.ReadFile(l.plist(name))
+	program := packagedProgram
+	if match := plistProgram.FindSubmatch(text); match != nil {
+		program = html.UnescapeString(string(match[1]))
+	}
+	if _, err := l.run(ctx, firewall, action, program); err != nil {
+		o.Notef("cannot update the application firewall. If it is on, run: sudo %s %s %s",
+			firewall, action, host.ShellQuote(program))
+	}
+}
+
+func (l launchd) Restart(ctx context.Context, name string) (err error) {
+	// Retry, because bootstrap fails for a while after a bootout.
+	host.Poll(ctx, startTimeout, func() bool {
+		if loaded, _ := l.inspect(ctx, name); loaded {
+			_, err = l.run(ctx, launchctl, "kickstart", "-k", "system/"+name)
+		} else {
+			_, err = l.run(ctx, launchctl, "bootstrap", "system", l.plist(name))
+		}
+		return err == nil
+	})
+	if err == nil && !host.Poll(ctx, startTimeout, func() bool { return l.Query(ctx, name).Running }) {
+		return errors.New("it exits at once")
+	}
+	return err
+}
+
+func (l launchd) Stop(ctx context.Context, name string) error {
+	unloaded := func() bool {
+		loaded, _ := l.inspect(ctx, name)
+		return !loaded
+	}
+	if !unloaded() {
+		l.run(ctx, launchctl, "bootout", "system/"+name) // It also fails if the daemon is merely slow.
+	}
+	if !host.Poll(ctx, stopTimeout, unloaded) {
+		return errors.New("timed out waiting for launchd to stop the daemon")
+	}
+	return ctx.Err()
+}
+
+func (l launchd) Unregister(ctx context.Context, name string, o *host.Outcome) error {
+	switch {
+	case l.wrote(name):
+		l.updateFirewall(ctx, name, "--remove", o)
+		if err := os.Remove(l.plist(name)); err != nil {
+			return err
+		}
+		o.Changef("removed %s", l.plist(name))
+	case l.packaged(name) && !l.disabled(ctx, name):
+		if _, err := l.run(ctx, launchctl, "disable", "system/"+name); err != nil {
+			return err
+		}
+		o.Changef("disabled %s", name)
+		o.Notef("the package is still installed. To remove it, run: sudo pace-node-uninstall")
+	}
+	return nil
+}

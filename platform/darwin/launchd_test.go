@@ -1,0 +1,164 @@
+//go:build unix
+
+package darwin
+
+import (
+	"bytes"
+	"context"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pace-node/internal/config"
+	"pace-node/internal/host"
+	"pace-node/packaging"
+)
+
+// program is a file that only root can change.
+var program, _ = filepath.EvalSymlinks("/usr/bin/env")
+
+// fakeMac is a file system in a temporary folder, with a simulated launchctl.
+type fakeMac struct {
+	host.Service
+	t                                  *testing.T
+	root, plist                        string
+	loaded, disabled, crashes, offline bool
+	stopTime                           time.Duration
+	stopped                            time.Time
+	actions                            []string        // those that change something
+	allowed                            map[string]bool // programs in the firewall
+}
+
+func onMac(t *testing.T, test func(*testing.T, *fakeMac)) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &fakeMac{t: t, root: t.TempDir(), stopTime: 17 * time.Second, allowed: map[string]bool{}}
+		manager := launchd{m.root, m.run}
+		m.plist = manager.plist(serviceName)
+		m.Service = host.Service{
+			Manager: manager, Settings: host.EnvFile{Path: m.root + stateDir + "/env", Mode: 0o600},
+			DefaultName: serviceName, Privileged: true,
+		}
+		os.MkdirAll(filepath.Dir(m.root+stateDir), 0o755)
+		test(t, m)
+	})
+}
+
+func (m *fakeMac) run(_ context.Context, tool string, args ...string) (out string, err error) {
+	failed := errors.New("exit status 5")
+	switch action := args[0]; {
+	case tool == firewall:
+		m.allowed[args[1]] = action != "--remove"
+		return "", nil
+	case m.offline,
+		action == "print" && args[1] != "system" && !m.loaded && time.Since(m.stopped) >= 0,
+		action == "bootstrap" && (m.disabled || time.Since(m.stopped) < 5*time.Second):
+		return "", failed
+	case action == "print" && m.crashes:
+		return "state = spawn scheduled", nil
+	case action == "print":
+		return "state = running", nil
+	case action == "print-disabled":
+		return fmt.Sprintf(`"io.pace.node.rotate" => disabled "io.pace.node" => %v`, m.disabled), nil
+	case action == "enable", action == "disable":
+		m.disabled = action == "disable"
+	case action == "bootstrap":
+		m.loaded = true
+	case action == "bootout":
+		m.loaded, m.stopped, err = false, time.Now().Add(m.stopTime), failed
+	}
+	m.actions = append(m.actions, args[0])
+	return "", err
+}
+
+func (m *fakeMac) install(settings ...config.Kept) error {
+	_, err := m.Install(m.t.Context(), host.Registration{Program: program, Keep: settings})
+	return err
+}
+
+func (m *fakeMac) uninstall() error {
+	_, err := m.Uninstall(m.t.Context(), "")
+	return err
+}
+
+func (m *fakeMac) expect(err error, actions string) {
+	m.t.Helper()
+	if got := strings.Join(m.actions, " "); err != nil || got != actions {
+		m.t.Fatalf("ran %q, want %q: %v", got, actions, err)
+	}
+	m.actions = nil
+}
+
+func TestInstallWithoutAPackage(t *testing.T) {
+	onMac(t, func(t *testing.T, m *fakeMac) {
+		m.expect(m.install(), "bootstrap")
+		m.expect(m.install(), "")
+		m.expect(m.install(config.Kept{Key: "PACE_NAME", Values: []string{"x"}}), "kickstart")
+		host.UpdateFile(m.plist, plistMark+"an older version", 0o644)
+		m.expect(m.install(), "bootout bootstrap")
+
+		text, _ := os.ReadFile(m.plist)
+		if err := xml.Unmarshal(text, new(struct{})); err != nil || !m.allowed[program] {
+			t.Errorf("plist: %v; firewall: %v", err, m.allowed)
+		}
+		if info, err := os.Stat(m.root + stateDir); err != nil || info.Mode().Perm() != 0o700 {
+			t.Errorf("state directory: %v, %v", info, err)
+		}
+		m.expect(m.uninstall(), "bootout")
+		m.expect(m.uninstall(), "")
+		if m.Installed() || m.allowed[program] {
+			t.Error("the plist or the firewall entry remains")
+		}
+	})
+}
+
+func TestPackagedDaemonIsOnlyDisabled(t *testing.T) {
+	onMac(t, func(t *testing.T, m *fakeMac) {
+		host.UpdateFile(m.plist, packaging.Daemon, 0o644)
+		if m.install() == nil || m.uninstall() == nil {
+			t.Error("changed a plist that another tool wrote")
+		}
+		host.UpdateFile(m.root+packagedProgram, "", 0o755)
+		m.expect(m.install(), "bootstrap")
+		m.expect(m.uninstall(), "bootout disable")
+		m.expect(m.uninstall(), "")
+		m.expect(m.install(), "enable bootstrap")
+		if !host.FileContains(m.plist, packaging.Daemon) || !m.allowed[packagedProgram] {
+			t.Error("the package's program is not in use")
+		}
+	})
+}
+
+func TestInstallFailures(t *testing.T) {
+	onMac(t, func(t *testing.T, m *fakeMac) {
+		if _, err := m.Install(t.Context(), host.Registration{Program: m.root}); err == nil {
+			t.Error("accepted a program in a temporary folder")
+		}
+		os.Symlink(m.root, m.root+stateDir)
+		if m.install() == nil {
+			t.Error("accepted a link as the state directory")
+		}
+		os.Remove(m.root + stateDir)
+		m.offline = true
+		m.expect(m.install(), "")
+		m.offline, m.crashes, m.stopTime = false, true, time.Hour
+		if m.install() == nil || m.uninstall() == nil || !m.Installed() {
+			t.Error("a daemon that does not start or stop was not reported")
+		}
+	})
+}
+
+func TestOnlyALargeLogIsRotated(t *testing.T) {
+	for size, rotated := range map[int]bool{1: false, maxLogSize + 1: true} {
+		path := t.TempDir() + "/log"
+		err := errors.Join(os.WriteFile(path, bytes.Repeat([]byte("x"), size), 0o600), rotateLog(path))
+		if err != nil || host.FileContains(path, "x") == rotated || host.FileContains(path+".0", "x") != rotated {
+			t.Errorf("size %d: %v", size, err)
+		}
+	}
+}

@@ -1,0 +1,114 @@
+package linux
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/kardianos/service"
+
+	"pace-node/internal/host"
+)
+
+const scriptDescription = "Pace fleet node"
+
+// initScript implements host.Manager for System V, OpenRC, Upstart and procd.
+type initScript struct{ manualFirewall }
+
+func scriptPath(name string) string {
+	if service.Platform() == "linux-upstart" {
+		return "/etc/init/" + name + ".conf"
+	}
+	return "/etc/init.d/" + name
+}
+
+// control applies one of the library's actions. Only installing needs the program.
+func control(name, program string, action func(service.Service) error) error {
+	s, err := service.New(nil, &service.Config{
+		Name: name, DisplayName: scriptDescription, Description: scriptDescription, Executable: program,
+	})
+	if err == nil {
+		err = action(s)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", scriptPath(name), err)
+	}
+	return nil
+}
+
+func (initScript) Lookup(name string) (exists, ours bool) {
+	path := scriptPath(name)
+	return host.Exists(path), host.FileContains(path, scriptDescription) || host.FileContains(path, "pace-node")
+}
+
+func (initScript) Query(_ context.Context, name string) host.State {
+	var status service.Status
+	err := control(name, "", func(s service.Service) (err error) {
+		status, err = s.Status()
+		return err
+	})
+	return host.State{
+		Running: err == nil && status == service.StatusRunning,
+		Start:   "sudo service " + name + " start",
+		Stop:    "sudo service " + name + " stop",
+		Log:     "tail /var/log/" + name + ".err",
+	}
+}
+
+func (initScript) Prepare(_ context.Context, r host.Registration, _ *host.Outcome) error {
+	switch path, err := scriptPath(r.Name), host.CheckProgram(r.Program); {
+	case host.ShellQuote(r.Program) != r.Program:
+		return host.WithFix(nil, "an init script cannot run a path with spaces or special characters", moveProgram)
+	case err != nil:
+		return host.WithFix(err, err.Error(), moveProgram)
+	case host.Exists(path) && !host.FileContains(path, r.Program):
+		return host.WithFix(nil, path+" runs another copy of pace-node", "First run: pace-node --uninstall-service")
+	}
+	return nil
+}
+
+func (initScript) Register(_ context.Context, r host.Registration, o *host.Outcome) error {
+	if host.Exists(scriptPath(r.Name)) {
+		return nil
+	}
+	if err := control(r.Name, r.Program, service.Service.Install); err != nil {
+		return err
+	}
+	o.Changef("set %s to run %s", scriptPath(r.Name), r.Program)
+	o.Notef("without systemd, the service runs as root with no sandbox, and is not restarted after a failure")
+	return nil
+}
+
+func (s initScript) Restart(ctx context.Context, name string) error {
+	if s.Query(ctx, name).Running {
+		return control(name, "", service.Service.Restart)
+	}
+	return control(name, "", service.Service.Start)
+}
+
+func (s initScript) Stop(ctx context.Context, name string) error {
+	if !s.Query(ctx, name).Running {
+		return nil
+	}
+	return control(name, "", service.Service.Stop)
+}
+
+func (initScript) Unregister(_ context.Context, name string, o *host.Outcome) error {
+	if !host.Exists(scriptPath(name)) {
+		return nil
+	}
+	if err := control(name, "", service.Service.Uninstall); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	o.Changef("removed %s", scriptPath(name))
+	// The library leaves the links of System V's run levels behind.
+	links, err := filepath.Glob("/etc/rc[0-6].d/[SK][0-9][0-9]" + name)
+	for _, link := range links {
+		if target, _ := os.Readlink(link); target == scriptPath(name) {
+			err = errors.Join(err, os.Remove(link))
+		}
+	}
+	return err
+}

@@ -1,0 +1,255 @@
+package linux
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"pace-node/internal/bundle"
+	"pace-node/internal/host"
+	"pace-node/packaging"
+)
+
+const (
+	bootedDir = "/run/systemd/system" // exists while systemd runs; see sd_booted(3)
+
+	// unitMark starts the units that --install-service writes. No other unit is ever changed or removed.
+	unitMark = "# Written by pace-node --install-service. To change it, use: systemctl edit\n"
+
+	moveProgram = "Run a copy that only root can change: sudo install -m 755 pace-node /usr/local/bin/pace-node"
+)
+
+// hiddenPath matches the folders that ProtectHome= and PrivateTmp= hide from the service.
+var hiddenPath = regexp.MustCompile(`^/(home|root|run/user|tmp|var/tmp)/`)
+
+// systemd implements host.Manager. It uses the package's units if they exist, and otherwise writes copies of them.
+type systemd struct {
+	manualFirewall
+	root    string // a prefix for system paths, in tests
+	run     host.Runner
+	account func() (uid, gid int, ok bool)
+}
+
+func unit(name string) string { return name + ".service" }
+
+func (s systemd) path(unit string) string { return s.root + "/etc/systemd/system/" + unit }
+func (s systemd) wrote(unit string) bool  { return host.FileContains(s.path(unit), unitMark) }
+func (s systemd) booted() bool            { return host.Exists(s.root + bootedDir) }
+
+func (s systemd) packaged(name string) bool {
+	path := "/lib/systemd/system/" + unit(name)
+	return host.Exists(s.root+"/usr"+path) || host.Exists(s.root+path)
+}
+
+func (s systemd) systemctl(ctx context.Context, args ...string) error {
+	_, err := s.run(ctx, "systemctl", args...)
+	return err
+}
+
+// active checks booted, because in a chroot systemctl ignores the question and succeeds.
+func (s systemd) active(ctx context.Context, unit string) bool {
+	return s.booted() && s.systemctl(ctx, "is-active", unit) == nil
+}
+
+func (s systemd) Lookup(name string) (exists, ours bool) {
+	exists = s.packaged(name) || host.Exists(s.path(unit(name)))
+	ours = s.wrote(unit(name)) || name == serviceName && s.packaged(name)
+	return exists, ours && unit(name) != bundle.ServiceUnit
+}
+
+func (s systemd) Query(ctx context.Context, name string) host.State {
+	state := host.State{
+		Offline: !s.booted(),
+		Running: s.active(ctx, unit(name)),
+		Start:   "sudo systemctl start " + name,
+		Stop:    "sudo systemctl stop " + name,
+		Log:     "journalctl -u " + name + " -n 20",
+	}
+	if state.Running {
+		pid, _ := s.run(ctx, "systemctl", "show", "--property=MainPID", "--value", unit(name))
+		program, _ := os.Readlink(s.root + "/proc/" + pid + "/exe")
+		state.Outdated = strings.HasSuffix(program, " (deleted)")
+	}
+	return state
+}
+
+func (s systemd) Prepare(ctx context.Context, r host.Registration, o *host.Outcome) error {
+	const hidden = " is in a folder that the service's sandbox does not see"
+	switch link, _ := os.Readlink(s.path(unit(r.Name))); {
+	case link == os.DevNull:
+		return host.WithFix(nil, unit(r.Name)+" is masked", "To allow it to run: sudo systemctl unmask "+unit(r.Name))
+	case s.packaged(r.Name) && r.StateDir != stateDir:
+		return host.WithFix(nil, "the package's unit can only write to "+stateDir,
+			"Omit --state-dir, or remove the package first.")
+	case s.packaged(r.Name):
+		return nil
+	case hiddenPath.MatchString(r.Program):
+		return host.WithFix(nil, r.Program+hidden, moveProgram)
+	case hiddenPath.MatchString(r.StateDir):
+		return host.WithFix(nil, r.StateDir+hidden, "Use another --state-dir.")
+	}
+	if err := host.CheckProgram(r.Program); err != nil {
+		return host.WithFix(err, err.Error(), moveProgram)
+	}
+	if err := s.createAccount(ctx, o); err != nil {
+		return host.WithFix(err, "cannot create the account "+accountName+": "+err.Error(),
+			"Create a system account and a group with that name. Add the account to a group named pace-admin.")
+	}
+	return nil
+}
+
+func (s systemd) createAccount(ctx context.Context, o *host.Outcome) error {
+	if _, _, exists := s.account(); exists {
+		return nil
+	}
+	for _, group := range []string{accountName, "pace-admin"} {
+		if _, err := s.run(ctx, "groupadd", "--system", "--force", group); err != nil {
+			return err
+		}
+	}
+	_, err := s.run(ctx, "useradd", "--system", "--gid", accountName, "--groups", "pace-admin", "--no-create-home",
+		"--home-dir", stateDir, "--shell", "/usr/sbin/nologin", "--comment", "Pace fleet node", accountName)
+	if err == nil {
+		o.Changef("created the account %s", accountName)
+	}
+	return err
+}
+
+func (s systemd) Register(ctx context.Context, r host.Registration, o *host.Outcome) (err error) {
+	if s.packaged(r.Name) {
+		err = s.removeUnits(ctx, r.Name, o) // They would hide the package's units.
+	} else if err = s.createDirs(r, o); err == nil {
+		err = s.writeUnits(ctx, r, o)
+	}
+	if err != nil || s.systemctl(ctx, "is-enabled", unit(r.Name)) == nil {
+		return err
+	}
+	if err = s.systemctl(ctx, "enable", unit(r.Name)); err == nil {
+		o.Changef("enabled %s", r.Name)
+	}
+	return err
+}
+
+// createDirs creates the folder for trusted keys, and a state directory that systemd does not create itself.
+func (s systemd) createDirs(r host.Registration, o *host.Outcome) error {
+	if keys := s.root + filepath.Dir(bundle.RootKeysFile); os.Mkdir(keys, 0o755) == nil {
+		if err := os.Chmod(keys, 0o755); err != nil { // The service must read it, whatever the umask.
+			return err
+		}
+	}
+	if r.StateDir == stateDir {
+		return nil
+	}
+	if err := os.Mkdir(s.root+r.StateDir, 0o700); errors.Is(err, fs.ErrExist) {
+		return nil // The node validates it.
+	} else if err != nil {
+		return host.WithFix(err, err.Error(), "Create its parent folder, or use another --state-dir.")
+	}
+	o.Changef("created %s", r.StateDir)
+	uid, gid, _ := s.account()
+	return os.Lchown(s.root+r.StateDir, uid, gid)
+}
+
+func (s systemd) writeUnits(ctx context.Context, r host.Registration, o *host.Outcome) error {
+	node, changed := packaging.Unit, false
+	if r.StateDir != stateDir {
+		node = strings.Replace(node, "[Service]\n", "[Service]\nReadWritePaths="+quotePath(r.StateDir)+"\n", 1)
+	}
+	for name, text := range map[string]string{
+		unit(r.Name): node, bundle.SocketUnit: packaging.BundleSocket, bundle.ServiceUnit: packaging.BundleService,
+	} {
+		if host.Exists(s.path(name)) && !s.wrote(name) {
+			continue // An administrator masked or replaced it.
+		}
+		text = strings.ReplaceAll(text, "/usr/bin/pace-node", quotePath(r.Program))
+		updated, err := host.UpdateFile(s.path(name), unitMark+text, 0o644)
+		if err != nil {
+			return err
+		}
+		changed = changed || updated
+	}
+	if !changed {
+		return nil
+	}
+	o.Changef("set %s to run %s", s.path(unit(r.Name)), r.Program)
+	return s.reload(ctx)
+}
+
+// quotePath quotes a path for a unit file.
+func quotePath(path string) string {
+	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, "%", "%%").Replace(path) + `"`
+}
+
+func (s systemd) removeUnits(ctx context.Context, name string, o *host.Outcome) error {
+	if !s.wrote(unit(name)) {
+		return nil
+	}
+	for _, file := range []string{bundle.SocketUnit, bundle.ServiceUnit, unit(name)} {
+		if s.wrote(file) {
+			if err := os.Remove(s.path(file)); err != nil {
+				return err
+			}
+		}
+	}
+	os.Remove(s.root + filepath.Dir(bundle.RootKeysFile)) // only if it is empty
+	o.Changef("removed %s", s.path(unit(name)))
+	return s.reload(ctx)
+}
+
+func (s systemd) reload(ctx context.Context) error {
+	if !s.booted() {
+		return nil
+	}
+	return s.systemctl(ctx, "daemon-reload")
+}
+
+// Restart quotes the journal after a failure, because systemctl does not give the cause.
+func (s systemd) Restart(ctx context.Context, name string) error {
+	err := s.systemctl(ctx, "restart", unit(name))
+	if err != nil {
+		log, _ := s.run(ctx, "journalctl", "_SYSTEMD_UNIT="+unit(name), "--lines=3", "--output=cat", "--quiet")
+		if log != "" {
+			return errors.New(strings.ReplaceAll(log, "\n", " / "))
+		}
+	}
+	return err
+}
+
+func (s systemd) Stop(ctx context.Context, name string) error {
+	return s.systemctl(ctx, "stop", unit(name))
+}
+
+func (s systemd) Unregister(ctx context.Context, name string, o *host.Outcome) error {
+	if exists, _ := s.Lookup(name); !exists {
+		return nil
+	}
+	if s.active(ctx, bundle.SocketUnit) {
+		if err := s.systemctl(ctx, "stop", bundle.SocketUnit); err != nil {
+			return err
+		}
+		o.Changef("stopped %s", bundle.SocketUnit)
+	}
+	if s.systemctl(ctx, "is-enabled", unit(name)) == nil {
+		if err := s.systemctl(ctx, "disable", unit(name)); err != nil {
+			return err
+		}
+		o.Changef("disabled %s", name)
+	}
+	if s.packaged(name) {
+		o.Notef("the package is still installed. To remove it, run apt remove pace-node or dnf remove pace-node")
+	}
+	return s.removeUnits(ctx, name, o)
+}
+
+// manualFirewall leaves the firewall to the administrator.
+type manualFirewall struct{}
+
+func (manualFirewall) OpenFirewall(_ context.Context, r host.Registration, o *host.Outcome) {
+	if len(r.Allow) > 0 {
+		o.Notef("--firewall-allow has no effect on Linux. Open the ports that pace-node --print-surfaces lists")
+	}
+}

@@ -1,0 +1,193 @@
+package linux
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"pace-node/internal/config"
+	"pace-node/internal/host"
+)
+
+// program is a file that only root can change.
+var program, _ = filepath.EvalSymlinks("/usr/bin/env")
+
+const ownUnit = "/etc/systemd/system/pace-node.service"
+
+// fakeLinux is a file system in a temporary folder, with a simulated systemctl. test/packages uses the real one.
+type fakeLinux struct {
+	host.Service
+	t               *testing.T
+	root            string
+	enabled, active map[string]bool
+	account         bool
+	failing         string   // the action that fails
+	actions         []string // those that change something
+}
+
+func newLinux(t *testing.T) *fakeLinux {
+	m := &fakeLinux{t: t, root: t.TempDir(), enabled: map[string]bool{}, active: map[string]bool{}}
+	account := func() (int, int, bool) { return os.Getuid(), os.Getgid(), m.account }
+	m.Service = host.Service{
+		Manager:     systemd{root: m.root, run: m.run, account: account},
+		Settings:    host.EnvFile{Path: m.root + settingsFile, Mode: 0o644},
+		DefaultName: serviceName, DefaultDir: stateDir, Privileged: true,
+	}
+	m.write(bootedDir, "")
+	return m
+}
+
+func (m *fakeLinux) run(_ context.Context, tool string, args ...string) (string, error) {
+	switch action, unit := args[0], args[len(args)-1]; {
+	case tool != "systemctl":
+		m.account = m.account || tool == "useradd"
+		return "the port is in use", nil
+	case action == m.failing, action == "is-enabled" && !m.enabled[unit], action == "is-active" && !m.active[unit]:
+		return "", errors.New("exit status 1")
+	case action == "show", strings.HasPrefix(action, "is-"):
+		return "7", nil
+	case action == "enable", action == "disable":
+		m.enabled[unit] = action == "enable"
+	case action == "restart", action == "stop":
+		m.active[unit] = action == "restart"
+	}
+	m.actions = append(m.actions, args[0])
+	return "", nil
+}
+
+func (m *fakeLinux) write(path, text string) {
+	if _, err := host.UpdateFile(m.root+path, text, 0o644); err != nil {
+		m.t.Fatal(err)
+	}
+}
+
+func (m *fakeLinux) link(path, target string) {
+	m.write(filepath.Dir(path)+"/other", "")
+	if err := os.Symlink(target, m.root+path); err != nil {
+		m.t.Fatal(err)
+	}
+}
+
+func (m *fakeLinux) expect(o host.Outcome, err error, actions string) {
+	m.t.Helper()
+	if got := strings.Join(m.actions, " "); err != nil || got != actions || (got == "") != (o.Changes == nil) {
+		m.t.Fatalf("ran %q, want %q: %+v, %v", got, actions, o, err)
+	}
+	m.actions = nil
+}
+
+func (m *fakeLinux) install(r host.Registration, actions string) {
+	m.t.Helper()
+	r.Program = program
+	o, err := m.Install(m.t.Context(), r)
+	m.expect(o, err, actions)
+}
+
+func (m *fakeLinux) uninstall(actions string) {
+	m.t.Helper()
+	o, err := m.Uninstall(m.t.Context(), "")
+	m.expect(o, err, actions)
+}
+
+func (m *fakeLinux) refuses(r host.Registration, reason string) {
+	m.t.Helper()
+	o, err := m.Install(m.t.Context(), r)
+	if !strings.Contains(fmt.Sprint(err), reason) {
+		m.t.Errorf("got %v, want %q", err, reason)
+	}
+	m.expect(o, nil, "")
+}
+
+func setting(key, value string) []config.Kept {
+	return []config.Kept{{Key: key, Values: []string{value}}}
+}
+
+func TestInstallRestartsOnlyAfterAChange(t *testing.T) {
+	m, r := newLinux(t), host.Registration{}
+	m.install(r, "daemon-reload enable restart")
+	m.install(r, "")
+	r.Keep = setting("PACE_NAME", "x y")
+	m.install(r, "restart")
+	m.install(r, "")
+	m.link("/proc/7/exe", program+" (deleted)")
+	m.install(r, "restart")
+	m.install(host.Registration{StateDir: `/a "b%`}, "daemon-reload restart")
+	for _, line := range []string{`ReadWritePaths="/a \"b%%"`, `ExecStart="` + program + `"`} {
+		if !host.FileContains(m.root+ownUnit, "\n"+line+"\n") {
+			t.Errorf("the unit lacks %s", line)
+		}
+	}
+
+	m.write(settingsFile, "invalid")
+	m.uninstall("stop disable daemon-reload")
+	m.uninstall("")
+	units, _ := os.ReadDir(filepath.Dir(m.root + ownUnit))
+	if len(units) > 0 || !m.account || !host.Exists(m.root+settingsFile) || !host.Exists(m.root+`/a "b%`) {
+		t.Errorf("only account, settings and state must remain; units: %v", units)
+	}
+}
+
+func TestOneServicePerMachine(t *testing.T) {
+	m := newLinux(t)
+	r := host.Registration{Name: "corp", Keep: setting("PACE_SERVICE_NAME", "corp")}
+	m.install(r, "daemon-reload enable restart")
+	m.install(host.Registration{}, "")
+	m.refuses(host.Registration{Name: "other"}, "registered as corp")
+	if state, _ := m.State(t.Context()); state.Name != "corp" || !state.Installed || !state.Running {
+		t.Errorf("%+v", state)
+	}
+	m.uninstall("stop disable daemon-reload")
+}
+
+func TestPackagedUnitIsEnabledNotShadowed(t *testing.T) {
+	m, r := newLinux(t), host.Registration{}
+	m.install(r, "daemon-reload enable restart")
+	m.write("/usr/lib/systemd/system/pace-node.service", "")
+	m.install(r, "daemon-reload restart")
+	m.refuses(host.Registration{Name: "other"}, "only one")
+	m.refuses(host.Registration{StateDir: "/srv/x"}, stateDir)
+	m.uninstall("stop disable")
+	m.link(ownUnit, os.DevNull) // fails if the unit is still there
+	m.refuses(r, "unmask")
+}
+
+func TestUnsafeInstallsAreRefused(t *testing.T) {
+	m := newLinux(t)
+	m.refuses(host.Registration{Program: "/home/a/pace-node"}, "sandbox")
+	m.refuses(host.Registration{Program: program, StateDir: "/home/a"}, "sandbox")
+	m.refuses(host.Registration{Program: "/opt/a\nb"}, "control character")
+	m.refuses(host.Registration{Program: os.DevNull}, "other than root")
+	for name, dir := range map[string]string{"sshd": "/lib", "custom": "/etc"} {
+		m.write(dir+"/systemd/system/"+unit(name), "")
+		m.refuses(host.Registration{Name: name}, "already exists")
+		if _, err := m.Uninstall(t.Context(), name); err == nil {
+			t.Errorf("uninstalled %s", name)
+		}
+	}
+	m.Privileged = false
+	m.refuses(host.Registration{Program: program}, "administrator")
+}
+
+func TestServiceFailsToStartOrStop(t *testing.T) {
+	m := newLinux(t)
+	m.failing = "restart"
+	_, err := m.Install(t.Context(), host.Registration{Program: program})
+	if !strings.Contains(fmt.Sprint(err), "the port is in use") {
+		t.Errorf("the error does not quote the journal: %v", err)
+	}
+	m.failing = "stop"
+	if _, err := m.Uninstall(t.Context(), ""); err == nil || !m.Installed() {
+		t.Errorf("removed a service that did not stop: %v", err)
+	}
+}
+
+func TestImageBuildStartsNothing(t *testing.T) {
+	m := newLinux(t)
+	os.Remove(m.root + bootedDir)
+	m.install(host.Registration{}, "enable")
+	m.uninstall("disable")
+}

@@ -1,0 +1,76 @@
+package windows
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/windows/registry"
+
+	"pace-node/internal/host"
+)
+
+const settingsKey = `Software\Pace\Node`
+
+// settings implements host.SettingsStore. Text with line ends is stored as REG_MULTI_SZ.
+type settings struct{}
+
+func (settings) String() string { return `HKLM\` + settingsKey }
+
+// Read returns the valid values even if another one is invalid.
+func (s settings) Read() (map[string]host.Setting, error) {
+	key, err := registry.OpenKey(registry.LOCAL_MACHINE, settingsKey, registry.QUERY_VALUE|registry.WOW64_64KEY)
+	if errors.Is(err, registry.ErrNotExist) {
+		return nil, nil
+	} else if err != nil {
+		return nil, fmt.Errorf("%s: %w", s, err)
+	}
+	defer key.Close()
+	values := map[string]host.Setting{}
+	names, err := key.ReadValueNames(-1)
+	for _, name := range names {
+		text, invalid := readValue(key, name)
+		if invalid != nil {
+			err = fmt.Errorf("%s: value %q: %w; delete it, or write it as text", s, name, invalid)
+		}
+		values[name] = host.Setting{Value: text, Where: s.String()}
+	}
+	return values, err
+}
+
+func readValue(key registry.Key, name string) (string, error) {
+	if lines, _, err := key.GetStringsValue(name); err == nil {
+		return joinLines(lines), nil
+	}
+	if number, _, err := key.GetIntegerValue(name); err == nil {
+		return strconv.FormatUint(number, 10), nil
+	}
+	text, kind, err := key.GetStringValue(name)
+	if err == nil && kind == registry.EXPAND_SZ {
+		return registry.ExpandString(text)
+	}
+	return text, err
+}
+
+func (settings) Write(values map[string]string) error {
+	key, _, err := registry.CreateKey(registry.LOCAL_MACHINE, settingsKey, registry.SET_VALUE|registry.WOW64_64KEY)
+	if err != nil {
+		return err
+	}
+	defer key.Close()
+	for name, text := range values {
+		if strings.Contains(text, "\n") {
+			err = errors.Join(err, key.SetStringsValue(name, splitLines(text)))
+		} else {
+			err = errors.Join(err, key.SetStringValue(name, text))
+		}
+	}
+	return err
+}
+
+func joinLines(lines []string) string { return strings.Join(append(lines, ""), "\n") }
+
+func splitLines(text string) []string {
+	return strings.FieldsFunc(text, func(r rune) bool { return r == '\n' })
+}
