@@ -2,10 +2,11 @@ package agent
 
 import "golang.org/x/sys/unix"
 
-// systemFacts are those that each system tells in its own way. One that it does not tell is left out.
+// systemFacts describes the operating system. It leaves out what it cannot read.
 func systemFacts() map[string]any {
 	f := map[string]any{"distribution": "macos"}
-	for name, key := range map[string]string{"kernel": "kern.osrelease", "distribution_version": "kern.osproductversion"} {
+	sysctls := map[string]string{"kernel": "kern.osrelease", "distribution_version": "kern.osproductversion"}
+	for name, key := range sysctls {
 		if v, err := unix.Sysctl(key); err == nil {
 			f[name] = v
 		}

@@ -15,7 +15,7 @@ type memoryStatus struct {
 	TotalPhys, AvailPhys, TotalPage, AvailPage, TotalVirtual, AvailVirtual, AvailExtendedVirtual uint64
 }
 
-// systemFacts are those that each system tells in its own way. One that it does not tell is left out.
+// systemFacts describes the operating system. It leaves out what it cannot read.
 func systemFacts() map[string]any {
 	v := windows.RtlGetVersion()
 	version := fmt.Sprintf("%d.%d.%d", v.MajorVersion, v.MinorVersion, v.BuildNumber)

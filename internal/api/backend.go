@@ -30,7 +30,6 @@ type Backend interface {
 	// A voter runs one serve for each learner, so keep its stack small.
 	Follow(ctx context.Context, p Peer, r wire.FollowRequest) (serve func(push func(...[]byte) error) error, err error)
 	Announce(ctx context.Context, p Peer, a wire.Announce) error
-	StartupEvent(ctx context.Context, p Peer, e wire.StartupEvent) (wire.StartupEventAnswer, error)
 	Query(ctx context.Context, p Peer) (wire.QueryAnswer, error)
 	Work(ctx context.Context, p Peer, w wire.WorkRequest) (wire.WorkAnswer, error)
 	// Status returns the JSON document that r.What names, such as NodeStatus or ClusterStatus.

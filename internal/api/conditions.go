@@ -55,7 +55,6 @@ var Conditions = []ConditionRow{
 	{"two-voter-fleet", Warning, ""},
 	{"promotion-stalled", Warning, "On {machine}: sudo pacectl doctor"},
 	{"clock-skewed", Warning, syncClock},
-	{"identity-clash", Alert, "On the copy: " + resetService},
 	{"identity-cloned", Alert, "On the copy: " + resetService},
 	{"peers-never-authenticated", Warning, "sudo pacectl doctor"},
 	{"discovery-no-interface", Warning, "sudo pace-node --install-service --fleet-seed=HOST"},

@@ -423,7 +423,7 @@ type QueueEntry struct {
 
 // QueueStates are the values of QueueEntry.State. Machines in state "none" are not listed.
 var QueueStates = []string{
-	"running", "waiting", "held", "deferred", "backing off", "parked", "unconfirmed", "confirmed", "none",
+	"running", "waiting", "deferred", "backing off", "parked", "confirmed", "none",
 }
 
 // QueueList is the answer of Queue list.
@@ -457,15 +457,14 @@ type QueueOutcome struct {
 
 // QueueShow is one machine's provisioning history. It answers Queue show.
 type QueueShow struct {
-	V         int            `json:"v"`
-	View      View           `json:"view"`
-	Entry     QueueEntry     `json:"entry"`
-	Component string         `json:"component,omitempty"`
-	BootID    string         `json:"boot_id,omitempty"`
-	Digest    string         `json:"config_digest,omitempty"`
-	Wants     string         `json:"wants,omitempty"`  // on the machine itself: why it wants provisioning
-	Outcomes  []QueueOutcome `json:"outcomes"`         // oldest first, at most 20
-	Output    string         `json:"output,omitempty"` // the end of what the latest bundle's apply printed
+	V        int            `json:"v"`
+	View     View           `json:"view"`
+	Entry    QueueEntry     `json:"entry"`
+	BootID   string         `json:"boot_id,omitempty"`
+	Digest   string         `json:"config_digest,omitempty"`
+	Wants    string         `json:"wants,omitempty"`  // on the machine itself: why it wants provisioning
+	Outcomes []QueueOutcome `json:"outcomes"`         // oldest first, at most 20
+	Output   string         `json:"output,omitempty"` // the end of what the latest bundle's apply printed
 }
 
 // HelperRun is the input and the redacted output of a dry run. It answers Queue run-helper.

@@ -99,12 +99,8 @@ func (f *fakeNode) Announce(_ context.Context, _ Peer, a wire.Announce) error {
 	return f.saw("Announce " + a.Name)
 }
 
-func (f *fakeNode) StartupEvent(_ context.Context, _ Peer, e wire.StartupEvent) (wire.StartupEventAnswer, error) {
-	return wire.StartupEventAnswer{Admitted: true}, f.saw("StartupEvent " + e.Node)
-}
-
 func (f *fakeNode) Query(context.Context, Peer) (wire.QueryAnswer, error) {
-	return wire.QueryAnswer{ID: "me"}, f.saw("Query")
+	return wire.QueryAnswer{Why: "me"}, f.saw("Query")
 }
 
 func (f *fakeNode) Work(ctx context.Context, _ Peer, w wire.WorkRequest) (wire.WorkAnswer, error) {

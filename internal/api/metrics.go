@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -17,32 +18,21 @@ import (
 // Snapshot holds the values of one scrape. It is safe for concurrent use.
 type Snapshot struct{ values sync.Map }
 
-// Distribution is the state of a histogram, in seconds.
-type Distribution struct {
-	Count   uint64
-	Sum     float64
-	Buckets map[float64]uint64 // cumulative, by upper bound
-}
-
-// emptyBuckets match the provisioner's buckets, so a histogram has the same series before its first sample.
-var emptyBuckets = map[float64]uint64{0.005: 0, 0.02: 0, 0.1: 0, 0.5: 0, 2: 0, 10: 0, 60: 0, 300: 0}
+// buckets are the upper bounds of every histogram, in seconds.
+var buckets = []float64{0.005, 0.02, 0.1, 0.5, 2, 10, 60, 300}
 
 // Set sets a counter or gauge. labels are the label values, in the order of SeriesRow.Labels.
 func (s *Snapshot) Set(name string, value float64, labels ...string) {
 	s.values.Store(seriesKey(name, labels), value)
 }
 
-// SetDistribution sets a histogram.
-func (s *Snapshot) SetDistribution(name string, d Distribution, labels ...string) {
-	s.values.Store(seriesKey(name, labels), d)
-}
-
 func seriesKey(name string, labels []string) string { return name + "/" + strings.Join(labels, "/") }
 
 // Metrics exports every row of Series, starting at zero. It is safe for concurrent use.
 type Metrics struct {
-	logger *slog.Logger
-	board  *Board
+	logger     *slog.Logger
+	board      *Board
+	histograms map[string]prometheus.Histogram // by series; read-only
 
 	mu      sync.Mutex
 	source  func(*Snapshot)
@@ -54,9 +44,16 @@ type Metrics struct {
 func NewMetrics(board *Board, logger *slog.Logger) *Metrics {
 	logger = cmp.Or(logger, slog.New(slog.DiscardHandler))
 	m := &Metrics{logger: logger, board: board, own: map[string]float64{}, unknown: map[string]bool{}}
+	m.histograms = map[string]prometheus.Histogram{}
 	for _, row := range Series {
 		for _, labels := range row.Values {
-			m.own[seriesKey(row.Name, labels)] = 0
+			key := seriesKey(row.Name, labels)
+			m.own[key] = 0
+			if row.Kind == Histogram {
+				options := prometheus.HistogramOpts{Name: row.Name, Help: row.Help, Buckets: buckets}
+				vector := prometheus.NewHistogramVec(options, row.Labels)
+				m.histograms[key] = vector.WithLabelValues(labels...).(prometheus.Histogram)
+			}
 		}
 	}
 	return m
@@ -78,6 +75,13 @@ func (m *Metrics) Add(name string, value float64, labels ...string) {
 	defer m.mu.Unlock()
 	if key := seriesKey(name, labels); m.declared(key) {
 		m.own[key] += value
+	}
+}
+
+// Observe adds a sample to a histogram of Series.
+func (m *Metrics) Observe(name string, d time.Duration, labels ...string) {
+	if h := m.histograms[seriesKey(name, labels)]; h != nil {
+		h.Observe(d.Seconds())
 	}
 }
 
@@ -139,11 +143,7 @@ func (m *Metrics) Collect(out chan<- prometheus.Metric) {
 			case Gauge:
 				out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, number+m.own[key], labels...)
 			case Histogram:
-				d, ok := value.(Distribution)
-				if !ok {
-					d.Buckets = emptyBuckets
-				}
-				out <- prometheus.MustNewConstHistogram(desc, d.Count, d.Sum, d.Buckets, labels...)
+				out <- m.histograms[key]
 			}
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"pace-node/internal/wire"
 )
@@ -54,15 +55,15 @@ var fixed = []string{
 	`pace_sessions{kind="stranger"}`, `pace_sessions_refused_total{reason="strangers-full"}`, "pace_fleet_revision", `pace_fleet_members{role="voter"}`,
 	`pace_fleet_members{role="learner"}`, "pace_follow_lag", "pace_follow_switches_total", "pace_follow_snapshots_total",
 	"pace_consensus_term", "pace_consensus_is_leader", "pace_consensus_commits_total", `pace_leases_refused_total{reason="expired"}`,
-	"pace_provision_discovered_total", "pace_provision_event_discovered_total", "pace_provision_discover_cycles_total", "pace_provision_discovery_errors_total",
+	"pace_provision_discovered_total", "pace_provision_event_discovered_total", "pace_provision_discover_cycles_total",
 	`pace_provision_errors_total{stage="helper"}`, "pace_provision_provisioned_total", "pace_provision_deferred_total", "pace_provision_shutdowns_total",
 	"pace_provision_busy_workers", "pace_provision_work_queue_entries", "pace_provision_waiting_nodes",
 	"pace_provision_paused",
 	`pace_provision_rpc_seconds_count{rpc="configure"}`, `pace_provision_rpc_errors_total{rpc="query"}`, "pace_provision_helper_seconds_sum",
 	`pace_provision_helper_errors_total{reason="timeout"}`, `pace_provision_refused_total{reason="duplicate"}`, `pace_provision_refused_total{reason="not_due"}`,
 	`pace_provision_refused_total{reason="full"}`, `pace_provision_refused_total{reason="stale"}`, `pace_provision_refused_total{reason="paused"}`,
-	`pace_provision_refused_total{reason="invalid"}`, `pace_provision_retries_total{stage="configure"}`, "pace_provision_unreachable_total",
-	"pace_provision_sighting_to_done_seconds_count", "pace_provision_oldest_entry_seconds", "pace_provision_leader_changes_total", "pace_provision_unconfirmed_total",
+	`pace_provision_retries_total{stage="configure"}`, "pace_provision_unreachable_total",
+	"pace_provision_duration_seconds_count", "pace_provision_oldest_entry_seconds", "pace_provision_leader_changes_total",
 	`pace_condition{id="foreign-fleet-visible",severity="warning"}`, `pace_condition{id="single-voter-fleet",severity="notice"}`,
 }
 
@@ -132,7 +133,8 @@ func TestMetricsAreFed(t *testing.T) {
 		s.Set("pace_fleet_revision", 42)
 		s.Set("pace_enrollment_waiting", 2)
 		s.Set("pace_requests_total", 3, "Hello")
-		s.SetDistribution("pace_provision_helper_seconds", Distribution{Count: 2, Sum: 1.5, Buckets: map[float64]uint64{0.1: 1, 2: 2}})
+		m.Observe("pace_provision_helper_seconds", 0)
+		m.Observe("pace_provision_helper_seconds", 1500*time.Millisecond)
 		s.Set("pace_nobody_total", 1)
 		s.Set("pace_sessions", 1, "strange kind")
 	})

@@ -97,7 +97,6 @@ var handlers = map[wire.Verb]handler{
 	wire.VerbCluster:       document(Backend.Cluster),
 	wire.VerbQueue:         document(Backend.Queue),
 	wire.VerbEnrollControl: unary(wire.DecodeEnrollControl, Backend.EnrollControl),
-	wire.VerbStartupEvent:  unary(wire.DecodeStartupEvent, Backend.StartupEvent),
 	wire.VerbAnnounce: document(func(b Backend, ctx context.Context, p Peer, a wire.Announce) ([]byte, error) {
 		return nil, b.Announce(ctx, p, a)
 	}),

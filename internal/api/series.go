@@ -3,12 +3,10 @@ package api
 import (
 	"slices"
 
-	"pace-node/internal/agent"
 	"pace-node/internal/discovery"
 	"pace-node/internal/enroll"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
-	"pace-node/internal/provision"
 	"pace-node/internal/queue"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
@@ -53,7 +51,7 @@ func names[T any](rows []T, name func(T) string) (out []string) {
 }
 
 // rpcs are the calls that the leader makes to provision a machine.
-var rpcs = []string{"query", "inventory", "csr", "shutdown", "configure", "restart"}
+var rpcs = []string{"query", "inventory", "csr", "shutdown", "configure"}
 
 // Series declares every metric.
 var Series = slices.Concat(ownSeries, derivedSeries())
@@ -90,15 +88,10 @@ var ownSeries = []SeriesRow{
 	gauge("pace_consensus_term", "Consensus term, 0 on a learner."),
 	gauge("pace_consensus_is_leader", "1 while this node leads."),
 	counter("pace_consensus_commits_total", "Entries committed while this node was a voter."),
-	counter("pace_target_refused_total", "Provisioning steps that were refused or failed on this machine.").
-		by("reason", names(agent.Reasons, func(r agent.ReasonRow) string { return string(r.Reason) })),
 	counter("pace_leases_refused_total", "Refused leases.").
-		by("reason", names(fleet.LeaseVerdicts, func(r fleet.LeaseRow) string { return r.Name })),
+		by("reason", []string{"not_leader", "wrong_fleet", "expired"}),
 
 	counter("pace_provision_discover_cycles_total", "Rounds of broadcast discovery, not counting paused ones."),
-	counter("pace_provision_discovery_errors_total", "Machines that answered a round with an error or a wrong id."),
-	counter("pace_provision_events_refused_total", "Startup events refused before they reached the queue.").
-		by("reason", names(provision.EventChecks, func(r provision.EventCheck) string { return string(r.Refusal) })),
 	counter("pace_provision_leader_changes_total", "Times this node became the leader."),
 	gauge("pace_provision_busy_workers", "Workers that are provisioning a machine."),
 	gauge("pace_provision_work_queue_entries", "Entries in the work queue."),
@@ -109,8 +102,18 @@ var ownSeries = []SeriesRow{
 	counter("pace_provision_rpc_errors_total", "Failed calls to machines.").by("rpc", rpcs),
 	histogram("pace_provision_helper_seconds", "Run time of the helper program."),
 	counter("pace_provision_helper_errors_total", "Failures of the helper program.").
-		by("reason", names(provision.Reasons, func(r provision.ReasonRow) string { return string(r.Reason) })),
-	histogram("pace_provision_sighting_to_done_seconds", "Time from discovering a machine to its confirmation."),
+		by("reason", []string{"start", "timeout", "exit", "output", "invalid"}),
+	histogram("pace_provision_duration_seconds", "Time from queueing a machine to committing its success."),
+	counter("pace_provision_discovered_total", "Machines queued by broadcast discovery."),
+	counter("pace_provision_event_discovered_total", "Machines queued by their startup events."),
+	counter("pace_provision_errors_total", "Failed runs.").by("stage", queue.Stages),
+	counter("pace_provision_retries_total", "Retries, by the stage that had failed.").by("stage", queue.Stages),
+	counter("pace_provision_provisioned_total", "Machines provisioned."),
+	counter("pace_provision_deferred_total", "Machines deferred by the helper."),
+	counter("pace_provision_shutdowns_total", "Machines told to shut down."),
+	counter("pace_provision_unreachable_total", "Runs that found no session or no answer."),
+	counter("pace_provision_refused_total", "Requests that the queue refused.").
+		by("reason", names(queue.Refusals, func(v queue.Verdict) string { return string(v) })),
 }
 
 // derivedSeries returns the metrics that other tables declare.
@@ -129,19 +132,6 @@ func derivedSeries() []SeriesRow {
 	}
 	for _, r := range enroll.Counters {
 		out = append(out, counter(r.Metric, r.Help))
-	}
-	stages := names(queue.Stages, func(s queue.Stage) string { return string(s) })
-	for _, r := range queue.Counters { // A labeled counter has one row for all stages, or one row for each value.
-		switch at := slices.IndexFunc(out, func(o SeriesRow) bool { return o.Name == r.Metric }); {
-		case r.Label == "":
-			out = append(out, counter(r.Metric, r.Help))
-		case r.Value == "":
-			out = append(out, counter(r.Metric, r.Help).by(r.Label, stages))
-		case at < 0:
-			out = append(out, counter(r.Metric, r.Help).by(r.Label, []string{r.Value}))
-		default:
-			out[at].Values = append(out[at].Values, []string{r.Value})
-		}
 	}
 	return out
 }

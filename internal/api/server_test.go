@@ -23,7 +23,6 @@ func requests(t *testing.T) []struct {
 	sees    string
 } {
 	enroll := wire.EnrollRequest{ID: "joiner", Endpoint: "10.1.0.2:6674", Role: wire.RoleLearner}
-	event := wire.StartupEvent{Cluster: "c", Node: "n", Component: "server"}
 	control := wire.EnrollControl{Op: wire.ControlList}
 	summary := wire.FleetSummaryRequest{}
 	return []struct {
@@ -36,7 +35,6 @@ func requests(t *testing.T) []struct {
 		{wire.VerbFollow, mustJSON(t, wire.FollowRequest{Revision: 3}), "Follow"},
 		{wire.VerbHello, mustJSON(t, wire.Hello{ID: "x", Cluster: "c"}), "Hello"},
 		{wire.VerbAnnounce, mustJSON(t, wire.Announce{Name: "web1"}), "Announce web1"},
-		{wire.VerbStartupEvent, event.Append(nil), "StartupEvent n"},
 		{wire.VerbQuery, []byte("{}"), "Query"},
 		{wire.VerbWork, mustJSON(t, wire.WorkRequest{Step: "inventory"}), "Work inventory"},
 		{wire.VerbStatus, mustJSON(t, wire.StatusRequest{What: "node"}), "Status node"},

@@ -288,38 +288,8 @@ func applyAnnounce(ch *change) *refusal {
 	m := old.Member
 	m.Name, m.Labels, m.Platform, m.Version, m.Format, m.Arrived = c.Name, c.Labels, c.Platform, c.Version, c.Format, true
 	m.Endpoints = movedByItself(&m, e)
-	if c.Boot != nil {
-		if r := c.Boot.check(); r != nil {
-			return r
-		}
-		m.Provision.boot(c.Boot)
-		ch.changed |= ChangedProvision
-	}
 	ch.put(m)
 	return nil
-}
-
-// check judges the part by itself: what it says must not make the rest of the announcement depend on what only some hold.
-func (b *Boot) check() *refusal {
-	if _, ok := bootCounter(b.ID); b.ID != "" && !ok {
-		return refuse("A boot id has 32 hex digits.", "the boot id %q is not valid", clip(b.ID))
-	}
-	return checkProvision(&Provision{Component: b.Component, ConfigDigest: b.ConfigDigest, BootID: b.ID})
-}
-
-// boot records what a member says of its boot. A counter below the recorded one is a state directory of another day: the
-// recorded one stays, so that an old startup event is not taken for a new one.
-func (p *Provision) boot(b *Boot) {
-	p.Component, p.ConfigDigest = b.Component, b.ConfigDigest
-	counter, ok := bootCounter(b.ID)
-	if ok && !later(p.BootCounter, p.Sequence, counter, b.Sequence) {
-		p.BootID, p.BootCounter, p.Sequence = b.ID, counter, b.Sequence
-	}
-}
-
-// later reports whether (counter, sequence) a is above b.
-func later(counterA, sequenceA, counterB, sequenceB uint64) bool {
-	return ComparePosition(counterA, sequenceA, counterB, sequenceB) > 0
 }
 
 func applyProvision(ch *change) *refusal {
@@ -331,21 +301,7 @@ func applyProvision(ch *change) *refusal {
 	if c.Provision == nil {
 		return refuse("Please report this bug.", "the update of %s holds no record", c.ID)
 	}
-	p, was := *c.Provision, &old.Provision
-	if p.BootID != "" {
-		counter, ok := bootCounter(p.BootID)
-		if !ok {
-			return refuse("A boot id has 32 hex digits.", "the boot id %q is not valid", clip(p.BootID))
-		}
-		p.BootCounter = counter
-	}
-	// An announcement may have come in between: what it said of a later boot stays.
-	if later(was.BootCounter, was.Sequence, p.BootCounter, p.Sequence) {
-		p.BootID, p.BootCounter, p.Sequence = was.BootID, was.BootCounter, was.Sequence
-		p.Component, p.ConfigDigest = was.Component, was.ConfigDigest
-	}
-	// A run that failed says nothing of what the machine runs: its own announcement stands.
-	p.Component, p.ConfigDigest = cmp.Or(p.Component, was.Component), cmp.Or(p.ConfigDigest, was.ConfigDigest)
+	p := *c.Provision
 	if r := checkProvision(&p); r != nil {
 		return r
 	}

@@ -2,7 +2,6 @@ package fleet
 
 import (
 	"bytes"
-	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -54,7 +53,6 @@ const (
 	SightAll     Sight = iota // every member: it changes the shared part
 	SightVoters               // voters only: learners get an empty command
 	SightSubject              // voters and the member it is about
-	SightPart                 // everybody, without the provisioning part unless it is about the reader
 )
 
 // KindRow is one row of the table of kinds.
@@ -77,7 +75,7 @@ var Kinds = []KindRow{
 	{KindForget, 1, SightAll, applyForget},
 	{KindLeave, 1, SightAll, applyLeave},
 	{KindSet, 1, SightAll, applySet},
-	{KindAnnounce, 1, SightPart, applyAnnounce},
+	{KindAnnounce, 1, SightAll, applyAnnounce},
 	{KindProvision, 1, SightSubject, applyProvision},
 	{KindEstablished, 1, SightAll, applyEstablished},
 	{KindSetRole, 1, SightAll, applySetRole},
@@ -131,7 +129,6 @@ type Command struct {
 	OwnWish   bool            `json:"own_wish,omitempty"`
 	Value     string          `json:"value,omitempty"`
 	Why       string          `json:"why,omitempty"`
-	Boot      *Boot           `json:"boot,omitempty"`
 	Provision *Provision      `json:"provision,omitempty"`
 	What      string          `json:"what,omitempty"`
 	Order     []byte          `json:"order,omitempty"` // as it is signed
@@ -139,14 +136,6 @@ type Command struct {
 	Bundle  Bundle   `json:"bundle,omitzero"`
 	IDs     []string `json:"ids,omitempty"`
 	Reports []Report `json:"reports,omitempty"`
-}
-
-// Boot is the part of an announcement that belongs to provisioning.
-type Boot struct {
-	Component    string `json:"component,omitempty"`
-	ID           string `json:"id,omitempty"`
-	Sequence     uint64 `json:"sequence,omitempty"`
-	ConfigDigest string `json:"config_digest,omitempty"`
 }
 
 // Found makes the fleet: its first command, and the founder its first voter.
@@ -201,16 +190,13 @@ func Set(name, value, by string, at int64) Command {
 func Announce(id string, a wire.Announce) Command {
 	c := Command{Kind: KindAnnounce, ID: id, Name: a.Name, Labels: a.Labels, Platform: a.Platform, Version: a.Version,
 		Format: a.Format, Endpoints: &a.Endpoints}
-	if a.Component != "" || a.BootID != "" || a.ConfigDigest != "" {
-		c.Boot = &Boot{Component: a.Component, ID: a.BootID, Sequence: a.Sequence, ConfigDigest: a.ConfigDigest}
-	}
 	return c
 }
 
 // ProvisionUpdate records where a member stands with the queue. Texts are cut to their bounds, and of more outcomes than
 // are kept the newest stay.
 func ProvisionUpdate(id string, p Provision) Command {
-	p.Stage, p.ErrorKind, p.Component = fit(p.Stage, MaxStage), fit(p.ErrorKind, MaxStage), fit(p.Component, MaxComponent)
+	p.Stage, p.ErrorKind = fit(p.Stage, MaxStage), fit(p.ErrorKind, MaxStage)
 	p.LastError = fit(p.LastError, MaxLastError)
 	from := p.Outcomes[max(0, len(p.Outcomes)-MaxOutcomes):]
 	p.Outcomes = nil
@@ -374,30 +360,7 @@ func ForOthers(cmd []byte) (others []byte, subject string) {
 		return cmd, ""
 	case SightSubject:
 		return EmptyCommand(c.V), c.ID
-	case SightPart:
-		if c.Boot == nil {
-			return cmd, ""
-		}
-		if c.Boot.check() != nil {
-			return EmptyCommand(c.V), c.ID // it is refused, and the rest of it would not be
-		}
-		part := c
-		part.Boot = nil
-		return part.encode(), c.ID
 	default:
 		return EmptyCommand(c.V), ""
 	}
-}
-
-// bootCounter returns the counter in the first eight bytes of a boot id of 32 hex digits.
-func bootCounter(id string) (uint64, bool) {
-	b, err := hex.DecodeString(id)
-	if err != nil || len(b) != 16 {
-		return 0, false
-	}
-	var n uint64
-	for _, v := range b[:8] {
-		n = n<<8 | uint64(v)
-	}
-	return n, true
 }

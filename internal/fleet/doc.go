@@ -49,7 +49,6 @@ const (
 	// MaxStage is the longest name of a stage, a result, a kind of error or an act, in bytes: words of this program.
 	MaxStage = 32
 	// MaxComponent is the longest name of a component, in bytes: an operator's word, bounded by the wire.
-	MaxComponent = wire.MaxID
 	// MaxLastError is the longest last error kept, and MaxOutcomeError that of an older outcome, in bytes.
 	MaxLastError    = 512
 	MaxOutcomeError = 120

@@ -251,41 +251,6 @@ func TestAnnouncedEndpoints(t *testing.T) {
 	}
 }
 
-func TestAnnounceRecordsBoot(t *testing.T) {
-	s := founded(t)
-	must(t, s, admit(1))
-	boot := func(counter, seq int) wire.Announce {
-		return wire.Announce{Name: "pc-1", Platform: "linux/amd64", Version: "1.0.1", Format: 1, Endpoints: wire.Endpoints{FC: "10.1.0.2:6674"},
-			Component: "server", BootID: fmt.Sprintf("%016x%016x", counter, 99), Sequence: uint64(seq), ConfigDigest: strings.Repeat("ab", 32)}
-	}
-	r := must(t, s, Announce("n-0001", boot(3, 1)))
-	if !r.Changed.Has(ChangedRoster | ChangedProvision) {
-		t.Fatalf("changed %b", r.Changed)
-	}
-	m, _ := s.View().Member("n-0001")
-	if !m.Arrived || m.Provision.BootCounter != 3 || m.Provision.Component != "server" || m.Version != "1.0.1" {
-		t.Fatalf("announced: %+v", m)
-	}
-	if r := must(t, s, Announce("n-0001", boot(3, 2))); r.Changed.Has(ChangedRoster) {
-		t.Fatal("an announcement that says the same changed the roster")
-	}
-	// The queue wrote from a view of before that boot: the boot stays.
-	must(t, s, ProvisionUpdate("n-0001", Provision{Stage: "configure", BootID: fmt.Sprintf("%032x", 1), Sequence: 9, Component: "old"}))
-	m, _ = s.View().Member("n-0001")
-	if m.Provision.BootCounter != 3 || m.Provision.Sequence != 2 || m.Provision.Component != "server" || m.Provision.Stage != "configure" {
-		t.Fatalf("after the queue's write: %+v", m.Provision)
-	}
-	// A run that failed knows nothing of what the machine runs: what it announced stays.
-	must(t, s, ProvisionUpdate("n-0001", Provision{Stage: "helper", BootID: fmt.Sprintf("%032x", 3), Sequence: 2, Attempts: 1}))
-	if after, _ := s.View().Member("n-0001"); after.Provision.Component != "server" || after.Provision.ConfigDigest != m.Provision.ConfigDigest || after.Provision.Attempts != 1 {
-		t.Fatalf("after a failed run: %+v", after.Provision)
-	}
-	bad := boot(3, 3)
-	bad.BootID = "zz"
-	refused(t, s, Announce("n-0001", bad), "boot id")
-	refused(t, s, Announce("nobody", boot(1, 1)), "no machine")
-}
-
 func TestDescriptionBounds(t *testing.T) {
 	labels := func(n, size int) map[string]string {
 		m := map[string]string{}
@@ -310,8 +275,6 @@ func TestDescriptionBounds(t *testing.T) {
 		{"endpoint", func(a *wire.Announce) { a.Endpoints.FC = "nowhere" }, "not a valid address"},
 		{"long endpoint", func(a *wire.Announce) { a.Endpoints.Raft = strings.Repeat("x", MaxEndpoint) + ":1" }, "consensus endpoint has"},
 		{"format", func(a *wire.Announce) { a.Format = -1 }, "negative"},
-		{"component", func(a *wire.Announce) { a.Component = strings.Repeat("x", MaxComponent+1) }, "component"},
-		{"configuration digest", func(a *wire.Announce) { a.ConfigDigest = strings.Repeat("x", MaxDigest+1) }, "configuration digest"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := founded(t)
@@ -459,8 +422,8 @@ func TestSnapshotFits(t *testing.T) {
 	m := Member{ID: worst(wire.MaxID), Name: worst(MaxName), Role: RoleVoterPending, Platform: worst(MaxPlatform), Version: worst(MaxVersion),
 		Format: 1 << 40, Endpoints: wire.Endpoints{FC: e, Raft: e}, Admitted: 1 << 40, AdmittedBy: worst(43), Auto: true, Arrived: true,
 		Labels: map[string]string{}, Provision: Provision{Stage: worst(MaxStage), LastError: worst(MaxLastError), ErrorKind: worst(MaxStage),
-			Attempts: 1 << 40, Due: 1 << 40, LastSuccess: 1 << 40, BootID: worst(MaxDigest / 2), BootCounter: 1 << 63, Sequence: 1 << 63,
-			ConfigDigest: worst(MaxDigest), Component: worst(MaxComponent), Parked: true}}
+			Attempts: 1 << 40, Due: 1 << 40, LastSuccess: 1 << 40, BootID: worst(MaxDigest / 2),
+			ConfigDigest: worst(MaxDigest), Parked: true}}
 	for i := range MaxLabels {
 		m.Labels[fmt.Sprintf("%02d", i)] = worst(MaxLabelBytes/MaxLabels - 2)
 	}
@@ -507,7 +470,7 @@ func TestSpelling(t *testing.T) {
 		{Set("provision.paused", "true", by, 5), `{"v":1,"kind":"set","at":5,"by":"` + by + `","name":"provision.paused","value":"true"}`},
 		{SetRole("n-0001", RoleVoterPending, by, 5), `{"v":1,"kind":"set-role","at":5,"by":"` + by + `","id":"n-0001","role":"voter-pending"}`},
 		{ProvisionUpdate("n-0001", Provision{Stage: "configure", Attempts: 2, Parked: true}), `{"v":1,"kind":"provision","id":"n-0001","provision":{"stage":"configure","attempts":2,"parked":true}}`},
-		{Announce("n-0001", wire.Announce{Name: "<b>", Component: "server", Sequence: 3}), `{"v":1,"kind":"announce","id":"n-0001","name":"<b>","endpoints":{"fc":""},"boot":{"component":"server","sequence":3}}`},
+		{Announce("n-0001", wire.Announce{Name: "<b>"}), `{"v":1,"kind":"announce","id":"n-0001","name":"<b>","endpoints":{"fc":""},"boot":{"component":"server","sequence":3}}`},
 		{Audit("retry", "n-0001", "why", by, 5), `{"v":1,"kind":"audit","at":5,"by":"` + by + `","id":"n-0001","why":"why","what":"retry"}`},
 	} {
 		if got := string(c.cmd.Encode()); got != c.want {

@@ -10,7 +10,7 @@ import (
 )
 
 func FuzzApply(f *testing.F) {
-	for _, c := range []Command{admit(1), Forget("n-a", by, 1), Set("provision.paused", "true", by, 1), Announce("n-a", wire.Announce{Name: "x", BootID: "00"}),
+	for _, c := range []Command{admit(1), Forget("n-a", by, 1), Set("provision.paused", "true", by, 1), Announce("n-a", wire.Announce{Name: "x"}),
 		ProvisionUpdate("n-a", Provision{Stage: "x"}), SetRole("n-a", RoleLearner, by, 1), Rekey("n-a", pub(1), by, 1), Recover("n-a", by, 1), PreApprove("x", pub(3), true, by, 1), dissolve(goodOrder())} {
 		f.Add(c.Encode())
 	}
@@ -81,20 +81,6 @@ func FuzzRestoreBody(f *testing.F) {
 		}
 		if _, err := st.Apply(admit(3).Encode()); err != nil {
 			t.Fatal(err)
-		}
-	})
-}
-
-func FuzzJudgeLease(f *testing.F) {
-	v := leaseView(f)
-	good := leaseWith(v, func(LeaseVerdict) bool { return false })
-	f.Add(good.Raw)
-	f.Add([]byte{})
-	f.Fuzz(func(t *testing.T, b []byte) {
-		in := good
-		in.Raw = b
-		if _, verdict := JudgeLease(in); verdict == LeaseOK && !bytes.Equal(b, good.Raw) {
-			t.Fatalf("forged: %x", b)
 		}
 	})
 }

@@ -55,10 +55,8 @@ type Provision struct {
 	LastSuccess  int64     `json:"last_success,omitempty"` // Unix seconds
 	FirstSeen    int64     `json:"first_seen,omitempty"`   // Unix seconds; 0: not since the last success
 	BootID       string    `json:"boot_id,omitempty"`      // 32 hex digits
-	BootCounter  uint64    `json:"boot_counter,omitempty"` // its first eight bytes
-	Sequence     uint64    `json:"sequence,omitempty"`     // of the last startup event
 	ConfigDigest string    `json:"config_digest,omitempty"`
-	Component    string    `json:"component,omitempty"`
+	Exempt       bool      `json:"exempt,omitempty"` // the machine takes no work
 	Parked       bool      `json:"parked,omitempty"`
 	Asked        bool      `json:"asked,omitempty"`    // a person asked for a run, and none was confirmed since
 	Outcomes     []Outcome `json:"outcomes,omitempty"` // oldest first, at most MaxOutcomes
@@ -75,7 +73,7 @@ type Outcome struct {
 // IsZero reports whether nothing is recorded.
 func (p *Provision) IsZero() bool {
 	return p.Stage == "" && p.LastError == "" && p.ErrorKind == "" && p.Attempts == 0 && p.Due == 0 && p.LastSuccess == 0 && p.FirstSeen == 0 &&
-		p.BootID == "" && p.BootCounter == 0 && p.Sequence == 0 && p.ConfigDigest == "" && p.Component == "" && !p.Parked && !p.Asked &&
+		p.BootID == "" && p.ConfigDigest == "" && !p.Exempt && !p.Parked && !p.Asked &&
 		len(p.Outcomes) == 0
 }
 
@@ -165,7 +163,7 @@ func checkProvision(p *Provision) *refusal {
 	}
 	if r := checkTexts(textBound{"stage", p.Stage, MaxStage}, textBound{"last error", p.LastError, MaxLastError},
 		textBound{"kind of error", p.ErrorKind, MaxStage}, textBound{"boot id", p.BootID, MaxDigest / 2},
-		textBound{"configuration digest", p.ConfigDigest, MaxDigest}, textBound{"component", p.Component, MaxComponent}); r != nil {
+		textBound{"configuration digest", p.ConfigDigest, MaxDigest}); r != nil {
 		return r
 	}
 	for i := range p.Outcomes {

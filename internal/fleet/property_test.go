@@ -57,12 +57,6 @@ func drawCommand(t *rapid.T) []byte {
 			rapid.SampledFrom([]string{"", "1", "5", "true"}).Draw(t, "value"), by, at)
 	case KindAnnounce:
 		a := wire.Announce{Name: text, Labels: map[string]string{"b": "1", "a": "2"}, Platform: "p", Version: "v", Format: 1, Endpoints: e}
-		if flag {
-			a.Component, a.BootID, a.Sequence = secret, fmt.Sprintf("%016x%016x", rapid.Uint64Range(0, 3).Draw(t, "boot"), 0), uint64(at)
-			if text != "" {
-				a.BootID = text
-			}
-		}
 		c = Announce(id, a)
 	case KindProvision:
 		c = ProvisionUpdate(id, Provision{Stage: "configure", LastError: secret, Attempts: 2, Outcomes: make([]Outcome, rapid.IntRange(0, 25).Draw(t, "outcomes"))})

@@ -55,7 +55,7 @@ func TestWholeStream(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if l.View().Revision() != v.view().Revision()-1 || l.HighestTerm() != 3 || l.Silence(time.Now()) < fleet.LeaseSilence {
+		if l.View().Revision() != v.view().Revision()-1 || l.HighestTerm() != 3 || l.Silence(time.Now()) < time.Hour {
 			t.Fatalf("on disk: %d, term %d, silent for %v", l.View().Revision(), l.HighestTerm(), l.Silence(time.Now()))
 		}
 		l.Close()

@@ -236,7 +236,7 @@ func (n *Node) Announce(ctx context.Context, p api.Peer, a wire.Announce) error 
 	if !n.isLeader() {
 		return nil
 	}
-	if !n.announceChanges(m, a) {
+	if !rosterChanges(m, a) {
 		return nil
 	}
 	if err := n.announces.wait(ctx, m.ID); err != nil {
@@ -244,14 +244,6 @@ func (n *Node) Announce(ctx context.Context, p api.Peer, a wire.Announce) error 
 	}
 	_, err := n.propose(ctx, fleet.Announce(m.ID, a))
 	return err
-}
-
-// announceChanges says whether the fleet's state would look otherwise: what is said again is not written again, nor what the
-// record of the machine's confirmation will hold.
-func (n *Node) announceChanges(m fleet.Member, a wire.Announce) bool {
-	p := m.Provision
-	return rosterChanges(m, a) || (p.Component != a.Component || p.BootID != a.BootID || p.ConfigDigest != a.ConfigDigest) &&
-		!(a.Component == wire.ComponentServer && n.provisioner.Carries(m.ID, a.ConfigDigest))
 }
 
 // rosterChanges says whether the roster would.

@@ -213,7 +213,6 @@ func (b *body) follow(rec statedir.Record) error {
 			b.n.post(func(now time.Time) {
 				if b.n.body == b {
 					b.n.publish(now)
-					b.n.tellStarts()
 				}
 			})
 		},
@@ -538,4 +537,12 @@ func (n *Node) listen(addr, flag string) (net.Listener, error) {
 		return nil, &PortError{Port: addr, Flag: flag, Err: err}
 	}
 	return l, nil
+}
+
+func prefixed(prefix string, names []string) []string {
+	out := make([]string, len(names))
+	for i, name := range names {
+		out[i] = prefix + name
+	}
+	return out
 }

@@ -10,7 +10,6 @@ import (
 	"pace-node/internal/enroll"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
-	"pace-node/internal/provision"
 	"pace-node/internal/transport"
 )
 
@@ -36,12 +35,7 @@ func (n *Node) measure(s *api.Snapshot) {
 	for _, row := range transport.Refusals {
 		s.Set("pace_sessions_refused_total", float64(n.hub.Refused(row.Refusal)+n.raftPorts.refused(row.Refusal)), row.Label)
 	}
-	for reason, count := range n.target.Refusals() {
-		s.Set("pace_target_refused_total", float64(count), string(reason))
-	}
-	for reason, count := range n.leases.counts() {
-		s.Set("pace_leases_refused_total", float64(count), reason)
-	}
+	n.provisioner.Measure(s)
 	n.measureDatagrams(s)
 	b := n.serving.Load()
 	switch {
@@ -78,21 +72,6 @@ func (n *Node) measureLoop(now time.Time, s *api.Snapshot) {
 		s.Set("pace_enrollment_requests_refused_total", float64(n.list.Refused(row.Refusal)), row.Reason)
 	}
 	s.Set("pace_enrollment_waiting", float64(n.list.Waiting()))
-	for _, x := range n.provisioner.Samples(now) {
-		var labels []string
-		if x.Label != "" {
-			labels = []string{x.Value}
-		}
-		if x.Kind == provision.KindHistogram {
-			d := api.Distribution{Count: x.Count, Sum: x.Sum, Buckets: make(map[float64]uint64, len(x.Buckets))}
-			for _, b := range x.Buckets {
-				d.Buckets[b.UpTo] = b.Count
-			}
-			s.SetDistribution(x.Metric, d, labels...)
-			continue
-		}
-		s.Set(x.Metric, x.V, labels...)
-	}
 }
 
 // raftPorts counts what the consensus port refused, over every time that it was opened.

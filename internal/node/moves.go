@@ -227,8 +227,6 @@ func (n *Node) changedFleet(now time.Time, from, to string) {
 		}
 	}
 	n.showForeign()
-	n.target.ChangeFleet(to)
-	n.leases.reset(to)
 	n.announce(now)
 }
 

@@ -25,11 +25,9 @@ import (
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
 	"pace-node/internal/provision"
-	"pace-node/internal/queue"
 	"pace-node/internal/rollout"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
-	"pace-node/internal/version"
 	"pace-node/internal/web"
 	"pace-node/internal/wire"
 )
@@ -106,12 +104,10 @@ type Node struct {
 	metrics        *api.Metrics
 	http           *api.HTTP
 	page           *web.Page
-	target         *agent.Target
-	provisioner    *provision.Provisioner
-	provisions     atomic.Bool // there is a helper or a default that could be used, as last looked at
-	queue          *queue.Queue
+	target         *agent.Agent
+	provisioner    *provision.Service
+	endTerm        context.CancelFunc
 	rollout        *rollout.Service
-	leases         *leaseBook
 	fcListener     net.Listener
 	adminListener  net.Listener // nil: none
 	fcPort         uint16
@@ -136,8 +132,6 @@ type Node struct {
 	afterMove   []recordChange
 	awaited     []awaited // who waits for a move
 	led         bool
-	paused      bool // the setting provision.paused, as last followed
-	means       means
 	foreign     map[string]foreignSeen
 	healing     healing
 	lastHeard   map[string]time.Time
@@ -152,24 +146,17 @@ type Node struct {
 	versionSeen time.Time
 	dirLooked   time.Time // when looking at the state directory began last
 	dirLooking  bool
-	// The same of the configuration that runs.
-	configLooked  time.Time
-	configLooking bool
-	checks        checks
-	telling       telling
-	clonedSeen    time.Time
-	clonedID      string // whose key that is
-	clonedSaid    string
-	reached       time.Time // when a voter of the fleet was last heard
-	confirmed     string
-	elsewheres    map[identity.PublicKey]elsewhere // who speaks for this fleet and is no voter of it here
-	askedEpoch    map[identity.PublicKey]time.Time // when a member was last dialled to hear its recovery epoch
-	greeted1      time.Time                        // when any member was
-	elected       atomic.Pointer[chan struct{}]    // closed when somebody else leads
-	toldOn        map[*transport.Session]bool      // sessions with voters on which this start was told
-	queuePaused   string                           // why the queue has nothing to provision with, empty otherwise
-	noise         noise
-	unheard       unheard
+	checks      checks
+	telling     telling
+	clonedSeen  time.Time
+	clonedID    string // whose key that is
+	clonedSaid  string
+	reached     time.Time                        // when a voter of the fleet was last heard
+	elsewheres  map[identity.PublicKey]elsewhere // who speaks for this fleet and is no voter of it here
+	askedEpoch  map[identity.PublicKey]time.Time // when a member was last dialled to hear its recovery epoch
+	greeted1    time.Time                        // when any member was
+	noise       noise
+	unheard     unheard
 
 	// Read by any goroutine.
 	raftPorts    raftPorts
@@ -252,10 +239,6 @@ func (n *Node) openState() error {
 	if n.rec, n.key, err = n.dir.Load(n.cfg.Mint); err != nil {
 		return err
 	}
-	counter, err := n.dir.NextBoot()
-	if err != nil {
-		return err
-	}
 	n.rec = n.dir.Record()
 	n.id = n.rec.NodeID
 	n.showDissolved(n.rec)
@@ -265,15 +248,12 @@ func (n *Node) openState() error {
 	if n.rec, err = n.takeStores(n.rec); err != nil {
 		return err
 	}
-	if n.leases, err = openLeases(n.dir.Path(), n.rec.Cluster, n.point); err != nil {
-		return err
-	}
-	n.target, err = agent.Open(agent.Config{Dir: filepath.Join(n.dir.Path(), statedir.ProvisionedDir), NodeID: n.id,
+	n.target, err = agent.Open(agent.Config{Dir: filepath.Join(n.dir.Path(), statedir.ProvisionedDir),
+		Node: rolloutNode{n}, Always: n.cfg.Settings.Provision.Mode == "always",
 		Name: n.currentName, Labels: n.cfg.Settings.Labels,
-		Version: version.Version, Platform: version.Platform(), Cluster: n.rec.Cluster, BootCounter: counter, Entropy: n.cfg.Entropy, Facts: n.cfg.Facts,
-		Mode: n.cfg.Settings.Provision.Mode, Logger: n.log, Point: n.cfg.Point,
+		Metrics: n.metrics, Logger: n.log, Point: n.cfg.Point,
 		Upgradable: func() bool { return n.rollout.Able() },
-		Restarted:  func() { n.post(n.announce) }, Shutdown: n.shutDown})
+		Shutdown:   n.shutDown})
 	return err
 }
 

@@ -2,10 +2,8 @@ package node
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -148,58 +146,6 @@ type silent struct{}
 func (silent) ServeStream(context.Context, *transport.Session, net.Conn) {}
 func (silent) SessionOpened(*transport.Session)                          {}
 func (silent) SessionClosed(*transport.Session, error)                   {}
-
-// TestClonedIsNotProvisioned: two live sessions of one member's key keep both out of provisioning until one is gone.
-func TestClonedIsNotProvisioned(t *testing.T) {
-	dir := t.TempDir()
-	netsim.Bubble(t, func(t *testing.T) {
-		s := newSim(t, 3, dir)
-		defer s.stop()
-		founder, other := pair(t, s)
-		s.join(t, founder, other)
-		in := func() bool { return slices.Contains(founder.reachable(), other.ID()) }
-		if !in() {
-			t.Fatal("a member with one session is not asked who wants provisioning")
-		}
-		hub := transport.NewHub(transport.HubConfig{Key: other.key, Handler: silent{}, Dialer: s.net.Dialer(netip.MustParseAddr("10.77.0.9"))})
-		defer hub.Close()
-		copied, err := hub.Dial(context.Background(), "10.77.0.1:6674", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		hello, _ := json.Marshal(wire.Hello{ID: other.ID(), Wire: []int{1}, Format: 1})
-		if _, err := transport.Call(context.Background(), copied, wire.VerbHello, hello); err != nil {
-			t.Fatal(err)
-		}
-		if !s.until(10*time.Second, func() bool { return founder.board.Raised("identity-cloned") }) {
-			t.Fatal("identity-cloned is not raised")
-		}
-		// The leader may not be told to reset itself: whose key it is has to be looked at first.
-		for _, c := range founder.board.List() {
-			if c.ID == "identity-cloned" && !strings.HasPrefix(c.Remedy, "On ") {
-				t.Errorf("the remedy is %q", c.Remedy)
-			}
-		}
-		if in() {
-			t.Error("a cloned machine is asked who wants provisioning")
-		}
-		if err := founder.callMember(context.Background(), other.ID(), wire.VerbQuery, nil, nil); !errors.Is(err, errCloned) {
-			t.Errorf("a cloned machine is called: %v", err)
-		}
-		e := other.startupEvent(other.serving.Load(), other.announcement())
-		var refused *wire.Error
-		if _, err := transport.Call(context.Background(), copied, wire.VerbStartupEvent, e.Append(nil)); !errors.As(err, &refused) || refused.Code != wire.CodeRefusedByRule {
-			t.Errorf("a cloned machine's startup event is taken: %v", err)
-		}
-		copied.Close(nil)
-		if !s.until(10*time.Second, in) {
-			t.Error("it stays out of provisioning after the copy is gone")
-		}
-		if !s.until(seenFor+time.Minute, func() bool { return !founder.board.Raised("identity-cloned") }) {
-			t.Error("identity-cloned is not cleared")
-		}
-	})
-}
 
 // TestMoveRefused: a record that cannot be written raises the condition, which goes once the move is made.
 func TestMoveRefused(t *testing.T) {

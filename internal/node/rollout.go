@@ -4,10 +4,7 @@ import (
 	"cmp"
 	"context"
 	"path/filepath"
-	"strconv"
-	"time"
 
-	"pace-node/internal/agent"
 	"pace-node/internal/api"
 	"pace-node/internal/bundle"
 	"pace-node/internal/fleet"
@@ -62,13 +59,13 @@ func (n rolloutNode) Call(ctx context.Context, id string, verb wire.Verb, payloa
 	return transport.Call(ctx, s, verb, payload)
 }
 
-func (n rolloutNode) HasHelper() bool { return n.provisions.Load() }
+func (n rolloutNode) HasHelper() bool { return n.provisioner.HasHelper() }
 
 func (n rolloutNode) RefusesWork() string {
 	if n.pinDisagrees.Load() {
 		return pinDisagreesText
 	}
-	if n.cfg.Settings.Provision.Mode == string(agent.ModeNever) {
+	if n.cfg.Settings.Provision.Mode == "never" {
 		return "it runs with --provision-mode=never"
 	}
 	return ""
@@ -93,72 +90,12 @@ func (n *Node) Bundle(ctx context.Context, p api.Peer, verb wire.Verb, payload [
 	return nil, n.rollout.Push(ctx, r, n.actor(p))
 }
 
-// pauseQueue pauses or resumes both the queue and the rollout. Resuming also continues after failures.
-func (n *Node) pauseQueue(ctx context.Context, paused bool, by string) error {
-	v := n.View()
-	var commands []fleet.Command
-	if r := v.Rollout(); !paused && r != nil && r.Stopped != "" {
-		commands = append(commands, fleet.ResumeRollout())
-	}
-	if v.Switch(fleet.SettingProvisionPaused) != paused {
-		value := strconv.FormatBool(paused)
-		commands = append(commands, fleet.Set(fleet.SettingProvisionPaused, value, by, time.Now().Unix()))
-	}
-	switch {
-	case commands == nil && paused:
-		return wire.NewError(wire.CodeRefusedByRule, "the rollout is already paused",
-			"To see the progress, run: pacectl rollout")
-	case commands == nil:
-		return wire.NewError(wire.CodeRefusedByRule, "the rollout is not paused",
-			"To see the progress, run: pacectl rollout")
-	}
-	for _, c := range commands {
-		if _, err := n.propose(ctx, c); err != nil {
-			return err
-		}
-	}
-	return n.followPause(ctx)
-}
-
-func (n *Node) hold(ctx context.Context, id string, held bool, by string) ([]byte, error) {
-	result, err := n.propose(ctx, fleet.Hold(id, held, by, time.Now().Unix()))
-	if err != nil {
-		return nil, err
-	}
-	m, _ := n.View().Member(id)
-	said := cmp.Or(m.Name, id) + " gets bundles again."
-	if held {
-		said = cmp.Or(m.Name, id) + " gets no bundles until you release it."
-	}
-	return encode(api.Done{V: api.DocumentVersion, Said: said, Revision: result.Revision})
-}
-
-// reapply runs the helper and the bundle again for one machine, as far as the fleet has them.
-func (n *Node) reapply(ctx context.Context, r wire.QueueRequest) (said string, err error) {
-	v := n.View()
-	m, member := v.Member(r.ID)
-	bundled := member && v.Rollout() != nil
-	if !bundled || n.provisions.Load() && !m.Deployment.Held {
-		if r.ID == n.id {
-			n.target.Reprovision(r.Reason)
-		}
-		if said, err = n.provisioner.Reprovision(ctx, r.ID); err != nil || !bundled {
-			return said, err
-		}
-	}
-	said = cmp.Or(m.Name, m.ID) + " will apply its configuration again."
-	if why := m.Deployment.Unable; why != "" {
-		said += " For now it is held: " + why
-	}
-	return said, n.rollout.Reapply(ctx, m, "")
-}
-
 // addConfiguration fills in the state of m's configuration. A learner does not hold the records for that.
 func (n *Node) addConfiguration(s *api.MemberStatus, v *fleet.View, m fleet.Member) {
 	if n.Mode() == formation.Learner {
 		return
 	}
-	s.Configuration, s.ConfigurationError = queue.Configuration(v.Rollout(), m, n.provisions.Load())
+	s.Configuration, s.ConfigurationError = queue.Configuration(v.Rollout(), m, n.provisioner.HasHelper())
 	if serial := m.Deployment.Serial; serial != 0 {
 		s.Bundle = bundle.Version(serial)
 	}

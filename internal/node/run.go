@@ -11,9 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pace-node/internal/agent"
 	"pace-node/internal/api"
-	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/transport"
 	"pace-node/internal/version"
@@ -141,7 +139,7 @@ func (n *Node) beat(now time.Time) {
 		n.board.Set(silent >= leaderSilence, "consensus-leader-silent",
 			"No contact with a leader for "+silent.Truncate(time.Second).String())
 		offset, known := b.clockOffset(now)
-		n.board.Set(known && offset.Abs() > fleet.LeaseSlack, "clock-skewed", skewText(offset))
+		n.board.Set(known && offset.Abs() > 5*time.Minute, "clock-skewed", skewText(offset))
 	}
 	if err := n.body.writeErr(); err != nil {
 		n.board.Raise("consensus-store-unwritable", "Cannot write the fleet's log: "+err.Error(), n.dir.Path())
@@ -152,7 +150,6 @@ func (n *Node) beat(now time.Time) {
 		n.board.Raise("fleet-format-newer", upgradeNeeded+b.cons.Err().Error())
 	}
 	n.lookAtDir(now)
-	n.lookAtConfiguration(now)
 	n.checkHealth(now)
 	n.keepTelling(now)
 	n.board.Say()
@@ -181,23 +178,6 @@ func (n *Node) lookAtDir(now time.Time) {
 			n.board.Set(room.Low(n.board.Raised("state-dir-nearly-full")), "state-dir-nearly-full",
 				fmt.Sprintf("The disk is nearly full: %d MiB of %d MiB are free", room.Free>>20, room.Size>>20),
 				n.dir.Path())
-		})
-	})
-}
-
-// lookAtConfiguration has what is provisioned looked at, off the loop.
-func (n *Node) lookAtConfiguration(now time.Time) {
-	if n.configLooking || now.Sub(n.configLooked) < agent.LookEvery {
-		return
-	}
-	n.configLooked, n.configLooking = now, true
-	n.effect(func(context.Context) {
-		asks := n.target.Look()
-		n.post(func(now time.Time) {
-			n.configLooking = false
-			if asks {
-				n.announce(now)
-			}
 		})
 	})
 }
@@ -241,10 +221,7 @@ func (n *Node) Stop() {
 	n.stopOnce.Do(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), stopPatience)
 		defer cancel()
-		n.target.Stop() // a step that runs here ends at its boundary, while the others' do
-		n.provisioner.Quiesce(ctx)
 		n.stepAside(ctx)
-		n.provisioner.Stop(ctx)
 		n.cancel()
 		close(n.quit)
 		<-n.loopDone
@@ -304,11 +281,6 @@ func (n *Node) abort() {
 	n.cancel()
 	n.inbox.close()
 	n.body.close()
-	if n.provisioner != nil {
-		ctx, cancel := context.WithCancel(context.Background())
-		cancel()
-		n.provisioner.Stop(ctx)
-	}
 	if n.server != nil {
 		n.server.Close()
 	}

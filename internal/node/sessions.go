@@ -209,14 +209,11 @@ func (f *followStream) Close() error {
 
 // announcement is what this machine says of itself to its fleet.
 func (n *Node) announcement() wire.Announce {
-	wants, why := n.wants(n.target.Wants())
-	boot := n.target.BootID()
 	return wire.Announce{
 		Name:   n.currentName(),
 		Labels: n.cfg.Settings.Labels, Platform: version.Platform(), Version: version.Version, Format: fleet.Format,
 		Endpoints: n.announcedEndpoints(),
-		Component: n.target.Component(), BootID: hexText(boot[:]), Sequence: n.target.Sequence(),
-		ConfigDigest: n.target.Digest(), Wants: wants, WantsWhy: why, Provisions: n.provisions.Load(),
+		Agent:     n.target.Status(), Provisions: n.provisioner.HasHelper(),
 	}
 }
 
@@ -253,7 +250,6 @@ func (n *Node) voterSessions() []*transport.Session {
 // that waits its turn says what is true by then, so there is never more than one.
 func (n *Node) announceTo(_ time.Time, s *transport.Session) {
 	if _, waits := n.toSay.LoadOrStore(s.ID(), true); waits {
-		n.tellStarts()
 		return
 	}
 	n.says.put(strconv.FormatUint(s.ID(), 10), func(ctx context.Context) {
@@ -269,34 +265,6 @@ func (n *Node) announceTo(_ time.Time, s *transport.Session) {
 			n.log.Debug("announcement not taken", "to", s.RemoteAddr().String(), "error", err.Error())
 		}
 	})
-	n.tellStarts()
-}
-
-// tellStarts tells this start to the voters whose sessions have not heard it, where this machine wants provisioning. Not
-// before it has applied the fleet's state and knows who leads: until then it would refuse the leader that comes to work.
-func (n *Node) tellStarts() {
-	b := n.body
-	if b == nil || b.leads() || b.view().Cluster() == "" || n.leader().key.IsZero() {
-		return
-	}
-	var untold []*transport.Session
-	told := map[*transport.Session]bool{} // of those that are still open
-	for _, s := range n.voterSessions() {
-		if told[s] = n.toldOn[s]; !told[s] {
-			untold = append(untold, s)
-		}
-	}
-	n.toldOn = told
-	if len(untold) == 0 {
-		return
-	}
-	if wants, _ := n.wants(n.target.Wants()); !wants {
-		return
-	}
-	for _, s := range untold {
-		told[s] = true
-		n.effect(func(ctx context.Context) { n.tellStartup(ctx, s) })
-	}
 }
 
 // errCloned: which of the two is the machine that was admitted, nobody can tell from here.
@@ -304,9 +272,6 @@ var errCloned = errors.New("two running machines use its key, so neither is conf
 
 // callMember is one request to a member's session; this machine itself is called in process.
 func (n *Node) callMember(ctx context.Context, id string, verb wire.Verb, payload, reply any) error {
-	if id == n.id {
-		return n.callSelf(ctx, verb, payload, reply)
-	}
 	v := n.view.Load()
 	m, ok := v.Member(id)
 	if !ok {
@@ -338,43 +303,4 @@ func (n *Node) callMember(ctx context.Context, id string, verb wire.Verb, payloa
 		return nil
 	}
 	return json.Unmarshal(out, reply)
-}
-
-// callSelf is the same to this machine.
-func (n *Node) callSelf(ctx context.Context, verb wire.Verb, payload, reply any) error {
-	self := api.Peer{Key: n.key.Public(), ID: n.id}
-	var ans any
-	var err error
-	switch verb {
-	case wire.VerbQuery:
-		ans, err = n.Query(ctx, self)
-	case wire.VerbWork:
-		req, ok := payload.(wire.WorkRequest)
-		if !ok {
-			return errors.New("work without a step")
-		}
-		// A step that has begun comes to its own end; whoever gives it up does not wait for that.
-		type worked struct {
-			answer wire.WorkAnswer
-			err    error
-		}
-		done := make(chan worked, 1)
-		n.serving0.Go(func() { a, err := n.Work(ctx, self, req); done <- worked{a, err} })
-		select {
-		case w := <-done:
-			ans, err = w.answer, w.err
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	default:
-		return errors.New("a machine cannot send this request to itself")
-	}
-	if err != nil || reply == nil {
-		return err
-	}
-	b, err := json.Marshal(ans)
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal(b, reply)
 }

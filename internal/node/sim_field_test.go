@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
@@ -230,51 +229,6 @@ func TestSimVoterFromAnOldCopy(t *testing.T) {
 		})
 		if _, err := c.Access(api.Peer{Key: key}); err == nil || err.Code != wire.CodeRevoked {
 			t.Errorf("the forgotten machine is told %v", err)
-		}
-	})
-}
-
-// TestSimLongSilence is field case P33: a learner that heard no voter for 66 minutes refuses work, counted; a voter returns
-// after leadership has changed twice, and the next lease is good without anybody's word.
-func TestSimLongSilence(t *testing.T) {
-	simulate(t, 235, func(t *testing.T, s *sim) {
-		s.expect = []string{"id=consensus-leader-silent", "id=fleet-unreachable"}
-		a := s.boot(0)
-		time.Sleep(2 * time.Second)
-		b := s.boot(1)
-		s.joined(a, b)
-		work := func() *wire.Error {
-			in := wire.WorkRequest{Step: "restart", Body: []byte("{}")}
-			var err error
-			if in.Lease, err = s.nodes[0].lease(b.id, in.Step, in.Body); err != nil {
-				t.Fatal(err)
-			}
-			_, err = b.Work(context.Background(), api.Peer{Key: s.nodes[0].Key(), ID: s.nodes[0].id}, in)
-			var refused *wire.Error
-			errors.As(err, &refused)
-			return refused
-		}
-		if e := work(); e != nil {
-			t.Fatalf("a lease while it follows: %v", e)
-		}
-		s.cut(between(1))
-		term := a.serving.Load().cons.Term()
-		for range 2 {
-			s.halt(0)
-			a = s.boot(0)
-		}
-		time.Sleep(66 * time.Minute)
-		if got := a.serving.Load().cons.Term(); got < term+2 {
-			t.Errorf("the term went from %d to %d", term, got)
-		}
-		series := `pace_leases_refused_total{reason="no_voter_heard"}`
-		if e := work(); e == nil || e.Code != wire.CodeLeaseRefused || s.metric(b, series) != 1 {
-			t.Errorf("after the silence: %v, counted %v times", e, s.metric(b, series))
-		}
-		s.cut(nil)
-		s.want(2*time.Minute, "it follows again", func() bool { return follows(b, a) })
-		if e := work(); e != nil {
-			t.Errorf("after a voter's return: %v", e)
 		}
 	})
 }

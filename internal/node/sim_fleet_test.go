@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"pace-node/internal/queue"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
@@ -260,34 +258,6 @@ func TestSimOperatorPauses(t *testing.T) {
 	})
 }
 
-// TestSimForgottenLeavesQueue: whoever is forgotten leaves the queue, also one that a restarted leader never heard.
-func TestSimForgottenLeavesQueue(t *testing.T) {
-	simulate(t, 36, func(t *testing.T, s *sim) {
-		s.expect = []string{"id=own-key-revoked"}
-		a := s.boot(0, provisioning)
-		time.Sleep(2 * time.Second)
-		b := s.boot(1)
-		s.joined(a, b)
-		s.halt(1)
-		known := func() bool {
-			list, err := a.provisioner.Entries(context.Background())
-			s.must(err)
-			return slices.ContainsFunc(list.Entries, func(e queue.Entry) bool { return e.ID == b.id })
-		}
-		s.must(func() error {
-			_, err := a.Queue(context.Background(), local, wire.QueueRequest{Op: "reprovision", ID: b.id})
-			return err
-		}())
-		time.Sleep(5 * time.Second)
-		s.halt(0)
-		a = s.boot(0)
-		s.want(5*time.Second, "the new leader knows of it", known)
-		s.must(s.cluster(a, forget(b)))
-		s.want(time.Second, "it leaves the queue", func() bool { return !known() })
-		s.never(30*time.Minute, "it comes back", known)
-	})
-}
-
 // TestSimRestartsRaiseNoAlarm restarts each machine of a healthy fleet in turn.
 func TestSimRestartsRaiseNoAlarm(t *testing.T) {
 	simulate(t, 37, func(t *testing.T, s *sim) {
@@ -314,7 +284,7 @@ func TestSimRestartsRaiseNoAlarm(t *testing.T) {
 			}
 		}
 		for _, n := range s.nodes[1:] {
-			if m, _ := a.View().Member(n.id); m.Provision.ConfigDigest == "" || m.Provision.ConfigDigest != n.target.Digest() {
+			if m, _ := a.View().Member(n.id); m.Provision.ConfigDigest == "" || m.Provision.ConfigDigest != n.target.Status().ConfigDigest {
 				t.Errorf("%s was not provisioned: %+v", n.name, m.Provision)
 			}
 		}

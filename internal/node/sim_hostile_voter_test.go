@@ -7,9 +7,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
-	"math"
 	"net"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -76,61 +74,11 @@ func forgedState(n *Node, revision uint64, extra int) (pushes [][]byte) {
 	return pushes
 }
 
-// takesWork reports whether n follows the leader and accepts its leases.
-func (s *sim) takesWork(n, leader *Node) bool {
-	body := []byte("{}")
-	lease, err := leader.lease(n.id, wire.StepCSR, body)
-	s.must(err)
-	work := wire.WorkRequest{Step: wire.StepCSR, Lease: lease, Body: body}
-	return follows(n, leader) &&
-		leader.callMember(s.t.Context(), n.id, wire.VerbWork, work, new(wire.WorkAnswer)) == nil
-}
-
 func (s *sim) refetch(n, leader *Node) error {
 	request := acceptRequest(leader)
 	request.Endpoint = leader.fcEndpoint()
 	_, err := typed(n, request)
 	return err
-}
-
-func TestSimRecoverUndoesAVotersLie(t *testing.T) {
-	for name, lie := range map[string]func(*Node) [][]byte{
-		"revoked":  func(*Node) [][]byte { return nil },
-		"revision": func(n *Node) [][]byte { return forgedState(n, math.MaxUint64-1, 0) },
-		"term": func(n *Node) [][]byte {
-			beat := wire.Heartbeat{Cluster: n.View().Cluster(), Term: math.MaxUint64, LeaderID: n.id,
-				LeaderEndpoint: n.fcEndpoint()}
-			return [][]byte{beat.Append(nil)}
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, 901, func(t *testing.T, s *sim) {
-				leader := s.voters(3)
-				bad := s.nodes[2]
-				s.joined(leader, s.boot(3))
-				s.joined(leader, s.boot(4)) // After a false revocation, one victim asks to join the other.
-				s.cut(func(i, j int) bool { return min(i, j) < 2 && max(i, j) > 2 })
-				s.lieAs(2, lie(bad), 3*time.Minute)
-				s.cut(nil)
-				s.must(s.cluster(leader, forget(bad)))
-				time.Sleep(time.Minute)
-				for _, i := range []int{3, 4} {
-					if s.takesWork(s.nodes[i], leader) {
-						t.Fatal("control: the lie had no effect")
-					}
-					s.must(s.refetch(s.nodes[i], leader))
-					works := func() bool { return s.takesWork(s.nodes[i], leader) }
-					s.want(time.Minute, "the learner works again", works)
-					s.halt(i)
-					s.boot(i)
-					s.want(time.Minute, "it works after a restart", works)
-					if _, raised := condition(s.nodes[i], "own-key-revoked"); raised {
-						t.Error("it still reports a revoked key")
-					}
-				}
-			})
-		})
-	}
 }
 
 func TestSimRecoverCannotUndoARealRemoval(t *testing.T) {
@@ -173,31 +121,5 @@ func TestSimFalselyRevokedVoterReturns(t *testing.T) {
 		s.want(2*time.Minute, "it votes again", func() bool {
 			return victim.Mode() == formation.Voter && victim.View().Digest() == leader.View().Digest()
 		})
-	})
-}
-
-func TestSimLearnerRefusesAMillionMembers(t *testing.T) {
-	simulate(t, 905, func(t *testing.T, s *sim) {
-		voter, learner := s.voters(1), s.boot(1)
-		s.joined(voter, learner)
-		const revision = 1000
-		pushes := forgedState(voter, revision, 1e6)
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		s.lieAs(0, pushes, 5*time.Second)
-		runtime.ReadMemStats(&after)
-		// Receiving the state takes at least its 4 MiB. Decoding it once would take over 1,600 MiB.
-		if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib < 4 || mib > 800 {
-			t.Errorf("allocated %d MiB", mib)
-		}
-		voter = s.boot(0)
-		s.want(time.Minute, "the learner still works", func() bool {
-			return follows(learner, voter) && s.takesWork(learner, voter)
-		})
-
-		s.lieAs(0, forgedState(voter, revision, 0), time.Minute)
-		if learner.View().Revision() != revision {
-			t.Error("control: the state without the extra members was refused")
-		}
 	})
 }

@@ -52,7 +52,7 @@ func TestSimPinThatDisagrees(t *testing.T) {
 				if err != nil || q.Wants || q.Why != pinDisagreesText {
 					t.Errorf("it wants work: %+v, %v", q, err)
 				}
-				for _, step := range []string{wire.StepInventory, wire.StepRestart} {
+				for _, step := range []string{wire.StepInventory, wire.StepConfigure} {
 					if _, err := b.Work(context.Background(), api.Peer{Key: a.Key()},
 						wire.WorkRequest{Step: step}); err == nil || !strings.Contains(err.Error(), "--fleet-id") {
 						t.Errorf("%s: %v", step, err)

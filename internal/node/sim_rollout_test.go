@@ -518,12 +518,12 @@ func TestSimStoppedRolloutWarns(t *testing.T) {
 	simulateSite(t, 3, 1, func(_ *testing.T, s *site) {
 		s.push("bad m003", "")
 		first := s.leader()
-		s.wantCondition(first, pausedCondition, "")
+		s.wantCondition(first, "provisioning-paused", "")
 		s.halt(slices.Index(s.nodes, first))
 		s.want(time.Minute, "another leader", func() bool { return s.leading() != nil })
-		s.wantCondition(s.leader(), pausedCondition, "")
+		s.wantCondition(s.leader(), "provisioning-paused", "")
 		s.push("fix", "")
-		s.wantCleared(s.leader(), pausedCondition)
+		s.wantCleared(s.leader(), "provisioning-paused")
 	})
 }
 

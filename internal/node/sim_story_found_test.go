@@ -1,14 +1,12 @@
 package node
 
 import (
-	"context"
 	"errors"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/wire"
@@ -77,53 +75,6 @@ func TestSimAnotherFleetsWordIsNone(t *testing.T) {
 		s.never(3*time.Minute, "it leaves its fleet at another fleet's word", func() bool { return l.View().Cluster() != ours })
 		a = s.boot(0)
 		s.want(time.Minute, "it follows its own fleet again", func() bool { return follows(l, a) })
-	})
-}
-
-// TestSimLeasesByTheLeadersClock: a lease is judged by the clock of the leader that signed it, not by that of the voter that
-// is followed, nor by this machine's own; and a clock that was set since the session began is asked again.
-func TestSimLeasesByTheLeadersClock(t *testing.T) {
-	simulate(t, 73, func(t *testing.T, s *sim) {
-		a := s.voters(2)
-		b := s.nodes[1]
-		l := s.boot(2)
-		s.joined(a, l)
-		s.want(time.Minute, "it holds sessions with both", func() bool { return l.hub.ByKey(a.Key()) != nil && l.hub.ByKey(b.Key()) != nil })
-		skew := func(on, of *Node, by time.Duration) api.Peer {
-			ses := on.hub.ByKey(of.Key())
-			h, _, ok := ses.Hello()
-			if !ok {
-				t.Fatalf("%s said no Hello to %s", of.name, on.name)
-			}
-			h.ClockMS = time.Now().Add(by).UnixMilli()
-			ses.SetHello(h, time.Now())
-			return api.Peer{Key: of.Key(), ID: of.id, Session: ses}
-		}
-		for _, c := range []struct {
-			name string
-			on   *Node
-			peer api.Peer
-			want time.Duration
-		}{
-			{"the leader is followed: its heartbeats", l, skew(l, a, time.Hour), 0},
-			{"another voter is followed: what the leader said on its session", l, skew(l, b, time.Hour), time.Hour},
-			{"a voter: what the leader said", b, skew(b, a, -24*time.Hour), -24 * time.Hour},
-			{"itself", a, api.Peer{Key: a.Key(), ID: a.id}, 0},
-		} {
-			now := time.Now()
-			got := c.on.leaderNow(now, c.on.serving.Load(), c.peer).Round(0).Sub(now.Round(0))
-			if off := (got - c.want).Abs(); off > 2*time.Second {
-				t.Errorf("%s: %s, want %s", c.name, got, c.want)
-			}
-		}
-
-		lease, err := a.lease(b.id, "restart", []byte("{}"))
-		s.must(err)
-		_, err = b.Work(context.Background(), skew(b, a, time.Hour), wire.WorkRequest{Step: "restart", Lease: lease, Body: []byte("{}")})
-		var refused *wire.Error
-		if errors.As(err, &refused) && refused.Code == wire.CodeLeaseRefused {
-			t.Errorf("a clock that was set since is not asked again: %v", err)
-		}
 	})
 }
 

@@ -515,7 +515,7 @@ func (x *teller) restless(i int, n *Node) string {
 	if n == lead && n.View().CountRole(fleet.RoleVoterPending)+n.View().CountRole(fleet.RoleLeaving) > 0 {
 		return "changes its voters"
 	}
-	if wants, why := n.target.Wants(); wants && !lead.View().Switch(fleet.SettingProvisionPaused) {
+	if wants, why := n.target.Status().Wants, n.target.Status().Why; wants && !lead.View().Switch(fleet.SettingProvisionPaused) {
 		return "wants to be provisioned: " + why
 	}
 	return ""

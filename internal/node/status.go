@@ -312,8 +312,6 @@ func provisioningText(m fleet.Member) string {
 		return "failing: " + p.LastError
 	case p.LastSuccess != 0:
 		return "provisioned"
-	case p.Component == "server":
-		return "configured"
 	}
 	return "-"
 }

@@ -35,7 +35,6 @@ const (
 var tornRules = []tornRule{
 	{statedir.KeyFile, refuses},
 	{statedir.RecordFile, refuses},
-	{leasesFile, refuses},
 	{"consensus/cluster", refuses},
 	{"consensus/raft.db", either},      // what no transaction reaches may hold anything
 	{"consensus/applied", asBefore},    // less is recalled
@@ -239,7 +238,6 @@ func TestSimLaterFormats(t *testing.T) {
 		{0, statedir.RecordFile, sealed("pace-node-record"), "that version again"},
 		{1, statedir.RecordFile, sealed("pace-node-record"), "that version again"},
 		{2, statedir.RecordFile, sealed("pace-node-record"), "that version again"},
-		{1, leasesFile, sealed(leasesMagic), "that version again"},
 		{1, "follow/snapshot", func(b []byte) []byte { c := bytes.Clone(b); c[11] = 9; return c }, "upgrade this node"},
 		{0, "provisioned/state.json", field, "that version again"},
 		{1, "provisioned/state.json", field, "that version again"},

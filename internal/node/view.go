@@ -2,17 +2,13 @@ package node
 
 import (
 	"cmp"
-	"context"
 	"errors"
-	"fmt"
-	"strings"
 	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/enroll"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
-	"pace-node/internal/provision"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 )
@@ -42,15 +38,10 @@ func (n *Node) publish(now time.Time) {
 	if old := n.leads.Load(); old == nil || *old != l {
 		n.leads.Store(&l)
 		if old == nil || old.id != l.id {
-			n.means.Led(now, l.id, n.id)
-			if b != nil && b.cons != nil && l.id != n.id && !l.key.IsZero() {
+			if b != nil && l.id != n.id && !l.key.IsZero() {
 				if s := n.hub.ByKey(l.key); s != nil { // a leader that just became a voter has heard no announcement of others
 					n.announceTo(now, s)
 				}
-			}
-			next := make(chan struct{})
-			if was := n.elected.Swap(&next); was != nil {
-				close(*was)
 			}
 		}
 		if b != nil {
@@ -73,7 +64,6 @@ func (n *Node) install(now time.Time, b *body) {
 	b.start()
 	n.leadership(now)
 	n.viewChanged(now, b)
-	n.showHelper()
 }
 
 // viewChanged looks at the state that was just applied.
@@ -97,29 +87,15 @@ func (n *Node) viewChanged(now time.Time, b *body) {
 			n.endRevoked(s)
 		}
 	}
-	if m, ok := v.Member(n.id); ok {
-		n.confirmOwn(m)
-	}
-	if paused := v.Switch(fleet.SettingProvisionPaused); paused != n.paused {
-		n.paused = paused
-		n.effect(func(ctx context.Context) {
-			if err := n.followPause(ctx); err != nil {
-				n.log.Debug("queue does not follow its setting", "error", err.Error())
-			}
-		})
-	}
 	if n.looked != nil && n.looked.Cluster() == v.Cluster() {
 		n.list.ForgetApprovals(func(r enroll.RowID) bool {
 			return n.looked.Holds(r.ID, r.Key) && !v.Holds(r.ID, r.Key)
 		})
 		for _, id := range v.Gone(n.looked) {
 			delete(n.lastHeard, id)
-			n.means.Gone(id)
-			n.provisioner.Removed(id)
 		}
 	} else {
 		clear(n.lastHeard)
-		n.means.Clear()
 	}
 	n.looked = v
 	n.rollout.Changed()
@@ -133,7 +109,6 @@ func (n *Node) viewChanged(now time.Time, b *body) {
 	n.refreshSelf(now)
 	n.showFleet(v, own)
 	n.leadership(now)
-	n.tellStarts()
 	b.nudge()
 	b.link()
 	n.ownRole(now, b, v)
@@ -159,34 +134,10 @@ func (n *Node) established(now time.Time) {
 	n.step(now, formation.Event{Kind: formation.EvEstablished})
 }
 
-// confirmOwn ends this machine's wish once the fleet's state holds that its configuration was confirmed.
-func (n *Node) confirmOwn(m fleet.Member) {
-	p := m.Provision
-	if len(p.Outcomes) == 0 {
-		n.confirmed = "nothing yet"
-		return
-	}
-	last := p.Outcomes[len(p.Outcomes)-1]
-	mark := fmt.Sprint(p.LastSuccess, last, len(p.Outcomes))
-	if mark == n.confirmed {
-		return
-	}
-	confirms := last.Result == "provisioned"
-	same := p.ConfigDigest != "" && p.ConfigDigest == n.target.Digest()
-	// The digest may come a moment after the outcome, with this machine's announcement. What the first view of this process
-	// holds is of before, and waits for none.
-	if n.confirmed == "" || same || !confirms {
-		n.confirmed = mark
-	}
-	if confirms && same {
-		n.target.Confirmed(p.ConfigDigest)
-	}
-}
-
 // showFleet raises what the fleet's state alone shows.
 func (n *Node) showFleet(v *fleet.View, own formation.Own) {
 	n.checkVoters(v)
-	n.showPaused()
+	n.provisioner.Changed()
 	if holder := v.HolderBack(); holder != "" {
 		n.board.Raise("mixed-node-versions", "An older version of pace-node runs on "+machineWord(v, holder))
 	} else {
@@ -195,56 +146,6 @@ func (n *Node) showFleet(v *fleet.View, own formation.Own) {
 	n.pinDisagrees.Store(n.form.PinDisagrees())
 	n.board.Set(n.pinDisagrees.Load(), "pin-disagrees",
 		"This machine takes no work, because --fleet-id does not match its fleet "+api.Word(own.Cluster))
-}
-
-// showPaused reports why the leader configures nobody. A fleet without a helper is normal.
-func (n *Node) showPaused() {
-	v := n.view.Load()
-	switch {
-	case v != nil && v.Rollout() != nil && v.Rollout().Stopped != "" && n.body.leads():
-		n.board.RaiseWith(pausedCondition, "The rollout is paused: "+v.Rollout().Stopped, "pacectl rollout")
-	case v == nil || v.Len() < 2:
-		n.board.Clear(pausedCondition)
-	case n.paused && n.body.leads():
-		detail := "The rollout is paused"
-		if by := pausedBy(v); by != nil && by.Reason != "" {
-			detail += ": " + by.Reason
-		}
-		n.board.RaiseWith(pausedCondition, detail, "pacectl rollout resume")
-	default:
-		broken := n.queuePaused != "" && n.queuePaused != provision.ErrNothing.Error()
-		n.board.Set(broken, pausedCondition, "Provisioning has stopped: "+n.queuePaused)
-	}
-}
-
-// pausedCondition is the one of the queue's conditions that depends on who is in the fleet.
-const pausedCondition = "provisioning-paused"
-
-// queueRaises shows a condition of the queue. What it is about, if anything, stands before the detail's colon.
-func (n *Node) queueRaises(id, detail string) {
-	if id == pausedCondition {
-		n.queuePaused = detail
-		n.showPaused()
-		return
-	}
-	about, why, _ := strings.Cut(detail, ":")
-	name := machineWord(n.view.Load(), about)
-	switch id {
-	case "identity-clash":
-		detail = "Two machines with different keys claim to be " + name
-	case "provisioning-failing":
-		detail = "Provisioning of " + name + " fails:" + why
-	}
-	n.board.Raise(id, detail, name)
-}
-
-func (n *Node) queueClears(id string) {
-	if id == pausedCondition {
-		n.queuePaused = ""
-		n.showPaused()
-		return
-	}
-	n.board.Clear(id)
 }
 
 // showOwn raises what the record alone shows.
@@ -287,7 +188,6 @@ func (n *Node) greeted(now time.Time, p api.Peer, h wire.Hello) {
 	n.lastHeard[m.ID] = now
 	n.acknowledged(now, m.ID, h.Revision)
 	if n.body.leads() {
-		n.provisioner.SessionUp(m.ID)
 		n.rollout.Changed()
 	}
 }

@@ -14,12 +14,12 @@ const (
 	sizeSiginfo = 128 // more than the 104 bytes of siginfo_t
 )
 
-// awaitExit returns when the program has ended and leaves it to be reaped.
+// awaitExit waits for the program to exit, without reaping it.
 func awaitExit(cmd *exec.Cmd) {
 	var info [sizeSiginfo / 8]uint64
 	for {
-		_, _, errno := syscall.Syscall6(syscall.SYS_WAITID, idTypePID, uintptr(cmd.Process.Pid), uintptr(unsafe.Pointer(&info)),
-			waitExited|waitNoReap, 0, 0)
+		_, _, errno := syscall.Syscall6(syscall.SYS_WAITID, idTypePID, uintptr(cmd.Process.Pid),
+			uintptr(unsafe.Pointer(&info)), waitExited|waitNoReap, 0, 0)
 		if errno != syscall.EINTR {
 			return
 		}

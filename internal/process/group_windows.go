@@ -2,7 +2,6 @@ package process
 
 import (
 	"fmt"
-	"os"
 	"os/exec"
 	"syscall"
 	"unsafe"
@@ -16,7 +15,7 @@ func prepare(cmd *exec.Cmd) {
 		CreationFlags: windows.CREATE_SUSPENDED | windows.CREATE_NEW_PROCESS_GROUP}
 }
 
-// processGroup is a program's job object: all that it starts is in it, and is ended with it.
+// processGroup is a job object, which holds a program and all its descendants.
 type processGroup struct{ job windows.Handle }
 
 var resumeProcess = windows.NewLazySystemDLL("ntdll.dll").NewProc("NtResumeProcess")
@@ -66,9 +65,3 @@ func awaitExit(cmd *exec.Cmd) {
 		_, _ = windows.WaitForSingleObject(windows.Handle(handle), windows.INFINITE)
 	})
 }
-
-// interrupt has nothing to do: nobody can leave the job, so the pipe has ended with it.
-func interrupt(*os.File) {}
-
-// drain has nothing to do: the reader has read to the end.
-func drain(*os.File, int, func([]byte)) {}

@@ -40,7 +40,8 @@ func FuzzRedact(f *testing.F) {
 }
 
 func TestEnvironment(t *testing.T) {
-	got := Environment([]string{"PATH=/bin", "PACE_SECRET=x", "NOTIFY_SOCKET=/run/x", "WATCHDOG_USEC=1", "LISTEN_FDS=1", "HOME=/root", "pace_low=1"})
+	got := Environment([]string{"PATH=/bin", "PACE_SECRET=x", "NOTIFY_SOCKET=/run/x", "WATCHDOG_USEC=1",
+		"LISTEN_FDS=1", "HOME=/root", "pace_low=1"})
 	if strings.Join(got, " ") != "PATH=/bin HOME=/root" {
 		t.Fatal(got)
 	}

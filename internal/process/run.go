@@ -1,3 +1,5 @@
+// Package process runs a helper or a bundle's script, without a shell, and limits its time and output.
+// The program gets its own process group (a job object on Windows), so its children end with it.
 package process
 
 import (
@@ -7,238 +9,128 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"strings"
-	"sync"
+	"regexp"
+	"slices"
 	"time"
 )
 
-// Command is one program to run.
+// Command is a program to run.
 type Command struct {
-	Argv      []string // the program and its arguments; nothing is expanded
-	Dir       string   // "": this process's own
-	Env       []string // nil: Environment of this process's own
-	Input     []byte   // on stdin
-	Timeout   time.Duration
-	MaxStdout int // bytes that are kept of stdout; a program that prints more is ended; 0: stdout is thrown away
-	MaxStderr int // bytes that are kept of stderr, its end
-	// MergeOutput sends stdout to stderr, like 1>&2.
-	MergeOutput bool
+	Argv        []string
+	Dir         string
+	Env         []string // nil means Environment(os.Environ())
+	Input       []byte
+	Timeout     time.Duration
+	MaxStdout   int  // a program that prints more bytes is killed; 0 discards stdout
+	MaxStderr   int  // bytes to keep from the end of stderr
+	MergeOutput bool // sends stdout to stderr, like 1>&2
 }
 
-// End is why a program's run ended.
+// End is why a program ended.
 type End uint8
 
-// The ends.
+// The values of End.
 const (
-	EndItself    End = iota
-	EndTimeout       // at its deadline
-	EndCancelled     // with its ctx
-	EndTooMuch       // it printed more than MaxStdout
+	EndItself End = iota
+	EndTimeout
+	EndCancelled
+	EndTooMuch // it exceeded MaxStdout
 )
 
-// Result is how a program ended.
+// Result describes a program that has ended.
 type Result struct {
 	End            End
-	Exit           error // of EndItself: nil for status 0, else what ExitText reads
+	Exit           error // with EndItself: nil for status 0
 	Stdout, Stderr []byte
 }
 
-// Run runs one program. It returns when the program itself has ended; whatever it left in its group is ended with it, and
-// a process that left the group and holds a pipe is not waited for. At the deadline the whole group is ended, and when ctx
-// ends, at once. The error is a program that could not be started.
+// Run runs a program, and then kills what is left of its group. An error means that the program did not start.
 func Run(ctx context.Context, c Command) (Result, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stdout, stderr := &head{limit: c.MaxStdout, onFull: cancel}, &tail{limit: c.MaxStderr}
+
 	cmd := exec.Command(c.Argv[0], c.Argv[1:]...)
-	cmd.Dir, cmd.Env = c.Dir, c.Env
-	if cmd.Env == nil {
+	cmd.Dir, cmd.Env, cmd.Stdin, cmd.Stderr = c.Dir, c.Env, bytes.NewReader(c.Input), stderr
+	cmd.WaitDelay = time.Second // A process that left the group may keep the pipes open.
+	if c.Env == nil {
 		cmd.Env = Environment(os.Environ())
 	}
-	prepare(cmd)
-	var pipes pipeSet
-	defer pipes.closeAll()
-	in, out, errs, err := pipes.open(cmd)
-	if err != nil {
-		return Result{}, err
-	}
 	if c.MergeOutput {
-		cmd.Stdout = cmd.Stderr
+		cmd.Stdout = stderr
+	} else if c.MaxStdout > 0 {
+		cmd.Stdout = stdout
 	}
+	prepare(cmd)
 	if err := cmd.Start(); err != nil {
 		return Result{}, err
 	}
-	pipes.closeTheirs()
 	group, err := adopt(cmd)
 	if err != nil {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
-		return Result{}, fmt.Errorf("it cannot be kept in its own group: %w", err)
+		return Result{}, fmt.Errorf("cannot create a process group: %w", err)
 	}
 	defer group.close()
 
-	var wg sync.WaitGroup
 	exited := make(chan struct{})
-	overflow := make(chan struct{})
-	wg.Go(func() { awaitExit(cmd); close(exited) })
-	wg.Go(func() {
-		// A program that does not read its input is no fault; the write ends when the pipe is closed.
-		_, _ = in.Write(c.Input)
-		_ = in.Close()
-	})
-	outs := collect(&wg, out, c.MaxStdout, c.MaxStdout == 0, overflow)
-	errp := collect(&wg, errs, c.MaxStderr, true, nil)
-
-	deadline := time.NewTimer(c.Timeout)
-	defer deadline.Stop()
+	go func() {
+		awaitExit(cmd)
+		close(exited)
+	}()
 	var r Result
 	select {
 	case <-exited:
-	case <-deadline.C:
+	case <-time.After(c.Timeout):
 		r.End = EndTimeout
-	case <-overflow:
-		r.End = EndTooMuch
 	case <-ctx.Done():
 		r.End = EndCancelled
 	}
-	// Before the process is reaped its number cannot belong to anybody else, so the group can be ended by it.
-	group.kill()
+	group.kill() // This must come before Wait, which frees the process id for reuse.
 	<-exited
-	waited := cmd.Wait()
-	_ = in.Close()
-	outs.finish()
-	errp.finish()
-	wg.Wait()
-	r.Stdout, r.Stderr = outs.bytes(), errp.bytes()
-	if r.End == EndItself && outs.over {
+	if err := cmd.Wait(); stdout.full {
 		r.End = EndTooMuch
+	} else if r.End == EndItself && !errors.Is(err, exec.ErrWaitDelay) {
+		r.Exit = err
 	}
-	if r.End == EndItself {
-		r.Exit = waited
-	}
+	r.Stdout, r.Stderr = stdout.data, stderr.data
 	return r, nil
 }
 
-// ExitText says how a program ended that did not end well.
-func ExitText(err error) string {
-	var exit *exec.ExitError
-	if errors.As(err, &exit) && exit.ExitCode() >= 0 {
-		return fmt.Sprintf("exit code %d", exit.ExitCode())
-	}
-	for {
-		inner := errors.Unwrap(err)
-		if inner == nil {
-			return err.Error()
-		}
-		err = inner
-	}
+var privateVariable = regexp.MustCompile(`(?i)^(PACE_|NOTIFY_SOCKET=|WATCHDOG_|LISTEN_|CREDENTIALS_DIRECTORY=)`)
+
+// Environment returns env without the variables of the node and its service manager.
+// With them, a program could read the node's secrets, or report to systemd in its name.
+func Environment(env []string) []string {
+	return slices.DeleteFunc(slices.Clone(env), privateVariable.MatchString)
 }
 
-// Environment is the node's own without its settings and without what belongs to the service manager: a program that
-// told systemd that it is ready would speak for the node.
-func Environment(own []string) []string {
-	out := make([]string, 0, len(own))
-	for _, kv := range own {
-		keep, upper := true, strings.ToUpper(kv)
-		for _, prefix := range []string{"PACE_", "NOTIFY_SOCKET=", "WATCHDOG_", "LISTEN_", "CREDENTIALS_DIRECTORY="} {
-			keep = keep && !strings.HasPrefix(upper, prefix)
-		}
-		if keep {
-			out = append(out, kv)
-		}
-	}
-	return out
+// head keeps the first bytes written to it.
+type head struct {
+	limit  int
+	onFull func()
+	data   []byte
+	full   bool
 }
 
-// pipeSet are the three pipes of a program, ours and theirs.
-type pipeSet struct{ ours, theirs []*os.File }
-
-func (p *pipeSet) open(cmd *exec.Cmd) (in, out, errs *os.File, err error) {
-	var ends [6]*os.File
-	for i := 0; i < 6; i += 2 {
-		if ends[i], ends[i+1], err = os.Pipe(); err != nil {
-			return nil, nil, nil, err
-		}
-		if i == 0 {
-			p.theirs, p.ours = append(p.theirs, ends[i]), append(p.ours, ends[i+1])
-		} else {
-			p.ours, p.theirs = append(p.ours, ends[i]), append(p.theirs, ends[i+1])
-		}
+func (h *head) Write(p []byte) (int, error) {
+	room := h.limit - len(h.data)
+	h.data = append(h.data, p[:min(room, len(p))]...)
+	if len(p) > room {
+		h.full = true
+		h.onFull()
 	}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = ends[0], ends[3], ends[5]
-	return ends[1], ends[2], ends[4], nil
+	return len(p), nil
 }
 
-func (p *pipeSet) closeTheirs() {
-	for _, f := range p.theirs {
-		_ = f.Close()
-	}
-	p.theirs = nil
-}
-
-func (p *pipeSet) closeAll() {
-	p.closeTheirs()
-	for _, f := range p.ours {
-		_ = f.Close()
-	}
-}
-
-// chunkSize is how much of a pipe is read at once. Four are needed a program, and hundreds of programs run within a second.
-const chunkSize = 16 << 10
-
-var chunks = sync.Pool{New: func() any { return new([chunkSize]byte) }}
-
-// collector reads one pipe: the first limit bytes, or the last ones.
-type collector struct {
-	r     *os.File
+// tail keeps the last bytes written to it.
+type tail struct {
 	limit int
-	tail  bool
-	buf   bytes.Buffer
-	over  bool
-	full  chan<- struct{}
-	done  chan struct{}
+	data  []byte
 }
 
-func collect(wg *sync.WaitGroup, r *os.File, limit int, tail bool, full chan<- struct{}) *collector {
-	c := &collector{r: r, limit: limit, tail: tail, full: full, done: make(chan struct{})}
-	wg.Go(func() {
-		defer close(c.done)
-		chunk := chunks.Get().(*[chunkSize]byte)
-		defer chunks.Put(chunk)
-		for {
-			n, err := r.Read(chunk[:])
-			c.take(chunk[:n])
-			if err != nil {
-				return
-			}
-		}
-	})
-	return c
+func (t *tail) Write(p []byte) (int, error) {
+	t.data = append(t.data, p...)
+	t.data = t.data[max(len(t.data)-t.limit, 0):]
+	return len(p), nil
 }
-
-func (c *collector) take(b []byte) {
-	if c.tail {
-		c.buf.Write(b)
-		if extra := c.buf.Len() - c.limit; extra > 0 {
-			c.buf.Next(extra)
-		}
-		return
-	}
-	if room := c.limit - c.buf.Len(); len(b) > room {
-		b = b[:room]
-		if !c.over && c.full != nil {
-			close(c.full)
-		}
-		c.over = true
-	}
-	c.buf.Write(b)
-}
-
-// maxDrain is more than any pipe holds, and an end for whoever still writes into it.
-const maxDrain = 2 << 20
-
-// finish stops reading, but keeps what the program had written before it ended.
-func (c *collector) finish() {
-	interrupt(c.r)
-	<-c.done
-	drain(c.r, maxDrain, c.take)
-}
-
-func (c *collector) bytes() []byte { return c.buf.Bytes() }

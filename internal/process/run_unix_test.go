@@ -30,14 +30,14 @@ func TestRun(t *testing.T) {
 		exit       string
 		out, errs  string
 	}{
-		{"well", `cat; echo said >&2`, Command{Input: []byte("in"), MaxStdout: 10}, EndItself, "", "in", "said\n"},
-		{"badly", `exit 3`, Command{MaxStdout: 10}, EndItself, "exit code 3", "", ""},
+		{"success", `cat; echo note >&2`, Command{Input: []byte("in"), MaxStdout: 10}, EndItself, "", "in", "note\n"},
+		{"failure", `exit 3`, Command{MaxStdout: 10}, EndItself, "exit status 3", "", ""},
 		{"by a signal", `kill -TERM $$`, Command{MaxStdout: 10}, EndItself, "signal: terminated", "", ""},
 		{"stdout thrown away", `seq 100000; echo end >&2`, Command{}, EndItself, "", "", "end\n"},
 		{"too much", `yes`, Command{MaxStdout: 4}, EndTooMuch, "", "y\ny\n", ""},
 		{"the end of stderr", `echo 0123456789 >&2`, Command{MaxStderr: 4}, EndItself, "", "", "789\n"},
 		{"timeout", `sleep 600 & sleep 600; true`, Command{Timeout: 50 * time.Millisecond}, EndTimeout, "", "", ""},
-		{"somebody holds the pipe", `setsid sleep 5 & echo done; exit 0`, Command{MaxStdout: 10}, EndItself, "", "done\n", ""},
+		{"pipe left open", `setsid sleep 5 & echo done; exit 0`, Command{MaxStdout: 10}, EndItself, "", "done\n", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			c.command.Argv = script(t, c.body)
@@ -50,7 +50,7 @@ func TestRun(t *testing.T) {
 			r, err := Run(context.Background(), c.command)
 			exit := ""
 			if r.Exit != nil {
-				exit = ExitText(r.Exit)
+				exit = r.Exit.Error()
 			}
 			if err != nil || r.End != c.end || exit != c.exit || string(r.Stdout) != c.out || string(r.Stderr) != c.errs {
 				t.Errorf("%v: end %d, exit %q, stdout %q, stderr %q", err, r.End, exit, r.Stdout, r.Stderr)
@@ -62,8 +62,7 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// TestNothingIsLeft: a program that is given up leaves no child behind.
-func TestNothingIsLeft(t *testing.T) {
+func TestCancelKillsChildren(t *testing.T) {
 	pids := filepath.Join(t.TempDir(), "pids")
 	ctx, cancel := context.WithCancel(context.Background())
 	argv := append(script(t, `sleep 600 & echo $! >"$1.new"; mv "$1.new" "$1"; wait`), pids)
@@ -94,7 +93,7 @@ func TestNothingIsLeft(t *testing.T) {
 	}
 }
 
-// running counts no zombie: whoever adopts a child that was ended reaps it when it comes to it.
+// running reports whether a process exists and is not a zombie.
 func running(pid int) bool {
 	if syscall.Kill(pid, 0) != nil {
 		return false

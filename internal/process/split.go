@@ -5,80 +5,47 @@ import (
 	"strings"
 )
 
-var (
-	errNoCommand = errors.New("there is no program in it")
-	errOpenQuote = errors.New("a quotation mark is opened and not closed")
-	errOpenSlash = errors.New("it ends with a backslash that escapes nothing")
-	errNullByte  = errors.New("it holds a zero byte")
-)
-
-// Split splits a command line into words as a shell does: blanks part words, '…' keeps everything, "…" keeps
-// everything but a backslash before \, ", $ or `, a backslash outside quotation marks keeps the next character. Nothing is
-// expanded. On Windows, where a backslash parts folders, it escapes only a quotation mark and ' is an ordinary character.
+// Split splits a command line into words, with the quoting rules of a POSIX shell. It expands nothing.
+// On Windows, a backslash escapes only a double quote, and a single quote is an ordinary character.
 func Split(s string, windows bool) ([]string, error) {
-	if strings.ContainsRune(s, 0) {
-		return nil, errNullByte
-	}
 	var words []string
-	var word strings.Builder
-	started := false
-	quoted := byte(0)
+	var word []byte // nil between words
+	var quote byte  // the open quotation mark
 	for i := 0; i < len(s); i++ {
-		c := s[i]
-		switch {
-		case quoted == '\'':
-			if c == '\'' {
-				quoted = 0
-			} else {
-				word.WriteByte(c)
-			}
-		case c == '\\' && windows:
-			if i+1 < len(s) && s[i+1] == '"' {
-				i++
-				c = '"'
-			}
-			started = true
-			word.WriteByte(c)
-		case c == '\\' && quoted == '"':
-			if i+1 < len(s) && strings.IndexByte("\\\"$`", s[i+1]) >= 0 {
-				i++
-				c = s[i]
-			}
-			word.WriteByte(c)
-		case c == '\\':
-			if i+1 == len(s) {
-				return nil, errOpenSlash
-			}
+		switch c := s[i]; {
+		case c == '\\' && i+1 < len(s) && escapes(s[i+1], quote, windows):
 			i++
-			started = true
-			word.WriteByte(s[i])
-		case quoted == '"':
-			if c == '"' {
-				quoted = 0
-			} else {
-				word.WriteByte(c)
-			}
-		case c == '"' || (c == '\'' && !windows):
-			quoted, started = c, true
-		case c == ' ' || c == '\t' || c == '\n' || c == '\r':
-			if started {
-				words = append(words, word.String())
-				word.Reset()
-				started = false
-			}
-		default:
-			started = true
-			word.WriteByte(c)
+			word = append(word, s[i])
+		case c == '\\' && quote == 0 && !windows:
+			return nil, errors.New("it ends with a backslash")
+		case quote != 0 && c == quote:
+			quote = 0
+		case quote == 0 && (c == '"' || c == '\'' && !windows):
+			quote, word = c, append([]byte{}, word...)
+		case quote != 0 || strings.IndexByte(" \t\r\n", c) < 0:
+			word = append(word, c)
+		case word != nil:
+			words, word = append(words, string(word)), nil
 		}
 	}
-	if quoted != 0 {
-		return nil, errOpenQuote
+	if word != nil {
+		words = append(words, string(word))
 	}
-	if started {
-		words = append(words, word.String())
-	}
-	if len(words) == 0 || words[0] == "" {
-		return nil, errNoCommand
+	switch {
+	case strings.ContainsRune(s, 0):
+		return nil, errors.New("it contains a zero byte")
+	case quote != 0:
+		return nil, errors.New("a quotation mark is not closed")
+	case len(words) == 0 || words[0] == "":
+		return nil, errors.New("it names no program")
 	}
 	return words, nil
+}
+
+// escapes reports whether a backslash before next is an escape character.
+func escapes(next, quote byte, windows bool) bool {
+	if windows {
+		return next == '"'
+	}
+	return quote == 0 || quote == '"' && strings.IndexByte("\\\"$`", next) >= 0
 }

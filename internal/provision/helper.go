@@ -1,74 +1,133 @@
 package provision
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
+	"io"
+	"os"
 	"os/exec"
 	"runtime"
+	"strings"
 	"time"
 
+	"pace-node/internal/config"
 	"pace-node/internal/process"
 )
 
-// RunHelper runs a helper for one machine: input on stdin, one document from stdout. It returns when the helper itself
-// has ended; whatever it left in its group is ended with it, and a process that left the group and holds the pipe is not
-// waited for. At the deadline the whole group is ended. A cancelled ctx ends it at once.
-func RunHelper(ctx context.Context, command string, timeout time.Duration, input []byte) (*Answer, *Failure) {
-	argv, err := process.Split(command, runtime.GOOS == "windows")
-	if err != nil {
-		return nil, fail(ReasonMissing, fmt.Sprintf("the helper cannot be run: %v; fix --provision-helper", err))
-	}
-	stdout, stderr, failure := runProcess(ctx, argv, timeout, input)
-	if failure != nil {
-		return nil, failure
-	}
-	answer, failure := ParseAnswer(stdout)
-	if failure != nil {
-		failure.Text = "the helper " + quote(argv[0]) + " gave no usable answer: " + failure.Text
-		failure.Output = stderrText(stderr)
-		return nil, failure
-	}
-	return answer, nil
+const (
+	maxAnswer = 1 << 20
+	maxStderr = 4 << 10
+)
+
+// The labels of pace_provision_helper_errors_total.
+const (
+	reasonStart   = "start"
+	reasonTimeout = "timeout"
+	reasonExit    = "exit"
+	reasonOutput  = "output"  // not one JSON document
+	reasonInvalid = "invalid" // JSON with the wrong content; a retry would get the same
+)
+
+var errNoHelper = errors.New("there is no helper: set --provision-helper or --provision-default")
+
+// helperError is a helper run without a usable answer. Its text never quotes the helper's output.
+type helperError struct {
+	reason, text string
+	stderr       string // see run.stderr
 }
 
-func runProcess(ctx context.Context, argv []string, timeout time.Duration, input []byte) (stdout, stderr []byte, failure *Failure) {
-	name := "the helper " + quote(argv[0])
-	if ctx.Err() != nil {
-		return nil, nil, fail(ReasonCancelled, name+" was cancelled before it started")
-	}
-	r, err := process.Run(ctx, process.Command{Argv: argv, Input: input, Timeout: timeout, MaxStdout: MaxStdout, MaxStderr: MaxStderr})
-	stdout, stderr = r.Stdout, r.Stderr
-	switch {
-	case err != nil:
-		failure = startFailure(name, argv[0], err)
-	case r.End == process.EndTimeout:
-		failure = fail(ReasonTimeout, fmt.Sprintf("%s timed out after %s", name, timeout))
-		failure.Output = stderrText(stderr)
-	case r.End == process.EndCancelled:
-		failure = fail(ReasonCancelled, name+" was cancelled")
-	case r.End == process.EndTooMuch:
-		failure = fail(ReasonTooLarge, name+" printed more than 1 MiB on stdout")
-		failure.Output = stderrText(stderr)
-	case r.Exit != nil:
-		failure = fail(ReasonExit,
-			fmt.Sprintf("%s ended with %s; its stdout was not used", name, process.ExitText(r.Exit)))
-		if problem := scriptProblem(argv[0], r.Exit); problem != "" { // "#!/usr/bin/env sh\r" starts, then fails
-			failure.Text += "; " + problem
+func (e *helperError) Error() string { return e.text }
+
+func helperErrorf(reason, format string, args ...any) error {
+	return &helperError{reason: reason, text: fmt.Sprintf(format, args...)}
+}
+
+// helper produces answers, from a program or from --provision-default.
+type helper struct {
+	argv     []string // nil without a program
+	timeout  time.Duration
+	fallback string // an answer, or the path of one
+}
+
+func newHelper(o config.ProvisionConfig) (h helper, err error) {
+	h = helper{timeout: o.HelperTimeout, fallback: o.Default}
+	if o.Helper != "" {
+		if h.argv, err = process.Split(o.Helper, runtime.GOOS == "windows"); err != nil {
+			return h, fmt.Errorf("--provision-helper: %w", err)
 		}
-		failure.Output = stderrText(stderr)
 	}
-	return stdout, stderr, failure
+	if o.Default != "" {
+		_, err = h.readDefault()
+	}
+	return h, err
 }
 
-func startFailure(name, program string, err error) *Failure {
-	if problem := scriptProblem(program, err); problem != "" {
-		return fail(ReasonStart, name+" cannot be run: "+problem)
+// check returns why run cannot succeed now, or nil.
+func (h helper) check() (err error) {
+	if h.argv == nil {
+		_, err = h.readDefault()
+	} else if _, err = exec.LookPath(h.argv[0]); err != nil {
+		err = fmt.Errorf("the helper %q cannot be run: %w", h.argv[0], errors.Unwrap(err))
 	}
-	reason := ReasonStart
-	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
-		reason = ReasonMissing
-	}
-	return fail(reason, fmt.Sprintf("%s cannot be run (%v): set --provision-helper to a program that exists here and that this service may run", name, cause(err)))
+	return err
 }
+
+// readDefault reads the default answer. It is not cached, so an operator can edit the file.
+func (h helper) readDefault() (*answer, error) {
+	if h.fallback == "" {
+		return nil, errNoHelper
+	}
+	text := []byte(h.fallback)
+	if !strings.HasPrefix(strings.TrimSpace(h.fallback), "{") {
+		f, err := os.Open(h.fallback)
+		if err == nil {
+			defer f.Close()
+			text, err = io.ReadAll(io.LimitReader(f, maxAnswer+1))
+		}
+		if err != nil {
+			return nil, fmt.Errorf("cannot read --provision-default: %w", err)
+		}
+	}
+	a, err := parseAnswer(text)
+	if err != nil { // Not wrapped: machines must be retried once the file is fixed.
+		return nil, fmt.Errorf("invalid --provision-default: %v", err)
+	}
+	return a, nil
+}
+
+// run returns the answer for one machine.
+func (h helper) run(ctx context.Context, input []byte) (a *answer, err error) {
+	if h.argv == nil {
+		return h.readDefault()
+	}
+	result, err := process.Run(ctx, process.Command{
+		Argv: h.argv, Input: input, Timeout: h.timeout, MaxStdout: maxAnswer, MaxStderr: maxStderr,
+	})
+	switch {
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
+	case err != nil:
+		err = helperErrorf(reasonStart, "%s", cmp.Or(scriptProblem(h.argv[0], err), err.Error()))
+	case result.End == process.EndTimeout:
+		err = helperErrorf(reasonTimeout, "it timed out after %s", h.timeout)
+	case result.End == process.EndTooMuch:
+		err = helperErrorf(reasonOutput, "it printed more than 1 MiB")
+	case result.Exit != nil: // A script with "#!/usr/bin/env sh\r" starts, and then fails.
+		exit := strings.Replace(result.Exit.Error(), "exit status", "exit code", 1)
+		err = helperErrorf(reasonExit, "%s", cmp.Or(scriptProblem(h.argv[0], result.Exit), exit))
+	default:
+		a, err = parseAnswer(result.Stdout)
+	}
+	if failure, ok := errors.AsType[*helperError](err); ok {
+		failure.text = fmt.Sprintf("the helper %q failed: %s", h.argv[0], failure.text)
+		if stderr := strings.TrimSpace(process.Redact(string(result.Stderr))); stderr != "" {
+			failure.stderr = fmt.Sprintf("; its stderr: %q", oneLine.Replace(stderr))
+		}
+	}
+	return a, err
+}
+
+// oneLine keeps a traceback readable when it is quoted.
+var oneLine = strings.NewReplacer("\r\n", " / ", "\n", " / ", `"`, "'")

@@ -5,243 +5,194 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
+	"strconv"
 	"time"
 
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
 	"pace-node/internal/queue"
 	"pace-node/internal/wire"
 )
 
-// pauseTexts says each cause of a pause.
-var pauseTexts = []struct {
-	Reason queue.PauseReason
-	Text   string
-}{
-	{queue.PauseNoLeadership, "this node does not lead the fleet"},
-	{queue.PauseOperator, "an operator paused it"},
-	{queue.PauseNothingToProvisionWith, "there is neither a usable helper nor a default"},
-	{queue.PauseStopping, "this node is stopping"},
-}
+const (
+	// leaderTimeout is how long a request waits for a leader that is slow or has just been elected.
+	leaderTimeout = 2 * time.Second
+	progressHint  = "To see the progress, run: pacectl rollout"
+)
 
-// PauseText says why the queue is paused; "": it is not.
-func PauseText(why queue.PauseReason) string {
-	var out []string
-	for _, r := range pauseTexts {
-		if why&r.Reason != 0 {
-			out = append(out, r.Text)
-		}
+// Queue answers wire.VerbQueue. actor is the key for the audit log. local means this machine's administrator.
+func (s *Service) Queue(ctx context.Context, r wire.QueueRequest, actor string, local bool) (json.RawMessage, error) {
+	if r.Op == "list" || r.Op == "show" {
+		return s.read(ctx, r)
 	}
-	return strings.Join(out, ", and ")
-}
-
-// List is the queue as an operator sees it.
-type List struct {
-	Paused  queue.PauseReason
-	Now     time.Time
-	Entries []queue.Entry // sorted by id
-}
-
-// Entries returns the queue as it stands.
-func (p *Provisioner) Entries(ctx context.Context) (List, error) {
-	var out List
-	err := p.ask(ctx, func(now time.Time) {
-		out = List{Paused: p.deps.Queue.PausedBy(), Now: now, Entries: p.deps.Queue.Entries()}
-		for i := range out.Entries {
-			p.atStage(&out.Entries[i])
-		}
-	})
-	if err != nil {
-		return List{}, err // the loop may still be writing out
+	if r.Op != "run-helper" && s.node.Describe().Mode == "pending" {
+		// A change would establish this machine's own fleet, which ends its join request.
+		return nil, refuse("this machine is waiting to join another fleet", "Run this on a voter of that fleet.")
 	}
-	return out, nil
-}
-
-// Show returns what is known of one machine; false: nothing.
-func (p *Provisioner) Show(ctx context.Context, id string) (queue.Entry, bool, error) {
-	var e queue.Entry
-	var ok bool
-	if err := p.ask(ctx, func(time.Time) { e, ok = p.deps.Queue.Entry(id); p.atStage(&e) }); err != nil {
-		return queue.Entry{}, false, err
+	l := s.awaitTerm(ctx)
+	if l == nil {
+		return nil, s.node.NotLeader("Only the leader configures machines. Run this on a voter.")
 	}
-	return e, ok, nil
-}
 
-// atStage makes the stage of a running machine the one that it is at.
-func (p *Provisioner) atStage(e *queue.Entry) {
-	if r := p.runs[e.ID]; r != nil && e.State == queue.StateRunning {
-		if s := r.stage.Load(); s != nil {
-			e.Stage = *s
-		}
-	}
-}
-
-// Reprovision runs a member's cycle whatever its state. A request without effect returns a *wire.Error.
-func (p *Provisioner) Reprovision(ctx context.Context, id string) (string, error) {
-	return p.verb(ctx, id, func(now time.Time) queue.Answer {
-		if _, standing := p.deps.MemberKey(id); standing != StandingMember {
-			return queue.AnswerUnknown
-		}
-		return p.deps.Queue.Reprovision(now, id)
-	})
-}
-
-// verb does it, and answers once the fleet's state holds it: what a person asked for outlives this leader.
-func (p *Provisioner) verb(ctx context.Context, id string, f func(now time.Time) queue.Answer) (string, error) {
 	var text string
 	var err error
-	ctx, cancel := context.WithTimeout(ctx, VerbCommit)
-	defer cancel()
-	kept := make(chan error, 1)
-	asked := p.ask(ctx, func(now time.Time) {
-		if !p.leading {
-			err = ErrNotLeading
-			return
-		}
-		_, standing := p.deps.MemberKey(id)
-		row := f(now).Row()
-		text = p.name(id) + " " + row.Text
-		if !row.Effect {
-			hint := row.Hint
-			switch {
-			case row.Answer == queue.AnswerUnknown && standing != StandingMember:
-				text, hint = wire.Printable(id)+" is not a member of this fleet",
-					"To list the machines, run: pacectl machines"
-			case row.Answer == queue.AnswerPaused:
-				why := p.deps.Queue.PausedBy()
-				text += " (" + PauseText(why) + ")"
-				if why&queue.PauseNothingToProvisionWith != 0 { // resuming would not help
-					text = "there is nothing to apply: the fleet has no bundle and no working helper"
-					hint = "Start the leader with --provision-helper=PATH, or run: pacectl push FOLDER"
-				}
-			}
-			err = wire.NewError(wire.CodeRefusedByRule, text, hint)
-			text = ""
-			return
-		}
-		if p.deps.Commit == nil {
-			p.record(id)
-			kept <- nil
-		} else {
-			p.deps.Commit(ctx, id, p.provision(id), func(err error) { kept <- err })
-		}
-		if p.failing {
-			p.checkFailing()
-		}
-		p.after(now)
-	})
-	switch {
-	case asked != nil:
-		return "", asked
-	case err != nil:
-		return "", err
-	}
-	select {
-	case err = <-kept:
-	case <-ctx.Done():
-		err = ctx.Err()
+	switch m, member := s.node.View().Member(r.ID); {
+	case r.Op == "pause":
+		text, err = "The rollout is paused. Running steps will finish.", s.pause(ctx, true, actor)
+	case r.Op == "resume":
+		text, err = "The rollout is resumed.", s.pause(ctx, false, actor)
+	case !member:
+		return nil, notMember(r.ID)
+	case r.Op == "reprovision":
+		text, err = l.reapply(ctx, m)
+	case r.Op == "hold" || r.Op == "release":
+		return s.hold(ctx, m.ID, r.Op == "hold", actor)
+	case r.Op == "run-helper":
+		return l.dryRun(ctx, m.ID, local)
+	default:
+		err = refuse(fmt.Sprintf("unknown operation %q", r.Op), "Use the same version of pacectl and pace-node.")
 	}
 	if err != nil {
-		return "", wire.NewError(wire.CodeRefusedByRule,
-			text+" But the fleet could not record it: "+wire.Printable(err.Error()),
-			"Run pacectl show "+p.name(id)+" to check the result.")
+		return nil, err
 	}
-	return text, nil
+	if err := s.node.Propose(ctx, fleet.Audit("queue-"+r.Op, r.ID, r.Reason, actor, time.Now().Unix())); err != nil {
+		s.cfg.Logger.Warn("Cannot record an action. It will be missing from pacectl log", "error", err.Error())
+	}
+	return s.done(text), nil
 }
 
-// Pause and Resume are the operator's; what runs goes on.
-func (p *Provisioner) Pause(ctx context.Context) error {
-	return p.ask(ctx, func(now time.Time) { p.deps.Queue.Pause(queue.PauseOperator); p.after(now) })
-}
-
-// Resume ends the operator's pause. The members are asked at once: what they said meanwhile was dropped.
-func (p *Provisioner) Resume(ctx context.Context) error {
-	return p.ask(ctx, func(now time.Time) {
-		if p.deps.Queue.PausedBy()&queue.PauseOperator != 0 {
-			p.nextRound = now
+// awaitTerm returns this node's leader, or nil. It covers the moment between an election and the call of Lead.
+func (s *Service) awaitTerm(ctx context.Context) *leader {
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	defer cancel()
+	for {
+		if l := s.leader.Load(); l != nil || s.node.LeaderID() != s.node.ID() || !sleep(ctx, 10*time.Millisecond) {
+			return l
 		}
-		p.deps.Queue.Resume(queue.PauseOperator)
-		p.after(now)
-	})
-}
-
-// HelperTrial is the result of a dry run: the helper's input, and its answer with the values withheld.
-type HelperTrial struct {
-	Input, Output json.RawMessage
-	Took          time.Duration
-}
-
-// trialFailure is a helper that failed where a person tried it.
-type trialFailure struct {
-	failure *Failure
-	name    string
-}
-
-func (t *trialFailure) Error() string { return t.failure.Text }
-
-// Unwrap gives the helper's failure, and what the person is answered with.
-func (t *trialFailure) Unwrap() []error {
-	hint := "Fix the helper, then run: pacectl apply " + t.name + " --dry-run"
-	if t.failure.Text == ErrNothing.Error() {
-		hint = "On the leader, run: sudo pace-node --install-service --provision-helper=PATH"
 	}
-	return []error{t.failure, wire.NewError(wire.CodeRefusedByRule, t.failure.Text, hint)}
 }
 
-// TryHelper runs the helper for one machine, which validates the answer without applying it.
-// The answer's values are withheld.
-// If local is set, the caller is this machine's administrator, and an error includes what the helper printed.
-func (p *Provisioner) TryHelper(ctx context.Context, id string, local bool) (HelperTrial, error) {
-	r := &run{ctx: ctx, cancel: func() {}}
-	var refused error
-	if err := p.ask(ctx, func(now time.Time) {
-		switch {
-		case !p.leading:
-			refused = ErrNotLeading
-		case !slices.Contains(p.deps.Members(), id):
-			refused = wire.NewError(wire.CodeRefusedByRule, p.name(id)+" is offline",
-				"For details, run: pacectl show "+p.name(id))
-		default:
-			e, _ := p.deps.Queue.Entry(id)
-			r.job = queue.Job{ID: id, Attempt: e.Attempt + 1, FirstSeen: e.FirstSeen, LastError: e.LastError}
-			r.bootID, r.info = e.BootID, p.deps.Info(id)
+// pause pauses or resumes both the queue and the rollout. Resuming also continues a rollout that failures stopped.
+func (s *Service) pause(ctx context.Context, paused bool, actor string) error {
+	v := s.node.View()
+	var commands []fleet.Command
+	if r := v.Rollout(); !paused && r != nil && r.Stopped != "" {
+		commands = append(commands, fleet.ResumeRollout())
+	}
+	if v.Switch(fleet.SettingProvisionPaused) != paused {
+		value := strconv.FormatBool(paused)
+		commands = append(commands, fleet.Set(fleet.SettingProvisionPaused, value, actor, time.Now().Unix()))
+	}
+	switch {
+	case commands == nil && paused:
+		return refuse("the rollout is already paused", progressHint)
+	case commands == nil:
+		return refuse("the rollout is not paused", progressHint)
+	}
+	for _, c := range commands {
+		if err := s.node.Propose(ctx, c); err != nil {
+			return err
 		}
-	}); err != nil {
-		return HelperTrial{}, err
 	}
-	if refused != nil {
-		return HelperTrial{}, refused
+	return nil
+}
+
+func (s *Service) hold(ctx context.Context, id string, held bool, actor string) (json.RawMessage, error) {
+	if err := s.node.Propose(ctx, fleet.Hold(id, held, actor, time.Now().Unix())); err != nil {
+		return nil, err
 	}
-	inventory, f := p.inventory(r)
-	if f != nil {
-		return HelperTrial{}, errors.New(f.text)
+	if held {
+		return s.done(s.name(id) + " gets no bundles until you release it."), nil
 	}
-	if f := p.csr(r); f != nil { // it writes nothing but a key that the next request takes as well
-		return HelperTrial{}, errors.New(f.text)
+	return s.done(s.name(id) + " gets bundles again."), nil
+}
+
+// reapply runs the helper and the bundle again for one machine, as far as the fleet has them.
+func (l *leader) reapply(ctx context.Context, m fleet.Member) (string, error) {
+	if l.node.View().Rollout() == nil {
+		return l.reprovision(m.ID)
 	}
-	begun := time.Now()
-	a, input, failure := p.runHelper(r, inventory)
-	out := HelperTrial{Input: input, Took: time.Since(begun)}
-	if failure == nil && !a.Defer && !a.Shutdown {
-		// Only the machine can validate everything: it knows its system's file names and its own keys.
-		body := a.body(r.info.Cluster)
+	if l.HasHelper() && !m.Deployment.Held {
+		if _, err := l.reprovision(m.ID); err != nil {
+			return "", err
+		}
+	}
+	text := l.name(m.ID) + " will apply its configuration again."
+	if why := m.Deployment.Unable; why != "" {
+		text += " For now it is held: " + why
+	}
+	return text, l.cfg.Rollout.Reapply(ctx, m, "")
+}
+
+// reprovision queues a machine whatever its state. It commits the request, so that the next leader honors it too.
+func (l *leader) reprovision(id string) (string, error) {
+	switch {
+	case !l.HasHelper():
+		return "", refuse("there is nothing to apply: the fleet has no bundle and no working helper",
+			"Start the leader with --provision-helper=PATH, or run: pacectl push FOLDER")
+	case l.paused():
+		return "", refuse(l.name(id)+" was not queued, because the rollout is paused",
+			"To resume, run: pacectl rollout resume")
+	}
+	l.mu.Lock()
+	verdict := l.add(queue.Request{ID: id, Source: queue.SourceOperator})
+	l.mu.Unlock()
+	if verdict == queue.RunsAgain {
+		return l.name(id) + " is being configured, and will be configured again afterwards.", l.commit(id)
+	}
+	return l.name(id) + " is queued to be configured.", l.commit(id)
+}
+
+// dryRun runs the helper for one machine, which validates the answer without storing it.
+func (l *leader) dryRun(ctx context.Context, id string, local bool) (json.RawMessage, error) {
+	if err := l.helperProblem(); errors.Is(err, errNoHelper) {
+		return nil, refuse(err.Error(), "On the leader, run: sudo pace-node --install-service --provision-helper=PATH")
+	}
+	if !l.connected(id) {
+		return nil, refuse(l.name(id)+" is offline", "For details, run: pacectl show "+l.name(id))
+	}
+	out, err := l.newRun(ctx, id, l.record(id)).try()
+	if err == nil {
+		return encode(out), nil
+	}
+	text := classify(err).Error
+	if failure, ok := errors.AsType[*helperError](err); ok && local {
+		text += failure.stderr
+	} else if ok && failure.stderr != "" {
+		text += "; to see its output, run this command on the leader"
+	}
+	return nil, refuse(text, "Nothing was changed. Fix this, then run: pacectl apply "+l.name(id)+" --dry-run")
+}
+
+func (r *run) try() (*api.HelperRun, error) {
+	if err := r.probe(); err != nil {
+		return nil, err
+	}
+	if err := r.collect(); err != nil {
+		return nil, err
+	}
+	out, start := &api.HelperRun{V: api.DocumentVersion, Input: r.input()}, time.Now()
+	a, err := r.helper.run(r.ctx, out.Input)
+	if err != nil {
+		return nil, err
+	}
+	out.TookMS = time.Since(start).Milliseconds()
+	if !a.Defer && !a.Shutdown {
+		body := a.body()
 		body.DryRun = true
-		if _, f := p.ask1(r, queue.StageConfigure, body); f != nil {
-			return out, wire.NewError(wire.CodeRefusedByRule, f.text,
-				"Nothing was changed. Fix this, then run: pacectl apply "+p.name(id)+" --dry-run")
-		}
+		err = r.step(wire.StepConfigure, body, &struct{}{})
 	}
-	if failure != nil {
-		if local {
-			failure.Text += failure.Output
-		} else if failure.Output != "" {
-			failure.Text += "; to see its output, run this command on the leader"
-		}
-		return out, &trialFailure{failure, p.name(id)}
-	}
-	var err error
-	if out.Output, err = encode(a.redacted().document()); err != nil {
-		return out, fmt.Errorf("provision: %w", err)
-	}
-	return out, nil
+	a.redact()
+	out.Output = encode(a)
+	return out, err
+}
+
+func (s *Service) done(text string) json.RawMessage {
+	return encode(api.Done{V: api.DocumentVersion, Said: text, Revision: s.node.View().Revision()})
+}
+
+func refuse(text, hint string) error { return wire.NewError(wire.CodeRefusedByRule, text, hint) }
+
+func notMember(id string) error {
+	return refuse(wire.Printable(id)+" is not a member of this fleet", "To list the machines, run: pacectl machines")
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"strconv"
 	"strings"
 	"syscall"
 )
@@ -36,7 +37,7 @@ func scriptProblem(program string, failure error) string {
 		return "it has Windows line endings (CRLF); convert it with dos2unix"
 	case isScript && errors.Is(failure, fs.ErrNotExist):
 		interpreter, _, _ = strings.Cut(strings.TrimSpace(interpreter), " ")
-		return "its interpreter " + quote(interpreter) + " does not exist; install it or fix the first line"
+		return "its interpreter " + strconv.Quote(interpreter) + " does not exist; install it or fix the first line"
 	case !isScript && errors.Is(failure, syscall.ENOEXEC):
 		if strings.Contains(string(head), "\x00") {
 			return "it is neither a UTF-8 script nor a program for this system and processor"

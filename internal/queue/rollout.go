@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/wire"
 )
 
 // The states of a machine's configuration, as people and scripts see them.
@@ -130,7 +129,7 @@ func (f RolloutFacts) due(m *fleet.Member, b fleet.Bundle) bool {
 }
 
 func awaitsHelper(p *fleet.Provision) bool {
-	return p.Asked || p.ConfigDigest == "" && p.Component != wire.ComponentServer
+	return p.Asked || p.ConfigDigest == "" && !p.Exempt
 }
 
 // Configuration returns the state of a machine's configuration, and the cause if it has one.

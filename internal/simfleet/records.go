@@ -35,16 +35,13 @@ func (c *Checker) seeRecords(s Sight, f *knownFleet) {
 
 // backwards says how a record went back; empty: it did not.
 func backwards(was, now *fleet.Provision) string {
-	if fleet.ComparePosition(now.BootCounter, now.Sequence, was.BootCounter, was.Sequence) < 0 {
-		return "its last startup event is an earlier one than before"
-	}
 	if n := len(was.Outcomes); n == 0 || n == len(now.Outcomes) && &was.Outcomes[0] == &now.Outcomes[0] {
 		return ""
 	}
 	// New outcomes are appended, and the oldest may be dropped. A final confirmation may be lost too: the leader sees
 	// it only once it is committed, so an operator's command just before that overwrites it.
 	kept := was.Outcomes
-	if n := len(kept) - 1; kept[n].Result == queue.PastProvisioned {
+	if n := len(kept) - 1; kept[n].Result == string(queue.Provisioned) {
 		kept = kept[:n]
 	}
 	if len(kept) == 0 {

@@ -218,7 +218,7 @@ func (d *Dir) Record() Record {
 	return d.record.clone()
 }
 
-// Save writes the record durably. The node's id and key cannot change, and the boot counter never decreases.
+// Save writes the record durably. The node's id and key cannot change.
 func (d *Dir) Save(r Record) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -226,17 +226,7 @@ func (d *Dir) Save(r Record) error {
 		return fmt.Errorf("%w: a node's id and key cannot change", ErrRecord)
 	}
 	r.Format = RecordFormat
-	r.BootCounter = max(r.BootCounter, d.record.BootCounter)
 	return d.save(r.clone())
-}
-
-// NextBoot counts this start durably, and returns its number. The first is 1.
-func (d *Dir) NextBoot() (uint64, error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	r := d.record
-	r.BootCounter++
-	return r.BootCounter, d.save(r)
 }
 
 func (d *Dir) save(r Record) error {

@@ -118,15 +118,6 @@ func TestRecordSurvivesRestart(t *testing.T) {
 	equal(t, start(t, d.path).Record(), r)
 }
 
-func TestBootCounterNeverDecreases(t *testing.T) {
-	d := start(t, newPath(t))
-	old := d.Record()
-	boot, err := d.NextBoot()
-	must(t, err, d.Save(old), d.Close())
-	equal(t, boot, 1)
-	equal(t, start(t, d.path).Record().BootCounter, 1)
-}
-
 func TestSaveRefusesInvalidRecords(t *testing.T) {
 	d := start(t, newPath(t))
 	before := files(t, d.path)

@@ -24,7 +24,6 @@ type Record struct {
 	Format      int         `json:"format"`
 	NodeID      string      `json:"node_id"`
 	PublicKey   string      `json:"public_key"`
-	BootCounter uint64      `json:"boot_counter"`          // number of starts so far
 	Mode        string      `json:"mode"`                  // solitary, pending, learner or voter
 	Cluster     string      `json:"cluster"`               // the fleet's id
 	Created     uint64      `json:"created"`               // the fleet's creation time, in Unix seconds

@@ -12,8 +12,6 @@ const (
 	// MaxMembers is how many member ids a summary lists; with ten the worst
 	// usual case is 1179 bytes, which still fits MaxDatagram.
 	MaxMembers = 10
-	// MaxVersionText bounds the text of a program version in a startup event.
-	MaxVersionText = 128
 	// MaxErrorText and MaxErrorHint bound the two texts of an error frame; a
 	// signed dissolve order travels in the text and takes up to 3,800.
 	MaxErrorText = 4096

@@ -29,19 +29,14 @@ type Hello struct {
 
 // Announce is the request of Announce: what a member says of itself.
 type Announce struct {
-	Name         string            `json:"name"`
-	Labels       map[string]string `json:"labels,omitempty"`
-	Platform     string            `json:"platform"`
-	Version      string            `json:"version"`
-	Format       int               `json:"format"`
-	Endpoints    Endpoints         `json:"endpoints"`
-	Component    string            `json:"component,omitempty"`
-	BootID       string            `json:"boot_id,omitempty"` // 32 hex digits
-	Sequence     uint64            `json:"sequence,omitempty"`
-	ConfigDigest string            `json:"config_digest,omitempty"` // hex, or empty
-	Wants        bool              `json:"wants,omitempty"`         // wants provisioning
-	WantsWhy     string            `json:"wants_why,omitempty"`
-	Provisions   bool              `json:"provisions,omitempty"` // it has a helper or a default that it could use, were it to lead
+	Name       string            `json:"name"`
+	Labels     map[string]string `json:"labels,omitempty"`
+	Platform   string            `json:"platform"`
+	Version    string            `json:"version"`
+	Format     int               `json:"format"`
+	Endpoints  Endpoints         `json:"endpoints"`
+	Agent      QueryAnswer       `json:"agent,omitzero"`       // the startup event
+	Provisions bool              `json:"provisions,omitempty"` // it has a usable helper or default
 }
 
 // RosterVoter is a voter as a joiner needs it.
@@ -90,38 +85,6 @@ type FollowRequest struct {
 	Epoch    uint64 `json:"epoch"`
 	Revision uint64 `json:"revision"`
 	Digest   string `json:"digest,omitempty"` // hex, of the shared part of the state
-}
-
-// StartupEventAnswer is the answer of StartupEvent.
-type StartupEventAnswer struct {
-	Admitted bool   `json:"admitted"`
-	Refused  string `json:"refused,omitempty"` // why
-}
-
-// QueryAnswer is the answer of Query: does this machine want provisioning.
-type QueryAnswer struct {
-	ID           string `json:"id"`
-	Wants        bool   `json:"wants"`
-	Why          string `json:"why,omitempty"`
-	Component    string `json:"component,omitempty"`
-	BootID       string `json:"boot_id,omitempty"`       // 32 hex digits
-	ConfigDigest string `json:"config_digest,omitempty"` // hex
-	Busy         bool   `json:"busy,omitempty"`          // a step is running
-}
-
-// WorkRequest is the request of Work.
-type WorkRequest struct {
-	Step  string          `json:"step"`
-	Lease []byte          `json:"lease,omitempty"` // EncodeLease; base64 in the document
-	Body  json.RawMessage `json:"body,omitempty"`
-}
-
-// WorkAnswer is the answer of Work.
-type WorkAnswer struct {
-	OK        bool            `json:"ok"`
-	Error     string          `json:"error,omitempty"`
-	Transient bool            `json:"transient,omitempty"` // worth another try
-	Body      json.RawMessage `json:"body,omitempty"`
 }
 
 // StatusRequest is the request of Status.

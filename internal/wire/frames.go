@@ -27,7 +27,6 @@ const (
 	VerbFollow        Verb = 0x12
 	VerbHello         Verb = 0x13
 	VerbAnnounce      Verb = 0x14
-	VerbStartupEvent  Verb = 0x15
 	VerbQuery         Verb = 0x16
 	VerbWork          Verb = 0x17
 	VerbStatus        Verb = 0x18
@@ -86,7 +85,6 @@ var Verbs = []VerbRow{
 	{VerbFollow, "Follow", AccessMember, 64 << 10, true, false, MaxAnswer, ""},
 	{VerbHello, "Hello", AccessAnybody, 4 << 10, false, false, MaxAnswer, ""},
 	{VerbAnnounce, "Announce", AccessMember, 16 << 10, false, false, MaxAnswer, ""},
-	{VerbStartupEvent, "StartupEvent", AccessMember, 4 << 10, false, false, MaxAnswer, ""},
 	{VerbQuery, "Query", AccessLeader, 4 << 10, false, false, MaxAnswer, ""},
 	{VerbWork, "Work", AccessLeader, 4 << 20, false, false, MaxAnswer, ""},
 	{VerbStatus, "Status", AccessMember, 64 << 10, false, false, MaxStatusAnswer, ""},

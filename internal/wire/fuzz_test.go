@@ -22,7 +22,7 @@ func fuzzCodec(f *testing.F, name string) {
 				t.Fatal("the input was changed")
 			}
 			if err != nil {
-				if !errors.Is(err, ErrMalformed) && !errors.Is(err, ErrLeaseVersion) {
+				if !errors.Is(err, ErrMalformed) {
 					t.Fatal(err)
 				}
 				return
@@ -41,10 +41,7 @@ func FuzzEnrollRequest(f *testing.F)       { fuzzCodec(f, "enroll request") }
 func FuzzEnrollAnswer(f *testing.F)        { fuzzCodec(f, "enroll answer") }
 func FuzzFleetSummaryRequest(f *testing.F) { fuzzCodec(f, "fleet summary request") }
 func FuzzFleetSummaryAnswer(f *testing.F)  { fuzzCodec(f, "fleet summary answer") }
-func FuzzStartupEvent(f *testing.F)        { fuzzCodec(f, "startup event") }
 func FuzzDissolveOrder(f *testing.F)       { fuzzCodec(f, "dissolve order") }
-func FuzzLeaseClaims(f *testing.F)         { fuzzCodec(f, "lease claims") }
-func FuzzLease(f *testing.F)               { fuzzCodec(f, "lease") }
 func FuzzEnrollControl(f *testing.F)       { fuzzCodec(f, "enroll control") }
 func FuzzSnapshotChunk(f *testing.F)       { fuzzCodec(f, "snapshot chunk") }
 func FuzzCommandPush(f *testing.F)         { fuzzCodec(f, "command") }
@@ -166,7 +163,7 @@ func FuzzDocuments(f *testing.F) {
 	f.Add([]byte(`{"step":"inventory","lease":"AQI=","body":{}}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		for _, decode := range []func([]byte) error{
-			document[Hello], document[Announce], document[Roster], document[FollowRequest], document[StartupEventAnswer],
+			document[Hello], document[Announce], document[Roster], document[FollowRequest],
 			document[QueryAnswer], document[WorkRequest], document[WorkAnswer], document[StatusRequest],
 			document[ClusterRequest], document[ClusterAnswer], document[QueueRequest],
 		} {

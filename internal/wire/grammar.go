@@ -11,8 +11,6 @@ import (
 var (
 	// ErrMalformed: the bytes do not follow the grammar or a bound of their message.
 	ErrMalformed = errors.New("wire: malformed: the bytes do not follow the grammar; the sender is broken, hostile or of another build")
-	// ErrLeaseVersion: a lease in a format that this build does not read.
-	ErrLeaseVersion = errors.New("wire: lease of another format version: upgrade this node")
 	// ErrTooLarge: a frame claims more than its ceiling.
 	ErrTooLarge = errors.New("wire: frame larger than its ceiling")
 	// ErrNoOrder: an error frame that carries no readable dissolve order.

@@ -15,9 +15,7 @@ const (
 	PurposeFleetSummary
 	PurposeEnrollRequest
 	PurposeEnrollAnswer
-	PurposeStartupEvent
 	PurposeDissolveOrder
-	PurposeLease
 	// PurposeDiscoveryCookie labels an HMAC input; no identity key signs it.
 	PurposeDiscoveryCookie
 )
@@ -36,9 +34,7 @@ var Labels = []LabelRow{
 	{PurposeFleetSummary, "fastcache-fleet-summary-v1", "asker's nonce, summary, public key"},
 	{PurposeEnrollRequest, "fastcache-enroll-request-v1", "node id, 0xFC endpoint, role byte, key, nonce, leader's challenge (may be empty)"},
 	{PurposeEnrollAnswer, "fastcache-enroll-admission-v1", "asker's nonce, asker's id, asker's key, cluster id, outcome byte, SHA-256 of the roster bytes, leader's next challenge"},
-	{PurposeStartupEvent, "pace-startup-event-v1", "cluster id, node id, component, boot id, sequence, at, age, version"},
 	{PurposeDissolveOrder, "pace-dissolve-order-v1", "old cluster id, survivor's cluster id, survivor leader's id, key and 0xFC endpoint, signer's id"},
-	{PurposeLease, "pace-lease-v1", "the claims of the lease, one field"},
 	{PurposeDiscoveryCookie, "fastcache-discovery-cookie-v2", "HMAC input, not signed: serial, challenger's cluster, target's cluster, node id and consensus endpoint, source host"},
 }
 
@@ -121,24 +117,10 @@ func (a *EnrollAnswer) Message(askerNonce [32]byte, askerID string, askerKey [32
 	return m
 }
 
-// Message is what the node that started signs.
-func (e *StartupEvent) Message() Message {
-	m := newMessage(PurposeStartupEvent, 256)
-	m.body = e.appendSigned(m.body)
-	return m
-}
-
 // Message is what the signer of the order signs.
 func (d *DissolveOrder) Message() Message {
 	m := newMessage(PurposeDissolveOrder, 384)
 	m.body = d.appendSigned(m.body)
-	return m
-}
-
-// Message is what the leader signs: the claims, as one field.
-func (l *LeaseClaims) Message() Message {
-	m := newMessage(PurposeLease, 384)
-	m.body = AppendField(m.body, l.Append(nil))
 	return m
 }
 

@@ -175,48 +175,6 @@ func DecodeFleetSummaryAnswer(b []byte) (FleetSummaryAnswer, error) {
 	return a, nil
 }
 
-// StartupEvent says that a component of a node started.
-type StartupEvent struct {
-	Cluster, Node string   // 1..64 bytes each
-	Component     string   // 1..64 bytes
-	BootID        [16]byte // u64 boot counter of the state directory, 8 random bytes
-	Sequence      uint64   // counts the events of one boot
-	At            uint64   // Unix seconds on the node's clock
-	AgeMS         uint64   // milliseconds since it happened, when it was sent
-	Version       string   // of the program, 0..128 bytes
-	Signature     [64]byte
-}
-
-func (e *StartupEvent) appendSigned(dst []byte) []byte {
-	dst = AppendText(dst, e.Cluster)
-	dst = AppendText(dst, e.Node)
-	dst = AppendText(dst, e.Component)
-	dst = AppendField(dst, e.BootID[:])
-	dst = AppendU64(dst, e.Sequence)
-	dst = AppendU64(dst, e.At)
-	dst = AppendU64(dst, e.AgeMS)
-	return AppendText(dst, e.Version)
-}
-
-// Append appends the eight signed fields, then the signature.
-func (e *StartupEvent) Append(dst []byte) []byte {
-	return AppendField(e.appendSigned(dst), e.Signature[:])
-}
-
-// DecodeStartupEvent reads the payload of StartupEvent.
-func DecodeStartupEvent(b []byte) (StartupEvent, error) {
-	f := ReadFields(b)
-	cluster, node, component := f.text(1, MaxID), f.text(1, MaxID), f.text(1, MaxID)
-	e := StartupEvent{BootID: f.bytes16(), Sequence: f.U64(), At: f.U64(), AgeMS: f.U64()}
-	version := f.text(0, MaxVersionText)
-	e.Signature = f.Signature()
-	if err := f.End(); err != nil {
-		return StartupEvent{}, err
-	}
-	e.Cluster, e.Node, e.Component, e.Version = string(cluster), string(node), string(component), string(version)
-	return e, nil
-}
-
 // DissolveOrder tells the members of a fleet that it dissolves into another.
 type DissolveOrder struct {
 	OldCluster, Survivor string // cluster ids, 1..64 bytes each

@@ -34,9 +34,7 @@ func recoder[T any](decode func([]byte) (T, error), encode func(*T) []byte) func
 var (
 	sampleRequest   = EnrollRequest{ID: "n-7", Endpoint: "pc-7:6674", Role: RoleLearner, Key: [32]byte{1}, Nonce: [32]byte{2}, Challenge: [32]byte{3}, HasChallenge: true, Signature: [64]byte{4}}
 	sampleApproved  = EnrollAnswer{Outcome: OutcomeApproved, Roster: []byte("{}"), Signer: [32]byte{5}, Signature: [64]byte{6}}
-	sampleEvent     = StartupEvent{Cluster: "c", Node: "n", Component: "provision_mode_server", BootID: [16]byte{7}, Sequence: 8, At: 9, AgeMS: 10, Version: "1.0.0", Signature: [64]byte{11}}
 	sampleOrder     = DissolveOrder{OldCluster: "old", Survivor: "new", LeaderID: "n-1", LeaderKey: [32]byte{12}, LeaderEndpoint: "a:6674", Signer: "n-2", Signature: [64]byte{13}}
-	sampleClaims    = LeaseClaims{Version: LeaseVersion, Serial: [16]byte{14}, Target: "n-3", Step: "configure", Digest: [32]byte{15}, Expiry: 16, Cluster: "c", Epoch: 17, Term: 18, Signer: "n-1"}
 	sampleControl   = EnrollControl{Op: ControlApprove, Argument: AppendControlMember(nil, "n-7", [32]byte{19})}
 	sampleChunk     = SnapshotChunk{Epoch: 20, Revision: 21, Index: 1, Count: 2, Digest: [32]byte{22}, Bytes: []byte("snapshot")}
 	sampleCommand   = CommandPush{Epoch: 23, Prev: 24, Revision: 25, Bytes: []byte("command")}
@@ -54,10 +52,7 @@ func codecs() []codec {
 		{"enroll answer", recoder(DecodeEnrollAnswer, func(v *EnrollAnswer) []byte { return v.Append(nil) }), sampleApproved.Append(nil)},
 		{"fleet summary request", recoder(DecodeFleetSummaryRequest, func(v *FleetSummaryRequest) []byte { return v.Append(nil) }), (&FleetSummaryRequest{Nonce: [32]byte{1}}).Append(nil)},
 		{"fleet summary answer", recoder(DecodeFleetSummaryAnswer, func(v *FleetSummaryAnswer) []byte { return v.Append(nil) }), (&FleetSummaryAnswer{Raw: raw}).Append(nil)},
-		{"startup event", recoder(DecodeStartupEvent, func(v *StartupEvent) []byte { return v.Append(nil) }), sampleEvent.Append(nil)},
 		{"dissolve order", recoder(DecodeDissolveOrder, func(v *DissolveOrder) []byte { return v.Append(nil) }), sampleOrder.Append(nil)},
-		{"lease claims", recoder(DecodeLeaseClaims, func(v *LeaseClaims) []byte { return v.Append(nil) }), sampleClaims.Append(nil)},
-		{"lease", recoder(DecodeLease, func(v *Lease) []byte { return EncodeLease(&v.Claims, v.Signature) }), EncodeLease(&sampleClaims, [64]byte{1})},
 		{"enroll control", recoder(DecodeEnrollControl, func(v *EnrollControl) []byte { return v.Append(nil) }), sampleControl.Append(nil)},
 		{"snapshot chunk", recoder(DecodeSnapshotChunk, func(v *SnapshotChunk) []byte { return v.Append(nil) }), sampleChunk.Append(nil)},
 		{"command", recoder(DecodeCommandPush, func(v *CommandPush) []byte { return v.Append(nil) }), sampleCommand.Append(nil)},
@@ -92,7 +87,6 @@ func TestFieldOrder(t *testing.T) {
 	u32 := func(v byte) []byte { return []byte{0, 0, 0, v} }
 	pad := func(n int, v byte) []byte { return append([]byte{v}, make([]byte, n-1)...) }
 	s := func(v string) []byte { return []byte(v) }
-	claims := [][]byte{{1}, pad(16, 14), s("n-3"), s("configure"), pad(32, 15), u64(16), s("c"), u64(17), u64(18), s("n-1")}
 	join := func(fields [][]byte) (b []byte) {
 		for _, f := range fields {
 			b = AppendField(b, f)
@@ -100,7 +94,6 @@ func TestFieldOrder(t *testing.T) {
 		return b
 	}
 	signedRequest := [][]byte{s("n-7"), s("pc-7:6674"), {3}, pad(32, 1), pad(32, 2), pad(32, 3)}
-	signedEvent := [][]byte{s("c"), s("n"), s("provision_mode_server"), pad(16, 7), u64(8), u64(9), u64(10), s("1.0.0")}
 	signedOrder := [][]byte{s("old"), s("new"), s("n-1"), pad(32, 12), s("a:6674"), s("n-2")}
 	with := func(fields [][]byte, more ...[]byte) [][]byte { return append(append([][]byte{}, fields...), more...) }
 	for _, c := range []struct {
@@ -111,12 +104,8 @@ func TestFieldOrder(t *testing.T) {
 		{"enroll request", sampleRequest.Append(nil), with(signedRequest, pad(64, 4))},
 		{"enroll request, signed", sampleRequest.Message().Bytes(), with([][]byte{s("fastcache-enroll-request-v1")}, signedRequest...)},
 		{"enroll answer", sampleApproved.Append(nil), [][]byte{{2}, s("{}"), nil, pad(32, 5), pad(64, 6)}},
-		{"startup event", sampleEvent.Append(nil), with(signedEvent, pad(64, 11))},
-		{"startup event, signed", sampleEvent.Message().Bytes(), with([][]byte{s("pace-startup-event-v1")}, signedEvent...)},
 		{"dissolve order", sampleOrder.Append(nil), with(signedOrder, pad(64, 13))},
 		{"dissolve order, signed", sampleOrder.Message().Bytes(), with([][]byte{s("pace-dissolve-order-v1")}, signedOrder...)},
-		{"lease", EncodeLease(&sampleClaims, [64]byte{9}), [][]byte{join(claims), pad(64, 9)}},
-		{"lease, signed", sampleClaims.Message().Bytes(), [][]byte{s("pace-lease-v1"), join(claims)}},
 		{"enroll control", sampleControl.Append(nil), [][]byte{{9}, append(s("n-7"), pad(32, 19)...)}},
 		{"snapshot chunk", sampleChunk.Append(nil), [][]byte{{1}, u64(20), u64(21), u32(1), u32(2), pad(32, 22), s("snapshot")}},
 		{"command", sampleCommand.Append(nil), [][]byte{{2}, u64(23), u64(24), u64(25), s("command")}},
@@ -154,34 +143,6 @@ func TestMessageBounds(t *testing.T) {
 			return err
 		},
 			[]string{e(1024), "judged by the leader"}, []string{"", e(1025), "\xff"}},
-		{"event cluster", func(s string) error {
-			v := sampleEvent
-			v.Cluster = s
-			_, err := DecodeStartupEvent(v.Append(nil))
-			return err
-		},
-			[]string{x(1), x(64)}, []string{"", x(65), "\xff"}},
-		{"event node", func(s string) error {
-			v := sampleEvent
-			v.Node = s
-			_, err := DecodeStartupEvent(v.Append(nil))
-			return err
-		},
-			[]string{x(1), x(64)}, []string{"", x(65), "\xff"}},
-		{"event component", func(s string) error {
-			v := sampleEvent
-			v.Component = s
-			_, err := DecodeStartupEvent(v.Append(nil))
-			return err
-		},
-			[]string{x(1), x(64)}, []string{"", x(65), "\xff"}},
-		{"event version", func(s string) error {
-			v := sampleEvent
-			v.Version = s
-			_, err := DecodeStartupEvent(v.Append(nil))
-			return err
-		},
-			[]string{"", x(128)}, []string{x(129), "\xff"}},
 		{"order endpoint", func(s string) error {
 			v := sampleOrder
 			v.LeaderEndpoint = s
@@ -200,20 +161,6 @@ func TestMessageBounds(t *testing.T) {
 			v := sampleOrder
 			v.Survivor = s
 			_, err := DecodeDissolveOrder(v.Append(nil))
-			return err
-		},
-			[]string{x(64)}, []string{"", x(65), "\xff"}},
-		{"lease target", func(s string) error {
-			v := sampleClaims
-			v.Target = s
-			_, err := DecodeLease(EncodeLease(&v, [64]byte{}))
-			return err
-		},
-			[]string{x(64)}, []string{"", x(65), "\xff"}},
-		{"lease step", func(s string) error {
-			v := sampleClaims
-			v.Step = s
-			_, err := DecodeLease(EncodeLease(&v, [64]byte{}))
 			return err
 		},
 			[]string{x(64)}, []string{"", x(65), "\xff"}},
@@ -294,29 +241,9 @@ func TestMessageBounds(t *testing.T) {
 	if n := len(raft.Append(nil)); n != MaxRaftStreamHeader {
 		t.Errorf("longest raft stream header %d bytes, want %d", n, MaxRaftStreamHeader)
 	}
-	long := sampleClaims
-	long.Target, long.Step, long.Cluster, long.Signer = x(64), x(64), x(64), x(64)
-	if n := len(long.Append(nil)); n != maxLeaseClaims {
-		t.Errorf("longest claims %d bytes, want %d", n, maxLeaseClaims)
-	}
 }
 
 func second[T any](_ T, err error) error { return err }
-
-func TestLeaseVersion(t *testing.T) {
-	for v := range 256 {
-		c := sampleClaims
-		c.Version = uint8(v)
-		_, err := DecodeLease(EncodeLease(&c, [64]byte{}))
-		if v == 1 && err != nil || v != 1 && !errors.Is(err, ErrLeaseVersion) {
-			t.Errorf("lease version %d: %v", v, err)
-		}
-	}
-	// Another version may lay out the rest otherwise: the version is what is said.
-	if _, err := DecodeLeaseClaims(append(AppendU8(nil, 2), "later"...)); !errors.Is(err, ErrLeaseVersion) {
-		t.Errorf("a later lease: %v", err)
-	}
-}
 
 func TestMessagesRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
@@ -334,9 +261,6 @@ func TestMessagesRoundTrip(t *testing.T) {
 		if answer.Outcome == OutcomePending {
 			answer.Challenge, answer.HasChallenge = nonce, true
 		}
-		claims := LeaseClaims{Version: 1, Serial: [16]byte(key[:16]), Target: id("target"), Step: id("step"), Digest: nonce, Expiry: u("expiry"),
-			Cluster: id("cluster"), Epoch: u("epoch"), Term: u("term"), Signer: id("signer")}
-		event := StartupEvent{Cluster: id("c"), Node: id("n"), Component: id("comp"), BootID: [16]byte(key[:16]), Sequence: u("seq"), At: u("at"), AgeMS: u("age"), Version: genText(0, 64).Draw(t, "v"), Signature: sig}
 		order := DissolveOrder{OldCluster: id("old"), Survivor: id("surv"), LeaderID: id("lead"), LeaderKey: key, LeaderEndpoint: genEndpoint().Draw(t, "le"), Signer: id("by"), Signature: sig}
 		count := rapid.Uint32Range(1, MaxSnapshotChunks).Draw(t, "count")
 		chunk := SnapshotChunk{Epoch: u("e"), Revision: u("r"), Count: count, Index: rapid.Uint32Range(0, count-1).Draw(t, "index"), Digest: key, Bytes: rapid.SliceOf(rapid.Byte()).Draw(t, "bytes")}
@@ -354,10 +278,6 @@ func TestMessagesRoundTrip(t *testing.T) {
 		same("request", request, r, err)
 		a, err := DecodeEnrollAnswer(answer.Append(nil))
 		same("answer", answer, a, err)
-		l, err := DecodeLease(EncodeLease(&claims, sig))
-		same("lease", Lease{Claims: claims, Raw: claims.Append(nil), Signature: sig}, l, err)
-		ev, err := DecodeStartupEvent(event.Append(nil))
-		same("event", event, ev, err)
 		o, err := DecodeDissolveOrder(order.Append(nil))
 		same("order", order, o, err)
 		ch, err := DecodeSnapshotChunk(chunk.Append(nil))
@@ -403,16 +323,14 @@ func TestMessageSeparation(t *testing.T) {
 			add("answer outcome "+n, (&EnrollAnswer{Outcome: Outcome(2 + i), Roster: []byte(c)}).Message(k, "z", a, ""))
 			add("request "+n, (&EnrollRequest{ID: c, Key: k}).Message())
 			add("request by challenge "+n, (&EnrollRequest{ID: c, Challenge: k, HasChallenge: true}).Message())
-			add("event "+n, (&StartupEvent{Cluster: c, Sequence: uint64(j)}).Message())
 			add("order "+n, (&DissolveOrder{Survivor: c, LeaderKey: k}).Message())
-			add("lease "+n, (&LeaseClaims{Target: c, Digest: k}).Message())
 		}
 	}
 	// What is handed out is a copy: the label of a message can't be overwritten.
-	m := sampleClaims.Message()
+	m := (&DissolveOrder{}).Message()
 	copied := m.Bytes()
 	clear(copied)
-	if bytes.Equal(copied, m.Bytes()) || m.Purpose() != PurposeLease {
+	if bytes.Equal(copied, m.Bytes()) {
 		t.Error("a caller changed the bytes of a message")
 	}
 	if z := (Message{}); !z.IsZero() || z.Bytes() != nil || z.Purpose() != 0 {

@@ -41,9 +41,7 @@ func checkLabels() error {
 		{PurposeFleetSummary, "fastcache-fleet-summary-v1", FleetSummaryMessage([32]byte{}, nil, [32]byte{}).Bytes()},
 		{PurposeEnrollRequest, "fastcache-enroll-request-v1", (&EnrollRequest{}).Message().Bytes()},
 		{PurposeEnrollAnswer, "fastcache-enroll-admission-v1", (&EnrollAnswer{}).Message([32]byte{}, "", [32]byte{}, "").Bytes()},
-		{PurposeStartupEvent, "pace-startup-event-v1", (&StartupEvent{}).Message().Bytes()},
 		{PurposeDissolveOrder, "pace-dissolve-order-v1", (&DissolveOrder{}).Message().Bytes()},
-		{PurposeLease, "pace-lease-v1", (&LeaseClaims{}).Message().Bytes()},
 		{PurposeDiscoveryCookie, "fastcache-discovery-cookie-v2", CookieFields(0, "", "", "", "", "")},
 	}
 	for i, w := range wanted {

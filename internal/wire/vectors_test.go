@@ -113,11 +113,6 @@ func TestVectorMessages(t *testing.T) {
 	}
 	approved, approvedMessage := answer("enrollment answer approved")
 	pending, pendingMessage := answer("enrollment answer pending")
-	v = vs["startup event"]
-	event := StartupEvent{
-		Cluster: v.Cluster, Node: v.Node, Component: v.Component, BootID: [16]byte(unhex(t, v.BootID)),
-		Sequence: v.Sequence, At: v.At, AgeMS: v.AgeMs, Version: v.Version, Signature: hex64(t, v.Signature),
-	}
 	for _, c := range []struct {
 		name    string
 		purpose Purpose
@@ -128,7 +123,6 @@ func TestVectorMessages(t *testing.T) {
 		{"enrollment request", PurposeEnrollRequest, request.Message()},
 		{"enrollment answer approved", PurposeEnrollAnswer, approvedMessage},
 		{"enrollment answer pending", PurposeEnrollAnswer, pendingMessage},
-		{"startup event", PurposeStartupEvent, event.Message()},
 	} {
 		v := vs[c.name]
 		if v.Message == "" {
@@ -151,9 +145,6 @@ func TestVectorMessages(t *testing.T) {
 		if got, err := DecodeEnrollAnswer(a.Append(nil)); err != nil || cmp.Diff(a, got) != "" {
 			t.Errorf("enrollment answer: %v\n%s", err, cmp.Diff(a, got))
 		}
-	}
-	if got, err := DecodeStartupEvent(event.Append(nil)); err != nil || got != event {
-		t.Errorf("startup event: %+v, %v", got, err)
 	}
 }
 

@@ -4,22 +4,52 @@ import "encoding/json"
 
 // Names of the steps of Work.
 const (
-	StepInventory = "inventory" // asks; the only one that needs no lease
+	StepInventory = "inventory"
 	StepCSR       = "csr"
 	StepConfigure = "configure"
-	StepRestart   = "restart"
 	StepShutdown  = "shutdown"
 )
 
-// Components that a node says it is.
+// The values of QueryAnswer.Component.
 const (
 	ComponentProvision = "provision_mode_server" // wants provisioning
 	ComponentServer    = "server"                // runs its configuration
 )
 
-// WantsAlways is the reason of a machine that wants provisioning at every boot:
-// a new boot that wants it again is no failure of the last configuration.
-const WantsAlways = "always"
+// QueryAnswer says whether a machine wants provisioning.
+type QueryAnswer struct {
+	Wants        bool   `json:"wants"`
+	Exempt       bool   `json:"exempt,omitempty"` // it takes no work
+	Why          string `json:"why,omitempty"`    // the reason for either
+	Component    string `json:"component,omitempty"`
+	BootID       string `json:"boot_id,omitempty"`       // 32 hex digits, new at each start
+	ConfigDigest string `json:"config_digest,omitempty"` // empty without a usable configuration
+	Busy         bool   `json:"busy,omitempty"`          // it is writing a configuration
+	Token        string `json:"token,omitempty"`         // for the lease; not in Announce
+}
+
+// Lease allows the leader to work on one machine. The machine chooses the token, and replaces it at each start and
+// each configure. So a delayed request cannot overwrite newer work, and no clock is needed.
+type Lease struct {
+	Cluster string `json:"cluster"`
+	Epoch   uint64 `json:"epoch"`
+	Token   string `json:"token"`
+}
+
+// WorkRequest is the request of VerbWork.
+type WorkRequest struct {
+	Step  string          `json:"step"`
+	Lease Lease           `json:"lease"`
+	Body  json.RawMessage `json:"body,omitempty"`
+}
+
+// WorkAnswer is the result of a step.
+type WorkAnswer struct {
+	OK        bool            `json:"ok"`
+	Error     string          `json:"error,omitempty"`
+	Transient bool            `json:"transient,omitempty"` // a retry may succeed
+	Body      json.RawMessage `json:"body,omitempty"`
+}
 
 // Inventory is the answer of the step inventory. Lists are never null.
 type Inventory struct {
@@ -38,7 +68,7 @@ type Inventory struct {
 type CSRAnswer struct {
 	CSR       string `json:"csr"`        // PEM, PKCS #10
 	PublicKey string `json:"public_key"` // PEM, PKIX
-	SSLDir    string `json:"ssldir"`     // where that machine keeps what it is given for it
+	SSLDir    string `json:"ssldir"`     // where the machine will store the certificate
 }
 
 // WorkFile is one file of a configuration.
@@ -47,37 +77,22 @@ type WorkFile struct {
 	Mode string `json:"mode,omitempty"` // four octal digits, as in "0644"; "": the machine's default
 }
 
-// ConfigureBody is the body of the step configure: the helper's keys as it gave
-// them, without what the leader has already acted on.
+// ConfigureBody is the body of the step configure. The fields come from the helper's answer.
 type ConfigureBody struct {
 	Configuration  map[string]string   `json:"configuration"`
 	Certificate    string              `json:"certificate,omitempty"` // PEM, the machine's own first
 	CA             string              `json:"ca,omitempty"`          // PEM
 	Key            string              `json:"key,omitempty"`         // PEM
-	SSLDir         string              `json:"ssldir,omitempty"`      // any value: certificates have one place
 	ActionPolicies map[string]string   `json:"action_policies,omitempty"`
 	OPAPolicies    map[string]string   `json:"opa_policies,omitempty"`
 	ServerClaims   json.RawMessage     `json:"server_claims,omitempty"` // an object
 	Files          map[string]WorkFile `json:"files,omitempty"`         // by relative path, parts joined by "/"
-	Cluster        string              `json:"cluster"`                 // the fleet that it belongs to
 	DryRun         bool                `json:"dry_run,omitempty"`       // validate only
 }
 
 // ConfigureAnswer is the answer of the step configure.
 type ConfigureAnswer struct {
-	Digest string `json:"digest"` // 64 hex digits, of the new configuration; the machine's Announce carries the same
-}
-
-// RestartBody is the body of the step restart.
-type RestartBody struct {
-	Digest string `json:"digest"` // of the configuration to come up with
-}
-
-// RestartAnswer is the answer of the step restart.
-type RestartAnswer struct {
-	Digest    string `json:"digest"`
-	Component string `json:"component"`
-	BootID    string `json:"boot_id"` // 32 hex digits; a restart keeps it
+	Digest string `json:"digest"` // 64 hex digits
 }
 
 // ShutdownBody is the body of the step shutdown.

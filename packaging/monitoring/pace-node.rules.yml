@@ -78,7 +78,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refused work from the leader: {{ $labels.reason }}"
           description: "A provisioning step came with an invalid lease."
-          remedy: "on that machine: journalctl -u pace-node | grep 'its lease'"
+          remedy: "on that machine: pacectl status"
   - name: pace-node-provisioning
     rules:
       - alert: PaceProvisioningPaused
@@ -106,7 +106,7 @@ groups:
           description: "A machine failed three times in a row, or its retries have stopped."
           remedy: "pacectl machines failed; pacectl show MACHINE; pacectl apply MACHINE"
       - alert: PaceHelperErrors
-        expr: sum by (instance, reason) (increase(pace_provision_helper_errors_total{reason!="cancelled"}[15m])) > 2
+        expr: sum by (instance, reason) (increase(pace_provision_helper_errors_total[15m])) > 2
         labels: {severity: warning}
         annotations:
           summary: "The helper on {{ $labels.instance }} fails: {{ $labels.reason }}"
@@ -135,10 +135,3 @@ groups:
           summary: "The queue on {{ $labels.instance }} is full"
           description: "New machines must wait until there is room."
           remedy: "raise --provision-queue on every voter"
-      - alert: PaceUnconfirmed
-        expr: increase(pace_provision_unconfirmed_total[1h]) > 0
-        labels: {severity: warning}
-        annotations:
-          summary: "Machines do not confirm their configuration"
-          description: "{{ $value | humanize }} machines did not confirm within a minute. The leader will retry."
-          remedy: "pacectl machines failed; pacectl show MACHINE"

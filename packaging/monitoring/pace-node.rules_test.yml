@@ -90,7 +90,7 @@ tests:
       - {series: 'pace_discovery_proofs_refused_revoked_key_total{instance="a"}', values: '0x5 1x60'}
       - {series: 'pace_follow_lag{instance="b"}', values: '0x5 3x60'}
       - {series: 'pace_leases_refused_total{instance="b",reason="expired"}', values: '0x5 1x60'}
-      - {series: 'pace_leases_refused_total{instance="b",reason="replayed"}', values: '0x60'}
+      - {series: 'pace_leases_refused_total{instance="b",reason="not_leader"}', values: '0x60'}
     alert_rule_test:
       - {eval_time: 59m, alertname: PaceEnrollmentWaiting, exp_alerts: []}
       - eval_time: 61m
@@ -135,13 +135,12 @@ tests:
             exp_annotations:
               summary: "b refused work from the leader: expired"
               description: "A provisioning step came with an invalid lease."
-              remedy: "on that machine: journalctl -u pace-node | grep 'its lease'"
+              remedy: "on that machine: pacectl status"
   - name: the helper
     interval: 1m
     input_series:
       - {series: 'pace_provision_helper_errors_total{instance="a",reason="exit"}', values: '0x5 15x60'}
       - {series: 'pace_provision_helper_errors_total{instance="a",reason="timeout"}', values: '0x5 1x60'}
-      - {series: 'pace_provision_helper_errors_total{instance="a",reason="cancelled"}', values: '0x5 30x60'}
       - {series: 'pace_provision_helper_seconds_bucket{instance="a",le="2"}', values: '0+1x60'}
       - {series: 'pace_provision_helper_seconds_bucket{instance="a",le="10"}', values: '0+10x60'}
       - {series: 'pace_provision_helper_seconds_bucket{instance="a",le="+Inf"}', values: '0+10x60'}
@@ -172,7 +171,6 @@ tests:
       - {series: 'pace_provision_oldest_entry_seconds{instance="a"}', values: '0x5 100x60'}
       - {series: 'pace_provision_refused_total{instance="a",reason="full"}', values: '0x5 4x60'}
       - {series: 'pace_provision_refused_total{instance="a",reason="duplicate"}', values: '0+9x60'}
-      - {series: 'pace_provision_unconfirmed_total{instance="a"}', values: '0x5 60x60'}
     alert_rule_test:
       - {eval_time: 6m, alertname: PaceProvisioningBehind, exp_alerts: []}
       - eval_time: 9m
@@ -192,12 +190,3 @@ tests:
               summary: "The queue on a is full"
               description: "New machines must wait until there is room."
               remedy: "raise --provision-queue on every voter"
-      - {eval_time: 5m, alertname: PaceUnconfirmed, exp_alerts: []}
-      - eval_time: 60m
-        alertname: PaceUnconfirmed
-        exp_alerts:
-          - exp_labels: {severity: warning, instance: a}
-            exp_annotations:
-              summary: "Machines do not confirm their configuration"
-              description: "60 machines did not confirm within a minute. The leader will retry."
-              remedy: "pacectl machines failed; pacectl show MACHINE"

@@ -280,17 +280,9 @@ func (d *dead) join(ctx context.Context, cluster string) error {
 // tell has every one say that it has started and wants provisioning.
 func (d *dead) tell(ctx context.Context, cluster string) error {
 	return each(len(d.ids), func(i int) error {
-		e := wire.StartupEvent{Cluster: cluster, Node: d.ids[i], Component: wire.ComponentProvision, Sequence: 1, At: uint64(time.Now().Unix()), Version: version.Version}
-		e.BootID[7], e.BootID[15] = 1, byte(i)
-		e.Signature = d.keys[i].Sign(e.Message())
-		b, err := transport.Call(ctx, d.open[i], wire.VerbStartupEvent, e.Append(nil))
-		if err != nil {
-			return err
-		}
-		answer, err := wire.DecodeDocument[wire.StartupEventAnswer](b)
-		if err == nil && !answer.Admitted {
-			err = fmt.Errorf("the event of %s is refused: %s", d.ids[i], answer.Refused)
-		}
+		status := wire.QueryAnswer{Wants: true, Component: wire.ComponentProvision}
+		b, _ := json.Marshal(wire.Announce{Name: d.ids[i], Format: 1, Agent: status})
+		_, err := transport.Call(ctx, d.open[i], wire.VerbAnnounce, b)
 		return err
 	})
 }

@@ -357,10 +357,10 @@ func (m *measurer) latency(ctx context.Context, leader *node, ms *machines) erro
 			return err
 		}
 		delta := func(name string) float64 { return after[name] - before[name] }
-		if delta("pace_provision_sighting_to_done_seconds_count") != 1 {
+		if delta("pace_provision_duration_seconds_count") != 1 {
 			continue // another machine was provisioned too
 		}
-		m.add("prov-latency", float64(time.Second)*(delta("pace_provision_sighting_to_done_seconds_sum")-delta("pace_provision_helper_seconds_sum")))
+		m.add("prov-latency", float64(time.Second)*(delta("pace_provision_duration_seconds_sum")-delta("pace_provision_helper_seconds_sum")))
 		if err := pause(ctx, 500*time.Millisecond); err != nil {
 			return err
 		}

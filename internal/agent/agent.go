@@ -1,0 +1,279 @@
+// Package agent is a machine's side of provisioning. It reports whether the machine needs a configuration, and runs
+// the steps that the leader sends.
+//
+// After a failure or a crash, the machine has the whole old configuration or the whole new one.
+// Settings, keys and file contents never appear in logs or errors.
+package agent
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"sync"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/identity"
+	"pace-node/internal/limit"
+	"pace-node/internal/wire"
+)
+
+// checkGap is the minimum time between two checks of the files. Discovery rounds are further apart.
+const checkGap = 30 * time.Second
+
+// Node is what an Agent needs from its node. Any goroutine may call the methods.
+type Node interface {
+	ID() string
+	View() *fleet.View
+	// LeaderID returns the leader that this machine knows, or "".
+	LeaderID() string
+	// RefusesWork returns why this machine takes no work from its fleet, or "".
+	RefusesWork() string
+}
+
+// Config configures an Agent. Only Always and Labels are optional.
+type Config struct {
+	Node       Node
+	Dir        string // created if it is missing
+	Always     bool   // ask for a configuration at every start
+	Name       func() string
+	Labels     map[string]string
+	Upgradable func() bool      // reports whether this machine accepts bundles
+	Shutdown   func(msg string) // stops the node once the answer is sent; must not block
+	Metrics    *api.Metrics
+	Logger     *slog.Logger
+	Point      func(string) // called at each of Points
+}
+
+// Agent configures this machine. It is safe for concurrent use.
+type Agent struct {
+	cfg    Config
+	node   Node
+	log    *limit.Log
+	store  store
+	bootID string
+
+	// disk is a lock with cancellation. It guards the folder and the next three fields.
+	disk    chan struct{}
+	closed  bool
+	checked time.Time
+	suspect bool // the last check found damage
+
+	mu         sync.Mutex
+	current    manifest // zero if there is no usable configuration
+	damage     error    // why there is none
+	configured bool     // since this start
+	writing    bool
+	token      string // see wire.Lease
+}
+
+// Open reads the folder, and completes a change that a crash interrupted.
+// A damaged configuration is not an error, because provisioning replaces it.
+func Open(cfg Config) (*Agent, error) {
+	a := &Agent{
+		cfg: cfg, node: cfg.Node, log: limit.NewLog(cfg.Logger), store: store{cfg.Dir, cfg.Point},
+		bootID: randomID(), token: randomID(), disk: make(chan struct{}, 1), checked: time.Now(),
+	}
+	if err := a.store.prepare(); err != nil {
+		return nil, fmt.Errorf("cannot use the folder %s: %w; fix its permissions, or move it away", cfg.Dir, err)
+	}
+	a.current, a.damage = a.store.verify(currentDir)
+	if a.damage != nil && !errors.Is(a.damage, fs.ErrNotExist) {
+		a.warnDamaged(a.damage)
+	}
+	return a, nil
+}
+
+// Close waits for a running step, and refuses all later ones.
+func (a *Agent) Close() {
+	a.disk <- struct{}{}
+	a.closed = true
+	<-a.disk
+}
+
+// Status reports whether this machine wants provisioning. It does not read the disk.
+func (a *Agent) Status() wire.QueryAnswer {
+	refusal, cluster := a.node.RefusesWork(), a.node.View().Cluster()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	s := wire.QueryAnswer{
+		Component: wire.ComponentServer, BootID: a.bootID, ConfigDigest: a.current.Digest, Busy: a.writing,
+	}
+	switch {
+	case refusal != "":
+		s.Exempt, s.Why = true, refusal
+		return s
+	case errors.Is(a.damage, fs.ErrNotExist):
+		s.Why = "it has no configuration"
+	case a.damage != nil:
+		s.Why = "its configuration is damaged: " + wire.Printable(a.damage.Error())
+	case a.current.Cluster != cluster:
+		s.Why = "its configuration is from another fleet"
+	case a.cfg.Always && !a.configured:
+		s.Why = "it runs with --provision-mode=always"
+	default:
+		return s
+	}
+	s.Wants, s.Component = true, wire.ComponentProvision
+	return s
+}
+
+// Query answers the leader's wire.VerbQuery. It checks the files first, so the agent needs no timer.
+func (a *Agent) Query() wire.QueryAnswer {
+	select {
+	case a.disk <- struct{}{}:
+		a.checkFiles()
+		<-a.disk
+	default:
+	}
+	s := a.Status()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	s.Token = a.token
+	return s
+}
+
+// checkFiles reports damage only if two checks in a row find it. One check could catch a program in mid-write.
+func (a *Agent) checkFiles() {
+	if time.Since(a.checked) < checkGap {
+		return
+	}
+	m, damage := a.store.verify(currentDir)
+	first := damage != nil && !a.suspect
+	a.checked, a.suspect = time.Now(), damage != nil
+	if first {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if damage != nil && a.damage == nil {
+		a.warnDamaged(damage)
+	}
+	a.current, a.damage = m, damage
+}
+
+func (a *Agent) warnDamaged(err error) {
+	a.cfg.Logger.Warn("The configuration on disk was changed or removed. Requesting it again", "why", err.Error())
+}
+
+// invalid is an error in the request itself, so a retry cannot succeed.
+type invalid struct{ error }
+
+// Work answers wire.VerbWork. from is the key that the sender has proved. Steps run one at a time.
+// An error means that the step did not start. A step that fails is reported in the answer.
+func (a *Agent) Work(ctx context.Context, from identity.PublicKey, w wire.WorkRequest) (wire.WorkAnswer, error) {
+	select {
+	case a.disk <- struct{}{}:
+		defer func() { <-a.disk }()
+	case <-ctx.Done():
+		return wire.WorkAnswer{}, ctx.Err()
+	}
+	if a.closed {
+		return wire.WorkAnswer{}, wire.NewError(wire.CodeBusy, "this node is stopping", "")
+	}
+	if why := a.node.RefusesWork(); why != "" {
+		return wire.WorkAnswer{}, wire.NewError(wire.CodeRefusedByRule, "this machine takes no work: "+why, "")
+	}
+	if reason := a.verifyLease(from, w.Lease); reason != "" {
+		a.cfg.Metrics.Add("pace_leases_refused_total", 1, reason)
+		return wire.WorkAnswer{}, wire.NewError(wire.CodeLeaseRefused, "invalid lease: "+reason,
+			"If this continues, run on that machine: pacectl status")
+	}
+
+	result, err := a.run(ctx, w)
+	if err != nil {
+		text, step := wire.Printable(err.Error()), api.Word(w.Step)
+		a.log.Warn("step", "Cannot run the step "+step+": "+text, "event", "step-failed", "step", step)
+		_, permanent := errors.AsType[invalid](err)
+		return wire.WorkAnswer{Error: text, Transient: !permanent}, nil
+	}
+	body, err := json.Marshal(result)
+	return wire.WorkAnswer{OK: true, Body: body}, err
+}
+
+// verifyLease checks a lease against the fleet's state. It returns the reason for refusing it, or "".
+func (a *Agent) verifyLease(from identity.PublicKey, lease wire.Lease) string {
+	v, leader := a.node.View(), a.node.LeaderID()
+	sender, member := v.ByKey(from)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	switch {
+	case !member || sender.Role != fleet.RoleVoter || sender.ID != leader:
+		return "not_leader"
+	case lease.Cluster != v.Cluster() || lease.Epoch != v.Epoch():
+		return "wrong_fleet"
+	case lease.Token != a.token:
+		return "expired"
+	}
+	return ""
+}
+
+func (a *Agent) run(ctx context.Context, w wire.WorkRequest) (any, error) {
+	switch w.Step {
+	case wire.StepInventory:
+		return a.inventory(), nil
+	case wire.StepCSR:
+		return a.store.certificateRequest(a.node.ID())
+	case wire.StepConfigure:
+		digest, err := a.configure(ctx, w)
+		return wire.ConfigureAnswer{Digest: digest}, err
+	case wire.StepShutdown:
+		body, err := wire.DecodeDocument[wire.ShutdownBody](w.Body)
+		if err != nil {
+			return nil, invalid{err}
+		}
+		a.cfg.Shutdown(body.Msg)
+		return struct{}{}, nil
+	}
+	return nil, invalid{errors.New("unknown step; install the leader's version on this machine")}
+}
+
+// configure validates a configuration and installs it.
+func (a *Agent) configure(ctx context.Context, w wire.WorkRequest) (digest string, err error) {
+	var body wire.ConfigureBody
+	if json.Unmarshal(w.Body, &body) != nil { // The decoder's error could quote a secret.
+		return "", invalid{errors.New("the request is malformed")}
+	}
+	if body.Certificate != "" && body.Key == "" {
+		body.Key = a.store.keyFor(body.Certificate)
+	}
+	files, err := plan(&body)
+	if err != nil {
+		return "", invalid{err}
+	}
+	m := newManifest(w.Lease.Cluster, files)
+	if body.DryRun {
+		return m.Digest, nil
+	}
+
+	a.mu.Lock()
+	a.token, a.writing = randomID(), true
+	a.mu.Unlock()
+	err = a.store.install(ctx, m, files)
+	if err == nil {
+		a.store.dropRequestKey()
+	}
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.writing = false
+	if err != nil {
+		return "", fmt.Errorf("cannot write the configuration: %w; check the free disk space and permissions", err)
+	}
+	a.current, a.damage, a.configured, a.suspect = m, nil, true, false
+	a.cfg.Logger.Info(fmt.Sprintf("Configuration %.8s applied", m.Digest), "event", "configured", "digest", m.Digest)
+	return m.Digest, nil
+}
+
+// randomID returns 32 hex digits.
+func randomID() string {
+	var b [16]byte
+	rand.Read(b[:])
+	return hex.EncodeToString(b[:])
+}

@@ -1,0 +1,239 @@
+package agent
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"runtime"
+	"time"
+
+	"pace-node/internal/statedir"
+)
+
+// Names in the agent's folder. A configuration moves from staging to current, previous and discard.
+const (
+	stagingDir   = "staging"
+	currentDir   = "current"
+	previousDir  = "previous"
+	discardDir   = "discard"
+	manifestFile = "manifest.json"
+)
+
+const (
+	folderMode  = 0o700
+	maxFileSize = 16 << 20 // more than any request can produce
+	// On Windows, files inherit the state directory's access list.
+	hasModes = runtime.GOOS != "windows"
+)
+
+// Points are the failpoints for crash tests.
+var Points = []string{
+	"target.stage.file.before", "target.stage.file.after",
+	"target.swap.previous.before", "target.swap.previous.after",
+	"target.swap.current.before", "target.swap.current.after",
+	"target.csr.rename.before", "target.csr.rename.after",
+}
+
+// manifest lists the files of a configuration. Other files in its folder are ignored.
+type manifest struct {
+	Cluster string          `json:"cluster"`
+	Digest  string          `json:"digest"` // depends only on Files
+	Files   []manifestEntry `json:"files"`
+}
+
+type manifestEntry struct {
+	Path   string `json:"path"`
+	Mode   string `json:"mode"`
+	SHA256 string `json:"sha256"`
+}
+
+func newManifest(cluster string, files []file) manifest {
+	m := manifest{Cluster: cluster}
+	for _, f := range files {
+		m.Files = append(m.Files, manifestEntry{f.path, fmt.Sprintf("%04o", f.mode), hash([]byte(f.text))})
+	}
+	m.Digest = m.digest()
+	return m
+}
+
+func (m manifest) digest() string {
+	var text []byte
+	for _, f := range m.Files {
+		text = fmt.Appendf(text, "%s %s %s\n", f.SHA256, f.Mode, f.Path)
+	}
+	return hash(text)
+}
+
+func hash(data []byte) string { return fmt.Sprintf("%x", sha256.Sum256(data)) }
+
+// store is the agent's folder. Names are relative to it, with "/".
+type store struct {
+	dir   string
+	point func(string)
+}
+
+func (s store) path(name string) string { return filepath.Join(s.dir, name) }
+
+func (s store) exists(name string) bool {
+	_, err := os.Lstat(s.path(name))
+	return err == nil
+}
+
+// prepare creates the folder, completes an interrupted swap, and removes leftovers.
+func (s store) prepare() error {
+	if !s.exists(".") {
+		return statedir.MakeFolder(s.dir)
+	}
+	if info, err := os.Lstat(s.dir); err != nil || !info.IsDir() {
+		return errors.New("it is not a folder")
+	}
+	if err := os.Chmod(s.dir, folderMode); err != nil {
+		return err
+	}
+	if !s.exists(currentDir) && s.exists(stagingDir) {
+		from := stagingDir
+		if _, err := s.verify(stagingDir); err != nil {
+			from = previousDir
+		}
+		if err := s.rename(from, currentDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return errors.Join(os.RemoveAll(s.path(stagingDir)), os.RemoveAll(s.path(discardDir)), statedir.SweepTemp(s.dir))
+}
+
+// install replaces the current configuration. If ctx ends before the swap, nothing changes.
+func (s store) install(ctx context.Context, m manifest, files []file) error {
+	if err := s.prepare(); err != nil {
+		return err
+	}
+	if err := s.stage(ctx, m, files); err != nil {
+		return errors.Join(err, os.RemoveAll(s.path(stagingDir)))
+	}
+	if s.exists(currentDir) {
+		if err := s.rename(previousDir, discardDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		s.point("target.swap.previous.before")
+		if err := s.rename(currentDir, previousDir); err != nil {
+			return errors.Join(err, s.prepare())
+		}
+		s.point("target.swap.previous.after")
+	}
+	s.point("target.swap.current.before")
+	if err := s.rename(stagingDir, currentDir); err != nil {
+		_ = s.rename(previousDir, currentDir) // If this fails too, prepare completes the swap later.
+		return err
+	}
+	s.point("target.swap.current.after")
+	_ = os.RemoveAll(s.path(discardDir)) // prepare retries this.
+	return nil
+}
+
+// stage writes a configuration to a new staging folder, and makes it durable. The paths must have been validated.
+func (s store) stage(ctx context.Context, m manifest, files []file) error {
+	for _, dir := range []string{"", "/ssl", "/policies", "/files"} { // Scripts may rely on these, even if empty.
+		if err := os.Mkdir(s.path(stagingDir+dir), folderMode); err != nil {
+			return err
+		}
+	}
+	text, err := json.MarshalIndent(m, "", "  ")
+	if err != nil {
+		return err
+	}
+	folders := map[string]bool{}
+	for _, f := range append(files, file{manifestFile, secretMode, string(text) + "\n"}) {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		name := stagingDir + "/" + f.path
+		s.point("target.stage.file.before")
+		if err := create(s.path(name), f); err != nil {
+			return err
+		}
+		s.point("target.stage.file.after")
+		for dir := path.Dir(name); dir != "."; dir = path.Dir(dir) {
+			folders[dir] = true
+		}
+	}
+	for dir := range folders {
+		if err := statedir.SyncFolder(s.path(dir)); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// create writes a new file with exactly its mode, whatever the umask.
+func create(name string, f file) error {
+	if err := os.MkdirAll(filepath.Dir(name), folderMode); err != nil {
+		return err
+	}
+	out, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, secretMode)
+	if err != nil {
+		return err
+	}
+	if _, err = out.WriteString(f.text); err == nil && hasModes {
+		err = out.Chmod(f.mode)
+	}
+	return errors.Join(err, out.Sync(), out.Close())
+}
+
+// rename moves a folder durably. On Windows it retries for a second, because virus scanners keep new files open.
+func (s store) rename(from, to string) error {
+	for attempt := 1; ; attempt++ {
+		err := statedir.Rename(s.path(from), s.path(to))
+		if err == nil || errors.Is(err, fs.ErrNotExist) || runtime.GOOS != "windows" || attempt == 20 {
+			return err
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+}
+
+// verify checks a configuration against its manifest. The error is fs.ErrNotExist if there is no manifest.
+func (s store) verify(dir string) (manifest, error) {
+	text, _, err := s.read(dir + "/" + manifestFile)
+	if err != nil {
+		return manifest{}, err
+	}
+	var m manifest
+	if json.Unmarshal(text, &m) != nil || m.Digest != m.digest() {
+		return manifest{}, errors.New(manifestFile + " is invalid")
+	}
+	for _, f := range m.Files {
+		allowed, _ := parseMode(f.Mode)
+		switch data, mode, err := s.read(dir + "/" + f.Path); {
+		case err != nil:
+			return manifest{}, fmt.Errorf("%.128q is missing or unreadable", f.Path)
+		case hash(data) != f.SHA256:
+			return manifest{}, fmt.Errorf("%.128q was changed", f.Path)
+		case hasModes && mode&^allowed != 0:
+			return manifest{}, fmt.Errorf("%.128q has the mode %04o, not %04o", f.Path, mode, allowed)
+		}
+	}
+	return m, nil
+}
+
+// read returns a regular file and its permissions. It follows no link out of the folder.
+func (s store) read(name string) ([]byte, fs.FileMode, error) {
+	root, err := os.OpenRoot(s.dir)
+	if err != nil {
+		return nil, 0, err
+	}
+	defer root.Close()
+	info, err := root.Lstat(name)
+	if err != nil {
+		return nil, 0, err
+	}
+	if !info.Mode().IsRegular() || info.Size() > maxFileSize {
+		return nil, 0, fmt.Errorf("%s is too large or not a regular file", name)
+	}
+	data, err := root.ReadFile(name)
+	return data, info.Mode().Perm(), err
+}

@@ -1,0 +1,150 @@
+package agent
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"pace-node/internal/statedir"
+	"pace-node/internal/wire"
+)
+
+const (
+	// requestKeyFile holds the key of a certificate request until a configuration uses it.
+	requestKeyFile = "request-key.pem"
+	currentKeyFile = currentDir + "/" + keyFile
+	maxPEM         = 64 << 10 // bytes of a key or a chain
+)
+
+// tlsFiles validates the certificates and the key of a configuration.
+func tlsFiles(b *wire.ConfigureBody) (files []file, _ error) {
+	if b.CA != "" {
+		if err := checkCertificates(b.CA); err != nil {
+			return nil, fmt.Errorf(`"ca" %w`, err)
+		}
+		files = append(files, file{"ssl/ca.pem", publicMode, b.CA})
+	}
+	switch {
+	case b.Certificate == "" && b.Key == "":
+		return files, nil
+	case b.Certificate == "":
+		return nil, errors.New(`there is a "key" but no "certificate"`)
+	case len(b.Certificate) > maxPEM || len(b.Key) > maxPEM:
+		return nil, fmt.Errorf(`"certificate" and "key" may have at most %d bytes each`, maxPEM)
+	}
+	switch err := checkCertificates(b.Certificate); {
+	case err != nil:
+		return nil, fmt.Errorf(`"certificate" %w`, err)
+	case b.Key == "":
+		return nil, errors.New(`"certificate" matches no key of this machine; sign its request, or add "key"`)
+	case !isPair(b.Certificate, b.Key):
+		return nil, errors.New(`"key" must be one unencrypted PEM key that matches the first certificate`)
+	}
+	return append(files, file{"ssl/certificate.pem", publicMode, b.Certificate}, file{keyFile, secretMode, b.Key}), nil
+}
+
+// checkCertificates accepts only certificates, because their files are readable by all.
+func checkCertificates(text string) error {
+	count := 0
+	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
+		count++
+		if _, err := x509.ParseCertificate(block.Bytes); err != nil || block.Type != "CERTIFICATE" {
+			return fmt.Errorf("has no valid certificate in block %d", count)
+		}
+	}
+	// pem.Decode silently skips broken blocks.
+	if count == 0 || strings.Count(text, "-----BEGIN ") != count || strings.Count(text, "-----END ") != count {
+		return errors.New("is not valid PEM")
+	}
+	return nil
+}
+
+// isPair reports whether key holds exactly the private key of the chain's first certificate.
+func isPair(chain, key string) bool {
+	if len(chain) > maxPEM || strings.Count(key, "PRIVATE KEY-----") != 2 {
+		return false
+	}
+	_, err := tls.X509KeyPair([]byte(chain), []byte(key))
+	return err == nil
+}
+
+// certificateRequest returns a request for a key that never leaves this machine.
+func (s store) certificateRequest(id string) (wire.CSRAnswer, error) {
+	key, err := s.requestKey()
+	if err != nil {
+		return wire.CSRAnswer{}, err
+	}
+	template := x509.CertificateRequest{Subject: pkix.Name{CommonName: id}}
+	if !strings.Contains(id, "_") && !strings.Contains(id, "..") && strings.Trim(id, ".-") == id {
+		template.DNSNames = []string{id} // Most programs ignore the common name.
+	}
+	request, err := x509.CreateCertificateRequest(rand.Reader, &template, key)
+	if err != nil {
+		return wire.CSRAnswer{}, err
+	}
+	public, err := x509.MarshalPKIXPublicKey(key.Public())
+	return wire.CSRAnswer{
+		CSR:       encodePEM("CERTIFICATE REQUEST", request),
+		PublicKey: encodePEM("PUBLIC KEY", public),
+		SSLDir:    s.path(currentDir + "/ssl"),
+	}, err
+}
+
+// requestKey returns the same key until a certificate for it arrives, so that retries are safe.
+func (s store) requestKey() (*ecdsa.PrivateKey, error) {
+	if err := s.prepare(); err != nil {
+		return nil, err
+	}
+	s.dropRequestKey()
+	if block, _ := pem.Decode([]byte(s.readKey(requestKeyFile))); block != nil {
+		parsed, _ := x509.ParsePKCS8PrivateKey(block.Bytes)
+		if key, ok := parsed.(*ecdsa.PrivateKey); ok {
+			return key, nil
+		}
+	}
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, err
+	}
+	der, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		return nil, err
+	}
+	text, point := encodePEM("PRIVATE KEY", der), func(step string) { s.point("target.csr." + step) }
+	return key, statedir.WriteFileAtomic(s.path(requestKeyFile), []byte(text), secretMode, point)
+}
+
+// dropRequestKey removes the request's key if the configuration uses it. If that fails, the key is merely reused.
+func (s store) dropRequestKey() {
+	if key := s.readKey(requestKeyFile); key != "" && key == s.readKey(currentKeyFile) {
+		_ = os.Remove(s.path(requestKeyFile))
+	}
+}
+
+// keyFor returns this machine's own key for a certificate, or "".
+func (s store) keyFor(chain string) string {
+	for _, name := range []string{requestKeyFile, currentKeyFile} {
+		if key := s.readKey(name); isPair(chain, key) {
+			return key
+		}
+	}
+	return ""
+}
+
+// readKey returns the text of a key file, or "" if it cannot be read.
+func (s store) readKey(name string) string {
+	data, _, _ := s.read(name)
+	return string(data)
+}
+
+func encodePEM(kind string, der []byte) string {
+	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
+}

@@ -1,0 +1,189 @@
+package provision
+
+import (
+	"bytes"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"time"
+	"unicode/utf8"
+
+	"pace-node/internal/queue"
+	"pace-node/internal/wire"
+)
+
+// HelperInput is what a helper reads on stdin. It is compatible with Choria's provisioner.
+type HelperInput struct {
+	Identity      string          `json:"identity"` // the machine's id
+	CSR           *wire.CSRAnswer `json:"csr"`      // null without --provision-pki
+	Ed25519PubKey HelperPubKey    `json:"ed25519_pubkey"`
+	Inventory     string          `json:"inventory"` // a string that holds JSON
+	JWT           *string         `json:"jwt"`       // always null
+	Pace          HelperMachine   `json:"pace"`
+}
+
+// HelperPubKey is the machine's identity key, which the leader has verified.
+type HelperPubKey struct {
+	PublicKey string `json:"public_key"` // hex
+	Directory string `json:"directory"`  // always empty
+	Signature string `json:"signature"`  // always empty
+}
+
+// HelperMachine holds pace-node's additions to the input.
+type HelperMachine struct {
+	Attempt   int               `json:"attempt"`    // 1 for the first since the last success
+	FirstSeen string            `json:"first_seen"` // RFC 3339, UTC
+	LastError string            `json:"last_error"`
+	BootID    string            `json:"boot_id"`
+	ClusterID string            `json:"cluster_id"`
+	Platform  string            `json:"platform"`
+	Name      string            `json:"name"`
+	Labels    map[string]string `json:"labels"` // never null
+}
+
+// input returns the helper's input.
+func (r *run) input() []byte {
+	m, record := r.member, r.member.Provision
+	machine := HelperMachine{
+		Attempt: record.Attempts + 1, LastError: record.LastError, BootID: r.status.BootID,
+		ClusterID: r.lease.Cluster, Platform: m.Platform, Name: m.Name, Labels: map[string]string{},
+	}
+	maps.Copy(machine.Labels, m.Labels)
+	if record.FirstSeen != 0 {
+		machine.FirstSeen = time.Unix(record.FirstSeen, 0).UTC().Format(time.RFC3339)
+	}
+	return encode(HelperInput{
+		Identity: m.ID, CSR: r.csr, Ed25519PubKey: HelperPubKey{PublicKey: hex.EncodeToString(m.Key[:])},
+		Inventory: string(r.inventory), Pace: machine,
+	})
+}
+
+// answer is what a helper prints. The leader validates the types, and the machine validates the contents.
+type answer struct {
+	Defer          bool              `json:"defer,omitempty"`
+	Shutdown       bool              `json:"shutdown,omitempty"`
+	Msg            string            `json:"msg,omitempty"`
+	Upgrade        string            `json:"upgrade,omitempty"`
+	Configuration  map[string]string `json:"configuration,omitempty"`
+	Certificate    string            `json:"certificate,omitempty"`
+	CA             string            `json:"ca,omitempty"`
+	Key            string            `json:"key,omitempty"`
+	SSLDir         string            `json:"ssldir,omitempty"` // ignored
+	ActionPolicies map[string]string `json:"action_policies,omitempty"`
+	OPAPolicies    map[string]string `json:"opa_policies,omitempty"`
+	ServerClaims   json.RawMessage   `json:"server_claims,omitempty"`
+	Pace           struct {
+		RetryAfter any                      `json:"retry_after,omitempty"` // seconds, or text such as "15m"
+		Files      map[string]wire.WorkFile `json:"files,omitempty"`
+	} `json:"pace,omitzero"`
+}
+
+var versionPattern = regexp.MustCompile(`^[0-9A-Za-z][0-9A-Za-z.+~_-]*$`)
+
+// parseAnswer reads exactly one JSON object. It does not pass on the decoder's errors, which could quote a secret.
+func parseAnswer(text []byte) (*answer, error) {
+	if len(text) > maxAnswer {
+		return nil, helperErrorf(reasonOutput, "the answer is larger than 1 MiB")
+	}
+	text = bytes.TrimSpace(bytes.TrimPrefix(text, []byte(byteOrderMark)))
+	switch {
+	case len(text) == 0:
+		return nil, helperErrorf(reasonOutput, "it printed nothing; expected one JSON object")
+	case !utf8.Valid(text): // The decoder would replace characters, even in a password.
+		return nil, helperErrorf(reasonOutput, "the answer is not UTF-8; convert it if it is UTF-16 or Latin-1")
+	}
+
+	a := &answer{}
+	err := json.Unmarshal(text, a)
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		return nil, helperErrorf(reasonOutput, "the answer is not one JSON document: see byte %d", syntax.Offset)
+	}
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
+		return nil, helperErrorf(reasonInvalid, "%q has a value of the wrong type; expected a %s",
+			wrong.Field, wrong.Type.Kind())
+	}
+	switch claims := string(a.ServerClaims); {
+	case err != nil:
+		return nil, helperErrorf(reasonInvalid, "the answer must be a JSON object")
+	case claims != "" && claims != "null" && claims[0] != '{':
+		return nil, helperErrorf(reasonInvalid, `"server_claims" must be an object`)
+	case a.Upgrade != "" && (len(a.Upgrade) > 64 || !versionPattern.MatchString(a.Upgrade)):
+		return nil, helperErrorf(reasonInvalid, `"upgrade" must be a version, such as 1.4.0`)
+	case a.Pace.RetryAfter != nil && a.retryAfter() <= 0:
+		return nil, helperErrorf(reasonInvalid, `"pace.retry_after" must be seconds above 0, or text such as "15m"`)
+	case !a.Defer && !a.Shutdown && len(a.Configuration) == 0:
+		return nil, helperErrorf(reasonInvalid, `the answer needs "defer", "shutdown" or a non-empty "configuration"`)
+	}
+	return a, refuseNulls(text)
+}
+
+// refuseNulls finds null values, which the decoder turns into empty strings. They usually mean a failed lookup.
+func refuseNulls(text []byte) error {
+	var a struct {
+		Configuration  map[string]*string
+		ActionPolicies map[string]*string `json:"action_policies"`
+		OPAPolicies    map[string]*string `json:"opa_policies"`
+		Pace           struct {
+			Files map[string]struct{ Text *string }
+		}
+	}
+	_ = json.Unmarshal(text, &a) // parseAnswer has checked the types.
+	for _, values := range []map[string]*string{a.Configuration, a.ActionPolicies, a.OPAPolicies} {
+		for name, value := range values {
+			if value == nil {
+				return helperErrorf(reasonInvalid, "the value of %.128q is null; expected a string", name)
+			}
+		}
+	}
+	for name, file := range a.Pace.Files {
+		if file.Text == nil {
+			return helperErrorf(reasonInvalid, `the file %.128q has no "text"`, name)
+		}
+	}
+	return nil
+}
+
+// retryAfter returns the wait that the helper asked for, or 0.
+func (a *answer) retryAfter() (d time.Duration) {
+	switch v := a.Pace.RetryAfter.(type) {
+	case float64:
+		d = time.Duration(min(max(v, 0), queue.MaxRetryAfter.Seconds()) * float64(time.Second))
+	case string:
+		d, _ = time.ParseDuration(v)
+	}
+	return d
+}
+
+// body returns the part of the answer that the machine stores.
+func (a *answer) body() wire.ConfigureBody {
+	return wire.ConfigureBody{
+		Configuration: a.Configuration, Certificate: a.Certificate, CA: a.CA, Key: a.Key,
+		ActionPolicies: a.ActionPolicies, OPAPolicies: a.OPAPolicies, ServerClaims: a.ServerClaims, Files: a.Pace.Files,
+	}
+}
+
+// redact replaces the values with their sizes. Any value may be a secret, and any voter may ask for a dry run.
+func (a *answer) redact() {
+	a.Key, a.Certificate, a.CA = withhold(a.Key), withhold(a.Certificate), withhold(a.CA)
+	for _, values := range []map[string]string{a.Configuration, a.ActionPolicies, a.OPAPolicies} {
+		for name, value := range values {
+			values[name] = withhold(value)
+		}
+	}
+	for name, file := range a.Pace.Files {
+		a.Pace.Files[name] = wire.WorkFile{Text: withhold(file.Text), Mode: file.Mode}
+	}
+	if len(a.ServerClaims) > 0 {
+		a.ServerClaims = fmt.Appendf(nil, `{"withheld":"%d bytes"}`, len(a.ServerClaims))
+	}
+}
+
+func withhold(value string) string {
+	if value == "" {
+		return ""
+	}
+	return fmt.Sprintf("withheld, %d bytes", len(value))
+}

@@ -1,0 +1,102 @@
+package provision
+
+import (
+	"bytes"
+	"crypto/x509"
+	"encoding/asn1"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"pace-node/internal/wire"
+)
+
+const maxCSR = 64 << 10 // bytes; a request with a 16,384-bit key has 6 KiB
+
+var (
+	// defaultDeny are the names that no machine may request. --provision-deny adds to them.
+	defaultDeny = []string{"*.privileged.*", "*.mcollective", "*.choria", "*.pace"}
+
+	oidCommonName     = asn1.ObjectIdentifier{2, 5, 4, 3}
+	oidSubjectAltName = asn1.ObjectIdentifier{2, 5, 29, 17}
+	// supportedNameTags are the tags of RFC 5280 for e-mail, DNS, URI and IP names.
+	supportedNameTags = []int{1, 2, 6, 7}
+)
+
+// checkCSR validates a machine's certificate request before the helper sees it.
+func checkCSR(a wire.CSRAnswer, id string, deny []string) error {
+	if len(a.CSR) > maxCSR || len(a.PublicKey) > maxCSR {
+		return fmt.Errorf("it is larger than %d bytes", maxCSR)
+	}
+	request, err := x509.ParseCertificateRequest(singlePEM(a.CSR, "CERTIFICATE REQUEST"))
+	switch {
+	case err != nil:
+		return errors.New("it is not one valid PEM block of type CERTIFICATE REQUEST")
+	case request.CheckSignature() != nil:
+		return errors.New("its signature is invalid")
+	case !bytes.Equal(singlePEM(a.PublicKey, "PUBLIC KEY"), request.RawSubjectPublicKeyInfo):
+		return errors.New("its public key does not match the one sent with it")
+	}
+	if err := checkNames(request, id, deny); err != nil {
+		return permanent{err}
+	}
+	return nil
+}
+
+// singlePEM returns the content of the only block in text, or nil. A helper might read a second, unchecked block.
+func singlePEM(text, kind string) []byte {
+	block, rest := pem.Decode([]byte(text))
+	if block == nil || block.Type != kind || len(bytes.TrimSpace(rest)) > 0 || strings.Count(text, "-----BEGIN") > 1 {
+		return nil
+	}
+	return block.Bytes
+}
+
+func checkNames(request *x509.CertificateRequest, id string, deny []string) error {
+	commonNames := 0
+	for _, name := range request.Subject.Names {
+		if name.Type.Equal(oidCommonName) {
+			commonNames++
+		}
+	}
+	if commonNames != 1 || request.Subject.CommonName != id {
+		return fmt.Errorf("its only common name must be the machine's id %q", id)
+	}
+	for _, extension := range request.Extensions {
+		if extension.Id.Equal(oidSubjectAltName) && !supportedNames(extension.Value) {
+			return errors.New("it asks for an unsupported kind of name")
+		}
+	}
+
+	names := slices.Concat([]string{id}, request.DNSNames, request.EmailAddresses)
+	for _, ip := range request.IPAddresses {
+		names = append(names, ip.String())
+	}
+	for _, uri := range request.URIs {
+		names = append(names, uri.String(), uri.Hostname())
+	}
+	for _, pattern := range slices.Concat(defaultDeny, deny) {
+		// A pattern matches a whole name, in any case, with or without a final dot.
+		denied, err := regexp.Compile(`(?is)^` + strings.ReplaceAll(regexp.QuoteMeta(pattern), `\*`, `.*`) + `\.?$`)
+		if err != nil {
+			return err
+		}
+		if i := slices.IndexFunc(names, denied.MatchString); i >= 0 {
+			return fmt.Errorf("it asks for the name %.128q, which the pattern %q denies (--provision-deny)",
+				names[i], pattern)
+		}
+	}
+	return nil
+}
+
+// supportedNames reports whether package x509 parses all of these alternative names. It silently skips other kinds.
+func supportedNames(der []byte) bool {
+	var names []asn1.RawValue
+	rest, err := asn1.Unmarshal(der, &names)
+	return err == nil && len(rest) == 0 && !slices.ContainsFunc(names, func(n asn1.RawValue) bool {
+		return n.Class != asn1.ClassContextSpecific || n.IsCompound || !slices.Contains(supportedNameTags, n.Tag)
+	})
+}

@@ -1,0 +1,290 @@
+package provision
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
+	"pace-node/internal/queue"
+	"pace-node/internal/wire"
+)
+
+const (
+	queryTimeout     = 2 * time.Second
+	stepTimeout      = 10 * time.Second
+	configureTimeout = 30 * time.Second
+	maxErrorText     = 4096 // characters; a machine writes its own errors
+)
+
+var queryBackoff = limit.Backoff{First: 5 * time.Millisecond, Max: 200 * time.Millisecond}
+
+// Points are the failpoints for crash tests: before each stage, and after it has succeeded.
+var Points = func() (all []string) {
+	for _, stage := range queue.Stages {
+		all = append(all, "provision."+stage+".before", "provision."+stage+".after")
+	}
+	return all
+}()
+
+// These wrap an error to tell the queue how to retry.
+type (
+	permanent   struct{ error }
+	unreachable struct{ error }
+)
+
+// classify turns the error of a run into its result.
+func classify(err error) queue.Result {
+	r := queue.Result{Outcome: queue.Error, Error: wire.Printable(fmt.Sprintf("%.*s", maxErrorText, err))}
+	_, r.Permanent = errors.AsType[permanent](err)
+	_, r.Unreachable = errors.AsType[unreachable](err)
+	if refusal, ok := errors.AsType[*wire.Error](err); ok {
+		switch refusal.Code {
+		case wire.CodeBusy, wire.CodeRosterNotApplied, wire.CodeNotMember, wire.CodeLeaseRefused:
+			r.Outcome = queue.NotReady
+		case wire.CodeUnsupportedVersion, wire.CodeUnknownVerb, wire.CodeMalformed, wire.CodeTooLarge,
+			wire.CodeRefusedByRule, wire.CodeNewerFormat:
+			r.Permanent = true
+		}
+	}
+	return r
+}
+
+// run is one attempt to configure a machine.
+type run struct {
+	*Service
+	ctx    context.Context
+	member fleet.Member           // with the record of earlier attempts
+	stage  atomic.Pointer[string] // operators' requests read it
+
+	status    wire.QueryAnswer
+	lease     wire.Lease
+	inventory json.RawMessage
+	csr       *wire.CSRAnswer
+	// stderr continues an error with the helper's output, which may hold secrets. It must never be committed.
+	stderr string
+}
+
+func (s *Service) newRun(ctx context.Context, id string, record fleet.Provision) *run {
+	v := s.node.View()
+	m, _ := v.Member(id)
+	m.ID, m.Provision = id, record
+	return &run{Service: s, ctx: ctx, member: m, lease: wire.Lease{Cluster: v.Cluster(), Epoch: v.Epoch()}}
+}
+
+func (r *run) enter(stage string) {
+	r.stage.Store(&stage)
+	r.cfg.Point("provision." + stage + ".before")
+}
+
+func (r *run) leave() { r.cfg.Point("provision." + *r.stage.Load() + ".after") }
+
+// probe fetches the machine's status and its lease.
+func (r *run) probe() (err error) {
+	r.enter(queue.StageProbe)
+	if r.status, err = r.query(r.ctx, r.member.ID); err != nil {
+		return err
+	}
+	if r.status.Busy {
+		return wire.NewError(wire.CodeBusy, "it is still writing an earlier configuration", "")
+	}
+	r.lease.Token = r.status.Token
+	r.leave()
+	return nil
+}
+
+// provision asks the helper about a probed machine, and acts on the answer.
+func (r *run) provision() (queue.Result, error) {
+	if err := r.collect(); err != nil {
+		return queue.Result{}, err
+	}
+	r.enter(queue.StageHelper)
+	start := time.Now()
+	a, err := r.helper.run(r.ctx, r.input())
+	if r.helper.argv != nil {
+		r.cfg.Metrics.Observe("pace_provision_helper_seconds", time.Since(start))
+	}
+	if err != nil {
+		return queue.Result{}, r.helperFailed(err)
+	}
+	r.leave()
+
+	switch {
+	case a.Defer:
+		result := queue.Result{Outcome: queue.Deferred, RetryAfter: a.retryAfter()}
+		if a.Msg != "" {
+			result.Error = fmt.Sprintf("the helper deferred it: %q", a.Msg)
+		}
+		return result, nil
+	case a.Shutdown:
+		err := r.step(wire.StepShutdown, wire.ShutdownBody{Msg: a.Msg}, &struct{}{})
+		return queue.Result{Outcome: queue.ShutDown}, err
+	case a.Upgrade != "" && !r.runsVersion(a.Upgrade):
+		return r.upgrade(a.Upgrade)
+	}
+
+	var configured wire.ConfigureAnswer
+	if err := r.step(wire.StepConfigure, a.body(), &configured); err != nil {
+		return queue.Result{}, err
+	}
+	if !isHex(configured.Digest, 32) {
+		return queue.Result{}, errors.New("it reported an invalid digest")
+	}
+	r.enter(queue.StageConfirm)
+	return queue.Result{Outcome: queue.Provisioned, Digest: configured.Digest}, nil
+}
+
+// collect fetches what the helper needs from the machine.
+func (r *run) collect() error {
+	if err := r.step(wire.StepInventory, struct{}{}, &r.inventory); err != nil {
+		return err
+	}
+	if !bytes.HasPrefix(r.inventory, []byte("{")) {
+		return errors.New("its inventory is not a JSON object")
+	}
+	if !r.cfg.Options.PKI {
+		return nil
+	}
+	r.csr = &wire.CSRAnswer{}
+	if err := r.step(wire.StepCSR, struct{}{}, r.csr); err != nil {
+		return err
+	}
+	r.csr.SSLDir = wire.Printable(r.csr.SSLDir)
+	if err := checkCSR(*r.csr, r.member.ID, r.cfg.Options.Deny); err != nil {
+		return fmt.Errorf("its certificate request cannot be used: %w", err)
+	}
+	return nil
+}
+
+// helperFailed counts a helper's failure, and returns the error to record.
+func (r *run) helperFailed(err error) error {
+	failure, ok := errors.AsType[*helperError](err)
+	if !ok {
+		return err
+	}
+	r.count("pace_provision_helper_errors_total", failure.reason)
+	if r.stderr = failure.stderr; r.stderr != "" {
+		err = fmt.Errorf("%w; the leader's log has its output", err)
+	}
+	if failure.reason == reasonInvalid {
+		return permanent{err}
+	}
+	return err
+}
+
+func (r *run) runsVersion(version string) bool {
+	inventory, _ := wire.DecodeDocument[wire.Inventory](r.inventory)
+	return strings.TrimPrefix(inventory.Version, "v") == strings.TrimPrefix(version, "v")
+}
+
+// upgrade asks the rollout to install a version.
+func (r *run) upgrade(version string) (queue.Result, error) {
+	switch requested, err := r.cfg.Rollout.Upgrade(r.ctx, r.member.ID, version); {
+	case err != nil: // Not wrapped, or classify would take it for the machine's refusal.
+		return queue.Result{}, fmt.Errorf("cannot upgrade to %s: %v", version, err)
+	case !requested:
+		return queue.Result{Outcome: queue.Deferred, RetryAfter: r.cfg.Options.Interval}, nil
+	}
+	return queue.Result{Outcome: queue.Upgraded}, nil
+}
+
+// step runs one step on the machine, and decodes its answer into out.
+func (r *run) step(step string, body, out any) error {
+	r.enter(step)
+	timeout := stepTimeout
+	if step == wire.StepConfigure {
+		timeout = configureTimeout
+	}
+	ctx, cancel := context.WithTimeout(r.ctx, timeout)
+	defer cancel()
+
+	request := wire.WorkRequest{Step: step, Lease: r.lease, Body: encode(body)}
+	var answer wire.WorkAnswer
+	var err error
+	if r.member.ID == r.node.ID() {
+		answer, err = r.cfg.Agent.Work(ctx, r.member.Key, request)
+	} else {
+		err = r.call(ctx, r.member.ID, step, wire.VerbWork, encode(request), &answer)
+	}
+	if err != nil {
+		return err
+	}
+	if !answer.OK {
+		err := fmt.Errorf("%s failed on the machine: %s", step, cmp.Or(answer.Error, "no reason given"))
+		if !answer.Transient {
+			return permanent{err}
+		}
+		return err
+	}
+	if json.Unmarshal(answer.Body, out) != nil {
+		return fmt.Errorf("its answer to %s is malformed", step)
+	}
+	r.leave()
+	return nil
+}
+
+// query returns a machine's status. It retries briefly, because the machine may not have heard of this leader yet.
+func (s *Service) query(ctx context.Context, id string) (wire.QueryAnswer, error) {
+	if id == s.node.ID() {
+		return s.cfg.Agent.Query(), nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	for failures := 1; ; failures++ {
+		var status wire.QueryAnswer
+		err := s.call(ctx, id, "query", wire.VerbQuery, nil, &status)
+		if err == nil && !isHex(status.BootID, 16) {
+			err = errors.New("it reported an invalid boot id")
+		}
+		if err == nil {
+			return status, nil
+		}
+		if classify(err).Outcome != queue.NotReady || !sleep(ctx, queryBackoff.Delay(failures, 0)) {
+			return wire.QueryAnswer{}, err
+		}
+	}
+}
+
+// call sends a request to another machine, and measures it under the label rpc.
+func (s *Service) call(ctx context.Context, id, rpc string, verb wire.Verb, payload []byte, out any) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	start := time.Now()
+	answer, err := s.node.Call(ctx, id, verb, payload)
+	s.cfg.Metrics.Observe("pace_provision_rpc_seconds", time.Since(start), rpc)
+	if err == nil {
+		return json.Unmarshal(answer, out)
+	}
+	s.count("pace_provision_rpc_errors_total", rpc)
+	if _, refused := errors.AsType[*wire.Error](err); refused {
+		return fmt.Errorf("%s was refused: %w", rpc, err)
+	}
+	if ctx.Err() != nil {
+		err = fmt.Errorf("it did not answer %s in time", rpc)
+	}
+	return unreachable{err}
+}
+
+func isHex(s string, size int) bool {
+	b, err := hex.DecodeString(s)
+	return err == nil && len(b) == size && s == strings.ToLower(s)
+}
+
+// encode returns JSON without HTML escapes, which could make a configuration six times as large.
+// It cannot fail for this package's documents.
+func encode(v any) []byte {
+	var b bytes.Buffer
+	encoder := json.NewEncoder(&b)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(v)
+	return bytes.TrimSpace(b.Bytes())
+}

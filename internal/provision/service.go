@@ -1,0 +1,211 @@
+// Package provision is the leader's side of provisioning. It finds the machines that need a configuration, runs the
+// helper for each, and sends the answer to the machine's agent.
+//
+// Package queue decides the order and the retries. The queue and its workers live for one term. Results are
+// committed, so the next leader continues from the fleet's state.
+package provision
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	"pace-node/internal/fleet"
+	"pace-node/internal/identity"
+	"pace-node/internal/limit"
+	"pace-node/internal/queue"
+	"pace-node/internal/wire"
+)
+
+// ErrUnreachable is what Node.Call returns for a machine without a session.
+var ErrUnreachable = errors.New("the machine is not connected to the leader")
+
+// Node is what a Service needs from its node. Any goroutine may call the methods.
+type Node interface {
+	ID() string
+	View() *fleet.View
+	// LeaderID returns the leader that this machine knows, or "".
+	LeaderID() string
+	// Propose commits a command, and returns once View includes it. It fails unless this node leads.
+	Propose(context.Context, fleet.Command) error
+	// Connected reports whether there is a session with another machine.
+	Connected(id string) bool
+	// Call sends one request over that session.
+	Call(ctx context.Context, id string, verb wire.Verb, payload []byte) ([]byte, error)
+	// Describe returns this node's mode, and how current its state is.
+	Describe() api.View
+	// NotLeader returns the error that redirects a request to the leader.
+	NotLeader(hint string) error
+}
+
+// Agent configures the leader's own machine. *agent.Agent implements it.
+type Agent interface {
+	Status() wire.QueryAnswer
+	Query() wire.QueryAnswer
+	Work(ctx context.Context, from identity.PublicKey, w wire.WorkRequest) (wire.WorkAnswer, error)
+}
+
+// Rollout applies bundles. *rollout.Service implements it.
+type Rollout interface {
+	Upgrade(ctx context.Context, id, version string) (requested bool, err error)
+	Reapply(ctx context.Context, m fleet.Member, upgrade string) error
+	Output(ctx context.Context, id string) string
+}
+
+// Config configures a Service. No field may be nil.
+type Config struct {
+	Node    Node
+	Options config.ProvisionConfig
+	Agent   Agent
+	Rollout Rollout
+	Board   *api.Board
+	Metrics *api.Metrics
+	Logger  *slog.Logger
+	Point   func(string) // called at each of Points
+}
+
+// Service is one node's part in provisioning others. It is safe for concurrent use.
+type Service struct {
+	cfg     Config
+	node    Node
+	log     *limit.Log
+	helper  helper
+	problem atomic.Pointer[error]  // the latest result of helper.check
+	leader  atomic.Pointer[leader] // nil unless this node leads
+
+	healthMu   sync.Mutex
+	withHelper map[string]bool // ids of the members that announced a helper
+}
+
+// New returns a Service. It fails if --provision-default is invalid.
+func New(cfg Config) (*Service, error) {
+	o := &cfg.Options
+	o.Interval = max(o.Interval, time.Minute)
+	o.Workers = cmp.Or(o.Workers, runtime.NumCPU())
+	o.Queue = cmp.Or(o.Queue, fleet.MaxMembers)
+	o.HelperTimeout = cmp.Or(o.HelperTimeout, 10*time.Second)
+	o.Component = cmp.Or(o.Component, wire.ComponentProvision)
+	h, err := newHelper(*o)
+	if err != nil {
+		return nil, err
+	}
+	s := &Service{cfg: cfg, node: cfg.Node, log: limit.NewLog(cfg.Logger), helper: h, withHelper: map[string]bool{}}
+	s.checkHelper()
+	return s, nil
+}
+
+// Run checks the helper at each interval until ctx ends, so that a voter warns before it becomes the leader.
+func (s *Service) Run(ctx context.Context) {
+	for !errors.Is(s.helperProblem(), errNoHelper) && sleep(ctx, s.cfg.Options.Interval) {
+		s.checkHelper()
+		s.Changed()
+	}
+}
+
+func (s *Service) checkHelper()         { s.problem.Store(new(s.helper.check())) }
+func (s *Service) helperProblem() error { return *s.problem.Load() }
+
+// HasHelper reports whether this node has a usable helper or default answer.
+func (s *Service) HasHelper() bool { return s.helperProblem() == nil }
+
+// paused reports whether no run may start.
+func (s *Service) paused() bool {
+	return !s.HasHelper() || s.node.View().Switch(fleet.SettingProvisionPaused)
+}
+
+// Changed says that the fleet's state has changed. It never blocks.
+func (s *Service) Changed() {
+	if l := s.leader.Load(); l != nil {
+		l.followState()
+	}
+	s.updateHealth()
+}
+
+// Announced handles a member's announcement, which is also its startup event. It never blocks.
+func (s *Service) Announced(id string, a wire.Announce) {
+	if id == s.node.ID() {
+		return
+	}
+	s.healthMu.Lock()
+	if a.Provisions {
+		s.withHelper[id] = true
+	} else {
+		delete(s.withHelper, id)
+	}
+	s.healthMu.Unlock()
+	s.updateHealth()
+
+	if l := s.leader.Load(); l != nil && (!a.Agent.Wants || a.Agent.Component == s.cfg.Options.Component) {
+		l.found(queue.Request{ID: id, Source: queue.SourceEvent}, a.Agent)
+	}
+}
+
+// updateHealth reports why machines are not configured. A fleet without any helper is normal.
+func (s *Service) updateHealth() {
+	const missing, paused = "provisioning-helper-missing", "provisioning-paused"
+	s.healthMu.Lock()
+	defer s.healthMu.Unlock()
+	v, board, problem := s.node.View(), s.cfg.Board, s.helperProblem()
+
+	self, _ := v.Member(s.node.ID())
+	broken := problem != nil && self.Role == fleet.RoleVoter
+	if broken && errors.Is(problem, errNoHelper) {
+		broken = false
+		for _, voter := range v.Voters() {
+			broken = broken || s.withHelper[voter.ID]
+		}
+	}
+	if broken {
+		board.Raise(missing, fmt.Sprint("This voter cannot provision machines when it leads: ", problem))
+	} else {
+		board.Clear(missing)
+	}
+
+	switch leads, r := s.leader.Load() != nil, v.Rollout(); {
+	case leads && r != nil && r.Stopped != "":
+		board.RaiseWith(paused, "The rollout is paused: "+r.Stopped, "pacectl rollout")
+	case leads && v.Len() > 1 && v.Switch(fleet.SettingProvisionPaused):
+		detail := "The rollout is paused"
+		if by := pausedBy(v); by != nil && by.Reason != "" {
+			detail += ": " + by.Reason
+		}
+		board.RaiseWith(paused, detail, "pacectl rollout resume")
+	case leads && v.Len() > 1 && broken:
+		board.Raise(paused, fmt.Sprint("Provisioning has stopped: ", problem))
+	default:
+		board.Clear(paused)
+	}
+}
+
+// Measure sets the gauges for one scrape.
+func (s *Service) Measure(out *api.Snapshot) {
+	l := s.leader.Load()
+	if l == nil || s.paused() {
+		out.Set("pace_provision_paused", 1)
+	}
+	if l == nil {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	stats := l.queue.Stats(time.Now())
+	out.Set("pace_provision_busy_workers", float64(len(l.workers)))
+	out.Set("pace_provision_work_queue_entries", float64(stats.Waiting))
+	out.Set("pace_provision_waiting_nodes", float64(stats.Tracked))
+	out.Set("pace_provision_oldest_entry_seconds", stats.Oldest.Seconds())
+}
+
+func (s *Service) count(metric string, labels ...string) { s.cfg.Metrics.Add(metric, 1, labels...) }
+
+func (s *Service) connected(id string) bool { return id == s.node.ID() || s.node.Connected(id) }
+
+// name returns a word for a machine that is safe and unambiguous in a command.
+func (s *Service) name(id string) string { return api.Word(s.node.View().NameOf(id)) }
