@@ -1,73 +1,131 @@
 package consensus
 
 import (
+	"bytes"
 	"errors"
-	"fmt"
 	"os"
-	"runtime/debug"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	"go.etcd.io/bbolt"
 )
 
-const openFileTimout = 2 * time.Second
+// Keys that raft uses in its stable store.
+var (
+	keyTerm = []byte("CurrentTerm")
+	keyVote = []byte("LastVoteCand")
+)
 
-func boltOptions() *bbolt.Options {
-	o := *bbolt.DefaultOptions
-	o.Timeout = openFileTimout
-	o.NoFreelistSync = true
-	return &o
+const (
+	termRetry = 500 * time.Millisecond
+	// abstainFor is how long a voter does not vote for itself after it failed to write its log.
+	// It is longer than an election, so that a voter with a working disk wins.
+	abstainFor = 5 * time.Second
+)
+
+// store is raft's log and stable store, made safe for a full disk. By itself, raft panics if it cannot write a term,
+// and keeps electing a leader that cannot write its log.
+type store struct {
+	*raftboltdb.BoltStore
+	applied *os.File // see appliedFile
+	cfg     *Config
+	updates signal
+	stop    <-chan struct{}
+
+	mu        sync.Mutex
+	failure   error // cleared when the log is written again
+	logFailed time.Time
 }
 
-func damaged(path string, err error) error {
-	return fmt.Errorf("%w: %s: %v; nothing was changed. Restore the file from a backup, or move the state "+
-		"directory away and join again", ErrDamaged, path, err)
+func openStore(cfg *Config, updates signal, stop <-chan struct{}) (*store, error) {
+	db, err := openBolt(cfg, logFile)
+	if err != nil {
+		return nil, err
+	}
+	applied, err := os.OpenFile(cfg.path(appliedFile), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
+	return &store{BoltStore: db, applied: applied, cfg: cfg, updates: updates, stop: stop}, nil
 }
 
-// checkStore reads the whole file once before bbolt maps it for writing. bbolt trusts its file: one that was cut short
-// ends the process with a fault at the first page that is not there, where an operator needs a sentence.
-// It gives the bounds of its log.
-func checkStore(path string) (first, last uint64, err error) {
-	b, err := os.ReadFile(path)
-	if errors.Is(err, os.ErrNotExist) {
-		return 0, 0, nil
+func (s *store) Close() error { return errors.Join(s.applied.Close(), s.BoltStore.Close()) }
+
+// StoreLogs implements raft.LogStore.
+func (s *store) StoreLogs(entries []*raft.Log) error {
+	s.cfg.failpoint("log.before")
+	defer s.cfg.failpoint("log.after")
+	return s.write("log", func() error { return s.BoltStore.StoreLogs(entries) })
+}
+
+// Set implements raft.StableStore. Raft does not cast a vote that it cannot store.
+func (s *store) Set(key, value []byte) error {
+	if bytes.Equal(key, keyVote) && string(value) == s.cfg.NodeID && s.abstains() {
+		return errors.New("this voter cannot write its log, so it must not lead")
+	}
+	return s.write("vote", func() error { return s.BoltStore.Set(key, value) })
+}
+
+// SetUint64 implements raft.StableStore. It retries a term until it is written, which blocks raft meanwhile.
+func (s *store) SetUint64(key []byte, value uint64) error {
+	if old, _ := s.GetUint64(key); old == value {
+		return nil // Raft rewrites its term at each start.
+	}
+	s.cfg.failpoint("term.before")
+	defer s.cfg.failpoint("term.after")
+
+	commit := func() error { return s.BoltStore.SetUint64(key, value) }
+	if !bytes.Equal(key, keyTerm) {
+		return s.write("vote", commit)
+	}
+	for s.write("term", commit) != nil {
+		select {
+		case <-s.stop:
+			return nil // This is safe, because write now refuses every vote and entry.
+		case <-time.After(termRetry):
+		}
+	}
+	return nil
+}
+
+// write runs commit, and records the outcome.
+func (s *store) write(kind string, commit func() error) (err error) {
+	select {
+	case <-s.stop:
+		return ErrClosed
+	default:
+	}
+	if s.cfg.diskError != nil {
+		err = s.cfg.diskError(kind)
 	}
 	if err == nil {
-		err = checkPages(b)
+		err = commit()
 	}
-	if err == nil {
-		first, last, err = readLog(path)
+	if err == nil && kind != "log" {
+		return nil // A term or vote often fits on a full disk.
 	}
-	if err != nil {
-		return 0, 0, damaged(path, err)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if (err == nil) != (s.failure == nil) {
+		s.updates.send()
 	}
-	return first, last, nil
+	s.failure = err
+	if err != nil && kind == "log" {
+		s.logFailed = time.Now()
+	}
+	return err
 }
 
-// readLog reads every entry of a store whose pages were checked, without writing to it.
-func readLog(path string) (first, last uint64, err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
-	defer func() {
-		if r := recover(); r != nil {
-			err = fmt.Errorf("reading it failed: %v", r)
-		}
-	}()
-	store, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{ReadOnly: true, Timeout: openFileTimout}})
-	if err != nil {
-		return 0, 0, err
-	}
-	defer store.Close()
-	if first, last, err = checkLog(summing{store}); err != nil {
-		return first, last, err
-	}
-	var end *raft.Log
-	if last > 0 {
-		end = &raft.Log{}
-		if err := store.GetLog(last, end); err != nil {
-			return first, last, err
-		}
-	}
-	return first, last, checkTerms(summing{store}, end)
+func (s *store) abstains() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return time.Since(s.logFailed) < abstainFor
+}
+
+func (s *store) err() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.failure
 }

@@ -3,113 +3,84 @@ package consensus
 import (
 	"context"
 	"net"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 )
 
-// transport is raft's network transport, with one door more: a fleet of one tells itself to lead.
-type transport struct {
-	*raft.NetworkTransport
-	guard *guard
-	rpc   chan raft.RPC
-	done  chan struct{}
-	wait  sync.WaitGroup
-	once  sync.Once
-	err   error
+// rpcTimeout limits one call to another voter.
+const rpcTimeout = 10 * time.Second
+
+// Layer provides authenticated connections between voters. Its addresses are machine ids.
+type Layer interface {
+	Dial(ctx context.Context, id string) (net.Conn, error)
+	Accept() (net.Conn, error)
+	Close() error
 }
 
-// streams makes raft's addresses, which are node ids here, the layer's.
-type streams struct{ Layer }
+// streamLayer adapts a Layer to raft.StreamLayer.
+type streamLayer struct {
+	Layer
+	self idAddr
+}
 
-// Dial implements raft.StreamLayer.
-func (s streams) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	ctx := context.Background()
-	if timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, timeout)
-		defer cancel()
-	}
+func (s streamLayer) Addr() net.Addr { return s.self }
+
+func (s streamLayer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
 	return s.Layer.Dial(ctx, string(id))
 }
 
-// named is the address that raft writes into its messages: the node id, never where it is.
-type named struct {
-	streams
-	id string
-}
-
+// idAddr is a machine id as a net.Addr.
 type idAddr string
 
 func (a idAddr) Network() string { return "node" }
 func (a idAddr) String() string  { return string(a) }
 
-// Addr implements net.Listener.
-func (n named) Addr() net.Addr { return idAddr(n.id) }
-
-func newTransport(layer Layer, id string, g *guard, logger hclog.Logger) *transport {
-	return &transport{
-		NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-			Stream: named{streams{layer}, id}, MaxPool: 2, Timeout: transportTimeout, Logger: logger,
-		}),
-		guard: g,
-		rpc:   make(chan raft.RPC),
-		done:  make(chan struct{}),
-	}
+// transport is raft's network transport, with a validator in front of raft.
+type transport struct {
+	*raft.NetworkTransport
+	validator *validator
+	validated chan raft.RPC // unbuffered; written by dispatch
 }
 
-// pump passes valid requests to raft. Start it once raft runs.
-func (t *transport) pump() {
-	for {
-		select {
-		case <-t.done:
-			return
-		case r := <-t.NetworkTransport.Consumer():
-			if !t.guard.allow(&r) {
-				continue
-			}
-			select {
-			case t.rpc <- r:
-			case <-t.done:
-				return
-			}
-		}
-	}
+func newTransport(cfg *Config, v *validator, logger hclog.Logger) *transport {
+	const pooledConnections = 2
+	layer := streamLayer{cfg.Layer, idAddr(cfg.NodeID)}
+	network := raft.NewNetworkTransportWithLogger(layer, pooledConnections, rpcTimeout, logger)
+	return &transport{network, v, make(chan raft.RPC)}
 }
 
 // Consumer implements raft.Transport.
-func (t *transport) Consumer() <-chan raft.RPC { return t.rpc }
+func (t *transport) Consumer() <-chan raft.RPC { return t.validated }
 
-// Close implements raft.WithClose; it may be called twice.
-func (t *transport) Close() error {
-	t.once.Do(func() {
-		close(t.done)
-		t.err = t.NetworkTransport.Close()
-		t.wait.Wait()
+// SetHeartbeatHandler implements raft.Transport. Heartbeats bypass Consumer, so they are checked here.
+func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
+	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
+		if t.validator.allow(&rpc) {
+			handle(rpc)
+		}
 	})
-	return t.err
 }
 
-// timeoutNowToSelf hands raft the message with which a leader passes its seat on, so that a lone voter stands for
-// election at once instead of after an election timeout.
-func (t *transport) timeoutNowToSelf(ctx context.Context) error {
-	answer := make(chan raft.RPCResponse, 1)
-	rpc := raft.RPC{Command: &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}, RespChan: answer}
-	select {
-	case t.rpc <- rpc:
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.done:
-		return ErrClosed
+// RequestVote implements raft.Transport. It checks the answer, because a candidate adopts the answer's term.
+func (t *transport) RequestVote(
+	id raft.ServerID, to raft.ServerAddress, r *raft.RequestVoteRequest, answer *raft.RequestVoteResponse,
+) error {
+	if err := t.NetworkTransport.RequestVote(id, to, r, answer); err != nil {
+		return err
 	}
-	select {
-	case r := <-answer:
-		return r.Error
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.done:
-		return ErrClosed
+	return t.validator.term.check("term", answer.Term)
+}
+
+// RequestPreVote implements raft.WithPreVote, and checks the answer like RequestVote.
+func (t *transport) RequestPreVote(
+	id raft.ServerID, to raft.ServerAddress, r *raft.RequestPreVoteRequest, answer *raft.RequestPreVoteResponse,
+) error {
+	if err := t.NetworkTransport.RequestPreVote(id, to, r, answer); err != nil {
+		return err
 	}
+	return t.validator.term.check("term", answer.Term)
 }

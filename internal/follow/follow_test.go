@@ -1,9 +1,14 @@
 package follow
 
 import (
-	"context"
+	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,359 +17,318 @@ import (
 	"pace-node/internal/wire"
 )
 
-func TestWholeStream(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
-		v := r.voters[0]
-		r.start()
-		r.same(v)
-		if s := r.l.Stats(); s.Snapshots != 1 || s.Entries != 0 {
-			t.Fatalf("a learner without a state begins with a snapshot: %+v", s)
-		}
-		v.apply(admit(2), fleet.Set("enrollment.per-source", "7", by, 1), fleet.PreApprove("n-0009", pub(9), false, by, 1),
-			fleet.ProvisionUpdate("n-0002", fleet.Provision{LastError: "not for you"}), fleet.ProvisionUpdate(self, fleet.Provision{LastError: "for you"}))
-		r.same(v)
-		if s := r.l.Stats(); s.Snapshots != 1 || s.Entries != 5 {
-			t.Fatalf("commands came as commands: %+v", s)
-		}
-		if m, _ := r.l.View().Member("n-0002"); m.Provision.LastError != "" {
-			t.Fatal("another's provisioning came along")
-		}
-		if m, _ := r.l.View().Member(self); m.Provision.LastError != "for you" {
-			t.Fatal("its own provisioning did not come")
-		}
-		r.until("a heartbeat of the last revision", func() bool { return r.l.Status().VoterRevision == v.view().Revision() })
-		st := r.l.Status()
-		if st.Following != "v-0" || st.LeaderID != "v-0" || st.LeaderEndpoint != "10.0.0.1:6674" || st.Term != 3 || r.l.HighestTerm() != 3 || r.l.Stats().Lag != 0 {
-			t.Fatalf("%+v", st)
-		}
-		if d := r.l.Silence(time.Now()); d > HeartbeatEvery {
-			t.Fatalf("silent for %v", d)
-		}
-		if off, ok := r.l.ClockOffset(time.Now()); !ok || off.Abs() > 2*time.Millisecond {
-			t.Fatalf("clock offset %v, %v", off, ok)
-		}
-		if err := r.stop(); !errors.Is(err, context.Canceled) {
-			t.Fatal(err)
-		}
-		r.checkEntries()
+func TestLearnerSeesOnlyItsOwnResults(t *testing.T) {
+	simulate(t, 1, func(q *testFleet, l *Learner) {
+		q.apply(approve("other"), provision("other"), provision("self"))
+		q.wantCurrent(l, 0, 1)
+		q.v0.restore(q.v0.state)
 
-		// A restart goes on from the disk, without a snapshot.
-		v.apply(admit(3))
-		l, err := OpenLearner(r.cfg)
-		if err != nil {
-			t.Fatal(err)
+		for _, l := range []*Learner{l, q.start("other")} { // by commands, and by snapshot
+			for _, id := range []string{"self", "other"} {
+				if m, _ := l.View().Member(id); (m.Provision.LastError != "") != (id == l.cfg.Self) {
+					q.Errorf("%s has %+v for %s", l.cfg.Self, m.Provision, id)
+				}
+			}
 		}
-		if l.View().Revision() != v.view().Revision()-1 || l.HighestTerm() != 3 || l.Silence(time.Now()) < time.Hour {
-			t.Fatalf("on disk: %d, term %d, silent for %v", l.View().Revision(), l.HighestTerm(), l.Silence(time.Now()))
+	})
+}
+
+func TestHiddenCommitsSharePushes(t *testing.T) {
+	simulate(t, 1, func(q *testFleet, l *Learner) {
+		before := q.v0.pushes.Load()
+		for range backlogEntries + 10 {
+			q.apply(provision("v0"))
+			synctest.Wait()
 		}
+		q.wantCurrent(l, hiddenDelay, 1)
+		if n := q.v0.pushes.Load() - before; n > 3 {
+			q.Errorf("%d pushes", n)
+		}
+	})
+}
+
+func TestJoinersShareASnapshot(t *testing.T) {
+	simulate(t, 1, func(q *testFleet, _ *Learner) {
+		first := q.v0.shared
+		q.apply(approve("late"), provision("late"))
+		q.wantCurrent(q.start("late"), 0, 1)
+		if q.v0.snapshotFor("late") != first {
+			q.Error("the snapshot was encoded again")
+		}
+	})
+}
+
+func TestSnapshotOfSeveralChunks(t *testing.T) {
+	simulate(t, 1, func(q *testFleet, l *Learner) {
 		l.Close()
-		r.start()
-		r.same(v)
-		if s := r.l.Stats(); s.Snapshots != 0 || s.Entries != 1 {
-			t.Fatalf("after a restart: %+v", s)
+		for i := range 1100 {
+			command := approve(fmt.Sprint(i))
+			command.Labels = map[string]string{"room": strings.Repeat("x", 1000)}
+			q.apply(command)
 		}
-		r.stop()
+		q.wantCurrent(q.start("0"), 0, 1)
+		q.wantCurrent(q.start("self"), 0, 0) // The same in batches of commands.
 	})
 }
 
-func TestSourceGoesOnFromTheLog(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
-		v := r.voters[0]
-		r.start()
-		r.same(v)
-		r.stop()
-		v.apply(admit(2), admit(3))
-		// The voter started again: its ring is empty, the log still reaches back.
-		v.src.Close()
-		again := newVoter(t, v.id, v.state)
-		again.log = v.log
-		r.voters[0] = again
-		r.start()
-		r.same(again)
-		if s := r.l.Stats(); s.Snapshots != 0 || s.Entries != 2 {
-			t.Fatalf("%+v", s)
-		}
-		r.stop()
-		// And where it does not, a snapshot comes.
-		again.apply(admit(4))
-		again.src.Close()
-		third := newVoter(t, v.id, v.state)
-		third.noSince = true
-		r.voters[0] = third
-		r.start()
-		r.same(third)
-		if s := r.l.Stats(); s.Snapshots != 1 || s.Entries != 0 {
-			t.Fatalf("%+v", s)
-		}
-		r.stop()
-		r.checkEntries()
-	})
-}
-
-// TestRaftSnapshotAtTheVoter: a voter whose raft took a snapshot tells of no entry; its followers get one within two
-// heartbeats.
-func TestRaftSnapshotAtTheVoter(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
-		v := r.voters[0]
-		r.start()
-		r.same(v)
-		v.apply(admit(2))
-		r.same(v)
-		v.set(func(v *voter) {
-			for _, c := range []fleet.Command{admit(3), admit(4)} {
-				if _, err := v.state.Apply(c.Encode()); err != nil {
-					t.Fatal(err)
-				}
-			}
-			v.noSince = true
-		})
-		begun := time.Now()
-		r.same(v)
-		if d := time.Since(begun); d > 2*HeartbeatEvery+time.Second {
-			t.Fatalf("took %v", d)
-		}
-		v.apply(admit(5))
-		r.same(v)
-		r.stop()
-		r.checkEntries()
-	})
-}
-
-func TestGapAsksForASnapshot(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
-		v := r.voters[0]
-		r.start()
-		r.same(v)
-		dropped := false
-		v.set(func(v *voter) {
-			v.edit = func(b []byte) []byte {
-				if k, _ := wire.ReadPushKind(b); k == wire.PushCommand && !dropped {
-					dropped = true
-					return nil
-				}
-				return b
-			}
-		})
-		v.apply(admit(2), admit(3))
-		begun := time.Now()
-		r.same(v)
-		if s := r.l.Stats(); s.Snapshots != 2 || time.Since(begun) > 2*time.Second {
-			t.Fatalf("%+v after %v", s, time.Since(begun))
-		}
-		if last := v.lastAsked(); last.Revision != 0 || last.Digest != "" {
-			t.Fatalf("asked %+v", last)
-		}
-		r.stop()
-		r.checkEntries()
-	})
-}
-
-func TestDigestMismatchGetsASnapshot(t *testing.T) {
-	for _, behind := range []int{0, 2} {
-		t.Run(fmt.Sprint(behind, " behind"), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t, 1)
-				v := r.voters[0]
-				v.apply(admit(2))
-				r.start()
-				r.same(v)
-				r.stop()
-				// The disk holds another state of the same revision.
-				other := fleet.New()
-				for _, c := range []fleet.Command{fleet.Found(testCluster, 1790000000, founder()), admit(1), admit(77)} {
-					if _, err := other.Apply(c.Encode()); err != nil {
-						t.Fatal(err)
-					}
-				}
-				s, _, err := openStore(r.cfg.Dir, true, func(string) {})
-				if err != nil {
-					t.Fatal(err)
-				}
-				if err := s.install(other.Snapshot()); err != nil {
-					t.Fatal(err)
-				}
-				s.close()
-				for i := range behind {
-					v.apply(admit(10 + i))
-				}
-				r.entries = nil
-				r.start()
-				r.same(v)
-				if s := r.l.Stats(); s.Snapshots != 1 {
-					t.Fatalf("%+v", s)
-				}
-				if _, ok := r.l.View().Member("n-0077"); ok {
-					t.Fatal("the other state is still there")
-				}
-				r.stop()
-			})
+func TestCatchUpAfterAnAbsence(t *testing.T) {
+	for missed, snapshots := range map[int]uint64{0: 0, 3: 0, backlogEntries + 1: 1} {
+		simulate(t, 1, func(q *testFleet, l *Learner) {
+			l.Close()
+			q.apply(slices.Repeat([]fleet.Command{provision("v0")}, missed)...)
+			q.wantCurrent(q.start("self"), 0, snapshots)
 		})
 	}
 }
 
-func TestBehindVoterIsLeft(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 2)
-		r.applyAll(admit(2), admit(3))
-		r.start()
-		r.same(r.voters[0])
-		r.stop()
-		// v-1 is at an older revision, and is the leader the learner knows of.
-		old := newRig(t, 2).voters[1]
-		r.voters[1] = old
-		r.voters[0].set(func(v *voter) { v.refuse = errors.New("unreachable") })
-		r.start()
-		r.until("error 16", func() bool { return len(r.told().refused) > 0 })
-		if e := r.told().refused[0]; e.Code != wire.CodeBehind {
-			t.Fatalf("%v", e)
-		}
-		r.voters[0].set(func(v *voter) { v.refuse = nil })
-		r.until("follow the other", func() bool { return r.l.Status().Following == "v-0" })
-		r.stop()
-		r.checkEntriesFrom(t)
+func TestVoterInstallsASnapshot(t *testing.T) {
+	simulate(t, 2, func(q *testFleet, l *Learner) {
+		q.voters["v1"].apply(approve("a"), approve("b"))
+		q.v0.restore(q.voters["v1"].state)
+		q.wantCurrent(l, 0, 2)
 	})
 }
 
-func (r *rig) checkEntriesFrom(t *testing.T) {
-	for _, e := range r.entries {
-		if e.Revision < e.Prev {
-			t.Fatalf("went back from %d to %d", e.Prev, e.Revision)
-		}
+func TestVoterWithARolledBackDisk(t *testing.T) {
+	for _, ids := range [][]string{{"a"}, {"a", "b", "c"}} {
+		simulate(t, 1, func(q *testFleet, l *Learner) {
+			backup := q.v0.state
+			q.apply(approve("lost"))
+			q.wantCurrent(l, 0, 1)
+			l.Close()
+			synctest.Wait()
+			q.v0.restore(backup)
+
+			if l = q.start("self"); l.Status().Following != "" {
+				q.Error("it follows a voter that is behind")
+			}
+			for _, id := range ids {
+				q.apply(approve(id))
+			}
+			q.wantCurrent(l, time.Minute, 1)
+		})
 	}
 }
 
-func TestOlderSnapshotNeverReplacesANewerState(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
-		v := r.voters[0]
-		old := v.view().SnapshotFor(self)
-		oldRev := v.view().Revision()
-		v.apply(admit(2), admit(3))
-		r.start()
-		r.same(v)
-		at := r.l.View().Revision()
-		sess := &session{r: &runner{l: r.l}, l: r.l, epoch: 0}
-		r.cancel()
-		<-r.result
-		if err := sess.install(old, oldRev); !errors.Is(err, errOlder) {
-			t.Fatalf("%v", err)
+func TestLearnerSwitchesVoters(t *testing.T) {
+	for name, fail := range map[string]func(*testFleet){
+		"closed":     func(q *testFleet) { q.v0.Close() },
+		"silent":     func(q *testFleet) { q.v0.mute.Store(true) },
+		"leaderless": func(q *testFleet) { q.v0.leaderless.Store(true) },
+		"demoted":    func(q *testFleet) { q.apply(fleet.SetRole("v0", fleet.RoleLearner, "", 1)) },
+	} {
+		simulate(t, 3, func(q *testFleet, l *Learner) {
+			q.voters["v1"].down.Store(true)
+			<-l.Updates()
+			if time.Sleep(time.Minute); len(l.Updates()) > 0 || l.Status().LeaderID != "v0" {
+				q.Fatalf("an idle learner changed: %+v", l.Status())
+			}
+
+			fail(q)
+			time.Sleep(2*SilenceLimit + 2*time.Second)
+			if l.Status().Following != "v2" || l.Stats().Switches != 1 || len(l.Updates()) == 0 {
+				q.Errorf("%s: %+v", name, l.Status())
+			}
+		})
+	}
+}
+
+func TestFleetWithoutALeaderCausesFewDials(t *testing.T) {
+	simulate(t, 2, func(q *testFleet, _ *Learner) {
+		for _, v := range q.voters {
+			v.leaderless.Store(true)
 		}
-		if r.l.View().Revision() != at || r.l.Stats().Snapshots != 1 {
-			t.Fatal("the older one was taken")
+		if time.Sleep(10 * time.Minute); q.v0.dials.Load() > 20 {
+			q.Errorf("%d dials", q.v0.dials.Load())
 		}
-		if err := r.l.Close(); err != nil {
-			t.Fatal(err)
+	})
+}
+
+func TestNewLeaderIsAnUpdate(t *testing.T) {
+	simulate(t, 2, func(q *testFleet, l *Learner) {
+		<-l.Updates()
+		q.v0.cfg.Leader = func() (string, string) { return "v1", "" }
+		q.v0.Beat()
+		if synctest.Wait(); len(l.Updates()) == 0 || l.Status().LeaderID != "v1" {
+			q.Errorf("%+v", l.Status())
 		}
-		// Nor is one of before this machine's own admission believed.
-		early := fleet.New()
-		if _, err := early.Apply(fleet.Found(testCluster, 1790000000, founder()).Encode()); err != nil {
-			t.Fatal(err)
+	})
+}
+
+func TestRemoval(t *testing.T) {
+	for revoked, command := range map[bool]fleet.Command{
+		true: fleet.Forget("self", "", 1), false: fleet.Leave("self", "", 1),
+	} {
+		simulate(t, 1, func(q *testFleet, _ *Learner) {
+			q.apply(command)
+			synctest.Wait()
+			if got, _ := q.removed.Load("self"); got != revoked {
+				q.Errorf("revoked: %v, want %v", got, revoked)
+			}
+		})
+	}
+	simulate(t, 1, func(q *testFleet, _ *Learner) {
+		q.v0.stream.Load().end(wire.NewError(wire.CodeRevoked, "17", ""))
+		synctest.Wait()
+		if got, _ := q.removed.Load("self"); got != true {
+			q.Error("the error was ignored")
 		}
-		r.cfg.Dir = t.TempDir()
-		r.voters[0] = newVoter(t, v.id, early)
-		l, err := OpenLearner(r.cfg)
-		if err != nil {
-			t.Fatal(err)
+	})
+}
+
+func TestRemovedLearnerGetsNoLaterCommit(t *testing.T) {
+	q := newTestFleet(t, 1)
+	f, err := q.v0.Begin("self", wire.FollowRequest{Revision: 2})
+	q.must(err)
+	var got []byte
+	q.must(f.Run(t.Context(), func(pushes ...[]byte) error {
+		if got == nil {
+			q.apply(approve("earlier"), fleet.Forget("self", "", 1), approve("later"))
 		}
-		sess = &session{r: &runner{l: l}, l: l, epoch: 0}
-		if err := sess.install(early.SnapshotFor(self), 1); !errors.Is(err, errOlder) {
-			t.Fatalf("%v", err)
+		got = append(got, slices.Concat(pushes...)...)
+		return nil
+	}))
+	if !bytes.Contains(got, []byte("earlier")) || bytes.Contains(got, []byte("later")) {
+		t.Errorf("got %q", got)
+	}
+	if _, err := q.v0.Begin("self", wire.FollowRequest{}); err == nil {
+		t.Error("it can follow again")
+	}
+}
+
+func TestRecoveryIsNotFollowed(t *testing.T) {
+	simulate(t, 1, func(q *testFleet, l *Learner) {
+		q.apply(fleet.Recover("v0", "", 1))
+		if time.Sleep(time.Minute); l.Epoch() != 0 || l.Status().Following != "" {
+			q.Errorf("epoch %d, %+v", l.Epoch(), l.Status())
+		}
+	})
+}
+
+func commandPush(previous uint64, command []byte) []byte {
+	return (&wire.CommandPush{Prev: previous, Revision: previous + 1, Bytes: command}).Append(nil)
+}
+
+// hostilePushes must not change a learner at revision 2.
+func hostilePushes() [][]byte {
+	snapshot := func(id string, skip uint64) []byte {
+		state := fleet.New()
+		_, _ = state.Apply(fleet.Found(id, 1, fleet.Member{ID: "v0", Key: key("v0")}).Encode())
+		state.Skip(skip)
+		return newSnapshot(state.View(), "").pushes()[0]
+	}
+	return [][]byte{
+		{},
+		snapshot("office", 0),
+		snapshot("other", 9),
+		commandPush(2, []byte("junk")),
+		commandPush(2, fleet.Recover("v0", "", 1).Encode()),
+		commandPush(3, approve("gap").Encode()),
+		(&wire.CommandPush{Prev: 2, Revision: 1}).Append(nil),
+		(&wire.SnapshotChunk{Count: 1, Bytes: []byte("junk")}).Append(nil),
+		(&wire.Heartbeat{Cluster: "other", LeaderID: "x"}).Append(nil),
+		(&wire.Heartbeat{Cluster: "office", Epoch: 1, LeaderID: "x"}).Append(nil),
+	}
+}
+
+func TestHostilePushesChangeNothing(t *testing.T) {
+	for i, push := range hostilePushes() {
+		simulate(t, 1, func(q *testFleet, l *Learner) {
+			before := l.View()
+			if q.v0.inject(push); l.View() != before || l.Status().LeaderID != "v0" {
+				q.Errorf("push %d was accepted", i)
+			}
+			q.apply(approve("control"))
+			time.Sleep(time.Minute)
+			q.wantCurrent(l, 0, l.Stats().Snapshots)
+		})
+	}
+}
+
+func TestEndlessSnapshotIsRefused(t *testing.T) {
+	simulate(t, 1, func(q *testFleet, l *Learner) {
+		chunk := (&wire.SnapshotChunk{Count: 2, Bytes: make([]byte, wire.SnapshotChunkSize)}).Append(nil)
+		q.v0.inject(slices.Repeat([][]byte{chunk}, wire.MaxSnapshot/wire.SnapshotChunkSize+1)...)
+		if l.Status().Following != "" {
+			q.Error("it keeps reading")
+		}
+	})
+}
+
+func FuzzPush(f *testing.F) {
+	for _, push := range hostilePushes() {
+		f.Add(push)
+	}
+	f.Fuzz(func(t *testing.T, push []byte) {
+		simulate(t, 1, func(q *testFleet, l *Learner) {
+			if q.v0.inject(push); l.View().Cluster() != "office" || l.Epoch() != 0 || l.View().Revision() < 2 {
+				q.Errorf("accepted %q", push)
+			}
+		})
+	})
+}
+
+func TestNewerFormatFreezesTheState(t *testing.T) {
+	simulate(t, 1, func(q *testFleet, l *Learner) {
+		q.v0.inject(commandPush(2, []byte(`{"v":9,"kind":"teleport"}`)))
+		q.apply(approve("a"), approve("b"))
+		if time.Sleep(time.Minute); !l.Status().Frozen || l.Stats().Lag != 2 || q.v0.dials.Load() != 1 {
+			q.Errorf("%+v, %+v", l.Status(), l.Stats())
 		}
 		l.Close()
+		q.wantCurrent(q.start("self"), 0, 0)
 	})
 }
 
-func TestSilenceMovesOn(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 3)
-		r.start()
-		r.same(r.voters[0])
-		r.until("the leader is followed", func() bool { return r.l.Status().Following != "" })
-		first := r.l.Status().Following
-		for _, v := range r.voters {
-			if v.id == first {
-				v.set(func(v *voter) { v.mute = true })
+func TestWhenTheCacheIsSaved(t *testing.T) {
+	simulate(t, 2, func(q *testFleet, l *Learner) {
+		check := func(command fleet.Command, wait time.Duration, want bool) {
+			q.Helper()
+			q.apply(command)
+			q.wantCurrent(l, wait, 1)
+			if saved := q.open("self").View().Revision() == l.View().Revision(); saved != want {
+				q.Errorf("saved: %v", saved)
 			}
 		}
-		begun := time.Now()
-		r.until("another is followed", func() bool { f := r.l.Status().Following; return f != "" && f != first })
-		d := time.Since(begun)
-		if d < SilenceLimit-HeartbeatEvery || d > SilenceLimit+backoffBase*2 {
-			t.Fatalf("moved on after %v", d)
-		}
-		if s := r.l.Stats(); s.Switches != 1 {
-			t.Fatalf("%+v", s)
-		}
-		r.applyAll(admit(5))
-		r.same(r.voters[0])
-		r.stop()
-		r.checkEntries()
+		check(approve("a"), HeartbeatEvery, false)
+		check(approve("b"), saveEvery, true)
+		check(fleet.Forget("a", "", 1), 0, true)
+		check(fleet.SetRole("v1", fleet.RoleLearner, "", 1), 0, true)
+		check(provision("self"), time.Hour, false)
+
+		blocker := filepath.Join(l.cfg.Dir, snapshotFile+".new")
+		q.must(os.Mkdir(blocker, 0o700))
+		check(fleet.Forget("b", "", 1), 0, false)
+		q.must(os.Remove(blocker))
+		check(provision("self"), 2*saveEvery, true)
+
+		check(approve("c"), 0, false)
+		l.Close()
+		q.wantCurrent(q.open("self"), 0, 0)
 	})
 }
 
-func TestLeaderlessHeartbeatsMoveOn(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 2)
-		r.voters[1].set(func(v *voter) { v.refuse = errors.New("down") })
-		r.start()
-		r.until("v-0 is followed", func() bool { return r.l.Status().Following == "v-0" })
-		r.voters[1].set(func(v *voter) { v.refuse, v.leader, v.term = nil, "v-1", 9 })
-		r.voters[0].set(func(v *voter) { v.leader, v.term = "", 50 })
-		begun := time.Now()
-		r.until("v-1 is followed", func() bool { return r.l.Status().Following == "v-1" })
-		if d := time.Since(begun); d > SilenceLimit+2*HeartbeatEvery+2*backoffBase {
-			t.Fatalf("after %v", d)
+func TestOpenRefuses(t *testing.T) {
+	simulate(t, 1, func(q *testFleet, l *Learner) {
+		l.Close()
+		good := l.View().SnapshotFor("self")
+		refuses := func(snapshot []byte, want error, edit func(*wire.Roster)) {
+			q.Helper()
+			cfg, seed := l.cfg, l.seed
+			edit(&seed)
+			cfg.Cluster = seed.Cluster
+			cfg.Seed, _ = json.Marshal(seed)
+			q.must(Install(cfg.Dir, true, nil, snapshot))
+			if _, err := OpenLearner(cfg); err == nil || want != nil && !errors.Is(err, want) {
+				q.Errorf("got %v, want %v", err, want)
+			}
 		}
-		r.until("its term counts", func() bool { return r.l.HighestTerm() == 9 })
-		r.stop()
-	})
-}
-
-// TestElectionEverywhere: where no voter hears a leader, the learner does not go round and round.
-func TestElectionEverywhere(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 3)
-		for _, v := range r.voters {
-			v.set(func(v *voter) { v.leader, v.silent = "", time.Hour })
-		}
-		r.start()
-		r.until("followed", func() bool { return r.l.View().Revision() > 0 })
-		time.Sleep(10 * time.Minute)
-		dials := 0
-		for _, v := range r.voters {
-			dials += v.dialled()
-		}
-		if dials > 40 {
-			t.Fatalf("%d dials in ten minutes", dials)
-		}
-		if r.l.HighestTerm() != 0 {
-			t.Fatal("a term of nobody was believed")
-		}
-		for _, v := range r.voters {
-			v.set(func(v *voter) { v.leader, v.silent = "v-0", 0 })
-			v.src.Beat()
-		}
-		r.until("the leader is heard", func() bool { return r.l.Status().LeaderID == "v-0" })
-		r.stop()
-	})
-}
-
-func TestAnotherVoterAhead(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 2)
-		r.voters[1].set(func(v *voter) { v.refuse = errors.New("down") })
-		r.start()
-		r.until("v-0 is followed", func() bool { return r.l.Status().Following == "v-0" })
-		r.voters[1].set(func(v *voter) { v.refuse = nil })
-		r.voters[1].apply(admit(2), admit(3))
-		r.l.Hint("nobody", 0, 1000)
-		r.l.Hint("v-1", 0, r.voters[1].view().Revision())
-		r.until("v-1 is followed", func() bool { return r.l.Status().Following == "v-1" })
-		r.same(r.voters[1])
-		r.stop()
+		unchanged := func(*wire.Roster) {}
+		refuses(nil, ErrDamaged, unchanged)
+		refuses(good[:len(good)/2], ErrDamaged, unchanged)
+		refuses(slices.Concat(good[:11], []byte{9}, good[12:]), fleet.ErrFormatNewer, unchanged)
+		refuses(good, ErrDamaged, func(r *wire.Roster) { r.Cluster = "other" })
+		refuses(good, ErrStale, func(r *wire.Roster) { r.Epoch++ })
+		refuses(good, nil, func(r *wire.Roster) { r.Voters = nil })
 	})
 }

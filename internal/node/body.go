@@ -94,21 +94,7 @@ func (b *body) openVoter(ctx context.Context, rec statedir.Record) error {
 	layer := b.newLayer(listener)
 	b.layer = layer
 	b.source = follow.NewSource(follow.SourceConfig{
-		Cluster: rec.Cluster,
-		State:   func() *fleet.View { return b.cons.View() },
-		Since: func(epoch, revision uint64) ([]follow.Entry, bool) {
-			if epoch != b.cons.View().Epoch() {
-				return nil, false
-			}
-			entries, ok := b.cons.Since(revision)
-			out := make([]follow.Entry, len(entries))
-			for i, e := range entries {
-				out[i] = follow.Entry{Prev: e.Prev, Revision: e.Revision, Command: e.Command}
-			}
-			return out, ok
-		},
-		SnapshotFor: func(id string) (uint64, []byte) { return b.cons.SnapshotFor(id) },
-		Term:        func() uint64 { return b.cons.Term() },
+		Term: func() uint64 { return b.cons.Term() },
 		Leader: func() (string, string) {
 			id := b.cons.Leader()
 			m, _ := b.cons.View().Member(id)
@@ -117,8 +103,12 @@ func (b *body) openVoter(ctx context.Context, rec statedir.Record) error {
 			}
 			return id, m.Endpoints.FC
 		},
-		Silent: func() time.Duration { return b.cons.LastContact() },
-		Now:    time.Now,
+		Silent: func() time.Duration {
+			if b.cons.WriteErr() != nil { // Its state gets old, so learners should leave.
+				return max(b.cons.LastContact(), follow.HeartbeatEvery)
+			}
+			return b.cons.LastContact()
+		},
 	})
 	// An established fleet's roster and revocations are in its store: one that is gone is a loss, and is never founded anew.
 	var bootstrap *consensus.Bootstrap
@@ -128,10 +118,8 @@ func (b *body) openVoter(ctx context.Context, rec statedir.Record) error {
 	b.cons, err = consensus.Open(ctx, consensus.Config{
 		Dir: filepath.Join(n.dir.Path(), statedir.ConsensusDir), NodeID: n.id, Cluster: rec.Cluster, Layer: layer, Logger: n.log,
 		Bootstrap: bootstrap,
-		OnApply: func(e consensus.Entry) {
-			b.source.Publish(follow.Entry{Prev: e.Prev, Revision: e.Revision, Command: e.Command, View: e.View, Result: e.Result})
-		},
-		NoSync: n.cfg.NoSync, Point: n.point, Epoch: epochOf(rec), RecoveredBy: n.key.Public().String(),
+		OnApply:   b.source.Publish,
+		NoSync:    n.cfg.NoSync, Point: n.point, Epoch: epochOf(rec), RecoveredBy: n.key.Public().String(),
 	})
 	if err != nil {
 		layer.Close()
@@ -209,13 +197,6 @@ func (b *body) follow(rec statedir.Record) error {
 		OnForgotten: func(revision uint64, revoked bool) {
 			b.n.post(func(now time.Time) { b.n.forgotten(now, b, revision, revoked) })
 		},
-		OnLeader: func() {
-			b.n.post(func(now time.Time) {
-				if b.n.body == b {
-					b.n.publish(now)
-				}
-			})
-		},
 		OnRefused:     func(voter string, e *wire.Error) { b.n.toldDissolved(voter, e) },
 		OnFormatNewer: func(err error) { b.n.board.Raise("fleet-format-newer", upgradeNeeded+err.Error()) },
 		Rand:          b.n.cfg.Random,
@@ -234,32 +215,25 @@ func (b *body) start() {
 				return
 			case <-updates:
 				n.freshen(b)
-				n.post(func(now time.Time) { n.viewChanged(now, b) })
+				n.post(func(now time.Time) {
+					if n.body == b && b.cons != nil {
+						n.leadership(now)
+						b.nudge()
+					} else if n.body == b {
+						n.publish(now)
+						
+					}
+					n.viewChanged(now, b)
+				})
 			}
 		}
 	})
 	if b.cons != nil {
 		b.wait.Go(b.keepLinks)
 		b.wait.Go(b.reconcile)
-		b.wait.Go(func() {
-			for {
-				select {
-				case <-b.ctx.Done():
-					return
-				case <-b.cons.Leadership():
-					n.post(func(now time.Time) {
-						if n.body == b {
-							n.leadership(now)
-							n.ownRole(now, b, b.view())
-							b.nudge()
-						}
-					})
-				}
-			}
-		})
 		return
 	}
-	b.wait.Go(func() { _ = b.learner.Hold(b.ctx, n.reachVoter) }) // it ends with the body only
+	b.wait.Go(b.holdVoters)
 	if b.row.RaftPort == formation.RaftWhileBecomingVoter {
 		b.wait.Go(b.keepSeat)
 	}

@@ -101,7 +101,7 @@ func (n *Node) buildRecovered(rec statedir.Record, built string) error {
 	n.point("node.recover.built.before")
 	switch rec.Recovery.From {
 	case statedir.FromLearner:
-		snapshot, err := follow.State(filepath.Join(n.dir.Path(), statedir.FollowDir), n.point)
+		snapshot, err := follow.State(filepath.Join(n.dir.Path(), statedir.FollowDir))
 		if err != nil {
 			return err
 		}

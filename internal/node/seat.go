@@ -223,7 +223,7 @@ func (n *Node) keepState(old *body) {
 	dir := filepath.Join(n.dir.Path(), statedir.FollowDir)
 	err := markStore(dir, old.cluster, n.point)
 	if err == nil {
-		err = follow.Install(dir, n.cfg.NoSync, n.point, v.SnapshotFor(n.id), v.Epoch(), old.cons.Term())
+		err = follow.Install(dir, n.cfg.NoSync, n.point, v.SnapshotFor(n.id))
 	}
 	if err != nil && !errors.Is(err, context.Canceled) {
 		n.log.Warn("Cannot keep the fleet's state after the demotion. A voter will send it again", "error", err.Error())

@@ -151,28 +151,6 @@ func (n *Node) dialVoter(ctx context.Context, m fleet.Member) (follow.Stream, er
 	return &followStream{n: n, s: s, ctx: ctx}, nil
 }
 
-// reachVoter keeps a session with a voter that is not followed, and asks where it stands. What this machine is it says once
-// a session: should that voter lead tomorrow, it knows.
-func (n *Node) reachVoter(ctx context.Context, m fleet.Member) (follow.Position, <-chan struct{}, error) {
-	before := n.hub.ByKey(m.Key)
-	s, err := n.voterSession(ctx, m)
-	if err != nil {
-		return follow.Position{}, nil, err
-	}
-	if s == before {
-		if err := n.hello(ctx, s); err != nil {
-			if !errors.Is(ctx.Err(), context.Canceled) {
-				s.Close(err) // it hangs: the next ask opens another
-			}
-			return follow.Position{}, nil, err
-		}
-	} else {
-		n.post(func(now time.Time) { n.announceTo(now, s) })
-	}
-	h, _, _ := s.Hello()
-	return follow.Position{Epoch: h.Epoch, Revision: h.Revision}, s.Done(), nil
-}
-
 // followStream is Follow over a session.
 type followStream struct {
 	n     *Node

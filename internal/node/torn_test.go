@@ -40,7 +40,6 @@ var tornRules = []tornRule{
 	{"consensus/applied", asBefore},    // less is recalled
 	{"follow/cluster", refuses},        //
 	{"follow/snapshot", refuses},       //
-	{"follow/log", follows0},           //
 	{"provisioned/state.json", either}, // a digit that makes it a later version's refuses, all else asks for provisioning
 	{"provisioned/*/manifest.json", either},
 	{"provisioned/*/*", asBefore},

@@ -84,7 +84,6 @@ type RedeemAnswer struct {
 type FollowRequest struct {
 	Epoch    uint64 `json:"epoch"`
 	Revision uint64 `json:"revision"`
-	Digest   string `json:"digest,omitempty"` // hex, of the shared part of the state
 }
 
 // StatusRequest is the request of Status.

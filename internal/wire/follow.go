@@ -83,7 +83,7 @@ func DecodeSnapshotChunk(b []byte) (SnapshotChunk, error) {
 type CommandPush struct {
 	Epoch          uint64
 	Prev, Revision uint64 // the state before and after it
-	Bytes          []byte // at most MaxCommand; empty when the command is of others only; an alias of the input when decoded
+	Bytes          []byte // at most MaxCommand; empty for a run of hidden commands; aliases the decoded input
 }
 
 // Append appends the push, its kind first.
@@ -109,7 +109,7 @@ func DecodeCommandPush(b []byte) (CommandPush, error) {
 	return c, nil
 }
 
-// Heartbeat is what a voter tells those who follow it, every 5 s.
+// Heartbeat tells a learner that its voter is alive, and who leads.
 type Heartbeat struct {
 	Epoch          uint64
 	Cluster        string // 1..64 bytes
@@ -119,6 +119,7 @@ type Heartbeat struct {
 	Revision       uint64 // of the sender's applied state
 	WallMS         uint64 // the sender's clock, Unix milliseconds
 	SilentMS       uint64 // for how long the sender has heard no leader; 0 when it hears one
+	Digest         []byte // of the state at Revision, or empty
 }
 
 // Append appends the push, its kind first.
@@ -131,7 +132,8 @@ func (h *Heartbeat) Append(dst []byte) []byte {
 	dst = AppendText(dst, h.LeaderEndpoint)
 	dst = AppendU64(dst, h.Revision)
 	dst = AppendU64(dst, h.WallMS)
-	return AppendU64(dst, h.SilentMS)
+	dst = AppendU64(dst, h.SilentMS)
+	return AppendField(dst, h.Digest)
 }
 
 // DecodeHeartbeat reads a push of kind heartbeat.
@@ -143,6 +145,9 @@ func DecodeHeartbeat(b []byte) (Heartbeat, error) {
 	h.Term = f.U64()
 	leader, endpoint := f.text(0, MaxID), f.endpoint()
 	h.Revision, h.WallMS, h.SilentMS = f.U64(), f.U64(), f.U64()
+	if digest := f.Bytes(0, digestSize); len(digest) > 0 {
+		h.Digest = digest
+	}
 	if kind != PushHeartbeat {
 		f.Reject()
 	}

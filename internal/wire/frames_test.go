@@ -137,7 +137,7 @@ func TestDocumentNames(t *testing.T) {
 		{Roster{Cluster: "c", Created: 1, Epoch: 2, Revision: 3, Voters: []RosterVoter{{ID: "v", Key: "k", Endpoints: where}},
 			Self: RosterMember{ID: "n", Key: "k2", Name: "pc", Role: "learner", Endpoints: Endpoints{FC: "b:6674"}, Admitted: 4, AdmittedBy: "k"}},
 			`{"cluster":"c","created":1,"epoch":2,"revision":3,"voters":[{"id":"v","key":"k","endpoints":{"fc":"a:6674","raft":"a:6680"}}],"self":{"id":"n","key":"k2","name":"pc","role":"learner","endpoints":{"fc":"b:6674"},"admitted":4,"admitted_by":"k"}}`},
-		{FollowRequest{Epoch: 1, Revision: 2, Digest: "ab"}, `{"epoch":1,"revision":2,"digest":"ab"}`},
+		{FollowRequest{Epoch: 1, Revision: 2}, `{"epoch":1,"revision":2}`},
 		{WorkAnswer{OK: true, Error: "e", Transient: true, Body: json.RawMessage(`[]`)}, `{"ok":true,"error":"e","transient":true,"body":[]}`},
 		{StatusRequest{What: "node"}, `{"what":"node"}`},
 		{ClusterRequest{Op: "set", ID: "n", Key: "k", Endpoint: "a:1", Name: "provision.paused", Value: "true"},

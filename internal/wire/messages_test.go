@@ -109,7 +109,7 @@ func TestFieldOrder(t *testing.T) {
 		{"enroll control", sampleControl.Append(nil), [][]byte{{9}, append(s("n-7"), pad(32, 19)...)}},
 		{"snapshot chunk", sampleChunk.Append(nil), [][]byte{{1}, u64(20), u64(21), u32(1), u32(2), pad(32, 22), s("snapshot")}},
 		{"command", sampleCommand.Append(nil), [][]byte{{2}, u64(23), u64(24), u64(25), s("command")}},
-		{"heartbeat", sampleHeartbeat.Append(nil), [][]byte{{3}, u64(26), s("c"), u64(27), s("n-1"), s("a:6674"), u64(28), u64(29), u64(30)}},
+		{"heartbeat", sampleHeartbeat.Append(nil), [][]byte{{3}, u64(26), s("c"), u64(27), s("n-1"), s("a:6674"), u64(28), u64(29), u64(30), nil}},
 		{"raft stream header", sampleRaft.Append(nil), [][]byte{s("c"), s("n-1"), s("n-2"), u64(31)}},
 		{"error", sampleError.Append(nil), [][]byte{{14}, s("text"), s("hint")}},
 	} {

@@ -197,7 +197,7 @@ func followAll(to string) error {
 	if _, err := hex.DecodeString(words[4]); err != nil {
 		return err
 	}
-	ask, err := json.Marshal(wire.FollowRequest{Revision: revision, Digest: words[4]})
+	ask, err := json.Marshal(wire.FollowRequest{Revision: revision})
 	if err != nil {
 		return err
 	}

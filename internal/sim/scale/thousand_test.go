@@ -26,7 +26,7 @@ func TestThousandLearners(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	ask, err := json.Marshal(wire.FollowRequest{Revision: n.View().Revision(), Digest: fmt.Sprintf("%x", n.View().Digest())})
+	ask, err := json.Marshal(wire.FollowRequest{Revision: n.View().Revision()})
 	if err != nil {
 		t.Fatal(err)
 	}

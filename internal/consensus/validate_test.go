@@ -3,7 +3,6 @@ package consensus
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"io"
 	"math"
 	"math/rand/v2"
@@ -19,21 +18,21 @@ import (
 // thief speaks raft as the voter n-c. Its victim is n-b.
 type thief struct {
 	*raft.NetworkTransport
-	q *quorumTest
+	q *testFleet
 }
 
 var thiefHeader = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("n-c"), Addr: []byte("n-c")}
 
 // withThief forms three voters and replaces the third. After the attack, the other two must restart and commit.
 func withThief(t *testing.T, attack func(thief)) {
-	quorum(t, func(q *quorumTest) {
-		a := q.start("n-a", nil)
-		b := q.voter(a, "n-b")
-		q.voter(a, "n-c")
+	simulate(t, func(q *testFleet) {
+		a := q.start("n-a")
+		b := q.promote(a, "n-b")
+		q.promote(a, "n-c")
 		q.commits()
-		q.must(b.Snapshot())
-		q.end("n-c")
-		stream := named{streams{q.mesh.door("n-c")}, "n-c"}
+		q.must(b.raft.Snapshot().Error())
+		q.stop("n-c")
+		stream := streamLayer{q.network.listen("n-c"), "n-c"}
 		h := thief{raft.NewNetworkTransportWithLogger(stream, 0, time.Second, hclog.NewNullLogger()), q}
 		defer h.Close()
 		attack(h)
@@ -41,31 +40,6 @@ func withThief(t *testing.T, attack func(thief)) {
 		q.restart("n-a", "n-b")
 		q.commits()
 	})
-}
-
-func (q *quorumTest) restart(ids ...string) {
-	q.Helper()
-	for _, id := range ids {
-		q.end(id)
-		q.start(id, nil)
-	}
-}
-
-// commits waits until a new command has reached every running voter.
-func (q *quorumTest) commits() {
-	q.Helper()
-	var revision uint64
-	q.want("a leader commits", func() bool {
-		for _, c := range q.open {
-			if r, err := c.Apply(q.Context(), fleet.Audit("test", "x", "", "", 0)); err == nil {
-				revision = r.Revision
-			}
-		}
-		return revision > 0
-	})
-	for id, c := range q.open {
-		q.want(id+" applies it", func() bool { return c.Revision() == revision })
-	}
 }
 
 func (h thief) append(edit func(*raft.Log)) error {
@@ -138,14 +112,14 @@ func TestHostileEntriesAreRefused(t *testing.T) {
 func TestHostileSnapshotsAreRefused(t *testing.T) {
 	withThief(t, func(h thief) {
 		other := fleet.New()
-		found := fleet.Found("other", 1, config("").Bootstrap.Member)
+		found := fleet.Found("other", 1, founder)
 		_, err := other.Apply(found.Encode())
 		h.q.must(err)
 		huge := &io.LimitedReader{R: rand.NewChaCha8([32]byte{}), N: 600 << 20}
 		for name, edit := range map[string]func(*forgedSnapshot){
 			"junk":               func(s *forgedSnapshot) { s.set([]byte("junk")) },
 			"600 MiB":            func(s *forgedSnapshot) { s.body, s.Size = huge, huge.N },
-			"another fleet":      func(s *forgedSnapshot) { s.set(other.Snapshot()) },
+			"another fleet":      func(s *forgedSnapshot) { s.set(other.View().Snapshot()) },
 			"junk configuration": func(s *forgedSnapshot) { s.Configuration = []byte("junk") },
 			"last index":         func(s *forgedSnapshot) { s.LastLogIndex = math.MaxUint64 },
 			"old index":          func(s *forgedSnapshot) { s.LastLogIndex = 1 },
@@ -183,7 +157,7 @@ func TestImplausibleTermsAreRefused(t *testing.T) {
 			r := raft.AppendEntriesRequest{RPCHeader: thiefHeader, Term: math.MaxUint64}
 			return h.AppendEntries("n-b", "n-b", &r, new(raft.AppendEntriesResponse))
 		})
-		h.q.end("n-a")
+		h.q.stop("n-a")
 		for preVotes, votes := 0, 0; votes < 2; {
 			switch rpc := <-h.Consumer(); r := rpc.Command.(type) {
 			case *raft.RequestPreVoteRequest:
@@ -200,19 +174,19 @@ func TestImplausibleTermsAreRefused(t *testing.T) {
 				h.q.Fatal("the candidate adopted the term of an answer")
 			}
 		}
-		h.q.start("n-a", nil)
+		h.q.start("n-a")
 	})
 }
 
 // The limit must not split honest voters, even if the thief raises one voter's term as fast as it can.
 func TestVotersCatchUpWithARaisedTerm(t *testing.T) {
 	withThief(t, func(h thief) {
-		h.q.end("n-a")
+		h.q.stop("n-a")
 		for step := range uint64(5) {
 			h.q.must(h.vote((step+2)*ceilingStep - 1))
 			time.Sleep(time.Second)
 		}
-		h.q.start("n-a", nil)
+		h.q.start("n-a")
 	})
 }
 
@@ -224,12 +198,12 @@ func TestLongAbsentVoterCatchesUpAndRestarts(t *testing.T) {
 		q.commits()
 		for _, c := range q.open {
 			for n := 0; c.IsLeader() && n < trailingLogs+40; n++ {
-				_, err := c.Apply(q.Context(), fleet.Audit("test", "x", fmt.Sprint(n), "", 0))
+				_, err := c.Apply(q.Context(), change)
 				q.must(err)
 			}
-			q.must(c.Snapshot())
+			q.must(c.raft.Snapshot().Error())
 		}
-		q.start("n-c", nil)
+		q.start("n-c")
 		q.commits()
 		q.restart("n-c")
 	})

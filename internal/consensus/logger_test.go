@@ -16,7 +16,7 @@ func TestHandOverIsNotAnError(t *testing.T) {
 		"failed to commit logs":                     "ERROR",
 	} {
 		var out strings.Builder
-		hclogOver(slog.New(slog.NewTextHandler(&out, nil))).Error(msg)
+		newRaftLogger(slog.New(slog.NewTextHandler(&out, nil))).Error(msg)
 		if !strings.Contains(out.String(), "level="+level) {
 			t.Errorf("got %q, want level %s", &out, level)
 		}
@@ -31,7 +31,7 @@ func TestPromotionIsNotAWarning(t *testing.T) {
 		time.Second:                          true,
 	} {
 		var out strings.Builder
-		log := hclogOver(slog.New(slog.NewTextHandler(&out, nil)))
+		log := newRaftLogger(slog.New(slog.NewTextHandler(&out, nil)))
 		log.Error("failed to appendEntries to", "arg", arg)
 		if strings.Contains(out.String(), "level=WARN") != warns {
 			t.Errorf("%v: got %q", arg, &out)

@@ -1,0 +1,89 @@
+package consensus
+
+import (
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// pauseAfter is how long a leader without peers must be idle before its raft is paused.
+const pauseAfter = time.Second
+
+// dispatch passes other voters' requests to raft. It also pauses an idle raft, and stops a failed one.
+func (c *Consensus) dispatch() {
+	idle := time.NewTimer(pauseAfter)
+	defer idle.Stop()
+
+	resume := func() {}
+	for c.Err() == nil {
+		select {
+		case <-c.stop:
+			resume()
+			return
+		case rpc := <-c.transport.NetworkTransport.Consumer():
+			resume()
+			c.forward(rpc)
+		case <-c.wake:
+			resume()
+		case <-idle.C:
+			if c.leadsWithoutPeers() && !c.requests.pending() {
+				resume = c.pause()
+				continue
+			}
+		}
+
+		resume = func() {}
+		if c.leadsWithoutPeers() {
+			idle.Reset(pauseAfter)
+		}
+	}
+
+	resume()
+	c.stopRaft()
+}
+
+func (c *Consensus) leadsWithoutPeers() bool { return c.IsLeader() && len(c.servers()) == 1 }
+
+// pause blocks raft's main loop until resume is called. Call resume exactly once.
+//
+// A leader checks its lease several times a second even without peers, and raft cannot change that interval while
+// it runs. That would be most of an idle machine's wake-ups. So pause sends an empty request, and does not read
+// raft's refusal yet.
+func (c *Consensus) pause() (resume func()) {
+	response := make(chan raft.RPCResponse)
+	if !c.deliver(raft.RPC{RespChan: response}) {
+		return func() {}
+	}
+	return func() { <-response }
+}
+
+// forward validates a request and passes it to raft.
+func (c *Consensus) forward(rpc raft.RPC) {
+	if !c.transport.validator.allow(&rpc) {
+		return
+	}
+	before := c.servers()
+	c.deliver(rpc)
+	if r, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && len(r.Entries) == 0 {
+		return
+	}
+
+	// A follower's raft does not report a new configuration. It has finished a request when it takes the next one.
+	c.deliver(raft.RPC{RespChan: discardResponse()})
+	if !slices.Equal(before, c.servers()) {
+		c.updates.send()
+	}
+}
+
+// deliver waits until raft's main loop takes the request. It returns false after Close.
+func (c *Consensus) deliver(rpc raft.RPC) bool {
+	select {
+	case c.transport.validated <- rpc:
+		return true
+	case <-c.stop:
+		return false
+	}
+}
+
+func discardResponse() chan<- raft.RPCResponse { return make(chan raft.RPCResponse, 1) }

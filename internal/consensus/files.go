@@ -1,0 +1,161 @@
+package consensus
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+	"go.etcd.io/bbolt"
+
+	"pace-node/internal/statedir"
+)
+
+// Files in the store's folder. Raft adds the folder "snapshots".
+const (
+	logFile       = "raft.db"     // the log, the term and the vote
+	newLogFile    = "raft.db.new" // logFile while it is being created
+	ownerFile     = "cluster"     // the fleet's id
+	recoveredFile = "recovered"   // the epoch of the recovery that built the store
+	appliedFile   = "applied"     // the index of the last applied entry, and its CRC-32
+)
+
+const (
+	snapshotsKept = 2
+	lockTimeout   = 2 * time.Second
+)
+
+// Points and RecoverPoints list the failpoints of normal operation and of a recovery.
+var (
+	Points        = failpoints("cluster-file.rename", "store.rename", "found", "commit", "log", "term", "seats")
+	RecoverPoints = failpoints("recover.snapshot", "recover.mark.rename", "recover.entry")
+)
+
+func failpoints(steps ...string) (names []string) {
+	for _, step := range steps {
+		names = append(names, "consensus."+step+".before", "consensus."+step+".after")
+	}
+	return names
+}
+
+func (cfg *Config) path(name string) string { return filepath.Join(cfg.Dir, name) }
+
+var errMissing = errors.New("it is missing")
+
+// damaged returns ErrDamaged with the manual fix. Data in a newer format is not damaged, and has its own fix.
+func damaged(path string, err error) error {
+	if errors.Is(err, ErrFormatNewer) {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	return fmt.Errorf("%w: %s: %v; nothing was changed. Restore the file from a backup, or move the state "+
+		"directory away and join again", ErrDamaged, path, err)
+}
+
+func openBolt(cfg *Config, name string) (*raftboltdb.BoltStore, error) {
+	options := &bbolt.Options{Timeout: lockTimeout, NoFreelistSync: true}
+	return raftboltdb.New(raftboltdb.Options{Path: cfg.path(name), NoSync: cfg.NoSync, BoltOptions: options})
+}
+
+func openSnapshots(cfg *Config) (raft.SnapshotStore, error) {
+	return raft.NewFileSnapshotStoreWithLogger(cfg.Dir, snapshotsKept, newRaftLogger(cfg.Logger))
+}
+
+// onlyVoter returns the configuration in which id is the only server.
+func onlyVoter(id string) raft.Configuration {
+	return raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(id), Address: raft.ServerAddress(id)}}}
+}
+
+func createIfMissing(cfg *Config) error {
+	if _, err := os.Lstat(cfg.path(logFile)); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	if cfg.Bootstrap == nil && !cfg.Seat {
+		return damaged(cfg.path(logFile), errMissing)
+	}
+
+	err := create(cfg, func(db *raftboltdb.BoltStore) error {
+		if cfg.Seat {
+			return nil
+		}
+		noSnapshots := raft.NewDiscardSnapshotStore()
+		return raft.BootstrapCluster(cfg.raftConfig(), db, db, noSnapshots, nil, onlyVoter(cfg.NodeID))
+	})
+	if err != nil {
+		return fmt.Errorf("create the consensus store in %s: %w", cfg.Dir, err)
+	}
+	return nil
+}
+
+// create makes a store. The log gets its name last, so a crash never leaves an incomplete store.
+func create(cfg *Config, fill func(*raftboltdb.BoltStore) error) error {
+	err := cmp.Or(statedir.MakeFolder(cfg.Dir), statedir.SweepTemp(cfg.Dir), os.RemoveAll(cfg.path(newLogFile)))
+	if err != nil {
+		return err
+	}
+	if err := writeLine(cfg, ownerFile, cfg.Cluster, "cluster-file"); err != nil {
+		return err
+	}
+
+	db, err := openBolt(cfg, newLogFile)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(fill(db), db.Close()); err != nil {
+		return err
+	}
+
+	cfg.failpoint("store.rename.before")
+	defer cfg.failpoint("store.rename.after")
+	if cfg.NoSync {
+		return os.Rename(cfg.path(newLogFile), cfg.path(logFile))
+	}
+	return statedir.Rename(cfg.path(newLogFile), cfg.path(logFile))
+}
+
+// Owner returns the id of the fleet that the store in dir belongs to, or "" if there is no store.
+func Owner(dir string) (string, error) { return readLine(filepath.Join(dir, ownerFile)) }
+
+// readLine returns the only line of a file, or "" if the file is missing.
+func readLine(path string) (string, error) {
+	data, err := os.ReadFile(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return "", nil
+	}
+	if err != nil {
+		return "", err
+	}
+	line, complete := strings.CutSuffix(string(data), "\n")
+	if !complete || line == "" {
+		return "", damaged(path, errors.New("it is truncated"))
+	}
+	return line, nil
+}
+
+func writeLine(cfg *Config, name, line, failpoint string) error {
+	path, data := cfg.path(name), []byte(line+"\n")
+	if cfg.NoSync {
+		return os.WriteFile(path, data, 0o600)
+	}
+	return statedir.WriteFileAtomic(path, data, 0o600, func(step string) { cfg.failpoint(failpoint + "." + step) })
+}
+
+// writeApplied needs no fsync and ignores errors. With an old or invalid index, load only replays fewer entries.
+func writeApplied(f *os.File, index uint64) {
+	data := binary.BigEndian.AppendUint64(nil, index)
+	_, _ = f.WriteAt(binary.BigEndian.AppendUint32(data, crc32.ChecksumIEEE(data)), 0)
+}
+
+func readApplied(path string) uint64 {
+	data, _ := os.ReadFile(path)
+	if len(data) != 12 || crc32.ChecksumIEEE(data[:8]) != binary.BigEndian.Uint32(data[8:]) {
+		return 0
+	}
+	return binary.BigEndian.Uint64(data)
+}

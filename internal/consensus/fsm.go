@@ -1,0 +1,137 @@
+package consensus
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+
+	"pace-node/internal/fleet"
+)
+
+// fsm is raft's state machine. It applies commands to a fleet.State, and publishes the views.
+type fsm struct {
+	cfg           *Config
+	updates, wake signal
+
+	// Raft uses these from one goroutine.
+	state   *fleet.State
+	index   uint64   // of the last applied log entry
+	ahead   bool     // raft has not reached index yet
+	applied *os.File // see appliedFile
+
+	view    atomic.Pointer[fleet.View]
+	commits atomic.Uint64
+	failure atomic.Pointer[error]
+}
+
+func newFSM(cfg *Config, updates, wake signal) *fsm {
+	f := &fsm{cfg: cfg, updates: updates, wake: wake, state: fleet.New()}
+	f.view.Store(f.state.View())
+	return f
+}
+
+// Apply implements raft.FSM. It returns a fleet.Result, or nil if it did not apply the entry.
+func (f *fsm) Apply(entry *raft.Log) any {
+	f.ahead = entry.Index < f.index
+	if f.err() != nil || entry.Index <= f.index { // Raft repeats the entries that load has applied.
+		return nil
+	}
+	result, err := f.apply(entry)
+	if err != nil {
+		f.fail(fmt.Errorf("log entry %d: %w", entry.Index, err))
+		return nil
+	}
+	return result
+}
+
+func (f *fsm) apply(entry *raft.Log) (fleet.Result, error) {
+	result, err := f.state.Apply(entry.Data)
+	if err != nil {
+		return result, err
+	}
+	f.index = entry.Index
+	if f.applied != nil {
+		writeApplied(f.applied, f.index)
+	}
+	f.commits.Add(1)
+	f.publish(entry.Data, result)
+	return result, nil
+}
+
+func (f *fsm) publish(command []byte, result fleet.Result) {
+	f.view.Store(f.state.View())
+	if f.cfg.OnApply != nil {
+		f.cfg.OnApply(command, f.state.View(), result)
+	}
+	f.updates.send()
+}
+
+// Restore implements raft.FSM.
+func (f *fsm) Restore(r io.ReadCloser) error {
+	data, err := io.ReadAll(io.LimitReader(r, fleet.MaxSnapshot+1))
+	if err != nil {
+		return err
+	}
+	state, err := restoreFleet(data, f.cfg.Cluster)
+	if err != nil {
+		return err
+	}
+	// Ignore an older snapshot, because Apply would skip the entries that follow it.
+	f.ahead = state.View().Revision() < f.state.View().Revision()
+	if !f.ahead {
+		f.state = state
+		f.publish(nil, fleet.Result{})
+	}
+	return nil
+}
+
+// restoreFleet is fleet.Restore for a snapshot that must belong to the given fleet.
+func restoreFleet(data []byte, id string) (*fleet.State, error) {
+	state, err := fleet.Restore(data)
+	if err == nil && state.View().Cluster() != id {
+		return nil, fmt.Errorf("%w: the snapshot is of fleet %.64q, not %q",
+			ErrOtherCluster, state.View().Cluster(), id)
+	}
+	return state, err
+}
+
+// Snapshot implements raft.FSM.
+func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
+	if f.ahead { // Raft would label the state with an index that is too low.
+		return nil, raft.ErrNothingNewToSnapshot
+	}
+	f.wake.send() // Raft needs its main loop next.
+	return snapshot{f.state.View()}, f.err()
+}
+
+// fail stops this voter until its next start. Skipping a command would make its state differ from the others'.
+func (f *fsm) fail(err error) {
+	if f.failure.CompareAndSwap(nil, &err) {
+		f.cfg.Logger.Error("Stopped voting: cannot read the fleet's changes. Upgrade pace-node", "error", err)
+		f.wake.send()
+		f.updates.send()
+	}
+}
+
+func (f *fsm) err() error {
+	if err := f.failure.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// snapshot implements raft.FSMSnapshot. Views are immutable, so encoding one does not delay commits.
+type snapshot struct{ view *fleet.View }
+
+func (s snapshot) Persist(sink raft.SnapshotSink) error {
+	if _, err := sink.Write(s.view.Snapshot()); err != nil {
+		return errors.Join(err, sink.Cancel())
+	}
+	return sink.Close()
+}
+
+func (snapshot) Release() {}

@@ -1,0 +1,146 @@
+package consensus
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"strings"
+
+	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+	"go.etcd.io/bbolt"
+)
+
+// load validates the store without changing it, and brings f to the last applied entry.
+// With uncommitted, it applies the whole log.
+//
+// Raft replays its log only once there is a leader. But to elect one, a voter needs the other voters' keys.
+func load(cfg *Config, f *fsm, uncommitted bool) error {
+	switch owner, err := Owner(cfg.Dir); {
+	case err != nil:
+		return err
+	case owner == "":
+		return damaged(cfg.path(ownerFile), errMissing)
+	case owner != cfg.Cluster:
+		return fmt.Errorf("%w: %s belongs to fleet %q, but this machine is in fleet %q; move it away",
+			ErrOtherCluster, cfg.Dir, owner, cfg.Cluster)
+	}
+
+	if err := loadSnapshot(cfg, f); err != nil {
+		return err
+	}
+	if err := loadLog(cfg, f, uncommitted); err != nil {
+		return damaged(cfg.path(logFile), err)
+	}
+	f.ahead = f.commits.Load() > 0
+	return nil
+}
+
+func loadSnapshot(cfg *Config, f *fsm) error {
+	snapshots, err := openSnapshots(cfg)
+	if err != nil {
+		return err
+	}
+	list, err := snapshots.List()
+	if err != nil || len(list) == 0 {
+		return err
+	}
+
+	newest := list[0]
+	_, r, err := snapshots.Open(newest.ID)
+	if err == nil {
+		defer r.Close()
+		err = cmp.Or(checkConfiguration(raft.EncodeConfiguration(newest.Configuration)), f.Restore(r))
+	}
+	if !strings.HasPrefix(newest.ID, fmt.Sprintf("%d-%d-", newest.Term, newest.Index)) {
+		err = errors.New("its term or index does not match its name")
+	}
+	if err != nil {
+		return damaged(filepath.Join(cfg.Dir, "snapshots", newest.ID), err)
+	}
+	f.index = newest.Index
+	return nil
+}
+
+func loadLog(cfg *Config, f *fsm, uncommitted bool) (err error) {
+	// bbolt trusts its file. On a damaged one, it panics or reads unmapped memory.
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if r := recover(); r != nil {
+			err = fmt.Errorf("it cannot be read: %v", r)
+		}
+	}()
+
+	readOnly := &bbolt.Options{ReadOnly: true, Timeout: lockTimeout}
+	if err := checkBolt(cfg.path(logFile), readOnly); err != nil {
+		return err
+	}
+	readOnly.PreLoadFreelist = true // runs bbolt's own check
+	db, err := raftboltdb.New(raftboltdb.Options{Path: cfg.path(logFile), BoltOptions: readOnly})
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+
+	term, _ := db.GetUint64(keyTerm) // Without a term, checkEntry refuses every entry.
+	applied := readApplied(cfg.path(appliedFile))
+	last, err := db.LastIndex()
+	switch last = max(last, f.index); {
+	case err != nil:
+		return err
+	case last < applied:
+		return fmt.Errorf("it ends at entry %d, but entry %d was applied", last, applied)
+	case last == 0 && !cfg.Seat:
+		return errors.New("it contains no fleet")
+	}
+
+	for index := f.index + 1; index <= last; index++ {
+		var entry raft.Log
+		err := cmp.Or(db.GetLog(index, &entry), checkEntry(&entry, index, term))
+		if err == nil && entry.Type == raft.LogCommand && (uncommitted || index <= applied) {
+			_, err = f.apply(&entry)
+		}
+		if err != nil {
+			return fmt.Errorf("log entry %d: %w", index, err)
+		}
+	}
+	return nil
+}
+
+// checkBolt visits every page and key. It must come before bbolt's own check, which runs on another goroutine, where
+// a panic cannot be recovered.
+func checkBolt(path string, options *bbolt.Options) error {
+	info, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
+	db, err := bbolt.Open(path, 0o600, options)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+
+	return db.View(func(tx *bbolt.Tx) error {
+		if tx.Size() > info.Size() {
+			return errors.New("it is truncated")
+		}
+		if pages := tx.Cursor().Bucket().Stats(); int64(pages.BranchAlloc+pages.LeafAlloc) > tx.Size() {
+			return errors.New("its pages are larger than the file")
+		}
+		return tx.ForEach(func(_ []byte, bucket *bbolt.Bucket) error {
+			var previous []byte
+			return bucket.ForEach(func(key, value []byte) error {
+				tooLarge := int64(len(key)+len(value)) > tx.Size()
+				if tooLarge || bytes.Compare(previous, key) >= 0 || bucket.Get(key) == nil {
+					return errors.New("its index is invalid")
+				}
+				previous = key
+				return nil
+			})
+		})
+	})
+}

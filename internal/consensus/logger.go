@@ -1,0 +1,69 @@
+package consensus
+
+import (
+	"errors"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+
+	"pace-node/internal/limit"
+)
+
+// raftLogger passes raft's warnings and errors to slog, rate-limited. It discards the other levels.
+type raftLogger struct {
+	hclog.Logger
+	log *limit.Log
+}
+
+func newRaftLogger(logger *slog.Logger) hclog.Logger {
+	return raftLogger{hclog.NewNullLogger(), limit.NewLog(logger)}
+}
+
+// Warn logs at debug level, because raft warns about every normal election.
+func (r raftLogger) Warn(message string, args ...any) {
+	r.log.At(slog.LevelDebug, message, "raft: "+message, args...)
+}
+
+// Error lowers the level of errors that any restart or leadership transfer causes.
+func (r raftLogger) Error(message string, args ...any) {
+	level, text := slog.LevelError, "raft: "+message
+	switch message {
+	case "failed to decode incoming command", "failed to flush response",
+		"failed to pipeline appendEntries", "failed to start pipeline replication to":
+		level = slog.LevelDebug
+	case "failed to heartbeat to", "failed to appendEntries to", "failed to make requestVote RPC":
+		level, text = slog.LevelWarn, "Cannot reach another voter. Retrying"
+		if slices.ContainsFunc(args, tooEarlyToWarn) {
+			level = slog.LevelDebug
+		}
+	case "failed to install snapshot", "failed to send snapshot to":
+		level, text = slog.LevelWarn, "Cannot copy the fleet's state between voters. Retrying"
+	case "peer has newer term, stopping replication":
+		level, text = slog.LevelInfo, "Another voter is taking over leadership"
+	}
+	if slices.ContainsFunc(args, stopping) {
+		level = slog.LevelDebug
+	}
+	r.log.At(level, level.String()+text, text, args...)
+}
+
+// tooEarlyToWarn reports whether a log argument is a machine that is being promoted, or the backoff of the first
+// failed heartbeats. The leader often dials a new voter just before it is ready. Later heartbeats still warn.
+func tooEarlyToWarn(arg any) bool {
+	switch arg := arg.(type) {
+	case raft.Server:
+		return arg.Suffrage == raft.Nonvoter
+	case time.Duration:
+		return arg < 50*time.Millisecond
+	}
+	return false
+}
+
+// stopping reports whether a log argument is an error that only says that this node is shutting down.
+func stopping(arg any) bool {
+	err, _ := arg.(error)
+	return errors.Is(err, ErrClosed) || errors.Is(err, raft.ErrRaftShutdown)
+}

@@ -1,0 +1,195 @@
+package consensus
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"pace-node/internal/fleet"
+)
+
+// Apply commits a command, and waits until this voter has applied it.
+// A command that breaks a rule of the fleet is not an error; Result.Err has the reason.
+func (c *Consensus) Apply(ctx context.Context, command fleet.Command) (fleet.Result, error) {
+	data, err := command.EncodeFor(c.View().WriteFormat())
+	if err != nil {
+		return fleet.Result{}, err
+	}
+
+	c.cfg.failpoint("commit.before")
+	var future raft.ApplyFuture
+	err = c.call(ctx, func() raft.Future {
+		future = c.raft.Apply(data, timeLeft(ctx))
+		return future
+	})
+	if err != nil {
+		return fleet.Result{}, err
+	}
+	c.cfg.failpoint("commit.after")
+
+	result, ok := future.Response().(fleet.Result)
+	if !ok {
+		return result, ErrClosed
+	}
+	return result, nil
+}
+
+// Barrier waits until this voter leads and has applied all earlier commands.
+func (c *Consensus) Barrier(ctx context.Context) error {
+	for delay := time.Millisecond; ; delay = min(2*delay, electionTimeout/8) {
+		err := c.call(ctx, func() raft.Future { return c.raft.Barrier(timeLeft(ctx)) })
+		if !errors.Is(err, ErrNotLeader) || !sleep(ctx, delay) {
+			return err
+		}
+	}
+}
+
+// AddNonvoter makes the leader send its log to a member.
+func (c *Consensus) AddNonvoter(ctx context.Context, id string) error {
+	return c.reconfigure(ctx, func() raft.Future {
+		return c.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(id), 0, timeLeft(ctx))
+	})
+}
+
+// AddVoter gives a member a vote.
+func (c *Consensus) AddVoter(ctx context.Context, id string) error {
+	return c.reconfigure(ctx, func() raft.Future {
+		return c.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(id), 0, timeLeft(ctx))
+	})
+}
+
+// RemoveSeat removes a member from raft's configuration.
+func (c *Consensus) RemoveSeat(ctx context.Context, id string) error {
+	return c.reconfigure(ctx, func() raft.Future { return c.raft.RemoveServer(raft.ServerID(id), 0, timeLeft(ctx)) })
+}
+
+func (c *Consensus) reconfigure(ctx context.Context, start func() raft.Future) error {
+	c.cfg.failpoint("seats.before")
+	defer c.cfg.failpoint("seats.after")
+	defer c.updates.send()
+	return c.call(ctx, start)
+}
+
+// Transfer hands leadership to a voter. An empty id selects the voter with the longest log.
+// Transfer may return before that voter has won its election.
+func (c *Consensus) Transfer(ctx context.Context, id string) error {
+	// Raft would accept a nonvoter, and leave the fleet without a leader.
+	if id != "" && c.Seats()[id] != fleet.SeatVoter {
+		return fmt.Errorf("%w: %q has no vote", ErrNobody, id)
+	}
+
+	err := c.call(ctx, func() raft.Future {
+		if id == "" {
+			return c.raft.LeadershipTransfer()
+		}
+		return c.raft.LeadershipTransferToServer(raft.ServerID(id), raft.ServerAddress(id))
+	})
+	switch err {
+	case nil, ErrNotLeader, ErrLost, ErrTimeout, ErrClosed:
+		return err
+	}
+	return fmt.Errorf("%w: %w", ErrNobody, err)
+}
+
+// call sends raft a request, waits for the answer, and translates its error.
+func (c *Consensus) call(ctx context.Context, start func() raft.Future) error {
+	for {
+		switch err := c.callOnce(ctx, start); err {
+		case raft.ErrLeadershipTransferInProgress: // If the transfer fails, this voter still leads.
+			if !sleep(ctx, 10*time.Millisecond) {
+				return ErrTimeout
+			}
+		case raft.ErrLeadershipLost:
+			return ErrLost
+		case raft.ErrNotLeader:
+			return ErrNotLeader
+		case raft.ErrEnqueueTimeout:
+			return ErrTimeout
+		case raft.ErrRaftShutdown:
+			return ErrClosed
+		default:
+			return err
+		}
+	}
+}
+
+func (c *Consensus) callOnce(ctx context.Context, start func() raft.Future) error {
+	if !c.requests.add() {
+		return ErrClosed
+	}
+	c.wake.send()
+
+	answer := make(chan error, 1)
+	go func() { // Raft takes no context, and even start blocks while raft waits for the disk.
+		defer c.requests.done()
+		answer <- start().Error()
+	}()
+	select {
+	case err := <-answer:
+		return err
+	case <-ctx.Done():
+		return ErrTimeout
+	}
+}
+
+// requests counts the calls that raft has not answered.
+type requests struct {
+	mu       sync.Mutex
+	count    int
+	draining bool
+}
+
+// add counts a new call, unless drain was called.
+func (r *requests) add() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.draining {
+		r.count++
+	}
+	return !r.draining
+}
+
+func (r *requests) done() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.count--
+}
+
+func (r *requests) pending() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.count > 0
+}
+
+// drain refuses new calls, and waits for the others.
+func (r *requests) drain(timeout time.Duration) {
+	r.mu.Lock()
+	r.draining = true
+	r.mu.Unlock()
+
+	for start := time.Now(); r.pending() && time.Since(start) < timeout; {
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// timeLeft converts a deadline to a timeout for raft, where 0 means none.
+func timeLeft(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return max(time.Until(deadline), time.Millisecond)
+	}
+	return 0
+}
+
+// sleep returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}

@@ -1,0 +1,35 @@
+// Package follow replicates the fleet's state to learners. Each voter has a Source, which sends a snapshot and then
+// each commit. A Learner follows one voter at a time, and caches the state on disk.
+//
+// The package knows nothing of raft, and opens no sockets.
+package follow
+
+import (
+	"errors"
+	"time"
+)
+
+const (
+	// HeartbeatEvery is the longest time between two pushes to a learner.
+	HeartbeatEvery = 10 * time.Second
+	// SilenceLimit is how long a learner waits for a push before it tries another voter.
+	SilenceLimit = 15 * time.Second
+)
+
+// Errors that callers can test for.
+var (
+	ErrForgotten = errors.New("this machine was removed from its fleet")
+	ErrDamaged   = errors.New("the local copy of the fleet's state is damaged")
+	ErrStale     = errors.New("the local copy of the fleet's state is older than this machine's approval")
+	ErrClosed    = errors.New("the stream was closed")
+)
+
+// signal tells one reader that something changed. Unread signals merge.
+type signal chan struct{}
+
+func (s signal) send() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}

@@ -1,0 +1,197 @@
+package follow
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/identity"
+	"pace-node/internal/wire"
+)
+
+// batchBytes is the size at which commands stop being added to one write.
+const batchBytes = 64 << 10
+
+// Follower is a voter's end of one learner's stream.
+type Follower struct {
+	source       *Source
+	id           string
+	key          identity.PublicKey
+	wake         signal
+	heartbeatDue atomic.Bool
+	removedAt    uint64 // the first revision without this learner; guarded by source.mu
+
+	epoch, revision uint64 // what the learner has
+	push            func(...[]byte) error
+}
+
+// Begin validates a Follow request. Its error is a *wire.Error.
+func (s *Source) Begin(learner string, req wire.FollowRequest) (*Follower, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	member, ok := s.view.Member(learner)
+	switch {
+	case req.Epoch < s.view.Epoch():
+		return nil, recovered(s.view)
+	case req.Epoch > s.view.Epoch() || req.Revision > s.view.Revision():
+		return nil, wire.NewError(wire.CodeBehind, "", "")
+	case !ok:
+		return nil, notMember()
+	}
+	return &Follower{
+		source: s, id: learner, key: member.Key, wake: make(signal, 1), epoch: req.Epoch, revision: req.Revision,
+	}, nil
+}
+
+func recovered(view *fleet.View) error {
+	text := fmt.Sprintf("this fleet was recovered; it is in recovery epoch %d", view.Epoch())
+	return wire.NewError(wire.CodeRefusedByRule, text, "If you recovered it, run: pacectl recover --follow=KEY")
+}
+
+func notMember() error {
+	return wire.NewError(wire.CodeNotMember, "", "The machine must join first. On a voter, run: pacectl approve")
+}
+
+// Run keeps the learner up to date. It returns nil after it has sent the command that removes the learner.
+// push writes its arguments as one frame each, and must return when ctx ends.
+func (f *Follower) Run(ctx context.Context, push func(...[]byte) error) error {
+	f.push = push
+	view, digest, err := f.register()
+	if err != nil {
+		return err
+	}
+	defer f.unregister()
+
+	// A learner that resumes may have another history, if a voter's disk was rolled back. The digest shows that.
+	first := f.heartbeat(view)
+	if f.revision > 0 {
+		sum := digest()
+		first.Digest = sum[:]
+	}
+	if err := push(first.Append(nil)); err != nil {
+		return err
+	}
+
+	for {
+		if done, err := f.catchUp(); done || err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-f.wake:
+		}
+	}
+}
+
+// register adds f to the source, and returns the state at that moment. It ends the learner's older stream.
+func (f *Follower) register() (view *fleet.View, digest func() [32]byte, err error) {
+	s := f.source
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	switch {
+	case s.closed:
+		return nil, nil, ErrClosed
+	case !s.view.Holds(f.id, f.key):
+		return nil, nil, notMember()
+	case len(s.followers) == 0:
+		s.heartbeat.Reset(HeartbeatEvery)
+	}
+	if older := s.followers[f.id]; older != nil {
+		older.wake.send()
+	}
+	s.followers[f.id] = f
+	s.running.Add(1)
+	return s.view, s.digest, nil
+}
+
+func (f *Follower) unregister() {
+	s := f.source
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.followers[f.id] == f {
+		delete(s.followers, f.id)
+	}
+	s.running.Done()
+}
+
+// catchUp sends everything that is due. done means that the learner has received its removal.
+func (f *Follower) catchUp() (done bool, err error) {
+	s := f.source
+	s.mu.Lock()
+	view, backlog, removedAt, registered := s.view, s.backlog, f.removedAt, s.followers[f.id] == f
+	s.mu.Unlock()
+
+	missing := view.Revision() - f.revision
+	needsSnapshot := f.revision == 0 || missing > uint64(len(backlog))
+	switch {
+	case !registered:
+		return false, ErrClosed
+	case view.Epoch() != f.epoch:
+		return false, recovered(view)
+	case needsSnapshot && removedAt > 0:
+		return false, notMember()
+	case needsSnapshot:
+		f.wake.send() // Commands may follow it.
+		return false, f.sendSnapshot()
+	}
+
+	entries := backlog[len(backlog)-int(missing):]
+	if removedAt > 0 {
+		return true, f.sendCommands(entries[:removedAt-min(removedAt, f.revision)])
+	}
+	if err := f.sendCommands(entries); err != nil || !f.heartbeatDue.Swap(false) {
+		return false, err
+	}
+	return false, f.push(f.heartbeat(view).Append(nil))
+}
+
+func (f *Follower) sendSnapshot() error {
+	snapshot := f.source.snapshotFor(f.id)
+	for _, chunk := range snapshot.pushes() {
+		if err := f.push(chunk); err != nil {
+			return err
+		}
+	}
+	f.revision = snapshot.view.Revision()
+	return nil
+}
+
+// sendCommands sends one empty push for each run of hidden entries, and one push for each other entry.
+func (f *Follower) sendCommands(entries []*entry) error {
+	var batch [][]byte
+	size := 0
+	for i, e := range entries {
+		push, last := e.pushFor(f.id), i == len(entries)-1
+		if push == nil && !last && entries[i+1].pushFor(f.id) == nil {
+			continue
+		}
+		if push == nil {
+			push = (&wire.CommandPush{Epoch: f.epoch, Prev: f.revision, Revision: e.revision}).Append(nil)
+		}
+		batch, size, f.revision = append(batch, push), size+len(push), e.revision
+
+		if last || size >= batchBytes {
+			if err := f.push(batch...); err != nil {
+				return err
+			}
+			batch, size = nil, 0
+		}
+	}
+	return nil
+}
+
+func (f *Follower) heartbeat(view *fleet.View) *wire.Heartbeat {
+	cfg := &f.source.cfg
+	h := &wire.Heartbeat{
+		Cluster: view.Cluster(), Epoch: view.Epoch(), Revision: view.Revision(), Term: cfg.Term(),
+		WallMS: uint64(max(0, time.Now().UnixMilli())), SilentMS: uint64(cfg.Silent().Milliseconds()),
+	}
+	h.LeaderID, h.LeaderEndpoint = cfg.Leader()
+	return h
+}

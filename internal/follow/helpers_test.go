@@ -1,0 +1,206 @@
+package follow
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/identity"
+	"pace-node/internal/wire"
+)
+
+func key(id string) identity.PublicKey {
+	var seed [32]byte
+	copy(seed[:], id)
+	return identity.NewPrivateKey(seed).Public()
+}
+
+func approve(id string) fleet.Command {
+	return fleet.AdmitLearner(id, key(id), "", "", "", wire.Endpoints{}, 1, "", 1, false)
+}
+
+func provision(id string) fleet.Command {
+	return fleet.ProvisionUpdate(id, fleet.Provision{LastError: "private"})
+}
+
+// testVoter is a state with its Source.
+type testVoter struct {
+	*Source
+	t                      testing.TB
+	state                  fleet.State
+	down, mute, leaderless atomic.Bool
+	dials, pushes          atomic.Int64
+	stream                 atomic.Pointer[testStream] // the latest
+}
+
+func (v *testVoter) apply(commands ...fleet.Command) {
+	v.t.Helper()
+	for _, c := range commands {
+		result, err := v.state.Apply(c.Encode())
+		if err != nil || result.Err != "" {
+			v.t.Fatal(err, result.Err)
+		}
+		v.Publish(c.Encode(), v.state.View(), result)
+	}
+}
+
+// restore replaces the state, as a raft snapshot does.
+func (v *testVoter) restore(state fleet.State) {
+	v.state = state
+	v.Publish(nil, state.View(), fleet.Result{})
+}
+
+// inject sends forged pushes on the latest stream.
+func (v *testVoter) inject(pushes ...[]byte) {
+	_ = v.stream.Load().push(pushes...)
+	synctest.Wait()
+}
+
+type testStream struct {
+	voter   *testVoter
+	learner string
+	ctx     context.Context
+	end     context.CancelCauseFunc
+	pushes  chan []byte
+}
+
+func (s *testStream) Send(req wire.FollowRequest) error {
+	f, err := s.voter.Begin(s.learner, req)
+	if err == nil {
+		go func() { s.end(cmp.Or(f.Run(s.ctx, s.push), io.EOF)) }()
+	}
+	return err
+}
+
+func (s *testStream) push(pushes ...[]byte) error {
+	for i := 0; i < len(pushes) && !s.voter.mute.Load(); i++ {
+		select {
+		case s.pushes <- pushes[i]:
+			s.voter.pushes.Add(1)
+		case <-s.ctx.Done():
+		}
+	}
+	return s.ctx.Err()
+}
+
+func (s *testStream) Recv() ([]byte, error) {
+	select {
+	case push := <-s.pushes:
+		return push, nil
+	case <-s.ctx.Done():
+		return nil, context.Cause(s.ctx)
+	}
+}
+
+func (s *testStream) Close() error {
+	s.end(nil)
+	return nil
+}
+
+// testFleet has the voters v0, v1 and so on, and the learner "self". v0 leads.
+type testFleet struct {
+	testing.TB
+	voters  map[string]*testVoter
+	v0      *testVoter
+	configs map[string]LearnerConfig
+	removed sync.Map // learner's id → whether its key was revoked
+}
+
+func newTestFleet(t testing.TB, voters int) *testFleet {
+	q := &testFleet{TB: t, voters: map[string]*testVoter{}, configs: map[string]LearnerConfig{}}
+	history := []fleet.Command{fleet.Found("office", 1, fleet.Member{ID: "v0", Key: key("v0")}), approve("self")}
+	for i := range voters {
+		id, v := fmt.Sprint("v", i), &testVoter{t: t, state: *fleet.New()}
+		v.Source = NewSource(SourceConfig{
+			Term:   func() uint64 { return 3 },
+			Leader: func() (string, string) { return "v0", "" },
+			Silent: func() time.Duration {
+				if v.leaderless.Load() {
+					return time.Hour
+				}
+				return 0
+			},
+		})
+		t.Cleanup(v.Close)
+		if q.voters[id] = v; i > 0 {
+			history = append(history, approve(id),
+				fleet.SetRole(id, fleet.RoleVoterPending, "", 1), fleet.SetRole(id, fleet.RoleVoter, "", 1))
+		}
+	}
+	q.v0 = q.voters["v0"]
+	q.apply(history...)
+	return q
+}
+
+// simulate runs a test in virtual time, with "self" following v0.
+func simulate(t *testing.T, voters int, test func(*testFleet, *Learner)) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newTestFleet(t, voters)
+		test(q, q.start("self"))
+	})
+}
+
+func (q *testFleet) apply(commands ...fleet.Command) {
+	for _, v := range q.voters {
+		v.apply(commands...)
+	}
+}
+
+func (q *testFleet) open(id string) *Learner {
+	q.Helper()
+	if _, ok := q.configs[id]; !ok {
+		seed, _ := json.Marshal(q.v0.state.View().Roster(id))
+		q.configs[id] = LearnerConfig{
+			Dir: q.TempDir(), Cluster: "office", Self: id, Key: key(id), Seed: seed, NoSync: true,
+			Rand:        func() float64 { return 0 },
+			OnForgotten: func(_ uint64, revoked bool) { q.removed.Store(id, revoked) },
+		}
+	}
+	l, err := OpenLearner(q.configs[id])
+	q.must(err)
+	q.Cleanup(func() { l.Close() })
+	return l
+}
+
+func (q *testFleet) start(id string) *Learner {
+	l := q.open(id)
+	go l.Run(q.Context(), func(ctx context.Context, m fleet.Member) (Stream, error) {
+		v := q.voters[m.ID]
+		if v.dials.Add(1); v.down.Load() {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+		s := &testStream{voter: v, learner: id, pushes: make(chan []byte)}
+		s.ctx, s.end = context.WithCancelCause(context.Background())
+		v.stream.Store(s)
+		return s, nil
+	})
+	synctest.Wait()
+	return l
+}
+
+// wantCurrent checks that the learner has v0's state after a wait, and how many snapshots it needed.
+func (q *testFleet) wantCurrent(l *Learner, wait time.Duration, snapshots uint64) {
+	q.Helper()
+	time.Sleep(wait)
+	synctest.Wait()
+	got, want := l.View(), q.v0.state.View()
+	if got.Revision() != want.Revision() || got.Digest() != want.Digest() || l.Stats().Snapshots != snapshots {
+		q.Fatalf("revision %d, want %d; %+v, %+v", got.Revision(), want.Revision(), l.Stats(), l.Status())
+	}
+}
+
+func (q *testFleet) must(err error) {
+	q.Helper()
+	if err != nil {
+		q.Fatal(err)
+	}
+}
