@@ -18,7 +18,7 @@ ALL          := ./internal/node ./...
 SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|simfleet|archtest
 STATICCHECK  := build/tools/staticcheck
 
-.PHONY: help build $(PLATFORMS) test race lint vet e2e page bench-page screenshots demo demo-check bench bench-provision sim fuzz figures docs clean vuln packages package-windows package-macos lint-packages test-packages
+.PHONY: help build $(PLATFORMS) test race lint vet e2e page bench-page screenshots demo demo-check bench sim fuzz figures docs clean vuln packages package-windows package-macos lint-packages test-packages
 
 help: ## list the targets
 	@grep -hE '^[a-z][a-z0-9-]*:.*## ' $(MAKEFILE_LIST) | sort | awk 'BEGIN {FS = ":.*## "}; {printf "  make %-15s %s\n", $$1, $$2}'
@@ -120,11 +120,8 @@ fuzz: ## run each fuzz target for FUZZTIME
 	$(RUN) fuzz -time $(FUZZTIME) ./internal/...
 	go build -o build/tools/runner ./test/runner && cd installer && ../build/tools/runner fuzz -time $(FUZZTIME) ./internal/linuxpkg ./macpkg ./msipkg
 
-figures: build/pace-node ## measure against the goals, and write docs/figures.md (fourteen minutes)
-	go run ./test/figures -binary build/pace-node -out docs/figures.md
-
-bench-provision: build/pace-node ## measure provisioning, and update docs/figures.md (six minutes)
-	go run ./test/figures -binary build/pace-node -only '^prov-' -out docs/figures.md
+figures: build/pace-node ## measure speed and size; BEFORE=DIR compares with a checkout, ONLY=REGEXP selects rows (needs root)
+	@go run ./test/figures -before '$(BEFORE)' -only '$(value ONLY)' | tee build/figures.md
 
 DOCS := ./internal/cli ./internal/api ./docs/schema ./packaging/monitoring
 docs: ## regenerate the list of metrics, the completions and the schemas

@@ -26,7 +26,8 @@ const (
 
 // inspect checks a state at three widths, light and dark. To save time, axe sees all six only in `make screenshots`.
 func inspect(b *browser.Tab, state string, pictures bool) {
-	for size, width := range map[string]int64{"desktop": browser.Desktop, "tablet": browser.Tablet, "phone": browser.Phone} {
+	widths := map[string]int64{"desktop": browser.Desktop, "tablet": browser.Tablet, "phone": browser.Phone}
+	for size, width := range widths {
 		for _, scheme := range []string{"light", "dark"} {
 			view := size + "-" + scheme
 			name := strings.TrimSuffix(strings.TrimPrefix(state+"-"+view, "-"), "-light")

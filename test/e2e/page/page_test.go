@@ -181,10 +181,11 @@ func TestPageRefusesOtherSitesAndMachines(t *testing.T) {
 		t.Error("the content policy allows markup from text")
 	}
 	// The other site fails even if it knows the session's token.
+	token := browser.Eval[string](b, "sessionStorage.token")
 	requests := fmt.Sprintf(`Promise.allSettled([
 		fetch('%[1]sapi/state'),
 		fetch('%[1]sapi/actions/pause', {method: 'POST', body: '{}', headers: {Authorization: 'Bearer %[2]s'}}),
-	]).then((all) => all.filter((r) => r.value?.ok).length)`, pageAddress, browser.Eval[string](b, "sessionStorage.token"))
+	]).then((all) => all.filter((r) => r.value?.ok).length)`, pageAddress, token)
 	if got := browser.Eval[int](b, requests); got != 2 {
 		t.Fatalf("control: %d of the page's own 2 requests succeeded", got)
 	}

@@ -1,0 +1,100 @@
+//go:build linux
+
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"pace-node/test/lab"
+)
+
+// checkout is one version of the source code, with its built binary. Nothing is written into it.
+type checkout struct{ dir, commit string }
+
+// openCheckouts ignores empty names.
+func openCheckouts(dirs ...string) (checkouts []*checkout, err error) {
+	for _, dir := range dirs {
+		if dir == "" {
+			continue
+		}
+		c := &checkout{}
+		if c.dir, err = filepath.Abs(dir); err != nil {
+			return nil, err
+		}
+		if _, err := os.Stat(c.binary()); err != nil {
+			return nil, fmt.Errorf("%w; run: make -C %s build/pace-node", err, dir)
+		}
+		commit, _ := exec.Command("git", "-C", dir, "rev-parse", "--short", "HEAD").Output()
+		c.commit = strings.TrimSpace(string(commit))
+		checkouts = append(checkouts, c)
+	}
+	return checkouts, nil
+}
+
+func (c *checkout) binary() string { return c.dir + "/build/pace-node" }
+
+func (c *checkout) has(path string) bool {
+	_, err := os.Stat(filepath.Join(c.dir, path))
+	return err == nil
+}
+
+// overlay maps source files to their replacements, for go build.
+type overlay map[string]string
+
+// patch replaces a regular expression in a package's files, and reports whether it matched.
+func (r *run) patch(files overlay, pkg, pattern, replacement string) (matched bool) {
+	expression := regexp.MustCompile(pattern)
+	paths, _ := filepath.Glob(filepath.Join(r.dir, pkg, "*.go"))
+	for _, path := range paths {
+		source, err := os.ReadFile(path)
+		lab.Check(r, err)
+		if expression.Match(source) {
+			patched := expression.ReplaceAllString(string(source), replacement)
+			files[path], matched = lab.WriteFile(r, lab.TempDir(r)+"/patched.go", patched), true
+		}
+	}
+	return matched
+}
+
+// compile runs a go command in the checkout, and returns the program that it wrote.
+func (r *run) compile(files overlay, pkg string, command ...string) string {
+	dir := lab.TempDir(r)
+	config, err := json.Marshal(map[string]overlay{"Replace": files})
+	lab.Check(r, err)
+
+	cmd := exec.Command("go", append(command, "-trimpath", "-ldflags=-s -w", "-o", dir+"/program",
+		"-overlay", lab.WriteFile(r, dir+"/overlay.json", string(config)), pkg)...)
+	cmd.Dir, cmd.Env = r.dir, append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		r.Fatalf("%s: %v\n%s", cmd, err, out)
+	}
+	return dir + "/program"
+}
+
+func (r *run) compileCrowd() string {
+	const pkg = "./test/figures/crowd"
+	files := overlay{}
+	if !r.has(pkg) {
+		files[filepath.Join(r.dir, pkg, "main.go")] = lab.Source("test/figures/testdata/crowd.go")
+	}
+	return r.compile(files, pkg, "build")
+}
+
+// compileBenchmark builds BenchmarkLearners. It raises the limit on members, to measure beyond it.
+func (r *run) compileBenchmark() string {
+	pkg, files := "./internal/sim/scale", overlay{}
+	if !r.has(pkg) {
+		pkg = "./internal/node" // Old checkouts have it here, with other sizes.
+	}
+	r.patch(files, pkg, `100, 300, 1000, fleet.MaxMembers - 1`, "1000, 5000, fleet.MaxMembers - 1")
+	if !r.patch(files, "internal/fleet", `\bMaxMembers\s*= [\d_]+`, "MaxMembers = 10001") {
+		r.Fatalf("cannot find fleet.MaxMembers")
+	}
+	return r.compile(files, pkg, "test", "-c", "-vet=off")
+}

@@ -1,0 +1,155 @@
+//go:build linux
+
+package main
+
+import (
+	"crypto/rand"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"pace-node/test/lab"
+)
+
+// The measurements in this file use one process for the leader, and one for all other machines.
+
+// joinCrowd starts the crowd program with its state in dir, and waits until all its machines have joined.
+func (r *run) joinCrowd(program string, leader *lab.Node, dir string, count int) (pid int) {
+	leader.Run("--enroll-auto-approve=1h")
+	cmd := lab.Command(program, "-dir", dir, "-seed", leader.Endpoint, "-count", strconv.Itoa(count))
+	cmd.Stderr = os.Stderr
+	leader.Host.Background(cmd)
+
+	r.awaitMetric(leader, learnerCount, count, 100*time.Millisecond)
+	leader.AwaitFleet("hears from all machines", func(f lab.Fleet) bool {
+		return !slices.ContainsFunc(f.Members, func(m lab.Member) bool { return !m.Arrived })
+	})
+	return cmd.Process.Pid
+}
+
+// awaitCalm waits a while for a busy process, so that earlier work does not count for the next row.
+func (r *run) awaitCalm(pid int) {
+	for range r.size(15, 0) {
+		before := lab.UsageOf(r, pid).CPU
+		time.Sleep(time.Second)
+		if lab.UsageOf(r, pid).CPU-before < 700*time.Millisecond {
+			return
+		}
+	}
+}
+
+// crowd lets machines join from one address, and then provisions them. The largest fleet is also watched when idle.
+func crowd(size int) measurement {
+	join, provision := fmt.Sprint("one-address-", size), fmt.Sprint("provision-", size)
+	provisionRows := []row{
+		{provision + "-time", seconds, 0},
+		{provision + "-leader-cpu", milliseconds, 3},
+		{provision + "-machine-cpu", milliseconds, 3},
+	}
+	var watchRows []row
+	if size == 1000 {
+		watchRows = idleRows("leader-of-1000", 1, 0, 0)
+	}
+
+	rows := slices.Concat([]row{{join, seconds, 20}}, provisionRows, watchRows)
+	return measurement{rows: rows, rounds: 1, measure: func(r *run) {
+		count, program := r.size(size, 4), r.compileCrowd()
+		host, dir := lab.NewHost(r), lab.TempDir(r)
+		host.Mount("tmpfs", dir, "mode=0700") // Real machines do not share one disk.
+		leader := r.node(host, "alder", r.helperFlag(host), "--provision-workers=32", "--provision-mode=never").Start()
+		leader.Retry("rollout", "pause")
+
+		var pid int
+		r.time(join, func() { pid = r.joinCrowd(program, leader, dir, count) })
+		if slices.ContainsFunc(provisionRows, r.wants) {
+			r.awaitCalm(pid)
+			r.provision(provision, leader, pid, count)
+		}
+		if slices.ContainsFunc(watchRows, r.wants) {
+			r.watch(20*time.Second, map[string]*lab.Node{"leader-of-1000": leader})
+		}
+	}}
+}
+
+// provision resumes the queue, and records the time and both sides' CPU time for each machine.
+func (r *run) provision(name string, leader *lab.Node, crowdPID, count int) {
+	leaderBefore, crowdBefore := lab.UsageOf(r, leader.PID()).CPU, lab.UsageOf(r, crowdPID).CPU
+	r.time(name+"-time", func() {
+		leader.Run("rollout", "resume")
+		r.awaitMetric(leader, "pace_provision_provisioned_total", count, time.Duration(count)*time.Millisecond/4)
+	})
+	r.add(name+"-leader-cpu", float64(lab.UsageOf(r, leader.PID()).CPU-leaderBefore)/float64(count))
+	r.add(name+"-machine-cpu", float64(lab.UsageOf(r, crowdPID).CPU-crowdBefore)/float64(count))
+}
+
+// rollout pushes a bundle of 1 MiB to 200 machines, which all run a real script on one disk.
+var rollout = measurement{
+	rows: []row{
+		{"rollout-time", seconds, 0}, {"rollout-leader-memory", megabytes, 0}, {"rollout-disk-limit", seconds, 0},
+	},
+	rounds: 1,
+	measure: func(r *run) {
+		count, host := r.size(200, 3), lab.NewHost(r)
+		leader := r.node(host, "alder").Start()
+		pid := r.joinCrowd(r.compileCrowd(), leader, host.Dir, count-1)
+
+		key, site, data := host.Dir+"/key", lab.TempDir(r), make([]byte, 1<<20)
+		rand.Read(data)
+		lab.WriteFile(r, site+"/data", string(data))
+		lab.Script(r, site+"/apply", "test -s data")
+		host.Run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
+		leader.Run("trust", key+".pub")
+		for i := range count - 1 {
+			host.Run("cp", leader.Dir+"/trusted-keys", fmt.Sprint(host.Dir, "/m", i))
+		}
+
+		r.awaitCalm(pid)
+		r.time("rollout-time", func() {
+			leader.Run("push", site, "--key="+key)
+			leader.AwaitFleet("has rolled out the bundle", func(f lab.Fleet) bool {
+				return !slices.ContainsFunc(f.Members, func(m lab.Member) bool { return m.Bundle == "" })
+			})
+		})
+		r.add("rollout-leader-memory", float64(lab.UsageOf(r, leader.PID()).PeakMemory))
+		write := r.syncedWriter(data)
+		r.time("rollout-disk-limit", func() {
+			for range count {
+				lab.Check(r, write())
+			}
+		})
+	},
+}
+
+// stagger keeps the busy phases of two side-by-side benchmarks apart.
+var stagger sync.Mutex
+
+// learners runs BenchmarkLearners, whose learners only hold a session and read changes.
+func learners(count int) measurement {
+	name := fmt.Sprint("learners-", count)
+	rows := []row{{name + "-cpu", percent, 0}, {name + "-memory", kilobytes, 0}, {name + "-commit", milliseconds, 0}}
+	return measurement{rows: rows, rounds: 1, sideBySide: true, measure: func(r *run) {
+		program := r.compileBenchmark()
+		stagger.Lock()
+		time.AfterFunc(3*time.Second, stagger.Unlock)
+
+		out := lab.NewHost(r).Run(program, "-test.run=^$", fmt.Sprintf("-test.bench=^BenchmarkLearners$/^%d$", count),
+			"-test.benchtime=1x", fmt.Sprint("-test.short=", r.quick))
+		fields := strings.Fields(out)
+		metric := func(unit string) float64 {
+			at := slices.Index(fields, unit)
+			if at < 1 {
+				r.Fatalf("the benchmark did not report %s:\n%s", unit, out)
+			}
+			value, err := strconv.ParseFloat(fields[at-1], 64)
+			lab.Check(r, err)
+			return value
+		}
+		r.add(name+"-cpu", metric("core-%")/100)
+		r.add(name+"-memory", metric("heap-B/learner"))
+		r.add(name+"-commit", metric("ns/commit"))
+	}}
+}

@@ -1,0 +1,104 @@
+//go:build linux
+
+package main
+
+import (
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+)
+
+// unit converts recorded values for printing.
+type unit struct {
+	name string
+	size float64
+}
+
+var (
+	seconds      = unit{"s", 1e9}
+	milliseconds = unit{"ms", 1e6}
+	microseconds = unit{"µs", 1e3}
+	megabytes    = unit{"MB", 1e6}
+	kilobytes    = unit{"kB", 1e3}
+	percent      = unit{"% of a core", 0.01}
+	perSecond    = unit{"a second", 1}
+)
+
+// row is one line of the table. Less is always better.
+type row struct {
+	name string
+	unit unit
+	goal float64 // in the row's unit; 0 for none
+}
+
+// measurements returns everything that can be measured, the quick ones first.
+func measurements() []measurement {
+	return []measurement{
+		starting, joining, powerOn(30, 1), powerOn(100, 3), failover, idle, rollout,
+		crowd(100), crowd(400), crowd(1000), learners(1000), learners(5000), learners(10000),
+	}
+}
+
+func printHeader(out io.Writer, checkouts []*checkout) {
+	load, _ := os.ReadFile("/proc/loadavg")
+	fmt.Fprintf(out, "Measured on %s with %d cores, starting at a load of %.4s.\n\n",
+		time.Now().Format(time.DateOnly), runtime.NumCPU(), load)
+
+	cells := []string{"Row", "Unit", "At " + checkouts[0].commit, "Goal"}
+	if len(checkouts) == 2 {
+		cells = slices.Replace(cells, 2, 3, "Before, "+checkouts[0].commit, "After, "+checkouts[1].commit, "Ratio")
+	}
+	printCells(out, cells)
+	printCells(out, slices.Repeat([]string{"---"}, len(cells)))
+}
+
+// print prints each checkout's median and range, their ratio, and whether the last one meets the goal.
+func (r row) print(out io.Writer, runs []*run) {
+	cells := []string{r.name, r.unit.name}
+	var medians []float64
+	for _, run := range runs {
+		median, text := r.unit.summarize(run.values[r.name])
+		medians, cells = append(medians, median), append(cells, text)
+	}
+	if len(medians) == 2 {
+		cells = append(cells, fmt.Sprintf("%.2f", medians[1]/medians[0]))
+	}
+
+	goal := ""
+	if r.goal > 0 {
+		goal = fmt.Sprint("≤ ", r.goal)
+		if medians[len(medians)-1] > r.goal {
+			goal += ", **missed**"
+		}
+	}
+	printCells(out, append(cells, goal))
+}
+
+func (u unit) summarize(values []float64) (median float64, text string) {
+	n := len(values)
+	if n == 0 {
+		return math.NaN(), "**failed**"
+	}
+	slices.Sort(values)
+	median = (values[(n-1)/2] + values[n/2]) / 2 / u.size
+	if n == 1 {
+		return median, number(median)
+	}
+	return median, fmt.Sprintf("%s (%s–%s)", number(median), number(values[0]/u.size), number(values[n-1]/u.size))
+}
+
+func number(x float64) string {
+	if x >= 100 {
+		return fmt.Sprintf("%.0f", x)
+	}
+	return fmt.Sprintf("%.3g", x)
+}
+
+func printCells(out io.Writer, cells []string) {
+	fmt.Fprintln(out, "|", strings.Join(cells, " | "), "|")
+}

@@ -1,0 +1,53 @@
+// This is ../crowd for old checkouts that do not have it yet. It uses their API, so do not update it.
+package main
+
+import (
+	"crypto/rand"
+	"flag"
+	"fmt"
+	"log"
+	mathrand "math/rand/v2"
+	"os"
+	"path/filepath"
+
+	"pace-node/internal/config"
+	"pace-node/internal/node"
+)
+
+func main() {
+	dir := flag.String("dir", "", "the folder for the state directories m0, m1 and so on")
+	seed := flag.String("seed", "", "the leader's endpoint")
+	count := flag.Int("count", 1, "the number of nodes")
+	flag.Parse()
+
+	const starters = 8
+	for first := range starters {
+		go func() {
+			for i := first; i < *count; i += starters {
+				if err := start(*dir, fmt.Sprint("m", i), *seed); err != nil {
+					log.Fatal(err)
+				}
+			}
+		}()
+	}
+	select {}
+}
+
+func start(dir, name, seed string) error {
+	flags := []string{"--state-dir=" + filepath.Join(dir, name), "--name=" + name, "--fleet-seed=" + seed,
+		"--discovery=", "--discovery-loopback", "--admin-listen="}
+	settings, _, err := config.Parse(flags, os.LookupEnv, nil, nil)
+	if err != nil {
+		return err
+	}
+	settings.Listen, settings.ListenRaft = "127.0.0.1:0", "127.0.0.1:0"
+
+	_, err = node.Start(node.Config{
+		Settings: settings,
+		Network:  node.SystemNetwork{Loopback: true},
+		Entropy:  func(b []byte) { rand.Read(b) },
+		Random:   mathrand.Float64,
+		Facts:    func() map[string]any { return map[string]any{} },
+	})
+	return err
+}
