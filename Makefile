@@ -12,10 +12,8 @@ VERSION      ?= $(shell git describe --tags --always --dirty 2>/dev/null | sed '
 LDFLAGS      := -s -w -X pace-node/internal/version.Version=$(VERSION)
 PLATFORMS    := linux-amd64 linux-arm64 windows-amd64 windows-arm64 darwin-amd64 darwin-arm64
 RUN          := go run ./test/runner
-# Start the slowest package first, so that the others run beside it.
-ALL          := ./internal/node ./...
 # These packages start no goroutines, so the race detector has nothing to find in them.
-SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|simfleet|archtest
+SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|archtest
 STATICCHECK  := build/tools/staticcheck
 
 .PHONY: help build $(PLATFORMS) test race lint vet e2e page bench-page screenshots demo demo-check bench sim fuzz figures docs clean vuln packages package-windows package-macos lint-packages test-packages
@@ -50,12 +48,12 @@ $(PLATFORMS):
 		-o build/$@/pace-node$(if $(findstring windows,$@),.exe) ./cmd/pace-node
 
 test: ## run the tests that need no root
-	$(RUN) test -vet=off $(ALL)
+	$(RUN) test -vet=off ./...
 
 # With more than one processor, the race detector itself can crash in testing/synctest (golang/go#78156).
 # It finds races on one processor too.
 race: ## run the tests with the race detector (needs a C compiler)
-	CGO_ENABLED=1 $(RUN) test -vet=off -race -cpu 1 -timeout 30m ./internal/node \
+	CGO_ENABLED=1 $(RUN) test -vet=off -race -cpu 1 -timeout 30m \
 		$$(go list ./... | sed 's/^pace-node/./' | grep -vE '/($(SEQUENTIAL))$$')
 
 vet: ## go vet for every system
@@ -113,7 +111,7 @@ bench: ## run all benchmarks
 
 SEEDS ?= 50
 sim: ## simulate SEEDS random scenarios in virtual time
-	PACE_SIM_SEEDS=$(SEEDS) go test -count=1 -timeout 0 -run '^TestSim' ./internal/node
+	PACE_SIM_SEEDS=$(SEEDS) go test -count=1 -timeout 0 ./internal/sim/scenarios
 
 FUZZTIME ?= 30s
 fuzz: ## run each fuzz target for FUZZTIME

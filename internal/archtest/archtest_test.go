@@ -66,7 +66,7 @@ var only = []struct{ Import, By, Why string }{
 }
 
 // testsOnly are packages that the product never imports: the simulators, and what writes docs/schema.
-var testsOnly = []string{"internal/netsim", "internal/simfleet", "docs/schema", "internal/bundle/bundletest"}
+var testsOnly = []string{"internal/netsim", "internal/sim", "docs/schema", "internal/bundle/bundletest"}
 
 type pkg struct {
 	ImportPath                string

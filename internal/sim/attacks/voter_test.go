@@ -1,0 +1,149 @@
+package attacks
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"math"
+	"net"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pace-node/internal/formation"
+	"pace-node/internal/sim"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// lie replaces a voter for a while. It sends the pushes to followers, or calls everybody revoked if there are none.
+func lie(s *sim.Sim, voter *sim.Machine, d time.Duration, pushes [][]byte) {
+	s.Allow("own-key-revoked")
+	voter.Stop()
+	voter.Impersonate(d, func(verb wire.Verb, stream net.Conn) {
+		switch {
+		case verb == wire.VerbHello:
+			transport.WriteReply(stream, wire.StatusOK, sim.Hello(voter.ID(), voter.FleetID()))
+		case pushes == nil:
+			transport.WriteError(stream, wire.NewError(wire.CodeRevoked, "7", ""))
+		case verb == wire.VerbFollow:
+			transport.WriteReply(stream, wire.StatusOK, nil)
+			for _, push := range pushes {
+				transport.WriteReply(stream, wire.StatusPush, push)
+			}
+		}
+	})
+}
+
+// forgedState returns the pushes of m's state with a false revision and extra empty members.
+func forgedState(m *sim.Machine, revision uint64, extra int) (pushes [][]byte) {
+	const magicAndFormat, headerSize, members = 12, 52, `"members":[`
+	v := m.View()
+	field := func(r uint64) []byte { return fmt.Appendf(nil, `"revision":%d`, r) }
+	body := bytes.Replace(v.Snapshot()[headerSize:], field(v.Revision()), field(revision), 1)
+	body = bytes.Replace(body, []byte(members), []byte(members+strings.Repeat("{}, ", extra)), 1)
+	sum := sha256.Sum256(body)
+	state := binary.BigEndian.AppendUint64(v.Snapshot()[:magicAndFormat], uint64(len(body)))
+	state = slices.Concat(state, sum[:], body)
+
+	parts := slices.Collect(slices.Chunk(state, wire.SnapshotChunkSize))
+	chunk := wire.SnapshotChunk{Revision: revision, Count: uint32(len(parts)), Digest: sha256.Sum256(state)}
+	for i, part := range parts {
+		chunk.Index, chunk.Bytes = uint32(i), part
+		pushes = append(pushes, chunk.Append(nil))
+	}
+	return pushes
+}
+
+func TestRecoverUndoesAVotersLie(t *testing.T) {
+	for name, pushes := range map[string]func(*sim.Machine) [][]byte{
+		"revoked":  func(*sim.Machine) [][]byte { return nil },
+		"revision": func(m *sim.Machine) [][]byte { return forgedState(m, math.MaxUint64-1, 0) },
+		"term": func(m *sim.Machine) [][]byte {
+			beat := wire.Heartbeat{
+				Cluster: m.FleetID(), Term: math.MaxUint64, LeaderID: m.ID(), LeaderEndpoint: m.Endpoint(),
+			}
+			return [][]byte{beat.Append(nil)}
+		},
+	} {
+		sim.Sub(t, name, func(s *sim.Sim) {
+			leader, honest, liar := s.ThreeVoters()
+			// After a false revocation, one victim asks to join the other.
+			victims := []*sim.Machine{leader.AddLearner(), leader.AddLearner()}
+			s.Cut(sim.Around(leader, honest))
+			lie(s, liar, 90*time.Second, pushes(liar))
+			s.Heal()
+			s.Must(leader.Remove(liar))
+			time.Sleep(time.Minute)
+
+			for _, victim := range victims {
+				works := func() bool { return victim.Follows(leader)() && victim.TakesWorkFrom(leader)() }
+				s.Now(sim.Not(works))
+				s.Must(victim.Follow(leader, leader.Endpoint()))
+				s.Soon(works)
+				victim.Restart()
+				s.Soon(works, victim.Clears("own-key-revoked"))
+			}
+		})
+	}
+}
+
+func TestRecoverCannotUndoARealRemoval(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		leader, removed := s.Pair()
+		s.Must(leader.Remove(removed))
+		s.Soon(removed.Is(formation.Solitary))
+		s.Refused(removed.Follow(leader, leader.Endpoint()), "--reset-identity")
+	})
+}
+
+func TestOneVoterCannotRevokeTheOthers(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b, liar := s.ThreeVoters()
+		a.AddVoter().Stop() // Voters ask each other about their membership only while they have no leader.
+		lie(s, liar, time.Minute, nil)
+		s.Now(a.Is(formation.Voter), b.Is(formation.Voter))
+
+		s.Cut(sim.Between(a, b)) // Control: nobody contradicts the liar.
+		lie(s, liar, 2*time.Minute, nil)
+		s.Now(sim.Not(a.Is(formation.Voter)))
+	})
+}
+
+func TestFalselyRevokedVoterReturns(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		leader, _, _ := s.ThreeVoters()
+		victim, liar := leader.AddVoter(), leader.AddVoter()
+		s.Soon(sim.Agree(s.Machines...))
+		s.Cut(sim.Around(victim, liar))
+		lie(s, liar, 2*time.Minute, nil)
+		s.Heal()
+		s.Must(leader.Remove(liar))
+		s.Must(victim.Follow(leader, leader.Endpoint()))
+		s.Within(2*time.Minute, victim.VotesWith(leader))
+	})
+}
+
+func TestLearnerRefusesAMillionMembers(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		const revision = 1000
+		voter, learner := s.Pair()
+		pushes := forgedState(voter, revision, 1e6)
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		lie(s, voter, 5*time.Second, pushes)
+		runtime.ReadMemStats(&after)
+
+		// Receiving the state takes at least its 4 MiB. Decoding it once would take over 1,600 MiB.
+		if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib < 4 || mib > 800 {
+			s.Errorf("allocated %d MiB", mib)
+		}
+		s.Soon(learner.Follows(voter.Start()), learner.TakesWorkFrom(voter))
+
+		lie(s, voter, time.Minute, forgedState(voter, revision, 0)) // control
+		s.Equal(learner.View().Revision(), revision)
+	})
+}

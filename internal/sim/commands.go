@@ -1,0 +1,148 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/identity"
+	"pace-node/internal/wire"
+)
+
+// Admin is a machine's local administrator.
+var Admin = api.Peer{Local: true}
+
+// Do sends a request as m's administrator.
+func (m *Machine) Do(r wire.ClusterRequest) error {
+	_, err := m.API().Cluster(m.sim.Context(), Admin, r)
+	return err
+}
+
+// doOnLeader is Do, but follows redirects and waits for elections, as pacectl does.
+func (m *Machine) doOnLeader(r wire.ClusterRequest) error {
+	for start := time.Now(); ; time.Sleep(50 * time.Millisecond) {
+		err := m.Do(r)
+		refusal, ok := errors.AsType[*wire.Error](err)
+		if !ok || refusal.Code != wire.CodeNotLeader || time.Since(start) > 10*time.Second {
+			return err
+		}
+		for _, other := range m.sim.Running() {
+			if other.Endpoint() == refusal.Text {
+				m = other
+			}
+		}
+	}
+}
+
+// Write commits a small change: it sets the limit of join requests per address. Written reads it.
+func (m *Machine) Write(value int) error {
+	return m.Do(wire.ClusterRequest{Op: "set", Name: fleet.SettingPerSource, Value: strconv.Itoa(value)})
+}
+
+// Written returns the value of the last Write that m has applied.
+func (m *Machine) Written() int { return m.View().Number(fleet.SettingPerSource) }
+
+// Control changes m's list of join requests.
+func (m *Machine) Control(c wire.EnrollControl) error {
+	_, err := m.API().EnrollControl(m.sim.Context(), Admin, c)
+	return err
+}
+
+// Approve approves a join request.
+func (m *Machine) Approve(joiner *Machine) error {
+	member := wire.AppendControlMember(nil, joiner.ID(), joiner.Key())
+	return m.Control(wire.EnrollControl{Op: wire.ControlApprove, Argument: member})
+}
+
+// Reject rejects the join requests under an id.
+func (m *Machine) Reject(id string) error {
+	return m.Control(wire.EnrollControl{Op: wire.ControlReject, Argument: []byte(id)})
+}
+
+// AutoApprove approves all join requests for a while.
+func (m *Machine) AutoApprove(d time.Duration) error {
+	return m.Control(wire.EnrollControl{Op: wire.ControlWindow, Argument: fmt.Append(nil, int(d.Seconds()))})
+}
+
+// PreApprove approves an id and a key in advance. If the id is a member's, it replaces that member's key.
+func (m *Machine) PreApprove(id string, key identity.PublicKey) error {
+	return m.Do(wire.ClusterRequest{Op: "admit-learner", ID: id, Key: key.String()})
+}
+
+// Promote starts the promotion of a learner.
+func (m *Machine) Promote(learner *Machine) error {
+	return m.doOnLeader(wire.ClusterRequest{Op: "admit", ID: learner.ID(), Endpoint: learner.RaftEndpoint()})
+}
+
+// Demote makes a voter a learner.
+func (m *Machine) Demote(voter *Machine) error {
+	return m.doOnLeader(wire.ClusterRequest{Op: "admit-learner", ID: voter.ID()})
+}
+
+// Remove removes a member and revokes its key.
+func (m *Machine) Remove(member *Machine) error {
+	m.sim.Allow("own-key-revoked")
+	return m.doOnLeader(wire.ClusterRequest{Op: "forget", ID: member.ID()})
+}
+
+// Leave is pacectl leave.
+func (m *Machine) Leave() error { return m.Do(wire.ClusterRequest{Op: "leave"}) }
+
+// ForceLeave is pacectl leave --force.
+func (m *Machine) ForceLeave() error { return m.Do(wire.ClusterRequest{Op: "leave", Force: true}) }
+
+// Recover is pacectl recover.
+func (m *Machine) Recover() error {
+	m.sim.Allow("fleet-recovered-elsewhere")
+	return m.Do(wire.ClusterRequest{Op: "recover", ID: m.FleetID()})
+}
+
+// Follow is pacectl recover --follow. The endpoint may be empty.
+func (m *Machine) Follow(leader *Machine, endpoint string) error {
+	return m.Do(wire.ClusterRequest{Op: "accept", Key: leader.Key().String(), Endpoint: endpoint})
+}
+
+// Queue runs an operation of the provisioning queue. The id may be empty.
+func (m *Machine) Queue(op, id string) error {
+	_, err := m.API().Queue(m.sim.Context(), Admin, wire.QueueRequest{Op: op, ID: id})
+	return err
+}
+
+// Enroll waits for a join request, approves it, and waits until the joiner follows m.
+func (m *Machine) Enroll(joiner *Machine) *Machine {
+	m.sim.Helper()
+	m.sim.Soon(joiner.WaitsAt(m))
+	m.sim.Must(m.Approve(joiner))
+	m.sim.Soon(joiner.Follows(m))
+	return joiner
+}
+
+// MakeVoter promotes a learner and waits until it votes.
+func (m *Machine) MakeVoter(learner *Machine) *Machine {
+	m.sim.Helper()
+	m.sim.Must(m.Promote(learner))
+	m.sim.Within(15*time.Second, learner.VotesWith(m))
+	return learner
+}
+
+// AddLearner starts a machine and makes it a learner in m's fleet.
+func (m *Machine) AddLearner(options ...Option) *Machine {
+	m.sim.Helper()
+	return m.Enroll(m.sim.Start(options...))
+}
+
+// AddVoter starts a machine and makes it a voter in m's fleet.
+func (m *Machine) AddVoter(options ...Option) *Machine {
+	m.sim.Helper()
+	return m.MakeVoter(m.AddLearner(options...))
+}
+
+// HandOver transfers leadership and waits until the voter has it.
+func (m *Machine) HandOver(voter *Machine) {
+	m.sim.Helper()
+	m.sim.Must(m.Do(wire.ClusterRequest{Op: "transfer", ID: voter.ID()}))
+	m.sim.Within(10*time.Second, voter.Leads, m.LedBy(voter))
+}

@@ -1,0 +1,83 @@
+package sim
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"pace-node/internal/identity"
+	"pace-node/internal/statedir"
+)
+
+// Disk is the content of a state directory, by slash-separated path.
+type Disk map[string][]byte
+
+// Disk copies m's state directory.
+func (m *Machine) Disk() Disk {
+	disk, dir := Disk{}, os.DirFS(m.Dir)
+	m.sim.Must(fs.WalkDir(dir, ".", func(name string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.Type().IsRegular() {
+			disk[name], err = fs.ReadFile(dir, name)
+		}
+		return err
+	}))
+	return disk
+}
+
+// SetDisk replaces the state directory of a stopped machine.
+func (m *Machine) SetDisk(disk Disk) *Machine {
+	m.sim.Must(os.RemoveAll(m.Dir))
+	for name, content := range disk {
+		m.sim.WriteFile(m.Path(name), string(content))
+	}
+	return m
+}
+
+// Image stops the node, copies its state directory, and starts it again.
+func (m *Machine) Image() Disk {
+	m.Stop()
+	defer m.Start()
+	return m.Disk()
+}
+
+// Path returns the path of a file in m's state directory.
+func (m *Machine) Path(name string) string { return filepath.Join(m.Dir, name) }
+
+// Archived returns the names of what m has archived of a fleet.
+func (m *Machine) Archived(fleetID string) string {
+	paths, _ := fs.Glob(os.DirFS(m.Path(statedir.ArchiveDir)), fleetID+"*/*")
+	return strings.Join(paths, " ")
+}
+
+// Manifest returns the manifest of m's configuration, or "" if it has none.
+func (m *Machine) Manifest() string {
+	content, _ := os.ReadFile(m.Path("provisioned/current/manifest.json"))
+	return string(content)
+}
+
+// PrivateKey reads m's key from its disk.
+func (m *Machine) PrivateKey() identity.PrivateKey {
+	_, key, err := statedir.PeekKey(m.Dir)
+	m.sim.Must(err)
+	return key
+}
+
+// WriteFile writes a private file and returns its path.
+func (s *Sim) WriteFile(name, content string) string {
+	s.Must(os.MkdirAll(filepath.Dir(name), 0o700))
+	s.Must(os.WriteFile(name, []byte(content), 0o600))
+	return name
+}
+
+// TempFile writes a temporary file and returns its path.
+func (s *Sim) TempFile(content string) string {
+	return s.WriteFile(filepath.Join(s.TempDir(), "file"), content)
+}
+
+// Script is TempFile for an executable file.
+func (s *Sim) Script(content string) string {
+	name := s.TempFile(content)
+	s.Must(os.Chmod(name, 0o700))
+	return name
+}

@@ -1,0 +1,96 @@
+package sim
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"strings"
+	"syscall"
+
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// Addr returns the address of the i-th machine. Use numbers from 100 for other addresses on the network.
+func Addr(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 77, byte(i / 250), byte(i%250 + 1)}) }
+
+// Endpoints returns the default endpoints at an address.
+func Endpoints(addr netip.Addr) wire.Endpoints {
+	return wire.Endpoints{FC: netip.AddrPortFrom(addr, 6674).String(), Raft: netip.AddrPortFrom(addr, 6680).String()}
+}
+
+// Endpoint returns where m accepts sessions.
+func (m *Machine) Endpoint() string { return Endpoints(m.Addr).FC }
+
+// RaftEndpoint returns where m opens its consensus port.
+func (m *Machine) RaftEndpoint() string { return Endpoints(m.Addr).Raft }
+
+// ConsensusPortOpen checks that m's consensus port accepts connections.
+func (m *Machine) ConsensusPortOpen() bool {
+	conn, err := m.sim.TCP.Dialer(Addr(99))(m.sim.Context(), "tcp", m.RaftEndpoint())
+	if err == nil {
+		conn.Close()
+	}
+	return err == nil
+}
+
+// A Partition reports whether traffic between two addresses is dropped.
+// Pass it to Sim.Cut, or to the Partition method of only UDP or TCP. Each call replaces the previous partition.
+type Partition = func(a, b netip.Addr) bool
+
+// Everywhere separates all machines.
+func Everywhere(a, b netip.Addr) bool { return a != b }
+
+// Around separates a group of machines from all others.
+func Around(group ...*Machine) Partition {
+	inside := addresses(group)
+	return func(a, b netip.Addr) bool { return inside[a] != inside[b] }
+}
+
+// Between separates one machine from some others.
+func Between(m *Machine, others ...*Machine) Partition {
+	one, rest := m.Addr, addresses(others)
+	return func(a, b netip.Addr) bool { return a == one && rest[b] || b == one && rest[a] }
+}
+
+func addresses(machines []*Machine) map[netip.Addr]bool {
+	set := map[netip.Addr]bool{}
+	for _, m := range machines {
+		set[m.Addr] = true
+	}
+	return set
+}
+
+// Cut partitions both UDP and TCP.
+func (s *Sim) Cut(p Partition) {
+	s.Allow("consensus-leader-silent")
+	s.UDP.Partition(p)
+	s.TCP.Partition(p)
+}
+
+// Heal ends all partitions.
+func (s *Sim) Heal() { s.Cut(nil) }
+
+// network implements node.Network for one start of a machine.
+type network struct {
+	m    *Machine
+	addr netip.Addr
+}
+
+func (n network) Datagrams(c transport.DatagramConfig) (transport.DatagramPort, error) {
+	n.m.Port = n.m.sim.UDP.Attach(n.addr, c.Listen.Port())
+	return n.m.Port, nil
+}
+
+func (n network) Listen(port string) (net.Listener, error) {
+	return n.m.sim.TCP.Listen(netip.MustParseAddrPort(n.addr.String() + port))
+}
+
+func (n network) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	if !n.m.Running() || n.m.sim.ConsensusBlocked.Load() && strings.HasSuffix(addr, ":6680") {
+		return nil, syscall.ECONNREFUSED
+	}
+	return n.m.sim.TCP.Dialer(n.addr)(ctx, network, addr)
+}
+
+func (n network) Address(transport.DatagramPort) (netip.Addr, bool) { return n.addr, true }

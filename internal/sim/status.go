@@ -1,0 +1,129 @@
+package sim
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing/synctest"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/wire"
+)
+
+// Decode decodes the JSON answer to a request.
+func Decode[T any](answer []byte, err error) (T, error) {
+	var doc T
+	if err == nil {
+		err = json.Unmarshal(answer, &doc)
+	}
+	return doc, err
+}
+
+// Document fetches a status document as m's administrator.
+func Document[T any](m *Machine, r wire.StatusRequest) T {
+	m.sim.Helper()
+	doc, err := Decode[T](m.API().Status(m.sim.Context(), Admin, r))
+	m.sim.Must(err)
+	return doc
+}
+
+// Status returns what pacectl node shows.
+func (m *Machine) Status() api.NodeStatus {
+	return Document[api.NodeStatus](m, wire.StatusRequest{What: "node"})
+}
+
+// Fleet returns what pacectl status shows.
+func (m *Machine) Fleet() api.ClusterStatus {
+	return Document[api.ClusterStatus](m, wire.StatusRequest{What: "cluster"})
+}
+
+// FleetID returns the id of m's fleet.
+func (m *Machine) FleetID() string { return m.View().Cluster() }
+
+// StatusOf returns how m shows a member.
+func (m *Machine) StatusOf(member *Machine) api.MemberStatus {
+	return find(m.Fleet().Members, func(s api.MemberStatus) bool { return s.ID == member.ID() })
+}
+
+// Entry returns a member's entry in m's state.
+func (m *Machine) Entry(member *Machine) fleet.Member {
+	entry, _ := m.View().Member(member.ID())
+	return entry
+}
+
+// Requests returns m's list of join requests. It is empty unless m leads.
+func (m *Machine) Requests() api.EnrollList {
+	request := wire.EnrollControl{Op: wire.ControlList}
+	list, _ := Decode[api.EnrollList](m.API().EnrollControl(m.sim.Context(), Admin, request))
+	return list
+}
+
+// RequestOf returns the joiner's entry in m's list of join requests.
+func (m *Machine) RequestOf(joiner *Machine) api.EnrollRow {
+	id, key := joiner.ID(), joiner.Key().String()
+	return find(m.Requests().Rows, func(r api.EnrollRow) bool { return r.ID == id && r.Key == key })
+}
+
+// QueueList returns the provisioning queue as m shows it.
+func (m *Machine) QueueList() api.QueueList {
+	list, err := Decode[api.QueueList](m.API().Queue(m.sim.Context(), Admin, wire.QueueRequest{Op: "list"}))
+	m.sim.Must(err)
+	return list
+}
+
+// QueueEntry returns a member's entry in QueueList.
+func (m *Machine) QueueEntry(member *Machine) api.QueueEntry {
+	return find(m.QueueList().Entries, func(e api.QueueEntry) bool { return e.ID == member.ID() })
+}
+
+// Query returns whether m wants to be provisioned.
+func (m *Machine) Query() wire.QueryAnswer {
+	answer, err := m.API().Query(m.sim.Context(), Admin)
+	m.sim.Must(err)
+	return answer
+}
+
+// Summary returns what m announces about its fleet.
+func (m *Machine) Summary() wire.Summary {
+	answer, err := m.API().FleetSummary(m.sim.Context(), Admin, [32]byte{})
+	m.sim.Must(err)
+	return answer.Summary
+}
+
+// MetricsPage returns m's /metrics.
+func (m *Machine) MetricsPage() string {
+	w := httptest.NewRecorder()
+	m.Metrics().Handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+	return w.Body.String()
+}
+
+// Metric returns the value of a series, which is named with its labels.
+func (m *Machine) Metric(series string) (value float64) {
+	m.sim.Helper()
+	_, rest, _ := strings.Cut(m.MetricsPage(), "\n"+series+" ")
+	if _, err := fmt.Sscan(rest, &value); err != nil {
+		m.sim.Fatalf("%s has no series %s", m.Name, series)
+	}
+	return value
+}
+
+// Increase returns by how much a metric grows while f runs.
+func (m *Machine) Increase(series string, f func()) float64 {
+	m.sim.Helper()
+	before := m.Metric(series)
+	f()
+	synctest.Wait()
+	return m.Metric(series) - before
+}
+
+// find returns the first match, or the zero value.
+func find[T any](list []T, match func(T) bool) (found T) {
+	if i := slices.IndexFunc(list, match); i >= 0 {
+		return list[i]
+	}
+	return found
+}
