@@ -26,7 +26,7 @@ func main() {
 }
 
 func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
-	env := cli.Env{Host: h, Stdin: os.Stdin, Stdout: stdout, Stderr: stderr, Failpoint: crashPoint()}
+	env := cli.Env{Host: h, Stdin: os.Stdin, Stdout: stdout, Stderr: stderr, Failpoint: failpoints()}
 	if strings.TrimSuffix(strings.ToLower(filepath.Base(argv[0])), ".exe") == "pacectl" {
 		env.Terminal = machine.ThisTerminal()
 		return interruptible(func(ctx context.Context) int { return cli.Run(ctx, env, argv[1:]) })

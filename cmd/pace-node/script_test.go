@@ -33,15 +33,9 @@ import (
 	"pace-node/internal/statedir"
 )
 
-// The scripts in testdata/script type what an operator types, against real nodes that talk over loopback only. Their expected
-// text is what the manual promises, not what was once printed.
-
 const (
-	awaitLimit = 90 * time.Second       // a step takes well under a second on an idle machine
-	awaitFirst = 20 * time.Millisecond  // between two looks, doubling
-	awaitMost  = 200 * time.Millisecond // at most
-	endLimit   = 45 * time.Second       // a stop lets a provisioning cycle come to a stage's end, 10 s at most, and then the disk takes its time
-	firstPort  = 20000                  // below what kernels hand to outgoing connections
+	awaitLimit = 90 * time.Second // generous, for a busy machine
+	firstPort  = 20000            // below the kernel's ephemeral ports
 	lastPort   = 32000
 )
 
@@ -57,10 +51,10 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"pace-node": command, "pacectl": command, "person": person})
 }
 
-// formats is the folder of frozen state directories; scripts run in others. docs is the folder of the written pages, and
-// goHelper the built example of it.
+// Absolute paths, because scripts run in other folders.
 var formats, docs, goHelper string
 
+// TestScripts runs the commands in testdata/script against real nodes on loopback.
 func TestScripts(t *testing.T) {
 	var err error
 	if formats, err = filepath.Abs(filepath.Join("testdata", "format-1")); err != nil {
@@ -70,7 +64,8 @@ func TestScripts(t *testing.T) {
 		t.Fatal(err)
 	}
 	goHelper = filepath.Join(t.TempDir(), "helper")
-	if out, err := exec.Command("go", "build", "-o", goHelper, "pace-node/docs/examples/helper-go").CombinedOutput(); err != nil {
+	build := exec.Command("go", "build", "-o", goHelper, "pace-node/docs/examples/helper-go")
+	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	testscript.Run(t, testscript.Params{
@@ -82,22 +77,37 @@ func TestScripts(t *testing.T) {
 			env.Setenv("GOHELPER", goHelper)
 			env.Setenv("PACE_STATE_DIR", filepath.Join(env.WorkDir, "none")) // never this machine's own node
 			if env.Getenv("GORACE") == "" {
-				env.Setenv("GORACE", "atexit_sleep_ms=10") // else each command waits for a second under the race detector
+				env.Setenv("GORACE", "atexit_sleep_ms=10") // the default is one second
 			}
 			env.Values[nodesKey{}] = map[string]*process{}
 			return err
 		},
-		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
-			"sshkey": func(ts *testscript.TestScript, _ bool, args []string) { // writes FILE and FILE.pub
-				key := bundletest.NewKey(t)
-				for _, suffix := range []string{"", ".pub"} {
-					ts.Check(os.WriteFile(ts.MkAbs(args[0]+suffix), []byte(ts.ReadFile(key.File+suffix)), 0o600))
-				}
-			},
-			"start": start, "again": again, "term": term, "at": at, "exits": exits, "answers": answers, "await": await, "capture": capture, "prints": prints, "onejson": oneJSON, "mode": mode, "frozen": frozen, "conforms": conforms,
-		},
+		Cmds:               commands(t),
 		RequireUniqueNames: true,
 	})
+}
+
+func commands(t *testing.T) map[string]func(*testscript.TestScript, bool, []string) {
+	sshKey := func(ts *testscript.TestScript, args []string) { // writes FILE and FILE.pub
+		key := bundletest.NewKey(t)
+		for _, suffix := range []string{"", ".pub"} {
+			ts.Check(os.WriteFile(ts.MkAbs(args[0]+suffix), []byte(ts.ReadFile(key.File+suffix)), 0o600))
+		}
+	}
+	all := map[string]func(*testscript.TestScript, bool, []string){}
+	for name, command := range map[string]func(*testscript.TestScript, []string){
+		"start": start, "again": again, "term": term, "at": at, "exits": exits, "answers": answers, "await": await,
+		"capture": capture, "prints": prints, "onejson": oneJSON, "mode": mode, "conforms": conforms, "sshkey": sshKey,
+		"frozen": frozen,
+	} {
+		all[name] = func(ts *testscript.TestScript, negated bool, args []string) {
+			if negated {
+				ts.Fatalf("%s cannot be negated", name)
+			}
+			command(ts, args)
+		}
+	}
+	return all
 }
 
 type nodesKey struct{}
@@ -115,7 +125,7 @@ var ports struct {
 	next int
 }
 
-// freePort hands out each port once, and only one that nothing holds.
+// freePort returns an unused port, and never the same one twice.
 func freePort() (int, error) {
 	ports.Lock()
 	defer ports.Unlock()
@@ -142,13 +152,9 @@ func freePort() (int, error) {
 	return 0, errors.New("no port is free")
 }
 
-// start runs a node in the background and returns when it answers: start NAME [flags]. It sets $NAME_AT to its 0xFC
-// endpoint, $NAME_ADMIN to that of metrics and health, and turns the verbs to it. Only what is given here decides where
-// it finds others: beacons go to 127.255.255.255, to the port that this script alone uses.
-func start(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) < 1 {
-		ts.Fatalf("usage: start name [flags]")
-	}
+// start NAME [FLAGS] runs a node, sets $NAME_AT, $NAME_RAFT and $NAME_ADMIN, and directs commands to it.
+// Each script has its own beacon port on loopback.
+func start(ts *testscript.TestScript, args []string) {
 	name, upper := args[0], strings.ToUpper(args[0])
 	var endpoint [3]string
 	for i := range endpoint {
@@ -160,21 +166,19 @@ func start(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Setenv(upper+"_RAFT", endpoint[1])
 	ts.Setenv(upper+"_ADMIN", endpoint[2])
 	given := []string{
-		"--state-dir=" + ts.MkAbs(name), "--name=" + name, "--listen=" + endpoint[0], "--listen-raft=" + endpoint[1], "--admin-listen=" + endpoint[2],
+		"--state-dir=" + ts.MkAbs(name), "--name=" + name,
+		"--listen=" + endpoint[0], "--listen-raft=" + endpoint[1], "--admin-listen=" + endpoint[2],
 		"--discovery=:" + ts.Getenv("BEACONS"), "--discovery-loopback",
 	}
-	for _, flag := range args[1:] { // what the script gives wins
+	for _, flag := range args[1:] { // The script's flags override these.
 		option, _, _ := strings.Cut(flag, "=")
 		given = slices.DeleteFunc(given, func(g string) bool { return strings.HasPrefix(g, option+"=") })
 	}
 	launch(ts, name, append(given, args[1:]...))
 }
 
-// again starts a node that was ended, with the same flags: again NAME.
-func again(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) != 1 {
-		ts.Fatalf("usage: again name")
-	}
+// again NAME restarts a stopped node with the same flags.
+func again(ts *testscript.TestScript, args []string) {
 	p := nodes(ts)[args[0]]
 	if p == nil || p.running() {
 		ts.Fatalf("%s was not started and ended", args[0])
@@ -198,13 +202,16 @@ func (p *process) running() bool {
 func launch(ts *testscript.TestScript, name string, args []string) {
 	all := nodes(ts)
 	if p := all[name]; p != nil && p.running() {
-		ts.Fatalf("%s runs already", name)
+		ts.Fatalf("%s is already running", name)
 	}
 	binary, err := exec.LookPath("pace-node")
 	ts.Check(err)
 	p := &process{args: args, cmd: exec.Command(binary, args...), errs: &bytes.Buffer{}, done: make(chan struct{})}
 	p.cmd.Stderr, p.cmd.Dir = p.errs, ts.MkAbs(".")
-	p.cmd.Env = []string{"HOME=/no-home", "TMPDIR=" + ts.Getenv("TMPDIR"), "PATH=" + ts.Getenv("PATH"), "GOCOVERDIR=" + ts.Getenv("GOCOVERDIR"), "GORACE=" + ts.Getenv("GORACE")}
+	p.cmd.Env = []string{"HOME=/no-home"}
+	for _, key := range []string{"TMPDIR", "PATH", "GOCOVERDIR", "GORACE"} {
+		p.cmd.Env = append(p.cmd.Env, key+"="+ts.Getenv(key))
+	}
 	ts.Check(p.cmd.Start())
 	all[name] = p
 	go func() { p.cmd.Wait(); close(p.done) }()
@@ -215,7 +222,7 @@ func launch(ts *testscript.TestScript, name string, args []string) {
 		}
 	})
 	socket := statedir.SocketPath(ts.MkAbs(name))
-	soon(ts, "an answer of "+name, func() bool {
+	soon(ts, "the start of "+name, func() bool {
 		if !p.running() {
 			ts.Fatalf("%s ended at once:\n%s", name, p.errs)
 		}
@@ -225,13 +232,13 @@ func launch(ts *testscript.TestScript, name string, args []string) {
 		}
 		return err == nil
 	})
-	turn(ts, name)
+	at(ts, []string{name})
 }
 
-// soon looks again and again until there is what a script waits for.
-func soon(ts *testscript.TestScript, what string, look func() bool) {
+// soon polls until done returns true.
+func soon(ts *testscript.TestScript, what string, done func() bool) {
 	end := time.Now().Add(awaitLimit)
-	for pause := awaitFirst; !look(); pause = min(2*pause, awaitMost) {
+	for pause := 20 * time.Millisecond; !done(); pause = min(2*pause, 200*time.Millisecond) {
 		if time.Now().After(end) {
 			ts.Fatalf("%s: not within %s", what, awaitLimit)
 		}
@@ -239,11 +246,8 @@ func soon(ts *testscript.TestScript, what string, look func() bool) {
 	}
 }
 
-// term ends a node the way a service manager does and asks for a clean end, whose log is stderr then: term NAME.
-func term(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) != 1 {
-		ts.Fatalf("usage: term name")
-	}
+// term NAME stops a node, expects status 0, and writes NAME.log.
+func term(ts *testscript.TestScript, args []string) {
 	p := nodes(ts)[args[0]]
 	if p == nil || !p.running() {
 		ts.Fatalf("%s does not run", args[0])
@@ -251,8 +255,8 @@ func term(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(p.cmd.Process.Signal(syscall.SIGTERM))
 	select {
 	case <-p.done:
-	case <-time.After(endLimit):
-		ts.Fatalf("%s has not ended within %s of SIGTERM", args[0], endLimit)
+	case <-time.After(awaitLimit):
+		ts.Fatalf("%s has not ended within %s of SIGTERM", args[0], awaitLimit)
 	}
 	ts.Check(os.WriteFile(ts.MkAbs(args[0]+".log"), p.errs.Bytes(), 0o600))
 	if code := p.cmd.ProcessState.ExitCode(); code != 0 {
@@ -260,21 +264,13 @@ func term(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// at turns the verbs that follow to a node, as its own machine would have it: at NAME.
-func at(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) != 1 {
-		ts.Fatalf("usage: at name")
-	}
-	turn(ts, args[0])
+// at NAME directs the following commands to a node.
+func at(ts *testscript.TestScript, args []string) {
+	ts.Setenv("PACE_STATE_DIR", ts.MkAbs(args[0]))
 }
 
-func turn(ts *testscript.TestScript, name string) { ts.Setenv("PACE_STATE_DIR", ts.MkAbs(name)) }
-
-// exits runs a command that must end with a status: exits CODE COMMAND….
-func exits(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) < 2 {
-		ts.Fatalf("usage: exits code command")
-	}
+// exits STATUS COMMAND expects an exit status.
+func exits(ts *testscript.TestScript, args []string) {
 	want, err := strconv.Atoi(args[0])
 	ts.Check(err)
 	if got := code(ts.Exec(args[1], args[2:]...)); got != want {
@@ -282,18 +278,17 @@ func exits(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// answers runs a command with --json: it must end with a status, say one JSON value of the documents' version on stdout, in failure
-// its code, reason, remedy and status, and nothing but notes beside it: answers CODE COMMAND….
-func answers(ts *testscript.TestScript, neg bool, args []string) {
-	exits(ts, neg, append(slices.Clone(args), "--json"))
+// answers STATUS COMMAND adds --json, and expects one document on stdout and only notes on stderr.
+func answers(ts *testscript.TestScript, args []string) {
+	exits(ts, append(slices.Clone(args), "--json"))
 	want := []string{"v=1"}
 	if args[0] != "0" {
 		want = append(want, "error.exit="+args[0], "error.code", "error.reason", "error.remedy")
 	}
-	oneJSON(ts, false, want)
+	oneJSON(ts, want)
 	for line := range strings.Lines(ts.ReadFile("stderr")) {
 		if !strings.HasPrefix(line, "note: ") {
-			ts.Fatalf("beside the answer stands %q", line)
+			ts.Fatalf("unexpected stderr: %q", line)
 		}
 	}
 }
@@ -309,11 +304,8 @@ func code(err error) int {
 	return -1
 }
 
-// await runs a command again and again until it succeeds and its stdout matches: await PATTERN COMMAND….
-func await(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) < 2 {
-		ts.Fatalf("usage: await pattern command")
-	}
+// await PATTERN COMMAND retries until the command succeeds with matching output.
+func await(ts *testscript.TestScript, args []string) {
 	re, err := regexp.Compile("(?m)" + args[0])
 	ts.Check(err)
 	soon(ts, strings.Join(args, " "), func() bool {
@@ -321,11 +313,8 @@ func await(ts *testscript.TestScript, neg bool, args []string) {
 	})
 }
 
-// capture keeps what the first group of a pattern finds in stdout: capture NAME PATTERN.
-func capture(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) != 2 {
-		ts.Fatalf("usage: capture name pattern")
-	}
+// capture NAME PATTERN sets $NAME to the pattern's first group in stdout.
+func capture(ts *testscript.TestScript, args []string) {
 	re, err := regexp.Compile("(?m)" + args[1])
 	ts.Check(err)
 	found := re.FindStringSubmatch(ts.ReadFile("stdout"))
@@ -335,23 +324,20 @@ func capture(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Setenv(args[0], found[1])
 }
 
-// kinds are what a line of expected text may leave open, each in braces.
+// kinds are the placeholders of prints.
 var kinds = map[string]string{
-	"id": `[0-9a-f]{32}`, "key": `[A-Za-z0-9_-]{43}`, "n": `[0-9]+`, "span": `[0-9]+[smhd](?:[0-9]+[smh])?`, "word": `\S+`, "any": `.*`,
+	"id": `[0-9a-f]{32}`, "key": `[A-Za-z0-9_-]{43}`, "n": `[0-9]+`, "span": `[0-9]+[smhd](?:[0-9]+[smh])?`,
+	"word": `\S+`, "any": `.*`,
 	"date": `[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}Z`, "digest": `[0-9a-f]{64}`,
 }
 
-var openPart = regexp.MustCompile(`\$[A-Z0-9_]+|\{[a-z]+\}`)
+var placeholder = regexp.MustCompile(`\$[A-Z0-9_]+|\{[a-z]+\}`)
 
-// prints compares the last output with a file, line by line: prints [stderr] FILE. $NAME stands for its value, {kind} for any text
-// of that kind, and a line … for any number of lines.
-func prints(ts *testscript.TestScript, neg bool, args []string) {
+// prints [stderr] FILE compares the output with a template. It expands $NAME and {kind}. A line "…" matches any lines.
+func prints(ts *testscript.TestScript, args []string) {
 	from := "stdout"
 	if len(args) == 2 && args[0] == "stderr" {
 		from, args = args[0], args[1:]
-	}
-	if neg || len(args) != 1 {
-		ts.Fatalf("usage: prints [stderr] file")
 	}
 	var whole strings.Builder
 	whole.WriteString(`\A`)
@@ -361,13 +347,13 @@ func prints(ts *testscript.TestScript, neg bool, args []string) {
 			continue
 		}
 		at := 0
-		for _, open := range openPart.FindAllStringIndex(line, -1) {
+		for _, open := range placeholder.FindAllStringIndex(line, -1) {
 			whole.WriteString(regexp.QuoteMeta(line[at:open[0]]))
 			part := line[open[0]:open[1]]
 			if name, env := strings.CutPrefix(part, "$"); env {
 				value := ts.Getenv(name)
 				if value == "" {
-					ts.Fatalf("%s: nothing is called %s", args[0], part)
+					ts.Fatalf("%s: undefined variable %s", args[0], part)
 				}
 				whole.WriteString(regexp.QuoteMeta(value))
 			} else if kind, ok := kinds[part[1:len(part)-1]]; ok {
@@ -383,16 +369,12 @@ func prints(ts *testscript.TestScript, neg bool, args []string) {
 	re, err := regexp.Compile(whole.String())
 	ts.Check(err)
 	if got := ts.ReadFile(from); !re.MatchString(got) {
-		ts.Fatalf("%s is\n%s\nand not as %s has it:\n%s", from, got, args[0], ts.ReadFile(args[0]))
+		ts.Fatalf("%s is\n%s\nbut %s expects:\n%s", from, got, args[0], ts.ReadFile(args[0]))
 	}
 }
 
-// frozen copies a state directory of testdata/format-1 to where a node of that name has its own, with the modes that it was
-// written with, which git does not keep: frozen NAME.
-func frozen(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) != 1 {
-		ts.Fatalf("usage: frozen name")
-	}
+// frozen NAME copies a state directory from testdata/format-1, with private modes.
+func frozen(ts *testscript.TestScript, args []string) {
 	to := ts.MkAbs(args[0])
 	from := filepath.Join(formats, args[0])
 	ts.Check(filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
@@ -408,12 +390,8 @@ func frozen(ts *testscript.TestScript, neg bool, args []string) {
 	}))
 }
 
-// conforms holds a document of stdout against a page of docs/schema: conforms SCHEMA [PATH [text]]. The document is what
-// stands at the path; with text, it is the JSON that the string there holds.
-func conforms(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) < 1 || len(args) > 3 {
-		ts.Fatalf("usage: conforms schema [path [text]]")
-	}
+// conforms SCHEMA [PATH [text]] validates stdout, or its value at PATH. With "text", that value is JSON in a string.
+func conforms(ts *testscript.TestScript, args []string) {
 	document := []byte(ts.ReadFile("stdout"))
 	if len(args) > 1 {
 		var whole any
@@ -433,11 +411,8 @@ func conforms(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// mode asks for the permissions of a file: mode 700 FILE.
-func mode(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) != 2 {
-		ts.Fatalf("usage: mode octal file")
-	}
+// mode OCTAL FILE checks a file's permissions.
+func mode(ts *testscript.TestScript, args []string) {
 	info, err := os.Stat(ts.MkAbs(args[1]))
 	ts.Check(err)
 	if got := strconv.FormatUint(uint64(info.Mode().Perm()), 8); got != args[0] {
@@ -445,19 +420,15 @@ func mode(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// oneJSON asks that stdout is exactly one JSON value, and of members of it what they are: onejson [path=value | path]….
-// Parts of a path are separated by points; a number is an index.
-func oneJSON(ts *testscript.TestScript, neg bool, args []string) {
-	if neg {
-		ts.Fatalf("usage: onejson [path=value | path]…")
-	}
+// oneJSON [PATH[=VALUE]]... expects exactly one JSON value on stdout, with these fields. A path looks like rows.0.id.
+func oneJSON(ts *testscript.TestScript, args []string) {
 	dec := json.NewDecoder(strings.NewReader(ts.ReadFile("stdout")))
 	dec.UseNumber()
 	var doc any
 	ts.Check(dec.Decode(&doc))
 	var more any
 	if err := dec.Decode(&more); err != io.EOF {
-		ts.Fatalf("stdout goes on after one JSON value: %v", more)
+		ts.Fatalf("stdout continues after one JSON value: %v", more)
 	}
 	for _, arg := range args {
 		path, want, compared := strings.Cut(arg, "=")

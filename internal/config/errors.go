@@ -2,7 +2,6 @@ package config
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 )
 
@@ -16,23 +15,12 @@ const (
 	ExitConfig  = 78 // invalid configuration (EX_CONFIG); the service manager does not retry
 )
 
-var (
-	// ErrUsage matches every *UsageError.
-	ErrUsage = errors.New("invalid usage")
-	// ErrRefused matches every *RefusedError.
-	ErrRefused = errors.New("invalid configuration")
-)
-
 const seeHelp = "see pace-node --help"
 
 // UsageError reports a malformed command line.
 type UsageError struct{ What, Remedy string }
 
 func (e *UsageError) Error() string { return e.What + "; " + e.Remedy }
-func (e *UsageError) Unwrap() error { return ErrUsage }
-
-// ExitCode returns ExitUsage.
-func (e *UsageError) ExitCode() int { return ExitUsage }
 
 // RefusedError reports an invalid value, key or file. Only Why is always set.
 type RefusedError struct {
@@ -41,7 +29,6 @@ type RefusedError struct {
 	Value  string // "" if it may be a secret
 	Why    string
 	Remedy string
-	Err    error // the cause
 }
 
 func (e *RefusedError) Error() string {
@@ -50,8 +37,6 @@ func (e *RefusedError) Error() string {
 	}
 	return e.Reason() + "; " + e.Remedy
 }
-
-func (e *RefusedError) Unwrap() []error { return []error{ErrRefused, e.Err} }
 
 // Reason says what is invalid, where and why.
 func (e *RefusedError) Reason() string {
@@ -71,9 +56,6 @@ func (e *RefusedError) Reason() string {
 func (e *RefusedError) Hint() string {
 	return cmp.Or(e.Remedy, "correct or remove the setting; "+seeHelp)
 }
-
-// ExitCode returns ExitConfig.
-func (e *RefusedError) ExitCode() int { return ExitConfig }
 
 // quote quotes and shortens user input for an error message.
 func quote(text string) string {

@@ -14,7 +14,7 @@ import (
 func (l *loader) loadFile(name string, data []byte) error {
 	pairs, err := readMapping(data)
 	if err != nil {
-		return &RefusedError{Where: name, Why: err.Error(), Remedy: `write one "key: value" per line`, Err: err}
+		return &RefusedError{Where: name, Why: err.Error(), Remedy: `write one "key: value" per line`}
 	}
 	seen := map[*option]bool{}
 	for pair := range slices.Chunk(pairs, 2) {

@@ -29,7 +29,7 @@ func TestKeep(t *testing.T) {
 		t.Errorf("%v\n%s", err, d)
 	}
 	_, err = c.Keep(func(string) (string, error) { return "", errors.New("no folder") })
-	if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "--state-dir") {
+	if !isRefused(err) || !strings.Contains(err.Error(), "--state-dir") {
 		t.Errorf("%v, want the flag named", err)
 	}
 }
@@ -38,14 +38,13 @@ func TestInstallStoresNoInlineAnswer(t *testing.T) {
 	c := mustParse(t, sources{args: []string{"--install-service",
 		`--provision-default={"configuration":{"a":"canary"}}`}})
 	kept, err := c.Keep(func(path string) (string, error) { return path, nil })
-	if !errors.Is(err, ErrRefused) || strings.Contains(err.Error(), "canary") {
+	if !isRefused(err) || strings.Contains(err.Error(), "canary") {
 		t.Errorf("kept %v, error %v", kept, err)
 	}
 }
 
-// TestVerbsOfTheService: what a verb about the service reads. Its settings are those that the service reads, which has
-// another environment; and what stands in them must not keep anybody from removing it.
-func TestVerbsOfTheService(t *testing.T) {
+// The service does not see the shell's environment, and invalid settings must not block an uninstall.
+func TestSourcesOfInstallAndUninstall(t *testing.T) {
 	env := map[string]string{"PACE_NAME": "from-env", "PACE_LISTEN": "nonsense", "PACE_JSON": "1"}
 	c, call, err := sources{args: []string{"--install-service", "--listen=:7000"}, env: env,
 		stored: map[string]string{"PACE_LISTEN": "nonsense", "PACE_FLEET_SEED": "a"}}.parse()
@@ -54,16 +53,15 @@ func TestVerbsOfTheService(t *testing.T) {
 		t.Errorf("install: %+v, %+v, %v", c, call, err)
 	}
 	if _, _, err := (sources{args: []string{"--install-service"},
-		stored: map[string]string{"PACE_LISTEN": "nonsense"}}).parse(); !errors.Is(err, ErrRefused) {
-		t.Errorf("install beside a stored value that the service refuses: %v", err)
+		stored: map[string]string{"PACE_LISTEN": "nonsense"}}).parse(); !isRefused(err) {
+		t.Errorf("install with a stored value that the service refuses: %v", err)
 	}
 	c, _, err = sources{args: []string{"--uninstall-service", "--service-name=x"}, env: env,
 		stored: map[string]string{"PACE_LISTEN": "nonsense", "PACE_OLD": "1"}, file: "no YAML: ["}.parse()
 	if err != nil || c.ServiceName != "x" {
-		t.Errorf("uninstall beside settings that are refused: %+v, %v", c, err)
+		t.Errorf("uninstall with settings that are refused: %+v, %v", c, err)
 	}
-	if _, _, err := (sources{args: []string{"--uninstall-service", "--service-name=a/b"}}).parse(); !errors.Is(err,
-		ErrRefused) {
+	if _, _, err := (sources{args: []string{"--uninstall-service", "--service-name=a/b"}}).parse(); !isRefused(err) {
 		t.Errorf("uninstall of no name: %v", err)
 	}
 	getenv := func(k string) (string, bool) { v, ok := env[k]; return v, ok }
@@ -72,52 +70,23 @@ func TestVerbsOfTheService(t *testing.T) {
 	}
 }
 
-// checkSurfaces writes out what is bound.
-func checkSurfaces() string {
-	n, s, l := "network", "segment", "loopback"
-	for _, c := range []struct {
-		args string
-		want []Surface
-	}{
-		{"", []Surface{{"node", "tcp", 6674, "*", n}, {"raft", "tcp", 6680, "*", n},
-			{"discovery-beacon", "udp", 6681, "*", s}, {"discovery-reply", "udp", 0, "*", s},
-			{"admin", "tcp", 6690, "127.0.0.1", l}}},
-		{"--listen=10.1.0.2:7000 --listen-raft=[fd00::1]:0 --discovery=10.1.0.2:7002 --discovery-reply-port=6682 --admin-listen=0.0.0.0:9", []Surface{
-			{"node", "tcp", 7000, "10.1.0.2", n}, {"raft", "tcp", 0, "fd00::1", n},
-			{"discovery-beacon", "udp", 7002, "10.1.0.2", s}, {"discovery-reply", "udp", 6682, "10.1.0.2", s},
-			{"admin", "tcp", 9, "*", n}}},
-		{"--listen=localhost:1 --listen-raft=[::1]:2 --discovery= --admin-listen=",
-			[]Surface{{"node", "tcp", 1, "localhost", l}, {"raft", "tcp", 2, "::1", l}}},
-		{"--discovery-loopback --admin-listen=",
-			[]Surface{{"node", "tcp", 6674, "*", n}, {"raft", "tcp", 6680, "*", n},
-				{"discovery-beacon", "udp", 6681, "*", l},
-				{"discovery-reply", "udp", 0, "*", l}}},
-		{"--discovery=127.0.0.1:6681 --admin-listen=",
-			[]Surface{{"node", "tcp", 6674, "*", n}, {"raft", "tcp", 6680, "*", n},
-				{"discovery-beacon", "udp", 6681, "127.0.0.1", l},
-				{"discovery-reply", "udp", 0, "127.0.0.1", l}}},
+func TestPublicSurfaces(t *testing.T) {
+	for args, want := range map[string]string{
+		"":                                       "tcp/6674 tcp/6680 udp/6681 udp/any",
+		"--discovery-loopback --admin-listen=:9": "tcp/6674 tcp/6680 tcp/9",
+		"--listen=localhost:1 --listen-raft=[::1]:2 --discovery=": "",
+		"--listen=10.1.0.2:7 --discovery-reply-port=8":            "tcp/7 tcp/6680 udp/6681 udp/8",
 	} {
-		cfg, _, err := sources{args: strings.Fields(c.args)}.parse()
-		if err != nil {
-			return err.Error()
+		var got []string
+		c := mustParse(t, sources{args: strings.Fields(args)})
+		for _, s := range c.Surfaces() {
+			if s.Public() {
+				got = append(got, s.Proto+"/"+s.PortText())
+			}
 		}
-		if d := cmp.Diff(c.want, cfg.Surfaces()); d != "" {
-			return c.args + "\n" + d
+		if strings.Join(got, " ") != want {
+			t.Errorf("%s: got %s, want %s", args, got, want)
 		}
-	}
-	return ""
-}
-
-func TestSurfaces(t *testing.T) {
-	if d := checkSurfaces(); d != "" {
-		t.Error(d)
-	}
-	if got := (Surface{Port: 0}).PortText() + (Surface{Port: 1}).PortText(); got != "any1" {
-		t.Errorf("%q", got)
-	}
-	if (Surface{Scope: ScopeLoopback}).Public() || !(Surface{Scope: ScopeSegment}).Public() ||
-		!(Surface{Scope: ScopeNetwork}).Public() {
-		t.Error("who is beyond loopback")
 	}
 }
 

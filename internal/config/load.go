@@ -34,7 +34,7 @@ func (s setting) refuse(value string, err error) error {
 	}
 	// Package formation appends the value to its errors.
 	why := strings.TrimSuffix(err.Error(), ": "+quote(value))
-	return &RefusedError{Where: s.where, Key: s.option.key(s.origin), Value: value, Why: why, Err: err}
+	return &RefusedError{Where: s.where, Key: s.option.key(s.origin), Value: value, Why: why}
 }
 
 func (l *loader) load(verb string, env func(string) (string, bool), stored func() (map[string]Stored, error),
@@ -127,7 +127,7 @@ func (o *option) splitCommas(s string) []string {
 func (l *loader) loadStored(read func() (map[string]Stored, error), flagsReplace bool) error {
 	stored, err := read()
 	if err != nil {
-		return &RefusedError{Why: "cannot read the settings: " + err.Error(), Err: err}
+		return &RefusedError{Why: "cannot read the settings: " + err.Error()}
 	}
 	for _, key := range slices.Sorted(maps.Keys(stored)) {
 		if !strings.HasPrefix(key, "PACE_") {

@@ -25,7 +25,7 @@ func Parse(args []string, env func(string) (string, bool), stored func() (map[st
 	case call.Name == "check-arguments":
 		env = nil
 		if usage, ok := errors.AsType[*UsageError](err); ok {
-			err = &RefusedError{Why: usage.What, Remedy: usage.Remedy, Err: ErrUsage}
+			err = &RefusedError{Why: usage.What, Remedy: usage.Remedy}
 		} else {
 			err = l.load(call.Name, nil, l.storedFromArguments, nil)
 		}
@@ -117,7 +117,7 @@ func (call *VerbCall) choose(opt *option, arg string) error {
 }
 
 func flagError(err error) error {
-	if errors.Is(err, ErrUsage) {
+	if errors.As(err, new(*UsageError)) {
 		return err
 	}
 	what, _, _ := strings.Cut(err.Error(), "=") // a mistyped flag's value may be a secret

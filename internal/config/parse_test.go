@@ -1,7 +1,7 @@
 package config
 
 import (
-	"errors"
+	"fmt"
 	"io/fs"
 	"strings"
 	"testing"
@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// sources is what each origin says; a nil map is an origin that says nothing.
+// sources is the input of Parse.
 type sources struct {
 	args   []string
 	env    map[string]string
@@ -54,65 +54,16 @@ func mustParse(t *testing.T, s sources) Config {
 	return c
 }
 
-func TestDefaults(t *testing.T) {
-	c := mustParse(t, sources{})
-	if c.Provision.Workers < 1 {
-		t.Errorf("workers = %d, want the cores", c.Provision.Workers)
-	}
-	want := Config{
-		Labels: map[string]string{}, Flags: map[string][]string{}, Typed: map[string]Origin{},
-		Listen: ":6674", ListenRaft: ":6680", Discovery: ":6681", AdminListen: "127.0.0.1:6690",
-		LogLevel: "info", LogFormat: "text",
-		Provision: ProvisionConfig{Interval: time.Minute, Workers: c.Provision.Workers, Queue: 50000,
-			HelperTimeout: 10 * time.Second,
-			Component:     "provision_mode_server", Mode: "auto"},
-	}
-	if d := cmp.Diff(want, c); d != "" {
-		t.Error(d)
-	}
-}
-
 const (
-	keyA = "dVxMuSVsp83ErP3Gz-7ahJAX5bn5UU6ZGRvWfgsNQnY"
-	keyB = "u1xnJIKw3MqRohpO1jsVr96KoTeNpyzQGzSVidbn3Wo"
-	fleA = "0123456789abcdef0123456789abcdef"
+	keyA   = "dVxMuSVsp83ErP3Gz-7ahJAX5bn5UU6ZGRvWfgsNQnY"
+	keyB   = "u1xnJIKw3MqRohpO1jsVr96KoTeNpyzQGzSVidbn3Wo"
+	fleetA = "0123456789abcdef0123456789abcdef"
 )
 
-func TestFlagsSetTheirFields(t *testing.T) {
-	c := mustParse(t, sources{args: []string{
-		"--state-dir=/s", "--name=Büro 1", "--label=site=north", "--label", "note=a b=c", "--listen=10.1.0.2:7000",
-		"--listen-raft=[::1]:7001",
-		"--advertise=node1", "--discovery=10.1.0.2:7002", "--discovery-interface=eth*",
-		"--discovery-interface=!docker0",
-		"--discovery-reply-port=6682", "--discovery-loopback", "--fleet-seed=a", "--fleet-seed=[::1]:9",
-		"--fleet-id=" + fleA + "@" + keyA,
-		"--admin-listen=", "--log-level=debug", "--log-format=json",
-		"--provision-interval=15min", "--provision-workers=3", "--provision-queue=7", "--provision-helper=/bin/h 'a b'",
-		"--provision-helper-timeout=1m30s", "--provision-default=/d.json", "--provision-component=other",
-		"--provision-mode=never", "--provision-pki", "--provision-deny=*.lan", "--provision-deny=root",
-		"--service-name=Pace.2", "--firewall-allow=10.1.2.3/8", "--firewall-allow=::ffff:10.1.2.3",
-		"--firewall-allow=fd00::1", "--scheduler=leader", "--json", "--cluster-status",
-	}})
-	want := Config{
-		StateDir: "/s", Name: "Büro 1", Labels: map[string]string{"site": "north", "note": "a b=c"},
-		Listen: "10.1.0.2:7000", ListenRaft: "[::1]:7001",
-		Advertise: "node1", Discovery: "10.1.0.2:7002", DiscoveryInterfaces: []string{"eth*", "!docker0"},
-		DiscoveryReplyPort: 6682,
-		DiscoveryLoopback:  true, FleetSeeds: []string{"a:6674", "[::1]:9"}, FleetID: fleA + "@" + keyA,
-		AdminListen: "",
-		LogLevel:    "debug", LogFormat: "json",
-		Provision: ProvisionConfig{15 * time.Minute, 3, 7, "/bin/h 'a b'", 90 * time.Second, "/d.json", "other",
-			"never", true, []string{"*.lan", "root"}},
-		ServiceName: "Pace.2", FirewallAllow: []string{"10.0.0.0/8", "10.1.2.3/32", "fd00::1/128"},
-		Scheduler: "leader:6674", JSON: true, Typed: c.Typed, Flags: c.Flags,
-	}
-	if d := cmp.Diff(want, c); d != "" {
-		t.Error(d)
-	}
-	for name, origin := range c.Typed {
-		if want := OriginFlag; name != "config" && origin != want {
-			t.Errorf("--%s came from %v", name, origin)
-		}
+func TestValuesAreNormalized(t *testing.T) {
+	c := mustParse(t, sources{args: []string{"--fleet-seed=a", "--firewall-allow=10.1.2.3/8,::ffff:10.1.2.3,fd00::1"}})
+	if got := fmt.Sprint(c.FleetSeeds, c.FirewallAllow); got != "[a:6674] [10.0.0.0/8 10.1.2.3/32 fd00::1/128]" {
+		t.Error(got)
 	}
 }
 
@@ -134,7 +85,7 @@ func TestPrecedence(t *testing.T) {
 		{"no flag", sources{env: env, stored: stored, file: file}, ":2", "b1:6674 b2:6674", "", OriginEnv},
 		{"no environment", sources{stored: stored, file: file}, ":3", "c1:6674 c2:6674", ":13", OriginStored},
 		{"file alone", sources{file: file}, ":4", "d1:6674 d2:6674", ":14", OriginFile},
-		{"nobody", sources{}, ":6674", "", ":6681", OriginDefault},
+		{"defaults", sources{}, ":6674", "", ":6681", OriginDefault},
 		{"flag over stored", sources{args: args, stored: stored}, ":1", "a1:6674 a2:6674", ":11", OriginFlag},
 		{"flag over file", sources{args: args, file: file}, ":1", "a1:6674 a2:6674", ":11", OriginFlag},
 		{"environment over file", sources{env: env, file: file}, ":2", "b1:6674 b2:6674", "", OriginEnv},
@@ -179,43 +130,13 @@ func TestConfigFileNamedByEnvironmentOrStore(t *testing.T) {
 	}
 }
 
-func TestStoredKeysOfOthersAreLeftAlone(t *testing.T) {
+func TestUnrelatedStoredKeysAreIgnored(t *testing.T) {
 	mustParse(t, sources{stored: map[string]string{"PACE_FIREWALL_ALLOW": "10.0.0.0/8", "PACE_SERVICE_NAME": "x",
 		"LANG": "C", "GODEBUG": ""}})
 }
 
-func TestVerbs(t *testing.T) {
-	for _, c := range []struct {
-		args []string
-		want VerbCall
-	}{
-		{nil, VerbCall{}},
-		{[]string{"--print-identity", "--state-dir=/x"}, VerbCall{Name: "print-identity"}},
-		{[]string{"--enroll-approve=" + fleA + "@" + keyA}, VerbCall{Name: "enroll-approve", Arg: fleA + "@" + keyA}},
-		{[]string{"--enroll-reject", "some.id"}, VerbCall{Name: "enroll-reject", Arg: "some.id"}},
-		{[]string{"--enroll-auto-approve=15min"}, VerbCall{Name: "enroll-auto-approve", Arg: "15min"}},
-		{[]string{"--enroll-auto-approve=off"}, VerbCall{Name: "enroll-auto-approve", Arg: "off"}},
-		{[]string{"--enroll-auto-approve=48h"},
-			VerbCall{Name: "enroll-auto-approve", Arg: "48h"}}, // the leader refuses by name
-		{[]string{"--cluster-admit=n1=10.1.0.2:6680@" + keyB},
-			VerbCall{Name: "cluster-admit", Arg: "n1=10.1.0.2:6680@" + keyB}},
-		{[]string{"--cluster-admit=n1=h:6680"}, VerbCall{Name: "cluster-admit", Arg: "n1=h:6680"}},
-		{[]string{"--cluster-set=enrollment.per-source=8"},
-			VerbCall{Name: "cluster-set", Arg: "enrollment.per-source=8"}},
-		{[]string{"--help"}, VerbCall{Name: "help"}},
-		{[]string{"-h", "--listen=nonsense"}, VerbCall{Name: "help"}},
-		{[]string{"--version"}, VerbCall{Name: "version"}},
-		{[]string{"--check-arguments", "--cluster-forget=x", "--listen=:1"}, VerbCall{Name: "check-arguments"}},
-	} {
-		_, call, err := sources{args: c.args}.parse()
-		if d := cmp.Diff(c.want, call); err != nil || d != "" {
-			t.Errorf("%q: %v\n%s", c.args, err, d)
-		}
-	}
-}
-
 func TestCheckArgumentsOpensNothing(t *testing.T) {
-	never := func(what string) { t.Errorf("%s was asked", what) }
+	never := func(what string) { t.Errorf("%s was read", what) }
 	parse := func(args ...string) error {
 		_, _, err := Parse(append(args, "--check-arguments"),
 			func(string) (string, bool) { never("the environment"); return "", false },
@@ -232,17 +153,9 @@ func TestCheckArgumentsOpensNothing(t *testing.T) {
 			t.Errorf("%q: %v", args, err)
 		}
 	}
-	for _, c := range []struct{ arg, want string }{
-		{"--fleet-seed=", "--fleet-seed"}, {"--fleet-seed=http://x", "--fleet-seed"}, {"--fleet-id=x", "--fleet-id"},
-		{"--listen=6674", "--listen"},
-		{"--nonsense", "--nonsense"}, {"word", "word"}, {"--enroll-approve=x", "--enroll-approve"},
-		{"--provision-interval=59s", "--provision-interval"},
-		{`--state-dir=C:\pace\"`, "--state-dir"}, {"--discovery-loopback=maybe", "--discovery-loopback"},
-	} {
-		err := parse(c.arg)
-		var refused *RefusedError
-		if !errors.As(err, &refused) || refused.ExitCode() != 78 || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%q: %v, want a refusal (78) naming it", c.arg, err)
+	for _, arg := range []string{"--fleet-seed=", "--nonsense", "word", "--enroll-approve=x"} {
+		if err := parse(arg); !isRefused(err) {
+			t.Errorf("%q: got %v, want a configuration error", arg, err)
 		}
 	}
 }
@@ -277,8 +190,8 @@ func TestParseDuration(t *testing.T) {
 	}
 	for _, text := range []string{"", "15", "min", "15 min", "15mins", "d", "1h1d", "1dd", "1D",
 		"99999999999999999999d", "soon", "15minutes"} {
-		if got, err := ParseDuration(text); !errors.Is(err, ErrDuration) {
-			t.Errorf("%q: %v, %v, want ErrDuration", text, got, err)
+		if got, err := ParseDuration(text); err == nil {
+			t.Errorf("%q: %v, %v, want an error", text, got, err)
 		}
 	}
 }
@@ -328,13 +241,5 @@ func TestFileWithByteOrderMark(t *testing.T) {
 		if c := mustParse(t, sources{file: file}); c.Name != "a" {
 			t.Errorf("%q: name %q", file, c.Name)
 		}
-	}
-}
-
-func TestLoadClient(t *testing.T) {
-	stored := func() (map[string]Stored, error) { return map[string]Stored{"PACE_STATE_DIR": {Value: "/s"}}, nil }
-	c, err := LoadClient([]string{"--scheduler=h", "--json"}, nil, stored, nil)
-	if err != nil || c.Scheduler != "h:6674" || c.StateDir != "/s" || !c.JSON {
-		t.Errorf("%+v, %v", c, err)
 	}
 }

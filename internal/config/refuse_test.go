@@ -7,19 +7,21 @@ import (
 	"testing"
 )
 
+func isRefused(err error) bool { return errors.As(err, new(*RefusedError)) }
+
 // wantRefused checks that the configuration is refused, and that the error contains each of the names.
 func wantRefused(t *testing.T, s sources, names ...string) {
 	t.Helper()
 	_, _, err := s.parse()
 	for _, name := range names {
-		if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), name) {
+		if !isRefused(err) || !strings.Contains(err.Error(), name) {
 			t.Errorf("%.80q: got %v, want a refusal that names %s", s, err, name)
 		}
 	}
 }
 
 func TestValidAndInvalidValues(t *testing.T) {
-	const pin = fleA + "@" + keyA
+	const pin = fleetA + "@" + keyA
 	long := func(n int) string { return strings.Repeat("x", n) }
 	for name, values := range map[string][2][]string{ // valid, invalid
 		"state-dir": {{"/x y", `C:\x`, "a,b"}, {"", "a\nb", `C:\x"`, long(4097)}},
@@ -37,7 +39,7 @@ func TestValidAndInvalidValues(t *testing.T) {
 		"discovery-interface":      {{"!docker0", "e?p[0-9]*"}, {"!", "[", "a b", "a;b"}},
 		"discovery-reply-port":     {{"0", "65535"}, {"65536", "-1", "6682x", "6681"}},
 		"discovery-loopback":       {{"true", "on", "OFF", "yes", "0"}, {"", "maybe", "2"}},
-		"fleet-id":                 {{pin, pin + "," + keyB}, {fleA, pin + "," + keyA}},
+		"fleet-id":                 {{pin, pin + "," + keyB}, {fleetA, pin + "," + keyA}},
 		"fleet-seed":               {{"h"}, {"", ",", ":6674", "a;b", "a,http://b", "224.0.0.1"}},
 		"log-level":                {{"debug", "error"}, {"warning", "Info"}},
 		"provision-interval":       {{"1min", "60s", "24h"}, {"59s", "0", "-1h", "24h1s", "1"}},
@@ -78,7 +80,7 @@ func TestCombinations(t *testing.T) {
 func TestUsageErrors(t *testing.T) {
 	for _, args := range []string{
 		"run", "PACE_NAME=a", "--fleet-sed=x", "-x", "--listen", "--listen=:1 --listen=:2", "--scheduler=h",
-		"--print-identity --reset-identity", "--reset-identity=false", "--enroll-approve=" + fleA,
+		"--print-identity --reset-identity", "--reset-identity=false", "--enroll-approve=" + fleetA,
 		"--enroll-approve=a@" + keyA[1:], "--enroll-reject=a/b", "--enroll-auto-approve=0", "--cluster-admit=x",
 		"--cluster-admit=x=h:0", "--cluster-admit=x=h:1@", "--cluster-forget=", "--cluster-set=x",
 	} {
@@ -134,7 +136,7 @@ func TestStoredErrorsNameLineAndKey(t *testing.T) {
 	}
 	broken := errors.New("the registry is locked")
 	_, _, err := Parse(nil, nil, func() (map[string]Stored, error) { return nil, broken }, nil)
-	if !errors.Is(err, broken) || !errors.Is(err, ErrRefused) {
+	if !isRefused(err) {
 		t.Error(err)
 	}
 }
@@ -145,7 +147,7 @@ func FuzzParse(f *testing.F) {
 	f.Add("--json", "!!null [a]")
 	f.Fuzz(func(t *testing.T, args, file string) {
 		_, _, err := sources{args: strings.Split(args, "\n"), file: file}.parse()
-		if err != nil && !errors.Is(err, ErrUsage) && !errors.Is(err, ErrRefused) {
+		if err != nil && !errors.As(err, new(*UsageError)) && !isRefused(err) {
 			t.Errorf("unexpected kind of error: %v", err)
 		}
 	})

@@ -112,9 +112,6 @@ func labels(field map[string]string) value {
 	}}
 }
 
-// ErrDuration is the error of ParseDuration.
-var ErrDuration = errors.New("expected a duration such as 90s, 15m, 1h30m or 30d")
-
 var (
 	minutes = regexp.MustCompile(`([0-9.])min([0-9.]|$)`) // must not turn 15mins into 15ms
 	days    = regexp.MustCompile(`^([+-]?[0-9.]+)d(.*)$`)
@@ -130,7 +127,7 @@ func ParseDuration(s string) (time.Duration, error) {
 	}
 	d, err := time.ParseDuration(s)
 	if err != nil {
-		return 0, ErrDuration
+		return 0, errors.New("expected a duration such as 90s, 15m, 1h30m or 30d")
 	}
 	return d, nil
 }

@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"pace-node/internal/host"
 )
 
 // ownsPathOrAncestor reports whether uid owns path or a directory above it.
@@ -37,8 +39,8 @@ func runAs(uid, gid int, f func() error) (err error) {
 		}
 	}()
 	if err := errors.Join(syscall.Setgroups([]int{gid}), syscall.Setegid(gid), syscall.Seteuid(uid)); err != nil {
-		return &told{err, "cannot switch to the service's account: " + err.Error(),
-			"Run the command as user pace-node."}
+		return host.WithFix(err, "cannot switch to the service's account: "+err.Error(),
+			"Run the command as user pace-node.")
 	}
 	return f()
 }

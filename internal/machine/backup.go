@@ -17,6 +17,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/consensus"
 	"pace-node/internal/fleet"
+	"pace-node/internal/host"
 	"pace-node/internal/process"
 	"pace-node/internal/statedir"
 	"pace-node/internal/version"
@@ -46,8 +47,8 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, s ap
 	}
 	v := state.View()
 	if v.Cluster() != record.Cluster || !v.Holds(record.NodeID, key.Public()) {
-		return api.Done{}, &told{nil, "the running node does not use the state directory " + m.Config.StateDir,
-			"Use the same --state-dir as the node."}
+		return api.Done{}, host.WithFix(nil, "the running node does not use the state directory "+m.Config.StateDir,
+			"Use the same --state-dir as the node.")
 	}
 	b := statedir.Backup{
 		Record: record, Seed: key.Seed(), State: s.State, Epoch: v.Epoch(),
@@ -90,8 +91,8 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
 	v := state.View()
 	self, ok := v.Member(b.Record.NodeID)
 	if v.Cluster() != b.Record.Cluster || !ok || self.Key.String() != b.Record.PublicKey {
-		return api.Done{}, &told{statedir.ErrBackup, "the backup's machine is not a member of the backup's fleet",
-			"Use another copy of the backup."}
+		return api.Done{}, host.WithFix(statedir.ErrBackup, "the backup's machine is not a member of the backup's fleet",
+			"Use another copy of the backup.")
 	}
 	s := api.Restoring{
 		Cluster: v.Cluster(), Name: self.Name, ID: self.ID, Epoch: v.Epoch() + 1, Revision: v.Revision(),
@@ -115,7 +116,7 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
 		return err
 	})
 	if errors.Is(err, statedir.ErrInUse) {
-		return api.Done{}, &told{err, "the node is still running", m.busy()}
+		return api.Done{}, host.WithFix(err, "the node is still running", m.stopHint())
 	}
 	if err != nil {
 		return api.Done{}, err
@@ -139,8 +140,8 @@ func (m *Machine) Passphrase(file, prompt string, twice bool) ([]byte, error) {
 	}
 	f, err := os.Open(file)
 	if err != nil {
-		return nil, &told{err, fmt.Sprintf("cannot read the passphrase file: %v", err),
-			"Use a file that this account can read."}
+		return nil, host.WithFix(err, fmt.Sprintf("cannot read the passphrase file: %v", err),
+			"Use a file that this account can read.")
 	}
 	defer f.Close()
 	return firstLine(f)
@@ -161,7 +162,7 @@ func firstLine(r io.Reader) ([]byte, error) {
 		line = append(line, b[0])
 	}
 	if bytes.HasPrefix(line, []byte("\xff\xfe")) || bytes.HasPrefix(line, []byte("\xfe\xff")) {
-		return nil, &told{nil, "the passphrase file is encoded as UTF-16", "Save it as UTF-8."}
+		return nil, host.WithFix(nil, "the passphrase file is encoded as UTF-16", "Save it as UTF-8.")
 	}
 	line = bytes.TrimSuffix(bytes.TrimPrefix(line, []byte("\ufeff")), []byte("\r"))
 	return line, statedir.CheckPassphrase(line)
@@ -170,8 +171,8 @@ func firstLine(r io.Reader) ([]byte, error) {
 func typedPassphrase(prompt string, twice bool) ([]byte, error) {
 	fd := int(os.Stdin.Fd())
 	if !term.IsTerminal(fd) {
-		return nil, &told{nil, "there is no terminal to ask for the passphrase",
-			"Use --passphrase-file=FILE, or --passphrase-file=- to read it from stdin."}
+		return nil, host.WithFix(nil, "there is no terminal to ask for the passphrase",
+			"Use --passphrase-file=FILE, or --passphrase-file=- to read it from stdin.")
 	}
 	p, err := process.AskPassphrase(prompt)
 	if err != nil {
@@ -185,8 +186,8 @@ func typedPassphrase(prompt string, twice bool) ([]byte, error) {
 		return nil, err
 	}
 	if !bytes.Equal(p, again) {
-		return nil, &told{statedir.ErrPassphrase, "the two passphrases differ; nothing was changed",
-			"Type the same passphrase twice."}
+		return nil, host.WithFix(statedir.ErrPassphrase, "the two passphrases differ; nothing was changed",
+			"Type the same passphrase twice.")
 	}
 	return p, nil
 }

@@ -23,34 +23,19 @@ import (
 
 var (
 	// ErrSudo means that an ordinary user asked for the service's own identity.
-	ErrSudo error = &told{nil, "only an administrator can create or read the service's identity",
-		sudo(runtime.GOOS) + ", or use --state-dir for a node of your own."}
+	ErrSudo = host.WithFix(nil, "only an administrator can create or read the service's identity",
+		sudo()+", or use --state-dir for a node of your own.")
 	// ErrNoStateDir means that this account has no home directory.
-	ErrNoStateDir error = &told{nil, "this account has no default state directory", "Choose one with --state-dir."}
+	ErrNoStateDir = host.WithFix(nil, "this account has no default state directory", "Choose one with --state-dir.")
 )
 
 // sudo says how to run a command as an administrator.
-func sudo(goos string) string {
-	if goos == "windows" {
+func sudo() string {
+	if runtime.GOOS == "windows" {
 		return "Run it in a console opened with 'Run as administrator'"
 	}
 	return "Run it with sudo"
 }
-
-// told is an error with the remedy that the operator reads.
-type told struct {
-	cause        error
-	what, remedy string
-}
-
-func (t *told) Error() string { return t.what + ". " + t.remedy }
-func (t *told) Unwrap() error { return t.cause }
-
-// What is what is wrong, without the remedy.
-func (t *told) What() string { return t.what }
-
-// Remedy is the sentence that mends it, by itself.
-func (t *told) Remedy() string { return t.remedy }
 
 // Machine is the local machine with its configuration.
 type Machine struct {
@@ -145,7 +130,7 @@ func (m *Machine) Reset(context.Context) (api.Done, error) {
 	})
 	err = statedir.Explain(err, m.Config.StateDir)
 	if errors.Is(err, statedir.ErrInUse) {
-		return api.Done{}, &told{err, "the node is still running", m.busy()}
+		return api.Done{}, host.WithFix(err, "the node is still running", m.stopHint())
 	}
 	if to == "" {
 		return api.Done{Said: "There is no identity to reset."}, err

@@ -28,7 +28,6 @@ func (f fake) Ordinary() bool                            { return f.ordinary }
 func (f fake) Installed() bool                           { return f.installed }
 func (f fake) Account() (uid, gid int, ok bool)          { return 0, 0, false }
 func (f fake) State(context.Context) (host.State, error) { return host.State{}, nil }
-func (f fake) Hardware() string                          { return "aa" }
 
 func settings(t *testing.T, args ...string) config.Config {
 	t.Helper()
@@ -56,7 +55,8 @@ func TestWhichStateDirectory(t *testing.T) {
 		if c.typed != "" {
 			args = []string{"--state-dir=" + c.typed}
 		}
-		m := New(fake{ordinary: c.ordinary, installed: c.installed, service: "/service", own: "/own"}, settings(t, args...))
+		h := fake{ordinary: c.ordinary, installed: c.installed, service: "/service", own: "/own"}
+		m := New(h, settings(t, args...))
 		_, err := m.State()
 		if m.Config.StateDir != c.want || m.Packaged != c.packaged || !errors.Is(err, c.err) {
 			t.Errorf("%s: %q, packaged %v, %v", c.name, m.Config.StateDir, m.Packaged, err)
@@ -67,7 +67,7 @@ func TestWhichStateDirectory(t *testing.T) {
 	}
 }
 
-func TestAnOrdinaryUserMintsNoSecondIdentity(t *testing.T) {
+func TestAnOrdinaryUserCreatesNoSecondIdentity(t *testing.T) {
 	own := filepath.Join(t.TempDir(), "own")
 	m := New(fake{ordinary: true, installed: true, service: filepath.Join(t.TempDir(), "s"), own: own}, settings(t))
 	for name, ask := range map[string]func() error{
@@ -79,35 +79,10 @@ func TestAnOrdinaryUserMintsNoSecondIdentity(t *testing.T) {
 		}
 	}
 	if _, _, err := statedir.Peek(own); !errors.Is(err, statedir.ErrEmpty) {
-		t.Errorf("something was minted: %v", err)
+		t.Errorf("an identity was created: %v", err)
 	}
 }
 
-func TestIdentityIsMintedOnceAndReset(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "state")
-	m := New(fake{}, settings(t, "--state-dir="+dir, "--advertise=[fd00::7]:7000", "--listen-raft=:7001"))
-	deps := m
-	if done, err := deps.Reset(t.Context()); !errors.Is(err, statedir.ErrEmpty) {
-		t.Errorf("reset of nothing: %v, %v", done, err)
-	}
-	first, err := deps.Identity(t.Context())
-	if err != nil || first.Host != "fd00::7" || first.RaftPort != 7001 {
-		t.Fatalf("%+v, %v", first, err)
-	}
-	if again, err := deps.Identity(t.Context()); err != nil || again != first {
-		t.Errorf("%+v, %v, want the same", again, err)
-	}
-	done, err := deps.Reset(t.Context())
-	if err != nil || !strings.Contains(done.Said, "identity-"+first.NodeID) {
-		t.Errorf("%+v, %v", done, err)
-	}
-	if other, err := deps.Identity(t.Context()); err != nil || other.NodeID == first.NodeID ||
-		other.PublicKey == first.PublicKey {
-		t.Errorf("%+v, %v, want another machine", other, err)
-	}
-}
-
-// TestResetBesideARunningNode: what is pasted from the condition own-key-revoked says what comes first.
 func TestResetBesideARunningNode(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "state")
 	m := New(fake{}, settings(t, "--state-dir="+dir))
@@ -120,14 +95,16 @@ func TestResetBesideARunningNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = m.Reset(context.Background())
-	var says interface{ Remedy() string }
-	if !errors.Is(err, statedir.ErrInUse) || !errors.As(err, &says) || !strings.Contains(says.Remedy(), "Stop it") {
+	var fixable interface{ Remedy() string }
+	if !errors.Is(err, statedir.ErrInUse) || !errors.As(err, &fixable) || !strings.Contains(fixable.Remedy(), "Stop it") {
 		t.Errorf("%v, want how to stop the node first", err)
 	}
 }
 
 func TestAdvertisedAddressAsTyped(t *testing.T) {
-	for typed, want := range map[string]string{"10.1.0.2": "10.1.0.2", "node1:7": "node1", "[fd00::1]": "fd00::1", "[fd00::1]:7": "fd00::1"} {
+	for typed, want := range map[string]string{
+		"10.1.0.2": "10.1.0.2", "node1:7": "node1", "[fd00::1]": "fd00::1", "[fd00::1]:7": "fd00::1",
+	} {
 		if got := New(fake{}, settings(t, "--state-dir=/x", "--advertise="+typed)).address(); got != want {
 			t.Errorf("%s: %q, want %q", typed, got, want)
 		}

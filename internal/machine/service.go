@@ -80,7 +80,7 @@ func serviceChange(o host.Outcome, err error) (api.ServiceChange, error) {
 func repeatAsAdministrator() string {
 	program, err := os.Executable()
 	if err != nil || runtime.GOOS == "windows" {
-		return sudo(runtime.GOOS)
+		return sudo()
 	}
 	command := "sudo " + host.ShellQuote(program)
 	for _, arg := range os.Args[1:] {
@@ -120,8 +120,8 @@ func (m *Machine) NoAnswer(ctx context.Context) error {
 	return &failure
 }
 
-// busy says what to do when a command needs the node to be stopped.
-func (m *Machine) busy() string {
+// stopHint says what to do when a command needs the node to be stopped.
+func (m *Machine) stopHint() string {
 	if service := m.Service(context.Background()); service.Installed {
 		return "Stop it (" + service.Stop + "), run this again, then start it: " + service.Start
 	}

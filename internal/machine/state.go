@@ -6,8 +6,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 
+	"pace-node/internal/host"
 	"pace-node/internal/identity"
 	"pace-node/internal/statedir"
 )
@@ -37,8 +37,8 @@ func (m *Machine) besideSystemNode() error {
 	if _, _, err := statedir.Peek(m.Config.StateDir); !errors.Is(err, statedir.ErrEmpty) {
 		return nil
 	}
-	return &told{ErrSudo, "this machine's node belongs to the administrator and keeps its identity in " + system,
-		sudo(runtime.GOOS) + ", or give --state-dir for a node of your own"}
+	return host.WithFix(ErrSudo, "this machine's node belongs to the administrator and keeps its identity in "+system,
+		sudo()+", or give --state-dir for a node of your own")
 }
 
 // State returns the options with which a node opens the state directory. Commands use withState instead.
@@ -47,9 +47,9 @@ func (m *Machine) State() (statedir.Options, error) {
 		return statedir.Options{}, err
 	}
 	if _, _, ok := m.rootInServiceDir(); ok {
-		return statedir.Options{}, &told{statedir.ErrUnsafe,
-			"cannot run a node as root in " + m.Config.StateDir + ": the service's account controls that directory",
-			"Start the service, run sudo -u pace-node pace-node, or use another --state-dir."}
+		return statedir.Options{}, host.WithFix(statedir.ErrUnsafe,
+			"cannot run a node as root in "+m.Config.StateDir+": the service's account controls that directory",
+			"Start the service, run sudo -u pace-node pace-node, or use another --state-dir.")
 	}
 	return statedir.Options{Point: m.Point}, nil
 }

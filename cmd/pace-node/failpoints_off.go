@@ -1,0 +1,5 @@
+//go:build !crashpoints
+
+package main
+
+func failpoints() func(string) { return nil }

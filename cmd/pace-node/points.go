@@ -1,5 +1,0 @@
-//go:build !crashpoints
-
-package main
-
-func crashPoint() func(string) { return nil }
