@@ -63,9 +63,10 @@ func TestStatusOfFiveThousandMachines(t *testing.T) {
 		status.Members = append(status.Members, MemberStatus{ID: long[31:], Name: long, Key: long[20:],
 			ConfigurationError: fmt.Sprintf("%400d", i)})
 	}
-	path, _ := serveAdmin(t, &fakeNode{status: map[string]any{"cluster": status}})
-	answer, err := DialAdmin(path).Call(t.Context(), wire.VerbStatus, []byte(`{"what":"cluster"}`))
-	if err != nil || len(answer) <= wire.MaxAnswer {
-		t.Fatalf("%d bytes, %v", len(answer), err)
+	s := NewServer(ServerConfig{Backend: &fakeNode{status: map[string]any{"cluster": status}}})
+	defer s.Close()
+	_, answer := exchange(t, pipeTo(t, s, Peer{Local: true}), wire.VerbStatus, []byte(`{"what":"cluster"}`))
+	if len(answer) <= wire.MaxAnswer {
+		t.Fatalf("%d bytes", len(answer))
 	}
 }

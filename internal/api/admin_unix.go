@@ -22,7 +22,6 @@ const (
 	adminGroup   = "pace-admin"
 	serviceUser  = "pace-node"
 	staleTimeout = 2 * time.Second // for another node to accept a connection
-	socketCheck  = 5 * time.Second // how often Accept checks that the socket file still exists
 )
 
 // ListenAdmin opens the admin socket with mode 0600, or 0660 for the group pace-admin in /run/pace-node.
@@ -35,12 +34,12 @@ func ListenAdmin(path string) (net.Listener, error) {
 	return l, nil
 }
 
-// unixListener recreates its socket file if something deletes it, such as a cleaner of temporary files.
+// unixListener is a socket that was moved to path after it was created.
 type unixListener struct {
-	path  string
-	mu    sync.Mutex
-	inner *net.UnixListener
-	file  os.FileInfo // nil after Close
+	net.Listener
+	path   string
+	file   os.FileInfo
+	remove sync.Once
 }
 
 func (l *unixListener) open() error {
@@ -73,7 +72,7 @@ func (l *unixListener) open() error {
 		inner.Close()
 		return err
 	}
-	l.inner, l.file = inner, file
+	l.Listener, l.file = inner, file
 	return nil
 }
 
@@ -92,38 +91,15 @@ func publishSocket(hidden, path string) error {
 	return os.Rename(hidden, path)
 }
 
-// Accept must be called from one goroutine at a time.
-func (l *unixListener) Accept() (net.Conn, error) {
-	for {
-		l.inner.SetDeadline(time.Now().Add(socketCheck))
-		if c, err := l.inner.Accept(); !errors.Is(err, os.ErrDeadlineExceeded) {
-			return c, err
-		}
-		l.renew()
-	}
-}
-
-func (l *unixListener) renew() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	old := l.inner
-	if _, err := os.Lstat(l.path); l.file != nil && errors.Is(err, os.ErrNotExist) && l.open() == nil {
-		old.Close()
-	}
-}
-
 // Close also removes the socket file, unless another node has replaced it.
 func (l *unixListener) Close() error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if now, err := os.Lstat(l.path); err == nil && os.SameFile(now, l.file) {
-		os.Remove(l.path)
-	}
-	l.file = nil
-	return l.inner.Close()
+	l.remove.Do(func() {
+		if now, err := os.Lstat(l.path); err == nil && os.SameFile(now, l.file) {
+			os.Remove(l.path)
+		}
+	})
+	return l.Listener.Close()
 }
-
-func (l *unixListener) Addr() net.Addr { return &net.UnixAddr{Name: l.path, Net: "unix"} }
 
 // dialAdmin connects to the admin socket. Both the file and the listening process must have a trusted owner.
 func dialAdmin(ctx context.Context, path string) (net.Conn, error) {

@@ -42,6 +42,3 @@ type Backend interface {
 	Bundle(ctx context.Context, p Peer, verb wire.Verb, payload []byte) ([]byte, error)
 	FleetSummary(ctx context.Context, p Peer, nonce [32]byte) (wire.FleetSummaryAnswer, error)
 }
-
-// EncodeDocument is the JSON of a document as Backend returns it.
-func EncodeDocument(v any) ([]byte, error) { return json.Marshal(v) }

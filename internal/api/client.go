@@ -17,10 +17,10 @@ import (
 // callTimeout is a little longer than a node waits for a quorum.
 const callTimeout = 35 * time.Second
 
-// PackagedSocket is the administrators' socket of the Linux packages.
+// PackagedSocket is the admin socket of the Linux packages.
 const PackagedSocket = "/run/pace-node/admin.sock"
 
-// ErrNotRunning means that nothing listens on the administrators' socket.
+// ErrNotRunning means that nothing listens on the admin socket.
 var ErrNotRunning = errors.New("pace-node is not running on this machine")
 
 // Transport opens one stream to a node for each request.

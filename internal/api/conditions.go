@@ -117,8 +117,8 @@ func Command(template string, args ...string) string {
 	})
 }
 
-// sayEvery limits how often the log reports that one condition was raised, changed or cleared.
-const sayEvery = time.Minute
+// logInterval limits how often the log reports that one condition was raised, changed or cleared.
+const logInterval = time.Minute
 
 // Board holds the state of all conditions. It is safe for concurrent use.
 type Board struct {
@@ -134,6 +134,7 @@ type conditionState struct {
 	since          time.Time
 	logged         map[string]time.Time // by event
 	unlogged       int                  // how often it was raised or cleared since the last log line
+	delayed        bool                 // logLater has started a timer
 }
 
 // NewBoard returns a board with nothing raised. A nil logger logs nothing.
@@ -192,17 +193,6 @@ func (b *Board) Set(on bool, id, detail string, args ...string) {
 	}
 }
 
-// Say logs the changes that the rate limit has delayed. The node calls it every second.
-func (b *Board) Say() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, c := range b.states {
-		if c.unlogged > 0 {
-			b.log(c)
-		}
-	}
-}
-
 // log logs a condition's state, unless the rate limit forbids it.
 func (b *Board) log(c *conditionState) {
 	event, level, msg := "condition-raised", slog.LevelWarn, Sentence(c.detail)
@@ -214,7 +204,8 @@ func (b *Board) log(c *conditionState) {
 	} else if c.unlogged == 0 {
 		event = "condition-changed"
 	}
-	if time.Since(c.logged[event]) < sayEvery {
+	if wait := logInterval - time.Since(c.logged[event]); wait > 0 {
+		b.logLater(c, wait)
 		return
 	}
 	c.logged[event], c.logged["condition-changed"] = time.Now(), time.Now()
@@ -228,10 +219,25 @@ func (b *Board) log(c *conditionState) {
 		attrs = append(attrs, "detail", Sentence(c.detail), "remedy", c.remedy)
 	}
 	if c.unlogged > 1 {
-		attrs = append(attrs, "stands-for", c.unlogged)
+		attrs = append(attrs, "count", c.unlogged)
 	}
 	c.unlogged = 0
 	b.logger.Log(context.Background(), level, msg, attrs...)
+}
+
+// logLater makes sure that the log ends with the true state of a flapping condition.
+func (b *Board) logLater(c *conditionState, wait time.Duration) {
+	if c.delayed || c.unlogged == 0 {
+		return
+	}
+	c.delayed = true
+	time.AfterFunc(wait, func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if c.delayed = false; c.unlogged > 0 {
+			b.log(c)
+		}
+	})
 }
 
 // List returns the raised conditions, worst first and then in the order of Conditions.

@@ -1,12 +1,9 @@
 package api
 
-// Dashboard is what `pacectl dashboard` prints: an address that opens the web page for changes, once.
+// Dashboard is what pacectl dashboard prints: a one-time link that allows changes on the web page.
 type Dashboard struct {
-	V int `json:"v"`
-	// URL is the address. Its fragment holds the token, which a browser sends to nobody by itself.
-	URL string `json:"url"`
-	// LifeMS is for how long it may be opened.
-	LifeMS int64 `json:"life_ms"`
-	// Tunnel is the command that makes the address reachable from another machine; "" where it is reachable anyway.
-	Tunnel string `json:"tunnel,omitempty"`
+	V      int    `json:"v"`
+	URL    string `json:"url"`              // the fragment holds the token
+	LifeMS int64  `json:"life_ms"`          // until the link expires
+	Tunnel string `json:"tunnel,omitempty"` // an ssh command that forwards the page to another machine
 }

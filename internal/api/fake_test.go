@@ -4,12 +4,8 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"io"
 	"net"
-	"os"
-	"path/filepath"
-	"runtime"
 	"sync"
 	"testing"
 	"time"
@@ -78,9 +74,9 @@ func (f *fakeNode) EnrollControl(_ context.Context, _ Peer, c wire.EnrollControl
 		return nil, err
 	}
 	if c.Op == wire.ControlList {
-		return EncodeDocument(f.list)
+		return json.Marshal(f.list)
 	}
-	return EncodeDocument(Done{V: 1, Said: c.Op.String()})
+	return json.Marshal(Done{V: 1, Said: c.Op.String()})
 }
 
 func (f *fakeNode) Follow(ctx context.Context, _ Peer, r wire.FollowRequest) (func(func(...[]byte) error) error, error) {
@@ -129,9 +125,9 @@ func (f *fakeNode) Status(ctx context.Context, _ Peer, r wire.StatusRequest) (js
 		if err != nil {
 			return nil, err
 		}
-		return EncodeDocument(doc)
+		return json.Marshal(doc)
 	}
-	return EncodeDocument(f.status[r.What])
+	return json.Marshal(f.status[r.What])
 }
 
 func (f *fakeNode) Cluster(_ context.Context, _ Peer, r wire.ClusterRequest) (wire.ClusterAnswer, error) {
@@ -152,9 +148,9 @@ func (f *fakeNode) Queue(_ context.Context, _ Peer, r wire.QueueRequest) (json.R
 		return nil, f.refuse
 	}
 	if d, ok := f.queue[r.Op]; ok {
-		return EncodeDocument(d)
+		return json.Marshal(d)
 	}
-	return EncodeDocument(Done{V: 1, Said: r.Op + " " + r.ID})
+	return json.Marshal(Done{V: 1, Said: r.Op + " " + r.ID})
 }
 
 func (f *fakeNode) Redeem(context.Context, Peer, wire.RedeemRequest) (wire.RedeemAnswer, error) {
@@ -235,47 +231,4 @@ func mustJSON(t *testing.T, v any) []byte {
 		t.Fatal(err)
 	}
 	return b
-}
-
-// shortDir is a folder whose path leaves room for a socket on every system.
-func shortDir(t *testing.T) string {
-	t.Helper()
-	if runtime.GOOS == "windows" {
-		return t.TempDir()
-	}
-	dir, err := os.MkdirTemp("/tmp", "pn")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	return dir
-}
-
-// socketPath is a fresh name for the administrators' socket or pipe.
-func socketPath(t *testing.T) string {
-	dir := shortDir(t)
-	if runtime.GOOS == "windows" {
-		return `\\.\pipe\pace-node-test-` + filepath.Base(filepath.Dir(dir)) + filepath.Base(dir)
-	}
-	return filepath.Join(dir, "admin.sock")
-}
-
-// serveAdmin serves a backend at a real socket.
-func serveAdmin(t *testing.T, b Backend) (path string, s *Server) {
-	t.Helper()
-	path = socketPath(t)
-	l, err := ListenAdmin(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s = NewServer(ServerConfig{Backend: b})
-	done := make(chan error, 1)
-	go func() { done <- s.ServeAdmin(l) }()
-	t.Cleanup(func() {
-		s.Close()
-		if err := <-done; !errors.Is(err, ErrStopped) {
-			t.Errorf("ServeAdmin: %v", err)
-		}
-	})
-	return path, s
 }

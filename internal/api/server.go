@@ -27,7 +27,7 @@ const (
 
 var (
 	// ErrStopped means that the server or its listener was closed.
-	ErrStopped = errors.New("control: the server has stopped")
+	ErrStopped = errors.New("the server has stopped")
 	// ErrInUse means that another node serves the admin socket.
 	ErrInUse = errors.New("another node is using it; stop that node, or give this one its own --state-dir")
 	// ErrNotSocket means that another kind of file has the admin socket's path.

@@ -91,7 +91,7 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
 	v := state.View()
 	self, ok := v.Member(b.Record.NodeID)
 	if v.Cluster() != b.Record.Cluster || !ok || self.Key.String() != b.Record.PublicKey {
-		return api.Done{}, host.WithFix(statedir.ErrBackup, "the backup's machine is not a member of the backup's fleet",
+		return api.Done{}, host.WithFix(statedir.ErrBackup, "the backup's machine is not in the backup's fleet",
 			"Use another copy of the backup.")
 	}
 	s := api.Restoring{

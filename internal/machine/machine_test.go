@@ -95,8 +95,7 @@ func TestResetBesideARunningNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = m.Reset(context.Background())
-	var fixable interface{ Remedy() string }
-	if !errors.Is(err, statedir.ErrInUse) || !errors.As(err, &fixable) || !strings.Contains(fixable.Remedy(), "Stop it") {
+	if !errors.Is(err, statedir.ErrInUse) || !strings.Contains(err.Error(), "Stop it") {
 		t.Errorf("%v, want how to stop the node first", err)
 	}
 }

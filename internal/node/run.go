@@ -152,7 +152,6 @@ func (n *Node) beat(now time.Time) {
 	n.lookAtDir(now)
 	n.checkHealth(now)
 	n.keepTelling(now)
-	n.board.Say()
 }
 
 // lookAtDir has the state directory looked at, off the loop: one that was removed under a running node, or that is about to

@@ -1,4 +1,4 @@
-// Package version holds what the linker writes into the binary: its one job is that every other package reads one value.
+// Package version holds the version that the linker sets.
 package version
 
 import "runtime"
