@@ -74,14 +74,14 @@ func TestRecoverUndoesAVotersLie(t *testing.T) {
 			// After a false revocation, one victim asks to join the other.
 			victims := []*sim.Machine{leader.AddLearner(), leader.AddLearner()}
 			s.Cut(sim.Around(leader, honest))
-			lie(s, liar, 90*time.Second, pushes(liar))
+			lie(s, liar, 3*time.Minute, pushes(liar))
 			s.Heal()
 			s.Must(leader.Remove(liar))
 			time.Sleep(time.Minute)
 
 			for _, victim := range victims {
 				works := func() bool { return victim.Follows(leader)() && victim.TakesWorkFrom(leader)() }
-				s.Now(sim.Not(works))
+				s.Equal(works(), name == "term") // Only a false term heals by itself.
 				s.Must(victim.Follow(leader, leader.Endpoint()))
 				s.Soon(works)
 				victim.Restart()

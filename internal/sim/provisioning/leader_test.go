@@ -78,22 +78,19 @@ func TestMissingAnswerFileIsReportedAndParksNobody(t *testing.T) {
 	})
 }
 
-// The leader that it remembers may have been removed since.
-func TestIsolatedMemberTakesNoWork(t *testing.T) {
-	for role, add := range map[string]func(*sim.Machine, ...sim.Option) *sim.Machine{
-		"learner": (*sim.Machine).AddLearner,
-		"voter":   (*sim.Machine).AddVoter,
-	} {
-		sim.Sub(t, role, func(s *sim.Sim) {
-			a := s.Founder()
-			b := add(a)
-			s.Soon(b.TakesWorkFrom(a), sim.Not(a.TakesWorkFrom(b)))
+func TestOnlyTheLeaderGivesWork(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, learner := s.Pair()
+		b := a.AddVoter()
+		s.Soon(learner.TakesWorkFrom(a), sim.Not(learner.TakesWorkFrom(b)), sim.Not(b.TakesWorkFrom(learner)))
 
-			s.Cut(sim.Everywhere)
-			time.Sleep(66 * time.Minute)
-			s.Now(sim.Not(b.TakesWorkFrom(a)))
-			s.Heal()
-			s.Within(2*time.Minute, func() bool { return b.Leads() || b.TakesWorkFrom(a)() })
-		})
-	}
+		s.Cut(sim.Around(learner))
+		a.HandOver(b)
+		time.Sleep(3 * time.Minute)
+		s.Heal()
+		s.Soon(learner.TakesWorkFrom(b), sim.Not(learner.TakesWorkFrom(a)))
+
+		s.Cut(sim.Around(a))
+		s.Soon(sim.Not(a.TakesWorkFrom(b)))
+	})
 }

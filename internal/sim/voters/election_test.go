@@ -1,6 +1,7 @@
 package voters
 
 import (
+	"net/netip"
 	"slices"
 	"testing"
 	"time"
@@ -155,5 +156,30 @@ func TestVoterRestoredFromAnOldDiskCatchesUp(t *testing.T) {
 		s.Within(30*time.Second, c.VotesWith(a))
 		err := c.Connect(removed.PrivateKey(), removed.Addr).Call(wire.VerbStatus, []byte(`{"what":"node"}`))
 		s.Equal(s.Refused(err), wire.CodeRevoked)
+	})
+}
+
+// Followers apply an approval later than the leader, and refuse the new machine until then.
+func TestJoiningThreeVotersNeedsNoRetry(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		leader, _, _ := s.ThreeVoters()
+		for range 4 {
+			joiner := s.Start()
+			s.Soon(joiner.WaitsAt(leader))
+			s.Must(leader.Approve(joiner))
+			s.Within(300*time.Millisecond, joiner.Follows(leader))
+		}
+	})
+}
+
+func TestLearnersFindTheOneReachableVoter(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b, c := s.ThreeVoters()
+		learners := []*sim.Machine{a.AddLearner(), a.AddLearner(), a.AddLearner()}
+		fromA, fromB := sim.Between(a, learners...), sim.Between(b, learners...)
+		s.Cut(func(x, y netip.Addr) bool { return fromA(x, y) || fromB(x, y) })
+		c.Restart()
+		s.Must(a.Write(9))
+		s.Soon(sim.Agree(s.Machines...))
 	})
 }
