@@ -59,7 +59,6 @@ var forbidden = []struct{ From, To, Why string }{
 var only = []struct{ Import, By, Why string }{
 	{"github.com/hashicorp/raft", "internal/consensus", "one door to raft"},
 	{"github.com/hashicorp/raft-boltdb/v2", "internal/consensus", "one door to raft's store"},
-	{"github.com/hashicorp/yamux", "internal/transport", "one door to sessions"},
 	{"github.com/prometheus/client_golang/prometheus", "internal/api", "one table of metrics"},
 	{"github.com/spf13/cobra", "internal/cli", "one command line"},
 	{"go.yaml.in/yaml/v3", "internal/config", "one table of options"},

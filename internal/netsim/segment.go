@@ -35,33 +35,24 @@ type Frame struct {
 	Bytes     []byte
 }
 
-// SegmentStats counts what became of the copies of frames.
-type SegmentStats struct {
-	Sent, Delivered, Lost, Parted, Unheard, Overflowed uint64
-}
-
-// Segment is one broadcast domain. It starts no goroutine of its own: delays are
-// time.AfterFunc, so it works inside a testing/synctest bubble. What it decides
-// by chance follows from its seed and the order in which frames are sent.
+// Segment is one broadcast domain. Its random choices depend only on the seed and the order of frames.
 type Segment struct {
 	mu        sync.Mutex
-	chance    *rand.Rand
+	random    *rand.Rand
 	knobs     Knobs
 	separated func(a, b netip.Addr) bool
 	hostile   func(Frame) []Frame
 	ports     []*Port
 	nextPort  uint16
-	late      map[*time.Timer]struct{}
 	closed    bool
-	stats     SegmentStats
 }
 
 // NewSegment returns an empty segment that loses nothing.
 func NewSegment(seed uint64) *Segment {
-	return &Segment{chance: rand.New(rand.NewPCG(seed, seed)), nextPort: firstEphemeral, late: map[*time.Timer]struct{}{}}
+	return &Segment{random: rand.New(rand.NewPCG(seed, seed)), nextPort: firstEphemeral}
 }
 
-// Set turns the knobs for frames sent from now on.
+// Set changes the loss, duplication and delay of later frames.
 func (s *Segment) Set(k Knobs) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -76,9 +67,7 @@ func (s *Segment) Partition(f func(a, b netip.Addr) bool) {
 	s.separated = f
 }
 
-// Hostile lets f see each frame as it is sent and choose what travels in its
-// place: nothing, the frame, it altered, others beside it. f must not call the
-// segment; nil removes it. What f returns is not shown to it again.
+// Hostile lets f replace each sent frame with any frames. f must not call the segment; nil removes it.
 func (s *Segment) Hostile(f func(Frame) []Frame) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,24 +79,13 @@ func (s *Segment) Inject(f Frame) {
 	f.Bytes = bytes.Clone(f.Bytes)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.travel(f)
-}
-
-// Stats returns the counts so far.
-func (s *Segment) Stats() SegmentStats {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.stats
+	s.transmit(f)
 }
 
 // Close closes every port and drops what is on its way.
 func (s *Segment) Close() {
 	s.mu.Lock()
 	s.closed = true
-	for t := range s.late {
-		t.Stop()
-	}
-	clear(s.late)
 	ports := slices.Clone(s.ports)
 	s.mu.Unlock()
 	for _, p := range ports {
@@ -115,9 +93,7 @@ func (s *Segment) Close() {
 	}
 }
 
-// Attach gives a machine of the address addr its pair of sockets: a listener on
-// listenPort, which several may share, and an answering one of its own. Two pairs
-// of one address are two nodes of one machine.
+// Attach opens the discovery sockets of a node at addr. Several nodes may share addr and listenPort.
 func (s *Segment) Attach(addr netip.Addr, listenPort uint16) *Port {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -131,7 +107,6 @@ func (s *Segment) Attach(addr netip.Addr, listenPort uint16) *Port {
 	return p
 }
 
-// send is called with a frame of a port's own.
 func (s *Segment) send(f Frame) {
 	f.Bytes = bytes.Clone(f.Bytes)
 	s.mu.Lock()
@@ -141,36 +116,26 @@ func (s *Segment) send(f Frame) {
 		frames = s.hostile(f)
 	}
 	for _, f := range frames {
-		s.travel(f)
+		s.transmit(f)
 	}
 }
 
-// travel rolls the dice for one frame, per receiver. The lock is held.
-func (s *Segment) travel(f Frame) {
+// transmit drops, duplicates or delays a frame for each receiver. The lock is held.
+func (s *Segment) transmit(f Frame) {
 	if s.closed {
 		return
 	}
-	heard := false
 	for _, to := range s.receivers(f) {
-		heard = true
 		copies := 1
-		if s.chance.Float64() < s.knobs.Duplicate {
+		if s.random.Float64() < s.knobs.Duplicate {
 			copies = 2
 		}
 		for range copies {
-			s.stats.Sent++
-			switch {
-			case s.separated != nil && s.separated(f.From.Addr(), to.port.listener.Addr()):
-				s.stats.Parted++
-			case s.chance.Float64() < s.knobs.Loss:
-				s.stats.Lost++
-			default:
+			separated := s.separated != nil && s.separated(f.From.Addr(), to.port.listener.Addr())
+			if !separated && s.random.Float64() >= s.knobs.Loss {
 				s.deliverIn(s.delay(), to, f)
 			}
 		}
-	}
-	if !heard {
-		s.stats.Unheard++
 	}
 }
 
@@ -179,7 +144,7 @@ func (s *Segment) delay() time.Duration {
 	if spread <= 0 {
 		return s.knobs.MinDelay
 	}
-	return s.knobs.MinDelay + time.Duration(s.chance.Int64N(int64(spread)+1))
+	return s.knobs.MinDelay + time.Duration(s.random.Int64N(int64(spread)+1))
 }
 
 type receiver struct {
@@ -187,8 +152,7 @@ type receiver struct {
 	answering bool
 }
 
-// receivers is the table of who hears a frame. A unicast to a listener that
-// several nodes of a machine share reaches the one bound last, as on Linux.
+// receivers returns the sockets that get a frame. A unicast to a shared listener reaches the last bound, as on Linux.
 func (s *Segment) receivers(f Frame) (out []receiver) {
 	for i := len(s.ports) - 1; i >= 0; i-- {
 		p := s.ports[i]
@@ -211,29 +175,26 @@ func (s *Segment) deliverIn(d time.Duration, to receiver, f Frame) {
 		s.deliver(to, f)
 		return
 	}
-	var t *time.Timer
-	t = time.AfterFunc(d, func() {
+	time.AfterFunc(d, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if delete(s.late, t); !s.closed {
+		if !s.closed {
 			s.deliver(to, f)
 		}
 	})
-	s.late[t] = struct{}{}
 }
 
 // deliver queues a copy at its receiver. The lock is held.
 func (s *Segment) deliver(to receiver, f Frame) {
 	p := to.port
 	if p.closed || !p.up {
-		s.stats.Lost++
 		return
 	}
+	r := transport.Received{Answering: to.answering, From: f.From, Local: p.listener.Addr()}
+	r.Bytes = bytes.Clone(f.Bytes)
 	select {
-	case p.received <- transport.Received{Answering: to.answering, From: f.From, Local: p.listener.Addr(), Bytes: bytes.Clone(f.Bytes)}:
-		s.stats.Delivered++
+	case p.received <- r:
 	default:
-		s.stats.Overflowed++
 	}
 }
 
@@ -302,7 +263,10 @@ func (p *Port) AnsweringAddr() netip.AddrPort { return p.answering }
 func (p *Port) Interfaces() []transport.InterfaceChoice {
 	p.segment.mu.Lock()
 	defer p.segment.mu.Unlock()
-	c := transport.InterfaceChoice{Name: "sim0", Addr: netip.PrefixFrom(p.answering.Addr(), segmentBits), Broadcast: p.broadcast(), Used: true, Why: "used", Index: 1, Reachable: true}
+	c := transport.InterfaceChoice{
+		Name: "sim0", Addr: netip.PrefixFrom(p.answering.Addr(), segmentBits), Broadcast: p.broadcast(),
+		Used: true, Why: "used", Index: 1, Reachable: true,
+	}
 	if !p.up {
 		c.Broadcast, c.Used, c.Why = netip.Addr{}, false, "down"
 	}

@@ -143,7 +143,7 @@ func (b *body) newLayer(listener net.Listener) *transport.RaftLayer {
 	n := b.n
 	layer := transport.NewRaftLayer(transport.RaftConfig{
 		Key: n.key, NodeID: n.id, Cluster: b.cluster, Listen: listener, Dialer: n.cfg.Network.Dial, Logger: n.log,
-		Epoch: b.epoch, Guard: b.guard, Keep: b.keep, Resolve: b.resolve, Loopback: n.cfg.Settings.DiscoveryLoopback,
+		Epoch: b.epoch, Guard: b.guard, Keep: b.keep, Resolve: b.resolve,
 	})
 	n.raftPorts.opened(layer)
 	return layer

@@ -364,7 +364,7 @@ func (n *Node) openFleet() error {
 	n.exchange = discovery.New(discovery.Config{Loopback: loopback, Entropy: n.cfg.Entropy, Roster: n.roster, OwnAddress: n.ownAddress, Broadcast: n.broadcast, Key: n.key}, now, discovery.Self{})
 
 	n.server = api.NewServer(api.ServerConfig{Backend: n, Logger: n.log, Metrics: n.metrics})
-	n.hub = transport.NewHub(transport.HubConfig{Key: n.key, Handler: n, Logger: n.log, Dialer: n.cfg.Network.Dial, Loopback: loopback,
+	n.hub = transport.NewHub(transport.HubConfig{Key: n.key, Handler: n, Logger: n.log, Dialer: n.cfg.Network.Dial,
 		Admission: transport.AdmissionFacts{Known: n.known, Member: n.member},
 		Duplicate: func(older, newer *transport.Session) {
 			n.post(func(now time.Time) {

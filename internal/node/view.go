@@ -98,6 +98,7 @@ func (n *Node) viewChanged(now time.Time, b *body) {
 		clear(n.lastHeard)
 	}
 	n.looked = v
+	n.hub.Recheck()
 	n.rollout.Changed()
 	n.dissolving(now, b, v)
 	n.reviewRequests(now, b)

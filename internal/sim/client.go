@@ -12,6 +12,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
+	"pace-node/internal/netsim"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
@@ -136,6 +137,6 @@ type impostor struct {
 
 func (i impostor) ServeStream(_ context.Context, _ *transport.Session, stream net.Conn) {
 	defer stream.Close()
-	request, _, _ := transport.ReadRequest(stream)
+	request, _, _ := netsim.ReadRequest(stream)
 	i.serve(request.Verb, stream)
 }

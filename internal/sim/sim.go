@@ -16,6 +16,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -54,7 +55,7 @@ func Main(m *testing.M) {
 // Run runs f in a new simulation.
 func Run(t *testing.T, f func(*Sim)) {
 	dir := memoryDir(t)
-	netsim.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		// Nodes treat a clock before 2026 as not set.
 		time.Sleep(time.Until(time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)))
 		s := &Sim{T: t, UDP: netsim.NewSegment(1), TCP: netsim.NewNet(), Log: new(Log), dir: dir}

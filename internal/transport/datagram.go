@@ -1,54 +1,61 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
+	"syscall"
 
 	"golang.org/x/net/ipv4"
 
+	"pace-node/internal/limit"
 	"pace-node/internal/wire"
 )
 
-// loopbackGroup carries beacons on the loopback interface where it can't broadcast: of the range that RFC 2365 leaves to
-// a site. It never leaves the machine (TTL 0, loopback interface only).
-var loopbackGroup = netip.AddrFrom4([4]byte{239, 255, 66, 81})
+const (
+	receiveQueue  = 256     // datagrams; further ones are dropped and counted
+	receiveBuffer = 1 << 20 // bytes in the kernel, for each socket
+	packetInfo    = ipv4.FlagDst | ipv4.FlagInterface
+)
 
-// DatagramPort is the pair of sockets of discovery. The listener hears beacons and never sends; the answering side sends
-// everything, and hears challenges and proofs.
+// loopbackGroup replaces the broadcast address where the loopback interface cannot broadcast.
+var loopbackGroup = netip.MustParseAddr("239.255.66.81")
+
+// DatagramPort is the pair of discovery sockets. The listener only receives beacons, and is shared by all nodes of a
+// machine. The reply socket sends everything, and receives challenges and proofs.
 type DatagramPort interface {
-	// Beacon sends b to every used interface, and returns those that could not send. They are logged here.
+	// Beacon broadcasts b on each used interface. It logs and returns the failures.
 	Beacon(b []byte) []SendError
-	// Send sends b to one host, from local if it is valid: the address that its question came in by.
+	// Send sends b to one address. local is the source address, and is optional.
 	Send(to netip.AddrPort, local netip.Addr, b []byte) error
-	// Receive returns the channel of datagrams of both sockets; it is closed by Close.
+	// Receive returns the datagrams of both sockets. Close closes the channel.
 	Receive() <-chan Received
-	// ListenerAddr and AnsweringAddr return what the sockets are bound to.
 	ListenerAddr() netip.AddrPort
 	AnsweringAddr() netip.AddrPort
-	// Interfaces returns the choice in force.
+	// Interfaces returns the current choice. The caller must not modify it.
 	Interfaces() []InterfaceChoice
-	// Relist lists the interfaces again and reports whether the choice changed.
+	// Relist lists the interfaces again, and reports whether anything changed.
 	Relist() bool
 	Close() error
 }
 
 // Received is one datagram.
 type Received struct {
-	Answering bool           // which of the two sockets heard it
-	From      netip.AddrPort // unmapped
-	Local     netip.Addr     // the address to answer from: where beacons to that subnet leave; invalid if unknown
-	Bytes     []byte         // owned by the receiver; at most one byte longer than the wire allows
+	Answering bool // it came to the reply socket
+	From      netip.AddrPort
+	Local     netip.Addr // the address to reply from, if known
+	Bytes     []byte     // cut to one byte more than the protocol allows
 }
 
-// SendError is one interface's failure to send.
+// SendError describes a beacon that could not be sent.
 type SendError struct {
 	Interface string
 	From      netip.Addr
@@ -56,443 +63,366 @@ type SendError struct {
 	Err       error
 }
 
-// Error implements error.
-func (e SendError) Error() string {
-	return fmt.Sprintf("beacon on %s from %s to %s: %v", e.Interface, e.From, e.To, e.Err)
-}
-
-// Unwrap returns the system's error.
-func (e SendError) Unwrap() error { return e.Err }
-
-// DatagramConfig is what OpenDatagram needs.
+// DatagramConfig configures the discovery sockets.
 type DatagramConfig struct {
-	Listen    netip.AddrPort // 0.0.0.0:6681, or one address of this machine; port 0 is for tests
-	ReplyPort uint16         // 0: the kernel chooses
+	Listen    netip.AddrPort // --discovery
+	ReplyPort uint16         // --discovery-reply-port; 0 lets the kernel choose
 	Include   []string       // --discovery-interface
 	Loopback  bool           // --discovery-loopback
-	Logger    *slog.Logger   // nil: silent
-
-	list     func() ([]Interface, []Route, error) // nil: this machine's
-	bound    bool                                 // a socket for each address even where packet info works
-	grouped  bool                                 // loopback by multicast even where broadcast works
-	received int                                  // 0: receiveQueue
-	fault    func() error                         // tests only: an error that replaces a received datagram
+	Logger    *slog.Logger   // optional
 }
 
-// DatagramStats is counted since the port was opened.
-type DatagramStats struct {
-	ReceiveErrors, ReceiveDropped, ReceiveElsewhere, SendErrors uint64
-}
+// DatagramStats counts failures since the sockets were opened.
+type DatagramStats struct{ ReceiveErrors, ReceiveDropped, SendErrors uint64 }
 
-// Datagrams is the DatagramPort of real sockets.
+// Datagrams implements DatagramPort with real sockets.
 type Datagrams struct {
-	cfg      DatagramConfig
-	noise    *noise
-	rules    InterfaceRules
-	listener *net.UDPConn
-	answer   answering
-	received chan Received
-	done     chan struct{}
-	once     sync.Once
-	closeErr error
-	wait     sync.WaitGroup
+	rules      InterfaceRules
+	perAddress bool // a socket cannot choose the source of a datagram, so each address needs a reply socket
+	multicast  bool // beacons go to loopbackGroup
+	log        *limit.Log
+	listener   *net.UDPConn
+	received   chan Received
 
-	mu           sync.Mutex
-	choices      []InterfaceChoice
-	defaultRoute string
+	ctx       context.Context
+	cancel    context.CancelFunc
+	readers   sync.WaitGroup
+	closeOnce sync.Once
 
-	receiveErrors, dropped, elsewhere, sendErrors atomic.Uint64
+	receiveErrors, dropped, sendErrors atomic.Uint64
+
+	mu          sync.Mutex
+	choices     []InterfaceChoice
+	defaultLink string
+	replyPort   uint16
+	replies     map[netip.Addr]*net.UDPConn // by bound address
 }
 
-var _ DatagramPort = (*Datagrams)(nil)
+// OpenDatagram opens the discovery sockets.
+func OpenDatagram(cfg DatagramConfig) (*Datagrams, error) { return openDatagram(cfg, runtime.GOOS) }
 
-// answering is the side that sends; how it keeps one source address is the system's matter.
-type answering interface {
-	// adopt opens and closes sockets for the choice, and returns those addresses that could not get one.
-	adopt(choices []InterfaceChoice) []SendError
-	// send sends b from src, which may be invalid, by the interface index, which may be 0.
-	send(src netip.Addr, index int, to netip.AddrPort, b []byte) error
-	addr() netip.AddrPort
-	close() error
-}
-
-// OpenDatagram opens the pair. The error names the port, what holds it is the system's word.
-func OpenDatagram(cfg DatagramConfig) (*Datagrams, error) {
-	for _, rule := range cfg.Include {
-		if err := ParseInterfaceRule(rule); err != nil {
-			return nil, err
-		}
+func openDatagram(cfg DatagramConfig, goos string) (*Datagrams, error) {
+	if slices.Contains(cfg.Include, "") || slices.Contains(cfg.Include, "!") {
+		return nil, errors.New("--discovery-interface needs a name, !name, or a pattern with * and ?")
 	}
-	if !cfg.Listen.Addr().IsValid() {
-		cfg.Listen = netip.AddrPortFrom(netip.IPv4Unspecified(), cfg.Listen.Port())
+	if cfg.Listen.Addr().Unmap().Is6() {
+		return nil, fmt.Errorf("--discovery=%s: beacons need an IPv4 address; use 0.0.0.0 for all", cfg.Listen)
 	}
-	if a := cfg.Listen.Addr().Unmap(); !a.Is4() {
-		return nil, fmt.Errorf("--discovery=%s: beacons need an IPv4 address; 0.0.0.0 is every one", cfg.Listen)
+	d := &Datagrams{
+		rules:      InterfaceRules{Include: cfg.Include, Exact: cfg.Listen.Addr().Unmap(), Loopback: cfg.Loopback},
+		perAddress: goos == "windows",
+		multicast:  goos != "linux" && cfg.Loopback,
+		log:        limit.NewLog(cfg.Logger),
+		received:   make(chan Received, receiveQueue),
+		replyPort:  cfg.ReplyPort,
+		replies:    map[netip.Addr]*net.UDPConn{},
 	}
-	if cfg.received == 0 {
-		cfg.received = receiveQueue
-	}
-	cfg.grouped = cfg.Loopback && (cfg.grouped || loopbackMulticast)
-	p := &Datagrams{
-		cfg: cfg, noise: newNoise(cfg.Logger),
-		rules:    InterfaceRules{Include: cfg.Include, Exact: cfg.Listen.Addr().Unmap(), Loopback: cfg.Loopback},
-		received: make(chan Received, cfg.received),
-		done:     make(chan struct{}),
-	}
-	choices, route, err := p.list()
-	if err != nil { // a system that starts may not have its network's own parts yet; it is asked again with every Relist
-		p.noise.say("list", "Cannot list the network interfaces. Retrying", slog.Any("error", err))
-	}
-	if e := p.rules.Exact; err == nil && !cfg.Loopback && !e.IsUnspecified() && !slices.ContainsFunc(choices, func(c InterfaceChoice) bool { return c.Addr.Addr() == e }) {
-		return nil, fmt.Errorf("--discovery=%s: no interface of this machine has that address; 0.0.0.0:%d listens on every one", cfg.Listen, cfg.Listen.Port())
-	}
-	p.choices, p.defaultRoute = choices, route
-	if p.listener, err = p.listen(); err != nil {
+	d.ctx, d.cancel = context.WithCancel(context.Background())
+	if err := d.open(cfg.Listen); err != nil {
+		d.Close()
 		return nil, err
 	}
-	p.wait.Add(1)
-	go p.read(p.listener, false, netip.Addr{})
-	if cfg.bound || !packetInfo && !cfg.Loopback {
-		p.answer = &boundAnswer{port: p, want: cfg.ReplyPort, conns: map[netip.Addr]*boundConn{}}
-	} else if p.answer, err = p.openPacketInfo(); err != nil {
-		_ = p.Close()
-		return nil, err
-	}
-	p.complain(p.answer.adopt(choices))
-	p.announce("discovery sockets are open", choices)
-	return p, nil
+	return d, nil
 }
 
-// listen opens the listener.
-func (p *Datagrams) listen() (*net.UDPConn, error) {
-	at := netip.AddrPortFrom(netip.IPv4Unspecified(), p.cfg.Listen.Port())
-	if p.cfg.Loopback && !p.cfg.grouped {
-		// Bound to the broadcast address itself, so that nothing of the real network is heard.
-		at = netip.AddrPortFrom(LoopbackBroadcast, at.Port())
+func (d *Datagrams) open(listen netip.AddrPort) (err error) {
+	d.list()
+	isExact := func(c InterfaceChoice) bool { return c.Addr.Addr() == d.rules.Exact }
+	if d.rules.hasExact() && !d.rules.Loopback && d.choices != nil && !slices.ContainsFunc(d.choices, isExact) {
+		return fmt.Errorf("--discovery=%s: no interface has that address; use 0.0.0.0 for all", listen)
 	}
-	lc := net.ListenConfig{Control: shareAddress}
-	pc, err := lc.ListenPacket(context.Background(), "udp4", at.String())
+
+	host := netip.IPv4Unspecified()
+	if d.rules.Loopback && !d.multicast {
+		host = loopbackBroadcast // receives nothing from the real network
+	}
+	if d.listener, err = d.bind(netip.AddrPortFrom(host, listen.Port()), false); err != nil {
+		return fmt.Errorf("discovery listener (--discovery): %w", err)
+	}
+	// With a socket for each address, the others still work, and Relist retries the failed one.
+	if err := d.bindReplies(); err != nil && (!d.perAddress || d.rules.Loopback) {
+		return fmt.Errorf("discovery reply socket (--discovery-reply-port): %w", err)
+	}
+	return nil
+}
+
+// bind opens a socket and starts reading it.
+func (d *Datagrams) bind(addr netip.AddrPort, reply bool) (*net.UDPConn, error) {
+	var config net.ListenConfig
+	if !reply {
+		config.Control = sharePort
+	}
+	socket, err := config.ListenPacket(d.ctx, "udp4", addr.String())
 	if err != nil {
-		return nil, fmt.Errorf("discovery listener on UDP %s (--discovery): %w", at, err)
+		return nil, err
 	}
-	c := pc.(*net.UDPConn)
-	_ = c.SetReadBuffer(receiveBuffer) // a wish: the system may have a lower limit
-	v4 := ipv4.NewPacketConn(c)
-	if packetInfo {
-		if err := v4.SetControlMessage(ipv4.FlagDst|ipv4.FlagInterface, true); err != nil {
-			_ = c.Close()
-			return nil, fmt.Errorf("discovery listener on UDP %s: packet info: %w", at, err)
+	conn, options := socket.(*net.UDPConn), ipv4.NewPacketConn(socket)
+	_ = conn.SetReadBuffer(receiveBuffer) // The system may have a lower limit.
+	if d.multicast {
+		err = useLoopbackGroup(options, reply)
+	} else if !d.perAddress {
+		err = options.SetControlMessage(packetInfo, true)
+	}
+	if err != nil {
+		conn.Close()
+		return nil, err
+	}
+	d.readers.Go(func() { d.read(conn, reply) })
+	return conn, nil
+}
+
+func useLoopbackGroup(c *ipv4.PacketConn, send bool) error {
+	links, err := net.Interfaces()
+	i := slices.IndexFunc(links, func(l net.Interface) bool { return l.Flags&net.FlagLoopback != 0 })
+	if i < 0 {
+		return cmp.Or(err, errors.New("this machine has no loopback interface"))
+	}
+	if send {
+		return errors.Join(c.SetMulticastInterface(&links[i]), c.SetMulticastLoopback(true), c.SetMulticastTTL(0))
+	}
+	return c.JoinGroup(&links[i], &net.UDPAddr{IP: loopbackGroup.AsSlice()})
+}
+
+// sharePort lets several nodes of one machine listen on the same port.
+func sharePort(_, _ string, raw syscall.RawConn) error {
+	var optionErr error
+	err := raw.Control(func(fd uintptr) { optionErr = setReuse(fd) })
+	return cmp.Or(err, optionErr)
+}
+
+// TryShared checks that a node could bind its discovery listener to address.
+func TryShared(ctx context.Context, address string) error {
+	config := net.ListenConfig{Control: sharePort}
+	conn, err := config.ListenPacket(ctx, "udp4", address)
+	if err != nil {
+		return err
+	}
+	return conn.Close()
+}
+
+// replyHost returns the address of the reply socket, if there is only one.
+func (d *Datagrams) replyHost() netip.Addr {
+	if d.rules.Loopback {
+		return loopbackAddr
+	}
+	return netip.IPv4Unspecified()
+}
+
+// bindReplies opens the missing reply sockets, all on one port, and closes those that are no longer needed.
+func (d *Datagrams) bindReplies() (failed error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	wanted := []netip.Addr{d.replyHost()}
+	if d.perAddress {
+		wanted = nil
+		for _, c := range d.choices {
+			if c.Used {
+				wanted = append(wanted, c.Addr.Addr())
+			}
 		}
 	}
-	if p.cfg.grouped {
-		lo, err := loopbackInterface()
-		if err == nil {
-			err = v4.JoinGroup(lo, &net.UDPAddr{IP: loopbackGroup.AsSlice()})
+
+	for addr, conn := range d.replies {
+		if !slices.Contains(wanted, addr) {
+			conn.Close()
+			delete(d.replies, addr)
 		}
+	}
+	for _, addr := range wanted {
+		if d.replies[addr] != nil || d.ctx.Err() != nil {
+			continue
+		}
+		conn, err := d.bind(netip.AddrPortFrom(addr, d.replyPort), true)
 		if err != nil {
-			_ = c.Close()
-			return nil, fmt.Errorf("discovery listener: join %s on the loopback interface: %w", loopbackGroup, err)
+			failed = err
+			continue
 		}
+		d.replies[addr], d.replyPort = conn, addrPort(conn.LocalAddr()).Port()
 	}
-	return c, nil
+	return failed
 }
 
-func loopbackInterface() (*net.Interface, error) {
-	list, err := net.Interfaces()
+// list updates the choice of interfaces. A failure keeps the old one, because the network may still be starting.
+func (d *Datagrams) list() (changed bool) {
+	choices, defaultLink, err := CurrentInterfaces(d.rules)
 	if err != nil {
-		return nil, err
-	}
-	for i := range list {
-		if list[i].Flags&net.FlagLoopback != 0 {
-			return &list[i], nil
-		}
-	}
-	return nil, errors.New("this machine has no loopback interface")
-}
-
-// list asks for the interfaces and judges them.
-func (p *Datagrams) list() ([]InterfaceChoice, string, error) {
-	if p.cfg.Loopback {
-		return ChooseInterfaces(nil, p.rules, ""), "", nil
-	}
-	var list []Interface
-	var routes []Route
-	var err error
-	if p.cfg.list != nil {
-		list, routes, err = p.cfg.list()
-	} else if list, err = ListInterfaces(); err == nil {
-		routes = defaultRoutes()
-	}
-	if err != nil {
-		return nil, "", err
-	}
-	route := DefaultRouteInterface(list, routes)
-	return ChooseInterfaces(list, p.rules, route), route, nil
-}
-
-// Relist implements DatagramPort. Where the list can't be had, the old choice stays.
-func (p *Datagrams) Relist() bool {
-	choices, route, err := p.list()
-	if err != nil {
-		p.noise.say("list", "Cannot list the network interfaces. Using the previous list", slog.Any("error", err))
+		d.log.Warn("list", "Cannot list the network interfaces. Retrying", "error", err)
 		return false
 	}
-	p.mu.Lock()
-	changed := route != p.defaultRoute || !slices.Equal(choices, p.choices)
-	other := !slices.Equal(usedOf(choices), usedOf(p.choices))
-	p.choices, p.defaultRoute = choices, route
-	p.mu.Unlock()
-	// Asked even without a change: an address whose socket could not be opened is tried again.
-	p.complain(p.answer.adopt(choices))
-	// Containers come and go: what is not about beacons is said once a minute.
-	if changed {
-		if _, due := p.noise.due(time.Now(), "interfaces"); other || due {
-			p.announce("interfaces changed", choices)
-		}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	changed = defaultLink != d.defaultLink || !slices.Equal(choices, d.choices)
+	d.choices, d.defaultLink = choices, defaultLink
+	return changed
+}
+
+// Relist implements DatagramPort.
+func (d *Datagrams) Relist() bool {
+	changed := d.list()
+	if err := d.bindReplies(); err != nil {
+		d.log.Warn("bind", "Cannot open a discovery socket. Discovery continues without that address", "error", err)
 	}
 	return changed
 }
 
-// usedOf are those that carry beacons.
-func usedOf(choices []InterfaceChoice) (used []InterfaceChoice) {
-	for _, c := range choices {
-		if c.Used {
-			used = append(used, c)
-		}
-	}
-	return used
-}
-
-// announced bounds the interfaces that one line names.
-const announced = 32
-
-func (p *Datagrams) announce(message string, choices []InterfaceChoice) {
-	log := p.noise.log
-	names, used := make([]string, 0, len(choices)), false
-	for _, c := range choices {
-		used = used || c.Used
-		if len(names) < announced {
-			names = append(names, c.String())
-		}
-	}
-	attrs := []any{"listener", p.ListenerAddr().String(), "answering", p.AnsweringAddr().String(), "interfaces", names}
-	if more := len(choices) - len(names); more > 0 {
-		attrs = append(attrs, "more", more)
-	}
-	log.Debug(message, attrs...)
-	if !used {
-		log.Debug("No interface can send beacons. Other machines need --fleet-seed to find this one",
-			"interfaces", names)
-	}
-}
-
-// complain writes a line for each address that failed, once a minute.
-func (p *Datagrams) complain(failed []SendError) {
-	for _, e := range failed {
-		p.noise.say("socket "+e.Interface, "Cannot open a discovery socket for an address. "+
-			"Discovery continues without it", slog.String("interface", e.Interface),
-			slog.String("address", e.From.String()), slog.Any("error", e.Err))
-	}
-}
-
 // Beacon implements DatagramPort.
-func (p *Datagrams) Beacon(b []byte) []SendError {
-	var failed []SendError
-	port := p.ListenerAddr().Port()
-	for _, c := range p.Interfaces() {
+func (d *Datagrams) Beacon(b []byte) (failed []SendError) {
+	for _, c := range d.Interfaces() {
 		if !c.Used {
 			continue
 		}
-		to := c.Broadcast
-		if p.cfg.grouped {
-			to = loopbackGroup
+		if d.multicast {
+			c.Broadcast = loopbackGroup
 		}
-		e := SendError{Interface: c.Name, From: c.Addr.Addr(), To: netip.AddrPortFrom(to, port)}
-		if e.Err = p.answer.send(e.From, c.Index, e.To, b); e.Err == nil {
-			continue
+		from, to := c.Addr.Addr(), netip.AddrPortFrom(c.Broadcast, d.ListenerAddr().Port())
+		if err := d.write(from, c.Index, to, b); err != nil {
+			d.sendErrors.Add(1)
+			failed = append(failed, SendError{c.Name, from, to, err})
+			d.log.Warn("beacon "+c.Name, "Cannot send a discovery beacon. Retrying",
+				"interface", c.Name, "from", from.String(), "to", to.String(), "error", err)
 		}
-		p.sendErrors.Add(1)
-		failed = append(failed, e)
-		p.noise.say("beacon "+c.Name, "Cannot send a discovery beacon. Retrying", slog.String("interface", c.Name),
-			slog.String("from", e.From.String()), slog.String("to", e.To.String()), slog.Any("error", e.Err))
 	}
 	return failed
 }
 
 // Send implements DatagramPort.
-func (p *Datagrams) Send(to netip.AddrPort, local netip.Addr, b []byte) error {
-	to = netip.AddrPortFrom(to.Addr().Unmap(), to.Port())
-	var err error
-	if p.cfg.Loopback && !to.Addr().IsLoopback() {
-		err = fmt.Errorf("send to %s: %w", to, ErrLoopbackOnly)
+func (d *Datagrams) Send(to netip.AddrPort, local netip.Addr, b []byte) (err error) {
+	if d.rules.Loopback && !to.Addr().IsLoopback() {
+		err = fmt.Errorf("send to %s: --discovery-loopback allows only 127.0.0.0/8", to)
 	} else {
-		err = p.answer.send(local.Unmap(), 0, to, b)
+		err = d.write(local.Unmap(), 0, unmap(to), b)
 	}
 	if err != nil {
-		p.sendErrors.Add(1)
+		d.sendErrors.Add(1)
 	}
 	return err
 }
 
-// read is the reader of one socket; fixed is its own address where it is bound to one.
-func (p *Datagrams) read(c *net.UDPConn, answering bool, fixed netip.Addr) {
-	defer p.wait.Done()
-	b, oob := make([]byte, datagramBuffer), ipv4.NewControlMessage(ipv4.FlagDst|ipv4.FlagInterface)
-	pause := retryLeast
-	for {
-		n, from, index, dst, err := receive(c, b, oob)
-		if err == nil && p.cfg.fault != nil {
-			err = p.cfg.fault()
+// write sends a datagram. The source address and the interface index are optional.
+func (d *Datagrams) write(from netip.Addr, index int, to netip.AddrPort, b []byte) (err error) {
+	switch conn := d.replySocket(from); {
+	case conn == nil:
+		err = fmt.Errorf("no reply socket is open at %s", from)
+	case d.perAddress || d.rules.Loopback || !from.IsValid():
+		_, err = conn.WriteToUDPAddrPort(b, to)
+	default:
+		info := ipv4.ControlMessage{Src: from.AsSlice(), IfIndex: index}
+		_, _, err = conn.WriteMsgUDPAddrPort(b, info.Marshal(), to)
+	}
+	return err
+}
+
+func (d *Datagrams) replySocket(from netip.Addr) *net.UDPConn {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for addr, conn := range d.replies {
+		if addr == from || !d.perAddress || !from.IsValid() {
+			return conn
+		}
+	}
+	return nil
+}
+
+// read receives datagrams until conn is closed. No other error is fatal to a UDP socket.
+func (d *Datagrams) read(conn *net.UDPConn, reply bool) {
+	buffer, control := make([]byte, 2*wire.MaxDatagram), ipv4.NewControlMessage(packetInfo)
+	bound := addrPort(conn.LocalAddr()).Addr()
+	for failures := 0; ; {
+		var n, controlSize int
+		var from netip.AddrPort
+		var err error
+		if d.perAddress {
+			n, from, err = conn.ReadFromUDPAddrPort(buffer)
+		} else {
+			n, controlSize, _, from, err = conn.ReadMsgUDPAddrPort(buffer, control)
 		}
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
 		if err != nil {
-			// Port unreachable, reset, too long, out of memory: none of them ends a datagram socket.
-			p.receiveErrors.Add(1)
-			p.noise.at(slog.LevelDebug, "receive", "a receive error was read past", slog.Any("error", err))
-			if !p.rest(&pause) {
-				return
-			}
+			failures++
+			d.receiveErrors.Add(1)
+			d.log.At(slog.LevelDebug, "receive", "Cannot receive a datagram", "error", err)
+			sleep(d.ctx, socketBackoff.Delay(failures, 0))
 			continue
 		}
-		pause = retryLeast
-		p.deliver(answering, from, index, dst, fixed, b[:min(n, wire.MaxDatagram+1)])
-	}
-}
+		failures = 0
 
-// rest waits after an error, longer each time, and reports whether the port is still open.
-func (p *Datagrams) rest(pause *time.Duration) bool {
-	t := time.NewTimer(*pause)
-	defer t.Stop()
-	*pause = min(2**pause, retryMost)
-	select {
-	case <-t.C:
-		return true
-	case <-p.done:
-		return false
-	}
-}
-
-// receive reads one datagram with the interface and the address it came in by, where the system tells them.
-func receive(c *net.UDPConn, b, oob []byte) (n int, from netip.AddrPort, index int, dst netip.Addr, err error) {
-	if !packetInfo {
-		n, from, err = c.ReadFromUDPAddrPort(b)
-		return n, unmap(from), 0, netip.Addr{}, err
-	}
-	n, oobn, _, from, err := c.ReadMsgUDPAddrPort(b, oob)
-	if err != nil {
-		return 0, netip.AddrPort{}, 0, netip.Addr{}, err
-	}
-	var cm ipv4.ControlMessage
-	if oobn > 0 && cm.Parse(oob[:oobn]) == nil {
-		index = cm.IfIndex
-		dst, _ = netip.AddrFromSlice(cm.Dst)
-	}
-	return n, unmap(from), index, dst.Unmap(), nil
-}
-
-func unmap(a netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(a.Addr().Unmap(), a.Port()) }
-
-// deliver hands one datagram on, unless it came by an interface that the operator left out.
-func (p *Datagrams) deliver(answering bool, from netip.AddrPort, index int, dst, fixed netip.Addr, b []byte) {
-	local := fixed
-	if p.cfg.Loopback {
-		if !from.Addr().IsLoopback() {
-			p.elsewhere.Add(1)
-			return
-		}
-		local = loopbackAddr
-	} else {
-		choices := p.current()
-		if leftOut(choices, index, from.Addr()) {
-			p.elsewhere.Add(1)
-			return
-		}
-		if !local.IsValid() {
-			local = localFor(choices, index, dst, from.Addr())
-		}
-		if !p.rules.Exact.IsUnspecified() && local != p.rules.Exact {
-			p.elsewhere.Add(1)
-			return
-		}
-	}
-	r := Received{Answering: answering, From: from, Local: local, Bytes: slices.Clone(b)}
-	select {
-	case p.received <- r:
-	default:
-		p.dropped.Add(1)
-	}
-}
-
-// leftOut reports whether the operator left out the interface that a datagram came by.
-func leftOut(choices []InterfaceChoice, index int, from netip.Addr) bool {
-	for i := range choices {
-		c := &choices[i]
-		if c.Pass != PassRuleExcludes && c.Pass != PassRuleOmits {
+		var info ipv4.ControlMessage
+		_ = info.Parse(control[:controlSize]) // The information is optional.
+		to, _ := netip.AddrFromSlice(info.Dst.To4())
+		local, ok := d.replyAddr(info.IfIndex, from.Addr().Unmap(), cmp.Or(to, bound))
+		if !ok || d.rules.hasExact() && !d.rules.Loopback && local != d.rules.Exact {
 			continue
 		}
-		if index != 0 && c.Index == index || index == 0 && c.Addr.IsValid() && c.Addr.Contains(from) {
-			return true
+		select {
+		case d.received <- Received{reply, unmap(from), local, slices.Clone(buffer[:min(n, wire.MaxDatagram+1)])}:
+		default:
+			d.dropped.Add(1)
 		}
 	}
-	return false
 }
 
-// current returns the choice in force, not to be changed: Relist replaces the slice.
-func (p *Datagrams) current() []InterfaceChoice {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.choices
+// replyAddr returns the address from which to answer a datagram, because a proof must come from its beacon's source.
+// index is the receiving interface, or 0 if unknown. ok is false if that interface is excluded.
+func (d *Datagrams) replyAddr(index int, from, to netip.Addr) (local netip.Addr, ok bool) {
+	if d.rules.Loopback {
+		return loopbackAddr, from.IsLoopback()
+	}
+	var addressed, sameSubnet, sameLink netip.Addr
+	for _, c := range d.Interfaces() {
+		arrivedHere := c.Index == index || index == 0 && c.Addr.Contains(from)
+		switch {
+		case arrivedHere && c.Pass == passExcluded:
+			return netip.Addr{}, false
+		case c.Addr.Addr() == to:
+			addressed = to
+		case arrivedHere && c.Used && c.Addr.Contains(from):
+			sameSubnet = cmp.Or(sameSubnet, c.Addr.Addr())
+		case arrivedHere && c.Used:
+			sameLink = cmp.Or(sameLink, c.Addr.Addr())
+		}
+	}
+	return cmp.Or(addressed, sameSubnet, sameLink), true
 }
 
 // Receive implements DatagramPort.
-func (p *Datagrams) Receive() <-chan Received { return p.received }
+func (d *Datagrams) Receive() <-chan Received { return d.received }
 
 // ListenerAddr implements DatagramPort.
-func (p *Datagrams) ListenerAddr() netip.AddrPort {
-	return unmap(p.listener.LocalAddr().(*net.UDPAddr).AddrPort())
-}
+func (d *Datagrams) ListenerAddr() netip.AddrPort { return addrPort(d.listener.LocalAddr()) }
 
-// AnsweringAddr implements DatagramPort; its address is the wildcard where one socket serves every address.
-func (p *Datagrams) AnsweringAddr() netip.AddrPort { return p.answer.addr() }
+// AnsweringAddr implements DatagramPort.
+func (d *Datagrams) AnsweringAddr() netip.AddrPort {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return netip.AddrPortFrom(d.replyHost(), d.replyPort)
+}
 
 // Interfaces implements DatagramPort.
-func (p *Datagrams) Interfaces() []InterfaceChoice { return slices.Clone(p.current()) }
-
-// DefaultRoute returns the interface that has the default route, or empty: the second argument of AdvertiseAddress.
-func (p *Datagrams) DefaultRoute() string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.defaultRoute
+func (d *Datagrams) Interfaces() []InterfaceChoice {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.choices
 }
 
-// Stats returns the counts.
-func (p *Datagrams) Stats() DatagramStats {
-	return DatagramStats{p.receiveErrors.Load(), p.dropped.Load(), p.elsewhere.Load(), p.sendErrors.Load()}
+// Stats returns the failure counters.
+func (d *Datagrams) Stats() DatagramStats {
+	return DatagramStats{d.receiveErrors.Load(), d.dropped.Load(), d.sendErrors.Load()}
 }
 
-// Close implements DatagramPort: it waits for both readers and closes the channel.
-func (p *Datagrams) Close() error {
-	p.once.Do(func() {
-		close(p.done)
-		p.closeErr = p.listener.Close()
-		if p.answer != nil {
-			p.closeErr = errors.Join(p.closeErr, p.answer.close())
-		}
-		p.wait.Wait()
-		close(p.received)
-	})
-	return p.closeErr
-}
-
-// TryShared binds a UDP address the way the listener does, shared with the other nodes of this machine, and lets it go: for
-// who only wants to know whether a node could.
-func TryShared(ctx context.Context, address string) error {
-	lc := net.ListenConfig{Control: shareAddress}
-	c, err := lc.ListenPacket(ctx, "udp4", address)
-	if err != nil {
-		return err
+// Close implements DatagramPort.
+func (d *Datagrams) Close() error {
+	d.cancel()
+	if d.listener != nil {
+		d.listener.Close()
 	}
-	return c.Close()
+	d.mu.Lock()
+	for _, conn := range d.replies {
+		conn.Close()
+	}
+	d.mu.Unlock()
+	d.readers.Wait()
+	d.closeOnce.Do(func() { close(d.received) })
+	return nil
 }

@@ -1,36 +1,21 @@
-// Package transport carries bytes: the pair of datagram sockets of discovery, the choice of interfaces, TLS by key, sessions
-// with their streams and frames, and the streams of the consensus port. It decides who may connect at all, and never
-// what is answered: it must never import discovery or formation, know a roster, or judge a request.
+// Package transport connects machines.
+//
+//   - Hub holds sessions: TLS connections that are identified by key, and carry one stream per request.
+//   - RaftLayer carries the connections between voters.
+//   - Datagrams are the UDP sockets of discovery, on the interfaces that CurrentInterfaces chooses.
+//
+// The package limits the resources that a peer can use. It does not decide what a peer may ask for.
 package transport
 
 import "errors"
 
-// Errors of this package.
 var (
-	// ErrClosed is returned by everything that was closed on this side.
+	// ErrClosed means that this side closed the session or the port.
 	ErrClosed = errors.New("closed")
-	// ErrPeerKey: the machine that answered is not the one that was meant; *PeerKeyError holds both keys.
-	ErrPeerKey = errors.New("the machine that answered has another key than the one expected")
-	// ErrPeerTLSVersion and the next four are why a TLS handshake is refused.
-	ErrPeerTLSVersion  = errors.New("the other end does not speak TLS 1.3")
-	ErrPeerProtocol    = errors.New("the other end does not speak this protocol (ALPN)")
-	ErrNoCertificate   = errors.New("the other end showed no certificate")
-	ErrCertificateKind = errors.New("the other end's certificate does not hold an Ed25519 key")
-	ErrWeakKey         = errors.New("the other end's key is one that no honest machine has")
-	// ErrAnswer: what came back is no frame of this protocol, or a larger one than its verb allows.
-	ErrAnswer = errors.New("the answer is not a frame of this protocol")
-	// ErrFrameTooLarge: this side tried to send a frame beyond its bound.
+	// ErrFrameTooLarge means that a request exceeds its verb's limit. It was not sent.
 	ErrFrameTooLarge = errors.New("frame too large")
-	// ErrReplaced closes a session whose machine came back with a newer one while the old did not answer.
-	ErrReplaced = errors.New("replaced by a newer session of the same key")
-	// ErrIdle closes a stranger's session after its answer.
-	ErrIdle = errors.New("nothing more was asked on a session without a row")
-	// ErrFlood closes a session whose peer exceeds a rate, stream or memory limit.
-	ErrFlood = errors.New("the other machine exceeded its traffic or memory limit")
-	// ErrRule: an interface rule is empty.
-	ErrRule = errors.New("an interface rule is a name, !name, or a glob with * and ?")
-	// ErrNoAddress: no interface has an address that could be told to peers.
-	ErrNoAddress = errors.New("no interface has an address that other machines could reach")
-	// ErrLoopbackOnly: with --discovery-loopback nothing may leave the machine.
-	ErrLoopbackOnly = errors.New("with --discovery-loopback nothing is sent beyond 127.0.0.0/8")
+
+	errProtocol     = errors.New("the other machine does not follow the protocol")
+	errIdle         = errors.New("the session of an unapproved machine was idle")
+	errUnresponsive = errors.New("the other machine stopped responding")
 )

@@ -1,291 +1,132 @@
 package transport
 
 import (
+	"cmp"
 	"context"
-	"crypto/tls"
-	"errors"
-	"fmt"
 	"log/slog"
 	"net"
-	"net/netip"
 	"slices"
 	"sync"
-	"time"
-
-	"github.com/hashicorp/yamux"
+	"sync/atomic"
 
 	"pace-node/internal/identity"
-	"pace-node/internal/wire"
 )
 
-// Handler is what the node gives to a hub.
+// Handler receives a hub's events.
 type Handler interface {
-	// ServeStream serves one stream that the peer opened and on which a request's header has come, on its own goroutine;
-	// the hub closes the stream afterwards. ctx ends with the session. What lasts may be left to the stream's method
-	// Then(func()), which the hub calls when ServeStream has returned.
+	// ServeStream serves one request on its own goroutine. ctx ends when the peer closes the stream, or with the
+	// session. The hub closes the stream afterwards.
 	ServeStream(ctx context.Context, s *Session, stream net.Conn)
-	// SessionOpened is called before the session's first stream is served, SessionClosed once after it ended; handlers
-	// may still be running then, with their context ended. Neither may block or close the hub.
+	// SessionOpened is called before the first request is served. It must not block.
 	SessionOpened(s *Session)
+	// SessionClosed is called once, possibly while requests are still being served. It must not block.
 	SessionClosed(s *Session, why error)
 }
 
-// Dialer dials TCP, in the shape of net.Dialer.DialContext.
-type Dialer func(ctx context.Context, network, addr string) (net.Conn, error)
+type nopHandler struct{}
 
-// HubConfig is what NewHub needs.
+func (nopHandler) ServeStream(context.Context, *Session, net.Conn) {}
+func (nopHandler) SessionOpened(*Session)                          {}
+func (nopHandler) SessionClosed(*Session, error)                   {}
+
+// HubConfig configures a Hub. Only Key is required.
 type HubConfig struct {
 	Key       identity.PrivateKey
-	ALPN      string // empty: ProtocolSession
 	Handler   Handler
-	Logger    *slog.Logger // nil: silent
+	Logger    *slog.Logger
 	Admission AdmissionFacts
-	Dialer    Dialer // nil: net.Dialer
-	Loopback  bool   // --discovery-loopback
-	// Duplicate is told once of two living inbound sessions of one member's key that both answer; may be nil. It must
-	// not block or close the hub.
+	Dialer    Dialer
+	// Duplicate is called when two running nodes use one member's key. It must not block.
 	Duplicate func(older, newer *Session)
 }
 
-// Hub holds the sessions of the 0xFC endpoint.
+// Hub holds the sessions of a node.
 type Hub struct {
-	cfg    HubConfig
-	noise  *noise
-	shows  *presenter
-	server *tls.Config
-	ctx    context.Context
-	cancel context.CancelFunc
-	wake   chan struct{} // the janitor has an earlier deadline
-	counts refusalCounts
+	*port
+	cfg       HubConfig
+	strangers *pool
 
-	mu         sync.Mutex
-	closed     bool
-	wait       sync.WaitGroup // added to only under mu while not closed
-	listeners  map[net.Listener]struct{}
-	sessions   map[uint64]*Session
-	byKey      map[identity.PublicKey][]*Session // oldest first
-	memory     map[identity.PublicKey]*keyMemory
-	handshakes handshakes
-	lingering  int
-	pairs      map[pair]struct{}
-	dialing    map[identity.PublicKey]chan struct{} // closed when the dial is over
-	admission  *Admission
-	next       uint64
+	mu      sync.Mutex
+	peers   map[identity.PublicKey]*peer
+	dialing map[identity.PublicKey]chan struct{} // closed when Connect is done
+	lastID  uint64
 }
 
-// NewHub makes a hub. Close ends it.
+// peer holds the sessions of one key, and how much of its quota is in use.
+type peer struct {
+	// sessions is oldest first. A closed session stays until its handlers return, so reconnecting resets no quota.
+	sessions []*Session
+	requests atomic.Int32
+	bytes    atomic.Int64
+}
+
+// open returns the open sessions that match. The caller holds the hub's lock.
+func (p *peer) open(match func(*Session) bool) (sessions []*Session) {
+	for _, s := range p.sessions {
+		if match(s) && s.Err() == nil {
+			sessions = append(sessions, s)
+		}
+	}
+	return sessions
+}
+
+// NewHub returns a hub. The caller must close it.
 func NewHub(cfg HubConfig) *Hub {
-	if cfg.ALPN == "" {
-		cfg.ALPN = ProtocolSession
+	if cfg.Handler == nil {
+		cfg.Handler = nopHandler{}
 	}
-	if cfg.Dialer == nil {
-		cfg.Dialer = (&net.Dialer{}).DialContext
+	if cfg.Admission.Known == nil {
+		cfg.Admission.Known = func(identity.PublicKey) bool { return false }
 	}
-	h := &Hub{
-		cfg: cfg, noise: newNoise(cfg.Logger),
-		shows:      newPresenter(cfg.Key),
-		wake:       make(chan struct{}, 1),
-		listeners:  map[net.Listener]struct{}{},
-		sessions:   map[uint64]*Session{},
-		byKey:      map[identity.PublicKey][]*Session{},
-		memory:     map[identity.PublicKey]*keyMemory{},
-		handshakes: handshakes{loopback: cfg.Loopback},
-		pairs:      map[pair]struct{}{},
-		dialing:    map[identity.PublicKey]chan struct{}{},
-		admission:  NewAdmission(cfg.Admission, cfg.Loopback),
+	if cfg.Admission.Member == nil {
+		cfg.Admission.Member = cfg.Admission.Known
 	}
-	h.server = h.shows.server(cfg.ALPN)
-	h.ctx, h.cancel = context.WithCancel(context.Background())
-	h.goes(h.janitor)
-	return h
+	return &Hub{
+		port:      newPort(ClientTLS(cfg.Key, ProtocolSession, nil), cfg.Dialer, cfg.Logger, maxHandshakes),
+		cfg:       cfg,
+		strangers: newPool(MaxStrangers),
+		peers:     map[identity.PublicKey]*peer{},
+		dialing:   map[identity.PublicKey]chan struct{}{},
+	}
 }
 
-// goes runs f on a goroutine that Close waits for; false after Close.
-func (h *Hub) goes(f func()) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.closed {
-		return false
-	}
-	h.wait.Add(1)
-	go func() {
-		defer h.wait.Done()
-		f()
-	}()
-	return true
-}
+// Serve accepts sessions until l is closed. If the hub is closed, it closes l and returns nil.
+func (h *Hub) Serve(l net.Listener) error { return h.serve(l, h.admit) }
 
-// Close ends every listener, session and stream, and waits for their goroutines, handlers included.
-func (h *Hub) Close() {
-	h.mu.Lock()
-	first := !h.closed
-	h.closed = true
-	listeners, sessions := h.listeners, h.all()
-	h.listeners = map[net.Listener]struct{}{}
-	h.mu.Unlock()
-	if first {
-		h.cancel()
-		for l := range listeners {
-			_ = l.Close()
-		}
-		var wg sync.WaitGroup
-		for _, s := range sessions {
-			wg.Go(func() { s.Close(nil) })
-		}
-		wg.Wait()
-	}
-	h.wait.Wait()
-}
+// Close closes all listeners and sessions, and waits for the handlers.
+func (h *Hub) Close() { h.stop() }
 
-// all returns the sessions by opening. The caller holds mu.
-func (h *Hub) all() []*Session {
-	out := make([]*Session, 0, len(h.sessions))
-	for _, s := range h.sessions {
-		out = append(out, s)
-	}
-	slices.SortFunc(out, func(a, b *Session) int { return int(int64(a.id) - int64(b.id)) })
-	return out
-}
-
-// Sessions returns the open sessions, oldest first.
-func (h *Hub) Sessions() []*Session {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.all()
-}
-
-// ByKey returns the session to reach a key by: the oldest that carried a request which only a node sends, else the newest
-// that carried none yet; nil if there is none. FleetSummary and the verbs of an operator are no such requests.
-func (h *Hub) ByKey(key identity.PublicKey) *Session {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.best(key)
-}
-
-// best is ByKey. The caller holds mu.
-func (h *Hub) best(key identity.PublicKey) *Session {
-	var best *Session
-	for _, s := range h.byKey[key] {
-		if s.ctx.Err() != nil {
-			continue
-		}
-		switch sessionUse(s.use.Load()) {
-		case useLasting:
-			return s
-		case useUnknown:
-			best = s
-		}
-	}
-	return best
-}
-
-// CloseKey closes every session of a key and returns how many there were.
-func (h *Hub) CloseKey(key identity.PublicKey, reason error) int {
-	h.mu.Lock()
-	list := slices.Clone(h.byKey[key])
-	h.mu.Unlock()
-	for _, s := range list {
-		s.Close(reason)
-	}
-	return len(list)
-}
-
-// Refused returns how many connections, sessions and requests were refused for one reason.
-func (h *Hub) Refused(r Refusal) uint64 { return h.counts.get(r) }
-
-// SessionKinds are the labels of pace_sessions{kind}.
-var SessionKinds = []string{"inbound", "outbound", "stranger"}
-
-// Count returns the open sessions by kind; every kind is there.
-func (h *Hub) Count() map[string]int {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	strangers, inbound := h.admission.Strangers(), 0
-	for _, s := range h.sessions {
-		if s.inbound {
-			inbound++
-		}
-	}
-	return map[string]int{"inbound": inbound - strangers, "outbound": len(h.sessions) - inbound, "stranger": strangers}
-}
-
-// Dial opens a session with the machine at endpoint, host:port; want is the key that must answer, nil for any. Without
-// a deadline in ctx it takes at most 10 s. A second session to one key is the caller's matter: Connect avoids it.
+// Dial opens a new session within 10 seconds. The peer must have the key want, unless that is nil.
 func (h *Hub) Dial(ctx context.Context, endpoint string, want *identity.PublicKey) (*Session, error) {
-	if !wire.ValidEndpoint(endpoint) {
-		return nil, fmt.Errorf("dial %q: not a host:port", endpoint)
-	}
-	ctx, cancel := context.WithTimeout(ctx, dialWithin)
-	defer cancel()
-	defer context.AfterFunc(h.ctx, cancel)()
-	raw, err := h.cfg.Dialer(ctx, "tcp", endpoint)
+	conn, err := h.dial(ctx, endpoint, want)
 	if err != nil {
-		return nil, fmt.Errorf("dial %s: %w", endpoint, h.gone(err))
+		return nil, err
 	}
-	conn := tls.Client(raw, h.shows.client(h.cfg.ALPN, want))
-	hctx, hcancel := context.WithTimeout(ctx, HandshakeWithin)
-	defer hcancel()
-	err = conn.HandshakeContext(hctx)
-	var key identity.PublicKey
-	if err == nil {
-		key, err = PeerKey(conn)
-	}
-	if err != nil {
-		if errors.Is(err, ErrPeerKey) {
-			h.refuseFrom(addrPort(raw.RemoteAddr()).Addr(), RefusePeerKey, nil)
-		}
-		_ = raw.Close()
-		return nil, fmt.Errorf("dial %s: handshake: %w", endpoint, h.gone(err))
-	}
-	s, err := h.open(conn, key, endpoint)
-	if err != nil {
-		_ = raw.Close()
-		return nil, fmt.Errorf("dial %s: %w", endpoint, err)
+	s := h.newSession(conn, endpoint)
+	if err := h.start(s); err != nil {
+		conn.Close()
+		return nil, err
 	}
 	return s, nil
 }
 
-// gone says "closed" where a dial was given up because the hub closes.
-func (h *Hub) gone(err error) error {
-	if h.ctx.Err() != nil {
-		return ErrClosed
-	}
-	return err
-}
-
-// Connect returns the session with key, or dials endpoint for one. Several at once share one dial, so that the peer never
-// sees two sessions of this machine; greet, which may be nil, is called for a new session before Connect returns it to
-// anybody, and its error closes the session. ByKey shows it meanwhile.
-func (h *Hub) Connect(ctx context.Context, endpoint string, key identity.PublicKey, greet func(context.Context, *Session) error) (*Session, error) {
-	for {
-		h.mu.Lock()
-		busy, s := h.dialing[key], h.best(key)
-		if busy == nil && s == nil {
-			h.dialing[key] = make(chan struct{})
-		}
-		h.mu.Unlock()
-		switch {
-		case busy != nil: // also where a session is there already: it is not greeted yet
-		case s != nil:
-			return s, nil
-		default:
-			return h.connect(ctx, endpoint, key, greet)
-		}
+// Connect returns the session with key. If there is none, it dials endpoint and calls greet, which may be nil.
+// Concurrent calls wait for both steps, because a second session would look like a cloned machine.
+func (h *Hub) Connect(
+	ctx context.Context, endpoint string, key identity.PublicKey, greet func(context.Context, *Session) error,
+) (*Session, error) {
+	for busy := h.beginConnect(key); busy != nil; busy = h.beginConnect(key) {
 		select {
 		case <-busy:
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
 	}
-}
+	defer h.endConnect(key)
 
-func (h *Hub) connect(ctx context.Context, endpoint string, key identity.PublicKey, greet func(context.Context, *Session) error) (*Session, error) {
-	defer func() {
-		h.mu.Lock()
-		close(h.dialing[key])
-		delete(h.dialing, key)
-		h.mu.Unlock()
-	}()
+	if s := h.ByKey(key); s != nil {
+		return s, nil
+	}
 	s, err := h.Dial(ctx, endpoint, &key)
 	if err != nil || greet == nil {
 		return s, err
@@ -297,193 +138,131 @@ func (h *Hub) connect(ctx context.Context, endpoint string, key identity.PublicK
 	return s, nil
 }
 
-// open makes the session of a finished handshake and starts serving it.
-func (h *Hub) open(conn *tls.Conn, key identity.PublicKey, dialed string) (*Session, error) {
-	inbound := dialed == ""
-	s := &Session{
-		hub: h, peer: key, inbound: inbound, dialed: dialed, opened: time.Now(),
-		remote: addrPort(conn.RemoteAddr()), local: addrPort(conn.LocalAddr()),
-	}
-	s.ctx, s.cancel = context.WithCancel(h.ctx)
-	g := &gate{
-		Conn: conn, since: s.opened, born: s.opened,
-		trusted: func() bool { return !inbound || h.cfg.Admission.member(key) },
-		refuse:  func() { h.refuse(s, RefuseFlood); s.fail(ErrFlood) },
-	}
-	s.gate = g
+// beginConnect returns nil if the caller may connect to key, and otherwise a channel to wait for.
+func (h *Hub) beginConnect(key identity.PublicKey) <-chan struct{} {
 	h.mu.Lock()
-	if h.closed {
-		h.mu.Unlock()
-		s.cancel()
-		return nil, ErrClosed
+	defer h.mu.Unlock()
+	busy := h.dialing[key]
+	if busy == nil {
+		h.dialing[key] = make(chan struct{})
 	}
-	h.next++
-	s.id = h.next
-	if inbound {
-		if r := h.admission.Connect(s.opened, s.id, key, s.remote.Addr()); r != RefusalNone {
-			h.mu.Unlock()
-			s.cancel()
-			return nil, refusedError{r}
-		}
-	}
-	h.openAccounts(s)
-	var err error
-	if inbound {
-		g.parity = 1
-		s.mux, err = yamux.Server(g, muxConfig(h.noise, false))
-	} else {
-		s.mux, err = yamux.Client(g, muxConfig(h.noise, true))
-	}
-	if err != nil {
-		h.admission.Gone(s.id)
-		h.closeAccounts(s)
-		h.mu.Unlock()
-		s.cancel()
-		return nil, err
-	}
-	var over *Session
-	if inbound {
-		over = h.beyond(key)
-	}
-	h.sessions[s.id] = s
-	h.byKey[key] = append(h.byKey[key], s)
-	h.wait.Add(1)
-	h.mu.Unlock()
-	if over != nil {
-		h.goes(func() {
-			h.refuse(over, RefuseKeyFull)
-			over.Close(refusedError{RefuseKeyFull})
-		})
-	}
-	h.nudge()
-	h.cfg.Handler.SessionOpened(s)
-	go h.serve(s)
-	return s, nil
+	return busy
 }
 
-// beyond is the inbound session of a key that gives way to one more; nil while there is room. The caller holds mu.
-func (h *Hub) beyond(key identity.PublicKey) (oldest *Session) {
-	most, open := MaxSessionsPerKey, 0
-	if h.cfg.Admission.member(key) {
-		most = MaxSessionsPerMember
-	}
-	for _, s := range h.byKey[key] {
-		if !s.inbound || s.ctx.Err() != nil || s.gaveWay {
-			continue
-		}
-		if open++; oldest == nil {
-			oldest = s
-		}
-	}
-	if open < most {
+func (h *Hub) endConnect(key identity.PublicKey) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	close(h.dialing[key])
+	delete(h.dialing, key)
+}
+
+// ByKey returns the session that reaches the node with key, or nil.
+// That is the oldest session that is known to be a node's, or else the newest one that has carried no request.
+func (h *Hub) ByKey(key identity.PublicKey) (best *Session) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	p := h.peers[key]
+	if p == nil {
 		return nil
 	}
-	oldest.gaveWay = true
-	return oldest
+	for _, s := range p.sessions {
+		switch {
+		case s.Err() != nil:
+		case s.kind == kindNode:
+			return s
+		case s.kind == kindUnused:
+			best = s
+		}
+	}
+	return best
 }
 
-// refusedError carries a refusal out of open.
-type refusedError struct{ refusal Refusal }
-
-func (e refusedError) Error() string { return e.refusal.Row().Text }
-
-// serve accepts the peer's streams until the session ends, then takes it off the books.
-func (h *Hub) serve(s *Session) {
-	defer h.wait.Done()
-	var handlers sync.WaitGroup
-	for {
-		st, err := s.mux.AcceptStream()
-		if err != nil {
-			s.fail(muxEnd(err))
-			break
-		}
-		t := &sessionStream{Stream: st, session: s, theirs: true}
-		if !h.room(s) {
-			_ = WriteError(t, h.refuse(s, RefuseStreamsFull))
-			_ = t.Close()
-			handlers.Go(t.drain)
-			continue
-		}
-		handlers.Add(1)
-		go func() {
-			defer handlers.Done()
-			defer t.drain()
-			defer s.streams.Add(-1)
-			defer t.settle() // also one that was left without an answer
-			defer t.Close()
-			if err := t.admit(); err != nil {
-				_ = WriteError(t, err)
-				return
-			}
-			h.cfg.Handler.ServeStream(s.ctx, s, t)
-			if t.then != nil {
-				t.then()
-			}
-		}()
+// Sessions returns the open sessions, oldest first.
+func (h *Hub) Sessions() []*Session {
+	h.mu.Lock()
+	all := make([]*Session, 0, len(h.peers))
+	for _, p := range h.peers {
+		all = append(all, p.sessions...)
 	}
-	s.cancel()
-	_ = s.mux.Close()
-	h.drop(s)
-	why := s.Err()
-	h.cfg.Handler.SessionClosed(s, why)
-	handlers.Wait()
+	h.mu.Unlock()
+
+	slices.SortFunc(all, func(a, b *Session) int { return cmp.Compare(a.id, b.id) })
+	return slices.DeleteFunc(all, func(s *Session) bool { return s.Err() != nil })
+}
+
+// SessionKinds are the labels of pace_sessions{kind}.
+var SessionKinds = []string{"inbound", "outbound", "stranger"}
+
+// Count returns the number of open sessions for each of SessionKinds.
+func (h *Hub) Count() map[string]int {
+	count := map[string]int{"inbound": 0, "outbound": 0, "stranger": 0}
+	for _, s := range h.Sessions() {
+		switch {
+		case s.stranger():
+			count["stranger"]++
+		case s.Inbound():
+			count["inbound"]++
+		default:
+			count["outbound"]++
+		}
+	}
+	return count
+}
+
+func (h *Hub) newSession(conn keyConn, dialed string) *Session {
+	mux := newMux(h.ctx, conn, dialed != "")
+	return &Session{hub: h, mux: mux, key: conn.key, remote: addrPort(conn.RemoteAddr()), dialed: dialed}
+}
+
+// start registers a session and runs it. It uses a new goroutine, because the handshake has grown the caller's stack.
+func (h *Hub) start(s *Session) error {
+	h.register(s)
+	if !h.spawn(func() { h.run(s) }) {
+		h.unregister(s)
+		return ErrClosed
+	}
+	return nil
+}
+
+func (h *Hub) run(s *Session) {
+	h.cfg.Handler.SessionOpened(s)
+	for s.Err() == nil {
+		if err := s.receive(); err != nil {
+			s.Close(err)
+		}
+	}
+	h.refuse(s.remote, s.Err())
+	h.cfg.Handler.SessionClosed(s, s.Err())
+	s.mux.finish()
+	s.handlers.Wait()
+	h.unregister(s)
+}
+
+func (h *Hub) register(s *Session) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.closeAccounts(s)
-}
-
-// room takes a place for one more stream of the peer.
-func (h *Hub) room(s *Session) bool {
-	n := s.streams.Add(1)
-	if n <= maxStrangerStreams || n <= maxPeerStreams && (!s.inbound || h.cfg.Admission.member(s.peer)) {
-		return true
+	if h.peers[s.key] == nil {
+		h.peers[s.key] = &peer{}
 	}
-	s.streams.Add(-1)
-	return false
+	h.lastID++
+	s.id, s.peer = h.lastID, h.peers[s.key]
+	s.peer.sessions = append(s.peer.sessions, s)
+	s.watchGuestLocked()
+
+	if inbound := s.peer.open((*Session).Inbound); len(inbound) > s.quota().sessions {
+		inbound[0].Close(RefuseKeyFull)
+	}
 }
 
-// drop takes a session off the books.
-func (h *Hub) drop(s *Session) {
+func (h *Hub) unregister(s *Session) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	delete(h.sessions, s.id)
-	h.admission.Gone(s.id)
-	rest := slices.DeleteFunc(h.byKey[s.peer], func(o *Session) bool { return o == s })
-	if len(rest) == 0 {
-		delete(h.byKey, s.peer)
-	} else {
-		h.byKey[s.peer] = rest
+	h.strangers.remove(&s.slot)
+	if s.review != nil {
+		s.review.Stop()
 	}
-	for p := range h.pairs {
-		if p.older == s.id || p.newer == s.id {
-			delete(h.pairs, p)
-		}
+	s.peer.sessions = slices.DeleteFunc(s.peer.sessions, func(o *Session) bool { return o == s })
+	if len(s.peer.sessions) == 0 {
+		delete(h.peers, s.key)
 	}
-}
-
-// pair names two living sessions of one member's key that both answer.
-type pair struct{ older, newer uint64 }
-
-// refuse counts a refusal of a session's peer and says it once a minute.
-func (h *Hub) refuse(s *Session, r Refusal) *wire.Error {
-	h.refuseFrom(s.remote.Addr(), r, nil)
-	return r.Answer()
-}
-
-// refuseFrom counts a refusal and says it once a minute; only the source is named, for nothing else is proven.
-func (h *Hub) refuseFrom(source netip.Addr, r Refusal, err error) {
-	h.counts.add(r)
-	row := r.Row()
-	attrs := []slog.Attr{slog.String("reason", row.Label), slog.String("source", source.String()), slog.String("why", row.Text)}
-	if err != nil && r == RefuseHandshake {
-		attrs = append(attrs, slog.String("error", wire.Printable(err.Error())))
-	}
-	h.noise.say("refused "+row.Label, "Refused a connection", attrs...)
-}
-
-// isRefused returns the refusal in an error of open.
-func isRefused(err error) (Refusal, bool) {
-	var r refusedError
-	ok := errors.As(err, &r)
-	return r.refusal, ok
 }

@@ -1,383 +1,259 @@
 package transport
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
+	"net"
 	"net/netip"
+	"path"
+	"slices"
 	"strings"
 )
 
-// Interface is what the choice is made from: one interface as the system lists it.
-type Interface struct {
-	Index        int
-	Name         string
-	Up           bool // administratively up
-	Broadcast    bool // can broadcast
-	Loopback     bool
-	PointToPoint bool // a tunnel or a dial-up link
-	Addrs        []InterfaceAddr
-}
+// LoopbackName is the name of the only interface under --discovery-loopback.
+const LoopbackName = "loopback"
 
-// InterfaceAddr is one address of an interface, in the system's order: the primary one first.
-type InterfaceAddr struct {
-	Prefix    netip.Prefix // the address itself with its prefix length, not masked
-	Broadcast netip.Addr   // as set by hand; invalid where it is to be worked out
-	Secondary bool         // the system says so (Linux)
-}
+var (
+	loopbackAddr      = netip.MustParseAddr("127.0.0.1")
+	loopbackBroadcast = netip.MustParseAddr("127.255.255.255")
 
-// Pass is why an address is passed over for beacons; PassNot is none.
-type Pass uint8
-
-// Reasons, in the order in which they are asked.
-const (
-	PassNot Pass = iota
-	PassDown
-	PassLoopback
-	PassPointToPoint
-	PassNoBroadcast
-	PassRuleExcludes
-	PassRuleOmits
-	PassExactAddress
-	PassNoIPv4
-	PassIPv6
-	PassPrefix
-	PassSameSubnet
-	PassVirtual
+	// virtualPrefixes name the adapters of containers and hypervisors, least useful first.
+	virtualPrefixes = []string{"docker", "br-", "virbr", "vEthernet", "veth"}
 )
 
-// PassRow is one row of the table of reasons.
-type PassRow struct {
-	Pass Pass
-	Why  string // for a person
+// link is a network interface as the system lists it.
+type link struct {
+	net.Interface
+	addrs []linkAddr
 }
 
-// Passes is the table of reasons.
-var Passes = []PassRow{
-	{PassNot, "used"},
-	{PassDown, "it is down"},
-	{PassLoopback, "loopback"},
-	{PassPointToPoint, "point-to-point: a broadcast has no meaning there"},
-	{PassNoBroadcast, "it can't broadcast"},
-	{PassRuleExcludes, "excluded by --discovery-interface"},
-	{PassRuleOmits, "not named by --discovery-interface"},
-	{PassExactAddress, "--discovery names another address"},
-	{PassNoIPv4, "it has no IPv4 address, and beacons need one; --fleet-seed works without"},
-	{PassIPv6, "IPv6: beacons need IPv4; --fleet-seed works without"},
-	{PassPrefix, "a prefix of /31 or /32 has no broadcast address"},
-	{PassSameSubnet, "another address of the same subnet is used"},
-	{PassVirtual, "a bridge or adapter of containers or virtual machines; --discovery-interface=<name> uses it"},
+type linkAddr struct {
+	prefix    netip.Prefix // not masked
+	broadcast netip.Addr   // optional
+	secondary bool
 }
 
-// String returns the reason for a person.
-func (p Pass) String() string {
-	for i := range Passes {
-		if Passes[i].Pass == p {
-			return Passes[i].Why
-		}
-	}
-	return "unknown"
+// onLAN reports whether l can reach neighbors. A VPN cannot.
+func (l link) onLAN() bool {
+	return l.Flags&(net.FlagUp|net.FlagLoopback|net.FlagPointToPoint) == net.FlagUp
 }
 
-// InterfaceChoice is the verdict on one address of one interface, or on an interface without one.
+// defaultRoute is one of the system's default routes.
+type defaultRoute struct {
+	link   string
+	metric uint64 // the lowest wins
+}
+
+// ipv6Metric is added to the metric of IPv6 routes, so that IPv4 routes win.
+const ipv6Metric = 1 << 40
+
+// Pass is the reason why an address sends no beacons. It is empty for one that does.
+type Pass string
+
+// PassDown means that the interface is down.
+const (
+	PassDown         Pass = "it is down"
+	passLoopback     Pass = "loopback"
+	passPointToPoint Pass = "point-to-point links cannot broadcast"
+	passNoBroadcast  Pass = "it cannot broadcast"
+	passExcluded     Pass = "excluded by --discovery-interface"
+	passOtherAddress Pass = "--discovery names another address"
+	passNoIPv4       Pass = "beacons need an IPv4 address; --fleet-seed works without"
+	passPrefix       Pass = "a prefix of /31 or /32 has no broadcast address"
+	passSameSubnet   Pass = "another address of the same subnet is used"
+	passVirtual      Pass = "it belongs to containers or virtual machines; to use it, set --discovery-interface"
+)
+
+// InterfaceChoice says whether one address of an interface sends beacons.
 type InterfaceChoice struct {
 	Name      string
-	Addr      netip.Prefix // invalid for an interface without an address
-	Broadcast netip.Addr   // where its beacons go; invalid unless Used
-	Used      bool
-	Why       string // "used", or why not
-	Pass      Pass
 	Index     int
-	// Reachable: other machines could reach the address, used for beacons or not; then it may be advertised.
-	Reachable bool
+	Addr      netip.Prefix // invalid if the interface has no address
+	Broadcast netip.Addr   // where beacons go, if Used
+	Used      bool
+	Pass      Pass
+	Why       string // "used", or Pass
+	Reachable bool   // other machines could dial the address, so it may be advertised
 }
 
-// String returns one line for the start-up message.
 func (c InterfaceChoice) String() string {
-	name := fmt.Sprintf("%q", c.Name)
-	if name == `"`+c.Name+`"` && !strings.ContainsAny(c.Name, " ") {
-		name = c.Name
-	}
 	if !c.Addr.IsValid() {
-		return name + ": " + c.Why
+		return c.Name + ": " + c.Why
 	}
-	if c.Used {
-		return fmt.Sprintf("%s %s: used, beacons to %s", name, c.Addr, c.Broadcast)
-	}
-	return fmt.Sprintf("%s %s: %s", name, c.Addr, c.Why)
+	return fmt.Sprintf("%s %s: %s", c.Name, c.Addr, c.Why)
 }
 
-// InterfaceRules is what the operator asked for.
+func (c *InterfaceChoice) skip(reason Pass) {
+	c.Used, c.Pass, c.Why, c.Broadcast = false, reason, string(reason), netip.Addr{}
+}
+
+// InterfaceRules holds the options that choose interfaces.
 type InterfaceRules struct {
-	Include  []string   // --discovery-interface: names or !names, globs with * and ?
-	Exact    netip.Addr // the address of --discovery; unspecified or invalid: every one
-	Loopback bool       // --discovery-loopback: 127.0.0.1 alone
+	Include  []string   // --discovery-interface: name or !name, with the wildcards * and ?
+	Exact    netip.Addr // the address of --discovery; optional
+	Loopback bool       // --discovery-loopback
 }
 
-// VirtualName is one row of the names that are passed over by default.
-type VirtualName struct {
-	Glob        string
-	UnlessAlone bool // passed over only on a host that has others
-	About       string
+func (r InterfaceRules) hasExact() bool { return r.Exact.IsValid() && !r.Exact.IsUnspecified() }
+
+func (r InterfaceRules) hasNames() bool {
+	return slices.ContainsFunc(r.Include, func(rule string) bool { return !strings.HasPrefix(rule, "!") })
 }
 
-// VirtualNames are the bridges and adapters of containers and hypervisors. They are asked in this order; an interface
-// that has the default route is never passed over for its name, nor is the last one left.
-var VirtualNames = []VirtualName{
-	{"docker*", false, "Docker's own bridge"},
-	{"br-*", false, "Docker's bridge of a network"},
-	{"virbr*", false, "libvirt's bridge"},
-	{"vEthernet*", false, "Hyper-V's and WSL's adapter"},
-	{"veth*", true, "one end of a container's pair"},
-}
+// literals hides the characters that are special to path.Match but occur in interface names.
+var literals = strings.NewReplacer("[", "\x01", `\`, "\x02", "/", "\x03")
 
-// LoopbackBroadcast is where beacons go with --discovery-loopback.
-var LoopbackBroadcast = netip.AddrFrom4([4]byte{127, 255, 255, 255})
-
-var loopbackAddr = netip.AddrFrom4([4]byte{127, 0, 0, 1})
-
-// ParseInterfaceRule checks one --discovery-interface.
-func ParseInterfaceRule(s string) error {
-	if strings.TrimPrefix(s, "!") == "" {
-		return fmt.Errorf("interface rule %q: %w", s, ErrRule)
-	}
-	return nil
-}
-
-// ChooseInterfaces judges every address of list by rules. defaultRoute is the name of the interface that has the default
-// route, or empty (DefaultRouteInterface). The answer has one row an address, in the list's order, and one row for an
-// interface without any. It is a function of its arguments only.
-func ChooseInterfaces(list []Interface, rules InterfaceRules, defaultRoute string) []InterfaceChoice {
-	if rules.Loopback {
-		return []InterfaceChoice{{
-			Name: LoopbackName, Addr: netip.PrefixFrom(loopbackAddr, 8), Broadcast: LoopbackBroadcast,
-			Used: true, Why: PassNot.String(), Reachable: true,
-		}}
-	}
-	var out []InterfaceChoice
-	for i := range list {
-		ifi := &list[i]
-		pass := passInterface(ifi, rules)
-		if len(ifi.Addrs) == 0 {
-			if pass == PassNot {
-				pass = PassNoIPv4
-			}
-			out = append(out, InterfaceChoice{Name: ifi.Name, Index: ifi.Index, Pass: pass})
-			continue
-		}
-		first := len(out)
-		for _, a := range ordered(ifi.Addrs) {
-			c := InterfaceChoice{
-				Name: ifi.Name, Index: ifi.Index, Addr: a.Prefix, Pass: pass,
-				Reachable: ifi.Up && !ifi.Loopback && !ifi.PointToPoint && routable(a.Prefix.Addr()) && pass != PassRuleExcludes && pass != PassRuleOmits,
-			}
-			if c.Pass == PassNot {
-				c.Pass = passAddress(a, rules, out[first:])
-			}
-			if c.Pass == PassNot {
-				c.Broadcast = broadcastOf(a)
-			}
-			out = append(out, c)
-		}
-	}
-	passVirtual(out, rules, defaultRoute)
-	for i := range out {
-		c := &out[i]
-		if c.Used = c.Pass == PassNot; !c.Used {
-			c.Broadcast = netip.Addr{}
-		}
-		c.Why = c.Pass.String()
-	}
-	return out
-}
-
-// interfaceChecks are asked of an interface, in order; the first that holds is the reason.
-var interfaceChecks = []struct {
-	Pass  Pass
-	Holds func(i *Interface, r *InterfaceRules) bool
-}{
-	{PassDown, func(i *Interface, _ *InterfaceRules) bool { return !i.Up }},
-	{PassLoopback, func(i *Interface, _ *InterfaceRules) bool { return i.Loopback }},
-	{PassPointToPoint, func(i *Interface, _ *InterfaceRules) bool { return i.PointToPoint }},
-	{PassNoBroadcast, func(i *Interface, _ *InterfaceRules) bool { return !i.Broadcast }},
-	{PassRuleExcludes, func(i *Interface, r *InterfaceRules) bool { return r.excludes(i.Name) }},
-	{PassRuleOmits, func(i *Interface, r *InterfaceRules) bool { return r.named() && !r.names(i.Name) }},
-}
-
-func passInterface(i *Interface, r InterfaceRules) Pass {
-	for _, c := range interfaceChecks {
-		if c.Holds(i, &r) {
-			return c.Pass
-		}
-	}
-	return PassNot
-}
-
-// addressChecks are asked of an address of an interface that passed; before are the rows of the same interface so far.
-var addressChecks = []struct {
-	Pass  Pass
-	Holds func(a *InterfaceAddr, r *InterfaceRules, before []InterfaceChoice) bool
-}{
-	{PassIPv6, func(a *InterfaceAddr, _ *InterfaceRules, _ []InterfaceChoice) bool { return !a.Prefix.Addr().Is4() }},
-	{PassExactAddress, func(a *InterfaceAddr, r *InterfaceRules, _ []InterfaceChoice) bool {
-		return r.Exact.IsValid() && !r.Exact.IsUnspecified() && r.Exact != a.Prefix.Addr()
-	}},
-	{PassPrefix, func(a *InterfaceAddr, _ *InterfaceRules, _ []InterfaceChoice) bool { return a.Prefix.Bits() > 30 }},
-	{PassSameSubnet, func(a *InterfaceAddr, _ *InterfaceRules, before []InterfaceChoice) bool {
-		for i := range before {
-			if before[i].Pass == PassNot && before[i].Addr.Masked() == a.Prefix.Masked() {
-				return true
-			}
-		}
-		return false
-	}},
-}
-
-func passAddress(a InterfaceAddr, r InterfaceRules, before []InterfaceChoice) Pass {
-	for _, c := range addressChecks {
-		if c.Holds(&a, &r, before) {
-			return c.Pass
-		}
-	}
-	return PassNot
-}
-
-// ordered puts primary addresses before secondary ones, else as they come.
-func ordered(addrs []InterfaceAddr) []InterfaceAddr {
-	out := make([]InterfaceAddr, 0, len(addrs))
-	for _, secondary := range []bool{false, true} {
-		for _, a := range addrs {
-			if a.Secondary == secondary {
-				out = append(out, a)
-			}
-		}
-	}
-	return out
-}
-
-// passVirtual passes over the interfaces that VirtualNames names, unless the operator named interfaces.
-func passVirtual(out []InterfaceChoice, rules InterfaceRules, defaultRoute string) {
-	if rules.named() || rules.Exact.IsValid() && !rules.Exact.IsUnspecified() {
-		return
-	}
-	for _, v := range VirtualNames {
-		matches := func(c *InterfaceChoice) bool {
-			return c.Name != defaultRoute && glob(v.Glob, c.Name)
-		}
-		if v.UnlessAlone && !anyUsed(out, func(c *InterfaceChoice) bool { return !glob(v.Glob, c.Name) }) {
-			continue
-		}
-		for i := range out {
-			c := &out[i]
-			if c.Pass == PassNot && matches(c) && anyUsed(out, func(o *InterfaceChoice) bool { return o.Name != c.Name }) {
-				for j := range out {
-					if out[j].Name == c.Name && out[j].Pass == PassNot {
-						out[j].Pass = PassVirtual
-					}
-				}
-			}
-		}
-	}
-}
-
-// IsVirtual reports whether an interface is named as those of containers and hypervisors are.
-func IsVirtual(name string) bool {
-	for _, v := range VirtualNames {
-		if glob(v.Glob, name) {
-			return true
-		}
-	}
-	return false
-}
-
-func anyUsed(out []InterfaceChoice, f func(*InterfaceChoice) bool) bool {
-	for i := range out {
-		if out[i].Pass == PassNot && f(&out[i]) {
-			return true
-		}
-	}
-	return false
-}
-
-// routable: an address that another machine can dial without naming a zone.
-func routable(a netip.Addr) bool {
-	return a.IsValid() && !a.IsUnspecified() && !a.IsLoopback() && !a.IsMulticast() && !a.IsLinkLocalUnicast() || a.Is4() && a.IsLinkLocalUnicast()
-}
-
-// BroadcastOf is the directed broadcast of an address's network, invalid for what has none.
-func BroadcastOf(p netip.Prefix) netip.Addr {
-	if !p.IsValid() || !p.Addr().Is4() || p.Bits() > 30 {
-		return netip.Addr{}
-	}
-	return broadcastOf(InterfaceAddr{Prefix: p})
-}
-
-// broadcastOf is the directed broadcast: the one set by hand if it lies inside the prefix, else the prefix's last.
-func broadcastOf(a InterfaceAddr) netip.Addr {
-	if a.Broadcast.Is4() && a.Prefix.Contains(a.Broadcast) && a.Broadcast != a.Prefix.Addr() {
-		return a.Broadcast
-	}
-	b := a.Prefix.Addr().As4()
-	v := binary.BigEndian.Uint32(b[:]) | (1<<(32-a.Prefix.Bits()) - 1)
-	binary.BigEndian.PutUint32(b[:], v)
-	return netip.AddrFrom4(b)
-}
-
-// named reports whether the operator named an interface to use, rather than only some to leave out.
-func (r *InterfaceRules) named() bool {
-	for _, s := range r.Include {
-		if !strings.HasPrefix(s, "!") {
-			return true
-		}
-	}
-	return false
-}
-
-func (r *InterfaceRules) names(name string) bool {
-	for _, s := range r.Include {
-		if !strings.HasPrefix(s, "!") && folded(s, name) {
-			return true
-		}
-	}
-	return false
-}
-
-func (r *InterfaceRules) excludes(name string) bool {
-	for _, s := range r.Include {
-		if rest, not := strings.CutPrefix(s, "!"); not && folded(rest, name) {
-			return true
-		}
-	}
-	return false
-}
-
-// folded is glob without regard to case: Windows has none, and an operator's rule is typed by hand.
-func folded(pattern, name string) bool { return glob(strings.ToLower(pattern), strings.ToLower(name)) }
-
-// glob matches the whole name: * is any run, ? one character, all else itself, since names hold brackets and spaces.
-func glob(pattern, name string) bool {
-	p, s := []rune(pattern), []rune(name)
-	star, mark := -1, 0
-	i, j := 0, 0
-	for j < len(s) {
-		switch {
-		case i < len(p) && p[i] == '*':
-			star, mark = i, j
-			i++
-		case i < len(p) && (p[i] == '?' || p[i] == s[j]):
-			i++
-			j++
-		case star >= 0:
-			mark++
-			i, j = star+1, mark
-		default:
+// allows applies Include. It ignores case, as Windows does.
+func (r InterfaceRules) allows(name string) bool {
+	allowed := !r.hasNames()
+	for _, rule := range r.Include {
+		pattern, negated := strings.CutPrefix(strings.ToLower(rule), "!")
+		matched, _ := path.Match(literals.Replace(pattern), literals.Replace(strings.ToLower(name)))
+		if matched && negated {
 			return false
 		}
+		allowed = allowed || matched
 	}
-	for i < len(p) && p[i] == '*' {
-		i++
-	}
-	return i == len(p)
+	return allowed
 }
 
-// LoopbackName is what the one interface of --discovery-loopback is called in lists, whatever the system calls its own.
-const LoopbackName = "loopback"
+// CurrentInterfaces returns a choice for each address of this machine, and the interface with the default route.
+func CurrentInterfaces(rules InterfaceRules) (choices []InterfaceChoice, defaultLink string, err error) {
+	if rules.Loopback {
+		return []InterfaceChoice{{
+			Name: LoopbackName, Addr: netip.PrefixFrom(loopbackAddr, 8), Broadcast: loopbackBroadcast,
+			Used: true, Why: "used", Reachable: true,
+		}}, "", nil
+	}
+	links, err := listLinks()
+	if err != nil {
+		return nil, "", fmt.Errorf("list interfaces: %w", err)
+	}
+	defaultLink = bestRoute(links, defaultRoutes())
+	return chooseInterfaces(links, rules, defaultLink), defaultLink, nil
+}
+
+// bestRoute returns the name of the LAN interface with the best default route, or "".
+func bestRoute(links []link, routes []defaultRoute) string {
+	slices.SortStableFunc(routes, func(a, b defaultRoute) int { return cmp.Compare(a.metric, b.metric) })
+	for _, r := range routes {
+		if slices.ContainsFunc(links, func(l link) bool { return l.Name == r.link && l.onLAN() && len(l.addrs) > 0 }) {
+			return r.link
+		}
+	}
+	return ""
+}
+
+func chooseInterfaces(links []link, rules InterfaceRules, defaultLink string) (choices []InterfaceChoice) {
+	for _, l := range links {
+		usedSubnets := map[netip.Prefix]bool{}
+		for _, a := range primaryFirst(l.addrs) {
+			ip := a.prefix.Addr()
+			dialable := ip.IsGlobalUnicast() || ip.Is4() && ip.IsLinkLocalUnicast()
+			c := InterfaceChoice{Name: l.Name, Index: l.Index, Addr: a.prefix}
+			c.Reachable = dialable && l.onLAN() && rules.allows(l.Name)
+
+			switch reason := rules.skipReason(l, a.prefix); {
+			case reason != "":
+				c.skip(reason)
+			case usedSubnets[a.prefix.Masked()]:
+				c.skip(passSameSubnet)
+			default:
+				c.Used, c.Why, c.Broadcast = true, "used", a.broadcastAddr()
+				usedSubnets[a.prefix.Masked()] = true
+			}
+			choices = append(choices, c)
+		}
+	}
+	if !rules.hasNames() && !rules.hasExact() {
+		skipVirtual(choices, defaultLink)
+	}
+	return choices
+}
+
+// primaryFirst sorts addrs. It returns one invalid address for none, so that every interface is listed.
+func primaryFirst(addrs []linkAddr) []linkAddr {
+	if len(addrs) == 0 {
+		return []linkAddr{{}}
+	}
+	primary := slices.DeleteFunc(slices.Clone(addrs), func(a linkAddr) bool { return a.secondary })
+	secondary := slices.DeleteFunc(slices.Clone(addrs), func(a linkAddr) bool { return !a.secondary })
+	return append(primary, secondary...)
+}
+
+func (r InterfaceRules) skipReason(l link, addr netip.Prefix) Pass {
+	switch {
+	case l.Flags&net.FlagUp == 0:
+		return PassDown
+	case l.Flags&net.FlagLoopback != 0:
+		return passLoopback
+	case l.Flags&net.FlagPointToPoint != 0:
+		return passPointToPoint
+	case l.Flags&net.FlagBroadcast == 0:
+		return passNoBroadcast
+	case !r.allows(l.Name):
+		return passExcluded
+	case !addr.Addr().Is4():
+		return passNoIPv4
+	case r.hasExact() && r.Exact != addr.Addr():
+		return passOtherAddress
+	case addr.Bits() > 30:
+		return passPrefix
+	}
+	return ""
+}
+
+// skipVirtual skips virtual interfaces, unless they have the default route or no other kind is left.
+func skipVirtual(choices []InterfaceChoice, defaultLink string) {
+	for _, prefix := range virtualPrefixes {
+		virtual := func(c InterfaceChoice) bool { return c.Name != defaultLink && strings.HasPrefix(c.Name, prefix) }
+		if !slices.ContainsFunc(choices, func(c InterfaceChoice) bool { return c.Used && !virtual(c) }) {
+			return
+		}
+		for i, c := range choices {
+			if c.Used && virtual(c) {
+				choices[i].skip(passVirtual)
+			}
+		}
+	}
+}
+
+// IsVirtual reports whether an interface's name is typical of containers and hypervisors.
+func IsVirtual(name string) bool {
+	return slices.ContainsFunc(virtualPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+}
+
+// broadcastAddr returns the configured broadcast address if it is in the subnet, and otherwise the subnet's last.
+func (a linkAddr) broadcastAddr() netip.Addr {
+	if a.prefix.Contains(a.broadcast) && a.broadcast != a.prefix.Addr() {
+		return a.broadcast
+	}
+	ip := a.prefix.Addr().As4()
+	binary.BigEndian.PutUint32(ip[:], binary.BigEndian.Uint32(ip[:])|^uint32(0)>>a.prefix.Bits())
+	return netip.AddrFrom4(ip)
+}
+
+// AdvertiseAddress returns the default for --advertise. It prefers an address that sends beacons, then IPv4, and then
+// the interface with the default route.
+func AdvertiseAddress(choices []InterfaceChoice, defaultLink string) (best netip.Addr, ok bool) {
+	bestScore := -1
+	for _, c := range choices {
+		score := 0
+		switch {
+		case c.Used:
+			score = 4
+		case !c.Reachable:
+			continue
+		case c.Addr.Addr().Is4():
+			score = 2
+		}
+		if c.Name == defaultLink {
+			score++
+		}
+		if score > bestScore {
+			best, bestScore = c.Addr.Addr(), score
+		}
+	}
+	return best, best.IsValid()
+}

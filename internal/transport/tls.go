@@ -8,181 +8,116 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
+	"math"
 	"math/big"
-	"slices"
+	"net"
 	"time"
 
 	"pace-node/internal/identity"
 )
 
-// Application protocols (ALPN) of the two ports.
+// The application protocols (ALPN) of the two TCP ports.
 const (
 	ProtocolSession = "pace-0xfc/1"
 	ProtocolRaft    = "pace-raft/1"
 )
 
-// certificateEnd is "no well-defined expiration date" of RFC 5280.
-var certificateEnd = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
-
-// PeerKeyError says which machine answered in place of the one that was meant.
+// PeerKeyError means that the wrong machine answered.
 type PeerKeyError struct{ Got, Want identity.PublicKey }
 
-// Error implements error.
 func (e *PeerKeyError) Error() string {
-	return fmt.Sprintf("the machine that answered has key %s, expected was %s", e.Got, e.Want)
+	return fmt.Sprintf("the machine that answered has key %s, not %s", e.Got, e.Want)
 }
 
-// Is makes it an ErrPeerKey.
-func (e *PeerKeyError) Is(target error) bool { return target == ErrPeerKey }
-
-// certificate wraps the identity key, because TLS carries keys in certificates. Nothing in it but the key is looked at.
-func certificate(key identity.PrivateKey) (tls.Certificate, error) {
+// ClientTLS returns the configuration of a machine with the given key. The peer must have the key want, unless that is
+// nil. Servers use the same configuration.
+func ClientTLS(key identity.PrivateKey, alpn string, want *identity.PublicKey) *tls.Config {
 	signer := key.Ed25519()
-	t := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: time.Unix(0, 0), NotAfter: certificateEnd}
-	der, err := x509.CreateCertificate(rand.Reader, t, t, signer.Public(), signer)
-	if err != nil {
-		return tls.Certificate{}, fmt.Errorf("certificate of the identity key: %w", err)
-	}
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: signer}, nil
-}
+	never := time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC) // RFC 5280
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: time.Unix(0, 0), NotAfter: never}
+	// This fails only for the zero key. Every handshake then returns the error.
+	der, err := x509.CreateCertificate(rand.Reader, template, template, signer.Public(), signer)
+	cert := &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: signer}
 
-// presenter shows the own certificate: made once, for making one costs a signature.
-type presenter struct {
-	cert tls.Certificate
-	err  error
-}
-
-func newPresenter(key identity.PrivateKey) *presenter {
-	p := &presenter{}
-	// It can't fail for a key of package identity; for the zero key every handshake fails and says so.
-	p.cert, p.err = certificate(key)
-	return p
-}
-
-// config is what both ends share: TLS 1.3, the own key, no resumption.
-func (p *presenter) config(alpn string) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		NextProtos:             []string{alpn},
 		SessionTicketsDisabled: true,
-		GetCertificate:         func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &p.cert, p.err },
-		GetClientCertificate:   func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &p.cert, p.err },
+		GetCertificate:         func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return cert, err },
+		GetClientCertificate:   func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, err },
+		ClientAuth:             tls.RequireAnyClientCert,
+		InsecureSkipVerify:     true, // Only the key identifies a machine, and VerifyConnection checks it.
+		VerifyConnection:       verifyPeer(want),
 	}
 }
 
-// ServerTLS returns the configuration of the listening end: TLS 1.3 only, alpn only, and a peer that shows a
-// certificate with an Ed25519 key. No name, date, issuer or earlier session is looked at: the key is the peer.
-func ServerTLS(key identity.PrivateKey, alpn string) *tls.Config {
-	return newPresenter(key).server(alpn)
-}
-
-func (p *presenter) server(alpn string) *tls.Config {
-	c := p.config(alpn)
-	// Asked for, not required: a missing one is refused below, under its own name.
-	c.ClientAuth = tls.RequestClientCert
-	c.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		if n, ok := hello.Context().Value(helloNoteKey{}).(*helloNote); ok {
-			n.seen = true
-			n.tls13 = slices.Contains(hello.SupportedVersions, tls.VersionTLS13)
-			n.protocol = slices.Contains(hello.SupportedProtos, alpn)
-		}
-		return nil, nil
-	}
-	c.VerifyConnection = func(s tls.ConnectionState) error {
-		_, err := peerKey(s, alpn)
-		return err
-	}
-	return c
-}
-
-// ClientTLS returns the configuration of the dialing end; want is the key that must answer, nil for any.
-func ClientTLS(key identity.PrivateKey, alpn string, want *identity.PublicKey) *tls.Config {
-	return newPresenter(key).client(alpn, want)
-}
-
-func (p *presenter) client(alpn string, want *identity.PublicKey) *tls.Config {
-	c := p.config(alpn)
-	c.InsecureSkipVerify = true // names and issuers prove nothing here: VerifyConnection checks the key
-	c.VerifyConnection = func(s tls.ConnectionState) error {
-		got, err := peerKey(s, alpn)
+func verifyPeer(want *identity.PublicKey) func(tls.ConnectionState) error {
+	return func(state tls.ConnectionState) error {
+		got, err := peerKey(state)
 		if err == nil && want != nil && got != *want {
-			err = &PeerKeyError{Got: got, Want: *want}
+			return &PeerKeyError{Got: got, Want: *want}
 		}
 		return err
 	}
-	return c
 }
 
-// peerKey judges a connection and returns the key of its other end.
-func peerKey(s tls.ConnectionState, alpn string) (identity.PublicKey, error) {
-	switch {
-	case s.Version != tls.VersionTLS13:
-		return identity.PublicKey{}, ErrPeerTLSVersion
-	case s.NegotiatedProtocol != alpn:
-		return identity.PublicKey{}, ErrPeerProtocol
-	case len(s.PeerCertificates) == 0:
-		return identity.PublicKey{}, ErrNoCertificate
+func peerKey(state tls.ConnectionState) (key identity.PublicKey, err error) {
+	// crypto/tls refuses a different protocol, but accepts a peer that names none.
+	if state.NegotiatedProtocol == "" || len(state.PeerCertificates) == 0 {
+		return key, errProtocol
 	}
-	raw, ok := s.PeerCertificates[0].PublicKey.(ed25519.PublicKey)
-	if !ok || len(raw) != len(identity.PublicKey{}) {
-		return identity.PublicKey{}, ErrCertificateKind
+	raw, ok := state.PeerCertificates[0].PublicKey.(ed25519.PublicKey)
+	if !ok {
+		return key, errors.New("the certificate has no Ed25519 key")
 	}
-	k := identity.PublicKey(raw)
-	if err := k.Check(); err != nil {
-		return identity.PublicKey{}, fmt.Errorf("%w: %w", ErrWeakKey, err)
-	}
-	return k, nil
+	copy(key[:], raw)
+	return key, key.Check()
 }
 
-// PeerKey returns the key of the other end of a finished handshake.
-func PeerKey(c *tls.Conn) (identity.PublicKey, error) {
-	s := c.ConnectionState()
-	if !s.HandshakeComplete {
-		return identity.PublicKey{}, ErrNoCertificate
-	}
-	return peerKey(s, s.NegotiatedProtocol)
+// keyConn is a TLS connection whose peer has proven its key.
+type keyConn struct {
+	*tls.Conn
+	key identity.PublicKey
 }
 
-// helloNote is what a client's first message offered, kept beside the handshake so that a refusal has its own name:
-// the library's own errors have none.
-type helloNote struct{ seen, tls13, protocol bool }
+// Close skips the closing TLS alert, which blocks if the peer does not read.
+func (c keyConn) Close() error { return c.NetConn().Close() }
 
-type helloNoteKey struct{}
-
-// handshakeRefusals is asked in order; the first that holds names a failed handshake.
-var handshakeRefusals = []struct {
-	Refusal Refusal
-	Holds   func(err error, n *helloNote) bool
-}{
-	{RefuseTLSVersion, func(err error, n *helloNote) bool {
-		return errors.Is(err, ErrPeerTLSVersion) || n.seen && !n.tls13
-	}},
-	{RefuseALPN, func(err error, n *helloNote) bool { return errors.Is(err, ErrPeerProtocol) || n.seen && !n.protocol }},
-	{RefuseNoCertificate, func(err error, _ *helloNote) bool { return errors.Is(err, ErrNoCertificate) }},
-	{RefuseCertificateKind, func(err error, _ *helloNote) bool { return errors.Is(err, ErrCertificateKind) }},
-	{RefuseKey, func(err error, _ *helloNote) bool { return errors.Is(err, ErrWeakKey) }},
-	{RefuseHandshakeLate, func(err error, _ *helloNote) bool {
-		return errors.Is(err, context.DeadlineExceeded)
-	}},
-	{RefuseHandshake, func(error, *helloNote) bool { return true }},
+// limitedConn reads through an io.LimitedReader.
+type limitedConn struct {
+	net.Conn
+	reader io.LimitedReader
 }
 
-// serverHandshake finishes a handshake within HandshakeWithin, and returns the peer's key or why it was refused.
-func serverHandshake(ctx context.Context, c *tls.Conn) (identity.PublicKey, Refusal, error) {
-	ctx, cancel := context.WithTimeout(ctx, HandshakeWithin)
-	defer cancel()
-	n := &helloNote{}
-	err := c.HandshakeContext(context.WithValue(ctx, helloNoteKey{}, n))
-	if err == nil {
-		var key identity.PublicKey
-		if key, err = PeerKey(c); err == nil {
-			return key, RefusalNone, nil
-		}
+func (c *limitedConn) Read(b []byte) (int, error) { return c.reader.Read(b) }
+
+// tlsSide is tls.Client or tls.Server.
+type tlsSide func(net.Conn, *tls.Config) *tls.Conn
+
+func handshake(ctx context.Context, raw net.Conn, side tlsSide, config *tls.Config) (keyConn, error) {
+	enableKeepAlive(raw)
+	limited := &limitedConn{raw, io.LimitedReader{R: raw, N: maxHandshakeBytes}}
+	conn := side(limited, config)
+	if err := conn.HandshakeContext(ctx); err != nil {
+		return keyConn{}, err
 	}
-	for _, r := range handshakeRefusals {
-		if r.Holds(err, n) {
-			return identity.PublicKey{}, r.Refusal, err
-		}
+	limited.reader.N = math.MaxInt64
+	key, err := peerKey(conn.ConnectionState())
+	return keyConn{conn, key}, err
+}
+
+// enableKeepAlive makes the kernel enforce DeadPeerTimeout, so that an idle connection never wakes this process.
+// If a system lacks an option, its own longer timeout applies.
+func enableKeepAlive(conn net.Conn) {
+	tcp, ok := conn.(*net.TCPConn)
+	if !ok {
+		return
 	}
-	return identity.PublicKey{}, RefuseHandshake, err
+	const idle, probes = DeadPeerTimeout / 2, 5
+	_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: idle, Interval: idle / probes, Count: probes})
+	// Keep-alive probes are not sent while data is unacknowledged, so retransmissions need their own timeout.
+	if raw, err := tcp.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { _ = setRetransmitTimeout(fd, DeadPeerTimeout) })
+	}
 }

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"pace-node/internal/formation"
+	"pace-node/internal/netsim"
 	"pace-node/internal/sim"
-	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -26,13 +26,13 @@ func lie(s *sim.Sim, voter *sim.Machine, d time.Duration, pushes [][]byte) {
 	voter.Impersonate(d, func(verb wire.Verb, stream net.Conn) {
 		switch {
 		case verb == wire.VerbHello:
-			transport.WriteReply(stream, wire.StatusOK, sim.Hello(voter.ID(), voter.FleetID()))
+			netsim.WriteReply(stream, wire.StatusOK, sim.Hello(voter.ID(), voter.FleetID()))
 		case pushes == nil:
-			transport.WriteError(stream, wire.NewError(wire.CodeRevoked, "7", ""))
+			netsim.WriteError(stream, wire.NewError(wire.CodeRevoked, "7", ""))
 		case verb == wire.VerbFollow:
-			transport.WriteReply(stream, wire.StatusOK, nil)
+			netsim.WriteReply(stream, wire.StatusOK, nil)
 			for _, push := range pushes {
-				transport.WriteReply(stream, wire.StatusPush, push)
+				netsim.WriteReply(stream, wire.StatusPush, push)
 			}
 		}
 	})

@@ -7,9 +7,9 @@ import (
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
+	"pace-node/internal/netsim"
 	"pace-node/internal/sim"
 	"pace-node/internal/statedir"
-	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -185,7 +185,7 @@ func TestInvalidOrdersAreRefused(t *testing.T) {
 		x.leader.Stop()
 		send := func(order wire.DissolveOrder) {
 			x.leader.Impersonate(time.Minute, func(_ wire.Verb, stream net.Conn) {
-				transport.WriteError(stream, wire.NewDissolvedError(&order))
+				netsim.WriteError(stream, wire.NewDissolvedError(&order))
 			})
 		}
 		valid := x.order(x.newerID, x.older.FleetID(), x.leader)

@@ -37,7 +37,7 @@ import (
 const feedEnv = "PACE_BENCH_FOLLOW"
 
 // feed is one voter and its learners over loopback, each with a key and a TLS session of its own: the fleet's log without
-// fsync, then Follow frames over yamux over TLS. The learners are one other process, so that heap, goroutines and processor
+// fsync, then Follow frames over TLS. The learners are one other process, so that heap, goroutines and processor
 // time are the voter's alone.
 type feed struct {
 	b         *testing.B
@@ -243,7 +243,7 @@ func followTogether(ctx context.Context, cancel func(), count int, endpoint stri
 
 // followOne is one learner.
 func followOne(ctx context.Context, i int, endpoint string, voter identity.PublicKey, ask []byte, revision uint64, turn chan struct{}, arrived func(uint64)) error {
-	hub := transport.NewHub(transport.HubConfig{Key: feedKey(i), Handler: feedHandler{}, Loopback: true,
+	hub := transport.NewHub(transport.HubConfig{Key: feedKey(i), Handler: feedHandler{},
 		Admission: transport.AdmissionFacts{Known: func(identity.PublicKey) bool { return true }, Member: func(identity.PublicKey) bool { return true }}})
 	defer hub.Close()
 	turn <- struct{}{}

@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/wire"
 )
 
-// TestThousandLearners: a thousand learners, each with its own key over TLS, yamux and Follow frames, follow one voter in
+// TestThousandLearners: a thousand learners, each with its own key over TLS and Follow frames, follow one voter in
 // one process. Every commit reaches every one of them, and when they leave the voter holds nothing of them.
 func TestThousandLearners(t *testing.T) {
 	learners := 1000

@@ -1,0 +1,157 @@
+package transport
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+
+	"pace-node/internal/wire"
+)
+
+// maxStatusList is longer than any list in a fleet's state. It limits the memory that decoding a status takes.
+const maxStatusList = 1 << 16
+
+// Opener opens streams. It is a Session, or a client of the admin socket.
+type Opener interface {
+	Open(ctx context.Context) (net.Conn, error)
+}
+
+// Call sends a request and returns its answer. If the peer refuses, the error wraps a *wire.Error.
+func Call(ctx context.Context, to Opener, verb wire.Verb, payload []byte) ([]byte, error) {
+	answer, _, stop, err := Subscribe(ctx, to, verb, payload)
+	if err != nil {
+		return nil, err
+	}
+	stop()
+	if verb == wire.VerbStatus {
+		if err := wire.CheckLists(answer, nil, maxStatusList); err != nil {
+			return nil, fmt.Errorf("%s: %w", verb, err)
+		}
+	}
+	return answer, nil
+}
+
+// Subscribe is like Call, but keeps the stream open. next returns each push, and wraps io.EOF after the last.
+// The caller must call stop, which also interrupts next.
+func Subscribe(
+	ctx context.Context, to Opener, verb wire.Verb, payload []byte,
+) (answer []byte, next func() ([]byte, error), stop func(), err error) {
+	row, _ := wire.LookupVerb(verb)
+	if len(payload) > int(row.Ceiling) {
+		err := fmt.Errorf("%s has %d bytes, at most %d: %w", verb, len(payload), row.Ceiling, ErrFrameTooLarge)
+		return nil, nil, nil, err
+	}
+	stream, err := to.Open(ctx)
+	if err != nil {
+		return nil, nil, nil, fmt.Errorf("%s: %w", verb, err)
+	}
+	unwatch := context.AfterFunc(ctx, func() { stream.SetDeadline(longAgo) })
+	stop = func() {
+		unwatch()
+		stream.Close()
+	}
+	read := func(want wire.Status) ([]byte, error) {
+		reply, err := readReply(stream, want, row.AnswerCeiling)
+		if err == nil {
+			return reply, nil
+		}
+		if _, refused := errors.AsType[*wire.Error](err); !refused {
+			err = cmp.Or(ctx.Err(), err)
+		}
+		return nil, fmt.Errorf("%s: %w", verb, err)
+	}
+
+	session, _ := to.(*Session)
+	if session != nil {
+		session.classify(row)
+	}
+	// If the write fails, the read fails too, or returns the peer's reason for closing the stream.
+	_, _ = stream.Write(wire.AppendRequest(nil, verb, payload))
+	if answer, err = read(wire.StatusOK); err != nil {
+		stop()
+		if session != nil && ctx.Err() != nil {
+			session.suspect()
+		}
+		return nil, nil, nil, err
+	}
+	return answer, func() ([]byte, error) { return read(wire.StatusPush) }, stop, nil
+}
+
+func readReply(r io.Reader, want wire.Status, maxLength uint32) ([]byte, error) {
+	var header [wire.ReplyHeaderSize]byte
+	if _, err := io.ReadFull(r, header[:]); err != nil {
+		return nil, fmt.Errorf("no answer: %w", err)
+	}
+	status, length, err := wire.ParseReplyHeader(header)
+	if err != nil || length > maxLength || status != want && status != wire.StatusError {
+		return nil, errProtocol
+	}
+	payload, err := ReadBody(r, int(length))
+	if err != nil {
+		return nil, fmt.Errorf("incomplete answer: %w", err)
+	}
+	if status == wire.StatusError {
+		return nil, decodeError(payload)
+	}
+	return payload, nil
+}
+
+func decodeError(payload []byte) error {
+	refusal, err := wire.DecodeError(payload)
+	if err != nil {
+		return errProtocol
+	}
+	return refusal
+}
+
+// ReadBody reads length bytes. The buffer grows as bytes arrive, because the length is only the peer's claim.
+func ReadBody(r io.Reader, length int) ([]byte, error) {
+	const firstSize = 4 << 10
+	body := []byte{}
+	for len(body) < length {
+		grown := make([]byte, min(length, max(firstSize, 2*len(body))))
+		if _, err := io.ReadFull(r, grown[copy(grown, body):]); err != nil {
+			return nil, err
+		}
+		body = grown
+	}
+	return body, nil
+}
+
+// HeaderError explains the code that wire.ParseRequestHeader returned for h.
+func HeaderError(code wire.ErrorCode, row wire.VerbRow, h [wire.RequestHeaderSize]byte) *wire.Error {
+	switch code {
+	case wire.CodeTooLarge:
+		return wire.NewError(code, fmt.Sprintf("%s takes at most %d bytes, this request has %d",
+			row.Name, row.Ceiling, binary.BigEndian.Uint32(h[3:])), "")
+	case wire.CodeUnsupportedVersion:
+		return wire.NewError(code, fmt.Sprintf("this node speaks protocol versions %d to %d, the request has %d",
+			wire.OldestProtocolVersion, wire.ProtocolVersion, h[1]), "upgrade the older machine")
+	case wire.CodeUnknownVerb:
+		return wire.NewError(code, fmt.Sprintf("verb %#02x is unknown to this node", h[2]), "upgrade this node")
+	}
+	return wire.NewError(code, "", "")
+}
+
+// WatchClose returns a context that ends when the client closes conn, or sends more.
+// Nothing else may read conn until stop has returned.
+func WatchClose(ctx context.Context, conn net.Conn) (watched context.Context, stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	if _, ok := conn.(replyStream); ok { // A handler's context already ends with its stream.
+		return ctx, cancel
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		defer cancel()
+		_, _ = conn.Read(make([]byte, 1))
+	}()
+	return ctx, func() {
+		conn.SetReadDeadline(longAgo)
+		<-done
+	}
+}

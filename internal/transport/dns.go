@@ -1,0 +1,41 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+
+	"pace-node/internal/wire"
+)
+
+// SRV is a DNS service record.
+type SRV = net.SRV
+
+// LookupSRV looks up a service under this machine's DNS suffix. It is not an error if there is no suffix or no record.
+func LookupSRV(ctx context.Context, service, proto string) (suffix string, records []SRV, err error) {
+	if suffix = firstSuffix(searchDomains()); suffix == "" {
+		return "", nil, nil
+	}
+	// The final dot keeps the resolver from trying other suffixes.
+	_, found, err := net.DefaultResolver.LookupSRV(ctx, service, proto, suffix+".")
+	for _, record := range found {
+		records = append(records, *record)
+	}
+	// An error that comes with records only says that other records were invalid.
+	if dns, ok := errors.AsType[*net.DNSError](err); len(found) > 0 || ok && dns.IsNotFound {
+		err = nil
+	}
+	return suffix, records, err
+}
+
+// firstSuffix skips the root domain, and "local", which belongs to multicast DNS.
+func firstSuffix(domains []string) string {
+	for _, domain := range domains {
+		domain = strings.Trim(domain, ".")
+		if wire.ValidEndpoint(domain+":1") && !strings.EqualFold(domain, "local") {
+			return domain
+		}
+	}
+	return ""
+}

@@ -1,0 +1,70 @@
+package transport
+
+import (
+	"slices"
+
+	"pace-node/internal/wire"
+)
+
+// classify updates the session's kind from a request in either direction.
+// A second node that connects with a member's key is either that machine after a restart, or a clone of it.
+func (s *Session) classify(verb wire.VerbRow) {
+	kind := kindNode
+	toolVerbs := []wire.Verb{0, wire.VerbFleetSummary, wire.VerbStatus, wire.VerbRedeem} // 0 is an unknown verb
+	if verb.Access == wire.AccessAdministrator || slices.Contains(toolVerbs, verb.Verb) {
+		kind = kindTool
+	}
+
+	s.hub.mu.Lock()
+	defer s.hub.mu.Unlock()
+	if kind <= s.kind {
+		return
+	}
+	if kind == kindNode && s.Inbound() && !s.guest() {
+		for _, older := range s.peer.open(func(o *Session) bool { return o.Inbound() && o.kind == kindNode }) {
+			s.hub.spawn(func() { s.hub.detectClone(older, s) })
+		}
+	}
+	s.kind = kind
+}
+
+// detectClone closes the older session if it is dead, and reports a clone if both are alive.
+func (h *Hub) detectClone(older, newer *Session) {
+	if older.id > newer.id {
+		older, newer = newer, older
+	}
+	older.ping(duplicatePingTimeout)
+	if older.Err() != nil || newer.Err() != nil {
+		return
+	}
+	h.mu.Lock()
+	older.cloned, newer.cloned = true, true
+	h.mu.Unlock()
+
+	h.log.Warn("duplicate", "Two machines use the same key, so the identity may be cloned. Run: pacectl doctor",
+		"key", older.key.String(), "older", older.remote.String(), "newer", newer.remote.String())
+	if h.cfg.Duplicate != nil {
+		h.cfg.Duplicate(older, newer)
+	}
+}
+
+func (p *peer) clones() []*Session { return p.open(func(s *Session) bool { return s.cloned }) }
+
+// Duplicate reports whether another running node uses the same key.
+func (s *Session) Duplicate() bool {
+	s.hub.mu.Lock()
+	defer s.hub.mu.Unlock()
+	return s.cloned && len(s.peer.clones()) > 1
+}
+
+// Duplicates returns two sessions, older first, for each key that several running nodes use.
+func (h *Hub) Duplicates() (pairs [][2]*Session) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, p := range h.peers {
+		if clones := p.clones(); len(clones) > 1 {
+			pairs = append(pairs, [2]*Session(clones))
+		}
+	}
+	return pairs
+}

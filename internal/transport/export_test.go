@@ -1,0 +1,11 @@
+package transport
+
+const (
+	FrameOpen, FrameData, FramePing = frameOpen, frameData, framePing
+	MaxHandshakes                   = maxHandshakes
+)
+
+// Frame encodes a frame for a hostile peer.
+func Frame(kind byte, stream uint32, data []byte) []byte {
+	return frame{kind, stream, data}.append(nil)
+}

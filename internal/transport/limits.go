@@ -1,0 +1,59 @@
+package transport
+
+import (
+	"time"
+
+	"pace-node/internal/limit"
+)
+
+// Connections whose key is unproven or unknown. See pool for what happens at the limits.
+const (
+	maxHandshakes     = 1024 // a whole site may connect at once, from one address
+	maxRaftHandshakes = 256
+	maxHandshakeBytes = 16 << 10 // an honest peer sends 2 KiB; crypto/tls would buffer 256 KiB
+	// MaxStrangers limits the sessions of keys that are neither members nor on the waiting list.
+	MaxStrangers = 128
+
+	evictionGrace        = 3 * time.Second // enough for a join request on a poor link
+	handshakeTimeout     = 5 * time.Second // includes a stranger's wait for room, and the header of a raft connection
+	strangerIdleTimeout  = 10 * time.Second
+	strangerReplyTimeout = 30 * time.Second // replaces strangerIdleTimeout while a request is being served
+)
+
+const (
+	// DeadPeerTimeout is how long a connection survives while the other machine is unreachable.
+	DeadPeerTimeout = 20 * time.Second
+
+	dialTimeout          = 10 * time.Second
+	raftEndpointTimeout  = 3 * time.Second // replaces dialTimeout while another endpoint is left to try
+	pingTimeout          = 10 * time.Second
+	duplicatePingTimeout = 2 * time.Second // short, because a restarted machine is unreachable meanwhile
+)
+
+// quota limits what one key can use, over all its sessions.
+type quota struct {
+	sessions int   // inbound; the oldest is closed
+	requests int32 // being served; further ones get a "busy" error
+	bytes    int64 // of those requests and their large replies; the session that exceeds it is closed
+}
+
+const (
+	// MaxSessionsPerKey limits the sessions of a key that is not a member.
+	MaxSessionsPerKey = 4
+	// Replies above smallReply count against the quota. If the key would then hold more than maxReplyBytes, it gets a
+	// "busy" error instead. That leaves room for its requests.
+	smallReply    = 64 << 10
+	maxReplyBytes = 12 << 20
+)
+
+var (
+	memberQuota = quota{sessions: 32, requests: 64, bytes: 16 << 20}
+	// guestQuota and guestFrames apply to all other keys. They are small, because keys cost nothing to make.
+	guestQuota  = quota{sessions: MaxSessionsPerKey, requests: 8, bytes: 64 << 10}
+	guestFrames = limit.Rate{Burst: 128, Every: 500 * time.Millisecond}
+
+	// socketBackoff keeps a repeating socket error from using a whole core.
+	socketBackoff = limit.Backoff{First: 5 * time.Millisecond, Max: time.Second}
+	// admitBackoff is how often a waiting stranger checks for room.
+	admitBackoff = limit.Backoff{First: 20 * time.Millisecond, Max: 500 * time.Millisecond, Jitter: 0.5}
+)

@@ -1,0 +1,316 @@
+package transport
+
+import (
+	"context"
+	"encoding/binary"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"sync"
+	"time"
+)
+
+// The kinds of frame. docs/protocol.md has the format.
+const (
+	frameOpen   = 1 // the first data of a stream
+	frameData   = 2
+	frameCredit = 3 // the receiver has read creditStep more bytes
+	frameClose  = 4 // ends the stream in both directions
+	framePing   = 5 // opens a stream that the receiver closes at once
+	frameRefuse = 6 // ends the session with an error
+)
+
+const (
+	frameHeaderSize = 7
+	maxFrameData    = 16 << 10
+	streamWindow    = 256 << 10 // the most unread bytes on a stream
+	creditStep      = 64 << 10
+	maxSendQueue    = 4 * maxFrameData // only a peer that provokes frames without reading them reaches this
+	maxRecord       = 4 << 10          // the peer's TLS buffer stays as large as the largest record
+	flushTimeout    = time.Second      // to send the queued frames of a closed session
+)
+
+// longAgo is a deadline that interrupts reads and writes at once.
+var longAgo = time.Unix(1, 0)
+
+type frame struct {
+	kind   byte
+	stream uint32
+	data   []byte
+}
+
+func (f frame) append(dst []byte) []byte {
+	dst = binary.BigEndian.AppendUint32(append(dst, f.kind), f.stream)
+	dst = binary.BigEndian.AppendUint16(dst, uint16(len(f.data)))
+	return append(dst, f.data...)
+}
+
+func readFrame(r io.Reader) (frame, error) {
+	var header [frameHeaderSize]byte
+	if _, err := io.ReadFull(r, header[:]); err != nil {
+		return frame{}, err
+	}
+	length := binary.BigEndian.Uint16(header[5:])
+	if length > maxFrameData {
+		return frame{}, errProtocol
+	}
+	f := frame{header[0], binary.BigEndian.Uint32(header[1:]), make([]byte, length)}
+	_, err := io.ReadFull(r, f.data)
+	return f, err
+}
+
+// mux carries streams over one connection. Its owner reads the frames, and so can limit what the peer sends.
+// An idle mux has no goroutine, timer or buffer.
+type mux struct {
+	conn   net.Conn
+	ctx    context.Context // its cause is the reason why the mux ended
+	cancel context.CancelCauseFunc
+
+	mu      sync.Mutex // also guards the streams' fields
+	changed sync.Cond
+	streams map[uint32]*stream // open at both ends
+	nextID  uint32             // odd at the end that dialed
+	queue   []byte             // encoded frames
+	sending bool               // flush is running
+}
+
+func newMux(ctx context.Context, conn net.Conn, dialed bool) *mux {
+	m := &mux{conn: conn, streams: map[uint32]*stream{}}
+	if dialed {
+		m.nextID = 1
+	}
+	m.changed.L = &m.mu
+	m.ctx, m.cancel = context.WithCancelCause(ctx)
+	context.AfterFunc(m.ctx, func() {
+		conn.SetReadDeadline(longAgo)
+		conn.SetWriteDeadline(time.Now().Add(flushTimeout))
+		m.wake()
+	})
+	return m
+}
+
+// finish sends the queued frames and closes the connection. The mux must have ended.
+func (m *mux) finish() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for m.sending {
+		m.changed.Wait()
+	}
+	m.conn.Close()
+}
+
+func (m *mux) wake() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.changed.Broadcast()
+}
+
+// waitLocked waits until something changes or the deadline passes.
+func (m *mux) waitLocked(deadline time.Time) {
+	if !deadline.IsZero() {
+		defer time.AfterFunc(time.Until(deadline), m.wake).Stop()
+	}
+	m.changed.Wait()
+}
+
+// send queues a frame. It never blocks, so two ends cannot wait for each other to read.
+func (m *mux) send(f frame) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.sendLocked(f)
+}
+
+func (m *mux) sendLocked(f frame) {
+	if len(m.queue) > maxSendQueue {
+		m.cancel(RefuseFlood)
+	}
+	if m.ctx.Err() != nil {
+		return
+	}
+	m.queue = f.append(m.queue)
+	if !m.sending {
+		m.sending = true
+		go m.flush()
+	}
+}
+
+func (m *mux) flush() {
+	for batch := m.dequeue(); batch != nil; batch = m.dequeue() {
+		for record := range slices.Chunk(batch, maxRecord) {
+			if _, err := m.conn.Write(record); err != nil {
+				// The reader ends the mux, because the peer's last frames may still be unread.
+				m.conn.SetReadDeadline(time.Now().Add(flushTimeout))
+			}
+		}
+	}
+}
+
+func (m *mux) dequeue() []byte {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	batch := m.queue
+	m.queue, m.sending = nil, batch != nil
+	m.changed.Broadcast()
+	return batch
+}
+
+// open returns a new stream. The peer learns of it with the first Write.
+func (m *mux) open() *stream {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for m.nextID += 2; m.streams[m.nextID] != nil; { // IDs wrap around
+		m.nextID += 2
+	}
+	s := &stream{mux: m, id: m.nextID}
+	m.streams[s.id] = s
+	return s
+}
+
+// accept registers a stream that the peer opened. cancel is called when the peer closes it.
+func (m *mux) accept(id uint32, cancel func()) (*stream, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if id%2 == m.nextID%2 || m.streams[id] != nil {
+		return nil, errProtocol
+	}
+	s := &stream{mux: m, id: id, announced: true, cancelHandler: cancel}
+	m.streams[id] = s
+	return s, nil
+}
+
+// deliver passes a frame to its stream, or drops it if the stream is closed.
+// It returns how many bytes it added to a request of the peer.
+func (m *mux) deliver(f frame) (requestBytes int, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := m.streams[f.stream]
+	if s == nil {
+		return 0, nil
+	}
+	m.changed.Broadcast()
+
+	switch f.kind {
+	case frameOpen, frameData:
+		if len(s.unread)+len(f.data) > streamWindow {
+			return 0, errProtocol
+		}
+		s.unread = append(s.unread, f.data...)
+		if s.cancelHandler != nil {
+			s.requestBytes += len(f.data)
+			return len(f.data), nil
+		}
+	case frameCredit:
+		s.inFlight = max(s.inFlight-creditStep, 0)
+	case frameClose:
+		s.peerClosed = true
+		delete(m.streams, s.id)
+		if s.cancelHandler != nil {
+			s.cancelHandler()
+		}
+	}
+	return 0, nil
+}
+
+// stream is a net.Conn that carries one request and its replies. Only one goroutine may write at a time.
+type stream struct {
+	mux           *mux
+	id            uint32
+	cancelHandler func() // nil if this side opened the stream
+
+	unread       []byte
+	requestBytes int // received in all, if the peer opened the stream
+	uncredited   int // read here, but not yet reported to the peer
+	inFlight     int // sent, but not yet reported as read
+
+	announced, closed, peerClosed bool
+	readDeadline, writeDeadline   time.Time
+}
+
+func expired(deadline time.Time) bool { return !deadline.IsZero() && time.Until(deadline) <= 0 }
+
+func (s *stream) Read(b []byte) (int, error) {
+	m := s.mux
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for len(s.unread) == 0 {
+		switch {
+		case s.closed:
+			return 0, net.ErrClosed
+		case s.peerClosed:
+			return 0, io.EOF
+		case m.ctx.Err() != nil:
+			return 0, context.Cause(m.ctx)
+		case expired(s.readDeadline):
+			return 0, os.ErrDeadlineExceeded
+		}
+		m.waitLocked(s.readDeadline)
+	}
+
+	n := copy(b, s.unread)
+	if s.unread = s.unread[n:]; len(s.unread) == 0 {
+		s.unread = nil // frees the buffer
+	}
+	for s.uncredited += n; s.uncredited >= creditStep; s.uncredited -= creditStep {
+		m.sendLocked(frame{kind: frameCredit, stream: s.id})
+	}
+	return n, nil
+}
+
+func (s *stream) Write(b []byte) (n int, err error) {
+	m := s.mux
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for n < len(b) {
+		size := min(len(b)-n, maxFrameData, streamWindow-s.inFlight)
+		switch {
+		case s.closed || s.peerClosed:
+			return n, net.ErrClosed
+		case m.ctx.Err() != nil:
+			return n, context.Cause(m.ctx)
+		case expired(s.writeDeadline):
+			return n, os.ErrDeadlineExceeded
+		case size == 0 || len(m.queue) >= maxFrameData:
+			m.waitLocked(s.writeDeadline)
+			continue
+		}
+
+		f := frame{frameData, s.id, b[n : n+size]}
+		if !s.announced {
+			f.kind, s.announced = frameOpen, true
+		}
+		m.sendLocked(f)
+		s.inFlight += size
+		n += size
+	}
+	return n, nil
+}
+
+// Close ends both directions. The peer can still read what was written.
+func (s *stream) Close() error {
+	return s.update(func() {
+		if !s.closed && !s.peerClosed {
+			delete(s.mux.streams, s.id)
+			s.mux.sendLocked(frame{kind: frameClose, stream: s.id})
+		}
+		s.closed, s.unread = true, nil
+	})
+}
+
+// update runs change under the lock, and wakes blocked reads and writes.
+func (s *stream) update(change func()) error {
+	s.mux.mu.Lock()
+	defer s.mux.mu.Unlock()
+	change()
+	s.mux.changed.Broadcast()
+	return nil
+}
+
+func (s *stream) SetDeadline(t time.Time) error {
+	return s.update(func() { s.readDeadline, s.writeDeadline = t, t })
+}
+
+func (s *stream) SetReadDeadline(t time.Time) error  { return s.update(func() { s.readDeadline = t }) }
+func (s *stream) SetWriteDeadline(t time.Time) error { return s.update(func() { s.writeDeadline = t }) }
+func (s *stream) LocalAddr() net.Addr                { return s.mux.conn.LocalAddr() }
+func (s *stream) RemoteAddr() net.Addr               { return s.mux.conn.RemoteAddr() }

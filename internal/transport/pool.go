@@ -1,0 +1,92 @@
+package transport
+
+import (
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+)
+
+// pool limits a kind of connection that anybody can open, and shares the room fairly between source addresses.
+//
+// One source may use all the room. When the pool is full, a new connection evicts the oldest one of the busiest source.
+// That happens at once if the new connection's source is clearly less busy, and otherwise after evictionGrace.
+type pool struct {
+	size int
+
+	mu       sync.Mutex
+	slots    []*slot // oldest first
+	bySource map[netip.Addr]int
+}
+
+// slot is one connection in a pool. Its functions are called with the pool's lock held.
+type slot struct {
+	source netip.Addr // see sourceOf
+	evict  func()
+	exempt func() bool // optional: reports that the connection no longer needs a slot
+	since  time.Time
+}
+
+func newPool(size int) *pool { return &pool{size: size, bySource: map[netip.Addr]int{}} }
+
+// sourceOf treats an IPv6 /64 as one source, because one machine can use all its addresses.
+func sourceOf(remote netip.AddrPort) netip.Addr {
+	if remote.Addr().Is4() {
+		return remote.Addr()
+	}
+	return netip.PrefixFrom(remote.Addr(), 64).Masked().Addr()
+}
+
+// add puts s into the pool unless it is there already, and reports whether there was room.
+func (p *pool) add(s *slot) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if slices.Contains(p.slots, s) {
+		return true
+	}
+	if len(p.slots) >= p.size && !p.makeRoom(s.source) {
+		return false
+	}
+	s.since = time.Now()
+	p.slots = append(p.slots, s)
+	p.bySource[s.source]++
+	return true
+}
+
+func (p *pool) makeRoom(source netip.Addr) bool {
+	var victim *slot
+	most := 0
+	for _, s := range p.slots {
+		if s.exempt != nil && s.exempt() {
+			p.removeLocked(s)
+			return true
+		}
+		if count := p.bySource[s.source]; count > most {
+			victim, most = s, count
+		}
+	}
+	if most < p.bySource[source]+2 && time.Since(victim.since) < evictionGrace {
+		return false
+	}
+	p.removeLocked(victim)
+	victim.evict()
+	return true
+}
+
+func (p *pool) remove(s *slot) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.removeLocked(s)
+}
+
+func (p *pool) removeLocked(s *slot) {
+	i := slices.Index(p.slots, s)
+	if i < 0 {
+		return
+	}
+	p.slots = slices.Delete(p.slots, i, i+1)
+	if p.bySource[s.source]--; p.bySource[s.source] == 0 {
+		delete(p.bySource, s.source)
+	}
+}

@@ -1,0 +1,191 @@
+package transport
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pace-node/internal/identity"
+	"pace-node/internal/limit"
+	"pace-node/internal/wire"
+)
+
+// Dialer is like net.Dialer.DialContext.
+type Dialer func(ctx context.Context, network, addr string) (net.Conn, error)
+
+// port accepts and dials TLS connections of one protocol. Hub and RaftLayer are built on it.
+type port struct {
+	tls        *tls.Config
+	dialer     Dialer
+	log        *limit.Log
+	handshakes *pool
+	refused    [refusalCount]atomic.Uint64
+
+	ctx      context.Context
+	cancel   context.CancelCauseFunc
+	starting sync.Mutex // orders running.Add before running.Wait
+	running  sync.WaitGroup
+}
+
+func newPort(config *tls.Config, dialer Dialer, logger *slog.Logger, handshakes int) *port {
+	if dialer == nil {
+		dialer = new(net.Dialer).DialContext
+	}
+	p := &port{tls: config, dialer: dialer, log: limit.NewLog(logger), handshakes: newPool(handshakes)}
+	p.ctx, p.cancel = context.WithCancelCause(context.Background())
+	return p
+}
+
+// spawn runs f on a goroutine that stop waits for. It returns false after stop.
+func (p *port) spawn(f func()) bool {
+	p.starting.Lock()
+	defer p.starting.Unlock()
+	if p.ctx.Err() != nil {
+		return false
+	}
+	p.running.Go(f)
+	return true
+}
+
+func (p *port) stop() {
+	p.starting.Lock()
+	p.cancel(ErrClosed)
+	p.starting.Unlock()
+	p.running.Wait()
+}
+
+// admitFunc takes over an inbound connection, or returns an error. It must return when ctx ends.
+type admitFunc func(ctx context.Context, conn keyConn) error
+
+// serve accepts connections until the listener is closed. If the port stops, it closes the listener and returns nil.
+func (p *port) serve(l net.Listener, admit admitFunc) error {
+	if !p.spawn(func() { <-p.ctx.Done(); l.Close() }) {
+		l.Close()
+	}
+	for failures := 0; ; {
+		conn, err := l.Accept()
+		switch {
+		case err == nil:
+			failures = 0
+			if !p.spawn(func() { p.accept(conn, admit) }) {
+				conn.Close()
+			}
+		case p.ctx.Err() != nil:
+			return nil
+		case errors.Is(err, net.ErrClosed):
+			return err
+		default: // such as too many open files
+			failures++
+			p.log.Warn("accept", "Cannot accept a connection. Retrying", "listener", l.Addr().String(), "error", err)
+			sleep(p.ctx, socketBackoff.Delay(failures, 0))
+		}
+	}
+}
+
+func (p *port) accept(raw net.Conn, admit admitFunc) {
+	if err := p.authenticate(raw, admit); err != nil {
+		p.refuse(addrPort(raw.RemoteAddr()), err)
+		raw.Close()
+	}
+}
+
+// authenticate runs the handshake and then admit. It holds a handshake slot for both.
+func (p *port) authenticate(raw net.Conn, admit admitFunc) error {
+	ctx, evict := context.WithCancelCause(p.ctx)
+	defer evict(nil)
+	ctx, cancel := context.WithTimeoutCause(ctx, handshakeTimeout, RefuseHandshakeLate)
+	defer cancel()
+
+	s := &slot{source: sourceOf(addrPort(raw.RemoteAddr())), evict: func() { evict(RefuseHandshakesFull) }}
+	if !p.handshakes.add(s) {
+		return RefuseHandshakesFull
+	}
+	defer p.handshakes.remove(s)
+
+	conn, err := handshake(ctx, raw, tls.Server, p.tls)
+	if err != nil {
+		return causeOr(ctx, fmt.Errorf("%w: %w", RefuseHandshake, err))
+	}
+	return admit(ctx, conn)
+}
+
+// dial connects to endpoint. The peer must have the key want, unless that is nil.
+func (p *port) dial(ctx context.Context, endpoint string, want *identity.PublicKey) (keyConn, error) {
+	if !wire.ValidEndpoint(endpoint) {
+		return keyConn{}, fmt.Errorf("dial %q: not a host:port", endpoint)
+	}
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	defer context.AfterFunc(p.ctx, cancel)()
+	raw, err := p.dialer(ctx, "tcp", endpoint)
+	if err != nil {
+		return keyConn{}, fmt.Errorf("dial %s: %w", endpoint, causeOr(p.ctx, err))
+	}
+
+	ctx, cancelHandshake := context.WithTimeout(ctx, handshakeTimeout)
+	defer cancelHandshake()
+	config := p.tls.Clone()
+	config.VerifyConnection = verifyPeer(want)
+	conn, err := handshake(ctx, raw, tls.Client, config)
+	if err != nil {
+		if _, wrongKey := errors.AsType[*PeerKeyError](err); wrongKey {
+			p.refuse(addrPort(raw.RemoteAddr()), RefusePeerKey)
+		}
+		raw.Close()
+		return keyConn{}, fmt.Errorf("dial %s: handshake: %w", endpoint, causeOr(p.ctx, err))
+	}
+	return conn, nil
+}
+
+// refuse counts and logs err, if it wraps a Refusal.
+func (p *port) refuse(remote netip.AddrPort, err error) {
+	reason, ok := errors.AsType[Refusal](err)
+	if !ok || p.ctx.Err() != nil {
+		return
+	}
+	p.refused[reason].Add(1)
+	if errors.Is(err, io.EOF) { // a port check, such as pacectl doctor HOST
+		return
+	}
+	p.log.Warn(reason.String(), "Refused a connection", "reason", reason.String(), "source", remote.Addr().String(),
+		"protocol", p.tls.NextProtos[0], "why", wire.Printable(err.Error()))
+}
+
+// Refused returns how many connections and requests were refused for a reason.
+func (p *port) Refused(reason Refusal) uint64 { return p.refused[reason].Load() }
+
+// causeOr returns why ctx ended, or err if it has not.
+func causeOr(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// sleep waits for d. It returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// addrPort converts a TCP or UDP address.
+func addrPort(addr net.Addr) netip.AddrPort {
+	if ip, ok := addr.(interface{ AddrPort() netip.AddrPort }); ok {
+		return unmap(ip.AddrPort())
+	}
+	return netip.AddrPort{}
+}
+
+func unmap(a netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(a.Addr().Unmap(), a.Port()) }

@@ -1,0 +1,235 @@
+package transport
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+
+	"pace-node/internal/identity"
+	"pace-node/internal/wire"
+)
+
+// RaftConfig configures a RaftLayer. Its functions must not block.
+type RaftConfig struct {
+	Key             identity.PrivateKey
+	NodeID, Cluster string
+	Listen          net.Listener // closed with the layer
+	Dialer          Dialer       // optional
+	Logger          *slog.Logger // optional
+
+	// Epoch returns the current recovery epoch. Nil means 0.
+	Epoch func() uint64
+	// Guard returns an error unless peer is the key of h.Source, and that member takes part in consensus.
+	Guard func(h wire.RaftStreamHeader, peer identity.PublicKey) error
+	// Keep returns an error if Recheck should close an outbound connection. It is optional.
+	Keep func(target string, key identity.PublicKey) error
+	// Resolve returns a node's key and endpoints, best first.
+	Resolve func(id string) (endpoints []string, key identity.PublicKey, err error)
+}
+
+// RaftLayer authenticates the connections between voters, which raft itself does not.
+type RaftLayer struct {
+	*port
+	cfg   RaftConfig
+	ready chan net.Conn
+
+	mu      sync.Mutex
+	conns   map[*raftConn]struct{}
+	reached map[string]string // the last working endpoint, by node id
+}
+
+type raftConn struct {
+	keyConn
+	layer  *RaftLayer
+	header wire.RaftStreamHeader
+}
+
+func (c *raftConn) Close() error {
+	c.layer.mu.Lock()
+	defer c.layer.mu.Unlock()
+	delete(c.layer.conns, c)
+	return c.keyConn.Close()
+}
+
+// NewRaftLayer starts accepting connections. The caller must close the layer.
+func NewRaftLayer(cfg RaftConfig) *RaftLayer {
+	if cfg.Epoch == nil {
+		cfg.Epoch = func() uint64 { return 0 }
+	}
+	l := &RaftLayer{
+		port:    newPort(ClientTLS(cfg.Key, ProtocolRaft, nil), cfg.Dialer, cfg.Logger, maxRaftHandshakes),
+		cfg:     cfg,
+		ready:   make(chan net.Conn),
+		conns:   map[*raftConn]struct{}{},
+		reached: map[string]string{},
+	}
+	l.spawn(func() {
+		if err := l.serve(cfg.Listen, l.admit); err != nil {
+			l.log.Warn("listener", "The voter port stopped listening. Restart pace-node to reopen it", "error", err)
+		}
+	})
+	return l
+}
+
+// Addr returns the listener's address.
+func (l *RaftLayer) Addr() net.Addr { return l.cfg.Listen.Addr() }
+
+// Accept returns the next connection from a voter, or ErrClosed.
+func (l *RaftLayer) Accept() (net.Conn, error) {
+	select {
+	case conn := <-l.ready:
+		return conn, nil
+	case <-l.ctx.Done():
+		return nil, ErrClosed
+	}
+}
+
+// Close closes the listener and all connections.
+func (l *RaftLayer) Close() error {
+	l.stop()
+	for _, c := range l.open() {
+		c.Close()
+	}
+	return nil
+}
+
+// Recheck closes the connections that Guard or Keep now refuse. Call it when the voters change.
+func (l *RaftLayer) Recheck() {
+	for _, c := range l.open() {
+		var err error
+		if c.header.Target == l.cfg.NodeID {
+			err = l.guard(c)
+		} else if l.cfg.Keep != nil {
+			err = l.cfg.Keep(c.header.Target, c.key)
+		}
+		if err != nil {
+			l.refuse(addrPort(c.RemoteAddr()), err)
+			c.Close()
+		}
+	}
+}
+
+func (l *RaftLayer) open() []*raftConn {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Collect(maps.Keys(l.conns))
+}
+
+// track registers c for Recheck and Close. It fails if the layer is closed already.
+func (l *RaftLayer) track(c *raftConn) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.conns[c] = struct{}{}
+	return context.Cause(l.ctx)
+}
+
+// Dial connects to a node. It tries the node's endpoints in turn, and then the one that worked last.
+func (l *RaftLayer) Dial(ctx context.Context, id string) (net.Conn, error) {
+	endpoints, key, err := l.cfg.Resolve(id)
+	if err != nil {
+		return nil, fmt.Errorf("connect to voter %s: %w", wire.Printable(id), err)
+	}
+	l.mu.Lock()
+	if last := l.reached[id]; last != "" && !slices.Contains(endpoints, last) {
+		endpoints = append(slices.Clip(endpoints), last)
+	}
+	l.mu.Unlock()
+
+	err = errors.New("its address is unknown")
+	for i, endpoint := range endpoints {
+		timeout := raftEndpointTimeout
+		if i == len(endpoints)-1 {
+			timeout = dialTimeout
+		}
+		attempt, cancel := context.WithTimeout(ctx, timeout)
+		var conn keyConn
+		conn, err = l.dial(attempt, endpoint, &key)
+		cancel()
+		if err == nil {
+			return l.introduce(conn, id, endpoint)
+		}
+	}
+	return nil, fmt.Errorf("connect to voter %s: %w", wire.Printable(id), err)
+}
+
+// introduce sends the header on a new outbound connection.
+func (l *RaftLayer) introduce(conn keyConn, id, endpoint string) (net.Conn, error) {
+	l.mu.Lock()
+	l.reached[id] = endpoint
+	l.mu.Unlock()
+
+	header := wire.RaftStreamHeader{Cluster: l.cfg.Cluster, Source: l.cfg.NodeID, Target: id, Epoch: l.cfg.Epoch()}
+	c := &raftConn{conn, l, header}
+	err := l.track(c)
+	if err == nil {
+		_, err = c.Write(header.Append(nil))
+	}
+	if err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// admit checks the header of an inbound connection, and passes the connection to Accept.
+func (l *RaftLayer) admit(ctx context.Context, conn keyConn) error {
+	stop := context.AfterFunc(ctx, func() { conn.Close() })
+	header, err := readRaftHeader(conn)
+	switch {
+	case !stop() || err != nil:
+		return RefuseRaftHeader
+	case header.Cluster != l.cfg.Cluster:
+		return RefuseRaftCluster
+	case header.Target != l.cfg.NodeID:
+		return RefuseRaftTarget
+	case header.Source == l.cfg.NodeID:
+		return RefuseRaftSource
+	case header.Epoch != l.cfg.Epoch():
+		return RefuseRaftEpoch
+	}
+
+	// Track first, so that a concurrent Recheck cannot miss the connection.
+	c := &raftConn{conn, l, header}
+	if err := errors.Join(l.track(c), l.guard(c)); err != nil {
+		c.Close()
+		return err
+	}
+	select {
+	case l.ready <- c:
+		return nil
+	case <-ctx.Done():
+		c.Close()
+		return context.Cause(ctx)
+	}
+}
+
+func (l *RaftLayer) guard(c *raftConn) error {
+	if err := l.cfg.Guard(c.header, c.key); err != nil {
+		return fmt.Errorf("%w: %w", RefuseRaftGuard, err)
+	}
+	return nil
+}
+
+// readRaftHeader reads exactly the header's four fields, because the next byte belongs to raft.
+func readRaftHeader(r io.Reader) (wire.RaftStreamHeader, error) {
+	var raw []byte
+	for range 4 {
+		var length uint32
+		if err := binary.Read(r, binary.BigEndian, &length); err != nil || length > wire.MaxID {
+			return wire.RaftStreamHeader{}, wire.ErrMalformed
+		}
+		field, err := ReadBody(r, int(length))
+		if err != nil {
+			return wire.RaftStreamHeader{}, err
+		}
+		raw = wire.AppendField(raw, field)
+	}
+	return wire.DecodeRaftStreamHeader(raw)
+}

@@ -1,0 +1,116 @@
+package transport_test
+
+import (
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pace-node/internal/identity"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+const raftEndpoint = "10.0.0.1:6680"
+
+// raftLayer starts machine n's voter port. Its id is its number, and all known keys are voters.
+func (l *lab) raftLayer(n int, serverAt *[]string) *transport.RaftLayer {
+	isVoter := func(id string, peer identity.PublicKey) error {
+		n, _ := strconv.Atoi(id)
+		if _, known := l.roles.Load(peer); !known || key(n).Public() != peer {
+			return errors.New("not a voter")
+		}
+		return nil
+	}
+	layer := transport.NewRaftLayer(transport.RaftConfig{
+		Key: key(n), NodeID: strconv.Itoa(n), Cluster: "c", Keep: isVoter,
+		Listen: l.listen(addr(n).String() + ":6680"), Dialer: l.net.Dialer(addr(n)),
+		Epoch:   func() uint64 { return 3 },
+		Guard:   func(h wire.RaftStreamHeader, peer identity.PublicKey) error { return isVoter(h.Source, peer) },
+		Resolve: func(string) ([]string, identity.PublicKey, error) { return *serverAt, key(server).Public(), nil },
+	})
+	l.Cleanup(func() { layer.Close() })
+	return layer
+}
+
+func TestRaftHeaderIsChecked(t *testing.T) {
+	header := func(cluster, source, target string, epoch uint64) string {
+		h := wire.RaftStreamHeader{Cluster: cluster, Source: source, Target: target, Epoch: epoch}
+		return string(h.Append(nil))
+	}
+	simulate(t, func(l *lab) {
+		layer := l.raftLayer(server, nil)
+		connect := func(sent string) net.Conn {
+			config := transport.ClientTLS(key(member), transport.ProtocolRaft, nil)
+			conn := tls.Client(l.tcp(member, raftEndpoint), config)
+			io.WriteString(conn, sent)
+			return conn
+		}
+		for sent, reason := range map[string]transport.Refusal{
+			"":                       transport.RefuseRaftHeader,
+			"\xff\xff\xff\xff":       transport.RefuseRaftHeader,
+			header("", "2", "1", 3):  transport.RefuseRaftHeader,
+			header("d", "2", "1", 3): transport.RefuseRaftCluster,
+			header("c", "2", "9", 3): transport.RefuseRaftTarget,
+			header("c", "1", "1", 3): transport.RefuseRaftSource,
+			header("c", "2", "1", 2): transport.RefuseRaftEpoch,
+			header("c", "2", "1", 4): transport.RefuseRaftEpoch,
+			header("c", "3", "1", 3): transport.RefuseRaftGuard,
+		} {
+			before := layer.Refused(reason)
+			io.ReadAll(connect(sent))
+			synctest.Wait()
+			if layer.Refused(reason) != before+1 {
+				l.Errorf("%q was not refused with: %v", sent, reason)
+			}
+		}
+
+		connect(header("c", "2", "1", 3) + "raft").Close()
+		conn, err := layer.Accept()
+		l.must(err)
+		if got, _ := io.ReadAll(conn); string(got) != "raft" {
+			l.Errorf("raft reads %q", got)
+		}
+	})
+}
+
+func TestRaftTriesEachEndpointAndThenTheLastWorkingOne(t *testing.T) {
+	simulate(t, func(l *lab) {
+		const silent, wrongKey = "10.0.0.9:1", "10.0.0.2:6680"
+		var endpoints []string
+		l.listen(silent)
+		l.raftLayer(server, nil)
+		layer := l.raftLayer(member, &endpoints)
+		for _, endpoints = range [][]string{{silent, wrongKey, raftEndpoint}, {silent}, nil} {
+			conn, err := layer.Dial(l.Context(), "1")
+			l.must(err)
+			if conn.RemoteAddr().String() != raftEndpoint {
+				l.Errorf("%v: reached %v", endpoints, conn.RemoteAddr())
+			}
+		}
+	})
+}
+
+func TestRaftRecheckDisconnectsARemovedVoter(t *testing.T) {
+	for _, removed := range []int{server, member, otherMember} {
+		simulate(t, func(l *lab) {
+			l.roles.Store(key(server).Public(), member)
+			in, out := l.raftLayer(server, nil), l.raftLayer(member, &[]string{raftEndpoint})
+			conn, err := out.Dial(l.Context(), "1")
+			l.must(err)
+			in.Accept()
+			time.Sleep(time.Minute)
+
+			l.roles.Delete(key(removed).Public())
+			in.Recheck()
+			out.Recheck()
+			if _, err := conn.Write([]byte("x")); (err == nil) != (removed == otherMember) {
+				l.Errorf("after removing %d: %v", removed, err)
+			}
+		})
+	}
+}

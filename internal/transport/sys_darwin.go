@@ -1,0 +1,85 @@
+package transport
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"syscall"
+	"time"
+
+	"golang.org/x/net/route"
+	"golang.org/x/sys/unix"
+)
+
+func setReuse(fd uintptr) error {
+	return errors.Join(
+		unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEADDR, 1),
+		unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1))
+}
+
+func setRetransmitTimeout(fd uintptr, d time.Duration) error {
+	return unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_RXT_CONNDROPTIME, int(d.Seconds()))
+}
+
+func openRouteSocket() (int, error) {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	fd, err := unix.Socket(unix.AF_ROUTE, unix.SOCK_RAW, unix.AF_UNSPEC)
+	if err != nil {
+		return 0, err
+	}
+	unix.CloseOnExec(fd)
+	if err = unix.SetNonblock(fd, true); err != nil {
+		unix.Close(fd)
+	}
+	return fd, err
+}
+
+func listLinks() (links []link, err error) {
+	interfaces, err := net.Interfaces()
+	for _, i := range interfaces {
+		l := link{Interface: i}
+		addrs, _ := i.Addrs() // The interface may be gone by now.
+		for _, addr := range addrs {
+			if prefix, err := netip.ParsePrefix(addr.String()); err == nil {
+				l.addrs = append(l.addrs, linkAddr{prefix: prefix})
+			}
+		}
+		links = append(links, l)
+	}
+	return links, err
+}
+
+// defaultRoutes keeps the system's order, because macOS has no metrics. Routes scoped to an interface come last.
+func defaultRoutes() (routes []defaultRoute) {
+	const flags = unix.RTF_UP | unix.RTF_GATEWAY
+	table, _ := route.FetchRIB(unix.AF_UNSPEC, route.RIBTypeRoute, 0)
+	messages, _ := route.ParseRIB(route.RIBTypeRoute, table)
+	for _, message := range messages {
+		r, ok := message.(*route.RouteMessage)
+		if !ok || r.Flags&flags != flags || len(r.Addrs) <= unix.RTAX_NETMASK {
+			continue
+		}
+		if !isZeroAddr(r.Addrs[unix.RTAX_DST]) || !isZeroAddr(r.Addrs[unix.RTAX_NETMASK]) {
+			continue
+		}
+		metric := uint64(r.Flags & unix.RTF_IFSCOPE)
+		if _, v6 := r.Addrs[unix.RTAX_DST].(*route.Inet6Addr); v6 {
+			metric += ipv6Metric
+		}
+		if i, err := net.InterfaceByIndex(r.Index); err == nil {
+			routes = append(routes, defaultRoute{i.Name, metric})
+		}
+	}
+	return routes
+}
+
+func isZeroAddr(addr route.Addr) bool {
+	switch addr := addr.(type) {
+	case *route.Inet4Addr:
+		return addr.IP == [4]byte{}
+	case *route.Inet6Addr:
+		return addr.IP == [16]byte{}
+	}
+	return addr == nil
+}

@@ -1,0 +1,103 @@
+package transport
+
+import (
+	"cmp"
+	"encoding/binary"
+	"net"
+	"net/netip"
+	"os"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// setReuse avoids SO_REUSEPORT, with which Linux balances datagrams between the listeners.
+func setReuse(fd uintptr) error {
+	return unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEADDR, 1)
+}
+
+func setRetransmitTimeout(fd uintptr, d time.Duration) error {
+	return unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(d.Milliseconds()))
+}
+
+func openRouteSocket() (int, error) {
+	const groups = unix.RTMGRP_LINK | unix.RTMGRP_IPV4_IFADDR | unix.RTMGRP_IPV4_ROUTE |
+		unix.RTMGRP_IPV6_IFADDR | unix.RTMGRP_IPV6_ROUTE
+	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_ROUTE)
+	if err != nil {
+		return 0, err
+	}
+	if err = unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: groups}); err != nil {
+		unix.Close(fd)
+	}
+	return fd, err
+}
+
+// listLinks reads all addresses once. net.Interface.Addrs does so for each interface, and a host may have thousands.
+func listLinks() (links []link, err error) {
+	dump, err := syscall.NetlinkRIB(unix.RTM_GETADDR, unix.AF_UNSPEC)
+	if err != nil {
+		return nil, err
+	}
+	messages, err := syscall.ParseNetlinkMessage(dump)
+	if err != nil {
+		return nil, err
+	}
+	addrs := map[int][]linkAddr{}
+	for _, message := range messages {
+		if index, addr := parseAddr(message); addr.prefix.IsValid() {
+			addrs[index] = append(addrs[index], addr)
+		}
+	}
+
+	interfaces, err := net.Interfaces()
+	for _, i := range interfaces {
+		links = append(links, link{i, addrs[i.Index]})
+	}
+	return links, err
+}
+
+// parseAddr returns an invalid address unless the message holds a usable one.
+func parseAddr(message syscall.NetlinkMessage) (index int, addr linkAddr) {
+	const unusable = unix.IFA_F_DADFAILED | unix.IFA_F_TENTATIVE
+	var header unix.IfAddrmsg
+	_, err := binary.Decode(message.Data, binary.NativeEndian, &header)
+	if err != nil || message.Header.Type != unix.RTM_NEWADDR || header.Flags&unusable != 0 {
+		return 0, linkAddr{}
+	}
+	attrs, _ := syscall.ParseNetlinkRouteAttr(&message)
+	values := map[uint16]netip.Addr{}
+	for _, attr := range attrs {
+		values[attr.Attr.Type], _ = netip.AddrFromSlice(attr.Value)
+	}
+	return int(header.Index), linkAddr{
+		// On a point-to-point link, IFA_ADDRESS is the other end.
+		prefix:    netip.PrefixFrom(cmp.Or(values[unix.IFA_LOCAL], values[unix.IFA_ADDRESS]), int(header.Prefixlen)),
+		broadcast: values[unix.IFA_BROADCAST],
+		secondary: header.Flags&(unix.IFA_F_SECONDARY|unix.IFA_F_DEPRECATED) != 0,
+	}
+}
+
+// defaultRoutes may include "unreachable" routes. They have no LAN interface, so bestRoute ignores them.
+func defaultRoutes() (routes []defaultRoute) {
+	v4, _ := os.ReadFile("/proc/thread-self/net/route")
+	for line := range strings.Lines(string(v4)) {
+		// interface, destination, gateway, flags, references, uses, metric, mask
+		if f := strings.Fields(line); len(f) >= 8 && f[7] == "00000000" {
+			metric, _ := strconv.ParseUint(f[6], 10, 32)
+			routes = append(routes, defaultRoute{f[0], metric})
+		}
+	}
+	v6, _ := os.ReadFile("/proc/thread-self/net/ipv6_route")
+	for line := range strings.Lines(string(v6)) {
+		// destination, its length, source, its length, gateway, metric, references, uses, flags, interface
+		if f := strings.Fields(line); len(f) >= 10 && f[1] == "00" {
+			metric, _ := strconv.ParseUint(f[5], 16, 32)
+			routes = append(routes, defaultRoute{f[9], ipv6Metric + metric})
+		}
+	}
+	return routes
+}

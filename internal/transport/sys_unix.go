@@ -1,0 +1,53 @@
+//go:build unix
+
+package transport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"syscall"
+)
+
+// WatchLinks calls changed when an interface, address or route changes, until ctx ends. changed must not block.
+func WatchLinks(ctx context.Context, changed func()) error {
+	fd, err := openRouteSocket()
+	if err != nil {
+		return fmt.Errorf("watch interfaces: %w", err)
+	}
+	socket := os.NewFile(uintptr(fd), "route")
+	defer socket.Close()
+	defer context.AfterFunc(ctx, func() { socket.Close() })()
+
+	for message := make([]byte, 8<<10); ; {
+		switch _, err := socket.Read(message); {
+		case ctx.Err() != nil:
+			return nil
+		case err != nil && !errors.Is(err, syscall.ENOBUFS): // An overflow means changes too.
+			return err
+		}
+		changed()
+	}
+}
+
+// searchDomains returns the DNS suffixes, best first. macOS also writes those of its primary resolver to resolv.conf.
+func searchDomains() []string {
+	text, _ := os.ReadFile("/etc/resolv.conf")
+	host, _ := os.Hostname()
+	return parseResolvConf(string(text), host)
+}
+
+// parseResolvConf follows the system's resolver: the last search or domain line wins, or else the host's own domain.
+func parseResolvConf(text, host string) []string {
+	_, own, _ := strings.Cut(host, ".")
+	domains := []string{own}
+	for line := range strings.Lines(text) {
+		line, _, _ = strings.Cut(strings.ReplaceAll(line, ";", "#"), "#")
+		if words := strings.Fields(line); len(words) > 1 && (words[0] == "search" || words[0] == "domain") {
+			domains = words[1:]
+		}
+	}
+	return domains
+}
