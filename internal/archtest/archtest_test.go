@@ -22,7 +22,7 @@ const module = "pace-node"
 var pure = []string{"wire", "identity", "discovery", "formation", "enroll", "fleet", "queue"}
 
 var pureStd = []string{
-	"errors", "fmt", "bytes", "cmp", "container/heap", "iter", "maps", "math/bits", "net/netip", "slices", "sort", "strings",
+	"errors", "fmt", "bytes", "cmp", "container/heap", "hash", "iter", "maps", "math/bits", "net/netip", "slices", "sort", "strings",
 	"strconv", "time", "unicode/utf8",
 }
 

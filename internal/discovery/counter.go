@@ -26,10 +26,10 @@ const (
 	counterKinds
 )
 
-// CounterRow is one row of the table of counters.
+// CounterRow describes the metric of a counter.
 type CounterRow struct {
 	Counter Counter
-	Metric  string // the series' name
+	Metric  string
 	Help    string
 }
 
@@ -38,14 +38,18 @@ var counterRows = [counterKinds]CounterRow{
 	{CountBeaconsHeard, "pace_discovery_beacons_heard_total", "Well-formed beacons of other nodes."},
 	{CountChallengesSent, "pace_discovery_challenges_sent_total", "Challenges sent."},
 	{CountProofsSent, "pace_discovery_proofs_sent_total", "Challenges answered with a proof."},
-	{CountProofsVerified, "pace_discovery_proofs_verified_total", "Proofs whose signature verified, whatever the key."},
+	{CountProofsVerified, "pace_discovery_proofs_verified_total",
+		"Proofs whose signature verified, whatever the key."},
 	{CountRefusedUnknownKey, "pace_discovery_proofs_refused_unknown_key_total",
 		"Proofs that name this fleet but use an unknown key."},
-	{CountRefusedRevokedKey, "pace_discovery_proofs_refused_revoked_key_total", "Proofs under a revoked key, which is never admitted again."},
+	{CountRefusedRevokedKey, "pace_discovery_proofs_refused_revoked_key_total",
+		"Proofs under a revoked key, which is never admitted again."},
 	{CountRefusedForged, "pace_discovery_proofs_refused_forged_total", "Proofs with an invalid signature."},
-	{CountRefusedReplayed, "pace_discovery_proofs_refused_replayed_total", "Proofs of a challenge that was already answered."},
+	{CountRefusedReplayed, "pace_discovery_proofs_refused_replayed_total",
+		"Proofs of a challenge that was already answered."},
 	{CountRefusedExpired, "pace_discovery_proofs_refused_expired_total", "Proofs that came too late."},
-	{CountRefusedNotIssued, "pace_discovery_proofs_refused_not_issued_total", "Proofs that answer no challenge of this node to that address."},
+	{CountRefusedNotIssued, "pace_discovery_proofs_refused_not_issued_total",
+		"Proofs that answer no challenge of this node to that address."},
 	{CountProofChecksWithheld, "pace_discovery_proof_checks_withheld_total", "Proofs delayed by the rate limit."},
 	{CountRepliesWithheld, "pace_discovery_replies_withheld_total",
 		"Replies not sent: rate limit, size limit or nothing to announce."},
@@ -56,16 +60,11 @@ var counterRows = [counterKinds]CounterRow{
 		"Datagrams that are invalid or reached the wrong socket."},
 }
 
-// Counters returns the table of counters.
+// Counters lists all counters.
 func Counters() []CounterRow { return append([]CounterRow(nil), counterRows[:]...) }
 
-// Count returns the value of one counter; 0 for one that does not exist.
-func (x *Exchange) Count(c Counter) uint64 {
-	if c >= counterKinds {
-		return 0
-	}
-	return x.counts[c]
-}
+// Count returns the value of a counter.
+func (x *Exchange) Count(c Counter) uint64 { return x.counts[c] }
 
 // SendFailed takes a datagram of the last Output out of its sent counter. Call it before the next Count.
 func (x *Exchange) SendFailed(datagram []byte) {
@@ -78,5 +77,3 @@ func (x *Exchange) SendFailed(datagram []byte) {
 		x.counts[CountProofsSent]--
 	}
 }
-
-func (x *Exchange) tally(c Counter) { x.counts[c]++ }

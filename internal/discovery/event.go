@@ -1,159 +1,105 @@
 package discovery
 
 import (
+	"cmp"
 	"net/netip"
+	"strings"
 	"time"
 
 	"pace-node/internal/identity"
 	"pace-node/internal/wire"
 )
 
-// EventKind says what an event reports.
+// EventKind is the type of an Event.
 type EventKind uint8
 
-// Kinds of event.
+// Kinds of event. All but the first two are warnings, and each warning is reported at most once a minute.
 const (
-	// EventForeignProven: a speaker of another cluster proved its summary. For
-	// formation. Summary, Raw, Key, From, ID, First.
-	EventForeignProven EventKind = iota + 1
-	// EventPeerProven: a peer of the own cluster proved the key that the roster
-	// holds for it. Summary, Raw, Key, From, ID, First.
-	EventPeerProven
-	// EventPeerLost: a proven peer of the own cluster was not heard for 90 s.
-	// Summary, Key, From, ID.
-	EventPeerLost
-	// EventUnknownKey: a proof of the own cluster under a key that the roster
-	// does not hold for that id. Summary, Key, From, ID, Admit, Reason.
-	EventUnknownKey
-	// EventRevokedKey: the same under a revoked key, never admitted again.
-	EventRevokedKey
-	// EventForged: a proof whose signature does not verify. From.
-	EventForged
-	// EventVersionSeen: a datagram of another version of the wire. From, Version.
-	EventVersionSeen
-	// EventSummaryWithheld: this node announces nothing. Reason.
-	EventSummaryWithheld
-	// EventSelfCloned: another machine proved this node's own key. From, ID, Reason.
-	EventSelfCloned
-	// EventPeerCloned: one key of the roster proves two endpoints in turns.
-	// Key, From, ID, Reason (the two endpoints).
-	EventPeerCloned
-	// EventBudgetAnswer: proofs were not signed for want of budget. From, the last.
-	EventBudgetAnswer
-	// EventBudgetCheck: proofs were delayed by the rate limit. From.
-	EventBudgetCheck
-	// EventBudgetChallenge: beacons were not challenged for want of budget. From.
-	EventBudgetChallenge
+	EventForeignProven   EventKind = iota // a machine of another fleet proved its summary
+	EventPeerProven                       // a member proved its summary
+	EventUnknownKey                       // a proof names this fleet, but its key is not that member's
+	EventRevokedKey                       // a proof names this fleet, but its key is revoked
+	EventForged                           // a proof has an invalid signature
+	EventVersionSeen                      // a datagram has another protocol version
+	EventSummaryWithheld                  // this node cannot announce itself
+	EventSelfCloned                       // another machine has this node's key
+	EventPeerCloned                       // two machines have one member's key
+	EventRateLimited                      // a datagram was dropped or delayed
 	eventKinds
 )
 
-// EventRow is one row of the table of events.
-type EventRow struct {
-	Kind     EventKind
-	Name     string
-	Dampened bool // at most one a minute, Count says how many it stands for
-}
-
-var eventRows = [eventKinds]EventRow{
-	EventForeignProven:   {EventForeignProven, "foreign-proven", false},
-	EventPeerProven:      {EventPeerProven, "peer-proven", false},
-	EventPeerLost:        {EventPeerLost, "peer-lost", false},
-	EventUnknownKey:      {EventUnknownKey, "unknown-key", true},
-	EventRevokedKey:      {EventRevokedKey, "revoked-key", true},
-	EventForged:          {EventForged, "forged", true},
-	EventVersionSeen:     {EventVersionSeen, "version-seen", true},
-	EventSummaryWithheld: {EventSummaryWithheld, "summary-withheld", true},
-	EventSelfCloned:      {EventSelfCloned, "self-cloned", true},
-	EventPeerCloned:      {EventPeerCloned, "peer-cloned", true},
-	EventBudgetAnswer:    {EventBudgetAnswer, "budget-answer", true},
-	EventBudgetCheck:     {EventBudgetCheck, "budget-check", true},
-	EventBudgetChallenge: {EventBudgetChallenge, "budget-challenge", true},
-}
-
-// String returns the kind's name, "unknown" for none.
 func (k EventKind) String() string {
-	if k == 0 || k >= eventKinds {
-		return "unknown"
-	}
-	return eventRows[k].Name
+	return [eventKinds]string{"foreign-proven", "peer-proven", "unknown-key", "revoked-key", "forged",
+		"version-seen", "summary-withheld", "self-cloned", "peer-cloned", "rate-limited"}[k]
 }
 
-// Event is something the caller may act upon or log. Text in it came from
-// another machine and is to be escaped where it is shown. Summary's Members is
-// shared and read-only.
+// Event is something to act on or to log. Escape its text, which comes from another machine.
 type Event struct {
 	Kind    EventKind
-	Summary wire.Summary
-	Raw     []byte // the summary's bytes as signed; the receiver's own copy
-	Key     identity.PublicKey
 	From    netip.AddrPort
-	ID      string // node id of the speaker
-	// Admit is the flag that would admit the speaker, empty if the id or the
-	// endpoint holds a character that does not belong on a command line.
-	Admit   string
 	Reason  string
-	Version byte
-	First   bool   // not proven in the last 90 s
-	Count   uint64 // how many this event stands for, at least 1
+	Version byte   // for EventVersionSeen
+	Count   uint64 // how many warnings this one stands for
+
+	// These are set only after a valid signature.
+	Summary wire.Summary
+	ID      string
+	Key     identity.PublicKey
+	First   bool   // the key had no recent proof
+	Admit   string // for EventUnknownKey: the flag that adds the machine, if it is safe to paste
 }
 
-// damper holds back one kind of event.
-type damper struct {
-	said bool
-	last time.Time
-	held uint64
-	next Event // the last one held back
+// warning merges the events of one kind, so that a flood causes no work for the caller.
+type warning struct {
+	latest     Event
+	quietUntil time.Time
 }
 
-// say reports e, or holds it back when its kind was said within a minute.
-func (x *Exchange) say(now time.Time, e Event) {
-	e.Count = 1
-	if !eventRows[e.Kind].Dampened {
-		x.out.Events = append(x.out.Events, e)
-		return
-	}
-	d := &x.dampers[e.Kind]
-	if d.said && now.Sub(d.last) < boundLogLine.duration() {
-		d.held++
-		d.next = e
-		return
-	}
-	e.Count += d.held
-	*d = damper{said: true, last: now}
+func (x *Exchange) report(kind EventKind, e Event) {
+	e.Kind = kind
 	x.out.Events = append(x.out.Events, e)
 }
 
-// sayHeld reports what was held back for a minute.
-func (x *Exchange) sayHeld(now time.Time) {
-	for k := range x.dampers {
-		d := &x.dampers[k]
-		if d.held == 0 || now.Sub(d.last) < boundLogLine.duration() {
-			continue
-		}
-		e := d.next
-		e.Count = d.held
-		*d = damper{said: true, last: now}
-		x.out.Events = append(x.out.Events, e)
+func (x *Exchange) warn(e Event) {
+	w := &x.warnings[e.Kind]
+	e.Count = w.latest.Count + 1
+	w.latest = e
+	x.flush(w)
+}
+
+func (x *Exchange) flush(w *warning) {
+	if w.latest.Count > 0 && !x.now.Before(w.quietUntil) {
+		x.out.Events = append(x.out.Events, w.latest)
+		*w = warning{quietUntil: x.now.Add(time.Minute)}
 	}
 }
 
-// nextHeld is when sayHeld has something to say; zero for never.
-func (x *Exchange) nextHeld() (at time.Time) {
-	for k := range x.dampers {
-		if d := &x.dampers[k]; d.held > 0 {
-			at = earliest(at, d.last.Add(boundLogLine.duration()))
-		}
+// warnAboutKey reports a machine that claims to be in this fleet but is no member.
+func (x *Exchange) warnAboutKey(e Event, verdict RosterVerdict) {
+	if verdict == RosterRevoked {
+		x.counts[CountRefusedRevokedKey]++
+		e.Kind, e.Reason = EventRevokedKey, "the key is revoked; on that machine, run pace-node --reset-identity"
+	} else {
+		x.counts[CountRefusedUnknownKey]++
+		e.Kind, e.Reason, e.Admit = EventUnknownKey, "the machine is not a member", admitFlag(&e)
 	}
-	return at
+	if verdict == RosterOtherKey {
+		e.Reason = "a member has this id with another key; compare both keys before you replace it"
+	}
+	x.warn(e)
 }
 
-// earliest returns the earlier of two times, where zero is never.
-func earliest(a, b time.Time) time.Time {
-	switch {
-	case a.IsZero():
-		return b
-	case b.IsZero() || a.Before(b):
-		return a
+// admitFlag returns the flag that adds the sender to the fleet, or "" if a shell could misread it.
+func admitFlag(e *Event) string {
+	const (
+		defaultRaftPort = ":6680"
+		shellSafe       = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_:[]"
+	)
+	session := cmp.Or(e.Summary.OwnEndpoint, e.From.String())
+	host := session[:max(0, strings.LastIndexByte(session, ':'))]
+	endpoint := cmp.Or(e.Summary.RaftEndpoint, host+defaultRaftPort)
+	if !wire.ValidID(e.ID) || strings.Trim(endpoint, shellSafe) != "" {
+		return ""
 	}
-	return b
+	return "--cluster-admit=" + e.ID + "=" + endpoint + "@" + e.Key.String()
 }

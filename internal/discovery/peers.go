@@ -1,357 +1,175 @@
 package discovery
 
 import (
-	"crypto/sha256"
+	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"pace-node/internal/identity"
 	"pace-node/internal/wire"
 )
 
-// claim is a summary as one datagram gave it.
-type claim struct {
-	from    netip.AddrPort
-	summary wire.Summary
-	digest  [sha256.Size]byte // of the summary's bytes
+const (
+	// peerLife is how long a beacon or a proof counts: six periods, so that lost datagrams do no harm.
+	peerLife = 90 * time.Second
+	// reproveAfter leaves two beacons to renew a proof before it expires.
+	reproveAfter = 60 * time.Second
+
+	maxStrangers = 256
+	maxUnproven  = 64
+	// maxMoves is how many former endpoints of a member are kept.
+	maxMoves = 4
+)
+
+// peers holds the machines that were heard. The tables are separate, so a less trusted entry never evicts a better one.
+// Eviction hides nobody, because a machine without an entry is challenged again.
+type peers struct {
+	members   map[string]*peer // proved the key that the fleet has for their id
+	strangers []*peer          // proved any other key; oldest proof first
+	unproven  []*peer          // were challenged and have not answered; oldest first
 }
 
-// peer is a speaker of the own cluster. "Seen" and "proven" are facts apart, and
-// only a proof sets the second.
+// peer is one machine at one address.
 type peer struct {
-	seen       claim
+	summary    wire.Summary // without the member list
+	from       netip.AddrPort
+	key        identity.PublicKey
 	lastBeacon time.Time
-	proved     claim
-	key        identity.PublicKey // zero until proven
 	lastProof  time.Time
-	// moved: its last beacon advertises other endpoints than its proof covers.
-	moved bool
-	// left are the endpoints that its proofs came away from, the latest last; flips are the latest changes of endpoint, and
-	// how each began.
-	left  []departure
-	flips []flip
+	moved      bool   // its latest beacon has other endpoints than its proof
+	moves      []move // of a member, oldest first
 }
 
-// departure is an endpoint that is proven no more, since another one is.
-type departure struct {
-	endpoint string
-	at       time.Time
-}
-
-// flip is a change of the proven endpoint. back: to one that it had come away from while a proof of it still counts. A
-// machine that is restarted moves to new ports and a voter closes its consensus port: neither goes back and forth.
-type flip struct {
+// move is a proven change of a member's endpoint.
+type move struct {
+	from string
 	at   time.Time
-	back bool
+	back bool // it returned to an endpoint that it had left recently
 }
 
-// strangerKey keeps claims to one id by several hosts apart, so that none of
-// them can push another aside.
-type strangerKey struct {
-	id   string
-	host netip.Addr
+func newPeer(now time.Time, s *wire.Summary, from netip.AddrPort) *peer {
+	p := &peer{summary: *s, from: from, lastBeacon: now}
+	p.summary.Members = nil
+	return p
 }
 
-// directory is who speaks for the own cluster.
-type directory struct {
-	// members are the ids that the roster knows, so it is as large as that.
-	members map[string]*peer
-	// strangers are all others, and hosts that claim a member's id unproven.
-	strangers map[strangerKey]*peer
+func (p *peer) proven(now time.Time) bool { return within(now, p.lastProof, peerLife) }
+
+// sent reports whether a summary from host claims to come from p.
+func (p *peer) sent(s *wire.Summary, host netip.Addr) bool {
+	return p.from.Addr() == host && p.summary.Node == s.Node && p.summary.Cluster == s.Cluster
+}
+
+// replaces reports whether p is a newer entry for the same machine.
+func (p *peer) replaces(old *peer) bool {
+	sameKey := old.key == p.key && old.summary.Node == p.summary.Node && old.summary.Cluster == p.summary.Cluster
+	return old.sent(&p.summary, p.from.Addr()) || sameKey && !p.key.IsZero() && !sameEndpoints(&old.summary, &p.summary)
 }
 
 func sameEndpoints(a, b *wire.Summary) bool {
 	return a.OwnEndpoint == b.OwnEndpoint && a.RaftEndpoint == b.RaftEndpoint
 }
 
-// rosterKnows reports whether the roster holds this id under any key.
-func (x *Exchange) rosterKnows(id string) bool {
-	return x.cfg.Roster(id, identity.PublicKey{}) != RosterUnknown
+// sameClaims ignores the member list. No decision depends on it, and it changes with every join.
+func sameClaims(a, b *wire.Summary) bool {
+	return sameEndpoints(a, b) && a.State == b.State && a.Created == b.Created &&
+		a.Leader == b.Leader && a.Pointer == b.Pointer
 }
 
-// hear notes a beacon of the speaker p and reports whether to challenge it.
-func (p *peer) hear(now time.Time, c claim) (challenge bool) {
-	p.lastBeacon = now
-	known := within(now, p.lastProof, boundProven)
-	if known && c.digest == p.proved.digest {
-		if c.from.Addr() == p.proved.from.Addr() {
-			p.seen, p.moved = c, false
-		}
-		return !within(now, p.lastProof, boundReprove)
+// refresh records a beacon, and reports whether a recent proof covers it.
+func (p *peer) refresh(now time.Time, s *wire.Summary, host netip.Addr) bool {
+	if host == p.from.Addr() { // Anybody can send a beacon from another address, so that must not cancel a proof.
+		p.moved = !sameEndpoints(&p.summary, s)
 	}
-	p.seen = c
-	p.moved = known && !sameEndpoints(&c.summary, &p.proved.summary)
-	return true
-}
-
-// prove notes a proof of p; first reports that it was not proven in the last 90 s.
-func (p *peer) prove(now time.Time, key identity.PublicKey, c claim) (first bool) {
-	first = p.key != key || !within(now, p.lastProof, boundProven)
-	if was := p.proved.summary.OwnEndpoint; !first && c.summary.OwnEndpoint != was {
-		p.changed(now, was, c.summary.OwnEndpoint)
-	}
-	p.seen, p.proved, p.key, p.lastProof, p.moved = c, c, key, now, false
-	if p.lastBeacon.IsZero() {
+	covered := sameClaims(&p.summary, s) && within(now, p.lastProof, reproveAfter)
+	if covered {
 		p.lastBeacon = now
 	}
-	return first
+	return covered
 }
 
-// changed notes that it proves another endpoint than before.
-func (p *peer) changed(now time.Time, was, is string) {
-	most := boundCloneFlips.count()
-	back := slices.ContainsFunc(p.left, func(d departure) bool { return d.endpoint == is && within(now, d.at, boundProven) })
-	p.left = slices.DeleteFunc(p.left, func(d departure) bool { return d.endpoint == was })
-	p.left = append(p.left, departure{was, now})
-	p.left = p.left[max(0, len(p.left)-most):]
-	p.flips = append(p.flips, flip{now, back})
-	p.flips = p.flips[max(0, len(p.flips)-most):]
-}
-
-// flipping reports whether its endpoint changed so often that two machines must hold the key: a copy's proofs go back and
-// forth, so all changes but the first lead to where one came away from. The other endpoint is what it came away from last.
-func (p *peer) flipping(now time.Time) (other string, flips bool) {
-	n := boundCloneFlips.count()
-	if len(p.flips) < n || !within(now, p.flips[0].at, boundProven) || slices.ContainsFunc(p.flips[1:], func(f flip) bool { return !f.back }) {
-		return "", false
+// refreshPeer records a beacon of a known machine, and reports whether it needs no challenge.
+func (x *Exchange) refreshPeer(s *wire.Summary, host netip.Addr) bool {
+	ownFleet := s.Cluster == x.self.Cluster
+	if member := x.peers.members[s.Node]; ownFleet && member != nil {
+		return member.refresh(x.now, s, host)
 	}
-	return p.left[len(p.left)-1].endpoint, true
-}
-
-// hearOwn notes a beacon of the own cluster and reports whether to challenge.
-func (x *Exchange) hearOwn(now time.Time, c claim) (challenge bool) {
-	id, host := c.summary.Node, c.from.Addr()
-	at := strangerKey{id, host}
-	if s := x.dir.strangers[at]; s != nil {
-		if !s.lastProof.IsZero() && x.cfg.Roster(id, s.key) == RosterHolds && x.dir.members[id] == nil {
-			delete(x.dir.strangers, at) // admitted since its proof
-			x.dir.members[id] = s
-		} else {
-			challenge = s.hear(now, c)
-			if s.lastProof.IsZero() || x.cfg.Roster(id, s.key) == RosterHolds || !x.rosterKnows(id) {
-				return challenge
-			}
-			// Another key proved a member's id from this address. That must not stop challenges to the member.
-			if m := x.dir.members[id]; m != nil && host == m.proved.from.Addr() {
-				return m.hear(now, c)
-			}
-			return true
+	for _, p := range x.peers.strangers {
+		if p.sent(s, host) {
+			// An impostor's proof must not stop the challenges to the real member.
+			claimsMember := ownFleet && x.cfg.Roster(s.Node, identity.PublicKey{}) != RosterUnknown
+			return p.refresh(x.now, s, host) && !claimsMember
 		}
 	}
-	m := x.dir.members[id]
-	if m == nil && x.rosterKnows(id) {
-		m = &peer{}
-		x.dir.members[id] = m
-	}
-	// What a proof gave is not taken by a beacon from elsewhere: anybody can send
-	// one. A machine that really moved proves it a moment later.
-	if m != nil && (!within(now, m.lastProof, boundProven) || c.digest == m.proved.digest || host == m.proved.from.Addr()) {
-		return m.hear(now, c)
-	}
-	if s := x.newStranger(at, false); s != nil {
-		s.hear(now, c)
-	}
-	return true
+	return false
 }
 
-// newStranger makes room for one more stranger, nil if there is none for it.
-// What gives way: the unproven first, then who was not heard for longest; an
-// unproven newcomer takes no proven one's place.
-func (x *Exchange) newStranger(at strangerKey, proven bool) *peer {
-	if len(x.dir.strangers) >= boundStrangers.count() {
-		x.tally(CountBeaconsOverBound)
-		var worst strangerKey
-		var p *peer
-		for k, s := range x.dir.strangers {
-			if p == nil || givesWayBefore(s, k, p, worst) {
-				worst, p = k, s
-			}
-		}
-		if p == nil || !proven && !p.lastProof.IsZero() {
-			return nil
-		}
-		delete(x.dir.strangers, worst)
-	}
-	s := &peer{}
-	x.dir.strangers[at] = s
-	return s
+// knows reports whether the key of p has a recent proof.
+func (t *peers) knows(now time.Time, p *peer) bool {
+	same := func(old *peer) bool { return old != nil && old.key == p.key && old.proven(now) }
+	return same(t.members[p.summary.Node]) || slices.ContainsFunc(t.strangers, same)
 }
 
-func givesWayBefore(a *peer, ak strangerKey, b *peer, bk strangerKey) bool {
-	if a.lastProof.IsZero() != b.lastProof.IsZero() {
-		return a.lastProof.IsZero()
+// insert appends p to a table, and evicts the oldest entry if the table is full.
+func (x *Exchange) insert(table []*peer, p *peer, size int) []*peer {
+	table = slices.DeleteFunc(table, p.replaces)
+	if len(table) == size {
+		x.counts[CountBeaconsOverBound]++
+		table = slices.Delete(table, 0, 1)
 	}
-	if !a.lastBeacon.Equal(b.lastBeacon) {
-		return a.lastBeacon.Before(b.lastBeacon)
-	}
-	if ak.id != bk.id { // any order, but always the same
-		return ak.id < bk.id
-	}
-	return ak.host.Less(bk.host)
+	return append(table, p)
 }
 
-// refusal is what a verdict of the roster makes of a proof of the own cluster.
-type refusal struct {
-	counter Counter
-	event   EventKind
-	admit   bool // the event carries the line that would admit it
-	reason  string
+func (x *Exchange) addUnproven(s *wire.Summary, from netip.AddrPort) {
+	x.peers.unproven = x.insert(x.peers.unproven, newPeer(x.now, s, from), maxUnproven)
 }
 
-// refusals is indexed by the roster's verdict. RosterHolds refuses nothing.
-var refusals = [rosterVerdicts]refusal{
-	RosterUnknown:  {CountRefusedUnknownKey, EventUnknownKey, true, "the roster does not hold this machine; if it belongs to the fleet, admit it"},
-	RosterOtherKey: {CountRefusedUnknownKey, EventUnknownKey, true, "the roster holds this id under another key, and admitting it would replace that key; compare both with the machines first"},
-	RosterRevoked:  {CountRefusedRevokedKey, EventRevokedKey, false, "this key was revoked and is never admitted again; a machine that is to return needs a new identity (pace-node --reset-identity)"},
-}
-
-// proofOwn notes a proof of the own cluster. Whether it is believed is for the
-// roster to say.
-func (x *Exchange) proofOwn(now time.Time, c claim, raw []byte, key identity.PublicKey) (first bool) {
-	id, at := c.summary.Node, strangerKey{c.summary.Node, c.from.Addr()}
-	verdict := x.cfg.Roster(id, key)
-	if verdict == RosterHolds {
-		m := x.dir.members[id]
-		if m == nil {
-			m = &peer{}
-			x.dir.members[id] = m
-		}
-		delete(x.dir.strangers, at)
-		if m.key != key {
-			m.left, m.flips = nil, nil
-		}
-		first = m.prove(now, key, c)
-		x.say(now, Event{Kind: EventPeerProven, Summary: c.summary, Raw: slices.Clone(raw), Key: key, From: c.from, ID: id, First: first})
-		if other, ok := m.flipping(now); ok {
-			x.say(now, Event{Kind: EventPeerCloned, Summary: c.summary, Key: key, From: c.from, ID: id,
-				Reason: "one key proves " + wire.Printable(other) + " and " + wire.Printable(c.summary.OwnEndpoint) + " in turns"})
-		}
-		return first
-	}
-	s := x.dir.strangers[at]
-	if s == nil {
-		s = x.newStranger(at, true)
-	}
-	first = true
-	if s != nil {
-		first = s.prove(now, key, c)
-	}
-	if verdict >= rosterVerdicts {
-		verdict = RosterUnknown
-	}
-	row := &refusals[verdict]
-	e := Event{Kind: row.event, Summary: c.summary, Key: key, From: c.from, ID: id, Reason: row.reason, First: first}
-	if row.admit {
-		e.Admit = admitLine(&c.summary, key.String(), c.from.Addr())
-	}
-	x.tally(row.counter)
-	x.say(now, e)
-	return first
-}
-
-// forgetPeers drops who was not heard for 90 s, and members that the roster
-// knows no more.
-func (x *Exchange) forgetPeers(now time.Time) {
-	var lost []string
-	for id, m := range x.dir.members {
-		if !within(now, m.lastBeacon, boundForgotten) {
-			lost = append(lost, id)
-		} else if !x.rosterKnows(id) {
-			delete(x.dir.members, id)
-		}
-	}
-	slices.Sort(lost)
-	for _, id := range lost {
-		m := x.dir.members[id]
-		delete(x.dir.members, id)
-		if !m.lastProof.IsZero() {
-			x.say(now, Event{Kind: EventPeerLost, Summary: m.proved.summary, Key: m.key, From: m.proved.from, ID: id})
-		}
-	}
-	for k, s := range x.dir.strangers {
-		if !within(now, s.lastBeacon, boundForgotten) {
-			delete(x.dir.strangers, k)
-		}
+func (x *Exchange) addStranger(p *peer) {
+	x.peers.unproven = slices.DeleteFunc(x.peers.unproven, p.replaces)
+	x.peers.strangers = x.insert(x.peers.strangers, p, maxStrangers)
+	if len(x.peers.strangers) == maxStrangers {
+		x.crowdedAt = x.now // An evicted machine looks new on every beacon.
 	}
 }
 
-// Peer is one speaker of the own cluster, as a value.
-type Peer struct {
-	ID string
-	// Summary and Addr are what the proof covers if Authenticated, else what the
-	// last beacon claims.
-	Summary wire.Summary
-	Addr    netip.AddrPort // of its answering socket
-	Key     identity.PublicKey
-	// Authenticated: proven within 90 s, under the key that the roster holds now
-	// for this id, and not advertising another endpoint since.
-	Authenticated bool
-	Verdict       RosterVerdict // of the roster now; RosterUnknown while unproven
-	LastBeacon    time.Time
-	LastProof     time.Time // zero: never
+// addMember stores a member's proof, and warns if two machines seem to share its key.
+// A laptop may move away and back, but only copies return twice in a row.
+func (x *Exchange) addMember(p *peer) {
+	id := p.summary.Node
+	old := x.peers.members[id]
+	x.peers.members[id] = p
+	x.peers.unproven = slices.DeleteFunc(x.peers.unproven, p.replaces)
+	x.peers.strangers = slices.DeleteFunc(x.peers.strangers, p.replaces)
+	if old == nil || old.key != p.key {
+		return
+	}
+
+	p.moves = slices.DeleteFunc(old.moves, func(m move) bool { return !within(x.now, m.at, peerLife) })
+	from, to := old.summary.OwnEndpoint, p.summary.OwnEndpoint
+	if from == to {
+		return
+	}
+	back := slices.ContainsFunc(p.moves, func(m move) bool { return m.from == to })
+	if back && p.moves[len(p.moves)-1].back {
+		x.warn(Event{Kind: EventPeerCloned, Summary: p.summary, ID: id, Key: p.key, From: p.from,
+			Reason: "one key alternates between " + wire.Printable(from) + " and " + wire.Printable(to)})
+	}
+	p.moves = append(p.moves, move{from, x.now, back})
+	p.moves = p.moves[max(0, len(p.moves)-maxMoves):]
 }
 
-func (x *Exchange) view(now time.Time, id string, p *peer) Peer {
-	v := Peer{
-		ID: id, Summary: p.seen.summary, Addr: p.seen.from, Key: p.key,
-		LastBeacon: p.lastBeacon, LastProof: p.lastProof,
-	}
-	if p.lastProof.IsZero() {
-		return v
-	}
-	v.Verdict = x.cfg.Roster(id, p.key)
-	if v.Verdict == RosterHolds && !p.moved && within(now, p.lastProof, boundProven) {
-		v.Authenticated, v.Summary, v.Addr = true, p.proved.summary, p.proved.from
-	}
-	return v
+// forgetFleet drops the machines of a fleet that this node has left.
+func (t *peers) forgetFleet(id string) {
+	clear(t.members)
+	t.strangers = slices.DeleteFunc(t.strangers, func(p *peer) bool { return p.summary.Cluster == id })
 }
 
-// Peers returns the directory of the own cluster, sorted by id and address,
-// asking the roster again about each.
-func (x *Exchange) Peers(now time.Time) []Peer {
-	out := make([]Peer, 0, len(x.dir.members)+len(x.dir.strangers))
-	add := func(id string, p *peer) {
-		if within(now, p.lastBeacon, boundForgotten) {
-			out = append(out, x.view(now, id, p))
-		}
-	}
-	for id, m := range x.dir.members {
-		add(id, m)
-	}
-	for k, s := range x.dir.strangers {
-		add(k.id, s)
-	}
-	slices.SortFunc(out, func(a, b Peer) int {
-		if c := strings.Compare(a.ID, b.ID); c != 0 {
-			return c
-		}
-		return a.Addr.Compare(b.Addr)
+func (x *Exchange) expirePeers() {
+	silent := func(p *peer) bool { return !within(x.now, p.lastBeacon, peerLife) }
+	x.peers.unproven = slices.DeleteFunc(x.peers.unproven, silent)
+	x.peers.strangers = slices.DeleteFunc(x.peers.strangers, silent)
+	maps.DeleteFunc(x.peers.members, func(id string, p *peer) bool {
+		return silent(p) || x.cfg.Roster(id, p.key) != RosterHolds
 	})
-	return out
-}
-
-// Authenticated returns the peers whose key the roster holds now.
-func (x *Exchange) Authenticated(now time.Time) []Peer {
-	return slices.DeleteFunc(x.Peers(now), func(p Peer) bool { return !p.Authenticated })
-}
-
-// Lookup returns the endpoints that the member of this id proved within 90 s of
-// the last call of Handle or Tick: the address book of a fleet whose addresses
-// changed. ok is false for one that is not authenticated.
-func (x *Exchange) Lookup(id string) (endpointFC, endpointRaft string, ok bool) {
-	if m := x.dir.members[id]; m != nil {
-		if v := x.view(x.latest, id, m); v.Authenticated {
-			return v.Summary.OwnEndpoint, v.Summary.RaftEndpoint, true
-		}
-	}
-	for k, s := range x.dir.strangers { // admitted since its proof
-		if k.id == id {
-			if v := x.view(x.latest, id, s); v.Authenticated {
-				return v.Summary.OwnEndpoint, v.Summary.RaftEndpoint, true
-			}
-		}
-	}
-	return "", "", false
 }

@@ -1,6 +1,6 @@
 package enroll
 
-// Counter names what the list counts.
+// Counter names a counter of the waiting list.
 type Counter uint8
 
 // Counters.
@@ -15,13 +15,13 @@ const (
 	counters
 )
 
-// CounterRow is one row of the table of counters.
+// CounterRow describes the metric of a counter.
 type CounterRow struct {
 	Counter      Counter
 	Metric, Help string
 }
 
-// Counters is the table of counters; refusals are counted by reason beside them, as RefusedMetric.
+// Counters lists all counters.
 var Counters = []CounterRow{
 	{CountRequests, "pace_enrollment_requests_total", "Join requests received."},
 	{CountApprovalsManual, "pace_enrollment_approvals_manual_total", "Machines approved by an administrator."},
@@ -33,64 +33,52 @@ var Counters = []CounterRow{
 		"Join requests evicted from a full waiting list."},
 }
 
-// RefusedMetric is the series of refused requests; its one label is the reason.
+// RefusedMetric counts refused join requests by reason.
 const RefusedMetric = "pace_enrollment_requests_refused_total"
 
-// Refusal is why a request was refused. It is a value with a metric label, and no error: anybody may ask anything.
+// Refusal is why a join request was refused.
 type Refusal uint8
 
-// Refusals, in the order of the checks. The zero value is none.
+// Refusals.
 const (
 	RefusalNone Refusal = iota
-	RefusalNoHello
+	RefusalInvalid
 	RefusalFormat
-	RefusalID
-	RefusalEndpoint
-	RefusalEndpointHere
-	RefusalText
-	RefusalKey
-	RefusalSessionKey
-	RefusalSource
-	RefusalAskedElsewhere
-	RefusalNotLeader
 	RefusalSignature
+	RefusalNotLeader
 	RefusalRevoked
 	RefusalRejected
+	RefusalSource
 	RefusalListFull
 	refusals
 )
 
-// RefusalRow is one row of the table of refusals.
+// RefusalRow gives the metric label of a refusal.
 type RefusalRow struct {
 	Refusal Refusal
-	Reason  string // label of the metric
+	Reason  string
 }
 
-// Refusals is the table of refusals.
+// Refusals lists all refusals.
 var Refusals = []RefusalRow{
-	{RefusalNoHello, "no-hello"},               // the session has not said Hello
-	{RefusalFormat, "format"},                  // the version could not read the fleet's format
-	{RefusalID, "id"},                          // the id is not [A-Za-z0-9._-]{1,64}
-	{RefusalEndpoint, "endpoint"},              // the claimed endpoint is no host:port
-	{RefusalEndpointHere, "endpoint-here"},     // the claimed endpoint is loopback or the wildcard
-	{RefusalText, "text"},                      // name, platform or version holds a control character or is too long
-	{RefusalKey, "key"},                        // the key is not canonical, or of small order
-	{RefusalSessionKey, "session-key"},         // the key is not the session's
-	{RefusalSource, "source"},                  // the source network holds its share of rows
-	{RefusalAskedElsewhere, "asked-elsewhere"}, // this node is pending or a learner itself
-	{RefusalNotLeader, "not-leader"},           // this node does not lead its fleet
-	{RefusalSignature, "signature"},            // the signature does not verify
-	{RefusalRevoked, "revoked"},                // the key is revoked
-	{RefusalRejected, "rejected"},              // a person rejected this id and key
-	{RefusalListFull, "list-full"},             // the waiting list is full and no busier source can be evicted
+	{RefusalInvalid, "invalid"},
+	{RefusalFormat, "format"},
+	{RefusalSignature, "signature"},
+	{RefusalNotLeader, "not-leader"},
+	{RefusalRevoked, "revoked"},
+	{RefusalRejected, "rejected"},
+	{RefusalSource, "source"},
+	{RefusalListFull, "list-full"},
 }
 
-// String returns the reason, "none" for any other value.
-func (r Refusal) String() string {
-	for _, row := range Refusals {
-		if row.Refusal == r {
-			return row.Reason
-		}
-	}
-	return "none"
+// Counts holds the counters. They can outlive a List, so that metrics do not reset with each term.
+type Counts struct {
+	events  [counters]uint64
+	refused [refusals]uint64
 }
+
+// Count returns the value of a counter.
+func (c *Counts) Count(counter Counter) uint64 { return c.events[counter] }
+
+// Refused returns how many join requests were refused for a reason.
+func (c *Counts) Refused(r Refusal) uint64 { return c.refused[r] }

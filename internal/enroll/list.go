@@ -1,26 +1,40 @@
+// Package enroll has both sides of a join request: the leader's waiting list, and the joining machine's checks.
+//
+// The package is pure. It reads the fleet's state through Facts, and the caller signs answers and commits members.
 package enroll
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"pace-node/internal/identity"
 )
 
-// RowID is the key of a row: the same id under another key is another row.
+// Anybody who reaches the leader can fill the list, so everything in it is limited.
+const (
+	// MaxRows limits the waiting rows. It exceeds the hosts of a /24, so on such a LAN every address gets a row.
+	MaxRows          = 256
+	maxRejected      = 64
+	defaultPerSource = 4
+
+	waitingLife = 10 * time.Minute // after the last request or open stream
+	decidedLife = time.Hour
+	// repeatEvery is how often "pending" is repeated on an open stream, so that the machine does not give up.
+	repeatEvery = time.Minute
+)
+
+// RowID identifies a row. The same id with another key is another row.
 type RowID struct {
 	ID  string
 	Key identity.PublicKey
 }
 
-// String returns <id>@<key>, as an approval is typed.
+// String returns ID@KEY.
 func (r RowID) String() string { return identity.FormatAdmit(r.ID, r.Key) }
 
-// Decision is what became of a row.
+// Decision is the state of a row.
 type Decision uint8
 
 // Decisions.
@@ -31,376 +45,173 @@ const (
 	RejectedByHand
 )
 
-var decisionNames = [...]string{Waiting: "waiting", ApprovedManually: "approved", ApprovedAuto: "auto", RejectedByHand: "rejected"}
-
-// String returns the word of the list: waiting, approved, auto, rejected.
 func (d Decision) String() string {
-	if int(d) < len(decisionNames) && decisionNames[d] != "" {
-		return decisionNames[d]
-	}
-	return "unknown"
+	return [...]string{"", "waiting", "approved", "auto", "rejected"}[d]
 }
 
-// Row is one machine of the list as it is shown. ID, Name, Platform, Version and Endpoint are a stranger's text; they hold
-// no control character, and are printed escaped all the same.
+// Row is a join request for display. Escape its text, which comes from a stranger.
 type Row struct {
 	ID                                string
 	Key                               identity.PublicKey
 	Name, Platform, Version, Endpoint string
-	Source                            netip.Addr    // where the last request came from
-	Age, Heard                        time.Duration // since the first request, and since the last one or an open stream
+	Source                            netip.Addr
+	Age, Heard                        time.Duration // since the first request; since the last contact
 	Attempts                          int
+	Format                            int // the newest data format that it reads
 	Decision                          Decision
-	ConflictRow                       bool      // another key asked under this id
-	ConflictMember                    bool      // a member holds this id
-	KeyRejected                       bool      // a person rejected this key under another id
-	EndpointDiffers                   bool      // the claimed endpoint is an address other than Source
-	NameOf                            string    // id of the member of the same name; empty for none
-	NameHeard                         time.Time // when that member was last heard; zero for never
-	ArmedAt                           time.Time // when the window that admitted it was armed; zero otherwise
+	ConflictRow                       bool      // another key asked with this id
+	ConflictMember                    bool      // a member has this id
+	KeyRejected                       bool      // this key was rejected under another id
+	EndpointDiffers                   bool      // Endpoint is an address other than Source
+	NameOf                            string    // the id of a member with the same name
+	NameHeard                         time.Time // when that member was last heard
+	ArmedAt                           time.Time // if auto-approved: when auto-approve was turned on
 	ArmedAgo                          time.Duration
 }
 
-// RowID returns the row's key.
+// RowID returns the row's identity.
 func (r Row) RowID() RowID { return RowID{r.ID, r.Key} }
 
-// row is a Row as it is kept.
-type row struct {
+// entry is a stored Row.
+type entry struct {
 	Row
 	first, heard, answered, decided time.Time
-	network                         netip.Prefix // of the first request: what its place is counted against
+	network                         netip.Prefix // of the first request
 	streams                         int
 	challenge                       [32]byte
 }
 
-// ListConfig is what a List needs from outside.
-type ListConfig struct {
-	// PerSource is the setting enrollment.per-source; nil, or a value below 1, is DefaultPerSource.
-	PerSource func() int
-	// LoopbackOK is --discovery-loopback: loopback endpoints from loopback sources are taken, and 127.0.0.0/8 is not
-	// counted by source.
-	LoopbackOK bool
+func (e *entry) waiting() bool  { return e.Decision == Waiting }
+func (e *entry) rejected() bool { return e.Decision == RejectedByHand }
+func (e *entry) approved() bool { return !e.waiting() && !e.rejected() }
+func (e *entry) open() bool     { return e.waiting() && e.streams > 0 }
+
+// due returns when an open entry needs its next answer, or when any other entry expires.
+func (e *entry) due() time.Time {
+	switch {
+	case e.open():
+		return e.answered.Add(repeatEvery)
+	case e.waiting():
+		return e.heard.Add(waitingLife)
+	}
+	return e.decided.Add(decidedLife)
 }
 
-// List is the leader's waiting list and its auto-approve window. It lives in memory alone: a restart or a change of leader
-// ends it, and joiners ask again. One event loop owns it.
+// ListConfig configures a List. All fields are optional.
+type ListConfig struct {
+	PerSource  func() int // the setting enrollment.per-source
+	LoopbackOK bool       // allows several nodes on one machine (--discovery-loopback)
+	Counts     *Counts
+}
+
+// List holds the join requests of one leadership term, in memory only. It is not safe for concurrent use.
 type List struct {
-	cfg     ListConfig
-	rows    map[RowID]*row
-	armedAt time.Time
-	until   time.Time
-	armed   bool
-	counts  [counters]uint64
-	refused [refusals]uint64
+	*Counts
+	cfg                  ListConfig
+	entries              []*entry  // oldest first
+	autoSince, autoUntil time.Time // autoUntil is zero while auto-approve is off
 }
 
 // NewList returns an empty list.
 func NewList(cfg ListConfig, _ time.Time) *List {
-	return &List{cfg: cfg, rows: map[RowID]*row{}}
+	return &List{cfg: cfg, Counts: cmp.Or(cfg.Counts, &Counts{})}
 }
 
-// Count returns a counter; Refused how many requests were refused for a reason.
-func (l *List) Count(c Counter) uint64 { return l.counts[c] }
-
-// Refused returns how many requests were refused for a reason.
-func (l *List) Refused(r Refusal) uint64 { return l.refused[r] }
-
-func (l *List) perSource() int {
-	if l.cfg.PerSource != nil {
-		if n := l.cfg.PerSource(); n >= 1 {
-			return n
+func (l *List) find(id RowID) *entry {
+	for _, e := range l.entries {
+		if e.Key == id.Key && e.ID == id.ID {
+			return e
 		}
 	}
-	return DefaultPerSource
+	return nil
 }
 
-// waiting counts the undecided rows that pass.
-func (l *List) waiting(pass func(*row) bool) int {
-	n := 0
-	for _, r := range l.rows {
-		if r.Decision == Waiting && pass(r) {
-			n++
-		}
-	}
-	return n
+func (l *List) filter(keep func(*entry) bool) []*entry {
+	return slices.DeleteFunc(slices.Clone(l.entries), func(e *entry) bool { return !keep(e) })
 }
 
-// Waiting returns how many rows are undecided.
-func (l *List) Waiting() int { return l.waiting(func(*row) bool { return true }) }
+func (l *List) withID(id string) []*entry { return l.filter(func(e *entry) bool { return e.ID == id }) }
+
+func (l *List) remove(match func(*entry) bool) { l.entries = slices.DeleteFunc(l.entries, match) }
+
+// Waiting returns the number of undecided rows.
+func (l *List) Waiting() int { return len(l.filter((*entry).waiting)) }
 
 // Full reports whether a new join request must evict another one or be refused.
 func (l *List) Full() bool { return l.Waiting() >= MaxRows }
 
-// evictable returns the row to evict for a request from source: the newest row of the busiest source.
-// It returns nil unless the busiest source holds at least two rows more. So a source never loses its
-// oldest row, and two sources never evict each other in turn.
-func (l *List) evictable(source netip.Prefix) *row {
-	held := map[netip.Prefix]int{}
-	var victim *row
-	for _, r := range l.sorted() {
-		if r.Decision != Waiting {
-			continue
-		}
-		held[r.network]++
-		if victim == nil || held[r.network] >= held[victim.network] {
-			victim = r
-		}
-	}
-	if victim == nil || held[victim.network] < held[source]+2 {
-		return nil
-	}
-	return victim
-}
-
-// Approve approves the row of exactly this id and key, also one that was rejected. The caller commits the admission, says
-// Committed and answers the row's streams; Failed puts the row back if that can't be.
-func (l *List) Approve(now time.Time, id string, key identity.PublicKey) (RowID, error) {
+// Rows returns the waiting rows and then the decided ones, each oldest first.
+func (l *List) Rows(now time.Time) []Row {
 	l.expire(now)
-	r := l.rows[RowID{id, key}]
-	if r == nil {
-		var keys []string
-		for _, other := range l.sorted() {
-			if other.ID == id {
-				keys = append(keys, other.Key.String())
-			}
+	rows := make([]Row, 0, len(l.entries))
+	decided := l.filter(func(e *entry) bool { return !e.waiting() })
+	for _, e := range append(l.filter((*entry).waiting), decided...) {
+		row := e.Row
+		row.Age = now.Sub(e.first)
+		if e.streams == 0 {
+			row.Heard = now.Sub(e.heard)
 		}
-		if len(keys) > 0 {
-			return RowID{}, fmt.Errorf("%w: %q has the key %s", ErrOtherKey, id, strings.Join(keys, " and "))
+		if e.Decision == ApprovedAuto {
+			row.ArmedAgo = now.Sub(e.ArmedAt)
 		}
-		return RowID{}, fmt.Errorf("%w: %q", ErrNoRow, id)
+		rows = append(rows, row)
 	}
-	if r.Decision == ApprovedManually || r.Decision == ApprovedAuto {
-		return RowID{}, fmt.Errorf("%w: %s", ErrDecided, r.RowID())
-	}
-	l.decide(now, r, ApprovedManually)
-	return r.RowID(), nil
+	return rows
 }
 
-// Reject refuses one pair of id and key for DecidedFor. Without a key it must be the only undecided one of that id, so
-// that a stranger who asks under a machine's id does not get that machine refused with it.
-func (l *List) Reject(now time.Time, id string, key *identity.PublicKey) ([]RowID, error) {
-	l.expire(now)
-	var match, approved []*row
-	for _, r := range l.sorted() {
-		switch {
-		case r.ID != id || key != nil && r.Key != *key:
-		case key == nil && r.Decision == RejectedByHand:
-		case key == nil && r.Decision != Waiting:
-			approved = append(approved, r)
-		default:
-			match = append(match, r)
-		}
-	}
-	if len(match) == 0 {
-		match = approved // so that the refusal says how to take it back
-	}
-	switch {
-	case len(match) == 0:
-		return nil, fmt.Errorf("%w: %q", ErrNoRow, id)
-	case len(match) > 1:
-		var names []string
-		for _, r := range match {
-			names = append(names, r.RowID().String())
-		}
-		return nil, fmt.Errorf("%w: %s", ErrAmbiguous, strings.Join(names, ", "))
-	case match[0].Decision == ApprovedManually || match[0].Decision == ApprovedAuto:
-		return nil, fmt.Errorf("%w: %s", ErrDecided, match[0].RowID())
-	}
-	r := match[0]
-	if r.Decision != RejectedByHand {
-		l.decide(now, r, RejectedByHand)
-		l.counts[CountRejections]++
-		for _, other := range l.rows {
-			if other.Key == r.Key && other != r {
-				other.KeyRejected = true
-			}
-		}
-	}
-	return []RowID{r.RowID()}, nil
-}
-
-// Committed counts an admission that is in the fleet's state: a decision whose admission fails admitted nobody. auto is
-// whether the window decided.
-func (l *List) Committed(auto bool) {
-	if auto {
-		l.counts[CountApprovalsAuto]++
-	} else {
-		l.counts[CountApprovalsManual]++
-	}
-}
-
-// Failed puts an approved row back to waiting: its admission could not be committed.
-func (l *List) Failed(now time.Time, id RowID) {
-	if r := l.rows[id]; r != nil && (r.Decision == ApprovedManually || r.Decision == ApprovedAuto) {
-		r.Decision, r.decided, r.ArmedAt, r.heard = Waiting, time.Time{}, time.Time{}, now
-	}
-}
-
-// ForgetApprovals removes the approved rows of machines that are gone, so that their next join request is a new one.
-func (l *List) ForgetApprovals(gone func(RowID) bool) {
-	for id, r := range l.rows {
-		if (r.Decision == ApprovedManually || r.Decision == ApprovedAuto) && gone(id) {
-			delete(l.rows, id)
-		}
-	}
-}
-
-// Clear removes every row, decided ones too, and returns how many were waiting. The caller closes the streams of Rows
-// first; whoever still wants in asks again.
-func (l *List) Clear(time.Time) int {
-	n := l.Waiting()
-	l.counts[CountRequestsCleared] += uint64(n)
-	clear(l.rows)
-	return n
-}
-
-// Drop ends the window and removes every row: this node goes pending, or leads no more. It returns the rows, whose streams
-// are then answered with a redirect.
-func (l *List) Drop() []RowID {
-	var out []RowID
-	for _, r := range l.sorted() {
-		out = append(out, r.RowID())
-	}
-	clear(l.rows)
-	l.armed = false
-	return out
-}
-
-// Heard says that a row's machine is there: its stream is open.
-func (l *List) Heard(now time.Time, id RowID) {
-	if r := l.rows[id]; r != nil {
-		r.heard = now
-	}
-}
-
-// Opened and Closed count a row's open streams. A row with one is heard, and its pending answer is repeated.
+// Opened records an open stream. A waiting row does not expire while it has one.
 func (l *List) Opened(now time.Time, id RowID) {
-	if r := l.rows[id]; r != nil {
-		r.streams++
-		r.heard = now
+	if e := l.find(id); e != nil {
+		e.streams, e.heard = e.streams+1, now
 	}
 }
 
-// Closed says that one stream of the row is gone.
+// Closed records the end of a stream.
 func (l *List) Closed(now time.Time, id RowID) {
-	if r := l.rows[id]; r != nil && r.streams > 0 {
-		r.streams--
-		r.heard = now
+	if e := l.find(id); e != nil && e.streams > 0 {
+		e.streams, e.heard = e.streams-1, now
 	}
 }
 
-// Challenge returns the challenge that a pending answer to the row carries.
+// Challenge returns the challenge for a "pending" answer.
 func (l *List) Challenge(id RowID) ([32]byte, bool) {
-	if r := l.rows[id]; r != nil && r.Decision == Waiting {
-		return r.challenge, true
+	if e := l.find(id); e != nil && e.waiting() {
+		return e.challenge, true
 	}
 	return [32]byte{}, false
 }
 
-// Tick forgets what is over. expired are the rows that went unheard; repeat are the waiting rows whose open streams are
-// due the signed pending answer again, with Challenge.
-func (l *List) Tick(now time.Time) (expired, repeat []RowID) {
-	expired = l.expire(now)
-	for _, r := range l.sorted() {
-		if r.Decision == Waiting && r.streams > 0 && now.Sub(r.answered) >= RepeatEvery {
-			r.answered = now
-			repeat = append(repeat, r.RowID())
-		}
-	}
-	return expired, repeat
-}
-
-// Next returns when Tick is wanted at the latest.
+// Next returns when Tick is due. For an idle list, that is a day away.
 func (l *List) Next(now time.Time) time.Time {
-	next := now.Add(RepeatEvery)
-	at := func(t time.Time) {
-		if t.Before(next) {
-			next = t
-		}
+	wait := cmp.Or(l.autoUntil, now.Add(maxWindow)).Sub(now)
+	for _, e := range l.entries {
+		wait = min(wait, e.due().Sub(now))
 	}
-	if l.armed {
-		at(l.until)
-	}
-	for _, r := range l.rows {
-		switch {
-		case r.Decision != Waiting:
-			at(r.decided.Add(DecidedFor))
-		case r.streams > 0:
-			at(r.answered.Add(RepeatEvery))
-		default:
-			at(r.heard.Add(UnheardFor))
-		}
-	}
-	if next.Before(now) {
-		return now
-	}
-	return next
+	return now.Add(max(wait, 0))
 }
 
-// Rows returns the list in a steady order: waiting ones first, then by age, the oldest first.
-func (l *List) Rows(now time.Time) []Row {
-	l.expire(now)
-	var out []Row
-	for _, r := range l.sorted() {
-		shown := r.Row
-		shown.Age, shown.Heard = now.Sub(r.first), now.Sub(r.heard)
-		if r.streams > 0 {
-			shown.Heard = 0
-		}
-		if !r.ArmedAt.IsZero() {
-			shown.ArmedAgo = now.Sub(r.ArmedAt)
-		}
-		out = append(out, shown)
+// Tick returns the waiting rows that expired, and those whose streams need the "pending" answer again.
+func (l *List) Tick(now time.Time) (expired, repeat []RowID) {
+	if !now.Before(l.autoUntil) {
+		l.Off(now)
 	}
-	return out
-}
-
-func (l *List) sorted() []*row {
-	out := make([]*row, 0, len(l.rows))
-	for _, r := range l.rows {
-		out = append(out, r)
-	}
-	slices.SortFunc(out, func(a, b *row) int {
-		return cmp.Or(cmp.Compare(min(a.Decision, 2), min(b.Decision, 2)), a.first.Compare(b.first),
-			strings.Compare(a.ID, b.ID), slices.Compare(a.Key[:], b.Key[:]))
-	})
-	return out
-}
-
-// decide takes a row out of the waiting ones; of too many rejected, or too many approved, the oldest goes.
-func (l *List) decide(now time.Time, r *row, d Decision) {
-	r.Decision, r.decided = d, now
-	rejected := d == RejectedByHand
-	var same []*row
-	for _, other := range l.sorted() {
-		if other.Decision != Waiting && (other.Decision == RejectedByHand) == rejected {
-			same = append(same, other)
+	for _, e := range l.entries {
+		if e.open() && !now.Before(e.due()) {
+			e.answered = now
+			repeat = append(repeat, e.RowID())
 		}
 	}
-	slices.SortStableFunc(same, func(a, b *row) int { return a.decided.Compare(b.decided) })
-	keep := MaxRows // Auto-approve decides a full list at once, and the caller needs each row to commit it.
-	if rejected {
-		keep = MaxRejected
-	}
-	for len(same) > keep {
-		delete(l.rows, same[0].RowID())
-		same = same[1:]
-	}
+	return l.expire(now), repeat
 }
 
 func (l *List) expire(now time.Time) (expired []RowID) {
-	if l.armed && !now.Before(l.until) {
-		l.armed = false
-	}
-	for _, r := range l.sorted() {
-		switch {
-		case r.Decision != Waiting && now.Sub(r.decided) >= DecidedFor:
-			delete(l.rows, r.RowID())
-		case r.Decision == Waiting && r.streams == 0 && now.Sub(r.heard) >= UnheardFor:
-			delete(l.rows, r.RowID())
-			l.counts[CountRequestsExpired]++
-			expired = append(expired, r.RowID())
+	l.remove(func(e *entry) bool {
+		over := !e.open() && !now.Before(e.due())
+		if over && e.waiting() {
+			l.events[CountRequestsExpired]++
+			expired = append(expired, e.RowID())
 		}
-	}
+		return over
+	})
 	return expired
 }

@@ -2,72 +2,122 @@ package formation
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"pace-node/internal/identity"
 )
 
-// VisibleFleet is a fleet that is reported as visible.
+const (
+	// ForeignQuiet is one beacon period. Before it has passed, a machine cannot know that there is no other fleet.
+	ForeignQuiet = 15 * time.Second
+	// warningLife is how long a warning about a fleet outlasts its latest proof.
+	warningLife = 5 * time.Minute
+	maxWarnings = 16
+)
+
+// Why is the reason for a warning about another fleet.
+type Why uint8
+
+// Reasons. The last three raise fleet-split-healing, and the others foreign-fleet-visible.
+const (
+	WhyNeitherYields  Why = iota + 1 // both fleets are established
+	WhyPinnedFleet                   // the pin names another fleet
+	WhyPinnedKey                     // the fleet names a leader whose key is not pinned
+	WhyAnswerUnpinned                // an unpinned key answered the join request
+	WhyLeaderUnpinned                // the machine at the leader's address has an unpinned key
+	WhyOrderUnpinned                 // the pin forbids a merge
+	WhySplitYields                   // this fleet will merge into the other
+	WhySplitStays                    // the other fleet will merge into this one
+	WhySplitByHand                   // an administrator must decide
+)
+
+// VisibleFleet is a warning about another fleet.
 type VisibleFleet struct {
 	Fleet
 	Why       Why
 	PinKey    identity.PublicKey
 	LastProof time.Time
-	// EvidenceAt is when the sign of a split that Fleet holds was last proven.
-	EvidenceAt time.Time
-	// Witness is the speaker who showed it, under WitnessKey.
+
+	// The speaker that gave the Evidence, and when.
 	Witness    string
 	WitnessKey identity.PublicKey
+	EvidenceAt time.Time
 }
 
-// raise reports a fleet; the action comes once, and again when what is said of it changes.
-func (m *Machine) raise(now time.Time, f Fleet, why Why, pinKey identity.PublicKey) {
+func (m *Machine) warningAbout(id string) *VisibleFleet {
+	return first(m.foreign, func(f *VisibleFleet) bool { return f.Cluster == id })
+}
+
+// warn raises or renews a warning. In a full table, only the pinned fleet or a voter's key evicts the oldest one.
+func (m *Machine) warn(f VisibleFleet) {
 	if m.pinnedByInvite() { // The administrator has chosen a fleet, so other fleets need no attention.
 		return
 	}
-	old, ok := m.foreign[f.Cluster]
-	if !ok && len(m.foreign) >= MaxForeign {
-		m.count(CountFleetsOverBound)
-		if (m.pin == nil || m.pin.Cluster != f.Cluster) && !(why == WhySplitYields || why == WhySplitStays) {
+	old := m.warningAbout(f.Cluster)
+	if old == nil && len(m.foreign) == maxWarnings {
+		m.counts[CountFleetsOverBound]++
+		if !m.pin.isFor(f.Cluster) && f.Evidence != SplitHealsByItself {
 			return
 		}
-		// Whoever claims the pinned fleet, or holds a voter's key, is shown, however many others there are: the stalest of
-		// them gives way.
-		first := slices.MinFunc(m.Foreign(now), func(a, b VisibleFleet) int { return a.LastProof.Compare(b.LastProof) })
-		m.dropForeign(first.Cluster)
+		oldest := m.foreign[0]
+		m.dropWarnings(func(other *VisibleFleet) bool { return other == oldest })
 	}
-	m.foreign[f.Cluster] = &VisibleFleet{Fleet: f, Why: why, PinKey: pinKey, LastProof: now}
-	if !ok || old.Why != why || old.PinKey != pinKey {
-		m.act(Action{Kind: ActForeignVisible, Fleet: f, Why: why, PinKey: pinKey})
+
+	f.LastProof = m.now
+	m.foreign = append(without(m.foreign, old), &f)
+	if old == nil || old.Why != f.Why || old.PinKey != f.PinKey {
+		m.emit(Action{Kind: ActForeignVisible, Fleet: f.Fleet, Why: f.Why, PinKey: f.PinKey})
 	}
 }
 
-func (m *Machine) dropForeign(cluster string) {
-	f := m.foreign[cluster].Fleet
-	delete(m.foreign, cluster)
-	m.act(Action{Kind: ActForeignClear, Fleet: f})
-}
-
-func (m *Machine) clearForeign(now time.Time) {
-	for _, f := range m.Foreign(now) {
-		if now.Sub(f.LastProof) >= ForeignClearAfter {
-			m.dropForeign(f.Cluster)
+func (m *Machine) dropWarnings(match func(*VisibleFleet) bool) {
+	for _, f := range slices.Clone(m.foreign) {
+		if match(f) {
+			m.foreign = without(m.foreign, f)
+			m.emit(Action{Kind: ActForeignClear, Fleet: f.Fleet})
 		}
 	}
 }
 
-// Foreign returns the fleets that are reported as visible, by cluster id.
-func (m *Machine) Foreign(time.Time) []VisibleFleet {
-	out := make([]VisibleFleet, 0, len(m.foreign))
-	for _, f := range m.foreign {
-		out = append(out, *f)
-	}
-	slices.SortFunc(out, func(a, b VisibleFleet) int { return strings.Compare(a.Cluster, b.Cluster) })
-	return out
-}
-
-// ForeignClear reports whether it may be said that no foreign fleet is visible: none is, and a beacon period has passed.
+// ForeignClear reports whether this machine has listened long enough, and has no warning about another fleet.
 func (m *Machine) ForeignClear(now time.Time) bool {
 	return len(m.foreign) == 0 && now.Sub(m.started) >= ForeignQuiet
+}
+
+// meetEstablished warns about another established fleet.
+// Only some of its machines give evidence of a split, so the strongest recent evidence is kept.
+func (m *Machine) meetEstablished(f Fleet) {
+	if id := f.Cluster; m.avoid.rejected.has(id) || m.avoid.abandoned.has(id) || m.avoid.revoked.has(id) {
+		f.Evidence = max(f.Evidence, SplitByHand)
+	}
+	v := VisibleFleet{Fleet: f, Witness: f.Speaker, WitnessKey: f.SpeakerKey, EvidenceAt: m.now}
+	old := m.warningAbout(f.Cluster)
+	if old != nil && old.Evidence > f.Evidence && m.now.Sub(old.EvidenceAt) < warningLife {
+		v.Evidence, v.EvidenceAt = old.Evidence, old.EvidenceAt
+		v.Witness, v.WitnessKey = old.Witness, old.WitnessKey
+	}
+
+	switch {
+	case v.Evidence == NoSplit:
+		v.Why = WhyNeitherYields
+	case v.Evidence == SplitByHand:
+		v.Why = WhySplitByHand
+	case m.classify(v.Fleet) == TieBreakYield:
+		v.Why = WhySplitYields
+	default:
+		v.Why = WhySplitStays
+	}
+	m.warn(v)
+}
+
+// Split returns the best fleet that this fleet should merge into now, if any.
+func (m *Machine) Split(now time.Time) (best VisibleFleet, found bool) {
+	for _, f := range m.foreign {
+		wins := f.Why == WhySplitYields && now.Sub(f.EvidenceAt) < proofLife && m.classify(f.Fleet) == TieBreakYield
+		hasLeader := f.Leader.ID != "" && f.Leader.Endpoint != "" && f.Leader.HasKey
+		if wins && hasLeader && m.ObeysDissolve(f.Cluster, m.own.Key) && (!found || rank(f.Fleet, best.Fleet) < 0) {
+			best, found = *f, true
+		}
+	}
+	return best, found
 }

@@ -1,89 +1,188 @@
 package formation
 
-import "pace-node/internal/wire"
+import (
+	"slices"
+	"time"
 
-// Mode is what a machine is at the moment. It is kept in the formation record.
+	"pace-node/internal/identity"
+	"pace-node/internal/wire"
+)
+
+// Mode is a machine's relation to its fleet.
 type Mode uint8
 
-// The four modes. The zero value is none.
+// The four modes.
 const (
-	Solitary Mode = iota + 1 // its own fleet of one
-	Pending                  // its own fleet of one, asking another one
+	Solitary Mode = iota + 1 // runs its own fleet of one
+	Pending                  // runs its own fleet of one, and has asked to join another
 	Learner                  // follows a fleet
 	Voter                    // counts towards a fleet's quorum
 )
 
-// Consensus is whose consensus a mode takes part in.
-type Consensus uint8
-
-// Kinds of consensus.
-const (
-	ConsensusOwn     Consensus = iota + 1 // its own fleet of one
-	ConsensusFollows                      // applies what the fleet's voters commit
-	ConsensusFleet                        // is a voter of the fleet
-)
-
-// RaftPort says when the consensus port is open.
-type RaftPort uint8
-
-// Openings of the consensus port.
-const (
-	RaftOpen               RaftPort = iota + 1
-	RaftWhileBecomingVoter          // closed, open while the wished role is voter-pending
-)
-
-// Scheduler says when the provisioning queue runs.
-type Scheduler uint8
-
-// When the scheduler runs.
-const (
-	SchedulerRuns Scheduler = iota + 1
-	SchedulerNever
-	SchedulerWhileLeader
-)
-
-// ModeRow is one row of the table of modes.
+// ModeRow gives the name of a mode.
 type ModeRow struct {
-	Mode      Mode
-	Name      string
-	Consensus Consensus
-	RaftPort  RaftPort
-	Announces wire.SummaryState // Own.State also asks whether a fleet of one is established
-	Scheduler Scheduler
+	Mode Mode
+	Name string
 }
 
-// Modes is the table of modes.
-var Modes = []ModeRow{
-	{Solitary, "solitary", ConsensusOwn, RaftOpen, wire.StateSolitary, SchedulerRuns},
-	{Pending, "pending", ConsensusOwn, RaftOpen, wire.StatePending, SchedulerRuns},
-	{Learner, "learner", ConsensusFollows, RaftWhileBecomingVoter, wire.StateEstablished, SchedulerNever},
-	{Voter, "voter", ConsensusFleet, RaftOpen, wire.StateEstablished, SchedulerWhileLeader},
-}
+// Modes lists all modes in order.
+var Modes = []ModeRow{{Solitary, "solitary"}, {Pending, "pending"}, {Learner, "learner"}, {Voter, "voter"}}
 
-// Row returns the row of m.
-func (m Mode) Row() (ModeRow, bool) {
-	for _, r := range Modes {
-		if r.Mode == m {
-			return r, true
-		}
-	}
-	return ModeRow{}, false
-}
-
-// String returns the name of the mode, "unknown" for any other value.
 func (m Mode) String() string {
-	if r, ok := m.Row(); ok {
-		return r.Name
+	if m < Solitary || m > Voter {
+		return "unknown"
 	}
-	return "unknown"
+	return Modes[m-Solitary].Name
 }
 
 // ParseMode is the inverse of String.
 func ParseMode(name string) (Mode, bool) {
-	for _, r := range Modes {
-		if r.Name == name {
-			return r.Mode, true
+	i := slices.IndexFunc(Modes, func(r ModeRow) bool { return r.Name == name })
+	return Mode(i + 1), i >= 0
+}
+
+// Own is this machine's membership, as saved in its record.
+type Own struct {
+	Mode        Mode
+	Cluster     string
+	Created     uint64 // Unix seconds
+	Established bool   // somebody has changed the fleet, for example with an approval or a setting
+	NodeID      string
+	Key         identity.PublicKey
+	AdmittedBy  identity.PublicKey // the key that signed the approval; zero for a founder
+	Target      *Target            // set while pending
+	OldCluster  string             // the fleet that this machine left in a merge
+}
+
+// State returns the state that this machine announces.
+func (o *Own) State() wire.SummaryState {
+	switch {
+	case o.Mode == Pending:
+		return wire.StatePending
+	case o.Mode == Solitary && !o.Established:
+		return wire.StateSolitary
+	}
+	return wire.StateEstablished
+}
+
+// Target is the fleet that a pending machine has asked to join.
+type Target struct {
+	Cluster  string
+	Created  uint64
+	State    wire.SummaryState
+	LeaderID string
+	Endpoint string
+	Fallback string               // another address of the same machine, or ""
+	Keys     []identity.PublicKey // the keys that may sign the answer; that of LeaderID first, if known
+	Origin   Origin
+	AskedAt  time.Time // for display only
+}
+
+func (t *Target) clone() *Target {
+	if t == nil {
+		return nil
+	}
+	c := *t
+	c.Keys = slices.Clone(t.Keys)
+	return &c
+}
+
+// Trigger is the reason for a change of mode.
+type Trigger string
+
+// Triggers that the Machine decides itself.
+const (
+	YieldDecided      Trigger = "yield-decided" // it chose a fleet to join
+	Approved          Trigger = "approved"
+	Rejected          Trigger = "rejected"
+	Abandoned         Trigger = "abandoned"           // no signed answer came for AbandonAfter
+	TargetYielded     Trigger = "target-yielded"      // the target is joining another fleet
+	TargetClosed      Trigger = "target-closed"       // the same, but this machine may not follow
+	TargetPendingHere Trigger = "target-pending-here" // the join requests form a cycle, and this machine is the oldest
+	SeedAnswered      Trigger = "seed-answered"       // a typed seed names another fleet
+)
+
+// Triggers that the caller sends with EvTrigger.
+const (
+	OwnFleetRecordedMachine Trigger = "own-fleet-recorded-machine" // this fleet of one gained a member
+	AskGivenUp              Trigger = "ask-given-up"               // the join request was cancelled
+	SeatedAsVoter           Trigger = "promoted"
+	SeatedAsLearner         Trigger = "demoted"
+	OwnRecordForgotten      Trigger = "own-record-forgotten" // the fleet removed this machine
+	Left                    Trigger = "left"
+	Recovered               Trigger = "recovered"      // this machine starts a new recovery epoch
+	EpochAccepted           Trigger = "epoch-accepted" // it follows another machine's recovery
+	DissolvedInto           Trigger = "dissolved-into" // its fleet merges into another
+)
+
+func (t Trigger) String() string { return string(t) }
+
+func (t Trigger) external() bool {
+	return slices.Contains([]Trigger{OwnFleetRecordedMachine, AskGivenUp, SeatedAsVoter, SeatedAsLearner,
+		OwnRecordForgotten, Left, Recovered, EpochAccepted, DissolvedInto}, t)
+}
+
+// Effect is the caller's work in a transition. The record must be saved first.
+type Effect uint8
+
+// Effects.
+const (
+	EffectNone              Effect = iota + 1
+	EffectRecordTarget             // save the target
+	EffectDissolve                 // adopt the roster, and archive the fleet of one
+	EffectRememberRejection        // save the rejection
+	EffectClearTarget              // forget the target
+	EffectAdoptSeat                // switch between learner and voter
+	EffectMintNew                  // archive the store, and found a new fleet of one
+	EffectArchiveEpoch             // archive the store, and increase the recovery epoch
+	EffectArchive                  // archive the store
+	EffectMintAndAsk               // like EffectMintNew, and save the target
+)
+
+// Transition is a change of mode, also called a move.
+type Transition struct {
+	From    Mode
+	On      Trigger
+	To      Mode
+	Effect  Effect
+	Rebuild bool // the replica must be reopened
+}
+
+// Transitions lists every change of mode. Any other pair of mode and trigger is ignored and counted.
+var Transitions = []Transition{
+	{Solitary, YieldDecided, Pending, EffectRecordTarget, false},
+	{Solitary, OwnFleetRecordedMachine, Voter, EffectNone, false},
+	{Pending, Approved, Learner, EffectDissolve, true},
+	{Pending, Rejected, Solitary, EffectRememberRejection, false},
+	{Pending, Abandoned, Solitary, EffectClearTarget, false},
+	{Pending, TargetYielded, Pending, EffectRecordTarget, false},
+	{Pending, SeedAnswered, Pending, EffectRecordTarget, false},
+	{Pending, TargetPendingHere, Solitary, EffectClearTarget, false},
+	{Pending, TargetClosed, Solitary, EffectClearTarget, false},
+	{Pending, AskGivenUp, Solitary, EffectClearTarget, false},
+	{Pending, OwnFleetRecordedMachine, Voter, EffectClearTarget, false},
+	{Learner, SeatedAsVoter, Voter, EffectAdoptSeat, true},
+	{Voter, SeatedAsLearner, Learner, EffectAdoptSeat, true},
+	{Learner, OwnRecordForgotten, Solitary, EffectMintNew, true},
+	{Voter, OwnRecordForgotten, Solitary, EffectMintNew, true},
+	{Learner, Left, Solitary, EffectMintNew, true},
+	{Voter, Left, Solitary, EffectMintNew, true},
+	{Learner, Recovered, Voter, EffectArchiveEpoch, true},
+	{Voter, Recovered, Voter, EffectArchiveEpoch, true},
+	{Solitary, EpochAccepted, Learner, EffectArchive, true},
+	{Pending, EpochAccepted, Learner, EffectArchive, true},
+	{Learner, EpochAccepted, Learner, EffectArchive, true},
+	{Voter, EpochAccepted, Learner, EffectArchive, true},
+	{Learner, DissolvedInto, Pending, EffectMintAndAsk, true},
+	{Voter, DissolvedInto, Pending, EffectMintAndAsk, true},
+}
+
+// Next returns the transition for a trigger, if the mode has one.
+func Next(from Mode, on Trigger) (Transition, bool) {
+	for _, t := range Transitions {
+		if t.From == from && t.On == on {
+			return t, true
 		}
 	}
-	return 0, false
+	return Transition{}, false
 }

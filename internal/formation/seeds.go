@@ -1,6 +1,7 @@
 package formation
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -8,200 +9,219 @@ import (
 	"pace-node/internal/wire"
 )
 
-// seedState is a seed and what became of it.
-type seedState struct {
+const (
+	// MaxRemembered limits the voters' endpoints that the record keeps as seeds.
+	MaxRemembered = 16
+	maxReferrals  = 16
+	// seedPeriod is how often DNS and seeds are polled.
+	seedPeriod      = time.Minute
+	typedSeedPeriod = 5 * time.Second
+	// pollGap is the shortest time between two polls from one list.
+	pollGap = time.Second
+)
+
+// Origin is how a fleet was found.
+type Origin uint8
+
+// Origins, most preferred first.
+const (
+	OriginSeed       Origin = iota // a typed seed: from --fleet-seed or an invite
+	OriginRemembered               // a voter of a former fleet
+	OriginSRV
+	OriginBeacon
+)
+
+// OriginRow gives the name of an origin.
+type OriginRow struct{ Name string }
+
+// Origins lists all origins in order.
+var Origins = []OriginRow{{"fleet-seed"}, {"remembered"}, {"srv"}, {"beacon"}}
+
+func (o Origin) String() string { return Origins[min(o, OriginBeacon)].Name }
+
+// Seed is an endpoint to fetch a summary from.
+type Seed struct {
+	Endpoint string
+	Origin   Origin
+}
+
+// SeedStatus is a seed with its current problem, if any.
+type SeedStatus struct {
 	Seed
-	typed                                  bool // by a person, whatever earlier source names it too
-	asked, settled, self, said, memberSaid bool
-	lastAsk                                time.Time
-
-	// The latest answer of a typed seed.
-	resolved bool    // it led to a fleet or back to this machine
-	target   *Target // the fleet that it led to, or nil
-	pointer  string  // if the seed is pending: the endpoint that it asks
+	Say Say
 }
 
-// lookup is what is known of DNS as a source of seeds.
-type lookup struct {
-	on      bool
-	started bool
-	last    time.Time // of the latest question
-	since   time.Time // of the question under way; zero for none
-	said    bool
+// seeds holds all endpoints that a machine polls while it looks for a fleet.
+type seeds struct {
+	byOrigin [OriginBeacon + 1][]string
+	invite   string
+	list     pollList // built from the two fields above
+	// referrals are leaders that other machines named. They have their own list, so strangers cannot delay a seed.
+	referrals pollList
+
+	srvAt     time.Time
+	srvFailed bool
 }
 
-// origin is what a fleet counts as that this seed finds.
-func (s *seedState) origin() Origin {
-	if s.typed {
-		return OriginSeed
-	}
-	return s.Origin
+type pollList struct {
+	all    []*seed
+	nextAt time.Time
 }
 
-// reseed puts the seeds in order again; what is known of those that stay is kept.
-func (m *Machine) reseed() {
-	var all []Seed
-	typed := map[string]bool{}
-	for origin, list := range m.given {
-		for _, endpoint := range list {
-			all = append(all, Seed{Endpoint: endpoint, Origin: Origin(origin)})
-			if Origin(origin) == OriginSeed {
-				typed[seedKey(endpoint)] = true
+func (l *pollList) find(endpoint string) *seed {
+	return first(l.all, func(s *seed) bool { return sameEndpoint(s.Endpoint, endpoint) })
+}
+
+// seed is a polled endpoint.
+type seed struct {
+	SeedStatus
+	due      time.Time
+	failures int
+	tried    bool // it has answered or failed
+
+	typed  bool // true even if it is also remembered
+	answer seedAnswer
+
+	// Only for referrals.
+	leader     wire.Leader
+	requireKey identity.PublicKey
+	namedAt    time.Time
+}
+
+// rebuild lists the seeds in dial order, without duplicates. Seeds that stay keep their state.
+func (s *seeds) rebuild() {
+	old, sources := s.list, s.byOrigin
+	sources[OriginSeed] = append([]string{s.invite}, sources[OriginSeed]...)
+	s.list.all = nil
+	for _, origin := range []Origin{OriginRemembered, OriginSeed, OriginSRV} {
+		for _, endpoint := range sources[origin] {
+			if listed := s.list.find(endpoint); listed != nil {
+				listed.typed = listed.typed || origin == OriginSeed
+			} else if endpoint != "" {
+				entry := cmp.Or(old.find(endpoint), &seed{})
+				entry.Seed, entry.typed = Seed{endpoint, origin}, origin == OriginSeed
+				s.list.all = append(s.list.all, entry)
 			}
 		}
 	}
-	old := m.seeds
-	m.seeds = nil
-	for _, s := range OrderSeeds(all...) {
-		key := seedKey(s.Endpoint)
-		state := &seedState{}
-		if at := slices.IndexFunc(old, func(o *seedState) bool { return seedKey(o.Endpoint) == key }); at >= 0 {
-			state = old[at]
-		}
-		state.Seed, state.typed = s, typed[key]
-		m.seeds = append(m.seeds, state)
-	}
 }
 
-// SeedStatus is a seed for people.
-type SeedStatus struct {
-	Seed
-	Say Say // what was said of it last, 0 for nothing
-}
-
-// Seeds returns the seeds in the order in which they are dialled.
-func (m *Machine) Seeds() []SeedStatus {
-	out := make([]SeedStatus, len(m.seeds))
-	for i, s := range m.seeds {
-		out[i] = SeedStatus{Seed: s.Seed}
-		switch {
-		case s.self:
-			out[i].Say = SaySeedIsSelf
-		case s.memberSaid:
-			out[i].Say = SaySeedNotFollowed
-		case s.said:
-			out[i].Say = SaySeedFailed
-		}
+// Seeds returns the seeds in dial order.
+func (m *Machine) Seeds() (out []SeedStatus) {
+	for _, s := range m.seeds.list.all {
+		out = append(out, s.SeedStatus)
 	}
 	return out
 }
 
-// lookedUp takes what DNS answered. Without an answer the endpoints of the last one stay: they are a hint, and asked again.
-func (m *Machine) lookedUp(now time.Time, e Event) {
-	if m.srv.since.IsZero() {
+// addReferral polls a leader for as long as other machines name it. A full list drops its oldest entry.
+func (m *Machine) addReferral(leader wire.Leader, origin Origin, requireKey identity.PublicKey) {
+	if leader.Endpoint == "" {
 		return
 	}
-	m.srv.since = time.Time{}
-	if e.Err != "" {
-		if !m.srv.said {
-			m.srv.said = true
-			m.act(Action{Kind: ActSay, Say: SaySRVFailed, Endpoint: e.Endpoint, Origin: OriginSRV, Err: e.Err})
+	l := &m.seeds.referrals
+	s := first(l.all, func(s *seed) bool { return s.Endpoint == leader.Endpoint && s.requireKey == requireKey })
+	if s == nil {
+		s = &seed{requireKey: requireKey}
+		if requireKey.IsZero() { // The leader's own beacon may still make the fetch unnecessary.
+			s.due = m.choice.firstProof.Add(ChoiceAfterProof)
 		}
-		return
+		l.all = append(l.all, s)
+		l.all = l.all[max(0, len(l.all)-maxReferrals):]
 	}
-	m.srv.said = false
-	m.given[OriginSRV] = slices.Clone(e.Endpoints[:min(len(e.Endpoints), MaxSRV)])
-	m.reseed()
+	s.Seed, s.leader, s.namedAt = Seed{leader.Endpoint, origin}, leader, m.now
 }
 
-// lookUp asks DNS when that is due. It costs no beat: it is no summary, and there is one name.
-func (m *Machine) lookUp(now time.Time) {
-	if l := &m.srv; l.on && l.since.IsZero() && (!l.started || now.Sub(l.last) >= SeedPeriod) {
-		l.started, l.last, l.since = true, now, now
-		m.act(Action{Kind: ActLookupSRV})
-	}
+func (m *Machine) pollSeeds() {
+	m.poll(&m.seeds.list, func(s *seed) bool {
+		needed := m.own.Mode == Solitary || m.request.lost() || s.typed && !m.waitsAt(s)
+		return needed && s.Say != SaySeedIsSelf
+	})
+	m.poll(&m.seeds.referrals, func(s *seed) bool {
+		return m.now.Sub(s.namedAt) <= proofLife && (!s.requireKey.IsZero() || !m.choice.knows(s.leader))
+	})
 }
 
-func (m *Machine) summaryFailed(now time.Time, endpoint, why string, answered identity.PublicKey) {
-	if in, ok := m.inflight[endpoint]; ok && !in.requireKey.IsZero() && !answered.IsZero() && answered != in.requireKey && m.pin != nil {
-		// Somebody sits where the pinned leader was said to be.
-		m.count(CountPinRefusals)
-		m.raise(now, Fleet{Cluster: m.pin.Cluster, State: wire.StateEstablished, SpeakerKey: answered, SpeakerEndpoint: endpoint, Origin: in.origin},
-			WhyLeaderUnpinned, answered)
-	}
-	delete(m.inflight, endpoint)
-	m.doubtOver(endpoint, false)
-	if m.walk != nil && m.walk.waiting == endpoint {
-		m.walk = nil
-	}
-	if s := m.seed(endpoint); s != nil && s.asked {
-		s.settled, s.resolved, s.target, s.pointer = true, false, nil, ""
-		if !s.said {
-			s.said = true
-			m.act(Action{Kind: ActSay, Say: SaySeedFailed, Endpoint: endpoint, Origin: s.Origin, Err: why})
+// poll fetches from the needed seed that has been due longest. Of new seeds, the typed ones come first.
+func (m *Machine) poll(l *pollList, needed func(*seed) bool) {
+	candidates := slices.DeleteFunc(slices.Clone(l.all), func(s *seed) bool { return !needed(s) })
+	for len(candidates) > 0 {
+		s := slices.MinFunc(candidates, func(a, b *seed) int {
+			return cmp.Or(a.due.Compare(b.due), prefer(a.typed, b.typed))
+		})
+		if !m.reached(later(s.due, l.nextAt)) {
+			return
 		}
-	}
-}
-
-func (m *Machine) seed(endpoint string) *seedState {
-	for _, s := range m.seeds {
-		if s.Endpoint == endpoint {
-			return s
+		origin, period := s.Origin, seedPeriod
+		if s.typed {
+			origin, period = OriginSeed, typedSeedPeriod
 		}
+		s.due, l.nextAt = m.now.Add(period), m.now.Add(pollGap)
+		m.fetch(s.Endpoint, origin, s.requireKey)
 	}
-	return nil
 }
 
-// sayNotFollowed says once that a typed seed is not followed by a machine that is in a fleet already.
-func (m *Machine) sayNotFollowed() {
-	if m.own.State() != wire.StateEstablished {
-		return
-	}
-	for _, s := range m.seeds {
-		// One that is a voter's of the own fleet was followed long ago.
-		if s.typed && s.Origin == OriginSeed && !s.memberSaid && !s.self && !s.settled {
-			s.memberSaid = true
-			m.act(Action{Kind: ActSay, Say: SaySeedNotFollowed, Endpoint: s.Endpoint, Origin: s.Origin})
+func (m *Machine) seedAnswered(f Fleet) {
+	if s := m.seeds.list.find(f.dialed); s != nil {
+		s.tried, s.failures = true, 0
+		if f.SpeakerKey == m.own.Key {
+			m.setProblem(s, SaySeedIsSelf, "")
+		} else {
+			s.Say = 0
 		}
 	}
+	m.resolveTypedSeeds(f)
 }
 
-// NotFollowed returns the typed seeds that are not followed because this machine is in a fleet already.
-func (m *Machine) NotFollowed() []string {
-	var out []string
-	for _, s := range m.seeds {
-		if s.memberSaid {
-			out = append(out, s.Endpoint)
+// seedFailed brings the next poll forward, because a busy leader refuses connections only briefly.
+func (m *Machine) seedFailed(endpoint, err string) {
+	for _, s := range slices.Concat(m.seeds.list.all, m.seeds.referrals.all) {
+		if s.Endpoint != endpoint {
+			continue
+		}
+		s.failures++
+		if retry := m.retryAt(slowRetry, s.failures); retry.Before(s.due) {
+			s.due = retry
 		}
 	}
-	return out
-}
-
-// seedsSettled reports whether each typed seed has answered or failed once.
-func (m *Machine) seedsSettled() bool {
-	return !slices.ContainsFunc(m.seeds, func(s *seedState) bool { return s.typed && !s.settled })
-}
-
-// seedDue returns when a seed is asked next. While pending, only typed seeds are due: search asks the others.
-func (m *Machine) seedDue(s *seedState) time.Time {
-	switch {
-	case s.self, m.own.Mode == Pending && (!s.typed || m.waitsAt(s)):
-		return m.started.Add(never)
-	case !s.asked:
-		return m.started
-	case s.typed: // Many typed seeds still leave every second beat to other seeds and pointers.
-		return s.lastAsk.Add(max(TypedSeedPeriod, 2*Beat*time.Duration(len(m.given[OriginSeed]))))
+	if s := m.seeds.list.find(endpoint); s != nil {
+		s.tried, s.answer = true, seedAnswer{}
+		m.setProblem(s, SaySeedFailed, err)
 	}
-	return s.lastAsk.Add(SeedPeriod)
 }
 
-// askSeed asks one due seed per beat, typed seeds first and then in dial order.
-func (m *Machine) askSeed(now time.Time) {
-	var next *seedState
-	for _, s := range m.seeds {
-		if !now.Before(m.seedDue(s)) && (next == nil || s.typed && !next.typed) {
-			next = s
+// setProblem logs a seed's problem when it changes.
+func (m *Machine) setProblem(s *seed, problem Say, err string) {
+	if s.Say != problem {
+		s.Say = problem
+		m.log(problem, s.Endpoint, s.Origin, err)
+	}
+}
+
+// ignoreSeeds warns about typed seeds on a machine that is already in a fleet, unless they are its voters.
+func (m *Machine) ignoreSeeds() {
+	for _, s := range m.seeds.list.all {
+		if s.Origin == OriginSeed && !s.tried {
+			m.setProblem(s, SaySeedNotFollowed, "")
 		}
 	}
-	if next != nil && now.Sub(m.lastBeat) >= Beat {
-		next.asked, next.lastAsk, m.lastBeat = true, now, now
-		m.ask(now, next.Endpoint, next.origin(), identity.PublicKey{})
+}
+
+func (m *Machine) lookUpSRV() {
+	if m.cfg.SRV && m.reached(m.seeds.srvAt) {
+		m.seeds.srvAt = m.now.Add(seedPeriod)
+		m.wakeAt(m.seeds.srvAt)
+		m.emit(Action{Kind: ActLookupSRV})
 	}
 }
 
-// nextSeed reports when askSeed has work.
-func (m *Machine) nextSeed(at func(time.Time)) {
-	for _, s := range m.seeds {
-		at(later(m.seedDue(s), m.lastBeat.Add(Beat)))
+// handleSRV takes the result of a lookup. After a failure, the earlier seeds stay.
+func (m *Machine) handleSRV(e Event) {
+	if e.Err == "" {
+		m.seeds.byOrigin[OriginSRV] = slices.Clone(e.Endpoints[:min(len(e.Endpoints), maxSRV)])
+		m.seeds.rebuild()
+	} else if !m.seeds.srvFailed {
+		m.log(SaySRVFailed, e.Endpoint, OriginSRV, e.Err)
 	}
+	m.seeds.srvFailed = e.Err != ""
 }

@@ -8,112 +8,126 @@ import (
 	"pace-node/internal/wire"
 )
 
-// A typed seed is an address that the administrator gave with --fleet-seed, unlike a remembered or DNS seed.
+// TypedSeedWait is how long a silent typed seed delays a join request to another fleet.
+// That fleet may auto-approve, and a join is final. So a typed seed stays preferred until the machine is a member.
+const TypedSeedWait = 30 * time.Second
 
-// prefersSeed reports whether typed seeds decide which fleet is asked. A pin or a dissolve order already names one.
+// seedAnswer is where a typed seed leads.
+type seedAnswer struct {
+	resolved bool    // it leads to a fleet, or back to this machine
+	target   *Target // that fleet, or nil
+	pointer  string  // if the seed is pending: the endpoint that it asks
+}
+
+// prefersSeed reports whether typed seeds decide which fleet is asked. A pin or a merge already names one.
 func (m *Machine) prefersSeed() bool {
 	return m.pin == nil && (m.own.Mode != Pending || m.own.OldCluster == "")
 }
 
-// resolveSeeds records where the summary from endpoint leads each typed seed.
-// If the seed is itself waiting to join a fleet, that fleet counts as the seed's fleet.
-func (m *Machine) resolveSeeds(now time.Time, f Fleet, endpoint string) {
-	for _, s := range m.seeds {
-		direct := endpoint == s.Endpoint
-		if !s.typed || endpoint == "" || !direct && endpoint != s.pointer {
+func (m *Machine) anyTypedSeed(match func(*seed) bool) bool {
+	return slices.ContainsFunc(m.seeds.list.all, func(s *seed) bool { return s.typed && match(s) })
+}
+
+func (m *Machine) typedSeedsTried() bool {
+	return !m.anyTypedSeed(func(s *seed) bool { return !s.tried })
+}
+
+// resolveTypedSeeds records where a fetched summary leads. A pending seed leads to the fleet that it asked.
+func (m *Machine) resolveTypedSeeds(f Fleet) {
+	f.Origin = OriginSeed
+	for _, s := range m.seeds.list.all {
+		a, direct := &s.answer, f.dialed == s.Endpoint
+		if !s.typed || !direct && f.dialed != a.pointer {
 			continue
 		}
-		if direct && s.pointer != f.Pointer.Endpoint {
-			s.resolved, s.target, s.pointer = false, nil, f.Pointer.Endpoint
+		if direct && a.pointer != f.Pointer.Endpoint {
+			*a = seedAnswer{pointer: f.Pointer.Endpoint}
 		}
+
 		switch {
-		case f.Cluster == m.own.Cluster || m.own.pointsHere(f.Pointer):
-			s.resolved, s.target = true, nil
+		case m.isOwn(f) || names(f.Pointer, m.own.NodeID, m.own.Key):
+			a.resolved, a.target = true, nil
 		case f.State != wire.StatePending:
-			s.resolved, s.target = true, m.targetOf(f, endpoint, now)
-			s.target.Origin = OriginSeed
-		case !direct: // The seed's target is pending too. Wait until the seed has followed that chain.
-			s.resolved, s.target = false, nil
+			a.resolved, a.target = true, m.targetOf(f)
+		case !direct || a.pointer == "": // Wait until the seed has found a leader.
+			a.resolved, a.target = false, nil
+		case m.anyTypedSeed(func(other *seed) bool { return other.Endpoint == a.pointer }):
+			// That seed is polled anyway. Fetching here would loop if two seeds point at each other.
 		default:
-			// Another typed seed is asked in its turn. Asking it here would loop if two point at each other.
-			if other := m.seed(s.pointer); other == nil || !other.typed {
-				m.ask(now, s.pointer, OriginSeed, identity.PublicKey{})
-			}
+			m.fetch(a.pointer, OriginSeed, identity.PublicKey{})
 		}
 	}
 }
 
-// awaitsSeed reports whether a typed seed is unresolved and the wait that began at since is still running.
-func (m *Machine) awaitsSeed(now, since time.Time) bool {
-	return now.Sub(since) < TypedSeedWait &&
-		slices.ContainsFunc(m.seeds, func(s *seedState) bool { return s.typed && !s.self && !s.resolved })
+// awaitsSeed reports whether a typed seed is unresolved, and the wait that began at since is still running.
+func (m *Machine) awaitsSeed(since time.Time) bool {
+	unresolved := m.anyTypedSeed(func(s *seed) bool { return s.Say != SaySeedIsSelf && !s.answer.resolved })
+	return unresolved && !m.reached(since.Add(TypedSeedWait))
 }
 
-// delaysChoice reports whether a solitary machine must not ask its best candidate yet.
-func (m *Machine) delaysChoice(now time.Time, best *sighting) bool {
-	if best == nil || best.Origin == OriginSeed || !m.prefersSeed() {
+// seedsDelay reports whether a solitary machine must not ask its best candidate yet.
+func (m *Machine) seedsDelay(best *candidate) bool {
+	if !m.typedSeedsTried() {
+		return true
+	}
+	if best.Origin == OriginSeed || !m.prefersSeed() {
 		return false
 	}
 	// A timeout at a seed's fleet is retried, not replaced: a stranger can cause one by filling the waiting list.
-	for cluster, at := range m.abandoned {
-		if s := m.fleets[cluster]; s != nil && s.Origin == OriginSeed && s.State != wire.StatePending &&
-			now.Sub(at) < AbandonHold {
+	for _, c := range m.choice.candidates {
+		retryAt := m.avoid.abandoned[c.Cluster].Add(abandonPause)
+		if c.Origin == OriginSeed && c.State != wire.StatePending && !m.reached(retryAt) {
 			return true
 		}
 	}
-	return m.awaitsSeed(now, m.choosingSince())
+	// The wait counts from the first proof, because the network may come up long after the start.
+	return m.awaitsSeed(later(m.choice.firstProof, m.moves.finished))
 }
 
-// choosingSince returns when a solitary machine's wait for its typed seeds began.
-// It counts from the first proof, because this machine's own link may come up long after the start.
-func (m *Machine) choosingSince() time.Time { return later(m.firstProof, m.lastMove) }
-
-// delaysResume reports whether a join request from before the restart must wait for the typed seeds.
-func (m *Machine) delaysResume(now time.Time) bool {
-	return m.resuming && m.prefersSeed() && !m.asksSeedFleet() && m.awaitsSeed(now, m.started)
+// seedsDelayResume reports whether a join request from before the restart must wait for the typed seeds.
+func (m *Machine) seedsDelayResume() bool {
+	return m.request.resumed && m.prefersSeed() && !m.anyTypedSeed(m.leadsToTarget) && m.awaitsSeed(m.started)
 }
 
-// leadsTo reports whether t came from a typed seed and this seed still names its fleet.
-func (s *seedState) leadsTo(t *Target) bool {
-	return s.target != nil && t != nil && t.Origin == OriginSeed && t.Cluster == s.target.Cluster
-}
-
-// asksSeedFleet reports whether the join request already goes to a typed seed's fleet.
-func (m *Machine) asksSeedFleet() bool {
-	return slices.ContainsFunc(m.seeds, func(s *seedState) bool { return s.leadsTo(m.own.Target) })
-}
-
-// waitsAt reports whether the join request goes to the seed itself, which makes polling the seed needless.
-func (m *Machine) waitsAt(s *seedState) bool {
+// leadsToTarget reports whether the target came from a typed seed, and s still names its fleet.
+func (m *Machine) leadsToTarget(s *seed) bool {
 	t := m.own.Target
-	return s.leadsTo(t) && !m.lost() && (s.Endpoint == t.Endpoint || s.Endpoint == t.Fallback)
+	return t != nil && t.Origin == OriginSeed && s.answer.target != nil && s.answer.target.Cluster == t.Cluster
+}
+
+// waitsAt reports whether the join request goes to the seed itself, which makes polling it unnecessary.
+func (m *Machine) waitsAt(s *seed) bool {
+	return m.leadsToTarget(s) && (s.Endpoint == m.own.Target.Endpoint || s.Endpoint == m.own.Target.Fallback)
 }
 
 // switchToSeed moves the join request to a typed seed's fleet, and reports whether a move began.
-func (m *Machine) switchToSeed(now time.Time) bool {
-	if !m.prefersSeed() || !m.seedsSettled() || m.asksSeedFleet() {
+func (m *Machine) switchToSeed() bool {
+	if !m.prefersSeed() || !m.typedSeedsTried() || m.anyTypedSeed(m.leadsToTarget) {
 		return false
 	}
-	for _, s := range m.seeds {
-		if s.target == nil || s.target.Endpoint == "" || m.held(now, s.target.Cluster) {
+	for _, s := range m.seeds.list.all {
+		next := s.answer.target.clone()
+		if next == nil || next.Endpoint == "" || m.avoids(next.Cluster) {
 			continue
 		}
-		// The endpoint must match too: any beacon can claim the fleet's id.
-		if t := m.own.Target; t.Cluster == s.target.Cluster && t.Endpoint == s.target.Endpoint {
-			t.Origin, t.Fallback, t.Keys = OriginSeed, s.target.Fallback, slices.Clone(s.target.Keys)
+		// The endpoint must match too, because any beacon can claim the fleet's id.
+		if t := m.own.Target; t.Cluster == next.Cluster && t.Endpoint == next.Endpoint {
+			t.Origin, t.Fallback, t.Keys = OriginSeed, next.Fallback, next.Keys
 			return false
 		}
-		return m.begin(now, SeedAnswered, Action{Target: s.target.clone()})
+		m.move(SeedAnswered, Action{Target: next})
+		return true
 	}
 	return false
 }
 
 // forgetSeedAnswers drops the answers that a move made stale, so that they cannot undo the move.
 func (m *Machine) forgetSeedAnswers() {
-	for _, s := range m.seeds {
-		if !s.leadsTo(m.own.Target) {
-			s.target = nil
+	m.seeds.referrals.all = nil
+	for _, s := range m.seeds.list.all {
+		if !m.leadsToTarget(s) {
+			s.answer.target = nil
 		}
-		s.resolved = s.resolved && m.own.Mode == Pending
+		s.answer.resolved = s.answer.resolved && m.own.Mode == Pending
 	}
 }

@@ -32,7 +32,7 @@ import (
 type body struct {
 	n        *Node
 	mode     formation.Mode
-	row      formation.ModeRow // of the mode in which it was opened
+	openedAs formation.Mode
 	cluster  string
 	began    time.Time
 	raftPort uint16 // where voters reach this one; 0 on a learner
@@ -66,12 +66,11 @@ func (n *Node) openBody(ctx context.Context, rec statedir.Record) (*body, error)
 	if !ok {
 		return nil, fmt.Errorf("the formation record has the mode %q, which this version does not know", rec.Mode)
 	}
-	row, _ := mode.Row()
-	b := &body{n: n, mode: mode, row: row, cluster: rec.Cluster, began: time.Now(), turns: map[string]time.Time{}, withdrawn: map[string]stall{},
+	b := &body{n: n, mode: mode, openedAs: mode, cluster: rec.Cluster, began: time.Now(), turns: map[string]time.Time{}, withdrawn: map[string]stall{},
 		nudges: make(chan struct{}, 1), links: make(chan struct{}, 1)}
 	b.ctx, b.cancel = context.WithCancel(n.ctx)
 	var err error
-	if row.Consensus == formation.ConsensusFollows {
+	if mode == formation.Learner {
 		err = b.openLearner(rec)
 	} else {
 		err = b.openVoter(ctx, rec)
@@ -221,7 +220,7 @@ func (b *body) start() {
 						b.nudge()
 					} else if n.body == b {
 						n.publish(now)
-						
+
 					}
 					n.viewChanged(now, b)
 				})
@@ -234,7 +233,7 @@ func (b *body) start() {
 		return
 	}
 	b.wait.Go(b.holdVoters)
-	if b.row.RaftPort == formation.RaftWhileBecomingVoter {
+	if b.openedAs == formation.Learner {
 		b.wait.Go(b.keepSeat)
 	}
 	b.wait.Go(func() {

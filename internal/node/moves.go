@@ -65,14 +65,10 @@ func (n *Node) sayOnce(a formation.Action) {
 	if a.Err != "" {
 		attrs = append(attrs, "error", api.Sentence(a.Err))
 	}
-	for _, row := range formation.Says {
-		if row.Say == a.Say {
-			if row.Warn {
-				n.log.Warn(row.Text, attrs...)
-			} else {
-				n.log.Debug(row.Text, append(attrs, "event", "seed-skipped")...)
-			}
-		}
+	if a.Say.Warn() {
+		n.log.Warn(a.Say.String(), attrs...)
+	} else {
+		n.log.Debug(a.Say.String(), append(attrs, "event", "seed-skipped")...)
 	}
 	if a.Say == formation.SayMoveRefused {
 		n.board.Raise("formation-move-refused", "Cannot write to the state directory: "+a.Err, n.dir.Path())

@@ -100,7 +100,7 @@ func (n *Node) announced(now time.Time, id string, a wire.Announce) {
 
 // leadership tells the queue whether this node leads, and everybody else who does.
 func (n *Node) leadership(now time.Time) {
-	leads := n.body.leads() && n.body.row.Scheduler != formation.SchedulerNever
+	leads := n.body.leads() && n.body.openedAs != formation.Learner
 	if leads == n.led {
 		n.publish(now)
 		return

@@ -134,7 +134,7 @@ func (n *Node) openAsk(now time.Time, a formation.Action) {
 			}
 			var refused *wire.Error
 			full := errors.As(err, &refused) && (refused.Code == wire.CodeWaitingListFull || refused.Code == wire.CodeSourceFull)
-			n.step(now, formation.Event{Kind: formation.EvAskEnded, Ask: a.Ask, Err: text, Full: full, Spread: n.cfg.Random()})
+			n.step(now, formation.Event{Kind: formation.EvAskEnded, Ask: a.Ask, Err: text, Full: full})
 		})
 	})
 }

@@ -57,8 +57,6 @@ func (n *Node) heard(now time.Time, e discovery.Event) {
 		if e.First {
 			n.log.Debug("peer authenticated", "id", api.Word(e.ID), "from", e.From.String())
 		}
-	case discovery.EventPeerLost:
-		n.log.Debug("peer not heard for 90 s", "id", api.Word(e.ID))
 	case discovery.EventUnknownKey:
 		n.strangeVoter(now, e)
 		admit := ""

@@ -1,0 +1,131 @@
+package discovery
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"pace-node/internal/limit"
+	"pace-node/internal/wire"
+)
+
+// wantedCandidates is how many of the best machines a solitary node verifies.
+const wantedCandidates = 3
+
+// sampleRate limits challenges of beacons that cannot change a decision. On a small network, it covers every machine.
+var sampleRate = limit.Rate{Burst: 8, Every: time.Second}
+
+// SetRetained names the fleets whose beacons always matter: the pinned one, and the one that this node asked to join.
+func (x *Exchange) SetRetained(fleets []string) { x.retained = slices.Clone(fleets) }
+
+// handleBeacon decides whether to challenge the sender.
+func (x *Exchange) handleBeacon(p packet) {
+	beacon, err := wire.DecodeBeacon(p.payload)
+	s := &beacon.Summary
+	if err != nil || undialable(s, x.sameMachine(p)) != "" {
+		x.counts[CountDatagramsMalformed]++
+		return
+	}
+	if s.Node == x.self.Node && x.cfg.OwnAddress(p.from.Addr()) {
+		return
+	}
+	x.counts[CountBeaconsHeard]++
+
+	if s.Node == x.self.Node && s.Cluster == x.self.Cluster {
+		x.challengeClone(p, s)
+		return
+	}
+	if x.refreshPeer(s, p.from.Addr()) {
+		return
+	}
+	if !x.matters(s) && !x.samples.Take(x.now, sampleRate) {
+		x.crowdedAt = x.now
+		if x.self.State != wire.StateEstablished && !x.isBestCandidate() {
+			x.schedule.early = time.Time{} // A better candidate greets the newcomers.
+		}
+		return
+	}
+	if _, sent := x.challenge(p, s); sent {
+		x.addUnproven(s, p.from)
+	}
+}
+
+// challengeClone checks once a minute whether a machine that uses this node's id also has its key.
+func (x *Exchange) challengeClone(p packet, s *wire.Summary) {
+	if within(x.now, x.cloneAsked, reproveAfter) {
+		return
+	}
+	if nonce, sent := x.challenge(p, s); sent {
+		x.cloneAsked, x.cloneNonce = x.now, nonce
+	}
+}
+
+func (x *Exchange) challenge(p packet, s *wire.Summary) (nonce [32]byte, sent bool) {
+	if x.self.Cluster != "" && x.allow(&x.limits.challenge, p) {
+		nonce = x.cookies.issue(x.now, x.self.Cluster, s, p.from.Addr())
+		if datagram, fits := wire.EncodeChallenge(x.self.Cluster, nonce, p.size); fits {
+			x.counts[CountChallengesSent]++
+			x.reply(p, datagram)
+			return nonce, true
+		}
+	}
+	x.counts[CountRepliesWithheld]++
+	return nonce, false
+}
+
+// matters reports whether a beacon, if true, could change a decision or a warning of this node.
+// It compares the beacon with proven summaries only, so a forged beacon cannot hide an honest one.
+func (x *Exchange) matters(s *wire.Summary) bool {
+	switch {
+	case isVoter(&x.self.Summary):
+		return true // Voters track every member's address, and report unknown keys.
+	case s.Cluster == x.self.Cluster:
+		member := x.peers.members[s.Node]
+		return isVoter(s) || member != nil && !sameEndpoints(&member.summary, s)
+	case s.State == wire.StateEstablished || slices.Contains(x.retained, s.Cluster):
+		return true
+	case x.self.State != wire.StateSolitary:
+		return false
+	case x.isBestCandidate() && (s.State == wire.StatePending || x.schedule.early.IsZero()):
+		return true // The sender may point to a fleet, or be a newcomer that needs an early beacon.
+	}
+	return outranks(s, &x.self.Summary) && x.countBetter(s) < wantedCandidates
+}
+
+// isBestCandidate reports whether this node is solitary and knows no fleet that it would join.
+func (x *Exchange) isBestCandidate() bool {
+	return x.self.State == wire.StateSolitary && x.countBetter(&x.self.Summary) == 0
+}
+
+// countBetter counts the proven machines that outrank a solitary one.
+func (x *Exchange) countBetter(solitary *wire.Summary) (n int) {
+	for _, p := range x.peers.strangers {
+		if p.proven(x.now) && outranks(&p.summary, solitary) {
+			n++
+		}
+	}
+	return n
+}
+
+// outranks reports whether a solitary machine would ask to join the fleet of s.
+func outranks(s, solitary *wire.Summary) bool {
+	return s.State == wire.StateEstablished ||
+		s.State == wire.StateSolitary && CompareAge(s.Created, s.Cluster, solitary.Created, solitary.Cluster) < 0
+}
+
+// EarliestCreated is 2026-01-01 in Unix seconds. An earlier creation time comes from a machine without a clock.
+const EarliestCreated uint64 = 1767225600
+
+// CompareAge orders fleets by creation time, then by id. A time before EarliestCreated counts as the newest.
+func CompareAge(createdA uint64, idA string, createdB uint64, idB string) int {
+	plausible := func(created uint64) uint64 {
+		if created < EarliestCreated {
+			return 1<<64 - 1
+		}
+		return created
+	}
+	return cmp.Or(cmp.Compare(plausible(createdA), plausible(createdB)), cmp.Compare(idA, idB))
+}
+
+func isVoter(s *wire.Summary) bool  { return s.State == wire.StateEstablished && s.RaftEndpoint != "" }
+func isLeader(s *wire.Summary) bool { return s.State == wire.StateEstablished && s.Leader.ID == s.Node }

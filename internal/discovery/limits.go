@@ -1,0 +1,119 @@
+package discovery
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"pace-node/internal/limit"
+)
+
+const (
+	totalBurst = 128
+	// reservedTokens of each total are for sources with a recent proof, so that a flood cannot lock the fleet out.
+	reservedTokens   = totalBurst / 4
+	maxProvenSources = 1024
+	// sweepSourcesAt is how many per-source buckets trigger a sweep. The total rate bounds those that stay.
+	sweepSourcesAt = 512
+	// maxBacklog limits the proofs that wait for verification: about 1 MiB, and three seconds of work.
+	maxBacklog   = 1024
+	backlogDelay = 50 * time.Millisecond
+)
+
+var sourceRate = limit.Rate{Burst: 8, Every: 250 * time.Millisecond}
+
+// limits bounds the work that other machines can cause.
+type limits struct {
+	challenge, sign, verify limiter
+
+	proven    map[netip.Addr]time.Time // the latest proof from each source
+	backlog   []packet                 // proofs with a valid cookie that arrived over the rate limit
+	backlogAt time.Time
+}
+
+// limiter limits one kind of work, per source and in total.
+type limiter struct {
+	rate    limit.Rate
+	total   limit.Bucket
+	sources map[netip.Addr]limit.Bucket
+}
+
+func newLimits() limits {
+	every := func(d time.Duration) limiter {
+		return limiter{rate: limit.Rate{Burst: totalBurst, Every: d}, sources: map[netip.Addr]limit.Bucket{}}
+	}
+	return limits{
+		challenge: every(time.Millisecond),
+		sign:      every(time.Millisecond),
+		verify:    every(3 * time.Millisecond),
+		proven:    map[netip.Addr]time.Time{},
+	}
+}
+
+// sourceOf returns the address that limits apply to. For IPv6 it is the /64, because one machine can have all of it.
+func sourceOf(host netip.Addr) netip.Addr {
+	if host.Is4() {
+		return host
+	}
+	return netip.PrefixFrom(host, 64).Masked().Addr()
+}
+
+// allow takes a token from the sender's bucket and from the total, or from neither.
+func (x *Exchange) allow(l *limiter, p packet) bool {
+	source, reserve := sourceOf(p.from.Addr()), reservedTokens
+	if within(x.now, x.limits.proven[source], peerLife) {
+		reserve = 0
+	}
+	bucket := l.sources[source]
+	if l.total.Tokens(x.now, l.rate) <= reserve || !x.sameMachine(p) && !bucket.Take(x.now, sourceRate) {
+		x.warn(Event{Kind: EventRateLimited, From: p.from})
+		return false
+	}
+
+	if len(l.sources) >= sweepSourcesAt {
+		maps.DeleteFunc(l.sources, func(_ netip.Addr, b limit.Bucket) bool {
+			return b.Tokens(x.now, sourceRate) == sourceRate.Burst
+		})
+	}
+	l.sources[source] = bucket
+	return l.total.Take(x.now, l.rate)
+}
+
+func (l *limits) markProven(now time.Time, host netip.Addr) {
+	source := sourceOf(host)
+	if _, known := l.proven[source]; known || len(l.proven) < maxProvenSources {
+		l.proven[source] = now
+	}
+}
+
+func (l *limits) expire(now time.Time) {
+	maps.DeleteFunc(l.proven, func(_ netip.Addr, at time.Time) bool { return !within(now, at, peerLife) })
+}
+
+// postpone queues a proof. Dropping it would let a few forgeries from a spoofed address destroy the honest proof.
+// A full backlog loses a random entry, so a forger cannot choose which one.
+func (x *Exchange) postpone(p packet) {
+	l := &x.limits
+	if len(l.backlog) == 0 {
+		l.backlogAt = x.now.Add(backlogDelay)
+	}
+	p.payload = slices.Clone(p.payload)
+	if len(l.backlog) < maxBacklog {
+		l.backlog = append(l.backlog, p)
+		return
+	}
+	x.counts[CountBeaconsOverBound]++
+	l.backlog[x.random(maxBacklog)] = p
+}
+
+// verifyBacklog verifies queued proofs. It leaves half of the total to sources within their rate limit.
+func (x *Exchange) verifyBacklog() {
+	l := &x.limits
+	done := 0
+	for ; done < len(l.backlog) && l.verify.total.Tokens(x.now, l.verify.rate) > totalBurst/2; done++ {
+		l.verify.total.Take(x.now, l.verify.rate)
+		x.handleProof(l.backlog[done], true)
+	}
+	l.backlog, l.backlogAt = slices.Delete(l.backlog, 0, done), x.now.Add(backlogDelay)
+}

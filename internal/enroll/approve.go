@@ -1,0 +1,183 @@
+package enroll
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"pace-node/internal/identity"
+)
+
+// maxWindow is the longest time for which auto-approve can be on.
+const maxWindow = 24 * time.Hour
+
+// Errors of an administrator's commands.
+var (
+	ErrNoRow     = errors.New("there is no join request with that id")
+	ErrOtherKey  = errors.New("the key does not match the join request")
+	ErrAmbiguous = errors.New("several join requests have that id; choose one with ID@KEY")
+	ErrDecided   = errors.New("that machine is already approved")
+	ErrWindow    = errors.New("auto-approve needs a duration above 0 and at most 24h, or off")
+)
+
+// Approve approves a waiting or rejected row. The caller commits the member, and then calls Committed or Failed.
+func (l *List) Approve(now time.Time, id string, key identity.PublicKey) (RowID, error) {
+	e, err := l.choose(now, id, &key)
+	if err != nil {
+		return RowID{}, err
+	}
+	l.decide(now, e, ApprovedManually)
+	return e.RowID(), nil
+}
+
+// Reject rejects a row for an hour. The key may be nil if only one row with that id is waiting.
+func (l *List) Reject(now time.Time, id string, key *identity.PublicKey) ([]RowID, error) {
+	e, err := l.choose(now, id, key)
+	if err != nil {
+		return nil, err
+	}
+	if !e.rejected() {
+		l.decide(now, e, RejectedByHand)
+		l.events[CountRejections]++
+	}
+	for _, other := range l.entries {
+		if other.Key == e.Key && other != e {
+			other.KeyRejected = true
+		}
+	}
+	return []RowID{e.RowID()}, nil
+}
+
+// choose returns the row that a command names. It never guesses, because a stranger can ask with any id.
+func (l *List) choose(now time.Time, id string, key *identity.PublicKey) (*entry, error) {
+	l.expire(now)
+	var matches []*entry
+	var names []string
+	sameID := l.withID(id)
+	for _, e := range sameID {
+		names = append(names, e.RowID().String())
+		if key == nil && e.waiting() || key != nil && e.Key == *key {
+			matches = append(matches, e)
+		}
+	}
+
+	switch {
+	case len(matches) > 1:
+		return nil, fmt.Errorf("%w: %s", ErrAmbiguous, strings.Join(names, ", "))
+	case len(matches) == 1 && !matches[0].approved():
+		return matches[0], nil
+	case len(matches) == 0 && key != nil && len(sameID) > 0:
+		return nil, fmt.Errorf("%w: %s", ErrOtherKey, strings.Join(names, ", "))
+	case slices.ContainsFunc(sameID, (*entry).approved):
+		return nil, fmt.Errorf("%w: %q", ErrDecided, id)
+	}
+	return nil, fmt.Errorf("%w: %q", ErrNoRow, id)
+}
+
+// decide records a decision. If there are too many of its kind, it drops the oldest.
+func (l *List) decide(now time.Time, e *entry, d Decision) {
+	sameKind, limit := (*entry).approved, MaxRows // Auto-approve can decide a full list at once.
+	if d == RejectedByHand {
+		sameKind, limit = (*entry).rejected, maxRejected
+	}
+	if others := l.filter(sameKind); len(others) >= limit {
+		oldest := slices.MinFunc(others, func(a, b *entry) int { return a.decided.Compare(b.decided) })
+		l.remove(func(other *entry) bool { return other == oldest })
+	}
+	e.Decision, e.decided = d, now
+}
+
+// Committed counts an approval that is now in the fleet's state.
+func (l *List) Committed(auto bool) {
+	if auto {
+		l.events[CountApprovalsAuto]++
+	} else {
+		l.events[CountApprovalsManual]++
+	}
+}
+
+// Failed makes a row wait again, because its approval could not be committed.
+func (l *List) Failed(now time.Time, id RowID) {
+	if e := l.find(id); e != nil && e.approved() {
+		e.Decision, e.ArmedAt, e.heard = Waiting, time.Time{}, now
+	}
+}
+
+// Review updates the waiting rows after the fleet's state has changed.
+// It approves and returns the rows of machines that are members by now. The caller answers their streams.
+func (l *List) Review(now time.Time, f Facts) (members []RowID) {
+	for _, e := range l.filter((*entry).waiting) {
+		if f.Holds != nil && f.Holds(e.ID, e.Key) {
+			l.decide(now, e, ApprovedManually)
+			members = append(members, e.RowID())
+		} else if e.ConflictMember || e.NameOf != "" { // Only these, because a search by name is expensive.
+			l.markConflicts(e, &f)
+		}
+	}
+	return members
+}
+
+// ForgetApprovals removes the approved rows of machines that are gone, so that their next join request is a new one.
+func (l *List) ForgetApprovals(gone func(RowID) bool) {
+	l.remove(func(e *entry) bool { return e.approved() && gone(e.RowID()) })
+}
+
+// Clear removes all rows, and returns how many were waiting. The caller closes their streams.
+func (l *List) Clear(time.Time) int {
+	n := l.Waiting()
+	l.events[CountRequestsCleared] += uint64(n)
+	l.entries = nil
+	return n
+}
+
+// Drop removes all rows and ends auto-approve, because this node no longer accepts join requests.
+func (l *List) Drop() { l.entries, l.autoUntil = nil, time.Time{} }
+
+// Arm turns auto-approve on for d. It returns the waiting rows that it approved, for the caller to commit.
+func (l *List) Arm(now time.Time, d time.Duration) (approved []RowID, err error) {
+	if d <= 0 || d > maxWindow {
+		return nil, ErrWindow
+	}
+	l.expire(now)
+	l.autoSince, l.autoUntil = now, now.Add(d)
+	for _, e := range l.filter((*entry).waiting) {
+		if l.autoApprove(now, e) {
+			approved = append(approved, e.RowID())
+		}
+	}
+	return approved, nil
+}
+
+// autoApprove approves a waiting row while auto-approve is on. A row with a conflict always needs a person.
+func (l *List) autoApprove(now time.Time, e *entry) bool {
+	if !now.Before(l.autoUntil) || !e.waiting() || e.ConflictRow || e.ConflictMember || e.KeyRejected {
+		return false
+	}
+	e.ArmedAt = l.autoSince
+	l.decide(now, e, ApprovedAuto)
+	return true
+}
+
+// Off ends auto-approve.
+func (l *List) Off(time.Time) { l.autoUntil = time.Time{} }
+
+// Window reports whether auto-approve is on, for how much longer, and since when.
+func (l *List) Window(now time.Time) (left time.Duration, since time.Time, on bool) {
+	if !now.Before(l.autoUntil) {
+		return 0, time.Time{}, false
+	}
+	return l.autoUntil.Sub(now), l.autoSince, true
+}
+
+// MinutesLeft rounds up to whole minutes.
+func MinutesLeft(left time.Duration) int { return int((left + time.Minute - 1) / time.Minute) }
+
+// WindowOf validates an auto-approve duration given in seconds.
+func WindowOf(seconds uint64) (time.Duration, error) {
+	if seconds == 0 || seconds > uint64(maxWindow/time.Second) {
+		return 0, ErrWindow
+	}
+	return time.Duration(seconds) * time.Second, nil
+}

@@ -1,0 +1,252 @@
+package enroll
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"time"
+
+	"pace-node/internal/identity"
+	"pace-node/internal/wire"
+)
+
+// Limits in bytes. They match those of the fleet's state, so that every waiting machine can be approved.
+const (
+	MaxName     = 255
+	MaxPlatform = 64
+	MaxVersion  = 64
+	MaxEndpoint = 253 + 2 + 6 // a DNS name, brackets and a port
+)
+
+// Request is a join request, with what the session knows about its sender.
+type Request struct {
+	wire.EnrollRequest
+	Name, Platform, Version string // from Hello
+	Format                  int    // from Hello: the newest data format that it reads; 0 without a Hello
+	Source                  netip.Addr
+	SessionKey              identity.PublicKey
+}
+
+// Facts gives access to the fleet's current state. A nil function finds nothing.
+type Facts struct {
+	Leads          bool
+	LeaderEndpoint string // empty during an election
+	Elsewhere      bool   // this node is joining another fleet
+	PendingAt      string // the leader of that fleet, if known
+	FormatInUse    int
+	Revoked        func(key identity.PublicKey) (revision uint64, revoked bool)
+	Holds          func(id string, key identity.PublicKey) bool // is a member
+	PreApproved    func(id string, key identity.PublicKey) bool
+	MemberNamed    func(name string) (id string, heard time.Time, ok bool)
+	MemberID       func(id string) bool
+}
+
+// Judgement tells the leader how to answer a join request: with Err, or else with the signed Outcome.
+type Judgement struct {
+	Err     *wire.Error
+	Outcome wire.Outcome
+	Refusal Refusal
+	Row     RowID
+	// Admit means: commit the new member and call Committed first. If that fails, call Failed and answer "pending".
+	Admit        bool
+	Auto         bool     // it was auto-approved
+	Challenge    [32]byte // for a "pending" answer
+	HasChallenge bool
+	Waits        bool  // Row is in the list, so keep the stream open
+	Evicted      RowID // the row that made room, if any; end its streams with FullError
+}
+
+func refuse(why Refusal, code wire.ErrorCode, hint, format string, args ...any) Judgement {
+	return Judgement{Refusal: why, Err: wire.NewError(code, fmt.Sprintf(format, args...), hint)}
+}
+
+// FullError is the answer to a join request that a full list refused or evicted.
+func FullError() *wire.Error {
+	return wire.NewError(wire.CodeWaitingListFull,
+		fmt.Sprintf("the waiting list is full with %d join requests", MaxRows),
+		"Approve this machine by key on the leader: pace-node --cluster-admit-learner=ID@KEY")
+}
+
+// Judge decides on a join request. entropy fills its argument with random bytes.
+func (l *List) Judge(now time.Time, r Request, f Facts, entropy func([]byte)) Judgement {
+	l.expire(now)
+	result := l.validate(&r, &f)
+	if result.Err == nil {
+		result = l.answer(now, &r, &f, entropy)
+	}
+	l.events[CountRequests]++
+	l.refused[result.Refusal]++
+	return result
+}
+
+// validate returns the first refusal that applies, or the zero value. The expensive signature check comes last.
+func (l *List) validate(r *Request, f *Facts) Judgement {
+	const (
+		upgrade       = "Upgrade this machine. It will then ask again."
+		resetIdentity = "Stop that machine's node and run there: pace-node --reset-identity"
+		fixAddress    = "Fix --advertise on that machine, and remove --discovery-loopback."
+	)
+	validText := func(text string, limit int) bool { return len(text) <= limit && wire.ValidText(text) }
+	key, reach := identity.PublicKey(r.Key), wire.ReachOf(r.Endpoint)
+
+	switch {
+	case r.Format < 1:
+		return refuse(RefusalFormat, wire.CodeRefusedByRule, upgrade,
+			"the machine did not say which data format it supports")
+	case r.Format < f.FormatInUse:
+		return refuse(RefusalFormat, wire.CodeNewerFormat, upgrade,
+			"this machine supports data formats up to %d, but the fleet uses %d", r.Format, f.FormatInUse)
+	case !wire.ValidID(r.ID):
+		return refuse(RefusalInvalid, wire.CodeMalformed, resetIdentity,
+			"the id %.80q must have 1 to 64 letters, digits, dots, underscores or hyphens", r.ID)
+	case len(r.Endpoint) > MaxEndpoint || !wire.ValidEndpoint(r.Endpoint):
+		return refuse(RefusalInvalid, wire.CodeMalformed, fixAddress,
+			"the address %.80q must be HOST:PORT, with at most %d bytes", r.Endpoint, MaxEndpoint)
+	case reach == wire.ReachNobody || reach == wire.ReachLoopback && !l.sameMachine(r):
+		return refuse(RefusalInvalid, wire.CodeRefusedByRule, fixAddress,
+			"the machine at %s advertises %.80q, which other machines cannot reach", r.Source, r.Endpoint)
+	case !validText(r.Name, MaxName):
+		return refuse(RefusalInvalid, wire.CodeRefusedByRule, "Fix --name on that machine.",
+			"the name %.80q has a control character or more than %d bytes", r.Name, MaxName)
+	case !validText(r.Platform, MaxPlatform) || !validText(r.Version, MaxVersion):
+		return refuse(RefusalInvalid, wire.CodeRefusedByRule, upgrade, "the platform or version is invalid")
+	case key.Check() != nil:
+		return refuse(RefusalInvalid, wire.CodeMalformed, resetIdentity, "%v", key.Check())
+	case key != r.SessionKey:
+		return refuse(RefusalSignature, wire.CodeKeyMismatch, "Connect with the key that is in the join request.", "")
+	case !f.Leads || f.Elsewhere || f.PendingAt != "":
+		return refuse(RefusalNotLeader, wire.CodeNotLeader, "Ask the leader.",
+			"%s", cmp.Or(f.PendingAt, f.LeaderEndpoint))
+	case !identity.Verify(key, r.Message(), r.Signature):
+		return refuse(RefusalSignature, wire.CodeBadSignature, "", "")
+	}
+	return Judgement{}
+}
+
+func (l *List) sameMachine(r *Request) bool { return l.cfg.LoopbackOK && r.Source.Unmap().IsLoopback() }
+
+// answer decides on a valid request. A machine that the fleet knows needs no row, so a full list cannot block it.
+func (l *List) answer(now time.Time, r *Request, f *Facts, entropy func([]byte)) Judgement {
+	id := RowID{r.ID, r.Key}
+	if f.Revoked != nil {
+		if _, revoked := f.Revoked(id.Key); revoked {
+			return Judgement{Row: id, Outcome: wire.OutcomeRevoked, Refusal: RefusalRevoked}
+		}
+	}
+	member := f.Holds != nil && f.Holds(id.ID, id.Key)
+	if !member && (f.PreApproved == nil || !f.PreApproved(id.ID, id.Key)) {
+		return l.enqueue(now, r, f, entropy)
+	}
+
+	if e := l.find(id); e != nil && !e.approved() {
+		l.decide(now, e, ApprovedManually)
+	}
+	result := Judgement{Row: id, Outcome: wire.OutcomeApproved, Admit: !member, HasChallenge: !member}
+	entropy(result.Challenge[:])
+	return result
+}
+
+// enqueue adds or updates the row of a request, and auto-approves it if allowed.
+func (l *List) enqueue(now time.Time, r *Request, f *Facts, entropy func([]byte)) Judgement {
+	result := Judgement{Row: RowID{r.ID, r.Key}, Outcome: wire.OutcomePending, Waits: true, HasChallenge: true}
+	e := l.find(result.Row)
+	switch {
+	case e == nil:
+		victim, refusal := l.findRoom(r)
+		if refusal.Err != nil {
+			return refusal
+		}
+		e = l.add(now, r) // before the eviction, so that a conflict with the victim is marked
+		if victim != nil {
+			result.Evicted = victim.RowID()
+			l.remove(func(other *entry) bool { return other == victim })
+			l.events[CountRequestsEvicted]++
+		}
+		l.update(now, e, r, f, entropy)
+	case e.Decision == RejectedByHand:
+		e.Attempts++
+		return Judgement{Row: result.Row, Outcome: wire.OutcomeRejected, Refusal: RefusalRejected}
+	case r.HasChallenge && r.Challenge == e.challenge: // A replayed request must not change the row.
+		l.update(now, e, r, f, entropy)
+	}
+
+	e.answered, result.Challenge = now, e.challenge
+	if l.autoApprove(now, e) {
+		result.Outcome, result.Admit, result.Auto = wire.OutcomeApproved, true, true
+	}
+	return result
+}
+
+// findRoom applies the limits to a new request. A full list evicts the newest row of the busiest source, if that has
+// at least two rows more. So no source loses its oldest row, and two sources never evict each other in turn.
+func (l *List) findRoom(r *Request) (victim *entry, refusal Judgement) {
+	rows := map[netip.Prefix]int{}
+	for _, e := range l.filter((*entry).waiting) {
+		rows[e.network]++
+		if victim == nil || rows[e.network] >= rows[victim.network] {
+			victim = e
+		}
+	}
+	source, limit := network(r.Source), defaultPerSource
+	if l.cfg.PerSource != nil {
+		limit = cmp.Or(l.cfg.PerSource(), limit)
+	}
+
+	switch {
+	case rows[source] >= limit && !l.sameMachine(r):
+		return nil, refuse(RefusalSource, wire.CodeSourceFull,
+			"Approve or reject them, or raise the limit on a voter: pacectl set enrollment.per-source=64",
+			"%d machines from %s are already waiting, which is the limit (enrollment.per-source)", limit, source)
+	case !l.Full():
+		return nil, Judgement{}
+	case rows[victim.network] < rows[source]+2:
+		return nil, Judgement{Refusal: RefusalListFull, Err: FullError()}
+	}
+	return victim, Judgement{}
+}
+
+// network returns what counts as one source: an IPv4 address, or an IPv6 /64.
+func network(a netip.Addr) netip.Prefix {
+	a = a.Unmap()
+	return netip.PrefixFrom(a, min(a.BitLen(), 64)).Masked()
+}
+
+func (l *List) add(now time.Time, r *Request) *entry {
+	e := &entry{Row: Row{ID: r.ID, Key: r.Key, Decision: Waiting}, first: now, network: network(r.Source)}
+	for _, other := range l.entries {
+		if other.ID == e.ID {
+			other.ConflictRow, e.ConflictRow = true, true
+		}
+		if other.Key == e.Key && other.Decision == RejectedByHand {
+			e.KeyRejected = true
+		}
+	}
+	l.entries = append(l.entries, e)
+	return e
+}
+
+// update copies a request into its row, and creates the next challenge.
+func (l *List) update(now time.Time, e *entry, r *Request, f *Facts, entropy func([]byte)) {
+	e.Name, e.Platform, e.Version, e.Format = r.Name, r.Platform, r.Version, r.Format
+	e.Endpoint, e.Source, e.heard = r.Endpoint, r.Source, now
+	e.Attempts++
+	claimed, err := netip.ParseAddrPort(r.Endpoint)
+	e.EndpointDiffers = err == nil && claimed.Addr().Unmap().WithZone("") != r.Source.Unmap().WithZone("")
+	l.markConflicts(e, f)
+	entropy(e.challenge[:])
+}
+
+// markConflicts records whether a member has the row's id or name.
+func (l *List) markConflicts(e *entry, f *Facts) {
+	taken := f.MemberID != nil && f.MemberID(e.ID)
+	if e.ConflictMember && !taken { // The former member's own join request no longer counts either.
+		e.ConflictRow = len(l.withID(e.ID)) > 1
+	}
+	e.ConflictMember = taken
+	e.NameOf, e.NameHeard = "", time.Time{}
+	if f.MemberNamed != nil && e.Name != "" {
+		if id, heard, ok := f.MemberNamed(e.Name); ok {
+			e.NameOf, e.NameHeard = id, heard
+		}
+	}
+}

@@ -1,0 +1,106 @@
+package formation
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"pace-node/internal/wire"
+)
+
+const (
+	// SRVService and SRVProto name the DNS records that list seeds.
+	SRVService = "pace"
+	SRVProto   = "tcp"
+
+	maxSRV      = 16
+	defaultPort = "6674"
+	maxDNSName  = 253
+	// maxDNSLabel also keeps an invite that was given as a seed out of the log and the status.
+	maxDNSLabel = 63
+)
+
+// ParseSeed parses HOST[:PORT], and returns HOST:PORT.
+func ParseSeed(text string) (string, error) {
+	host, port := splitEndpoint(text)
+	endpoint := host + ":" + port
+	label, _, _ := strings.Cut(host, ".")
+	_, portErr := strconv.ParseUint(port, 10, 16)
+	_, addressErr := netip.ParseAddrPort(host + ":1")
+
+	var problem string
+	switch {
+	case strings.ContainsAny(text, `/\?#`):
+		problem = "expected HOST[:PORT] with no scheme and no path"
+	case strings.ContainsAny(text, ",;"):
+		problem = "expected one HOST[:PORT]; lists use commas"
+	case host == "":
+		problem = "expected HOST[:PORT], but there is no host"
+	case strings.ContainsAny(host, ":[]") && addressErr != nil:
+		problem = "put an IPv6 address in brackets, such as [fd00::1]:6674"
+	case portErr != nil || port[0] == '0':
+		problem = "expected a port from 1 to 65535"
+	case len(host) > maxDNSName || len(label) > maxDNSLabel || !wire.ValidEndpoint(endpoint):
+		problem = "expected a host name or an IP address"
+	case wire.ReachOf(endpoint) == wire.ReachNobody:
+		problem = "expected the full address of one machine"
+	default:
+		return endpoint, nil
+	}
+	return "", fmt.Errorf("%s: %.80q", problem, text)
+}
+
+// splitEndpoint splits HOST[:PORT]. An IPv6 host keeps its brackets.
+func splitEndpoint(text string) (host, port string) {
+	if colon := strings.LastIndexByte(text, ':'); colon > strings.LastIndexByte(text, ']') {
+		return text[:colon], text[colon+1:]
+	}
+	return text, defaultPort
+}
+
+// sameEndpoint ignores case and the final dot of a host name.
+func sameEndpoint(a, b string) bool {
+	return strings.EqualFold(strings.Replace(a, ".:", ":", 1), strings.Replace(b, ".:", ":", 1))
+}
+
+// AtSource combines the port of an endpoint with the address that a proof came from, or returns "".
+// A machine on two networks announces one address, but may be reachable only at the other.
+func AtSource(endpoint string, from netip.Addr) string {
+	_, text := splitEndpoint(endpoint)
+	port, err := strconv.ParseUint(text, 10, 16)
+	if endpoint == "" || err != nil || !from.IsValid() {
+		return ""
+	}
+	return netip.AddrPortFrom(from.Unmap(), uint16(port)).String()
+}
+
+// SRVName returns the name to look up under a DNS suffix.
+func SRVName(suffix string) string { return "_" + SRVService + "._" + SRVProto + "." + suffix }
+
+// SRVRecord is a DNS SRV record.
+type SRVRecord struct {
+	Target                 string
+	Port, Priority, Weight uint16
+}
+
+// SRVEndpoints returns the best valid endpoints, by priority and then weight, and how many records it skipped.
+func SRVEndpoints(records []SRVRecord) (endpoints []string, skipped int) {
+	sorted := slices.SortedFunc(slices.Values(records), func(a, b SRVRecord) int {
+		return cmp.Or(cmp.Compare(a.Priority, b.Priority), cmp.Compare(b.Weight, a.Weight),
+			cmp.Compare(a.Target, b.Target), cmp.Compare(a.Port, b.Port))
+	})
+	for _, r := range sorted {
+		host := strings.TrimSuffix(r.Target, ".")
+		if !strings.Contains(host, ".") {
+			host = r.Target // A single label keeps its dot, or the resolver would apply the search list.
+		}
+		endpoint, err := ParseSeed(fmt.Sprintf("%s:%d", host, r.Port))
+		if err == nil && host != "." && len(endpoints) < maxSRV {
+			endpoints = append(endpoints, endpoint)
+		}
+	}
+	return endpoints, len(records) - len(endpoints)
+}

@@ -1,0 +1,133 @@
+package formation
+
+import (
+	"cmp"
+	"net/netip"
+
+	"pace-node/internal/discovery"
+	"pace-node/internal/identity"
+	"pace-node/internal/wire"
+)
+
+// EarliestCreated is the first plausible creation time. An earlier one counts as the newest.
+const EarliestCreated = discovery.EarliestCreated
+
+// Fleet is a proven summary of a fleet. The speaker is the machine that signed it.
+type Fleet struct {
+	Cluster string
+	Created uint64 // Unix seconds, as claimed
+	State   wire.SummaryState
+	Leader  wire.Leader // zero while pending
+	Pointer wire.Leader // while pending: the leader that the speaker asked
+
+	Speaker         string
+	SpeakerKey      identity.PublicKey
+	SpeakerEndpoint string
+
+	Origin   Origin
+	From     netip.AddrPort // the source of the proof; may be invalid
+	Evidence Evidence
+
+	dialed string // the endpoint that it was fetched from; empty for a beacon
+}
+
+// FleetOf converts a summary that key has signed.
+func FleetOf(s *wire.Summary, key identity.PublicKey, origin Origin, from netip.AddrPort) Fleet {
+	return Fleet{Cluster: s.Cluster, Created: s.Created, State: s.State, Leader: s.Leader, Pointer: s.Pointer,
+		Speaker: s.Node, SpeakerKey: key, SpeakerEndpoint: s.OwnEndpoint, Origin: origin, From: from}
+}
+
+func (f *Fleet) fromLeader() bool { return names(f.Leader, f.Speaker, f.SpeakerKey) }
+
+// names reports whether l refers to the given machine: by key if l has one, or else by id.
+func names(l wire.Leader, id string, key identity.PublicKey) bool {
+	if l.HasKey {
+		return l.Key == key
+	}
+	return l.ID != "" && l.ID == id
+}
+
+// Evidence is a sign that another fleet has split off from this one.
+type Evidence uint8
+
+// Kinds of evidence, weakest first.
+const (
+	NoSplit            Evidence = iota
+	SplitByHand                 // the speaker is a learner here, or this machine once asked that fleet; only reported
+	SplitHealsByItself          // the speaker has the id and key of a voter of this fleet
+)
+
+// Outcome is what a machine does when it meets a fleet.
+type Outcome uint8
+
+// Outcomes.
+const (
+	Stay            Outcome = iota
+	Yield                   // ask to join it
+	TieBreakYield           // ask to join it, because it wins the tie-break
+	FollowPointer           // contact the fleet that the speaker asked
+	ForeignFleet            // warn, because neither yields
+	PinnedElsewhere         // warn, because the pin forbids the join
+)
+
+func (o Outcome) yields() bool { return o == Yield || o == TieBreakYield }
+
+type encounter struct{ own, seen wire.SummaryState }
+
+// encounters says who yields to whom. For all other pairs, the machine stays.
+var encounters = map[encounter]Outcome{
+	{wire.StateSolitary, wire.StateEstablished}:    Yield,
+	{wire.StateSolitary, wire.StateSolitary}:       TieBreakYield,
+	{wire.StateSolitary, wire.StatePending}:        FollowPointer,
+	{wire.StateEstablished, wire.StateEstablished}: ForeignFleet,
+}
+
+// Classify decides what a machine does about a proven fleet.
+func Classify(own Own, seen Fleet, evidence Evidence, pin *Pin) Outcome {
+	outcome := encounters[encounter{own.State(), seen.State}]
+	if outcome == ForeignFleet && evidence == SplitHealsByItself {
+		outcome = TieBreakYield
+	}
+	switch {
+	case seen.Cluster == own.Cluster,
+		outcome == FollowPointer && names(seen.Pointer, own.NodeID, own.Key),
+		outcome == TieBreakYield && !winsTieBreak(own, seen, pin):
+		return Stay
+	case outcome.yields() && !pin.Admits(seen.Cluster, seen.SpeakerKey):
+		return PinnedElsewhere
+	}
+	return outcome
+}
+
+// winsTieBreak reports whether seen wins against own. An administrator's choice wins regardless of age.
+func winsTieBreak(own Own, seen Fleet, pin *Pin) bool {
+	pinned := pin != nil && pin.Admits(seen.Cluster, seen.SpeakerKey)
+	seeded := seen.State == wire.StateSolitary && (seen.Origin == OriginSeed || seen.Origin == OriginSRV)
+	return pinned || seeded || TieBreakYields(own.Created, own.Cluster, seen.Created, seen.Cluster)
+}
+
+// TieBreakYields reports whether the own fleet is the newer one. Of two different fleets, exactly one is.
+func TieBreakYields(ownCreated uint64, ownID string, seenCreated uint64, seenID string) bool {
+	return discovery.CompareAge(ownCreated, ownID, seenCreated, seenID) > 0
+}
+
+// rank orders fleets, best first.
+func rank(a, b Fleet) int {
+	return cmp.Or(
+		prefer(a.State != wire.StatePending, b.State != wire.StatePending),
+		cmp.Compare(a.Origin, b.Origin),
+		prefer(a.State == wire.StateEstablished, b.State == wire.StateEstablished),
+		discovery.CompareAge(a.Created, a.Cluster, b.Created, b.Cluster),
+	)
+}
+
+// prefer orders true before false.
+func prefer(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return -1
+	}
+	return 1
+}

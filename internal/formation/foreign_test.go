@@ -1,0 +1,67 @@
+package formation
+
+import (
+	"testing"
+	"time"
+
+	"pace-node/internal/wire"
+)
+
+func withEvidence(n int, evidence Evidence) Fleet {
+	f := established(n)
+	f.Evidence = evidence
+	return f
+}
+
+func TestOnlyAVotersKeyCausesAMerge(t *testing.T) {
+	split, election := withEvidence(2, SplitHealsByItself), withEvidence(2, SplitHealsByItself)
+	election.Leader = wire.Leader{}
+	for name, c := range map[string]struct {
+		seen   Fleet
+		pin    *Pin
+		why    Why
+		merges bool
+	}{
+		"no evidence":      {established(2), nil, WhyNeitherYields, false},
+		"asked before":     {established(1), nil, WhySplitByHand, false},
+		"learner's key":    {withEvidence(2, SplitByHand), nil, WhySplitByHand, false},
+		"voter's key":      {split, nil, WhySplitYields, true},
+		"newer fleet":      {withEvidence(9, SplitHealsByItself), nil, WhySplitStays, false},
+		"no leader":        {election, nil, WhySplitYields, false},
+		"pinned here":      {split, pinOf(self, self), WhyPinnedFleet, false},
+		"own key unpinned": {split, pinOf(2, 2), WhySplitYields, false},
+		"pinned to newer":  {withEvidence(9, SplitHealsByItself), pinOf(9, 9, self), WhySplitYields, true},
+	} {
+		d := newDriver(t, Config{Own: ownOf(self, Voter), Pin: c.pin, RevokedIn: []string{fleetID(1)}})
+		_, merges := d.beacon(c.seen).Split(start)
+		equal(t, name+": merges", merges, c.merges)
+		equal(t, name+": warning", d.wait(warningLife - 1).warnings[c.seen.Cluster].Why, c.why)
+		d.wait(1).expect("")
+		equal(t, name+": cleared", len(d.warnings) == 0 && d.ForeignClear(d.clock), true)
+	}
+}
+
+func TestEvidenceSurvivesOtherSpeakersUntilItIsStale(t *testing.T) {
+	d := newDriver(t, Config{Own: ownOf(self, Voter)})
+	for n := 10; n < 40; n++ {
+		d.beacon(established(n))
+	}
+	d.beacon(withEvidence(3, SplitHealsByItself), withEvidence(2, SplitHealsByItself))
+	d.wait(time.Minute).beacon(member(7, 2, 2))
+	survivor, _ := d.Split(d.clock)
+	equal(t, "witness", survivor.WitnessKey, keyOf(2))
+	_, merges := d.Split(start.Add(proofLife))
+	equal(t, "merges later", merges, false)
+}
+
+func TestMergedMachineBacksOffAndDoesNotReturn(t *testing.T) {
+	d := newDriver(t, Config{Own: ownOf(self, Voter)}).beacon(withEvidence(2, SplitHealsByItself))
+	d.step(Event{Kind: EvTrigger, Trigger: DissolvedInto, Target: d.targetOf(established(2))})
+	d.expect("dissolved-into, ask m2")
+	equal(t, "warnings", len(d.warnings), 0)
+	for range 7 {
+		d.wait(time.Minute).step(Event{Kind: EvAskEnded, Full: true})
+	}
+	equal(t, "waits long for room", d.untilNext() >= 30*time.Second, true)
+	d.wait(AbandonAfter).beacon(member(7, self, 7)).wait(time.Minute).asks("")
+}
