@@ -10,15 +10,16 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestRedact(t *testing.T) {
+	public := "-----BEGIN CERTIFICATE-----\nA\n-----END CERTIFICATE-----"
 	block := "-----BEGIN EC PRIVATE KEY-----\nSECRET\n-----END EC PRIVATE KEY-----"
 	for in, want := range map[string]string{
-		"before\n" + block + "\nafter":                              "before\n" + withheld + "\nafter",
-		block + block:                                               withheld + withheld,
-		"x -----BEGIN PRIVATE KEY-----\nSECRET":                     "x " + withheld,
-		"SECRET\n-----END PRIVATE KEY-----\nafter":                  withheld + "\nafter",
-		"no key here":                                               "no key here",
-		"-----BEGIN CERTIFICATE-----\nA\n-----END CERTIFICATE-----": "-----BEGIN CERTIFICATE-----\nA\n-----END CERTIFICATE-----",
-		"the word PRIVATE KEY----- alone":                           "the word PRIVATE KEY----- alone",
+		"before\n" + block + "\nafter":             "before\n" + withheld + "\nafter",
+		block + block:                              withheld + withheld,
+		"x -----BEGIN PRIVATE KEY-----\nSECRET":    "x " + withheld,
+		"SECRET\n-----END PRIVATE KEY-----\nafter": withheld + "\nafter",
+		"no key here":                              "no key here",
+		public:                                     public,
+		"the word PRIVATE KEY----- alone":          "the word PRIVATE KEY----- alone",
 	} {
 		if got := Redact(in); got != want {
 			t.Errorf("%q: %q, want %q", in, got, want)

@@ -52,7 +52,8 @@ func TestRun(t *testing.T) {
 			if r.Exit != nil {
 				exit = r.Exit.Error()
 			}
-			if err != nil || r.End != c.end || exit != c.exit || string(r.Stdout) != c.out || string(r.Stderr) != c.errs {
+			if err != nil || r.End != c.end || exit != c.exit ||
+				string(r.Stdout) != c.out || string(r.Stderr) != c.errs {
 				t.Errorf("%v: end %d, exit %q, stdout %q, stderr %q", err, r.End, exit, r.Stdout, r.Stderr)
 			}
 		})

@@ -1,0 +1,81 @@
+package provision
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func reasonOf(err error) string {
+	if failure, ok := errors.AsType[*helperError](err); ok {
+		return failure.reason
+	}
+	return ""
+}
+
+func TestParseAnswer(t *testing.T) {
+	for _, c := range []struct{ text, reason string }{
+		{goodAnswer, ""},
+		{"\ufeff" + goodAnswer, ""},
+		{"\xff\xfe{\x00}\x00", reasonOutput},
+		{" \n" + goodAnswer + "\n\n", ""},
+		{`{"configuration":{"a":"b"},"unknown":[1,2,{}],"certificate":null,"ssldir":"/anything"}`, ""},
+		{`{"defer":true}`, ""},
+		{`{"configuration":{"a":"` + "p\xe4ss" + `"}}`, reasonOutput},
+		{`{"shutdown":true,"msg":"x"}`, ""},
+		{``, reasonOutput},
+		{" \n\t", reasonOutput},
+		{"connecting...\n" + goodAnswer, reasonOutput},
+		{"password=SECRET", reasonOutput},
+		{`{"key":"SECRET",}`, reasonOutput},
+		{goodAnswer + goodAnswer, reasonOutput},
+		{goodAnswer + "\n" + `{"a"`, reasonOutput},
+		{goodAnswer + "done", reasonOutput},
+		{`{"configuration":`, reasonOutput},
+		{"\x00\xff", reasonOutput},
+		{`[]`, reasonInvalid},
+		{`null`, reasonInvalid},
+		{`"text"`, reasonInvalid},
+		{`{}`, reasonInvalid},
+		{`{"configuration":{}}`, reasonInvalid},
+		{`{"configuration":null}`, reasonInvalid},
+		{`{"defer":false}`, reasonInvalid},
+		{`{"configuration":{"a":1}}`, reasonInvalid},
+		{`{"configuration":{"a":null}}`, reasonInvalid},
+		{`{"configuration":["a"]}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"defer":"yes"}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"shutdown":1}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"msg":{}}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"certificate":7}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"ca":7}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"key":["SECRET"]}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"ssldir":7}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"upgrade":"2.0; reboot"}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"action_policies":{"a":{}}}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"opa_policies":"x"}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"server_claims":"x"}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"pace":7}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"pace":{"retry_after":"soon"}}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"pace":{"retry_after":-1}}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"pace":{"files":{"a":"b"}}}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"pace":{"files":{"a":{"text":"b","mode":420}}}}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"pace":{"files":{"a":{"mode":"0644"}}}}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"pace":{"retry_after":90,"files":{"a":{"text":"b","mode":"0640"}}}}`, ""},
+	} {
+		_, err := parseAnswer([]byte(c.text))
+		if reasonOf(err) != c.reason || strings.Contains(fmt.Sprint(err), "SECRET") {
+			t.Errorf("%q: got %v, want reason %q", c.text, err, c.reason)
+		}
+	}
+}
+
+func FuzzParseAnswer(f *testing.F) {
+	f.Add([]byte(goodAnswer))
+	f.Add([]byte(`{"defer":true,"server_claims":{},"pace":{"retry_after":1e99,"files":{"a":{"text":"b"}}}}`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		if a, err := parseAnswer(text); err == nil && (a.retryAfter() < 0 || len(encode(a.body())) == 0) {
+			t.Errorf("unusable answer %+v", a)
+		}
+	})
+}

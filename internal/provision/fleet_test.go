@@ -1,0 +1,199 @@
+package provision
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	"pace-node/internal/fleet"
+	"pace-node/internal/identity"
+	"pace-node/internal/wire"
+)
+
+const goodAnswer = `{"configuration":{"password":"SECRET"}}`
+
+// testFleet is a Service on the voter "leader", with learners in memory. It implements Node and Agent.
+type testFleet struct {
+	*Service
+	t           *testing.T
+	endTerm     func()
+	failCommits atomic.Bool
+
+	mu       sync.Mutex
+	state    *fleet.State
+	machines map[string]*machine
+}
+
+type machine struct {
+	digest     string
+	configured int
+	faults     map[string]error // by step, or "query"
+}
+
+// errHang is the fault of never answering.
+var errHang = errors.New("hang")
+
+func simulate(t *testing.T, o config.ProvisionConfig, test func(*testing.T, *testFleet)) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &testFleet{t: t, state: fleet.New(), machines: map[string]*machine{}, endTerm: func() {}}
+		log := slog.New(slog.DiscardHandler)
+		o.Workers = 1
+		f.Service = must(New(Config{
+			Node: f, Agent: f, Options: o, Board: api.NewBoard(log), Metrics: api.NewMetrics(nil, log), Logger: log,
+			Point: func(string) {},
+		}))
+		f.cfg.Metrics.SetSource(f.Measure)
+		f.apply(fleet.Found("fleet", 1, fleet.Member{ID: "leader", Key: keyOf("leader")}))
+		go f.Run(t.Context())
+		f.elect()
+		test(t, f)
+	})
+}
+
+func keyOf(id string) identity.PublicKey {
+	return identity.NewPrivateKey(sha256.Sum256([]byte(id))).Public()
+}
+
+func (f *testFleet) ID() string               { return "leader" }
+func (f *testFleet) LeaderID() string         { return "leader" }
+func (f *testFleet) Connected(string) bool    { return true }
+func (f *testFleet) Describe() api.View       { return api.View{Mode: "voter", Leads: true} }
+func (f *testFleet) NotLeader(h string) error { return errors.New(h) }
+func (f *testFleet) Status() wire.QueryAnswer { return wire.QueryAnswer{} }
+func (f *testFleet) Query() wire.QueryAnswer  { return wire.QueryAnswer{} }
+
+func (f *testFleet) Work(context.Context, identity.PublicKey, wire.WorkRequest) (wire.WorkAnswer, error) {
+	panic("the leader wants no provisioning")
+}
+
+func (f *testFleet) View() *fleet.View {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.state.View()
+}
+
+func (f *testFleet) Propose(_ context.Context, c fleet.Command) error {
+	if f.failCommits.Load() {
+		return errors.New("no majority")
+	}
+	defer f.Changed()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if result := must(f.state.Apply(c.Encode())); result.Err != "" {
+		return errors.New(result.Err)
+	}
+	return nil
+}
+
+func (f *testFleet) Call(ctx context.Context, id string, _ wire.Verb, payload []byte) ([]byte, error) {
+	w := wire.WorkRequest{Step: "query"}
+	_ = json.Unmarshal(payload, &w)
+	answer, err := f.serve(id, w)
+	if errors.Is(err, errHang) {
+		<-ctx.Done()
+	}
+	return encode(answer), err
+}
+
+func (f *testFleet) serve(id string, w wire.WorkRequest) (any, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	m := f.machines[id]
+	switch {
+	case m.faults[w.Step] != nil:
+		return nil, m.faults[w.Step]
+	case w.Step == "query":
+		return wire.QueryAnswer{Wants: m.digest == "", ConfigDigest: m.digest, BootID: strings.Repeat("0", 32)}, nil
+	case w.Step == wire.StepConfigure && !must(wire.DecodeDocument[wire.ConfigureBody](w.Body)).DryRun:
+		m.configured++
+		m.digest = fmt.Sprintf("%x", sha256.Sum256(w.Body))
+	}
+	return wire.WorkAnswer{OK: true, Body: encode(wire.ConfigureAnswer{Digest: m.digest})}, nil
+}
+
+// elect ends the current term, and starts the next.
+func (f *testFleet) elect() {
+	f.endTerm()
+	synctest.Wait()
+	var term context.Context
+	term, f.endTerm = context.WithCancel(f.t.Context())
+	f.failCommits.Store(false)
+	go f.Lead(term)
+	synctest.Wait()
+}
+
+func (f *testFleet) apply(c fleet.Command) { equal(f.t, f.Propose(f.t.Context(), c), nil) }
+
+func (f *testFleet) join(id string) {
+	f.mu.Lock()
+	f.machines[id] = &machine{}
+	f.mu.Unlock()
+	f.apply(fleet.AdmitLearner(id, keyOf(id), "", "", "", wire.Endpoints{}, 1, "", 1, false))
+}
+
+// fail replaces a machine's faults with one.
+func (f *testFleet) fail(id, step string, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.machines[id].faults = map[string]error{step: err}
+}
+
+func (f *testFleet) announce(id string) {
+	f.Announced(id, wire.Announce{Agent: wire.QueryAnswer{Wants: true, Component: wire.ComponentProvision}})
+	synctest.Wait()
+}
+
+func (f *testFleet) do(op, id string) (json.RawMessage, error) {
+	synctest.Wait()
+	return f.Queue(f.t.Context(), wire.QueueRequest{Op: op, ID: id, Reason: "lunch"}, keyOf("leader").String(), true)
+}
+
+// expect checks a machine's state, and how often it was configured.
+func (f *testFleet) expect(id, state string, configured int) api.QueueEntry {
+	f.t.Helper()
+	entry := must(wire.DecodeDocument[api.QueueShow](must(f.do("show", id)))).Entry
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if got := f.machines[id].configured; entry.State != state || got != configured {
+		f.t.Fatalf("got %+v, configured %d times; want %s, %d times", entry, got, state, configured)
+	}
+	return entry
+}
+
+// metrics checks lines of /metrics, given without their common prefix.
+func (f *testFleet) metrics(lines ...string) {
+	f.t.Helper()
+	synctest.Wait()
+	out := httptest.NewRecorder()
+	f.cfg.Metrics.Handler().ServeHTTP(out, httptest.NewRequest("GET", "/", nil))
+	for _, line := range lines {
+		if !strings.Contains(out.Body.String(), "\npace_provision_"+line+"\n") {
+			f.t.Errorf("the metrics lack %s", line)
+		}
+	}
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func equal[T comparable](t *testing.T, got, want T) {
+	t.Helper()
+	if got != want {
+		t.Fatalf("got %v, want %v", got, want)
+	}
+}

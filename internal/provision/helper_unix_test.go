@@ -1,0 +1,60 @@
+//go:build unix
+
+package provision
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"pace-node/internal/config"
+	"pace-node/internal/wire"
+)
+
+func script(t *testing.T, text string) config.ProvisionConfig {
+	path := filepath.Join(t.TempDir(), "helper")
+	equal(t, os.WriteFile(path, []byte(text), 0o700), nil)
+	return config.ProvisionConfig{Helper: path}
+}
+
+func TestHelperFailures(t *testing.T) {
+	const sh, good = "#!/bin/sh\n", "echo '" + goodAnswer + "'"
+	for _, c := range []struct{ script, state, reason, cause string }{
+		{sh + good + "; echo SECRET >&2; exit 3", "backing off", reasonExit, "code 3"},
+		{sh + "yes SECRET", "backing off", reasonOutput, "1 MiB"},
+		{sh + "echo SECRET", "backing off", reasonOutput, "JSON"},
+		{sh + "echo {}; echo SECRET >&2", "parked", reasonInvalid, "configuration"},
+		{"#!/bin/sh\r\n" + good, "backing off", reasonStart, "CRLF"},
+		{"#!/usr/bin/env sh\r\n" + good, "backing off", reasonExit, "CRLF"},
+		{"#!/missing\n", "backing off", reasonStart, "/missing"},
+		{byteOrderMark + sh + good, "backing off", reasonStart, "byte order mark"},
+		{good, "backing off", reasonStart, "#!"},
+	} {
+		simulate(t, script(t, c.script), func(t *testing.T, f *testFleet) {
+			f.join("a")
+			f.announce("a")
+			got := f.expect("a", c.state, 0).LastError
+			if !strings.Contains(got, c.cause) || strings.Contains(got, "SECRET") {
+				t.Errorf("%q: %s", c.script, got)
+			}
+			f.metrics(`helper_errors_total{reason="`+c.reason+`"} 1`, `errors_total{stage="helper"} 1`)
+		})
+	}
+}
+
+func TestHelperTimeout(t *testing.T) {
+	_, err := helper{argv: []string{"sleep", "600"}, timeout: time.Millisecond}.run(t.Context(), nil)
+	equal(t, reasonOf(err), reasonTimeout)
+}
+
+func TestOnlyTheLocalAdministratorSeesStderr(t *testing.T) {
+	simulate(t, script(t, "#!/bin/sh\necho SECRET >&2"), func(t *testing.T, f *testFleet) {
+		f.join("a")
+		for _, local := range []bool{true, false} {
+			_, err := f.Queue(t.Context(), wire.QueueRequest{Op: "run-helper", ID: "a"}, "", local)
+			equal(t, strings.Contains(err.Error(), "SECRET"), local)
+		}
+	})
+}

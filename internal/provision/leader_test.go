@@ -1,0 +1,224 @@
+package provision
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	"pace-node/internal/fleet"
+	"pace-node/internal/wire"
+)
+
+var withDefault = config.ProvisionConfig{Default: goodAnswer}
+
+func TestEventsAndRoundsCountApart(t *testing.T) {
+	simulate(t, withDefault, func(t *testing.T, f *testFleet) {
+		f.join("a")
+		f.join("b")
+		f.announce("a")
+		f.announce("a")
+		f.Announced("b", wire.Announce{Agent: wire.QueryAnswer{Wants: true, Component: "other"}})
+		f.expect("a", "confirmed", 1)
+		f.expect("b", "none", 0)
+		f.metrics("waiting_nodes 1", `refused_total{reason="duplicate"} 1`)
+		time.Sleep(3 * time.Minute)
+		f.metrics("event_discovered_total 1", "discovered_total 1", "provisioned_total 2", "waiting_nodes 0",
+			"discover_cycles_total 4", "duration_seconds_count 2")
+
+		f.announce("a") // The probe finds that this is out of date.
+		f.expect("a", "confirmed", 1)
+	})
+}
+
+func TestSilentMachinesDelayNoOthers(t *testing.T) {
+	simulate(t, withDefault, func(t *testing.T, f *testFleet) {
+		for i := range 200 {
+			id := fmt.Sprint("dead", i)
+			f.join(id)
+			f.fail(id, "query", errHang)
+			f.announce(id)
+		}
+		f.metrics("busy_workers 0")
+		f.join("event")
+		f.join("round")
+		f.announce("event")
+		time.Sleep(time.Second)
+		f.expect("event", "confirmed", 1)
+		time.Sleep(time.Minute)
+		f.expect("round", "confirmed", 1)
+	})
+}
+
+func TestFailedRequests(t *testing.T) {
+	for _, c := range []struct {
+		step  string
+		err   error
+		state string
+	}{
+		{"query", ErrUnreachable, "backing off"},
+		{"query", wire.NewError(wire.CodeRosterNotApplied, "", ""), "waiting"},
+		{"inventory", errHang, "running"},
+		{"configure", errHang, "running"},
+		{"configure", wire.NewError(wire.CodeLeaseRefused, "", ""), "waiting"},
+		{"configure", wire.NewError(wire.CodeRefusedByRule, "", ""), "parked"},
+	} {
+		simulate(t, withDefault, func(t *testing.T, f *testFleet) {
+			f.join("a")
+			f.fail("a", c.step, c.err)
+			f.announce("a")
+			time.Sleep(9 * time.Second)
+			f.expect("a", c.state, 0)
+			f.fail("a", "", nil)
+			time.Sleep(40 * time.Second)
+			if c.state == "parked" {
+				f.elect()
+				f.expect("a", "parked", 0)
+				equal(t, f.cfg.Board.Raised(failingCheck), true)
+				must(f.do("reprovision", "a"))
+			}
+			f.expect("a", "confirmed", 1)
+			equal(t, f.cfg.Board.Raised(failingCheck), false)
+		})
+	}
+}
+
+func TestEndOfTermEmptiesTheQueue(t *testing.T) {
+	simulate(t, withDefault, func(t *testing.T, f *testFleet) {
+		f.join("a")
+		f.join("b")
+		f.fail("a", "inventory", errHang)
+		f.announce("a")
+		f.announce("b")
+		f.metrics("busy_workers 1", "work_queue_entries 1", "waiting_nodes 2", "paused 0")
+		f.endTerm()
+		time.Sleep(time.Hour)
+		f.metrics("busy_workers 0", "waiting_nodes 0", "paused 1", "discover_cycles_total 1")
+		f.expect("a", "none", 0)
+		f.expect("b", "none", 0)
+	})
+}
+
+func TestUncommittedResultIsNotLost(t *testing.T) {
+	simulate(t, withDefault, func(t *testing.T, f *testFleet) {
+		f.join("a")
+		f.join("b")
+		f.failCommits.Store(true)
+		f.announce("a")
+		f.expect("a", "running", 1)
+		f.failCommits.Store(false)
+		time.Sleep(time.Second)
+		f.expect("a", "confirmed", 1)
+
+		f.failCommits.Store(true)
+		f.announce("b")
+		f.elect()
+		f.expect("a", "confirmed", 1)
+		f.expect("b", "confirmed", 2)
+	})
+}
+
+func TestOperatorRequestOutlivesTheLeader(t *testing.T) {
+	simulate(t, withDefault, func(t *testing.T, f *testFleet) {
+		f.join("a")
+		f.announce("a")
+		f.fail("a", "inventory", errHang)
+		must(f.do("reprovision", "a"))
+		equal(t, f.expect("a", "running", 1).Stage, "inventory")
+		f.fail("a", "", nil)
+		f.elect()
+		f.expect("a", "confirmed", 2)
+	})
+}
+
+func TestDeferralOutlivesTheLeader(t *testing.T) {
+	o := config.ProvisionConfig{Default: `{"defer":true,"shutdown":true,"pace":{"retry_after":"15m"}}`}
+	simulate(t, o, func(t *testing.T, f *testFleet) {
+		f.join("a")
+		f.announce("a")
+		time.Sleep(14*time.Minute + 30*time.Second)
+		f.elect()
+		equal(t, f.expect("a", "deferred", 0).Attempt, 1)
+		time.Sleep(30 * time.Second)
+		equal(t, f.expect("a", "deferred", 0).Attempt, 2)
+	})
+}
+
+func TestShutdown(t *testing.T) {
+	simulate(t, config.ProvisionConfig{Default: `{"shutdown":true}`}, func(t *testing.T, f *testFleet) {
+		f.join("a")
+		f.announce("a")
+		f.metrics("shutdowns_total 1", `rpc_seconds_count{rpc="shutdown"} 1`, "provisioned_total 0")
+	})
+}
+
+func TestPause(t *testing.T) {
+	simulate(t, withDefault, func(t *testing.T, f *testFleet) {
+		for _, id := range []string{"busy", "queued", "late"} {
+			f.join(id)
+		}
+		f.fail("busy", "inventory", errHang)
+		f.announce("busy")
+		f.announce("queued")
+		must(f.do("pause", ""))
+		f.announce("late")
+		f.fail("busy", "", nil)
+		time.Sleep(time.Hour)
+		f.metrics("paused 1", "discover_cycles_total 1", `refused_total{reason="paused"} 1`, "provisioned_total 0")
+		equal(t, must(wire.DecodeDocument[api.QueueList](must(f.do("list", "")))).By.Reason, "lunch")
+		must(f.do("resume", ""))
+		f.metrics("paused 0", "provisioned_total 3")
+	})
+}
+
+func TestLeaderWithoutItsHelperWarnsAndRecovers(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "default")
+	equal(t, os.WriteFile(file, []byte(byteOrderMark+goodAnswer), 0o600), nil)
+	simulate(t, config.ProvisionConfig{Default: file}, func(t *testing.T, f *testFleet) {
+		equal(t, os.Rename(file, file+"2"), nil)
+		f.join("a")
+		f.elect()
+		f.expect("a", "none", 0)
+		equal(t, f.cfg.Board.Raised("provisioning-paused"), true)
+		equal(t, f.cfg.Board.Raised("provisioning-helper-missing"), true)
+		equal(t, os.Rename(file+"2", file), nil)
+		time.Sleep(time.Minute)
+		f.expect("a", "confirmed", 1)
+		equal(t, len(f.cfg.Board.List()), 0)
+	})
+}
+
+func TestRemovedMachineIsNotConfigured(t *testing.T) {
+	simulate(t, withDefault, func(t *testing.T, f *testFleet) {
+		for _, id := range []string{"running", "waiting"} {
+			f.join(id)
+			f.fail("running", "inventory", errHang)
+			f.announce(id)
+		}
+		f.apply(fleet.Forget("running", "", 1))
+		f.apply(fleet.Forget("waiting", "", 1))
+		f.metrics("waiting_nodes 0")
+		time.Sleep(time.Hour)
+		f.metrics(`rpc_seconds_count{rpc="inventory"} 1`)
+	})
+}
+
+func TestDryRunWithholdsValues(t *testing.T) {
+	o := config.ProvisionConfig{Default: `{"configuration":{"a":"SECRET"},"key":"SECRET","ca":"SECRET",
+		"certificate":"SECRET","action_policies":{"a":"SECRET"},"opa_policies":{"a":"SECRET"},"unknown":"SECRET",
+		"server_claims":{"a":"SECRET"},"pace":{"files":{"motd":{"text":"SECRET"}}}}`}
+	simulate(t, o, func(t *testing.T, f *testFleet) {
+		f.join("a")
+		out := string(must(f.do("run-helper", "a")))
+		for _, want := range []string{`"identity":"a","csr":null`, `"inventory":"{`, `"labels":{}`, `"motd"`} {
+			if !strings.Contains(out, want) || strings.Contains(out, "SECRET") {
+				t.Errorf("want %s and no secret in %s", want, out)
+			}
+		}
+		f.expect("a", "none", 0)
+	})
+}

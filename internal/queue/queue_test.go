@@ -1,0 +1,213 @@
+package queue
+
+import (
+	"testing"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/wire"
+)
+
+var (
+	success     = Result{Outcome: Provisioned, Digest: "d", BootID: "first"}
+	transient   = Result{Outcome: Error, Error: "e", BootID: "first"}
+	unreachable = Result{Outcome: Error, Error: "e", BootID: "first", Unreachable: true}
+	permanent   = Result{Outcome: Error, Error: "e", BootID: "first", Permanent: true}
+)
+
+// fixture is a queue with room for two machines, and a clock.
+type fixture struct {
+	*Queue
+	t   *testing.T
+	now time.Time
+}
+
+func setup(t *testing.T) *fixture {
+	now := time.Unix(1e9, 0)
+	cfg := Config{Interval: time.Minute, Capacity: 2, Random: func() float64 { return 0.5 }}
+	return &fixture{New(now, cfg, fleet.New().View()), t, now}
+}
+
+func equal[T comparable](t *testing.T, got, want T) {
+	t.Helper()
+	if got != want {
+		t.Fatalf("got %v, want %v", got, want)
+	}
+}
+
+func (f *fixture) add(id string, source Source, want Verdict) {
+	f.t.Helper()
+	equal(f.t, f.Add(f.now, Request{ID: id, Source: source}), want)
+}
+
+func (f *fixture) start(id string) Job {
+	f.t.Helper()
+	job, _ := f.Take()
+	equal(f.t, job.ID, id)
+	equal(f.t, f.Start(f.now, job), Accepted)
+	return job
+}
+
+func (f *fixture) run(id string, r Result) Outcome {
+	f.t.Helper()
+	f.add(id, SourceDiscovery, Accepted)
+	return f.Finish(f.now, f.start(id), r)
+}
+
+// awaitRetry advances the clock until one machine is due, and returns the wait.
+func (f *fixture) awaitRetry() time.Duration {
+	f.t.Helper()
+	at, _ := f.NextDue()
+	wait := at.Sub(f.now)
+	f.now = at
+	equal(f.t, len(f.Due(at.Add(-1))), 0)
+	equal(f.t, len(f.Due(at)), 1)
+	return wait
+}
+
+func TestAdmissionAfterARun(t *testing.T) {
+	reboot, operator := Request{Source: SourceEvent, BootID: "second"}, Request{Source: SourceOperator}
+	for name, c := range map[string]struct {
+		result  Result
+		after   time.Duration
+		request Request
+		want    Verdict
+	}{
+		"held":                   {success, Hold - 1, Request{BootID: "first"}, Duplicate},
+		"hold ended":             {success, Hold, Request{}, Accepted},
+		"held, old request":      {success, 0, Request{Age: time.Minute}, Accepted},
+		"held, reboot":           {success, 0, reboot, Accepted},
+		"held, operator":         {success, 0, operator, Accepted},
+		"shut down, reboot":      {Result{Outcome: ShutDown, BootID: "first"}, 0, reboot, Duplicate},
+		"upgraded":               {Result{Outcome: Upgraded}, 0, Request{}, Accepted},
+		"deferred":               {Result{Outcome: Deferred, RetryAfter: time.Hour}, time.Hour - 1, reboot, NotDue},
+		"deferred for years":     {Result{Outcome: Deferred, RetryAfter: 1 << 60}, MaxRetryAfter, reboot, Accepted},
+		"backing off, reboot":    {transient, 0, reboot, NotDue},
+		"backing off, operator":  {transient, 0, operator, Accepted},
+		"unreachable":            {unreachable, 0, Request{}, NotDue},
+		"unreachable, reconnect": {unreachable, 0, Request{Source: SourceEvent}, Accepted},
+		"parked":                 {permanent, MaxRetryAfter, Request{Source: SourceEvent}, NotDue},
+		"parked, reboot":         {permanent, 0, reboot, Accepted},
+		"parked, operator":       {permanent, 0, operator, Accepted},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := setup(t)
+			f.run("a", c.result)
+			c.request.ID = "a"
+			equal(t, f.Add(f.now.Add(c.after), c.request), c.want)
+		})
+	}
+}
+
+func TestOneRunAtATime(t *testing.T) {
+	f := setup(t)
+	f.add("a", SourceEvent, Accepted)
+	f.add("a", SourceDiscovery, Duplicate)
+	f.add("a", SourceOperator, Duplicate)
+	job := f.start("a")
+	f.add("a", SourceEvent, Duplicate)
+	f.add("a", SourceOperator, RunsAgain)
+	f.add("a", SourceOperator, RunsAgain)
+	_, taken := f.Take()
+	equal(t, taken, false)
+
+	f.Finish(f.now, job, success)
+	equal(t, StateOf(f.Record("a")), StateWaiting)
+	equal(t, f.awaitRetry(), 0)
+	f.run("a", success)
+	equal(t, StateOf(f.Record("a")), StateConfirmed)
+	equal(t, f.Pending("a"), false)
+}
+
+func TestFullQueueLosesNoMachine(t *testing.T) {
+	f := setup(t)
+	f.add("a", SourceEvent, Accepted)
+	f.add("b", SourceEvent, Accepted)
+	f.add("c", SourceEvent, Full)
+	equal(t, f.Stats(f.now.Add(time.Second)), Stats{Waiting: 2, Tracked: 2, Oldest: time.Second})
+	f.start("a")
+	f.awaitRetry()
+	f.add("c", SourceRetry, Accepted)
+}
+
+func TestStaleJobIsRefusedAndRetried(t *testing.T) {
+	for wait, want := range map[time.Duration]Verdict{2 * time.Minute: Accepted, 2*time.Minute + 1: Stale} {
+		f := setup(t)
+		f.add("a", SourceEvent, Accepted)
+		job, _ := f.Take()
+		equal(t, f.Start(f.now.Add(wait), job), want)
+		equal(t, f.Finish(f.now, job, Result{Outcome: Skipped}), "")
+		equal(t, f.Stats(f.now), Stats{})
+		f.awaitRetry()
+	}
+}
+
+func TestFirstAttemptsGoBeforeRetries(t *testing.T) {
+	f := setup(t)
+	f.run("a", transient)
+	f.awaitRetry()
+	f.add("a", SourceRetry, Accepted)
+	f.add("b", SourceEvent, Accepted)
+	f.start("b")
+	f.start("a")
+}
+
+func TestBackoff(t *testing.T) {
+	f := setup(t)
+	for i := range 30 {
+		f.run("a", transient)
+		if wait := f.awaitRetry(); i < 7 && wait != 5*time.Second<<i || wait > 10*time.Minute {
+			t.Fatalf("wait %d is %s", i, wait)
+		}
+		failing, _ := f.Failing()
+		equal(t, failing == 1, i >= 2)
+	}
+	equal(t, len(f.Record("a").Outcomes), fleet.MaxOutcomes)
+	f.run("a", unreachable)
+	failing, _ := f.Failing()
+	equal(t, failing, 0)
+}
+
+func TestNotReadyBecomesAnError(t *testing.T) {
+	f := setup(t)
+	var waited time.Duration
+	for f.run("a", Result{Outcome: NotReady}) != Error && waited < time.Hour {
+		waited += f.awaitRetry()
+	}
+	equal(t, waited, notReadyGrace)
+	equal(t, f.Record("a").Attempts, 1)
+}
+
+func TestNeeds(t *testing.T) {
+	f := setup(t)
+	f.run("a", success)
+	equal(t, f.Needs("a", wire.QueryAnswer{ConfigDigest: "d"}), false)
+	equal(t, f.Needs("a", wire.QueryAnswer{ConfigDigest: "d", Wants: true}), true)
+	equal(t, f.Needs("a", wire.QueryAnswer{ConfigDigest: "other"}), true)
+	equal(t, f.Needs("b", wire.QueryAnswer{Exempt: true}), true)
+	f.run("b", Result{Outcome: Exempt})
+	equal(t, f.Needs("b", wire.QueryAnswer{Exempt: true, ConfigDigest: "other"}), false)
+}
+
+func TestRemovedMachineIsForgotten(t *testing.T) {
+	f := setup(t)
+	f.run("retrying", transient)
+	f.add("a", SourceEvent, Accepted)
+	f.add("waiting", SourceEvent, Accepted)
+	old := f.start("a")
+	f.Prune(fleet.New().View())
+	equal(t, f.Stats(f.now), Stats{})
+	equal(t, len(f.Due(f.now.Add(time.Hour))), 0)
+
+	f.add("a", SourceEvent, Accepted)
+	equal(t, f.Finish(f.now, old, permanent), "")
+	f.start("a")
+}
+
+func TestWaitSurvivesClockDifferences(t *testing.T) {
+	f := setup(t)
+	f.run("a", transient)
+	equal(t, remainingWait(f.now.Add(2*time.Second), f.Record("a")), 3*time.Second)
+	equal(t, remainingWait(f.now.Add(-time.Hour), f.Record("a")), 5*time.Second)
+	equal(t, remainingWait(f.now.Add(time.Hour), f.Record("a")), 0)
+}
