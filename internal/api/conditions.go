@@ -134,6 +134,7 @@ type conditionState struct {
 	since          time.Time
 	logged         map[string]time.Time // by event
 	unlogged       int                  // how often it was raised or cleared since the last log line
+	expiry         *time.Timer          // of RaiseBriefly
 	delayed        bool                 // logLater has started a timer
 }
 
@@ -170,6 +171,19 @@ func (b *Board) RaiseWith(id, detail, remedy string) {
 	case c.detail != detail || c.remedy != remedy:
 		c.detail, c.remedy = detail, remedy
 		b.log(c)
+	}
+}
+
+// RaiseBriefly raises a condition whose end cannot be observed. It clears five minutes after the last call.
+func (b *Board) RaiseBriefly(id, detail string) {
+	const lifetime = 5 * time.Minute
+	b.Raise(id, detail)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if c := b.states[id]; c.expiry == nil {
+		c.expiry = time.AfterFunc(lifetime, func() { b.Clear(id) })
+	} else {
+		c.expiry.Reset(lifetime)
 	}
 }
 

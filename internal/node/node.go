@@ -1,3 +1,4 @@
+// Package node connects the components of a running node, and starts and stops them in order. It has no rules.
 package node
 
 import (
@@ -6,403 +7,282 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"net/netip"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"pace-node/internal/agent"
 	"pace-node/internal/api"
+	"pace-node/internal/backend"
 	"pace-node/internal/bundle"
 	"pace-node/internal/config"
-	"pace-node/internal/discovery"
-	"pace-node/internal/enroll"
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
+	"pace-node/internal/health"
 	"pace-node/internal/identity"
+	"pace-node/internal/join"
+	"pace-node/internal/leader"
+	"pace-node/internal/limit"
+	"pace-node/internal/membership"
 	"pace-node/internal/provision"
 	"pace-node/internal/rollout"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
-	"pace-node/internal/web"
-	"pace-node/internal/wire"
 )
 
-const (
-	// relistPeriod is how often the interfaces are listed again.
-	relistPeriod = 30 * time.Second
-	// linkSettle is how long after a change that the system told of they are listed: a link, its address and its route come
-	// one after the other.
-	linkSettle = 250 * time.Millisecond
-	// linkPause is the least time between two such lists, on a host whose containers come and go.
-	linkPause = 2 * time.Second
-	// stopPatience bounds a clean stop: cycles end at a stage's boundary before it.
-	stopPatience = 15 * time.Second
-	// dirPeriod is how often the state directory is looked at.
-	dirPeriod = 10 * time.Second
-	// seenFor is how long a condition stands after its cause was last seen.
-	seenFor = 5 * time.Minute
-)
-
-// tick is formation's beat.
-var tick = formation.Event{Kind: formation.EvTick}
-
-// Config is what a node is started with.
+// Config is what a node is started with. Only Settings, Network, Entropy and Random are required.
 type Config struct {
-	Settings config.Config
-	HostName func() string // the current host name, which replaces Settings.Name; nil if --name is given
-	Logger   *slog.Logger
-	Network  Network
-	// AdminSocket is where the administrators' socket is opened; empty: none is.
-	AdminSocket string
-	State       statedir.Options      // how the state directory is opened; its Point is set from Point
-	Mint        statedir.Mint         // what a first start mints with; the zero value takes Entropy and the clock
-	Entropy     func([]byte)          // unpredictable bytes
-	Random      func() float64        // 0..1, for jitter
-	Facts       func() map[string]any // of this machine, for its inventory
-	Point       func(name string)     // called at each crash point; nil: none
-	Bundles     bundle.Options        // how bundles run in this process; tests only
-	NoSync      bool                  // leaves out the fsyncs of the stores; tests only
+	Settings    config.Config
+	HostName    func() string // the current host name, which replaces Settings.Name; nil if --name is given
+	Logger      *slog.Logger
+	Network     transport.Network
+	AdminSocket string           // the path of pacectl's socket
+	State       statedir.Options // how to open the state directory
+	Mint        statedir.Mint    // how a first start creates its identity
+	Entropy     func([]byte)     // fills its argument with unpredictable bytes
+	Random      func() float64   // in [0, 1), for jitter
+
+	// For tests.
+	Point   func(name string) // called at each failpoint
+	Bundles bundle.Options
+	NoSync  bool
 }
 
-// Node is one running node. Start it once; Stop may be called from any state, and more than once.
+// Node is one running node. It is safe for concurrent use.
 type Node struct {
-	cfg     Config
-	log     *slog.Logger
-	dir     *statedir.Dir
-	key     identity.PrivateKey
-	id      string
-	name    string // at the start; see currentName
-	started time.Time
+	backend *backend.Backend // holds the components
+	server  *api.Server
 
-	ctx       context.Context // ends when the node stops
-	cancel    context.CancelFunc
-	inbox     *inbox
-	joinTurn  chan struct{} // held while a join request is in the inbox
-	quit      chan struct{}
-	loopDone  chan struct{}
-	effects   sync.WaitGroup
-	serving0  sync.WaitGroup
-	records   serial   // of the formation record
-	outcomes  keyed    // of provisioning, by machine
-	says      keyed    // announcements of this machine, by session
-	toSay     sync.Map // sessions on which one waits its turn
-	announces pacer    // of members, by id
-	stopOnce  sync.Once
-	stopped   chan struct{}
-	failure   atomic.Pointer[error]
+	ctx     context.Context // ends when the node stops
+	cancel  context.CancelFunc
+	tasks   sync.WaitGroup
+	closers []func() // run in reverse order, after the tasks have ended
 
-	port           transport.DatagramPort // nil: discovery is off
-	discoveryOff   string                 // why its default could not be met, empty otherwise
-	hub            *transport.Hub
-	server         *api.Server
-	board          *api.Board
-	metrics        *api.Metrics
-	http           *api.HTTP
-	page           *web.Page
-	target         *agent.Agent
-	provisioner    *provision.Service
-	endTerm        context.CancelFunc
-	rollout        *rollout.Service
-	fcListener     net.Listener
-	adminListener  net.Listener // nil: none
-	fcPort         uint16
-	raftPort       uint16 // of --listen-raft
-	advertisedHost string
-	advertisedPort uint16
-	pin            *formation.Pin // nil: none
-	typedSeeds     []formation.Seed
-
-	// Owned by the loop.
-	rec         statedir.Record
-	exchange    *discovery.Exchange
-	form        *formation.Machine
-	list        *enroll.List
-	waiters     map[enroll.RowID][]*waiter
-	formats     map[enroll.RowID]int
-	body        *body
-	asking      *asking
-	invitee     invitee
-	admittedBy  identity.PublicKey
-	inMove      bool
-	afterMove   []recordChange
-	awaited     []awaited // who waits for a move
-	led         bool
-	foreign     map[string]foreignSeen
-	healing     healing
-	lastHeard   map[string]time.Time
-	srv         srvStatus
-	srvSeeds    []string
-	looked      *fleet.View // that viewChanged saw last
-	grown       string      // the own fleet whose first other machine formation was told of
-	relisted    time.Time
-	relistAt    time.Time // the system told of a change; zero: it did not
-	address     netip.Addr
-	choices     []transport.InterfaceChoice // of discovery, as last listed
-	versionSeen time.Time
-	dirLooked   time.Time // when looking at the state directory began last
-	dirLooking  bool
-	checks      checks
-	telling     telling
-	clonedSeen  time.Time
-	clonedID    string // whose key that is
-	clonedSaid  string
-	reached     time.Time                        // when a voter of the fleet was last heard
-	elsewheres  map[identity.PublicKey]elsewhere // who speaks for this fleet and is no voter of it here
-	askedEpoch  map[identity.PublicKey]time.Time // when a member was last dialled to hear its recovery epoch
-	greeted1    time.Time                        // when any member was
-	noise       noise
-	unheard     unheard
-
-	// Read by any goroutine.
-	raftPorts    raftPorts
-	followers    sync.Map // *transport.Session → chan struct{}, closed when its Follow has ended
-	view         atomic.Pointer[fleet.View]
-	serving      atomic.Pointer[body]
-	mode         atomic.Pointer[formation.Mode]
-	leads        atomic.Pointer[leaderInfo]
-	self         atomic.Pointer[wire.Summary]
-	rowKeys      atomic.Pointer[map[identity.PublicKey]bool]
-	addressText  atomic.Pointer[netip.Addr]
-	movedFrom    atomic.Value // the netip.Addr that was advertised before addressText
-	pinDisagrees atomic.Bool
-	dissolved    atomic.Pointer[dissolvedInto] // nil: no order was obeyed
-	backup       backupState
-	leavingOn    atomic.Bool  // goOnLeaving runs
-	turned       atomic.Int64 // the loop's last beat, in nanoseconds since started: a date that is set must not look like a loop that stands
-
-	// voterDials is where the fleet's voters were reached.
-	voterDials voterDials
-
-	// approvedOn is the session on which this machine was approved last: the fleet is followed over it.
-	approvedOn atomic.Pointer[transport.Session]
-
-	askMu     sync.Mutex
-	lastAsk   *enroll.Ask
-	lastAskOf string
+	stopping sync.Once
+	stopped  chan struct{}
+	failure  error
 }
 
-// Start opens the state directory, binds the sockets, opens the fleet's state and begins to serve. Whatever is wrong is
-// refused with what mends it, and leaves everything as it was.
-func Start(cfg Config) (n *Node, err error) {
+// Start opens the state directory and the sockets, and begins to serve. After an error, nothing is left open.
+func Start(cfg Config) (*Node, error) {
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.Point == nil {
 		cfg.Point = func(string) {}
 	}
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
-	n = &Node{cfg: cfg, log: cfg.Logger, started: time.Now(), inbox: newInbox(), quit: make(chan struct{}), loopDone: make(chan struct{}),
-		joinTurn: make(chan struct{}, 1),
-		stopped:  make(chan struct{}), waiters: map[enroll.RowID][]*waiter{}, formats: map[enroll.RowID]int{}, foreign: map[string]foreignSeen{},
-		lastHeard:  map[string]time.Time{},
-		elsewheres: map[identity.PublicKey]elsewhere{}, askedEpoch: map[identity.PublicKey]time.Time{}}
-	n.records.n = n
-	n.outcomes = keyed{lines: map[string]*serial{}, n: n}
-	n.says = keyed{lines: map[string]*serial{}, n: n}
-	n.noise.log = n.log
+	n := &Node{backend: &backend.Backend{}, stopped: make(chan struct{})}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
-	n.board = api.NewBoard(n.log)
-	n.metrics = api.NewMetrics(n.board, n.log)
-	defer func() {
-		if err != nil {
-			n.abort()
-			n, err = nil, statedir.Explain(err, cfg.Settings.StateDir)
-		}
-	}()
-	if err = n.openState(); err != nil {
-		return
+	if err := n.start(cfg); err != nil {
+		n.close()
+		return nil, statedir.Explain(err, cfg.Settings.StateDir)
 	}
-	if err = n.openSockets(); err != nil {
-		return
-	}
-	if err = n.openFleet(); err != nil {
-		return
-	}
-	n.serve()
-	return
+	return n, nil
 }
 
-// openState takes the state directory and reads who this machine is.
-func (n *Node) openState() error {
-	var err error
-	n.cfg.State.Point = n.cfg.Point
-	if n.dir, err = statedir.Open(n.cfg.Settings.StateDir, n.cfg.State); err != nil {
+func (n *Node) start(cfg Config) error {
+	env, err := n.openState(cfg)
+	if err != nil {
 		return err
 	}
-	if n.cfg.Mint.Entropy == nil {
-		n.cfg.Mint.Entropy, n.cfg.Mint.Now = n.cfg.Entropy, time.Now()
-	}
-	if n.rec, n.key, err = n.dir.Load(n.cfg.Mint); err != nil {
+	port, err := env.Listen(cfg.Settings.Listen, "--listen")
+	if err != nil {
 		return err
 	}
-	n.rec = n.dir.Record()
-	n.id = n.rec.NodeID
-	n.showDissolved(n.rec)
-	n.openUnheard(n.dir.Path())
-	n.name = cmp.Or(n.cfg.Settings.Name, n.id)
-	// A crash may have come between a record and the stores' move.
-	if n.rec, err = n.takeStores(n.rec); err != nil {
+	n.onStop(func() { port.Close() })
+	var admin net.Listener
+	if cfg.AdminSocket != "" {
+		if admin, err = api.ListenAdmin(cfg.AdminSocket); err != nil {
+			return fmt.Errorf("cannot open the admin socket %s: %w", cfg.AdminSocket, err)
+		}
+		n.onStop(func() { admin.Close() })
+	}
+	if err := n.openComponents(cfg, env, port.Addr()); err != nil {
 		return err
 	}
-	n.target, err = agent.Open(agent.Config{Dir: filepath.Join(n.dir.Path(), statedir.ProvisionedDir),
-		Node: rolloutNode{n}, Always: n.cfg.Settings.Provision.Mode == "always",
-		Name: n.currentName, Labels: n.cfg.Settings.Labels,
-		Metrics: n.metrics, Logger: n.log, Point: n.cfg.Point,
-		Upgradable: func() bool { return n.rollout.Able() },
-		Shutdown:   n.shutDown})
+
+	b := n.backend
+	n.onStop(b.StartHTTP())
+	b.LogStart(cfg.AdminSocket)
+	for _, run := range []func(context.Context){
+		b.Manager.Run, b.Finder.Run, b.Leader.Run, b.Rollout.Run, b.Provisioner.Run,
+		b.Health.Run, b.Health.WatchDisk, b.KeepAnnouncing, n.forwardChanges,
+	} {
+		n.tasks.Go(func() { run(n.ctx) })
+	}
+	go n.serve("the fleet port (--listen)", b.Hub.Serve, port)
+	if admin != nil {
+		go n.serve("the admin socket", n.server.ServeAdmin, admin)
+	}
+	return nil
+}
+
+// openState locks the state directory, and reads or creates this machine's identity.
+func (n *Node) openState(cfg Config) (env membership.Env, err error) {
+	log, board := cfg.Logger, api.NewBoard(cfg.Logger)
+	env = membership.Env{
+		Settings: cfg.Settings, Started: time.Now(),
+		Log: log, Limited: limit.NewLog(log), Board: board, Metrics: api.NewMetrics(board, log),
+		Network: cfg.Network, HostName: cfg.HostName, Entropy: cfg.Entropy, Random: cfg.Random,
+		Failpoint: cfg.Point, NoSync: cfg.NoSync,
+	}
+	if cfg.Settings.FleetID != "" {
+		if env.Pin, err = formation.ParsePin(cfg.Settings.FleetID); err != nil {
+			return env, err
+		}
+	}
+	cfg.State.Point = cfg.Point
+	if env.Dir, err = statedir.Open(cfg.Settings.StateDir, cfg.State); err != nil {
+		return env, err
+	}
+	n.onStop(func() { env.Dir.Close() })
+	if cfg.Mint.Entropy == nil {
+		cfg.Mint.Entropy, cfg.Mint.Now = cfg.Entropy, time.Now()
+	}
+	record, key, err := env.Dir.Load(cfg.Mint)
+	env.ID, env.Key = record.NodeID, key
+	return env, err
+}
+
+func (n *Node) openComponents(cfg Config, env membership.Env, listen net.Addr) (err error) {
+	b := n.backend
+	b.ListenAddr = listen.String()
+	if b.Manager, err = membership.New(env, listen); err != nil {
+		return err
+	}
+	n.onStop(b.Manager.Close)
+	if b.Finder, err = join.New(n.ctx, b.Manager); err != nil {
+		return err
+	}
+	n.onStop(b.Finder.Close)
+	if err := n.openConfiguration(cfg); err != nil {
+		return err
+	}
+	b.Leader = leader.New(b.Manager, b.Finder, b.Provisioner.Lead, b.Rollout.Lead)
+	b.Health = health.New(b.Manager, b.Finder)
+
+	n.server = api.NewServer(api.ServerConfig{Backend: b, Logger: b.Log, Metrics: b.Metrics})
+	hub := transport.NewHub(transport.HubConfig{
+		Key: b.Key, Handler: sessionHandler{n}, Logger: b.Log, Dialer: cfg.Network.Dial,
+		Admission: transport.AdmissionFacts{Known: b.Knows, Member: b.IsMember},
+	})
+	n.onStop(hub.Close)
+	n.onStop(n.server.Close)
+	return b.Manager.Open(n.ctx, hub, b.Finder)
+}
+
+// openConfiguration creates the components that configure machines.
+func (n *Node) openConfiguration(cfg Config) (err error) {
+	b, dir := n.backend, n.backend.Dir.Path()
+	self, provisioned := fleetAdapter{b}, filepath.Join(dir, statedir.ProvisionedDir)
+	b.Rollout = rollout.New(rollout.Config{
+		Node: self, Dir: filepath.Join(dir, statedir.RolloutDir), Home: bundle.Locate(dir), Runner: cfg.Bundles,
+		Logger: b.Log,
+		Machine: func() bundle.Request {
+			current := filepath.Join(provisioned, "current")
+			return bundle.Request{Name: self.Name(), Labels: cfg.Settings.Labels, Provisioned: current}
+		},
+	})
+	b.Agent, err = agent.Open(agent.Config{
+		Node: self, Dir: provisioned, Always: cfg.Settings.Provision.Mode == "always",
+		Name: self.Name, Labels: cfg.Settings.Labels, Upgradable: b.Rollout.Able, Shutdown: n.shutDown,
+		Metrics: b.Metrics, Logger: b.Log, Point: cfg.Point,
+	})
+	if err != nil {
+		return err
+	}
+	n.onStop(b.Agent.Close)
+	b.Provisioner, err = provision.New(provision.Config{
+		Node: self, Options: cfg.Settings.Provision, Agent: b.Agent, Rollout: b.Rollout,
+		Board: b.Board, Metrics: b.Metrics, Logger: b.Log, Point: cfg.Point,
+	})
 	return err
 }
 
-// openSockets binds everything that peers and administrators reach this node by.
-func (n *Node) openSockets() error {
-	s := n.cfg.Settings
-	var err error
-	if n.fcListener, err = n.listen(s.Listen, "--listen"); err != nil {
-		return err
-	}
-	n.fcPort = portOf(n.fcListener.Addr().String())
-	n.raftPort = portOf(s.ListenRaft)
-	if n.cfg.AdminSocket != "" {
-		if n.adminListener, err = api.ListenAdmin(n.cfg.AdminSocket); err != nil {
-			return fmt.Errorf("administrators' socket %s: %w", n.cfg.AdminSocket, err)
+func (n *Node) forwardChanges(ctx context.Context) {
+	var last *fleet.View
+	for p := range n.backend.Watch(ctx) {
+		n.backend.Provisioner.Changed()
+		if p.Fleet != last {
+			last = p.Fleet
+			n.backend.Rollout.Changed()
 		}
 	}
-	if s.Discovery != "" {
-		listen, err := discoveryAddr(s.Discovery)
-		if err != nil {
-			return err
-		}
-		n.port, err = n.cfg.Network.Datagrams(transport.DatagramConfig{Listen: listen, ReplyPort: s.DiscoveryReplyPort, Include: s.DiscoveryInterfaces, Loopback: s.DiscoveryLoopback, Logger: n.log})
-		if err != nil && n.typed("discovery", "discovery-interface", "discovery-reply-port") {
-			return fmt.Errorf(
-				"%w. Stop the program that uses the port, or change --discovery and --discovery-reply-port", err)
-		}
-		if err != nil {
-			n.discoveryOff = err.Error() // what nobody typed stands down
-		}
-	}
-	if s.Advertise != "" {
-		host, port, err := net.SplitHostPort(s.Advertise)
-		if err != nil {
-			host, port = strings.Trim(s.Advertise, "[]"), ""
-		}
-		n.advertisedHost, n.advertisedPort = host, portOf(":"+port)
-	} else if addr, ok := n.cfg.Network.Address(n.port); ok {
-		n.address = addr
-		n.addressText.Store(&addr)
-	}
-	return nil
 }
 
-// typed reports whether a person chose one of these options: a default that can't be met stands down, a typed one refuses
-// the start.
-func (n *Node) typed(options ...string) bool {
-	return slices.ContainsFunc(options, func(o string) bool { return n.cfg.Settings.Typed[o] != config.OriginDefault })
+// serve stops the node if a listener fails, so that the service manager starts it again.
+func (n *Node) serve(what string, serve func(net.Listener) error, l net.Listener) {
+	if err := serve(l); err != nil && n.ctx.Err() == nil {
+		n.stop(fmt.Errorf("%s stopped listening: %w", what, err))
+	}
 }
 
-func discoveryAddr(s string) (netip.AddrPort, error) {
-	host, port, err := net.SplitHostPort(s)
-	if err != nil {
-		return netip.AddrPort{},
-			fmt.Errorf("--discovery=%s: %w; use ADDRESS:PORT, or an empty value to turn discovery off", s, err)
-	}
-	if host == "" {
-		host = "0.0.0.0"
-	}
-	return netip.ParseAddrPort(net.JoinHostPort(host, port))
+// shutDown stops the node for the leader, after the answer has had time to leave.
+func (n *Node) shutDown(message string) {
+	n.backend.Log.Warn("The leader told this node to shut down. It stays down until you start it",
+		"message", api.Sentence(message))
+	time.AfterFunc(500*time.Millisecond, n.Stop)
 }
 
-func portOf(addr string) uint16 {
-	_, port, err := net.SplitHostPort(addr)
-	if err != nil {
-		return 0
-	}
-	p, _ := strconv.ParseUint(port, 10, 16)
-	return uint16(p)
+// Stop stops the node and waits for that. It may be called more than once.
+func (n *Node) Stop() { n.stop(nil) }
+
+func (n *Node) stop(failure error) {
+	n.stopping.Do(func() {
+		go func() {
+			defer close(n.stopped)
+			n.backend.Resign()
+			n.close()
+			n.failure = failure
+			n.backend.Log.Info("pace-node stopped", "event", "stopped", "node-id", n.ID())
+		}()
+	})
+	<-n.stopped
 }
 
-// openFleet opens the fleet's state and everything that decides upon it.
-func (n *Node) openFleet() error {
-	own, err := ownOf(n.rec, n.key.Public())
-	if err != nil {
-		return err
-	}
-	now := time.Now()
-	if text := n.cfg.Settings.FleetID; text != "" {
-		if n.pin, err = formation.ParsePin(text); err != nil {
-			return err
-		}
-	}
-	for _, text := range n.cfg.Settings.FleetSeeds {
-		endpoint, err := formation.ParseSeed(text)
-		if err != nil {
-			return err
-		}
-		n.typedSeeds = append(n.typedSeeds, formation.Seed{Endpoint: endpoint, Origin: formation.OriginSeed})
-	}
-	loopback := n.cfg.Settings.DiscoveryLoopback
-	fc := formation.Config{Own: own, Pin: n.pin, Seeds: n.typedSeeds, RevokedIn: n.rec.RevokedIn, LoopbackOK: loopback}
-	fc.Seeds = append(slices.Clone(fc.Seeds), rememberedSeeds(n.rec.Remembered)...)
-	n.voterDials.before = n.rec.Remembered
-	// With --discovery-loopback nothing leaves this machine, a question to a name server neither.
-	_, fc.SRV = n.cfg.Network.(SeedFinder)
-	fc.SRV = fc.SRV && !loopback
-	for _, r := range n.rec.Rejections {
-		fc.Rejections = append(fc.Rejections, formation.Rejection{Cluster: r.Cluster, Left: time.Duration(r.LeftSeconds) * time.Second})
-	}
-	n.form = formation.New(fc, now)
-	n.invitee.n = n
-	if err := n.invitee.open(); err != nil {
-		return err
-	}
-	n.mode.Store(&own.Mode)
-	n.list = enroll.NewList(enroll.ListConfig{LoopbackOK: loopback, PerSource: func() int { return n.view.Load().Number(fleet.SettingPerSource) }}, now)
-	n.exchange = discovery.New(discovery.Config{Loopback: loopback, Entropy: n.cfg.Entropy, Roster: n.roster, OwnAddress: n.ownAddress, Broadcast: n.broadcast, Key: n.key}, now, discovery.Self{})
+func (n *Node) onStop(close func()) { n.closers = append(n.closers, close) }
 
-	n.server = api.NewServer(api.ServerConfig{Backend: n, Logger: n.log, Metrics: n.metrics})
-	n.hub = transport.NewHub(transport.HubConfig{Key: n.key, Handler: n, Logger: n.log, Dialer: n.cfg.Network.Dial,
-		Admission: transport.AdmissionFacts{Known: n.known, Member: n.member},
-		Duplicate: func(older, newer *transport.Session) {
-			n.post(func(now time.Time) {
-				n.cloned(now, n.idOf(newer.Peer()), cloneText(older.RemoteAddr().String(), newer.RemoteAddr().String()))
-			})
-		}})
-	n.rollout = n.newRollout()
-	if err := n.startProvisioner(); err != nil {
-		return err
+func (n *Node) close() {
+	n.cancel()
+	n.tasks.Wait()
+	for _, close := range slices.Backward(n.closers) {
+		close()
 	}
-	if n.body, err = n.openBody(n.ctx, n.rec); err != nil {
-		return err
-	}
-	n.serving.Store(n.body)
-	return nil
 }
 
-// Done is closed when the node has stopped by itself or by Stop.
+// Done returns a channel that is closed when the node has stopped.
 func (n *Node) Done() <-chan struct{} { return n.stopped }
 
-// Err is why the node stopped by itself, nil after a Stop.
-func (n *Node) Err() error {
-	if p := n.failure.Load(); p != nil {
-		return *p
-	}
-	return nil
+// Err returns why the node stopped by itself, or nil. Call it after Done.
+func (n *Node) Err() error { return n.failure }
+
+// ID returns the node's id.
+func (n *Node) ID() string { return n.backend.ID }
+
+// Key returns the node's public key.
+func (n *Node) Key() identity.PublicKey { return n.backend.Key.Public() }
+
+// Mode returns the node's mode.
+func (n *Node) Mode() formation.Mode { return n.backend.Now().Mode }
+
+// View returns the fleet's state as applied here.
+func (n *Node) View() *fleet.View { return n.backend.View() }
+
+// Leads reports whether the node is its fleet's leader.
+func (n *Node) Leads() bool { return n.backend.Now().Leads() }
+
+// Metrics returns the node's metrics.
+func (n *Node) Metrics() *api.Metrics { return n.backend.Metrics }
+
+// Health runs the health checks and returns their results.
+func (n *Node) Health() *api.Board {
+	n.backend.Health.Check()
+	return n.backend.Board
 }
 
-// Mode is the mode that the node is in.
-func (n *Node) Mode() formation.Mode { return *n.mode.Load() }
+// Propose commits a command. It fails unless the node is the leader.
+func (n *Node) Propose(ctx context.Context, c fleet.Command) (fleet.Result, error) {
+	return n.backend.Propose(ctx, c)
+}
 
-// ID is this node's id, and Key its public key.
-func (n *Node) ID() string { return n.id }
-
-// Key is this node's public key.
-func (n *Node) Key() identity.PublicKey { return n.key.Public() }
-
-// View is the fleet's state as applied here.
-func (n *Node) View() *fleet.View { return n.view.Load() }
-
-func (n *Node) point(name string) { n.cfg.Point(name) }
+// API returns what answers the node's requests.
+func (n *Node) API() *backend.Backend { return n.backend }

@@ -40,8 +40,8 @@ type leader struct {
 	reports []fleet.Report // not committed yet
 }
 
-// lead runs until this node stops leading.
-func (s *Service) lead(ctx context.Context) {
+// Lead advances the rollout for one term of leadership, which ends with ctx.
+func (s *Service) Lead(ctx context.Context) {
 	l := &leader{Service: s, since: time.Now(), answers: map[string]bool{}, turns: map[string]uint64{}}
 	ctx, cancel := context.WithCancel(ctx)
 	defer s.waiting.Store(nil)
@@ -49,7 +49,7 @@ func (s *Service) lead(ctx context.Context) {
 	defer cancel()
 	reconnected := time.After(settleTime)
 	var retry <-chan time.Time
-	for failures := 0; s.leads.Load(); {
+	for failures := 0; ctx.Err() == nil; {
 		settled, err := l.step(ctx)
 		if err != nil {
 			s.cfg.Logger.Debug("Cannot advance the rollout", "error", err)

@@ -171,7 +171,7 @@ func (s *Service) start(ctx context.Context, o order) error {
 
 // reachVoter succeeds if another voter answers a new request, or if this machine leads as the only voter.
 func (s *Service) reachVoter(ctx context.Context) error {
-	if s.leads.Load() && s.node.View().CountRole(fleet.RoleVoter) == 1 {
+	if s.node.LeaderID() == s.node.ID() && s.node.View().CountRole(fleet.RoleVoter) == 1 {
 		return nil
 	}
 	for _, voter := range s.otherVoters() {

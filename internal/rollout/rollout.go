@@ -30,6 +30,7 @@ const (
 // Node is what a Service needs from its node. Any goroutine may call the methods.
 type Node interface {
 	ID() string
+	LeaderID() string
 	View() *fleet.View
 	// Propose commits a command. It fails unless this node leads.
 	Propose(context.Context, fleet.Command) error
@@ -61,7 +62,6 @@ type Service struct {
 	runner *bundle.Runner
 	jobs   chan job
 
-	leads      atomic.Bool
 	toldUnable atomic.Bool            // this machine told a leader that it accepts no bundle
 	waiting    atomic.Pointer[string] // see Waiting
 	announced  sync.Map               // ids of machines that the leader should probe again
@@ -82,19 +82,8 @@ func (s *Service) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { s.runJobs(ctx) })
 	wg.Go(func() { s.keepCopies(ctx) })
-	for s.wakeLeader.wait(ctx, nil) {
-		if s.leads.Load() {
-			s.lead(ctx)
-		}
-	}
 	wg.Wait()
 	s.runner.Close()
-}
-
-// Lead says whether this node leads and has applied everything that earlier leaders committed. It never blocks.
-func (s *Service) Lead(leads bool) {
-	s.leads.Store(leads)
-	s.wakeLeader.send()
 }
 
 // Changed says that the replicated state or the set of sessions has changed. It never blocks.

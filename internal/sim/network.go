@@ -71,7 +71,7 @@ func (s *Sim) Cut(p Partition) {
 // Heal ends all partitions.
 func (s *Sim) Heal() { s.Cut(nil) }
 
-// network implements node.Network for one start of a machine.
+// network implements transport.Network for one start of a machine.
 type network struct {
 	m    *Machine
 	addr netip.Addr

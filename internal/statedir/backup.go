@@ -201,7 +201,7 @@ func Restore(path string, opt Options, b *Backup, build func(dir string) error) 
 func (d *Dir) stage(b *Backup, build func(dir string) error) error {
 	r := b.Record
 	r.Mode, r.Established = "voter", true
-	r.Target, r.Leaving, r.PutAway = nil, false, false
+	r.Target, r.ArchiveAs = nil, ""
 	r.Recovery = &Recovery{Epoch: b.Epoch + 1, From: FromBackup}
 	record, err := encodeRecord(&r)
 	if err := cmp.Or(err, MakeFolder(d.file(stagingDir))); err != nil {

@@ -35,9 +35,8 @@ type Record struct {
 	Remembered  []string    `json:"remembered,omitempty"`  // the voters' endpoints
 	Order       []byte      `json:"order,omitempty"`       // the signed dissolve order that this node obeyed
 	OldCluster  string      `json:"old_cluster,omitempty"` // the fleet that Order dissolved
-	PutAway     bool        `json:"put_away,omitempty"`    // the stores are from another epoch: archive them first
+	ArchiveAs   string      `json:"archive_as,omitempty"`  // the stores must still be archived under this fleet id
 	Recovery    *Recovery   `json:"recovery,omitempty"`    // an unfinished recovery
-	Leaving     bool        `json:"leaving,omitempty"`     // leaving was requested, but no voter has confirmed it
 }
 
 // Target is the fleet that a pending node asks to join.

@@ -22,7 +22,7 @@ import (
 
 // roaming is the network of a machine with two addresses. Its default route can move between them.
 type roaming struct {
-	node.Network
+	transport.Network
 	tcp     *netsim.Net
 	second  netip.Addr
 	route   atomic.Value  // netip.Addr
@@ -274,7 +274,7 @@ func TestLearnerWithARandomConsensusPortCanAnnounce(t *testing.T) {
 
 // translated is a network whose announced address differs from the source of its connections.
 type translated struct {
-	node.Network
+	transport.Network
 	tcp               *netsim.Net
 	announced, source netip.Addr
 }

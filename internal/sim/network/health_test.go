@@ -110,7 +110,7 @@ func TestBlockedReplyPortIsReported(t *testing.T) {
 }
 
 // noBroadcast is a network with only /32 addresses.
-type noBroadcast struct{ node.Network }
+type noBroadcast struct{ transport.Network }
 
 func (n noBroadcast) Datagrams(c transport.DatagramConfig) (transport.DatagramPort, error) {
 	port, err := n.Network.Datagrams(c)
@@ -137,7 +137,7 @@ func TestConnectedFleetNeedsNoBroadcast(t *testing.T) {
 }
 
 // portTaken is a network on which another program has the discovery port.
-type portTaken struct{ node.Network }
+type portTaken struct{ transport.Network }
 
 func (portTaken) Datagrams(transport.DatagramConfig) (transport.DatagramPort, error) {
 	return nil, syscall.EADDRINUSE

@@ -136,7 +136,7 @@ func TestOwnAddressIsSkippedAsASeed(t *testing.T) {
 
 // dns is a network with SRV records.
 type dns struct {
-	node.Network
+	transport.Network
 	records []transport.SRV
 	broken  atomic.Bool
 	lookups atomic.Int32

@@ -150,8 +150,8 @@ func feeder(b testing.TB) *node.Node {
 		Interval: time.Minute, Workers: 2, Queue: 1000, HelperTimeout: time.Second, Component: wire.ComponentProvision}}
 	s.Listen, s.ListenRaft, s.Discovery, s.DiscoveryLoopback = "127.0.0.1:0", "127.0.0.1:0", "", true
 	s.Provision.Mode = "never"
-	n, err := node.Start(node.Config{Settings: s, Network: node.SystemNetwork{Loopback: true}, Entropy: func(p []byte) { rand.Read(p) }, Random: mathrand.Float64,
-		Facts: func() map[string]any { return map[string]any{} }, NoSync: true})
+	n, err := node.Start(node.Config{Settings: s, Network: transport.SystemNetwork{Loopback: true}, Entropy: func(p []byte) { rand.Read(p) }, Random: mathrand.Float64,
+		NoSync: true})
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"pace-node/internal/config"
 	"pace-node/internal/node"
+	"pace-node/internal/transport"
 )
 
 func main() {
@@ -44,7 +45,7 @@ func start(dir, name, seed string) error {
 
 	_, err = node.Start(node.Config{
 		Settings: settings,
-		Network:  node.SystemNetwork{Loopback: true},
+		Network:  transport.SystemNetwork{Loopback: true},
 		Entropy:  func(b []byte) { rand.Read(b) },
 		Random:   mathrand.Float64,
 		Facts:    func() map[string]any { return map[string]any{} },

@@ -1,0 +1,50 @@
+package api
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"pace-node/internal/wire"
+)
+
+// ResetHint is the advice for a machine whose key is revoked.
+const ResetHint = "To join again, stop that machine's node and run there: pace-node --reset-identity"
+
+// Refuse returns an error that a retry will not fix. text says what failed and why, and hint says what to do.
+func Refuse(text, hint string) *wire.Error { return wire.NewError(wire.CodeRefusedByRule, text, hint) }
+
+// Busy is like Refuse, for an error that a retry may fix.
+func Busy(text, hint string) *wire.Error { return wire.NewError(wire.CodeBusy, text, hint) }
+
+// Unsupported refuses an operation that this version does not know.
+func Unsupported(op string) *wire.Error {
+	return Refuse(fmt.Sprintf("this version does not support %q", op),
+		"Check that pacectl and the node have the same version.")
+}
+
+// HasCode reports whether err is a *wire.Error with one of the codes.
+func HasCode(err error, codes ...wire.ErrorCode) bool {
+	e, ok := errors.AsType[*wire.Error](err)
+	return ok && slices.Contains(codes, e.Code)
+}
+
+// Plural returns a count with the matching words, such as "1 seed" or "2 seeds".
+func Plural(n int, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return fmt.Sprintf("%d %s", n, many)
+}
+
+// ShortID returns the start of a fleet's id, which is enough for a person to tell two fleets apart.
+func ShortID(id string) string { return Word(fmt.Sprintf("%.8s", id)) }
+
+// MillisecondsSince returns an age for a document, or nil for the zero time.
+func MillisecondsSince(t time.Time) *int64 {
+	if t.IsZero() {
+		return nil
+	}
+	return new(time.Since(t).Milliseconds())
+}

@@ -1,0 +1,313 @@
+// Package join finds a fleet for this machine, and asks to join it.
+//
+// The pure packages discovery and formation decide. A Finder gives them the time and what arrives from the network,
+// and carries out what they return.
+package join
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/discovery"
+	"pace-node/internal/formation"
+	"pace-node/internal/identity"
+	"pace-node/internal/membership"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// Finder runs discovery and formation. It is safe for concurrent use.
+type Finder struct {
+	m       *membership.Manager
+	port    transport.DatagramPort // nil if discovery is off
+	portErr error                  // why the default port could not be opened
+
+	ctx   context.Context
+	tasks sync.WaitGroup
+	wake  chan struct{} // tells Run that the next deadline may have changed
+
+	// mu guards the rest. Its holder never waits for a disk or another machine; it starts a task for that.
+	mu         sync.Mutex
+	exchange   *discovery.Exchange
+	formation  *formation.Machine
+	synced     *membership.Place   // the last place that both were told of
+	moving     bool                // a move is running
+	replacing  *membership.Replica // the replica that this move replaces, if any
+	summary    wire.Summary
+	interfaces []transport.InterfaceChoice
+	request    *request           // the last join request, or nil
+	stopInvite context.CancelFunc // nil without an invite
+	health     observations
+}
+
+// New opens the discovery sockets and reads a stored invite. The Finder's tasks end with ctx. Call Close after that.
+func New(ctx context.Context, m *membership.Manager) (*Finder, error) {
+	cfg, err := formationConfig(m)
+	if err != nil {
+		return nil, err
+	}
+	f := &Finder{m: m, ctx: ctx, wake: make(chan struct{}, 1), formation: formation.New(cfg, time.Now())}
+	f.health.foreign = map[string]foreignFleet{}
+	f.exchange = discovery.New(discovery.Config{
+		Key: m.Key, Entropy: m.Entropy, Loopback: m.Settings.DiscoveryLoopback,
+		Roster: f.checkMember, OwnAddress: f.isOwnAddress, Broadcast: f.isBroadcast,
+	}, time.Now(), discovery.Self{})
+	if err := f.storeInvite(); err != nil {
+		return nil, err
+	}
+	if err := f.openPort(); err != nil {
+		return nil, err
+	}
+	f.readInterfaces()
+	return f, nil
+}
+
+func formationConfig(m *membership.Manager) (formation.Config, error) {
+	rec, loopback := m.Dir.Record(), m.Settings.DiscoveryLoopback
+	_, hasDNS := m.Network.(transport.SeedFinder)
+	cfg := formation.Config{
+		Own: m.Now().Own, Pin: m.Pin, RevokedIn: rec.RevokedIn, LoopbackOK: loopback,
+		SRV: hasDNS && !loopback, // With --discovery-loopback, not even a DNS query leaves this machine.
+	}
+	for _, text := range m.Settings.FleetSeeds {
+		endpoint, err := formation.ParseSeed(text)
+		if err != nil {
+			return cfg, err
+		}
+		cfg.Seeds = append(cfg.Seeds, formation.Seed{Endpoint: endpoint, Origin: formation.OriginSeed})
+	}
+	for _, endpoint := range rec.Remembered {
+		cfg.Seeds = append(cfg.Seeds, formation.Seed{Endpoint: endpoint, Origin: formation.OriginRemembered})
+	}
+	for _, r := range rec.Rejections {
+		left := time.Duration(r.LeftSeconds) * time.Second
+		cfg.Rejections = append(cfg.Rejections, formation.Rejection{Cluster: r.Cluster, Left: left})
+	}
+	return cfg, nil
+}
+
+// Run handles datagrams and deadlines until ctx ends.
+func (f *Finder) Run(ctx context.Context) {
+	var datagrams <-chan transport.Received
+	if f.port != nil {
+		datagrams = f.port.Receive()
+	}
+	f.resumeInvite()
+	f.tasks.Go(func() { f.watchInterfaces(ctx) })
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		p := f.m.Now()
+		timer.Reset(time.Until(f.advance()))
+		select {
+		case d, ok := <-datagrams:
+			if !ok {
+				datagrams = nil
+				continue
+			}
+			f.receive(d)
+		case <-timer.C:
+		case <-f.wake:
+		case <-p.Changed():
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// Close waits for the tasks and closes the sockets.
+func (f *Finder) Close() {
+	f.update(func() {}) // After this, no caller is about to start a task.
+	f.tasks.Wait()
+	if f.port != nil {
+		f.port.Close()
+	}
+}
+
+// advance does what is due, and returns the next deadline.
+func (f *Finder) advance() time.Time {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.sync()
+	now := time.Now()
+	if !f.formation.Next(now).After(now) {
+		f.step(formation.Event{Kind: formation.EvTick})
+	}
+	if f.port == nil {
+		return f.formation.Next(now)
+	}
+	if !f.exchange.Next(now).After(now) {
+		f.deliver(f.exchange.Tick(now))
+	}
+	return slices.MinFunc([]time.Time{f.formation.Next(now), f.exchange.Next(now)}, time.Time.Compare)
+}
+
+// update runs change with the lock held, unless the node is stopping.
+func (f *Finder) update(change func()) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.ctx.Err() != nil {
+		return
+	}
+	f.sync()
+	change()
+	select {
+	case f.wake <- struct{}{}:
+	default:
+	}
+}
+
+// report gives formation an event from a task.
+func (f *Finder) report(e formation.Event) { f.update(func() { f.step(e) }) }
+
+// sync tells discovery and formation of the newest place.
+func (f *Finder) sync() {
+	p := f.m.Now()
+	if p == f.synced || f.moving {
+		return
+	}
+	f.synced = p
+	f.advertise(p)
+	if p.Fleet.Established() && !f.formation.Own().Established {
+		f.step(formation.Event{Kind: formation.EvEstablished})
+	}
+	if p.Established {
+		f.dropInvite()
+	}
+	if !p.InFleet() && p.Fleet.Len() > 1 {
+		f.step(formation.Event{Kind: formation.EvTrigger, Trigger: formation.OwnFleetRecordedMachine})
+	}
+	if r := f.request; r != nil && r.outcome == wire.OutcomePending && r.ownName != p.Name {
+		// The leader learns a waiting machine's new name only from a new request.
+		r.ownName = p.Name
+		r.cancel()
+		f.step(formation.Event{Kind: formation.EvAskEnded, Ask: r.serial})
+	}
+}
+
+// step gives formation an event, and carries out its actions.
+func (f *Finder) step(e formation.Event) {
+	for _, a := range f.formation.Step(time.Now(), e) {
+		switch a.Kind {
+		case formation.ActAskSummary:
+			f.tasks.Go(func() { f.fetchSummary(a) })
+		case formation.ActLookupSRV:
+			f.tasks.Go(f.lookupSRV)
+		case formation.ActMove:
+			f.startMove(a)
+		case formation.ActAsk:
+			f.startRequest(a)
+		case formation.ActStopAsk:
+			if f.request != nil {
+				f.request.cancel()
+			}
+		case formation.ActForeignVisible:
+			f.health.foreign[a.Fleet.Cluster] = describeForeign(a)
+			f.showForeign()
+		case formation.ActForeignClear:
+			delete(f.health.foreign, a.Fleet.Cluster)
+			f.showForeign()
+		case formation.ActSay:
+			f.logNotice(a)
+		}
+	}
+}
+
+func (f *Finder) startMove(a formation.Action) {
+	move := membership.Move{Action: a, Rejections: f.formation.Rejections(time.Now()), RevokedIn: f.formation.Revoked()}
+	if a.Transition.On == formation.Approved {
+		move.From = f.request.signer
+	}
+	f.moving = true
+	if a.Transition.Rebuild {
+		f.replacing = f.m.Now().Replica
+	}
+	f.tasks.Go(func() {
+		err := f.m.Move(f.ctx, move)
+		remembered := f.m.Dir.Record().Remembered
+		f.update(func() {
+			f.moving, f.replacing = false, nil
+			if err != nil {
+				f.step(formation.Event{Kind: formation.EvMoveFailed, Err: err.Error()})
+				return
+			}
+			f.request = nil
+			f.step(formation.Event{Kind: formation.EvRemembered, Endpoints: remembered})
+			f.step(formation.Event{Kind: formation.EvMoved, Own: f.m.Now().Own})
+		})
+	})
+}
+
+// Trigger implements membership.Finder.
+func (f *Finder) Trigger(from *membership.Replica, e formation.Event) {
+	f.update(func() {
+		if from == f.m.Now().Replica && from != f.replacing {
+			f.step(e)
+		}
+	})
+}
+
+// Settling reports whether this machine has just started, and may still decide to join another fleet.
+func (f *Finder) Settling() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.formation.Settling(time.Now())
+}
+
+// MergeTarget returns the older half of a split fleet, if this half must merge into it.
+func (f *Finder) MergeTarget() (formation.VisibleFleet, bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.formation.Split(time.Now())
+}
+
+func (f *Finder) fetchSummary(a formation.Action) {
+	var want *identity.PublicKey
+	if !a.RequireKey.IsZero() {
+		want = &a.RequireKey
+	}
+	found, err := f.m.FetchSummary(f.ctx, a.Endpoint, want, a.Origin)
+	e := formation.Event{Kind: formation.EvProven, Endpoint: a.Endpoint, Fleet: found}
+	if err != nil {
+		e.Kind, e.Err = formation.EvSummaryFailed, err.Error()
+	}
+	if wrongKey, ok := errors.AsType[*transport.PeerKeyError](err); ok {
+		e.From = wrongKey.Got
+	}
+	f.update(func() {
+		f.noteSeed(a.Endpoint, err)
+		f.step(e)
+	})
+}
+
+func (f *Finder) lookupSRV() {
+	ctx, cancel := context.WithTimeout(f.ctx, formation.DialTimeout)
+	defer cancel()
+	suffix, found, err := f.m.Network.(transport.SeedFinder).LookupSRV(ctx, formation.SRVService, formation.SRVProto)
+	var records []formation.SRVRecord
+	for _, r := range found {
+		records = append(records, formation.SRVRecord(r))
+	}
+	endpoints, skipped := formation.SRVEndpoints(records)
+	e := formation.Event{Kind: formation.EvSRV, Endpoints: endpoints}
+	if suffix != "" {
+		e.Endpoint = formation.SRVName(suffix)
+	}
+	result := api.Plural(len(endpoints), "seed", "seeds")
+	switch {
+	case err != nil:
+		e.Err, result = err.Error(), "DNS did not answer for seeds: "+err.Error()
+	case len(found) == 0:
+		result = "DNS has no such records"
+	case skipped > 0:
+		result += ", " + api.Plural(skipped, "record", "records") + " skipped as invalid or over the limit"
+	}
+	f.update(func() {
+		f.health.srv = api.SeedStatus{Endpoint: e.Endpoint, Origin: formation.OriginSRV.String(), Said: result}
+		f.step(e)
+	})
+}

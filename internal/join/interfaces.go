@@ -1,0 +1,120 @@
+package join
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+
+	"pace-node/internal/config"
+	"pace-node/internal/membership"
+	"pace-node/internal/transport"
+)
+
+const (
+	// relistPeriod catches network changes that the system does not report.
+	relistPeriod = 30 * time.Second
+	// relistDelay lets a link, its address and its route appear one after the other.
+	relistDelay = 250 * time.Millisecond
+	// relistPause limits the work on a host whose containers come and go.
+	relistPause = 2 * time.Second
+)
+
+// openPort opens the discovery sockets. A failure stops the node only if somebody has configured discovery.
+func (f *Finder) openPort() error {
+	s := f.m.Settings
+	if s.Discovery == "" {
+		return nil
+	}
+	host, port, _ := net.SplitHostPort(s.Discovery)
+	listen, err := netip.ParseAddrPort(net.JoinHostPort(cmp.Or(host, "0.0.0.0"), port))
+	if err != nil {
+		return fmt.Errorf("--discovery=%s: %w; use ADDRESS:PORT, or an empty value to turn it off", s.Discovery, err)
+	}
+	f.port, f.portErr = f.m.Network.Datagrams(transport.DatagramConfig{
+		Listen: listen, ReplyPort: s.DiscoveryReplyPort,
+		Include: s.DiscoveryInterfaces, Loopback: s.DiscoveryLoopback, Logger: f.m.Log,
+	})
+	for _, option := range []string{"discovery", "discovery-interface", "discovery-reply-port"} {
+		if f.portErr != nil && s.Typed[option] != config.OriginDefault {
+			return fmt.Errorf("%w. Stop the program that uses the port, or change --discovery and "+
+				"--discovery-reply-port", f.portErr)
+		}
+	}
+	return nil
+}
+
+// watchInterfaces follows changes of this machine's interfaces and addresses.
+func (f *Finder) watchInterfaces(ctx context.Context) {
+	changed := make(chan struct{}, 1)
+	if watcher, ok := f.m.Network.(transport.LinkWatcher); ok {
+		f.tasks.Go(func() {
+			err := watcher.WatchLinks(ctx, func() {
+				select {
+				case changed <- struct{}{}:
+				default:
+				}
+			})
+			if err != nil {
+				f.m.Log.Debug("Cannot watch for network changes. Polling instead", "error", err.Error())
+			}
+		})
+	}
+	for {
+		listed := time.Now()
+		select {
+		case <-changed:
+			membership.Sleep(ctx, max(relistDelay, relistPause-time.Since(listed)))
+		case <-time.After(relistPeriod):
+		case <-ctx.Done():
+			return
+		}
+		if f.port != nil {
+			f.port.Relist()
+		}
+		f.readInterfaces()
+	}
+}
+
+func (f *Finder) readInterfaces() {
+	if f.port != nil {
+		f.mu.Lock()
+		f.interfaces = f.port.Interfaces()
+		f.mu.Unlock()
+	}
+	addr, ok := f.m.Network.Address(f.port)
+	if !ok {
+		addr = netip.Addr{}
+	}
+	f.m.SetAddress(addr)
+}
+
+// Interfaces implements membership.Finder.
+func (f *Finder) Interfaces() []transport.InterfaceChoice {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.interfaces
+}
+
+func (f *Finder) isOwnAddress(a netip.Addr) bool {
+	if f.m.Settings.DiscoveryLoopback && a.IsLoopback() {
+		return false // Several nodes share it.
+	}
+	return slices.ContainsFunc(f.interfaces, func(c transport.InterfaceChoice) bool { return c.Addr.Addr() == a })
+}
+
+func (f *Finder) isBroadcast(a netip.Addr) bool {
+	return slices.ContainsFunc(f.interfaces, func(c transport.InterfaceChoice) bool { return c.Broadcast == a })
+}
+
+func (f *Finder) usedInterfaces() (count int) {
+	for _, c := range f.interfaces {
+		if c.Used {
+			count++
+		}
+	}
+	return count
+}

@@ -1,0 +1,227 @@
+package join
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/formation"
+	"pace-node/internal/identity"
+	"pace-node/internal/invite"
+	"pace-node/internal/limit"
+	"pace-node/internal/membership"
+	"pace-node/internal/wire"
+)
+
+// An invite pins formation to its fleet, and its secret is traded for an approval in advance.
+// The join request itself is the normal one, so it waits for a person if the invite is refused.
+
+// joinTimeout is how long pacectl join waits. The node keeps trying after that.
+const joinTimeout = 25 * time.Second
+
+var redeemRetry = limit.Backoff{First: 2 * time.Second, Max: time.Minute}
+
+// redemption is the answer of one of the invite's voters.
+type redemption struct {
+	endpoint string
+	leader   identity.PublicKey
+	refused  string // empty if this machine is approved
+}
+
+// storeInvite stores the invite of --join, and deletes a stored invite that cannot be used.
+func (f *Finder) storeInvite() error {
+	dir := f.m.Dir
+	if text := f.m.Settings.Join; text != "" {
+		inv, err := invite.Parse(text)
+		if err != nil {
+			return err
+		}
+		if err := inv.Save(dir.Path()); err != nil {
+			return err
+		}
+	}
+	inv, err := invite.Load(dir.Path())
+	if inv == nil {
+		return err
+	}
+	if err = f.checkInvite(inv); err != nil {
+		f.m.Log.Warn("Ignoring the invite", "error", err.Error())
+	}
+	if err != nil || dir.Record().Established {
+		return invite.Remove(dir.Path())
+	}
+	f.formation.Invite(inv.Pin(), "", false) // Otherwise the first step could resume a request to another fleet.
+	return nil
+}
+
+func (f *Finder) checkInvite(inv *invite.Invite) error {
+	return inv.Check(f.m.Dir.Record(), f.m.Settings.FleetID)
+}
+
+func (f *Finder) resumeInvite() {
+	if inv, _ := invite.Load(f.m.Dir.Path()); inv != nil { // storeInvite has reported any error.
+		f.useInvite(inv)
+	}
+}
+
+// useInvite replaces the current invite. The channel receives the result of the first attempt.
+func (f *Finder) useInvite(inv *invite.Invite) <-chan error {
+	first := make(chan error, 1)
+	f.update(func() {
+		if f.stopInvite != nil {
+			f.stopInvite()
+		}
+		ctx, cancel := context.WithCancel(f.ctx)
+		f.stopInvite = cancel
+		f.formation.Invite(inv.Pin(), "", false)
+		f.step(formation.Event{Kind: formation.EvTick})
+		f.tasks.Go(func() {
+			first <- f.tryInvite(ctx, inv)
+			// Retry after an approval too: the next leader may have a key that is not pinned yet.
+			for n := 1; membership.Sleep(ctx, redeemRetry.Delay(n, 0)); n++ {
+				_ = f.tryInvite(ctx, inv) // A health check shows the error.
+			}
+		})
+	})
+	return first
+}
+
+// DropInvite deletes the invite, and reports whether there was one.
+func (f *Finder) DropInvite() (had bool) {
+	f.update(func() {
+		had = f.stopInvite != nil
+		f.dropInvite()
+	})
+	return had
+}
+
+func (f *Finder) dropInvite() {
+	if f.stopInvite == nil {
+		return
+	}
+	f.stopInvite()
+	f.stopInvite = nil
+	f.formation.Invite(nil, "", false)
+	f.m.Board.Clear("invite-failed")
+	f.tasks.Go(func() {
+		if err := invite.Remove(f.m.Dir.Path()); err != nil {
+			f.m.Log.Warn("Cannot delete the invite", "error", err.Error())
+		}
+	})
+}
+
+// tryInvite redeems the invite once, and tells formation. It returns nil if approved, or if the invite was dropped.
+func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem error) {
+	answer, err := f.askVoters(ctx, inv)
+	f.update(func() {
+		switch {
+		case ctx.Err() != nil:
+			return
+		case answer == nil:
+			problem = api.Busy("cannot use the invite yet: "+api.Sentence(err.Error()),
+				"the node keeps trying. To give up, run: pacectl leave")
+			f.m.Board.RaiseWith("invite-failed", "Cannot use the invite yet: "+err.Error(),
+				api.Command("pacectl doctor {host}", inv.Voters[0].Endpoint))
+			return
+		case answer.refused != "":
+			why := answer.refused + ", so this machine needs approval to join"
+			problem = api.Refuse(why, "on a voter, run pacectl approve, or create a new invite with pacectl invite")
+			f.m.Board.Raise("invite-failed", "The invite was refused: "+why)
+		default:
+			f.m.Board.Clear("invite-failed")
+		}
+		pin := inv.Pin()
+		pin.Keys = append(pin.Keys, answer.leader) // A voter of the invite vouches for the leader.
+		f.formation.Invite(pin, answer.endpoint, problem == nil)
+		f.step(formation.Event{Kind: formation.EvTick})
+	})
+	return problem
+}
+
+// askVoters returns the first approval, else the first refusal, else nil and the first error.
+// One refusal is not final, because that voter may be behind.
+func (f *Finder) askVoters(ctx context.Context, inv *invite.Invite) (refusal *redemption, failure error) {
+	var endpoints []string
+	for _, v := range inv.Voters {
+		endpoints = append(endpoints, v.Endpoint)
+	}
+	// Discovery or a seed may have found a voter at another address.
+	if target := f.m.Now().Target; target != nil && target.Cluster == inv.Fleet {
+		endpoints = append(endpoints, target.Endpoint, target.Fallback)
+	}
+	for i, endpoint := range endpoints {
+		if endpoint == "" || slices.Contains(endpoints[:i], endpoint) {
+			continue
+		}
+		answer, err := f.redeem(ctx, inv, endpoint)
+		if err != nil {
+			why, _ := explainFailure(endpoint, "", err)
+			failure = cmp.Or(failure, fmt.Errorf("voter at %s: %s", endpoint, why))
+		} else if answer.refused == "" {
+			return answer, nil
+		}
+		refusal = cmp.Or(refusal, answer)
+	}
+	return refusal, failure
+}
+
+// redeem sends the secret to endpoint, but only after the machine there has proved a key of the invite.
+func (f *Finder) redeem(ctx context.Context, inv *invite.Invite, endpoint string) (*redemption, error) {
+	s, err := f.dial(ctx, endpoint)
+	if err != nil {
+		return nil, err
+	}
+	defer s.Close(nil)
+	if !inv.Pin().Holds(s.Peer()) {
+		return nil, errors.New("the machine at that address has a key that is not in the invite")
+	}
+	answer, err := membership.CallJSON[wire.RedeemAnswer](ctx, s, wire.VerbRedeem,
+		wire.RedeemRequest{Fleet: inv.Fleet, ID: f.m.ID, Secret: inv.Secret[:]})
+	if err != nil {
+		return nil, err
+	}
+	leader, err := identity.ParsePublicKey(answer.LeaderKey)
+	if err != nil {
+		return nil, err
+	}
+	return &redemption{endpoint: endpoint, leader: leader, refused: wire.Printable(answer.Refused)}, nil
+}
+
+// Join uses the invite that pacectl join has stored, and returns a sentence for the operator.
+func (f *Finder) Join(ctx context.Context, wait bool) (string, error) {
+	dir := f.m.Dir.Path()
+	inv, err := invite.Load(dir)
+	if inv == nil {
+		return "", cmp.Or(err, errors.New("no invite is stored in "+dir))
+	}
+	if f.checkInvite(inv) == nil && !f.m.Now().Established {
+		first := f.useInvite(inv)
+		if !wait {
+			return "This machine is joining the fleet. To check, run: pacectl status", nil
+		}
+		if err := f.awaitJoin(ctx, first); err != nil {
+			return "", err
+		}
+	}
+	return f.m.Now().Name + " has joined the fleet.", cmp.Or(f.checkInvite(inv), invite.Remove(dir))
+}
+
+func (f *Finder) awaitJoin(ctx context.Context, first <-chan error) error {
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	defer cancel()
+	select {
+	case err := <-first:
+		if err != nil {
+			return err
+		}
+	case <-ctx.Done():
+	}
+	if _, err := f.m.Wait(ctx, func(p *membership.Place) bool { return p.Established }); err != nil {
+		return api.Busy("this machine has not joined yet and keeps trying", "To see why, run: pacectl status")
+	}
+	return nil
+}

@@ -1,0 +1,135 @@
+package membership
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/consensus"
+	"pace-node/internal/fleet"
+	"pace-node/internal/follow"
+	"pace-node/internal/formation"
+	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// PromotionPoll is how often both ends of a promotion check its progress.
+const PromotionPoll = 200 * time.Millisecond
+
+func (r *Replica) openLearner(rec statedir.Record) (err error) {
+	var approval wire.Roster
+	if rec.Joined == nil || json.Unmarshal(rec.Joined.Roster, &approval) != nil {
+		return errors.New("the formation record names no voters; restore the state directory from a backup")
+	}
+	r.roster.Store(&approval)
+	m := r.m
+	r.Learner, err = follow.OpenLearner(follow.LearnerConfig{
+		Dir: m.path(statedir.FollowDir), Cluster: r.fleetID, Self: m.ID, Key: m.Key.Public(), Seed: rec.Joined.Roster,
+		Logger: m.Log, NoSync: m.NoSync, Point: m.Failpoint, Rand: m.Random,
+		OnForgotten: func(_ uint64, revoked bool) { r.removed(revoked) },
+		OnRefused:   func(_ string, err *wire.Error) { r.noteRefusal(err) },
+	})
+	return err
+}
+
+func (r *Replica) follow(ctx context.Context) {
+	err := r.Learner.Run(ctx, func(ctx context.Context, voter fleet.Member) (follow.Stream, error) {
+		s, err := r.m.Connect(ctx, voter)
+		if err != nil {
+			return nil, err
+		}
+		return &followStream{ctx: ctx, session: s, close: func() {}}, nil
+	})
+	if err != nil && ctx.Err() == nil && !errors.Is(err, follow.ErrForgotten) {
+		r.m.Log.Error("Stopped receiving updates from the fleet. Fix the cause, then restart pace-node",
+			"error", err.Error())
+	}
+}
+
+// followStream implements follow.Stream on a session.
+type followStream struct {
+	ctx     context.Context
+	session *transport.Session
+	next    func() ([]byte, error)
+	close   func()
+}
+
+func (f *followStream) Send(request wire.FollowRequest) error {
+	payload, err := json.Marshal(request)
+	if err != nil {
+		return err
+	}
+	_, next, done, err := transport.Subscribe(f.ctx, f.session, wire.VerbFollow, payload)
+	if err == nil {
+		f.next, f.close = next, done
+	}
+	return err
+}
+
+func (f *followStream) Recv() ([]byte, error) { return f.next() }
+
+func (f *followStream) Close() error {
+	f.close()
+	return nil
+}
+
+// awaitPromotion keeps the consensus port open while the state gives this learner any other role.
+// Raft then fills its log, but the machine applies only what it follows until it has become a voter.
+func (r *Replica) awaitPromotion(ctx context.Context) {
+	promoted := func(p *Place) bool {
+		self, ok := p.Self()
+		// After a demotion, the state may be older than the roster, and still name this machine as a voter.
+		return ok && self.Role != fleet.RoleLearner && r.newerRoster() == nil
+	}
+	for p := range r.m.Watch(ctx) {
+		for ; promoted(p) && ctx.Err() == nil; p = r.m.Now() {
+			if err := r.advancePromotion(ctx, p); err != nil && ctx.Err() == nil {
+				r.portError.Store(&err)
+				r.m.Limited.Warn("promotion", "Cannot prepare this machine to become a voter. Retrying",
+					"error", err.Error())
+			}
+			Sleep(ctx, PromotionPoll)
+		}
+		r.closePort()
+		r.portError.Store(nil)
+	}
+}
+
+func (r *Replica) advancePromotion(ctx context.Context, p *Place) error {
+	port := r.port.Load()
+	if port == nil {
+		listener, err := r.m.Listen(r.m.Settings.ListenRaft, "--listen-raft")
+		if err == nil {
+			_, err = r.openPort(listener, consensus.Config{Seat: true})
+			r.m.Refresh()
+		}
+		return err
+	}
+	port.layer.Recheck()
+	if port.raft.IsLeader() {
+		// It won an election before it finished joining. It cannot commit, so it hands leadership on.
+		ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+		defer cancel()
+		_ = port.raft.Transfer(ctx, "") // The next poll tries again.
+	}
+	self, _ := p.Self()
+	caughtUp := port.raft.Revision() >= p.Fleet.Revision()
+	if caughtUp && self.Role == fleet.RoleVoter && port.raft.Seats()[self.ID] == fleet.SeatVoter {
+		r.trigger(formation.SeatedAsVoter)
+	}
+	return nil
+}
+
+// PromotionReport tells the leader how far this machine's promotion has come.
+func (p *Place) PromotionReport() fleet.SeatReport {
+	report := fleet.SeatReport{Followed: p.Fleet.Revision(), Endpoint: p.Endpoints.Raft}
+	if port := p.Replica.port.Load(); port != nil {
+		report.Open, report.Counted = true, port.raft.Revision()
+	} else if err := p.Replica.portError.Load(); err != nil {
+		report.Said = api.Sentence((*err).Error())
+	}
+	return report
+}

@@ -1,0 +1,53 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"net"
+
+	"pace-node/internal/api"
+	"pace-node/internal/backend"
+	"pace-node/internal/fleet"
+	"pace-node/internal/provision"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// sessionHandler implements transport.Handler.
+type sessionHandler struct{ *Node }
+
+func (h sessionHandler) ServeStream(ctx context.Context, s *transport.Session, stream net.Conn) {
+	hello, _, _ := s.Hello()
+	h.server.ServeStream(ctx, api.Peer{Key: s.Peer(), ID: hello.ID, Addr: s.RemoteAddr(), Session: s}, stream)
+}
+
+func (h sessionHandler) SessionOpened(*transport.Session) {}
+
+func (h sessionHandler) SessionClosed(s *transport.Session, _ error) { h.backend.NoteClosed(s) }
+
+// fleetAdapter implements agent.Node, provision.Node and rollout.Node.
+type fleetAdapter struct{ *backend.Backend }
+
+func (a fleetAdapter) ID() string             { return a.Backend.ID }
+func (a fleetAdapter) Name() string           { return a.Now().Name }
+func (a fleetAdapter) LeaderID() string       { return a.Now().Leader.ID }
+func (a fleetAdapter) HasHelper() bool        { return a.Provisioner.HasHelper() }
+func (a fleetAdapter) NotLeader(string) error { return a.Backend.NotLeader() }
+
+func (a fleetAdapter) Propose(ctx context.Context, c fleet.Command) error {
+	_, err := a.Backend.Propose(ctx, c)
+	return err
+}
+
+func (a fleetAdapter) Connected(id string) bool {
+	_, err := a.Session(id)
+	return err == nil
+}
+
+func (a fleetAdapter) Call(ctx context.Context, id string, verb wire.Verb, payload []byte) ([]byte, error) {
+	s, err := a.Session(id)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", provision.ErrUnreachable, err)
+	}
+	return transport.Call(ctx, s, verb, payload)
+}

@@ -1,0 +1,74 @@
+package transport
+
+import (
+	"context"
+	"net"
+	"net/netip"
+)
+
+// Network provides sockets: those of the system, or simulated ones in tests.
+type Network interface {
+	// Datagrams opens the socket pair of discovery.
+	Datagrams(cfg DatagramConfig) (DatagramPort, error)
+	// Listen opens a TCP listener on addr.
+	Listen(addr string) (net.Listener, error)
+	// Dial opens a TCP connection.
+	Dial(ctx context.Context, network, addr string) (net.Conn, error)
+	// Address returns the address to advertise, or false if this machine has none.
+	Address(port DatagramPort) (netip.Addr, bool)
+}
+
+// SeedFinder is a Network that can ask DNS for the seeds of this machine's site.
+type SeedFinder interface {
+	// LookupSRV queries a service under this machine's DNS suffix. Without a suffix, it sends no query.
+	LookupSRV(ctx context.Context, service, proto string) (suffix string, records []SRV, err error)
+}
+
+// LinkWatcher is a Network that reports changes.
+type LinkWatcher interface {
+	// WatchLinks calls changed after each change of a link, address or route, until ctx ends.
+	WatchLinks(ctx context.Context, changed func()) error
+}
+
+// SystemNetwork is the machine's own sockets.
+type SystemNetwork struct {
+	Rules    []string // --discovery-interface
+	Loopback bool     // --discovery-loopback
+}
+
+// Datagrams implements Network.
+func (s SystemNetwork) Datagrams(cfg DatagramConfig) (DatagramPort, error) {
+	port, err := OpenDatagram(cfg)
+	if err != nil {
+		return nil, err // not the nil pointer, which an interface would hide
+	}
+	return port, nil
+}
+
+// Listen implements Network.
+func (s SystemNetwork) Listen(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
+
+// Dial implements Network.
+func (s SystemNetwork) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	var d net.Dialer
+	return d.DialContext(ctx, network, addr)
+}
+
+// WatchLinks implements LinkWatcher.
+func (s SystemNetwork) WatchLinks(ctx context.Context, changed func()) error {
+	return WatchLinks(ctx, changed)
+}
+
+// LookupSRV implements SeedFinder.
+func (s SystemNetwork) LookupSRV(ctx context.Context, service, proto string) (string, []SRV, error) {
+	return LookupSRV(ctx, service, proto)
+}
+
+// Address implements Network. It prefers the interface with the default route.
+func (s SystemNetwork) Address(DatagramPort) (netip.Addr, bool) {
+	choices, route, err := CurrentInterfaces(InterfaceRules{Include: s.Rules, Loopback: s.Loopback})
+	if err != nil {
+		return netip.Addr{}, false
+	}
+	return AdvertiseAddress(choices, route)
+}
