@@ -113,8 +113,11 @@ func (h *Monitor) checkIdentity(p *membership.Place) {
 
 func (h *Monitor) checkReplica(p *membership.Place) {
 	r, oldest := p.Replica, p.Fleet.HolderBack()
-	h.board.Set(r.LeaderSilence() >= membership.LeaderLostAfter, "consensus-leader-silent",
-		"No contact with a leader for "+r.LeaderSilence().Truncate(time.Second).String())
+	detail := "No contact with a leader for " + r.LeaderSilence().Truncate(time.Second).String()
+	if r.Learner != nil && r.Learner.Status().LastError != "" {
+		detail += ". Last error: " + r.Learner.Status().LastError
+	}
+	h.board.Set(r.LeaderSilence() >= membership.LeaderLostAfter, "consensus-leader-silent", detail)
 	h.board.Set(r.WriteErr() != nil, "consensus-store-unwritable",
 		fmt.Sprint("Cannot write the fleet's log: ", r.WriteErr()), h.m.Dir.Path())
 	h.board.Set(r.NeedsUpgrade(), "fleet-format-newer",

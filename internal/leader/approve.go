@@ -166,6 +166,7 @@ func (j *Joins) startAutoApprove(ctx context.Context, argument []byte, by identi
 	if err != nil {
 		return "", err
 	}
+	time.AfterFunc(d, j.m.Refresh) // clears the notice on time
 	j.m.Log.Warn("Auto-approving joins for "+api.Span(d)+". To stop, run: pacectl approve --all-for=off",
 		"event", "auto-approve", "for", d)
 	joined := api.Plural(len(rows), "waiting machine has", "waiting machines have")

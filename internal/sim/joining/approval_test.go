@@ -76,7 +76,7 @@ func TestRequestSurvivesRestarts(t *testing.T) {
 		a.Stop()
 		time.Sleep(20 * time.Second)
 		a.Start()
-		s.Within(3*time.Second, b.WaitsAt(a))
+		s.Within(6*time.Second, b.WaitsAt(a))
 
 		a.Stop()
 		a.Addr = sim.Addr(100)

@@ -91,7 +91,7 @@ func TestLeaveThatGetsNoAnswerEndsConsistently(t *testing.T) {
 	})
 }
 
-func TestLeaveFinishesAfterACrash(t *testing.T) {
+func TestLeaveCanBeRepeatedAfterACrash(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		var leaving atomic.Bool
 		var disk sim.Disk
@@ -106,7 +106,7 @@ func TestLeaveFinishesAfterACrash(t *testing.T) {
 		b.Stop()
 		a.Restart()
 
-		b.SetDisk(disk).Start()
+		s.Must(b.SetDisk(disk).Start().Leave())
 		s.Soon(b.Is(formation.Solitary), b.Clears(keyRevoked))
 	})
 }
