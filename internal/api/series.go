@@ -77,7 +77,7 @@ var ownSeries = []SeriesRow{
 		by("reason", []string{reasonNoRequest}, names(wire.Codes, func(r wire.CodeRow) string { return r.Name })),
 	counter("pace_admin_requests_refused_total", "Refused requests to --admin-listen.").by("reason", AdminRefusals),
 	counter("pace_dissolve_orders_refused_total", "Refused orders to merge into another fleet.").by("reason",
-		names(fleet.OrderVerdicts, func(r fleet.OrderRow) string { return r.Name }), []string{"malformed", "pinned"}),
+		fleet.OrderRefusals, []string{"malformed", "pinned"}),
 
 	gauge("pace_fleet_revision", "Revision of the fleet state on this node."),
 	gauge("pace_fleet_members", "Machines in the fleet.").

@@ -2,8 +2,7 @@
 
 package fleet
 
-// Format is the highest format of commands and snapshots that this build reads. It is raised with every change of either.
+// Format is the newest format of commands and snapshots that this build reads. Raise it with any change to either.
 const Format = 1
 
-// laterSettings are those that came with formats after the first.
-var laterSettings []SettingRow
+var testSettings []SettingRow // see format_next.go

@@ -39,21 +39,25 @@ func (i Invite) ID() string { return i.Hash[:min(8, len(i.Hash))] }
 func (i Invite) Active(now int64) bool { return !i.Revoked && now < i.Expires }
 
 // Invites returns all invites, oldest first.
-func (v *View) Invites() []Invite { return slices.Clone(v.invites) }
+func (v *View) Invites() []Invite { return slices.Clone(v.data.Invites) }
 
 func (v *View) inviteIndex(id string) int {
-	return slices.IndexFunc(v.invites, func(i Invite) bool { return i.ID() == id })
+	return slices.IndexFunc(v.data.Invites, func(i Invite) bool { return i.ID() == id })
 }
 
 // MayJoin reports whether a pre-approval lets this machine join at now (Unix seconds).
 // A pre-approval never replaces a member, and it ends with the invite that made it.
 func (v *View) MayJoin(id string, key identity.PublicKey, now int64) bool {
 	p, ok := v.Awaited(id, key)
-	if m := v.record(id); !ok || m != nil && m.Key != key {
+	if m := v.members.get(id); !ok || m != nil && m.Key != key {
 		return false
 	}
+	return v.stillValid(p, now)
+}
+
+func (v *View) stillValid(p PreApproval, now int64) bool {
 	at := v.inviteIndex(p.Invite)
-	return p.Invite == "" || at >= 0 && v.invites[at].Active(now)
+	return p.Invite == "" || at >= 0 && v.data.Invites[at].Active(now)
 }
 
 // CreateInvite records an invite.
@@ -68,78 +72,71 @@ func RevokeInvite(id, by string, at int64) Command {
 
 // UseInvite spends one use of the invite with this hash to pre-approve a machine. A repeat spends nothing.
 func UseInvite(hash, id string, key identity.PublicKey, by string, at int64) Command {
-	return Command{Kind: KindUseInvite, Value: hash, ID: id, Key: &key, By: by, At: at}
+	return Command{Kind: KindUseInvite, Value: hash, ID: id, Key: key, By: by, At: at}
 }
 
-func applyInvite(ch *change) *refusal {
-	i, v, now := ch.cmd.Invite, ch.next, ch.cmd.At
+func applyInvite(ch *change, c *Command) *refusal {
+	i, now := c.Invite, c.At
 	switch {
-	case i == nil || len(i.Hash) != MaxDigest || v.inviteIndex(i.ID()) >= 0:
+	case i == nil || len(i.Hash) != maxDigest || ch.inviteIndex(i.ID()) >= 0:
 		return refuse(hintNewInvite, "the invite's id is invalid or taken")
 	case i.Uses < 1 || i.Uses > MaxMembers:
 		return refuse("For example: pacectl invite --uses=10", "an invite must allow 1 to %d machines", MaxMembers)
 	case i.Expires <= now || i.Expires > now+MaxInviteSeconds:
 		return refuse("For example: pacectl invite --for=7d", "an invite must last between 1 second and 365 days")
 	}
-	v.invites = slices.Clone(v.invites)
-	if len(v.invites) >= MaxInvites {
-		v.invites = slices.DeleteFunc(v.invites, func(old Invite) bool { return !old.Active(now) })
+	ch.data.Invites = slices.Clone(ch.data.Invites)
+	if len(ch.data.Invites) >= MaxInvites {
+		ch.data.Invites = slices.DeleteFunc(ch.data.Invites, func(old Invite) bool { return !old.Active(now) })
 	}
-	if len(v.invites) >= MaxInvites {
-		return refuse("revoke some: pacectl invite list", "the fleet has reached its limit of %d invites", MaxInvites)
+	if len(ch.data.Invites) >= MaxInvites {
+		return refuse("Revoke some. To see them, run: pacectl invite list",
+			"the fleet has reached its limit of %d invites", MaxInvites)
 	}
-	v.invites = append(v.invites, *i)
+	ch.data.Invites = append(ch.data.Invites, *i)
 	ch.dropEndedApprovals()
 	ch.establish()
 	ch.audit("invite", "", i.ID())
-	return ch.closed()
+	return ch.checkNotDissolving()
 }
 
-func applyRevokeInvite(ch *change) *refusal {
-	v := ch.next
-	at := v.inviteIndex(ch.cmd.Value)
+func applyRevokeInvite(ch *change, c *Command) *refusal {
+	at := ch.inviteIndex(c.Value)
 	if at < 0 {
 		return refuse("To see the invites, run: pacectl invite list", "no invite has that id")
 	}
-	v.invites = slices.Clone(v.invites)
-	v.invites[at].Revoked = true
+	ch.data.Invites = slices.Clone(ch.data.Invites)
+	ch.data.Invites[at].Revoked = true
 	ch.dropEndedApprovals()
-	ch.audit("revoke-invite", "", ch.cmd.Value)
+	ch.audit("revoke-invite", "", c.Value)
 	return nil
 }
 
-func applyUseInvite(ch *change) *refusal {
-	c, v := ch.cmd, ch.next
-	if r := checkKey(c.Key); r != nil {
-		return r
-	}
-	at := slices.IndexFunc(v.invites, func(i Invite) bool { return i.Hash == c.Value })
+func applyUseInvite(ch *change, c *Command) *refusal {
+	at := slices.IndexFunc(ch.data.Invites, func(i Invite) bool { return i.Hash == c.Value })
 	switch {
-	case v.Holds(c.ID, *c.Key) || v.MayJoin(c.ID, *c.Key, c.At):
+	case ch.Holds(c.ID, c.Key) || ch.MayJoin(c.ID, c.Key, c.At):
 		return nil
 	case at < 0:
 		return refuse(hintNewInvite, "the fleet does not know this invite")
-	case v.invites[at].Revoked:
+	case ch.data.Invites[at].Revoked:
 		return refuse(hintNewInvite, "the invite was revoked")
-	case !v.invites[at].Active(c.At):
+	case !ch.data.Invites[at].Active(c.At):
 		return refuse(hintNewInvite, "the invite has expired")
-	case v.invites[at].Used >= v.invites[at].Uses:
+	case ch.data.Invites[at].Used >= ch.data.Invites[at].Uses:
 		return refuse(hintNewInvite, "the invite is used up")
 	}
-	id := v.invites[at].ID()
-	if r := ch.preApprove(id); r != nil {
+	id := ch.data.Invites[at].ID()
+	if r := ch.preApprove(c, id); r != nil {
 		return r
 	}
-	v.invites = slices.Clone(v.invites)
-	v.invites[at].Used++
+	ch.data.Invites = slices.Clone(ch.data.Invites)
+	ch.data.Invites[at].Used++
 	ch.audit("use-invite", c.ID, id)
 	return nil
 }
 
 // dropEndedApprovals removes the pre-approvals of invites that have ended.
 func (ch *change) dropEndedApprovals() {
-	v := ch.next
-	v.pre = slices.DeleteFunc(slices.Clone(v.pre), func(p PreApproval) bool {
-		return p.Invite != "" && !v.MayJoin(p.ID, p.Key, ch.cmd.At)
-	})
+	ch.dropPreApprovals(func(p PreApproval) bool { return !ch.stillValid(p, ch.cmd.At) })
 }

@@ -51,7 +51,7 @@ type Batch struct {
 	Ended   int64  `json:"ended,omitempty"` // Unix seconds of the latest result
 }
 
-// Deployment is where one machine stands with bundles. Only voters hold it.
+// Deployment is where one machine stands with bundles. Only voters hold it. List a new field in codec.go too.
 // A turn is the leader's permission for one machine to apply one bundle once.
 type Deployment struct {
 	Serial  int64  `json:"serial,omitempty"`  // of the last bundle that the machine applied successfully
@@ -76,7 +76,7 @@ type Report struct {
 }
 
 // Rollout returns the rollout, or nil if nothing was pushed. Read only.
-func (v *View) Rollout() *Rollout { return v.rollout }
+func (v *View) Rollout() *Rollout { return v.data.Rollout }
 
 // Push starts the rollout of b. name is for the audit log.
 func Push(b Bundle, name, canaryRule, by string, at int64) Command {
@@ -126,85 +126,86 @@ func (m *Member) Matches(rule string) bool {
 
 const hintRollout = "pacectl rollout"
 
-// editRollout makes the rollout and the list of members writable. Call it once, before editDeployment.
+func (d *Deployment) check() *refusal {
+	return cmp.Or(
+		checkText("digest", d.Tried.Digest, maxDigest),
+		checkText("error", d.Error, MaxLastError),
+		checkText("version", d.Upgrade, MaxVersion),
+		checkText("reason", d.Unable, MaxOutcomeError),
+	)
+}
+
+// editRollout returns the writable rollout, or nil if nothing was pushed.
 func (ch *change) editRollout() *Rollout {
-	v := ch.next
-	v.members = slices.Clone(v.members)
-	ch.changed |= ChangedProvision
-	if v.rollout != nil {
-		r := *v.rollout
-		r.Batches = slices.Clone(r.Batches)
-		v.rollout = &r
+	ch.result.Changed |= ChangedProvision
+	if r := ch.data.Rollout; r != nil {
+		ch.data.Rollout = new(*r)
+		ch.data.Rollout.Batches = slices.Clone(r.Batches)
 	}
-	return v.rollout
+	return ch.data.Rollout
 }
 
-// editDeployment returns a machine's writable deployment, or nil if the machine was removed.
-func (ch *change) editDeployment(id string) *Deployment {
-	at, found := ch.next.find(id)
-	if !found {
-		return nil
-	}
-	m := *ch.next.members[at]
-	ch.next.members[at] = &m
-	return &m.Deployment
-}
-
-func applyPush(ch *change) *refusal {
-	c, old := ch.cmd, cmp.Or(ch.editRollout(), &Rollout{})
-	if r := checkTexts(textBound{"digest", c.Bundle.Digest, MaxDigest},
-		textBound{"canary", c.Value, MaxDetail}); r != nil {
+func applyPush(ch *change, c *Command) *refusal {
+	old := cmp.Or(ch.editRollout(), &Rollout{})
+	if r := cmp.Or(checkText("digest", c.Bundle.Digest, maxDigest), checkText("canary", c.Value, maxDetail)); r != nil {
 		return r
 	}
 	// A bundle from the future, pushed under a wrong clock, must not block all later pushes.
 	if c.Bundle.Serial <= old.Newest.Serial && old.Newest.Serial <= c.At+MaxSerialAhead {
 		return refuse("Check this machine's clock, and push again.", "the bundle is not newer than the fleet's")
 	}
-	if !slices.ContainsFunc(ch.next.members, func(m *record) bool { return m.Matches(c.Value) }) {
-		return refuse("To list the labels, run: pacectl machines", "no machine matches the canary %q", c.Value)
-	}
-	for _, m := range ch.next.members {
+	hasCanary := false
+	for m := range ch.Members() {
+		hasCanary = hasCanary || m.Matches(c.Value)
 		if m.Deployment.Upgrade != "" { // The helper asks again if it still wants that version.
-			ch.editDeployment(m.ID).Upgrade = ""
+			m.Deployment.Upgrade = ""
+			ch.put(m)
 		}
 	}
-	ch.next.rollout = &Rollout{Newest: c.Bundle, Good: old.Good, Started: c.At, CanaryRule: c.Value}
+	if !hasCanary {
+		return refuse("To list the labels, run: pacectl machines", "no machine matches the canary %q", c.Value)
+	}
+	ch.data.Rollout = &Rollout{Newest: c.Bundle, Good: old.Good, Started: c.At, CanaryRule: c.Value}
 	ch.establish()
 	ch.audit("push", "", c.Name)
 	return nil
 }
 
 // applyGrant checks again what an operator may have changed since the leader planned the batch.
-func applyGrant(ch *change) *refusal {
-	c, v, r := ch.cmd, ch.next, ch.editRollout()
-	if r == nil || len(c.IDs) == 0 || c.Bundle != r.Newest && c.Bundle != r.Good || v.Switch(SettingProvisionPaused) {
+func applyGrant(ch *change, c *Command) *refusal {
+	r := ch.editRollout()
+	if r == nil || len(c.IDs) == 0 || c.Bundle != r.Newest && c.Bundle != r.Good || ch.Switch(SettingProvisionPaused) {
 		return refuse(hintRollout, "the rollout was paused or replaced")
 	}
 	for _, id := range c.IDs {
-		d := ch.editDeployment(id)
-		if d == nil || d.Held || d.Turn != 0 {
+		m, ok := ch.Member(id)
+		d := &m.Deployment
+		if !ok || d.Held || d.Turn != 0 {
 			return refuse(hintRollout, "%s is removed, held or applying", clip(id))
 		}
-		*d = Deployment{Serial: d.Serial, Tried: c.Bundle, Turn: v.revision, Upgrade: d.Upgrade}
+		*d = Deployment{Serial: d.Serial, Tried: c.Bundle, Turn: ch.Revision(), Upgrade: d.Upgrade}
+		ch.put(m)
 	}
 	if c.Bundle == r.Newest && !r.Done() && len(r.Batches) < maxBatches {
 		r.Batches = append(r.Batches,
-			Batch{Turn: v.revision, Canary: !r.Proven, First: c.IDs[0], Size: len(c.IDs), Started: c.At})
+			Batch{Turn: ch.Revision(), Canary: !r.Proven, First: c.IDs[0], Size: len(c.IDs), Started: c.At})
 	}
 	return nil
 }
 
-func applyReport(ch *change) *refusal {
+func applyReport(ch *change, c *Command) *refusal {
 	if ch.editRollout() == nil {
 		return refuse(hintRollout, "no bundle was pushed")
 	}
-	for _, report := range ch.cmd.Reports {
-		switch d := ch.editDeployment(report.ID); {
-		case d == nil:
+	for _, report := range c.Reports {
+		switch m, ok := ch.Member(report.ID); {
+		case !ok:
 		case report.Turn == 0:
-			d.Unable = fit(report.Unable, MaxOutcomeError)
-		case report.Turn == d.Turn:
-			ch.endTurn(d, report)
+			m.Deployment.Unable = fit(report.Unable, MaxOutcomeError)
+			ch.put(m)
+		case report.Turn == m.Deployment.Turn:
+			ch.endTurn(&m.Deployment, report)
+			ch.put(m)
 		}
 	}
 	return nil
@@ -221,7 +222,7 @@ func (ch *change) endTurn(d *Deployment, report Report) {
 	if report.Broken {
 		d.Serial = 0
 	}
-	r := ch.next.rollout
+	r := ch.data.Rollout
 	if d.Tried != r.Newest {
 		return
 	}
@@ -247,38 +248,29 @@ func (ch *change) endTurn(d *Deployment, report Report) {
 	}
 }
 
-func applyFinish(ch *change) *refusal {
-	if r := ch.editRollout(); r != nil && r.Newest == ch.cmd.Bundle {
+func applyFinish(ch *change, c *Command) *refusal {
+	if r := ch.editRollout(); r != nil && r.Newest == c.Bundle {
 		r.Good = r.Newest
 	}
 	return nil
 }
 
-func applyResume(ch *change) *refusal {
+func applyResume(ch *change, _ *Command) *refusal {
 	if r := ch.editRollout(); r != nil {
 		r.Stopped, r.Failed, r.CanaryRule = "", nil, ""
 	}
 	return nil
 }
 
-func applyHold(ch *change) *refusal {
-	c := ch.cmd
-	if _, r := ch.known(c.ID); r != nil {
-		return r
-	}
-	ch.editRollout()
-	ch.editDeployment(c.ID).Held = c.Kind == KindHold
+func applyHold(ch *change, c *Command, m *Member) *refusal {
+	m.Deployment.Held = c.Kind == KindHold
+	ch.result.Changed |= ChangedProvision
 	ch.audit(string(c.Kind), c.ID, "")
 	return nil
 }
 
-func applyReapply(ch *change) *refusal {
-	c := ch.cmd
-	if _, r := ch.known(c.ID); r != nil {
-		return r
-	}
-	ch.editRollout()
-	d := ch.editDeployment(c.ID)
-	d.Again, d.Upgrade = true, fit(c.Version, MaxVersion)
+func applyReapply(ch *change, c *Command, m *Member) *refusal {
+	m.Deployment.Again, m.Deployment.Upgrade = true, fit(c.Version, MaxVersion)
+	ch.result.Changed |= ChangedProvision
 	return nil
 }

@@ -1,20 +1,13 @@
 package fleet
 
 import (
-	"slices"
+	"cmp"
+	"fmt"
+	"maps"
 	"strconv"
 	"strings"
 
 	"pace-node/internal/wire"
-)
-
-// SettingKind is the shape of a setting's value.
-type SettingKind string
-
-// Setting kinds.
-const (
-	SettingNumber SettingKind = "number"
-	SettingSwitch SettingKind = "switch" // true or false
 )
 
 // Names of the settings.
@@ -23,22 +16,21 @@ const (
 	SettingProvisionPaused = "provision.paused"
 )
 
-// SettingRow is one row of the table of settings.
+// SettingRow describes a setting.
 type SettingRow struct {
 	Name     string
-	Kind     SettingKind
-	Min, Max int // of a number
 	Default  string
+	Min, Max int // of a number; both are 0 for a setting that is true or false
 	About    string
-	Since    int // the format that brought it: who reads an older one would refuse it, and hold another state from then on
+	Since    int // the format that introduced it
 }
 
-// Settings is the closed list of what may be set for the whole fleet. Any leader can change a setting, and every
-// member can read it. A setting must never hold a command, a path or a secret.
+// Settings lists what may be set for the whole fleet. Any leader can change a setting, and every member can read it.
+// So a setting must never hold a command, a path or a secret.
 var Settings = append([]SettingRow{
-	{SettingPerSource, SettingNumber, 1, 64, "4", "maximum number of waiting join requests from one source network", 1},
-	{SettingProvisionPaused, SettingSwitch, 0, 0, "false", "pauses the configuration of machines", 1},
-}, laterSettings...)
+	{SettingPerSource, "4", 1, 64, "maximum number of waiting join requests from one source network", 1},
+	{SettingProvisionPaused, "false", 0, 0, "pauses the configuration of machines", 1},
+}, testSettings...)
 
 func lookupSetting(name string) *SettingRow {
 	for i := range Settings {
@@ -49,52 +41,26 @@ func lookupSetting(name string) *SettingRow {
 	return nil
 }
 
-func compareSetting(s settingValue, name string) int { return strings.Compare(s.Name, name) }
-
-func unknownSetting(name string) *refusal {
-	names := make([]string, len(Settings))
-	for i := range Settings {
-		names[i] = Settings[i].Name
-	}
-	return refuse("The settings are: "+strings.Join(names, ", "), "there is no setting %q", clip(name))
-}
-
-// CheckSetting judges a setting before it is proposed; the error names the setting and its bounds.
-func CheckSetting(name, value string) error {
-	row := lookupSetting(name)
-	r := unknownSetting(name)
-	if row != nil {
-		_, r = row.normal(value)
-	}
-	if r == nil {
-		return nil
-	}
-	return wire.NewError(wire.CodeRefusedByRule, r.text, r.hint)
-}
-
-// normal returns the one spelling of a value; empty, or the default, is not kept.
+// normalizeSetting returns the value to store, or "" for the default.
 // A refusal never repeats the value, which may be a secret.
-func (s *SettingRow) normal(value string) (string, *refusal) {
-	if value == "" {
-		return "", nil
-	}
-	var r *refusal
-	switch s.Kind {
-	case SettingNumber:
+func normalizeSetting(name, value string) (string, *refusal) {
+	s := lookupSetting(name)
+	switch {
+	case s == nil:
+		var names []string
+		for _, s := range Settings {
+			names = append(names, s.Name)
+		}
+		return "", refuse("The settings are: "+strings.Join(names, ", "), "there is no setting %q", clip(name))
+	case value == "":
+	case s.Max > 0:
 		n, err := strconv.Atoi(value)
 		if err != nil || n < s.Min || n > s.Max {
-			r = refuse("Use a number from "+strconv.Itoa(s.Min)+" to "+strconv.Itoa(s.Max), "%s is out of range",
-				s.Name)
-			break
+			return "", refuse(fmt.Sprintf("Use a number from %d to %d", s.Min, s.Max), "%s is out of range", name)
 		}
 		value = strconv.Itoa(n)
-	case SettingSwitch:
-		if value != "true" && value != "false" {
-			r = refuse("Use true or false.", "%s has an invalid value", s.Name)
-		}
-	}
-	if r != nil {
-		return "", r
+	case value != "true" && value != "false":
+		return "", refuse("Use true or false.", "%s has an invalid value", name)
 	}
 	if value == s.Default {
 		return "", nil
@@ -102,32 +68,54 @@ func (s *SettingRow) normal(value string) (string, *refusal) {
 	return value, nil
 }
 
-// Setting returns what a setting is now: what was set, else its default. ok is false for a name that is not in the list.
+// CheckSetting validates a setting before it is proposed.
+func CheckSetting(name, value string) error {
+	if _, r := normalizeSetting(name, value); r != nil {
+		return wire.NewError(wire.CodeRefusedByRule, r.text, r.hint)
+	}
+	return nil
+}
+
+// Set changes a setting. An empty value restores the default.
+func Set(name, value, by string, at int64) Command {
+	return Command{Kind: KindSet, Name: name, Value: value, By: by, At: at}
+}
+
+func applySet(ch *change, c *Command) *refusal {
+	value, r := normalizeSetting(c.Name, c.Value)
+	if r != nil {
+		return r
+	}
+	ch.data.Settings = maps.Collect(maps.All(ch.data.Settings)) // Unlike maps.Clone, this never returns nil.
+	ch.data.Settings[c.Name] = value
+	if value == "" {
+		delete(ch.data.Settings, c.Name)
+	}
+	ch.result.Changed |= ChangedSettings
+	ch.establish()
+	ch.audit("set", "", c.Name+"="+value)
+	return nil
+}
+
+// Setting returns a setting's value or default. ok is false for an unknown name.
 func (v *View) Setting(name string) (value string, ok bool) {
-	row := lookupSetting(name)
-	if row == nil {
-		return "", false
+	if s := lookupSetting(name); s != nil {
+		return cmp.Or(v.data.Settings[name], s.Default), true
 	}
-	if at, found := slices.BinarySearchFunc(v.settings, name, compareSetting); found {
-		return v.settings[at].Value, true
-	}
-	return row.Default, true
+	return "", false
 }
 
-// SettingSet reports whether a setting was given a value that is not its default.
-func (v *View) SettingSet(name string) bool {
-	_, found := slices.BinarySearchFunc(v.settings, name, compareSetting)
-	return found
-}
+// SettingSet reports whether a setting differs from its default.
+func (v *View) SettingSet(name string) bool { return v.data.Settings[name] != "" }
 
-// Number returns a setting of kind number.
+// Number returns a numeric setting.
 func (v *View) Number(name string) int {
 	text, _ := v.Setting(name)
 	n, _ := strconv.Atoi(text)
 	return n
 }
 
-// Switch returns a setting of kind switch.
+// Switch returns a boolean setting.
 func (v *View) Switch(name string) bool {
 	text, _ := v.Setting(name)
 	return text == "true"

@@ -44,7 +44,7 @@ func (r *Replica) noteRefusal(err error) {
 	order, err := refusal.Order()
 	if err != nil {
 		r.ignoreOrder("malformed")
-	} else if reason := fleet.JudgeOrder(r.fleetID, r.Member, &order).Refusal(); reason != "" {
+	} else if reason := fleet.CheckOrder(r.fleetID, r.Member, &order); reason != "" {
 		r.ignoreOrder(reason)
 	} else {
 		r.obey(&order)

@@ -191,7 +191,7 @@ func (c *checker) checkPromises(m *sim.Machine, v *fleet.View) {
 			continue
 		}
 		_, revoked := v.Revoked(p.key)
-		_, preApproved := v.PreApproved(p.id, p.key)
+		_, preApproved := v.Awaited(p.id, p.key)
 		if p.revocation {
 			c.require(revoked, m, "lost the revocation of "+p.id)
 		} else if m.Leads() { // Learners do not get pre-approvals.

@@ -1,0 +1,138 @@
+package fleet
+
+import (
+	"encoding/binary"
+	"maps"
+	"slices"
+
+	"pace-node/internal/identity"
+)
+
+// Snapshots hold members in a binary form. JSON would be slow to read, and MaxMembers would not fit in MaxSnapshot.
+// The three functions below list the fields once, for both encoding and decoding.
+
+// sharedFields returns pointers to the fields that every machine holds.
+func (m *Member) sharedFields() []any {
+	return []any{&m.ID, &m.Key, &m.Name, &m.Labels, (*string)(&m.Role), &m.Platform, &m.Version, &m.Format,
+		&m.Endpoints.FC, &m.Endpoints.Raft, &m.Admitted, &m.AdmittedBy, &m.Auto, &m.Arrived, &m.OwnWish}
+}
+
+func (p *Provision) fields() []any {
+	return []any{&p.Stage, &p.LastError, &p.ErrorKind, &p.Attempts, &p.Due, &p.LastSuccess, &p.FirstSeen,
+		&p.BootID, &p.ConfigDigest, &p.Exempt, &p.Parked, &p.Asked, &p.Outcomes}
+}
+
+func (d *Deployment) fields() []any {
+	return []any{&d.Serial, &d.Tried.Serial, &d.Tried.Digest, &d.Tried.Size, &d.Turn,
+		&d.Error, &d.Lost, &d.Again, &d.Upgrade, &d.Held, &d.Unable}
+}
+
+type encoder struct{ data []byte }
+
+func (e *encoder) number(n uint64) { e.data = binary.AppendUvarint(e.data, n) }
+
+func (e *encoder) text(s string) {
+	e.number(uint64(len(s)))
+	e.data = append(e.data, s...)
+}
+
+func (e *encoder) write(fields ...any) {
+	for _, field := range fields {
+		switch f := field.(type) {
+		case *string:
+			e.text(*f)
+		case *int:
+			e.number(uint64(*f))
+		case *int64:
+			e.number(uint64(*f))
+		case *uint64:
+			e.number(*f)
+		case *bool:
+			if *f {
+				e.number(1)
+			} else {
+				e.number(0)
+			}
+		case *identity.PublicKey:
+			e.data = append(e.data, f[:]...)
+		case *map[string]string:
+			e.number(uint64(len(*f)))
+			for _, key := range slices.Sorted(maps.Keys(*f)) {
+				e.text(key)
+				e.text((*f)[key])
+			}
+		case *[]Outcome:
+			e.number(uint64(len(*f)))
+			for _, o := range *f {
+				e.write(&o.At, &o.Stage, &o.Result, &o.Error)
+			}
+		}
+	}
+}
+
+// decoder reads what encoder wrote. It checks every length before it allocates.
+type decoder struct {
+	data   []byte
+	failed bool
+}
+
+func (d *decoder) take(n int) []byte {
+	if n < 0 || n > len(d.data) {
+		d.failed = true
+		return nil
+	}
+	taken := d.data[:n]
+	d.data = d.data[n:]
+	return taken
+}
+
+func (d *decoder) number() uint64 {
+	n, size := binary.Uvarint(d.data)
+	d.failed = d.failed || size <= 0
+	d.take(size)
+	return n
+}
+
+func (d *decoder) atMost(limit uint64) int {
+	n := d.number()
+	if n > limit {
+		d.failed = true
+		return 0
+	}
+	return int(n)
+}
+
+func (d *decoder) text() string { return string(d.take(d.atMost(MaxCommand))) }
+
+func (d *decoder) read(fields ...any) {
+	for _, field := range fields {
+		switch f := field.(type) {
+		case *string:
+			*f = d.text()
+		case *int:
+			*f = int(d.number())
+		case *int64:
+			*f = int64(d.number())
+		case *uint64:
+			*f = d.number()
+		case *bool:
+			*f = d.atMost(1) == 1
+		case *identity.PublicKey:
+			copy(f[:], d.take(len(f)))
+		case *map[string]string:
+			for range d.atMost(maxLabels) {
+				if *f == nil {
+					*f = map[string]string{}
+				}
+				key := d.text()
+				(*f)[key] = d.text()
+			}
+		case *[]Outcome:
+			for range d.atMost(MaxOutcomes) {
+				var o Outcome
+				d.read(&o.At, &o.Stage, &o.Result, &o.Error)
+				*f = append(*f, o)
+			}
+		}
+	}
+}

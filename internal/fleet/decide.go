@@ -1,0 +1,140 @@
+package fleet
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"pace-node/internal/identity"
+	"pace-node/internal/wire"
+)
+
+// MembershipVerb is an operator's request about one machine.
+type MembershipVerb uint8
+
+// Requests.
+const (
+	VerbAdmitLearner MembershipVerb = iota + 1 // make it a learner
+	VerbAdmit                                  // make it a voter
+	VerbForget                                 // remove it, and revoke its key
+	VerbLeave                                  // remove it at its own request
+)
+
+// MembershipAction tells the leader which decisions need more than a commit.
+type MembershipAction uint8
+
+// Actions.
+const (
+	DoOther MembershipAction = iota
+	DoRefuse
+	DoDemote
+	DoLeaveVotersFirst // Reconcile removes the machine after it has lost its vote
+)
+
+// Decision is the answer to a MembershipVerb.
+type Decision struct {
+	Do      MembershipAction
+	Commit  bool // Command must be proposed
+	Command Command
+	Text    string // what happens, or why the request is refused
+	Hint    string // what to do after a refusal
+}
+
+// Refused reports whether the request is refused.
+func (d *Decision) Refused() bool { return d.Do == DoRefuse }
+
+func (r *refusal) decision() Decision { return Decision{Do: DoRefuse, Text: r.text, Hint: r.hint} }
+
+// Decide turns an operator's request into a command. key and the consensus endpoint raft are optional.
+func (v *View) Decide(verb MembershipVerb, id string, key *identity.PublicKey, raft, by string, at int64) Decision {
+	if r := cmp.Or(checkID(id), checkEndpoints(wire.Endpoints{Raft: raft})); r != nil {
+		return r.decision()
+	}
+	var d Decision
+	switch m, known := v.Member(id); {
+	case !known:
+		d = v.decideNonMember(verb, id, key, raft)
+	case verb == VerbForget || verb == VerbLeave:
+		d = decideRemoval(&m, verb == VerbLeave)
+	case m.Role == RoleLeaving:
+		d = v.checkNotLeaving(&m).decision()
+	case key != nil && *key != m.Key:
+		d = Decision{Command: Rekey(id, *key, by, at), Text: "now has the new key, and is a learner."}
+	default:
+		d = decideRole(&m, verb == VerbAdmit, raft)
+	}
+	if d.Refused() {
+		return d
+	}
+
+	d.Text = v.NameOf(id) + " " + d.Text
+	if d.Commit = d.Command.Kind != ""; d.Commit {
+		d.Command.ID, d.Command.By, d.Command.At = id, by, at
+		if result := v.Try(d.Command); result.Err != "" {
+			return Decision{Do: DoRefuse, Text: result.Err, Hint: result.Hint}
+		}
+	}
+	return d
+}
+
+func (v *View) decideNonMember(verb MembershipVerb, id string, key *identity.PublicKey, raft string) Decision {
+	preApproved := slices.ContainsFunc(v.data.PreApproved, forID(id))
+	switch {
+	case verb == VerbForget && preApproved:
+		return Decision{Command: Command{Kind: KindUnapprove}, Text: "is no longer approved in advance."}
+	case verb == VerbForget, verb == VerbLeave:
+		return unknownMachine(id).decision()
+	case key == nil && preApproved && verb == VerbAdmitLearner:
+		return Decision{Text: "is already approved in advance."}
+	case key == nil:
+		return refuse("Use ID@KEY. To see both, run on that machine: pace-node --print-identity",
+			"%s is unknown, and approving it in advance needs its key", id).decision()
+	}
+	c := Command{Kind: KindPreApprove, Key: *key}
+	if verb == VerbAdmitLearner {
+		return Decision{Command: c, Text: "is approved in advance. It joins as soon as it asks."}
+	}
+	c.Seat, c.Endpoints.Raft = true, raft
+	return Decision{Command: c, Text: "is approved in advance. It becomes a voter as soon as it joins."}
+}
+
+func decideRemoval(m *Member, voluntary bool) Decision {
+	d := Decision{Do: DoLeaveVotersFirst, Command: Command{Kind: KindSetRole, Role: RoleLeaving, OwnWish: voluntary}}
+	switch {
+	case m.Role == RoleLearner && voluntary:
+		d = Decision{Command: Command{Kind: KindLeave}, Text: "has left. Its key is not revoked."}
+	case m.Role == RoleLearner:
+		d = Decision{Command: Command{Kind: KindForget}, Text: "is removed, and its key is revoked: " + m.Key.String()}
+	case m.Role == RoleLeaving && (voluntary || !m.OwnWish): // A machine cannot escape revocation by leaving.
+		d.Command, d.Text = Command{}, "is already being removed."
+	case voluntary:
+		d.Text = "is being demoted, and will then leave."
+	default:
+		d.Text = "is being demoted, and will then be removed."
+	}
+	return d
+}
+
+func decideRole(m *Member, promote bool, raft string) Decision {
+	// If both endpoints share a host, they move together.
+	var move Command
+	if raft != "" && raft != m.Endpoints.Raft {
+		move.Kind, move.Endpoints.Raft = KindMoveEndpoint, raft
+		if sharesHost(m.Endpoints) {
+			move.Endpoints.FC = hostOf(raft) + strings.TrimPrefix(m.Endpoints.FC, hostOf(m.Endpoints.FC))
+		}
+	}
+	switch {
+	case !promote && m.Role == RoleLearner:
+		return Decision{Text: "is already a learner."}
+	case !promote:
+		c := Command{Kind: KindSetRole, Role: RoleLearner}
+		return Decision{Do: DoDemote, Command: c, Text: "becomes a learner."}
+	case m.Role == RoleLearner:
+		c := Command{Kind: KindSetRole, Role: RoleVoterPending, Endpoints: move.Endpoints}
+		return Decision{Command: c, Text: "becomes a voter once it has caught up."}
+	case m.Role == RoleVoterPending:
+		return Decision{Command: move, Text: "is being promoted."}
+	}
+	return Decision{Command: move, Text: "is a voter, and its address is up to date."}
+}

@@ -1,0 +1,191 @@
+package fleet
+
+import (
+	"cmp"
+	"slices"
+
+	"pace-node/internal/identity"
+	"pace-node/internal/wire"
+)
+
+// Found creates the fleet, with m as its only voter.
+func Found(fleetID string, created uint64, m Member) Command {
+	return Command{
+		Kind: KindFound, Cluster: fleetID, Created: created, At: m.Admitted, By: m.AdmittedBy,
+		ID: m.ID, Key: m.Key, Name: m.Name, Labels: m.Labels,
+		Platform: m.Platform, Version: m.Version, Format: m.Format, Endpoints: m.Endpoints,
+	}
+}
+
+func applyFound(ch *change, c *Command) *refusal {
+	if ch.Cluster() != "" {
+		return refuse("No action is needed.", "the fleet already exists")
+	}
+	if c.Cluster == "" {
+		return refuse(hintBug, "the fleet id is missing")
+	}
+	m := c.newMember(RoleVoter)
+	m.Arrived = true
+	ch.data.Cluster, ch.data.Created = c.Cluster, c.Created
+	ch.put(m)
+	ch.audit("found", m.ID, "")
+	return cmp.Or(checkText("fleet id", c.Cluster, wire.MaxID), m.check())
+}
+
+func (c *Command) newMember(role Role) Member {
+	return Member{
+		ID: c.ID, Key: c.Key, Name: c.Name, Labels: c.Labels, Role: role,
+		Platform: c.Platform, Version: c.Version, Format: c.Format, Endpoints: c.Endpoints,
+		Admitted: c.At, AdmittedBy: c.By, Auto: c.Auto,
+	}
+}
+
+// AdmitLearner adds an approved machine. auto means that nobody compared its key.
+func AdmitLearner(id string, key identity.PublicKey, name, platform, version string, e wire.Endpoints, format int,
+	by string, at int64, auto bool) Command {
+	return Command{
+		Kind: KindAdmitLearner, ID: id, Key: key, Endpoints: e, Format: format, By: by, At: at, Auto: auto,
+		Name: fit(name, MaxName), Platform: fit(platform, MaxPlatform), Version: fit(version, MaxVersion),
+	}
+}
+
+func applyAdmit(ch *change, c *Command) *refusal {
+	m := c.newMember(RoleLearner)
+	if c.Seat {
+		m.Role = RoleVoterPending
+	}
+	if r := cmp.Or(m.check(), ch.checkNotDissolving(), ch.checkKeyFree(m.ID, m.Key)); r != nil {
+		return r
+	}
+	if m.reads() < ch.FormatInUse() {
+		return refuse("Upgrade that machine first.",
+			"the machine reads format %d, this fleet uses %d", m.reads(), ch.FormatInUse())
+	}
+	ch.dropPreApprovals(forMachine(m.ID, m.Key))
+
+	switch old := ch.members.get(m.ID); {
+	case old == nil && ch.Len() >= MaxMembers:
+		return refuse("Remove machines that are gone. To find them, run: pacectl machines --offline-for=30d",
+			"the fleet has reached its limit of %d machines", MaxMembers)
+	case old == nil:
+	case old.Key == m.Key:
+		return nil
+	case old.Role != RoleLearner:
+		return refuse("Remove the old machine first: pacectl remove "+ch.NameOf(m.ID),
+			"the id %s belongs to a %s with another key", m.ID, old.Role)
+	case m.Auto:
+		return refuse("Compare the keys and approve it yourself: pacectl approve",
+			"the id %s belongs to a machine with another key", m.ID)
+	default: // A person compared the new key, so it replaces the old one.
+		if r := ch.revoke(old.Key); r != nil {
+			return r
+		}
+	}
+
+	ch.put(m)
+	ch.establish()
+	if m.Auto {
+		ch.audit("approve-auto", m.ID, m.Name)
+	} else {
+		ch.audit("approve", m.ID, m.Name)
+	}
+	return nil
+}
+
+// checkKeyFree refuses a key that is invalid, revoked, or used by a member other than id.
+func (v *View) checkKeyFree(id string, key identity.PublicKey) *refusal {
+	if revision, ok := v.Revoked(key); ok {
+		return refuse("To join again, stop that machine's node and run there: pace-node --reset-identity",
+			"the key %s was revoked at revision %d and cannot join again", key, revision)
+	}
+	if m, ok := v.ByKey(key); ok && m.ID != id {
+		return refuse("Each machine needs its own key. On the clone, run: pace-node --reset-identity",
+			"the key %s belongs to %s", key, v.NameOf(m.ID))
+	}
+	return checkKey(key)
+}
+
+// PreApproval is a machine that may join as soon as it asks.
+type PreApproval struct {
+	ID     string             `json:"id"`
+	Key    identity.PublicKey `json:"key"`
+	Seat   bool               `json:"seat,omitempty"` // promote it when it joins
+	Raft   string             `json:"raft,omitempty"` // its consensus endpoint, if an operator gave one
+	By     string             `json:"by,omitempty"`
+	At     int64              `json:"at,omitempty"`     // Unix seconds
+	Invite string             `json:"invite,omitempty"` // the id of the invite that it used, if any
+}
+
+func forID(id string) func(PreApproval) bool {
+	return func(p PreApproval) bool { return p.ID == id }
+}
+
+func forMachine(id string, key identity.PublicKey) func(PreApproval) bool {
+	return func(p PreApproval) bool { return p.ID == id && p.Key == key }
+}
+
+// PreApprovals returns all pre-approvals, oldest first. The slice is read-only.
+func (v *View) PreApprovals() []PreApproval { return v.data.PreApproved }
+
+// Awaited returns the pre-approval of this id and key.
+func (v *View) Awaited(id string, key identity.PublicKey) (PreApproval, bool) {
+	if at := slices.IndexFunc(v.data.PreApproved, forMachine(id, key)); at >= 0 {
+		return v.data.PreApproved[at], true
+	}
+	return PreApproval{}, false
+}
+
+// PreApprovedKey reports whether the key is pre-approved under any id.
+func (v *View) PreApprovedKey(key identity.PublicKey) bool {
+	return slices.ContainsFunc(v.data.PreApproved, func(p PreApproval) bool { return p.Key == key })
+}
+
+// PreApprove approves a machine before it asks to join. If promote is set, it then becomes a voter.
+func PreApprove(id string, key identity.PublicKey, promote bool, by string, at int64) Command {
+	return Command{Kind: KindPreApprove, ID: id, Key: key, Seat: promote, By: by, At: at}
+}
+
+func applyPreApprove(ch *change, c *Command) *refusal {
+	ch.audit("pre-approve", c.ID, c.Key.String())
+	return ch.preApprove(c, "")
+}
+
+func (ch *change) preApprove(c *Command, inviteID string) *refusal {
+	r := cmp.Or(checkID(c.ID), ch.checkNotDissolving(), ch.checkKeyFree(c.ID, c.Key), checkEndpoints(c.Endpoints))
+	if r != nil {
+		return r
+	}
+	if ch.members.get(c.ID) != nil {
+		return refuse("For details, run: pacectl show "+ch.NameOf(c.ID), "%s is already a member", ch.NameOf(c.ID))
+	}
+	ch.dropPreApprovals(forMachine(c.ID, c.Key))
+	if len(ch.data.PreApproved) >= maxPreApproved {
+		return refuse("Wait for them to join, or withdraw some: pace-node --cluster-forget=ID",
+			"%d machines are approved in advance, which is the limit", maxPreApproved)
+	}
+	ch.data.PreApproved = append(slices.Clip(ch.data.PreApproved), PreApproval{
+		ID: c.ID, Key: c.Key, Seat: c.Seat, Raft: c.Endpoints.Raft, By: c.By, At: c.At, Invite: inviteID,
+	})
+	ch.result.Changed |= ChangedPreApproved
+	ch.establish()
+	return nil
+}
+
+func applyUnapprove(ch *change, c *Command) *refusal {
+	if !ch.dropPreApprovals(forID(c.ID)) {
+		return refuse("To see the join requests, run: pacectl approve --list",
+			"no machine with the id %q is approved in advance", clip(c.ID))
+	}
+	ch.audit("withdraw-pre-approval", c.ID, "")
+	return nil
+}
+
+// dropPreApprovals removes the matching pre-approvals, and reports whether there were any.
+func (ch *change) dropPreApprovals(match func(PreApproval) bool) bool {
+	if !slices.ContainsFunc(ch.data.PreApproved, match) {
+		return false
+	}
+	ch.data.PreApproved = slices.DeleteFunc(slices.Clone(ch.data.PreApproved), match)
+	ch.result.Changed |= ChangedPreApproved
+	return true
+}

@@ -1,0 +1,147 @@
+package fleet
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"pace-node/internal/identity"
+	"pace-node/internal/wire"
+)
+
+// Limits of lists. With all lists and texts at their limits, a snapshot still fits.
+const (
+	MaxMembers     = 10240
+	MaxOutcomes    = 20 // per member
+	maxLabels      = 32 // per member
+	maxRevoked     = 50000
+	maxPreApproved = 4000
+	maxAudit       = 1000
+)
+
+// Limits in bytes.
+const (
+	MaxSnapshot        = wire.MaxState
+	MaxLearnerSnapshot = wire.MaxSnapshot
+	MaxCommand         = 64 << 10
+
+	MaxName         = 255
+	MaxPlatform     = 64
+	MaxVersion      = 64
+	MaxEndpoint     = 253 + 2 + 6 // a DNS name, brackets and a port
+	MaxLastError    = 512
+	MaxOutcomeError = 120
+
+	maxLabelKey   = 63
+	maxLabelBytes = 1024 // all keys and values of one member
+	maxDigest     = 64
+	maxWord       = 32 // the name of a stage, result or action
+	maxDetail     = 256
+)
+
+const (
+	hintBug      = "Please report this bug."
+	hintMachines = "To list the machines, run: pacectl machines"
+	hintEndpoint = "Write it as HOST:PORT."
+)
+
+// refusal says why a rule refused a command, and what to do. It is the same on every machine.
+type refusal struct{ text, hint string }
+
+func refuse(hint, format string, args ...any) *refusal {
+	return &refusal{text: fmt.Sprintf(format, args...), hint: hint}
+}
+
+// check validates the shared fields.
+func (m *Member) check() *refusal {
+	if m.Format < 0 || !slices.Contains(Roles, m.Role) {
+		return refuse(hintBug, "the format is negative, or the role is unknown")
+	}
+	return cmp.Or(
+		checkID(m.ID),
+		checkKey(m.Key),
+		checkText("name", m.Name, MaxName),
+		checkText("platform", m.Platform, MaxPlatform),
+		checkText("version", m.Version, MaxVersion),
+		checkText("approving key", m.AdmittedBy, maxDigest),
+		checkLabels(m.Labels),
+		checkEndpoints(m.Endpoints),
+	)
+}
+
+func checkID(id string) *refusal {
+	if !wire.ValidID(id) {
+		return refuse("An id has 1 to 64 letters, digits, dots, underscores or hyphens.",
+			"the id %q is not valid", clip(id))
+	}
+	return nil
+}
+
+func checkKey(key identity.PublicKey) *refusal {
+	if key.Check() != nil {
+		return refuse("To see a machine's key, run on that machine: pacectl key", "the key is missing or invalid")
+	}
+	return nil
+}
+
+func checkText(what, text string, limit int) *refusal {
+	switch {
+	case len(text) > limit:
+		return refuse("Shorten it.", "the %s has %d bytes, but the limit is %d", what, len(text), limit)
+	case !wire.ValidText(text):
+		return refuse("Remove the control characters.", "the %s contains control characters", what)
+	}
+	return nil
+}
+
+func checkLabels(labels map[string]string) *refusal {
+	if len(labels) > maxLabels {
+		return refuse("Remove some labels.", "there are %d labels, but the limit is %d", len(labels), maxLabels)
+	}
+	total := 0
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		if len(key) > maxLabelKey || !wire.ValidID(key) {
+			return refuse("A label's key has 1 to 63 letters, digits, dots, underscores or hyphens.",
+				"the label key %q is not valid", clip(key))
+		}
+		if !wire.ValidText(labels[key]) {
+			return refuse("Remove the control characters.", "the value of label %q contains control characters", key)
+		}
+		total += len(key) + len(labels[key])
+	}
+	if total > maxLabelBytes {
+		return refuse("Shorten the labels.", "the labels have %d bytes, but the limit is %d", total, maxLabelBytes)
+	}
+	return nil
+}
+
+func checkEndpoints(e wire.Endpoints) *refusal {
+	for _, endpoint := range []string{e.FC, e.Raft} {
+		if endpoint != "" && (len(endpoint) > MaxEndpoint || !wire.ValidEndpoint(endpoint)) {
+			return refuse(hintEndpoint, "the endpoint %q is not a valid address", clip(endpoint))
+		}
+	}
+	return nil
+}
+
+// fit replaces control characters with spaces, and shortens s to at most limit bytes.
+func fit(s string, limit int) string {
+	if !wire.ValidText(s) {
+		s = strings.Map(func(r rune) rune {
+			if r == utf8.RuneError || !wire.ValidText(string(r)) {
+				return ' '
+			}
+			return r
+		}, s)
+	}
+	if len(s) <= limit {
+		return s
+	}
+	return strings.ToValidUTF8(s[:limit-len("…")], "") + "…"
+}
+
+// clip prepares untrusted text for an error message.
+func clip(s string) string { return fit(s, 64) }

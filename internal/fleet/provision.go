@@ -1,0 +1,71 @@
+package fleet
+
+import (
+	"cmp"
+	"slices"
+)
+
+// Provision is the provisioning queue's record of one member. List a new field in codec.go too.
+type Provision struct {
+	Stage        string    `json:"stage,omitempty"` // of the last attempt
+	LastError    string    `json:"last_error,omitempty"`
+	ErrorKind    string    `json:"error_kind,omitempty"`
+	Attempts     int       `json:"attempts,omitempty"`
+	Due          int64     `json:"due,omitempty"`          // Unix seconds; 0 if no retry is planned
+	LastSuccess  int64     `json:"last_success,omitempty"` // Unix seconds
+	FirstSeen    int64     `json:"first_seen,omitempty"`   // Unix seconds; a success resets it
+	BootID       string    `json:"boot_id,omitempty"`
+	ConfigDigest string    `json:"config_digest,omitempty"`
+	Exempt       bool      `json:"exempt,omitempty"`   // the machine accepts no provisioning
+	Parked       bool      `json:"parked,omitempty"`   // not retried until a person asks
+	Asked        bool      `json:"asked,omitempty"`    // a person asked for a run, which has not succeeded yet
+	Outcomes     []Outcome `json:"outcomes,omitempty"` // oldest first
+}
+
+// IsZero reports whether nothing is recorded.
+func (p *Provision) IsZero() bool { return string(encodeJSON(p)) == "{}" }
+
+// Outcome is one finished attempt.
+type Outcome struct {
+	At     int64  `json:"at"` // Unix seconds
+	Stage  string `json:"stage,omitempty"`
+	Result string `json:"result,omitempty"`
+	Error  string `json:"error,omitempty"`
+}
+
+// ProvisionUpdate replaces a member's record. It shortens the texts, and keeps the newest MaxOutcomes outcomes.
+func ProvisionUpdate(id string, p Provision) Command {
+	p.Stage, p.ErrorKind, p.LastError = fit(p.Stage, maxWord), fit(p.ErrorKind, maxWord), fit(p.LastError, MaxLastError)
+	p.Outcomes = slices.Clone(p.Outcomes[max(0, len(p.Outcomes)-MaxOutcomes):])
+	for i, o := range p.Outcomes {
+		p.Outcomes[i] = Outcome{o.At, fit(o.Stage, maxWord), fit(o.Result, maxWord), fit(o.Error, MaxOutcomeError)}
+	}
+	return Command{Kind: KindProvision, ID: id, Provision: &p}
+}
+
+func applyProvision(ch *change, c *Command, m *Member) *refusal {
+	if c.Provision == nil {
+		return refuse(hintBug, "the provisioning record is missing")
+	}
+	m.Provision = *c.Provision
+	ch.result.Changed |= ChangedProvision
+	return m.Provision.check()
+}
+
+func (p *Provision) check() *refusal {
+	if p.Attempts < 0 || len(p.Outcomes) > MaxOutcomes {
+		return refuse(hintBug, "the number of attempts or outcomes is out of range")
+	}
+	r := cmp.Or(
+		checkText("stage", p.Stage, maxWord),
+		checkText("last error", p.LastError, MaxLastError),
+		checkText("kind of error", p.ErrorKind, maxWord),
+		checkText("boot id", p.BootID, maxWord),
+		checkText("configuration digest", p.ConfigDigest, maxDigest),
+	)
+	for _, o := range p.Outcomes {
+		r = cmp.Or(r, checkText("stage", o.Stage, maxWord), checkText("result", o.Result, maxWord),
+			checkText("error", o.Error, MaxOutcomeError))
+	}
+	return r
+}

@@ -1,0 +1,141 @@
+package fleet
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"pace-node/internal/wire"
+)
+
+func text(n int) string { return strings.Repeat("x", n) }
+
+func labels(count, size int) map[string]string {
+	all := map[string]string{}
+	for i := range count {
+		all[fmt.Sprintf("%02d", i)] = text(size)
+	}
+	return all
+}
+
+func restore(t failer, snapshot []byte) *State {
+	t.Helper()
+	s, err := Restore(snapshot)
+	if err != nil {
+		t.Fatalf("%v", err)
+	}
+	return s
+}
+
+func withHeader(body string) []byte { return append(snapshotHeader(1, []byte(body)), body...) }
+
+func encodeMember(m Member) string {
+	var e encoder
+	e.write(slices.Concat(m.sharedFields(), m.Provision.fields(), m.Deployment.fields())...)
+	return string(e.data)
+}
+
+// largestMember names no fields, so that a new field does not compile until it is added here.
+func largestMember() Member {
+	word, digest, endpoint := text(maxWord), text(maxDigest), text(253)+":65535"
+	outcomes := slices.Repeat([]Outcome{{-1, word, word, text(MaxOutcomeError)}}, MaxOutcomes)
+	return Member{
+		text(wire.MaxID), key(1), text(MaxName), labels(maxLabels, maxLabelBytes/maxLabels-2), RoleVoterPending,
+		text(MaxPlatform), text(MaxVersion), math.MaxInt, endpoints(endpoint, endpoint), -1, digest, true, true, true,
+		Provision{word, text(MaxLastError), word, math.MaxInt, -1, -2, -3, word, digest, true, true, true, outcomes},
+		Deployment{
+			-1, Bundle{-2, digest, -3}, math.MaxUint64, text(MaxLastError), true, true,
+			text(MaxVersion), true, text(MaxOutcomeError),
+		},
+	}
+}
+
+func TestSnapshotKeepsEveryField(t *testing.T) {
+	s := New()
+	s.view.members.put(newRecord(largestMember()))
+	equal(t, slices.Collect(restore(t, s.Snapshot()).View().Members()), []Member{largestMember()})
+}
+
+func TestLargestSnapshotFits(t *testing.T) {
+	const everythingElse = 1 << 20
+	escaped := func(n int) string { return strings.Repeat(`"`, n) }
+	size := func(v any) int { return len(encodeJSON(v)) + 1 }
+	name, m := escaped(wire.MaxID), largestMember()
+
+	shared := everythingElse + maxRevoked*size(revocation{key(1), math.MaxUint64})
+	voter := shared + MaxMembers*len(encodeMember(m)) +
+		maxPreApproved*size(PreApproval{name, key(1), true, escaped(MaxEndpoint), name, math.MinInt64, name}) +
+		maxAudit*size(AuditEntry{math.MaxUint64, math.MinInt64, name, name, name, escaped(maxDetail)})
+	m.Provision, m.Deployment = Provision{}, Deployment{}
+	learner := shared + MaxMembers*len(encodeMember(m))
+	if voter > MaxSnapshot || learner > MaxLearnerSnapshot {
+		t.Errorf("a voter needs %d bytes, and a learner %d", voter, learner)
+	}
+}
+
+func TestRestoreDetectsDamage(t *testing.T) {
+	good := newFleet(t, RoleLearner).Snapshot()
+	for i := range good {
+		for _, bad := range [][]byte{good[:i], splice(good, i, i+1, good[i]^1)} {
+			if _, err := Restore(bad); err == nil {
+				t.Fatalf("accepted damage at byte %d", i)
+			}
+		}
+	}
+	_, err := Restore(snapshotHeader(Format+1, nil))
+	equal(t, errors.Is(err, ErrFormatNewer), true)
+	_, err = Restore(make([]byte, MaxSnapshot+1))
+	equal(t, errors.Is(err, ErrSnapshotSize), true)
+}
+
+func TestForgedSnapshotsAreRefusedCheaply(t *testing.T) {
+	encode := func(n, keyNumber int, name string) string {
+		return encodeMember(Member{ID: id(n), Key: key(keyNumber), Name: name, Role: RoleVoter})
+	}
+	one, million := encode(1, 1, ""), "["+strings.Repeat("{},", 1e6)+"{}]}"
+	restore(t, withHeader("{}\n"+one+encode(2, 2, "")))
+	order := string(encodeJSON(dissolve("fleet", "other", key(9), 0, 0).Order))
+
+	for name, body := range map[string]string{
+		"same id":       "{}\n" + one + encode(1, 2, ""),
+		"same key":      "{}\n" + one + encode(2, 1, ""),
+		"invalid name":  "{}\n" + encode(1, 1, "\x1b"),
+		"truncated":     "{}\n" + one[:len(one)-1],
+		"many members":  "{}\n" + strings.Repeat(one, 10*MaxMembers),
+		"many outcomes": "{}\n" + encodeMember(Member{Provision: Provision{Outcomes: make([]Outcome, 1e6)}}),
+		"long list":     `{"revoked":` + million,
+		"escaped name":  `{"cluster":"\"","AUD\u0049T":` + million,
+		"null entry":    `{"audit":[null]}`,
+		"setting":       `{"settings":{"enrollment.per-source":"0"}}`,
+		"foreign order": `{"cluster":"third","order":` + order + `}`,
+	} {
+		snapshot := withHeader(body)
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		_, err := Restore(snapshot)
+		runtime.ReadMemStats(&after)
+		if used := after.TotalAlloc - before.TotalAlloc; !errors.Is(err, ErrSnapshot) || used > 32<<20 {
+			t.Errorf("%s: allocated %d bytes, error %v", name, used, err)
+		}
+	}
+}
+
+func FuzzRestore(f *testing.F) {
+	s := newFleet(f, RoleLearner)
+	must(f, s, invite(1, 1), Set(SettingPerSource, "9", by, 1), dissolve("fleet", "other", key(9), 0, 0))
+	f.Add(string(s.Snapshot()[headerSize:]))
+	f.Fuzz(func(t *testing.T, body string) {
+		Restore([]byte(body))
+		if s, err := Restore(withHeader(body)); err == nil {
+			equal(t, bytes.Equal(restore(t, s.Snapshot()).Snapshot(), s.Snapshot()), true)
+			for _, c := range commandsFor(1, 2, 0) {
+				s.Apply(c.Encode())
+			}
+		}
+	})
+}

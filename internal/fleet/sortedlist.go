@@ -1,0 +1,100 @@
+package fleet
+
+import (
+	"iter"
+	"slices"
+	"sort"
+)
+
+// maxChunk is near the square root of MaxMembers, which makes a change cheapest.
+const maxChunk = 128
+
+// sortedList is a sorted list whose copies are independent, but share memory.
+// A change copies only one chunk and the list of chunks.
+type sortedList[T any] struct {
+	chunks [][]*T // none is empty
+	size   int
+}
+
+// A locator names a position in a sortedList. It is negative for earlier elements, and zero for a match.
+type locator[T any] func(*T) int
+
+func newSortedList[T any](sorted []*T) sortedList[T] {
+	l := sortedList[T]{size: len(sorted)}
+	for chunk := range slices.Chunk(sorted, maxChunk) {
+		l.chunks = append(l.chunks, slices.Clone(chunk)) // A shared array would keep replaced elements alive.
+	}
+	return l
+}
+
+// search returns the position of the first match, or else the position at which to insert one.
+func (l *sortedList[T]) search(where locator[T]) (chunk, at int, found bool) {
+	if l.size == 0 {
+		return 0, 0, false
+	}
+	chunk = sort.Search(len(l.chunks)-1, func(i int) bool { return where(l.chunks[i][len(l.chunks[i])-1]) >= 0 })
+	items := l.chunks[chunk]
+	at = sort.Search(len(items), func(i int) bool { return where(items[i]) >= 0 })
+	return chunk, at, at < len(items) && where(items[at]) == 0
+}
+
+// get returns the first match, or nil.
+func (l *sortedList[T]) get(where locator[T]) *T {
+	if chunk, at, found := l.search(where); found {
+		return l.chunks[chunk][at]
+	}
+	return nil
+}
+
+// matches returns all matches in order.
+func (l *sortedList[T]) matches(where locator[T]) iter.Seq[*T] {
+	return func(yield func(*T) bool) {
+		chunk, at, _ := l.search(where)
+		for _, items := range l.chunks[chunk:] {
+			for _, item := range items[at:] {
+				if where(item) != 0 || !yield(item) {
+					return
+				}
+			}
+			at = 0
+		}
+	}
+}
+
+func (l *sortedList[T]) all() iter.Seq[*T] { return l.matches(func(*T) int { return 0 }) }
+
+// put replaces the first match, or inserts item if there is none.
+func (l *sortedList[T]) put(where locator[T], item *T) {
+	switch chunk, at, found := l.search(where); {
+	case l.size == 0:
+		*l = newSortedList([]*T{item})
+	case found:
+		l.setChunk(chunk, splice(l.chunks[chunk], at, at+1, item))
+	default:
+		l.setChunk(chunk, splice(l.chunks[chunk], at, at, item))
+	}
+}
+
+// delete removes the first match, if there is one.
+func (l *sortedList[T]) delete(where locator[T]) {
+	if chunk, at, found := l.search(where); found {
+		l.setChunk(chunk, splice(l.chunks[chunk], at, at+1))
+	}
+}
+
+func (l *sortedList[T]) setChunk(i int, items []*T) {
+	l.size += len(items) - len(l.chunks[i])
+	switch {
+	case len(items) == 0:
+		l.chunks = splice(l.chunks, i, i+1)
+	case len(items) > maxChunk:
+		l.chunks = splice(l.chunks, i, i+1, slices.Clone(items[:maxChunk/2]), slices.Clone(items[maxChunk/2:]))
+	default:
+		l.chunks = splice(l.chunks, i, i+1, items)
+	}
+}
+
+// splice returns a copy of s in which items replace s[from:to].
+func splice[T any](s []T, from, to int, items ...T) []T {
+	return slices.Concat(s[:from], items, s[to:])
+}
