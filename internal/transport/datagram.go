@@ -349,7 +349,9 @@ func (d *Datagrams) read(conn *net.UDPConn, reply bool) {
 		failures = 0
 
 		var info ipv4.ControlMessage
-		_ = info.Parse(control[:controlSize]) // The information is optional.
+		if controlSize > 0 { // Parse panics on Windows, which has no control messages.
+			_ = info.Parse(control[:controlSize])
+		}
 		to, _ := netip.AddrFromSlice(info.Dst.To4())
 		local, ok := d.replyAddr(info.IfIndex, from.Addr().Unmap(), cmp.Or(to, bound))
 		if !ok || d.rules.hasExact() && !d.rules.Loopback && local != d.rules.Exact {
