@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net"
 	"sync"
@@ -68,7 +69,7 @@ func (f *fakeNode) EnrollControl(_ context.Context, _ Peer, c wire.EnrollControl
 	f.mu.Lock()
 	f.controls = append(f.controls, wire.EnrollControl{Op: c.Op, Argument: append([]byte(nil), c.Argument...)})
 	f.mu.Unlock()
-	if err := f.saw("EnrollControl " + c.Op.String()); err != nil && c.Op != wire.ControlList {
+	if err := f.saw("EnrollControl " + fmt.Sprint(c.Op)); err != nil && c.Op != wire.ControlList {
 		return nil, err
 	} else if err != nil {
 		return nil, err
@@ -76,7 +77,7 @@ func (f *fakeNode) EnrollControl(_ context.Context, _ Peer, c wire.EnrollControl
 	if c.Op == wire.ControlList {
 		return json.Marshal(f.list)
 	}
-	return json.Marshal(Done{V: 1, Said: c.Op.String()})
+	return json.Marshal(Done{V: 1, Said: fmt.Sprint(c.Op)})
 }
 
 func (f *fakeNode) Follow(ctx context.Context, _ Peer, r wire.FollowRequest) (func(func(...[]byte) error) error, error) {

@@ -1,65 +1,79 @@
 package identity
 
 import (
-	"errors"
+	"crypto/ed25519"
+	"fmt"
 	"strings"
 	"testing"
 
-	"pgregory.net/rapid"
+	"pace-node/internal/wire"
 )
 
-func TestMintedID(t *testing.T) {
-	if got := NewID([16]byte{0: 0xAB, 15: 1}); got != "ab000000000000000000000000000001" {
-		t.Errorf("NewID = %q", got)
-	}
-	rapid.Check(t, func(t *rapid.T) {
-		r := [16]byte(rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "random"))
-		if id := NewID(r); !ValidMintedID(id) {
-			t.Fatalf("minted %q", id)
-		}
-	})
-	for s, want := range map[string]bool{
-		strings.Repeat("0", 32): true, "0123456789abcdef0123456789abcdef": true,
-		"": false, strings.Repeat("0", 31): false, strings.Repeat("0", 33): false,
-		"0123456789ABCDEF0123456789ABCDEF": false, "0123456789abcdef0123456789abcdeg": false, "0123456789abcdef-123456789abcdef": false,
-	} {
-		if ValidMintedID(s) != want {
-			t.Errorf("ValidMintedID(%q) = %v", s, !want)
-		}
-	}
-}
+// The key of test 1 in RFC 8032.
+var testKey = NewPrivateKey(fromHex("9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60"))
+
+const keyText = "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"
 
 func TestParseAdmit(t *testing.T) {
-	const key = "SAdaWX5yGhVuLgeZ3lzAxTJNxufq8c3UYlCGjsUyFd0"
-	id, k, err := ParseAdmit("n-7@" + key)
-	if err != nil || id != "n-7" || k.String() != key || FormatAdmit(id, k) != "n-7@"+key {
-		t.Errorf("%q %v %v", id, k, err)
+	if id, key, err := ParseAdmit("n@" + keyText); id != "n" || key != testKey.Public() {
+		t.Error(id, key, err)
 	}
-	for _, c := range []struct {
-		text string
-		want error
-	}{
-		{"", ErrAdmitForm}, {"n-7", ErrAdmitForm}, {key, ErrAdmitForm}, {"@" + key, ErrAdmitForm}, {"n 7@" + key, ErrAdmitForm},
-		{strings.Repeat("n", 65) + "@" + key, ErrAdmitForm}, {"n-7@", ErrKeyText}, {"n-7@@" + key, ErrKeyText}, {"n-7@" + key + " ", ErrKeyText},
-		{" n-7@" + key, ErrAdmitForm}, {"n-7@" + key[:42], ErrKeyText}, {"n-7@" + strings.Repeat("A", 43), ErrSmallOrder}, {"n\x1b[31m@" + key, ErrAdmitForm},
-	} {
-		id, k, err := ParseAdmit(c.text)
-		if !errors.Is(err, c.want) || id != "" || !k.IsZero() {
-			t.Errorf("%q: %q %v %v, want %v", c.text, id, k, err, c.want)
-		}
-		if err != nil && strings.ContainsAny(err.Error(), "\x1b\n") {
-			t.Errorf("%q is said raw", c.text)
+	for _, text := range []string{keyText, "@" + keyText, "\x1b@" + keyText, "n@", "n@\x1b"} {
+		if _, _, err := ParseAdmit(text); err == nil || !wire.ValidText(err.Error()) {
+			t.Errorf("%q: %q", text, err)
 		}
 	}
 }
 
-func FuzzParseAdmit(f *testing.F) {
-	f.Add("n-7@SAdaWX5yGhVuLgeZ3lzAxTJNxufq8c3UYlCGjsUyFd0")
-	f.Add("n-7@")
-	f.Fuzz(func(t *testing.T, s string) {
-		id, k, err := ParseAdmit(s)
-		if err == nil && (FormatAdmit(id, k) != s || k.Check() != nil) {
-			t.Fatalf("%q comes back as %q", s, FormatAdmit(id, k))
+func FuzzKeyHasOneSpelling(f *testing.F) {
+	for _, end := range []string{"o", "", "p", "o=", "oA", "o\n", "\n"} {
+		f.Add(keyText[:42] + end)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		if key, err := ParsePublicKey(text); err == nil && key.String() != text {
+			t.Errorf("parsed as %s", key)
 		}
 	})
+}
+
+func TestWeakKeysCannotForgeSignatures(t *testing.T) {
+	primePlusOne := prime
+	primePlusOne[0]++
+	for _, key := range append([]PublicKey{prime, primePlusOne}, smallOrderY...) {
+		for _, sign := range []byte{0, 0x80} {
+			key[31] |= sign
+			forgery, works := [64]byte{1}, false
+			for i := range byte(100) {
+				m := wire.FleetSummaryMessage([32]byte{i}, nil, key)
+				works = works || ed25519.Verify(key[:], m.Bytes(), forgery[:])
+				if Verify(key, m, forgery) {
+					t.Fatalf("%s: accepted a forgery", key)
+				}
+			}
+			if _, err := ParsePublicKey(key.String()); err == nil || !works {
+				t.Errorf("%s: %v; the forgery works without the check: %v", key, err, works)
+			}
+		}
+	}
+}
+
+func TestSignatureIsValidForOneKeyAndPurpose(t *testing.T) {
+	key := testKey.Public()
+	m := wire.FleetSummaryMessage(key, nil, key)
+	signature := testKey.Sign(m)
+	if !Verify(key, m, signature) {
+		t.Error("refused a valid signature")
+	}
+	if Verify(NewPrivateKey([32]byte{}).Public(), m, signature) ||
+		Verify(key, wire.DiscoveryProofMessage("", key, nil, key), signature) ||
+		Verify(key, wire.Message{}, testKey.Sign(wire.Message{})) {
+		t.Error("accepted an invalid signature")
+	}
+}
+
+func TestPrivateKeyPrintsNoSecret(t *testing.T) {
+	text := fmt.Sprintf("%v %#[1]v %[1]x %[1]d", struct{ Key PrivateKey }{testKey})
+	if strings.Contains(text, "9d") || strings.Contains(text, "157") {
+		t.Error(text)
+	}
 }

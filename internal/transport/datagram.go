@@ -375,7 +375,7 @@ func (d *Datagrams) replyAddr(index int, from, to netip.Addr) (local netip.Addr,
 	for _, c := range d.Interfaces() {
 		arrivedHere := c.Index == index || index == 0 && c.Addr.Contains(from)
 		switch {
-		case arrivedHere && c.Pass == passExcluded:
+		case arrivedHere && c.Pass == skipExcluded:
 			return netip.Addr{}, false
 		case c.Addr.Addr() == to:
 			addressed = to

@@ -54,15 +54,15 @@ type Pass string
 // PassDown means that the interface is down.
 const (
 	PassDown         Pass = "it is down"
-	passLoopback     Pass = "loopback"
-	passPointToPoint Pass = "point-to-point links cannot broadcast"
-	passNoBroadcast  Pass = "it cannot broadcast"
-	passExcluded     Pass = "excluded by --discovery-interface"
-	passOtherAddress Pass = "--discovery names another address"
-	passNoIPv4       Pass = "beacons need an IPv4 address; --fleet-seed works without"
-	passPrefix       Pass = "a prefix of /31 or /32 has no broadcast address"
-	passSameSubnet   Pass = "another address of the same subnet is used"
-	passVirtual      Pass = "it belongs to containers or virtual machines; to use it, set --discovery-interface"
+	skipLoopback     Pass = "loopback"
+	skipPointToPoint Pass = "point-to-point links cannot broadcast"
+	skipNoBroadcast  Pass = "it cannot broadcast"
+	skipExcluded     Pass = "excluded by --discovery-interface"
+	skipOtherAddress Pass = "--discovery names another address"
+	skipNoIPv4       Pass = "beacons need an IPv4 address; --fleet-seed works without"
+	skipPrefix       Pass = "a prefix of /31 or /32 has no broadcast address"
+	skipSameSubnet   Pass = "another address of the same subnet is used"
+	skipVirtual      Pass = "it belongs to containers or virtual machines; to use it, set --discovery-interface"
 )
 
 // InterfaceChoice says whether one address of an interface sends beacons.
@@ -158,7 +158,7 @@ func chooseInterfaces(links []link, rules InterfaceRules, defaultLink string) (c
 			case reason != "":
 				c.skip(reason)
 			case usedSubnets[a.prefix.Masked()]:
-				c.skip(passSameSubnet)
+				c.skip(skipSameSubnet)
 			default:
 				c.Used, c.Why, c.Broadcast = true, "used", a.broadcastAddr()
 				usedSubnets[a.prefix.Masked()] = true
@@ -167,7 +167,7 @@ func chooseInterfaces(links []link, rules InterfaceRules, defaultLink string) (c
 		}
 	}
 	if !rules.hasNames() && !rules.hasExact() {
-		skipVirtual(choices, defaultLink)
+		dropVirtual(choices, defaultLink)
 	}
 	return choices
 }
@@ -187,25 +187,25 @@ func (r InterfaceRules) skipReason(l link, addr netip.Prefix) Pass {
 	case l.Flags&net.FlagUp == 0:
 		return PassDown
 	case l.Flags&net.FlagLoopback != 0:
-		return passLoopback
+		return skipLoopback
 	case l.Flags&net.FlagPointToPoint != 0:
-		return passPointToPoint
+		return skipPointToPoint
 	case l.Flags&net.FlagBroadcast == 0:
-		return passNoBroadcast
+		return skipNoBroadcast
 	case !r.allows(l.Name):
-		return passExcluded
+		return skipExcluded
 	case !addr.Addr().Is4():
-		return passNoIPv4
+		return skipNoIPv4
 	case r.hasExact() && r.Exact != addr.Addr():
-		return passOtherAddress
+		return skipOtherAddress
 	case addr.Bits() > 30:
-		return passPrefix
+		return skipPrefix
 	}
 	return ""
 }
 
-// skipVirtual skips virtual interfaces, unless they have the default route or no other kind is left.
-func skipVirtual(choices []InterfaceChoice, defaultLink string) {
+// dropVirtual skips virtual interfaces, unless they have the default route or no other kind is left.
+func dropVirtual(choices []InterfaceChoice, defaultLink string) {
 	for _, prefix := range virtualPrefixes {
 		virtual := func(c InterfaceChoice) bool { return c.Name != defaultLink && strings.HasPrefix(c.Name, prefix) }
 		if !slices.ContainsFunc(choices, func(c InterfaceChoice) bool { return c.Used && !virtual(c) }) {
@@ -213,7 +213,7 @@ func skipVirtual(choices []InterfaceChoice, defaultLink string) {
 		}
 		for i, c := range choices {
 			if c.Used && virtual(c) {
-				choices[i].skip(passVirtual)
+				choices[i].skip(skipVirtual)
 			}
 		}
 	}

@@ -2,197 +2,126 @@ package wire
 
 import "encoding/binary"
 
-// The discovery datagram: magic, version, kind, u32 payload length, payload.
+// A discovery datagram has a magic byte, a version, a kind, and the payload as one field.
 const (
 	Magic           = 0xFD
-	DatagramVersion = 0x03
-	// MaxDatagram is the IPv6 minimum MTU (1280) less the IPv6 (40) and UDP (8)
-	// headers: what crosses every segment unfragmented. Nothing longer is sent,
-	// and nothing longer is read.
-	MaxDatagram = 1232
-	// HeaderSize is the bytes before the payload.
-	HeaderSize = 7
-
-	// proofOverhead is a proof less its summary: header, four field headers,
-	// nonce, key and signature.
-	proofOverhead = HeaderSize + 4*fieldHeader + nonceSize + keySize + signatureSize
+	DatagramVersion = 3
+	HeaderSize      = 7
+	MaxDatagram     = 1232 // fits the minimum MTU of IPv6
 )
 
-// Kind is the third byte of a datagram.
+// Kind is the type of a datagram.
 type Kind uint8
 
-// The three kinds of datagram.
+// The kinds of datagram.
 const (
-	KindBeacon    Kind = 1
-	KindChallenge Kind = 2
-	KindProof     Kind = 3
+	KindBeacon Kind = iota + 1
+	KindChallenge
+	KindProof
 )
 
-// KindRow is one row of the table of kinds.
-type KindRow struct {
-	Kind Kind
-	Name string
-}
+func (k Kind) String() string { return enumName(k, "beacon", "challenge", "proof") }
 
-// Kinds is the table of datagram kinds; a kind that is not in it is malformed.
-var Kinds = []KindRow{
-	{KindBeacon, "beacon"},
-	{KindChallenge, "challenge"},
-	{KindProof, "proof"},
-}
-
-// String returns the name of the kind, "unknown" for any other.
-func (k Kind) String() string {
-	for i := range Kinds {
-		if Kinds[i].Kind == k {
-			return Kinds[i].Name
-		}
-	}
-	return "unknown"
-}
-
-// Verdict says what became of a datagram's header. It is a value and no error:
-// anything may arrive on a segment, and the receiver counts it.
+// Verdict is the result of ParseDatagram.
 type Verdict uint8
 
-// Verdicts of ParseDatagram.
+// The results of ParseDatagram.
 const (
-	VerdictOK        Verdict = iota // the payload may be decoded as its kind
-	VerdictMalformed                // magic, kind or length is wrong
-	VerdictVersion                  // another version of the wire; it is b[1]
+	VerdictOK Verdict = iota
+	VerdictMalformed
+	VerdictVersion // the datagram has another version, which is its second byte
 )
 
-// ParseDatagram reads the header of b and returns the kind and the payload, a
-// sub-slice of b. It allocates nothing. The version is judged before kind and
-// length, since another version may lay those out otherwise.
+// ParseDatagram returns the kind and the payload. It checks the version early, because the rest depends on it.
 func ParseDatagram(b []byte) (Kind, []byte, Verdict) {
-	if len(b) < 2 || b[0] != Magic {
+	switch {
+	case len(b) < 2 || b[0] != Magic:
 		return 0, nil, VerdictMalformed
-	}
-	if b[1] != DatagramVersion {
+	case b[1] != DatagramVersion:
 		return 0, nil, VerdictVersion
-	}
-	if len(b) < HeaderSize || len(b) > MaxDatagram {
+	case len(b) < HeaderSize || len(b) > MaxDatagram:
 		return 0, nil, VerdictMalformed
 	}
-	k := Kind(b[2])
-	known := false
-	for i := range Kinds {
-		known = known || Kinds[i].Kind == k
-	}
-	if !known || uint64(binary.BigEndian.Uint32(b[3:])) != uint64(len(b)-HeaderSize) {
+	kind, payload := Kind(b[2]), b[HeaderSize:]
+	if kind < KindBeacon || kind > KindProof || binary.BigEndian.Uint32(b[3:]) != uint32(len(payload)) {
 		return 0, nil, VerdictMalformed
 	}
-	return k, b[HeaderSize:], VerdictOK
+	return kind, payload, VerdictOK
 }
 
-// ProofSize is the size in bytes of the proof, and so of the beacon and the
-// challenge, of a summary of summaryLen bytes.
-func ProofSize(summaryLen int) int { return proofOverhead + summaryLen }
+// ProofSize returns the size of a proof. Beacon and challenge are padded to it, so that no reply amplifies traffic.
+func ProofSize(summarySize int) int {
+	return HeaderSize + 4*fieldHeader + summarySize + nonceSize + keySize + signatureSize
+}
 
-// Beacon is a decoded beacon. Raw is the summary's bytes, an alias of the input.
+// encodeDatagram returns a datagram of size bytes. If the fields leave room, it adds a field of padding.
+func encodeDatagram(kind Kind, size int, fields ...any) []byte {
+	b := append(make([]byte, 0, size), Magic, DatagramVersion, byte(kind))
+	b = binary.BigEndian.AppendUint32(b, uint32(size-HeaderSize))
+	if b = appendFields(b, fields...); len(b) < size {
+		b = binary.BigEndian.AppendUint32(b, uint32(size-len(b)-fieldHeader))
+	}
+	return b[:size]
+}
+
+// Beacon announces a fleet, without proof.
 type Beacon struct {
 	Summary Summary
-	Raw     []byte
+	Raw     []byte // the encoded summary
 }
 
-// Challenge is a decoded challenge.
+// EncodeBeacon returns the datagram for an encoded summary.
+func EncodeBeacon(summary []byte) []byte {
+	return encodeDatagram(KindBeacon, ProofSize(len(summary)), summary)
+}
+
+// DecodeBeacon decodes a datagram's payload.
+func DecodeBeacon(payload []byte) (b Beacon, err error) {
+	r := &reader{rest: payload}
+	b.Summary, b.Raw = r.summary()
+	r.bytes(MaxDatagram) // padding
+	return finish(r, b)
+}
+
+// Challenge asks the sender of a beacon for a proof.
 type Challenge struct {
 	Cluster string // the challenger's
 	Nonce   [32]byte
 }
 
-// Proof is a decoded proof. Nothing in it is believed before its signature
-// verifies. Raw is the summary's bytes, an alias of the input.
-type Proof struct {
-	Summary   Summary
-	Raw       []byte
-	Nonce     [32]byte
-	Key       [32]byte
-	Signature [64]byte
-}
-
-// DecodeBeacon reads the payload of a beacon.
-func DecodeBeacon(payload []byte) (Beacon, error) {
-	f := ReadFields(payload)
-	raw := f.Bytes(0, MaxDatagram)
-	f.Bytes(0, MaxDatagram) // padding: there, ignored
-	if err := f.End(); err != nil {
-		return Beacon{}, err
-	}
-	s, err := DecodeSummary(raw)
-	if err != nil {
-		return Beacon{}, err
-	}
-	return Beacon{Summary: s, Raw: raw}, nil
-}
-
-// DecodeChallenge reads the payload of a challenge.
-func DecodeChallenge(payload []byte) (Challenge, error) {
-	f := ReadFields(payload)
-	cluster := f.text(1, MaxID)
-	nonce := f.Nonce()
-	f.Bytes(0, MaxDatagram) // padding: there, ignored
-	if err := f.End(); err != nil {
-		return Challenge{}, err
-	}
-	return Challenge{Cluster: string(cluster), Nonce: nonce}, nil
-}
-
-// DecodeProof reads the payload of a proof.
-func DecodeProof(payload []byte) (Proof, error) {
-	f := ReadFields(payload)
-	raw := f.Bytes(0, MaxDatagram)
-	p := Proof{Raw: raw, Nonce: f.Nonce(), Key: f.Key(), Signature: f.Signature()}
-	if err := f.End(); err != nil {
-		return Proof{}, err
-	}
-	var err error
-	if p.Summary, err = DecodeSummary(raw); err != nil {
-		return Proof{}, err
-	}
-	return p, nil
-}
-
-func appendHeader(dst []byte, k Kind, payload int) []byte {
-	dst = append(dst, Magic, DatagramVersion, byte(k))
-	return binary.BigEndian.AppendUint32(dst, uint32(payload))
-}
-
-// appendPadding appends a field of zeros that brings dst to size bytes.
-func appendPadding(dst []byte, size int) []byte {
-	n := size - len(dst) - fieldHeader
-	dst = binary.BigEndian.AppendUint32(dst, uint32(n))
-	return append(dst, make([]byte, n)...)
-}
-
-// EncodeBeacon returns the beacon of a summary, padded to its own proof's size.
-func EncodeBeacon(summaryRaw []byte) []byte {
-	size := ProofSize(len(summaryRaw))
-	b := appendHeader(make([]byte, 0, size), KindBeacon, size-HeaderSize)
-	b = AppendField(b, summaryRaw)
-	return appendPadding(b, size)
-}
-
-// EncodeChallenge returns a challenge padded to exactly size bytes, the size of
-// the beacon it answers. ok is false if it is larger even without padding, or
-// size is beyond MaxDatagram: then nothing may be sent.
-func EncodeChallenge(cluster string, nonce [32]byte, size int) (b []byte, ok bool) {
-	if size > MaxDatagram || HeaderSize+3*fieldHeader+len(cluster)+nonceSize > size {
+// EncodeChallenge returns a datagram of exactly size bytes, or false if that is not possible.
+func EncodeChallenge(cluster string, nonce [32]byte, size int) ([]byte, bool) {
+	if size > MaxDatagram || size < HeaderSize+3*fieldHeader+len(cluster)+nonceSize {
 		return nil, false
 	}
-	b = appendHeader(make([]byte, 0, size), KindChallenge, size-HeaderSize)
-	b = AppendText(b, cluster)
-	b = AppendField(b, nonce[:])
-	return appendPadding(b, size), true
+	return encodeDatagram(KindChallenge, size, cluster, nonce), true
 }
 
-// EncodeProof returns a proof; its size is ProofSize(len(summaryRaw)).
-func EncodeProof(summaryRaw []byte, nonce, key [32]byte, sig [64]byte) []byte {
-	size := ProofSize(len(summaryRaw))
-	b := appendHeader(make([]byte, 0, size), KindProof, size-HeaderSize)
-	b = AppendField(b, summaryRaw)
-	b = AppendField(b, nonce[:])
-	b = AppendField(b, key[:])
-	return AppendField(b, sig[:])
+// DecodeChallenge decodes a datagram's payload.
+func DecodeChallenge(payload []byte) (Challenge, error) {
+	r := &reader{rest: payload}
+	c := Challenge{Cluster: r.id(), Nonce: r.bytes32()}
+	r.bytes(MaxDatagram) // padding
+	return finish(r, c)
+}
+
+// Proof is a signed summary that answers a challenge.
+type Proof struct {
+	Summary    Summary
+	Raw        []byte // the encoded summary
+	Nonce, Key [32]byte
+	Signature  [64]byte
+}
+
+// EncodeProof returns the datagram for an encoded summary.
+func EncodeProof(summary []byte, nonce, key [32]byte, signature [64]byte) []byte {
+	return encodeDatagram(KindProof, ProofSize(len(summary)), summary, nonce, key, signature)
+}
+
+// DecodeProof decodes a datagram's payload.
+func DecodeProof(payload []byte) (p Proof, err error) {
+	r := &reader{rest: payload}
+	p.Summary, p.Raw = r.summary()
+	p.Nonce, p.Key, p.Signature = r.bytes32(), r.bytes32(), r.signature()
+	return finish(r, p)
 }

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// Endpoints is where a node is reached.
+// Endpoints holds a node's session endpoint (FC) and consensus endpoint.
 type Endpoints struct {
 	FC   string `json:"fc"`
 	Raft string `json:"raft,omitempty"` // voters only
@@ -23,11 +23,11 @@ type Hello struct {
 	Endpoints Endpoints `json:"endpoints"`
 	ClockMS   int64     `json:"clock_ms"`           // Unix milliseconds
 	Epoch     uint64    `json:"epoch"`              // recovery epoch
-	Revision  uint64    `json:"revision,omitempty"` // of the state that is applied; told to members only
-	Seen      string    `json:"seen,omitempty"`     // in an answer: the address that the asker's session came from
+	Revision  uint64    `json:"revision,omitempty"` // of the applied state; sent only to members
+	Seen      string    `json:"seen,omitempty"`     // in an answer: the address that the request came from
 }
 
-// Announce is the request of Announce: what a member says of itself.
+// Announce is a member's description of itself.
 type Announce struct {
 	Name       string            `json:"name"`
 	Labels     map[string]string `json:"labels,omitempty"`
@@ -39,17 +39,17 @@ type Announce struct {
 	Provisions bool              `json:"provisions,omitempty"` // it has a usable helper or default
 }
 
-// RosterVoter is a voter as a joiner needs it.
+// RosterVoter is a voter in a Roster.
 type RosterVoter struct {
 	ID        string    `json:"id"`
-	Key       string    `json:"key"` // key text
+	Key       string    `json:"key"`
 	Endpoints Endpoints `json:"endpoints"`
 }
 
-// RosterMember is a machine's own record.
+// RosterMember is the joining machine's record in a Roster.
 type RosterMember struct {
 	ID         string    `json:"id"`
-	Key        string    `json:"key"` // key text
+	Key        string    `json:"key"`
 	Name       string    `json:"name,omitempty"`
 	Role       string    `json:"role"`
 	Endpoints  Endpoints `json:"endpoints"`
@@ -57,7 +57,7 @@ type RosterMember struct {
 	AdmittedBy string    `json:"admitted_by,omitempty"`
 }
 
-// Roster is what an approval carries; the answer signs SHA-256 of exactly its bytes.
+// Roster is what an approved machine needs to start following its fleet.
 type Roster struct {
 	Cluster  string        `json:"cluster"`
 	Created  uint64        `json:"created"` // Unix seconds
@@ -80,7 +80,7 @@ type RedeemAnswer struct {
 	Refused   string `json:"refused,omitempty"` // the reason; empty if the machine is approved
 }
 
-// FollowRequest is the request of Follow: from where to go on.
+// FollowRequest is the position of a learner's state.
 type FollowRequest struct {
 	Epoch    uint64 `json:"epoch"`
 	Revision uint64 `json:"revision"`
@@ -90,8 +90,8 @@ type FollowRequest struct {
 type StatusRequest struct {
 	What     string `json:"what"`               // recover, backup, dashboard and doctor are local only
 	Offset   uint64 `json:"offset,omitempty"`   // backup: of the part
-	Revision uint64 `json:"revision,omitempty"` // backup: of which state a part behind the first is
-	ForMS    int64  `json:"for_ms,omitempty"`   // stale: how long a member has been silent at least
+	Revision uint64 `json:"revision,omitempty"` // backup: the revision of the first part
+	ForMS    int64  `json:"for_ms,omitempty"`   // stale: the minimum time offline
 }
 
 // ClusterRequest is the request of Cluster.
@@ -105,7 +105,7 @@ type ClusterRequest struct {
 	Value    string `json:"value,omitempty"`
 	Seconds  int64  `json:"seconds,omitempty"` // invite: how long it lasts
 	Uses     int    `json:"uses,omitempty"`    // invite: for how many machines
-	Force    bool   `json:"force,omitempty"`   // leave: go without the fleet's word; join: don't wait
+	Force    bool   `json:"force,omitempty"`   // leave: without the fleet's consent; join: don't wait
 }
 
 // ClusterAnswer is the answer of Cluster.
@@ -121,9 +121,7 @@ type QueueRequest struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// DecodeDocument reads a JSON document of type T. Members that this version
-// does not know are passed over, so that a later version may add some; anything
-// after the document is refused. The error names the type.
+// DecodeDocument decodes JSON. It ignores unknown fields, so that later versions can add some.
 func DecodeDocument[T any](b []byte) (T, error) {
 	var v T
 	if err := json.Unmarshal(b, &v); err != nil {

@@ -1,117 +1,98 @@
 package wire
 
 import (
+	"cmp"
 	"encoding/base64"
 	"strconv"
-	"unicode/utf8"
+	"strings"
 )
 
 // ErrorCode is the first field of an error frame.
 type ErrorCode uint8
 
-// Error codes, by their byte.
+// The error codes.
 const (
 	CodeUnsupportedVersion ErrorCode = iota + 1
 	CodeUnknownVerb
 	CodeMalformed
 	CodeTooLarge
-	CodeNotLeader // text is the leader's 0xFC endpoint, empty during an election
+	CodeNotLeader // text is the leader's endpoint, empty during an election
 	CodeNotMember
-	CodeRevoked // text says at which revision
+	CodeRevoked // text is the revision
 	CodeWaitingListFull
-	CodeSourceFull // this source has too many waiting
+	CodeSourceFull // too many join requests from one address
 	CodeKeyMismatch
 	CodeBadSignature
-	CodeLeaseRefused     // text is the reason
-	CodeRosterNotApplied // retry
-	CodeRefusedByRule    // text and hint say which and what to do
-	CodeBusy             // busy with another change: retry
-	CodeBehind           // follow another voter
+	CodeLeaseRefused
+	CodeRosterNotApplied
+	CodeRefusedByRule
+	CodeBusy
+	CodeBehind // follow another voter
 	CodeNewerFormat
 	CodeDissolved // text carries the signed order
 )
 
-// CodeRow is one row of the table of error codes.
+// CodeRow describes an error code.
 type CodeRow struct {
-	Code  ErrorCode
-	Name  string // label of metrics and logs
-	Text  string // what NewError says when it is given no text
-	Hint  string // and what mends it, when it is given no hint
-	Retry bool   // the same ask may succeed later, unchanged
+	Code ErrorCode
+	Name string // label of metrics and logs
+	Text string // the default text
+	Hint string // the default hint
 }
 
-// Codes is the table of error codes. Where the text is an address, a revision
-// or an order, the default is empty: the sender gives it.
+// Codes lists every error code. A code whose text carries data has no default text.
 var Codes = []CodeRow{
 	{CodeUnsupportedVersion, "unsupported-version", "this node does not speak that protocol version",
-		"Install the same version on both sides.", false},
-	{CodeUnknownVerb, "unknown-verb", "this node does not know that verb", "Install the same version on both sides.",
-		false},
-	{CodeMalformed, "malformed", "the request does not follow its format", "Install the same version on both sides.",
-		false},
-	{CodeTooLarge, "too-large", "the request is larger than its verb allows", "Send a smaller request.", false},
-	{CodeNotLeader, "not-leader", "", "Try again in a few seconds.", true},
+		"Install the same version on both sides."},
+	{CodeUnknownVerb, "unknown-verb", "this node does not know that verb", "Install the same version on both sides."},
+	{CodeMalformed, "malformed", "the request does not follow its format", "Install the same version on both sides."},
+	{CodeTooLarge, "too-large", "the request is larger than its verb allows", "Send a smaller request."},
+	{CodeNotLeader, "not-leader", "", "Try again in a few seconds."},
 	{CodeNotMember, "not-a-member", "this key is not in the fleet's roster",
-		"This machine must join first. On a voter, run: pacectl approve", false},
-	{CodeRevoked, "revoked", "", "To join again, stop that machine's node and run there: pace-node --reset-identity",
-		false},
-	{CodeWaitingListFull, "waiting-list-full", "the waiting list is full", "On a voter, run: pacectl approve", true},
+		"This machine must join first. On a voter, run: pacectl approve"},
+	{CodeRevoked, "revoked", "", "To join again, stop that machine's node and run there: pace-node --reset-identity"},
+	{CodeWaitingListFull, "waiting-list-full", "the waiting list is full", "On a voter, run: pacectl approve"},
 	{CodeSourceFull, "source-full", "too many machines of this network are waiting",
-		"On a voter, run: pacectl approve", true},
-	{CodeKeyMismatch, "key-mismatch", "the key is not that of this session",
-		"Compare the keys. On that machine, run: pacectl key", false},
+		"On a voter, run: pacectl approve"},
+	{CodeKeyMismatch, "key-mismatch", "the key does not match the session's key",
+		"Compare the keys. On that machine, run: pacectl key"},
 	{CodeBadSignature, "bad-signature", "the signature does not verify",
-		"Compare the keys. On that machine, run: pacectl key", false},
-	{CodeLeaseRefused, "lease-refused", "the lease was refused", "The leader will retry with a new lease.", false},
+		"Compare the keys. On that machine, run: pacectl key"},
+	{CodeLeaseRefused, "lease-refused", "the lease was refused", "The leader will retry with a new lease."},
 	{CodeRosterNotApplied, "roster-not-applied", "this node has not received the fleet's state yet",
-		"Try again in a few seconds.", true},
-	{CodeRefusedByRule, "refused-by-rule", "a rule of the fleet refuses this", "For details, run: pacectl status",
-		false},
-	{CodeBusy, "busy", "this node is busy with another change", "Try again in a few seconds.", true},
-	{CodeBehind, "behind", "this voter is behind: follow another", "The node will try another voter.", false},
+		"Try again in a few seconds."},
+	{CodeRefusedByRule, "refused-by-rule", "a rule of the fleet refuses this", "For details, run: pacectl status"},
+	{CodeBusy, "busy", "this node is busy with another change", "Try again in a few seconds."},
+	{CodeBehind, "behind", "this voter is behind", "The node will try another voter."},
 	{CodeNewerFormat, "newer-format", "the fleet uses a format that this version does not read",
-		"Upgrade this machine.", false},
-	{CodeDissolved, "dissolved", "", "Its machines move to the other fleet by themselves.", false},
+		"Upgrade this machine."},
+	{CodeDissolved, "dissolved", "", "Its machines move to the other fleet by themselves."},
 }
 
-// LookupCode returns the row of c.
-func LookupCode(c ErrorCode) (CodeRow, bool) {
-	for i := range Codes {
-		if Codes[i].Code == c {
-			return Codes[i], true
+func (c ErrorCode) row() CodeRow {
+	for _, row := range Codes {
+		if row.Code == c {
+			return row
 		}
 	}
-	return CodeRow{}, false
+	return CodeRow{Code: c, Name: "error-" + strconv.Itoa(int(c))}
 }
 
-// String returns the name of the code, "error-<n>" for one of a later version.
-func (c ErrorCode) String() string {
-	if r, ok := LookupCode(c); ok {
-		return r.Name
-	}
-	return "error-" + strconv.Itoa(int(c))
-}
+func (c ErrorCode) String() string { return c.row().Name }
 
 // Error is the payload of an error frame.
 type Error struct {
 	Code       ErrorCode
-	Text, Hint string // from another machine when decoded: Error escapes them
+	Text, Hint string // untrusted; the Error method escapes them
 }
 
-// NewError makes an error; an empty text or hint is the code's own, so that none goes without what mends it.
+// NewError returns an error. An empty text or hint is replaced by the code's default.
 func NewError(code ErrorCode, text, hint string) *Error {
-	row, _ := LookupCode(code)
-	if text == "" {
-		text = row.Text
-	}
-	if hint == "" {
-		hint = row.Hint
-	}
-	return &Error{Code: code, Text: text, Hint: hint}
+	row := code.row()
+	return &Error{code, cmp.Or(text, row.Text), cmp.Or(hint, row.Hint)}
 }
 
-// Error returns "text; hint", escaped for a terminal. Without a text it is the
-// code's name; a dissolve order is not shown as its bytes.
+// Error returns the text and the hint, escaped for a terminal.
 func (e *Error) Error() string {
 	s := Printable(e.Text)
 	switch {
@@ -128,62 +109,32 @@ func (e *Error) Error() string {
 	return s
 }
 
-// Append appends the three fields; a text beyond its bound is cut at a character.
+// Append encodes the error. It shortens texts that are too long.
 func (e *Error) Append(dst []byte) []byte {
-	dst = AppendU8(dst, uint8(e.Code))
-	dst = AppendText(dst, cut(e.Text, MaxErrorText))
-	return AppendText(dst, cut(e.Hint, MaxErrorHint))
+	return appendFields(dst, uint8(e.Code), truncate(e.Text, maxErrorText), truncate(e.Hint, maxErrorHint))
 }
 
-// cut returns valid UTF-8 of at most n bytes.
-func cut(s string, n int) string {
-	if !utf8.ValidString(s) {
-		s = Printable(s)
-	}
-	if len(s) <= n {
-		return s
-	}
-	for n > 0 && !utf8.RuneStart(s[n]) {
-		n--
-	}
-	return s[:n]
-}
+// truncate returns valid UTF-8 of at most size bytes.
+func truncate(s string, size int) string { return strings.ToValidUTF8(s[:min(len(s), size)], "?") }
 
-// DecodeError reads the payload of an error frame. A code of a later version is
-// kept; 0 is malformed.
+// DecodeError is the inverse of Append. It accepts the codes of later versions.
 func DecodeError(b []byte) (*Error, error) {
-	f := ReadFields(b)
-	code := ErrorCode(f.U8())
-	text, hint := f.text(0, MaxErrorText), f.text(0, MaxErrorHint)
-	if code == 0 {
-		f.Reject()
-	}
-	if err := f.End(); err != nil {
-		return nil, err
-	}
-	return &Error{Code: code, Text: string(text), Hint: string(hint)}, nil
+	r := &reader{rest: b}
+	e := &Error{Code: ErrorCode(r.u8()), Text: r.text(maxErrorText), Hint: r.text(maxErrorHint)}
+	r.require(e.Code != 0)
+	return finish(r, e)
 }
 
-// NewDissolvedError carries a signed order: its bytes, as unpadded base64url, are
-// the text.
+// NewDissolvedError returns an error that carries a dissolve order.
 func NewDissolvedError(order *DissolveOrder) *Error {
 	return NewError(CodeDissolved, base64.RawURLEncoding.EncodeToString(order.Append(nil)), "")
 }
 
-// Order returns the order that a dissolved error carries, else ErrNoOrder. Its
-// signature is not yet judged.
+// Order is the inverse of NewDissolvedError. The caller must verify the signature.
 func (e *Error) Order() (DissolveOrder, error) {
-	if e.Code != CodeDissolved {
-		return DissolveOrder{}, ErrNoOrder
+	b, err := base64.RawURLEncoding.DecodeString(e.Text)
+	if err != nil || e.Code != CodeDissolved {
+		return DissolveOrder{}, ErrMalformed
 	}
-	b, err := base64.RawURLEncoding.Strict().DecodeString(e.Text)
-	// The decoder passes over line breaks, and an order has one spelling.
-	if err != nil || base64.RawURLEncoding.EncodeToString(b) != e.Text {
-		return DissolveOrder{}, ErrNoOrder
-	}
-	d, err := DecodeDissolveOrder(b)
-	if err != nil {
-		return DissolveOrder{}, ErrNoOrder
-	}
-	return d, nil
+	return DecodeDissolveOrder(b)
 }

@@ -1,0 +1,161 @@
+package wire
+
+import (
+	"encoding/binary"
+	"errors"
+	"unicode/utf8"
+)
+
+var (
+	// ErrMalformed means that a message does not follow its format.
+	ErrMalformed = errors.New("malformed message")
+	// ErrTooLarge means that a message exceeds a limit.
+	ErrTooLarge = errors.New("message too large")
+)
+
+const (
+	fieldHeader   = 4 // the length before each field
+	keySize       = 32
+	nonceSize     = 32
+	signatureSize = 64
+)
+
+// AppendField appends one field: its length as a big-endian u32, and then its bytes.
+func AppendField(dst, field []byte) []byte {
+	return append(binary.BigEndian.AppendUint32(dst, uint32(len(field))), field...)
+}
+
+// AppendText appends a string as a field.
+func AppendText(dst []byte, s string) []byte { return AppendField(dst, []byte(s)) }
+
+// AppendU8 appends a field of one byte.
+func AppendU8(dst []byte, v uint8) []byte { return append(dst, 0, 0, 0, 1, v) }
+
+// AppendU32 appends a field of four bytes.
+func AppendU32(dst []byte, v uint32) []byte {
+	return binary.BigEndian.AppendUint32(append(dst, 0, 0, 0, 4), v)
+}
+
+// AppendU64 appends a field of eight bytes.
+func AppendU64(dst []byte, v uint64) []byte {
+	return binary.BigEndian.AppendUint64(append(dst, 0, 0, 0, 8), v)
+}
+
+// appendFields appends one field for each value. The protocol's documentation calls this F.
+func appendFields(dst []byte, values ...any) []byte {
+	for _, value := range values {
+		switch v := value.(type) {
+		case []byte:
+			dst = AppendField(dst, v)
+		case [32]byte:
+			dst = AppendField(dst, v[:])
+		case [64]byte:
+			dst = AppendField(dst, v[:])
+		case string:
+			dst = AppendText(dst, v)
+		case uint8:
+			dst = AppendU8(dst, v)
+		case uint32:
+			dst = AppendU32(dst, v)
+		case uint64:
+			dst = AppendU64(dst, v)
+		default:
+			panic("wire: unsupported field type")
+		}
+	}
+	return dst
+}
+
+// optional returns the content of a field that is empty unless present.
+func optional(v [32]byte, present bool) []byte {
+	if !present {
+		return nil
+	}
+	return v[:]
+}
+
+// reader reads fields. After the first error, every read returns a zero value. Call finish to get the error.
+type reader struct {
+	rest []byte
+	bad  bool
+}
+
+// finish returns message, unless r has failed or has bytes left.
+func finish[T any](r *reader, message T) (T, error) {
+	if r.bad || len(r.rest) > 0 {
+		var zero T
+		return zero, ErrMalformed
+	}
+	return message, nil
+}
+
+// require fails the reader unless ok is true. It returns ok.
+func (r *reader) require(ok bool) bool {
+	if !ok {
+		r.bad, r.rest = true, nil
+	}
+	return ok
+}
+
+func (r *reader) bytes(maxSize int) []byte {
+	if !r.require(len(r.rest) >= fieldHeader) {
+		return nil
+	}
+	size, rest := binary.BigEndian.Uint32(r.rest), r.rest[fieldHeader:]
+	if !r.require(size <= uint32(min(maxSize, len(rest)))) {
+		return nil
+	}
+	r.rest = rest[size:]
+	return rest[:size:size]
+}
+
+var zeros [signatureSize]byte
+
+// fixed always returns size bytes.
+func (r *reader) fixed(size int) []byte {
+	if b := r.bytes(size); r.require(len(b) == size) {
+		return b
+	}
+	return zeros[:size]
+}
+
+func (r *reader) u8() uint8           { return r.fixed(1)[0] }
+func (r *reader) u32() uint32         { return binary.BigEndian.Uint32(r.fixed(4)) }
+func (r *reader) u64() uint64         { return binary.BigEndian.Uint64(r.fixed(8)) }
+func (r *reader) bytes32() [32]byte   { return [32]byte(r.fixed(32)) }
+func (r *reader) signature() [64]byte { return [64]byte(r.fixed(signatureSize)) }
+
+func (r *reader) optional32() (v [32]byte, present bool) {
+	size := copy(v[:], r.bytes(32))
+	r.require(size == 0 || size == 32)
+	return v, size > 0
+}
+
+func (r *reader) text(maxSize int) string {
+	if b := r.bytes(maxSize); r.require(utf8.Valid(b)) {
+		return string(b)
+	}
+	return ""
+}
+
+// id reads a text that is not empty. It does not apply ValidID.
+func (r *reader) id() string {
+	s := r.text(MaxID)
+	r.require(s != "")
+	return s
+}
+
+// endpoint reads a host:port, which may be empty.
+func (r *reader) endpoint() string {
+	s := r.text(MaxEndpoint)
+	r.require(s == "" || ValidEndpoint(s))
+	return s
+}
+
+// enumName returns the name of a value that counts from 1.
+func enumName[T ~uint8](value T, names ...string) string {
+	if value == 0 || int(value) > len(names) {
+		return "unknown"
+	}
+	return names[value-1]
+}

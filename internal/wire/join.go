@@ -1,0 +1,104 @@
+package wire
+
+// RoleLearner is the only role that a machine may ask for. Only an administrator makes voters.
+const RoleLearner uint8 = 3
+
+// EnrollRequest is a join request, signed by Key.
+type EnrollRequest struct {
+	ID, Endpoint string // of the joining machine; the leader validates both
+	Role         uint8
+	Key, Nonce   [32]byte
+	Challenge    [32]byte // from the leader's latest answer
+	HasChallenge bool
+	Signature    [64]byte
+}
+
+func (r *EnrollRequest) appendSigned(dst []byte) []byte {
+	return appendFields(dst, r.ID, r.Endpoint, r.Role, r.Key, r.Nonce, optional(r.Challenge, r.HasChallenge))
+}
+
+// Append encodes the request.
+func (r *EnrollRequest) Append(dst []byte) []byte {
+	return appendFields(r.appendSigned(dst), r.Signature)
+}
+
+// DecodeEnrollRequest is the inverse of Append.
+func DecodeEnrollRequest(b []byte) (EnrollRequest, error) {
+	r := &reader{rest: b}
+	e := EnrollRequest{ID: r.id(), Endpoint: r.text(MaxEndpoint), Role: r.u8(), Key: r.bytes32(), Nonce: r.bytes32()}
+	e.Challenge, e.HasChallenge = r.optional32()
+	e.Signature = r.signature()
+	r.require(e.Endpoint != "" && e.Role == RoleLearner)
+	return finish(r, e)
+}
+
+// Outcome is the state of a join request.
+type Outcome uint8
+
+// The states of a join request.
+const (
+	OutcomePending Outcome = iota + 1
+	OutcomeApproved
+	OutcomeRejected
+	OutcomeRevoked // the key can never join again
+)
+
+func (o Outcome) String() string { return enumName(o, "pending", "approved", "rejected", "revoked") }
+
+// EnrollAnswer is the answer to Enroll, and each push after it.
+type EnrollAnswer struct {
+	Outcome      Outcome
+	Roster       []byte // a Roster as JSON; only if approved
+	Challenge    [32]byte
+	HasChallenge bool // only if pending
+	Signer       [32]byte
+	Signature    [64]byte
+}
+
+// Append encodes the answer.
+func (a *EnrollAnswer) Append(dst []byte) []byte {
+	return appendFields(dst, uint8(a.Outcome), a.Roster, optional(a.Challenge, a.HasChallenge), a.Signer, a.Signature)
+}
+
+// DecodeEnrollAnswer is the inverse of Append.
+func DecodeEnrollAnswer(b []byte) (EnrollAnswer, error) {
+	r := &reader{rest: b}
+	a := EnrollAnswer{Outcome: Outcome(r.u8()), Roster: r.bytes(MaxAnswer)}
+	a.Challenge, a.HasChallenge = r.optional32()
+	a.Signer, a.Signature = r.bytes32(), r.signature()
+	r.require(a.Outcome >= OutcomePending && a.Outcome <= OutcomeRevoked)
+	r.require(len(a.Roster) == 0 || a.Outcome == OutcomeApproved)
+	r.require(!a.HasChallenge || a.Outcome == OutcomePending)
+	return finish(r, a)
+}
+
+// DissolveOrder tells the members of OldCluster to join the fleet Survivor.
+type DissolveOrder struct {
+	OldCluster, Survivor string
+	LeaderID             string // of Survivor
+	LeaderKey            [32]byte
+	LeaderEndpoint       string
+	Signer               string // the id of a voter of OldCluster
+	Signature            [64]byte
+}
+
+func (d *DissolveOrder) appendSigned(dst []byte) []byte {
+	return appendFields(dst, d.OldCluster, d.Survivor, d.LeaderID, d.LeaderKey, d.LeaderEndpoint, d.Signer)
+}
+
+// Append encodes the order.
+func (d *DissolveOrder) Append(dst []byte) []byte {
+	return appendFields(d.appendSigned(dst), d.Signature)
+}
+
+// DecodeDissolveOrder is the inverse of Append.
+func DecodeDissolveOrder(b []byte) (DissolveOrder, error) {
+	r := &reader{rest: b}
+	d := DissolveOrder{
+		OldCluster: r.id(), Survivor: r.id(),
+		LeaderID: r.id(), LeaderKey: r.bytes32(), LeaderEndpoint: r.endpoint(),
+		Signer: r.id(), Signature: r.signature(),
+	}
+	r.require(d.LeaderEndpoint != "")
+	return finish(r, d)
+}

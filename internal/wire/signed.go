@@ -1,0 +1,44 @@
+package wire
+
+import "crypto/sha256"
+
+// Message is what an identity key signs. Each kind starts with its own label, so that a signature is valid for only one
+// purpose. All kinds are in this file. Never reuse a label.
+type Message struct{ bytes []byte }
+
+// Bytes returns the bytes to sign. The caller must not modify them.
+func (m Message) Bytes() []byte { return m.bytes }
+
+func labeled(label string) []byte { return AppendText(make([]byte, 0, 512), label) }
+
+// DiscoveryProofMessage is what a proof signs.
+func DiscoveryProofMessage(challengerCluster string, nonce [32]byte, summary []byte, key [32]byte) Message {
+	return Message{appendFields(labeled("fastcache-discovery-proof-v3"), challengerCluster, nonce, summary, key)}
+}
+
+// FleetSummaryMessage is what the answer to FleetSummary signs.
+func FleetSummaryMessage(nonce [32]byte, summary []byte, key [32]byte) Message {
+	return Message{appendFields(labeled("fastcache-fleet-summary-v1"), nonce, summary, key)}
+}
+
+// Message is what the joining machine signs.
+func (r *EnrollRequest) Message() Message {
+	return Message{r.appendSigned(labeled("fastcache-enroll-request-v1"))}
+}
+
+// Message is what the leader signs. It binds the answer to one request and one fleet.
+func (a *EnrollAnswer) Message(nonce [32]byte, joinerID string, joinerKey [32]byte, cluster string) Message {
+	return Message{appendFields(labeled("fastcache-enroll-admission-v1"), nonce, joinerID, joinerKey, cluster,
+		uint8(a.Outcome), sha256.Sum256(a.Roster), optional(a.Challenge, a.HasChallenge))}
+}
+
+// Message is what a voter of the dissolving fleet signs.
+func (d *DissolveOrder) Message() Message {
+	return Message{d.appendSigned(labeled("pace-dissolve-order-v1"))}
+}
+
+// CookieFields returns the HMAC input for a challenge's nonce. The last four arguments describe the beacon.
+func CookieFields(serial uint64, challengerCluster, cluster, node, raftEndpoint, sourceIP string) []byte {
+	return appendFields(labeled("fastcache-discovery-cookie-v2"),
+		serial, challengerCluster, cluster, node, raftEndpoint, sourceIP)
+}

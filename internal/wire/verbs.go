@@ -1,0 +1,144 @@
+package wire
+
+import "encoding/binary"
+
+// The headers of requests and replies.
+const (
+	FrameMagic            = 0xFC
+	ProtocolVersion       = 1
+	OldestProtocolVersion = 1 // that this node accepts
+	RequestHeaderSize     = 7 // magic, version, verb, u32 length
+	ReplyHeaderSize       = 5 // status, u32 length
+)
+
+// Verb is the type of a request.
+type Verb uint8
+
+// The verbs.
+const (
+	VerbEnroll        Verb = 0x10
+	VerbEnrollControl Verb = 0x11
+	VerbFollow        Verb = 0x12
+	VerbHello         Verb = 0x13
+	VerbAnnounce      Verb = 0x14
+	VerbQuery         Verb = 0x16
+	VerbWork          Verb = 0x17
+	VerbStatus        Verb = 0x18
+	VerbCluster       Verb = 0x19
+	VerbQueue         Verb = 0x1A
+	VerbRedeem        Verb = 0x1B
+	VerbPush          Verb = 0x1C
+	VerbBundleOrder   Verb = 0x1D
+	VerbBundlePart    Verb = 0x1E
+	VerbFleetSummary  Verb = 0x1F
+)
+
+// Access is who may send a verb.
+type Access uint8
+
+// The access rules. The receiver checks them against its own copy of the fleet's state.
+const (
+	AccessAnybody Access = iota
+	AccessMember
+	AccessLeader
+	AccessAdministrator // a voter, or a client of the admin socket
+)
+
+// VerbRow describes a verb.
+type VerbRow struct {
+	Verb              Verb
+	Name              string
+	Access            Access
+	Ceiling           uint32 // the largest request, in bytes
+	OncePerConnection bool
+	AnswerCeiling     uint32 // the largest answer or push, in bytes
+	MemberOp          string // an operation that any member may request for itself
+}
+
+// Verbs lists every verb with its access rule and size limits.
+var Verbs = []VerbRow{
+	{VerbEnroll, "Enroll", AccessAnybody, 1 << 10, false, MaxAnswer, ""},
+	{VerbEnrollControl, "EnrollControl", AccessAdministrator, 64 << 10, false, MaxAnswer, ""},
+	{VerbFollow, "Follow", AccessMember, 64 << 10, false, MaxAnswer, ""},
+	{VerbHello, "Hello", AccessAnybody, 4 << 10, false, MaxAnswer, ""},
+	{VerbAnnounce, "Announce", AccessMember, 16 << 10, false, MaxAnswer, ""},
+	{VerbQuery, "Query", AccessLeader, 4 << 10, false, MaxAnswer, ""},
+	{VerbWork, "Work", AccessLeader, 4 << 20, false, MaxAnswer, ""},
+	{VerbStatus, "Status", AccessMember, 64 << 10, false, MaxStatusAnswer, ""},
+	{VerbCluster, "Cluster", AccessAdministrator, 64 << 10, false, MaxAnswer, "leave"},
+	{VerbQueue, "Queue", AccessAdministrator, 64 << 10, false, MaxAnswer, ""},
+	{VerbRedeem, "Redeem", AccessAnybody, 1 << 10, true, 4 << 10, ""},
+	{VerbPush, "Push", AccessAdministrator, 512 << 10, false, MaxAnswer, ""},
+	{VerbBundleOrder, "BundleOrder", AccessLeader, 4 << 10, false, 64 << 10, ""},
+	{VerbBundlePart, "BundlePart", AccessMember, 4 << 10, false, MaxAnswer, ""},
+	{VerbFleetSummary, "FleetSummary", AccessAnybody, 64, true, 64 << 10, ""},
+}
+
+// LookupVerb returns the row of v.
+func LookupVerb(v Verb) (VerbRow, bool) {
+	for i := range Verbs {
+		if Verbs[i].Verb == v {
+			return Verbs[i], true
+		}
+	}
+	return VerbRow{}, false
+}
+
+func (v Verb) String() string {
+	if r, ok := LookupVerb(v); ok {
+		return r.Name
+	}
+	return "unknown"
+}
+
+// Status is the first byte of a reply.
+type Status uint8
+
+// Statuses of a reply.
+const (
+	StatusOK    Status = 1
+	StatusError Status = 2 // the payload is an Error
+	StatusPush  Status = 4
+)
+
+// AppendRequest appends a request frame.
+func AppendRequest(dst []byte, v Verb, payload []byte) []byte {
+	dst = append(dst, FrameMagic, ProtocolVersion, byte(v))
+	return AppendField(dst, payload)
+}
+
+// ParseRequestHeader validates a request's header. Unless code is 0, the payload must not be read.
+func ParseRequestHeader(h [RequestHeaderSize]byte) (row VerbRow, length uint32, code ErrorCode) {
+	if h[0] != FrameMagic {
+		return VerbRow{}, 0, CodeMalformed
+	}
+	if h[1] < OldestProtocolVersion || h[1] > ProtocolVersion {
+		return VerbRow{}, 0, CodeUnsupportedVersion
+	}
+	row, ok := LookupVerb(Verb(h[2]))
+	if !ok {
+		return VerbRow{}, 0, CodeUnknownVerb
+	}
+	length = binary.BigEndian.Uint32(h[3:])
+	if length > row.Ceiling {
+		return row, 0, CodeTooLarge
+	}
+	return row, length, 0
+}
+
+// AppendReply appends a reply frame: an answer, an error or a push.
+func AppendReply(dst []byte, s Status, payload []byte) []byte {
+	return AppendField(append(dst, byte(s)), payload)
+}
+
+// ParseReplyHeader validates a reply's header. The caller must also check the verb's AnswerCeiling.
+func ParseReplyHeader(h [ReplyHeaderSize]byte) (Status, uint32, error) {
+	s, n := Status(h[0]), binary.BigEndian.Uint32(h[1:])
+	if s != StatusOK && s != StatusError && s != StatusPush {
+		return 0, 0, ErrMalformed
+	}
+	if n > MaxStatusAnswer {
+		return 0, 0, ErrTooLarge
+	}
+	return s, n, nil
+}
