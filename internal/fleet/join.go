@@ -166,7 +166,7 @@ func (ch *change) preApprove(c *Command, inviteID string) *refusal {
 	ch.data.PreApproved = append(slices.Clip(ch.data.PreApproved), PreApproval{
 		ID: c.ID, Key: c.Key, Seat: c.Seat, Raft: c.Endpoints.Raft, By: c.By, At: c.At, Invite: inviteID,
 	})
-	ch.result.Changed |= ChangedPreApproved
+	ch.result.Changed |= ChangedOther
 	ch.establish()
 	return nil
 }
@@ -186,6 +186,6 @@ func (ch *change) dropPreApprovals(match func(PreApproval) bool) bool {
 		return false
 	}
 	ch.data.PreApproved = slices.DeleteFunc(slices.Clone(ch.data.PreApproved), match)
-	ch.result.Changed |= ChangedPreApproved
+	ch.result.Changed |= ChangedOther
 	return true
 }

@@ -117,7 +117,6 @@ func applyRemove(ch *change, c *Command) *refusal {
 	}
 	ch.members.delete(m)
 	ch.result.Changed |= ChangedRoster
-	ch.result.Forgot = m.ID
 	ch.audit(string(c.Kind), m.ID, m.Name)
 	if c.Kind == KindForget {
 		return ch.revoke(m.Key)
@@ -137,7 +136,6 @@ func applyRecover(ch *change, _ *Command, m *Member) *refusal {
 	}
 	m.Role = RoleVoter
 	ch.data.Epoch++
-	ch.result.Changed |= ChangedEpoch
 	ch.dissolving = nil
 	ch.data.Invites = nil // An old backup must not bring back a revoked or used invite.
 	ch.dropEndedApprovals()

@@ -71,14 +71,14 @@ func applyEverywhere(t failer, leader, learner *State, command []byte) {
 func TestReplicasAgree(t *testing.T) {
 	start := newFleet(t, RoleLearner, RoleLearner, RoleVoter)
 	rapid.Check(t, func(t *rapid.T) {
-		leader, learner := new(*start), restore(t, start.SnapshotFor(id(1)))
+		leader, learner := new(*start), restore(t, start.View().SnapshotFor(id(1)))
 		for range 50 {
 			n, variant := rapid.IntRange(0, 5).Draw(t, "machine"), rapid.IntRange(0, 7).Draw(t, "variant")
 			c := rapid.SampledFrom(commandsFor(n, variant, member(leader, n).Deployment.Turn)).Draw(t, "command")
 			applyEverywhere(t, leader, learner, c.Encode())
 
 			sent, _ := ForOthers(c.Encode())
-			visible := append(leader.SnapshotFor(id(1)), sent...)
+			visible := append(leader.View().SnapshotFor(id(1)), sent...)
 			if bytes.Contains(visible, []byte("secret")) || bytes.Contains(visible, []byte(invite(0, 1).Invite.Hash)) {
 				t.Fatalf("the learner sees %q", visible)
 			}
@@ -93,7 +93,7 @@ func FuzzApply(f *testing.F) {
 	start := newFleet(f, RoleLearner)
 	must(f, start, invite(0, 1), Push(Bundle{Serial: 1, Digest: "secret"}, "", "", by, 1))
 	f.Fuzz(func(t *testing.T, command []byte) {
-		applyEverywhere(t, new(*start), restore(t, start.SnapshotFor(id(1))), command)
+		applyEverywhere(t, new(*start), restore(t, start.View().SnapshotFor(id(1))), command)
 	})
 }
 
@@ -110,21 +110,18 @@ func TestFullFleet(t *testing.T) {
 	refused(t, s, admit(MaxMembers))
 	full := s.View()
 
-	var removed []string
+	removed := 0
 	isRemoved := func(n int) bool { return n%1000 == 7 || n/500 == 5 }
 	for n := range MaxMembers {
 		if isRemoved(n) {
-			before := s.View()
 			must(t, s, Leave(id(n), by, 1))
-			equal(t, s.View().Gone(before), []string{id(n)})
-			removed = append(removed, id(n))
+			removed++
 		}
 	}
-	slices.Sort(removed)
+	equal(t, len(slices.Collect(full.Members())), MaxMembers)
 
 	for _, v := range []*View{s.View(), restore(t, s.Snapshot()).View()} {
-		equal(t, v.Gone(full), removed)
-		equal(t, v.Len(), MaxMembers-len(removed))
+		equal(t, v.Len(), MaxMembers-removed)
 		for n := 1; n < MaxMembers; n++ {
 			_, byKey := v.ByKey(key(n))
 			byName := len(slices.Collect(v.Named(admit(n).Name))) == 1
@@ -150,7 +147,7 @@ func BenchmarkApply(b *testing.B) {
 }
 
 func BenchmarkRestore(b *testing.B) {
-	snapshot := largeFleet(b, 1000).SnapshotFor(id(1))
+	snapshot := largeFleet(b, 1000).View().SnapshotFor(id(1))
 	for b.Loop() {
 		restore(b, snapshot)
 	}

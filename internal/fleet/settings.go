@@ -91,7 +91,6 @@ func applySet(ch *change, c *Command) *refusal {
 	if value == "" {
 		delete(ch.data.Settings, c.Name)
 	}
-	ch.result.Changed |= ChangedSettings
 	ch.establish()
 	ch.audit("set", "", c.Name+"="+value)
 	return nil

@@ -41,9 +41,6 @@ const otherListLimit = 128
 // Snapshot returns the snapshot of the current view.
 func (s *State) Snapshot() []byte { return s.view.Snapshot() }
 
-// SnapshotFor returns a learner's snapshot of the current view.
-func (s *State) SnapshotFor(learner string) []byte { return s.view.SnapshotFor(learner) }
-
 // Snapshot returns the whole state, as a voter holds it.
 func (v *View) Snapshot() []byte {
 	return v.encode(snapshotJSON{fleetData: v.data, Audit: slices.Collect(v.auditLog.all())}, func(*Member) {})

@@ -28,7 +28,6 @@ type Result struct {
 	Err      string // why a rule refused the command; empty on success
 	Hint     string // what to do about Err
 	Changed  Changed
-	Forgot   string // the id of the member that the command removed
 }
 
 // Changed is a set of parts of the state.
@@ -38,13 +37,9 @@ type Changed uint16
 const (
 	ChangedRoster    Changed = 1 << iota // the list of members, or a member's shared fields
 	ChangedProvision                     // a Provision, a Deployment or the Rollout
-	ChangedSettings
 	ChangedRevocations
-	ChangedEstablished
-	ChangedPreApproved
-	ChangedAudit
-	ChangedEpoch
 	ChangedDissolving
+	ChangedOther
 )
 
 // Has reports whether c includes all of parts.
@@ -130,7 +125,7 @@ func (ch *change) revoke(key identity.PublicKey) *refusal {
 func (ch *change) establish() {
 	if !ch.data.Established {
 		ch.data.Established = true
-		ch.result.Changed |= ChangedEstablished
+		ch.result.Changed |= ChangedOther
 	}
 }
 
@@ -145,7 +140,7 @@ func (ch *change) audit(what, subject, detail string) {
 		Revision: ch.Revision(), At: ch.cmd.At, By: ch.cmd.By,
 		What: what, Subject: subject, Detail: fit(detail, maxDetail),
 	})
-	ch.result.Changed |= ChangedAudit
+	ch.result.Changed |= ChangedOther
 }
 
 // MarkEstablished makes the fleet established for good. why goes to the audit log.

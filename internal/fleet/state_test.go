@@ -110,7 +110,6 @@ func TestApproval(t *testing.T) {
 func TestRemovalRevokesButLeavingDoesNot(t *testing.T) {
 	s := newFleet(t, RoleLearner, RoleLearner)
 	r := must(t, s, Leave(id(1), by, 1), admit(1), Forget(id(1), by, 1))
-	equal(t, r.Forgot, id(1))
 	equal(t, r.Changed.Has(ChangedRoster|ChangedRevocations), true)
 	refused(t, s, admit(1), admitWithKey(7, key(1)), PreApprove("x", key(1), false, by, 1), Rekey(id(2), key(1), by, 1))
 }
@@ -266,7 +265,7 @@ func TestDissolveNeedsAVotersSignature(t *testing.T) {
 		dissolve("fleet", "other", key(9), 0, 1))
 	must(t, s, dissolve("fleet", "other", key(9), 0, 0))
 	refused(t, s, admit(2), PreApprove(id(2), key(2), false, by, 1), invite(1, 1))
-	equal(t, restore(t, s.SnapshotFor(id(1))).View().Dissolving().Survivor, "other")
+	equal(t, restore(t, s.View().SnapshotFor(id(1))).View().Dissolving().Survivor, "other")
 }
 
 func TestAnnouncedEndpoints(t *testing.T) {

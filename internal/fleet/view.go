@@ -123,25 +123,6 @@ func (v *View) NameOf(id string) string {
 	return m.Name
 }
 
-// Gone returns the ids that are in an earlier view, but not in v. It skips the chunks that both views share.
-func (v *View) Gone(earlier *View) (ids []string) {
-	current := v.members.byID.chunks
-	for _, chunk := range earlier.members.byID.chunks {
-		for len(current) > 0 && current[0][0].ID < chunk[0].ID {
-			current = current[1:]
-		}
-		if len(current) > 0 && &current[0][0] == &chunk[0] {
-			continue
-		}
-		for _, r := range chunk {
-			if v.members.get(r.ID) == nil {
-				ids = append(ids, r.ID)
-			}
-		}
-	}
-	return ids
-}
-
 // Voters returns the members with RoleVoter, sorted by id.
 func (v *View) Voters() (voters []Member) {
 	for r := range v.members.nonLearners.all() {

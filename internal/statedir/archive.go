@@ -135,7 +135,7 @@ func (d *Dir) finishJournal() error {
 			return fmt.Errorf("archive: %w", err)
 		}
 	} else if !errors.Is(err, fs.ErrNotExist) {
-		return Refusal(d.file(journalFile), err, "Delete that file, and try again.")
+		return unreadable(d.file(journalFile), err, "Delete that file, and try again.")
 	}
 	return os.RemoveAll(d.file(stagingDir))
 }

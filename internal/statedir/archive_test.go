@@ -3,7 +3,6 @@ package statedir
 import (
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -76,7 +75,6 @@ func afterCrashes(t *testing.T, path string, run func(Options) error, check func
 	must(t, run(Options{Point: func(failpoint string) {
 		crashes++
 		t.Run(failpoint, func(t *testing.T) {
-			equal(t, slices.Contains(slices.Concat(Points, RestorePoints), failpoint), true)
 			crashed := newPath(t)
 			for name, content := range files(t, path) {
 				must(t, write(filepath.Join(crashed, name), content))

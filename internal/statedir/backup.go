@@ -31,11 +31,6 @@ const (
 	maxWorkFactor = 20
 )
 
-// RestorePoints lists the failpoints that only Restore reaches.
-var RestorePoints = []string{
-	"statedir.restore.begin.after", "statedir.restore.built.after", "statedir.restore.place.after",
-}
-
 // Backup holds one voter's identity and the fleet's state.
 type Backup struct {
 	Record  Record   `json:"record"`

@@ -44,16 +44,6 @@ const (
 	lockPoll = 10 * time.Millisecond
 )
 
-// Points lists a node's failpoints in this package. After a crash at any of them, the next start must succeed.
-var Points = []string{
-	"statedir.create.after",
-	"statedir.key.rename.before", "statedir.key.rename.after",
-	"statedir.record.rename.before", "statedir.record.rename.after",
-	"statedir.archive.begin.before",
-	"statedir.archive.intent.rename.before", "statedir.archive.intent.rename.after",
-	"statedir.archive.move.before", "statedir.archive.move.after", "statedir.archive.prune.before",
-}
-
 // Options configures Open.
 type Options struct {
 	Point func(name string) // called at each failpoint; may be nil

@@ -33,13 +33,8 @@ func (e *fixableError) Remedy() string { return e.fix }
 
 func refuse(cause error, what, fix string) error { return &fixableError{cause, what, fix} }
 
-// Newer returns the ErrNewerFormat for a file whose format is above known.
-func Newer(format, known uint64) error {
-	return fmt.Errorf("%w: it has format %d, and this version reads up to %d", ErrNewerFormat, format, known)
-}
-
-// Refusal returns the ErrNewerFormat or ErrDamaged for a file that cannot be read. fix applies to ErrDamaged.
-func Refusal(path string, err error, fix string) error {
+// unreadable returns the ErrNewerFormat or ErrDamaged for a file that cannot be read. fix applies to ErrDamaged.
+func unreadable(path string, err error, fix string) error {
 	if errors.Is(err, ErrNewerFormat) {
 		return refuse(ErrNewerFormat, fmt.Sprintf("%s was written by a later version: %v", path, err),
 			"Install that version again, or restore a copy of the state directory from before the upgrade.")
@@ -48,7 +43,7 @@ func Refusal(path string, err error, fix string) error {
 }
 
 func damaged(path string, err error) error {
-	return Refusal(path, err,
+	return unreadable(path, err,
 		"Restore that file from a copy of the state directory, or start as a new machine: pace-node --reset-identity")
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,9 +12,6 @@ import (
 	"path/filepath"
 	"strings"
 )
-
-// WriteSteps lists the failpoints of WriteFileAtomic.
-var WriteSteps = []string{"rename.before", "rename.after"}
 
 // tempMark is part of the name of every temporary file.
 const tempMark = ".tmp-"
@@ -111,20 +109,22 @@ func Seal(magic string, format uint64, body []byte) []byte {
 	return append([]byte(header(magic, format, body)+"\n"), body...)
 }
 
-// Unseal verifies and removes the header that Seal wrote. A format above known is ErrNewerFormat.
-func Unseal(magic string, known uint64, data []byte) ([]byte, error) {
+// unsealJSON verifies the header that Seal wrote, and decodes the body. A format above known is ErrNewerFormat.
+func unsealJSON(magic string, known uint64, data []byte, v any) error {
 	line, body, _ := bytes.Cut(data, []byte("\n"))
 	var format uint64
 	_, err := fmt.Sscanf(string(line), magic+" %d", &format)
 	switch {
 	case err != nil || format == 0:
-		return nil, errors.New("it is empty, or its header is invalid")
+		return errors.New("it is empty, or its header is invalid")
 	case format > known:
-		return nil, Newer(format, known)
+		return fmt.Errorf("%w: it has format %d, and this version reads up to %d", ErrNewerFormat, format, known)
 	case string(line) != header(magic, format, body):
-		return nil, errors.New("its checksum is wrong")
+		return errors.New("its checksum is wrong")
 	}
-	return body, nil
+	decoder := json.NewDecoder(bytes.NewReader(body))
+	decoder.DisallowUnknownFields() // The next write would lose them.
+	return decoder.Decode(v)
 }
 
 func header(magic string, format uint64, body []byte) string {

@@ -1,7 +1,6 @@
 package statedir
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"path/filepath"
@@ -164,17 +163,6 @@ func readRecord(dir string) (Record, error) {
 		return Record{}, err
 	}
 	return decodeRecord(data)
-}
-
-// unsealJSON refuses unknown fields, because the next write would lose them.
-func unsealJSON(magic string, known uint64, data []byte, v any) error {
-	body, err := Unseal(magic, known, data)
-	if err != nil {
-		return err
-	}
-	decoder := json.NewDecoder(bytes.NewReader(body))
-	decoder.DisallowUnknownFields()
-	return decoder.Decode(v)
 }
 
 // clone returns a deep copy.
