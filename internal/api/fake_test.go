@@ -67,7 +67,7 @@ func (f *fakeNode) Enroll(ctx context.Context, _ Peer, r wire.EnrollRequest, pus
 
 func (f *fakeNode) EnrollControl(_ context.Context, _ Peer, c wire.EnrollControl) ([]byte, error) {
 	f.mu.Lock()
-	f.controls = append(f.controls, wire.EnrollControl{Op: c.Op, Argument: append([]byte(nil), c.Argument...)})
+	f.controls = append(f.controls, c)
 	f.mu.Unlock()
 	if err := f.saw("EnrollControl " + fmt.Sprint(c.Op)); err != nil && c.Op != wire.ControlList {
 		return nil, err

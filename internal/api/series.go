@@ -70,7 +70,7 @@ var ownSeries = []SeriesRow{
 
 	gauge("pace_sessions", "Open sessions. A stranger is a machine outside the fleet.").by("kind", transport.SessionKinds),
 	counter("pace_sessions_refused_total", "Refused connections, sessions and streams.").
-		by("reason", names(transport.Refusals, func(r transport.RefusalRow) string { return r.Label })),
+		by("reason", transport.RefusalReasons()),
 	counter("pace_requests_total", "Requests received in full.").
 		by("verb", names(wire.Verbs, func(r wire.VerbRow) string { return r.Name })),
 	counter("pace_requests_refused_total", "Requests that got an error, or did not arrive in time (no-request).").

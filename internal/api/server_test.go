@@ -31,7 +31,7 @@ func requests(t *testing.T) []struct {
 		sees    string
 	}{
 		{wire.VerbEnroll, enroll.Append(nil), "Enroll joiner"},
-		{wire.VerbEnrollControl, control.Append(nil), "EnrollControl 3"},
+		{wire.VerbEnrollControl, control.Append(nil), "EnrollControl 1"},
 		{wire.VerbFollow, mustJSON(t, wire.FollowRequest{Revision: 3}), "Follow"},
 		{wire.VerbHello, mustJSON(t, wire.Hello{ID: "x", Cluster: "c"}), "Hello"},
 		{wire.VerbAnnounce, mustJSON(t, wire.Announce{Name: "web1"}), "Announce web1"},

@@ -99,10 +99,6 @@ func (b *Backend) measure(s *api.Snapshot) {
 	for kind, count := range b.Hub.Count() {
 		s.Set("pace_sessions", float64(count), kind)
 	}
-	for _, row := range transport.Refusals {
-		refused := b.Hub.Refused(row.Refusal) + p.Replica.Refused(row.Refusal)
-		s.Set("pace_sessions_refused_total", float64(refused), row.Label)
-	}
 	if p.Leads() {
 		s.Set("pace_consensus_is_leader", 1)
 	}

@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
@@ -87,7 +86,7 @@ func (a *app) approveCmd() *cobra.Command {
 // joinRequests returns the leader's list and the requests that wait. If args names a machine, it returns that
 // machine's requests instead, including a rejected one, and fails if there are none.
 func (a *app) joinRequests(args []string) (*api.EnrollList, []joinRequest, error) {
-	all, err := enroll[api.EnrollList](a, wire.ControlList, nil)
+	all, err := enroll[api.EnrollList](a, wire.EnrollControl{Op: wire.ControlList})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -198,19 +197,19 @@ func (a *app) decide(op wire.ControlOp, id, typedKey string) (*api.Done, error) 
 	if err != nil {
 		return nil, err
 	}
-	return enroll[api.Done](a, op, wire.AppendControlMember(nil, id, key))
+	return enroll[api.Done](a, wire.EnrollControl{Op: op, ID: id, Key: key})
 }
 
 func (a *app) autoApprove(typed string) (*api.Done, error) {
 	if typed == "off" {
-		return enroll[api.Done](a, wire.ControlWindowOff, nil)
+		return enroll[api.Done](a, wire.EnrollControl{Op: wire.ControlWindowOff})
 	}
 	d, err := config.ParseDuration(typed)
 	if err != nil || d <= 0 {
 		return nil, usageError("Use a duration such as 15m, or off.", "invalid duration %q", typed)
 	}
 	seconds := (d-1)/time.Second + 1
-	return enroll[api.Done](a, wire.ControlWindow, strconv.AppendInt(nil, int64(seconds), 10))
+	return enroll[api.Done](a, wire.EnrollControl{Op: wire.ControlWindow, Seconds: uint64(seconds)})
 }
 
 func (a *app) rejectCmd() *cobra.Command {
@@ -222,7 +221,7 @@ func (a *app) rejectCmd() *cobra.Command {
 	cmd.Args = oneUnless("all")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if *all {
-			return a.done(enroll[api.Done](a, wire.ControlClear, nil))
+			return a.done(enroll[api.Done](a, wire.EnrollControl{Op: wire.ControlClear}))
 		}
 		_, named, err := a.joinRequests(args)
 		if err != nil {

@@ -147,8 +147,7 @@ func fetch[T any](a *app, what string) (*T, error) {
 	return request[T](a.call, wire.VerbStatus, wire.StatusRequest{What: what})
 }
 
-func enroll[T any](a *app, op wire.ControlOp, argument []byte) (*T, error) {
-	req := wire.EnrollControl{Op: op, Argument: argument}
+func enroll[T any](a *app, req wire.EnrollControl) (*T, error) {
 	return decode[T](a.call(wire.VerbEnrollControl, req.Append(nil)))
 }
 

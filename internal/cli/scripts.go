@@ -72,9 +72,9 @@ func (a *app) runFlag(name, arg string) error {
 		if hasKey {
 			return a.done(a.decide(wire.ControlReject, id, key))
 		}
-		return a.done(enroll[api.Done](a, wire.ControlReject, []byte(id)))
+		return a.done(enroll[api.Done](a, wire.EnrollControl{Op: wire.ControlReject, ID: id}))
 	case "enroll-clear":
-		return a.done(enroll[api.Done](a, wire.ControlClear, nil))
+		return a.done(enroll[api.Done](a, wire.EnrollControl{Op: wire.ControlClear}))
 	case "enroll-auto-approve":
 		return a.done(a.autoApprove(arg))
 	case "cluster-status":
@@ -180,7 +180,7 @@ func (a *app) printServiceChange(d api.ServiceChange, err error) error {
 }
 
 func (a *app) printEnrollList() error {
-	d, err := enroll[api.EnrollList](a, wire.ControlList, nil)
+	d, err := enroll[api.EnrollList](a, wire.EnrollControl{Op: wire.ControlList})
 	if err != nil {
 		return err
 	}

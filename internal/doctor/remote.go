@@ -79,7 +79,7 @@ func (r *remote) checkTCP(ctx context.Context) findings {
 func (r *remote) checkIdentity(ctx context.Context) findings {
 	var seed [32]byte
 	rand.Read(seed[:])
-	hub := transport.NewHub(transport.HubConfig{Key: identity.NewPrivateKey(seed), Handler: machine.NoHandler{}})
+	hub := transport.NewHub(transport.HubConfig{Key: identity.NewPrivateKey(seed)})
 	defer hub.Close()
 	started := time.Now()
 	session, err := hub.Dial(ctx, net.JoinHostPort(r.host, r.port), nil)

@@ -85,7 +85,7 @@ func (f *Finder) readInterfaces() {
 		f.interfaces = f.port.Interfaces()
 		f.mu.Unlock()
 	}
-	addr, ok := f.m.Network.Address(f.port)
+	addr, ok := f.m.Network.Address()
 	if !ok {
 		addr = netip.Addr{}
 	}

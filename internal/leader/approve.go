@@ -68,11 +68,11 @@ func (j *Joins) Decide(ctx context.Context, c wire.EnrollControl, by identity.Pu
 	}
 	switch c.Op {
 	case wire.ControlApprove:
-		return j.approve(ctx, c.Argument)
+		return j.approve(ctx, c.ID, c.Key)
 	case wire.ControlReject:
-		return j.reject(ctx, c.Argument, by)
+		return j.reject(ctx, c.ID, c.Key, by)
 	case wire.ControlWindow:
-		return j.startAutoApprove(ctx, c.Argument, by)
+		return j.startAutoApprove(ctx, c.Seconds, by)
 	case wire.ControlWindowOff:
 		j.update(j.list.Off)
 		j.term.audit(ctx, "window", "", "off", by)
@@ -115,8 +115,7 @@ func (j *Joins) decide(change func(now time.Time) ([]enroll.RowID, error)) (rows
 	return rows, err
 }
 
-func (j *Joins) approve(ctx context.Context, argument []byte) (string, error) {
-	id, key, _ := wire.ControlMember(argument)
+func (j *Joins) approve(ctx context.Context, id string, key identity.PublicKey) (string, error) {
 	if _, revoked := j.m.View().Revoked(key); revoked {
 		return "", api.Refuse("the key of "+api.Word(id)+" is revoked and cannot join again", api.ResetHint)
 	}
@@ -130,11 +129,10 @@ func (j *Joins) approve(ctx context.Context, argument []byte) (string, error) {
 	return j.m.Now().NameOf(id) + " has joined.", err
 }
 
-func (j *Joins) reject(ctx context.Context, argument []byte, by identity.PublicKey) (string, error) {
-	id, rawKey, hasKey, _ := wire.ControlTarget(argument)
+func (j *Joins) reject(ctx context.Context, id string, only, by identity.PublicKey) (string, error) {
 	var key *identity.PublicKey
-	if hasKey {
-		key = new(identity.PublicKey(rawKey))
+	if !only.IsZero() {
+		key = &only
 	}
 	rows, err := j.decide(func(now time.Time) ([]enroll.RowID, error) {
 		rejected, err := j.list.Reject(now, id, key)
@@ -152,8 +150,7 @@ func (j *Joins) reject(ctx context.Context, argument []byte, by identity.PublicK
 }
 
 // startAutoApprove first marks the fleet as established, so that this machine does not ask to join another one.
-func (j *Joins) startAutoApprove(ctx context.Context, argument []byte, by identity.PublicKey) (string, error) {
-	seconds, _ := wire.WindowSeconds(argument)
+func (j *Joins) startAutoApprove(ctx context.Context, seconds uint64, by identity.PublicKey) (string, error) {
 	d, err := enroll.WindowOf(seconds)
 	if err != nil {
 		return "", api.Refuse(err.Error(), "For example: pacectl approve --all-for=15m")

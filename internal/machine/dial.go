@@ -2,7 +2,6 @@ package machine
 
 import (
 	"context"
-	"net"
 
 	"pace-node/internal/api"
 	"pace-node/internal/config"
@@ -18,7 +17,7 @@ func (m *Machine) Dial(ctx context.Context, endpoint string) (api.Transport, err
 			Reason: "cannot load this machine's key to contact the other machine: " + err.Error(),
 			Remedy: "Run this on a voter, as an administrator.", Exit: config.ExitFailed}
 	}
-	hub := transport.NewHub(transport.HubConfig{Key: key, Handler: NoHandler{}})
+	hub := transport.NewHub(transport.HubConfig{Key: key})
 	session, err := hub.Dial(ctx, endpoint, nil)
 	if err != nil {
 		hub.Close()
@@ -37,10 +36,3 @@ func (c connection) Close() error {
 	c.hub.Close()
 	return nil
 }
-
-// NoHandler is a transport.Handler that answers no requests.
-type NoHandler struct{}
-
-func (NoHandler) ServeStream(context.Context, *transport.Session, net.Conn) {}
-func (NoHandler) SessionOpened(*transport.Session)                          {}
-func (NoHandler) SessionClosed(*transport.Session, error)                   {}

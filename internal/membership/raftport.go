@@ -33,6 +33,7 @@ func (r *Replica) openPort(listener net.Listener, cfg consensus.Config) (*consen
 			}
 			return r.Epoch()
 		},
+		Refused: r.m.CountRefusal,
 	})
 	cfg.Dir, cfg.NodeID, cfg.Cluster, cfg.Layer = m.path(statedir.ConsensusDir), m.ID, r.fleetID, layer
 	cfg.Logger, cfg.NoSync, cfg.Point = m.Log, m.NoSync, m.Failpoint
@@ -50,20 +51,9 @@ func (r *Replica) closePort() {
 	if port == nil {
 		return
 	}
-	for _, row := range transport.Refusals {
-		r.m.Metrics.Add("pace_sessions_refused_total", float64(port.layer.Refused(row.Refusal)), row.Label)
-	}
 	if err := port.raft.Close(); err != nil {
 		r.m.Log.Error("Cannot close the voter's database. Continuing", "error", err.Error())
 	}
-}
-
-// Refused returns how many connections the open consensus port has refused for a reason.
-func (r *Replica) Refused(reason transport.Refusal) uint64 {
-	if port := r.port.Load(); port != nil {
-		return port.layer.Refused(reason)
-	}
-	return 0
 }
 
 // RaftAddr returns the address that the consensus port listens on, or "" if it is closed.
@@ -111,4 +101,9 @@ func (r *Replica) resolve(id string) (endpoints []string, key identity.PublicKey
 		return nil, key, fmt.Errorf("no member has the id %q", id)
 	}
 	return r.m.raftEndpointsOf(voter), voter.Key, nil
+}
+
+// CountRefusal counts a connection that either TCP port refused.
+func (m *Manager) CountRefusal(reason string) {
+	m.Metrics.Add("pace_sessions_refused_total", 1, reason)
 }

@@ -13,17 +13,10 @@ import (
 	"pace-node/internal/wire"
 )
 
-// sessionHandler implements transport.Handler.
-type sessionHandler struct{ *Node }
-
-func (h sessionHandler) ServeStream(ctx context.Context, s *transport.Session, stream net.Conn) {
+func (n *Node) serveStream(ctx context.Context, s *transport.Session, stream net.Conn) {
 	hello, _, _ := s.Hello()
-	h.server.ServeStream(ctx, api.Peer{Key: s.Peer(), ID: hello.ID, Addr: s.RemoteAddr(), Session: s}, stream)
+	n.server.ServeStream(ctx, api.Peer{Key: s.Peer(), ID: hello.ID, Addr: s.RemoteAddr(), Session: s}, stream)
 }
-
-func (h sessionHandler) SessionOpened(*transport.Session) {}
-
-func (h sessionHandler) SessionClosed(s *transport.Session, _ error) { h.backend.NoteClosed(s) }
 
 // fleetAdapter implements agent.Node, provision.Node and rollout.Node.
 type fleetAdapter struct{ *backend.Backend }

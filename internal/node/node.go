@@ -162,8 +162,9 @@ func (n *Node) openComponents(cfg Config, env membership.Env, listen net.Addr) (
 
 	n.server = api.NewServer(api.ServerConfig{Backend: b, Logger: b.Log, Metrics: b.Metrics})
 	hub := transport.NewHub(transport.HubConfig{
-		Key: b.Key, Handler: sessionHandler{n}, Logger: b.Log, Dialer: cfg.Network.Dial,
+		Key: b.Key, Logger: b.Log, Dialer: cfg.Network.Dial,
 		Admission: transport.AdmissionFacts{Known: b.Knows, Member: b.IsMember},
+		Serve:     n.serveStream, Closed: b.NoteClosed, Refused: b.CountRefusal,
 	})
 	n.onStop(hub.Close)
 	n.onStop(n.server.Close)

@@ -22,18 +22,6 @@ func Key(i int) identity.PrivateKey {
 	return identity.NewPrivateKey([32]byte{'k', byte(i), byte(i >> 8)})
 }
 
-// Silent is a transport.Handler that serves nothing.
-type Silent struct{}
-
-// ServeStream implements transport.Handler.
-func (Silent) ServeStream(context.Context, *transport.Session, net.Conn) {}
-
-// SessionOpened implements transport.Handler.
-func (Silent) SessionOpened(*transport.Session) {}
-
-// SessionClosed implements transport.Handler.
-func (Silent) SessionClosed(*transport.Session, error) {}
-
 // Client is a session that a test holds with a machine, under any key.
 type Client struct {
 	*transport.Session
@@ -44,7 +32,7 @@ type Client struct {
 // Connect opens a session to m. It lasts until Close or the end of the test.
 func (m *Machine) Connect(key identity.PrivateKey, from netip.Addr) *Client {
 	m.sim.Helper()
-	hub := transport.NewHub(transport.HubConfig{Key: key, Handler: Silent{}, Dialer: m.sim.TCP.Dialer(from)})
+	hub := transport.NewHub(transport.HubConfig{Key: key, Dialer: m.sim.TCP.Dialer(from)})
 	m.sim.Cleanup(func() { hub.Close() })
 	session, err := hub.Dial(m.sim.Context(), m.Endpoint(), nil)
 	m.sim.Must(err)
@@ -124,19 +112,12 @@ func (m *Machine) TakesWorkFrom(leader *Machine) Check {
 func (m *Machine) Impersonate(d time.Duration, serve func(wire.Verb, net.Conn)) {
 	listener, err := m.sim.TCP.Listen(netip.MustParseAddrPort(m.Endpoint()))
 	m.sim.Must(err)
-	hub := transport.NewHub(transport.HubConfig{Key: m.PrivateKey(), Handler: impostor{serve: serve}})
+	handle := func(_ context.Context, _ *transport.Session, stream net.Conn) {
+		request, _, _ := netsim.ReadRequest(stream)
+		serve(request.Verb, stream)
+	}
+	hub := transport.NewHub(transport.HubConfig{Key: m.PrivateKey(), Serve: handle})
 	defer hub.Close()
 	go hub.Serve(listener)
 	time.Sleep(d)
-}
-
-type impostor struct {
-	Silent
-	serve func(wire.Verb, net.Conn)
-}
-
-func (i impostor) ServeStream(_ context.Context, _ *transport.Session, stream net.Conn) {
-	defer stream.Close()
-	request, _, _ := netsim.ReadRequest(stream)
-	i.serve(request.Verb, stream)
 }

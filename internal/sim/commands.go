@@ -2,7 +2,6 @@ package sim
 
 import (
 	"errors"
-	"fmt"
 	"strconv"
 	"time"
 
@@ -53,18 +52,17 @@ func (m *Machine) Control(c wire.EnrollControl) error {
 
 // Approve approves a join request.
 func (m *Machine) Approve(joiner *Machine) error {
-	member := wire.AppendControlMember(nil, joiner.ID(), joiner.Key())
-	return m.Control(wire.EnrollControl{Op: wire.ControlApprove, Argument: member})
+	return m.Control(wire.EnrollControl{Op: wire.ControlApprove, ID: joiner.ID(), Key: joiner.Key()})
 }
 
 // Reject rejects the join requests under an id.
 func (m *Machine) Reject(id string) error {
-	return m.Control(wire.EnrollControl{Op: wire.ControlReject, Argument: []byte(id)})
+	return m.Control(wire.EnrollControl{Op: wire.ControlReject, ID: id})
 }
 
 // AutoApprove approves all join requests for a while.
 func (m *Machine) AutoApprove(d time.Duration) error {
-	return m.Control(wire.EnrollControl{Op: wire.ControlWindow, Argument: fmt.Append(nil, int(d.Seconds()))})
+	return m.Control(wire.EnrollControl{Op: wire.ControlWindow, Seconds: uint64(d.Seconds())})
 }
 
 // PreApprove approves an id and a key in advance. If the id is a member's, it replaces that member's key.

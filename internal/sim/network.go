@@ -93,4 +93,4 @@ func (n network) Dial(ctx context.Context, network, addr string) (net.Conn, erro
 	return n.m.sim.TCP.Dialer(n.addr)(ctx, network, addr)
 }
 
-func (n network) Address(transport.DatagramPort) (netip.Addr, bool) { return n.addr, true }
+func (n network) Address() (netip.Addr, bool) { return n.addr, true }

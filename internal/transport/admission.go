@@ -21,15 +21,15 @@ func (h *Hub) admit(ctx context.Context, conn keyConn) error {
 	s := h.newSession(conn, "")
 	s.slot = slot{
 		source: sourceOf(s.remote),
-		evict:  func() { s.Close(RefuseStrangersFull) },
+		evict:  func() { s.Close(refuseStrangersFull) },
 		exempt: func() bool { return !s.stranger() },
 	}
 	for tries := 1; s.stranger() && !h.strangers.add(&s.slot); tries++ {
 		if !sleep(ctx, admitBackoff.Delay(tries, rand.Float64())) {
-			s.mux.send(frame{kind: frameRefuse, data: RefuseStrangersFull.payload()})
+			s.mux.send(frame{kind: frameRefuse, data: refuseStrangersFull.payload()})
 			s.Close(nil)
 			s.mux.finish()
-			return RefuseStrangersFull
+			return refuseStrangersFull
 		}
 	}
 	return h.start(s)
@@ -59,7 +59,7 @@ func (s *Session) reviewGuest() {
 	defer s.hub.mu.Unlock()
 
 	timeout := strangerIdleTimeout
-	if s.Serves() > 0 {
+	if s.serving > 0 {
 		timeout = strangerReplyTimeout
 	}
 	left := timeout - time.Since(s.lastActive)
@@ -70,11 +70,11 @@ func (s *Session) reviewGuest() {
 		s.review = nil
 		s.watchGuestLocked()
 	case s.lastActive.IsZero():
-		s.Close(RefuseFirstRequestLate)
+		s.Close(refuseFirstRequestLate)
 	case left <= 0:
 		s.Close(errIdle)
 	case !s.hub.strangers.add(&s.slot): // It has no slot if it was known before.
-		s.Close(RefuseStrangersFull)
+		s.Close(refuseStrangersFull)
 	default:
 		s.review.Reset(min(left, strangerIdleTimeout))
 	}

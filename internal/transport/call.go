@@ -101,11 +101,11 @@ func readReply(r io.Reader, want wire.Status, maxLength uint32) ([]byte, error) 
 }
 
 func decodeError(payload []byte) error {
-	refusal, err := wire.DecodeError(payload)
+	refused, err := wire.DecodeError(payload)
 	if err != nil {
 		return errProtocol
 	}
-	return refusal
+	return refused
 }
 
 // ReadBody reads length bytes. The buffer grows as bytes arrive, because the length is only the peer's claim.

@@ -43,9 +43,6 @@ func (h *Hub) detectClone(older, newer *Session) {
 
 	h.log.Warn("duplicate", "Two machines use the same key, so the identity may be cloned. Run: pacectl doctor",
 		"key", older.key.String(), "older", older.remote.String(), "newer", newer.remote.String())
-	if h.cfg.Duplicate != nil {
-		h.cfg.Duplicate(older, newer)
-	}
 }
 
 func (p *peer) clones() []*Session { return p.open(func(s *Session) bool { return s.cloned }) }

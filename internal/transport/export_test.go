@@ -3,6 +3,7 @@ package transport
 const (
 	FrameOpen, FrameData, FramePing = frameOpen, frameData, framePing
 	MaxHandshakes                   = maxHandshakes
+	MaxStrangers                    = maxStrangers
 )
 
 // Frame encodes a frame for a hostile peer.

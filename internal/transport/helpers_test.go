@@ -41,8 +41,8 @@ type lab struct {
 	*testing.T
 	net    *netsim.Net
 	hub    *transport.Hub
-	roles  sync.Map // key → member or waiting
-	clones atomic.Int32
+	roles  sync.Map                        // key → member or waiting
+	counts sync.Map                        // reason → *atomic.Uint64
 	serve  func(context.Context, net.Conn) // replaces the default handler
 }
 
@@ -73,8 +73,7 @@ func (l *lab) listen(endpoint string) net.Listener {
 
 func (l *lab) newHub(n, from int) *transport.Hub {
 	hub := transport.NewHub(transport.HubConfig{
-		Key: key(n), Handler: l, Dialer: l.net.Dialer(addr(from)),
-		Duplicate: func(_, _ *transport.Session) { l.clones.Add(1) },
+		Key: key(n), Serve: l.handle, Refused: l.noteRefusal, Dialer: l.net.Dialer(addr(from)),
 		Admission: transport.AdmissionFacts{
 			Known:  func(k identity.PublicKey) bool { _, ok := l.roles.Load(k); return ok },
 			Member: func(k identity.PublicKey) bool { role, _ := l.roles.Load(k); return role == member },
@@ -108,11 +107,8 @@ func (l *lab) raw(n int) net.Conn {
 	return conn
 }
 
-func (l *lab) SessionOpened(*transport.Session)        {}
-func (l *lab) SessionClosed(*transport.Session, error) {}
-
-// ServeStream echoes the request. Status gets a large answer, and Follow a push and an open stream.
-func (l *lab) ServeStream(ctx context.Context, _ *transport.Session, stream net.Conn) {
+// handle echoes the request. Status gets a large answer, and Follow a push and an open stream.
+func (l *lab) handle(ctx context.Context, _ *transport.Session, stream net.Conn) {
 	if l.serve != nil {
 		l.serve(ctx, stream)
 		return
@@ -150,10 +146,17 @@ func (l *lab) wantCode(err error, code wire.ErrorCode) {
 	}
 }
 
-func (l *lab) wantRefused(reason transport.Refusal, want uint64) {
+func (l *lab) refused(reason string) *atomic.Uint64 {
+	count, _ := l.counts.LoadOrStore(reason, new(atomic.Uint64))
+	return count.(*atomic.Uint64)
+}
+
+func (l *lab) noteRefusal(reason string) { l.refused(reason).Add(1) }
+
+func (l *lab) wantRefused(reason string, want uint64) {
 	l.Helper()
 	synctest.Wait()
-	if got := l.hub.Refused(reason); got != want {
+	if got := l.refused(reason).Load(); got != want {
 		l.Errorf("%v: counted %d, want %d", reason, got, want)
 	}
 }

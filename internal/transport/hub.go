@@ -12,32 +12,20 @@ import (
 	"pace-node/internal/identity"
 )
 
-// Handler receives a hub's events.
-type Handler interface {
-	// ServeStream serves one request on its own goroutine. ctx ends when the peer closes the stream, or with the
-	// session. The hub closes the stream afterwards.
-	ServeStream(ctx context.Context, s *Session, stream net.Conn)
-	// SessionOpened is called before the first request is served. It must not block.
-	SessionOpened(s *Session)
-	// SessionClosed is called once, possibly while requests are still being served. It must not block.
-	SessionClosed(s *Session, why error)
-}
-
-type nopHandler struct{}
-
-func (nopHandler) ServeStream(context.Context, *Session, net.Conn) {}
-func (nopHandler) SessionOpened(*Session)                          {}
-func (nopHandler) SessionClosed(*Session, error)                   {}
-
 // HubConfig configures a Hub. Only Key is required.
 type HubConfig struct {
 	Key       identity.PrivateKey
-	Handler   Handler
 	Logger    *slog.Logger
 	Admission AdmissionFacts
 	Dialer    Dialer
-	// Duplicate is called when two running nodes use one member's key. It must not block.
-	Duplicate func(older, newer *Session)
+
+	// Serve handles one request on its own goroutine. ctx ends when the peer closes the stream, or with the session.
+	// The hub closes the stream afterwards.
+	Serve func(ctx context.Context, s *Session, stream net.Conn)
+	// Closed is called when a session has ended. It must not block.
+	Closed func(s *Session)
+	// Refused counts a refused connection or request. The reason is one of RefusalReasons.
+	Refused func(reason string)
 }
 
 // Hub holds the sessions of a node.
@@ -72,8 +60,8 @@ func (p *peer) open(match func(*Session) bool) (sessions []*Session) {
 
 // NewHub returns a hub. The caller must close it.
 func NewHub(cfg HubConfig) *Hub {
-	if cfg.Handler == nil {
-		cfg.Handler = nopHandler{}
+	if cfg.Serve == nil {
+		cfg.Serve = func(context.Context, *Session, net.Conn) {}
 	}
 	if cfg.Admission.Known == nil {
 		cfg.Admission.Known = func(identity.PublicKey) bool { return false }
@@ -82,9 +70,9 @@ func NewHub(cfg HubConfig) *Hub {
 		cfg.Admission.Member = cfg.Admission.Known
 	}
 	return &Hub{
-		port:      newPort(ClientTLS(cfg.Key, ProtocolSession, nil), cfg.Dialer, cfg.Logger, maxHandshakes),
+		port:      newPort(ClientTLS(cfg.Key, ProtocolSession, nil), cfg.Dialer, cfg.Logger, cfg.Refused, maxHandshakes),
 		cfg:       cfg,
-		strangers: newPool(MaxStrangers),
+		strangers: newPool(maxStrangers),
 		peers:     map[identity.PublicKey]*peer{},
 		dialing:   map[identity.PublicKey]chan struct{}{},
 	}
@@ -225,14 +213,15 @@ func (h *Hub) start(s *Session) error {
 }
 
 func (h *Hub) run(s *Session) {
-	h.cfg.Handler.SessionOpened(s)
 	for s.Err() == nil {
 		if err := s.receive(); err != nil {
 			s.Close(err)
 		}
 	}
 	h.refuse(s.remote, s.Err())
-	h.cfg.Handler.SessionClosed(s, s.Err())
+	if h.cfg.Closed != nil {
+		h.cfg.Closed(s)
+	}
 	s.mux.finish()
 	s.handlers.Wait()
 	h.unregister(s)
@@ -250,7 +239,7 @@ func (h *Hub) register(s *Session) {
 	s.watchGuestLocked()
 
 	if inbound := s.peer.open((*Session).Inbound); len(inbound) > s.quota().sessions {
-		inbound[0].Close(RefuseKeyFull)
+		inbound[0].Close(refuseKeyFull)
 	}
 }
 

@@ -11,8 +11,8 @@ const (
 	maxHandshakes     = 1024 // a whole site may connect at once, from one address
 	maxRaftHandshakes = 256
 	maxHandshakeBytes = 16 << 10 // an honest peer sends 2 KiB; crypto/tls would buffer 256 KiB
-	// MaxStrangers limits the sessions of keys that are neither members nor on the waiting list.
-	MaxStrangers = 128
+	// maxStrangers limits the sessions of keys that are neither members nor on the waiting list.
+	maxStrangers = 128
 
 	evictionGrace        = 3 * time.Second // enough for a join request on a poor link
 	handshakeTimeout     = 5 * time.Second // includes a stranger's wait for room, and the header of a raft connection
@@ -38,8 +38,6 @@ type quota struct {
 }
 
 const (
-	// MaxSessionsPerKey limits the sessions of a key that is not a member.
-	MaxSessionsPerKey = 4
 	// Replies above smallReply count against the quota. If the key would then hold more than maxReplyBytes, it gets a
 	// "busy" error instead. That leaves room for its requests.
 	smallReply    = 64 << 10
@@ -49,7 +47,7 @@ const (
 var (
 	memberQuota = quota{sessions: 32, requests: 64, bytes: 16 << 20}
 	// guestQuota and guestFrames apply to all other keys. They are small, because keys cost nothing to make.
-	guestQuota  = quota{sessions: MaxSessionsPerKey, requests: 8, bytes: 64 << 10}
+	guestQuota  = quota{sessions: 4, requests: 8, bytes: 64 << 10}
 	guestFrames = limit.Rate{Burst: 128, Every: 500 * time.Millisecond}
 
 	// socketBackoff keeps a repeating socket error from using a whole core.

@@ -63,7 +63,7 @@ func TestInvalidHandshakes(t *testing.T) {
 			change(config)
 			tls.Client(l.tcp(member, endpoint), config).Handshake()
 			synctest.Wait()
-			if refused := l.hub.Refused(transport.RefuseHandshake); (refused == 0) != (name == "valid") {
+			if refused := l.refused("handshake").Load(); (refused == 0) != (name == "valid") {
 				l.Errorf("%s as client: %d refused", name, refused)
 			}
 
@@ -92,9 +92,9 @@ func TestSilentConnectionsDoNotBlockOtherAddresses(t *testing.T) {
 		synctest.Wait()
 		flood()
 		l.must(tls.Client(honest, transport.ClientTLS(key(member), transport.ProtocolSession, nil)).Handshake())
-		l.wantRefused(transport.RefuseHandshakesFull, transport.MaxHandshakes+1)
+		l.wantRefused("handshakes-full", transport.MaxHandshakes+1)
 		time.Sleep(5 * time.Second)
-		l.wantRefused(transport.RefuseHandshakeLate, transport.MaxHandshakes-1)
+		l.wantRefused("handshake-late", transport.MaxHandshakes-1)
 	})
 }
 
@@ -107,7 +107,7 @@ func TestStrangersDoNotBlockOthers(t *testing.T) {
 			start := time.Now()
 			l.hello(l.dialFrom(member, 100))
 			l.hello(l.dial(stranger))
-			l.wantRefused(transport.RefuseStrangersFull, 1)
+			l.wantRefused("strangers-full", 1)
 			if count := l.hub.Count(); count["stranger"] != transport.MaxStrangers || time.Since(start) > maxWait {
 				l.Errorf("%d addresses: %v after %v", addresses, count, time.Since(start))
 			}
@@ -123,7 +123,7 @@ func TestStrangerIsToldThatThereIsNoRoom(t *testing.T) {
 		last := tls.Client(l.tcp(stranger, endpoint), transport.ClientTLS(key(99), transport.ProtocolSession, nil))
 		time.Sleep(4 * time.Second) // The second half has just evicted the first.
 		told, _ := io.ReadAll(last)
-		if !bytes.Contains(told, []byte(transport.RefuseStrangersFull.Error())) {
+		if !bytes.Contains(told, []byte("too many")) {
 			l.Errorf("got %q", told)
 		}
 	})
@@ -160,7 +160,7 @@ func TestStrangerTimeouts(t *testing.T) {
 		s := l.dial(stranger)
 		time.Sleep(9 * time.Second)
 		l.wantClosedAfter(l.hello(s), 10*time.Second)
-		l.wantRefused(transport.RefuseFirstRequestLate, 1)
+		l.wantRefused("first-request-late", 1)
 
 		s = l.dial(stranger)
 		transport.Subscribe(l.Context(), s, wire.VerbFollow, nil)
@@ -197,7 +197,7 @@ func TestOldestSessionOfAKeyIsClosed(t *testing.T) {
 				l.dial(n)
 			}
 			l.wantClosedAfter(oldest, 0)
-			l.wantRefused(transport.RefuseKeyFull, 1)
+			l.wantRefused("key-full", 1)
 		})
 	}
 }
@@ -229,9 +229,9 @@ func TestGuestsMaySendLessThanMembers(t *testing.T) {
 	} {
 		simulate(t, func(l *lab) {
 			attack(l.raw(member))
-			l.wantRefused(transport.RefuseFlood, 0)
+			l.wantRefused("flood", 0)
 			attack(l.raw(waiting))
-			l.wantRefused(transport.RefuseFlood, 1)
+			l.wantRefused("flood", 1)
 		})
 	}
 }

@@ -123,7 +123,7 @@ func (m *mux) send(f frame) {
 
 func (m *mux) sendLocked(f frame) {
 	if len(m.queue) > maxSendQueue {
-		m.cancel(RefuseFlood)
+		m.cancel(refuseFlood)
 	}
 	if m.ctx.Err() != nil {
 		return

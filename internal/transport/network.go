@@ -15,7 +15,7 @@ type Network interface {
 	// Dial opens a TCP connection.
 	Dial(ctx context.Context, network, addr string) (net.Conn, error)
 	// Address returns the address to advertise, or false if this machine has none.
-	Address(port DatagramPort) (netip.Addr, bool)
+	Address() (netip.Addr, bool)
 }
 
 // SeedFinder is a Network that can ask DNS for the seeds of this machine's site.
@@ -65,7 +65,7 @@ func (s SystemNetwork) LookupSRV(ctx context.Context, service, proto string) (st
 }
 
 // Address implements Network. It prefers the interface with the default route.
-func (s SystemNetwork) Address(DatagramPort) (netip.Addr, bool) {
+func (s SystemNetwork) Address() (netip.Addr, bool) {
 	choices, route, err := CurrentInterfaces(InterfaceRules{Include: s.Rules, Loopback: s.Loopback})
 	if err != nil {
 		return netip.Addr{}, false

@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/netip"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"pace-node/internal/identity"
@@ -27,7 +26,7 @@ type port struct {
 	dialer     Dialer
 	log        *limit.Log
 	handshakes *pool
-	refused    [refusalCount]atomic.Uint64
+	refused    func(reason string) // optional
 
 	ctx      context.Context
 	cancel   context.CancelCauseFunc
@@ -35,11 +34,11 @@ type port struct {
 	running  sync.WaitGroup
 }
 
-func newPort(config *tls.Config, dialer Dialer, logger *slog.Logger, handshakes int) *port {
+func newPort(config *tls.Config, dialer Dialer, logger *slog.Logger, refused func(string), handshakes int) *port {
 	if dialer == nil {
 		dialer = new(net.Dialer).DialContext
 	}
-	p := &port{tls: config, dialer: dialer, log: limit.NewLog(logger), handshakes: newPool(handshakes)}
+	p := &port{tls: config, dialer: dialer, log: limit.NewLog(logger), refused: refused, handshakes: newPool(handshakes)}
 	p.ctx, p.cancel = context.WithCancelCause(context.Background())
 	return p
 }
@@ -101,18 +100,18 @@ func (p *port) accept(raw net.Conn, admit admitFunc) {
 func (p *port) authenticate(raw net.Conn, admit admitFunc) error {
 	ctx, evict := context.WithCancelCause(p.ctx)
 	defer evict(nil)
-	ctx, cancel := context.WithTimeoutCause(ctx, handshakeTimeout, RefuseHandshakeLate)
+	ctx, cancel := context.WithTimeoutCause(ctx, handshakeTimeout, refuseHandshakeLate)
 	defer cancel()
 
-	s := &slot{source: sourceOf(addrPort(raw.RemoteAddr())), evict: func() { evict(RefuseHandshakesFull) }}
+	s := &slot{source: sourceOf(addrPort(raw.RemoteAddr())), evict: func() { evict(refuseHandshakesFull) }}
 	if !p.handshakes.add(s) {
-		return RefuseHandshakesFull
+		return refuseHandshakesFull
 	}
 	defer p.handshakes.remove(s)
 
 	conn, err := handshake(ctx, raw, tls.Server, p.tls)
 	if err != nil {
-		return causeOr(ctx, fmt.Errorf("%w: %w", RefuseHandshake, err))
+		return causeOr(ctx, fmt.Errorf("%w: %w", refuseHandshake, err))
 	}
 	return admit(ctx, conn)
 }
@@ -137,7 +136,7 @@ func (p *port) dial(ctx context.Context, endpoint string, want *identity.PublicK
 	conn, err := handshake(ctx, raw, tls.Client, config)
 	if err != nil {
 		if _, wrongKey := errors.AsType[*PeerKeyError](err); wrongKey {
-			p.refuse(addrPort(raw.RemoteAddr()), RefusePeerKey)
+			p.refuse(addrPort(raw.RemoteAddr()), refusePeerKey)
 		}
 		raw.Close()
 		return keyConn{}, fmt.Errorf("dial %s: handshake: %w", endpoint, causeOr(p.ctx, err))
@@ -145,22 +144,21 @@ func (p *port) dial(ctx context.Context, endpoint string, want *identity.PublicK
 	return conn, nil
 }
 
-// refuse counts and logs err, if it wraps a Refusal.
+// refuse counts and logs err, if it wraps a refusal.
 func (p *port) refuse(remote netip.AddrPort, err error) {
-	reason, ok := errors.AsType[Refusal](err)
+	reason, ok := errors.AsType[refusal](err)
 	if !ok || p.ctx.Err() != nil {
 		return
 	}
-	p.refused[reason].Add(1)
+	if p.refused != nil {
+		p.refused(string(reason))
+	}
 	if errors.Is(err, io.EOF) { // a port check, such as pacectl doctor HOST
 		return
 	}
-	p.log.Warn(reason.String(), "Refused a connection", "reason", reason.String(), "source", remote.Addr().String(),
+	p.log.Warn(string(reason), "Refused a connection", "reason", string(reason), "source", remote.Addr().String(),
 		"protocol", p.tls.NextProtos[0], "why", wire.Printable(err.Error()))
 }
-
-// Refused returns how many connections and requests were refused for a reason.
-func (p *port) Refused(reason Refusal) uint64 { return p.refused[reason].Load() }
 
 // causeOr returns why ctx ended, or err if it has not.
 func causeOr(ctx context.Context, err error) error {

@@ -20,9 +20,10 @@ import (
 type RaftConfig struct {
 	Key             identity.PrivateKey
 	NodeID, Cluster string
-	Listen          net.Listener // closed with the layer
-	Dialer          Dialer       // optional
-	Logger          *slog.Logger // optional
+	Listen          net.Listener        // closed with the layer
+	Dialer          Dialer              // optional
+	Logger          *slog.Logger        // optional
+	Refused         func(reason string) // optional: counts refusals
 
 	// Epoch returns the current recovery epoch. Nil means 0.
 	Epoch func() uint64
@@ -64,7 +65,7 @@ func NewRaftLayer(cfg RaftConfig) *RaftLayer {
 		cfg.Epoch = func() uint64 { return 0 }
 	}
 	l := &RaftLayer{
-		port:    newPort(ClientTLS(cfg.Key, ProtocolRaft, nil), cfg.Dialer, cfg.Logger, maxRaftHandshakes),
+		port:    newPort(ClientTLS(cfg.Key, ProtocolRaft, nil), cfg.Dialer, cfg.Logger, cfg.Refused, maxRaftHandshakes),
 		cfg:     cfg,
 		ready:   make(chan net.Conn),
 		conns:   map[*raftConn]struct{}{},
@@ -184,15 +185,11 @@ func (l *RaftLayer) admit(ctx context.Context, conn keyConn) error {
 	header, err := readRaftHeader(conn)
 	switch {
 	case !stop() || err != nil:
-		return RefuseRaftHeader
-	case header.Cluster != l.cfg.Cluster:
-		return RefuseRaftCluster
-	case header.Target != l.cfg.NodeID:
-		return RefuseRaftTarget
-	case header.Source == l.cfg.NodeID:
-		return RefuseRaftSource
+		return refuseRaftHeader
+	case header.Cluster != l.cfg.Cluster || header.Target != l.cfg.NodeID || header.Source == l.cfg.NodeID:
+		return refuseRaftTarget
 	case header.Epoch != l.cfg.Epoch():
-		return RefuseRaftEpoch
+		return refuseRaftEpoch
 	}
 
 	// Track first, so that a concurrent Recheck cannot miss the connection.
@@ -212,7 +209,7 @@ func (l *RaftLayer) admit(ctx context.Context, conn keyConn) error {
 
 func (l *RaftLayer) guard(c *raftConn) error {
 	if err := l.cfg.Guard(c.header, c.key); err != nil {
-		return fmt.Errorf("%w: %w", RefuseRaftGuard, err)
+		return fmt.Errorf("%w: %w", refuseRaftGuard, err)
 	}
 	return nil
 }

@@ -27,7 +27,7 @@ func (l *lab) raftLayer(n int, serverAt *[]string) *transport.RaftLayer {
 		return nil
 	}
 	layer := transport.NewRaftLayer(transport.RaftConfig{
-		Key: key(n), NodeID: strconv.Itoa(n), Cluster: "c", Keep: isVoter,
+		Key: key(n), NodeID: strconv.Itoa(n), Cluster: "c", Keep: isVoter, Refused: l.noteRefusal,
 		Listen: l.listen(addr(n).String() + ":6680"), Dialer: l.net.Dialer(addr(n)),
 		Epoch:   func() uint64 { return 3 },
 		Guard:   func(h wire.RaftStreamHeader, peer identity.PublicKey) error { return isVoter(h.Source, peer) },
@@ -50,21 +50,21 @@ func TestRaftHeaderIsChecked(t *testing.T) {
 			io.WriteString(conn, sent)
 			return conn
 		}
-		for sent, reason := range map[string]transport.Refusal{
-			"":                       transport.RefuseRaftHeader,
-			"\xff\xff\xff\xff":       transport.RefuseRaftHeader,
-			header("", "2", "1", 3):  transport.RefuseRaftHeader,
-			header("d", "2", "1", 3): transport.RefuseRaftCluster,
-			header("c", "2", "9", 3): transport.RefuseRaftTarget,
-			header("c", "1", "1", 3): transport.RefuseRaftSource,
-			header("c", "2", "1", 2): transport.RefuseRaftEpoch,
-			header("c", "2", "1", 4): transport.RefuseRaftEpoch,
-			header("c", "3", "1", 3): transport.RefuseRaftGuard,
+		for sent, reason := range map[string]string{
+			"":                       "raft-header",
+			"\xff\xff\xff\xff":       "raft-header",
+			header("", "2", "1", 3):  "raft-header",
+			header("d", "2", "1", 3): "raft-target",
+			header("c", "2", "9", 3): "raft-target",
+			header("c", "1", "1", 3): "raft-target",
+			header("c", "2", "1", 2): "raft-epoch",
+			header("c", "2", "1", 4): "raft-epoch",
+			header("c", "3", "1", 3): "raft-roster",
 		} {
-			before := layer.Refused(reason)
+			before := l.refused(reason).Load()
 			io.ReadAll(connect(sent))
 			synctest.Wait()
-			if layer.Refused(reason) != before+1 {
+			if l.refused(reason).Load() != before+1 {
 				l.Errorf("%q was not refused with: %v", sent, reason)
 			}
 		}

@@ -1,71 +1,67 @@
 package transport
 
-import "pace-node/internal/wire"
+import (
+	"maps"
+	"slices"
 
-// Refusal is the reason why a connection or a request was refused. It is an error.
-type Refusal uint8
-
-// Refusals explains each of these.
-const (
-	RefuseHandshakesFull Refusal = iota
-	RefuseHandshakeLate
-	RefuseHandshake
-	RefuseStrangersFull
-	RefuseKeyFull
-	RefuseFirstRequestLate
-	RefuseOncePerConnection
-	RefuseStreamsFull
-	RefuseFlood
-	RefuseAnswersUnread
-	RefuseRaftHeader
-	RefuseRaftCluster
-	RefuseRaftTarget
-	RefuseRaftSource
-	RefuseRaftEpoch
-	RefuseRaftGuard
-	RefusePeerKey
-	refusalCount
+	"pace-node/internal/wire"
 )
 
-// RefusalRow describes one refusal.
-type RefusalRow struct {
-	Refusal Refusal
-	Label   string // of pace_sessions_refused_total{reason}
-	Text    string
+// refusal is the reason why a connection or a request was refused. Its value is a metric label.
+type refusal string
+
+const (
+	refuseHandshakesFull    refusal = "handshakes-full"
+	refuseHandshakeLate     refusal = "handshake-late"
+	refuseHandshake         refusal = "handshake"
+	refuseStrangersFull     refusal = "strangers-full"
+	refuseKeyFull           refusal = "key-full"
+	refuseFirstRequestLate  refusal = "first-request-late"
+	refuseOncePerConnection refusal = "once-per-connection"
+	refuseStreamsFull       refusal = "streams-full"
+	refuseFlood             refusal = "flood"
+	refuseAnswersUnread     refusal = "answers-unread"
+	refuseRaftHeader        refusal = "raft-header"
+	refuseRaftTarget        refusal = "raft-target"
+	refuseRaftEpoch         refusal = "raft-epoch"
+	refuseRaftGuard         refusal = "raft-roster"
+	refusePeerKey           refusal = "peer-key"
+)
+
+var refusalTexts = map[refusal]string{
+	refuseHandshakesFull:    "too many handshakes are in progress",
+	refuseHandshakeLate:     "the handshake timed out",
+	refuseHandshake:         "the handshake failed",
+	refuseStrangersFull:     "too many unapproved machines are connected",
+	refuseKeyFull:           "this key has too many connections; the oldest was closed",
+	refuseFirstRequestLate:  "no request came in time",
+	refuseOncePerConnection: "this request is allowed once per connection",
+	refuseStreamsFull:       "this key has too many unfinished requests",
+	refuseFlood:             "the other machine exceeded its traffic or memory limit",
+	refuseAnswersUnread:     "this key has too many unread answers",
+	refuseRaftHeader:        "the connection has no valid header",
+	refuseRaftTarget:        "the connection is for another fleet or node",
+	refuseRaftEpoch:         "the connection is from another recovery epoch",
+	refuseRaftGuard:         "no voter has that id and key",
+	refusePeerKey:           "the machine at that address has an unexpected key",
 }
 
-// Refusals is indexed by Refusal.
-var Refusals = []RefusalRow{
-	{RefuseHandshakesFull, "handshakes-full", "too many handshakes are in progress"},
-	{RefuseHandshakeLate, "handshake-late", "the handshake timed out"},
-	{RefuseHandshake, "handshake", "the handshake failed"},
-	{RefuseStrangersFull, "strangers-full", "too many unapproved machines are connected"},
-	{RefuseKeyFull, "key-full", "this key has too many connections; the oldest was closed"},
-	{RefuseFirstRequestLate, "first-request-late", "no request came in time"},
-	{RefuseOncePerConnection, "once-per-connection", "this request is allowed once per connection"},
-	{RefuseStreamsFull, "streams-full", "this key has too many unfinished requests"},
-	{RefuseFlood, "flood", "the other machine exceeded its traffic or memory limit"},
-	{RefuseAnswersUnread, "answers-unread", "this key has too many unread answers"},
-	{RefuseRaftHeader, "raft-header", "the connection has no valid header"},
-	{RefuseRaftCluster, "raft-cluster", "the connection is for another fleet"},
-	{RefuseRaftTarget, "raft-target", "the connection is for another node"},
-	{RefuseRaftSource, "raft-source", "the connection claims to come from this node"},
-	{RefuseRaftEpoch, "raft-epoch", "the connection is from another recovery epoch"},
-	{RefuseRaftGuard, "raft-roster", "no voter has that id and key"},
-	{RefusePeerKey, "peer-key", "the machine at that address has an unexpected key"},
+// RefusalReasons returns the labels of pace_sessions_refused_total{reason}.
+func RefusalReasons() (labels []string) {
+	for _, r := range slices.Sorted(maps.Keys(refusalTexts)) {
+		labels = append(labels, string(r))
+	}
+	return labels
 }
 
-// String returns the metric label.
-func (r Refusal) String() string { return Refusals[r].Label }
-
-func (r Refusal) Error() string { return Refusals[r].Text }
+func (r refusal) Error() string { return refusalTexts[r] }
 
 // payload returns the encoded error for the peer.
-func (r Refusal) payload() []byte {
-	if r == RefuseOncePerConnection {
+func (r refusal) payload() []byte {
+	if r == refuseOncePerConnection {
 		return wire.NewError(wire.CodeRefusedByRule, r.Error(), "Connect again.").Append(nil)
 	}
 	return wire.NewError(wire.CodeBusy, r.Error(), "").Append(nil)
 }
 
-func (r Refusal) reply() []byte { return wire.AppendReply(nil, wire.StatusError, r.payload()) }
+func (r refusal) reply() []byte { return wire.AppendReply(nil, wire.StatusError, r.payload()) }

@@ -28,7 +28,6 @@ type Session struct {
 	slot   slot // in the hub's pool of strangers
 
 	handlers sync.WaitGroup
-	serving  atomic.Int32
 	pinging  atomic.Bool
 	hello    atomic.Pointer[greeting]
 
@@ -38,6 +37,7 @@ type Session struct {
 
 	// The hub's lock guards these.
 	kind       sessionKind
+	serving    int32       // requests of the peer
 	cloned     bool        // it was alive together with another node's session of the same key
 	lastActive time.Time   // when a request of the peer last began or ended
 	review     *time.Timer // only on an inbound session whose peer is not a member
@@ -57,9 +57,6 @@ type greeting struct {
 	at time.Time // when the peer read its clock
 }
 
-// ID returns a number that is unique within the hub.
-func (s *Session) ID() uint64 { return s.id }
-
 // Peer returns the key of the other end.
 func (s *Session) Peer() identity.PublicKey { return s.key }
 
@@ -74,9 +71,6 @@ func (s *Session) Dialed() string { return s.dialed }
 
 // Inbound reports whether the peer dialed.
 func (s *Session) Inbound() bool { return s.dialed == "" }
-
-// Serves returns how many requests of the peer are being served.
-func (s *Session) Serves() int { return int(s.serving.Load()) }
 
 // Done is closed when the session ends.
 func (s *Session) Done() <-chan struct{} { return s.mux.ctx.Done() }
@@ -151,7 +145,7 @@ func (s *Session) receive() error {
 		return err
 	}
 	if s.guest() && !s.frames.Take(time.Now(), guestFrames) {
-		return RefuseFlood
+		return refuseFlood
 	}
 
 	switch f.kind {
@@ -172,7 +166,7 @@ func (s *Session) receive() error {
 func (s *Session) deliver(f frame) error {
 	n, err := s.mux.deliver(f)
 	if n > 0 && s.peer.bytes.Add(int64(n)) > s.quota().bytes {
-		return RefuseFlood
+		return refuseFlood
 	}
 	return err
 }
@@ -184,10 +178,10 @@ func (s *Session) startRequest(f frame) error {
 	verb, _, _ := wire.ParseRequestHeader([wire.RequestHeaderSize]byte(f.data)) // The handler reports errors.
 	switch {
 	case s.peer.requests.Load() >= s.quota().requests:
-		s.refuseRequest(f.stream, RefuseStreamsFull)
+		s.refuseRequest(f.stream, refuseStreamsFull)
 		return nil
 	case verb.OncePerConnection && s.usedOnce:
-		s.refuseRequest(f.stream, RefuseOncePerConnection)
+		s.refuseRequest(f.stream, refuseOncePerConnection)
 		return nil
 	case verb.OncePerConnection:
 		s.usedOnce = true
@@ -202,7 +196,7 @@ func (s *Session) startRequest(f frame) error {
 	s.classify(verb)
 	s.countRequest(+1)
 	s.handlers.Go(func() {
-		s.hub.cfg.Handler.ServeStream(ctx, s, replyStream{stream, s})
+		s.hub.cfg.Serve(ctx, s, replyStream{stream, s})
 		cancel()
 		stream.Close()
 		s.peer.bytes.Add(-int64(stream.requestBytes))
@@ -211,7 +205,7 @@ func (s *Session) startRequest(f frame) error {
 	return s.deliver(f)
 }
 
-func (s *Session) refuseRequest(stream uint32, reason Refusal) {
+func (s *Session) refuseRequest(stream uint32, reason refusal) {
 	s.hub.refuse(s.remote, reason)
 	s.mux.send(frame{frameData, stream, reason.reply()})
 	s.mux.send(frame{kind: frameClose, stream: stream})
@@ -220,7 +214,7 @@ func (s *Session) refuseRequest(stream uint32, reason Refusal) {
 func (s *Session) countRequest(delta int32) {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
-	s.serving.Add(delta)
+	s.serving += delta
 	s.peer.requests.Add(delta)
 	s.lastActive = time.Now()
 	s.watchGuestLocked()
@@ -237,9 +231,9 @@ func (r replyStream) Write(b []byte) (int, error) {
 	if s, size := r.session, int64(len(b)); size > smallReply {
 		if s.peer.bytes.Add(size) > maxReplyBytes {
 			s.peer.bytes.Add(-size)
-			s.hub.refuse(s.remote, RefuseAnswersUnread)
-			r.stream.Write(RefuseAnswersUnread.reply())
-			return 0, RefuseAnswersUnread
+			s.hub.refuse(s.remote, refuseAnswersUnread)
+			r.stream.Write(refuseAnswersUnread.reply())
+			return 0, refuseAnswersUnread
 		}
 		defer s.peer.bytes.Add(-size)
 	}

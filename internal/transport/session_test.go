@@ -78,16 +78,17 @@ func TestRefusalArrivesDespiteUnsentBodyAndClosedSession(t *testing.T) {
 
 func TestStoppingASubscriptionEndsReaderAndHandler(t *testing.T) {
 	simulate(t, func(l *lab) {
-		_, next, stop, err := transport.Subscribe(l.Context(), l.dial(member), wire.VerbFollow, []byte("x"))
-		l.must(err)
-		if push, err := next(); string(push) != "x" {
-			l.Fatal(push, err)
-		}
-		time.AfterFunc(time.Second, stop)
-		_, err = next()
-		synctest.Wait()
-		if serving := l.hub.Sessions()[0].Serves(); err == nil || serving != 0 {
-			l.Errorf("next returned %v, and %d handlers run", err, serving)
+		s := l.dial(member)
+		for range 100 { // Handlers that kept running would exhaust the quota.
+			_, next, stop, err := transport.Subscribe(l.Context(), s, wire.VerbFollow, []byte("x"))
+			l.must(err)
+			if push, err := next(); string(push) != "x" {
+				l.Fatal(push, err)
+			}
+			time.AfterFunc(time.Second, stop)
+			if _, err := next(); err == nil {
+				l.Fatal("got a push after stop")
+			}
 		}
 	})
 }
@@ -144,20 +145,20 @@ func TestClonedKeyIsReported(t *testing.T) {
 	simulate(t, func(l *lab) {
 		l.hello(l.dial(member))
 		first, second := l.hub.Sessions()[0], l.dialFrom(member, 99)
-		want := func(when string, duplicate bool, reports int32) {
+		want := func(when string, duplicate bool) {
 			time.Sleep(time.Minute)
 			if first.Duplicate() != duplicate || len(l.hub.Duplicates()) > 0 != duplicate ||
-				l.clones.Load() != reports || l.hub.ByKey(first.Peer()) != first {
-				l.Errorf("%s: duplicate %v, %d reports", when, first.Duplicate(), l.clones.Load())
+				l.hub.ByKey(first.Peer()) != first {
+				l.Errorf("%s: duplicate %v", when, first.Duplicate())
 			}
 		}
 		l.must(l.call(second, wire.VerbStatus))
 		l.must(l.call(second, wire.VerbCluster))
-		want("pacectl with the same key", false, 0)
+		want("pacectl with the same key", false)
 		l.hello(l.hello(second))
-		want("a second node", true, 1)
+		want("a second node", true)
 		second.Close(nil)
-		want("after it stopped", false, 1)
+		want("after it stopped", false)
 	})
 }
 

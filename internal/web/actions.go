@@ -75,7 +75,7 @@ func (p *Page) decide(ctx context.Context, op wire.ControlOp, machine target) ([
 	if err != nil || !wire.ValidID(machine.ID) {
 		return nil, errors.New("invalid id or key; reload the page")
 	}
-	return p.enroll(ctx, wire.EnrollControl{Op: op, Argument: wire.AppendControlMember(nil, machine.ID, key)})
+	return p.enroll(ctx, wire.EnrollControl{Op: op, ID: machine.ID, Key: key})
 }
 
 func (p *Page) enroll(ctx context.Context, request wire.EnrollControl) ([]byte, error) {

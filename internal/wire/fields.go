@@ -28,19 +28,6 @@ func AppendField(dst, field []byte) []byte {
 // AppendText appends a string as a field.
 func AppendText(dst []byte, s string) []byte { return AppendField(dst, []byte(s)) }
 
-// AppendU8 appends a field of one byte.
-func AppendU8(dst []byte, v uint8) []byte { return append(dst, 0, 0, 0, 1, v) }
-
-// AppendU32 appends a field of four bytes.
-func AppendU32(dst []byte, v uint32) []byte {
-	return binary.BigEndian.AppendUint32(append(dst, 0, 0, 0, 4), v)
-}
-
-// AppendU64 appends a field of eight bytes.
-func AppendU64(dst []byte, v uint64) []byte {
-	return binary.BigEndian.AppendUint64(append(dst, 0, 0, 0, 8), v)
-}
-
 // appendFields appends one field for each value. The protocol's documentation calls this F.
 func appendFields(dst []byte, values ...any) []byte {
 	for _, value := range values {
@@ -54,11 +41,11 @@ func appendFields(dst []byte, values ...any) []byte {
 		case string:
 			dst = AppendText(dst, v)
 		case uint8:
-			dst = AppendU8(dst, v)
+			dst = append(dst, 0, 0, 0, 1, v)
 		case uint32:
-			dst = AppendU32(dst, v)
+			dst = binary.BigEndian.AppendUint32(append(dst, 0, 0, 0, 4), v)
 		case uint64:
-			dst = AppendU64(dst, v)
+			dst = binary.BigEndian.AppendUint64(append(dst, 0, 0, 0, 8), v)
 		default:
 			panic("wire: unsupported field type")
 		}

@@ -73,10 +73,8 @@ func formats() map[string]format {
 		"pending":  {answer, []any{uint8(1), "", nonce, key, signature}, changes{1: {"{}"}}},
 		"approved": {answer, []any{uint8(2), "{}", "", key, signature}, changes{2: {nonce}}},
 		"revoked":  {answer, []any{uint8(4), "", "", key, signature}, changes{0: {uint8(0), uint8(5)}}},
-		"list":     {control, []any{uint8(3), ""}, changes{0: {uint8(4)}, 1: {"x"}}},
-		"reject":   {control, []any{uint8(5), "n"}, changes{1: badIDs}},
-		"window":   {control, []any{uint8(6), "60"}, changes{1: {"", "-1", "1h", "10000000000"}}},
-		"approve":  {control, []any{uint8(9), AppendControlMember(nil, "n", key)}, changes{1: {"n", key, longID}}},
+		"list":     {control, []any{uint8(1), "", key, u64(0)}, changes{0: {uint8(0), uint8(7)}}},
+		"approve":  {control, []any{uint8(2), "n", key, u64(5)}, changes{1: {"", "a b"}}},
 		"dissolve order": {
 			recode(DecodeDissolveOrder, (*DissolveOrder).Append),
 			[]any{"old", "new", "l", key, "l:1", "s", signature}, changes{1: badIDs, 4: {"", "l"}},

@@ -57,7 +57,7 @@ func (r *roaming) WatchLinks(ctx context.Context, changed func()) error {
 	return errors.ErrUnsupported
 }
 
-func (r *roaming) Address(transport.DatagramPort) (netip.Addr, bool) {
+func (r *roaming) Address() (netip.Addr, bool) {
 	addr := r.route.Load().(netip.Addr)
 	return addr, addr.IsValid()
 }
@@ -279,7 +279,7 @@ type translated struct {
 	announced, source netip.Addr
 }
 
-func (n translated) Address(transport.DatagramPort) (netip.Addr, bool) { return n.announced, true }
+func (n translated) Address() (netip.Addr, bool) { return n.announced, true }
 
 func (n translated) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	return n.tcp.Dialer(n.source)(ctx, network, addr)

@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io"
 	mathrand "math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -243,7 +242,7 @@ func followTogether(ctx context.Context, cancel func(), count int, endpoint stri
 
 // followOne is one learner.
 func followOne(ctx context.Context, i int, endpoint string, voter identity.PublicKey, ask []byte, revision uint64, turn chan struct{}, arrived func(uint64)) error {
-	hub := transport.NewHub(transport.HubConfig{Key: feedKey(i), Handler: feedHandler{},
+	hub := transport.NewHub(transport.HubConfig{Key: feedKey(i),
 		Admission: transport.AdmissionFacts{Known: func(identity.PublicKey) bool { return true }, Member: func(identity.PublicKey) bool { return true }}})
 	defer hub.Close()
 	turn <- struct{}{}
@@ -304,18 +303,6 @@ func followOpen(ctx context.Context, hub *transport.Hub, i int, endpoint string,
 	_, next, stop, err := transport.Subscribe(ctx, s, wire.VerbFollow, ask)
 	return next, stop, err
 }
-
-// feedHandler is a learner that is asked for nothing.
-type feedHandler struct{}
-
-// ServeStream implements transport.Handler.
-func (feedHandler) ServeStream(context.Context, *transport.Session, net.Conn) {}
-
-// SessionOpened implements transport.Handler.
-func (feedHandler) SessionOpened(*transport.Session) {}
-
-// SessionClosed implements transport.Handler.
-func (feedHandler) SessionClosed(*transport.Session, error) {}
 
 // status returns the node's status document.
 func status(tb testing.TB, n *node.Node) (doc api.NodeStatus) {

@@ -88,8 +88,7 @@ func approveAll(m *sim.Machine) {
 		}
 		for _, row := range m.Requests().Rows {
 			if key, _ := identity.ParsePublicKey(row.Key); row.Decision == api.DecisionWaiting {
-				member := wire.AppendControlMember(nil, row.ID, key)
-				m.Control(wire.EnrollControl{Op: wire.ControlApprove, Argument: member})
+				m.Control(wire.EnrollControl{Op: wire.ControlApprove, ID: row.ID, Key: key})
 			}
 		}
 	}

@@ -155,7 +155,7 @@ func (p *player) approve(leader, m *sim.Machine) {
 		return
 	}
 	done := p.approving(leader, m)
-	request := wire.EnrollControl{Op: wire.ControlApprove, Argument: wire.AppendControlMember(nil, m.ID(), m.Key())}
+	request := wire.EnrollControl{Op: wire.ControlApprove, ID: m.ID(), Key: m.Key()}
 	p.background(func() {
 		answer, err := sim.Decode[api.Done](leader.API().EnrollControl(p.Context(), sim.Admin, request))
 		if err == nil {

@@ -31,13 +31,6 @@ func cpuPercent(t *testing.T, n *lab.Node) float64 {
 	return 100 * (lab.UsageOf(t, n.PID()).CPU - before).Minutes()
 }
 
-// noHandler ignores the leader's requests.
-type noHandler struct{}
-
-func (noHandler) ServeStream(context.Context, *transport.Session, net.Conn) {}
-func (noHandler) SessionOpened(*transport.Session)                          {}
-func (noHandler) SessionClosed(*transport.Session, error)                   {}
-
 // addMember joins as machine number i, then goes offline. That is much cheaper than starting a node.
 func addMember(t *testing.T, leader *lab.Node, i int) {
 	high, low := byte(i>>8), byte(i)
@@ -45,7 +38,7 @@ func addMember(t *testing.T, leader *lab.Node, i int) {
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		return leader.Host.DialFrom(ctx, &net.TCPAddr{IP: net.IPv4(127, 1, high, low)}, network, address)
 	}
-	hub := transport.NewHub(transport.HubConfig{Key: key, Handler: noHandler{}, Dialer: dial})
+	hub := transport.NewHub(transport.HubConfig{Key: key, Dialer: dial})
 	defer hub.Close()
 	session, err := hub.Dial(t.Context(), leader.Endpoint, nil)
 	lab.Check(t, err)
