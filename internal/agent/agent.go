@@ -48,7 +48,7 @@ type Config struct {
 	Shutdown   func(msg string) // stops the node once the answer is sent; must not block
 	Metrics    *api.Metrics
 	Logger     *slog.Logger
-	Point      func(string) // called at each of Points
+	Point      func(string) // called at each failpoint, for crash tests
 }
 
 // Agent configures this machine. It is safe for concurrent use.

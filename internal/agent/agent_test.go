@@ -249,14 +249,10 @@ func (m *machine) crash(point string) {
 }
 
 func TestCrashLeavesAWholeConfiguration(t *testing.T) {
-	want := "old"
-	for _, point := range Points {
-		if strings.Contains(point, "csr") {
-			continue
-		}
-		if point == "target.swap.previous.after" {
-			want = "new"
-		}
+	for point, want := range map[string]string{
+		"agent.stage.file.before": "old", "agent.stage.file.after": "old", "agent.swap.previous.before": "old",
+		"agent.swap.previous.after": "new", "agent.swap.current.before": "new", "agent.swap.current.after": "new",
+	} {
 		m := setup(t)
 		m.crash(point)
 		m.restart()
@@ -266,7 +262,7 @@ func TestCrashLeavesAWholeConfiguration(t *testing.T) {
 
 func TestDamagedStagingIsNotInstalled(t *testing.T) {
 	m := setup(t)
-	m.crash("target.swap.previous.after")
+	m.crash("agent.swap.previous.after")
 	equal(t, os.Remove(m.store.path("staging/files/d/f")), nil)
 	m.restart()
 	m.has("old")
@@ -277,9 +273,9 @@ func TestFailedStepKeepsTheOldConfiguration(t *testing.T) {
 	m.install(body("old"))
 	ctx, cancel := context.WithCancel(t.Context())
 	for _, faults := range []map[string]func(){
-		{"target.stage.file.after": func() { os.Mkdir(m.store.path("staging/manifest.json"), 0o700) }},
-		{"target.swap.current.before": func() { os.RemoveAll(m.store.path(stagingDir)) }},
-		{"target.stage.file.after": cancel},
+		{"agent.stage.file.after": func() { os.Mkdir(m.store.path("staging/manifest.json"), 0o700) }},
+		{"agent.swap.current.before": func() { os.RemoveAll(m.store.path(stagingDir)) }},
+		{"agent.stage.file.after": cancel},
 	} {
 		m.at = faults
 		equal(t, must(m.Work(ctx, keyOf("voter"), m.request(wire.StepConfigure, body("new")))).Transient, true)

@@ -32,14 +32,6 @@ const (
 	hasModes = runtime.GOOS != "windows"
 )
 
-// Points are the failpoints for crash tests.
-var Points = []string{
-	"target.stage.file.before", "target.stage.file.after",
-	"target.swap.previous.before", "target.swap.previous.after",
-	"target.swap.current.before", "target.swap.current.after",
-	"target.csr.rename.before", "target.csr.rename.after",
-}
-
 // manifest lists the files of a configuration. Other files in its folder are ignored.
 type manifest struct {
 	Cluster string          `json:"cluster"`
@@ -120,18 +112,18 @@ func (s store) install(ctx context.Context, m manifest, files []file) error {
 		if err := s.rename(previousDir, discardDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		s.point("target.swap.previous.before")
+		s.point("agent.swap.previous.before")
 		if err := s.rename(currentDir, previousDir); err != nil {
 			return errors.Join(err, s.prepare())
 		}
-		s.point("target.swap.previous.after")
+		s.point("agent.swap.previous.after")
 	}
-	s.point("target.swap.current.before")
+	s.point("agent.swap.current.before")
 	if err := s.rename(stagingDir, currentDir); err != nil {
 		_ = s.rename(previousDir, currentDir) // If this fails too, prepare completes the swap later.
 		return err
 	}
-	s.point("target.swap.current.after")
+	s.point("agent.swap.current.after")
 	_ = os.RemoveAll(s.path(discardDir)) // prepare retries this.
 	return nil
 }
@@ -153,11 +145,11 @@ func (s store) stage(ctx context.Context, m manifest, files []file) error {
 			return err
 		}
 		name := stagingDir + "/" + f.path
-		s.point("target.stage.file.before")
+		s.point("agent.stage.file.before")
 		if err := create(s.path(name), f); err != nil {
 			return err
 		}
-		s.point("target.stage.file.after")
+		s.point("agent.stage.file.after")
 		for dir := path.Dir(name); dir != "."; dir = path.Dir(dir) {
 			folders[dir] = true
 		}

@@ -118,7 +118,7 @@ func (s store) requestKey() (*ecdsa.PrivateKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, point := encodePEM("PRIVATE KEY", der), func(step string) { s.point("target.csr." + step) }
+	text, point := encodePEM("PRIVATE KEY", der), func(step string) { s.point("agent.csr." + step) }
 	return key, statedir.WriteFileAtomic(s.path(requestKeyFile), []byte(text), secretMode, point)
 }
 

@@ -140,6 +140,7 @@ func (f *testFleet) join(id string) {
 	f.machines[id] = &machine{}
 	f.mu.Unlock()
 	f.apply(fleet.AdmitLearner(id, keyOf(id), "", "", "", wire.Endpoints{}, 1, "", 1, false))
+	f.apply(fleet.Announce(id, wire.Announce{Format: 1}))
 }
 
 // fail replaces a machine's faults with one.

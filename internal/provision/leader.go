@@ -123,7 +123,8 @@ func (l *leader) round() {
 	slots := make(semaphore, parallelQueries)
 	for m := range l.node.View().Members() {
 		id := m.ID
-		if !l.connected(id) {
+		// A new member must announce itself first, because the helper reads its labels.
+		if !l.connected(id) || !m.Arrived && id != l.node.ID() {
 			continue
 		}
 		release, ok := slots.acquire(l.term)

@@ -27,14 +27,6 @@ const (
 
 var queryBackoff = limit.Backoff{First: 5 * time.Millisecond, Max: 200 * time.Millisecond}
 
-// Points are the failpoints for crash tests: before each stage, and after it has succeeded.
-var Points = func() (all []string) {
-	for _, stage := range queue.Stages {
-		all = append(all, "provision."+stage+".before", "provision."+stage+".after")
-	}
-	return all
-}()
-
 // These wrap an error to tell the queue how to retry.
 type (
 	permanent   struct{ error }
@@ -80,6 +72,7 @@ func (s *Service) newRun(ctx context.Context, id string, record fleet.Provision)
 	return &run{Service: s, ctx: ctx, member: m, lease: wire.Lease{Cluster: v.Cluster(), Epoch: v.Epoch()}}
 }
 
+// enter starts a stage. Call leave once the stage has succeeded.
 func (r *run) enter(stage string) {
 	r.stage.Store(&stage)
 	r.cfg.Point("provision." + stage + ".before")

@@ -69,7 +69,7 @@ type Config struct {
 	Board   *api.Board
 	Metrics *api.Metrics
 	Logger  *slog.Logger
-	Point   func(string) // called at each of Points
+	Point   func(string) // called at each failpoint, for crash tests
 }
 
 // Service is one node's part in provisioning others. It is safe for concurrent use.
