@@ -412,18 +412,13 @@ type AuditList struct {
 type QueueEntry struct {
 	ID            string `json:"id"`
 	Name          string `json:"name,omitempty"`
-	State         string `json:"state"`           // one of QueueStates
+	State         string `json:"state"`           // running, waiting, deferred, backing off, parked, confirmed, none
 	Stage         string `json:"stage,omitempty"` // of the current or the latest run
 	Attempt       int    `json:"attempt"`         // finished runs since the last confirmation
 	LastError     string `json:"last_error,omitempty"`
 	DueMS         *int64 `json:"due_ms"`          // until the next run; null: not scheduled; negative: overdue
 	LastSuccessMS *int64 `json:"last_success_ms"` // null: never
 	Again         bool   `json:"again,omitempty"` // another run follows the current one
-}
-
-// QueueStates are the values of QueueEntry.State. Machines in state "none" are not listed.
-var QueueStates = []string{
-	"running", "waiting", "deferred", "backing off", "parked", "confirmed", "none",
 }
 
 // QueueList is the answer of Queue list.

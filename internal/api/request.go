@@ -15,7 +15,6 @@ import (
 const (
 	answerTimeout   = 30 * time.Second // for the client to receive one frame
 	stoppingTimeout = time.Second      // replaces answerTimeout while the node stops
-	pollEvery       = 15 * time.Second // how often a push checks that the follower is still connected
 	maxPooledBuffer = 64 << 10         // bytes
 )
 
@@ -24,13 +23,13 @@ var frameBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // request is the server's side of one stream.
 type request struct {
-	ctx     context.Context
-	peer    Peer
-	verb    wire.VerbRow
-	stream  net.Conn
-	writing sync.Mutex
-	follow  func(push func(...[]byte) error) error // the rest of an accepted Follow
-	polled  time.Time                              // zero before the first push to a follower
+	ctx      context.Context
+	peer     Peer
+	verb     wire.VerbRow
+	stream   net.Conn
+	writing  sync.Mutex
+	follow   func(push func(...[]byte) error) error // the rest of an accepted Follow
+	accepted bool                                   // the Follow has been answered
 }
 
 // write sends one frame for each payload. It uses a single Write, because each Write costs a TLS record.
@@ -60,17 +59,10 @@ func (r *request) write(status wire.Status, payloads ...[]byte) error {
 
 // pushToFollower sends pushes. The first call also sends the empty answer that accepts the Follow.
 func (r *request) pushToFollower(payloads ...[]byte) error {
-	if r.polled.IsZero() {
+	if !r.accepted {
+		r.accepted = true
 		if err := r.write(wire.StatusOK, []byte{}); err != nil {
 			return err
-		}
-	}
-	if time.Since(r.polled) >= pollEvery {
-		r.polled = time.Now()
-		r.stream.SetReadDeadline(longAgo)
-		var timeout net.Error
-		if _, err := r.stream.Read(make([]byte, 1)); !errors.As(err, &timeout) || !timeout.Timeout() {
-			return errGone
 		}
 	}
 	return r.write(wire.StatusPush, payloads...)
@@ -188,9 +180,6 @@ func handleFollow(ctx context.Context, b Backend, r *request, body []byte) error
 	in, err := wire.DecodeDocument[wire.FollowRequest](body)
 	if err != nil {
 		return r.malformed(err)
-	}
-	if s, ok := r.stream.(interface{ Shrink() }); ok {
-		s.Shrink() // The follower sends nothing more, so free the receive buffer.
 	}
 	follow, err := b.Follow(ctx, r.peer, in)
 	if err == nil {

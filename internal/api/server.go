@@ -108,32 +108,24 @@ func (s *Server) ServeAdmin(l net.Listener) error {
 }
 
 // ServeStream reads one request, checks access, answers and closes the stream.
-// If the stream has a method Then(func()), a Follow continues there, on a small new stack, and ServeStream returns.
 func (s *Server) ServeStream(ctx context.Context, p Peer, stream net.Conn) {
 	if !s.enter() {
 		stream.Close()
 		return
 	}
+	defer s.running.Done()
+	defer stream.Close()
 	ctx, cancel := context.WithCancel(ctx)
-	stop := context.AfterFunc(s.ctx, func() { cancel(); stream.SetDeadline(longAgo) })
+	defer cancel()
+	defer context.AfterFunc(s.ctx, func() { cancel(); stream.SetDeadline(longAgo) })()
+
 	r := &request{ctx: ctx, peer: p, stream: stream}
 	s.refuse(r, s.handle(r))
-	finish := func() {
-		if r.follow != nil {
-			if err := r.follow(r.pushToFollower); ctx.Err() == nil {
-				s.refuse(r, err)
-			}
+	if r.follow != nil { // It runs here, on a shallow stack, because a voter has one for each learner.
+		if err := r.follow(r.pushToFollower); ctx.Err() == nil {
+			s.refuse(r, err)
 		}
-		stream.Close()
-		stop()
-		cancel()
-		s.running.Done()
 	}
-	if t, ok := stream.(interface{ Then(func()) }); ok && r.follow != nil {
-		t.Then(finish)
-		return
-	}
-	finish()
 }
 
 // handle reads the request and runs its handler.
@@ -151,9 +143,9 @@ func (s *Server) handle(r *request) error {
 	if err := s.authorize(r.peer, r.verb, r.verb.MemberOp != "" && isMemberOp(r.peer, r.verb, body)); err != nil {
 		return err
 	}
+	r.stream.SetReadDeadline(time.Time{})
 	ctx := r.ctx
-	if r.verb.Verb != wire.VerbFollow { // A voter cannot afford a reading goroutine for each learner.
-		r.stream.SetReadDeadline(time.Time{})
+	if r.peer.Local { // Only a session cancels the context itself when the client disconnects.
 		var stop func()
 		ctx, stop = transport.WatchClose(ctx, r.stream)
 		defer stop()

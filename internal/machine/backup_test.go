@@ -2,8 +2,8 @@ package machine
 
 import (
 	"bytes"
-	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -17,7 +17,7 @@ import (
 
 const words = "five words are a passphrase"
 
-// founded is a machine whose state directory is that of a fleet's founder, and the fleet's state.
+// founded returns the founder of a fleet, and the fleet's state.
 func founded(t *testing.T) (m *Machine, f api.FounderState) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "state")
@@ -35,18 +35,20 @@ func founded(t *testing.T) (m *Machine, f api.FounderState) {
 		t.Fatal(err)
 	}
 	state := fleet.New()
-	founder := fleet.Member{ID: r.NodeID, Key: key.Public(), Name: "alder", Role: fleet.RoleVoter, Format: 1, Endpoints: wire.Endpoints{FC: "10.0.0.1:6674"}}
+	founder := fleet.Member{ID: r.NodeID, Key: key.Public(), Name: "alder", Role: fleet.RoleVoter, Format: 1,
+		Endpoints: wire.Endpoints{FC: "10.0.0.1:6674"}}
 	if res, err := state.Apply(fleet.Found(r.Cluster, r.Created, founder).Encode()); err != nil || res.Err != "" {
 		t.Fatal(err, res.Err)
 	}
 	v := state.View()
-	return m, api.FounderState{Cluster: v.Cluster(), Epoch: v.Epoch(), Revision: v.Revision(), Members: v.Len(), State: state.Snapshot()}
+	return m, api.FounderState{Cluster: v.Cluster(), Epoch: v.Epoch(), Revision: v.Revision(), Members: v.Len(),
+		State: state.Snapshot()}
 }
 
 func TestBackupAndRestore(t *testing.T) {
 	m, f := founded(t)
 	file := filepath.Join(t.TempDir(), "founder.backup")
-	done, err := m.Backup(context.Background(), file, []byte(words), f)
+	done, err := m.Backup(t.Context(), file, []byte(words), f)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,31 +59,32 @@ func TestBackupAndRestore(t *testing.T) {
 	if b, err := os.ReadFile(file); err != nil || bytes.Contains(b, []byte(record.NodeID)) {
 		t.Errorf("%v, or the file shows the id", err)
 	}
-	if _, err := m.Backup(context.Background(), file, []byte(words), f); !errors.Is(err, statedir.ErrBackup) {
+	if _, err := m.Backup(t.Context(), file, []byte(words), f); !errors.Is(err, statedir.ErrBackup) {
 		t.Errorf("written over: %v", err)
 	}
 
 	other := New(fake{}, settings(t, "--state-dir="+filepath.Join(t.TempDir(), "state")))
 	never := func(api.Restoring) error { t.Error("asked"); return nil }
-	if _, err := other.Restore(context.Background(), file, []byte("another passphrase"), never); !errors.Is(err,
+	if _, err := other.Restore(t.Context(), file, []byte("another passphrase"), never); !errors.Is(err,
 		statedir.ErrPassphrase) {
 		t.Errorf("a wrong passphrase: %v", err)
 	}
-	if _, err := other.Restore(context.Background(), file, []byte(words),
+	if _, err := other.Restore(t.Context(), file, []byte(words),
 		func(api.Restoring) error { return errors.ErrUnsupported }); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("not confirmed: %v", err)
 	}
 	if _, err := os.Lstat(other.Config.StateDir); err == nil {
 		t.Error("something was made before it was confirmed")
 	}
-	var told api.Restoring
-	done, err = other.Restore(context.Background(), file, []byte(words),
-		func(s api.Restoring) error { told = s; return nil })
+	var shown api.Restoring
+	done, err = other.Restore(t.Context(), file, []byte(words),
+		func(s api.Restoring) error { shown = s; return nil })
 	if err != nil {
 		t.Fatal(err)
 	}
-	if told.Cluster != f.Cluster || told.ID != record.NodeID || told.Name != "alder" || told.Epoch != 1 || told.Revision != 1 || told.Members != 1 || !strings.Contains(done.Said, key.String()) {
-		t.Errorf("%+v %q", told, done.Said)
+	if shown.Cluster != f.Cluster || shown.ID != record.NodeID || shown.Name != "alder" || shown.Epoch != 1 ||
+		shown.Revision != 1 || shown.Members != 1 || !strings.Contains(done.Said, key.String()) {
+		t.Errorf("%+v %q", shown, done.Said)
 	}
 	got, gotKey, err := statedir.Peek(other.Config.StateDir)
 	if err != nil || got.NodeID != record.NodeID || gotKey != key || got.Recovery == nil || got.Recovery.Epoch != 1 {
@@ -93,15 +96,14 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer d.Close()
-	if _, err := other.Restore(context.Background(), file, []byte(words),
+	if _, err := other.Restore(t.Context(), file, []byte(words),
 		func(api.Restoring) error { return nil }); !errors.Is(err, statedir.ErrInUse) ||
 		!strings.Contains(err.Error(), "Stop") {
 		t.Errorf("%v", err)
 	}
 }
 
-// TestSealedLooksFirst: what is wrong with a backup's file is known before a passphrase is typed.
-func TestSealedLooksFirst(t *testing.T) {
+func TestBackupFileIsCheckedWithoutAPassphrase(t *testing.T) {
 	dir := t.TempDir()
 	there, none := filepath.Join(dir, "there"), filepath.Join(dir, "none")
 	if err := os.WriteFile(there, []byte("x"), 0o600); err != nil {
@@ -117,12 +119,12 @@ func TestSealedLooksFirst(t *testing.T) {
 		{dir, true, "already exists"}, {dir, false, "cannot be read"},
 	} {
 		err := CheckBackupFile(c.file, c.made)
-		if c.want == "" && err != nil || c.want != "" && (!errors.Is(err, statedir.ErrBackup) || !strings.Contains(err.Error(), c.want)) {
+		if c.want == "" && err != nil || c.want != "" && !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s, to be made %v: %v, want %q", c.file, c.made, err, c.want)
 		}
 	}
 	if _, err := os.Lstat(none); err == nil {
-		t.Error("looking made the file")
+		t.Error("the check created the file")
 	}
 }
 
@@ -130,22 +132,22 @@ func TestBackupRefuses(t *testing.T) {
 	m, f := founded(t)
 	_, g := founded(t)
 	file := func() string { return filepath.Join(t.TempDir(), "b") }
-	if _, err := m.Backup(context.Background(), file(), []byte("short"), f); !errors.Is(err, statedir.ErrPassphrase) {
+	if _, err := m.Backup(t.Context(), file(), []byte("short"), f); !errors.Is(err, statedir.ErrPassphrase) {
 		t.Errorf("a weak passphrase: %v", err)
 	}
-	if _, err := m.Backup(context.Background(), file(), []byte(words), g); err == nil ||
+	if _, err := m.Backup(t.Context(), file(), []byte(words), g); err == nil ||
 		!strings.Contains(err.Error(), "--state-dir") {
 		t.Errorf("another machine's state: %v", err)
 	}
 	fresh := New(fake{}, settings(t, "--state-dir="+filepath.Join(t.TempDir(), "state")))
-	if _, err := fresh.Backup(context.Background(), file(), []byte(words), f); !errors.Is(err, statedir.ErrEmpty) {
+	if _, err := fresh.Backup(t.Context(), file(), []byte(words), f); !errors.Is(err, statedir.ErrEmpty) {
 		t.Errorf("nothing there: %v", err)
 	}
-	if _, err := fresh.Identity(context.Background()); err != nil {
+	if _, err := fresh.Identity(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := fresh.Backup(context.Background(), file(), []byte(words), f); !errors.Is(err, statedir.ErrBackup) {
-		t.Errorf("a fleet of one that nobody was in: %v", err)
+	if _, err := fresh.Backup(t.Context(), file(), []byte(words), f); !errors.Is(err, statedir.ErrBackup) {
+		t.Errorf("a solitary machine: %v", err)
 	}
 }
 

@@ -18,13 +18,12 @@ import (
 
 	"pace-node/internal/bundle"
 	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
 	"pace-node/internal/wire"
 )
 
 const (
 	probeTimeout = 5 * time.Second
-	minBackoff   = 250 * time.Millisecond
-	maxBackoff   = 30 * time.Second
 )
 
 // Node is what a Service needs from its node. Any goroutine may call the methods.
@@ -153,6 +152,8 @@ func (s signal) wait(ctx context.Context, timeout <-chan time.Time) bool {
 func sleep(ctx context.Context, d time.Duration) bool { return signal(nil).wait(ctx, time.After(d)) }
 
 // backoff returns the wait after a number of earlier failures.
-func backoff(failures int) time.Duration { return min(minBackoff<<min(failures, 16), maxBackoff) }
+func backoff(failures int) time.Duration {
+	return limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.Second}.Delay(failures+1, 0)
+}
 
 func refuse(text, hint string) error { return wire.NewError(wire.CodeRefusedByRule, text, hint) }
