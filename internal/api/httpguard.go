@@ -10,8 +10,8 @@ import (
 	"sync"
 )
 
-// AdminRefusals lists the reasons for which --admin-listen refuses a request.
-var AdminRefusals = []string{"connections", "host", "origin", "not-served", "token", "session"}
+// adminRefusals lists the reasons for which --admin-listen refuses a request.
+var adminRefusals = []string{"connections", "host", "origin", "not-served", "token", "session"}
 
 func (h *HTTP) countRefusal(reason string) {
 	h.cfg.Metrics.Add("pace_admin_requests_refused_total", 1, reason)

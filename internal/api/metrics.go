@@ -1,14 +1,13 @@
 package api
 
 import (
-	"cmp"
 	"log/slog"
-	"maps"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"pace-node/internal/limit"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -30,20 +29,18 @@ func seriesKey(name string, labels []string) string { return name + "/" + string
 
 // Metrics exports every row of Series, starting at zero. It is safe for concurrent use.
 type Metrics struct {
-	logger     *slog.Logger
+	log        *limit.Log
 	board      *Board
 	histograms map[string]prometheus.Histogram // by series; read-only
 
-	mu      sync.Mutex
-	source  func(*Snapshot)
-	own     map[string]float64 // the sums of Add, with an entry for every series
-	unknown map[string]bool
+	mu     sync.Mutex
+	source func(*Snapshot)
+	own    map[string]float64 // the sums of Add, with an entry for every series
 }
 
 // NewMetrics returns the node's metrics. board supplies pace_condition. Both arguments may be nil.
 func NewMetrics(board *Board, logger *slog.Logger) *Metrics {
-	logger = cmp.Or(logger, slog.New(slog.DiscardHandler))
-	m := &Metrics{logger: logger, board: board, own: map[string]float64{}, unknown: map[string]bool{}}
+	m := &Metrics{log: limit.NewLog(logger), board: board, own: map[string]float64{}}
 	m.histograms = map[string]prometheus.Histogram{}
 	for _, row := range Series {
 		for _, labels := range row.Values {
@@ -85,21 +82,13 @@ func (m *Metrics) Observe(name string, d time.Duration, labels ...string) {
 	}
 }
 
-// declared reports whether Series has the key. A missing row is a bug, which is logged once.
+// declared reports whether Series has the key. A missing row is a bug.
 func (m *Metrics) declared(key string) bool {
 	_, ok := m.own[key]
-	if !ok && !m.unknown[key] {
-		m.unknown[key] = true
-		m.logger.Error("Bug: a metric is not declared", "series", key)
+	if !ok {
+		m.log.At(slog.LevelError, key, "Bug: a metric is not declared", "series", key)
 	}
 	return ok
-}
-
-// Unknown returns the series that were given a value but are missing from Series.
-func (m *Metrics) Unknown() []string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return slices.Sorted(maps.Keys(m.unknown))
 }
 
 // Handler serves the Prometheus text format. It reports errors to the scraper, with status 500.

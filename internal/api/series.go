@@ -68,14 +68,15 @@ var ownSeries = []SeriesRow{
 	counter(enroll.RefusedMetric, "Refused join requests.").
 		by("reason", names(enroll.Refusals, func(r enroll.RefusalRow) string { return r.Reason })),
 
-	gauge("pace_sessions", "Open sessions. A stranger is a machine outside the fleet.").by("kind", transport.SessionKinds),
+	gauge("pace_sessions", "Open sessions. A stranger is a machine outside the fleet.").
+		by("kind", transport.SessionKinds),
 	counter("pace_sessions_refused_total", "Refused connections, sessions and streams.").
 		by("reason", transport.RefusalReasons()),
 	counter("pace_requests_total", "Requests received in full.").
 		by("verb", names(wire.Verbs, func(r wire.VerbRow) string { return r.Name })),
 	counter("pace_requests_refused_total", "Requests that got an error, or did not arrive in time (no-request).").
 		by("reason", []string{reasonNoRequest}, names(wire.Codes, func(r wire.CodeRow) string { return r.Name })),
-	counter("pace_admin_requests_refused_total", "Refused requests to --admin-listen.").by("reason", AdminRefusals),
+	counter("pace_admin_requests_refused_total", "Refused requests to --admin-listen.").by("reason", adminRefusals),
 	counter("pace_dissolve_orders_refused_total", "Refused orders to merge into another fleet.").by("reason",
 		fleet.OrderRefusals, []string{"malformed", "pinned"}),
 

@@ -26,8 +26,6 @@ const (
 )
 
 var (
-	// ErrStopped means that the server or its listener was closed.
-	ErrStopped = errors.New("the server has stopped")
 	// ErrInUse means that another node serves the admin socket.
 	ErrInUse = errors.New("another node is using it; stop that node, or give this one its own --state-dir")
 	// ErrNotSocket means that another kind of file has the admin socket's path.
@@ -83,12 +81,12 @@ func (s *Server) enter() bool {
 	return true
 }
 
-// ServeAdmin serves the admin socket until l or the server is closed, and then returns ErrStopped.
+// ServeAdmin serves the admin socket until l or the server is closed, and then returns net.ErrClosed.
 // Every client is an administrator, because the socket's permissions decide who can connect.
 func (s *Server) ServeAdmin(l net.Listener) error {
 	if !s.enter() {
 		l.Close()
-		return ErrStopped
+		return net.ErrClosed
 	}
 	defer s.running.Done()
 	l = netutil.LimitListener(l, maxAdminConns)
@@ -99,7 +97,7 @@ func (s *Server) ServeAdmin(l net.Listener) error {
 		case err == nil:
 			s.running.Go(func() { s.ServeStream(s.ctx, Peer{Local: true}, conn) })
 		case errors.Is(err, net.ErrClosed) || s.ctx.Err() != nil:
-			return ErrStopped
+			return net.ErrClosed
 		default:
 			s.cfg.Logger.Warn("Cannot accept a connection on the admin socket", "error", err)
 			time.Sleep(acceptBackoff)
