@@ -66,7 +66,7 @@ var ownSeries = []SeriesRow{
 		by("mode", names(formation.Modes, func(r formation.ModeRow) string { return r.Name })),
 	gauge("pace_enrollment_waiting", "Join requests that wait for approval."),
 	counter(enroll.RefusedMetric, "Refused join requests.").
-		by("reason", names(enroll.Refusals, func(r enroll.RefusalRow) string { return r.Reason })),
+		by("reason", enroll.Refusals),
 
 	gauge("pace_sessions", "Open sessions. A stranger is a machine outside the fleet.").
 		by("kind", transport.SessionKinds),

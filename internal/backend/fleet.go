@@ -164,7 +164,7 @@ func (b *Backend) staleMembers(forMS int64) (*api.StaleList, error) {
 		silent := out.ListenedMS
 		if seen := b.LastSeen(m); !seen.IsZero() {
 			silent = time.Since(seen).Milliseconds()
-		} else if !m.Arrived && m.Admitted >= int64(formation.EarliestCreated) { // else the clock was not set
+		} else if !m.Arrived && m.Admitted >= int64(wire.EarliestCreated) { // else the clock was not set
 			silent = max(silent, ageMS(m.Admitted))
 		}
 		if m.ID != b.ID && silent >= forMS {

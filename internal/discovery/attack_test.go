@@ -28,7 +28,7 @@ func TestBadProofIsCountedAndSpendsNothing(t *testing.T) {
 		challenge := n.hear(honest)
 		n.send(c.from, c.signer.tamperedProof(challenge, c.claimed))
 		equal(t, name+": counted", n.Count(c.counter), 1)
-		equal(t, name+": authenticated", len(n.Authenticated(n.clock)), 0)
+		equal(t, name+": authenticated", n.verified(), 0)
 		for _, e := range n.events[EventForged] {
 			equal(t, name+": claims are hidden", e.ID == "" && e.Key.IsZero() && e.Summary.Node == "", true)
 		}
@@ -124,12 +124,12 @@ func TestFloodIsBoundedAndEvictsNoMember(t *testing.T) {
 		}
 		n.wait(time.Millisecond)
 	}
-	equal(t, "entries", len(n.Peers(n.clock)), 1+maxStrangers+maxUnproven)
+	equal(t, "entries", n.heard(), 1+maxStrangers+maxUnproven)
 	equal(t, "proven sources", len(n.limits.proven), maxProvenSources)
 	equal(t, "buckets are bounded", len(n.limits.challenge.sources) <= sweepSourcesAt, true)
 	equal(t, "evictions are counted", n.Count(CountBeaconsOverBound) > 0, true)
 	n.meet(voter(3))
-	equal(t, "members", len(n.Authenticated(n.clock)), 2)
+	equal(t, "members", n.verified(), 2)
 	n.wait(2 * time.Minute)
 	equal(t, "left over", len(n.peers.strangers)+len(n.limits.proven)+len(n.cookies.spent), 0)
 }
@@ -166,6 +166,6 @@ func FuzzHandle(f *testing.F) {
 		n := newNode(t, voter(1))
 		n.receive(SocketListener, address(2), datagram)
 		n.receive(SocketAnswering, address(2), datagram)
-		equal(t, "authenticated", len(n.Authenticated(n.clock)), 0)
+		equal(t, "authenticated", n.verified(), 0)
 	})
 }

@@ -1,7 +1,6 @@
 package discovery
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -109,22 +108,8 @@ func (x *Exchange) countBetter(solitary *wire.Summary) (n int) {
 
 // outranks reports whether a solitary machine would ask to join the fleet of s.
 func outranks(s, solitary *wire.Summary) bool {
-	return s.State == wire.StateEstablished ||
-		s.State == wire.StateSolitary && CompareAge(s.Created, s.Cluster, solitary.Created, solitary.Cluster) < 0
-}
-
-// EarliestCreated is 2026-01-01 in Unix seconds. An earlier creation time comes from a machine without a clock.
-const EarliestCreated uint64 = 1767225600
-
-// CompareAge orders fleets by creation time, then by id. A time before EarliestCreated counts as the newest.
-func CompareAge(createdA uint64, idA string, createdB uint64, idB string) int {
-	plausible := func(created uint64) uint64 {
-		if created < EarliestCreated {
-			return 1<<64 - 1
-		}
-		return created
-	}
-	return cmp.Or(cmp.Compare(plausible(createdA), plausible(createdB)), cmp.Compare(idA, idB))
+	older := wire.CompareAge(s.Created, s.Cluster, solitary.Created, solitary.Cluster) < 0
+	return s.State == wire.StateEstablished || s.State == wire.StateSolitary && older
 }
 
 func isVoter(s *wire.Summary) bool  { return s.State == wire.StateEstablished && s.RaftEndpoint != "" }

@@ -37,7 +37,7 @@ func (k EventKind) String() string {
 type Event struct {
 	Kind    EventKind
 	From    netip.AddrPort
-	Reason  string
+	Reason  string // for EventSummaryWithheld, and for EventUnknownKey if a member has the id
 	Version byte   // for EventVersionSeen
 	Count   uint64 // how many warnings this one stands for
 
@@ -45,7 +45,6 @@ type Event struct {
 	Summary wire.Summary
 	ID      string
 	Key     identity.PublicKey
-	First   bool   // the key had no recent proof
 	Admit   string // for EventUnknownKey: the flag that adds the machine, if it is safe to paste
 }
 
@@ -78,10 +77,10 @@ func (x *Exchange) flush(w *warning) {
 func (x *Exchange) warnAboutKey(e Event, verdict RosterVerdict) {
 	if verdict == RosterRevoked {
 		x.counts[CountRefusedRevokedKey]++
-		e.Kind, e.Reason = EventRevokedKey, "the key is revoked; on that machine, run pace-node --reset-identity"
+		e.Kind = EventRevokedKey
 	} else {
 		x.counts[CountRefusedUnknownKey]++
-		e.Kind, e.Reason, e.Admit = EventUnknownKey, "the machine is not a member", admitFlag(&e)
+		e.Kind, e.Admit = EventUnknownKey, admitFlag(&e)
 	}
 	if verdict == RosterOtherKey {
 		e.Reason = "a member has this id with another key; compare both keys before you replace it"

@@ -10,12 +10,12 @@ import (
 func TestTwoNodesCompleteTheExchange(t *testing.T) {
 	a, b := newNode(t, voter(1)), newNode(t, voter(2))
 	challenge := a.hear(voter(2))
-	equal(t, "authenticated by a beacon", a.Peers(a.clock)[0].Authenticated || a.Heard(a.clock)[0].Proven, false)
+	equal(t, "authenticated by a beacon", a.verified() > 0 || a.Heard(a.clock)[0].Proven, false)
 	a.send(voter(2), b.send(voter(1), challenge))
 	equal(t, "endpoint", a.endpointOf("n-2"), voter(2).OwnEndpoint)
 	equal(t, "proven", a.Heard(a.clock)[0].Proven, true)
 	a.wait(91 * time.Second)
-	equal(t, "entries after silence", len(a.Peers(a.clock))+len(a.Heard(a.clock)), 0)
+	equal(t, "entries after silence", a.heard()+len(a.Heard(a.clock)), 0)
 }
 
 func TestOnlyNewChangedOrStaleSendersAreChallenged(t *testing.T) {
@@ -130,7 +130,6 @@ func TestOtherFleetsAreNoPeers(t *testing.T) {
 	n.meet(voter(2).in("other"))
 	n.meet(solitary(3)) // It has joined since.
 	equal(t, "events", len(n.events[EventForeignProven]), 2)
-	equal(t, "newest speaker", n.ForeignSpeakers(n.clock)[0].Node, "n-3")
 	equal(t, "fleets", len(n.Foreign(n.clock)), 1)
 	equal(t, "endpoint", n.endpointOf("n-2"), "")
 }

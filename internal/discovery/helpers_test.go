@@ -42,7 +42,7 @@ func learner(n int) remote {
 // solitary returns a fleet of one. A lower n is older.
 func solitary(n int) remote {
 	r := voter(n).in(fmt.Sprint("fleet-", n))
-	r.State, r.Created = wire.StateSolitary, EarliestCreated+uint64(n)
+	r.State, r.Created = wire.StateSolitary, wire.EarliestCreated+uint64(n)
 	return r
 }
 
@@ -165,8 +165,18 @@ func (n *node) meet(r remote) bool {
 }
 
 func (n *node) endpointOf(id string) string {
-	endpoint, _, _ := n.Lookup(id)
+	endpoint, _, _ := n.Lookup(n.clock, id)
 	return endpoint
+}
+
+func (n *node) heard() int {
+	count, _ := n.Peers(n.clock)
+	return count
+}
+
+func (n *node) verified() int {
+	_, count := n.Peers(n.clock)
+	return count
 }
 
 func equal[T comparable](t testing.TB, what string, got, want T) {

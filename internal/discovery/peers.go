@@ -152,8 +152,7 @@ func (x *Exchange) addMember(p *peer) {
 	}
 	back := slices.ContainsFunc(p.moves, func(m move) bool { return m.from == to })
 	if back && p.moves[len(p.moves)-1].back {
-		x.warn(Event{Kind: EventPeerCloned, Summary: p.summary, ID: id, Key: p.key, From: p.from,
-			Reason: "one key alternates between " + wire.Printable(from) + " and " + wire.Printable(to)})
+		x.warn(Event{Kind: EventPeerCloned, Summary: p.summary, ID: id, Key: p.key, From: p.from})
 	}
 	p.moves = append(p.moves, move{from, x.now, back})
 	p.moves = p.moves[max(0, len(p.moves)-maxMoves):]

@@ -94,7 +94,6 @@ func (x *Exchange) accept(e Event) {
 	if e.Key == x.cfg.Key.Public() {
 		if !x.cfg.OwnAddress(e.From.Addr()) {
 			e.Kind = EventSelfCloned
-			e.Reason = "another machine has a copy of this identity; on the copy, run pace-node --reset-identity"
 			x.warn(e)
 		}
 		return
@@ -102,7 +101,7 @@ func (x *Exchange) accept(e Event) {
 
 	p := newPeer(x.now, &e.Summary, e.From)
 	p.key, p.lastProof = e.Key, x.now
-	e.First = !x.peers.knows(x.now, p)
+	newcomer := !x.peers.knows(x.now, p)
 	if e.Summary.Cluster != x.self.Cluster {
 		x.addStranger(p)
 		x.report(EventForeignProven, e)
@@ -113,7 +112,7 @@ func (x *Exchange) accept(e Event) {
 		x.report(EventPeerProven, e)
 		x.addMember(p)
 	}
-	if e.First {
+	if newcomer {
 		x.greet()
 	}
 }

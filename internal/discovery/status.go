@@ -7,20 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"pace-node/internal/identity"
 	"pace-node/internal/wire"
 )
-
-// Peer is a machine that claims to be in this node's fleet.
-type Peer struct {
-	ID         string
-	Summary    wire.Summary
-	Addr       netip.AddrPort
-	Key        identity.PublicKey // zero without a proof
-	LastBeacon time.Time
-	// Authenticated means that it recently proved its current endpoints, with the key that the fleet has for it now.
-	Authenticated bool
-}
 
 // current returns the machines with a valid proof, followed by those with an open challenge.
 func (t *peers) current(now time.Time) []*peer {
@@ -36,50 +24,32 @@ func (x *Exchange) authenticated(now time.Time, p *peer) bool {
 		x.cfg.Roster(p.summary.Node, p.key) == RosterHolds
 }
 
-// Peers returns the machines that claim to be in this node's fleet, one for each id, sorted.
-func (x *Exchange) Peers(now time.Time) (out []Peer) {
+// Peers counts the machines that claim to be in this node's fleet, and those of them that are authenticated.
+func (x *Exchange) Peers(now time.Time) (heard, authenticated int) {
+	all, proven := map[string]bool{}, map[string]bool{}
 	for _, p := range x.peers.current(now) {
 		if p.summary.Cluster == x.self.Cluster {
-			out = append(out, Peer{p.summary.Node, p.summary, p.from, p.key, p.lastBeacon, x.authenticated(now, p)})
+			all[p.summary.Node] = true
+		}
+		if x.authenticated(now, p) {
+			proven[p.summary.Node] = true
 		}
 	}
-	slices.SortStableFunc(out, func(a, b Peer) int { return cmp.Compare(a.ID, b.ID) })
-	return slices.CompactFunc(out, func(a, b Peer) bool { return a.ID == b.ID })
+	return len(all), len(proven)
 }
 
-// Authenticated returns the authenticated Peers.
-func (x *Exchange) Authenticated(now time.Time) []Peer {
-	return slices.DeleteFunc(x.Peers(now), func(p Peer) bool { return !p.Authenticated })
-}
-
-// Lookup returns the endpoints of an authenticated member.
-func (x *Exchange) Lookup(id string) (session, raft string, ok bool) {
+// Lookup returns the endpoints of an authenticated member and the source of its proof, or zero values.
+func (x *Exchange) Lookup(now time.Time, id string) (session, raft string, source netip.Addr) {
 	candidates := x.peers.strangers // Its proof may be older than its membership.
 	if member := x.peers.members[id]; member != nil {
 		candidates = []*peer{member}
 	}
 	for _, p := range candidates {
-		if p.summary.Node == id && x.authenticated(x.now, p) {
-			return p.summary.OwnEndpoint, p.summary.RaftEndpoint, true
+		if p.summary.Node == id && x.authenticated(now, p) {
+			return p.summary.OwnEndpoint, p.summary.RaftEndpoint, p.from.Addr()
 		}
 	}
-	return "", "", false
-}
-
-// Speaker is a machine that proved a summary of another fleet.
-type Speaker struct {
-	Cluster, Node string
-	Key           identity.PublicKey
-}
-
-// ForeignSpeakers returns the proven machines of other fleets, newest proof first.
-func (x *Exchange) ForeignSpeakers(now time.Time) (out []Speaker) {
-	for _, p := range slices.Backward(x.peers.strangers) {
-		if p.summary.Cluster != x.self.Cluster && p.proven(now) {
-			out = append(out, Speaker{p.summary.Cluster, p.summary.Node, p.key})
-		}
-	}
-	return out
+	return "", "", netip.Addr{}
 }
 
 // Foreign returns the sorted ids of other proven fleets. It omits fleets of one whose machine has joined this fleet.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/formation"
+	"pace-node/internal/wire"
 )
 
 const (
@@ -98,7 +98,7 @@ func checkPorts(f *facts) (all findings) {
 
 // checkClock blames this machine only if at least half of its sessions disagree with it.
 func checkClock(f *facts) findings {
-	if f.now.Unix() < int64(formation.EarliestCreated) {
+	if f.now.Unix() < int64(wire.EarliestCreated) {
 		return found(problem, "The date is wrong: "+f.now.UTC().Format(time.DateOnly), syncClock)
 	}
 	differing := 0

@@ -40,7 +40,7 @@ func (l *List) Reject(now time.Time, id string, key *identity.PublicKey) ([]RowI
 	}
 	if !e.rejected() {
 		l.decide(now, e, RejectedByHand)
-		l.events[CountRejections]++
+		l.cfg.Count(metricRejections)
 	}
 	for _, other := range l.entries {
 		if other.Key == e.Key && other != e {
@@ -92,9 +92,9 @@ func (l *List) decide(now time.Time, e *entry, d Decision) {
 // Committed counts an approval that is now in the fleet's state.
 func (l *List) Committed(auto bool) {
 	if auto {
-		l.events[CountApprovalsAuto]++
+		l.cfg.Count(metricApprovalsAuto)
 	} else {
-		l.events[CountApprovalsManual]++
+		l.cfg.Count(metricApprovalsManual)
 	}
 }
 
@@ -127,7 +127,9 @@ func (l *List) ForgetApprovals(gone func(RowID) bool) {
 // Clear removes all rows, and returns how many were waiting. The caller closes their streams.
 func (l *List) Clear(time.Time) int {
 	n := l.Waiting()
-	l.events[CountRequestsCleared] += uint64(n)
+	for range n {
+		l.cfg.Count(metricRequestsCleared)
+	}
 	l.entries = nil
 	return n
 }

@@ -1,84 +1,41 @@
 package enroll
 
-// Counter names a counter of the waiting list.
-type Counter uint8
-
-// Counters.
 const (
-	CountRequests Counter = iota
-	CountApprovalsManual
-	CountApprovalsAuto
-	CountRejections
-	CountRequestsExpired
-	CountRequestsCleared
-	CountRequestsEvicted
-	counters
+	metricRequests        = "pace_enrollment_requests_total"
+	metricApprovalsManual = "pace_enrollment_approvals_manual_total"
+	metricApprovalsAuto   = "pace_enrollment_approvals_auto_total"
+	metricRejections      = "pace_enrollment_rejections_total"
+	metricRequestsExpired = "pace_enrollment_requests_expired_total"
+	metricRequestsCleared = "pace_enrollment_requests_cleared_total"
+	metricRequestsEvicted = "pace_enrollment_requests_evicted_total"
+
+	// RefusedMetric counts refused join requests by reason.
+	RefusedMetric = "pace_enrollment_requests_refused_total"
 )
 
-// CounterRow describes the metric of a counter.
-type CounterRow struct {
-	Counter      Counter
-	Metric, Help string
+// Counters describes the counters without labels.
+var Counters = []struct{ Metric, Help string }{
+	{metricRequests, "Join requests received."},
+	{metricApprovalsManual, "Machines approved by an administrator."},
+	{metricApprovalsAuto, "Machines approved automatically."},
+	{metricRejections, "Join requests rejected by an administrator."},
+	{metricRequestsExpired, "Join requests not renewed for ten minutes."},
+	{metricRequestsCleared, "Join requests cleared by an administrator."},
+	{metricRequestsEvicted, "Join requests evicted from a full waiting list."},
 }
 
-// Counters lists all counters.
-var Counters = []CounterRow{
-	{CountRequests, "pace_enrollment_requests_total", "Join requests received."},
-	{CountApprovalsManual, "pace_enrollment_approvals_manual_total", "Machines approved by an administrator."},
-	{CountApprovalsAuto, "pace_enrollment_approvals_auto_total", "Machines approved automatically."},
-	{CountRejections, "pace_enrollment_rejections_total", "Join requests rejected by an administrator."},
-	{CountRequestsExpired, "pace_enrollment_requests_expired_total", "Join requests not renewed for ten minutes."},
-	{CountRequestsCleared, "pace_enrollment_requests_cleared_total", "Join requests cleared by an administrator."},
-	{CountRequestsEvicted, "pace_enrollment_requests_evicted_total",
-		"Join requests evicted from a full waiting list."},
-}
-
-// RefusedMetric counts refused join requests by reason.
-const RefusedMetric = "pace_enrollment_requests_refused_total"
-
-// Refusal is why a join request was refused.
-type Refusal uint8
-
-// Refusals.
+// Reasons to refuse a join request.
 const (
-	RefusalNone Refusal = iota
-	RefusalInvalid
-	RefusalFormat
-	RefusalSignature
-	RefusalNotLeader
-	RefusalRevoked
-	RefusalRejected
-	RefusalSource
-	RefusalListFull
-	refusals
+	RefusalInvalid   = "invalid"
+	RefusalFormat    = "format"
+	RefusalSignature = "signature"
+	RefusalRevoked   = "revoked"
+	RefusalRejected  = "rejected"
+	RefusalSource    = "source"
+	RefusalListFull  = "list-full"
 )
 
-// RefusalRow gives the metric label of a refusal.
-type RefusalRow struct {
-	Refusal Refusal
-	Reason  string
+// Refusals lists all reasons.
+var Refusals = []string{
+	RefusalInvalid, RefusalFormat, RefusalSignature, RefusalRevoked, RefusalRejected, RefusalSource, RefusalListFull,
 }
-
-// Refusals lists all refusals.
-var Refusals = []RefusalRow{
-	{RefusalInvalid, "invalid"},
-	{RefusalFormat, "format"},
-	{RefusalSignature, "signature"},
-	{RefusalNotLeader, "not-leader"},
-	{RefusalRevoked, "revoked"},
-	{RefusalRejected, "rejected"},
-	{RefusalSource, "source"},
-	{RefusalListFull, "list-full"},
-}
-
-// Counts holds the counters. They can outlive a List, so that metrics do not reset with each term.
-type Counts struct {
-	events  [counters]uint64
-	refused [refusals]uint64
-}
-
-// Count returns the value of a counter.
-func (c *Counts) Count(counter Counter) uint64 { return c.events[counter] }
-
-// Refused returns how many join requests were refused for a reason.
-func (c *Counts) Refused(r Refusal) uint64 { return c.refused[r] }

@@ -3,33 +3,26 @@ package enroll
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"pace-node/internal/identity"
 	"pace-node/internal/wire"
 )
 
-// maxSigners limits the keys that may sign the answer to one join request.
-const maxSigners = 16
-
 // Ask is the joining machine's side of a join request. It signs the request and verifies the answers.
 type Ask struct {
 	fleet   string
-	signers []identity.PublicKey
 	request wire.EnrollRequest
 }
 
-// NewAsk prepares a request to join fleet. Only signers may answer it. The nonce must be fresh and random.
-func NewAsk(
-	signers []identity.PublicKey, fleet, id string, key identity.PublicKey, endpoint string, nonce [32]byte,
-) *Ask {
+// NewAsk prepares a request to join fleet. The nonce must be fresh and random.
+func NewAsk(fleet, id string, key identity.PublicKey, endpoint string, nonce [32]byte) *Ask {
 	request := wire.EnrollRequest{ID: id, Endpoint: endpoint, Role: wire.RoleLearner, Key: key, Nonce: nonce}
-	return &Ask{fleet, slices.Clone(signers), request}
+	return &Ask{fleet, request}
 }
 
 // Again prepares a retry. It carries the leader's latest challenge, which lets it update the waiting list.
 func (a *Ask) Again(nonce [32]byte, endpoint string) *Ask {
-	retry := &Ask{a.fleet, slices.Clone(a.signers), a.request}
+	retry := &Ask{a.fleet, a.request}
 	retry.request.Nonce, retry.request.Endpoint = nonce, endpoint
 	return retry
 }
@@ -41,15 +34,15 @@ func (a *Ask) Request(key identity.PrivateKey) wire.EnrollRequest {
 	return r
 }
 
-// Answer verifies an answer and returns its outcome.
-func (a *Ask) Answer(answer wire.EnrollAnswer) (wire.Outcome, error) {
+// Answer verifies an answer and returns its outcome. leader is a key that has proved a summary of the fleet.
+func (a *Ask) Answer(answer wire.EnrollAnswer, leader identity.PublicKey) (wire.Outcome, error) {
 	r, signer := &a.request, identity.PublicKey(answer.Signer)
 	switch {
 	case answer.Outcome < wire.OutcomePending || answer.Outcome > wire.OutcomeRevoked,
 		(len(answer.Roster) > 0) != (answer.Outcome == wire.OutcomeApproved),
 		answer.HasChallenge && answer.Outcome != wire.OutcomePending:
 		return 0, errors.New("the answer has unexpected fields")
-	case !slices.Contains(a.signers, signer):
+	case signer != leader:
 		return 0, fmt.Errorf("the answer is signed with an unknown key: %s", signer)
 	case !identity.Verify(signer, answer.Message(r.Nonce, r.ID, r.Key, a.fleet), answer.Signature):
 		return 0, errors.New("the answer's signature is invalid")
@@ -58,18 +51,6 @@ func (a *Ask) Answer(answer wire.EnrollAnswer) (wire.Outcome, error) {
 		r.Challenge, r.HasChallenge = answer.Challenge, true
 	}
 	return answer.Outcome, nil
-}
-
-// AcceptSigner adds a key that has proved a summary of the fleet. If there are too many, the oldest is dropped.
-func (a *Ask) AcceptSigner(key identity.PublicKey) error {
-	if err := key.Check(); err != nil {
-		return err
-	}
-	if !slices.Contains(a.signers, key) {
-		a.signers = append(a.signers, key)
-		a.signers = a.signers[max(0, len(a.signers)-maxSigners):]
-	}
-	return nil
 }
 
 // CheckRoster decodes the roster of an approval, and verifies that it is for this fleet and this machine.

@@ -11,7 +11,7 @@ import (
 )
 
 func newAsk() *Ask {
-	return NewAsk([]identity.PublicKey{keyOf(50)}, "office", "n-1", keyOf(1), "pc:1", [32]byte{1})
+	return NewAsk("office", "n-1", keyOf(1), "pc:1", [32]byte{1})
 }
 
 func signed(a wire.EnrollAnswer, signer int, ask *Ask) wire.EnrollAnswer {
@@ -31,27 +31,21 @@ func TestOnlyTheSignedAnswerToThisRequestCounts(t *testing.T) {
 		"changed roster":  tampered,
 		"another signer":  signed(approval, 66, ask),
 		"another nonce":   signed(approval, 50, ask.Again([32]byte{2}, "pc:1")),
-		"another fleet":   signed(approval, 50, NewAsk(nil, "home", "n-1", keyOf(1), "", nonce)),
-		"another id":      signed(approval, 50, NewAsk(nil, "office", "n-2", keyOf(1), "", nonce)),
-		"another key":     signed(approval, 50, NewAsk(nil, "office", "n-1", keyOf(2), "", nonce)),
+		"another fleet":   signed(approval, 50, NewAsk("home", "n-1", keyOf(1), "", nonce)),
+		"another id":      signed(approval, 50, NewAsk("office", "n-2", keyOf(1), "", nonce)),
+		"another key":     signed(approval, 50, NewAsk("office", "n-1", keyOf(2), "", nonce)),
 		"no roster":       signed(wire.EnrollAnswer{Outcome: wire.OutcomeApproved}, 50, ask),
 		"unknown outcome": signed(wire.EnrollAnswer{Outcome: 9}, 50, ask),
 	} {
-		equal(t, name+" is accepted", errOf(ask.Answer(answer)) == nil, false)
+		equal(t, name+" is accepted", errOf(ask.Answer(answer, keyOf(50))) == nil, false)
 	}
-	equal(t, "valid answer", errOf(ask.Answer(signed(approval, 50, ask))), nil)
-
-	for n := range maxSigners {
-		equal(t, "add a signer", ask.AcceptSigner(keyOf(60+n)), nil)
-	}
-	equal(t, "added signer", errOf(ask.Answer(signed(approval, 66, ask))), nil)
-	equal(t, "oldest signer is accepted", errOf(ask.Answer(signed(approval, 50, ask))) == nil, false)
+	equal(t, "valid answer", errOf(ask.Answer(signed(approval, 50, ask), keyOf(50))), nil)
 }
 
 func TestRetryCarriesTheChallenge(t *testing.T) {
 	ask := newAsk()
 	pending := wire.EnrollAnswer{Outcome: wire.OutcomePending, Challenge: [32]byte{7}, HasChallenge: true}
-	equal(t, "answer", errOf(ask.Answer(signed(pending, 50, ask))), nil)
+	equal(t, "answer", errOf(ask.Answer(signed(pending, 50, ask), keyOf(50))), nil)
 	r := ask.Again([32]byte{2}, "moved:1").Request(privateKey(1))
 	equal(t, "challenge", r.Challenge, pending.Challenge)
 	equal(t, "signature", identity.Verify(keyOf(1), r.Message(), r.Signature), true)
@@ -114,25 +108,25 @@ func TestVectors(t *testing.T) {
 				identity.NewPrivateKey([32]byte(unhex(t, v.SeedB)))
 			continue
 		case "enrollment request":
-			ask := NewAsk(nil, "c-office", v.Node, a.Public(), v.Endpoint, [32]byte(unhex(t, v.Nonce)))
+			ask := NewAsk("c-office", v.Node, a.Public(), v.Endpoint, [32]byte(unhex(t, v.Nonce)))
 			r := ask.Request(a)
 			if hex.EncodeToString(r.Message().Bytes()) != v.Message ||
 				hex.EncodeToString(r.Signature[:]) != v.Signature {
 				t.Errorf("%s differs", v.Name)
 			}
 		case "enrollment answer approved", "enrollment answer pending":
-			ask := NewAsk([]identity.PublicKey{b.Public()}, v.Cluster, v.Node, a.Public(),
+			ask := NewAsk(v.Cluster, v.Node, a.Public(),
 				"pc-7:6674", [32]byte(unhex(t, v.Nonce)))
 			ans := wire.EnrollAnswer{Outcome: v.Outcome, Roster: unhex(t, v.Roster), Signer: b.Public(),
 				Signature: [64]byte(unhex(t, v.Signature))}
 			if v.Challenge != "" {
 				ans.Challenge, ans.HasChallenge = [32]byte(unhex(t, v.Challenge)), true
 			}
-			if got, err := ask.Answer(ans); err != nil || got != v.Outcome {
+			if got, err := ask.Answer(ans, b.Public()); err != nil || got != v.Outcome {
 				t.Errorf("%s: %v, %v", v.Name, got, err)
 			}
 			ans.Signature[0] ^= 1
-			if _, err := ask.Answer(ans); err == nil {
+			if _, err := ask.Answer(ans, b.Public()); err == nil {
 				t.Errorf("%s: a forgery is accepted", v.Name)
 			}
 		default:

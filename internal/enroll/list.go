@@ -4,7 +4,6 @@
 package enroll
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
 	"time"
@@ -15,9 +14,8 @@ import (
 // Anybody who reaches the leader can fill the list, so everything in it is limited.
 const (
 	// MaxRows limits the waiting rows. It exceeds the hosts of a /24, so on such a LAN every address gets a row.
-	MaxRows          = 256
-	maxRejected      = 64
-	defaultPerSource = 4
+	MaxRows     = 256
+	maxRejected = 64
 
 	waitingLife = 10 * time.Minute // after the last request or open stream
 	decidedLife = time.Hour
@@ -66,7 +64,6 @@ type Row struct {
 	NameOf                            string    // the id of a member with the same name
 	NameHeard                         time.Time // when that member was last heard
 	ArmedAt                           time.Time // if auto-approved: when auto-approve was turned on
-	ArmedAgo                          time.Duration
 }
 
 // RowID returns the row's identity.
@@ -97,25 +94,22 @@ func (e *entry) due() time.Time {
 	return e.decided.Add(decidedLife)
 }
 
-// ListConfig configures a List. All fields are optional.
+// ListConfig configures a List.
 type ListConfig struct {
-	PerSource  func() int // the setting enrollment.per-source
-	LoopbackOK bool       // allows several nodes on one machine (--discovery-loopback)
-	Counts     *Counts
+	PerSource  func() int                            // the setting enrollment.per-source
+	LoopbackOK bool                                  // allows several nodes on one machine (--discovery-loopback)
+	Count      func(metric string, labels ...string) // adds one to a counter
 }
 
 // List holds the join requests of one leadership term, in memory only. It is not safe for concurrent use.
 type List struct {
-	*Counts
 	cfg                  ListConfig
 	entries              []*entry  // oldest first
-	autoSince, autoUntil time.Time // autoUntil is zero while auto-approve is off
+	autoSince, autoUntil time.Time // of auto-approve
 }
 
 // NewList returns an empty list.
-func NewList(cfg ListConfig, _ time.Time) *List {
-	return &List{cfg: cfg, Counts: cmp.Or(cfg.Counts, &Counts{})}
-}
+func NewList(cfg ListConfig) *List { return &List{cfg: cfg} }
 
 func (l *List) find(id RowID) *entry {
 	for _, e := range l.entries {
@@ -151,9 +145,6 @@ func (l *List) Rows(now time.Time) []Row {
 		if e.streams == 0 {
 			row.Heard = now.Sub(e.heard)
 		}
-		if e.Decision == ApprovedAuto {
-			row.ArmedAgo = now.Sub(e.ArmedAt)
-		}
 		rows = append(rows, row)
 	}
 	return rows
@@ -181,20 +172,8 @@ func (l *List) Challenge(id RowID) ([32]byte, bool) {
 	return [32]byte{}, false
 }
 
-// Next returns when Tick is due. For an idle list, that is a day away.
-func (l *List) Next(now time.Time) time.Time {
-	wait := cmp.Or(l.autoUntil, now.Add(maxWindow)).Sub(now)
-	for _, e := range l.entries {
-		wait = min(wait, e.due().Sub(now))
-	}
-	return now.Add(max(wait, 0))
-}
-
 // Tick returns the waiting rows that expired, and those whose streams need the "pending" answer again.
 func (l *List) Tick(now time.Time) (expired, repeat []RowID) {
-	if !now.Before(l.autoUntil) {
-		l.Off(now)
-	}
 	for _, e := range l.entries {
 		if e.open() && !now.Before(e.due()) {
 			e.answered = now
@@ -208,7 +187,7 @@ func (l *List) expire(now time.Time) (expired []RowID) {
 	l.remove(func(e *entry) bool {
 		over := !e.open() && !now.Before(e.due())
 		if over && e.waiting() {
-			l.events[CountRequestsExpired]++
+			l.cfg.Count(metricRequestsExpired)
 			expired = append(expired, e.RowID())
 		}
 		return over

@@ -26,13 +26,18 @@ func errOf[T any](_ T, err error) error      { return err }
 // leader is a List with a clock and a fleet.
 type leader struct {
 	*List
-	now   time.Time
-	facts Facts
+	now    time.Time
+	facts  Facts
+	counts map[string]int
 }
 
 func newLeader() *leader {
-	now := time.Unix(1_800_000_000, 0)
-	return &leader{NewList(ListConfig{}, now), now, Facts{Leads: true, FormatInUse: 2}}
+	l := &leader{now: time.Unix(1_800_000_000, 0), facts: Facts{FormatInUse: 2}, counts: map[string]int{}}
+	l.List = NewList(ListConfig{
+		PerSource: func() int { return 4 },
+		Count:     func(metric string, labels ...string) { l.counts[metric+strings.Join(labels, "")]++ },
+	})
+	return l
 }
 
 // ask sends a join request of machine n, which signs it after the changes.
@@ -47,17 +52,19 @@ func (l *leader) ask(n int, changes ...func(*Request)) Judgement {
 	return l.Judge(l.now, r, l.facts, func(b []byte) { rand.Read(b) })
 }
 
-// tick moves the clock to the next deadline.
+// tick advances the clock by minutes, until Tick has work.
 func (l *leader) tick() (waited time.Duration, expired, repeated int) {
-	waited = l.Next(l.now).Sub(l.now)
-	l.now = l.now.Add(waited)
-	gone, repeat := l.Tick(l.now)
-	return waited, len(gone), len(repeat)
+	for ; expired+repeated == 0 && waited < time.Hour; waited += time.Minute {
+		l.now = l.now.Add(time.Minute)
+		gone, repeat := l.Tick(l.now)
+		expired, repeated = len(gone), len(repeat)
+	}
+	return waited, expired, repeated
 }
 
 func TestInvalidRequestsAreRefusedEvenIfPreApproved(t *testing.T) {
 	long := strings.Repeat("x", 300)
-	for refusal, changes := range map[Refusal][]func(*Request){
+	for refusal, changes := range map[string][]func(*Request){
 		RefusalFormat: {func(r *Request) { r.Format = 0 }, func(r *Request) { r.Format = 1 }},
 		RefusalInvalid: {
 			withID("$(reboot)"),
@@ -80,10 +87,10 @@ func TestInvalidRequestsAreRefusedEvenIfPreApproved(t *testing.T) {
 		l.cfg.LoopbackOK, l.facts.PreApproved = true, always
 		for i, change := range changes {
 			if result := l.ask(1, change); result.Err == nil || result.Admit || result.Refusal != refusal {
-				t.Errorf("refusal %d, case %d: %+v", refusal, i, result)
+				t.Errorf("refusal %s, case %d: %+v", refusal, i, result)
 			}
 		}
-		equal(t, "counted", l.Refused(refusal), uint64(len(changes)))
+		equal(t, "counted", l.counts[RefusedMetric+refusal], len(changes))
 		equal(t, "a valid request is approved", l.ask(1).Admit, true)
 	}
 }
@@ -155,11 +162,6 @@ func TestDeadlines(t *testing.T) {
 	}
 	l.Closed(l.now, row)
 	equal(t, "closed stream", fmt.Sprint(l.tick()), "10m0s 1 0")
-	equal(t, "arm", errOf(l.Arm(l.now, time.Minute)), nil)
-	l.ask(1)
-	equal(t, "auto-approve ends", fmt.Sprint(l.tick()), "1m0s 0 0")
-	equal(t, "the approval expires", fmt.Sprint(l.tick()), "59m0s 0 0")
-	equal(t, "idle", fmt.Sprint(l.tick()), "24h0m0s 0 0")
 }
 
 func TestCommandsNeverGuessTheKey(t *testing.T) {
@@ -230,7 +232,6 @@ func TestListFollowsTheFleetsState(t *testing.T) {
 	l.ForgetApprovals(func(RowID) bool { return true })
 	l.ask(1)
 	equal(t, "waiting again", l.Waiting(), 1)
-	equal(t, "requests in the next term", NewList(ListConfig{Counts: l.Counts}, l.now).Count(CountRequests), 2)
 }
 
 func equal[T comparable](t testing.TB, what string, got, want T) {

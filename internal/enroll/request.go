@@ -1,7 +1,6 @@
 package enroll
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 	"time"
@@ -29,23 +28,19 @@ type Request struct {
 
 // Facts gives access to the fleet's current state. A nil function finds nothing.
 type Facts struct {
-	Leads          bool
-	LeaderEndpoint string // empty during an election
-	Elsewhere      bool   // this node is joining another fleet
-	PendingAt      string // the leader of that fleet, if known
-	FormatInUse    int
-	Revoked        func(key identity.PublicKey) (revision uint64, revoked bool)
-	Holds          func(id string, key identity.PublicKey) bool // is a member
-	PreApproved    func(id string, key identity.PublicKey) bool
-	MemberNamed    func(name string) (id string, heard time.Time, ok bool)
-	MemberID       func(id string) bool
+	FormatInUse int
+	Revoked     func(key identity.PublicKey) (revision uint64, revoked bool)
+	Holds       func(id string, key identity.PublicKey) bool // is a member
+	PreApproved func(id string, key identity.PublicKey) bool
+	MemberNamed func(name string) (id string, heard time.Time, ok bool)
+	MemberID    func(id string) bool
 }
 
 // Judgement tells the leader how to answer a join request: with Err, or else with the signed Outcome.
 type Judgement struct {
 	Err     *wire.Error
 	Outcome wire.Outcome
-	Refusal Refusal
+	Refusal string // one of Refusals, or ""
 	Row     RowID
 	// Admit means: commit the new member and call Committed first. If that fails, call Failed and answer "pending".
 	Admit        bool
@@ -56,7 +51,7 @@ type Judgement struct {
 	Evicted      RowID // the row that made room, if any; end its streams with FullError
 }
 
-func refuse(why Refusal, code wire.ErrorCode, hint, format string, args ...any) Judgement {
+func refuse(why string, code wire.ErrorCode, hint, format string, args ...any) Judgement {
 	return Judgement{Refusal: why, Err: wire.NewError(code, fmt.Sprintf(format, args...), hint)}
 }
 
@@ -74,8 +69,10 @@ func (l *List) Judge(now time.Time, r Request, f Facts, entropy func([]byte)) Ju
 	if result.Err == nil {
 		result = l.answer(now, &r, &f, entropy)
 	}
-	l.events[CountRequests]++
-	l.refused[result.Refusal]++
+	l.cfg.Count(metricRequests)
+	if result.Refusal != "" {
+		l.cfg.Count(RefusedMetric, result.Refusal)
+	}
 	return result
 }
 
@@ -114,9 +111,6 @@ func (l *List) validate(r *Request, f *Facts) Judgement {
 		return refuse(RefusalInvalid, wire.CodeMalformed, resetIdentity, "%v", key.Check())
 	case key != r.SessionKey:
 		return refuse(RefusalSignature, wire.CodeKeyMismatch, "Connect with the key that is in the join request.", "")
-	case !f.Leads || f.Elsewhere || f.PendingAt != "":
-		return refuse(RefusalNotLeader, wire.CodeNotLeader, "Ask the leader.",
-			"%s", cmp.Or(f.PendingAt, f.LeaderEndpoint))
 	case !identity.Verify(key, r.Message(), r.Signature):
 		return refuse(RefusalSignature, wire.CodeBadSignature, "", "")
 	}
@@ -160,7 +154,7 @@ func (l *List) enqueue(now time.Time, r *Request, f *Facts, entropy func([]byte)
 		if victim != nil {
 			result.Evicted = victim.RowID()
 			l.remove(func(other *entry) bool { return other == victim })
-			l.events[CountRequestsEvicted]++
+			l.cfg.Count(metricRequestsEvicted)
 		}
 		l.update(now, e, r, f, entropy)
 	case e.Decision == RejectedByHand:
@@ -187,10 +181,7 @@ func (l *List) findRoom(r *Request) (victim *entry, refusal Judgement) {
 			victim = e
 		}
 	}
-	source, limit := network(r.Source), defaultPerSource
-	if l.cfg.PerSource != nil {
-		limit = cmp.Or(l.cfg.PerSource(), limit)
-	}
+	source, limit := network(r.Source), l.cfg.PerSource()
 
 	switch {
 	case rows[source] >= limit && !l.sameMachine(r):

@@ -4,13 +4,9 @@ import (
 	"cmp"
 	"net/netip"
 
-	"pace-node/internal/discovery"
 	"pace-node/internal/identity"
 	"pace-node/internal/wire"
 )
-
-// EarliestCreated is the first plausible creation time. An earlier one counts as the newest.
-const EarliestCreated = discovery.EarliestCreated
 
 // Fleet is a proven summary of a fleet. The speaker is the machine that signed it.
 type Fleet struct {
@@ -108,7 +104,7 @@ func winsTieBreak(own Own, seen Fleet, pin *Pin) bool {
 
 // TieBreakYields reports whether the own fleet is the newer one. Of two different fleets, exactly one is.
 func TieBreakYields(ownCreated uint64, ownID string, seenCreated uint64, seenID string) bool {
-	return discovery.CompareAge(ownCreated, ownID, seenCreated, seenID) > 0
+	return wire.CompareAge(ownCreated, ownID, seenCreated, seenID) > 0
 }
 
 // rank orders fleets, best first.
@@ -117,7 +113,7 @@ func rank(a, b Fleet) int {
 		prefer(a.State != wire.StatePending, b.State != wire.StatePending),
 		cmp.Compare(a.Origin, b.Origin),
 		prefer(a.State == wire.StateEstablished, b.State == wire.StateEstablished),
-		discovery.CompareAge(a.Created, a.Cluster, b.Created, b.Cluster),
+		wire.CompareAge(a.Created, a.Cluster, b.Created, b.Cluster),
 	)
 }
 

@@ -22,13 +22,10 @@ const (
 	EvRedirect      // request Ask was redirected to Endpoint, which is empty during an election
 	EvAskEnded      // request Ask failed or ended: Err, Full
 
-	EvOwnFleetRecordedMachine // short for EvTrigger with OwnFleetRecordedMachine
-	EvForgotten               // short for EvTrigger with OwnRecordForgotten
-	EvGiveUpAsk               // short for EvTrigger with AskGivenUp
-	EvEstablished             // this fleet of one became established
-	EvTrigger                 // Trigger happened; DissolvedInto and EpochAccepted also use Target, From and Roster
-	EvMoved                   // the move is done, and Own is the new record
-	EvMoveFailed              // the record could not be saved, and nothing changed: Err
+	EvEstablished // this fleet of one became established
+	EvTrigger     // Trigger happened; DissolvedInto and EpochAccepted also use Target, From and Roster
+	EvMoved       // the move is done, and Own is the new record
+	EvMoveFailed  // the record could not be saved, and nothing changed: Err
 )
 
 // Event is an input of the Machine.

@@ -115,7 +115,7 @@ func (m *Machine) Split(now time.Time) (best VisibleFleet, found bool) {
 	for _, f := range m.foreign {
 		wins := f.Why == WhySplitYields && now.Sub(f.EvidenceAt) < proofLife && m.classify(f.Fleet) == TieBreakYield
 		hasLeader := f.Leader.ID != "" && f.Leader.Endpoint != "" && f.Leader.HasKey
-		if wins && hasLeader && m.ObeysDissolve(f.Cluster, m.own.Key) && (!found || rank(f.Fleet, best.Fleet) < 0) {
+		if wins && hasLeader && m.pin.Admits(f.Cluster, m.own.Key) && (!found || rank(f.Fleet, best.Fleet) < 0) {
 			best, found = *f, true
 		}
 	}

@@ -38,7 +38,7 @@ func leaderOf(n int) wire.Leader {
 }
 
 func ownOf(n int, mode Mode) Own {
-	return Own{Mode: mode, Cluster: fleetID(n), Created: EarliestCreated + uint64(n),
+	return Own{Mode: mode, Cluster: fleetID(n), Created: wire.EarliestCreated + uint64(n),
 		NodeID: leaderOf(n).ID, Key: keyOf(n)}
 }
 
@@ -52,7 +52,7 @@ func pinOf(fleet int, keys ...int) *Pin {
 
 // member is the summary that machine n gives of an established fleet.
 func member(n, fleet, leader int) Fleet {
-	return Fleet{Cluster: fleetID(fleet), Created: EarliestCreated + uint64(fleet), State: wire.StateEstablished,
+	return Fleet{Cluster: fleetID(fleet), Created: wire.EarliestCreated + uint64(fleet), State: wire.StateEstablished,
 		Leader: leaderOf(leader), Origin: OriginBeacon,
 		Speaker: leaderOf(n).ID, SpeakerKey: keyOf(n), SpeakerEndpoint: endpoint(n)}
 }
@@ -77,12 +77,12 @@ func recordAfter(own Own, a Action) Own {
 	if own.Mode == Pending {
 		own.Target = a.Target
 	}
-	switch a.Transition.Effect {
-	case EffectDissolve:
+	switch a.Transition.On {
+	case Approved:
 		own.Cluster, own.Created = a.Target.Cluster, a.Target.Created
-	case EffectMintNew:
+	case Left, OwnRecordForgotten:
 		own.Cluster, own.Established = "new", false
-	case EffectMintAndAsk:
+	case DissolvedInto:
 		own.OldCluster, own.Cluster, own.Established = own.Cluster, "new", false
 	}
 	return own

@@ -127,12 +127,6 @@ func (m *Machine) handle(e Event) {
 		m.seeds.rebuild()
 	case EvAnswer, EvAnswerRefused, EvKeyRefused, EvRedirect, EvAskEnded:
 		m.handleReply(e)
-	case EvOwnFleetRecordedMachine:
-		m.queueTrigger(Event{Trigger: OwnFleetRecordedMachine})
-	case EvForgotten:
-		m.queueTrigger(Event{Trigger: OwnRecordForgotten})
-	case EvGiveUpAsk:
-		m.queueTrigger(Event{Trigger: AskGivenUp})
 	case EvTrigger:
 		m.queueTrigger(e)
 	case EvEstablished:

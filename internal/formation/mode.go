@@ -2,7 +2,6 @@ package formation
 
 import (
 	"slices"
-	"time"
 
 	"pace-node/internal/identity"
 	"pace-node/internal/wire"
@@ -67,15 +66,14 @@ func (o *Own) State() wire.SummaryState {
 
 // Target is the fleet that a pending machine has asked to join.
 type Target struct {
-	Cluster  string
-	Created  uint64
-	State    wire.SummaryState
-	LeaderID string
-	Endpoint string
-	Fallback string               // another address of the same machine, or ""
-	Keys     []identity.PublicKey // the keys that may sign the answer; that of LeaderID first, if known
-	Origin   Origin
-	AskedAt  time.Time // for display only
+	Cluster  string               `json:"cluster"`
+	Created  uint64               `json:"created"`
+	State    wire.SummaryState    `json:"state"`
+	LeaderID string               `json:"leader_id"`
+	Endpoint string               `json:"endpoint"`
+	Fallback string               `json:"fallback,omitempty"` // another address of the same machine
+	Keys     []identity.PublicKey `json:"keys"`               // may sign the answer; the leader's first
+	Origin   Origin               `json:"origin"`
 }
 
 func (t *Target) clone() *Target {
@@ -122,59 +120,41 @@ func (t Trigger) external() bool {
 		OwnRecordForgotten, Left, Recovered, EpochAccepted, DissolvedInto}, t)
 }
 
-// Effect is the caller's work in a transition. The record must be saved first.
-type Effect uint8
-
-// Effects.
-const (
-	EffectNone              Effect = iota + 1
-	EffectRecordTarget             // save the target
-	EffectDissolve                 // adopt the roster, and archive the fleet of one
-	EffectRememberRejection        // save the rejection
-	EffectClearTarget              // forget the target
-	EffectAdoptSeat                // switch between learner and voter
-	EffectMintNew                  // archive the store, and found a new fleet of one
-	EffectArchiveEpoch             // archive the store, and increase the recovery epoch
-	EffectArchive                  // archive the store
-	EffectMintAndAsk               // like EffectMintNew, and save the target
-)
-
 // Transition is a change of mode, also called a move.
 type Transition struct {
 	From    Mode
 	On      Trigger
 	To      Mode
-	Effect  Effect
 	Rebuild bool // the replica must be reopened
 }
 
 // Transitions lists every change of mode. Any other pair of mode and trigger is ignored and counted.
 var Transitions = []Transition{
-	{Solitary, YieldDecided, Pending, EffectRecordTarget, false},
-	{Solitary, OwnFleetRecordedMachine, Voter, EffectNone, false},
-	{Pending, Approved, Learner, EffectDissolve, true},
-	{Pending, Rejected, Solitary, EffectRememberRejection, false},
-	{Pending, Abandoned, Solitary, EffectClearTarget, false},
-	{Pending, TargetYielded, Pending, EffectRecordTarget, false},
-	{Pending, SeedAnswered, Pending, EffectRecordTarget, false},
-	{Pending, TargetPendingHere, Solitary, EffectClearTarget, false},
-	{Pending, TargetClosed, Solitary, EffectClearTarget, false},
-	{Pending, AskGivenUp, Solitary, EffectClearTarget, false},
-	{Pending, OwnFleetRecordedMachine, Voter, EffectClearTarget, false},
-	{Learner, SeatedAsVoter, Voter, EffectAdoptSeat, true},
-	{Voter, SeatedAsLearner, Learner, EffectAdoptSeat, true},
-	{Learner, OwnRecordForgotten, Solitary, EffectMintNew, true},
-	{Voter, OwnRecordForgotten, Solitary, EffectMintNew, true},
-	{Learner, Left, Solitary, EffectMintNew, true},
-	{Voter, Left, Solitary, EffectMintNew, true},
-	{Learner, Recovered, Voter, EffectArchiveEpoch, true},
-	{Voter, Recovered, Voter, EffectArchiveEpoch, true},
-	{Solitary, EpochAccepted, Learner, EffectArchive, true},
-	{Pending, EpochAccepted, Learner, EffectArchive, true},
-	{Learner, EpochAccepted, Learner, EffectArchive, true},
-	{Voter, EpochAccepted, Learner, EffectArchive, true},
-	{Learner, DissolvedInto, Pending, EffectMintAndAsk, true},
-	{Voter, DissolvedInto, Pending, EffectMintAndAsk, true},
+	{Solitary, YieldDecided, Pending, false},
+	{Solitary, OwnFleetRecordedMachine, Voter, false},
+	{Pending, Approved, Learner, true},
+	{Pending, Rejected, Solitary, false},
+	{Pending, Abandoned, Solitary, false},
+	{Pending, TargetYielded, Pending, false},
+	{Pending, SeedAnswered, Pending, false},
+	{Pending, TargetPendingHere, Solitary, false},
+	{Pending, TargetClosed, Solitary, false},
+	{Pending, AskGivenUp, Solitary, false},
+	{Pending, OwnFleetRecordedMachine, Voter, false},
+	{Learner, SeatedAsVoter, Voter, true},
+	{Voter, SeatedAsLearner, Learner, true},
+	{Learner, OwnRecordForgotten, Solitary, true},
+	{Voter, OwnRecordForgotten, Solitary, true},
+	{Learner, Left, Solitary, true},
+	{Voter, Left, Solitary, true},
+	{Learner, Recovered, Voter, true},
+	{Voter, Recovered, Voter, true},
+	{Solitary, EpochAccepted, Learner, true},
+	{Pending, EpochAccepted, Learner, true},
+	{Learner, EpochAccepted, Learner, true},
+	{Voter, EpochAccepted, Learner, true},
+	{Learner, DissolvedInto, Pending, true},
+	{Voter, DissolvedInto, Pending, true},
 }
 
 // Next returns the transition for a trigger, if the mode has one.

@@ -105,7 +105,7 @@ func (m *Machine) finishMove(own Own) {
 	done := cmp.Or(m.moves.running, &Transition{})
 	m.moves = moves{queue: m.moves.queue, finished: m.now}
 	m.request = request{lastAnswer: m.now}
-	if done.Effect == EffectMintNew { // The machines that it heard earlier may have joined the fleet that it left.
+	if done.Rebuild && own.Mode == Solitary { // Machines heard earlier may have joined the fleet that it left.
 		m.choice = choice{began: m.now}
 	}
 	m.choice.forget(own.Cluster)

@@ -94,11 +94,6 @@ func (m *Machine) PinDisagrees() bool {
 	return m.own.State() == wire.StateEstablished && !m.pin.Admits(m.own.Cluster, cmp.Or(m.own.AdmittedBy, m.own.Key))
 }
 
-// ObeysDissolve reports whether the pin allows a merge into survivor that signer has ordered.
-func (m *Machine) ObeysDissolve(survivor string, signer identity.PublicKey) bool {
-	return m.pin.Admits(survivor, signer)
-}
-
 // checkPin reports whether the pin allows acting on f, and warns about a refusal.
 // Learners are not pinned. If one names a pinned leader, that leader is asked for its own summary.
 func (m *Machine) checkPin(f Fleet) bool {

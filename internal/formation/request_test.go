@@ -10,7 +10,7 @@ import (
 func TestFleetIsAvoidedForAnHour(t *testing.T) {
 	for _, end := range []func(*driver){
 		func(d *driver) { d.answer(wire.OutcomeRejected) },
-		func(d *driver) { d.step(Event{Kind: EvGiveUpAsk}) },
+		func(d *driver) { d.step(Event{Kind: EvTrigger, Trigger: AskGivenUp}) },
 		func(d *driver) { d.answer(wire.OutcomeApproved).step(Event{Kind: EvTrigger, Trigger: Left}) },
 	} {
 		d := waitingAt(t, Config{}, established(2))
@@ -26,7 +26,7 @@ func TestFleetIsAvoidedForAnHour(t *testing.T) {
 func TestRevokedKeyNeverAsksAgain(t *testing.T) {
 	revoked := waitingAt(t, Config{}, established(2)).answer(wire.OutcomeRevoked)
 	removed := waitingAt(t, Config{}, established(2)).answer(wire.OutcomeApproved)
-	removed.beacon(solitary(1)).step(Event{Kind: EvForgotten}).wait(time.Second).asks("")
+	removed.beacon(solitary(1)).step(Event{Kind: EvTrigger, Trigger: OwnRecordForgotten}).wait(time.Second).asks("")
 	for _, d := range []*driver{revoked, removed, newDriver(t, Config{RevokedIn: revoked.Revoked()})} {
 		d.wait(100 * time.Hour).beacon(established(2)).wait(time.Minute).asks("")
 	}
@@ -115,7 +115,7 @@ func TestFailedMovesAreRetriedInOrder(t *testing.T) {
 	d.diskFull = true
 	d.answer(wire.OutcomeApproved).wait(moveRetry - 1).expect("approved")
 	d.wait(1).expect("ask m2")
-	d.step(Event{Kind: EvOwnFleetRecordedMachine}).expect("own-fleet-recorded-machine")
+	d.step(Event{Kind: EvTrigger, Trigger: OwnFleetRecordedMachine}).expect("own-fleet-recorded-machine")
 	d.diskFull = false
 	for _, trigger := range []Trigger{SeatedAsLearner, SeatedAsLearner, Approved, AskGivenUp, Left} {
 		d.step(Event{Kind: EvTrigger, Trigger: trigger}).expect("")

@@ -31,13 +31,9 @@ const (
 	OriginBeacon
 )
 
-// OriginRow gives the name of an origin.
-type OriginRow struct{ Name string }
-
-// Origins lists all origins in order.
-var Origins = []OriginRow{{"fleet-seed"}, {"remembered"}, {"srv"}, {"beacon"}}
-
-func (o Origin) String() string { return Origins[min(o, OriginBeacon)].Name }
+func (o Origin) String() string {
+	return [...]string{"fleet-seed", "remembered", "srv", "beacon"}[min(o, OriginBeacon)]
+}
 
 // Seed is an endpoint to fetch a summary from.
 type Seed struct {

@@ -30,7 +30,7 @@ type probe struct {
 
 // targetOf returns where to send a join request for f. The endpoint is empty if there is no way to reach the fleet.
 func (m *Machine) targetOf(f Fleet) *Target {
-	t := &Target{Cluster: f.Cluster, Created: f.Created, State: f.State, Origin: f.Origin, AskedAt: m.now,
+	t := &Target{Cluster: f.Cluster, Created: f.Created, State: f.State, Origin: f.Origin,
 		LeaderID: f.Leader.ID, Endpoint: f.Leader.Endpoint}
 	keys := []identity.PublicKey{f.Leader.Key, f.SpeakerKey}
 	if t.Endpoint == "" { // The speaker will redirect once it knows the leader.

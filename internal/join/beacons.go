@@ -90,6 +90,9 @@ func (f *Finder) discovered(e discovery.Event) {
 		if e.Summary.RaftEndpoint != "" {
 			f.m.NoteRival(membership.Rival{Key: e.Key, Endpoint: e.Summary.OwnEndpoint})
 		}
+		if e.Reason != "" {
+			log = log.With("caution", e.Reason)
+		}
 		if e.Admit != "" {
 			log = log.With("to-admit", "pace-node "+e.Admit)
 		}
@@ -187,11 +190,6 @@ func (f *Finder) checkMember(id string, key identity.PublicKey) discovery.Roster
 func (f *Finder) Lookup(id string) (proven wire.Endpoints, source netip.Addr) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	proven.FC, proven.Raft, _ = f.exchange.Lookup(id)
-	for _, peer := range f.exchange.Authenticated(time.Now()) {
-		if peer.ID == id {
-			source = peer.Addr.Addr()
-		}
-	}
+	proven.FC, proven.Raft, source = f.exchange.Lookup(time.Now(), id)
 	return proven, source
 }

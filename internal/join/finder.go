@@ -219,9 +219,6 @@ func (f *Finder) step(e formation.Event) {
 
 func (f *Finder) startMove(a formation.Action) {
 	move := membership.Move{Action: a, Rejections: f.formation.Rejections(time.Now()), RevokedIn: f.formation.Revoked()}
-	if a.Transition.On == formation.Approved {
-		move.From = f.request.signer
-	}
 	f.moving = true
 	if a.Transition.Rebuild {
 		f.replacing = f.m.Now().Replica

@@ -46,7 +46,7 @@ func (f *Finder) startRequest(a formation.Action) {
 		r.ask = r.ask.Again(nonce, p.Endpoints.FC)
 	} else {
 		r = &request{fleetID: a.Target.Cluster, began: time.Now()}
-		r.ask = enroll.NewAsk(nil, r.fleetID, p.NodeID, p.Key, p.Endpoints.FC, nonce)
+		r.ask = enroll.NewAsk(r.fleetID, p.NodeID, p.Key, p.Endpoints.FC, nonce)
 	}
 	ctx, cancel := context.WithCancel(f.ctx)
 	r.serial, r.cancel, r.ownName, r.leaderName = a.Ask, cancel, p.Name, ""
@@ -166,7 +166,7 @@ func (a attempt) prepare(ctx context.Context, s *transport.Session) (payload []b
 		hello, _, _ := s.Hello()
 		signed := a.request.ask.Request(m.Key)
 		a.request.leaderName, payload = hello.Name, signed.Append(nil)
-		return a.request.ask.AcceptSigner(s.Peer())
+		return nil
 	})
 	return payload, err
 }
@@ -176,7 +176,7 @@ func (a attempt) takeAnswer(s *transport.Session, payload []byte) (outcome wire.
 	f, r := a.f, a.request
 	answer, err := wire.DecodeEnrollAnswer(payload)
 	if err == nil {
-		outcome, err = r.ask.Answer(answer)
+		outcome, err = r.ask.Answer(answer, s.Peer())
 	}
 	if err != nil {
 		f.step(formation.Event{Kind: formation.EvAnswerRefused, Ask: a.serial, Err: err.Error()})

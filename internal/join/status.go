@@ -15,7 +15,7 @@ func (f *Finder) Status(out *api.NodeStatus) {
 	defer f.mu.Unlock()
 	now := time.Now()
 	out.Asks, out.Seeds, out.Discovery = f.requestStatus(), f.seedStatus(), f.discoveryStatus()
-	out.Peers.Heard, out.Peers.Authenticated = len(f.exchange.Peers(now)), len(f.exchange.Authenticated(now))
+	out.Peers.Heard, out.Peers.Authenticated = f.exchange.Peers(now)
 	out.Peers.ForeignFleets, out.Peers.ForeignClear = len(f.exchange.Foreign(now)), f.formation.ForeignClear(now)
 }
 
@@ -95,7 +95,8 @@ func (f *Finder) Measure(s *api.Snapshot) {
 	for _, row := range formation.Counters {
 		s.Set(row.Metric, float64(f.formation.Count(row.Counter)))
 	}
-	s.Set("pace_discovery_peers", float64(len(f.exchange.Peers(time.Now()))))
+	peers, _ := f.exchange.Peers(time.Now())
+	s.Set("pace_discovery_peers", float64(peers))
 	s.Set("pace_discovery_foreign_fleets", float64(len(f.exchange.Foreign(time.Now()))))
 	if sockets, ok := f.port.(interface {
 		Stats() transport.DatagramStats

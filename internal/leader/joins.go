@@ -29,7 +29,6 @@ type Joins struct {
 
 	mu      sync.Mutex
 	list    *enroll.List
-	counts  enroll.Counts // not yet added to the metrics
 	streams map[enroll.RowID][]*stream
 }
 
@@ -49,10 +48,10 @@ func newJoins(t *Term) *Joins {
 	j := &Joins{term: t, m: t.m, turn: make(chan struct{}, 1), streams: map[enroll.RowID][]*stream{}}
 	j.waiting.Store(new(map[identity.PublicKey]bool))
 	j.list = enroll.NewList(enroll.ListConfig{
-		Counts:     &j.counts,
+		Count:      func(metric string, labels ...string) { t.m.Metrics.Add(metric, 1, labels...) },
 		LoopbackOK: t.m.Settings.DiscoveryLoopback,
 		PerSource:  func() int { return t.m.View().Number(fleet.SettingPerSource) },
-	}, time.Now())
+	})
 	return j
 }
 
@@ -102,7 +101,7 @@ func Redirect(p *membership.Place) *wire.Error {
 
 // run makes the requests follow the clock and the fleet's state. A machine with an open stream does not ask again.
 func (j *Joins) run(ctx context.Context) {
-	defer j.update(func(time.Time) { j.flushCounts() }) // This also redirects the open streams.
+	defer j.update(func(time.Time) {}) // This redirects the open streams.
 	before := j.m.View()
 	for p := range j.m.Watch(ctx) {
 		var approved []enroll.Row
@@ -156,7 +155,7 @@ func (j *Joins) review(now time.Time, v *fleet.View) (approved []enroll.Row) {
 func (j *Joins) facts(now time.Time) enroll.Facts {
 	v := j.m.View()
 	return enroll.Facts{
-		Leads: true, FormatInUse: v.FormatInUse(), Revoked: v.Revoked, Holds: v.Holds,
+		FormatInUse: v.FormatInUse(), Revoked: v.Revoked, Holds: v.Holds,
 		PreApproved: func(id string, key identity.PublicKey) bool { return v.MayJoin(id, key, now.Unix()) },
 		MemberID: func(id string) bool {
 			_, ok := v.Member(id)
@@ -258,19 +257,7 @@ func (j *Joins) endAll(err error) {
 func (j *Joins) Measure(s *api.Snapshot) {
 	j.update(func(time.Time) {
 		s.Set("pace_enrollment_waiting", float64(j.list.Waiting()))
-		j.flushCounts()
 	})
-}
-
-// flushCounts moves the counts to the node's metrics, which outlive the term.
-func (j *Joins) flushCounts() {
-	for _, row := range enroll.Counters {
-		j.m.Metrics.Add(row.Metric, float64(j.counts.Count(row.Counter)))
-	}
-	for _, row := range enroll.Refusals {
-		j.m.Metrics.Add(enroll.RefusedMetric, float64(j.counts.Refused(row.Refusal)), row.Reason)
-	}
-	j.counts = enroll.Counts{}
 }
 
 func offer[T any](c chan<- T, value T) {

@@ -83,7 +83,7 @@ func (m *Manager) applyMove(rec *statedir.Record, move Move, from *Place) error 
 	rec.Mode, rec.Target, rec.RevokedIn, rec.Rejections = to.String(), nil, move.RevokedIn, nil
 	rec.Established = rec.Established || to == formation.Voter || to == formation.Learner
 	if to == formation.Pending {
-		rec.Target = targetRecord(move.Target)
+		rec.Target = move.Target
 	}
 	for _, r := range move.Rejections {
 		rec.Rejections = append(rec.Rejections,

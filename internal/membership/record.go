@@ -10,7 +10,6 @@ import (
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
 	"pace-node/internal/statedir"
-	"pace-node/internal/wire"
 )
 
 // save changes the record on disk. Then it publishes the change, unless a move does that later with the new replica.
@@ -66,7 +65,7 @@ func (m *Manager) keepRecord(ctx context.Context) {
 func (m *Manager) Redirect(target *formation.Target) {
 	m.saveOrWarn(func(rec *statedir.Record, _ *Place) {
 		if rec.Target != nil && rec.Target.Cluster == target.Cluster {
-			rec.Target = targetRecord(target)
+			rec.Target = target
 		}
 	})
 }
@@ -78,48 +77,14 @@ func ownOf(rec statedir.Record, key identity.PublicKey) (own formation.Own, err 
 		return own, fmt.Errorf("the formation record has the mode %q, which this version does not know", rec.Mode)
 	}
 	own = formation.Own{
-		Mode: mode, NodeID: rec.NodeID, Key: key,
+		Mode: mode, NodeID: rec.NodeID, Key: key, Target: rec.Target,
 		Cluster: rec.Cluster, Created: rec.Created, Established: rec.Established, OldCluster: rec.OldCluster,
 	}
 	if rec.Joined != nil {
 		own.AdmittedBy, err = identity.ParsePublicKey(rec.Joined.Signer)
 	}
-	if rec.Target != nil && err == nil {
-		own.Target, err = targetOf(rec.Target)
-	}
 	if err != nil {
 		return own, fmt.Errorf("the formation record has an invalid key: %w", err)
 	}
 	return own, nil
-}
-
-func targetOf(t *statedir.Target) (*formation.Target, error) {
-	target := &formation.Target{
-		Cluster: t.Cluster, Created: t.Created, State: wire.SummaryState(t.State),
-		LeaderID: t.LeaderID, Endpoint: t.Endpoint, Fallback: t.Fallback, Origin: formation.OriginBeacon,
-	}
-	for origin := range formation.OriginBeacon {
-		if origin.String() == t.Origin {
-			target.Origin = origin
-		}
-	}
-	for _, text := range t.Keys {
-		key, err := identity.ParsePublicKey(text)
-		if err != nil {
-			return nil, err
-		}
-		target.Keys = append(target.Keys, key)
-	}
-	return target, nil
-}
-
-func targetRecord(t *formation.Target) *statedir.Target {
-	target := &statedir.Target{
-		Cluster: t.Cluster, Created: t.Created, State: uint8(t.State),
-		LeaderID: t.LeaderID, Endpoint: t.Endpoint, Fallback: t.Fallback, Origin: t.Origin.String(),
-	}
-	for _, key := range t.Keys {
-		target.Keys = append(target.Keys, key.String())
-	}
-	return target
 }

@@ -18,6 +18,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"pace-node/internal/wire"
+
+	"pace-node/internal/formation"
+	"pace-node/internal/identity"
 )
 
 var mint = Mint{Entropy: func(b []byte) { rand.Read(b) }, Now: time.Unix(1790000000, 0)}
@@ -103,7 +106,8 @@ func TestRecordSurvivesRestart(t *testing.T) {
 	d := start(t, newPath(t))
 	r := d.Record()
 	r.Mode, r.OldCluster = "pending", fleetID(1)
-	r.Target = &Target{Cluster: "another fleet", Endpoint: "10.1.0.9:6674", Keys: []string{r.PublicKey}}
+	r.Target = &formation.Target{Cluster: "another fleet", Endpoint: "10.1.0.9:6674",
+		Keys: []identity.PublicKey{identity.NewPrivateKey([32]byte{1}).Public()}}
 	r.Joined = &Joined{Signer: r.PublicKey, Roster: []byte("{\n \"signed\" : \"<&>\" }")}
 	r.Rejections = []Rejection{{Cluster: fleetID(2), LeftSeconds: 3600}}
 	order := wire.DissolveOrder{
@@ -112,7 +116,7 @@ func TestRecordSurvivesRestart(t *testing.T) {
 	r.Order = order.Append(nil)
 	must(t, d.Save(r), d.Close())
 
-	d.Record().Target.Keys[0] = "changes only the copy"
+	d.Record().Target.Keys[0] = identity.PublicKey{} // changes only the copy
 	equal(t, d.Record(), r)
 	wantErr(t, d.Save(r), os.ErrClosed)
 	equal(t, start(t, d.path).Record(), r)

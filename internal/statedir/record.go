@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"pace-node/internal/formation"
 	"pace-node/internal/identity"
 	"pace-node/internal/wire"
 )
@@ -20,34 +21,22 @@ const (
 
 // Record is what a node remembers across restarts, besides its key. A node saves the record before it acts on it.
 type Record struct {
-	Format      int         `json:"format"`
-	NodeID      string      `json:"node_id"`
-	PublicKey   string      `json:"public_key"`
-	Mode        string      `json:"mode"`                  // solitary, pending, learner or voter
-	Cluster     string      `json:"cluster"`               // the fleet's id
-	Created     uint64      `json:"created"`               // the fleet's creation time, in Unix seconds
-	Established bool        `json:"established"`           // the fleet no longer asks to join others
-	Target      *Target     `json:"target,omitempty"`      // set exactly while pending
-	Joined      *Joined     `json:"joined,omitempty"`      // nil on the machine that created the fleet
-	Rejections  []Rejection `json:"rejections,omitempty"`  // fleets to avoid for a while
-	RevokedIn   []string    `json:"revoked_in,omitempty"`  // fleets that revoked this key
-	Remembered  []string    `json:"remembered,omitempty"`  // the voters' endpoints
-	Order       []byte      `json:"order,omitempty"`       // the signed dissolve order that this node obeyed
-	OldCluster  string      `json:"old_cluster,omitempty"` // the fleet that Order dissolved
-	ArchiveAs   string      `json:"archive_as,omitempty"`  // the stores must still be archived under this fleet id
-	Recovery    *Recovery   `json:"recovery,omitempty"`    // an unfinished recovery
-}
-
-// Target is the fleet that a pending node asks to join.
-type Target struct {
-	Cluster  string   `json:"cluster"`
-	Created  uint64   `json:"created"`
-	State    uint8    `json:"state"` // a wire.SummaryState
-	LeaderID string   `json:"leader_id"`
-	Endpoint string   `json:"endpoint"`
-	Fallback string   `json:"fallback,omitempty"` // another address of the machine at Endpoint
-	Keys     []string `json:"keys"`               // keys that may sign the answer
-	Origin   string   `json:"origin"`             // how the fleet was found
+	Format      int               `json:"format"`
+	NodeID      string            `json:"node_id"`
+	PublicKey   string            `json:"public_key"`
+	Mode        string            `json:"mode"`                  // solitary, pending, learner or voter
+	Cluster     string            `json:"cluster"`               // the fleet's id
+	Created     uint64            `json:"created"`               // the fleet's creation time, in Unix seconds
+	Established bool              `json:"established"`           // the fleet no longer asks to join others
+	Target      *formation.Target `json:"target,omitempty"`      // set exactly while pending
+	Joined      *Joined           `json:"joined,omitempty"`      // nil on the machine that created the fleet
+	Rejections  []Rejection       `json:"rejections,omitempty"`  // fleets to avoid for a while
+	RevokedIn   []string          `json:"revoked_in,omitempty"`  // fleets that revoked this key
+	Remembered  []string          `json:"remembered,omitempty"`  // the voters' endpoints
+	Order       []byte            `json:"order,omitempty"`       // the signed dissolve order that this node obeyed
+	OldCluster  string            `json:"old_cluster,omitempty"` // the fleet that Order dissolved
+	ArchiveAs   string            `json:"archive_as,omitempty"`  // the stores must still be archived under this fleet id
+	Recovery    *Recovery         `json:"recovery,omitempty"`    // an unfinished recovery
 }
 
 // Joined is the approval with which this node joined its fleet.
@@ -101,7 +90,7 @@ func (r *Record) validate() error {
 		check("target.cluster", validFleetID(t.Cluster))
 		check("target.endpoint", wire.ValidEndpoint(t.Endpoint))
 		check("target.fallback", t.Fallback == "" || wire.ValidEndpoint(t.Fallback))
-		check("target.keys", len(t.Keys) > 0 && all(t.Keys, validKey))
+		check("target.keys", len(t.Keys) > 0 && all(t.Keys, func(k identity.PublicKey) bool { return k.Check() == nil }))
 	}
 	if j := r.Joined; j != nil {
 		check("joined.signer", validKey(j.Signer))

@@ -172,11 +172,11 @@ func TestManyForeignFleetsDoNotEvictTheChosenOne(t *testing.T) {
 		joiner := s.Start()
 		s.Soon(joiner.WaitsAt(a))
 		for _, m := range []*sim.Machine{a, joiner} {
-			for i := range 48 {
+			for i := range 256 + 32 {
 				x.prove(m, ownFleet(i), sim.Key(i))
-				time.Sleep(500 * time.Millisecond)
+				time.Sleep(250 * time.Millisecond)
 			}
-			s.Now(m.Counts("pace_discovery_foreign_fleets", 16), func() bool { return m.Metric(evicted) >= 32 })
+			s.Now(func() bool { return m.Metric("pace_discovery_foreign_fleets") <= 256 && m.Metric(evicted) >= 32 })
 		}
 		s.During(2*time.Minute, joiner.Asks(a), joiner.WaitsAt(a))
 		s.Now(func() bool { return len(fmt.Sprint(a.Health().List())) < 16<<10 })
