@@ -262,15 +262,6 @@ func (c *Consensus) LeadsIn() (term uint64, ok bool) {
 // Commits counts the commands applied since Open.
 func (c *Consensus) Commits() uint64 { return c.fsm.commits.Load() }
 
-// Heard returns when this voter last heard a leader, if it has since Open.
-func (c *Consensus) Heard() (at time.Time, ok bool) {
-	if c.IsLeader() {
-		return time.Now(), true
-	}
-	at = c.raft.LastContact()
-	return at, !at.IsZero()
-}
-
 // LastContact returns the time since this voter last heard a leader, or else since Open. It is zero on the leader.
 func (c *Consensus) LastContact() time.Duration {
 	if c.IsLeader() {

@@ -32,19 +32,6 @@ const (
 	lockTimeout   = 2 * time.Second
 )
 
-// Points and RecoverPoints list the failpoints of normal operation and of a recovery.
-var (
-	Points        = failpoints("cluster-file.rename", "store.rename", "found", "commit", "log", "term", "seats")
-	RecoverPoints = failpoints("recover.snapshot", "recover.mark.rename", "recover.entry")
-)
-
-func failpoints(steps ...string) (names []string) {
-	for _, step := range steps {
-		names = append(names, "consensus."+step+".before", "consensus."+step+".after")
-	}
-	return names
-}
-
 func (cfg *Config) path(name string) string { return filepath.Join(cfg.Dir, name) }
 
 var errMissing = errors.New("it is missing")

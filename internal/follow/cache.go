@@ -18,9 +18,6 @@ const (
 	saveEvery = time.Minute
 )
 
-// Points lists the failpoints.
-var Points = []string{"follow.snapshot.rename.before", "follow.snapshot.rename.after"}
-
 // State returns the snapshot that a closed learner left in dir, or nil if there is none.
 func State(dir string) ([]byte, error) {
 	data, err := os.ReadFile(filepath.Join(dir, snapshotFile))

@@ -18,10 +18,8 @@ const (
 
 // Errors that callers can test for.
 var (
-	ErrForgotten = errors.New("this machine was removed from its fleet")
-	ErrDamaged   = errors.New("the local copy of the fleet's state is damaged")
-	ErrStale     = errors.New("the local copy of the fleet's state is older than this machine's approval")
-	ErrClosed    = errors.New("the stream was closed")
+	ErrDamaged = errors.New("the local copy of the fleet's state is damaged")
+	ErrClosed  = errors.New("the stream was closed")
 )
 
 // signal tells one reader that something changed. Unread signals merge.

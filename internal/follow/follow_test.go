@@ -60,7 +60,7 @@ func TestJoinersShareASnapshot(t *testing.T) {
 
 func TestSnapshotOfSeveralChunks(t *testing.T) {
 	simulate(t, 1, func(q *testFleet, l *Learner) {
-		l.Close()
+		q.stop()
 		for i := range 1100 {
 			command := approve(fmt.Sprint(i))
 			command.Labels = map[string]string{"room": strings.Repeat("x", 1000)}
@@ -74,7 +74,7 @@ func TestSnapshotOfSeveralChunks(t *testing.T) {
 func TestCatchUpAfterAnAbsence(t *testing.T) {
 	for missed, snapshots := range map[int]uint64{0: 0, 3: 0, backlogEntries + 1: 1} {
 		simulate(t, 1, func(q *testFleet, l *Learner) {
-			l.Close()
+			q.stop()
 			q.apply(slices.Repeat([]fleet.Command{provision("v0")}, missed)...)
 			q.wantCurrent(q.start("self"), 0, snapshots)
 		})
@@ -95,7 +95,7 @@ func TestVoterWithARolledBackDisk(t *testing.T) {
 			backup := q.v0.state
 			q.apply(approve("lost"))
 			q.wantCurrent(l, 0, 1)
-			l.Close()
+			q.stop()
 			synctest.Wait()
 			q.v0.restore(backup)
 
@@ -275,7 +275,7 @@ func TestNewerFormatFreezesTheState(t *testing.T) {
 		if time.Sleep(time.Minute); !l.Status().Frozen || l.Stats().Lag != 2 || q.v0.dials.Load() != 1 {
 			q.Errorf("%+v, %+v", l.Status(), l.Stats())
 		}
-		l.Close()
+		q.stop()
 		q.wantCurrent(q.start("self"), 0, 0)
 	})
 }
@@ -303,14 +303,14 @@ func TestWhenTheCacheIsSaved(t *testing.T) {
 		check(provision("self"), 2*saveEvery, true)
 
 		check(approve("c"), 0, false)
-		l.Close()
+		q.stop()
 		q.wantCurrent(q.open("self"), 0, 0)
 	})
 }
 
 func TestOpenRefuses(t *testing.T) {
 	simulate(t, 1, func(q *testFleet, l *Learner) {
-		l.Close()
+		q.stop()
 		good := l.View().SnapshotFor("self")
 		refuses := func(snapshot []byte, want error, edit func(*wire.Roster)) {
 			q.Helper()
@@ -328,7 +328,17 @@ func TestOpenRefuses(t *testing.T) {
 		refuses(good[:len(good)/2], ErrDamaged, unchanged)
 		refuses(slices.Concat(good[:11], []byte{9}, good[12:]), fleet.ErrFormatNewer, unchanged)
 		refuses(good, ErrDamaged, func(r *wire.Roster) { r.Cluster = "other" })
-		refuses(good, ErrStale, func(r *wire.Roster) { r.Epoch++ })
 		refuses(good, nil, func(r *wire.Roster) { r.Voters = nil })
+	})
+}
+
+func TestCacheFromBeforeARecoveryIsIgnored(t *testing.T) {
+	simulate(t, 1, func(q *testFleet, l *Learner) {
+		q.stop()
+		q.apply(fleet.Recover("v0", "", 1))
+		cfg := l.cfg
+		cfg.Seed, _ = json.Marshal(q.v0.state.View().Roster("self"))
+		q.configs["self"] = cfg
+		q.wantCurrent(q.start("self"), 0, 1)
 	})
 }

@@ -72,7 +72,7 @@ type testStream struct {
 	pushes  chan []byte
 }
 
-func (s *testStream) Send(req wire.FollowRequest) error {
+func (s *testStream) serve(req wire.FollowRequest) error {
 	f, err := s.voter.Begin(s.learner, req)
 	if err == nil {
 		go func() { s.end(cmp.Or(f.Run(s.ctx, s.push), io.EOF)) }()
@@ -91,7 +91,7 @@ func (s *testStream) push(pushes ...[]byte) error {
 	return s.ctx.Err()
 }
 
-func (s *testStream) Recv() ([]byte, error) {
+func (s *testStream) next() ([]byte, error) {
 	select {
 	case push := <-s.pushes:
 		return push, nil
@@ -100,17 +100,13 @@ func (s *testStream) Recv() ([]byte, error) {
 	}
 }
 
-func (s *testStream) Close() error {
-	s.end(nil)
-	return nil
-}
-
 // testFleet has the voters v0, v1 and so on, and the learner "self". v0 leads.
 type testFleet struct {
 	testing.TB
 	voters  map[string]*testVoter
 	v0      *testVoter
 	configs map[string]LearnerConfig
+	stop    func()   // stops the learner that started last
 	removed sync.Map // learner's id → whether its key was revoked
 }
 
@@ -160,28 +156,33 @@ func (q *testFleet) open(id string) *Learner {
 		seed, _ := json.Marshal(q.v0.state.View().Roster(id))
 		q.configs[id] = LearnerConfig{
 			Dir: q.TempDir(), Cluster: "office", Self: id, Key: key(id), Seed: seed, NoSync: true,
-			Rand:        func() float64 { return 0 },
-			OnForgotten: func(_ uint64, revoked bool) { q.removed.Store(id, revoked) },
+			Rand:      func() float64 { return 0 },
+			OnRemoved: func(revoked bool) { q.removed.Store(id, revoked) },
 		}
 	}
 	l, err := OpenLearner(q.configs[id])
 	q.must(err)
-	q.Cleanup(func() { l.Close() })
 	return l
 }
 
 func (q *testFleet) start(id string) *Learner {
 	l := q.open(id)
-	go l.Run(q.Context(), func(ctx context.Context, m fleet.Member) (Stream, error) {
+	ctx, cancel := context.WithCancel(q.Context())
+	q.stop = func() {
+		cancel()
+		synctest.Wait()
+	}
+	q.Cleanup(q.stop)
+	go l.Run(ctx, func(ctx context.Context, m fleet.Member, req wire.FollowRequest) (func() ([]byte, error), error) {
 		v := q.voters[m.ID]
 		if v.dials.Add(1); v.down.Load() {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
 		s := &testStream{voter: v, learner: id, pushes: make(chan []byte)}
-		s.ctx, s.end = context.WithCancelCause(context.Background())
+		s.ctx, s.end = context.WithCancelCause(ctx)
 		v.stream.Store(s)
-		return s, nil
+		return s.next, s.serve(req)
 	})
 	synctest.Wait()
 	return l

@@ -1,13 +1,11 @@
 package follow
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -25,9 +23,8 @@ type LearnerConfig struct {
 	Key     identity.PublicKey // this machine's key
 	Seed    []byte             // the wire.Roster of the approval, as JSON
 
-	OnForgotten   func(revision uint64, revoked bool) // this machine was removed, or has left
-	OnFormatNewer func(error)                         // see Status.Frozen
-	OnRefused     func(voter string, e *wire.Error)   // a voter answered with an error
+	OnRemoved func(revoked bool) // this machine was removed, or has left
+	OnRefused func(*wire.Error)  // a voter answered with an error
 
 	Logger *slog.Logger
 	NoSync bool           // skips fsync, for tests
@@ -61,13 +58,13 @@ type Learner struct {
 	log        *limit.Log
 	seed       wire.Roster
 	seedVoters []fleet.Member
-	closed     context.Context
-	close      context.CancelFunc
 
-	running sync.Mutex // held by Run; guards the next three fields
-	state   fleet.State
-	unsaved bool // the state has changes that are worth saving
-	savedAt time.Time
+	// Only Run uses these.
+	followed []string // the voters followed so far, the latest last
+	diverged bool     // state must be replaced by a snapshot
+	state    fleet.State
+	unsaved  bool // the state has changes that are worth saving
+	savedAt  time.Time
 
 	view                atomic.Pointer[fleet.View]
 	status              atomic.Pointer[Status] // written by Run only
@@ -75,7 +72,7 @@ type Learner struct {
 	switches, snapshots atomic.Uint64
 }
 
-// OpenLearner reads the cached state. After ErrStale, move the folder away and call it again.
+// OpenLearner reads the cached state.
 func OpenLearner(cfg LearnerConfig) (*Learner, error) {
 	state, err := load(cfg.Dir, cfg.Cluster)
 	if err != nil {
@@ -86,16 +83,15 @@ func OpenLearner(cfg LearnerConfig) (*Learner, error) {
 	}
 
 	l := &Learner{cfg: cfg, log: limit.NewLog(cfg.Logger), state: *state, updates: make(signal, 1)}
-	l.closed, l.close = context.WithCancel(context.Background())
-	l.view.Store(state.View())
 	l.status.Store(&Status{})
 
 	if err := l.readSeed(); err != nil {
 		return nil, fmt.Errorf("the stored approval is invalid: %w", err)
 	}
-	if l.Epoch() < l.seed.Epoch {
-		return nil, fmt.Errorf("%w: %s", ErrStale, cfg.Dir)
+	if state.View().Epoch() < l.seed.Epoch { // The cache is from before a recovery.
+		l.state = *fleet.New()
 	}
+	l.view.Store(l.state.View())
 	return l, nil
 }
 
@@ -170,12 +166,4 @@ func (l *Learner) ClockOffset(now time.Time) (offset time.Duration, ok bool) {
 		return 0, false
 	}
 	return s.voterClock.Add(now.Sub(s.heartbeatAt)).Sub(now), true
-}
-
-// Close ends Run, and waits until that has saved the state.
-func (l *Learner) Close() error {
-	l.close()
-	l.running.Lock()
-	defer l.running.Unlock()
-	return nil
 }

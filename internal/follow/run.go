@@ -1,10 +1,10 @@
 package follow
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
-	"strconv"
 	"time"
 
 	"pace-node/internal/fleet"
@@ -15,83 +15,82 @@ import (
 // reconnect has much jitter, so that a restarted voter does not get a thousand handshakes in one second.
 var reconnect = limit.Backoff{First: 2 * time.Second, Max: 30 * time.Second, Jitter: 0.75}
 
-// Run follows one voter at a time. It returns when ctx ends, after Close, or with ErrForgotten.
-func (l *Learner) Run(ctx context.Context, dial Dial) error {
-	l.running.Lock()
-	defer l.running.Unlock()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(l.closed, cancel)()
+// Run follows one voter at a time, until ctx ends or this machine is removed. It saves the state before it returns.
+// Call it only once.
+func (l *Learner) Run(ctx context.Context, subscribe Subscribe) {
 	defer func(opened *fleet.View) {
 		if l.View() != opened {
 			l.save()
 		}
 	}(l.View())
 
-	var tried []string // the voters dialled in this round
-	var previous string
-	var diverged bool
-	for failures := 1; l.closed.Err() == nil; failures++ {
-		s := &session{Learner: l, voter: l.nextVoter(&tried), previous: previous, staged: l.state}
-		err := l.handleRefusal(s.voter, s.run(ctx, dial, diverged))
-		l.setStatus(func(st *Status) { st.Following, st.LastError = "", wire.Printable(err.Error()) })
-		if errors.Is(err, ErrForgotten) {
-			return err
+	for failures := 1; ; failures++ {
+		for _, voter := range l.dialOrder() {
+			s := &session{Learner: l, voter: voter, staged: l.state}
+			err := l.handleRefusal(s.run(ctx, subscribe))
+			l.setStatus(func(st *Status) { st.Following, st.LastError = "", wire.Printable(err.Error()) })
+			if errors.Is(err, errRemoved) || ctx.Err() != nil {
+				return
+			}
+			l.diverged = l.diverged || errors.Is(err, errDiverged)
+			if s.heard {
+				if !errors.Is(err, errInvalid) {
+					failures = 1
+				}
+				break // The voters may have changed, and all learners may have lost this one together.
+			}
 		}
 
-		diverged = errors.Is(err, errDiverged) || diverged && !s.replaced
-		previous = s.previous
-		if s.healthy && !errors.Is(err, errInvalid) {
-			failures, tried = 1, []string{s.voter.ID}
-		}
 		select {
 		case <-ctx.Done():
-			return ctx.Err()
+			return
 		case <-time.After(reconnect.Delay(failures, l.cfg.Rand())):
 		}
 	}
-	return context.Canceled
 }
 
-// nextVoter picks a voter that is not in tried, and adds it. It prefers the leader, which has each commit first.
-func (l *Learner) nextVoter(tried *[]string) fleet.Member {
-	wasTried := func(m fleet.Member) bool { return slices.Contains(*tried, m.ID) }
-	voters := slices.DeleteFunc(slices.Clone(l.Voters()), wasTried)
-	if len(voters) == 0 {
-		voters, *tried = l.Voters(), nil
+// dialOrder starts with the leader, which has each commit first. Until that is known, the approver is the best guess.
+// Voters that this machine has left come last, in the order in which it left them.
+func (l *Learner) dialOrder() []fleet.Member {
+	voters, leader := slices.Clone(l.Voters()), l.Status().LeaderID
+	rank := map[string]float64{}
+	for _, m := range voters {
+		switch i := slices.Index(l.followed, m.ID); {
+		case i >= 0:
+			rank[m.ID] = float64(1 + i)
+		case m.ID == leader || leader == "" && m.Key.String() == l.seed.Self.AdmittedBy:
+			rank[m.ID] = -1
+		default:
+			rank[m.ID] = l.cfg.Rand()
+		}
 	}
-	i := slices.IndexFunc(voters, func(m fleet.Member) bool { return m.ID == l.Status().LeaderID })
-	if i < 0 {
-		i = int(l.cfg.Rand() * float64(len(voters)))
-	}
-	*tried = append(*tried, voters[i].ID)
-	return voters[i]
+	slices.SortStableFunc(voters, func(a, b fleet.Member) int { return cmp.Compare(rank[a.ID], rank[b.ID]) })
+	return voters
 }
 
 // handleRefusal acts on err if it is a voter's error frame.
-func (l *Learner) handleRefusal(voter fleet.Member, err error) error {
+func (l *Learner) handleRefusal(err error) error {
 	refusal, ok := errors.AsType[*wire.Error](err)
 	if !ok {
 		return err
 	}
 	if l.cfg.OnRefused != nil {
-		l.cfg.OnRefused(voter.ID, refusal)
+		l.cfg.OnRefused(refusal)
 	}
 	switch refusal.Code {
 	case wire.CodeRevoked:
-		revision, _ := strconv.ParseUint(refusal.Text, 10, 64)
-		return l.removed(revision, true)
+		return l.removed(true)
 	case wire.CodeNewerFormat:
 		l.freeze(err)
 	}
 	return err
 }
 
-func (l *Learner) removed(revision uint64, revoked bool) error {
-	if l.cfg.OnForgotten != nil {
-		l.cfg.OnForgotten(revision, revoked)
+func (l *Learner) removed(revoked bool) error {
+	if l.cfg.OnRemoved != nil {
+		l.cfg.OnRemoved(revoked)
 	}
-	return ErrForgotten
+	return errRemoved
 }
 
 // freeze keeps the state as it is until the next start. The learner stays connected, so that an upgrade can reach it.
@@ -101,7 +100,4 @@ func (l *Learner) freeze(err error) {
 	}
 	l.setStatus(func(s *Status) { s.Frozen = true })
 	l.log.Warn("format", "The fleet uses a newer data format. To get updates again, upgrade pace-node", "error", err)
-	if l.cfg.OnFormatNewer != nil {
-		l.cfg.OnFormatNewer(err)
-	}
 }

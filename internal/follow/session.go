@@ -2,13 +2,13 @@ package follow
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"math"
 	"slices"
-	"sync"
 	"time"
 
 	"pace-node/internal/fleet"
@@ -16,61 +16,47 @@ import (
 )
 
 var (
+	errRemoved  = errors.New("this machine was removed from its fleet")
 	errInvalid  = errors.New("the voter sent invalid data")
 	errDiverged = errors.New("this machine's state differs from the voter's")
 )
 
-// Stream is one Follow request. Send and Recv may return a *wire.Error.
-type Stream interface {
-	Send(wire.FollowRequest) error
-	Recv() ([]byte, error) // returns the next push
-	Close() error          // interrupts Recv
-}
-
-// Dial opens a stream to a voter, and verifies its key. Dial and Send must return when ctx ends.
-type Dial func(ctx context.Context, voter fleet.Member) (Stream, error)
+// Subscribe verifies a voter's key and sends it a Follow request. next returns each push.
+// Both may return a *wire.Error. When ctx ends, they must return and the stream must close.
+type Subscribe func(context.Context, fleet.Member, wire.FollowRequest) (next func() ([]byte, error), err error)
 
 // session is a learner's end of one stream.
 type session struct {
 	*Learner
-	voter    fleet.Member
-	previous string // the voter that sent the latest push
-	started  time.Time
-	healthy  bool // a valid heartbeat has arrived
+	voter   fleet.Member
+	started time.Time
+	heard   bool // a push has arrived
 
 	// Pushes change staged. It becomes the learner's state only when publish accepts it.
-	staged   fleet.State
-	changed  fleet.Changed   // since the last publish
-	replaced bool            // a snapshot has arrived
-	verify   *wire.Heartbeat // has the digest that staged must reach
-	chunks   []byte
+	staged  fleet.State
+	changed fleet.Changed   // since the last publish
+	verify  *wire.Heartbeat // has the digest that staged must reach
+	chunks  []byte
 }
 
 // run reads pushes until the stream ends or another voter should be tried. It always returns the reason.
-func (s *session) run(ctx context.Context, dial Dial, wantSnapshot bool) error {
+func (s *session) run(ctx context.Context, subscribe Subscribe) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	watchdog := time.AfterFunc(SilenceLimit, func() { cancel(errors.New("the voter does not answer")) })
 	defer watchdog.Stop()
 
-	stream, err := dial(ctx, s.voter)
-	if err != nil {
-		return err
-	}
-	closeStream := sync.OnceFunc(func() { _ = stream.Close() })
-	defer closeStream()
-
 	request := wire.FollowRequest{Epoch: s.Epoch(), Revision: s.View().Revision()}
-	if wantSnapshot {
+	if s.diverged {
 		request.Revision = 0
 	}
-	if err := stream.Send(request); err != nil {
-		return err
+	next, err := subscribe(ctx, s.voter, request)
+	if err != nil {
+		return cmp.Or(context.Cause(ctx), err)
 	}
-	context.AfterFunc(ctx, closeStream)
 
 	for s.started = time.Now(); ; watchdog.Reset(SilenceLimit) {
-		push, err := stream.Recv()
+		push, err := next()
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
@@ -86,10 +72,13 @@ func (s *session) run(ctx context.Context, dial Dial, wantSnapshot bool) error {
 }
 
 func (s *session) handle(push []byte) error {
-	if s.previous != "" && s.previous != s.voter.ID {
-		s.switches.Add(1)
+	if !s.heard {
+		if n := len(s.followed); n > 0 && s.followed[n-1] != s.voter.ID {
+			s.switches.Add(1)
+		}
+		others := slices.DeleteFunc(s.followed, func(id string) bool { return id == s.voter.ID })
+		s.followed, s.heard = append(others, s.voter.ID), true
 	}
-	s.previous = s.voter.ID
 	s.setStatus(func(st *Status) { st.Following, st.Heard = s.voter.ID, time.Now() })
 
 	switch kind, _ := wire.ReadPushKind(push); {
@@ -109,7 +98,6 @@ func (s *session) heartbeat(push []byte) error {
 	if err != nil || h.Cluster != s.cfg.Cluster || h.Epoch != s.Epoch() {
 		return errInvalid
 	}
-	s.healthy = true
 	silent := time.Duration(min(h.SilentMS, math.MaxInt32)) * time.Millisecond
 	s.setStatus(func(st *Status) {
 		st.VoterRevision, st.LeaderSilent = h.Revision, silent
@@ -170,7 +158,7 @@ func (s *session) chunk(push []byte) error {
 	if s.chunks = nil; err != nil {
 		return fmt.Errorf("%w: %w", errInvalid, err)
 	}
-	s.staged, s.changed, s.replaced, s.verify = *state, ^fleet.Changed(0), true, nil
+	s.staged, s.changed, s.diverged, s.verify = *state, ^fleet.Changed(0), false, nil
 	s.snapshots.Add(1)
 	return s.publish()
 }
@@ -216,7 +204,7 @@ func (s *session) publish() error {
 	voter, _ := view.ByKey(s.voter.Key)
 	switch _, revoked := view.Revoked(s.cfg.Key); {
 	case self.Key != s.cfg.Key:
-		return s.removed(view.Revision(), revoked)
+		return s.removed(revoked)
 	case voter.Role != fleet.RoleVoter:
 		return errors.New("the machine is no longer a voter")
 	}

@@ -29,51 +29,30 @@ func (r *Replica) openLearner(rec statedir.Record) (err error) {
 	r.Learner, err = follow.OpenLearner(follow.LearnerConfig{
 		Dir: m.path(statedir.FollowDir), Cluster: r.fleetID, Self: m.ID, Key: m.Key.Public(), Seed: rec.Joined.Roster,
 		Logger: m.Log, NoSync: m.NoSync, Point: m.Failpoint, Rand: m.Random,
-		OnForgotten: func(_ uint64, revoked bool) { r.removed(revoked) },
-		OnRefused:   func(_ string, err *wire.Error) { r.noteRefusal(err) },
+		OnRemoved: r.removed, OnRefused: func(err *wire.Error) { r.noteRefusal(err) },
 	})
 	return err
 }
 
-func (r *Replica) follow(ctx context.Context) {
-	err := r.Learner.Run(ctx, func(ctx context.Context, voter fleet.Member) (follow.Stream, error) {
-		s, err := r.m.Connect(ctx, voter)
-		if err != nil {
-			return nil, err
-		}
-		return &followStream{ctx: ctx, session: s, close: func() {}}, nil
-	})
-	if err != nil && ctx.Err() == nil && !errors.Is(err, follow.ErrForgotten) {
-		r.m.Log.Error("Stopped receiving updates from the fleet. Fix the cause, then restart pace-node",
-			"error", err.Error())
+func (r *Replica) follow(ctx context.Context) { r.Learner.Run(ctx, r.subscribe) }
+
+// subscribe implements follow.Subscribe.
+func (r *Replica) subscribe(
+	ctx context.Context, voter fleet.Member, request wire.FollowRequest,
+) (func() ([]byte, error), error) {
+	s, err := r.m.Connect(ctx, voter)
+	if err != nil {
+		return nil, err
 	}
-}
-
-// followStream implements follow.Stream on a session.
-type followStream struct {
-	ctx     context.Context
-	session *transport.Session
-	next    func() ([]byte, error)
-	close   func()
-}
-
-func (f *followStream) Send(request wire.FollowRequest) error {
 	payload, err := json.Marshal(request)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	_, next, done, err := transport.Subscribe(f.ctx, f.session, wire.VerbFollow, payload)
+	_, next, stop, err := transport.Subscribe(ctx, s, wire.VerbFollow, payload)
 	if err == nil {
-		f.next, f.close = next, done
+		context.AfterFunc(ctx, stop)
 	}
-	return err
-}
-
-func (f *followStream) Recv() ([]byte, error) { return f.next() }
-
-func (f *followStream) Close() error {
-	f.close()
-	return nil
+	return next, err
 }
 
 // awaitPromotion keeps the consensus port open while the state gives this learner any other role.

@@ -80,11 +80,6 @@ func (r *Replica) close() {
 		r.Source.Close()
 	}
 	r.closePort()
-	if r.Learner != nil {
-		if err := r.Learner.Close(); err != nil {
-			r.m.Log.Error("Cannot save the fleet's state. A voter will send it again", "error", err.Error())
-		}
-	}
 }
 
 // store is what both kinds of replica have in common.
