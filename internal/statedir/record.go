@@ -43,13 +43,11 @@ type Record struct {
 type Joined struct {
 	Signer string `json:"signer"`           // the key that signed it; checked against the pin at every start
 	Roster []byte `json:"roster,omitempty"` // JSON, exactly as it was signed
-	At     int64  `json:"at"`               // Unix seconds
 }
 
 // Rejection is a fleet that rejected this node.
 type Rejection struct {
 	Cluster     string `json:"cluster"`
-	At          int64  `json:"at"`           // Unix seconds; for display only
 	LeftSeconds int64  `json:"left_seconds"` // remaining wait; not a date, because clocks jump
 }
 
