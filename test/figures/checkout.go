@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 
 	"pace-node/test/lab"
@@ -47,19 +46,13 @@ func (c *checkout) has(path string) bool {
 // overlay maps source files to their replacements, for go build.
 type overlay map[string]string
 
-// patch replaces a regular expression in a package's files, and reports whether it matched.
-func (r *run) patch(files overlay, pkg, pattern, replacement string) (matched bool) {
-	expression := regexp.MustCompile(pattern)
-	paths, _ := filepath.Glob(filepath.Join(r.dir, pkg, "*.go"))
-	for _, path := range paths {
-		source, err := os.ReadFile(path)
-		lab.Check(r, err)
-		if expression.Match(source) {
-			patched := expression.ReplaceAllString(string(source), replacement)
-			files[path], matched = lab.WriteFile(r, lab.TempDir(r)+"/patched.go", patched), true
-		}
-	}
-	return matched
+// patch adds a changed copy of a source file to the overlay.
+func (r *run) patch(files overlay, name, from, to string) {
+	path := filepath.Join(r.dir, name)
+	source, err := os.ReadFile(path)
+	lab.Check(r, err)
+	lab.Contains(r, string(source), from)
+	files[path] = lab.WriteFile(r, lab.TempDir(r)+"/patched.go", strings.Replace(string(source), from, to, 1))
 }
 
 // compile runs a go command in the checkout, and returns the program that it wrote.
@@ -86,15 +79,14 @@ func (r *run) compileCrowd() string {
 	return r.compile(files, pkg, "build")
 }
 
-// compileBenchmark builds BenchmarkLearners. It raises the limit on members, to measure beyond it.
+// compileBenchmark builds BenchmarkLearners.
 func (r *run) compileBenchmark() string {
 	pkg, files := "./internal/sim/scale", overlay{}
 	if !r.has(pkg) {
-		pkg = "./internal/node" // Old checkouts have it here, with other sizes.
-	}
-	r.patch(files, pkg, `100, 300, 1000, fleet.MaxMembers - 1`, "1000, 5000, fleet.MaxMembers - 1")
-	if !r.patch(files, "internal/fleet", `\bMaxMembers\s*= [\d_]+`, "MaxMembers = 10001") {
-		r.Fatalf("cannot find fleet.MaxMembers")
+		// Old checkouts have it elsewhere, with other sizes, and allow too few members.
+		pkg = "./internal/node"
+		r.patch(files, pkg+"/scale_unix_test.go", "100, 300, 1000,", "1000, 5000,")
+		r.patch(files, "internal/fleet/doc.go", "MaxMembers = 5000", "MaxMembers = 10001")
 	}
 	return r.compile(files, pkg, "test", "-c", "-vet=off")
 }
