@@ -64,10 +64,11 @@ func TestFullDiskOfALearner(t *testing.T) {
 	alder.Commit()
 	birch.Stop()
 	fillDisk(birch)
-	birch.FailsToStart("no space left on device", birch.Dir)
+	birch.Start().Raises("state-dir-nearly-full")
+	birch.Becomes("learner")
 
 	freeDisk(birch)
-	alder.Commit(birch.Start())
+	alder.Commit(birch)
 }
 
 func TestFullDiskOfTheOnlyVoter(t *testing.T) {
