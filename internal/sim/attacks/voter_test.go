@@ -9,7 +9,6 @@ import (
 	"net"
 	"runtime"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -38,13 +37,14 @@ func lie(s *sim.Sim, voter *sim.Machine, d time.Duration, pushes [][]byte) {
 	})
 }
 
-// forgedState returns the pushes of m's state with a false revision and extra empty members.
+// forgedState returns the pushes of m's state with a false revision and about extra more bytes of members.
 func forgedState(m *sim.Machine, revision uint64, extra int) (pushes [][]byte) {
-	const magicAndFormat, headerSize, members = 12, 52, `"members":[`
+	const magicAndFormat, headerSize = 12, 52
 	v := m.View()
 	field := func(r uint64) []byte { return fmt.Appendf(nil, `"revision":%d`, r) }
 	body := bytes.Replace(v.Snapshot()[headerSize:], field(v.Revision()), field(revision), 1)
-	body = bytes.Replace(body, []byte(members), []byte(members+strings.Repeat("{}, ", extra)), 1)
+	_, members, _ := bytes.Cut(body, []byte("\n"))
+	body = append(body, bytes.Repeat(members, extra/len(members))...)
 	sum := sha256.Sum256(body)
 	state := binary.BigEndian.AppendUint64(v.Snapshot()[:magicAndFormat], uint64(len(body)))
 	state = slices.Concat(state, sum[:], body)
@@ -127,17 +127,17 @@ func TestFalselyRevokedVoterReturns(t *testing.T) {
 	})
 }
 
-func TestLearnerRefusesAMillionMembers(t *testing.T) {
+func TestLearnerRefusesTooManyMembers(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		const revision = 1000
 		voter, learner := s.Pair()
-		pushes := forgedState(voter, revision, 1e6)
+		pushes := forgedState(voter, revision, 4<<20)
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		lie(s, voter, 5*time.Second, pushes)
 		runtime.ReadMemStats(&after)
 
-		// Receiving the state takes at least its 4 MiB. Decoding it once would take over 1,600 MiB.
+		// Receiving the state takes at least its 4 MiB. Decoding must stop at the limit on members.
 		if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib < 4 || mib > 800 {
 			s.Errorf("allocated %d MiB", mib)
 		}
