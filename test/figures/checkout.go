@@ -74,7 +74,7 @@ func (r *run) compileCrowd() string {
 	const pkg = "./test/figures/crowd"
 	files := overlay{}
 	if !r.has(pkg) {
-		files[filepath.Join(r.dir, pkg, "main.go")] = lab.Source("test/figures/testdata/crowd.go")
+		files[filepath.Join(r.dir, pkg, "main.go")] = lab.Source("test/figures/testdata/crowd.txt")
 	}
 	return r.compile(files, pkg, "build")
 }
