@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"maps"
 	"net"
 	"os"
@@ -27,10 +26,12 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"pace-node/docs/schema"
+	"pace-node/internal/api"
 	"pace-node/internal/bundle/bundletest"
 	"pace-node/internal/cli"
 	"pace-node/internal/machine"
 	"pace-node/internal/statedir"
+	"pace-node/internal/wire"
 )
 
 const (
@@ -52,14 +53,11 @@ func TestMain(m *testing.M) {
 }
 
 // Absolute paths, because scripts run in other folders.
-var formats, docs, goHelper string
+var docs, goHelper string
 
 // TestScripts runs the commands in testdata/script against real nodes on loopback.
 func TestScripts(t *testing.T) {
 	var err error
-	if formats, err = filepath.Abs(filepath.Join("testdata", "format-1")); err != nil {
-		t.Fatal(err)
-	}
 	if docs, err = filepath.Abs(filepath.Join("..", "..", "docs")); err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +96,6 @@ func commands(t *testing.T) map[string]func(*testscript.TestScript, bool, []stri
 	for name, command := range map[string]func(*testscript.TestScript, []string){
 		"start": start, "again": again, "term": term, "at": at, "exits": exits, "answers": answers, "await": await,
 		"capture": capture, "prints": prints, "onejson": oneJSON, "mode": mode, "conforms": conforms, "sshkey": sshKey,
-		"frozen": frozen,
 	} {
 		all[name] = func(ts *testscript.TestScript, negated bool, args []string) {
 			if negated {
@@ -226,10 +223,8 @@ func launch(ts *testscript.TestScript, name string, args []string) {
 		if !p.running() {
 			ts.Fatalf("%s ended at once:\n%s", name, p.errs)
 		}
-		c, err := net.Dial("unix", socket)
-		if err == nil {
-			c.Close()
-		}
+		// The socket accepts connections before the node has started, so wait for an answer.
+		_, err := api.DialAdmin(socket).Call(context.Background(), wire.VerbStatus, []byte(`{"what":"node"}`))
 		return err == nil
 	})
 	at(ts, []string{name})
@@ -371,23 +366,6 @@ func prints(ts *testscript.TestScript, args []string) {
 	if got := ts.ReadFile(from); !re.MatchString(got) {
 		ts.Fatalf("%s is\n%s\nbut %s expects:\n%s", from, got, args[0], ts.ReadFile(args[0]))
 	}
-}
-
-// frozen NAME copies a state directory from testdata/format-1, with private modes.
-func frozen(ts *testscript.TestScript, args []string) {
-	to := ts.MkAbs(args[0])
-	from := filepath.Join(formats, args[0])
-	ts.Check(filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		rel, err := filepath.Rel(from, path)
-		if err != nil || d.IsDir() {
-			return errors.Join(err, os.Mkdir(filepath.Join(to, rel), 0o700))
-		}
-		data, err := os.ReadFile(path)
-		return errors.Join(err, os.WriteFile(filepath.Join(to, rel), data, 0o600))
-	}))
 }
 
 // conforms SCHEMA [PATH [text]] validates stdout, or its value at PATH. With "text", that value is JSON in a string.
