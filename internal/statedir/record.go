@@ -35,7 +35,7 @@ type Record struct {
 	Remembered  []string          `json:"remembered,omitempty"`  // the voters' endpoints
 	Order       []byte            `json:"order,omitempty"`       // the signed dissolve order that this node obeyed
 	OldCluster  string            `json:"old_cluster,omitempty"` // the fleet that Order dissolved
-	ArchiveAs   string            `json:"archive_as,omitempty"`  // the stores must still be archived under this fleet id
+	ArchiveAs   string            `json:"archive_as,omitempty"`  // the fleet id of stores still to archive
 	Recovery    *Recovery         `json:"recovery,omitempty"`    // an unfinished recovery
 }
 
@@ -88,7 +88,8 @@ func (r *Record) validate() error {
 		check("target.cluster", validFleetID(t.Cluster))
 		check("target.endpoint", wire.ValidEndpoint(t.Endpoint))
 		check("target.fallback", t.Fallback == "" || wire.ValidEndpoint(t.Fallback))
-		check("target.keys", len(t.Keys) > 0 && all(t.Keys, func(k identity.PublicKey) bool { return k.Check() == nil }))
+		usable := func(k identity.PublicKey) bool { return k.Check() == nil }
+		check("target.keys", len(t.Keys) > 0 && all(t.Keys, usable))
 	}
 	if j := r.Joined; j != nil {
 		check("joined.signer", validKey(j.Signer))
