@@ -298,6 +298,8 @@ func (c *Consensus) shutdown() error {
 	c.requests.drain(drainTimeout)
 
 	close(c.stop)
+	stopped := c.stopRaft()
+	err := c.transport.Close() // interrupts dispatch, which may be reading a snapshot from a stalled voter
 	c.dispatcher.Wait()
-	return errors.Join(c.stopRaft().Error(), c.transport.Close(), c.store.Close())
+	return errors.Join(err, stopped.Error(), c.store.Close())
 }

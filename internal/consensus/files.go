@@ -133,10 +133,14 @@ func writeLine(cfg *Config, name, line, failpoint string) error {
 	return statedir.WriteFileAtomic(path, data, 0o600, func(step string) { cfg.failpoint(failpoint + "." + step) })
 }
 
+func checksum(data []byte) []byte {
+	return binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(data))
+}
+
 // writeApplied needs no fsync and ignores errors. With an old or invalid index, load only replays fewer entries.
 func writeApplied(f *os.File, index uint64) {
 	data := binary.BigEndian.AppendUint64(nil, index)
-	_, _ = f.WriteAt(binary.BigEndian.AppendUint32(data, crc32.ChecksumIEEE(data)), 0)
+	_, _ = f.WriteAt(append(data, checksum(data)...), 0)
 }
 
 func readApplied(path string) uint64 {

@@ -1,11 +1,9 @@
 package consensus
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"runtime/debug"
 	"strings"
@@ -79,14 +77,14 @@ func loadLog(cfg *Config, f *fsm, uncommitted bool) (err error) {
 	if err := checkBolt(cfg.path(logFile), readOnly); err != nil {
 		return err
 	}
-	readOnly.PreLoadFreelist = true // runs bbolt's own check
 	db, err := raftboltdb.New(raftboltdb.Options{Path: cfg.path(logFile), BoltOptions: readOnly})
 	if err != nil {
 		return err
 	}
 	defer db.Close()
 
-	term, _ := db.GetUint64(keyTerm) // Without a term, checkEntry refuses every entry.
+	_, _ = db.GetUint64([]byte("LastVoteTerm")) // A short value must panic here, and not in raft.
+	term, _ := db.GetUint64(keyTerm)            // Without a term, checkEntry refuses every entry.
 	applied := readApplied(cfg.path(appliedFile))
 	last, err := db.LastIndex()
 	switch last = max(last, f.index); {
@@ -109,38 +107,4 @@ func loadLog(cfg *Config, f *fsm, uncommitted bool) (err error) {
 		}
 	}
 	return nil
-}
-
-// checkBolt visits every page and key. It must come before bbolt's own check, which runs on another goroutine, where
-// a panic cannot be recovered.
-func checkBolt(path string, options *bbolt.Options) error {
-	info, err := os.Stat(path)
-	if err != nil {
-		return err
-	}
-	db, err := bbolt.Open(path, 0o600, options)
-	if err != nil {
-		return err
-	}
-	defer db.Close()
-
-	return db.View(func(tx *bbolt.Tx) error {
-		if tx.Size() > info.Size() {
-			return errors.New("it is truncated")
-		}
-		if pages := tx.Cursor().Bucket().Stats(); int64(pages.BranchAlloc+pages.LeafAlloc) > tx.Size() {
-			return errors.New("its pages are larger than the file")
-		}
-		return tx.ForEach(func(_ []byte, bucket *bbolt.Bucket) error {
-			var previous []byte
-			return bucket.ForEach(func(key, value []byte) error {
-				tooLarge := int64(len(key)+len(value)) > tx.Size()
-				if tooLarge || bytes.Compare(previous, key) >= 0 || bucket.Get(key) == nil {
-					return errors.New("its index is invalid")
-				}
-				previous = key
-				return nil
-			})
-		})
-	})
 }

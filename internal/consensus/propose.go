@@ -23,7 +23,7 @@ func (c *Consensus) Apply(ctx context.Context, command fleet.Command) (fleet.Res
 	c.cfg.failpoint("commit.before")
 	var future raft.ApplyFuture
 	err = c.call(ctx, func() raft.Future {
-		future = c.raft.Apply(data, timeLeft(ctx))
+		future = c.raft.ApplyLog(raft.Log{Data: data, Extensions: checksum(data)}, timeLeft(ctx))
 		return future
 	})
 	if err != nil {

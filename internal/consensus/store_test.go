@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
@@ -68,6 +70,7 @@ func TestDamagedStoreIsRefusedUnchanged(t *testing.T) {
 		"four pages":     {logFile, truncate(16384), ErrDamaged},
 		"lost term":      {logFile, replace("CurrentTerm", "CurrentTerx"), ErrDamaged},
 		"bad command":    {logFile, replace(`"kind"`, `"kine"`), ErrDamaged},
+		"changed value":  {logFile, replace(`"test"`, `"tesu"`), ErrDamaged},
 		"gap":            {logFile, deleteEntries(30, 31), ErrDamaged},
 		"lost end":       {logFile, deleteEntries(50, 99), ErrDamaged},
 		"missing owner":  {ownerFile, os.Remove, ErrDamaged},
@@ -123,6 +126,52 @@ func TestDamagedPagesDoNotPanic(t *testing.T) {
 					q.Errorf("byte %d: %v", at, err)
 				}
 			}
+		}
+	})
+}
+
+func TestFlippedBitsInPageHeadersDoNotPanic(t *testing.T) {
+	simulate(t, func(q *testFleet) {
+		q.fillStore()
+		cfg := &Config{Dir: q.path("n-a", ""), Cluster: "office"}
+		data := q.files("n-a")[cfg.path(logFile)]
+		file, err := os.OpenFile(cfg.path(logFile), os.O_WRONLY, 0)
+		q.must(err)
+		defer file.Close()
+
+		for at := range bytes.TrimRight(data, "\x00") {
+			if at%os.Getpagesize() >= 48 || at%4 != 0 { // the low byte of each field, up to the second element
+				continue
+			}
+			// The page's own number makes a cycle.
+			for _, value := range []byte{data[at] ^ 1, data[at] ^ 2, data[at] ^ 8, byte(at / os.Getpagesize())} {
+				file.WriteAt([]byte{value}, int64(at))
+				if err := load(cfg, newFSM(cfg, nil, nil), false); err != nil && !errors.Is(err, ErrDamaged) {
+					q.Errorf("byte %d: %v", at, err)
+				}
+			}
+			file.WriteAt(data[at:at+1], int64(at))
+		}
+	})
+}
+
+func TestTrimmedLogHasValidPages(t *testing.T) {
+	simulate(t, func(q *testFleet) {
+		cfg := &Config{Dir: q.dir, NoSync: true}
+		random := rand.New(rand.NewPCG(1, 1))
+		for first, next := uint64(1), uint64(1); first < 5000; {
+			db, err := openBolt(cfg, logFile)
+			q.must(err)
+			var entries []*raft.Log
+			for range 1 + random.IntN(500) {
+				entries = append(entries, &raft.Log{Index: next, Data: make([]byte, 1<<random.IntN(14))})
+				next++
+			}
+			q.must(db.StoreLogs(entries))
+			first += random.Uint64N(next - first)
+			next -= random.Uint64N(next-first) / 4
+			q.must(errors.Join(db.DeleteRange(0, first-1), db.DeleteRange(next, next+9999), db.Close()))
+			q.must(checkBolt(cfg.path(logFile), nil))
 		}
 	})
 }

@@ -118,8 +118,10 @@ func checkEntry(e *raft.Log, index, maxTerm uint64) error {
 		return errors.New("it is empty")
 	case e.Index != index || e.Term > maxTerm:
 		return errors.New("its index or term is out of order")
-	case len(e.Data)+len(e.Extensions) > fleet.MaxCommand:
+	case len(e.Data) > fleet.MaxCommand:
 		return errors.New("it is too large")
+	case len(e.Extensions) > 0 && !bytes.Equal(e.Extensions, checksum(e.Data)): // bbolt has no checksums for data.
+		return errors.New("its checksum is wrong")
 	case e.Type == raft.LogConfiguration:
 		return checkConfiguration(e.Data)
 	case e.Type != raft.LogCommand && e.Type != raft.LogNoop && e.Type != raft.LogBarrier:

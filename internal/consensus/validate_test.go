@@ -208,3 +208,23 @@ func TestLongAbsentVoterCatchesUpAndRestarts(t *testing.T) {
 		q.restart("n-c")
 	})
 }
+
+func TestCloseDuringAStalledSnapshot(t *testing.T) {
+	simulate(t, func(q *testFleet) {
+		q.start("n-a")
+		layer := streamLayer{q.network.listen("n-x"), "n-x"}
+		sender := raft.NewNetworkTransport(layer, 1, time.Hour, io.Discard)
+		defer sender.Close()
+		body, stalled := io.Pipe()
+		defer stalled.Close()
+
+		go sender.InstallSnapshot("n-a", "n-a", &raft.InstallSnapshotRequest{
+			SnapshotVersion: raft.SnapshotVersionMax, Size: 2 << 20,
+			Configuration: raft.EncodeConfiguration(onlyVoter("n-x")),
+		}, new(raft.InstallSnapshotResponse), body)
+		stalled.Write(make([]byte, 1<<20))
+
+		defer time.AfterFunc(time.Minute, func() { q.Error("Close hangs"); sender.Close() }).Stop()
+		q.stop("n-a")
+	})
+}
