@@ -87,6 +87,9 @@ func (m *Machine) move(on Trigger, a Action) {
 	if on == TargetClosed {
 		m.choice.forget(fleet)
 	}
+	if transition.Rebuild { // A merge order ends with the replica that holds it. The next one learns it again.
+		m.moves.queue = slices.DeleteFunc(m.moves.queue, func(e Event) bool { return e.Trigger == DissolvedInto })
+	}
 	m.closeRequest()
 	m.moves.running = &transition
 	a.Kind, a.Transition = ActMove, transition

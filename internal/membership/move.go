@@ -30,6 +30,11 @@ type Move struct {
 // An error means that nothing has changed, or that ctx has ended and the next start finishes the move.
 func (m *Manager) Move(ctx context.Context, move Move) error {
 	from, replica := m.Now(), m.Now().Replica
+	if move.Transition.On == formation.Recovered && from.HasLeader() { // A full disk can delay a move for hours.
+		m.Log.Warn("Cancelled the recovery, because the fleet has a leader again")
+		m.Board.Clear("formation-move-refused")
+		return nil
+	}
 	m.publish(func(p *Place) { p.Moving = move.Transition.Rebuild })
 	m.Failpoint("node.move.record.before")
 	err := m.save(func(rec *statedir.Record) error { return m.applyMove(rec, move, from) })

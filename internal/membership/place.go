@@ -12,6 +12,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/follow"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
 	"pace-node/internal/wire"
@@ -44,6 +45,11 @@ func (p *Place) Changed() <-chan struct{} { return p.changed }
 
 // Leads reports whether this machine is the leader. A machine that is alone leads its fleet of one.
 func (p *Place) Leads() bool { return p.Term != 0 }
+
+// HasLeader reports whether this machine leads, or has heard of a leader lately.
+func (p *Place) HasLeader() bool {
+	return p.Leader.ID != "" && p.Replica.LeaderSilence() < follow.SilenceLimit
+}
 
 // InFleet reports whether this machine is a learner or a voter, and so not alone.
 func (p *Place) InFleet() bool { return p.Mode == formation.Learner || p.Mode == formation.Voter }

@@ -24,6 +24,8 @@ const (
 	StatusTimeout = 2 * time.Second
 	// clockPeriod is how often a voter compares its clock with the leader's.
 	clockPeriod = 10 * time.Second
+	// maxRoster limits how many machines another voter can make this one dial.
+	maxRoster = 64
 )
 
 // openVoter opens raft. A machine that is alone is the only voter of its fleet of one.
@@ -66,6 +68,9 @@ func (r *Replica) openVoter(rec statedir.Record) error {
 // watchOwnRole changes the mode when the state no longer agrees with it.
 func (r *Replica) watchOwnRole(ctx context.Context) {
 	for p := range r.m.Watch(ctx) {
+		if leader, _ := p.Fleet.Member(p.Leader.ID); leader.Role == fleet.RoleVoter && p.HasLeader() {
+			r.roster.Store(nil) // It is no longer needed. With a false revision, it would stay newer for ever.
+		}
 		r.port.Load().layer.Recheck()
 		switch self, member := p.Self(); {
 		case p.Mode != formation.Voter || p.Fleet.Cluster() == "":
@@ -115,7 +120,7 @@ func (r *Replica) askOtherVoters(ctx context.Context, p *Place) {
 		roster, err := AskStatus[wire.Roster](ctx, r.m, voter, "roster")
 		r.noteRefusal(err)
 		switch {
-		case err == nil && roster.Cluster == r.fleetID:
+		case err == nil && roster.Cluster == r.fleetID && len(roster.Voters) <= maxRoster:
 			known++
 			if r.takeRoster(roster) && r.showsDemotion(roster, voter) && r.hasLeader(ctx, voter) {
 				r.trigger(formation.SeatedAsLearner)

@@ -60,7 +60,7 @@ func checkRecovery(ctx context.Context, m *membership.Manager) (*membership.Plac
 	case p.Leads():
 		return nil, api.Refuse("this machine leads the fleet: there is nothing to recover",
 			"To remove a lost machine, run: pacectl remove MACHINE")
-	case p.Leader.ID != "" && silence < follow.SilenceLimit:
+	case p.HasLeader():
 		text := fmt.Sprintf("the fleet has a leader, %s, last seen %s ago; recovering would split the fleet",
 			p.NameOf(p.Leader.ID), silence.Truncate(time.Second))
 		return nil, api.Refuse(text, "If the leader is lost, try again in "+follow.SilenceLimit.String())

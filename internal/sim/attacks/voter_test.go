@@ -127,6 +127,33 @@ func TestFalselyRevokedVoterReturns(t *testing.T) {
 	})
 }
 
+func TestFalseRosterIsBoundedAndEndsWithTheNextLeader(t *testing.T) {
+	for invented, believed := range map[int]int{1: 1, 100: 0} {
+		sim.Sub(t, fmt.Sprint(invented, " voters"), func(s *sim.Sim) {
+			leader, victim, liar := s.ThreeVoters()
+			roster := liar.View().Roster(victim.ID())
+			roster.Revision = math.MaxUint64
+			for i := range invented {
+				voter := wire.RosterVoter{ID: fmt.Sprintf("%032x", i), Key: sim.Key(i).Public().String()}
+				roster.Voters = append(roster.Voters, voter)
+			}
+			liar.Stop()
+			leader.Stop()
+			liar.Impersonate(30*time.Second, func(verb wire.Verb, stream net.Conn) {
+				reply := sim.JSON(roster)
+				if verb == wire.VerbHello {
+					reply = sim.Hello(liar.ID(), liar.FleetID())
+				}
+				netsim.WriteReply(stream, wire.StatusOK, reply)
+			})
+			s.Equal(len(victim.API().Now().OtherVoters()), 2+believed)
+
+			s.Must(s.Leader(leader.Start(), victim).Remove(liar))
+			s.Soon(func() bool { return len(victim.API().Now().OtherVoters()) == 1 })
+		})
+	}
+}
+
 func TestLearnerRefusesTooManyMembers(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		const revision = 1000

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/sim"
 	"pace-node/internal/statedir"
@@ -54,6 +55,45 @@ func TestFounderFinishesItsFirstApprovalAfterARestart(t *testing.T) {
 		unblock()
 		s.Within(2*time.Second, a.Start().Is(formation.Voter))
 		s.Soon(b.Follows(a))
+	})
+}
+
+func TestDelayedRecoveryDoesNotSplitAWorkingFleet(t *testing.T) {
+	for name, leaderReturns := range map[string]bool{"leader returns": true, "leader stays away": false} {
+		sim.Sub(t, name, func(s *sim.Sim) {
+			voter, learner := s.Pair()
+			voter.Stop()
+			time.Sleep(time.Minute)
+			unblock := blockRecord(s, learner)
+			s.Refused(learner.Recover())
+			s.Now(learner.Reports(moveRefused))
+			if leaderReturns {
+				voter.Start()
+			}
+			time.Sleep(2 * time.Minute)
+			unblock()
+			time.Sleep(2 * time.Minute)
+			s.Equal(learner.Leads(), !leaderReturns)
+			s.Now(learner.Clears(moveRefused))
+		})
+	}
+}
+
+func TestMergeOrderDuringADelayedPromotion(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow("consensus-leader-silent")
+		a, b := s.Pair()
+		old, survivor := a.FleetID(), strings.Repeat("a", 32)
+		unblock := blockRecord(s, b)
+		s.Must(a.Promote(b))
+		s.Within(15*time.Second, b.Reports(moveRefused))
+
+		there := sim.Endpoints(sim.Addr(100)).FC
+		order := fleet.SignDissolve(old, survivor, survivor, sim.Key(1).Public(), there, a.ID(), a.PrivateKey())
+		_, err := a.Propose(s.Context(), fleet.DissolveInto(order.Append(nil), a.Key().String(), time.Now().Unix()))
+		s.Must(err)
+		unblock()
+		s.Within(2*time.Minute, sim.Not(b.In(old)))
 	})
 }
 
