@@ -35,6 +35,7 @@ func play(t *testing.T, sc scenario) (err error) {
 			}
 			if p.watch(st.at - time.Since(start)); p.err == nil {
 				p.do(st)
+				p.check(p.Running())
 			}
 		}
 		if p.settle(); p.err != nil {
@@ -200,8 +201,12 @@ func (p *player) operate() {
 	for _, leader := range p.Machines {
 		for _, m := range p.Machines {
 			p.approve(leader, m)
-			if leader.Leads() && m.Reports("fleet-unreachable", leader.Key().String())() {
+			switch {
+			case !leader.Leads() || !m.Reports("fleet-unreachable", leader.Key().String())():
+			case leader.Lists(m)():
 				p.background(func() { m.Follow(leader, "") })
+			default: // It was removed while it was away.
+				p.background(func() { m.ForceLeave() })
 			}
 		}
 	}
