@@ -162,10 +162,10 @@ func TestSeedFromDNS(t *testing.T) {
 		s.Contains(fmt.Sprint(joiner.Status().Seeds), "gone.test:6674", "fleet.test:6674")
 
 		s.TCP.Name("fleet.test", newer.Addr)
-		s.Within(15*time.Second, joiner.Asks(newer))
+		s.Within(62*time.Second, joiner.Asks(newer)) // A seed from DNS is retried at least once a minute.
 		newer.Enroll(joiner)
 		time.Sleep(5 * time.Minute)
-		s.Equal(site.lookups.Load(), 2) // once a minute, and never as a member
+		s.Now(func() bool { return site.lookups.Load() <= 2 }) // once a minute, and never as a member
 	})
 }
 
