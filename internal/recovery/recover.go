@@ -19,6 +19,9 @@ import (
 // timeout limits each command.
 const timeout = 30 * time.Second
 
+// maxRevision leaves a recovered fleet room for four billion changes before its revision overflows.
+const maxRevision = 1<<64 - 1<<32
+
 // Recover makes this machine the only voter of its fleet, in the next recovery epoch. confirm must be the fleet's id.
 func Recover(ctx context.Context, m *membership.Manager, confirm string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -26,6 +29,10 @@ func Recover(ctx context.Context, m *membership.Manager, confirm string) (string
 	p, err := checkRecovery(ctx, m)
 	if err != nil {
 		return "", err
+	}
+	if p.Fleet.Revision() > maxRevision {
+		return "", api.Refuse("a voter has forged this machine's copy of the fleet's state",
+			"Recover on another machine, or restore a backup.")
 	}
 	if confirm != p.Cluster {
 		return "", api.Refuse("confirmation did not match; nothing was changed",

@@ -174,3 +174,12 @@ func TestLearnerRefusesTooManyMembers(t *testing.T) {
 		s.Equal(learner.View().Revision(), revision)
 	})
 }
+
+func TestRecoverRefusesARevisionThatWouldOverflow(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		liar, victim := s.Pair()
+		lie(s, liar, time.Minute, forgedState(liar, math.MaxUint64-1, 0))
+		time.Sleep(time.Minute)
+		s.Refused(victim.Recover(), "forged")
+	})
+}
