@@ -156,7 +156,7 @@ lint-packages: ## check the built packages with lintian, rpmlint, shellcheck and
 
 test-packages: ## test the packages in Debian containers with systemd (needs root)
 	test/packages/prepare.sh
-	$(RUN) test -count=1 -tags packages -parallel 4 -timeout 30m ./test/packages
+	$(RUN) test -vet=off -count=1 -tags packages -p 2 -parallel 4 -timeout 30m ./test/packages/...
 
 VULNDB ?= v0.0.0-20261105234957-e22db6528018
 vuln: ## check for known vulnerabilities

@@ -1,5 +1,6 @@
 #!/bin/sh
-# Static checks of the packages: lint.sh FOLDER, where make packages left them. Every tool that is missing is named first.
+# Usage: lint.sh FOLDER
+# Runs static checks on the output of make packages.
 set -eu
 
 dist=${1:?the folder with the packages}
@@ -12,7 +13,7 @@ for tool in lintian rpmlint rpm shellcheck systemd-analyze dpkg-deb rpm2cpio cpi
 done
 if [ -n "$missing" ]; then
 	echo "lint-packages: not installed:$missing" >&2
-	echo "lint-packages: apt-get install --no-install-recommends lintian rpmlint rpm shellcheck systemd cpio dpkg msitools" >&2
+	echo "lint-packages: apt-get install lintian rpmlint rpm shellcheck systemd cpio dpkg msitools" >&2
 	exit 2
 fi
 ls "$dist"/pace-node*.deb "$dist"/pace-node*.rpm >/dev/null || {
@@ -20,10 +21,11 @@ ls "$dist"/pace-node*.deb "$dist"/pace-node*.rpm >/dev/null || {
 	exit 2
 }
 
-# machine lists what the packages would put on this machine: no check may do that.
+# machine lists the packages' files on this machine. The checks must not change them.
 machine() {
-	ls -ldn --time-style=full-iso /etc/default/pace-node /etc/pace-node /etc/ufw/applications.d/pace-node /usr/bin/pace-node /usr/bin/pacectl \
-		/usr/lib/systemd/system/pace-node* /usr/lib/sysusers.d/pace-node* /usr/libexec/pace-node /usr/share/pace-node /usr/share/doc/pace-node \
+	ls -ldn --time-style=full-iso /etc/default/pace-node /etc/pace-node /etc/ufw/applications.d/pace-node \
+		/usr/bin/pace-node /usr/bin/pacectl /usr/lib/systemd/system/pace-node* /usr/lib/sysusers.d/pace-node* \
+		/usr/libexec/pace-node /usr/share/pace-node /usr/share/doc/pace-node \
 		/usr/share/licenses/pace-node /var/lib/pace-node 2>/dev/null || :
 }
 before=$(machine)
@@ -37,10 +39,10 @@ fail() {
 }
 
 echo "== shellcheck"
-shellcheck -x -e SC1091,SC2119 -s sh packaging/linux/firewall-hint packaging/linux/store-settings packaging/linux/deb/config packaging/linux/deb/postinst \
-	packaging/linux/deb/prerm packaging/linux/deb/postrm packaging/linux/rpm/* test/packages/lint.sh test/packages/prepare.sh ||
-	fail "shellcheck found something"
-shellcheck -s bash -e SC2207 test/packages/hosts.sh || fail "shellcheck found something"
+shellcheck -x -e SC1091,SC2119 -s sh packaging/linux/firewall-hint packaging/linux/store-settings \
+	packaging/linux/deb/config packaging/linux/deb/p* packaging/linux/rpm/* test/packages/*.sh test/packages/wine/*.sh ||
+	fail "shellcheck failed"
+shellcheck -s bash -e SC2207 test/packages/kit/hosts.sh || fail "shellcheck failed"
 
 echo "== checksums"
 (cd "$dist" && sha256sum --quiet -c SHA256SUMS) || fail "SHA256SUMS differs from the files"
@@ -60,28 +62,30 @@ for msi in "$dist"/pace-node*.msi; do
 	echo "$size bytes of program in $msi"
 done
 
-# systemd-analyze verify exits 0 on an unknown key, so any output fails. It wants the program and the man page in place.
+# systemd-analyze verify exits with 0 on an unknown key, so any output counts as a failure.
 echo "== systemd-analyze"
 for deb in "$dist"/pace-node*_amd64.deb; do
 	dpkg-deb -x "$deb" "$scratch/deb"
 done
-# Where this machine has the package, or a service of that name, it would be read instead.
+# Point the units at the unpacked files.
 mkdir -p "$scratch/unit"
 for unit in "$scratch"/deb/usr/lib/systemd/system/*; do
-	sed "s#/usr/bin/pace-node#$scratch/deb&#g; s#/usr/libexec/pace-node/#$scratch/deb&#g" "$unit" >"$scratch/unit/${unit##*/}"
+	sed "s#/usr/bin/pace-node#$scratch/deb&#g; s#/usr/libexec/pace-node/#$scratch/deb&#g" \
+		"$unit" >"$scratch/unit/${unit##*/}"
 done
-said=$(MANPATH="$scratch/deb/usr/share/man" systemd-analyze verify "$scratch"/unit/* 2>&1 || true)
-[ -z "$said" ] || fail "systemd-analyze verify: $said"
-systemd-analyze security --no-pager --offline=true --threshold=15 "$scratch/unit/pace-node.service" >"$scratch/score" ||
-	fail "the sandbox of pace-node.service is weaker than 1.5"
+output=$(MANPATH="$scratch/deb/usr/share/man" systemd-analyze verify "$scratch"/unit/* 2>&1 || true)
+[ -z "$output" ] || fail "systemd-analyze verify: $output"
+systemd-analyze security --no-pager --offline=true --threshold=15 "$scratch/unit/pace-node.service" \
+	>"$scratch/score" || fail "the sandbox of pace-node.service is weaker than 1.5"
 tail -n 1 "$scratch/score"
-systemd-sysusers --dry-run --root="$scratch/deb" >/dev/null 2>"$scratch/sysusers" || fail "sysusers: $(cat "$scratch/sysusers")"
+systemd-sysusers --dry-run --root="$scratch/deb" >/dev/null 2>"$scratch/sysusers" ||
+	fail "sysusers: $(cat "$scratch/sysusers")"
 
-# Overridden tags are argued in packaging/linux/lintian-overrides. Warnings are printed and do not fail.
+# packaging/linux/lintian-overrides explains the overridden tags. Warnings do not fail the check.
 echo "== lintian"
 lintian --fail-on error --allow-root --tag-display-limit 0 "$dist"/pace-node*.deb || fail "lintian found an error"
 
-# rpmlint unpacks a package with plain cpio -id: as root, a name that begins with a slash would be put in place on this machine.
+# rpmlint unpacks with cpio -id, so an absolute name would overwrite a file on this machine.
 echo "== rpmlint"
 for rpm in "$dist"/pace-node*.rpm; do
 	if rpm2cpio "$rpm" | cpio -it --quiet | grep -v '^\./'; then
@@ -93,12 +97,12 @@ status=0
 rpmlint -c packaging/linux/rpmlint.toml "$dist"/pace-node*.rpm >"$scratch/rpmlint" 2>&1 || status=$?
 cat "$scratch/rpmlint"
 [ $status -eq 0 ] || fail "rpmlint found an error"
-grep -q ' 0 errors' "$scratch/rpmlint" || fail "rpmlint does not say that there are no errors"
+grep -q ' 0 errors' "$scratch/rpmlint" || fail "rpmlint did not report 0 errors"
 
 [ "$(machine)" = "$before" ] || fail "the checks changed this machine; before them it had:
 $before
 and after them:
 $(machine)"
 
-[ $failed -eq 0 ] && echo "lint-packages: nothing to mend"
+[ $failed -eq 0 ] && echo "lint-packages: OK"
 exit $failed

@@ -1,5 +1,4 @@
-// Command netsh stands in for Windows' own, which Wine has as an empty shell: it remembers rules as that does, in a file,
-// and writes down what it was told.
+// Command netsh replaces Wine's stub. It stores firewall rules in one file, and logs its calls in another.
 package main
 
 import (
@@ -10,13 +9,13 @@ import (
 
 const (
 	rulesFile = `C:\netsh-rules.txt`
-	toldFile  = `C:\netsh-told.txt`
+	callsFile = `C:\netsh-calls.txt`
 )
 
 func main() {
-	told, _ := os.OpenFile(toldFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	told.WriteString(strings.Join(os.Args[1:], "|") + "\n")
-	told.Close()
+	calls, _ := os.OpenFile(callsFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	calls.WriteString(strings.Join(os.Args[1:], "|") + "\n")
+	calls.Close()
 	if len(os.Args) < 6 || os.Args[1] != "advfirewall" || os.Args[2] != "firewall" || os.Args[4] != "rule" {
 		os.Exit(1)
 	}

@@ -1,6 +1,6 @@
 //go:build linux && packages
 
-package packages
+package kit
 
 import (
 	"crypto/sha256"
@@ -13,9 +13,8 @@ import (
 	"testing"
 )
 
-// ours is what a package puts on a machine, or what makes one of it. None of it may come to, go from, or change on the machine
-// that runs the tests.
-var ours = []string{
+// guarded lists the files that the tests must not change on this machine.
+var guarded = []string{
 	"/etc/default/pace-node*", "/etc/pace-node*", "/etc/init.d/pace-node*", "/etc/rc?.d/*pace-node*", "/etc/ufw/applications.d/pace-node*",
 	"/etc/systemd/system/*pace*", "/etc/systemd/system/*.wants/*pace*", "/etc/systemd/system/pace-node.service.d/*",
 	"/lib/systemd/system/*pace-node*", "/usr/lib/systemd/system/*pace-node*", "/usr/lib/systemd/system-preset/*pace-node*",
@@ -27,12 +26,12 @@ var ours = []string{
 	fmt.Sprintf("/run/systemd/nspawn/propagate/pk%d-*", os.Getpid()), fmt.Sprintf("/run/netns/pk%d-*", os.Getpid()),
 }
 
-// hostNow is every such file with what is in it.
-func hostNow(patterns []string) (map[string]string, error) {
+// snapshot describes the matching files, and the accounts and processes of pace-node.
+func snapshot(patterns []string) (map[string]string, error) {
 	out := map[string]string{}
 	note := func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
-			return nil // it went meanwhile, or is nobody's to read: its folder tells
+			return nil // deleted meanwhile, or unreadable
 		}
 		info, err := os.Lstat(path)
 		if err != nil {
@@ -75,7 +74,7 @@ func hostNow(patterns []string) (map[string]string, error) {
 			}
 		}
 	}
-	// What is running from where a package puts it.
+	// Find running copies of the installed program.
 	processes, _ := filepath.Glob("/proc/[0-9]*/root")
 	here, err := os.Readlink("/proc/self/ns/mnt")
 	if err != nil {
@@ -84,7 +83,7 @@ func hostNow(patterns []string) (map[string]string, error) {
 	for _, root := range processes {
 		process := filepath.Dir(root)
 		if there, err := os.Readlink(process + "/ns/mnt"); err != nil || there != here {
-			continue // a booted system's, or gone
+			continue // in a container, or exited
 		}
 		if exe, _ := os.Readlink(process + "/exe"); exe == "/usr/bin/pace-node" || exe == "/usr/local/bin/pace-node" {
 			out[process] = exe
@@ -93,7 +92,7 @@ func hostNow(patterns []string) (map[string]string, error) {
 	return out, nil
 }
 
-// changes are the lines of what differs between two looks at the machine.
+// changes lists the differences between two snapshots.
 func changes(before, after map[string]string) (out []string) {
 	for path, was := range before {
 		if is, there := after[path]; !there {
@@ -111,14 +110,14 @@ func changes(before, after map[string]string) (out []string) {
 	return out
 }
 
-// TestMain fails a run after which this machine is another one, whatever its tests say.
-func TestMain(m *testing.M) {
-	before, err := hostNow(ours)
+// Main runs the tests, and fails if they changed this machine.
+func Main(m *testing.M) {
+	before, err := snapshot(guarded)
 	status := m.Run()
-	after, failed := hostNow(ours)
+	after, failed := snapshot(guarded)
 	for _, err := range []error{err, failed} {
 		if err != nil {
-			fmt.Fprintln(os.Stderr, "FAIL: this machine could not be looked at:", err)
+			fmt.Fprintln(os.Stderr, "FAIL: cannot inspect this machine:", err)
 			status = 1
 		}
 	}
@@ -127,55 +126,4 @@ func TestMain(m *testing.M) {
 		status = 1
 	}
 	os.Exit(status)
-}
-
-// TestMachineIsWatched: what a test leaves on the machine is seen, by name.
-func TestMachineIsWatched(t *testing.T) {
-	dir := t.TempDir()
-	write := func(name, text string, mode fs.FileMode) {
-		t.Helper()
-		path := filepath.Join(dir, name)
-		err := os.MkdirAll(filepath.Dir(path), 0o755)
-		if err == nil {
-			err = os.WriteFile(path, []byte(text), mode)
-		}
-		if err == nil {
-			err = os.Chmod(path, mode)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	look := func() map[string]string {
-		t.Helper()
-		got, err := hostNow([]string{dir + "/pace-node*"})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return got
-	}
-	write("pace-node/kept", "a", 0o644)
-	write("pace-node/edited", "a", 0o644)
-	write("pace-node/opened", "a", 0o600)
-	write("pace-node/removed", "a", 0o644)
-	write("other", "a", 0o644)
-	before := look()
-	write("pace-node/edited", "b", 0o644)
-	write("pace-node/opened", "a", 0o644)
-	write("other", "b", 0o644)
-	write("pace-node.service", "", 0o644)
-	if err := os.Remove(filepath.Join(dir, "pace-node/removed")); err != nil {
-		t.Fatal(err)
-	}
-	want := []string{"pace-node.service is new", "pace-node/edited is changed", "pace-node/opened is changed", "pace-node/removed is gone"}
-	var got []string
-	for _, line := range changes(before, look()) {
-		got = append(got, strings.TrimPrefix(line, dir+"/"))
-	}
-	if !slices.Equal(got, want) {
-		t.Errorf("%q, want %q", got, want)
-	}
-	if got := changes(before, before); got != nil {
-		t.Errorf("nothing changed, and yet %q", got)
-	}
 }

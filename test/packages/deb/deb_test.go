@@ -1,0 +1,189 @@
+//go:build linux && packages
+
+// Package deb tests the Debian package under dpkg and systemd.
+package deb
+
+import (
+	"testing"
+
+	"pace-node/test/packages/kit"
+)
+
+func TestMain(m *testing.M) { kit.Main(m) }
+
+const (
+	settings = "/etc/default/pace-node"
+	state    = "/var/lib/pace-node"
+)
+
+func TestInstallWithoutANetwork(t *testing.T) {
+	h := kit.Boot(t)
+	h.Unplug()
+	h.Run("ip addr flush dev eth0", "ip link set eth0 down", "echo nameserver 10.79.0.250 >/etc/resolv.conf")
+	h.Install(kit.New)
+	h.ServiceIs("enabled", "active")
+	h.IsConfined()
+	h.Run(`ss -Hnltu | awk '{n = split($5, a, ":"); print $1, a[n]}' | sort -u`).
+		Prints("tcp 6674", "tcp 6680", "tcp 6690", "udp 6681", "udp 6682")
+
+	// Only root and the group pace-admin can reach the node.
+	node := h.Node()
+	h.Run("pace-node --print-identity").Contains("node-id " + node.ID + "\npublic-key " + node.Key)
+	h.Run("useradd -G pace-admin op", "useradd other")
+	h.Run("su op -c 'pacectl node --json'").Contains(node.ID)
+	h.Try("su other -c 'pacectl node'").Contains("pace-admin").Omits(node.ID)
+	h.Try("su other -c 'pace-node --print-identity'").Contains("sudo")
+
+	h.Run("ip link set eth0 up", "ip addr add 10.79.0.1/24 brd + dev eth0")
+	h.Plug()
+	h.Until(`pacectl node --json | grep -q 'advertised":"10.79.0.1:6674'`)
+}
+
+func TestRestartAfterCrashOrHang(t *testing.T) {
+	h := kit.Boot(t)
+	h.Install(kit.New)
+	before := h.Node()
+	h.Run("systemctl show -p WatchdogUSec --value pace-node").Prints("30s")
+
+	// These shorter timers apply from the next start.
+	h.Override("pace-node", "RestartSec=0", "WatchdogSec=4")
+	for _, signal := range []string{"SEGV", "KILL", "ABRT", "STOP"} {
+		h.Crash(signal)
+	}
+	h.Until("journalctl -u pace-node | grep -q 'Watchdog timeout'")
+	h.AwaitNode(before)
+}
+
+func TestSettings(t *testing.T) {
+	const restart = "systemctl restart pace-node"
+	h := kit.Boot(t)
+	h.Install(kit.New)
+
+	// An invalid setting is logged, and systemd does not retry.
+	h.Run("echo PACE_LISTEN=1 >>"+settings, "! "+restart)
+	h.Run("systemctl show pace-node").Contains("SubState=failed", "ExecMainStatus=78", "NRestarts=0")
+	h.Until("journalctl -u pace-node | grep '" + settings + " line'").Contains("PACE_LISTEN")
+	h.Run("sed -i /PACE_LISTEN/d " + settings)
+
+	// Each source overrides the previous one.
+	h.Run("echo 'name: from-yaml' >>/etc/pace-node/pace-node.yaml", restart)
+	h.Await("name", "from-yaml")
+	h.Run("echo PACE_NAME=from-file >>"+settings, restart)
+	h.Await("name", "from-file")
+	h.Override("pace-node", "Environment=PACE_NAME=from-drop-in")
+	h.Run(restart)
+	h.Await("name", "from-drop-in")
+}
+
+func TestInstallRespectsTheServiceState(t *testing.T) {
+	h := kit.Boot(t)
+	h.Install(kit.Old)
+	h.Run("systemctl disable --now pace-node")
+	h.Install(kit.New)
+	h.ServiceIs("disabled", "inactive")
+
+	h.Run("systemctl start pace-node")
+	h.Install(kit.New)
+	h.ServiceIs("disabled", "active")
+
+	h.Run("systemctl enable pace-node", "systemctl stop pace-node")
+	h.Install(kit.Old)
+	h.ServiceIs("enabled", "inactive")
+
+	h.Run("systemctl mask pace-node")
+	h.Install(kit.New)
+	h.ServiceIs("masked", "inactive")
+	h.Run("systemctl unmask pace-node", "systemctl start pace-node")
+	h.ServiceIs("enabled", "active")
+
+	h.Run("dpkg -P pace-node", "systemctl mask pace-node")
+	h.Install(kit.New)
+	h.ServiceIs("masked", "inactive")
+
+	h.Run("systemctl unmask pace-node", "dpkg -P pace-node")
+	h.Write("/usr/sbin/policy-rc.d", "#!/bin/sh", "exit 101")
+	h.Run("chmod +x /usr/sbin/policy-rc.d")
+	h.Install(kit.New)
+	h.ServiceIs("enabled", "inactive")
+	h.Run("test ! -e " + state + "/node-key")
+}
+
+// An image builder installs while systemd is not running.
+func TestImageGetsItsKeyAtFirstBoot(t *testing.T) {
+	h := kit.Boot(t)
+	install := "PACE_FLEET_SEED=fleet.example dpkg -i " + h.Package(kit.New, "deb")
+	h.Run("unshare -m sh -c 'mount -t tmpfs none /run && " + install + "'")
+	h.ServiceIs("enabled", "inactive")
+	h.Run("test ! -e "+state, "id -nG pace-node", "grep ^PACE_FLEET_SEED "+settings).
+		Prints("pace-node pace-admin", `PACE_FLEET_SEED="fleet.example"`)
+
+	h.Reboot()
+	h.Until("systemctl -q is-active pace-node", "test -s "+state+"/node-key")
+}
+
+func TestRemoveAndPurge(t *testing.T) {
+	h := kit.Boot(t)
+	h.Install(kit.New)
+	before := h.Node()
+
+	// Removal keeps the settings and the identity.
+	h.Run("echo '# mine' >>"+settings, "dpkg -r pace-node")
+	h.Try("systemctl is-active pace-node; pidof pace-node").Prints("inactive")
+	h.Run("ls /etc/pace-node/pace-node.yaml")
+	h.Install(kit.New)
+	h.AwaitNode(before)
+	h.ServiceIs("enabled", "active")
+	h.Run("tail -n 1 " + settings).Prints("# mine")
+
+	// A purge deletes only the package's own files.
+	h.Write(state + "-other/x")
+	h.Write("/etc/pace-node/mine.yaml")
+	h.Run("dpkg -P pace-node").Contains("Its fleet still lists it")
+	h.Run("find / -xdev -name '*pace-node*' -not -path '/var/log/*' | sort").Prints("/etc/pace-node", state+"-other")
+	h.Try("systemctl list-unit-files --no-legend 'pace-node*'").Prints()
+
+	// A purge follows neither a link nor a mount.
+	h.Install(kit.New)
+	h.Run("systemctl stop pace-node", "mv "+state+" /srv/kept", "ln -s /srv/kept "+state)
+	h.Run("dpkg -P pace-node", "test -s /srv/kept/node-key", "rm "+state).Contains("is a link")
+	h.Install(kit.New)
+	h.Run("systemctl stop pace-node", "mount --bind /srv/kept "+state)
+	h.Run("dpkg -P pace-node", "test -s /srv/kept/node-key").Contains("mounted")
+}
+
+func TestSeedAtInstall(t *testing.T) {
+	h := kit.Boot(t)
+	h.Try("PACE_FLEET_SEED=one:99999 dpkg -i " + h.Package(kit.New, "deb")).
+		Exits(1).Contains("PACE_FLEET_SEED is refused")
+	h.Run("! systemctl is-active pace-node", "test ! -e "+state, "cat "+settings).Omits("one:")
+
+	h.Run("PACE_FLEET_SEED='10.79.0.77 [fd00::1]:6674' dpkg --configure -a")
+	h.HasSeeds("10.79.0.77:6674", "[fd00::1]:6674")
+
+	// A stored seed overrides the environment.
+	h.Install(kit.New, "PACE_FLEET_SEED=10.79.0.88")
+	h.HasSeeds("10.79.0.77:6674", "[fd00::1]:6674")
+
+	h.Run("dpkg -P pace-node", "echo 'pace-node pace-node/fleet-seed string 10.79.0.66' | debconf-set-selections")
+	h.Install(kit.New)
+	h.HasSeeds("10.79.0.66:6674")
+
+	// An edit overrides debconf's answer.
+	h.Run("sed -i s/10.79.0.66/10.79.0.55/ "+settings, "dpkg-reconfigure pace-node", "systemctl restart pace-node")
+	h.HasSeeds("10.79.0.55:6674")
+	h.Run("dpkg -P pace-node", `test -z "$(debconf-show pace-node)"`)
+}
+
+func TestSettingsAndHelperWrittenBeforeInstall(t *testing.T) {
+	h := kit.Boot(t)
+	lines := []string{"PACE_FLEET_SEED=10.79.0.44", "PACE_PROVISION_HELPER=/usr/local/bin/helper"}
+	h.Write(settings, lines...)
+	h.Copy(kit.Root+"docs/examples/helper.sh", "/usr/local/bin/helper")
+	h.Run("chmod 755 /usr/local/bin/helper", "dpkg --force-confdef --force-confold -i "+h.Package(kit.New, "deb"))
+	h.Run("cat " + settings).Prints(lines...)
+	h.HasSeeds("10.79.0.44:6674")
+
+	// The helper runs inside the service's sandbox.
+	h.Until("pacectl apply host1 --dry-run --json").Contains(`"v":1`)
+	h.Until("find " + state + " -name motd | grep -q .")
+}

@@ -1,0 +1,97 @@
+//go:build linux && packages
+
+package fleet
+
+import (
+	"slices"
+
+	"pace-node/test/packages/kit"
+)
+
+// writer changes a fleet setting in a loop, and logs each success.
+const writer = `while sleep 0.2; do
+	i=$((i % 60 + 1))
+	pace-node --cluster-set=enrollment.per-source=$i >/dev/null 2>&1 && echo $i >>/root/written
+done`
+
+// upgrade installs the next version with a bundle, one voter at a time, while every voter keeps writing.
+// A change that only the next version knows must be refused until all voters have that version.
+func (f *fleet) upgrade() {
+	const (
+		newChange = "pace-node --cluster-set=format.next=true"
+		mixed     = "pacectl node --json | grep -q mixed-node-versions"
+	)
+	before := map[*kit.Host]kit.Node{}
+	for _, h := range f.hosts {
+		before[h] = h.Node()
+		h.Run("echo '# edited' >>/etc/default/pace-node", "echo 'label: [a=b]' >>/etc/pace-node/pace-node.yaml")
+		h.Write("/root/writer", writer)
+		h.Run("touch /root/written", "systemd-run --quiet --unit=writer sh /root/writer")
+	}
+	awaitWrites(f.hosts)
+	f.pushUpgrade()
+
+	var upgraded *kit.Host
+	for range f.hosts {
+		h := f.nextToUpgrade()
+		others := slices.Concat(f.hosts[:h.Number-1], f.hosts[h.Number:])
+		awaitWrites(others)
+		if upgraded != nil {
+			upgraded.Until(mixed)
+			upgraded.Try(newChange).Fails().Contains("remedy: ")
+		}
+		for _, other := range others {
+			other.Run("test ! -e /root/waiting")
+		}
+
+		h.Run("touch /root/continue")
+		h.Until("test -e /root/upgraded")
+		h.ServiceIs("enabled", "active")
+		h.Run("tail -qn 1 /etc/default/pace-node /etc/pace-node/pace-node.yaml").Prints("# edited", "label: [a=b]")
+		f.checkUpgraded(h, before[h])
+		upgraded = h
+	}
+	f.first.Until("grep -q ^status= /root/push.log", "cat /root/push.log").Contains("status=0")
+
+	awaitWrites(f.hosts)
+	for _, h := range f.hosts {
+		h.Run("cat /root/upgraded", "systemctl stop writer").Prints("once")
+	}
+	awaitMachines(f.first, 3, "version", kit.Next)
+	f.first.Until(newChange)
+	for _, h := range f.hosts {
+		h.Until(`pacectl status --json | grep -q '"format.next","value":"true"'`, "! "+mixed)
+	}
+}
+
+// awaitWrites waits for two more changes from each host. The first may have been committed earlier.
+func awaitWrites(hosts []*kit.Host) {
+	for _, h := range hosts {
+		h.Run(": >/root/written")
+	}
+	for _, h := range hosts {
+		h.Until("test $(wc -l </root/written) -ge 2")
+	}
+}
+
+// pushUpgrade starts the rollout of the next version. Its apply stops the node and waits for /root/continue.
+func (f *fleet) pushUpgrade() {
+	f.first.Run("mv " + f.first.Package(kit.Next, "deb") + " /root/site/pace-node.deb")
+	f.first.WriteScript("apply", "systemctl stop pace-node", "touch /root/waiting",
+		"until [ -e /root/continue ]; do sleep 0.1; done", "systemctl start pace-node",
+		"dpkg -i pace-node.deb", "echo once >>/root/upgraded")
+	f.first.Run("systemd-run --quiet sh -c 'exec >/root/push.log 2>&1; " + kit.PushSite + "; echo status=$?'")
+}
+
+// nextToUpgrade returns the host on which the apply of pushUpgrade is waiting.
+func (f *fleet) nextToUpgrade() (h *kit.Host) {
+	kit.Poll(f.t, "a host to start the upgrade", func() (string, bool) {
+		for _, h = range f.hosts {
+			if h.Try("rm /root/waiting").Status == 0 {
+				return "", true
+			}
+		}
+		return f.first.Try("cat /root/push.log").Output, false
+	})
+	return h
+}

@@ -1,0 +1,158 @@
+//go:build linux && packages
+
+package kit
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+)
+
+// Host is a Debian container that runs systemd. Host N has the name hostN and the address 10.79.0.N.
+type Host struct {
+	Number int
+
+	t      *testing.T
+	dir    string // the state of all hosts on the LAN
+	prefix string // of the LAN's namespaces
+}
+
+var lans atomic.Int32
+
+// Boot starts one host, and marks the test as parallel.
+func Boot(t *testing.T) *Host {
+	t.Helper()
+	return BootLAN(t, 1)[0]
+}
+
+// BootLAN starts hosts on a private LAN, and marks the test as parallel.
+func BootLAN(t *testing.T, count int) []*Host {
+	t.Helper()
+	needRoot(t)
+	t.Parallel()
+
+	dir, prefix := filepath.Join(t.TempDir(), "lab"), fmt.Sprintf("pk%d-%d", os.Getpid(), lans.Add(1))
+	var hosts []*Host
+	for i := range count {
+		hosts = append(hosts, &Host{i + 1, t, dir, prefix})
+	}
+	last := hosts[count-1]
+	t.Cleanup(func() { last.control("down") })
+	last.control("up")
+
+	t.Cleanup(func() {
+		for _, h := range hosts {
+			if t.Failed() {
+				t.Logf("host %d:\n%s", h.Number, h.Try("journalctl -n 30 -u 'pace-node*' | cut -c1-200").Output)
+			}
+		}
+	})
+	return hosts
+}
+
+// control runs a command of hosts.sh with the host's number.
+func (h *Host) control(command string) {
+	h.t.Helper()
+	env := append(os.Environ(), "ROOTFS="+Prepared(h.t, "rootfs"), "LAB="+h.dir, "P="+h.prefix, "NET=10.79.0")
+	Exec(h.t, env, Root+"test/packages/kit/hosts.sh", command, fmt.Sprint(h.Number)).Exits(0)
+}
+
+// Unplug disconnects the network cable.
+func (h *Host) Unplug() { h.control("cut") }
+
+// Plug connects the network cable.
+func (h *Host) Plug() { h.control("join") }
+
+// CutPower kills all of the host's processes.
+func (h *Host) CutPower() { h.control("crash") }
+
+// PowerOn boots the host after CutPower.
+func (h *Host) PowerOn() { h.control("boot") }
+
+// Reboot shuts the host down cleanly and boots it.
+func (h *Host) Reboot() {
+	h.control("off")
+	h.PowerOn()
+}
+
+// Try runs shell commands until one fails.
+func (h *Host) Try(commands ...string) Result {
+	h.t.Helper()
+	nspawn, err := os.ReadFile(fmt.Sprintf("%s/%d/pid", h.dir, h.Number))
+	systemd := onlyChild(strings.TrimSpace(string(nspawn)))
+	if err != nil || systemd == "" {
+		h.t.Fatalf("host %d is off", h.Number)
+	}
+
+	env := []string{"PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive"}
+	script := "{ " + strings.Join(commands, "\n} && { ") + "\n}"
+	result := Exec(h.t, env, "nsenter", "-t", systemd, "-a", "--", "sh", "-c", script)
+	result.command = fmt.Sprintf("host %d: %s", h.Number, strings.Join(commands, " && "))
+	return result
+}
+
+// Run runs shell commands that must all succeed.
+func (h *Host) Run(commands ...string) Result {
+	h.t.Helper()
+	return h.Try(commands...).Exits(0)
+}
+
+// Until retries shell commands until they all succeed.
+func (h *Host) Until(commands ...string) (result Result) {
+	h.t.Helper()
+	Poll(h.t, fmt.Sprintf("%q on host %d", commands, h.Number), func() (string, bool) {
+		result = h.Try(commands...)
+		return result.Output, result.Status == 0
+	})
+	return result
+}
+
+// Copy copies a file from this machine to the host.
+func (h *Host) Copy(from, to string) {
+	h.t.Helper()
+	Exec(h.t, nil, "cp", from, fmt.Sprintf("%s/%d/root%s", h.dir, h.Number, to)).Exits(0)
+}
+
+// Write writes a file, and creates its directory if needed.
+func (h *Host) Write(path string, lines ...string) {
+	h.t.Helper()
+	h.Run("mkdir -p "+filepath.Dir(path), "cat >"+path+" <<'END'\n"+strings.Join(lines, "\n")+"\nEND")
+}
+
+// Override replaces a service's drop-in with these settings.
+func (h *Host) Override(service string, settings ...string) {
+	h.t.Helper()
+	h.Write("/etc/systemd/system/"+service+".service.d/test.conf", append([]string{"[Service]"}, settings...)...)
+	h.Run("systemctl daemon-reload")
+}
+
+// Package copies the deb or rpm of a version to the host, and returns its path there.
+func (h *Host) Package(version, format string) string {
+	h.t.Helper()
+	path := "/root/" + version + "." + format
+	h.Copy(Prepared(h.t, version+"/*."+format), path)
+	return path
+}
+
+// Install installs the deb of a version, with settings in the environment.
+func (h *Host) Install(version string, settings ...string) {
+	h.t.Helper()
+	h.Run(strings.Join(settings, " ") + " dpkg -i " + h.Package(version, "deb"))
+}
+
+// ServiceIs checks the output of systemctl's is-enabled and is-active.
+func (h *Host) ServiceIs(enabled, active string) {
+	h.t.Helper()
+	h.Try("systemctl is-enabled pace-node; systemctl is-active pace-node").Prints(enabled, active)
+}
+
+// Crash sends a signal to the node, and waits until systemd has restarted it.
+func (h *Host) Crash(signal string) {
+	h.t.Helper()
+	const restarts = "systemctl show -p NRestarts --value pace-node"
+	before := h.Run(restarts, "systemctl kill --kill-who=main -s "+signal+" pace-node").Output
+	h.Until("test $("+restarts+") -gt "+before, "systemctl -q is-active pace-node")
+}

@@ -1,0 +1,95 @@
+//go:build linux && packages
+
+// Package rpm tests the RPM package under rpm, dnf and systemd.
+package rpm
+
+import (
+	"os"
+	"testing"
+
+	"pace-node/test/packages/kit"
+)
+
+func TestMain(m *testing.M) { kit.Main(m) }
+
+func TestRPM(t *testing.T) {
+	const yaml = "/etc/pace-node/pace-node.yaml"
+	h := kit.Boot(t)
+	// Debian's rpm does not see Debian's packages, so it needs --nodeps.
+	older, newer := "--nodeps "+h.Package(kit.Old, "rpm"), "--nodeps "+h.Package(kit.New, "rpm")
+
+	h.Run("PACE_FLEET_SEED=10.79.0.77 rpm -i " + older)
+	h.ServiceIs("enabled", "active")
+	h.HasSeeds("10.79.0.77:6674")
+	h.Try("rpm -V --nodeps pace-node | grep -v ' c /etc/default/pace-node'").Prints()
+	node := h.Node()
+
+	h.Run("echo '# mine' >>"+yaml, "rpm -U "+newer)
+	h.ServiceIs("enabled", "active")
+	h.Run("tail -n 1 "+yaml, "rpm -q pace-node").Prints("# mine", "pace-node-"+kit.New+"-1.x86_64")
+	node.Version = kit.New
+	h.AwaitNode(node)
+
+	h.Run("systemctl disable --now pace-node", "rpm -U --oldpackage "+older)
+	h.ServiceIs("disabled", "inactive")
+	h.Run("systemctl mask pace-node", "rpm -U "+newer)
+	h.ServiceIs("masked", "inactive")
+	h.Run("systemctl unmask pace-node", "systemctl enable --now pace-node")
+
+	// Removal keeps the settings and the identity.
+	h.Run("rpm -e pace-node", "ls /etc/default/pace-node.rpmsave "+yaml+".rpmsave")
+	h.Try("systemctl is-active pace-node; pidof pace-node").Prints("inactive")
+	h.Run("find /etc/systemd /usr/lib/systemd -name pace-node.service").Prints()
+	h.Run("rpm -i " + newer)
+	h.AwaitNode(node)
+
+	h.Write("/etc/systemd/system-preset/10-site.preset", "disable pace-node.service")
+	h.Run("rpm -e pace-node", "rpm -i "+newer)
+	h.ServiceIs("disabled", "inactive")
+	h.Run("rpm -e pace-node", "rm -r /etc/systemd/system-preset", "systemctl mask pace-node", "rpm -i "+newer)
+	h.ServiceIs("masked", "inactive")
+}
+
+const baseSpec = `Name: base
+Version: 1
+Release: 1
+Summary: provides the dependencies of pace-node
+License: none
+BuildArch: noarch
+Provides: /bin/sh, systemd, shadow-utils
+%description
+none
+%files
+`
+
+// TestDNF installs, upgrades and removes from a repository. It runs no scriptlets.
+func TestDNF(t *testing.T) {
+	t.Parallel()
+	dir, repo, root := t.TempDir(), t.TempDir(), t.TempDir()
+	run := func(args ...string) kit.Result { return kit.Exec(t, append(os.Environ(), "HOME="+dir), args...) }
+	publish := func(version string) {
+		run("cp", kit.Prepared(t, version+"/*.rpm"), repo).Exits(0)
+		run("createrepo_c", "-q", repo).Exits(0)
+	}
+	dnf := func(command string) kit.Result {
+		// Use a new cache each time, because dnf misses a repository change within the same second.
+		return run("dnf", "-y", "-q", "--installroot="+root, "--releasever=9", "--repofrompath=l,file://"+repo,
+			"--setopt=reposdir=/dev/null", "--setopt=gpgcheck=0", "--setopt=tsflags=noscripts",
+			"--setopt=cachedir="+t.TempDir(), command, "pace-node")
+	}
+
+	publish(kit.Old)
+	dnf("install").Fails().Contains("systemd")
+
+	kit.Must(t, os.WriteFile(dir+"/base.spec", []byte(baseSpec), 0o644))
+	run("rpmbuild", "-bb", "--define", "_topdir "+dir, "--define", "_rpmdir "+repo, dir+"/base.spec").Exits(0)
+	publish(kit.Old)
+	dnf("install").Exits(0)
+
+	publish(kit.New)
+	dnf("upgrade").Exits(0)
+	run(root+"/usr/bin/pace-node", "--version").Exits(0).Contains(kit.New)
+
+	dnf("remove").Exits(0)
+	run("ls", root+"/usr/bin/pace-node").Fails()
+}

@@ -1,0 +1,40 @@
+//go:build linux && packages
+
+package service
+
+import (
+	"testing"
+
+	"pace-node/test/packages/kit"
+)
+
+// With an invite, installing the package or the service is enough to join and to trust a key.
+func TestInviteAtInstall(t *testing.T) {
+	const key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAINdamAGCsQq31Uv+08lkBzoO4XLz2qYjJa8CGmj3B1Ea"
+	const trusted = "/etc/pace-node/trusted-keys"
+	hosts := kit.BootLAN(t, 2)
+	leader, h := hosts[0], hosts[1]
+	leader.Install(kit.New)
+	leader.Until(kit.KnowsLeader)
+	leader.Write("/root/ops.pub", key)
+	invite := leader.Run("pacectl invite --uses=3 --key=/root/ops.pub 2>/dev/null").Output
+	awaitJoin := func() {
+		t.Helper()
+		h.Await("mode", "learner")
+		h.Until("test ! -e /var/lib/pace-node/invite", kit.KnowsLeader)
+	}
+
+	h.Install(kit.New, invite)
+	awaitJoin()
+	h.Run("cat "+trusted, "systemctl is-active pace-node-bundle.socket").Contains(key)
+	h.Try("grep -rlsE 'pace1-[A-Za-z0-9_-]{40}' /etc /var/log /var/cache/debconf").Prints()
+
+	h.Run("pacectl leave --yes", "rm "+trusted, invite+" pace-node --install-service")
+	awaitJoin()
+	h.Run("cat " + trusted).Contains(key)
+
+	// The service can join with an invite, but it cannot trust the key.
+	h.Run("pacectl leave --yes", "rm "+trusted, "systemctl set-environment "+invite, "systemctl restart pace-node")
+	awaitJoin()
+	h.Run("test ! -e "+trusted, "test ! -e /var/lib/pace-node/trusted-keys")
+}

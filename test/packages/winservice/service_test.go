@@ -1,0 +1,147 @@
+//go:build linux && packages
+
+// Package winservice tests the Windows service under Wine.
+package winservice
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"pace-node/test/packages/kit"
+)
+
+func TestMain(m *testing.M) { kit.Main(m) }
+
+const (
+	install   = "--install-service"
+	uninstall = "--uninstall-service"
+
+	nodeRule   = `the firewall rule "PaceNode node tcp/6674"`
+	otherRule  = `the firewall rule "PaceNode node tcp/7000"`
+	raftRule   = `the firewall rule "PaceNode raft tcp/6680"`
+	beaconRule = `the firewall rule "PaceNode discovery-beacon udp/6681"`
+	replyRule  = `the firewall rule "PaceNode discovery-reply udp/6682"`
+)
+
+var surfaces = regexp.MustCompile(`^node tcp/6674 \* network
+raft tcp/6680 \* network
+discovery-beacon udp/6681 \* segment
+discovery-reply udp/6682 \* segment
+admin tcp/6690 127\.0\.0\.1 loopback
+admin-socket pipe/- \\\\\.\\pipe\\pace-node-[0-9a-f]{16} loopback
+state-dir C:\\ProgramData\\pace-node
+seed \[::1\]:6674
+seed 10\.0\.0\.9:6674
+pin -$`)
+
+// boot starts a machine that has the program but no package.
+func boot(t *testing.T) *kit.Wine {
+	w := kit.BootWine(t)
+	w.Copy(kit.Prepared(t, "wine/"+kit.New+".exe"), kit.Program)
+	return w
+}
+
+func TestInstallChangeAndRemove(t *testing.T) {
+	w := boot(t)
+	w.Run(kit.Program, install, "--name=win one", `--label=site=main hall "1"`, "--discovery-reply-port=6682",
+		"--fleet-seed=[::1]:6674", "--fleet-seed=10.0.0.9").Changes(
+		"stored PACE_NAME, PACE_LABEL, PACE_FLEET_SEED, PACE_DISCOVERY_REPLY_PORT in "+kit.SettingsKey,
+		"set PaceNode to run "+kit.Program,
+		"added "+nodeRule, "added "+raftRule, "added "+beaconRule, "added "+replyRule, "started PaceNode")
+	w.AwaitHealthy()
+	identity := w.Run(kit.Program, "--print-identity").Output
+	if got := w.Run(kit.Program, "--print-surfaces").Output; !surfaces.MatchString(got) {
+		t.Errorf("--print-surfaces:\n%s", got)
+	}
+	settings := w.HasSettings("PACE_NAME=win one", "PACE_FLEET_SEED=[::1]:6674 10.0.0.9").
+		Contains(`PACE_LABEL    REG_MULTI_SZ    site=main hall "1"`)
+	w.IsRegistered().Contains("PreshutdownTimeout    REG_DWORD    0x61a8")
+	w.HasRules(4, "|dir=in|action=allow|program="+kit.Program+"|service=PaceNode|").Contains(
+		"name=PaceNode discovery-reply udp/6682|", "|protocol=udp|localport=6682|remoteip=any|profile=any|enable=yes|",
+		"|description=pace-node: PaceNode, discovery-reply (segment)\n")
+
+	// Installing again changes nothing.
+	w.NetshCalls()
+	w.Run(kit.Program, install).Changes("nothing")
+	w.Run(kit.Program, install, "--name=win one").Changes("nothing")
+	w.NetshCalls().Omits("|add|").Omits("|set|").Omits("|delete|")
+	w.HasSettings().Prints(settings.Output)
+
+	w.StopService().Contains("WIN32_EXIT_CODE    : 0", "SERVICE_EXIT_CODE  : 0")
+	w.Try(kit.Program, "--cluster-status").Exits(5).Contains("sc start PaceNode")
+	w.Run("sc", "start", "PaceNode")
+	w.AwaitService("PaceNode", "RUNNING")
+
+	// The firewall rules follow the settings.
+	w.Run(kit.Program, install, "--listen=:7000", "--firewall-allow=10.0.0.0/8", "--firewall-allow=fd00::1").Changes(
+		"stored PACE_LISTEN, PACE_FIREWALL_ALLOW in "+kit.SettingsKey,
+		"added "+otherRule, "added "+raftRule, "added "+beaconRule, "added "+replyRule,
+		"removed "+nodeRule, "restarted PaceNode")
+	w.HasRules(4, "|remoteip=10.0.0.0/8,fd00::1/128|").Omits("6674")
+
+	w.Reboot()
+	w.AwaitHealthy()
+
+	// With an invalid setting, the service exits with status 78. Fixing the setting starts it.
+	w.StopService()
+	w.Run("reg", "add", kit.SettingsKey, "/v", "PACE_LISTEN", "/d", "nonsense", "/f")
+	w.Try("sc", "start", "PaceNode")
+	w.AwaitService("PaceNode", "STOPPED").Contains("SERVICE_EXIT_CODE  : 78")
+	w.Try(kit.Program, install).Exits(78).Contains(kit.SettingsKey + ": invalid PACE_LISTEN")
+	w.Run(kit.Program, install, "--listen=:6674").
+		Changes("stored PACE_LISTEN in "+kit.SettingsKey, "added "+nodeRule, "removed "+otherRule, "started PaceNode")
+
+	// Removal works despite invalid settings. It keeps the settings and the identity.
+	w.Run("reg", "add", kit.SettingsKey, "/v", "PACE_LISTEN", "/d", "nonsense", "/f")
+	w.Run(kit.Program, uninstall).Contains(`state-dir C:\ProgramData\pace-node`, "settings "+kit.SettingsKey).Changes(
+		"stopped PaceNode", "removed PaceNode",
+		"removed "+nodeRule, "removed "+raftRule, "removed "+beaconRule, "removed "+replyRule)
+	w.Try("sc", "query", "PaceNode").Fails()
+	w.HasRules(0, "")
+	w.Run(kit.Program, uninstall).Changes("nothing")
+	w.Run("reg", "delete", kit.SettingsKey, "/v", "PACE_LISTEN", "/f")
+	w.Run(kit.Program, "--print-identity").Prints(identity)
+}
+
+func TestCustomNameAndErrors(t *testing.T) {
+	w := boot(t)
+	w.Run(kit.Program, install, "--service-name=Corp.Pace", "--listen=127.0.0.1:6674", "--admin-listen=")
+	w.AwaitService("Corp.Pace", "RUNNING")
+	w.Run(kit.Program, install).Changes("nothing")
+	w.Try(kit.Program, install, "--service-name=PaceNode").Exits(1).Contains("registered as Corp.Pace", "remedy: ")
+	w.Try(kit.Program, install, "--service-name=Eventlog").Exits(1).Contains("Eventlog already exists")
+	w.Try(kit.Program, install, "--firewall-allow=0.0.0.0/0").Exits(78).Contains("--firewall-allow")
+	w.Run(kit.Program, uninstall).Field("service").Prints("Corp.Pace")
+
+	// If the port is in use, the error points to the event log.
+	w.Start(kit.Program, `--state-dir=C:\other`, "--listen=:6674", "--admin-listen=127.0.0.1:6690", "--discovery=")
+	w.AwaitHTTP("/healthz", "200 OK")
+	w.Try(kit.Program, install, "--service-name=PaceNode", "--listen=:6674").
+		Exits(1).Contains("did not start", "source PaceNode")
+	w.AwaitService("PaceNode", "STOPPED").Contains("SERVICE_EXIT_CODE  : 1 ")
+}
+
+func TestWindowsJoinsLinux(t *testing.T) {
+	linux := kit.Boot(t)
+	linux.Found(kit.New)
+	w := linux.AddWine()
+	w.Install(kit.New)
+	identity := w.Runs(kit.New)
+
+	linux.Approve(identity)
+	w.AwaitHTTP("/metrics", `pace_formation_mode{mode="learner"} 1`)
+	w.AwaitHTTP("/metrics", `pace_fleet_members{role="learner"} 1`)
+	linux.Until("pacectl show " + identity.Field("node-id").Output + ` --json | grep -q '"platform":"windows/amd64"'`)
+	w.Read(`C:\ProgramData\pace-node\formation.json`).Contains(linux.Node().Fleet())
+
+	// The service catches up after a restart.
+	w.StopService()
+	linux.Run("pace-node --cluster-set=enrollment.per-source=8")
+	w.Run("sc", "start", "PaceNode")
+	kit.Poll(t, "equal revisions", func() (string, bool) {
+		revision := linux.Run(`pacectl status --json | grep -o '"revision":[0-9]*' | head -n 1 | cut -d: -f2`).Output
+		metrics := w.Get("/metrics")
+		return metrics, strings.Contains(metrics, "\npace_fleet_revision "+revision+"\n")
+	})
+}
