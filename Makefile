@@ -69,8 +69,10 @@ $(STATICCHECK): tools/go.mod
 # Under -trimpath, a shared cache returns file names of other checkouts, and staticcheck reports used code as unused.
 lint: export STATICCHECK_CACHE = $(CURDIR)/build/.staticcheck
 lint: export GOGC = 300
-lint: vet $(STATICCHECK) ## gofmt, vet for every system, staticcheck, go.mod tidy
+lint: vet $(STATICCHECK) ## gofmt, line width, vet for every system, staticcheck, go.mod tidy
 	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "gofmt wants: $$out"; exit 1; fi
+	@git grep -n '' -- '*.go' | perl -CS -ne 's/^(.*?:\d+):// and $$at = $$1; s/\t/    /g;' \
+		-e 'if (/.{121}/) { print "$$at: wider than 120 columns\n"; $$bad = 1 } END { $$? = $$bad }'
 	go mod tidy -diff
 	printf '%s\n' 'linux: GOOS=linux' 'windows: GOOS=windows' 'darwin: GOOS=darwin' \
 		'tagged: GOOS=linux -tags=e2e,packages,crashpoints' | $(STATICCHECK) -matrix ./...

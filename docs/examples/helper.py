@@ -2,7 +2,7 @@
 """A provisioning helper that reads a machine's role from a table: helper.py ROLES.json
 
 ROLES.json maps a role to its settings, {"web": {"listen": "80"}}. A machine has the role that its label "role" names
-(pace-node --label=role=web). One without a role in the table is deferred until there is one: nothing fails meanwhile, and
+(pace-node --label=role=web). A machine with an unknown role is deferred, and
 `pacectl rollout` says what is missing. It needs nothing but Python 3.
 """
 
@@ -11,7 +11,7 @@ import sys
 
 
 def answer(request, roles):
-    # The inventory is a string that holds JSON, as helpers of this document have always been given it.
+    # The inventory is a string that holds JSON.
     facts = json.loads(request["inventory"])["facts"]
     role = facts.get("labels", {}).get("role", "")
     if role not in roles:
@@ -33,5 +33,5 @@ def main():
 
 
 if __name__ == "__main__":
-    # What goes wrong goes to stderr and ends with a status that is not 0: both are in the leader's log.
+    # On failure, write to stderr and exit with a nonzero status. The leader logs both.
     main()

@@ -1,6 +1,6 @@
 #!/bin/sh
-# A provisioning helper: one machine's facts come in on stdin as one JSON document, its configuration goes out on stdout as
-# one JSON document. This one gives every machine a greeting and the same two settings. It needs nothing but sh.
+# A provisioning helper reads a machine's facts as JSON on stdin, and writes its configuration as JSON to stdout.
+# This one gives every machine a greeting and the same two settings.
 input=$(cat)
 id=$(printf '%s' "$input" | sed -n 's/.*"identity":"\([^"]*\)".*/\1/p')
 name=$(printf '%s' "$input" | sed -n 's/.*"name":"\([A-Za-z0-9._-]*\)".*/\1/p')

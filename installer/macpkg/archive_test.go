@@ -24,7 +24,8 @@ var tree = []Entry{
 	{Path: ".", Mode: typeDir | 0o755, MTime: made},
 	{Path: "./Library", Mode: typeDir | 0o755, UID: 0, GID: 80, MTime: 0},
 	{Path: "./Library/Application Support", Mode: typeDir | 0o700, MTime: made},
-	{Path: "./Library/Application Support/größe.txt", Mode: typeFile | 0o640, UID: 501, GID: 20, MTime: made + 1, Data: []byte("twelve bytes")},
+	{Path: "./Library/Application Support/größe.txt", Mode: typeFile | 0o640, UID: 501, GID: 20, MTime: made + 1,
+		Data: []byte("twelve bytes")},
 	{Path: "./empty", Mode: typeFile | 0o600, MTime: made},
 	{Path: "./link", Mode: typeLink | 0o755, MTime: made, Link: "Library/Application Support"},
 }
@@ -34,7 +35,8 @@ func TestCpioRoundTrip(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(b)%512 != 0 || !bytes.HasPrefix(b, []byte("070707"+"000000"+"000001"+"040755"+"000000"+"000000"+"000002"+"000000"+"15254235600"+"000002"+"00000000000"+".\x00")) {
+	if len(b)%512 != 0 || !bytes.HasPrefix(b, []byte("070707"+"000000"+"000001"+"040755"+"000000"+"000000"+"000002"+
+		"000000"+"15254235600"+"000002"+"00000000000"+".\x00")) {
 		t.Errorf("%d bytes that begin with %q", len(b), b[:80])
 	}
 	got, err := ReadCpio(b)
@@ -47,7 +49,7 @@ func TestCpioRoundTrip(t *testing.T) {
 	}
 }
 
-// laid writes the tree into a folder as an ordinary user can: owners stay the user's.
+// laid writes the tree to a folder, without changing owners.
 func laid(t *testing.T, list []Entry) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -73,7 +75,6 @@ func laid(t *testing.T, list []Entry) string {
 	return dir
 }
 
-// TestGNUCpio: GNU cpio lists what the writer writes.
 func TestGNUCpio(t *testing.T) {
 	cpio := tool(t, "cpio", "cpio", "what GNU cpio makes of the payload")
 	ours, err := WriteCpio(tree)
@@ -87,7 +88,8 @@ func TestGNUCpio(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		`drwxr-xr-x +2 0 +80 +0 .* \./Library`, `-rw-r----- +1 501 +20 +12 .* \./Library/Application`, `lrwxr-xr-x .* \./link -> Library/Application`,
+		`drwxr-xr-x +2 0 +80 +0 .* \./Library`, `-rw-r----- +1 501 +20 +12 .* \./Library/Application`,
+		`lrwxr-xr-x .* \./link -> Library/Application`,
 	} {
 		if !regexp.MustCompile(want).Match(text) {
 			t.Errorf("no %s in\n%s", want, text)
@@ -95,10 +97,11 @@ func TestGNUCpio(t *testing.T) {
 	}
 }
 
-// TestBsdtarCpio: the reader reads the archive that libarchive writes, and libarchive lays out ours.
+// The cpio reader and writer must interoperate with libarchive.
 func TestBsdtarCpio(t *testing.T) {
 	bsdtar := tool(t, "bsdtar", "libarchive-tools", "what libarchive makes of the payload")
-	cmd := exec.Command(bsdtar, append([]string{"--format", "odc", "--uid", "0", "--gid", "80", "-ncf", "-"}, paths(tree)...)...)
+	cmd := exec.Command(bsdtar, append([]string{"--format", "odc", "--uid", "0", "--gid", "80", "-ncf", "-"},
+		paths(tree)...)...)
 	cmd.Dir = laid(t, tree)
 	theirs, err := cmd.Output()
 	if err != nil {
@@ -111,9 +114,10 @@ func TestBsdtarCpio(t *testing.T) {
 	for i, e := range got {
 		want := tree[i]
 		if want.link() {
-			want.Mode = e.Mode // the system's
+			want.Mode = e.Mode // depends on the system
 		}
-		if e.Path != want.Path || e.Mode != want.Mode || e.UID != 0 || e.GID != 80 || e.Link != want.Link || !bytes.Equal(e.Data, want.Data) {
+		if e.Path != want.Path || e.Mode != want.Mode || e.UID != 0 || e.GID != 80 || e.Link != want.Link ||
+			!bytes.Equal(e.Data, want.Data) {
 			t.Errorf("got %+v", e)
 		}
 	}
@@ -150,8 +154,8 @@ func TestCpioRefuses(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, c := range map[string]struct {
-		data []byte
-		says string
+		data    []byte
+		message string
 	}{
 		"empty":          {nil, "ends inside a header"},
 		"another format": {at(0, "070701"), "no odc header"},
@@ -160,18 +164,21 @@ func TestCpioRefuses(t *testing.T) {
 		"a long name":    {at(59, "777777"), "a name of 262143 bytes"},
 		"more bytes":     {at(65, "77777777777"), "says 8589934591 bytes"},
 		"a device":       {at(18, "020755"), "neither file, folder nor link"},
-		"leaves":         {bytes.Replace(good, []byte("./Library\x00"), []byte("./../../x\x00"), 1), "no path of a payload"},
-		"absolute":       {bytes.Replace(good, []byte("./Library\x00"), []byte("/xLibrary\x00"), 1), "no path of a payload"},
-		"twice":          {twice, "comes twice"},
+		"leaves": {bytes.Replace(good, []byte("./Library\x00"), []byte("./../../x\x00"), 1),
+			"not a valid path"},
+		"absolute": {bytes.Replace(good, []byte("./Library\x00"), []byte("/xLibrary\x00"), 1),
+			"not a valid path"},
+		"twice":          {twice, "is duplicated"},
 		"no trailer":     {good[:400], "cpio"},
 		"more behind it": {append(slices.Clone(good), "x"...), "follow the trailer"},
 	} {
-		if _, err := ReadCpio(c.data); !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), c.says) {
+		if _, err := ReadCpio(c.data); !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), c.message) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	for name, e := range map[string]Entry{
-		"path": {Path: "opt", Mode: typeDir}, "owner": {Path: "./x", UID: 1 << 18, Mode: typeFile}, "up": {Path: "./..", Mode: typeDir},
+		"path": {Path: "opt", Mode: typeDir}, "owner": {Path: "./x", UID: 1 << 18, Mode: typeFile},
+		"up": {Path: "./..", Mode: typeDir},
 	} {
 		if _, err := WriteCpio([]Entry{e}); !errors.Is(err, ErrPlan) {
 			t.Errorf("%s is written: %v", name, err)
@@ -213,7 +220,8 @@ func TestXarRoundTrip(t *testing.T) {
 		}
 	}
 	for name, list := range map[string][]Member{
-		"no folder": {{Path: "a/b"}}, "twice": {{Path: "a"}, {Path: "a"}}, "up": {{Path: "../a"}}, "absolute": {{Path: "/a"}},
+		"no folder": {{Path: "a/b"}}, "twice": {{Path: "a"}, {Path: "a"}}, "up": {{Path: "../a"}},
+		"absolute":      {{Path: "/a"}},
 		"closed folder": {{Path: "a", Dir: true}, {Path: "b", Dir: true}, {Path: "a/b"}}, "empty": {{}},
 	} {
 		if _, err := WriteXar(list, made); !errors.Is(err, ErrPlan) {
@@ -222,11 +230,12 @@ func TestXarRoundTrip(t *testing.T) {
 	}
 }
 
-// TestXarSigned reads what a package is when somebody has signed it: the table of contents with SHA-256 and a signature that
-// is not looked at.
+// A signed package uses SHA-256. The reader ignores the signature.
 func TestXarSigned(t *testing.T) {
-	toc := []byte(`<xar><toc><checksum style="sha256"><size>32</size><offset>0</offset></checksum><signature style="RSA"><size>4</size><offset>32</offset>` +
-		`<KeyInfo xmlns="http://www.w3.org/2000/09/xmldsig#"><X509Data><X509Certificate>AAAA</X509Certificate></X509Data></KeyInfo></signature>` +
+	toc := []byte(`<xar><toc><checksum style="sha256"><size>32</size><offset>0</offset></checksum>` +
+		`<signature style="RSA"><size>4</size><offset>32</offset>` +
+		`<KeyInfo xmlns="http://www.w3.org/2000/09/xmldsig#">` +
+		`<X509Data><X509Certificate>AAAA</X509Certificate></X509Data></KeyInfo></signature>` +
 		`<file id="1"><mode>0644</mode><type>file</type><name>x</name></file></toc></xar>`)
 	archive := func(kind byte, damage byte) []byte {
 		var packed bytes.Buffer
@@ -243,8 +252,8 @@ func TestXarSigned(t *testing.T) {
 	if got, err := ReadXar(archive(3, 0)); err != nil || len(got) != 1 || got[0].Path != "x" {
 		t.Errorf("%+v, %v", got, err)
 	}
-	for kind, says := range map[byte]string{1: "has no checksum", 2: "kind 2", 4: "kind 4"} {
-		if _, err := ReadXar(archive(kind, 0)); !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), says) {
+	for kind, message := range map[byte]string{1: "has no checksum", 2: "kind 2", 4: "kind 4"} {
+		if _, err := ReadXar(archive(kind, 0)); !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), message) {
 			t.Errorf("kind %d: %v", kind, err)
 		}
 	}
@@ -253,12 +262,13 @@ func TestXarSigned(t *testing.T) {
 	}
 }
 
-// TestBsdtar: the reader reads what libarchive writes, compressed members too, and libarchive takes our package apart.
+// The xar reader and writer must interoperate with libarchive.
 func TestBsdtar(t *testing.T) {
 	bsdtar := tool(t, "bsdtar", "libarchive-tools", "what libarchive makes of the package")
 	dir := laid(t, tree[:5])
 	file := filepath.Join(t.TempDir(), "x.xar")
-	cmd := exec.Command(bsdtar, "--format", "xar", "--options", "compression=gzip,toc-checksum=sha1,checksum=sha1", "--uid", "0", "--gid", "80", "-cf", file, "Library", "empty")
+	cmd := exec.Command(bsdtar, "--format", "xar", "--options", "compression=gzip,toc-checksum=sha1,checksum=sha1",
+		"--uid", "0", "--gid", "80", "-cf", file, "Library", "empty")
 	cmd.Dir = dir
 	output(t, cmd)
 	b, err := os.ReadFile(file)
@@ -271,22 +281,22 @@ func TestBsdtar(t *testing.T) {
 	}
 	found := false
 	for _, m := range got {
-		found = found || m.Path == "Library/Application Support/größe.txt" && string(m.Data) == "twelve bytes" && m.Mode == 0o640 && m.GID == 80
+		found = found || m.Path == "Library/Application Support/größe.txt" && string(m.Data) == "twelve bytes" &&
+			m.Mode == 0o640 && m.GID == 80
 	}
 	if !found {
 		t.Errorf("got %+v", got)
 	}
-	takenApart(t, func(pkg, into string) *exec.Cmd { return exec.Command(bsdtar, "-xf", pkg, "-C", into) })
+	compareExtracted(t, func(pkg, into string) *exec.Cmd { return exec.Command(bsdtar, "-xf", pkg, "-C", into) })
 }
 
-// Test7z: 7-Zip takes our package apart and finds no fault in it.
 func Test7z(t *testing.T) {
 	sevenZip := tool(t, "7z", "p7zip-full", "what 7-Zip makes of the package")
-	takenApart(t, func(pkg, into string) *exec.Cmd { return exec.Command(sevenZip, "x", "-y", "-o"+into, pkg) })
+	compareExtracted(t, func(pkg, into string) *exec.Cmd { return exec.Command(sevenZip, "x", "-y", "-o"+into, pkg) })
 }
 
-// takenApart compares what another program takes out of a package with what this one reads.
-func takenApart(t *testing.T, apart func(pkg, into string) *exec.Cmd) {
+// compareExtracted compares the files that another program extracts with those of ReadXar.
+func compareExtracted(t *testing.T, apart func(pkg, into string) *exec.Cmd) {
 	t.Helper()
 	b := built(t)
 	pkg := filepath.Join(t.TempDir(), "x.pkg")
@@ -316,7 +326,7 @@ func TestUniversal(t *testing.T) {
 		t.Fatal(err)
 	}
 	if other, err := Universal(amd64, arm64); err != nil || !bytes.Equal(b, other) {
-		t.Errorf("the order of the programs shows: %v", err)
+		t.Errorf("the result depends on the input order: %v", err)
 	}
 	fat, err := macho.NewFatFile(bytes.NewReader(b))
 	if err != nil {
@@ -328,7 +338,8 @@ func TestUniversal(t *testing.T) {
 		data  []byte
 	}{{macho.CpuAmd64, 12, amd64}, {macho.CpuArm64, 14, arm64}} {
 		a := fat.Arches[i]
-		if a.Cpu != want.cpu || a.Align != want.align || a.Offset%(1<<want.align) != 0 || !bytes.Equal(b[a.Offset:a.Offset+a.Size], want.data) {
+		if a.Cpu != want.cpu || a.Align != want.align || a.Offset%(1<<want.align) != 0 ||
+			!bytes.Equal(b[a.Offset:a.Offset+a.Size], want.data) {
 			t.Errorf("slice %d: %+v", i, a.FatArchHeader)
 		}
 	}
@@ -341,7 +352,8 @@ func TestUniversal(t *testing.T) {
 		t.Errorf("the oldest macOS is %s: docs/install/macos.md says 12", prog.minimum)
 	}
 	for name, thin := range map[string][][]byte{
-		"none": nil, "twice": {arm64, arm64}, "a script": {[]byte("#!/bin/sh\n")}, "itself": {b}, "an object": {objectOf(arm64)},
+		"none": nil, "twice": {arm64, arm64}, "a script": {[]byte("#!/bin/sh\n")}, "itself": {b},
+		"an object": {objectOf(arm64)},
 	} {
 		if _, err := Universal(thin...); !errors.Is(err, ErrPlan) {
 			t.Errorf("%s: %v", name, err)
@@ -356,7 +368,7 @@ func objectOf(program []byte) []byte {
 	return b
 }
 
-// unsign turns the load command of the signature into one that nobody knows.
+// unsign replaces the signature's load command with an unknown one.
 func unsign(t *testing.T, program []byte) []byte {
 	t.Helper()
 	b := slices.Clone(program)
@@ -398,10 +410,13 @@ func TestCksum(t *testing.T) {
 func TestSorted(t *testing.T) {
 	dir := func(p string) Entry { return Entry{Path: p, Mode: typeDir | 0o755} }
 	for name, list := range map[string][]Entry{
-		"empty": {}, "no root": {dir("./a")}, "no folder": {dir("."), dir("./a/b")}, "twice": {dir("."), dir("./a"), dir("./a")},
+		"empty": {}, "no root": {dir("./a")}, "no folder": {dir("."), dir("./a/b")},
+		"twice":            {dir("."), dir("./a"), dir("./a")},
 		"a file as folder": {dir("."), {Path: "./a", Mode: typeFile}, dir("./a/b")},
-		"up":               {dir("."), dir("./../a")}, "unclean": {dir("."), dir("./a/../b")}, "zero": {dir("."), dir("./a\x00")},
-		"mode": {dir("."), {Path: "./a", Mode: 0o644}}, "link": {dir("."), {Path: "./a", Mode: typeLink}}, "root is a file": {{Path: ".", Mode: typeFile}},
+		"up":               {dir("."), dir("./../a")}, "unclean": {dir("."), dir("./a/../b")},
+		"zero": {dir("."), dir("./a\x00")},
+		"mode": {dir("."), {Path: "./a", Mode: 0o644}}, "link": {dir("."), {Path: "./a", Mode: typeLink}},
+		"root is a file": {{Path: ".", Mode: typeFile}},
 	} {
 		if _, err := sorted(list); !errors.Is(err, ErrPlan) {
 			t.Errorf("%s: %v", name, err)

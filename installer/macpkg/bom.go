@@ -9,20 +9,19 @@ import (
 	"slices"
 )
 
-// A bill of materials is a store of numbered blocks with names for a few of them: a header, the names, the blocks, and at
-// the end the table that says where each block is. Apple has not published the format; this is how Apple's own files and
-// those that its installer takes look.
+// A BOM (bill of materials) consists of a header, block names, numbered blocks and a table of their offsets.
+// Apple has not published the format. This layout follows Apple's own files.
 const (
 	bomMagic      = "BOMStore"
-	bomHeaderSize = 512 // bytes, of which the first 32 say something
+	bomHeaderSize = 512 // bytes; only the first 32 are used
 	bomVersion    = 1
 	bomTreeMagic  = "tree"
 	bomNode       = 4096 // bytes of a tree's node
 	bomSmallNode  = 128  // bytes of a node of the tree in VIndex
 	bomNodeHead   = 12   // bytes: leaf or branch, count, next, previous
 	bomPerNode    = (bomNode - bomNodeHead) / 8
-	bomPlain      = 0x000f // of a path: with all its facts, and no program that is listed by processor
-	bomFreeSlots  = 2      // empty pointers behind the table, as Apple's own tool leaves them
+	bomPlain      = 0x000f // a path with all attributes and no per-architecture data
+	bomFreeSlots  = 2      // empty pointers after the table, as in Apple's files
 )
 
 // Kinds of a path in a bill of materials.
@@ -32,7 +31,7 @@ const (
 	bomLink = 3
 )
 
-// bomStore collects blocks. Block 0 is nobody's.
+// bomStore collects blocks. Block 0 is reserved.
 type bomStore struct {
 	blocks [][]byte
 	names  []bomName
@@ -82,7 +81,7 @@ func (s *bomStore) bytes() ([]byte, error) {
 	return append(out, table...), nil
 }
 
-// bomTree is the head of a tree: its root node, the nodes' size, how many entries it has in all.
+// bomTree encodes a tree's header.
 func bomTree(root, nodeSize, count uint32) []byte {
 	be := binary.BigEndian
 	b := append([]byte(bomTreeMagic), 0, 0, 0, bomVersion)
@@ -92,7 +91,7 @@ func bomTree(root, nodeSize, count uint32) []byte {
 	return append(b, 0)
 }
 
-// bomTreeNode is one node of a tree, filled up to its size: pairs of blocks, value and key.
+// bomTreeNode encodes a node, padded to size. Each pair holds the block numbers of a value and a key.
 func bomTreeNode(leaf bool, next, previous uint32, pairs [][2]uint32, size int) []byte {
 	be := binary.BigEndian
 	kind := uint16(0)
@@ -110,8 +109,7 @@ func bomTreeNode(leaf bool, next, previous uint32, pairs [][2]uint32, size int) 
 	return append(b, make([]byte, size-len(b))...)
 }
 
-// WriteBom lists entries as a receipt does. Ids go by depth and then by path, so that the tree's order, which is by the
-// folder's id and the name, is that of the ids.
+// WriteBom encodes a BOM. It assigns ids by depth and path, which matches the tree's order by parent id and name.
 func WriteBom(entries []Entry) ([]byte, error) {
 	list, err := sorted(entries)
 	if err != nil {
@@ -134,7 +132,7 @@ func WriteBom(entries []Entry) ([]byte, error) {
 	for _, e := range list {
 		total += uint64(len(e.body()))
 		if len(e.body()) > math.MaxUint32 {
-			return nil, fmt.Errorf("%w: %s has %d bytes, and a bill of materials without Size64 counts to 4 GiB", ErrPlan, e.Path, len(e.body()))
+			return nil, fmt.Errorf("%w: %s has %d bytes, over the limit of 4 GiB", ErrPlan, e.Path, len(e.body()))
 		}
 	}
 	// Apple's own tool wraps the sum of the sizes at 4 GiB.
@@ -153,7 +151,7 @@ func WriteBom(entries []Entry) ([]byte, error) {
 		if clean != "." {
 			parent = ids[path.Dir(clean)]
 		}
-		facts := s.add(bomFacts(e))
+		facts := s.add(bomAttributes(e))
 		value := s.add(be.AppendUint32(be.AppendUint32(nil, id), facts))
 		key := s.add(append(append(be.AppendUint32(nil, parent), path.Base(clean)...), 0))
 		pairs = append(pairs, [2]uint32{value, key})
@@ -185,7 +183,8 @@ func (s *bomStore) pathNodes(pairs [][2]uint32) (root uint32, err error) {
 	}
 	leaves := slices.Collect(slices.Chunk(pairs, bomPerNode))
 	if len(leaves) > bomPerNode {
-		return 0, fmt.Errorf("%w: %d paths, and %d fit the bill of materials", ErrPlan, len(pairs), bomPerNode*bomPerNode)
+		return 0, fmt.Errorf("%w: %d paths, and %d fit the bill of materials",
+			ErrPlan, len(pairs), bomPerNode*bomPerNode)
 	}
 	first := uint32(len(s.blocks)) + 1
 	var over [][2]uint32
@@ -204,9 +203,8 @@ func (s *bomStore) pathNodes(pairs [][2]uint32) (root uint32, err error) {
 	return s.add(bomTreeNode(false, 0, 0, over, bomNode)), nil
 }
 
-// bomFacts is what is listed of a path: kind, mode, owner, time, size; of a file and a link the checksum; of a link where
-// it points; and eight zero bytes.
-func bomFacts(e Entry) []byte {
+// bomAttributes encodes a path's type, mode, owner, time, size, checksum and link target.
+func bomAttributes(e Entry) []byte {
 	be := binary.BigEndian
 	kind := byte(bomFile)
 	switch {
@@ -232,7 +230,7 @@ func bomFacts(e Entry) []byte {
 	return append(b, make([]byte, 8)...)
 }
 
-// cksumTable is of the polynomial 0x04c11db7, most significant bit first.
+// cksumTable uses the polynomial 0x04c11db7, most significant bit first.
 var cksumTable = func() (t [256]uint32) {
 	for i := range t {
 		c := uint32(i) << 24
@@ -248,7 +246,7 @@ var cksumTable = func() (t [256]uint32) {
 	return t
 }()
 
-// Cksum is POSIX's cksum: the CRC of the bytes and of their number's bytes, least first, inverted.
+// Cksum computes the POSIX cksum: the inverted CRC of the data and its little-endian length.
 func Cksum(data []byte) uint32 {
 	var c uint32
 	for _, b := range data {

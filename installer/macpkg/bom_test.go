@@ -24,9 +24,11 @@ func TestBomRoundTrip(t *testing.T) {
 		{Path: ".", Mode: 0o40755, MTime: made},
 		{Path: "./Library", Mode: 0o40755, GID: 80},
 		{Path: "./Library/Application Support", Mode: 0o40700, MTime: made},
-		{Path: "./Library/Application Support/größe.txt", Mode: 0o100640, UID: 501, GID: 20, MTime: made + 1, Size: 12, Checksum: Cksum([]byte("twelve bytes"))},
+		{Path: "./Library/Application Support/größe.txt", Mode: 0o100640, UID: 501, GID: 20, MTime: made + 1, Size: 12,
+			Checksum: Cksum([]byte("twelve bytes"))},
 		{Path: "./empty", Mode: 0o100600, MTime: made, Checksum: 4294967295},
-		{Path: "./link", Mode: 0o120755, MTime: made, Size: 27, Checksum: Cksum([]byte("Library/Application Support")), Link: "Library/Application Support"},
+		{Path: "./link", Mode: 0o120755, MTime: made, Size: 27, Checksum: Cksum([]byte("Library/Application Support")),
+			Link: "Library/Application Support"},
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v", got)
@@ -36,7 +38,7 @@ func TestBomRoundTrip(t *testing.T) {
 	}
 }
 
-// TestBomLayout reads the first bytes by hand, not by the reader.
+// TestBomLayout checks the bytes without using the reader.
 func TestBomLayout(t *testing.T) {
 	b, err := WriteBom(tree)
 	if err != nil {
@@ -58,12 +60,14 @@ func TestBomLayout(t *testing.T) {
 		t.Errorf("behind the table % x", rest)
 	}
 	block := func(n int) []byte { return b[word(table+4+8*n):][:word(table+8+8*n)] }
-	// BomInfo: version 1, seven paths, one row: no processor, the bytes of all.
-	if got := block(1); !bytes.Equal(got, []byte{0, 0, 0, 1, 0, 0, 0, 7, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 39, 0, 0, 0, 0}) {
+	// BomInfo: version 1, seven paths, and one row with the total size.
+	if got := block(1); !bytes.Equal(got, []byte{0, 0, 0, 1, 0, 0, 0, 7, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0,
+		39, 0, 0, 0, 0}) {
 		t.Errorf("BomInfo % x", got)
 	}
-	// The first path: facts, id and facts' block, folder's id and name.
-	if got := block(2); len(got) != 31 || got[0] != 2 || got[1] != 1 || be.Uint16(got[2:]) != 15 || be.Uint16(got[4:]) != 0o40755 {
+	// The first path has three blocks: attributes, value and key.
+	if got := block(2); len(got) != 31 || got[0] != 2 || got[1] != 1 || be.Uint16(got[2:]) != 15 ||
+		be.Uint16(got[4:]) != 0o40755 {
 		t.Errorf("facts of . % x", got)
 	}
 	if got := block(3); !bytes.Equal(got, []byte{0, 0, 0, 1, 0, 0, 0, 2}) {
@@ -89,9 +93,8 @@ func regexpNames(s string) bool {
 	return true
 }
 
-// TestApplesLayout reads a bill of materials laid out as Apple's own tool does it: the blocks in no order, folders before and
-// after their files, a table with free places, the nodes padded. The offsets are those of a receipt for
-// /Applications/hello.txt.
+// Apple's tool writes unordered blocks, free table slots and padded nodes.
+// The offsets come from a receipt for /Applications/hello.txt.
 func TestApplesLayout(t *testing.T) {
 	got, err := ReadBom(applesBom())
 	if err != nil {
@@ -120,7 +123,8 @@ func applesBom() []byte {
 		return slices.Concat([]byte("tree"), words(1, child, size, count), []byte{0})
 	}
 	leaf := func(pairs ...uint32) []byte {
-		return append(be.AppendUint16(be.AppendUint16(nil, 1), uint16(len(pairs)/2)), words(append([]uint32{0, 0}, pairs...)...)...)
+		return append(be.AppendUint16(be.AppendUint16(nil, 1), uint16(len(pairs)/2)),
+			words(append([]uint32{0, 0}, pairs...)...)...)
 	}
 	facts := func(kind byte, mode uint16, size uint32, tail ...byte) []byte {
 		head := append([]byte{kind, 1, 0, 15}, byte(mode>>8), byte(mode))
@@ -179,7 +183,8 @@ func TestManyPaths(t *testing.T) {
 		dir := fmt.Sprintf("./d%d", i)
 		list = append(list, Entry{Path: dir, Mode: typeDir | 0o755})
 		for j := range 40 {
-			list = append(list, Entry{Path: fmt.Sprintf("%s/f%d", dir, j), Mode: typeFile | 0o644, Data: []byte{byte(i), byte(j)}})
+			list = append(list, Entry{Path: fmt.Sprintf("%s/f%d", dir, j), Mode: typeFile | 0o644,
+				Data: []byte{byte(i), byte(j)}})
 		}
 	}
 	b, err := WriteBom(list)
@@ -210,13 +215,12 @@ func TestManyPaths(t *testing.T) {
 		}
 		key := fmt.Sprintf("%08d/%s", found.parent, found.name)
 		if key <= last {
-			t.Fatalf("%s stands behind %s", key, last)
+			t.Fatalf("%s comes after %s", key, last)
 		}
 		last = key
 	}
 }
 
-// TestBomRefuses damages a good one.
 func TestBomRefuses(t *testing.T) {
 	good, err := WriteBom(tree)
 	if err != nil {
@@ -243,8 +247,8 @@ func TestBomRefuses(t *testing.T) {
 	}
 	leaf := be.Uint32(spot(good, r.names["Paths"])[8:])
 	for name, c := range map[string]struct {
-		damage func(b []byte)
-		says   string
+		damage  func(b []byte)
+		message string
 	}{
 		"magic":           {func(b []byte) { b[0] = 'b' }, "no header"},
 		"version":         {func(b []byte) { b[11] = 2 }, "no header"},
@@ -253,23 +257,28 @@ func TestBomRefuses(t *testing.T) {
 		"a block's place": {func(b []byte) { be.PutUint32(b[be.Uint32(b[16:])+12:], 1<<31) }, "bytes 2147483648"},
 		"names":           {func(b []byte) { be.PutUint32(b[512:], 9) }, "names end"},
 		"no Paths":        {func(b []byte) { copy(b[bytes.Index(b, []byte("Paths")):], "paths") }, "Paths is missing"},
-		"no tree":         {func(b []byte) { copy(spot(b, r.names["Paths"]), "eert") }, "no tree"},
+		"not a tree":      {func(b []byte) { copy(spot(b, r.names["Paths"]), "eert") }, "not a tree"},
 		"a tree's count":  {func(b []byte) { spot(b, r.names["Paths"])[19]++ }, "counts 7 entries"},
 		"info's count":    {func(b []byte) { spot(b, r.names["BomInfo"])[7] = 9 }, "counts 9 paths"},
-		"no leaf":         {func(b []byte) { spot(b, leaf)[1] = 0; be.PutUint32(spot(b, leaf)[12:], leaf) }, "has no leaf"},
-		"a ring":          {func(b []byte) { be.PutUint32(spot(b, leaf)[4:], leaf) }, "no chain"},
-		"a node's count":  {func(b []byte) { be.PutUint16(spot(b, leaf)[2:], 65535) }, "is no node"},
-		"an id twice":     {func(b []byte) { spot(b, pairs[1][0])[3] = 1 }, "comes twice"},
-		"its own folder":  {func(b []byte) { spot(b, pairs[1][1])[3] = 2 }, "has no end"},
-		"no folder":       {func(b []byte) { spot(b, pairs[1][1])[3] = 99 }, "there is no id 99"},
-		"a second root":   {func(b []byte) { spot(b, pairs[1][1])[3] = 0 }, "is named"},
-		"a slash":         {func(b []byte) { spot(b, pairs[1][1])[4] = '/' }, "is named"},
-		"kind":            {func(b []byte) { spot(b, be.Uint32(spot(b, pairs[1][0])[4:]))[0] = 1 }, "of kind 1"},
-		"Size64":          {func(b []byte) { be.PutUint32(spot(b, r.names["Size64"])[8:], leaf); spot(b, r.names["Size64"])[19] = 6 }, "Size64 has entries"},
+		"no leaf": {func(b []byte) { spot(b, leaf)[1] = 0; be.PutUint32(spot(b, leaf)[12:], leaf) },
+			"has no leaf"},
+		"a ring":         {func(b []byte) { be.PutUint32(spot(b, leaf)[4:], leaf) }, "not a chain"},
+		"a node's count": {func(b []byte) { be.PutUint16(spot(b, leaf)[2:], 65535) }, "is not a node"},
+		"an id twice":    {func(b []byte) { spot(b, pairs[1][0])[3] = 1 }, "is duplicated"},
+		"its own folder": {func(b []byte) { spot(b, pairs[1][1])[3] = 2 }, "has no end"},
+		"no folder":      {func(b []byte) { spot(b, pairs[1][1])[3] = 99 }, "there is no id 99"},
+		"a second root":  {func(b []byte) { spot(b, pairs[1][1])[3] = 0 }, "is named"},
+		"a slash":        {func(b []byte) { spot(b, pairs[1][1])[4] = '/' }, "is named"},
+		"kind":           {func(b []byte) { spot(b, be.Uint32(spot(b, pairs[1][0])[4:]))[0] = 1 }, "of kind 1"},
+		"Size64": {func(b []byte) {
+			be.PutUint32(spot(b, r.names["Size64"])[8:], leaf)
+			spot(b,
+				r.names["Size64"])[19] = 6
+		}, "Size64 has entries"},
 	} {
 		b := slices.Clone(good)
 		c.damage(b)
-		if _, err := ReadBom(b); !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), c.says) {
+		if _, err := ReadBom(b); !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), c.message) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	bomMaxPaths = 1 << 20 // read at most
-	bomMaxDepth = 64      // branches over a leaf, read at most; a tree of Apple's has one or two
-	bomMaxPath  = 4096    // bytes of a path that is put together, at most
+	bomMaxPaths = 1 << 20
+	bomMaxDepth = 64   // Apple's trees have one or two levels
+	bomMaxPath  = 4096 // bytes
 )
 
 // BomEntry is a path of a bill of materials.
@@ -20,17 +20,17 @@ type BomEntry struct {
 	Mode     uint32
 	UID, GID uint32
 	MTime    uint32 // seconds since 1970, UTC
-	Size     uint32 // bytes; of a link, of where it points
+	Size     uint32 // for a link, the length of its target
 	Checksum uint32 // POSIX cksum; 0 for a folder
 	Link     string
 }
 
 type bomReader struct {
-	blocks [][]byte // by number; 0 is nobody's
+	blocks [][]byte // by number; 0 is reserved
 	names  map[string]uint32
 }
 
-func bomWrong(format string, args ...any) error {
+func bomError(format string, args ...any) error {
 	return fmt.Errorf("bom: %w: "+format, append([]any{ErrFormat}, args...)...)
 }
 
@@ -42,7 +42,7 @@ func ReadBom(data []byte) ([]BomEntry, error) {
 	}
 	for _, name := range []string{"BomInfo", "Paths", "HLIndex", "VIndex", "Size64"} {
 		if r.names[name] == 0 {
-			return nil, bomWrong("%s is missing", name)
+			return nil, bomError("%s is missing", name)
 		}
 	}
 	pairs, err := r.tree(r.names["Paths"])
@@ -56,7 +56,7 @@ func ReadBom(data []byte) ([]BomEntry, error) {
 			return nil, err
 		}
 		if _, twice := byID[id]; twice || id == 0 {
-			return nil, bomWrong("id %d comes twice or is 0", id)
+			return nil, bomError("id %d is duplicated or is 0", id)
 		}
 		byID[id] = found
 	}
@@ -68,7 +68,7 @@ func ReadBom(data []byte) ([]BomEntry, error) {
 			return nil, err
 		}
 		if seen[full] {
-			return nil, bomWrong("%q comes twice", full)
+			return nil, bomError("%q is duplicated", full)
 		}
 		seen[full] = true
 		e := byID[id].BomEntry
@@ -81,17 +81,17 @@ func ReadBom(data []byte) ([]BomEntry, error) {
 		return nil, err
 	}
 	if len(info) < 12 || binary.BigEndian.Uint32(info) != bomVersion {
-		return nil, bomWrong("BomInfo does not read")
+		return nil, bomError("BomInfo is invalid")
 	}
 	// Apple's tool and others differ by one in whether the nameless block above the root counts.
 	if n := uint64(binary.BigEndian.Uint32(info[4:])); n != uint64(len(out)) && n != uint64(len(out))+1 {
-		return nil, bomWrong("BomInfo counts %d paths, and there are %d", n, len(out))
+		return nil, bomError("BomInfo counts %d paths, and there are %d", n, len(out))
 	}
 	for _, name := range []string{"HLIndex", "Size64"} {
 		if empty, err := r.tree(r.names[name]); err != nil {
 			return nil, err
 		} else if len(empty) > 0 {
-			return nil, bomWrong("%s has entries, which are not read here", name)
+			return nil, bomError("%s has entries, which is unsupported", name)
 		}
 	}
 	v, err := r.block(r.names["VIndex"])
@@ -99,7 +99,7 @@ func ReadBom(data []byte) ([]BomEntry, error) {
 		return nil, err
 	}
 	if len(v) < 8 {
-		return nil, bomWrong("VIndex has %d bytes", len(v))
+		return nil, bomError("VIndex has %d bytes", len(v))
 	}
 	if _, err := r.tree(binary.BigEndian.Uint32(v[4:])); err != nil {
 		return nil, err
@@ -111,11 +111,11 @@ func ReadBom(data []byte) ([]BomEntry, error) {
 func openBom(data []byte) (*bomReader, error) {
 	be := binary.BigEndian
 	if len(data) < 32 || string(data[:len(bomMagic)]) != bomMagic || be.Uint32(data[8:]) != bomVersion {
-		return nil, bomWrong("no header of version %d", bomVersion)
+		return nil, bomError("no header of version %d", bomVersion)
 	}
 	part := func(at, length uint32) ([]byte, error) {
 		if uint64(at)+uint64(length) > uint64(len(data)) {
-			return nil, bomWrong("bytes %d to %d of %d", at, uint64(at)+uint64(length), len(data))
+			return nil, bomError("bytes %d to %d of %d", at, uint64(at)+uint64(length), len(data))
 		}
 		return data[at : at+length], nil
 	}
@@ -128,7 +128,7 @@ func openBom(data []byte) (*bomReader, error) {
 		return nil, err
 	}
 	if len(table) < 4 || uint64(be.Uint32(table))*8 > uint64(len(table)-4) {
-		return nil, bomWrong("a table of %d bytes", len(table))
+		return nil, bomError("a table of %d bytes", len(table))
 	}
 	r := &bomReader{names: map[string]uint32{}}
 	used := uint32(0)
@@ -144,15 +144,15 @@ func openBom(data []byte) (*bomReader, error) {
 		r.blocks = append(r.blocks, block)
 	}
 	if n := be.Uint32(data[12:]); n != used {
-		return nil, bomWrong("the header counts %d blocks, and the table %d", n, used)
+		return nil, bomError("the header counts %d blocks, and the table %d", n, used)
 	}
 	if len(names) < 4 {
-		return nil, bomWrong("no names")
+		return nil, bomError("no names")
 	}
 	left := names[4:]
 	for range be.Uint32(names) {
 		if len(left) < 5 || len(left) < 5+int(left[4]) {
-			return nil, bomWrong("the names end inside one")
+			return nil, bomError("truncated block name")
 		}
 		r.names[string(left[5:5+int(left[4])])] = be.Uint32(left)
 		left = left[5+int(left[4]):]
@@ -162,7 +162,7 @@ func openBom(data []byte) (*bomReader, error) {
 
 func (r *bomReader) block(n uint32) ([]byte, error) {
 	if n == 0 || uint64(n) >= uint64(len(r.blocks)) {
-		return nil, bomWrong("block %d of %d", n, len(r.blocks))
+		return nil, bomError("block %d of %d", n, len(r.blocks))
 	}
 	return r.blocks[n], nil
 }
@@ -175,7 +175,7 @@ func (r *bomReader) tree(at uint32) ([][2]uint32, error) {
 	}
 	be := binary.BigEndian
 	if len(head) < 21 || string(head[:4]) != bomTreeMagic || be.Uint32(head[4:]) != bomVersion {
-		return nil, bomWrong("block %d is no tree", at)
+		return nil, bomError("block %d is not a tree", at)
 	}
 	count := be.Uint32(head[16:])
 	node := be.Uint32(head[8:])
@@ -188,7 +188,7 @@ func (r *bomReader) tree(at uint32) ([][2]uint32, error) {
 			break
 		}
 		if depth == bomMaxDepth || len(n.pairs) == 0 {
-			return nil, bomWrong("the tree in block %d has no leaf", at)
+			return nil, bomError("the tree in block %d has no leaf", at)
 		}
 		node = n.pairs[0][0]
 	}
@@ -200,14 +200,14 @@ func (r *bomReader) tree(at uint32) ([][2]uint32, error) {
 			return nil, err
 		}
 		if visited[node] || !n.leaf || n.previous != previous || len(out)+len(n.pairs) > bomMaxPaths {
-			return nil, bomWrong("the leaves of the tree in block %d are no chain", at)
+			return nil, bomError("the leaves of the tree in block %d are not a chain", at)
 		}
 		visited[node] = true
 		out = append(out, n.pairs...)
 		previous, node = node, n.next
 	}
 	if uint64(count) != uint64(len(out)) {
-		return nil, bomWrong("the tree in block %d counts %d entries, and there are %d", at, count, len(out))
+		return nil, bomError("the tree in block %d counts %d entries, and there are %d", at, count, len(out))
 	}
 	return out, nil
 }
@@ -225,7 +225,7 @@ func (r *bomReader) node(at uint32) (bomNodeRead, error) {
 	}
 	be := binary.BigEndian
 	if len(b) < bomNodeHead || len(b) < bomNodeHead+8*int(be.Uint16(b[2:])) {
-		return bomNodeRead{}, bomWrong("block %d is no node", at)
+		return bomNodeRead{}, bomError("block %d is not a node", at)
 	}
 	n := bomNodeRead{leaf: be.Uint16(b) == 1, next: be.Uint32(b[4:]), previous: be.Uint32(b[8:])}
 	for i := range int(be.Uint16(b[2:])) {
@@ -253,55 +253,56 @@ func (r *bomReader) path(pair [2]uint32) (id uint32, out bomPath, err error) {
 		return 0, out, err
 	}
 	if len(value) < 8 || len(key) < 6 || key[len(key)-1] != 0 {
-		return 0, out, bomWrong("the entry of blocks %d and %d", pair[0], pair[1])
+		return 0, out, bomError("the entry of blocks %d and %d", pair[0], pair[1])
 	}
 	id, out.parent, out.name = be.Uint32(value), be.Uint32(key), string(key[4:len(key)-1])
 	if strings.ContainsAny(out.name, "/\x00") || out.name == ".." || (out.name == ".") != (out.parent == 0) {
-		return 0, out, bomWrong("a path is named %q under id %d", out.name, out.parent)
+		return 0, out, bomError("a path is named %q under id %d", out.name, out.parent)
 	}
 	facts, err := r.block(be.Uint32(value[4:]))
 	if err != nil {
 		return 0, out, err
 	}
 	if len(facts) < 23 {
-		return 0, out, bomWrong("%q has %d bytes of facts", out.name, len(facts))
+		return 0, out, bomError("%q has %d bytes of attributes", out.name, len(facts))
 	}
 	out.Mode = uint32(be.Uint16(facts[4:]))
-	out.UID, out.GID, out.MTime, out.Size = be.Uint32(facts[6:]), be.Uint32(facts[10:]), be.Uint32(facts[14:]), be.Uint32(facts[18:])
+	out.UID, out.GID, out.MTime, out.Size = be.Uint32(facts[6:]), be.Uint32(facts[10:]), be.Uint32(facts[14:]),
+		be.Uint32(facts[18:])
 	want := map[byte]uint32{bomFile: typeFile, bomDir: typeDir, bomLink: typeLink}[facts[0]]
 	if want == 0 || out.Mode&typeMask != want {
-		return 0, out, bomWrong("%q is of kind %d and mode %o", out.name, facts[0], out.Mode)
+		return 0, out, bomError("%q is of kind %d and mode %o", out.name, facts[0], out.Mode)
 	}
 	rest := facts[23:]
 	if facts[0] != bomDir {
 		if len(rest) < 4 {
-			return 0, out, bomWrong("%q has no checksum", out.name)
+			return 0, out, bomError("%q has no checksum", out.name)
 		}
 		out.Checksum, rest = be.Uint32(rest), rest[4:]
 	}
 	if facts[0] == bomLink {
 		if len(rest) < 4 || uint64(be.Uint32(rest)) > uint64(len(rest)-4) || be.Uint32(rest) == 0 {
-			return 0, out, bomWrong("%q does not say where it points", out.name)
+			return 0, out, bomError("%q has an invalid link target", out.name)
 		}
 		target, ok := bytes.CutSuffix(rest[4:4+be.Uint32(rest)], []byte{0})
 		if !ok || bytes.ContainsRune(target, 0) {
-			return 0, out, bomWrong("%q does not say where it points", out.name)
+			return 0, out, bomError("%q has an invalid link target", out.name)
 		}
 		out.Link = string(target)
 	}
 	return id, out, nil
 }
 
-// bomFullPath puts a path together from its folders' names.
+// bomFullPath joins the names of an entry and its parents.
 func bomFullPath(byID map[uint32]bomPath, id uint32) (string, error) {
 	full := ""
 	for length := 0; ; {
 		p, ok := byID[id]
 		if !ok {
-			return "", bomWrong("there is no id %d", id)
+			return "", bomError("there is no id %d", id)
 		}
 		if length += len(p.name) + 1; length > bomMaxPath {
-			return "", bomWrong("the path of id %d has no end", id)
+			return "", bomError("the path of id %d has no end", id)
 		}
 		if p.parent == 0 {
 			if full == "" {

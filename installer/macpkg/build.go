@@ -15,22 +15,22 @@ import (
 // Label is the daemon's, the package's and the receipt's name.
 const Label = "io.pace.node"
 
-// Component is the folder of the one package that the archive holds, as Distribution names it.
+// Component is the folder of the archive's only component package.
 const Component = "pace-node.pkg"
 
-// Root and wheel, which launchd asks of a daemon's plist.
+// launchd requires that root:wheel owns a daemon's plist.
 const (
 	ownerRoot  = 0
 	groupWheel = 0
 )
 
-// Plan is what a package is built of.
+// Plan is the input of Build.
 type Plan struct {
 	Describe string // the version as git describes it
-	Made     uint32 // SOURCE_DATE_EPOCH: seconds since 1970, of every file in it
+	Made     uint32 // the modification time of every file, in Unix seconds
 	Binary   []byte // the program, as Universal writes it
 	Data     fs.FS  // packaging/macos
-	// Pages are the manual's, by name ("pace-node.8"); License is the text that the installer shows.
+	// Pages holds the manual pages by file name. The installer shows License.
 	Pages   map[string][]byte
 	License []byte
 }
@@ -39,11 +39,11 @@ type Plan struct {
 type row struct {
 	path string
 	mode uint32
-	from string // in Plan.Data; or a link's target; "" = by its own name
+	from string // a file in Plan.Data, a link's target, or "" if the content is generated
 }
 
-// payload is everything that is installed, beside the program's bytes and the manual's pages. Folders that macOS has are
-// listed with the owner and mode that macOS gives them, since the installer sets both.
+// payload lists the installed files, except manual pages.
+// System folders must have their usual owner and mode, because the installer sets both.
 var payload = []row{
 	{".", typeDir | 0o755, ""},
 	{"./Library", typeDir | 0o755, ""},
@@ -69,7 +69,7 @@ var payload = []row{
 	{"./private/etc/manpaths.d/io.pace.node", typeFile | 0o644, "manpath"},
 }
 
-// scripts are run by the installer, before and after the payload is laid out.
+// scripts run before and after the payload is unpacked.
 var scripts = []row{
 	{".", typeDir | 0o755, ""},
 	{"./postinstall", typeFile | 0o755, "scripts/postinstall"},
@@ -81,7 +81,7 @@ var resources = []string{"conclusion.html"}
 
 var page = regexp.MustCompile(`^[a-z][a-z0-9-]*\.([1-8])$`)
 
-// Payload is what the plan installs, in order.
+// Payload returns the files to install, sorted.
 func Payload(p Plan) ([]Entry, error) {
 	own := map[string][]byte{"./opt/pace-node/bin/pace-node": p.Binary, "./opt/pace-node/share/LICENSE": p.License}
 	for name, data := range own {
@@ -97,14 +97,15 @@ func Payload(p Plan) ([]Entry, error) {
 	for name, data := range p.Pages {
 		m := page.FindStringSubmatch(name)
 		if m == nil || len(data) == 0 {
-			return nil, fmt.Errorf("%w: %q is no page of a manual, as in pace-node.8", ErrPlan, name)
+			return nil, fmt.Errorf("%w: %q is not a manual page name, as in pace-node.8", ErrPlan, name)
 		}
 		dir := "./opt/pace-node/share/man/man" + m[1]
 		if !sections[dir] {
 			sections[dir] = true
 			out = append(out, Entry{Path: dir, Mode: typeDir | 0o755, UID: ownerRoot, GID: groupWheel, MTime: p.Made})
 		}
-		out = append(out, Entry{Path: dir + "/" + name, Mode: typeFile | 0o644, UID: ownerRoot, GID: groupWheel, MTime: p.Made, Data: data})
+		out = append(out, Entry{Path: dir + "/" + name, Mode: typeFile | 0o644, UID: ownerRoot, GID: groupWheel,
+			MTime: p.Made, Data: data})
 	}
 	return sorted(out)
 }
@@ -131,7 +132,7 @@ func entries(p Plan, rows []row, own map[string][]byte) ([]Entry, error) {
 	return out, nil
 }
 
-// Build writes the package. The same plan makes the same bytes.
+// Build returns the package. Its output is reproducible.
 func Build(p Plan) ([]byte, error) {
 	version, err := Version(p.Describe)
 	if err != nil {
@@ -145,7 +146,7 @@ func Build(p Plan) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := daemons(files); err != nil {
+	if err := checkDaemons(files); err != nil {
 		return nil, err
 	}
 	programs, err := entries(p, scripts, nil)
@@ -170,11 +171,11 @@ func Build(p Plan) ([]byte, error) {
 	in := func(name string) Member {
 		return Member{Path: name, Dir: true, Mode: 0o755, UID: ownerRoot, GID: groupWheel, MTime: int64(p.Made)}
 	}
-	distribution, err := filled(p.Data, "Distribution", words)
+	distribution, err := expand(p.Data, "Distribution", words)
 	if err != nil {
 		return nil, err
 	}
-	info, err := filled(p.Data, "PackageInfo", words)
+	info, err := expand(p.Data, "PackageInfo", words)
 	if err != nil {
 		return nil, err
 	}
@@ -199,8 +200,8 @@ func Build(p Plan) ([]byte, error) {
 	return WriteXar(members, int64(p.Made))
 }
 
-// daemons checks each launchd plist of a payload: it reads, its label is its file's name, and what it starts is installed.
-func daemons(files []Entry) error {
+// checkDaemons checks that each plist is valid, is named after its label, and starts a program in the payload.
+func checkDaemons(files []Entry) error {
 	programs := map[string]bool{}
 	for _, e := range files {
 		programs[strings.TrimPrefix(e.Path, ".")] = e.Mode&typeMask == typeFile && e.Mode&0o100 != 0
@@ -223,7 +224,7 @@ func daemons(files []Entry) error {
 			return fmt.Errorf("%w: %s starts nothing", ErrPlan, e.Path)
 		}
 		if program, _ := args[0].(string); !programs[program] {
-			return fmt.Errorf("%w: %s starts %v, which is no program of the payload", ErrPlan, e.Path, args[0])
+			return fmt.Errorf("%w: %s starts %v, which is not a program in the payload", ErrPlan, e.Path, args[0])
 		}
 	}
 	return nil
@@ -231,8 +232,8 @@ func daemons(files []Entry) error {
 
 var placeholder = regexp.MustCompile(`@[A-Z]+@`)
 
-// filled puts words into a file of the data where it says @WORD@.
-func filled(data fs.FS, name string, words map[string]string) ([]byte, error) {
+// expand reads a template and replaces each @WORD@.
+func expand(data fs.FS, name string, words map[string]string) ([]byte, error) {
 	text, err := fs.ReadFile(data, name)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrPlan, err)
@@ -246,12 +247,12 @@ func filled(data fs.FS, name string, words map[string]string) ([]byte, error) {
 		return []byte(escape(word))
 	})
 	if missing != "" {
-		return nil, fmt.Errorf("%w: %s asks for %s, which nothing fills", ErrPlan, name, missing)
+		return nil, fmt.Errorf("%w: %s has the unknown placeholder %s", ErrPlan, name, missing)
 	}
 	return out, nil
 }
 
-// packed is entries as the installer takes them: cpio in gzip.
+// packed returns the entries as a gzipped cpio archive.
 func packed(list []Entry) ([]byte, error) {
 	archive, err := WriteCpio(list)
 	if err != nil {
@@ -262,12 +263,12 @@ func packed(list []Entry) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	z.ModTime = time.Time{} // none: the files in it have their own
-	z.OS = 3                // Unix
+	z.ModTime = time.Time{}
+	z.OS = 3 // Unix
 	if _, err := z.Write(archive); err != nil {
 		return nil, err
 	}
-	if err := z.Close(); err != nil { // before the bytes are taken: it writes the end
+	if err := z.Close(); err != nil {
 		return nil, err
 	}
 	return b.Bytes(), nil

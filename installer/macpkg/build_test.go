@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// installed is what the package installs, written out by hand: mode and path, and where a link points.
+// installed lists the expected modes, paths and link targets.
 var installed = strings.Fields(`
 	40755 .
 	40755 ./Library
@@ -72,7 +72,6 @@ func TestPayload(t *testing.T) {
 	}
 }
 
-// TestRoundTrip reads a package back and finds what went in: every path, mode, owner, time, size, byte and link.
 func TestRoundTrip(t *testing.T) {
 	p := plan(t)
 	want, err := Payload(p)
@@ -101,7 +100,8 @@ func TestRoundTrip(t *testing.T) {
 	}
 	wantNames := []string{
 		"Distribution", "Resources", "Resources/LICENSE", "Resources/conclusion.html",
-		"pace-node.pkg", "pace-node.pkg/Bom", "pace-node.pkg/PackageInfo", "pace-node.pkg/Payload", "pace-node.pkg/Scripts",
+		"pace-node.pkg", "pace-node.pkg/Bom", "pace-node.pkg/PackageInfo", "pace-node.pkg/Payload",
+		"pace-node.pkg/Scripts",
 	}
 	if !slices.Equal(names, wantNames) {
 		t.Errorf("members %v", names)
@@ -133,10 +133,10 @@ func TestBuildRefuses(t *testing.T) {
 	}
 	daemon := "io.pace.node.plist"
 	for name, c := range map[string]struct {
-		change func(*Plan)
-		says   string
+		change  func(*Plan)
+		message string
 	}{
-		"version":          {func(p *Plan) { p.Describe = "soon" }, `"soon" is no version`},
+		"version":          {func(p *Plan) { p.Describe = "soon" }, `"soon" is invalid version`},
 		"no program":       {func(p *Plan) { p.Binary = []byte("#!/bin/sh\n") }, "no universal program"},
 		"thin program":     {func(p *Plan) { p.Binary = arm64 }, "no universal program"},
 		"unsigned program": {func(p *Plan) { p.Binary = unsigned }, "arm64 is not signed"},
@@ -153,19 +153,26 @@ func TestBuildRefuses(t *testing.T) {
 			p.Data = edited(t, func(n, s string) *string { return without(n, s, "scripts/postinstall") })
 		}, "postinstall"},
 		"placeholder": {func(p *Plan) { p.Data = replacing(t, "Distribution", "@ARCHS@", "@NOTHING@") }, "@NOTHING@"},
-		"label":       {func(p *Plan) { p.Data = replacing(t, daemon, "<string>io.pace.node<", "<string>io.pace.nod<") }, "has the label io.pace.nod"},
+		"label": {func(p *Plan) {
+			p.Data = replacing(t, daemon, "<string>io.pace.node<",
+				"<string>io.pace.nod<")
+		}, "has the label io.pace.nod"},
 		"daemon's program": {func(p *Plan) {
 			p.Data = replacing(t, daemon, "/opt/pace-node/bin/pace-node", "/usr/local/bin/pace-node")
-		}, "no program of the payload"},
-		"starts a folder": {func(p *Plan) { p.Data = replacing(t, daemon, "/opt/pace-node/bin/pace-node", "/opt/pace-node/bin") }, "no program of the payload"},
-		"starts nothing":  {func(p *Plan) { p.Data = replacing(t, daemon, "ProgramArguments", "Program") }, "starts nothing"},
-		"plist":           {func(p *Plan) { p.Data = replacing(t, daemon, "</dict>", "") }, daemon},
+		}, "not a program in the payload"},
+		"starts a folder": {func(p *Plan) {
+			p.Data = replacing(t, daemon, "/opt/pace-node/bin/pace-node",
+				"/opt/pace-node/bin")
+		}, "not a program in the payload"},
+		"starts nothing": {func(p *Plan) { p.Data = replacing(t, daemon, "ProgramArguments", "Program") },
+			"starts nothing"},
+		"plist": {func(p *Plan) { p.Data = replacing(t, daemon, "</dict>", "") }, daemon},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := plan(t)
 			c.change(&p)
 			_, err := Build(p)
-			if !errors.Is(err, ErrPlan) || !strings.Contains(err.Error(), c.says) {
+			if !errors.Is(err, ErrPlan) || !strings.Contains(err.Error(), c.message) {
 				t.Errorf("got %v", err)
 			}
 		})
@@ -179,8 +186,7 @@ func without(name, text, left string) *string {
 	return &text
 }
 
-// TestOpenSees changes one part of a good package at a time.
-func TestOpenSees(t *testing.T) {
+func TestOpenDetectsChanges(t *testing.T) {
 	good, err := ReadXar(built(t))
 	if err != nil {
 		t.Fatal(err)
@@ -231,9 +237,9 @@ func TestOpenSees(t *testing.T) {
 	}
 	info, payload, scripts := Component+"/PackageInfo", Component+"/Payload", Component+"/Scripts"
 	for name, c := range map[string]struct {
-		member string
-		change func([]byte) []byte
-		says   string
+		member  string
+		change  func([]byte) []byte
+		message string
 	}{
 		"no payload":     {payload, gone, "Payload"},
 		"no scripts":     {scripts, gone, "Scripts"},
@@ -251,7 +257,8 @@ func TestOpenSees(t *testing.T) {
 		"macOS":          {"Distribution", swap(`min="`, `min="1`), "and macOS 1"},
 		"script":         {info, swap("./postinstall", "./postinstal"), "no script"},
 		"script's mode":  {scripts, repack(func(l []Entry) []Entry { l[1].Mode &^= 0o111; return l }), "no script"},
-		"script's shell": {scripts, repack(func(l []Entry) []Entry { l[1].Data = l[1].Data[1:]; return l }), "no script"},
+		"script's shell": {scripts, repack(func(l []Entry) []Entry { l[1].Data = l[1].Data[1:]; return l }),
+			"no script"},
 		"a byte more": {payload, repack(func(l []Entry) []Entry {
 			l[len(l)-1].Data = append(slices.Clone(l[len(l)-1].Data), 'x')
 			return l
@@ -264,22 +271,23 @@ func TestOpenSees(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := Open(again(t, c.member, c.change))
-			if err == nil || !strings.Contains(err.Error(), c.says) {
+			if err == nil || !strings.Contains(err.Error(), c.message) {
 				t.Errorf("got %v", err)
 			}
 		})
 	}
 }
 
-// TestCompareSees changes each fact of each listed path.
-func TestCompareSees(t *testing.T) {
+func TestCompareDetectsChanges(t *testing.T) {
 	p, err := Open(built(t))
 	if err != nil {
 		t.Fatal(err)
 	}
 	changes := map[string]func(*BomEntry){
-		"path": func(b *BomEntry) { b.Path += "x" }, "mode": func(b *BomEntry) { b.Mode ^= 1 }, "owner": func(b *BomEntry) { b.UID++ },
-		"group": func(b *BomEntry) { b.GID++ }, "time": func(b *BomEntry) { b.MTime++ }, "size": func(b *BomEntry) { b.Size++ },
+		"path": func(b *BomEntry) { b.Path += "x" }, "mode": func(b *BomEntry) { b.Mode ^= 1 },
+		"owner": func(b *BomEntry) { b.UID++ },
+		"group": func(b *BomEntry) { b.GID++ }, "time": func(b *BomEntry) { b.MTime++ },
+		"size":     func(b *BomEntry) { b.Size++ },
 		"checksum": func(b *BomEntry) { b.Checksum++ }, "link": func(b *BomEntry) { b.Link += "x" },
 	}
 	for i := range p.Bom {
@@ -287,13 +295,13 @@ func TestCompareSees(t *testing.T) {
 			bom := slices.Clone(p.Bom)
 			change(&bom[i])
 			if !errors.Is(Compare(p.Payload, bom), ErrDiffers) {
-				t.Errorf("another %s of %s goes unseen", what, p.Bom[i].Path)
+				t.Errorf("another %s of %s was not detected", what, p.Bom[i].Path)
 			}
 		}
 	}
 }
 
-// TestDataIsPacked: each file of packaging/macos is in the package or fills a part of it.
+// Every file in packaging/macos must be used.
 func TestDataIsPacked(t *testing.T) {
 	used := map[string]bool{"Distribution": true, "PackageInfo": true}
 	for _, r := range slices.Concat(payload, scripts) {

@@ -11,9 +11,9 @@ const (
 	cpioMagic   = "070707"
 	cpioTrailer = "TRAILER!!!"
 	cpioHeader  = 76          // bytes
-	cpioBlock   = 512         // bytes: the archive is filled up to a whole number, as cpio does it
+	cpioBlock   = 512         // the archive is padded to a multiple of this size
 	cpioMaxName = 1024        // bytes: macOS's PATH_MAX
-	cpioMaxRead = 1024 * 1024 // entries that are read at most
+	cpioMaxRead = 1024 * 1024 // entries
 )
 
 // cpioFields are the header's fields after the magic, in order, and how many octal digits each has.
@@ -21,10 +21,11 @@ var cpioFields = []struct {
 	name   string
 	digits int
 }{
-	{"dev", 6}, {"ino", 6}, {"mode", 6}, {"uid", 6}, {"gid", 6}, {"nlink", 6}, {"rdev", 6}, {"mtime", 11}, {"namesize", 6}, {"filesize", 11},
+	{"dev", 6}, {"ino", 6}, {"mode", 6}, {"uid", 6}, {"gid", 6}, {"nlink", 6}, {"rdev", 6}, {"mtime", 11},
+	{"namesize", 6}, {"filesize", 11},
 }
 
-// WriteCpio writes entries in their order. Inodes count up, so that nothing is taken for a hard link.
+// WriteCpio encodes entries in order. Each gets its own inode number, so that none looks like a hard link.
 func WriteCpio(entries []Entry) ([]byte, error) {
 	var b bytes.Buffer
 	put := func(name string, ino, mode, uid, gid, nlink, mtime uint64, body []byte) error {
@@ -44,13 +45,14 @@ func WriteCpio(entries []Entry) ([]byte, error) {
 	}
 	for i, e := range entries {
 		if !cleanPath(e.Path) || len(e.Path) >= cpioMaxName {
-			return nil, fmt.Errorf("%w: %q is no path of a payload", ErrPlan, e.Path)
+			return nil, fmt.Errorf("%w: %q is not a valid path", ErrPlan, e.Path)
 		}
 		nlink := uint64(1)
 		if e.dir() {
 			nlink = 2
 		}
-		if err := put(e.Path, uint64(i)+1, uint64(e.Mode), uint64(e.UID), uint64(e.GID), nlink, uint64(e.MTime), e.body()); err != nil {
+		if err := put(e.Path, uint64(i)+1, uint64(e.Mode), uint64(e.UID), uint64(e.GID), nlink, uint64(e.MTime),
+			e.body()); err != nil {
 			return nil, err
 		}
 	}
@@ -63,8 +65,7 @@ func WriteCpio(entries []Entry) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// ReadCpio reads an archive of that format. Files, folders and links are read; anything else in it is refused, and so are
-// a path that leaves the archive and a path that comes twice.
+// ReadCpio decodes an odc archive. It rejects special files, duplicate paths and paths outside the archive.
 func ReadCpio(data []byte) ([]Entry, error) {
 	var out []Entry
 	seen := map[string]bool{}
@@ -82,14 +83,14 @@ func ReadCpio(data []byte) ([]Entry, error) {
 		}
 		e := Entry{Path: name, Mode: uint32(h["mode"]), UID: uint32(h["uid"]), GID: uint32(h["gid"])}
 		if h["mtime"] > 1<<32-1 {
-			return nil, fmt.Errorf("cpio: %w: %q is from second %d", ErrFormat, name, h["mtime"])
+			return nil, fmt.Errorf("cpio: %w: %q has the invalid time %d", ErrFormat, name, h["mtime"])
 		}
 		e.MTime = uint32(h["mtime"])
 		switch {
 		case !cleanPath(name):
-			return nil, fmt.Errorf("cpio: %w: %q is no path of a payload", ErrFormat, name)
+			return nil, fmt.Errorf("cpio: %w: %q is not a valid path", ErrFormat, name)
 		case seen[name]:
-			return nil, fmt.Errorf("cpio: %w: %q comes twice", ErrFormat, name)
+			return nil, fmt.Errorf("cpio: %w: %q is duplicated", ErrFormat, name)
 		case len(out) == cpioMaxRead:
 			return nil, fmt.Errorf("cpio: %w: more than %d entries", ErrFormat, cpioMaxRead)
 		case e.dir() && len(body) > 0:
@@ -107,7 +108,7 @@ func ReadCpio(data []byte) ([]Entry, error) {
 	}
 }
 
-// cpioNext takes one entry off the front.
+// cpioNext decodes the first entry.
 func cpioNext(data []byte) (header map[string]uint64, name string, body, rest []byte, err error) {
 	if len(data) < cpioHeader {
 		return nil, "", nil, nil, fmt.Errorf("cpio: %w: it ends inside a header", ErrFormat)
@@ -132,7 +133,8 @@ func cpioNext(data []byte) (header map[string]uint64, name string, body, rest []
 	}
 	name, data = string(data[:n-1]), data[n:]
 	if size > uint64(len(data)) {
-		return nil, "", nil, nil, fmt.Errorf("cpio: %w: %q says %d bytes, and %d are left", ErrFormat, name, size, len(data))
+		return nil, "", nil, nil, fmt.Errorf("cpio: %w: %q says %d bytes, and %d are left",
+			ErrFormat, name, size, len(data))
 	}
 	return header, name, data[:size:size], data[size:], nil
 }

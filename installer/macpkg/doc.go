@@ -1,9 +1,7 @@
-// Package macpkg writes and reads macOS's flat packages: a xar archive of Distribution, PackageInfo, Payload and Scripts
-// (cpio, gzip) and Bom, with a universal Mach-O inside. Its one job is that the same input makes the same bytes on any
-// system, and that what was written can be read back and compared.
+// Package macpkg writes and reads macOS flat packages on any system.
+// A flat package is a xar archive of Distribution, PackageInfo, Payload, Scripts and Bom.
 //
-// It must never run anything, ask the clock, or read what it was not handed: times come from the plan, owners are root's.
-// The readers take files from anywhere: lengths are checked before anything is allocated.
+// The output depends only on the Plan. The readers accept untrusted input and check lengths before they allocate.
 package macpkg
 
 import (
@@ -16,15 +14,15 @@ import (
 )
 
 var (
-	// ErrFormat: bytes that are no archive of the kind asked for.
-	ErrFormat = errors.New("the archive does not read")
-	// ErrPlan: a package that cannot be built from what was given.
+	// ErrFormat means that an archive is malformed.
+	ErrFormat = errors.New("invalid archive")
+	// ErrPlan means that the build's input is invalid.
 	ErrPlan = errors.New("the package cannot be built")
-	// ErrDiffers: a package whose parts contradict one another.
-	ErrDiffers = errors.New("the package contradicts itself")
+	// ErrDiffers means that a package's parts do not match.
+	ErrDiffers = errors.New("the package is inconsistent")
 )
 
-// File types and the mask over them, as in a mode.
+// The bits of a file mode.
 const (
 	typeMask = 0o170000
 	typeFile = 0o100000
@@ -46,7 +44,7 @@ type Entry struct {
 func (e Entry) dir() bool  { return e.Mode&typeMask == typeDir }
 func (e Entry) link() bool { return e.Mode&typeMask == typeLink }
 
-// body is what an archive holds of it.
+// body returns the entry's content in an archive.
 func (e Entry) body() []byte {
 	switch {
 	case e.link():
@@ -63,12 +61,12 @@ func cleanPath(p string) bool {
 		return true
 	}
 	rest, ok := strings.CutPrefix(p, "./")
-	return ok && rest == path.Clean(rest) && rest != "." && rest != ".." && !strings.HasPrefix(rest, "../") && !strings.HasPrefix(rest, "/") &&
+	return ok && rest == path.Clean(rest) && rest != "." && rest != ".." && !strings.HasPrefix(rest, "../") &&
+		!strings.HasPrefix(rest, "/") &&
 		!strings.ContainsRune(rest, 0)
 }
 
-// sorted checks that a payload is one and puts it in order: "." first, each folder before what is in it, no path twice,
-// every parent there.
+// sorted validates a payload and sorts it, with each folder before its content.
 func sorted(entries []Entry) ([]Entry, error) {
 	out := slices.Clone(entries)
 	slices.SortStableFunc(out, func(a, b Entry) int { return cmp.Compare(a.Path, b.Path) })
@@ -76,13 +74,13 @@ func sorted(entries []Entry) ([]Entry, error) {
 	for i, e := range out {
 		switch {
 		case !cleanPath(e.Path):
-			return nil, fmt.Errorf("%w: %q is no path of a payload: . or ./ and a clean path", ErrPlan, e.Path)
+			return nil, fmt.Errorf("%w: %q is not a valid path", ErrPlan, e.Path)
 		case i > 0 && out[i-1].Path == e.Path:
 			return nil, fmt.Errorf("%w: %s is given twice", ErrPlan, e.Path)
 		case e.Path != "." && !dirs[path.Join(".", path.Dir(e.Path))]:
 			return nil, fmt.Errorf("%w: the folder of %s is missing before it", ErrPlan, e.Path)
 		case e.Mode&^(typeMask|permMask) != 0 || !e.dir() && !e.link() && e.Mode&typeMask != typeFile:
-			return nil, fmt.Errorf("%w: %s has mode %o: a file, folder or link is meant", ErrPlan, e.Path, e.Mode)
+			return nil, fmt.Errorf("%w: %s has mode %o: expected a file, folder or link", ErrPlan, e.Path, e.Mode)
 		case e.link() && (e.Link == "" || strings.ContainsRune(e.Link, 0)):
 			return nil, fmt.Errorf("%w: the link %s points at %q", ErrPlan, e.Path, e.Link)
 		}

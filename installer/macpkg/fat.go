@@ -9,28 +9,27 @@ import (
 	"strings"
 )
 
-// Mach-O's load commands that are looked for.
+// Mach-O constants.
 const (
 	loadCodeSignature = 0x1d
 	loadBuildVersion  = 0x32
 	platformMacOS     = 1
 )
 
-// slice is a processor that a universal program may hold.
+// slice is an architecture in a universal binary.
 type slice struct {
 	cpu   macho.Cpu
 	name  string // as Distribution's hostArchitectures spells it
-	align uint32 // power of two: the page of that processor's macOS
+	align uint32 // log2 of the page size
 }
 
-// slices in the order in which lipo writes them.
+// slicesKnown has the order that lipo uses.
 var slicesKnown = []slice{
 	{macho.CpuAmd64, "x86_64", 12},
 	{macho.CpuArm64, "arm64", 14},
 }
 
-// Universal puts programs for several processors into one file, which macOS picks from. Each slice keeps its bytes, and
-// with them its signature.
+// Universal combines executables into a universal binary. It does not change them, so their signatures stay valid.
 func Universal(thin ...[]byte) ([]byte, error) {
 	type part struct {
 		slice
@@ -48,7 +47,7 @@ func Universal(thin ...[]byte) ([]byte, error) {
 		case f.Type != macho.TypeExec:
 			return nil, fmt.Errorf("%w: the Mach-O is of type %v, not a program", ErrPlan, f.Type)
 		case at < 0:
-			return nil, fmt.Errorf("%w: the program is for %v: amd64 and arm64 are packed", ErrPlan, f.Cpu)
+			return nil, fmt.Errorf("%w: the program is for %v, which is unsupported", ErrPlan, f.Cpu)
 		case slices.ContainsFunc(parts, func(p part) bool { return p.cpu == f.Cpu }):
 			return nil, fmt.Errorf("%w: two programs for %v", ErrPlan, f.Cpu)
 		}
@@ -85,14 +84,13 @@ func Universal(thin ...[]byte) ([]byte, error) {
 	return out, nil
 }
 
-// program is what a package has to know of the program in it.
+// program describes a universal binary's requirements.
 type program struct {
 	archs   []string // as hostArchitectures spells them
 	minimum string   // the oldest macOS that every slice starts on, as 12.0
 }
 
-// inspect reads a universal program, and refuses one that macOS would not start: the kernel ends a program for arm64 that
-// nobody signed.
+// inspect reads a universal binary. It rejects unsigned arm64 code, which macOS does not run.
 func inspect(universal []byte) (program, error) {
 	fat, err := macho.NewFatFile(bytes.NewReader(universal))
 	if err != nil {
@@ -103,14 +101,14 @@ func inspect(universal []byte) (program, error) {
 	for _, a := range fat.Arches {
 		at := slices.IndexFunc(slicesKnown, func(s slice) bool { return s.cpu == a.Cpu })
 		if at < 0 || a.Type != macho.TypeExec {
-			return program{}, fmt.Errorf("%w: a slice of type %v for %v: programs for amd64 and arm64 are packed", ErrPlan, a.Type, a.Cpu)
+			return program{}, fmt.Errorf("%w: a slice of type %v for %v is unsupported", ErrPlan, a.Type, a.Cpu)
 		}
 		signed, minimum := loads(a.File)
 		if minimum == 0 {
-			return program{}, fmt.Errorf("%w: the slice for %v says no oldest macOS", ErrPlan, a.Cpu)
+			return program{}, fmt.Errorf("%w: the slice for %v has no minimum macOS version", ErrPlan, a.Cpu)
 		}
 		if a.Cpu == macho.CpuArm64 && !signed {
-			return program{}, fmt.Errorf("%w: the slice for arm64 is not signed, and macOS would end it: build it with Go's own linker", ErrPlan)
+			return program{}, fmt.Errorf("%w: the slice for arm64 is not signed; use Go's linker", ErrPlan)
 		}
 		newest = max(newest, minimum)
 		out.archs = append(out.archs, slicesKnown[at].name)

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// FuzzReadCpio: what reads can be written, and reads the same then.
+// Every accepted archive must survive a round trip.
 func FuzzReadCpio(f *testing.F) {
 	good, err := WriteCpio(tree)
 	if err != nil {
@@ -58,7 +58,8 @@ func FuzzReadBom(f *testing.F) {
 }
 
 func FuzzReadXar(f *testing.F) {
-	good, err := WriteXar([]Member{{Path: "a", Dir: true, Mode: 0o755}, {Path: "a/b", Mode: 0o644, Data: []byte("x")}}, made)
+	good, err := WriteXar([]Member{{Path: "a", Dir: true, Mode: 0o755}, {Path: "a/b", Mode: 0o644, Data: []byte("x")}},
+		made)
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -70,8 +71,10 @@ func FuzzReadXar(f *testing.F) {
 // FuzzXarTOC puts a table of contents and a heap into an archive whose header and checksum are right.
 func FuzzXarTOC(f *testing.F) {
 	f.Add([]byte(`<xar><toc><checksum style="sha1"><offset>0</offset><size>20</size></checksum>`+
-		`<file id="1"><data><length>1</length><offset>20</offset><size>1</size><extracted-checksum style="sha1">11f6ad8ec52a2984abaafd7c3b516503785c2072</extracted-checksum>`+
-		`<archived-checksum style="sha1">11f6ad8ec52a2984abaafd7c3b516503785c2072</archived-checksum></data><mode>0644</mode><type>file</type><name>x</name></file></toc></xar>`), []byte("x"))
+		`<file id="1"><data><length>1</length><offset>20</offset><size>1</size>`+
+		`<extracted-checksum style="sha1">11f6ad8ec52a2984abaafd7c3b516503785c2072</extracted-checksum>`+
+		`<archived-checksum style="sha1">11f6ad8ec52a2984abaafd7c3b516503785c2072</archived-checksum></data>`+
+		`<mode>0644</mode><type>file</type><name>x</name></file></toc></xar>`), []byte("x"))
 	f.Add([]byte("<xar/>"), []byte{})
 	f.Fuzz(func(t *testing.T, toc, heap []byte) {
 		var packed bytes.Buffer
@@ -88,7 +91,7 @@ func FuzzXarTOC(f *testing.F) {
 	})
 }
 
-// readXar: members have clean paths, none twice.
+// readXar checks that the members' paths are clean and unique.
 func readXar(t *testing.T, b []byte) {
 	members, err := ReadXar(b)
 	if err != nil {

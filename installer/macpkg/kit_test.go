@@ -12,7 +12,7 @@ import (
 	"testing/fstest"
 )
 
-// TestMain: names in the packages are UTF-8, and others' programs take them for that in such a locale only.
+// TestMain sets a UTF-8 locale, which external tools need for the packages' file names.
 func TestMain(m *testing.M) {
 	os.Setenv("LC_ALL", "C.UTF-8")
 	os.Exit(m.Run())
@@ -131,12 +131,12 @@ func built(t testing.TB) []byte {
 	return once.pkg
 }
 
-// tool finds a program of the machine's, or skips with a reason that says what is not seen then.
+// tool finds an external program, or skips the test.
 func tool(t *testing.T, name, pkg, unseen string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
-		t.Skipf("%s is missing (Debian: %s), so %s was not seen", name, pkg, unseen)
+		t.Skipf("%s is missing (Debian: %s), cannot test %s", name, pkg, unseen)
 	}
 	return path
 }

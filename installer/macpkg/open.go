@@ -10,10 +10,10 @@ import (
 	"strings"
 )
 
-// maxUnpacked is how many bytes a payload may have unpacked when it is read.
+// maxUnpacked limits the size of a decompressed payload.
 const maxUnpacked = 1 << 30
 
-// Package is a package that was read.
+// Package is a decoded package.
 type Package struct {
 	Members []Member
 	Version string // of PackageInfo
@@ -68,8 +68,7 @@ func differs(format string, args ...any) error {
 	return fmt.Errorf("%w: "+format, append([]any{ErrDiffers}, args...)...)
 }
 
-// Open reads a package and checks that its parts agree: every checksum, the bill of materials with the payload, the counts,
-// the scripts, the package that Distribution names, and the program with what Distribution asks of the Mac.
+// Open decodes a package, and verifies its checksums, BOM, PackageInfo and Distribution against its content.
 func Open(data []byte) (*Package, error) {
 	members, err := ReadXar(data)
 	if err != nil {
@@ -96,14 +95,14 @@ func Open(data []byte) (*Package, error) {
 	if err := Compare(out.Payload, out.Bom); err != nil {
 		return nil, err
 	}
-	if err := daemons(out.Payload); err != nil {
+	if err := checkDaemons(out.Payload); err != nil {
 		return nil, err
 	}
 	var info packageInfo
 	if err := xml.Unmarshal(body(Component+"/PackageInfo"), &info); err != nil {
 		return nil, fmt.Errorf("the member PackageInfo: %w: %w", ErrFormat, err)
 	}
-	if err := out.agrees(info); err != nil {
+	if err := out.checkInfo(info); err != nil {
 		return nil, err
 	}
 	var d distribution
@@ -115,11 +114,11 @@ func Open(data []byte) (*Package, error) {
 			return nil, differs("Distribution shows %q, which is not in Resources", r.File)
 		}
 	}
-	return out, out.described(d)
+	return out, out.checkDistribution(d)
 }
 
-// agrees compares PackageInfo with payload and scripts.
-func (p *Package) agrees(info packageInfo) error {
+// checkInfo compares PackageInfo with the payload and the scripts.
+func (p *Package) checkInfo(info packageInfo) error {
 	total := 0
 	for _, e := range p.Payload {
 		total += len(e.body())
@@ -129,19 +128,20 @@ func (p *Package) agrees(info packageInfo) error {
 	case info.Identifier != Label || info.Location != "/" || info.Auth != "root":
 		return differs("PackageInfo installs %q at %q as %q", info.Identifier, info.Location, info.Auth)
 	case info.Payload.Files != len(p.Payload) || info.Payload.KBytes != (total+1023)/1024:
-		return differs("PackageInfo counts %d files and %d KiB, and there are %d and %d", info.Payload.Files, info.Payload.KBytes, len(p.Payload), (total+1023)/1024)
+		return differs("PackageInfo counts %d files and %d KiB, and there are %d and %d",
+			info.Payload.Files, info.Payload.KBytes, len(p.Payload), (total+1023)/1024)
 	}
 	for _, s := range []script{info.Scripts.Pre, info.Scripts.Post} {
 		at := slices.IndexFunc(p.Scripts, func(e Entry) bool { return e.Path == s.File })
 		if at < 0 || p.Scripts[at].Mode&0o111 != 0o111 || !bytes.HasPrefix(p.Scripts[at].Data, []byte("#!/bin/sh\n")) {
-			return differs("PackageInfo runs %q, which is no script of the package", s.File)
+			return differs("PackageInfo runs %q, which is not a script in the package", s.File)
 		}
 	}
 	return nil
 }
 
-// described compares Distribution with the package in it and the program in that.
-func (p *Package) described(d distribution) error {
+// checkDistribution compares Distribution with the component package and its program.
+func (p *Package) checkDistribution(d distribution) error {
 	found := false
 	for _, r := range d.Refs {
 		if strings.TrimSpace(r.Text) == "#"+Component && r.ID == Label {
@@ -160,7 +160,8 @@ func (p *Package) described(d distribution) error {
 		return err
 	}
 	if d.Options.Archs != prog.hostArchitectures() || d.Minimum.Min != prog.minimum {
-		return differs("Distribution asks for %s and macOS %s, and the program is for %s and %s", d.Options.Archs, d.Minimum.Min, prog.hostArchitectures(), prog.minimum)
+		return differs("Distribution asks for %s and macOS %s, and the program is for %s and %s",
+			d.Options.Archs, d.Minimum.Min, prog.hostArchitectures(), prog.minimum)
 	}
 	return nil
 }
@@ -182,15 +183,15 @@ func unpacked(data []byte) ([]Entry, error) {
 	return ReadCpio(archive)
 }
 
-// Compare tells the first difference between a payload and its bill of materials: every path, mode, owner, time, size,
-// checksum and link.
+// Compare returns the first difference between a payload and its BOM.
 func Compare(files []Entry, bom []BomEntry) error {
 	listed := map[string]BomEntry{}
 	for _, b := range bom {
 		listed[b.Path] = b
 	}
 	for _, e := range files {
-		want := BomEntry{Path: e.Path, Mode: e.Mode, UID: e.UID, GID: e.GID, MTime: e.MTime, Size: uint32(len(e.body())), Link: e.Link}
+		want := BomEntry{Path: e.Path, Mode: e.Mode, UID: e.UID, GID: e.GID, MTime: e.MTime,
+			Size: uint32(len(e.body())), Link: e.Link}
 		if !e.dir() {
 			want.Checksum = Cksum(e.body())
 		}

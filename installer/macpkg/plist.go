@@ -10,10 +10,9 @@ import (
 	"strings"
 )
 
-const plistMaxDepth = 32 // values in values, read at most
+const plistMaxDepth = 32
 
-// ReadPlist reads a property list in XML: map[string]any, []any, string, int64 and bool. Dates, data and reals are
-// refused: nothing of ours has them.
+// ReadPlist decodes an XML property list into map[string]any, []any, string, int64 and bool. It rejects other types.
 func ReadPlist(data []byte) (any, error) {
 	d := xml.NewDecoder(bytes.NewReader(data))
 	start, err := plistStart(d)
@@ -21,13 +20,13 @@ func ReadPlist(data []byte) (any, error) {
 		return nil, err
 	}
 	if start == nil || start.Name.Local != "plist" {
-		return nil, plistWrong("it does not begin with <plist>")
+		return nil, plistError("it does not begin with <plist>")
 	}
 	if start, err = plistStart(d); err != nil {
 		return nil, err
 	}
 	if start == nil {
-		return nil, plistWrong("it is empty")
+		return nil, plistError("it is empty")
 	}
 	value, err := plistValue(d, *start, 0)
 	if err != nil {
@@ -37,7 +36,7 @@ func ReadPlist(data []byte) (any, error) {
 		return nil, err
 	}
 	if start != nil {
-		return nil, plistWrong("<%s> follows the value", start.Name.Local)
+		return nil, plistError("<%s> follows the value", start.Name.Local)
 	}
 	for {
 		t, err := d.Token()
@@ -45,24 +44,24 @@ func ReadPlist(data []byte) (any, error) {
 			return value, nil
 		}
 		if err != nil {
-			return nil, plistWrong("%w", err)
+			return nil, plistError("%w", err)
 		}
 		if text, ok := t.(xml.CharData); !ok || len(bytes.TrimSpace(text)) > 0 {
-			return nil, plistWrong("something follows </plist>")
+			return nil, plistError("something follows </plist>")
 		}
 	}
 }
 
-func plistWrong(format string, args ...any) error {
+func plistError(format string, args ...any) error {
 	return fmt.Errorf("plist: %w: "+format, append([]any{ErrFormat}, args...)...)
 }
 
-// plistStart finds the next element, or nil at the end of the one that is open.
+// plistStart returns the next child element, or nil at the end of the parent.
 func plistStart(d *xml.Decoder) (*xml.StartElement, error) {
 	for {
 		t, err := d.Token()
 		if err != nil {
-			return nil, plistWrong("%w", err)
+			return nil, plistError("%w", err)
 		}
 		switch t := t.(type) {
 		case xml.StartElement:
@@ -71,7 +70,7 @@ func plistStart(d *xml.Decoder) (*xml.StartElement, error) {
 			return nil, nil
 		case xml.CharData:
 			if len(bytes.TrimSpace(t)) > 0 {
-				return nil, plistWrong("text outside a value: %.40q", bytes.TrimSpace(t))
+				return nil, plistError("text outside a value: %.40q", bytes.TrimSpace(t))
 			}
 		}
 	}
@@ -79,7 +78,7 @@ func plistStart(d *xml.Decoder) (*xml.StartElement, error) {
 
 func plistValue(d *xml.Decoder, start xml.StartElement, depth int) (any, error) {
 	if depth == plistMaxDepth {
-		return nil, plistWrong("over %d values in one another", plistMaxDepth)
+		return nil, plistError("over %d nested values", plistMaxDepth)
 	}
 	switch kind := start.Name.Local; kind {
 	case "dict":
@@ -90,21 +89,21 @@ func plistValue(d *xml.Decoder, start xml.StartElement, depth int) (any, error) 
 				return out, err
 			}
 			if key.Name.Local != "key" {
-				return nil, plistWrong("<%s> where a key is meant", key.Name.Local)
+				return nil, plistError("<%s> where a key is expected", key.Name.Local)
 			}
 			name, err := plistText(d)
 			if err != nil {
 				return nil, err
 			}
 			if _, twice := out[name]; twice {
-				return nil, plistWrong("the key %q comes twice", name)
+				return nil, plistError("the key %q is duplicated", name)
 			}
 			value, err := plistStart(d)
 			if err != nil {
 				return nil, err
 			}
 			if value == nil {
-				return nil, plistWrong("the key %q has no value", name)
+				return nil, plistError("the key %q has no value", name)
 			}
 			if out[name], err = plistValue(d, *value, depth+1); err != nil {
 				return nil, err
@@ -130,27 +129,27 @@ func plistValue(d *xml.Decoder, start xml.StartElement, depth int) (any, error) 
 		}
 		n, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64)
 		if err != nil {
-			return nil, plistWrong("the integer %.40q", text)
+			return nil, plistError("the integer %.40q", text)
 		}
 		return n, nil
 	case "true", "false":
 		text, err := plistText(d)
 		if err == nil && strings.TrimSpace(text) != "" {
-			err = plistWrong("<%s> with text", kind)
+			err = plistError("<%s> with text", kind)
 		}
 		return kind == "true", err
 	default:
-		return nil, plistWrong("<%s> is not read", kind)
+		return nil, plistError("<%s> is unsupported", kind)
 	}
 }
 
-// plistText is what stands up to the end of the element that is open.
+// plistText returns the current element's text.
 func plistText(d *xml.Decoder) (string, error) {
 	var b strings.Builder
 	for {
 		t, err := d.Token()
 		if err != nil {
-			return "", plistWrong("%w", err)
+			return "", plistError("%w", err)
 		}
 		switch t := t.(type) {
 		case xml.CharData:
@@ -158,7 +157,7 @@ func plistText(d *xml.Decoder) (string, error) {
 		case xml.EndElement:
 			return b.String(), nil
 		case xml.StartElement:
-			return "", plistWrong("<%s> inside text", t.Name.Local)
+			return "", plistError("<%s> inside text", t.Name.Local)
 		}
 	}
 }

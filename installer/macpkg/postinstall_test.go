@@ -24,7 +24,8 @@ func TestFirstInstall(t *testing.T) {
 			t.Errorf("settings %q, %v", m.read(settingsFile), err)
 		}
 		for _, name := range []string{"pace-node", "pacectl", "pace-node-uninstall"} {
-			if to, err := os.Readlink(filepath.Join(m.root, "usr/local/bin", name)); err != nil || to != "/opt/pace-node/bin/"+name {
+			if to, err := os.Readlink(filepath.Join(m.root, "usr/local/bin", name)); err != nil ||
+				to != "/opt/pace-node/bin/"+name {
 				t.Errorf("%s: %q, %v", name, to, err)
 			}
 		}
@@ -32,7 +33,7 @@ func TestFirstInstall(t *testing.T) {
 			t.Errorf("modes %v, %v", m.perm("usr/local/bin"), m.perm("private/var/log/pace-node-install.log"))
 		}
 		if entries, err := os.ReadDir(filepath.Join(m.root, stateFolder)); err != nil || len(entries) != 1 {
-			t.Errorf("state %v, %v: the key is minted by the daemon, never while something is installed", entries, err)
+			t.Errorf("state %v, %v: the installer must not create a key", entries, err)
 		}
 	})
 }
@@ -45,35 +46,38 @@ func TestUpgrade(t *testing.T) {
 		m.write(stateFolder+"/node-key", "the key", 0o600)
 		m.write(settingsFile, "PACE_FLEET_SEED=\"10.1.2.3 [::1]:6674\"\n", 0o640)
 		for _, label := range []string{"io.pace.node", "io.pace.node.rotate"} {
-			m.note("slow."+label, "3", 0o644) // three more questions are answered with yes
+			m.note("slow."+label, "3", 0o644) // stays loaded for three more queries
 		}
 		m.lay(m.root)
 		log := m.postinstall()
 		says(t, log, "already exists and was kept", firstIsRunning)
-		m.called(slices.Concat([]string{firewallAdd, firewallOpen, bootOutRotate}, seconds(3), []string{bootRotate, bootOutNode}, seconds(3), []string{bootNode})...)
-		if m.read(stateFolder+"/node-key") != "the key" || m.read(settingsFile) != "PACE_FLEET_SEED=\"10.1.2.3 [::1]:6674\"\n" || m.perm(settingsFile) != 0o640 {
-			t.Errorf("state and settings are not what they were: %q, %v", m.read(settingsFile), m.perm(settingsFile))
+		m.called(slices.Concat([]string{firewallAdd, firewallOpen, bootOutRotate}, seconds(3),
+			[]string{bootRotate, bootOutNode}, seconds(3), []string{bootNode})...)
+		if m.read(stateFolder+"/node-key") != "the key" ||
+			m.read(settingsFile) != "PACE_FLEET_SEED=\"10.1.2.3 [::1]:6674\"\n" || m.perm(settingsFile) != 0o640 {
+			t.Errorf("state and settings changed: %q, %v", m.read(settingsFile), m.perm(settingsFile))
 		}
 		if strings.Contains(log, "The program is at") {
-			t.Errorf("its own links are taken for somebody else's:\n%s", log)
+			t.Errorf("the script did not recognize its own links:\n%s", log)
 		}
 	})
 }
 
-// loading are the ways in which launchd takes the daemon, and what is done about each.
+// loading lists launchd's possible behaviours and the expected reactions.
 var loading = []struct {
-	name  string
-	notes map[string]string
-	calls []string
-	says  []string
+	name    string
+	notes   map[string]string
+	calls   []string
+	message []string
 }{
 	{
-		"not loaded before an upgrade", nil, // as after a bootstrap that failed, or bootout by hand: an install mends it
+		"not loaded before an upgrade", nil, // after a failed bootstrap or a manual bootout
 		[]string{bootRotate, bootNode}, []string{firstIsRunning},
 	},
 	{
 		"bootstrap fails twice and is good then", map[string]string{"fails.io.pace.node": "2"},
-		[]string{bootRotate, bootNode, oneSecond, bootNode, oneSecond, bootNode}, []string{"try 2 to start io.pace.node failed", firstIsRunning},
+		[]string{bootRotate, bootNode, oneSecond, bootNode, oneSecond, bootNode},
+		[]string{"try 2 to start io.pace.node failed", firstIsRunning},
 	},
 	{
 		"bootstrap fails and loads all the same", map[string]string{"fails.io.pace.node": "1", "late.io.pace.node": ""},
@@ -85,13 +89,17 @@ var loading = []struct {
 		[]string{"could not be started after 10 tries", "sudo launchctl bootstrap system"},
 	},
 	{
-		"the old one does not end", map[string]string{"loaded.io.pace.node": "state = running", "stuck.io.pace.node": ""},
-		slices.Concat([]string{bootRotate, bootOutNode}, seconds(40), []string{"launchctl kickstart -k system/io.pace.node"}),
+		"the old one does not end", map[string]string{"loaded.io.pace.node": "state = running",
+			"stuck.io.pace.node": ""},
+		slices.Concat([]string{bootRotate, bootOutNode}, seconds(40),
+			[]string{"launchctl kickstart -k system/io.pace.node"}),
 		[]string{"did not stop within 40 seconds", firstIsRunning},
 	},
 	{
-		"the rotation does not end", map[string]string{"loaded.io.pace.node.rotate": "state = running", "stuck.io.pace.node.rotate": ""},
-		slices.Concat([]string{bootOutRotate}, seconds(40), []string{"launchctl kickstart -k system/io.pace.node.rotate", bootNode}), []string{firstIsRunning},
+		"the rotation does not end", map[string]string{"loaded.io.pace.node.rotate": "state = running",
+			"stuck.io.pace.node.rotate": ""},
+		slices.Concat([]string{bootOutRotate}, seconds(40),
+			[]string{"launchctl kickstart -k system/io.pace.node.rotate", bootNode}), []string{firstIsRunning},
 	},
 	{
 		"it ends right after its start", map[string]string{"crashes.io.pace.node": ""},
@@ -100,16 +108,20 @@ var loading = []struct {
 			"launchctl kickstart -k system/io.pace.node"},
 	},
 	{
-		"disabled", map[string]string{"disabled": "disabled services = {\n\t\"io.pace.node.rotate\" => enabled\n\t\"io.pace.node\" => disabled\n}\n"},
+		"disabled", map[string]string{"disabled": "disabled services = {\n\t\"io.pace.node.rotate\" => enabled\n" +
+			"\t\"io.pace.node\" => disabled\n}\n"},
 		[]string{bootRotate}, []string{"io.pace.node is disabled and was not started",
 			"launchctl enable system/io.pace.node"},
 	},
 	{
-		"disabled and running", map[string]string{"disabled": "\t\"io.pace.node\" => true\n", "loaded.io.pace.node": "state = running"},
+		"disabled and running", map[string]string{"disabled": "\t\"io.pace.node\" => true\n",
+			"loaded.io.pace.node": "state = running"},
 		[]string{bootRotate}, []string{"io.pace.node is disabled and was not started"},
 	},
 	{
-		"another daemon is disabled", map[string]string{"disabled": "\t\"io.pace.node2\" => disabled\n\t\"xio.pace.node\" => disabled\n\t\"io.pace.node\" => enabled\n"},
+		"another daemon is disabled",
+		map[string]string{"disabled": "\t\"io.pace.node2\" => disabled\n\t\"xio.pace.node\" => disabled\n" +
+			"\t\"io.pace.node\" => enabled\n"},
 		[]string{bootRotate, bootNode}, []string{firstIsRunning},
 	},
 	{
@@ -128,15 +140,15 @@ func TestLoading(t *testing.T) {
 				}
 				m.write("private/var/log/pace-node.log", "the last words of the daemon\n", 0o600)
 				log := m.postinstall()
-				says(t, log, c.says...)
+				says(t, log, c.message...)
 				m.called(slices.Concat([]string{firewallAdd, firewallOpen}, c.calls)...)
 			})
 		}
 	})
 }
 
-// TestNothingOfMacOSIsThere: no launchctl, no firewall, no log, as in a folder that becomes an image.
-func TestNothingOfMacOSIsThere(t *testing.T) {
+// An image build has no launchctl, firewall or log.
+func TestImageBuild(t *testing.T) {
 	shells(t, func(t *testing.T, shell []string) {
 		m := newMac(t, shell)
 		m.check(os.Remove(filepath.Join(m.stubs, "launchctl")))
@@ -146,7 +158,8 @@ func TestNothingOfMacOSIsThere(t *testing.T) {
 
 		m.check(os.RemoveAll(filepath.Join(m.root, "private/var")))
 		m.write("private/var", "a file where the folder of logs belongs", 0o644)
-		if status, printed := m.run("scripts/postinstall", "x.pkg", "/", m.root+"/", "/"); status != 0 || strings.Contains(printed, "io.pace.node") {
+		if status, printed := m.run("scripts/postinstall", "x.pkg", "/", m.root+"/", "/"); status != 0 ||
+			strings.Contains(printed, "io.pace.node") {
 			t.Errorf("without a log: %d, %q", status, printed)
 		}
 		m.check(os.RemoveAll(filepath.Join(m.root, "opt")))
@@ -168,7 +181,7 @@ func TestPayloadWithoutFunctions(t *testing.T) {
 	})
 }
 
-// TestAnotherVolume: what runs is left alone when the package goes onto another disk.
+// Installing on another disk must not affect the running system.
 func TestAnotherVolume(t *testing.T) {
 	shells(t, func(t *testing.T, shell []string) {
 		m := newMac(t, shell)
@@ -187,13 +200,14 @@ func TestAnotherVolume(t *testing.T) {
 		if here.perm(settingsFile) != 0o600 {
 			t.Errorf("settings %v", here.perm(settingsFile))
 		}
-		if to, err := os.Readlink(filepath.Join(other, "usr/local/bin/pacectl")); err != nil || to != "/opt/pace-node/bin/pacectl" {
-			t.Errorf("%q, %v: a link on another volume is for the day when that volume runs", to, err)
+		if to, err := os.Readlink(filepath.Join(other, "usr/local/bin/pacectl")); err != nil ||
+			to != "/opt/pace-node/bin/pacectl" {
+			t.Errorf("%q, %v: the target must omit the mount point", to, err)
 		}
 	})
 }
 
-// TestSettingsBefore: a file of settings that an MDM put there before the install.
+// An MDM may write the settings before the install.
 func TestSettingsBefore(t *testing.T) {
 	shells(t, func(t *testing.T, shell []string) {
 		m := newMac(t, shell)
@@ -201,7 +215,8 @@ func TestSettingsBefore(t *testing.T) {
 		m.check(os.Chmod(filepath.Join(m.root, stateFolder), 0o755))
 		log := m.postinstall()
 		says(t, log, "already exists and was kept", firstIsRunning)
-		if m.read(settingsFile) != "PACE_FLEET_SEED=host\n" || m.perm(settingsFile) != 0o644 || m.perm(stateFolder) != fs.ModeDir|0o700 {
+		if m.read(settingsFile) != "PACE_FLEET_SEED=host\n" || m.perm(settingsFile) != 0o644 ||
+			m.perm(stateFolder) != fs.ModeDir|0o700 {
 			t.Errorf("%q, %v in %v", m.read(settingsFile), m.perm(settingsFile), m.perm(stateFolder))
 		}
 
@@ -217,8 +232,8 @@ func TestSettingsBefore(t *testing.T) {
 	})
 }
 
-// TestStateNotOurs: nothing is changed in a folder that somebody else could have filled.
-func TestStateNotOurs(t *testing.T) {
+// A state directory that others can write is left unchanged.
+func TestUnsafeStateDirectory(t *testing.T) {
 	shells(t, func(t *testing.T, shell []string) {
 		m := newMac(t, shell)
 		m.check(os.MkdirAll(filepath.Join(m.root, stateFolder), 0o755))
@@ -241,12 +256,13 @@ func TestStateNotOurs(t *testing.T) {
 	})
 }
 
-// TestLinksTaken: what stands in /usr/local/bin and is not ours stays.
+// Other files in /usr/local/bin are never replaced.
 func TestLinksTaken(t *testing.T) {
 	shells(t, func(t *testing.T, shell []string) {
 		m := newMac(t, shell)
 		m.write("usr/local/bin/pacectl", "#!/bin/sh\n", 0o755)
-		m.check(os.Symlink("../Cellar/pace/bin/pace-node", filepath.Join(m.root, "usr/local/bin/pace-node"))) // dangling
+		m.check(os.Symlink("../Cellar/pace/bin/pace-node",
+			filepath.Join(m.root, "usr/local/bin/pace-node"))) // dangling
 		log := m.postinstall()
 		says(t, log, "pacectl already exists", "pace-node already exists", firstIsRunning)
 		to, err := os.Readlink(filepath.Join(m.root, "usr/local/bin/pace-node"))
@@ -262,7 +278,7 @@ func TestLinksTaken(t *testing.T) {
 func TestFirewallRefuses(t *testing.T) {
 	shells(t, func(t *testing.T, shell []string) {
 		m := newMac(t, shell)
-		m.note("socketfilterfw.fails", "", 0o644) // as under an MDM that keeps the firewall
+		m.note("socketfilterfw.fails", "", 0o644) // as when an MDM manages the firewall
 		says(t, m.postinstall(), "cannot configure the application firewall. Run: sudo", firstIsRunning)
 		m.called(firewallAdd, firewallOpen, bootRotate, bootNode)
 	})
@@ -271,14 +287,17 @@ func TestFirewallRefuses(t *testing.T) {
 func TestPreinstall(t *testing.T) {
 	shells(t, func(t *testing.T, shell []string) {
 		m := newMac(t, shell)
-		for _, path := range []string{"opt/pace-node", "opt/pace-node/bin", "opt/pace-node/libexec", "opt/pace-node/share"} {
-			if status, printed := m.run("scripts/preinstall", "x.pkg", "/", m.root+"/", "/"); status != 0 || printed != "" {
+		for _, path := range []string{"opt/pace-node", "opt/pace-node/bin", "opt/pace-node/libexec",
+			"opt/pace-node/share"} {
+			if status, printed := m.run("scripts/preinstall", "x.pkg", "/", m.root+"/", "/"); status != 0 ||
+				printed != "" {
 				t.Fatalf("%d, %q", status, printed)
 			}
 			name := filepath.Join(m.root, path)
 			m.check(os.Rename(name, name+".real"))
 			m.check(os.Symlink("/tmp", name))
-			if status, printed := m.run("scripts/preinstall", "x.pkg", "/", m.root+"/", "/"); status != 1 || !strings.Contains(printed, name+" is a link") {
+			if status, printed := m.run("scripts/preinstall", "x.pkg", "/", m.root+"/", "/"); status != 1 ||
+				!strings.Contains(printed, name+" is a link") {
 				t.Errorf("%s: %d, %q", path, status, printed)
 			}
 			m.check(os.Remove(name))

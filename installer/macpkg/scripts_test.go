@@ -16,17 +16,16 @@ import (
 	"testing"
 )
 
-// mac is a scratch folder that stands for a Mac's volume: the payload is laid out in it, and recorders stand where macOS has
-// launchctl, socketfilterfw, pkgutil and sleep. What runs is the package's own script, with the lines of its head changed
-// that say where the programs are, what the volume is and who root is.
+// mac simulates a volume in a temporary folder, with stubs for launchctl, socketfilterfw, pkgutil and sleep.
+// It runs the real scripts, and changes only their variables for paths and owners.
 type mac struct {
 	t     *testing.T
 	shell []string
-	root  string // the volume, without a slash behind it
-	stubs string // the recorders, and their notes
+	root  string // the volume, without a trailing slash
+	stubs string // the stubs and their state
 }
 
-// shells are what may stand for macOS's /bin/sh, which is bash in its POSIX mode.
+// shells runs a test with each substitute for macOS's /bin/sh.
 func shells(t *testing.T, run func(t *testing.T, shell []string)) {
 	for _, shell := range [][]string{{"dash"}, {"bash", "--posix"}} {
 		t.Run(shell[0], func(t *testing.T) {
@@ -95,7 +94,7 @@ echo "${0##*/} $*" >>"$S/calls"
 [ ! -e "$S/${0##*/}.fails" ]
 `
 
-// newMac lays the payload onto an empty volume.
+// newMac unpacks the payload on an empty volume.
 func newMac(t *testing.T, shell []string) *mac {
 	t.Helper()
 	m := &mac{t: t, shell: shell, root: filepath.Join(t.TempDir(), "Mac HD"), stubs: t.TempDir()}
@@ -108,7 +107,7 @@ func newMac(t *testing.T, shell []string) *mac {
 	return m
 }
 
-// lay puts the payload where the installer would: onto a volume that has folders of its own.
+// lay unpacks the payload as the installer does.
 func (m *mac) lay(root string) {
 	m.t.Helper()
 	list, err := Payload(plan(m.t))
@@ -141,7 +140,7 @@ func (m *mac) lay(root string) {
 	}
 }
 
-// head are the lines of a script that are changed, each of which stands in it once at most.
+// head overrides a script's variables. The script may set each only once.
 var head = regexp.MustCompile(`(?m)^(PATH|boot|owner|group)=\S*`)
 
 func (m *mac) adapted(script string) string {
@@ -152,7 +151,8 @@ func (m *mac) adapted(script string) string {
 			m.t.Fatalf("%s is set twice", name)
 		}
 		seen[name] = true
-		value := map[string]string{"PATH": m.stubs + ":/usr/bin:/bin:/usr/sbin:/sbin", "boot": m.root + "/", "owner": fmt.Sprint(os.Getuid()), "group": fmt.Sprint(os.Getgid())}
+		value := map[string]string{"PATH": m.stubs + ":/usr/bin:/bin:/usr/sbin:/sbin", "boot": m.root + "/",
+			"owner": fmt.Sprint(os.Getuid()), "group": fmt.Sprint(os.Getgid())}
 		return fmt.Sprintf("%s='%s'", name, value[name])
 	})
 	if !seen["PATH"] || !seen["boot"] {
@@ -168,7 +168,7 @@ func (m *mac) check(err error) {
 	}
 }
 
-// note leaves a file for the recorders.
+// note writes a file for the stubs.
 func (m *mac) note(name, text string, mode fs.FileMode) {
 	m.t.Helper()
 	m.check(os.WriteFile(filepath.Join(m.stubs, name), []byte(text), mode))
@@ -197,7 +197,7 @@ func (m *mac) perm(name string) fs.FileMode {
 	return info.Mode()
 }
 
-// run runs one of the package's scripts and tells its status and what it printed.
+// run runs a packaged script and returns its status and output.
 func (m *mac) run(script string, args ...string) (status int, printed string) {
 	m.t.Helper()
 	text, err := fs.ReadFile(data, script)
@@ -215,7 +215,7 @@ func (m *mac) run(script string, args ...string) (status int, printed string) {
 	return cmd.ProcessState.ExitCode(), string(out)
 }
 
-// postinstall runs it as the installer does, and returns what it wrote to its log. It must end with 0 and print nothing.
+// postinstall runs that script and returns its log. The script must succeed silently.
 func (m *mac) postinstall() string {
 	m.t.Helper()
 	status, printed := m.run("scripts/postinstall", "/tmp/pace-node.pkg", "/", m.root+"/", "/")
@@ -225,7 +225,7 @@ func (m *mac) postinstall() string {
 	return m.read("private/var/log/pace-node-install.log")
 }
 
-// calls are what the recorders wrote since the last time, without questions and without the volume's path.
+// calls returns the stubs' new calls, without queries and without the volume's path.
 func (m *mac) calls() []string {
 	m.t.Helper()
 	b, err := os.ReadFile(filepath.Join(m.stubs, "calls"))

@@ -20,7 +20,8 @@ func (m *mac) left() (out []string) {
 	m.t.Helper()
 	m.check(filepath.WalkDir(m.root, func(name string, d fs.DirEntry, err error) error {
 		rel, _ := filepath.Rel(m.root, name)
-		if err == nil && (!d.IsDir() || strings.Contains(rel, "pace-node")) && rel != "var" && !strings.HasPrefix(rel, "usr/libexec") {
+		if err == nil && (!d.IsDir() || strings.Contains(rel, "pace-node")) && rel != "var" &&
+			!strings.HasPrefix(rel, "usr/libexec") {
 			out = append(out, rel)
 		}
 		return err
@@ -38,7 +39,8 @@ func (m *mac) installed() {
 
 // whatStays is all that is left after an uninstall.
 var whatStays = []string{
-	stateFolder, stateFolder + "/node-key", settingsFile, "private/var/log/pace-node-install.log", "private/var/log/pace-node.log",
+	stateFolder, stateFolder + "/node-key", settingsFile, "private/var/log/pace-node-install.log",
+	"private/var/log/pace-node.log",
 }
 
 func TestUninstall(t *testing.T) {
@@ -55,14 +57,15 @@ func TestUninstall(t *testing.T) {
 		if strings.Contains(printed, " was kept") {
 			t.Errorf("printed %s", printed)
 		}
-		m.called(bootOutRotate, bootOutNode, oneSecond, oneSecond, "socketfilterfw --remove /opt/pace-node/bin/pace-node", "pkgutil --forget io.pace.node")
+		m.called(bootOutRotate, bootOutNode, oneSecond, oneSecond,
+			"socketfilterfw --remove /opt/pace-node/bin/pace-node", "pkgutil --forget io.pace.node")
 		if got := m.left(); !slices.Equal(got, whatStays) {
 			t.Errorf("left: %q", got)
 		}
 		if m.read(stateFolder+"/node-key") != "the key" {
-			t.Error("the key is not what it was")
+			t.Error("the key changed")
 		}
-		// A copy of the script, run once more, finds nothing and says the same.
+		// A second run succeeds with the same output.
 		if again, _ := m.run("pace-node-uninstall"); again != 0 || !slices.Equal(m.left(), whatStays) {
 			t.Errorf("again: %d, left %q", again, m.left())
 		}
@@ -92,7 +95,8 @@ func TestUninstallKeepsOthers(t *testing.T) {
 		m.check(os.Symlink("/elsewhere/pace-node", filepath.Join(m.root, "usr/local/bin/pace-node")))
 		status, printed := m.run("pace-node-uninstall")
 		says(t, printed, "/opt/pace-node was kept")
-		want := slices.Sorted(slices.Values(slices.Concat(whatStays, []string{"opt/pace-node", "opt/pace-node/bin", "opt/pace-node/bin/theirs", "usr/local/bin/pace-node", "usr/local/bin/pacectl"})))
+		want := slices.Sorted(slices.Values(slices.Concat(whatStays, []string{"opt/pace-node", "opt/pace-node/bin",
+			"opt/pace-node/bin/theirs", "usr/local/bin/pace-node", "usr/local/bin/pacectl"})))
 		if got := slices.Sorted(slices.Values(m.left())); status != 0 || !slices.Equal(got, want) {
 			t.Errorf("%d, left %q", status, got)
 		}
@@ -116,19 +120,22 @@ func TestUninstallRefuses(t *testing.T) {
 				t.Errorf("%q: %d, %q", args, status, printed)
 			}
 		}
-		if status, printed := m.run("pace-node-uninstall", "--help"); status != 0 || !strings.Contains(printed, "usage: sudo pace-node-uninstall") {
+		if status, printed := m.run("pace-node-uninstall", "--help"); status != 0 ||
+			!strings.Contains(printed, "usage: sudo pace-node-uninstall") {
 			t.Errorf("help: %d, %q", status, printed)
 		}
 		same("arguments")
 		m.note("id", "#!/bin/sh\necho 98765\n", 0o755)
-		if status, printed := m.run("pace-node-uninstall"); status != 1 || !strings.Contains(printed, "only root can do this") {
+		if status, printed := m.run("pace-node-uninstall"); status != 1 ||
+			!strings.Contains(printed, "only root can do this") {
 			t.Errorf("as somebody else: %d, %q", status, printed)
 		}
 		same("another user")
 		m.check(os.Remove(filepath.Join(m.stubs, "id")))
 		m.calls()
 		m.note("stuck.io.pace.node", "", 0o644)
-		if status, printed := m.run("pace-node-uninstall"); status != 1 || !strings.Contains(printed, "nothing was removed") {
+		if status, printed := m.run("pace-node-uninstall"); status != 1 ||
+			!strings.Contains(printed, "nothing was removed") {
 			t.Errorf("stuck: %d, %q", status, printed)
 		}
 		m.called(slices.Concat([]string{bootOutRotate, bootOutNode}, seconds(40))...)
@@ -178,7 +185,8 @@ func TestRotate(t *testing.T) {
 			t.Errorf("pieces %q", pieces)
 		}
 		for i := range 5 {
-			if got := m.piece(log, i); !strings.HasSuffix(got, fmt.Sprintf("x\nround %d\n", 6-i)) || len(got) != 10<<20+8 {
+			if got := m.piece(log, i); !strings.HasSuffix(got, fmt.Sprintf("x\nround %d\n", 6-i)) ||
+				len(got) != 10<<20+8 {
 				t.Errorf("piece %d has %d bytes and ends %q", i, len(got), got[max(0, len(got)-10):])
 			}
 		}
@@ -197,13 +205,14 @@ func (m *mac) piece(log string, n int) string {
 	return string(b)
 }
 
-// TestRotateWithoutRoom: where the piece cannot be written the log is kept, until it is larger than all its pieces would be.
-func TestRotateWithoutRoom(t *testing.T) {
+// If the copy fails, the log is kept until it is five times too large.
+func TestRotateOnAFullDisk(t *testing.T) {
 	shells(t, func(t *testing.T, shell []string) {
 		m := newMac(t, shell)
 		m.note("gzip", "#!/bin/sh\necho half\nexit 1\n", 0o755)
 		const log = "private/var/log/pace-node.log"
-		for _, c := range []struct{ before, after int64 }{{10<<20 + 1, 10<<20 + 1}, {50 << 20, 50 << 20}, {50<<20 + 1, 0}} {
+		for _, c := range []struct{ before, after int64 }{{10<<20 + 1, 10<<20 + 1}, {50 << 20, 50 << 20},
+			{50<<20 + 1, 0}} {
 			m.write(log, "", 0o600)
 			m.check(os.Truncate(filepath.Join(m.root, log), c.before))
 			status, printed := m.run("rotate-log")
@@ -216,7 +225,7 @@ func TestRotateWithoutRoom(t *testing.T) {
 				t.Errorf("pieces %q", pieces)
 			}
 		}
-		// A link is nobody's log.
+		// A link is never rotated.
 		m.check(os.Remove(filepath.Join(m.root, log)))
 		target := filepath.Join(t.TempDir(), "target")
 		m.check(os.WriteFile(target, nil, 0o600))
@@ -231,11 +240,11 @@ func TestRotateWithoutRoom(t *testing.T) {
 	})
 }
 
-// TestShellcheck: every finding fails.
 func TestShellcheck(t *testing.T) {
 	shellcheck := tool(t, "shellcheck", "shellcheck", "what shellcheck says of the scripts")
 	folder := filepath.Join("..", "..", "packaging", "macos")
-	for _, name := range []string{"launchd.sh", "pace-node-uninstall", "rotate-log", "scripts/postinstall", "scripts/preinstall"} {
+	for _, name := range []string{"launchd.sh", "pace-node-uninstall", "rotate-log", "scripts/postinstall",
+		"scripts/preinstall"} {
 		cmd := exec.Command(shellcheck, "-x", "-P", "SCRIPTDIR", "-s", "sh", name)
 		cmd.Dir = folder
 		if out, err := cmd.CombinedOutput(); err != nil || len(out) > 0 {

@@ -6,13 +6,14 @@ import (
 	"strconv"
 )
 
-// described is what `git describe --tags` prints: a tag, perhaps a stage before the release, perhaps commits since.
-var described = regexp.MustCompile(`^v?(\d{1,4})\.(\d{1,4})\.(\d{1,4})(?:[-~](alpha|beta|rc)\.?(\d{1,3}))?(?:-(\d{1,6})-g[0-9a-f]{4,40})?(?:-dirty)?$`)
+// described matches the output of git describe: a tag, an optional prerelease, and optional later commits.
+var described = regexp.MustCompile(`^v?(\d{1,4})\.(\d{1,4})\.(\d{1,4})` +
+	`(?:[-~](alpha|beta|rc)\.?(\d{1,3}))?(?:-(\d{1,6})-g[0-9a-f]{4,40})?(?:-dirty)?$`)
 
-// untagged is what it prints with --always where no tag is in reach.
+// untagged matches the output of git describe --always without a tag.
 var untagged = regexp.MustCompile(`^[0-9a-f]{4,40}(?:-dirty)?$`)
 
-// stages are where the fourth number of a version begins. A stage has room for the numbers up to the next one.
+// stages maps each prerelease stage to the base of the version's fourth number.
 var stages = []struct {
 	word string
 	from int
@@ -20,11 +21,10 @@ var stages = []struct {
 	{"alpha", 0}, {"beta", 200}, {"rc", 400}, {"", 1000},
 }
 
-const stageRoom = 199 // the highest number of a stage
+const maxStage = 199 // the highest number of a stage
 
-// Version maps what git describes to a package's version, whose numbers macOS, MDM systems and Munki compare from left to
-// right. They know no words, so the fourth number says where on the way to a release it stands, and the fifth counts
-// commits:
+// Version converts the output of git describe. macOS, MDM systems and Munki compare only numbers.
+// So the fourth number encodes the prerelease, and the fifth counts commits:
 //
 //	1.2.3-beta2        1.2.3.202
 //	1.2.3-rc1          1.2.3.401
@@ -38,10 +38,10 @@ func Version(describe string) (string, error) {
 	}
 	m := described.FindStringSubmatch(describe)
 	if m == nil {
-		return "", fmt.Errorf("%w: %q is no version: 1.2.3, 1.2.3-rc1 (alpha, beta, rc), each with or without what git describe adds", ErrPlan, describe)
+		return "", fmt.Errorf("%w: invalid version %q; use a form like 1.2.3 or 1.2.3-rc1", ErrPlan, describe)
 	}
 	number := func(s string) int {
-		n, _ := strconv.Atoi(s) // digits, few enough
+		n, _ := strconv.Atoi(s) // validated by the pattern
 		return n
 	}
 	fourth := 0
@@ -50,8 +50,8 @@ func Version(describe string) (string, error) {
 			fourth = s.from + number(m[5])
 		}
 	}
-	if m[4] != "" && number(m[5]) > stageRoom {
-		return "", fmt.Errorf("%w: %q counts its %s to %s, and there is room for %d", ErrPlan, describe, m[4], m[5], stageRoom)
+	if m[4] != "" && number(m[5]) > maxStage {
+		return "", fmt.Errorf("%w: %q has %s number %s; the limit is %d", ErrPlan, describe, m[4], m[5], maxStage)
 	}
 	v := fmt.Sprintf("%d.%d.%d.%d", number(m[1]), number(m[2]), number(m[3]), fourth)
 	if m[6] != "" {

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// versions in the order in which macOS must see them, each with what it must be.
+// versions lists inputs and results in ascending order.
 var versions = [][2]string{
 	{"ad5da2f", "0.0.0.0"},
 	{"0.0.1-alpha0", "0.0.1.0"},
@@ -50,7 +50,7 @@ func checkVersions() error {
 			numbers = append(numbers, n)
 		}
 		if slices.Compare(last, numbers) >= 0 {
-			return fmt.Errorf("%s does not come behind the one before it", v[0])
+			return fmt.Errorf("%s does not sort after the previous version", v[0])
 		}
 		last = numbers
 	}
@@ -61,7 +61,8 @@ func TestVersion(t *testing.T) {
 	if err := checkVersions(); err != nil {
 		t.Error(err)
 	}
-	for _, bad := range []string{"", "1", "1.2", "1.2.3.4", "1.2.3-", "1.2.3-rc", "1.2.3-final1", "1.2.3-rc200", "1.2.3-rc1000", "x1.2.3", "1.2.3 ", "12345.0.0", "soon"} {
+	for _, bad := range []string{"", "1", "1.2", "1.2.3.4", "1.2.3-", "1.2.3-rc", "1.2.3-final1", "1.2.3-rc200",
+		"1.2.3-rc1000", "x1.2.3", "1.2.3 ", "12345.0.0", "soon"} {
 		if v, err := Version(bad); !errors.Is(err, ErrPlan) {
 			t.Errorf("%q is %q", bad, v)
 		}

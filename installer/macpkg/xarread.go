@@ -17,19 +17,19 @@ import (
 )
 
 const (
-	xarMaxTOC    = 16 << 20 // bytes of the table of contents, read at most
-	xarMaxMember = 1 << 30  // bytes of one member, read at most
-	xarMaxDepth  = 32       // folders in folders, read at most
+	xarMaxTOC    = 16 << 20 // bytes
+	xarMaxMember = 1 << 30  // bytes
+	xarMaxDepth  = 32       // nested folders
 )
 
-// xarKind is a checksum of the table of contents: the header's number, the table's word, bytes.
+// xarKind is a checksum type: its number in the header, its name in the table of contents, and its size.
 type xarKind struct {
 	number uint32
 	style  string
 	size   int
 }
 
-// xarKinds: the second is what signing a package makes of it.
+// Signed packages use SHA-256.
 var xarKinds = []xarKind{{xarSHA1, "sha1", sha1.Size}, {3, "sha256", sha256.Size}}
 
 type xarDoc struct {
@@ -63,7 +63,7 @@ type xarFile struct {
 type xarData struct {
 	Length   uint64 `xml:"length"` // in the heap
 	Offset   uint64 `xml:"offset"`
-	Size     uint64 `xml:"size"` // taken out
+	Size     uint64 `xml:"size"` // after extraction
 	Encoding struct {
 		Style string `xml:"style,attr"`
 	} `xml:"encoding"`
@@ -71,41 +71,43 @@ type xarData struct {
 	Archived  xarSum `xml:"archived-checksum"`
 }
 
-func xarWrong(format string, args ...any) error {
+func xarError(format string, args ...any) error {
 	return fmt.Errorf("xar: %w: "+format, append([]any{ErrFormat}, args...)...)
 }
 
-// ReadXar reads an archive and verifies every checksum in it. Files and folders are read, stored or compressed with zlib;
-// anything else is refused.
+// ReadXar decodes an archive and verifies its checksums. It supports files and folders, and zlib compression.
 func ReadXar(data []byte) ([]Member, error) {
 	be := binary.BigEndian
 	if len(data) < xarHeaderSize || string(data[:4]) != xarMagic || be.Uint16(data[6:]) != xarVersion {
-		return nil, xarWrong("no header of version %d", xarVersion)
+		return nil, xarError("no header of version %d", xarVersion)
 	}
 	headerSize, packed, plain := uint64(be.Uint16(data[4:])), be.Uint64(data[8:]), be.Uint64(data[16:])
-	if headerSize < xarHeaderSize || headerSize > uint64(len(data)) || packed > uint64(len(data))-headerSize || plain > xarMaxTOC {
-		return nil, xarWrong("a header of %d bytes and a table of %d, %d compressed, in %d bytes", headerSize, plain, packed, len(data))
+	if headerSize < xarHeaderSize || headerSize > uint64(len(data)) || packed > uint64(len(data))-headerSize ||
+		plain > xarMaxTOC {
+		return nil, xarError("a header of %d bytes and a table of %d, %d compressed, in %d bytes",
+			headerSize, plain, packed, len(data))
 	}
 	kind := slices.IndexFunc(xarKinds, func(k xarKind) bool { return k.number == be.Uint32(data[24:]) })
 	if kind < 0 {
-		return nil, xarWrong("checksums of kind %d: 1, SHA-1, and 3, SHA-256, are read", be.Uint32(data[24:]))
+		return nil, xarError("checksums of kind %d are unsupported", be.Uint32(data[24:]))
 	}
 	tocPacked, heap := data[headerSize:headerSize+packed], data[headerSize+packed:]
 	toc, err := inflate(tocPacked, plain)
 	if err != nil {
-		return nil, xarWrong("the table of contents: %w", err)
+		return nil, xarError("the table of contents: %w", err)
 	}
 	var doc xarDoc
 	if err := xml.Unmarshal(toc, &doc); err != nil {
-		return nil, xarWrong("the table of contents: %w", err)
+		return nil, xarError("the table of contents: %w", err)
 	}
 	c, size := doc.TOC.Checksum, uint64(xarKinds[kind].size)
-	if c == nil || !strings.EqualFold(c.Style, xarKinds[kind].style) || c.Size != size || c.Offset > uint64(len(heap)) || size > uint64(len(heap))-c.Offset {
-		return nil, xarWrong("the table of contents has no checksum")
+	if c == nil || !strings.EqualFold(c.Style, xarKinds[kind].style) || c.Size != size ||
+		c.Offset > uint64(len(heap)) || size > uint64(len(heap))-c.Offset {
+		return nil, xarError("the table of contents has no checksum")
 	}
 	c.Text = hex.EncodeToString(heap[c.Offset : c.Offset+size])
 	if err := c.verify(tocPacked); err != nil {
-		return nil, xarWrong("the table of contents: %w", err)
+		return nil, xarError("the table of contents: %w", err)
 	}
 	var out []Member
 	if err := xarMembers(&out, map[string]bool{}, doc.TOC.Files, "", heap, 0); err != nil {
@@ -116,20 +118,20 @@ func ReadXar(data []byte) ([]Member, error) {
 
 func xarMembers(out *[]Member, seen map[string]bool, files []xarFile, folder string, heap []byte, depth int) error {
 	if depth == xarMaxDepth {
-		return xarWrong("over %d folders in one another", xarMaxDepth)
+		return xarError("over %d nested folders", xarMaxDepth)
 	}
 	for _, f := range files {
 		name := folder + f.Name.Text
 		mode, err := strconv.ParseUint(f.Mode, 8, 12)
 		if err != nil || f.Name.Encoding != "" || strings.Contains(f.Name.Text, "/") || !xarPath(name) || seen[name] {
-			return xarWrong("%q with mode %q, or it comes twice", name, f.Mode)
+			return xarError("%q with mode %q, or it is duplicated", name, f.Mode)
 		}
 		seen[name] = true
 		m := Member{Path: name, Mode: uint32(mode), UID: f.UID, GID: f.GID}
 		if f.MTime != "" {
 			t, err := time.Parse(xarTime, f.MTime)
 			if err != nil {
-				return xarWrong("%q is from %q", name, f.MTime)
+				return xarError("%q has the invalid time %q", name, f.MTime)
 			}
 			m.MTime = t.Unix()
 		}
@@ -138,10 +140,10 @@ func xarMembers(out *[]Member, seen map[string]bool, files []xarFile, folder str
 			m.Dir = true
 		case f.Type == "file" && len(f.Files) == 0:
 			if m.Data, err = xarBody(f.Data, heap); err != nil {
-				return xarWrong("%q: %w", name, err)
+				return xarError("%q: %w", name, err)
 			}
 		default:
-			return xarWrong("%q is of type %q", name, f.Type)
+			return xarError("%q is of type %q", name, f.Type)
 		}
 		*out = append(*out, m)
 		if err := xarMembers(out, seen, f.Files, name+"/", heap, depth+1); err != nil {
@@ -151,7 +153,7 @@ func xarMembers(out *[]Member, seen map[string]bool, files []xarFile, folder str
 	return nil
 }
 
-// xarBody takes a member's bytes out of the heap. A file without data is empty.
+// xarBody extracts a member from the heap. A file without data is empty.
 func xarBody(d *xarData, heap []byte) ([]byte, error) {
 	if d == nil {
 		return nil, nil
@@ -175,7 +177,7 @@ func xarBody(d *xarData, heap []byte) ([]byte, error) {
 			return nil, err
 		}
 	default:
-		return nil, fmt.Errorf("encoding %q is not read", d.Encoding.Style)
+		return nil, fmt.Errorf("encoding %q is unsupported", d.Encoding.Style)
 	}
 	if err := d.Extracted.verify(body); err != nil {
 		return nil, err
@@ -196,12 +198,12 @@ func (s xarSum) verify(data []byte) error {
 		return fmt.Errorf("a checksum of style %q", s.Style)
 	}
 	if want := strings.TrimSpace(s.Text); !strings.EqualFold(want, hex.EncodeToString(got)) {
-		return fmt.Errorf("the checksum is %x, and %.80q is told", got, want)
+		return fmt.Errorf("the checksum is %x, expected %.80q", got, want)
 	}
 	return nil
 }
 
-// inflate takes exactly size bytes out of a zlib stream.
+// inflate decompresses a zlib stream of exactly size bytes.
 func inflate(packed []byte, size uint64) ([]byte, error) {
 	z, err := zlib.NewReader(bytes.NewReader(packed))
 	if err != nil {
@@ -213,7 +215,7 @@ func inflate(packed []byte, size uint64) ([]byte, error) {
 		return nil, err
 	}
 	if uint64(len(out)) != size {
-		return nil, fmt.Errorf("%d bytes or more, and %d are told", len(out), size)
+		return nil, fmt.Errorf("%d bytes or more, expected %d", len(out), size)
 	}
 	return out, nil
 }

@@ -2,7 +2,7 @@ package msipkg
 
 import (
 	"bytes"
-	"crypto/sha1" // names of version 5 are made with it
+	"crypto/sha1" // for version 5 UUIDs
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -18,42 +18,40 @@ const (
 	name         = "pace-node"
 	manufacturer = "pace-node maintainers"
 	copyright    = "Apache License 2.0"
-	upgradeCode  = "FB1179FA-5D81-4389-BFB0-CF452EE59A4D" // of every pace-node, for ever
+	upgradeCode  = "FB1179FA-5D81-4389-BFB0-CF452EE59A4D" // must never change
 	language     = "1033"
 	database     = "pace-node.msi" // in the scratch folder
 )
 
-// Arch is one processor.
+// Arch is a processor architecture.
 type Arch struct {
 	Go string // as Go names it
-	// Template is how the package's summary says it. wixl knows x64 only, whose database is the same but for this word.
+	// Template is the name in the package's summary. wixl supports only x64, but nothing else differs.
 	Template string
 }
 
 // Architectures are the processors that packages are built for.
 var Architectures = []Arch{{"amd64", "x64"}, {"arm64", "Arm64"}}
 
-// settings is Component.Attributes of the component with the remembered properties: permanent, 64-bit, known by a registry
-// value.
+// settings is Component.Attributes for the stored properties: permanent, 64-bit, with a registry key path.
 const settings = 16 | 256 | 4
 
-// vitalService is ServiceInstall.ErrorControl: an error is logged, and an install that cannot register the service fails. Of
-// the second wixl takes no notice.
+// vitalService is ServiceInstall.ErrorControl: log errors, and fail if registration fails. wixl ignores Vital.
 const vitalService = 1 | 0x8000
 
-// Plan is what a package is built from.
+// Plan is the input of Build.
 type Plan struct {
 	Version       Version
 	Arch          Arch
-	Time          time.Time // of the tree; every file has it
+	Time          time.Time // the modification time of every file
 	Data          string    // the folder packaging/windows
-	Program       []byte    // pace-node.exe, stamped, and signed if it is to be
+	Program       []byte    // pace-node.exe, stamped and optionally signed
 	CheckSettings []byte    // checksettings.exe, likewise
 	License       []byte
-	Scratch       string // a folder of this build's own
+	Scratch       string // a private temporary folder
 }
 
-// FileName is the package's.
+// FileName returns the package's file name.
 func (p *Plan) FileName() string {
 	return fmt.Sprintf("%s-%s-%s.msi", name, p.Version.Described, p.Arch.Go)
 }
@@ -61,7 +59,8 @@ func (p *Plan) FileName() string {
 // Build returns the package, unsigned. Errors: ErrTool, ErrPlan, ErrDiffers.
 func Build(p Plan) ([]byte, error) {
 	values := map[string]string{
-		"UpgradeCode": upgradeCode, "Version": p.Version.Shown, "Compared": p.Version.Compared, "Described": p.Version.Described,
+		"UpgradeCode": upgradeCode, "Version": p.Version.Shown, "Compared": p.Version.Compared,
+		"Described": p.Version.Described,
 	}
 	source, err := os.ReadFile(filepath.Join(p.Data, "pace-node.wxs"))
 	if err != nil {
@@ -71,9 +70,10 @@ func Build(p Plan) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Both codes follow from the contents: two packages that differ are two products, and one that is built again is itself.
+	// Derive the product and package codes from the content, so that they are unique and reproducible.
 	digest := sha256.New()
-	for _, part := range [][]byte{[]byte(p.Version.Described), []byte(p.Arch.Go), source, p.Program, p.CheckSettings, p.License} {
+	for _, part := range [][]byte{[]byte(p.Version.Described), []byte(p.Arch.Go), source, p.Program, p.CheckSettings,
+		p.License} {
 		fmt.Fprintf(digest, "%d\x00", len(part))
 		digest.Write(part)
 	}
@@ -83,7 +83,8 @@ func Build(p Plan) ([]byte, error) {
 	content := digest.Sum(nil)
 	values["ProductCode"] = codeOf("product", content)
 
-	for file, data := range map[string][]byte{"pace-node.exe": p.Program, "checksettings.exe": p.CheckSettings, "LICENSE.txt": windowsText(p.License)} {
+	for file, data := range map[string][]byte{"pace-node.exe": p.Program, "checksettings.exe": p.CheckSettings,
+		"LICENSE.txt": windowsText(p.License)} {
 		path := filepath.Join(p.Scratch, file)
 		if err := os.WriteFile(path, data, 0o644); err != nil {
 			return nil, err
@@ -143,7 +144,7 @@ func readTables(folder string, values map[string]string) ([]table, error) {
 	return tables, nil
 }
 
-// changes are what wixl writes otherwise than it is wanted, as msibuild's SQL.
+// changes returns SQL statements that correct wixl's output.
 func (p *Plan) changes() []string {
 	version := fmt.Sprintf("%d.%d.%d.%d", p.Version.File[0], p.Version.File[1], p.Version.File[2], p.Version.File[3])
 	list := []string{
@@ -152,13 +153,14 @@ func (p *Plan) changes() []string {
 	}
 	// Files with a version are compared by it, and have no hash.
 	for _, file := range []string{"pace_node.exe", "pacectl.exe"} {
-		list = append(list, fmt.Sprintf("UPDATE `File` SET `Version`='%s', `Language`='%s' WHERE `File`='%s'", version, language, file),
+		list = append(list, fmt.Sprintf("UPDATE `File` SET `Version`='%s', `Language`='%s' WHERE `File`='%s'",
+			version, language, file),
 			fmt.Sprintf("DELETE FROM `MsiFileHash` WHERE `File_`='%s'", file))
 	}
 	return list
 }
 
-// fill adds to wixl's database what it lacks.
+// fill adds the tables and values that wixl does not support.
 func (p *Plan) fill(tables []table, packageCode string) error {
 	for _, t := range tables {
 		file := t.name + ".idt"
@@ -174,7 +176,8 @@ func (p *Plan) fill(tables []table, packageCode string) error {
 			return err
 		}
 	}
-	return p.quiet("msibuild", database, "-s", name+" "+p.Version.Described, manufacturer, p.Arch.Template+";"+language, "{"+packageCode+"}")
+	return p.quiet("msibuild", database, "-s", name+" "+p.Version.Described, manufacturer, p.Arch.Template+";"+language,
+		"{"+packageCode+"}")
 }
 
 // verify reads back what was imported and changed.
@@ -213,17 +216,16 @@ func (p *Plan) verify(tables []table) error {
 	return nil
 }
 
-// quiet runs a tool that has nothing to say when all is well: wixl leaves out what it does not know with a warning, and ends
-// well. Whatever is said fails the build.
+// quiet runs a tool and fails on any output, because wixl only warns when it drops unknown input.
 func (p *Plan) quiet(tool string, args ...string) error {
-	said, err := p.tool(tool, args...)
-	if err == nil && strings.TrimSpace(said) != "" {
-		err = fmt.Errorf("%w: %s says: %s", ErrTool, tool, strings.TrimSpace(said))
+	output, err := p.tool(tool, args...)
+	if err == nil && strings.TrimSpace(output) != "" {
+		err = fmt.Errorf("%w: %s says: %s", ErrTool, tool, strings.TrimSpace(output))
 	}
 	return err
 }
 
-// tool runs a program of others in the scratch folder, and returns all that it prints.
+// tool runs a program in the scratch folder and returns its output.
 func (p *Plan) tool(tool string, args ...string) (string, error) {
 	cmd := exec.Command(tool, args...)
 	cmd.Dir = p.Scratch
@@ -240,7 +242,7 @@ func (p *Plan) tool(tool string, args ...string) (string, error) {
 	return out.String(), nil
 }
 
-// codeOf is a code of Windows Installer's, a UUID of version 5 (RFC 9562) that follows from the contents.
+// codeOf derives a version 5 UUID (RFC 9562) from the content.
 func codeOf(kind string, content []byte) string {
 	sum := sha1.Sum(append([]byte("pace-node msi "+kind+"\x00"), content...))
 	id := sum[:16]
@@ -249,7 +251,7 @@ func codeOf(kind string, content []byte) string {
 	return strings.ToUpper(fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:]))
 }
 
-// windowsText has the line ends that every editor of Windows reads.
+// windowsText converts line endings to CRLF.
 func windowsText(text []byte) []byte {
 	return bytes.ReplaceAll(bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")), []byte("\n"), []byte("\r\n"))
 }

@@ -17,7 +17,7 @@ import (
 // tree is the folder packaging/windows.
 var tree = filepath.Join("..", "..", "packaging", "windows")
 
-// plan is a package around programs that are a few bytes.
+// plan returns a plan with fake programs.
 func plan(t *testing.T, arch string) Plan {
 	t.Helper()
 	for _, tool := range []string{"wixl", "msibuild", "msiinfo"} {
@@ -30,7 +30,7 @@ func plan(t *testing.T, arch string) Plan {
 		Program: []byte("a program"), CheckSettings: []byte("another"), License: []byte("a\nb\n"), Scratch: t.TempDir()}
 }
 
-// exported are tables of a package as msiinfo exports them, a list of rows each.
+// exported returns a package's tables, as exported by msiinfo.
 func exported(t *testing.T, msi []byte) func(table string) []string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "x.msi")
@@ -66,7 +66,7 @@ var tables = []struct {
 		"REBOOT\tReallySuppress", "REINSTALLMODE\tamus", "ARPCOMMENTS\tpace-node 1.2.3-rc1",
 	}},
 	{"Upgrade", []string{
-		"{FB1179FA-5D81-4389-BFB0-CF452EE59A4D}\t0.0.0\t1.2.3\t\t768\t\tPACE_OLDER", // from 0.0.0 up to this one, both included
+		"{FB1179FA-5D81-4389-BFB0-CF452EE59A4D}\t0.0.0\t1.2.3\t\t768\t\tPACE_OLDER", // up to this version
 		"{FB1179FA-5D81-4389-BFB0-CF452EE59A4D}\t1.2.3\t\t\t2\t\tPACE_NEWER",        // above this one: found only
 	}},
 	{"File", []string{
@@ -75,9 +75,9 @@ var tables = []struct {
 	}},
 	{"Directory", []string{"PaceFolder\tProgramFiles64Folder\tPace"}},
 	{"ServiceInstall", []string{
-		"PaceNode\tPaceNode\tPace fleet node\t16\t2\t32769\t\t\tLocalSystem\t\t\tNode\t", // own process, automatic, vital
+		"PaceNode\tPaceNode\tPace fleet node\t16\t2\t32769\t\t\tLocalSystem\t\t\tNode\t", // automatic, vital
 	}},
-	{"ServiceControl", []string{"PaceNode\tPaceNode\t163\t\t1\tNode"}}, // start and stop at install, stop and delete at uninstall; wait
+	{"ServiceControl", []string{"PaceNode\tPaceNode\t163\t\t1\tNode"}}, // start, stop, delete and wait
 	{"MsiServiceConfig", []string{
 		"FailureOnError\tPaceNode\t5\t4\t1\tNode", // recovery also on an exit with an error
 		"Preshutdown\tPaceNode\t5\t7\t25000\tNode",
@@ -86,54 +86,68 @@ var tables = []struct {
 		"Restart\tPaceNode\t5\t86400\t\t\t1[~]1[~]1\t1000[~]5000[~]30000\tNode", // 1 s, 5 s, 30 s, reset after a day
 	}},
 	{"MsiLockPermissionsEx", []string{
-		"ProgramFolder\tPaceFolder\tCreateFolder\tO:SYG:SYD:PAI(A;OICI;FA;;;SY)(A;OICI;FA;;;BA)(A;OICI;0x1200a9;;;BU)\t",
+		"ProgramFolder\tPaceFolder\tCreateFolder\t" +
+			"O:SYG:SYD:PAI(A;OICI;FA;;;SY)(A;OICI;FA;;;BA)(A;OICI;0x1200a9;;;BU)\t",
 	}},
 	{"CreateFolder", []string{"PaceFolder\tNode"}},
-	{"Component", []string{"Settings\t{919EC8C2-E53C-453F-85D2-9B2D80653E69}\tPaceFolder\t276\t\treg"}}, // permanent, 64-bit, a registry value
+	{"Component", []string{"Settings\t{919EC8C2-E53C-453F-85D2-9B2D80653E69}\tPaceFolder\t276\t\treg"}}, // permanent
 	{"RegLocator", []string{
 		`FleetSeed` + "\t2\t" + `Software\Pace\Node` + "\tPACE_FLEET_SEED\t18", // HKLM, raw and 64-bit
 		`FleetId` + "\t2\t" + `Software\Pace\Node` + "\tPACE_FLEET_ID\t18",
 		`ReplyPort` + "\t2\t" + `Software\Pace\Node` + "\tPACE_DISCOVERY_REPLY_PORT\t18",
 		`FirewallAllow` + "\t2\t" + `Software\Pace\Node` + "\tPACE_FIREWALL_ALLOW\t18",
 	}},
-	{"AppSearch", []string{"PACE_FLEET_SEED\tFleetSeed", "PACE_FLEET_ID\tFleetId", "PACE_DISCOVERY_REPLY_PORT\tReplyPort", "PACE_FIREWALL_ALLOW\tFirewallAllow"}},
+	{"AppSearch", []string{"PACE_FLEET_SEED\tFleetSeed", "PACE_FLEET_ID\tFleetId",
+		"PACE_DISCOVERY_REPLY_PORT\tReplyPort", "PACE_FIREWALL_ALLOW\tFirewallAllow"}},
 	{"CustomAction", []string{
-		"SaveFleetSeed\t307\tCMD_FLEET_SEED\t[PACE_FLEET_SEED]\t", "RestoreFleetSeed\t51\tPACE_FLEET_SEED\t[CMD_FLEET_SEED]\t", "ClearFleetSeed\t51\tPACE_FLEET_SEED\t\t",
-		"SaveFleetId\t307\tCMD_FLEET_ID\t[PACE_FLEET_ID]\t", "RestoreFleetId\t51\tPACE_FLEET_ID\t[CMD_FLEET_ID]\t", "ClearFleetId\t51\tPACE_FLEET_ID\t\t",
-		"SaveReplyPort\t307\tCMD_REPLY_PORT\t[PACE_DISCOVERY_REPLY_PORT]\t", "RestoreReplyPort\t51\tPACE_DISCOVERY_REPLY_PORT\t[CMD_REPLY_PORT]\t",
+		"SaveFleetSeed\t307\tCMD_FLEET_SEED\t[PACE_FLEET_SEED]\t",
+		"RestoreFleetSeed\t51\tPACE_FLEET_SEED\t[CMD_FLEET_SEED]\t", "ClearFleetSeed\t51\tPACE_FLEET_SEED\t\t",
+		"SaveFleetId\t307\tCMD_FLEET_ID\t[PACE_FLEET_ID]\t", "RestoreFleetId\t51\tPACE_FLEET_ID\t[CMD_FLEET_ID]\t",
+		"ClearFleetId\t51\tPACE_FLEET_ID\t\t",
+		"SaveReplyPort\t307\tCMD_REPLY_PORT\t[PACE_DISCOVERY_REPLY_PORT]\t",
+		"RestoreReplyPort\t51\tPACE_DISCOVERY_REPLY_PORT\t[CMD_REPLY_PORT]\t",
 		"ClearReplyPort\t51\tPACE_DISCOVERY_REPLY_PORT\t0\t", "DefaultReplyPort\t51\tPACE_DISCOVERY_REPLY_PORT\t6682\t",
-		"SaveFirewallAllow\t307\tCMD_FIREWALL_ALLOW\t[PACE_FIREWALL_ALLOW]\t", "RestoreFirewallAllow\t51\tPACE_FIREWALL_ALLOW\t[CMD_FIREWALL_ALLOW]\t",
+		"SaveFirewallAllow\t307\tCMD_FIREWALL_ALLOW\t[PACE_FIREWALL_ALLOW]\t",
+		"RestoreFirewallAllow\t51\tPACE_FIREWALL_ALLOW\t[CMD_FIREWALL_ALLOW]\t",
 		"ClearFirewallAllow\t51\tPACE_FIREWALL_ALLOW\t\t",
-		"CheckFleetSeed\t2\tCheckSettings\tPACE_FLEET_SEED=[PACE_FLEET_SEED]\t", "CheckFleetId\t2\tCheckSettings\tPACE_FLEET_ID=[PACE_FLEET_ID]\t",
-		"CheckReplyPort\t2\tCheckSettings\tPACE_DISCOVERY_REPLY_PORT=[PACE_DISCOVERY_REPLY_PORT]\t", "CheckFirewallAllow\t2\tCheckSettings\tPACE_FIREWALL_ALLOW=[PACE_FIREWALL_ALLOW]\t",
-		// Deferred and not as the user: 18 a file of the package, 1024 deferred, 2048 as the system, 256 at a rollback, 64 whatever it says.
+		"CheckFleetSeed\t2\tCheckSettings\tPACE_FLEET_SEED=[PACE_FLEET_SEED]\t",
+		"CheckFleetId\t2\tCheckSettings\tPACE_FLEET_ID=[PACE_FLEET_ID]\t",
+		"CheckReplyPort\t2\tCheckSettings\tPACE_DISCOVERY_REPLY_PORT=[PACE_DISCOVERY_REPLY_PORT]\t",
+		"CheckFirewallAllow\t2\tCheckSettings\tPACE_FIREWALL_ALLOW=[PACE_FIREWALL_ALLOW]\t",
+		// Type bits: 18 packaged file, 1024 deferred, 2048 as SYSTEM, 256 on rollback, 64 ignore the exit status.
 		fmt.Sprintf("ApplyService\t%d\tpace_node.exe\t--install-service --service-name=PaceNode\t", 18+1024+2048),
-		fmt.Sprintf("UndoService\t%d\tpace_node.exe\t--uninstall-service --service-name=PaceNode\t", 18+1024+2048+256+64),
+		fmt.Sprintf("UndoService\t%d\tpace_node.exe\t--uninstall-service --service-name=PaceNode\t",
+			18+1024+2048+256+64),
 		fmt.Sprintf("ForgetService\t%d\tpace_node.exe\t--uninstall-service --service-name=PaceNode\t", 18+1024+2048+64),
 		fmt.Sprintf("RedoService\t%d\tpace_node.exe\t--install-service --service-name=PaceNode\t", 18+1024+2048+256+64),
 	}},
 	{"Registry", []string{
-		"reg6867C32E83B052458F39C402B7DB14E0\t2\t" + `Software\Pace\Node` + "\tPACE_FLEET_SEED\t[PACE_FLEET_SEED]\tSettings",
+		"reg6867C32E83B052458F39C402B7DB14E0\t2\t" + `Software\Pace\Node` +
+			"\tPACE_FLEET_SEED\t[PACE_FLEET_SEED]\tSettings",
 	}},
-	{"LaunchCondition", []string{"Installed OR NOT PACE_NEWER\tA newer pace-node is installed on this machine. Nothing is changed.", "Installed OR WINDOWS_MAJOR\t"}},
+	{"LaunchCondition", []string{"Installed OR NOT PACE_NEWER\t" +
+		"A newer pace-node is installed on this machine. Nothing is changed.", "Installed OR WINDOWS_MAJOR\t"}},
 	{"Binary", []string{"CheckSettings\t"}},
 	{"Error", []string{"1722\t"}},
 }
 
-// orders of InstallExecuteSequence: each list is to be met from left to right.
+// orders lists actions that InstallExecuteSequence must run in that order.
 var orders = [][]string{
-	{"FindRelatedProducts", "SaveFleetSeed", "AppSearch", "RestoreFleetSeed", "ClearFleetSeed", "LaunchConditions", "CheckFleetSeed"},
+	{"FindRelatedProducts", "SaveFleetSeed", "AppSearch", "RestoreFleetSeed", "ClearFleetSeed", "LaunchConditions",
+		"CheckFleetSeed"},
 	{"SaveFleetId", "AppSearch", "RestoreFleetId", "ClearFleetId"},
 	{"SaveReplyPort", "AppSearch", "RestoreReplyPort", "ClearReplyPort", "DefaultReplyPort", "LaunchConditions"},
 	{"SaveFirewallAllow", "AppSearch", "RestoreFirewallAllow", "ClearFirewallAllow"},
-	// Everything is judged before the first action that changes anything.
-	{"LaunchConditions", "CheckFleetSeed", "CheckFleetId", "CheckReplyPort", "CheckFirewallAllow", "CostInitialize", "InstallValidate", "InstallInitialize"},
+	// Validation comes before any change.
+	{"LaunchConditions", "CheckFleetSeed", "CheckFleetId", "CheckReplyPort", "CheckFirewallAllow", "CostInitialize",
+		"InstallValidate", "InstallInitialize"},
 	{"UndoService", "JoinFleet", "ApplyService"}, // The invite is stored before the service starts.
 	{"ApplySettings", "CostInitialize"},
-	// A new service is registered, told how to recover, given its rules, and started.
-	{"StopServices", "InstallFiles", "WriteRegistryValues", "InstallServices", "MsiConfigureServices", "UndoService", "ApplyService", "StartServices"},
+	// The service is registered and configured before it starts.
+	{"StopServices", "InstallFiles", "WriteRegistryValues", "InstallServices", "MsiConfigureServices", "UndoService",
+		"ApplyService", "StartServices"},
 	{"StopServices", "DeleteServices", "RedoService", "ForgetService", "RemoveFiles"},
-	// The old version goes once everything of the new one is there, and before the point from which nothing is taken back.
+	// The old version is removed after the new one is installed, while rollback is still possible.
 	{"StartServices", "InstallExecute", "RemoveExistingProducts", "InstallFinalize"},
 }
 
@@ -183,13 +197,14 @@ func TestTables(t *testing.T) {
 		summary := strings.Join(rows(""), "\n")
 		for _, want := range []string{
 			map[string]string{"amd64": "Template: x64;1033", "arm64": "Template: Arm64;1033"}[arch],
-			"Subject: pace-node 1.2.3-rc1", "Created: Fri Jan 15 08:00:00 2027", "Last saved: Fri Jan 15 08:00:00 2027", "Version: 500",
+			"Subject: pace-node 1.2.3-rc1", "Created: Fri Jan 15 08:00:00 2027", "Last saved: Fri Jan 15 08:00:00 2027",
+			"Version: 500",
 		} {
 			if !strings.Contains(summary, want) {
 				t.Errorf("%s: %q is not in\n%s", arch, want, summary)
 			}
 		}
-		// Properties that are handed on: all that are searched for, saved, or found.
+		// Every property that is searched for or saved must reach the elevated installer.
 		secure := ""
 		for _, row := range rows("Property") {
 			if list, ok := strings.CutPrefix(row, "SecureCustomProperties\t"); ok {
@@ -197,14 +212,16 @@ func TestTables(t *testing.T) {
 			}
 		}
 		for _, table := range []string{"AppSearch", "CustomAction", "Upgrade"} {
-			for _, name := range regexp.MustCompile(`\b(PACE|CMD|WINDOWS)_[A-Z_]+`).FindAllString(strings.Join(rows(table), "\n"), -1) {
+			for _, name := range regexp.MustCompile(`\b(PACE|CMD|WINDOWS)_[A-Z_]+`).
+				FindAllString(strings.Join(rows(table), "\n"), -1) {
 				if !strings.Contains(secure, ";"+name+";") {
 					t.Errorf("%s is in %s, and not in SecureCustomProperties", name, table)
 				}
 			}
 		}
 		// No text is longer than its column: tools that validate packages refuse it.
-		for _, table := range []string{"LaunchCondition", "InstallExecuteSequence", "InstallUISequence", "CustomAction"} {
+		for _, table := range []string{"LaunchCondition", "InstallExecuteSequence", "InstallUISequence",
+			"CustomAction"} {
 			for _, row := range rows(table) {
 				for cell := range strings.SplitSeq(row, "\t") {
 					if len(cell) > 255 {
@@ -219,7 +236,7 @@ func TestTables(t *testing.T) {
 	}
 }
 
-// TestReproducible: the same input makes the same bytes, and another byte makes another product.
+// Equal input gives equal output. Any change gives a new product code.
 func TestReproducible(t *testing.T) {
 	first, err := Build(plan(t, "amd64"))
 	if err != nil {
@@ -256,17 +273,20 @@ func TestReproducible(t *testing.T) {
 	}
 }
 
-// TestBuildRefuses: wixl leaves out what it does not know, with a warning and status 0; that fails the build. So does a table
-// that does not come back as it was given.
+// The build must fail if wixl warns, or if an imported table differs.
 func TestBuildRefuses(t *testing.T) {
 	for name, c := range map[string]struct {
 		file, old, new, want string
 		is                   error
 	}{
-		"an attribute that is dropped": {"pace-node.wxs", `<CreateFolder/>`, `<CreateFolder/><RegistryKey Root="HKLM" Key="SOFTWARE\N" ForceDeleteOnUninstall="yes"><RegistryValue Name="x" Type="integer" Value="1"/></RegistryKey>`,
+		"an attribute that is dropped": {"pace-node.wxs", `<CreateFolder/>`,
+			`<CreateFolder/><RegistryKey Root="HKLM" Key="SOFTWARE\N" ForceDeleteOnUninstall="yes">` +
+				`<RegistryValue Name="x" Type="integer" Value="1"/></RegistryKey>`,
 			"no property named 'ForceDeleteOnUninstall'", ErrTool},
-		"an element that is not known":  {"pace-node.wxs", `<CreateFolder/>`, `<CreateFolder/><Environment Id="E" Name="X" Value="1"/>`, "wixl", ErrTool},
-		"a value that is not known":     {"tables/Upgrade.idt", "$(var.Compared)", "$(var.Nothing)", "Nothing", ErrPlan},
+		"an element that is not known": {"pace-node.wxs", `<CreateFolder/>`,
+			`<CreateFolder/><Environment Id="E" Name="X" Value="1"/>`, "wixl", ErrTool},
+		"a value that is not known": {"tables/Upgrade.idt", "$(var.Compared)", "$(var.Nothing)", "Nothing",
+			ErrPlan},
 		"a table of another name":       {"tables/Error.idt", "Error\tError", "Eror\tError", "Eror", ErrPlan},
 		"a component that is not there": {"pace-node.wxs", `Id="Settings"`, `Id="Others"`, "Settings", ErrTool},
 	} {
@@ -291,7 +311,7 @@ func TestBuildRefuses(t *testing.T) {
 	}
 }
 
-// TestSign: with a certificate programs and packages verify, and one byte more or less is noticed.
+// Signed files must verify, unless they were changed.
 func TestSign(t *testing.T) {
 	for _, tool := range []string{"osslsigncode", "openssl"} {
 		if _, err := exec.LookPath(tool); err != nil {
@@ -300,8 +320,10 @@ func TestSign(t *testing.T) {
 	}
 	dir := t.TempDir()
 	s := Signer{Certificate: filepath.Join(dir, "c.pem"), Key: filepath.Join(dir, "k.pem")}
-	if out, err := exec.Command("openssl", "req", "-x509", "-newkey", "rsa:3072", "-nodes", "-days", "3650", "-keyout", s.Key, "-out", s.Certificate, "-subj", "/CN=test of signing/",
-		"-addext", "extendedKeyUsage=codeSigning", "-addext", "keyUsage=digitalSignature").CombinedOutput(); err != nil {
+	if out, err := exec.Command("openssl", "req", "-x509", "-newkey", "rsa:3072", "-nodes", "-days", "3650", "-keyout",
+		s.Key, "-out", s.Certificate, "-subj", "/CN=test of signing/",
+		"-addext", "extendedKeyUsage=codeSigning", "-addext",
+		"keyUsage=digitalSignature").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	now := time.Now() // within the certificate's time
@@ -351,7 +373,8 @@ func TestSign(t *testing.T) {
 	if got, err := (Signer{}).Sign(msi, "x", now); err != nil || !bytes.Equal(got, msi) {
 		t.Errorf("without a certificate: %v", err)
 	}
-	if _, err := (Signer{Certificate: s.Certificate, Key: filepath.Join(dir, "none")}).Sign(msi, "x", now); !errors.Is(err, ErrTool) {
+	if _, err := (Signer{Certificate: s.Certificate, Key: filepath.Join(dir, "none")}).Sign(msi, "x",
+		now); !errors.Is(err, ErrTool) {
 		t.Errorf("without a key: %v", err)
 	}
 }

@@ -1,17 +1,16 @@
-// Package msipkg builds the Windows Installer package of one processor from packaging/windows: wixl makes the database of
-// what it knows, msibuild imports the tables that it lacks, and what was asked for is read back and compared.
+// Package msipkg builds a Windows Installer package from packaging/windows, on Linux.
+// wixl creates the database, and msibuild imports the tables that wixl does not support.
 //
-// Its one job is that the same tree makes the same bytes, on Linux, and that nothing is dropped silently. It must never run
-// anything of the product, nor ask the clock.
+// The output is reproducible. It is read back and verified, so that no tool can drop anything silently.
 package msipkg
 
 import "errors"
 
 var (
-	// ErrPlan: a package that cannot be built from what was given.
+	// ErrPlan means that the build's input is invalid.
 	ErrPlan = errors.New("the package cannot be built")
-	// ErrTool: a program of others that failed, warned, or is not installed.
+	// ErrTool means that an external tool is missing, failed or warned.
 	ErrTool = errors.New("a tool failed")
-	// ErrDiffers: what was built is not what was asked for.
-	ErrDiffers = errors.New("the package is not what was asked for")
+	// ErrDiffers means that the package does not match its input.
+	ErrDiffers = errors.New("the package does not match its input")
 )

@@ -11,9 +11,9 @@ import (
 
 // Offsets and sizes of a PE file, as Microsoft's "PE Format" numbers them.
 const (
-	peOffset        = 0x3c // of the offset of the signature
+	peOffset        = 0x3c // holds the signature's offset
 	coffSize        = 24   // signature and COFF header
-	coffSections    = 6    // behind the signature's start
+	coffSections    = 6    // relative to the signature
 	coffOptional    = 20
 	magic64         = 0x20b
 	optInitialized  = 8
@@ -24,7 +24,7 @@ const (
 	optDirectories  = 112
 	directoryRsrc   = 2
 	sectionSize     = 40
-	maxAlign        = 1 << 16    // bytes; of files and, on our processors, of sections
+	maxAlign        = 1 << 16    // bytes, for files and sections
 	rsrcReadable    = 0x40000040 // initialized data, readable
 	typeVersion     = 16
 	languageEnglish = 0x409
@@ -33,9 +33,9 @@ const (
 
 var le = binary.LittleEndian
 
-// Stamp returns a 64-bit program with a version resource, which Windows shows as its properties, and which Windows Installer
-// and inventories compare. The program is one that Go's linker made: without a resource, with room for a section's header.
-func Stamp(program []byte, v Version, file, what string) ([]byte, error) {
+// Stamp adds a version resource to a 64-bit executable. Windows Installer and inventory tools compare that version.
+// Like all output of Go's linker, the executable must have no resources, and space for another section header.
+func Stamp(program []byte, v Version, file, description string) ([]byte, error) {
 	refuse := func(why string) ([]byte, error) {
 		return nil, fmt.Errorf("%w: %s cannot be given a version: %s", ErrPlan, file, why)
 	}
@@ -47,7 +47,7 @@ func Stamp(program []byte, v Version, file, what string) ([]byte, error) {
 	}
 	pe := int(le.Uint32(at(peOffset, 4)))
 	if !bytes.Equal(at(pe, 4), []byte("PE\x00\x00")) || le.Uint16(at(pe+coffSize, 2)) != magic64 {
-		return refuse("it is no 64-bit program for Windows")
+		return refuse("it is not a 64-bit program for Windows")
 	}
 	program = slices.Clone(program)
 	count, optional := int(le.Uint16(at(pe+coffSections, 2))), pe+coffSize
@@ -56,11 +56,13 @@ func Stamp(program []byte, v Version, file, what string) ([]byte, error) {
 	header := table + count*sectionSize
 	directory := optional + optDirectories + 8*directoryRsrc
 	switch {
-	case sectionAlign == 0 || sectionAlign > maxAlign || fileAlign == 0 || fileAlign > maxAlign || count == 0 || len(program) > math.MaxInt32:
-		return refuse("its header does not read")
+	case sectionAlign == 0 || sectionAlign > maxAlign || fileAlign == 0 || fileAlign > maxAlign || count == 0 ||
+		len(program) > math.MaxInt32:
+		return refuse("its header is invalid")
 	case le.Uint32(at(directory, 4)) != 0:
 		return refuse("it has resources already")
-	case header+sectionSize > int(le.Uint32(at(optional+optHeadersSize, 4))) || !bytes.Equal(at(header, sectionSize), make([]byte, sectionSize)):
+	case header+sectionSize > int(le.Uint32(at(optional+optHeadersSize, 4))) ||
+		!bytes.Equal(at(header, sectionSize), make([]byte, sectionSize)):
 		return refuse("its header has no room for another section")
 	}
 	end := uint32(0)
@@ -69,7 +71,7 @@ func Stamp(program []byte, v Version, file, what string) ([]byte, error) {
 		end = max(end, le.Uint32(s[12:])+max(le.Uint32(s[8:]), le.Uint32(s[16:])))
 	}
 	address := alignUp(end, sectionAlign)
-	data := resources(address, versionInfo(v, file, what))
+	data := resources(address, versionInfo(v, file, description))
 	pad := func(align uint32) {
 		program = append(program, make([]byte, int(alignUp(uint32(len(program)), align))-len(program))...)
 	}
@@ -96,7 +98,7 @@ func Stamp(program []byte, v Version, file, what string) ([]byte, error) {
 
 func alignUp(n, to uint32) uint32 { return (n + to - 1) / to * to }
 
-// resources is a section with one resource: three folders, for type, name and language, then the entry that says where.
+// resources encodes a section with one resource: directories for type, name and language, then the data entry.
 func resources(address uint32, version []byte) []byte {
 	const folder, entry = 16 + 8, 16
 	var out []byte
@@ -113,37 +115,41 @@ func resources(address uint32, version []byte) []byte {
 	}
 	out = le.AppendUint32(out, address+3*folder+entry)
 	out = le.AppendUint32(out, uint32(len(version)))
-	out = le.AppendUint32(out, 0) // the code page is said in the version itself
+	out = le.AppendUint32(out, 0) // the version resource has its own code page
 	out = le.AppendUint32(out, 0)
 	return append(out, version...)
 }
 
 // versionInfo is a VS_VERSIONINFO.
-func versionInfo(v Version, file, what string) []byte {
+func versionInfo(v Version, file, description string) []byte {
 	numbers := func(out []byte) []byte {
 		out = le.AppendUint32(out, uint32(v.File[0])<<16|uint32(v.File[1]))
 		return le.AppendUint32(out, uint32(v.File[2])<<16|uint32(v.File[3]))
 	}
 	fixed := le.AppendUint32(nil, 0xfeef04bd)
-	fixed = le.AppendUint32(fixed, 0x10000) // of the structure
-	fixed = numbers(numbers(fixed))         // of the file, of the product
+	fixed = le.AppendUint32(fixed, 0x10000) // structure version
+	fixed = numbers(numbers(fixed))         // file and product version
 	for _, n := range []uint32{0x3f, 0, 0x40004, 1, 0, 0, 0} {
 		fixed = le.AppendUint32(fixed, n) // mask, flags, Windows NT, an application, no kind, no date
 	}
 	var texts [][]byte
 	for _, t := range [][2]string{
-		{"CompanyName", manufacturer}, {"FileDescription", what}, {"FileVersion", v.Described}, {"InternalName", name},
-		{"LegalCopyright", copyright}, {"OriginalFilename", file}, {"ProductName", name}, {"ProductVersion", v.Described},
+		{"CompanyName", manufacturer}, {"FileDescription", description}, {"FileVersion", v.Described},
+		{"InternalName", name},
+		{"LegalCopyright", copyright}, {"OriginalFilename", file}, {"ProductName", name},
+		{"ProductVersion", v.Described},
 	} {
 		value := wide(t[1])
 		texts = append(texts, block(t[0], 1, len(value)/2, value))
 	}
 	language := le.AppendUint16(le.AppendUint16(nil, languageEnglish), codepageUnicode)
-	strings := block("StringFileInfo", 1, 0, nil, block(fmt.Sprintf("%04X%04X", languageEnglish, codepageUnicode), 1, 0, nil, texts...))
-	return block("VS_VERSION_INFO", 0, len(fixed), fixed, strings, block("VarFileInfo", 1, 0, nil, block("Translation", 0, len(language), language)))
+	strings := block("StringFileInfo", 1, 0, nil, block(fmt.Sprintf("%04X%04X", languageEnglish, codepageUnicode), 1, 0,
+		nil, texts...))
+	return block("VS_VERSION_INFO", 0, len(fixed), fixed, strings,
+		block("VarFileInfo", 1, 0, nil, block("Translation", 0, len(language), language)))
 }
 
-// block is one node: its length, its value's length, whether that is text, its key, the value, and what is below it.
+// block encodes a node: its length, the value's length and type, the key, the value and the children.
 func block(key string, text uint16, length int, value []byte, below ...[]byte) []byte {
 	out := make([]byte, 6)
 	pad := func() {
@@ -164,7 +170,7 @@ func block(key string, text uint16, length int, value []byte, below ...[]byte) [
 	return out
 }
 
-// wide is UTF-16 with a zero behind it.
+// wide encodes zero-terminated UTF-16.
 func wide(s string) []byte {
 	var out []byte
 	for _, c := range append(utf16.Encode([]rune(s)), 0) {

@@ -26,8 +26,8 @@ func hello(t testing.TB, arch string) []byte {
 	out := filepath.Join(t.TempDir(), "hello.exe")
 	cmd := exec.Command("go", "build", "-trimpath", "-ldflags", "-s -w", "-o", out, "../macpkg/testdata/hello")
 	cmd.Env = append(os.Environ(), "GOOS=windows", "GOARCH="+arch, "CGO_ENABLED=0")
-	if said, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, said)
+	if output, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, output)
 	}
 	data, err := os.ReadFile(out)
 	if err != nil {
@@ -39,7 +39,7 @@ func hello(t testing.TB, arch string) []byte {
 
 var stamped = Version{Described: "1.2.3-rc1", Shown: "1.2.3.401", Compared: "1.2.3", File: [4]uint16{1, 2, 3, 401}}
 
-// TestStamp: the sections are as they were, and one more is there, which the header points at.
+// Stamp adds one section and leaves the others unchanged.
 func TestStamp(t *testing.T) {
 	for _, arch := range []string{"amd64", "arm64"} {
 		before := hello(t, arch)
@@ -70,10 +70,12 @@ func TestStamp(t *testing.T) {
 		}
 		header := is.OptionalHeader.(*pe.OptionalHeader64)
 		added := is.Sections[len(is.Sections)-1]
-		if d := header.DataDirectory[pe.IMAGE_DIRECTORY_ENTRY_RESOURCE]; added.Name != ".rsrc" || d.VirtualAddress != added.VirtualAddress || d.Size != added.VirtualSize {
+		if d := header.DataDirectory[pe.IMAGE_DIRECTORY_ENTRY_RESOURCE]; added.Name != ".rsrc" ||
+			d.VirtualAddress != added.VirtualAddress || d.Size != added.VirtualSize {
 			t.Errorf("%s: section %+v, directory %+v", arch, added.SectionHeader, d)
 		}
-		if last := was.Sections[len(was.Sections)-1]; added.VirtualAddress%header.SectionAlignment != 0 || added.VirtualAddress < last.VirtualAddress+last.VirtualSize ||
+		if last := was.Sections[len(was.Sections)-1]; added.VirtualAddress%header.SectionAlignment != 0 ||
+			added.VirtualAddress < last.VirtualAddress+last.VirtualSize ||
 			header.SizeOfImage != alignUp(added.VirtualAddress+added.VirtualSize, header.SectionAlignment) {
 			t.Errorf("%s: section at %#x, image of %#x", arch, added.VirtualAddress, header.SizeOfImage)
 		}
@@ -82,12 +84,14 @@ func TestStamp(t *testing.T) {
 			t.Fatal(err)
 		}
 		text := strings.ReplaceAll(string(utf16.Decode(units(data))), "\x00", "")
-		for _, want := range []string{"VS_VERSION_INFO", "040904B0", "FileVersion1.2.3-rc1", "ProductVersion1.2.3-rc1", "FileDescriptionPace fleet node", "OriginalFilenamepace-node.exe", "ProductNamepace-node"} {
+		for _, want := range []string{"VS_VERSION_INFO", "040904B0", "FileVersion1.2.3-rc1", "ProductVersion1.2.3-rc1",
+			"FileDescriptionPace fleet node", "OriginalFilenamepace-node.exe", "ProductNamepace-node"} {
 			if !strings.Contains(text, want) {
 				t.Errorf("%s: %q is not in %q", arch, want, text)
 			}
 		}
-		if again, err := Stamp(after, stamped, "pace-node.exe", ""); !errors.Is(err, ErrPlan) || !strings.Contains(err.Error(), "resources already") {
+		if again, err := Stamp(after, stamped, "pace-node.exe", ""); !errors.Is(err, ErrPlan) ||
+			!strings.Contains(err.Error(), "resources already") {
 			t.Errorf("%s: stamped twice: %d bytes, %v", arch, len(again), err)
 		}
 	}
@@ -100,8 +104,8 @@ func units(data []byte) (out []uint16) {
 	return out
 }
 
-// TestStampByOthers: 7-Zip reads the version as Windows does.
-func TestStampByOthers(t *testing.T) {
+// 7-Zip must be able to read the version.
+func TestStampWithExternalTools(t *testing.T) {
 	sevenZip, err := exec.LookPath("7z")
 	if err != nil {
 		t.Skip("7z is not installed, so no other program reads the version")
@@ -119,7 +123,8 @@ func TestStampByOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 	text := string(utf16.Decode(units(out)))
-	for _, want := range []string{"FILEVERSION    1,2,3,401", "PRODUCTVERSION 1,2,3,401", "VFT_APP", `"FileVersion",       "1.2.3-rc1"`, `"Translation", 0x409, 1200`} {
+	for _, want := range []string{"FILEVERSION    1,2,3,401", "PRODUCTVERSION 1,2,3,401", "VFT_APP",
+		`"FileVersion",       "1.2.3-rc1"`, `"Translation", 0x409, 1200`} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is not in\n%s", want, text)
 		}
@@ -139,17 +144,22 @@ func TestStampRefuses(t *testing.T) {
 		data []byte
 		want string
 	}{
-		"empty":             {nil, "no 64-bit program"},
-		"text":              {[]byte(strings.Repeat("no program", 100)), "no 64-bit program"},
-		"cut":               {good[:at+coffSize], "no 64-bit program"},
-		"32 bits":           {change(func(b []byte) { le.PutUint16(b[at+coffSize:], 0x10b) }), "no 64-bit program"},
-		"far header":        {change(func(b []byte) { le.PutUint32(b[peOffset:], 0xfffffff0) }), "no 64-bit program"},
-		"no alignment":      {change(func(b []byte) { le.PutUint32(b[at+coffSize+optFileAlign:], 0) }), "does not read"},
-		"large alignment":   {change(func(b []byte) { le.PutUint32(b[at+coffSize+optFileAlign:], 1<<31) }), "does not read"},
-		"no room":           {change(func(b []byte) { le.PutUint32(b[at+coffSize+optHeadersSize:], uint32(table)) }), "no room"},
-		"room that is used": {change(func(b []byte) { b[table+sectionSize*int(le.Uint16(b[at+coffSections:]))] = 1 }), "no room"},
+		"empty":   {nil, "not a 64-bit program"},
+		"text":    {[]byte(strings.Repeat("no program", 100)), "not a 64-bit program"},
+		"cut":     {good[:at+coffSize], "not a 64-bit program"},
+		"32 bits": {change(func(b []byte) { le.PutUint16(b[at+coffSize:], 0x10b) }), "not a 64-bit program"},
+		"far header": {change(func(b []byte) { le.PutUint32(b[peOffset:], 0xfffffff0) }),
+			"not a 64-bit program"},
+		"no alignment": {change(func(b []byte) { le.PutUint32(b[at+coffSize+optFileAlign:], 0) }), "is invalid"},
+		"large alignment": {change(func(b []byte) { le.PutUint32(b[at+coffSize+optFileAlign:], 1<<31) }),
+			"is invalid"},
+		"no room": {change(func(b []byte) { le.PutUint32(b[at+coffSize+optHeadersSize:], uint32(table)) }),
+			"no room"},
+		"room that is used": {change(func(b []byte) { b[table+sectionSize*int(le.Uint16(b[at+coffSections:]))] = 1 }),
+			"no room"},
 	} {
-		if got, err := Stamp(c.data, stamped, "x.exe", ""); !errors.Is(err, ErrPlan) || !strings.Contains(err.Error(), c.want) {
+		if got, err := Stamp(c.data, stamped, "x.exe", ""); !errors.Is(err, ErrPlan) ||
+			!strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %d bytes, %v, want %q", name, len(got), err, c.want)
 		}
 	}

@@ -14,13 +14,13 @@ import (
 
 // Signer signs programs and packages by osslsigncode. The zero Signer leaves everything unsigned.
 type Signer struct {
-	Certificate string // a file: PEM, the chain behind it, or PKCS#7
-	Key         string // a file: PEM
-	Timestamp   string // the address of a time stamping service (RFC 3161); "" = none, and the signature ends with the certificate
+	Certificate string // path of a PEM chain or a PKCS#7 file
+	Key         string // path of a PEM file
+	Timestamp   string // URL of an RFC 3161 service; without it, the signature expires with the certificate
 }
 
-// Sign returns the file signed, or as it is where there is no certificate. what is shown to whoever starts it.
-func (s Signer) Sign(data []byte, what string, when time.Time) ([]byte, error) {
+// Sign returns the signed file. Windows shows the description to the user.
+func (s Signer) Sign(data []byte, description string, when time.Time) ([]byte, error) {
 	if s.Certificate == "" {
 		return data, nil
 	}
@@ -33,11 +33,12 @@ func (s Signer) Sign(data []byte, what string, when time.Time) ([]byte, error) {
 	if err := os.WriteFile(from, data, 0o600); err != nil {
 		return nil, err
 	}
-	args := []string{"sign", "-certs", s.Certificate, "-key", s.Key, "-h", "sha256", "-n", what, "-in", from, "-out", to}
+	args := []string{"sign", "-certs", s.Certificate, "-key", s.Key, "-h", "sha256", "-n", description, "-in", from,
+		"-out", to}
 	if s.Timestamp != "" {
 		args = append(args, "-ts", s.Timestamp)
 	} else {
-		args = append(args, "-time", strconv.FormatInt(when.Unix(), 10)) // of signing, so that it is the same again
+		args = append(args, "-time", strconv.FormatInt(when.Unix(), 10)) // for reproducible output
 	}
 	cmd := exec.Command("osslsigncode", args...)
 	var out bytes.Buffer

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// Of the summary of a package, a property set as [MS-OLEPS] lays it out.
-var formatSummary = []byte{0xe0, 0x85, 0x9f, 0xf2, 0xf9, 0x4f, 0x68, 0x10, 0xab, 0x91, 0x08, 0x00, 0x2b, 0x27, 0xb3, 0xd9}
+// formatSummary identifies the summary property set; see [MS-OLEPS].
+var formatSummary = []byte{0xe0, 0x85, 0x9f, 0xf2, 0xf9, 0x4f, 0x68, 0x10, 0xab, 0x91, 0x08, 0x00, 0x2b, 0x27, 0xb3,
+	0xd9}
 
 const (
 	propCreated  = 12
@@ -18,12 +19,12 @@ const (
 	epochSeconds = 11644473600 // from 1601, where Windows counts from, to 1970
 )
 
-// setTimes writes one time in place of when the package was made and saved: the two that wixl and msibuild take from the clock.
+// setTimes overwrites the creation and save times, which wixl and msibuild take from the clock.
 func setTimes(msi []byte, when time.Time) error {
 	refuse := func(why string) error { return fmt.Errorf("%w: its summary %s", ErrDiffers, why) }
 	at := bytes.Index(msi, formatSummary)
 	if at < setHeader || bytes.Contains(msi[at+1:], formatSummary) {
-		return refuse("is not there once")
+		return refuse("is missing or duplicated")
 	}
 	set := msi[at-setHeader:]
 	if len(set) < setHeader+len(formatSummary)+4 {
@@ -31,7 +32,7 @@ func setTimes(msi []byte, when time.Time) error {
 	}
 	start := int(le.Uint32(set[setHeader+len(formatSummary):]))
 	if start+8 > len(set) {
-		return refuse("ends before it begins")
+		return refuse("is truncated")
 	}
 	section := set[start:]
 	count, found := int(le.Uint32(section[4:])), 0
@@ -44,7 +45,7 @@ func setTimes(msi []byte, when time.Time) error {
 			continue
 		}
 		if offset+12 > len(section) || le.Uint32(section[offset:]) != vtFileTime {
-			return refuse("has a time that is none")
+			return refuse("has an invalid time")
 		}
 		le.PutUint64(section[offset+4:], uint64(when.Unix()+epochSeconds)*uint64(time.Second/100))
 		found++

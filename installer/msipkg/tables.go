@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// table is one table of the package's database, in the form that Windows Installer exports and imports: a line of columns, a
-// line of their types, a line with the table's name and its keys, and a row a line; columns are divided by tabs.
+// table is a database table in the tab-separated IDT format.
+// Its three header lines hold the column names, their types, and the table's name and keys.
 type table struct {
 	name  string
 	heads [3]string
@@ -36,7 +36,7 @@ func parseTable(file, text string, values map[string]string) (table, error) {
 	}
 	lines := strings.Split(strings.TrimRight(strings.ReplaceAll(text, "\r\n", "\n"), "\n"), "\n")
 	if len(lines) < 4 {
-		return refuse("three lines of heads and a row or more are missing")
+		return refuse("expected three header lines and at least one row")
 	}
 	t := table{heads: [3]string(lines[:3]), rows: lines[3:]}
 	t.name, _, _ = strings.Cut(t.heads[2], "\t")
@@ -52,12 +52,12 @@ func parseTable(file, text string, values map[string]string) (table, error) {
 	return t, nil
 }
 
-// idt is the table as msibuild imports it. It takes a last line for unfinished, so an empty one stands behind it.
+// idt encodes the table for msibuild, which needs an empty last line.
 func (t table) idt() []byte {
 	return []byte(strings.Join(append(t.heads[:], t.rows...), "\r\n") + "\r\n\r\n")
 }
 
-// same compares a table with what was read back; the order of rows is the database's.
+// same compares the table with an export, ignoring the order of rows.
 func (t table) same(exported string) error {
 	got, err := parseTable(t.name, exported, nil)
 	if err != nil {

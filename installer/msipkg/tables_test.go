@@ -18,14 +18,15 @@ func TestParseTable(t *testing.T) {
 		t.Errorf("%q, want %q", got.idt(), want)
 	}
 	for name, c := range map[string]struct{ text, want string }{
-		"nothing":           {"", "three lines"},
-		"no row":            {"A\tB\ns72\tS255\nT\tA\n", "three lines"},
+		"nothing":           {"", "three header lines"},
+		"no row":            {"A\tB\ns72\tS255\nT\tA\n", "three header lines"},
 		"unknown value":     {strings.ReplaceAll(someTable, "X", "Y"), "Y"},
 		"a column lacks":    {strings.Replace(someTable, "two\t", "two", 1), "line 5 has 1 columns"},
 		"a type lacks":      {strings.Replace(someTable, "s72\tS255", "s72", 1), "2 columns and 1 types"},
 		"a column too many": {strings.Replace(someTable, "one", "one\t1", 1), "line 4 has 3 columns"},
 	} {
-		if got, err := parseTable("T.idt", c.text, map[string]string{"X": "y"}); !errors.Is(err, ErrPlan) || !strings.Contains(err.Error(), c.want) {
+		if got, err := parseTable("T.idt", c.text, map[string]string{"X": "y"}); !errors.Is(err, ErrPlan) ||
+			!strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %+v, %v, want %q", name, got, err, c.want)
 		}
 	}
@@ -36,7 +37,7 @@ func TestTableSame(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, c := range map[string]struct{ text, says string }{
+	for name, c := range map[string]struct{ text, message string }{
 		"the same":         {"A\tB\r\ns72\tS255\r\nT\tA\r\none\ty\r\ntwo\t", ""},
 		"in another order": {"A\tB\r\ns72\tS255\r\nT\tA\r\ntwo\t\r\none\ty\r\n", ""},
 		"a row lacks":      {"A\tB\r\ns72\tS255\r\nT\tA\r\none\ty\r\n", `lacks the row "two\t"`},
@@ -46,8 +47,9 @@ func TestTableSame(t *testing.T) {
 		"no table":         {"", "reads back"},
 	} {
 		err := want.same(c.text)
-		if (err == nil) != (c.says == "") || err != nil && (!errors.Is(err, ErrDiffers) || !strings.Contains(err.Error(), c.says)) {
-			t.Errorf("%s: %v, want %q", name, err, c.says)
+		if (err == nil) != (c.message == "") || err != nil && (!errors.Is(err, ErrDiffers) ||
+			!strings.Contains(err.Error(), c.message)) {
+			t.Errorf("%s: %v, want %q", name, err, c.message)
 		}
 	}
 }
@@ -88,8 +90,9 @@ func TestSetTimes(t *testing.T) {
 		t.Errorf("%d, %d", a, b)
 	}
 	for name, data := range map[string][]byte{
-		"nothing": nil, "two sets": append(summaryOf(propCreated, propSaved), summaryOf(propCreated, propSaved)...), "one time": summaryOf(propCreated),
-		"cut": summaryOf(propCreated, propSaved)[:60], "no section": summaryOf(propCreated, propSaved)[:48],
+		"nothing": nil, "two sets": append(summaryOf(propCreated, propSaved), summaryOf(propCreated, propSaved)...),
+		"one time": summaryOf(propCreated),
+		"cut":      summaryOf(propCreated, propSaved)[:60], "no section": summaryOf(propCreated, propSaved)[:48],
 	} {
 		if err := setTimes(data, time.Unix(0, 0)); !errors.Is(err, ErrDiffers) {
 			t.Errorf("%s: %v", name, err)

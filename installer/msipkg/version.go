@@ -6,18 +6,19 @@ import (
 	"strconv"
 )
 
-// Version is one version in the forms that Windows has.
+// Version holds a version in the formats that Windows needs.
 type Version struct {
-	Described string    // as git describes it, and as the program says it
-	Shown     string    // of Apps and Features
+	Described string    // from git describe
+	Shown     string    // in Apps and Features
 	Compared  string    // what Windows Installer compares: three numbers
 	File      [4]uint16 // of the programs' version resource
 }
 
-// described is what `git describe --tags` prints: a tag, perhaps a stage before the release, perhaps commits since.
-var described = regexp.MustCompile(`^v?(\d{1,3})\.(\d{1,3})\.(\d{1,5})(?:[-~](alpha|beta|rc)\.?(\d{1,3}))?(?:-(\d{1,5})-g[0-9a-f]{4,40})?(?:-dirty)?$`)
+// described matches the output of git describe: a tag, an optional prerelease, and optional later commits.
+var described = regexp.MustCompile(`^v?(\d{1,3})\.(\d{1,3})\.(\d{1,5})` +
+	`(?:[-~](alpha|beta|rc)\.?(\d{1,3}))?(?:-(\d{1,5})-g[0-9a-f]{4,40})?(?:-dirty)?$`)
 
-// untagged is what it prints with --always where no tag is in reach.
+// untagged matches the output of git describe --always without a tag.
 var untagged = regexp.MustCompile(`^[0-9a-f]{4,40}(?:-dirty)?$`)
 
 // Bounds of a version: Windows Installer keeps the first two numbers in a byte each.
@@ -27,8 +28,8 @@ const (
 	maxFourth = 65535
 )
 
-// stages are where the fourth number begins, which Windows Installer does not compare, and people and inventories read. A
-// stage has room for the numbers up to the next one. macOS's package counts the same way.
+// stages maps each prerelease stage to the base of the fourth number, as on macOS.
+// Windows Installer does not compare that number.
 var stages = []struct {
 	word string
 	from int
@@ -36,7 +37,7 @@ var stages = []struct {
 	{"alpha", 0}, {"beta", 200}, {"rc", 400}, {"", 1000},
 }
 
-const stageRoom = 199 // the highest number of a stage
+const maxStage = 199 // the highest number of a stage
 
 // ParseVersion maps what git describes:
 //
@@ -56,18 +57,20 @@ func ParseVersion(describe string) (Version, error) {
 	}
 	m := described.FindStringSubmatch(describe)
 	if m == nil {
-		return Version{}, fmt.Errorf("%w: %q is no version: 1.2.3, 1.2.3-rc1 (alpha, beta, rc), each with or without what git describe adds", ErrPlan, describe)
+		return Version{}, fmt.Errorf("%w: invalid version %q; use a form like 1.2.3 or 1.2.3-rc1", ErrPlan, describe)
 	}
 	number := func(s string) int {
-		n, _ := strconv.Atoi(s) // digits, few enough
+		n, _ := strconv.Atoi(s) // validated by the pattern
 		return n
 	}
 	major, minor, patch, stage, since := number(m[1]), number(m[2]), number(m[3]), number(m[5]), number(m[6])
 	if major > maxMajor || minor > maxMajor || patch > maxPatch {
-		return Version{}, fmt.Errorf("%w: Windows has room for %d.%[2]d.%d, and not for %q", ErrPlan, maxMajor, maxPatch, describe)
+		return Version{}, fmt.Errorf("%w: the highest Windows version is %d.%[2]d.%d, got %q",
+			ErrPlan, maxMajor, maxPatch, describe)
 	}
-	if stage > stageRoom {
-		return Version{}, fmt.Errorf("%w: %q counts its %s to %d, and there is room for %d", ErrPlan, describe, m[4], stage, stageRoom)
+	if stage > maxStage {
+		return Version{}, fmt.Errorf("%w: %q has %s number %d; the limit is %d",
+			ErrPlan, describe, m[4], stage, maxStage)
 	}
 	fourth := 0
 	for _, s := range stages {

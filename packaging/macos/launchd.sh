@@ -8,7 +8,7 @@ launchd_runs() { launchctl print system >/dev/null 2>&1; }
 
 loaded() { launchctl print "system/$1" >/dev/null 2>&1; }
 
-# disabled: an administrator said `launchctl disable`. Before macOS 13 it reads true.
+# disabled succeeds after `launchctl disable`. Before macOS 13, launchctl prints "true" for that.
 disabled() {
 	launchctl print-disabled system 2>/dev/null | grep -E "\"$1\" => (disabled|true)" >/dev/null
 }

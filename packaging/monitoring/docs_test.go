@@ -30,7 +30,8 @@ func alertsMarkdown(all []rule) string {
 		if r.For != "" {
 			lasting = " for " + r.For
 		}
-		fmt.Fprintf(&b, "| `%s` | %s | `%s`%s | %s. %s | %s |\n", r.Alert, r.Labels["severity"], strings.ReplaceAll(strings.Join(strings.Fields(r.Expr), " "), "|", `\|`), lasting,
+		fmt.Fprintf(&b, "| `%s` | %s | `%s`%s | %s. %s | %s |\n", r.Alert, r.Labels["severity"],
+			strings.ReplaceAll(strings.Join(strings.Fields(r.Expr), " "), "|", `\|`), lasting,
 			cell(r.Annotations["summary"]), cell(r.Annotations["description"]), cell(r.Annotations["remedy"]))
 	}
 	return b.String()

@@ -22,7 +22,7 @@ const (
 	dashboardFile = "pace-node-dashboard.json"
 )
 
-// foreign are the series that the expressions name and that Prometheus and the Go client make.
+// foreign lists the series that come from Prometheus or the Go runtime.
 var foreign = []string{"up", "process_resident_memory_bytes", "process_cpu_seconds_total"}
 
 type rule struct {
@@ -64,10 +64,10 @@ type panel struct {
 
 type dashboard struct{ Panels []panel }
 
-// grafana are the variables of a dashboard, with a value that Prometheus reads.
+// grafana replaces the dashboard's variables with valid values.
 var grafana = strings.NewReplacer("$__rate_interval", "5m", "$instance", ".*")
 
-// expressions are all of both files by where they stand.
+// expressions returns the expressions of the rules and the dashboard, by location.
 func expressions(t *testing.T) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -89,10 +89,10 @@ var (
 	grouping  = regexp.MustCompile(`\b(?:by|on) \(([a-z_, ]*)\)`)
 )
 
-// words are what an expression names beside series.
+// words lists the identifiers that are not series.
 var words = []string{"sum", "max", "rate", "increase", "by", "on", "and", "histogram_quantile"}
 
-// TestEveryNamedSeriesExists holds each series, label and value that rules and dashboard name against the registry's table.
+// Every series, label and value in the rules and the dashboard must exist.
 func TestEveryNamedSeriesExists(t *testing.T) {
 	named := 0
 	for where, expr := range expressions(t) {
@@ -125,11 +125,11 @@ func TestEveryNamedSeriesExists(t *testing.T) {
 		}
 	}
 	if named < 50 {
-		t.Errorf("only %d names were looked at: the expressions are not read as they were", named)
+		t.Errorf("only %d names were found in the expressions", named)
 	}
 }
 
-// series is the row of a series, also by the names that a histogram is exposed under.
+// series finds a metric by name, with or without a histogram suffix.
 func series(name string) (api.SeriesRow, bool) {
 	for _, row := range api.Series {
 		if row.Name == name && row.Kind != api.Histogram {
@@ -178,14 +178,14 @@ func promtool(t *testing.T, args ...string) {
 func TestPromtoolRules(t *testing.T)     { promtool(t, "check", "rules", "--lint-fatal", rulesFile) }
 func TestPromtoolRuleTests(t *testing.T) { promtool(t, "test", "rules", rulesTestFile) }
 
-// TestPromtoolDashboard has promtool read the dashboard's expressions, as rules that record them.
+// TestPromtoolDashboard validates the dashboard's expressions as recording rules.
 func TestPromtoolDashboard(t *testing.T) {
 	var text strings.Builder
 	text.WriteString("groups:\n  - name: dashboard\n    rules:\n")
 	i := 0
 	for _, p := range read[dashboard](t, dashboardFile, json.Unmarshal).Panels {
 		for _, target := range p.Targets {
-			b, err := json.Marshal(grafana.Replace(target.Expr)) // a JSON string is one of YAML too
+			b, err := json.Marshal(grafana.Replace(target.Expr)) // a JSON string is valid YAML
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -1,9 +1,9 @@
 //go:build linux
 
-// Package packages tests the Linux packages: their scripts in a scratch folder with every argument that dpkg and rpm can
-// pass, and (build tag packages, as root) the packages themselves in booted systems.
+// Package packages tests the maintainer scripts in a temporary folder, without root.
+// Its subfolders test the built packages. They need root and the build tag "packages".
 //
-// It must never run a script on this machine's own folders, nor a node on this machine's own network.
+// No test may use this machine's own system folders or network.
 package packages
 
 import (
@@ -14,7 +14,7 @@ import (
 	"testing"
 )
 
-// fake is a command that notes how it was called; it fails where the file fail/<command>-<first word> exists.
+// fake logs its arguments. It fails if the file fail/<command>-<first word> exists.
 const fake = `#!/bin/sh
 echo "${0##*/}${*:+ $*}" >>"$SCRATCH/log"
 for word; do
@@ -26,7 +26,7 @@ for word; do
 done
 `
 
-// debconf stands in for confmodule: its answer to every question is in the file answer.
+// debconf replaces confmodule. It reads every answer from the file "answer".
 const debconf = `db_note() { echo "$*" >>"$SCRATCH/log"; }
 db_get() { RET=$(cat "$SCRATCH/answer" 2>/dev/null); }
 db_set() { db_note db_set "$@"; }
@@ -36,7 +36,7 @@ db_stop() { :; }
 db_purge() { db_note db_purge; }
 `
 
-// program refuses what has the word bad in it, as pace-node --check-arguments would, and counts nothing else.
+// program replaces pace-node --check-arguments. It rejects arguments that contain "bad".
 const program = `#!/bin/sh
 case "$*" in
 *bad*) echo "that is bad" >&2; exit 78 ;;
@@ -44,11 +44,11 @@ esac
 [ ! -e "$SCRATCH/foreign" ] || exit 126
 `
 
-// moved are the folders of the machine that a script in the scratch folder sees elsewhere.
+// moved lists the paths that are redirected to the temporary folder.
 var moved = []string{"/etc/default", "/etc/pace-node", "/run/systemd/system", "/var/lib/", "/usr/libexec/pace-node",
 	"/usr/share/debconf", "/usr/bin/pace-node", "/usr/bin/.pace-node", "/etc/systemd/system", "/proc/self/mountinfo"}
 
-// scratch is a machine that is a folder.
+// scratch simulates a machine in a temporary folder.
 type scratch struct {
 	t   *testing.T
 	dir string
@@ -82,9 +82,10 @@ func TestInstallNamesTheFirewallCommand(t *testing.T) {
 		for script, arg := range map[string]string{"deb/postinst": "configure", "rpm/post": "1"} {
 			s := newScratch(t)
 			s.write("fake/"+c.tool, "#!/bin/sh\n"+c.script+"\n")
-			status, _, said := s.run(script, nil, arg)
-			if status != 0 || !strings.Contains(said, c.want) || strings.Contains(said, "firewall") != (c.want != "") {
-				t.Errorf("%s with %q: status %d, %q", script, c.script, status, said)
+			status, _, output := s.run(script, nil, arg)
+			if status != 0 || !strings.Contains(output, c.want) ||
+				strings.Contains(output, "firewall") != (c.want != "") {
+				t.Errorf("%s with %q: status %d, %q", script, c.script, status, output)
 			}
 		}
 	}
@@ -122,8 +123,8 @@ func (s *scratch) read(name string) string {
 	return string(data)
 }
 
-// run runs a packaged script, and returns its status, what it called, and what it said.
-func (s *scratch) run(script string, env []string, args ...string) (status int, called, said string) {
+// run runs a packaged script and returns its status, calls and output.
+func (s *scratch) run(script string, env []string, args ...string) (status int, called, output string) {
 	s.t.Helper()
 	os.Remove(filepath.Join(s.dir, "log"))
 	s.write("script", s.moved(packaged(s.t, script)))
@@ -137,41 +138,45 @@ func (s *scratch) run(script string, env []string, args ...string) (status int, 
 }
 
 const (
-	booted   = "run/systemd/system/.keep"
-	removedM = "var/lib/systemd/deb-systemd-helper-masked/pace-node.service"
+	booted     = "run/systemd/system/.keep"
+	maskMarker = "var/lib/systemd/deb-systemd-helper-masked/pace-node.service"
 
-	readied = "systemd-sysusers pace-node.conf; deb-systemd-helper unmask pace-node.service; deb-systemd-helper --quiet was-enabled pace-node.service; deb-systemd-helper enable pace-node.service"
-	noted   = "systemd-sysusers pace-node.conf; deb-systemd-helper unmask pace-node.service; deb-systemd-helper --quiet was-enabled pace-node.service; deb-systemd-helper update-state pace-node.service"
-	reload  = "; systemctl --system daemon-reload"
-	start   = "; deb-systemd-invoke start pace-node.service"
-	restart = "; deb-systemd-invoke try-restart pace-node.service"
-	gone    = "deb-systemd-helper purge pace-node.service; deb-systemd-helper unmask pace-node.service; db_purge"
+	sysusers = "systemd-sysusers pace-node.conf"
+	preset   = sysusers + reload + "; systemctl --no-reload preset pace-node.service" +
+		"; systemctl --quiet is-enabled pace-node.service"
+	queried = sysusers + "; deb-systemd-helper unmask pace-node.service" +
+		"; deb-systemd-helper --quiet was-enabled pace-node.service"
+	enabled      = queried + "; deb-systemd-helper enable pace-node.service"
+	keptDisabled = queried + "; deb-systemd-helper update-state pace-node.service"
+	reload       = "; systemctl --system daemon-reload"
+	start        = "; deb-systemd-invoke start pace-node.service"
+	restart      = "; deb-systemd-invoke try-restart pace-node.service"
+	gone         = "deb-systemd-helper purge pace-node.service; deb-systemd-helper unmask pace-node.service; db_purge"
 )
 
-// TestScriptsWithEveryArgument: the arguments are those of Debian's policy, chapter 6, and of rpm's scriptlets.
+// The arguments come from chapter 6 of the Debian policy, and from rpm's documentation.
 func TestScriptsWithEveryArgument(t *testing.T) {
 	const (
-		sysd   = "booted"
-		image  = "" // systemd does not run: a chroot, an image build
-		state  = "state"
-		nobody = "preset says no"
+		sysd  = "booted"
+		image = "" // systemd does not run: a chroot, an image build
+		state = "state"
 	)
 	for _, c := range []struct {
-		script, args string
-		files        string // what there is, by word
-		status       int
-		called, said string // said: a part
+		script, args   string
+		files          string // the machine's state, as keywords
+		status         int
+		called, output string // output is a substring
 	}{
-		{"deb/postinst", "configure", sysd, 0, readied + reload + start, ""},
-		{"deb/postinst", "configure ''", sysd, 0, readied + reload + start, ""},
-		{"deb/postinst", "configure", image, 0, readied, ""},
-		{"deb/postinst", "configure 0.0.1-1", sysd, 0, readied + reload + restart, ""},
-		{"deb/postinst", "configure 0.0.1-1", image, 0, readied, ""},
-		{"deb/postinst", "configure 0.0.1-1", sysd + " removed", 0, readied + reload + start, ""},
-		{"deb/postinst", "configure 0.0.1-1", sysd + " disabled", 0, noted + reload + restart, ""},
-		{"deb/postinst", "configure", sysd + " unstartable", 0, readied + reload + start,
+		{"deb/postinst", "configure", sysd, 0, enabled + reload + start, ""},
+		{"deb/postinst", "configure ''", sysd, 0, enabled + reload + start, ""},
+		{"deb/postinst", "configure", image, 0, enabled, ""},
+		{"deb/postinst", "configure 0.0.1-1", sysd, 0, enabled + reload + restart, ""},
+		{"deb/postinst", "configure 0.0.1-1", image, 0, enabled, ""},
+		{"deb/postinst", "configure 0.0.1-1", sysd + " removed", 0, enabled + reload + start, ""},
+		{"deb/postinst", "configure 0.0.1-1", sysd + " disabled", 0, keptDisabled + reload + restart, ""},
+		{"deb/postinst", "configure", sysd + " unstartable", 0, enabled + reload + start,
 			"systemctl status pace-node.service"},
-		{"deb/postinst", "configure 0.0.1-1", sysd + " unstartable", 0, readied + reload + restart, "did not restart"},
+		{"deb/postinst", "configure 0.0.1-1", sysd + " unstartable", 0, enabled + reload + restart, "did not restart"},
 		{"deb/postinst", "configure", sysd + " refused", 1, "", "PACE_FLEET_SEED is refused: that is bad"},
 		{"deb/postinst", "abort-upgrade 0.0.2-1", sysd, 0, "", ""},
 		{"deb/postinst", "abort-remove", sysd, 0, start[2:], ""},
@@ -216,16 +221,17 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 
 		{"deb/config", "configure", "", 0, "db_input low pace-node/fleet-seed", ""},
 		{"deb/config", "configure 0.0.1-1", "", 0, "db_input low pace-node/fleet-seed", ""},
-		{"deb/config", "reconfigure 0.0.1-1", "seeded", 0, "db_set pace-node/fleet-seed a.example b.example:7000; db_input low pace-node/fleet-seed", ""},
+		{"deb/config", "reconfigure 0.0.1-1", "seeded", 0,
+			"db_set pace-node/fleet-seed a.example b.example:7000; db_input low pace-node/fleet-seed", ""},
 		{"deb/config", "configure", "environment", 0, "", ""},
 
-		{"rpm/post", "1", sysd, 0, "systemd-sysusers pace-node.conf; systemctl --system daemon-reload; systemctl --no-reload preset pace-node.service; systemctl --quiet is-enabled pace-node.service; systemctl start pace-node.service", ""},
-		{"rpm/post", "1", sysd + " nobody", 0, "systemd-sysusers pace-node.conf; systemctl --system daemon-reload; systemctl --no-reload preset pace-node.service; systemctl --quiet is-enabled pace-node.service", ""},
-		{"rpm/post", "1", sysd + " unstartable", 0, "systemd-sysusers pace-node.conf; systemctl --system daemon-reload; systemctl --no-reload preset pace-node.service; systemctl --quiet is-enabled pace-node.service; systemctl start pace-node.service", "did not start"},
-		{"rpm/post", "1", image, 0, "systemd-sysusers pace-node.conf; systemctl --no-reload preset pace-node.service", ""},
+		{"rpm/post", "1", sysd, 0, preset + "; systemctl start pace-node.service", ""},
+		{"rpm/post", "1", sysd + " preset-disabled", 0, preset, ""},
+		{"rpm/post", "1", sysd + " unstartable", 0, preset + "; systemctl start pace-node.service", "did not start"},
+		{"rpm/post", "1", image, 0, sysusers + "; systemctl --no-reload preset pace-node.service", ""},
 		{"rpm/post", "1", sysd + " refused", 1, "systemd-sysusers pace-node.conf", "PACE_FLEET_SEED is refused"},
-		{"rpm/post", "2", sysd, 0, "systemd-sysusers pace-node.conf; systemctl --system daemon-reload", ""},
-		{"rpm/post", "3", sysd, 0, "systemd-sysusers pace-node.conf; systemctl --system daemon-reload", ""},
+		{"rpm/post", "2", sysd, 0, sysusers + "; systemctl --system daemon-reload", ""},
+		{"rpm/post", "3", sysd, 0, sysusers + "; systemctl --system daemon-reload", ""},
 		{"rpm/post", "2", image, 0, "systemd-sysusers pace-node.conf", ""},
 		{"rpm/preun", "0", sysd, 0, "systemctl --no-reload disable --now pace-node.service pace-node-bundle.socket",
 			""},
@@ -238,7 +244,8 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 		{"rpm/postun", "1", sysd, 0, "systemctl --system daemon-reload; systemctl try-restart pace-node.service", ""},
 		{"rpm/postun", "2", sysd, 0, "systemctl --system daemon-reload; systemctl try-restart pace-node.service", ""},
 		{"rpm/postun", "1", image, 0, "", ""},
-		{"rpm/postun", "1", sysd + " unstartable", 0, "systemctl --system daemon-reload; systemctl try-restart pace-node.service", "did not restart"},
+		{"rpm/postun", "1", sysd + " unstartable", 0,
+			"systemctl --system daemon-reload; systemctl try-restart pace-node.service", "did not restart"},
 		{"rpm/postun", "", sysd, 0, "systemctl --system daemon-reload", ""},
 	} {
 		t.Run(strings.ReplaceAll(c.script+" "+c.args+" | "+c.files, "/", ":"), func(t *testing.T) {
@@ -250,13 +257,14 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 				case sysd:
 					s.write(booted, "")
 				case "removed":
-					s.write(removedM, "")
+					s.write(maskMarker, "")
 				case "disabled":
 					s.write("fail/deb-systemd-helper-was-enabled", "")
-				case "nobody":
+				case "preset-disabled":
 					s.write("fail/systemctl-is-enabled", "")
 				case "unstartable":
-					for _, f := range []string{"deb-systemd-invoke-start", "deb-systemd-invoke-try-restart", "systemctl-start", "systemctl-try-restart"} {
+					for _, f := range []string{"deb-systemd-invoke-start", "deb-systemd-invoke-try-restart",
+						"systemctl-start", "systemctl-try-restart"} {
 						s.write("fail/"+f, "")
 					}
 				case "unstoppable":
@@ -274,13 +282,15 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 				case "link":
 					s.write("srv/real/node-key", "key")
 					s.write("var/lib/other", "")
-					if err := os.Symlink(filepath.Join(s.dir, "srv/real"), filepath.Join(s.dir, "var/lib/pace-node")); err != nil {
+					if err := os.Symlink(filepath.Join(s.dir, "srv/real"),
+						filepath.Join(s.dir, "var/lib/pace-node")); err != nil {
 						t.Fatal(err)
 					}
 				case "mount":
 					s.write("proc/self/mountinfo", "30 22 0:9 / "+s.dir+"/var/lib/pace-node rw - tmpfs tmpfs rw\n")
 				case "below":
-					s.write("proc/self/mountinfo", "30 22 0:9 / "+s.dir+"/var/lib/pace-node/consensus rw - tmpfs tmpfs rw\n")
+					s.write("proc/self/mountinfo",
+						"30 22 0:9 / "+s.dir+"/var/lib/pace-node/consensus rw - tmpfs tmpfs rw\n")
 				case "beside":
 					s.write("proc/self/mountinfo", "30 22 0:9 / "+s.dir+"/var/lib/pace-node-2 rw - tmpfs tmpfs rw\n")
 				default:
@@ -291,11 +301,13 @@ func TestScriptsWithEveryArgument(t *testing.T) {
 			for _, a := range strings.Fields(c.args) {
 				args = append(args, strings.Trim(a, "'"))
 			}
-			status, called, said := s.run(c.script, env, args...)
-			if status != c.status || called != c.called || !strings.Contains(said, c.said) || c.said == "" && said != "" {
-				t.Errorf("status %d, want %d\ncalled %s\nwant   %s\nsaid %q, want %q", status, c.status, called, c.called, said, c.said)
+			status, called, output := s.run(c.script, env, args...)
+			if status != c.status || called != c.called || !strings.Contains(output, c.output) ||
+				c.output == "" && output != "" {
+				t.Errorf("status %d, want %d\ncalled %s\nwant   %s\nsaid %q, want %q",
+					status, c.status, called, c.called, output, c.output)
 			}
-			deleted := c.args == "purge" && strings.Contains(c.said, "still lists")
+			deleted := c.args == "purge" && strings.Contains(c.output, "still lists")
 			if kept := s.read("var/lib/pace-node/node-key") == "key"; stays && kept == deleted {
 				t.Errorf("state kept: %v", kept)
 			}
@@ -319,24 +331,36 @@ func TestStoreSettings(t *testing.T) {
 		{"nothing stated", shipped, nil, nil, 0, shipped},
 		{"empty", shipped, []string{"PACE_FLEET_SEED="}, []string{""}, 0, shipped},
 		{"none", shipped, []string{"PACE_FLEET_SEED=none"}, nil, 0, shipped},
-		{"a seed", shipped, []string{"PACE_FLEET_SEED=a.example"}, nil, 0, with("#PACE_FLEET_SEED=\n", "PACE_FLEET_SEED=\"a.example\"\n")},
-		{"two seeds", shipped, []string{"PACE_FLEET_SEED=a.example [::1]:6674"}, nil, 0, with("#PACE_FLEET_SEED=\n", "PACE_FLEET_SEED=\"a.example [::1]:6674\"\n")},
-		{"debconf's", shipped, nil, []string{"a.example"}, 0, with("#PACE_FLEET_SEED=\n", "PACE_FLEET_SEED=\"a.example\"\n")},
-		{"environment over debconf", shipped, []string{"PACE_FLEET_SEED=e.example"}, []string{"a.example"}, 0, with("#PACE_FLEET_SEED=\n", "PACE_FLEET_SEED=\"e.example\"\n")},
+		{"a seed", shipped, []string{"PACE_FLEET_SEED=a.example"}, nil, 0,
+			with("#PACE_FLEET_SEED=\n", "PACE_FLEET_SEED=\"a.example\"\n")},
+		{"two seeds", shipped, []string{"PACE_FLEET_SEED=a.example [::1]:6674"}, nil, 0,
+			with("#PACE_FLEET_SEED=\n", "PACE_FLEET_SEED=\"a.example [::1]:6674\"\n")},
+		{"debconf's", shipped, nil, []string{"a.example"}, 0,
+			with("#PACE_FLEET_SEED=\n", "PACE_FLEET_SEED=\"a.example\"\n")},
+		{"environment over debconf", shipped, []string{"PACE_FLEET_SEED=e.example"}, []string{"a.example"}, 0,
+			with("#PACE_FLEET_SEED=\n", "PACE_FLEET_SEED=\"e.example\"\n")},
 		{"one is there", "PACE_FLEET_SEED=old\n", []string{"PACE_FLEET_SEED=new"}, nil, 0, "PACE_FLEET_SEED=old\n"},
-		{"one is there, exported", "  export PACE_FLEET_SEED = 'old'\n", []string{"PACE_FLEET_SEED=new"}, nil, 0, "  export PACE_FLEET_SEED = 'old'\n"},
-		{"an empty one is there", "X=1\nPACE_FLEET_SEED=\nY=2", []string{"PACE_FLEET_SEED=new"}, nil, 0, "X=1\nY=2\nPACE_FLEET_SEED=\"new\"\n"},
+		{"one is there, exported", "  export PACE_FLEET_SEED = 'old'\n", []string{"PACE_FLEET_SEED=new"}, nil, 0,
+			"  export PACE_FLEET_SEED = 'old'\n"},
+		{"an empty one is there", "X=1\nPACE_FLEET_SEED=\nY=2", []string{"PACE_FLEET_SEED=new"}, nil, 0,
+			"X=1\nY=2\nPACE_FLEET_SEED=\"new\"\n"},
 		{"one after a byte order mark", "\ufeffPACE_FLEET_SEED=old\n", []string{"PACE_FLEET_SEED=new"}, nil, 0,
 			"\ufeffPACE_FLEET_SEED=old\n"},
 		{"an empty one after a byte order mark", "\ufeffPACE_FLEET_SEED=\n", []string{"PACE_FLEET_SEED=new"}, nil, 0,
 			"PACE_FLEET_SEED=\"new\"\n"},
-		{"an empty quoted one", "PACE_FLEET_SEED=\"\"\n", []string{"PACE_FLEET_SEED=new"}, nil, 0, "PACE_FLEET_SEED=\"new\"\n"},
-		{"a longer name is another's", "PACE_FLEET_SEED_X=1\n", []string{"PACE_FLEET_SEED=new"}, nil, 0, "PACE_FLEET_SEED_X=1\nPACE_FLEET_SEED=\"new\"\n"},
+		{"an empty quoted one", "PACE_FLEET_SEED=\"\"\n", []string{"PACE_FLEET_SEED=new"}, nil, 0,
+			"PACE_FLEET_SEED=\"new\"\n"},
+		{"a longer name is another's", "PACE_FLEET_SEED_X=1\n", []string{"PACE_FLEET_SEED=new"}, nil, 0,
+			"PACE_FLEET_SEED_X=1\nPACE_FLEET_SEED=\"new\"\n"},
 		{"no file", "", []string{"PACE_FLEET_SEED=new"}, nil, 0, "PACE_FLEET_SEED=\"new\"\n"},
-		{"reply port replaces the shipped one", shipped, []string{"PACE_DISCOVERY_REPLY_PORT=7000"}, nil, 0, with("PACE_DISCOVERY_REPLY_PORT=6682", "PACE_DISCOVERY_REPLY_PORT=\"7000\"")},
-		{"reply port of somebody's choice", "PACE_DISCOVERY_REPLY_PORT=6700\n", []string{"PACE_DISCOVERY_REPLY_PORT=7000"}, nil, 0, "PACE_DISCOVERY_REPLY_PORT=6700\n"},
-		{"pin and scope", "X=1\n", []string{"PACE_FLEET_ID=0123@abc", "PACE_FIREWALL_ALLOW=10.0.0.0/8"}, nil, 0, "X=1\nPACE_FLEET_ID=\"0123@abc\"\nPACE_FIREWALL_ALLOW=\"10.0.0.0/8\"\n"},
-		{"refused by the program", shipped, []string{"PACE_FLEET_SEED=bad", "PACE_FIREWALL_ALLOW=10.0.0.0/8"}, nil, 1, shipped},
+		{"reply port replaces the shipped one", shipped, []string{"PACE_DISCOVERY_REPLY_PORT=7000"}, nil, 0,
+			with("PACE_DISCOVERY_REPLY_PORT=6682", "PACE_DISCOVERY_REPLY_PORT=\"7000\"")},
+		{"reply port of somebody's choice", "PACE_DISCOVERY_REPLY_PORT=6700\n",
+			[]string{"PACE_DISCOVERY_REPLY_PORT=7000"}, nil, 0, "PACE_DISCOVERY_REPLY_PORT=6700\n"},
+		{"pin and scope", "X=1\n", []string{"PACE_FLEET_ID=0123@abc", "PACE_FIREWALL_ALLOW=10.0.0.0/8"}, nil, 0,
+			"X=1\nPACE_FLEET_ID=\"0123@abc\"\nPACE_FIREWALL_ALLOW=\"10.0.0.0/8\"\n"},
+		{"refused by the program", shipped, []string{"PACE_FLEET_SEED=bad", "PACE_FIREWALL_ALLOW=10.0.0.0/8"}, nil, 1,
+			shipped},
 		{"the second word refused", shipped, []string{"PACE_FLEET_SEED=good bad"}, nil, 1, shipped},
 		{"a quote", shipped, []string{`PACE_FLEET_SEED=a"b`}, nil, 1, shipped},
 		{"a backslash", shipped, []string{`PACE_FLEET_SEED=a\`}, nil, 1, shipped},
@@ -349,12 +373,12 @@ func TestStoreSettings(t *testing.T) {
 			if c.before != "" {
 				s.write("etc/default/pace-node", c.before)
 			}
-			status, _, said := s.run("store-settings", c.env, c.args...)
+			status, _, output := s.run("store-settings", c.env, c.args...)
 			if got := s.read("etc/default/pace-node"); status != c.status || got != c.after {
-				t.Errorf("status %d, want %d; said %q\n%s\nwant\n%s", status, c.status, said, got, c.after)
+				t.Errorf("status %d, want %d; output %q\n%s\nwant\n%s", status, c.status, output, got, c.after)
 			}
-			if status != 0 && !strings.Contains(said, "PACE_FLEET_SEED is refused") {
-				t.Errorf("said %q", said)
+			if status != 0 && !strings.Contains(output, "PACE_FLEET_SEED is refused") {
+				t.Errorf("output %q", output)
 			}
 			if left, _ := filepath.Glob(filepath.Join(s.dir, "etc/default/*.new.*")); left != nil {
 				t.Errorf("left behind: %v", left)
@@ -363,12 +387,12 @@ func TestStoreSettings(t *testing.T) {
 	}
 }
 
-// TestStoreSettingsWhereTheProgramCannotRun: an image for another processor, whose first start refuses what is wrong.
+// In an image for another architecture, the program cannot validate the settings.
 func TestStoreSettingsWhereTheProgramCannotRun(t *testing.T) {
 	s := newScratch(t)
 	s.write("foreign", "")
-	status, _, said := s.run("store-settings", []string{"PACE_FLEET_SEED=a.example"})
+	status, _, output := s.run("store-settings", []string{"PACE_FLEET_SEED=a.example"})
 	if got := s.read("etc/default/pace-node"); status != 0 || got != "PACE_FLEET_SEED=\"a.example\"\n" {
-		t.Errorf("status %d, %q, said %q", status, got, said)
+		t.Errorf("status %d, %q, output %q", status, got, output)
 	}
 }

@@ -1,5 +1,5 @@
-// Command runner runs the project's tests and fuzz targets: it prints what failed whole and the rest a line a package, names every
-// skipped test with its reason, and in CI fails on a skip that test/allowed-skips.txt does not list.
+// Command runner runs tests and fuzz targets. It prints one line per package, all failures, and all skips.
+// In CI, it fails on a skip that test/allowed-skips.txt does not list.
 //
 //	go run ./test/runner test [go test flags and packages]
 //	go run ./test/runner fuzz -time 30s ./internal/...
@@ -34,7 +34,7 @@ func main() {
 	case "fuzz":
 		err = runFuzz(os.Args[2:])
 	default:
-		err = fmt.Errorf("no verb %q: test or fuzz", os.Args[1])
+		err = fmt.Errorf("unknown command %q; use test or fuzz", os.Args[1])
 	}
 	if err != nil {
 		fatal(err)
@@ -55,7 +55,7 @@ type event struct {
 type key struct{ pkg, test string }
 
 func runTests(args []string) error {
-	allowed, err := allowedSkips(aboveHere("test/allowed-skips.txt"))
+	allowed, err := allowedSkips(findUpwards("test/allowed-skips.txt"))
 	if err != nil {
 		return err
 	}
@@ -93,7 +93,7 @@ func runTests(args []string) error {
 	case runErr != nil:
 		return runErr
 	case bad > 0:
-		return fmt.Errorf("%d skipped without leave", bad)
+		return fmt.Errorf("%d unexpected skips", bad)
 	case passed == 0:
 		return errors.New("no test ran")
 	}
@@ -102,7 +102,7 @@ func runTests(args []string) error {
 
 type skip struct{ test, reason string }
 
-// report reads go test's events, prints what a person wants to see, and counts.
+// report summarizes the events of go test -json.
 func report(r io.Reader, w io.Writer) (passed, failed int, skips []skip, err error) {
 	kept := map[key][]string{}
 	sc := bufio.NewScanner(r)
@@ -133,12 +133,14 @@ func report(r io.Reader, w io.Writer) (passed, failed int, skips []skip, err err
 			delete(kept, k)
 		case "fail":
 			if e.Test == "" {
-				for _, t := range unended(kept, e.Package) { // the process died under them: why stands in what the last one printed
-					fmt.Fprintf(w, "%s of %s had not ended:\n%s", t, e.Package, strings.Join(kept[key{e.Package, t}], ""))
+				for _, t := range unfinished(kept, e.Package) { // after a crash, their output has the cause
+					fmt.Fprintf(w, "%s of %s did not finish:\n%s",
+						t, e.Package, strings.Join(kept[key{e.Package, t}], ""))
 					delete(kept, key{e.Package, t})
 				}
 				fmt.Fprintf(w, "FAIL %s (%.1fs)\n%s", e.Package, e.Elapsed, strings.Join(kept[k], ""))
-				if strings.Join(kept[k], "") != "" && !slices.ContainsFunc(kept[k], func(s string) bool { return strings.HasPrefix(s, "FAIL") }) {
+				if strings.Join(kept[k], "") != "" &&
+					!slices.ContainsFunc(kept[k], func(s string) bool { return strings.HasPrefix(s, "FAIL") }) {
 					failed++
 				}
 			} else {
@@ -151,8 +153,8 @@ func report(r io.Reader, w io.Writer) (passed, failed int, skips []skip, err err
 	return passed, failed, skips, sc.Err()
 }
 
-// unended are the tests of a package that have printed something and neither passed, failed nor were skipped.
-func unended(kept map[key][]string, pkg string) (tests []string) {
+// unfinished returns a package's tests that have output but no result.
+func unfinished(kept map[key][]string, pkg string) (tests []string) {
 	for k := range kept {
 		if k.pkg == pkg && k.test != "" {
 			tests = append(tests, k.test)
@@ -173,8 +175,8 @@ func reason(output []string) string {
 	return "no reason given"
 }
 
-// aboveHere finds a file of the repository from one of its folders.
-func aboveHere(path string) string {
+// findUpwards looks for a file in the current folder and its parents.
+func findUpwards(path string) string {
 	for range 4 {
 		if _, err := os.Stat(path); err == nil {
 			break
@@ -184,7 +186,7 @@ func aboveHere(path string) string {
 	return path
 }
 
-// allowedSkips reads lines "package.Test<tab or spaces># reason"; a line without a reason is refused.
+// allowedSkips reads lines of the form "package.Test # reason".
 func allowedSkips(path string) (map[string]string, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -231,7 +233,7 @@ func runFuzz(args []string) error {
 	if len(all) == 0 {
 		return errors.New("no fuzz target found")
 	}
-	// One worker each, and twice as many targets at a time as there are cores: each runs its whole time all the same.
+	// Run two targets per core, with one worker each.
 	type result struct {
 		target
 		out []byte
@@ -280,12 +282,13 @@ func runFuzz(args []string) error {
 }
 
 func fuzzOne(pkg, name string, each time.Duration) ([]byte, error) {
-	// Minimizing is bounded by runs: by time it may take the whole of a short run.
-	return exec.Command("go", "test", "-run", "^$", "-fuzz", "^"+name+"$", "-fuzztime", each.String(), "-fuzzminimizetime", "10x", "-parallel", "1", pkg).CombinedOutput()
+	// Limit minimizing by count, because a time limit could use up a short run.
+	return exec.Command("go", "test", "-run", "^$", "-fuzz", "^"+name+"$", "-fuzztime", each.String(),
+		"-fuzzminimizetime", "10x", "-parallel", "1", pkg).CombinedOutput()
 }
 
-// deadlineOnly reports whether a run failed for nothing but its own end: the go command reports a worker that is busy at
-// the deadline as a failure without an input (golang/go#48591 and its kin).
+// deadlineOnly reports whether fuzzing failed only because a worker was busy at the deadline (golang/go#48591).
 func deadlineOnly(out []byte) bool {
-	return bytes.Contains(out, []byte("context deadline exceeded")) && !bytes.Contains(out, []byte("Failing input written"))
+	return bytes.Contains(out, []byte("context deadline exceeded")) &&
+		!bytes.Contains(out, []byte("Failing input written"))
 }

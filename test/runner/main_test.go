@@ -5,7 +5,6 @@ import (
 	"testing"
 )
 
-// TestReport: what is printed and counted of go test's events.
 func TestReport(t *testing.T) {
 	cases := []struct {
 		name           string
@@ -14,17 +13,18 @@ func TestReport(t *testing.T) {
 		skips          int
 		has, hasNot    []string
 	}{
-		{name: "what passes is a line a package", passed: 1, hasNot: []string{"quiet"}, has: []string{"ok   p (1.5s)"}, events: `
+		{name: "a pass prints one line", passed: 1, hasNot: []string{"quiet"}, has: []string{"ok   p (1.5s)"}, events: `
 {"Action":"run","Package":"p","Test":"TestA"}
 {"Action":"output","Package":"p","Test":"TestA","Output":"quiet\n"}
 {"Action":"pass","Package":"p","Test":"TestA","Elapsed":1}
 {"Action":"pass","Package":"p","Elapsed":1.5}`},
-		{name: "what fails is printed whole", failed: 1, has: []string{"a_test.go:1: wrong", "FAIL p"}, events: `
+		{name: "a failure prints its output", failed: 1, has: []string{"a_test.go:1: wrong", "FAIL p"}, events: `
 {"Action":"output","Package":"p","Test":"TestA","Output":"    a_test.go:1: wrong\n"}
 {"Action":"fail","Package":"p","Test":"TestA","Elapsed":1}
 {"Action":"output","Package":"p","Output":"FAIL\n"}
 {"Action":"fail","Package":"p","Elapsed":1.5}`},
-		{name: "a process that dies under a test says why", passed: 1, has: []string{"TestB of p had not ended:", "SIGSEGV: segmentation violation", "FAIL p"}, hasNot: []string{"quiet"}, events: `
+		{name: "a crash prints its cause", passed: 1, has: []string{"TestB of p did not finish:",
+			"SIGSEGV: segmentation violation", "FAIL p"}, hasNot: []string{"quiet"}, events: `
 {"Action":"output","Package":"p","Test":"TestA","Output":"quiet\n"}
 {"Action":"pass","Package":"p","Test":"TestA","Elapsed":1}
 {"Action":"output","Package":"p","Test":"TestB","Output":"SIGSEGV: segmentation violation\n"}

@@ -1,8 +1,9 @@
-// Command helper-go is a provisioning helper that signs certificates: it answers the certificate request of a machine
-// (--provision-pki) with one of an authority of yours, and configures a machine that sends none without.
+// Command helper-go is a provisioning helper that signs certificate requests (--provision-pki) with your CA.
+// A machine that sends no request gets only its configuration.
 //
 //	go build -o /usr/local/lib/pace/helper ./docs/examples/helper-go
-//	pace-node --provision-pki --provision-helper='/usr/local/lib/pace/helper -ca /etc/pace/ca.pem -ca-key /etc/pace/ca-key.pem'
+//	pace-node --provision-pki \
+//	  --provision-helper='/usr/local/lib/pace/helper -ca /etc/pace/ca.pem -ca-key /etc/pace/ca-key.pem'
 //
 // One JSON document comes in on stdin, one goes out on stdout (docs/schema/helper-input.json, helper-answer.json).
 package main
@@ -29,7 +30,7 @@ const (
 	backdated = time.Hour
 )
 
-// request is what this helper reads of its input.
+// request is the part of the input that this helper uses.
 type request struct {
 	Identity string `json:"identity"`
 	CSR      *struct {
@@ -38,7 +39,7 @@ type request struct {
 	Inventory string `json:"inventory"` // holds JSON
 }
 
-// answer is what it prints.
+// answer is the helper's output.
 type answer struct {
 	Configuration map[string]string `json:"configuration"`
 	Certificate   string            `json:"certificate,omitempty"` // PEM
@@ -58,7 +59,7 @@ func main() {
 func run(in io.Reader, out io.Writer, caFile, keyFile string) error {
 	var r request
 	if err := json.NewDecoder(in).Decode(&r); err != nil {
-		return fmt.Errorf("the input does not read: %w", err)
+		return fmt.Errorf("the input is invalid: %w", err)
 	}
 	var inventory struct {
 		Facts struct {
@@ -66,9 +67,10 @@ func run(in io.Reader, out io.Writer, caFile, keyFile string) error {
 		} `json:"facts"`
 	}
 	if err := json.Unmarshal([]byte(r.Inventory), &inventory); err != nil {
-		return fmt.Errorf("the inventory does not read: %w", err)
+		return fmt.Errorf("the inventory is invalid: %w", err)
 	}
-	a := answer{Configuration: map[string]string{"identity": r.Identity, "hostname": inventory.Facts.Hostname, "platform": inventory.Facts.Platform}}
+	a := answer{Configuration: map[string]string{"identity": r.Identity, "hostname": inventory.Facts.Hostname,
+		"platform": inventory.Facts.Platform}}
 	if r.CSR != nil && caFile != "" {
 		var err error
 		if a.Certificate, a.CA, err = sign(r, caFile, keyFile); err != nil {
@@ -78,7 +80,7 @@ func run(in io.Reader, out io.Writer, caFile, keyFile string) error {
 	return json.NewEncoder(out).Encode(a)
 }
 
-// sign makes a certificate for the name that the leader knows the machine by, and for no other that it asks for.
+// sign issues a certificate for the machine's identity. It never includes other requested names.
 func sign(r request, caFile, keyFile string) (certificate, ca string, err error) {
 	authority, key, err := load(caFile, keyFile)
 	if err != nil {
@@ -104,8 +106,10 @@ func sign(r request, caFile, keyFile string) (certificate, ca string, err error)
 	}
 	now := time.Now()
 	template := &x509.Certificate{
-		SerialNumber: serial, Subject: pkix.Name{CommonName: r.Identity}, NotBefore: now.Add(-backdated), NotAfter: now.Add(validity),
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
+		SerialNumber: serial, Subject: pkix.Name{CommonName: r.Identity}, NotBefore: now.Add(-backdated),
+		NotAfter: now.Add(validity),
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth,
+			x509.ExtKeyUsageServerAuth},
 		DNSNames: []string{r.Identity},
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, authority, csr.PublicKey, key)
@@ -138,7 +142,7 @@ func load(caFile, keyFile string) (*x509.Certificate, crypto.Signer, error) {
 	}
 	signer, ok := key.(crypto.Signer)
 	if !ok {
-		return nil, nil, fmt.Errorf("%s: a key of this kind signs nothing", keyFile)
+		return nil, nil, fmt.Errorf("%s: unsupported key type", keyFile)
 	}
 	return authority, signer, nil
 }

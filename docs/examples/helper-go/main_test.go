@@ -32,8 +32,10 @@ func newKey(t *testing.T) *ecdsa.PrivateKey {
 func authority(t *testing.T) (caFile, keyFile string) {
 	t.Helper()
 	key := newKey(t)
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "an authority"}, NotBefore: time.Now().Add(-2 * time.Hour),
-		NotAfter: time.Now().Add(2 * validity), IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "an authority"},
+		NotBefore: time.Now().Add(-2 * time.Hour),
+		NotAfter:  time.Now().Add(2 * validity), IsCA: true, BasicConstraintsValid: true,
+		KeyUsage: x509.KeyUsageCertSign}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
 		t.Fatal(err)
@@ -53,20 +55,25 @@ func authority(t *testing.T) (caFile, keyFile string) {
 	return write("ca.pem", "CERTIFICATE", der), write("ca-key.pem", "PRIVATE KEY", secret)
 }
 
-// input is a helper's input with a certificate request of a common name; "": with none. It is held against its schema.
+// input returns schema-valid input with a certificate request. An empty common name omits the request.
 func input(t *testing.T, commonName string) string {
 	t.Helper()
-	doc := map[string]any{"identity": "birch", "csr": nil, "jwt": nil, "inventory": `{"facts":{"hostname":"h1","platform":"linux/amd64"}}`,
+	doc := map[string]any{"identity": "birch", "csr": nil, "jwt": nil,
+		"inventory":      `{"facts":{"hostname":"h1","platform":"linux/amd64"}}`,
 		"ed25519_pubkey": map[string]string{"public_key": strings.Repeat("0f", 32), "directory": "", "signature": ""},
-		"pace": map[string]any{"attempt": 1, "first_seen": "", "last_error": "", "boot_id": "", "cluster_id": "", "platform": "linux/amd64", "name": "birch",
+		"pace": map[string]any{"attempt": 1, "first_seen": "", "last_error": "", "boot_id": "", "cluster_id": "",
+			"platform": "linux/amd64", "name": "birch",
 			"labels": map[string]string{}}}
 	if commonName != "" {
 		key := newKey(t)
-		der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: commonName}, DNSNames: []string{"other.example"}}, key)
+		der, err := x509.CreateCertificateRequest(rand.Reader,
+			&x509.CertificateRequest{Subject: pkix.Name{CommonName: commonName}, DNSNames: []string{"other.example"}},
+			key)
 		if err != nil {
 			t.Fatal(err)
 		}
-		doc["csr"] = map[string]string{"csr": string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})), "public_key": "", "ssldir": ""}
+		doc["csr"] = map[string]string{"csr": string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST",
+			Bytes: der})), "public_key": "", "ssldir": ""}
 	}
 	b, err := json.Marshal(doc)
 	if err != nil {
@@ -107,7 +114,7 @@ func TestSigns(t *testing.T) {
 		t.Error(err)
 	}
 	if c.VerifyHostname("other.example") == nil {
-		t.Error("a name that nobody vouches for is in the certificate")
+		t.Error("an unverified name is in the certificate")
 	}
 }
 
@@ -116,12 +123,13 @@ func TestRefuses(t *testing.T) {
 	for name, c := range map[string]struct{ in, ca, key, want string }{
 		"another name": {input(t, "alder"), ca, key, `asks for a certificate of "alder"`},
 		"no PEM":       {strings.ReplaceAll(input(t, "birch"), "-----BEGIN", "X"), ca, key, "is no PEM"},
-		"no JSON":      {"", ca, key, "does not read"},
+		"no JSON":      {"", ca, key, "is invalid"},
 		"no authority": {input(t, "birch"), "/does/not/exist", key, "no such file"},
 		"no key":       {input(t, "birch"), ca, ca, "ca.pem"},
 	} {
 		var out bytes.Buffer
-		if err := run(strings.NewReader(c.in), &out, c.ca, c.key); err == nil || !strings.Contains(err.Error(), c.want) || out.Len() > 0 {
+		if err := run(strings.NewReader(c.in), &out, c.ca, c.key); err == nil ||
+			!strings.Contains(err.Error(), c.want) || out.Len() > 0 {
 			t.Errorf("%s: %v, want an error with %q; printed %q", name, err, c.want, out.String())
 		}
 	}

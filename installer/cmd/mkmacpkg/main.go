@@ -1,7 +1,5 @@
-// Command mkmacpkg builds macOS's package on any system, without root: `universal` puts the programs for both processors
-// into one, `package` packs that one, `check` reads a package back and compares its parts, `sbom` lists what the linker put
-// into a program, `sums` writes SHA256SUMS over a folder. universal and package are two steps, so that somebody with a
-// certificate can sign in between.
+// Command mkmacpkg builds and verifies the macOS package on any system, without root.
+// The commands universal and package are separate, so that you can sign the program in between.
 package main
 
 import (
@@ -16,7 +14,7 @@ import (
 	"time"
 
 	"pace-node/installer/internal/linuxpkg"
-	"pace-node/installer/internal/manual"
+	"pace-node/installer/internal/source"
 	"pace-node/installer/macpkg"
 )
 
@@ -35,7 +33,7 @@ func main() {
 	}
 }
 
-var errUsage = errors.New("not understood\n" + strings.TrimSpace(usage))
+var errUsage = errors.New("invalid usage\n" + strings.TrimSpace(usage))
 
 func run(args []string, stdout io.Writer) error {
 	if len(args) == 0 {
@@ -81,18 +79,18 @@ func universal(out string, programs []string) error {
 	return write(out, fat, 0o755)
 }
 
-// made is SOURCE_DATE_EPOCH.
-func made() (uint32, error) {
+// sourceDate parses SOURCE_DATE_EPOCH.
+func sourceDate() (uint32, error) {
 	text := os.Getenv("SOURCE_DATE_EPOCH")
 	n, err := strconv.ParseUint(text, 10, 32)
 	if err != nil {
-		return 0, fmt.Errorf("SOURCE_DATE_EPOCH is %q: it says of what second since 1970 every file is, as in SOURCE_DATE_EPOCH=$(git log -1 --format=%%ct)", text)
+		return 0, fmt.Errorf("invalid date %q; set SOURCE_DATE_EPOCH=$(git log -1 --format=%%ct)", text)
 	}
 	return uint32(n), nil
 }
 
 func build(out, version, binary, root string) error {
-	when, err := made()
+	when, err := sourceDate()
 	if err != nil {
 		return err
 	}
@@ -100,10 +98,10 @@ func build(out, version, binary, root string) error {
 	if p.Binary, err = os.ReadFile(binary); err != nil {
 		return err
 	}
-	if p.License, err = os.ReadFile(filepath.Join(root, "LICENSE")); err != nil {
+	if p.License, err = source.Licenses(root, "darwin"); err != nil {
 		return err
 	}
-	if p.Pages, err = manual.Pages(root); err != nil {
+	if p.Pages, err = source.ManualPages(root); err != nil {
 		return err
 	}
 	data, err := macpkg.Build(p)
@@ -111,12 +109,12 @@ func build(out, version, binary, root string) error {
 		return err
 	}
 	if _, err := macpkg.Open(data); err != nil {
-		return fmt.Errorf("what was written does not read back: %w", err)
+		return fmt.Errorf("cannot verify the package: %w", err)
 	}
 	return write(out, data, 0o644)
 }
 
-// write puts a file in place whole.
+// write replaces a file atomically.
 func write(name string, data []byte, mode os.FileMode) error {
 	if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
 		return err
@@ -153,14 +151,14 @@ func check(name string, stdout io.Writer) error {
 		}
 		b.WriteByte('\n')
 	}
-	fmt.Fprintf(&b, "version %s, %d bytes: the parts agree\n", p.Version, len(data))
+	fmt.Fprintf(&b, "version %s, %d bytes: verified\n", p.Version, len(data))
 	_, err = io.WriteString(stdout, b.String())
 	return err
 }
 
-// sbom writes the bill of materials of a program in CycloneDX's form, as the Linux packages have it.
+// sbom writes a program's bill of materials in CycloneDX format.
 func sbom(out, version, program string) error {
-	when, err := made()
+	when, err := sourceDate()
 	if err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ func mustRun(t *testing.T, args ...string) string {
 	return out.String()
 }
 
-// TestAll goes the whole way from two programs to a checked package, twice.
+// TestAll builds and verifies a package twice.
 func TestAll(t *testing.T) {
 	dir := t.TempDir()
 	var thin []string
@@ -51,19 +51,21 @@ func TestAll(t *testing.T) {
 	if errA != nil || errB != nil || !bytes.Equal(a, b) {
 		t.Errorf("two packages differ: %v, %v", errA, errB)
 	}
-	said := mustRun(t, "check", first)
-	for _, want := range []string{"version 1.2.3.1000,", "the parts agree", "./opt/pace-node/bin/pacectl -> pace-node", "./Library/LaunchDaemons/io.pace.node.plist"} {
-		if !strings.Contains(said, want) {
-			t.Errorf("no %q in\n%s", want, said)
+	output := mustRun(t, "check", first)
+	for _, want := range []string{"version 1.2.3.1000,", "verified", "./opt/pace-node/bin/pacectl -> pace-node",
+		"./Library/LaunchDaemons/io.pace.node.plist"} {
+		if !strings.Contains(output, want) {
+			t.Errorf("no %q in\n%s", want, output)
 		}
 	}
 	mustRun(t, "sbom", "-o", filepath.Join(dist, "x.cdx.json"), "-version", "1.2.3", thin[1])
 	var bom struct{ BOMFormat string }
-	if text, err := os.ReadFile(filepath.Join(dist, "x.cdx.json")); err != nil || json.Unmarshal(text, &bom) != nil || bom.BOMFormat != "CycloneDX" {
+	if text, err := os.ReadFile(filepath.Join(dist, "x.cdx.json")); err != nil || json.Unmarshal(text, &bom) != nil ||
+		bom.BOMFormat != "CycloneDX" {
 		t.Errorf("%+v, %v", bom, err)
 	}
 	mustRun(t, "sums", dist)
-	mustRun(t, "sums", dist) // not over itself
+	mustRun(t, "sums", dist) // SHA256SUMS must not list itself
 	check := exec.Command("sha256sum", "-c", "SHA256SUMS")
 	check.Dir = dist
 	if out, err := check.CombinedOutput(); err != nil || strings.Count(string(out), ": OK") != 3 {
@@ -75,14 +77,15 @@ func TestAll(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := run([]string{"check", second}, &bytes.Buffer{}); err == nil {
-		t.Error("a changed byte goes unseen")
+		t.Error("a changed byte was not detected")
 	}
 	t.Setenv("SOURCE_DATE_EPOCH", "")
 	for _, args := range [][]string{
 		{"package", "-o", first, "-version", "1.2.3", "-binary", fat, "-root", root},
 		{"sbom", "-o", first, "-version", "1.2.3", thin[0]},
 	} {
-		if err := run(args, &bytes.Buffer{}); err == nil || !strings.Contains(err.Error(), "SOURCE_DATE_EPOCH=$(git log") {
+		if err := run(args, &bytes.Buffer{}); err == nil ||
+			!strings.Contains(err.Error(), "SOURCE_DATE_EPOCH=$(git log") {
 			t.Errorf("%s without a time: %v", args[0], err)
 		}
 	}
@@ -90,7 +93,8 @@ func TestAll(t *testing.T) {
 
 func TestUsage(t *testing.T) {
 	for _, args := range [][]string{
-		nil, {"pack"}, {"universal"}, {"universal", "-o", "x"}, {"package", "-o", "x"}, {"check"}, {"check", "a", "b"}, {"check", "-x", "a"}, {"sums"}, {"sbom", "x"},
+		nil, {"pack"}, {"universal"}, {"universal", "-o", "x"}, {"package", "-o", "x"}, {"check"}, {"check", "a", "b"},
+		{"check", "-x", "a"}, {"sums"}, {"sbom", "x"},
 	} {
 		if err := run(args, &bytes.Buffer{}); !errors.Is(err, errUsage) {
 			t.Errorf("%q: %v", args, err)

@@ -1,6 +1,5 @@
-// Command mkmsi builds the Windows Installer packages on Linux, one for each processor, and their bills of materials. It
-// needs no root, installs nothing, and makes the same bytes of the same tree. Its one job is to compile, to stamp and sign the
-// programs, and to hand them to package msipkg.
+// Command mkmsi builds a Windows Installer package and a bill of materials for each architecture.
+// It runs on Linux without root, and its output is reproducible.
 package main
 
 import (
@@ -13,12 +12,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"pace-node/installer/internal/linuxpkg"
+	"pace-node/installer/internal/source"
 	"pace-node/installer/msipkg"
 )
 
@@ -30,18 +29,18 @@ type options struct {
 
 func main() {
 	var o options
-	flag.StringVar(&o.root, "root", "..", "the `folder` of the tree")
-	flag.StringVar(&o.out, "out", "../dist", "the `folder` for what is built; packages of ours in it are replaced")
-	flag.StringVar(&o.version, "version", "", "a `version` instead of what git describes")
-	flag.StringVar(&o.arch, "arch", "amd64,arm64", "processors, separated by commas")
-	flag.StringVar(&o.program, "program", "", "a `file` to pack instead of compiling pace-node.exe; for one processor")
+	flag.StringVar(&o.root, "root", "..", "the source `folder`")
+	flag.StringVar(&o.out, "out", "../dist", "the output `folder`; older packages in it are deleted")
+	flag.StringVar(&o.version, "version", "", "the `version` (default: from git describe)")
+	flag.StringVar(&o.arch, "arch", "amd64,arm64", "architectures, separated by commas")
+	flag.StringVar(&o.program, "program", "", "a `file` to pack instead of compiling pace-node.exe")
 	flag.BoolVar(&o.twice, "twice", false, "build everything a second time and compare the bytes")
-	flag.StringVar(&o.signer.Certificate, "certificate", "", "a `file` with the certificate (PEM) to sign programs and package with")
-	flag.StringVar(&o.signer.Key, "key", "", "the `file` with its key (PEM)")
+	flag.StringVar(&o.signer.Certificate, "certificate", "", "the signing certificate's PEM `file`")
+	flag.StringVar(&o.signer.Key, "key", "", "the signing key's PEM `file`")
 	flag.StringVar(&o.signer.Timestamp, "timestamp", "", "the `address` of a time stamping service")
 	flag.Parse()
 	if flag.NArg() > 0 {
-		fmt.Fprintf(os.Stderr, "mkmsi: %q is not understood\n", flag.Args())
+		fmt.Fprintf(os.Stderr, "mkmsi: %q is invalid usage\n", flag.Args())
 		os.Exit(2)
 	}
 	if err := run(o); err != nil {
@@ -59,25 +58,25 @@ func run(o options) error {
 	for name := range strings.SplitSeq(o.arch, ",") {
 		at := slices.IndexFunc(msipkg.Architectures, func(a msipkg.Arch) bool { return a.Go == name })
 		if at < 0 {
-			return fmt.Errorf("no package is built for %q: amd64 and arm64 are", name)
+			return fmt.Errorf("unsupported architecture %q; use amd64 or arm64", name)
 		}
 		archs = append(archs, msipkg.Architectures[at])
 	}
 	if o.program != "" && len(archs) != 1 {
-		return errors.New("-program is a program for one processor: name it with -arch")
+		return errors.New("-program needs exactly one -arch")
 	}
 	if (o.signer.Certificate == "") != (o.signer.Key == "") {
-		return errors.New("-certificate and -key belong together")
+		return errors.New("-certificate and -key must be used together")
 	}
 	if o.twice && o.signer.Timestamp != "" {
-		return errors.New("a time stamp is another one each time: -twice and -timestamp do not go together")
+		return errors.New("-twice cannot be used with -timestamp, which is not reproducible")
 	}
-	when, err := sourceDate(o.root)
+	when, err := source.Date(o.root)
 	if err != nil {
 		return err
 	}
 	if o.version == "" {
-		if o.version, err = git(o.root, "describe", "--tags", "--always", "--dirty"); err != nil {
+		if o.version, err = source.Git(o.root, "describe", "--tags", "--always", "--dirty"); err != nil {
 			return err
 		}
 	}
@@ -85,12 +84,12 @@ func run(o options) error {
 	if err != nil {
 		return err
 	}
-	built, err := all(o, version, archs, when)
+	built, err := buildAll(o, version, archs, when)
 	if err != nil {
 		return err
 	}
 	if o.twice {
-		again, err := all(o, version, archs, when)
+		again, err := buildAll(o, version, archs, when)
 		if err != nil {
 			return err
 		}
@@ -104,45 +103,19 @@ func run(o options) error {
 	return write(o.out, built)
 }
 
-// sourceDate is SOURCE_DATE_EPOCH, or the date of the commit.
-func sourceDate(root string) (time.Time, error) {
-	text := os.Getenv("SOURCE_DATE_EPOCH")
-	if text == "" {
-		var err error
-		if text, err = git(root, "log", "-1", "--format=%ct"); err != nil {
-			return time.Time{}, err
-		}
-	}
-	seconds, err := strconv.ParseInt(text, 10, 64)
-	if err != nil {
-		return time.Time{}, fmt.Errorf("SOURCE_DATE_EPOCH %q is no number of seconds", text)
-	}
-	return time.Unix(seconds, 0).UTC(), nil
-}
-
-func git(root string, args ...string) (string, error) {
-	cmd := exec.Command("git", args...)
-	cmd.Dir, cmd.Stderr = root, os.Stderr
-	text, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("git %s: %w", args[0], err)
-	}
-	return strings.TrimSpace(string(text)), nil
-}
-
-// programs of the package: the file, what it is compiled from, what its properties say of it, and more for the linker.
-var programs = []struct{ file, from, what, ldflags string }{
+// programs lists the package's executables.
+var programs = []struct{ file, from, description, ldflags string }{
 	{"pace-node.exe", "./cmd/pace-node", "Pace fleet node", ""},
-	{"checksettings.exe", "./platform/windows/checksettings", "Checks the settings that pace-node is installed with", " -H windowsgui"}, // no window
+	{"checksettings.exe", "./platform/windows/checksettings", "Validates pace-node settings", " -H windowsgui"},
 }
 
-// all builds everything into memory, the processors side by side.
-func all(o options, version msipkg.Version, archs []msipkg.Arch, when time.Time) (map[string][]byte, error) {
+// buildAll builds all architectures in parallel, and returns the files by name.
+func buildAll(o options, version msipkg.Version, archs []msipkg.Arch, when time.Time) (map[string][]byte, error) {
 	each, errs := make([]map[string][]byte, len(archs)), make([]error, len(archs))
 	var wait sync.WaitGroup
 	for i, arch := range archs {
 		each[i] = map[string][]byte{}
-		wait.Go(func() { errs[i] = one(each[i], o, version, arch, when) })
+		wait.Go(func() { errs[i] = buildOne(each[i], o, version, arch, when) })
 	}
 	wait.Wait()
 	built := map[string][]byte{}
@@ -152,7 +125,7 @@ func all(o options, version msipkg.Version, archs []msipkg.Arch, when time.Time)
 	return built, errors.Join(errs...)
 }
 
-func one(built map[string][]byte, o options, version msipkg.Version, arch msipkg.Arch, when time.Time) error {
+func buildOne(built map[string][]byte, o options, version msipkg.Version, arch msipkg.Arch, when time.Time) error {
 	scratch, err := os.MkdirTemp("", "mkmsi-")
 	if err != nil {
 		return err
@@ -177,16 +150,16 @@ func one(built map[string][]byte, o options, version msipkg.Version, arch msipkg
 			}
 			built[fmt.Sprintf("pace-node_%s_windows_%s.cdx.json", version.Described, arch.Go)] = bom
 		}
-		if data, err = msipkg.Stamp(data, version, p.file, p.what); err != nil {
+		if data, err = msipkg.Stamp(data, version, p.file, p.description); err != nil {
 			return err
 		}
-		if made[p.file], err = o.signer.Sign(data, p.what, when); err != nil {
+		if made[p.file], err = o.signer.Sign(data, p.description, when); err != nil {
 			return err
 		}
 	}
 	plan := msipkg.Plan{Version: version, Arch: arch, Time: when, Data: filepath.Join(o.root, "packaging", "windows"),
 		Program: made["pace-node.exe"], CheckSettings: made["checksettings.exe"], Scratch: scratch}
-	if plan.License, err = os.ReadFile(filepath.Join(o.root, "LICENSE")); err != nil {
+	if plan.License, err = source.Licenses(o.root, "windows"); err != nil {
 		return err
 	}
 	msi, err := msipkg.Build(plan)
@@ -197,8 +170,7 @@ func one(built map[string][]byte, o options, version msipkg.Version, arch msipkg
 	return err
 }
 
-// compile makes a program, stripped. Two calls on one tree make the same bytes: no path, no build id and no commit is in it but
-// the version.
+// compile builds a stripped, reproducible executable.
 func compile(root, out, from, version, arch, ldflags string) error {
 	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false",
 		"-ldflags", "-s -w -buildid= -X pace-node/internal/version.Version="+version+ldflags, "-o", out, from)

@@ -1,5 +1,5 @@
-// Command mkpackages builds the Linux packages: a deb and an rpm for each processor, their bills of materials and
-// SHA256SUMS. It needs no root, installs nothing, and makes the same bytes of the same tree.
+// Command mkpackages builds a deb, an rpm and a bill of materials for each architecture, and SHA256SUMS.
+// It needs no root, and its output is reproducible.
 package main
 
 import (
@@ -9,31 +9,31 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
 	"pace-node/installer/internal/linuxpkg"
+	"pace-node/installer/internal/source"
 )
 
 func main() {
-	root := flag.String("root", "..", "the `folder` of the tree")
-	out := flag.String("out", "../dist", "the `folder` for what is built; packages of ours in it are replaced")
-	version := flag.String("version", "", "a `version` instead of what git describes")
-	arch := flag.String("arch", "amd64,arm64", "processors, separated by commas")
+	root := flag.String("root", "..", "the source `folder`")
+	out := flag.String("out", "../dist", "the output `folder`; older packages in it are deleted")
+	version := flag.String("version", "", "the `version` (default: from git describe)")
+	arch := flag.String("arch", "amd64,arm64", "architectures, separated by commas")
 	format := flag.String("format", strings.Join(linuxpkg.Formats, ","), "formats, separated by commas")
-	tags := flag.String("tags", "", "build `tags` of the program, separated by commas: what tests upgrade to")
+	tags := flag.String("tags", "", "build `tags` of the program, separated by commas")
 	twice := flag.Bool("twice", false, "build everything a second time and compare the bytes")
 	flag.Parse()
 	if flag.NArg() > 0 {
-		fmt.Fprintf(os.Stderr, "mkpackages: %q is not understood\n", flag.Args())
+		fmt.Fprintf(os.Stderr, "mkpackages: %q is invalid usage\n", flag.Args())
 		os.Exit(2)
 	}
-	if err := run(*root, *out, *version, *tags, strings.Split(*arch, ","), strings.Split(*format, ","), *twice); err != nil {
+	if err := run(*root, *out, *version, *tags, strings.Split(*arch, ","), strings.Split(*format, ","),
+		*twice); err != nil {
 		fmt.Fprintln(os.Stderr, "mkpackages:", err)
 		os.Exit(1)
 	}
@@ -45,33 +45,34 @@ func run(root, out, version, tags string, archs, formats []string, twice bool) e
 		return err
 	}
 	for _, a := range archs {
-		if !slices.ContainsFunc(linuxpkg.Architectures, func(k struct{ Go, Deb, RPM string }) bool { return k.Go == a }) {
-			return fmt.Errorf("no package is built for %q: amd64 and arm64 are", a)
+		if !slices.ContainsFunc(linuxpkg.Architectures,
+			func(k struct{ Go, Deb, RPM string }) bool { return k.Go == a }) {
+			return fmt.Errorf("unsupported architecture %q; use amd64 or arm64", a)
 		}
 	}
-	when, err := sourceDate(root)
+	when, err := source.Date(root)
 	if err != nil {
 		return err
 	}
 	if version == "" {
-		if version, err = git(root, "describe", "--tags", "--always", "--dirty"); err != nil {
+		if version, err = source.Git(root, "describe", "--tags", "--always", "--dirty"); err != nil {
 			return err
 		}
 	}
 	commits := 0
-	if text, err := git(root, "rev-list", "--count", "HEAD"); err == nil {
+	if text, err := source.Git(root, "rev-list", "--count", "HEAD"); err == nil {
 		commits, _ = strconv.Atoi(text)
 	}
 	if version, err = linuxpkg.Version(version, commits); err != nil {
 		return err
 	}
 	what := linuxpkg.Build{Root: root, Version: version, Tags: tags, Time: when}
-	built, err := all(what, archs, formats)
+	built, err := buildAll(what, archs, formats)
 	if err != nil {
 		return err
 	}
 	if twice {
-		again, err := all(what, archs, formats)
+		again, err := buildAll(what, archs, formats)
 		if err != nil {
 			return err
 		}
@@ -85,41 +86,15 @@ func run(root, out, version, tags string, archs, formats []string, twice bool) e
 	return write(out, built)
 }
 
-// sourceDate is SOURCE_DATE_EPOCH, or the date of the commit.
-func sourceDate(root string) (time.Time, error) {
-	text := os.Getenv("SOURCE_DATE_EPOCH")
-	if text == "" {
-		var err error
-		if text, err = git(root, "log", "-1", "--format=%ct"); err != nil {
-			return time.Time{}, err
-		}
-	}
-	seconds, err := strconv.ParseInt(text, 10, 64)
-	if err != nil {
-		return time.Time{}, fmt.Errorf("SOURCE_DATE_EPOCH %q is no number of seconds", text)
-	}
-	return time.Unix(seconds, 0).UTC(), nil
-}
-
-func git(root string, args ...string) (string, error) {
-	cmd := exec.Command("git", args...)
-	cmd.Dir, cmd.Stderr = root, os.Stderr
-	text, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("git %s: %w", args[0], err)
-	}
-	return strings.TrimSpace(string(text)), nil
-}
-
-// all builds everything into memory, some tens of megabytes, the processors side by side.
-func all(b linuxpkg.Build, archs, formats []string) (map[string][]byte, error) {
+// buildAll builds all architectures in parallel, and returns the files by name.
+func buildAll(b linuxpkg.Build, archs, formats []string) (map[string][]byte, error) {
 	each, errs := make([]map[string][]byte, len(archs)), make([]error, len(archs))
 	var wait sync.WaitGroup
 	for i, arch := range archs {
 		wait.Go(func() {
 			b := b
 			b.Arch = arch
-			each[i], errs[i] = one(&b, formats)
+			each[i], errs[i] = buildOne(&b, formats)
 		})
 	}
 	wait.Wait()
@@ -130,8 +105,8 @@ func all(b linuxpkg.Build, archs, formats []string) (map[string][]byte, error) {
 	return built, errors.Join(errs...)
 }
 
-// one builds what is for one processor, the formats side by side.
-func one(b *linuxpkg.Build, formats []string) (built map[string][]byte, err error) {
+// buildOne builds all formats of one architecture in parallel.
+func buildOne(b *linuxpkg.Build, formats []string) (built map[string][]byte, err error) {
 	if b.Scratch, err = os.MkdirTemp("", "mkpackages-"); err != nil {
 		return nil, err
 	}
@@ -144,7 +119,7 @@ func one(b *linuxpkg.Build, formats []string) (built map[string][]byte, err erro
 	if err != nil {
 		return nil, err
 	}
-	if err := b.Derive(); err != nil {
+	if err := b.Generate(); err != nil {
 		return nil, err
 	}
 	built = map[string][]byte{name: data}
@@ -160,7 +135,7 @@ func one(b *linuxpkg.Build, formats []string) (built map[string][]byte, err erro
 	return built, errors.Join(errs...)
 }
 
-// write replaces what an earlier build left, so that SHA256SUMS names all that is there.
+// write replaces the files of an earlier build, and writes SHA256SUMS.
 func write(out string, built map[string][]byte) error {
 	if err := os.MkdirAll(out, 0o755); err != nil {
 		return err

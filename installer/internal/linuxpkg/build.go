@@ -18,7 +18,7 @@ import (
 	"github.com/goreleaser/nfpm/v2/files"
 	_ "github.com/goreleaser/nfpm/v2/rpm" // registers the format
 
-	"pace-node/installer/internal/manual"
+	"pace-node/installer/internal/source"
 )
 
 const (
@@ -26,23 +26,23 @@ const (
 	maintainer = "pace-node maintainers <maintainers@pace-node.invalid>"
 	homepage   = "https://pace-node.invalid/"
 	summary    = "make machines find one another and become one fleet"
-	details    = "Installed with no configuration it founds a fleet of one and serves; it finds\n" +
-		"other machines on its network, and a person who compares keys admits one to the\n" +
-		"fleet of another. The fleet's leader provisions its members.\n" +
+	details    = "pace-node needs no configuration. It finds other machines on its network,\n" +
+		"and joins their fleet after an operator approves the request.\n" +
+		"The fleet's leader then configures each machine.\n" +
 		"pacectl is the operator's tool."
 	license   = "Apache-2.0"
-	release   = "1" // packages are rebuilt by a new version, never by a new release
+	release   = "1" // a rebuild gets a new version instead
 	buildHost = "reproducible"
 )
 
-// Build is one build of the packages of one processor.
+// Build describes the packages of one architecture.
 type Build struct {
-	Root    string    // of the tree
+	Root    string    // the source tree
 	Version string    // as Version returns it
-	Arch    string    // as Go names it
-	Tags    string    // build tags, separated by commas; a package that is given to people has none
-	Time    time.Time // of the tree; every file has it
-	Scratch string    // a folder of this build's own
+	Arch    string    // GOARCH
+	Tags    string    // comma-separated build tags, for tests
+	Time    time.Time // the modification time of every file
+	Scratch string    // a private temporary folder
 }
 
 func (b *Build) path(parts ...string) string {
@@ -50,8 +50,7 @@ func (b *Build) path(parts ...string) string {
 }
 func (b *Build) temp(name string) string { return filepath.Join(b.Scratch, name) }
 
-// Binary compiles the program, stripped, to b's scratch folder and returns its path. Two calls on one tree make the same
-// bytes: no path, no build id and no commit is in it but the version.
+// Binary builds a stripped, reproducible executable in the scratch folder, and returns its path.
 func (b *Build) Binary() (string, error) {
 	out := b.temp(name)
 	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-tags", b.Tags,
@@ -64,43 +63,41 @@ func (b *Build) Binary() (string, error) {
 	return out, nil
 }
 
-// Derive writes what rows made by this program have as source, beside the binary. Packages are made after it.
-func (b *Build) Derive() error {
-	docs, err := manual.Pages(b.Root)
+// Generate writes the manual pages, changelogs and licenses to the scratch folder. Call it before Package.
+func (b *Build) Generate() error {
+	docs, err := source.ManualPages(b.Root)
 	if err != nil {
 		return err
 	}
 	if docs["changelog"], err = os.ReadFile(b.path("CHANGELOG.md")); err != nil {
 		return err
 	}
+	if docs["NOTICE"], err = source.Licenses(b.Root, "linux"); err != nil {
+		return err
+	}
 	for file, data := range docs {
-		if err := os.WriteFile(b.temp(file+".gz"), squeeze(data), 0o644); err != nil {
+		if err := os.WriteFile(b.temp(file+".gz"), compress(data), 0o644); err != nil {
 			return err
 		}
 	}
-	entry := fmt.Sprintf("%s (%s-%s) unstable; urgency=medium\n\n  * What changed is in changelog.gz beside this file.\n\n -- %s  %s\n",
+	entry := fmt.Sprintf("%s (%s-%s) unstable; urgency=medium\n\n  * See changelog.gz.\n\n -- %s  %s\n",
 		name, b.Version, release, maintainer, b.Time.UTC().Format(time.RFC1123Z))
-	if err := os.WriteFile(b.temp("changelog.Debian.gz"), squeeze([]byte(entry)), 0o644); err != nil {
+	if err := os.WriteFile(b.temp("changelog.Debian.gz"), compress([]byte(entry)), 0o644); err != nil {
 		return err
 	}
-	text, err := os.ReadFile(b.path("LICENSE"))
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(b.temp("LICENSE"), text, 0o644)
+	return os.WriteFile(b.temp("LICENSE"), docs["NOTICE"], 0o644)
 }
 
-// squeeze is gzip -9n: neither a name nor a date is in it.
-func squeeze(data []byte) []byte {
+// compress is gzip -9n, which stores no name or date.
+func compress(data []byte) []byte {
 	var out bytes.Buffer
-	w, _ := gzip.NewWriterLevel(&out, gzip.BestCompression) // the level is one
-	w.Write(data)                                           // to memory
+	w, _ := gzip.NewWriterLevel(&out, gzip.BestCompression) // the level is valid
+	w.Write(data)
 	w.Close()
 	return out.Bytes()
 }
 
-// Package returns the bytes of one package and the name that its format gives it. Those of several formats may be made at a
-// time: nothing of b is changed.
+// Package returns a package's file name and content. It is safe for concurrent use.
 func (b *Build) Package(format string) (file string, data []byte, err error) {
 	packager, err := nfpm.Get(format)
 	if err != nil {
@@ -127,7 +124,7 @@ func (b *Build) info(format string) *nfpm.Info {
 	var list files.Contents
 	for _, r := range contents {
 		if r.only == "" || r.only == format {
-			list = append(list, r.in(b, format))
+			list = append(list, r.content(b, format))
 		}
 	}
 	s := scripts[format]
@@ -143,7 +140,8 @@ func (b *Build) info(format string) *nfpm.Info {
 		Vendor: "pace-node", Homepage: homepage, License: license, DisableGlobbing: true, MTime: b.Time,
 		Overridables: nfpm.Overridables{
 			Depends: slices.Clone(depends[format]), Contents: list, Umask: 0o022,
-			Scripts: nfpm.Scripts{PostInstall: where(s.postinstall), PreRemove: where(s.preremove), PostRemove: where(s.postremove)},
+			Scripts: nfpm.Scripts{PostInstall: where(s.postinstall), PreRemove: where(s.preremove),
+				PostRemove: where(s.postremove)},
 		},
 	}
 	switch format {
@@ -153,12 +151,13 @@ func (b *Build) info(format string) *nfpm.Info {
 		info.Deb.Compression = "xz"
 		info.Deb.Scripts = nfpm.DebScripts{Config: where(s.config), Templates: where(s.templates)}
 	case "rpm":
-		info.RPM.Summary, info.RPM.BuildHost, info.RPM.Compression, info.RPM.Group = strings.ToUpper(summary[:1])+summary[1:], buildHost, "xz", "System Environment/Daemons"
+		info.RPM.Summary = strings.ToUpper(summary[:1]) + summary[1:]
+		info.RPM.BuildHost, info.RPM.Compression, info.RPM.Group = buildHost, "xz", "System Environment/Daemons"
 	}
 	return info
 }
 
-// Sums is the text of SHA256SUMS, which sha256sum -c reads: a line a file, by name.
+// Sums returns the content of SHA256SUMS, sorted by name.
 func Sums(files map[string][]byte) string {
 	var names []string
 	for n := range files {

@@ -6,10 +6,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/fstest"
 	"time"
 )
 
-// newBuild is a build of the packages around a program that is a few bytes.
+// generatedFiles caches the output of Generate, which is slow.
+var generatedFiles = fstest.MapFS{}
+
+// newBuild returns a build with a fake program.
 func newBuild(t *testing.T, arch string) *Build {
 	t.Helper()
 	root, err := filepath.Abs(filepath.Join("..", "..", ".."))
@@ -17,16 +21,31 @@ func newBuild(t *testing.T, arch string) *Build {
 		t.Fatal(err)
 	}
 	b := &Build{Root: root, Version: "1.2.3~rc1", Arch: arch, Time: time.Unix(1_800_000_000, 0), Scratch: t.TempDir()}
+	if len(generatedFiles) > 0 {
+		if err := os.CopyFS(b.Scratch, generatedFiles); err != nil {
+			t.Fatal(err)
+		}
+		return b
+	}
+
 	if err := os.WriteFile(b.temp(name), []byte("not a program"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.Derive(); err != nil {
+	if err := b.Generate(); err != nil {
 		t.Fatal(err)
+	}
+	files, _ := filepath.Glob(b.temp("*"))
+	for _, file := range files {
+		data, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		generatedFiles[filepath.Base(file)] = &fstest.MapFile{Data: data}
 	}
 	return b
 }
 
-func TestPackagesAreTheSameEachTime(t *testing.T) {
+func TestPackagesAreReproducible(t *testing.T) {
 	for _, arch := range Architectures {
 		for _, format := range Formats {
 			first, a, err := newBuild(t, arch.Go).Package(format)
@@ -35,7 +54,8 @@ func TestPackagesAreTheSameEachTime(t *testing.T) {
 			}
 			second, b, err := newBuild(t, arch.Go).Package(format)
 			if err != nil || first != second || !bytes.Equal(a, b) {
-				t.Errorf("%s: two builds differ (%v): %s, %d bytes, and %s, %d bytes", format, err, first, len(a), second, len(b))
+				t.Errorf("%s: two builds differ (%v): %s, %d bytes, and %s, %d bytes",
+					format, err, first, len(a), second, len(b))
 			}
 		}
 	}
@@ -52,7 +72,7 @@ func TestPackageNames(t *testing.T) {
 	}
 }
 
-// TestNoStateInAPackage: identity is minted at the first start, and state belongs to no package.
+// The node creates its identity at the first start, so no package may contain state.
 func TestNoStateInAPackage(t *testing.T) {
 	for _, r := range contents {
 		if strings.HasPrefix(r.dst, "/var") || strings.HasPrefix(r.dst, "/run") || strings.Contains(r.dst, "node-key") {
@@ -65,7 +85,8 @@ func TestNoStateInAPackage(t *testing.T) {
 }
 
 func TestSums(t *testing.T) {
-	want := "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad  a\ne3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855  b\n"
+	want := "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad  a\n" +
+		"e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855  b\n"
 	if got := Sums(map[string][]byte{"b": nil, "a": []byte("abc")}); got != want {
 		t.Errorf("%q", got)
 	}

@@ -10,13 +10,13 @@ import (
 // Formats are the packages that are built.
 var Formats = []string{"deb", "rpm"}
 
-// Architectures are the processors, as Go names them, and as each format does.
+// Architectures maps Go's architecture names to those of each format.
 var Architectures = []struct{ Go, Deb, RPM string }{
 	{"amd64", "amd64", "x86_64"},
 	{"arm64", "arm64", "aarch64"},
 }
 
-// kind of a row.
+// File types.
 const (
 	kindFile   = ""                 // replaced by an upgrade
 	kindConfig = "config|noreplace" // an administrator's edit stays
@@ -24,13 +24,13 @@ const (
 	kindDir    = "dir"
 )
 
-// from says below which folder a row's source is.
+// from is the origin of a file.
 type from int
 
 const (
 	packaging from = iota // packaging/linux
-	made                  // made by this program
-	text                  // it is the link's text
+	generated             // the scratch folder
+	text                  // no file; src is a link's target
 )
 
 // row is one file of the packages.
@@ -43,10 +43,9 @@ type row struct {
 	only string // "" = both formats
 }
 
-// Contents is what goes where. Neither the state directory nor an account's files are in it: systemd makes the directory,
-// at the first start, and nothing of it belongs to a package.
+// contents lists the packages' files. It omits the state directory, which systemd creates at the first start.
 var contents = []row{
-	{made, "pace-node", "/usr/bin/pace-node", kindFile, 0o755, ""},
+	{generated, "pace-node", "/usr/bin/pace-node", kindFile, 0o755, ""},
 	{text, "pace-node", "/usr/bin/pacectl", kindLink, 0, ""},
 	{packaging, "pace-node.service", "/usr/lib/systemd/system/pace-node.service", kindFile, 0o644, ""},
 	{packaging, "pace-node-bundle.service", "/usr/lib/systemd/system/pace-node-bundle.service", kindFile, 0o644, ""},
@@ -66,41 +65,44 @@ var contents = []row{
 	{packaging, "completions/_pacectl", "/usr/share/zsh/vendor-completions/_pacectl", kindFile, 0o644, "deb"},
 	{packaging, "completions/_pacectl", "/usr/share/zsh/site-functions/_pacectl", kindFile, 0o644, "rpm"},
 	{packaging, "completions/pacectl.fish", "/usr/share/fish/vendor_completions.d/pacectl.fish", kindFile, 0o644, ""},
-	{made, "pace-node.8.gz", "/usr/share/man/man8/pace-node.8.gz", kindFile, 0o644, ""},
-	{made, "pacectl.1.gz", "/usr/share/man/man1/pacectl.1.gz", kindFile, 0o644, ""},
-	{made, "changelog.gz", "/usr/share/doc/pace-node/changelog.gz", kindFile, 0o644, ""},
-	{made, "changelog.Debian.gz", "/usr/share/doc/pace-node/changelog.Debian.gz", kindFile, 0o644, "deb"},
+	{generated, "pace-node.8.gz", "/usr/share/man/man8/pace-node.8.gz", kindFile, 0o644, ""},
+	{generated, "pacectl.1.gz", "/usr/share/man/man1/pacectl.1.gz", kindFile, 0o644, ""},
+	{generated, "changelog.gz", "/usr/share/doc/pace-node/changelog.gz", kindFile, 0o644, ""},
+	{generated, "changelog.Debian.gz", "/usr/share/doc/pace-node/changelog.Debian.gz", kindFile, 0o644, "deb"},
+	{generated, "NOTICE.gz", "/usr/share/doc/pace-node/NOTICE.gz", kindFile, 0o644, ""},
 	{packaging, "copyright", "/usr/share/doc/pace-node/copyright", kindFile, 0o644, ""},
 	{packaging, "lintian-overrides", "/usr/share/lintian/overrides/pace-node", kindFile, 0o644, "deb"},
-	{made, "LICENSE", "/usr/share/licenses/pace-node/LICENSE", kindFile, 0o644, "rpm"},
+	{generated, "LICENSE", "/usr/share/licenses/pace-node/LICENSE", kindFile, 0o644, "rpm"},
 }
 
-// Scripts of a format, below packaging/linux.
+// scripts lists each format's maintainer scripts in packaging/linux.
 var scripts = map[string]struct{ postinstall, preremove, postremove, config, templates string }{
 	"deb": {"deb/postinst", "deb/prerm", "deb/postrm", "deb/config", "deb/templates"},
 	"rpm": {"rpm/post", "rpm/preun", "rpm/postun", "", ""},
 }
 
-// Depends of a format. The deb's scripts make the account with what passwd has where systemd-sysusers is missing.
+// depends lists each format's dependencies. The deb needs passwd if systemd-sysusers is missing.
 var depends = map[string][]string{
 	"deb": {"debconf (>= 0.5) | debconf-2.0", "init-system-helpers (>= 1.52)", "passwd"},
 	"rpm": {"/bin/sh", "systemd", "shadow-utils"},
 }
 
-// in gives each row its place on this machine.
-func (r row) in(b *Build, format string) *files.Content {
+// content converts a row for nfpm.
+func (r row) content(b *Build, format string) *files.Content {
 	src := r.src
 	switch r.from {
 	case packaging:
 		src = b.path("packaging", "linux", r.src)
-	case made:
+	case generated:
 		src = b.temp(r.src)
 	}
-	c := &files.Content{Source: src, Destination: r.dst, Type: r.kind, FileInfo: &files.ContentFileInfo{Owner: "root", Group: "root", Mode: r.mode, MTime: b.Time}}
+	c := &files.Content{Source: src, Destination: r.dst, Type: r.kind, FileInfo: &files.ContentFileInfo{Owner: "root",
+		Group: "root", Mode: r.mode, MTime: b.Time}}
 	switch {
 	case r.kind == kindDir:
 		c.Source = ""
-	case format == "rpm" && r.kind == kindFile && (strings.HasPrefix(r.dst, "/usr/share/doc/") || strings.HasPrefix(r.dst, "/usr/share/man/")):
+	case format == "rpm" && r.kind == kindFile && (strings.HasPrefix(r.dst, "/usr/share/doc/") ||
+		strings.HasPrefix(r.dst, "/usr/share/man/")):
 		c.Type = files.TypeRPMDoc // rpm marks documentation, so that --nodocs leaves it out
 	case format == "rpm" && strings.HasPrefix(r.dst, "/usr/share/licenses/"):
 		c.Type = files.TypeRPMLicense

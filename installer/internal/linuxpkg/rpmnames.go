@@ -13,9 +13,9 @@ import (
 	"github.com/ulikunitz/xz"
 )
 
-// Parts of an rpm, as rpm's own documentation of its format 4 has them.
+// The layout of RPM format 4.
 const (
-	rpmLead        = 96 // bytes before the signature header, which tell nothing any more
+	rpmLead        = 96 // obsolete bytes before the signature header
 	rpmIntro       = 16 // magic and two counts
 	rpmEntry       = 16 // tag, type, offset, count
 	rpmSize        = 1000
@@ -33,13 +33,12 @@ const (
 var (
 	rpmMagic = []byte{0x8e, 0xad, 0xe8, 1}
 
-	// ErrRPM is an rpm of another form than nfpm makes.
-	ErrRPM = errors.New("this is no rpm as it is built here")
+	// ErrRPM means that an rpm does not have nfpm's usual layout.
+	ErrRPM = errors.New("unexpected rpm layout")
 )
 
-// relativeNames gives the files in the archive of an rpm the names that rpmbuild gives them: ./usr/bin/pace-node where nfpm
-// writes /usr/bin/pace-node. rpm itself takes the names from its header, but whoever unpacks a package with rpm2cpio and cpio
-// -id, as rpmlint does, as root, would put it in place on the machine. Errors: ErrRPM.
+// relativeNames changes the archive's paths from nfpm's /usr/bin to rpmbuild's ./usr/bin.
+// With absolute paths, unpacking with cpio -id overwrites the machine's own files. rpmlint unpacks that way.
 func relativeNames(rpm []byte) ([]byte, error) {
 	signature, err := rpmHeader(rpm, rpmLead)
 	if err != nil {
@@ -72,7 +71,7 @@ func relativeNames(rpm []byte) ([]byte, error) {
 		return nil, err
 	}
 
-	// What is said of the archive: its checksum in the header, the header's in the signature, and how long both are.
+	// Update the archive's checksum, the header's checksum and the total size.
 	out := bytes.Clone(rpm[:header.end])
 	set := func(in *rpmPart, tag, kind uint32, text []byte) {
 		at, failed := in.find(rpm, tag, kind, len(text))
@@ -93,7 +92,7 @@ func relativeNames(rpm []byte) ([]byte, error) {
 	return append(out, packed.Bytes()...), nil
 }
 
-// rpmPart is where one of the two headers is.
+// rpmPart holds the offsets of a header.
 type rpmPart struct{ start, entries, data, end int }
 
 func rpmHeader(rpm []byte, start int) (*rpmPart, error) {
@@ -110,7 +109,7 @@ func rpmHeader(rpm []byte, start int) (*rpmPart, error) {
 	return p, nil
 }
 
-// find is where the value of a tag is, which must be one, of a type and a length.
+// find returns the offset of a tag's only value, and checks its type and length.
 func (p *rpmPart) find(rpm []byte, tag, kind uint32, length int) (int, error) {
 	for at := p.entries; at < p.data; at += rpmEntry {
 		number := func(i int) uint32 { return binary.BigEndian.Uint32(rpm[at+4*i:]) }
@@ -119,18 +118,18 @@ func (p *rpmPart) find(rpm []byte, tag, kind uint32, length int) (int, error) {
 		}
 		offset := uint64(number(2))
 		if number(1) != kind || number(3) != 1 || uint64(p.data)+offset+uint64(length) > uint64(p.end) {
-			return 0, fmt.Errorf("%w: tag %d is of another type", ErrRPM, tag)
+			return 0, fmt.Errorf("%w: tag %d has the wrong type", ErrRPM, tag)
 		}
 		value := p.data + int(offset)
 		if kind != rpmInt32 && bytes.IndexByte(rpm[value:p.end], 0) != length {
-			return 0, fmt.Errorf("%w: tag %d has not %d bytes", ErrRPM, tag, length)
+			return 0, fmt.Errorf("%w: tag %d is not %d bytes long", ErrRPM, tag, length)
 		}
 		return value, nil
 	}
 	return 0, fmt.Errorf("%w: tag %d is missing", ErrRPM, tag)
 }
 
-// renamed is a cpio archive whose absolute names begin with a dot.
+// renamed prefixes each absolute name in a cpio archive with a dot.
 func renamed(archive []byte) ([]byte, error) {
 	var out bytes.Buffer
 	pad := func() {

@@ -15,19 +15,22 @@ import (
 	"github.com/ulikunitz/xz"
 )
 
-// member is one of a cpio archive, and padded.
+// member encodes a padded cpio entry.
 func member(name, data string) string {
 	pad := func(s string) string { return s + strings.Repeat("\x00", (4-len(s)%4)%4) }
-	head := "070701" + strings.Repeat("0000002a", 6) + fmt.Sprintf("%08x", len(data)) + strings.Repeat("0000002a", 4) + fmt.Sprintf("%08x", len(name)+1) + "00000000"
+	head := "070701" + strings.Repeat("0000002a", 6) + fmt.Sprintf("%08x", len(data)) + strings.Repeat("0000002a", 4) +
+		fmt.Sprintf("%08x", len(name)+1) + "00000000"
 	return pad(head+name+"\x00") + pad(data)
 }
 
 func TestRenamed(t *testing.T) {
 	end := member(cpioEnd, "")
 	for _, c := range []struct{ name, have, want string }{
-		{"absolute", member("/usr/bin/x", "12345") + member("/a", "") + end, member("./usr/bin/x", "12345") + member("./a", "") + end},
+		{"absolute", member("/usr/bin/x", "12345") + member("/a", "") + end, member("./usr/bin/x", "12345") +
+			member("./a", "") + end},
 		{"relative", member("./usr/bin/x", "1") + end, member("./usr/bin/x", "1") + end},
-		{"each padding", member("/1", "1") + member("/12", "12") + member("/123", "123") + member("/1234", "1234") + end,
+		{"each padding", member("/1", "1") + member("/12", "12") + member("/123", "123") + member("/1234", "1234") +
+			end,
 			member("./1", "1") + member("./12", "12") + member("./123", "123") + member("./1234", "1234") + end},
 		{"nothing", end, end},
 		{"what is behind its end", end + strings.Repeat("\x00", 300), end},
@@ -37,12 +40,13 @@ func TestRenamed(t *testing.T) {
 		}
 	}
 	good := member("/usr/bin/x", "12345") + end
-	for n := range len(good) - 3 { // the padding of the end is nobody's
+	for n := range len(good) - 3 { // the final padding is optional
 		if _, err := renamed([]byte(good[:n])); !errors.Is(err, ErrRPM) {
 			t.Errorf("the first %d bytes: %v", n, err)
 		}
 	}
-	for _, bad := range []string{strings.Replace(good, "070701", "070702", 1), strings.Replace(good, "00000005", "7fffffff", 1), strings.Replace(good, "00000005", "0000000x", 1),
+	for _, bad := range []string{strings.Replace(good, "070701", "070702", 1),
+		strings.Replace(good, "00000005", "7fffffff", 1), strings.Replace(good, "00000005", "0000000x", 1),
 		strings.Replace(good, "0000000b", "00000000", 1), strings.Replace(good, "0000000b", "7fffffff", 1)} {
 		if _, err := renamed([]byte(bad)); !errors.Is(err, ErrRPM) {
 			t.Errorf("%q: %v", bad, err)
@@ -50,7 +54,7 @@ func TestRenamed(t *testing.T) {
 	}
 }
 
-// TestRPMNames: the archive's names stay below the folder it is unpacked in, and rpm, where it is, finds every checksum right.
+// The archive's names must be relative, and rpm must accept the checksums.
 func TestRPMNames(t *testing.T) {
 	_, rpm, err := newBuild(t, "amd64").Package("rpm")
 	if err != nil {
@@ -72,10 +76,12 @@ func TestRPMNames(t *testing.T) {
 	if _, err := archive.ReadFrom(r); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := renamed(archive.Bytes()); err != nil || !bytes.Equal(got, archive.Bytes()) || !bytes.Contains(archive.Bytes(), []byte("./usr/bin/pace-node\x00")) {
+	if got, err := renamed(archive.Bytes()); err != nil || !bytes.Equal(got, archive.Bytes()) ||
+		!bytes.Contains(archive.Bytes(), []byte("./usr/bin/pace-node\x00")) {
 		t.Errorf("the archive has absolute names: %v", err)
 	}
-	if at, err := signature.find(rpm, rpmSize, rpmInt32, 4); err != nil || int(binary.BigEndian.Uint32(rpm[at:])) != len(rpm)-header.start {
+	if at, err := signature.find(rpm, rpmSize, rpmInt32, 4); err != nil ||
+		int(binary.BigEndian.Uint32(rpm[at:])) != len(rpm)-header.start {
 		t.Errorf("its size: %v", err)
 	}
 	program, err := exec.LookPath("rpm")
@@ -92,14 +98,14 @@ func TestRPMNames(t *testing.T) {
 		out, err := exec.Command(program, "--dbpath", t.TempDir(), "-Kv", "--nosignature", file).CombinedOutput()
 		return string(out), err
 	}
-	if said, err := check("good.rpm", rpm); err != nil || strings.Count(said, ": OK") != 2 {
-		t.Errorf("rpm says %v:\n%s", err, said)
+	if output, err := check("good.rpm", rpm); err != nil || strings.Count(output, ": OK") != 2 {
+		t.Errorf("rpm says %v:\n%s", err, output)
 	}
 	for what, at := range map[string]int{"header": header.entries + 8, "archive": header.end + 100} {
 		bad := bytes.Clone(rpm)
 		bad[at] ^= 1
-		if said, err := check(what+".rpm", bad); err == nil {
-			t.Errorf("a changed byte of the %s is not noticed:\n%s", what, said)
+		if output, err := check(what+".rpm", bad); err == nil {
+			t.Errorf("a changed byte of the %s is not noticed:\n%s", what, output)
 		}
 	}
 }
@@ -111,11 +117,11 @@ func TestRelativeNamesRefuses(t *testing.T) {
 	}
 	again, err := relativeNames(good)
 	if err != nil || !bytes.Equal(again, good) {
-		t.Errorf("done twice it is another: %v", err)
+		t.Errorf("not idempotent: %v", err)
 	}
 	signature, _ := rpmHeader(good, rpmLead)
 	header, _ := rpmHeader(good, (signature.end+7)/8*8)
-	// without has a part's tag named otherwise; short has its value end early.
+	// without renames a tag, and short truncates its value.
 	without := func(p *rpmPart, tag uint32) []byte {
 		bad := bytes.Clone(good)
 		for at := p.entries; at < p.data; at += rpmEntry {
@@ -135,11 +141,14 @@ func TestRelativeNamesRefuses(t *testing.T) {
 		return bad
 	}
 	for what, bad := range map[string][]byte{
-		"nothing": nil, "its lead": good[:rpmLead], "no archive": good[:header.end], "half an archive": good[:(header.end+len(good))/2],
+		"nothing": nil, "its lead": good[:rpmLead], "no archive": good[:header.end],
+		"half an archive":      good[:(header.end+len(good))/2],
 		"a lead without magic": slices.Concat(good[:rpmLead], []byte("x"), good[rpmLead+1:]),
 		"an endless header":    slices.Concat(good[:rpmLead+8], []byte("\xff\xff\xff\xff"), good[rpmLead+12:]),
-		"no checksum":          without(header, rpmPayloadSum), "no checksum of the header": without(signature, rpmSHA256), "no size": without(signature, rpmSize),
-		"a short checksum": short(header, rpmPayloadSum, rpmStringArray, 64), "a short checksum of the header": short(signature, rpmSHA256, rpmString, 64),
+		"no checksum":          without(header, rpmPayloadSum), "no checksum of the header": without(signature,
+			rpmSHA256), "no size": without(signature, rpmSize),
+		"a short checksum":               short(header, rpmPayloadSum, rpmStringArray, 64),
+		"a short checksum of the header": short(signature, rpmSHA256, rpmString, 64),
 	} {
 		if _, err := relativeNames(bad); !errors.Is(err, ErrRPM) {
 			t.Errorf("%s: %v", what, err)

@@ -12,10 +12,10 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// SBOM is the bill of materials of a binary, in CycloneDX's JSON: the modules that the linker put into it, and the
-// standard library. Its serial number and date follow from the tree, so that two builds have the same bytes.
+// SBOM lists a binary's modules and standard library as CycloneDX JSON. Its serial number and date are reproducible.
 func (b *Build) SBOM(binary string) (file string, data []byte, err error) {
-	g, err := bin.NewGenerator(binary, bin.WithIncludeStdlib(true), bin.WithLogger(zerolog.Nop()), bin.WithVersionOverride(b.Version))
+	g, err := bin.NewGenerator(binary, bin.WithIncludeStdlib(true), bin.WithLogger(zerolog.Nop()),
+		bin.WithVersionOverride(b.Version))
 	if err != nil {
 		return "", nil, fmt.Errorf("bill of materials: %w", err)
 	}

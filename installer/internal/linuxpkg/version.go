@@ -6,13 +6,13 @@ import (
 	"strings"
 )
 
-// described is what `git describe --tags --always` prints beside a tag: tag, commits since, commit.
+// described matches the output of git describe: tag, commits since the tag, and hash.
 var described = regexp.MustCompile(`^v?(\d+(?:\.\d+)*)(?:-([0-9A-Za-z.]+?))?(?:-(\d+)-g([0-9a-f]+))?$`)
 
-// hashed is what it prints where there is no tag.
+// hashed matches the output of git describe --always without a tag.
 var hashed = regexp.MustCompile(`^[0-9a-f]{7,40}$`)
 
-// allowed is what Debian and RPM both take in a version without a revision: RPM forbids the dash.
+// allowed matches versions that are valid for both dpkg and rpm.
 var allowed = regexp.MustCompile(`^[0-9][0-9A-Za-z.+~]*$`)
 
 // Version maps what git describes to a version that dpkg and rpm order as git does:
@@ -22,7 +22,7 @@ var allowed = regexp.MustCompile(`^[0-9][0-9A-Za-z.+~]*$`)
 //	v1.2.3-5-gabc     1.2.3+5.gabc         after 1.2.3 and before 1.2.4
 //	abc (no tag)      0.0.0+<commits>.gabc before every release
 //
-// and +dirty behind a tree that was changed. commits is how many the tree has, used where no tag counts them.
+// A modified tree adds +dirty. commits is the length of the history.
 func Version(describe string, commits int) (string, error) {
 	clean, changed := strings.CutSuffix(strings.TrimSpace(describe), "-dirty")
 	mark := ""
@@ -46,10 +46,10 @@ func Version(describe string, commits int) (string, error) {
 	return v + mark, nil
 }
 
-// plain is a version that is one already.
+// plain validates a version that needs no conversion.
 func plain(s string) (string, error) {
 	if !allowed.MatchString(s) {
-		return "", fmt.Errorf("%q is no version: it begins with a digit and has digits, letters and . + ~ only, as in 1.2.3 or 1.2.3~rc1", s)
+		return "", fmt.Errorf("invalid version %q; use a form like 1.2.3 or 1.2.3~rc1", s)
 	}
 	return s, nil
 }

@@ -15,10 +15,13 @@ import (
 
 // guarded lists the files that the tests must not change on this machine.
 var guarded = []string{
-	"/etc/default/pace-node*", "/etc/pace-node*", "/etc/init.d/pace-node*", "/etc/rc?.d/*pace-node*", "/etc/ufw/applications.d/pace-node*",
+	"/etc/default/pace-node*", "/etc/pace-node*", "/etc/init.d/pace-node*", "/etc/rc?.d/*pace-node*",
+	"/etc/ufw/applications.d/pace-node*",
 	"/etc/systemd/system/*pace*", "/etc/systemd/system/*.wants/*pace*", "/etc/systemd/system/pace-node.service.d/*",
-	"/lib/systemd/system/*pace-node*", "/usr/lib/systemd/system/*pace-node*", "/usr/lib/systemd/system-preset/*pace-node*",
-	"/usr/lib/sysusers.d/*pace-node*", "/usr/lib/firewalld/services/*pace-node*", "/usr/libexec/pace-node*", "/usr/share/pace-node*", "/usr/share/doc/pace-node*",
+	"/lib/systemd/system/*pace-node*", "/usr/lib/systemd/system/*pace-node*",
+	"/usr/lib/systemd/system-preset/*pace-node*",
+	"/usr/lib/sysusers.d/*pace-node*", "/usr/lib/firewalld/services/*pace-node*", "/usr/libexec/pace-node*",
+	"/usr/share/pace-node*", "/usr/share/doc/pace-node*",
 	"/usr/bin/pace*", "/usr/sbin/pace*", "/usr/local/bin/pace*", "/opt/pace-node*", "/Library",
 	"/var/lib/pace-node*", "/var/log/pace-node*", "/run/pace-node*",
 	"/var/lib/systemd/deb-systemd-helper-enabled/pace-node*", "/var/lib/systemd/deb-systemd-helper-masked/pace-node*",

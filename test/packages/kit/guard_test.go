@@ -48,7 +48,8 @@ func TestGuardReportsChanges(t *testing.T) {
 	if err := os.Remove(filepath.Join(dir, "pace-node/removed")); err != nil {
 		t.Fatal(err)
 	}
-	want := []string{"pace-node.service is new", "pace-node/edited is changed", "pace-node/opened is changed", "pace-node/removed is gone"}
+	want := []string{"pace-node.service is new", "pace-node/edited is changed", "pace-node/opened is changed",
+		"pace-node/removed is gone"}
 	var got []string
 	for _, line := range changes(before, look()) {
 		got = append(got, strings.TrimPrefix(line, dir+"/"))

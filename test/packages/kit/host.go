@@ -87,7 +87,8 @@ func (h *Host) Try(commands ...string) Result {
 		h.t.Fatalf("host %d is off", h.Number)
 	}
 
-	env := []string{"PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive"}
+	env := []string{"PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8",
+		"DEBIAN_FRONTEND=noninteractive"}
 	script := "{ " + strings.Join(commands, "\n} && { ") + "\n}"
 	result := Exec(h.t, env, "nsenter", "-t", systemd, "-a", "--", "sh", "-c", script)
 	result.command = fmt.Sprintf("host %d: %s", h.Number, strings.Join(commands, " && "))

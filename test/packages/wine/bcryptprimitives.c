@@ -1,4 +1,4 @@
-/* bcryptprimitives.dll for Wine 8, which has none: the runtime of Go takes its random bytes from ProcessPrng. For tests only. */
+/* Wine 8 lacks bcryptprimitives.dll, whose ProcessPrng the Go runtime needs. For tests only. */
 #include <windows.h>
 
 BOOLEAN NTAPI SystemFunction036(void *buffer, ULONG length); /* advapi32's RtlGenRandom */

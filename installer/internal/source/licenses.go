@@ -1,0 +1,66 @@
+package source
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// listModules makes go list print the name and folder of each dependency's module.
+const listModules = `{{if .Standard}}the Go standard library|{{context.GOROOT}}` +
+	`{{else if not .Module.Main}}{{.Module.Path}} {{.Module.Version}}|{{.Module.Dir}}{{end}}`
+
+var noticeFile = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice|patents)`)
+
+// Licenses returns the project's license, followed by the notices of all code in the program for goos.
+// It fails if a module has no license file.
+func Licenses(root, goos string) ([]byte, error) {
+	text, err := os.ReadFile(filepath.Join(root, "LICENSE"))
+	if err != nil {
+		return nil, err
+	}
+	text = append(text, "\nThe source code of each Go module below is available at the address in its name.\n"...)
+
+	list, err := run(root, goos, "go", "list", "-deps", "-buildvcs=false", "-f", listModules, "./cmd/pace-node")
+	if err != nil {
+		return nil, err
+	}
+	modules := slices.Compact(slices.Sorted(strings.Lines(string(list))))
+	modules = append(modules, "Preact|"+filepath.Join(root, "packaging", "licenses", "preact"))
+
+	for _, module := range modules {
+		name, dir, _ := strings.Cut(strings.TrimSpace(module), "|")
+		notices, err := readNotices(dir)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		text = fmt.Appendf(text, "\n==== pace-node includes %s ====\n%s", name, notices)
+	}
+	return text, nil
+}
+
+// readNotices concatenates the license and notice files in a folder.
+func readNotices(dir string) (text []byte, err error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	for _, entry := range entries {
+		if entry.IsDir() || !noticeFile.MatchString(entry.Name()) {
+			continue
+		}
+		notice, err := os.ReadFile(filepath.Join(dir, entry.Name()))
+		if err != nil {
+			return nil, err
+		}
+		text = fmt.Appendf(text, "\n%s\n", bytes.TrimSpace(notice))
+	}
+	if text == nil {
+		return nil, fmt.Errorf("no license file in %s", dir)
+	}
+	return text, nil
+}

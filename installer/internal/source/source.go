@@ -1,0 +1,55 @@
+// Package source derives what all packages need from the source tree: its date, manual pages and licenses.
+package source
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// run runs a program in the source tree and returns its output. An empty goos means this machine's system.
+func run(root, goos string, args ...string) ([]byte, error) {
+	cmd := exec.Command(args[0], args[1:]...)
+	cmd.Dir, cmd.Stderr = root, os.Stderr
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS="+goos, "GOARCH=", "GOWORK=off")
+	output, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", strings.Join(args, " "), err)
+	}
+	return output, nil
+}
+
+// Git runs git and returns its trimmed output.
+func Git(root string, args ...string) (string, error) {
+	output, err := run(root, "", append([]string{"git"}, args...)...)
+	return strings.TrimSpace(string(output)), err
+}
+
+// Date returns SOURCE_DATE_EPOCH, or else the date of the last commit.
+func Date(root string) (date time.Time, err error) {
+	text := os.Getenv("SOURCE_DATE_EPOCH")
+	if text == "" {
+		if text, err = Git(root, "log", "-1", "--format=%ct"); err != nil {
+			return date, err
+		}
+	}
+	seconds, err := strconv.ParseInt(text, 10, 64)
+	if err != nil {
+		return date, fmt.Errorf("invalid SOURCE_DATE_EPOCH %q; use Unix seconds", text)
+	}
+	return time.Unix(seconds, 0).UTC(), nil
+}
+
+// ManualPages returns the manual pages by file name.
+func ManualPages(root string) (pages map[string][]byte, err error) {
+	pages = map[string][]byte{}
+	for _, name := range []string{"pacectl.1", "pace-node.8"} {
+		if pages[name], err = run(root, "", "go", "run", "-trimpath", "./docs/man", name); err != nil {
+			return nil, err
+		}
+	}
+	return pages, nil
+}
