@@ -156,9 +156,9 @@ package-macos: darwin-amd64 darwin-arm64 ## build and verify the macOS package i
 lint-packages: ## check the built packages with lintian, rpmlint, shellcheck and systemd-analyze
 	test/packages/lint.sh dist
 
-test-packages: ## test the packages in Debian containers with systemd (needs root)
+test-packages: ## test the packages under systemd and Wine; TOPIC=deb runs one folder of test/packages (needs root)
 	test/packages/prepare.sh
-	$(RUN) test -vet=off -count=1 -tags packages -p 2 -parallel 4 -timeout 30m ./test/packages/...
+	$(RUN) test -vet=off -count=1 -tags packages -p 2 -parallel 4 -timeout 30m ./test/packages/$(or $(TOPIC),...)
 
 VULNDB ?= v0.0.0-20261105234957-e22db6528018
 vuln: ## check for known vulnerabilities

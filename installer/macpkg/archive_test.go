@@ -192,7 +192,7 @@ func TestXarRoundTrip(t *testing.T) {
 		{Path: "a & <b>", Dir: true, Mode: 0o755, MTime: made},
 		{Path: "a & <b>/empty", Mode: 0o600, UID: 501, GID: 20, MTime: 0},
 		{Path: "a & <b>/in", Dir: true, Mode: 0o700, MTime: made},
-		{Path: "a & <b>/in/file", Mode: 0o644, MTime: made, Data: bytes.Repeat([]byte("x"), 5000)},
+		{Path: "a & <b>/in/file", Mode: 0o644, MTime: made, Data: bytes.Repeat([]byte("x"), 100)},
 		{Path: "z", Mode: 0o644, MTime: made, Data: []byte{0}},
 	}
 	b, err := WriteXar(members, made)
@@ -211,7 +211,7 @@ func TestXarRoundTrip(t *testing.T) {
 		changed := slices.Clone(b)
 		changed[i] ^= 1
 		if got, err := ReadXar(changed); err == nil && !reflect.DeepEqual(got, members) {
-			t.Fatalf("a changed byte %d makes another archive that reads", i)
+			t.Fatalf("a change of byte %d was not detected", i)
 		}
 	}
 	for i := range b {

@@ -255,7 +255,7 @@ func TestBomRefuses(t *testing.T) {
 		"blocks":          {func(b []byte) { b[15]++ }, "the header counts"},
 		"table":           {func(b []byte) { be.PutUint32(b[be.Uint32(b[16:]):], 1<<31) }, "a table of"},
 		"a block's place": {func(b []byte) { be.PutUint32(b[be.Uint32(b[16:])+12:], 1<<31) }, "bytes 2147483648"},
-		"names":           {func(b []byte) { be.PutUint32(b[512:], 9) }, "names end"},
+		"names":           {func(b []byte) { be.PutUint32(b[512:], 9) }, "truncated"},
 		"no Paths":        {func(b []byte) { copy(b[bytes.Index(b, []byte("Paths")):], "paths") }, "Paths is missing"},
 		"not a tree":      {func(b []byte) { copy(spot(b, r.names["Paths"]), "eert") }, "not a tree"},
 		"a tree's count":  {func(b []byte) { spot(b, r.names["Paths"])[19]++ }, "counts 7 entries"},

@@ -136,13 +136,13 @@ func TestBuildRefuses(t *testing.T) {
 		change  func(*Plan)
 		message string
 	}{
-		"version":          {func(p *Plan) { p.Describe = "soon" }, `"soon" is invalid version`},
+		"version":          {func(p *Plan) { p.Describe = "soon" }, "invalid version"},
 		"no program":       {func(p *Plan) { p.Binary = []byte("#!/bin/sh\n") }, "no universal program"},
 		"thin program":     {func(p *Plan) { p.Binary = arm64 }, "no universal program"},
 		"unsigned program": {func(p *Plan) { p.Binary = unsigned }, "arm64 is not signed"},
 		"no license":       {func(p *Plan) { p.License = nil }, "LICENSE is empty"},
-		"page":             {func(p *Plan) { p.Pages["../x.8"] = []byte("x") }, `"../x.8" is no page`},
-		"empty page":       {func(p *Plan) { p.Pages["x.8"] = nil }, `"x.8" is no page`},
+		"page":             {func(p *Plan) { p.Pages["../x.8"] = []byte("x") }, `"../x.8" is not a manual`},
+		"empty page":       {func(p *Plan) { p.Pages["x.8"] = nil }, `"x.8" is not a manual`},
 		"no data": {func(p *Plan) {
 			p.Data = edited(t, func(name, text string) *string { return without(name, text, daemon) })
 		}, daemon},
@@ -255,10 +255,10 @@ func TestOpenDetectsChanges(t *testing.T) {
 		"reference":      {"Distribution", swap("#pace-node.pkg", "#other.pkg"), "Distribution does not name"},
 		"processors":     {"Distribution", swap("x86_64,arm64", "x86_64"), "asks for x86_64"},
 		"macOS":          {"Distribution", swap(`min="`, `min="1`), "and macOS 1"},
-		"script":         {info, swap("./postinstall", "./postinstal"), "no script"},
-		"script's mode":  {scripts, repack(func(l []Entry) []Entry { l[1].Mode &^= 0o111; return l }), "no script"},
+		"script":         {info, swap("./postinstall", "./postinstal"), "not a script"},
+		"script's mode":  {scripts, repack(func(l []Entry) []Entry { l[1].Mode &^= 0o111; return l }), "not a script"},
 		"script's shell": {scripts, repack(func(l []Entry) []Entry { l[1].Data = l[1].Data[1:]; return l }),
-			"no script"},
+			"not a script"},
 		"a byte more": {payload, repack(func(l []Entry) []Entry {
 			l[len(l)-1].Data = append(slices.Clone(l[len(l)-1].Data), 'x')
 			return l

@@ -113,7 +113,7 @@ func TestPlistRefuses(t *testing.T) {
 		head + "<string>a<b/></string>" + tail:                                       "inside text",
 		head + "<true/><true/>" + tail:                                               "follows the value",
 		head + "<true/>" + tail + "x":                                                "follows </plist>",
-		head + strings.Repeat("<array>", 40) + strings.Repeat("</array>", 40) + tail: "in one another",
+		head + strings.Repeat("<array>", 40) + strings.Repeat("</array>", 40) + tail: "nested",
 	} {
 		if _, err := ReadPlist([]byte(text)); !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), message) {
 			t.Errorf("%q: %v", text, err)

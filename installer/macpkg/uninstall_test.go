@@ -128,7 +128,7 @@ func TestUninstallRefuses(t *testing.T) {
 		m.note("id", "#!/bin/sh\necho 98765\n", 0o755)
 		if status, printed := m.run("pace-node-uninstall"); status != 1 ||
 			!strings.Contains(printed, "only root can do this") {
-			t.Errorf("as somebody else: %d, %q", status, printed)
+			t.Errorf("as another user: %d, %q", status, printed)
 		}
 		same("another user")
 		m.check(os.Remove(filepath.Join(m.stubs, "id")))

@@ -16,6 +16,7 @@ const connect = "timeout 1 bash -c 'echo >/dev/tcp/10.79.0.1/6674'"
 // boot returns a host that runs a node, and a host that can reach it.
 func boot(t *testing.T) (server, client *kit.Host) {
 	hosts := kit.BootLAN(t, 2)
+	hosts[0].Run("chmod +x /usr/bin/firewall-cmd /usr/sbin/ufw")
 	hosts[0].Found(kit.New)
 	hosts[1].Until(connect)
 	return hosts[0], hosts[1]
