@@ -21,7 +21,8 @@ func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, for
 	text := "This machine has left the fleet " + p.Cluster + ". "
 	switch voters, others := len(p.Fleet.Voters()), p.Fleet.Len()-1; {
 	case p.Mode == formation.Solitary:
-		return "", api.Refuse("this machine is alone, so there is no fleet to leave", "For details, run: pacectl status")
+		return "", api.Refuse("this machine is alone, so there is no fleet to leave",
+			"For details, run: pacectl status")
 	case p.Mode == formation.Pending:
 		_, err := m.Request(ctx, p, formation.Event{Trigger: formation.AskGivenUp})
 		return "The join request to the fleet " + api.Word(p.Target.Cluster) +

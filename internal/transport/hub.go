@@ -70,7 +70,8 @@ func NewHub(cfg HubConfig) *Hub {
 		cfg.Admission.Member = cfg.Admission.Known
 	}
 	return &Hub{
-		port:      newPort(ClientTLS(cfg.Key, ProtocolSession, nil), cfg.Dialer, cfg.Logger, cfg.Refused, maxHandshakes),
+		port: newPort(ClientTLS(cfg.Key, ProtocolSession, nil), cfg.Dialer, cfg.Logger, cfg.Refused,
+			maxHandshakes),
 		cfg:       cfg,
 		strangers: newPool(maxStrangers),
 		peers:     map[identity.PublicKey]*peer{},

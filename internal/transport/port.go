@@ -38,7 +38,8 @@ func newPort(config *tls.Config, dialer Dialer, logger *slog.Logger, refused fun
 	if dialer == nil {
 		dialer = new(net.Dialer).DialContext
 	}
-	p := &port{tls: config, dialer: dialer, log: limit.NewLog(logger), refused: refused, handshakes: newPool(handshakes)}
+	p := &port{tls: config, dialer: dialer, log: limit.NewLog(logger), refused: refused,
+		handshakes: newPool(handshakes)}
 	p.ctx, p.cancel = context.WithCancelCause(context.Background())
 	return p
 }
