@@ -11,6 +11,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -137,7 +138,17 @@ func (r *trial) change(action func(), goal func(lab.Fleet) bool) {
 		r.victim.Launch()
 	}
 
-	action()
+	// The action runs in the background, because it may wait for the crashed victim's vote.
+	var acting sync.Mutex
+	act := func() {
+		if acting.TryLock() {
+			go func() {
+				defer acting.Unlock()
+				action()
+			}()
+		}
+	}
+	act()
 	lab.Until(r.t, "the change is complete", func() (bool, any) {
 		if !r.victim.Running() {
 			r.restart(crashStatus)
@@ -147,9 +158,9 @@ func (r *trial) change(action func(), goal func(lab.Fleet) bool) {
 			return false, err
 		}
 		if goal(fleet) {
-			return true, nil
+			return acting.TryLock(), "the action is still running"
 		}
-		action()
+		act()
 		return false, fleet
 	})
 
