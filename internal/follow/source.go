@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
 	"pace-node/internal/wire"
 )
 
@@ -20,6 +21,10 @@ const (
 	// So such commits cost about 100 writes a second in a fleet of any size.
 	hiddenDelay = 10 * time.Millisecond
 
+	// Other commits go out at once. After burstCommits in a row, as when many machines join, they share writes too.
+	burstCommits  = 16
+	burstDelay    = 2 * time.Millisecond // for each learner
+	maxBurstDelay = 2 * time.Second
 	// snapshotReuse is for how many revisions an encoded snapshot is reused.
 	snapshotReuse = 128
 )
@@ -49,7 +54,9 @@ type Source struct {
 
 	// All learners share the timers, so that an idle voter wakes up once per heartbeat.
 	heartbeat *time.Timer
-	flush     *time.Timer // nil unless a hidden commit is waiting
+	flush     *time.Timer // nil unless a commit is waiting
+	flushAt   time.Time
+	burst     limit.Bucket
 }
 
 // entry is a commit, encoded once for all learners.
@@ -91,18 +98,33 @@ func (s *Source) Publish(command []byte, view *fleet.View, result fleet.Result) 
 		s.markRemoved()
 	}
 
-	switch {
-	case e.public != nil || len(s.backlog) == 0:
+	learners := time.Duration(len(s.followers))
+	delay := learners * hiddenDelay
+	if e.public != nil || len(s.backlog) == 0 {
 		s.digest = sync.OnceValue(view.Digest)
+		delay = min(learners*burstDelay, maxBurstDelay)
+		if delay > 0 && s.burst.Take(time.Now(), limit.Rate{Burst: burstCommits, Every: delay}) {
+			delay = 0
+		}
+	}
+	s.wakeWithin(delay)
+}
+
+// wakeWithin wakes all learners after delay, or earlier if they would otherwise fall out of the backlog.
+func (s *Source) wakeWithin(delay time.Duration) {
+	switch due := time.Now().Add(delay); {
+	case delay == 0 || s.exceeds(&s.flushed, backlogEntries/2, backlogBytes/2):
 		s.wakeAll()
-	case s.exceeds(&s.flushed, backlogEntries/2, backlogBytes/2): // Keep idle learners within the backlog.
-		s.wakeAll()
-	case s.flush == nil && len(s.followers) > 0:
-		s.flush = time.AfterFunc(time.Duration(len(s.followers))*hiddenDelay, func() {
+	case s.flush == nil:
+		s.flushAt = due
+		s.flush = time.AfterFunc(delay, func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.wakeAll()
 		})
+	case due.Before(s.flushAt):
+		s.flushAt = due
+		s.flush.Reset(delay)
 	}
 }
 
@@ -132,6 +154,7 @@ func (s *Source) markRemoved() {
 	for _, f := range s.followers {
 		if f.removedAt == 0 && !s.view.Holds(f.id, f.key) {
 			f.removedAt = s.view.Revision()
+			f.wake.send()
 		}
 	}
 }

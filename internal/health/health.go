@@ -20,8 +20,9 @@ import (
 )
 
 const (
-	// minPause keeps the checks cheap while the fleet changes quickly.
-	minPause = 100 * time.Millisecond
+	// minPause keeps the checks cheap while the fleet changes quickly. Status requests check at once.
+	minPause   = time.Second
+	diskPeriod = 10 * time.Second
 	// maxSkew is the difference to the leader's clock that gets a warning.
 	maxSkew = 5 * time.Minute
 	// unreachableAfter is when a fleet counts as lost. Laptops are often away for hours.
@@ -85,7 +86,7 @@ func (h *Monitor) WatchDisk(ctx context.Context) {
 	dir := h.m.Dir
 	var checked time.Time
 	for range h.m.Watch(ctx) {
-		if time.Since(checked) < time.Second {
+		if time.Since(checked) < diskPeriod {
 			continue
 		}
 		checked = time.Now()
