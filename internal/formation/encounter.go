@@ -49,7 +49,7 @@ type Evidence uint8
 // Kinds of evidence, weakest first.
 const (
 	NoSplit            Evidence = iota
-	SplitByHand                 // the speaker is a learner here, or this machine once asked that fleet; only reported
+	SplitByHand                 // the speaker is a learner here; only reported
 	SplitHealsByItself          // the speaker has the id and key of a voter of this fleet
 )
 

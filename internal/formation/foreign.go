@@ -87,9 +87,6 @@ func (m *Machine) ForeignClear(now time.Time) bool {
 // meetEstablished warns about another established fleet.
 // Only some of its machines give evidence of a split, so the strongest recent evidence is kept.
 func (m *Machine) meetEstablished(f Fleet) {
-	if id := f.Cluster; m.avoid.rejected.has(id) || m.avoid.abandoned.has(id) || m.avoid.revoked.has(id) {
-		f.Evidence = max(f.Evidence, SplitByHand)
-	}
 	v := VisibleFleet{Fleet: f, Witness: f.Speaker, WitnessKey: f.SpeakerKey, EvidenceAt: m.now}
 	old := m.warningAbout(f.Cluster)
 	if old != nil && old.Evidence > f.Evidence && m.now.Sub(old.EvidenceAt) < warningLife {

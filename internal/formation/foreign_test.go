@@ -23,7 +23,7 @@ func TestOnlyAVotersKeyCausesAMerge(t *testing.T) {
 		merges bool
 	}{
 		"no evidence":      {established(2), nil, WhyNeitherYields, false},
-		"asked before":     {established(1), nil, WhySplitByHand, false},
+		"asked before":     {established(1), nil, WhyNeitherYields, false},
 		"learner's key":    {withEvidence(2, SplitByHand), nil, WhySplitByHand, false},
 		"voter's key":      {split, nil, WhySplitYields, true},
 		"newer fleet":      {withEvidence(9, SplitHealsByItself), nil, WhySplitStays, false},

@@ -90,14 +90,7 @@ func (f *Finder) discovered(e discovery.Event) {
 		if e.Summary.RaftEndpoint != "" {
 			f.m.NoteRival(membership.Rival{Key: e.Key, Endpoint: e.Summary.OwnEndpoint})
 		}
-		if e.Reason != "" {
-			log = log.With("caution", e.Reason)
-		}
-		if e.Admit != "" {
-			log = log.With("to-admit", "pace-node "+e.Admit)
-		}
-		log.Warn("Ignoring a machine that claims to be in this fleet with an unknown key",
-			"id", api.Word(e.ID), "from", e.From.String(), "key", e.Key.String(), "count", e.Count)
+		f.tasks.Go(func() { f.logUnknownKey(e) })
 	case discovery.EventRevokedKey:
 		log.Warn("Ignoring a removed machine with a revoked key. It needs a new identity to join again",
 			"id", api.Word(e.ID), "from", e.From.String(), "key", e.Key.String(), "count", e.Count)
@@ -112,6 +105,22 @@ func (f *Finder) discovered(e discovery.Event) {
 	default:
 		log.Info("Ignoring discovery packets", "what", e.Kind.String(), "from", e.From.String(), "count", e.Count)
 	}
+}
+
+// logUnknownKey waits first, except on the leader. A new member's beacon can arrive before its approval does.
+func (f *Finder) logUnknownKey(e discovery.Event) {
+	const replicationTime = 3 * time.Second
+	if !f.m.Now().Leads() && !membership.Sleep(f.ctx, replicationTime) || f.m.View().Holds(e.ID, e.Key) {
+		return
+	}
+	log := f.m.Log.With("id", api.Word(e.ID), "from", e.From.String(), "key", e.Key.String(), "count", e.Count)
+	if e.Reason != "" {
+		log = log.With("caution", e.Reason)
+	}
+	if e.Admit != "" {
+		log = log.With("to-admit", "pace-node "+e.Admit)
+	}
+	log.Warn("Ignoring a machine that claims to be in this fleet with an unknown key")
 }
 
 // advertise updates the summary in this machine's beacons. A pending machine points at the fleet that it has asked.
