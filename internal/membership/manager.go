@@ -53,6 +53,7 @@ type Env struct {
 type Finder interface {
 	// Trigger asks formation for a change of mode, which ends in a call of Manager.Move. It does not wait.
 	// It does nothing if the replica that gave the reason is no longer in use.
+	// If the record cannot be saved, formation keeps the event and retries.
 	Trigger(from *Replica, e formation.Event)
 	// Lookup returns the endpoints that a member has recently proved by discovery, and the source of that proof.
 	Lookup(id string) (wire.Endpoints, netip.Addr)

@@ -129,7 +129,7 @@ func (m *Manager) WhileLeading(ctx context.Context, lead func(term context.Conte
 	}
 }
 
-// Refresh publishes a new Place, which wakes every watcher.
+// Refresh publishes a new Place, which wakes every watcher. Call it after changing anything that watchers look at.
 func (m *Manager) Refresh() { m.publish(func(*Place) {}) }
 
 // publish is the only writer of the Place. It applies edit to a copy, and reads the other fields from the replica.

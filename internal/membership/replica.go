@@ -147,8 +147,11 @@ func (r *Replica) newerRoster() *wire.Roster {
 }
 
 // Voters returns the voters in the state, and those that only a newer roster names.
-// Without these, a machine that is behind could not accept the state from them.
+// Without these, a machine that is behind could not accept the state from them. Only one voter vouches for them.
 func (r *Replica) Voters() []fleet.Member {
+	if r.Learner != nil { // It uses its approval only until it has a state.
+		return r.Learner.Voters()
+	}
 	voters := r.View().Voters()
 	if roster := r.newerRoster(); roster != nil {
 		for _, voter := range votersOf(*roster) {

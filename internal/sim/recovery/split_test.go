@@ -88,7 +88,7 @@ func TestLearnerInAnotherFleetIsOnlyReported(t *testing.T) {
 		newer, moved := s.Pair()
 		defect(s, moved, older)
 		s.Heal()
-		s.Within(40*time.Second, newer.Reports(splitHealing), moved.Reports(splitHealing))
+		s.Within(40*time.Second, newer.Reports(splitHealing), moved.Reports("foreign-fleet-visible"))
 		s.During(2*time.Minute, newer.Is(formation.Voter), older.Is(formation.Voter))
 	})
 }
