@@ -17,7 +17,7 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/host"
 	"pace-node/internal/invite"
-	"pace-node/internal/machine"
+	"pace-node/internal/local"
 	"pace-node/internal/node"
 )
 
@@ -28,7 +28,7 @@ func main() {
 func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
 	env := cli.Env{Host: h, Stdin: os.Stdin, Stdout: stdout, Stderr: stderr, Failpoint: failpoints()}
 	if strings.TrimSuffix(strings.ToLower(filepath.Base(argv[0])), ".exe") == "pacectl" {
-		env.Terminal = machine.ThisTerminal()
+		env.Terminal = local.ThisTerminal()
 		return interruptible(func(ctx context.Context) int { return cli.Run(ctx, env, argv[1:]) })
 	}
 	if len(argv) == 2 && argv[1] == bundle.RootUnitFlag {
@@ -38,7 +38,7 @@ func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
 	if err != nil {
 		code := cli.Fail(env, cfg.JSON, err)
 		if call.Name == "" {
-			h.Refuse(errors.New(invite.Redact(err.Error())), code)
+			h.ReportFailure(errors.New(invite.Redact(err.Error())), code)
 		}
 		return code
 	}
@@ -56,20 +56,20 @@ func interruptible(command func(context.Context) int) int {
 
 // serve runs the node until the service manager or a signal ends it.
 func serve(h host.Host, cfg config.Config, failpoint func(string), stderr io.Writer) int {
-	m := machine.New(h, cfg)
-	m.Point = failpoint
+	m := local.New(h, cfg)
+	m.Failpoint = failpoint
 	state, err := m.State()
 	if err != nil {
 		fmt.Fprintf(stderr, "pace-node: %v\n", err)
-		h.Refuse(err, config.ExitFailed)
+		h.ReportFailure(err, config.ExitFailed)
 		return config.ExitFailed
 	}
 	if err := m.AcceptJoinOption(context.Background(), stderr); err != nil {
 		fmt.Fprintf(stderr, "pace-node: --join: %v\n", err)
-		h.Refuse(err, config.ExitConfig)
+		h.ReportFailure(err, config.ExitConfig)
 		return config.ExitConfig
 	}
 	os.Unsetenv("PACE_JOIN") // Child processes must not inherit the secret.
-	return node.Serve(h, node.Service{Settings: m.Config, State: state, Mint: m.Mint(), AdminSocket: m.AdminSocket(),
-		Stderr: stderr, Point: m.Point})
+	return node.Serve(h, node.Service{Settings: m.Config, State: state, FirstStart: m.FirstStart(),
+		AdminSocket: m.AdminSocket(), Stderr: stderr, Failpoint: m.Failpoint})
 }

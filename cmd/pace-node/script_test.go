@@ -29,7 +29,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/bundle/bundletest"
 	"pace-node/internal/cli"
-	"pace-node/internal/machine"
+	"pace-node/internal/local"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 )
@@ -46,7 +46,7 @@ func TestMain(m *testing.M) {
 	person := func() {
 		typed := strings.NewReader(strings.ReplaceAll(os.Args[1], ",", "\n"))
 		env := cli.Env{Host: bare{newHost()}, Stdin: typed, Stdout: os.Stdout, Stderr: os.Stdout,
-			Terminal: machine.Terminal{Interactive: true, Width: 60}}
+			Terminal: local.Terminal{Interactive: true, Width: 60}}
 		os.Exit(cli.Run(context.Background(), env, os.Args[2:]))
 	}
 	testscript.Main(m, map[string]func(){"pace-node": command, "pacectl": command, "person": person})

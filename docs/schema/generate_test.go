@@ -33,7 +33,7 @@ func doc[T any](file, title, where string) document {
 
 // documents lists the published schemas.
 var documents = []document{
-	doc[api.ClusterStatus]("cluster-status", "Fleet status",
+	doc[api.FleetStatus]("cluster-status", "Fleet status",
 		"`pacectl status`, `pacectl push`, `pacectl set`, `pace-node --cluster-status`"),
 	doc[api.MemberList]("member-list", "Machines", "`pacectl machines`"),
 	doc[api.MemberShow]("member-show", "Machine", "`pacectl show`"),
@@ -78,8 +78,8 @@ var documents = []document{
 	doc[api.StaleList]("stale-list", "Offline machines", "verb Status `stale`"),
 	doc[api.RecoverPreview]("recover-preview", "Recovery preview", "verb Status `recover`"),
 	doc[api.NodeFacts]("node-facts", "Network facts", "verb Status `doctor`"),
-	doc[wire.ClusterRequest]("wire-cluster-request", "Cluster request", "verb Cluster"),
-	doc[wire.ClusterAnswer]("wire-cluster-answer", "Cluster answer", "verb Cluster"),
+	doc[wire.ChangeRequest]("wire-cluster-request", "Cluster request", "verb Cluster"),
+	doc[wire.ChangeAnswer]("wire-cluster-answer", "Cluster answer", "verb Cluster"),
 	doc[wire.QueueRequest]("wire-queue-request", "Queue request", "verb Queue"),
 	doc[api.QueueShow]("queue-show", "Provisioning history", "verb Queue `show`"),
 }

@@ -48,7 +48,7 @@ type Config struct {
 	Shutdown   func(msg string) // stops the node once the answer is sent; must not block
 	Metrics    *api.Metrics
 	Logger     *slog.Logger
-	Point      func(string) // called at each failpoint, for crash tests
+	Failpoint  func(string) // called at each failpoint, for crash tests
 }
 
 // Agent configures this machine. It is safe for concurrent use.
@@ -77,7 +77,7 @@ type Agent struct {
 // A damaged configuration is not an error, because provisioning replaces it.
 func Open(cfg Config) (*Agent, error) {
 	a := &Agent{
-		cfg: cfg, node: cfg.Node, log: limit.NewLog(cfg.Logger), store: store{cfg.Dir, cfg.Point},
+		cfg: cfg, node: cfg.Node, log: limit.NewLog(cfg.Logger), store: store{cfg.Dir, cfg.Failpoint},
 		bootID: randomID(), token: randomID(), disk: make(chan struct{}, 1), checked: time.Now(),
 	}
 	if err := a.store.prepare(); err != nil {
@@ -99,7 +99,7 @@ func (a *Agent) Close() {
 
 // Status reports whether this machine wants provisioning. It does not read the disk.
 func (a *Agent) Status() wire.QueryAnswer {
-	refusal, cluster := a.node.RefusesWork(), a.node.View().Cluster()
+	refusal, cluster := a.node.RefusesWork(), a.node.View().FleetID()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := wire.QueryAnswer{
@@ -113,7 +113,7 @@ func (a *Agent) Status() wire.QueryAnswer {
 		s.Why = "it has no configuration"
 	case a.damage != nil:
 		s.Why = "its configuration is damaged: " + wire.Printable(a.damage.Error())
-	case a.current.Cluster != cluster:
+	case a.current.FleetID != cluster:
 		s.Why = "its configuration is from another fleet"
 	case a.cfg.Always && !a.configured:
 		s.Why = "it runs with --provision-mode=always"
@@ -206,7 +206,7 @@ func (a *Agent) verifyLease(from identity.PublicKey, lease wire.Lease) string {
 	switch {
 	case !member || sender.Role != fleet.RoleVoter || sender.ID != leader:
 		return "not_leader"
-	case lease.Cluster != v.Cluster() || lease.Epoch != v.Epoch():
+	case lease.FleetID != v.FleetID() || lease.Epoch != v.Epoch():
 		return "wrong_fleet"
 	case lease.Token != a.token:
 		return "expired"
@@ -247,7 +247,7 @@ func (a *Agent) configure(ctx context.Context, w wire.WorkRequest) (digest strin
 	if err != nil {
 		return "", invalid{err}
 	}
-	m := newManifest(w.Lease.Cluster, files)
+	m := newManifest(w.Lease.FleetID, files)
 	if body.DryRun {
 		return m.Digest, nil
 	}

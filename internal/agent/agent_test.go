@@ -47,8 +47,8 @@ func setup(t *testing.T) *machine {
 func (m *machine) join(cluster string) {
 	s := fleet.New()
 	for _, c := range []fleet.Command{
-		fleet.Found(cluster, 1, fleet.Member{ID: "voter", Key: keyOf("voter")}),
-		fleet.AdmitLearner("m", keyOf("m"), "", "", "", wire.Endpoints{}, 1, "", 1, false),
+		fleet.Create(cluster, 1, fleet.Member{ID: "voter", Key: keyOf("voter")}),
+		fleet.Approve("m", keyOf("m"), "", "", "", wire.Endpoints{}, 1, "", 1, false),
 	} {
 		equal(m.t, must(s.Apply(c.Encode())).Err, "")
 	}
@@ -61,7 +61,7 @@ func (m *machine) restart() {
 		Node: m, Dir: m.dir, Always: m.always, Name: m.ID, Upgradable: func() bool { return true },
 		Shutdown: func(string) { m.shutDown = true },
 		Metrics:  api.NewMetrics(nil, nil), Logger: slog.New(slog.DiscardHandler),
-		Point: func(name string) {
+		Failpoint: func(name string) {
 			if f := m.at[name]; f != nil {
 				f()
 			}
@@ -70,7 +70,7 @@ func (m *machine) restart() {
 }
 
 func (m *machine) request(step string, body any) wire.WorkRequest {
-	lease := wire.Lease{Cluster: m.view.Cluster(), Epoch: m.view.Epoch(), Token: m.Query().Token}
+	lease := wire.Lease{FleetID: m.view.FleetID(), Epoch: m.view.Epoch(), Token: m.Query().Token}
 	return wire.WorkRequest{Step: step, Lease: lease, Body: must(json.Marshal(body))}
 }
 

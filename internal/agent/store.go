@@ -34,7 +34,7 @@ const (
 
 // manifest lists the files of a configuration. Other files in its folder are ignored.
 type manifest struct {
-	Cluster string          `json:"cluster"`
+	FleetID string          `json:"cluster"`
 	Digest  string          `json:"digest"` // depends only on Files
 	Files   []manifestEntry `json:"files"`
 }
@@ -46,7 +46,7 @@ type manifestEntry struct {
 }
 
 func newManifest(cluster string, files []file) manifest {
-	m := manifest{Cluster: cluster}
+	m := manifest{FleetID: cluster}
 	for _, f := range files {
 		m.Files = append(m.Files, manifestEntry{f.path, fmt.Sprintf("%04o", f.mode), hash([]byte(f.text))})
 	}

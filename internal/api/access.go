@@ -50,7 +50,7 @@ func (s *Server) classify(p Peer) (peerKind, *wire.Error) {
 }
 
 // allowed reports whether this kind of peer may send the verb. memberOp says that the request is verb.MemberOp.
-func allowed(verb wire.VerbRow, kind peerKind, memberOp bool) bool {
+func allowed(verb wire.VerbInfo, kind peerKind, memberOp bool) bool {
 	public, admin := verb.Access == wire.AccessAnybody, verb.Access == wire.AccessAdministrator
 	switch kind {
 	case kindLocal: // The socket has no key, so it cannot join or act as a member.
@@ -66,7 +66,7 @@ func allowed(verb wire.VerbRow, kind peerKind, memberOp bool) bool {
 }
 
 // authorize returns why p may not send the verb now, or nil.
-func (s *Server) authorize(p Peer, verb wire.VerbRow, memberOp bool) error {
+func (s *Server) authorize(p Peer, verb wire.VerbInfo, memberOp bool) error {
 	const approve = "to add the machine, run pacectl approve on a voter"
 	switch kind, denied := s.classify(p); {
 	case allowed(verb, kind, memberOp):
@@ -74,7 +74,7 @@ func (s *Server) authorize(p Peer, verb wire.VerbRow, memberOp bool) error {
 	case kind == kindRevoked:
 		const reset = "to join again, run pace-node --reset-identity on the removed machine"
 		return wire.NewError(denied.Code, denied.Text, cmp.Or(denied.Hint, reset))
-	case denied != nil && denied.Code == wire.CodeDissolved:
+	case denied != nil && denied.Code == wire.CodeMerged:
 		return denied // It tells a former member where the fleet went.
 	case denied != nil && denied.Code == wire.CodeNotMember:
 		return wire.NewError(denied.Code, denied.Text, cmp.Or(denied.Hint, approve))
@@ -91,7 +91,7 @@ func (s *Server) authorize(p Peer, verb wire.VerbRow, memberOp bool) error {
 }
 
 // isMemberOp reports whether body is the operation that any member may request for itself.
-func isMemberOp(p Peer, verb wire.VerbRow, body []byte) bool {
-	r, err := wire.DecodeDocument[wire.ClusterRequest](body)
+func isMemberOp(p Peer, verb wire.VerbInfo, body []byte) bool {
+	r, err := wire.DecodeDocument[wire.ChangeRequest](body)
 	return err == nil && r.Op == verb.MemberOp && (r.ID == "" || r.ID == p.ID)
 }

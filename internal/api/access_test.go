@@ -55,7 +55,7 @@ func TestEveryVerbByEveryPeer(t *testing.T) {
 
 func TestLearnerCanRemoveOnlyItself(t *testing.T) {
 	request := func(body string) stream {
-		return send(t, fakeNode{access: wire.AccessMember}, Peer{ID: "me"}, frame(wire.VerbCluster, body))
+		return send(t, fakeNode{access: wire.AccessMember}, Peer{ID: "me"}, frame(wire.VerbChange, body))
 	}
 	request(`{"op":"leave"}`).expect(wire.StatusOK)
 	request(`{"op":"leave","id":"me"}`).expect(wire.StatusOK)

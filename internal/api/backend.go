@@ -34,8 +34,8 @@ type Backend interface {
 	Work(ctx context.Context, p Peer, w wire.WorkRequest) (wire.WorkAnswer, error)
 	// Status returns the JSON document that r.What names, such as NodeStatus or ClusterStatus.
 	Status(ctx context.Context, p Peer, r wire.StatusRequest) (json.RawMessage, error)
-	// Cluster changes the fleet. The answer's Text is a sentence for the administrator.
-	Cluster(ctx context.Context, p Peer, r wire.ClusterRequest) (wire.ClusterAnswer, error)
+	// Change changes the fleet. The answer's Text is a sentence for the administrator.
+	Change(ctx context.Context, p Peer, r wire.ChangeRequest) (wire.ChangeAnswer, error)
 	// Queue returns the JSON of QueueList, QueueShow, HelperRun or Done, depending on r.Op.
 	Queue(ctx context.Context, p Peer, r wire.QueueRequest) (json.RawMessage, error)
 	// Bundle answers Push, BundleOrder and BundlePart. Package rollout defines their payloads.

@@ -59,14 +59,14 @@ func (paths adminSockets) Open(ctx context.Context) (net.Conn, error) {
 	return nil, ErrNotRunning
 }
 
-// NobodyError means that no answer came.
-type NobodyError struct {
+// NoAnswerError means that no answer came.
+type NoAnswerError struct {
 	Where string
 	Err   error
 }
 
-func (e *NobodyError) Error() string { return e.Where + " does not answer: " + e.Err.Error() }
-func (e *NobodyError) Unwrap() error { return e.Err }
+func (e *NoAnswerError) Error() string { return e.Where + " does not answer: " + e.Err.Error() }
+func (e *NoAnswerError) Unwrap() error { return e.Err }
 
 // Call sends one request and returns the answer's payload. If ctx has no deadline, it waits 35 seconds.
 // The error is a *wire.Error if the node refused, and a *NobodyError if it did not answer.
@@ -79,7 +79,7 @@ func (c *Client) Call(ctx context.Context, verb wire.Verb, payload []byte) ([]by
 		return nil, refused
 	}
 	if err != nil && !errors.Is(err, transport.ErrFrameTooLarge) {
-		return nil, &NobodyError{Where: c.where, Err: err}
+		return nil, &NoAnswerError{Where: c.where, Err: err}
 	}
 	return answer, err
 }

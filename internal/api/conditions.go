@@ -24,15 +24,15 @@ const (
 // String returns the severity's word.
 func (s Severity) String() string { return [...]string{"notice", "warning", "alert"}[s] }
 
-// ConditionRow defines one health check.
-type ConditionRow struct {
+// Condition defines one health check.
+type Condition struct {
 	ID       string
 	Severity Severity
 	Remedy   string // the usual fix, as a template for Command; empty if there is no usual fix
 }
 
 // Conditions lists every condition that a node can raise. docs/conditions.md explains them.
-var Conditions = []ConditionRow{
+var Conditions = []Condition{
 	{"join-failing", Warning, ""},
 	{"seed-failing", Warning, ""},
 	{"beacons-failing", Warning, "sudo pacectl doctor"},
@@ -128,7 +128,7 @@ type Board struct {
 }
 
 type conditionState struct {
-	row            ConditionRow
+	row            Condition
 	raised         bool
 	detail, remedy string
 	since          time.Time

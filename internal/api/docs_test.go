@@ -26,7 +26,7 @@ func metricsMarkdown() string {
 		"The standard `go_…` and `process_…` metrics are included.\n\n" +
 		"| Series | Type | Labels | What it counts |\n|---|---|---|---|\n")
 	rows := slices.Clone(Series)
-	slices.SortFunc(rows, func(a, b SeriesRow) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(rows, func(a, b Metric) int { return strings.Compare(a.Name, b.Name) })
 	for _, r := range rows {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", r.Name, r.Kind, labelsText(r), r.Help)
 	}
@@ -34,7 +34,7 @@ func metricsMarkdown() string {
 }
 
 // labelsText shows one label with its values, and several by their names.
-func labelsText(r SeriesRow) string {
+func labelsText(r Metric) string {
 	switch len(r.Labels) {
 	case 0:
 		return ""

@@ -61,8 +61,8 @@ type ServiceChange struct {
 	Settings string   `json:"settings"` // a file or a registry key
 }
 
-// Window says whether join requests are auto-approved, and for how long.
-type Window struct {
+// AutoApprove says whether join requests are auto-approved, and for how long.
+type AutoApprove struct {
 	Armed   bool  `json:"armed"`
 	LeftMS  int64 `json:"left_ms,omitempty"`
 	ArmedAt int64 `json:"armed_at,omitempty"` // Unix seconds
@@ -78,18 +78,18 @@ const (
 	DecisionRejected = "rejected"
 )
 
-// FounderState is the fleet's state in a backup.
-type FounderState struct {
-	Cluster  string
+// BackupState is the fleet's state in a backup.
+type BackupState struct {
+	FleetID  string
 	Epoch    uint64
 	Revision uint64
 	Members  int
 	State    []byte
 }
 
-// Restoring describes a backup before it is restored.
-type Restoring struct {
-	Cluster  string
+// RestorePreview describes a backup before it is restored.
+type RestorePreview struct {
+	FleetID  string
 	Name, ID string
 	Epoch    uint64 // the recovery epoch after the restore
 	Revision uint64
@@ -100,15 +100,15 @@ type Restoring struct {
 
 // EnrollList lists the join requests.
 type EnrollList struct {
-	V       int         `json:"v"`
-	Cluster string      `json:"cluster"`
-	Window  Window      `json:"window"`
-	Rows    []EnrollRow `json:"rows"`
-	Full    bool        `json:"full,omitempty"` // new join requests evict others or are refused
+	V       int           `json:"v"`
+	FleetID string        `json:"cluster"`
+	Window  AutoApprove   `json:"window"`
+	Rows    []JoinRequest `json:"rows"`
+	Full    bool          `json:"full,omitempty"` // new join requests evict others or are refused
 }
 
-// EnrollRow is one join request.
-type EnrollRow struct {
+// JoinRequest is one join request.
+type JoinRequest struct {
 	Decision string `json:"decision"` // waiting, approved, auto-approved, rejected
 	ID       string `json:"id"`
 	Key      string `json:"key"` // base64url
@@ -143,7 +143,7 @@ type NameClash struct {
 // Done is the result of a change. Revision is set if the fleet's state changed.
 type Done struct {
 	V        int    `json:"v"`
-	Said     string `json:"text"`
+	Text     string `json:"text"`
 	Revision uint64 `json:"revision,omitempty"`
 }
 
@@ -183,9 +183,9 @@ type MemberStatus struct {
 	HeardMS      *int64            `json:"heard_ms"`           // null: not heard since this node started
 	Self         bool              `json:"self,omitempty"`     // the node that answers
 	Arrived      bool              `json:"arrived"`            // it has connected since its approval
-	Admitted     int64             `json:"admitted,omitempty"` // Unix seconds
-	AdmittedBy   string            `json:"admitted_by,omitempty"`
-	AdmittedMS   int64             `json:"admitted_ms,omitempty"` // since its approval, if known
+	ApprovedAt   int64             `json:"admitted,omitempty"` // Unix seconds
+	ApprovedBy   string            `json:"admitted_by,omitempty"`
+	ApprovedMS   int64             `json:"admitted_ms,omitempty"` // since its approval, if known
 	Status       string            `json:"status"`                // online, offline or unknown
 	// Admit is the command that promotes a learner. Only --cluster-status sets it.
 	Admit string `json:"admit,omitempty"`
@@ -200,7 +200,7 @@ type MemberStatus struct {
 
 // RaftEndpoint returns a voter's consensus endpoint, or where a learner would open one. It is "" if unknown.
 func (m *MemberStatus) RaftEndpoint() string {
-	if host, _, err := net.SplitHostPort(m.Endpoints.FC); err == nil && m.Endpoints.Raft == "" {
+	if host, _, err := net.SplitHostPort(m.Endpoints.Fleet); err == nil && m.Endpoints.Raft == "" {
 		return net.JoinHostPort(host, strconv.Itoa(DefaultRaftPort))
 	}
 	return m.Endpoints.Raft
@@ -213,10 +213,10 @@ type Setting struct {
 	Default bool   `json:"default,omitempty"` // nobody has set it
 }
 
-// ClusterStatus describes the fleet. It answers Status "cluster" and "overview".
-type ClusterStatus struct {
+// FleetStatus describes the fleet. It answers Status "cluster" and "overview".
+type FleetStatus struct {
 	V          int               `json:"v"`
-	Cluster    string            `json:"cluster"`
+	FleetID    string            `json:"cluster"`
 	Created    uint64            `json:"created"` // Unix seconds
 	AgeMS      int64             `json:"age_ms"`  // by this node's clock; never negative
 	Leader     *Machine          `json:"leader"`  // null during an election
@@ -225,17 +225,17 @@ type ClusterStatus struct {
 	PreApprove []PreApproved     `json:"pre_approved"`
 	Settings   []Setting         `json:"settings"`
 	Conditions []ConditionStatus `json:"conditions"`        // worst first
-	Waiting    []EnrollRow       `json:"waiting,omitempty"` // join requests; in Status "overview" on voters
-	Asks       *Asking           `json:"asks,omitempty"`    // this machine's own join request; in pacectl status
+	Waiting    []JoinRequest     `json:"waiting,omitempty"` // join requests; in Status "overview" on voters
+	Joining    *PendingJoin      `json:"asks,omitempty"`    // this machine's own join request; in pacectl status
 	// Rollout is absent if no bundle was pushed.
 	Rollout *Rollout `json:"rollout,omitempty"`
 }
 
 // PreApproved is a machine that was approved in advance.
 type PreApproved struct {
-	ID   string `json:"id"`
-	Key  string `json:"key"`
-	Seat bool   `json:"seat,omitempty"` // as a voter
+	ID    string `json:"id"`
+	Key   string `json:"key"`
+	Voter bool   `json:"seat,omitempty"` // as a voter
 }
 
 // ConditionStatus is a health check that has something to report.
@@ -250,7 +250,7 @@ type ConditionStatus struct {
 // RecoverPreview says what a recovery on this machine would do. It answers Status "recover".
 type RecoverPreview struct {
 	V       int            `json:"v"`
-	Cluster string         `json:"cluster"`
+	FleetID string         `json:"cluster"`
 	Epoch   uint64         `json:"epoch"` // the new recovery epoch
 	View    View           `json:"view"`
 	Voters  []RecoverVoter `json:"voters"`  // without this machine
@@ -261,7 +261,7 @@ type RecoverPreview struct {
 // BackupPart is one part of the fleet's state. It answers Status "backup".
 type BackupPart struct {
 	V        int    `json:"v"`
-	Cluster  string `json:"cluster"`
+	FleetID  string `json:"cluster"`
 	Epoch    uint64 `json:"epoch"`
 	Revision uint64 `json:"revision"`
 	Members  int    `json:"members"`
@@ -290,26 +290,26 @@ type DiscoveryStatus struct {
 	Listener   string            `json:"listener,omitempty"`
 	Answering  string            `json:"answering,omitempty"`
 	Interfaces []InterfaceStatus `json:"interfaces"`
-	Said       string            `json:"said,omitempty"` // why it is off
+	OffReason  string            `json:"said,omitempty"` // why it is off
 }
 
 // NodeStatus is the answer of Status "node".
 type NodeStatus struct {
-	V         int       `json:"v"`
-	Version   string    `json:"version"`
-	Mode      string    `json:"mode"`
-	NodeID    string    `json:"node_id"`
-	Name      string    `json:"name"`
-	PublicKey string    `json:"public_key"`
-	FleetID   string    `json:"fleet_id"`  // the value for --fleet-id; "" if no voter is known
-	FleetPin  string    `json:"fleet_pin"` // the pin that is set, "" if none
-	Leader    *Machine  `json:"leader"`    // null if no leader is heard
-	View      View      `json:"view"`
-	Voters    int       `json:"voters"`
-	Learners  int       `json:"learners"`
-	Window    Window    `json:"auto_approve"`
-	Asks      *Asking   `json:"asks,omitempty"` // while pending
-	Endpoints Endpoints `json:"endpoints"`
+	V         int          `json:"v"`
+	Version   string       `json:"version"`
+	Mode      string       `json:"mode"`
+	NodeID    string       `json:"node_id"`
+	Name      string       `json:"name"`
+	PublicKey string       `json:"public_key"`
+	FleetID   string       `json:"fleet_id"`  // the value for --fleet-id; "" if no voter is known
+	FleetPin  string       `json:"fleet_pin"` // the pin that is set, "" if none
+	Leader    *Machine     `json:"leader"`    // null if no leader is heard
+	View      View         `json:"view"`
+	Voters    int          `json:"voters"`
+	Learners  int          `json:"learners"`
+	Window    AutoApprove  `json:"auto_approve"`
+	Joining   *PendingJoin `json:"asks,omitempty"` // while pending
+	Endpoints Endpoints    `json:"endpoints"`
 
 	Discovery  DiscoveryStatus   `json:"discovery"`
 	Peers      PeersStatus       `json:"peers"`
@@ -324,12 +324,12 @@ type NodeFacts struct {
 	V            int            `json:"v"`
 	BeaconsSent  uint64         `json:"beacons_sent"`
 	BeaconsHeard uint64         `json:"beacons_heard"`
-	Heard        []HeardFrom    `json:"heard"`    // sorted by address
+	Heard        []BeaconSource `json:"heard"`    // sorted by address
 	Sessions     []SessionFacts `json:"sessions"` // only those that sent Hello
 }
 
-// HeardFrom is an address that sends beacons.
-type HeardFrom struct {
+// BeaconSource is an address that sends beacons.
+type BeaconSource struct {
 	Address string `json:"address"`
 	HeardMS int64  `json:"heard_ms"` // since the latest beacon
 	Proven  bool   `json:"proven"`   // it sent a valid proof in the last 90 seconds
@@ -344,9 +344,9 @@ type SessionFacts struct {
 	Seen         string `json:"seen,omitempty"` // outbound only: this machine's address as the other end sees it
 }
 
-// Asking is this machine's own join request.
-type Asking struct {
-	Cluster  string `json:"cluster"`
+// PendingJoin is this machine's own join request.
+type PendingJoin struct {
+	FleetID  string `json:"cluster"`
 	Leader   string `json:"leader,omitempty"`
 	Endpoint string `json:"endpoint"`
 	Outcome  string `json:"outcome,omitempty"` // of the last signed answer
@@ -360,7 +360,7 @@ type Asking struct {
 type SeedStatus struct {
 	Endpoint string `json:"endpoint"`
 	Origin   string `json:"origin"`
-	Said     string `json:"said,omitempty"`
+	Result   string `json:"said,omitempty"`
 }
 
 // Endpoints is where this node serves.
@@ -482,7 +482,7 @@ type MemberShow struct {
 type StaleList struct {
 	V          int           `json:"v"`
 	View       View          `json:"view"`
-	Cluster    string        `json:"cluster"`
+	FleetID    string        `json:"cluster"`
 	ForMS      int64         `json:"for_ms"`      // the minimum offline time
 	ListenedMS int64         `json:"listened_ms"` // the longest offline time that this leader can know
 	Members    []StaleMember `json:"members"`     // sorted by id

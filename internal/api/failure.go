@@ -26,8 +26,8 @@ type FailureDocument struct {
 	Error Failure `json:"error"`
 }
 
-// CodeNobody is the code of a failure where no node answered.
-const CodeNobody = "nobody"
+// CodeNoAnswer is the code of a failure where no node answered.
+const CodeNoAnswer = "nobody"
 
 const diagnoseHint = "To look for the cause, run: pacectl doctor"
 
@@ -49,18 +49,18 @@ func FailureOf(err error) Failure {
 	if e, ok := errors.AsType[*config.UsageError](err); ok {
 		return Failure{"usage", e.What, e.Remedy, config.ExitUsage}
 	}
-	if e, ok := errors.AsType[*config.RefusedError](err); ok {
+	if e, ok := errors.AsType[*config.InvalidError](err); ok {
 		return Failure{"configuration", e.Reason(), e.Hint(), config.ExitConfig}
 	}
 	if e, ok := errors.AsType[explained](err); ok {
 		return Failure{"failed", e.What(), e.Remedy(), config.ExitFailed}
 	}
-	_, silent := errors.AsType[*NobodyError](err)
+	_, silent := errors.AsType[*NoAnswerError](err)
 	switch {
 	case errors.Is(err, ErrSocketOwner), errors.Is(err, ErrNotSocket):
-		return Failure{CodeNobody, err.Error(), "Check who created that file, and remove it.", config.ExitFailed}
+		return Failure{CodeNoAnswer, err.Error(), "Check who created that file, and remove it.", config.ExitFailed}
 	case silent, errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return Failure{CodeNobody, err.Error(), diagnoseHint, config.ExitNobody}
+		return Failure{CodeNoAnswer, err.Error(), diagnoseHint, config.ExitNoAnswer}
 	case errors.Is(err, fs.ErrPermission):
 		return Failure{"failed", err.Error(), "Run it as an administrator, with sudo.", config.ExitFailed}
 	}
@@ -75,15 +75,15 @@ func refusalOf(e *wire.Error) Failure {
 	case wire.CodeUnsupportedVersion, wire.CodeUnknownVerb, wire.CodeMalformed, wire.CodeTooLarge:
 		f.Exit, f.Remedy = config.ExitFailed, "Check that pacectl and the node have the same version."
 	case wire.CodeRosterNotApplied, wire.CodeBusy, wire.CodeBehind:
-		f.Exit, f.Remedy = config.ExitNobody, "Try again in a few seconds."
+		f.Exit, f.Remedy = config.ExitNoAnswer, "Try again in a few seconds."
 	case wire.CodeNotLeader:
-		f.Exit, f.Reason = config.ExitNobody, "the fleet has no leader at the moment"
+		f.Exit, f.Reason = config.ExitNoAnswer, "the fleet has no leader at the moment"
 		if e.Text != "" {
 			f.Reason = "the leader is at " + e.Text
 		}
 	case wire.CodeRevoked:
 		f.Reason = "this machine's key was revoked"
-	case wire.CodeDissolved:
+	case wire.CodeMerged:
 		f.Reason = "this fleet has merged into another one"
 	}
 	f.Remedy = cmp.Or(e.Hint, f.Remedy)

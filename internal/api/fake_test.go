@@ -24,8 +24,8 @@ func (f fakeNode) Access(Peer) (wire.Access, *wire.Error) { return f.access, f.d
 
 func (fakeNode) Hello(_ context.Context, _ Peer, h wire.Hello) (wire.Hello, error) { return h, nil }
 
-func (fakeNode) Cluster(context.Context, Peer, wire.ClusterRequest) (wire.ClusterAnswer, error) {
-	return wire.ClusterAnswer{}, nil
+func (fakeNode) Cluster(context.Context, Peer, wire.ChangeRequest) (wire.ChangeAnswer, error) {
+	return wire.ChangeAnswer{}, nil
 }
 
 func (fakeNode) Bundle(context.Context, Peer, wire.Verb, []byte) ([]byte, error) {

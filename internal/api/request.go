@@ -25,7 +25,7 @@ var frameBuffers = sync.Pool{New: func() any { return new([]byte) }}
 type request struct {
 	ctx      context.Context
 	peer     Peer
-	verb     wire.VerbRow
+	verb     wire.VerbInfo
 	stream   net.Conn
 	writing  sync.Mutex
 	follow   func(push func(...[]byte) error) error // the rest of an accepted Follow
@@ -37,7 +37,7 @@ func (r *request) write(status wire.Status, payloads ...[]byte) error {
 	buffer := frameBuffers.Get().(*[]byte)
 	*buffer = (*buffer)[:0]
 	for _, payload := range payloads {
-		if status != wire.StatusError && len(payload) > int(r.verb.AnswerCeiling) {
+		if status != wire.StatusError && len(payload) > int(r.verb.MaxReply) {
 			return wire.NewError(wire.CodeTooLarge, "the answer is too large to send", "request fewer items")
 		}
 		*buffer = wire.AppendReply(*buffer, status, payload)
@@ -86,7 +86,7 @@ var handlers = map[wire.Verb]handler{
 	wire.VerbHello:         document(Backend.Hello),
 	wire.VerbWork:          document(Backend.Work),
 	wire.VerbStatus:        document(Backend.Status),
-	wire.VerbCluster:       document(Backend.Cluster),
+	wire.VerbChange:        document(Backend.Change),
 	wire.VerbQueue:         document(Backend.Queue),
 	wire.VerbEnrollControl: unary(wire.DecodeEnrollControl, Backend.EnrollControl),
 	wire.VerbAnnounce: document(func(b Backend, ctx context.Context, p Peer, a wire.Announce) ([]byte, error) {

@@ -22,23 +22,23 @@ const (
 	Histogram = "histogram"
 )
 
-// SeriesRow declares one metric.
-type SeriesRow struct {
+// Metric declares one metric.
+type Metric struct {
 	Name, Kind, Help string
 	Labels           []string
 	Values           [][]string // every combination of label values; one empty one if there are no labels
 }
 
-func counter(name, help string) SeriesRow {
-	return SeriesRow{name, Counter, help, nil, [][]string{nil}}
+func counter(name, help string) Metric {
+	return Metric{name, Counter, help, nil, [][]string{nil}}
 }
-func gauge(name, help string) SeriesRow { return SeriesRow{name, Gauge, help, nil, [][]string{nil}} }
-func histogram(name, help string) SeriesRow {
-	return SeriesRow{name, Histogram, help, nil, [][]string{nil}}
+func gauge(name, help string) Metric { return Metric{name, Gauge, help, nil, [][]string{nil}} }
+func histogram(name, help string) Metric {
+	return Metric{name, Histogram, help, nil, [][]string{nil}}
 }
 
 // by gives the metric one label, with the values of all the lists.
-func (r SeriesRow) by(label string, values ...[]string) SeriesRow {
+func (r Metric) by(label string, values ...[]string) Metric {
 	r.Labels, r.Values = []string{label}, slices.Collect(slices.Chunk(slices.Concat(values...), 1))
 	return r
 }
@@ -56,7 +56,7 @@ var rpcs = []string{"query", "inventory", "csr", "shutdown", "configure"}
 // Series declares every metric.
 var Series = slices.Concat(ownSeries, derivedSeries())
 
-var ownSeries = []SeriesRow{
+var ownSeries = []Metric{
 	counter("pace_discovery_send_errors_total", "Datagrams that could not be sent."),
 	counter("pace_discovery_receive_errors_total", "Errors while receiving datagrams."),
 	counter("pace_discovery_receive_dropped_total", "Datagrams dropped because the receive queue was full."),
@@ -73,9 +73,9 @@ var ownSeries = []SeriesRow{
 	counter("pace_sessions_refused_total", "Refused connections, sessions and streams.").
 		by("reason", transport.RefusalReasons()),
 	counter("pace_requests_total", "Requests received in full.").
-		by("verb", names(wire.Verbs, func(r wire.VerbRow) string { return r.Name })),
+		by("verb", names(wire.Verbs, func(r wire.VerbInfo) string { return r.Name })),
 	counter("pace_requests_refused_total", "Requests that got an error, or did not arrive in time (no-request).").
-		by("reason", []string{reasonNoRequest}, names(wire.Codes, func(r wire.CodeRow) string { return r.Name })),
+		by("reason", []string{reasonNoRequest}, names(wire.Codes, func(r wire.CodeInfo) string { return r.Name })),
 	counter("pace_admin_requests_refused_total", "Refused requests to --admin-listen.").by("reason", adminRefusals),
 	counter("pace_dissolve_orders_refused_total", "Refused orders to merge into another fleet.").by("reason",
 		fleet.OrderRefusals, []string{"malformed", "pinned"}),
@@ -118,13 +118,13 @@ var ownSeries = []SeriesRow{
 }
 
 // derivedSeries returns the metrics that other tables declare.
-func derivedSeries() []SeriesRow {
+func derivedSeries() []Metric {
 	conditions := gauge("pace_condition", "1 while the health check fails. See docs/conditions.md.")
 	conditions.Labels, conditions.Values = []string{"id", "severity"}, nil
 	for _, c := range Conditions {
 		conditions.Values = append(conditions.Values, []string{c.ID, c.Severity.String()})
 	}
-	out := []SeriesRow{conditions}
+	out := []Metric{conditions}
 	for _, r := range discovery.Counters() {
 		out = append(out, counter(r.Metric, r.Help))
 	}

@@ -169,10 +169,10 @@ func (s *Server) read(r *request) ([]byte, error) {
 	}
 	verb, length, code := wire.ParseRequestHeader(header)
 	if stranger {
-		verb.Ceiling = min(verb.Ceiling, maxStrangerRequest)
+		verb.MaxRequest = min(verb.MaxRequest, maxStrangerRequest)
 	}
 	r.verb = verb
-	if code != 0 || length > verb.Ceiling {
+	if code != 0 || length > verb.MaxRequest {
 		return nil, transport.HeaderError(cmp.Or(code, wire.CodeTooLarge), verb, header)
 	}
 	if err := s.authorize(r.peer, verb, true); err != nil {

@@ -23,9 +23,9 @@ func FuzzEscaping(f *testing.F) {
 			t.Errorf("Word(%q) = %q", s, got)
 		}
 		var decoded Done
-		line, err := Encode(&Done{Said: s})
+		line, err := Encode(&Done{Text: s})
 		if err != nil || !harmless(strings.TrimSuffix(string(line), "\n")) || json.Unmarshal(line, &decoded) != nil ||
-			utf8.ValidString(s) && decoded.Said != s {
+			utf8.ValidString(s) && decoded.Text != s {
 			t.Errorf("Encode of %q = %q, %v", s, line, err)
 		}
 	})

@@ -19,7 +19,7 @@ var layers = slices.Concat(
 	[]string{"transport", "follow", "consensus", "config", "host", "api", "web"},
 	[]string{"agent", "rollout", "provision"},
 	[]string{"membership", "join", "leader", "recovery", "health", "backend", "node"},
-	[]string{"machine", "doctor", "cli"},
+	[]string{"local", "doctor", "cli"},
 )
 
 // pure are the packages that decide. They use no I/O, clock, log, lock or goroutine.

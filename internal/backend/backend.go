@@ -53,7 +53,7 @@ func (b *Backend) Access(peer api.Peer) (wire.Access, *wire.Error) {
 	}
 	switch member, ok := p.Fleet.ByKey(peer.Key); {
 	case !ok:
-		return wire.AccessAnybody, b.MergedError(helloOf(peer).Cluster)
+		return wire.AccessAnybody, b.MergedError(helloOf(peer).FleetID)
 	case member.Role != fleet.RoleVoter:
 		return wire.AccessMember, nil
 	case peer.Key == p.Leader.Key:
@@ -80,7 +80,7 @@ func (b *Backend) actor(peer api.Peer) identity.PublicKey { return cmp.Or(peer.K
 
 // Hello implements api.Backend.
 func (b *Backend) Hello(_ context.Context, peer api.Peer, hello wire.Hello) (wire.Hello, error) {
-	if merged := b.MergedError(hello.Cluster); merged != nil {
+	if merged := b.MergedError(hello.FleetID); merged != nil {
 		return wire.Hello{}, merged
 	}
 	own := b.OwnHello(peer.Key)
@@ -132,7 +132,7 @@ func (b *Backend) EnrollControl(ctx context.Context, peer api.Peer, c wire.Enrol
 		return encode(term.Joins.List(), nil)
 	}
 	text, err := term.Joins.Decide(ctx, c, b.actor(peer))
-	return encode(api.Done{V: api.DocumentVersion, Said: text, Revision: b.View().Revision()}, err)
+	return encode(api.Done{V: api.DocumentVersion, Text: text, Revision: b.View().Revision()}, err)
 }
 
 // Follow implements api.Backend.
@@ -146,17 +146,17 @@ func (b *Backend) Follow(ctx context.Context, peer api.Peer, r wire.FollowReques
 	return p.Replica.Feed(ctx, member.ID, r)
 }
 
-// Cluster implements api.Backend.
-func (b *Backend) Cluster(ctx context.Context, peer api.Peer, r wire.ClusterRequest) (wire.ClusterAnswer, error) {
+// Change implements api.Backend.
+func (b *Backend) Change(ctx context.Context, peer api.Peer, r wire.ChangeRequest) (wire.ChangeAnswer, error) {
 	text, err := b.change(ctx, peer, r)
 	if err != nil {
-		return wire.ClusterAnswer{}, err
+		return wire.ChangeAnswer{}, err
 	}
-	return wire.ClusterAnswer{Text: text, Revision: b.View().Revision()}, nil
+	return wire.ChangeAnswer{Text: text, Revision: b.View().Revision()}, nil
 }
 
 // change runs the changes of this machine's own place here, and all others in the leader's term.
-func (b *Backend) change(ctx context.Context, peer api.Peer, r wire.ClusterRequest) (string, error) {
+func (b *Backend) change(ctx context.Context, peer api.Peer, r wire.ChangeRequest) (string, error) {
 	if peer.Local {
 		switch r.Op {
 		case "join":

@@ -19,11 +19,11 @@ import (
 
 // This file has the status documents about the whole fleet.
 
-func (b *Backend) fleetStatus() api.ClusterStatus {
+func (b *Backend) fleetStatus() api.FleetStatus {
 	p := b.Now()
 	v := p.Fleet
-	out := api.ClusterStatus{
-		V: api.DocumentVersion, Cluster: v.Cluster(), Created: v.Created(), Leader: leaderOf(p), View: b.Describe(),
+	out := api.FleetStatus{
+		V: api.DocumentVersion, FleetID: v.FleetID(), Created: v.Created(), Leader: leaderOf(p), View: b.Describe(),
 		AgeMS: ageMS(int64(v.Created())), Conditions: b.conditions(), Rollout: b.rolloutStatus(v),
 		Members: make([]api.MemberStatus, 0, v.Len()), PreApprove: []api.PreApproved{},
 	}
@@ -31,7 +31,7 @@ func (b *Backend) fleetStatus() api.ClusterStatus {
 		out.Members = append(out.Members, b.memberStatus(p, member))
 	}
 	for _, a := range v.PreApprovals() {
-		out.PreApprove = append(out.PreApprove, api.PreApproved{ID: a.ID, Key: a.Key.String(), Seat: a.Seat})
+		out.PreApprove = append(out.PreApprove, api.PreApproved{ID: a.ID, Key: a.Key.String(), Voter: a.Promote})
 	}
 	for _, s := range fleet.Settings {
 		value, _ := v.Setting(s.Name)
@@ -52,7 +52,7 @@ func (b *Backend) memberStatus(p *membership.Place, m fleet.Member) api.MemberSt
 	s := api.MemberStatus{
 		ID: m.ID, Key: m.Key.String(), Name: m.Name, Labels: m.Labels, Role: string(m.Role), Self: m.ID == b.ID,
 		Platform: m.Platform, Version: m.Version, Endpoints: m.Endpoints, Provisioning: provisioningText(m.Provision),
-		Arrived: m.Arrived, Admitted: m.Admitted, AdmittedMS: ageMS(m.Admitted), AdmittedBy: m.AdmittedBy,
+		Arrived: m.Arrived, ApprovedAt: m.ApprovedAt, ApprovedMS: ageMS(m.ApprovedAt), ApprovedBy: m.ApprovedBy,
 		Status: api.Offline, HeardMS: api.MillisecondsSince(b.LastSeen(m)),
 	}
 	if m.Role == fleet.RoleLearner {
@@ -87,9 +87,9 @@ func provisioningText(p fleet.Provision) string {
 
 // overview is the fleet's status for people. Only the leader knows every machine's state and the join requests,
 // so other machines take those parts from it. The health checks are always this machine's own.
-func (b *Backend) overview(ctx context.Context, peer api.Peer) api.ClusterStatus {
+func (b *Backend) overview(ctx context.Context, peer api.Peer) api.FleetStatus {
 	out := b.fleetStatus()
-	if leader, ok := fromLeader[api.ClusterStatus](ctx, b, peer, "overview"); ok {
+	if leader, ok := fromLeader[api.FleetStatus](ctx, b, peer, "overview"); ok {
 		out.Members, out.Rollout, out.Waiting = leader.Members, leader.Rollout, leader.Waiting
 		for i, member := range out.Members {
 			out.Members[i].Self = member.ID == b.ID
@@ -97,7 +97,7 @@ func (b *Backend) overview(ctx context.Context, peer api.Peer) api.ClusterStatus
 	}
 	access, _ := b.Access(peer)
 	if term := b.Leader.Current(); term != nil && (peer.Local || access == wire.AccessAdministrator) {
-		out.Waiting = slices.DeleteFunc(term.Joins.List().Rows, func(r api.EnrollRow) bool {
+		out.Waiting = slices.DeleteFunc(term.Joins.List().Rows, func(r api.JoinRequest) bool {
 			return r.Decision != api.DecisionWaiting
 		})
 	}
@@ -157,15 +157,15 @@ func (b *Backend) staleMembers(forMS int64) (*api.StaleList, error) {
 		return nil, b.NotLeader()
 	}
 	out := &api.StaleList{
-		V: api.DocumentVersion, View: b.Describe(), Cluster: p.Cluster, ForMS: forMS,
+		V: api.DocumentVersion, View: b.Describe(), FleetID: p.FleetID, ForMS: forMS,
 		ListenedMS: time.Since(p.Replica.Opened).Milliseconds(), Members: []api.StaleMember{},
 	}
 	for m := range p.Fleet.Members() {
 		silent := out.ListenedMS
 		if seen := b.LastSeen(m); !seen.IsZero() {
 			silent = time.Since(seen).Milliseconds()
-		} else if !m.Arrived && m.Admitted >= int64(wire.EarliestCreated) { // else the clock was not set
-			silent = max(silent, ageMS(m.Admitted))
+		} else if !m.Arrived && m.ApprovedAt >= int64(wire.EarliestCreated) { // else the clock was not set
+			silent = max(silent, ageMS(m.ApprovedAt))
 		}
 		if m.ID != b.ID && silent >= forMS {
 			out.Members = append(out.Members, api.StaleMember{
@@ -184,7 +184,7 @@ func (b *Backend) rolloutStatus(v *fleet.View) *api.Rollout {
 	}
 	out := &api.Rollout{Bundle: bundle.Version(r.Newest.Serial), Serial: r.Newest.Serial, Started: r.Started,
 		Done: r.Done(), Paused: r.Stopped != "", Why: cmp.Or(r.Stopped, b.Rollout.Waiting())}
-	if !out.Paused && v.Switch(fleet.SettingProvisionPaused) {
+	if !out.Paused && v.Bool(fleet.SettingProvisionPaused) {
 		out.Paused, out.Why = true, "an operator paused it"
 	}
 	for _, batch := range r.Batches {

@@ -39,7 +39,7 @@ func (b *Backend) httpAddr() string {
 }
 
 func (b *Backend) advertisedHost() string {
-	host, _, _ := net.SplitHostPort(b.Now().Endpoints.FC)
+	host, _, _ := net.SplitHostPort(b.Now().Endpoints.Fleet)
 	return host
 }
 

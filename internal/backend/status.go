@@ -80,8 +80,8 @@ func leaderOf(p *membership.Place) *api.Machine {
 
 func (b *Backend) nodeStatus() api.NodeStatus {
 	p := b.Now()
-	pin := &formation.Pin{Cluster: p.Cluster}
-	for _, voter := range p.Replica.Voters() {
+	pin := &formation.Pin{FleetID: p.FleetID}
+	for _, voter := range p.Replica.KnownVoters() {
 		if len(pin.Keys) < formation.MaxPinKeys {
 			pin.Keys = append(pin.Keys, voter.Key)
 		}
@@ -91,7 +91,7 @@ func (b *Backend) nodeStatus() api.NodeStatus {
 		Mode: p.Mode.String(), FleetID: pin.String(), FleetPin: b.Settings.FleetID, Leader: leaderOf(p),
 		Voters: len(p.Fleet.Voters()), Learners: p.Fleet.CountRole(fleet.RoleLearner), View: b.Describe(),
 		StateDir: b.Dir.Path(), UptimeMS: time.Since(b.Started).Milliseconds(), Conditions: b.conditions(),
-		Endpoints: api.Endpoints{Advertised: p.Endpoints.FC, Listen: b.ListenAddr, Admin: b.httpAddr()},
+		Endpoints: api.Endpoints{Advertised: p.Endpoints.Fleet, Listen: b.ListenAddr, Admin: b.httpAddr()},
 		Peers:     api.PeersStatus{Sessions: len(b.Hub.Sessions())},
 	}
 	if addr := p.Replica.RaftAddr(); addr != "" {
@@ -107,7 +107,7 @@ func (b *Backend) nodeStatus() api.NodeStatus {
 }
 
 func (b *Backend) doctorFacts() api.NodeFacts {
-	out := api.NodeFacts{V: api.DocumentVersion, Heard: []api.HeardFrom{}, Sessions: []api.SessionFacts{}}
+	out := api.NodeFacts{V: api.DocumentVersion, Heard: []api.BeaconSource{}, Sessions: []api.SessionFacts{}}
 	for _, s := range b.Hub.Sessions() {
 		hello, offset, ok := s.Hello()
 		if !ok {
@@ -153,7 +153,7 @@ func (b *Backend) backupPart(r wire.StatusRequest) (*api.BackupPart, error) {
 	snapshot := v.Snapshot()
 	rest := snapshot[min(r.Offset, uint64(len(snapshot))):]
 	return &api.BackupPart{
-		V: api.DocumentVersion, Cluster: v.Cluster(), Epoch: v.Epoch(), Revision: v.Revision(), Members: v.Len(),
+		V: api.DocumentVersion, FleetID: v.FleetID(), Epoch: v.Epoch(), Revision: v.Revision(), Members: v.Len(),
 		Total: uint64(len(snapshot)), Offset: r.Offset, Bytes: rest[:min(len(rest), backupPartSize)],
 	}, nil
 }
@@ -162,7 +162,7 @@ func (b *Backend) backupPart(r wire.StatusRequest) (*api.BackupPart, error) {
 func (b *Backend) LogStart(adminSocket string) {
 	s, p := b.nodeStatus(), b.Now()
 	b.Log.Info("pace-node "+s.Version+" started on "+s.Name, "event", "started", "version", s.Version,
-		"node-id", s.NodeID, "name", s.Name, "key", s.PublicKey, "mode", s.Mode, "fleet", p.Cluster,
+		"node-id", s.NodeID, "name", s.Name, "key", s.PublicKey, "mode", s.Mode, "fleet", p.FleetID,
 		"listen", s.Endpoints.Listen, "listen-raft", p.Replica.RaftAddr(), "advertised", s.Endpoints.Advertised,
 		"state-dir", s.StateDir, "admin-socket", adminSocket, "admin-listen", s.Endpoints.Admin,
 		"discovery-beacons", cmp.Or(s.Discovery.Listener, "off"), "discovery-answers", s.Discovery.Answering,

@@ -122,7 +122,7 @@ func execute(ctx context.Context, script string, env []string, out io.Writer) er
 		return err
 	}
 	out.Write(result.Stderr)
-	if result.End != process.EndItself {
+	if result.End != process.Exited {
 		return ctx.Err()
 	}
 	return result.Exit

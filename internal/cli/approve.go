@@ -14,11 +14,11 @@ import (
 	"pace-node/internal/wire"
 )
 
-type joinRequest = api.EnrollRow
+type joinRequest = api.JoinRequest
 
 func requestName(r joinRequest) string { return cmp.Or(r.Name, r.ID) }
 
-func approvalHint(asks *api.Asking) string {
+func approvalHint(asks *api.PendingJoin) string {
 	return "On " + api.Word(cmp.Or(asks.LeaderName, hostOf(asks.Endpoint))) + ", run: pacectl approve"
 }
 
@@ -37,8 +37,8 @@ func (a *app) keyCmd() *cobra.Command {
 			return a.print(node, func(t *text) {
 				t.line("The key of %s:", node.Name)
 				t.key(node.PublicKey)
-				if node.Asks != nil && node.Asks.HeardMS != nil && !joinFails(node.Conditions) {
-					t.line("It is waiting for approval. %s", approvalHint(node.Asks))
+				if node.Joining != nil && node.Joining.HeardMS != nil && !joinFails(node.Conditions) {
+					t.line("It is waiting for approval. %s", approvalHint(node.Joining))
 				}
 			})
 		},
@@ -113,8 +113,8 @@ func (a *app) printRequests(t *text, all *api.EnrollList, waiting []joinRequest)
 	}
 	if len(waiting) == 0 {
 		t.line("No machine is waiting to join. If you expect one, run \"pacectl status\" on it.")
-		if node, err := fetch[api.NodeStatus](a, "node"); err == nil && node.Asks != nil {
-			t.line("This machine has itself asked to join. %s", approvalHint(node.Asks))
+		if node, err := fetch[api.NodeStatus](a, "node"); err == nil && node.Joining != nil {
+			t.line("This machine has itself asked to join. %s", approvalHint(node.Joining))
 		}
 		return
 	}

@@ -22,7 +22,7 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/host"
 	"pace-node/internal/invite"
-	"pace-node/internal/machine"
+	"pace-node/internal/local"
 	"pace-node/internal/version"
 )
 
@@ -31,7 +31,7 @@ type Env struct {
 	Host           host.Host
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
-	Terminal       machine.Terminal
+	Terminal       local.Terminal
 	Failpoint      func(name string) // called at each failpoint of a write; may be nil
 }
 
@@ -39,8 +39,8 @@ type Env struct {
 type app struct {
 	Env
 	ctx     context.Context
-	machine *machine.Machine // nil until the settings are loaded
-	client  *api.Client      // nil until the first request
+	machine *local.Machine // nil until the settings are loaded
+	client  *api.Client    // nil until the first request
 	input   *bufio.Reader
 
 	json       bool
@@ -190,15 +190,15 @@ func (a *app) prepare(cmd *cobra.Command, words []string) error {
 	return a.use(cfg, cmd.Annotations["local"] != "")
 }
 
-// use adopts the settings. If local is set, they must not name another machine.
-func (a *app) use(cfg config.Config, local bool) error {
+// use adopts the settings. If localOnly is set, they must not name another machine.
+func (a *app) use(cfg config.Config, localOnly bool) error {
 	a.json = a.json || cfg.JSON
-	if local && cfg.Scheduler != "" {
+	if localOnly && cfg.Scheduler != "" {
 		return usageError("Run it on that machine, without --scheduler or PACE_SCHEDULER.",
 			"this command only acts on this machine, but --scheduler names %s", cfg.Scheduler)
 	}
-	a.machine = machine.New(a.Host, cfg)
-	a.machine.Point = a.Failpoint
+	a.machine = local.New(a.Host, cfg)
+	a.machine.Failpoint = a.Failpoint
 	return nil
 }
 
@@ -232,7 +232,7 @@ func (a *app) ssh(stdin io.Reader, stdout io.Writer, args ...string) error {
 		return exitStatus(status)
 	}
 	return &api.Failure{
-		Code: api.CodeNobody, Exit: config.ExitNobody,
+		Code: api.CodeNoAnswer, Exit: config.ExitNoAnswer,
 		Reason: fmt.Sprintf("cannot run pacectl on %s over ssh: %v", a.via, err),
 		Remedy: "Check that pace-node is installed there, and that this works: ssh " + host.ShellQuote(a.via),
 	}

@@ -16,17 +16,17 @@ type member = api.MemberStatus
 
 // fleet is the fleet's status, with its members sorted by name.
 type fleet struct {
-	*api.ClusterStatus
+	*api.FleetStatus
 	self    member         // the machine that answered
 	nameUse map[string]int // how many members have each name, in lower case
 }
 
 func (a *app) fleet() (*fleet, error) {
-	status, err := fetch[api.ClusterStatus](a, "overview")
+	status, err := fetch[api.FleetStatus](a, "overview")
 	if err != nil {
 		return nil, err
 	}
-	f := &fleet{ClusterStatus: status, nameUse: map[string]int{}}
+	f := &fleet{FleetStatus: status, nameUse: map[string]int{}}
 	slices.SortStableFunc(f.Members, func(x, y member) int { return cmp.Compare(x.Name, y.Name) })
 	for _, m := range f.Members {
 		f.nameUse[strings.ToLower(m.Name)]++

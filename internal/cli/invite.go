@@ -35,7 +35,7 @@ func (a *app) inviteCmd() *cobra.Command {
 	}, &cobra.Command{
 		Use: "revoke ID", Short: "End an invite; machines that joined with it stay", Args: takes(1, 1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			return a.done(change(a.call, wire.ClusterRequest{Op: "revoke-invite", ID: args[0]}))
+			return a.done(change(a.call, wire.ChangeRequest{Op: "revoke-invite", ID: args[0]}))
 		},
 	})
 	return cmd
@@ -73,11 +73,11 @@ func (a *app) invite(lasts string, uses int, keyFile string) error {
 
 func (a *app) requestInvite(seconds int64, uses int) (*invite.Invite, error) {
 	if a.via == "" {
-		done, err := change(a.call, wire.ClusterRequest{Op: "invite", Seconds: seconds, Uses: uses})
+		done, err := change(a.call, wire.ChangeRequest{Op: "invite", Seconds: seconds, Uses: uses})
 		if err != nil {
 			return nil, err
 		}
-		return invite.Parse(done.Said)
+		return invite.Parse(done.Text)
 	}
 	// Print nothing that the other machine wrote as it is: it could show an invite with its own key.
 	var out, messages bytes.Buffer
@@ -156,11 +156,11 @@ func (a *app) join(typed string, noWait bool) error {
 	if fingerprint != "" && !a.json {
 		fmt.Fprintln(a.Stdout, "This machine trusts", fingerprint)
 	}
-	done, err := change(a.callNode, wire.ClusterRequest{Op: "join", Force: noWait})
-	if err != nil && api.FailureOf(err).Code == api.CodeNobody {
+	done, err := change(a.callNode, wire.ChangeRequest{Op: "join", Force: noWait})
+	if err != nil && api.FailureOf(err).Code == api.CodeNoAnswer {
 		const stored = "The invite is stored. This machine joins when pace-node starts."
 		if noWait {
-			return a.done(&api.Done{Said: stored}, nil)
+			return a.done(&api.Done{Text: stored}, nil)
 		}
 		a.note(stored)
 	}

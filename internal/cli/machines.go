@@ -130,7 +130,7 @@ func (a *app) printMachine(t *text, f *fleet, d *api.MemberShow) {
 		{dim("Last seen"), plain(lastSeen(m))},
 		{dim("Version"), plain(m.Version)},
 		{dim("Platform"), plain(m.Platform)},
-		{dim("Address"), plain(m.Endpoints.FC)},
+		{dim("Address"), plain(m.Endpoints.Fleet)},
 		{dim("ID"), plain(m.ID)},
 		{dim("Key"), plain(strings.Join(keyGroups(m.Key), " "))},
 	}

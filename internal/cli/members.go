@@ -28,9 +28,9 @@ func (a *app) changeEach(members []member, do func(member) (*api.Done, error)) e
 			}
 			return err
 		}
-		said, revision = append(said, d.Said), d.Revision
+		said, revision = append(said, d.Text), d.Revision
 	}
-	return a.print(&api.Done{Said: strings.Join(said, "\n"), Revision: revision}, func(t *text) {
+	return a.print(&api.Done{Text: strings.Join(said, "\n"), Revision: revision}, func(t *text) {
 		for _, s := range said {
 			t.line("%s", a.hint(s))
 		}
@@ -69,7 +69,7 @@ func (a *app) promoteCmd() *cobra.Command {
 		}
 		op := pick(*leader, "transfer", "admit")
 		return a.changeEach(members, func(m member) (*api.Done, error) {
-			return change(a.call, wire.ClusterRequest{Op: op, ID: m.ID, Endpoint: *address})
+			return change(a.call, wire.ChangeRequest{Op: op, ID: m.ID, Endpoint: *address})
 		})
 	}
 	return cmd
@@ -84,12 +84,12 @@ func hostOf(endpoint string) string {
 func (f *fleet) checkVoterAddress(id, address string) error {
 	const hint = "Use the machine's own address and its --listen-raft port, such as 192.0.2.7:6680."
 	reach := wire.ReachOf(address)
-	sameMachine := reach == wire.ReachLoopback && wire.ReachOf(f.self.Endpoints.FC) == wire.ReachLoopback
+	sameMachine := reach == wire.ReachLoopback && wire.ReachOf(f.self.Endpoints.Fleet) == wire.ReachLoopback
 	if !wire.ValidEndpoint(address) || reach != wire.ReachOthers && !sameMachine {
 		return usageError(hint, "other voters cannot connect to %q", address)
 	}
 	for _, m := range f.Members {
-		if m.Endpoints.FC == address || m.Endpoints.Raft == address && m.Role != "learner" && m.ID != id {
+		if m.Endpoints.Fleet == address || m.Endpoints.Raft == address && m.Role != "learner" && m.ID != id {
 			return usageError(hint, "%s already uses %s", f.name(m), address)
 		}
 	}
@@ -106,7 +106,7 @@ func (a *app) demoteCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.done(change(a.call, wire.ClusterRequest{Op: "admit-learner", ID: m.ID}))
+			return a.done(change(a.call, wire.ChangeRequest{Op: "admit-learner", ID: m.ID}))
 		},
 	}
 }
@@ -122,7 +122,7 @@ func (a *app) removeCmd() *cobra.Command {
 	yes := yesFlag(cmd)
 	offlineFor := cmd.Flags().String("offline-for", "", "remove all learners that are offline for `DURATION`")
 	remove := func(m member) (*api.Done, error) {
-		return change(a.call, wire.ClusterRequest{Op: "forget", ID: m.ID})
+		return change(a.call, wire.ChangeRequest{Op: "forget", ID: m.ID})
 	}
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		f, err := a.fleet()
@@ -143,7 +143,7 @@ func (a *app) removeCmd() *cobra.Command {
 		isLearner := func(m member) bool { return m.Role == "learner" }
 		learners, err := a.offlineFor(filter(f.Members, isLearner), *offlineFor)
 		if err != nil || len(learners) == 0 {
-			return a.done(&api.Done{Said: "No learner has been offline for " + *offlineFor}, err)
+			return a.done(&api.Done{Text: "No learner has been offline for " + *offlineFor}, err)
 		}
 		explanation := "This removes " + count(len(learners), "machine") + " and revokes each key for good."
 		if err := a.confirm(*yes, "remove", append(each(learners, f.name), explanation)...); err != nil {
@@ -169,10 +169,10 @@ func (a *app) leaveCmd() *cobra.Command {
 			return err
 		}
 		explanation := "This takes " + node.Name + " out of its fleet. To come back, it needs a new approval."
-		if err := a.confirm(*yes || node.Asks != nil, node.Name, explanation); err != nil {
+		if err := a.confirm(*yes || node.Joining != nil, node.Name, explanation); err != nil {
 			return err
 		}
-		return a.done(change(a.callNode, wire.ClusterRequest{Op: "leave", Force: *force}))
+		return a.done(change(a.callNode, wire.ChangeRequest{Op: "leave", Force: *force}))
 	}
 	return cmd
 }
@@ -192,7 +192,7 @@ func (a *app) setCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(f.ClusterStatus, func(t *text) {
+			return a.print(f.FleetStatus, func(t *text) {
 				t.table(each(f.Settings, func(s api.Setting) []styled {
 					return []styled{plain(s.Name), plain(cmp.Or(s.Value, "-") + pick(s.Default, " (default)", ""))}
 				}), 2, "NAME", "VALUE")
@@ -206,5 +206,5 @@ func (a *app) set(assignment string) (*api.Done, error) {
 	if !ok || name == "" {
 		return nil, usageError("To list the settings, run: pacectl set", "%q is not NAME=VALUE", assignment)
 	}
-	return change(a.call, wire.ClusterRequest{Op: "set", Name: name, Value: value})
+	return change(a.call, wire.ChangeRequest{Op: "set", Name: name, Value: value})
 }

@@ -13,13 +13,13 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/host"
-	"pace-node/internal/machine"
+	"pace-node/internal/local"
 )
 
 // text collects output for people. It escapes every string argument, so other machines cannot control the terminal.
 type text struct {
 	strings.Builder
-	machine.Terminal
+	local.Terminal
 }
 
 // styled is a string with an ANSI style. The style only repeats what the words say.
@@ -123,10 +123,10 @@ func (a *app) done(d *api.Done, err error) error {
 	}
 	return a.print(d, func(t *text) {
 		if !a.script {
-			t.line("%s", a.hint(d.Said))
+			t.line("%s", a.hint(d.Text))
 			return
 		}
-		t.line("done: %s", d.Said)
+		t.line("done: %s", d.Text)
 		if d.Revision != 0 {
 			t.line("revision %d", d.Revision)
 		}

@@ -82,20 +82,20 @@ func (a *app) sign(folder, keyFile string) ([]byte, error) {
 		return nil, refusal("refused-by-rule", "Run it on "+voter+", or add --via="+voter, "a learner cannot push")
 	}
 	last := cmp.Or(status.Rollout, &api.Rollout{}).Serial
-	return bundle.Sign(archive, status.Cluster, bundle.NextSerial(time.Now(), last), key)
+	return bundle.Sign(archive, status.FleetID, bundle.NextSerial(time.Now(), last), key)
 }
 
 // statusVia fetches the fleet's status from the --via host, if there is one.
-func (a *app) statusVia() (*api.ClusterStatus, error) {
+func (a *app) statusVia() (*api.FleetStatus, error) {
 	if a.via == "" {
-		return fetch[api.ClusterStatus](a, "overview")
+		return fetch[api.FleetStatus](a, "overview")
 	}
 	var out bytes.Buffer
 	err := a.ssh(strings.NewReader(""), &out, "status", "--json")
 	if failed, _ := decode[api.FailureDocument](out.Bytes(), nil); failed != nil && failed.Error.Exit != 0 {
 		return nil, &failed.Error
 	}
-	return decode[api.ClusterStatus](out.Bytes(), err)
+	return decode[api.FleetStatus](out.Bytes(), err)
 }
 
 func (a *app) upload(file []byte, canary string) error {
@@ -157,7 +157,7 @@ func (a *app) followRollout(serial int64) error {
 			lastLine, awaited = heard, what
 		}
 		if r.Done || r.Paused && idle || !r.Paused && time.Since(moved) > stallTimeout {
-			err := a.print(f.ClusterStatus, func(t *text) {
+			err := a.print(f.FleetStatus, func(t *text) {
 				if n := len(f.Members); len(f.inState("up to date")) == n {
 					t.line("%d of %d up to date", n, n)
 				} else {

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/machine"
+	"pace-node/internal/local"
 	"pace-node/internal/wire"
 )
 
@@ -27,7 +27,7 @@ func (a *app) backupCmd() *cobra.Command {
 	}
 	passphraseFile := passphraseFlag(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if err := machine.CheckBackupFile(args[0], true); err != nil {
+		if err := local.CheckBackupFile(args[0], true); err != nil {
 			return err
 		}
 		state, err := a.fetchState()
@@ -45,14 +45,14 @@ func (a *app) backupCmd() *cobra.Command {
 }
 
 // fetchState downloads the fleet's state from this machine's node, in parts.
-func (a *app) fetchState() (s api.FounderState, err error) {
+func (a *app) fetchState() (s api.BackupState, err error) {
 	for {
 		req := wire.StatusRequest{What: "backup", Offset: uint64(len(s.State)), Revision: s.Revision}
 		part, err := request[api.BackupPart](a.callNode, wire.VerbStatus, req)
 		if err != nil {
 			return s, err
 		}
-		s.Cluster, s.Epoch, s.Revision, s.Members = part.Cluster, part.Epoch, part.Revision, part.Members
+		s.FleetID, s.Epoch, s.Revision, s.Members = part.FleetID, part.Epoch, part.Revision, part.Members
 		s.State = append(s.State, part.Bytes...)
 		size := uint64(len(s.State))
 		if part.Total > wire.MaxState || part.Offset != req.Offset || len(part.Bytes) == 0 || size > part.Total {
@@ -74,14 +74,14 @@ func (a *app) restoreCmd() *cobra.Command {
 	}
 	yes, passphraseFile := yesFlag(cmd), passphraseFlag(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if err := machine.CheckBackupFile(args[0], false); err != nil {
+		if err := local.CheckBackupFile(args[0], false); err != nil {
 			return err
 		}
 		passphrase, err := a.machine.Passphrase(*passphraseFile, passphrasePrompt, false)
 		if err != nil {
 			return err
 		}
-		d, err := a.machine.Restore(a.ctx, args[0], passphrase, func(b api.Restoring) error {
+		d, err := a.machine.Restore(a.ctx, args[0], passphrase, func(b api.RestorePreview) error {
 			name := cmp.Or(b.Name, b.ID)
 			return a.confirm(*yes, name,
 				fmt.Sprintf("This backup of %s was made %s, with %s.", name, since(b.At), count(b.Members, "machine")),
@@ -127,7 +127,7 @@ func (a *app) recoverCmd() *cobra.Command {
 		if err := a.confirm(*yes, "recover", lines...); err != nil {
 			return err
 		}
-		return a.done(change(a.callNode, wire.ClusterRequest{Op: "recover", ID: preview.Cluster}))
+		return a.done(change(a.callNode, wire.ChangeRequest{Op: "recover", ID: preview.FleetID}))
 	}
 	return cmd
 }
@@ -145,5 +145,5 @@ func (a *app) followRecovered(typedKey, address string, yes bool) error {
 	if err != nil {
 		return err
 	}
-	return a.done(change(a.callNode, wire.ClusterRequest{Op: "accept", Key: key.String(), Endpoint: address}))
+	return a.done(change(a.callNode, wire.ChangeRequest{Op: "accept", Key: key.String(), Endpoint: address}))
 }

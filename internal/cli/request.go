@@ -51,7 +51,7 @@ func (a *app) callLeader(verb wire.Verb, payload []byte) (answer []byte, retry b
 			return nil, false, err
 		}
 		if err := a.connect(leader); err != nil {
-			return nil, api.FailureOf(err).Code == api.CodeNobody, err
+			return nil, api.FailureOf(err).Code == api.CodeNoAnswer, err
 		}
 	}
 }
@@ -79,7 +79,7 @@ func (a *app) callNode(verb wire.Verb, payload []byte) ([]byte, error) {
 		return nil, a.machine.NoAnswer(a.ctx)
 	}
 	if errors.Is(err, fs.ErrPermission) {
-		return nil, &api.Failure{Code: api.CodeNobody, Exit: config.ExitFailed,
+		return nil, &api.Failure{Code: api.CodeNoAnswer, Exit: config.ExitFailed,
 			Reason: "permission denied: only administrators may talk to pace-node",
 			Remedy: "Run it with sudo, or as a member of the group pace-admin. On Windows, run it as administrator."}
 	}
@@ -97,7 +97,7 @@ func (a *app) connect(endpoint string) error {
 	defer cancel()
 	session, err := a.machine.Dial(ctx, endpoint)
 	if err != nil {
-		return &api.NobodyError{Where: "the machine at " + endpoint, Err: err}
+		return &api.NoAnswerError{Where: "the machine at " + endpoint, Err: err}
 	}
 	a.client = api.NewClient(session, "the machine at "+endpoint)
 	return nil
@@ -156,10 +156,10 @@ func queue[T any](a *app, op, id string) (*T, error) {
 }
 
 // change asks for one change of the fleet.
-func change(call caller, req wire.ClusterRequest) (*api.Done, error) {
-	answer, err := request[wire.ClusterAnswer](call, wire.VerbCluster, req)
+func change(call caller, req wire.ChangeRequest) (*api.Done, error) {
+	answer, err := request[wire.ChangeAnswer](call, wire.VerbChange, req)
 	if err != nil {
 		return nil, err
 	}
-	return &api.Done{Said: cmp.Or(answer.Text, "done"), Revision: answer.Revision}, nil
+	return &api.Done{Text: cmp.Or(answer.Text, "done"), Revision: answer.Revision}, nil
 }

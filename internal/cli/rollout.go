@@ -118,7 +118,7 @@ func (a *app) applyCmd() *cobra.Command {
 		return a.changeEach(members, func(m member) (*api.Done, error) {
 			done, err := queue[api.Done](a, "reprovision", m.ID)
 			if err != nil && len(members) > 1 && m.Configuration == "held" {
-				return &api.Done{Said: f.name(m) + " is held and was skipped."}, nil
+				return &api.Done{Text: f.name(m) + " is held and was skipped."}, nil
 			}
 			return done, err
 		})

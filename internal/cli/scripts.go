@@ -21,15 +21,15 @@ import (
 
 // RunFlag runs a one-shot flag of pace-node, such as --enroll-list, and returns the exit status.
 // config.Parse has validated the flag's argument.
-func RunFlag(ctx context.Context, env Env, cfg config.Config, call config.VerbCall) int {
+func RunFlag(ctx context.Context, env Env, cfg config.Config, call config.OneShot) int {
 	a := &app{Env: env, ctx: ctx, script: true}
 	local := !strings.HasPrefix(call.Name, "enroll-") && !strings.HasPrefix(call.Name, "cluster-")
-	if cfg.Typed["scheduler"] == config.OriginFlag && call.Name != "check-arguments" {
+	if cfg.Origins["scheduler"] == config.OriginFlag && call.Name != "check-arguments" {
 		a.nodeFlags = append(a.nodeFlags, "--scheduler="+cfg.Scheduler)
 	} else if local {
 		cfg.Scheduler = ""
 	}
-	if cfg.Typed["state-dir"] == config.OriginFlag {
+	if cfg.Origins["state-dir"] == config.OriginFlag {
 		a.nodeFlags = append(a.nodeFlags, "--state-dir="+cfg.StateDir)
 	}
 	if err := a.use(cfg, local); err != nil {
@@ -50,9 +50,9 @@ func (a *app) runFlag(name, arg string) error {
 		return config.Help(a.Stdout)
 	case "version":
 		line := "pace-node " + version.Version + " " + version.Platform()
-		return a.print(&api.Done{Said: line}, func(t *text) { t.line("%s", line) })
+		return a.print(&api.Done{Text: line}, func(t *text) { t.line("%s", line) })
 	case "check-arguments":
-		return a.print(&api.Done{Said: "all arguments are valid"}, func(*text) {})
+		return a.print(&api.Done{Text: "all arguments are valid"}, func(*text) {})
 	case "print-identity":
 		return a.printIdentity()
 	case "print-surfaces":
@@ -88,11 +88,11 @@ func (a *app) runFlag(name, arg string) error {
 		if err := f.checkVoterAddress(id, address); err != nil {
 			return err
 		}
-		return a.done(change(a.call, wire.ClusterRequest{Op: "admit", ID: id, Endpoint: address, Key: key}))
+		return a.done(change(a.call, wire.ChangeRequest{Op: "admit", ID: id, Endpoint: address, Key: key}))
 	case "cluster-admit-learner":
-		return a.done(change(a.call, wire.ClusterRequest{Op: "admit-learner", ID: id, Key: key}))
+		return a.done(change(a.call, wire.ChangeRequest{Op: "admit-learner", ID: id, Key: key}))
 	case "cluster-forget":
-		return a.done(change(a.call, wire.ClusterRequest{Op: "forget", ID: id}))
+		return a.done(change(a.call, wire.ChangeRequest{Op: "forget", ID: id}))
 	case "cluster-set":
 		return a.done(a.set(arg))
 	}
@@ -114,7 +114,7 @@ func heard(ms *int64, suffix string) string {
 	return span(*ms) + suffix
 }
 
-func minutesLeft(w api.Window) int64 { return (max(w.LeftMS, 0) + 59_999) / 60_000 }
+func minutesLeft(w api.AutoApprove) int64 { return (max(w.LeftMS, 0) + 59_999) / 60_000 }
 
 // flagCommand returns a pace-node command to paste, or "" if value is not safe in a shell.
 func (a *app) flagCommand(flag, value string) string {
@@ -235,7 +235,7 @@ func conditionLine(c api.ConditionStatus) string {
 }
 
 func (a *app) printClusterStatus() error {
-	d, err := fetch[api.ClusterStatus](a, "cluster")
+	d, err := fetch[api.FleetStatus](a, "cluster")
 	if err != nil {
 		return err
 	}
@@ -245,7 +245,7 @@ func (a *app) printClusterStatus() error {
 	}
 	return a.print(d, func(t *text) {
 		leader := cmp.Or(d.Leader, &api.Machine{ID: "none"})
-		t.line("fleet %s age %s leader %s revision %d", words(d.Cluster), span(d.AgeMS), words(leader.ID),
+		t.line("fleet %s age %s leader %s revision %d", words(d.FleetID), span(d.AgeMS), words(leader.ID),
 			d.View.Revision)
 		t.line("view %s", viewLine(d.View))
 		if d.View.VotersTotal > 1 {
@@ -255,7 +255,7 @@ func (a *app) printClusterStatus() error {
 			memberLines(t, m)
 		}
 		for _, p := range d.PreApprove {
-			t.line("pre-approved %s", words(p.ID, pick(p.Seat, "voter", "learner"), "key", p.Key))
+			t.line("pre-approved %s", words(p.ID, pick(p.Voter, "voter", "learner"), "key", p.Key))
 		}
 		for _, s := range d.Settings {
 			t.line("setting %s%s", words(s.Name, s.Value), pick(s.Default, " default", ""))
@@ -270,11 +270,12 @@ func memberLines(t *text, m member) {
 	seen := heard(m.HeardMS, "")
 	if m.Self {
 		seen = "self"
-	} else if !m.Arrived && m.AdmittedMS >= (10*time.Minute).Milliseconds() {
+	} else if !m.Arrived && m.ApprovedMS >= (10*time.Minute).Milliseconds() {
 		seen = "never arrived"
 	}
 	state, _, _ := strings.Cut(m.Provisioning, ":")
-	t.line("%s %s", words(m.ID, m.Name, m.Role, m.Platform, m.Version, state, m.Endpoints.FC, m.RaftEndpoint()), seen)
+	columns := words(m.ID, m.Name, m.Role, m.Platform, m.Version, state, m.Endpoints.Fleet, m.RaftEndpoint())
+	t.line("%s %s", columns, seen)
 	if len(m.Labels) > 0 {
 		t.line("labels %s", words(labels(m)...))
 	}
@@ -323,9 +324,9 @@ func membershipLines(t *text, d *api.NodeStatus) {
 	}
 	off := pick(d.Window.AskOn == "", "off", "unknown here; run pacectl node on "+d.Window.AskOn)
 	t.line("auto-approve  %s", pick(d.Window.Armed, fmt.Sprint(minutesLeft(d.Window), " min left"), off))
-	if asks := d.Asks; asks != nil {
+	if asks := d.Joining; asks != nil {
 		t.line("asks  fleet %s since %s, last signed answer %s %s",
-			words(asks.Cluster, "at", asks.Endpoint), span(asks.AskedMS), words(asks.Outcome),
+			words(asks.FleetID, "at", asks.Endpoint), span(asks.AskedMS), words(asks.Outcome),
 			heard(asks.HeardMS, " ago"))
 	}
 }
@@ -338,13 +339,13 @@ func networkLines(t *text, d *api.NodeStatus) {
 	if d.Discovery.On {
 		t.line("discovery  listener %s\ndiscovery  answering %s", d.Discovery.Listener, d.Discovery.Answering)
 	} else {
-		t.line("discovery  off %s", d.Discovery.Said)
+		t.line("discovery  off %s", d.Discovery.OffReason)
 	}
 	for _, i := range d.Discovery.Interfaces {
 		t.line("discovery  interface %s %s", words(i.Name, i.Address), pick(i.Used, "used", "passed over: "+i.Why))
 	}
 	for _, s := range d.Seeds {
-		t.line("seed  %s %s", words(s.Endpoint, s.Origin), s.Said)
+		t.line("seed  %s %s", words(s.Endpoint, s.Origin), s.Result)
 	}
 	p := d.Peers
 	t.line("peers  %d heard, %d authenticated, %d foreign fleets%s, %d sessions", p.Heard, p.Authenticated,

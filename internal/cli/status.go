@@ -67,8 +67,8 @@ func (a *app) status() error {
 	if err != nil {
 		return err
 	}
-	f.Asks = node.Asks
-	return a.print(f.ClusterStatus, func(t *text) {
+	f.Joining = node.Joining
+	return a.print(f.FleetStatus, func(t *text) {
 		problems, notes := f.problems()
 		f.summary(t, len(problems))
 		if len(problems) > 0 {
@@ -114,14 +114,14 @@ func (f *fleet) summary(t *text, problems int) {
 		attention = count(problems, "thing") + pick(problems == 1, " needs", " need") + " your attention."
 	}
 	switch {
-	case f.Asks != nil && joinFails(f.Conditions):
-		t.line("%s", bold(self+" found a fleet at "+f.Asks.Endpoint+", but cannot join it."))
-	case f.Asks != nil && f.Asks.HeardMS == nil:
-		t.line("%s", bold(self+" found a fleet at "+f.Asks.Endpoint+" and is asking to join."))
-	case f.Asks != nil:
-		t.line("%s It asked %s. Its key is:", bold(self+" is waiting for approval."), ago(f.Asks.AskedMS))
+	case f.Joining != nil && joinFails(f.Conditions):
+		t.line("%s", bold(self+" found a fleet at "+f.Joining.Endpoint+", but cannot join it."))
+	case f.Joining != nil && f.Joining.HeardMS == nil:
+		t.line("%s", bold(self+" found a fleet at "+f.Joining.Endpoint+" and is asking to join."))
+	case f.Joining != nil:
+		t.line("%s It asked %s. Its key is:", bold(self+" is waiting for approval."), ago(f.Joining.AskedMS))
 		t.key(f.self.Key)
-		t.line("%s", approvalHint(f.Asks))
+		t.line("%s", approvalHint(f.Joining))
 	case f.leaderless():
 		t.line("%s Changes have to wait, and this view may be out of date.", bold(self+" cannot reach a leader."))
 		t.line("It reaches %d of %s. A leader needs %d.",
@@ -213,7 +213,7 @@ func (a *app) doctorCmd() *cobra.Command {
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if len(args) > 0 {
 			if _, m, err := a.member(args[0]); err == nil { // A member's name needs no DNS.
-				args[0] = cmp.Or(m.Endpoints.FC, args[0])
+				args[0] = cmp.Or(m.Endpoints.Fleet, args[0])
 			}
 		}
 		report, err := doctor.Diagnose(a.ctx, a.machine, strings.Join(args, ""))

@@ -50,10 +50,10 @@ func (a *app) trust(arg string, remove bool) (err error) {
 		return a.listTrusted(home)
 	case remove:
 		said := "This machine no longer trusts " + fingerprint
-		return a.done(&api.Done{Said: said}, home.Distrust(a.ctx, fingerprint))
+		return a.done(&api.Done{Text: said}, home.Distrust(a.ctx, fingerprint))
 	}
 	said := "This machine now runs bundles signed with " + fingerprint
-	return a.done(&api.Done{Said: said}, home.Trust(a.ctx, key))
+	return a.done(&api.Done{Text: said}, home.Trust(a.ctx, key))
 }
 
 func (a *app) readPublicKey(file string) (bundle.Key, error) {

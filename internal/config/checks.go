@@ -151,7 +151,7 @@ func (l *loader) checkCombinations() error {
 		return s.refuse(strings.Join(s.values, ","), errors.New(why))
 	}
 	collision := func(a, b string) error {
-		if l.config.Typed[a] == OriginDefault {
+		if l.config.Origins[a] == OriginDefault {
 			a, b = b, a // name the option that was set
 		}
 		return refuse(a, "--"+b+" has the same port")

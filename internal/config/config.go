@@ -37,8 +37,8 @@ type Config struct {
 	JSON      bool
 	File      string // --config; "" = none
 
-	Typed map[string]Origin   // where each option was set, by name; absent = OriginDefault
-	Flags map[string][]string // the values on the command line, by option name
+	Origins map[string]Origin   // where each option was set, by name; absent = OriginDefault
+	Flags   map[string][]string // the values on the command line, by option name
 }
 
 // ProvisionConfig holds the --provision-* options.
@@ -67,8 +67,8 @@ const (
 	OriginFlag           // the command line
 )
 
-// VerbCall is a one-shot flag, such as --cluster-forget=ID.
-type VerbCall struct {
+// OneShot is a one-shot flag, such as --cluster-forget=ID.
+type OneShot struct {
 	Name string // without dashes; "" = run the node
 	Arg  string // "" if the flag takes no value
 }

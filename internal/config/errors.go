@@ -7,12 +7,12 @@ import (
 
 // Exit statuses of pace-node and pacectl.
 const (
-	ExitOK      = 0
-	ExitFailed  = 1
-	ExitUsage   = 2  // invalid usage
-	ExitRefused = 4  // the fleet refused the request
-	ExitNobody  = 5  // no node answered
-	ExitConfig  = 78 // invalid configuration (EX_CONFIG); the service manager does not retry
+	ExitOK       = 0
+	ExitFailed   = 1
+	ExitUsage    = 2  // invalid usage
+	ExitRefused  = 4  // the fleet refused the request
+	ExitNoAnswer = 5  // no node answered
+	ExitConfig   = 78 // invalid configuration (EX_CONFIG); the service manager does not retry
 )
 
 const seeHelp = "see pace-node --help"
@@ -22,8 +22,8 @@ type UsageError struct{ What, Remedy string }
 
 func (e *UsageError) Error() string { return e.What + "; " + e.Remedy }
 
-// RefusedError reports an invalid value, key or file. Only Why is always set.
-type RefusedError struct {
+// InvalidError reports an invalid value, key or file. Only Why is always set.
+type InvalidError struct {
 	Where  string // "environment", or a file and line; "" for the command line
 	Key    string // as spelled there: --listen, PACE_LISTEN or listen
 	Value  string // "" if it may be a secret
@@ -31,7 +31,7 @@ type RefusedError struct {
 	Remedy string
 }
 
-func (e *RefusedError) Error() string {
+func (e *InvalidError) Error() string {
 	if e.Remedy == "" {
 		return e.Reason()
 	}
@@ -39,7 +39,7 @@ func (e *RefusedError) Error() string {
 }
 
 // Reason says what is invalid, where and why.
-func (e *RefusedError) Reason() string {
+func (e *InvalidError) Reason() string {
 	text := e.Why
 	if e.Value != "" {
 		text = fmt.Sprintf("invalid %s %s: %s", e.Key, quote(e.Value), text)
@@ -53,7 +53,7 @@ func (e *RefusedError) Reason() string {
 }
 
 // Hint says how to fix the error. It is never empty.
-func (e *RefusedError) Hint() string {
+func (e *InvalidError) Hint() string {
 	return cmp.Or(e.Remedy, "correct or remove the setting; "+seeHelp)
 }
 

@@ -14,14 +14,14 @@ import (
 func (l *loader) loadFile(name string, data []byte) error {
 	pairs, err := readMapping(data)
 	if err != nil {
-		return &RefusedError{Where: name, Why: err.Error(), Remedy: `write one "key: value" per line`}
+		return &InvalidError{Where: name, Why: err.Error(), Remedy: `write one "key: value" per line`}
 	}
 	seen := map[*option]bool{}
 	for pair := range slices.Chunk(pairs, 2) {
 		key := pair[0]
 		s := setting{origin: OriginFile, where: fmt.Sprintf("%s line %d", name, key.Line)}
 		if s.option = l.options.find(OriginFile, key.Value); s.option == nil {
-			return &RefusedError{Where: s.where, Why: "unknown setting " + quote(key.Value),
+			return &InvalidError{Where: s.where, Why: "unknown setting " + quote(key.Value),
 				Remedy: "use a flag's name with underscores, such as fleet_seed"}
 		}
 		if seen[s.option] {

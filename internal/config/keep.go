@@ -6,29 +6,29 @@ import (
 	"unicode"
 )
 
-// Kept is one setting that --install-service stores.
-type Kept struct {
+// ServiceSetting is one setting that --install-service stores.
+type ServiceSetting struct {
 	Key    string   // such as PACE_FLEET_SEED
 	Values []string // exactly one, unless List is set
 	List   bool
 }
 
 // Text returns the values as one string, which Parse reads back as the same values.
-func (k Kept) Text() string {
+func (k ServiceSetting) Text() string {
 	if k.List && strings.ContainsFunc(strings.Join(k.Values, ""), unicode.IsSpace) {
 		return strings.Join(k.Values, "\n") + "\n"
 	}
 	return strings.Join(k.Values, " ")
 }
 
-// Keep returns the flags that --install-service stores. It passes paths through absolute, because the service
-// starts in another directory. The error is a *RefusedError.
-func (c *Config) Keep(absolute func(string) (string, error)) ([]Kept, error) {
-	var kept []Kept
+// ServiceSettings returns the flags that --install-service stores.
+// It passes paths through absolute, because the service starts in another directory. The error is a *RefusedError.
+func (c *Config) ServiceSettings(absolute func(string) (string, error)) ([]ServiceSetting, error) {
+	var kept []ServiceSetting
 	_, o := declare()
 	for _, opt := range o.all {
 		values := c.Flags[opt.name]
-		if values == nil || opt.has(notKept|perCommand|oneShot) {
+		if values == nil || opt.has(notStored|perCommand|oneShot) {
 			continue
 		}
 		if opt.has(isPath) {
@@ -41,13 +41,13 @@ func (c *Config) Keep(absolute func(string) (string, error)) ([]Kept, error) {
 			}
 			values = []string{path}
 		}
-		kept = append(kept, Kept{Key: opt.key(OriginStored), Values: values, List: opt.list})
+		kept = append(kept, ServiceSetting{Key: opt.key(OriginStored), Values: values, List: opt.list})
 	}
 	return kept, nil
 }
 
-// Unkept returns the names of the settings in the environment, which --install-service ignores.
-func Unkept(env func(string) (string, bool)) []string {
+// IgnoredByInstall returns the names of the settings in the environment, which --install-service ignores.
+func IgnoredByInstall(env func(string) (string, bool)) []string {
 	var names []string
 	_, o := declare()
 	for _, opt := range o.all {

@@ -16,8 +16,8 @@ func TestKeep(t *testing.T) {
 			"--service-name=Pace2", "--listen=:7000", "--join=secret"},
 		env: map[string]string{"PACE_LISTEN_RAFT": ":7001"}, stored: map[string]string{"PACE_NAME": "n"},
 	})
-	got, err := c.Keep(func(path string) (string, error) { return "/cwd/" + path, nil })
-	want := []Kept{
+	got, err := c.ServiceSettings(func(path string) (string, error) { return "/cwd/" + path, nil })
+	want := []ServiceSetting{
 		{"PACE_STATE_DIR", []string{"/cwd/rel"}, false}, {"PACE_LABEL", []string{"site=main hall"}, true},
 		{"PACE_LISTEN", []string{":7000"}, false},
 		{"PACE_FLEET_SEED", []string{"a", "[::1]:9"}, true},
@@ -28,7 +28,7 @@ func TestKeep(t *testing.T) {
 	if d := cmp.Diff(want, got); err != nil || d != "" {
 		t.Errorf("%v\n%s", err, d)
 	}
-	_, err = c.Keep(func(string) (string, error) { return "", errors.New("no folder") })
+	_, err = c.ServiceSettings(func(string) (string, error) { return "", errors.New("no folder") })
 	if !isRefused(err) || !strings.Contains(err.Error(), "--state-dir") {
 		t.Errorf("%v, want the flag named", err)
 	}
@@ -37,7 +37,7 @@ func TestKeep(t *testing.T) {
 func TestInstallStoresNoInlineAnswer(t *testing.T) {
 	c := mustParse(t, sources{args: []string{"--install-service",
 		`--provision-default={"configuration":{"a":"canary"}}`}})
-	kept, err := c.Keep(func(path string) (string, error) { return path, nil })
+	kept, err := c.ServiceSettings(func(path string) (string, error) { return path, nil })
 	if !isRefused(err) || strings.Contains(err.Error(), "canary") {
 		t.Errorf("kept %v, error %v", kept, err)
 	}
@@ -65,7 +65,7 @@ func TestSourcesOfInstallAndUninstall(t *testing.T) {
 		t.Errorf("uninstall of no name: %v", err)
 	}
 	getenv := func(k string) (string, bool) { v, ok := env[k]; return v, ok }
-	if d := cmp.Diff([]string{"PACE_NAME", "PACE_LISTEN"}, Unkept(getenv)); d != "" {
+	if d := cmp.Diff([]string{"PACE_NAME", "PACE_LISTEN"}, IgnoredByInstall(getenv)); d != "" {
 		t.Error(d)
 	}
 }
@@ -93,7 +93,7 @@ func TestPublicSurfaces(t *testing.T) {
 func TestKeptTextReadsBackTheSame(t *testing.T) {
 	for _, labels := range []string{"a=b", "a=b,c=d", "a=b c=d", "a=b c,d=", "a=b\u00a0c"} {
 		c := mustParse(t, sources{args: []string{"--label=" + labels}})
-		kept, err := c.Keep(nil)
+		kept, err := c.ServiceSettings(nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -34,7 +34,7 @@ func (s setting) refuse(value string, err error) error {
 	}
 	// Package formation appends the value to its errors.
 	why := strings.TrimSuffix(err.Error(), ": "+quote(value))
-	return &RefusedError{Where: s.where, Key: s.option.key(s.origin), Value: value, Why: why}
+	return &InvalidError{Where: s.where, Key: s.option.key(s.origin), Value: value, Why: why}
 }
 
 func (l *loader) load(verb string, env func(string) (string, bool), stored func() (map[string]Stored, error),
@@ -82,7 +82,7 @@ func (l *loader) apply(s setting) error {
 		target = scratch.find(s.origin, target.key(s.origin))
 	} else {
 		l.applied[target.name] = s
-		l.config.Typed[target.name] = s.origin
+		l.config.Origins[target.name] = s.origin
 	}
 	for _, v := range s.values {
 		if err := target.Set(v); err != nil {
@@ -127,7 +127,7 @@ func (o *option) splitCommas(s string) []string {
 func (l *loader) loadStored(read func() (map[string]Stored, error), flagsReplace bool) error {
 	stored, err := read()
 	if err != nil {
-		return &RefusedError{Why: "cannot read the settings: " + err.Error()}
+		return &InvalidError{Why: "cannot read the settings: " + err.Error()}
 	}
 	for _, key := range slices.Sorted(maps.Keys(stored)) {
 		if !strings.HasPrefix(key, "PACE_") {
@@ -135,9 +135,9 @@ func (l *loader) loadStored(read func() (map[string]Stored, error), flagsReplace
 		}
 		opt := l.options.find(OriginStored, key)
 		if opt == nil {
-			return &RefusedError{Where: stored[key].Where, Why: "unknown setting " + quote(key)}
+			return &InvalidError{Where: stored[key].Where, Why: "unknown setting " + quote(key)}
 		}
-		if flagsReplace && l.config.Typed[opt.name] == OriginFlag {
+		if flagsReplace && l.config.Origins[opt.name] == OriginFlag {
 			continue
 		}
 		if err := l.applyVariable(opt, OriginStored, stored[key].Where, stored[key].Value); err != nil {

@@ -10,7 +10,7 @@ import (
 // declare returns all options and one-shot flags, bound to a new Config that holds the defaults.
 func declare() (*Config, *options) {
 	c := &Config{
-		Labels: map[string]string{}, Typed: map[string]Origin{}, Flags: map[string][]string{},
+		Labels: map[string]string{}, Origins: map[string]Origin{}, Flags: map[string][]string{},
 		Listen: ":6674", ListenRaft: ":6680", Discovery: ":6681", AdminListen: "127.0.0.1:6690",
 		LogLevel: "info", LogFormat: "text",
 		Provision: ProvisionConfig{
@@ -43,7 +43,7 @@ func (o *options) declareNode(c *Config) {
 		`metrics, health, dashboard; "" is off`, emptyIsOff)
 
 	o.group("Finding the fleet")
-	o.add("join=INVITE", text(&c.Join, nil), "join with an invite from pacectl invite", secret, notKept)
+	o.add("join=INVITE", text(&c.Join, nil), "join with an invite from pacectl invite", secret, notStored)
 	o.add("fleet-seed=HOST[:PORT]", list(&c.FleetSeeds, formation.ParseSeed), "machines to contact first")
 	o.add("fleet-id=ID@KEY,...", text(&c.FleetID, checkPin), "join only this fleet; see pacectl node on a voter")
 	o.add("discovery=[IP]:PORT", text(&c.Discovery, checkDiscovery), `UDP address for beacons; "" is off`, emptyIsOff)

@@ -18,14 +18,14 @@ import (
 // The error is a *UsageError or a *RefusedError; with --check-arguments it is always a *RefusedError.
 // After an error, only Config.JSON and VerbCall.Name are meaningful.
 func Parse(args []string, env func(string) (string, bool), stored func() (map[string]Stored, error),
-	readFile func(string) ([]byte, error)) (Config, VerbCall, error) {
+	readFile func(string) ([]byte, error)) (Config, OneShot, error) {
 	l := newLoader()
 	call, err := l.parseFlags(args)
 	switch {
 	case call.Name == "check-arguments":
 		env = nil
 		if usage, ok := errors.AsType[*UsageError](err); ok {
-			err = &RefusedError{Why: usage.What, Remedy: usage.Remedy}
+			err = &InvalidError{Why: usage.What, Remedy: usage.Remedy}
 		} else {
 			err = l.load(call.Name, nil, l.storedFromArguments, nil)
 		}
@@ -54,14 +54,14 @@ func LoadClient(args []string, env func(string) (string, bool), stored func() (m
 }
 
 // parseFlags collects the options' values without validating them, and returns the one-shot flag.
-func (l *loader) parseFlags(args []string) (VerbCall, error) {
+func (l *loader) parseFlags(args []string) (OneShot, error) {
 	set := pflag.NewFlagSet("pace-node", pflag.ContinueOnError)
 	set.Usage = func() {}
 	for _, group := range l.options.groups {
 		set.AddFlagSet(group)
 	}
 	given := l.config.Flags
-	var call VerbCall
+	var call OneShot
 	if slices.Contains(beforeDashes(args), "--check-arguments") {
 		call.Name = "check-arguments" // pflag may fail before it gets there
 	}
@@ -79,7 +79,7 @@ func (l *loader) parseFlags(args []string) (VerbCall, error) {
 		return nil
 	})
 	if errors.Is(err, pflag.ErrHelp) {
-		return VerbCall{Name: "help"}, nil
+		return OneShot{Name: "help"}, nil
 	} else if err != nil {
 		return call, flagError(err)
 	}
@@ -98,7 +98,7 @@ func (l *loader) parseFlags(args []string) (VerbCall, error) {
 }
 
 // choose records a one-shot flag. With --check-arguments, other one-shot flags are only validated.
-func (call *VerbCall) choose(opt *option, arg string) error {
+func (call *OneShot) choose(opt *option, arg string) error {
 	switch {
 	case opt.name == "help":
 		return pflag.ErrHelp

@@ -23,7 +23,7 @@ const (
 	storeName = "/etc/default/pace-node"
 )
 
-func (s sources) parse() (Config, VerbCall, error) {
+func (s sources) parse() (Config, OneShot, error) {
 	args := s.args
 	if s.file != "" {
 		args = append(append([]string{}, args...), "--config="+fileName)
@@ -96,7 +96,7 @@ func TestPrecedence(t *testing.T) {
 			t.Fatalf("%s: %v", r.name, err)
 		}
 		got := []any{c.Listen, strings.Join(c.FleetSeeds, " "), c.Discovery,
-			c.Typed["listen"], c.Typed["fleet-seed"], c.Typed["discovery"]}
+			c.Origins["listen"], c.Origins["fleet-seed"], c.Origins["discovery"]}
 		want := []any{r.listen, r.seeds, r.discovery, r.typed, r.typed, r.typed}
 		if d := cmp.Diff(want, got); d != "" {
 			t.Errorf("%s (-want +got):\n%s", r.name, d)
@@ -109,7 +109,7 @@ func TestEmptyInTheEnvironmentIsNotSetUnlessItMeansOff(t *testing.T) {
 		"PACE_ADMIN_LISTEN": ""},
 		stored: map[string]string{"PACE_LISTEN": "", "PACE_NAME": "stored"}})
 	if c.Name != "stored" || c.Listen != ":6674" || c.AdminListen != "" || c.FleetSeeds != nil ||
-		c.Typed["admin-listen"] != OriginEnv || c.Typed["fleet-seed"] != OriginDefault {
+		c.Origins["admin-listen"] != OriginEnv || c.Origins["fleet-seed"] != OriginDefault {
 		t.Errorf("%+v", c)
 	}
 }
@@ -216,7 +216,7 @@ func TestListsTakeCommasInEverySource(t *testing.T) {
 			}
 			for _, s := range all {
 				got := mustParse(t, s)
-				got.Typed, got.Flags, got.File = want.Typed, want.Flags, ""
+				got.Origins, got.Flags, got.File = want.Origins, want.Flags, ""
 				if d := cmp.Diff(want, got); d != "" {
 					t.Errorf("%+v:\n%s", s, d)
 				}

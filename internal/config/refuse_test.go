@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func isRefused(err error) bool { return errors.As(err, new(*RefusedError)) }
+func isRefused(err error) bool { return errors.As(err, new(*InvalidError)) }
 
 // wantRefused checks that the configuration is refused, and that the error contains each of the names.
 func wantRefused(t *testing.T, s sources, names ...string) {

@@ -18,14 +18,14 @@ import (
 
 // Errors that callers can test for. After ErrLost and ErrTimeout, the command may still be committed.
 var (
-	ErrNotLeader    = errors.New("this machine does not lead its fleet")
-	ErrLost         = errors.New("the leader changed before the result was known")
-	ErrTimeout      = errors.New("no majority of voters answered in time")
-	ErrNobody       = errors.New("no other voter can take over leadership")
-	ErrClosed       = errors.New("the consensus store is closed")
-	ErrOtherCluster = errors.New("the consensus store belongs to another fleet")
-	ErrDamaged      = errors.New("the consensus store is damaged")
-	ErrFormatNewer  = fleet.ErrFormatNewer
+	ErrNotLeader      = errors.New("this machine does not lead its fleet")
+	ErrLeadershipLost = errors.New("the leader changed before the result was known")
+	ErrTimeout        = errors.New("no majority of voters answered in time")
+	ErrNoSuccessor    = errors.New("no other voter can take over leadership")
+	ErrClosed         = errors.New("the consensus store is closed")
+	ErrOtherFleet     = errors.New("the consensus store belongs to another fleet")
+	ErrDamaged        = errors.New("the consensus store is damaged")
+	ErrFormatNewer    = fleet.ErrFormatNewer
 )
 
 const (
@@ -50,14 +50,14 @@ type Bootstrap struct {
 // Config holds the arguments of Open.
 type Config struct {
 	Dir             string // the store's folder
-	NodeID, Cluster string
+	NodeID, FleetID string
 	Layer           Layer // closed by Close
 	Logger          *slog.Logger
 
 	// Bootstrap creates the fleet if the store has none. Without it or Seat, a missing store is an error.
 	Bootstrap *Bootstrap
-	// Seat is set while this machine is being promoted. A missing store is created empty, for the leader to fill.
-	Seat bool
+	// Promoting is set while this machine is being promoted. A missing store is created empty, for the leader to fill.
+	Promoting bool
 	// Epoch is set after a recovery. If the state's epoch is lower, Open commits the recovery in the name of the
 	// key RecoveredBy.
 	Epoch       uint64
@@ -67,15 +67,15 @@ type Config struct {
 	// Open replays. The command is nil if a snapshot replaced the state. OnApply must not block, and may be nil.
 	OnApply func(command []byte, view *fleet.View, result fleet.Result)
 
-	NoSync bool         // skips fsync, for tests
-	Point  func(string) // called at each failpoint; may be nil
+	NoSync    bool         // skips fsync, for tests
+	Failpoint func(string) // called at each failpoint; may be nil
 
 	diskError func(kind string) error // lets tests fail a write of the "log", "term" or "vote"
 }
 
 func (cfg *Config) failpoint(name string) {
-	if cfg.Point != nil {
-		cfg.Point("consensus." + name)
+	if cfg.Failpoint != nil {
+		cfg.Failpoint("consensus." + name)
 	}
 }
 
@@ -140,7 +140,7 @@ func Open(ctx context.Context, cfg Config) (*Consensus, error) {
 	if err := c.startRaft(); err != nil {
 		return nil, fmt.Errorf("open the consensus store in %s: %w", cfg.Dir, err)
 	}
-	if cfg.Seat || !c.soleVoter() {
+	if cfg.Promoting || !c.soleVoter() {
 		return c, nil
 	}
 
@@ -212,7 +212,7 @@ func (c *Consensus) leadAlone(ctx context.Context) error {
 	case view.Revision() == 0 && first == nil:
 		return damaged(c.cfg.path(logFile), errors.New("it contains no fleet"))
 	case view.Revision() == 0:
-		return c.applyFirst(ctx, "found", fleet.Found(c.cfg.Cluster, first.Created, first.Member))
+		return c.applyFirst(ctx, "found", fleet.Create(c.cfg.FleetID, first.Created, first.Member))
 	case view.Epoch()+1 < c.cfg.Epoch:
 		return fmt.Errorf("cannot recover from epoch %d to epoch %d", view.Epoch(), c.cfg.Epoch)
 	case view.Epoch() < c.cfg.Epoch:
@@ -270,13 +270,13 @@ func (c *Consensus) LastContact() time.Duration {
 	return time.Since(cmp.Or(c.raft.LastContact(), c.opened))
 }
 
-// Seats returns raft's latest configuration, by machine id.
-func (c *Consensus) Seats() map[string]fleet.Seat {
-	suffrage := map[string]fleet.Seat{}
+// Configuration returns raft's latest configuration, by machine id.
+func (c *Consensus) Configuration() map[string]fleet.RaftStatus {
+	suffrage := map[string]fleet.RaftStatus{}
 	for _, s := range c.servers() {
-		suffrage[string(s.ID)] = fleet.SeatNonvoter
+		suffrage[string(s.ID)] = fleet.RaftNonvoter
 		if s.Suffrage == raft.Voter {
-			suffrage[string(s.ID)] = fleet.SeatVoter
+			suffrage[string(s.ID)] = fleet.RaftVoter
 		}
 	}
 	return suffrage

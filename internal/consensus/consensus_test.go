@@ -61,7 +61,9 @@ func TestIdleSoleVoterPausesAndResumes(t *testing.T) {
 func TestUpdatesReportsEveryChange(t *testing.T) {
 	simulate(t, func(q *testFleet) {
 		a, b := q.start("n-a"), q.start("n-b", promoting)
-		describe := func(c *Consensus) string { return fmt.Sprint(c.Revision(), c.Leader(), c.IsLeader(), c.Seats()) }
+		describe := func(c *Consensus) string {
+			return fmt.Sprint(c.Revision(), c.Leader(), c.IsLeader(), c.Configuration())
+		}
 		var seen sync.Map
 		for _, c := range q.open {
 			go func() {
@@ -89,7 +91,7 @@ func TestUpdatesReportsEveryChange(t *testing.T) {
 		check(a.AddNonvoter(q.Context(), "n-b"))
 		check(a.AddVoter(q.Context(), "n-b"))
 		check(a.Transfer(q.Context(), "n-b"))
-		check(b.RemoveSeat(q.Context(), "n-a"))
+		check(b.RemoveServer(q.Context(), "n-a"))
 		q.apply(b, 1)
 		check(nil)
 	})
@@ -125,7 +127,7 @@ func TestTransfer(t *testing.T) {
 		ctx := q.Context()
 		a := q.start("n-a")
 		fails := func(id string) {
-			if err := a.Transfer(ctx, id); !errors.Is(err, ErrNobody) || !a.IsLeader() {
+			if err := a.Transfer(ctx, id); !errors.Is(err, ErrNoSuccessor) || !a.IsLeader() {
 				q.Errorf("to %q: %v, leads %v", id, err, a.IsLeader())
 			}
 		}

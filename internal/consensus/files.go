@@ -63,12 +63,12 @@ func createIfMissing(cfg *Config) error {
 	if _, err := os.Lstat(cfg.path(logFile)); !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	if cfg.Bootstrap == nil && !cfg.Seat {
+	if cfg.Bootstrap == nil && !cfg.Promoting {
 		return damaged(cfg.path(logFile), errMissing)
 	}
 
 	err := create(cfg, func(db *raftboltdb.BoltStore) error {
-		if cfg.Seat {
+		if cfg.Promoting {
 			return nil
 		}
 		noSnapshots := raft.NewDiscardSnapshotStore()
@@ -86,7 +86,7 @@ func create(cfg *Config, fill func(*raftboltdb.BoltStore) error) error {
 	if err != nil {
 		return err
 	}
-	if err := writeLine(cfg, ownerFile, cfg.Cluster, "cluster-file"); err != nil {
+	if err := writeLine(cfg, ownerFile, cfg.FleetID, "cluster-file"); err != nil {
 		return err
 	}
 

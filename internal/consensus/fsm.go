@@ -76,7 +76,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	if err != nil {
 		return err
 	}
-	state, err := restoreFleet(data, f.cfg.Cluster)
+	state, err := restoreFleet(data, f.cfg.FleetID)
 	if err != nil {
 		return err
 	}
@@ -92,9 +92,9 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 // restoreFleet is fleet.Restore for a snapshot that must belong to the given fleet.
 func restoreFleet(data []byte, id string) (*fleet.State, error) {
 	state, err := fleet.Restore(data)
-	if err == nil && state.View().Cluster() != id {
+	if err == nil && state.View().FleetID() != id {
 		return nil, fmt.Errorf("%w: the snapshot is of fleet %.64q, not %q",
-			ErrOtherCluster, state.View().Cluster(), id)
+			ErrOtherFleet, state.View().FleetID(), id)
 	}
 	return state, err
 }

@@ -92,7 +92,7 @@ func simulate(t *testing.T, test func(*testFleet)) {
 func (q *testFleet) path(id, name string) string { return filepath.Join(q.dir, id, name) }
 
 func (q *testFleet) tryStart(id string, options ...func(*Config)) error {
-	cfg := Config{Dir: q.path(id, ""), NodeID: id, Cluster: "office", Layer: q.network.listen(id), NoSync: true}
+	cfg := Config{Dir: q.path(id, ""), NodeID: id, FleetID: "office", Layer: q.network.listen(id), NoSync: true}
 	if id == founder.ID {
 		cfg.Bootstrap = &Bootstrap{Created: 1, Member: founder}
 	}
@@ -126,7 +126,7 @@ func (q *testFleet) restart(ids ...string) {
 	}
 }
 
-func promoting(cfg *Config) { cfg.Seat = true }
+func promoting(cfg *Config) { cfg.Promoting = true }
 
 func (q *testFleet) promote(leader *Consensus, id string, options ...func(*Config)) *Consensus {
 	q.Helper()

@@ -23,9 +23,9 @@ func load(cfg *Config, f *fsm, uncommitted bool) error {
 		return err
 	case owner == "":
 		return damaged(cfg.path(ownerFile), errMissing)
-	case owner != cfg.Cluster:
+	case owner != cfg.FleetID:
 		return fmt.Errorf("%w: %s belongs to fleet %q, but this machine is in fleet %q; move it away",
-			ErrOtherCluster, cfg.Dir, owner, cfg.Cluster)
+			ErrOtherFleet, cfg.Dir, owner, cfg.FleetID)
 	}
 
 	if err := loadSnapshot(cfg, f); err != nil {
@@ -92,7 +92,7 @@ func loadLog(cfg *Config, f *fsm, uncommitted bool) (err error) {
 		return err
 	case last < applied:
 		return fmt.Errorf("it ends at entry %d, but entry %d was applied", last, applied)
-	case last == 0 && !cfg.Seat:
+	case last == 0 && !cfg.Promoting:
 		return errors.New("it contains no fleet")
 	}
 

@@ -62,8 +62,8 @@ func (c *Consensus) AddVoter(ctx context.Context, id string) error {
 	})
 }
 
-// RemoveSeat removes a member from raft's configuration.
-func (c *Consensus) RemoveSeat(ctx context.Context, id string) error {
+// RemoveServer removes a member from raft's configuration.
+func (c *Consensus) RemoveServer(ctx context.Context, id string) error {
 	return c.reconfigure(ctx, func() raft.Future { return c.raft.RemoveServer(raft.ServerID(id), 0, timeLeft(ctx)) })
 }
 
@@ -78,8 +78,8 @@ func (c *Consensus) reconfigure(ctx context.Context, start func() raft.Future) e
 // Transfer may return before that voter has won its election.
 func (c *Consensus) Transfer(ctx context.Context, id string) error {
 	// Raft would accept a nonvoter, and leave the fleet without a leader.
-	if id != "" && c.Seats()[id] != fleet.SeatVoter {
-		return fmt.Errorf("%w: %q has no vote", ErrNobody, id)
+	if id != "" && c.Configuration()[id] != fleet.RaftVoter {
+		return fmt.Errorf("%w: %q has no vote", ErrNoSuccessor, id)
 	}
 
 	err := c.call(ctx, func() raft.Future {
@@ -89,10 +89,10 @@ func (c *Consensus) Transfer(ctx context.Context, id string) error {
 		return c.raft.LeadershipTransferToServer(raft.ServerID(id), raft.ServerAddress(id))
 	})
 	switch err {
-	case nil, ErrNotLeader, ErrLost, ErrTimeout, ErrClosed:
+	case nil, ErrNotLeader, ErrLeadershipLost, ErrTimeout, ErrClosed:
 		return err
 	}
-	return fmt.Errorf("%w: %w", ErrNobody, err)
+	return fmt.Errorf("%w: %w", ErrNoSuccessor, err)
 }
 
 // call sends raft a request, waits for the answer, and translates its error.
@@ -104,7 +104,7 @@ func (c *Consensus) call(ctx context.Context, start func() raft.Future) error {
 				return ErrTimeout
 			}
 		case raft.ErrLeadershipLost:
-			return ErrLost
+			return ErrLeadershipLost
 		case raft.ErrNotLeader:
 			return ErrNotLeader
 		case raft.ErrEnqueueTimeout:

@@ -17,16 +17,16 @@ import (
 // The caller then moves the store into place, and opens it with Config.Epoch.
 type Build struct {
 	Dir             string // must not exist, but its parent must
-	NodeID, Cluster string
+	NodeID, FleetID string
 	Epoch           uint64 // the epoch after the recovery
 	Logger          *slog.Logger
 	NoSync          bool         // skips fsync, for tests
-	Point           func(string) // called at each failpoint; may be nil
+	Failpoint       func(string) // called at each failpoint; may be nil
 }
 
 // FromState builds the store from a voter's or a learner's snapshot.
 func (b Build) FromState(data []byte) error {
-	state, err := restoreFleet(data, b.Cluster)
+	state, err := restoreFleet(data, b.FleetID)
 	if err != nil {
 		return err
 	}
@@ -36,7 +36,7 @@ func (b Build) FromState(data []byte) error {
 // FromStore builds the store from the one in dir, which it only reads.
 // It uses the whole log, because the lost voters may have committed any entry.
 func (b Build) FromStore(dir string) error {
-	old := &Config{Dir: dir, Cluster: b.Cluster, Logger: b.Logger}
+	old := &Config{Dir: dir, FleetID: b.FleetID, Logger: b.Logger}
 	f := newFSM(old, nil, nil)
 	if err := load(old, f, true); err != nil {
 		return err
@@ -51,7 +51,7 @@ func (b Build) write(view *fleet.View) error {
 
 	// The log can start again, because no replication crosses epochs.
 	const index, term = 1, 1
-	cfg := &Config{Dir: b.Dir, Cluster: b.Cluster, Logger: b.Logger, NoSync: b.NoSync, Point: b.Point}
+	cfg := &Config{Dir: b.Dir, FleetID: b.FleetID, Logger: b.Logger, NoSync: b.NoSync, Failpoint: b.Failpoint}
 	if err := create(cfg, func(db *raftboltdb.BoltStore) error { return db.SetUint64(keyTerm, term) }); err != nil {
 		return fmt.Errorf("create the recovered store in %s: %w", b.Dir, err)
 	}

@@ -75,7 +75,7 @@ func TestDamagedStoreIsRefusedUnchanged(t *testing.T) {
 		"lost end":       {logFile, deleteEntries(50, 99), ErrDamaged},
 		"missing owner":  {ownerFile, os.Remove, ErrDamaged},
 		"empty owner":    {ownerFile, truncate(0), ErrDamaged},
-		"another fleet":  {ownerFile, replace("office", "lab"), ErrOtherCluster},
+		"another fleet":  {ownerFile, replace("office", "lab"), ErrOtherFleet},
 		"snapshot":       {"snapshots/*/state.bin", truncate(99), ErrDamaged},
 		"snapshot index": {"snapshots/*/meta.json", replace(`"Index"`, `"Indey"`), ErrDamaged},
 	} {
@@ -133,7 +133,7 @@ func TestDamagedPagesDoNotPanic(t *testing.T) {
 func TestFlippedBitsInPageHeadersDoNotPanic(t *testing.T) {
 	simulate(t, func(q *testFleet) {
 		q.fillStore()
-		cfg := &Config{Dir: q.path("n-a", ""), Cluster: "office"}
+		cfg := &Config{Dir: q.path("n-a", ""), FleetID: "office"}
 		data := q.files("n-a")[cfg.path(logFile)]
 		file, err := os.OpenFile(cfg.path(logFile), os.O_WRONLY, 0)
 		q.must(err)
@@ -181,7 +181,7 @@ func TestStartAfterACrashAtEachFailpoint(t *testing.T) {
 		var reached sync.Map
 		a := q.start("n-a", func(cfg *Config) {
 			cfg.NoSync = false
-			cfg.Point = func(name string) {
+			cfg.Failpoint = func(name string) {
 				if _, again := reached.LoadOrStore(name, true); !again {
 					q.must(os.CopyFS(q.path(name, ""), os.DirFS(cfg.Dir)))
 				}
@@ -251,7 +251,7 @@ func TestLeaderWithAFullDiskIsReplaced(t *testing.T) {
 }
 
 func (q *testFleet) recovery() Build {
-	return Build{Dir: q.path("new", ""), NodeID: "n-a", Cluster: "office", Epoch: 1, NoSync: true}
+	return Build{Dir: q.path("new", ""), NodeID: "n-a", FleetID: "office", Epoch: 1, NoSync: true}
 }
 
 func TestRecover(t *testing.T) {
@@ -261,7 +261,7 @@ func TestRecover(t *testing.T) {
 			a := q.start("n-a")
 			q.promote(a, "n-b")
 			q.stop("n-b")
-			if _, err := a.Apply(q.Context(), change); !errors.Is(err, ErrLost) {
+			if _, err := a.Apply(q.Context(), change); !errors.Is(err, ErrLeadershipLost) {
 				q.Fatalf("without a majority: %v", err)
 			}
 			q.stop("n-a")

@@ -89,7 +89,7 @@ func (v *validator) check(rpc *raft.RPC) error {
 		}
 		state, err := io.ReadAll(rpc.Reader) // The transport limits it to r.Size.
 		if err == nil {
-			_, err = restoreFleet(state, v.fsm.cfg.Cluster)
+			_, err = restoreFleet(state, v.fsm.cfg.FleetID)
 		}
 		rpc.Reader = bytes.NewReader(state)
 		return err

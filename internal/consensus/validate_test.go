@@ -112,7 +112,7 @@ func TestHostileEntriesAreRefused(t *testing.T) {
 func TestHostileSnapshotsAreRefused(t *testing.T) {
 	withThief(t, func(h thief) {
 		other := fleet.New()
-		found := fleet.Found("other", 1, founder)
+		found := fleet.Create("other", 1, founder)
 		_, err := other.Apply(found.Encode())
 		h.q.must(err)
 		huge := &io.LimitedReader{R: rand.NewChaCha8([32]byte{}), N: 600 << 20}

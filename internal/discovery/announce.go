@@ -44,12 +44,12 @@ func (s *schedule) next() time.Time {
 func (x *Exchange) SetSelf(now time.Time, self Self) {
 	old := x.self.Summary
 	x.self = announcement{Summary: self.Summary}
-	if old.Cluster != x.self.Cluster {
-		x.peers.forgetFleet(old.Cluster)
+	if old.FleetID != x.self.FleetID {
+		x.peers.forgetFleet(old.FleetID)
 	} else if isLeader(&self.Summary) && !isLeader(&old) {
 		x.beaconSoon(now) // Machines that wait for approval must find the new leader.
 	}
-	if x.self.Cluster == "" {
+	if x.self.FleetID == "" {
 		return
 	}
 
@@ -122,7 +122,7 @@ func (x *Exchange) handleChallenge(p packet) {
 		x.counts[CountRepliesWithheld]++
 	default:
 		key := x.cfg.Key.Public()
-		signature := x.cfg.Key.Sign(wire.DiscoveryProofMessage(c.Cluster, c.Nonce, summary, key))
+		signature := x.cfg.Key.Sign(wire.DiscoveryProofMessage(c.FleetID, c.Nonce, summary, key))
 		x.counts[CountProofsSent]++
 		x.reply(p, wire.EncodeProof(summary, c.Nonce, key, signature))
 	}

@@ -30,7 +30,7 @@ func (x *Exchange) handleBeacon(p packet) {
 	}
 	x.counts[CountBeaconsHeard]++
 
-	if s.Node == x.self.Node && s.Cluster == x.self.Cluster {
+	if s.Node == x.self.Node && s.FleetID == x.self.FleetID {
 		x.challengeClone(p, s)
 		return
 	}
@@ -60,9 +60,9 @@ func (x *Exchange) challengeClone(p packet, s *wire.Summary) {
 }
 
 func (x *Exchange) challenge(p packet, s *wire.Summary) (nonce [32]byte, sent bool) {
-	if x.self.Cluster != "" && x.allow(&x.limits.challenge, p) {
-		nonce = x.cookies.issue(x.now, x.self.Cluster, s, p.from.Addr())
-		if datagram, fits := wire.EncodeChallenge(x.self.Cluster, nonce, p.size); fits {
+	if x.self.FleetID != "" && x.allow(&x.limits.challenge, p) {
+		nonce = x.cookies.issue(x.now, x.self.FleetID, s, p.from.Addr())
+		if datagram, fits := wire.EncodeChallenge(x.self.FleetID, nonce, p.size); fits {
 			x.counts[CountChallengesSent]++
 			x.reply(p, datagram)
 			return nonce, true
@@ -78,10 +78,10 @@ func (x *Exchange) matters(s *wire.Summary) bool {
 	switch {
 	case isVoter(&x.self.Summary):
 		return true // Voters track every member's address, and report unknown keys.
-	case s.Cluster == x.self.Cluster:
+	case s.FleetID == x.self.FleetID:
 		member := x.peers.members[s.Node]
 		return isVoter(s) || member != nil && !sameEndpoints(&member.summary, s)
-	case s.State == wire.StateEstablished || slices.Contains(x.retained, s.Cluster):
+	case s.State == wire.StateEstablished || slices.Contains(x.retained, s.FleetID):
 		return true
 	case x.self.State != wire.StateSolitary:
 		return false
@@ -108,7 +108,7 @@ func (x *Exchange) countBetter(solitary *wire.Summary) (n int) {
 
 // outranks reports whether a solitary machine would ask to join the fleet of s.
 func outranks(s, solitary *wire.Summary) bool {
-	older := wire.CompareAge(s.Created, s.Cluster, solitary.Created, solitary.Cluster) < 0
+	older := wire.CompareAge(s.Created, s.FleetID, solitary.Created, solitary.FleetID) < 0
 	return s.State == wire.StateEstablished || s.State == wire.StateSolitary && older
 }
 

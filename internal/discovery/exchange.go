@@ -32,7 +32,7 @@ type RosterVerdict uint8
 // Results of a lookup.
 const (
 	RosterUnknown  RosterVerdict = iota
-	RosterHolds                  // a member has this id and key
+	RosterMember                 // a member has this id and key
 	RosterRevoked                // the key is revoked
 	RosterOtherKey               // a member has this id, but another key
 )

@@ -29,7 +29,7 @@ func address(n int) netip.AddrPort {
 
 // voter returns machine n of the fleet "office".
 func voter(n int) remote {
-	s := wire.Summary{Cluster: "office", State: wire.StateEstablished, Node: fmt.Sprint("n-", n), Total: 1}
+	s := wire.Summary{FleetID: "office", State: wire.StateEstablished, Node: fmt.Sprint("n-", n), Total: 1}
 	return remote{Summary: s, key: keyOf(n)}.at(n)
 }
 
@@ -53,7 +53,7 @@ func (r remote) at(n int) remote {
 }
 
 func (r remote) in(fleet string) remote {
-	r.Cluster = fleet
+	r.FleetID = fleet
 	return r
 }
 
@@ -71,7 +71,7 @@ func (r remote) proof(challenge []byte) []byte { return r.tamperedProof(challeng
 func (r remote) tamperedProof(challenge []byte, claimed remote) []byte {
 	_, payload, _ := wire.ParseDatagram(challenge)
 	c, _ := wire.DecodeChallenge(payload)
-	signature := r.key.Sign(wire.DiscoveryProofMessage(c.Cluster, c.Nonce, r.encoded(), r.key.Public()))
+	signature := r.key.Sign(wire.DiscoveryProofMessage(c.FleetID, c.Nonce, r.encoded(), r.key.Public()))
 	return wire.EncodeProof(claimed.encoded(), c.Nonce, claimed.key.Public(), signature)
 }
 
@@ -111,7 +111,7 @@ func (n *node) roster(id string, key identity.PublicKey) RosterVerdict {
 	case !ok:
 		return RosterUnknown
 	case member == key:
-		return RosterHolds
+		return RosterMember
 	}
 	return RosterOtherKey
 }

@@ -58,12 +58,12 @@ func (p *peer) proven(now time.Time) bool { return within(now, p.lastProof, peer
 
 // sent reports whether a summary from host claims to come from p.
 func (p *peer) sent(s *wire.Summary, host netip.Addr) bool {
-	return p.from.Addr() == host && p.summary.Node == s.Node && p.summary.Cluster == s.Cluster
+	return p.from.Addr() == host && p.summary.Node == s.Node && p.summary.FleetID == s.FleetID
 }
 
 // replaces reports whether p is a newer entry for the same machine.
 func (p *peer) replaces(old *peer) bool {
-	sameKey := old.key == p.key && old.summary.Node == p.summary.Node && old.summary.Cluster == p.summary.Cluster
+	sameKey := old.key == p.key && old.summary.Node == p.summary.Node && old.summary.FleetID == p.summary.FleetID
 	return old.sent(&p.summary, p.from.Addr()) || sameKey && !p.key.IsZero() && !sameEndpoints(&old.summary, &p.summary)
 }
 
@@ -91,7 +91,7 @@ func (p *peer) refresh(now time.Time, s *wire.Summary, host netip.Addr) bool {
 
 // refreshPeer records a beacon of a known machine, and reports whether it needs no challenge.
 func (x *Exchange) refreshPeer(s *wire.Summary, host netip.Addr) bool {
-	ownFleet := s.Cluster == x.self.Cluster
+	ownFleet := s.FleetID == x.self.FleetID
 	if member := x.peers.members[s.Node]; ownFleet && member != nil {
 		return member.refresh(x.now, s, host)
 	}
@@ -161,7 +161,7 @@ func (x *Exchange) addMember(p *peer) {
 // forgetFleet drops the machines of a fleet that this node has left.
 func (t *peers) forgetFleet(id string) {
 	clear(t.members)
-	t.strangers = slices.DeleteFunc(t.strangers, func(p *peer) bool { return p.summary.Cluster == id })
+	t.strangers = slices.DeleteFunc(t.strangers, func(p *peer) bool { return p.summary.FleetID == id })
 }
 
 func (x *Exchange) expirePeers() {
@@ -169,6 +169,6 @@ func (x *Exchange) expirePeers() {
 	x.peers.unproven = slices.DeleteFunc(x.peers.unproven, silent)
 	x.peers.strangers = slices.DeleteFunc(x.peers.strangers, silent)
 	maps.DeleteFunc(x.peers.members, func(id string, p *peer) bool {
-		return silent(p) || x.cfg.Roster(id, p.key) != RosterHolds
+		return silent(p) || x.cfg.Roster(id, p.key) != RosterMember
 	})
 }

@@ -44,7 +44,7 @@ func (c *cookies) issue(now time.Time, ownFleet string, s *wire.Summary, host ne
 
 func (c *cookies) compute(stamp time.Duration, ownFleet string, s *wire.Summary, host netip.Addr) (cookie [32]byte) {
 	c.mac.Reset()
-	c.mac.Write(wire.CookieFields(uint64(stamp), ownFleet, s.Cluster, s.Node, s.RaftEndpoint, host.String()))
+	c.mac.Write(wire.CookieFields(uint64(stamp), ownFleet, s.FleetID, s.Node, s.RaftEndpoint, host.String()))
 	binary.BigEndian.PutUint64(cookie[:], uint64(stamp))
 	copy(cookie[8:], c.mac.Sum(nil))
 	return cookie
@@ -66,7 +66,7 @@ func (x *Exchange) handleProof(p packet, fromBacklog bool) {
 		return
 	}
 	stamp, key := time.Duration(binary.BigEndian.Uint64(proof.Nonce[:])), proof.Key
-	cookie := x.cookies.compute(stamp, x.self.Cluster, &proof.Summary, p.from.Addr())
+	cookie := x.cookies.compute(stamp, x.self.FleetID, &proof.Summary, p.from.Addr())
 
 	switch {
 	case !hmac.Equal(cookie[:], proof.Nonce[:]):
@@ -78,7 +78,7 @@ func (x *Exchange) handleProof(p packet, fromBacklog bool) {
 	case !fromBacklog && !x.allow(&x.limits.verify, p):
 		x.counts[CountProofChecksWithheld]++
 		x.postpone(p)
-	case !identity.Verify(key, wire.DiscoveryProofMessage(x.self.Cluster, cookie, proof.Raw, key), proof.Signature):
+	case !identity.Verify(key, wire.DiscoveryProofMessage(x.self.FleetID, cookie, proof.Raw, key), proof.Signature):
 		x.counts[CountRefusedForged]++
 		x.warn(Event{Kind: EventForged, From: p.from})
 	default:
@@ -102,10 +102,10 @@ func (x *Exchange) accept(e Event) {
 	p := newPeer(x.now, &e.Summary, e.From)
 	p.key, p.lastProof = e.Key, x.now
 	newcomer := !x.peers.knows(x.now, p)
-	if e.Summary.Cluster != x.self.Cluster {
+	if e.Summary.FleetID != x.self.FleetID {
 		x.addStranger(p)
 		x.report(EventForeignProven, e)
-	} else if verdict := x.cfg.Roster(e.ID, e.Key); verdict != RosterHolds {
+	} else if verdict := x.cfg.Roster(e.ID, e.Key); verdict != RosterMember {
 		x.addStranger(p)
 		x.warnAboutKey(e, verdict)
 	} else {

@@ -20,15 +20,15 @@ func (t *peers) current(now time.Time) []*peer {
 
 // authenticated checks the roster each time, so that a proof stops counting when its key is revoked.
 func (x *Exchange) authenticated(now time.Time, p *peer) bool {
-	return p.summary.Cluster == x.self.Cluster && p.proven(now) && !p.moved &&
-		x.cfg.Roster(p.summary.Node, p.key) == RosterHolds
+	return p.summary.FleetID == x.self.FleetID && p.proven(now) && !p.moved &&
+		x.cfg.Roster(p.summary.Node, p.key) == RosterMember
 }
 
 // Peers counts the machines that claim to be in this node's fleet, and those of them that are authenticated.
 func (x *Exchange) Peers(now time.Time) (heard, authenticated int) {
 	all, proven := map[string]bool{}, map[string]bool{}
 	for _, p := range x.peers.current(now) {
-		if p.summary.Cluster == x.self.Cluster {
+		if p.summary.FleetID == x.self.FleetID {
 			all[p.summary.Node] = true
 		}
 		if x.authenticated(now, p) {
@@ -56,9 +56,9 @@ func (x *Exchange) Lookup(now time.Time, id string) (session, raft string, sourc
 func (x *Exchange) Foreign(now time.Time) (ids []string) {
 	for _, p := range x.peers.strangers {
 		s := &p.summary
-		joined := s.State != wire.StateEstablished && x.cfg.Roster(s.Node, p.key) == RosterHolds
-		if s.Cluster != x.self.Cluster && p.proven(now) && !joined {
-			ids = append(ids, s.Cluster)
+		joined := s.State != wire.StateEstablished && x.cfg.Roster(s.Node, p.key) == RosterMember
+		if s.FleetID != x.self.FleetID && p.proven(now) && !joined {
+			ids = append(ids, s.FleetID)
 		}
 	}
 	slices.Sort(ids)

@@ -71,7 +71,7 @@ func checkState(f *facts) findings {
 }
 
 func checkDisk(f *facts) findings {
-	disk := f.state.Room
+	disk := f.state.DiskSpace
 	free := fmt.Sprintf("%d MiB of %d MiB are free", disk.Free>>20, disk.Size>>20)
 	switch {
 	case disk.Size == 0:
@@ -134,7 +134,7 @@ func checkVoters(f *facts) findings {
 }
 
 func checkFleet(f *facts) findings {
-	switch join := f.node.Asks; {
+	switch join := f.node.Joining; {
 	case !f.running():
 		return nil
 	case join != nil && join.LeaderName != "":

@@ -29,7 +29,7 @@ func TestLocalChecks(t *testing.T) {
 	var f facts
 	type sessions = []api.SessionFacts
 	raise := func(id, severity string) { f.node.Conditions = []api.ConditionStatus{{ID: id, Severity: severity}} }
-	waiting, nat := &api.Asking{LeaderName: "alder"}, sessions{{Seen: "192.0.2.1"}}
+	waiting, nat := &api.PendingJoin{LeaderName: "alder"}, sessions{{Seen: "192.0.2.1"}}
 	for i, c := range []struct {
 		want   string
 		change func()
@@ -38,12 +38,12 @@ func TestLocalChecks(t *testing.T) {
 		{"node problem", func() { f.nodeErr = api.ErrNotRunning }},
 		{"node unknown", func() { f.nodeErr = fs.ErrPermission }},
 		{"state-directory problem", func() { f.state.Err = fs.ErrInvalid }},
-		{"disk problem", func() { f.state.Room.Free = 0; raise("state-dir-nearly-full", "warning") }},
+		{"disk problem", func() { f.state.DiskSpace.Free = 0; raise("state-dir-nearly-full", "warning") }},
 		{"ports problem", func() { f.ports = []port{{err: fs.ErrExist}} }},
 		{"interfaces warning", func() { f.node.Discovery.Interfaces[0].Name = "docker0" }},
 		{"", func() { f.node.Discovery.Interfaces[0].Name, f.node.Mode = "docker0", "learner" }},
 		{"", func() { f.node.Discovery.Interfaces, f.node.Mode = nil, "learner" }},
-		{"discovery problem", func() { f.network.Heard = []api.HeardFrom{{Address: "10.2.0.1"}} }},
+		{"discovery problem", func() { f.network.Heard = []api.BeaconSource{{Address: "10.2.0.1"}} }},
 		{"discovery notice", func() { raise("nobody-heard", "notice") }},
 		{"firewall warning, discovery notice", func() { f.firewall.kind = "ufw"; raise("nobody-heard", "notice") }},
 		{"", func() { f.firewall = firewall{kind: "ufw", allows: true} }},
@@ -55,12 +55,12 @@ func TestLocalChecks(t *testing.T) {
 		{"nat notice", func() { f.network.Sessions = nat }},
 		{"", func() { f.network.Sessions, f.node.Endpoints.Advertised = nat, "192.0.2.1:1" }},
 		{"voters problem", func() { f.node.View = api.View{VotersHeard: 1, VotersTotal: 2} }},
-		{"fleet notice", func() { f.node.Asks = waiting }},
-		{"fleet problem", func() { f.node.Asks = waiting; raise("join-failing", "warning") }},
+		{"fleet notice", func() { f.node.Joining = waiting }},
+		{"fleet problem", func() { f.node.Joining = waiting; raise("join-failing", "warning") }},
 		{"fleet warning", func() { raise("of-a-later-version", "warning") }},
 	} {
 		f = facts{now: time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)}
-		f.state.Room.Size, f.state.Room.Free = 1<<30, 1<<30
+		f.state.DiskSpace.Size, f.state.DiskSpace.Free = 1<<30, 1<<30
 		f.node.Mode, f.node.Endpoints.Advertised = "solitary", "10.1.0.2:6674"
 		f.node.Discovery = api.DiscoveryStatus{On: true, Interfaces: []api.InterfaceStatus{{Name: "eth0", Used: true}}}
 		f.interfaces = []transport.InterfaceChoice{{Addr: netip.MustParsePrefix("10.1.0.2/16")}}

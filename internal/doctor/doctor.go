@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"pace-node/internal/api"
-	"pace-node/internal/machine"
+	"pace-node/internal/local"
 )
 
 // The values of api.DoctorFinding.Verdict.
@@ -57,7 +57,7 @@ func (all findings) report(target string) api.DoctorReport {
 }
 
 // Diagnose checks the connection to target, which is HOST[:PORT]. If target is "", it checks this machine.
-func Diagnose(ctx context.Context, m *machine.Machine, target string) (api.DoctorReport, error) {
+func Diagnose(ctx context.Context, m *local.Machine, target string) (api.DoctorReport, error) {
 	if target != "" {
 		return diagnoseRemote(ctx, m, target)
 	}

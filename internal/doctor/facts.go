@@ -18,7 +18,7 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/formation"
 	"pace-node/internal/host"
-	"pace-node/internal/machine"
+	"pace-node/internal/local"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
@@ -68,7 +68,7 @@ func (f *facts) onLoopback() bool {
 	})
 }
 
-func collect(ctx context.Context, m *machine.Machine) *facts {
+func collect(ctx context.Context, m *local.Machine) *facts {
 	f := &facts{now: time.Now(), stateDir: m.Config.StateDir}
 	if f.nodeErr = localStatus(ctx, m, "node", &f.node); f.running() {
 		_ = localStatus(ctx, m, "doctor", &f.network) // The checks accept missing facts.
@@ -91,7 +91,7 @@ func collect(ctx context.Context, m *machine.Machine) *facts {
 	return f
 }
 
-func localStatus(ctx context.Context, m *machine.Machine, what string, answer any) error {
+func localStatus(ctx context.Context, m *local.Machine, what string, answer any) error {
 	request, _ := json.Marshal(wire.StatusRequest{What: what})
 	reply, err := api.DialAdmin(m.AdminPaths()...).Call(ctx, wire.VerbStatus, request)
 	if err != nil {

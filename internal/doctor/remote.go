@@ -15,7 +15,7 @@ import (
 	"pace-node/internal/formation"
 	"pace-node/internal/host"
 	"pace-node/internal/identity"
-	"pace-node/internal/machine"
+	"pace-node/internal/local"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
@@ -33,7 +33,7 @@ type remote struct {
 }
 
 // diagnoseRemote stops at the first problem, because each check depends on the earlier ones.
-func diagnoseRemote(ctx context.Context, m *machine.Machine, target string) (api.DoctorReport, error) {
+func diagnoseRemote(ctx context.Context, m *local.Machine, target string) (api.DoctorReport, error) {
 	endpoint, err := formation.ParseSeed(target)
 	if err != nil {
 		return api.DoctorReport{}, host.WithFix(err, "invalid host: "+err.Error(), "pacectl doctor HOST[:PORT]")
@@ -149,7 +149,7 @@ func answersBeacon(address string) bool {
 	defer conn.Close()
 	id := hex.EncodeToString([]byte(rand.Text()[:16]))
 	summary, _ := wire.FitSummary(&wire.Summary{
-		Cluster: id, Node: id, Members: []string{id}, Total: 1,
+		FleetID: id, Node: id, Members: []string{id}, Total: 1,
 		State: wire.StateSolitary, Created: uint64(time.Now().Unix()),
 	})
 	conn.SetDeadline(time.Now().Add(time.Second))
@@ -180,8 +180,8 @@ func (r *remote) checkFleet() findings {
 		return found(notice, "The machine is trying to join a fleet", statusThere, r.host)
 	case r.summary.Leader.ID == "":
 		return found(warning, "The machine's fleet has no leader", statusThere, r.host)
-	case ownFleet != "" && ownFleet != r.summary.Cluster:
-		return found(notice, "The machine is in another fleet, "+r.summary.Cluster, "")
+	case ownFleet != "" && ownFleet != r.summary.FleetID:
+		return found(notice, "The machine is in another fleet, "+r.summary.FleetID, "")
 	}
 	return passed(fmt.Sprintf("The machine is in a fleet of %d", r.summary.Total))
 }

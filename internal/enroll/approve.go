@@ -39,7 +39,7 @@ func (l *List) Reject(now time.Time, id string, key *identity.PublicKey) ([]RowI
 		return nil, err
 	}
 	if !e.rejected() {
-		l.decide(now, e, RejectedByHand)
+		l.decide(now, e, Rejected)
 		l.cfg.Count(metricRejections)
 	}
 	for _, other := range l.entries {
@@ -79,7 +79,7 @@ func (l *List) choose(now time.Time, id string, key *identity.PublicKey) (*entry
 // decide records a decision. If there are too many of its kind, it drops the oldest.
 func (l *List) decide(now time.Time, e *entry, d Decision) {
 	sameKind, limit := (*entry).approved, MaxRows // Auto-approve can decide a full list at once.
-	if d == RejectedByHand {
+	if d == Rejected {
 		sameKind, limit = (*entry).rejected, maxRejected
 	}
 	if others := l.filter(sameKind); len(others) >= limit {
@@ -101,7 +101,7 @@ func (l *List) Committed(auto bool) {
 // Failed makes a row wait again, because its approval could not be committed.
 func (l *List) Failed(now time.Time, id RowID) {
 	if e := l.find(id); e != nil && e.approved() {
-		e.Decision, e.ArmedAt, e.heard = Waiting, time.Time{}, now
+		e.Decision, e.AutoSince, e.heard = Waiting, time.Time{}, now
 	}
 }
 
@@ -109,7 +109,7 @@ func (l *List) Failed(now time.Time, id RowID) {
 // It approves and returns the rows of machines that are members by now. The caller answers their streams.
 func (l *List) Review(now time.Time, f Facts) (members []RowID) {
 	for _, e := range l.filter((*entry).waiting) {
-		if f.Holds != nil && f.Holds(e.ID, e.Key) {
+		if f.IsMember != nil && f.IsMember(e.ID, e.Key) {
 			l.decide(now, e, ApprovedManually)
 			members = append(members, e.RowID())
 		} else if e.ConflictMember || e.NameOf != "" { // Only these, because a search by name is expensive.
@@ -137,8 +137,8 @@ func (l *List) Clear(time.Time) int {
 // Drop removes all rows and ends auto-approve, because this node no longer accepts join requests.
 func (l *List) Drop() { l.entries, l.autoUntil = nil, time.Time{} }
 
-// Arm turns auto-approve on for d. It returns the waiting rows that it approved, for the caller to commit.
-func (l *List) Arm(now time.Time, d time.Duration) (approved []RowID, err error) {
+// StartAutoApprove turns auto-approve on for d. It returns the waiting rows that it approved, for the caller to commit.
+func (l *List) StartAutoApprove(now time.Time, d time.Duration) (approved []RowID, err error) {
 	if d <= 0 || d > maxWindow {
 		return nil, ErrWindow
 	}
@@ -157,16 +157,16 @@ func (l *List) autoApprove(now time.Time, e *entry) bool {
 	if !now.Before(l.autoUntil) || !e.waiting() || e.ConflictRow || e.ConflictMember || e.KeyRejected {
 		return false
 	}
-	e.ArmedAt = l.autoSince
+	e.AutoSince = l.autoSince
 	l.decide(now, e, ApprovedAuto)
 	return true
 }
 
-// Off ends auto-approve.
-func (l *List) Off(time.Time) { l.autoUntil = time.Time{} }
+// StopAutoApprove ends auto-approve.
+func (l *List) StopAutoApprove(time.Time) { l.autoUntil = time.Time{} }
 
-// Window reports whether auto-approve is on, for how much longer, and since when.
-func (l *List) Window(now time.Time) (left time.Duration, since time.Time, on bool) {
+// AutoApprove reports whether auto-approve is on, for how much longer, and since when.
+func (l *List) AutoApprove(now time.Time) (left time.Duration, since time.Time, on bool) {
 	if !now.Before(l.autoUntil) {
 		return 0, time.Time{}, false
 	}
@@ -176,8 +176,8 @@ func (l *List) Window(now time.Time) (left time.Duration, since time.Time, on bo
 // MinutesLeft rounds up to whole minutes.
 func MinutesLeft(left time.Duration) int { return int((left + time.Minute - 1) / time.Minute) }
 
-// WindowOf validates an auto-approve duration given in seconds.
-func WindowOf(seconds uint64) (time.Duration, error) {
+// AutoApproveDuration validates an auto-approve duration given in seconds.
+func AutoApproveDuration(seconds uint64) (time.Duration, error) {
 	if seconds == 0 || seconds > uint64(maxWindow/time.Second) {
 		return 0, ErrWindow
 	}

@@ -8,34 +8,34 @@ import (
 	"pace-node/internal/wire"
 )
 
-// Ask is the joining machine's side of a join request. It signs the request and verifies the answers.
-type Ask struct {
+// Joiner is the joining machine's side of a join request. It signs the request and verifies the answers.
+type Joiner struct {
 	fleet   string
 	request wire.EnrollRequest
 }
 
-// NewAsk prepares a request to join fleet. The nonce must be fresh and random.
-func NewAsk(fleet, id string, key identity.PublicKey, endpoint string, nonce [32]byte) *Ask {
+// NewJoiner prepares a request to join fleet. The nonce must be fresh and random.
+func NewJoiner(fleet, id string, key identity.PublicKey, endpoint string, nonce [32]byte) *Joiner {
 	request := wire.EnrollRequest{ID: id, Endpoint: endpoint, Role: wire.RoleLearner, Key: key, Nonce: nonce}
-	return &Ask{fleet, request}
+	return &Joiner{fleet, request}
 }
 
 // Again prepares a retry. It carries the leader's latest challenge, which lets it update the waiting list.
-func (a *Ask) Again(nonce [32]byte, endpoint string) *Ask {
-	retry := &Ask{a.fleet, a.request}
+func (a *Joiner) Again(nonce [32]byte, endpoint string) *Joiner {
+	retry := &Joiner{a.fleet, a.request}
 	retry.request.Nonce, retry.request.Endpoint = nonce, endpoint
 	return retry
 }
 
 // Request returns the signed request.
-func (a *Ask) Request(key identity.PrivateKey) wire.EnrollRequest {
+func (a *Joiner) Request(key identity.PrivateKey) wire.EnrollRequest {
 	r := a.request
 	r.Signature = key.Sign(r.Message())
 	return r
 }
 
 // Answer verifies an answer and returns its outcome. leader is a key that has proved a summary of the fleet.
-func (a *Ask) Answer(answer wire.EnrollAnswer, leader identity.PublicKey) (wire.Outcome, error) {
+func (a *Joiner) Answer(answer wire.EnrollAnswer, leader identity.PublicKey) (wire.Outcome, error) {
 	r, signer := &a.request, identity.PublicKey(answer.Signer)
 	switch {
 	case answer.Outcome < wire.OutcomePending || answer.Outcome > wire.OutcomeRevoked,
@@ -59,8 +59,8 @@ func CheckRoster(raw []byte, fleet, id string, key identity.PublicKey) (wire.Ros
 	switch {
 	case err != nil:
 		return wire.Roster{}, fmt.Errorf("the approval is invalid: %w", err)
-	case r.Cluster != fleet:
-		return wire.Roster{}, fmt.Errorf("the approval is for another fleet: %.80q", r.Cluster)
+	case r.FleetID != fleet:
+		return wire.Roster{}, fmt.Errorf("the approval is for another fleet: %.80q", r.FleetID)
 	case r.Self.ID != id || r.Self.Key != key.String():
 		return wire.Roster{}, fmt.Errorf("the approval is for another id or key: %.80q", r.Self.ID)
 	case len(r.Voters) == 0:

@@ -10,11 +10,11 @@ import (
 	"pace-node/internal/wire"
 )
 
-func newAsk() *Ask {
-	return NewAsk("office", "n-1", keyOf(1), "pc:1", [32]byte{1})
+func newAsk() *Joiner {
+	return NewJoiner("office", "n-1", keyOf(1), "pc:1", [32]byte{1})
 }
 
-func signed(a wire.EnrollAnswer, signer int, ask *Ask) wire.EnrollAnswer {
+func signed(a wire.EnrollAnswer, signer int, ask *Joiner) wire.EnrollAnswer {
 	r := ask.request
 	a.Signer = keyOf(signer)
 	a.Signature = privateKey(signer).Sign(a.Message(r.Nonce, r.ID, r.Key, ask.fleet))
@@ -31,9 +31,9 @@ func TestOnlyTheSignedAnswerToThisRequestCounts(t *testing.T) {
 		"changed roster":  tampered,
 		"another signer":  signed(approval, 66, ask),
 		"another nonce":   signed(approval, 50, ask.Again([32]byte{2}, "pc:1")),
-		"another fleet":   signed(approval, 50, NewAsk("home", "n-1", keyOf(1), "", nonce)),
-		"another id":      signed(approval, 50, NewAsk("office", "n-2", keyOf(1), "", nonce)),
-		"another key":     signed(approval, 50, NewAsk("office", "n-1", keyOf(2), "", nonce)),
+		"another fleet":   signed(approval, 50, NewJoiner("home", "n-1", keyOf(1), "", nonce)),
+		"another id":      signed(approval, 50, NewJoiner("office", "n-2", keyOf(1), "", nonce)),
+		"another key":     signed(approval, 50, NewJoiner("office", "n-1", keyOf(2), "", nonce)),
 		"no roster":       signed(wire.EnrollAnswer{Outcome: wire.OutcomeApproved}, 50, ask),
 		"unknown outcome": signed(wire.EnrollAnswer{Outcome: 9}, 50, ask),
 	} {
@@ -54,13 +54,13 @@ func TestRetryCarriesTheChallenge(t *testing.T) {
 func TestCheckRoster(t *testing.T) {
 	for name, change := range map[string]func(*wire.Roster){
 		"valid":         func(*wire.Roster) {},
-		"another fleet": func(r *wire.Roster) { r.Cluster = "home" },
+		"another fleet": func(r *wire.Roster) { r.FleetID = "home" },
 		"another id":    func(r *wire.Roster) { r.Self.ID = "n-2" },
 		"another key":   func(r *wire.Roster) { r.Self.Key = keyOf(2).String() },
 		"no voter":      func(r *wire.Roster) { r.Voters = nil },
 		"invalid voter": func(r *wire.Roster) { r.Voters[0].Key = "" },
 	} {
-		r := wire.Roster{Cluster: "office", Self: wire.RosterMember{ID: "n-1", Key: keyOf(1).String()},
+		r := wire.Roster{FleetID: "office", Self: wire.RosterMember{ID: "n-1", Key: keyOf(1).String()},
 			Voters: []wire.RosterVoter{{ID: "n-50", Key: keyOf(50).String()}}}
 		change(&r)
 		raw, _ := json.Marshal(r)
@@ -72,7 +72,7 @@ func FuzzCheckRoster(f *testing.F) {
 	f.Add([]byte(`{"cluster":"office","self":{"id":"n-1"}}`))
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		if r, err := CheckRoster(raw, "office", "n-1", keyOf(1)); err == nil {
-			equal(t, "fleet", r.Cluster, "office")
+			equal(t, "fleet", r.FleetID, "office")
 		}
 	})
 }
@@ -108,14 +108,14 @@ func TestVectors(t *testing.T) {
 				identity.NewPrivateKey([32]byte(unhex(t, v.SeedB)))
 			continue
 		case "enrollment request":
-			ask := NewAsk("c-office", v.Node, a.Public(), v.Endpoint, [32]byte(unhex(t, v.Nonce)))
+			ask := NewJoiner("c-office", v.Node, a.Public(), v.Endpoint, [32]byte(unhex(t, v.Nonce)))
 			r := ask.Request(a)
 			if hex.EncodeToString(r.Message().Bytes()) != v.Message ||
 				hex.EncodeToString(r.Signature[:]) != v.Signature {
 				t.Errorf("%s differs", v.Name)
 			}
 		case "enrollment answer approved", "enrollment answer pending":
-			ask := NewAsk(v.Cluster, v.Node, a.Public(),
+			ask := NewJoiner(v.Cluster, v.Node, a.Public(),
 				"pc-7:6674", [32]byte(unhex(t, v.Nonce)))
 			ans := wire.EnrollAnswer{Outcome: v.Outcome, Roster: unhex(t, v.Roster), Signer: b.Public(),
 				Signature: [64]byte(unhex(t, v.Signature))}

@@ -40,7 +40,7 @@ const (
 	Waiting Decision = iota + 1
 	ApprovedManually
 	ApprovedAuto
-	RejectedByHand
+	Rejected
 )
 
 func (d Decision) String() string {
@@ -63,7 +63,7 @@ type Row struct {
 	EndpointDiffers                   bool      // Endpoint is an address other than Source
 	NameOf                            string    // the id of a member with the same name
 	NameHeard                         time.Time // when that member was last heard
-	ArmedAt                           time.Time // if auto-approved: when auto-approve was turned on
+	AutoSince                         time.Time // if auto-approved: when auto-approve was turned on
 }
 
 // RowID returns the row's identity.
@@ -79,7 +79,7 @@ type entry struct {
 }
 
 func (e *entry) waiting() bool  { return e.Decision == Waiting }
-func (e *entry) rejected() bool { return e.Decision == RejectedByHand }
+func (e *entry) rejected() bool { return e.Decision == Rejected }
 func (e *entry) approved() bool { return !e.waiting() && !e.rejected() }
 func (e *entry) open() bool     { return e.waiting() && e.streams > 0 }
 

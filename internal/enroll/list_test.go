@@ -41,7 +41,7 @@ func newLeader() *leader {
 }
 
 // ask sends a join request of machine n, which signs it after the changes.
-func (l *leader) ask(n int, changes ...func(*Request)) Judgement {
+func (l *leader) ask(n int, changes ...func(*Request)) Result {
 	key := privateKey(n)
 	r := Request{Name: "pc", Format: 2, Source: host(n), SessionKey: key.Public()}
 	r.ID, r.Key, r.Endpoint = fmt.Sprint("n-", n), key.Public(), host(n).String()+":6674"
@@ -49,7 +49,7 @@ func (l *leader) ask(n int, changes ...func(*Request)) Judgement {
 		change(&r)
 	}
 	r.Signature = key.Sign(r.Message())
-	return l.Judge(l.now, r, l.facts, func(b []byte) { rand.Read(b) })
+	return l.Decide(l.now, r, l.facts, func(b []byte) { rand.Read(b) })
 }
 
 // tick advances the clock by minutes, until Tick has work.
@@ -107,7 +107,7 @@ func TestSourceLimitAppliesOnlyToUnknownMachines(t *testing.T) {
 
 	l.facts.PreApproved = always
 	equal(t, "pre-approved", l.ask(9, subnet(9)).Admit, true)
-	l.facts.Holds = always
+	l.facts.IsMember = always
 	result := l.ask(9, subnet(9))
 	equal(t, "a member needs no commit", result.Outcome == wire.OutcomeApproved && !result.Admit, true)
 	l.facts.Revoked = func(identity.PublicKey) (uint64, bool) { return 1, true }
@@ -134,7 +134,7 @@ func TestFloodEvictsNoSingleRequest(t *testing.T) {
 		_, waits := l.Challenge(row)
 		equal(t, row.ID+" waits", waits, true)
 	}
-	approved, _ := l.Arm(l.now, time.Hour)
+	approved, _ := l.StartAutoApprove(l.now, time.Hour)
 	equal(t, "approved", len(approved), MaxRows)
 	flood(3000)
 	equal(t, "rows kept", len(l.Rows(l.now)), MaxRows)
@@ -207,7 +207,7 @@ func TestAutoApproveSkipsConflicts(t *testing.T) {
 	l.ask(5, withID("earlier-alias"))
 	equal(t, "reject", errOf(l.Reject(l.now, l.ask(5).Row.ID, nil)), nil)
 
-	approved, _ := l.Arm(l.now, time.Minute)
+	approved, _ := l.StartAutoApprove(l.now, time.Minute)
 	equal(t, "approved", fmt.Sprint(approved), fmt.Sprint([]RowID{clean}))
 	equal(t, "rejected key", l.ask(5, withID("later-alias")).Admit, false)
 	equal(t, "approved id with another key", l.ask(6, withID("n-1")).Admit, false)
@@ -218,7 +218,7 @@ func TestAutoApproveSkipsConflicts(t *testing.T) {
 
 func TestAutoApproveLastsAtMostADay(t *testing.T) {
 	for seconds, valid := range map[uint64]bool{0: false, 1: true, 86400: true, 86401: false, 1<<63 + 1: false} {
-		equal(t, fmt.Sprint(seconds), errOf(WindowOf(seconds)) == nil, valid)
+		equal(t, fmt.Sprint(seconds), errOf(AutoApproveDuration(seconds)) == nil, valid)
 	}
 }
 
@@ -228,7 +228,7 @@ func TestListFollowsTheFleetsState(t *testing.T) {
 	l.ask(1)
 	l.Review(l.now, Facts{})
 	equal(t, "conflict with a removed member", l.Rows(l.now)[0].ConflictMember, false)
-	equal(t, "new members", len(l.Review(l.now, Facts{Holds: always})), 1)
+	equal(t, "new members", len(l.Review(l.now, Facts{IsMember: always})), 1)
 	l.ForgetApprovals(func(RowID) bool { return true })
 	l.ask(1)
 	equal(t, "waiting again", l.Waiting(), 1)

@@ -30,14 +30,14 @@ type Request struct {
 type Facts struct {
 	FormatInUse int
 	Revoked     func(key identity.PublicKey) (revision uint64, revoked bool)
-	Holds       func(id string, key identity.PublicKey) bool // is a member
+	IsMember    func(id string, key identity.PublicKey) bool // is a member
 	PreApproved func(id string, key identity.PublicKey) bool
 	MemberNamed func(name string) (id string, heard time.Time, ok bool)
 	MemberID    func(id string) bool
 }
 
-// Judgement tells the leader how to answer a join request: with Err, or else with the signed Outcome.
-type Judgement struct {
+// Result tells the leader how to answer a join request: with Err, or else with the signed Outcome.
+type Result struct {
 	Err     *wire.Error
 	Outcome wire.Outcome
 	Refusal string // one of Refusals, or ""
@@ -51,8 +51,8 @@ type Judgement struct {
 	Evicted      RowID // the row that made room, if any; end its streams with FullError
 }
 
-func refuse(why string, code wire.ErrorCode, hint, format string, args ...any) Judgement {
-	return Judgement{Refusal: why, Err: wire.NewError(code, fmt.Sprintf(format, args...), hint)}
+func refuse(why string, code wire.ErrorCode, hint, format string, args ...any) Result {
+	return Result{Refusal: why, Err: wire.NewError(code, fmt.Sprintf(format, args...), hint)}
 }
 
 // FullError is the answer to a join request that a full list refused or evicted.
@@ -62,8 +62,8 @@ func FullError() *wire.Error {
 		"Approve this machine by key on the leader: pace-node --cluster-admit-learner=ID@KEY")
 }
 
-// Judge decides on a join request. entropy fills its argument with random bytes.
-func (l *List) Judge(now time.Time, r Request, f Facts, entropy func([]byte)) Judgement {
+// Decide decides on a join request. entropy fills its argument with random bytes.
+func (l *List) Decide(now time.Time, r Request, f Facts, entropy func([]byte)) Result {
 	l.expire(now)
 	result := l.validate(&r, &f)
 	if result.Err == nil {
@@ -77,7 +77,7 @@ func (l *List) Judge(now time.Time, r Request, f Facts, entropy func([]byte)) Ju
 }
 
 // validate returns the first refusal that applies, or the zero value. The expensive signature check comes last.
-func (l *List) validate(r *Request, f *Facts) Judgement {
+func (l *List) validate(r *Request, f *Facts) Result {
 	const (
 		upgrade       = "Upgrade this machine. It will then ask again."
 		resetIdentity = "Stop that machine's node and run there: pace-node --reset-identity"
@@ -114,20 +114,20 @@ func (l *List) validate(r *Request, f *Facts) Judgement {
 	case !identity.Verify(key, r.Message(), r.Signature):
 		return refuse(RefusalSignature, wire.CodeBadSignature, "", "")
 	}
-	return Judgement{}
+	return Result{}
 }
 
 func (l *List) sameMachine(r *Request) bool { return l.cfg.LoopbackOK && r.Source.Unmap().IsLoopback() }
 
 // answer decides on a valid request. A machine that the fleet knows needs no row, so a full list cannot block it.
-func (l *List) answer(now time.Time, r *Request, f *Facts, entropy func([]byte)) Judgement {
+func (l *List) answer(now time.Time, r *Request, f *Facts, entropy func([]byte)) Result {
 	id := RowID{r.ID, r.Key}
 	if f.Revoked != nil {
 		if _, revoked := f.Revoked(id.Key); revoked {
-			return Judgement{Row: id, Outcome: wire.OutcomeRevoked, Refusal: RefusalRevoked}
+			return Result{Row: id, Outcome: wire.OutcomeRevoked, Refusal: RefusalRevoked}
 		}
 	}
-	member := f.Holds != nil && f.Holds(id.ID, id.Key)
+	member := f.IsMember != nil && f.IsMember(id.ID, id.Key)
 	if !member && (f.PreApproved == nil || !f.PreApproved(id.ID, id.Key)) {
 		return l.enqueue(now, r, f, entropy)
 	}
@@ -135,14 +135,14 @@ func (l *List) answer(now time.Time, r *Request, f *Facts, entropy func([]byte))
 	if e := l.find(id); e != nil && !e.approved() {
 		l.decide(now, e, ApprovedManually)
 	}
-	result := Judgement{Row: id, Outcome: wire.OutcomeApproved, Admit: !member, HasChallenge: !member}
+	result := Result{Row: id, Outcome: wire.OutcomeApproved, Admit: !member, HasChallenge: !member}
 	entropy(result.Challenge[:])
 	return result
 }
 
 // enqueue adds or updates the row of a request, and auto-approves it if allowed.
-func (l *List) enqueue(now time.Time, r *Request, f *Facts, entropy func([]byte)) Judgement {
-	result := Judgement{Row: RowID{r.ID, r.Key}, Outcome: wire.OutcomePending, Waits: true, HasChallenge: true}
+func (l *List) enqueue(now time.Time, r *Request, f *Facts, entropy func([]byte)) Result {
+	result := Result{Row: RowID{r.ID, r.Key}, Outcome: wire.OutcomePending, Waits: true, HasChallenge: true}
 	e := l.find(result.Row)
 	switch {
 	case e == nil:
@@ -157,9 +157,9 @@ func (l *List) enqueue(now time.Time, r *Request, f *Facts, entropy func([]byte)
 			l.cfg.Count(metricRequestsEvicted)
 		}
 		l.update(now, e, r, f, entropy)
-	case e.Decision == RejectedByHand:
+	case e.Decision == Rejected:
 		e.Attempts++
-		return Judgement{Row: result.Row, Outcome: wire.OutcomeRejected, Refusal: RefusalRejected}
+		return Result{Row: result.Row, Outcome: wire.OutcomeRejected, Refusal: RefusalRejected}
 	case r.HasChallenge && r.Challenge == e.challenge: // A replayed request must not change the row.
 		l.update(now, e, r, f, entropy)
 	}
@@ -173,7 +173,7 @@ func (l *List) enqueue(now time.Time, r *Request, f *Facts, entropy func([]byte)
 
 // findRoom applies the limits to a new request. A full list evicts the newest row of the busiest source, if that has
 // at least two rows more. So no source loses its oldest row, and two sources never evict each other in turn.
-func (l *List) findRoom(r *Request) (victim *entry, refusal Judgement) {
+func (l *List) findRoom(r *Request) (victim *entry, refusal Result) {
 	rows := map[netip.Prefix]int{}
 	for _, e := range l.filter((*entry).waiting) {
 		rows[e.network]++
@@ -189,11 +189,11 @@ func (l *List) findRoom(r *Request) (victim *entry, refusal Judgement) {
 			"Approve or reject them, or raise the limit on a voter: pacectl set enrollment.per-source=64",
 			"%d machines from %s are already waiting, which is the limit (enrollment.per-source)", limit, source)
 	case !l.Full():
-		return nil, Judgement{}
+		return nil, Result{}
 	case rows[victim.network] < rows[source]+2:
-		return nil, Judgement{Refusal: RefusalListFull, Err: FullError()}
+		return nil, Result{Refusal: RefusalListFull, Err: FullError()}
 	}
-	return victim, Judgement{}
+	return victim, Result{}
 }
 
 // network returns what counts as one source: an IPv4 address, or an IPv6 /64.
@@ -208,7 +208,7 @@ func (l *List) add(now time.Time, r *Request) *entry {
 		if other.ID == e.ID {
 			other.ConflictRow, e.ConflictRow = true, true
 		}
-		if other.Key == e.Key && other.Decision == RejectedByHand {
+		if other.Key == e.Key && other.Decision == Rejected {
 			e.KeyRejected = true
 		}
 	}

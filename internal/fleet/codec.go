@@ -14,7 +14,7 @@ import (
 // sharedFields returns pointers to the fields that every machine holds.
 func (m *Member) sharedFields() []any {
 	return []any{&m.ID, &m.Key, &m.Name, &m.Labels, (*string)(&m.Role), &m.Platform, &m.Version, &m.Format,
-		&m.Endpoints.FC, &m.Endpoints.Raft, &m.Admitted, &m.AdmittedBy, &m.Auto, &m.Arrived, &m.OwnWish}
+		&m.Endpoints.Fleet, &m.Endpoints.Raft, &m.ApprovedAt, &m.ApprovedBy, &m.Auto, &m.Arrived, &m.Voluntary}
 }
 
 func (p *Provision) fields() []any {

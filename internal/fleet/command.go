@@ -22,14 +22,14 @@ type Kind string
 
 // Kinds of command.
 const (
-	KindFound        Kind = "found"
-	KindAdmitLearner Kind = "admit-learner"
+	KindCreate       Kind = "found"
+	KindApprove      Kind = "admit-learner"
 	KindPreApprove   Kind = "pre-approve"
 	KindUnapprove    Kind = "withdraw-pre-approval"
 	KindInvite       Kind = "invite"
 	KindRevokeInvite Kind = "revoke-invite"
 	KindUseInvite    Kind = "use-invite"
-	KindForget       Kind = "forget"
+	KindRemove       Kind = "forget"
 	KindLeave        Kind = "leave"
 	KindSet          Kind = "set"
 	KindAnnounce     Kind = "announce"
@@ -40,7 +40,7 @@ const (
 	KindRekey        Kind = "re-key"
 	KindRecover      Kind = "recover"
 	KindAudit        Kind = "audit"
-	KindDissolveInto Kind = "dissolve-into"
+	KindMergeInto    Kind = "dissolve-into"
 	KindPush         Kind = "push"
 	KindGrant        Kind = "grant"
 	KindReport       Kind = "report"
@@ -69,18 +69,18 @@ var kinds = map[Kind]struct {
 	apply    applyFunc
 }{
 	KindEmpty:        {toAll, func(*change, *Command) *refusal { return nil }},
-	KindFound:        {toAll, applyFound},
-	KindAdmitLearner: {toAll, applyAdmit},
+	KindCreate:       {toAll, applyCreate},
+	KindApprove:      {toAll, applyApprove},
 	KindAnnounce:     {toAll, editMember(applyAnnounce)},
 	KindSetRole:      {toAll, editMember(applySetRole)},
 	KindMoveEndpoint: {toAll, editMember(applyMoveEndpoint)},
 	KindRekey:        {toAll, editMember(applyRekey)},
 	KindRecover:      {toAll, editMember(applyRecover)},
-	KindForget:       {toAll, applyRemove},
+	KindRemove:       {toAll, applyRemove},
 	KindLeave:        {toAll, applyRemove},
 	KindSet:          {toAll, applySet},
 	KindEstablished:  {toAll, applyEstablished},
-	KindDissolveInto: {toAll, applyDissolveInto},
+	KindMergeInto:    {toAll, applyMergeInto},
 	KindProvision:    {toSubject, editMember(applyProvision)},
 	KindAudit:        {toVoters, applyAudit},
 	KindPreApprove:   {toVoters, applyPreApprove},
@@ -120,7 +120,7 @@ type Command struct {
 	At   int64  `json:"at,omitempty"` // the leader's clock, in Unix seconds
 	By   string `json:"by,omitempty"` // the key that acted
 
-	Cluster   string             `json:"cluster,omitempty"`
+	FleetID   string             `json:"cluster,omitempty"`
 	Created   uint64             `json:"created,omitempty"`
 	ID        string             `json:"id,omitempty"`
 	Key       identity.PublicKey `json:"key,omitzero"`
@@ -131,10 +131,10 @@ type Command struct {
 	Format    int                `json:"format,omitempty"`
 	Endpoints wire.Endpoints     `json:"endpoints,omitzero"`
 	Auto      bool               `json:"auto,omitempty"`
-	Seat      bool               `json:"seat,omitempty"` // promote the machine as soon as it joins
+	Promote   bool               `json:"seat,omitempty"` // promote the machine as soon as it joins
 	Invite    *Invite            `json:"invite,omitempty"`
 	Role      Role               `json:"role,omitempty"`
-	OwnWish   bool               `json:"own_wish,omitempty"`
+	Voluntary bool               `json:"own_wish,omitempty"`
 	Value     string             `json:"value,omitempty"`
 	Why       string             `json:"why,omitempty"`
 	Provision *Provision         `json:"provision,omitempty"`
@@ -199,8 +199,8 @@ func DecodeCommand(b []byte) (Command, error) {
 // EmptyCommand returns a command that only adds 1 to the revision.
 func EmptyCommand(format int) []byte { return fmt.Appendf(nil, `{"v":%d,"kind":"empty"}`, format) }
 
-// ForOthers returns what learners receive for cmd. If subject is not empty, that learner receives cmd itself.
-func ForOthers(cmd []byte) (others []byte, subject string) {
+// ForLearners returns what learners receive for cmd. If subject is not empty, that learner receives cmd itself.
+func ForLearners(cmd []byte) (others []byte, subject string) {
 	c, err := DecodeCommand(cmd)
 	switch {
 	case err != nil:

@@ -14,10 +14,10 @@ type MembershipVerb uint8
 
 // Requests.
 const (
-	VerbAdmitLearner MembershipVerb = iota + 1 // make it a learner
-	VerbAdmit                                  // make it a voter
-	VerbForget                                 // remove it, and revoke its key
-	VerbLeave                                  // remove it at its own request
+	VerbMakeLearner MembershipVerb = iota + 1 // make it a learner
+	VerbMakeVoter                             // make it a voter
+	VerbRemove                                // remove it, and revoke its key
+	VerbLeave                                 // remove it at its own request
 )
 
 // MembershipAction tells the leader which decisions need more than a commit.
@@ -28,7 +28,7 @@ const (
 	DoOther MembershipAction = iota
 	DoRefuse
 	DoDemote
-	DoLeaveVotersFirst // Reconcile removes the machine after it has lost its vote
+	DoDemoteAndRemove // Reconcile removes the machine after it has lost its vote
 )
 
 // Decision is the answer to a MembershipVerb.
@@ -54,14 +54,14 @@ func (v *View) Decide(verb MembershipVerb, id string, key *identity.PublicKey, r
 	switch m, known := v.Member(id); {
 	case !known:
 		d = v.decideNonMember(verb, id, key, raft)
-	case verb == VerbForget || verb == VerbLeave:
+	case verb == VerbRemove || verb == VerbLeave:
 		d = decideRemoval(&m, verb == VerbLeave)
 	case m.Role == RoleLeaving:
 		d = v.checkNotLeaving(&m).decision()
 	case key != nil && *key != m.Key:
 		d = Decision{Command: Rekey(id, *key, by, at), Text: "now has the new key, and is a learner."}
 	default:
-		d = decideRole(&m, verb == VerbAdmit, raft)
+		d = decideRole(&m, verb == VerbMakeVoter, raft)
 	}
 	if d.Refused() {
 		return d
@@ -80,32 +80,32 @@ func (v *View) Decide(verb MembershipVerb, id string, key *identity.PublicKey, r
 func (v *View) decideNonMember(verb MembershipVerb, id string, key *identity.PublicKey, raft string) Decision {
 	preApproved := slices.ContainsFunc(v.data.PreApproved, forID(id))
 	switch {
-	case verb == VerbForget && preApproved:
+	case verb == VerbRemove && preApproved:
 		return Decision{Command: Command{Kind: KindUnapprove}, Text: "is no longer approved in advance."}
-	case verb == VerbForget, verb == VerbLeave:
+	case verb == VerbRemove, verb == VerbLeave:
 		return unknownMachine(id).decision()
-	case key == nil && preApproved && verb == VerbAdmitLearner:
+	case key == nil && preApproved && verb == VerbMakeLearner:
 		return Decision{Text: "is already approved in advance."}
 	case key == nil:
 		return refuse("Use ID@KEY. To see both, run on that machine: pace-node --print-identity",
 			"%s is unknown, and approving it in advance needs its key", id).decision()
 	}
 	c := Command{Kind: KindPreApprove, Key: *key}
-	if verb == VerbAdmitLearner {
+	if verb == VerbMakeLearner {
 		return Decision{Command: c, Text: "is approved in advance. It joins as soon as it asks."}
 	}
-	c.Seat, c.Endpoints.Raft = true, raft
+	c.Promote, c.Endpoints.Raft = true, raft
 	return Decision{Command: c, Text: "is approved in advance. It becomes a voter as soon as it joins."}
 }
 
 func decideRemoval(m *Member, voluntary bool) Decision {
-	d := Decision{Do: DoLeaveVotersFirst, Command: Command{Kind: KindSetRole, Role: RoleLeaving, OwnWish: voluntary}}
+	d := Decision{Do: DoDemoteAndRemove, Command: Command{Kind: KindSetRole, Role: RoleLeaving, Voluntary: voluntary}}
 	switch {
 	case m.Role == RoleLearner && voluntary:
 		d = Decision{Command: Command{Kind: KindLeave}, Text: "has left. Its key is not revoked."}
 	case m.Role == RoleLearner:
-		d = Decision{Command: Command{Kind: KindForget}, Text: "is removed, and its key is revoked: " + m.Key.String()}
-	case m.Role == RoleLeaving && (voluntary || !m.OwnWish): // A machine cannot escape revocation by leaving.
+		d = Decision{Command: Command{Kind: KindRemove}, Text: "is removed, and its key is revoked: " + m.Key.String()}
+	case m.Role == RoleLeaving && (voluntary || !m.Voluntary): // A machine cannot escape revocation by leaving.
 		d.Command, d.Text = Command{}, "is already being removed."
 	case voluntary:
 		d.Text = "is being demoted, and will then leave."
@@ -121,7 +121,7 @@ func decideRole(m *Member, promote bool, raft string) Decision {
 	if raft != "" && raft != m.Endpoints.Raft {
 		move.Kind, move.Endpoints.Raft = KindMoveEndpoint, raft
 		if sharesHost(m.Endpoints) {
-			move.Endpoints.FC = hostOf(raft) + strings.TrimPrefix(m.Endpoints.FC, hostOf(m.Endpoints.FC))
+			move.Endpoints.Fleet = hostOf(raft) + strings.TrimPrefix(m.Endpoints.Fleet, hostOf(m.Endpoints.Fleet))
 		}
 	}
 	switch {

@@ -5,4 +5,4 @@ package fleet
 // Format is the newest format of commands and snapshots that this build reads. Raise it with any change to either.
 const Format = 1
 
-var testSettings []SettingRow // see format_next.go
+var testSettings []SettingInfo // see format_next.go

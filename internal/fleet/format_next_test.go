@@ -14,7 +14,7 @@ func TestNextFormatWaitsForEveryMember(t *testing.T) {
 	snapshotFormat := func() byte { return s.Snapshot()[len(snapshotMagic)+3] }
 	_, err := next.EncodeFor(s.View().WriteFormat())
 	equal(t, errors.Is(err, ErrFormatHeldBack), true)
-	equal(t, s.View().HolderBack(), id(1))
+	equal(t, s.View().OutdatedMember(), id(1))
 
 	must(t, s, Announce(id(1), wire.Announce{Format: 2}))
 	_, err = next.EncodeFor(s.View().WriteFormat())

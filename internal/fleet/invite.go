@@ -48,7 +48,7 @@ func (v *View) inviteIndex(id string) int {
 // MayJoin reports whether a pre-approval lets this machine join at now (Unix seconds).
 // A pre-approval never replaces a member, and it ends with the invite that made it.
 func (v *View) MayJoin(id string, key identity.PublicKey, now int64) bool {
-	p, ok := v.Awaited(id, key)
+	p, ok := v.PreApproval(id, key)
 	if m := v.members.get(id); !ok || m != nil && m.Key != key {
 		return false
 	}
@@ -97,7 +97,7 @@ func applyInvite(ch *change, c *Command) *refusal {
 	ch.dropEndedApprovals()
 	ch.establish()
 	ch.audit("invite", "", i.ID())
-	return ch.checkNotDissolving()
+	return ch.checkNotMerging()
 }
 
 func applyRevokeInvite(ch *change, c *Command) *refusal {
@@ -115,7 +115,7 @@ func applyRevokeInvite(ch *change, c *Command) *refusal {
 func applyUseInvite(ch *change, c *Command) *refusal {
 	at := slices.IndexFunc(ch.data.Invites, func(i Invite) bool { return i.Hash == c.Value })
 	switch {
-	case ch.Holds(c.ID, c.Key) || ch.MayJoin(c.ID, c.Key, c.At):
+	case ch.IsMember(c.ID, c.Key) || ch.MayJoin(c.ID, c.Key, c.At):
 		return nil
 	case at < 0:
 		return refuse(hintNewInvite, "the fleet does not know this invite")

@@ -8,53 +8,53 @@ import (
 	"pace-node/internal/wire"
 )
 
-// Found creates the fleet, with m as its only voter.
-func Found(fleetID string, created uint64, m Member) Command {
+// Create creates the fleet, with m as its only voter.
+func Create(fleetID string, created uint64, m Member) Command {
 	return Command{
-		Kind: KindFound, Cluster: fleetID, Created: created, At: m.Admitted, By: m.AdmittedBy,
+		Kind: KindCreate, FleetID: fleetID, Created: created, At: m.ApprovedAt, By: m.ApprovedBy,
 		ID: m.ID, Key: m.Key, Name: m.Name, Labels: m.Labels,
 		Platform: m.Platform, Version: m.Version, Format: m.Format, Endpoints: m.Endpoints,
 	}
 }
 
-func applyFound(ch *change, c *Command) *refusal {
-	if ch.Cluster() != "" {
+func applyCreate(ch *change, c *Command) *refusal {
+	if ch.FleetID() != "" {
 		return refuse("No action is needed.", "the fleet already exists")
 	}
-	if c.Cluster == "" {
+	if c.FleetID == "" {
 		return refuse(hintBug, "the fleet id is missing")
 	}
 	m := c.newMember(RoleVoter)
 	m.Arrived = true
-	ch.data.Cluster, ch.data.Created = c.Cluster, c.Created
+	ch.data.FleetID, ch.data.Created = c.FleetID, c.Created
 	ch.put(m)
 	ch.audit("found", m.ID, "")
-	return cmp.Or(checkText("fleet id", c.Cluster, wire.MaxID), m.check())
+	return cmp.Or(checkText("fleet id", c.FleetID, wire.MaxID), m.check())
 }
 
 func (c *Command) newMember(role Role) Member {
 	return Member{
 		ID: c.ID, Key: c.Key, Name: c.Name, Labels: c.Labels, Role: role,
 		Platform: c.Platform, Version: c.Version, Format: c.Format, Endpoints: c.Endpoints,
-		Admitted: c.At, AdmittedBy: c.By, Auto: c.Auto,
+		ApprovedAt: c.At, ApprovedBy: c.By, Auto: c.Auto,
 	}
 }
 
-// AdmitLearner adds an approved machine. auto means that nobody compared its key.
-func AdmitLearner(id string, key identity.PublicKey, name, platform, version string, e wire.Endpoints, format int,
+// Approve adds an approved machine. auto means that nobody compared its key.
+func Approve(id string, key identity.PublicKey, name, platform, version string, e wire.Endpoints, format int,
 	by string, at int64, auto bool) Command {
 	return Command{
-		Kind: KindAdmitLearner, ID: id, Key: key, Endpoints: e, Format: format, By: by, At: at, Auto: auto,
+		Kind: KindApprove, ID: id, Key: key, Endpoints: e, Format: format, By: by, At: at, Auto: auto,
 		Name: fit(name, MaxName), Platform: fit(platform, MaxPlatform), Version: fit(version, MaxVersion),
 	}
 }
 
-func applyAdmit(ch *change, c *Command) *refusal {
+func applyApprove(ch *change, c *Command) *refusal {
 	m := c.newMember(RoleLearner)
-	if c.Seat {
+	if c.Promote {
 		m.Role = RoleVoterPending
 	}
-	if r := cmp.Or(m.check(), ch.checkNotDissolving(), ch.checkKeyFree(m.ID, m.Key)); r != nil {
+	if r := cmp.Or(m.check(), ch.checkNotMerging(), ch.checkKeyFree(m.ID, m.Key)); r != nil {
 		return r
 	}
 	if m.reads() < ch.FormatInUse() {
@@ -107,13 +107,13 @@ func (v *View) checkKeyFree(id string, key identity.PublicKey) *refusal {
 
 // PreApproval is a machine that may join as soon as it asks.
 type PreApproval struct {
-	ID     string             `json:"id"`
-	Key    identity.PublicKey `json:"key"`
-	Seat   bool               `json:"seat,omitempty"` // promote it when it joins
-	Raft   string             `json:"raft,omitempty"` // its consensus endpoint, if an operator gave one
-	By     string             `json:"by,omitempty"`
-	At     int64              `json:"at,omitempty"`     // Unix seconds
-	Invite string             `json:"invite,omitempty"` // the id of the invite that it used, if any
+	ID      string             `json:"id"`
+	Key     identity.PublicKey `json:"key"`
+	Promote bool               `json:"seat,omitempty"` // promote it when it joins
+	Raft    string             `json:"raft,omitempty"` // its consensus endpoint, if an operator gave one
+	By      string             `json:"by,omitempty"`
+	At      int64              `json:"at,omitempty"`     // Unix seconds
+	Invite  string             `json:"invite,omitempty"` // the id of the invite that it used, if any
 }
 
 func forID(id string) func(PreApproval) bool {
@@ -127,8 +127,8 @@ func forMachine(id string, key identity.PublicKey) func(PreApproval) bool {
 // PreApprovals returns all pre-approvals, oldest first. The slice is read-only.
 func (v *View) PreApprovals() []PreApproval { return v.data.PreApproved }
 
-// Awaited returns the pre-approval of this id and key.
-func (v *View) Awaited(id string, key identity.PublicKey) (PreApproval, bool) {
+// PreApproval returns the pre-approval of this id and key.
+func (v *View) PreApproval(id string, key identity.PublicKey) (PreApproval, bool) {
 	if at := slices.IndexFunc(v.data.PreApproved, forMachine(id, key)); at >= 0 {
 		return v.data.PreApproved[at], true
 	}
@@ -142,7 +142,7 @@ func (v *View) PreApprovedKey(key identity.PublicKey) bool {
 
 // PreApprove approves a machine before it asks to join. If promote is set, it then becomes a voter.
 func PreApprove(id string, key identity.PublicKey, promote bool, by string, at int64) Command {
-	return Command{Kind: KindPreApprove, ID: id, Key: key, Seat: promote, By: by, At: at}
+	return Command{Kind: KindPreApprove, ID: id, Key: key, Promote: promote, By: by, At: at}
 }
 
 func applyPreApprove(ch *change, c *Command) *refusal {
@@ -151,7 +151,7 @@ func applyPreApprove(ch *change, c *Command) *refusal {
 }
 
 func (ch *change) preApprove(c *Command, inviteID string) *refusal {
-	r := cmp.Or(checkID(c.ID), ch.checkNotDissolving(), ch.checkKeyFree(c.ID, c.Key), checkEndpoints(c.Endpoints))
+	r := cmp.Or(checkID(c.ID), ch.checkNotMerging(), ch.checkKeyFree(c.ID, c.Key), checkEndpoints(c.Endpoints))
 	if r != nil {
 		return r
 	}
@@ -164,7 +164,7 @@ func (ch *change) preApprove(c *Command, inviteID string) *refusal {
 			"%d machines are approved in advance, which is the limit", maxPreApproved)
 	}
 	ch.data.PreApproved = append(slices.Clip(ch.data.PreApproved), PreApproval{
-		ID: c.ID, Key: c.Key, Seat: c.Seat, Raft: c.Endpoints.Raft, By: c.By, At: c.At, Invite: inviteID,
+		ID: c.ID, Key: c.Key, Promote: c.Promote, Raft: c.Endpoints.Raft, By: c.By, At: c.At, Invite: inviteID,
 	})
 	ch.result.Changed |= ChangedOther
 	ch.establish()

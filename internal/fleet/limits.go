@@ -66,7 +66,7 @@ func (m *Member) check() *refusal {
 		checkText("name", m.Name, MaxName),
 		checkText("platform", m.Platform, MaxPlatform),
 		checkText("version", m.Version, MaxVersion),
-		checkText("approving key", m.AdmittedBy, maxDigest),
+		checkText("approving key", m.ApprovedBy, maxDigest),
 		checkLabels(m.Labels),
 		checkEndpoints(m.Endpoints),
 	)
@@ -119,7 +119,7 @@ func checkLabels(labels map[string]string) *refusal {
 }
 
 func checkEndpoints(e wire.Endpoints) *refusal {
-	for _, endpoint := range []string{e.FC, e.Raft} {
+	for _, endpoint := range []string{e.Fleet, e.Raft} {
 		if endpoint != "" && (len(endpoint) > MaxEndpoint || !wire.ValidEndpoint(endpoint)) {
 			return refuse(hintEndpoint, "the endpoint %q is not a valid address", clip(endpoint))
 		}

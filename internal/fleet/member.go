@@ -37,11 +37,11 @@ type Member struct {
 	Version    string
 	Format     int // the newest format that it reads; 0 means 1
 	Endpoints  wire.Endpoints
-	Admitted   int64  // Unix seconds
-	AdmittedBy string // the key that approved it
+	ApprovedAt int64  // Unix seconds
+	ApprovedBy string // the key that approved it
 	Auto       bool   // it was auto-approved
 	Arrived    bool   // it has announced itself since the approval
-	OwnWish    bool   // it leaves at its own request, so its key will not be revoked
+	Voluntary  bool   // it leaves at its own request, so its key will not be revoked
 
 	Provision  Provision  // held by voters and by the member itself
 	Deployment Deployment // held by voters

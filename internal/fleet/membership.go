@@ -25,7 +25,7 @@ func applyAnnounce(_ *change, c *Command, m *Member) *refusal {
 	// So an announcement cannot point consensus at a stranger, or undo an operator's choice.
 	switch {
 	case m.Role == RoleLearner:
-		m.Endpoints = wire.Endpoints{FC: cmp.Or(c.Endpoints.FC, m.Endpoints.FC), Raft: c.Endpoints.Raft}
+		m.Endpoints = wire.Endpoints{Fleet: cmp.Or(c.Endpoints.Fleet, m.Endpoints.Fleet), Raft: c.Endpoints.Raft}
 	case m.Endpoints == wire.Endpoints{}, sharesHost(m.Endpoints) && sharesHost(c.Endpoints):
 		m.Endpoints = c.Endpoints
 	}
@@ -34,17 +34,17 @@ func applyAnnounce(_ *change, c *Command, m *Member) *refusal {
 
 func hostOf(endpoint string) string { return endpoint[:max(0, strings.LastIndexByte(endpoint, ':'))] }
 
-func sharesHost(e wire.Endpoints) bool { return e.FC != "" && hostOf(e.FC) == hostOf(e.Raft) }
+func sharesHost(e wire.Endpoints) bool { return e.Fleet != "" && hostOf(e.Fleet) == hostOf(e.Raft) }
 
 func applyMoveEndpoint(ch *change, c *Command, m *Member) *refusal {
 	m.move(c.Endpoints)
-	ch.audit("move", m.ID, m.Endpoints.FC+" "+m.Endpoints.Raft)
+	ch.audit("move", m.ID, m.Endpoints.Fleet+" "+m.Endpoints.Raft)
 	return checkEndpoints(m.Endpoints)
 }
 
 // move changes each endpoint that is given.
 func (m *Member) move(to wire.Endpoints) {
-	m.Endpoints = wire.Endpoints{FC: cmp.Or(to.FC, m.Endpoints.FC), Raft: cmp.Or(to.Raft, m.Endpoints.Raft)}
+	m.Endpoints = wire.Endpoints{Fleet: cmp.Or(to.Fleet, m.Endpoints.Fleet), Raft: cmp.Or(to.Raft, m.Endpoints.Raft)}
 }
 
 // SetRole changes a member's role.
@@ -60,7 +60,7 @@ var nextRoles = map[Role][]Role{
 }
 
 func applySetRole(ch *change, c *Command, m *Member) *refusal {
-	if m.Role == c.Role && m.OwnWish == c.OwnWish {
+	if m.Role == c.Role && m.Voluntary == c.Voluntary {
 		return nil
 	}
 	if m.Role != c.Role && !slices.Contains(nextRoles[m.Role], c.Role) {
@@ -71,7 +71,7 @@ func applySetRole(ch *change, c *Command, m *Member) *refusal {
 		return r
 	}
 	ch.audit("role", m.ID, string(m.Role+" → "+c.Role))
-	m.Role, m.OwnWish = c.Role, c.OwnWish && c.Role == RoleLeaving
+	m.Role, m.Voluntary = c.Role, c.Voluntary && c.Role == RoleLeaving
 	m.move(c.Endpoints)
 	return nil
 }
@@ -91,15 +91,15 @@ func applyRekey(ch *change, c *Command, m *Member) *refusal {
 	}
 	// A voter with a new key has forgotten its votes, and could vote twice.
 	m.Role = RoleLearner
-	m.Key, m.Admitted, m.AdmittedBy, m.Arrived = c.Key, c.At, c.By, false
+	m.Key, m.ApprovedAt, m.ApprovedBy, m.Arrived = c.Key, c.At, c.By, false
 	ch.dropPreApprovals(forID(m.ID))
 	ch.audit("re-key", m.ID, m.Key.String())
 	return nil
 }
 
-// Forget removes a member and revokes its key.
-func Forget(id, by string, at int64) Command {
-	return Command{Kind: KindForget, ID: id, By: by, At: at}
+// Remove removes a member and revokes its key.
+func Remove(id, by string, at int64) Command {
+	return Command{Kind: KindRemove, ID: id, By: by, At: at}
 }
 
 // Leave removes a member at its own request. Its key stays valid.
@@ -118,7 +118,7 @@ func applyRemove(ch *change, c *Command) *refusal {
 	ch.members.delete(m)
 	ch.result.Changed |= ChangedRoster
 	ch.audit(string(c.Kind), m.ID, m.Name)
-	if c.Kind == KindForget {
+	if c.Kind == KindRemove {
 		return ch.revoke(m.Key)
 	}
 	return nil
@@ -136,7 +136,7 @@ func applyRecover(ch *change, _ *Command, m *Member) *refusal {
 	}
 	m.Role = RoleVoter
 	ch.data.Epoch++
-	ch.dissolving = nil
+	ch.merging = nil
 	ch.data.Invites = nil // An old backup must not bring back a revoked or used invite.
 	ch.dropEndedApprovals()
 	ch.audit("recover", m.ID, "")

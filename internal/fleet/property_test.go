@@ -19,7 +19,7 @@ func commandsFor(n, variant int, turn uint64) []Command {
 		provision.LastError = "its own"
 	}
 	return []Command{
-		admit(n), admitWithKey(n, k), Rekey(id(n), k, by, 1), Forget(id(n), by, 1), Leave(id(n), by, 1),
+		admit(n), admitWithKey(n, k), Rekey(id(n), k, by, 1), Remove(id(n), by, 1), Leave(id(n), by, 1),
 		SetRole(id(n), Roles[variant%len(Roles)], by, 1), Recover(id(n), by, 1),
 		Announce(id(n), wire.Announce{Name: text(50 * variant), Labels: labels(variant, 1), Format: variant}),
 		{Kind: KindMoveEndpoint, ID: id(n), Endpoints: endpoints(fmt.Sprint("h:", variant), "")},
@@ -59,7 +59,7 @@ func applyEverywhere(t failer, leader, learner *State, command []byte) {
 		check(!revoked && encodeMember(byKey) == encodeMember(m), "a member's key is revoked or stale")
 	}
 
-	sent, subject := ForOthers(command)
+	sent, subject := ForLearners(command)
 	if subject == id(1) {
 		sent = command
 	}
@@ -77,7 +77,7 @@ func TestReplicasAgree(t *testing.T) {
 			c := rapid.SampledFrom(commandsFor(n, variant, member(leader, n).Deployment.Turn)).Draw(t, "command")
 			applyEverywhere(t, leader, learner, c.Encode())
 
-			sent, _ := ForOthers(c.Encode())
+			sent, _ := ForLearners(c.Encode())
 			visible := append(leader.View().SnapshotFor(id(1)), sent...)
 			if bytes.Contains(visible, []byte("secret")) || bytes.Contains(visible, []byte(invite(0, 1).Invite.Hash)) {
 				t.Fatalf("the learner sees %q", visible)
@@ -125,7 +125,7 @@ func TestFullFleet(t *testing.T) {
 		for n := 1; n < MaxMembers; n++ {
 			_, byKey := v.ByKey(key(n))
 			byName := len(slices.Collect(v.Named(admit(n).Name))) == 1
-			if want := !isRemoved(n); byKey != want || byName != want || v.Holds(id(n), key(n)) != want {
+			if want := !isRemoved(n); byKey != want || byName != want || v.IsMember(id(n), key(n)) != want {
 				t.Fatalf("the indexes are wrong about machine %d", n)
 			}
 		}

@@ -6,26 +6,26 @@ import (
 	"time"
 )
 
-// PromotionPatience is how long a leader works on a promotion before it gives up.
-const PromotionPatience = 10 * time.Minute
+// PromotionTimeout is how long a leader works on a promotion before it gives up.
+const PromotionTimeout = 10 * time.Minute
 
-// Seat is a member's status in raft's configuration.
-type Seat uint8
+// RaftStatus is a member's status in raft's configuration.
+type RaftStatus uint8
 
 // Statuses.
 const (
-	SeatNone     Seat = iota
-	SeatNonvoter      // receives the log, but does not vote
-	SeatVoter
+	RaftAbsent   RaftStatus = iota
+	RaftNonvoter            // receives the log, but does not vote
+	RaftVoter
 )
 
-// SeatReport is a member's own report on its promotion.
-type SeatReport struct {
-	Open     bool   `json:"open"`           // its consensus port is open
-	Said     string `json:"said,omitempty"` // why the port is not open
-	Endpoint string `json:"endpoint"`       // of that port
-	Counted  uint64 `json:"counted"`        // its revision in raft's log
-	Followed uint64 `json:"followed"`       // its revision as a learner
+// PromotionReport is a member's own report on its promotion.
+type PromotionReport struct {
+	Open            bool   `json:"open"`           // its consensus port is open
+	Error           string `json:"said,omitempty"` // why the port is not open
+	Endpoint        string `json:"endpoint"`       // of that port
+	RaftRevision    uint64 `json:"counted"`        // its revision in raft's log
+	LearnerRevision uint64 `json:"followed"`       // its revision as a learner
 }
 
 // Progress is how far a promotion has come.
@@ -40,12 +40,12 @@ const (
 )
 
 // ProgressOf evaluates a report, which is nil if the member did not answer.
-func ProgressOf(r *SeatReport, waited time.Duration) Progress {
+func ProgressOf(r *PromotionReport, waited time.Duration) Progress {
 	open := r != nil && r.Open
 	switch {
-	case open && r.Counted > 0 && r.Counted >= r.Followed:
+	case open && r.RaftRevision > 0 && r.RaftRevision >= r.LearnerRevision:
 		return ProgressCaughtUp
-	case waited >= PromotionPatience:
+	case waited >= PromotionTimeout:
 		return ProgressStalled
 	case open:
 		return ProgressListening
@@ -58,27 +58,27 @@ type ReconcileStep uint8
 
 // Steps, from least to most urgent.
 const (
-	StepNone        ReconcileStep = iota
-	StepAddNonvoter               // add the member to raft, without a vote
-	StepWithdraw                  // give up the promotion: commit RoleLearner
-	StepMakeVoter                 // give it a vote
-	StepFinish                    // remove it from the fleet
-	StepRemoveSeat                // remove it from raft
-	StepHandOver                  // hand over leadership, so that the next leader can remove this one
-	StepRecordVoter               // finish the promotion: commit RoleVoter
+	StepNone           ReconcileStep = iota
+	StepAddNonvoter                  // add the member to raft, without a vote
+	StepWithdraw                     // give up the promotion: commit RoleLearner
+	StepMakeVoter                    // give it a vote
+	StepFinish                       // remove it from the fleet
+	StepRemoveFromRaft               // remove it from raft
+	StepHandOver                     // hand over leadership, so that the next leader can remove this one
+	StepRecordVoter                  // finish the promotion: commit RoleVoter
 )
 
 // ReconcileInput is what the leader knows.
 type ReconcileInput struct {
 	View     *View
 	Self     string
-	Seats    map[string]Seat     // raft's configuration
-	Progress map[string]Progress // of the members that Promoting returns
+	Raft     map[string]RaftStatus // raft's configuration
+	Progress map[string]Progress   // of the members that Promoting returns
 }
 
 // Reconcile returns the most urgent step, and the member that it applies to. On a tie, the lowest id wins.
 func Reconcile(in ReconcileInput) (step ReconcileStep, id string) {
-	candidates := slices.Collect(maps.Keys(in.Seats))
+	candidates := slices.Collect(maps.Keys(in.Raft))
 	for m := range in.View.members.nonLearners.all() {
 		candidates = append(candidates, m.ID)
 	}
@@ -93,34 +93,34 @@ func Reconcile(in ReconcileInput) (step ReconcileStep, id string) {
 
 func (in *ReconcileInput) stepFor(id string) ReconcileStep {
 	m, _ := in.View.Member(id)
-	status, progress := in.Seats[id], in.Progress[id]
+	status, progress := in.Raft[id], in.Progress[id]
 	shouldVote := m.Role == RoleVoter || m.Role == RoleVoterPending
 	ready := progress == ProgressListening || progress == ProgressCaughtUp
 	switch {
-	case m.Role == RoleVoterPending && status == SeatVoter:
+	case m.Role == RoleVoterPending && status == RaftVoter:
 		return StepRecordVoter
-	case id == in.Self && !shouldVote && status == SeatVoter:
+	case id == in.Self && !shouldVote && status == RaftVoter:
 		return StepHandOver
 	case id == in.Self:
 		return StepNone
-	case !shouldVote && status != SeatNone:
-		return StepRemoveSeat
+	case !shouldVote && status != RaftAbsent:
+		return StepRemoveFromRaft
 	case m.Role == RoleLeaving:
 		return StepFinish
 	case m.Role == RoleVoterPending && progress == ProgressStalled:
 		return StepWithdraw
-	case status == SeatNonvoter && progress == ProgressCaughtUp:
+	case status == RaftNonvoter && progress == ProgressCaughtUp:
 		return StepMakeVoter
-	case shouldVote && status == SeatNone && ready && catchingUp(in.Seats) == "":
+	case shouldVote && status == RaftAbsent && ready && catchingUp(in.Raft) == "":
 		return StepAddNonvoter
 	}
 	return StepNone
 }
 
 // catchingUp returns the first member that is in raft without a vote, or "". Members are promoted one at a time.
-func catchingUp(config map[string]Seat) (first string) {
+func catchingUp(config map[string]RaftStatus) (first string) {
 	for id, status := range config {
-		if status == SeatNonvoter && (first == "" || id < first) {
+		if status == RaftNonvoter && (first == "" || id < first) {
 			first = id
 		}
 	}
@@ -128,11 +128,11 @@ func catchingUp(config map[string]Seat) (first string) {
 }
 
 // Promoting returns the members that should vote but do not yet. waits marks those that wait for another promotion.
-func Promoting(v *View, self string, config map[string]Seat) (ids []string, waits map[string]bool) {
+func Promoting(v *View, self string, config map[string]RaftStatus) (ids []string, waits map[string]bool) {
 	waits = map[string]bool{}
 	busy := catchingUp(config)
 	for m := range v.members.nonLearners.all() {
-		if m.Role != RoleLeaving && config[m.ID] != SeatVoter && m.ID != self {
+		if m.Role != RoleLeaving && config[m.ID] != RaftVoter && m.ID != self {
 			ids = append(ids, m.ID)
 			waits[m.ID] = busy != "" && busy != m.ID
 		}

@@ -174,7 +174,7 @@ func applyPush(ch *change, c *Command) *refusal {
 // applyGrant checks again what an operator may have changed since the leader planned the batch.
 func applyGrant(ch *change, c *Command) *refusal {
 	r := ch.editRollout()
-	if r == nil || len(c.IDs) == 0 || c.Bundle != r.Newest && c.Bundle != r.Good || ch.Switch(SettingProvisionPaused) {
+	if r == nil || len(c.IDs) == 0 || c.Bundle != r.Newest && c.Bundle != r.Good || ch.Bool(SettingProvisionPaused) {
 		return refuse(hintRollout, "the rollout was paused or replaced")
 	}
 	for _, id := range c.IDs {

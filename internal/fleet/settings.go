@@ -16,8 +16,8 @@ const (
 	SettingProvisionPaused = "provision.paused"
 )
 
-// SettingRow describes a setting.
-type SettingRow struct {
+// SettingInfo describes a setting.
+type SettingInfo struct {
 	Name     string
 	Default  string
 	Min, Max int // of a number; both are 0 for a setting that is true or false
@@ -27,12 +27,12 @@ type SettingRow struct {
 
 // Settings lists what may be set for the whole fleet. Any leader can change a setting, and every member can read it.
 // So a setting must never hold a command, a path or a secret.
-var Settings = append([]SettingRow{
+var Settings = append([]SettingInfo{
 	{SettingPerSource, "4", 1, 64, "maximum number of waiting join requests from one source network", 1},
 	{SettingProvisionPaused, "false", 0, 0, "pauses the configuration of machines", 1},
 }, testSettings...)
 
-func lookupSetting(name string) *SettingRow {
+func lookupSetting(name string) *SettingInfo {
 	for i := range Settings {
 		if Settings[i].Name == name {
 			return &Settings[i]
@@ -114,8 +114,8 @@ func (v *View) Number(name string) int {
 	return n
 }
 
-// Switch returns a boolean setting.
-func (v *View) Switch(name string) bool {
+// Bool returns a boolean setting.
+func (v *View) Bool(name string) bool {
 	text, _ := v.Setting(name)
 	return text == "true"
 }

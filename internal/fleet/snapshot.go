@@ -60,7 +60,7 @@ func (v *View) SnapshotFor(learner string) []byte {
 
 func (v *View) encode(doc snapshotJSON, redact func(*Member)) []byte {
 	const typicalMemberSize = 256
-	if d := v.dissolving; d != nil {
+	if d := v.merging; d != nil {
 		doc.Order, doc.OrderRevision = d.Raw, d.Revision
 	}
 	e := encoder{make([]byte, headerSize, headerSize+v.Len()*typicalMemberSize)}
@@ -131,11 +131,11 @@ func (v *View) decodeData(line []byte) error {
 		}
 	}
 	if len(doc.Order) > 0 {
-		order, err := wire.DecodeDissolveOrder(doc.Order)
-		if err != nil || order.OldCluster != doc.Cluster || doc.OrderRevision > doc.Revision {
+		order, err := wire.DecodeMergeOrder(doc.Order)
+		if err != nil || order.OldFleetID != doc.FleetID || doc.OrderRevision > doc.Revision {
 			return errors.New("invalid dissolve order")
 		}
-		v.dissolving = &Dissolution{order, doc.Order, doc.OrderRevision}
+		v.merging = &Merge{order, doc.Order, doc.OrderRevision}
 	}
 	return nil
 }
@@ -165,7 +165,7 @@ func (v *View) decodeMembers(data []byte) (err error) {
 // It visits every member, so do not call it after each change.
 func (v *View) Digest() [sha256.Size]byte {
 	var e encoder
-	e.write(&v.data.Cluster, &v.data.Epoch, &v.data.Settings, new(len(v.data.Revoked)))
+	e.write(&v.data.FleetID, &v.data.Epoch, &v.data.Settings, new(len(v.data.Revoked)))
 	for _, r := range v.data.Revoked {
 		e.write(&r.Key, &r.Revision)
 	}

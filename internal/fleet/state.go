@@ -38,7 +38,7 @@ const (
 	ChangedRoster    Changed = 1 << iota // the list of members, or a member's shared fields
 	ChangedProvision                     // a Provision, a Deployment or the Rollout
 	ChangedRevocations
-	ChangedDissolving
+	ChangedMerging
 	ChangedOther
 )
 
@@ -94,7 +94,7 @@ type change struct {
 }
 
 func (ch *change) apply(c *Command) *refusal {
-	if ch.Cluster() == "" && c.Kind != KindFound && c.Kind != KindEmpty {
+	if ch.FleetID() == "" && c.Kind != KindCreate && c.Kind != KindEmpty {
 		return refuse(hintBug, "the fleet does not exist yet")
 	}
 	return cmp.Or(checkText("acting key", c.By, maxDigest), kinds[c.Kind].apply(ch, c))

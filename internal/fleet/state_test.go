@@ -28,21 +28,21 @@ func key(n int) identity.PublicKey {
 	return private(n).Public()
 }
 
-func endpoints(fc, raft string) wire.Endpoints { return wire.Endpoints{FC: fc, Raft: raft} }
+func endpoints(fc, raft string) wire.Endpoints { return wire.Endpoints{Fleet: fc, Raft: raft} }
 
 func admit(n int) Command { return admitWithKey(n, key(n)) }
 
 func admitWithKey(n int, k identity.PublicKey) Command {
-	return AdmitLearner(id(n), k, fmt.Sprint("pc", n), "linux/amd64", "1.0", endpoints("a:1", "a:2"), 1, by, 1, false)
+	return Approve(id(n), k, fmt.Sprint("pc", n), "linux/amd64", "1.0", endpoints("a:1", "a:2"), 1, by, 1, false)
 }
 
 // newFleet returns a fleet with voter 0, in which machines 1, 2 and so on have the given roles.
 func newFleet(t testing.TB, roles ...Role) *State {
 	s := New()
-	must(t, s, Found("fleet", 1, Member{ID: id(0), Key: key(0), Format: Format}))
+	must(t, s, Create("fleet", 1, Member{ID: id(0), Key: key(0), Format: Format}))
 	for i, role := range roles {
 		c := admit(i + 1)
-		c.Seat = role != RoleLearner
+		c.Promote = role != RoleLearner
 		must(t, s, c, SetRole(c.ID, role, by, 1))
 	}
 	return s
@@ -93,8 +93,8 @@ func member(s *State, n int) Member {
 
 func TestFleetIsCreatedOnce(t *testing.T) {
 	m := Member{ID: id(1), Key: key(1)}
-	refused(t, New(), admit(1), Found("", 1, m), Found("fleet", 1, Member{ID: "no-key"}))
-	refused(t, newFleet(t), Found("other", 1, m))
+	refused(t, New(), admit(1), Create("", 1, m), Create("fleet", 1, Member{ID: "no-key"}))
+	refused(t, newFleet(t), Create("other", 1, m))
 }
 
 func TestApproval(t *testing.T) {
@@ -109,7 +109,7 @@ func TestApproval(t *testing.T) {
 
 func TestRemovalRevokesButLeavingDoesNot(t *testing.T) {
 	s := newFleet(t, RoleLearner, RoleLearner)
-	r := must(t, s, Leave(id(1), by, 1), admit(1), Forget(id(1), by, 1))
+	r := must(t, s, Leave(id(1), by, 1), admit(1), Remove(id(1), by, 1))
 	equal(t, r.Changed.Has(ChangedRoster|ChangedRevocations), true)
 	refused(t, s, admit(1), admitWithKey(7, key(1)), PreApprove("x", key(1), false, by, 1), Rekey(id(2), key(1), by, 1))
 }
@@ -127,17 +127,17 @@ func TestOnlyAPersonReplacesAKey(t *testing.T) {
 
 func TestVotersAreDemotedBeforeRemoval(t *testing.T) {
 	s := newFleet(t, RoleVoter, RoleVoterPending)
-	refused(t, s, Forget(id(1), by, 1), Leave(id(2), by, 1), SetRole(id(1), "king", by, 1))
+	refused(t, s, Remove(id(1), by, 1), Leave(id(2), by, 1), SetRole(id(1), "king", by, 1))
 	must(t, s, SetRole(id(1), RoleLeaving, by, 1))
 	refused(t, s, SetRole(id(1), RoleVoter, by, 1), Rekey(id(1), key(9), by, 1), SetRole(id(0), RoleLearner, by, 1))
-	must(t, s, Forget(id(1), by, 1))
+	must(t, s, Remove(id(1), by, 1))
 }
 
 func TestDecide(t *testing.T) {
 	const learner, pending, voter, leaving, preApproved, unknown = 1, 2, 3, 4, 5, 6
 	s := newFleet(t, RoleLearner, RoleVoterPending, RoleVoter, RoleLeaving)
-	must(t, s, PreApprove(id(preApproved), key(preApproved), false, by, 1), admit(7), Forget(id(7), by, 1))
-	verbs := []MembershipVerb{VerbAdmitLearner, VerbAdmit, VerbForget, VerbLeave}
+	must(t, s, PreApprove(id(preApproved), key(preApproved), false, by, 1), admit(7), Remove(id(7), by, 1))
+	verbs := []MembershipVerb{VerbMakeLearner, VerbMakeVoter, VerbRemove, VerbLeave}
 	for _, c := range []struct {
 		s       *State
 		machine int
@@ -175,17 +175,17 @@ func TestDecide(t *testing.T) {
 			}
 		}
 	}
-	must(t, s, s.View().Decide(VerbAdmit, id(learner), nil, "b:3", by, 1).Command)
+	must(t, s, s.View().Decide(VerbMakeVoter, id(learner), nil, "b:3", by, 1).Command)
 	equal(t, member(s, learner).Endpoints, endpoints("b:1", "b:3"))
 }
 
 func TestLeavingDoesNotEscapeRevocation(t *testing.T) {
 	s := newFleet(t, RoleVoter)
-	for i, verb := range []MembershipVerb{VerbLeave, VerbForget, VerbLeave} {
+	for i, verb := range []MembershipVerb{VerbLeave, VerbRemove, VerbLeave} {
 		if d := s.View().Decide(verb, id(1), nil, "", by, 1); d.Commit {
 			must(t, s, d.Command)
 		}
-		equal(t, member(s, 1).OwnWish, i == 0)
+		equal(t, member(s, 1).Voluntary, i == 0)
 	}
 }
 
@@ -246,18 +246,18 @@ func TestRecover(t *testing.T) {
 	equal(t, s.View().Epoch(), 1)
 	equal(t, s.View().Voters(), []Member{member(s, 1)})
 	equal(t, s.View().CountRole(RoleLearner), 3)
-	equal(t, s.View().Dissolving(), nil)
+	equal(t, s.View().Merging(), nil)
 	refused(t, s, useInvite(1, 5, 1), Recover("unknown", by, 1))
 }
 
 func dissolve(from, into string, leaderKey identity.PublicKey, claimedSigner, signer int) Command {
-	order := SignDissolve(from, into, "leader", leaderKey, "h:1", id(claimedSigner), private(signer))
-	return DissolveInto(order.Append(nil), by, 1)
+	order := SignMerge(from, into, "leader", leaderKey, "h:1", id(claimedSigner), private(signer))
+	return MergeInto(order.Append(nil), by, 1)
 }
 
 func TestDissolveNeedsAVotersSignature(t *testing.T) {
 	s := newFleet(t, RoleLearner)
-	refused(t, s, DissolveInto(nil, by, 1),
+	refused(t, s, MergeInto(nil, by, 1),
 		dissolve("third", "other", key(9), 0, 0),
 		dissolve("fleet", "fleet", key(9), 0, 0),
 		dissolve("fleet", "other", identity.PublicKey{}, 0, 0),
@@ -265,7 +265,7 @@ func TestDissolveNeedsAVotersSignature(t *testing.T) {
 		dissolve("fleet", "other", key(9), 0, 1))
 	must(t, s, dissolve("fleet", "other", key(9), 0, 0))
 	refused(t, s, admit(2), PreApprove(id(2), key(2), false, by, 1), invite(1, 1))
-	equal(t, restore(t, s.View().SnapshotFor(id(1))).View().Dissolving().Survivor, "other")
+	equal(t, restore(t, s.View().SnapshotFor(id(1))).View().Merging().Survivor, "other")
 }
 
 func TestAnnouncedEndpoints(t *testing.T) {
@@ -358,7 +358,7 @@ func TestUnreadableCommandsChangeNothing(t *testing.T) {
 
 func TestOlderMemberHoldsTheFormatBack(t *testing.T) {
 	s := newFleet(t, RoleLearner)
-	equal(t, s.View().HolderBack(), "")
+	equal(t, s.View().OutdatedMember(), "")
 	must(t, s, Announce(id(0), wire.Announce{Format: 9}))
-	equal(t, s.View().HolderBack(), id(1))
+	equal(t, s.View().OutdatedMember(), id(1))
 }

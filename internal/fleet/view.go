@@ -12,15 +12,15 @@ import (
 
 // View is the state at one revision. It is immutable, so any goroutine may keep and read it.
 type View struct {
-	data       fleetData
-	members    memberTable
-	auditLog   sortedList[AuditEntry] // oldest first
-	dissolving *Dissolution
+	data     fleetData
+	members  memberTable
+	auditLog sortedList[AuditEntry] // oldest first
+	merging  *Merge
 }
 
 // fleetData is the part of a view that snapshots store unchanged.
 type fleetData struct {
-	Cluster     string            `json:"cluster"`
+	FleetID     string            `json:"cluster"`
 	Created     uint64            `json:"created"`
 	Epoch       uint64            `json:"epoch"`
 	Revision    uint64            `json:"revision"`
@@ -55,8 +55,8 @@ type AuditEntry struct {
 	Detail   string `json:"detail,omitempty"`
 }
 
-// Cluster returns the fleet's id, or "" before the fleet exists.
-func (v *View) Cluster() string { return v.data.Cluster }
+// FleetID returns the fleet's id, or "" before the fleet exists.
+func (v *View) FleetID() string { return v.data.FleetID }
 
 // Created returns the fleet's creation time, in Unix seconds.
 func (v *View) Created() uint64 { return v.data.Created }
@@ -88,8 +88,8 @@ func memberOf(r *record) (Member, bool) {
 	return r.Member, true
 }
 
-// Holds reports whether a member has this id and this key.
-func (v *View) Holds(id string, key identity.PublicKey) bool {
+// IsMember reports whether a member has this id and this key.
+func (v *View) IsMember(id string, key identity.PublicKey) bool {
 	r := v.members.get(id)
 	return r != nil && r.Key == key
 }
@@ -165,14 +165,14 @@ func (v *View) Audit() []AuditEntry {
 
 // Roster returns what an approved machine is told: the voters and its own record. Self is zero for an unknown id.
 func (v *View) Roster(id string) wire.Roster {
-	r := wire.Roster{Cluster: v.Cluster(), Created: v.Created(), Epoch: v.Epoch(), Revision: v.Revision()}
+	r := wire.Roster{FleetID: v.FleetID(), Created: v.Created(), Epoch: v.Epoch(), Revision: v.Revision()}
 	for _, m := range v.Voters() {
 		r.Voters = append(r.Voters, wire.RosterVoter{ID: m.ID, Key: m.Key.String(), Endpoints: m.Endpoints})
 	}
 	if m := v.members.get(id); m != nil {
 		r.Self = wire.RosterMember{
 			ID: m.ID, Key: m.Key.String(), Name: m.Name, Role: string(m.Role), Endpoints: m.Endpoints,
-			Admitted: m.Admitted, AdmittedBy: m.AdmittedBy,
+			ApprovedAt: m.ApprovedAt, ApprovedBy: m.ApprovedBy,
 		}
 	}
 	return r
@@ -191,8 +191,8 @@ func (v *View) WriteFormat() int {
 	return Format
 }
 
-// HolderBack returns the id of a member that keeps the fleet from using a newer format, or "".
-func (v *View) HolderBack() string {
+// OutdatedMember returns the id of a member that keeps the fleet from using a newer format, or "".
+func (v *View) OutdatedMember() string {
 	oldest := v.WriteFormat()
 	if oldest == Format && v.members.readers[Format+1] == 0 {
 		return ""

@@ -53,8 +53,8 @@ func load(dir, cluster string) (*fleet.State, error) {
 		return fleet.New(), err
 	}
 	state, err := fleet.Restore(data)
-	if err == nil && state.View().Cluster() != cluster {
-		err = fmt.Errorf("it belongs to fleet %q, not %q", state.View().Cluster(), cluster)
+	if err == nil && state.View().FleetID() != cluster {
+		err = fmt.Errorf("it belongs to fleet %q, not %q", state.View().FleetID(), cluster)
 	}
 
 	switch path := filepath.Join(dir, snapshotFile); {
@@ -68,7 +68,7 @@ func load(dir, cluster string) (*fleet.State, error) {
 
 // save writes the cache. A failure does not stop following: a machine with a full disk must still learn of removals.
 func (l *Learner) save() {
-	err := Install(l.cfg.Dir, l.cfg.NoSync, l.cfg.Point, l.state.View().SnapshotFor(l.cfg.Self))
+	err := Install(l.cfg.Dir, l.cfg.NoSync, l.cfg.Failpoint, l.state.View().SnapshotFor(l.cfg.Self))
 	if l.savedAt, l.unsaved = time.Now(), err != nil; err != nil {
 		l.log.Warn("save", "Cannot save the fleet's state. Check the disk. Retrying", "error", err)
 	}

@@ -148,7 +148,7 @@ func TestNewLeaderIsAnUpdate(t *testing.T) {
 	simulate(t, 2, func(q *testFleet, l *Learner) {
 		<-l.Updates()
 		q.v0.cfg.Leader = func() (string, string) { return "v1", "" }
-		q.v0.Beat()
+		q.v0.SendHeartbeat()
 		if synctest.Wait(); len(l.Updates()) == 0 || l.Status().LeaderID != "v1" {
 			q.Errorf("%+v", l.Status())
 		}
@@ -157,7 +157,7 @@ func TestNewLeaderIsAnUpdate(t *testing.T) {
 
 func TestRemoval(t *testing.T) {
 	for revoked, command := range map[bool]fleet.Command{
-		true: fleet.Forget("self", "", 1), false: fleet.Leave("self", "", 1),
+		true: fleet.Remove("self", "", 1), false: fleet.Leave("self", "", 1),
 	} {
 		simulate(t, 1, func(q *testFleet, _ *Learner) {
 			q.apply(command)
@@ -183,7 +183,7 @@ func TestRemovedLearnerGetsNoLaterCommit(t *testing.T) {
 	var got []byte
 	q.must(f.Run(t.Context(), func(pushes ...[]byte) error {
 		if got == nil {
-			q.apply(approve("earlier"), fleet.Forget("self", "", 1), approve("later"))
+			q.apply(approve("earlier"), fleet.Remove("self", "", 1), approve("later"))
 		}
 		got = append(got, slices.Concat(pushes...)...)
 		return nil
@@ -213,7 +213,7 @@ func commandPush(previous uint64, command []byte) []byte {
 func hostilePushes() [][]byte {
 	snapshot := func(id string, skip uint64) []byte {
 		state := fleet.New()
-		_, _ = state.Apply(fleet.Found(id, 1, fleet.Member{ID: "v0", Key: key("v0")}).Encode())
+		_, _ = state.Apply(fleet.Create(id, 1, fleet.Member{ID: "v0", Key: key("v0")}).Encode())
 		state.Skip(skip)
 		return newSnapshot(state.View(), "").pushes()[0]
 	}
@@ -226,8 +226,8 @@ func hostilePushes() [][]byte {
 		commandPush(3, approve("gap").Encode()),
 		(&wire.CommandPush{Prev: 2, Revision: 1}).Append(nil),
 		(&wire.SnapshotChunk{Count: 1, Bytes: []byte("junk")}).Append(nil),
-		(&wire.Heartbeat{Cluster: "other", LeaderID: "x"}).Append(nil),
-		(&wire.Heartbeat{Cluster: "office", Epoch: 1, LeaderID: "x"}).Append(nil),
+		(&wire.Heartbeat{FleetID: "other", LeaderID: "x"}).Append(nil),
+		(&wire.Heartbeat{FleetID: "office", Epoch: 1, LeaderID: "x"}).Append(nil),
 	}
 }
 
@@ -261,7 +261,7 @@ func FuzzPush(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, push []byte) {
 		simulate(t, 1, func(q *testFleet, l *Learner) {
-			if q.v0.inject(push); l.View().Cluster() != "office" || l.Epoch() != 0 || l.View().Revision() < 2 {
+			if q.v0.inject(push); l.View().FleetID() != "office" || l.Epoch() != 0 || l.View().Revision() < 2 {
 				q.Errorf("accepted %q", push)
 			}
 		})
@@ -292,13 +292,13 @@ func TestWhenTheCacheIsSaved(t *testing.T) {
 		}
 		check(approve("a"), HeartbeatEvery, false)
 		check(approve("b"), saveEvery, true)
-		check(fleet.Forget("a", "", 1), 0, true)
+		check(fleet.Remove("a", "", 1), 0, true)
 		check(fleet.SetRole("v1", fleet.RoleLearner, "", 1), 0, true)
 		check(provision("self"), time.Hour, false)
 
 		blocker := filepath.Join(l.cfg.Dir, snapshotFile+".new")
 		q.must(os.Mkdir(blocker, 0o700))
-		check(fleet.Forget("b", "", 1), 0, false)
+		check(fleet.Remove("b", "", 1), 0, false)
 		q.must(os.Remove(blocker))
 		check(provision("self"), 2*saveEvery, true)
 
@@ -316,8 +316,8 @@ func TestOpenRefuses(t *testing.T) {
 			q.Helper()
 			cfg, seed := l.cfg, l.seed
 			edit(&seed)
-			cfg.Cluster = seed.Cluster
-			cfg.Seed, _ = json.Marshal(seed)
+			cfg.FleetID = seed.FleetID
+			cfg.Roster, _ = json.Marshal(seed)
 			q.must(Install(cfg.Dir, true, nil, snapshot))
 			if _, err := OpenLearner(cfg); err == nil || want != nil && !errors.Is(err, want) {
 				q.Errorf("got %v, want %v", err, want)
@@ -327,7 +327,7 @@ func TestOpenRefuses(t *testing.T) {
 		refuses(nil, ErrDamaged, unchanged)
 		refuses(good[:len(good)/2], ErrDamaged, unchanged)
 		refuses(slices.Concat(good[:11], []byte{9}, good[12:]), fleet.ErrFormatNewer, unchanged)
-		refuses(good, ErrDamaged, func(r *wire.Roster) { r.Cluster = "other" })
+		refuses(good, ErrDamaged, func(r *wire.Roster) { r.FleetID = "other" })
 		refuses(good, nil, func(r *wire.Roster) { r.Voters = nil })
 	})
 }
@@ -337,7 +337,7 @@ func TestCacheFromBeforeARecoveryIsIgnored(t *testing.T) {
 		q.stop()
 		q.apply(fleet.Recover("v0", "", 1))
 		cfg := l.cfg
-		cfg.Seed, _ = json.Marshal(q.v0.state.View().Roster("self"))
+		cfg.Roster, _ = json.Marshal(q.v0.state.View().Roster("self"))
 		q.configs["self"] = cfg
 		q.wantCurrent(q.start("self"), 0, 1)
 	})

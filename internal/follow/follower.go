@@ -96,7 +96,7 @@ func (f *Follower) register() (view *fleet.View, digest func() [32]byte, err err
 	switch {
 	case s.closed:
 		return nil, nil, ErrClosed
-	case !s.view.Holds(f.id, f.key):
+	case !s.view.IsMember(f.id, f.key):
 		return nil, nil, notMember()
 	case len(s.followers) == 0:
 		s.heartbeat.Reset(HeartbeatEvery)
@@ -189,7 +189,7 @@ func (f *Follower) sendCommands(entries []*entry) error {
 func (f *Follower) heartbeat(view *fleet.View) *wire.Heartbeat {
 	cfg := &f.source.cfg
 	h := &wire.Heartbeat{
-		Cluster: view.Cluster(), Epoch: view.Epoch(), Revision: view.Revision(), Term: cfg.Term(),
+		FleetID: view.FleetID(), Epoch: view.Epoch(), Revision: view.Revision(), Term: cfg.Term(),
 		WallMS: uint64(max(0, time.Now().UnixMilli())), SilentMS: uint64(cfg.Silent().Milliseconds()),
 	}
 	h.LeaderID, h.LeaderEndpoint = cfg.Leader()

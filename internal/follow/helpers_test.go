@@ -24,7 +24,7 @@ func key(id string) identity.PublicKey {
 }
 
 func approve(id string) fleet.Command {
-	return fleet.AdmitLearner(id, key(id), "", "", "", wire.Endpoints{}, 1, "", 1, false)
+	return fleet.Approve(id, key(id), "", "", "", wire.Endpoints{}, 1, "", 1, false)
 }
 
 func provision(id string) fleet.Command {
@@ -112,7 +112,7 @@ type testFleet struct {
 
 func newTestFleet(t testing.TB, voters int) *testFleet {
 	q := &testFleet{TB: t, voters: map[string]*testVoter{}, configs: map[string]LearnerConfig{}}
-	history := []fleet.Command{fleet.Found("office", 1, fleet.Member{ID: "v0", Key: key("v0")}), approve("self")}
+	history := []fleet.Command{fleet.Create("office", 1, fleet.Member{ID: "v0", Key: key("v0")}), approve("self")}
 	for i := range voters {
 		id, v := fmt.Sprint("v", i), &testVoter{t: t, state: *fleet.New()}
 		v.Source = NewSource(SourceConfig{
@@ -155,7 +155,7 @@ func (q *testFleet) open(id string) *Learner {
 	if _, ok := q.configs[id]; !ok {
 		seed, _ := json.Marshal(q.v0.state.View().Roster(id))
 		q.configs[id] = LearnerConfig{
-			Dir: q.TempDir(), Cluster: "office", Self: id, Key: key(id), Seed: seed, NoSync: true,
+			Dir: q.TempDir(), FleetID: "office", Self: id, Key: key(id), Roster: seed, NoSync: true,
 			Rand:      func() float64 { return 0 },
 			OnRemoved: func(revoked bool) { q.removed.Store(id, revoked) },
 		}

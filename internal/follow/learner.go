@@ -18,18 +18,18 @@ import (
 // LearnerConfig holds the arguments of OpenLearner. Run calls the On functions, which may be nil and must not block.
 type LearnerConfig struct {
 	Dir     string // the cache's folder
-	Cluster string
+	FleetID string
 	Self    string             // this machine's id
 	Key     identity.PublicKey // this machine's key
-	Seed    []byte             // the wire.Roster of the approval, as JSON
+	Roster  []byte             // the wire.Roster of the approval, as JSON
 
 	OnRemoved func(revoked bool) // this machine was removed, or has left
 	OnRefused func(*wire.Error)  // a voter answered with an error
 
-	Logger *slog.Logger
-	NoSync bool           // skips fsync, for tests
-	Point  func(string)   // called at each failpoint; may be nil
-	Rand   func() float64 // in [0, 1); nil selects math/rand
+	Logger    *slog.Logger
+	NoSync    bool           // skips fsync, for tests
+	Failpoint func(string)   // called at each failpoint; may be nil
+	Rand      func() float64 // in [0, 1); nil selects math/rand
 }
 
 // Status describes a learner's connection to its fleet.
@@ -74,7 +74,7 @@ type Learner struct {
 
 // OpenLearner reads the cached state.
 func OpenLearner(cfg LearnerConfig) (*Learner, error) {
-	state, err := load(cfg.Dir, cfg.Cluster)
+	state, err := load(cfg.Dir, cfg.FleetID)
 	if err != nil {
 		return nil, err
 	}
@@ -96,10 +96,10 @@ func OpenLearner(cfg LearnerConfig) (*Learner, error) {
 }
 
 func (l *Learner) readSeed() error {
-	if err := json.Unmarshal(l.cfg.Seed, &l.seed); err != nil {
+	if err := json.Unmarshal(l.cfg.Roster, &l.seed); err != nil {
 		return err
 	}
-	if l.seed.Cluster != l.cfg.Cluster || len(l.seed.Voters) == 0 {
+	if l.seed.FleetID != l.cfg.FleetID || len(l.seed.Voters) == 0 {
 		return errors.New("it names no voter of this fleet")
 	}
 	for _, v := range l.seed.Voters {
@@ -121,7 +121,7 @@ func (l *Learner) Updates() <-chan struct{} { return l.updates }
 
 // Voters returns the voters of the applied state, or else of the approval. Do not modify the result.
 func (l *Learner) Voters() []fleet.Member {
-	if view := l.View(); view.Cluster() != "" {
+	if view := l.View(); view.FleetID() != "" {
 		return view.Voters()
 	}
 	return l.seedVoters
@@ -129,7 +129,7 @@ func (l *Learner) Voters() []fleet.Member {
 
 // Epoch returns the recovery epoch of the applied state, or else of the approval.
 func (l *Learner) Epoch() uint64 {
-	if view := l.View(); view.Cluster() != "" {
+	if view := l.View(); view.FleetID() != "" {
 		return view.Epoch()
 	}
 	return l.seed.Epoch

@@ -58,7 +58,7 @@ func (l *Learner) dialOrder() []fleet.Member {
 		switch i := slices.Index(l.followed, m.ID); {
 		case i >= 0:
 			rank[m.ID] = float64(1 + i)
-		case m.ID == leader || leader == "" && m.Key.String() == l.seed.Self.AdmittedBy:
+		case m.ID == leader || leader == "" && m.Key.String() == l.seed.Self.ApprovedBy:
 			rank[m.ID] = -1
 		default:
 			rank[m.ID] = l.cfg.Rand()

@@ -95,7 +95,7 @@ func (s *session) handle(push []byte) error {
 
 func (s *session) heartbeat(push []byte) error {
 	h, err := wire.DecodeHeartbeat(push)
-	if err != nil || h.Cluster != s.cfg.Cluster || h.Epoch != s.Epoch() {
+	if err != nil || h.FleetID != s.cfg.FleetID || h.Epoch != s.Epoch() {
 		return errInvalid
 	}
 	silent := time.Duration(min(h.SilentMS, math.MaxInt32)) * time.Millisecond
@@ -166,7 +166,7 @@ func (s *session) chunk(push []byte) error {
 // publish makes staged the learner's state, once it is verified and not older than that state or the approval.
 func (s *session) publish() error {
 	old, view := s.View(), s.staged.View()
-	if view.Cluster() != s.cfg.Cluster || view.Epoch() != s.Epoch() || len(view.Voters()) == 0 {
+	if view.FleetID() != s.cfg.FleetID || view.Epoch() != s.Epoch() || len(view.Voters()) == 0 {
 		return errInvalid // Only this machine's administrator may change its epoch.
 	}
 	if s.verify != nil {
@@ -190,7 +190,7 @@ func (s *session) publish() error {
 	})
 	s.state = s.staged
 	s.unsaved = s.unsaved || s.changed&^fleet.ChangedProvision != 0
-	if newVoters || self.Role != before.Role || s.changed&(fleet.ChangedRevocations|fleet.ChangedDissolving) != 0 {
+	if newVoters || self.Role != before.Role || s.changed&(fleet.ChangedRevocations|fleet.ChangedMerging) != 0 {
 		s.save()
 	}
 	s.changed = 0

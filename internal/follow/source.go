@@ -71,7 +71,7 @@ type entry struct {
 // NewSource returns a Source with an empty state. Pass Publish to the voter's replica before that opens.
 func NewSource(cfg SourceConfig) *Source {
 	s := &Source{cfg: cfg, view: fleet.New().View(), followers: map[string]*Follower{}}
-	s.heartbeat = time.AfterFunc(HeartbeatEvery, s.Beat)
+	s.heartbeat = time.AfterFunc(HeartbeatEvery, s.SendHeartbeat)
 	s.heartbeat.Stop()
 	return s
 }
@@ -129,7 +129,7 @@ func (s *Source) wakeWithin(delay time.Duration) {
 }
 
 func (e *entry) encode(command []byte, previous, view *fleet.View, result fleet.Result) {
-	public, subject := fleet.ForOthers(command)
+	public, subject := fleet.ForLearners(command)
 	push := wire.CommandPush{Epoch: view.Epoch(), Prev: previous.Revision(), Revision: e.revision, Bytes: command}
 	if subject != "" {
 		e.subject, e.private = subject, push.Append(nil)
@@ -152,7 +152,7 @@ func (e *entry) pushFor(learner string) []byte {
 // markRemoved ends the streams of former members at the current revision.
 func (s *Source) markRemoved() {
 	for _, f := range s.followers {
-		if f.removedAt == 0 && !s.view.Holds(f.id, f.key) {
+		if f.removedAt == 0 && !s.view.IsMember(f.id, f.key) {
 			f.removedAt = s.view.Revision()
 			f.wake.send()
 		}
@@ -182,8 +182,8 @@ func (s *Source) wakeAll() {
 	}
 }
 
-// Beat sends all learners a heartbeat now. Call it when the leader changes.
-func (s *Source) Beat() {
+// SendHeartbeat sends all learners a heartbeat now. Call it when the leader changes.
+func (s *Source) SendHeartbeat() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 

@@ -33,7 +33,7 @@ type candidate struct {
 }
 
 func (c *choice) find(id string) *candidate {
-	return first(c.candidates, func(f *candidate) bool { return f.Cluster == id })
+	return first(c.candidates, func(f *candidate) bool { return f.FleetID == id })
 }
 
 func (c *choice) forget(id string) { c.candidates = without(c.candidates, c.find(id)) }
@@ -54,7 +54,7 @@ func (c *choice) knows(leader wire.Leader) bool {
 func (m *Machine) remember(f Fleet) {
 	c := &m.choice
 	c.firstProof = cmp.Or(c.firstProof, m.now)
-	old := c.find(f.Cluster)
+	old := c.find(f.FleetID)
 	switch {
 	case old == nil:
 	case old.SpeakerKey == f.SpeakerKey && old.Origin < f.Origin: // A beacon does not undo that a seed found it.
@@ -66,16 +66,16 @@ func (m *Machine) remember(f Fleet) {
 
 	if len(c.candidates) > maxCandidates {
 		worst := slices.MaxFunc(c.candidates, func(a, b *candidate) int {
-			return cmp.Or(prefer(m.pin.isFor(a.Cluster), m.pin.isFor(b.Cluster)), rank(a.Fleet, b.Fleet))
+			return cmp.Or(prefer(m.pin.isFor(a.FleetID), m.pin.isFor(b.FleetID)), rank(a.Fleet, b.Fleet))
 		})
-		c.forget(worst.Cluster)
+		c.forget(worst.FleetID)
 		m.counts[CountFleetsOverBound]++
 	}
 }
 
 func (m *Machine) betterSpeaker(a, b Fleet) bool {
 	return cmp.Or(
-		prefer(m.pin.Holds(a.SpeakerKey), m.pin.Holds(b.SpeakerKey)),
+		prefer(m.pin.HasKey(a.SpeakerKey), m.pin.HasKey(b.SpeakerKey)),
 		cmp.Compare(a.Origin, b.Origin),
 		prefer(a.fromLeader(), b.fromLeader()),
 	) < 0
@@ -96,8 +96,8 @@ func (m *Machine) search() {
 // bestCandidate returns the fleet to ask, or nil.
 func (m *Machine) bestCandidate() (best *candidate) {
 	for _, c := range m.choice.candidates {
-		merged := c.Cluster == m.own.OldCluster && c.Origin != OriginSeed // Its machines are about to leave too.
-		if merged || !m.classify(c.Fleet).yields() || m.avoids(c.Cluster) {
+		merged := c.FleetID == m.own.OldFleetID && c.Origin != OriginSeed // Its machines are about to leave too.
+		if merged || !m.classify(c.Fleet).yields() || m.avoids(c.FleetID) {
 			continue
 		}
 		if (best == nil || m.betterFleet(c.Fleet, best.Fleet)) && m.targetOf(c.Fleet).Endpoint != "" {
@@ -110,7 +110,7 @@ func (m *Machine) bestCandidate() (best *candidate) {
 func (m *Machine) betterFleet(a, b Fleet) bool {
 	return cmp.Or(
 		prefer(a.Origin == OriginSeed, b.Origin == OriginSeed),
-		prefer(!m.avoid.abandoned.has(a.Cluster), !m.avoid.abandoned.has(b.Cluster)),
+		prefer(!m.avoid.abandoned.has(a.FleetID), !m.avoid.abandoned.has(b.FleetID)),
 		rank(a, b),
 	) < 0
 }

@@ -86,7 +86,7 @@ func TestTypedSeedStaysPreferred(t *testing.T) {
 	d := newDriver(t, cfg)
 	d.wait(time.Hour).beacon(established(1)).wait(TypedSeedWait - 1).asks("")
 	d.wait(1).asks(endpoint(1))
-	equal(t, "logged failures", d.logged[SaySeedFailed], 1)
+	equal(t, "logged failures", d.logged[LogSeedFailed], 1)
 
 	cfg.Own = d.Own()
 	restarted := newDriver(t, cfg).beacon(member(1, 1, 2)).wait(TypedSeedWait - 1)
@@ -105,11 +105,11 @@ func TestTimeoutAtTheSeedsFleetIsRetried(t *testing.T) {
 func TestUselessSeedsAreLoggedOnce(t *testing.T) {
 	d := newDriver(t, Config{Seeds: []Seed{typed(self)}}, solitary(self))
 	d.wait(time.Hour).expect("fetch m5")
-	equal(t, "itself", d.logged[SaySeedIsSelf], 1)
+	equal(t, "itself", d.logged[LogSeedIsSelf], 1)
 	seeds := []Seed{typed(1), typed(2), {endpoint(2), OriginRemembered}}
 	d = newDriver(t, Config{Own: ownOf(self, Learner), Seeds: seeds})
 	d.beacon(solitary(9)).wait(time.Hour).expect("")
-	equal(t, "on a member", d.logged[SaySeedNotFollowed], 1)
+	equal(t, "on a member", d.logged[LogSeedNotFollowed], 1)
 }
 
 func TestDNSFailureKeepsEarlierSeeds(t *testing.T) {
@@ -118,7 +118,7 @@ func TestDNSFailureKeepsEarlierSeeds(t *testing.T) {
 	for range 3 {
 		d.wait(time.Minute).step(Event{Kind: EvSRV, Err: "timeout"}).expect("dns, fetch m6")
 	}
-	equal(t, "logged", d.logged[SaySRVFailed], 1)
+	equal(t, "logged", d.logged[LogSRVFailed], 1)
 }
 
 func TestRefusedConnectionIsRetriedSoonWithJitter(t *testing.T) {
@@ -132,7 +132,7 @@ func TestRefusedConnectionIsRetriedSoonWithJitter(t *testing.T) {
 			return newDriver(t, Config{Own: o, Pin: pinOf(1, 1)}).beacon(member(2, 1, 1))
 		},
 		"join request": func(o Own) *driver {
-			return waitingAt(t, Config{Own: o}, established(1)).step(Event{Kind: EvAskEnded})
+			return waitingAt(t, Config{Own: o}, established(1)).step(Event{Kind: EvRequestEnded})
 		},
 	} {
 		var waits []time.Duration

@@ -10,7 +10,7 @@ import (
 
 // Fleet is a proven summary of a fleet. The speaker is the machine that signed it.
 type Fleet struct {
-	Cluster string
+	FleetID string
 	Created uint64 // Unix seconds, as claimed
 	State   wire.SummaryState
 	Leader  wire.Leader // zero while pending
@@ -29,7 +29,7 @@ type Fleet struct {
 
 // FleetOf converts a summary that key has signed.
 func FleetOf(s *wire.Summary, key identity.PublicKey, origin Origin, from netip.AddrPort) Fleet {
-	return Fleet{Cluster: s.Cluster, Created: s.Created, State: s.State, Leader: s.Leader, Pointer: s.Pointer,
+	return Fleet{FleetID: s.FleetID, Created: s.Created, State: s.State, Leader: s.Leader, Pointer: s.Pointer,
 		Speaker: s.Node, SpeakerKey: key, SpeakerEndpoint: s.OwnEndpoint, Origin: origin, From: from}
 }
 
@@ -85,11 +85,11 @@ func Classify(own Own, seen Fleet, evidence Evidence, pin *Pin) Outcome {
 		outcome = TieBreakYield
 	}
 	switch {
-	case seen.Cluster == own.Cluster,
+	case seen.FleetID == own.FleetID,
 		outcome == FollowPointer && names(seen.Pointer, own.NodeID, own.Key),
 		outcome == TieBreakYield && !winsTieBreak(own, seen, pin):
 		return Stay
-	case outcome.yields() && !pin.Admits(seen.Cluster, seen.SpeakerKey):
+	case outcome.yields() && !pin.Allows(seen.FleetID, seen.SpeakerKey):
 		return PinnedElsewhere
 	}
 	return outcome
@@ -97,9 +97,9 @@ func Classify(own Own, seen Fleet, evidence Evidence, pin *Pin) Outcome {
 
 // winsTieBreak reports whether seen wins against own. An administrator's choice wins regardless of age.
 func winsTieBreak(own Own, seen Fleet, pin *Pin) bool {
-	pinned := pin != nil && pin.Admits(seen.Cluster, seen.SpeakerKey)
+	pinned := pin != nil && pin.Allows(seen.FleetID, seen.SpeakerKey)
 	seeded := seen.State == wire.StateSolitary && (seen.Origin == OriginSeed || seen.Origin == OriginSRV)
-	return pinned || seeded || TieBreakYields(own.Created, own.Cluster, seen.Created, seen.Cluster)
+	return pinned || seeded || TieBreakYields(own.Created, own.FleetID, seen.Created, seen.FleetID)
 }
 
 // TieBreakYields reports whether the own fleet is the newer one. Of two different fleets, exactly one is.
@@ -113,7 +113,7 @@ func rank(a, b Fleet) int {
 		prefer(a.State != wire.StatePending, b.State != wire.StatePending),
 		cmp.Compare(a.Origin, b.Origin),
 		prefer(a.State == wire.StateEstablished, b.State == wire.StateEstablished),
-		wire.CompareAge(a.Created, a.Cluster, b.Created, b.Cluster),
+		wire.CompareAge(a.Created, a.FleetID, b.Created, b.FleetID),
 	)
 }
 

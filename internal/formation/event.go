@@ -20,7 +20,7 @@ const (
 	EvAnswerRefused // request Ask got an invalid answer: Err
 	EvKeyRefused    // request Ask found the unpinned key From at Endpoint; EvAskEnded follows
 	EvRedirect      // request Ask was redirected to Endpoint, which is empty during an election
-	EvAskEnded      // request Ask failed or ended: Err, Full
+	EvRequestEnded  // request Ask failed or ended: Err, Full
 
 	EvEstablished // this fleet of one became established
 	EvTrigger     // Trigger happened; DissolvedInto and EpochAccepted also use Target, From and Roster
@@ -35,8 +35,8 @@ type Event struct {
 	Endpoint  string
 	Endpoints []string
 	Err       string
-	Ask       uint64 // the number from ActAsk; 0 means the current request
-	Cluster   string
+	Request   uint64 // the number from ActAsk; 0 means the current request
+	FleetID   string
 	Outcome   wire.Outcome
 	From      identity.PublicKey // the signer
 	Roster    []byte
@@ -51,24 +51,24 @@ type ActionKind uint8
 
 // Kinds of action. The comments name the fields that each one uses.
 const (
-	// ActAskSummary fetches a summary from Endpoint, which must have RequireKey if that is set.
+	// ActFetchSummary fetches a summary from Endpoint, which must have RequireKey if that is set.
 	// Reply with EvProven or EvSummaryFailed within DialTimeout.
-	ActAskSummary ActionKind = iota + 1
+	ActFetchSummary ActionKind = iota + 1
 	// ActLookupSRV looks up seeds in DNS. Reply with EvSRV.
 	ActLookupSRV
 	// ActMove saves the record and then carries out Transition. Reply with EvMoved or EvMoveFailed.
 	ActMove
-	// ActAsk saves Target and sends it the join request number Ask, replacing any open request.
+	// ActRequest saves Target and sends it the join request number Ask, replacing any open request.
 	// Reply with EvAnswer for each answer, and finally with EvRedirect or EvAskEnded.
-	ActAsk
-	// ActStopAsk closes the join request.
-	ActStopAsk
+	ActRequest
+	// ActStopRequest closes the join request.
+	ActStopRequest
 	// ActForeignVisible raises or changes the warning about Fleet: Why, PinKey.
 	ActForeignVisible
 	// ActForeignClear clears the warning about Fleet.
 	ActForeignClear
-	// ActSay logs Say: Endpoint, Origin, Err.
-	ActSay
+	// ActLog logs Say: Endpoint, Origin, Err.
+	ActLog
 )
 
 // Action is work for the caller.
@@ -82,42 +82,42 @@ type Action struct {
 	Roster     []byte             // for Approved and EpochAccepted
 	From       identity.PublicKey // the signer of Roster
 	Revoked    bool               // for Rejected: the fleet has revoked this machine's key
-	Ask        uint64
+	Request    uint64
 	Fleet      Fleet
 	Why        Why
 	PinKey     identity.PublicKey // the key that is missing from the pin
-	Say        Say
+	Message    Message
 	Err        string
 }
 
-// Say is a log message.
-type Say uint8
+// Message is a log message.
+type Message uint8
 
 // Log messages.
 const (
-	SaySeedFailed Say = iota + 1
-	SaySeedIsSelf
-	SaySeedNotFollowed
-	SaySRVFailed
-	SayTargetRefused
-	SayAnswerRefused
-	SayMoveRefused
+	LogSeedFailed Message = iota + 1
+	LogSeedIsSelf
+	LogSeedNotFollowed
+	LogSRVFailed
+	LogTargetRefused
+	LogAnswerRefused
+	LogMoveRefused
 )
 
-func (s Say) String() string {
+func (s Message) String() string {
 	return [...]string{
-		SaySeedFailed:      "Cannot reach a seed. Retrying",
-		SaySeedIsSelf:      "The seed is this machine itself. Skipping it",
-		SaySeedNotFollowed: "Ignoring a seed: this machine is already in a fleet. To move it, run: pacectl leave",
-		SaySRVFailed:       "DNS did not answer for seeds",
-		SayTargetRefused:   "The fleet does not match --fleet-id. Cancelling the join request",
-		SayAnswerRefused:   "Ignoring an unverified answer to the join request. Retrying",
-		SayMoveRefused:     "Cannot save this machine's membership. Nothing was changed",
+		LogSeedFailed:      "Cannot reach a seed. Retrying",
+		LogSeedIsSelf:      "The seed is this machine itself. Skipping it",
+		LogSeedNotFollowed: "Ignoring a seed: this machine is already in a fleet. To move it, run: pacectl leave",
+		LogSRVFailed:       "DNS did not answer for seeds",
+		LogTargetRefused:   "The fleet does not match --fleet-id. Cancelling the join request",
+		LogAnswerRefused:   "Ignoring an unverified answer to the join request. Retrying",
+		LogMoveRefused:     "Cannot save this machine's membership. Nothing was changed",
 	}[s]
 }
 
 // Warn reports whether the message is a warning.
-func (s Say) Warn() bool { return s != SaySeedIsSelf && s != SaySRVFailed }
+func (s Message) Warn() bool { return s != LogSeedIsSelf && s != LogSRVFailed }
 
 // Counter names a counter of the Machine.
 type Counter uint8

@@ -45,7 +45,7 @@ type VisibleFleet struct {
 }
 
 func (m *Machine) warningAbout(id string) *VisibleFleet {
-	return first(m.foreign, func(f *VisibleFleet) bool { return f.Cluster == id })
+	return first(m.foreign, func(f *VisibleFleet) bool { return f.FleetID == id })
 }
 
 // warn raises or renews a warning. In a full table, only the pinned fleet or a voter's key evicts the oldest one.
@@ -53,10 +53,10 @@ func (m *Machine) warn(f VisibleFleet) {
 	if m.pinnedByInvite() { // The administrator has chosen a fleet, so other fleets need no attention.
 		return
 	}
-	old := m.warningAbout(f.Cluster)
+	old := m.warningAbout(f.FleetID)
 	if old == nil && len(m.foreign) == maxWarnings {
 		m.counts[CountFleetsOverBound]++
-		if !m.pin.isFor(f.Cluster) && f.Evidence != SplitHealsByItself {
+		if !m.pin.isFor(f.FleetID) && f.Evidence != SplitHealsByItself {
 			return
 		}
 		oldest := m.foreign[0]
@@ -88,7 +88,7 @@ func (m *Machine) ForeignClear(now time.Time) bool {
 // Only some of its machines give evidence of a split, so the strongest recent evidence is kept.
 func (m *Machine) meetEstablished(f Fleet) {
 	v := VisibleFleet{Fleet: f, Witness: f.Speaker, WitnessKey: f.SpeakerKey, EvidenceAt: m.now}
-	old := m.warningAbout(f.Cluster)
+	old := m.warningAbout(f.FleetID)
 	if old != nil && old.Evidence > f.Evidence && m.now.Sub(old.EvidenceAt) < warningLife {
 		v.Evidence, v.EvidenceAt = old.Evidence, old.EvidenceAt
 		v.Witness, v.WitnessKey = old.Witness, old.WitnessKey
@@ -112,7 +112,7 @@ func (m *Machine) Split(now time.Time) (best VisibleFleet, found bool) {
 	for _, f := range m.foreign {
 		wins := f.Why == WhySplitYields && now.Sub(f.EvidenceAt) < proofLife && m.classify(f.Fleet) == TieBreakYield
 		hasLeader := f.Leader.ID != "" && f.Leader.Endpoint != "" && f.Leader.HasKey
-		if wins && hasLeader && m.pin.Admits(f.Cluster, m.own.Key) && (!found || rank(f.Fleet, best.Fleet) < 0) {
+		if wins && hasLeader && m.pin.Allows(f.FleetID, m.own.Key) && (!found || rank(f.Fleet, best.Fleet) < 0) {
 			best, found = *f, true
 		}
 	}

@@ -35,7 +35,7 @@ func TestOnlyAVotersKeyCausesAMerge(t *testing.T) {
 		d := newDriver(t, Config{Own: ownOf(self, Voter), Pin: c.pin, RevokedIn: []string{fleetID(1)}})
 		_, merges := d.beacon(c.seen).Split(start)
 		equal(t, name+": merges", merges, c.merges)
-		equal(t, name+": warning", d.wait(warningLife - 1).warnings[c.seen.Cluster].Why, c.why)
+		equal(t, name+": warning", d.wait(warningLife - 1).warnings[c.seen.FleetID].Why, c.why)
 		d.wait(1).expect("")
 		equal(t, name+": cleared", len(d.warnings) == 0 && d.ForeignClear(d.clock), true)
 	}
@@ -56,11 +56,11 @@ func TestEvidenceSurvivesOtherSpeakersUntilItIsStale(t *testing.T) {
 
 func TestMergedMachineBacksOffAndDoesNotReturn(t *testing.T) {
 	d := newDriver(t, Config{Own: ownOf(self, Voter)}).beacon(withEvidence(2, SplitHealsByItself))
-	d.step(Event{Kind: EvTrigger, Trigger: DissolvedInto, Target: d.targetOf(established(2))})
+	d.step(Event{Kind: EvTrigger, Trigger: MergedInto, Target: d.targetOf(established(2))})
 	d.expect("dissolved-into, ask m2")
 	equal(t, "warnings", len(d.warnings), 0)
 	for range 7 {
-		d.wait(time.Minute).step(Event{Kind: EvAskEnded, Full: true})
+		d.wait(time.Minute).step(Event{Kind: EvRequestEnded, Full: true})
 	}
 	equal(t, "waits long for room", d.untilNext() >= 30*time.Second, true)
 	d.wait(AbandonAfter).beacon(member(7, self, 7)).wait(time.Minute).asks("")

@@ -38,12 +38,12 @@ func leaderOf(n int) wire.Leader {
 }
 
 func ownOf(n int, mode Mode) Own {
-	return Own{Mode: mode, Cluster: fleetID(n), Created: wire.EarliestCreated + uint64(n),
+	return Own{Mode: mode, FleetID: fleetID(n), Created: wire.EarliestCreated + uint64(n),
 		NodeID: leaderOf(n).ID, Key: keyOf(n)}
 }
 
 func pinOf(fleet int, keys ...int) *Pin {
-	p := &Pin{Cluster: fleetID(fleet)}
+	p := &Pin{FleetID: fleetID(fleet)}
 	for _, n := range keys {
 		p.Keys = append(p.Keys, keyOf(n))
 	}
@@ -52,7 +52,7 @@ func pinOf(fleet int, keys ...int) *Pin {
 
 // member is the summary that machine n gives of an established fleet.
 func member(n, fleet, leader int) Fleet {
-	return Fleet{Cluster: fleetID(fleet), Created: wire.EarliestCreated + uint64(fleet), State: wire.StateEstablished,
+	return Fleet{FleetID: fleetID(fleet), Created: wire.EarliestCreated + uint64(fleet), State: wire.StateEstablished,
 		Leader: leaderOf(leader), Origin: OriginBeacon,
 		Speaker: leaderOf(n).ID, SpeakerKey: keyOf(n), SpeakerEndpoint: endpoint(n)}
 }
@@ -79,11 +79,11 @@ func recordAfter(own Own, a Action) Own {
 	}
 	switch a.Transition.On {
 	case Approved:
-		own.Cluster, own.Created = a.Target.Cluster, a.Target.Created
-	case Left, OwnRecordForgotten:
-		own.Cluster, own.Established = "new", false
-	case DissolvedInto:
-		own.OldCluster, own.Cluster, own.Established = own.Cluster, "new", false
+		own.FleetID, own.Created = a.Target.FleetID, a.Target.Created
+	case Left, Removed:
+		own.FleetID, own.Established = "new", false
+	case MergedInto:
+		own.OldFleetID, own.FleetID, own.Established = own.FleetID, "new", false
 	}
 	return own
 }
@@ -96,14 +96,14 @@ type driver struct {
 	online   map[string]Fleet // by endpoint; all other fetches fail
 	diskFull bool
 	trace    []string
-	logged   map[Say]int
+	logged   map[Message]int
 	warnings map[string]Action
 }
 
 func newDriver(t *testing.T, cfg Config, online ...Fleet) *driver {
 	cfg.Own = cmp.Or(cfg.Own, ownOf(self, Solitary))
 	d := &driver{Machine: New(cfg, start), t: t, clock: start,
-		online: map[string]Fleet{}, logged: map[Say]int{}, warnings: map[string]Action{}}
+		online: map[string]Fleet{}, logged: map[Message]int{}, warnings: map[string]Action{}}
 	d.serve(online...)
 	d.wait(0)
 	return d
@@ -128,7 +128,7 @@ func (d *driver) step(e Event) *driver {
 	var replies []Event
 	for _, a := range d.Step(d.clock, e) {
 		switch a.Kind {
-		case ActAskSummary:
+		case ActFetchSummary:
 			d.trace = append(d.trace, "fetch "+a.Endpoint)
 			if f, ok := d.online[a.Endpoint]; ok {
 				replies = append(replies, Event{Kind: EvProven, Endpoint: a.Endpoint, Fleet: f})
@@ -142,16 +142,16 @@ func (d *driver) step(e Event) *driver {
 			} else {
 				replies = append(replies, Event{Kind: EvMoved, Own: recordAfter(d.Own(), a)})
 			}
-		case ActAsk:
+		case ActRequest:
 			d.trace = append(d.trace, "ask "+a.Target.Endpoint)
 		case ActLookupSRV:
 			d.trace = append(d.trace, "dns")
-		case ActSay:
-			d.logged[a.Say]++
+		case ActLog:
+			d.logged[a.Message]++
 		case ActForeignVisible:
-			d.warnings[a.Fleet.Cluster] = a
+			d.warnings[a.Fleet.FleetID] = a
 		case ActForeignClear:
-			delete(d.warnings, a.Fleet.Cluster)
+			delete(d.warnings, a.Fleet.FleetID)
 		}
 	}
 	for _, reply := range replies {
@@ -182,7 +182,7 @@ func (d *driver) beacon(fleets ...Fleet) *driver {
 
 func (d *driver) answer(outcome wire.Outcome) *driver {
 	t := d.Own().Target
-	return d.step(Event{Kind: EvAnswer, Cluster: t.Cluster, From: t.Keys[0], Outcome: outcome})
+	return d.step(Event{Kind: EvAnswer, FleetID: t.FleetID, From: t.Keys[0], Outcome: outcome})
 }
 
 func (d *driver) redirect(n int) *driver {

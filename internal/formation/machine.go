@@ -70,7 +70,7 @@ func New(cfg Config, now time.Time) *Machine {
 	}
 	m.seeds.rebuild()
 	for _, r := range cfg.Rejections {
-		m.avoid.rejected.add(r.Cluster, now.Add(min(r.Left, RejectionFor)))
+		m.avoid.rejected.add(r.FleetID, now.Add(min(r.Left, RejectionFor)))
 	}
 	for _, id := range cfg.RevokedIn {
 		m.avoid.revoked.add(id, now)
@@ -125,7 +125,7 @@ func (m *Machine) handle(e Event) {
 	case EvRemembered:
 		m.seeds.byOrigin[OriginRemembered] = slices.Clone(e.Endpoints)
 		m.seeds.rebuild()
-	case EvAnswer, EvAnswerRefused, EvKeyRefused, EvRedirect, EvAskEnded:
+	case EvAnswer, EvAnswerRefused, EvKeyRefused, EvRedirect, EvRequestEnded:
 		m.handleReply(e)
 	case EvTrigger:
 		m.queueTrigger(e)
@@ -140,8 +140,8 @@ func (m *Machine) handle(e Event) {
 
 func (m *Machine) emit(a Action) { m.out = append(m.out, a) }
 
-func (m *Machine) log(message Say, endpoint string, origin Origin, err string) {
-	m.emit(Action{Kind: ActSay, Say: message, Endpoint: endpoint, Origin: origin, Err: err})
+func (m *Machine) log(message Message, endpoint string, origin Origin, err string) {
+	m.emit(Action{Kind: ActLog, Message: message, Endpoint: endpoint, Origin: origin, Err: err})
 }
 
 // reached reports whether a deadline has passed. If not, it plans a tick, so Next needs no copy of the rules.

@@ -43,14 +43,14 @@ func ParseMode(name string) (Mode, bool) {
 // Own is this machine's membership, as saved in its record.
 type Own struct {
 	Mode        Mode
-	Cluster     string
+	FleetID     string
 	Created     uint64 // Unix seconds
 	Established bool   // somebody has changed the fleet, for example with an approval or a setting
 	NodeID      string
 	Key         identity.PublicKey
-	AdmittedBy  identity.PublicKey // the key that signed the approval; zero for a founder
+	ApprovedBy  identity.PublicKey // the key that signed the approval; zero for a founder
 	Target      *Target            // set while pending
-	OldCluster  string             // the fleet that this machine left in a merge
+	OldFleetID  string             // the fleet that this machine left in a merge
 }
 
 // State returns the state that this machine announces.
@@ -66,7 +66,7 @@ func (o *Own) State() wire.SummaryState {
 
 // Target is the fleet that a pending machine has asked to join.
 type Target struct {
-	Cluster  string               `json:"cluster"`
+	FleetID  string               `json:"cluster"`
 	Created  uint64               `json:"created"`
 	State    wire.SummaryState    `json:"state"`
 	LeaderID string               `json:"leader_id"`
@@ -102,22 +102,22 @@ const (
 
 // Triggers that the caller sends with EvTrigger.
 const (
-	OwnFleetRecordedMachine Trigger = "own-fleet-recorded-machine" // this fleet of one gained a member
-	AskGivenUp              Trigger = "ask-given-up"               // the join request was cancelled
-	SeatedAsVoter           Trigger = "promoted"
-	SeatedAsLearner         Trigger = "demoted"
-	OwnRecordForgotten      Trigger = "own-record-forgotten" // the fleet removed this machine
-	Left                    Trigger = "left"
-	Recovered               Trigger = "recovered"      // this machine starts a new recovery epoch
-	EpochAccepted           Trigger = "epoch-accepted" // it follows another machine's recovery
-	DissolvedInto           Trigger = "dissolved-into" // its fleet merges into another
+	ApprovedAnother  Trigger = "own-fleet-recorded-machine" // this fleet of one gained a member
+	RequestCancelled Trigger = "ask-given-up"               // the join request was cancelled
+	Promoted         Trigger = "promoted"
+	Demoted          Trigger = "demoted"
+	Removed          Trigger = "own-record-forgotten" // the fleet removed this machine
+	Left             Trigger = "left"
+	Recovered        Trigger = "recovered"      // this machine starts a new recovery epoch
+	RecoveryFollowed Trigger = "epoch-accepted" // it follows another machine's recovery
+	MergedInto       Trigger = "dissolved-into" // its fleet merges into another
 )
 
 func (t Trigger) String() string { return string(t) }
 
 func (t Trigger) external() bool {
-	return slices.Contains([]Trigger{OwnFleetRecordedMachine, AskGivenUp, SeatedAsVoter, SeatedAsLearner,
-		OwnRecordForgotten, Left, Recovered, EpochAccepted, DissolvedInto}, t)
+	return slices.Contains([]Trigger{ApprovedAnother, RequestCancelled, Promoted, Demoted,
+		Removed, Left, Recovered, RecoveryFollowed, MergedInto}, t)
 }
 
 // Transition is a change of mode, also called a move.
@@ -131,7 +131,7 @@ type Transition struct {
 // Transitions lists every change of mode. Any other pair of mode and trigger is ignored and counted.
 var Transitions = []Transition{
 	{Solitary, YieldDecided, Pending, false},
-	{Solitary, OwnFleetRecordedMachine, Voter, false},
+	{Solitary, ApprovedAnother, Voter, false},
 	{Pending, Approved, Learner, true},
 	{Pending, Rejected, Solitary, false},
 	{Pending, Abandoned, Solitary, false},
@@ -139,22 +139,22 @@ var Transitions = []Transition{
 	{Pending, SeedAnswered, Pending, false},
 	{Pending, TargetPendingHere, Solitary, false},
 	{Pending, TargetClosed, Solitary, false},
-	{Pending, AskGivenUp, Solitary, false},
-	{Pending, OwnFleetRecordedMachine, Voter, false},
-	{Learner, SeatedAsVoter, Voter, true},
-	{Voter, SeatedAsLearner, Learner, true},
-	{Learner, OwnRecordForgotten, Solitary, true},
-	{Voter, OwnRecordForgotten, Solitary, true},
+	{Pending, RequestCancelled, Solitary, false},
+	{Pending, ApprovedAnother, Voter, false},
+	{Learner, Promoted, Voter, true},
+	{Voter, Demoted, Learner, true},
+	{Learner, Removed, Solitary, true},
+	{Voter, Removed, Solitary, true},
 	{Learner, Left, Solitary, true},
 	{Voter, Left, Solitary, true},
 	{Learner, Recovered, Voter, true},
 	{Voter, Recovered, Voter, true},
-	{Solitary, EpochAccepted, Learner, true},
-	{Pending, EpochAccepted, Learner, true},
-	{Learner, EpochAccepted, Learner, true},
-	{Voter, EpochAccepted, Learner, true},
-	{Learner, DissolvedInto, Pending, true},
-	{Voter, DissolvedInto, Pending, true},
+	{Solitary, RecoveryFollowed, Learner, true},
+	{Pending, RecoveryFollowed, Learner, true},
+	{Learner, RecoveryFollowed, Learner, true},
+	{Voter, RecoveryFollowed, Learner, true},
+	{Learner, MergedInto, Pending, true},
+	{Voter, MergedInto, Pending, true},
 }
 
 // Next returns the transition for a trigger, if the mode has one.

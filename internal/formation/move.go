@@ -29,7 +29,7 @@ type moves struct {
 func (m *Machine) canMove() bool { return m.moves.running == nil && m.reached(m.moves.retryAt) }
 
 func (m *Machine) queueTrigger(e Event) {
-	if !e.Trigger.external() || e.Trigger == DissolvedInto && e.Target == nil {
+	if !e.Trigger.external() || e.Trigger == MergedInto && e.Target == nil {
 		m.counts[CountMovesIgnored]++
 	} else if !slices.ContainsFunc(m.moves.queue, func(q Event) bool { return q.Trigger == e.Trigger }) {
 		m.moves.queue = append(m.moves.queue, e)
@@ -41,17 +41,17 @@ func (m *Machine) runTriggers() {
 	for len(m.moves.queue) > 0 && m.canMove() {
 		e := m.moves.queue[0]
 		m.moves.cause, m.moves.queue = e, m.moves.queue[1:]
-		fleet := m.own.Cluster
+		fleet := m.own.FleetID
 		if e.Target != nil {
-			fleet = e.Target.Cluster
+			fleet = e.Target.FleetID
 		}
 
 		switch {
-		case e.Trigger != DissolvedInto && e.Trigger != EpochAccepted:
+		case e.Trigger != MergedInto && e.Trigger != RecoveryFollowed:
 			m.move(e.Trigger, Action{})
-		case m.pin.Admits(fleet, e.From):
+		case m.pin.Allows(fleet, e.From):
 			m.move(e.Trigger, Action{Target: e.Target.clone(), Roster: e.Roster, From: e.From})
-		case e.Trigger == DissolvedInto:
+		case e.Trigger == MergedInto:
 			m.refuseByPin(e.Target.fleet(), WhyOrderUnpinned, e.From)
 		default:
 			m.counts[CountPinRefusals]++
@@ -71,15 +71,15 @@ func (m *Machine) move(on Trigger, a Action) {
 	if !ok || !m.canMove() {
 		return
 	}
-	fleet := m.own.Cluster
+	fleet := m.own.FleetID
 	if m.own.Target != nil {
-		fleet = m.own.Target.Cluster
+		fleet = m.own.Target.FleetID
 	}
 
 	switch {
-	case on == OwnRecordForgotten || a.Revoked:
+	case on == Removed || a.Revoked:
 		m.avoid.revoked.add(fleet, m.now)
-	case on == Rejected || on == AskGivenUp || on == Left:
+	case on == Rejected || on == RequestCancelled || on == Left:
 		m.avoid.rejected.add(fleet, m.now.Add(RejectionFor))
 	case on == Abandoned || on == TargetClosed:
 		m.avoid.abandoned.add(fleet, m.now)
@@ -88,7 +88,7 @@ func (m *Machine) move(on Trigger, a Action) {
 		m.choice.forget(fleet)
 	}
 	if transition.Rebuild { // A merge order ends with the replica that holds it. The next one learns it again.
-		m.moves.queue = slices.DeleteFunc(m.moves.queue, func(e Event) bool { return e.Trigger == DissolvedInto })
+		m.moves.queue = slices.DeleteFunc(m.moves.queue, func(e Event) bool { return e.Trigger == MergedInto })
 	}
 	m.closeRequest()
 	m.moves.running = &transition
@@ -111,11 +111,11 @@ func (m *Machine) finishMove(own Own) {
 	if done.Rebuild && own.Mode == Solitary { // Machines heard earlier may have joined the fleet that it left.
 		m.choice = choice{began: m.now}
 	}
-	m.choice.forget(own.Cluster)
+	m.choice.forget(own.FleetID)
 	m.forgetSeedAnswers()
-	delete(m.avoid.revoked, own.Cluster) // The fleet took this machine back, so the revocation was false.
+	delete(m.avoid.revoked, own.FleetID) // The fleet took this machine back, so the revocation was false.
 	m.dropWarnings(func(f *VisibleFleet) bool {
-		return f.Cluster == own.Cluster || done.Rebuild && f.Why >= WhySplitYields
+		return f.FleetID == own.FleetID || done.Rebuild && f.Why >= WhySplitYields
 	})
 }
 
@@ -128,7 +128,7 @@ func (m *Machine) failMove(err string) {
 		m.queueTrigger(m.moves.cause)
 	}
 	m.moves.running, m.moves.retryAt = nil, m.now.Add(moveRetry)
-	m.emit(Action{Kind: ActSay, Say: SayMoveRefused, Err: err})
+	m.emit(Action{Kind: ActLog, Message: LogMoveRefused, Err: err})
 }
 
 // avoided holds the fleets that this machine does not ask.
@@ -167,7 +167,7 @@ func (m *Machine) avoids(id string) bool {
 
 // Rejection is a fleet to avoid. It holds a duration, because the clock may be wrong after a restart.
 type Rejection struct {
-	Cluster string
+	FleetID string
 	Left    time.Duration
 }
 

@@ -78,7 +78,7 @@ func (n *network) powerOn(number int, mode Mode, seeds ...Seed) {
 }
 
 func (h *host) summary() *wire.Summary {
-	s := &wire.Summary{Cluster: h.own.Cluster, Created: h.own.Created, State: h.own.State(), Node: h.own.NodeID,
+	s := &wire.Summary{FleetID: h.own.FleetID, Created: h.own.Created, State: h.own.State(), Node: h.own.NodeID,
 		Leader: leaderOf(h.number), OwnEndpoint: endpoint(h.number), RaftEndpoint: endpoint(h.number), Total: 1}
 	if t := h.own.Target; t != nil {
 		s.Leader, s.Pointer = wire.Leader{}, wire.Leader{ID: t.LeaderID, Endpoint: t.Endpoint}
@@ -133,16 +133,16 @@ func (h *host) perform(a Action) {
 	switch a.Kind {
 	case ActMove:
 		h.step(Event{Kind: EvMoved, Own: recordAfter(h.Own(), a)})
-	case ActAskSummary:
+	case ActFetchSummary:
 		if other := h.net.find(a.Endpoint); other != nil {
 			f := FleetOf(other.summary(), other.own.Key, a.Origin, netip.AddrPort{})
 			h.step(Event{Kind: EvProven, Endpoint: a.Endpoint, Fleet: f})
 		}
-	case ActAsk:
+	case ActRequest:
 		if t := h.net.find(a.Target.Endpoint).own.Target; t != nil {
-			h.step(Event{Kind: EvRedirect, Ask: a.Ask, Endpoint: t.Endpoint})
-		} else if a.Ask == h.requests {
-			h.step(Event{Kind: EvAnswer, Ask: a.Ask, Cluster: a.Target.Cluster, Outcome: wire.OutcomePending})
+			h.step(Event{Kind: EvRedirect, Request: a.Request, Endpoint: t.Endpoint})
+		} else if a.Request == h.requests {
+			h.step(Event{Kind: EvAnswer, Request: a.Request, FleetID: a.Target.FleetID, Outcome: wire.OutcomePending})
 			h.net.within(500*h.net.latency, func() { h.perform(a) })
 		}
 	}
@@ -221,7 +221,7 @@ func TestRandomEventsKeepTheInvariants(t *testing.T) {
 				Kind:     EventKind(1 + random.IntN(int(EvMoveFailed))),
 				Fleet:    []Fleet{solitary(pick()), pending(pick(), pick()), member(pick(), pick(), pick())}[pick()%3],
 				Endpoint: []string{"", endpoint(pick())}[pick()%2],
-				Cluster:  fleetID(pick()),
+				FleetID:  fleetID(pick()),
 				From:     keyOf(pick()),
 				Outcome:  wire.Outcome(pick() - 1),
 				Trigger:  Transitions[random.IntN(len(Transitions))].On,
@@ -232,9 +232,9 @@ func TestRandomEventsKeepTheInvariants(t *testing.T) {
 				e.Own, move = recordAfter(e.Own, *move), nil
 			}
 			for _, a := range m.Step(now, e) {
-				if a.Kind == ActMove || a.Kind == ActAsk {
+				if a.Kind == ActMove || a.Kind == ActRequest {
 					equal(t, "running move", move, nil)
-					equal(t, "pin is obeyed", a.Target == nil || pin.Admits(a.Target.Cluster, a.Target.Keys...), true)
+					equal(t, "pin is obeyed", a.Target == nil || pin.Allows(a.Target.FleetID, a.Target.Keys...), true)
 				}
 				if a.Kind == ActMove {
 					move = &a

@@ -16,7 +16,7 @@ const MaxPinKeys = 16
 // Pin names the only fleet that a machine may join, and the keys of its voters. A nil Pin allows every fleet.
 // It applies to every way into a fleet. After the join, the fleet's own state decides whom to trust.
 type Pin struct {
-	Cluster string
+	FleetID string
 	Keys    []identity.PublicKey
 }
 
@@ -28,19 +28,19 @@ func ParsePin(text string) (*Pin, error) {
 	case list == "":
 		return nil, fmt.Errorf(
 			"expected ID@KEY, but there is no key; copy fleet-id from pacectl node on a voter: %.80q", text)
-	case !identity.ValidMintedID(id):
+	case !identity.ValidGeneratedID(id):
 		return nil, fmt.Errorf("the fleet's id must be 32 lowercase hex digits: %.80q", id)
 	case len(keys) > MaxPinKeys:
 		return nil, fmt.Errorf("expected at most %d keys; list only the voters", MaxPinKeys)
 	}
 
-	p := &Pin{Cluster: id}
+	p := &Pin{FleetID: id}
 	for _, part := range keys {
 		key, err := identity.ParsePublicKey(part)
 		if err != nil {
 			return nil, fmt.Errorf("expected keys of 43 characters, separated by commas: %.80q: %w", part, err)
 		}
-		if p.Holds(key) {
+		if p.HasKey(key) {
 			return nil, fmt.Errorf("a key is listed twice: %s", key)
 		}
 		p.Keys = append(p.Keys, key)
@@ -57,20 +57,20 @@ func (p *Pin) String() string {
 	for _, key := range p.Keys {
 		keys = append(keys, key.String())
 	}
-	return p.Cluster + "@" + strings.Join(keys, ",")
+	return p.FleetID + "@" + strings.Join(keys, ",")
 }
 
-// Admits reports whether p allows the fleet and at least one of the signers.
-func (p *Pin) Admits(fleet string, signers ...identity.PublicKey) bool {
-	return p == nil || p.Cluster == fleet && slices.ContainsFunc(signers, p.Holds)
+// Allows reports whether p allows the fleet and at least one of the signers.
+func (p *Pin) Allows(fleet string, signers ...identity.PublicKey) bool {
+	return p == nil || p.FleetID == fleet && slices.ContainsFunc(signers, p.HasKey)
 }
 
-// Holds reports whether key is pinned.
-func (p *Pin) Holds(key identity.PublicKey) bool {
+// HasKey reports whether key is pinned.
+func (p *Pin) HasKey(key identity.PublicKey) bool {
 	return p != nil && !key.IsZero() && slices.Contains(p.Keys, key)
 }
 
-func (p *Pin) isFor(fleet string) bool { return p != nil && p.Cluster == fleet }
+func (p *Pin) isFor(fleet string) bool { return p != nil && p.FleetID == fleet }
 
 // Pin returns the configured pin, or else that of an invite, or nil. It is read-only.
 func (m *Machine) Pin() *Pin { return m.pin }
@@ -84,26 +84,26 @@ func (m *Machine) Invite(pin *Pin, seed string, approved bool) {
 	m.seeds.invite = seed
 	m.seeds.rebuild()
 	if approved {
-		delete(m.avoid.rejected, pin.Cluster)
-		delete(m.avoid.abandoned, pin.Cluster)
+		delete(m.avoid.rejected, pin.FleetID)
+		delete(m.avoid.abandoned, pin.FleetID)
 	}
 }
 
 // PinDisagrees reports whether this machine is in a fleet that its pin would not have let it join.
 func (m *Machine) PinDisagrees() bool {
-	return m.own.State() == wire.StateEstablished && !m.pin.Admits(m.own.Cluster, cmp.Or(m.own.AdmittedBy, m.own.Key))
+	return m.own.State() == wire.StateEstablished && !m.pin.Allows(m.own.FleetID, cmp.Or(m.own.ApprovedBy, m.own.Key))
 }
 
 // checkPin reports whether the pin allows acting on f, and warns about a refusal.
 // Learners are not pinned. If one names a pinned leader, that leader is asked for its own summary.
 func (m *Machine) checkPin(f Fleet) bool {
 	switch {
-	case m.pin.Admits(f.Cluster, f.SpeakerKey):
+	case m.pin.Allows(f.FleetID, f.SpeakerKey):
 		return true
-	case !m.pin.isFor(f.Cluster):
+	case !m.pin.isFor(f.FleetID):
 		m.refuseByPin(f, WhyPinnedFleet, identity.PublicKey{})
 	case !f.Leader.HasKey: // Wait for the end of the election.
-	case m.pin.Holds(f.Leader.Key):
+	case m.pin.HasKey(f.Leader.Key):
 		m.addReferral(f.Leader, f.Origin, f.Leader.Key)
 	default:
 		m.refuseByPin(f, WhyPinnedKey, f.Leader.Key)

@@ -27,7 +27,7 @@ func TestPinGuardsEveryWayIntoAFleet(t *testing.T) {
 		},
 		"answer": func(p *Pin) (*driver, bool) {
 			d := waitingAt(t, Config{Pin: p}, established(2))
-			d.step(Event{Kind: EvAnswer, Cluster: fleetID(2), From: keyOf(3), Outcome: wire.OutcomeApproved})
+			d.step(Event{Kind: EvAnswer, FleetID: fleetID(2), From: keyOf(3), Outcome: wire.OutcomeApproved})
 			return d, d.Own().Mode == Learner
 		},
 		"redirect": func(p *Pin) (*driver, bool) {
@@ -38,8 +38,8 @@ func TestPinGuardsEveryWayIntoAFleet(t *testing.T) {
 			d := newDriver(t, Config{Pin: p, Own: waitingAt(t, Config{}, member(3, 2, 3)).Own()})
 			return d, d.Own().Mode == Pending
 		},
-		"merge":    order(DissolvedInto),
-		"recovery": order(EpochAccepted),
+		"merge":    order(MergedInto),
+		"recovery": order(RecoveryFollowed),
 	} {
 		_, succeeded := way(pinOf(2, 2, 3))
 		equal(t, name+" with the key", succeeded, true)
@@ -66,7 +66,7 @@ func TestPinnedLeaderIsFoundAmongImpostors(t *testing.T) {
 
 func TestPinDisagreesWithTheApproval(t *testing.T) {
 	own := ownOf(self, Learner)
-	own.AdmittedBy = keyOf(2)
+	own.ApprovedBy = keyOf(2)
 	for pin, want := range map[*Pin]bool{nil: false, pinOf(self, 2): false, pinOf(self, 3): true, pinOf(2, 2): true} {
 		equal(t, pin.String(), New(Config{Own: own, Pin: pin}, start).PinDisagrees(), want)
 	}

@@ -45,8 +45,8 @@ func (m *Machine) keepRequesting() {
 	t, r := m.own.Target, &m.request
 	switch {
 	case t == nil:
-		m.move(AskGivenUp, Action{})
-	case !m.pin.Admits(t.Cluster, t.Keys...):
+		m.move(RequestCancelled, Action{})
+	case !m.pin.Allows(t.FleetID, t.Keys...):
 		m.cancelUnpinned(t)
 	case m.reached(r.lastAnswer.Add(AbandonAfter)):
 		m.counts[CountJoinsAbandoned]++
@@ -66,29 +66,29 @@ func (m *Machine) keepRequesting() {
 // cancelUnpinned cancels a join request that is older than the pin.
 func (m *Machine) cancelUnpinned(t *Target) {
 	if m.pinnedByInvite() {
-		m.move(AskGivenUp, Action{})
-		delete(m.avoid.rejected, t.Cluster) // The old target may have the id of the invite's fleet.
+		m.move(RequestCancelled, Action{})
+		delete(m.avoid.rejected, t.FleetID) // The old target may have the id of the invite's fleet.
 		return
 	}
-	if m.pin.isFor(t.Cluster) && len(t.Keys) > 0 {
+	if m.pin.isFor(t.FleetID) && len(t.Keys) > 0 {
 		m.refuseByPin(t.fleet(), WhyPinnedKey, t.Keys[0])
 	} else {
 		m.refuseByPin(t.fleet(), WhyPinnedFleet, identity.PublicKey{})
 	}
-	m.log(SayTargetRefused, t.Endpoint, t.Origin, "")
-	m.move(AskGivenUp, Action{})
+	m.log(LogTargetRefused, t.Endpoint, t.Origin, "")
+	m.move(RequestCancelled, Action{})
 }
 
 func (m *Machine) openRequest(redirects int) {
 	r := &m.request
 	r.open, r.answered, r.resumed, r.redirects = true, false, false, redirects
 	m.requests++
-	m.emit(Action{Kind: ActAsk, Target: m.own.Target.clone(), Ask: m.requests})
+	m.emit(Action{Kind: ActRequest, Target: m.own.Target.clone(), Request: m.requests})
 }
 
 func (m *Machine) closeRequest() {
 	if m.request.open {
-		m.emit(Action{Kind: ActStopAsk, Ask: m.requests})
+		m.emit(Action{Kind: ActStopRequest, Request: m.requests})
 	}
 	m.request.open, m.request.probe = false, nil
 	m.requests++ // Late replies are ignored.
@@ -97,9 +97,9 @@ func (m *Machine) closeRequest() {
 // handleReply takes an event of the join request.
 func (m *Machine) handleReply(e Event) {
 	t, r := m.own.Target, &m.request
-	current := m.requesting() && (e.Ask == 0 || e.Ask == m.requests)
+	current := m.requesting() && (e.Request == 0 || e.Request == m.requests)
 	switch {
-	case e.Kind == EvAnswer && (!current || e.Cluster != t.Cluster):
+	case e.Kind == EvAnswer && (!current || e.FleetID != t.FleetID):
 		m.counts[CountAdmissionsRefused]++
 	case !current:
 	case e.Kind == EvAnswer:
@@ -107,7 +107,7 @@ func (m *Machine) handleReply(e Event) {
 	case e.Kind == EvAnswerRefused:
 		m.counts[CountAdmissionsRefused]++
 		if !r.warned {
-			m.log(SayAnswerRefused, t.Endpoint, t.Origin, e.Err)
+			m.log(LogAnswerRefused, t.Endpoint, t.Origin, e.Err)
 		}
 		r.warned = true
 	case e.Kind == EvKeyRefused:
@@ -121,7 +121,7 @@ func (m *Machine) handleReply(e Event) {
 }
 
 func (m *Machine) handleAnswer(e Event) {
-	if !m.pin.Admits(e.Cluster, e.From) {
+	if !m.pin.Allows(e.FleetID, e.From) {
 		m.refuseSigner(e, WhyAnswerUnpinned)
 		return
 	}
@@ -154,7 +154,7 @@ func (m *Machine) planRetry(listFull bool) {
 	if !r.answered && !listFull {
 		r.unanswered++
 	}
-	if listFull && m.own.OldCluster != "" { // In a merge, a whole fleet waits for room at once.
+	if listFull && m.own.OldFleetID != "" { // In a merge, a whole fleet waits for room at once.
 		backoff = slowRetry
 	}
 	r.open, r.retryAt = false, m.retryAt(backoff, r.failures)

@@ -10,7 +10,7 @@ import (
 func TestFleetIsAvoidedForAnHour(t *testing.T) {
 	for _, end := range []func(*driver){
 		func(d *driver) { d.answer(wire.OutcomeRejected) },
-		func(d *driver) { d.step(Event{Kind: EvTrigger, Trigger: AskGivenUp}) },
+		func(d *driver) { d.step(Event{Kind: EvTrigger, Trigger: RequestCancelled}) },
 		func(d *driver) { d.answer(wire.OutcomeApproved).step(Event{Kind: EvTrigger, Trigger: Left}) },
 	} {
 		d := waitingAt(t, Config{}, established(2))
@@ -26,7 +26,7 @@ func TestFleetIsAvoidedForAnHour(t *testing.T) {
 func TestRevokedKeyNeverAsksAgain(t *testing.T) {
 	revoked := waitingAt(t, Config{}, established(2)).answer(wire.OutcomeRevoked)
 	removed := waitingAt(t, Config{}, established(2)).answer(wire.OutcomeApproved)
-	removed.beacon(solitary(1)).step(Event{Kind: EvTrigger, Trigger: OwnRecordForgotten}).wait(time.Second).asks("")
+	removed.beacon(solitary(1)).step(Event{Kind: EvTrigger, Trigger: Removed}).wait(time.Second).asks("")
 	for _, d := range []*driver{revoked, removed, newDriver(t, Config{RevokedIn: revoked.Revoked()})} {
 		d.wait(100 * time.Hour).beacon(established(2)).wait(time.Minute).asks("")
 	}
@@ -36,8 +36,8 @@ func TestSilentFleetIsAbandoned(t *testing.T) {
 	d := waitingAt(t, Config{}, established(2))
 	d.wait(9 * time.Minute).answer(wire.OutcomePending).wait(AbandonAfter - 1)
 	d.step(Event{Kind: EvAnswerRefused})
-	d.step(Event{Kind: EvAnswer, Ask: 99, Cluster: fleetID(2), Outcome: wire.OutcomeApproved})
-	d.step(Event{Kind: EvAnswer, Cluster: fleetID(3), Outcome: wire.OutcomeApproved}).expect("")
+	d.step(Event{Kind: EvAnswer, Request: 99, FleetID: fleetID(2), Outcome: wire.OutcomeApproved})
+	d.step(Event{Kind: EvAnswer, FleetID: fleetID(3), Outcome: wire.OutcomeApproved}).expect("")
 	equal(t, "refused answers", d.Count(CountAdmissionsRefused), 3)
 	d.wait(1).beacon(established(2)).expect("abandoned")
 	d.wait(abandonPause).expect("yield-decided, ask m2")
@@ -99,15 +99,15 @@ func TestLostLeaderIsReplaced(t *testing.T) {
 		}
 		return d
 	}
-	fail(waitingAt(t, Config{}, established(2)), Event{Kind: EvAskEnded}).beacon(successor).asks(endpoint(8))
+	fail(waitingAt(t, Config{}, established(2)), Event{Kind: EvRequestEnded}).beacon(successor).asks(endpoint(8))
 	fail(waitingAt(t, Config{}, established(2)), Event{Kind: EvTick}).beacon(successor).asks(endpoint(8))
 
-	busy := fail(waitingAt(t, Config{}, established(2)), Event{Kind: EvAskEnded, Full: true})
+	busy := fail(waitingAt(t, Config{}, established(2)), Event{Kind: EvRequestEnded, Full: true})
 	busy.beacon(successor).asks(endpoint(2))
-	pinned := fail(waitingAt(t, Config{Pin: pinOf(2, 2)}, established(2)), Event{Kind: EvAskEnded})
+	pinned := fail(waitingAt(t, Config{Pin: pinOf(2, 2)}, established(2)), Event{Kind: EvRequestEnded})
 	pinned.beacon(successor).asks(endpoint(2))
 	seeded := waitingAt(t, Config{Seeds: []Seed{{endpoint(8), OriginSRV}}}, established(2))
-	fail(seeded.serve(successor), Event{Kind: EvAskEnded}).asks(endpoint(8))
+	fail(seeded.serve(successor), Event{Kind: EvRequestEnded}).asks(endpoint(8))
 }
 
 func TestFailedMovesAreRetriedInOrder(t *testing.T) {
@@ -115,9 +115,9 @@ func TestFailedMovesAreRetriedInOrder(t *testing.T) {
 	d.diskFull = true
 	d.answer(wire.OutcomeApproved).wait(moveRetry - 1).expect("approved")
 	d.wait(1).expect("ask m2")
-	d.step(Event{Kind: EvTrigger, Trigger: OwnFleetRecordedMachine}).expect("own-fleet-recorded-machine")
+	d.step(Event{Kind: EvTrigger, Trigger: ApprovedAnother}).expect("own-fleet-recorded-machine")
 	d.diskFull = false
-	for _, trigger := range []Trigger{SeatedAsLearner, SeatedAsLearner, Approved, AskGivenUp, Left} {
+	for _, trigger := range []Trigger{Demoted, Demoted, Approved, RequestCancelled, Left} {
 		d.step(Event{Kind: EvTrigger, Trigger: trigger}).expect("")
 	}
 	d.wait(moveRetry).expect("own-fleet-recorded-machine, demoted, left")

@@ -44,7 +44,7 @@ type Seed struct {
 // SeedStatus is a seed with its current problem, if any.
 type SeedStatus struct {
 	Seed
-	Say Say
+	Problem Message
 }
 
 // seeds holds all endpoints that a machine polls while it looks for a fleet.
@@ -131,7 +131,7 @@ func (m *Machine) addReferral(leader wire.Leader, origin Origin, requireKey iden
 func (m *Machine) pollSeeds() {
 	m.poll(&m.seeds.list, func(s *seed) bool {
 		needed := m.own.Mode == Solitary || m.request.lost() || s.typed && !m.waitsAt(s)
-		return needed && s.Say != SaySeedIsSelf
+		return needed && s.Problem != LogSeedIsSelf
 	})
 	m.poll(&m.seeds.referrals, func(s *seed) bool {
 		return m.now.Sub(s.namedAt) <= proofLife && (!s.requireKey.IsZero() || !m.choice.knows(s.leader))
@@ -161,9 +161,9 @@ func (m *Machine) seedAnswered(f Fleet) {
 	if s := m.seeds.list.find(f.dialed); s != nil {
 		s.tried, s.failures = true, 0
 		if f.SpeakerKey == m.own.Key {
-			m.setProblem(s, SaySeedIsSelf, "")
+			m.setProblem(s, LogSeedIsSelf, "")
 		} else {
-			s.Say = 0
+			s.Problem = 0
 		}
 	}
 	m.resolveTypedSeeds(f)
@@ -182,14 +182,14 @@ func (m *Machine) seedFailed(endpoint, err string) {
 	}
 	if s := m.seeds.list.find(endpoint); s != nil {
 		s.tried, s.answer = true, seedAnswer{}
-		m.setProblem(s, SaySeedFailed, err)
+		m.setProblem(s, LogSeedFailed, err)
 	}
 }
 
 // setProblem logs a seed's problem when it changes.
-func (m *Machine) setProblem(s *seed, problem Say, err string) {
-	if s.Say != problem {
-		s.Say = problem
+func (m *Machine) setProblem(s *seed, problem Message, err string) {
+	if s.Problem != problem {
+		s.Problem = problem
 		m.log(problem, s.Endpoint, s.Origin, err)
 	}
 }
@@ -198,7 +198,7 @@ func (m *Machine) setProblem(s *seed, problem Say, err string) {
 func (m *Machine) ignoreSeeds() {
 	for _, s := range m.seeds.list.all {
 		if s.Origin == OriginSeed && !s.tried {
-			m.setProblem(s, SaySeedNotFollowed, "")
+			m.setProblem(s, LogSeedNotFollowed, "")
 		}
 	}
 }
@@ -217,7 +217,7 @@ func (m *Machine) handleSRV(e Event) {
 		m.seeds.byOrigin[OriginSRV] = slices.Clone(e.Endpoints[:min(len(e.Endpoints), maxSRV)])
 		m.seeds.rebuild()
 	} else if !m.seeds.srvFailed {
-		m.log(SaySRVFailed, e.Endpoint, OriginSRV, e.Err)
+		m.log(LogSRVFailed, e.Endpoint, OriginSRV, e.Err)
 	}
 	m.seeds.srvFailed = e.Err != ""
 }

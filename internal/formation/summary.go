@@ -27,7 +27,7 @@ func (m *Machine) fetch(endpoint string, origin Origin, requireKey identity.Publ
 	deadline := m.now.Add(DialTimeout + time.Second) // The caller's own timeout has the better error text.
 	m.wakeAt(deadline)
 	m.fetches = append(m.fetches, &fetch{Seed{endpoint, origin}, requireKey, deadline})
-	m.emit(Action{Kind: ActAskSummary, Endpoint: endpoint, Origin: origin, RequireKey: requireKey})
+	m.emit(Action{Kind: ActFetchSummary, Endpoint: endpoint, Origin: origin, RequireKey: requireKey})
 }
 
 // takeFetch removes and returns the running fetch of an endpoint, or nil.
@@ -50,7 +50,7 @@ func (m *Machine) fetchFailed(f *fetch, e Event) {
 		return
 	}
 	if m.pin != nil && !f.requireKey.IsZero() && !e.From.IsZero() && e.From != f.requireKey {
-		impostor := Fleet{Cluster: m.pin.Cluster, State: wire.StateEstablished, Origin: f.Origin,
+		impostor := Fleet{FleetID: m.pin.FleetID, State: wire.StateEstablished, Origin: f.Origin,
 			SpeakerKey: e.From, SpeakerEndpoint: f.Endpoint}
 		m.refuseByPin(impostor, WhyLeaderUnpinned, e.From)
 	}
@@ -91,7 +91,7 @@ func (m *Machine) handleSummary(f Fleet, endpoint string) {
 	}
 }
 
-func (m *Machine) isOwn(f Fleet) bool { return f.SpeakerKey == m.own.Key || f.Cluster == m.own.Cluster }
+func (m *Machine) isOwn(f Fleet) bool { return f.SpeakerKey == m.own.Key || f.FleetID == m.own.FleetID }
 
 func (m *Machine) classify(f Fleet) Outcome { return Classify(m.own, f, f.Evidence, m.pin) }
 

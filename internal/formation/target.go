@@ -30,7 +30,7 @@ type probe struct {
 
 // targetOf returns where to send a join request for f. The endpoint is empty if there is no way to reach the fleet.
 func (m *Machine) targetOf(f Fleet) *Target {
-	t := &Target{Cluster: f.Cluster, Created: f.Created, State: f.State, Origin: f.Origin,
+	t := &Target{FleetID: f.FleetID, Created: f.Created, State: f.State, Origin: f.Origin,
 		LeaderID: f.Leader.ID, Endpoint: f.Leader.Endpoint}
 	keys := []identity.PublicKey{f.Leader.Key, f.SpeakerKey}
 	if t.Endpoint == "" { // The speaker will redirect once it knows the leader.
@@ -38,7 +38,7 @@ func (m *Machine) targetOf(f Fleet) *Target {
 		slices.Reverse(keys)
 	}
 	t.Keys = slices.DeleteFunc(slices.Compact(keys), func(key identity.PublicKey) bool {
-		return key.Check() != nil || !m.pin.Admits(f.Cluster, key)
+		return key.Check() != nil || !m.pin.Allows(f.FleetID, key)
 	})
 
 	if t.LeaderID == f.Speaker || f.fromLeader() {
@@ -53,7 +53,7 @@ func (m *Machine) targetOf(f Fleet) *Target {
 
 // fleet describes the target in a warning.
 func (t *Target) fleet() Fleet {
-	return Fleet{Cluster: t.Cluster, Created: t.Created, State: t.State, Origin: t.Origin,
+	return Fleet{FleetID: t.FleetID, Created: t.Created, State: t.State, Origin: t.Origin,
 		Leader: wire.Leader{ID: t.LeaderID, Endpoint: t.Endpoint}}
 }
 
@@ -71,8 +71,8 @@ func (m *Machine) trackTarget(f Fleet) {
 		m.followRedirect(f)
 	case finished.chain != nil || slices.Contains(t.Keys, f.SpeakerKey):
 		m.follow(f, finished.chain)
-	case f.Cluster != t.Cluster || f.State == wire.StatePending:
-	case m.pin.Holds(f.SpeakerKey) || m.now.Sub(r.lastAnswer) >= targetSilent:
+	case f.FleetID != t.FleetID || f.State == wire.StatePending:
+	case m.pin.HasKey(f.SpeakerKey) || m.now.Sub(r.lastAnswer) >= targetSilent:
 		m.updateLeader(f)
 	case f.Leader.Endpoint != "" && (f.Leader.ID != t.LeaderID || f.Leader.Endpoint != t.Endpoint):
 		r.successor = &f
@@ -88,12 +88,12 @@ func (m *Machine) followRedirect(f Fleet) {
 	switch {
 	case m.isOwn(f) || f.State == wire.StatePending:
 		m.probeTarget()
-	case f.Cluster == m.own.Target.Cluster:
+	case f.FleetID == m.own.Target.FleetID:
 		if m.checkPin(f) {
 			m.aimAt(f)
 			m.openRequest(m.request.redirects + 1)
 		}
-	case !m.checkPin(f) || m.avoids(f.Cluster):
+	case !m.checkPin(f) || m.avoids(f.FleetID):
 		m.probeTarget()
 	default:
 		m.follow(f, nil)
@@ -107,16 +107,16 @@ func (m *Machine) follow(f Fleet, chain []Fleet) {
 		m.breakCycle(chain)
 	case m.isOwn(f):
 	case f.State == wire.StatePending:
-		visited := slices.ContainsFunc(chain, func(other Fleet) bool { return other.Cluster == f.Cluster })
+		visited := slices.ContainsFunc(chain, func(other Fleet) bool { return other.FleetID == f.FleetID })
 		chain = append(chain, f)
 		if names(f.Pointer, m.own.NodeID, m.own.Key) {
 			m.breakCycle(chain)
 		} else if !visited && len(chain) <= maxChain {
 			m.startProbe(probe{endpoint: f.Pointer.Endpoint, chain: chain})
 		}
-	case f.Cluster == m.own.Target.Cluster:
+	case f.FleetID == m.own.Target.FleetID:
 		m.updateLeader(f)
-	case !m.checkPin(f) || m.avoids(f.Cluster):
+	case !m.checkPin(f) || m.avoids(f.FleetID):
 		m.move(TargetClosed, Action{})
 	default:
 		if t := m.targetOf(f); t.Endpoint != "" {

@@ -21,7 +21,7 @@ type seedAnswer struct {
 
 // prefersSeed reports whether typed seeds decide which fleet is asked. A pin or a merge already names one.
 func (m *Machine) prefersSeed() bool {
-	return m.pin == nil && (m.own.Mode != Pending || m.own.OldCluster == "")
+	return m.pin == nil && (m.own.Mode != Pending || m.own.OldFleetID == "")
 }
 
 func (m *Machine) anyTypedSeed(match func(*seed) bool) bool {
@@ -61,7 +61,7 @@ func (m *Machine) resolveTypedSeeds(f Fleet) {
 
 // awaitsSeed reports whether a typed seed is unresolved, and the wait that began at since is still running.
 func (m *Machine) awaitsSeed(since time.Time) bool {
-	unresolved := m.anyTypedSeed(func(s *seed) bool { return s.Say != SaySeedIsSelf && !s.answer.resolved })
+	unresolved := m.anyTypedSeed(func(s *seed) bool { return s.Problem != LogSeedIsSelf && !s.answer.resolved })
 	return unresolved && !m.reached(since.Add(TypedSeedWait))
 }
 
@@ -75,7 +75,7 @@ func (m *Machine) seedsDelay(best *candidate) bool {
 	}
 	// A timeout at a seed's fleet is retried, not replaced: a stranger can cause one by filling the waiting list.
 	for _, c := range m.choice.candidates {
-		retryAt := m.avoid.abandoned[c.Cluster].Add(abandonPause)
+		retryAt := m.avoid.abandoned[c.FleetID].Add(abandonPause)
 		if c.Origin == OriginSeed && c.State != wire.StatePending && !m.reached(retryAt) {
 			return true
 		}
@@ -92,7 +92,7 @@ func (m *Machine) seedsDelayResume() bool {
 // leadsToTarget reports whether the target came from a typed seed, and s still names its fleet.
 func (m *Machine) leadsToTarget(s *seed) bool {
 	t := m.own.Target
-	return t != nil && t.Origin == OriginSeed && s.answer.target != nil && s.answer.target.Cluster == t.Cluster
+	return t != nil && t.Origin == OriginSeed && s.answer.target != nil && s.answer.target.FleetID == t.FleetID
 }
 
 // waitsAt reports whether the join request goes to the seed itself, which makes polling it unnecessary.
@@ -107,11 +107,11 @@ func (m *Machine) switchToSeed() bool {
 	}
 	for _, s := range m.seeds.list.all {
 		next := s.answer.target.clone()
-		if next == nil || next.Endpoint == "" || m.avoids(next.Cluster) {
+		if next == nil || next.Endpoint == "" || m.avoids(next.FleetID) {
 			continue
 		}
 		// The endpoint must match too, because any beacon can claim the fleet's id.
-		if t := m.own.Target; t.Cluster == next.Cluster && t.Endpoint == next.Endpoint {
+		if t := m.own.Target; t.FleetID == next.FleetID && t.Endpoint == next.Endpoint {
 			t.Origin, t.Fallback, t.Keys = OriginSeed, next.Fallback, next.Keys
 			return false
 		}

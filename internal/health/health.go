@@ -93,7 +93,7 @@ func (h *Monitor) WatchDisk(ctx context.Context) {
 		lost := dir.Lost()
 		h.board.Set(lost != nil, "state-dir-lost",
 			fmt.Sprint("Restore the state directory before the next restart: ", lost), dir.Path())
-		if room, err := dir.Room(); lost == nil && err == nil {
+		if room, err := dir.DiskSpace(); lost == nil && err == nil {
 			detail := fmt.Sprintf("The disk is nearly full: %d MiB of %d MiB are free", room.Free>>20, room.Size>>20)
 			h.board.Set(room.Low(h.board.Raised("state-dir-nearly-full")), "state-dir-nearly-full", detail, dir.Path())
 		}
@@ -104,7 +104,7 @@ func (h *Monitor) checkIdentity(p *membership.Place) {
 	h.board.Set(len(p.RevokedIn) > 0, "own-key-revoked", "This machine was removed from fleet "+
 		strings.Join(p.RevokedIn, ", ")+" and needs a new identity to join it again")
 	h.board.Set(h.m.PinDisagrees(), "pin-disagrees",
-		"This machine takes no work, because --fleet-id does not match its fleet "+api.Word(p.Cluster))
+		"This machine takes no work, because --fleet-id does not match its fleet "+api.Word(p.FleetID))
 	for _, pair := range h.m.Hub.Duplicates() {
 		member, _ := p.Fleet.ByKey(pair[0].Peer())
 		h.board.RaiseBriefly("identity-cloned", fmt.Sprintf("Two machines use the key of %s: %s and %s",
@@ -113,7 +113,7 @@ func (h *Monitor) checkIdentity(p *membership.Place) {
 }
 
 func (h *Monitor) checkReplica(p *membership.Place) {
-	r, oldest := p.Replica, p.Fleet.HolderBack()
+	r, oldest := p.Replica, p.Fleet.OutdatedMember()
 	detail := "No contact with a leader for " + r.LeaderSilence().Truncate(time.Second).String()
 	if r.Learner != nil && r.Learner.Status().LastError != "" {
 		detail += ". Last error: " + r.Learner.Status().LastError

@@ -15,8 +15,8 @@ import (
 type Host interface {
 	// StateDir returns the default state directory of the service, or of the current user. It may be "".
 	StateDir(user bool) string
-	// Ordinary reports whether this process runs as neither an administrator nor the service's account.
-	Ordinary() bool
+	// Unprivileged reports whether this process runs as neither an administrator nor the service's account.
+	Unprivileged() bool
 	// Account returns the service's own POSIX account, if it has one.
 	Account() (uid, gid int, ok bool)
 	// AdminSocket returns the admin socket's path, or "" if the socket is in the state directory.
@@ -31,8 +31,8 @@ type Host interface {
 
 	// RunService calls run, and cancels its context on a request to stop. exit maps an error to an exit status.
 	RunService(run func(context.Context) error, exit func(error) int) error
-	// Refuse reports a failure before RunService to a service manager that ignores stderr.
-	Refuse(why error, exit int)
+	// ReportFailure reports a failure before RunService to a service manager that ignores stderr.
+	ReportFailure(why error, exit int)
 	// Log returns a handler for the system log, or nil to use stderr. Call it inside RunService.
 	Log(level slog.Leveler, format string) slog.Handler
 
@@ -50,7 +50,7 @@ type Defaults struct{}
 
 func (Defaults) Account() (uid, gid int, ok bool)      { return 0, 0, false }
 func (Defaults) AdminSocket(string) string             { return "" }
-func (Defaults) Refuse(error, int)                     {}
+func (Defaults) ReportFailure(error, int)              {}
 func (Defaults) Log(slog.Leveler, string) slog.Handler { return nil }
 func (Defaults) Ready() error                          { return nil }
 func (Defaults) Status(string) error                   { return nil }

@@ -35,12 +35,12 @@ type Manager interface {
 
 // Registration describes the service to install.
 type Registration struct {
-	Name     string           // "" keeps the current name
-	Program  string           // absolute path, without links
-	StateDir string           // "" is the default
-	Keep     []config.Kept    // settings to add or replace
-	Surfaces []config.Surface // ports to open in the firewall
-	Allow    []string         // networks that may reach them; empty means all
+	Name     string                  // "" keeps the current name
+	Program  string                  // absolute path, without links
+	StateDir string                  // "" is the default
+	Settings []config.ServiceSetting // settings to add or replace
+	Surfaces []config.Surface        // ports to open in the firewall
+	Allow    []string                // networks that may reach them; empty means all
 
 	// BeforeStart, if not nil, runs after the service's account is created. A change restarts the service.
 	BeforeStart func(*Outcome) error
@@ -157,7 +157,7 @@ func (s Service) register(ctx context.Context, r Registration, o *Outcome) error
 	if err := s.Manager.Prepare(ctx, r, o); err != nil {
 		return err
 	}
-	if err := s.store(r.Keep, o); err != nil {
+	if err := s.store(r.Settings, o); err != nil {
 		return err
 	}
 	if err := s.Manager.Register(ctx, r, o); err != nil || r.BeforeStart == nil {
@@ -167,7 +167,7 @@ func (s Service) register(ctx context.Context, r Registration, o *Outcome) error
 }
 
 // store writes the settings that differ from the stored ones.
-func (s Service) store(settings []config.Kept, o *Outcome) error {
+func (s Service) store(settings []config.ServiceSetting, o *Outcome) error {
 	stored, err := s.Settings.Read()
 	var keys []string
 	values := map[string]string{}

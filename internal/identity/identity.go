@@ -12,8 +12,10 @@ import (
 // NewID returns a machine id or a fleet id.
 func NewID(random [16]byte) string { return hex.EncodeToString(random[:]) }
 
-// ValidMintedID reports whether s has the form that NewID returns: 32 lowercase hex digits.
-func ValidMintedID(s string) bool { return len(s) == 32 && strings.Trim(s, "0123456789abcdef") == "" }
+// ValidGeneratedID reports whether s has the form that NewID returns: 32 lowercase hex digits.
+func ValidGeneratedID(s string) bool {
+	return len(s) == 32 && strings.Trim(s, "0123456789abcdef") == ""
+}
 
 // ParseAdmit parses <id>@<key>.
 func ParseAdmit(text string) (id string, key PublicKey, err error) {

@@ -128,7 +128,7 @@ func (i *Invite) ID() string { return fleet.Invite{Hash: fleet.InviteHash(i.Secr
 
 // Pin returns a new pin with the invite's fleet and voters.
 func (i *Invite) Pin() *formation.Pin {
-	pin := &formation.Pin{Cluster: i.Fleet}
+	pin := &formation.Pin{FleetID: i.Fleet}
 	for _, v := range i.Voters {
 		pin.Keys = append(pin.Keys, v.Key)
 	}
@@ -142,7 +142,7 @@ func (i *Invite) Check(rec statedir.Record, fleetID string) error {
 		return wire.NewError(wire.CodeRefusedByRule, "the invite is for another fleet than --fleet-id allows",
 			"remove PACE_FLEET_ID from this machine's settings and restart the node")
 	}
-	if !rec.Established || rec.Cluster == i.Fleet {
+	if !rec.Established || rec.FleetID == i.Fleet {
 		return nil
 	}
 	hint := "leave that fleet first: pacectl leave"

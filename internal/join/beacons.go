@@ -110,7 +110,7 @@ func (f *Finder) discovered(e discovery.Event) {
 // logUnknownKey waits first, except on the leader. A new member's beacon can arrive before its approval does.
 func (f *Finder) logUnknownKey(e discovery.Event) {
 	const replicationTime = 3 * time.Second
-	if !f.m.Now().Leads() && !membership.Sleep(f.ctx, replicationTime) || f.m.View().Holds(e.ID, e.Key) {
+	if !f.m.Now().Leads() && !membership.Sleep(f.ctx, replicationTime) || f.m.View().IsMember(e.ID, e.Key) {
 		return
 	}
 	log := f.m.Log.With("id", api.Word(e.ID), "from", e.From.String(), "key", e.Key.String(), "count", e.Count)
@@ -126,7 +126,7 @@ func (f *Finder) logUnknownKey(e discovery.Event) {
 // advertise updates the summary in this machine's beacons. A pending machine points at the fleet that it has asked.
 func (f *Finder) advertise(p *membership.Place) {
 	s := wire.Summary{
-		Cluster: p.Cluster, State: p.State(), Created: p.Created, Node: p.NodeID, OwnEndpoint: p.Endpoints.FC,
+		FleetID: p.FleetID, State: p.State(), Created: p.Created, Node: p.NodeID, OwnEndpoint: p.Endpoints.Fleet,
 		Members: listedMembers(p), Total: uint64(max(p.Fleet.Len(), 1)),
 	}
 	if p.Mode != formation.Learner {
@@ -134,11 +134,11 @@ func (f *Finder) advertise(p *membership.Place) {
 	}
 	var retained []string
 	if f.m.Pin != nil {
-		retained = append(retained, f.m.Pin.Cluster)
+		retained = append(retained, f.m.Pin.FleetID)
 	}
 	if t := p.Target; t != nil && s.State == wire.StatePending {
 		s.Pointer = wire.Leader{ID: t.LeaderID, Endpoint: t.Endpoint, Key: cmp.Or(t.Keys...), HasKey: len(t.Keys) > 0}
-		retained = append(retained, t.Cluster)
+		retained = append(retained, t.FleetID)
 	} else if l := p.Leader; l.ID != "" {
 		s.Leader = wire.Leader{ID: l.ID, Endpoint: l.Endpoint, Key: l.Key, HasKey: !l.Key.IsZero()}
 	}
@@ -192,13 +192,13 @@ func (f *Finder) checkMember(id string, key identity.PublicKey) discovery.Roster
 	case member.Key != key:
 		return discovery.RosterOtherKey
 	}
-	return discovery.RosterHolds
+	return discovery.RosterMember
 }
 
 // Lookup implements membership.Finder.
 func (f *Finder) Lookup(id string) (proven wire.Endpoints, source netip.Addr) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	proven.FC, proven.Raft, source = f.exchange.Lookup(time.Now(), id)
+	proven.Fleet, proven.Raft, source = f.exchange.Lookup(time.Now(), id)
 	return proven, source
 }

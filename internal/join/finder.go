@@ -85,7 +85,7 @@ func formationConfig(m *membership.Manager) (formation.Config, error) {
 	}
 	for _, r := range rec.Rejections {
 		left := time.Duration(r.LeftSeconds) * time.Second
-		cfg.Rejections = append(cfg.Rejections, formation.Rejection{Cluster: r.Cluster, Left: left})
+		cfg.Rejections = append(cfg.Rejections, formation.Rejection{FleetID: r.FleetID, Left: left})
 	}
 	return cfg, nil
 }
@@ -179,13 +179,13 @@ func (f *Finder) sync() {
 		f.dropInvite()
 	}
 	if !p.InFleet() && p.Fleet.Len() > 1 {
-		f.step(formation.Event{Kind: formation.EvTrigger, Trigger: formation.OwnFleetRecordedMachine})
+		f.step(formation.Event{Kind: formation.EvTrigger, Trigger: formation.ApprovedAnother})
 	}
 	if r := f.request; r != nil && r.outcome == wire.OutcomePending && r.ownName != p.Name {
 		// The leader learns a waiting machine's new name only from a new request.
 		r.ownName = p.Name
 		r.cancel()
-		f.step(formation.Event{Kind: formation.EvAskEnded, Ask: r.serial})
+		f.step(formation.Event{Kind: formation.EvRequestEnded, Request: r.serial})
 	}
 }
 
@@ -193,25 +193,25 @@ func (f *Finder) sync() {
 func (f *Finder) step(e formation.Event) {
 	for _, a := range f.formation.Step(time.Now(), e) {
 		switch a.Kind {
-		case formation.ActAskSummary:
+		case formation.ActFetchSummary:
 			f.tasks.Go(func() { f.fetchSummary(a) })
 		case formation.ActLookupSRV:
 			f.tasks.Go(f.lookupSRV)
 		case formation.ActMove:
 			f.startMove(a)
-		case formation.ActAsk:
+		case formation.ActRequest:
 			f.startRequest(a)
-		case formation.ActStopAsk:
+		case formation.ActStopRequest:
 			if f.request != nil {
 				f.request.cancel()
 			}
 		case formation.ActForeignVisible:
-			f.health.foreign[a.Fleet.Cluster] = describeForeign(a)
+			f.health.foreign[a.Fleet.FleetID] = describeForeign(a)
 			f.showForeign()
 		case formation.ActForeignClear:
-			delete(f.health.foreign, a.Fleet.Cluster)
+			delete(f.health.foreign, a.Fleet.FleetID)
 			f.showForeign()
-		case formation.ActSay:
+		case formation.ActLog:
 			f.logNotice(a)
 		}
 	}
@@ -304,7 +304,7 @@ func (f *Finder) lookupSRV() {
 		result += ", " + api.Plural(skipped, "record", "records") + " skipped as invalid or over the limit"
 	}
 	f.update(func() {
-		f.health.srv = api.SeedStatus{Endpoint: e.Endpoint, Origin: formation.OriginSRV.String(), Said: result}
+		f.health.srv = api.SeedStatus{Endpoint: e.Endpoint, Origin: formation.OriginSRV.String(), Result: result}
 		f.step(e)
 	})
 }

@@ -62,7 +62,7 @@ func (f *Finder) checkInterfaces(p *membership.Place, searching bool) {
 	const id = "discovery-no-interface"
 	unusable := f.port != nil && f.usedInterfaces() == 0
 	hasAddress := slices.ContainsFunc(f.interfaces, func(c transport.InterfaceChoice) bool {
-		return c.Pass != transport.PassDown && c.Addr.Addr().IsGlobalUnicast()
+		return c.Skip != transport.SkipDown && c.Addr.Addr().IsGlobalUnicast()
 	})
 	switch {
 	case searching && f.portErr != nil:
@@ -75,7 +75,7 @@ func (f *Finder) checkInterfaces(p *membership.Place, searching bool) {
 		}
 		f.m.Board.Raise(id, "Discovery needs a network interface with IPv4 broadcast ("+
 			strings.Join(slices.Sorted(maps.Values(examples)), "; ")+")")
-	case unusable && p.Endpoints.FC == "" && !hasAddress:
+	case unusable && p.Endpoints.Fleet == "" && !hasAddress:
 		f.m.Board.RaiseWith(id, "This machine has no network address", "")
 	default:
 		f.m.Board.Clear(id)
@@ -192,7 +192,7 @@ func describeForeign(a formation.Action) foreignFleet {
 	if a.Fleet.SpeakerEndpoint != "" {
 		text += " (seen at " + api.Word(a.Fleet.SpeakerEndpoint) + ")"
 	}
-	return foreignFleet{condition, "Fleet " + api.Word(a.Fleet.Cluster) + " " + text}
+	return foreignFleet{condition, "Fleet " + api.Word(a.Fleet.FleetID) + " " + text}
 }
 
 func (f *Finder) logNotice(a formation.Action) {
@@ -203,9 +203,9 @@ func (f *Finder) logNotice(a formation.Action) {
 	if a.Err != "" {
 		log = log.With("error", api.Sentence(a.Err))
 	}
-	if !a.Say.Warn() {
-		log.Debug(a.Say.String(), "event", "seed-skipped")
+	if !a.Message.Warn() {
+		log.Debug(a.Message.String(), "event", "seed-skipped")
 	} else {
-		log.Warn(a.Say.String())
+		log.Warn(a.Message.String())
 	}
 }

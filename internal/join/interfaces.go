@@ -39,7 +39,7 @@ func (f *Finder) openPort() error {
 		Include: s.DiscoveryInterfaces, Loopback: s.DiscoveryLoopback, Logger: f.m.Log,
 	})
 	for _, option := range []string{"discovery", "discovery-interface", "discovery-reply-port"} {
-		if f.portErr != nil && s.Typed[option] != config.OriginDefault {
+		if f.portErr != nil && s.Origins[option] != config.OriginDefault {
 			return fmt.Errorf("%w. Stop the program that uses the port, or change --discovery and "+
 				"--discovery-reply-port", f.portErr)
 		}

@@ -150,7 +150,7 @@ func (f *Finder) askVoters(ctx context.Context, inv *invite.Invite) (refusal *re
 		endpoints = append(endpoints, v.Endpoint)
 	}
 	// Discovery or a seed may have found a voter at another address.
-	if target := f.m.Now().Target; target != nil && target.Cluster == inv.Fleet {
+	if target := f.m.Now().Target; target != nil && target.FleetID == inv.Fleet {
 		endpoints = append(endpoints, target.Endpoint, target.Fallback)
 	}
 	for i, endpoint := range endpoints {
@@ -176,7 +176,7 @@ func (f *Finder) redeem(ctx context.Context, inv *invite.Invite, endpoint string
 		return nil, err
 	}
 	defer s.Close(nil)
-	if !inv.Pin().Holds(s.Peer()) {
+	if !inv.Pin().HasKey(s.Peer()) {
 		return nil, errors.New("the machine at that address has a key that is not in the invite")
 	}
 	answer, err := membership.CallJSON[wire.RedeemAnswer](ctx, s, wire.VerbRedeem,

@@ -24,7 +24,7 @@ type request struct {
 	// The current attempt.
 	serial     uint64
 	cancel     context.CancelFunc
-	ask        *enroll.Ask
+	ask        *enroll.Joiner
 	ownName    string
 	leaderName string
 
@@ -42,16 +42,16 @@ func (f *Finder) startRequest(a formation.Action) {
 	if r != nil {
 		r.cancel()
 	}
-	if r != nil && r.fleetID == a.Target.Cluster {
-		r.ask = r.ask.Again(nonce, p.Endpoints.FC)
+	if r != nil && r.fleetID == a.Target.FleetID {
+		r.ask = r.ask.Again(nonce, p.Endpoints.Fleet)
 	} else {
-		r = &request{fleetID: a.Target.Cluster, began: time.Now()}
-		r.ask = enroll.NewAsk(r.fleetID, p.NodeID, p.Key, p.Endpoints.FC, nonce)
+		r = &request{fleetID: a.Target.FleetID, began: time.Now()}
+		r.ask = enroll.NewJoiner(r.fleetID, p.NodeID, p.Key, p.Endpoints.Fleet, nonce)
 	}
 	ctx, cancel := context.WithCancel(f.ctx)
-	r.serial, r.cancel, r.ownName, r.leaderName = a.Ask, cancel, p.Name, ""
+	r.serial, r.cancel, r.ownName, r.leaderName = a.Request, cancel, p.Name, ""
 	f.request = r
-	try := attempt{f: f, request: r, serial: a.Ask, target: a.Target, pin: f.formation.Pin()}
+	try := attempt{f: f, request: r, serial: a.Request, target: a.Target, pin: f.formation.Pin()}
 	f.tasks.Go(func() {
 		defer cancel()
 		f.m.Redirect(a.Target)
@@ -145,8 +145,8 @@ func (a attempt) prepare(ctx context.Context, s *transport.Session) (payload []b
 	ctx, cancel := context.WithTimeout(ctx, membership.CallTimeout)
 	defer cancel()
 	m, addr := a.f.m, s.RemoteAddr().String()
-	if a.pin != nil && !a.pin.Holds(s.Peer()) {
-		a.f.report(formation.Event{Kind: formation.EvKeyRefused, Ask: a.serial, Endpoint: addr, From: s.Peer()})
+	if a.pin != nil && !a.pin.HasKey(s.Peer()) {
+		a.f.report(formation.Event{Kind: formation.EvKeyRefused, Request: a.serial, Endpoint: addr, From: s.Peer()})
 		return nil, fmt.Errorf("%s has the key %s, which is not in --fleet-id", addr, s.Peer())
 	}
 	if err := m.Hello(ctx, s); err != nil {
@@ -157,7 +157,7 @@ func (a attempt) prepare(ctx context.Context, s *transport.Session) (payload []b
 		if err != nil {
 			return nil, err
 		}
-		if found.Cluster != a.target.Cluster {
+		if found.FleetID != a.target.FleetID {
 			a.f.report(formation.Event{Kind: formation.EvProven, Fleet: found})
 			return nil, fmt.Errorf("%s belongs to a different fleet", addr)
 		}
@@ -179,7 +179,7 @@ func (a attempt) takeAnswer(s *transport.Session, payload []byte) (outcome wire.
 		outcome, err = r.ask.Answer(answer, s.Peer())
 	}
 	if err != nil {
-		f.step(formation.Event{Kind: formation.EvAnswerRefused, Ask: a.serial, Err: err.Error()})
+		f.step(formation.Event{Kind: formation.EvAnswerRefused, Request: a.serial, Err: err.Error()})
 		return 0, err
 	}
 	if outcome == wire.OutcomePending && r.answered.IsZero() && f.stopInvite == nil {
@@ -192,7 +192,7 @@ func (a attempt) takeAnswer(s *transport.Session, payload []byte) (outcome wire.
 	r.answered, r.outcome, r.signer = time.Now(), outcome, answer.Signer
 	f.clearJoinFailures()
 	f.step(formation.Event{
-		Kind: formation.EvAnswer, Ask: a.serial, Cluster: r.fleetID,
+		Kind: formation.EvAnswer, Request: a.serial, FleetID: r.fleetID,
 		Outcome: outcome, From: answer.Signer, Roster: answer.Roster,
 	})
 	return outcome, nil
@@ -201,7 +201,7 @@ func (a attempt) takeAnswer(s *transport.Session, payload []byte) (outcome wire.
 // ended tells formation why the attempt is over. err is nil after a final answer.
 func (a attempt) ended(err error) {
 	f := a.f
-	e := formation.Event{Kind: formation.EvAskEnded, Ask: a.serial}
+	e := formation.Event{Kind: formation.EvRequestEnded, Request: a.serial}
 	if err != nil {
 		f.noteJoinFailure(a.target.Endpoint, a.request.leaderName, err)
 		e.Err, e.Full = err.Error(), api.HasCode(err, wire.CodeWaitingListFull, wire.CodeSourceFull)

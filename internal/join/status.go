@@ -14,17 +14,17 @@ func (f *Finder) Status(out *api.NodeStatus) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
-	out.Asks, out.Seeds, out.Discovery = f.requestStatus(), f.seedStatus(), f.discoveryStatus()
+	out.Joining, out.Seeds, out.Discovery = f.requestStatus(), f.seedStatus(), f.discoveryStatus()
 	out.Peers.Heard, out.Peers.Authenticated = f.exchange.Peers(now)
 	out.Peers.ForeignFleets, out.Peers.ForeignClear = len(f.exchange.Foreign(now)), f.formation.ForeignClear(now)
 }
 
-func (f *Finder) requestStatus() *api.Asking {
+func (f *Finder) requestStatus() *api.PendingJoin {
 	target := f.m.Now().Target
 	if target == nil {
 		return nil
 	}
-	out := &api.Asking{Cluster: target.Cluster, Leader: target.LeaderID, Endpoint: target.Endpoint}
+	out := &api.PendingJoin{FleetID: target.FleetID, Leader: target.LeaderID, Endpoint: target.Endpoint}
 	if r := f.request; r != nil {
 		out.AskedMS, out.HeardMS = time.Since(r.began).Milliseconds(), api.MillisecondsSince(r.answered)
 		if out.HeardMS != nil {
@@ -37,10 +37,10 @@ func (f *Finder) requestStatus() *api.Asking {
 func (f *Finder) seedStatus() (out []api.SeedStatus) {
 	for _, s := range f.formation.Seeds() {
 		status := api.SeedStatus{Endpoint: s.Endpoint, Origin: s.Origin.String()}
-		if err := f.health.seeds[s.Endpoint]; err != nil && s.Say == formation.SaySeedFailed {
-			status.Said, _ = explainFailure(s.Endpoint, "", err)
-		} else if s.Say != 0 {
-			status.Said = s.Say.String()
+		if err := f.health.seeds[s.Endpoint]; err != nil && s.Problem == formation.LogSeedFailed {
+			status.Result, _ = explainFailure(s.Endpoint, "", err)
+		} else if s.Problem != 0 {
+			status.Result = s.Problem.String()
 		}
 		out = append(out, status)
 	}
@@ -54,9 +54,9 @@ func (f *Finder) discoveryStatus() api.DiscoveryStatus {
 	out := api.DiscoveryStatus{On: f.port != nil, Interfaces: []api.InterfaceStatus{}}
 	switch {
 	case f.portErr != nil:
-		out.Said = f.portErr.Error()
+		out.OffReason = f.portErr.Error()
 	case f.port == nil:
-		out.Said = "--discovery is empty"
+		out.OffReason = "--discovery is empty"
 	default:
 		out.Listener, out.Answering = f.port.ListenerAddr().String(), f.port.AnsweringAddr().String()
 	}
@@ -80,8 +80,9 @@ func (f *Finder) Facts(out *api.NodeFacts) {
 	out.BeaconsSent = f.exchange.Count(discovery.CountBeaconsSent)
 	out.BeaconsHeard = f.exchange.Count(discovery.CountBeaconsHeard)
 	for _, h := range f.exchange.Heard(time.Now()) {
-		out.Heard = append(out.Heard,
-			api.HeardFrom{Address: h.From.String(), HeardMS: time.Since(h.LastBeacon).Milliseconds(), Proven: h.Proven})
+		out.Heard = append(out.Heard, api.BeaconSource{
+			Address: h.From.String(), HeardMS: time.Since(h.LastBeacon).Milliseconds(), Proven: h.Proven,
+		})
 	}
 }
 

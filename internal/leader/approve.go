@@ -21,7 +21,7 @@ const settlePoll = 100 * time.Millisecond
 
 var decisionNames = map[enroll.Decision]string{
 	enroll.Waiting: api.DecisionWaiting, enroll.ApprovedManually: api.DecisionApproved,
-	enroll.ApprovedAuto: api.DecisionAuto, enroll.RejectedByHand: api.DecisionRejected,
+	enroll.ApprovedAuto: api.DecisionAuto, enroll.Rejected: api.DecisionRejected,
 }
 
 // List returns the join requests, and the state of auto-approve.
@@ -30,13 +30,13 @@ func (j *Joins) List() api.EnrollList {
 	defer j.mu.Unlock()
 	now := time.Now()
 	out := api.EnrollList{
-		V: api.DocumentVersion, Cluster: j.m.Now().Cluster, Full: j.list.Full(), Rows: []api.EnrollRow{},
+		V: api.DocumentVersion, FleetID: j.m.Now().FleetID, Full: j.list.Full(), Rows: []api.JoinRequest{},
 	}
-	if left, since, open := j.list.Window(now); open {
-		out.Window = api.Window{Armed: true, LeftMS: left.Milliseconds(), ArmedAt: since.Unix()}
+	if left, since, open := j.list.AutoApprove(now); open {
+		out.Window = api.AutoApprove{Armed: true, LeftMS: left.Milliseconds(), ArmedAt: since.Unix()}
 	}
 	for _, r := range j.list.Rows(now) {
-		row := api.EnrollRow{
+		row := api.JoinRequest{
 			Decision: decisionNames[r.Decision], ID: r.ID, Key: r.Key.String(),
 			Name: r.Name, Platform: r.Platform, Version: r.Version, Endpoint: r.Endpoint, Source: r.Source.String(),
 			AgeMS: r.Age.Milliseconds(), HeardMS: r.Heard.Milliseconds(), Attempts: uint64(r.Attempts),
@@ -46,8 +46,8 @@ func (j *Joins) List() api.EnrollList {
 		if r.NameOf != "" {
 			row.NameOf = &api.NameClash{ID: r.NameOf, HeardMS: api.MillisecondsSince(r.NameHeard)}
 		}
-		if !r.ArmedAt.IsZero() {
-			row.ArmedAt = r.ArmedAt.Unix()
+		if !r.AutoSince.IsZero() {
+			row.ArmedAt = r.AutoSince.Unix()
 		}
 		out.Rows = append(out.Rows, row)
 	}
@@ -74,7 +74,7 @@ func (j *Joins) Decide(ctx context.Context, c wire.EnrollControl, by identity.Pu
 	case wire.ControlWindow:
 		return j.startAutoApprove(ctx, c.Seconds, by)
 	case wire.ControlWindowOff:
-		j.update(j.list.Off)
+		j.update(j.list.StopAutoApprove)
 		j.term.audit(ctx, "window", "", "off", by)
 		return "Auto-approve is off.", nil
 	case wire.ControlClear:
@@ -90,7 +90,7 @@ func (j *Joins) Decide(ctx context.Context, c wire.EnrollControl, by identity.Pu
 // refusal returns why this machine cannot decide on join requests, or nil.
 func (j *Joins) refusal() error {
 	p := j.m.Now()
-	if merge := p.Fleet.Dissolving(); merge != nil {
+	if merge := p.Fleet.Merging(); merge != nil {
 		return api.Refuse("this fleet is merging into "+api.ShortID(merge.Survivor)+", so it cannot approve machines",
 			"Run this on that fleet's leader, at "+api.Word(merge.LeaderEndpoint))
 	}
@@ -151,7 +151,7 @@ func (j *Joins) reject(ctx context.Context, id string, only, by identity.PublicK
 
 // startAutoApprove first marks the fleet as established, so that this machine does not ask to join another one.
 func (j *Joins) startAutoApprove(ctx context.Context, seconds uint64, by identity.PublicKey) (string, error) {
-	d, err := enroll.WindowOf(seconds)
+	d, err := enroll.AutoApproveDuration(seconds)
 	if err != nil {
 		return "", api.Refuse(err.Error(), "For example: pacectl approve --all-for=15m")
 	}
@@ -159,7 +159,7 @@ func (j *Joins) startAutoApprove(ctx context.Context, seconds uint64, by identit
 	if _, err := j.m.Propose(ctx, establish); err != nil {
 		return "", err
 	}
-	rows, err := j.decide(func(now time.Time) ([]enroll.RowID, error) { return j.list.Arm(now, d) })
+	rows, err := j.decide(func(now time.Time) ([]enroll.RowID, error) { return j.list.StartAutoApprove(now, d) })
 	if err != nil {
 		return "", err
 	}

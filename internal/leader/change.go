@@ -21,7 +21,7 @@ import (
 var announceRate = limit.Rate{Burst: 16, Every: time.Second}
 
 // Change carries out a change of the fleet, and returns a sentence for the operator. by is the key that asked.
-func (t *Term) Change(ctx context.Context, r wire.ClusterRequest, by identity.PublicKey) (string, error) {
+func (t *Term) Change(ctx context.Context, r wire.ChangeRequest, by identity.PublicKey) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, membership.ProposeTimeout)
 	defer cancel()
 	p, now := t.m.Now(), time.Now().Unix()
@@ -43,21 +43,21 @@ func (t *Term) Change(ctx context.Context, r wire.ClusterRequest, by identity.Pu
 		_, err := t.m.Propose(ctx, fleet.RevokeInvite(r.ID, by.String(), now))
 		return "The invite is revoked. Machines that joined with it stay in the fleet.", err
 	case "admit-learner":
-		return t.changeMember(ctx, fleet.VerbAdmitLearner, r, by)
+		return t.changeMember(ctx, fleet.VerbMakeLearner, r, by)
 	case "admit":
 		if member, _ := p.Fleet.Member(r.ID); member.Role == fleet.RoleLearner && r.Endpoint == "" {
 			r.Endpoint = t.m.PromotionEndpoint(member)
 		}
-		return t.changeMember(ctx, fleet.VerbAdmit, r, by)
+		return t.changeMember(ctx, fleet.VerbMakeVoter, r, by)
 	case "forget":
-		return t.changeMember(ctx, fleet.VerbForget, r, by)
+		return t.changeMember(ctx, fleet.VerbRemove, r, by)
 	case "leave":
 		member, ok := p.Fleet.ByKey(by)
 		if !ok || r.ID != "" && r.ID != member.ID {
 			return "", api.Refuse("only the machine itself can ask to leave",
 				"Run pacectl leave on that machine, or remove it for good: pacectl remove "+p.NameOf(r.ID))
 		}
-		return t.changeMember(ctx, fleet.VerbLeave, wire.ClusterRequest{ID: member.ID}, by)
+		return t.changeMember(ctx, fleet.VerbLeave, wire.ChangeRequest{ID: member.ID}, by)
 	case "transfer":
 		return "Leadership was handed over.", t.transfer(ctx, r.ID)
 	}
@@ -65,7 +65,7 @@ func (t *Term) Change(ctx context.Context, r wire.ClusterRequest, by identity.Pu
 }
 
 // changeMember adds, promotes, demotes or removes a machine, by the rules in package fleet.
-func (t *Term) changeMember(ctx context.Context, verb fleet.MembershipVerb, r wire.ClusterRequest,
+func (t *Term) changeMember(ctx context.Context, verb fleet.MembershipVerb, r wire.ChangeRequest,
 	by identity.PublicKey) (string, error) {
 	var key *identity.PublicKey
 	if r.Key != "" {
@@ -80,14 +80,14 @@ func (t *Term) changeMember(ctx context.Context, verb fleet.MembershipVerb, r wi
 	switch {
 	case d.Refused():
 		return "", api.Refuse(d.Text, d.Hint)
-	case r.ID == t.m.ID && (d.Do == fleet.DoDemote || d.Do == fleet.DoLeaveVotersFirst):
+	case r.ID == t.m.ID && (d.Do == fleet.DoDemote || d.Do == fleet.DoDemoteAndRemove):
 		return "", t.stepDown(ctx)
 	case d.Commit:
 		if _, err := t.m.Propose(ctx, d.Command); err != nil {
 			return "", err
 		}
 	}
-	if d.Do != fleet.DoLeaveVotersFirst {
+	if d.Do != fleet.DoDemoteAndRemove {
 		return d.Text, nil
 	}
 	text := p.NameOf(r.ID) + " is removed, and its key is revoked."
@@ -130,7 +130,7 @@ func (t *Term) transfer(ctx context.Context, id string) error {
 		return api.Refuse(p.NameOf(id)+" is already the leader", "To see the leader, run: pacectl status")
 	}
 	switch err := t.m.HandOver(ctx, id); {
-	case errors.Is(err, consensus.ErrNobody), errors.Is(err, consensus.ErrTimeout):
+	case errors.Is(err, consensus.ErrNoSuccessor), errors.Is(err, consensus.ErrTimeout):
 		return api.Refuse("cannot hand over leadership: "+err.Error(),
 			"To see which voters are online, run: pacectl machines")
 	case err != nil:
@@ -159,5 +159,5 @@ func (t *Term) Announce(ctx context.Context, id string, a wire.Announce) error {
 func matches(m fleet.Member, a wire.Announce) bool {
 	return m.Arrived && m.Name == a.Name && maps.Equal(m.Labels, a.Labels) &&
 		m.Platform == a.Platform && m.Version == a.Version && m.Format == a.Format &&
-		m.Endpoints.FC == a.Endpoints.FC && (a.Endpoints.Raft == "" || m.Endpoints.Raft == a.Endpoints.Raft)
+		m.Endpoints.Fleet == a.Endpoints.Fleet && (a.Endpoints.Raft == "" || m.Endpoints.Raft == a.Endpoints.Raft)
 }

@@ -17,13 +17,13 @@ import (
 const forwardTimeout = 4 * time.Second
 
 // createInvite records a new invite and returns it. pacectl adds the signing key.
-func (t *Term) createInvite(ctx context.Context, r wire.ClusterRequest, by identity.PublicKey) (string, error) {
+func (t *Term) createInvite(ctx context.Context, r wire.ChangeRequest, by identity.PublicKey) (string, error) {
 	p, now := t.m.Now(), time.Now().Unix()
-	inv := invite.Invite{Fleet: p.Cluster}
+	inv := invite.Invite{Fleet: p.FleetID}
 	t.m.Entropy(inv.Secret[:])
 	for _, voter := range append([]fleet.Member{{Key: p.Key, Endpoints: p.Endpoints}}, p.OtherVoters()...) {
-		if wire.ValidEndpoint(voter.Endpoints.FC) && len(inv.Voters) < invite.MaxVoters {
-			inv.Voters = append(inv.Voters, invite.Voter{Key: voter.Key, Endpoint: voter.Endpoints.FC})
+		if wire.ValidEndpoint(voter.Endpoints.Fleet) && len(inv.Voters) < invite.MaxVoters {
+			inv.Voters = append(inv.Voters, invite.Voter{Key: voter.Key, Endpoint: voter.Endpoints.Fleet})
 		}
 	}
 	if len(inv.Voters) == 0 {
@@ -40,7 +40,7 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 	p := s.m.Now()
 	answer := wire.RedeemAnswer{LeaderKey: p.Leader.Key.String()}
 	switch {
-	case r.Fleet != p.Cluster:
+	case r.Fleet != p.FleetID:
 		return answer, api.Refuse("that machine has left the fleet", "")
 	case p.Leader.Key.IsZero():
 		return answer, api.Busy("the fleet has no leader", "")
@@ -56,7 +56,7 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 	}
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 	defer cancel()
-	err := s.Ask(ctx, wire.ClusterRequest{Op: "use-invite", ID: r.ID, Key: key.String(), Value: hash})
+	err := s.Ask(ctx, wire.ChangeRequest{Op: "use-invite", ID: r.ID, Key: key.String(), Value: hash})
 	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Code == wire.CodeRefusedByRule {
 		answer.Refused, err = refusal.Text, nil
 	}
@@ -64,7 +64,7 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 }
 
 // useInvite commits a use that a voter has forwarded. The leader's clock decides whether the invite has expired.
-func (t *Term) useInvite(ctx context.Context, r wire.ClusterRequest, by identity.PublicKey) error {
+func (t *Term) useInvite(ctx context.Context, r wire.ChangeRequest, by identity.PublicKey) error {
 	key, err := identity.ParsePublicKey(r.Key)
 	if err == nil {
 		_, err = t.m.Propose(ctx, fleet.UseInvite(r.Value, r.ID, key, by.String(), time.Now().Unix()))

@@ -77,7 +77,7 @@ func (j *Joins) update(change func(now time.Time)) {
 	j.waiting.Store(&waiting)
 
 	board, count := j.m.Board, j.list.Waiting()
-	left, _, open := j.list.Window(now)
+	left, _, open := j.list.AutoApprove(now)
 	board.Set(count > 0, "enrollment-requests-waiting", api.Plural(count, "machine wants", "machines want")+" to join")
 	board.Set(j.list.Full(), "enrollment-list-full",
 		"The list of join requests is full, so requests from the busiest addresses are dropped")
@@ -88,7 +88,7 @@ func (j *Joins) update(change func(now time.Time)) {
 // Redirect returns where join requests must go instead of this machine, or nil if it takes them.
 func Redirect(p *membership.Place) *wire.Error {
 	const hint = "This machine does not accept join requests."
-	switch merge := p.Fleet.Dissolving(); {
+	switch merge := p.Fleet.Merging(); {
 	case merge != nil:
 		return wire.NewError(wire.CodeNotLeader, merge.LeaderEndpoint, hint)
 	case p.Target != nil:
@@ -108,7 +108,7 @@ func (j *Joins) run(ctx context.Context) {
 		j.update(func(now time.Time) {
 			j.tick(now)
 			j.list.ForgetApprovals(func(r enroll.RowID) bool {
-				return before.Holds(r.ID, r.Key) && !p.Fleet.Holds(r.ID, r.Key)
+				return before.IsMember(r.ID, r.Key) && !p.Fleet.IsMember(r.ID, r.Key)
 			})
 			before = p.Fleet
 			approved = j.review(now, p.Fleet)
@@ -155,7 +155,7 @@ func (j *Joins) review(now time.Time, v *fleet.View) (approved []enroll.Row) {
 func (j *Joins) facts(now time.Time) enroll.Facts {
 	v := j.m.View()
 	return enroll.Facts{
-		FormatInUse: v.FormatInUse(), Revoked: v.Revoked, Holds: v.Holds,
+		FormatInUse: v.FormatInUse(), Revoked: v.Revoked, IsMember: v.IsMember,
 		PreApproved: func(id string, key identity.PublicKey) bool { return v.MayJoin(id, key, now.Unix()) },
 		MemberID: func(id string) bool {
 			_, ok := v.Member(id)
@@ -178,10 +178,10 @@ func (j *Joins) Request(ctx context.Context, r enroll.Request, push func(wire.En
 	case <-ctx.Done():
 		return first, nil, ctx.Err()
 	}
-	var decision enroll.Judgement
+	var decision enroll.Result
 	s := &stream{remind: make(chan wire.EnrollAnswer, 1), end: make(chan ending, 1)}
 	j.update(func(now time.Time) {
-		decision = j.list.Judge(now, r, j.facts(now), j.m.Entropy)
+		decision = j.list.Decide(now, r, j.facts(now), j.m.Entropy)
 		j.end(decision.Evicted, ending{err: enroll.FullError()})
 		if decision.Waits {
 			j.streams[decision.Row] = append(j.streams[decision.Row], s)
@@ -273,7 +273,7 @@ func (j *Joins) sign(r enroll.Request, a wire.EnrollAnswer) wire.EnrollAnswer {
 		a.Roster, _ = json.Marshal(v.Roster(r.ID)) // It holds only strings and numbers.
 	}
 	a.Signer = j.m.Key.Public()
-	a.Signature = j.m.Key.Sign(a.Message(r.Nonce, r.ID, r.Key, v.Cluster()))
+	a.Signature = j.m.Key.Sign(a.Message(r.Nonce, r.ID, r.Key, v.FleetID()))
 	return a
 }
 
@@ -291,11 +291,11 @@ func (j *Joins) admitAll(ctx context.Context, rows []enroll.Row, auto bool) erro
 // admit commits a new member, and only then tells it.
 func (j *Joins) admit(ctx context.Context, row enroll.Row, auto bool) (err error) {
 	v := j.m.View()
-	advance, _ := v.Awaited(row.ID, row.Key)
-	c := fleet.AdmitLearner(row.ID, row.Key, row.Name, row.Platform, row.Version,
-		wire.Endpoints{FC: row.Endpoint, Raft: advance.Raft}, row.Format,
+	advance, _ := v.PreApproval(row.ID, row.Key)
+	c := fleet.Approve(row.ID, row.Key, row.Name, row.Platform, row.Version,
+		wire.Endpoints{Fleet: row.Endpoint, Raft: advance.Raft}, row.Format,
 		j.m.Key.Public().String(), time.Now().Unix(), auto)
-	c.Seat = advance.Seat
+	c.Promote = advance.Promote
 	// Try it first. Otherwise a full fleet would write a refusal to its log for each retry.
 	if trial := v.Try(c); trial.Err != "" {
 		err = api.Refuse(trial.Err, trial.Hint)

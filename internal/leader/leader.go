@@ -58,7 +58,7 @@ func (s *Service) Run(ctx context.Context) { s.m.WhileLeading(ctx, s.lead) }
 
 func (s *Service) lead(ctx context.Context, p *membership.Place) {
 	if p.Fleet.Len() > 1 {
-		s.m.Log.Info(p.Name+" is now the leader", "event", "leading", "fleet", p.Cluster, "term", p.Term)
+		s.m.Log.Info(p.Name+" is now the leader", "event", "leading", "fleet", p.FleetID, "term", p.Term)
 	}
 	t := &Term{m: s.m, finder: s.finder, ctx: ctx, raft: p.Replica.Raft, announced: map[string]limit.Bucket{}}
 	t.Joins = newJoins(t)
@@ -98,11 +98,11 @@ func (s *Service) Term(ctx context.Context) (*Term, error) {
 
 // Ask sends a change to the leader, which may be this machine. It retries until a leader answers or ctx ends.
 // Only the leader's refusal is a *wire.Error. After another error, the change may still take effect.
-func (s *Service) Ask(ctx context.Context, r wire.ClusterRequest) error {
-	fleetID := s.m.Now().Cluster
+func (s *Service) Ask(ctx context.Context, r wire.ChangeRequest) error {
+	fleetID := s.m.Now().FleetID
 	for {
 		p := s.m.Now()
-		if p.Cluster != fleetID {
+		if p.FleetID != fleetID {
 			return errors.New("this machine is no longer in that fleet")
 		}
 		err := s.askOnce(ctx, p, r)
@@ -115,7 +115,7 @@ func (s *Service) Ask(ctx context.Context, r wire.ClusterRequest) error {
 	}
 }
 
-func (s *Service) askOnce(ctx context.Context, p *membership.Place, r wire.ClusterRequest) error {
+func (s *Service) askOnce(ctx context.Context, p *membership.Place, r wire.ChangeRequest) error {
 	t, err := s.Term(ctx)
 	if err == nil {
 		_, err = t.Change(ctx, r, p.Key)
@@ -126,7 +126,7 @@ func (s *Service) askOnce(ctx context.Context, p *membership.Place, r wire.Clust
 		}
 		var session *transport.Session
 		if session, err = s.m.Connect(ctx, voter); err == nil {
-			_, err = membership.CallJSON[wire.ClusterAnswer](ctx, session, wire.VerbCluster, r)
+			_, err = membership.CallJSON[wire.ChangeAnswer](ctx, session, wire.VerbChange, r)
 		}
 	}
 	return err

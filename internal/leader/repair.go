@@ -25,12 +25,12 @@ const (
 func (t *Term) mergeSplits(ctx context.Context) {
 	for p := range t.m.Watch(ctx) {
 		other, split := t.finder.MergeTarget()
-		if d := p.Fleet.Dissolving(); !split || d != nil && d.Survivor == other.Cluster {
+		if d := p.Fleet.Merging(); !split || d != nil && d.Survivor == other.FleetID {
 			continue
 		}
 		if err := t.orderMerge(ctx, other); err != nil && ctx.Err() == nil {
 			t.m.Log.Warn("The fleet is split and cannot merge yet. Retrying",
-				"survivor", api.Word(other.Cluster), "error", api.Sentence(err.Error()))
+				"survivor", api.Word(other.FleetID), "error", api.Sentence(err.Error()))
 		}
 		membership.Sleep(ctx, mergeRetry)
 	}
@@ -43,7 +43,7 @@ func (t *Term) orderMerge(ctx context.Context, seen formation.VisibleFleet) erro
 	if err != nil {
 		return fmt.Errorf("cannot reach the other fleet's leader: %w", err)
 	}
-	if other.Cluster != seen.Cluster || other.State != wire.StateEstablished ||
+	if other.FleetID != seen.FleetID || other.State != wire.StateEstablished ||
 		other.Leader.Key != seen.Leader.Key || other.Leader.Endpoint == "" {
 		return errors.New("the other fleet's leader has changed")
 	}
@@ -52,12 +52,12 @@ func (t *Term) orderMerge(ctx context.Context, seen formation.VisibleFleet) erro
 	if formation.Classify(p.Own, other, other.Evidence, m.Pin) != formation.TieBreakYield {
 		return errors.New("the evidence of the split is no longer valid")
 	}
-	order := fleet.SignDissolve(p.Cluster, other.Cluster, other.Leader.ID, key, other.Leader.Endpoint, m.ID, m.Key)
-	if _, err := m.Propose(ctx, fleet.DissolveInto(order.Append(nil), p.Key.String(), time.Now().Unix())); err != nil {
+	order := fleet.SignMerge(p.FleetID, other.FleetID, other.Leader.ID, key, other.Leader.Endpoint, m.ID, m.Key)
+	if _, err := m.Propose(ctx, fleet.MergeInto(order.Append(nil), p.Key.String(), time.Now().Unix())); err != nil {
 		return err
 	}
-	m.Log.Warn("The fleet is split. This part will merge into the fleet "+api.ShortID(other.Cluster), "event", "split",
-		"survivor", api.Word(other.Cluster), "shown-by", api.Word(seen.Witness), "key", seen.WitnessKey.String())
+	m.Log.Warn("The fleet is split. This part will merge into the fleet "+api.ShortID(other.FleetID), "event", "split",
+		"survivor", api.Word(other.FleetID), "shown-by", api.Word(seen.Witness), "key", seen.WitnessKey.String())
 	return nil
 }
 

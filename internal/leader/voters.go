@@ -24,7 +24,7 @@ const (
 // promotion is a learner on its way to becoming a voter.
 type promotion struct {
 	began    time.Time
-	report   *fleet.SeatReport // nil if the learner did not answer
+	report   *fleet.PromotionReport // nil if the learner did not answer
 	timedOut bool
 }
 
@@ -40,8 +40,8 @@ func (t *Term) reconcileVoters(ctx context.Context) {
 
 // reconcileOnce makes the next change or waits a moment for it. It returns false if there is nothing left to do.
 func (t *Term) reconcileOnce(ctx context.Context, promotions map[string]*promotion) bool {
-	in := fleet.ReconcileInput{View: t.raft.View(), Self: t.m.ID, Seats: t.raft.Seats()}
-	if in.Seats == nil {
+	in := fleet.ReconcileInput{View: t.raft.View(), Self: t.m.ID, Raft: t.raft.Configuration()}
+	if in.Raft == nil {
 		return false
 	}
 	in.Progress = t.askProgress(ctx, in, promotions)
@@ -67,7 +67,7 @@ func (t *Term) reconcileOnce(ctx context.Context, promotions map[string]*promoti
 func (t *Term) askProgress(ctx context.Context, in fleet.ReconcileInput,
 	promotions map[string]*promotion) map[string]fleet.Progress {
 	progress := map[string]fleet.Progress{}
-	ids, waiting := fleet.Promoting(in.View, in.Self, in.Seats)
+	ids, waiting := fleet.Promoting(in.View, in.Self, in.Raft)
 	for _, id := range ids {
 		if waiting[id] {
 			continue
@@ -77,7 +77,7 @@ func (t *Term) askProgress(ctx context.Context, in fleet.ReconcileInput,
 			p.began = old.began
 		}
 		learner, _ := in.View.Member(id)
-		if report, err := membership.AskStatus[fleet.SeatReport](ctx, t.m, learner, "promotion"); err == nil {
+		if report, err := membership.AskStatus[fleet.PromotionReport](ctx, t.m, learner, "promotion"); err == nil {
 			p.report = &report
 		}
 		promotions[id], progress[id] = p, fleet.ProgressOf(p.report, time.Since(p.began))
@@ -112,13 +112,13 @@ func (t *Term) takeStep(ctx context.Context, step fleet.ReconcileStep, id string
 		return "stays a learner: its promotion timed out", commit(fleet.SetRole(id, fleet.RoleLearner, by, now))
 	case fleet.StepHandOver:
 		return "handed over leadership", t.m.HandOver(ctx, "")
-	case fleet.StepRemoveSeat:
-		return "no longer votes", t.raft.RemoveSeat(ctx, id)
+	case fleet.StepRemoveFromRaft:
+		return "no longer votes", t.raft.RemoveServer(ctx, id)
 	}
-	if member, _ := t.raft.View().Member(id); member.OwnWish {
+	if member, _ := t.raft.View().Member(id); member.Voluntary {
 		return "has left the fleet", commit(fleet.Leave(id, by, now))
 	}
-	return "was removed from the fleet", commit(fleet.Forget(id, by, now))
+	return "was removed from the fleet", commit(fleet.Remove(id, by, now))
 }
 
 func (t *Term) showStalled(promotions map[string]*promotion) {
@@ -139,16 +139,16 @@ func (t *Term) showStalled(promotions map[string]*promotion) {
 	t.m.Board.Set(len(details) > 0, "promotion-stalled", strings.Join(details, ". "), names...)
 }
 
-func whyStalled(learner fleet.Member, r *fleet.SeatReport) string {
+func whyStalled(learner fleet.Member, r *fleet.PromotionReport) string {
 	if r == nil {
-		return "it does not answer at " + api.Word(learner.Endpoints.FC)
+		return "it does not answer at " + api.Word(learner.Endpoints.Fleet)
 	}
 	switch port := api.Word(cmp.Or(learner.Endpoints.Raft, r.Endpoint)); {
 	case !r.Open:
-		return strings.TrimSuffix("its consensus port "+port+" did not open: "+api.Sentence(r.Said), ": ")
-	case r.Counted == 0:
+		return strings.TrimSuffix("its consensus port "+port+" did not open: "+api.Sentence(r.Error), ": ")
+	case r.RaftRevision == 0:
 		return "nothing reached its consensus port " + port
 	default:
-		return fmt.Sprintf("it has received %d of %d changes at %s", r.Counted, r.Followed, port)
+		return fmt.Sprintf("it has received %d of %d changes at %s", r.RaftRevision, r.LearnerRevision, port)
 	}
 }

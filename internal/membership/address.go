@@ -41,7 +41,7 @@ func (a *ownAddress) endpoints(raftAddr string) wire.Endpoints {
 	if host == "" && a.current.IsValid() {
 		host = a.current.String()
 	}
-	return wire.Endpoints{FC: endpoint(host, a.port), Raft: endpoint(host, cmp.Or(portOf(raftAddr), a.raftPort))}
+	return wire.Endpoints{Fleet: endpoint(host, a.port), Raft: endpoint(host, cmp.Or(portOf(raftAddr), a.raftPort))}
 }
 
 // SetAddress sets the address that this machine routes from. It is advertised unless --advertise is set.
@@ -75,11 +75,11 @@ func (m *Manager) AnnouncedEndpoints(p *Place) wire.Endpoints {
 	for _, s := range m.VoterSessions() {
 		local := s.LocalAddr().Addr()
 		up := slices.ContainsFunc(m.finder.Interfaces(), func(c transport.InterfaceChoice) bool {
-			return c.Addr.Addr() == local && c.Pass != transport.PassDown
+			return c.Addr.Addr() == local && c.Skip != transport.SkipDown
 		})
 		there := wire.Endpoints{
-			FC:   endpoint(local.String(), m.address.port),
-			Raft: endpoint(local.String(), portOf(p.Endpoints.Raft)),
+			Fleet: endpoint(local.String(), m.address.port),
+			Raft:  endpoint(local.String(), portOf(p.Endpoints.Raft)),
 		}
 		if up && local != previous && there == self.Endpoints {
 			return there
@@ -91,7 +91,7 @@ func (m *Manager) AnnouncedEndpoints(p *Place) wire.Endpoints {
 // PromotionEndpoint returns the consensus endpoint at which to promote a learner, or "" if none is known.
 // The address of its session beats an announced IP address, which may be on a network that only the learner has.
 func (m *Manager) PromotionEndpoint(learner fleet.Member) string {
-	host := hostOf(cmp.Or(learner.Endpoints.Raft, learner.Endpoints.FC))
+	host := hostOf(cmp.Or(learner.Endpoints.Raft, learner.Endpoints.Fleet))
 	_, err := netip.ParseAddr(host)
 	isName := host != "" && err != nil
 	if s := m.Hub.ByKey(learner.Key); s != nil && !isName && s.RemoteAddr().Addr().IsGlobalUnicast() {

@@ -27,8 +27,8 @@ func (r *Replica) openLearner(rec statedir.Record) (err error) {
 	r.roster.Store(&approval)
 	m := r.m
 	r.Learner, err = follow.OpenLearner(follow.LearnerConfig{
-		Dir: m.path(statedir.FollowDir), Cluster: r.fleetID, Self: m.ID, Key: m.Key.Public(), Seed: rec.Joined.Roster,
-		Logger: m.Log, NoSync: m.NoSync, Point: m.Failpoint, Rand: m.Random,
+		Dir: m.path(statedir.FollowDir), FleetID: r.fleetID, Self: m.ID, Key: m.Key.Public(), Roster: rec.Joined.Roster,
+		Logger: m.Log, NoSync: m.NoSync, Failpoint: m.Failpoint, Rand: m.Random,
 		OnRemoved: r.removed, OnRefused: func(err *wire.Error) { r.noteRefusal(err) },
 	})
 	return err
@@ -82,7 +82,7 @@ func (r *Replica) advancePromotion(ctx context.Context, p *Place) error {
 	if port == nil {
 		listener, err := r.m.Listen(r.m.Settings.ListenRaft, "--listen-raft")
 		if err == nil {
-			_, err = r.openPort(listener, consensus.Config{Seat: true})
+			_, err = r.openPort(listener, consensus.Config{Promoting: true})
 			r.m.Refresh()
 		}
 		return err
@@ -96,19 +96,19 @@ func (r *Replica) advancePromotion(ctx context.Context, p *Place) error {
 	}
 	self, _ := p.Self()
 	caughtUp := port.raft.Revision() >= p.Fleet.Revision()
-	if caughtUp && self.Role == fleet.RoleVoter && port.raft.Seats()[self.ID] == fleet.SeatVoter {
-		r.trigger(formation.SeatedAsVoter)
+	if caughtUp && self.Role == fleet.RoleVoter && port.raft.Configuration()[self.ID] == fleet.RaftVoter {
+		r.trigger(formation.Promoted)
 	}
 	return nil
 }
 
 // PromotionReport tells the leader how far this machine's promotion has come.
-func (p *Place) PromotionReport() fleet.SeatReport {
-	report := fleet.SeatReport{Followed: p.Fleet.Revision(), Endpoint: p.Endpoints.Raft}
+func (p *Place) PromotionReport() fleet.PromotionReport {
+	report := fleet.PromotionReport{LearnerRevision: p.Fleet.Revision(), Endpoint: p.Endpoints.Raft}
 	if port := p.Replica.port.Load(); port != nil {
-		report.Open, report.Counted = true, port.raft.Revision()
+		report.Open, report.RaftRevision = true, port.raft.Revision()
 	} else if err := p.Replica.portError.Load(); err != nil {
-		report.Said = api.Sentence((*err).Error())
+		report.Error = api.Sentence((*err).Error())
 	}
 	return report
 }

@@ -135,7 +135,7 @@ func (m *Manager) View() *fleet.View { return m.Now().Fleet }
 // Such a machine takes no work.
 func (m *Manager) PinDisagrees() bool {
 	p := m.Now()
-	return p.State() == wire.StateEstablished && !m.Pin.Admits(p.Cluster, cmp.Or(p.AdmittedBy, p.Key))
+	return p.State() == wire.StateEstablished && !m.Pin.Allows(p.FleetID, cmp.Or(p.ApprovedBy, p.Key))
 }
 
 // Listen opens a TCP listener. Its error names the flag that chooses another port.

@@ -29,8 +29,8 @@ func (p *Place) SplitEvidence(id string, key identity.PublicKey) formation.Evide
 
 func (r *Replica) obeyMergeOrders(ctx context.Context) {
 	for p := range r.m.Watch(ctx) {
-		if d := p.Fleet.Dissolving(); d != nil && (r.Learner != nil || Sleep(ctx, mergeDelay)) {
-			r.obey(&d.DissolveOrder)
+		if d := p.Fleet.Merging(); d != nil && (r.Learner != nil || Sleep(ctx, mergeDelay)) {
+			r.obey(&d.MergeOrder)
 		}
 	}
 }
@@ -38,7 +38,7 @@ func (r *Replica) obeyMergeOrders(ctx context.Context) {
 // noteRefusal obeys the merge order in a voter's refusal, if there is one. That is how an offline machine learns of it.
 func (r *Replica) noteRefusal(err error) {
 	refusal, ok := errors.AsType[*wire.Error](err)
-	if !ok || refusal.Code != wire.CodeDissolved {
+	if !ok || refusal.Code != wire.CodeMerged {
 		return
 	}
 	order, err := refusal.Order()
@@ -57,15 +57,15 @@ func (r *Replica) ignoreOrder(reason string) {
 }
 
 // obey hands a verified order to formation, which checks it against --fleet-id.
-func (r *Replica) obey(order *wire.DissolveOrder) {
+func (r *Replica) obey(order *wire.MergeOrder) {
 	signer, _ := r.Member(order.Signer)
-	if first := r.order.Swap(new(order.Append(nil))) == nil; first && !r.m.Pin.Admits(order.Survivor, signer.Key) {
+	if first := r.order.Swap(new(order.Append(nil))) == nil; first && !r.m.Pin.Allows(order.Survivor, signer.Key) {
 		r.ignoreOrder("pinned")
 	}
 	r.m.finder.Trigger(r, formation.Event{
-		Kind: formation.EvTrigger, Trigger: formation.DissolvedInto, From: signer.Key,
+		Kind: formation.EvTrigger, Trigger: formation.MergedInto, From: signer.Key,
 		Target: &formation.Target{
-			Cluster: order.Survivor, State: wire.StateEstablished, Origin: formation.OriginBeacon,
+			FleetID: order.Survivor, State: wire.StateEstablished, Origin: formation.OriginBeacon,
 			LeaderID: order.LeaderID, Endpoint: order.LeaderEndpoint, Keys: []identity.PublicKey{order.LeaderKey},
 		},
 	})
@@ -73,12 +73,12 @@ func (r *Replica) obey(order *wire.DissolveOrder) {
 
 // MergedError returns the order that ended the fleet fleetID as a refusal, or nil if this machine obeyed no such order.
 func (m *Manager) MergedError(fleetID string) *wire.Error {
-	if fleetID == "" || fleetID != m.Now().OldCluster {
+	if fleetID == "" || fleetID != m.Now().OldFleetID {
 		return nil
 	}
-	order, err := wire.DecodeDissolveOrder(m.Dir.Record().Order)
+	order, err := wire.DecodeMergeOrder(m.Dir.Record().Order)
 	if err != nil {
 		return nil
 	}
-	return wire.NewDissolvedError(&order)
+	return wire.NewMergedError(&order)
 }

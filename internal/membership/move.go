@@ -57,7 +57,7 @@ func (m *Manager) Move(ctx context.Context, move Move) error {
 func (m *Manager) replaceReplica(ctx context.Context, old *Replica, reason formation.Trigger) error {
 	old.close()
 	m.Failpoint("node.move.closed.after")
-	if reason != formation.SeatedAsVoter && reason != formation.SeatedAsLearner {
+	if reason != formation.Promoted && reason != formation.Demoted {
 		m.closeSessions(m.IsMember) // On these sessions, this machine has named its old fleet or epoch.
 	}
 	rec := m.Dir.Record()
@@ -92,28 +92,28 @@ func (m *Manager) applyMove(rec *statedir.Record, move Move, from *Place) error 
 	}
 	for _, r := range move.Rejections {
 		rec.Rejections = append(rec.Rejections,
-			statedir.Rejection{Cluster: r.Cluster, LeftSeconds: int64(r.Left.Seconds())})
+			statedir.Rejection{FleetID: r.FleetID, LeftSeconds: int64(r.Left.Seconds())})
 	}
 
 	switch move.Transition.On {
 	case formation.Approved:
-		return m.enterFleet(rec, from.Target.Cluster, move)
-	case formation.EpochAccepted:
-		return m.enterFleet(rec, move.Target.Cluster, move)
-	case formation.SeatedAsLearner:
+		return m.enterFleet(rec, from.Target.FleetID, move)
+	case formation.RecoveryFollowed:
+		return m.enterFleet(rec, move.Target.FleetID, move)
+	case formation.Demoted:
 		if err := m.keepState(from.Replica); err != nil {
 			return err
 		}
 		roster, err := json.Marshal(cmp.Or(from.Replica.newerRoster(), new(from.Replica.View().Roster(m.ID))))
-		rec.Joined = &statedir.Joined{Signer: cmp.Or(from.AdmittedBy, from.Key).String(), Roster: roster}
+		rec.Joined = &statedir.Joined{Signer: cmp.Or(from.ApprovedBy, from.Key).String(), Roster: roster}
 		return err
 	case formation.Recovered:
 		rec.Recovery = &statedir.Recovery{Epoch: from.Fleet.Epoch() + 1, From: from.Mode.String()}
-	case formation.Left, formation.OwnRecordForgotten:
+	case formation.Left, formation.Removed:
 		rec.Remembered = nil
 		m.foundFleet(rec)
-	case formation.DissolvedInto:
-		rec.Order, rec.OldCluster = *from.Replica.order.Load(), rec.Cluster
+	case formation.MergedInto:
+		rec.Order, rec.OldFleetID = *from.Replica.order.Load(), rec.FleetID
 		known := append([]string{move.Target.Endpoint}, rec.Remembered...)
 		rec.Remembered = firstEndpoints(known, formation.MaxRemembered)
 		m.foundFleet(rec)
@@ -127,13 +127,13 @@ func (m *Manager) enterFleet(rec *statedir.Record, fleetID string, move Move) er
 	if err != nil {
 		return err
 	}
-	rec.ArchiveAs, rec.Recovery = rec.Cluster, nil
-	rec.Cluster, rec.Created = fleetID, roster.Created
+	rec.ArchiveAs, rec.Recovery = rec.FleetID, nil
+	rec.FleetID, rec.Created = fleetID, roster.Created
 	rec.Joined = &statedir.Joined{Signer: move.From.String(), Roster: move.Roster}
 	rec.Remembered = m.peers.toRemember(votersOf(roster))
 	rec.RevokedIn = slices.DeleteFunc(rec.RevokedIn, func(id string) bool { return id == fleetID })
-	if rec.OldCluster == fleetID { // An operator has undone a merge.
-		rec.Order, rec.OldCluster = nil, ""
+	if rec.OldFleetID == fleetID { // An operator has undone a merge.
+		rec.Order, rec.OldFleetID = nil, ""
 	}
 	return nil
 }
@@ -142,33 +142,33 @@ func (m *Manager) enterFleet(rec *statedir.Record, fleetID string, move Move) er
 func (m *Manager) foundFleet(rec *statedir.Record) {
 	var random [16]byte
 	m.Entropy(random[:])
-	rec.ArchiveAs = rec.Cluster
-	rec.Cluster, rec.Created = identity.NewID(random), statedir.FoundingTime(time.Now())
+	rec.ArchiveAs = rec.FleetID
+	rec.FleetID, rec.Created = identity.NewID(random), statedir.CreationTime(time.Now())
 	rec.Established, rec.Joined, rec.Recovery = false, nil, nil
 }
 
 func (m *Manager) logMove(move Move, from *Place) {
 	p, reason := m.Now(), move.Transition.On
-	level, msg := slog.LevelInfo, fmt.Sprintf("%s is now a %s of the fleet %s", p.Name, p.Mode, api.ShortID(p.Cluster))
+	level, msg := slog.LevelInfo, fmt.Sprintf("%s is now a %s of the fleet %s", p.Name, p.Mode, api.ShortID(p.FleetID))
 	switch {
-	case reason == formation.DissolvedInto:
-		level, msg = slog.LevelWarn, "The fleet has merged into "+api.ShortID(p.Target.Cluster)+". Asking to join it"
+	case reason == formation.MergedInto:
+		level, msg = slog.LevelWarn, "The fleet has merged into "+api.ShortID(p.Target.FleetID)+". Asking to join it"
 	case p.Mode == formation.Pending:
 		msg = fmt.Sprintf("Found the fleet %s at %s and asked to join",
-			api.ShortID(p.Target.Cluster), api.Word(hostOf(p.Target.Endpoint)))
+			api.ShortID(p.Target.FleetID), api.Word(hostOf(p.Target.Endpoint)))
 	case reason == formation.Approved:
 		msg = "Approved: " + msg
 	case reason == formation.Rejected:
 		level, msg = slog.LevelWarn, "The fleet rejected the join request. This machine keeps looking for a fleet"
-	case reason == formation.OwnRecordForgotten:
-		level, msg = slog.LevelWarn, "This machine was removed from the fleet "+api.ShortID(from.Cluster)
+	case reason == formation.Removed:
+		level, msg = slog.LevelWarn, "This machine was removed from the fleet "+api.ShortID(from.FleetID)
 	case reason == formation.Left:
-		msg = "This machine has left the fleet " + api.ShortID(from.Cluster)
+		msg = "This machine has left the fleet " + api.ShortID(from.FleetID)
 	case p.Mode == formation.Solitary:
 		msg = "Gave up the join request. This machine keeps looking for a fleet"
 	}
 	m.Log.Log(context.Background(), level, msg, "event", "moved",
-		"from", from.Mode.String(), "mode", p.Mode.String(), "because", reason.String(), "fleet", p.Cluster)
+		"from", from.Mode.String(), "mode", p.Mode.String(), "because", reason.String(), "fleet", p.FleetID)
 }
 
 // Request makes the move that an operator has asked for, and waits until it is done.

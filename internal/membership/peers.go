@@ -116,9 +116,9 @@ func (m *Manager) EndpointsOf(member fleet.Member) []string {
 	b := &m.peers
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	all := []string{cmp.Or(proven.FC, member.Endpoints.FC), b.dialed[member.Key], member.Endpoints.FC}
+	all := []string{cmp.Or(proven.Fleet, member.Endpoints.Fleet), b.dialed[member.Key], member.Endpoints.Fleet}
 	if source.IsValid() {
-		all = append(all, formation.AtSource(proven.FC, source))
+		all = append(all, formation.AtSource(proven.Fleet, source))
 	}
 	taken := slices.Collect(maps.Values(b.dialed))
 	for _, e := range b.remembered {
@@ -135,7 +135,7 @@ func (m *Manager) raftEndpointsOf(voter fleet.Member) []string {
 	others := m.EndpointsOf(voter)
 	if s := m.Hub.ByKey(voter.Key); s != nil {
 		hello, _, _ := s.Hello()
-		others = slices.Insert(others, 0, s.RemoteAddr().String(), hello.Endpoints.FC)
+		others = slices.Insert(others, 0, s.RemoteAddr().String(), hello.Endpoints.Fleet)
 	}
 	all := []string{proven.Raft, voter.Endpoints.Raft}
 	port := raftPortOf(cmp.Or(all...))
@@ -151,7 +151,7 @@ func (b *peerBook) toRemember(voters []fleet.Member) []string {
 	defer b.mu.Unlock()
 	var all, older []string
 	for _, voter := range voters {
-		all = append(all, b.dialed[voter.Key], voter.Endpoints.FC)
+		all = append(all, b.dialed[voter.Key], voter.Endpoints.Fleet)
 		if b.dialed[voter.Key] == "" {
 			older = b.remembered
 		}

@@ -62,7 +62,7 @@ func (p *Place) Self() (fleet.Member, bool) {
 
 // OtherVoters returns the voters except this machine, with the leader first.
 func (p *Place) OtherVoters() (voters []fleet.Member) {
-	for _, voter := range p.Replica.Voters() {
+	for _, voter := range p.Replica.KnownVoters() {
 		switch voter.ID {
 		case p.NodeID:
 		case p.Leader.ID:
@@ -147,12 +147,12 @@ func (m *Manager) publish(edit func(*Place)) {
 		p.Leader, p.Term = p.Replica.leader()
 	}
 	if p.Leads() {
-		p.Leader = Leader{ID: m.ID, Key: p.Key, Endpoint: p.Endpoints.FC}
+		p.Leader = Leader{ID: m.ID, Key: p.Key, Endpoint: p.Endpoints.Fleet}
 	}
 	m.place.Store(&p)
 	close(old.changed)
 	if p.Leader != old.Leader && p.Replica.Source != nil {
-		p.Replica.Source.Beat()
+		p.Replica.Source.SendHeartbeat()
 	}
 }
 

@@ -46,10 +46,10 @@ func (m *Manager) Propose(ctx context.Context, c fleet.Command) (fleet.Result, e
 	case errors.Is(err, consensus.ErrNotLeader), errors.Is(err, consensus.ErrClosed):
 		err = m.NotLeader()
 	case errors.Is(err, fleet.ErrFormatHeldBack):
-		oldest := p.NameOf(p.Fleet.HolderBack())
+		oldest := p.NameOf(p.Fleet.OutdatedMember())
 		err = api.Refuse(oldest+" runs a version that is too old for this change",
 			"Upgrade "+oldest+" first. To see all versions, run: pacectl machines")
-	case errors.Is(err, consensus.ErrLost):
+	case errors.Is(err, consensus.ErrLeadershipLost):
 		err = api.Busy("the leader changed before the voters answered; the change may still take effect",
 			"Check the result before you try again: pacectl status")
 	case errors.Is(err, consensus.ErrTimeout):
@@ -93,7 +93,7 @@ func (m *Manager) VotersOnline() (count int) {
 }
 
 // HandOver makes another voter the leader: the one with the id, or any if id is empty.
-// It returns consensus.ErrNobody if no voter took over, and consensus.ErrNotLeader if this machine does not lead.
+// It returns consensus.ErrNoSuccessor if no voter took over, and consensus.ErrNotLeader if this machine does not lead.
 func (m *Manager) HandOver(ctx context.Context, id string) error {
 	p := m.Now()
 	if !p.Leads() {
@@ -105,17 +105,17 @@ func (m *Manager) HandOver(ctx context.Context, id string) error {
 	var online, offline []string
 	for _, voter := range p.OtherVoters() {
 		switch {
-		case p.Replica.Raft.Seats()[voter.ID] != fleet.SeatVoter || id != "" && id != voter.ID:
+		case p.Replica.Raft.Configuration()[voter.ID] != fleet.RaftVoter || id != "" && id != voter.ID:
 		case m.Online(voter):
 			online = append(online, voter.ID)
 		default:
 			offline = append(offline, voter.ID)
 		}
 	}
-	err := consensus.ErrNobody
+	err := consensus.ErrNoSuccessor
 	// A first attempt fails if raft still holds a stream from before that voter's restart.
 	for _, voter := range slices.Concat(online, online, offline) {
-		if err = p.Replica.Raft.Transfer(ctx, voter); !errors.Is(err, consensus.ErrNobody) {
+		if err = p.Replica.Raft.Transfer(ctx, voter); !errors.Is(err, consensus.ErrNoSuccessor) {
 			break
 		}
 	}

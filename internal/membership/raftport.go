@@ -25,7 +25,7 @@ type raftPort struct {
 func (r *Replica) openPort(listener net.Listener, cfg consensus.Config) (*consensus.Consensus, error) {
 	m := r.m
 	layer := transport.NewRaftLayer(transport.RaftConfig{
-		Key: m.Key, NodeID: m.ID, Cluster: r.fleetID, Listen: listener, Dialer: m.Network.Dial, Logger: m.Log,
+		Key: m.Key, NodeID: m.ID, FleetID: r.fleetID, Listen: listener, Dialer: m.Network.Dial, Logger: m.Log,
 		Guard: r.authorize, Keep: r.checkKey, Resolve: r.resolve,
 		Epoch: func() uint64 {
 			if !r.ready.Load() {
@@ -35,8 +35,8 @@ func (r *Replica) openPort(listener net.Listener, cfg consensus.Config) (*consen
 		},
 		Refused: r.m.CountRefusal,
 	})
-	cfg.Dir, cfg.NodeID, cfg.Cluster, cfg.Layer = m.path(statedir.ConsensusDir), m.ID, r.fleetID, layer
-	cfg.Logger, cfg.NoSync, cfg.Point = m.Log, m.NoSync, m.Failpoint
+	cfg.Dir, cfg.NodeID, cfg.FleetID, cfg.Layer = m.path(statedir.ConsensusDir), m.ID, r.fleetID, layer
+	cfg.Logger, cfg.NoSync, cfg.Failpoint = m.Log, m.NoSync, m.Failpoint
 	raft, err := consensus.Open(r.ctx, cfg)
 	if err != nil {
 		layer.Close()
@@ -70,13 +70,13 @@ func (r *Replica) authorize(h wire.RaftStreamHeader, key identity.PublicKey) err
 	if err := r.checkKey(h.Source, key); err != nil {
 		return err
 	}
-	if h.Cluster != r.fleetID {
+	if h.FleetID != r.fleetID {
 		return errors.New("the connection is from another fleet")
 	}
 	if sender, _ := r.Member(h.Source); sender.Role == fleet.RoleVoter || sender.Role == fleet.RoleVoterPending {
 		return nil
 	}
-	if port := r.port.Load(); port == nil || port.raft.Seats()[h.Source] == fleet.SeatNone {
+	if port := r.port.Load(); port == nil || port.raft.Configuration()[h.Source] == fleet.RaftAbsent {
 		return errors.New("the sender is not a voter")
 	}
 	return nil

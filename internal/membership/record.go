@@ -64,7 +64,7 @@ func (m *Manager) keepRecord(ctx context.Context) {
 // Redirect records that the pending join request now goes to another machine of the same fleet.
 func (m *Manager) Redirect(target *formation.Target) {
 	m.saveOrWarn(func(rec *statedir.Record, _ *Place) {
-		if rec.Target != nil && rec.Target.Cluster == target.Cluster {
+		if rec.Target != nil && rec.Target.FleetID == target.FleetID {
 			rec.Target = target
 		}
 	})
@@ -78,10 +78,10 @@ func ownOf(rec statedir.Record, key identity.PublicKey) (own formation.Own, err 
 	}
 	own = formation.Own{
 		Mode: mode, NodeID: rec.NodeID, Key: key, Target: rec.Target,
-		Cluster: rec.Cluster, Created: rec.Created, Established: rec.Established, OldCluster: rec.OldCluster,
+		FleetID: rec.FleetID, Created: rec.Created, Established: rec.Established, OldFleetID: rec.OldFleetID,
 	}
 	if rec.Joined != nil {
-		own.AdmittedBy, err = identity.ParsePublicKey(rec.Joined.Signer)
+		own.ApprovedBy, err = identity.ParsePublicKey(rec.Joined.Signer)
 	}
 	if err != nil {
 		return own, fmt.Errorf("the formation record has an invalid key: %w", err)

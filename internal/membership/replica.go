@@ -45,7 +45,7 @@ func (m *Manager) openReplica(ctx context.Context) (*Replica, error) {
 	}
 	m.Failpoint("node.move.archived.after")
 	rec := m.Dir.Record()
-	r := &Replica{m: m, fleetID: rec.Cluster, Opened: time.Now()}
+	r := &Replica{m: m, fleetID: rec.FleetID, Opened: time.Now()}
 	r.ctx, r.stop = context.WithCancel(ctx)
 	open := r.openVoter
 	if rec.Mode == formation.Learner.String() {
@@ -146,9 +146,9 @@ func (r *Replica) newerRoster() *wire.Roster {
 	return roster
 }
 
-// Voters returns the voters in the state, and those that only a newer roster names.
+// KnownVoters returns the voters in the state, and those that only a newer roster names.
 // Without these, a machine that is behind could not accept the state from them. Only one voter vouches for them.
-func (r *Replica) Voters() []fleet.Member {
+func (r *Replica) KnownVoters() []fleet.Member {
 	if r.Learner != nil { // It uses its approval only until it has a state.
 		return r.Learner.Voters()
 	}
@@ -173,12 +173,12 @@ func votersOf(roster wire.Roster) (voters []fleet.Member) {
 }
 
 func (r *Replica) isVoter(key identity.PublicKey) bool {
-	return slices.ContainsFunc(r.Voters(), func(m fleet.Member) bool { return m.Key == key })
+	return slices.ContainsFunc(r.KnownVoters(), func(m fleet.Member) bool { return m.Key == key })
 }
 
 // Member looks an id up in Voters, then in the state.
 func (r *Replica) Member(id string) (fleet.Member, bool) {
-	for _, voter := range r.Voters() {
+	for _, voter := range r.KnownVoters() {
 		if voter.ID == id {
 			return voter, true
 		}
@@ -201,7 +201,7 @@ func (r *Replica) leader() (Leader, uint64) {
 		return Leader{}, 0
 	}
 	member, _ := r.View().Member(id)
-	return Leader{ID: id, Key: member.Key, Endpoint: cmp.Or(endpoint, member.Endpoints.FC)}, 0
+	return Leader{ID: id, Key: member.Key, Endpoint: cmp.Or(endpoint, member.Endpoints.Fleet)}, 0
 }
 
 // LeaderLostAfter is the silence after which the fleet counts as having no leader.

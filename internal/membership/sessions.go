@@ -126,7 +126,7 @@ func (m *Manager) Connect(ctx context.Context, member fleet.Member) (*transport.
 func (m *Manager) checkHello(s *transport.Session) error {
 	p := m.Now()
 	switch hello, _, _ := s.Hello(); {
-	case hello.Cluster != p.Cluster:
+	case hello.FleetID != p.FleetID:
 		return ErrOtherFleet
 	case hello.Epoch != p.Replica.Epoch():
 		return errOtherEpoch
@@ -150,7 +150,7 @@ func (m *Manager) Hello(ctx context.Context, s *transport.Session) error {
 func (m *Manager) OwnHello(to identity.PublicKey) wire.Hello {
 	p := m.Now()
 	hello := wire.Hello{
-		ID: m.ID, Name: p.Name, Endpoints: p.Endpoints, Cluster: p.Cluster, Epoch: p.Replica.Epoch(),
+		ID: m.ID, Name: p.Name, Endpoints: p.Endpoints, FleetID: p.FleetID, Epoch: p.Replica.Epoch(),
 		Platform: version.Platform(), Version: version.Version, Wire: []int{wire.ProtocolVersion},
 		Format: fleet.Format, ClockMS: time.Now().UnixMilli(),
 	}
@@ -163,8 +163,8 @@ func (m *Manager) OwnHello(to identity.PublicKey) wire.Hello {
 // NoteHello stores another machine's introduction. sent is when the exchange began.
 func (m *Manager) NoteHello(s *transport.Session, hello wire.Hello, sent time.Time) {
 	s.SetHello(hello, sent)
-	if p := m.Now(); hello.Cluster == p.Cluster && hello.Epoch > p.Replica.Epoch() && m.IsMember(s.Peer()) {
-		m.NoteRival(Rival{Key: s.Peer(), Endpoint: cmp.Or(hello.Endpoints.FC, s.Dialed()), Epoch: hello.Epoch})
+	if p := m.Now(); hello.FleetID == p.FleetID && hello.Epoch > p.Replica.Epoch() && m.IsMember(s.Peer()) {
+		m.NoteRival(Rival{Key: s.Peer(), Endpoint: cmp.Or(hello.Endpoints.Fleet, s.Dialed()), Epoch: hello.Epoch})
 	}
 }
 

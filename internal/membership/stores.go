@@ -52,7 +52,7 @@ func (m *Manager) installRecovered(rec statedir.Record) error {
 		return fmt.Errorf("cannot build the recovered store: %w", err)
 	}
 	m.Failpoint("node.recover.built.after")
-	if err := m.archiveStores(rec.Cluster); err != nil {
+	if err := m.archiveStores(rec.FleetID); err != nil {
 		return err
 	}
 	m.Failpoint("node.recover.place.before")
@@ -62,8 +62,8 @@ func (m *Manager) installRecovered(rec statedir.Record) error {
 // buildRecovered works under a temporary name, so that dir exists only when it is complete.
 func (m *Manager) buildRecovered(rec statedir.Record, dir string) error {
 	build := consensus.Build{
-		Dir: dir + ".new", NodeID: m.ID, Cluster: rec.Cluster, Epoch: rec.Recovery.Epoch,
-		Logger: m.Log, NoSync: m.NoSync, Point: m.Failpoint,
+		Dir: dir + ".new", NodeID: m.ID, FleetID: rec.FleetID, Epoch: rec.Recovery.Epoch,
+		Logger: m.Log, NoSync: m.NoSync, Failpoint: m.Failpoint,
 	}
 	err := os.RemoveAll(build.Dir)
 	if err != nil {

@@ -57,8 +57,8 @@ func (r *Replica) openVoter(rec statedir.Record) error {
 		cfg.Bootstrap = &consensus.Bootstrap{Created: rec.Created, Member: fleet.Member{
 			ID: m.ID, Key: m.Key.Public(), Name: m.Now().Name, Labels: m.Settings.Labels, Role: fleet.RoleVoter,
 			Platform: version.Platform(), Version: version.Version, Format: fleet.Format,
-			Endpoints: m.address.endpoints(listener.Addr().String()),
-			Admitted:  time.Now().Unix(), AdmittedBy: m.Key.Public().String(),
+			Endpoints:  m.address.endpoints(listener.Addr().String()),
+			ApprovedAt: time.Now().Unix(), ApprovedBy: m.Key.Public().String(),
 		}}
 	}
 	r.Raft, err = r.openPort(listener, cfg)
@@ -73,14 +73,14 @@ func (r *Replica) watchOwnRole(ctx context.Context) {
 		}
 		r.port.Load().layer.Recheck()
 		switch self, member := p.Self(); {
-		case p.Mode != formation.Voter || p.Fleet.Cluster() == "":
+		case p.Mode != formation.Voter || p.Fleet.FleetID() == "":
 		case !member:
 			_, revoked := p.Fleet.Revoked(p.Key)
 			r.removed(revoked)
 		case self.Role == fleet.RoleLearner && !p.Leads():
 			// Until raft's configuration drops this machine, the next leader may need its vote.
-			if seats := r.Raft.Seats(); seats != nil && seats[self.ID] == fleet.SeatNone {
-				r.trigger(formation.SeatedAsLearner)
+			if seats := r.Raft.Configuration(); seats != nil && seats[self.ID] == fleet.RaftAbsent {
+				r.trigger(formation.Demoted)
 			}
 		}
 	}
@@ -89,7 +89,7 @@ func (r *Replica) watchOwnRole(ctx context.Context) {
 // removed makes this machine start a new fleet of one.
 func (r *Replica) removed(revoked bool) {
 	if revoked {
-		r.trigger(formation.OwnRecordForgotten)
+		r.trigger(formation.Removed)
 	} else {
 		r.trigger(formation.Left)
 	}
@@ -120,10 +120,10 @@ func (r *Replica) askOtherVoters(ctx context.Context, p *Place) {
 		roster, err := AskStatus[wire.Roster](ctx, r.m, voter, "roster")
 		r.noteRefusal(err)
 		switch {
-		case err == nil && roster.Cluster == r.fleetID && len(roster.Voters) <= maxRoster:
+		case err == nil && roster.FleetID == r.fleetID && len(roster.Voters) <= maxRoster:
 			known++
 			if r.takeRoster(roster) && r.showsDemotion(roster, voter) && r.hasLeader(ctx, voter) {
-				r.trigger(formation.SeatedAsLearner)
+				r.trigger(formation.Demoted)
 			}
 		case api.HasCode(err, wire.CodeRevoked):
 			if !r.stillInFleet(ctx, voter) {
@@ -182,7 +182,7 @@ func (r *Replica) stillInFleet(ctx context.Context, voter fleet.Member) bool {
 func (r *Replica) hasLeader(ctx context.Context, voter fleet.Member) bool {
 	for _, e := range r.m.EndpointsOf(voter) {
 		if f, err := r.m.FetchSummary(ctx, e, &voter.Key, formation.OriginRemembered); err == nil {
-			return f.Cluster == r.fleetID && f.Leader.ID != "" && f.Leader.ID != r.m.ID
+			return f.FleetID == r.fleetID && f.Leader.ID != "" && f.Leader.ID != r.m.ID
 		}
 	}
 	return false

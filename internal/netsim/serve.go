@@ -8,7 +8,7 @@ import (
 )
 
 // ReadRequest reads a request on behalf of a fake node.
-func ReadRequest(stream io.Reader) (wire.VerbRow, []byte, *wire.Error) {
+func ReadRequest(stream io.Reader) (wire.VerbInfo, []byte, *wire.Error) {
 	var header [wire.RequestHeaderSize]byte
 	io.ReadFull(stream, header[:]) // A missing header is reported as malformed.
 	verb, length, code := wire.ParseRequestHeader(header)

@@ -37,16 +37,16 @@ type Config struct {
 	HostName    func() string // the current host name, which replaces Settings.Name; nil if --name is given
 	Logger      *slog.Logger
 	Network     transport.Network
-	AdminSocket string           // the path of pacectl's socket
-	State       statedir.Options // how to open the state directory
-	Mint        statedir.Mint    // how a first start creates its identity
-	Entropy     func([]byte)     // fills its argument with unpredictable bytes
-	Random      func() float64   // in [0, 1), for jitter
+	AdminSocket string              // the path of pacectl's socket
+	State       statedir.Options    // how to open the state directory
+	FirstStart  statedir.FirstStart // how a first start creates its identity
+	Entropy     func([]byte)        // fills its argument with unpredictable bytes
+	Random      func() float64      // in [0, 1), for jitter
 
 	// For tests.
-	Point   func(name string) // called at each failpoint
-	Bundles bundle.Options
-	NoSync  bool
+	Failpoint func(name string) // called at each failpoint
+	Bundles   bundle.Options
+	NoSync    bool
 }
 
 // Node is one running node. It is safe for concurrent use.
@@ -67,8 +67,8 @@ type Node struct {
 // Start opens the state directory and the sockets, and begins to serve. After an error, nothing is left open.
 func Start(cfg Config) (*Node, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	if cfg.Point == nil {
-		cfg.Point = func(string) {}
+	if cfg.Failpoint == nil {
+		cfg.Failpoint = func(string) {}
 	}
 	n := &Node{backend: &backend.Backend{}, stopped: make(chan struct{})}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
@@ -123,22 +123,22 @@ func (n *Node) openState(cfg Config) (env membership.Env, err error) {
 		Settings: cfg.Settings, Started: time.Now(),
 		Log: log, Limited: limit.NewLog(log), Board: board, Metrics: api.NewMetrics(board, log),
 		Network: cfg.Network, HostName: cfg.HostName, Entropy: cfg.Entropy, Random: cfg.Random,
-		Failpoint: cfg.Point, NoSync: cfg.NoSync,
+		Failpoint: cfg.Failpoint, NoSync: cfg.NoSync,
 	}
 	if cfg.Settings.FleetID != "" {
 		if env.Pin, err = formation.ParsePin(cfg.Settings.FleetID); err != nil {
 			return env, err
 		}
 	}
-	cfg.State.Point = cfg.Point
+	cfg.State.Failpoint = cfg.Failpoint
 	if env.Dir, err = statedir.Open(cfg.Settings.StateDir, cfg.State); err != nil {
 		return env, err
 	}
 	n.onStop(func() { env.Dir.Close() })
-	if cfg.Mint.Entropy == nil {
-		cfg.Mint.Entropy, cfg.Mint.Now = cfg.Entropy, time.Now()
+	if cfg.FirstStart.Entropy == nil {
+		cfg.FirstStart.Entropy, cfg.FirstStart.Now = cfg.Entropy, time.Now()
 	}
-	record, key, err := env.Dir.Load(cfg.Mint)
+	record, key, err := env.Dir.Load(cfg.FirstStart)
 	env.ID, env.Key = record.NodeID, key
 	return env, err
 }
@@ -163,7 +163,7 @@ func (n *Node) openComponents(cfg Config, env membership.Env, listen net.Addr) (
 	n.server = api.NewServer(api.ServerConfig{Backend: b, Logger: b.Log, Metrics: b.Metrics})
 	hub := transport.NewHub(transport.HubConfig{
 		Key: b.Key, Logger: b.Log, Dialer: cfg.Network.Dial,
-		Admission: transport.AdmissionFacts{Known: b.Knows, Member: b.IsMember},
+		Admission: transport.Admission{Known: b.Knows, Member: b.IsMember},
 		Serve:     n.serveStream, Closed: b.NoteClosed, Refused: b.CountRefusal,
 	})
 	n.onStop(hub.Close)
@@ -186,7 +186,7 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 	b.Agent, err = agent.Open(agent.Config{
 		Node: self, Dir: provisioned, Always: cfg.Settings.Provision.Mode == "always",
 		Name: self.Name, Labels: cfg.Settings.Labels, Upgradable: b.Rollout.Able, Shutdown: n.shutDown,
-		Metrics: b.Metrics, Logger: b.Log, Point: cfg.Point,
+		Metrics: b.Metrics, Logger: b.Log, Failpoint: cfg.Failpoint,
 	})
 	if err != nil {
 		return err
@@ -194,7 +194,7 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 	n.onStop(b.Agent.Close)
 	b.Provisioner, err = provision.New(provision.Config{
 		Node: self, Options: cfg.Settings.Provision, Agent: b.Agent, Rollout: b.Rollout,
-		Board: b.Board, Metrics: b.Metrics, Logger: b.Log, Point: cfg.Point,
+		Board: b.Board, Metrics: b.Metrics, Logger: b.Log, Failpoint: cfg.Failpoint,
 	})
 	return err
 }

@@ -21,10 +21,10 @@ import (
 type Service struct {
 	Settings    config.Config
 	State       statedir.Options
-	Mint        statedir.Mint
+	FirstStart  statedir.FirstStart
 	AdminSocket string
 	Stderr      io.Writer
-	Point       func(string) // called at each failpoint; may be nil
+	Failpoint   func(string) // called at each failpoint; may be nil
 }
 
 // Serve runs a node under the platform's service manager, or in the foreground, and returns the exit status.
@@ -44,14 +44,14 @@ func (s Service) run(ctx context.Context, h host.Host, logger *slog.Logger) erro
 		debug.SetGCPercent(gcPercent)
 	}
 	var hostName func() string
-	if s.Settings.Typed["name"] == config.OriginDefault {
+	if s.Settings.Origins["name"] == config.OriginDefault {
 		hostName = host.Name
 	}
 	n, err := Start(Config{
 		Settings: s.Settings, HostName: hostName, Logger: logger, AdminSocket: s.AdminSocket,
-		State: s.State, Mint: s.Mint,
+		State: s.State, FirstStart: s.FirstStart,
 		Network: transport.SystemNetwork{Rules: s.Settings.DiscoveryInterfaces, Loopback: s.Settings.DiscoveryLoopback},
-		Entropy: func(b []byte) { rand.Read(b) }, Random: mathrand.Float64, Point: s.Point,
+		Entropy: func(b []byte) { rand.Read(b) }, Random: mathrand.Float64, Failpoint: s.Failpoint,
 	})
 	if err != nil {
 		return err
@@ -80,7 +80,7 @@ func (n *Node) notify(ctx context.Context, h host.Host) {
 	}, warn)
 	shown := ""
 	for p := range b.Watch(ctx) {
-		if status := p.Mode.String() + " " + p.Cluster; status != shown {
+		if status := p.Mode.String() + " " + p.FleetID; status != shown {
 			shown = status
 			warn(h.Status(status))
 		}
@@ -90,7 +90,7 @@ func (n *Node) notify(ctx context.Context, h host.Host) {
 
 // exitOf returns the exit status for an error. Service managers do not restart after an invalid configuration.
 func exitOf(err error) int {
-	var refused *config.RefusedError
+	var refused *config.InvalidError
 	switch {
 	case err == nil:
 		return config.ExitOK

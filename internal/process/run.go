@@ -31,10 +31,10 @@ type End uint8
 
 // The values of End.
 const (
-	EndItself End = iota
-	EndTimeout
-	EndCancelled
-	EndTooMuch // it exceeded MaxStdout
+	Exited End = iota
+	TimedOut
+	Canceled
+	OutputTooLarge // it exceeded MaxStdout
 )
 
 // Result describes a program that has ended.
@@ -82,15 +82,15 @@ func Run(ctx context.Context, c Command) (Result, error) {
 	select {
 	case <-exited:
 	case <-time.After(c.Timeout):
-		r.End = EndTimeout
+		r.End = TimedOut
 	case <-ctx.Done():
-		r.End = EndCancelled
+		r.End = Canceled
 	}
 	group.kill() // This must come before Wait, which frees the process id for reuse.
 	<-exited
 	if err := cmd.Wait(); stdout.full {
-		r.End = EndTooMuch
-	} else if r.End == EndItself && !errors.Is(err, exec.ErrWaitDelay) {
+		r.End = OutputTooLarge
+	} else if r.End == Exited && !errors.Is(err, exec.ErrWaitDelay) {
 		r.Exit = err
 	}
 	r.Stdout, r.Stderr = stdout.data, stderr.data

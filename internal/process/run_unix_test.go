@@ -30,14 +30,14 @@ func TestRun(t *testing.T) {
 		exit       string
 		out, errs  string
 	}{
-		{"success", `cat; echo note >&2`, Command{Input: []byte("in"), MaxStdout: 10}, EndItself, "", "in", "note\n"},
-		{"failure", `exit 3`, Command{MaxStdout: 10}, EndItself, "exit status 3", "", ""},
-		{"by a signal", `kill -TERM $$`, Command{MaxStdout: 10}, EndItself, "signal: terminated", "", ""},
-		{"stdout thrown away", `seq 100000; echo end >&2`, Command{}, EndItself, "", "", "end\n"},
-		{"too much", `yes`, Command{MaxStdout: 4}, EndTooMuch, "", "y\ny\n", ""},
-		{"the end of stderr", `echo 0123456789 >&2`, Command{MaxStderr: 4}, EndItself, "", "", "789\n"},
-		{"timeout", `sleep 600 & sleep 600; true`, Command{Timeout: 50 * time.Millisecond}, EndTimeout, "", "", ""},
-		{"pipe left open", `setsid sleep 5 & echo done; exit 0`, Command{MaxStdout: 10}, EndItself, "", "done\n", ""},
+		{"success", `cat; echo note >&2`, Command{Input: []byte("in"), MaxStdout: 10}, Exited, "", "in", "note\n"},
+		{"failure", `exit 3`, Command{MaxStdout: 10}, Exited, "exit status 3", "", ""},
+		{"by a signal", `kill -TERM $$`, Command{MaxStdout: 10}, Exited, "signal: terminated", "", ""},
+		{"stdout thrown away", `seq 100000; echo end >&2`, Command{}, Exited, "", "", "end\n"},
+		{"too much", `yes`, Command{MaxStdout: 4}, OutputTooLarge, "", "y\ny\n", ""},
+		{"the end of stderr", `echo 0123456789 >&2`, Command{MaxStderr: 4}, Exited, "", "", "789\n"},
+		{"timeout", `sleep 600 & sleep 600; true`, Command{Timeout: 50 * time.Millisecond}, TimedOut, "", "", ""},
+		{"pipe left open", `setsid sleep 5 & echo done; exit 0`, Command{MaxStdout: 10}, Exited, "", "done\n", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			c.command.Argv = script(t, c.body)
@@ -84,7 +84,7 @@ func TestCancelKillsChildren(t *testing.T) {
 		}
 	}
 	cancel()
-	if r := <-done; r.End != EndCancelled {
+	if r := <-done; r.End != Canceled {
 		t.Errorf("end %d", r.End)
 	}
 	for begun := time.Now(); running(child); time.Sleep(5 * time.Millisecond) {

@@ -38,7 +38,7 @@ type HelperMachine struct {
 	FirstSeen string            `json:"first_seen"` // RFC 3339, UTC
 	LastError string            `json:"last_error"`
 	BootID    string            `json:"boot_id"`
-	ClusterID string            `json:"cluster_id"`
+	FleetID   string            `json:"cluster_id"`
 	Platform  string            `json:"platform"`
 	Name      string            `json:"name"`
 	Labels    map[string]string `json:"labels"` // never null
@@ -49,7 +49,7 @@ func (r *run) input() []byte {
 	m, record := r.member, r.member.Provision
 	machine := HelperMachine{
 		Attempt: record.Attempts + 1, LastError: record.LastError, BootID: r.status.BootID,
-		ClusterID: r.lease.Cluster, Platform: m.Platform, Name: m.Name, Labels: map[string]string{},
+		FleetID: r.lease.FleetID, Platform: m.Platform, Name: m.Name, Labels: map[string]string{},
 	}
 	maps.Copy(machine.Labels, m.Labels)
 	if record.FirstSeen != 0 {

@@ -51,10 +51,10 @@ func simulate(t *testing.T, o config.ProvisionConfig, test func(*testing.T, *tes
 		o.Workers = 1
 		f.Service = must(New(Config{
 			Node: f, Agent: f, Options: o, Board: api.NewBoard(log), Metrics: api.NewMetrics(nil, log), Logger: log,
-			Point: func(string) {},
+			Failpoint: func(string) {},
 		}))
 		f.cfg.Metrics.SetSource(f.Measure)
-		f.apply(fleet.Found("fleet", 1, fleet.Member{ID: "leader", Key: keyOf("leader")}))
+		f.apply(fleet.Create("fleet", 1, fleet.Member{ID: "leader", Key: keyOf("leader")}))
 		go f.Run(t.Context())
 		f.elect()
 		test(t, f)
@@ -139,7 +139,7 @@ func (f *testFleet) join(id string) {
 	f.mu.Lock()
 	f.machines[id] = &machine{}
 	f.mu.Unlock()
-	f.apply(fleet.AdmitLearner(id, keyOf(id), "", "", "", wire.Endpoints{}, 1, "", 1, false))
+	f.apply(fleet.Approve(id, keyOf(id), "", "", "", wire.Endpoints{}, 1, "", 1, false))
 	f.apply(fleet.Announce(id, wire.Announce{Format: 1}))
 }
 

@@ -110,9 +110,9 @@ func (h helper) run(ctx context.Context, input []byte) (a *answer, err error) {
 		return nil, ctx.Err()
 	case err != nil:
 		err = helperErrorf(reasonStart, "%s", cmp.Or(scriptProblem(h.argv[0], err), err.Error()))
-	case result.End == process.EndTimeout:
+	case result.End == process.TimedOut:
 		err = helperErrorf(reasonTimeout, "it timed out after %s", h.timeout)
-	case result.End == process.EndTooMuch:
+	case result.End == process.OutputTooLarge:
 		err = helperErrorf(reasonOutput, "it printed more than 1 MiB")
 	case result.Exit != nil: // A script with "#!/usr/bin/env sh\r" starts, and then fails.
 		exit := strings.Replace(result.Exit.Error(), "exit status", "exit code", 1)

@@ -199,8 +199,8 @@ func TestRemovedMachineIsNotConfigured(t *testing.T) {
 			f.fail("running", "inventory", errHang)
 			f.announce(id)
 		}
-		f.apply(fleet.Forget("running", "", 1))
-		f.apply(fleet.Forget("waiting", "", 1))
+		f.apply(fleet.Remove("running", "", 1))
+		f.apply(fleet.Remove("waiting", "", 1))
 		f.metrics("waiting_nodes 0")
 		time.Sleep(time.Hour)
 		f.metrics(`rpc_seconds_count{rpc="inventory"} 1`)

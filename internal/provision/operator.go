@@ -79,7 +79,7 @@ func (s *Service) pause(ctx context.Context, paused bool, actor string) error {
 	if r := v.Rollout(); !paused && r != nil && r.Stopped != "" {
 		commands = append(commands, fleet.ResumeRollout())
 	}
-	if v.Switch(fleet.SettingProvisionPaused) != paused {
+	if v.Bool(fleet.SettingProvisionPaused) != paused {
 		value := strconv.FormatBool(paused)
 		commands = append(commands, fleet.Set(fleet.SettingProvisionPaused, value, actor, time.Now().Unix()))
 	}
@@ -188,7 +188,7 @@ func (r *run) try() (*api.HelperRun, error) {
 }
 
 func (s *Service) done(text string) json.RawMessage {
-	return encode(api.Done{V: api.DocumentVersion, Said: text, Revision: s.node.View().Revision()})
+	return encode(api.Done{V: api.DocumentVersion, Text: text, Revision: s.node.View().Revision()})
 }
 
 func refuse(text, hint string) error { return wire.NewError(wire.CodeRefusedByRule, text, hint) }

@@ -69,16 +69,16 @@ func (s *Service) newRun(ctx context.Context, id string, record fleet.Provision)
 	v := s.node.View()
 	m, _ := v.Member(id)
 	m.ID, m.Provision = id, record
-	return &run{Service: s, ctx: ctx, member: m, lease: wire.Lease{Cluster: v.Cluster(), Epoch: v.Epoch()}}
+	return &run{Service: s, ctx: ctx, member: m, lease: wire.Lease{FleetID: v.FleetID(), Epoch: v.Epoch()}}
 }
 
 // enter starts a stage. Call leave once the stage has succeeded.
 func (r *run) enter(stage string) {
 	r.stage.Store(&stage)
-	r.cfg.Point("provision." + stage + ".before")
+	r.cfg.Failpoint("provision." + stage + ".before")
 }
 
-func (r *run) leave() { r.cfg.Point("provision." + *r.stage.Load() + ".after") }
+func (r *run) leave() { r.cfg.Failpoint("provision." + *r.stage.Load() + ".after") }
 
 // probe fetches the machine's status and its lease.
 func (r *run) probe() (err error) {

@@ -62,14 +62,14 @@ type Rollout interface {
 
 // Config configures a Service. No field may be nil.
 type Config struct {
-	Node    Node
-	Options config.ProvisionConfig
-	Agent   Agent
-	Rollout Rollout
-	Board   *api.Board
-	Metrics *api.Metrics
-	Logger  *slog.Logger
-	Point   func(string) // called at each failpoint, for crash tests
+	Node      Node
+	Options   config.ProvisionConfig
+	Agent     Agent
+	Rollout   Rollout
+	Board     *api.Board
+	Metrics   *api.Metrics
+	Logger    *slog.Logger
+	Failpoint func(string) // called at each failpoint, for crash tests
 }
 
 // Service is one node's part in provisioning others. It is safe for concurrent use.
@@ -118,7 +118,7 @@ func (s *Service) HasHelper() bool { return s.helperProblem() == nil }
 
 // paused reports whether no run may start.
 func (s *Service) paused() bool {
-	return !s.HasHelper() || s.node.View().Switch(fleet.SettingProvisionPaused)
+	return !s.HasHelper() || s.node.View().Bool(fleet.SettingProvisionPaused)
 }
 
 // Changed says that the fleet's state has changed. It never blocks.
@@ -172,7 +172,7 @@ func (s *Service) updateHealth() {
 	switch leads, r := s.leader.Load() != nil, v.Rollout(); {
 	case leads && r != nil && r.Stopped != "":
 		board.RaiseWith(paused, "The rollout is paused: "+r.Stopped, "pacectl rollout")
-	case leads && v.Len() > 1 && v.Switch(fleet.SettingProvisionPaused):
+	case leads && v.Len() > 1 && v.Bool(fleet.SettingProvisionPaused):
 		detail := "The rollout is paused"
 		if by := pausedBy(v); by != nil && by.Reason != "" {
 			detail += ": " + by.Reason

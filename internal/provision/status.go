@@ -36,7 +36,7 @@ func (s *Service) read(ctx context.Context, r wire.QueueRequest) (json.RawMessag
 func (s *Service) list(view api.View) api.QueueList {
 	v := s.node.View()
 	out := api.QueueList{V: api.DocumentVersion, View: view, Entries: []api.QueueEntry{}}
-	if v.Switch(fleet.SettingProvisionPaused) {
+	if v.Bool(fleet.SettingProvisionPaused) {
 		out.Paused, out.Why, out.By = true, "an operator paused it", pausedBy(v)
 	} else if view.Leads && !s.HasHelper() {
 		out.Paused, out.Why = true, "there is neither a usable helper nor a default"

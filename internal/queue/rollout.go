@@ -38,7 +38,7 @@ type RolloutStep struct {
 // NextRolloutStep plans the next batch: one canary, learners by tenths, voters one at a time, and the leader last.
 // A batch starts when the previous one has ended. Offline and held machines are skipped. v must have a rollout.
 func NextRolloutStep(v *fleet.View, f RolloutFacts) RolloutStep {
-	if v.Switch(fleet.SettingProvisionPaused) {
+	if v.Bool(fleet.SettingProvisionPaused) {
 		return RolloutStep{}
 	}
 	for m := range v.Members() {

@@ -34,15 +34,15 @@ func Follow(ctx context.Context, m *membership.Manager, keyText, endpoint string
 		return "", err
 	}
 	hello, _, _ := s.Hello()
-	if !slices.Contains(fleets, hello.Cluster) || !m.Pin.Admits(hello.Cluster, key) {
-		return "", api.Refuse("that machine is in fleet "+api.Word(hello.Cluster)+", but this one is in "+p.Cluster,
+	if !slices.Contains(fleets, hello.FleetID) || !m.Pin.Allows(hello.FleetID, key) {
+		return "", api.Refuse("that machine is in fleet "+api.Word(hello.FleetID)+", but this one is in "+p.FleetID,
 			"To let this machine join that fleet, run: pacectl leave")
 	}
-	raw, err := fetchRoster(ctx, m, s, hello.Cluster)
+	raw, err := fetchRoster(ctx, m, s, hello.FleetID)
 	if err != nil {
 		return "", err
 	}
-	roster, err := enroll.CheckRoster(raw, hello.Cluster, m.ID, p.Key)
+	roster, err := enroll.CheckRoster(raw, hello.FleetID, m.ID, p.Key)
 	if err != nil {
 		return "", err
 	}
@@ -52,24 +52,24 @@ func Follow(ctx context.Context, m *membership.Manager, keyText, endpoint string
 	m.Log.Warn("Following the recovered fleet. Its state will replace this machine's copy",
 		"event", "recovery-accepted", "key", key.String(), "epoch", roster.Epoch, "revision", roster.Revision)
 	p, err = m.Request(ctx, p, formation.Event{
-		Trigger: formation.EpochAccepted, Roster: raw, From: key, Target: &formation.Target{Cluster: roster.Cluster},
+		Trigger: formation.RecoveryFollowed, Roster: raw, From: key, Target: &formation.Target{FleetID: roster.FleetID},
 	})
-	if err == nil && (p.AdmittedBy != key || p.Replica.Epoch() != roster.Epoch) {
+	if err == nil && (p.ApprovedBy != key || p.Replica.Epoch() != roster.Epoch) {
 		err = errMoving
 	}
 	return fmt.Sprintf("This machine now follows %s, in recovery epoch %d of fleet %s. Its old data is in the archive.",
-		key, roster.Epoch, roster.Cluster), err
+		key, roster.Epoch, roster.FleetID), err
 }
 
 // allowedFleets returns this machine's fleet. If it has none, it returns the fleets that it left or was removed from.
 func allowedFleets(m *membership.Manager, p *membership.Place) []string {
 	if p.InFleet() {
-		return []string{p.Cluster}
+		return []string{p.FleetID}
 	}
 	rec := m.Dir.Record()
 	fleets := slices.Clone(rec.RevokedIn)
 	for _, r := range rec.Rejections {
-		fleets = append(fleets, r.Cluster)
+		fleets = append(fleets, r.FleetID)
 	}
 	return fleets
 }
@@ -85,7 +85,7 @@ func checkKey(m *membership.Manager, p *membership.Place, key identity.PublicKey
 		return api.Refuse("that is this machine's own key", "Run this command on the other machines.")
 	case revoked:
 		return api.Refuse("that key was revoked when its machine was removed", api.ResetHint)
-	case !slices.ContainsFunc(fleets, func(id string) bool { return m.Pin.Admits(id, key) }):
+	case !slices.ContainsFunc(fleets, func(id string) bool { return m.Pin.Allows(id, key) }):
 		m.Metrics.Add("pace_formation_pin_refusals_total", 1)
 		return api.Refuse("that key is not in --fleet-id",
 			"If you trust the key, add it to --fleet-id on this machine: "+key.String())
@@ -129,7 +129,7 @@ var errRevoked = api.Refuse("that fleet has removed this machine and revoked its
 func fetchRoster(ctx context.Context, m *membership.Manager, s *transport.Session, fleetID string) ([]byte, error) {
 	var nonce [32]byte
 	m.Entropy(nonce[:])
-	ask := enroll.NewAsk(fleetID, m.ID, m.Key.Public(), m.Now().Endpoints.FC, nonce)
+	ask := enroll.NewJoiner(fleetID, m.ID, m.Key.Public(), m.Now().Endpoints.Fleet, nonce)
 	request := ask.Request(m.Key)
 	reply, _, done, err := transport.Subscribe(ctx, s, wire.VerbEnroll, request.Append(nil))
 	if api.HasCode(err, wire.CodeNotLeader) {

@@ -18,14 +18,14 @@ func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, for
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	p := m.Now()
-	text := "This machine has left the fleet " + p.Cluster + ". "
+	text := "This machine has left the fleet " + p.FleetID + ". "
 	switch voters, others := len(p.Fleet.Voters()), p.Fleet.Len()-1; {
 	case p.Mode == formation.Solitary:
 		return "", api.Refuse("this machine is alone, so there is no fleet to leave",
 			"For details, run: pacectl status")
 	case p.Mode == formation.Pending:
-		_, err := m.Request(ctx, p, formation.Event{Trigger: formation.AskGivenUp})
-		return "The join request to the fleet " + api.Word(p.Target.Cluster) +
+		_, err := m.Request(ctx, p, formation.Event{Trigger: formation.RequestCancelled})
+		return "The join request to the fleet " + api.Word(p.Target.FleetID) +
 			" is cancelled. This machine will not ask again for an hour.", err
 	case p.Mode == formation.Voter && others == 0:
 		text += "It was the only machine."
@@ -41,12 +41,12 @@ func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, for
 			p.Mode, p.NameOf(m.ID))
 	default:
 		text += "Its key is not revoked. It will not ask to join that fleet for an hour."
-		if err := askToLeave(ctx, m, lead); err != nil && m.Now().Cluster == p.Cluster {
+		if err := askToLeave(ctx, m, lead); err != nil && m.Now().FleetID == p.FleetID {
 			return "", err
 		}
 	}
 	now := m.Now()
-	if now.Cluster != p.Cluster { // The replica has already seen the removal.
+	if now.FleetID != p.FleetID { // The replica has already seen the removal.
 		return text, nil
 	}
 	_, err := m.Request(ctx, now, formation.Event{Trigger: formation.Left})
@@ -54,7 +54,7 @@ func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, for
 }
 
 func askToLeave(ctx context.Context, m *membership.Manager, lead *leader.Service) error {
-	err := lead.Ask(ctx, wire.ClusterRequest{Op: "leave", ID: m.ID})
+	err := lead.Ask(ctx, wire.ChangeRequest{Op: "leave", ID: m.ID})
 	if err == nil || api.HasCode(err, wire.CodeNotMember) { // An earlier request has worked.
 		return nil
 	}

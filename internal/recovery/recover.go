@@ -34,17 +34,17 @@ func Recover(ctx context.Context, m *membership.Manager, confirm string) (string
 		return "", api.Refuse("a voter has forged this machine's copy of the fleet's state",
 			"Recover on another machine, or restore a backup.")
 	}
-	if confirm != p.Cluster {
+	if confirm != p.FleetID {
 		return "", api.Refuse("confirmation did not match; nothing was changed",
-			"Confirm with the fleet's id: "+p.Cluster)
+			"Confirm with the fleet's id: "+p.FleetID)
 	}
 	m.Log.Warn("Recovering the fleet. This machine will be its only voter", "event", "recovering",
-		"fleet", p.Cluster, "epoch", p.Fleet.Epoch()+1, "revision", p.Fleet.Revision())
+		"fleet", p.FleetID, "epoch", p.Fleet.Epoch()+1, "revision", p.Fleet.Revision())
 	if p, err = m.Request(ctx, p, formation.Event{Trigger: formation.Recovered}); err != nil {
 		return "", err
 	}
 	return fmt.Sprintf("This machine is now the only voter of fleet %s, in recovery epoch %d. "+
-		"On every other machine, run: pacectl recover --follow=%s", p.Cluster, p.Fleet.Epoch(), p.Key), nil
+		"On every other machine, run: pacectl recover --follow=%s", p.FleetID, p.Fleet.Epoch(), p.Key), nil
 }
 
 // checkRecovery refuses a recovery that is impossible, or that would split a working fleet.
@@ -108,11 +108,11 @@ func Preview(ctx context.Context, m *membership.Manager) (*api.RecoverPreview, e
 	}
 	out := &api.RecoverPreview{
 		V: api.DocumentVersion, View: m.Describe(),
-		Cluster: p.Cluster, Epoch: p.Fleet.Epoch() + 1, Members: p.Fleet.Len(),
+		FleetID: p.FleetID, Epoch: p.Fleet.Epoch() + 1, Members: p.Fleet.Len(),
 	}
 	for _, voter := range p.OtherVoters() {
 		out.Voters = append(out.Voters, api.RecoverVoter{
-			Machine: api.Machine{ID: voter.ID, Name: voter.Name, Endpoint: voter.Endpoints.FC},
+			Machine: api.Machine{ID: voter.ID, Name: voter.Name, Endpoint: voter.Endpoints.Fleet},
 			HeardMS: api.MillisecondsSince(m.LastSeen(voter)),
 		})
 	}

@@ -170,7 +170,7 @@ func (l *leader) followTurns(ctx context.Context, v *fleet.View) {
 			continue
 		}
 		l.turns[id] = d.Turn
-		turn := fmt.Sprintf("%s-%d-%d", v.Cluster(), v.Epoch(), d.Turn)
+		turn := fmt.Sprintf("%s-%d-%d", v.FleetID(), v.Epoch(), d.Turn)
 		o := order{Op: "apply", Bundle: d.Tried, Turn: turn, Upgrade: d.Upgrade}
 		l.workers.Go(func() {
 			if report := l.awaitTurn(ctx, id, o); ctx.Err() == nil {

@@ -61,7 +61,7 @@ func (s *Service) execute(ctx context.Context, o order) (reply, error) {
 		return reply{}, s.download(ctx, o.Bundle)
 	case "output":
 		status, err := s.runner.Status(ctx)
-		if status.Fleet != s.node.View().Cluster() { // A former fleet's output is not for this one.
+		if status.Fleet != s.node.View().FleetID() { // A former fleet's output is not for this one.
 			return reply{}, err
 		}
 		return reply{Output: status.Output}, err
@@ -165,7 +165,7 @@ func (s *Service) start(ctx context.Context, o order) error {
 	}
 	defer file.Close()
 	request := s.cfg.Machine()
-	request.Fleet, request.Attempt, request.Upgrade = s.node.View().Cluster(), o.Turn, o.Upgrade
+	request.Fleet, request.Attempt, request.Upgrade = s.node.View().FleetID(), o.Turn, o.Upgrade
 	return s.runner.Start(ctx, request, file)
 }
 

@@ -74,7 +74,7 @@ func (s *Service) inspect(b fleet.Bundle) (bundle.Header, error) {
 	switch {
 	case err != nil:
 		return h, err
-	case h.Fleet != s.node.View().Cluster():
+	case h.Fleet != s.node.View().FleetID():
 		return h, refuse("the bundle is signed for another fleet", "Push its folder to this fleet.")
 	case h.Serial > time.Now().Unix()+fleet.MaxSerialAhead:
 		return h, refuse("the bundle was signed in the future", "Check the clocks of this machine and the leader.")
@@ -120,7 +120,7 @@ func (s *Service) Reapply(ctx context.Context, m fleet.Member, upgrade string) e
 		return refuse("no bundle was pushed", "To push one, run: pacectl push FOLDER")
 	case d.Held:
 		return refuse(name+" is held", "To release it, run: pacectl rollout release "+m.ID)
-	case v.Switch(fleet.SettingProvisionPaused), r.Stopped != "" && queue.BundleFor(r, d).Serial == 0:
+	case v.Bool(fleet.SettingProvisionPaused), r.Stopped != "" && queue.BundleFor(r, d).Serial == 0:
 		return refuse("the rollout is paused", "To resume it, run: pacectl rollout resume")
 	}
 	s.Announced(m.ID)

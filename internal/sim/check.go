@@ -75,8 +75,8 @@ func (m *Machine) In(fleetID string) Check { return func() bool { return m.Fleet
 // Asks checks that m asks to join the fleet of other.
 func (m *Machine) Asks(other *Machine) Check {
 	return func() bool {
-		request := m.Status().Asks
-		return m.Mode() == formation.Pending && request != nil && request.Cluster == other.FleetID()
+		request := m.Status().Joining
+		return m.Mode() == formation.Pending && request != nil && request.FleetID == other.FleetID()
 	}
 }
 
@@ -127,7 +127,7 @@ func Agree(machines ...*Machine) Check {
 
 // Lists checks that other is a member in m's state.
 func (m *Machine) Lists(other *Machine) Check {
-	return func() bool { return m.View().Holds(other.ID(), other.Key()) }
+	return func() bool { return m.View().IsMember(other.ID(), other.Key()) }
 }
 
 // Revokes checks that the key of other is revoked in m's state.

@@ -63,7 +63,7 @@ func JSON(v any) []byte {
 // Hello returns a valid Hello. Its name is the worst case for the size of a JSON document.
 func Hello(id, fleetID string) []byte {
 	return JSON(wire.Hello{
-		ID: id, Cluster: fleetID, Name: strings.Repeat("<", fleet.MaxName),
+		ID: id, FleetID: fleetID, Name: strings.Repeat("<", fleet.MaxName),
 		Wire: []int{wire.ProtocolVersion}, Format: fleet.Format, ClockMS: time.Now().UnixMilli(),
 	})
 }
@@ -75,7 +75,7 @@ func (m *Machine) SendJoinRequest(id string, key identity.PrivateKey, from netip
 	defer c.Close()
 	m.sim.Must(c.Call(wire.VerbHello, Hello(id, "")))
 
-	r := wire.EnrollRequest{ID: id, Endpoint: Endpoints(from).FC, Role: wire.RoleLearner, Key: key.Public()}
+	r := wire.EnrollRequest{ID: id, Endpoint: Endpoints(from).Fleet, Role: wire.RoleLearner, Key: key.Public()}
 	r.Signature = key.Sign(r.Message())
 	encoded, err := transport.Call(m.sim.Context(), c.Session, wire.VerbEnroll, r.Append(nil))
 	if err != nil {
@@ -91,7 +91,7 @@ func (m *Machine) Peer() api.Peer { return api.Peer{ID: m.ID(), Key: m.Key()} }
 
 // SendStep sends any step with a valid lease, as a hacked leader could. A failed step is an error.
 func (m *Machine) SendStep(target *Machine, step string, body any) error {
-	lease := wire.Lease{Cluster: m.FleetID(), Epoch: m.View().Epoch(), Token: target.Query().Token}
+	lease := wire.Lease{FleetID: m.FleetID(), Epoch: m.View().Epoch(), Token: target.Query().Token}
 	request := wire.WorkRequest{Step: step, Lease: lease, Body: JSON(body)}
 	answer, err := target.API().Work(m.sim.Context(), m.Peer(), request)
 	if err == nil && !answer.OK {

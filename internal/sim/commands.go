@@ -15,13 +15,13 @@ import (
 var Admin = api.Peer{Local: true}
 
 // Do sends a request as m's administrator.
-func (m *Machine) Do(r wire.ClusterRequest) error {
-	_, err := m.API().Cluster(m.sim.Context(), Admin, r)
+func (m *Machine) Do(r wire.ChangeRequest) error {
+	_, err := m.API().Change(m.sim.Context(), Admin, r)
 	return err
 }
 
 // doOnLeader is Do, but follows redirects and waits for elections, as pacectl does.
-func (m *Machine) doOnLeader(r wire.ClusterRequest) error {
+func (m *Machine) doOnLeader(r wire.ChangeRequest) error {
 	for start := time.Now(); ; time.Sleep(50 * time.Millisecond) {
 		err := m.Do(r)
 		refusal, ok := errors.AsType[*wire.Error](err)
@@ -38,7 +38,7 @@ func (m *Machine) doOnLeader(r wire.ClusterRequest) error {
 
 // Write commits a small change: it sets the limit of join requests per address. Written reads it.
 func (m *Machine) Write(value int) error {
-	return m.Do(wire.ClusterRequest{Op: "set", Name: fleet.SettingPerSource, Value: strconv.Itoa(value)})
+	return m.Do(wire.ChangeRequest{Op: "set", Name: fleet.SettingPerSource, Value: strconv.Itoa(value)})
 }
 
 // Written returns the value of the last Write that m has applied.
@@ -67,40 +67,40 @@ func (m *Machine) AutoApprove(d time.Duration) error {
 
 // PreApprove approves an id and a key in advance. If the id is a member's, it replaces that member's key.
 func (m *Machine) PreApprove(id string, key identity.PublicKey) error {
-	return m.Do(wire.ClusterRequest{Op: "admit-learner", ID: id, Key: key.String()})
+	return m.Do(wire.ChangeRequest{Op: "admit-learner", ID: id, Key: key.String()})
 }
 
 // Promote starts the promotion of a learner.
 func (m *Machine) Promote(learner *Machine) error {
-	return m.doOnLeader(wire.ClusterRequest{Op: "admit", ID: learner.ID(), Endpoint: learner.RaftEndpoint()})
+	return m.doOnLeader(wire.ChangeRequest{Op: "admit", ID: learner.ID(), Endpoint: learner.RaftEndpoint()})
 }
 
 // Demote makes a voter a learner.
 func (m *Machine) Demote(voter *Machine) error {
-	return m.doOnLeader(wire.ClusterRequest{Op: "admit-learner", ID: voter.ID()})
+	return m.doOnLeader(wire.ChangeRequest{Op: "admit-learner", ID: voter.ID()})
 }
 
 // Remove removes a member and revokes its key.
 func (m *Machine) Remove(member *Machine) error {
 	m.sim.Allow("own-key-revoked")
-	return m.doOnLeader(wire.ClusterRequest{Op: "forget", ID: member.ID()})
+	return m.doOnLeader(wire.ChangeRequest{Op: "forget", ID: member.ID()})
 }
 
 // Leave is pacectl leave.
-func (m *Machine) Leave() error { return m.Do(wire.ClusterRequest{Op: "leave"}) }
+func (m *Machine) Leave() error { return m.Do(wire.ChangeRequest{Op: "leave"}) }
 
 // ForceLeave is pacectl leave --force.
-func (m *Machine) ForceLeave() error { return m.Do(wire.ClusterRequest{Op: "leave", Force: true}) }
+func (m *Machine) ForceLeave() error { return m.Do(wire.ChangeRequest{Op: "leave", Force: true}) }
 
 // Recover is pacectl recover.
 func (m *Machine) Recover() error {
 	m.sim.Allow("fleet-recovered-elsewhere")
-	return m.Do(wire.ClusterRequest{Op: "recover", ID: m.FleetID()})
+	return m.Do(wire.ChangeRequest{Op: "recover", ID: m.FleetID()})
 }
 
 // Follow is pacectl recover --follow. The endpoint may be empty.
 func (m *Machine) Follow(leader *Machine, endpoint string) error {
-	return m.Do(wire.ClusterRequest{Op: "accept", Key: leader.Key().String(), Endpoint: endpoint})
+	return m.Do(wire.ChangeRequest{Op: "accept", Key: leader.Key().String(), Endpoint: endpoint})
 }
 
 // Queue runs an operation of the provisioning queue. The id may be empty.
@@ -141,6 +141,6 @@ func (m *Machine) AddVoter(options ...Option) *Machine {
 // HandOver transfers leadership and waits until the voter has it.
 func (m *Machine) HandOver(voter *Machine) {
 	m.sim.Helper()
-	m.sim.Must(m.Do(wire.ClusterRequest{Op: "transfer", ID: voter.ID()}))
+	m.sim.Must(m.Do(wire.ChangeRequest{Op: "transfer", ID: voter.ID()}))
 	m.sim.Within(10*time.Second, voter.Leads, m.LedBy(voter))
 }

@@ -67,7 +67,7 @@ func Seed(endpoint string) Option {
 
 // Pin sets --fleet-id.
 func Pin(fleetID string, keys ...identity.PublicKey) Option {
-	pin := &formation.Pin{Cluster: fleetID, Keys: keys}
+	pin := &formation.Pin{FleetID: fleetID, Keys: keys}
 	return func(c *node.Config) { c.Settings.FleetID = pin.String() }
 }
 
@@ -76,15 +76,15 @@ var LongAgo = time.Date(2026, 1, 1, 0, 0, 1, 0, time.UTC)
 
 // FoundedAt sets the founding time of a new machine's own fleet.
 func FoundedAt(at time.Time) Option {
-	return func(c *node.Config) { c.Mint.Entropy, c.Mint.Now = c.Entropy, at }
+	return func(c *node.Config) { c.FirstStart.Entropy, c.FirstStart.Now = c.Entropy, at }
 }
 
 // PosingAs gives a new machine's own fleet the id of another fleet, and makes it the oldest.
 func PosingAs(fleetID string) Option {
 	return func(c *node.Config) {
 		ids := 0
-		c.Mint.Now = LongAgo
-		c.Mint.Entropy = func(b []byte) {
+		c.FirstStart.Now = LongAgo
+		c.FirstStart.Entropy = func(b []byte) {
 			if c.Entropy(b); len(b) == 16 {
 				if ids++; ids == 2 { // The machine's id is drawn first.
 					hex.Decode(b, []byte(fleetID))
@@ -103,7 +103,7 @@ func (s *Sim) At(failpoint string, f func()) Option {
 		}
 	})
 	return func(c *node.Config) {
-		c.Point = func(name string) {
+		c.Failpoint = func(name string) {
 			if name == failpoint {
 				reached.Store(true)
 				f()

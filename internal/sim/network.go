@@ -16,11 +16,11 @@ func Addr(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 77, byte(i / 25
 
 // Endpoints returns the default endpoints at an address.
 func Endpoints(addr netip.Addr) wire.Endpoints {
-	return wire.Endpoints{FC: netip.AddrPortFrom(addr, 6674).String(), Raft: netip.AddrPortFrom(addr, 6680).String()}
+	return wire.Endpoints{Fleet: netip.AddrPortFrom(addr, 6674).String(), Raft: netip.AddrPortFrom(addr, 6680).String()}
 }
 
 // Endpoint returns where m accepts sessions.
-func (m *Machine) Endpoint() string { return Endpoints(m.Addr).FC }
+func (m *Machine) Endpoint() string { return Endpoints(m.Addr).Fleet }
 
 // RaftEndpoint returns where m opens its consensus port.
 func (m *Machine) RaftEndpoint() string { return Endpoints(m.Addr).Raft }

@@ -124,7 +124,7 @@ func (s *Sim) Report() string {
 	for _, m := range s.Running() {
 		v := m.View()
 		lines = append(lines, fmt.Sprintf("%s: %s in %.8s at %d/%d, leads: %v, health: %v",
-			m.Name, m.Mode(), v.Cluster(), v.Epoch(), v.Revision(), m.Leads(), m.Health().List()))
+			m.Name, m.Mode(), v.FleetID(), v.Epoch(), v.Revision(), m.Leads(), m.Health().List()))
 	}
 	return "at " + time.Now().Format(time.TimeOnly) + ":\n" + strings.Join(lines, "\n")
 }

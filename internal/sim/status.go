@@ -37,12 +37,12 @@ func (m *Machine) Status() api.NodeStatus {
 }
 
 // Fleet returns what pacectl status shows.
-func (m *Machine) Fleet() api.ClusterStatus {
-	return Document[api.ClusterStatus](m, wire.StatusRequest{What: "cluster"})
+func (m *Machine) Fleet() api.FleetStatus {
+	return Document[api.FleetStatus](m, wire.StatusRequest{What: "cluster"})
 }
 
 // FleetID returns the id of m's fleet.
-func (m *Machine) FleetID() string { return m.View().Cluster() }
+func (m *Machine) FleetID() string { return m.View().FleetID() }
 
 // StatusOf returns how m shows a member.
 func (m *Machine) StatusOf(member *Machine) api.MemberStatus {
@@ -63,9 +63,9 @@ func (m *Machine) Requests() api.EnrollList {
 }
 
 // RequestOf returns the joiner's entry in m's list of join requests.
-func (m *Machine) RequestOf(joiner *Machine) api.EnrollRow {
+func (m *Machine) RequestOf(joiner *Machine) api.JoinRequest {
 	id, key := joiner.ID(), joiner.Key().String()
-	return find(m.Requests().Rows, func(r api.EnrollRow) bool { return r.ID == id && r.Key == key })
+	return find(m.Requests().Rows, func(r api.JoinRequest) bool { return r.ID == id && r.Key == key })
 }
 
 // QueueList returns the provisioning queue as m shows it.

@@ -58,7 +58,7 @@ func (d *Dir) Archive(fleetID string, names ...string) (string, error) {
 	isStore := func(name string) bool {
 		return plainName(name) && name != KeyFile && name != RecordFile && !slices.Contains(keptByReset, name)
 	}
-	if !identity.ValidMintedID(fleetID) || !all(names, isStore) {
+	if !identity.ValidGeneratedID(fleetID) || !all(names, isStore) {
 		return "", fmt.Errorf("%w: cannot archive %q of fleet %q", ErrRecord, names, fleetID)
 	}
 	d.mu.Lock()
@@ -183,7 +183,7 @@ func (d *Dir) prune(newest string) error {
 	var older []fs.FileInfo
 	for _, e := range entries {
 		id, _, _ := strings.Cut(e.Name(), "-")
-		if info, err := e.Info(); err == nil && identity.ValidMintedID(id) && e.Name() != newest {
+		if info, err := e.Info(); err == nil && identity.ValidGeneratedID(id) && e.Name() != newest {
 			older = append(older, info)
 		}
 	}

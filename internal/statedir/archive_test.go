@@ -72,7 +72,7 @@ func TestResetKeepsOnlySettings(t *testing.T) {
 // afterCrashes copies the directory at each failpoint that run reaches, starts from the copy, and calls check.
 func afterCrashes(t *testing.T, path string, run func(Options) error, check func(*testing.T, *Dir)) {
 	crashes := 0
-	must(t, run(Options{Point: func(failpoint string) {
+	must(t, run(Options{Failpoint: func(failpoint string) {
 		crashes++
 		t.Run(failpoint, func(t *testing.T) {
 			crashed := newPath(t)

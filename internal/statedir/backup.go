@@ -129,8 +129,8 @@ func ReadBackup(path string) ([]byte, error) {
 	return data, nil
 }
 
-// FreeForBackup checks that path is an unused name in an existing folder.
-func FreeForBackup(path string) error {
+// CheckBackupPath checks that path is an unused name in an existing folder.
+func CheckBackupPath(path string) error {
 	if exists(path) {
 		return refuse(ErrBackup, path+" already exists", "Use another name, or move that file away.")
 	}
@@ -144,7 +144,7 @@ func FreeForBackup(path string) error {
 func WriteBackup(path string, data []byte) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, fileMode)
 	if err != nil {
-		return cmp.Or(FreeForBackup(path), err)
+		return cmp.Or(CheckBackupPath(path), err)
 	}
 	if err := cmp.Or(writeAndClose(f, data, fileMode), SyncFolder(filepath.Dir(path))); err != nil {
 		os.Remove(path)
@@ -182,7 +182,7 @@ func Restore(path string, opt Options, b *Backup, build func(dir string) error) 
 		return "", err
 	}
 	if old.Established || old.Mode == "learner" || old.Mode == "voter" {
-		return "", refuse(ErrEstablished, "this machine is in the fleet "+old.Cluster,
+		return "", refuse(ErrEstablished, "this machine is in the fleet "+old.FleetID,
 			"First run pacectl leave, or archive this identity with pace-node --reset-identity. Then restore again.")
 	}
 	if err := d.stage(b, build); err != nil {

@@ -13,7 +13,7 @@ func exampleBackup() *Backup {
 	seed := [32]byte{1}
 	record := Record{
 		Format: RecordFormat, NodeID: fleetID(10), PublicKey: identity.NewPrivateKey(seed).Public().String(),
-		Mode: "voter", Cluster: fleetID(11), Established: true,
+		Mode: "voter", FleetID: fleetID(11), Established: true,
 	}
 	return &Backup{Record: record, Seed: seed, State: []byte("state"), Epoch: 4, At: 1790000100, Version: "1.2.3"}
 }

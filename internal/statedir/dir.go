@@ -46,11 +46,11 @@ const (
 
 // Options configures Open.
 type Options struct {
-	Point func(name string) // called at each failpoint; may be nil
+	Failpoint func(name string) // called at each failpoint; may be nil
 }
 
-// Mint holds the inputs for a new identity.
-type Mint struct {
+// FirstStart holds the inputs for a new identity.
+type FirstStart struct {
 	Entropy func([]byte) // fills its argument with random bytes
 	Now     time.Time    // the creation time of the fleet of one
 }
@@ -132,8 +132,8 @@ func (d *Dir) Path() string { return d.path }
 func (d *Dir) file(names ...string) string { return filepath.Join(d.path, filepath.Join(names...)) }
 
 func (d *Dir) failpoint(name string) {
-	if d.options.Point != nil {
-		d.options.Point("statedir." + name)
+	if d.options.Failpoint != nil {
+		d.options.Failpoint("statedir." + name)
 	}
 }
 
@@ -155,7 +155,7 @@ func (d *Dir) Close() error {
 
 // Load reads the record and the key, or creates them at the first start.
 // If it returns ErrDamaged or ErrNewerFormat, it has changed nothing.
-func (d *Dir) Load(mint Mint) (Record, identity.PrivateKey, error) {
+func (d *Dir) Load(mint FirstStart) (Record, identity.PrivateKey, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.lock == nil {
@@ -177,7 +177,7 @@ func (d *Dir) Load(mint Mint) (Record, identity.PrivateKey, error) {
 }
 
 // createIdentity writes a key, and then the record of a fleet of one. It keeps a key that an interrupted start left.
-func (d *Dir) createIdentity(mint Mint) (Record, identity.PrivateKey, error) {
+func (d *Dir) createIdentity(mint FirstStart) (Record, identity.PrivateKey, error) {
 	key, err := readKey(d.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		var seed [32]byte
@@ -193,13 +193,13 @@ func (d *Dir) createIdentity(mint Mint) (Record, identity.PrivateKey, error) {
 	mint.Entropy(fleetID[:])
 	record := Record{
 		Format: RecordFormat, NodeID: identity.NewID(nodeID), PublicKey: key.Public().String(),
-		Mode: "solitary", Cluster: identity.NewID(fleetID), Created: FoundingTime(mint.Now),
+		Mode: "solitary", FleetID: identity.NewID(fleetID), Created: CreationTime(mint.Now),
 	}
 	return record, key, d.save(record)
 }
 
-// FoundingTime converts now to a fleet's creation time: Unix seconds, or 0 before 1970.
-func FoundingTime(now time.Time) uint64 { return uint64(max(now.Unix(), 0)) }
+// CreationTime converts now to a fleet's creation time: Unix seconds, or 0 before 1970.
+func CreationTime(now time.Time) uint64 { return uint64(max(now.Unix(), 0)) }
 
 // Record returns a copy of the record that was last loaded or saved.
 func (d *Dir) Record() Record {

@@ -23,7 +23,7 @@ import (
 	"pace-node/internal/identity"
 )
 
-var mint = Mint{Entropy: func(b []byte) { rand.Read(b) }, Now: time.Unix(1790000000, 0)}
+var mint = FirstStart{Entropy: func(b []byte) { rand.Read(b) }, Now: time.Unix(1790000000, 0)}
 
 func fleetID(n int) string { return fmt.Sprintf("%032x", n) }
 
@@ -105,13 +105,13 @@ func wantRefusal(t *testing.T, path, file string, want error) {
 func TestRecordSurvivesRestart(t *testing.T) {
 	d := start(t, newPath(t))
 	r := d.Record()
-	r.Mode, r.OldCluster = "pending", fleetID(1)
-	r.Target = &formation.Target{Cluster: "another fleet", Endpoint: "10.1.0.9:6674",
+	r.Mode, r.OldFleetID = "pending", fleetID(1)
+	r.Target = &formation.Target{FleetID: "another fleet", Endpoint: "10.1.0.9:6674",
 		Keys: []identity.PublicKey{identity.NewPrivateKey([32]byte{1}).Public()}}
 	r.Joined = &Joined{Signer: r.PublicKey, Roster: []byte("{\n \"signed\" : \"<&>\" }")}
-	r.Rejections = []Rejection{{Cluster: fleetID(2), LeftSeconds: 3600}}
-	order := wire.DissolveOrder{
-		OldCluster: r.OldCluster, Survivor: "s", LeaderID: "n", LeaderEndpoint: "h:1", Signer: "m",
+	r.Rejections = []Rejection{{FleetID: fleetID(2), LeftSeconds: 3600}}
+	order := wire.MergeOrder{
+		OldFleetID: r.OldFleetID, Survivor: "s", LeaderID: "n", LeaderEndpoint: "h:1", Signer: "m",
 	}
 	r.Order = order.Append(nil)
 	must(t, d.Save(r), d.Close())
@@ -129,11 +129,11 @@ func TestSaveRefusesInvalidRecords(t *testing.T) {
 		"another id":     func(r *Record) { r.NodeID = fleetID(1) },
 		"another key":    func(r *Record) { r.PublicKey = exampleBackup().Record.PublicKey },
 		"mode":           func(r *Record) { r.Mode = "leader" },
-		"fleet id":       func(r *Record) { r.Cluster = "../x" },
+		"fleet id":       func(r *Record) { r.FleetID = "../x" },
 		"missing target": func(r *Record) { r.Mode = "pending" },
 		"endpoint":       func(r *Record) { r.Remembered = []string{"h:0"} },
 		"signer":         func(r *Record) { r.Joined = &Joined{Signer: "me"} },
-		"order":          func(r *Record) { r.Order, r.OldCluster = []byte{1}, fleetID(1) },
+		"order":          func(r *Record) { r.Order, r.OldFleetID = []byte{1}, fleetID(1) },
 		"too large":      func(r *Record) { r.RevokedIn = slices.Repeat([]string{fleetID(1)}, maxRecordBytes/32) },
 	} {
 		r := d.Record()
@@ -226,17 +226,17 @@ func TestExamineAndResetCreateNothing(t *testing.T) {
 	path := newPath(t)
 	_, err := Reset(path, Options{})
 	wantErr(t, err, ErrEmpty)
-	if h := Examine(path); !h.Absent || h.Err != nil || h.Room.Size == 0 || exists(path) {
+	if h := Examine(path); !h.Absent || h.Err != nil || h.DiskSpace.Size == 0 || exists(path) {
 		t.Errorf("got %+v, exists: %v", h, exists(path))
 	}
 }
 
 func TestLowDiskSpace(t *testing.T) {
-	equal(t, Room{63 << 20, 1 << 40}.Low(false), true)
-	equal(t, Room{80 << 20, 1 << 40}.Low(false), false)
-	equal(t, Room{80 << 20, 1 << 40}.Low(true), true)
-	equal(t, Room{2 << 20, 10 << 20}.Low(true), false)
-	equal(t, Room{}.Low(true), false)
+	equal(t, DiskSpace{63 << 20, 1 << 40}.Low(false), true)
+	equal(t, DiskSpace{80 << 20, 1 << 40}.Low(false), false)
+	equal(t, DiskSpace{80 << 20, 1 << 40}.Low(true), true)
+	equal(t, DiskSpace{2 << 20, 10 << 20}.Low(true), false)
+	equal(t, DiskSpace{}.Low(true), false)
 }
 
 func TestSocketPathIsShortAndUnique(t *testing.T) {

@@ -9,12 +9,12 @@ import (
 	"path/filepath"
 )
 
-// Room is the disk space of a file system, in bytes. It is zero if unknown.
-type Room struct{ Free, Size uint64 }
+// DiskSpace is the disk space of a file system, in bytes. It is zero if unknown.
+type DiskSpace struct{ Free, Size uint64 }
 
 // Low reports whether less than 64 MiB, or a tenth of a small disk, is free.
 // If space was low before, the threshold is 50% higher, so that the warning does not flap.
-func (r Room) Low(wasLow bool) bool {
+func (r DiskSpace) Low(wasLow bool) bool {
 	threshold := min(64<<20, r.Size/10)
 	if wasLow {
 		threshold += threshold / 2
@@ -22,8 +22,8 @@ func (r Room) Low(wasLow bool) bool {
 	return r.Free < threshold
 }
 
-// Room returns the disk space of the directory's file system.
-func (d *Dir) Room() (Room, error) { return diskSpace(d.path) }
+// DiskSpace returns the disk space of the directory's file system.
+func (d *Dir) DiskSpace() (DiskSpace, error) { return diskSpace(d.path) }
 
 // Lost returns an error if the directory, the key or the record was removed or replaced since Load.
 func (d *Dir) Lost() error {
@@ -47,10 +47,10 @@ func (d *Dir) Lost() error {
 
 // Health is the result of Examine.
 type Health struct {
-	Absent bool  // no node has run there yet
-	Denied bool  // this account may not look
-	Err    error // why a node would refuse to start
-	Room   Room  // of the nearest folder that exists
+	Absent    bool      // no node has run there yet
+	Denied    bool      // this account may not look
+	Err       error     // why a node would refuse to start
+	DiskSpace DiskSpace // of the nearest folder that exists
 }
 
 // Examine checks a state directory as a node would, but does not lock or change it.
@@ -63,6 +63,6 @@ func Examine(path string) Health {
 	for !exists(path) && filepath.Dir(path) != path {
 		path = filepath.Dir(path)
 	}
-	h.Room, _ = diskSpace(path)
+	h.DiskSpace, _ = diskSpace(path)
 	return h
 }

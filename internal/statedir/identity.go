@@ -103,7 +103,7 @@ func Peek(path string) (Record, identity.PublicKey, error) {
 
 // Identity is like Peek, but creates the identity if there is none.
 // If another process is creating it, Identity waits for up to 2.5 seconds.
-func Identity(path string, opt Options, mint Mint) (Record, identity.PublicKey, error) {
+func Identity(path string, opt Options, mint FirstStart) (Record, identity.PublicKey, error) {
 	for range 5 {
 		if _, _, err := Peek(path); !errors.Is(err, ErrEmpty) {
 			break

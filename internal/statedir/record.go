@@ -25,7 +25,7 @@ type Record struct {
 	NodeID      string            `json:"node_id"`
 	PublicKey   string            `json:"public_key"`
 	Mode        string            `json:"mode"`                  // solitary, pending, learner or voter
-	Cluster     string            `json:"cluster"`               // the fleet's id
+	FleetID     string            `json:"cluster"`               // the fleet's id
 	Created     uint64            `json:"created"`               // the fleet's creation time, in Unix seconds
 	Established bool              `json:"established"`           // the fleet no longer asks to join others
 	Target      *formation.Target `json:"target,omitempty"`      // set exactly while pending
@@ -34,7 +34,7 @@ type Record struct {
 	RevokedIn   []string          `json:"revoked_in,omitempty"`  // fleets that revoked this key
 	Remembered  []string          `json:"remembered,omitempty"`  // the voters' endpoints
 	Order       []byte            `json:"order,omitempty"`       // the signed dissolve order that this node obeyed
-	OldCluster  string            `json:"old_cluster,omitempty"` // the fleet that Order dissolved
+	OldFleetID  string            `json:"old_cluster,omitempty"` // the fleet that Order dissolved
 	ArchiveAs   string            `json:"archive_as,omitempty"`  // the fleet id of stores still to archive
 	Recovery    *Recovery         `json:"recovery,omitempty"`    // an unfinished recovery
 }
@@ -47,7 +47,7 @@ type Joined struct {
 
 // Rejection is a fleet that rejected this node.
 type Rejection struct {
-	Cluster     string `json:"cluster"`
+	FleetID     string `json:"cluster"`
 	LeftSeconds int64  `json:"left_seconds"` // remaining wait; not a date, because clocks jump
 }
 
@@ -73,19 +73,19 @@ func (r *Record) validate() error {
 		}
 	}
 	check("format", r.Format == RecordFormat)
-	check("node_id", identity.ValidMintedID(r.NodeID))
+	check("node_id", identity.ValidGeneratedID(r.NodeID))
 	check("public_key", validKey(r.PublicKey))
 	check("mode", slices.Contains([]string{"solitary", "pending", "learner", "voter"}, r.Mode))
-	check("cluster", identity.ValidMintedID(r.Cluster))
+	check("cluster", identity.ValidGeneratedID(r.FleetID))
 	check("target", (r.Target != nil) == (r.Mode == "pending"))
 	check("rejections", all(r.Rejections, func(x Rejection) bool {
-		return validFleetID(x.Cluster) && x.LeftSeconds >= 0
+		return validFleetID(x.FleetID) && x.LeftSeconds >= 0
 	}))
 	check("revoked_in", all(r.RevokedIn, validFleetID))
 	check("remembered", all(r.Remembered, wire.ValidEndpoint))
 
 	if t := r.Target; t != nil {
-		check("target.cluster", validFleetID(t.Cluster))
+		check("target.cluster", validFleetID(t.FleetID))
 		check("target.endpoint", wire.ValidEndpoint(t.Endpoint))
 		check("target.fallback", t.Fallback == "" || wire.ValidEndpoint(t.Fallback))
 		usable := func(k identity.PublicKey) bool { return k.Check() == nil }
@@ -99,9 +99,9 @@ func (r *Record) validate() error {
 		check("recovery", r.Mode == "voter" && r.Recovery.Epoch > 0)
 		check("recovery.from", slices.Contains([]string{FromLearner, FromVoter, FromBackup}, r.Recovery.From))
 	}
-	if len(r.Order) > 0 || r.OldCluster != "" {
-		order, err := wire.DecodeDissolveOrder(r.Order)
-		check("order", err == nil && validFleetID(r.OldCluster) && order.OldCluster == r.OldCluster)
+	if len(r.Order) > 0 || r.OldFleetID != "" {
+		order, err := wire.DecodeMergeOrder(r.Order)
+		check("order", err == nil && validFleetID(r.OldFleetID) && order.OldFleetID == r.OldFleetID)
 	}
 
 	if len(invalid) > 0 {

@@ -90,10 +90,10 @@ func openLock(path string) (*os.File, error) {
 	return nil, fmt.Errorf("lock %s: %w", path, err)
 }
 
-func diskSpace(path string) (Room, error) {
+func diskSpace(path string) (DiskSpace, error) {
 	var s unix.Statfs_t
 	err := unix.Statfs(path, &s)
-	return Room{Free: uint64(s.Bavail) * uint64(s.Bsize), Size: uint64(s.Blocks) * uint64(s.Bsize)}, err
+	return DiskSpace{Free: uint64(s.Bavail) * uint64(s.Bsize), Size: uint64(s.Blocks) * uint64(s.Bsize)}, err
 }
 
 func isFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }

@@ -161,7 +161,7 @@ func openLock(path string) (*os.File, error) {
 	return nil, fmt.Errorf("lock %s: %w", path, err)
 }
 
-func diskSpace(path string) (room Room, err error) {
+func diskSpace(path string) (room DiskSpace, err error) {
 	name, err := windows.UTF16PtrFromString(path)
 	if err == nil {
 		err = windows.GetDiskFreeSpaceEx(name, &room.Free, &room.Size, nil)

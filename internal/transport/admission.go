@@ -8,10 +8,10 @@ import (
 	"pace-node/internal/identity"
 )
 
-// AdmissionFacts tells the hub which limits apply to a key. A key that is not a member is a guest, and gets a small
+// Admission tells the hub which limits apply to a key. A key that is not a member is a guest, and gets a small
 // quota. A guest that is not known either is a stranger: its session needs a slot, and is closed when idle.
 // The functions must be fast, and must not call the hub.
-type AdmissionFacts struct {
+type Admission struct {
 	Known  func(identity.PublicKey) bool // a member, approved or on the waiting list; nil means no key
 	Member func(identity.PublicKey) bool // nil means the same as Known
 }

@@ -41,8 +41,8 @@ func Subscribe(
 	ctx context.Context, to Opener, verb wire.Verb, payload []byte,
 ) (answer []byte, next func() ([]byte, error), stop func(), err error) {
 	row, _ := wire.LookupVerb(verb)
-	if len(payload) > int(row.Ceiling) {
-		err := fmt.Errorf("%s has %d bytes, at most %d: %w", verb, len(payload), row.Ceiling, ErrFrameTooLarge)
+	if len(payload) > int(row.MaxRequest) {
+		err := fmt.Errorf("%s has %d bytes, at most %d: %w", verb, len(payload), row.MaxRequest, ErrFrameTooLarge)
 		return nil, nil, nil, err
 	}
 	stream, err := to.Open(ctx)
@@ -55,7 +55,7 @@ func Subscribe(
 		stream.Close()
 	}
 	read := func(want wire.Status) ([]byte, error) {
-		reply, err := readReply(stream, want, row.AnswerCeiling)
+		reply, err := readReply(stream, want, row.MaxReply)
 		if err == nil {
 			return reply, nil
 		}
@@ -123,11 +123,11 @@ func ReadBody(r io.Reader, length int) ([]byte, error) {
 }
 
 // HeaderError explains the code that wire.ParseRequestHeader returned for h.
-func HeaderError(code wire.ErrorCode, row wire.VerbRow, h [wire.RequestHeaderSize]byte) *wire.Error {
+func HeaderError(code wire.ErrorCode, row wire.VerbInfo, h [wire.RequestHeaderSize]byte) *wire.Error {
 	switch code {
 	case wire.CodeTooLarge:
 		return wire.NewError(code, fmt.Sprintf("%s takes at most %d bytes, this request has %d",
-			row.Name, row.Ceiling, binary.BigEndian.Uint32(h[3:])), "")
+			row.Name, row.MaxRequest, binary.BigEndian.Uint32(h[3:])), "")
 	case wire.CodeUnsupportedVersion:
 		return wire.NewError(code, fmt.Sprintf("this node speaks protocol versions %d to %d, the request has %d",
 			wire.OldestProtocolVersion, wire.ProtocolVersion, h[1]), "upgrade the older machine")

@@ -98,8 +98,8 @@ type Datagrams struct {
 	replies     map[netip.Addr]*net.UDPConn // by bound address
 }
 
-// OpenDatagram opens the discovery sockets.
-func OpenDatagram(cfg DatagramConfig) (*Datagrams, error) { return openDatagram(cfg, runtime.GOOS) }
+// OpenDatagrams opens the discovery sockets.
+func OpenDatagrams(cfg DatagramConfig) (*Datagrams, error) { return openDatagram(cfg, runtime.GOOS) }
 
 func openDatagram(cfg DatagramConfig, goos string) (*Datagrams, error) {
 	if slices.Contains(cfg.Include, "") || slices.Contains(cfg.Include, "!") {
@@ -375,7 +375,7 @@ func (d *Datagrams) replyAddr(index int, from, to netip.Addr) (local netip.Addr,
 	for _, c := range d.Interfaces() {
 		arrivedHere := c.Index == index || index == 0 && c.Addr.Contains(from)
 		switch {
-		case arrivedHere && c.Pass == skipExcluded:
+		case arrivedHere && c.Skip == skipExcluded:
 			return netip.Addr{}, false
 		case c.Addr.Addr() == to:
 			addressed = to

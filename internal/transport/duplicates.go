@@ -8,7 +8,7 @@ import (
 
 // classify updates the session's kind from a request in either direction.
 // A second node that connects with a member's key is either that machine after a restart, or a clone of it.
-func (s *Session) classify(verb wire.VerbRow) {
+func (s *Session) classify(verb wire.VerbInfo) {
 	kind := kindNode
 	toolVerbs := []wire.Verb{0, wire.VerbFleetSummary, wire.VerbStatus, wire.VerbRedeem} // 0 is an unknown verb
 	if verb.Access == wire.AccessAdministrator || slices.Contains(toolVerbs, verb.Verb) {

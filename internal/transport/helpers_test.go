@@ -74,7 +74,7 @@ func (l *lab) listen(endpoint string) net.Listener {
 func (l *lab) newHub(n, from int) *transport.Hub {
 	hub := transport.NewHub(transport.HubConfig{
 		Key: key(n), Serve: l.handle, Refused: l.noteRefusal, Dialer: l.net.Dialer(addr(from)),
-		Admission: transport.AdmissionFacts{
+		Admission: transport.Admission{
 			Known:  func(k identity.PublicKey) bool { _, ok := l.roles.Load(k); return ok },
 			Member: func(k identity.PublicKey) bool { role, _ := l.roles.Load(k); return role == member },
 		},
@@ -101,7 +101,7 @@ func (l *lab) tcp(from int, to string) net.Conn {
 
 // raw returns a connection on which the test writes frames itself.
 func (l *lab) raw(n int) net.Conn {
-	conn := tls.Client(l.tcp(n, endpoint), transport.ClientTLS(key(n), transport.ProtocolSession, nil))
+	conn := tls.Client(l.tcp(n, endpoint), transport.TLSConfig(key(n), transport.ProtocolSession, nil))
 	l.must(conn.Handshake())
 	synctest.Wait()
 	return conn

@@ -16,7 +16,7 @@ import (
 type HubConfig struct {
 	Key       identity.PrivateKey
 	Logger    *slog.Logger
-	Admission AdmissionFacts
+	Admission Admission
 	Dialer    Dialer
 
 	// Serve handles one request on its own goroutine. ctx ends when the peer closes the stream, or with the session.
@@ -70,7 +70,7 @@ func NewHub(cfg HubConfig) *Hub {
 		cfg.Admission.Member = cfg.Admission.Known
 	}
 	return &Hub{
-		port: newPort(ClientTLS(cfg.Key, ProtocolSession, nil), cfg.Dialer, cfg.Logger, cfg.Refused,
+		port: newPort(TLSConfig(cfg.Key, ProtocolSession, nil), cfg.Dialer, cfg.Logger, cfg.Refused,
 			maxHandshakes),
 		cfg:       cfg,
 		strangers: newPool(maxStrangers),

@@ -48,21 +48,21 @@ type defaultRoute struct {
 // ipv6Metric is added to the metric of IPv6 routes, so that IPv4 routes win.
 const ipv6Metric = 1 << 40
 
-// Pass is the reason why an address sends no beacons. It is empty for one that does.
-type Pass string
+// SkipReason is the reason why an address sends no beacons. It is empty for one that does.
+type SkipReason string
 
 // PassDown means that the interface is down.
 const (
-	PassDown         Pass = "it is down"
-	skipLoopback     Pass = "loopback"
-	skipPointToPoint Pass = "point-to-point links cannot broadcast"
-	skipNoBroadcast  Pass = "it cannot broadcast"
-	skipExcluded     Pass = "excluded by --discovery-interface"
-	skipOtherAddress Pass = "--discovery names another address"
-	skipNoIPv4       Pass = "beacons need an IPv4 address; --fleet-seed works without"
-	skipPrefix       Pass = "a prefix of /31 or /32 has no broadcast address"
-	skipSameSubnet   Pass = "another address of the same subnet is used"
-	skipVirtual      Pass = "it belongs to containers or virtual machines; to use it, set --discovery-interface"
+	SkipDown         SkipReason = "it is down"
+	skipLoopback     SkipReason = "loopback"
+	skipPointToPoint SkipReason = "point-to-point links cannot broadcast"
+	skipNoBroadcast  SkipReason = "it cannot broadcast"
+	skipExcluded     SkipReason = "excluded by --discovery-interface"
+	skipOtherAddress SkipReason = "--discovery names another address"
+	skipNoIPv4       SkipReason = "beacons need an IPv4 address; --fleet-seed works without"
+	skipPrefix       SkipReason = "a prefix of /31 or /32 has no broadcast address"
+	skipSameSubnet   SkipReason = "another address of the same subnet is used"
+	skipVirtual      SkipReason = "it belongs to containers or virtual machines; to use it, set --discovery-interface"
 )
 
 // InterfaceChoice says whether one address of an interface sends beacons.
@@ -72,7 +72,7 @@ type InterfaceChoice struct {
 	Addr      netip.Prefix // invalid if the interface has no address
 	Broadcast netip.Addr   // where beacons go, if Used
 	Used      bool
-	Pass      Pass
+	Skip      SkipReason
 	Why       string // "used", or Pass
 	Reachable bool   // other machines could dial the address, so it may be advertised
 }
@@ -84,8 +84,8 @@ func (c InterfaceChoice) String() string {
 	return fmt.Sprintf("%s %s: %s", c.Name, c.Addr, c.Why)
 }
 
-func (c *InterfaceChoice) skip(reason Pass) {
-	c.Used, c.Pass, c.Why, c.Broadcast = false, reason, string(reason), netip.Addr{}
+func (c *InterfaceChoice) skip(reason SkipReason) {
+	c.Used, c.Skip, c.Why, c.Broadcast = false, reason, string(reason), netip.Addr{}
 }
 
 // InterfaceRules holds the options that choose interfaces.
@@ -182,10 +182,10 @@ func primaryFirst(addrs []linkAddr) []linkAddr {
 	return append(primary, secondary...)
 }
 
-func (r InterfaceRules) skipReason(l link, addr netip.Prefix) Pass {
+func (r InterfaceRules) skipReason(l link, addr netip.Prefix) SkipReason {
 	switch {
 	case l.Flags&net.FlagUp == 0:
-		return PassDown
+		return SkipDown
 	case l.Flags&net.FlagLoopback != 0:
 		return skipLoopback
 	case l.Flags&net.FlagPointToPoint != 0:

@@ -58,7 +58,7 @@ func TestInvalidHandshakes(t *testing.T) {
 		"oversized chain": present(own.Public(), own, 200),
 	} {
 		simulate(t, func(l *lab) {
-			config := transport.ClientTLS(key(member), transport.ProtocolSession, nil)
+			config := transport.TLSConfig(key(member), transport.ProtocolSession, nil)
 			config.VerifyConnection = nil
 			change(config)
 			tls.Client(l.tcp(member, endpoint), config).Handshake()
@@ -91,7 +91,7 @@ func TestSilentConnectionsDoNotBlockOtherAddresses(t *testing.T) {
 		honest := l.tcp(member, endpoint)
 		synctest.Wait()
 		flood()
-		l.must(tls.Client(honest, transport.ClientTLS(key(member), transport.ProtocolSession, nil)).Handshake())
+		l.must(tls.Client(honest, transport.TLSConfig(key(member), transport.ProtocolSession, nil)).Handshake())
 		l.wantRefused("handshakes-full", transport.MaxHandshakes+1)
 		time.Sleep(5 * time.Second)
 		l.wantRefused("handshake-late", transport.MaxHandshakes-1)
@@ -120,7 +120,7 @@ func TestStrangerIsToldThatThereIsNoRoom(t *testing.T) {
 		for i := range 2 * transport.MaxStrangers {
 			l.dialFrom(100+i, stranger)
 		}
-		last := tls.Client(l.tcp(stranger, endpoint), transport.ClientTLS(key(99), transport.ProtocolSession, nil))
+		last := tls.Client(l.tcp(stranger, endpoint), transport.TLSConfig(key(99), transport.ProtocolSession, nil))
 		time.Sleep(4 * time.Second) // The second half has just evicted the first.
 		told, _ := io.ReadAll(last)
 		if !bytes.Contains(told, []byte("too many")) {

@@ -38,7 +38,7 @@ type SystemNetwork struct {
 
 // Datagrams implements Network.
 func (s SystemNetwork) Datagrams(cfg DatagramConfig) (DatagramPort, error) {
-	port, err := OpenDatagram(cfg)
+	port, err := OpenDatagrams(cfg)
 	if err != nil {
 		return nil, err // not the nil pointer, which an interface would hide
 	}

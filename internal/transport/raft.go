@@ -19,7 +19,7 @@ import (
 // RaftConfig configures a RaftLayer. Its functions must not block.
 type RaftConfig struct {
 	Key             identity.PrivateKey
-	NodeID, Cluster string
+	NodeID, FleetID string
 	Listen          net.Listener        // closed with the layer
 	Dialer          Dialer              // optional
 	Logger          *slog.Logger        // optional
@@ -65,7 +65,7 @@ func NewRaftLayer(cfg RaftConfig) *RaftLayer {
 		cfg.Epoch = func() uint64 { return 0 }
 	}
 	l := &RaftLayer{
-		port:    newPort(ClientTLS(cfg.Key, ProtocolRaft, nil), cfg.Dialer, cfg.Logger, cfg.Refused, maxRaftHandshakes),
+		port:    newPort(TLSConfig(cfg.Key, ProtocolRaft, nil), cfg.Dialer, cfg.Logger, cfg.Refused, maxRaftHandshakes),
 		cfg:     cfg,
 		ready:   make(chan net.Conn),
 		conns:   map[*raftConn]struct{}{},
@@ -166,7 +166,7 @@ func (l *RaftLayer) introduce(conn keyConn, id, endpoint string) (net.Conn, erro
 	l.reached[id] = endpoint
 	l.mu.Unlock()
 
-	header := wire.RaftStreamHeader{Cluster: l.cfg.Cluster, Source: l.cfg.NodeID, Target: id, Epoch: l.cfg.Epoch()}
+	header := wire.RaftStreamHeader{FleetID: l.cfg.FleetID, Source: l.cfg.NodeID, Target: id, Epoch: l.cfg.Epoch()}
 	c := &raftConn{conn, l, header}
 	err := l.track(c)
 	if err == nil {
@@ -186,7 +186,7 @@ func (l *RaftLayer) admit(ctx context.Context, conn keyConn) error {
 	switch {
 	case !stop() || err != nil:
 		return refuseRaftHeader
-	case header.Cluster != l.cfg.Cluster || header.Target != l.cfg.NodeID || header.Source == l.cfg.NodeID:
+	case header.FleetID != l.cfg.FleetID || header.Target != l.cfg.NodeID || header.Source == l.cfg.NodeID:
 		return refuseRaftTarget
 	case header.Epoch != l.cfg.Epoch():
 		return refuseRaftEpoch

@@ -27,7 +27,7 @@ func (l *lab) raftLayer(n int, serverAt *[]string) *transport.RaftLayer {
 		return nil
 	}
 	layer := transport.NewRaftLayer(transport.RaftConfig{
-		Key: key(n), NodeID: strconv.Itoa(n), Cluster: "c", Keep: isVoter, Refused: l.noteRefusal,
+		Key: key(n), NodeID: strconv.Itoa(n), FleetID: "c", Keep: isVoter, Refused: l.noteRefusal,
 		Listen: l.listen(addr(n).String() + ":6680"), Dialer: l.net.Dialer(addr(n)),
 		Epoch:   func() uint64 { return 3 },
 		Guard:   func(h wire.RaftStreamHeader, peer identity.PublicKey) error { return isVoter(h.Source, peer) },
@@ -39,13 +39,13 @@ func (l *lab) raftLayer(n int, serverAt *[]string) *transport.RaftLayer {
 
 func TestRaftHeaderIsChecked(t *testing.T) {
 	header := func(cluster, source, target string, epoch uint64) string {
-		h := wire.RaftStreamHeader{Cluster: cluster, Source: source, Target: target, Epoch: epoch}
+		h := wire.RaftStreamHeader{FleetID: cluster, Source: source, Target: target, Epoch: epoch}
 		return string(h.Append(nil))
 	}
 	simulate(t, func(l *lab) {
 		layer := l.raftLayer(server, nil)
 		connect := func(sent string) net.Conn {
-			config := transport.ClientTLS(key(member), transport.ProtocolRaft, nil)
+			config := transport.TLSConfig(key(member), transport.ProtocolRaft, nil)
 			conn := tls.Client(l.tcp(member, raftEndpoint), config)
 			io.WriteString(conn, sent)
 			return conn

@@ -153,7 +153,7 @@ func TestClonedKeyIsReported(t *testing.T) {
 			}
 		}
 		l.must(l.call(second, wire.VerbStatus))
-		l.must(l.call(second, wire.VerbCluster))
+		l.must(l.call(second, wire.VerbChange))
 		want("pacectl with the same key", false)
 		l.hello(l.hello(second))
 		want("a second node", true)

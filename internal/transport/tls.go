@@ -30,9 +30,9 @@ func (e *PeerKeyError) Error() string {
 	return fmt.Sprintf("the machine that answered has key %s, not %s", e.Got, e.Want)
 }
 
-// ClientTLS returns the configuration of a machine with the given key. The peer must have the key want, unless that is
+// TLSConfig returns the configuration of a machine with the given key. The peer must have the key want, unless that is
 // nil. Servers use the same configuration.
-func ClientTLS(key identity.PrivateKey, alpn string, want *identity.PublicKey) *tls.Config {
+func TLSConfig(key identity.PrivateKey, alpn string, want *identity.PublicKey) *tls.Config {
 	signer := key.Ed25519()
 	never := time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC) // RFC 5280
 	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: time.Unix(0, 0), NotAfter: never}

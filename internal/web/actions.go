@@ -54,11 +54,11 @@ func (p *Page) act(ctx context.Context, action string, machine target) ([]byte, 
 	case "stop-auto-approve":
 		return p.enroll(ctx, wire.EnrollControl{Op: wire.ControlWindowOff})
 	case "promote":
-		return p.cluster(ctx, wire.ClusterRequest{Op: "admit", ID: machine.ID})
+		return p.change(ctx, wire.ChangeRequest{Op: "admit", ID: machine.ID})
 	case "demote":
-		return p.cluster(ctx, wire.ClusterRequest{Op: "admit-learner", ID: machine.ID})
+		return p.change(ctx, wire.ChangeRequest{Op: "admit-learner", ID: machine.ID})
 	case "remove":
-		return p.cluster(ctx, wire.ClusterRequest{Op: "forget", ID: machine.ID})
+		return p.change(ctx, wire.ChangeRequest{Op: "forget", ID: machine.ID})
 	case "pause", "resume", "reprovision":
 		request := wire.QueueRequest{Op: action, ID: machine.ID}
 		done, err := p.cfg.Backend.Queue(ctx, local, request)
@@ -86,10 +86,10 @@ func (p *Page) enroll(ctx context.Context, request wire.EnrollControl) ([]byte, 
 	return answer, err
 }
 
-func (p *Page) cluster(ctx context.Context, request wire.ClusterRequest) ([]byte, error) {
-	answer, err := p.cfg.Backend.Cluster(ctx, local, request)
+func (p *Page) change(ctx context.Context, request wire.ChangeRequest) ([]byte, error) {
+	answer, err := p.cfg.Backend.Change(ctx, local, request)
 	if needsLeader(err) {
-		return p.askLeader(ctx, wire.VerbCluster, request)
+		return p.askLeader(ctx, wire.VerbChange, request)
 	}
 	if err != nil {
 		return nil, err

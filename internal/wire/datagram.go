@@ -85,7 +85,7 @@ func DecodeBeacon(payload []byte) (b Beacon, err error) {
 
 // Challenge asks the sender of a beacon for a proof.
 type Challenge struct {
-	Cluster string // the challenger's
+	FleetID string // the challenger's
 	Nonce   [32]byte
 }
 
@@ -100,7 +100,7 @@ func EncodeChallenge(cluster string, nonce [32]byte, size int) ([]byte, bool) {
 // DecodeChallenge decodes a datagram's payload.
 func DecodeChallenge(payload []byte) (Challenge, error) {
 	r := &reader{rest: payload}
-	c := Challenge{Cluster: r.id(), Nonce: r.bytes32()}
+	c := Challenge{FleetID: r.id(), Nonce: r.bytes32()}
 	r.bytes(MaxDatagram) // padding
 	return finish(r, c)
 }

@@ -7,14 +7,14 @@ import (
 
 // Endpoints holds a node's session endpoint (FC) and consensus endpoint.
 type Endpoints struct {
-	FC   string `json:"fc"`
-	Raft string `json:"raft,omitempty"` // voters only
+	Fleet string `json:"fc"`
+	Raft  string `json:"raft,omitempty"` // voters only
 }
 
 // Hello is the request and the answer of Hello.
 type Hello struct {
 	ID        string    `json:"id"`
-	Cluster   string    `json:"cluster"`
+	FleetID   string    `json:"cluster"`
 	Name      string    `json:"name,omitempty"`
 	Platform  string    `json:"platform,omitempty"` // GOOS/GOARCH
 	Version   string    `json:"version,omitempty"`
@@ -53,13 +53,13 @@ type RosterMember struct {
 	Name       string    `json:"name,omitempty"`
 	Role       string    `json:"role"`
 	Endpoints  Endpoints `json:"endpoints"`
-	Admitted   int64     `json:"admitted"` // Unix seconds
-	AdmittedBy string    `json:"admitted_by,omitempty"`
+	ApprovedAt int64     `json:"admitted"` // Unix seconds
+	ApprovedBy string    `json:"admitted_by,omitempty"`
 }
 
 // Roster is what an approved machine needs to start following its fleet.
 type Roster struct {
-	Cluster  string        `json:"cluster"`
+	FleetID  string        `json:"cluster"`
 	Created  uint64        `json:"created"` // Unix seconds
 	Epoch    uint64        `json:"epoch"`
 	Revision uint64        `json:"revision"`
@@ -94,8 +94,8 @@ type StatusRequest struct {
 	ForMS    int64  `json:"for_ms,omitempty"`   // stale: the minimum time offline
 }
 
-// ClusterRequest is the request of Cluster.
-type ClusterRequest struct {
+// ChangeRequest is the request of Cluster.
+type ChangeRequest struct {
 	// Op is admit, admit-learner, forget, set, transfer, leave, invite, revoke-invite, use-invite or join.
 	Op       string `json:"op"`
 	ID       string `json:"id,omitempty"`
@@ -108,8 +108,8 @@ type ClusterRequest struct {
 	Force    bool   `json:"force,omitempty"`   // leave: without the fleet's consent; join: don't wait
 }
 
-// ClusterAnswer is the answer of Cluster.
-type ClusterAnswer struct {
+// ChangeAnswer is the answer of Cluster.
+type ChangeAnswer struct {
 	Revision uint64 `json:"revision"`
 	Text     string `json:"text,omitempty"`
 }

@@ -29,11 +29,11 @@ const (
 	CodeBusy
 	CodeBehind // follow another voter
 	CodeNewerFormat
-	CodeDissolved // text carries the signed order
+	CodeMerged // text carries the signed order
 )
 
-// CodeRow describes an error code.
-type CodeRow struct {
+// CodeInfo describes an error code.
+type CodeInfo struct {
 	Code ErrorCode
 	Name string // label of metrics and logs
 	Text string // the default text
@@ -41,7 +41,7 @@ type CodeRow struct {
 }
 
 // Codes lists every error code. A code whose text carries data has no default text.
-var Codes = []CodeRow{
+var Codes = []CodeInfo{
 	{CodeUnsupportedVersion, "unsupported-version", "this node does not speak that protocol version",
 		"Install the same version on both sides."},
 	{CodeUnknownVerb, "unknown-verb", "this node does not know that verb", "Install the same version on both sides."},
@@ -66,16 +66,16 @@ var Codes = []CodeRow{
 	{CodeBehind, "behind", "this voter is behind", "The node will try another voter."},
 	{CodeNewerFormat, "newer-format", "the fleet uses a format that this version does not read",
 		"Upgrade this machine."},
-	{CodeDissolved, "dissolved", "", "Its machines move to the other fleet by themselves."},
+	{CodeMerged, "dissolved", "", "Its machines move to the other fleet by themselves."},
 }
 
-func (c ErrorCode) row() CodeRow {
+func (c ErrorCode) row() CodeInfo {
 	for _, row := range Codes {
 		if row.Code == c {
 			return row
 		}
 	}
-	return CodeRow{Code: c, Name: "error-" + strconv.Itoa(int(c))}
+	return CodeInfo{Code: c, Name: "error-" + strconv.Itoa(int(c))}
 }
 
 func (c ErrorCode) String() string { return c.row().Name }
@@ -96,7 +96,7 @@ func NewError(code ErrorCode, text, hint string) *Error {
 func (e *Error) Error() string {
 	s := Printable(e.Text)
 	switch {
-	case e.Code == CodeDissolved:
+	case e.Code == CodeMerged:
 		s = "this fleet was dissolved into another"
 	case s == "":
 		s = e.Code.String()
@@ -125,16 +125,16 @@ func DecodeError(b []byte) (*Error, error) {
 	return finish(r, e)
 }
 
-// NewDissolvedError returns an error that carries a dissolve order.
-func NewDissolvedError(order *DissolveOrder) *Error {
-	return NewError(CodeDissolved, base64.RawURLEncoding.EncodeToString(order.Append(nil)), "")
+// NewMergedError returns an error that carries a dissolve order.
+func NewMergedError(order *MergeOrder) *Error {
+	return NewError(CodeMerged, base64.RawURLEncoding.EncodeToString(order.Append(nil)), "")
 }
 
 // Order is the inverse of NewDissolvedError. The caller must verify the signature.
-func (e *Error) Order() (DissolveOrder, error) {
+func (e *Error) Order() (MergeOrder, error) {
 	b, err := base64.RawURLEncoding.DecodeString(e.Text)
-	if err != nil || e.Code != CodeDissolved {
-		return DissolveOrder{}, ErrMalformed
+	if err != nil || e.Code != CodeMerged {
+		return MergeOrder{}, ErrMalformed
 	}
-	return DecodeDissolveOrder(b)
+	return DecodeMergeOrder(b)
 }

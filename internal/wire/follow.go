@@ -66,7 +66,7 @@ func DecodeCommandPush(b []byte) (CommandPush, error) {
 // Heartbeat tells a learner that its voter is alive, and which machine leads.
 type Heartbeat struct {
 	Epoch          uint64
-	Cluster        string
+	FleetID        string
 	Term           uint64
 	LeaderID       string // empty during an election
 	LeaderEndpoint string
@@ -78,7 +78,7 @@ type Heartbeat struct {
 
 // Append encodes the push.
 func (h *Heartbeat) Append(dst []byte) []byte {
-	return appendFields(dst, uint8(PushHeartbeat), h.Epoch, h.Cluster, h.Term, h.LeaderID, h.LeaderEndpoint,
+	return appendFields(dst, uint8(PushHeartbeat), h.Epoch, h.FleetID, h.Term, h.LeaderID, h.LeaderEndpoint,
 		h.Revision, h.WallMS, h.SilentMS, h.Digest)
 }
 
@@ -87,24 +87,24 @@ func DecodeHeartbeat(b []byte) (Heartbeat, error) {
 	r := &reader{rest: b}
 	r.require(PushKind(r.u8()) == PushHeartbeat)
 	return finish(r, Heartbeat{
-		Epoch: r.u64(), Cluster: r.id(), Term: r.u64(), LeaderID: r.text(MaxID), LeaderEndpoint: r.endpoint(),
+		Epoch: r.u64(), FleetID: r.id(), Term: r.u64(), LeaderID: r.text(MaxID), LeaderEndpoint: r.endpoint(),
 		Revision: r.u64(), WallMS: r.u64(), SilentMS: r.u64(), Digest: optional(r.optional32()),
 	})
 }
 
 // RaftStreamHeader starts each connection between voters.
 type RaftStreamHeader struct {
-	Cluster, Source, Target string
+	FleetID, Source, Target string
 	Epoch                   uint64
 }
 
 // Append encodes the header.
 func (h *RaftStreamHeader) Append(dst []byte) []byte {
-	return appendFields(dst, h.Cluster, h.Source, h.Target, h.Epoch)
+	return appendFields(dst, h.FleetID, h.Source, h.Target, h.Epoch)
 }
 
 // DecodeRaftStreamHeader is the inverse of Append.
 func DecodeRaftStreamHeader(b []byte) (RaftStreamHeader, error) {
 	r := &reader{rest: b}
-	return finish(r, RaftStreamHeader{Cluster: r.id(), Source: r.id(), Target: r.id(), Epoch: r.u64()})
+	return finish(r, RaftStreamHeader{FleetID: r.id(), Source: r.id(), Target: r.id(), Epoch: r.u64()})
 }

@@ -72,9 +72,9 @@ func DecodeEnrollAnswer(b []byte) (EnrollAnswer, error) {
 	return finish(r, a)
 }
 
-// DissolveOrder tells the members of OldCluster to join the fleet Survivor.
-type DissolveOrder struct {
-	OldCluster, Survivor string
+// MergeOrder tells the members of OldCluster to join the fleet Survivor.
+type MergeOrder struct {
+	OldFleetID, Survivor string
 	LeaderID             string // of Survivor
 	LeaderKey            [32]byte
 	LeaderEndpoint       string
@@ -82,20 +82,20 @@ type DissolveOrder struct {
 	Signature            [64]byte
 }
 
-func (d *DissolveOrder) appendSigned(dst []byte) []byte {
-	return appendFields(dst, d.OldCluster, d.Survivor, d.LeaderID, d.LeaderKey, d.LeaderEndpoint, d.Signer)
+func (d *MergeOrder) appendSigned(dst []byte) []byte {
+	return appendFields(dst, d.OldFleetID, d.Survivor, d.LeaderID, d.LeaderKey, d.LeaderEndpoint, d.Signer)
 }
 
 // Append encodes the order.
-func (d *DissolveOrder) Append(dst []byte) []byte {
+func (d *MergeOrder) Append(dst []byte) []byte {
 	return appendFields(d.appendSigned(dst), d.Signature)
 }
 
-// DecodeDissolveOrder is the inverse of Append.
-func DecodeDissolveOrder(b []byte) (DissolveOrder, error) {
+// DecodeMergeOrder is the inverse of Append.
+func DecodeMergeOrder(b []byte) (MergeOrder, error) {
 	r := &reader{rest: b}
-	d := DissolveOrder{
-		OldCluster: r.id(), Survivor: r.id(),
+	d := MergeOrder{
+		OldFleetID: r.id(), Survivor: r.id(),
 		LeaderID: r.id(), LeaderKey: r.bytes32(), LeaderEndpoint: r.endpoint(),
 		Signer: r.id(), Signature: r.signature(),
 	}

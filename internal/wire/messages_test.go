@@ -76,7 +76,7 @@ func formats() map[string]format {
 		"list":     {control, []any{uint8(1), "", key, u64(0)}, changes{0: {uint8(0), uint8(7)}}},
 		"approve":  {control, []any{uint8(2), "n", key, u64(5)}, changes{1: {"", "a b"}}},
 		"dissolve order": {
-			recode(DecodeDissolveOrder, (*DissolveOrder).Append),
+			recode(DecodeMergeOrder, (*MergeOrder).Append),
 			[]any{"old", "new", "l", key, "l:1", "s", signature}, changes{1: badIDs, 4: {"", "l"}},
 		},
 		"snapshot": {
@@ -187,7 +187,7 @@ func TestChallengeIsNeverLargerThanItsBeacon(t *testing.T) {
 }
 
 func TestFitSummaryDropsMembers(t *testing.T) {
-	s := Summary{Cluster: "c", State: StateEstablished, Total: 20}
+	s := Summary{FleetID: "c", State: StateEstablished, Total: 20}
 	for i := range 20 {
 		s.Members = append(s.Members, fmt.Sprintf("%064d", i))
 	}
@@ -209,8 +209,8 @@ func TestErrorsAreShortenedAndEscaped(t *testing.T) {
 
 func TestLargestDissolveOrderFitsAnError(t *testing.T) {
 	id := strings.Repeat("x", MaxID)
-	order := DissolveOrder{id, id, id, [32]byte{1}, strings.Repeat("h", MaxEndpoint-2) + ":1", id, [64]byte{2}}
-	e, _ := DecodeError(NewDissolvedError(&order).Append(nil))
+	order := MergeOrder{id, id, id, [32]byte{1}, strings.Repeat("h", MaxEndpoint-2) + ":1", id, [64]byte{2}}
+	e, _ := DecodeError(NewMergedError(&order).Append(nil))
 	if got, err := e.Order(); got != order {
 		t.Error(got, err)
 	}

@@ -33,7 +33,7 @@ func (a *EnrollAnswer) Message(nonce [32]byte, joinerID string, joinerKey [32]by
 }
 
 // Message is what a voter of the dissolving fleet signs.
-func (d *DissolveOrder) Message() Message {
+func (d *MergeOrder) Message() Message {
 	return Message{d.appendSigned(labeled("pace-dissolve-order-v1"))}
 }
 

@@ -27,7 +27,7 @@ type Leader struct {
 
 // Summary is a node's public description of its fleet.
 type Summary struct {
-	Cluster      string
+	FleetID      string
 	State        SummaryState
 	Created      uint64   // Unix seconds
 	Leader       Leader   // unless State is StatePending
@@ -54,14 +54,14 @@ func AppendSummary(dst []byte, s *Summary) []byte {
 		members = AppendText(members, id)
 	}
 	leader := s.encodedLeader()
-	return appendFields(dst, s.Cluster, uint8(s.State), s.Created, leader.ID, leader.Endpoint, s.Node, s.RaftEndpoint,
+	return appendFields(dst, s.FleetID, uint8(s.State), s.Created, leader.ID, leader.Endpoint, s.Node, s.RaftEndpoint,
 		members, s.Total, s.OwnEndpoint, optional(leader.Key, leader.HasKey))
 }
 
 // DecodeSummary is the inverse of AppendSummary.
 func DecodeSummary(b []byte) (Summary, error) {
 	r := &reader{rest: b}
-	s := Summary{Cluster: r.id(), State: SummaryState(r.u8()), Created: r.u64()}
+	s := Summary{FleetID: r.id(), State: SummaryState(r.u8()), Created: r.u64()}
 	leader := s.encodedLeader()
 	leader.ID, leader.Endpoint = r.text(MaxID), r.endpoint()
 	s.Node, s.RaftEndpoint = r.text(MaxID), r.endpoint()

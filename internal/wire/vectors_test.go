@@ -51,7 +51,7 @@ func TestPublishedVectors(t *testing.T) {
 		switch v.Name {
 		case "summary", "smallest summary":
 			s := Summary{
-				Cluster: v.Cluster, State: v.State, Created: v.Created, Node: v.Node, RaftEndpoint: v.RaftEndpoint,
+				FleetID: v.Cluster, State: v.State, Created: v.Created, Node: v.Node, RaftEndpoint: v.RaftEndpoint,
 				Members: v.Members, Total: v.Total, OwnEndpoint: v.OwnEndpoint,
 				Leader: Leader{ID: v.Leader, Endpoint: v.LeaderEndpoint},
 			}

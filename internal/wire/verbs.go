@@ -24,7 +24,7 @@ const (
 	VerbQuery         Verb = 0x16
 	VerbWork          Verb = 0x17
 	VerbStatus        Verb = 0x18
-	VerbCluster       Verb = 0x19
+	VerbChange        Verb = 0x19
 	VerbQueue         Verb = 0x1A
 	VerbRedeem        Verb = 0x1B
 	VerbPush          Verb = 0x1C
@@ -44,19 +44,19 @@ const (
 	AccessAdministrator // a voter, or a client of the admin socket
 )
 
-// VerbRow describes a verb.
-type VerbRow struct {
+// VerbInfo describes a verb.
+type VerbInfo struct {
 	Verb              Verb
 	Name              string
 	Access            Access
-	Ceiling           uint32 // the largest request, in bytes
+	MaxRequest        uint32 // the largest request, in bytes
 	OncePerConnection bool
-	AnswerCeiling     uint32 // the largest answer or push, in bytes
+	MaxReply          uint32 // the largest answer or push, in bytes
 	MemberOp          string // an operation that any member may request for itself
 }
 
 // Verbs lists every verb with its access rule and size limits.
-var Verbs = []VerbRow{
+var Verbs = []VerbInfo{
 	{VerbEnroll, "Enroll", AccessAnybody, 1 << 10, false, MaxAnswer, ""},
 	{VerbEnrollControl, "EnrollControl", AccessAdministrator, 64 << 10, false, MaxAnswer, ""},
 	{VerbFollow, "Follow", AccessMember, 64 << 10, false, MaxAnswer, ""},
@@ -65,7 +65,7 @@ var Verbs = []VerbRow{
 	{VerbQuery, "Query", AccessLeader, 4 << 10, false, MaxAnswer, ""},
 	{VerbWork, "Work", AccessLeader, 4 << 20, false, MaxAnswer, ""},
 	{VerbStatus, "Status", AccessMember, 64 << 10, false, MaxStatusAnswer, ""},
-	{VerbCluster, "Cluster", AccessAdministrator, 64 << 10, false, MaxAnswer, "leave"},
+	{VerbChange, "Cluster", AccessAdministrator, 64 << 10, false, MaxAnswer, "leave"},
 	{VerbQueue, "Queue", AccessAdministrator, 64 << 10, false, MaxAnswer, ""},
 	{VerbRedeem, "Redeem", AccessAnybody, 1 << 10, true, 4 << 10, ""},
 	{VerbPush, "Push", AccessAdministrator, 512 << 10, false, MaxAnswer, ""},
@@ -75,13 +75,13 @@ var Verbs = []VerbRow{
 }
 
 // LookupVerb returns the row of v.
-func LookupVerb(v Verb) (VerbRow, bool) {
+func LookupVerb(v Verb) (VerbInfo, bool) {
 	for i := range Verbs {
 		if Verbs[i].Verb == v {
 			return Verbs[i], true
 		}
 	}
-	return VerbRow{}, false
+	return VerbInfo{}, false
 }
 
 func (v Verb) String() string {
@@ -108,19 +108,19 @@ func AppendRequest(dst []byte, v Verb, payload []byte) []byte {
 }
 
 // ParseRequestHeader validates a request's header. Unless code is 0, the payload must not be read.
-func ParseRequestHeader(h [RequestHeaderSize]byte) (row VerbRow, length uint32, code ErrorCode) {
+func ParseRequestHeader(h [RequestHeaderSize]byte) (row VerbInfo, length uint32, code ErrorCode) {
 	if h[0] != FrameMagic {
-		return VerbRow{}, 0, CodeMalformed
+		return VerbInfo{}, 0, CodeMalformed
 	}
 	if h[1] < OldestProtocolVersion || h[1] > ProtocolVersion {
-		return VerbRow{}, 0, CodeUnsupportedVersion
+		return VerbInfo{}, 0, CodeUnsupportedVersion
 	}
 	row, ok := LookupVerb(Verb(h[2]))
 	if !ok {
-		return VerbRow{}, 0, CodeUnknownVerb
+		return VerbInfo{}, 0, CodeUnknownVerb
 	}
 	length = binary.BigEndian.Uint32(h[3:])
-	if length > row.Ceiling {
+	if length > row.MaxRequest {
 		return row, 0, CodeTooLarge
 	}
 	return row, length, 0

@@ -31,7 +31,7 @@ type QueryAnswer struct {
 // Lease allows the leader to work on one machine. The machine chooses the token, and replaces it at each start and
 // each configure. So a delayed request cannot overwrite newer work, and no clock is needed.
 type Lease struct {
-	Cluster string `json:"cluster"`
+	FleetID string `json:"cluster"`
 	Epoch   uint64 `json:"epoch"`
 	Token   string `json:"token"`
 }

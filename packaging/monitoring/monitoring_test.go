@@ -130,7 +130,7 @@ func TestEveryNamedSeriesExists(t *testing.T) {
 }
 
 // series finds a metric by name, with or without a histogram suffix.
-func series(name string) (api.SeriesRow, bool) {
+func series(name string) (api.Metric, bool) {
 	for _, row := range api.Series {
 		if row.Name == name && row.Kind != api.Histogram {
 			return row, true
@@ -141,10 +141,10 @@ func series(name string) (api.SeriesRow, bool) {
 			}
 		}
 	}
-	return api.SeriesRow{}, false
+	return api.Metric{}, false
 }
 
-func checkMatcher(t *testing.T, where string, row api.SeriesRow, label, op, value string) {
+func checkMatcher(t *testing.T, where string, row api.Metric, label, op, value string) {
 	t.Helper()
 	if label == "instance" || label == "job" {
 		return

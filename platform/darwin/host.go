@@ -38,7 +38,7 @@ func New() host.Host {
 	}}
 }
 
-func (s system) Ordinary() bool { return !s.Privileged }
+func (s system) Unprivileged() bool { return !s.Privileged }
 
 func (system) StateDir(user bool) string {
 	if !user {
@@ -52,7 +52,7 @@ func (system) StateDir(user bool) string {
 
 func (s system) StoredSettings() (map[string]host.Setting, error) {
 	settings, err := s.Settings.Read()
-	if errors.Is(err, fs.ErrPermission) && s.Ordinary() {
+	if errors.Is(err, fs.ErrPermission) && s.Unprivileged() {
 		return nil, nil // Only root can open the folder, and a user's own node does not need it.
 	}
 	return settings, err

@@ -76,8 +76,8 @@ func (m *fakeMac) run(_ context.Context, tool string, args ...string) (out strin
 	return "", err
 }
 
-func (m *fakeMac) install(settings ...config.Kept) error {
-	_, err := m.Install(m.t.Context(), host.Registration{Program: program, Keep: settings})
+func (m *fakeMac) install(settings ...config.ServiceSetting) error {
+	_, err := m.Install(m.t.Context(), host.Registration{Program: program, Settings: settings})
 	return err
 }
 
@@ -98,7 +98,7 @@ func TestInstallWithoutAPackage(t *testing.T) {
 	onMac(t, func(t *testing.T, m *fakeMac) {
 		m.expect(m.install(), "bootstrap")
 		m.expect(m.install(), "")
-		m.expect(m.install(config.Kept{Key: "PACE_NAME", Values: []string{"x"}}), "kickstart")
+		m.expect(m.install(config.ServiceSetting{Key: "PACE_NAME", Values: []string{"x"}}), "kickstart")
 		host.UpdateFile(m.plist, plistMark+"an older version", 0o644)
 		m.expect(m.install(), "bootout bootstrap")
 

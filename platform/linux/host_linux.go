@@ -76,7 +76,7 @@ func (system) StateDir(user bool) string {
 	return ""
 }
 
-func (s system) Ordinary() bool {
+func (s system) Unprivileged() bool {
 	uid, _, _ := s.Account()
 	return os.Geteuid() != 0 && os.Geteuid() != uid
 }

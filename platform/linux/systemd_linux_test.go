@@ -102,15 +102,15 @@ func (m *fakeLinux) refuses(r host.Registration, reason string) {
 	m.expect(o, nil, "")
 }
 
-func setting(key, value string) []config.Kept {
-	return []config.Kept{{Key: key, Values: []string{value}}}
+func setting(key, value string) []config.ServiceSetting {
+	return []config.ServiceSetting{{Key: key, Values: []string{value}}}
 }
 
 func TestInstallRestartsOnlyAfterAChange(t *testing.T) {
 	m, r := newLinux(t), host.Registration{}
 	m.install(r, "daemon-reload enable restart")
 	m.install(r, "")
-	r.Keep = setting("PACE_NAME", "x y")
+	r.Settings = setting("PACE_NAME", "x y")
 	m.install(r, "restart")
 	m.install(r, "")
 	m.link("/proc/7/exe", program+" (deleted)")
@@ -133,7 +133,7 @@ func TestInstallRestartsOnlyAfterAChange(t *testing.T) {
 
 func TestOneServicePerMachine(t *testing.T) {
 	m := newLinux(t)
-	r := host.Registration{Name: "corp", Keep: setting("PACE_SERVICE_NAME", "corp")}
+	r := host.Registration{Name: "corp", Settings: setting("PACE_SERVICE_NAME", "corp")}
 	m.install(r, "daemon-reload enable restart")
 	m.install(host.Registration{}, "")
 	m.refuses(host.Registration{Name: "other"}, "registered as corp")

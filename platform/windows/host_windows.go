@@ -48,7 +48,7 @@ func New() host.Host {
 	return s
 }
 
-func (s *system) Ordinary() bool { return !s.Privileged }
+func (s *system) Unprivileged() bool { return !s.Privileged }
 
 func (*system) StateDir(user bool) string {
 	folder := windows.FOLDERID_ProgramData
@@ -70,7 +70,7 @@ func (s *system) Ready() error {
 	return nil
 }
 
-func (s *system) Refuse(why error, exit int) {
+func (s *system) ReportFailure(why error, exit int) {
 	_ = s.RunService(func(context.Context) error { return why }, func(error) int { return exit })
 }
 

@@ -125,7 +125,7 @@ func (d *demo) push() {
 	prompt("alder", "cat site/apply")
 	fmt.Print(d.read("site/apply"))
 	d.pushGreeting(goodGreeting, 0)
-	for _, m := range query[api.ClusterStatus](d, "alder", "status").Members {
+	for _, m := range query[api.FleetStatus](d, "alder", "status").Members {
 		d.require(m.Configuration == "up to date", "%s is %q", m.Name, m.Configuration)
 	}
 }
@@ -134,7 +134,7 @@ func (d *demo) pushBroken() {
 	const canary = "birch"
 	d.pushGreeting(brokenGreeting, 1, "--canary="+canary)
 	d.show("alder", 0, "machines")
-	status := query[api.ClusterStatus](d, "alder", "status")
+	status := query[api.FleetStatus](d, "alder", "status")
 	d.require(status.Rollout != nil && status.Rollout.Paused, "the rollout is not paused")
 	for _, m := range status.Members {
 		state, history := "outdated", greeting(m.Name)

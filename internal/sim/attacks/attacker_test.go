@@ -124,7 +124,7 @@ func (x *attacker) challenge(m *sim.Machine, claim wire.Summary) wire.Challenge 
 func (x *attacker) proof(m *sim.Machine, claim wire.Summary, key identity.PrivateKey) []byte {
 	x.s.Helper()
 	c, summary := x.challenge(m, claim), encode(claim)
-	signature := key.Sign(wire.DiscoveryProofMessage(c.Cluster, c.Nonce, summary, key.Public()))
+	signature := key.Sign(wire.DiscoveryProofMessage(c.FleetID, c.Nonce, summary, key.Public()))
 	return wire.EncodeProof(summary, c.Nonce, key.Public(), signature)
 }
 
@@ -144,16 +144,16 @@ func (x *attacker) expect(m *sim.Machine, series string, datagram []byte) {
 func ownFleet(i int) wire.Summary {
 	id, at := fmt.Sprintf("%032x", i+1), sim.Endpoints(attackerAddr)
 	return wire.Summary{
-		Cluster: id, State: wire.StateEstablished, Created: uint64(sim.LongAgo.Unix()),
-		Node: id, OwnEndpoint: at.FC, RaftEndpoint: at.Raft, Members: []string{id}, Total: 1,
-		Leader: wire.Leader{ID: id, Endpoint: at.FC, Key: sim.Key(i).Public(), HasKey: true},
+		FleetID: id, State: wire.StateEstablished, Created: uint64(sim.LongAgo.Unix()),
+		Node: id, OwnEndpoint: at.Fleet, RaftEndpoint: at.Raft, Members: []string{id}, Total: 1,
+		Leader: wire.Leader{ID: id, Endpoint: at.Fleet, Key: sim.Key(i).Public(), HasKey: true},
 	}
 }
 
 // memberOf returns a summary that claims an id in m's fleet, at the attacker's address.
 func memberOf(m *sim.Machine, id string) wire.Summary {
 	claim := ownFleet(0)
-	claim.Cluster, claim.Node = m.FleetID(), id
+	claim.FleetID, claim.Node = m.FleetID(), id
 	return claim
 }
 

@@ -124,7 +124,7 @@ func TestRelayedProofDoesNotMoveAMember(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, b, x := attack(s)
 		c := x.challenge(b, memberOf(a, a.ID()))
-		relayed, _ := wire.EncodeChallenge(c.Cluster, c.Nonce, wire.MaxDatagram)
+		relayed, _ := wire.EncodeChallenge(c.FleetID, c.Nonce, wire.MaxDatagram)
 		x.expect(b, notIssued, x.send(a.Port.AnsweringAddr(), relayed))
 	})
 }

@@ -29,7 +29,7 @@ func TestLeaderCannotSetAHelper(t *testing.T) {
 		leader := s.Founder()
 		victim := leader.AddVoter()
 		profile := fmt.Sprintf(`{"provision-helper":%q}`, helper)
-		s.Refused(leader.Do(wire.ClusterRequest{Op: "set", Name: "provision.profile", Value: profile}))
+		s.Refused(leader.Do(wire.ChangeRequest{Op: "set", Name: "provision.profile", Value: profile}))
 
 		// A hostile leader skips that check and writes to the log.
 		leader.Propose(s.Context(), fleet.Set("provision.profile", profile, leader.ID(), 1))

@@ -106,7 +106,7 @@ func TestStolenKeyIsUselessOnceRevoked(t *testing.T) {
 			// Control: until then, the key works. A proof alone changes no state.
 			x, stolen := newAttacker(s), victim.PrivateKey()
 			x.expect(a, verified, x.proof(a, memberOf(a, victim.ID()), stolen))
-			s.Equal(a.Entry(victim).Endpoints.FC, victim.Endpoint())
+			s.Equal(a.Entry(victim).Endpoints.Fleet, victim.Endpoint())
 			atLeader, atFollower := a.Connect(stolen, attackerAddr), b.Connect(stolen, attackerAddr)
 			s.Must(atLeader.Call(wire.VerbStatus, []byte(`{"what":"cluster"}`)))
 			s.Must(atFollower.Call(wire.VerbStatus, []byte(`{"what":"cluster"}`)))

@@ -64,7 +64,7 @@ func TestRecoverUndoesAVotersLie(t *testing.T) {
 		"revision": func(m *sim.Machine) [][]byte { return forgedState(m, math.MaxUint64-1, 0) },
 		"term": func(m *sim.Machine) [][]byte {
 			beat := wire.Heartbeat{
-				Cluster: m.FleetID(), Term: math.MaxUint64, LeaderID: m.ID(), LeaderEndpoint: m.Endpoint(),
+				FleetID: m.FleetID(), Term: math.MaxUint64, LeaderID: m.ID(), LeaderEndpoint: m.Endpoint(),
 			}
 			return [][]byte{beat.Append(nil)}
 		},

@@ -148,7 +148,7 @@ func TestReinstalledMachineWithItsOldID(t *testing.T) {
 		id, _ := hex.DecodeString(b.ID())
 		b.Stop()
 		b.SetDisk(nil).Start(func(c *node.Config) {
-			c.Mint.Entropy, c.Mint.Now = func(random []byte) { copy(random, id) }, time.Now()
+			c.FirstStart.Entropy, c.FirstStart.Now = func(random []byte) { copy(random, id) }, time.Now()
 		})
 		s.Soon(b.WaitsAt(a), func() bool { return a.RequestOf(b).KeyConflict && a.RequestOf(b).NameOf != nil })
 		return a, b

@@ -115,10 +115,10 @@ func TestEstablishedFleetsDoNotYield(t *testing.T) {
 func TestFleetOfOneStaysEstablished(t *testing.T) {
 	for name, change := range map[string]func(*sim.Machine) error{
 		"setting that was reset": func(m *sim.Machine) error {
-			return errors.Join(m.Write(7), m.Do(wire.ClusterRequest{Op: "set", Name: fleet.SettingPerSource}))
+			return errors.Join(m.Write(7), m.Do(wire.ChangeRequest{Op: "set", Name: fleet.SettingPerSource}))
 		},
 		"withdrawn pre-approval": func(m *sim.Machine) error {
-			return errors.Join(m.PreApprove("x", sim.Key(0).Public()), m.Do(wire.ClusterRequest{Op: "forget", ID: "x"}))
+			return errors.Join(m.PreApprove("x", sim.Key(0).Public()), m.Do(wire.ChangeRequest{Op: "forget", ID: "x"}))
 		},
 		"expired auto-approve": func(m *sim.Machine) error { return m.AutoApprove(time.Second) },
 	} {

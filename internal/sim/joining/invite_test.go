@@ -28,8 +28,8 @@ const (
 
 // newInvite creates an invite that lasts one minute.
 func newInvite(s *sim.Sim, leader *sim.Machine, uses int) *invite.Invite {
-	request := wire.ClusterRequest{Op: "invite", Seconds: 60, Uses: uses}
-	answer, err := leader.API().Cluster(s.Context(), sim.Admin, request)
+	request := wire.ChangeRequest{Op: "invite", Seconds: 60, Uses: uses}
+	answer, err := leader.API().Change(s.Context(), sim.Admin, request)
 	s.Must(err)
 	inv, err := invite.Parse(answer.Text)
 	s.Must(err)
@@ -42,7 +42,7 @@ func invited(inv *invite.Invite) sim.Option {
 
 // join is pacectl join.
 func join(m *sim.Machine, inv *invite.Invite) error {
-	return errors.Join(inv.Save(m.Dir), m.Do(wire.ClusterRequest{Op: "join"}))
+	return errors.Join(inv.Save(m.Dir), m.Do(wire.ChangeRequest{Op: "join"}))
 }
 
 func hasNoInvite(m *sim.Machine) sim.Check {
@@ -147,8 +147,8 @@ func TestLeakedInviteGivesOnlyALearnersRights(t *testing.T) {
 		s.Equal(redeems(a, inv, stranger.ID(), sim.Key(0).Public()), false)
 
 		stranger.Stop()
-		request := sim.JSON(wire.ClusterRequest{Op: "invite", Seconds: 60, Uses: 1})
-		s.Refused(a.Connect(stranger.PrivateKey(), stranger.Addr).Call(wire.VerbCluster, request))
+		request := sim.JSON(wire.ChangeRequest{Op: "invite", Seconds: 60, Uses: 1})
+		s.Refused(a.Connect(stranger.PrivateKey(), stranger.Addr).Call(wire.VerbChange, request))
 	})
 }
 
@@ -167,7 +167,7 @@ func TestSavedApprovalEndsWithItsInvite(t *testing.T) {
 			if end == "expired" {
 				time.Sleep(time.Minute)
 			} else {
-				s.Must(a.Do(wire.ClusterRequest{Op: "revoke-invite", ID: a.View().Invites()[0].ID()}))
+				s.Must(a.Do(wire.ChangeRequest{Op: "revoke-invite", ID: a.View().Invites()[0].ID()}))
 			}
 			s.Equal(s.Refused(join(late, inv)), wire.CodeRefusedByRule)
 			a.Enroll(late)

@@ -58,9 +58,9 @@ func TestLearnerCannotMakeAnotherLeave(t *testing.T) {
 		c := a.AddLearner()
 		b.Stop()
 		client := a.Connect(b.PrivateKey(), b.Addr)
-		s.Refused(client.Call(wire.VerbCluster, sim.JSON(wire.ClusterRequest{Op: "leave", ID: c.ID()})))
+		s.Refused(client.Call(wire.VerbChange, sim.JSON(wire.ChangeRequest{Op: "leave", ID: c.ID()})))
 		s.Now(a.Lists(b), a.Lists(c))
-		s.Must(client.Call(wire.VerbCluster, sim.JSON(wire.ClusterRequest{Op: "leave"})))
+		s.Must(client.Call(wire.VerbChange, sim.JSON(wire.ChangeRequest{Op: "leave"})))
 	})
 }
 
@@ -72,7 +72,7 @@ func TestLeaveWithoutALeaderNeedsForce(t *testing.T) {
 		s.Refused(b.Leave(), "--force")
 		s.Now(b.Is(formation.Learner), func() bool { return time.Since(start) <= 35*time.Second })
 
-		answer, err := b.API().Cluster(s.Context(), sim.Admin, wire.ClusterRequest{Op: "leave", Force: true})
+		answer, err := b.API().Change(s.Context(), sim.Admin, wire.ChangeRequest{Op: "leave", Force: true})
 		s.Must(err)
 		s.Contains(answer.Text, "pacectl remove "+b.Name)
 		s.Now(b.Is(formation.Solitary), a.Start().Lists(b))

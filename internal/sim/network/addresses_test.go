@@ -106,7 +106,7 @@ func (l *twoListeners) Close() error { return errors.Join(l.Listener.Close(), l.
 
 // knowsAt checks a member's endpoint in m's state.
 func knowsAt(m, member *sim.Machine, endpoint string) sim.Check {
-	return func() bool { return m.Entry(member).Endpoints.FC == endpoint }
+	return func() bool { return m.Entry(member).Endpoints.Fleet == endpoint }
 }
 
 func TestLearnerAddressFollowsTheRoute(t *testing.T) {
@@ -119,7 +119,7 @@ func TestLearnerAddressFollowsTheRoute(t *testing.T) {
 			}
 			a.Enroll(b.Start())
 			for _, addr := range []netip.Addr{link.second, b.Addr} {
-				endpoint := link.moveTo(addr).FC
+				endpoint := link.moveTo(addr).Fleet
 				s.Within(limit, knowsAt(a, b, endpoint), knowsAt(b, b, endpoint))
 				s.Equal(b.Summary().OwnEndpoint, endpoint)
 			}
@@ -134,7 +134,7 @@ func TestJoinerIsSentToTheLeadersNewAddress(t *testing.T) {
 		a, link := newRoaming(s)
 		s.Must(a.Start().Write(5))
 		b := a.AddLearner()
-		endpoint := link.moveTo(link.second).FC
+		endpoint := link.moveTo(link.second).Fleet
 		s.Within(10*time.Second, knowsAt(b, a, endpoint))
 		s.Within(5*time.Second, func() bool { return b.Summary().Leader.Endpoint == endpoint })
 
@@ -149,7 +149,7 @@ func TestJoinRequestHasTheCurrentAddress(t *testing.T) {
 		a := s.Founder()
 		b, link := newRoaming(s)
 		s.Soon(b.Start().WaitsAt(a))
-		endpoint := link.moveTo(link.second).FC
+		endpoint := link.moveTo(link.second).Fleet
 		time.Sleep(5 * time.Second)
 		a.Restart()
 		s.Within(5*time.Second, func() bool { return a.RequestOf(b).Endpoint == endpoint })
@@ -213,11 +213,11 @@ func TestVoterCannotAnnounceAnotherHostsConsensusPort(t *testing.T) {
 		a, b, _ := s.ThreeVoters()
 		b.Stop()
 		typed := sim.Endpoints(sim.Addr(100))
-		s.Must(a.Do(wire.ClusterRequest{Op: "admit", ID: b.ID(), Endpoint: typed.Raft}))
+		s.Must(a.Do(wire.ChangeRequest{Op: "admit", ID: b.ID(), Endpoint: typed.Raft}))
 		s.Equal(a.Entry(b).Endpoints, typed)
 
 		announce := func(raft string) string {
-			own := wire.Announce{Name: b.Name, Endpoints: wire.Endpoints{FC: b.Endpoint(), Raft: raft}}
+			own := wire.Announce{Name: b.Name, Endpoints: wire.Endpoints{Fleet: b.Endpoint(), Raft: raft}}
 			s.Must(a.Connect(b.PrivateKey(), b.Addr).Call(wire.VerbAnnounce, sim.JSON(own)))
 			s.TCP.Cut(a.Addr, b.Addr)
 			time.Sleep(2 * time.Second)
@@ -248,7 +248,7 @@ func TestAnotherFleetReusesAVotersAddress(t *testing.T) {
 func TestLearnerRemembersWhereItReachedAVoter(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, link := newRoaming(s)
-		b := s.New(sim.Seed(sim.Endpoints(link.second).FC))
+		b := s.New(sim.Seed(sim.Endpoints(link.second).Fleet))
 		s.Cut(sim.Between(a, b)) // The announced address never works.
 		a.Start().Enroll(b.Start())
 		b.Restart(sim.Defaults)
@@ -297,8 +297,8 @@ func TestPromotionUsesTheAddressThatWorks(t *testing.T) {
 		a.Enroll(nat.Start(sim.Seed(a.Endpoint()), translate(s, nat.Addr, sim.Addr(100))))
 		s.Equal(a.StatusOf(vpn).Endpoints.Raft, vpn.RaftEndpoint())
 
-		s.Must(a.Do(wire.ClusterRequest{Op: "admit", ID: vpn.ID()}))
-		s.Must(a.Do(wire.ClusterRequest{Op: "admit", ID: nat.ID()}))
+		s.Must(a.Do(wire.ChangeRequest{Op: "admit", ID: vpn.ID()}))
+		s.Must(a.Do(wire.ChangeRequest{Op: "admit", ID: nat.ID()}))
 		s.Soon(vpn.VotesWith(a), nat.VotesWith(a))
 		vpn.Restart()
 		time.Sleep(20 * time.Second)

@@ -24,14 +24,14 @@ func TestBlockedPortIsReported(t *testing.T) {
 		a, b := s.Founder(), s.Start()
 		s.Within(30*time.Second, b.Reports(joinFailing, "6674"))
 		time.Sleep(time.Minute)
-		if request := b.Status().Asks; request.AskedMS < 60_000 || request.HeardMS != nil {
+		if request := b.Status().Joining; request.AskedMS < 60_000 || request.HeardMS != nil {
 			s.Errorf("after a minute of retries: %+v", request)
 		}
 		s.During(12*time.Minute, sim.Not(b.Healthy)) // also during the pause after ten minutes
 
 		s.Heal()
 		s.Soon(b.Healthy, b.WaitsAt(a))
-		s.Equal(b.Status().Asks.LeaderName, a.Name)
+		s.Equal(b.Status().Joining.LeaderName, a.Name)
 	})
 }
 
@@ -151,7 +151,7 @@ func TestTakenDiscoveryPortIsFatalOnlyIfItWasChosen(t *testing.T) {
 		s.Equal(a.Status().Discovery.On, false)
 
 		for _, flag := range []string{"discovery", "discovery-reply-port"} {
-			chosen := func(c *node.Config) { c.Settings.Typed = map[string]config.Origin{flag: config.OriginFlag} }
+			chosen := func(c *node.Config) { c.Settings.Origins = map[string]config.Origin{flag: config.OriginFlag} }
 			s.Contains(fmt.Sprint(s.New(taken, chosen).TryStart()), "--"+flag)
 		}
 	})

@@ -112,7 +112,7 @@ func TestSecretsStayPrivate(t *testing.T) {
 
 		var public, dryRuns string
 		for _, name := range []string{"provision.paused", "enrollment.per-source", "token"} {
-			public += fmt.Sprint(leader.Do(wire.ClusterRequest{Op: "set", Name: name, Value: "secret-setting"}))
+			public += fmt.Sprint(leader.Do(wire.ChangeRequest{Op: "set", Name: name, Value: "secret-setting"}))
 		}
 		for _, script := range []string{
 			answer + "'",

@@ -114,7 +114,7 @@ func TestPauseShowsWhoAndWhy(t *testing.T) {
 		s.Must(b.Queue("resume", ""))
 		s.Soon(b.Clears(paused))
 		s.Equal(b.QueueList().By, nil)
-		s.Must(b.Do(wire.ClusterRequest{Op: "set", Name: fleet.SettingProvisionPaused, Value: "true"}))
+		s.Must(b.Do(wire.ChangeRequest{Op: "set", Name: fleet.SettingProvisionPaused, Value: "true"}))
 		s.Soon(b.Reports(paused), sim.Not(b.Reports(paused, reason)))
 	})
 }

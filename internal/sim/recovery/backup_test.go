@@ -25,7 +25,7 @@ func backUp(s *sim.Sim, m *sim.Machine) *statedir.Backup {
 // restore is pacectl restore.
 func restore(m *sim.Machine, b *statedir.Backup) error {
 	_, err := statedir.Restore(m.Dir, statedir.Options{}, b, func(dir string) error {
-		build := consensus.Build{Dir: dir, NodeID: b.Record.NodeID, Cluster: b.Record.Cluster, Epoch: b.Epoch + 1}
+		build := consensus.Build{Dir: dir, NodeID: b.Record.NodeID, FleetID: b.Record.FleetID, Epoch: b.Epoch + 1}
 		return build.FromState(b.State)
 	})
 	return err

@@ -88,9 +88,9 @@ func TestMergeOrderDuringADelayedPromotion(t *testing.T) {
 		s.Must(a.Promote(b))
 		s.Within(15*time.Second, b.Reports(moveRefused))
 
-		there := sim.Endpoints(sim.Addr(100)).FC
-		order := fleet.SignDissolve(old, survivor, survivor, sim.Key(1).Public(), there, a.ID(), a.PrivateKey())
-		_, err := a.Propose(s.Context(), fleet.DissolveInto(order.Append(nil), a.Key().String(), time.Now().Unix()))
+		there := sim.Endpoints(sim.Addr(100)).Fleet
+		order := fleet.SignMerge(old, survivor, survivor, sim.Key(1).Public(), there, a.ID(), a.PrivateKey())
+		_, err := a.Propose(s.Context(), fleet.MergeInto(order.Append(nil), a.Key().String(), time.Now().Unix()))
 		s.Must(err)
 		unblock()
 		s.Within(2*time.Minute, sim.Not(b.In(old)))

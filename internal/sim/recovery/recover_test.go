@@ -64,7 +64,7 @@ func TestRecoverOnALearner(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		s.Refused(b.Recover()) // The leader may only be restarting.
 		time.Sleep(20 * time.Second)
-		s.Refused(b.Do(wire.ClusterRequest{Op: "recover", ID: removed.FleetID()}), a.FleetID())
+		s.Refused(b.Do(wire.ChangeRequest{Op: "recover", ID: removed.FleetID()}), a.FleetID())
 		preview := sim.Document[api.RecoverPreview](b, wire.StatusRequest{What: "recover"})
 		if preview.Epoch != 1 || preview.Members != 2 || len(preview.Voters) != 1 || len(preview.Lost) == 0 {
 			s.Errorf("preview: %+v", preview)
@@ -144,7 +144,7 @@ func TestFollowRefusesTheWrongMachine(t *testing.T) {
 		_, leader, learner := recovered(s)
 		s.UDP.Partition(sim.Around(leader, learner))
 		stranger := s.Start()
-		s.Refused(learner.Do(wire.ClusterRequest{Op: "accept", Key: "x"}))
+		s.Refused(learner.Do(wire.ChangeRequest{Op: "accept", Key: "x"}))
 		s.Refused(learner.Follow(learner, ""))
 		s.Refused(learner.Follow(stranger, ""), ":6674")
 		s.Refused(learner.Follow(stranger, stranger.Endpoint()), stranger.FleetID())

@@ -49,9 +49,9 @@ func (x split) merged() bool {
 }
 
 // order signs an order to dissolve one fleet into another.
-func (x split) order(from, into string, signer *sim.Machine) wire.DissolveOrder {
+func (x split) order(from, into string, signer *sim.Machine) wire.MergeOrder {
 	older := x.older
-	return fleet.SignDissolve(from, into, older.ID(), older.Key(), older.Endpoint(), signer.ID(), signer.PrivateKey())
+	return fleet.SignMerge(from, into, older.ID(), older.Key(), older.Endpoint(), signer.ID(), signer.PrivateKey())
 }
 
 func TestNewerFleetDissolvesIntoTheOlder(t *testing.T) {
@@ -151,7 +151,7 @@ func TestOlderFleetTakesBackItsOwnMembers(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		x := newSplit(s)
 		m := x.leader.Entry(x.learner)
-		_, err := x.older.Propose(s.Context(), fleet.AdmitLearner(
+		_, err := x.older.Propose(s.Context(), fleet.Approve(
 			m.ID, m.Key, m.Name, m.Platform, m.Version, m.Endpoints, fleet.Format, x.older.Key().String(), 1, false))
 		s.Must(err)
 		s.Heal()
@@ -167,7 +167,7 @@ func TestDissolvingFleetApprovesNobody(t *testing.T) {
 		s.Soon(joiner.WaitsAt(x.leader))
 		s.Cut(sim.Around(x.older, x.moved, x.learner)) // The leader waits for this learner, but not for ever.
 		order := x.order(x.newerID, x.older.FleetID(), x.leader)
-		_, err := x.leader.Propose(s.Context(), fleet.DissolveInto(order.Append(nil), x.leader.Key().String(), 1))
+		_, err := x.leader.Propose(s.Context(), fleet.MergeInto(order.Append(nil), x.leader.Key().String(), 1))
 		s.Must(err)
 
 		s.Within(time.Second, sim.Not(joiner.WaitsAt(x.leader)))
@@ -183,15 +183,15 @@ func TestInvalidOrdersAreRefused(t *testing.T) {
 		x := newSplit(s)
 		x.voter.Stop()
 		x.leader.Stop()
-		send := func(order wire.DissolveOrder) {
+		send := func(order wire.MergeOrder) {
 			x.leader.Impersonate(time.Minute, func(_ wire.Verb, stream net.Conn) {
-				netsim.WriteError(stream, wire.NewDissolvedError(&order))
+				netsim.WriteError(stream, wire.NewMergedError(&order))
 			})
 		}
 		valid := x.order(x.newerID, x.older.FleetID(), x.leader)
 		altered := valid
 		altered.LeaderEndpoint = "10.9.9.9:6674"
-		for reason, order := range map[string]wire.DissolveOrder{
+		for reason, order := range map[string]wire.MergeOrder{
 			"bad-signature":      altered,
 			"other-cluster":      x.order(x.older.FleetID(), x.newerID, x.leader),
 			"signer-not-a-voter": x.order(x.newerID, x.older.FleetID(), x.learner),

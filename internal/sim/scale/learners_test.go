@@ -78,7 +78,7 @@ func subscribe(i int, endpoint string, revision uint64) func() ([]byte, error) {
 	ctx := context.Background()
 	trust := func(identity.PublicKey) bool { return true }
 	hub := transport.NewHub(transport.HubConfig{
-		Key: learnerKey(i), Admission: transport.AdmissionFacts{Known: trust, Member: trust},
+		Key: learnerKey(i), Admission: transport.Admission{Known: trust, Member: trust},
 	})
 	session := must(hub.Dial(ctx, endpoint, nil))
 	hello := wire.Hello{

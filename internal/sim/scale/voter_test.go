@@ -51,8 +51,8 @@ func startVoter(tb testing.TB, learners int) *voter {
 	tb.Cleanup(n.Stop)
 
 	for i := range learners {
-		_, err := n.Propose(tb.Context(), fleet.AdmitLearner(learnerID(i), learnerKey(i).Public(), fmt.Sprint("pc-", i),
-			version.Platform(), version.Version, wire.Endpoints{FC: "10.1.0.1:6674"}, fleet.Format,
+		_, err := n.Propose(tb.Context(), fleet.Approve(learnerID(i), learnerKey(i).Public(), fmt.Sprint("pc-", i),
+			version.Platform(), version.Version, wire.Endpoints{Fleet: "10.1.0.1:6674"}, fleet.Format,
 			n.Key().String(), time.Now().Unix(), false))
 		check(tb, err)
 	}

@@ -49,11 +49,11 @@ type position struct {
 	epoch, revision uint64
 }
 
-func positionOf(v *fleet.View) position { return position{v.Cluster(), v.Epoch(), v.Revision()} }
+func positionOf(v *fleet.View) position { return position{v.FleetID(), v.Epoch(), v.Revision()} }
 
 // reached reports whether v is at or after p, in the same fleet.
 func (p position) reached(v *fleet.View) bool {
-	return v.Cluster() == p.fleetID && (v.Epoch() > p.epoch || v.Epoch() == p.epoch && v.Revision() >= p.revision)
+	return v.FleetID() == p.fleetID && (v.Epoch() > p.epoch || v.Epoch() == p.epoch && v.Revision() >= p.revision)
 }
 
 // A promise is an approval or a revocation. It holds from its position on, once the leader has confirmed it.
@@ -165,21 +165,21 @@ func (c *checker) checkConsensus(m *sim.Machine, v *fleet.View) {
 }
 
 func (c *checker) checkMembers(m *sim.Machine, v *fleet.View) {
-	if home := c.home[m.Key()]; home != "" && home != v.Cluster() {
+	if home := c.home[m.Key()]; home != "" && home != v.FleetID() {
 		c.require(c.leaving[membership{home, m.Key()}], m, "left its fleet without a command")
 	}
 	if v.Len() > 1 {
-		c.home[m.Key()] = v.Cluster()
+		c.home[m.Key()] = v.FleetID()
 	} else {
-		c.approved[membership{v.Cluster(), m.Key()}] = true // the founder
+		c.approved[membership{v.FleetID(), m.Key()}] = true // the founder
 		delete(c.home, m.Key())
 	}
 
 	for entry := range v.Members() {
-		member := membership{v.Cluster(), entry.Key}
+		member := membership{v.FleetID(), entry.Key}
 		byOperator := c.approved[member] && !c.removed[member].reached(v)
-		automatic := entry.Auto && slices.ContainsFunc(c.autoApprove[entry.AdmittedBy], func(p period) bool {
-			return p.from <= entry.Admitted && entry.Admitted <= p.to
+		automatic := entry.Auto && slices.ContainsFunc(c.autoApprove[entry.ApprovedBy], func(p period) bool {
+			return p.from <= entry.ApprovedAt && entry.ApprovedAt <= p.to
 		})
 		c.require(byOperator || automatic, m, "lists "+entry.Name+" without an approval")
 	}
@@ -191,11 +191,11 @@ func (c *checker) checkPromises(m *sim.Machine, v *fleet.View) {
 			continue
 		}
 		_, revoked := v.Revoked(p.key)
-		_, preApproved := v.Awaited(p.id, p.key)
+		_, preApproved := v.PreApproval(p.id, p.key)
 		if p.revocation {
 			c.require(revoked, m, "lost the revocation of "+p.id)
 		} else if m.Leads() { // Learners do not get pre-approvals.
-			c.require(preApproved || v.Holds(p.id, p.key), m, "lost the approval of "+p.id)
+			c.require(preApproved || v.IsMember(p.id, p.key), m, "lost the approval of "+p.id)
 		}
 	}
 }
@@ -205,11 +205,11 @@ func (c *checker) checkChange(m *sim.Machine, previous, v *fleet.View) {
 		return
 	}
 	for was := range previous.Members() {
-		member := membership{v.Cluster(), was.Key}
+		member := membership{v.FleetID(), was.Key}
 		if now, ok := v.Member(was.ID); !ok {
 			c.require(c.leaving[member], m, "dropped "+was.Name+" without a command")
 			c.removed[member] = positionOf(v)
-		} else if now.Admitted == was.Admitted {
+		} else if now.ApprovedAt == was.ApprovedAt {
 			// An operator's command may overwrite the newest outcome.
 			kept := len(now.Provision.Outcomes) >= len(was.Provision.Outcomes)-1
 			c.require(kept, m, "lost the provisioning history of "+was.Name)

@@ -81,7 +81,7 @@ func (p *player) doOnMachine(st step, m, other *sim.Machine) {
 		m.SetDisk(nil)
 	case "leave":
 		p.mayLeave(m, m)
-		p.send(m, wire.ClusterRequest{Op: "leave"}, nil)
+		p.send(m, wire.ChangeRequest{Op: "leave"}, nil)
 	case "force-leave":
 		p.mayLeave(m, m)
 		p.Must(m.ForceLeave())
@@ -109,22 +109,22 @@ func (p *player) doOnLeader(st step, leader, m *sim.Machine) {
 		p.autoApproving(leader, d)
 		p.background(func() { leader.AutoApprove(d) })
 	case "pre-approve", "pre-approve-voter":
-		r := wire.ClusterRequest{Op: "admit-learner", ID: id, Key: key.String()}
+		r := wire.ChangeRequest{Op: "admit-learner", ID: id, Key: key.String()}
 		if st.action == "pre-approve-voter" {
 			r.Op, r.Endpoint = "admit", m.RaftEndpoint()
 		}
 		p.send(leader, r, p.approving(leader, m))
 	case "promote":
-		p.send(leader, wire.ClusterRequest{Op: "admit", ID: id, Endpoint: m.RaftEndpoint()}, nil)
+		p.send(leader, wire.ChangeRequest{Op: "admit", ID: id, Endpoint: m.RaftEndpoint()}, nil)
 	case "demote":
-		p.send(leader, wire.ClusterRequest{Op: "admit-learner", ID: id}, nil)
+		p.send(leader, wire.ChangeRequest{Op: "admit-learner", ID: id}, nil)
 	case "remove":
 		p.mayLeave(leader, m)
 		var done func(uint64)
 		if member && leader.Entry(m).Role == fleet.RoleLearner { // A voter's removal takes more than one commit.
 			done = p.revoking(leader, m)
 		}
-		p.send(leader, wire.ClusterRequest{Op: "forget", ID: id}, done)
+		p.send(leader, wire.ChangeRequest{Op: "forget", ID: id}, done)
 	case "write":
 		p.background(func() { leader.Write(1 + st.number) })
 	case "pause", "resume":
@@ -143,9 +143,9 @@ func (p *player) background(command func()) {
 }
 
 // send sends a request in the background. If it succeeds, done gets the revision.
-func (p *player) send(m *sim.Machine, r wire.ClusterRequest, done func(revision uint64)) {
+func (p *player) send(m *sim.Machine, r wire.ChangeRequest, done func(revision uint64)) {
 	p.background(func() {
-		if answer, err := m.API().Cluster(p.Context(), sim.Admin, r); err == nil && done != nil {
+		if answer, err := m.API().Change(p.Context(), sim.Admin, r); err == nil && done != nil {
 			done(answer.Revision)
 		}
 	})

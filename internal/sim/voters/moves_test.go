@@ -25,7 +25,7 @@ func TestRequestsBetweenTwoModes(t *testing.T) {
 			}
 			wg.Go(func() { b.Approve(a) })
 			wg.Go(func() { b.Write(9) })
-			wg.Go(func() { b.Do(wire.ClusterRequest{Op: "transfer"}) })
+			wg.Go(func() { b.Do(wire.ChangeRequest{Op: "transfer"}) })
 			wg.Go(func() { b.MetricsPage() })
 			wg.Go(func() { a.SendStep(b, wire.StepInventory, nil) })
 			time.Sleep(3 * time.Second)

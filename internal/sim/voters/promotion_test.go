@@ -47,7 +47,7 @@ func TestPreApprovalAsAVoter(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, b := s.Founder(), s.Start()
 		b.Stop()
-		s.Must(a.Do(wire.ClusterRequest{Op: "admit", ID: b.ID(), Key: b.Key().String(), Endpoint: b.RaftEndpoint()}))
+		s.Must(a.Do(wire.ChangeRequest{Op: "admit", ID: b.ID(), Key: b.Key().String(), Endpoint: b.RaftEndpoint()}))
 		s.Soon(b.Start().VotesWith(a))
 	})
 }

@@ -99,7 +99,7 @@ func TestIdleConnectionsKeepNobodyOut(t *testing.T) {
 		}
 		for j := range handshaking {
 			key := identity.NewPrivateKey([32]byte{byte(i), byte(j)})
-			go occupy(source, alder.Endpoint, transport.ClientTLS(key, transport.ProtocolSession, nil))
+			go occupy(source, alder.Endpoint, transport.TLSConfig(key, transport.ProtocolSession, nil))
 		}
 	}
 	lab.Until(t, "all attackers have connected", func() (bool, any) {

@@ -34,11 +34,11 @@ func (d dialOnly) Addr() net.Addr                                           { re
 func dialRaft(t *testing.T, victim, keyOwner *lab.Node, id string) *raft.NetworkTransport {
 	_, key, err := statedir.PeekKey(keyOwner.Dir)
 	lab.Check(t, err)
-	header := wire.RaftStreamHeader{Cluster: victim.Fleet().ID, Source: id, Target: victim.Status().ID}
+	header := wire.RaftStreamHeader{FleetID: victim.Fleet().ID, Source: id, Target: victim.Status().ID}
 	dial := func() (net.Conn, error) {
 		raw, err := keyOwner.Host.Dial(t.Context(), "tcp", victim.Host.Addr+":6680")
 		lab.Check(t, err)
-		conn := tls.Client(raw, transport.ClientTLS(key, transport.ProtocolRaft, nil))
+		conn := tls.Client(raw, transport.TLSConfig(key, transport.ProtocolRaft, nil))
 		_, err = conn.Write(header.Append(nil))
 		return conn, err
 	}

@@ -25,7 +25,7 @@ type exampleFleet struct {
 	api.Backend
 	mu    sync.Mutex
 	node  api.NodeStatus
-	fleet api.ClusterStatus
+	fleet api.FleetStatus
 	audit api.AuditList
 }
 
@@ -74,7 +74,7 @@ func newExampleFleet() *exampleFleet {
 		m := api.MemberStatus{
 			ID: exampleID(name), Key: exampleKey(byte(i)), Name: name, Role: "learner",
 			Status: api.Online, Configuration: "up to date", Bundle: "20261215-091044", Version: "1.4.2",
-			Platform: "linux/amd64", Endpoints: wire.Endpoints{FC: fmt.Sprintf("10.20.1.%d:6674", 31+i)},
+			Platform: "linux/amd64", Endpoints: wire.Endpoints{Fleet: fmt.Sprintf("10.20.1.%d:6674", 31+i)},
 			Labels: map[string]string{"role": role, "site": []string{"oslo", "oslo", "bergen"}[i%3]},
 		}
 		switch {
@@ -92,7 +92,7 @@ func newExampleFleet() *exampleFleet {
 		f.fleet.Members = append(f.fleet.Members, m)
 	}
 	for i, name := range []string{"desk-7", "edge-3"} {
-		f.fleet.Waiting = append(f.fleet.Waiting, api.EnrollRow{
+		f.fleet.Waiting = append(f.fleet.Waiting, api.JoinRequest{
 			ID: exampleID(name), Key: exampleKey(byte(99 + i)), Name: name,
 			Platform: "darwin/arm64", Source: "10.20.4.17", AgeMS: int64(4+60*i) * 60_000,
 		})

@@ -52,7 +52,7 @@ func addMember(t *testing.T, leader *lab.Node, i int) {
 		ID: join.ID, Name: name, Wire: []int{wire.ProtocolVersion}, Format: 1, ClockMS: time.Now().UnixMilli(),
 	})
 	announce, _ := json.Marshal(wire.Announce{
-		Name: name, Platform: "linux/amd64", Version: "1.4.2", Format: 1, Endpoints: wire.Endpoints{FC: endpoint},
+		Name: name, Platform: "linux/amd64", Version: "1.4.2", Format: 1, Endpoints: wire.Endpoints{Fleet: endpoint},
 		Labels: map[string]string{"role": "web", "rack": strconv.Itoa(i / 40)},
 	})
 

@@ -1,4 +1,4 @@
-package machine
+package local
 
 import (
 	"errors"
@@ -18,7 +18,7 @@ func (m *Machine) checkStateDir() error {
 	if m.Config.StateDir == "" {
 		return ErrNoStateDir
 	}
-	if m.Packaged && m.host.Ordinary() && m.host.Installed() {
+	if m.DefaultStateDir && m.host.Unprivileged() && m.host.Installed() {
 		return ErrSudo
 	}
 	return nil
@@ -27,7 +27,7 @@ func (m *Machine) checkStateDir() error {
 // besideSystemNode returns an error if an ordinary user has no node, but root has started one without a service.
 // The user cannot look into root's state directory, so its existence is the only evidence.
 func (m *Machine) besideSystemNode() error {
-	if !m.Packaged || !m.host.Ordinary() || m.host.Installed() {
+	if !m.DefaultStateDir || !m.host.Unprivileged() || m.host.Installed() {
 		return nil
 	}
 	system := m.host.StateDir(false)
@@ -51,7 +51,7 @@ func (m *Machine) State() (statedir.Options, error) {
 			"cannot run a node as root in "+m.Config.StateDir+": the service's account controls that directory",
 			"Start the service, run sudo -u pace-node pace-node, or use another --state-dir.")
 	}
-	return statedir.Options{Point: m.Point}, nil
+	return statedir.Options{Failpoint: m.Failpoint}, nil
 }
 
 // withState runs f, which uses the state directory. In the service's directory, root runs f as the service's account.
@@ -63,7 +63,7 @@ func (m *Machine) withState(f func(statedir.Options) error) error {
 	if err := m.besideSystemNode(); err != nil {
 		return err
 	}
-	opt := statedir.Options{Point: m.Point}
+	opt := statedir.Options{Failpoint: m.Failpoint}
 	if uid, gid, ok := m.rootInServiceDir(); ok {
 		return runAs(uid, gid, func() error { return f(opt) })
 	}

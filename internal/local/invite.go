@@ -1,4 +1,4 @@
-package machine
+package local
 
 import (
 	"context"
@@ -93,7 +93,7 @@ func (m *Machine) AcceptJoinOption(ctx context.Context, stderr io.Writer) error 
 // addInvite makes an install accept the invite of --join or PACE_JOIN, if there is one.
 func (m *Machine) addInvite(ctx context.Context, r *host.Registration) error {
 	text := os.Getenv("PACE_JOIN")
-	if m.Config.Typed["join"] == config.OriginFlag { // A stored invite is old, and its key may have been removed.
+	if m.Config.Origins["join"] == config.OriginFlag { // A stored invite is old, and its key may have been removed.
 		text = m.Config.Join
 	}
 	if text == "" {

@@ -1,4 +1,4 @@
-package machine
+package local
 
 import (
 	"bytes"
@@ -26,14 +26,14 @@ import (
 // CheckBackupFile checks that a backup can be created or read, before the user types a passphrase.
 func CheckBackupFile(file string, create bool) error {
 	if create {
-		return statedir.FreeForBackup(file)
+		return statedir.CheckBackupPath(file)
 	}
 	_, err := statedir.ReadBackup(file)
 	return err
 }
 
 // Backup writes an encrypted file with the record and key from disk, and the state s from the running node.
-func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, s api.FounderState) (api.Done, error) {
+func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, s api.BackupState) (api.Done, error) {
 	record, key, err := m.readKey()
 	if err != nil {
 		return api.Done{}, err
@@ -46,7 +46,7 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, s ap
 		return api.Done{}, err
 	}
 	v := state.View()
-	if v.Cluster() != record.Cluster || !v.Holds(record.NodeID, key.Public()) {
+	if v.FleetID() != record.FleetID || !v.IsMember(record.NodeID, key.Public()) {
 		return api.Done{}, host.WithFix(nil, "the running node does not use the state directory "+m.Config.StateDir,
 			"Use the same --state-dir as the node.")
 	}
@@ -65,14 +65,14 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, s ap
 	if err := statedir.WriteBackup(path, sealed); err != nil {
 		return api.Done{}, err
 	}
-	return api.Done{Revision: v.Revision(), Said: fmt.Sprintf(
+	return api.Done{Revision: v.Revision(), Text: fmt.Sprintf(
 		"Saved this machine and fleet %s (%d machines) to %s. The file contains this machine's key. "+
-			"Store it on another machine, apart from its passphrase.", v.Cluster(), v.Len(), strconv.Quote(path))}, nil
+			"Store it on another machine, apart from its passphrase.", v.FleetID(), v.Len(), strconv.Quote(path))}, nil
 }
 
 // Restore replaces this machine's identity with a backup, if confirm returns nil.
 func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
-	confirm func(api.Restoring) error) (api.Done, error) {
+	confirm func(api.RestorePreview) error) (api.Done, error) {
 	if err := m.checkStateDir(); err != nil {
 		return api.Done{}, err
 	}
@@ -90,12 +90,12 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
 	}
 	v := state.View()
 	self, ok := v.Member(b.Record.NodeID)
-	if v.Cluster() != b.Record.Cluster || !ok || self.Key.String() != b.Record.PublicKey {
+	if v.FleetID() != b.Record.FleetID || !ok || self.Key.String() != b.Record.PublicKey {
 		return api.Done{}, host.WithFix(statedir.ErrBackup, "the backup's machine is not in the backup's fleet",
 			"Use another copy of the backup.")
 	}
-	s := api.Restoring{
-		Cluster: v.Cluster(), Name: self.Name, ID: self.ID, Epoch: v.Epoch() + 1, Revision: v.Revision(),
+	s := api.RestorePreview{
+		FleetID: v.FleetID(), Name: self.Name, ID: self.ID, Epoch: v.Epoch() + 1, Revision: v.Revision(),
 		Members: v.Len(), At: b.At, Version: b.Version,
 	}
 	b.Epoch = v.Epoch()
@@ -107,7 +107,7 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
 	}
 	build := func(dir string) error {
 		log := slog.New(slog.DiscardHandler)
-		store := consensus.Build{Dir: dir, NodeID: self.ID, Cluster: v.Cluster(), Epoch: s.Epoch, Logger: log}
+		store := consensus.Build{Dir: dir, NodeID: self.ID, FleetID: v.FleetID(), Epoch: s.Epoch, Logger: log}
 		return store.FromState(b.State)
 	}
 	var to string
@@ -122,11 +122,11 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
 		return api.Done{}, err
 	}
 	message := fmt.Sprintf("Restored %s. Start its node to lead fleet %s in recovery epoch %d. "+
-		"On every other machine, run: pacectl recover --follow=%s", self.ID, s.Cluster, s.Epoch, b.Record.PublicKey)
+		"On every other machine, run: pacectl recover --follow=%s", self.ID, s.FleetID, s.Epoch, b.Record.PublicKey)
 	if to != "" {
 		message = "The previous identity is archived in " + strconv.Quote(to) + ". " + message
 	}
-	return api.Done{Said: message}, nil
+	return api.Done{Text: message}, nil
 }
 
 // Passphrase reads one line from a file, or from the terminal without echo.

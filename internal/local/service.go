@@ -1,4 +1,4 @@
-package machine
+package local
 
 import (
 	"context"
@@ -37,7 +37,7 @@ func (m *Machine) Install(ctx context.Context) (api.ServiceChange, error) {
 		return api.ServiceChange{}, err
 	}
 	o, err := m.host.Install(ctx, r)
-	for _, name := range config.Unkept(os.LookupEnv) {
+	for _, name := range config.IgnoredByInstall(os.LookupEnv) {
 		if name != "PACE_JOIN" {
 			o.Notef("%s is set in this shell, but the service will not see it. Pass it as a flag instead", name)
 		}
@@ -56,7 +56,7 @@ func (m *Machine) registration(ctx context.Context) (r host.Registration, err er
 	if r.StateDir, err = filepath.Abs(m.Config.StateDir); err != nil {
 		return r, err
 	}
-	if r.Keep, err = m.Config.Keep(filepath.Abs); err == nil {
+	if r.Settings, err = m.Config.ServiceSettings(filepath.Abs); err == nil {
 		err = m.addInvite(ctx, &r)
 	}
 	return r, err
@@ -91,7 +91,7 @@ func repeatAsAdministrator() string {
 
 // Service describes the service for a hint. It reports none for an explicit state directory, or after a timeout.
 func (m *Machine) Service(ctx context.Context) host.State {
-	if !m.Packaged {
+	if !m.DefaultStateDir {
 		return host.State{}
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
@@ -116,7 +116,7 @@ func (m *Machine) NoAnswer(ctx context.Context) error {
 	default:
 		failure.Remedy = "Start it with: " + service.Start
 	}
-	failure.Code, failure.Exit = api.CodeNobody, config.ExitNobody
+	failure.Code, failure.Exit = api.CodeNoAnswer, config.ExitNoAnswer
 	return &failure
 }
 

@@ -1,4 +1,4 @@
-package machine
+package local
 
 import (
 	"errors"
@@ -41,7 +41,7 @@ func TestRootUsesStateAsServiceAccount(t *testing.T) {
 	_, err := founder.Backup(t.Context(), backup, []byte(words), state)
 	must(t, err)
 	restore := func(m *Machine) error {
-		_, err := m.Restore(t.Context(), backup, []byte(words), func(api.Restoring) error { return nil })
+		_, err := m.Restore(t.Context(), backup, []byte(words), func(api.RestorePreview) error { return nil })
 		return err
 	}
 	reset := func(m *Machine) error { _, err := m.Reset(t.Context()); return err }
@@ -58,7 +58,7 @@ func TestRootUsesStateAsServiceAccount(t *testing.T) {
 			m, dir := installed(t)
 			victim, link := filepath.Join(filepath.Dir(dir), "victim"), filepath.Join(dir, c.swapped)
 			must(t, identify(m), os.Mkdir(victim, 0), os.Chmod(victim, 0o775)) // Root's group must be dropped too.
-			m.Point = func(name string) {
+			m.Failpoint = func(name string) {
 				if name == c.failpoint {
 					must(t, os.RemoveAll(link), os.Symlink(victim, link))
 				}

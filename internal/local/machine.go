@@ -1,6 +1,6 @@
-// Package machine implements the commands that act on this machine without a running node, such as install, reset and
+// Package local implements the commands that act on this machine without a running node, such as install, reset and
 // restore. It decides which state directory they use, and under which account.
-package machine
+package local
 
 import (
 	"cmp"
@@ -41,17 +41,17 @@ func sudo() string {
 type Machine struct {
 	host host.Host
 	// Config has the default state directory and name filled in.
-	Config   config.Config
-	Packaged bool // the state directory is the default one
-	// Point is called at each failpoint. It may be nil.
-	Point func(string)
+	Config          config.Config
+	DefaultStateDir bool // the state directory is the default one
+	// Failpoint is called at each failpoint. It may be nil.
+	Failpoint func(string)
 }
 
 // New fills in the system's defaults. If the service is installed, an ordinary user's commands refer to it.
 func New(h host.Host, cfg config.Config) *Machine {
-	m := &Machine{host: h, Config: cfg, Packaged: cfg.StateDir == ""}
-	if m.Packaged {
-		m.Config.StateDir = h.StateDir(h.Ordinary() && !h.Installed())
+	m := &Machine{host: h, Config: cfg, DefaultStateDir: cfg.StateDir == ""}
+	if m.DefaultStateDir {
+		m.Config.StateDir = h.StateDir(h.Unprivileged() && !h.Installed())
 	}
 	if cfg.Name == "" {
 		m.Config.Name = host.Name()
@@ -59,9 +59,9 @@ func New(h host.Host, cfg config.Config) *Machine {
 	return m
 }
 
-// Mint returns the inputs for creating an identity.
-func (m *Machine) Mint() statedir.Mint {
-	return statedir.Mint{Entropy: func(b []byte) { rand.Read(b) }, Now: time.Now()}
+// FirstStart returns the inputs for creating an identity.
+func (m *Machine) FirstStart() statedir.FirstStart {
+	return statedir.FirstStart{Entropy: func(b []byte) { rand.Read(b) }, Now: time.Now()}
 }
 
 // ExamineState checks the state directory without changing it.
@@ -80,7 +80,7 @@ func (m *Machine) AdminSocket() string {
 
 // AdminPaths returns where a client looks for the administrators' socket, in order.
 func (m *Machine) AdminPaths() []string {
-	if m.Packaged {
+	if m.DefaultStateDir {
 		return []string{api.PackagedSocket, statedir.SocketPath(m.Config.StateDir)}
 	}
 	return []string{statedir.SocketPath(m.Config.StateDir)}
@@ -93,7 +93,7 @@ func (m *Machine) Identity(context.Context) (api.Identity, error) {
 	}
 	var record statedir.Record
 	var key identity.PublicKey
-	mint := m.Mint()
+	mint := m.FirstStart()
 	err := m.withState(func(opt statedir.Options) (err error) {
 		record, key, err = statedir.Identity(m.Config.StateDir, opt, mint)
 		return err
@@ -133,8 +133,8 @@ func (m *Machine) Reset(context.Context) (api.Done, error) {
 		return api.Done{}, host.WithFix(err, "the node is still running", m.stopHint())
 	}
 	if to == "" {
-		return api.Done{Said: "There is no identity to reset."}, err
+		return api.Done{Text: "There is no identity to reset."}, err
 	}
-	return api.Done{Said: "The old identity is archived in " + strconv.Quote(to) +
+	return api.Done{Text: "The old identity is archived in " + strconv.Quote(to) +
 		". The next start creates a new one."}, err
 }

@@ -1,4 +1,4 @@
-package machine
+package local
 
 import (
 	"context"
@@ -38,7 +38,7 @@ func TestInstallStoresFlagsButNotTheEnvironment(t *testing.T) {
 	program, _ := os.Executable()
 	dir, _ := filepath.Abs("relative")
 	want := host.Registration{Program: program, StateDir: dir, Allow: cfg.FirewallAllow, Surfaces: cfg.Surfaces()}
-	want.Keep = []config.Kept{
+	want.Settings = []config.ServiceSetting{
 		{Key: "PACE_STATE_DIR", Values: []string{dir}},
 		{Key: "PACE_FIREWALL_ALLOW", Values: []string{"10.0.0.0/8"}, List: true},
 	}

@@ -1,4 +1,4 @@
-package machine
+package local
 
 import (
 	"context"
@@ -24,7 +24,7 @@ func (f fake) StateDir(user bool) string {
 	}
 	return f.service
 }
-func (f fake) Ordinary() bool                            { return f.ordinary }
+func (f fake) Unprivileged() bool                        { return f.ordinary }
 func (f fake) Installed() bool                           { return f.installed }
 func (f fake) Account() (uid, gid int, ok bool)          { return 0, 0, false }
 func (f fake) State(context.Context) (host.State, error) { return host.State{}, nil }
@@ -58,8 +58,8 @@ func TestWhichStateDirectory(t *testing.T) {
 		h := fake{ordinary: c.ordinary, installed: c.installed, service: "/service", own: "/own"}
 		m := New(h, settings(t, args...))
 		_, err := m.State()
-		if m.Config.StateDir != c.want || m.Packaged != c.packaged || !errors.Is(err, c.err) {
-			t.Errorf("%s: %q, packaged %v, %v", c.name, m.Config.StateDir, m.Packaged, err)
+		if m.Config.StateDir != c.want || m.DefaultStateDir != c.packaged || !errors.Is(err, c.err) {
+			t.Errorf("%s: %q, packaged %v, %v", c.name, m.Config.StateDir, m.DefaultStateDir, err)
 		}
 	}
 	if _, err := New(fake{ordinary: true}, settings(t)).State(); !errors.Is(err, ErrNoStateDir) {
@@ -91,7 +91,7 @@ func TestResetBesideARunningNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer d.Close()
-	if _, _, err := d.Load(m.Mint()); err != nil {
+	if _, _, err := d.Load(m.FirstStart()); err != nil {
 		t.Fatal(err)
 	}
 	_, err = m.Reset(context.Background())

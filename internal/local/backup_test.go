@@ -1,4 +1,4 @@
-package machine
+package local
 
 import (
 	"bytes"
@@ -18,7 +18,7 @@ import (
 const words = "five words are a passphrase"
 
 // founded returns the founder of a fleet, and the fleet's state.
-func founded(t *testing.T) (m *Machine, f api.FounderState) {
+func founded(t *testing.T) (m *Machine, f api.BackupState) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "state")
 	m = New(fake{}, settings(t, "--state-dir="+dir))
@@ -26,7 +26,7 @@ func founded(t *testing.T) (m *Machine, f api.FounderState) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, key, err := d.Load(m.Mint())
+	r, key, err := d.Load(m.FirstStart())
 	if err == nil {
 		r.Mode, r.Established = "voter", true
 		err = d.Save(r)
@@ -36,12 +36,12 @@ func founded(t *testing.T) (m *Machine, f api.FounderState) {
 	}
 	state := fleet.New()
 	founder := fleet.Member{ID: r.NodeID, Key: key.Public(), Name: "alder", Role: fleet.RoleVoter, Format: 1,
-		Endpoints: wire.Endpoints{FC: "10.0.0.1:6674"}}
-	if res, err := state.Apply(fleet.Found(r.Cluster, r.Created, founder).Encode()); err != nil || res.Err != "" {
+		Endpoints: wire.Endpoints{Fleet: "10.0.0.1:6674"}}
+	if res, err := state.Apply(fleet.Create(r.FleetID, r.Created, founder).Encode()); err != nil || res.Err != "" {
 		t.Fatal(err, res.Err)
 	}
 	v := state.View()
-	return m, api.FounderState{Cluster: v.Cluster(), Epoch: v.Epoch(), Revision: v.Revision(), Members: v.Len(),
+	return m, api.BackupState{FleetID: v.FleetID(), Epoch: v.Epoch(), Revision: v.Revision(), Members: v.Len(),
 		State: state.Snapshot()}
 }
 
@@ -53,8 +53,8 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	record, key, err := statedir.Peek(m.Config.StateDir)
-	if err != nil || !strings.Contains(done.Said, f.Cluster) || !strings.Contains(done.Said, file) {
-		t.Fatalf("%v %q", err, done.Said)
+	if err != nil || !strings.Contains(done.Text, f.FleetID) || !strings.Contains(done.Text, file) {
+		t.Fatalf("%v %q", err, done.Text)
 	}
 	if b, err := os.ReadFile(file); err != nil || bytes.Contains(b, []byte(record.NodeID)) {
 		t.Errorf("%v, or the file shows the id", err)
@@ -64,27 +64,27 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 
 	other := New(fake{}, settings(t, "--state-dir="+filepath.Join(t.TempDir(), "state")))
-	never := func(api.Restoring) error { t.Error("asked"); return nil }
+	never := func(api.RestorePreview) error { t.Error("asked"); return nil }
 	if _, err := other.Restore(t.Context(), file, []byte("another passphrase"), never); !errors.Is(err,
 		statedir.ErrPassphrase) {
 		t.Errorf("a wrong passphrase: %v", err)
 	}
 	if _, err := other.Restore(t.Context(), file, []byte(words),
-		func(api.Restoring) error { return errors.ErrUnsupported }); !errors.Is(err, errors.ErrUnsupported) {
+		func(api.RestorePreview) error { return errors.ErrUnsupported }); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("not confirmed: %v", err)
 	}
 	if _, err := os.Lstat(other.Config.StateDir); err == nil {
 		t.Error("something was made before it was confirmed")
 	}
-	var shown api.Restoring
+	var shown api.RestorePreview
 	done, err = other.Restore(t.Context(), file, []byte(words),
-		func(s api.Restoring) error { shown = s; return nil })
+		func(s api.RestorePreview) error { shown = s; return nil })
 	if err != nil {
 		t.Fatal(err)
 	}
-	if shown.Cluster != f.Cluster || shown.ID != record.NodeID || shown.Name != "alder" || shown.Epoch != 1 ||
-		shown.Revision != 1 || shown.Members != 1 || !strings.Contains(done.Said, key.String()) {
-		t.Errorf("%+v %q", shown, done.Said)
+	if shown.FleetID != f.FleetID || shown.ID != record.NodeID || shown.Name != "alder" || shown.Epoch != 1 ||
+		shown.Revision != 1 || shown.Members != 1 || !strings.Contains(done.Text, key.String()) {
+		t.Errorf("%+v %q", shown, done.Text)
 	}
 	got, gotKey, err := statedir.Peek(other.Config.StateDir)
 	if err != nil || got.NodeID != record.NodeID || gotKey != key || got.Recovery == nil || got.Recovery.Epoch != 1 {
@@ -97,7 +97,7 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 	defer d.Close()
 	if _, err := other.Restore(t.Context(), file, []byte(words),
-		func(api.Restoring) error { return nil }); !errors.Is(err, statedir.ErrInUse) ||
+		func(api.RestorePreview) error { return nil }); !errors.Is(err, statedir.ErrInUse) ||
 		!strings.Contains(err.Error(), "Stop") {
 		t.Errorf("%v", err)
 	}

@@ -5,21 +5,21 @@ import (
 	"pace-node/internal/wire"
 )
 
-// Dissolution is a committed order to merge this fleet into another one. Only a recovery cancels it.
-type Dissolution struct {
-	wire.DissolveOrder
+// Merge is a committed order to merge this fleet into another one. Only a recovery cancels it.
+type Merge struct {
+	wire.MergeOrder
 	Raw      []byte // the encoded order, for members that were offline
 	Revision uint64 // of the command
 }
 
-// Dissolving returns the committed order, or nil.
-func (v *View) Dissolving() *Dissolution { return v.dissolving }
+// Merging returns the committed order, or nil.
+func (v *View) Merging() *Merge { return v.merging }
 
-// SignDissolve returns a voter's order to merge the fleet fleetID into survivor, which has the given leader.
-func SignDissolve(fleetID, survivor, leader string, leaderKey identity.PublicKey, endpoint, signer string,
-	key identity.PrivateKey) wire.DissolveOrder {
-	o := wire.DissolveOrder{
-		OldCluster: fleetID, Survivor: survivor, Signer: signer,
+// SignMerge returns a voter's order to merge the fleet fleetID into survivor, which has the given leader.
+func SignMerge(fleetID, survivor, leader string, leaderKey identity.PublicKey, endpoint, signer string,
+	key identity.PrivateKey) wire.MergeOrder {
+	o := wire.MergeOrder{
+		OldFleetID: fleetID, Survivor: survivor, Signer: signer,
 		LeaderID: leader, LeaderKey: leaderKey, LeaderEndpoint: endpoint,
 	}
 	o.Signature = key.Sign(o.Message())
@@ -31,10 +31,10 @@ var OrderRefusals = []string{"other-cluster", "into-itself", "signer-not-a-voter
 
 // CheckOrder returns why a member must refuse an order, or "". It does not check the pin.
 // member is View.Member, or looks in the approval if the machine has no state yet.
-func CheckOrder(fleetID string, member func(id string) (Member, bool), o *wire.DissolveOrder) string {
+func CheckOrder(fleetID string, member func(id string) (Member, bool), o *wire.MergeOrder) string {
 	signer, known := member(o.Signer)
 	switch {
-	case fleetID == "" || o.OldCluster != fleetID:
+	case fleetID == "" || o.OldFleetID != fleetID:
 		return "other-cluster"
 	case o.Survivor == fleetID:
 		return "into-itself"
@@ -48,28 +48,28 @@ func CheckOrder(fleetID string, member func(id string) (Member, bool), o *wire.D
 	return ""
 }
 
-// DissolveInto commits an encoded order.
-func DissolveInto(order []byte, by string, at int64) Command {
-	return Command{Kind: KindDissolveInto, Order: order, By: by, At: at}
+// MergeInto commits an encoded order.
+func MergeInto(order []byte, by string, at int64) Command {
+	return Command{Kind: KindMergeInto, Order: order, By: by, At: at}
 }
 
-func applyDissolveInto(ch *change, c *Command) *refusal {
-	order, err := wire.DecodeDissolveOrder(c.Order)
+func applyMergeInto(ch *change, c *Command) *refusal {
+	order, err := wire.DecodeMergeOrder(c.Order)
 	if err != nil {
 		return refuse("Upgrade the leader.", "cannot read the merge order")
 	}
-	if reason := CheckOrder(ch.Cluster(), ch.Member, &order); reason != "" {
+	if reason := CheckOrder(ch.FleetID(), ch.Member, &order); reason != "" {
 		return refuse("For details, run: pacectl status", "invalid merge order: %s", reason)
 	}
-	ch.dissolving = &Dissolution{order, c.Order, ch.Revision()}
-	ch.result.Changed |= ChangedDissolving
+	ch.merging = &Merge{order, c.Order, ch.Revision()}
+	ch.result.Changed |= ChangedMerging
 	ch.audit("dissolve-into", order.LeaderID, order.Survivor+" at "+order.LeaderEndpoint)
 	return nil
 }
 
-// checkNotDissolving refuses approvals during a merge, because a new member would be left behind.
-func (v *View) checkNotDissolving() *refusal {
-	if d := v.dissolving; d != nil {
+// checkNotMerging refuses approvals during a merge, because a new member would be left behind.
+func (v *View) checkNotMerging() *refusal {
+	if d := v.merging; d != nil {
 		return refuse("Run this on that fleet's leader, at "+d.LeaderEndpoint,
 			"this fleet is merging into the fleet %s, so it cannot approve machines", clip(d.Survivor))
 	}
