@@ -13,7 +13,7 @@ LDFLAGS      := -s -w -X pace-node/internal/version.Version=$(VERSION)
 PLATFORMS    := linux-amd64 linux-arm64 windows-amd64 windows-arm64 darwin-amd64 darwin-arm64
 RUN          := go run ./test/runner
 # These packages start no goroutines, so the race detector has nothing to find in them.
-SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|archtest
+SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|archtest|local|statedir
 STATICCHECK  := build/tools/staticcheck
 
 .PHONY: help build $(PLATFORMS) test race lint vet e2e page bench-page screenshots demo demo-check bench sim fuzz figures docs clean vuln packages package-windows package-macos lint-packages test-packages

@@ -24,7 +24,7 @@ func (f fakeNode) Access(Peer) (wire.Access, *wire.Error) { return f.access, f.d
 
 func (fakeNode) Hello(_ context.Context, _ Peer, h wire.Hello) (wire.Hello, error) { return h, nil }
 
-func (fakeNode) Cluster(context.Context, Peer, wire.ChangeRequest) (wire.ChangeAnswer, error) {
+func (fakeNode) Change(context.Context, Peer, wire.ChangeRequest) (wire.ChangeAnswer, error) {
 	return wire.ChangeAnswer{}, nil
 }
 

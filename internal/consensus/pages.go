@@ -86,7 +86,7 @@ func (f boltFile) validPage(page, first, limit []byte) bool {
 // validBucket checks a bucket, which either names its root page or contains its only leaf.
 func (f boltFile) validBucket(value []byte) bool {
 	if root := binary.NativeEndian.Uint64(value); root != 0 {
-		return f.validTree(root, nil, nil)
+		return len(value) == boltHeaderSize && f.validTree(root, nil, nil)
 	}
 	return f.validPage(value[boltHeaderSize:], nil, nil)
 }
