@@ -108,7 +108,6 @@ func (b *Backend) Redeem(ctx context.Context, peer api.Peer, r wire.RedeemReques
 func (b *Backend) Enroll(ctx context.Context, peer api.Peer, r wire.EnrollRequest, push func(wire.EnrollAnswer) error) (
 	first wire.EnrollAnswer, wait func() error, err error) {
 	if redirect := leader.Redirect(b.Now()); redirect != nil {
-		b.Metrics.Add(enroll.RefusedMetric, 1, "not-leader")
 		return first, nil, redirect
 	}
 	term, err := b.Leader.Term(ctx)

@@ -124,8 +124,9 @@ func (f *fleet) summary(t *text, problems int) {
 		t.line("%s", approvalHint(f.Joining))
 	case f.leaderless():
 		t.line("%s Changes have to wait, and this view may be out of date.", bold(self+" cannot reach a leader."))
-		t.line("It reaches %d of %s. A leader needs %d.",
-			f.View.VotersHeard, count(f.View.VotersTotal, "voter"), f.View.VotersTotal/2+1)
+		if v, need := f.View, f.View.VotersTotal/2+1; v.VotersHeard < need {
+			t.line("It reaches %d of %s. A leader needs %d.", v.VotersHeard, count(v.VotersTotal, "voter"), need)
+		}
 	case len(f.Members) == 1:
 		t.line("%s It is the only machine in its fleet.", bold(self+" is working."))
 		if len(f.Waiting) == 0 {

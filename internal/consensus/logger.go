@@ -44,7 +44,7 @@ func (r raftLogger) Error(message string, args ...any) {
 	case "peer has newer term, stopping replication":
 		level, text = slog.LevelInfo, "Another voter is taking over leadership"
 	}
-	if slices.ContainsFunc(args, stopping) {
+	if slices.ContainsFunc(args, harmless) {
 		level = slog.LevelDebug
 	}
 	r.log.At(level, level.String()+text, text, args...)
@@ -62,8 +62,8 @@ func tooEarlyToWarn(arg any) bool {
 	return false
 }
 
-// stopping reports whether a log argument is an error that only says that this node is shutting down.
-func stopping(arg any) bool {
+// harmless reports whether a log argument only says that this node is shutting down, or that a voter needs a snapshot.
+func harmless(arg any) bool {
 	err, _ := arg.(error)
-	return errors.Is(err, ErrClosed) || errors.Is(err, raft.ErrRaftShutdown)
+	return errors.Is(err, ErrClosed) || errors.Is(err, raft.ErrRaftShutdown) || errors.Is(err, raft.ErrLogNotFound)
 }

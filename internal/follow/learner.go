@@ -43,6 +43,7 @@ type Status struct {
 	LeaderID, LeaderEndpoint string
 	Term, VoterRevision      uint64
 	LeaderSilent             time.Duration
+	NotMember                bool // since the last push, a voter has refused this machine as unknown
 	voterClock, heartbeatAt  time.Time
 }
 

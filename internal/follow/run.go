@@ -80,6 +80,8 @@ func (l *Learner) handleRefusal(err error) error {
 	switch refusal.Code {
 	case wire.CodeRevoked:
 		return l.removed(true)
+	case wire.CodeNotMember: // The voter may be behind, so only a person decides to leave.
+		l.setStatus(func(s *Status) { s.NotMember = true })
 	case wire.CodeNewerFormat:
 		l.freeze(err)
 	}

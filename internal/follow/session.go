@@ -79,7 +79,7 @@ func (s *session) handle(push []byte) error {
 		others := slices.DeleteFunc(s.followed, func(id string) bool { return id == s.voter.ID })
 		s.followed, s.heard = append(others, s.voter.ID), true
 	}
-	s.setStatus(func(st *Status) { st.Following, st.Heard = s.voter.ID, time.Now() })
+	s.setStatus(func(st *Status) { st.Following, st.Heard, st.NotMember = s.voter.ID, time.Now(), false })
 
 	switch kind, _ := wire.ReadPushKind(push); {
 	case kind == wire.PushHeartbeat:

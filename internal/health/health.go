@@ -172,6 +172,11 @@ func (h *Monitor) checkReach(p *membership.Place) {
 			api.Command(api.FollowKey, unknownKeys...))
 		return
 	}
+	if l := p.Replica.Learner; l != nil && l.Status().NotMember && silence >= membership.LeaderLostAfter {
+		h.board.RaiseWith("fleet-unreachable", "The fleet does not know this machine. If its disk is from before "+
+			"it left, leave again", "pacectl leave --force")
+		return
+	}
 	h.board.Set(silence >= unreachableAfter, "fleet-unreachable", fmt.Sprintf(
 		"No leader has answered for %d hours. Recover only if the voters are lost for good", silence/time.Hour))
 }

@@ -96,7 +96,8 @@ func (s *Sim) finish() {
 	alerts := slices.Concat(
 		s.Log.Lines("event=condition-raised", "severity=alert"),
 		s.Log.Lines("event=condition-raised", "id=identity-cloned"),
-		s.Log.Lines("event=condition-unknown"))
+		s.Log.Lines("event=condition-unknown"),
+		s.Log.Lines("Bug: "))
 	for _, line := range alerts {
 		if !slices.ContainsFunc(s.allowed, func(id string) bool { return strings.Contains(line, " id="+id) }) {
 			s.Errorf("unexpected alert: %s", line)

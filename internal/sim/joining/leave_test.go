@@ -162,6 +162,21 @@ func TestMachineThatLeftAsksAgainFromAnOldDisk(t *testing.T) {
 	})
 }
 
+func TestLearnerOnADiskFromBeforeItLeftIsToldToLeave(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow("consensus-leader-silent", "fleet-unreachable")
+		_, b := s.Pair()
+		disk := b.Image()
+		s.Must(b.Leave())
+		b.Stop()
+		b.SetDisk(disk).Start()
+		s.Within(2*time.Minute, b.Reports("fleet-unreachable", "leave --force"))
+
+		s.Must(b.ForceLeave())
+		s.Soon(b.Is(formation.Solitary), b.Healthy)
+	})
+}
+
 func TestResetCopyJoinsAsANewMachine(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, original := s.Pair()
