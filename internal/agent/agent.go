@@ -99,7 +99,7 @@ func (a *Agent) Close() {
 
 // Status reports whether this machine wants provisioning. It does not read the disk.
 func (a *Agent) Status() wire.QueryAnswer {
-	refusal, cluster := a.node.RefusesWork(), a.node.View().FleetID()
+	refusal, fleetID := a.node.RefusesWork(), a.node.View().FleetID()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := wire.QueryAnswer{
@@ -113,7 +113,7 @@ func (a *Agent) Status() wire.QueryAnswer {
 		s.Why = "it has no configuration"
 	case a.damage != nil:
 		s.Why = "its configuration is damaged: " + wire.Printable(a.damage.Error())
-	case a.current.FleetID != cluster:
+	case a.current.FleetID != fleetID:
 		s.Why = "its configuration is from another fleet"
 	case a.cfg.Always && !a.configured:
 		s.Why = "it runs with --provision-mode=always"
@@ -175,10 +175,10 @@ func (a *Agent) Work(ctx context.Context, from identity.PublicKey, w wire.WorkRe
 		return wire.WorkAnswer{}, ctx.Err()
 	}
 	if a.closed {
-		return wire.WorkAnswer{}, wire.NewError(wire.CodeBusy, "this node is stopping", "")
+		return wire.WorkAnswer{}, api.Busy("this node is stopping", "")
 	}
 	if why := a.node.RefusesWork(); why != "" {
-		return wire.WorkAnswer{}, wire.NewError(wire.CodeRefusedByRule, "this machine takes no work: "+why, "")
+		return wire.WorkAnswer{}, api.Refuse("this machine takes no work: "+why, "")
 	}
 	if reason := a.verifyLease(from, w.Lease); reason != "" {
 		a.cfg.Metrics.Add("pace_leases_refused_total", 1, reason)

@@ -44,10 +44,10 @@ func setup(t *testing.T) *machine {
 	return m
 }
 
-func (m *machine) join(cluster string) {
+func (m *machine) join(fleetID string) {
 	s := fleet.New()
 	for _, c := range []fleet.Command{
-		fleet.Create(cluster, 1, fleet.Member{ID: "voter", Key: keyOf("voter")}),
+		fleet.Create(fleetID, 1, fleet.Member{ID: "voter", Key: keyOf("voter")}),
 		fleet.Approve("m", keyOf("m"), "", "", "", wire.Endpoints{}, 1, "", 1, false),
 	} {
 		equal(m.t, must(s.Apply(c.Encode())).Err, "")
@@ -239,22 +239,22 @@ func TestLeaseIsGoodForOneConfiguration(t *testing.T) {
 }
 
 // crash abandons a configure step at a failpoint.
-func (m *machine) crash(point string) {
+func (m *machine) crash(failpoint string) {
 	m.install(body("older"))
 	m.install(body("old"))
-	m.at[point] = runtime.Goexit
+	m.at[failpoint] = runtime.Goexit
 	var wg sync.WaitGroup
-	wg.Go(func() { m.t.Errorf("%s was not reached: %+v", point, m.step(wire.StepConfigure, body("new"))) })
+	wg.Go(func() { m.t.Errorf("%s was not reached: %+v", failpoint, m.step(wire.StepConfigure, body("new"))) })
 	wg.Wait()
 }
 
 func TestCrashLeavesAWholeConfiguration(t *testing.T) {
-	for point, want := range map[string]string{
+	for failpoint, want := range map[string]string{
 		"agent.stage.file.before": "old", "agent.stage.file.after": "old", "agent.swap.previous.before": "old",
 		"agent.swap.previous.after": "new", "agent.swap.current.before": "new", "agent.swap.current.after": "new",
 	} {
 		m := setup(t)
-		m.crash(point)
+		m.crash(failpoint)
 		m.restart()
 		m.has(want)
 	}

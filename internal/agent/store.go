@@ -45,8 +45,8 @@ type manifestEntry struct {
 	SHA256 string `json:"sha256"`
 }
 
-func newManifest(cluster string, files []file) manifest {
-	m := manifest{FleetID: cluster}
+func newManifest(fleetID string, files []file) manifest {
+	m := manifest{FleetID: fleetID}
 	for _, f := range files {
 		m.Files = append(m.Files, manifestEntry{f.path, fmt.Sprintf("%04o", f.mode), hash([]byte(f.text))})
 	}
@@ -66,8 +66,8 @@ func hash(data []byte) string { return fmt.Sprintf("%x", sha256.Sum256(data)) }
 
 // store is the agent's folder. Names are relative to it, with "/".
 type store struct {
-	dir   string
-	point func(string)
+	dir       string
+	failpoint func(string)
 }
 
 func (s store) path(name string) string { return filepath.Join(s.dir, name) }
@@ -112,18 +112,18 @@ func (s store) install(ctx context.Context, m manifest, files []file) error {
 		if err := s.rename(previousDir, discardDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		s.point("agent.swap.previous.before")
+		s.failpoint("agent.swap.previous.before")
 		if err := s.rename(currentDir, previousDir); err != nil {
 			return errors.Join(err, s.prepare())
 		}
-		s.point("agent.swap.previous.after")
+		s.failpoint("agent.swap.previous.after")
 	}
-	s.point("agent.swap.current.before")
+	s.failpoint("agent.swap.current.before")
 	if err := s.rename(stagingDir, currentDir); err != nil {
 		_ = s.rename(previousDir, currentDir) // If this fails too, prepare completes the swap later.
 		return err
 	}
-	s.point("agent.swap.current.after")
+	s.failpoint("agent.swap.current.after")
 	_ = os.RemoveAll(s.path(discardDir)) // prepare retries this.
 	return nil
 }
@@ -145,11 +145,11 @@ func (s store) stage(ctx context.Context, m manifest, files []file) error {
 			return err
 		}
 		name := stagingDir + "/" + f.path
-		s.point("agent.stage.file.before")
+		s.failpoint("agent.stage.file.before")
 		if err := create(s.path(name), f); err != nil {
 			return err
 		}
-		s.point("agent.stage.file.after")
+		s.failpoint("agent.stage.file.after")
 		for dir := path.Dir(name); dir != "."; dir = path.Dir(dir) {
 			folders[dir] = true
 		}

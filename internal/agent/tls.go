@@ -118,8 +118,8 @@ func (s store) requestKey() (*ecdsa.PrivateKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, point := encodePEM("PRIVATE KEY", der), func(step string) { s.point("agent.csr." + step) }
-	return key, statedir.WriteFileAtomic(s.path(requestKeyFile), []byte(text), secretMode, point)
+	text, failpoint := encodePEM("PRIVATE KEY", der), func(step string) { s.failpoint("agent.csr." + step) }
+	return key, statedir.WriteFileAtomic(s.path(requestKeyFile), []byte(text), secretMode, failpoint)
 }
 
 // dropRequestKey removes the request's key if the configuration uses it. If that fails, the key is merely reused.

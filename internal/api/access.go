@@ -5,6 +5,7 @@ import (
 	"net/netip"
 
 	"pace-node/internal/identity"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -14,7 +15,7 @@ type Peer struct {
 	Key     identity.PublicKey // the session's TLS key
 	ID      string             // from its Hello; a label, never a credential
 	Addr    netip.AddrPort     // the session's remote address
-	Session any                // the *transport.Session
+	Session *transport.Session // nil for a request from this machine
 }
 
 // peerKind is a peer's role at the time of a request.

@@ -18,10 +18,8 @@ type Backend interface {
 
 	// Hello stores the peer's Hello with the session and returns this node's.
 	Hello(ctx context.Context, p Peer, h wire.Hello) (wire.Hello, error)
-	// Enroll answers a join request. If wait is not nil, the stream stays open until wait returns or ctx ends.
-	// push sends a later answer. It blocks until the first answer is sent, so call it from another goroutine.
-	Enroll(ctx context.Context, p Peer, r wire.EnrollRequest, push func(wire.EnrollAnswer) error) (
-		first wire.EnrollAnswer, wait func() error, err error)
+	// Enroll answers a join request. It calls send, from one goroutine, for the first answer and each later one.
+	Enroll(ctx context.Context, p Peer, r wire.EnrollRequest, send func(wire.EnrollAnswer) error) error
 	// Redeem uses an invite to pre-approve the peer. An error means that a retry may succeed.
 	Redeem(ctx context.Context, p Peer, r wire.RedeemRequest) (wire.RedeemAnswer, error)
 	// EnrollControl returns the JSON of EnrollList for "list", and of Done for other operations.
@@ -32,7 +30,7 @@ type Backend interface {
 	Announce(ctx context.Context, p Peer, a wire.Announce) error
 	Query(ctx context.Context, p Peer) (wire.QueryAnswer, error)
 	Work(ctx context.Context, p Peer, w wire.WorkRequest) (wire.WorkAnswer, error)
-	// Status returns the JSON document that r.What names, such as NodeStatus or ClusterStatus.
+	// Status returns the JSON document that r.What names, such as NodeStatus or FleetStatus.
 	Status(ctx context.Context, p Peer, r wire.StatusRequest) (json.RawMessage, error)
 	// Change changes the fleet. The answer's Text is a sentence for the administrator.
 	Change(ctx context.Context, p Peer, r wire.ChangeRequest) (wire.ChangeAnswer, error)

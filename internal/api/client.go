@@ -69,7 +69,7 @@ func (e *NoAnswerError) Error() string { return e.Where + " does not answer: " +
 func (e *NoAnswerError) Unwrap() error { return e.Err }
 
 // Call sends one request and returns the answer's payload. If ctx has no deadline, it waits 35 seconds.
-// The error is a *wire.Error if the node refused, and a *NobodyError if it did not answer.
+// The error is a *wire.Error if the node refused, and a *NoAnswerError if it did not answer.
 func (c *Client) Call(ctx context.Context, verb wire.Verb, payload []byte) ([]byte, error) {
 	deadline, _ := ctx.Deadline()
 	ctx, cancel := context.WithDeadline(ctx, cmp.Or(deadline, time.Now().Add(callTimeout)))

@@ -70,7 +70,7 @@ type AutoApprove struct {
 	AskOn string `json:"ask_on,omitempty"`
 }
 
-// Values of EnrollRow.Decision.
+// Values of JoinRequest.Decision.
 const (
 	DecisionWaiting  = "waiting"
 	DecisionApproved = "approved"
@@ -80,10 +80,7 @@ const (
 
 // BackupState is the fleet's state in a backup.
 type BackupState struct {
-	FleetID  string
-	Epoch    uint64
 	Revision uint64
-	Members  int
 	State    []byte
 }
 
@@ -187,8 +184,8 @@ type MemberStatus struct {
 	ApprovedBy   string            `json:"admitted_by,omitempty"`
 	ApprovedMS   int64             `json:"admitted_ms,omitempty"` // since its approval, if known
 	Status       string            `json:"status"`                // online, offline or unknown
-	// Admit is the command that promotes a learner. Only --cluster-status sets it.
-	Admit string `json:"admit,omitempty"`
+	// PromoteCommand is the command that promotes a learner. Only --cluster-status sets it.
+	PromoteCommand string `json:"admit,omitempty"`
 	// Configuration is "up to date", "outdated", "applying", "failed" or "held". It covers bundles and helpers.
 	// It is empty if nothing configures the machine.
 	Configuration string `json:"configuration,omitempty"`

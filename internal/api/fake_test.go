@@ -16,7 +16,7 @@ type fakeNode struct {
 	access wire.Access
 	denied *wire.Error
 	status func(context.Context) (json.RawMessage, error)
-	enroll func(ctx context.Context, push func(wire.EnrollAnswer) error) (wait func() error)
+	enroll func(send func(wire.EnrollAnswer) error) error
 	follow func(push func(...[]byte) error) error
 }
 
@@ -36,9 +36,8 @@ func (f fakeNode) Status(ctx context.Context, _ Peer, _ wire.StatusRequest) (jso
 	return f.status(ctx)
 }
 
-func (f fakeNode) Enroll(ctx context.Context, _ Peer, _ wire.EnrollRequest, push func(wire.EnrollAnswer) error) (
-	wire.EnrollAnswer, func() error, error) {
-	return wire.EnrollAnswer{Outcome: wire.OutcomePending}, f.enroll(ctx, push), nil
+func (f fakeNode) Enroll(_ context.Context, _ Peer, _ wire.EnrollRequest, send func(wire.EnrollAnswer) error) error {
+	return f.enroll(send)
 }
 
 func (f fakeNode) Follow(context.Context, Peer, wire.FollowRequest) (func(func(...[]byte) error) error, error) {

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"pace-node/internal/limit"
 )
 
 const (
@@ -67,12 +69,10 @@ func StartHTTP(cfg HTTPConfig) *HTTP {
 			if listener != nil {
 				h.serve(ctx, listener)
 			}
-			select {
-			case <-ctx.Done():
+			if !limit.Sleep(ctx, httpRetry) {
 				return
-			case <-time.After(httpRetry):
-				listener = h.listen()
 			}
+			listener = h.listen()
 		}
 	})
 	return h

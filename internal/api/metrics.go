@@ -20,7 +20,7 @@ type Snapshot struct{ values sync.Map }
 // buckets are the upper bounds of every histogram, in seconds.
 var buckets = []float64{0.005, 0.02, 0.1, 0.5, 2, 10, 60, 300}
 
-// Set sets a counter or gauge. labels are the label values, in the order of SeriesRow.Labels.
+// Set sets a counter or gauge. labels are the label values, in the order of Metric.Labels.
 func (s *Snapshot) Set(name string, value float64, labels ...string) {
 	s.values.Store(seriesKey(name, labels), value)
 }

@@ -150,28 +150,14 @@ func handleEnroll(ctx context.Context, b Backend, r *request, body []byte) error
 	if err != nil {
 		return r.malformed(err)
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	answered := make(chan struct{})
-	first, wait, err := b.Enroll(ctx, r.peer, in, func(a wire.EnrollAnswer) error {
-		select {
-		case <-answered:
-			return r.write(wire.StatusPush, a.Append(nil))
-		case <-ctx.Done():
-			return errGone
-		}
-	})
-	if err != nil {
+	status := wire.StatusOK
+	err = b.Enroll(ctx, r.peer, in, func(a wire.EnrollAnswer) error {
+		err := r.write(status, a.Append(nil))
+		status = wire.StatusPush
 		return err
-	}
-	if err = r.write(wire.StatusOK, first.Append(nil)); err != nil {
-		cancel() // wait must still run, to tell the waiting list that the stream has ended.
-	}
-	close(answered)
-	if wait != nil {
-		if err := wait(); ctx.Err() == nil {
-			return err
-		}
+	})
+	if status == wire.StatusPush && ctx.Err() != nil {
+		return nil // An answered request may end at any time.
 	}
 	return err
 }

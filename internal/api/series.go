@@ -15,7 +15,7 @@ import (
 // reasonNoRequest labels a stream on which no complete request arrived in time.
 const reasonNoRequest = "no-request"
 
-// The Prometheus types of SeriesRow.Kind.
+// The Prometheus types of Metric.Kind.
 const (
 	Counter   = "counter"
 	Gauge     = "gauge"
@@ -63,7 +63,7 @@ var ownSeries = []Metric{
 	gauge("pace_discovery_peers", "Machines found by discovery, authenticated or not."),
 	gauge("pace_discovery_foreign_fleets", "Other fleets that were verified recently."),
 	gauge("pace_formation_mode", "1 for the mode that this node is in.").
-		by("mode", names(formation.Modes, func(r formation.ModeRow) string { return r.Name })),
+		by("mode", formation.ModeNames),
 	gauge("pace_enrollment_waiting", "Join requests that wait for approval."),
 	counter(enroll.RefusedMetric, "Refused join requests.").
 		by("reason", enroll.Refusals),
@@ -125,7 +125,7 @@ func derivedSeries() []Metric {
 		conditions.Values = append(conditions.Values, []string{c.ID, c.Severity.String()})
 	}
 	out := []Metric{conditions}
-	for _, r := range discovery.Counters() {
+	for _, r := range discovery.Counters {
 		out = append(out, counter(r.Metric, r.Help))
 	}
 	for _, r := range formation.Counters {

@@ -193,11 +193,11 @@ func (s *Server) refuse(r *request, err error) {
 		return
 	case errors.As(err, &e):
 	case errors.Is(err, context.DeadlineExceeded):
-		e = wire.NewError(wire.CodeBusy, "the node did not finish in time", "run pacectl status, then try again")
+		e = Busy("the node did not finish in time", "run pacectl status, then try again")
 	case errors.Is(err, context.Canceled):
-		e = wire.NewError(wire.CodeBusy, "the node is stopping", "try again in a few seconds")
+		e = Busy("the node is stopping", "try again in a few seconds")
 	default:
-		e = wire.NewError(wire.CodeRefusedByRule, err.Error(), "")
+		e = Refuse(err.Error(), "")
 	}
 	from := "admin socket"
 	if !r.peer.Local {

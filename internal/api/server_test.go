@@ -39,11 +39,9 @@ func TestStrangersHaveASmallerSizeLimit(t *testing.T) {
 
 func TestEnrollAnswersBeforeItPushes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		node := fakeNode{enroll: func(_ context.Context, push func(wire.EnrollAnswer) error) func() error {
-			pushed := make(chan error)
-			go func() { pushed <- push(wire.EnrollAnswer{Outcome: wire.OutcomeRejected}) }()
-			synctest.Wait()
-			return func() error { return errors.Join(<-pushed, wire.NewError(wire.CodeNotLeader, "", "")) }
+		node := fakeNode{enroll: func(send func(wire.EnrollAnswer) error) error {
+			return errors.Join(send(wire.EnrollAnswer{Outcome: wire.OutcomePending}),
+				send(wire.EnrollAnswer{Outcome: wire.OutcomeRejected}), wire.NewError(wire.CodeNotLeader, "", ""))
 		}}
 		request := wire.EnrollRequest{ID: "joiner", Endpoint: "10.1.0.2:6674", Role: wire.RoleLearner}
 		s := send(t, node, Peer{}, frame(wire.VerbEnroll, string(request.Append(nil))))

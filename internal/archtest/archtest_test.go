@@ -28,7 +28,8 @@ var pure = []string{"wire", "identity", "discovery", "formation", "enroll", "fle
 var (
 	pureImport = regexp.MustCompile(`^(pace-node|bytes|cmp|container|crypto|encoding|errors|fmt|hash|iter|maps|math|` +
 		`net/netip|reflect|regexp|slices|sort|strconv|strings|time|unicode)(/|$)`)
-	impureCode = regexp.MustCompile(`time\.(Now|Since|Until|After|Sleep|NewTimer|NewTicker|Tick)|\tgo |limit\.NewLog`)
+	impureCode = regexp.MustCompile(`time\.(Now|Since|Until|After|Sleep|NewTimer|NewTicker|Tick)|\tgo |` +
+		`limit\.(NewLog|Sleep|Signal)`)
 )
 
 // owners names the only package that may import a library.

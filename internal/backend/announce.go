@@ -33,7 +33,7 @@ func (b *Backend) Announce(ctx context.Context, peer api.Peer, a wire.Announce) 
 		err = term.Announce(ctx, member.ID, a) // first, because a helper reads the labels
 		b.Rollout.Announced(member.ID)
 	}
-	if s, ok := peer.Session.(*transport.Session); !ok || !s.Duplicate() {
+	if peer.Session == nil || !peer.Session.Duplicate() {
 		b.Provisioner.Announced(member.ID, a)
 	}
 	return err

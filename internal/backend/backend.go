@@ -24,7 +24,6 @@ import (
 	"pace-node/internal/provision"
 	"pace-node/internal/recovery"
 	"pace-node/internal/rollout"
-	"pace-node/internal/transport"
 	"pace-node/internal/web"
 	"pace-node/internal/wire"
 )
@@ -69,7 +68,7 @@ func (b *Backend) Knows(key identity.PublicKey) bool {
 }
 
 func helloOf(peer api.Peer) (hello wire.Hello) {
-	if s, ok := peer.Session.(*transport.Session); ok {
+	if s := peer.Session; s != nil {
 		hello, _, _ = s.Hello()
 	}
 	return hello
@@ -84,7 +83,7 @@ func (b *Backend) Hello(_ context.Context, peer api.Peer, hello wire.Hello) (wir
 		return wire.Hello{}, merged
 	}
 	own := b.OwnHello(peer.Key)
-	if s, ok := peer.Session.(*transport.Session); ok {
+	if s := peer.Session; s != nil {
 		own.Seen = peer.Addr.Addr().Unmap().String()
 		b.NoteHello(s, hello, time.Now())
 	}
@@ -105,20 +104,20 @@ func (b *Backend) Redeem(ctx context.Context, peer api.Peer, r wire.RedeemReques
 }
 
 // Enroll implements api.Backend.
-func (b *Backend) Enroll(ctx context.Context, peer api.Peer, r wire.EnrollRequest, push func(wire.EnrollAnswer) error) (
-	first wire.EnrollAnswer, wait func() error, err error) {
+func (b *Backend) Enroll(ctx context.Context, peer api.Peer, r wire.EnrollRequest,
+	send func(wire.EnrollAnswer) error) error {
 	if redirect := leader.Redirect(b.Now()); redirect != nil {
-		return first, nil, redirect
+		return redirect
 	}
 	term, err := b.Leader.Term(ctx)
 	if err != nil {
-		return first, nil, err
+		return err
 	}
 	hello := helloOf(peer)
 	return term.Joins.Request(ctx, enroll.Request{
 		EnrollRequest: r, Source: peer.Addr.Addr(), SessionKey: peer.Key,
 		Name: hello.Name, Platform: hello.Platform, Version: hello.Version, Format: hello.Format,
-	}, push)
+	}, send)
 }
 
 // EnrollControl implements api.Backend.

@@ -10,6 +10,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"pace-node/internal/limit"
 )
 
 // Phase is how far a run has come.
@@ -125,7 +127,7 @@ func (r *Runner) Finish(ctx context.Context, answered func(context.Context) erro
 	status, err := r.Status(ctx)
 	for err == nil && status.Phase.Running() {
 		status, err = r.nextPhase(ctx, status, answered)
-		if errors.Is(err, errNoReply) && sleep(ctx, time.Second) {
+		if errors.Is(err, errNoReply) && limit.Sleep(ctx, time.Second) {
 			status, err = r.backend.wait(ctx, 0, Idle) // systemd restarts the root unit, which resumes the run
 		}
 	}
@@ -140,7 +142,7 @@ func (r *Runner) nextPhase(ctx context.Context, s Status, answered func(context.
 	if s.Phase == Confirming {
 		confirming.Go(func() {
 			for answered(ctx) != nil || ctx.Err() != nil || r.backend.confirm(ctx, s.Run) != nil {
-				if !sleep(ctx, time.Second) {
+				if !limit.Sleep(ctx, time.Second) {
 					return
 				}
 			}

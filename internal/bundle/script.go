@@ -19,6 +19,7 @@ import (
 	"time"
 	"unicode"
 
+	"pace-node/internal/limit"
 	"pace-node/internal/process"
 )
 
@@ -112,7 +113,7 @@ func execute(ctx context.Context, script string, env []string, out io.Writer) er
 	}
 	result, err := process.Run(ctx, command)
 	// A child forked during unpacking holds the script open until it calls exec: go.dev/issue/22315.
-	for errors.Is(err, syscall.ETXTBSY) && sleep(ctx, 10*time.Millisecond) {
+	for errors.Is(err, syscall.ETXTBSY) && limit.Sleep(ctx, 10*time.Millisecond) {
 		result, err = process.Run(ctx, command)
 	}
 	if errors.Is(err, syscall.ENOEXEC) || errors.Is(err, fs.ErrNotExist) {
@@ -126,16 +127,6 @@ func execute(ctx context.Context, script string, env []string, out io.Writer) er
 		return ctx.Err()
 	}
 	return result.Exit
-}
-
-// sleep waits for d. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }
 
 func head(s string, size int) string { return strings.ToValidUTF8(s[:min(len(s), size)], "") }

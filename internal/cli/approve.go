@@ -18,8 +18,8 @@ type joinRequest = api.JoinRequest
 
 func requestName(r joinRequest) string { return cmp.Or(r.Name, r.ID) }
 
-func approvalHint(asks *api.PendingJoin) string {
-	return "On " + api.Word(cmp.Or(asks.LeaderName, hostOf(asks.Endpoint))) + ", run: pacectl approve"
+func approvalHint(joining *api.PendingJoin) string {
+	return "On " + api.Word(cmp.Or(joining.LeaderName, hostOf(joining.Endpoint))) + ", run: pacectl approve"
 }
 
 func (a *app) keyCmd() *cobra.Command {

@@ -18,20 +18,20 @@ func yesFlag(cmd *cobra.Command) *bool {
 
 // changeEach changes the members one by one, stops at the first error, and prints what was done.
 func (a *app) changeEach(members []member, do func(member) (*api.Done, error)) error {
-	var said []string
+	var results []string
 	var revision uint64
 	for _, m := range members {
 		d, err := do(m)
 		if err != nil {
-			for _, s := range said {
+			for _, s := range results {
 				a.note("done before the error: %s", s)
 			}
 			return err
 		}
-		said, revision = append(said, d.Text), d.Revision
+		results, revision = append(results, d.Text), d.Revision
 	}
-	return a.print(&api.Done{Text: strings.Join(said, "\n"), Revision: revision}, func(t *text) {
-		for _, s := range said {
+	return a.print(&api.Done{Text: strings.Join(results, "\n"), Revision: revision}, func(t *text) {
+		for _, s := range results {
 			t.line("%s", a.hint(s))
 		}
 	})

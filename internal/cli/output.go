@@ -227,7 +227,7 @@ func ago(ms int64) string {
 
 func since(unix int64) string { return ago(time.Since(time.Unix(unix, 0)).Milliseconds()) }
 
-func count(n int, noun string) string { return fmt.Sprint(n, " ", pick(n == 1, noun, noun+"s")) }
+func count(n int, noun string) string { return api.Plural(n, noun, noun+"s") }
 
 // list names a few things: "a, b and c", or "a, b, c, d, e and 7 more".
 func list(names []string) string {

@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/bundle"
 	"pace-node/internal/config"
+	"pace-node/internal/limit"
 	"pace-node/internal/rollout"
 	"pace-node/internal/wire"
 )
@@ -130,7 +131,7 @@ func (a *app) progress(format string, args ...any) {
 func (a *app) followRollout(serial int64) error {
 	printed, heard, moved := 0, time.Now(), time.Now()
 	lastLine, awaited := time.Now(), ""
-	for wait := pushPoll; time.Since(heard) < restartTimeout && a.sleep(wait); {
+	for wait := pushPoll; time.Since(heard) < restartTimeout && limit.Sleep(a.ctx, wait); {
 		f, err := a.fleet()
 		if err != nil || f.leaderless() || f.Rollout == nil || f.Rollout.Serial < serial {
 			a.disconnect()

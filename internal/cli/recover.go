@@ -52,7 +52,7 @@ func (a *app) fetchState() (s api.BackupState, err error) {
 		if err != nil {
 			return s, err
 		}
-		s.FleetID, s.Epoch, s.Revision, s.Members = part.FleetID, part.Epoch, part.Revision, part.Members
+		s.Revision = part.Revision
 		s.State = append(s.State, part.Bytes...)
 		size := uint64(len(s.State))
 		if part.Total > wire.MaxState || part.Offset != req.Offset || len(part.Bytes) == 0 || size > part.Total {

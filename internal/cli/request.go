@@ -11,6 +11,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/config"
+	"pace-node/internal/limit"
 	"pace-node/internal/wire"
 )
 
@@ -26,7 +27,7 @@ func (a *app) call(verb wire.Verb, payload []byte) ([]byte, error) {
 	deadline := time.Now().Add(electionTimeout)
 	for {
 		answer, retry, err := a.callLeader(verb, payload)
-		if !retry || time.Now().After(deadline) || !a.sleep(electionPoll) {
+		if !retry || time.Now().After(deadline) || !limit.Sleep(a.ctx, electionPoll) {
 			return answer, err
 		}
 		a.disconnect()
@@ -107,16 +108,6 @@ func (a *app) disconnect() {
 	if a.client != nil {
 		a.client.Close()
 		a.client = nil
-	}
-}
-
-// sleep waits for d. It returns false if the command was interrupted.
-func (a *app) sleep(d time.Duration) bool {
-	select {
-	case <-a.ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
 	}
 }
 

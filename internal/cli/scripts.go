@@ -78,7 +78,7 @@ func (a *app) runFlag(name, arg string) error {
 	case "enroll-auto-approve":
 		return a.done(a.autoApprove(arg))
 	case "cluster-status":
-		return a.printClusterStatus()
+		return a.printFleetStatus()
 	case "cluster-admit":
 		id, address, _ := strings.Cut(id, "=")
 		f, err := a.fleet()
@@ -234,14 +234,15 @@ func conditionLine(c api.ConditionStatus) string {
 	return words(c.Severity, c.ID) + " since " + span(c.SinceMS) + ": " + c.Detail
 }
 
-func (a *app) printClusterStatus() error {
+func (a *app) printFleetStatus() error {
 	d, err := fetch[api.FleetStatus](a, "cluster")
 	if err != nil {
 		return err
 	}
 	for i, m := range d.Members {
 		promotable := m.Role == "learner" && m.RaftEndpoint() != ""
-		d.Members[i].Admit = pick(promotable, a.flagCommand("cluster-admit", m.ID+"="+m.RaftEndpoint()+"@"+m.Key), "")
+		command := a.flagCommand("cluster-admit", m.ID+"="+m.RaftEndpoint()+"@"+m.Key)
+		d.Members[i].PromoteCommand = pick(promotable, command, "")
 	}
 	return a.print(d, func(t *text) {
 		leader := cmp.Or(d.Leader, &api.Machine{ID: "none"})
@@ -279,8 +280,8 @@ func memberLines(t *text, m member) {
 	if len(m.Labels) > 0 {
 		t.line("labels %s", words(labels(m)...))
 	}
-	if m.Admit != "" {
-		t.line("admit %s", m.Admit)
+	if m.PromoteCommand != "" {
+		t.line("admit %s", m.PromoteCommand)
 	}
 }
 
@@ -324,10 +325,10 @@ func membershipLines(t *text, d *api.NodeStatus) {
 	}
 	off := pick(d.Window.AskOn == "", "off", "unknown here; run pacectl node on "+d.Window.AskOn)
 	t.line("auto-approve  %s", pick(d.Window.Armed, fmt.Sprint(minutesLeft(d.Window), " min left"), off))
-	if asks := d.Joining; asks != nil {
+	if joining := d.Joining; joining != nil {
 		t.line("asks  fleet %s since %s, last signed answer %s %s",
-			words(asks.FleetID, "at", asks.Endpoint), span(asks.AskedMS), words(asks.Outcome),
-			heard(asks.HeardMS, " ago"))
+			words(joining.FleetID, "at", joining.Endpoint), span(joining.AskedMS), words(joining.Outcome),
+			heard(joining.HeardMS, " ago"))
 	}
 }
 

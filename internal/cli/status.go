@@ -12,6 +12,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	"pace-node/internal/doctor"
+	"pace-node/internal/limit"
 )
 
 const (
@@ -38,7 +39,7 @@ func (a *app) statusCmd() *cobra.Command {
 				return err
 			}
 			a.finish(err) // Print it and go on: the node may be restarting.
-			if !a.sleep(followInterval) {
+			if !limit.Sleep(a.ctx, followInterval) {
 				return nil
 			}
 		}

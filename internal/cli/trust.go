@@ -49,11 +49,11 @@ func (a *app) trust(arg string, remove bool) (err error) {
 	case arg == "":
 		return a.listTrusted(home)
 	case remove:
-		said := "This machine no longer trusts " + fingerprint
-		return a.done(&api.Done{Text: said}, home.Distrust(a.ctx, fingerprint))
+		result := "This machine no longer trusts " + fingerprint
+		return a.done(&api.Done{Text: result}, home.Distrust(a.ctx, fingerprint))
 	}
-	said := "This machine now runs bundles signed with " + fingerprint
-	return a.done(&api.Done{Text: said}, home.Trust(a.ctx, key))
+	result := "This machine now runs bundles signed with " + fingerprint
+	return a.done(&api.Done{Text: result}, home.Trust(a.ctx, key))
 }
 
 func (a *app) readPublicKey(file string) (bundle.Key, error) {

@@ -114,7 +114,7 @@ func checkAdvertise(s string) error {
 func checkID(s string) error { return expect(wire.ValidID(s), "an id of "+idForm) }
 
 func checkIDAndKey(s string) error {
-	_, _, err := identity.ParseAdmit(s)
+	_, _, err := identity.ParseIDAndKey(s)
 	return expect(err == nil, "ID@KEY with a key of 43 characters, as --enroll-list prints it")
 }
 
@@ -125,7 +125,7 @@ func checkIDMaybeKey(s string) error {
 	return checkID(s)
 }
 
-func checkAdmit(s string) error {
+func checkVoter(s string) error {
 	id, rest, _ := strings.Cut(s, "=")
 	endpoint, key, hasKey := strings.Cut(rest, "@")
 	_, err := identity.ParsePublicKey(key)

@@ -22,7 +22,7 @@ func (k ServiceSetting) Text() string {
 }
 
 // ServiceSettings returns the flags that --install-service stores.
-// It passes paths through absolute, because the service starts in another directory. The error is a *RefusedError.
+// It passes paths through absolute, because the service starts in another directory. The error is a *InvalidError.
 func (c *Config) ServiceSettings(absolute func(string) (string, error)) ([]ServiceSetting, error) {
 	var kept []ServiceSetting
 	_, o := declare()

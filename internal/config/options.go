@@ -94,7 +94,7 @@ func (o *options) declareCommands(c *Config) {
 	o.verb("enroll-clear", nil, "drop all join requests; machines may ask again")
 	o.verb("enroll-auto-approve=TIME|off", checkWindow, "approve every join request, for up to 24h")
 	o.verb("cluster-status", nil, "print the fleet's machines, settings and warnings")
-	o.verb("cluster-admit=ID=HOST:PORT[@KEY]", checkAdmit, "make a machine a voter")
+	o.verb("cluster-admit=ID=HOST:PORT[@KEY]", checkVoter, "make a machine a voter")
 	o.verb("cluster-admit-learner=ID[@KEY]", checkIDMaybeKey, "approve a machine in advance, or demote a voter")
 	o.verb("cluster-forget=ID", checkID, "remove a machine and revoke its key permanently")
 	o.verb("cluster-set=NAME=VALUE", checkSetting, "change a fleet setting")

@@ -15,8 +15,8 @@ import (
 // --help, --version and --check-arguments call none of the functions. --check-arguments also validates arguments
 // of the form PACE_NAME=VALUE as stored settings.
 //
-// The error is a *UsageError or a *RefusedError; with --check-arguments it is always a *RefusedError.
-// After an error, only Config.JSON and VerbCall.Name are meaningful.
+// The error is a *UsageError or a *InvalidError; with --check-arguments it is always a *InvalidError.
+// After an error, only Config.JSON and OneShot.Name are meaningful.
 func Parse(args []string, env func(string) (string, bool), stored func() (map[string]Stored, error),
 	readFile func(string) ([]byte, error)) (Config, OneShot, error) {
 	l := newLoader()

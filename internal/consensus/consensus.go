@@ -14,9 +14,10 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
 )
 
-// Errors that callers can test for. After ErrLost and ErrTimeout, the command may still be committed.
+// Errors that callers can test for. After ErrLeadershipLost and ErrTimeout, the command may still be committed.
 var (
 	ErrNotLeader      = errors.New("this machine does not lead its fleet")
 	ErrLeadershipLost = errors.New("the leader changed before the result was known")
@@ -54,7 +55,7 @@ type Config struct {
 	Layer           Layer // closed by Close
 	Logger          *slog.Logger
 
-	// Bootstrap creates the fleet if the store has none. Without it or Seat, a missing store is an error.
+	// Bootstrap creates the fleet if the store has none. Without it or Promoting, a missing store is an error.
 	Bootstrap *Bootstrap
 	// Promoting is set while this machine is being promoted. A missing store is created empty, for the leader to fill.
 	Promoting bool
@@ -93,16 +94,6 @@ func (cfg *Config) raftConfig() *raft.Config {
 	return conf
 }
 
-// signal tells one reader that something changed. Unread signals merge.
-type signal chan struct{}
-
-func (s signal) send() {
-	select {
-	case s <- struct{}{}:
-	default:
-	}
-}
-
 // Consensus is a voter's replica. Its methods are safe for concurrent use.
 type Consensus struct {
 	cfg       Config
@@ -112,8 +103,8 @@ type Consensus struct {
 	fsm       *fsm
 	transport *transport
 
-	updates    signal
-	wake       signal        // makes dispatch look at raft again
+	updates    limit.Signal
+	wake       limit.Signal  // makes dispatch look at raft again
 	stop       chan struct{} // closed to end dispatch
 	dispatcher sync.WaitGroup
 	requests   requests
@@ -126,7 +117,8 @@ type Consensus struct {
 func Open(ctx context.Context, cfg Config) (*Consensus, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	c := &Consensus{
-		cfg: cfg, opened: time.Now(), updates: make(signal, 1), wake: make(signal, 1), stop: make(chan struct{}),
+		cfg: cfg, opened: time.Now(), updates: make(limit.Signal, 1), wake: make(limit.Signal, 1),
+		stop: make(chan struct{}),
 	}
 	c.close = sync.OnceValue(c.shutdown)
 	c.fsm = newFSM(&c.cfg, c.updates, c.wake)
@@ -172,8 +164,8 @@ func (c *Consensus) startRaft() error {
 	c.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
 		case raft.LeaderObservation, raft.RaftState, raft.PeerObservation:
-			c.updates.send()
-			c.wake.send()
+			c.updates.Send()
+			c.wake.Send()
 		}
 		return false
 	}))
@@ -238,7 +230,7 @@ func (c *Consensus) View() *fleet.View { return c.fsm.view.Load() }
 // Revision returns the revision of the applied state.
 func (c *Consensus) Revision() uint64 { return c.View().Revision() }
 
-// Updates tells one reader that View, Leader, LeadsIn, Seats, Err or WriteErr may have changed.
+// Updates tells one reader that View, Leader, LeadsIn, Configuration, Err or WriteErr may have changed.
 func (c *Consensus) Updates() <-chan struct{} { return c.updates }
 
 // IsLeader reports whether this voter leads.

@@ -72,7 +72,7 @@ func (c *Consensus) forward(rpc raft.RPC) {
 	// A follower's raft does not report a new configuration. It has finished a request when it takes the next one.
 	c.deliver(raft.RPC{RespChan: discardResponse()})
 	if !slices.Equal(before, c.servers()) {
-		c.updates.send()
+		c.updates.Send()
 	}
 }
 

@@ -10,25 +10,28 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
 )
 
 // fsm is raft's state machine. It applies commands to a fleet.State, and publishes the views.
 type fsm struct {
 	cfg           *Config
-	updates, wake signal
+	updates, wake limit.Signal
 
 	// Raft uses these from one goroutine.
 	state   *fleet.State
 	index   uint64   // of the last applied log entry
-	ahead   bool     // raft has not reached index yet
 	applied *os.File // see appliedFile
+	// replaying means that the state is newer than raft believes. After a restart, load applies the log at once,
+	// and raft delivers the same entries again later.
+	replaying bool
 
 	view    atomic.Pointer[fleet.View]
 	commits atomic.Uint64
 	failure atomic.Pointer[error]
 }
 
-func newFSM(cfg *Config, updates, wake signal) *fsm {
+func newFSM(cfg *Config, updates, wake limit.Signal) *fsm {
 	f := &fsm{cfg: cfg, updates: updates, wake: wake, state: fleet.New()}
 	f.view.Store(f.state.View())
 	return f
@@ -36,7 +39,7 @@ func newFSM(cfg *Config, updates, wake signal) *fsm {
 
 // Apply implements raft.FSM. It returns a fleet.Result, or nil if it did not apply the entry.
 func (f *fsm) Apply(entry *raft.Log) any {
-	f.ahead = entry.Index < f.index
+	f.replaying = entry.Index < f.index
 	if f.err() != nil || entry.Index <= f.index { // Raft repeats the entries that load has applied.
 		return nil
 	}
@@ -67,7 +70,7 @@ func (f *fsm) publish(command []byte, result fleet.Result) {
 	if f.cfg.OnApply != nil {
 		f.cfg.OnApply(command, f.state.View(), result)
 	}
-	f.updates.send()
+	f.updates.Send()
 }
 
 // Restore implements raft.FSM.
@@ -81,8 +84,8 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 		return err
 	}
 	// Ignore an older snapshot, because Apply would skip the entries that follow it.
-	f.ahead = state.View().Revision() < f.state.View().Revision()
-	if !f.ahead {
+	f.replaying = state.View().Revision() < f.state.View().Revision()
+	if !f.replaying {
 		f.state = state
 		f.publish(nil, fleet.Result{})
 	}
@@ -101,10 +104,10 @@ func restoreFleet(data []byte, id string) (*fleet.State, error) {
 
 // Snapshot implements raft.FSM.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
-	if f.ahead { // Raft would label the state with an index that is too low.
+	if f.replaying { // Raft would label the state with an index that is too low.
 		return nil, raft.ErrNothingNewToSnapshot
 	}
-	f.wake.send() // Raft needs its main loop next.
+	f.wake.Send() // Raft needs its main loop next.
 	return snapshot{f.state.View()}, f.err()
 }
 
@@ -112,8 +115,8 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 func (f *fsm) fail(err error) {
 	if f.failure.CompareAndSwap(nil, &err) {
 		f.cfg.Logger.Error("Stopped voting: cannot read the fleet's changes. Upgrade pace-node", "error", err)
-		f.wake.send()
-		f.updates.send()
+		f.wake.Send()
+		f.updates.Send()
 	}
 }
 

@@ -34,7 +34,7 @@ func load(cfg *Config, f *fsm, uncommitted bool) error {
 	if err := loadLog(cfg, f, uncommitted); err != nil {
 		return damaged(cfg.path(logFile), err)
 	}
-	f.ahead = f.commits.Load() > 0
+	f.replaying = f.commits.Load() > 0
 	return nil
 }
 

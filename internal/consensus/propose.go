@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
 )
 
 // Apply commits a command, and waits until this voter has applied it.
@@ -42,7 +43,7 @@ func (c *Consensus) Apply(ctx context.Context, command fleet.Command) (fleet.Res
 func (c *Consensus) Barrier(ctx context.Context) error {
 	for delay := time.Millisecond; ; delay = min(2*delay, electionTimeout/8) {
 		err := c.call(ctx, func() raft.Future { return c.raft.Barrier(timeLeft(ctx)) })
-		if !errors.Is(err, ErrNotLeader) || !sleep(ctx, delay) {
+		if !errors.Is(err, ErrNotLeader) || !limit.Sleep(ctx, delay) {
 			return err
 		}
 	}
@@ -70,7 +71,7 @@ func (c *Consensus) RemoveServer(ctx context.Context, id string) error {
 func (c *Consensus) reconfigure(ctx context.Context, start func() raft.Future) error {
 	c.cfg.failpoint("seats.before")
 	defer c.cfg.failpoint("seats.after")
-	defer c.updates.send()
+	defer c.updates.Send()
 	return c.call(ctx, start)
 }
 
@@ -100,7 +101,7 @@ func (c *Consensus) call(ctx context.Context, start func() raft.Future) error {
 	for {
 		switch err := c.callOnce(ctx, start); err {
 		case raft.ErrLeadershipTransferInProgress: // If the transfer fails, this voter still leads.
-			if !sleep(ctx, 10*time.Millisecond) {
+			if !limit.Sleep(ctx, 10*time.Millisecond) {
 				return ErrTimeout
 			}
 		case raft.ErrLeadershipLost:
@@ -121,7 +122,7 @@ func (c *Consensus) callOnce(ctx context.Context, start func() raft.Future) erro
 	if !c.requests.add() {
 		return ErrClosed
 	}
-	c.wake.send()
+	c.wake.Send()
 
 	answer := make(chan error, 1)
 	go func() { // Raft takes no context, and even start blocks while raft waits for the disk.
@@ -182,14 +183,4 @@ func timeLeft(ctx context.Context) time.Duration {
 		return max(time.Until(deadline), time.Millisecond)
 	}
 	return 0
-}
-
-// sleep returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

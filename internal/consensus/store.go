@@ -9,6 +9,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+
+	"pace-node/internal/limit"
 )
 
 // Keys that raft uses in its stable store.
@@ -30,7 +32,7 @@ type store struct {
 	*raftboltdb.BoltStore
 	applied *os.File // see appliedFile
 	cfg     *Config
-	updates signal
+	updates limit.Signal
 	stop    <-chan struct{}
 
 	mu        sync.Mutex
@@ -38,7 +40,7 @@ type store struct {
 	logFailed time.Time
 }
 
-func openStore(cfg *Config, updates signal, stop <-chan struct{}) (*store, error) {
+func openStore(cfg *Config, updates limit.Signal, stop <-chan struct{}) (*store, error) {
 	db, err := openBolt(cfg, logFile)
 	if err != nil {
 		return nil, err
@@ -109,7 +111,7 @@ func (s *store) write(kind string, commit func() error) (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if (err == nil) != (s.failure == nil) {
-		s.updates.send()
+		s.updates.Send()
 	}
 	s.failure = err
 	if err != nil && kind == "log" {

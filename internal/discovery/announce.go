@@ -45,7 +45,7 @@ func (x *Exchange) SetSelf(now time.Time, self Self) {
 	old := x.self.Summary
 	x.self = announcement{Summary: self.Summary}
 	if old.FleetID != x.self.FleetID {
-		x.peers.forgetFleet(old.FleetID)
+		x.peers.dropFleet(old.FleetID)
 	} else if isLeader(&self.Summary) && !isLeader(&old) {
 		x.beaconSoon(now) // Machines that wait for approval must find the new leader.
 	}

@@ -90,9 +90,9 @@ func TestUnknownKeysAreReportedOnceAMinute(t *testing.T) {
 	n.wait(time.Minute)
 	events := n.events[EventUnknownKey]
 	equal(t, "events", len(events), 2)
-	equal(t, "flag", events[0].Admit, "--cluster-admit=n-10=10.1.0.10:6680@"+keyOf(10).Public().String())
-	equal(t, "flag for an unsafe id", events[1].Admit, "")
-	equal(t, "flag for an unsafe host", admitFlag(&Event{ID: "n", Summary: wire.Summary{RaftEndpoint: "a;b:1"}}), "")
+	equal(t, "flag", events[0].AddFlag, "--cluster-admit=n-10=10.1.0.10:6680@"+keyOf(10).Public().String())
+	equal(t, "flag for an unsafe id", events[1].AddFlag, "")
+	equal(t, "flag for an unsafe host", addFlag(&Event{ID: "n", Summary: wire.Summary{RaftEndpoint: "a;b:1"}}), "")
 	equal(t, "merged", events[1].Count, 20)
 	equal(t, "counted", n.Count(CountRefusedUnknownKey), 21)
 }

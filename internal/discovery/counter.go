@@ -33,7 +33,8 @@ type CounterRow struct {
 	Help    string
 }
 
-var counterRows = [counterKinds]CounterRow{
+// Counters lists all counters.
+var Counters = [counterKinds]CounterRow{
 	{CountBeaconsSent, "pace_discovery_beacons_sent_total", "Beacons sent on at least one interface."},
 	{CountBeaconsHeard, "pace_discovery_beacons_heard_total", "Well-formed beacons of other nodes."},
 	{CountChallengesSent, "pace_discovery_challenges_sent_total", "Challenges sent."},
@@ -59,9 +60,6 @@ var counterRows = [counterKinds]CounterRow{
 	{CountDatagramsMalformed, "pace_discovery_datagrams_malformed_total",
 		"Datagrams that are invalid or reached the wrong socket."},
 }
-
-// Counters lists all counters.
-func Counters() []CounterRow { return append([]CounterRow(nil), counterRows[:]...) }
 
 // Count returns the value of a counter.
 func (x *Exchange) Count(c Counter) uint64 { return x.counts[c] }

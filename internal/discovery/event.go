@@ -35,17 +35,16 @@ func (k EventKind) String() string {
 
 // Event is something to act on or to log. Escape its text, which comes from another machine.
 type Event struct {
-	Kind    EventKind
-	From    netip.AddrPort
-	Reason  string // for EventSummaryWithheld, and for EventUnknownKey if a member has the id
-	Version byte   // for EventVersionSeen
-	Count   uint64 // how many warnings this one stands for
+	Kind   EventKind
+	From   netip.AddrPort
+	Reason string // for EventSummaryWithheld, and for EventUnknownKey if a member has the id
+	Count  uint64 // how many warnings this one stands for
 
 	// These are set only after a valid signature.
 	Summary wire.Summary
 	ID      string
 	Key     identity.PublicKey
-	Admit   string // for EventUnknownKey: the flag that adds the machine, if it is safe to paste
+	AddFlag string // for EventUnknownKey: the flag that adds the machine, if it is safe to paste
 }
 
 // warning merges the events of one kind, so that a flood causes no work for the caller.
@@ -80,7 +79,7 @@ func (x *Exchange) warnAboutKey(e Event, verdict RosterVerdict) {
 		e.Kind = EventRevokedKey
 	} else {
 		x.counts[CountRefusedUnknownKey]++
-		e.Kind, e.Admit = EventUnknownKey, admitFlag(&e)
+		e.Kind, e.AddFlag = EventUnknownKey, addFlag(&e)
 	}
 	if verdict == RosterOtherKey {
 		e.Reason = "a member has this id with another key; compare both keys before you replace it"
@@ -88,8 +87,8 @@ func (x *Exchange) warnAboutKey(e Event, verdict RosterVerdict) {
 	x.warn(e)
 }
 
-// admitFlag returns the flag that adds the sender to the fleet, or "" if a shell could misread it.
-func admitFlag(e *Event) string {
+// addFlag returns the flag that adds the sender to the fleet, or "" if a shell could misread it.
+func addFlag(e *Event) string {
 	const (
 		defaultRaftPort = ":6680"
 		shellSafe       = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_:[]"

@@ -122,7 +122,7 @@ func TestAuthenticationFollowsTheRoster(t *testing.T) {
 	n.wait(20 * time.Second)
 	n.meet(r)
 	equal(t, "counted", n.Count(CountRefusedRevokedKey), 1)
-	equal(t, "suggested flag", n.events[EventRevokedKey][0].Admit, "")
+	equal(t, "suggested flag", n.events[EventRevokedKey][0].AddFlag, "")
 }
 
 func TestOtherFleetsAreNoPeers(t *testing.T) {

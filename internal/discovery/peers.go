@@ -158,8 +158,8 @@ func (x *Exchange) addMember(p *peer) {
 	p.moves = p.moves[max(0, len(p.moves)-maxMoves):]
 }
 
-// forgetFleet drops the machines of a fleet that this node has left.
-func (t *peers) forgetFleet(id string) {
+// dropFleet drops the machines of a fleet that this node has left.
+func (t *peers) dropFleet(id string) {
 	clear(t.members)
 	t.strangers = slices.DeleteFunc(t.strangers, func(p *peer) bool { return p.summary.FleetID == id })
 }

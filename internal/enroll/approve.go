@@ -10,8 +10,8 @@ import (
 	"pace-node/internal/identity"
 )
 
-// maxWindow is the longest time for which auto-approve can be on.
-const maxWindow = 24 * time.Hour
+// maxAutoApprove is the longest time for which auto-approve can be on.
+const maxAutoApprove = 24 * time.Hour
 
 // Errors of an administrator's commands.
 var (
@@ -119,13 +119,13 @@ func (l *List) Review(now time.Time, f Facts) (members []RowID) {
 	return members
 }
 
-// ForgetApprovals removes the approved rows of machines that are gone, so that their next join request is a new one.
-func (l *List) ForgetApprovals(gone func(RowID) bool) {
+// DropApprovals removes the approved rows of machines that are gone, so that their next join request is a new one.
+func (l *List) DropApprovals(gone func(RowID) bool) {
 	l.remove(func(e *entry) bool { return e.approved() && gone(e.RowID()) })
 }
 
 // Clear removes all rows, and returns how many were waiting. The caller closes their streams.
-func (l *List) Clear(time.Time) int {
+func (l *List) Clear() int {
 	n := l.Waiting()
 	for range n {
 		l.cfg.Count(metricRequestsCleared)
@@ -139,7 +139,7 @@ func (l *List) Drop() { l.entries, l.autoUntil = nil, time.Time{} }
 
 // StartAutoApprove turns auto-approve on for d. It returns the waiting rows that it approved, for the caller to commit.
 func (l *List) StartAutoApprove(now time.Time, d time.Duration) (approved []RowID, err error) {
-	if d <= 0 || d > maxWindow {
+	if d <= 0 || d > maxAutoApprove {
 		return nil, ErrWindow
 	}
 	l.expire(now)
@@ -178,7 +178,7 @@ func MinutesLeft(left time.Duration) int { return int((left + time.Minute - 1) /
 
 // AutoApproveDuration validates an auto-approve duration given in seconds.
 func AutoApproveDuration(seconds uint64) (time.Duration, error) {
-	if seconds == 0 || seconds > uint64(maxWindow/time.Second) {
+	if seconds == 0 || seconds > uint64(maxAutoApprove/time.Second) {
 		return 0, ErrWindow
 	}
 	return time.Duration(seconds) * time.Second, nil

@@ -30,7 +30,7 @@ type RowID struct {
 }
 
 // String returns ID@KEY.
-func (r RowID) String() string { return identity.FormatAdmit(r.ID, r.Key) }
+func (r RowID) String() string { return identity.FormatIDAndKey(r.ID, r.Key) }
 
 // Decision is the state of a row.
 type Decision uint8

@@ -86,12 +86,12 @@ func TestInvalidRequestsAreRefusedEvenIfPreApproved(t *testing.T) {
 		l := newLeader()
 		l.cfg.LoopbackOK, l.facts.PreApproved = true, always
 		for i, change := range changes {
-			if result := l.ask(1, change); result.Err == nil || result.Admit || result.Refusal != refusal {
+			if result := l.ask(1, change); result.Err == nil || result.AddMember || result.Refusal != refusal {
 				t.Errorf("refusal %s, case %d: %+v", refusal, i, result)
 			}
 		}
 		equal(t, "counted", l.counts[RefusedMetric+refusal], len(changes))
-		equal(t, "a valid request is approved", l.ask(1).Admit, true)
+		equal(t, "a valid request is approved", l.ask(1).AddMember, true)
 	}
 }
 
@@ -106,10 +106,10 @@ func TestSourceLimitAppliesOnlyToUnknownMachines(t *testing.T) {
 	equal(t, "waits with a higher limit", l.ask(5, subnet(5)).Waits, true)
 
 	l.facts.PreApproved = always
-	equal(t, "pre-approved", l.ask(9, subnet(9)).Admit, true)
+	equal(t, "pre-approved", l.ask(9, subnet(9)).AddMember, true)
 	l.facts.IsMember = always
 	result := l.ask(9, subnet(9))
-	equal(t, "a member needs no commit", result.Outcome == wire.OutcomeApproved && !result.Admit, true)
+	equal(t, "a member needs no commit", result.Outcome == wire.OutcomeApproved && !result.AddMember, true)
 	l.facts.Revoked = func(identity.PublicKey) (uint64, bool) { return 1, true }
 	equal(t, "revoked", l.ask(9, subnet(9)).Outcome, wire.OutcomeRevoked)
 }
@@ -182,7 +182,7 @@ func TestCommandsNeverGuessTheKey(t *testing.T) {
 	}
 	equal(t, "the impostor", l.ask(66, withID("n-1")).Outcome, wire.OutcomeRejected)
 	l.Failed(l.now, row)
-	equal(t, "waiting after a failed commit", l.Clear(l.now), 1)
+	equal(t, "waiting after a failed commit", l.Clear(), 1)
 }
 
 func TestRejectionsAreBoundedAndExpire(t *testing.T) {
@@ -209,11 +209,11 @@ func TestAutoApproveSkipsConflicts(t *testing.T) {
 
 	approved, _ := l.StartAutoApprove(l.now, time.Minute)
 	equal(t, "approved", fmt.Sprint(approved), fmt.Sprint([]RowID{clean}))
-	equal(t, "rejected key", l.ask(5, withID("later-alias")).Admit, false)
-	equal(t, "approved id with another key", l.ask(6, withID("n-1")).Admit, false)
+	equal(t, "rejected key", l.ask(5, withID("later-alias")).AddMember, false)
+	equal(t, "approved id with another key", l.ask(6, withID("n-1")).AddMember, false)
 	equal(t, "new machine", l.ask(7).Auto, true)
 	l.now = l.now.Add(time.Minute)
-	equal(t, "after the deadline", l.ask(8).Admit, false)
+	equal(t, "after the deadline", l.ask(8).AddMember, false)
 }
 
 func TestAutoApproveLastsAtMostADay(t *testing.T) {
@@ -229,7 +229,7 @@ func TestListFollowsTheFleetsState(t *testing.T) {
 	l.Review(l.now, Facts{})
 	equal(t, "conflict with a removed member", l.Rows(l.now)[0].ConflictMember, false)
 	equal(t, "new members", len(l.Review(l.now, Facts{IsMember: always})), 1)
-	l.ForgetApprovals(func(RowID) bool { return true })
+	l.DropApprovals(func(RowID) bool { return true })
 	l.ask(1)
 	equal(t, "waiting again", l.Waiting(), 1)
 }

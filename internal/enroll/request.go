@@ -30,7 +30,7 @@ type Request struct {
 type Facts struct {
 	FormatInUse int
 	Revoked     func(key identity.PublicKey) (revision uint64, revoked bool)
-	IsMember    func(id string, key identity.PublicKey) bool // is a member
+	IsMember    func(id string, key identity.PublicKey) bool
 	PreApproved func(id string, key identity.PublicKey) bool
 	MemberNamed func(name string) (id string, heard time.Time, ok bool)
 	MemberID    func(id string) bool
@@ -42,8 +42,8 @@ type Result struct {
 	Outcome wire.Outcome
 	Refusal string // one of Refusals, or ""
 	Row     RowID
-	// Admit means: commit the new member and call Committed first. If that fails, call Failed and answer "pending".
-	Admit        bool
+	// AddMember means: commit the new member and call Committed first. If that fails, call Failed and answer "pending".
+	AddMember    bool
 	Auto         bool     // it was auto-approved
 	Challenge    [32]byte // for a "pending" answer
 	HasChallenge bool
@@ -135,7 +135,7 @@ func (l *List) answer(now time.Time, r *Request, f *Facts, entropy func([]byte))
 	if e := l.find(id); e != nil && !e.approved() {
 		l.decide(now, e, ApprovedManually)
 	}
-	result := Result{Row: id, Outcome: wire.OutcomeApproved, Admit: !member, HasChallenge: !member}
+	result := Result{Row: id, Outcome: wire.OutcomeApproved, AddMember: !member, HasChallenge: !member}
 	entropy(result.Challenge[:])
 	return result
 }
@@ -166,7 +166,7 @@ func (l *List) enqueue(now time.Time, r *Request, f *Facts, entropy func([]byte)
 
 	e.answered, result.Challenge = now, e.challenge
 	if l.autoApprove(now, e) {
-		result.Outcome, result.Admit, result.Auto = wire.OutcomeApproved, true, true
+		result.Outcome, result.AddMember, result.Auto = wire.OutcomeApproved, true, true
 	}
 	return result
 }

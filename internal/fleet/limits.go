@@ -24,9 +24,8 @@ const (
 
 // Limits in bytes.
 const (
-	MaxSnapshot        = wire.MaxState
-	MaxLearnerSnapshot = wire.MaxSnapshot
-	MaxCommand         = 64 << 10
+	MaxSnapshot = wire.MaxState
+	MaxCommand  = 64 << 10
 
 	MaxName         = 255
 	MaxPlatform     = 64

@@ -133,7 +133,7 @@ func (v *View) decodeData(line []byte) error {
 	if len(doc.Order) > 0 {
 		order, err := wire.DecodeMergeOrder(doc.Order)
 		if err != nil || order.OldFleetID != doc.FleetID || doc.OrderRevision > doc.Revision {
-			return errors.New("invalid dissolve order")
+			return errors.New("invalid merge order")
 		}
 		v.merging = &Merge{order, doc.Order, doc.OrderRevision}
 	}

@@ -73,7 +73,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 		maxAudit*size(AuditEntry{math.MaxUint64, math.MinInt64, name, name, name, escaped(maxDetail)})
 	m.Provision, m.Deployment = Provision{}, Deployment{}
 	learner := shared + MaxMembers*len(encodeMember(m))
-	if voter > MaxSnapshot || learner > MaxLearnerSnapshot {
+	if voter > MaxSnapshot || learner > wire.MaxSnapshot {
 		t.Errorf("a voter needs %d bytes, and a learner %d", voter, learner)
 	}
 }

@@ -28,7 +28,7 @@ func State(dir string) ([]byte, error) {
 }
 
 // Install replaces the snapshot in dir. A demoted voter uses it to keep its state.
-func Install(dir string, noSync bool, point func(string), snapshot []byte) error {
+func Install(dir string, noSync bool, failpoint func(string), snapshot []byte) error {
 	if err := cmp.Or(statedir.MakeFolder(dir), statedir.SweepTemp(dir)); err != nil {
 		return err
 	}
@@ -40,21 +40,21 @@ func Install(dir string, noSync bool, point func(string), snapshot []byte) error
 		return os.Rename(path+".new", path)
 	}
 	return statedir.WriteFileAtomic(path, snapshot, 0o600, func(step string) {
-		if point != nil {
-			point("follow.snapshot." + step)
+		if failpoint != nil {
+			failpoint("follow.snapshot." + step)
 		}
 	})
 }
 
 // load reads the cache. Damage is an error, because starting again from the approval could trust a removed voter.
-func load(dir, cluster string) (*fleet.State, error) {
+func load(dir, fleetID string) (*fleet.State, error) {
 	data, err := State(dir)
 	if data == nil || err != nil {
 		return fleet.New(), err
 	}
 	state, err := fleet.Restore(data)
-	if err == nil && state.View().FleetID() != cluster {
-		err = fmt.Errorf("it belongs to fleet %q, not %q", state.View().FleetID(), cluster)
+	if err == nil && state.View().FleetID() != fleetID {
+		err = fmt.Errorf("it belongs to fleet %q, not %q", state.View().FleetID(), fleetID)
 	}
 
 	switch path := filepath.Join(dir, snapshotFile); {

@@ -21,13 +21,3 @@ var (
 	ErrDamaged = errors.New("the local copy of the fleet's state is damaged")
 	ErrClosed  = errors.New("the stream was closed")
 )
-
-// signal tells one reader that something changed. Unread signals merge.
-type signal chan struct{}
-
-func (s signal) send() {
-	select {
-	case s <- struct{}{}:
-	default:
-	}
-}

@@ -8,6 +8,7 @@ import (
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
+	"pace-node/internal/limit"
 	"pace-node/internal/wire"
 )
 
@@ -19,7 +20,7 @@ type Follower struct {
 	source       *Source
 	id           string
 	key          identity.PublicKey
-	wake         signal
+	wake         limit.Signal
 	heartbeatDue atomic.Bool
 	removedAt    uint64 // the first revision without this learner; guarded by source.mu
 
@@ -42,7 +43,7 @@ func (s *Source) Begin(learner string, req wire.FollowRequest) (*Follower, error
 		return nil, notMember()
 	}
 	return &Follower{
-		source: s, id: learner, key: member.Key, wake: make(signal, 1), epoch: req.Epoch, revision: req.Revision,
+		source: s, id: learner, key: member.Key, wake: make(limit.Signal, 1), epoch: req.Epoch, revision: req.Revision,
 	}, nil
 }
 
@@ -102,7 +103,7 @@ func (f *Follower) register() (view *fleet.View, digest func() [32]byte, err err
 		s.heartbeat.Reset(HeartbeatEvery)
 	}
 	if older := s.followers[f.id]; older != nil {
-		older.wake.send()
+		older.wake.Send()
 	}
 	s.followers[f.id] = f
 	s.running.Add(1)
@@ -137,7 +138,7 @@ func (f *Follower) catchUp() (done bool, err error) {
 	case needsSnapshot && removedAt > 0:
 		return false, notMember()
 	case needsSnapshot:
-		f.wake.send() // Commands may follow it.
+		f.wake.Send() // Commands may follow it.
 		return false, f.sendSnapshot()
 	}
 

@@ -69,7 +69,7 @@ type Learner struct {
 
 	view                atomic.Pointer[fleet.View]
 	status              atomic.Pointer[Status] // written by Run only
-	updates             signal
+	updates             limit.Signal
 	switches, snapshots atomic.Uint64
 }
 
@@ -83,7 +83,7 @@ func OpenLearner(cfg LearnerConfig) (*Learner, error) {
 		cfg.Rand = rand.Float64
 	}
 
-	l := &Learner{cfg: cfg, log: limit.NewLog(cfg.Logger), state: *state, updates: make(signal, 1)}
+	l := &Learner{cfg: cfg, log: limit.NewLog(cfg.Logger), state: *state, updates: make(limit.Signal, 1)}
 	l.status.Store(&Status{})
 
 	if err := l.readSeed(); err != nil {
@@ -146,7 +146,7 @@ func (l *Learner) setStatus(edit func(*Status)) {
 
 	if old.Following != next.Following || old.Frozen != next.Frozen ||
 		old.LeaderID != next.LeaderID || old.LeaderEndpoint != next.LeaderEndpoint || old.Term != next.Term {
-		l.updates.send()
+		l.updates.Send()
 	}
 }
 

@@ -41,10 +41,8 @@ func (l *Learner) Run(ctx context.Context, subscribe Subscribe) {
 			}
 		}
 
-		select {
-		case <-ctx.Done():
+		if !limit.Sleep(ctx, reconnect.Delay(failures, l.cfg.Rand())) {
 			return
-		case <-time.After(reconnect.Delay(failures, l.cfg.Rand())):
 		}
 	}
 }

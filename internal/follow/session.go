@@ -196,7 +196,7 @@ func (s *session) publish() error {
 	s.changed = 0
 
 	s.view.Store(view)
-	s.updates.send()
+	s.updates.Send()
 	if old.Revision() == 0 {
 		s.log.At(slog.LevelDebug, "state", "Received the fleet's state", "event", "state-applied", "voter", s.voter.ID)
 	}

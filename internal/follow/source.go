@@ -2,7 +2,6 @@ package follow
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"slices"
 	"sync"
 	"time"
@@ -92,7 +91,7 @@ func (s *Source) Publish(command []byte, view *fleet.View, result fleet.Result) 
 		s.append(e)
 	}
 	if f := s.followers[e.subject]; f != nil {
-		f.wake.send()
+		f.wake.Send()
 	}
 	if command == nil || view.Len() < previous.Len() || result.Changed.Has(fleet.ChangedRevocations) {
 		s.markRemoved()
@@ -154,7 +153,7 @@ func (s *Source) markRemoved() {
 	for _, f := range s.followers {
 		if f.removedAt == 0 && !s.view.IsMember(f.id, f.key) {
 			f.removedAt = s.view.Revision()
-			f.wake.send()
+			f.wake.Send()
 		}
 	}
 }
@@ -178,7 +177,7 @@ func (s *Source) wakeAll() {
 	}
 	s.flush, s.flushed = nil, entry{revision: s.view.Revision(), offset: s.published}
 	for _, f := range s.followers {
-		f.wake.send()
+		f.wake.Send()
 	}
 }
 
@@ -234,7 +233,7 @@ func newSnapshot(view *fleet.View, learner string) *encodedSnapshot {
 		data := view.SnapshotFor(learner)
 		parts := slices.Collect(slices.Chunk(data, wire.SnapshotChunkSize))
 		chunk := wire.SnapshotChunk{
-			Epoch: view.Epoch(), Revision: view.Revision(), Count: uint32(len(parts)), Digest: sha256.Sum256(data),
+			Epoch: view.Epoch(), Revision: view.Revision(), Count: uint32(len(parts)),
 		}
 		for i, part := range parts {
 			chunk.Index, chunk.Bytes = uint32(i), part

@@ -36,7 +36,7 @@ func (c *choice) find(id string) *candidate {
 	return first(c.candidates, func(f *candidate) bool { return f.FleetID == id })
 }
 
-func (c *choice) forget(id string) { c.candidates = without(c.candidates, c.find(id)) }
+func (c *choice) drop(id string) { c.candidates = without(c.candidates, c.find(id)) }
 
 func (c *choice) expire(now time.Time) {
 	c.candidates = slices.DeleteFunc(c.candidates, func(f *candidate) bool { return now.Sub(f.lastProof) > proofLife })
@@ -68,7 +68,7 @@ func (m *Machine) remember(f Fleet) {
 		worst := slices.MaxFunc(c.candidates, func(a, b *candidate) int {
 			return cmp.Or(prefer(m.pin.isFor(a.FleetID), m.pin.isFor(b.FleetID)), rank(a.Fleet, b.Fleet))
 		})
-		c.forget(worst.FleetID)
+		c.drop(worst.FleetID)
 		m.counts[CountFleetsOverBound]++
 	}
 }

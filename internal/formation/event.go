@@ -11,19 +11,19 @@ type EventKind uint8
 // Kinds of event. The comments name the fields that each one uses.
 const (
 	EvTick          EventKind = iota + 1
-	EvProven                  // Fleet was verified; Endpoint is that of the ActAskSummary, or empty for a beacon
+	EvProven                  // Fleet was verified; Endpoint is that of the ActFetchSummary, or empty for a beacon
 	EvSummaryFailed           // Endpoint gave no valid summary: Err, and From if it had the wrong key
 	EvSRV                     // DNS answered for the name in Endpoint: Endpoints or Err
 	EvRemembered              // the record now has these Endpoints of voters
 
-	EvAnswer        // request Ask got a verified answer: Cluster, Outcome, From, Roster
-	EvAnswerRefused // request Ask got an invalid answer: Err
-	EvKeyRefused    // request Ask found the unpinned key From at Endpoint; EvAskEnded follows
-	EvRedirect      // request Ask was redirected to Endpoint, which is empty during an election
-	EvRequestEnded  // request Ask failed or ended: Err, Full
+	EvAnswer        // Request got a verified answer: FleetID, Outcome, From, Roster
+	EvAnswerRefused // Request got an invalid answer: Err
+	EvKeyRefused    // Request found the unpinned key From at Endpoint; EvRequestEnded follows
+	EvRedirect      // Request was redirected to Endpoint, which is empty during an election
+	EvRequestEnded  // Request failed or ended: Err, Full
 
 	EvEstablished // this fleet of one became established
-	EvTrigger     // Trigger happened; DissolvedInto and EpochAccepted also use Target, From and Roster
+	EvTrigger     // Trigger happened; MergedInto and RecoveryFollowed also use Target, From and Roster
 	EvMoved       // the move is done, and Own is the new record
 	EvMoveFailed  // the record could not be saved, and nothing changed: Err
 )
@@ -35,7 +35,7 @@ type Event struct {
 	Endpoint  string
 	Endpoints []string
 	Err       string
-	Request   uint64 // the number from ActAsk; 0 means the current request
+	Request   uint64 // the number from ActRequest; 0 means the current request
 	FleetID   string
 	Outcome   wire.Outcome
 	From      identity.PublicKey // the signer
@@ -58,8 +58,8 @@ const (
 	ActLookupSRV
 	// ActMove saves the record and then carries out Transition. Reply with EvMoved or EvMoveFailed.
 	ActMove
-	// ActRequest saves Target and sends it the join request number Ask, replacing any open request.
-	// Reply with EvAnswer for each answer, and finally with EvRedirect or EvAskEnded.
+	// ActRequest saves Target and sends it the join request number Request, replacing any open request.
+	// Reply with EvAnswer for each answer, and finally with EvRedirect or EvRequestEnded.
 	ActRequest
 	// ActStopRequest closes the join request.
 	ActStopRequest
@@ -67,7 +67,7 @@ const (
 	ActForeignVisible
 	// ActForeignClear clears the warning about Fleet.
 	ActForeignClear
-	// ActLog logs Say: Endpoint, Origin, Err.
+	// ActLog logs Message: Endpoint, Origin, Err.
 	ActLog
 )
 
@@ -79,7 +79,7 @@ type Action struct {
 	RequireKey identity.PublicKey
 	Transition Transition
 	Target     *Target            // a copy, or nil
-	Roster     []byte             // for Approved and EpochAccepted
+	Roster     []byte             // for Approved and RecoveryFollowed
 	From       identity.PublicKey // the signer of Roster
 	Revoked    bool               // for Rejected: the fleet has revoked this machine's key
 	Request    uint64

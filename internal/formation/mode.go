@@ -18,25 +18,19 @@ const (
 	Voter                    // counts towards a fleet's quorum
 )
 
-// ModeRow gives the name of a mode.
-type ModeRow struct {
-	Mode Mode
-	Name string
-}
-
-// Modes lists all modes in order.
-var Modes = []ModeRow{{Solitary, "solitary"}, {Pending, "pending"}, {Learner, "learner"}, {Voter, "voter"}}
+// ModeNames lists the names of all modes in order.
+var ModeNames = []string{"solitary", "pending", "learner", "voter"}
 
 func (m Mode) String() string {
 	if m < Solitary || m > Voter {
 		return "unknown"
 	}
-	return Modes[m-Solitary].Name
+	return ModeNames[m-Solitary]
 }
 
 // ParseMode is the inverse of String.
 func ParseMode(name string) (Mode, bool) {
-	i := slices.IndexFunc(Modes, func(r ModeRow) bool { return r.Name == name })
+	i := slices.Index(ModeNames, name)
 	return Mode(i + 1), i >= 0
 }
 

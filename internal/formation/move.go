@@ -85,7 +85,7 @@ func (m *Machine) move(on Trigger, a Action) {
 		m.avoid.abandoned.add(fleet, m.now)
 	}
 	if on == TargetClosed {
-		m.choice.forget(fleet)
+		m.choice.drop(fleet)
 	}
 	if transition.Rebuild { // A merge order ends with the replica that holds it. The next one learns it again.
 		m.moves.queue = slices.DeleteFunc(m.moves.queue, func(e Event) bool { return e.Trigger == MergedInto })
@@ -111,8 +111,8 @@ func (m *Machine) finishMove(own Own) {
 	if done.Rebuild && own.Mode == Solitary { // Machines heard earlier may have joined the fleet that it left.
 		m.choice = choice{began: m.now}
 	}
-	m.choice.forget(own.FleetID)
-	m.forgetSeedAnswers()
+	m.choice.drop(own.FleetID)
+	m.dropSeedAnswers()
 	delete(m.avoid.revoked, own.FleetID) // The fleet took this machine back, so the revocation was false.
 	m.dropWarnings(func(f *VisibleFleet) bool {
 		return f.FleetID == own.FleetID || done.Rebuild && f.Why >= WhySplitYields

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"pace-node/internal/identity"
-	"pace-node/internal/wire"
 )
 
 // MaxPinKeys limits the keys in a pin.
@@ -87,11 +86,6 @@ func (m *Machine) Invite(pin *Pin, seed string, approved bool) {
 		delete(m.avoid.rejected, pin.FleetID)
 		delete(m.avoid.abandoned, pin.FleetID)
 	}
-}
-
-// PinDisagrees reports whether this machine is in a fleet that its pin would not have let it join.
-func (m *Machine) PinDisagrees() bool {
-	return m.own.State() == wire.StateEstablished && !m.pin.Allows(m.own.FleetID, cmp.Or(m.own.ApprovedBy, m.own.Key))
 }
 
 // checkPin reports whether the pin allows acting on f, and warns about a refusal.

@@ -64,14 +64,6 @@ func TestPinnedLeaderIsFoundAmongImpostors(t *testing.T) {
 	d.beacon(member(7, 99, 99)).wait(pollGap).expect("fetch m99, yield-decided, ask m99")
 }
 
-func TestPinDisagreesWithTheApproval(t *testing.T) {
-	own := ownOf(self, Learner)
-	own.ApprovedBy = keyOf(2)
-	for pin, want := range map[*Pin]bool{nil: false, pinOf(self, 2): false, pinOf(self, 3): true, pinOf(2, 2): true} {
-		equal(t, pin.String(), New(Config{Own: own, Pin: pin}, start).PinDisagrees(), want)
-	}
-}
-
 func TestInviteReplacesTheTargetButNotThePin(t *testing.T) {
 	for pin, want := range map[*Pin]int{nil: 9, pinOf(2, 2): 2} {
 		d := waitingAt(t, Config{Pin: pin, Rejections: []Rejection{{fleetID(9), time.Hour}}}, established(2))

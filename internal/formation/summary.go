@@ -11,7 +11,7 @@ import (
 // DialTimeout limits a dial, a summary fetch or a DNS lookup.
 const DialTimeout = 3 * time.Second
 
-// fetch is a running ActAskSummary.
+// fetch is a running ActFetchSummary.
 type fetch struct {
 	Seed
 	requireKey identity.PublicKey

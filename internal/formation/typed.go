@@ -121,8 +121,8 @@ func (m *Machine) switchToSeed() bool {
 	return false
 }
 
-// forgetSeedAnswers drops the answers that a move made stale, so that they cannot undo the move.
-func (m *Machine) forgetSeedAnswers() {
+// dropSeedAnswers drops the answers that a move made stale, so that they cannot undo the move.
+func (m *Machine) dropSeedAnswers() {
 	m.seeds.referrals.all = nil
 	for _, s := range m.seeds.list.all {
 		if !m.leadsToTarget(s) {

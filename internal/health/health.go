@@ -16,6 +16,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/join"
+	"pace-node/internal/limit"
 	"pace-node/internal/membership"
 )
 
@@ -52,7 +53,7 @@ func New(m *membership.Manager, finder *join.Finder) *Monitor {
 // Run checks after each change of the machine's place, until ctx ends.
 func (h *Monitor) Run(ctx context.Context) {
 	for range h.m.Watch(ctx) {
-		membership.Sleep(ctx, minPause-time.Since(*h.checked.Load()))
+		limit.Sleep(ctx, minPause-time.Since(*h.checked.Load()))
 		h.Check()
 	}
 }
@@ -93,9 +94,9 @@ func (h *Monitor) WatchDisk(ctx context.Context) {
 		lost := dir.Lost()
 		h.board.Set(lost != nil, "state-dir-lost",
 			fmt.Sprint("Restore the state directory before the next restart: ", lost), dir.Path())
-		if room, err := dir.DiskSpace(); lost == nil && err == nil {
-			detail := fmt.Sprintf("The disk is nearly full: %d MiB of %d MiB are free", room.Free>>20, room.Size>>20)
-			h.board.Set(room.Low(h.board.Raised("state-dir-nearly-full")), "state-dir-nearly-full", detail, dir.Path())
+		if space, err := dir.DiskSpace(); lost == nil && err == nil {
+			detail := fmt.Sprintf("The disk is nearly full: %d MiB of %d MiB are free", space.Free>>20, space.Size>>20)
+			h.board.Set(space.Low(h.board.Raised("state-dir-nearly-full")), "state-dir-nearly-full", detail, dir.Path())
 		}
 	}
 }

@@ -17,8 +17,8 @@ func ValidGeneratedID(s string) bool {
 	return len(s) == 32 && strings.Trim(s, "0123456789abcdef") == ""
 }
 
-// ParseAdmit parses <id>@<key>.
-func ParseAdmit(text string) (id string, key PublicKey, err error) {
+// ParseIDAndKey parses <id>@<key>.
+func ParseIDAndKey(text string) (id string, key PublicKey, err error) {
 	id, keyText, ok := strings.Cut(text, "@")
 	if !ok {
 		return "", key, fmt.Errorf("%q is not <id>@<key>; run pace-node --print-identity on that machine", text)
@@ -32,5 +32,5 @@ func ParseAdmit(text string) (id string, key PublicKey, err error) {
 	return id, key, nil
 }
 
-// FormatAdmit is the inverse of ParseAdmit.
-func FormatAdmit(id string, key PublicKey) string { return id + "@" + key.String() }
+// FormatIDAndKey is the inverse of ParseIDAndKey.
+func FormatIDAndKey(id string, key PublicKey) string { return id + "@" + key.String() }

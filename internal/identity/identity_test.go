@@ -14,12 +14,12 @@ var testKey = NewPrivateKey(fromHex("9d61b19deffd5a60ba844af492ec2cc44449c5697b3
 
 const keyText = "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"
 
-func TestParseAdmit(t *testing.T) {
-	if id, key, err := ParseAdmit("n@" + keyText); id != "n" || key != testKey.Public() {
+func TestParseIDAndKey(t *testing.T) {
+	if id, key, err := ParseIDAndKey("n@" + keyText); id != "n" || key != testKey.Public() {
 		t.Error(id, key, err)
 	}
 	for _, text := range []string{keyText, "@" + keyText, "\x1b@" + keyText, "n@", "n@\x1b"} {
-		if _, _, err := ParseAdmit(text); err == nil || !wire.ValidText(err.Error()) {
+		if _, _, err := ParseIDAndKey(text); err == nil || !wire.ValidText(err.Error()) {
 			t.Errorf("%q: %q", text, err)
 		}
 	}

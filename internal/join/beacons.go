@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
+	"pace-node/internal/limit"
 	"pace-node/internal/membership"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
@@ -110,15 +111,15 @@ func (f *Finder) discovered(e discovery.Event) {
 // logUnknownKey waits first, except on the leader. A new member's beacon can arrive before its approval does.
 func (f *Finder) logUnknownKey(e discovery.Event) {
 	const replicationTime = 3 * time.Second
-	if !f.m.Now().Leads() && !membership.Sleep(f.ctx, replicationTime) || f.m.View().IsMember(e.ID, e.Key) {
+	if !f.m.Now().Leads() && !limit.Sleep(f.ctx, replicationTime) || f.m.View().IsMember(e.ID, e.Key) {
 		return
 	}
 	log := f.m.Log.With("id", api.Word(e.ID), "from", e.From.String(), "key", e.Key.String(), "count", e.Count)
 	if e.Reason != "" {
 		log = log.With("caution", e.Reason)
 	}
-	if e.Admit != "" {
-		log = log.With("to-admit", "pace-node "+e.Admit)
+	if e.AddFlag != "" {
+		log = log.With("to-admit", "pace-node "+e.AddFlag)
 	}
 	log.Warn("Ignoring a machine that claims to be in this fleet with an unknown key")
 }

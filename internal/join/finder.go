@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/discovery"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
+	"pace-node/internal/limit"
 	"pace-node/internal/membership"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
@@ -28,7 +29,7 @@ type Finder struct {
 
 	ctx   context.Context
 	tasks sync.WaitGroup
-	wake  chan struct{} // tells Run that the next deadline may have changed
+	wake  limit.Signal // tells Run that the next deadline may have changed
 
 	// mu guards the rest. Its holder never waits for a disk or another machine; it starts a task for that.
 	mu         sync.Mutex
@@ -50,7 +51,7 @@ func New(ctx context.Context, m *membership.Manager) (*Finder, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &Finder{m: m, ctx: ctx, wake: make(chan struct{}, 1), formation: formation.New(cfg, time.Now())}
+	f := &Finder{m: m, ctx: ctx, wake: make(limit.Signal, 1), formation: formation.New(cfg, time.Now())}
 	f.health.foreign = map[string]foreignFleet{}
 	f.exchange = discovery.New(discovery.Config{
 		Key: m.Key, Entropy: m.Entropy, Loopback: m.Settings.DiscoveryLoopback,
@@ -155,10 +156,7 @@ func (f *Finder) update(change func()) {
 	}
 	f.sync()
 	change()
-	select {
-	case f.wake <- struct{}{}:
-	default:
-	}
+	f.wake.Send()
 }
 
 // report gives formation an event from a task.

@@ -123,7 +123,7 @@ func (f *Finder) clearJoinFailures() {
 	f.m.Board.Clear("join-failing")
 }
 
-// noteSeed records the result of dialing endpoint, if it is a seed. It forgets endpoints that are no longer seeds.
+// noteSeed records the result of dialing endpoint, if it is a seed. It drops endpoints that are no longer seeds.
 func (f *Finder) noteSeed(endpoint string, err error) {
 	results := map[string]error{}
 	for _, s := range f.formation.Seeds() {

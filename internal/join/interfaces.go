@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/config"
-	"pace-node/internal/membership"
+	"pace-node/internal/limit"
 	"pace-node/internal/transport"
 )
 
@@ -49,15 +49,10 @@ func (f *Finder) openPort() error {
 
 // watchInterfaces follows changes of this machine's interfaces and addresses.
 func (f *Finder) watchInterfaces(ctx context.Context) {
-	changed := make(chan struct{}, 1)
+	changed := make(limit.Signal, 1)
 	if watcher, ok := f.m.Network.(transport.LinkWatcher); ok {
 		f.tasks.Go(func() {
-			err := watcher.WatchLinks(ctx, func() {
-				select {
-				case changed <- struct{}{}:
-				default:
-				}
-			})
+			err := watcher.WatchLinks(ctx, changed.Send)
 			if err != nil {
 				f.m.Log.Debug("Cannot watch for network changes. Polling instead", "error", err.Error())
 			}
@@ -67,7 +62,7 @@ func (f *Finder) watchInterfaces(ctx context.Context) {
 		listed := time.Now()
 		select {
 		case <-changed:
-			membership.Sleep(ctx, max(relistDelay, relistPause-time.Since(listed)))
+			limit.Sleep(ctx, max(relistDelay, relistPause-time.Since(listed)))
 		case <-time.After(relistPeriod):
 		case <-ctx.Done():
 			return

@@ -82,7 +82,7 @@ func (f *Finder) useInvite(inv *invite.Invite) <-chan error {
 		f.tasks.Go(func() {
 			first <- f.tryInvite(ctx, inv)
 			// Retry after an approval too: the next leader may have a key that is not pinned yet.
-			for n := 1; membership.Sleep(ctx, redeemRetry.Delay(n, 0)); n++ {
+			for n := 1; limit.Sleep(ctx, redeemRetry.Delay(n, 0)); n++ {
 				_ = f.tryInvite(ctx, inv) // A health check shows the error.
 			}
 		})

@@ -24,7 +24,7 @@ type request struct {
 	// The current attempt.
 	serial     uint64
 	cancel     context.CancelFunc
-	ask        *enroll.Joiner
+	joiner     *enroll.Joiner
 	ownName    string
 	leaderName string
 
@@ -43,10 +43,10 @@ func (f *Finder) startRequest(a formation.Action) {
 		r.cancel()
 	}
 	if r != nil && r.fleetID == a.Target.FleetID {
-		r.ask = r.ask.Again(nonce, p.Endpoints.Fleet)
+		r.joiner = r.joiner.Again(nonce, p.Endpoints.Fleet)
 	} else {
 		r = &request{fleetID: a.Target.FleetID, began: time.Now()}
-		r.ask = enroll.NewJoiner(r.fleetID, p.NodeID, p.Key, p.Endpoints.Fleet, nonce)
+		r.joiner = enroll.NewJoiner(r.fleetID, p.NodeID, p.Key, p.Endpoints.Fleet, nonce)
 	}
 	ctx, cancel := context.WithCancel(f.ctx)
 	r.serial, r.cancel, r.ownName, r.leaderName = a.Request, cancel, p.Name, ""
@@ -164,7 +164,7 @@ func (a attempt) prepare(ctx context.Context, s *transport.Session) (payload []b
 	}
 	err = a.update(ctx, func() error {
 		hello, _, _ := s.Hello()
-		signed := a.request.ask.Request(m.Key)
+		signed := a.request.joiner.Request(m.Key)
 		a.request.leaderName, payload = hello.Name, signed.Append(nil)
 		return nil
 	})
@@ -176,7 +176,7 @@ func (a attempt) takeAnswer(s *transport.Session, payload []byte) (outcome wire.
 	f, r := a.f, a.request
 	answer, err := wire.DecodeEnrollAnswer(payload)
 	if err == nil {
-		outcome, err = r.ask.Answer(answer, s.Peer())
+		outcome, err = r.joiner.Answer(answer, s.Peer())
 	}
 	if err != nil {
 		f.step(formation.Event{Kind: formation.EvAnswerRefused, Request: a.serial, Err: err.Error()})

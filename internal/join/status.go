@@ -90,7 +90,7 @@ func (f *Finder) Facts(out *api.NodeFacts) {
 func (f *Finder) Measure(s *api.Snapshot) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, row := range discovery.Counters() {
+	for _, row := range discovery.Counters {
 		s.Set(row.Metric, float64(f.exchange.Count(row.Counter)))
 	}
 	for _, row := range formation.Counters {

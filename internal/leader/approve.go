@@ -11,7 +11,7 @@ import (
 	"pace-node/internal/enroll"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
-	"pace-node/internal/membership"
+	"pace-node/internal/limit"
 	"pace-node/internal/wire"
 )
 
@@ -58,7 +58,7 @@ func (j *Joins) List() api.EnrollList {
 func (j *Joins) Decide(ctx context.Context, c wire.EnrollControl, by identity.PublicKey) (text string, err error) {
 	// An approval right after the start could split machines that started together into two fleets.
 	for c.Op == wire.ControlApprove && j.term.finder.Settling() {
-		if !membership.Sleep(ctx, settlePoll) {
+		if !limit.Sleep(ctx, settlePoll) {
 			return "", api.Busy("this machine has just started and is still looking for a fleet; nothing was approved",
 				"Try again in a few seconds.")
 		}
@@ -80,7 +80,7 @@ func (j *Joins) Decide(ctx context.Context, c wire.EnrollControl, by identity.Pu
 	case wire.ControlClear:
 		j.update(func(now time.Time) {
 			j.endAll(nil)
-			text = api.Plural(j.list.Clear(now), "join request was", "join requests were")
+			text = api.Plural(j.list.Clear(), "join request was", "join requests were")
 		})
 		return text + " cleared. Machines that are still running will ask again.", nil
 	}
@@ -124,7 +124,7 @@ func (j *Joins) approve(ctx context.Context, id string, key identity.PublicKey) 
 		return []enroll.RowID{row}, err
 	})
 	if err == nil {
-		err = j.admitAll(ctx, rows, false)
+		err = j.addMembers(ctx, rows, false)
 	}
 	return j.m.Now().NameOf(id) + " has joined.", err
 }
@@ -167,5 +167,5 @@ func (j *Joins) startAutoApprove(ctx context.Context, seconds uint64, by identit
 	j.m.Log.Warn("Auto-approving joins for "+api.Span(d)+". To stop, run: pacectl approve --all-for=off",
 		"event", "auto-approve", "for", d)
 	joined := api.Plural(len(rows), "waiting machine has", "waiting machines have")
-	return fmt.Sprintf("Joins are auto-approved for %s. %s joined.", api.Span(d), joined), j.admitAll(ctx, rows, true)
+	return fmt.Sprintf("Joins are auto-approved for %s. %s joined.", api.Span(d), joined), j.addMembers(ctx, rows, true)
 }

@@ -14,6 +14,7 @@ import (
 	"pace-node/internal/enroll"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
+	"pace-node/internal/limit"
 	"pace-node/internal/membership"
 	"pace-node/internal/wire"
 )
@@ -107,15 +108,15 @@ func (j *Joins) run(ctx context.Context) {
 		var approved []enroll.Row
 		j.update(func(now time.Time) {
 			j.tick(now)
-			j.list.ForgetApprovals(func(r enroll.RowID) bool {
+			j.list.DropApprovals(func(r enroll.RowID) bool {
 				return before.IsMember(r.ID, r.Key) && !p.Fleet.IsMember(r.ID, r.Key)
 			})
 			before = p.Fleet
 			approved = j.review(now, p.Fleet)
 		})
-		if err := j.admitAll(ctx, approved, false); err != nil {
+		if err := j.addMembers(ctx, approved, false); err != nil {
 			j.warnNotSaved(err)
-			membership.Sleep(ctx, time.Second)
+			limit.Sleep(ctx, time.Second)
 		}
 	}
 }
@@ -170,13 +171,12 @@ func (j *Joins) facts(now time.Time) enroll.Facts {
 	}
 }
 
-// Request answers a join request. If the machine must wait, the caller runs wait, which pushes the later answers.
-func (j *Joins) Request(ctx context.Context, r enroll.Request, push func(wire.EnrollAnswer) error) (
-	first wire.EnrollAnswer, wait func() error, err error) {
+// Request answers a join request. If the machine must wait, it blocks and also sends the later answers.
+func (j *Joins) Request(ctx context.Context, r enroll.Request, send func(wire.EnrollAnswer) error) error {
 	select {
 	case j.turn <- struct{}{}:
 	case <-ctx.Done():
-		return first, nil, ctx.Err()
+		return ctx.Err()
 	}
 	var decision enroll.Result
 	s := &stream{remind: make(chan wire.EnrollAnswer, 1), end: make(chan ending, 1)}
@@ -191,25 +191,26 @@ func (j *Joins) Request(ctx context.Context, r enroll.Request, push func(wire.En
 	})
 	<-j.turn
 	if decision.Err != nil {
-		return first, nil, decision.Err
+		return decision.Err
 	}
-	first.Outcome = decision.Outcome
-	if decision.Admit {
+	first := wire.EnrollAnswer{Outcome: decision.Outcome}
+	if decision.AddMember {
 		row := enroll.Row{ID: r.ID, Key: r.Key, Endpoint: r.Endpoint, Source: r.Source,
 			Name: r.Name, Platform: r.Platform, Version: r.Version, Format: r.Format}
 		first.Outcome = wire.OutcomeApproved
-		if err := j.admit(ctx, row, decision.Auto); err != nil {
+		if err := j.addMember(ctx, row, decision.Auto); err != nil {
 			j.warnNotSaved(err)
 			first.Outcome = wire.OutcomePending
 		}
 	}
 	if first.Outcome == wire.OutcomePending {
 		first.Challenge, first.HasChallenge = decision.Challenge, decision.HasChallenge
-		if decision.Waits {
-			wait = func() error { return s.serve(ctx, func(a wire.EnrollAnswer) error { return push(j.sign(r, a)) }) }
-		}
 	}
-	return j.sign(r, first), wait, nil
+	signAndSend := func(a wire.EnrollAnswer) error { return send(j.sign(r, a)) }
+	if err := signAndSend(first); err != nil || first.Outcome != wire.OutcomePending || !decision.Waits {
+		return err
+	}
+	return s.serve(ctx, signAndSend)
 }
 
 func (s *stream) serve(ctx context.Context, push func(wire.EnrollAnswer) error) error {
@@ -277,19 +278,19 @@ func (j *Joins) sign(r enroll.Request, a wire.EnrollAnswer) wire.EnrollAnswer {
 	return a
 }
 
-// admitAll admits the machines at once, so that they share writes to the disk.
-func (j *Joins) admitAll(ctx context.Context, rows []enroll.Row, auto bool) error {
+// addMembers adds the machines at once, so that they share writes to the disk.
+func (j *Joins) addMembers(ctx context.Context, rows []enroll.Row, auto bool) error {
 	errs := make([]error, len(rows))
 	var commits sync.WaitGroup
 	for i, row := range rows {
-		commits.Go(func() { errs[i] = j.admit(ctx, row, auto) })
+		commits.Go(func() { errs[i] = j.addMember(ctx, row, auto) })
 	}
 	commits.Wait()
 	return cmp.Or(errs...)
 }
 
-// admit commits a new member, and only then tells it.
-func (j *Joins) admit(ctx context.Context, row enroll.Row, auto bool) (err error) {
+// addMember commits a new member, and only then tells it.
+func (j *Joins) addMember(ctx context.Context, row enroll.Row, auto bool) (err error) {
 	v := j.m.View()
 	advance, _ := v.PreApproval(row.ID, row.Key)
 	c := fleet.Approve(row.ID, row.Key, row.Name, row.Platform, row.Version,

@@ -109,7 +109,7 @@ func (s *Service) Ask(ctx context.Context, r wire.ChangeRequest) error {
 		if isFinal(err) {
 			return err
 		}
-		if !membership.Sleep(ctx, time.Second) {
+		if !limit.Sleep(ctx, time.Second) {
 			return fmt.Errorf("no leader answered: %v", err)
 		}
 	}

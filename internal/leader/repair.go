@@ -11,7 +11,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/membership"
+	"pace-node/internal/limit"
 	"pace-node/internal/wire"
 )
 
@@ -32,7 +32,7 @@ func (t *Term) mergeSplits(ctx context.Context) {
 			t.m.Log.Warn("The fleet is split and cannot merge yet. Retrying",
 				"survivor", api.Word(other.FleetID), "error", api.Sentence(err.Error()))
 		}
-		membership.Sleep(ctx, mergeRetry)
+		limit.Sleep(ctx, mergeRetry)
 	}
 }
 
@@ -66,13 +66,13 @@ func (t *Term) orderMerge(ctx context.Context, seen formation.VisibleFleet) erro
 func (t *Term) announceRecovery(ctx context.Context) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
-	for epoch := t.raft.View().Epoch(); epoch > 0 && ctx.Err() == nil; membership.Sleep(ctx, recoveryNotice) {
+	for epoch := t.raft.View().Epoch(); epoch > 0 && ctx.Err() == nil; limit.Sleep(ctx, recoveryNotice) {
 		for member := range t.m.View().Members() {
 			if member.ID == t.m.ID || t.m.Follows(member) {
 				continue
 			}
 			calls.Go(func() { _, _ = t.m.Connect(ctx, member) }) // It fails until that member follows.
-			if !membership.Sleep(ctx, time.Second) {
+			if !limit.Sleep(ctx, time.Second) {
 				return
 			}
 		}

@@ -11,6 +11,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
 	"pace-node/internal/membership"
 )
 
@@ -48,13 +49,13 @@ func (t *Term) reconcileOnce(ctx context.Context, promotions map[string]*promoti
 	t.showStalled(promotions)
 	step, id := fleet.Reconcile(in)
 	if step == fleet.StepNone {
-		return len(in.Progress) > 0 && membership.Sleep(ctx, membership.PromotionPoll)
+		return len(in.Progress) > 0 && limit.Sleep(ctx, membership.PromotionPoll)
 	}
 	name := t.m.Now().NameOf(id)
 	result, err := t.takeStep(ctx, step, id)
 	if err != nil {
 		t.m.Limited.Info("voters", "Cannot change the role of "+name+" yet. Retrying", "error", err.Error())
-		return membership.Sleep(ctx, time.Second)
+		return limit.Sleep(ctx, time.Second)
 	}
 	if step == fleet.StepWithdraw {
 		promotions[id].timedOut = true

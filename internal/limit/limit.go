@@ -1,5 +1,5 @@
-// Package limit has the project's backoff, token bucket and log rate limiter.
-// Backoff and Bucket take time and randomness as arguments, so pure packages may use them. They may not use Log.
+// Package limit has the project's backoff, token bucket, log rate limiter and cancelable waits.
+// Backoff and Bucket take time and randomness as arguments, so pure packages may use them, but nothing else here.
 package limit
 
 import "time"

@@ -41,8 +41,7 @@ func founded(t *testing.T) (m *Machine, f api.BackupState) {
 		t.Fatal(err, res.Err)
 	}
 	v := state.View()
-	return m, api.BackupState{FleetID: v.FleetID(), Epoch: v.Epoch(), Revision: v.Revision(), Members: v.Len(),
-		State: state.Snapshot()}
+	return m, api.BackupState{Revision: v.Revision(), State: state.Snapshot()}
 }
 
 func TestBackupAndRestore(t *testing.T) {
@@ -53,7 +52,7 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	record, key, err := statedir.Peek(m.Config.StateDir)
-	if err != nil || !strings.Contains(done.Text, f.FleetID) || !strings.Contains(done.Text, file) {
+	if err != nil || !strings.Contains(done.Text, record.FleetID) || !strings.Contains(done.Text, file) {
 		t.Fatalf("%v %q", err, done.Text)
 	}
 	if b, err := os.ReadFile(file); err != nil || bytes.Contains(b, []byte(record.NodeID)) {
@@ -82,7 +81,7 @@ func TestBackupAndRestore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if shown.FleetID != f.FleetID || shown.ID != record.NodeID || shown.Name != "alder" || shown.Epoch != 1 ||
+	if shown.FleetID != record.FleetID || shown.ID != record.NodeID || shown.Name != "alder" || shown.Epoch != 1 ||
 		shown.Revision != 1 || shown.Members != 1 || !strings.Contains(done.Text, key.String()) {
 		t.Errorf("%+v %q", shown, done.Text)
 	}

@@ -93,9 +93,9 @@ func (m *Machine) Identity(context.Context) (api.Identity, error) {
 	}
 	var record statedir.Record
 	var key identity.PublicKey
-	mint := m.FirstStart()
+	firstStart := m.FirstStart()
 	err := m.withState(func(opt statedir.Options) (err error) {
-		record, key, err = statedir.Identity(m.Config.StateDir, opt, mint)
+		record, key, err = statedir.Identity(m.Config.StateDir, opt, firstStart)
 		return err
 	})
 	if err != nil {

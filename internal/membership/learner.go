@@ -11,6 +11,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/follow"
 	"pace-node/internal/formation"
+	"pace-node/internal/limit"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
@@ -70,7 +71,7 @@ func (r *Replica) awaitPromotion(ctx context.Context) {
 				r.m.Limited.Warn("promotion", "Cannot prepare this machine to become a voter. Retrying",
 					"error", err.Error())
 			}
-			Sleep(ctx, PromotionPoll)
+			limit.Sleep(ctx, PromotionPoll)
 		}
 		r.closePort()
 		r.portError.Store(nil)

@@ -113,7 +113,7 @@ func (m *Manager) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	tasks.Go(func() { m.keepRecord(ctx) })
 	tasks.Go(func() { m.dropRemoved(ctx) })
-	for Sleep(ctx, resyncPeriod) {
+	for limit.Sleep(ctx, resyncPeriod) {
 		name := m.name()
 		m.publish(func(p *Place) { p.Name = name })
 	}

@@ -8,6 +8,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
+	"pace-node/internal/limit"
 	"pace-node/internal/wire"
 )
 
@@ -29,7 +30,7 @@ func (p *Place) SplitEvidence(id string, key identity.PublicKey) formation.Evide
 
 func (r *Replica) obeyMergeOrders(ctx context.Context) {
 	for p := range r.m.Watch(ctx) {
-		if d := p.Fleet.Merging(); d != nil && (r.Learner != nil || Sleep(ctx, mergeDelay)) {
+		if d := p.Fleet.Merging(); d != nil && (r.Learner != nil || limit.Sleep(ctx, mergeDelay)) {
 			r.obey(&d.MergeOrder)
 		}
 	}

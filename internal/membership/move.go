@@ -13,6 +13,7 @@ import (
 	"pace-node/internal/enroll"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
+	"pace-node/internal/limit"
 	"pace-node/internal/statedir"
 )
 
@@ -76,7 +77,7 @@ func (m *Manager) replaceReplica(ctx context.Context, old *Replica, reason forma
 		if ctx.Err() == nil {
 			m.Board.Raise("formation-move-refused", "Cannot open the fleet's database: "+err.Error(), m.Dir.Path())
 		}
-		if !Sleep(ctx, reopenDelay) {
+		if !limit.Sleep(ctx, reopenDelay) {
 			return ctx.Err()
 		}
 	}
@@ -111,12 +112,12 @@ func (m *Manager) applyMove(rec *statedir.Record, move Move, from *Place) error 
 		rec.Recovery = &statedir.Recovery{Epoch: from.Fleet.Epoch() + 1, From: from.Mode.String()}
 	case formation.Left, formation.Removed:
 		rec.Remembered = nil
-		m.foundFleet(rec)
+		m.createFleet(rec)
 	case formation.MergedInto:
 		rec.Order, rec.OldFleetID = *from.Replica.order.Load(), rec.FleetID
 		known := append([]string{move.Target.Endpoint}, rec.Remembered...)
 		rec.Remembered = firstEndpoints(known, formation.MaxRemembered)
-		m.foundFleet(rec)
+		m.createFleet(rec)
 	}
 	return nil
 }
@@ -138,8 +139,8 @@ func (m *Manager) enterFleet(rec *statedir.Record, fleetID string, move Move) er
 	return nil
 }
 
-// foundFleet records a new fleet of one.
-func (m *Manager) foundFleet(rec *statedir.Record) {
+// createFleet records a new fleet of one.
+func (m *Manager) createFleet(rec *statedir.Record) {
 	var random [16]byte
 	m.Entropy(random[:])
 	rec.ArchiveAs = rec.FleetID

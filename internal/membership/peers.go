@@ -11,6 +11,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
+	"pace-node/internal/limit"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
@@ -172,11 +173,11 @@ func firstEndpoints(all []string, n int) (first []string) {
 // removalGrace gives a removed machine time to receive the change that removes it.
 const removalGrace = 400 * time.Millisecond
 
-// dropRemoved closes the sessions of revoked keys, and forgets machines that are no longer members.
+// dropRemoved closes the sessions of revoked keys, and drops machines that are no longer members.
 func (m *Manager) dropRemoved(ctx context.Context) {
 	var checked *fleet.View
 	for p := range m.Watch(ctx) {
-		if p.Fleet == checked || !Sleep(ctx, removalGrace) {
+		if p.Fleet == checked || !limit.Sleep(ctx, removalGrace) {
 			continue
 		}
 		checked = p.Fleet

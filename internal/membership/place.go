@@ -8,7 +8,6 @@ import (
 	"context"
 	"iter"
 	"slices"
-	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
@@ -153,15 +152,5 @@ func (m *Manager) publish(edit func(*Place)) {
 	close(old.changed)
 	if p.Leader != old.Leader && p.Replica.Source != nil {
 		p.Replica.Source.SendHeartbeat()
-	}
-}
-
-// Sleep waits for d. It returns false if ctx ends first.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

@@ -176,7 +176,7 @@ func (r *Replica) isVoter(key identity.PublicKey) bool {
 	return slices.ContainsFunc(r.KnownVoters(), func(m fleet.Member) bool { return m.Key == key })
 }
 
-// Member looks an id up in Voters, then in the state.
+// Member looks an id up in KnownVoters, then in the state.
 func (r *Replica) Member(id string) (fleet.Member, bool) {
 	for _, voter := range r.KnownVoters() {
 		if voter.ID == id {

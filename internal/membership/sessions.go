@@ -21,7 +21,7 @@ import (
 // CallTimeout limits a short request to another machine.
 const CallTimeout = 10 * time.Second
 
-// Reasons why a member cannot be asked.
+// Reasons why a request cannot be sent to a member.
 var (
 	ErrOffline    = errors.New("it is offline")
 	ErrCloned     = errors.New("two running machines use its key")
@@ -43,7 +43,7 @@ func (m *Manager) Online(member fleet.Member) bool {
 	return member.ID == m.ID || m.Hub.ByKey(member.Key) != nil
 }
 
-// Follows reports whether another member is online, and has last said that it is in this fleet and recovery epoch.
+// Follows reports whether another member is online, and has last reported that it is in this fleet and recovery epoch.
 func (m *Manager) Follows(member fleet.Member) bool {
 	s := m.Hub.ByKey(member.Key)
 	return s != nil && m.checkHello(s) == nil
@@ -186,7 +186,7 @@ func (m *Manager) SummaryOf(ctx context.Context, s *transport.Session,
 	origin formation.Origin) (formation.Fleet, error) {
 	var nonce [32]byte
 	m.Entropy(nonce[:])
-	reply, err := transport.Call(ctx, s, wire.VerbFleetSummary, wire.AppendField(nil, nonce[:]))
+	reply, err := transport.Call(ctx, s, wire.VerbFleetSummary, (&wire.FleetSummaryRequest{Nonce: nonce}).Append(nil))
 	if err != nil {
 		return formation.Fleet{}, err
 	}
@@ -244,7 +244,7 @@ func (r *Replica) stayConnected(ctx context.Context, id string) {
 			case <-ctx.Done():
 			}
 		}
-		if !Sleep(ctx, reconnect.Delay(failures, r.m.Random())) {
+		if !limit.Sleep(ctx, reconnect.Delay(failures, r.m.Random())) {
 			return
 		}
 	}

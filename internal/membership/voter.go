@@ -10,6 +10,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/follow"
 	"pace-node/internal/formation"
+	"pace-node/internal/limit"
 	"pace-node/internal/statedir"
 	"pace-node/internal/version"
 	"pace-node/internal/wire"
@@ -79,7 +80,7 @@ func (r *Replica) watchOwnRole(ctx context.Context) {
 			r.removed(revoked)
 		case self.Role == fleet.RoleLearner && !p.Leads():
 			// Until raft's configuration drops this machine, the next leader may need its vote.
-			if seats := r.Raft.Configuration(); seats != nil && seats[self.ID] == fleet.RaftAbsent {
+			if servers := r.Raft.Configuration(); servers != nil && servers[self.ID] == fleet.RaftAbsent {
 				r.trigger(formation.Demoted)
 			}
 		}
@@ -109,7 +110,7 @@ func (r *Replica) watchLeader(ctx context.Context) {
 			clockCompared = time.Now()
 			_ = r.m.Hello(ctx, s) // After a failure, the last comparison stands.
 		}
-		Sleep(ctx, time.Second)
+		limit.Sleep(ctx, time.Second)
 	}
 }
 

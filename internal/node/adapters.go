@@ -21,11 +21,11 @@ func (n *Node) serveStream(ctx context.Context, s *transport.Session, stream net
 // fleetAdapter implements agent.Node, provision.Node and rollout.Node.
 type fleetAdapter struct{ *backend.Backend }
 
-func (a fleetAdapter) ID() string             { return a.Backend.ID }
-func (a fleetAdapter) Name() string           { return a.Now().Name }
-func (a fleetAdapter) LeaderID() string       { return a.Now().Leader.ID }
-func (a fleetAdapter) HasHelper() bool        { return a.Provisioner.HasHelper() }
-func (a fleetAdapter) NotLeader(string) error { return a.Backend.NotLeader() }
+func (a fleetAdapter) ID() string       { return a.Backend.ID }
+func (a fleetAdapter) Name() string     { return a.Now().Name }
+func (a fleetAdapter) LeaderID() string { return a.Now().Leader.ID }
+func (a fleetAdapter) HasHelper() bool  { return a.Provisioner.HasHelper() }
+func (a fleetAdapter) NotLeader() error { return a.Backend.NotLeader() }
 
 func (a fleetAdapter) Propose(ctx context.Context, c fleet.Command) error {
 	_, err := a.Backend.Propose(ctx, c)

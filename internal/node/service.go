@@ -90,11 +90,11 @@ func (n *Node) notify(ctx context.Context, h host.Host) {
 
 // exitOf returns the exit status for an error. Service managers do not restart after an invalid configuration.
 func exitOf(err error) int {
-	var refused *config.InvalidError
+	var invalid *config.InvalidError
 	switch {
 	case err == nil:
 		return config.ExitOK
-	case errors.As(err, &refused):
+	case errors.As(err, &invalid):
 		return config.ExitConfig
 	}
 	return config.ExitFailed

@@ -40,7 +40,7 @@ const (
 // Result describes a program that has ended.
 type Result struct {
 	End            End
-	Exit           error // with EndItself: nil for status 0
+	Exit           error // with Exited: nil for status 0
 	Stdout, Stderr []byte
 }
 

@@ -29,7 +29,7 @@ type leader struct {
 	*Service
 	term                      context.Context
 	workers                   semaphore
-	wakeDispatcher, wakeRound signal
+	wakeDispatcher, wakeRound limit.Signal
 
 	mu        sync.Mutex
 	queue     *queue.Queue
@@ -45,7 +45,7 @@ func (s *Service) Lead(term context.Context) {
 	rules := queue.Config{Interval: o.Interval, Capacity: o.Queue, Random: rand.Float64}
 	l := &leader{
 		Service: s, term: term, workers: make(semaphore, o.Workers),
-		wakeDispatcher: make(signal, 1), wakeRound: make(signal, 1),
+		wakeDispatcher: make(limit.Signal, 1), wakeRound: make(limit.Signal, 1),
 		queue:   queue.New(time.Now(), rules, s.node.View()),
 		running: map[string]*run{}, commits: map[string]semaphore{},
 	}
@@ -77,8 +77,8 @@ func (l *leader) followState() {
 		l.prune()
 	}
 	if l.wasPaused && !paused {
-		l.wakeRound.send() // Events were dropped during the pause.
-		l.wakeDispatcher.send()
+		l.wakeRound.Send() // Events were dropped during the pause.
+		l.wakeDispatcher.Send()
 	}
 	l.members, l.wasPaused = members, paused
 }
@@ -90,7 +90,7 @@ func (l *leader) stopped() bool {
 	return paused
 }
 
-// prune forgets removed members. The caller holds mu.
+// prune drops removed members. The caller holds mu.
 func (l *leader) prune() {
 	l.queue.Prune(l.node.View())
 	l.updateFailing()
@@ -109,7 +109,7 @@ func (l *leader) discover() {
 			next = time.After(l.cfg.Options.Interval)
 			l.round()
 		}
-		if !l.wakeRound.wait(l.term, next) {
+		if !l.wakeRound.Wait(l.term, next) {
 			return
 		}
 	}
@@ -169,7 +169,7 @@ func (l *leader) add(r queue.Request) queue.Verdict {
 	case r.Source == queue.SourceRetry && record.Attempts > 0:
 		l.count("pace_provision_retries_total", record.Stage)
 	}
-	l.wakeDispatcher.send()
+	l.wakeDispatcher.Send()
 	return verdict
 }
 
@@ -185,7 +185,7 @@ func (l *leader) dispatch(wg *sync.WaitGroup) {
 			wg.Go(func() { l.process(job, release) })
 		} else {
 			release()
-			l.wakeDispatcher.wait(l.term, retry)
+			l.wakeDispatcher.Wait(l.term, retry)
 		}
 	}
 }
@@ -223,7 +223,7 @@ func (l *leader) process(job queue.Job, releaseSlot func()) {
 	result.Outcome = l.queue.Finish(time.Now(), job, result)
 	l.updateFailing()
 	l.mu.Unlock()
-	l.wakeDispatcher.send()
+	l.wakeDispatcher.Send()
 
 	if result.Outcome != "" && l.commitResult(job.ID) {
 		l.report(job, r, result)
@@ -293,7 +293,7 @@ func (l *leader) commit(id string) error {
 
 	release, ok := turn.acquire(l.term)
 	if !ok {
-		return l.node.NotLeader("The leader has changed. Try again.")
+		return l.node.NotLeader()
 	}
 	defer release()
 	return l.node.Propose(l.term, fleet.ProvisionUpdate(id, l.record(id)))
@@ -312,7 +312,7 @@ func (l *leader) commitResult(id string) bool {
 		if err == nil {
 			return true
 		}
-		if _, member := l.node.View().Member(id); !member || !sleep(l.term, commitBackoff.Delay(failures, 0)) {
+		if _, member := l.node.View().Member(id); !member || !limit.Sleep(l.term, commitBackoff.Delay(failures, 0)) {
 			return false
 		}
 		l.log.Warn("commit", "Cannot record the result for "+l.name(id)+". Retrying", "id", id, "error", err.Error())

@@ -10,6 +10,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
 	"pace-node/internal/queue"
 	"pace-node/internal/wire"
 )
@@ -27,11 +28,11 @@ func (s *Service) Queue(ctx context.Context, r wire.QueueRequest, actor string, 
 	}
 	if r.Op != "run-helper" && s.node.Describe().Mode == "pending" {
 		// A change would establish this machine's own fleet, which ends its join request.
-		return nil, refuse("this machine is waiting to join another fleet", "Run this on a voter of that fleet.")
+		return nil, api.Refuse("this machine is waiting to join another fleet", "Run this on a voter of that fleet.")
 	}
 	l := s.awaitTerm(ctx)
 	if l == nil {
-		return nil, s.node.NotLeader("Only the leader configures machines. Run this on a voter.")
+		return nil, s.node.NotLeader()
 	}
 
 	var text string
@@ -50,7 +51,7 @@ func (s *Service) Queue(ctx context.Context, r wire.QueueRequest, actor string, 
 	case r.Op == "run-helper":
 		return l.dryRun(ctx, m.ID, local)
 	default:
-		err = refuse(fmt.Sprintf("unknown operation %q", r.Op), "Use the same version of pacectl and pace-node.")
+		err = api.Refuse(fmt.Sprintf("unknown operation %q", r.Op), "Use the same version of pacectl and pace-node.")
 	}
 	if err != nil {
 		return nil, err
@@ -66,7 +67,8 @@ func (s *Service) awaitTerm(ctx context.Context) *leader {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	for {
-		if l := s.leader.Load(); l != nil || s.node.LeaderID() != s.node.ID() || !sleep(ctx, 10*time.Millisecond) {
+		if l := s.leader.Load(); l != nil || s.node.LeaderID() != s.node.ID() ||
+			!limit.Sleep(ctx, 10*time.Millisecond) {
 			return l
 		}
 	}
@@ -85,9 +87,9 @@ func (s *Service) pause(ctx context.Context, paused bool, actor string) error {
 	}
 	switch {
 	case commands == nil && paused:
-		return refuse("the rollout is already paused", progressHint)
+		return api.Refuse("the rollout is already paused", progressHint)
 	case commands == nil:
-		return refuse("the rollout is not paused", progressHint)
+		return api.Refuse("the rollout is not paused", progressHint)
 	}
 	for _, c := range commands {
 		if err := s.node.Propose(ctx, c); err != nil {
@@ -128,10 +130,10 @@ func (l *leader) reapply(ctx context.Context, m fleet.Member) (string, error) {
 func (l *leader) reprovision(id string) (string, error) {
 	switch {
 	case !l.HasHelper():
-		return "", refuse("there is nothing to apply: the fleet has no bundle and no working helper",
+		return "", api.Refuse("there is nothing to apply: the fleet has no bundle and no working helper",
 			"Start the leader with --provision-helper=PATH, or run: pacectl push FOLDER")
 	case l.paused():
-		return "", refuse(l.name(id)+" was not queued, because the rollout is paused",
+		return "", api.Refuse(l.name(id)+" was not queued, because the rollout is paused",
 			"To resume, run: pacectl rollout resume")
 	}
 	l.mu.Lock()
@@ -146,10 +148,11 @@ func (l *leader) reprovision(id string) (string, error) {
 // dryRun runs the helper for one machine, which validates the answer without storing it.
 func (l *leader) dryRun(ctx context.Context, id string, local bool) (json.RawMessage, error) {
 	if err := l.helperProblem(); errors.Is(err, errNoHelper) {
-		return nil, refuse(err.Error(), "On the leader, run: sudo pace-node --install-service --provision-helper=PATH")
+		return nil, api.Refuse(err.Error(),
+			"On the leader, run: sudo pace-node --install-service --provision-helper=PATH")
 	}
 	if !l.connected(id) {
-		return nil, refuse(l.name(id)+" is offline", "For details, run: pacectl show "+l.name(id))
+		return nil, api.Refuse(l.name(id)+" is offline", "For details, run: pacectl show "+l.name(id))
 	}
 	out, err := l.newRun(ctx, id, l.record(id)).try()
 	if err == nil {
@@ -161,7 +164,7 @@ func (l *leader) dryRun(ctx context.Context, id string, local bool) (json.RawMes
 	} else if ok && failure.stderr != "" {
 		text += "; to see its output, run this command on the leader"
 	}
-	return nil, refuse(text, "Nothing was changed. Fix this, then run: pacectl apply "+l.name(id)+" --dry-run")
+	return nil, api.Refuse(text, "Nothing was changed. Fix this, then run: pacectl apply "+l.name(id)+" --dry-run")
 }
 
 func (r *run) try() (*api.HelperRun, error) {
@@ -191,8 +194,7 @@ func (s *Service) done(text string) json.RawMessage {
 	return encode(api.Done{V: api.DocumentVersion, Text: text, Revision: s.node.View().Revision()})
 }
 
-func refuse(text, hint string) error { return wire.NewError(wire.CodeRefusedByRule, text, hint) }
-
 func notMember(id string) error {
-	return refuse(wire.Printable(id)+" is not a member of this fleet", "To list the machines, run: pacectl machines")
+	return api.Refuse(wire.Printable(id)+" is not a member of this fleet",
+		"To list the machines, run: pacectl machines")
 }

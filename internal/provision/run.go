@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/queue"
@@ -87,7 +88,7 @@ func (r *run) probe() (err error) {
 		return err
 	}
 	if r.status.Busy {
-		return wire.NewError(wire.CodeBusy, "it is still writing an earlier configuration", "")
+		return api.Busy("it is still writing an earlier configuration", "")
 	}
 	r.lease.Token = r.status.Token
 	r.leave()
@@ -240,7 +241,7 @@ func (s *Service) query(ctx context.Context, id string) (wire.QueryAnswer, error
 		if err == nil {
 			return status, nil
 		}
-		if classify(err).Outcome != queue.NotReady || !sleep(ctx, queryBackoff.Delay(failures, 0)) {
+		if classify(err).Outcome != queue.NotReady || !limit.Sleep(ctx, queryBackoff.Delay(failures, 0)) {
 			return wire.QueryAnswer{}, err
 		}
 	}

@@ -43,7 +43,7 @@ type Node interface {
 	// Describe returns this node's mode, and how current its state is.
 	Describe() api.View
 	// NotLeader returns the error that redirects a request to the leader.
-	NotLeader(hint string) error
+	NotLeader() error
 }
 
 // Agent configures the leader's own machine. *agent.Agent implements it.
@@ -104,7 +104,7 @@ func New(cfg Config) (*Service, error) {
 
 // Run checks the helper at each interval until ctx ends, so that a voter warns before it becomes the leader.
 func (s *Service) Run(ctx context.Context) {
-	for !errors.Is(s.helperProblem(), errNoHelper) && sleep(ctx, s.cfg.Options.Interval) {
+	for !errors.Is(s.helperProblem(), errNoHelper) && limit.Sleep(ctx, s.cfg.Options.Interval) {
 		s.checkHelper()
 		s.Changed()
 	}

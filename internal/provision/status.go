@@ -67,7 +67,7 @@ func (s *Service) show(ctx context.Context, view api.View, id string) (json.RawM
 	case !member:
 		return nil, notMember(id)
 	case view.Mode == "learner" && !self:
-		return nil, refuse(learnerNote, "Run this on a voter. To find one, run: pacectl machines")
+		return nil, api.Refuse(learnerNote, "Run this on a voter. To find one, run: pacectl machines")
 	}
 	out := api.QueueShow{
 		V: api.DocumentVersion, View: view, Entry: s.entry(m), Outcomes: []api.QueueOutcome{},

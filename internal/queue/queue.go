@@ -201,7 +201,7 @@ func (q *Queue) Start(now time.Time, j Job) Verdict {
 	return Accepted
 }
 
-// Prune forgets the machines that are not members in v.
+// Prune drops the machines that are not members in v.
 func (q *Queue) Prune(v *fleet.View) {
 	for id, m := range q.machines {
 		if _, member := v.Member(id); !member {

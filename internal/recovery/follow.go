@@ -129,8 +129,8 @@ var errRevoked = api.Refuse("that fleet has removed this machine and revoked its
 func fetchRoster(ctx context.Context, m *membership.Manager, s *transport.Session, fleetID string) ([]byte, error) {
 	var nonce [32]byte
 	m.Entropy(nonce[:])
-	ask := enroll.NewJoiner(fleetID, m.ID, m.Key.Public(), m.Now().Endpoints.Fleet, nonce)
-	request := ask.Request(m.Key)
+	joiner := enroll.NewJoiner(fleetID, m.ID, m.Key.Public(), m.Now().Endpoints.Fleet, nonce)
+	request := joiner.Request(m.Key)
 	reply, _, done, err := transport.Subscribe(ctx, s, wire.VerbEnroll, request.Append(nil))
 	if api.HasCode(err, wire.CodeNotLeader) {
 		return nil, api.Refuse("that machine does not lead the recovered fleet",
@@ -142,7 +142,7 @@ func fetchRoster(ctx context.Context, m *membership.Manager, s *transport.Sessio
 	done()
 	answer, err := wire.DecodeEnrollAnswer(reply)
 	if err == nil {
-		_, err = ask.Answer(answer, s.Peer())
+		_, err = joiner.Answer(answer, s.Peer())
 	}
 	switch {
 	case err != nil:

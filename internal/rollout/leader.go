@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
 	"pace-node/internal/queue"
 )
 
@@ -64,7 +65,7 @@ func (s *Service) Lead(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-s.wakeLeader:
-			sleep(ctx, stepGap)
+			limit.Sleep(ctx, stepGap)
 		case <-reconnected:
 		case <-retry:
 			retry = nil
@@ -109,7 +110,7 @@ func (l *leader) step(ctx context.Context) (settled bool, err error) {
 	case next.Grant == nil:
 		return settled, nil
 	case !l.probe(ctx, v, next.Needs): // A session outlives a machine that lost power.
-		l.wakeLeader.send()
+		l.wakeLeader.Send()
 		return false, nil
 	}
 	return settled, l.node.Propose(ctx, fleet.Grant(next.Bundle, next.Grant, time.Now().Unix()))
@@ -190,7 +191,7 @@ func (l *leader) awaitTurn(ctx context.Context, id string, o order) fleet.Report
 		if r, err := l.order(ctx, id, o); err == nil {
 			return fleet.Report{Error: r.Error, Broken: r.Broken}
 		}
-		if !sleep(ctx, turnRetry) {
+		if !limit.Sleep(ctx, turnRetry) {
 			return fleet.Report{Error: "apply did not finish in time"}
 		}
 	}
@@ -201,7 +202,7 @@ func (l *leader) report(r fleet.Report) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.reports = append(l.reports, r)
-	l.wakeLeader.send()
+	l.wakeLeader.Send()
 }
 
 // commitReports commits the collected reports. After an error it keeps them all; repeating one is harmless.

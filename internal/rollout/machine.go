@@ -9,6 +9,7 @@ import (
 
 	"pace-node/internal/bundle"
 	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
 	"pace-node/internal/wire"
 )
 
@@ -153,7 +154,7 @@ func (s *Service) start(ctx context.Context, o order) error {
 		return errors.New(why)
 	}
 	err := s.download(ctx, o.Bundle)
-	for i := 0; err != nil && i < downloadRetries && sleep(ctx, backoff(i)); i++ {
+	for i := 0; err != nil && i < downloadRetries && limit.Sleep(ctx, backoff(i)); i++ {
 		err = s.download(ctx, o.Bundle)
 	}
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/bundle"
 	"pace-node/internal/fleet"
 	"pace-node/internal/queue"
@@ -51,10 +52,10 @@ func (s *Service) Push(ctx context.Context, r PushRequest, by string) error {
 	name := bundle.Version(b.Serial) + " signed by " + header.Key
 	push := fleet.Push(b, name, r.Canary, by, time.Now().Unix())
 	if trial := s.node.View().Try(push); trial.Err != "" {
-		return refuse(trial.Err, trial.Hint)
+		return api.Refuse(trial.Err, trial.Hint)
 	}
 	if err := s.replicate(ctx, b); err != nil {
-		return refuse("cannot copy the bundle to a majority of the voters: "+err.Error(), "pacectl status")
+		return api.Refuse("cannot copy the bundle to a majority of the voters: "+err.Error(), "pacectl status")
 	}
 	if !s.store.has(b) { // Another push has replaced it.
 		return errInterrupted
@@ -75,9 +76,9 @@ func (s *Service) inspect(b fleet.Bundle) (bundle.Header, error) {
 	case err != nil:
 		return h, err
 	case h.Fleet != s.node.View().FleetID():
-		return h, refuse("the bundle is signed for another fleet", "Push its folder to this fleet.")
+		return h, api.Refuse("the bundle is signed for another fleet", "Push its folder to this fleet.")
 	case h.Serial > time.Now().Unix()+fleet.MaxSerialAhead:
-		return h, refuse("the bundle was signed in the future", "Check the clocks of this machine and the leader.")
+		return h, api.Refuse("the bundle was signed in the future", "Check the clocks of this machine and the leader.")
 	}
 	return h, h.CopyArchive(io.Discard, r)
 }
@@ -117,11 +118,11 @@ func (s *Service) Reapply(ctx context.Context, m fleet.Member, upgrade string) e
 	d.Again = true
 	switch r := v.Rollout(); {
 	case r == nil:
-		return refuse("no bundle was pushed", "To push one, run: pacectl push FOLDER")
+		return api.Refuse("no bundle was pushed", "To push one, run: pacectl push FOLDER")
 	case d.Held:
-		return refuse(name+" is held", "To release it, run: pacectl rollout release "+m.ID)
+		return api.Refuse(name+" is held", "To release it, run: pacectl rollout release "+m.ID)
 	case v.Bool(fleet.SettingProvisionPaused), r.Stopped != "" && queue.BundleFor(r, d).Serial == 0:
-		return refuse("the rollout is paused", "To resume it, run: pacectl rollout resume")
+		return api.Refuse("the rollout is paused", "To resume it, run: pacectl rollout resume")
 	}
 	s.Announced(m.ID)
 	return s.node.Propose(ctx, fleet.Reapply(m.ID, upgrade))

@@ -65,14 +65,14 @@ type Service struct {
 	waiting    atomic.Pointer[string] // see Waiting
 	announced  sync.Map               // ids of machines that the leader should probe again
 
-	wakeLeader, wakeCopier signal
+	wakeLeader, wakeCopier limit.Signal
 }
 
 // New returns a Service that does nothing until Run is called.
 func New(cfg Config) *Service {
 	return &Service{
 		cfg: cfg, node: cfg.Node, store: newStore(cfg.Dir), runner: bundle.NewRunner(cfg.Home, cfg.Runner),
-		jobs: make(chan job), wakeLeader: make(signal, 1), wakeCopier: make(signal, 1),
+		jobs: make(chan job), wakeLeader: make(limit.Signal, 1), wakeCopier: make(limit.Signal, 1),
 	}
 }
 
@@ -88,8 +88,8 @@ func (s *Service) Run(ctx context.Context) {
 // Changed says that the replicated state or the set of sessions has changed. It never blocks.
 func (s *Service) Changed() {
 	if v := s.node.View(); v != nil && v.Rollout() != nil {
-		s.wakeLeader.send()
-		s.wakeCopier.send()
+		s.wakeLeader.Send()
+		s.wakeCopier.Send()
 	}
 }
 
@@ -129,31 +129,7 @@ func (s *Service) call(ctx context.Context, id string, verb wire.Verb, request a
 	return s.node.Call(ctx, id, verb, payload)
 }
 
-// signal wakes one goroutine. Its capacity must be 1.
-type signal chan struct{}
-
-func (s signal) send() {
-	select {
-	case s <- struct{}{}:
-	default:
-	}
-}
-
-// wait waits for the signal or for timeout, which may be nil. It returns false if ctx has ended.
-func (s signal) wait(ctx context.Context, timeout <-chan time.Time) bool {
-	select {
-	case <-s:
-	case <-timeout:
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}
-
-func sleep(ctx context.Context, d time.Duration) bool { return signal(nil).wait(ctx, time.After(d)) }
-
 // backoff returns the wait after a number of earlier failures.
 func backoff(failures int) time.Duration {
 	return limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.Second}.Delay(failures+1, 0)
 }
-
-func refuse(text, hint string) error { return wire.NewError(wire.CodeRefusedByRule, text, hint) }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 
+	"pace-node/internal/api"
 	"pace-node/internal/bundle"
 	"pace-node/internal/fleet"
 	"pace-node/internal/statedir"
@@ -25,7 +26,7 @@ const partialSuffix = ".partial"
 // Without a limit, a forged state could fill the disk.
 const maxNeeded = 4
 
-var errInterrupted = refuse("the transfer of the bundle was interrupted", "Push again.")
+var errInterrupted = api.Refuse("the transfer of the bundle was interrupted", "Push again.")
 
 // store keeps bundle files under their digests. A file gets its name only when it is complete and verified.
 type store struct {
@@ -125,7 +126,7 @@ func (s *store) complete(f *os.File, b fleet.Bundle, path string) error {
 		return err
 	}
 	if hex.EncodeToString(sum.Sum(nil)) != b.Digest {
-		return refuse("the bundle does not match its digest", "Push again.")
+		return api.Refuse("the bundle does not match its digest", "Push again.")
 	}
 	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err

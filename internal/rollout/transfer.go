@@ -8,7 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
 	"pace-node/internal/wire"
 )
 
@@ -27,7 +29,7 @@ func (s *Service) ServePart(payload []byte) ([]byte, error) {
 		return nil, err
 	}
 	if !s.store.has(r.Bundle) {
-		return nil, refuse("the voter does not have the bundle", "Push it again.")
+		return nil, api.Refuse("the voter does not have the bundle", "Push it again.")
 	}
 	return s.store.readPart(r.Bundle, r.Offset)
 }
@@ -96,7 +98,7 @@ func (s *Service) keepNeeded() {
 
 // keepCopies deletes a voter's old bundles, and fetches those that it missed while it was offline or a learner.
 func (s *Service) keepCopies(ctx context.Context) {
-	for failures := 0; s.wakeCopier.wait(ctx, nil) && sleep(ctx, backoff(failures)); {
+	for failures := 0; s.wakeCopier.Wait(ctx, nil) && limit.Sleep(ctx, backoff(failures)); {
 		r := s.node.View().Rollout()
 		if r == nil {
 			continue
@@ -112,6 +114,6 @@ func (s *Service) keepCopies(ctx context.Context) {
 		}
 		s.cfg.Logger.Debug("Cannot copy a bundle", "error", err)
 		failures++
-		s.wakeCopier.send()
+		s.wakeCopier.Send()
 	}
 }

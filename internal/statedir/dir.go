@@ -155,7 +155,7 @@ func (d *Dir) Close() error {
 
 // Load reads the record and the key, or creates them at the first start.
 // If it returns ErrDamaged or ErrNewerFormat, it has changed nothing.
-func (d *Dir) Load(mint FirstStart) (Record, identity.PrivateKey, error) {
+func (d *Dir) Load(firstStart FirstStart) (Record, identity.PrivateKey, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.lock == nil {
@@ -163,7 +163,7 @@ func (d *Dir) Load(mint FirstStart) (Record, identity.PrivateKey, error) {
 	}
 	record, key, err := readIdentity(d.path)
 	if errors.Is(err, ErrEmpty) {
-		record, key, err = d.createIdentity(mint)
+		record, key, err = d.createIdentity(firstStart)
 	}
 	if err != nil {
 		return Record{}, identity.PrivateKey{}, err
@@ -177,11 +177,11 @@ func (d *Dir) Load(mint FirstStart) (Record, identity.PrivateKey, error) {
 }
 
 // createIdentity writes a key, and then the record of a fleet of one. It keeps a key that an interrupted start left.
-func (d *Dir) createIdentity(mint FirstStart) (Record, identity.PrivateKey, error) {
+func (d *Dir) createIdentity(firstStart FirstStart) (Record, identity.PrivateKey, error) {
 	key, err := readKey(d.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		var seed [32]byte
-		mint.Entropy(seed[:])
+		firstStart.Entropy(seed[:])
 		key, err = identity.NewPrivateKey(seed), d.writeFile(KeyFile, encodeKey(seed), "key")
 	}
 	if err != nil {
@@ -189,11 +189,11 @@ func (d *Dir) createIdentity(mint FirstStart) (Record, identity.PrivateKey, erro
 	}
 
 	var nodeID, fleetID [16]byte
-	mint.Entropy(nodeID[:])
-	mint.Entropy(fleetID[:])
+	firstStart.Entropy(nodeID[:])
+	firstStart.Entropy(fleetID[:])
 	record := Record{
 		Format: RecordFormat, NodeID: identity.NewID(nodeID), PublicKey: key.Public().String(),
-		Mode: "solitary", FleetID: identity.NewID(fleetID), Created: CreationTime(mint.Now),
+		Mode: "solitary", FleetID: identity.NewID(fleetID), Created: CreationTime(firstStart.Now),
 	}
 	return record, key, d.save(record)
 }

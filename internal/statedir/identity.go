@@ -103,14 +103,14 @@ func Peek(path string) (Record, identity.PublicKey, error) {
 
 // Identity is like Peek, but creates the identity if there is none.
 // If another process is creating it, Identity waits for up to 2.5 seconds.
-func Identity(path string, opt Options, mint FirstStart) (Record, identity.PublicKey, error) {
+func Identity(path string, opt Options, firstStart FirstStart) (Record, identity.PublicKey, error) {
 	for range 5 {
 		if _, _, err := Peek(path); !errors.Is(err, ErrEmpty) {
 			break
 		}
 		d, err := Open(path, opt)
 		if err == nil {
-			_, _, err = d.Load(mint)
+			_, _, err = d.Load(firstStart)
 			d.Close()
 		}
 		if err != nil && !errors.Is(err, ErrInUse) {

@@ -33,8 +33,8 @@ type Record struct {
 	Rejections  []Rejection       `json:"rejections,omitempty"`  // fleets to avoid for a while
 	RevokedIn   []string          `json:"revoked_in,omitempty"`  // fleets that revoked this key
 	Remembered  []string          `json:"remembered,omitempty"`  // the voters' endpoints
-	Order       []byte            `json:"order,omitempty"`       // the signed dissolve order that this node obeyed
-	OldFleetID  string            `json:"old_cluster,omitempty"` // the fleet that Order dissolved
+	Order       []byte            `json:"order,omitempty"`       // the signed merge order that this node obeyed
+	OldFleetID  string            `json:"old_cluster,omitempty"` // the fleet that Order ended
 	ArchiveAs   string            `json:"archive_as,omitempty"`  // the fleet id of stores still to archive
 	Recovery    *Recovery         `json:"recovery,omitempty"`    // an unfinished recovery
 }

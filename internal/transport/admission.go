@@ -6,18 +6,22 @@ import (
 	"time"
 
 	"pace-node/internal/identity"
+	"pace-node/internal/limit"
 )
 
-// Admission tells the hub which limits apply to a key. A key that is not a member is a guest, and gets a small
-// quota. A guest that is not known either is a stranger: its session needs a slot, and is closed when idle.
+// Admission tells the hub which limits apply to a key that dials in. There are three levels:
+//   - A member gets the full quota.
+//   - A known non-member, which is approved or on the waiting list, gets a small quota.
+//   - Any other key is a stranger. It gets the small quota too, and its session needs a slot and is closed when idle.
+//
 // The functions must be fast, and must not call the hub.
 type Admission struct {
 	Known  func(identity.PublicKey) bool // a member, approved or on the waiting list; nil means no key
 	Member func(identity.PublicKey) bool // nil means the same as Known
 }
 
-// admit starts an inbound session. A stranger waits for a slot, so that a crowd is served in turn.
-func (h *Hub) admit(ctx context.Context, conn keyConn) error {
+// handleInbound starts an inbound session. A stranger waits for a slot, so that a crowd is served in turn.
+func (h *Hub) handleInbound(ctx context.Context, conn keyConn) error {
 	s := h.newSession(conn, "")
 	s.slot = slot{
 		source: sourceOf(s.remote),
@@ -25,7 +29,7 @@ func (h *Hub) admit(ctx context.Context, conn keyConn) error {
 		exempt: func() bool { return !s.stranger() },
 	}
 	for tries := 1; s.stranger() && !h.strangers.add(&s.slot); tries++ {
-		if !sleep(ctx, admitBackoff.Delay(tries, rand.Float64())) {
+		if !limit.Sleep(ctx, slotBackoff.Delay(tries, rand.Float64())) {
 			s.mux.send(frame{kind: frameRefuse, data: refuseStrangersFull.payload()})
 			s.Close(nil)
 			s.mux.finish()
@@ -35,26 +39,26 @@ func (h *Hub) admit(ctx context.Context, conn keyConn) error {
 	return h.start(s)
 }
 
-// Recheck applies the limits for guests to keys that are no longer members. Call it after a member was removed.
+// Recheck applies the limits for non-members to keys that are no longer members. Call it after a member was removed.
 func (h *Hub) Recheck() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, p := range h.peers {
 		for _, s := range p.sessions {
-			s.watchGuestLocked()
+			s.scheduleIdleCheckLocked()
 		}
 	}
 }
 
-// watchGuestLocked schedules reviewGuest, if the peer is a guest. A member's session has no timer.
-func (s *Session) watchGuestLocked() {
-	if s.review == nil && s.Err() == nil && s.guest() {
-		s.review = time.AfterFunc(strangerIdleTimeout, s.reviewGuest)
+// scheduleIdleCheckLocked schedules checkIdle, if the peer is not a member. A member's session has no timer.
+func (s *Session) scheduleIdleCheckLocked() {
+	if s.idleCheck == nil && s.Err() == nil && s.nonMember() {
+		s.idleCheck = time.AfterFunc(strangerIdleTimeout, s.checkIdle)
 	}
 }
 
-// reviewGuest closes the session of an idle stranger. It repeats until the peer is a member.
-func (s *Session) reviewGuest() {
+// checkIdle closes the session of an idle stranger. It repeats until the peer is a member.
+func (s *Session) checkIdle() {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
 
@@ -67,8 +71,8 @@ func (s *Session) reviewGuest() {
 	switch {
 	case s.Err() != nil || !s.stranger():
 		s.hub.strangers.remove(&s.slot)
-		s.review = nil
-		s.watchGuestLocked()
+		s.idleCheck = nil
+		s.scheduleIdleCheckLocked()
 	case s.lastActive.IsZero():
 		s.Close(refuseFirstRequestLate)
 	case left <= 0:
@@ -76,6 +80,6 @@ func (s *Session) reviewGuest() {
 	case !s.hub.strangers.add(&s.slot): // It has no slot if it was known before.
 		s.Close(refuseStrangersFull)
 	default:
-		s.review.Reset(min(left, strangerIdleTimeout))
+		s.idleCheck.Reset(min(left, strangerIdleTimeout))
 	}
 }

@@ -343,7 +343,7 @@ func (d *Datagrams) read(conn *net.UDPConn, reply bool) {
 			failures++
 			d.receiveErrors.Add(1)
 			d.log.At(slog.LevelDebug, "receive", "Cannot receive a datagram", "error", err)
-			sleep(d.ctx, socketBackoff.Delay(failures, 0))
+			limit.Sleep(d.ctx, socketBackoff.Delay(failures, 0))
 			continue
 		}
 		failures = 0

@@ -20,7 +20,7 @@ func (s *Session) classify(verb wire.VerbInfo) {
 	if kind <= s.kind {
 		return
 	}
-	if kind == kindNode && s.Inbound() && !s.guest() {
+	if kind == kindNode && s.Inbound() && !s.nonMember() {
 		for _, older := range s.peer.open(func(o *Session) bool { return o.Inbound() && o.kind == kindNode }) {
 			s.hub.spawn(func() { s.hub.detectClone(older, s) })
 		}

@@ -80,7 +80,7 @@ func NewHub(cfg HubConfig) *Hub {
 }
 
 // Serve accepts sessions until l is closed. If the hub is closed, it closes l and returns nil.
-func (h *Hub) Serve(l net.Listener) error { return h.serve(l, h.admit) }
+func (h *Hub) Serve(l net.Listener) error { return h.serve(l, h.handleInbound) }
 
 // Close closes all listeners and sessions, and waits for the handlers.
 func (h *Hub) Close() { h.stop() }
@@ -237,7 +237,7 @@ func (h *Hub) register(s *Session) {
 	h.lastID++
 	s.id, s.peer = h.lastID, h.peers[s.key]
 	s.peer.sessions = append(s.peer.sessions, s)
-	s.watchGuestLocked()
+	s.scheduleIdleCheckLocked()
 
 	if inbound := s.peer.open((*Session).Inbound); len(inbound) > s.quota().sessions {
 		inbound[0].Close(refuseKeyFull)
@@ -248,8 +248,8 @@ func (h *Hub) unregister(s *Session) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.strangers.remove(&s.slot)
-	if s.review != nil {
-		s.review.Stop()
+	if s.idleCheck != nil {
+		s.idleCheck.Stop()
 	}
 	s.peer.sessions = slices.DeleteFunc(s.peer.sessions, func(o *Session) bool { return o == s })
 	if len(s.peer.sessions) == 0 {

@@ -51,7 +51,7 @@ const ipv6Metric = 1 << 40
 // SkipReason is the reason why an address sends no beacons. It is empty for one that does.
 type SkipReason string
 
-// PassDown means that the interface is down.
+// Reasons to skip an address.
 const (
 	SkipDown         SkipReason = "it is down"
 	skipLoopback     SkipReason = "loopback"
@@ -73,7 +73,7 @@ type InterfaceChoice struct {
 	Broadcast netip.Addr   // where beacons go, if Used
 	Used      bool
 	Skip      SkipReason
-	Why       string // "used", or Pass
+	Why       string // "used", or Skip
 	Reachable bool   // other machines could dial the address, so it may be advertised
 }
 

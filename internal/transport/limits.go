@@ -46,12 +46,12 @@ const (
 
 var (
 	memberQuota = quota{sessions: 32, requests: 64, bytes: 16 << 20}
-	// guestQuota and guestFrames apply to all other keys. They are small, because keys cost nothing to make.
-	guestQuota  = quota{sessions: 4, requests: 8, bytes: 64 << 10}
-	guestFrames = limit.Rate{Burst: 128, Every: 500 * time.Millisecond}
+	// nonMemberQuota and nonMemberFrames apply to all other keys. They are small, because keys are free to make.
+	nonMemberQuota  = quota{sessions: 4, requests: 8, bytes: 64 << 10}
+	nonMemberFrames = limit.Rate{Burst: 128, Every: 500 * time.Millisecond}
 
 	// socketBackoff keeps a repeating socket error from using a whole core.
 	socketBackoff = limit.Backoff{First: 5 * time.Millisecond, Max: time.Second}
-	// admitBackoff is how often a waiting stranger checks for room.
-	admitBackoff = limit.Backoff{First: 20 * time.Millisecond, Max: 500 * time.Millisecond, Jitter: 0.5}
+	// slotBackoff is how often a waiting stranger checks for room.
+	slotBackoff = limit.Backoff{First: 20 * time.Millisecond, Max: 500 * time.Millisecond, Jitter: 0.5}
 )

@@ -222,7 +222,7 @@ func TestReconnectingDoesNotResetTheRequestQuota(t *testing.T) {
 	}
 }
 
-func TestGuestsMaySendLessThanMembers(t *testing.T) {
+func TestNonMembersMaySendLessThanMembers(t *testing.T) {
 	for _, attack := range []func(net.Conn){
 		func(conn net.Conn) { conn.Write(slices.Repeat(transport.Frame(transport.FramePing, 1, nil), 200)) },
 		func(conn net.Conn) { send(conn, 1, wire.AppendRequest(nil, wire.VerbWork, make([]byte, 99<<10))) },

@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/netip"
 	"sync"
-	"time"
 
 	"pace-node/internal/identity"
 	"pace-node/internal/limit"
@@ -62,11 +61,11 @@ func (p *port) stop() {
 	p.running.Wait()
 }
 
-// admitFunc takes over an inbound connection, or returns an error. It must return when ctx ends.
-type admitFunc func(ctx context.Context, conn keyConn) error
+// inboundHandler takes over an inbound connection, or returns an error. It must return when ctx ends.
+type inboundHandler func(ctx context.Context, conn keyConn) error
 
 // serve accepts connections until the listener is closed. If the port stops, it closes the listener and returns nil.
-func (p *port) serve(l net.Listener, admit admitFunc) error {
+func (p *port) serve(l net.Listener, handleInbound inboundHandler) error {
 	if !p.spawn(func() { <-p.ctx.Done(); l.Close() }) {
 		l.Close()
 	}
@@ -75,7 +74,7 @@ func (p *port) serve(l net.Listener, admit admitFunc) error {
 		switch {
 		case err == nil:
 			failures = 0
-			if !p.spawn(func() { p.accept(conn, admit) }) {
+			if !p.spawn(func() { p.accept(conn, handleInbound) }) {
 				conn.Close()
 			}
 		case p.ctx.Err() != nil:
@@ -85,20 +84,20 @@ func (p *port) serve(l net.Listener, admit admitFunc) error {
 		default: // such as too many open files
 			failures++
 			p.log.Warn("accept", "Cannot accept a connection. Retrying", "listener", l.Addr().String(), "error", err)
-			sleep(p.ctx, socketBackoff.Delay(failures, 0))
+			limit.Sleep(p.ctx, socketBackoff.Delay(failures, 0))
 		}
 	}
 }
 
-func (p *port) accept(raw net.Conn, admit admitFunc) {
-	if err := p.authenticate(raw, admit); err != nil {
+func (p *port) accept(raw net.Conn, handleInbound inboundHandler) {
+	if err := p.authenticate(raw, handleInbound); err != nil {
 		p.refuse(addrPort(raw.RemoteAddr()), err)
 		raw.Close()
 	}
 }
 
-// authenticate runs the handshake and then admit. It holds a handshake slot for both.
-func (p *port) authenticate(raw net.Conn, admit admitFunc) error {
+// authenticate runs the handshake and then handleInbound. It holds a handshake slot for both.
+func (p *port) authenticate(raw net.Conn, handleInbound inboundHandler) error {
 	ctx, evict := context.WithCancelCause(p.ctx)
 	defer evict(nil)
 	ctx, cancel := context.WithTimeoutCause(ctx, handshakeTimeout, refuseHandshakeLate)
@@ -114,7 +113,7 @@ func (p *port) authenticate(raw net.Conn, admit admitFunc) error {
 	if err != nil {
 		return causeOr(ctx, fmt.Errorf("%w: %w", refuseHandshake, err))
 	}
-	return admit(ctx, conn)
+	return handleInbound(ctx, conn)
 }
 
 // dial connects to endpoint. The peer must have the key want, unless that is nil.
@@ -167,16 +166,6 @@ func causeOr(ctx context.Context, err error) error {
 		return context.Cause(ctx)
 	}
 	return err
-}
-
-// sleep waits for d. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // addrPort converts a TCP or UDP address.

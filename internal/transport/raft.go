@@ -72,7 +72,7 @@ func NewRaftLayer(cfg RaftConfig) *RaftLayer {
 		reached: map[string]string{},
 	}
 	l.spawn(func() {
-		if err := l.serve(cfg.Listen, l.admit); err != nil {
+		if err := l.serve(cfg.Listen, l.handleInbound); err != nil {
 			l.log.Warn("listener", "The voter port stopped listening. Restart pace-node to reopen it", "error", err)
 		}
 	})
@@ -179,8 +179,8 @@ func (l *RaftLayer) introduce(conn keyConn, id, endpoint string) (net.Conn, erro
 	return c, nil
 }
 
-// admit checks the header of an inbound connection, and passes the connection to Accept.
-func (l *RaftLayer) admit(ctx context.Context, conn keyConn) error {
+// handleInbound checks the header of an inbound connection, and passes the connection to Accept.
+func (l *RaftLayer) handleInbound(ctx context.Context, conn keyConn) error {
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	header, err := readRaftHeader(conn)
 	switch {

@@ -40,7 +40,7 @@ type Session struct {
 	serving    int32       // requests of the peer
 	cloned     bool        // it was alive together with another node's session of the same key
 	lastActive time.Time   // when a request of the peer last began or ended
-	review     *time.Timer // only on an inbound session whose peer is not a member
+	idleCheck  *time.Timer // only on an inbound session whose peer is not a member
 }
 
 // sessionKind says what the requests so far show about a session.
@@ -125,15 +125,15 @@ func (s *Session) suspect() {
 	}
 }
 
-// guest reports whether the peer dialed and is not a member.
-func (s *Session) guest() bool { return s.Inbound() && !s.hub.cfg.Admission.Member(s.key) }
+// nonMember reports whether the peer dialed and is not a member.
+func (s *Session) nonMember() bool { return s.Inbound() && !s.hub.cfg.Admission.Member(s.key) }
 
-// stranger reports whether the peer dialed and is not even known.
+// stranger reports whether the peer dialed and is neither a member, approved nor on the waiting list.
 func (s *Session) stranger() bool { return s.Inbound() && !s.hub.cfg.Admission.Known(s.key) }
 
 func (s *Session) quota() quota {
-	if s.guest() {
-		return guestQuota
+	if s.nonMember() {
+		return nonMemberQuota
 	}
 	return memberQuota
 }
@@ -144,7 +144,7 @@ func (s *Session) receive() error {
 	if err != nil {
 		return err
 	}
-	if s.guest() && !s.frames.Take(time.Now(), guestFrames) {
+	if s.nonMember() && !s.frames.Take(time.Now(), nonMemberFrames) {
 		return refuseFlood
 	}
 
@@ -217,7 +217,7 @@ func (s *Session) countRequest(delta int32) {
 	s.serving += delta
 	s.peer.requests.Add(delta)
 	s.lastActive = time.Now()
-	s.watchGuestLocked()
+	s.scheduleIdleCheckLocked()
 }
 
 // replyStream counts a large reply against the quota while the peer has not read it.

@@ -53,7 +53,7 @@ func (p *Page) serveState(w http.ResponseWriter, r *http.Request) {
 	w.Write(state)
 }
 
-// buildState returns a JSON object: now (Unix milliseconds), node (NodeStatus), fleet (ClusterStatus)
+// buildState returns a JSON object: now (Unix milliseconds), node (NodeStatus), fleet (FleetStatus)
 // and audit (AuditList).
 func (p *Page) buildState(ctx context.Context) ([]byte, error) {
 	// Other pages share the result, so a closed tab must not cut it short.

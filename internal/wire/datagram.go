@@ -67,7 +67,6 @@ func encodeDatagram(kind Kind, size int, fields ...any) []byte {
 // Beacon announces a fleet, without proof.
 type Beacon struct {
 	Summary Summary
-	Raw     []byte // the encoded summary
 }
 
 // EncodeBeacon returns the datagram for an encoded summary.
@@ -78,7 +77,7 @@ func EncodeBeacon(summary []byte) []byte {
 // DecodeBeacon decodes a datagram's payload.
 func DecodeBeacon(payload []byte) (b Beacon, err error) {
 	r := &reader{rest: payload}
-	b.Summary, b.Raw = r.summary()
+	b.Summary, _ = r.summary()
 	r.bytes(MaxDatagram) // padding
 	return finish(r, b)
 }
@@ -90,11 +89,11 @@ type Challenge struct {
 }
 
 // EncodeChallenge returns a datagram of exactly size bytes, or false if that is not possible.
-func EncodeChallenge(cluster string, nonce [32]byte, size int) ([]byte, bool) {
-	if size > MaxDatagram || size < HeaderSize+3*fieldHeader+len(cluster)+nonceSize {
+func EncodeChallenge(fleetID string, nonce [32]byte, size int) ([]byte, bool) {
+	if size > MaxDatagram || size < HeaderSize+3*fieldHeader+len(fleetID)+nonceSize {
 		return nil, false
 	}
-	return encodeDatagram(KindChallenge, size, cluster, nonce), true
+	return encodeDatagram(KindChallenge, size, fleetID, nonce), true
 }
 
 // DecodeChallenge decodes a datagram's payload.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// Endpoints holds a node's session endpoint (FC) and consensus endpoint.
+// Endpoints holds a node's session endpoint and consensus endpoint.
 type Endpoints struct {
 	Fleet string `json:"fc"`
 	Raft  string `json:"raft,omitempty"` // voters only
@@ -94,7 +94,7 @@ type StatusRequest struct {
 	ForMS    int64  `json:"for_ms,omitempty"`   // stale: the minimum time offline
 }
 
-// ChangeRequest is the request of Cluster.
+// ChangeRequest asks for one change of the fleet.
 type ChangeRequest struct {
 	// Op is admit, admit-learner, forget, set, transfer, leave, invite, revoke-invite, use-invite or join.
 	Op       string `json:"op"`
@@ -108,7 +108,7 @@ type ChangeRequest struct {
 	Force    bool   `json:"force,omitempty"`   // leave: without the fleet's consent; join: don't wait
 }
 
-// ChangeAnswer is the answer of Cluster.
+// ChangeAnswer is the result of a change of the fleet.
 type ChangeAnswer struct {
 	Revision uint64 `json:"revision"`
 	Text     string `json:"text,omitempty"`

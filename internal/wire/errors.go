@@ -97,7 +97,7 @@ func (e *Error) Error() string {
 	s := Printable(e.Text)
 	switch {
 	case e.Code == CodeMerged:
-		s = "this fleet was dissolved into another"
+		s = "this fleet has merged into another"
 	case s == "":
 		s = e.Code.String()
 	case e.Code == CodeNotLeader:
@@ -125,12 +125,12 @@ func DecodeError(b []byte) (*Error, error) {
 	return finish(r, e)
 }
 
-// NewMergedError returns an error that carries a dissolve order.
+// NewMergedError returns an error that carries a merge order.
 func NewMergedError(order *MergeOrder) *Error {
 	return NewError(CodeMerged, base64.RawURLEncoding.EncodeToString(order.Append(nil)), "")
 }
 
-// Order is the inverse of NewDissolvedError. The caller must verify the signature.
+// Order is the inverse of NewMergedError. The caller must verify the signature.
 func (e *Error) Order() (MergeOrder, error) {
 	b, err := base64.RawURLEncoding.DecodeString(e.Text)
 	if err != nil || e.Code != CodeMerged {

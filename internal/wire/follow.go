@@ -22,14 +22,13 @@ func ReadPushKind(b []byte) (PushKind, error) {
 // SnapshotChunk is one part of a snapshot. The receiver must limit their total to MaxSnapshot.
 type SnapshotChunk struct {
 	Epoch, Revision uint64
-	Index, Count    uint32   // Index starts at 0
-	Digest          [32]byte // of the whole snapshot
+	Index, Count    uint32 // Index starts at 0
 	Bytes           []byte
 }
 
 // Append encodes the push.
 func (c *SnapshotChunk) Append(dst []byte) []byte {
-	return appendFields(dst, uint8(PushSnapshot), c.Epoch, c.Revision, c.Index, c.Count, c.Digest, c.Bytes)
+	return appendFields(dst, uint8(PushSnapshot), c.Epoch, c.Revision, c.Index, c.Count, c.Bytes)
 }
 
 // DecodeSnapshotChunk is the inverse of Append.
@@ -38,7 +37,7 @@ func DecodeSnapshotChunk(b []byte) (SnapshotChunk, error) {
 	r.require(PushKind(r.u8()) == PushSnapshot)
 	c := SnapshotChunk{
 		Epoch: r.u64(), Revision: r.u64(), Index: r.u32(), Count: r.u32(),
-		Digest: r.bytes32(), Bytes: r.bytes(SnapshotChunkSize),
+		Bytes: r.bytes(SnapshotChunkSize),
 	}
 	r.require(c.Index < c.Count && c.Count <= maxSnapshotChunks)
 	return finish(r, c)

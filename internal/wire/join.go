@@ -72,13 +72,13 @@ func DecodeEnrollAnswer(b []byte) (EnrollAnswer, error) {
 	return finish(r, a)
 }
 
-// MergeOrder tells the members of OldCluster to join the fleet Survivor.
+// MergeOrder tells the members of OldFleetID to join the fleet Survivor.
 type MergeOrder struct {
 	OldFleetID, Survivor string
 	LeaderID             string // of Survivor
 	LeaderKey            [32]byte
 	LeaderEndpoint       string
-	Signer               string // the id of a voter of OldCluster
+	Signer               string // the id of a voter of OldFleetID
 	Signature            [64]byte
 }
 

@@ -15,6 +15,6 @@ const (
 	MaxCommand        = MaxAnswer - 128
 
 	maxSnapshotChunks = 4096 // chunks
-	maxErrorText      = 4096 // fits a dissolve order
+	maxErrorText      = 4096 // fits a merge order
 	maxErrorHint      = 1024
 )

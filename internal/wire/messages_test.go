@@ -75,13 +75,13 @@ func formats() map[string]format {
 		"revoked":  {answer, []any{uint8(4), "", "", key, signature}, changes{0: {uint8(0), uint8(5)}}},
 		"list":     {control, []any{uint8(1), "", key, u64(0)}, changes{0: {uint8(0), uint8(7)}}},
 		"approve":  {control, []any{uint8(2), "n", key, u64(5)}, changes{1: {"", "a b"}}},
-		"dissolve order": {
+		"merge order": {
 			recode(DecodeMergeOrder, (*MergeOrder).Append),
 			[]any{"old", "new", "l", key, "l:1", "s", signature}, changes{1: badIDs, 4: {"", "l"}},
 		},
 		"snapshot": {
 			recode(DecodeSnapshotChunk, (*SnapshotChunk).Append),
-			[]any{uint8(1), u64(2), u64(3), uint32(4), uint32(5), key, "x"},
+			[]any{uint8(1), u64(2), u64(3), uint32(4), uint32(5), "x"},
 			changes{0: {uint8(2)}, 4: {uint32(4), uint32(4097)}},
 		},
 		"command": {

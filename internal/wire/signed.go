@@ -12,8 +12,8 @@ func (m Message) Bytes() []byte { return m.bytes }
 func labeled(label string) []byte { return AppendText(make([]byte, 0, 512), label) }
 
 // DiscoveryProofMessage is what a proof signs.
-func DiscoveryProofMessage(challengerCluster string, nonce [32]byte, summary []byte, key [32]byte) Message {
-	return Message{appendFields(labeled("fastcache-discovery-proof-v3"), challengerCluster, nonce, summary, key)}
+func DiscoveryProofMessage(challengerFleet string, nonce [32]byte, summary []byte, key [32]byte) Message {
+	return Message{appendFields(labeled("fastcache-discovery-proof-v3"), challengerFleet, nonce, summary, key)}
 }
 
 // FleetSummaryMessage is what the answer to FleetSummary signs.
@@ -27,18 +27,18 @@ func (r *EnrollRequest) Message() Message {
 }
 
 // Message is what the leader signs. It binds the answer to one request and one fleet.
-func (a *EnrollAnswer) Message(nonce [32]byte, joinerID string, joinerKey [32]byte, cluster string) Message {
-	return Message{appendFields(labeled("fastcache-enroll-admission-v1"), nonce, joinerID, joinerKey, cluster,
+func (a *EnrollAnswer) Message(nonce [32]byte, joinerID string, joinerKey [32]byte, fleetID string) Message {
+	return Message{appendFields(labeled("fastcache-enroll-admission-v1"), nonce, joinerID, joinerKey, fleetID,
 		uint8(a.Outcome), sha256.Sum256(a.Roster), optional(a.Challenge, a.HasChallenge))}
 }
 
-// Message is what a voter of the dissolving fleet signs.
+// Message is what a voter of the merging fleet signs.
 func (d *MergeOrder) Message() Message {
 	return Message{d.appendSigned(labeled("pace-dissolve-order-v1"))}
 }
 
 // CookieFields returns the HMAC input for a challenge's nonce. The last four arguments describe the beacon.
-func CookieFields(serial uint64, challengerCluster, cluster, node, raftEndpoint, sourceIP string) []byte {
+func CookieFields(serial uint64, challengerFleet, fleetID, node, raftEndpoint, sourceIP string) []byte {
 	return appendFields(labeled("fastcache-discovery-cookie-v2"),
-		serial, challengerCluster, cluster, node, raftEndpoint, sourceIP)
+		serial, challengerFleet, fleetID, node, raftEndpoint, sourceIP)
 }

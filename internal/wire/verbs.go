@@ -131,7 +131,7 @@ func AppendReply(dst []byte, s Status, payload []byte) []byte {
 	return AppendField(append(dst, byte(s)), payload)
 }
 
-// ParseReplyHeader validates a reply's header. The caller must also check the verb's AnswerCeiling.
+// ParseReplyHeader validates a reply's header. The caller must also check the verb's MaxReply.
 func ParseReplyHeader(h [ReplyHeaderSize]byte) (Status, uint32, error) {
 	s, n := Status(h[0]), binary.BigEndian.Uint32(h[1:])
 	if s != StatusOK && s != StatusError && s != StatusPush {

@@ -50,7 +50,7 @@ func forgedState(m *sim.Machine, revision uint64, extra int) (pushes [][]byte) {
 	state = slices.Concat(state, sum[:], body)
 
 	parts := slices.Collect(slices.Chunk(state, wire.SnapshotChunkSize))
-	chunk := wire.SnapshotChunk{Revision: revision, Count: uint32(len(parts)), Digest: sha256.Sum256(state)}
+	chunk := wire.SnapshotChunk{Revision: revision, Count: uint32(len(parts))}
 	for i, part := range parts {
 		chunk.Index, chunk.Bytes = uint32(i), part
 		pushes = append(pushes, chunk.Append(nil))

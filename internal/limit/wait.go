@@ -1,0 +1,30 @@
+package limit
+
+import (
+	"context"
+	"time"
+)
+
+// Sleep waits for d. It returns false if ctx has ended.
+func Sleep(ctx context.Context, d time.Duration) bool { return Signal(nil).Wait(ctx, time.After(d)) }
+
+// Signal tells one reader that something changed. Unread signals merge. Its capacity must be 1.
+type Signal chan struct{}
+
+// Send wakes the reader. It never blocks.
+func (s Signal) Send() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}
+
+// Wait waits for the signal or for timeout, which may be nil. It returns false if ctx has ended.
+func (s Signal) Wait(ctx context.Context, timeout <-chan time.Time) bool {
+	select {
+	case <-s:
+	case <-timeout:
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
