@@ -16,6 +16,10 @@ import (
 
 type joinRequest = api.JoinRequest
 
+func (a *app) joinCommands() []*cobra.Command {
+	return []*cobra.Command{a.keyCmd(), a.approveCmd(), a.rejectCmd(), a.inviteCmd(), a.joinCmd()}
+}
+
 func requestName(r joinRequest) string { return cmp.Or(r.Name, r.ID) }
 
 func approvalHint(joining *api.PendingJoin) string {

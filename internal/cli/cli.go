@@ -80,7 +80,7 @@ func Run(ctx context.Context, env Env, args []string) int {
 
 func init() { cobra.EnableCommandSorting = false }
 
-// commands builds the command tree. To add a command, list it here.
+// commands builds the command tree.
 func (a *app) commands() *cobra.Command {
 	root := &cobra.Command{
 		Use:     "pacectl",
@@ -95,7 +95,7 @@ func (a *app) commands() *cobra.Command {
 	}
 	root.SetOut(a.Stdout)
 	root.SetErr(a.Stderr)
-	group := func(title string, commands ...*cobra.Command) {
+	group := func(title string, commands []*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
 		for _, cmd := range commands {
 			cmd.GroupID = title
@@ -105,11 +105,11 @@ func (a *app) commands() *cobra.Command {
 			root.AddCommand(cmd)
 		}
 	}
-	group("Look", a.statusCmd(), a.machinesCmd(), a.showCmd(), a.logCmd(), a.doctorCmd(), a.dashboardCmd(), a.nodeCmd())
-	group("Join", a.keyCmd(), a.approveCmd(), a.rejectCmd(), a.inviteCmd(), a.joinCmd())
-	group("Machines", a.promoteCmd(), a.demoteCmd(), a.removeCmd(), a.leaveCmd())
-	group("Configuration", a.trustCmd(), a.pushCmd(), a.rolloutCmd(), a.applyCmd(), a.setCmd())
-	group("Emergencies", a.backupCmd(), a.restoreCmd(), a.recoverCmd())
+	group("Look", a.lookCommands())
+	group("Join", a.joinCommands())
+	group("Machines", a.machineCommands())
+	group("Configuration", a.configurationCommands())
+	group("Emergencies", a.emergencyCommands())
 
 	flags := root.PersistentFlags()
 	flags.BoolVar(&a.json, "json", false, "print one JSON value, for scripts")

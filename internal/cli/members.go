@@ -12,6 +12,10 @@ import (
 	"pace-node/internal/wire"
 )
 
+func (a *app) machineCommands() []*cobra.Command {
+	return []*cobra.Command{a.promoteCmd(), a.demoteCmd(), a.removeCmd(), a.leaveCmd()}
+}
+
 func yesFlag(cmd *cobra.Command) *bool {
 	return cmd.Flags().Bool("yes", false, "do not ask for confirmation")
 }

@@ -14,6 +14,10 @@ import (
 
 const passphrasePrompt = "Passphrase of the backup: "
 
+func (a *app) emergencyCommands() []*cobra.Command {
+	return []*cobra.Command{a.backupCmd(), a.restoreCmd(), a.recoverCmd()}
+}
+
 func passphraseFlag(cmd *cobra.Command) *string {
 	return cmd.Flags().String("passphrase-file", "", "read the passphrase from `FILE`, or - for stdin")
 }

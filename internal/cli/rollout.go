@@ -11,6 +11,10 @@ import (
 	fleetstate "pace-node/internal/fleet"
 )
 
+func (a *app) configurationCommands() []*cobra.Command {
+	return []*cobra.Command{a.trustCmd(), a.pushCmd(), a.rolloutCmd(), a.applyCmd(), a.setCmd()}
+}
+
 func (a *app) rolloutCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "rollout",

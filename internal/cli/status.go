@@ -21,6 +21,12 @@ const (
 	maxFailures    = 5  // status shows this many failed machines and counts the others
 )
 
+func (a *app) lookCommands() []*cobra.Command {
+	return []*cobra.Command{
+		a.statusCmd(), a.machinesCmd(), a.showCmd(), a.logCmd(), a.doctorCmd(), a.dashboardCmd(), a.nodeCmd(),
+	}
+}
+
 func (a *app) statusCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "status",

@@ -7,6 +7,55 @@ import (
 	"pace-node/internal/formation"
 )
 
+// Config is the validated configuration of a node or a command.
+type Config struct {
+	StateDir string            // "" = the platform's default
+	Name     string            // "" = the host name
+	Labels   map[string]string // never nil
+
+	Listen, ListenRaft string // [host]:port; port 0 = any free port
+	Advertise          string // host[:port]; "" = detect the address
+	AdminListen        string // [host]:port; "" = off
+
+	Discovery           string   // [IPv4 address]:port; "" = off
+	DiscoveryInterfaces []string // name, !name or pattern; empty = automatic
+	DiscoveryReplyPort  uint16   // 0 = any free port
+	DiscoveryLoopback   bool
+
+	FleetSeeds []string // host:port each
+	FleetID    string   // the pin, as formation.ParsePin reads it; "" = none
+	Join       string   // an invite, which is a secret; "" = none
+
+	LogLevel  string // debug, info, warn or error
+	LogFormat string // text or json
+
+	Provision ProvisionConfig
+
+	ServiceName   string   // "" = the platform's default
+	FirewallAllow []string // masked networks such as 10.0.0.0/8; empty = all
+
+	Scheduler string // host:port of the machine that a command goes to; "" = this machine
+	JSON      bool
+	File      string // --config; "" = none
+
+	Origins map[string]Origin   // where each option was set, by name; absent = OriginDefault
+	Flags   map[string][]string // the values on the command line, by option name
+}
+
+// ProvisionConfig holds the --provision-* options.
+type ProvisionConfig struct {
+	Interval      time.Duration
+	Workers       int // at least 1
+	Queue         int // machines
+	Helper        string
+	HelperTimeout time.Duration
+	Default       string // a helper's answer in JSON, or the path of one; "" = none
+	Component     string
+	Mode          string // auto, always or never
+	PKI           bool
+	Deny          []string // patterns, in addition to the built-in ones
+}
+
 // declare returns all options and one-shot flags, bound to a new Config that holds the defaults.
 func declare() (*Config, *options) {
 	c := &Config{

@@ -88,7 +88,7 @@ type FollowRequest struct {
 
 // StatusRequest is the request of Status.
 type StatusRequest struct {
-	What     string `json:"what"`               // recover, backup, dashboard and doctor are local only
+	What     string `json:"what"`               // the name of the document
 	Offset   uint64 `json:"offset,omitempty"`   // backup: of the part
 	Revision uint64 `json:"revision,omitempty"` // backup: the revision of the first part
 	ForMS    int64  `json:"for_ms,omitempty"`   // stale: the minimum time offline
