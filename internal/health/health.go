@@ -23,13 +23,13 @@ import (
 const (
 	// minPause keeps the checks cheap while the fleet changes quickly. Status requests check at once.
 	minPause   = time.Second
-	diskPeriod = 10 * time.Second
+	diskPeriod = 5 * time.Second
 	// maxSkew is the difference to the leader's clock that gets a warning.
 	maxSkew = 5 * time.Minute
 	// unreachableAfter is when a fleet counts as lost. Laptops are often away for hours.
 	unreachableAfter = 24 * time.Hour
 	// stuckAfter is how long the checks may stand still before the node counts as hung.
-	stuckAfter = 20 * time.Second
+	stuckAfter = 30 * time.Second
 )
 
 // Monitor runs the health checks. It is safe for concurrent use.

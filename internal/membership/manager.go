@@ -25,7 +25,7 @@ import (
 )
 
 // resyncPeriod is the longest time between two places. Watchers rely on it, so that an idle node needs only one timer.
-const resyncPeriod = 5 * time.Second
+const resyncPeriod = 10 * time.Second
 
 // Env is what all components of a node share. It does not change while the node runs.
 type Env struct {

@@ -85,7 +85,7 @@ func (p *Place) NameOf(id string) string {
 // Now returns the newest Place.
 func (m *Manager) Now() *Place { return m.place.Load() }
 
-// Watch yields the newest Place at once, after each change, and at least every five seconds, until ctx ends.
+// Watch yields the newest Place at once, after each change, and at least every ten seconds, until ctx ends.
 // A slow reader skips places, so it must act on what is true now, not on what has changed.
 func (m *Manager) Watch(ctx context.Context) iter.Seq[*Place] {
 	return func(yield func(*Place) bool) {
