@@ -324,7 +324,7 @@ func membershipLines(t *text, d *api.NodeStatus) {
 		t.line("voters  %d of %d heard", d.View.VotersHeard, d.View.VotersTotal)
 	}
 	off := pick(d.Window.AskOn == "", "off", "unknown here; run pacectl node on "+d.Window.AskOn)
-	t.line("auto-approve  %s", pick(d.Window.Armed, fmt.Sprint(minutesLeft(d.Window), " min left"), off))
+	t.line("auto-approve %s", pick(d.Window.Armed, fmt.Sprintf("(%d min left)", minutesLeft(d.Window)), " "+off))
 	if joining := d.Joining; joining != nil {
 		t.line("asks  fleet %s since %s, last signed answer %s %s",
 			words(joining.FleetID, "at", joining.Endpoint), span(joining.AskedMS), words(joining.Outcome),

@@ -49,6 +49,7 @@ func (s *Service) Lead(term context.Context) {
 		queue:   queue.New(time.Now(), rules, s.node.View()),
 		running: map[string]*run{}, commits: map[string]semaphore{},
 	}
+	s.cfg.Logger.Debug("Provisioner started", "event", "startup", "component", "provisioner")
 	s.count("pace_provision_leader_changes_total")
 	s.checkHelper()
 	l.updateFailing()
@@ -105,7 +106,9 @@ func (l *leader) discover() {
 		l.mu.Unlock()
 
 		var next <-chan time.Time
-		if !paused {
+		if paused {
+			l.cfg.Logger.Debug("Skipping discovery, because provisioning is paused")
+		} else {
 			next = time.After(l.cfg.Options.Interval)
 			l.round()
 		}
