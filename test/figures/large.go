@@ -70,7 +70,7 @@ func crowd(size int) measurement {
 			r.provision(provision, leader, pid, count)
 		}
 		if slices.ContainsFunc(watchRows, r.wants) {
-			r.watch(20*time.Second, map[string]*lab.Node{"leader-of-1000": leader})
+			r.watch(time.Minute, map[string]*lab.Node{"leader-of-1000": leader})
 		}
 	}}
 }

@@ -208,7 +208,7 @@ var idle = measurement{
 		leader := r.node(host, "alder", r.helperFlag(host)).Found()
 		learner := r.node(host, "birch").Join(leader)
 		learner.AwaitGreeting("hello")
-		r.watch(30*time.Second, map[string]*lab.Node{
+		r.watch(time.Minute, map[string]*lab.Node{
 			"idle-alone": alone, "idle-learner": learner, "idle-leader": leader,
 		})
 	},
