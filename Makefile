@@ -109,11 +109,11 @@ demo-check: build/pace-node ## run the demo, check each step and exit
 	@build/tools/demo -binary build/pace-node -check
 
 bench: ## run all benchmarks
-	go test -run '^$$' -bench . -benchmem ./internal/...
+	go test -run '^$$' -bench . -benchmem ./internal/... ./test/sim/scale
 
 SEEDS ?= 50
 sim: ## simulate SEEDS random scenarios in virtual time
-	PACE_SIM_SEEDS=$(SEEDS) go test -count=1 -timeout 0 ./internal/sim/scenarios
+	PACE_SIM_SEEDS=$(SEEDS) go test -count=1 -timeout 0 ./test/sim/scenarios
 
 FUZZTIME ?= 30s
 fuzz: ## run each fuzz target for FUZZTIME

@@ -27,11 +27,11 @@ import (
 
 	"pace-node/docs/schema"
 	"pace-node/internal/api"
-	"pace-node/internal/bundle/bundletest"
 	"pace-node/internal/cli"
 	"pace-node/internal/local"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
+	"pace-node/test/bundletest"
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 	"testing"
 
 	"pace-node/internal/bundle"
-	"pace-node/internal/bundle/bundletest"
+	"pace-node/test/bundletest"
 )
 
 func TestForgedBundlesRunNowhere(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"pace-node/internal/bundle"
-	"pace-node/internal/bundle/bundletest"
+	"pace-node/test/bundletest"
 )
 
 func TestKeysWithByteOrderMark(t *testing.T) {

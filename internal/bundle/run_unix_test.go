@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"pace-node/internal/bundle"
-	"pace-node/internal/bundle/bundletest"
+	"pace-node/test/bundletest"
 )
 
 func TestApplySeesItsMachine(t *testing.T) {

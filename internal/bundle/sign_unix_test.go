@@ -20,7 +20,7 @@ import (
 	"golang.org/x/crypto/ssh/agent"
 
 	"pace-node/internal/bundle"
-	"pace-node/internal/bundle/bundletest"
+	"pace-node/test/bundletest"
 )
 
 func TestSignaturesWorkWithOpenSSH(t *testing.T) {

@@ -140,11 +140,6 @@ func (v *View) PreApprovedKey(key identity.PublicKey) bool {
 	return slices.ContainsFunc(v.data.PreApproved, func(p PreApproval) bool { return p.Key == key })
 }
 
-// PreApprove approves a machine before it asks to join. If promote is set, it then becomes a voter.
-func PreApprove(id string, key identity.PublicKey, promote bool, by string, at int64) Command {
-	return Command{Kind: KindPreApprove, ID: id, Key: key, Promote: promote, By: by, At: at}
-}
-
 func applyPreApprove(ch *change, c *Command) *refusal {
 	ch.audit("pre-approve", c.ID, c.Key.String())
 	return ch.preApprove(c, "")

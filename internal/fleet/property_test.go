@@ -24,7 +24,7 @@ func commandsFor(n, variant int, turn uint64) []Command {
 		Announce(id(n), wire.Announce{Name: text(50 * variant), Labels: labels(variant, 1), Format: variant}),
 		{Kind: KindMoveEndpoint, ID: id(n), Endpoints: endpoints(fmt.Sprint("h:", variant), "")},
 		Set(SettingPerSource, fmt.Sprint(variant), by, 1), ProvisionUpdate(id(n), provision),
-		PreApprove(id(n), k, true, "secret", 1), {Kind: KindUnapprove, ID: id(n)}, Audit("secret", "", "", by, 1),
+		preApprove(id(n), k, true, "secret", 1), {Kind: KindUnapprove, ID: id(n)}, Audit("secret", "", "", by, 1),
 		invite(0, 1), useInvite(0, n, 1), RevokeInvite(invite(0, 1).Invite.ID(), by, 1),
 		Push(bundle, "", "", by, 1), Grant(bundle, []string{id(n), id(variant)}, 1), FinishRollout(bundle),
 		Reported([]Report{{ID: id(n), Turn: turn, Error: text(variant % 2), Unable: "secret"}}, 1),

@@ -111,7 +111,7 @@ func TestRemovalRevokesButLeavingDoesNot(t *testing.T) {
 	s := newFleet(t, RoleLearner, RoleLearner)
 	r := must(t, s, Leave(id(1), by, 1), admit(1), Remove(id(1), by, 1))
 	equal(t, r.Changed.Has(ChangedRoster|ChangedRevocations), true)
-	refused(t, s, admit(1), admitWithKey(7, key(1)), PreApprove("x", key(1), false, by, 1), Rekey(id(2), key(1), by, 1))
+	refused(t, s, admit(1), admitWithKey(7, key(1)), preApprove("x", key(1), false, by, 1), Rekey(id(2), key(1), by, 1))
 }
 
 func TestOnlyAPersonReplacesAKey(t *testing.T) {
@@ -136,7 +136,7 @@ func TestVotersAreDemotedBeforeRemoval(t *testing.T) {
 func TestDecide(t *testing.T) {
 	const learner, pending, voter, leaving, preApproved, unknown = 1, 2, 3, 4, 5, 6
 	s := newFleet(t, RoleLearner, RoleVoterPending, RoleVoter, RoleLeaving)
-	must(t, s, PreApprove(id(preApproved), key(preApproved), false, by, 1), admit(7), Remove(id(7), by, 1))
+	must(t, s, preApprove(id(preApproved), key(preApproved), false, by, 1), admit(7), Remove(id(7), by, 1))
 	verbs := []MembershipVerb{VerbMakeLearner, VerbMakeVoter, VerbRemove, VerbLeave}
 	for _, c := range []struct {
 		s       *State
@@ -191,7 +191,7 @@ func TestLeavingDoesNotEscapeRevocation(t *testing.T) {
 
 func TestWhatEstablishesAFleet(t *testing.T) {
 	for _, c := range []Command{
-		admit(1), PreApprove(id(1), key(1), false, by, 1), Set(SettingPerSource, "9", by, 1),
+		admit(1), preApprove(id(1), key(1), false, by, 1), Set(SettingPerSource, "9", by, 1),
 		MarkEstablished("auto-approve", by, 1), invite(1, 1), Push(Bundle{Serial: 1}, "", "", by, 1),
 	} {
 		s := newFleet(t)
@@ -204,13 +204,13 @@ func TestWhatEstablishesAFleet(t *testing.T) {
 
 func TestPreApprovalIsForOneJoin(t *testing.T) {
 	s := newFleet(t)
-	must(t, s, PreApprove(id(1), key(1), false, by, 1), PreApprove(id(1), key(2), false, by, 1))
+	must(t, s, preApprove(id(1), key(1), false, by, 1), preApprove(id(1), key(2), false, by, 1))
 	equal(t, s.View().MayJoin(id(1), key(2), 1), true)
 	equal(t, s.View().MayJoin(id(1), key(3), 1), false)
 	must(t, s, admit(1))
 	equal(t, s.View().PreApprovedKey(key(1)), false)
 	equal(t, s.View().MayJoin(id(1), key(2), 1), false)
-	refused(t, s, PreApprove(id(1), key(3), false, by, 1))
+	refused(t, s, preApprove(id(1), key(3), false, by, 1))
 }
 
 // invite creates invite n, which allows two machines for ten seconds.
@@ -264,7 +264,7 @@ func TestDissolveNeedsAVotersSignature(t *testing.T) {
 		dissolve("fleet", "other", key(9), 1, 1),
 		dissolve("fleet", "other", key(9), 0, 1))
 	must(t, s, dissolve("fleet", "other", key(9), 0, 0))
-	refused(t, s, admit(2), PreApprove(id(2), key(2), false, by, 1), invite(1, 1))
+	refused(t, s, admit(2), preApprove(id(2), key(2), false, by, 1), invite(1, 1))
 	equal(t, restore(t, s.View().SnapshotFor(id(1))).View().Merging().Survivor, "other")
 }
 
@@ -361,4 +361,9 @@ func TestOlderMemberHoldsTheFormatBack(t *testing.T) {
 	equal(t, s.View().OutdatedMember(), "")
 	must(t, s, Announce(id(0), wire.Announce{Format: 9}))
 	equal(t, s.View().OutdatedMember(), id(1))
+}
+
+// preApprove approves a machine before it asks to join. If promote is set, it then becomes a voter.
+func preApprove(id string, key identity.PublicKey, promote bool, by string, at int64) Command {
+	return Command{Kind: KindPreApprove, ID: id, Key: key, Promote: promote, By: by, At: at}
 }

@@ -20,7 +20,6 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/health"
-	"pace-node/internal/identity"
 	"pace-node/internal/join"
 	"pace-node/internal/leader"
 	"pace-node/internal/limit"
@@ -234,7 +233,7 @@ func (n *Node) stop(failure error) {
 			n.backend.Resign()
 			n.close()
 			n.failure = failure
-			n.backend.Log.Info("pace-node stopped", "event", "stopped", "node-id", n.ID())
+			n.backend.Log.Info("pace-node stopped", "event", "stopped", "node-id", n.backend.ID)
 		}()
 	})
 	<-n.stopped
@@ -255,35 +254,6 @@ func (n *Node) Done() <-chan struct{} { return n.stopped }
 
 // Err returns why the node stopped by itself, or nil. Call it after Done.
 func (n *Node) Err() error { return n.failure }
-
-// ID returns the node's id.
-func (n *Node) ID() string { return n.backend.ID }
-
-// Key returns the node's public key.
-func (n *Node) Key() identity.PublicKey { return n.backend.Key.Public() }
-
-// Mode returns the node's mode.
-func (n *Node) Mode() formation.Mode { return n.backend.Now().Mode }
-
-// View returns the fleet's state as applied here.
-func (n *Node) View() *fleet.View { return n.backend.View() }
-
-// Leads reports whether the node is its fleet's leader.
-func (n *Node) Leads() bool { return n.backend.Now().Leads() }
-
-// Metrics returns the node's metrics.
-func (n *Node) Metrics() *api.Metrics { return n.backend.Metrics }
-
-// Health runs the health checks and returns their results.
-func (n *Node) Health() *api.Board {
-	n.backend.Health.Check()
-	return n.backend.Board
-}
-
-// Propose commits a command. It fails unless the node is the leader.
-func (n *Node) Propose(ctx context.Context, c fleet.Command) (fleet.Result, error) {
-	return n.backend.Propose(ctx, c)
-}
 
 // API returns what answers the node's requests.
 func (n *Node) API() *backend.Backend { return n.backend }

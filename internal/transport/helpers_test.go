@@ -16,9 +16,9 @@ import (
 	"go.uber.org/goleak"
 
 	"pace-node/internal/identity"
-	"pace-node/internal/netsim"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
+	"pace-node/test/netsim"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -18,9 +18,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"pace-node/internal/netsim"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
+	"pace-node/test/netsim"
 )
 
 // send opens a stream and sends data on it, ignoring flow control.

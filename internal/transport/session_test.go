@@ -15,9 +15,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"pace-node/internal/netsim"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
+	"pace-node/test/netsim"
 )
 
 func TestConcurrentLargeCallsInBothDirections(t *testing.T) {

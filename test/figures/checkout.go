@@ -81,7 +81,7 @@ func (r *run) compileCrowd() string {
 
 // compileBenchmark builds BenchmarkLearners.
 func (r *run) compileBenchmark() string {
-	pkg, files := "./internal/sim/scale", overlay{}
+	pkg, files := "./test/sim/scale", overlay{}
 	if !r.has(pkg) {
 		// Old checkouts have it elsewhere, with other sizes, and allow too few members.
 		pkg = "./internal/node"

@@ -13,7 +13,7 @@ import (
 
 	"github.com/chromedp/chromedp/kb"
 
-	"pace-node/internal/bundle/bundletest"
+	"pace-node/test/bundletest"
 	"pace-node/test/lab"
 	"pace-node/test/lab/browser"
 )

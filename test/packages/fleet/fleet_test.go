@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/bundle/bundletest"
+	"pace-node/test/bundletest"
 	"pace-node/test/packages/kit"
 )
 

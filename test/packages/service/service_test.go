@@ -6,7 +6,7 @@ package service
 import (
 	"testing"
 
-	"pace-node/internal/bundle/bundletest"
+	"pace-node/test/bundletest"
 	"pace-node/test/packages/kit"
 )
 

@@ -1,0 +1,200 @@
+package attacks
+
+import (
+	"fmt"
+	"net/netip"
+	"runtime"
+	"testing"
+	"time"
+
+	"pace-node/internal/enroll"
+	"pace-node/internal/wire"
+	"pace-node/test/sim"
+)
+
+// flood sends join requests under the keys from first on, perAddress from each address.
+func flood(leader *sim.Machine, first, addresses, perAddress int) {
+	for i := range addresses * perAddress {
+		leader.SendJoinRequest(fmt.Sprintf("%064d", first+i), sim.Key(first+i), sim.Addr(1000+i/perAddress))
+	}
+}
+
+func TestJoinFloodDoesNotEvictAnHonestMachine(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		const full, evictions = "enrollment-list-full", "pace_enrollment_requests_evicted_total"
+		a, _ := s.Pair()
+		s.Now(a.Clears(full), a.Counts(evictions, 0))
+		flood(a, 0, enroll.MaxRows/4, 4)
+		honest := s.Start()
+		s.Within(30*time.Second, honest.WaitsAt(a))
+		flood(a, 1000, enroll.MaxRows/3, 1)
+		s.Now(honest.WaitsAt(a), a.Reports(full), a.Counted(evictions))
+
+		list, err := a.API().EnrollControl(s.Context(), sim.Admin, wire.EnrollControl{Op: wire.ControlList})
+		s.Must(err)
+		s.Now(func() bool { return a.Requests().Full }, func() bool { return len(list) < wire.MaxAnswer/2 })
+
+		s.Must(a.Approve(honest))
+		s.Soon(honest.Follows(a), a.Clears(full))
+	})
+}
+
+func TestFullListOfJoinRequests(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, _ := s.Pair()
+		evictee := s.New()
+		a.SendJoinRequest("same-address", sim.Key(1000), evictee.Addr)
+		s.Soon(evictee.Start().WaitsAt(a))
+		flood(a, 0, enroll.MaxRows-1, 1)
+		s.Now(sim.Not(evictee.WaitsAt(a))) // the newest request of the busiest address
+
+		preApproved := s.Start()
+		s.Must(a.PreApprove(preApproved.ID(), preApproved.Key()))
+		s.Soon(preApproved.Follows(a), evictee.Asks(a),
+			a.Counted(`pace_enrollment_requests_refused_total{reason="list-full"}`))
+
+		s.Must(a.Reject("same-address"))
+		a.Enroll(evictee)
+	})
+}
+
+func TestOneIPv6NetworkIsOneSource(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a := s.Founder()
+		request := func(network, i int) any {
+			from := netip.MustParseAddr(fmt.Sprintf("fd00:0:0:%d:%d::1", network, i))
+			return a.SendJoinRequest(fmt.Sprint(i), sim.Key(i), from)
+		}
+		for i := range 4 {
+			s.Equal(request(1, i), wire.OutcomePending)
+		}
+		s.Equal(request(1, 4), wire.CodeSourceFull)
+		s.Equal(request(2, 5), wire.OutcomePending)
+		s.Equal(a.Metric(`pace_enrollment_requests_refused_total{reason="source"}`), 1)
+	})
+}
+
+func TestContestedIDIsNeverAutoApproved(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, member := s.Pair()
+		honest := s.Start()
+		s.Soon(honest.WaitsAt(a))
+		for i := range 10 {
+			s.Equal(a.SendJoinRequest(honest.ID(), sim.Key(i), sim.Addr(100+i)), wire.OutcomePending)
+		}
+		s.Equal(a.SendJoinRequest(member.ID(), sim.Key(10), attackerAddr), wire.OutcomePending)
+
+		s.Must(a.AutoApprove(time.Hour))
+		s.During(5*time.Second, a.Lists(member), func() bool { return a.View().Len() == 2 })
+		a.Enroll(honest)
+		s.During(5*time.Second, a.Lists(member), a.Lists(honest))
+	})
+}
+
+func TestStolenKeyIsUselessOnceRevoked(t *testing.T) {
+	for _, how := range []string{"learner removed", "voter's key replaced"} {
+		sim.Sub(t, how, func(s *sim.Sim) {
+			a := s.Founder()
+			b, victim := a.AddVoter(), a.AddLearner()
+			revoke := func() error { return a.Remove(victim) }
+			if how != "learner removed" {
+				a.MakeVoter(victim)
+				revoke = func() error { return a.PreApprove(victim.ID(), sim.Key(1).Public()) }
+			}
+			victim.Stop()
+
+			// Control: until then, the key works. A proof alone changes no state.
+			x, stolen := newAttacker(s), victim.PrivateKey()
+			x.expect(a, verified, x.proof(a, memberOf(a, victim.ID()), stolen))
+			s.Equal(a.Entry(victim).Endpoints.Fleet, victim.Endpoint())
+			atLeader, atFollower := a.Connect(stolen, attackerAddr), b.Connect(stolen, attackerAddr)
+			s.Must(atLeader.Call(wire.VerbStatus, []byte(`{"what":"cluster"}`)))
+			s.Must(atFollower.Call(wire.VerbStatus, []byte(`{"what":"cluster"}`)))
+
+			s.Must(revoke())
+			s.Within(2*time.Second, atLeader.Closed, atFollower.Closed)
+			for _, verb := range wire.Verbs {
+				if verb.Access != wire.AccessAnybody {
+					client := b.Connect(stolen, attackerAddr)
+					s.Equal(s.Refused(client.Call(verb.Verb, []byte("{}"))), wire.CodeRevoked)
+					client.Close()
+				}
+			}
+			s.Equal(a.SendJoinRequest(victim.ID(), stolen, attackerAddr), wire.OutcomeRevoked)
+			s.Equal(a.SendJoinRequest("another-id", stolen, attackerAddr), wire.OutcomeRevoked)
+			time.Sleep(61 * time.Second)
+			x.expect(a, revokedKey, x.proof(a, memberOf(a, victim.ID()), stolen))
+			s.Now(authenticates(a, 1))
+		})
+	}
+}
+
+func liveMiB() uint64 {
+	runtime.GC()
+	var stats runtime.MemStats
+	runtime.ReadMemStats(&stats)
+	return (stats.HeapAlloc + stats.StackInuse) >> 20
+}
+
+func TestLearnerCannotFillAVotersMemory(t *testing.T) {
+	work := wire.AppendRequest(nil, wire.VerbWork, make([]byte, 4<<20))
+	status := wire.AppendRequest(nil, wire.VerbStatus, make([]byte, 64<<10))
+	for name, request := range map[string][]byte{
+		"forbidden verb, header only":   work[:wire.RequestHeaderSize],
+		"allowed verb, nearly complete": status[:len(status)-1],
+	} {
+		sim.Sub(t, name, func(s *sim.Sim) {
+			s.Allow("identity-cloned")
+			voter, hacked := s.Pair()
+			limit := liveMiB() + 48
+			for range 20 {
+				client := voter.Connect(hacked.PrivateKey(), attackerAddr)
+				for range 64 {
+					if stream, err := client.Open(s.Context()); err == nil {
+						stream.Write(request) // fails once the voter closes the session
+					}
+				}
+				s.Now(func() bool { return liveMiB() <= limit })
+			}
+			voter.AddLearner()
+		})
+	}
+}
+
+func TestForbiddenVerbIsRefusedFromItsHeader(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		voter, learner := s.Pair()
+		learner.Stop()
+		client, body := voter.Connect(learner.PrivateKey(), learner.Addr), make([]byte, 4<<20)
+		stream, err := client.Open(s.Context())
+		s.Must(err)
+		defer stream.Close()
+		stream.Write(wire.AppendRequest(nil, wire.VerbWork, body)[:wire.RequestHeaderSize])
+		stream.SetReadDeadline(time.Now().Add(time.Second))
+		var status [1]byte
+		_, err = stream.Read(status[:])
+		s.Must(err)
+		s.Equal(wire.Status(status[0]), wire.StatusError)
+
+		// Five bodies exceed the memory limit, unless finished requests stop counting.
+		// The code asks for a retry, because the sender may have become the leader by now.
+		for range 5 {
+			s.Equal(s.Refused(client.Call(wire.VerbWork, body)), wire.CodeRosterNotApplied)
+		}
+	})
+}
+
+func TestLearnerCannotFloodTheFleetsLog(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		voter, learner := s.Pair()
+		learner.Stop()
+		client := voter.Connect(learner.PrivateKey(), learner.Addr)
+		before := voter.View().Revision()
+		for start := time.Now(); time.Since(start) < 10*time.Second; time.Sleep(20 * time.Millisecond) {
+			client.Call(wire.VerbAnnounce, sim.JSON(wire.Announce{Name: fmt.Sprint("n", time.Now().UnixMilli())}))
+		}
+		if commits := voter.View().Revision() - before; commits < 2 || commits > 30 {
+			s.Errorf("%d commits in ten seconds", commits)
+		}
+	})
+}

@@ -1,0 +1,123 @@
+package sim
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net"
+	"net/netip"
+	"strings"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/identity"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+	"pace-node/test/netsim"
+)
+
+// Key returns the i-th of a series of keys that no machine has.
+func Key(i int) identity.PrivateKey {
+	return identity.NewPrivateKey([32]byte{'k', byte(i), byte(i >> 8)})
+}
+
+// Client is a session that a test holds with a machine, under any key.
+type Client struct {
+	*transport.Session
+	hub *transport.Hub
+	sim *Sim
+}
+
+// Connect opens a session to m. It lasts until Close or the end of the test.
+func (m *Machine) Connect(key identity.PrivateKey, from netip.Addr) *Client {
+	m.sim.Helper()
+	hub := transport.NewHub(transport.HubConfig{Key: key, Dialer: m.sim.TCP.Dialer(from)})
+	m.sim.Cleanup(func() { hub.Close() })
+	session, err := hub.Dial(m.sim.Context(), m.Endpoint(), nil)
+	m.sim.Must(err)
+	return &Client{session, hub, m.sim}
+}
+
+// Close ends the session.
+func (c *Client) Close() { c.hub.Close() }
+
+// Closed checks that the session has ended.
+func (c *Client) Closed() bool { return c.Err() != nil }
+
+// Call sends a request and discards the answer.
+func (c *Client) Call(verb wire.Verb, payload []byte) error {
+	_, err := transport.Call(c.sim.Context(), c.Session, verb, payload)
+	return err
+}
+
+// JSON encodes a payload.
+func JSON(v any) []byte {
+	encoded, err := json.Marshal(v)
+	if err != nil {
+		panic(err)
+	}
+	return encoded
+}
+
+// Hello returns a valid Hello. Its name is the worst case for the size of a JSON document.
+func Hello(id, fleetID string) []byte {
+	return JSON(wire.Hello{
+		ID: id, FleetID: fleetID, Name: strings.Repeat("<", fleet.MaxName),
+		Wire: []int{wire.ProtocolVersion}, Format: fleet.Format, ClockMS: time.Now().UnixMilli(),
+	})
+}
+
+// SendJoinRequest sends m a join request, and returns the answer's outcome or the refusal's code.
+func (m *Machine) SendJoinRequest(id string, key identity.PrivateKey, from netip.Addr) any {
+	m.sim.Helper()
+	c := m.Connect(key, from)
+	defer c.Close()
+	m.sim.Must(c.Call(wire.VerbHello, Hello(id, "")))
+
+	r := wire.EnrollRequest{ID: id, Endpoint: Endpoints(from).Fleet, Role: wire.RoleLearner, Key: key.Public()}
+	r.Signature = key.Sign(r.Message())
+	encoded, err := transport.Call(m.sim.Context(), c.Session, wire.VerbEnroll, r.Append(nil))
+	if err != nil {
+		return m.sim.Refused(err)
+	}
+	answer, err := wire.DecodeEnrollAnswer(encoded)
+	m.sim.Must(err)
+	return answer.Outcome
+}
+
+// Peer returns m as the sender of a request.
+func (m *Machine) Peer() api.Peer { return api.Peer{ID: m.ID(), Key: m.Key()} }
+
+// SendStep sends any step with a valid lease, as a hacked leader could. A failed step is an error.
+func (m *Machine) SendStep(target *Machine, step string, body any) error {
+	lease := wire.Lease{FleetID: m.FleetID(), Epoch: m.View().Epoch(), Token: target.Query().Token}
+	request := wire.WorkRequest{Step: step, Lease: lease, Body: JSON(body)}
+	answer, err := target.API().Work(m.sim.Context(), m.Peer(), request)
+	if err == nil && !answer.OK {
+		return errors.New(answer.Error)
+	}
+	return err
+}
+
+// TakesWorkFrom checks that m stores a configuration that the leader sends.
+func (m *Machine) TakesWorkFrom(leader *Machine) Check {
+	return func() bool {
+		body := wire.ConfigureBody{Configuration: map[string]string{"a": "b"}}
+		return leader.SendStep(m, wire.StepConfigure, body) == nil
+	}
+}
+
+// Impersonate serves sessions at the address and under the key of the stopped machine m, for a while.
+func (m *Machine) Impersonate(d time.Duration, serve func(wire.Verb, net.Conn)) {
+	listener, err := m.sim.TCP.Listen(netip.MustParseAddrPort(m.Endpoint()))
+	m.sim.Must(err)
+	handle := func(_ context.Context, _ *transport.Session, stream net.Conn) {
+		request, _, _ := netsim.ReadRequest(stream)
+		serve(request.Verb, stream)
+	}
+	hub := transport.NewHub(transport.HubConfig{Key: m.PrivateKey(), Serve: handle})
+	defer hub.Close()
+	go hub.Serve(listener)
+	time.Sleep(d)
+}

@@ -1,0 +1,205 @@
+// Package joining tests how a machine chooses a fleet, gets approved, and leaves again.
+package joining
+
+import (
+	"errors"
+	"net/netip"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/identity"
+	"pace-node/internal/wire"
+	"pace-node/test/sim"
+)
+
+func TestMain(m *testing.M) { sim.Main(m) }
+
+func TestBestFleetIsChosenInOneStep(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Cut(sim.Everywhere)
+		oldest, established, newest, joiner := s.Founder(), s.Founder(), s.Founder(), s.New()
+		s.Must(established.Write(5))
+		s.Cut(func(a, b netip.Addr) bool { return a != b && a != joiner.Addr && b != joiner.Addr })
+
+		joiner.Start()
+		s.Within(1200*time.Millisecond, joiner.Asks(established))
+		s.Now(oldest.Is(formation.Solitary), newest.Is(formation.Solitary))
+		s.Equal(joiner.Metric("pace_formation_yields_total"), 1)
+	})
+}
+
+func TestPendingMachinePointsAtTheLeader(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		leader, learner := s.Pair()
+		s.UDP.Partition(sim.Around(leader))
+		time.Sleep(2 * time.Second)
+		pending := s.Start()
+		s.Within(20*time.Second, pending.WaitsAt(leader))
+		pointer := pending.Summary().Pointer
+		s.Equal(pointer.Endpoint, leader.Endpoint())
+		s.Equal(identity.PublicKey(pointer.Key), leader.Key())
+
+		s.UDP.Partition(sim.Around(leader, learner))
+		last := s.Start()
+		s.Within(20*time.Second, last.WaitsAt(leader))
+		leader.Enroll(last)
+		leader.Enroll(pending)
+	})
+}
+
+func TestJoinerFollowsAFleetThatYields(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		oldest := s.Founder()
+		s.Cut(sim.Around(oldest))
+		a, b := s.Founder(), s.Start()
+		s.Within(5*time.Second, b.WaitsAt(a))
+
+		s.Heal()
+		s.UDP.Partition(sim.Between(oldest, b))
+		s.Within(30*time.Second, a.Asks(oldest))
+		s.Within(3*time.Second, b.Asks(oldest))
+
+		s.Equal(len(a.Requests().Rows), 0)
+		s.Refused(a.Approve(b), oldest.Endpoint())
+		s.Refused(a.AutoApprove(time.Minute), oldest.Endpoint())
+		s.Refused(a.PreApprove(b.ID(), b.Key()), oldest.Endpoint())
+		s.Refused(a.Queue("pause", ""))
+		oldest.Enroll(b)
+		oldest.Enroll(a)
+	})
+}
+
+func TestJoinerDoesNotFollowIntoAFleetThatRejectedIt(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		oldest := s.Founder()
+		a := s.New()
+		s.Cut(sim.Around(a))
+		a.Start()
+		time.Sleep(2 * time.Second)
+		b := s.Start()
+		s.Soon(b.WaitsAt(oldest))
+		s.Must(oldest.Reject(b.ID()))
+		s.Soon(b.Is(formation.Solitary))
+
+		s.Cut(sim.Around(oldest))
+		s.Soon(b.WaitsAt(a))
+		s.Heal()
+		s.Soon(a.Asks(oldest))
+		s.Within(10*time.Second, b.Is(formation.Solitary))
+		s.During(40*time.Second, b.Is(formation.Solitary))
+	})
+}
+
+func TestEstablishedFleetsDoNotYield(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		const foreign = "foreign-fleet-visible"
+		a, b := s.Pair()
+		s.Cut(sim.Around(a, b))
+		c, d := s.Pair()
+		s.Now(a.Clears(foreign), c.Clears(foreign))
+
+		s.Heal()
+		s.Within(20*time.Second, a.Reports(foreign, c.FleetID()), b.Reports(foreign))
+		s.Within(20*time.Second, c.Reports(foreign), d.Reports(foreign))
+		s.During(3*time.Minute, b.Follows(a), d.Follows(c))
+
+		s.Cut(sim.Around(a, b))
+		s.During(3*time.Minute, a.Reports(foreign))
+		s.Within(130*time.Second, a.Clears(foreign), b.Clears(foreign), c.Clears(foreign), d.Clears(foreign))
+	})
+}
+
+func TestFleetOfOneStaysEstablished(t *testing.T) {
+	for name, change := range map[string]func(*sim.Machine) error{
+		"setting that was reset": func(m *sim.Machine) error {
+			return errors.Join(m.Write(7), m.Do(wire.ChangeRequest{Op: "set", Name: fleet.SettingPerSource}))
+		},
+		"withdrawn pre-approval": func(m *sim.Machine) error {
+			return errors.Join(m.PreApprove("x", sim.Key(0).Public()), m.Do(wire.ChangeRequest{Op: "forget", ID: "x"}))
+		},
+		"expired auto-approve": func(m *sim.Machine) error { return m.AutoApprove(time.Second) },
+	} {
+		sim.Sub(t, name, func(s *sim.Sim) {
+			s.Cut(sim.Everywhere)
+			older, newer := s.Founder(), s.Start()
+			s.Must(change(newer))
+			time.Sleep(2 * time.Second)
+			newer.Restart()
+			s.Equal(newer.Summary().State, wire.StateEstablished)
+			s.Heal()
+			s.Within(30*time.Second, older.Asks(newer), newer.Is(formation.Solitary))
+		})
+	}
+}
+
+func TestFleetFoundedWithoutAClockIsTheNewest(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		low, high := s.Start(sim.FoundedAt(time.Unix(0, 0))), s.Start(sim.FoundedAt(time.Unix(1000, 0)))
+		if low.FleetID() > high.FleetID() {
+			low, high = high, low
+		}
+		s.Within(20*time.Second, high.Asks(low))
+		withClock := s.Start()
+		s.Within(30*time.Second, low.Asks(withClock), high.Asks(withClock))
+	})
+}
+
+// Otherwise machines that start together could end up as two established fleets.
+func TestFirstApprovalWaitsForTheChoiceOfAFleet(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a := s.Start()
+		b := s.Start(sim.FoundedAt(time.Now().Add(time.Second)))
+		s.Within(1500*time.Millisecond, b.WaitsAt(a))
+		result := make(chan error, 1)
+		go func() { result <- a.Approve(b) }()
+
+		oldest := s.Start(sim.FoundedAt(sim.LongAgo))
+		s.Refused(<-result)
+		s.Soon(a.Asks(oldest), b.Asks(oldest))
+	})
+}
+
+func TestApprovalThatCommitsLateCancelsTheYield(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		oldest := s.Founder()
+		s.Cut(sim.Around(oldest))
+		var stalled atomic.Bool
+		defer stalled.Store(false)
+		a := s.Founder(s.At("consensus.commit.before", func() {
+			for stalled.Load() {
+				time.Sleep(10 * time.Millisecond)
+			}
+		}))
+		b := s.Founder()
+		s.Soon(b.WaitsAt(a))
+
+		stalled.Store(true)
+		go a.Approve(b)
+		s.Heal()
+		s.Within(25*time.Second, a.Is(formation.Pending))
+		stalled.Store(false)
+		s.Within(time.Second, a.Is(formation.Voter), a.Lists(b))
+
+		s.Within(5*time.Minute, oldest.WaitsAt(a))
+		a.Enroll(oldest)
+		s.Within(5*time.Minute, a.LeadsAll)
+	})
+}
+
+func TestForeignFleetsAreCounted(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		const foreign = "pace_discovery_foreign_fleets"
+		a := s.Start()
+		noneVisible := func() bool { return a.Status().Peers.ForeignClear }
+		s.During(14*time.Second, sim.Not(noneVisible)) // A beacon period must pass first.
+		s.Within(10*time.Second, noneVisible)
+
+		b := s.Start()
+		s.Soon(a.Counts(foreign, 1), b.Counts(foreign, 1))
+		a.Enroll(b)
+		s.Within(2*time.Second, a.Counts(foreign, 0), b.Counts(foreign, 0))
+	})
+}

@@ -1,0 +1,217 @@
+package joining
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/formation"
+	"pace-node/internal/identity"
+	"pace-node/internal/invite"
+	"pace-node/internal/node"
+	"pace-node/internal/wire"
+	"pace-node/test/sim"
+)
+
+const (
+	inviteFailed   = "invite-failed"
+	redeemRequests = `pace_requests_total{verb="Redeem"}`
+)
+
+// newInvite creates an invite that lasts one minute.
+func newInvite(s *sim.Sim, leader *sim.Machine, uses int) *invite.Invite {
+	request := wire.ChangeRequest{Op: "invite", Seconds: 60, Uses: uses}
+	answer, err := leader.API().Change(s.Context(), sim.Admin, request)
+	s.Must(err)
+	inv, err := invite.Parse(answer.Text)
+	s.Must(err)
+	return inv
+}
+
+func invited(inv *invite.Invite) sim.Option {
+	return func(c *node.Config) { c.Settings.Join = inv.Encode() }
+}
+
+// join is pacectl join.
+func join(m *sim.Machine, inv *invite.Invite) error {
+	return errors.Join(inv.Save(m.Dir), m.Do(wire.ChangeRequest{Op: "join"}))
+}
+
+func hasNoInvite(m *sim.Machine) sim.Check {
+	return func() bool { return m.Disk()[invite.File] == nil }
+}
+
+// redeems reports whether a voter approves an id and a key for the invite's secret.
+func redeems(voter *sim.Machine, inv *invite.Invite, id string, key identity.PublicKey) bool {
+	request := wire.RedeemRequest{Fleet: inv.Fleet, ID: id, Secret: inv.Secret[:]}
+	answer, err := voter.API().Redeem(context.Background(), api.Peer{Key: key}, request)
+	return err == nil && answer.Refused == ""
+}
+
+func TestInviteSurvivesRestartsAndLeavesNoSecret(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.UDP.Partition(sim.Everywhere)
+		a := s.Founder()
+		inv := newInvite(s, a, 1)
+		a.Stop()
+		b := s.Start(invited(inv))
+		s.Soon(b.Reports(inviteFailed))
+		if info, err := os.Stat(b.Path(invite.File)); runtime.GOOS != "windows" {
+			s.Must(err)
+			s.Equal(info.Mode(), "-rw-------")
+		}
+
+		b.Restart(sim.Defaults)
+		s.Soon(b.Follows(a.Start()), b.Clears(inviteFailed))
+		b.Stop()
+		everything := fmt.Sprintf("%s %s %s", a.Disk(), b.Disk(), s.Log.Lines())
+		secret := inv.Secret[:]
+		for _, form := range []string{"pace1-", string(secret), base64.StdEncoding.EncodeToString(secret)} {
+			s.Equal(strings.Contains(everything, form), false)
+		}
+	})
+}
+
+func TestInviteSecretGoesOnlyToItsVoters(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b := waiting(s)
+		inv := newInvite(s, a, 2)
+		s.Must(join(b, inv))
+		a.HandOver(a.MakeVoter(b))
+		s.UDP.Partition(sim.Everywhere)
+		s.Soon(s.Start(invited(inv)).Follows(b))
+		s.Equal(b.Metric(redeemRequests), 0)
+	})
+}
+
+func TestInviteIsNotShownToAnImpostor(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a := s.Founder()
+		inv := newInvite(s, a, 1)
+		a.Stop()
+		impostor, b := s.New(sim.PosingAs(inv.Fleet)), s.Start()
+		impostor.Addr, a.Addr = a.Addr, impostor.Addr
+		s.Soon(b.WaitsAt(impostor.Start()))
+		s.Refused(join(b, inv))
+		s.Must(impostor.AutoApprove(time.Minute))
+		s.During(10*time.Second, sim.Not(b.Is(formation.Learner)))
+		s.Equal(impostor.Metric(redeemRequests), 0)
+
+		s.Soon(b.Follows(a.Start()), a.Counted(redeemRequests))
+	})
+}
+
+func TestLastUseOfAnInviteGoesToOneMachine(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, _, _ := s.ThreeVoters()
+		inv := newInvite(s, a, 1)
+		time.Sleep(time.Second)
+		losers := make(chan *sim.Machine, 3)
+		var wg sync.WaitGroup
+		for i, m := range []*sim.Machine{s.Start(), s.Start(), s.Start()} {
+			viaOneVoter := *inv
+			viaOneVoter.Voters = inv.Voters[i : i+1]
+			wg.Go(func() {
+				if join(m, &viaOneVoter) != nil {
+					losers <- m
+				}
+			})
+		}
+		wg.Wait()
+		close(losers)
+
+		s.Equal(len(losers), 2)
+		for m := range losers {
+			s.Soon(m.WaitsAt(a), m.Reports(inviteFailed))
+		}
+		s.Equal(a.View().Len(), 4)
+	})
+}
+
+func TestLeakedInviteGivesOnlyALearnersRights(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, stranger := s.Founder(), s.Start()
+		inv := newInvite(s, a, 10)
+		s.Must(join(stranger, inv))
+		s.Soon(stranger.Follows(a))
+		s.Equal(len(stranger.View().Invites()), 0)
+		s.Equal(redeems(a, &invite.Invite{Fleet: inv.Fleet}, "guess", sim.Key(0).Public()), false)
+		s.Equal(redeems(a, inv, stranger.ID(), sim.Key(0).Public()), false)
+
+		stranger.Stop()
+		request := sim.JSON(wire.ChangeRequest{Op: "invite", Seconds: 60, Uses: 1})
+		s.Refused(a.Connect(stranger.PrivateKey(), stranger.Addr).Call(wire.VerbChange, request))
+	})
+}
+
+func TestSavedApprovalEndsWithItsInvite(t *testing.T) {
+	for _, end := range []string{"expired", "revoked"} {
+		sim.Sub(t, end, func(s *sim.Sim) {
+			s.UDP.Partition(sim.Everywhere)
+			a, late := s.Founder(), s.Start()
+			inv := newInvite(s, a, 10)
+			revision := a.View().Revision()
+			for range 2 {
+				s.Equal(redeems(a, inv, late.ID(), late.Key()), true)
+				s.Equal(a.View().Revision(), revision+1)
+			}
+
+			if end == "expired" {
+				time.Sleep(time.Minute)
+			} else {
+				s.Must(a.Do(wire.ChangeRequest{Op: "revoke-invite", ID: a.View().Invites()[0].ID()}))
+			}
+			s.Equal(s.Refused(join(late, inv)), wire.CodeRefusedByRule)
+			a.Enroll(late)
+			s.Within(time.Second, hasNoInvite(late), late.Clears(inviteFailed))
+		})
+	}
+}
+
+func TestEarlierApprovalCannotReplaceAMember(t *testing.T) {
+	for _, by := range []string{"invite", "pre-approval"} {
+		sim.Sub(t, by, func(s *sim.Sim) {
+			a, victim, key := s.Founder(), s.Start(), sim.Key(0)
+			if by == "invite" {
+				s.Equal(redeems(a, newInvite(s, a, 1), victim.ID(), key.Public()), true)
+			} else {
+				s.Must(a.PreApprove(victim.ID(), key.Public()))
+			}
+			a.Enroll(victim)
+			time.Sleep(5 * time.Second)
+
+			revision := a.View().Revision()
+			s.Equal(a.SendJoinRequest(victim.ID(), key, sim.Addr(100)), wire.OutcomePending)
+			s.Must(a.Write(9)) // Any change makes the leader look at pre-approvals again.
+			s.During(5*time.Second, a.Lists(victim))
+			s.Equal(a.View().Revision(), revision+1)
+		})
+	}
+}
+
+func TestInviteAndLeave(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a := s.Founder()
+		inv := newInvite(s, a, 2)
+		otherFleet := *inv
+		otherFleet.Fleet = strings.Repeat("1", 32)
+		b := s.Start(invited(&otherFleet))
+		s.During(5*time.Second, sim.Not(b.Asks(a)))
+		s.Must(b.Leave())
+		s.Soon(hasNoInvite(b), b.WaitsAt(a))
+
+		s.Must(join(b, inv))
+		s.Refused(join(b, &otherFleet))
+		s.Soon(hasNoInvite(b), b.Follows(a))
+		s.Must(b.Leave())
+		s.Must(join(b, inv)) // An invite skips the hour of backoff.
+	})
+}

@@ -1,0 +1,43 @@
+package sim
+
+import (
+	"context"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/identity"
+	"pace-node/internal/node"
+)
+
+// Node adds shortcuts for tests to a node.
+type Node struct{ *node.Node }
+
+// ID returns the node's id.
+func (n Node) ID() string { return n.API().ID }
+
+// Key returns the node's public key.
+func (n Node) Key() identity.PublicKey { return n.API().Key.Public() }
+
+// Mode returns the node's mode.
+func (n Node) Mode() formation.Mode { return n.API().Now().Mode }
+
+// View returns the fleet's state as applied here.
+func (n Node) View() *fleet.View { return n.API().View() }
+
+// Leads reports whether the node is its fleet's leader.
+func (n Node) Leads() bool { return n.API().Now().Leads() }
+
+// Metrics returns the node's metrics.
+func (n Node) Metrics() *api.Metrics { return n.API().Metrics }
+
+// Health runs the health checks and returns their results.
+func (n Node) Health() *api.Board {
+	n.API().Health.Check()
+	return n.API().Board
+}
+
+// Propose commits a command. It fails unless the node is the leader.
+func (n Node) Propose(ctx context.Context, c fleet.Command) (fleet.Result, error) {
+	return n.API().Propose(ctx, c)
+}

@@ -1,0 +1,177 @@
+// Package provisioning tests how a leader configures its machines with a helper or a default answer.
+package provisioning
+
+import (
+	"fmt"
+	"os"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/wire"
+	"pace-node/test/sim"
+)
+
+func TestMain(m *testing.M) { sim.Main(m) }
+
+const (
+	provisioned = "pace_provision_provisioned_total"
+	paused      = "provisioning-paused"
+)
+
+func TestEachMachineIsProvisionedOnceAndAtOnce(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a := s.Founder(sim.Provisioner)
+		plain, selfProvisioned := s.Start(), s.Start(sim.Provisioner)
+		s.Within(5*time.Second, a.ProvisionedBy(a), selfProvisioned.ProvisionedBy(selfProvisioned))
+		s.Equal(plain.Manifest(), "")
+
+		for _, m := range []*sim.Machine{plain, selfProvisioned} {
+			s.Within(time.Second, a.Enroll(m).ProvisionedBy(a), m.Counts("pace_provision_paused", 1))
+		}
+		s.Now(func() bool { return a.Metric("pace_provision_event_discovered_total") >= 2 })
+
+		time.Sleep(5 * time.Minute)
+		s.Now(a.Counts(provisioned, 3), a.Counts("pace_provision_waiting_nodes", 0))
+		for _, m := range s.Machines {
+			s.Equal(a.QueueEntry(m).State, "confirmed")
+		}
+	})
+}
+
+func TestRemovedMachineKeepsItsConfiguration(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b := s.Pair(sim.Provisioner)
+		s.Soon(b.ProvisionedBy(a))
+		before := b.Manifest()
+		s.Must(a.Remove(b))
+		s.Soon(b.Is(formation.Solitary), func() bool { return b.Query().Wants })
+		s.Equal(b.Manifest(), before)
+	})
+}
+
+func TestLostConfigurationIsReplaced(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b := s.Pair(sim.Provisioner)
+		time.Sleep(2 * time.Minute)
+		b.Stop()
+		s.Must(os.RemoveAll(b.Path("provisioned/current")))
+		s.Within(30*time.Second, b.Start().ProvisionedBy(a), a.Counts(provisioned, 3))
+
+		s.Must(os.RemoveAll(b.Path("provisioned/current")))
+		s.Within(5*time.Minute, b.ProvisionedBy(a), a.Counts(provisioned, 4))
+		time.Sleep(5 * time.Minute)
+		s.Now(a.Counts(provisioned, 4))
+	})
+}
+
+func TestModesAlwaysAndNever(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a := s.Founder(sim.Provisioner)
+		always, never := a.AddLearner(sim.ProvisionMode("always")), a.AddLearner(sim.ProvisionMode("never"))
+		for restarts := range 3 {
+			time.Sleep(30 * time.Second)
+			s.Now(always.ProvisionedBy(a), a.Counts(provisioned, float64(2+restarts)))
+			always.Restart()
+			never.Restart()
+		}
+		time.Sleep(2 * time.Minute)
+		s.Now(a.Counts(provisioned, 5), always.TakesWorkFrom(a), sim.Not(never.TakesWorkFrom(a)))
+		s.Equal(never.Manifest(), "")
+	})
+}
+
+func TestPauseSurvivesARestart(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a := s.Founder(sim.Provisioner)
+		s.Must(a.Queue("pause", ""))
+		s.Refused(a.Queue("pause", ""))
+		a.Restart()
+		b := a.AddLearner()
+		s.During(5*time.Minute, func() bool { return b.Manifest() == "" && a.QueueList().Paused })
+		s.Now(a.Reports(paused))
+
+		s.Must(a.Queue("resume", ""))
+		s.Within(10*time.Second, b.ProvisionedBy(a), a.Clears(paused))
+	})
+}
+
+func TestPauseShowsWhoAndWhy(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		const reason = "new disks"
+		a := s.Founder(sim.Provisioner)
+		b := a.AddVoter(sim.Provisioner)
+		_, err := a.API().Queue(s.Context(), sim.Admin, wire.QueueRequest{Op: "pause", Reason: reason})
+		s.Must(err)
+		a.HandOver(b)
+		s.Soon(b.Reports(paused, reason))
+		for _, m := range s.Machines {
+			s.Contains(fmt.Sprint(m.QueueList().By), a.Name, reason)
+		}
+
+		s.Must(b.Queue("resume", ""))
+		s.Soon(b.Clears(paused))
+		s.Equal(b.QueueList().By, nil)
+		s.Must(b.Do(wire.ChangeRequest{Op: "set", Name: fleet.SettingProvisionPaused, Value: "true"}))
+		s.Soon(b.Reports(paused), sim.Not(b.Reports(paused, reason)))
+	})
+}
+
+func TestQueueIsShownOnOtherMembers(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		deferring := sim.DefaultAnswer(`{"defer":true,"msg":"no slot"}`)
+		leader, learner := s.Pair(deferring)
+		voter := leader.AddVoter(deferring)
+		shows := func(m *sim.Machine, entries int, fromLeader bool) sim.Check {
+			return func() bool {
+				list, entry := m.QueueList(), m.QueueEntry(learner)
+				return len(list.Entries) == entries && list.View.Leads == fromLeader &&
+					entry.State == "deferred" && entry.DueMS != nil
+			}
+		}
+		s.Soon(shows(leader, 3, true), shows(voter, 3, true), shows(learner, 1, false))
+		s.Contains(learner.QueueList().Note, leader.Name)
+		s.Must(learner.Queue("show", learner.ID()))
+		s.Refused(learner.Queue("show", leader.ID()))
+		s.Refused(voter.Queue("show", "nobody"))
+		audit := sim.Document[api.AuditList](learner, wire.StatusRequest{What: "audit"})
+		s.Contains(fmt.Sprint(audit.Entries), learner.Name, voter.Name)
+
+		leader.Stop()
+		s.Soon(shows(voter, 3, false))
+	})
+}
+
+func TestRemovedMachineLeavesTheQueue(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b := s.Pair(sim.Provisioner)
+		b.Stop()
+		s.Must(a.Queue("reprovision", b.ID()))
+		a.Restart()
+		queued := func() bool { return a.QueueEntry(b).ID != "" }
+		s.Soon(queued)
+		s.Must(a.Remove(b))
+		s.During(5*time.Minute, sim.Not(queued))
+		s.Now(a.Counts("pace_provision_work_queue_entries", 0))
+	})
+}
+
+func TestClonesAreReportedAndNotProvisioned(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		const cloned = "identity-cloned"
+		s.Allow(cloned)
+		a, b := s.Pair(sim.Provisioner)
+		s.Soon(b.ProvisionedBy(a))
+		clone := s.New().SetDisk(b.Image())
+		s.Soon(b.Follows(a))
+		s.Within(2*time.Minute, clone.Start().Reports(cloned), b.Reports(cloned), a.Reports(cloned))
+
+		s.Must(a.Queue("reprovision", b.ID()))
+		time.Sleep(2 * time.Minute)
+		s.Now(a.Counts(provisioned, 2))
+		clone.Stop()
+		s.Within(10*time.Minute, a.Clears(cloned), b.Clears(cloned), a.Counts(provisioned, 3))
+	})
+}

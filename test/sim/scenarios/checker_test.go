@@ -1,0 +1,257 @@
+package scenarios
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/identity"
+	"pace-node/test/sim"
+)
+
+// checker knows what operators did, and checks these rules:
+//
+//   - Nobody joins without an approval, and nobody leaves without a command.
+//   - A change that was confirmed to an operator is never lost.
+//   - Machines at the same epoch and revision have the same state.
+//   - A term has at most one leader.
+//   - A machine's provisioning history is never lost.
+type checker struct {
+	err error // the first broken rule
+
+	approved    map[membership]bool
+	leaving     map[membership]bool
+	removed     map[membership]position // until it is approved again
+	autoApprove map[string][]period     // by the leader's key
+	digests     map[position][32]byte
+	leaders     map[position]string // the revision field holds the term
+	last        map[*sim.Machine]*fleet.View
+	home        map[identity.PublicKey]string
+
+	mu       sync.Mutex
+	promises []*promise
+}
+
+type membership struct {
+	fleetID string
+	key     identity.PublicKey
+}
+
+type period struct{ from, to int64 }
+
+type position struct {
+	fleetID         string
+	epoch, revision uint64
+}
+
+func positionOf(v *fleet.View) position { return position{v.FleetID(), v.Epoch(), v.Revision()} }
+
+// reached reports whether v is at or after p, in the same fleet.
+func (p position) reached(v *fleet.View) bool {
+	return v.FleetID() == p.fleetID && (v.Epoch() > p.epoch || v.Epoch() == p.epoch && v.Revision() >= p.revision)
+}
+
+// A promise is an approval or a revocation. It holds from its position on, once the leader has confirmed it.
+type promise struct {
+	position
+	id                    string
+	key                   identity.PublicKey
+	revocation, confirmed bool
+}
+
+func newChecker() *checker {
+	return &checker{
+		approved:    map[membership]bool{},
+		leaving:     map[membership]bool{},
+		removed:     map[membership]position{},
+		autoApprove: map[string][]period{},
+		digests:     map[position][32]byte{},
+		leaders:     map[position]string{},
+		last:        map[*sim.Machine]*fleet.View{},
+		home:        map[identity.PublicKey]string{},
+	}
+}
+
+func (c *checker) require(ok bool, m *sim.Machine, problem string) {
+	if !ok && c.err == nil {
+		c.err = fmt.Errorf("%s: %s %s", time.Now().Format(time.TimeOnly), m.Name, problem)
+	}
+}
+
+// approving records an approval. Call confirm when the leader has committed it.
+func (c *checker) approving(leader, m *sim.Machine) (confirm func(revision uint64)) {
+	member := membership{leader.FleetID(), m.Key()}
+	c.approved[member] = true
+	delete(c.removed, member)
+	if leader.Lists(m)() {
+		return func(uint64) {} // It may be on its way out.
+	}
+	return c.promise(leader, m, false)
+}
+
+// revoking is like approving, for a removal.
+func (c *checker) revoking(leader, m *sim.Machine) (confirm func(revision uint64)) {
+	return c.promise(leader, m, true)
+}
+
+func (c *checker) promise(leader, m *sim.Machine, revocation bool) func(uint64) {
+	p := &promise{position: positionOf(leader.View()), id: m.ID(), key: m.Key(), revocation: revocation}
+	c.promises = append(c.promises, p)
+	return func(revision uint64) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		p.revision, p.confirmed = revision, true
+	}
+}
+
+// autoApproving records that auto-approve is turned on. The command itself may take up to 40 seconds.
+func (c *checker) autoApproving(leader *sim.Machine, d time.Duration) {
+	key, now := leader.Key().String(), time.Now()
+	c.autoApprove[key] = append(c.autoApprove[key], period{now.Unix(), now.Add(d + 40*time.Second).Unix()})
+}
+
+// mayLeave records a command, given on one machine, that may take m out of that machine's fleet.
+func (c *checker) mayLeave(on, m *sim.Machine) {
+	c.leaving[membership{on.FleetID(), m.Key()}] = true
+	c.promises = slices.DeleteFunc(c.promises, func(p *promise) bool {
+		return p.fleetID == on.FleetID() && p.key == m.Key() && !p.revocation
+	})
+}
+
+// recovering forgets all that happened after m's state, because a recovery on m loses it.
+func (c *checker) recovering(m *sim.Machine) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.promises = slices.DeleteFunc(c.promises, func(p *promise) bool { return !p.reached(m.View()) })
+	clear(c.digests)
+	clear(c.leaders)
+	clear(c.removed)
+}
+
+func (c *checker) check(machines []*sim.Machine) {
+	synctest.Wait()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, m := range machines {
+		v, previous := m.View(), c.last[m]
+		if v == previous || v.Len() == 0 {
+			continue
+		}
+		c.last[m] = v
+		c.checkConsensus(m, v)
+		c.checkMembers(m, v)
+		c.checkPromises(m, v)
+		if previous != nil && previous.Epoch() == v.Epoch() && positionOf(previous).reached(v) {
+			c.checkChange(m, previous, v)
+		}
+	}
+}
+
+func (c *checker) checkConsensus(m *sim.Machine, v *fleet.View) {
+	at := positionOf(v)
+	c.digests[at] = cmp.Or(c.digests[at], v.Digest())
+	c.require(c.digests[at] == v.Digest(), m, "has a different state at the same revision")
+
+	if m.Leads() && v.Len() > 1 {
+		at.revision = uint64(m.Metric("pace_consensus_term"))
+		c.leaders[at] = cmp.Or(c.leaders[at], m.Name)
+		c.require(c.leaders[at] == m.Name, m, "leads in the term of "+c.leaders[at])
+	}
+}
+
+func (c *checker) checkMembers(m *sim.Machine, v *fleet.View) {
+	if home := c.home[m.Key()]; home != "" && home != v.FleetID() {
+		c.require(c.leaving[membership{home, m.Key()}], m, "left its fleet without a command")
+	}
+	if v.Len() > 1 {
+		c.home[m.Key()] = v.FleetID()
+	} else {
+		c.approved[membership{v.FleetID(), m.Key()}] = true // the founder
+		delete(c.home, m.Key())
+	}
+
+	for entry := range v.Members() {
+		member := membership{v.FleetID(), entry.Key}
+		byOperator := c.approved[member] && !c.removed[member].reached(v)
+		automatic := entry.Auto && slices.ContainsFunc(c.autoApprove[entry.ApprovedBy], func(p period) bool {
+			return p.from <= entry.ApprovedAt && entry.ApprovedAt <= p.to
+		})
+		c.require(byOperator || automatic, m, "lists "+entry.Name+" without an approval")
+	}
+}
+
+func (c *checker) checkPromises(m *sim.Machine, v *fleet.View) {
+	for _, p := range c.promises {
+		if !p.confirmed || !p.reached(v) {
+			continue
+		}
+		_, revoked := v.Revoked(p.key)
+		_, preApproved := v.PreApproval(p.id, p.key)
+		if p.revocation {
+			c.require(revoked, m, "lost the revocation of "+p.id)
+		} else if m.Leads() { // Learners do not get pre-approvals.
+			c.require(preApproved || v.IsMember(p.id, p.key), m, "lost the approval of "+p.id)
+		}
+	}
+}
+
+func (c *checker) checkChange(m *sim.Machine, previous, v *fleet.View) {
+	if !m.Leads() {
+		return
+	}
+	for was := range previous.Members() {
+		member := membership{v.FleetID(), was.Key}
+		if now, ok := v.Member(was.ID); !ok {
+			c.require(c.leaving[member], m, "dropped "+was.Name+" without a command")
+			c.removed[member] = positionOf(v)
+		} else if now.ApprovedAt == was.ApprovedAt {
+			// An operator's command may overwrite the newest outcome.
+			kept := len(now.Provision.Outcomes) >= len(was.Provision.Outcomes)-1
+			c.require(kept, m, "lost the provisioning history of "+was.Name)
+		}
+	}
+}
+
+// checkLeaders checks that each leader has reached all confirmed changes of its fleet.
+func (c *checker) checkLeaders(machines []*sim.Machine) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, m := range machines {
+		for _, p := range c.promises {
+			if p.confirmed && m.Leads() && m.FleetID() == p.fleetID {
+				c.require(p.reached(m.View()), m, "is behind a confirmed change")
+			}
+		}
+	}
+}
+
+// A checker that reports nothing would let every scenario pass.
+func TestCheckerNoticesWhatItWasNotTold(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b := s.Founder(), s.Start()
+		notApproved, notRemoved, notRevoked := newChecker(), newChecker(), newChecker()
+		checkAll := func() {
+			for _, c := range []*checker{notApproved, notRemoved, notRevoked} {
+				c.check(s.Machines)
+			}
+		}
+		checkAll()
+		notRemoved.approving(a, b)
+		notRevoked.approving(a, b)
+		notRevoked.revoking(a, b)(0)
+		a.Enroll(b)
+		checkAll()
+		s.Must(notRemoved.err)
+		s.Must(b.Leave())
+		checkAll()
+
+		s.Contains(fmt.Sprint(notApproved.err), "without an approval")
+		s.Contains(fmt.Sprint(notRemoved.err), "without a command")
+		s.Contains(fmt.Sprint(notRevoked.err), "lost the revocation")
+	})
+}

@@ -1,0 +1,225 @@
+package scenarios
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/wire"
+	"pace-node/test/netsim"
+	"pace-node/test/sim"
+)
+
+// player runs a scenario, and shows the machines to a checker every second.
+type player struct {
+	*sim.Sim
+	*checker
+	commands sync.WaitGroup
+}
+
+// play runs a scenario, lets the machines settle, and returns the first broken rule.
+func play(t *testing.T, sc scenario) (err error) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow("") // any alert
+		p := &player{Sim: s, checker: newChecker()}
+		defer p.commands.Wait()
+		start := time.Now()
+		for _, st := range sc {
+			for len(s.Machines) <= max(st.machine, st.number) {
+				s.New(sim.Provisioner)
+			}
+			if p.watch(st.at - time.Since(start)); p.err == nil {
+				p.do(st)
+				p.check(p.Running())
+			}
+		}
+		if p.settle(); p.err != nil {
+			err = fmt.Errorf("%w\n%s", p.err, s.Report())
+		}
+	})
+	return err
+}
+
+func (p *player) watch(d time.Duration) {
+	for end := time.Now().Add(d); time.Now().Before(end) && p.err == nil; {
+		time.Sleep(min(time.Second, time.Until(end)))
+		p.check(p.Running())
+	}
+}
+
+func (p *player) do(st step) {
+	m, other := p.Machines[st.machine], p.Machines[st.number]
+	switch {
+	case st.action == "cut": // separates a range of machines from the rest
+		p.Cut(sim.Around(p.Machines[min(st.machine, st.number) : max(st.machine, st.number)+1]...))
+	case st.action == "heal":
+		p.Heal()
+	case st.action == "loss":
+		p.UDP.Set(lossy(5 * st.number))
+	case st.action == "start":
+		if !m.Running() {
+			m.Start()
+		}
+	case m.Running():
+		p.doOnMachine(st, m, other)
+	}
+}
+
+func (p *player) doOnMachine(st step, m, other *sim.Machine) {
+	switch st.action {
+	case "stop":
+		m.Stop()
+	case "crash":
+		m.Crash()
+	case "destroy":
+		m.Crash()
+		m.SetDisk(nil)
+	case "leave":
+		p.mayLeave(m, m)
+		p.send(m, wire.ChangeRequest{Op: "leave"}, nil)
+	case "force-leave":
+		p.mayLeave(m, m)
+		p.Must(m.ForceLeave())
+	case "recover":
+		p.recovering(m)
+		p.Must(m.Recover())
+	case "follow":
+		p.Must(m.Follow(other, ""))
+	default:
+		if leader := p.leaderOf(m); leader != nil && other.Node != (sim.Node{}) {
+			p.doOnLeader(st, leader, other)
+		}
+	}
+}
+
+func (p *player) doOnLeader(st step, leader, m *sim.Machine) {
+	id, key, member := m.ID(), m.Key(), leader.Lists(m)()
+	switch st.action {
+	case "approve":
+		p.approve(leader, m)
+	case "reject":
+		p.background(func() { leader.Reject(id) })
+	case "auto-approve":
+		d := time.Duration(1+st.number) * time.Minute
+		p.autoApproving(leader, d)
+		p.background(func() { leader.AutoApprove(d) })
+	case "pre-approve", "pre-approve-voter":
+		r := wire.ChangeRequest{Op: "admit-learner", ID: id, Key: key.String()}
+		if st.action == "pre-approve-voter" {
+			r.Op, r.Endpoint = "admit", m.RaftEndpoint()
+		}
+		p.send(leader, r, p.approving(leader, m))
+	case "promote":
+		p.send(leader, wire.ChangeRequest{Op: "admit", ID: id, Endpoint: m.RaftEndpoint()}, nil)
+	case "demote":
+		p.send(leader, wire.ChangeRequest{Op: "admit-learner", ID: id}, nil)
+	case "remove":
+		p.mayLeave(leader, m)
+		var done func(uint64)
+		if member && leader.Entry(m).Role == fleet.RoleLearner { // A voter's removal takes more than one commit.
+			done = p.revoking(leader, m)
+		}
+		p.send(leader, wire.ChangeRequest{Op: "forget", ID: id}, done)
+	case "write":
+		p.background(func() { leader.Write(1 + st.number) })
+	case "pause", "resume":
+		p.background(func() { leader.Queue(st.action, "") })
+	case "reprovision":
+		p.background(func() { leader.Queue(st.action, id) })
+	default:
+		p.Fatalf("unknown action %q", st.action)
+	}
+}
+
+// background starts a command. It may fail, or still run during later steps.
+func (p *player) background(command func()) {
+	p.commands.Go(command)
+	synctest.Wait()
+}
+
+// send sends a request in the background. If it succeeds, done gets the revision.
+func (p *player) send(m *sim.Machine, r wire.ChangeRequest, done func(revision uint64)) {
+	p.background(func() {
+		if answer, err := m.API().Change(p.Context(), sim.Admin, r); err == nil && done != nil {
+			done(answer.Revision)
+		}
+	})
+}
+
+func (p *player) approve(leader, m *sim.Machine) {
+	if !m.WaitsAt(leader)() {
+		return
+	}
+	done := p.approving(leader, m)
+	request := wire.EnrollControl{Op: wire.ControlApprove, ID: m.ID(), Key: m.Key()}
+	p.background(func() {
+		answer, err := sim.Decode[api.Done](leader.API().EnrollControl(p.Context(), sim.Admin, request))
+		if err == nil {
+			done(answer.Revision)
+		}
+	})
+}
+
+// leaderOf returns the leader of the fleet that m is in or asks to join, or nil.
+func (p *player) leaderOf(m *sim.Machine) *sim.Machine {
+	for _, other := range p.Running() {
+		if other.Leads() && other.Mode() != formation.Pending && (m.Asks(other)() || m.LedBy(other)()) {
+			return other
+		}
+	}
+	return nil
+}
+
+// settle ends all faults, and acts as an operator until no machine has anything left to do.
+func (p *player) settle() {
+	p.Heal()
+	p.UDP.Set(netsim.Knobs{})
+	for i := range p.Machines {
+		p.do(step{action: "start", machine: i})
+	}
+	for start, quiet := time.Now(), 0; quiet < 2 && p.err == nil; {
+		p.operate()
+		p.watch(20 * time.Second)
+		quiet++
+		for _, m := range p.Machines {
+			if !p.settled(m) {
+				quiet = 0
+				p.require(time.Since(start) < 45*time.Minute, m, "does not settle")
+			}
+		}
+	}
+	p.checkLeaders(p.Machines)
+}
+
+// operate approves all join requests, and follows the advice of machines that know no voter any more.
+func (p *player) operate() {
+	for _, leader := range p.Machines {
+		for _, m := range p.Machines {
+			p.approve(leader, m)
+			switch {
+			case !leader.Leads() || !m.Reports("fleet-unreachable", leader.Key().String())():
+			case leader.Lists(m)():
+				p.background(func() { m.Follow(leader, "") })
+			default: // It was removed while it was away.
+				p.background(func() { m.ForceLeave() })
+			}
+		}
+	}
+}
+
+func (p *player) settled(m *sim.Machine) bool {
+	if m.Mode() == formation.Solitary {
+		return true
+	}
+	leader := p.leaderOf(m)
+	if leader == nil {
+		return false
+	}
+	learner := m.Follows(leader)() && leader.Entry(m).Role == fleet.RoleLearner
+	return (learner || m.VotesWith(leader)()) && (!m.Query().Wants || leader.QueueList().Paused)
+}

@@ -1,0 +1,135 @@
+// Package voters tests promotions, demotions, removals and elections.
+package voters
+
+import (
+	"testing"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/formation"
+	"pace-node/internal/wire"
+	"pace-node/test/sim"
+)
+
+func TestMain(m *testing.M) { sim.Main(m) }
+
+func TestWhatEachModeShows(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b := s.Founder(), s.Start()
+		sockets := b.Port
+		shows := func(mode formation.Mode, state wire.SummaryState, consensusPort bool) {
+			s.Helper()
+			s.Soon(b.Is(mode), func() bool { return b.Summary().State == state },
+				func() bool { return b.ConsensusPortOpen() == consensusPort },
+				func() bool { return (b.Status().Endpoints.Raft == b.RaftEndpoint()) == consensusPort })
+		}
+		shows(formation.Solitary, wire.StateSolitary, true)
+		shows(formation.Pending, wire.StatePending, true)
+		a.Enroll(b)
+		shows(formation.Learner, wire.StateEstablished, false)
+		s.Equal(b.Summary().RaftEndpoint, "")
+
+		s.ConsensusBlocked.Store(true)
+		s.Must(a.Promote(b))
+		shows(formation.Learner, wire.StateEstablished, true)
+		s.ConsensusBlocked.Store(false)
+		shows(formation.Voter, wire.StateEstablished, true)
+
+		s.Must(a.Demote(b))
+		shows(formation.Learner, wire.StateEstablished, false)
+		s.Must(a.Remove(b))
+		shows(formation.Solitary, wire.StateSolitary, true)
+		s.Equal(b.Port == sockets, true)
+	})
+}
+
+func TestPreApprovalAsAVoter(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b := s.Founder(), s.Start()
+		b.Stop()
+		s.Must(a.Do(wire.ChangeRequest{Op: "admit", ID: b.ID(), Key: b.Key().String(), Endpoint: b.RaftEndpoint()}))
+		s.Soon(b.Start().VotesWith(a))
+	})
+}
+
+func TestStalledPromotionIsWithdrawn(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b := s.Pair()
+		s.ConsensusBlocked.Store(true)
+		s.Must(a.Promote(b))
+		stalled := a.Reports("promotion-stalled", b.RaftEndpoint())
+		s.Within(2*time.Minute, stalled)
+		s.Equal(a.Entry(b).Role, fleet.RoleVoterPending)
+
+		s.Within(10*time.Minute, func() bool { return a.Entry(b).Role == fleet.RoleLearner })
+		s.Within(5*time.Second, stalled, b.Follows(a), sim.Not(b.ConsensusPortOpen))
+		s.Must(a.Write(9))
+
+		s.ConsensusBlocked.Store(false)
+		a.MakeVoter(b)
+		s.Within(5*time.Second, a.Clears("promotion-stalled"))
+	})
+}
+
+func TestStalledPromotionBlocksNothing(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b, c := s.ThreeVoters()
+		absent := a.AddLearner()
+		absent.Stop()
+		s.Must(a.Promote(absent))
+		s.Within(2*time.Minute, a.Reports("promotion-stalled", absent.Name))
+
+		s.Cut(sim.Around(b))
+		s.Must(a.Write(9))
+		s.Heal()
+		s.Leader(a, b, c).AddVoter()
+		s.Equal(a.Entry(absent).Role, fleet.RoleVoterPending)
+	})
+}
+
+func TestNextLeaderFinishesAPromotion(t *testing.T) {
+	for _, delay := range []time.Duration{0, 200 * time.Millisecond, 600 * time.Millisecond, 1100 * time.Millisecond} {
+		sim.Sub(t, delay.String(), func(s *sim.Sim) {
+			a, b, c := s.ThreeVoters()
+			d := a.AddLearner()
+			s.Must(a.Promote(d))
+			time.Sleep(delay)
+			s.Cut(sim.Around(a))
+			s.Soon(d.VotesWith(s.Leader(b, c, d)))
+			s.Heal()
+			s.Soon(sim.Agree(a, b, c, d))
+		})
+	}
+}
+
+func TestAdviceNeverLeadsToTwoVoters(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		const one, two = "single-voter-fleet", "two-voter-fleet"
+		a, b := s.Pair()
+		s.During(15*time.Second, a.Clears(one))
+		c := a.AddLearner()
+		s.Soon(a.Reports(one, "pacectl promote", b.Name, c.Name), b.Reports(one, "On "+a.Name))
+
+		c.Stop()
+		s.Soon(a.Reports(one), sim.Not(a.Reports(one, "pacectl promote")))
+		a.MakeVoter(b)
+		s.Soon(a.Reports(two, "pacectl demote "+b.Name), a.Clears(one))
+
+		c.Start()
+		s.Soon(a.Reports(two, "pacectl promote "+c.Name), c.Reports(two))
+		a.MakeVoter(c)
+		s.Soon(a.Clears(two), b.Clears(two), c.Clears(two))
+	})
+}
+
+func TestAdviceUsesOnlyNamesThatAreSafeToPaste(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b := s.Pair()
+		s.Refused(a.Demote(a), "pacectl promote "+b.Name)
+		for _, name := range []string{a.Name, a.ID(), "x;reboot", "--leader"} {
+			b.Restart(sim.Named(name))
+			s.Soon(func() bool { return a.Entry(b).Name == name })
+			s.Refused(a.Demote(a), "pacectl promote "+b.ID())
+		}
+	})
+}
