@@ -204,3 +204,13 @@ func (v *View) OutdatedMember() string {
 	}
 	return ""
 }
+
+// VotersOf returns the voters of a roster, except those with an invalid key.
+func VotersOf(roster wire.Roster) (voters []Member) {
+	for _, v := range roster.Voters {
+		if key, err := identity.ParsePublicKey(v.Key); err == nil {
+			voters = append(voters, Member{ID: v.ID, Key: key, Role: RoleVoter, Endpoints: v.Endpoints})
+		}
+	}
+	return voters
+}

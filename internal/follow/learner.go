@@ -100,16 +100,9 @@ func (l *Learner) readSeed() error {
 	if err := json.Unmarshal(l.cfg.Roster, &l.seed); err != nil {
 		return err
 	}
-	if l.seed.FleetID != l.cfg.FleetID || len(l.seed.Voters) == 0 {
+	l.seedVoters = fleet.VotersOf(l.seed)
+	if l.seed.FleetID != l.cfg.FleetID || len(l.seedVoters) == 0 {
 		return errors.New("it names no voter of this fleet")
-	}
-	for _, v := range l.seed.Voters {
-		key, err := identity.ParsePublicKey(v.Key)
-		if err != nil {
-			return err
-		}
-		voter := fleet.Member{ID: v.ID, Key: key, Role: fleet.RoleVoter, Endpoints: v.Endpoints}
-		l.seedVoters = append(l.seedVoters, voter)
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/enroll"
+	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/identity"
 	"pace-node/internal/limit"
@@ -131,7 +132,7 @@ func (m *Manager) enterFleet(rec *statedir.Record, fleetID string, move Move) er
 	rec.ArchiveAs, rec.Recovery = rec.FleetID, nil
 	rec.FleetID, rec.Created = fleetID, roster.Created
 	rec.Joined = &statedir.Joined{Signer: move.From.String(), Roster: move.Roster}
-	rec.Remembered = m.peers.toRemember(votersOf(roster))
+	rec.Remembered = m.peers.toRemember(fleet.VotersOf(roster))
 	rec.RevokedIn = slices.DeleteFunc(rec.RevokedIn, func(id string) bool { return id == fleetID })
 	if rec.OldFleetID == fleetID { // An operator has undone a merge.
 		rec.Order, rec.OldFleetID = nil, ""

@@ -154,19 +154,10 @@ func (r *Replica) KnownVoters() []fleet.Member {
 	}
 	voters := r.View().Voters()
 	if roster := r.newerRoster(); roster != nil {
-		for _, voter := range votersOf(*roster) {
+		for _, voter := range fleet.VotersOf(*roster) {
 			if !slices.ContainsFunc(voters, func(m fleet.Member) bool { return m.ID == voter.ID }) {
 				voters = append(slices.Clip(voters), voter)
 			}
-		}
-	}
-	return voters
-}
-
-func votersOf(roster wire.Roster) (voters []fleet.Member) {
-	for _, v := range roster.Voters {
-		if key, err := identity.ParsePublicKey(v.Key); err == nil {
-			voters = append(voters, fleet.Member{ID: v.ID, Key: key, Role: fleet.RoleVoter, Endpoints: v.Endpoints})
 		}
 	}
 	return voters

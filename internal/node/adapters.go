@@ -8,7 +8,6 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/backend"
 	"pace-node/internal/fleet"
-	"pace-node/internal/provision"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
@@ -40,7 +39,7 @@ func (a fleetAdapter) Connected(id string) bool {
 func (a fleetAdapter) Call(ctx context.Context, id string, verb wire.Verb, payload []byte) ([]byte, error) {
 	s, err := a.Session(id)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", provision.ErrUnreachable, err)
+		return nil, fmt.Errorf("cannot reach the machine: %w", err)
 	}
 	return transport.Call(ctx, s, verb, payload)
 }

@@ -1,6 +1,7 @@
 package provision
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -60,7 +61,7 @@ func TestFailedRequests(t *testing.T) {
 		err   error
 		state string
 	}{
-		{"query", ErrUnreachable, "backing off"},
+		{"query", errors.New("offline"), "backing off"},
 		{"query", wire.NewError(wire.CodeRosterNotApplied, "", ""), "waiting"},
 		{"inventory", errHang, "running"},
 		{"configure", errHang, "running"},

@@ -25,9 +25,6 @@ import (
 	"pace-node/internal/wire"
 )
 
-// ErrUnreachable is what Node.Call returns for a machine without a session.
-var ErrUnreachable = errors.New("the machine is not connected to the leader")
-
 // Node is what a Service needs from its node. Any goroutine may call the methods.
 type Node interface {
 	ID() string
