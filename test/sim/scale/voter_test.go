@@ -52,7 +52,8 @@ func startVoter(tb testing.TB, learners int) *voter {
 	tb.Cleanup(n.Stop)
 
 	for i := range learners {
-		_, err := n.API().Propose(tb.Context(), fleet.Approve(learnerID(i), learnerKey(i).Public(), fmt.Sprint("pc-", i),
+		name := fmt.Sprint("pc-", i)
+		_, err := n.API().Propose(tb.Context(), fleet.Approve(learnerID(i), learnerKey(i).Public(), name,
 			version.Platform(), version.Version, wire.Endpoints{Fleet: "10.1.0.1:6674"}, fleet.Format,
 			n.API().Now().Key.String(), time.Now().Unix(), false))
 		check(tb, err)
