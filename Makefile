@@ -158,7 +158,7 @@ lint-packages: ## check the built packages with lintian, rpmlint, shellcheck and
 
 test-packages: ## test the packages under systemd and Wine; TOPIC=deb runs one folder of test/packages (needs root)
 	test/packages/prepare.sh
-	$(RUN) test -vet=off -count=1 -tags packages -p 2 -parallel 4 -timeout 30m ./test/packages/$(or $(TOPIC),...)
+	$(RUN) test -vet=off -count=1 -tags packages -p 1 -parallel 4 -timeout 30m ./test/packages/$(or $(TOPIC),...)
 
 VULNDB ?= v0.0.0-20261105234957-e22db6528018
 vuln: ## check for known vulnerabilities

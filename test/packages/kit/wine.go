@@ -107,6 +107,8 @@ func (w *Wine) linux(args ...string) Result {
 	w.t.Helper()
 	// Wine derives access lists from file modes, and the node refuses a state directory that others can read.
 	enter := []string{"nsenter", "-t", w.pid, "-u", "-m", "-p", "-n", "--", "sh", "-c", `umask 077; exec "$@"`, "sh"}
+	// With random addresses, the heap sometimes covers a page that Wine needs. The program then exits silently.
+	enter = append(enter, "setarch", "--addr-no-randomize")
 	result := Exec(w.t, wineEnv, append(enter, args...)...)
 	result.command = strings.Join(args, " ")
 	return result

@@ -13,7 +13,7 @@ stamp=$($WINELOADER --version; cksum "$0" $source/bcryptprimitives.c)
 if [ "$(cat "$WINEPREFIX.of" 2>/dev/null)" != "$stamp" ]; then
 	rm -rf "$WINEPREFIX" "$WINEPREFIX.of"
 	HOME=$work/wine unshare --net --pid --mount-proc --fork --kill-child \
-		sh -ec "umask 077; $WINELOADER wineboot -i; $WINELOADER winecfg /v win10; $WINESERVER -w"
+		setarch --addr-no-randomize sh -ec "umask 077; $WINELOADER wineboot -i; $WINELOADER winecfg /v win10; $WINESERVER -w"
 	x86_64-w64-mingw32-gcc -O2 -s -shared -o "$WINEPREFIX/drive_c/windows/system32/bcryptprimitives.dll" \
 		$source/bcryptprimitives.c -ladvapi32
 	echo "$stamp" >"$WINEPREFIX.of"
