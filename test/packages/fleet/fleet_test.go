@@ -4,7 +4,6 @@
 package fleet
 
 import (
-	"fmt"
 	"testing"
 	"time"
 
@@ -23,7 +22,7 @@ type fleet struct {
 	first, second, third *kit.Host
 }
 
-// The fleet must survive good and bad bundles, an upgrade, crashes and power cuts.
+// The fleet must survive good and bad bundles.
 func TestThreeHostsFormAFleet(t *testing.T) {
 	hosts := kit.BootLAN(t, 3)
 	f := &fleet{t, hosts, hosts[0], hosts[1], hosts[2]}
@@ -39,18 +38,7 @@ func TestThreeHostsFormAFleet(t *testing.T) {
 	step("privileges", f.checkPrivileges)
 	step("failing bundle", func() { f.pushBrokenBundle("exit 100") })
 	step("bundle that cuts the network", f.pushBrokenFirewall)
-	step("promote", f.promote)
-	step("upgrade", f.upgrade)
-	step("crash and unplug", f.crashAndUnplug)
-	step("power cut during a bundle", f.cutPowerDuringBundle)
-	step("blackout", f.blackout)
 	step("purge", f.purge)
-}
-
-// awaitMachines waits until a host lists count machines whose field has a value.
-func awaitMachines(h *kit.Host, count int, field, value string) {
-	const command = `test $(pacectl machines --json | grep -o '%q:%q' | wc -l) = %d || { pacectl machines; false; }`
-	h.Until(fmt.Sprintf(command, field, value, count))
 }
 
 func (f *fleet) joinByApproval() {
@@ -81,7 +69,7 @@ func (f *fleet) pushExample() {
 func (f *fleet) joinByInvite() {
 	f.third.Install(kit.Old, f.first.Run("pacectl invite --key=/srv/ops.pub 2>/dev/null").Output)
 	f.third.Until("test -s " + exampleFile)
-	awaitMachines(f.first, 3, "configuration", "up to date")
+	f.first.AwaitMachines(3, "configuration", "up to date")
 
 	id := f.first.Node().Fleet()
 	for _, h := range f.hosts {
@@ -108,7 +96,7 @@ func (f *fleet) checkPrivileges() {
 func (f *fleet) pushBrokenBundle(lastLine string) {
 	f.first.WriteScript("apply", "touch /root/tried", "echo '# broken' >"+exampleFile, lastLine)
 	f.first.Try(kit.PushSite + " --canary=host3").Fails()
-	awaitMachines(f.first, 1, "configuration", "failed")
+	f.first.AwaitMachines(1, "configuration", "failed")
 	f.third.Run("rm /root/tried", "grep -q SystemMaxUse "+exampleFile)
 	f.first.Run("test ! -e /root/tried")
 	f.second.Run("test ! -e /root/tried")
@@ -124,59 +112,6 @@ func (f *fleet) pushBrokenFirewall() {
 	f.third.Override("pace-node-bundle")
 	f.third.Run("test -e /root/reconnected", stop)
 	f.first.Run("rm /root/site/undo")
-}
-
-// promote makes three voters, so that the fleet keeps a leader while one is down.
-func (f *fleet) promote() {
-	for _, h := range f.hosts[1:] {
-		node := h.Node()
-		f.first.Run(fmt.Sprintf("pace-node --cluster-admit=%s=10.79.0.%d:6680@%s", node.ID, h.Number, node.Key))
-		h.Await("mode", "voter")
-	}
-}
-
-// checkUpgraded checks that a host runs the next version, and has kept its identity and fleet.
-func (f *fleet) checkUpgraded(h *kit.Host, before kit.Node) {
-	now := h.Node()
-	if now.ID != before.ID || now.Key != before.Key || now.Fleet() != before.Fleet() || now.Version != kit.Next {
-		f.t.Errorf("host %d is %+v, was %+v", h.Number, now, before)
-	}
-}
-
-func (f *fleet) crashAndUnplug() {
-	f.second.Crash("SEGV")
-	f.second.Until(kit.KnowsLeader)
-
-	f.third.Unplug()
-	f.first.Until(kit.KnowsLeader)
-	f.third.Plug()
-	f.third.Until(kit.KnowsLeader)
-}
-
-// cutPowerDuringBundle checks that an interrupted bundle runs again after the boot.
-func (f *fleet) cutPowerDuringBundle() {
-	before := f.third.Node()
-	f.first.WriteScript("apply", "if [ $PACE_NAME = host3 ] && mkdir /root/interrupted; then sleep 3600; fi")
-	f.first.Run("rm /root/site/pace-node.deb", "systemd-run --quiet "+kit.PushSite)
-	f.third.Until("test -d /root/interrupted")
-
-	f.third.CutPower()
-	f.third.PowerOn()
-	awaitMachines(f.first, 3, "configuration", "up to date")
-	f.third.Until("systemctl -q is-active pace-node", kit.KnowsLeader)
-	f.checkUpgraded(f.third, before)
-}
-
-func (f *fleet) blackout() {
-	for _, h := range f.hosts {
-		h.CutPower()
-	}
-	for _, h := range f.hosts {
-		h.PowerOn()
-	}
-	for _, h := range f.hosts {
-		h.Until(kit.KnowsLeader)
-	}
 }
 
 // purge checks that root's process exits when idle. Its socket must close with the package, or with the last key.

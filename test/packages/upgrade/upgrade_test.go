@@ -1,12 +1,23 @@
 //go:build linux && packages
 
-package fleet
+// Package upgrade tests a rolling upgrade on Debian machines.
+package upgrade
 
 import (
 	"slices"
+	"testing"
 
 	"pace-node/test/packages/kit"
 )
+
+func TestMain(m *testing.M) { kit.Main(m) }
+
+// fleet is three voters. The operator works on the first.
+type fleet struct {
+	t     *testing.T
+	hosts []*kit.Host
+	first *kit.Host
+}
 
 // writer changes a fleet setting in a loop, and logs each success.
 const writer = `while sleep 0.2; do
@@ -14,9 +25,11 @@ const writer = `while sleep 0.2; do
 	pace-node --cluster-set=enrollment.per-source=$i >/dev/null 2>&1 && echo $i >>/root/written
 done`
 
-// upgrade installs the next version with a bundle, one voter at a time, while every voter keeps writing.
+// A bundle installs the next version, one voter at a time, while every voter keeps writing.
 // A change that only the next version knows must be refused until all voters have that version.
-func (f *fleet) upgrade() {
+func TestBundleUpgradesThreeVoters(t *testing.T) {
+	hosts := kit.BootVoters(t)
+	f := &fleet{t, hosts, hosts[0]}
 	const (
 		newChange = "pace-node --cluster-set=format.next=true"
 		mixed     = "pacectl node --json | grep -q mixed-node-versions"
@@ -57,7 +70,7 @@ func (f *fleet) upgrade() {
 	for _, h := range f.hosts {
 		h.Run("cat /root/upgraded", "systemctl stop writer").Prints("once")
 	}
-	awaitMachines(f.first, 3, "version", kit.Next)
+	f.first.AwaitMachines(3, "version", kit.Next)
 	f.first.Until(newChange)
 	for _, h := range f.hosts {
 		h.Until(`pacectl status --json | grep -q '"format.next","value":"true"'`, "! "+mixed)
@@ -94,4 +107,12 @@ func (f *fleet) nextToUpgrade() (h *kit.Host) {
 		return f.first.Try("cat /root/push.log").Output, false
 	})
 	return h
+}
+
+// checkUpgraded checks that a host runs the next version, and has kept its identity and fleet.
+func (f *fleet) checkUpgraded(h *kit.Host, before kit.Node) {
+	now := h.Node()
+	if now.ID != before.ID || now.Key != before.Key || now.Fleet() != before.Fleet() || now.Version != kit.Next {
+		f.t.Errorf("host %d is %+v, was %+v", h.Number, now, before)
+	}
 }
