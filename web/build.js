@@ -9,7 +9,7 @@ const notice = readFileSync('node_modules/preact/LICENSE', 'utf8');
 buildSync({
   entryPoints: ['page.jsx', 'page.css', 'index.html', 'icon.svg'],
   loader: { '.html': 'copy', '.svg': 'copy' },
-  outdir: '../internal/web/assets',
+  outdir: '../internal/node/web/assets',
   banner: { js: `/* ${generated}\n\nIncludes Preact.\n\n${notice}*/`, css: `/* ${generated} */` },
   bundle: true,
   minify: true,

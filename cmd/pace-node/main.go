@@ -12,13 +12,13 @@ import (
 	"strings"
 	"syscall"
 
-	"pace-node/internal/bundle"
 	"pace-node/internal/cli"
+	"pace-node/internal/cli/local"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
-	"pace-node/internal/invite"
-	"pace-node/internal/local"
+	"pace-node/internal/join/invite"
 	"pace-node/internal/node"
+	"pace-node/internal/rollout/bundle"
 )
 
 func main() {

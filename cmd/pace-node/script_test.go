@@ -28,7 +28,7 @@ import (
 	"pace-node/docs/schema"
 	"pace-node/internal/api"
 	"pace-node/internal/cli"
-	"pace-node/internal/local"
+	"pace-node/internal/cli/local"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 	"pace-node/test/bundletest"

@@ -3,11 +3,11 @@ package api
 import (
 	"slices"
 
-	"pace-node/internal/discovery"
-	"pace-node/internal/enroll"
 	"pace-node/internal/fleet"
-	"pace-node/internal/formation"
-	"pace-node/internal/queue"
+	"pace-node/internal/join/discovery"
+	"pace-node/internal/join/enroll"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/provision/queue"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )

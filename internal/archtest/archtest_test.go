@@ -3,6 +3,7 @@ package archtest
 
 import (
 	"go/build"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -15,15 +16,23 @@ import (
 var layers = slices.Concat(
 	[]string{"version", "limit"},
 	pure,
-	[]string{"statedir", "process", "invite", "bundle"}, // bundle runs as root, so it comes before the network
-	[]string{"transport", "follow", "consensus", "config", "host", "api", "web"},
-	[]string{"agent", "rollout", "provision"},
-	[]string{"membership", "join", "leader", "recovery", "health", "backend", "node"},
-	[]string{"local", "doctor", "cli"},
+	[]string{"statedir", "host/process", "join/invite"},
+	[]string{"rollout/bundle"}, // It runs as root, so it comes before the network.
+	[]string{"transport", "fleet/follow", "fleet/consensus", "config", "host"},
+	[]string{"api", "node/web"},
+	[]string{"provision/agent", "rollout", "provision"},
+	[]string{"fleet/membership", "join", "fleet/leader", "fleet/recovery"},
+	[]string{"node/health", "node/backend", "node"},
+	[]string{"cli/local", "cli/doctor", "cli"},
 )
 
-// pure are the packages that decide. They use no I/O, clock, log, lock or goroutine.
-var pure = []string{"wire", "identity", "discovery", "formation", "enroll", "fleet", "queue"}
+// pure are the packages that decide. They use no I/O, clock, randomness, log, lock or goroutine.
+var pure = []string{
+	"wire", "identity",
+	"join/discovery", "join/formation", "join/enroll",
+	"fleet",
+	"provision/queue",
+}
 
 var (
 	pureImport = regexp.MustCompile(`^(pace-node|bytes|cmp|container|crypto|encoding|errors|fmt|hash|iter|maps|math|` +
@@ -34,7 +43,7 @@ var (
 
 // owners names the only package that may import a library.
 var owners = map[string]string{
-	"github.com/hashicorp/raft": "consensus",
+	"github.com/hashicorp/raft": "fleet/consensus",
 	"github.com/prometheus/":    "api",
 	"github.com/spf13/cobra":    "cli",
 	"go.yaml.in/":               "config",
@@ -49,6 +58,19 @@ func load(t *testing.T, name string) *build.Package {
 		t.Fatal(err)
 	}
 	return pkg
+}
+
+func TestEveryPackageHasALayer(t *testing.T) {
+	err := fs.WalkDir(os.DirFS(".."), ".", func(file string, _ fs.DirEntry, err error) error {
+		isProduct := strings.HasSuffix(file, ".go") && !strings.HasSuffix(file, "_test.go")
+		if name := filepath.ToSlash(filepath.Dir(file)); isProduct && !slices.Contains(layers, name) {
+			t.Errorf("%s is not checked: add %q to layers", file, name)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
 }
 
 func TestImportsPointDown(t *testing.T) {
@@ -71,7 +93,7 @@ func TestPurePackagesStayPure(t *testing.T) {
 	for _, name := range pure {
 		pkg := load(t, name)
 		for _, path := range pkg.Imports {
-			if !pureImport.MatchString(path) {
+			if !pureImport.MatchString(path) || path == "crypto/rand" {
 				t.Errorf("the pure package %s imports %s", name, path)
 			}
 		}

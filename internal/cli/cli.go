@@ -19,10 +19,10 @@ import (
 	"github.com/spf13/pflag"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/local"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
-	"pace-node/internal/invite"
-	"pace-node/internal/local"
+	"pace-node/internal/join/invite"
 	"pace-node/internal/version"
 )
 

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/bundle"
 	"pace-node/internal/config"
-	"pace-node/internal/invite"
+	"pace-node/internal/join/invite"
+	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/wire"
 )
 

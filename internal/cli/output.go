@@ -12,8 +12,8 @@ import (
 	"unicode/utf8"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/local"
 	"pace-node/internal/host"
-	"pace-node/internal/local"
 )
 
 // text collects output for people. It escapes every string argument, so other machines cannot control the terminal.

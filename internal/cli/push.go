@@ -13,10 +13,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/bundle"
 	"pace-node/internal/config"
 	"pace-node/internal/limit"
 	"pace-node/internal/rollout"
+	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/wire"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/local"
+	"pace-node/internal/cli/local"
 	"pace-node/internal/wire"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/doctor"
 	"pace-node/internal/config"
-	"pace-node/internal/doctor"
 	"pace-node/internal/limit"
 )
 

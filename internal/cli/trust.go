@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/bundle"
+	"pace-node/internal/rollout/bundle"
 )
 
 func (a *app) trustCmd() *cobra.Command {

@@ -11,9 +11,9 @@ import (
 	"strconv"
 	"strings"
 
-	"pace-node/internal/formation"
+	"pace-node/internal/host/process"
 	"pace-node/internal/identity"
-	"pace-node/internal/process"
+	"pace-node/internal/join/formation"
 	"pace-node/internal/wire"
 )
 

@@ -4,7 +4,7 @@ import (
 	"runtime"
 	"time"
 
-	"pace-node/internal/formation"
+	"pace-node/internal/join/formation"
 )
 
 // Config is the validated configuration of a node or a command.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/discovery"
-	"pace-node/internal/formation"
-	"pace-node/internal/membership"
+	"pace-node/internal/fleet/membership"
+	"pace-node/internal/join/discovery"
+	"pace-node/internal/join/formation"
 	"pace-node/internal/transport"
 )
 

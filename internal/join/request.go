@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/enroll"
-	"pace-node/internal/formation"
+	"pace-node/internal/fleet/membership"
 	"pace-node/internal/identity"
-	"pace-node/internal/membership"
+	"pace-node/internal/join/enroll"
+	"pace-node/internal/join/formation"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )

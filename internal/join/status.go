@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/discovery"
-	"pace-node/internal/formation"
+	"pace-node/internal/join/discovery"
+	"pace-node/internal/join/formation"
 	"pace-node/internal/transport"
 )
 

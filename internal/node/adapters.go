@@ -6,8 +6,8 @@ import (
 	"net"
 
 	"pace-node/internal/api"
-	"pace-node/internal/backend"
 	"pace-node/internal/fleet"
+	"pace-node/internal/node/backend"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )

@@ -11,7 +11,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"pace-node/internal/queue"
+	"pace-node/internal/provision/queue"
 	"pace-node/internal/wire"
 )
 

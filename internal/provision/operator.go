@@ -11,7 +11,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/queue"
+	"pace-node/internal/provision/queue"
 	"pace-node/internal/wire"
 )
 

@@ -21,7 +21,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/limit"
-	"pace-node/internal/queue"
+	"pace-node/internal/provision/queue"
 	"pace-node/internal/wire"
 )
 

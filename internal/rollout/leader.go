@@ -10,7 +10,7 @@ import (
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/queue"
+	"pace-node/internal/provision/queue"
 )
 
 const (

@@ -7,9 +7,9 @@ import (
 	"errors"
 	"fmt"
 
-	"pace-node/internal/bundle"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
+	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/wire"
 )
 

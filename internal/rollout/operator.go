@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/bundle"
 	"pace-node/internal/fleet"
-	"pace-node/internal/queue"
+	"pace-node/internal/provision/queue"
+	"pace-node/internal/rollout/bundle"
 )
 
 // PushTimeout bounds an upload. Its last request waits for the voters to copy the file.

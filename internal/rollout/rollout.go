@@ -16,9 +16,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pace-node/internal/bundle"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
+	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/wire"
 )
 

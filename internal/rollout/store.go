@@ -12,8 +12,8 @@ import (
 	"sync"
 
 	"pace-node/internal/api"
-	"pace-node/internal/bundle"
 	"pace-node/internal/fleet"
+	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/statedir"
 )
 

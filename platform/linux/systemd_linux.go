@@ -9,8 +9,8 @@ import (
 	"regexp"
 	"strings"
 
-	"pace-node/internal/bundle"
 	"pace-node/internal/host"
+	"pace-node/internal/rollout/bundle"
 	"pace-node/packaging"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"pace-node/internal/bundle"
+	"pace-node/internal/rollout/bundle"
 )
 
 // Key is an operator's key pair.

@@ -8,7 +8,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/formation"
+	"pace-node/internal/join/formation"
 )
 
 // A Check reports whether something is true at the moment of the call.

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"pace-node/internal/config"
-	"pace-node/internal/formation"
 	"pace-node/internal/identity"
+	"pace-node/internal/join/formation"
 	"pace-node/internal/node"
 	"pace-node/internal/wire"
 	"pace-node/test/netsim"

@@ -5,8 +5,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/formation"
 	"pace-node/internal/identity"
+	"pace-node/internal/join/formation"
 	"pace-node/internal/node"
 )
 

@@ -16,7 +16,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/identity"
-	"pace-node/internal/web"
+	"pace-node/internal/node/web"
 	"pace-node/internal/wire"
 )
 

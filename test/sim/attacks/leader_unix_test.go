@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/bundle"
 	"pace-node/internal/fleet"
+	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/formation"
+	"pace-node/internal/join/formation"
 	"pace-node/internal/node"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/enroll"
+	"pace-node/internal/join/enroll"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )

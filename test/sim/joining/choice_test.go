@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/formation"
 	"pace-node/internal/identity"
+	"pace-node/internal/join/formation"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )

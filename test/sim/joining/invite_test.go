@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/formation"
 	"pace-node/internal/identity"
-	"pace-node/internal/invite"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/join/invite"
 	"pace-node/internal/node"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/consensus"
-	"pace-node/internal/formation"
+	"pace-node/internal/fleet/consensus"
+	"pace-node/internal/join/formation"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/bundle"
 	"pace-node/internal/fleet"
 	"pace-node/internal/node"
-	"pace-node/internal/queue"
+	"pace-node/internal/provision/queue"
 	"pace-node/internal/rollout"
+	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 	"pace-node/test/bundletest"

@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/bundle"
 	"pace-node/internal/fleet"
-	"pace-node/internal/queue"
+	"pace-node/internal/provision/queue"
 	"pace-node/internal/rollout"
+	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/version"
 	"pace-node/test/sim"
 )

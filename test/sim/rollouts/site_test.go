@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/bundle"
 	"pace-node/internal/node"
 	"pace-node/internal/rollout"
+	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 	"pace-node/test/bundletest"

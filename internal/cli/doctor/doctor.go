@@ -1,0 +1,101 @@
+// Package doctor diagnoses this machine, or the connection to another one, and suggests fixes. It changes nothing.
+// It runs outside the node, because it is needed most when the node does not start.
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/local"
+)
+
+// The values of api.DoctorFinding.Verdict.
+const (
+	ok      = "ok"
+	unknown = "unknown" // the check could not run
+	notice  = "notice"
+	warning = "warning"
+	problem = "problem"
+)
+
+func rank(verdict string) int {
+	return slices.Index([]string{ok, unknown, notice, warning, problem}, verdict)
+}
+
+type findings []api.DoctorFinding
+
+// found returns one finding. remedy and args are passed to api.Command.
+func found(verdict, detail, remedy string, args ...string) findings {
+	return findings{{Verdict: verdict, Detail: detail, Remedy: api.Command(remedy, args...)}}
+}
+
+func passed(detail string) findings { return found(ok, detail, "") }
+
+// add appends the results of a check, and reports whether they are free of problems.
+func (all *findings) add(check string, results findings) bool {
+	for _, f := range results {
+		f.Check = check
+		*all = append(*all, f)
+	}
+	return results.worst() < rank(problem)
+}
+
+// worst returns the highest rank, or -1 if there are no findings.
+func (all findings) worst() int {
+	worst := -1
+	for _, f := range all {
+		worst = max(worst, rank(f.Verdict))
+	}
+	return worst
+}
+
+func (all findings) report(target string) api.DoctorReport {
+	slices.SortStableFunc(all, func(a, b api.DoctorFinding) int { return rank(b.Verdict) - rank(a.Verdict) })
+	return api.DoctorReport{Target: target, Verdict: all[0].Verdict, Findings: all}
+}
+
+// Diagnose checks the connection to target, which is HOST[:PORT]. If target is "", it checks this machine.
+func Diagnose(ctx context.Context, m *local.Machine, target string) (api.DoctorReport, error) {
+	if target != "" {
+		return diagnoseRemote(ctx, m, target)
+	}
+	return examine(collect(ctx, m)), nil
+}
+
+// examine merges the checks with the node's own health checks. A check adds only what is worse.
+func examine(f *facts) api.DoctorReport {
+	raised := map[string]findings{}
+	for _, c := range f.node.Conditions {
+		owner := "fleet"
+		for _, check := range checks {
+			if slices.Contains(check.conditions, c.ID) {
+				owner = check.name
+			}
+		}
+		raised[owner] = append(raised[owner], fromCondition(c)...)
+	}
+	var all findings
+	for _, check := range checks {
+		all.add(check.name, raised[check.name])
+		if own := check.run(f); own.worst() > raised[check.name].worst() {
+			all.add(check.name, own)
+		}
+	}
+	return all.report("")
+}
+
+func fromCondition(c api.ConditionStatus) findings {
+	verdict := map[string]string{"notice": notice, "warning": warning, "alert": problem}[c.Severity]
+	switch {
+	case c.ID == "nobody-heard":
+		c.Remedy = "On the other machine: " + runDoctor
+		c.Detail += ". Across a router, start the node with --fleet-seed=HOST"
+	case c.Remedy == api.Command(runDoctor): // The user is already running it.
+		c.Remedy = ""
+	case c.ID == "join-failing", c.ID == "seed-failing", c.ID == "state-dir-nearly-full":
+		verdict = problem
+	}
+	return found(cmp.Or(verdict, unknown), c.Detail, c.Remedy)
+}

@@ -1,0 +1,146 @@
+package doctor
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"io/fs"
+	"net"
+	"net/netip"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/local"
+	"pace-node/internal/config"
+	"pace-node/internal/host"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// probeTimeout limits each question to DNS or to another machine.
+const probeTimeout = 5 * time.Second
+
+// facts is the input of the checks.
+type facts struct {
+	now time.Time
+
+	node    api.NodeStatus
+	network api.NodeFacts
+	nodeErr error      // why the node does not answer
+	service host.State // set only if the node does not answer
+
+	stateDir string
+	state    statedir.Health
+	stateErr error // why the state directory could not be checked
+
+	ports      []port
+	interfaces []transport.InterfaceChoice
+	route      string // the default route's interface
+	srvErr     error  // from looking up seeds in DNS
+
+	firewall       firewall
+	firewallHidden bool // this account may not read the rules
+}
+
+type port struct {
+	config.Surface
+	err error // why it cannot be opened
+}
+
+func (f *facts) running() bool { return f.nodeErr == nil }
+func (f *facts) alone() bool   { return f.node.Mode == formation.Solitary.String() }
+
+func (f *facts) raised(id string) bool {
+	return slices.ContainsFunc(f.node.Conditions, func(c api.ConditionStatus) bool { return c.ID == id })
+}
+
+// onLoopback reports whether the node runs with --discovery-loopback.
+func (f *facts) onLoopback() bool {
+	return slices.ContainsFunc(f.node.Discovery.Interfaces, func(i api.InterfaceStatus) bool {
+		return i.Used && i.Name == transport.LoopbackName
+	})
+}
+
+func collect(ctx context.Context, m *local.Machine) *facts {
+	f := &facts{now: time.Now(), stateDir: m.Config.StateDir}
+	if f.nodeErr = localStatus(ctx, m, "node", &f.node); f.running() {
+		_ = localStatus(ctx, m, "doctor", &f.network) // The checks accept missing facts.
+		f.interfaces, f.route, _ = transport.CurrentInterfaces(transport.InterfaceRules{})
+	} else {
+		f.service = m.Service(ctx)
+	}
+	f.state, f.stateErr = m.ExamineState()
+	f.collectPorts(ctx, m.Config.Surfaces())
+
+	program, _ := os.Executable()
+	f.firewall = detectFirewall(ctx, runtime.GOOS, program, host.Run)
+	f.firewallHidden = runtime.GOOS == "linux" && os.Geteuid() != 0
+
+	if f.alone() && !f.onLoopback() {
+		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+		defer cancel()
+		_, _, f.srvErr = transport.LookupSRV(ctx, formation.SRVService, formation.SRVProto)
+	}
+	return f
+}
+
+func localStatus(ctx context.Context, m *local.Machine, what string, answer any) error {
+	request, _ := json.Marshal(wire.StatusRequest{What: what})
+	reply, err := api.DialAdmin(m.AdminPaths()...).Call(ctx, wire.VerbStatus, request)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(reply, answer)
+}
+
+// collectPorts lists the node's ports. If no node runs, it tries to open each one.
+func (f *facts) collectPorts(ctx context.Context, surfaces []config.Surface) {
+	actual := map[string]string{ // The node may have been started with other flags.
+		config.SurfaceNode: f.node.Endpoints.Listen, config.SurfaceRaft: f.node.Endpoints.Raft,
+		config.SurfaceBeacon: f.node.Discovery.Listener, config.SurfaceReply: f.node.Discovery.Answering,
+	}
+	for _, s := range surfaces {
+		p := port{Surface: s}
+		if address, err := netip.ParseAddrPort(actual[s.Name]); err == nil {
+			p.Port = address.Port()
+		}
+		if p.Port == 0 {
+			continue
+		}
+		if !f.running() && !errors.Is(f.nodeErr, fs.ErrPermission) {
+			p.err = tryListen(ctx, s)
+		}
+		f.ports = append(f.ports, p)
+	}
+}
+
+func tryListen(ctx context.Context, s config.Surface) (err error) {
+	var socket io.Closer
+	switch address := net.JoinHostPort(strings.TrimPrefix(s.Bind, "*"), s.PortText()); {
+	case s.Name == config.SurfaceBeacon:
+		return transport.TryShared(ctx, address)
+	case s.Proto == "tcp":
+		socket, err = net.Listen("tcp", address)
+	default:
+		socket, err = net.ListenPacket("udp4", address)
+	}
+	if err != nil {
+		return err
+	}
+	return socket.Close()
+}
+
+// cause returns a network error's text without the addresses.
+func cause(err error) string {
+	if op, isOp := errors.AsType[*net.OpError](err); isOp {
+		return op.Err.Error()
+	}
+	return err.Error()
+}

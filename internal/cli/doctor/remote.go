@@ -1,0 +1,187 @@
+package doctor
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/local"
+	"pace-node/internal/host"
+	"pace-node/internal/identity"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+const doctorThere = "On {host}: " + runDoctor
+
+// remote checks another machine. checkIdentity fills in the fields that later checks need.
+type remote struct {
+	host, port string
+	local      api.NodeStatus // zero if no node runs here
+
+	hello      wire.Hello
+	summary    wire.Summary
+	clockAhead time.Duration
+}
+
+// diagnoseRemote stops at the first problem, because each check depends on the earlier ones.
+func diagnoseRemote(ctx context.Context, m *local.Machine, target string) (api.DoctorReport, error) {
+	endpoint, err := formation.ParseSeed(target)
+	if err != nil {
+		return api.DoctorReport{}, host.WithFix(err, "invalid host: "+err.Error(), "pacectl doctor HOST[:PORT]")
+	}
+	var r remote
+	r.host, r.port, _ = net.SplitHostPort(endpoint)
+	_ = localStatus(ctx, m, "node", &r.local)
+
+	var all findings
+	probe := func(name string, check func(context.Context) findings) bool {
+		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+		defer cancel()
+		return all.add(name, check(ctx))
+	}
+	answers := probe("name", r.checkName) && probe("tcp", r.checkTCP) && probe("identity", r.checkIdentity)
+	if answers && all.add("version", r.checkVersion()) {
+		all.add("clock", compareClock(r.host, r.clockAhead))
+		probe("udp", r.checkUDP)
+		probe("consensus", r.checkConsensus)
+		all.add("fleet", r.checkFleet())
+	}
+	return all.report(target), nil
+}
+
+func (r *remote) checkName(ctx context.Context) findings {
+	if _, err := net.DefaultResolver.LookupHost(ctx, r.host); err != nil {
+		return found(problem, "Name not found: "+err.Error(), "nslookup {host}", r.host)
+	}
+	return passed("The address is known")
+}
+
+func (r *remote) checkTCP(ctx context.Context) findings {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(r.host, r.port))
+	if err != nil {
+		detail := "TCP port " + r.port + " is unreachable: " + cause(err) + ". Check the firewall on both machines"
+		return found(problem, detail, doctorThere, r.host)
+	}
+	conn.Close()
+	return passed("TCP port " + r.port + " is open")
+}
+
+// checkIdentity uses a throwaway key, because a second session with the real key would look like a clone.
+func (r *remote) checkIdentity(ctx context.Context) findings {
+	var seed [32]byte
+	rand.Read(seed[:])
+	hub := transport.NewHub(transport.HubConfig{Key: identity.NewPrivateKey(seed)})
+	defer hub.Close()
+	started := time.Now()
+	session, err := hub.Dial(ctx, net.JoinHostPort(r.host, r.port), nil)
+	if err == nil {
+		err = r.query(ctx, session)
+	}
+	switch {
+	case err != nil && time.Since(started) > probeTimeout/2: // Either end may time out first.
+		return found(problem, "The connection opens, then stalls. If large packets are lost, lower the MTU",
+			api.PingLarge, r.host)
+	case err != nil:
+		return found(problem, "The program on port "+r.port+" is not pace-node, or refuses this machine: "+cause(err),
+			doctorThere, r.host)
+	}
+	return passed("The machine is " + r.hello.Name + ", with the key " + session.Peer().String())
+}
+
+// query ignores the summary's signature, because the session already proves the machine's key.
+func (r *remote) query(ctx context.Context, session *transport.Session) error {
+	reply, err := transport.Call(ctx, session, wire.VerbFleetSummary, wire.AppendField(nil, make([]byte, 32)))
+	if err != nil {
+		return err
+	}
+	answer, err := wire.DecodeFleetSummaryAnswer(reply)
+	if err != nil {
+		return err
+	}
+	hello, _ := json.Marshal(wire.Hello{Wire: []int{wire.ProtocolVersion}, Format: 1, ClockMS: time.Now().UnixMilli()})
+	if reply, err = transport.Call(ctx, session, wire.VerbHello, hello); err != nil {
+		return err
+	}
+	r.hello, err = wire.DecodeDocument[wire.Hello](reply)
+	r.summary, r.clockAhead = answer.Summary, time.Until(time.UnixMilli(r.hello.ClockMS))
+	return err
+}
+
+func (r *remote) checkVersion() findings {
+	runs := "The machine runs version " + r.hello.Version
+	switch {
+	case !slices.Contains(r.hello.Wire, wire.ProtocolVersion):
+		return found(problem, runs+", which is incompatible. Upgrade the older machine", "pace-node --version")
+	case r.local.Version != "" && r.local.Version != r.hello.Version:
+		return found(notice, runs+", and this one runs "+r.local.Version, "")
+	}
+	return passed(runs)
+}
+
+func (r *remote) checkUDP(ctx context.Context) findings {
+	for range 3 {
+		if ctx.Err() == nil && answersBeacon(net.JoinHostPort(r.host, "6681")) {
+			return passed("UDP port 6681 answers")
+		}
+	}
+	return found(notice, "UDP port 6681 does not answer, so joining needs a seed", doctorThere, r.host)
+}
+
+// answersBeacon sends the beacon of a made-up fleet and waits for a challenge. Without a proof, it has no effect.
+func answersBeacon(address string) bool {
+	to, err := net.ResolveUDPAddr("udp4", address)
+	if err != nil {
+		return false
+	}
+	conn, err := net.ListenUDP("udp4", nil) // not connected, because the answer comes from another port
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	id := hex.EncodeToString([]byte(rand.Text()[:16]))
+	summary, _ := wire.FitSummary(&wire.Summary{
+		FleetID: id, Node: id, Members: []string{id}, Total: 1,
+		State: wire.StateSolitary, Created: uint64(time.Now().Unix()),
+	})
+	conn.SetDeadline(time.Now().Add(time.Second))
+	conn.WriteToUDP(wire.EncodeBeacon(summary), to) // After a failure, the read times out.
+	_, from, err := conn.ReadFromUDP(make([]byte, 2048))
+	return err == nil && from.IP.Equal(to.IP)
+}
+
+// checkConsensus takes only the port from the other machine, so that it cannot make this one dial elsewhere.
+func (r *remote) checkConsensus(ctx context.Context) findings {
+	_, port, err := net.SplitHostPort(r.summary.RaftEndpoint)
+	if err != nil {
+		return passed("A learner needs no consensus port")
+	}
+	address := net.JoinHostPort(r.host, port)
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	if err != nil {
+		return found(warning, "The consensus port "+address+" is unreachable: "+cause(err), doctorThere, r.host)
+	}
+	conn.Close()
+	return passed("The consensus port " + address + " is open")
+}
+
+func (r *remote) checkFleet() findings {
+	const statusThere = "On {host}: pacectl status"
+	switch ownFleet, _, _ := strings.Cut(r.local.FleetID, "@"); {
+	case r.summary.State == wire.StatePending:
+		return found(notice, "The machine is trying to join a fleet", statusThere, r.host)
+	case r.summary.Leader.ID == "":
+		return found(warning, "The machine's fleet has no leader", statusThere, r.host)
+	case ownFleet != "" && ownFleet != r.summary.FleetID:
+		return found(notice, "The machine is in another fleet, "+r.summary.FleetID, "")
+	}
+	return passed(fmt.Sprintf("The machine is in a fleet of %d", r.summary.Total))
+}

@@ -1,0 +1,118 @@
+package local
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/config"
+	"pace-node/internal/host"
+	"pace-node/internal/join/invite"
+	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/statedir"
+)
+
+// AcceptInvite trusts the invite's key and stores the invite for the node, which need not be running.
+// It returns the key's fingerprint, or "" if the invite has no key. It creates no identity, so it suits an image.
+func (m *Machine) AcceptInvite(ctx context.Context, inv *invite.Invite) (fingerprint string, err error) {
+	dir := m.Config.StateDir
+	if err := m.createServiceDir(); err != nil {
+		return "", err
+	}
+	err = m.withState(func(opt statedir.Options) error {
+		record, _, err := statedir.Peek(dir)
+		if errors.Is(err, statedir.ErrEmpty) {
+			err = createStateDir(dir, opt)
+		}
+		if err != nil {
+			return statedir.Explain(err, dir)
+		}
+		return inv.Check(record, m.Config.FleetID)
+	})
+	if err != nil {
+		return "", err
+	}
+	if len(inv.Trust) > 0 {
+		public, err := ssh.ParsePublicKey(inv.Trust)
+		if err != nil {
+			return "", fmt.Errorf("cannot read the invite's key: %w", err)
+		}
+		key := bundle.Key{PublicKey: public, Comment: "from an invite"}
+		if err := m.trustKey(ctx, key); err != nil {
+			return "", err
+		}
+		fingerprint = key.Fingerprint()
+	}
+	return fingerprint, m.withState(func(statedir.Options) error { return inv.Save(dir) })
+}
+
+func createStateDir(path string, opt statedir.Options) error {
+	dir, err := statedir.Open(path, opt)
+	if errors.Is(err, statedir.ErrInUse) { // The node is just starting.
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return dir.Close()
+}
+
+func (m *Machine) trustKey(ctx context.Context, key bundle.Key) error {
+	home := bundle.Locate(m.Config.StateDir)
+	if home.RootUnit {
+		return home.Trust(ctx, key)
+	}
+	return m.withState(func(statedir.Options) error { return home.Trust(ctx, key) })
+}
+
+// AcceptJoinOption trusts the key of --join before a node starts. The sandboxed service only prints a warning.
+// A machine that is in a fleet ignores the key, so that a restart does not trust a removed key again.
+func (m *Machine) AcceptJoinOption(ctx context.Context, stderr io.Writer) error {
+	if m.Config.Join == "" {
+		return nil
+	}
+	inv, err := invite.Parse(m.Config.Join)
+	if err != nil || len(inv.Trust) == 0 {
+		return err
+	}
+	if record, _, err := statedir.Peek(m.Config.StateDir); err == nil && record.Established {
+		return nil
+	}
+	if bundle.Locate(m.Config.StateDir).RootUnit {
+		fmt.Fprintln(stderr, "pace-node: only root can trust the invite's key. Run: sudo pacectl join INVITE")
+		return nil
+	}
+	_, err = m.AcceptInvite(ctx, inv)
+	return err
+}
+
+// addInvite makes an install accept the invite of --join or PACE_JOIN, if there is one.
+func (m *Machine) addInvite(ctx context.Context, r *host.Registration) error {
+	text := os.Getenv("PACE_JOIN")
+	if m.Config.Origins["join"] == config.OriginFlag { // A stored invite is old, and its key may have been removed.
+		text = m.Config.Join
+	}
+	if text == "" {
+		return nil
+	}
+	inv, err := invite.Parse(text)
+	if err != nil {
+		return err
+	}
+	r.BeforeStart = func(o *host.Outcome) error {
+		fingerprint, err := m.AcceptInvite(ctx, inv)
+		if err != nil {
+			return err
+		}
+		if fingerprint != "" {
+			o.Changef("this machine trusts %s", fingerprint)
+		}
+		o.Changef("the invite is stored until this machine has joined")
+		return nil
+	}
+	return nil
+}

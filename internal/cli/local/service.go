@@ -1,0 +1,129 @@
+package local
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"runtime"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	"pace-node/internal/host"
+	"pace-node/internal/join/invite"
+)
+
+// Surfaces lists the ports and sockets that the node opens.
+func (m *Machine) Surfaces(context.Context) (api.Surfaces, error) {
+	if m.Config.StateDir == "" {
+		return api.Surfaces{}, ErrNoStateDir
+	}
+	d := api.Surfaces{StateDir: m.Config.StateDir, Seeds: m.Config.FleetSeeds, Pin: m.Config.FleetID}
+	socket := config.Surface{Name: "admin-socket", Proto: "unix", Bind: m.AdminSocket(), Scope: config.ScopeLoopback}
+	if runtime.GOOS == "windows" {
+		socket.Proto = "pipe"
+	}
+	for _, s := range append(m.Config.Surfaces(), socket) {
+		d.Surfaces = append(d.Surfaces, api.SurfaceRow(s))
+	}
+	return d, nil
+}
+
+// Install registers this program as the service, and stores the flags as its settings.
+func (m *Machine) Install(ctx context.Context) (api.ServiceChange, error) {
+	r, err := m.registration(ctx)
+	if err != nil {
+		return api.ServiceChange{}, err
+	}
+	o, err := m.host.Install(ctx, r)
+	for _, name := range config.IgnoredByInstall(os.LookupEnv) {
+		if name != "PACE_JOIN" {
+			o.Notef("%s is set in this shell, but the service will not see it. Pass it as a flag instead", name)
+		}
+	}
+	return serviceChange(o, err)
+}
+
+func (m *Machine) registration(ctx context.Context) (r host.Registration, err error) {
+	r = host.Registration{Name: m.Config.ServiceName, Surfaces: m.Config.Surfaces(), Allow: m.Config.FirewallAllow}
+	if r.Program, err = os.Executable(); err != nil {
+		return r, err
+	}
+	if r.Program, err = filepath.EvalSymlinks(r.Program); err != nil {
+		return r, err
+	}
+	if r.StateDir, err = filepath.Abs(m.Config.StateDir); err != nil {
+		return r, err
+	}
+	if r.Settings, err = m.Config.ServiceSettings(filepath.Abs); err == nil {
+		err = m.addInvite(ctx, &r)
+	}
+	return r, err
+}
+
+// Uninstall removes the service.
+func (m *Machine) Uninstall(ctx context.Context) (api.ServiceChange, error) {
+	return serviceChange(m.host.Uninstall(ctx, m.Config.ServiceName))
+}
+
+func serviceChange(o host.Outcome, err error) (api.ServiceChange, error) {
+	if errors.Is(err, host.ErrPrivilege) {
+		err = host.WithFix(err, err.Error(), repeatAsAdministrator())
+	}
+	return api.ServiceChange{
+		Service: o.Service, Changed: o.Changes, Notes: o.Notes, StateDir: o.StateDir, Settings: o.Settings,
+	}, err
+}
+
+// repeatAsAdministrator says how to run this command again with enough rights.
+func repeatAsAdministrator() string {
+	program, err := os.Executable()
+	if err != nil || runtime.GOOS == "windows" {
+		return sudo()
+	}
+	command := "sudo " + host.ShellQuote(program)
+	for _, arg := range os.Args[1:] {
+		command += " " + host.ShellQuote(invite.Redact(arg))
+	}
+	return command
+}
+
+// Service describes the service for a hint. It reports none for an explicit state directory, or after a timeout.
+func (m *Machine) Service(ctx context.Context) host.State {
+	if !m.DefaultStateDir {
+		return host.State{}
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	if state, err := m.host.State(ctx); err == nil {
+		return state
+	}
+	return host.State{}
+}
+
+// NoAnswer returns the error to show when nothing listens on the admin socket.
+func (m *Machine) NoAnswer(ctx context.Context) error {
+	failure := api.Failure{Reason: api.ErrNotRunning.Error()}
+	switch service, err := m.Service(ctx), m.besideSystemNode(); {
+	case err != nil:
+		failure = api.FailureOf(err)
+	case !service.Installed:
+		failure.Remedy = "Install and start the service with: sudo pace-node --install-service " +
+			"(if a node is running, check --state-dir)"
+	case service.Running:
+		failure.Remedy = "The service is running but does not answer. Check its log: " + service.Log
+	default:
+		failure.Remedy = "Start it with: " + service.Start
+	}
+	failure.Code, failure.Exit = api.CodeNoAnswer, config.ExitNoAnswer
+	return &failure
+}
+
+// stopHint says what to do when a command needs the node to be stopped.
+func (m *Machine) stopHint() string {
+	if service := m.Service(context.Background()); service.Installed {
+		return "Stop it (" + service.Stop + "), run this again, then start it: " + service.Start
+	}
+	return "Stop it, run this again, then start it."
+}

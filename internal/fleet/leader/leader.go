@@ -1,0 +1,146 @@
+// Package leader is what a machine does while it leads its fleet: it approves joins, and changes members and roles.
+//
+// All state belongs to a Term, and ends with it. A new leader starts from the fleet's replicated state alone.
+package leader
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/consensus"
+	"pace-node/internal/fleet/membership"
+	"pace-node/internal/identity"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/limit"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// Finder is what a leader needs from package join.
+type Finder interface {
+	Settling() bool
+	MergeTarget() (formation.VisibleFleet, bool)
+}
+
+// Service creates a Term whenever this machine leads. It is safe for concurrent use.
+type Service struct {
+	m       *membership.Manager
+	finder  Finder
+	duties  []func(term context.Context)
+	current atomic.Pointer[Term]
+}
+
+// Term is one period of leadership. It is safe for concurrent use.
+type Term struct {
+	Joins *Joins
+
+	m      *membership.Manager
+	finder Finder
+	ctx    context.Context // ends with the term
+	raft   *consensus.Consensus
+
+	mu        sync.Mutex
+	announced map[string]limit.Bucket // by member id
+}
+
+// New returns a Service. Each of the duties runs once per term, and must return when its context ends.
+func New(m *membership.Manager, finder Finder, duties ...func(term context.Context)) *Service {
+	return &Service{m: m, finder: finder, duties: duties}
+}
+
+// Run serves each term until ctx ends.
+func (s *Service) Run(ctx context.Context) { s.m.WhileLeading(ctx, s.lead) }
+
+func (s *Service) lead(ctx context.Context, p *membership.Place) {
+	if p.Fleet.Len() > 1 {
+		s.m.Log.Info(p.Name+" is now the leader", "event", "leading", "fleet", p.FleetID, "term", p.Term)
+	}
+	t := &Term{m: s.m, finder: s.finder, ctx: ctx, raft: p.Replica.Raft, announced: map[string]limit.Bucket{}}
+	t.Joins = newJoins(t)
+	own := []func(context.Context){t.Joins.run, t.reconcileVoters, t.mergeSplits, t.announceRecovery}
+	var running sync.WaitGroup
+	for _, duty := range append(own, s.duties...) {
+		running.Go(func() { duty(ctx) })
+	}
+	s.current.Store(t)
+	s.m.Refresh()
+	running.Wait()
+	s.current.Store(nil)
+}
+
+// Current returns the running term, or nil.
+func (s *Service) Current() *Term {
+	if t := s.current.Load(); t != nil && t.ctx.Err() == nil {
+		return t
+	}
+	return nil
+}
+
+// Term returns the running term, or the refusal that names the leader. Right after an election, it waits for the term.
+func (s *Service) Term(ctx context.Context) (*Term, error) {
+	ctx, cancel := context.WithTimeout(ctx, membership.ProposeTimeout)
+	defer cancel()
+	for p := range s.m.Watch(ctx) {
+		if !p.Leads() {
+			return nil, s.m.NotLeader()
+		}
+		if t := s.Current(); t != nil {
+			return t, nil
+		}
+	}
+	return nil, ctx.Err()
+}
+
+// Ask sends a change to the leader, which may be this machine. It retries until a leader answers or ctx ends.
+// Only the leader's refusal is a *wire.Error. After another error, the change may still take effect.
+func (s *Service) Ask(ctx context.Context, r wire.ChangeRequest) error {
+	fleetID := s.m.Now().FleetID
+	for {
+		p := s.m.Now()
+		if p.FleetID != fleetID {
+			return errors.New("this machine is no longer in that fleet")
+		}
+		err := s.askOnce(ctx, p, r)
+		if isFinal(err) {
+			return err
+		}
+		if !limit.Sleep(ctx, time.Second) {
+			return fmt.Errorf("no leader answered: %v", err)
+		}
+	}
+}
+
+func (s *Service) askOnce(ctx context.Context, p *membership.Place, r wire.ChangeRequest) error {
+	t, err := s.Term(ctx)
+	if err == nil {
+		_, err = t.Change(ctx, r, p.Key)
+	}
+	for _, voter := range p.OtherVoters() {
+		if isFinal(err) {
+			break
+		}
+		var session *transport.Session
+		if session, err = s.m.Connect(ctx, voter); err == nil {
+			_, err = membership.CallJSON[wire.ChangeAnswer](ctx, session, wire.VerbChange, r)
+		}
+	}
+	return err
+}
+
+// isFinal reports whether asking again, or asking another voter, would not help.
+func isFinal(err error) bool {
+	refusal, refused := errors.AsType[*wire.Error](err)
+	return err == nil || refused && refusal.Code != wire.CodeNotLeader && refusal.Code != wire.CodeBusy
+}
+
+// audit records an action that has already happened.
+func (t *Term) audit(ctx context.Context, what, subject, detail string, by identity.PublicKey) {
+	if _, err := t.m.Propose(ctx, fleet.Audit(what, subject, detail, by.String(), time.Now().Unix())); err != nil {
+		t.m.Log.Warn("Cannot record an action. It will be missing from pacectl log", "what", what, "error", err.Error())
+	}
+}

@@ -1,0 +1,115 @@
+package membership
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/consensus"
+	"pace-node/internal/fleet/follow"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/limit"
+	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// PromotionPoll is how often both ends of a promotion check its progress.
+const PromotionPoll = 200 * time.Millisecond
+
+func (r *Replica) openLearner(rec statedir.Record) (err error) {
+	var approval wire.Roster
+	if rec.Joined == nil || json.Unmarshal(rec.Joined.Roster, &approval) != nil {
+		return errors.New("the formation record names no voters; restore the state directory from a backup")
+	}
+	r.roster.Store(&approval)
+	m := r.m
+	r.Learner, err = follow.OpenLearner(follow.LearnerConfig{
+		Dir: m.path(statedir.FollowDir), FleetID: r.fleetID, Self: m.ID, Key: m.Key.Public(), Roster: rec.Joined.Roster,
+		Logger: m.Log, NoSync: m.NoSync, Failpoint: m.Failpoint, Rand: m.Random,
+		OnRemoved: r.removed, OnRefused: func(err *wire.Error) { r.noteRefusal(err) },
+	})
+	return err
+}
+
+func (r *Replica) follow(ctx context.Context) { r.Learner.Run(ctx, r.subscribe) }
+
+// subscribe implements follow.Subscribe.
+func (r *Replica) subscribe(
+	ctx context.Context, voter fleet.Member, request wire.FollowRequest,
+) (func() ([]byte, error), error) {
+	s, err := r.m.Connect(ctx, voter)
+	if err != nil {
+		return nil, err
+	}
+	payload, err := json.Marshal(request)
+	if err != nil {
+		return nil, err
+	}
+	_, next, stop, err := transport.Subscribe(ctx, s, wire.VerbFollow, payload)
+	if err == nil {
+		context.AfterFunc(ctx, stop)
+	}
+	return next, err
+}
+
+// awaitPromotion keeps the consensus port open while the state gives this learner any other role.
+// Raft then fills its log, but the machine applies only what it follows until it has become a voter.
+func (r *Replica) awaitPromotion(ctx context.Context) {
+	promoted := func(p *Place) bool {
+		self, ok := p.Self()
+		// After a demotion, the state may be older than the roster, and still name this machine as a voter.
+		return ok && self.Role != fleet.RoleLearner && r.newerRoster() == nil
+	}
+	for p := range r.m.Watch(ctx) {
+		for ; promoted(p) && ctx.Err() == nil; p = r.m.Now() {
+			if err := r.advancePromotion(ctx, p); err != nil && ctx.Err() == nil {
+				r.portError.Store(&err)
+				r.m.Limited.Warn("promotion", "Cannot prepare this machine to become a voter. Retrying",
+					"error", err.Error())
+			}
+			limit.Sleep(ctx, PromotionPoll)
+		}
+		r.closePort()
+		r.portError.Store(nil)
+	}
+}
+
+func (r *Replica) advancePromotion(ctx context.Context, p *Place) error {
+	port := r.port.Load()
+	if port == nil {
+		listener, err := r.m.Listen(r.m.Settings.ListenRaft, "--listen-raft")
+		if err == nil {
+			_, err = r.openPort(listener, consensus.Config{Promoting: true})
+			r.m.Refresh()
+		}
+		return err
+	}
+	port.layer.Recheck()
+	if port.raft.IsLeader() {
+		// It won an election before it finished joining. It cannot commit, so it hands leadership on.
+		ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+		defer cancel()
+		_ = port.raft.Transfer(ctx, "") // The next poll tries again.
+	}
+	self, _ := p.Self()
+	caughtUp := port.raft.Revision() >= p.Fleet.Revision()
+	if caughtUp && self.Role == fleet.RoleVoter && port.raft.Configuration()[self.ID] == fleet.RaftVoter {
+		r.trigger(formation.Promoted)
+	}
+	return nil
+}
+
+// PromotionReport tells the leader how far this machine's promotion has come.
+func (p *Place) PromotionReport() fleet.PromotionReport {
+	report := fleet.PromotionReport{LearnerRevision: p.Fleet.Revision(), Endpoint: p.Endpoints.Raft}
+	if port := p.Replica.port.Load(); port != nil {
+		report.Open, report.RaftRevision = true, port.raft.Revision()
+	} else if err := p.Replica.portError.Load(); err != nil {
+		report.Error = api.Sentence((*err).Error())
+	}
+	return report
+}

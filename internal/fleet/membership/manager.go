@@ -1,0 +1,181 @@
+package membership
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/follow"
+	"pace-node/internal/identity"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/limit"
+	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// resyncPeriod is the longest time between two places. Watchers rely on it, so that an idle node needs only one timer.
+const resyncPeriod = 10 * time.Second
+
+// Env is what all components of a node share. It does not change while the node runs.
+type Env struct {
+	ID       string
+	Key      identity.PrivateKey
+	Dir      *statedir.Dir
+	Settings config.Config
+	Pin      *formation.Pin // of --fleet-id; nil allows every fleet
+	Started  time.Time
+
+	Log     *slog.Logger
+	Limited *limit.Log // for lines that may repeat often
+	Board   *api.Board
+	Metrics *api.Metrics
+
+	Network   transport.Network
+	HostName  func() string  // nil if --name is given
+	Entropy   func([]byte)   // fills its argument with unpredictable bytes
+	Random    func() float64 // in [0, 1), for jitter
+	Failpoint func(name string)
+	NoSync    bool // skips fsync; tests only
+}
+
+// Finder is what a Manager needs from package join.
+type Finder interface {
+	// Trigger asks formation for a change of mode, which ends in a call of Manager.Move. It does not wait.
+	// It does nothing if the replica that gave the reason is no longer in use.
+	// If the record cannot be saved, formation keeps the event and retries.
+	Trigger(from *Replica, e formation.Event)
+	// Lookup returns the endpoints that a member has recently proved by discovery, and the source of that proof.
+	Lookup(id string) (wire.Endpoints, netip.Addr)
+	// Interfaces returns this machine's network interfaces, or nil if discovery is off.
+	Interfaces() []transport.InterfaceChoice
+}
+
+// Manager owns this machine's record and replica, and publishes its Place. It is safe for concurrent use.
+type Manager struct {
+	Env
+	Hub *transport.Hub
+
+	finder  Finder
+	address ownAddress
+	peers   peerBook
+
+	place      atomic.Pointer[Place]
+	publishing sync.Mutex
+	saving     chan struct{} // held while the record is changed
+}
+
+// New returns a Manager for the record in env.Dir. Until Open, its Place has no Fleet and no Replica.
+// listen is the address of the fleet port.
+func New(env Env, listen net.Addr) (*Manager, error) {
+	rec := env.Dir.Record()
+	own, err := ownOf(rec, env.Key.Public())
+	if err != nil {
+		return nil, err
+	}
+	m := &Manager{Env: env, saving: make(chan struct{}, 1)}
+	m.address.init(env.Settings, listen)
+	m.peers.init(rec.Remembered)
+	m.place.Store(&Place{Own: own, RevokedIn: rec.RevokedIn, Name: m.name(), changed: make(chan struct{})})
+	return m, nil
+}
+
+// Open opens the replica. It first finishes a move that a crash has interrupted.
+func (m *Manager) Open(ctx context.Context, hub *transport.Hub, finder Finder) error {
+	m.Hub, m.finder = hub, finder
+	r, err := m.openReplica(ctx)
+	if err == nil {
+		m.publish(func(p *Place) { p.Replica = r })
+		r.start()
+	}
+	return err
+}
+
+// Close closes the replica. No Move may be running.
+func (m *Manager) Close() {
+	if r := m.Now().Replica; r != nil {
+		r.close()
+	}
+}
+
+// Run keeps the Place, the record and the sessions up to date until ctx ends.
+func (m *Manager) Run(ctx context.Context) {
+	var tasks sync.WaitGroup
+	tasks.Go(func() { m.keepRecord(ctx) })
+	tasks.Go(func() { m.dropRemoved(ctx) })
+	for limit.Sleep(ctx, resyncPeriod) {
+		name := m.name()
+		m.publish(func(p *Place) { p.Name = name })
+	}
+	tasks.Wait()
+}
+
+// name follows the host name, which cloud-init or DHCP may set after the node has started.
+func (m *Manager) name() string {
+	if m.HostName != nil {
+		return cmp.Or(m.HostName(), m.Settings.Name, m.ID)
+	}
+	return cmp.Or(m.Settings.Name, m.ID)
+}
+
+// View returns the fleet's state in the newest Place.
+func (m *Manager) View() *fleet.View { return m.Now().Fleet }
+
+// PinDisagrees reports whether --fleet-id rejects this machine's fleet, or the key that approved this machine.
+// Such a machine takes no work.
+func (m *Manager) PinDisagrees() bool {
+	p := m.Now()
+	return p.State() == wire.StateEstablished && !m.Pin.Allows(p.FleetID, cmp.Or(p.ApprovedBy, p.Key))
+}
+
+// Listen opens a TCP listener. Its error names the flag that chooses another port.
+func (e *Env) Listen(addr, flag string) (net.Listener, error) {
+	l, err := e.Network.Listen(addr)
+	if err != nil {
+		return nil, fmt.Errorf(
+			"cannot listen on %s: %w. Stop the program that uses the port, or choose another port with %s",
+			addr, err, flag)
+	}
+	return l, nil
+}
+
+func (e *Env) path(name string) string { return filepath.Join(e.Dir.Path(), name) }
+
+// RefusesWork returns why this machine takes no work from its fleet, or "".
+func (m *Manager) RefusesWork() string {
+	switch {
+	case m.PinDisagrees():
+		return "its fleet does not match its --fleet-id"
+	case m.Settings.Provision.Mode == "never":
+		return "it runs with --provision-mode=never"
+	}
+	return ""
+}
+
+// Describe says how current this machine's state is, for status documents.
+func (m *Manager) Describe() api.View {
+	p := m.Now()
+	view := api.View{
+		Mode: p.Mode.String(), Leads: p.Leads(), Epoch: p.Fleet.Epoch(), Revision: p.Fleet.Revision(),
+		VotersTotal: len(p.Fleet.Voters()), VotersHeard: m.VotersOnline(),
+		Behind: p.Replica.Behind(), AsOfMS: p.Replica.Age().Milliseconds(),
+	}
+	normal := ElectionTime
+	if p.Mode == formation.Learner {
+		normal = follow.SilenceLimit
+	}
+	if silence := p.Replica.LeaderSilence(); silence > normal {
+		view.LeaderSilentMS = silence.Milliseconds()
+	}
+	return view
+}

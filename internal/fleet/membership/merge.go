@@ -1,0 +1,85 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/identity"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/limit"
+	"pace-node/internal/wire"
+)
+
+// This file obeys an order to merge into another fleet. Package leader gives that order.
+
+// mergeDelay keeps a voter in the old fleet until the order has reached the members that are online.
+const mergeDelay = 3 * time.Second
+
+// SplitEvidence returns what it means that a machine speaks for another fleet. If it is a member, the fleet is split.
+func (p *Place) SplitEvidence(id string, key identity.PublicKey) formation.Evidence {
+	switch member, ok := p.Fleet.Member(id); {
+	case !ok || member.Key != key:
+		return formation.NoSplit
+	case member.Role == fleet.RoleVoter:
+		return formation.SplitHealsByItself
+	}
+	return formation.SplitByHand
+}
+
+func (r *Replica) obeyMergeOrders(ctx context.Context) {
+	for p := range r.m.Watch(ctx) {
+		if d := p.Fleet.Merging(); d != nil && (r.Learner != nil || limit.Sleep(ctx, mergeDelay)) {
+			r.obey(&d.MergeOrder)
+		}
+	}
+}
+
+// noteRefusal obeys the merge order in a voter's refusal, if there is one. That is how an offline machine learns of it.
+func (r *Replica) noteRefusal(err error) {
+	refusal, ok := errors.AsType[*wire.Error](err)
+	if !ok || refusal.Code != wire.CodeMerged {
+		return
+	}
+	order, err := refusal.Order()
+	if err != nil {
+		r.ignoreOrder("malformed")
+	} else if reason := fleet.CheckOrder(r.fleetID, r.Member, &order); reason != "" {
+		r.ignoreOrder(reason)
+	} else {
+		r.obey(&order)
+	}
+}
+
+func (r *Replica) ignoreOrder(reason string) {
+	r.m.Metrics.Add("pace_dissolve_orders_refused_total", 1, reason)
+	r.m.Limited.Warn("merge-order", "Ignoring an order to merge into another fleet", "reason", reason)
+}
+
+// obey hands a verified order to formation, which checks it against --fleet-id.
+func (r *Replica) obey(order *wire.MergeOrder) {
+	signer, _ := r.Member(order.Signer)
+	if first := r.order.Swap(new(order.Append(nil))) == nil; first && !r.m.Pin.Allows(order.Survivor, signer.Key) {
+		r.ignoreOrder("pinned")
+	}
+	r.m.finder.Trigger(r, formation.Event{
+		Kind: formation.EvTrigger, Trigger: formation.MergedInto, From: signer.Key,
+		Target: &formation.Target{
+			FleetID: order.Survivor, State: wire.StateEstablished, Origin: formation.OriginBeacon,
+			LeaderID: order.LeaderID, Endpoint: order.LeaderEndpoint, Keys: []identity.PublicKey{order.LeaderKey},
+		},
+	})
+}
+
+// MergedError returns the order that ended the fleet fleetID as a refusal, or nil if this machine obeyed no such order.
+func (m *Manager) MergedError(fleetID string) *wire.Error {
+	if fleetID == "" || fleetID != m.Now().OldFleetID {
+		return nil
+	}
+	order, err := wire.DecodeMergeOrder(m.Dir.Record().Order)
+	if err != nil {
+		return nil
+	}
+	return wire.NewMergedError(&order)
+}

@@ -1,0 +1,193 @@
+package membership
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/identity"
+	"pace-node/internal/join/enroll"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/limit"
+	"pace-node/internal/statedir"
+)
+
+// reopenDelay is the wait before a replica that failed to open is tried again.
+const reopenDelay = 5 * time.Second
+
+// Move is a change of mode that formation has decided.
+type Move struct {
+	formation.Action
+	Rejections []formation.Rejection // fleets to avoid for a while
+	RevokedIn  []string              // fleets that have revoked this machine's key
+}
+
+// Move saves the new record, then replaces the replica if the move needs that. Only one Move may run at a time.
+// An error means that nothing has changed, or that ctx has ended and the next start finishes the move.
+func (m *Manager) Move(ctx context.Context, move Move) error {
+	from, replica := m.Now(), m.Now().Replica
+	if move.Transition.On == formation.Recovered && from.HasLeader() { // A full disk can delay a move for hours.
+		m.Log.Warn("Cancelled the recovery, because the fleet has a leader again")
+		m.Board.Clear("formation-move-refused")
+		return nil
+	}
+	m.publish(func(p *Place) { p.Moving = move.Transition.Rebuild })
+	m.Failpoint("node.move.record.before")
+	err := m.save(func(rec *statedir.Record) error { return m.applyMove(rec, move, from) })
+	if err != nil {
+		m.publish(func(p *Place) { p.Moving = false })
+		m.Board.Raise("formation-move-refused", "Cannot write to the state directory: "+err.Error(), m.Dir.Path())
+		return err
+	}
+	m.Failpoint("node.move.record.after")
+	if move.Transition.Rebuild {
+		if err := m.replaceReplica(ctx, replica, move.Transition.On); err != nil {
+			return err
+		}
+	}
+	m.Board.Clear("formation-move-refused")
+	m.logMove(move, from)
+	return nil
+}
+
+func (m *Manager) replaceReplica(ctx context.Context, old *Replica, reason formation.Trigger) error {
+	old.close()
+	m.Failpoint("node.move.closed.after")
+	if reason != formation.Promoted && reason != formation.Demoted {
+		m.closeSessions(m.IsMember) // On these sessions, this machine has named its old fleet or epoch.
+	}
+	rec := m.Dir.Record()
+	own, err := ownOf(rec, m.Key.Public())
+	if err != nil {
+		return err
+	}
+	for {
+		r, err := m.openReplica(ctx)
+		if err == nil {
+			m.Failpoint("node.move.opened.after")
+			m.publish(func(p *Place) { p.Own, p.RevokedIn, p.Replica, p.Moving = own, rec.RevokedIn, r, false })
+			r.start()
+			return nil
+		}
+		if ctx.Err() == nil {
+			m.Board.Raise("formation-move-refused", "Cannot open the fleet's database: "+err.Error(), m.Dir.Path())
+		}
+		if !limit.Sleep(ctx, reopenDelay) {
+			return ctx.Err()
+		}
+	}
+}
+
+// applyMove changes rec to the record after the move.
+func (m *Manager) applyMove(rec *statedir.Record, move Move, from *Place) error {
+	to := move.Transition.To
+	rec.Mode, rec.Target, rec.RevokedIn, rec.Rejections = to.String(), nil, move.RevokedIn, nil
+	rec.Established = rec.Established || to == formation.Voter || to == formation.Learner
+	if to == formation.Pending {
+		rec.Target = move.Target
+	}
+	for _, r := range move.Rejections {
+		rec.Rejections = append(rec.Rejections,
+			statedir.Rejection{FleetID: r.FleetID, LeftSeconds: int64(r.Left.Seconds())})
+	}
+
+	switch move.Transition.On {
+	case formation.Approved:
+		return m.enterFleet(rec, from.Target.FleetID, move)
+	case formation.RecoveryFollowed:
+		return m.enterFleet(rec, move.Target.FleetID, move)
+	case formation.Demoted:
+		if err := m.keepState(from.Replica); err != nil {
+			return err
+		}
+		roster, err := json.Marshal(cmp.Or(from.Replica.newerRoster(), new(from.Replica.View().Roster(m.ID))))
+		rec.Joined = &statedir.Joined{Signer: cmp.Or(from.ApprovedBy, from.Key).String(), Roster: roster}
+		return err
+	case formation.Recovered:
+		rec.Recovery = &statedir.Recovery{Epoch: from.Fleet.Epoch() + 1, From: from.Mode.String()}
+	case formation.Left, formation.Removed:
+		rec.Remembered = nil
+		m.createFleet(rec)
+	case formation.MergedInto:
+		rec.Order, rec.OldFleetID = *from.Replica.order.Load(), rec.FleetID
+		known := append([]string{move.Target.Endpoint}, rec.Remembered...)
+		rec.Remembered = firstEndpoints(known, formation.MaxRemembered)
+		m.createFleet(rec)
+	}
+	return nil
+}
+
+// enterFleet records the approval that the move carries.
+func (m *Manager) enterFleet(rec *statedir.Record, fleetID string, move Move) error {
+	roster, err := enroll.CheckRoster(move.Roster, fleetID, m.ID, m.Key.Public())
+	if err != nil {
+		return err
+	}
+	rec.ArchiveAs, rec.Recovery = rec.FleetID, nil
+	rec.FleetID, rec.Created = fleetID, roster.Created
+	rec.Joined = &statedir.Joined{Signer: move.From.String(), Roster: move.Roster}
+	rec.Remembered = m.peers.toRemember(fleet.VotersOf(roster))
+	rec.RevokedIn = slices.DeleteFunc(rec.RevokedIn, func(id string) bool { return id == fleetID })
+	if rec.OldFleetID == fleetID { // An operator has undone a merge.
+		rec.Order, rec.OldFleetID = nil, ""
+	}
+	return nil
+}
+
+// createFleet records a new fleet of one.
+func (m *Manager) createFleet(rec *statedir.Record) {
+	var random [16]byte
+	m.Entropy(random[:])
+	rec.ArchiveAs = rec.FleetID
+	rec.FleetID, rec.Created = identity.NewID(random), statedir.CreationTime(time.Now())
+	rec.Established, rec.Joined, rec.Recovery = false, nil, nil
+}
+
+func (m *Manager) logMove(move Move, from *Place) {
+	p, reason := m.Now(), move.Transition.On
+	level, msg := slog.LevelInfo, fmt.Sprintf("%s is now a %s of the fleet %s", p.Name, p.Mode, api.ShortID(p.FleetID))
+	switch {
+	case reason == formation.MergedInto:
+		level, msg = slog.LevelWarn, "The fleet has merged into "+api.ShortID(p.Target.FleetID)+". Asking to join it"
+	case p.Mode == formation.Pending:
+		msg = fmt.Sprintf("Found the fleet %s at %s and asked to join",
+			api.ShortID(p.Target.FleetID), api.Word(hostOf(p.Target.Endpoint)))
+	case reason == formation.Approved:
+		msg = "Approved: " + msg
+	case reason == formation.Rejected:
+		level, msg = slog.LevelWarn, "The fleet rejected the join request. This machine keeps looking for a fleet"
+	case reason == formation.Removed:
+		level, msg = slog.LevelWarn, "This machine was removed from the fleet "+api.ShortID(from.FleetID)
+	case reason == formation.Left:
+		msg = "This machine has left the fleet " + api.ShortID(from.FleetID)
+	case p.Mode == formation.Solitary:
+		msg = "Gave up the join request. This machine keeps looking for a fleet"
+	}
+	m.Log.Log(context.Background(), level, msg, "event", "moved",
+		"from", from.Mode.String(), "mode", p.Mode.String(), "because", reason.String(), "fleet", p.FleetID)
+}
+
+// Request makes the move that an operator has asked for, and waits until it is done.
+// from is the place in which the operator's request was checked.
+func (m *Manager) Request(ctx context.Context, from *Place, e formation.Event) (*Place, error) {
+	e.Kind = formation.EvTrigger
+	m.finder.Trigger(from.Replica, e)
+	transition, _ := formation.Next(from.Mode, e.Trigger)
+	p, err := m.Wait(ctx, func(p *Place) bool {
+		return p.Replica != from.Replica || !transition.Rebuild && p.Mode != from.Mode
+	})
+	switch {
+	case err != nil:
+		return nil, api.Busy("the change is not finished yet, and continues in the background",
+			"To see what delays it, run: pacectl status")
+	case p.Mode != transition.To && (p.InFleet() || transition.To != formation.Solitary):
+		return nil, api.Busy("this machine became a "+p.Mode.String()+" in the meantime", "Run the command again.")
+	}
+	return p, nil
+}

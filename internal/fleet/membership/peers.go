@@ -1,0 +1,193 @@
+package membership
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/identity"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/limit"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+const (
+	// maxDials limits how many endpoints of one member are tried in a row, so that the next voter gets its turn.
+	maxDials = 4
+
+	maxRivals   = 16
+	rivalExpiry = 5 * time.Minute
+)
+
+// peerBook is what this process has learned about other machines, outside of the fleet's state.
+type peerBook struct {
+	remembered []string // the voters' endpoints in the record, as of the start
+
+	mu       sync.Mutex
+	dialed   map[identity.PublicKey]string    // the endpoint that worked, which a machine behind NAT cannot announce
+	lastSeen map[identity.PublicKey]time.Time // when a member's last session ended
+	rivals   []Rival
+}
+
+// Rival is a machine that claims to be a voter of this fleet, against this machine's state.
+// It may have recovered the fleet, or it may lie. Only a person can decide to follow it.
+type Rival struct {
+	Key      identity.PublicKey
+	Endpoint string
+	Epoch    uint64 // its recovery epoch, if it is a member and has named a newer one; otherwise 0
+	seen     time.Time
+}
+
+func (b *peerBook) init(remembered []string) {
+	b.remembered = remembered
+	b.dialed, b.lastSeen = map[identity.PublicKey]string{}, map[identity.PublicKey]time.Time{}
+}
+
+// NoteDialed remembers the endpoint at which a session with a member was opened.
+func (m *Manager) NoteDialed(s *transport.Session) {
+	m.peers.mu.Lock()
+	defer m.peers.mu.Unlock()
+	if s.Dialed() != "" {
+		m.peers.dialed[s.Peer()] = s.Dialed()
+	}
+}
+
+// NoteClosed remembers when a member's session ended.
+func (m *Manager) NoteClosed(s *transport.Session) {
+	m.peers.mu.Lock()
+	defer m.peers.mu.Unlock()
+	if m.IsMember(s.Peer()) {
+		m.peers.lastSeen[s.Peer()] = time.Now()
+	}
+}
+
+// LastSeen returns when a member was last online, or zero if this process has never seen it.
+func (m *Manager) LastSeen(member fleet.Member) time.Time {
+	if m.Online(member) {
+		return time.Now()
+	}
+	m.peers.mu.Lock()
+	defer m.peers.mu.Unlock()
+	return m.peers.lastSeen[member.Key]
+}
+
+// NoteRival remembers a rival for five minutes.
+func (m *Manager) NoteRival(rival Rival) {
+	b := &m.peers
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	rival.seen = time.Now()
+	if i := slices.IndexFunc(b.rivals, func(r Rival) bool { return r.Key == rival.Key }); i >= 0 {
+		rival.Epoch = max(rival.Epoch, b.rivals[i].Epoch)
+		b.rivals[i] = rival
+		return
+	}
+	// The highest epochs come first, so strangers cannot crowd out a member that has recovered the fleet.
+	b.rivals = append(b.rivals, rival)
+	slices.SortStableFunc(b.rivals, func(x, y Rival) int { return cmp.Compare(y.Epoch, x.Epoch) })
+	b.rivals = b.rivals[:min(len(b.rivals), maxRivals)]
+}
+
+// Rivals returns the rivals whose claims still contradict this machine's state.
+func (m *Manager) Rivals() []Rival {
+	p, b := m.Now(), &m.peers
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.rivals = slices.DeleteFunc(b.rivals, func(r Rival) bool {
+		member, known := p.Fleet.ByKey(r.Key)
+		if _, revoked := p.Fleet.Revoked(r.Key); revoked || !p.InFleet() || time.Since(r.seen) > rivalExpiry {
+			return true
+		}
+		if r.Epoch == 0 {
+			return member.Role == fleet.RoleVoter
+		}
+		return !known || r.Epoch <= p.Replica.Epoch()
+	})
+	return slices.Clone(b.rivals)
+}
+
+// EndpointsOf returns where to try a member's fleet port, best first. The key decides whether it is the right machine.
+func (m *Manager) EndpointsOf(member fleet.Member) []string {
+	proven, source := m.finder.Lookup(member.ID)
+	b := &m.peers
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	all := []string{cmp.Or(proven.Fleet, member.Endpoints.Fleet), b.dialed[member.Key], member.Endpoints.Fleet}
+	if source.IsValid() {
+		all = append(all, formation.AtSource(proven.Fleet, source))
+	}
+	taken := slices.Collect(maps.Values(b.dialed))
+	for _, e := range b.remembered {
+		if !slices.Contains(taken, e) {
+			all = append(all, e)
+		}
+	}
+	return firstEndpoints(all, maxDials)
+}
+
+// raftEndpointsOf returns where to try a voter's consensus port, best first.
+func (m *Manager) raftEndpointsOf(voter fleet.Member) []string {
+	proven, _ := m.finder.Lookup(voter.ID)
+	others := m.EndpointsOf(voter)
+	if s := m.Hub.ByKey(voter.Key); s != nil {
+		hello, _, _ := s.Hello()
+		others = slices.Insert(others, 0, s.RemoteAddr().String(), hello.Endpoints.Fleet)
+	}
+	all := []string{proven.Raft, voter.Endpoints.Raft}
+	port := raftPortOf(cmp.Or(all...))
+	for _, e := range others {
+		all = append(all, endpoint(hostOf(e), port))
+	}
+	return firstEndpoints(all, maxDials)
+}
+
+// toRemember returns the endpoints at which the next start should look for these voters.
+func (b *peerBook) toRemember(voters []fleet.Member) []string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	var all, older []string
+	for _, voter := range voters {
+		all = append(all, b.dialed[voter.Key], voter.Endpoints.Fleet)
+		if b.dialed[voter.Key] == "" {
+			older = b.remembered
+		}
+	}
+	return firstEndpoints(append(all, older...), formation.MaxRemembered)
+}
+
+// firstEndpoints returns the first n endpoints that are valid and distinct.
+func firstEndpoints(all []string, n int) (first []string) {
+	for _, e := range all {
+		if len(first) < n && wire.ValidEndpoint(e) && !slices.Contains(first, e) {
+			first = append(first, e)
+		}
+	}
+	return first
+}
+
+// removalGrace gives a removed machine time to receive the change that removes it.
+const removalGrace = 400 * time.Millisecond
+
+// dropRemoved closes the sessions of revoked keys, and drops machines that are no longer members.
+func (m *Manager) dropRemoved(ctx context.Context) {
+	var checked *fleet.View
+	for p := range m.Watch(ctx) {
+		if p.Fleet == checked || !limit.Sleep(ctx, removalGrace) {
+			continue
+		}
+		checked = p.Fleet
+		m.closeSessions(func(key identity.PublicKey) bool {
+			_, revoked := p.Fleet.Revoked(key)
+			return revoked && p.Replica == m.Now().Replica
+		})
+		m.Hub.Recheck()
+		m.peers.mu.Lock()
+		maps.DeleteFunc(m.peers.lastSeen, func(key identity.PublicKey, _ time.Time) bool { return !m.IsMember(key) })
+		m.peers.mu.Unlock()
+	}
+}

@@ -1,0 +1,144 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/consensus"
+	"pace-node/internal/wire"
+)
+
+const (
+	// ProposeTimeout limits a change that needs a majority of the voters.
+	ProposeTimeout = 30 * time.Second
+
+	// QuorumHint is the advice for a fleet that has lost its majority.
+	QuorumHint = "Start the other voters. If they are lost for good, run on one remaining machine: pacectl recover"
+)
+
+// Propose commits a command, which only the leader can do. After success, Now includes the change.
+// An error that an operator can fix is a *wire.Error with a hint.
+func (m *Manager) Propose(ctx context.Context, c fleet.Command) (fleet.Result, error) {
+	p := m.Now()
+	if !p.Leads() {
+		return fleet.Result{}, m.NotLeader()
+	}
+	if err := ctx.Err(); err != nil { // The term of the caller may be over.
+		return fleet.Result{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, ProposeTimeout)
+	defer cancel()
+	result, err := p.Replica.Raft.Apply(ctx, c)
+	if m.View() != p.Replica.View() || errors.Is(err, consensus.ErrNotLeader) {
+		m.Refresh()
+	}
+	switch {
+	case err == nil && result.Err != "":
+		err = api.Refuse(result.Err, result.Hint)
+	case err == nil:
+	case p.Replica.WriteErr() != nil:
+		err = m.cannotWrite(p.Replica.WriteErr())
+	case errors.Is(err, consensus.ErrNotLeader), errors.Is(err, consensus.ErrClosed):
+		err = m.NotLeader()
+	case errors.Is(err, fleet.ErrFormatHeldBack):
+		oldest := p.NameOf(p.Fleet.OutdatedMember())
+		err = api.Refuse(oldest+" runs a version that is too old for this change",
+			"Upgrade "+oldest+" first. To see all versions, run: pacectl machines")
+	case errors.Is(err, consensus.ErrLeadershipLost):
+		err = api.Busy("the leader changed before the voters answered; the change may still take effect",
+			"Check the result before you try again: pacectl status")
+	case errors.Is(err, consensus.ErrTimeout):
+		err = api.Busy(fmt.Sprintf("no majority of the fleet's %d voters answered within %s; "+
+			"the change may still take effect", len(p.Fleet.Voters()), ProposeTimeout), QuorumHint)
+	}
+	return result, err
+}
+
+// NotLeader returns the refusal of a request that only the leader can serve.
+// Its text is the leader's endpoint, which clients follow. Without a leader, its hint says why there is none.
+func (m *Manager) NotLeader() *wire.Error {
+	p := m.Now()
+	hint := "Only the leader can do this. Run it on a voter."
+	switch silence, voters := p.Replica.LeaderSilence(), len(p.Fleet.Voters()); {
+	case p.Leader.ID != "":
+	case p.Replica.WriteErr() != nil:
+		return m.cannotWrite(p.Replica.WriteErr())
+	case silence < 2*ElectionTime:
+		hint = "The voters are electing a leader. Try again in a few seconds."
+	default:
+		hint = fmt.Sprintf("No leader for %s. An election needs %d of %d voters, and this machine reaches %d. %s",
+			silence.Truncate(time.Second), voters/2+1, voters, m.VotersOnline(), QuorumHint)
+	}
+	return wire.NewError(wire.CodeNotLeader, p.Leader.Endpoint, hint)
+}
+
+func (m *Manager) cannotWrite(err error) *wire.Error {
+	return api.Refuse(fmt.Sprintf("this machine cannot lead, because it cannot write the fleet's log: %v", err),
+		"Free some disk space, and the node will continue. Check with: df -h "+m.Dir.Path())
+}
+
+// VotersOnline counts the voters that this machine reaches, including itself.
+func (m *Manager) VotersOnline() (count int) {
+	for _, voter := range m.View().Voters() {
+		if m.Online(voter) {
+			count++
+		}
+	}
+	return count
+}
+
+// HandOver makes another voter the leader: the one with the id, or any if id is empty.
+// It returns consensus.ErrNoSuccessor if no voter took over, and consensus.ErrNotLeader if this machine does not lead.
+func (m *Manager) HandOver(ctx context.Context, id string) error {
+	p := m.Now()
+	if !p.Leads() {
+		return consensus.ErrNotLeader
+	}
+	ctx, cancel := context.WithTimeout(ctx, ElectionTime)
+	defer cancel()
+	defer m.Refresh()
+	var online, offline []string
+	for _, voter := range p.OtherVoters() {
+		switch {
+		case p.Replica.Raft.Configuration()[voter.ID] != fleet.RaftVoter || id != "" && id != voter.ID:
+		case m.Online(voter):
+			online = append(online, voter.ID)
+		default:
+			offline = append(offline, voter.ID)
+		}
+	}
+	err := consensus.ErrNoSuccessor
+	// A first attempt fails if raft still holds a stream from before that voter's restart.
+	for _, voter := range slices.Concat(online, online, offline) {
+		if err = p.Replica.Raft.Transfer(ctx, voter); !errors.Is(err, consensus.ErrNoSuccessor) {
+			break
+		}
+	}
+	return err
+}
+
+// RefuseIfPending refuses a change to the fleet of a machine that waits to join another one.
+// The change would establish its fleet of one, which ends the join request.
+func (p *Place) RefuseIfPending() error {
+	if p.Target == nil {
+		return nil
+	}
+	return api.Refuse("this machine is waiting to join another fleet, so it cannot make changes",
+		"Run this on that fleet's leader, at "+api.Word(p.Target.Endpoint))
+}
+
+// Resign hands leadership over before the node stops, so that the fleet needs no election.
+func (m *Manager) Resign() {
+	if len(m.Now().OtherVoters()) == 0 {
+		return
+	}
+	if err := m.HandOver(context.Background(), ""); err != nil && m.Now().Leads() {
+		m.Log.Warn("Cannot hand over leadership. The other voters will elect a leader",
+			"event", "handover-failed", "error", err.Error())
+	}
+}

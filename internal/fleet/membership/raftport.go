@@ -1,0 +1,109 @@
+package membership
+
+import (
+	"errors"
+	"fmt"
+	"net"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/consensus"
+	"pace-node/internal/identity"
+	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+var errStarting = errors.New("the store is still being opened")
+
+// raftPort is the open consensus port, and the raft node behind it.
+type raftPort struct {
+	layer *transport.RaftLayer
+	raft  *consensus.Consensus
+}
+
+// openPort starts raft on a listener. It fills in the parts of cfg that do not depend on the role.
+func (r *Replica) openPort(listener net.Listener, cfg consensus.Config) (*consensus.Consensus, error) {
+	m := r.m
+	layer := transport.NewRaftLayer(transport.RaftConfig{
+		Key: m.Key, NodeID: m.ID, FleetID: r.fleetID, Listen: listener, Dialer: m.Network.Dial, Logger: m.Log,
+		Guard: r.authorize, Keep: r.checkKey, Resolve: r.resolve,
+		Epoch: func() uint64 {
+			if !r.ready.Load() {
+				return 0
+			}
+			return r.Epoch()
+		},
+		Refused: r.m.CountRefusal,
+	})
+	cfg.Dir, cfg.NodeID, cfg.FleetID, cfg.Layer = m.path(statedir.ConsensusDir), m.ID, r.fleetID, layer
+	cfg.Logger, cfg.NoSync, cfg.Failpoint = m.Log, m.NoSync, m.Failpoint
+	raft, err := consensus.Open(r.ctx, cfg)
+	if err != nil {
+		layer.Close()
+		return nil, err
+	}
+	r.port.Store(&raftPort{layer, raft})
+	return raft, nil
+}
+
+func (r *Replica) closePort() {
+	port := r.port.Swap(nil)
+	if port == nil {
+		return
+	}
+	if err := port.raft.Close(); err != nil {
+		r.m.Log.Error("Cannot close the voter's database. Continuing", "error", err.Error())
+	}
+}
+
+// RaftAddr returns the address that the consensus port listens on, or "" if it is closed.
+func (r *Replica) RaftAddr() string {
+	if port := r.port.Load(); port != nil {
+		return port.layer.Addr().String()
+	}
+	return ""
+}
+
+// authorize decides whether to serve an incoming raft stream. Raft itself trusts every connection.
+// A demoted voter is served while raft's configuration names it, because it may have the longest log.
+func (r *Replica) authorize(h wire.RaftStreamHeader, key identity.PublicKey) error {
+	if err := r.checkKey(h.Source, key); err != nil {
+		return err
+	}
+	if h.FleetID != r.fleetID {
+		return errors.New("the connection is from another fleet")
+	}
+	if sender, _ := r.Member(h.Source); sender.Role == fleet.RoleVoter || sender.Role == fleet.RoleVoterPending {
+		return nil
+	}
+	if port := r.port.Load(); port == nil || port.raft.Configuration()[h.Source] == fleet.RaftAbsent {
+		return errors.New("the sender is not a voter")
+	}
+	return nil
+}
+
+func (r *Replica) checkKey(id string, key identity.PublicKey) error {
+	if !r.ready.Load() {
+		return errStarting
+	}
+	if member, ok := r.Member(id); !ok || member.Key != key {
+		return errors.New("the key does not belong to that voter")
+	}
+	return nil
+}
+
+func (r *Replica) resolve(id string) (endpoints []string, key identity.PublicKey, err error) {
+	if !r.ready.Load() {
+		return nil, key, errStarting
+	}
+	voter, ok := r.Member(id)
+	if !ok {
+		return nil, key, fmt.Errorf("no member has the id %q", id)
+	}
+	return r.m.raftEndpointsOf(voter), voter.Key, nil
+}
+
+// CountRefusal counts a connection that either TCP port refused.
+func (m *Manager) CountRefusal(reason string) {
+	m.Metrics.Add("pace_sessions_refused_total", 1, reason)
+}

@@ -1,0 +1,90 @@
+package membership
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/identity"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/statedir"
+)
+
+// save changes the record on disk. Then it publishes the change, unless a move does that later with the new replica.
+func (m *Manager) save(edit func(*statedir.Record) error) error {
+	m.saving <- struct{}{}
+	defer func() { <-m.saving }()
+	rec := m.Dir.Record()
+	if err := edit(&rec); err != nil || reflect.DeepEqual(rec, m.Dir.Record()) {
+		return err
+	}
+	own, err := ownOf(rec, m.Key.Public())
+	if err == nil {
+		err = m.Dir.Save(rec)
+	}
+	if p := m.Now(); err == nil && p.Replica != nil && !p.Moving {
+		m.publish(func(p *Place) { p.Own, p.RevokedIn = own, rec.RevokedIn })
+	}
+	return err
+}
+
+// saveOrWarn saves a change that nothing waits for. It does nothing during a move.
+func (m *Manager) saveOrWarn(edit func(*statedir.Record, *Place)) {
+	err := m.save(func(rec *statedir.Record) error {
+		if p := m.Now(); !p.Moving {
+			edit(rec, p)
+		}
+		return nil
+	})
+	if err != nil {
+		m.Limited.Warn("record", "Cannot save this machine's membership. Retrying", "error", err.Error())
+	}
+}
+
+// keepRecord copies to the record what the next start must know before it opens the replica.
+func (m *Manager) keepRecord(ctx context.Context) {
+	for range m.Watch(ctx) {
+		m.saveOrWarn(func(rec *statedir.Record, p *Place) {
+			rec.Established = rec.Established || p.Fleet.Established()
+			if rec.Recovery != nil && p.Fleet.Epoch() >= rec.Recovery.Epoch {
+				rec.Recovery = nil
+			}
+			others := slices.DeleteFunc(slices.Clone(p.Fleet.Voters()), func(v fleet.Member) bool {
+				return v.ID == m.ID
+			})
+			if len(others) > 0 {
+				rec.Remembered = m.peers.toRemember(others)
+			}
+		})
+	}
+}
+
+// Redirect records that the pending join request now goes to another machine of the same fleet.
+func (m *Manager) Redirect(target *formation.Target) {
+	m.saveOrWarn(func(rec *statedir.Record, _ *Place) {
+		if rec.Target != nil && rec.Target.FleetID == target.FleetID {
+			rec.Target = target
+		}
+	})
+}
+
+// ownOf converts a record to formation's types.
+func ownOf(rec statedir.Record, key identity.PublicKey) (own formation.Own, err error) {
+	mode, ok := formation.ParseMode(rec.Mode)
+	if !ok {
+		return own, fmt.Errorf("the formation record has the mode %q, which this version does not know", rec.Mode)
+	}
+	own = formation.Own{
+		Mode: mode, NodeID: rec.NodeID, Key: key, Target: rec.Target,
+		FleetID: rec.FleetID, Created: rec.Created, Established: rec.Established, OldFleetID: rec.OldFleetID,
+	}
+	if rec.Joined != nil {
+		own.ApprovedBy, err = identity.ParsePublicKey(rec.Joined.Signer)
+	}
+	if err != nil {
+		return own, fmt.Errorf("the formation record has an invalid key: %w", err)
+	}
+	return own, nil
+}

@@ -1,0 +1,251 @@
+package membership
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/identity"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/limit"
+	"pace-node/internal/transport"
+	"pace-node/internal/version"
+	"pace-node/internal/wire"
+)
+
+// CallTimeout limits a short request to another machine.
+const CallTimeout = 10 * time.Second
+
+// Reasons why a request cannot be sent to a member.
+var (
+	ErrOffline    = errors.New("it is offline")
+	ErrCloned     = errors.New("two running machines use its key")
+	ErrOtherFleet = errors.New("that machine is now in another fleet")
+	errOtherEpoch = errors.New("that machine follows another recovery of this fleet; see pacectl status")
+)
+
+// reconnect has a wide jitter, so that a restarted voter does not get all handshakes at once.
+var reconnect = limit.Backoff{First: time.Second, Max: 15 * time.Second, Jitter: 0.75}
+
+// IsMember reports whether the fleet's state holds the key.
+func (m *Manager) IsMember(key identity.PublicKey) bool {
+	_, ok := m.View().ByKey(key)
+	return ok
+}
+
+// Online reports whether a member is this machine, or has a session with it.
+func (m *Manager) Online(member fleet.Member) bool {
+	return member.ID == m.ID || m.Hub.ByKey(member.Key) != nil
+}
+
+// Follows reports whether another member is online, and has last reported that it is in this fleet and recovery epoch.
+func (m *Manager) Follows(member fleet.Member) bool {
+	s := m.Hub.ByKey(member.Key)
+	return s != nil && m.checkHello(s) == nil
+}
+
+// VoterSessions returns the open sessions with other voters.
+func (m *Manager) VoterSessions() (sessions []*transport.Session) {
+	for _, voter := range m.Now().OtherVoters() {
+		if s := m.Hub.ByKey(voter.Key); s != nil {
+			sessions = append(sessions, s)
+		}
+	}
+	return sessions
+}
+
+// Session returns the open session with another member, or ErrOffline or ErrCloned.
+func (m *Manager) Session(id string) (*transport.Session, error) {
+	member, _ := m.View().Member(id)
+	switch s := m.Hub.ByKey(member.Key); {
+	case s == nil:
+		return nil, ErrOffline
+	case s.Duplicate():
+		return nil, ErrCloned
+	default:
+		return s, nil
+	}
+}
+
+// CallJSON sends request as JSON and decodes the reply, within CallTimeout. A refusal is a *wire.Error.
+func CallJSON[Reply any](ctx context.Context, s *transport.Session, v wire.Verb, request any) (Reply, error) {
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	defer cancel()
+	var reply Reply
+	payload, err := json.Marshal(request)
+	if err == nil {
+		payload, err = transport.Call(ctx, s, v, payload)
+	}
+	if err != nil {
+		return reply, err
+	}
+	return wire.DecodeDocument[Reply](payload)
+}
+
+// Dial returns the session with a key. If there is none, it tries the endpoints in order.
+func (m *Manager) Dial(ctx context.Context, key identity.PublicKey, endpoints []string) (*transport.Session, error) {
+	if s := m.Hub.ByKey(key); s != nil && len(endpoints) == 0 {
+		return s, nil
+	}
+	last := errors.New("its address is unknown")
+	for i, e := range endpoints {
+		timeout := formation.DialTimeout
+		if i == len(endpoints)-1 {
+			timeout = CallTimeout
+		}
+		dial, cancel := context.WithTimeout(ctx, timeout)
+		s, err := m.Hub.Connect(dial, e, key, m.Hello)
+		cancel()
+		if err == nil {
+			m.NoteDialed(s)
+			return s, nil
+		}
+		last = err
+	}
+	return nil, last
+}
+
+// Connect returns a session with a member that is still in this fleet and recovery epoch.
+// A machine keeps its key when it moves to another fleet, but its answers then mean nothing here.
+func (m *Manager) Connect(ctx context.Context, member fleet.Member) (*transport.Session, error) {
+	s, err := m.Dial(ctx, member.Key, m.EndpointsOf(member))
+	if err != nil || m.checkHello(s) == nil {
+		return s, err
+	}
+	if err := m.Hello(ctx, s); err != nil { // Its last Hello may be out of date.
+		return nil, err
+	}
+	return s, m.checkHello(s)
+}
+
+func (m *Manager) checkHello(s *transport.Session) error {
+	p := m.Now()
+	switch hello, _, _ := s.Hello(); {
+	case hello.FleetID != p.FleetID:
+		return ErrOtherFleet
+	case hello.Epoch != p.Replica.Epoch():
+		return errOtherEpoch
+	}
+	return nil
+}
+
+// Hello introduces this machine on a session, and stores the answer with the session.
+func (m *Manager) Hello(ctx context.Context, s *transport.Session) error {
+	r, sent := m.Now().Replica, time.Now()
+	hello, err := CallJSON[wire.Hello](ctx, s, wire.VerbHello, m.OwnHello(s.Peer()))
+	if err == nil {
+		m.NoteHello(s, hello, sent)
+	} else if r.isVoter(s.Peer()) {
+		r.noteRefusal(err)
+	}
+	return err
+}
+
+// OwnHello returns this machine's introduction to a key. Only members learn the revision.
+func (m *Manager) OwnHello(to identity.PublicKey) wire.Hello {
+	p := m.Now()
+	hello := wire.Hello{
+		ID: m.ID, Name: p.Name, Endpoints: p.Endpoints, FleetID: p.FleetID, Epoch: p.Replica.Epoch(),
+		Platform: version.Platform(), Version: version.Version, Wire: []int{wire.ProtocolVersion},
+		Format: fleet.Format, ClockMS: time.Now().UnixMilli(),
+	}
+	if m.IsMember(to) {
+		hello.Revision = p.Fleet.Revision()
+	}
+	return hello
+}
+
+// NoteHello stores another machine's introduction. sent is when the exchange began.
+func (m *Manager) NoteHello(s *transport.Session, hello wire.Hello, sent time.Time) {
+	s.SetHello(hello, sent)
+	if p := m.Now(); hello.FleetID == p.FleetID && hello.Epoch > p.Replica.Epoch() && m.IsMember(s.Peer()) {
+		m.NoteRival(Rival{Key: s.Peer(), Endpoint: cmp.Or(hello.Endpoints.Fleet, s.Dialed()), Epoch: hello.Epoch})
+	}
+}
+
+// FetchSummary asks the machine at endpoint for its signed fleet summary. want is the required key, or nil.
+func (m *Manager) FetchSummary(ctx context.Context, endpoint string, want *identity.PublicKey,
+	origin formation.Origin) (formation.Fleet, error) {
+	ctx, cancel := context.WithTimeout(ctx, formation.DialTimeout)
+	defer cancel()
+	s, err := m.Hub.Dial(ctx, endpoint, want)
+	if err != nil {
+		return formation.Fleet{}, err
+	}
+	defer s.Close(nil)
+	return m.SummaryOf(ctx, s, origin)
+}
+
+// SummaryOf is FetchSummary on an open session. A machine answers it only once per session.
+func (m *Manager) SummaryOf(ctx context.Context, s *transport.Session,
+	origin formation.Origin) (formation.Fleet, error) {
+	var nonce [32]byte
+	m.Entropy(nonce[:])
+	reply, err := transport.Call(ctx, s, wire.VerbFleetSummary, (&wire.FleetSummaryRequest{Nonce: nonce}).Append(nil))
+	if err != nil {
+		return formation.Fleet{}, err
+	}
+	answer, err := wire.DecodeFleetSummaryAnswer(reply)
+	if err != nil {
+		return formation.Fleet{}, fmt.Errorf("invalid fleet summary: %w", err)
+	}
+	if !identity.Verify(s.Peer(), wire.FleetSummaryMessage(nonce, answer.Raw, s.Peer()), answer.Signature) {
+		return formation.Fleet{}, errors.New("the fleet summary is not signed with the connection's key")
+	}
+	other := formation.FleetOf(&answer.Summary, s.Peer(), origin, s.RemoteAddr())
+	other.Evidence = m.Now().SplitEvidence(other.Speaker, s.Peer())
+	return other, nil
+}
+
+// closeSessions closes the sessions with the matching keys, and waits for that.
+func (m *Manager) closeSessions(match func(identity.PublicKey) bool) {
+	var closing sync.WaitGroup
+	for _, s := range m.Hub.Sessions() {
+		if match(s.Peer()) {
+			closing.Go(func() { s.Close(nil) })
+		}
+	}
+	closing.Wait()
+}
+
+// connectVoters keeps a session with every voter, so that a new leader reaches this machine at once.
+func (r *Replica) connectVoters(ctx context.Context) {
+	running := map[identity.PublicKey]context.CancelFunc{}
+	for p := range r.m.Watch(ctx) {
+		for key, stop := range running {
+			if !r.isVoter(key) {
+				stop()
+				delete(running, key)
+			}
+		}
+		for _, voter := range p.OtherVoters() {
+			if running[voter.Key] == nil {
+				ctx, stop := context.WithCancel(ctx)
+				running[voter.Key] = stop
+				r.tasks.Go(func() { r.stayConnected(ctx, voter.ID) })
+			}
+		}
+	}
+}
+
+func (r *Replica) stayConnected(ctx context.Context, id string) {
+	for failures := 1; ; failures++ {
+		voter, _ := r.Member(id)
+		if s, err := r.m.Dial(ctx, voter.Key, r.m.EndpointsOf(voter)); err == nil {
+			failures = 1
+			r.m.Refresh()
+			select {
+			case <-s.Done():
+			case <-ctx.Done():
+			}
+		}
+		if !limit.Sleep(ctx, reconnect.Delay(failures, r.m.Random())) {
+			return
+		}
+	}
+}

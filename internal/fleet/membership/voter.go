@@ -1,0 +1,190 @@
+package membership
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/consensus"
+	"pace-node/internal/fleet/follow"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/limit"
+	"pace-node/internal/statedir"
+	"pace-node/internal/version"
+	"pace-node/internal/wire"
+)
+
+const (
+	// ElectionTime is longer than a normal election.
+	ElectionTime = 3 * time.Second
+	// demotedAfter is how long a voter hears no leader before it believes other voters that it was demoted.
+	demotedAfter = 30 * time.Second
+	// StatusTimeout limits a question to one member while others wait for their turn.
+	StatusTimeout = 2 * time.Second
+	// clockPeriod is how often a voter compares its clock with the leader's.
+	clockPeriod = 10 * time.Second
+	// maxRoster limits how many machines another voter can make this one dial.
+	maxRoster = 64
+)
+
+// openVoter opens raft. A machine that is alone is the only voter of its fleet of one.
+func (r *Replica) openVoter(rec statedir.Record) error {
+	m := r.m
+	listener, err := m.Listen(m.Settings.ListenRaft, "--listen-raft")
+	if err != nil {
+		return err
+	}
+	r.Source = follow.NewSource(follow.SourceConfig{
+		Silent: func() time.Duration {
+			if r.WriteErr() != nil { // This voter's state gets old, so its learners should follow another one.
+				return max(r.LeaderSilence(), follow.HeartbeatEvery)
+			}
+			return r.LeaderSilence()
+		},
+		Term: func() uint64 { return r.Raft.Term() },
+		Leader: func() (id, endpoint string) {
+			leader := m.Now().Leader
+			return leader.ID, leader.Endpoint
+		},
+	})
+	cfg := consensus.Config{RecoveredBy: m.Key.Public().String(), OnApply: r.Source.Publish}
+	if rec.Recovery != nil {
+		cfg.Epoch = rec.Recovery.Epoch
+	}
+	// An established fleet is never founded again. With an empty store, it would forget its revoked keys.
+	if !rec.Established {
+		cfg.Bootstrap = &consensus.Bootstrap{Created: rec.Created, Member: fleet.Member{
+			ID: m.ID, Key: m.Key.Public(), Name: m.Now().Name, Labels: m.Settings.Labels, Role: fleet.RoleVoter,
+			Platform: version.Platform(), Version: version.Version, Format: fleet.Format,
+			Endpoints:  m.address.endpoints(listener.Addr().String()),
+			ApprovedAt: time.Now().Unix(), ApprovedBy: m.Key.Public().String(),
+		}}
+	}
+	r.Raft, err = r.openPort(listener, cfg)
+	return err
+}
+
+// watchOwnRole changes the mode when the state no longer agrees with it.
+func (r *Replica) watchOwnRole(ctx context.Context) {
+	for p := range r.m.Watch(ctx) {
+		if leader, _ := p.Fleet.Member(p.Leader.ID); leader.Role == fleet.RoleVoter && p.HasLeader() {
+			r.roster.Store(nil) // It is no longer needed. With a false revision, it would stay newer for ever.
+		}
+		r.port.Load().layer.Recheck()
+		switch self, member := p.Self(); {
+		case p.Mode != formation.Voter || p.Fleet.FleetID() == "":
+		case !member:
+			_, revoked := p.Fleet.Revoked(p.Key)
+			r.removed(revoked)
+		case self.Role == fleet.RoleLearner && !p.Leads():
+			// Until raft's configuration drops this machine, the next leader may need its vote.
+			if servers := r.Raft.Configuration(); servers != nil && servers[self.ID] == fleet.RaftAbsent {
+				r.trigger(formation.Demoted)
+			}
+		}
+	}
+}
+
+// removed makes this machine start a new fleet of one.
+func (r *Replica) removed(revoked bool) {
+	if revoked {
+		r.trigger(formation.Removed)
+	} else {
+		r.trigger(formation.Left)
+	}
+}
+
+// watchLeader finds out why this voter hears no leader. Raft does not tell a voter what happened while it was away.
+func (r *Replica) watchLeader(ctx context.Context) {
+	var clockCompared time.Time
+	for {
+		p, err := r.m.Wait(ctx, func(p *Place) bool { return !p.Leads() })
+		if err != nil {
+			return
+		}
+		if r.LeaderSilence() >= ElectionTime {
+			r.askOtherVoters(ctx, p)
+		} else if s := r.m.Hub.ByKey(p.Leader.Key); s != nil && time.Since(clockCompared) >= clockPeriod {
+			clockCompared = time.Now()
+			_ = r.m.Hello(ctx, s) // After a failure, the last comparison stands.
+		}
+		limit.Sleep(ctx, time.Second)
+	}
+}
+
+// askOtherVoters learns of new voters, and of this machine's demotion or removal.
+func (r *Replica) askOtherVoters(ctx context.Context, p *Place) {
+	var asked, known, unknown, revoked int
+	for _, voter := range p.OtherVoters() {
+		roster, err := AskStatus[wire.Roster](ctx, r.m, voter, "roster")
+		r.noteRefusal(err)
+		switch {
+		case err == nil && roster.FleetID == r.fleetID && len(roster.Voters) <= maxRoster:
+			known++
+			if r.takeRoster(roster) && r.showsDemotion(roster, voter) && r.hasLeader(ctx, voter) {
+				r.trigger(formation.Demoted)
+			}
+		case api.HasCode(err, wire.CodeRevoked):
+			if !r.stillInFleet(ctx, voter) {
+				continue
+			}
+			revoked++
+		case api.HasCode(err, wire.CodeNotMember):
+			if !r.hasLeader(ctx, voter) {
+				continue
+			}
+			unknown++
+		}
+		asked++
+	}
+	// One voter that is hostile or behind must not remove a machine that the others still know.
+	if revoked > known || 2*unknown > asked {
+		r.removed(revoked > known)
+	}
+}
+
+// AskStatus fetches a status document from a member, within StatusTimeout.
+func AskStatus[T any](ctx context.Context, m *Manager, member fleet.Member, what string) (status T, err error) {
+	ctx, cancel := context.WithTimeout(ctx, StatusTimeout)
+	defer cancel()
+	s, err := m.Connect(ctx, member)
+	if err != nil {
+		return status, err
+	}
+	return CallJSON[T](ctx, s, wire.VerbStatus, wire.StatusRequest{What: what})
+}
+
+// takeRoster keeps a roster unless this machine knows something newer.
+func (r *Replica) takeRoster(roster wire.Roster) bool {
+	v, old := r.View(), r.roster.Load()
+	if roster.Epoch != v.Epoch() || roster.Revision < v.Revision() || old != nil && roster.Revision < old.Revision {
+		return false
+	}
+	r.roster.Store(&roster)
+	return true
+}
+
+func (r *Replica) showsDemotion(roster wire.Roster, sender fleet.Member) bool {
+	self := roster.Self
+	return r.LeaderSilence() >= demotedAfter &&
+		self.ID == r.m.ID && self.Key == r.m.Key.Public().String() && self.Role == string(fleet.RoleLearner) &&
+		slices.ContainsFunc(roster.Voters, func(v wire.RosterVoter) bool { return v.ID == sender.ID })
+}
+
+// stillInFleet asks a voter again which fleet it is in. It may have moved since its session began.
+func (r *Replica) stillInFleet(ctx context.Context, voter fleet.Member) bool {
+	s := r.m.Hub.ByKey(voter.Key)
+	return s != nil && r.m.Hello(ctx, s) == nil && r.m.checkHello(s) == nil
+}
+
+// hasLeader reports whether a voter follows a leader of this fleet. If not, it may be behind, or need this vote.
+func (r *Replica) hasLeader(ctx context.Context, voter fleet.Member) bool {
+	for _, e := range r.m.EndpointsOf(voter) {
+		if f, err := r.m.FetchSummary(ctx, e, &voter.Key, formation.OriginRemembered); err == nil {
+			return f.FleetID == r.fleetID && f.Leader.ID != "" && f.Leader.ID != r.m.ID
+		}
+	}
+	return false
+}

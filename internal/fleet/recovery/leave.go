@@ -1,0 +1,66 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet/leader"
+	"pace-node/internal/fleet/membership"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/wire"
+)
+
+// Leave takes this machine out of its fleet, or cancels its join request. With force, it does not tell the fleet.
+// If it is interrupted, running it again finishes the job.
+func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, force bool) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	p := m.Now()
+	text := "This machine has left the fleet " + p.FleetID + ". "
+	switch voters, others := len(p.Fleet.Voters()), p.Fleet.Len()-1; {
+	case p.Mode == formation.Solitary:
+		return "", api.Refuse("this machine is alone, so there is no fleet to leave",
+			"For details, run: pacectl status")
+	case p.Mode == formation.Pending:
+		_, err := m.Request(ctx, p, formation.Event{Trigger: formation.RequestCancelled})
+		return "The join request to the fleet " + api.Word(p.Target.FleetID) +
+			" is cancelled. This machine will not ask again for an hour.", err
+	case p.Mode == formation.Voter && others == 0:
+		text += "It was the only machine."
+	case p.Mode == formation.Voter && voters == 1 && !force:
+		return "", api.Refuse("this machine is the last voter of its fleet, and "+
+			api.Plural(others, "machine depends", "machines depend")+" on it",
+			p.Fleet.PromoteHint()+" (or leave the fleet without a voter: pacectl leave --force)")
+	case p.Mode == formation.Voter && voters == 1:
+		text += api.Plural(others, "machine is", "machines are") +
+			" left without a voter. On one of them, run: pacectl recover"
+	case force:
+		text += fmt.Sprintf("The fleet still lists it as a %s. On a voter, run: pacectl remove %s",
+			p.Mode, p.NameOf(m.ID))
+	default:
+		text += "Its key is not revoked. It will not ask to join that fleet for an hour."
+		if err := askToLeave(ctx, m, lead); err != nil && m.Now().FleetID == p.FleetID {
+			return "", err
+		}
+	}
+	now := m.Now()
+	if now.FleetID != p.FleetID { // The replica has already seen the removal.
+		return text, nil
+	}
+	_, err := m.Request(ctx, now, formation.Event{Trigger: formation.Left})
+	return text, err
+}
+
+func askToLeave(ctx context.Context, m *membership.Manager, lead *leader.Service) error {
+	err := lead.Ask(ctx, wire.ChangeRequest{Op: "leave", ID: m.ID})
+	if err == nil || api.HasCode(err, wire.CodeNotMember) { // An earlier request has worked.
+		return nil
+	}
+	if refusal, ok := errors.AsType[*wire.Error](err); ok {
+		return refusal
+	}
+	return api.Busy(fmt.Sprintf("the fleet did not confirm within %s (%v)", timeout, err),
+		"Start a voter and try again, or leave without telling the fleet: pacectl leave --force")
+}

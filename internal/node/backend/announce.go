@@ -1,0 +1,110 @@
+package backend
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"reflect"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/membership"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/limit"
+	"pace-node/internal/transport"
+	"pace-node/internal/version"
+	"pace-node/internal/wire"
+)
+
+// A machine announces its name, labels, version and addresses to each new leader, and again when they change.
+// That is also its startup event for provisioning. Voters tell the other voters too, which compare their helpers.
+
+var announceRetry = limit.Backoff{First: 250 * time.Millisecond, Max: 5 * time.Second, Jitter: 0.5}
+
+// Announce implements api.Backend.
+func (b *Backend) Announce(ctx context.Context, peer api.Peer, a wire.Announce) error {
+	member, ok := b.View().ByKey(peer.Key)
+	if !ok {
+		return wire.NewError(wire.CodeNotMember, "", "")
+	}
+	term, err := b.Leader.Term(ctx)
+	if err == nil {
+		err = term.Announce(ctx, member.ID, a) // first, because a helper reads the labels
+		b.Rollout.Announced(member.ID)
+	}
+	if peer.Session == nil || !peer.Session.Duplicate() {
+		b.Provisioner.Announced(member.ID, a)
+	}
+	return err
+}
+
+// KeepAnnouncing sends this machine's announcements until ctx ends.
+func (b *Backend) KeepAnnouncing(ctx context.Context) {
+	// The leader's own announcement needs no session, so its key here is nil.
+	delivered := map[*transport.Session]bool{}
+	var last wire.Announce
+	var lastLeader membership.Leader
+	failures := 0
+	for p := range b.Watch(ctx) {
+		a := wire.Announce{
+			Name: p.Name, Labels: b.Settings.Labels, Endpoints: b.AnnouncedEndpoints(p),
+			Platform: version.Platform(), Version: version.Version, Format: fleet.Format,
+			Provisions: b.Provisioner.HasHelper(),
+		}
+		if b.Rollout.BecameAble() || p.Leader != lastLeader || !reflect.DeepEqual(a, last) {
+			clear(delivered)
+		}
+		last, lastLeader = a, p.Leader
+		maps.DeleteFunc(delivered, func(s *transport.Session, _ bool) bool { return s != nil && s.Err() != nil })
+
+		failed := false
+		for _, s := range b.audience(p) {
+			delivered[s] = delivered[s] || b.announceTo(ctx, p, s, a)
+			failed = failed || !delivered[s]
+		}
+		if !failed {
+			failures = 0
+			continue
+		}
+		failures++
+		backoff, cancel := context.WithTimeout(ctx, announceRetry.Delay(failures, b.Random()))
+		_, _ = b.Wait(backoff, func(q *membership.Place) bool { return q.Leader != p.Leader })
+		cancel()
+		b.Refresh()
+	}
+}
+
+// audience returns the sessions to announce on. Until this machine knows the leader's key, it would refuse its work.
+func (b *Backend) audience(p *membership.Place) (sessions []*transport.Session) {
+	if p.Leader.Key.IsZero() {
+		return nil
+	}
+	if p.Leads() {
+		sessions = append(sessions, nil)
+	}
+	for _, s := range b.VoterSessions() {
+		if p.Mode == formation.Voter || s.Peer() == p.Leader.Key {
+			sessions = append(sessions, s)
+		}
+	}
+	return sessions
+}
+
+// announceTo reports whether the announcement is done. Only one to the leader is worth a retry.
+func (b *Backend) announceTo(ctx context.Context, p *membership.Place, s *transport.Session, a wire.Announce) bool {
+	ctx, cancel := context.WithTimeout(ctx, membership.CallTimeout)
+	defer cancel()
+	a.Agent = b.Agent.Status()
+	payload, err := json.Marshal(a)
+	if s == nil {
+		err = b.Announce(ctx, api.Peer{Key: p.Key}, a)
+	} else if err == nil {
+		_, err = transport.Call(ctx, s, wire.VerbAnnounce, payload)
+	}
+	if api.HasCode(err, wire.CodeRefusedByRule) {
+		b.Limited.Warn("announce", "The leader did not record this machine's name, labels and address. Retrying",
+			"error", api.Sentence(err.Error()))
+	}
+	return err == nil || s != nil && s.Peer() != p.Leader.Key
+}

@@ -1,0 +1,200 @@
+package backend
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/membership"
+	"pace-node/internal/identity"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/provision/queue"
+	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/wire"
+)
+
+// This file has the status documents about the whole fleet.
+
+func (b *Backend) fleetStatus() api.FleetStatus {
+	p := b.Now()
+	v := p.Fleet
+	out := api.FleetStatus{
+		V: api.DocumentVersion, FleetID: v.FleetID(), Created: v.Created(), Leader: leaderOf(p), View: b.Describe(),
+		AgeMS: ageMS(int64(v.Created())), Conditions: b.conditions(), Rollout: b.rolloutStatus(v),
+		Members: make([]api.MemberStatus, 0, v.Len()), PreApprove: []api.PreApproved{},
+	}
+	for member := range v.Members() {
+		out.Members = append(out.Members, b.memberStatus(p, member))
+	}
+	for _, a := range v.PreApprovals() {
+		out.PreApprove = append(out.PreApprove, api.PreApproved{ID: a.ID, Key: a.Key.String(), Voter: a.Promote})
+	}
+	for _, s := range fleet.Settings {
+		value, _ := v.Setting(s.Name)
+		out.Settings = append(out.Settings, api.Setting{Name: s.Name, Value: value, Default: !v.SettingSet(s.Name)})
+	}
+	return out
+}
+
+// ageMS returns the milliseconds since a Unix time. It returns 0 for a time that is unknown or in the future.
+func ageMS(unix int64) int64 {
+	if unix <= 0 {
+		return 0
+	}
+	return max(time.Now().Unix()-unix, 0) * 1000
+}
+
+func (b *Backend) memberStatus(p *membership.Place, m fleet.Member) api.MemberStatus {
+	s := api.MemberStatus{
+		ID: m.ID, Key: m.Key.String(), Name: m.Name, Labels: m.Labels, Role: string(m.Role), Self: m.ID == b.ID,
+		Platform: m.Platform, Version: m.Version, Endpoints: m.Endpoints, Provisioning: provisioningText(m.Provision),
+		Arrived: m.Arrived, ApprovedAt: m.ApprovedAt, ApprovedMS: ageMS(m.ApprovedAt), ApprovedBy: m.ApprovedBy,
+		Status: api.Offline, HeardMS: api.MillisecondsSince(b.LastSeen(m)),
+	}
+	if m.Role == fleet.RoleLearner {
+		s.Endpoints.Raft = b.PromotionEndpoint(m)
+	}
+	// A learner has sessions only with voters, and holds no results of other machines.
+	if b.Online(m) {
+		s.Status = api.Online
+	} else if p.Mode == formation.Learner && m.Role != fleet.RoleVoter {
+		s.Status = api.Unknown
+	}
+	if p.Mode != formation.Learner {
+		s.Configuration, s.ConfigurationError = queue.Configuration(p.Fleet.Rollout(), m, b.Provisioner.HasHelper())
+		if serial := m.Deployment.Serial; serial != 0 {
+			s.Bundle = bundle.Version(serial)
+		}
+	}
+	return s
+}
+
+func provisioningText(p fleet.Provision) string {
+	switch {
+	case p.Parked:
+		return "parked: " + p.LastError
+	case p.LastError != "":
+		return "failing: " + p.LastError
+	case p.LastSuccess != 0:
+		return "provisioned"
+	}
+	return "-"
+}
+
+// overview is the fleet's status for people. Only the leader knows every machine's state and the join requests,
+// so other machines take those parts from it. The health checks are always this machine's own.
+func (b *Backend) overview(ctx context.Context, peer api.Peer) api.FleetStatus {
+	out := b.fleetStatus()
+	if leader, ok := fromLeader[api.FleetStatus](ctx, b, peer, "overview"); ok {
+		out.Members, out.Rollout, out.Waiting = leader.Members, leader.Rollout, leader.Waiting
+		for i, member := range out.Members {
+			out.Members[i].Self = member.ID == b.ID
+		}
+	}
+	access, _ := b.Access(peer)
+	if term := b.Leader.Current(); term != nil && (peer.Local || access == wire.AccessAdministrator) {
+		out.Waiting = slices.DeleteFunc(term.Joins.List().Rows, func(r api.JoinRequest) bool {
+			return r.Decision != api.DecisionWaiting
+		})
+	}
+	return out
+}
+
+// fromLeader fetches a status for this machine's administrator, if another machine leads and answers quickly.
+func fromLeader[T any](ctx context.Context, b *Backend, peer api.Peer, what string) (status T, ok bool) {
+	p := b.Now()
+	leader, known := p.Fleet.Member(p.Leader.ID)
+	if !peer.Local || p.Leads() || !known || !b.Online(leader) {
+		return status, false
+	}
+	status, err := membership.AskStatus[T](ctx, b.Manager, leader, what)
+	return status, err == nil
+}
+
+func (b *Backend) auditLog(ctx context.Context, peer api.Peer) api.AuditList {
+	p := b.Now()
+	out := api.AuditList{V: api.DocumentVersion, View: b.Describe(), Entries: []api.AuditEntry{}}
+	if p.Mode == formation.Learner {
+		if list, ok := fromLeader[api.AuditList](ctx, b, peer, "audit"); ok {
+			return list
+		}
+		out.Note = "Only voters keep the fleet's history. Run pacectl log on a voter"
+	}
+	for _, e := range p.Fleet.Audit() {
+		key, _ := identity.ParsePublicKey(e.By)
+		actor, _ := p.Fleet.ByKey(key)
+		subject, _ := p.Fleet.Member(e.Subject)
+		out.Entries = append(out.Entries, api.AuditEntry{
+			At: e.At, Revision: e.Revision, By: e.By, ByName: actor.Name, Subject: e.Subject, Name: subject.Name,
+			Did: e.What, What: strings.TrimSpace(e.Subject + " " + e.Detail),
+		})
+	}
+	return out
+}
+
+func (b *Backend) invites() (*api.InviteList, error) {
+	if b.Now().Mode == formation.Learner {
+		return nil, b.NotLeader()
+	}
+	out := &api.InviteList{V: api.DocumentVersion, Invites: []api.InviteStatus{}}
+	for _, i := range b.View().Invites() {
+		if i.Active(time.Now().Unix()) {
+			status := api.InviteStatus{ID: i.ID(), Expires: i.Expires, Uses: i.Uses, Used: i.Used}
+			out.Invites = append(out.Invites, status)
+		}
+	}
+	return out, nil
+}
+
+// staleMembers returns the members that have been offline for at least forMS, as far as this leader can tell.
+func (b *Backend) staleMembers(forMS int64) (*api.StaleList, error) {
+	p := b.Now()
+	if !p.Leads() {
+		return nil, b.NotLeader()
+	}
+	out := &api.StaleList{
+		V: api.DocumentVersion, View: b.Describe(), FleetID: p.FleetID, ForMS: forMS,
+		ListenedMS: time.Since(p.Replica.Opened).Milliseconds(), Members: []api.StaleMember{},
+	}
+	for m := range p.Fleet.Members() {
+		silent := out.ListenedMS
+		if seen := b.LastSeen(m); !seen.IsZero() {
+			silent = time.Since(seen).Milliseconds()
+		} else if !m.Arrived && m.ApprovedAt >= int64(wire.EarliestCreated) { // else the clock was not set
+			silent = max(silent, ageMS(m.ApprovedAt))
+		}
+		if m.ID != b.ID && silent >= forMS {
+			out.Members = append(out.Members, api.StaleMember{
+				ID: m.ID, Name: m.Name, Role: string(m.Role), Key: m.Key.String(),
+				SilentMS: silent, NeverArrived: !m.Arrived,
+			})
+		}
+	}
+	return out, nil
+}
+
+func (b *Backend) rolloutStatus(v *fleet.View) *api.Rollout {
+	r := v.Rollout()
+	if r == nil {
+		return nil
+	}
+	out := &api.Rollout{Bundle: bundle.Version(r.Newest.Serial), Serial: r.Newest.Serial, Started: r.Started,
+		Done: r.Done(), Paused: r.Stopped != "", Why: cmp.Or(r.Stopped, b.Rollout.Waiting())}
+	if !out.Paused && v.Bool(fleet.SettingProvisionPaused) {
+		out.Paused, out.Why = true, "an operator paused it"
+	}
+	for _, batch := range r.Batches {
+		m, _ := v.Member(batch.First)
+		name := cmp.Or(m.Name, batch.First)
+		if batch.Canary {
+			out.Canary = name
+		}
+		out.Batches = append(out.Batches, api.RolloutBatch{Canary: batch.Canary, First: name, Machines: batch.Size,
+			Applied: batch.Applied, Seconds: max(batch.Ended-batch.Started, 0)})
+	}
+	return out
+}

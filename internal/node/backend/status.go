@@ -1,0 +1,173 @@
+package backend
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"strings"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/membership"
+	"pace-node/internal/fleet/recovery"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/version"
+	"pace-node/internal/wire"
+)
+
+// Status implements api.Backend.
+func (b *Backend) Status(ctx context.Context, peer api.Peer, r wire.StatusRequest) (json.RawMessage, error) {
+	return encode(b.status(ctx, peer, r))
+}
+
+// status returns the documents that every member may read.
+func (b *Backend) status(ctx context.Context, peer api.Peer, r wire.StatusRequest) (any, error) {
+	switch r.What {
+	case "node":
+		return b.nodeStatus(), nil
+	case "cluster":
+		return b.fleetStatus(), nil
+	case "overview":
+		return b.overview(ctx, peer), nil
+	case "conditions":
+		return api.ConditionList{V: api.DocumentVersion, View: b.Describe(), Conditions: b.conditions()}, nil
+	case "audit":
+		return b.auditLog(ctx, peer), nil
+	case "invites":
+		return b.invites()
+	case "stale":
+		return b.staleMembers(r.ForMS)
+	case "promotion":
+		return b.Now().PromotionReport(), nil
+	case "roster":
+		member, _ := b.View().ByKey(peer.Key)
+		return b.View().Roster(member.ID), nil
+	}
+	if !peer.Local {
+		return nil, api.Refuse("other machines cannot read this status", "Run the command on that machine.")
+	}
+	return b.localStatus(ctx, r)
+}
+
+// localStatus returns the documents that only this machine's administrators may read.
+func (b *Backend) localStatus(ctx context.Context, r wire.StatusRequest) (any, error) {
+	switch r.What {
+	case "recover":
+		return recovery.Preview(ctx, b.Manager)
+	case "doctor":
+		return b.doctorFacts(), nil
+	case "backup":
+		return b.backupPart(r)
+	case "dashboard":
+		return b.dashboard()
+	}
+	return nil, api.Unsupported(r.What)
+}
+
+func (b *Backend) conditions() []api.ConditionStatus {
+	b.Health.Check()
+	return b.Board.List()
+}
+
+func leaderOf(p *membership.Place) *api.Machine {
+	if p.Leader.ID == "" {
+		return nil
+	}
+	member, _ := p.Fleet.Member(p.Leader.ID)
+	return &api.Machine{ID: p.Leader.ID, Name: member.Name, Endpoint: p.Leader.Endpoint}
+}
+
+func (b *Backend) nodeStatus() api.NodeStatus {
+	p := b.Now()
+	pin := &formation.Pin{FleetID: p.FleetID}
+	for _, voter := range p.Replica.KnownVoters() {
+		if len(pin.Keys) < formation.MaxPinKeys {
+			pin.Keys = append(pin.Keys, voter.Key)
+		}
+	}
+	out := api.NodeStatus{
+		V: api.DocumentVersion, Version: version.Version, NodeID: b.ID, Name: p.Name, PublicKey: p.Key.String(),
+		Mode: p.Mode.String(), FleetID: pin.String(), FleetPin: b.Settings.FleetID, Leader: leaderOf(p),
+		Voters: len(p.Fleet.Voters()), Learners: p.Fleet.CountRole(fleet.RoleLearner), View: b.Describe(),
+		StateDir: b.Dir.Path(), UptimeMS: time.Since(b.Started).Milliseconds(), Conditions: b.conditions(),
+		Endpoints: api.Endpoints{Advertised: p.Endpoints.Fleet, Listen: b.ListenAddr, Admin: b.httpAddr()},
+		Peers:     api.PeersStatus{Sessions: len(b.Hub.Sessions())},
+	}
+	if addr := p.Replica.RaftAddr(); addr != "" {
+		out.Endpoints.Raft = cmp.Or(p.Endpoints.Raft, addr)
+	}
+	if term := b.Leader.Current(); term != nil {
+		out.Window = term.Joins.List().Window
+	} else if p.InFleet() && !p.Leads() {
+		out.Window.AskOn = cmp.Or(p.Fleet.NameOf(p.Leader.ID), "the leader")
+	}
+	b.Finder.Status(&out)
+	return out
+}
+
+func (b *Backend) doctorFacts() api.NodeFacts {
+	out := api.NodeFacts{V: api.DocumentVersion, Heard: []api.BeaconSource{}, Sessions: []api.SessionFacts{}}
+	for _, s := range b.Hub.Sessions() {
+		hello, offset, ok := s.Hello()
+		if !ok {
+			continue
+		}
+		facts := api.SessionFacts{
+			ID: hello.ID, Address: s.RemoteAddr().Addr().Unmap().String(), Inbound: s.Inbound(),
+			ClockAheadMS: offset.Milliseconds(),
+		}
+		if !s.Inbound() {
+			facts.Seen = hello.Seen
+		}
+		out.Sessions = append(out.Sessions, facts)
+	}
+	b.Finder.Facts(&out)
+	return out
+}
+
+// backupPartSize stays well below the limit of a frame, even in base64.
+const backupPartSize = 512 << 10
+
+// backupPart returns a part of the fleet's state. The request for the first part chooses the revision.
+func (b *Backend) backupPart(r wire.StatusRequest) (*api.BackupPart, error) {
+	switch p := b.Now(); {
+	case p.Mode == formation.Learner:
+		var names []string
+		for _, voter := range p.OtherVoters() {
+			names = append(names, p.NameOf(voter.ID))
+		}
+		return nil, api.Refuse("this machine is a learner, which has only part of the fleet's state",
+			"Run the backup on a voter: "+strings.Join(names, ", "))
+	case p.Mode != formation.Voter && !p.Fleet.Established():
+		return nil, api.Refuse("this machine has always been alone, so there is nothing to back up",
+			"Make a backup after another machine has joined.")
+	case r.Offset == 0:
+		r.Revision = p.Fleet.Revision()
+		b.backup.Store(p.Fleet)
+	}
+	v := b.backup.Load()
+	if v == nil || v.Revision() != r.Revision {
+		return nil, api.Busy("another backup has started", "Run the backup again.")
+	}
+	snapshot := v.Snapshot()
+	rest := snapshot[min(r.Offset, uint64(len(snapshot))):]
+	return &api.BackupPart{
+		V: api.DocumentVersion, FleetID: v.FleetID(), Epoch: v.Epoch(), Revision: v.Revision(), Members: v.Len(),
+		Total: uint64(len(snapshot)), Offset: r.Offset, Bytes: rest[:min(len(rest), backupPartSize)],
+	}, nil
+}
+
+// LogStart logs the first lines, which name every address that the node listens on.
+func (b *Backend) LogStart(adminSocket string) {
+	s, p := b.nodeStatus(), b.Now()
+	b.Log.Info("pace-node "+s.Version+" started on "+s.Name, "event", "started", "version", s.Version,
+		"node-id", s.NodeID, "name", s.Name, "key", s.PublicKey, "mode", s.Mode, "fleet", p.FleetID,
+		"listen", s.Endpoints.Listen, "listen-raft", p.Replica.RaftAddr(), "advertised", s.Endpoints.Advertised,
+		"state-dir", s.StateDir, "admin-socket", adminSocket, "admin-listen", s.Endpoints.Admin,
+		"discovery-beacons", cmp.Or(s.Discovery.Listener, "off"), "discovery-answers", s.Discovery.Answering,
+		"seeds", b.Settings.FleetSeeds, "fleet-pin", s.FleetPin)
+	if d := s.Discovery; d.On {
+		b.Log.Info("Discovery listens on UDP "+d.Listener+" and answers on UDP "+d.Answering, "event", "discovering")
+	}
+}

@@ -1,0 +1,223 @@
+// Package health checks this machine and its fleet, and shows the problems on the node's api.Board.
+// docs/conditions.md explains each one. A component raises the problems that only it can see.
+package health
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/membership"
+	"pace-node/internal/join"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/limit"
+)
+
+const (
+	// minPause keeps the checks cheap while the fleet changes quickly. Status requests check at once.
+	minPause   = time.Second
+	diskPeriod = 5 * time.Second
+	// maxSkew is the difference to the leader's clock that gets a warning.
+	maxSkew = 5 * time.Minute
+	// unreachableAfter is when a fleet counts as lost. Laptops are often away for hours.
+	unreachableAfter = 24 * time.Hour
+	// stuckAfter is how long the checks may stand still before the node counts as hung.
+	stuckAfter = 30 * time.Second
+)
+
+// Monitor runs the health checks. It is safe for concurrent use.
+type Monitor struct {
+	m       *membership.Manager
+	board   *api.Board
+	finder  *join.Finder
+	checked atomic.Pointer[time.Time]
+
+	mu          sync.Mutex
+	behindSince time.Time // zero while this machine is up to date
+}
+
+// New returns a Monitor that has not checked anything yet.
+func New(m *membership.Manager, finder *join.Finder) *Monitor {
+	h := &Monitor{m: m, board: m.Board, finder: finder}
+	h.checked.Store(new(time.Now()))
+	return h
+}
+
+// Run checks after each change of the machine's place, until ctx ends.
+func (h *Monitor) Run(ctx context.Context) {
+	for range h.m.Watch(ctx) {
+		limit.Sleep(ctx, minPause-time.Since(*h.checked.Load()))
+		h.Check()
+	}
+}
+
+// Facts returns what /healthz, /readyz and the service manager's watchdog need.
+func (h *Monitor) Facts() api.HealthFacts {
+	p := h.m.Now()
+	return api.HealthFacts{
+		Alive: time.Since(*h.checked.Load()) < stuckAfter, Mode: p.Mode.String(),
+		LeaderID: p.Leader.ID, Leader: p.Leader.Endpoint, SilentFor: p.Replica.LeaderSilence(),
+	}
+}
+
+// Check runs all checks that need no disk.
+func (h *Monitor) Check() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if p := h.m.Now(); !p.Moving {
+		h.finder.CheckHealth(p, h.board.Raised("enrollment-requests-waiting"))
+		h.checkIdentity(p)
+		h.checkReplica(p)
+		h.checkClock(p)
+		h.checkVoters(p)
+		h.checkReach(p)
+	}
+	h.checked.Store(new(time.Now()))
+}
+
+// WatchDisk checks the state directory until ctx ends. It runs by itself, because a disk can hang.
+func (h *Monitor) WatchDisk(ctx context.Context) {
+	dir := h.m.Dir
+	var checked time.Time
+	for range h.m.Watch(ctx) {
+		if time.Since(checked) < diskPeriod {
+			continue
+		}
+		checked = time.Now()
+		lost := dir.Lost()
+		h.board.Set(lost != nil, "state-dir-lost",
+			fmt.Sprint("Restore the state directory before the next restart: ", lost), dir.Path())
+		if space, err := dir.DiskSpace(); lost == nil && err == nil {
+			detail := fmt.Sprintf("The disk is nearly full: %d MiB of %d MiB are free", space.Free>>20, space.Size>>20)
+			h.board.Set(space.Low(h.board.Raised("state-dir-nearly-full")), "state-dir-nearly-full", detail, dir.Path())
+		}
+	}
+}
+
+func (h *Monitor) checkIdentity(p *membership.Place) {
+	h.board.Set(len(p.RevokedIn) > 0, "own-key-revoked", "This machine was removed from fleet "+
+		strings.Join(p.RevokedIn, ", ")+" and needs a new identity to join it again")
+	h.board.Set(h.m.PinDisagrees(), "pin-disagrees",
+		"This machine takes no work, because --fleet-id does not match its fleet "+api.Word(p.FleetID))
+	for _, pair := range h.m.Hub.Duplicates() {
+		member, _ := p.Fleet.ByKey(pair[0].Peer())
+		h.board.RaiseBriefly("identity-cloned", fmt.Sprintf("Two machines use the key of %s: %s and %s",
+			p.NameOf(member.ID), pair[0].RemoteAddr(), pair[1].RemoteAddr()))
+	}
+}
+
+func (h *Monitor) checkReplica(p *membership.Place) {
+	r, oldest := p.Replica, p.Fleet.OutdatedMember()
+	detail := "No contact with a leader for " + r.LeaderSilence().Truncate(time.Second).String()
+	if r.Learner != nil && r.Learner.Status().LastError != "" {
+		detail += ". Last error: " + r.Learner.Status().LastError
+	}
+	h.board.Set(r.LeaderSilence() >= membership.LeaderLostAfter, "consensus-leader-silent", detail)
+	h.board.Set(r.WriteErr() != nil, "consensus-store-unwritable",
+		fmt.Sprint("Cannot write the fleet's log: ", r.WriteErr()), h.m.Dir.Path())
+	h.board.Set(r.NeedsUpgrade(), "fleet-format-newer",
+		"Upgrade pace-node on this machine: the fleet uses a newer data format")
+	h.board.Set(oldest != "", "mixed-node-versions", "An older version of pace-node runs on "+p.NameOf(oldest))
+
+	behind := r.Behind()
+	if behind == 0 || r.NeedsUpgrade() {
+		h.behindSince = time.Time{}
+		h.board.Clear("catching-up")
+	} else if h.behindSince = cmp.Or(h.behindSince, time.Now()); time.Since(h.behindSince) >= time.Second {
+		h.board.Raise("catching-up",
+			"This machine is catching up with the fleet: "+api.Plural(int(behind), "change", "changes")+" to go")
+	}
+}
+
+func (h *Monitor) checkClock(p *membership.Place) {
+	const year = 365 * 24 * time.Hour
+	offset, known := p.Replica.ClockOffset()
+	distance, direction := api.Span(offset.Abs()), "ahead of"
+	if offset.Abs() >= 2*year {
+		distance = fmt.Sprintf("%d years", offset.Abs()/year)
+	}
+	if offset < 0 {
+		direction = "behind"
+	}
+	h.board.Set(known && offset.Abs() > maxSkew, "clock-skewed",
+		"The leader's clock is "+distance+" "+direction+" this machine's")
+}
+
+// checkReach reports a fleet that is lost, or that goes on under a leader which this machine does not know.
+func (h *Monitor) checkReach(p *membership.Place) {
+	var recovered, recoveredKeys, unknown, unknownKeys []string
+	for _, rival := range h.m.Rivals() {
+		key, at := rival.Key.String(), api.Word(rival.Endpoint)
+		if member, _ := p.Fleet.ByKey(rival.Key); rival.Epoch > 0 {
+			recovered = append(recovered, fmt.Sprintf("The fleet was recovered (epoch %d) on %s at %s, with the key %s",
+				rival.Epoch, p.NameOf(member.ID), at, key))
+			recoveredKeys = append(recoveredKeys, key)
+		} else {
+			unknown, unknownKeys = append(unknown, key+" at "+at), append(unknownKeys, key)
+		}
+	}
+	h.board.Set(len(recovered) > 0, "fleet-recovered-elsewhere",
+		strings.Join(recovered, ". ")+". Follow it only if you meant to recover and the key matches", recoveredKeys...)
+
+	silence := p.Replica.LeaderSilence()
+	if len(unknown) > 0 && silence >= membership.LeaderLostAfter {
+		h.board.RaiseWith("fleet-unreachable",
+			"No known voter answers. Compare the key before you follow an unknown leader: "+strings.Join(unknown, ", "),
+			api.Command(api.FollowKey, unknownKeys...))
+		return
+	}
+	if l := p.Replica.Learner; l != nil && l.Status().NotMember && silence >= membership.LeaderLostAfter {
+		h.board.RaiseWith("fleet-unreachable", "The fleet does not know this machine. If its disk is from before "+
+			"it left, leave again", "pacectl leave --force")
+		return
+	}
+	h.board.Set(silence >= unreachableAfter, "fleet-unreachable", fmt.Sprintf(
+		"No leader has answered for %d hours. Recover only if the voters are lost for good", silence/time.Hour))
+}
+
+// checkVoters reports a fleet that cannot survive the loss of a voter. One voter is the best that two machines can do.
+func (h *Monitor) checkVoters(p *membership.Place) {
+	voters := p.Fleet.Voters()
+	settled := p.Fleet.CountRole(fleet.RoleVoterPending) == 0
+	if settled && len(voters) == 1 && p.Fleet.CountRole(fleet.RoleLearner) >= 2 {
+		detail := "The fleet depends on its only voter, " + p.NameOf(voters[0].ID)
+		h.board.RaiseWith("single-voter-fleet", detail, h.voterAdvice(p))
+	} else {
+		h.board.Clear("single-voter-fleet")
+	}
+	if settled && len(voters) == 2 {
+		h.board.RaiseWith("two-voter-fleet", "The fleet has two voters, and stops if either fails", h.voterAdvice(p))
+	} else {
+		h.board.Clear("two-voter-fleet")
+	}
+}
+
+// voterAdvice returns a command that leads from one or two voters to three or one, or "". It never leads to two.
+func (h *Monitor) voterAdvice(p *membership.Place) string {
+	voters := p.Fleet.Voters()
+	if p.Mode != formation.Voter { // Only voters know which learners are online.
+		return "On " + p.NameOf(cmp.Or(p.Leader.ID, voters[0].ID)) + ": pacectl status"
+	}
+	command, missing := "pacectl promote", 3-len(voters)
+	for member := range p.Fleet.Members() {
+		if member.Role != fleet.RoleLearner || !h.m.Online(member) {
+			continue
+		}
+		command += api.Command(" {machine}", p.NameOf(member.ID))
+		if missing--; missing == 0 {
+			return command
+		}
+	}
+	leader := slices.IndexFunc(voters, func(v fleet.Member) bool { return v.ID == p.Leader.ID })
+	if len(voters) == 2 && leader >= 0 {
+		return api.Command("pacectl demote {machine}", p.NameOf(voters[1-leader].ID))
+	}
+	return ""
+}

@@ -1,0 +1,139 @@
+package bundle
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+	"unicode"
+
+	"pace-node/internal/host/process"
+	"pace-node/internal/limit"
+)
+
+// Limits of a Status, in bytes.
+const (
+	maxOutput = 4 << 10
+	maxError  = 400
+)
+
+// findScript returns the path of the script "apply" or "undo" for an operating system, or "".
+func findScript(folder, name, goos string) string {
+	if goos == "windows" {
+		return firstFile(folder, name+".ps1", name+".cmd")
+	}
+	return firstFile(folder, name)
+}
+
+var (
+	unsafeInName  = regexp.MustCompile(`[^A-Za-z0-9_]`)
+	unsafeInValue = regexp.MustCompile(`^[-.~@+]|[^\pL\pN_.,:@+~-]`)
+	validVersion  = regexp.MustCompile(`^(\d:)?[0-9A-Za-z]([\w.+~-]{0,62}[0-9A-Za-z])?$`)
+)
+
+// environment returns the request's variables for a script. Their values are not signed, so each becomes a plain
+// word that cannot be a path, an option, or shell or template syntax.
+func (r Request) environment() []string {
+	var env []string
+	set := func(name, value string) {
+		env = append(env, unsafeInName.ReplaceAllString(name, "_")+"="+unsafeInValue.ReplaceAllString(value, "_"))
+	}
+	set("PACE_NAME", r.Name)
+	set("PACE_UPGRADE", validVersion.FindString(r.Upgrade))
+	for name, value := range r.Labels {
+		set("PACE_LABEL_"+name, value)
+	}
+	slices.Sort(env)
+	return env
+}
+
+// runScript runs a script of b, if b has it. It returns the end of the output. The error starts with name.
+func (a *applier) runScript(b *unpacked, name string) (string, error) {
+	if err := a.ctx.Err(); err != nil {
+		return "", err
+	}
+	script := findScript(a.path(b.Run, filesDir), name, runtime.GOOS)
+	if script == "" && name == "undo" {
+		return "", nil
+	}
+	if script == "" {
+		return "", fmt.Errorf("%s is missing from %s", name, a.path(b.Run, filesDir))
+	}
+	if _, err := a.checkTrust(b.Signer); err != nil {
+		return "", fmt.Errorf("%s was not run: %w", name, err)
+	}
+	ctx, cancel := context.WithTimeout(a.ctx, a.ApplyTimeout)
+	defer cancel()
+	env := append(slices.Clone(b.Env),
+		"PACE_BUNDLE="+Version(b.Serial), "PACE_PROVISIONED="+a.path(b.Run, provisionedDir))
+	var out bytes.Buffer
+	err := a.Exec(ctx, script, env, &out)
+	output := tail(process.Redact(out.String()), maxOutput)
+	switch exit, exited := errors.AsType[*exec.ExitError](err); {
+	case err == nil:
+		return output, nil
+	case ctx.Err() != nil:
+		err = fmt.Errorf("%s timed out after %s", name, a.ApplyTimeout)
+	case exited && exit.Exited():
+		err = fmt.Errorf("%s exited with status %d", name, exit.ExitCode())
+	default:
+		err = fmt.Errorf("%s failed: %w", name, err)
+	}
+	if text := strings.TrimSpace(output); text != "" {
+		err = fmt.Errorf("%w: %s", err, head(text[strings.LastIndexByte(text, '\n')+1:], maxError/2))
+	}
+	return output, err
+}
+
+// execute runs a script in its folder. Processes that the script leaves in the background are killed.
+func execute(ctx context.Context, script string, env []string, out io.Writer) error {
+	command := process.Command{
+		Argv:        []string{script},
+		Dir:         filepath.Dir(script),
+		Env:         append(process.Environment(os.Environ()), env...),
+		Timeout:     math.MaxInt64, // ctx has the deadline
+		MergeOutput: true,
+		MaxStderr:   maxOutput,
+	}
+	if filepath.Ext(script) == ".ps1" {
+		shell := filepath.Join(os.Getenv("SystemRoot"), "System32", "WindowsPowerShell", "v1.0", "powershell.exe")
+		command.Argv = []string{shell, "-NoProfile", "-NonInteractive", "-ExecutionPolicy", "Bypass", "-File", script}
+	}
+	result, err := process.Run(ctx, command)
+	// A child forked during unpacking holds the script open until it calls exec: go.dev/issue/22315.
+	for errors.Is(err, syscall.ETXTBSY) && limit.Sleep(ctx, 10*time.Millisecond) {
+		result, err = process.Run(ctx, command)
+	}
+	if errors.Is(err, syscall.ENOEXEC) || errors.Is(err, fs.ErrNotExist) {
+		return errors.New("its interpreter was not found; use a first line such as #!/bin/sh, and Unix line endings")
+	}
+	if err != nil {
+		return err
+	}
+	out.Write(result.Stderr)
+	if result.End != process.Exited {
+		return ctx.Err()
+	}
+	return result.Exit
+}
+
+func head(s string, size int) string { return strings.ToValidUTF8(s[:min(len(s), size)], "") }
+func tail(s string, size int) string { return strings.ToValidUTF8(s[max(0, len(s)-size):], "") }
+
+// oneLine replaces each run of spaces and unprintable characters with one space.
+func oneLine(s string) string {
+	words := strings.FieldsFunc(s, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) })
+	return strings.ToValidUTF8(strings.Join(words, " "), "")
+}
