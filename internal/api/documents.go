@@ -5,6 +5,7 @@ import (
 	"net"
 	"strconv"
 
+	"pace-node/internal/provision/queue"
 	"pace-node/internal/wire"
 )
 
@@ -407,15 +408,18 @@ type AuditList struct {
 
 // QueueEntry is one machine in the provisioning queue.
 type QueueEntry struct {
-	ID            string `json:"id"`
-	Name          string `json:"name,omitempty"`
-	State         string `json:"state"`           // running, waiting, deferred, backing off, parked, confirmed, none
-	Stage         string `json:"stage,omitempty"` // of the current or the latest run
-	Attempt       int    `json:"attempt"`         // finished runs since the last confirmation
-	LastError     string `json:"last_error,omitempty"`
-	DueMS         *int64 `json:"due_ms"`          // until the next run; null: not scheduled; negative: overdue
-	LastSuccessMS *int64 `json:"last_success_ms"` // null: never
-	Again         bool   `json:"again,omitempty"` // another run follows the current one
+	ID   string `json:"id"`
+	Name string `json:"name,omitempty"`
+	// State is running, waiting, delayed, deferred, backing off, confirmed or none.
+	State         queue.State  `json:"state"`
+	Why           string       `json:"why,omitempty"`      // the reason for the state
+	FoundBy       queue.Source `json:"found_by,omitempty"` // discovery, event or operator
+	Stage         string       `json:"stage,omitempty"`    // of the current or the latest run
+	Attempt       int          `json:"attempt"`            // finished runs since the last success
+	LastError     string       `json:"last_error,omitempty"`
+	DueMS         *int64       `json:"due_ms"`          // until the next run; null: not scheduled; negative: overdue
+	LastSuccessMS *int64       `json:"last_success_ms"` // null: never
+	Again         bool         `json:"again,omitempty"` // another run follows the current one
 }
 
 // QueueList is the answer of Queue list.

@@ -96,7 +96,7 @@ var ownSeries = []Metric{
 	counter("pace_provision_leader_changes_total", "Times this node became the leader."),
 	gauge("pace_provision_busy_workers", "Workers that are provisioning a machine."),
 	gauge("pace_provision_work_queue_entries", "Entries in the work queue."),
-	gauge("pace_provision_waiting_nodes", "Machines queued, running or held."),
+	gauge("pace_provision_waiting_nodes", "Machines queued, running or in the 60 s delay."),
 	gauge("pace_provision_paused", "1 while the queue is paused."),
 	gauge("pace_provision_oldest_entry_seconds", "Age of the oldest entry in the queue."),
 	histogram("pace_provision_rpc_seconds", "Duration of calls to machines.").by("rpc", rpcs),

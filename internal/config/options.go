@@ -117,7 +117,8 @@ func (o *options) declareProvisioning(p *ProvisionConfig) {
 		"how often the leader looks for work")
 	o.add("provision-workers=N", number(&p.Workers, 1, 1024), "machines at a time (default: the number of cores)")
 	o.add("provision-queue=N", number(&p.Queue, 1, 1_000_000), "maximum queue length")
-	o.add("provision-component=NAME", text(&p.Component, checkComponent), "startup event source")
+	o.add("provision-component=NAME", text(&p.Component, checkComponent),
+		"name in startup events; the leader ignores other names")
 	o.add("provision-pki", boolean(&p.PKI), "pass each machine's certificate request to the helper")
 	o.add("provision-deny=PATTERN", list(&p.Deny, parseDeny),
 		"certificate names to refuse, besides *.privileged.*, *.mcollective, *.choria and *.pace")

@@ -19,7 +19,7 @@ func (m *Member) sharedFields() []any {
 
 func (p *Provision) fields() []any {
 	return []any{&p.Stage, &p.LastError, &p.ErrorKind, &p.Attempts, &p.Due, &p.LastSuccess, &p.FirstSeen,
-		&p.BootID, &p.ConfigDigest, &p.Exempt, &p.Parked, &p.Asked, &p.Outcomes}
+		&p.BootID, &p.ConfigDigest, &p.Exempt, &p.FoundBy, &p.Asked, &p.Outcomes}
 }
 
 func (d *Deployment) fields() []any {

@@ -17,7 +17,7 @@ type Provision struct {
 	BootID       string    `json:"boot_id,omitempty"`
 	ConfigDigest string    `json:"config_digest,omitempty"`
 	Exempt       bool      `json:"exempt,omitempty"`   // the machine accepts no provisioning
-	Parked       bool      `json:"parked,omitempty"`   // not retried until a person asks
+	FoundBy      string    `json:"found_by,omitempty"` // discovery, event or operator
 	Asked        bool      `json:"asked,omitempty"`    // a person asked for a run, which has not succeeded yet
 	Outcomes     []Outcome `json:"outcomes,omitempty"` // oldest first
 }
@@ -60,6 +60,7 @@ func (p *Provision) check() *refusal {
 		checkText("stage", p.Stage, maxWord),
 		checkText("last error", p.LastError, MaxLastError),
 		checkText("kind of error", p.ErrorKind, maxWord),
+		checkText("source", p.FoundBy, maxWord),
 		checkText("boot id", p.BootID, maxWord),
 		checkText("configuration digest", p.ConfigDigest, maxDigest),
 	)

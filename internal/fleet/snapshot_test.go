@@ -47,7 +47,7 @@ func largestMember() Member {
 	return Member{
 		text(wire.MaxID), key(1), text(MaxName), labels(maxLabels, maxLabelBytes/maxLabels-2), RoleVoterPending,
 		text(MaxPlatform), text(MaxVersion), math.MaxInt, endpoints(endpoint, endpoint), -1, digest, true, true, true,
-		Provision{word, text(MaxLastError), word, math.MaxInt, -1, -2, -3, word, digest, true, true, true, outcomes},
+		Provision{word, text(MaxLastError), word, math.MaxInt, -1, -2, -3, word, digest, true, word, true, outcomes},
 		Deployment{
 			-1, Bundle{-2, digest, -3}, math.MaxUint64, text(MaxLastError), true, true,
 			text(MaxVersion), true, text(MaxOutcomeError),

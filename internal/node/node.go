@@ -184,7 +184,8 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 	})
 	b.Agent, err = agent.Open(agent.Config{
 		Node: self, Dir: provisioned, Always: cfg.Settings.Provision.Mode == "always",
-		Name: self.Name, Labels: cfg.Settings.Labels, Upgradable: b.Rollout.Able, Shutdown: n.shutDown,
+		Component: cfg.Settings.Provision.Component,
+		Name:      self.Name, Labels: cfg.Settings.Labels, Upgradable: b.Rollout.Able, Shutdown: n.shutDown,
 		Metrics: b.Metrics, Logger: b.Log, Failpoint: cfg.Failpoint,
 	})
 	if err != nil {

@@ -40,10 +40,7 @@ func checkCSR(a wire.CSRAnswer, id string, deny []string) error {
 	case !bytes.Equal(singlePEM(a.PublicKey, "PUBLIC KEY"), request.RawSubjectPublicKeyInfo):
 		return errors.New("its public key does not match the one sent with it")
 	}
-	if err := checkNames(request, id, deny); err != nil {
-		return permanent{err}
-	}
-	return nil
+	return checkNames(request, id, deny)
 }
 
 // singlePEM returns the content of the only block in text, or nil. A helper might read a second, unchecked block.

@@ -45,7 +45,7 @@ func TestCSRNames(t *testing.T) {
 		{Subject: pkix.Name{ExtraNames: twoNames}},
 		{ExtraExtensions: []pkix.Extension{{Id: oidSubjectAltName, Value: registeredID}}},
 	} {
-		if err := checkCSR(newCSR(template), "a", deny); err == nil || !classify(err).Permanent {
+		if err := checkCSR(newCSR(template), "a", deny); err == nil {
 			t.Errorf("request %d: %v", i, err)
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
+	"pace-node/internal/provision/queue"
 	"pace-node/internal/wire"
 )
 
@@ -161,7 +162,7 @@ func (f *testFleet) do(op, id string) (json.RawMessage, error) {
 }
 
 // expect checks a machine's state, and how often it was configured.
-func (f *testFleet) expect(id, state string, configured int) api.QueueEntry {
+func (f *testFleet) expect(id string, state queue.State, configured int) api.QueueEntry {
 	f.t.Helper()
 	entry := must(wire.DecodeDocument[api.QueueShow](must(f.do("show", id)))).Entry
 	f.mu.Lock()

@@ -27,7 +27,7 @@ const (
 	reasonTimeout = "timeout"
 	reasonExit    = "exit"
 	reasonOutput  = "output"  // not one JSON document
-	reasonInvalid = "invalid" // JSON with the wrong content; a retry would get the same
+	reasonInvalid = "invalid" // JSON with the wrong content
 )
 
 var errNoHelper = errors.New("there is no helper: set --provision-helper or --provision-default")
@@ -91,7 +91,7 @@ func (h helper) readDefault() (*answer, error) {
 		}
 	}
 	a, err := parseAnswer(text)
-	if err != nil { // Not wrapped: machines must be retried once the file is fixed.
+	if err != nil { // Not wrapped: it must not count as a failure of the helper program.
 		return nil, fmt.Errorf("invalid --provision-default: %v", err)
 	}
 	return a, nil

@@ -21,21 +21,21 @@ func script(t *testing.T, text string) config.ProvisionConfig {
 
 func TestHelperFailures(t *testing.T) {
 	const sh, good = "#!/bin/sh\n", "echo '" + goodAnswer + "'"
-	for _, c := range []struct{ script, state, reason, cause string }{
-		{sh + good + "; echo SECRET >&2; exit 3", "backing off", reasonExit, "code 3"},
-		{sh + "yes SECRET", "backing off", reasonOutput, "1 MiB"},
-		{sh + "echo SECRET", "backing off", reasonOutput, "JSON"},
-		{sh + "echo {}; echo SECRET >&2", "parked", reasonInvalid, "configuration"},
-		{"#!/bin/sh\r\n" + good, "backing off", reasonStart, "CRLF"},
-		{"#!/usr/bin/env sh\r\n" + good, "backing off", reasonExit, "CRLF"},
-		{"#!/missing\n", "backing off", reasonStart, "/missing"},
-		{byteOrderMark + sh + good, "backing off", reasonStart, "byte order mark"},
-		{good, "backing off", reasonStart, "#!"},
+	for _, c := range []struct{ script, reason, cause string }{
+		{sh + good + "; echo SECRET >&2; exit 3", reasonExit, "code 3"},
+		{sh + "yes SECRET", reasonOutput, "1 MiB"},
+		{sh + "echo SECRET", reasonOutput, "JSON"},
+		{sh + "echo {}; echo SECRET >&2", reasonInvalid, "configuration"},
+		{"#!/bin/sh\r\n" + good, reasonStart, "CRLF"},
+		{"#!/usr/bin/env sh\r\n" + good, reasonExit, "CRLF"},
+		{"#!/missing\n", reasonStart, "/missing"},
+		{byteOrderMark + sh + good, reasonStart, "byte order mark"},
+		{good, reasonStart, "#!"},
 	} {
 		simulate(t, script(t, c.script), func(t *testing.T, f *testFleet) {
 			f.join("a")
 			f.announce("a")
-			got := f.expect("a", c.state, 0).LastError
+			got := f.expect("a", "backing off", 0).LastError
 			if !strings.Contains(got, c.cause) || strings.Contains(got, "SECRET") {
 				t.Errorf("%q: %s", c.script, got)
 			}

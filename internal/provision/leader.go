@@ -49,7 +49,7 @@ func (s *Service) Lead(term context.Context) {
 		queue:   queue.New(time.Now(), rules, s.node.View()),
 		running: map[string]*run{}, commits: map[string]semaphore{},
 	}
-	s.cfg.Logger.Debug("Provisioner started", "event", "startup", "component", "provisioner")
+	s.cfg.Logger.Info("Provisioner started", "event", "startup", "component", "provisioner")
 	s.count("pace_provision_leader_changes_total")
 	s.checkHelper()
 	l.updateFailing()
@@ -106,11 +106,11 @@ func (l *leader) discover() {
 		l.mu.Unlock()
 
 		var next <-chan time.Time
-		if paused {
-			l.cfg.Logger.Debug("Skipping discovery, because provisioning is paused")
-		} else {
+		if !paused {
 			next = time.After(l.cfg.Options.Interval)
 			l.round()
+		} else if l.HasHelper() { // A fleet without a helper is normal.
+			l.log.Info("paused", "Skipping discovery, because provisioning is paused", "event", "discovery-skipped")
 		}
 		if !l.wakeRound.Wait(l.term, next) {
 			return
@@ -152,7 +152,7 @@ func (l *leader) found(r queue.Request, status wire.QueryAnswer) {
 	switch {
 	case !l.queue.Needs(r.ID, status):
 	case l.stopped():
-		l.count("pace_provision_refused_total", string(queue.Paused))
+		l.refused(r.ID, queue.Paused)
 	default:
 		r.BootID = status.BootID
 		l.add(r)
@@ -164,7 +164,7 @@ func (l *leader) add(r queue.Request) queue.Verdict {
 	verdict := l.queue.Add(time.Now(), r)
 	switch record := l.queue.Record(r.ID); {
 	case verdict != queue.Accepted && verdict != queue.RunsAgain:
-		l.count("pace_provision_refused_total", string(verdict))
+		l.refused(r.ID, verdict)
 	case r.Source == queue.SourceDiscovery:
 		l.count("pace_provision_discovered_total")
 	case r.Source == queue.SourceEvent:
@@ -174,6 +174,22 @@ func (l *leader) add(r queue.Request) queue.Verdict {
 	}
 	l.wakeDispatcher.Send()
 	return verdict
+}
+
+// refused counts a refusal. It also logs those that mean that the leader cannot keep up.
+func (l *leader) refused(id string, verdict queue.Verdict) {
+	l.count("pace_provision_refused_total", string(verdict))
+
+	switch verdict {
+	case queue.Full:
+		l.log.Warn("full", "The provisioning queue is full. Retrying. If this continues, raise --provision-queue",
+			"event", "queue-full", "id", id)
+	case queue.Stale:
+		if _, member := l.node.View().Member(id); member {
+			l.log.Warn("stale", "A machine waited too long. Retrying. If this continues, raise --provision-workers",
+				"event", "queue-stale", "id", id)
+		}
+	}
 }
 
 // dispatch starts a goroutine for each job, until the term ends. A job holds a slot until it gets a worker.
@@ -200,8 +216,8 @@ func (l *leader) take() (job queue.Job, ok bool, retry <-chan time.Time) {
 	if l.stopped() {
 		return job, false, nil
 	}
-	for _, id := range l.queue.Due(time.Now()) {
-		l.add(queue.Request{ID: id, Source: queue.SourceRetry})
+	for _, request := range l.queue.Due(time.Now()) {
+		l.add(request)
 	}
 	job, ok = l.queue.Take()
 	if at, scheduled := l.queue.NextDue(); scheduled && !ok {
@@ -277,7 +293,7 @@ func (l *leader) start(job queue.Job, r *run) bool {
 		return false
 	}
 	if verdict := l.queue.Start(time.Now(), job); verdict != queue.Accepted {
-		l.count("pace_provision_refused_total", string(verdict))
+		l.refused(job.ID, verdict)
 		return false
 	}
 	l.running[job.ID] = r

@@ -12,6 +12,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
+	"pace-node/internal/provision/queue"
 	"pace-node/internal/wire"
 )
 
@@ -33,6 +34,19 @@ func TestEventsAndRoundsCountApart(t *testing.T) {
 
 		f.announce("a") // The probe finds that this is out of date.
 		f.expect("a", "confirmed", 1)
+	})
+}
+
+func TestOtherComponentsEventIsIgnoredWhateverItSays(t *testing.T) {
+	simulate(t, withDefault, func(t *testing.T, f *testFleet) {
+		f.join("a")
+		event := wire.Announce{Agent: wire.QueryAnswer{ConfigDigest: "unknown", Component: "other"}}
+		f.Announced("a", event)
+		f.metrics("event_discovered_total 0")
+
+		event.Agent.Component = wire.ComponentProvision
+		f.Announced("a", event)
+		f.metrics("event_discovered_total 1")
 	})
 }
 
@@ -59,14 +73,14 @@ func TestFailedRequests(t *testing.T) {
 	for _, c := range []struct {
 		step  string
 		err   error
-		state string
+		state queue.State
 	}{
 		{"query", errors.New("offline"), "backing off"},
 		{"query", wire.NewError(wire.CodeRosterNotApplied, "", ""), "waiting"},
 		{"inventory", errHang, "running"},
 		{"configure", errHang, "running"},
 		{"configure", wire.NewError(wire.CodeLeaseRefused, "", ""), "waiting"},
-		{"configure", wire.NewError(wire.CodeRefusedByRule, "", ""), "parked"},
+		{"configure", wire.NewError(wire.CodeRefusedByRule, "", ""), "backing off"},
 	} {
 		simulate(t, withDefault, func(t *testing.T, f *testFleet) {
 			f.join("a")
@@ -76,12 +90,6 @@ func TestFailedRequests(t *testing.T) {
 			f.expect("a", c.state, 0)
 			f.fail("a", "", nil)
 			time.Sleep(40 * time.Second)
-			if c.state == "parked" {
-				f.elect()
-				f.expect("a", "parked", 0)
-				equal(t, f.cfg.Board.Raised(failingCheck), true)
-				must(f.do("reprovision", "a"))
-			}
 			f.expect("a", "confirmed", 1)
 			equal(t, f.cfg.Board.Raised(failingCheck), false)
 		})

@@ -28,24 +28,17 @@ const (
 
 var queryBackoff = limit.Backoff{First: 5 * time.Millisecond, Max: 200 * time.Millisecond}
 
-// These wrap an error to tell the queue how to retry.
-type (
-	permanent   struct{ error }
-	unreachable struct{ error }
-)
+// unreachable wraps the error of a machine that did not answer.
+type unreachable struct{ error }
 
 // classify turns the error of a run into its result.
 func classify(err error) queue.Result {
 	r := queue.Result{Outcome: queue.Error, Error: wire.Printable(fmt.Sprintf("%.*s", maxErrorText, err))}
-	_, r.Permanent = errors.AsType[permanent](err)
 	_, r.Unreachable = errors.AsType[unreachable](err)
 	if refusal, ok := errors.AsType[*wire.Error](err); ok {
 		switch refusal.Code {
 		case wire.CodeBusy, wire.CodeRosterNotApplied, wire.CodeNotMember, wire.CodeLeaseRefused:
 			r.Outcome = queue.NotReady
-		case wire.CodeUnsupportedVersion, wire.CodeUnknownVerb, wire.CodeMalformed, wire.CodeTooLarge,
-			wire.CodeRefusedByRule, wire.CodeNewerFormat:
-			r.Permanent = true
 		}
 	}
 	return r
@@ -168,9 +161,6 @@ func (r *run) helperFailed(err error) error {
 	if r.stderr = failure.stderr; r.stderr != "" {
 		err = fmt.Errorf("%w; the leader's log has its output", err)
 	}
-	if failure.reason == reasonInvalid {
-		return permanent{err}
-	}
 	return err
 }
 
@@ -212,11 +202,7 @@ func (r *run) step(step string, body, out any) error {
 		return err
 	}
 	if !answer.OK {
-		err := fmt.Errorf("%s failed on the machine: %s", step, cmp.Or(answer.Error, "no reason given"))
-		if !answer.Transient {
-			return permanent{err}
-		}
-		return err
+		return fmt.Errorf("%s failed on the machine: %s", step, cmp.Or(answer.Error, "no reason given"))
 	}
 	if json.Unmarshal(answer.Body, out) != nil {
 		return fmt.Errorf("its answer to %s is malformed", step)

@@ -140,7 +140,8 @@ func (s *Service) Announced(id string, a wire.Announce) {
 	s.healthMu.Unlock()
 	s.updateHealth()
 
-	if l := s.leader.Load(); l != nil && (!a.Agent.Wants || a.Agent.Component == s.cfg.Options.Component) {
+	// The component selects only events. A discovery round finds the other machines too.
+	if l := s.leader.Load(); l != nil && a.Agent.Component == s.cfg.Options.Component {
 		l.found(queue.Request{ID: id, Source: queue.SourceEvent}, a.Agent)
 	}
 }

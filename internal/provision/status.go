@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"slices"
 	"strings"
-	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
@@ -84,35 +83,6 @@ func (s *Service) show(ctx context.Context, view api.View, id string) (json.RawM
 		out.Output = s.cfg.Rollout.Output(ctx, id)
 	}
 	return encode(out), nil
-}
-
-// entry describes a machine by its committed record. The leader adds what is waiting and running.
-func (s *Service) entry(m fleet.Member) api.QueueEntry {
-	p := m.Provision
-	e := api.QueueEntry{
-		ID: m.ID, Name: m.Name, State: queue.StateOf(p), Stage: p.Stage, Attempt: p.Attempts, LastError: p.LastError,
-	}
-	if p.Due > 0 {
-		e.DueMS = new(time.Until(time.Unix(p.Due, 0)).Milliseconds())
-	}
-	if p.LastSuccess > 0 {
-		e.LastSuccessMS = new(max(time.Since(time.Unix(p.LastSuccess, 0)), 0).Milliseconds())
-	}
-	l := s.leader.Load()
-	if l == nil {
-		if m.ID == s.node.ID() && e.State == queue.StateNone && s.cfg.Agent.Status().Wants {
-			e.State = queue.StateWaiting
-		}
-		return e
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if r := l.running[m.ID]; r != nil {
-		e.State, e.Stage, e.DueMS, e.Again = queue.StateRunning, *r.stage.Load(), nil, l.queue.Pending(m.ID)
-	} else if l.queue.Pending(m.ID) {
-		e.State, e.DueMS = queue.StateWaiting, nil
-	}
-	return e
 }
 
 // pausedBy returns who paused the rollout and why, or nil if the audit log no longer has it.

@@ -10,18 +10,15 @@ const (
 	StepShutdown  = "shutdown"
 )
 
-// The values of QueryAnswer.Component.
-const (
-	ComponentProvision = "provision_mode_server" // wants provisioning
-	ComponentServer    = "server"                // runs its configuration
-)
+// ComponentProvision is the default of --provision-component.
+const ComponentProvision = "provision_mode_server"
 
 // QueryAnswer says whether a machine wants provisioning.
 type QueryAnswer struct {
 	Wants        bool   `json:"wants"`
-	Exempt       bool   `json:"exempt,omitempty"` // it takes no work
-	Why          string `json:"why,omitempty"`    // the reason for either
-	Component    string `json:"component,omitempty"`
+	Exempt       bool   `json:"exempt,omitempty"`        // it takes no work
+	Why          string `json:"why,omitempty"`           // the reason for either
+	Component    string `json:"component,omitempty"`     // its --provision-component
 	BootID       string `json:"boot_id,omitempty"`       // 32 hex digits, new at each start
 	ConfigDigest string `json:"config_digest,omitempty"` // empty without a usable configuration
 	Busy         bool   `json:"busy,omitempty"`          // it is writing a configuration
@@ -45,10 +42,9 @@ type WorkRequest struct {
 
 // WorkAnswer is the result of a step.
 type WorkAnswer struct {
-	OK        bool            `json:"ok"`
-	Error     string          `json:"error,omitempty"`
-	Transient bool            `json:"transient,omitempty"` // a retry may succeed
-	Body      json.RawMessage `json:"body,omitempty"`
+	OK    bool            `json:"ok"`
+	Error string          `json:"error,omitempty"`
+	Body  json.RawMessage `json:"body,omitempty"`
 }
 
 // Inventory is the answer of the step inventory. Lists are never null.

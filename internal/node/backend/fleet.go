@@ -75,8 +75,6 @@ func (b *Backend) memberStatus(p *membership.Place, m fleet.Member) api.MemberSt
 
 func provisioningText(p fleet.Provision) string {
 	switch {
-	case p.Parked:
-		return "parked: " + p.LastError
 	case p.LastError != "":
 		return "failing: " + p.LastError
 	case p.LastSuccess != 0:

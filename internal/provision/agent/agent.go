@@ -42,6 +42,7 @@ type Config struct {
 	Node       Node
 	Dir        string // created if it is missing
 	Always     bool   // ask for a configuration at every start
+	Component  string // named in the startup event
 	Name       func() string
 	Labels     map[string]string
 	Upgradable func() bool      // reports whether this machine accepts bundles
@@ -103,7 +104,7 @@ func (a *Agent) Status() wire.QueryAnswer {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := wire.QueryAnswer{
-		Component: wire.ComponentServer, BootID: a.bootID, ConfigDigest: a.current.Digest, Busy: a.writing,
+		Component: a.cfg.Component, BootID: a.bootID, ConfigDigest: a.current.Digest, Busy: a.writing,
 	}
 	switch {
 	case refusal != "":
@@ -120,7 +121,7 @@ func (a *Agent) Status() wire.QueryAnswer {
 	default:
 		return s
 	}
-	s.Wants, s.Component = true, wire.ComponentProvision
+	s.Wants = true
 	return s
 }
 
@@ -162,9 +163,6 @@ func (a *Agent) warnDamaged(err error) {
 	a.cfg.Logger.Warn("The configuration on disk was changed or removed. Requesting it again", "why", err.Error())
 }
 
-// invalid is an error in the request itself, so a retry cannot succeed.
-type invalid struct{ error }
-
 // Work answers wire.VerbWork. from is the key that the sender has proved. Steps run one at a time.
 // An error means that the step did not start. A step that fails is reported in the answer.
 func (a *Agent) Work(ctx context.Context, from identity.PublicKey, w wire.WorkRequest) (wire.WorkAnswer, error) {
@@ -190,8 +188,7 @@ func (a *Agent) Work(ctx context.Context, from identity.PublicKey, w wire.WorkRe
 	if err != nil {
 		text, step := wire.Printable(err.Error()), api.Word(w.Step)
 		a.log.Warn("step", "Cannot run the step "+step+": "+text, "event", "step-failed", "step", step)
-		_, permanent := errors.AsType[invalid](err)
-		return wire.WorkAnswer{Error: text, Transient: !permanent}, nil
+		return wire.WorkAnswer{Error: text}, nil
 	}
 	body, err := json.Marshal(result)
 	return wire.WorkAnswer{OK: true, Body: body}, err
@@ -226,26 +223,26 @@ func (a *Agent) run(ctx context.Context, w wire.WorkRequest) (any, error) {
 	case wire.StepShutdown:
 		body, err := wire.DecodeDocument[wire.ShutdownBody](w.Body)
 		if err != nil {
-			return nil, invalid{err}
+			return nil, err
 		}
 		a.cfg.Shutdown(body.Msg)
 		return struct{}{}, nil
 	}
-	return nil, invalid{errors.New("unknown step; install the leader's version on this machine")}
+	return nil, errors.New("unknown step; install the leader's version on this machine")
 }
 
 // configure validates a configuration and installs it.
 func (a *Agent) configure(ctx context.Context, w wire.WorkRequest) (digest string, err error) {
 	var body wire.ConfigureBody
 	if json.Unmarshal(w.Body, &body) != nil { // The decoder's error could quote a secret.
-		return "", invalid{errors.New("the request is malformed")}
+		return "", errors.New("the request is malformed")
 	}
 	if body.Certificate != "" && body.Key == "" {
 		body.Key = a.store.keyFor(body.Certificate)
 	}
 	files, err := plan(&body)
 	if err != nil {
-		return "", invalid{err}
+		return "", err
 	}
 	m := newManifest(w.Lease.FleetID, files)
 	if body.DryRun {

@@ -278,7 +278,7 @@ func TestFailedStepKeepsTheOldConfiguration(t *testing.T) {
 		{"agent.stage.file.after": cancel},
 	} {
 		m.at = faults
-		equal(t, must(m.Work(ctx, keyOf("voter"), m.request(wire.StepConfigure, body("new")))).Transient, true)
+		equal(t, must(m.Work(ctx, keyOf("voter"), m.request(wire.StepConfigure, body("new")))).OK, false)
 		m.has("old")
 	}
 }

@@ -41,7 +41,7 @@ func TestInvalidConfigurationChangesNothing(t *testing.T) {
 		t.Helper()
 		for _, v := range values {
 			a := try(func() { change(v) })
-			if a.OK || a.Transient || strings.Contains(a.Error, "SECRET") || strings.Contains(a.Error, key[50:80]) {
+			if a.OK || strings.Contains(a.Error, "SECRET") || strings.Contains(a.Error, key[50:80]) {
 				t.Errorf("%.80q: %+v", v, a)
 			}
 		}

@@ -4,7 +4,6 @@
 package queue
 
 import (
-	"container/heap"
 	"time"
 
 	"pace-node/internal/fleet"
@@ -12,8 +11,8 @@ import (
 )
 
 const (
-	// Hold is how long a finished machine counts as a duplicate, while its services restart.
-	Hold = time.Minute
+	// RestartDelay is how long a finished machine counts as a duplicate, so that it can restart in peace.
+	RestartDelay = time.Minute
 	// staleIntervals is how many discovery intervals a job may wait before it is refused.
 	staleIntervals = 2
 	// requeueDelay is the wait of a machine that could not be queued or started, through no fault of its own.
@@ -21,14 +20,14 @@ const (
 )
 
 // Source is how a machine came to the queue.
-type Source uint8
+type Source string
 
 // The sources.
 const (
-	SourceDiscovery Source = iota // a query of all members
-	SourceEvent                   // the machine's announcement
-	SourceRetry                   // its wait has ended
-	SourceOperator                // pacectl apply
+	SourceDiscovery Source = "discovery" // a query of all members
+	SourceEvent     Source = "event"     // the machine's startup event
+	SourceOperator  Source = "operator"  // pacectl apply
+	SourceRetry     Source = "retry"     // its wait has ended; the record keeps the original source
 )
 
 // Verdict is the result of adding or starting a job.
@@ -81,14 +80,16 @@ const (
 
 // machine is what the queue knows about one member.
 type machine struct {
-	id        string
-	record    fleet.Provision
-	phase     phase
-	again     bool // another run follows the current one
-	added     time.Time
-	due       time.Time // of the next retry, or zero
-	heldUntil time.Time
-	notReady  time.Time // since when it has answered NotReady, or zero
+	id     string
+	record fleet.Provision
+	phase  phase
+	again  bool // another run follows the current one
+	added  time.Time
+
+	due           time.Time // when it is added again, or zero
+	obstacle      Obstacle  // why it must wait until then, unless the record says so
+	delayedUntil  time.Time // the end of its RestartDelay
+	notReadySince time.Time // zero unless its last answer was NotReady
 }
 
 // Queue is the provisioning queue of one leader, for one term.
@@ -102,15 +103,18 @@ type Queue struct {
 	timers         timers
 }
 
-// New returns a queue that continues the work recorded in v.
-func New(now time.Time, cfg Config, v *fleet.View) *Queue {
+// New returns a queue that continues the work recorded in the fleet's state.
+func New(now time.Time, cfg Config, view *fleet.View) *Queue {
 	q := &Queue{cfg: cfg, machines: map[string]*machine{}, failing: map[string]bool{}}
-	for member := range v.Members() {
+	for member := range view.Members() {
 		m := &machine{id: member.ID, record: member.Provision}
 		q.machines[m.id] = m
 		q.trackFailing(m)
-		if !m.record.Parked && (m.record.Due != 0 || m.record.Asked) {
-			q.schedule(m, now.Add(remainingWait(now, m.record)))
+
+		if m.record.Due != 0 || m.record.Asked {
+			q.schedule(m, now.Add(remainingWait(now, m.record)), SourceRetry, NoObstacle)
+		} else {
+			m.delayedUntil = now.Add(remainingDelay(now, m.record))
 		}
 	}
 	return q
@@ -125,57 +129,100 @@ func (q *Queue) Record(id string) fleet.Provision {
 }
 
 // Needs reports whether a machine with this status needs a run.
-// A digest that differs from the record means that a leader failed between configuring and committing.
 func (q *Queue) Needs(id string, status wire.QueryAnswer) bool {
-	r := q.Record(id)
+	record := q.Record(id)
 	if status.Exempt {
-		return r.Asked || !r.Exempt
+		return record.Asked || !record.Exempt // One run records the exemption.
 	}
-	return status.Wants || r.Asked || r.Attempts > 0 || status.ConfigDigest != r.ConfigDigest
+
+	unfinished := record.Asked || record.Attempts > 0
+	// The digests differ if a leader failed between configuring and committing.
+	uncommitted := status.ConfigDigest != record.ConfigDigest
+	return status.Wants || unfinished || uncommitted
 }
 
 // Add is the only way into the queue, for all sources.
-func (q *Queue) Add(now time.Time, r Request) Verdict {
-	m := q.machines[r.ID]
+func (q *Queue) Add(now time.Time, request Request) Verdict {
+	m := q.machines[request.ID]
 	if m == nil {
-		m = &machine{id: r.ID}
-		q.machines[r.ID] = m
+		m = &machine{id: request.ID}
+		q.machines[request.ID] = m
 	}
-	operator := r.Source == SourceOperator
-	rebooted := r.BootID != "" && m.record.BootID != "" && r.BootID != m.record.BootID
-	// A request older than one interval is not a duplicate: a second run costs less than a missed one.
-	force := operator || r.Age >= q.cfg.Interval
-	// A machine that was shut down stays held when it restarts, or the two would loop.
-	held := now.Before(m.heldUntil) && (!rebooted || lastResult(m.record) == ShutDown)
-	reconnected := m.record.ErrorKind == kindUnreachable && (rebooted || r.Source == SourceEvent)
-	m.record.Asked = m.record.Asked || operator
+	if request.Source == SourceOperator {
+		m.record.Asked = true
+		m.foundBy(SourceOperator)
+	}
 
+	// A request older than one interval is not a duplicate: a second run costs less than a missed one.
+	force := request.Source == SourceOperator || request.Age >= q.cfg.Interval
 	switch {
 	case m.phase == running && force:
 		m.again = true
 		return RunsAgain
-	case m.phase != idle, held && !force:
+
+	case m.phase != idle:
 		return Duplicate
-	case !operator && m.record.Parked && !rebooted, !operator && now.Before(m.due) && !reconnected:
+
+	case now.Before(m.delayedUntil) && !force:
+		// A machine sends one event per start, and the next round may be hours away. So remember the request.
+		if m.restarted(request) && m.due.IsZero() {
+			m.foundBy(request.Source)
+			q.schedule(m, m.delayedUntil, request.Source, Restarting)
+		}
+		return Duplicate
+
+	case now.Before(m.due) && !m.skipsWait(request):
 		return NotDue
 	}
+	return q.enqueue(now, m, request.Source)
+}
 
-	m.heldUntil, m.due, m.record.Parked, m.record.Due = time.Time{}, time.Time{}, false, 0
+// enqueue puts an idle machine in line. If there is no room, the machine is added again shortly.
+func (q *Queue) enqueue(now time.Time, m *machine, source Source) Verdict {
+	m.cancelWait()
+	m.foundBy(source)
 	if m.record.FirstSeen == 0 {
 		m.record.FirstSeen = now.Unix()
 	}
+
 	if q.waiting >= q.cfg.Capacity {
-		q.schedule(m, now.Add(requeueDelay))
+		q.schedule(m, now.Add(requeueDelay), source, NoRoom)
 		return Full
 	}
-	m.phase, m.added = waiting, now
-	q.waiting++
+
+	q.setPhase(m, waiting)
+	m.added = now
 	if m.record.Attempts == 0 {
 		q.first = append(q.first, m)
 	} else {
 		q.retries = append(q.retries, m)
 	}
 	return Accepted
+}
+
+// restarted reports whether the machine's node has restarted since its last run.
+func (m *machine) restarted(request Request) bool {
+	return request.BootID != "" && m.record.BootID != "" && request.BootID != m.record.BootID
+}
+
+// skipsWait reports whether a request is a reason to run before the machine is due.
+func (m *machine) skipsWait(request Request) bool {
+	reconnected := m.record.ErrorKind == kindUnreachable && request.Source == SourceEvent
+	maybeFixed := LastOutcome(m.record) == Error && m.restarted(request)
+	return request.Source == SourceOperator || reconnected || maybeFixed
+}
+
+func (m *machine) cancelWait() {
+	m.due = time.Time{}
+	m.obstacle = NoObstacle
+	m.delayedUntil = time.Time{}
+	m.record.Due = 0
+}
+
+func (m *machine) foundBy(source Source) {
+	if source != SourceRetry {
+		m.record.FoundBy = string(source)
+	}
 }
 
 // Take returns the next job. It counts as waiting until Start, so the caller can probe the machine first.
@@ -193,11 +240,12 @@ func (q *Queue) Take() (Job, bool) {
 }
 
 // Start marks a job as running. It returns Stale if the job has waited too long, or its machine was removed.
-func (q *Queue) Start(now time.Time, j Job) Verdict {
-	if !q.current(j.machine) || now.Sub(j.Added) > staleIntervals*q.cfg.Interval {
+func (q *Queue) Start(now time.Time, job Job) Verdict {
+	waitedTooLong := now.Sub(job.Added) > staleIntervals*q.cfg.Interval
+	if waitedTooLong || !q.current(job.machine) {
 		return Stale
 	}
-	q.setPhase(j.machine, running)
+	q.setPhase(job.machine, running)
 	return Accepted
 }
 
@@ -215,80 +263,13 @@ func (q *Queue) Prune(v *fleet.View) {
 // current reports whether m still belongs to the queue. Its id may have been removed and added again.
 func (q *Queue) current(m *machine) bool { return q.machines[m.id] == m }
 
-// setPhase moves m to idle or running.
-func (q *Queue) setPhase(m *machine, p phase) {
+// setPhase moves m to a phase, and keeps count of the waiting machines.
+func (q *Queue) setPhase(m *machine, next phase) {
 	if m.phase == waiting {
 		q.waiting--
 	}
-	m.phase = p
-}
-
-// Pending reports whether a run of the machine has yet to start.
-func (q *Queue) Pending(id string) bool {
-	m := q.machines[id]
-	return m != nil && (m.phase == waiting || m.again || !m.due.IsZero() && m.record.Due == 0)
-}
-
-// Stats are the queue's gauges.
-type Stats struct {
-	Waiting int           // machines that wait for a worker
-	Tracked int           // machines that wait, run or are held
-	Oldest  time.Duration // the longest current wait
-}
-
-// Stats looks at every machine.
-func (q *Queue) Stats(now time.Time) Stats {
-	s := Stats{Waiting: q.waiting}
-	for _, m := range q.machines {
-		if m.phase != idle || now.Before(m.heldUntil) {
-			s.Tracked++
-		}
-		if m.phase == waiting {
-			s.Oldest = max(s.Oldest, now.Sub(m.added))
-		}
+	if next == waiting {
+		q.waiting++
 	}
-	return s
-}
-
-// Due returns the machines whose wait has ended, which the caller must add with SourceRetry.
-func (q *Queue) Due(now time.Time) (ids []string) {
-	for len(q.timers) > 0 && !now.Before(q.timers[0].at) {
-		if t := heap.Pop(&q.timers).(timer); q.current(t.machine) && t.machine.due.Equal(t.at) {
-			ids = append(ids, t.machine.id)
-		}
-	}
-	return ids
-}
-
-// NextDue returns when to call Due again, if ever.
-func (q *Queue) NextDue() (time.Time, bool) {
-	if len(q.timers) == 0 {
-		return time.Time{}, false
-	}
-	return q.timers[0].at, true
-}
-
-func (q *Queue) schedule(m *machine, at time.Time) {
-	m.due = at
-	heap.Push(&q.timers, timer{at, m})
-}
-
-// timer is a scheduled retry. It is void if the machine's due time has changed since.
-type timer struct {
-	at      time.Time
-	machine *machine
-}
-
-// timers implements heap.Interface, earliest first.
-type timers []timer
-
-func (t timers) Len() int           { return len(t) }
-func (t timers) Swap(i, j int)      { t[i], t[j] = t[j], t[i] }
-func (t timers) Less(i, j int) bool { return t[i].at.Before(t[j].at) }
-func (t *timers) Push(x any)        { *t = append(*t, x.(timer)) }
-
-func (t *timers) Pop() any {
-	last := (*t)[len(*t)-1]
-	*t = (*t)[:len(*t)-1]
-	return last
+	m.phase = next
 }

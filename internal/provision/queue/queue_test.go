@@ -12,7 +12,6 @@ var (
 	success     = Result{Outcome: Provisioned, Digest: "d", BootID: "first"}
 	transient   = Result{Outcome: Error, Error: "e", BootID: "first"}
 	unreachable = Result{Outcome: Error, Error: "e", BootID: "first", Unreachable: true}
-	permanent   = Result{Outcome: Error, Error: "e", BootID: "first", Permanent: true}
 )
 
 // fixture is a queue with room for two machines, and a clock.
@@ -73,22 +72,21 @@ func TestAdmissionAfterARun(t *testing.T) {
 		request Request
 		want    Verdict
 	}{
-		"held":                   {success, Hold - 1, Request{BootID: "first"}, Duplicate},
-		"hold ended":             {success, Hold, Request{}, Accepted},
-		"held, old request":      {success, 0, Request{Age: time.Minute}, Accepted},
-		"held, reboot":           {success, 0, reboot, Accepted},
-		"held, operator":         {success, 0, operator, Accepted},
+		"delayed":                {success, RestartDelay - 1, Request{BootID: "first"}, Duplicate},
+		"delay ended":            {success, RestartDelay, Request{}, Accepted},
+		"delayed, old request":   {success, 0, Request{Age: time.Minute}, Accepted},
+		"delayed, reboot":        {success, 0, reboot, Duplicate},
+		"exempt, reboot":         {Result{Outcome: Exempt, BootID: "first"}, 0, reboot, Accepted},
+		"delayed, operator":      {success, 0, operator, Accepted},
 		"shut down, reboot":      {Result{Outcome: ShutDown, BootID: "first"}, 0, reboot, Duplicate},
 		"upgraded":               {Result{Outcome: Upgraded}, 0, Request{}, Accepted},
 		"deferred":               {Result{Outcome: Deferred, RetryAfter: time.Hour}, time.Hour - 1, reboot, NotDue},
 		"deferred for years":     {Result{Outcome: Deferred, RetryAfter: 1 << 60}, MaxRetryAfter, reboot, Accepted},
-		"backing off, reboot":    {transient, 0, reboot, NotDue},
+		"backing off, reboot":    {transient, 0, reboot, Accepted},
+		"backing off":            {transient, 0, Request{Source: SourceEvent, BootID: "first"}, NotDue},
 		"backing off, operator":  {transient, 0, operator, Accepted},
 		"unreachable":            {unreachable, 0, Request{}, NotDue},
 		"unreachable, reconnect": {unreachable, 0, Request{Source: SourceEvent}, Accepted},
-		"parked":                 {permanent, MaxRetryAfter, Request{Source: SourceEvent}, NotDue},
-		"parked, reboot":         {permanent, 0, reboot, Accepted},
-		"parked, operator":       {permanent, 0, operator, Accepted},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := setup(t)
@@ -116,7 +114,8 @@ func TestOneRunAtATime(t *testing.T) {
 	equal(t, f.awaitRetry(), 0)
 	f.run("a", success)
 	equal(t, StateOf(f.Record("a")), StateConfirmed)
-	equal(t, f.Pending("a"), false)
+	obstacle, _ := f.Pending("a")
+	equal(t, obstacle, NoObstacle)
 }
 
 func TestFullQueueLosesNoMachine(t *testing.T) {
@@ -156,9 +155,7 @@ func TestBackoff(t *testing.T) {
 	f := setup(t)
 	for i := range 30 {
 		f.run("a", transient)
-		if wait := f.awaitRetry(); i < 7 && wait != 5*time.Second<<i || wait > 10*time.Minute {
-			t.Fatalf("wait %d is %s", i, wait)
-		}
+		equal(t, f.awaitRetry(), min(5*time.Second<<i, time.Minute))
 		failing, _ := f.Failing()
 		equal(t, failing == 1, i >= 2)
 	}
@@ -166,6 +163,7 @@ func TestBackoff(t *testing.T) {
 	f.run("a", unreachable)
 	failing, _ := f.Failing()
 	equal(t, failing, 0)
+	equal(t, f.awaitRetry() > time.Minute, true)
 }
 
 func TestNotReadyBecomesAnError(t *testing.T) {
@@ -200,7 +198,7 @@ func TestRemovedMachineIsForgotten(t *testing.T) {
 	equal(t, len(f.Due(f.now.Add(time.Hour))), 0)
 
 	f.add("a", SourceEvent, Accepted)
-	equal(t, f.Finish(f.now, old, permanent), "")
+	equal(t, f.Finish(f.now, old, transient), "")
 	f.start("a")
 }
 

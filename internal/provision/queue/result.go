@@ -41,7 +41,7 @@ type Outcome string
 const (
 	Provisioned Outcome = "provisioned"
 	ShutDown    Outcome = "shutdown"
-	Upgraded    Outcome = "upgraded" // not held, so the next round configures the machine
+	Upgraded    Outcome = "upgraded" // no RestartDelay, so the next round configures the machine
 	Deferred    Outcome = "deferred" // by the helper
 	Error       Outcome = "error"
 	Exempt      Outcome = "exempt" // the machine takes no work
@@ -56,7 +56,6 @@ const (
 const (
 	kindTransient   = "transient"
 	kindUnreachable = "unreachable"
-	kindPermanent   = "permanent"
 )
 
 // Result describes a finished run.
@@ -64,7 +63,6 @@ type Result struct {
 	Outcome     Outcome
 	Stage       string
 	Error       string
-	Permanent   bool          // Error: no retry until an operator asks or the machine reboots
 	Unreachable bool          // Error: retry as soon as the machine reconnects
 	RetryAfter  time.Duration // Deferred: replaces the backoff, unless zero
 	Digest      string        // Provisioned: of the new configuration
@@ -72,8 +70,8 @@ type Result struct {
 }
 
 // Finish ends a job, and schedules the next attempt. It returns the outcome that it recorded, or "" for none.
-func (q *Queue) Finish(now time.Time, j Job, r Result) Outcome {
-	m := j.machine
+func (q *Queue) Finish(now time.Time, job Job, result Result) Outcome {
+	m := job.machine
 	if !q.current(m) {
 		return ""
 	}
@@ -81,126 +79,133 @@ func (q *Queue) Finish(now time.Time, j Job, r Result) Outcome {
 	again := m.again
 	m.again = false
 
-	if r.Outcome != NotReady {
-		m.notReady = time.Time{}
-	} else if m.notReady = cmp.Or(m.notReady, now); now.Sub(m.notReady) >= notReadyGrace {
-		r.Outcome = Error
-	}
-	if r.Outcome == Unneeded && !m.record.Asked {
+	result.Outcome = m.limitNotReady(now, result.Outcome)
+	switch {
+	case result.Outcome == Unneeded && !m.record.Asked:
 		m.record.FirstSeen = 0
 		return ""
-	}
-	if r.Outcome == Unneeded || r.Outcome == Skipped || r.Outcome == NotReady {
-		q.schedule(m, now.Add(requeueDelay))
+	case result.Outcome == Unneeded, result.Outcome == Skipped:
+		q.schedule(m, now.Add(requeueDelay), SourceRetry, NoWorker)
+		return ""
+	case result.Outcome == NotReady:
+		q.schedule(m, now.Add(requeueDelay), SourceRetry, Unready)
 		return ""
 	}
 
-	q.record(now, m, r)
+	m.recordAttempt(now, result)
+	q.planNext(now, m, result)
 	if again {
-		m.record.Asked, m.record.Parked, m.record.Due, m.heldUntil = true, false, 0, time.Time{}
-		q.schedule(m, now)
+		m.record.Asked = true
+		m.cancelWait()
+		q.schedule(m, now, SourceRetry, NoWorker)
 	}
 	q.trackFailing(m)
-	return r.Outcome
+	return result.Outcome
 }
 
-// record updates m with the result of an attempt.
-func (q *Queue) record(now time.Time, m *machine, r Result) {
-	p := &m.record
-	p.Attempts++
-	p.Stage, p.LastError, p.ErrorKind = r.Stage, r.Error, ""
-	p.BootID, p.Exempt = cmp.Or(r.BootID, p.BootID), r.Outcome == Exempt
-	// Views share the old slice, so it must not be appended to in place.
-	outcome := fleet.Outcome{At: now.Unix(), Stage: r.Stage, Result: string(r.Outcome), Error: r.Error}
-	p.Outcomes = append(slices.Clip(p.Outcomes), outcome)
-
+// limitNotReady turns NotReady into Error once it has lasted for notReadyGrace. It returns other outcomes unchanged.
+func (m *machine) limitNotReady(now time.Time, outcome Outcome) Outcome {
 	switch {
-	case r.Outcome == Upgraded:
-	case r.Outcome == Deferred:
-		q.retry(now, m, r.RetryAfter)
-	case r.Outcome == Error && r.Permanent:
-		p.ErrorKind, p.Parked = kindPermanent, true
-	case r.Outcome == Error:
-		p.ErrorKind = kindTransient
-		if r.Unreachable {
-			p.ErrorKind = kindUnreachable
-		}
-		q.retry(now, m, 0)
-	default:
-		p.Attempts, p.FirstSeen, p.Asked = 0, 0, false
-		m.heldUntil = now.Add(Hold)
+	case outcome != NotReady:
+		m.notReadySince = time.Time{}
+	case m.notReadySince.IsZero():
+		m.notReadySince = now
+	case now.Sub(m.notReadySince) >= notReadyGrace:
+		return Error
 	}
-	if r.Outcome == Provisioned {
-		p.LastSuccess, p.ConfigDigest = now.Unix(), r.Digest
-	}
-	*p = *fleet.ProvisionUpdate(m.id, *p).Provision // Cut the texts and the history to the state's limits.
+	return outcome
 }
 
-// retry schedules the next attempt after wait, or after the backoff if wait is zero.
-func (q *Queue) retry(now time.Time, m *machine, wait time.Duration) {
-	wait = cmp.Or(wait, backoff.Delay(m.record.Attempts, q.cfg.Random()))
-	q.schedule(m, now.Add(min(wait, MaxRetryAfter)))
-	m.record.Due = m.due.Unix()
+// recordAttempt adds a result to the machine's record.
+func (m *machine) recordAttempt(now time.Time, result Result) {
+	record := m.record
+	record.Attempts++
+	record.Stage = result.Stage
+	record.LastError = result.Error
+	record.ErrorKind = result.errorKind()
+	record.BootID = cmp.Or(result.BootID, record.BootID)
+	record.Exempt = result.Outcome == Exempt
+	if result.Outcome == Provisioned {
+		record.LastSuccess = now.Unix()
+		record.ConfigDigest = result.Digest
+	}
+
+	// Views share the old slice, so it must not be appended to in place.
+	outcome := fleet.Outcome{At: now.Unix(), Stage: result.Stage, Result: string(result.Outcome), Error: result.Error}
+	record.Outcomes = append(slices.Clip(record.Outcomes), outcome)
+
+	// The command cuts the texts and the history to the state's limits.
+	m.record = *fleet.ProvisionUpdate(m.id, record).Provision
+}
+
+func (r Result) errorKind() string {
+	switch {
+	case r.Outcome != Error:
+		return ""
+	case r.Unreachable:
+		return kindUnreachable
+	}
+	return kindTransient
+}
+
+// planNext decides what follows a recorded attempt. No failure is final: a helper may answer better next time.
+func (q *Queue) planNext(now time.Time, m *machine, result Result) {
+	switch result.Outcome {
+	case Upgraded:
+		// The attempt stays open, so the next event or round queues the machine.
+
+	case Deferred, Error:
+		q.schedule(m, now.Add(q.retryWait(m.record.Attempts, result)), SourceRetry, NoObstacle)
+		m.record.Due = m.due.Unix()
+
+	default:
+		m.record.Attempts = 0
+		m.record.FirstSeen = 0
+		m.record.Asked = false
+		if result.Outcome.startsDelay() {
+			m.delayedUntil = now.Add(RestartDelay)
+		}
+	}
+}
+
+func (o Outcome) startsDelay() bool { return o == Provisioned || o == ShutDown }
+
+// retryWait returns the wait after a failed or deferred attempt.
+func (q *Queue) retryWait(attempts int, result Result) time.Duration {
+	if result.RetryAfter > 0 {
+		return min(result.RetryAfter, MaxRetryAfter)
+	}
+
+	wait := backoff.Delay(attempts, q.cfg.Random())
+	if result.errorKind() == kindTransient {
+		// A fix must work within one round. An offline machine can wait longer, because it announces its return.
+		return min(wait, q.cfg.Interval)
+	}
+	return wait
 }
 
 // remainingWait returns the time until a recorded retry.
 // It never exceeds the original wait, because the previous leader's clock may have been ahead.
-func remainingWait(now time.Time, p fleet.Provision) time.Duration {
-	from := now.Unix()
-	if n := len(p.Outcomes); n > 0 {
-		from = max(from, p.Outcomes[n-1].At)
+func remainingWait(now time.Time, record fleet.Provision) time.Duration {
+	from := time.Unix(max(now.Unix(), lastRun(record).At), 0)
+	wait := time.Unix(record.Due, 0).Sub(from)
+	return min(max(wait, 0), MaxRetryAfter)
+}
+
+// remainingDelay returns what is left of a RestartDelay from an earlier term. The leader itself may have restarted.
+func remainingDelay(now time.Time, record fleet.Provision) time.Duration {
+	if !LastOutcome(record).startsDelay() {
+		return 0
 	}
-	return min(max(time.Unix(p.Due, 0).Sub(time.Unix(from, 0)), 0), MaxRetryAfter)
+	end := time.Unix(lastRun(record).At+1, 0).Add(RestartDelay) // At was rounded down.
+	return min(max(end.Sub(now), 0), RestartDelay)
 }
 
 // trackFailing updates the set of failing machines. Offline and deferred machines are not failing.
 func (q *Queue) trackFailing(m *machine) {
-	if p := &m.record; p.Parked || p.ErrorKind == kindTransient && p.Attempts >= failingAfter {
+	if m.record.ErrorKind == kindTransient && m.record.Attempts >= failingAfter {
 		q.failing[m.id] = true
 	} else {
 		delete(q.failing, m.id)
 	}
-}
-
-// Failing returns the number of machines that keep failing, and the lowest id among them.
-func (q *Queue) Failing() (count int, first string) {
-	for id := range q.failing {
-		first = min(cmp.Or(first, id), id)
-	}
-	return len(q.failing), first
-}
-
-// The states of a machine in the queue, as operators see them.
-const (
-	StateNone       = "none"
-	StateWaiting    = "waiting"
-	StateRunning    = "running" // only the leader knows this one
-	StateDeferred   = "deferred"
-	StateBackingOff = "backing off"
-	StateParked     = "parked"
-	StateConfirmed  = "confirmed"
-)
-
-// StateOf returns a machine's state according to its record.
-func StateOf(p fleet.Provision) string {
-	switch last := lastResult(p); {
-	case p.Parked:
-		return StateParked
-	case p.Due > 0 && last == Deferred:
-		return StateDeferred
-	case p.Due > 0:
-		return StateBackingOff
-	case p.Asked:
-		return StateWaiting
-	case last == Provisioned:
-		return StateConfirmed
-	}
-	return StateNone
-}
-
-func lastResult(p fleet.Provision) Outcome {
-	if len(p.Outcomes) == 0 {
-		return ""
-	}
-	return Outcome(p.Outcomes[len(p.Outcomes)-1].Result)
 }

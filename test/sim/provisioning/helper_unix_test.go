@@ -38,6 +38,23 @@ func TestFailingHelperIsReportedAndRetried(t *testing.T) {
 	})
 }
 
+func TestInvalidAnswerIsRetriedWithinOneRound(t *testing.T) {
+	for _, answer := range []string{
+		`{}`, // The leader refuses this one, and the machine the next.
+		`{"configuration":{"a":"b"},"certificate":"junk"}`,
+	} {
+		sim.Run(t, func(s *sim.Sim) {
+			file := s.TempFile(answer)
+			a := s.Founder(sim.Helper("cat " + file))
+			time.Sleep(15 * time.Minute)
+			s.Now(a.Reports("provisioning-failing"))
+
+			s.WriteFile(file, `{"configuration":{"a":"b"}}`)
+			s.Within(61*time.Second, a.ProvisionedBy(a), a.Clears("provisioning-failing"))
+		})
+	}
+}
+
 func TestBrokenScriptNamesTheCause(t *testing.T) {
 	for firstLine, cause := range map[string]string{
 		"#!/bin/sh\r\n":         "CRLF",

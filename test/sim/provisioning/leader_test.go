@@ -63,7 +63,7 @@ func TestMachineThatStartsWithoutALeaderIsProvisionedLater(t *testing.T) {
 	})
 }
 
-func TestMissingAnswerFileIsReportedAndParksNobody(t *testing.T) {
+func TestMissingAnswerFileIsReportedUntilItReturns(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		const answer = `{"configuration":{"a":"b"}}`
 		file := s.TempFile(answer)

@@ -72,7 +72,7 @@ func TestModesAlwaysAndNever(t *testing.T) {
 		a := s.Founder(sim.Provisioner)
 		always, never := a.AddLearner(sim.ProvisionMode("always")), a.AddLearner(sim.ProvisionMode("never"))
 		for restarts := range 3 {
-			time.Sleep(30 * time.Second)
+			time.Sleep(90 * time.Second)
 			s.Now(always.ProvisionedBy(a), a.Counts(provisioned, float64(2+restarts)))
 			always.Restart()
 			never.Restart()

@@ -1,0 +1,98 @@
+package provision
+
+import (
+	"cmp"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/provision/queue"
+)
+
+// entry describes a machine's place in the queue, as far as this node knows it.
+func (s *Service) entry(member fleet.Member) api.QueueEntry {
+	entry := committedEntry(member)
+	if l := s.leader.Load(); l != nil {
+		l.addProgress(&entry)
+		return entry
+	}
+
+	if member.ID == s.node.ID() && entry.State == queue.StateNone {
+		if status := s.cfg.Agent.Status(); status.Wants {
+			entry.State = queue.StateWaiting
+			entry.Why = status.Why
+		}
+	}
+	return entry
+}
+
+// committedEntry describes a machine by its record in the fleet's state.
+func committedEntry(member fleet.Member) api.QueueEntry {
+	record := member.Provision
+	entry := api.QueueEntry{
+		ID:        member.ID,
+		Name:      member.Name,
+		State:     queue.StateOf(record),
+		Why:       explain(record),
+		FoundBy:   queue.Source(record.FoundBy),
+		Stage:     record.Stage,
+		Attempt:   record.Attempts,
+		LastError: record.LastError,
+	}
+
+	if record.Due > 0 {
+		entry.DueMS = new(time.Until(time.Unix(record.Due, 0)).Milliseconds())
+	}
+	if record.LastSuccess > 0 {
+		age := max(time.Since(time.Unix(record.LastSuccess, 0)), 0)
+		entry.LastSuccessMS = new(age.Milliseconds())
+	}
+	return entry
+}
+
+// explain says why a machine's latest run did not provision it, or returns "".
+func explain(record fleet.Provision) string {
+	switch queue.LastOutcome(record) {
+	case queue.Deferred:
+		return cmp.Or(record.LastError, "the helper deferred it")
+	case queue.Upgraded:
+		return "the helper asked for an upgrade first"
+	case queue.ShutDown:
+		return "the helper shut it down"
+	case queue.Exempt:
+		return "it takes no work"
+	}
+	return record.LastError
+}
+
+// addProgress adds what only the leader knows: whether the machine is running, or what it waits for.
+func (l *leader) addProgress(entry *api.QueueEntry) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	run := l.running[entry.ID]
+	obstacle, due := l.queue.Pending(entry.ID)
+	if run == nil && obstacle == queue.NoObstacle {
+		return
+	}
+
+	entry.FoundBy = queue.Source(l.queue.Record(entry.ID).FoundBy)
+	entry.DueMS = nil
+	switch {
+	case run != nil:
+		entry.State = queue.StateRunning
+		entry.Stage = *run.stage.Load()
+		entry.Why = ""
+		entry.Again = obstacle != queue.NoObstacle
+	case l.paused():
+		entry.State = queue.StateWaiting
+		entry.Why = "the queue is paused"
+	case obstacle == queue.Restarting:
+		entry.State = queue.StateDelayed
+		entry.Why = string(obstacle)
+		entry.DueMS = new(time.Until(due).Milliseconds())
+	default:
+		entry.State = queue.StateWaiting
+		entry.Why = string(obstacle)
+	}
+}

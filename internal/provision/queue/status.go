@@ -1,0 +1,102 @@
+package queue
+
+import (
+	"time"
+
+	"pace-node/internal/fleet"
+)
+
+// State is where a machine is in the queue, as operators see it.
+type State string
+
+// The states. Only the leader knows that a machine is running or delayed.
+const (
+	StateRunning    State = "running"
+	StateWaiting    State = "waiting"
+	StateDelayed    State = "delayed"     // it restarted within its RestartDelay
+	StateDeferred   State = "deferred"    // by the helper, or for an upgrade
+	StateBackingOff State = "backing off" // it failed, and will be retried
+	StateConfirmed  State = "confirmed"
+	StateNone       State = "none"
+)
+
+// StateOf returns a machine's state according to its record.
+func StateOf(record fleet.Provision) State {
+	last := LastOutcome(record)
+	switch {
+	case record.Due > 0 && last == Deferred, last == Upgraded:
+		return StateDeferred
+	case record.Due > 0:
+		return StateBackingOff
+	case record.Asked:
+		return StateWaiting
+	case last == Provisioned:
+		return StateConfirmed
+	}
+	return StateNone
+}
+
+// LastOutcome returns how a machine's latest run ended, or "" if it had none.
+func LastOutcome(record fleet.Provision) Outcome { return Outcome(lastRun(record).Result) }
+
+func lastRun(record fleet.Provision) fleet.Outcome {
+	if len(record.Outcomes) == 0 {
+		return fleet.Outcome{}
+	}
+	return record.Outcomes[len(record.Outcomes)-1]
+}
+
+// Obstacle says why a run has not started yet. Failures and deferrals are not obstacles: the record explains those.
+type Obstacle string
+
+// The obstacles.
+const (
+	NoObstacle Obstacle = ""
+	NoWorker   Obstacle = "it needs a free worker"
+	NoRoom     Obstacle = "the queue is full"
+	Unready    Obstacle = "it is busy, or does not know this leader yet"
+	Restarting Obstacle = "it restarted within a minute of its last run"
+)
+
+// Pending returns what keeps a machine's next run from starting, and when the queue tries again, if it knows.
+func (q *Queue) Pending(id string) (Obstacle, time.Time) {
+	m := q.machines[id]
+	switch {
+	case m == nil:
+		return NoObstacle, time.Time{}
+	case m.phase == waiting || m.again:
+		return NoWorker, time.Time{}
+	}
+	return m.obstacle, m.due
+}
+
+// Stats are the queue's gauges.
+type Stats struct {
+	Waiting int           // machines that wait for a worker
+	Tracked int           // machines that wait, run or are within their RestartDelay
+	Oldest  time.Duration // the longest current wait
+}
+
+// Stats looks at every machine.
+func (q *Queue) Stats(now time.Time) Stats {
+	stats := Stats{Waiting: q.waiting}
+	for _, m := range q.machines {
+		if m.phase != idle || now.Before(m.delayedUntil) {
+			stats.Tracked++
+		}
+		if m.phase == waiting {
+			stats.Oldest = max(stats.Oldest, now.Sub(m.added))
+		}
+	}
+	return stats
+}
+
+// Failing returns the number of machines that keep failing, and the lowest id among them.
+func (q *Queue) Failing() (count int, first string) {
+	for id := range q.failing {
+		if first == "" || id < first {
+			first = id
+		}
+	}
+	return len(q.failing), first
+}
