@@ -16,7 +16,7 @@ import (
 var layers = slices.Concat(
 	[]string{"version", "limit"},
 	pure,
-	[]string{"statedir", "host/process", "join/invite"},
+	[]string{"statedir", "host/process", "host/power", "join/invite"},
 	[]string{"rollout/bundle"}, // It runs as root, so it comes before the network.
 	[]string{"transport", "fleet/follow", "fleet/consensus", "config", "host"},
 	[]string{"api", "node/web"},

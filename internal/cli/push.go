@@ -83,7 +83,7 @@ func (a *app) sign(folder, keyFile string) ([]byte, error) {
 		return nil, refusal("refused-by-rule", "Run it on "+voter+", or add --via="+voter, "a learner cannot push")
 	}
 	last := cmp.Or(status.Rollout, &api.Rollout{}).Serial
-	return bundle.Sign(archive, status.FleetID, bundle.NextSerial(time.Now(), last), key)
+	return bundle.Sign(archive, status.FleetID, bundle.NextSerial(time.Now(), last), bundle.Limits{}, key)
 }
 
 // statusVia fetches the fleet's status from the --via host, if there is one.

@@ -106,7 +106,7 @@ func (s *Service) BecameAble() bool { return s.toldUnable.Load() && s.Able() }
 
 func (s *Service) runJobs(ctx context.Context) {
 	// A run that restarted this node must be confirmed, or it is undone.
-	if _, err := s.runner.Finish(ctx, s.reachVoter); err != nil {
+	if _, err := s.runner.Finish(ctx, s.reachVoter, func(bundle.Status) {}); err != nil {
 		s.cfg.Logger.Debug("Cannot resume the latest bundle", "error", err)
 	}
 	for {
@@ -130,10 +130,10 @@ func (s *Service) runJobs(ctx context.Context) {
 
 // apply runs a turn, unless it has run already, and returns its result.
 func (s *Service) apply(ctx context.Context, o order) reply {
-	status, err := s.runner.Finish(ctx, s.reachVoter)
+	status, err := s.runner.Finish(ctx, s.reachVoter, func(bundle.Status) {})
 	if err != nil || status.Attempt != o.Turn {
 		if err = s.start(ctx, o); err == nil {
-			status, err = s.runner.Finish(ctx, s.reachVoter)
+			status, err = s.runner.Finish(ctx, s.reachVoter, func(bundle.Status) {})
 		}
 	}
 	switch {
@@ -171,7 +171,7 @@ func (s *Service) start(ctx context.Context, o order) error {
 }
 
 // reachVoter succeeds if another voter answers a new request, or if this machine leads as the only voter.
-func (s *Service) reachVoter(ctx context.Context) error {
+func (s *Service) reachVoter(ctx context.Context, _ uint8) error {
 	if s.node.LeaderID() == s.node.ID() && s.node.View().CountRole(fleet.RoleVoter) == 1 {
 		return nil
 	}

@@ -51,7 +51,7 @@ func (k Key) Bundle(t testing.TB, fleet string, serial int64, files map[string]s
 	t.Helper()
 	archive, err := bundle.Pack(Folder(t, files))
 	check(t, err)
-	file, err := bundle.Sign(archive, fleet, serial, k.Signer)
+	file, err := bundle.Sign(archive, fleet, serial, bundle.Limits{}, k.Signer)
 	check(t, err)
 	return file
 }

@@ -21,31 +21,36 @@ import (
 	"pace-node/internal/statedir"
 )
 
-// Home.Dir holds stateFile and one numbered folder per run, with filesDir and provisionedDir in it.
+// Home.Dir holds stateFile and one numbered folder per run, with the other names in it.
 const (
 	stateFile      = "state.json"
 	filesDir       = "bundle"
 	provisionedDir = "provisioned"
+	rebootFile     = "reboot" // $PACE_REBOOT
 )
-
-// maxRestarts is how many restarts make a phase fail. It ends the loop when a script always reboots the machine.
-const maxRestarts = 3
 
 // unpacked is a verified bundle on disk.
 type unpacked struct {
 	Header
-	Signer string   `json:"signer"` // Header.Key, which JSON leaves out
-	Run    int64    `json:"run"`
-	Env    []string `json:"env"`
+	Signer   string   `json:"signer"` // Header.Key, which JSON leaves out
+	Run      int64    `json:"run"`
+	Env      []string `json:"env"`
+	HasCheck bool     `json:"has_check"`
 }
 
 // state is saved before each phase begins, so that the phase can start over after a reboot.
 type state struct {
-	Status   Status            `json:"status"`
-	Newest   map[string]Header `json:"newest"` // the newest accepted bundle of each key, by fingerprint
-	Good     *unpacked         `json:"good"`   // the last confirmed bundle
-	Trying   *unpacked         `json:"trying"`
-	Restarts int               `json:"restarts"` // during this phase
+	Status Status            `json:"status"`
+	Newest map[string]Header `json:"newest"` // the newest accepted bundle of each key, by fingerprint
+	Good   *unpacked         `json:"good"`   // the last bundle that succeeded
+
+	// The rest is about the unfinished run.
+	Trying          *unpacked     `json:"trying"`
+	Soak            time.Duration `json:"soak"`
+	Restarts        int           `json:"restarts"` // unplanned ones; going back counts from zero
+	Boot            string        `json:"boot"`
+	EarlierShutdown string        `json:"earlier_shutdown"` // was scheduled before the run, so not by a script
+	RebootedForward bool          `json:"rebooted_forward"` // as apply asked
 }
 
 // applier verifies and runs bundles, in the node or in the root unit. All arguments of its methods may be hostile.
@@ -56,23 +61,32 @@ type applier struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
-	starting sync.Mutex // held during start
+	betweenRuns   sync.Mutex // held during start and check
+	confirmations chan confirmation
 
-	mu        sync.Mutex
-	loaded    bool
-	state     state
-	changed   chan struct{} // closed and replaced when state changes
-	confirmed chan struct{} // of the current run
+	mu      sync.Mutex
+	loaded  bool
+	state   state
+	changed chan struct{} // closed and replaced when state changes
 }
 
-func newApplier(home Home, o Options) *applier {
-	o.ApplyTimeout = cmp.Or(o.ApplyTimeout, 30*time.Minute)
-	o.ConfirmTimeout = cmp.Or(o.ConfirmTimeout, 5*time.Minute)
-	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
-	if o.Exec == nil {
-		o.Exec = execute
+func newApplier(home Home, options Options) *applier {
+	options.ApplyTimeout = cmp.Or(options.ApplyTimeout, 30*time.Minute)
+	options.ConfirmTimeout = cmp.Or(options.ConfirmTimeout, 5*time.Minute)
+	options.Log = cmp.Or(options.Log, slog.New(slog.DiscardHandler))
+	if options.Exec == nil {
+		options.Exec = execute
 	}
-	a := &applier{Options: o, home: home, changed: make(chan struct{})}
+	if options.Power == nil {
+		options.Power = noPower{}
+	}
+
+	a := &applier{
+		Options:       options,
+		home:          home,
+		confirmations: make(chan confirmation, 1),
+		changed:       make(chan struct{}),
+	}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
 	return a
 }
@@ -95,6 +109,23 @@ func (a *applier) current() (state, <-chan struct{}, error) {
 	if a.loaded {
 		return a.state, a.changed, nil
 	}
+
+	s, err := a.load()
+	if err != nil {
+		return state{}, nil, err
+	}
+	a.state = s
+	a.loaded = true
+
+	if s.Trying != nil {
+		s.resume(a.Power.BootID())
+		a.saveOrLog(s)
+		a.launchLocked(s)
+	}
+	return a.state, a.changed, nil
+}
+
+func (a *applier) load() (state, error) {
 	var s state
 	path := filepath.Join(a.home.Dir, stateFile)
 	data, err := os.ReadFile(path)
@@ -104,17 +135,12 @@ func (a *applier) current() (state, <-chan struct{}, error) {
 	if err == nil && s.Status.Phase.Running() && s.Trying == nil {
 		err = errors.New("the running bundle is missing")
 	}
+
 	// Starting empty would accept old bundles again, so a person has to decide that.
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return state{}, nil, fmt.Errorf("cannot read %s: %w; to forget earlier bundles, delete it", path, err)
+		return state{}, fmt.Errorf("cannot read %s: %w; to forget earlier bundles, delete it", path, err)
 	}
-	a.state, a.loaded = s, true
-	if s.Status.Phase.Running() {
-		s.Restarts++
-		a.saveOrLog(s)
-		a.launchLocked(s)
-	}
-	return a.state, a.changed, nil
+	return s, nil
 }
 
 func (a *applier) save(s state) error {
@@ -134,10 +160,17 @@ func (a *applier) saveOrLog(s state) bool {
 	return err == nil
 }
 
+func (a *applier) publish(s state) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.publishLocked(s)
+}
+
 func (a *applier) publishLocked(s state) {
 	a.state = s
 	close(a.changed)
 	a.changed = make(chan struct{})
+
 	attributes := []any{"bundle", Version(s.Status.Serial)}
 	if s.Status.Error != "" {
 		attributes = append(attributes, "error", s.Status.Error, "output", s.Status.Output)
@@ -146,11 +179,9 @@ func (a *applier) publishLocked(s state) {
 }
 
 func (a *applier) launchLocked(s state) {
-	confirmed := make(chan struct{}, 1)
-	a.confirmed = confirmed
 	a.publishLocked(s)
 	if a.ctx.Err() == nil {
-		a.running.Go(func() { a.run(s, confirmed) })
+		a.running.Go(func() { a.run(s) })
 	}
 }
 
@@ -170,52 +201,78 @@ func (a *applier) wait(ctx context.Context, run int64, phase Phase) (Status, err
 	}
 }
 
-func (a *applier) confirm(_ context.Context, run int64) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.state.Status.Run == run && a.state.Status.Phase == Confirming && len(a.confirmed) == 0 {
-		a.confirmed <- struct{}{}
+func (a *applier) confirm(_ context.Context, c confirmation) error {
+	select {
+	case a.confirmations <- c:
+		return nil
+	default:
+		return ErrBusy
 	}
-	return nil
+}
+
+func (a *applier) check(context.Context) (Status, error) {
+	if !a.betweenRuns.TryLock() {
+		return Status{}, ErrBusy
+	}
+	defer a.betweenRuns.Unlock()
+
+	s, _, err := a.current()
+	if err != nil || !s.Status.HasCheck || s.Good == nil {
+		return s.Status, err
+	}
+
+	unhealthy := ""
+	if _, err := a.runScript(s.Good, checkScript, 0); err != nil {
+		unhealthy = head(oneLine(err.Error()), maxError)
+	}
+
+	// Only the first failure is kept. A last line with a time in it would otherwise be news at each check.
+	changed := (unhealthy == "") != (s.Status.Unhealthy == "")
+	if changed && a.ctx.Err() == nil {
+		s.Status.Unhealthy = unhealthy
+		a.saveOrLog(s)
+		a.publish(s)
+	}
+	return s.Status, nil
 }
 
 func (a *applier) start(_ context.Context, j job, file io.Reader) error {
-	if !a.starting.TryLock() {
+	if !a.betweenRuns.TryLock() {
 		return ErrBusy
 	}
-	defer a.starting.Unlock()
-	s, _, err := a.current()
-	if err != nil {
+	defer a.betweenRuns.Unlock()
+
+	old, _, err := a.current()
+	switch {
+	case err != nil:
 		return err
-	}
-	if j.Attempt != "" && j.Attempt == s.Status.Attempt && j.Fleet == s.Status.Fleet {
+	case j.Attempt != "" && j.Attempt == old.Status.Attempt && j.Fleet == old.Status.Fleet:
 		return nil
-	}
-	if s.Status.Phase.Running() {
+	case old.Status.Phase.Running():
 		return ErrBusy
 	}
-	h, err := ReadHeader(file)
+
+	header, err := ReadHeader(file)
 	if err != nil {
 		return err
 	}
-	if err := a.authorize(s, h, j.Fleet); err != nil {
+	if err := a.authorize(old, header, j.Fleet); err != nil {
 		return err
 	}
-	run := s.Status.Run + 1
-	if err := a.receive(run, h, file, j.Files); err != nil {
+
+	run := old.Status.Run + 1
+	if err := a.receive(run, header, file, j.Files); err != nil {
 		return errors.Join(err, os.RemoveAll(a.path(run, "")))
 	}
-	newest := map[string]Header{}
-	maps.Copy(newest, s.Newest)
-	if h.Serial > newest[h.Key].Serial {
-		newest[h.Key] = h
+
+	// The same apply finds nothing left to do, so it would not ask again for the reboot that is still due.
+	if old.Trying != nil && old.Trying.SHA256 == header.SHA256 {
+		if err := a.requestReboot(run); err != nil {
+			return err
+		}
 	}
-	s.Newest = newest
-	s.Trying = &unpacked{Header: h, Signer: h.Key, Run: run, Env: j.environment()}
-	s.Status = Status{Phase: Applying, Run: run, Attempt: j.Attempt, Fleet: h.Fleet, Serial: h.Serial}
-	if s.Good != nil && s.Good.Fleet == h.Fleet {
-		s.Status.Current = s.Good.Serial
-	}
+
+	s := a.newRun(old, run, header, j.Request)
 	if err := a.save(s); err != nil {
 		return err
 	}
@@ -223,6 +280,33 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 	defer a.mu.Unlock()
 	a.launchLocked(s)
 	return nil
+}
+
+// newRun returns the state in which an unpacked bundle starts.
+func (a *applier) newRun(old state, run int64, header Header, request Request) state {
+	s := state{
+		Status: Status{
+			Phase: Applying, Run: run, Fleet: header.Fleet, Serial: header.Serial,
+			Attempt: request.Attempt, Baseline: request.Baseline,
+		},
+		Newest:          map[string]Header{},
+		Good:            old.Good,
+		Trying:          &unpacked{Header: header, Signer: header.Key, Run: run, Env: request.environment()},
+		Soak:            min(request.Soak, MaxSoak),
+		Boot:            a.Power.BootID(),
+		EarlierShutdown: a.Power.Shutdown(),
+	}
+	s.Trying.HasCheck = a.scriptPath(s.Trying, checkScript) != ""
+
+	maps.Copy(s.Newest, old.Newest)
+	if header.Serial > s.Newest[header.Key].Serial {
+		s.Newest[header.Key] = header
+	}
+	if s.Good != nil && s.Good.Fleet == header.Fleet {
+		s.Status.Current = s.Good.Serial
+		s.Status.Unhealthy = old.Status.Unhealthy
+	}
+	return s
 }
 
 // checkTrust returns all trusted keys, or an error if fingerprint is not one of them.
@@ -249,10 +333,12 @@ func (a *applier) authorize(s state, h Header, fleet string) error {
 	if h.Fleet != fleet {
 		return ErrFleet
 	}
+
 	same := func(o Header) bool { return o.Fleet == h.Fleet && o.Serial == h.Serial && o.SHA256 == h.SHA256 }
 	if s.Good != nil && same(s.Good.Header) {
 		return nil // the machine is on this bundle already, even if a newer one failed
 	}
+
 	// Removed keys don't count, so a stolen key cannot block its successor with a high serial.
 	for _, key := range keys {
 		if newest := s.Newest[key.Fingerprint()]; h.Serial <= newest.Serial && !same(newest) {
@@ -265,12 +351,16 @@ func (a *applier) authorize(s state, h Header, fleet string) error {
 
 // receive fills the folder of a run. It parses the archive only after verifying its own copy.
 func (a *applier) receive(run int64, h Header, file io.Reader, provisioned map[string][]byte) error {
-	if err := errors.Join(statedir.MakeFolder(a.home.Dir), os.RemoveAll(a.path(run, ""))); err != nil {
+	if err := statedir.MakeFolder(a.home.Dir); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(a.path(run, "")); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(a.path(run, provisionedDir), 0o700); err != nil {
 		return err
 	}
+
 	archive, err := os.Create(a.path(run, "archive"))
 	if err != nil {
 		return err
@@ -280,12 +370,14 @@ func (a *applier) receive(run int64, h Header, file io.Reader, provisioned map[s
 	if err := h.CopyArchive(archive, file); err != nil {
 		return err
 	}
+
 	if err := unpack(io.NewSectionReader(archive, 0, h.Size), a.path(run, filesDir)); err != nil {
 		return err
 	}
-	if findScript(a.path(run, filesDir), "apply", runtime.GOOS) == "" {
+	if findScript(a.path(run, filesDir), applyScript, runtime.GOOS) == "" {
 		return fmt.Errorf("the bundle has no script for %s; add apply, or for Windows apply.ps1", runtime.GOOS)
 	}
+
 	var q quota
 	for name, data := range provisioned {
 		err := q.add(name, true, int64(len(data)))
@@ -297,73 +389,6 @@ func (a *applier) receive(run int64, h Header, file io.Reader, provisioned map[s
 		}
 	}
 	return syncFolders(a.path(run, ""))
-}
-
-// run takes s through its phases. If the applier is closed, the current phase stays on disk for the next start.
-func (a *applier) run(s state, confirmed <-chan struct{}) {
-	for s.Status.Phase.Running() {
-		if s.Status.Phase == Reverting {
-			a.revert(&s)
-		} else if err := a.advance(&s, confirmed); err != nil {
-			s.Status.Phase, s.Status.Error = Reverting, err.Error()
-		}
-		if a.ctx.Err() != nil {
-			return
-		}
-		s.Status.Error, s.Restarts = head(oneLine(s.Status.Error), maxError), 0
-		if a.saveOrLog(s) && !s.Status.Phase.Running() {
-			a.removeAllBut(s.Good)
-		}
-		a.mu.Lock()
-		a.publishLocked(s)
-		a.mu.Unlock()
-	}
-}
-
-// advance moves s from Applying to Confirming, or from Confirming to Applied.
-func (a *applier) advance(s *state, confirmed <-chan struct{}) (err error) {
-	if s.Restarts >= maxRestarts {
-		return fmt.Errorf("apply was interrupted by %d restarts", s.Restarts)
-	}
-	if s.Status.Phase == Applying {
-		s.Status.Output, err = a.runScript(s.Trying, "apply")
-		s.Status.Phase = Confirming
-		return err
-	}
-	select {
-	case <-confirmed:
-		s.Good, s.Trying = s.Trying, nil
-		s.Status.Phase, s.Status.Current = Applied, s.Good.Serial
-		return nil
-	case <-time.After(a.ConfirmTimeout):
-		return fmt.Errorf("no voter answered within %s after apply", a.ConfirmTimeout)
-	case <-a.ctx.Done():
-		return a.ctx.Err()
-	}
-}
-
-// revert runs the failed bundle's undo, then the previous bundle's apply, and moves s to Failed.
-func (a *applier) revert(s *state) {
-	failed, status := s.Trying, &s.Status
-	s.Trying, status.Phase = nil, Failed
-	if s.Restarts >= maxRestarts {
-		status.Error += fmt.Sprintf("; going back was interrupted by %d restarts", s.Restarts)
-		status.Current = 0
-		return
-	}
-	try := func(b *unpacked, script, prefix string) bool {
-		output, err := a.runScript(b, script)
-		if err != nil {
-			status.Error += "; " + prefix + err.Error()
-			section := "\n--- " + prefix + script + " ---\n" + tail(output, maxOutput/4)
-			status.Output = tail(status.Output+section, maxOutput)
-		}
-		return err == nil
-	}
-	try(failed, "undo", "")
-	if s.Good != nil && s.Good.Fleet == failed.Fleet && !try(s.Good, "apply", "the previous ") {
-		status.Current = 0
-	}
 }
 
 // removeAllBut deletes the folders of all runs except that of keep, which may be nil. The next run retries failures.

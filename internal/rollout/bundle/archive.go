@@ -55,6 +55,7 @@ func readFolder(folder string, visit func(name string, mode fs.FileMode, data []
 		if err != nil || entry.IsDir() {
 			return err
 		}
+
 		info, err := entry.Info()
 		if err != nil {
 			return err
@@ -62,6 +63,7 @@ func readFolder(folder string, visit func(name string, mode fs.FileMode, data []
 		if err := q.add(name, info.Mode().IsRegular(), info.Size()); err != nil {
 			return err
 		}
+
 		data, err := fs.ReadFile(files, name)
 		if err != nil {
 			return err
@@ -76,45 +78,80 @@ func Pack(folder string) ([]byte, error) {
 	if _, err := os.ReadDir(folder); err != nil {
 		return nil, fmt.Errorf("cannot pack the bundle: %w", err)
 	}
-	if findScript(folder, "apply", "linux") == "" && findScript(folder, "apply", "windows") == "" {
+	if findScript(folder, applyScript, "linux") == "" && findScript(folder, applyScript, "windows") == "" {
 		return nil, fmt.Errorf("%s has no script named apply (for Windows: apply.ps1 or apply.cmd)", folder)
 	}
+
 	var archive bytes.Buffer
 	zipped := gzip.NewWriter(&archive)
 	files := tar.NewWriter(zipped)
 	err := readFolder(folder, func(name string, mode fs.FileMode, data []byte) error {
-		if privateKey.Match(data) {
-			return fmt.Errorf("%q is a private key, and every machine can read a bundle; move it elsewhere", name)
-		}
-		if (name == "apply" || name == "undo") && shebangWithCR.Match(data) {
-			return fmt.Errorf("%q has Windows line endings (CRLF); save it with Unix line endings (LF)", name)
-		}
-		h := tar.Header{Name: name, Mode: 0o644, Size: int64(len(data))}
-		// Windows has no executable bit, so scripts are also recognized by name and first line.
-		if mode&0o100 != 0 || name == "apply" || name == "undo" || bytes.HasPrefix(data, []byte("#!")) {
-			h.Mode = 0o755
-		}
-		if err := files.WriteHeader(&h); err != nil {
-			return err
-		}
-		_, err := files.Write(data)
-		return err
+		return packFile(files, name, mode, data)
 	})
 	if err := errors.Join(err, files.Close(), zipped.Close()); err != nil {
 		return nil, fmt.Errorf("cannot pack %s: %w", folder, err)
 	}
+
 	if archive.Len() > MaxArchive {
 		return nil, fmt.Errorf("%s packs to more than %d MiB; let apply download large files", folder, MaxArchive>>20)
 	}
 	return archive.Bytes(), nil
 }
 
+func packFile(files *tar.Writer, name string, mode fs.FileMode, data []byte) error {
+	isScript := name == applyScript || name == checkScript || name == undoScript
+	if privateKey.Match(data) {
+		return fmt.Errorf("%q is a private key, and every machine can read a bundle; move it elsewhere", name)
+	}
+	if isScript && shebangWithCR.Match(data) {
+		return fmt.Errorf("%q has Windows line endings (CRLF); save it with Unix line endings (LF)", name)
+	}
+
+	h := tar.Header{Name: name, Mode: 0o644, Size: int64(len(data))}
+	// Windows has no executable bit, so scripts are also recognized by name and first line.
+	if mode&0o100 != 0 || isScript || bytes.HasPrefix(data, []byte("#!")) {
+		h.Mode = 0o755
+	}
+
+	if err := files.WriteHeader(&h); err != nil {
+		return err
+	}
+	_, err := files.Write(data)
+	return err
+}
+
+// Systems reports which kinds of operating system have an apply script in a tar.gz.
+func Systems(archive io.Reader) (unix, windows bool, err error) {
+	err = readArchive(archive, func(file *tar.Header, _ io.Reader) error {
+		onWindows := strings.ToLower(file.Name)
+		unix = unix || file.Name == applyScript
+		windows = windows || onWindows == applyScript+".ps1" || onWindows == applyScript+".cmd"
+		return nil
+	})
+	return unix, windows, err
+}
+
 // unpack extracts a tar.gz into a new folder. It creates only regular files, so no path can lead outside.
 func unpack(archive io.Reader, folder string) error {
+	return readArchive(archive, func(file *tar.Header, content io.Reader) error {
+		mode := fs.FileMode(0o644)
+		if file.Mode&0o100 != 0 {
+			mode = 0o755
+		}
+		if err := createFile(filepath.Join(folder, file.Name), mode, content); err != nil {
+			return fmt.Errorf("cannot unpack the bundle: %w", err)
+		}
+		return nil
+	})
+}
+
+// readArchive calls visit for each file of a tar.gz, after validating its name, type and size.
+func readArchive(archive io.Reader, visit func(file *tar.Header, content io.Reader) error) error {
 	zipped, err := gzip.NewReader(archive)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
+
 	// This limit also counts tar headers. The quota also counts the holes of sparse files.
 	files := tar.NewReader(io.LimitReader(zipped, maxUnpacked+maxFiles*4096))
 	var q quota
@@ -129,12 +166,9 @@ func unpack(archive io.Reader, folder string) error {
 		if err != nil {
 			return fmt.Errorf("%w: %w", ErrDamaged, err)
 		}
-		mode := fs.FileMode(0o644)
-		if h.Mode&0o100 != 0 {
-			mode = 0o755
-		}
-		if err := createFile(filepath.Join(folder, h.Name), mode, files); err != nil {
-			return fmt.Errorf("cannot unpack the bundle: %w", err)
+
+		if err := visit(h, files); err != nil {
+			return err
 		}
 	}
 }

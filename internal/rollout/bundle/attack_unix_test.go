@@ -80,7 +80,7 @@ func TestHostileArchives(t *testing.T) {
 		io.WriteString(w, script)
 		check(t, w.WriteHeader(&entry))
 		check(t, zipped.Close())
-		file, err := bundle.Sign(archive.Bytes(), fleet, 1, m.key.Signer)
+		file, err := bundle.Sign(archive.Bytes(), fleet, 1, bundle.Limits{}, m.key.Signer)
 		check(t, err)
 		return file
 	}

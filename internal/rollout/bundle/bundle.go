@@ -38,6 +38,16 @@ var (
 	ErrBusy      = errors.New("another bundle is being applied")
 )
 
+// DefaultCheckTimeout is how long check may take to pass, unless the bundle says otherwise.
+const DefaultCheckTimeout = time.Minute
+
+// Limits are a bundle's time limits. Zero means the machine's default.
+// They are signed, or a hacked leader could kill apply at a moment of its choice.
+type Limits struct {
+	Timeout      time.Duration `json:"timeout_ns,omitempty"`       // for apply and undo
+	CheckTimeout time.Duration `json:"check_timeout_ns,omitempty"` // for check to pass
+}
+
 // Header is the signed part of a bundle file.
 type Header struct {
 	Fleet  string `json:"fleet"`  // fleet id
@@ -46,6 +56,7 @@ type Header struct {
 	Size   int64  `json:"size"`   // of the tar.gz, in bytes
 	Key    string `json:"-"`      // fingerprint of the signing key: "SHA256:…"
 	Raw    []byte `json:"-"`      // the line and its signature, as read
+	Limits
 }
 
 // NextSerial returns the serial for a new bundle: now in Unix seconds, or last+1 if that is higher.
@@ -61,14 +72,16 @@ func NextSerial(now time.Time, last int64) int64 {
 func Version(serial int64) string { return time.Unix(serial, 0).UTC().Format("20060102-150405") }
 
 // Sign returns the bundle file for an archive made by Pack.
-func Sign(archive []byte, fleet string, serial int64, key ssh.Signer) ([]byte, error) {
+func Sign(archive []byte, fleet string, serial int64, limits Limits, key ssh.Signer) ([]byte, error) {
 	sum := sha256.Sum256(archive)
-	h := Header{Fleet: fleet, Serial: serial, SHA256: hex.EncodeToString(sum[:]), Size: int64(len(archive))}
-	line, err := json.Marshal(h)
+	line, err := json.Marshal(Header{
+		Fleet: fleet, Serial: serial, SHA256: hex.EncodeToString(sum[:]), Size: int64(len(archive)), Limits: limits,
+	})
 	if err != nil {
 		return nil, err
 	}
 	line = append(line, '\n')
+
 	signature, err := signSSH(line, key)
 	if err != nil {
 		return nil, fmt.Errorf("cannot sign with %s: %w", ssh.FingerprintSHA256(key.PublicKey()), err)
@@ -87,12 +100,14 @@ func ReadHeader(r io.Reader) (Header, error) {
 		}
 		h.Raw = append(h.Raw, next[0])
 	}
+
 	line := h.Raw[:bytes.IndexByte(h.Raw, '\n')+1]
 	key, err := verifySSH(line, h.Raw[len(line):])
 	if err != nil {
 		return Header{}, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	h.Key = ssh.FingerprintSHA256(key)
+
 	if json.Unmarshal(line, &h) != nil || !h.valid() {
 		return Header{}, fmt.Errorf("%w: the header needs fleet, serial, sha256 and a size up to 64 MiB", ErrDamaged)
 	}

@@ -38,7 +38,7 @@ func ParseKey(line []byte) (Key, error) {
 	if err != nil || len(options) > 0 || len(bytes.TrimSpace(rest)) > 0 {
 		return Key{}, errors.New("expected one public SSH key, such as the content of ~/.ssh/id_ed25519.pub")
 	}
-	return Key{key, oneLine(comment)}, checkKeyType(key)
+	return Key{PublicKey: key, Comment: oneLine(comment)}, checkKeyType(key)
 }
 
 // LoadKey returns the public key of a public or private key file. It never asks for a passphrase.
@@ -54,10 +54,13 @@ func LoadKey(file string) (Key, error) {
 		}
 		return ParseKey(ssh.MarshalAuthorizedKey(signer.PublicKey()))
 	}
+
 	data, err := os.ReadFile(file)
 	if err != nil {
 		return Key{}, fmt.Errorf("cannot read the key: %w", err)
 	}
+
+	// A private key file holds its public key, but older formats encrypt that too.
 	var locked *ssh.PassphraseMissingError
 	if signer, err := ssh.ParsePrivateKey(data); err == nil {
 		data = ssh.MarshalAuthorizedKey(signer.PublicKey())
@@ -66,6 +69,7 @@ func LoadKey(file string) (Key, error) {
 	} else if public, err := os.ReadFile(file + ".pub"); err == nil {
 		data = public
 	}
+
 	key, err := ParseKey(data)
 	if err != nil {
 		return Key{}, fmt.Errorf("%s: %w", file, err)
@@ -88,6 +92,7 @@ func LoadSigner(file string, passphrase func(file string) ([]byte, error)) (ssh.
 		}
 		return nil, errors.New("no key in ~/.ssh or the ssh agent")
 	}
+
 	private := strings.TrimSuffix(file, ".pub")
 	var signer ssh.Signer
 	data, err := os.ReadFile(private)
@@ -96,11 +101,14 @@ func LoadSigner(file string, passphrase func(file string) ([]byte, error)) (ssh.
 			return signer, nil
 		}
 	}
+
+	// The agent goes first, because it needs no passphrase.
 	if public, err := LoadKey(file); err == nil {
 		if signer := agentSigner(public); signer != nil {
 			return signer, nil
 		}
 	}
+
 	if _, locked := errors.AsType[*ssh.PassphraseMissingError](err); locked {
 		if passphrase == nil {
 			passphrase = askPassphrase
@@ -141,6 +149,7 @@ func agentSigner(want ssh.PublicKey) ssh.Signer {
 	if err != nil {
 		return nil
 	}
+
 	// Without Close, the client sends and reads in turn. A Windows pipe cannot do both at once.
 	signers, _ := agent.NewClient(struct{ io.ReadWriter }{conn}).Signers()
 	for _, signer := range signers {

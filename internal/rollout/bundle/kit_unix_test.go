@@ -110,12 +110,12 @@ func (m *machine) start(file []byte) error {
 	return m.Start(m.t.Context(), m.request, bytes.NewReader(file))
 }
 
-func online(context.Context) error  { return nil }
-func offline(context.Context) error { return errors.New("network is unreachable") }
+func online(context.Context, uint8) error  { return nil }
+func offline(context.Context, uint8) error { return errors.New("network is unreachable") }
 
-func (m *machine) ends(network func(context.Context) error, phase bundle.Phase, current int64) bundle.Status {
+func (m *machine) ends(network bundle.NetworkTest, phase bundle.Phase, current int64) bundle.Status {
 	m.t.Helper()
-	status, err := m.Finish(m.t.Context(), network)
+	status, err := m.Finish(m.t.Context(), network, func(bundle.Status) {})
 	if err != nil || status.Phase != phase || status.Current != current {
 		m.t.Fatalf("got %+v, %v; want %q on bundle %d", status, err, phase, current)
 	}

@@ -72,9 +72,9 @@ func TestShortOutageKeepsTheBundle(t *testing.T) {
 		m.reboot()
 		check(t, m.start(m.bundle(1, "network")))
 		began := time.Now()
-		m.ends(func(ctx context.Context) error {
+		m.ends(func(ctx context.Context, baseline uint8) error {
 			if time.Since(began) < 4*time.Minute {
-				return offline(ctx)
+				return offline(ctx, baseline)
 			}
 			return nil
 		}, bundle.Applied, 1)
@@ -96,7 +96,7 @@ func TestRestartAfterApplyDoesNotRunItAgain(t *testing.T) {
 		check(t, m.start(upgrade))
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
-		m.Finish(ctx, func(context.Context) error { stop(); return ctx.Err() })
+		m.Finish(ctx, func(context.Context, uint8) error { stop(); return ctx.Err() }, func(bundle.Status) {})
 		m.reboot()
 		m.applies(upgrade)
 		m.applies(upgrade)

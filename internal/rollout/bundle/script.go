@@ -2,6 +2,7 @@ package bundle
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,7 +30,17 @@ const (
 	maxError  = 400
 )
 
-// findScript returns the path of the script "apply" or "undo" for an operating system, or "".
+// The scripts of a bundle. Only apply is required.
+const (
+	applyScript = "apply"
+	checkScript = "check"
+	undoScript  = "undo"
+)
+
+// exitRebootRequired is how Windows installers say that they succeeded and need a reboot.
+const exitRebootRequired = 3010
+
+// findScript returns the path of a script for an operating system, or "".
 func findScript(folder, name, goos string) string {
 	if goos == "windows" {
 		return firstFile(folder, name+".ps1", name+".cmd")
@@ -59,33 +70,56 @@ func (r Request) environment() []string {
 	return env
 }
 
+func (a *applier) scriptPath(b *unpacked, name string) string {
+	return findScript(a.path(b.Run, filesDir), name, runtime.GOOS)
+}
+
+func (a *applier) requestReboot(run int64) error {
+	return os.WriteFile(a.path(run, rebootFile), nil, 0o600)
+}
+
 // runScript runs a script of b, if b has it. It returns the end of the output. The error starts with name.
-func (a *applier) runScript(b *unpacked, name string) (string, error) {
+// The script may request a reboot for run, unless that is 0.
+func (a *applier) runScript(b *unpacked, name string, run int64) (string, error) {
 	if err := a.ctx.Err(); err != nil {
 		return "", err
 	}
-	script := findScript(a.path(b.Run, filesDir), name, runtime.GOOS)
-	if script == "" && name == "undo" {
-		return "", nil
-	}
-	if script == "" {
+
+	script := a.scriptPath(b, name)
+	required := name == applyScript || (name == checkScript && b.HasCheck)
+	switch {
+	case script == "" && required:
 		return "", fmt.Errorf("%s is missing from %s", name, a.path(b.Run, filesDir))
+	case script == "":
+		return "", nil
 	}
 	if _, err := a.checkTrust(b.Signer); err != nil {
 		return "", fmt.Errorf("%s was not run: %w", name, err)
 	}
-	ctx, cancel := context.WithTimeout(a.ctx, a.ApplyTimeout)
+
+	timeout := cmp.Or(b.Timeout, a.ApplyTimeout)
+	if name == checkScript {
+		timeout = cmp.Or(b.CheckTimeout, DefaultCheckTimeout)
+	}
+	ctx, cancel := context.WithTimeout(a.ctx, timeout)
 	defer cancel()
+
 	env := append(slices.Clone(b.Env),
 		"PACE_BUNDLE="+Version(b.Serial), "PACE_PROVISIONED="+a.path(b.Run, provisionedDir))
+	if run != 0 {
+		env = append(env, "PACE_REBOOT="+a.path(run, rebootFile))
+	}
 	var out bytes.Buffer
 	err := a.Exec(ctx, script, env, &out)
 	output := tail(process.Redact(out.String()), maxOutput)
+
 	switch exit, exited := errors.AsType[*exec.ExitError](err); {
 	case err == nil:
 		return output, nil
+	case exited && exit.ExitCode() == exitRebootRequired && run != 0:
+		return output, a.requestReboot(run)
 	case ctx.Err() != nil:
-		err = fmt.Errorf("%s timed out after %s", name, a.ApplyTimeout)
+		err = fmt.Errorf("%s timed out after %s", name, timeout)
 	case exited && exit.Exited():
 		err = fmt.Errorf("%s exited with status %d", name, exit.ExitCode())
 	default:

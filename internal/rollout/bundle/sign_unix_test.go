@@ -43,7 +43,7 @@ func TestSignaturesWorkWithOpenSSH(t *testing.T) {
 		check(t, err)
 		public, err := bundle.LoadKey(path + ".pub")
 		check(t, err)
-		file, err := bundle.Sign([]byte("archive"), fleet, 1, signer)
+		file, err := bundle.Sign([]byte("archive"), fleet, 1, bundle.Limits{}, signer)
 		check(t, err)
 		parts := strings.SplitAfterN(strings.TrimSuffix(string(file), "archive"), "\n", 2)
 		line, dir := parts[0], bundletest.Folder(t, files{"sig": parts[1], "allowed": "ops " + public.String()})
@@ -74,7 +74,7 @@ func TestDefaultKeyWithPassphraseOrAgent(t *testing.T) {
 		}
 		public, err := bundle.LoadKey("")
 		check(t, err)
-		file, err := bundle.Sign([]byte("archive"), fleet, 1, signer)
+		file, err := bundle.Sign([]byte("archive"), fleet, 1, bundle.Limits{}, signer)
 		check(t, err)
 		h, err := bundle.ReadHeader(bytes.NewReader(file))
 		check(t, err)

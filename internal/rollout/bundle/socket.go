@@ -15,6 +15,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"pace-node/internal/host/power"
 )
 
 // The service and the root unit share only a socket. Each connection carries one call and one reply, both in JSON.
@@ -22,16 +24,27 @@ import (
 // fields may be added but never changed.
 type (
 	call struct {
-		Method string `json:"method"` // start, wait or confirm
-		Job    job    `json:"job,omitzero"`
-		Run    int64  `json:"run"`
-		Phase  Phase  `json:"phase"`
+		Method  method `json:"method"`
+		Job     job    `json:"job,omitzero"`
+		Run     int64  `json:"run"`
+		Phase   Phase  `json:"phase"`
+		Problem string `json:"problem,omitempty"`
 	}
 	reply struct {
 		Status  Status `json:"status"`
 		Error   string `json:"error"`
 		Refusal string `json:"refusal"` // a key of refusals
 	}
+)
+
+// method names a method of backend.
+type method string
+
+const (
+	methodStart   method = "start"
+	methodWait    method = "wait"
+	methodConfirm method = "confirm"
+	methodCheck   method = "check"
 )
 
 var refusals = map[string]error{
@@ -44,6 +57,7 @@ const (
 	maxConnections = 8
 	receiveTimeout = 5 * time.Minute
 	idleTimeout    = 5 * time.Second
+	shutdownGrace  = 10 * time.Second
 )
 
 var errNoReply = errors.New("the bundle service did not reply; run: journalctl -u " + ServiceUnit)
@@ -57,17 +71,22 @@ func (e remoteError) Unwrap() error { return refusals[e.reply.Refusal] }
 type client struct{ home Home }
 
 func (c client) start(ctx context.Context, j job, file io.Reader) error {
-	_, err := c.call(ctx, call{Method: "start", Job: j}, file)
+	_, err := c.call(ctx, call{Method: methodStart, Job: j}, file)
 	return err
 }
 
 func (c client) wait(ctx context.Context, run int64, phase Phase) (Status, error) {
-	return c.call(ctx, call{Method: "wait", Run: run, Phase: phase}, nil)
+	return c.call(ctx, call{Method: methodWait, Run: run, Phase: phase}, nil)
 }
 
-func (c client) confirm(ctx context.Context, run int64) error {
-	_, err := c.call(ctx, call{Method: "confirm", Run: run}, nil)
+func (c client) confirm(ctx context.Context, verdict confirmation) error {
+	request := call{Method: methodConfirm, Run: verdict.Run, Phase: verdict.Phase, Problem: verdict.Problem}
+	_, err := c.call(ctx, request, nil)
 	return err
+}
+
+func (c client) check(ctx context.Context) (Status, error) {
+	return c.call(ctx, call{Method: methodCheck}, nil)
 }
 
 func (client) close() {}
@@ -77,6 +96,7 @@ func (c client) call(ctx context.Context, request call, file io.Reader) (Status,
 	if err != nil {
 		return Status{}, err
 	}
+
 	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: c.home.Socket})
 	if err != nil {
 		if keys, err := c.home.Keys(); len(keys) == 0 {
@@ -87,18 +107,20 @@ func (c client) call(ctx context.Context, request call, file io.Reader) (Status,
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
+
 	// Writes fail when root refuses the bundle early. The reply has the reason.
 	conn.Write(data)
 	if file != nil {
 		io.Copy(conn, file)
 		conn.CloseWrite()
 	}
+
 	var r reply
 	if err := json.NewDecoder(conn).Decode(&r); err != nil {
 		return Status{}, cmp.Or(ctx.Err(), errNoReply)
 	}
 	if r.Error != "" {
-		return Status{}, remoteError{r}
+		return Status{}, remoteError{reply: r}
 	}
 	return r.Status, nil
 }
@@ -120,6 +142,7 @@ func runRootUnit(log *slog.Logger) error {
 	if os.Getenv("LISTEN_PID") != strconv.Itoa(os.Getpid()) {
 		return fmt.Errorf("%s is only for %s; to enable it, run: sudo pacectl trust FILE.pub", RootUnitFlag, SocketUnit)
 	}
+
 	socket := os.NewFile(3, SocketUnit) // sd_listen_fds(3)
 	listener, err := net.FileListener(socket)
 	socket.Close() // scripts must not inherit it
@@ -131,6 +154,7 @@ func runRootUnit(log *slog.Logger) error {
 	if !ok {
 		return fmt.Errorf("%s must listen on a Unix socket", SocketUnit)
 	}
+
 	timeout := func(name string) time.Duration {
 		d, err := time.ParseDuration(os.Getenv(name))
 		if err != nil || d <= 0 {
@@ -138,10 +162,16 @@ func runRootUnit(log *slog.Logger) error {
 		}
 		return max(d, 0)
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	o := Options{ApplyTimeout: timeout("PACE_APPLY_TIMEOUT"), ConfirmTimeout: timeout("PACE_CONFIRM_TIMEOUT"), Log: log}
-	return serve(ctx, unix, rootHome, o, idleTimeout)
+	options := Options{
+		ApplyTimeout:   timeout("PACE_APPLY_TIMEOUT"),
+		ConfirmTimeout: timeout("PACE_CONFIRM_TIMEOUT"),
+		Power:          power.System{},
+		Log:            log,
+	}
+	return serve(ctx, unix, rootHome, options, idleTimeout)
 }
 
 // serve resumes an interrupted run and answers calls. It returns when ctx ends or it has nothing to do.
@@ -154,9 +184,11 @@ func serve(ctx context.Context, listener *net.UnixListener, home Home, o Options
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	context.AfterFunc(ctx, func() { listener.Close() })
+
 	if _, _, err := a.current(); err != nil {
 		a.Log.Error("Cannot run bundles", "error", err) // keep serving, so that callers see the error
 	}
+
 	slots := make(chan struct{}, maxConnections)
 	for {
 		listener.SetDeadline(time.Now().Add(idle))
@@ -169,6 +201,7 @@ func serve(ctx context.Context, listener *net.UnixListener, home Home, o Options
 				<-slots
 			})
 		case ctx.Err() != nil:
+			a.awaitScriptAtShutdown()
 			return nil
 		case !errors.Is(err, os.ErrDeadlineExceeded):
 			return err
@@ -180,43 +213,67 @@ func serve(ctx context.Context, listener *net.UnixListener, home Home, o Options
 	}
 }
 
+// awaitScriptAtShutdown gives a script that ends with "systemctl reboot" the time to exit.
+// Otherwise the script would start over after the boot, and reboot again.
+func (a *applier) awaitScriptAtShutdown() {
+	s, _, _ := a.current()
+	inScript := s.Status.Phase == Applying || s.Status.Phase == Reverting
+	if !inScript || !a.scriptShutsDown(&s) {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(a.ctx, shutdownGrace)
+	defer cancel()
+	_, _ = a.wait(ctx, s.Status.Run, s.Status.Phase)
+}
+
+// handle answers the one call on conn.
 func (a *applier) handle(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	context.AfterFunc(ctx, func() { conn.Close() })
-	conn.SetDeadline(time.Now().Add(receiveTimeout))
-	var c call
-	var r reply
-	decoder := json.NewDecoder(io.LimitReader(conn, maxCall))
-	err := decoder.Decode(&c)
-	switch {
-	case err != nil:
-		err = errors.New("invalid or oversized request to the bundle service")
-	case c.Method == "start":
-		err = a.start(ctx, c.Job, io.MultiReader(decoder.Buffered(), conn))
-	case c.Method == "confirm":
-		err = a.confirm(ctx, c.Run)
-	case c.Method == "wait":
-		conn.SetDeadline(time.Time{})
-		go func() {
-			conn.Read(make([]byte, 1)) // returns when either side hangs up
-			cancel()
-		}()
-		r.Status, err = a.wait(ctx, c.Run, c.Phase)
-	default:
-		err = errors.New("unknown request to the bundle service")
-	}
+
+	status, err := a.dispatch(ctx, conn, cancel)
 	if ctx.Err() != nil {
 		return
 	}
+
+	answer := reply{Status: status}
 	if err != nil {
-		r.Error = head(oneLine(err.Error()), maxError)
+		answer.Error = head(oneLine(err.Error()), maxError)
 	}
 	for name, refusal := range refusals {
 		if errors.Is(err, refusal) {
-			r.Refusal = name
+			answer.Refusal = name
 		}
 	}
-	json.NewEncoder(conn).Encode(r)
+	_ = json.NewEncoder(conn).Encode(answer) // The caller reports a missing reply.
+}
+
+// dispatch reads a call and runs its method. It calls hungUp if the caller stops waiting.
+func (a *applier) dispatch(ctx context.Context, conn net.Conn, hungUp func()) (Status, error) {
+	conn.SetReadDeadline(time.Now().Add(receiveTimeout))
+	var request call
+	decoder := json.NewDecoder(io.LimitReader(conn, maxCall))
+	if decoder.Decode(&request) != nil {
+		return Status{}, errors.New("invalid or oversized request to the bundle service")
+	}
+
+	switch request.Method {
+	case methodStart:
+		return Status{}, a.start(ctx, request.Job, io.MultiReader(decoder.Buffered(), conn))
+	case methodConfirm:
+		return Status{}, a.confirm(ctx, confirmation{Run: request.Run, Phase: request.Phase, Problem: request.Problem})
+	case methodCheck:
+		return a.check(ctx)
+	case methodWait:
+		conn.SetReadDeadline(time.Time{})
+		go func() {
+			_, _ = conn.Read(make([]byte, 1)) // returns when either side hangs up
+			hungUp()
+		}()
+		return a.wait(ctx, request.Run, request.Phase)
+	}
+	return Status{}, errors.New("unknown request to the bundle service")
 }

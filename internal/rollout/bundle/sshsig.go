@@ -31,7 +31,7 @@ func signedBytes(message []byte) []byte {
 	return append([]byte(signatureMagic), ssh.Marshal(struct {
 		Namespace, Reserved, Hash string
 		Digest                    []byte
-	}{namespace, "", signatureHash, digest[:]})...)
+	}{Namespace: namespace, Hash: signatureHash, Digest: digest[:]})...)
 }
 
 // signSSH does what `ssh-keygen -Y sign -n pace-bundle` does.
@@ -40,6 +40,8 @@ func signSSH(message []byte, key ssh.Signer) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// RSA keys would sign with SHA-1 by default.
 	var sig *ssh.Signature
 	if rsa, ok := key.(ssh.AlgorithmSigner); ok && key.PublicKey().Type() == ssh.KeyAlgoRSA {
 		sig, err = rsa.SignWithAlgorithm(rand.Reader, signedBytes(message), ssh.KeyAlgoRSASHA512)
@@ -49,7 +51,14 @@ func signSSH(message []byte, key ssh.Signer) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	body := ssh.Marshal(envelope{1, key.PublicKey().Marshal(), namespace, "", signatureHash, ssh.Marshal(sig)})
+
+	body := ssh.Marshal(envelope{
+		Version:   1,
+		Key:       key.PublicKey().Marshal(),
+		Namespace: namespace,
+		Hash:      signatureHash,
+		Signature: ssh.Marshal(sig),
+	})
 	return pem.EncodeToMemory(&pem.Block{Type: signatureType, Bytes: append([]byte(signatureMagic), body...)}), nil
 }
 
@@ -60,12 +69,14 @@ func verifySSH(message, armored []byte) (ssh.PublicKey, error) {
 	if block == nil || block.Type != signatureType || len(rest) > 0 {
 		return nil, malformed
 	}
+
 	var e envelope
 	var sig ssh.Signature
 	body, ok := bytes.CutPrefix(block.Bytes, []byte(signatureMagic))
 	if !ok || ssh.Unmarshal(body, &e) != nil || e.Version != 1 || ssh.Unmarshal(e.Signature, &sig) != nil {
 		return nil, malformed
 	}
+
 	key, err := ssh.ParsePublicKey(e.Key)
 	switch {
 	case err != nil || checkKeyType(key) != nil:

@@ -63,6 +63,7 @@ func (h Home) Keys() ([]Key, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot use the trusted keys: %w", err)
 	}
+
 	var keys []Key
 	for i, line := range strings.Split(strings.TrimPrefix(string(data), "\ufeff"), "\n") {
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
@@ -91,6 +92,7 @@ func (h Home) Trust(ctx context.Context, key Key) error {
 	if err != nil {
 		return err
 	}
+
 	if indexKey(keys, key.Fingerprint()) < 0 {
 		keys = append(keys, key)
 	}
@@ -109,6 +111,7 @@ func (h Home) Distrust(ctx context.Context, fingerprint string) error {
 	if indexKey(keys, fingerprint) < 0 {
 		return fmt.Errorf("%s is not a trusted key; to list the keys, run: pacectl trust", fingerprint)
 	}
+
 	keys = slices.DeleteFunc(keys, func(k Key) bool { return k.Fingerprint() == fingerprint })
 	if err := h.writeKeys(keys); err != nil || len(keys) > 0 {
 		return err
@@ -123,6 +126,7 @@ func (h Home) writeKeys(keys []Key) error {
 	if len(keys) == 0 {
 		return os.Remove(h.KeysFile)
 	}
+
 	folder := filepath.Dir(h.KeysFile)
 	if err := os.MkdirAll(filepath.Dir(folder), 0o755); err != nil {
 		return err
@@ -130,6 +134,7 @@ func (h Home) writeKeys(keys []Key) error {
 	if err := statedir.MakeFolder(folder); err != nil {
 		return err
 	}
+
 	var text []byte
 	for _, key := range keys {
 		text = fmt.Appendln(text, key)

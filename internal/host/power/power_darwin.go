@@ -1,0 +1,21 @@
+package power
+
+import (
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// isService reports whether launchd started this process as our daemon. launchd sets the variable to the job's label.
+func isService() bool {
+	return os.Geteuid() == 0 && os.Getppid() == 1 && os.Getenv("XPC_SERVICE_NAME") == "io.pace.node"
+}
+
+func rebootCommand() []string { return []string{"/sbin/shutdown", "-r", "now"} }
+
+func bootID() string {
+	id, _ := unix.Sysctl("kern.bootsessionuuid")
+	return id
+}
+
+func pendingShutdown() string { return "" }

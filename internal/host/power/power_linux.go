@@ -1,0 +1,61 @@
+package power
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+)
+
+// isService reports whether systemd started this process as the unit that runs bundles.
+func isService() bool {
+	return os.Getppid() == 1 && strings.Contains(readFile("/proc/self/cgroup"), "/pace-node-bundle.service\n")
+}
+
+func rebootCommand() []string { return []string{"systemctl", "reboot"} }
+
+// bootID includes the start time of process 1, because a system container reboots without a new kernel.
+func bootID() string {
+	const startTime = 19 // its index after the program's name; see proc_pid_stat(5)
+
+	id := strings.TrimSpace(readFile("/proc/sys/kernel/random/boot_id"))
+	stat := readFile("/proc/1/stat")
+	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
+	if isService() && len(fields) > startTime {
+		id += "/" + fields[startTime]
+	}
+	return id
+}
+
+func pendingShutdown() string {
+	if _, err := os.Stat("/run/systemd/system"); err != nil {
+		return ""
+	}
+	if scheduled := readFile("/run/systemd/shutdown/scheduled"); scheduled != "" {
+		return scheduled
+	}
+
+	// While a program delays the shutdown, only logind knows of it.
+	preparing := outputOf("busctl", "get-property", "org.freedesktop.login1", "/org/freedesktop/login1",
+		"org.freedesktop.login1.Manager", "PreparingForShutdown") == "b true"
+	if preparing || outputOf("systemctl", "is-system-running") == "stopping" {
+		return "now"
+	}
+	return ""
+}
+
+// readFile returns "" for a file that it cannot read.
+func readFile(path string) string {
+	data, _ := os.ReadFile(path)
+	return string(data)
+}
+
+// outputOf returns what a program prints, whatever its exit status.
+func outputOf(program string, args ...string) string {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+
+	output, _ := exec.CommandContext(ctx, program, args...).Output()
+	return strings.TrimSpace(string(output))
+}

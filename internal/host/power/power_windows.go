@@ -1,0 +1,40 @@
+package power
+
+import (
+	"os"
+	"path/filepath"
+	"strconv"
+
+	"golang.org/x/sys/windows/registry"
+	"golang.org/x/sys/windows/svc"
+)
+
+// isService reports whether the service control manager started this process.
+func isService() bool {
+	service, err := svc.IsWindowsService()
+	return err == nil && service
+}
+
+// rebootCommand closes applications after five seconds. The reason code means a planned reconfiguration.
+func rebootCommand() []string {
+	program := filepath.Join(os.Getenv("SystemRoot"), "System32", "shutdown.exe")
+	return []string{program, "/r", "/t", "5", "/d", "p:2:4", "/c", "pace-node is applying a configuration."}
+}
+
+// bootID returns the system's count of boots.
+func bootID() string {
+	const path = `SYSTEM\CurrentControlSet\Control\Session Manager\Memory Management\PrefetchParameters`
+	key, err := registry.OpenKey(registry.LOCAL_MACHINE, path, registry.QUERY_VALUE)
+	if err != nil {
+		return ""
+	}
+	defer key.Close()
+
+	count, _, err := key.GetIntegerValue("BootId")
+	if err != nil {
+		return ""
+	}
+	return strconv.FormatUint(count, 10)
+}
+
+func pendingShutdown() string { return "" }

@@ -1,0 +1,267 @@
+package bundle
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"pace-node/internal/limit"
+)
+
+const (
+	// maxRestarts is how many unplanned restarts make a run fail. It ends the loop when a script always reboots.
+	maxRestarts = 3
+	// checkGap is the wait between two runs of check, while a machine has not succeeded yet.
+	checkGap = 2 * time.Second
+	// rebootNotice gives the leader time to hear of a reboot, so that it waits longer for the machine.
+	rebootNotice = 2 * time.Second
+	// rebootTimeout is how long the system may take to stop this process, once it has agreed to reboot.
+	rebootTimeout = 10 * time.Minute
+	// shutdownPoll is how often a scheduled shutdown is looked up, because a person may cancel it.
+	shutdownPoll = 15 * time.Second
+)
+
+// run takes s through its phases. If the applier is closed, the current phase stays on disk for the next start.
+func (a *applier) run(s state) {
+	for s.Status.Phase.Running() {
+		next, err := a.runPhase(&s)
+		if err != nil && a.ctx.Err() != nil {
+			return
+		}
+		if err != nil {
+			next = a.beginGoingBack(&s, err)
+		}
+		s.enter(next)
+
+		if a.saveOrLog(s) && s.Trying == nil {
+			a.removeAllBut(s.Good)
+		}
+		a.publish(s)
+	}
+}
+
+// runPhase does the work of the current phase, and returns the next one. After an error, the machine goes back.
+func (a *applier) runPhase(s *state) (Phase, error) {
+	switch phase := s.Status.Phase; {
+	case phase == Reverting:
+		return a.revert(s)
+	case phase == RebootingBack:
+		s.Status.failToGoBack(fmt.Errorf("it needs a reboot: %w", a.reboot(s)))
+		return Failed, a.ctx.Err()
+	case s.Restarts >= maxRestarts:
+		return Idle, fmt.Errorf("the machine or the node restarted %d times", s.Restarts)
+	case phase == Applying:
+		return a.apply(s)
+	case phase == Rebooting:
+		s.Status.Error = a.reboot(s).Error()
+		return NeedsReboot, a.ctx.Err()
+	case phase == Confirming:
+		return Checking, a.awaitConfirmation(s)
+	case phase == Checking && s.Soak > 0:
+		return Soaking, a.awaitHealthy(s)
+	case phase == Checking:
+		return Applied, a.awaitHealthy(s)
+	case phase == Soaking:
+		return Reconfirming, a.soak(s)
+	default:
+		return Applied, a.awaitConfirmation(s)
+	}
+}
+
+// enter moves s to a phase.
+func (s *state) enter(phase Phase) {
+	s.Status.Phase = phase
+	s.Status.Error = head(oneLine(s.Status.Error), maxError)
+
+	if phase == Applied {
+		s.Good = s.Trying
+		s.Status.Current = s.Good.Serial
+		s.Status.Unhealthy = ""
+	}
+	if phase == Applied || phase == Failed {
+		s.Trying = nil
+		s.Status.HasCheck = s.Status.Current != 0 && s.Good != nil && s.Good.HasCheck
+	}
+}
+
+// resume decides where an unfinished run continues after this process has restarted. boot is the current boot's id.
+func (s *state) resume(boot string) {
+	rebooted := boot != s.Boot
+	if rebooted {
+		s.Boot = boot
+		s.Status.Rebooted = true
+	}
+
+	switch s.Status.Phase {
+	case Rebooting, NeedsReboot:
+		if rebooted {
+			s.RebootedForward = true
+			s.Status.Error = ""
+			s.enter(Confirming)
+		}
+	case RebootingBack:
+		if rebooted {
+			s.enter(Failed)
+		}
+	case Applying, Reverting:
+		s.Restarts++
+	default: // What was verified before the restart may no longer be true.
+		s.Restarts++
+		s.enter(Confirming)
+	}
+}
+
+func (a *applier) apply(s *state) (next Phase, err error) {
+	s.Status.Output, err = a.runScript(s.Trying, applyScript, s.Trying.Run)
+	if err != nil {
+		return Idle, err
+	}
+
+	if a.rebootRequested(s) || a.scriptShutsDown(s) {
+		return Rebooting, nil
+	}
+	return Confirming, nil
+}
+
+func (a *applier) rebootRequested(s *state) bool {
+	_, err := os.Lstat(a.path(s.Status.Run, rebootFile))
+	return err == nil
+}
+
+// scriptShutsDown reports whether a shutdown was started or scheduled since the run began.
+func (a *applier) scriptShutsDown(s *state) bool {
+	shutdown := a.Power.Shutdown()
+	return shutdown != "" && shutdown != s.EarlierShutdown
+}
+
+// reboot waits for the system to stop this process. It always returns an error, which says why that did not happen.
+func (a *applier) reboot(s *state) error {
+	if a.scriptShutsDown(s) {
+		for a.scriptShutsDown(s) {
+			if !limit.Sleep(a.ctx, shutdownPoll) {
+				return a.ctx.Err()
+			}
+		}
+		return errors.New("the scheduled shutdown was cancelled")
+	}
+
+	// If the phase were not on disk, the next start would run the script and reboot again.
+	if err := a.save(*s); err != nil {
+		return err
+	}
+	if a.Power.CanReboot() && !limit.Sleep(a.ctx, rebootNotice) {
+		return a.ctx.Err()
+	}
+	if err := a.Power.Reboot(a.ctx); err != nil {
+		return err
+	}
+
+	limit.Sleep(a.ctx, rebootTimeout)
+	return fmt.Errorf("the system did not reboot within %s", rebootTimeout)
+}
+
+// awaitConfirmation waits until the node says that the network works.
+func (a *applier) awaitConfirmation(s *state) error {
+	deadline := time.After(a.ConfirmTimeout)
+	problem := "the node did not answer"
+	for {
+		select {
+		case c := <-a.confirmations:
+			if c.Run != s.Status.Run || c.Phase != s.Status.Phase {
+				continue
+			}
+			if c.Problem == "" {
+				return nil
+			}
+			problem = head(c.Problem, maxError/2)
+		case <-deadline:
+			s.Status.CutOff = true
+			return fmt.Errorf("for %s after apply, %s", a.ConfirmTimeout, problem)
+		case <-a.ctx.Done():
+			return a.ctx.Err()
+		}
+	}
+}
+
+// awaitHealthy repeats check until it passes, because services start slowly.
+func (a *applier) awaitHealthy(s *state) error {
+	began := time.Now()
+	for {
+		output, err := a.runScript(s.Trying, checkScript, 0)
+		if err == nil {
+			return nil
+		}
+
+		timedOut := time.Since(began) >= cmp.Or(s.Trying.CheckTimeout, DefaultCheckTimeout)
+		if timedOut || !limit.Sleep(a.ctx, checkGap) {
+			s.Status.addOutput(checkScript, output)
+			return err
+		}
+	}
+}
+
+// soak repeats check until the soak time is over. One failure is enough, because a crashing service comes and goes.
+func (a *applier) soak(s *state) error {
+	for began := time.Now(); time.Since(began) < s.Soak; {
+		limit.Sleep(a.ctx, min(checkGap, s.Soak-time.Since(began)))
+
+		if output, err := a.runScript(s.Trying, checkScript, 0); err != nil {
+			s.Status.addOutput(checkScript, output)
+			return fmt.Errorf("after %s, %w", time.Since(began).Round(time.Second), err)
+		}
+	}
+	return nil
+}
+
+func (a *applier) beginGoingBack(s *state, cause error) Phase {
+	s.Status.Error = cause.Error()
+	s.Restarts = 0
+	_ = os.RemoveAll(a.path(s.Status.Run, rebootFile)) // At worst, the machine reboots without need.
+	return Reverting
+}
+
+// revert runs the failed bundle's undo, and then the previous bundle's apply.
+func (a *applier) revert(s *state) (Phase, error) {
+	status := &s.Status
+	if s.Restarts >= maxRestarts {
+		status.failToGoBack(fmt.Errorf("it was interrupted by %d restarts", s.Restarts))
+		return Failed, nil
+	}
+
+	hasPrevious := s.Good != nil && s.Good.Fleet == s.Trying.Fleet
+	status.WentBack = hasPrevious || a.scriptPath(s.Trying, undoScript) != ""
+	if output, err := a.runScript(s.Trying, undoScript, status.Run); err != nil {
+		status.addOutput(undoScript, output)
+		status.failToGoBack(err)
+	}
+	if hasPrevious {
+		if output, err := a.runScript(s.Good, applyScript, status.Run); err != nil {
+			status.addOutput("the previous apply", output)
+			status.failToGoBack(fmt.Errorf("the previous %w", err))
+		}
+	}
+
+	// A change that took a reboot to arrive takes one to leave. But a half-reverted machine may not boot at all.
+	needsReboot := status.WentBack && (s.RebootedForward || a.rebootRequested(s))
+	switch {
+	case status.BackError != "":
+		return Failed, a.ctx.Err() // A script that was interrupted has not failed.
+	case needsReboot || a.scriptShutsDown(s):
+		return RebootingBack, nil
+	}
+	return Failed, nil
+}
+
+// failToGoBack records that the machine has neither bundle. The first cause is kept.
+func (s *Status) failToGoBack(cause error) {
+	s.BackError = cmp.Or(s.BackError, head(oneLine(cause.Error()), maxError))
+	s.WentBack = false
+	s.Current = 0
+}
+
+// addOutput appends what another script than apply has printed.
+func (s *Status) addOutput(script, output string) {
+	s.Output = tail(s.Output+"\n--- "+script+" ---\n"+tail(output, maxOutput/4), maxOutput)
+}
