@@ -169,15 +169,26 @@ func listedMembers(p *membership.Place) (ids []string) {
 	return ids
 }
 
-// SignedSummary answers a machine that uses this one as a seed.
+// SignedSummary answers a machine that uses this one as a seed, or that asks it to vouch for its fleet.
 func (f *Finder) SignedSummary(nonce [32]byte) (wire.FleetSummaryAnswer, error) {
 	answer := wire.FleetSummaryAnswer{Key: f.m.Key.Public()}
-	f.update(func() { answer.Summary = f.summary })
+	var vouches bool
+	f.update(func() {
+		// Both come from one place. Otherwise a machine that is moving could vouch for the wrong fleet.
+		answer.Summary = f.summary
+		vouches = f.synced.Chosen && f.summary.State == wire.StateEstablished
+	})
+
 	raw, ok := wire.FitSummary(&answer.Summary)
 	if !ok {
 		return answer, api.Refuse("this machine's address is too long to announce", "Use a shorter --advertise.")
 	}
-	answer.Raw, answer.Signature = raw, f.m.Key.Sign(wire.FleetSummaryMessage(nonce, raw, answer.Key))
+
+	answer.Raw = raw
+	answer.Signature = f.m.Key.Sign(wire.FleetSummaryMessage(nonce, raw, answer.Key))
+	if vouches {
+		answer.Vouch = new([64]byte(f.m.Key.Sign(wire.VouchMessage(nonce, raw, answer.Key))))
+	}
 	return answer, nil
 }
 

@@ -204,7 +204,7 @@ func (f *Finder) step(e formation.Event) {
 				f.request.cancel()
 			}
 		case formation.ActForeignVisible:
-			f.health.foreign[a.Fleet.FleetID] = describeForeign(a)
+			f.health.foreign[a.Fleet.FleetID] = describeForeign(a, f.m.Now())
 			f.showForeign()
 		case formation.ActForeignClear:
 			delete(f.health.foreign, a.Fleet.FleetID)
@@ -253,11 +253,11 @@ func (f *Finder) Settling() bool {
 	return f.formation.Settling(time.Now())
 }
 
-// MergeTarget returns the older half of a split fleet, if this half must merge into it.
-func (f *Finder) MergeTarget() (formation.VisibleFleet, bool) {
+// Witnesses returns the summaries of this fleet's voters that were heard in an older fleet.
+func (f *Finder) Witnesses() []formation.Fleet {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.formation.Split(time.Now())
+	return f.formation.Witnesses(time.Now())
 }
 
 func (f *Finder) fetchSummary(a formation.Action) {

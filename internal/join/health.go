@@ -13,6 +13,7 @@ import (
 	"pace-node/internal/join/discovery"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/transport"
+	"pace-node/internal/wire"
 )
 
 const (
@@ -53,7 +54,16 @@ func (f *Finder) CheckHealth(p *membership.Place, asked bool) {
 	f.checkHeard(searching)
 	f.checkProofs()
 	f.checkSeeds()
-	if p.InFleet() || time.Since(f.health.lastFailure) > joinFailureExpiry {
+	f.checkJoin(p)
+}
+
+// checkJoin clears old failures, and explains why a bound machine stays alone.
+func (f *Finder) checkJoin(place *membership.Place) {
+	switch {
+	case place.BoundTo != nil && place.State() == wire.StateSolitary:
+		f.m.Board.RaiseWith("join-failing", "This machine waits for the fleet "+api.Word(place.BoundTo.FleetID)+
+			", and joins no other. Give it an invite, or let it choose again", "pacectl leave")
+	case place.InFleet() || time.Since(f.health.lastFailure) > joinFailureExpiry:
 		f.clearJoinFailures()
 	}
 }
@@ -167,14 +177,16 @@ func (f *Finder) showForeign() {
 	}
 }
 
-func describeForeign(a formation.Action) foreignFleet {
+func describeForeign(a formation.Action, place *membership.Place) foreignFleet {
 	condition, text := "foreign-fleet-visible", ""
 	key := a.PinKey.String() + ", which --fleet-id does not name. Add the key only if it belongs to your voter"
 	switch a.Why {
 	case formation.WhySplitYields:
-		condition, text = "fleet-split-healing", "shares a voter and is older, so this fleet merges into it"
+		condition = "fleet-split-healing"
+		text = "is older and has the voter " + place.NameOf(a.Fleet.Speaker) + ". This fleet merges into it " +
+			"only if that voter founded it, or joined it by pin or invite. Otherwise remove the voter"
 	case formation.WhySplitStays:
-		condition, text = "fleet-split-healing", "shares a voter and is newer, so it must merge into this fleet"
+		condition, text = "fleet-split-healing", "is newer and has the voter "+place.NameOf(a.Fleet.Speaker)
 	case formation.WhySplitByHand:
 		condition, text = "fleet-split-healing", "may have split from this fleet, and will not merge by itself"
 	case formation.WhyNeitherYields:

@@ -147,7 +147,7 @@ func (a attempt) prepare(ctx context.Context, s *transport.Session) (payload []b
 	m, addr := a.f.m, s.RemoteAddr().String()
 	if a.pin != nil && !a.pin.HasKey(s.Peer()) {
 		a.f.report(formation.Event{Kind: formation.EvKeyRefused, Request: a.serial, Endpoint: addr, From: s.Peer()})
-		return nil, fmt.Errorf("%s has the key %s, which is not in --fleet-id", addr, s.Peer())
+		return nil, fmt.Errorf("%s has the key %s, which is not pinned", addr, s.Peer())
 	}
 	if err := m.Hello(ctx, s); err != nil {
 		return nil, err
@@ -177,6 +177,9 @@ func (a attempt) takeAnswer(s *transport.Session, payload []byte) (outcome wire.
 	answer, err := wire.DecodeEnrollAnswer(payload)
 	if err == nil {
 		outcome, err = r.joiner.Answer(answer, s.Peer())
+	}
+	if err == nil && outcome == wire.OutcomeApproved {
+		_, err = enroll.CheckRoster(answer.Roster, r.fleetID, f.m.ID, f.m.Key.Public())
 	}
 	if err != nil {
 		f.step(formation.Event{Kind: formation.EvAnswerRefused, Request: a.serial, Err: err.Error()})

@@ -193,8 +193,9 @@ func (d *Dir) createIdentity(firstStart FirstStart) (Record, identity.PrivateKey
 	firstStart.Entropy(fleetID[:])
 	record := Record{
 		Format: RecordFormat, NodeID: identity.NewID(nodeID), PublicKey: key.Public().String(),
-		Mode: "solitary", FleetID: identity.NewID(fleetID), Created: CreationTime(firstStart.Now),
+		Mode: "solitary", Created: CreationTime(firstStart.Now),
 	}
+	record.FleetID, record.FleetSecret = identity.NewFleet(fleetID)
 	return record, key, d.save(record)
 }
 

@@ -37,12 +37,18 @@ type Record struct {
 	OldFleetID  string            `json:"old_cluster,omitempty"` // the fleet that Order ended
 	ArchiveAs   string            `json:"archive_as,omitempty"`  // the fleet id of stores still to archive
 	Recovery    *Recovery         `json:"recovery,omitempty"`    // an unfinished recovery
+
+	// FleetSecret proves to a joining machine that FleetID is this fleet's own.
+	FleetSecret string `json:"fleet_secret,omitempty"`
+	// BoundTo is the only fleet that this machine may join. See formation.Own.
+	BoundTo *formation.Pin `json:"bound_to,omitempty"`
 }
 
 // Joined is the approval with which this node joined its fleet.
 type Joined struct {
 	Signer string `json:"signer"`           // the key that signed it; checked against the pin at every start
 	Roster []byte `json:"roster,omitempty"` // JSON, exactly as it was signed
+	Chosen bool   `json:"chosen,omitempty"` // the fleet was not trusted on first use; see formation.Own
 }
 
 // Rejection is a fleet that rejected this node.
@@ -162,6 +168,10 @@ func (r Record) clone() Record {
 	if r.Joined != nil {
 		r.Joined = new(*r.Joined)
 		r.Joined.Roster = slices.Clone(r.Joined.Roster)
+	}
+	if r.BoundTo != nil {
+		r.BoundTo = new(*r.BoundTo)
+		r.BoundTo.Keys = slices.Clone(r.BoundTo.Keys)
 	}
 	if r.Recovery != nil {
 		r.Recovery = new(*r.Recovery)

@@ -65,6 +65,8 @@ type Roster struct {
 	Revision uint64        `json:"revision"`
 	Voters   []RosterVoter `json:"voters"`
 	Self     RosterMember  `json:"self"` // the joiner
+
+	FleetSecret string `json:"fleet_secret,omitempty"` // proves the fleet's id; only in an approval
 }
 
 // RedeemRequest is the request of Redeem. It uses an invite to pre-approve the key of the session.

@@ -21,6 +21,11 @@ func FleetSummaryMessage(nonce [32]byte, summary []byte, key [32]byte) Message {
 	return Message{appendFields(labeled("fastcache-fleet-summary-v1"), nonce, summary, key)}
 }
 
+// VouchMessage is what a machine signs to say that its administrator chose the fleet in the summary.
+func VouchMessage(nonce [32]byte, summary []byte, key [32]byte) Message {
+	return Message{appendFields(labeled("pace-vouch-v1"), nonce, summary, key)}
+}
+
 // Message is what the joining machine signs.
 func (r *EnrollRequest) Message() Message {
 	return Message{r.appendSigned(labeled("fastcache-enroll-request-v1"))}

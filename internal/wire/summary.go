@@ -125,11 +125,16 @@ type FleetSummaryAnswer struct {
 	Raw       []byte  // the encoded summary
 	Key       [32]byte
 	Signature [64]byte
+	Vouch     *[64]byte // signs VouchMessage; nil unless the sender vouches for its fleet
 }
 
 // Append encodes the answer.
 func (a *FleetSummaryAnswer) Append(dst []byte) []byte {
-	return appendFields(dst, a.Raw, a.Key, a.Signature)
+	dst = appendFields(dst, a.Raw, a.Key, a.Signature)
+	if a.Vouch != nil {
+		dst = appendFields(dst, *a.Vouch)
+	}
+	return dst
 }
 
 // DecodeFleetSummaryAnswer is the inverse of Append.
@@ -137,5 +142,8 @@ func DecodeFleetSummaryAnswer(b []byte) (a FleetSummaryAnswer, err error) {
 	r := &reader{rest: b}
 	a.Summary, a.Raw = r.summary()
 	a.Key, a.Signature = r.bytes32(), r.signature()
+	if len(r.rest) > 0 {
+		a.Vouch = new(r.signature())
+	}
 	return finish(r, a)
 }

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"encoding/hex"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -16,6 +15,7 @@ import (
 	"pace-node/internal/identity"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/node"
+	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 	"pace-node/test/netsim"
 )
@@ -80,16 +80,30 @@ func FoundedAt(at time.Time) Option {
 }
 
 // PosingAs gives a new machine's own fleet the id of another fleet, and makes it the oldest.
-func PosingAs(fleetID string) Option {
+func PosingAs(fleetID string) Option { return posing(fleetID, "") }
+
+// InsiderOf is PosingAs for an impostor that knows the secret of m's fleet, as a former member does.
+func InsiderOf(m *Machine) Option {
+	record := m.API().Dir.Record()
+	return posing(record.FleetID, record.FleetSecret)
+}
+
+func posing(fleetID, secret string) Option {
 	return func(c *node.Config) {
-		ids := 0
-		c.FirstStart.Now = LongAgo
-		c.FirstStart.Entropy = func(b []byte) {
-			if c.Entropy(b); len(b) == 16 {
-				if ids++; ids == 2 { // The machine's id is drawn first.
-					hex.Decode(b, []byte(fleetID))
-				}
-			}
+		dir, err := statedir.Open(c.Settings.StateDir, c.State)
+		if err != nil {
+			panic(err)
+		}
+		defer dir.Close()
+
+		record, _, err := dir.Load(statedir.FirstStart{Entropy: c.Entropy, Now: LongAgo})
+		if err != nil {
+			panic(err)
+		}
+		record.FleetID = fleetID
+		record.FleetSecret = secret
+		if err := dir.Save(record); err != nil {
+			panic(err)
 		}
 	}
 }

@@ -271,7 +271,9 @@ func offer[T any](c chan<- T, value T) {
 func (j *Joins) sign(r enroll.Request, a wire.EnrollAnswer) wire.EnrollAnswer {
 	v := j.term.raft.View()
 	if a.Outcome == wire.OutcomeApproved {
-		a.Roster, _ = json.Marshal(v.Roster(r.ID)) // It holds only strings and numbers.
+		roster := v.Roster(r.ID)
+		roster.FleetSecret = j.term.fleetSecret
+		a.Roster, _ = json.Marshal(roster) // It holds only strings and numbers.
 	}
 	a.Signer = j.m.Key.Public()
 	a.Signature = j.m.Key.Sign(a.Message(r.Nonce, r.ID, r.Key, v.FleetID()))

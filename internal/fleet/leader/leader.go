@@ -24,7 +24,7 @@ import (
 // Finder is what a leader needs from package join.
 type Finder interface {
 	Settling() bool
-	MergeTarget() (formation.VisibleFleet, bool)
+	Witnesses() []formation.Fleet
 }
 
 // Service creates a Term whenever this machine leads. It is safe for concurrent use.
@@ -44,6 +44,8 @@ type Term struct {
 	ctx    context.Context // ends with the term
 	raft   *consensus.Consensus
 
+	fleetSecret string
+
 	mu        sync.Mutex
 	announced map[string]limit.Bucket // by member id
 }
@@ -61,6 +63,7 @@ func (s *Service) lead(ctx context.Context, p *membership.Place) {
 		s.m.Log.Info(p.Name+" is now the leader", "event", "leading", "fleet", p.FleetID, "term", p.Term)
 	}
 	t := &Term{m: s.m, finder: s.finder, ctx: ctx, raft: p.Replica.Raft, announced: map[string]limit.Bucket{}}
+	t.fleetSecret = s.m.Dir.Record().FleetSecret
 	t.Joins = newJoins(t)
 	own := []func(context.Context){t.Joins.run, t.reconcileVoters, t.mergeSplits, t.announceRecovery}
 	var running sync.WaitGroup

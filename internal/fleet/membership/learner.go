@@ -50,6 +50,9 @@ func (r *Replica) subscribe(
 		return nil, err
 	}
 	_, next, stop, err := transport.Subscribe(ctx, s, wire.VerbFollow, payload)
+	if api.HasCode(err, wire.CodeRevoked) && !r.stillInFleet(ctx, voter) {
+		return nil, ErrOtherFleet // Any fleet can revoke any key.
+	}
 	if err == nil {
 		context.AfterFunc(ctx, stop)
 	}

@@ -23,9 +23,9 @@ func (p *Place) SplitEvidence(id string, key identity.PublicKey) formation.Evide
 	case !ok || member.Key != key:
 		return formation.NoSplit
 	case member.Role == fleet.RoleVoter:
-		return formation.SplitHealsByItself
+		return formation.VoterSpeaks
 	}
-	return formation.SplitByHand
+	return formation.LearnerSpeaks
 }
 
 func (r *Replica) obeyMergeOrders(ctx context.Context) {

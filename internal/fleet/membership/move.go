@@ -101,21 +101,34 @@ func (m *Manager) applyMove(rec *statedir.Record, move Move, from *Place) error 
 	case formation.Approved:
 		return m.enterFleet(rec, from.Target.FleetID, move)
 	case formation.RecoveryFollowed:
+		move.Chosen = move.Chosen || (from.Chosen && from.FleetID == move.Target.FleetID)
 		return m.enterFleet(rec, move.Target.FleetID, move)
 	case formation.Demoted:
 		if err := m.keepState(from.Replica); err != nil {
 			return err
 		}
 		roster, err := json.Marshal(cmp.Or(from.Replica.newerRoster(), new(from.Replica.View().Roster(m.ID))))
-		rec.Joined = &statedir.Joined{Signer: cmp.Or(from.ApprovedBy, from.Key).String(), Roster: roster}
+		signer := cmp.Or(from.ApprovedBy, from.Key)
+		rec.Joined = &statedir.Joined{Signer: signer.String(), Roster: roster, Chosen: from.Chosen}
 		return err
 	case formation.Recovered:
 		rec.Recovery = &statedir.Recovery{Epoch: from.Fleet.Epoch() + 1, From: from.Mode.String()}
+	case formation.RequestCancelled:
+		rec.BoundTo = nil
+		rec.Remembered = nil
+	case formation.Disowned:
+		rec.BoundTo = &formation.Pin{FleetID: rec.FleetID}
+		for _, voter := range from.OtherVoters() {
+			rec.BoundTo.Keys = append(rec.BoundTo.Keys, voter.Key)
+		}
+		m.createFleet(rec)
 	case formation.Left, formation.Removed:
+		rec.BoundTo = nil
 		rec.Remembered = nil
 		m.createFleet(rec)
 	case formation.MergedInto:
 		rec.Order, rec.OldFleetID = *from.Replica.order.Load(), rec.FleetID
+		rec.BoundTo = &formation.Pin{FleetID: move.Target.FleetID, Keys: move.Target.Keys}
 		known := append([]string{move.Target.Endpoint}, rec.Remembered...)
 		rec.Remembered = firstEndpoints(known, formation.MaxRemembered)
 		m.createFleet(rec)
@@ -131,7 +144,9 @@ func (m *Manager) enterFleet(rec *statedir.Record, fleetID string, move Move) er
 	}
 	rec.ArchiveAs, rec.Recovery = rec.FleetID, nil
 	rec.FleetID, rec.Created = fleetID, roster.Created
-	rec.Joined = &statedir.Joined{Signer: move.From.String(), Roster: move.Roster}
+	rec.Joined = &statedir.Joined{Signer: move.From.String(), Roster: move.Roster, Chosen: move.Chosen}
+	rec.FleetSecret = roster.FleetSecret
+	rec.BoundTo = nil
 	rec.Remembered = m.peers.toRemember(fleet.VotersOf(roster))
 	rec.RevokedIn = slices.DeleteFunc(rec.RevokedIn, func(id string) bool { return id == fleetID })
 	if rec.OldFleetID == fleetID { // An operator has undone a merge.
@@ -145,7 +160,8 @@ func (m *Manager) createFleet(rec *statedir.Record) {
 	var random [16]byte
 	m.Entropy(random[:])
 	rec.ArchiveAs = rec.FleetID
-	rec.FleetID, rec.Created = identity.NewID(random), statedir.CreationTime(time.Now())
+	rec.FleetID, rec.FleetSecret = identity.NewFleet(random)
+	rec.Created = statedir.CreationTime(time.Now())
 	rec.Established, rec.Joined, rec.Recovery = false, nil, nil
 }
 
@@ -164,7 +180,7 @@ func (m *Manager) logMove(move Move, from *Place) {
 		level, msg = slog.LevelWarn, "The fleet rejected the join request. This machine keeps looking for a fleet"
 	case reason == formation.Removed:
 		level, msg = slog.LevelWarn, "This machine was removed from the fleet "+api.ShortID(from.FleetID)
-	case reason == formation.Left:
+	case reason == formation.Left, reason == formation.Disowned:
 		msg = "This machine has left the fleet " + api.ShortID(from.FleetID)
 	case p.Mode == formation.Solitary:
 		msg = "Gave up the join request. This machine keeps looking for a fleet"

@@ -79,6 +79,7 @@ func ownOf(rec statedir.Record, key identity.PublicKey) (own formation.Own, err 
 	own = formation.Own{
 		Mode: mode, NodeID: rec.NodeID, Key: key, Target: rec.Target,
 		FleetID: rec.FleetID, Created: rec.Created, Established: rec.Established, OldFleetID: rec.OldFleetID,
+		Chosen: rec.Joined == nil || rec.Joined.Chosen, BoundTo: rec.BoundTo,
 	}
 	if rec.Joined != nil {
 		own.ApprovedBy, err = identity.ParsePublicKey(rec.Joined.Signer)

@@ -199,6 +199,9 @@ func (m *Manager) SummaryOf(ctx context.Context, s *transport.Session,
 	}
 	other := formation.FleetOf(&answer.Summary, s.Peer(), origin, s.RemoteAddr())
 	other.Evidence = m.Now().SplitEvidence(other.Speaker, s.Peer())
+	if answer.Vouch != nil {
+		other.Vouched = identity.Verify(s.Peer(), wire.VouchMessage(nonce, answer.Raw, s.Peer()), *answer.Vouch)
+	}
 	return other, nil
 }
 

@@ -140,8 +140,11 @@ func (r *Replica) askOtherVoters(ctx context.Context, p *Place) {
 		asked++
 	}
 	// One voter that is hostile or behind must not remove a machine that the others still know.
-	if revoked > known || 2*unknown > asked {
-		r.removed(revoked > known)
+	switch {
+	case revoked > known:
+		r.trigger(formation.Removed)
+	case 2*unknown > asked:
+		r.trigger(formation.Disowned)
 	}
 }
 

@@ -20,6 +20,9 @@ func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, for
 	p := m.Now()
 	text := "This machine has left the fleet " + p.FleetID + ". "
 	switch voters, others := len(p.Fleet.Voters()), p.Fleet.Len()-1; {
+	case p.Mode == formation.Solitary && p.BoundTo != nil:
+		_, err := m.Request(ctx, p, formation.Event{Trigger: formation.RequestCancelled})
+		return "This machine no longer waits for the fleet " + api.Word(p.BoundTo.FleetID) + ".", err
 	case p.Mode == formation.Solitary:
 		return "", api.Refuse("this machine is alone, so there is no fleet to leave",
 			"For details, run: pacectl status")

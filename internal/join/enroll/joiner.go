@@ -61,6 +61,8 @@ func CheckRoster(raw []byte, fleet, id string, key identity.PublicKey) (wire.Ros
 		return wire.Roster{}, fmt.Errorf("the approval is invalid: %w", err)
 	case r.FleetID != fleet:
 		return wire.Roster{}, fmt.Errorf("the approval is for another fleet: %.80q", r.FleetID)
+	case !identity.ProvesFleet(r.FleetSecret, fleet):
+		return wire.Roster{}, errors.New("the approval comes from an impostor that has copied the fleet's id")
 	case r.Self.ID != id || r.Self.Key != key.String():
 		return wire.Roster{}, fmt.Errorf("the approval is for another id or key: %.80q", r.Self.ID)
 	case len(r.Voters) == 0:

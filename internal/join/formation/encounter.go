@@ -23,6 +23,7 @@ type Fleet struct {
 	Origin   Origin
 	From     netip.AddrPort // the source of the proof; may be invalid
 	Evidence Evidence
+	Vouched  bool // the speaker signed that its fleet is Own.Chosen; never set for a beacon
 
 	dialed string // the endpoint that it was fetched from; empty for a beacon
 }
@@ -48,9 +49,9 @@ type Evidence uint8
 
 // Kinds of evidence, weakest first.
 const (
-	NoSplit            Evidence = iota
-	SplitByHand                 // the speaker is a learner here; only reported
-	SplitHealsByItself          // the speaker has the id and key of a voter of this fleet
+	NoSplit       Evidence = iota
+	LearnerSpeaks          // the speaker is a learner here; only reported
+	VoterSpeaks            // the speaker has the id and key of a voter of this fleet
 )
 
 // Outcome is what a machine does when it meets a fleet.
@@ -81,7 +82,7 @@ var encounters = map[encounter]Outcome{
 // Classify decides what a machine does about a proven fleet.
 func Classify(own Own, seen Fleet, evidence Evidence, pin *Pin) Outcome {
 	outcome := encounters[encounter{own.State(), seen.State}]
-	if outcome == ForeignFleet && evidence == SplitHealsByItself {
+	if outcome == ForeignFleet && evidence == VoterSpeaks {
 		outcome = TieBreakYield
 	}
 	switch {

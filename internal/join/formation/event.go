@@ -81,6 +81,7 @@ type Action struct {
 	Target     *Target            // a copy, or nil
 	Roster     []byte             // for Approved and RecoveryFollowed
 	From       identity.PublicKey // the signer of Roster
+	Chosen     bool               // with Roster: the administrator's pin or invite allowed From
 	Revoked    bool               // for Rejected: the fleet has revoked this machine's key
 	Request    uint64
 	Fleet      Fleet

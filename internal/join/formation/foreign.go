@@ -26,8 +26,8 @@ const (
 	WhyAnswerUnpinned                // an unpinned key answered the join request
 	WhyLeaderUnpinned                // the machine at the leader's address has an unpinned key
 	WhyOrderUnpinned                 // the pin forbids a merge
-	WhySplitYields                   // this fleet will merge into the other
-	WhySplitStays                    // the other fleet will merge into this one
+	WhySplitYields                   // this fleet merges into the other, if the voter vouches for it
+	WhySplitStays                    // the other fleet is newer
 	WhySplitByHand                   // an administrator must decide
 )
 
@@ -37,11 +37,6 @@ type VisibleFleet struct {
 	Why       Why
 	PinKey    identity.PublicKey
 	LastProof time.Time
-
-	// The speaker that gave the Evidence, and when.
-	Witness    string
-	WitnessKey identity.PublicKey
-	EvidenceAt time.Time
 }
 
 func (m *Machine) warningAbout(id string) *VisibleFleet {
@@ -50,13 +45,13 @@ func (m *Machine) warningAbout(id string) *VisibleFleet {
 
 // warn raises or renews a warning. In a full table, only the pinned fleet or a voter's key evicts the oldest one.
 func (m *Machine) warn(f VisibleFleet) {
-	if m.pinnedByInvite() { // The administrator has chosen a fleet, so other fleets need no attention.
+	if m.pinnedByInvite() || m.bound() { // This machine is on its way into one fleet, so other fleets need no attention.
 		return
 	}
 	old := m.warningAbout(f.FleetID)
 	if old == nil && len(m.foreign) == maxWarnings {
 		m.counts[CountFleetsOverBound]++
-		if !m.pin.isFor(f.FleetID) && f.Evidence != SplitHealsByItself {
+		if !m.pin.isFor(f.FleetID) && f.Evidence != VoterSpeaks {
 			return
 		}
 		oldest := m.foreign[0]
@@ -85,36 +80,23 @@ func (m *Machine) ForeignClear(now time.Time) bool {
 }
 
 // meetEstablished warns about another established fleet.
-// Only some of its machines give evidence of a split, so the strongest recent evidence is kept.
 func (m *Machine) meetEstablished(f Fleet) {
-	v := VisibleFleet{Fleet: f, Witness: f.Speaker, WitnessKey: f.SpeakerKey, EvidenceAt: m.now}
-	old := m.warningAbout(f.FleetID)
-	if old != nil && old.Evidence > f.Evidence && m.now.Sub(old.EvidenceAt) < warningLife {
-		v.Evidence, v.EvidenceAt = old.Evidence, old.EvidenceAt
-		v.Witness, v.WitnessKey = old.Witness, old.WitnessKey
+	// Anybody can claim the fleet's id. So a weaker speaker neither changes nor renews what a member has signed.
+	if old := m.warningAbout(f.FleetID); old != nil && old.Evidence > f.Evidence {
+		return
 	}
 
+	warning := VisibleFleet{Fleet: f}
 	switch {
-	case v.Evidence == NoSplit:
-		v.Why = WhyNeitherYields
-	case v.Evidence == SplitByHand:
-		v.Why = WhySplitByHand
-	case m.classify(v.Fleet) == TieBreakYield:
-		v.Why = WhySplitYields
+	case f.Evidence == NoSplit:
+		warning.Why = WhyNeitherYields
+	case f.Evidence == LearnerSpeaks:
+		warning.Why = WhySplitByHand
+	case m.classify(f) == TieBreakYield:
+		warning.Why = WhySplitYields
+		m.addWitness(f)
 	default:
-		v.Why = WhySplitStays
+		warning.Why = WhySplitStays
 	}
-	m.warn(v)
-}
-
-// Split returns the best fleet that this fleet should merge into now, if any.
-func (m *Machine) Split(now time.Time) (best VisibleFleet, found bool) {
-	for _, f := range m.foreign {
-		wins := f.Why == WhySplitYields && now.Sub(f.EvidenceAt) < proofLife && m.classify(f.Fleet) == TieBreakYield
-		hasLeader := f.Leader.ID != "" && f.Leader.Endpoint != "" && f.Leader.HasKey
-		if wins && hasLeader && m.pin.Allows(f.FleetID, m.own.Key) && (!found || rank(f.Fleet, best.Fleet) < 0) {
-			best, found = *f, true
-		}
-	}
-	return best, found
+	m.warn(warning)
 }

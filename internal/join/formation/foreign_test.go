@@ -10,12 +10,15 @@ import (
 func withEvidence(n int, evidence Evidence) Fleet {
 	f := established(n)
 	f.Evidence = evidence
+	f.Vouched = true
 	return f
 }
 
 func TestOnlyAVotersKeyCausesAMerge(t *testing.T) {
-	split, election := withEvidence(2, SplitHealsByItself), withEvidence(2, SplitHealsByItself)
+	split, election := withEvidence(2, VoterSpeaks), withEvidence(2, VoterSpeaks)
 	election.Leader = wire.Leader{}
+	firstUse := split
+	firstUse.Vouched = false
 	for name, c := range map[string]struct {
 		seen   Fleet
 		pin    *Pin
@@ -24,16 +27,17 @@ func TestOnlyAVotersKeyCausesAMerge(t *testing.T) {
 	}{
 		"no evidence":      {established(2), nil, WhyNeitherYields, false},
 		"asked before":     {established(1), nil, WhyNeitherYields, false},
-		"learner's key":    {withEvidence(2, SplitByHand), nil, WhySplitByHand, false},
+		"learner's key":    {withEvidence(2, LearnerSpeaks), nil, WhySplitByHand, false},
 		"voter's key":      {split, nil, WhySplitYields, true},
-		"newer fleet":      {withEvidence(9, SplitHealsByItself), nil, WhySplitStays, false},
+		"not vouched":      {firstUse, nil, WhySplitYields, false},
+		"newer fleet":      {withEvidence(9, VoterSpeaks), nil, WhySplitStays, false},
 		"no leader":        {election, nil, WhySplitYields, false},
 		"pinned here":      {split, pinOf(self, self), WhyPinnedFleet, false},
 		"own key unpinned": {split, pinOf(2, 2), WhySplitYields, false},
-		"pinned to newer":  {withEvidence(9, SplitHealsByItself), pinOf(9, 9, self), WhySplitYields, true},
+		"pinned to newer":  {withEvidence(9, VoterSpeaks), pinOf(9, 9, self), WhySplitYields, true},
 	} {
 		d := newDriver(t, Config{Own: ownOf(self, Voter), Pin: c.pin, RevokedIn: []string{fleetID(1)}})
-		_, merges := d.beacon(c.seen).Split(start)
+		merges := CheckMerge(d.beacon(c.seen).Own(), c.seen, c.pin) == nil
 		equal(t, name+": merges", merges, c.merges)
 		equal(t, name+": warning", d.wait(warningLife - 1).warnings[c.seen.FleetID].Why, c.why)
 		d.wait(1).expect("")
@@ -46,16 +50,15 @@ func TestEvidenceSurvivesOtherSpeakersUntilItIsStale(t *testing.T) {
 	for n := 10; n < 40; n++ {
 		d.beacon(established(n))
 	}
-	d.beacon(withEvidence(3, SplitHealsByItself), withEvidence(2, SplitHealsByItself))
-	d.wait(time.Minute).beacon(member(7, 2, 2))
-	survivor, _ := d.Split(d.clock)
-	equal(t, "witness", survivor.WitnessKey, keyOf(2))
-	_, merges := d.Split(start.Add(proofLife))
-	equal(t, "merges later", merges, false)
+	d.beacon(withEvidence(3, VoterSpeaks), withEvidence(2, VoterSpeaks))
+	d.wait(time.Minute).beacon(member(7, 2, 7))
+	equal(t, "witnesses", len(d.Witnesses(d.clock)), 2)
+	equal(t, "best witness", d.Witnesses(d.clock)[0], withEvidence(2, VoterSpeaks))
+	equal(t, "witnesses later", len(d.Witnesses(start.Add(proofLife))), 0)
 }
 
 func TestMergedMachineBacksOffAndDoesNotReturn(t *testing.T) {
-	d := newDriver(t, Config{Own: ownOf(self, Voter)}).beacon(withEvidence(2, SplitHealsByItself))
+	d := newDriver(t, Config{Own: ownOf(self, Voter)}).beacon(withEvidence(2, VoterSpeaks))
 	d.step(Event{Kind: EvTrigger, Trigger: MergedInto, Target: d.targetOf(established(2))})
 	d.expect("dissolved-into, ask m2")
 	equal(t, "warnings", len(d.warnings), 0)

@@ -38,10 +38,11 @@ type Config struct {
 
 // Machine is the state machine of formation. It is not safe for concurrent use.
 type Machine struct {
-	cfg     Config
-	own     Own
-	pin     *Pin // the configured pin, or else that of an invite
-	started time.Time
+	cfg       Config
+	own       Own
+	pin       *Pin // the one in force; see updatePin
+	invitePin *Pin
+	started   time.Time
 
 	seeds   seeds
 	fetches []*fetch
@@ -49,7 +50,9 @@ type Machine struct {
 	request request
 	moves   moves
 	avoid   avoided
-	foreign []*VisibleFleet
+
+	foreign   []*VisibleFleet
+	witnesses []candidate
 
 	now      time.Time // of the current Step
 	next     time.Time // the earliest deadline that the Step has met
@@ -61,8 +64,9 @@ type Machine struct {
 
 // New returns a Machine whose first tick is due at once.
 func New(cfg Config, now time.Time) *Machine {
-	m := &Machine{cfg: cfg, own: cfg.Own, pin: cfg.Pin, started: now, now: now, next: now}
+	m := &Machine{cfg: cfg, own: cfg.Own, started: now, now: now, next: now}
 	m.own.Target = cfg.Own.Target.clone()
+	m.updatePin()
 	m.choice.began = now
 	m.request = request{lastAnswer: now, resumed: true}
 	for _, s := range cfg.Seeds {
@@ -131,6 +135,7 @@ func (m *Machine) handle(e Event) {
 		m.queueTrigger(e)
 	case EvEstablished:
 		m.own.Established = true
+		m.updatePin()
 	case EvMoved:
 		m.finishMove(e.Own)
 	case EvMoveFailed:

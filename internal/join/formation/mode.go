@@ -45,6 +45,13 @@ type Own struct {
 	ApprovedBy  identity.PublicKey // the key that signed the approval; zero for a founder
 	Target      *Target            // set while pending
 	OldFleetID  string             // the fleet that this machine left in a merge
+
+	// Chosen says that this machine founded its fleet, or joined it by pin or invite.
+	// Only then does it vouch for the fleet, and so let other machines follow it there.
+	Chosen bool
+	// BoundTo is set on a member that lost its fleet without a command, as in a merge. It works like a pin,
+	// because trust on first use is only for a first join. It is read-only.
+	BoundTo *Pin
 }
 
 // State returns the state that this machine announces.
@@ -102,6 +109,7 @@ const (
 	Demoted          Trigger = "demoted"
 	Removed          Trigger = "own-record-forgotten" // the fleet removed this machine
 	Left             Trigger = "left"
+	Disowned         Trigger = "disowned"       // most voters do not know this voter
 	Recovered        Trigger = "recovered"      // this machine starts a new recovery epoch
 	RecoveryFollowed Trigger = "epoch-accepted" // it follows another machine's recovery
 	MergedInto       Trigger = "dissolved-into" // its fleet merges into another
@@ -111,7 +119,7 @@ func (t Trigger) String() string { return string(t) }
 
 func (t Trigger) external() bool {
 	return slices.Contains([]Trigger{ApprovedAnother, RequestCancelled, Promoted, Demoted,
-		Removed, Left, Recovered, RecoveryFollowed, MergedInto}, t)
+		Removed, Left, Disowned, Recovered, RecoveryFollowed, MergedInto}, t)
 }
 
 // Transition is a change of mode, also called a move.
@@ -126,6 +134,7 @@ type Transition struct {
 var Transitions = []Transition{
 	{Solitary, YieldDecided, Pending, false},
 	{Solitary, ApprovedAnother, Voter, false},
+	{Solitary, RequestCancelled, Solitary, true},
 	{Pending, Approved, Learner, true},
 	{Pending, Rejected, Solitary, false},
 	{Pending, Abandoned, Solitary, false},
@@ -141,6 +150,7 @@ var Transitions = []Transition{
 	{Voter, Removed, Solitary, true},
 	{Learner, Left, Solitary, true},
 	{Voter, Left, Solitary, true},
+	{Voter, Disowned, Solitary, true},
 	{Learner, Recovered, Voter, true},
 	{Voter, Recovered, Voter, true},
 	{Solitary, RecoveryFollowed, Learner, true},

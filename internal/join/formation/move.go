@@ -49,8 +49,8 @@ func (m *Machine) runTriggers() {
 		switch {
 		case e.Trigger != MergedInto && e.Trigger != RecoveryFollowed:
 			m.move(e.Trigger, Action{})
-		case m.pin.Allows(fleet, e.From):
-			m.move(e.Trigger, Action{Target: e.Target.clone(), Roster: e.Roster, From: e.From})
+		case m.adminPin().Allows(fleet, e.From):
+			m.move(e.Trigger, Action{Target: e.Target.clone(), Roster: e.Roster, From: e.From, Chosen: m.chosen()})
 		case e.Trigger == MergedInto:
 			m.refuseByPin(e.Target.fleet(), WhyOrderUnpinned, e.From)
 		default:
@@ -79,7 +79,7 @@ func (m *Machine) move(on Trigger, a Action) {
 	switch {
 	case on == Removed || a.Revoked:
 		m.avoid.revoked.add(fleet, m.now)
-	case on == Rejected || on == RequestCancelled || on == Left:
+	case on == Rejected || on == RequestCancelled || on == Left || on == Disowned:
 		m.avoid.rejected.add(fleet, m.now.Add(RejectionFor))
 	case on == Abandoned || on == TargetClosed:
 		m.avoid.abandoned.add(fleet, m.now)
@@ -101,6 +101,7 @@ func (m *Machine) finishMove(own Own) {
 	changed := m.moves.running != nil || own.Mode != m.own.Mode
 	m.own = own
 	m.own.Target = own.Target.clone()
+	m.updatePin()
 	if !changed {
 		return
 	}
@@ -111,6 +112,7 @@ func (m *Machine) finishMove(own Own) {
 	if done.Rebuild && own.Mode == Solitary { // Machines heard earlier may have joined the fleet that it left.
 		m.choice = choice{began: m.now}
 	}
+	m.witnesses = nil
 	m.choice.drop(own.FleetID)
 	m.dropSeedAnswers()
 	delete(m.avoid.revoked, own.FleetID) // The fleet took this machine back, so the revocation was false.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"pace-node/internal/identity"
+	"pace-node/internal/wire"
 )
 
 // MaxPinKeys limits the keys in a pin.
@@ -15,8 +16,8 @@ const MaxPinKeys = 16
 // Pin names the only fleet that a machine may join, and the keys of its voters. A nil Pin allows every fleet.
 // It applies to every way into a fleet. After the join, the fleet's own state decides whom to trust.
 type Pin struct {
-	FleetID string
-	Keys    []identity.PublicKey
+	FleetID string               `json:"cluster"`
+	Keys    []identity.PublicKey `json:"keys"`
 }
 
 // ParsePin parses ID@KEY[,KEY...].
@@ -71,15 +72,60 @@ func (p *Pin) HasKey(key identity.PublicKey) bool {
 
 func (p *Pin) isFor(fleet string) bool { return p != nil && p.FleetID == fleet }
 
-// Pin returns the configured pin, or else that of an invite, or nil. It is read-only.
+// with returns a copy of p with more keys, up to MaxPinKeys.
+func (p *Pin) with(keys ...identity.PublicKey) *Pin {
+	wider := &Pin{FleetID: p.FleetID, Keys: slices.Clone(p.Keys)}
+	for _, key := range keys {
+		if !wider.HasKey(key) && len(wider.Keys) < MaxPinKeys {
+			wider.Keys = append(wider.Keys, key)
+		}
+	}
+	return wider
+}
+
+// Pin returns the pin in force, or nil. It is read-only.
 func (m *Machine) Pin() *Pin { return m.pin }
 
-func (m *Machine) pinnedByInvite() bool { return m.pin != m.cfg.Pin }
+// adminPin returns the pin that this machine's administrator gave it, or nil.
+func (m *Machine) adminPin() *Pin { return cmp.Or(m.cfg.Pin, m.invitePin) }
+
+// chosen reports whether a join would be Own.Chosen. A merge order does not count: a stranger's fleet can give one.
+func (m *Machine) chosen() bool { return m.adminPin() != nil }
+
+// bound reports whether the pin in force is Own.BoundTo.
+func (m *Machine) bound() bool {
+	return m.own.BoundTo != nil && !m.chosen() && m.own.State() != wire.StateEstablished
+}
+
+func (m *Machine) pinnedByInvite() bool { return m.cfg.Pin == nil && m.invitePin != nil }
+
+// updatePin puts --fleet-id in force, or else an invite, or else Own.BoundTo.
+func (m *Machine) updatePin() {
+	m.pin = m.adminPin()
+	if !m.bound() {
+		return
+	}
+
+	m.pin = m.own.BoundTo
+	if target := m.own.Target; target != nil && m.pin.Allows(target.FleetID, target.Keys...) {
+		m.pin = m.pin.with(target.Keys...) // These include what pinNextLeader has added.
+	}
+}
+
+// pinNextLeader lets a bound machine trust the leader that a pinned key names, because no person maintains its pin.
+func (m *Machine) pinNextLeader(f Fleet) {
+	if m.bound() && f.Leader.HasKey && m.pin.Allows(f.FleetID, f.SpeakerKey) {
+		m.pin = m.pin.with(f.Leader.Key)
+	}
+}
 
 // Invite sets the pin and the optional seed of an invite, and makes a tick due. A nil pin ends the invite.
 // An invite never widens a configured pin. approved ends any backoff from that fleet.
 func (m *Machine) Invite(pin *Pin, seed string, approved bool) {
-	m.pin, m.next = cmp.Or(m.cfg.Pin, pin), m.now
+	m.invitePin = pin
+	m.updatePin()
+	m.next = m.now
+
 	m.seeds.invite = seed
 	m.seeds.rebuild()
 	if approved {

@@ -65,6 +65,10 @@ func (m *Machine) keepRequesting() {
 
 // cancelUnpinned cancels a join request that is older than the pin.
 func (m *Machine) cancelUnpinned(t *Target) {
+	if m.bound() { // Cancelling would end the binding.
+		m.move(TargetClosed, Action{})
+		return
+	}
 	if m.pinnedByInvite() {
 		m.move(RequestCancelled, Action{})
 		delete(m.avoid.rejected, t.FleetID) // The old target may have the id of the invite's fleet.
@@ -131,7 +135,7 @@ func (m *Machine) handleAnswer(e Event) {
 
 	switch e.Outcome {
 	case wire.OutcomeApproved:
-		m.move(Approved, Action{Target: m.own.Target.clone(), Roster: e.Roster, From: e.From})
+		m.move(Approved, Action{Target: m.own.Target.clone(), Roster: e.Roster, From: e.From, Chosen: m.chosen()})
 	case wire.OutcomeRejected, wire.OutcomeRevoked:
 		m.move(Rejected, Action{Revoked: e.Outcome == wire.OutcomeRevoked})
 	}

@@ -76,6 +76,7 @@ func (m *Machine) handleSummary(f Fleet, endpoint string) {
 	}
 
 	if !m.isOwn(f) {
+		m.pinNextLeader(f)
 		m.remember(f)
 		switch outcome := m.classify(f); {
 		case outcome == PinnedElsewhere:

@@ -16,7 +16,7 @@ import (
 const splitHealing = "fleet-split-healing"
 
 // split is two fleets that cannot reach each other. The machine moved has left the newer fleet by force and joined
-// the older one. The newer fleet still lists it as a voter.
+// the older one by pin. The newer fleet still lists it as a voter.
 type split struct {
 	older, moved           *sim.Machine
 	leader, voter, learner *sim.Machine
@@ -40,6 +40,7 @@ func defect(s *sim.Sim, m, to *sim.Machine) {
 	s.Must(to.Write(5))
 	s.Cut(sim.Around(m, to))
 	s.Must(m.ForceLeave())
+	m.Restart(sim.Pin(to.FleetID(), to.Key()))
 	to.Enroll(m)
 }
 

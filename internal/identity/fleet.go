@@ -1,0 +1,29 @@
+package identity
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"strings"
+)
+
+// Every beacon reveals a fleet's id. So the id is the hash of a secret, which a machine gets with its approval.
+// Otherwise a stranger could copy the id, approve a former voter, and speak to the real fleet with that voter's key.
+
+// hashedSuffix ends every fleet id that has a secret. A fleet with a random id has nothing to prove.
+const hashedSuffix = "f1ee70"
+
+// NewFleet returns the id and the secret of a new fleet.
+func NewFleet(random [16]byte) (id, secret string) {
+	secret = hex.EncodeToString(random[:])
+	return fleetIDOf(secret), secret
+}
+
+// ProvesFleet reports whether secret belongs to the fleet with the id.
+func ProvesFleet(secret, id string) bool {
+	return !strings.HasSuffix(id, hashedSuffix) || fleetIDOf(secret) == id
+}
+
+func fleetIDOf(secret string) string {
+	hash := sha256.Sum256([]byte("pace-fleet-id-v1:" + secret))
+	return hex.EncodeToString(hash[:13]) + hashedSuffix
+}

@@ -1,0 +1,45 @@
+package formation
+
+import (
+	"errors"
+	"slices"
+	"time"
+)
+
+// A witness is a voter of this fleet that was heard in an older fleet. That alone proves no split: after
+// pacectl leave --force, or with a disk that was rolled back, a voter joins any stranger's fleet.
+
+// addWitness keeps one summary for each voter, so a voter in a stranger's fleet cannot hide a real split.
+func (m *Machine) addWitness(f Fleet) {
+	m.witnesses = slices.DeleteFunc(m.witnesses, func(old candidate) bool {
+		return old.SpeakerKey == f.SpeakerKey || m.now.Sub(old.lastProof) >= proofLife
+	})
+	m.witnesses = append(m.witnesses, candidate{Fleet: f, lastProof: m.now})
+}
+
+// Witnesses returns the summaries of the voters that the leader should ask, oldest fleet first.
+func (m *Machine) Witnesses(now time.Time) (recent []Fleet) {
+	for _, witness := range m.witnesses {
+		if now.Sub(witness.lastProof) < proofLife {
+			recent = append(recent, witness.Fleet)
+		}
+	}
+	slices.SortFunc(recent, rank)
+	return recent
+}
+
+// CheckMerge returns why a witness's answer does not allow a merge into its fleet, or nil.
+func CheckMerge(own Own, answer Fleet, pin *Pin) error {
+	hasLeader := answer.Leader.ID != "" && answer.Leader.Endpoint != "" && answer.Leader.HasKey
+	switch {
+	case !answer.Vouched:
+		return errors.New("the voter joined it without a pin or an invite, so it may be a stranger's")
+	case Classify(own, answer, answer.Evidence, pin) != TieBreakYield:
+		return errors.New("it is not older, or the machine is no longer a voter here")
+	case !pin.Allows(answer.FleetID, own.Key):
+		return errors.New("--fleet-id does not allow this machine to order the merge")
+	case !hasLeader:
+		return errors.New("it has no leader")
+	}
+	return nil
+}
