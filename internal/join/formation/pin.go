@@ -142,13 +142,24 @@ func (m *Machine) checkPin(f Fleet) bool {
 		return true
 	case !m.pin.isFor(f.FleetID):
 		m.refuseByPin(f, WhyPinnedFleet, identity.PublicKey{})
-	case !f.Leader.HasKey: // Wait for the end of the election.
-	case m.pin.HasKey(f.Leader.Key):
-		m.addReferral(f.Leader, f.Origin, f.Leader.Key)
-	default:
+	case m.namesPinnedLeader(f):
+		m.addReferral(f.Leader, f.Origin, f.Leader.Key).namedBy = &f
+	case f.Leader.HasKey && !m.pin.HasKey(f.Leader.Key):
 		m.refuseByPin(f, WhyPinnedKey, f.Leader.Key)
+	default:
+		m.refuseByPin(f, WhyPinnedKey, f.SpeakerKey)
 	}
 	return false
+}
+
+func (m *Machine) namesPinnedLeader(f Fleet) bool {
+	return m.pin.HasKey(f.Leader.Key) && f.Leader.Endpoint != ""
+}
+
+// isImpostor reports whether f claims the pinned fleet's id with no pinned key to show, before this machine has joined.
+func (m *Machine) isImpostor(f Fleet) bool {
+	claimsID := m.own.State() != wire.StateEstablished && m.pin.isFor(f.FleetID)
+	return claimsID && !m.pin.HasKey(f.SpeakerKey) && !m.namesPinnedLeader(f)
 }
 
 func (m *Machine) refuseByPin(f Fleet, why Why, missing identity.PublicKey) {

@@ -71,3 +71,24 @@ func TestInviteReplacesTheTargetButNotThePin(t *testing.T) {
 		d.wait(time.Second).asks(endpoint(want))
 	}
 }
+
+func TestEveryClaimOfThePinnedIDIsReportedWithItsKey(t *testing.T) {
+	const honest = "a learner of the pinned leader"
+	for name, change := range map[string]func(*Fleet){
+		honest:                  func(*Fleet) {},
+		"no leader":             func(f *Fleet) { f.Leader = wire.Leader{} },
+		"no leader's address":   func(f *Fleet) { f.Leader.Endpoint = "" },
+		"an unreachable leader": func(f *Fleet) { f.Leader.Endpoint = endpoint(77) },
+		"solitary and newer":    func(f *Fleet) { *f = solitary(66) },
+		"pending":               func(f *Fleet) { *f = pending(66, 77) },
+	} {
+		claim := member(66, 2, 2)
+		change(&claim)
+		claim.FleetID = fleetID(2)
+
+		d := newDriver(t, Config{Pin: pinOf(2, 2)}, established(2)).beacon(claim).wait(time.Second)
+		equal(t, name+": counted", d.Count(CountPinRefusals) > 0, name != honest)
+		equal(t, name+": reported", d.warnings[fleetID(2)].PinKey == keyOf(66), name != honest)
+		equal(t, name+": asked", d.Own().Mode == Pending, name == honest)
+	}
+}

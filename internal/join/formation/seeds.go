@@ -82,6 +82,7 @@ type seed struct {
 	leader     wire.Leader
 	requireKey identity.PublicKey
 	namedAt    time.Time
+	namedBy    *Fleet // with requireKey: the summary of the unpinned machine that named the leader
 }
 
 // rebuild lists the seeds in dial order, without duplicates. Seeds that stay keep their state.
@@ -111,10 +112,7 @@ func (m *Machine) Seeds() (out []SeedStatus) {
 }
 
 // addReferral polls a leader for as long as other machines name it. A full list drops its oldest entry.
-func (m *Machine) addReferral(leader wire.Leader, origin Origin, requireKey identity.PublicKey) {
-	if leader.Endpoint == "" {
-		return
-	}
+func (m *Machine) addReferral(leader wire.Leader, origin Origin, requireKey identity.PublicKey) *seed {
 	l := &m.seeds.referrals
 	s := first(l.all, func(s *seed) bool { return s.Endpoint == leader.Endpoint && s.requireKey == requireKey })
 	if s == nil {
@@ -126,6 +124,7 @@ func (m *Machine) addReferral(leader wire.Leader, origin Origin, requireKey iden
 		l.all = l.all[max(0, len(l.all)-maxReferrals):]
 	}
 	s.Seed, s.leader, s.namedAt = Seed{leader.Endpoint, origin}, leader, m.now
+	return s
 }
 
 func (m *Machine) pollSeeds() {

@@ -53,6 +53,8 @@ func (m *Machine) fetchFailed(f *fetch, e Event) {
 		impostor := Fleet{FleetID: m.pin.FleetID, State: wire.StateEstablished, Origin: f.Origin,
 			SpeakerKey: e.From, SpeakerEndpoint: f.Endpoint}
 		m.refuseByPin(impostor, WhyLeaderUnpinned, e.From)
+	} else if referral := m.seeds.referrals.find(f.Endpoint); referral != nil && referral.namedBy != nil {
+		m.refuseByPin(*referral.namedBy, WhyPinnedKey, referral.namedBy.SpeakerKey)
 	}
 	m.seedFailed(f.Endpoint, e.Err)
 	m.probeFailed(f.Endpoint)
@@ -76,12 +78,13 @@ func (m *Machine) handleSummary(f Fleet, endpoint string) {
 	}
 
 	if !m.isOwn(f) {
+		probed := m.request.probe != nil && m.request.probe.endpoint == endpoint // trackTarget checks the pin then.
 		m.pinNextLeader(f)
 		m.remember(f)
 		switch outcome := m.classify(f); {
-		case outcome == PinnedElsewhere:
+		case outcome == PinnedElsewhere, m.isImpostor(f) && !probed:
 			m.checkPin(f)
-		case outcome == FollowPointer:
+		case outcome == FollowPointer && f.Pointer.Endpoint != "":
 			m.addReferral(f.Pointer, OriginBeacon, identity.PublicKey{})
 		case m.own.State() == wire.StateEstablished && f.State == wire.StateEstablished:
 			m.meetEstablished(f)
