@@ -59,7 +59,6 @@ var Conditions = []Condition{
 	{"peers-never-authenticated", Warning, "sudo pacectl doctor"},
 	{"discovery-no-interface", Warning, "sudo pace-node --install-service --fleet-seed=HOST"},
 	{"mixed-node-versions", Notice, "pacectl machines"},
-	{"wire-version-seen", Notice, "pace-node --version"},
 	{"admin-endpoint-off", Warning, showPort},
 	{"provisioning-paused", Warning, setHelper},
 	{"provisioning-helper-missing", Warning, setHelper},

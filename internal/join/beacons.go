@@ -95,9 +95,6 @@ func (f *Finder) discovered(e discovery.Event) {
 	case discovery.EventRevokedKey:
 		log.Warn("Ignoring a removed machine with a revoked key. It needs a new identity to join again",
 			"id", api.Word(e.ID), "from", e.From.String(), "key", e.Key.String(), "count", e.Count)
-	case discovery.EventVersionSeen:
-		f.m.Board.RaiseBriefly("wire-version-seen",
-			"The machine at "+e.From.Addr().String()+" runs an incompatible version of pace-node")
 	case discovery.EventSelfCloned, discovery.EventPeerCloned:
 		f.m.Board.RaiseBriefly("identity-cloned",
 			"Two machines use the key of "+p.NameOf(e.ID)+": one is at "+e.From.Addr().String())

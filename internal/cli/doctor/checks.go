@@ -30,7 +30,7 @@ var checks = []struct {
 	{"disk", checkDisk, []string{"state-dir-nearly-full", "consensus-store-unwritable"}},
 	{"ports", checkPorts, []string{"admin-endpoint-off"}},
 	{"interfaces", checkInterfaces, []string{"discovery-no-interface", "beacons-failing"}},
-	{"discovery", checkDiscovery, []string{"nobody-heard", "peers-never-authenticated", "wire-version-seen"}},
+	{"discovery", checkDiscovery, []string{"nobody-heard", "peers-never-authenticated"}},
 	{"firewall", checkFirewall, nil},
 	{"clock", checkClock, []string{"clock-skewed"}},
 	{"seeds", checkSeeds, []string{"seed-failing"}},

@@ -142,7 +142,6 @@ func TestJunkIsCountedAndAllocatesNothing(t *testing.T) {
 		datagram []byte
 		counter  Counter
 	}{
-		{SocketListener, "10.1.0.2:9", []byte{0xFD, 2}, CountDatagramsRefusedVersion},
 		{SocketListener, "10.1.0.2:9", beacon[:20], CountDatagramsMalformed},
 		{SocketAnswering, "10.1.0.2:9", beacon, CountDatagramsMalformed},
 		{SocketListener, "10.1.0.2:0", beacon, CountDatagramsMalformed},

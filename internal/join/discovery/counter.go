@@ -21,7 +21,6 @@ const (
 	CountProofChecksWithheld
 	CountRepliesWithheld
 	CountBeaconsOverBound
-	CountDatagramsRefusedVersion
 	CountDatagramsMalformed
 	counterKinds
 )
@@ -55,8 +54,6 @@ var Counters = [counterKinds]CounterRow{
 	{CountRepliesWithheld, "pace_discovery_replies_withheld_total",
 		"Replies not sent: rate limit, size limit or nothing to announce."},
 	{CountBeaconsOverBound, "pace_discovery_beacons_over_bound_total", "Entries displaced from a full table."},
-	{CountDatagramsRefusedVersion, "pace_discovery_datagrams_refused_version_total",
-		"Datagrams with another protocol version."},
 	{CountDatagramsMalformed, "pace_discovery_datagrams_malformed_total",
 		"Datagrams that are invalid or reached the wrong socket."},
 }

@@ -20,7 +20,6 @@ const (
 	EventUnknownKey                       // a proof names this fleet, but its key is not that member's
 	EventRevokedKey                       // a proof names this fleet, but its key is revoked
 	EventForged                           // a proof has an invalid signature
-	EventVersionSeen                      // a datagram has another protocol version
 	EventSummaryWithheld                  // this node cannot announce itself
 	EventSelfCloned                       // another machine has this node's key
 	EventPeerCloned                       // two machines have one member's key
@@ -30,7 +29,7 @@ const (
 
 func (k EventKind) String() string {
 	return [eventKinds]string{"foreign-proven", "peer-proven", "unknown-key", "revoked-key", "forged",
-		"version-seen", "summary-withheld", "self-cloned", "peer-cloned", "rate-limited"}[k]
+		"summary-withheld", "self-cloned", "peer-cloned", "rate-limited"}[k]
 }
 
 // Event is something to act on or to log. Escape its text, which comes from another machine.

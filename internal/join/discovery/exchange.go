@@ -153,8 +153,7 @@ func (x *Exchange) Handle(now time.Time, on Socket, from netip.AddrPort, local n
 
 	switch {
 	case verdict == wire.VerdictVersion:
-		x.counts[CountDatagramsRefusedVersion]++
-		x.warn(Event{Kind: EventVersionSeen, From: p.from})
+		// No counter and no log line: nodes of different versions do not see each other.
 	case verdict != wire.VerdictOK || from.Port() == 0 || !x.unicast(p.from.Addr()):
 		x.counts[CountDatagramsMalformed]++
 	case kind == wire.KindBeacon && on == SocketListener:

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"net/netip"
+	"regexp"
 	"slices"
 	"testing"
 	"time"
@@ -64,13 +65,18 @@ func TestJunkIsCountedAndNotAnswered(t *testing.T) {
 	})
 }
 
-func TestOtherProtocolVersionIsReported(t *testing.T) {
+func TestOtherProtocolVersionIsDroppedSilently(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, x := s.Founder(), newAttacker(s)
-		s.Equal(len(x.send(a.Port.ListenerAddr(), header(2, wire.KindBeacon, 0))), 0)
-		s.Equal(a.Metric("pace_discovery_datagrams_refused_version_total"), 1)
-		s.Soon(a.Reports("wire-version-seen", attackerAddr.String()))
-		s.Within(7*time.Minute, a.Clears("wire-version-seen"))
+		counters := regexp.MustCompile(`(?m)^pace_discovery_.*`)
+		leavesTrace := func(version uint8) bool {
+			traces := func() []string { return append(s.Log.Lines(), counters.FindAllString(a.MetricsPage(), -1)...) }
+			before := traces()
+			s.Equal(len(x.send(a.Port.ListenerAddr(), header(version, wire.KindBeacon, 0))), 0)
+			return !slices.Equal(traces(), before)
+		}
+		s.Equal(leavesTrace(2), false)
+		s.Equal(leavesTrace(wire.DatagramVersion), true)
 	})
 }
 
