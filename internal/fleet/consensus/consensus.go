@@ -156,9 +156,11 @@ func (c *Consensus) startRaft() error {
 	conf := c.cfg.raftConfig()
 	term, _ := c.store.GetUint64(keyTerm) // A new store has no term.
 	c.transport = newTransport(&c.cfg, newValidator(c.fsm, snapshots, term), conf.Logger)
+	c.transport.redial.stop = c.stop
 	if c.raft, err = raft.NewRaft(conf, c.fsm, c.store, c.store, snapshots, c.transport); err != nil {
 		return errors.Join(err, c.transport.Close(), c.store.Close())
 	}
+	c.transport.redial.raft.Store(c.raft)
 
 	// Raft calls the filter right after each change, so the observer needs no channel.
 	c.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {

@@ -84,6 +84,7 @@ func (c *Consensus) Transfer(ctx context.Context, id string) error {
 	}
 
 	err := c.call(ctx, func() raft.Future {
+		c.transport.redial.lastTransfer.Store(new(time.Now()))
 		if id == "" {
 			return c.raft.LeadershipTransfer()
 		}

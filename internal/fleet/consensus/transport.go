@@ -30,7 +30,12 @@ func (s streamLayer) Addr() net.Addr { return s.self }
 func (s streamLayer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	return s.Layer.Dial(ctx, string(id))
+
+	conn, err := s.Layer.Dial(ctx, string(id))
+	if err != nil {
+		return nil, dialError{err}
+	}
+	return conn, nil
 }
 
 // idAddr is a machine id as a net.Addr.
@@ -44,13 +49,14 @@ type transport struct {
 	*raft.NetworkTransport
 	validator *validator
 	validated chan raft.RPC // unbuffered; written by dispatch
+	redial    redialer
 }
 
 func newTransport(cfg *Config, v *validator, logger hclog.Logger) *transport {
 	const pooledConnections = 2
 	layer := streamLayer{cfg.Layer, idAddr(cfg.NodeID)}
 	network := raft.NewNetworkTransportWithLogger(layer, pooledConnections, rpcTimeout, logger)
-	return &transport{network, v, make(chan raft.RPC)}
+	return &transport{NetworkTransport: network, validator: v, validated: make(chan raft.RPC)}
 }
 
 // Consumer implements raft.Transport.

@@ -1,0 +1,67 @@
+package consensus
+
+import (
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// After failed calls, raft sleeps up to ten seconds before it sends a voter more entries, and nothing can wake it.
+// So while a voter is unreachable, the transport redials within one call. A voter that returns then catches up at once.
+
+const (
+	redialPause = electionTimeout / 2
+	// transferGrace is how long calls fail as usual after a leadership transfer began. A transfer waits for the running
+	// call, and raft commits nothing meanwhile.
+	transferGrace = 3 * rpcTimeout
+)
+
+// dialError means that a request was not sent.
+type dialError struct{ error }
+
+// redialer decides whether a call to an unreachable voter goes on.
+type redialer struct {
+	raft         atomic.Pointer[raft.Raft]
+	lastTransfer atomic.Pointer[time.Time]
+	stop         <-chan struct{}
+}
+
+// AppendEntries implements raft.Transport. Heartbeats fail as usual: their backoff is short, and raft logs them.
+func (t *transport) AppendEntries(
+	id raft.ServerID, to raft.ServerAddress, r *raft.AppendEntriesRequest, answer *raft.AppendEntriesResponse,
+) error {
+	heartbeat := r.PrevLogEntry == 0 && len(r.Entries) == 0
+	for {
+		err := t.NetworkTransport.AppendEntries(id, to, r, answer)
+		_, unreachable := errors.AsType[dialError](err)
+		if heartbeat || !unreachable || !t.redial.wanted(id, r.Term) {
+			return err
+		}
+
+		select {
+		case <-time.After(redialPause):
+		case <-t.redial.stop:
+			return err
+		}
+	}
+}
+
+// wanted reports whether this voter still leads in the term, and still replicates to the other voter.
+func (d *redialer) wanted(id raft.ServerID, term uint64) bool {
+	node := d.raft.Load()
+	if node == nil || node.State() != raft.Leader || node.CurrentTerm() != term {
+		return false
+	}
+	if began := d.lastTransfer.Load(); began != nil && time.Since(*began) < transferGrace {
+		return false
+	}
+
+	for _, server := range node.GetConfiguration().Configuration().Servers {
+		if server.ID == id {
+			return true
+		}
+	}
+	return false
+}
