@@ -84,14 +84,11 @@ func (f *Finder) readInterfaces() {
 	if !ok {
 		addr = netip.Addr{}
 	}
-	f.m.SetAddress(addr)
-}
-
-// Interfaces implements membership.Finder.
-func (f *Finder) Interfaces() []transport.InterfaceChoice {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.interfaces
+	var all []netip.Addr
+	if lister, ok := f.m.Network.(transport.AddressLister); ok {
+		all = lister.Addresses()
+	}
+	f.m.SetAddresses(addr, all)
 }
 
 func (f *Finder) isOwnAddress(a netip.Addr) bool {

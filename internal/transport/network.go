@@ -24,6 +24,12 @@ type SeedFinder interface {
 	LookupSRV(ctx context.Context, service, proto string) (suffix string, records []SRV, err error)
 }
 
+// AddressLister is a Network whose machine may have more addresses than the advertised one.
+type AddressLister interface {
+	// Addresses returns all addresses at which other machines might reach this one, including those in a VPN.
+	Addresses() []netip.Addr
+}
+
 // LinkWatcher is a Network that reports changes.
 type LinkWatcher interface {
 	// WatchLinks calls changed after each change of a link, address or route, until ctx ends.
@@ -71,4 +77,25 @@ func (s SystemNetwork) Address() (netip.Addr, bool) {
 		return netip.Addr{}, false
 	}
 	return AdvertiseAddress(choices, route)
+}
+
+// Addresses implements AddressLister. IPv4 comes first.
+func (s SystemNetwork) Addresses() []netip.Addr {
+	choices, _, err := CurrentInterfaces(InterfaceRules{Include: s.Rules, Loopback: s.Loopback})
+	if err != nil {
+		return nil
+	}
+
+	var v4, v6 []netip.Addr
+	for _, choice := range choices {
+		forContainers := IsVirtual(choice.Name) && !choice.Used
+		switch addr := choice.Addr.Addr(); {
+		case choice.Skip == SkipDown || forContainers || !addr.IsGlobalUnicast():
+		case addr.Is4():
+			v4 = append(v4, addr)
+		default:
+			v6 = append(v6, addr)
+		}
+	}
+	return append(v4, v6...)
 }

@@ -94,3 +94,5 @@ func (n network) Dial(ctx context.Context, network, addr string) (net.Conn, erro
 }
 
 func (n network) Address() (netip.Addr, bool) { return n.addr, true }
+
+func (n network) Addresses() []netip.Addr { return []netip.Addr{n.addr} }

@@ -7,6 +7,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/membership"
 	"pace-node/internal/identity"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/join/invite"
@@ -21,17 +22,28 @@ func (t *Term) createInvite(ctx context.Context, r wire.ChangeRequest, by identi
 	p, now := t.m.Now(), time.Now().Unix()
 	inv := invite.Invite{Fleet: p.FleetID}
 	t.m.Entropy(inv.Secret[:])
-	for _, voter := range append([]fleet.Member{{Key: p.Key, Endpoints: p.Endpoints}}, p.OtherVoters()...) {
-		if wire.ValidEndpoint(voter.Endpoints.Fleet) && len(inv.Voters) < invite.MaxVoters {
-			inv.Voters = append(inv.Voters, invite.Voter{Key: voter.Key, Endpoint: voter.Endpoints.Fleet})
-		}
-	}
+	inv.Voters = t.inviteVoters(p)
 	if len(inv.Voters) == 0 {
 		return "", api.Refuse("cannot create an invite: no voter has a network address", "pacectl doctor")
 	}
 	record := fleet.Invite{Hash: fleet.InviteHash(inv.Secret[:]), Expires: now + r.Seconds, Uses: r.Uses}
 	_, err := t.m.Propose(ctx, fleet.CreateInvite(record, by.String(), now))
 	return inv.Encode(), err
+}
+
+// inviteVoters lists the leader, then the other voters. The leader is listed at several addresses if it has them,
+// because nobody knows which network the new machine is in.
+func (t *Term) inviteVoters(p *membership.Place) (voters []invite.Voter) {
+	const maxOwnAddresses = 3
+	for _, endpoint := range t.m.OwnEndpoints(p, maxOwnAddresses) {
+		voters = append(voters, invite.Voter{Key: p.Key, Endpoint: endpoint})
+	}
+	for _, voter := range p.OtherVoters() {
+		if wire.ValidEndpoint(voter.Endpoints.Fleet) && len(voters) < invite.MaxVoters {
+			voters = append(voters, invite.Voter{Key: voter.Key, Endpoint: voter.Endpoints.Fleet})
+		}
+	}
+	return voters
 }
 
 // Redeem approves a key in advance, in exchange for an invite's secret. Any voter can do that, through the leader.

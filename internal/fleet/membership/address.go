@@ -12,7 +12,6 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
-	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -21,8 +20,11 @@ type ownAddress struct {
 	fixedHost      string // of --advertise
 	port, raftPort string
 
-	mu                sync.Mutex
-	current, previous netip.Addr
+	mu        sync.Mutex
+	current   netip.Addr   // the address that this machine routes from
+	previous  netip.Addr   // the one that it has moved away from; old sessions may still use it
+	others    []netip.Addr // all but current, such as one in a VPN
+	preferred netip.Addr   // the one of others that this voter announced last
 }
 
 func (a *ownAddress) init(s config.Config, listen net.Addr) {
@@ -44,48 +46,103 @@ func (a *ownAddress) endpoints(raftAddr string) wire.Endpoints {
 	return wire.Endpoints{Fleet: endpoint(host, a.port), Raft: endpoint(host, cmp.Or(portOf(raftAddr), a.raftPort))}
 }
 
-// SetAddress sets the address that this machine routes from. It is advertised unless --advertise is set.
-func (m *Manager) SetAddress(addr netip.Addr) {
+// SetAddresses sets the address that this machine routes from, and the list of all its addresses.
+func (m *Manager) SetAddresses(route netip.Addr, all []netip.Addr) {
 	a := &m.address
 	a.mu.Lock()
 	old := a.current
-	if addr != old {
-		a.previous, a.current = old, addr
+	if route != old {
+		a.previous = old
+		a.current = route
 	}
+	a.others = slices.DeleteFunc(all, func(addr netip.Addr) bool { return addr == route })
 	a.mu.Unlock()
-	if addr == old || a.fixedHost != "" || m.Now().Replica == nil {
+
+	if route == old || a.fixedHost != "" || m.Now().Replica == nil {
 		return
 	}
 	if old.IsValid() {
-		m.Log.Info("This machine's address changed", "from", old.String(), "to", addr.String())
+		m.Log.Info("This machine's address changed", "from", old.String(), "to", route.String())
 	}
 	m.Refresh()
 }
 
+// alternatives returns the addresses that this machine may announce in place of the one that it routes from.
+func (a *ownAddress) alternatives() []netip.Addr {
+	if a.fixedHost != "" {
+		return nil
+	}
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(a.others), func(addr netip.Addr) bool {
+		return addr == a.previous && addr != a.preferred
+	})
+}
+
+// OwnEndpoints returns up to n endpoints at which a new machine might reach this leader, best first.
+func (m *Manager) OwnEndpoints(p *Place, n int) []string {
+	all := []string{p.Leader.Endpoint, p.Endpoints.Fleet}
+	for _, addr := range m.address.alternatives() {
+		all = append(all, endpoint(addr.String(), m.address.port))
+	}
+	return firstEndpoints(all, n)
+}
+
 // AnnouncedEndpoints returns the endpoints that the fleet's state should hold for this machine.
-// A voter keeps the address of its promotion while it reaches other voters from there, such as over a VPN.
+// A voter with several addresses announces one at which its fleet reaches it, such as that in a VPN.
 func (m *Manager) AnnouncedEndpoints(p *Place) wire.Endpoints {
 	self, ok := p.Self()
-	if !ok || self.Role == fleet.RoleLearner || self.Endpoints == p.Endpoints || m.address.fixedHost != "" {
+	alternatives := m.address.alternatives()
+	if !ok || !p.InFleet() || self.Role == fleet.RoleLearner || len(alternatives) == 0 {
 		return p.Endpoints
 	}
+
+	// The recorded address stays while it is used, or while nobody is connected.
+	addr, _ := netip.ParseAddr(hostOf(self.Endpoints.Fleet))
+	if used := m.addressesInUse(p); len(used) > 0 && !slices.Contains(used, addr) {
+		addr = used[0]
+	}
+	if !slices.Contains(alternatives, addr) {
+		return p.Endpoints
+	}
+
 	m.address.mu.Lock()
-	previous := m.address.previous
+	m.address.preferred = addr
 	m.address.mu.Unlock()
-	for _, s := range m.VoterSessions() {
-		local := s.LocalAddr().Addr()
-		up := slices.ContainsFunc(m.finder.Interfaces(), func(c transport.InterfaceChoice) bool {
-			return c.Addr.Addr() == local && c.Skip != transport.SkipDown
-		})
-		there := wire.Endpoints{
-			Fleet: endpoint(local.String(), m.address.port),
-			Raft:  endpoint(local.String(), portOf(p.Endpoints.Raft)),
+	return wire.Endpoints{
+		Fleet: endpoint(addr.String(), m.address.port),
+		Raft:  endpoint(addr.String(), portOf(p.Endpoints.Raft)),
+	}
+}
+
+// addressesInUse returns this machine's ends of its sessions with voters. A sole voter samples its learners instead.
+func (m *Manager) addressesInUse(p *Place) (used []netip.Addr) {
+	const sample = 32
+	members := p.Fleet.Members()
+	if voters := p.OtherVoters(); len(voters) > 0 {
+		members = slices.Values(voters)
+	}
+
+	for member := range members {
+		if s := m.Hub.ByKey(member.Key); s != nil {
+			used = append(used, s.LocalAddr().Addr().Unmap())
 		}
-		if up && local != previous && there == self.Endpoints {
-			return there
+		if len(used) == sample {
+			break
 		}
 	}
-	return p.Endpoints
+	return used
+}
+
+// leaderEndpoint returns where this machine, as the leader, tells others to go.
+func (a *ownAddress) leaderEndpoint(p *Place) string {
+	self, _ := p.Self()
+	recorded, _ := netip.ParseAddr(hostOf(self.Endpoints.Fleet))
+	if slices.Contains(a.alternatives(), recorded) {
+		return endpoint(recorded.String(), a.port)
+	}
+	return p.Endpoints.Fleet
 }
 
 // PromotionEndpoint returns the consensus endpoint at which to promote a learner, or "" if none is known.

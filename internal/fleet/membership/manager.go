@@ -57,8 +57,6 @@ type Finder interface {
 	Trigger(from *Replica, e formation.Event)
 	// Lookup returns the endpoints that a member has recently proved by discovery, and the source of that proof.
 	Lookup(id string) (wire.Endpoints, netip.Addr)
-	// Interfaces returns this machine's network interfaces, or nil if discovery is off.
-	Interfaces() []transport.InterfaceChoice
 }
 
 // Manager owns this machine's record and replica, and publishes its Place. It is safe for concurrent use.

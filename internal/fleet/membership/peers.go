@@ -130,6 +130,23 @@ func (m *Manager) EndpointsOf(member fleet.Member) []string {
 	return firstEndpoints(all, maxDials)
 }
 
+// RouteToLeader returns where this machine reaches the leader. That may not be where other machines reach it.
+func (m *Manager) RouteToLeader(p *Place) string {
+	s := m.Hub.ByKey(p.Leader.Key)
+	if s == nil {
+		return p.Leader.Endpoint
+	}
+
+	// The source of an inbound session may be a NAT, so it counts only if dialing it has worked before.
+	m.peers.mu.Lock()
+	defer m.peers.mu.Unlock()
+	source := formation.AtSource(p.Leader.Endpoint, s.RemoteAddr().Addr())
+	if s.Inbound() && (source == m.peers.dialed[s.Peer()] || slices.Contains(m.peers.remembered, source)) {
+		return source
+	}
+	return cmp.Or(s.Dialed(), p.Leader.Endpoint)
+}
+
 // raftEndpointsOf returns where to try a voter's consensus port, best first.
 func (m *Manager) raftEndpointsOf(voter fleet.Member) []string {
 	proven, _ := m.finder.Lookup(voter.ID)

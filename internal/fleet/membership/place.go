@@ -146,7 +146,7 @@ func (m *Manager) publish(edit func(*Place)) {
 		p.Leader, p.Term = p.Replica.leader()
 	}
 	if p.Leads() {
-		p.Leader = Leader{ID: m.ID, Key: p.Key, Endpoint: p.Endpoints.Fleet}
+		p.Leader = Leader{ID: m.ID, Key: p.Key, Endpoint: m.address.leaderEndpoint(&p)}
 	}
 	m.place.Store(&p)
 	close(old.changed)

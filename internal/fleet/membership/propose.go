@@ -74,7 +74,7 @@ func (m *Manager) NotLeader() *wire.Error {
 		hint = fmt.Sprintf("No leader for %s. An election needs %d of %d voters, and this machine reaches %d. %s",
 			silence.Truncate(time.Second), voters/2+1, voters, m.VotersOnline(), QuorumHint)
 	}
-	return wire.NewError(wire.CodeNotLeader, p.Leader.Endpoint, hint)
+	return wire.NewError(wire.CodeNotLeader, m.RouteToLeader(p), hint)
 }
 
 func (m *Manager) cannotWrite(err error) *wire.Error {

@@ -62,6 +62,10 @@ func (r *roaming) Address() (netip.Addr, bool) {
 	return addr, addr.IsValid()
 }
 
+func (r *roaming) Addresses() []netip.Addr {
+	return append(r.Network.(transport.AddressLister).Addresses(), r.second)
+}
+
 func (r *roaming) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	return r.tcp.Dialer(cmp.Or(r.route.Load().(netip.Addr), r.second))(ctx, network, addr)
 }
@@ -281,6 +285,8 @@ type translated struct {
 
 func (n translated) Address() (netip.Addr, bool) { return n.announced, true }
 
+func (n translated) Addresses() []netip.Addr { return n.Network.(transport.AddressLister).Addresses() }
+
 func (n translated) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	return n.tcp.Dialer(n.source)(ctx, network, addr)
 }
@@ -307,5 +313,40 @@ func TestPromotionUsesTheAddressThatWorks(t *testing.T) {
 		}
 		a.Stop()
 		s.Must(s.Leader(vpn, nat).Write(7))
+	})
+}
+
+func TestFounderIsReachedOnlyOverAVPN(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		lan := netip.MustParseAddr("192.168.2.10")
+		s.UDP.Partition(sim.Everywhere)
+		s.TCP.Partition(func(a, b netip.Addr) bool { return a == lan || b == lan })
+		founder := s.Founder(translate(s, lan, sim.Addr(0)))
+
+		invited := s.Start(sim.InvitedBy(founder))
+		s.Soon(invited.Follows(founder))
+		founder.AddLearner(sim.Seed(invited.Endpoint()))
+
+		founder.MakeVoter(invited)
+		founder.AddVoter(sim.Seed(invited.Endpoint()))
+		s.Equal(invited.Status().Leader.Endpoint, founder.Endpoint())
+
+		founder.Restart()
+		s.During(30*time.Second, knowsAt(invited, founder, founder.Endpoint()))
+	})
+}
+
+func TestMemberSendsCommandsWhereItReachesTheLeader(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		leader, link := newRoaming(s)
+		s.Must(leader.Start().Write(5))
+		leader.AddVoter()
+
+		vpn := sim.Endpoints(link.second).Fleet
+		remote := s.New()
+		s.Cut(sim.Between(leader, remote))
+		leader.Enroll(remote.Start(sim.Seed(vpn)))
+		s.Equal(leader.Entry(leader).Endpoints.Fleet, leader.Endpoint())
+		s.Refused(remote.Write(6), vpn)
 	})
 }
