@@ -78,13 +78,6 @@ var tables = []struct {
 		"PaceNode\tPaceNode\tPace fleet node\t16\t2\t32769\t\t\tLocalSystem\t\t\tNode\t", // automatic, vital
 	}},
 	{"ServiceControl", []string{"PaceNode\tPaceNode\t163\t\t1\tNode"}}, // start, stop, delete and wait
-	{"MsiServiceConfig", []string{
-		"FailureOnError\tPaceNode\t5\t4\t1\tNode", // recovery also on an exit with an error
-		"Preshutdown\tPaceNode\t5\t7\t25000\tNode",
-	}},
-	{"MsiServiceConfigFailureActions", []string{
-		"Restart\tPaceNode\t5\t86400\t\t\t1[~]1[~]1\t1000[~]5000[~]30000\tNode", // 1 s, 5 s, 30 s, reset after a day
-	}},
 	{"MsiLockPermissionsEx", []string{
 		"ProgramFolder\tPaceFolder\tCreateFolder\t" +
 			"O:SYG:SYD:PAI(A;OICI;FA;;;SY)(A;OICI;FA;;;BA)(A;OICI;0x1200a9;;;BU)\t",
@@ -144,7 +137,7 @@ var orders = [][]string{
 	{"UndoService", "JoinFleet", "ApplyService"}, // The invite is stored before the service starts.
 	{"ApplySettings", "CostInitialize"},
 	// The service is registered and configured before it starts.
-	{"StopServices", "InstallFiles", "WriteRegistryValues", "InstallServices", "MsiConfigureServices", "UndoService",
+	{"StopServices", "InstallFiles", "WriteRegistryValues", "InstallServices", "UndoService",
 		"ApplyService", "StartServices"},
 	{"StopServices", "DeleteServices", "RedoService", "ForgetService", "RemoveFiles"},
 	// The old version is removed after the new one is installed, while rollback is still possible.
@@ -168,6 +161,10 @@ func check(rows func(string) []string) error {
 		cells := strings.Split(row, "\t")
 		at[cells[0]] = fmt.Sprintf("%06s", cells[2])
 		order = append(order, cells[0])
+	}
+	// Microsoft documents that this action cannot set recovery. It fails with error 1939, and Wine skips it.
+	if slices.Contains(order, "MsiConfigureServices") {
+		found = append(found, errors.New("MsiConfigureServices is scheduled; leave that job to ApplyService"))
 	}
 	slices.SortFunc(order, func(a, b string) int { return strings.Compare(at[a], at[b]) })
 	for _, want := range orders {

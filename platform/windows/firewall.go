@@ -15,45 +15,57 @@ const trialSuffix = " (new)"
 type firewall func(action, name string, args ...string) bool
 
 // firewallRules returns a rule for each public port, as "NAME|ARG|ARG...". The registry stores rules in this form.
-// They cover every profile, because the active one changes with the network.
 func firewallRules(r host.Registration) (rules []string) {
-	for _, s := range r.Surfaces {
-		if s.Public() {
-			rules = append(rules, strings.Join([]string{
-				r.Name + " " + s.Name + " " + s.Proto + "/" + s.PortText(),
-				"dir=in", "action=allow", "program=" + r.Program, "service=" + r.Name,
-				"protocol=" + s.Proto, "localport=" + s.PortText(),
-				"remoteip=" + cmp.Or(strings.Join(r.Allow, ","), "any"), "profile=any", "enable=yes",
-				"description=pace-node: " + r.Name + ", " + s.Name + " (" + s.Scope + ")",
-			}, "|"))
+	for _, surface := range r.Surfaces {
+		if !surface.Public() {
+			continue
 		}
+		rule := []string{
+			r.Name + " " + surface.Name + " " + surface.Proto + "/" + surface.PortText(),
+			"dir=in",
+			"action=allow",
+			"program=" + r.Program, // Adding service= would match nothing, because the service has no SID.
+			"protocol=" + surface.Proto,
+			"localport=" + surface.PortText(),
+			"remoteip=" + cmp.Or(strings.Join(r.Allow, ","), "any"),
+			"profile=any", // The active profile changes with the network.
+			"enable=yes",
+			"description=pace-node: " + r.Name + ", " + surface.Name + " (" + surface.Scope + ")",
+		}
+		rules = append(rules, strings.Join(rule, "|"))
 	}
 	return rules
 }
 
 // update replaces the old rules by the wanted ones. Pass its result as old in the next call.
-func (f firewall) update(old, wanted []string, o *host.Outcome) (current []string) {
+func (f firewall) update(old, wanted []string, outcome *host.Outcome) (current []string) {
 	keep := map[string]bool{}
 	for _, rule := range wanted {
 		name, args, _ := strings.Cut(rule, "|")
+		keep[name] = true
+
 		switch {
 		case slices.Contains(old, rule) && f("show", name):
+			current = append(current, rule)
 		case f.replace(name, strings.Split(args, "|")):
-			o.Changef("added the firewall rule %q", name)
+			outcome.Changef("added the firewall rule %q", name)
+			current = append(current, rule)
 		default:
-			o.Notef("cannot add the firewall rule %q. "+
+			outcome.Notef("cannot add the firewall rule %q. "+
 				"Check that Windows Defender Firewall is running and that no policy manages it", name)
-			rule = name // The next call retries or removes it.
+			current = append(current, name) // The next call retries or removes it.
 		}
-		keep[name], current = true, append(current, rule)
 	}
+
 	for _, rule := range old {
-		switch name, _, _ := strings.Cut(rule, "|"); {
-		case keep[name]:
-		case f.remove(name+trialSuffix) && f.remove(name):
-			o.Changef("removed the firewall rule %q", name)
-		default:
-			o.Notef("cannot remove the firewall rule %q", name)
+		name, _, _ := strings.Cut(rule, "|")
+		if keep[name] {
+			continue
+		}
+		if f.remove(name+trialSuffix) && f.remove(name) {
+			outcome.Changef("removed the firewall rule %q", name)
+		} else {
+			outcome.Notef("cannot remove the firewall rule %q", name)
 			current = append(current, name)
 		}
 	}

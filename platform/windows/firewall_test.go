@@ -55,3 +55,11 @@ func TestFirewallSurvivesAnyFailure(t *testing.T) {
 		}
 	}
 }
+
+func TestRulesAreScopedToTheProgram(t *testing.T) {
+	reply := config.Surface{Name: config.SurfaceReply, Proto: "udp", Scope: config.ScopeSegment}
+	rules := firewallRules(host.Registration{Name: "PaceNode", Program: `C:\p.exe`, Surfaces: []config.Surface{reply}})
+	if len(rules) != 1 || !strings.Contains(rules[0], `|program=C:\p.exe|`) || strings.Contains(rules[0], "service=") {
+		t.Errorf("got %q", rules)
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -79,8 +80,7 @@ func collect(ctx context.Context, m *local.Machine) *facts {
 	f.state, f.stateErr = m.ExamineState()
 	f.collectPorts(ctx, m.Config.Surfaces())
 
-	program, _ := os.Executable()
-	f.firewall = detectFirewall(ctx, runtime.GOOS, program, host.Run)
+	f.firewall = detectFirewall(ctx, runtime.GOOS, nodeProgram(), f.ports, host.Run)
 	f.firewallHidden = runtime.GOOS == "linux" && os.Geteuid() != 0
 
 	if f.alone() && !f.onLoopback() {
@@ -98,6 +98,16 @@ func localStatus(ctx context.Context, m *local.Machine, what string, answer any)
 		return err
 	}
 	return json.Unmarshal(reply, answer)
+}
+
+// nodeProgram returns the path under which a firewall knows the node. pacectl is a link to it, or on Windows a copy.
+func nodeProgram() string {
+	program, _ := os.Executable()
+	if runtime.GOOS == "windows" {
+		return filepath.Join(filepath.Dir(program), "pace-node.exe")
+	}
+	program, _ = filepath.EvalSymlinks(program)
+	return program
 }
 
 // collectPorts lists the node's ports. If no node runs, it tries to open each one.

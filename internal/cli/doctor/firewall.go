@@ -16,43 +16,103 @@ import (
 
 const macFirewall = "/usr/libexec/ApplicationFirewall/socketfilterfw"
 
+// firewallKind names a firewall for people.
+type firewallKind string
+
+const (
+	noFirewall      firewallKind = ""
+	firewalld       firewallKind = "firewalld"
+	ufw             firewallKind = "ufw"
+	nftables        firewallKind = "nft"
+	iptables        firewallKind = "iptables"
+	windowsDefender firewallKind = "windows"
+	macApplication  firewallKind = "macos"
+)
+
 // firewall is this machine's active input firewall.
 type firewall struct {
-	kind   string   // firewalld, ufw, nft, iptables, windows or macos; "" if none was found
+	kind   firewallKind
 	allows bool     // it has a rule for the node
 	args   []string // for the fix: nft's family, table and chain, or the program on macOS
 }
 
-// detectFirewall asks the tools that manage other firewalls first.
-func detectFirewall(ctx context.Context, goos, program string, run host.Runner) firewall {
+// detectFirewall asks the tools that manage other firewalls first. Only Windows' rules are compared with ports.
+func detectFirewall(ctx context.Context, goos, program string, ports []port, run host.Runner) firewall {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
+
 	// prints reports whether a command succeeds with output that matches the pattern.
 	prints := func(pattern string, command ...string) bool {
 		out, err := run(ctx, command[0], command[1:]...)
 		return err == nil && regexp.MustCompile(pattern).MatchString(out)
 	}
+	succeeds := func(command ...string) bool { return prints("", command...) }
+
 	switch {
 	case goos == "windows":
-		allows := prints("", "netsh", "advfirewall", "firewall", "show", "rule", "name=PaceNode node tcp/6674")
-		return firewall{kind: "windows", allows: allows}
+		rules := readWindowsRules(ctx, run)
+		closed := func(p port) bool { return p.Public() && !rules.allow(program, p.Surface) }
+		return firewall{kind: windowsDefender, allows: !slices.ContainsFunc(ports, closed)}
 	case goos == "darwin" && prints("enabled", macFirewall, "--getglobalstate"):
-		return firewall{"macos", prints("/pace-node", macFirewall, "--listapps"), []string{program}}
-	case prints("", "firewall-cmd", "--state"):
-		byPort := prints("", "firewall-cmd", "--query-port=6674/tcp")
-		return firewall{kind: "firewalld", allows: byPort || prints("", "firewall-cmd", "--query-service=pace-node")}
+		listed := prints("/pace-node", macFirewall, "--listapps")
+		return firewall{kind: macApplication, allows: listed, args: []string{program}}
+	case succeeds("firewall-cmd", "--state"):
+		byPort := succeeds("firewall-cmd", "--query-port=6674/tcp")
+		return firewall{kind: firewalld, allows: byPort || succeeds("firewall-cmd", "--query-service=pace-node")}
 	case prints("Status: active", "ufw", "status"):
-		return firewall{kind: "ufw", allows: prints("pace-node|6681", "ufw", "status")}
+		return firewall{kind: ufw, allows: prints("pace-node|6681", "ufw", "status")}
 	}
+
 	ruleset, _ := run(ctx, "nft", "-j", "list", "ruleset")
 	if chain := droppingChain(ruleset); chain != nil {
 		list := append([]string{"nft", "list", "chain"}, chain...)
-		return firewall{"nft", prints(`\b(6674|pace-node)\b.* accept`, list...), chain}
+		return firewall{kind: nftables, allows: prints(`\b(6674|pace-node)\b.* accept`, list...), args: chain}
 	}
 	if prints("DROP|REJECT", "iptables", "-S", "INPUT") {
-		return firewall{kind: "iptables", allows: prints(`\b6674\b.* -j ACCEPT`, "iptables", "-S", "INPUT")}
+		return firewall{kind: iptables, allows: prints(`\b6674\b.* -j ACCEPT`, "iptables", "-S", "INPUT")}
 	}
 	return firewall{}
+}
+
+// The registry keys with the rules of Windows Defender Firewall. Unlike netsh's output, they are not translated.
+const (
+	localRulesKey  = `HKLM\SYSTEM\CurrentControlSet\Services\SharedAccess\Parameters\FirewallPolicy\FirewallRules`
+	policyRulesKey = `HKLM\SOFTWARE\Policies\Microsoft\WindowsFirewall\FirewallRules`
+)
+
+// windowsRules holds rules in lower case, such as "v2.30|action=allow|dir=in|lport=80|". See [MS-GPFAS] 2.2.2.19.
+type windowsRules []string
+
+func readWindowsRules(ctx context.Context, run host.Runner) windowsRules {
+	local, _ := run(ctx, "reg", "query", localRulesKey) // A missing key has no rules.
+	policy, _ := run(ctx, "reg", "query", policyRulesKey)
+	return strings.Split(strings.ToLower(local+"\n"+policy), "\n")
+}
+
+// allow reports whether a rule for the program or for the port opens the port, and no such rule blocks it.
+func (rules windowsRules) allow(program string, surface config.Surface) bool {
+	protocol := map[string]string{"tcp": "6", "udp": "17"}[surface.Proto]
+	program = strings.ToLower(program)
+
+	allowed := false
+	for _, rule := range rules {
+		has := func(field string) bool { return strings.Contains(rule, "|"+field) }
+		is := func(field, value string) bool { return has(field + "=" + value + "|") }
+		covers := func(field, value string) bool { return !has(field) || is(field, value) }
+
+		// A rule for a service matches by SID, and the node's service has none.
+		active := is("active", "true") && is("dir", "in") && !has("svc=")
+		namesNode := is("app", program) || is("lport", surface.PortText())
+		matches := covers("app", program) && covers("protocol", protocol) && covers("lport", surface.PortText())
+		if !active || !namesNode || !matches {
+			continue
+		}
+		if is("action", "block") {
+			return false
+		}
+		allowed = true
+	}
+	return allowed
 }
 
 // droppingChain returns the family, table and name of the first IPv4 input chain that drops packets, or nil.
@@ -67,18 +127,23 @@ func droppingChain(ruleset string) []string {
 		}
 	}
 	_ = json.Unmarshal([]byte(ruleset), &doc) // Invalid JSON has no chains.
-	input := map[[3]string]bool{}
-	for _, item := range doc.Nftables {
-		if c := item.Chain; c.Hook == "input" && (c.Family == "ip" || c.Family == "inet") {
-			if c.Policy == "drop" {
-				return []string{c.Family, c.Table, c.Name}
+
+	isInput := map[[3]string]bool{}
+	for _, item := range doc.Nftables { // Each item is a chain or a rule, and chains come first.
+		chain := item.Chain
+		if chain.Hook == "input" && (chain.Family == "ip" || chain.Family == "inet") {
+			name := [3]string{chain.Family, chain.Table, chain.Name}
+			if chain.Policy == "drop" {
+				return name[:]
 			}
-			input[[3]string{c.Family, c.Table, c.Name}] = true
+			isInput[name] = true
 		}
-		chain := [3]string{item.Rule.Family, item.Rule.Table, item.Rule.Chain}
-		for _, e := range item.Rule.Expr {
-			if input[chain] && (e.Drop != nil || e.Reject != nil) {
-				return chain[:]
+
+		name := [3]string{item.Rule.Family, item.Rule.Table, item.Rule.Chain}
+		for _, expr := range item.Rule.Expr {
+			drops := expr.Drop != nil || expr.Reject != nil
+			if drops && isInput[name] {
+				return name[:]
 			}
 		}
 	}
@@ -86,51 +151,64 @@ func droppingChain(ruleset string) []string {
 }
 
 func checkFirewall(f *facts) findings {
-	w, verdict := f.firewall, notice
-	switch blocked := f.raised("peers-never-authenticated"); {
-	case w.kind == "" && f.firewallHidden:
+	kind := f.firewall.kind
+	blocked := f.raised("peers-never-authenticated")
+	switch {
+	case kind == noFirewall && f.firewallHidden:
 		return found(unknown, "Only root can check the firewall", runDoctor)
-	case w.kind == "":
+	case kind == noFirewall:
 		return passed("No active firewall was found")
-	case w.allows && !blocked:
-		return passed("The firewall (" + w.kind + ") has a rule for the node")
-	case blocked || f.raised("nobody-heard"):
+	case f.firewall.allows && !blocked:
+		return passed("The firewall (" + string(kind) + ") has a rule for the node")
+	}
+
+	// Without a symptom, the firewall may well have a rule that this check does not understand.
+	verdict := notice
+	if blocked || f.raised("nobody-heard") {
 		verdict = warning
 	}
-	detail := "The firewall (" + w.kind + ") is active and may block the node's ports"
-	switch w.kind {
-	case "windows":
-		return found(verdict, detail, install)
-	case "macos":
-		return found(verdict, detail, "sudo "+macFirewall+" --add {program}", w.args...)
-	case "nft", "iptables":
+
+	detail := "The firewall (" + string(kind) + ") is active and may block the node's ports"
+	switch kind {
+	case windowsDefender:
+		return found(verdict, detail+". Look for disabled or blocking rules in wf.msc, or add missing ones", install)
+	case macApplication:
+		return found(verdict, detail, "sudo "+macFirewall+" --add {program}", f.firewall.args...)
+	case nftables, iptables:
 		detail += ". This command opens them until the next reboot"
 	}
 	if !slices.ContainsFunc(f.ports, func(p port) bool { return p.Port == 6682 }) {
 		detail += ". One UDP port changes at each start, unless you set --discovery-reply-port=6682"
 	}
-	return found(verdict, detail, w.openCommand(f.ports))
+	return found(verdict, detail, f.firewall.openCommand(f.ports))
 }
 
 // openCommand returns the Linux command that opens the ports that other machines use.
 func (w firewall) openCommand(ports []port) string {
-	numbers, firewalld := map[string][]string{}, "sudo firewall-cmd --permanent"
-	for _, p := range ports {
-		if p.Name != config.SurfaceAdmin {
-			numbers[p.Proto] = append(numbers[p.Proto], p.PortText())
-			firewalld += " --add-port=" + p.PortText() + "/" + p.Proto
+	ports = slices.DeleteFunc(slices.Clone(ports), func(p port) bool { return p.Name == config.SurfaceAdmin })
+	if w.kind == firewalld {
+		command := "sudo firewall-cmd --permanent"
+		for _, p := range ports {
+			command += " --add-port=" + p.PortText() + "/" + p.Proto
 		}
+		return command + " && sudo firewall-cmd --reload"
 	}
+
+	// The others take one command for each protocol.
+	byProtocol := map[string][]string{}
+	for _, p := range ports {
+		byProtocol[p.Proto] = append(byProtocol[p.Proto], p.PortText())
+	}
+
 	var commands []string
-	for _, proto := range slices.Sorted(maps.Keys(numbers)) {
-		switch list := strings.Join(numbers[proto], ","); w.kind {
-		case "firewalld":
-			return firewalld + " && sudo firewall-cmd --reload"
-		case "ufw":
+	for _, proto := range slices.Sorted(maps.Keys(byProtocol)) {
+		list := strings.Join(byProtocol[proto], ",")
+		switch w.kind {
+		case ufw:
 			commands = append(commands, "sudo ufw allow "+list+"/"+proto)
-		case "iptables":
+		case iptables:
 			commands = append(commands, "sudo iptables -I INPUT -p "+proto+" -m multiport --dports "+list+" -j ACCEPT")
-		case "nft":
+		case nftables:
 			insert := api.Command("sudo nft insert rule {family} {table} {chain} ", w.args...)
 			commands = append(commands, insert+proto+" dport '{"+list+"}' accept")
 		}

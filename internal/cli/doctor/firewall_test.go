@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"pace-node/internal/config"
 )
 
 const (
@@ -23,6 +25,11 @@ const (
 func TestDetectFirewall(t *testing.T) {
 	type outputs = map[string]string // by command; other commands fail
 	const nft, firewalld, mac = "nft -j list ruleset", "firewall-cmd --state", macFirewall + " --getglobalstate"
+	const local, policy = "reg query " + localRulesKey, "reg query " + policyRulesKey
+	const rule = "  {1}  REG_SZ  v2.30|Action=Allow|Active=TRUE|Dir=In|Protocol=6|LPort=6674|App=/Pace-Node|Name=x|"
+	changed := func(from, to string) string { return strings.Replace(rule, from, to, 1) }
+	ports := []port{{Surface: config.Surface{Proto: "tcp", Port: 6674, Scope: config.ScopeNetwork}}}
+
 	for _, c := range []struct {
 		goos, want string
 		outputs    outputs
@@ -36,6 +43,13 @@ func TestDetectFirewall(t *testing.T) {
 		{"linux", "{ false []}", outputs{nft: nftCounts, "iptables -S INPUT": "-P INPUT ACCEPT"}},
 		{"linux", "{iptables false []}", outputs{nft: "{", "iptables -S INPUT": "-P INPUT DROP"}},
 		{"windows", "{windows false []}", nil},
+		{"windows", "{windows true []}", outputs{local: rule}},
+		{"windows", "{windows true []}", outputs{policy: changed("LPort=6674|", "")}},
+		{"windows", "{windows false []}", outputs{local: rule + "Svc=PaceNode|"}},
+		{"windows", "{windows false []}", outputs{local: changed("TRUE", "FALSE")}},
+		{"windows", "{windows false []}", outputs{local: changed("6674", "7000")}},
+		{"windows", "{windows false []}", outputs{local: changed("/Pace", "/old/Pace")}},
+		{"windows", "{windows false []}", outputs{local: rule, policy: changed("Allow", "Block")}},
 		{"darwin", "{ false []}", outputs{mac: "Firewall is disabled."}},
 		{"darwin", "{macos true [/pace-node]}", outputs{mac: "enabled", macFirewall + " --listapps": "1 : /pace-node"}},
 	} {
@@ -45,7 +59,7 @@ func TestDetectFirewall(t *testing.T) {
 			}
 			return "", errors.New("no such program")
 		}
-		if got := fmt.Sprint(detectFirewall(t.Context(), c.goos, "/pace-node", run)); got != c.want {
+		if got := fmt.Sprint(detectFirewall(t.Context(), c.goos, "/pace-node", ports, run)); got != c.want {
 			t.Errorf("%v: got %s, want %s", c.outputs, got, c.want)
 		}
 	}

@@ -224,5 +224,6 @@ func (w *Wine) IsRegistered() Result {
 	if !strings.HasSuffix(strings.TrimSuffix(key.Field("ImagePath").Output, `"`), Program) {
 		w.t.Errorf("the service does not run exactly %s:\n%s", Program, key.Output)
 	}
+	key.Contains("PreshutdownTimeout    REG_DWORD    0x61a8") // the only recovery setting that Wine stores
 	return key.Contains("ObjectName    REG_SZ    LocalSystem", "Start    REG_DWORD    0x2", "Type    REG_DWORD    0x10")
 }

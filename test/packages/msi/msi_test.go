@@ -17,7 +17,7 @@ func TestInstallUpgradeAndRemove(t *testing.T) {
 	w.Install(kit.Old, `PACE_FLEET_SEED="10.79.0.77 [::1]:6674"`, "PACE_DISCOVERY_REPLY_PORT=7001")
 	identity := w.Runs(kit.Old).Output
 	w.HasSettings(append(settings, "PACE_FLEET_ID=", "PACE_FIREWALL_ALLOW=")...)
-	w.HasRules(4, "|program="+kit.Program+"|service=PaceNode|").Omits("localport=any")
+	w.HasRules(4, "|program="+kit.Program+"|protocol=").Omits("localport=any")
 	w.IsRegistered()
 	w.Run(kit.Program, "--install-service").Changes("nothing")
 

@@ -56,8 +56,8 @@ func TestInstallChangeAndRemove(t *testing.T) {
 	}
 	settings := w.HasSettings("PACE_NAME=win one", "PACE_FLEET_SEED=[::1]:6674 10.0.0.9").
 		Contains(`PACE_LABEL    REG_MULTI_SZ    site=main hall "1"`)
-	w.IsRegistered().Contains("PreshutdownTimeout    REG_DWORD    0x61a8")
-	w.HasRules(4, "|dir=in|action=allow|program="+kit.Program+"|service=PaceNode|").Contains(
+	w.IsRegistered()
+	w.HasRules(4, "|dir=in|action=allow|program="+kit.Program+"|protocol=").Contains(
 		"name=PaceNode discovery-reply udp/6682|", "|protocol=udp|localport=6682|remoteip=any|profile=any|enable=yes|",
 		"|description=pace-node: PaceNode, discovery-reply (segment)\n")
 
