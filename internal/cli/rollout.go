@@ -17,11 +17,10 @@ func (a *app) configurationCommands() []*cobra.Command {
 
 func (a *app) rolloutCmd() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:        "rollout",
-		Short:      "Show, pause or resume the rollout; hold a machine",
-		SuggestFor: []string{"queue"},
-		Args:       unknownCommand,
-		RunE:       func(*cobra.Command, []string) error { return a.rollout() },
+		Use:   "rollout",
+		Short: "Show, pause or resume the rollout; hold a machine",
+		Args:  unknownCommand,
+		RunE:  func(*cobra.Command, []string) error { return a.rollout() },
 	}
 	forFleet := func(cmd *cobra.Command, _ []string) error { return a.done(queue[api.Done](a, cmd.Name(), "")) }
 	forMachine := func(cmd *cobra.Command, args []string) error {
@@ -61,7 +60,8 @@ func (a *app) rollout() error {
 		} else if f.leaderless() && f.View.Mode == "learner" {
 			return // Only voters store the rollout.
 		} else {
-			t.line("Nothing was pushed yet. %s", f.onVoter(a, "To start", "pacectl push FOLDER"))
+			t.line("No bundle was pushed yet. %s", f.onVoter(a, "To start", "pacectl push FOLDER"))
+			t.line("%s", a.hint("To see what the helper is doing, run: pacectl queue"))
 		}
 		a.printRollout(t, f)
 	})

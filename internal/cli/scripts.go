@@ -287,10 +287,9 @@ func memberLines(t *text, m member) {
 
 func (a *app) nodeCmd() *cobra.Command {
 	return &cobra.Command{
-		Use:    "node",
-		Short:  "Show this node's details and the fleet's pin, one per line",
-		Hidden: true,
-		Args:   takes(0, 0),
+		Use:   "node",
+		Short: "Show this node's details and the fleet's pin, one per line",
+		Args:  takes(0, 0),
 		RunE: func(*cobra.Command, []string) error {
 			d, err := fetch[api.NodeStatus](a, "node")
 			if err != nil {

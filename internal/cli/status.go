@@ -23,7 +23,8 @@ const (
 
 func (a *app) lookCommands() []*cobra.Command {
 	return []*cobra.Command{
-		a.statusCmd(), a.machinesCmd(), a.showCmd(), a.logCmd(), a.doctorCmd(), a.dashboardCmd(), a.nodeCmd(),
+		a.statusCmd(), a.machinesCmd(), a.showCmd(), a.queueCmd(), a.logCmd(),
+		a.doctorCmd(), a.dashboardCmd(), a.nodeCmd(),
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"pace-node/internal/provision/queue"
 )
 
+const whyPaused = "the queue is paused"
+
 // entry describes a machine's place in the queue, as far as this node knows it.
 func (s *Service) entry(member fleet.Member) api.QueueEntry {
 	entry := committedEntry(member)
@@ -73,6 +75,9 @@ func (l *leader) addProgress(entry *api.QueueEntry) {
 	run := l.running[entry.ID]
 	obstacle, due := l.queue.Pending(entry.ID)
 	if run == nil && obstacle == queue.NoObstacle {
+		if entry.State == queue.StateNone && entry.Why == "" {
+			entry.Why = l.whyNotFound(entry.ID)
+		}
 		return
 	}
 
@@ -86,7 +91,7 @@ func (l *leader) addProgress(entry *api.QueueEntry) {
 		entry.Again = obstacle != queue.NoObstacle
 	case l.paused():
 		entry.State = queue.StateWaiting
-		entry.Why = "the queue is paused"
+		entry.Why = whyPaused
 	case obstacle == queue.Restarting:
 		entry.State = queue.StateDelayed
 		entry.Why = string(obstacle)
@@ -95,4 +100,17 @@ func (l *leader) addProgress(entry *api.QueueEntry) {
 		entry.State = queue.StateWaiting
 		entry.Why = string(obstacle)
 	}
+}
+
+// whyNotFound explains a machine that has never been queued. Without a helper, that needs no explanation.
+func (l *leader) whyNotFound(id string) string {
+	switch {
+	case !l.HasHelper():
+		return ""
+	case l.paused():
+		return whyPaused
+	case !l.connected(id):
+		return "it is offline"
+	}
+	return "the next discovery round will ask it"
 }

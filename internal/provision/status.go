@@ -37,8 +37,8 @@ func (s *Service) list(view api.View) api.QueueList {
 	out := api.QueueList{V: api.DocumentVersion, View: view, Entries: []api.QueueEntry{}}
 	if v.Bool(fleet.SettingProvisionPaused) {
 		out.Paused, out.Why, out.By = true, "an operator paused it", pausedBy(v)
-	} else if view.Leads && !s.HasHelper() {
-		out.Paused, out.Why = true, "there is neither a usable helper nor a default"
+	} else if problem := s.helperProblem(); view.Leads && problem != nil {
+		out.Paused, out.Why = true, problem.Error()
 	}
 	if by := out.By; by != nil {
 		who := api.Word(cmp.Or(by.ByName, by.By))
@@ -49,10 +49,12 @@ func (s *Service) list(view api.View) api.QueueList {
 		if leader := s.node.LeaderID(); leader != "" {
 			where = s.name(leader)
 		}
-		out.Note = learnerNote + ". To see all machines, run pacectl rollout on " + where
+		out.Note = learnerNote + ". To see all machines, run pacectl queue on " + where
 	}
 	for m := range v.Members() {
-		if e := s.entry(m); e.State != queue.StateNone && (view.Mode != "learner" || m.ID == s.node.ID()) {
+		e := s.entry(m)
+		hasNews := e.State != queue.StateNone || e.Why != ""
+		if hasNews && (view.Mode != "learner" || m.ID == s.node.ID()) {
 			out.Entries = append(out.Entries, e)
 		}
 	}

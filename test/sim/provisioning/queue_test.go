@@ -92,6 +92,7 @@ func TestPauseSurvivesARestart(t *testing.T) {
 		b := a.AddLearner()
 		s.During(5*time.Minute, func() bool { return b.Manifest() == "" && a.QueueList().Paused })
 		s.Now(a.Reports(paused))
+		s.Contains(a.QueueEntry(b).Why, "paused")
 
 		s.Must(a.Queue("resume", ""))
 		s.Within(10*time.Second, b.ProvisionedBy(a), a.Clears(paused))
