@@ -196,6 +196,13 @@ func (d *demo) show(machine string, wantStatus int, args ...string) string {
 	return out.String()
 }
 
+// grep prints the lines of text that match a pattern. There must be at least one.
+func (d *demo) grep(pattern, text string) {
+	lines := regexp.MustCompile("(?m)"+pattern+".*").FindAllString(text, -1)
+	d.require(len(lines) > 0, "no line matches %s", pattern)
+	fmt.Println(strings.Join(lines, "\n"))
+}
+
 func prompt(machine string, words ...string) {
 	fmt.Fprintf(screen{}, "%s$ %s\n", machine, strings.Join(words, " "))
 }
