@@ -204,7 +204,6 @@ func (n *Node) Refuses(args ...string) {
 func (n *Node) Shell(line string) *exec.Cmd {
 	tools := TempDir(n.t)
 	Script(n.t, tools+"/sudo", `exec env "$@"`)
-	Script(n.t, tools+"/scp", `test -f "$1"`)
 
 	cmd := Command("script", "--quiet", "--return", "--command", line, os.DevNull)
 	cmd.Env = append(cmd.Env, "SHELL=/bin/sh", "PACE_STATE_DIR="+n.Dir, "PACE_NAME="+n.Name,

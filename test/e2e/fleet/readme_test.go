@@ -10,39 +10,72 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/crypto/ssh"
+
 	"pace-node/test/lab"
 )
 
-// TestReadme types the README's commands into terminals on two machines. Both must end up configured.
+const passphrase = "correct horse battery"
+
+// TestReadme types the README's commands into terminals at a desk and on two machines. Both must end up configured.
+// The signing key must be encrypted, and the machines must do without it.
 func TestReadme(t *testing.T) {
 	t.Parallel()
 	readme, err := os.ReadFile(lab.Source("README.md"))
 	lab.Check(t, err)
-	lan, home := lab.NewLAN(t), t.TempDir()
+
+	lan := lab.NewLAN(t)
 	alder := lan.Host().Node("alder").Found()
 	birch := lan.Host().Node("birch").Start()
 	birch.Asks(alder)
-	nodes := map[string]*lab.Node{"alder": alder, "birch": birch}
+	nodes := map[string]*lab.Node{"alder": alder, "birch": birch, "desk": lan.Host().Node("desk")}
+	homes := map[string]string{"alder": t.TempDir(), "birch": t.TempDir(), "desk": t.TempDir()}
+	motds := t.TempDir()
+	tools := sshTools(t, alder, birch)
 
-	for _, line := range regexp.MustCompile(`(?m)^(alder|birch)\$ (.*)`).FindAllStringSubmatch(string(readme), -1) {
-		n, command := nodes[line[1]], strings.ReplaceAll(line[2], "/etc/motd", home+"/$PACE_NAME")
-		cmd := n.Shell(command)
-		cmd.Dir, cmd.Env = home, append(cmd.Env, "HOME="+home)
+	for _, line := range regexp.MustCompile(`(?m)^(alder|birch|desk)\$ (.*)`).FindAllStringSubmatch(string(readme), -1) {
+		node := nodes[line[1]]
+		command := strings.ReplaceAll(line[2], "/etc/motd", motds+"/$PACE_NAME")
+		cmd := node.Shell("PATH=" + tools + ":$PATH; " + command)
+		cmd.Dir = homes[node.Name]
+		cmd.Env = append(cmd.Env, "HOME="+cmd.Dir, "SSH_ASKPASS="+tools+"/askpass", "SSH_ASKPASS_REQUIRE=force")
+
 		approves := strings.HasSuffix(command, "approve")
 		if approves {
 			cmd.Stdin = strings.NewReader("yes\n")
+		} else if strings.Contains(command, "pacectl push") {
+			cmd.Stdin = strings.NewReader(passphrase + "\n")
 		}
 
-		out, err := n.Host.Output(cmd)
+		out, err := node.Host.Output(cmd)
 		t.Logf("%s\n%s", line[0], out)
 		lab.Check(t, err)
 		if approves {
 			birch.Follows(alder)
 		}
 	}
-	for name := range nodes {
-		motd, err := os.ReadFile(filepath.Join(home, name))
+
+	key, err := os.ReadFile(filepath.Join(homes["desk"], "ops"))
+	lab.Check(t, err)
+	_, err = ssh.ParsePrivateKeyWithPassphrase(key, []byte(passphrase)) // This fails for an unencrypted key.
+	lab.Check(t, err)
+
+	for _, name := range []string{"alder", "birch"} {
+		motd, err := os.ReadFile(filepath.Join(motds, name))
 		lab.Check(t, err)
 		lab.Contains(t, string(motd), name)
 	}
+}
+
+// sshTools returns a folder with two programs: an ssh that reaches the nodes, and an askpass for ssh-keygen.
+func sshTools(t *testing.T, nodes ...*lab.Node) string {
+	script := `while [ "$1" != -- ]; do shift; done; cd /` + "\n"
+	for _, node := range nodes {
+		script += `[ "$2" = root@` + node.Name + ` ] && exec env PACE_STATE_DIR=` + node.Dir + ` sh -c "$3"` + "\n"
+	}
+
+	tools := lab.TempDir(t)
+	lab.Script(t, tools+"/ssh", script+"exit 255")
+	lab.Script(t, tools+"/askpass", "echo "+passphrase)
+	return tools
 }
