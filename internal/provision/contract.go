@@ -46,18 +46,27 @@ type HelperMachine struct {
 
 // input returns the helper's input.
 func (r *run) input() []byte {
-	m, record := r.member, r.member.Provision
+	record := r.member.Provision
 	machine := HelperMachine{
-		Attempt: record.Attempts + 1, LastError: record.LastError, BootID: r.status.BootID,
-		FleetID: r.lease.FleetID, Platform: m.Platform, Name: m.Name, Labels: map[string]string{},
+		Attempt:   record.Attempts + 1,
+		LastError: record.LastError,
+		BootID:    r.status.BootID,
+		FleetID:   r.lease.FleetID,
+		Platform:  r.member.Platform,
+		Name:      r.member.Name,
+		Labels:    map[string]string{},
 	}
-	maps.Copy(machine.Labels, m.Labels)
+	maps.Copy(machine.Labels, r.member.Labels)
 	if record.FirstSeen != 0 {
 		machine.FirstSeen = time.Unix(record.FirstSeen, 0).UTC().Format(time.RFC3339)
 	}
+
 	return encode(HelperInput{
-		Identity: m.ID, CSR: r.csr, Ed25519PubKey: HelperPubKey{PublicKey: hex.EncodeToString(m.Key[:])},
-		Inventory: string(r.inventory), Pace: machine,
+		Identity:      r.member.ID,
+		CSR:           r.csr,
+		Ed25519PubKey: HelperPubKey{PublicKey: hex.EncodeToString(r.member.Key[:])},
+		Inventory:     string(r.inventory),
+		Pace:          machine,
 	})
 }
 
@@ -81,7 +90,7 @@ type answer struct {
 	} `json:"pace,omitzero"`
 }
 
-var versionPattern = regexp.MustCompile(`^[0-9A-Za-z][0-9A-Za-z.+~_-]*$`)
+var versionPattern = regexp.MustCompile(`^[0-9A-Za-z][0-9A-Za-z.+~_-]{0,63}$`)
 
 // parseAnswer reads exactly one JSON object. It does not pass on the decoder's errors, which could quote a secret.
 func parseAnswer(text []byte) (*answer, error) {
@@ -96,8 +105,8 @@ func parseAnswer(text []byte) (*answer, error) {
 		return nil, helperErrorf(reasonOutput, "the answer is not UTF-8; convert it if it is UTF-16 or Latin-1")
 	}
 
-	a := &answer{}
-	err := json.Unmarshal(text, a)
+	parsed := &answer{}
+	err := json.Unmarshal(text, parsed)
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 		return nil, helperErrorf(reasonOutput, "the answer is not one JSON document: see byte %d", syntax.Offset)
 	}
@@ -105,24 +114,37 @@ func parseAnswer(text []byte) (*answer, error) {
 		return nil, helperErrorf(reasonInvalid, "%q has a value of the wrong type; expected a %s",
 			wrong.Field, wrong.Type.Kind())
 	}
-	switch claims := string(a.ServerClaims); {
-	case err != nil:
+	if err != nil {
 		return nil, helperErrorf(reasonInvalid, "the answer must be a JSON object")
-	case claims != "" && claims != "null" && claims[0] != '{':
-		return nil, helperErrorf(reasonInvalid, `"server_claims" must be an object`)
-	case a.Upgrade != "" && (len(a.Upgrade) > 64 || !versionPattern.MatchString(a.Upgrade)):
-		return nil, helperErrorf(reasonInvalid, `"upgrade" must be a version, such as 1.4.0`)
-	case a.Pace.RetryAfter != nil && a.retryAfter() <= 0:
-		return nil, helperErrorf(reasonInvalid, `"pace.retry_after" must be seconds above 0, or text such as "15m"`)
-	case !a.Defer && !a.Shutdown && len(a.Configuration) == 0:
-		return nil, helperErrorf(reasonInvalid, `the answer needs "defer", "shutdown" or a non-empty "configuration"`)
 	}
-	return a, refuseNulls(text)
+
+	if err := parsed.validate(); err != nil {
+		return nil, err
+	}
+	return parsed, refuseNulls(text)
+}
+
+// validate checks the rules that the field types cannot express.
+func (a *answer) validate() error {
+	claims := string(a.ServerClaims)
+	hasClaims := claims != "" && claims != "null"
+
+	switch {
+	case hasClaims && claims[0] != '{':
+		return helperErrorf(reasonInvalid, `"server_claims" must be an object`)
+	case a.Upgrade != "" && !versionPattern.MatchString(a.Upgrade):
+		return helperErrorf(reasonInvalid, `"upgrade" must be a version, such as 1.4.0`)
+	case a.Pace.RetryAfter != nil && a.retryAfter() <= 0:
+		return helperErrorf(reasonInvalid, `"pace.retry_after" must be seconds above 0, or text such as "15m"`)
+	case !a.Defer && !a.Shutdown && len(a.Configuration) == 0:
+		return helperErrorf(reasonInvalid, `the answer needs "defer", "shutdown" or a non-empty "configuration"`)
+	}
+	return nil
 }
 
 // refuseNulls finds null values, which the decoder turns into empty strings. They usually mean a failed lookup.
 func refuseNulls(text []byte) error {
-	var a struct {
+	var nullable struct {
 		Configuration  map[string]*string
 		ActionPolicies map[string]*string `json:"action_policies"`
 		OPAPolicies    map[string]*string `json:"opa_policies"`
@@ -130,15 +152,16 @@ func refuseNulls(text []byte) error {
 			Files map[string]struct{ Text *string }
 		}
 	}
-	_ = json.Unmarshal(text, &a) // parseAnswer has checked the types.
-	for _, values := range []map[string]*string{a.Configuration, a.ActionPolicies, a.OPAPolicies} {
+	_ = json.Unmarshal(text, &nullable) // parseAnswer has checked the types.
+
+	for _, values := range []map[string]*string{nullable.Configuration, nullable.ActionPolicies, nullable.OPAPolicies} {
 		for name, value := range values {
 			if value == nil {
 				return helperErrorf(reasonInvalid, "the value of %.128q is null; expected a string", name)
 			}
 		}
 	}
-	for name, file := range a.Pace.Files {
+	for name, file := range nullable.Pace.Files {
 		if file.Text == nil {
 			return helperErrorf(reasonInvalid, `the file %.128q has no "text"`, name)
 		}
@@ -147,27 +170,38 @@ func refuseNulls(text []byte) error {
 }
 
 // retryAfter returns the wait that the helper asked for, or 0.
-func (a *answer) retryAfter() (d time.Duration) {
-	switch v := a.Pace.RetryAfter.(type) {
+func (a *answer) retryAfter() time.Duration {
+	switch value := a.Pace.RetryAfter.(type) {
 	case float64:
-		d = time.Duration(min(max(v, 0), queue.MaxRetryAfter.Seconds()) * float64(time.Second))
+		seconds := min(max(value, 0), queue.MaxRetryAfter.Seconds()) // A huge number would overflow.
+		return time.Duration(seconds * float64(time.Second))
 	case string:
-		d, _ = time.ParseDuration(v)
+		wait, _ := time.ParseDuration(value) // validate refuses the 0 of an invalid text.
+		return wait
 	}
-	return d
+	return 0
 }
 
 // body returns the part of the answer that the machine stores.
 func (a *answer) body() wire.ConfigureBody {
 	return wire.ConfigureBody{
-		Configuration: a.Configuration, Certificate: a.Certificate, CA: a.CA, Key: a.Key,
-		ActionPolicies: a.ActionPolicies, OPAPolicies: a.OPAPolicies, ServerClaims: a.ServerClaims, Files: a.Pace.Files,
+		Configuration:  a.Configuration,
+		Certificate:    a.Certificate,
+		CA:             a.CA,
+		Key:            a.Key,
+		ActionPolicies: a.ActionPolicies,
+		OPAPolicies:    a.OPAPolicies,
+		ServerClaims:   a.ServerClaims,
+		Files:          a.Pace.Files,
 	}
 }
 
 // redact replaces the values with their sizes. Any value may be a secret, and any voter may ask for a dry run.
 func (a *answer) redact() {
-	a.Key, a.Certificate, a.CA = withhold(a.Key), withhold(a.Certificate), withhold(a.CA)
+	a.Key = withhold(a.Key)
+	a.Certificate = withhold(a.Certificate)
+	a.CA = withhold(a.CA)
+
 	for _, values := range []map[string]string{a.Configuration, a.ActionPolicies, a.OPAPolicies} {
 		for name, value := range values {
 			values[name] = withhold(value)

@@ -27,17 +27,18 @@ var (
 )
 
 // checkCSR validates a machine's certificate request before the helper sees it.
-func checkCSR(a wire.CSRAnswer, id string, deny []string) error {
-	if len(a.CSR) > maxCSR || len(a.PublicKey) > maxCSR {
+func checkCSR(sent wire.CSRAnswer, id string, deny []string) error {
+	if len(sent.CSR) > maxCSR || len(sent.PublicKey) > maxCSR {
 		return fmt.Errorf("it is larger than %d bytes", maxCSR)
 	}
-	request, err := x509.ParseCertificateRequest(singlePEM(a.CSR, "CERTIFICATE REQUEST"))
+
+	request, err := x509.ParseCertificateRequest(singlePEM(sent.CSR, "CERTIFICATE REQUEST"))
 	switch {
 	case err != nil:
 		return errors.New("it is not one valid PEM block of type CERTIFICATE REQUEST")
 	case request.CheckSignature() != nil:
 		return errors.New("its signature is invalid")
-	case !bytes.Equal(singlePEM(a.PublicKey, "PUBLIC KEY"), request.RawSubjectPublicKeyInfo):
+	case !bytes.Equal(singlePEM(sent.PublicKey, "PUBLIC KEY"), request.RawSubjectPublicKeyInfo):
 		return errors.New("its public key does not match the one sent with it")
 	}
 	return checkNames(request, id, deny)
@@ -46,12 +47,14 @@ func checkCSR(a wire.CSRAnswer, id string, deny []string) error {
 // singlePEM returns the content of the only block in text, or nil. A helper might read a second, unchecked block.
 func singlePEM(text, kind string) []byte {
 	block, rest := pem.Decode([]byte(text))
-	if block == nil || block.Type != kind || len(bytes.TrimSpace(rest)) > 0 || strings.Count(text, "-----BEGIN") > 1 {
+	hasMore := len(bytes.TrimSpace(rest)) > 0 || strings.Count(text, "-----BEGIN") > 1
+	if block == nil || block.Type != kind || hasMore {
 		return nil
 	}
 	return block.Bytes
 }
 
+// checkNames requires the machine's id as the only common name, and no name that is denied.
 func checkNames(request *x509.CertificateRequest, id string, deny []string) error {
 	commonNames := 0
 	for _, name := range request.Subject.Names {
@@ -62,20 +65,28 @@ func checkNames(request *x509.CertificateRequest, id string, deny []string) erro
 	if commonNames != 1 || request.Subject.CommonName != id {
 		return fmt.Errorf("its only common name must be the machine's id %q", id)
 	}
+
 	for _, extension := range request.Extensions {
 		if extension.Id.Equal(oidSubjectAltName) && !supportedNames(extension.Value) {
 			return errors.New("it asks for an unsupported kind of name")
 		}
 	}
+	return checkDenied(requestedNames(request), slices.Concat(defaultDeny, deny))
+}
 
-	names := slices.Concat([]string{id}, request.DNSNames, request.EmailAddresses)
+func requestedNames(request *x509.CertificateRequest) []string {
+	names := slices.Concat([]string{request.Subject.CommonName}, request.DNSNames, request.EmailAddresses)
 	for _, ip := range request.IPAddresses {
 		names = append(names, ip.String())
 	}
 	for _, uri := range request.URIs {
 		names = append(names, uri.String(), uri.Hostname())
 	}
-	for _, pattern := range slices.Concat(defaultDeny, deny) {
+	return names
+}
+
+func checkDenied(names, patterns []string) error {
+	for _, pattern := range patterns {
 		// A pattern matches a whole name, in any case, with or without a final dot.
 		denied, err := regexp.Compile(`(?is)^` + strings.ReplaceAll(regexp.QuoteMeta(pattern), `\*`, `.*`) + `\.?$`)
 		if err != nil {
@@ -92,8 +103,15 @@ func checkNames(request *x509.CertificateRequest, id string, deny []string) erro
 // supportedNames reports whether package x509 parses all of these alternative names. It silently skips other kinds.
 func supportedNames(der []byte) bool {
 	var names []asn1.RawValue
-	rest, err := asn1.Unmarshal(der, &names)
-	return err == nil && len(rest) == 0 && !slices.ContainsFunc(names, func(n asn1.RawValue) bool {
-		return n.Class != asn1.ClassContextSpecific || n.IsCompound || !slices.Contains(supportedNameTags, n.Tag)
-	})
+	if rest, err := asn1.Unmarshal(der, &names); err != nil || len(rest) > 0 {
+		return false
+	}
+
+	for _, name := range names {
+		simple := name.Class == asn1.ClassContextSpecific && !name.IsCompound
+		if !simple || !slices.Contains(supportedNameTags, name.Tag) {
+			return false
+		}
+	}
+	return true
 }

@@ -34,8 +34,9 @@ var errNoHelper = errors.New("there is no helper: set --provision-helper or --pr
 
 // helperError is a helper run without a usable answer. Its text never quotes the helper's output.
 type helperError struct {
-	reason, text string
-	stderr       string // see run.stderr
+	reason string // a label of the metric
+	text   string
+	stderr string // see run.stderr
 }
 
 func (e *helperError) Error() string { return e.text }
@@ -51,27 +52,29 @@ type helper struct {
 	fallback string // an answer, or the path of one
 }
 
-func newHelper(o config.ProvisionConfig) (h helper, err error) {
-	h = helper{timeout: o.HelperTimeout, fallback: o.Default}
-	if o.Helper != "" {
-		if h.argv, err = process.Split(o.Helper, runtime.GOOS == "windows"); err != nil {
+func newHelper(options config.ProvisionConfig) (h helper, err error) {
+	h = helper{timeout: options.HelperTimeout, fallback: options.Default}
+	if options.Helper != "" {
+		if h.argv, err = process.Split(options.Helper, runtime.GOOS == "windows"); err != nil {
 			return h, fmt.Errorf("--provision-helper: %w", err)
 		}
 	}
-	if o.Default != "" {
+	if options.Default != "" {
 		_, err = h.readDefault()
 	}
 	return h, err
 }
 
 // check returns why run cannot succeed now, or nil.
-func (h helper) check() (err error) {
+func (h helper) check() error {
 	if h.argv == nil {
-		_, err = h.readDefault()
-	} else if _, err = exec.LookPath(h.argv[0]); err != nil {
-		err = fmt.Errorf("the helper %q cannot be run: %w", h.argv[0], errors.Unwrap(err))
+		_, err := h.readDefault()
+		return err
 	}
-	return err
+	if _, err := exec.LookPath(h.argv[0]); err != nil {
+		return fmt.Errorf("the helper %q cannot be run: %w", h.argv[0], errors.Unwrap(err))
+	}
+	return nil
 }
 
 // readDefault reads the default answer. It is not cached, so an operator can edit the file.
@@ -79,54 +82,69 @@ func (h helper) readDefault() (*answer, error) {
 	if h.fallback == "" {
 		return nil, errNoHelper
 	}
-	text := []byte(h.fallback)
-	if !strings.HasPrefix(strings.TrimSpace(h.fallback), "{") {
-		f, err := os.Open(h.fallback)
-		if err == nil {
-			defer f.Close()
-			text, err = io.ReadAll(io.LimitReader(f, maxAnswer+1))
-		}
-		if err != nil {
-			return nil, fmt.Errorf("cannot read --provision-default: %w", err)
-		}
+	text, err := h.defaultText()
+	if err != nil {
+		return nil, fmt.Errorf("cannot read --provision-default: %w", err)
 	}
-	a, err := parseAnswer(text)
+
+	parsed, err := parseAnswer(text)
 	if err != nil { // Not wrapped: it must not count as a failure of the helper program.
 		return nil, fmt.Errorf("invalid --provision-default: %v", err)
 	}
-	return a, nil
+	return parsed, nil
+}
+
+// defaultText returns --provision-default if it is JSON, or else the file that it names.
+func (h helper) defaultText() ([]byte, error) {
+	if strings.HasPrefix(strings.TrimSpace(h.fallback), "{") {
+		return []byte(h.fallback), nil
+	}
+
+	file, err := os.Open(h.fallback)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return io.ReadAll(io.LimitReader(file, maxAnswer+1)) // The extra byte shows that the file is too large.
 }
 
 // run returns the answer for one machine.
-func (h helper) run(ctx context.Context, input []byte) (a *answer, err error) {
+func (h helper) run(ctx context.Context, input []byte) (*answer, error) {
 	if h.argv == nil {
 		return h.readDefault()
 	}
-	result, err := process.Run(ctx, process.Command{
+
+	result, startErr := process.Run(ctx, process.Command{
 		Argv: h.argv, Input: input, Timeout: h.timeout, MaxStdout: maxAnswer, MaxStderr: maxStderr,
 	})
-	switch {
-	case ctx.Err() != nil:
+	if ctx.Err() != nil {
 		return nil, ctx.Err()
-	case err != nil:
-		err = helperErrorf(reasonStart, "%s", cmp.Or(scriptProblem(h.argv[0], err), err.Error()))
-	case result.End == process.TimedOut:
-		err = helperErrorf(reasonTimeout, "it timed out after %s", h.timeout)
-	case result.End == process.OutputTooLarge:
-		err = helperErrorf(reasonOutput, "it printed more than 1 MiB")
-	case result.Exit != nil: // A script with "#!/usr/bin/env sh\r" starts, and then fails.
-		exit := strings.Replace(result.Exit.Error(), "exit status", "exit code", 1)
-		err = helperErrorf(reasonExit, "%s", cmp.Or(scriptProblem(h.argv[0], result.Exit), exit))
-	default:
-		a, err = parseAnswer(result.Stdout)
 	}
+
+	parsed, err := h.answerOf(result, startErr)
 	if failure, ok := errors.AsType[*helperError](err); ok {
 		failure.text = fmt.Sprintf("the helper %q failed: %s", h.argv[0], failure.text)
 		if stderr := strings.TrimSpace(process.Redact(string(result.Stderr))); stderr != "" {
 			failure.stderr = fmt.Sprintf("; its stderr: %q", oneLine.Replace(stderr))
 		}
 	}
-	return a, err
+	return parsed, err
+}
+
+// answerOf returns what the program answered, or a helperError.
+func (h helper) answerOf(result process.Result, startErr error) (*answer, error) {
+	switch {
+	case startErr != nil:
+		return nil, helperErrorf(reasonStart, "%s", cmp.Or(scriptProblem(h.argv[0], startErr), startErr.Error()))
+	case result.End == process.TimedOut:
+		return nil, helperErrorf(reasonTimeout, "it timed out after %s", h.timeout)
+	case result.End == process.OutputTooLarge:
+		return nil, helperErrorf(reasonOutput, "it printed more than 1 MiB")
+	case result.Exit != nil: // A script with "#!/usr/bin/env sh\r" starts, and then fails.
+		exit := strings.Replace(result.Exit.Error(), "exit status", "exit code", 1)
+		return nil, helperErrorf(reasonExit, "%s", cmp.Or(scriptProblem(h.argv[0], result.Exit), exit))
+	}
+	return parseAnswer(result.Stdout)
 }
 
 // oneLine keeps a traceback readable when it is quoted.

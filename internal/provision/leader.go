@@ -3,6 +3,7 @@ package provision
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -49,7 +50,9 @@ func (s *Service) Lead(term context.Context) {
 		queue:   queue.New(time.Now(), rules, s.node.View()),
 		running: map[string]*run{}, commits: map[string]semaphore{},
 	}
-	s.cfg.Logger.Info("Provisioner started", "event", "startup", "component", "provisioner")
+	if !errors.Is(s.helperProblem(), errNoHelper) {
+		s.cfg.Logger.Info("Provisioner started", "event", "startup", "component", "provisioner")
+	}
 	s.count("pace_provision_leader_changes_total")
 	s.checkHelper()
 	l.updateFailing()

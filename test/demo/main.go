@@ -21,7 +21,10 @@ func main() {
 	binary := flag.String("binary", "build/pace-node", "the pace-node to run; pacectl must be in the same folder")
 	check := flag.Bool("check", false, "exit after the last step")
 	flag.Parse()
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+
+	// Without SIGPIPE here, "make demo | head" would leave the nodes running.
+	signals := []os.Signal{os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE}
+	ctx, stop := signal.NotifyContext(context.Background(), signals...)
 	defer stop()
 	if err := run(ctx, *binary, *check); err != nil && (*check || ctx.Err() == nil) {
 		fmt.Fprintln(os.Stderr, "demo:", err)
