@@ -3,16 +3,24 @@
 package process
 
 import (
+	"os"
 	"os/exec"
 	"syscall"
 )
 
-func prepare(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }
+// processGroup is the id of a process group, which is also the id of its first process.
+type processGroup int
 
-// processGroup is a process group. It has the id of its first process.
-type processGroup struct{ pid int }
+// startGroup starts cmd in a new session. When launchd stops a daemon, it kills only the daemon's own group.
+func startGroup(cmd *exec.Cmd, lock *os.File) (processGroup, error) {
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if lock != nil {
+		cmd.ExtraFiles = []*os.File{lock}
+	}
+	if err := cmd.Start(); err != nil {
+		return 0, err
+	}
+	return processGroup(cmd.Process.Pid), nil
+}
 
-func adopt(cmd *exec.Cmd) (*processGroup, error) { return &processGroup{cmd.Process.Pid}, nil }
-
-func (g *processGroup) kill()  { _ = syscall.Kill(-g.pid, syscall.SIGKILL) }
-func (g *processGroup) close() {}
+func (g processGroup) kill() { _ = syscall.Kill(-int(g), syscall.SIGKILL) }

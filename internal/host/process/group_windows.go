@@ -1,7 +1,9 @@
 package process
 
 import (
+	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"syscall"
 	"unsafe"
@@ -9,55 +11,84 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// A program starts suspended, so that it cannot have a child before it is in its job.
-func prepare(cmd *exec.Cmd) {
-	cmd.SysProcAttr = &syscall.SysProcAttr{HideWindow: true,
-		CreationFlags: windows.CREATE_SUSPENDED | windows.CREATE_NEW_PROCESS_GROUP}
-}
-
-// processGroup is a job object, which holds a program and all its descendants.
-type processGroup struct{ job windows.Handle }
+// processGroup is a job object, which holds a program and all its descendants. They die with the job's last handle.
+type processGroup windows.Handle
 
 var resumeProcess = windows.NewLazySystemDLL("ntdll.dll").NewProc("NtResumeProcess")
 
-func adopt(cmd *exec.Cmd) (*processGroup, error) {
-	job, err := windows.CreateJobObject(nil, nil)
+// startGroup starts cmd suspended, so that it cannot have a child before it is in its job.
+func startGroup(cmd *exec.Cmd, lock *os.File) (processGroup, error) {
+	group, err := newGroup()
 	if err != nil {
-		return nil, fmt.Errorf("CreateJobObject: %w", err)
+		return 0, fmt.Errorf("cannot create a job object: %w", err)
 	}
-	g := &processGroup{job}
-	limits := windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION{}
-	limits.BasicLimitInformation.LimitFlags = windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE
-	if _, err := windows.SetInformationJobObject(job, windows.JobObjectExtendedLimitInformation,
-		uintptr(unsafe.Pointer(&limits)), uint32(unsafe.Sizeof(limits))); err != nil {
-		g.close()
-		return nil, fmt.Errorf("SetInformationJobObject: %w", err)
+
+	if cmd.SysProcAttr == nil {
+		cmd.SysProcAttr = &syscall.SysProcAttr{}
 	}
-	var inner error
-	if err := cmd.Process.WithHandle(func(handle uintptr) {
-		if err := windows.AssignProcessToJobObject(job, windows.Handle(handle)); err != nil {
-			inner = fmt.Errorf("AssignProcessToJobObject: %w", err)
-			return
-		}
-		if err := resumeProcess.Find(); err != nil {
-			inner = err
-			return
-		}
-		if status, _, _ := resumeProcess.Call(handle); status != 0 {
-			inner = fmt.Errorf("NtResumeProcess: status %#x", status)
-		}
-	}); err != nil {
-		inner = err
+	cmd.SysProcAttr.CreationFlags = windows.CREATE_SUSPENDED | windows.CREATE_NO_WINDOW
+	if err := cmd.Start(); err != nil {
+		group.kill()
+		return 0, err
 	}
-	if inner != nil {
-		g.close()
-		return nil, inner
+
+	var adoptErr error
+	err = cmd.Process.WithHandle(func(process uintptr) { adoptErr = group.adopt(windows.Handle(process), lock) })
+	if err := errors.Join(err, adoptErr); err != nil {
+		group.kill()
+		_ = cmd.Process.Kill() // It may not be in the job yet.
+		_ = cmd.Wait()
+		return 0, fmt.Errorf("cannot add the program to a job object: %w", err)
 	}
-	return g, nil
+	return group, nil
 }
 
-func (g *processGroup) kill()  { _ = windows.TerminateJobObject(g.job, 1) }
-func (g *processGroup) close() { _ = windows.CloseHandle(g.job) }
+func newGroup() (processGroup, error) {
+	job, err := windows.CreateJobObject(nil, nil)
+	if err != nil {
+		return 0, err
+	}
+
+	var limits windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION
+	limits.BasicLimitInformation.LimitFlags = windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE
+	_, err = windows.SetInformationJobObject(job, windows.JobObjectExtendedLimitInformation,
+		uintptr(unsafe.Pointer(&limits)), uint32(unsafe.Sizeof(limits)))
+	if err != nil {
+		return 0, errors.Join(err, windows.CloseHandle(job))
+	}
+	return processGroup(job), nil
+}
+
+// adopt adds a suspended process to the job, and lets it run.
+func (g processGroup) adopt(process windows.Handle, lock *os.File) error {
+	job := windows.Handle(g)
+	if err := windows.AssignProcessToJobObject(job, process); err != nil {
+		return err
+	}
+
+	// With its own handles, the process keeps the job and the lock alive after this one has exited.
+	if lock != nil {
+		for _, handle := range []windows.Handle{job, windows.Handle(lock.Fd())} {
+			const inheritable = false
+			err := windows.DuplicateHandle(windows.CurrentProcess(), handle, process, new(windows.Handle),
+				0, inheritable, windows.DUPLICATE_SAME_ACCESS)
+			if err != nil {
+				return err
+			}
+		}
+	}
+
+	if status, _, _ := resumeProcess.Call(uintptr(process)); status != 0 {
+		return windows.NTStatus(status)
+	}
+	return nil
+}
+
+// kill ends all processes, and closes the job. Call it only once.
+func (g processGroup) kill() {
+	_ = windows.TerminateJobObject(windows.Handle(g), 1)
+	_ = windows.CloseHandle(windows.Handle(g))
+}
 
 // awaitExit returns when the program has ended.
 func awaitExit(cmd *exec.Cmd) {

@@ -18,18 +18,22 @@ func AskPassphrase(prompt string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	interrupted := make(chan os.Signal, 1)
 	signal.Notify(interrupted, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(interrupted)
+
 	fmt.Fprint(os.Stderr, prompt)
 	defer fmt.Fprintln(os.Stderr)
 
+	// A read cannot be interrupted, so it gets its own goroutine.
 	var passphrase []byte
 	done := make(chan struct{})
 	go func() {
 		passphrase, err = term.ReadPassword(stdin)
 		close(done)
 	}()
+
 	select {
 	case <-done:
 		return passphrase, err

@@ -41,9 +41,13 @@ func FuzzRedact(f *testing.F) {
 }
 
 func TestEnvironment(t *testing.T) {
-	got := Environment([]string{"PATH=/bin", "PACE_SECRET=x", "NOTIFY_SOCKET=/run/x", "WATCHDOG_USEC=1",
-		"LISTEN_FDS=1", "HOME=/root", "pace_low=1"})
-	if strings.Join(got, " ") != "PATH=/bin HOME=/root" {
-		t.Fatal(got)
+	for _, name := range []string{"PACE_SECRET", "pace_low", "NOTIFY_SOCKET", "WATCHDOG_USEC", "LISTEN_FDS"} {
+		t.Setenv(name, "only-for-the-node")
+	}
+	t.Setenv("LANG", "for-all")
+
+	got := strings.Join(environment(nil), " ")
+	if strings.Contains(got, "only-for-the-node") || !strings.Contains(got, "LANG=for-all") {
+		t.Error("the wrong variables were removed")
 	}
 }

@@ -1,16 +1,15 @@
 // Package process runs a helper or a bundle's script, without a shell, and limits its time and output.
 // The program gets its own process group (a job object on Windows), so its children end with it.
+//
+// Run ends the program when its caller stops. A program in a Slot outlives its caller.
 package process
 
 import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
-	"regexp"
-	"slices"
 	"time"
 )
 
@@ -18,7 +17,7 @@ import (
 type Command struct {
 	Argv        []string
 	Dir         string
-	Env         []string // nil means Environment(os.Environ())
+	Env         []string // added to the default environment; see environment
 	Input       []byte
 	Timeout     time.Duration
 	MaxStdout   int  // a program that prints more bytes is killed; 0 discards stdout
@@ -34,7 +33,7 @@ const (
 	Exited End = iota
 	TimedOut
 	Canceled
-	OutputTooLarge // it exceeded MaxStdout
+	OutputTooLarge // it printed more than is allowed
 )
 
 // Result describes a program that has ended.
@@ -48,61 +47,73 @@ type Result struct {
 func Run(ctx context.Context, c Command) (Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stdout, stderr := &head{limit: c.MaxStdout, onFull: cancel}, &tail{limit: c.MaxStderr}
+	stdout := &head{limit: c.MaxStdout, onFull: cancel}
+	stderr := &tail{limit: c.MaxStderr}
 
 	cmd := exec.Command(c.Argv[0], c.Argv[1:]...)
-	cmd.Dir, cmd.Env, cmd.Stdin, cmd.Stderr = c.Dir, c.Env, bytes.NewReader(c.Input), stderr
+	cmd.Dir = c.Dir
+	cmd.Env = environment(c.Env)
 	cmd.WaitDelay = time.Second // A process that left the group may keep the pipes open.
-	if c.Env == nil {
-		cmd.Env = Environment(os.Environ())
-	}
+	cmd.Stdin = bytes.NewReader(c.Input)
+	cmd.Stderr = stderr
 	if c.MergeOutput {
 		cmd.Stdout = stderr
 	} else if c.MaxStdout > 0 {
 		cmd.Stdout = stdout
 	}
-	prepare(cmd)
-	if err := cmd.Start(); err != nil {
+
+	program, err := start(cmd, nil)
+	if err != nil {
 		return Result{}, err
 	}
-	group, err := adopt(cmd)
-	if err != nil {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-		return Result{}, fmt.Errorf("cannot create a process group: %w", err)
+
+	var result Result
+	select {
+	case <-program.exited:
+	case <-time.After(c.Timeout):
+		result.End = TimedOut
+	case <-ctx.Done():
+		result.End = Canceled
 	}
-	defer group.close()
+
+	exit := program.finish()
+	if stdout.full {
+		result.End = OutputTooLarge
+	} else if result.End == Exited && !errors.Is(exit, exec.ErrWaitDelay) {
+		result.Exit = exit
+	}
+	result.Stdout = stdout.data
+	result.Stderr = stderr.data
+	return result, nil
+}
+
+// child is a program that this process has started.
+type child struct {
+	cmd    *exec.Cmd
+	group  processGroup
+	exited chan struct{} // closed when the program has ended
+}
+
+// start starts cmd in a new group. If lock is not nil, the program holds it, and can outlive this process.
+func start(cmd *exec.Cmd, lock *os.File) (*child, error) {
+	group, err := startGroup(cmd, lock)
+	if err != nil {
+		return nil, err
+	}
 
 	exited := make(chan struct{})
 	go func() {
 		awaitExit(cmd)
 		close(exited)
 	}()
-	var r Result
-	select {
-	case <-exited:
-	case <-time.After(c.Timeout):
-		r.End = TimedOut
-	case <-ctx.Done():
-		r.End = Canceled
-	}
-	group.kill() // This must come before Wait, which frees the process id for reuse.
-	<-exited
-	if err := cmd.Wait(); stdout.full {
-		r.End = OutputTooLarge
-	} else if r.End == Exited && !errors.Is(err, exec.ErrWaitDelay) {
-		r.Exit = err
-	}
-	r.Stdout, r.Stderr = stdout.data, stderr.data
-	return r, nil
+	return &child{cmd: cmd, group: group, exited: exited}, nil
 }
 
-var privateVariable = regexp.MustCompile(`(?i)^(PACE_|NOTIFY_SOCKET=|WATCHDOG_|LISTEN_|CREDENTIALS_DIRECTORY=)`)
-
-// Environment returns env without the variables of the node and its service manager.
-// With them, a program could read the node's secrets, or report to systemd in its name.
-func Environment(env []string) []string {
-	return slices.DeleteFunc(slices.Clone(env), privateVariable.MatchString)
+// finish kills what is left of the group, and returns the program's exit status.
+func (c *child) finish() error {
+	c.group.kill() // This must come before Wait, which frees the process id for reuse.
+	<-c.exited
+	return c.cmd.Wait()
 }
 
 // head keeps the first bytes written to it.

@@ -8,29 +8,39 @@ import (
 // Split splits a command line into words, with the quoting rules of a POSIX shell. It expands nothing.
 // On Windows, a backslash escapes only a double quote, and a single quote is an ordinary character.
 func Split(s string, windows bool) ([]string, error) {
+	quotes := `"'`
+	if windows {
+		quotes = `"`
+	}
+
 	var words []string
 	var word []byte // nil between words
-	var quote byte  // the open quotation mark
+	var quote byte  // the open quotation mark, or 0
 	for i := 0; i < len(s); i++ {
-		switch c := s[i]; {
-		case c == '\\' && i+1 < len(s) && escapes(s[i+1], quote, windows):
+		char := s[i]
+		quoted := quote != 0
+		switch {
+		case char == '\\' && i+1 < len(s) && escapes(s[i+1], quote, windows):
 			i++
 			word = append(word, s[i])
-		case c == '\\' && quote == 0 && !windows:
+		case char == '\\' && !quoted && !windows:
 			return nil, errors.New("it ends with a backslash")
-		case quote != 0 && c == quote:
+		case quoted && char == quote:
 			quote = 0
-		case quote == 0 && (c == '"' || c == '\'' && !windows):
-			quote, word = c, append([]byte{}, word...)
-		case quote != 0 || strings.IndexByte(" \t\r\n", c) < 0:
-			word = append(word, c)
+		case !quoted && oneOf(char, quotes):
+			quote = char
+			word = append([]byte{}, word...) // Even "" is a word.
+		case quoted || !oneOf(char, " \t\r\n"):
+			word = append(word, char)
 		case word != nil:
-			words, word = append(words, string(word)), nil
+			words = append(words, string(word))
+			word = nil
 		}
 	}
 	if word != nil {
 		words = append(words, string(word))
 	}
+
 	switch {
 	case strings.ContainsRune(s, 0):
 		return nil, errors.New("it contains a zero byte")
@@ -47,5 +57,7 @@ func escapes(next, quote byte, windows bool) bool {
 	if windows {
 		return next == '"'
 	}
-	return quote == 0 || quote == '"' && strings.IndexByte("\\\"$`", next) >= 0
+	return quote == 0 || (quote == '"' && oneOf(next, "\\\"$`"))
 }
+
+func oneOf(char byte, set string) bool { return strings.IndexByte(set, char) >= 0 }

@@ -74,9 +74,6 @@ func newApplier(home Home, options Options) *applier {
 	options.ApplyTimeout = cmp.Or(options.ApplyTimeout, 30*time.Minute)
 	options.ConfirmTimeout = cmp.Or(options.ConfirmTimeout, 5*time.Minute)
 	options.Log = cmp.Or(options.Log, slog.New(slog.DiscardHandler))
-	if options.Exec == nil {
-		options.Exec = execute
-	}
 	if options.Power == nil {
 		options.Power = noPower{}
 	}
@@ -86,6 +83,9 @@ func newApplier(home Home, options Options) *applier {
 		home:          home,
 		confirmations: make(chan confirmation, 1),
 		changed:       make(chan struct{}),
+	}
+	if a.Exec == nil {
+		a.Exec = a.execute
 	}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
 	return a
@@ -118,7 +118,7 @@ func (a *applier) current() (state, <-chan struct{}, error) {
 	a.loaded = true
 
 	if s.Trying != nil {
-		s.resume(a.Power.BootID())
+		s.resume(a.Power.BootID(), a.slot().Pending() != "")
 		a.saveOrLog(s)
 		a.launchLocked(s)
 	}
@@ -396,7 +396,8 @@ func (a *applier) removeAllBut(keep *unpacked) {
 	entries, _ := os.ReadDir(a.home.Dir)
 	for _, entry := range entries {
 		path := filepath.Join(a.home.Dir, entry.Name())
-		if entry.Name() != stateFile && (keep == nil || path != a.path(keep.Run, "")) {
+		isRun := entry.Name() != stateFile && entry.Name() != slotDir
+		if isRun && (keep == nil || path != a.path(keep.Run, "")) {
 			os.RemoveAll(path)
 		}
 	}

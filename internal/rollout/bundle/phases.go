@@ -87,7 +87,7 @@ func (s *state) enter(phase Phase) {
 }
 
 // resume decides where an unfinished run continues after this process has restarted. boot is the current boot's id.
-func (s *state) resume(boot string) {
+func (s *state) resume(boot string, scriptSurvived bool) {
 	rebooted := boot != s.Boot
 	if rebooted {
 		s.Boot = boot
@@ -106,7 +106,9 @@ func (s *state) resume(boot string) {
 			s.enter(Failed)
 		}
 	case Applying, Reverting:
-		s.Restarts++
+		if !scriptSurvived {
+			s.Restarts++
+		}
 	default: // What was verified before the restart may no longer be true.
 		s.Restarts++
 		s.enter(Confirming)
@@ -231,10 +233,20 @@ func (a *applier) revert(s *state) (Phase, error) {
 	}
 
 	hasPrevious := s.Good != nil && s.Good.Fleet == s.Trying.Fleet
-	status.WentBack = hasPrevious || a.scriptPath(s.Trying, undoScript) != ""
-	if output, err := a.runScript(s.Trying, undoScript, status.Run); err != nil {
-		status.addOutput(undoScript, output)
-		status.failToGoBack(err)
+	canGoBack := hasPrevious || a.scriptPath(s.Trying, undoScript) != ""
+	status.WentBack = canGoBack && status.BackError == ""
+
+	// If the previous apply has restarted the node, undo has already run.
+	pending := a.slot().Pending()
+	undone := hasPrevious && pending != "" && pending == a.scriptPath(s.Good, applyScript)
+	if !undone {
+		if output, err := a.runScript(s.Trying, undoScript, status.Run); a.ctx.Err() != nil {
+			return Failed, a.ctx.Err()
+		} else if err != nil {
+			status.addOutput(undoScript, output)
+			status.failToGoBack(err)
+			a.saveOrLog(*s)
+		}
 	}
 	if hasPrevious {
 		if output, err := a.runScript(s.Good, applyScript, status.Run); err != nil {

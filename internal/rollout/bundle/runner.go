@@ -147,7 +147,7 @@ func NewRunner(home Home, o Options) *Runner {
 // CanReboot reports whether this machine reboots when a bundle asks for it.
 func (r *Runner) CanReboot() bool { return r.canReboot }
 
-// Close kills a script that this process started; the next Runner starts it over. The root unit keeps running.
+// Close leaves a running apply or undo to the next Runner, which waits for it. The root unit keeps running.
 func (r *Runner) Close() { r.backend.close() }
 
 // Start verifies and unpacks a bundle file, and starts its apply in the background. Call Finish next.

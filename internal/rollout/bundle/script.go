@@ -6,22 +6,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"math"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"runtime"
 	"slices"
 	"strings"
-	"syscall"
-	"time"
 	"unicode"
 
 	"pace-node/internal/host/process"
-	"pace-node/internal/limit"
 )
 
 // Limits of a Status, in bytes.
@@ -113,14 +105,14 @@ func (a *applier) runScript(b *unpacked, name string, run int64) (string, error)
 	err := a.Exec(ctx, script, env, &out)
 	output := tail(process.Redact(out.String()), maxOutput)
 
-	switch exit, exited := errors.AsType[*exec.ExitError](err); {
+	switch exit, exited := errors.AsType[exitError](err); {
 	case err == nil:
 		return output, nil
 	case exited && exit.ExitCode() == exitRebootRequired && run != 0:
 		return output, a.requestReboot(run)
 	case ctx.Err() != nil:
 		err = fmt.Errorf("%s timed out after %s", name, timeout)
-	case exited && exit.Exited():
+	case exited && exit.ExitCode() != killedBySignal:
 		err = fmt.Errorf("%s exited with status %d", name, exit.ExitCode())
 	default:
 		err = fmt.Errorf("%s failed: %w", name, err)
@@ -129,38 +121,6 @@ func (a *applier) runScript(b *unpacked, name string, run int64) (string, error)
 		err = fmt.Errorf("%w: %s", err, head(text[strings.LastIndexByte(text, '\n')+1:], maxError/2))
 	}
 	return output, err
-}
-
-// execute runs a script in its folder. Processes that the script leaves in the background are killed.
-func execute(ctx context.Context, script string, env []string, out io.Writer) error {
-	command := process.Command{
-		Argv:        []string{script},
-		Dir:         filepath.Dir(script),
-		Env:         append(process.Environment(os.Environ()), env...),
-		Timeout:     math.MaxInt64, // ctx has the deadline
-		MergeOutput: true,
-		MaxStderr:   maxOutput,
-	}
-	if filepath.Ext(script) == ".ps1" {
-		shell := filepath.Join(os.Getenv("SystemRoot"), "System32", "WindowsPowerShell", "v1.0", "powershell.exe")
-		command.Argv = []string{shell, "-NoProfile", "-NonInteractive", "-ExecutionPolicy", "Bypass", "-File", script}
-	}
-	result, err := process.Run(ctx, command)
-	// A child forked during unpacking holds the script open until it calls exec: go.dev/issue/22315.
-	for errors.Is(err, syscall.ETXTBSY) && limit.Sleep(ctx, 10*time.Millisecond) {
-		result, err = process.Run(ctx, command)
-	}
-	if errors.Is(err, syscall.ENOEXEC) || errors.Is(err, fs.ErrNotExist) {
-		return errors.New("its interpreter was not found; use a first line such as #!/bin/sh, and Unix line endings")
-	}
-	if err != nil {
-		return err
-	}
-	out.Write(result.Stderr)
-	if result.End != process.Exited {
-		return ctx.Err()
-	}
-	return result.Exit
 }
 
 func head(s string, size int) string { return strings.ToValidUTF8(s[:min(len(s), size)], "") }

@@ -1,0 +1,206 @@
+package process
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// The files in a Slot's folder.
+const (
+	nameFile   = "name"   // the boot and the program's name
+	lockFile   = "lock"   // locked for as long as the supervisor lives
+	pidFile    = "pid"    // of the supervisor; valid only while lockFile is locked
+	outputFile = "output" // stdout and stderr
+	statusFile = "status" // the exit status
+)
+
+const (
+	slotPoll      = 100 * time.Millisecond
+	maxSlotOutput = 256 << 20 // bytes; a program that prints more is killed before it fills the disk
+)
+
+var errLocked = errors.New("another process holds the lock")
+
+// ExitStatus is the exit status, other than 0, of a program that an earlier process started.
+type ExitStatus int
+
+func (e ExitStatus) Error() string { return "exit status " + strconv.Itoa(int(e)) }
+
+// ExitCode matches the method of exec.ExitError.
+func (e ExitStatus) ExitCode() int { return int(e) }
+
+// Slot runs one program at a time, and lets it outlive this process. So a script can restart or upgrade the service.
+//
+// The system's shell supervises the program: it holds a lock, and writes the exit status to a file for the next
+// process. pace-node cannot do that itself, because Windows does not replace a program that is running.
+type Slot struct {
+	Dir  string // an absolute path; the Slot creates and deletes this folder
+	Boot string // identifies this boot; earlier results don't count, because a shutdown makes programs fail
+}
+
+func (s Slot) path(file string) string { return filepath.Join(s.Dir, file) }
+
+// Pending returns the name of a program that still runs, or whose result nobody has collected. It may be "".
+func (s Slot) Pending() string {
+	data, _ := os.ReadFile(s.path(nameFile))
+	boot, name, _ := strings.Cut(string(data), "\n")
+	running := s.busy() // Ask this first, because the supervisor writes the status before it exits.
+	_, finished := s.readNumber(statusFile)
+	if boot == s.Boot && (running || finished) {
+		return name
+	}
+	return ""
+}
+
+// Run waits for the pending program, and returns its result if it has this name. Otherwise it then runs c.
+//
+// If ctx is canceled, the program keeps running. If the deadline of ctx passes, it is killed.
+// c must set MergeOutput, and have no Input.
+func (s Slot) Run(ctx context.Context, name string, c Command) (Result, error) {
+	result, known := s.awaitOrphan(ctx, name)
+	if !known {
+		program, err := s.start(name, c)
+		if err != nil {
+			// The slot needs disk space, but the script that repairs a full disk must run too.
+			return Run(ctx, c)
+		}
+		result = s.awaitChild(ctx, program)
+	}
+
+	if result.End != Canceled {
+		result.Stderr = s.readOutput(c.MaxStderr)
+		_ = os.RemoveAll(s.Dir) // The next start resets what is left.
+	}
+	return result, nil
+}
+
+// awaitOrphan waits for the program of an earlier process. It reports whether that settles the result for name.
+func (s Slot) awaitOrphan(ctx context.Context, name string) (result Result, known bool) {
+	for s.busy() {
+		end, over := s.watch(ctx, nil)
+		if !over {
+			continue
+		}
+		if pid, _ := s.readNumber(pidFile); end != Canceled && pid > 1 && s.busy() {
+			killOrphan(pid)
+		}
+		return Result{End: end}, true
+	}
+
+	if status, _ := s.readNumber(statusFile); status != 0 {
+		result.Exit = ExitStatus(status)
+	}
+	return result, s.Pending() == name
+}
+
+func (s Slot) awaitChild(ctx context.Context, program *child) Result {
+	for {
+		switch end, over := s.watch(ctx, program.exited); {
+		case !over:
+			continue
+		case end == Exited:
+			return Result{Exit: program.finish()}
+		case end == Canceled:
+			return Result{End: Canceled}
+		default:
+			_ = program.finish() // The status would only say that it was killed.
+			return Result{End: end}
+		}
+	}
+}
+
+// watch waits for at most slotPoll. It reports whether the wait for the program is over, and why.
+func (s Slot) watch(ctx context.Context, exited <-chan struct{}) (end End, over bool) {
+	select {
+	case <-exited:
+		return Exited, true
+	case <-ctx.Done():
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			return TimedOut, true
+		}
+		return Canceled, true
+	case <-time.After(slotPoll):
+		info, err := os.Stat(s.path(outputFile))
+		return OutputTooLarge, err == nil && info.Size() > maxSlotOutput
+	}
+}
+
+func (s Slot) start(name string, c Command) (*child, error) {
+	if err := s.reset(name); err != nil {
+		return nil, err
+	}
+	lock, err := takeLock(s.path(lockFile))
+	if err != nil {
+		return nil, err
+	}
+	defer lock.Close()
+
+	// A pipe would break when this process exits.
+	output, err := os.OpenFile(s.path(outputFile), os.O_WRONLY|os.O_CREATE|os.O_TRUNC|os.O_APPEND, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	defer output.Close()
+
+	cmd, err := s.supervisor(c.Argv)
+	if err != nil {
+		return nil, err
+	}
+	cmd.Dir = c.Dir
+	cmd.Env = environment(c.Env)
+	cmd.Stdout = output
+	cmd.Stderr = output
+	program, err := start(cmd, lock)
+	if err != nil {
+		return nil, err
+	}
+
+	// Without the pid, the next process can still wait for the program. It only cannot kill it.
+	_ = os.WriteFile(s.path(pidFile), []byte(strconv.Itoa(cmd.Process.Pid)), 0o600)
+	return program, nil
+}
+
+// reset forgets the last program, and records the name of the next.
+func (s Slot) reset(name string) error {
+	if err := os.MkdirAll(s.Dir, 0o700); err != nil {
+		return err
+	}
+	if err := errors.Join(os.RemoveAll(s.path(statusFile)), os.RemoveAll(s.path(pidFile))); err != nil {
+		return err
+	}
+	return os.WriteFile(s.path(nameFile), []byte(s.Boot+"\n"+name), 0o600)
+}
+
+// busy reports whether a supervisor is running.
+func (s Slot) busy() bool {
+	lock, err := takeLock(s.path(lockFile))
+	if err == nil {
+		lock.Close()
+	}
+	return errors.Is(err, errLocked)
+}
+
+func (s Slot) readNumber(file string) (number int, ok bool) {
+	data, _ := os.ReadFile(s.path(file))
+	number, err := strconv.Atoi(strings.TrimSpace(string(data)))
+	return number, err == nil
+}
+
+// readOutput returns the last bytes of the output.
+func (s Slot) readOutput(size int) []byte {
+	file, err := os.Open(s.path(outputFile))
+	if err != nil {
+		return nil
+	}
+	defer file.Close()
+
+	_, _ = file.Seek(-int64(size), io.SeekEnd) // A shorter file stays at its start.
+	data, _ := io.ReadAll(io.LimitReader(file, int64(size)))
+	return data
+}

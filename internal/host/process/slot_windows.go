@@ -1,0 +1,59 @@
+package process
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/windows"
+)
+
+// supervisor returns a shell that runs argv and records its exit status.
+// argv goes into a batch file, so it must be ASCII without percent signs or quotation marks.
+func (s Slot) supervisor(argv []string) (*exec.Cmd, error) {
+	lines := []string{
+		"@echo off",
+		windows.ComposeCommandLine(argv),
+		"set code=%errorlevel%",
+		`echo %code% >"%~dp0` + statusFile + `"`,
+		"exit %code%",
+	}
+	batch := s.path("supervisor.cmd")
+	if err := os.WriteFile(batch, []byte(strings.Join(lines, "\r\n")+"\r\n"), 0o600); err != nil {
+		return nil, err
+	}
+
+	// cmd.exe has its own quoting rules. With /s, it removes only the outer quotation marks.
+	cmd := exec.Command(filepath.Join(os.Getenv("SystemRoot"), "System32", "cmd.exe"))
+	cmd.SysProcAttr = &syscall.SysProcAttr{CmdLine: `cmd.exe /d /s /c ""` + batch + `""`}
+	return cmd, nil
+}
+
+// takeLock fails with errLocked until every process has closed the file that an earlier call returned.
+func takeLock(path string) (*os.File, error) {
+	name, err := windows.UTF16PtrFromString(path)
+	if err != nil {
+		return nil, err
+	}
+
+	handle, err := windows.CreateFile(name, windows.GENERIC_WRITE, windows.FILE_SHARE_READ, nil,
+		windows.OPEN_ALWAYS, windows.FILE_ATTRIBUTE_NORMAL, 0)
+	if errors.Is(err, windows.ERROR_SHARING_VIOLATION) {
+		return nil, errLocked
+	}
+	if err != nil {
+		return nil, err
+	}
+	return os.NewFile(uintptr(handle), path), nil
+}
+
+// killOrphan kills a supervisor that an earlier process started. It has its job's last handle, so the job dies too.
+func killOrphan(pid int) {
+	if supervisor, err := os.FindProcess(pid); err == nil {
+		_ = supervisor.Kill()
+		_ = supervisor.Release()
+	}
+}

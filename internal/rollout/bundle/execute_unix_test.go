@@ -1,0 +1,81 @@
+//go:build unix
+
+package bundle_test
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"pace-node/internal/rollout/bundle"
+)
+
+// pausePoint returns a line for a script, and a function that restarts the node while the script waits at that line.
+func (m *machine) pausePoint() (line string, restart func()) {
+	reached := filepath.Join(m.t.TempDir(), "reached")
+	proceed := reached + "-proceed"
+	check(m.t, syscall.Mkfifo(reached, 0o600))
+	check(m.t, syscall.Mkfifo(proceed, 0o600))
+
+	return ": >" + reached + "; cat " + proceed, func() {
+		_, err := os.ReadFile(reached)
+		check(m.t, err)
+		m.reboot()
+		_, err = m.Status(m.t.Context())
+		check(m.t, err)
+		check(m.t, os.WriteFile(proceed, nil, 0o600))
+	}
+}
+
+func TestScriptsOutliveTheNode(t *testing.T) {
+	m := newMachine(t, "")
+	pause, restart := m.pausePoint()
+
+	check(t, m.start(m.bundle(1, "good", pause, pause, pause, "echo survived")))
+	for range 3 {
+		restart()
+	}
+	if status := m.ends(online, bundle.Applied, 1); status.Output != "survived\n" {
+		t.Errorf("output %q", status.Output)
+	}
+	m.ran("good")
+
+	// The failing apply restarts the node once, and the previous one three times.
+	check(t, m.start(m.bundle(2, "bad", pause, "exit 7")))
+	for range 4 {
+		restart()
+	}
+	if status := m.ends(online, bundle.Failed, 1); !strings.Contains(status.Error, "status 7") {
+		t.Errorf("error %q", status.Error)
+	}
+	m.ran("bad undo-bad good")
+}
+
+func TestNextNodeKillsAHangingScript(t *testing.T) {
+	m := newMachine(t, "")
+	fifo := filepath.Join(t.TempDir(), "fifo")
+	check(t, syscall.Mkfifo(fifo, 0o600))
+	check(t, m.start(m.bundle(1, "hang", "sleep 3600 >"+fifo)))
+	sleeper, err := os.Open(fifo)
+	check(t, err)
+	defer sleeper.Close()
+
+	m.options.ApplyTimeout = 50 * time.Millisecond
+	m.reboot()
+	m.ends(online, bundle.Failed, 0)
+	_, err = io.ReadAll(sleeper) // It returns once sleep is dead.
+	check(t, err)
+}
+
+func TestScriptsDoNotInheritLaunchdsDefaults(t *testing.T) {
+	defer syscall.Umask(syscall.Umask(0o077))
+	t.Setenv("PATH", "/usr/bin:/bin")
+	t.Setenv("HOME", "")
+
+	m := newMachine(t, "")
+	m.applies(m.bundle(1, "env", "test $(umask) = 0022", `test -n "$HOME"`, "echo $PATH | grep /usr/local/bin"))
+}
