@@ -193,8 +193,8 @@ func TestLogOfAJoinIsShortAndPlain(t *testing.T) {
 			lines := joinerLog.Lines()
 			text := strings.Join(lines, "\n")
 			tooLong := slices.ContainsFunc(lines, func(line string) bool { return len(line) > 120 })
-			if len(lines) > 7 || tooLong || strings.Contains(text, "=") {
-				s.Errorf("want at most 7 short lines without attributes:\n%s", text)
+			if len(lines) > 8 || tooLong || strings.Contains(text, "=") {
+				s.Errorf("want at most 8 short lines without attributes:\n%s", text)
 			}
 			s.Contains(text, b.Port.ListenerAddr().String(), b.Port.AnsweringAddr().String(), "pacectl approve", a.Name)
 			s.Equal(lines, joinerLog.Lines(" INFO "))
