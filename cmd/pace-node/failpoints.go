@@ -19,8 +19,10 @@ import (
 //	PACE_CRASH_TRACE=FILE   append the name of each failpoint to the file
 func failpoints() func(string) {
 	target, count, _ := strings.Cut(os.Getenv("PACE_CRASH_AT"), "@")
-	n, _ := strconv.ParseInt(count, 10, 64)
-	when, trace := os.Getenv("PACE_CRASH_WHEN"), os.Getenv("PACE_CRASH_TRACE")
+	nth, _ := strconv.ParseInt(count, 10, 64)
+	when := os.Getenv("PACE_CRASH_WHEN")
+	trace := os.Getenv("PACE_CRASH_TRACE")
+
 	var reached atomic.Int64
 	return func(name string) {
 		if when != "" && !host.Exists(when) {
@@ -30,7 +32,7 @@ func failpoints() func(string) {
 			fmt.Fprintln(f, name)
 			f.Close()
 		}
-		if name == target && reached.Add(1) == max(n, 1) {
+		if name == target && reached.Add(1) == max(nth, 1) {
 			fmt.Fprintln(os.Stderr, "exiting at failpoint", name)
 			os.Exit(77)
 		}

@@ -25,29 +25,36 @@ func main() {
 	os.Exit(run(newHost(), os.Args, output(os.Stdout), output(os.Stderr)))
 }
 
+// run acts as pacectl, the root unit, a one-shot flag or the service. It returns the exit status.
 func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
 	env := cli.Env{Host: h, Stdin: os.Stdin, Stdout: stdout, Stderr: stderr, Failpoint: failpoints()}
-	if strings.TrimSuffix(strings.ToLower(filepath.Base(argv[0])), ".exe") == "pacectl" {
+
+	program := strings.TrimSuffix(strings.ToLower(filepath.Base(argv[0])), ".exe")
+	if program == "pacectl" {
 		env.Terminal = local.ThisTerminal()
 		return interruptible(func(ctx context.Context) int { return cli.Run(ctx, env, argv[1:]) })
 	}
 	if len(argv) == 2 && argv[1] == bundle.RootUnitFlag {
 		return bundle.RootUnitMain(stderr)
 	}
+
 	cfg, call, err := config.Parse(argv[1:], os.LookupEnv, h.StoredSettings, os.ReadFile)
+	oneShot := call.Name != ""
 	if err != nil {
 		code := cli.Fail(env, cfg.JSON, err)
-		if call.Name == "" {
+		if !oneShot { // A service may have no console, so its manager must hear of the failure.
 			h.ReportFailure(errors.New(invite.Redact(err.Error())), code)
 		}
 		return code
 	}
-	if call.Name != "" {
+
+	if oneShot {
 		return interruptible(func(ctx context.Context) int { return cli.RunFlag(ctx, env, cfg, call) })
 	}
 	return serve(h, cfg, env.Failpoint, stderr)
 }
 
+// interruptible runs a command with a context that ends on Ctrl-C or SIGTERM.
 func interruptible(command func(context.Context) int) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -56,20 +63,28 @@ func interruptible(command func(context.Context) int) int {
 
 // serve runs the node until the service manager or a signal ends it.
 func serve(h host.Host, cfg config.Config, failpoint func(string), stderr io.Writer) int {
-	m := local.New(h, cfg)
-	m.Failpoint = failpoint
-	state, err := m.State()
+	machine := local.New(h, cfg)
+	machine.Failpoint = failpoint
+	state, err := machine.State()
 	if err != nil {
 		fmt.Fprintf(stderr, "pace-node: %v\n", err)
 		h.ReportFailure(err, config.ExitFailed)
 		return config.ExitFailed
 	}
-	if err := m.AcceptJoinOption(context.Background(), stderr); err != nil {
+
+	if err := machine.AcceptJoinOption(context.Background(), stderr); err != nil {
 		fmt.Fprintf(stderr, "pace-node: --join: %v\n", err)
 		h.ReportFailure(err, config.ExitConfig)
 		return config.ExitConfig
 	}
 	os.Unsetenv("PACE_JOIN") // Child processes must not inherit the secret.
-	return node.Serve(h, node.Service{Settings: m.Config, State: state, FirstStart: m.FirstStart(),
-		AdminSocket: m.AdminSocket(), Stderr: stderr, Failpoint: m.Failpoint})
+
+	return node.Serve(h, node.Service{
+		Settings:    machine.Config,
+		State:       state,
+		FirstStart:  machine.FirstStart(),
+		AdminSocket: machine.AdminSocket(),
+		Stderr:      stderr,
+		Failpoint:   machine.Failpoint,
+	})
 }

@@ -22,14 +22,16 @@ func scriptProblem(program string, failure error) string {
 	if err != nil || runtime.GOOS == "windows" {
 		return ""
 	}
-	f, err := os.Open(path)
+	file, err := os.Open(path)
 	if err != nil {
 		return ""
 	}
-	defer f.Close()
-	head, _ := io.ReadAll(io.LimitReader(f, 256))
+	defer file.Close()
+
+	head, _ := io.ReadAll(io.LimitReader(file, 256))
 	line, _, _ := strings.Cut(string(head), "\n")
 	interpreter, isScript := strings.CutPrefix(line, "#!")
+
 	switch {
 	case strings.HasPrefix(line, byteOrderMark):
 		return "it starts with a byte order mark; save it as UTF-8 without one"

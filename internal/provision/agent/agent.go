@@ -78,12 +78,19 @@ type Agent struct {
 // A damaged configuration is not an error, because provisioning replaces it.
 func Open(cfg Config) (*Agent, error) {
 	a := &Agent{
-		cfg: cfg, node: cfg.Node, log: limit.NewLog(cfg.Logger), store: store{cfg.Dir, cfg.Failpoint},
-		bootID: randomID(), token: randomID(), disk: make(chan struct{}, 1), checked: time.Now(),
+		cfg:     cfg,
+		node:    cfg.Node,
+		log:     limit.NewLog(cfg.Logger),
+		store:   store{dir: cfg.Dir, failpoint: cfg.Failpoint},
+		bootID:  randomID(),
+		token:   randomID(),
+		disk:    make(chan struct{}, 1),
+		checked: time.Now(),
 	}
 	if err := a.store.prepare(); err != nil {
 		return nil, fmt.Errorf("cannot use the folder %s: %w; fix its permissions, or move it away", cfg.Dir, err)
 	}
+
 	a.current, a.damage = a.store.verify(currentDir)
 	if a.damage != nil && !errors.Is(a.damage, fs.ErrNotExist) {
 		a.warnDamaged(a.damage)
@@ -100,29 +107,37 @@ func (a *Agent) Close() {
 
 // Status reports whether this machine wants provisioning. It does not read the disk.
 func (a *Agent) Status() wire.QueryAnswer {
-	refusal, fleetID := a.node.RefusesWork(), a.node.View().FleetID()
+	refusal := a.node.RefusesWork()
+	fleetID := a.node.View().FleetID()
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	s := wire.QueryAnswer{
+	status := wire.QueryAnswer{
 		Component: a.cfg.Component, BootID: a.bootID, ConfigDigest: a.current.Digest, Busy: a.writing,
 	}
-	switch {
-	case refusal != "":
-		s.Exempt, s.Why = true, refusal
-		return s
-	case errors.Is(a.damage, fs.ErrNotExist):
-		s.Why = "it has no configuration"
-	case a.damage != nil:
-		s.Why = "its configuration is damaged: " + wire.Printable(a.damage.Error())
-	case a.current.FleetID != fleetID:
-		s.Why = "its configuration is from another fleet"
-	case a.cfg.Always && !a.configured:
-		s.Why = "it runs with --provision-mode=always"
-	default:
-		return s
+	if refusal != "" {
+		status.Exempt = true
+		status.Why = refusal
+	} else {
+		status.Why = a.whyWanted(fleetID)
+		status.Wants = status.Why != ""
 	}
-	s.Wants = true
-	return s
+	return status
+}
+
+// whyWanted returns why this machine wants a configuration, or "". The caller holds mu.
+func (a *Agent) whyWanted(fleetID string) string {
+	switch {
+	case errors.Is(a.damage, fs.ErrNotExist):
+		return "it has no configuration"
+	case a.damage != nil:
+		return "its configuration is damaged: " + wire.Printable(a.damage.Error())
+	case a.current.FleetID != fleetID:
+		return "its configuration is from another fleet"
+	case a.cfg.Always && !a.configured:
+		return "it runs with --provision-mode=always"
+	}
+	return ""
 }
 
 // Query answers the leader's wire.VerbQuery. It checks the files first, so the agent needs no timer.
@@ -131,13 +146,14 @@ func (a *Agent) Query() wire.QueryAnswer {
 	case a.disk <- struct{}{}:
 		a.checkFiles()
 		<-a.disk
-	default:
+	default: // A step is using the folder, and a query must not wait for it.
 	}
-	s := a.Status()
+
+	status := a.Status()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	s.Token = a.token
-	return s
+	status.Token = a.token
+	return status
 }
 
 // checkFiles reports damage only if two checks in a row find it. One check could catch a program in mid-write.
@@ -145,18 +161,22 @@ func (a *Agent) checkFiles() {
 	if time.Since(a.checked) < checkGap {
 		return
 	}
-	m, damage := a.store.verify(currentDir)
-	first := damage != nil && !a.suspect
-	a.checked, a.suspect = time.Now(), damage != nil
-	if first {
+
+	onDisk, damage := a.store.verify(currentDir)
+	unconfirmed := damage != nil && !a.suspect
+	a.checked = time.Now()
+	a.suspect = damage != nil
+	if unconfirmed {
 		return
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if damage != nil && a.damage == nil {
 		a.warnDamaged(damage)
 	}
-	a.current, a.damage = m, damage
+	a.current = onDisk
+	a.damage = damage
 }
 
 func (a *Agent) warnDamaged(err error) {
@@ -172,6 +192,7 @@ func (a *Agent) Work(ctx context.Context, from identity.PublicKey, w wire.WorkRe
 	case <-ctx.Done():
 		return wire.WorkAnswer{}, ctx.Err()
 	}
+
 	if a.closed {
 		return wire.WorkAnswer{}, api.Busy("this node is stopping", "")
 	}
@@ -186,7 +207,8 @@ func (a *Agent) Work(ctx context.Context, from identity.PublicKey, w wire.WorkRe
 
 	result, err := a.run(ctx, w)
 	if err != nil {
-		text, step := wire.Printable(err.Error()), api.Word(w.Step)
+		text := wire.Printable(err.Error())
+		step := api.Word(w.Step)
 		a.log.Warn("step", "Cannot run the step "+step+": "+text, "event", "step-failed", "step", step)
 		return wire.WorkAnswer{Error: text}, nil
 	}
@@ -196,14 +218,16 @@ func (a *Agent) Work(ctx context.Context, from identity.PublicKey, w wire.WorkRe
 
 // verifyLease checks a lease against the fleet's state. It returns the reason for refusing it, or "".
 func (a *Agent) verifyLease(from identity.PublicKey, lease wire.Lease) string {
-	v, leader := a.node.View(), a.node.LeaderID()
-	sender, member := v.ByKey(from)
+	view := a.node.View()
+	sender, member := view.ByKey(from)
+	fromLeader := member && sender.Role == fleet.RoleVoter && sender.ID == a.node.LeaderID()
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
-	case !member || sender.Role != fleet.RoleVoter || sender.ID != leader:
+	case !fromLeader:
 		return "not_leader"
-	case lease.FleetID != v.FleetID() || lease.Epoch != v.Epoch():
+	case lease.FleetID != view.FleetID() || lease.Epoch != view.Epoch():
 		return "wrong_fleet"
 	case lease.Token != a.token:
 		return "expired"
@@ -211,17 +235,17 @@ func (a *Agent) verifyLease(from identity.PublicKey, lease wire.Lease) string {
 	return ""
 }
 
-func (a *Agent) run(ctx context.Context, w wire.WorkRequest) (any, error) {
-	switch w.Step {
+func (a *Agent) run(ctx context.Context, request wire.WorkRequest) (any, error) {
+	switch request.Step {
 	case wire.StepInventory:
 		return a.inventory(), nil
 	case wire.StepCSR:
 		return a.store.certificateRequest(a.node.ID())
 	case wire.StepConfigure:
-		digest, err := a.configure(ctx, w)
+		digest, err := a.configure(ctx, request)
 		return wire.ConfigureAnswer{Digest: digest}, err
 	case wire.StepShutdown:
-		body, err := wire.DecodeDocument[wire.ShutdownBody](w.Body)
+		body, err := wire.DecodeDocument[wire.ShutdownBody](request.Body)
 		if err != nil {
 			return nil, err
 		}
@@ -232,9 +256,9 @@ func (a *Agent) run(ctx context.Context, w wire.WorkRequest) (any, error) {
 }
 
 // configure validates a configuration and installs it.
-func (a *Agent) configure(ctx context.Context, w wire.WorkRequest) (digest string, err error) {
+func (a *Agent) configure(ctx context.Context, request wire.WorkRequest) (digest string, err error) {
 	var body wire.ConfigureBody
-	if json.Unmarshal(w.Body, &body) != nil { // The decoder's error could quote a secret.
+	if json.Unmarshal(request.Body, &body) != nil { // The decoder's error could quote a secret.
 		return "", errors.New("the request is malformed")
 	}
 	if body.Certificate != "" && body.Key == "" {
@@ -244,15 +268,27 @@ func (a *Agent) configure(ctx context.Context, w wire.WorkRequest) (digest strin
 	if err != nil {
 		return "", err
 	}
-	m := newManifest(w.Lease.FleetID, files)
-	if body.DryRun {
-		return m.Digest, nil
-	}
 
+	next := newManifest(request.Lease.FleetID, files)
+	if body.DryRun {
+		return next.Digest, nil
+	}
+	if err := a.install(ctx, next, files); err != nil {
+		return "", fmt.Errorf("cannot write the configuration: %w; check the free disk space and permissions", err)
+	}
+	a.cfg.Logger.Info(fmt.Sprintf("Configuration %.8s applied", next.Digest),
+		"event", "configured", "digest", next.Digest)
+	return next.Digest, nil
+}
+
+// install writes a configuration. It releases mu meanwhile, so that Status answers on a slow disk.
+func (a *Agent) install(ctx context.Context, next manifest, files []file) error {
 	a.mu.Lock()
-	a.token, a.writing = randomID(), true
+	a.token = randomID() // This ends every lease, so a delayed request cannot overwrite the result.
+	a.writing = true
 	a.mu.Unlock()
-	err = a.store.install(ctx, m, files)
+
+	err := a.store.install(ctx, next, files)
 	if err == nil {
 		a.store.dropRequestKey()
 	}
@@ -261,11 +297,13 @@ func (a *Agent) configure(ctx context.Context, w wire.WorkRequest) (digest strin
 	defer a.mu.Unlock()
 	a.writing = false
 	if err != nil {
-		return "", fmt.Errorf("cannot write the configuration: %w; check the free disk space and permissions", err)
+		return err
 	}
-	a.current, a.damage, a.configured, a.suspect = m, nil, true, false
-	a.cfg.Logger.Info(fmt.Sprintf("Configuration %.8s applied", m.Digest), "event", "configured", "digest", m.Digest)
-	return m.Digest, nil
+	a.current = next
+	a.damage = nil
+	a.suspect = false
+	a.configured = true
+	return nil
 }
 
 // randomID returns 32 hex digits.

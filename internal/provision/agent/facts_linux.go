@@ -14,15 +14,16 @@ var osReleaseFacts = map[string]string{
 
 // systemFacts describes the operating system. It leaves out what it cannot read.
 func systemFacts() map[string]any {
-	f := map[string]any{}
-	var u unix.Utsname
-	if unix.Uname(&u) == nil {
-		f["kernel"] = unix.ByteSliceToString(u.Release[:])
+	facts := map[string]any{}
+	var uname unix.Utsname
+	if unix.Uname(&uname) == nil {
+		facts["kernel"] = unix.ByteSliceToString(uname.Release[:])
 	}
-	var s unix.Sysinfo_t
-	if unix.Sysinfo(&s) == nil {
-		f["memory"] = uint64(s.Totalram) * uint64(s.Unit) // bytes
+	var info unix.Sysinfo_t
+	if unix.Sysinfo(&info) == nil {
+		facts["memory"] = uint64(info.Totalram) * uint64(info.Unit) // bytes
 	}
+
 	release, err := os.ReadFile("/etc/os-release")
 	if err != nil {
 		release, _ = os.ReadFile("/usr/lib/os-release")
@@ -30,8 +31,8 @@ func systemFacts() map[string]any {
 	for line := range strings.Lines(string(release)) {
 		key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
 		if name := osReleaseFacts[key]; name != "" {
-			f[name] = strings.Trim(value, `"'`)
+			facts[name] = strings.Trim(value, `"'`)
 		}
 	}
-	return f
+	return facts
 }

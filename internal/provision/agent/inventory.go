@@ -36,11 +36,18 @@ func (a *Agent) inventory() wire.Inventory {
 	}
 	maps.Copy(facts, systemFacts())
 
-	none := []string{}
 	return wire.Inventory{
-		Agents: none, Classes: none, DataPlugins: none, Machines: none,
-		Collectives: []string{collective}, MainCollective: collective,
-		Facts: facts, Version: version.Version, Upgradable: a.cfg.Upgradable(),
+		Facts:          facts,
+		Version:        version.Version,
+		Upgradable:     a.cfg.Upgradable(),
+		Collectives:    []string{collective},
+		MainCollective: collective,
+
+		// Helpers written for Choria expect these lists.
+		Agents:      []string{},
+		Classes:     []string{},
+		DataPlugins: []string{},
+		Machines:    []string{},
 	}
 }
 
@@ -48,11 +55,12 @@ func (a *Agent) inventory() wire.Inventory {
 func addresses() []string {
 	out := []string{}
 	all, _ := net.InterfaceAddrs()
-	for _, a := range all {
-		if n, ok := a.(*net.IPNet); ok && !n.IP.IsLoopback() && !n.IP.IsLinkLocalUnicast() {
-			out = append(out, n.IP.String())
+	for _, address := range all {
+		if network, ok := address.(*net.IPNet); ok && !network.IP.IsLoopback() && !network.IP.IsLinkLocalUnicast() {
+			out = append(out, network.IP.String())
 		}
 	}
+
 	slices.Sort(out)
 	out = slices.Compact(out)
 	return out[:min(len(out), maxAddresses)]

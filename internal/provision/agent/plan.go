@@ -42,49 +42,55 @@ type file struct {
 }
 
 // plan validates a configuration, and returns its files sorted by path.
-func plan(b *wire.ConfigureBody) ([]file, error) {
+func plan(body *wire.ConfigureBody) ([]file, error) {
+	parts := []func(*wire.ConfigureBody) ([]file, error){settingFiles, claimFiles, tlsFiles, policyFiles, extraFiles}
 	var all []file
-	for _, part := range []func(*wire.ConfigureBody) ([]file, error){settingFiles, tlsFiles, policyFiles, extraFiles} {
-		files, err := part(b)
+	for _, part := range parts {
+		files, err := part(body)
 		if err != nil {
 			return nil, err
 		}
 		all = append(all, files...)
 	}
+
 	slices.SortFunc(all, func(a, b file) int { return strings.Compare(a.path, b.path) })
 	return all, checkClashes(all, runtime.GOOS)
 }
 
-func settingFiles(b *wire.ConfigureBody) ([]file, error) {
-	if n := len(b.Configuration); n == 0 || n > maxSettings {
+func settingFiles(body *wire.ConfigureBody) ([]file, error) {
+	if n := len(body.Configuration); n == 0 || n > maxSettings {
 		return nil, fmt.Errorf(`"configuration" has %d settings; it needs 1 to %d`, n, maxSettings)
 	}
-	for name := range b.Configuration {
+	for name := range body.Configuration {
 		if name == "" || len(name) > maxSettingName || !wire.ValidText(name) {
 			return nil, fmt.Errorf("the setting %.128q needs a printable name of 1 to %d bytes", name, maxSettingName)
 		}
 	}
+
 	var settings bytes.Buffer
 	encoder := json.NewEncoder(&settings)
 	encoder.SetEscapeHTML(false)
 	encoder.SetIndent("", "  ")
-	if err := encoder.Encode(b.Configuration); err != nil {
+	if err := encoder.Encode(body.Configuration); err != nil {
 		return nil, err
 	}
-	files := []file{{"configuration.json", secretMode, settings.String()}}
-
-	switch claims := string(b.ServerClaims); {
-	case claims == "" || claims == "null":
-		return files, nil
-	case claims[0] != '{' || len(claims) > maxClaims:
-		return nil, fmt.Errorf(`"server_claims" must be an object of at most %d bytes`, maxClaims)
-	default:
-		return append(files, file{"server_claims.json", secretMode, claims + "\n"}), nil
-	}
+	return []file{{path: "configuration.json", mode: secretMode, text: settings.String()}}, nil
 }
 
-func policyFiles(b *wire.ConfigureBody) (files []file, _ error) {
-	for suffix, policies := range map[string]map[string]string{".policy": b.ActionPolicies, ".rego": b.OPAPolicies} {
+func claimFiles(body *wire.ConfigureBody) ([]file, error) {
+	claims := string(body.ServerClaims)
+	if claims == "" || claims == "null" {
+		return nil, nil
+	}
+	if claims[0] != '{' || len(claims) > maxClaims {
+		return nil, fmt.Errorf(`"server_claims" must be an object of at most %d bytes`, maxClaims)
+	}
+	return []file{{path: "server_claims.json", mode: secretMode, text: claims + "\n"}}, nil
+}
+
+func policyFiles(body *wire.ConfigureBody) (files []file, _ error) {
+	bySuffix := map[string]map[string]string{".policy": body.ActionPolicies, ".rego": body.OPAPolicies}
+	for suffix, policies := range bySuffix {
 		if len(policies) > maxPolicies {
 			return nil, fmt.Errorf("there are %d %s policies; the limit is %d", len(policies), suffix, maxPolicies)
 		}
@@ -93,37 +99,42 @@ func policyFiles(b *wire.ConfigureBody) (files []file, _ error) {
 			if !plain || path.Ext(name) != suffix || name == suffix {
 				return nil, fmt.Errorf("the policy %.128q needs a plain file name that ends in %s", name, suffix)
 			}
-			files = append(files, file{"policies/" + name, secretMode, text})
+			files = append(files, file{path: "policies/" + name, mode: secretMode, text: text})
 		}
 	}
 	return files, nil
 }
 
-func extraFiles(b *wire.ConfigureBody) (files []file, _ error) {
-	if len(b.Files) > maxFiles {
-		return nil, fmt.Errorf(`"files" has %d entries; the limit is %d`, len(b.Files), maxFiles)
+func extraFiles(body *wire.ConfigureBody) (files []file, _ error) {
+	if len(body.Files) > maxFiles {
+		return nil, fmt.Errorf(`"files" has %d entries; the limit is %d`, len(body.Files), maxFiles)
 	}
-	for name, f := range b.Files {
+
+	for name, extra := range body.Files {
 		if err := checkPath(name, runtime.GOOS); err != nil {
 			return nil, fmt.Errorf(`"files" has the path %.128q, which %w`, name, err)
 		}
-		mode, ok := parseMode(f.Mode)
+		mode, ok := parseMode(extra.Mode)
 		if !ok {
 			return nil, fmt.Errorf("the file %.128q has the mode %.16q; use four octal digits from 0400 to 0755",
-				name, f.Mode)
+				name, extra.Mode)
 		}
-		files = append(files, file{"files/" + name, mode, f.Text})
+		files = append(files, file{path: "files/" + name, mode: mode, text: extra.Text})
 	}
 	return files, nil
 }
 
 // parseMode accepts a mode that lets the owner read, and nobody else write. The default is secretMode.
-func parseMode(s string) (fs.FileMode, bool) {
-	if s == "" {
+func parseMode(text string) (fs.FileMode, bool) {
+	if text == "" {
 		return secretMode, true
 	}
-	n, err := strconv.ParseUint(s, 8, 32)
-	return fs.FileMode(n), err == nil && len(s) == 4 && n&^0o755 == 0 && n&0o400 != 0
+
+	bits, err := strconv.ParseUint(text, 8, 32)
+	wellFormed := err == nil && len(text) == 4
+	ownerReads := bits&0o400 != 0
+	harmless := bits&^0o755 == 0
+	return fs.FileMode(bits), wellFormed && ownerReads && harmless
 }
 
 // checkPath validates a relative path for an operating system.
@@ -140,6 +151,7 @@ func checkPath(name, goos string) error {
 	case !filepath.IsLocal(name):
 		return errors.New("names a drive or a device")
 	}
+
 	for part := range strings.SplitSeq(name, "/") {
 		if len(part) > maxPathPart {
 			return fmt.Errorf("has a part longer than %d bytes", maxPathPart)
@@ -164,6 +176,7 @@ func checkClashes(files []file, goos string) error {
 		}
 		taken[name] = true
 	}
+
 	for name := range taken {
 		for dir := path.Dir(name); dir != "."; dir = path.Dir(dir) {
 			if taken[dir] {

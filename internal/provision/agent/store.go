@@ -48,7 +48,8 @@ type manifestEntry struct {
 func newManifest(fleetID string, files []file) manifest {
 	m := manifest{FleetID: fleetID}
 	for _, f := range files {
-		m.Files = append(m.Files, manifestEntry{f.path, fmt.Sprintf("%04o", f.mode), hash([]byte(f.text))})
+		entry := manifestEntry{Path: f.path, Mode: fmt.Sprintf("%04o", f.mode), SHA256: hash([]byte(f.text))}
+		m.Files = append(m.Files, entry)
 	}
 	m.Digest = m.digest()
 	return m
@@ -88,6 +89,8 @@ func (s store) prepare() error {
 	if err := os.Chmod(s.dir, folderMode); err != nil {
 		return err
 	}
+
+	// A crash interrupted a swap. Go forward if the new configuration is whole, and back if not.
 	if !s.exists(currentDir) && s.exists(stagingDir) {
 		from := stagingDir
 		if _, err := s.verify(stagingDir); err != nil {
@@ -97,6 +100,7 @@ func (s store) prepare() error {
 			return err
 		}
 	}
+
 	return errors.Join(os.RemoveAll(s.path(stagingDir)), os.RemoveAll(s.path(discardDir)), statedir.SweepTemp(s.dir))
 }
 
@@ -108,6 +112,11 @@ func (s store) install(ctx context.Context, m manifest, files []file) error {
 	if err := s.stage(ctx, m, files); err != nil {
 		return errors.Join(err, os.RemoveAll(s.path(stagingDir)))
 	}
+	return s.swap()
+}
+
+// swap makes the staged configuration current, and keeps the one that it replaces.
+func (s store) swap() error {
 	if s.exists(currentDir) {
 		if err := s.rename(previousDir, discardDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -118,12 +127,14 @@ func (s store) install(ctx context.Context, m manifest, files []file) error {
 		}
 		s.failpoint("agent.swap.previous.after")
 	}
+
 	s.failpoint("agent.swap.current.before")
 	if err := s.rename(stagingDir, currentDir); err != nil {
 		_ = s.rename(previousDir, currentDir) // If this fails too, prepare completes the swap later.
 		return err
 	}
 	s.failpoint("agent.swap.current.after")
+
 	_ = os.RemoveAll(s.path(discardDir)) // prepare retries this.
 	return nil
 }
@@ -139,8 +150,9 @@ func (s store) stage(ctx context.Context, m manifest, files []file) error {
 	if err != nil {
 		return err
 	}
+
 	folders := map[string]bool{}
-	for _, f := range append(files, file{manifestFile, secretMode, string(text) + "\n"}) {
+	for _, f := range append(files, file{path: manifestFile, mode: secretMode, text: string(text) + "\n"}) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -154,6 +166,8 @@ func (s store) stage(ctx context.Context, m manifest, files []file) error {
 			folders[dir] = true
 		}
 	}
+
+	// A new file survives a power cut only if the folders above it are synced too.
 	for dir := range folders {
 		if err := statedir.SyncFolder(s.path(dir)); err != nil {
 			return err
@@ -171,7 +185,9 @@ func create(name string, f file) error {
 	if err != nil {
 		return err
 	}
-	if _, err = out.WriteString(f.text); err == nil && hasModes {
+
+	_, err = out.WriteString(f.text)
+	if err == nil && hasModes {
 		err = out.Chmod(f.mode)
 	}
 	return errors.Join(err, out.Sync(), out.Close())
@@ -194,22 +210,24 @@ func (s store) verify(dir string) (manifest, error) {
 	if err != nil {
 		return manifest{}, err
 	}
-	var m manifest
-	if json.Unmarshal(text, &m) != nil || m.Digest != m.digest() {
+	var stored manifest
+	if json.Unmarshal(text, &stored) != nil || stored.Digest != stored.digest() {
 		return manifest{}, errors.New(manifestFile + " is invalid")
 	}
-	for _, f := range m.Files {
-		allowed, _ := parseMode(f.Mode)
-		switch data, mode, err := s.read(dir + "/" + f.Path); {
+
+	for _, entry := range stored.Files {
+		allowed, _ := parseMode(entry.Mode)
+		data, mode, err := s.read(dir + "/" + entry.Path)
+		switch {
 		case err != nil:
-			return manifest{}, fmt.Errorf("%.128q is missing or unreadable", f.Path)
-		case hash(data) != f.SHA256:
-			return manifest{}, fmt.Errorf("%.128q was changed", f.Path)
+			return manifest{}, fmt.Errorf("%.128q is missing or unreadable", entry.Path)
+		case hash(data) != entry.SHA256:
+			return manifest{}, fmt.Errorf("%.128q was changed", entry.Path)
 		case hasModes && mode&^allowed != 0:
-			return manifest{}, fmt.Errorf("%.128q has the mode %04o, not %04o", f.Path, mode, allowed)
+			return manifest{}, fmt.Errorf("%.128q has the mode %04o, not %04o", entry.Path, mode, allowed)
 		}
 	}
-	return m, nil
+	return stored, nil
 }
 
 // read returns a regular file and its permissions. It follows no link out of the folder.
@@ -219,6 +237,7 @@ func (s store) read(name string) ([]byte, fs.FileMode, error) {
 		return nil, 0, err
 	}
 	defer root.Close()
+
 	info, err := root.Lstat(name)
 	if err != nil {
 		return nil, 0, err
@@ -226,6 +245,7 @@ func (s store) read(name string) ([]byte, fs.FileMode, error) {
 	if !info.Mode().IsRegular() || info.Size() > maxFileSize {
 		return nil, 0, fmt.Errorf("%s is too large or not a regular file", name)
 	}
+
 	data, err := root.ReadFile(name)
 	return data, info.Mode().Perm(), err
 }

@@ -25,30 +25,35 @@ const (
 )
 
 // tlsFiles validates the certificates and the key of a configuration.
-func tlsFiles(b *wire.ConfigureBody) (files []file, _ error) {
-	if b.CA != "" {
-		if err := checkCertificates(b.CA); err != nil {
+func tlsFiles(body *wire.ConfigureBody) (files []file, _ error) {
+	if body.CA != "" {
+		if err := checkCertificates(body.CA); err != nil {
 			return nil, fmt.Errorf(`"ca" %w`, err)
 		}
-		files = append(files, file{"ssl/ca.pem", publicMode, b.CA})
+		files = append(files, file{path: "ssl/ca.pem", mode: publicMode, text: body.CA})
 	}
+
 	switch {
-	case b.Certificate == "" && b.Key == "":
+	case body.Certificate == "" && body.Key == "":
 		return files, nil
-	case b.Certificate == "":
+	case body.Certificate == "":
 		return nil, errors.New(`there is a "key" but no "certificate"`)
-	case len(b.Certificate) > maxPEM || len(b.Key) > maxPEM:
+	case len(body.Certificate) > maxPEM || len(body.Key) > maxPEM:
 		return nil, fmt.Errorf(`"certificate" and "key" may have at most %d bytes each`, maxPEM)
 	}
-	switch err := checkCertificates(b.Certificate); {
+
+	switch err := checkCertificates(body.Certificate); {
 	case err != nil:
 		return nil, fmt.Errorf(`"certificate" %w`, err)
-	case b.Key == "":
+	case body.Key == "":
 		return nil, errors.New(`"certificate" matches no key of this machine; sign its request, or add "key"`)
-	case !isPair(b.Certificate, b.Key):
+	case !isPair(body.Certificate, body.Key):
 		return nil, errors.New(`"key" must be one unencrypted PEM key that matches the first certificate`)
 	}
-	return append(files, file{"ssl/certificate.pem", publicMode, b.Certificate}, file{keyFile, secretMode, b.Key}), nil
+	return append(files,
+		file{path: "ssl/certificate.pem", mode: publicMode, text: body.Certificate},
+		file{path: keyFile, mode: secretMode, text: body.Key},
+	), nil
 }
 
 // checkCertificates accepts only certificates, because their files are readable by all.
@@ -60,6 +65,7 @@ func checkCertificates(text string) error {
 			return fmt.Errorf("has no valid certificate in block %d", count)
 		}
 	}
+
 	// pem.Decode silently skips broken blocks.
 	if count == 0 || strings.Count(text, "-----BEGIN ") != count || strings.Count(text, "-----END ") != count {
 		return errors.New("is not valid PEM")
@@ -69,7 +75,8 @@ func checkCertificates(text string) error {
 
 // isPair reports whether key holds exactly the private key of the chain's first certificate.
 func isPair(chain, key string) bool {
-	if len(chain) > maxPEM || strings.Count(key, "PRIVATE KEY-----") != 2 {
+	oneKey := strings.Count(key, "PRIVATE KEY-----") == 2 // its BEGIN line and its END line
+	if len(chain) > maxPEM || !oneKey {
 		return false
 	}
 	_, err := tls.X509KeyPair([]byte(chain), []byte(key))
@@ -82,14 +89,17 @@ func (s store) certificateRequest(id string) (wire.CSRAnswer, error) {
 	if err != nil {
 		return wire.CSRAnswer{}, err
 	}
+
 	template := x509.CertificateRequest{Subject: pkix.Name{CommonName: id}}
-	if !strings.Contains(id, "_") && !strings.Contains(id, "..") && strings.Trim(id, ".-") == id {
+	isHostName := !strings.Contains(id, "_") && !strings.Contains(id, "..") && strings.Trim(id, ".-") == id
+	if isHostName {
 		template.DNSNames = []string{id} // Most programs ignore the common name.
 	}
 	request, err := x509.CreateCertificateRequest(rand.Reader, &template, key)
 	if err != nil {
 		return wire.CSRAnswer{}, err
 	}
+
 	public, err := x509.MarshalPKIXPublicKey(key.Public())
 	return wire.CSRAnswer{
 		CSR:       encodePEM("CERTIFICATE REQUEST", request),
@@ -104,12 +114,17 @@ func (s store) requestKey() (*ecdsa.PrivateKey, error) {
 		return nil, err
 	}
 	s.dropRequestKey()
+
 	if block, _ := pem.Decode([]byte(s.readKey(requestKeyFile))); block != nil {
 		parsed, _ := x509.ParsePKCS8PrivateKey(block.Bytes)
 		if key, ok := parsed.(*ecdsa.PrivateKey); ok {
 			return key, nil
 		}
 	}
+	return s.newRequestKey()
+}
+
+func (s store) newRequestKey() (*ecdsa.PrivateKey, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
@@ -118,7 +133,9 @@ func (s store) requestKey() (*ecdsa.PrivateKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, failpoint := encodePEM("PRIVATE KEY", der), func(step string) { s.failpoint("agent.csr." + step) }
+
+	text := encodePEM("PRIVATE KEY", der)
+	failpoint := func(step string) { s.failpoint("agent.csr." + step) }
 	return key, statedir.WriteFileAtomic(s.path(requestKeyFile), []byte(text), secretMode, failpoint)
 }
 
