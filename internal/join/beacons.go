@@ -142,7 +142,7 @@ func (f *Finder) advertise(p *membership.Place) {
 	}
 	if !reflect.DeepEqual(s, f.summary) {
 		f.summary = s
-		f.exchange.SetSelf(time.Now(), discovery.Self{Summary: s})
+		f.exchange.SetSelf(time.Now(), s)
 		f.exchange.SetRetained(retained)
 	}
 }

@@ -56,7 +56,7 @@ func New(ctx context.Context, m *membership.Manager) (*Finder, error) {
 	f.exchange = discovery.New(discovery.Config{
 		Key: m.Key, Entropy: m.Entropy, Loopback: m.Settings.DiscoveryLoopback,
 		Roster: f.checkMember, OwnAddress: f.isOwnAddress, Broadcast: f.isBroadcast,
-	}, time.Now(), discovery.Self{})
+	}, time.Now(), wire.Summary{})
 	if err := f.storeInvite(); err != nil {
 		return nil, err
 	}
@@ -141,10 +141,10 @@ func (f *Finder) advance() time.Time {
 	if f.port == nil {
 		return f.formation.Next(now)
 	}
-	if !f.exchange.Next(now).After(now) {
+	if !f.exchange.Next().After(now) {
 		f.deliver(f.exchange.Tick(now))
 	}
-	return slices.MinFunc([]time.Time{f.formation.Next(now), f.exchange.Next(now)}, time.Time.Compare)
+	return slices.MinFunc([]time.Time{f.formation.Next(now), f.exchange.Next()}, time.Time.Compare)
 }
 
 // update runs change with the lock held, unless the node is stopping.

@@ -41,26 +41,36 @@ func (s *schedule) next() time.Time {
 }
 
 // SetSelf replaces this node's summary. The member list is cut to fit a datagram.
-func (x *Exchange) SetSelf(now time.Time, self Self) {
+func (x *Exchange) SetSelf(now time.Time, summary wire.Summary) {
 	old := x.self.Summary
-	x.self = announcement{Summary: self.Summary}
-	if old.FleetID != x.self.FleetID {
+	x.self = newAnnouncement(summary, x.cfg.Loopback)
+
+	switch {
+	case old.FleetID != summary.FleetID:
 		x.peers.dropFleet(old.FleetID)
-	} else if isLeader(&self.Summary) && !isLeader(&old) {
+	case isLeader(&summary) && !isLeader(&old):
 		x.beaconSoon(now) // Machines that wait for approval must find the new leader.
 	}
-	if x.self.FleetID == "" {
-		return
+}
+
+// newAnnouncement encodes a summary. Without a fleet id, there is nothing to announce.
+func newAnnouncement(summary wire.Summary, loopbackOK bool) announcement {
+	if summary.FleetID == "" {
+		return announcement{Summary: summary}
 	}
 
-	if endpoint := undialable(&self.Summary, x.cfg.Loopback); endpoint != "" {
-		x.self.problem = "other machines cannot dial " + wire.Printable(endpoint) +
+	if endpoint := undialable(&summary, loopbackOK); endpoint != "" {
+		problem := "other machines cannot dial " + wire.Printable(endpoint) +
 			"; set --advertise to this machine's address, or --discovery-loopback for several nodes on one machine"
-	} else if encoded, ok := wire.FitSummary(&self.Summary); ok {
-		x.self.encoded = encoded
-	} else {
-		x.self.problem = "the summary is invalid or does not fit a datagram; use a shorter --advertise"
+		return announcement{Summary: summary, problem: problem}
 	}
+
+	encoded, ok := wire.FitSummary(&summary)
+	if !ok {
+		const problem = "the summary is invalid or does not fit a datagram; use a shorter --advertise"
+		return announcement{Summary: summary, problem: problem}
+	}
+	return announcement{Summary: summary, encoded: encoded}
 }
 
 // undialable returns an endpoint of s that other machines cannot dial, or "".
@@ -69,7 +79,8 @@ func undialable(s *wire.Summary, loopbackOK bool) string {
 		if endpoint == "" {
 			continue
 		}
-		if reach := wire.ReachOf(endpoint); reach == wire.ReachNobody || reach == wire.ReachLoopback && !loopbackOK {
+		reach := wire.ReachOf(endpoint)
+		if reach == wire.ReachNobody || (reach == wire.ReachLoopback && !loopbackOK) {
 			return endpoint
 		}
 	}
@@ -77,10 +88,10 @@ func undialable(s *wire.Summary, loopbackOK bool) string {
 }
 
 func (x *Exchange) sendBeacon() {
-	s := &x.schedule
-	s.earlyBudget.Take(x.now, earlyRate)
-	s.last, s.early = x.now, time.Time{}
-	s.regular = x.now.Add(beaconPeriod - beaconJitter + x.random(2*beaconJitter))
+	x.schedule.earlyBudget.Take(x.now, earlyRate)
+	x.schedule.last = x.now
+	x.schedule.early = time.Time{}
+	x.schedule.regular = x.now.Add(beaconPeriod - beaconJitter + x.random(2*beaconJitter))
 
 	if x.self.encoded != nil {
 		x.counts[CountBeaconsSent]++
@@ -92,38 +103,46 @@ func (x *Exchange) sendBeacon() {
 
 // greet plans an early beacon for a newcomer. On a crowded network, only the node that it would ask does so.
 func (x *Exchange) greet() {
-	if !within(x.now, x.crowdedAt, peerLife) || isLeader(&x.self.Summary) || x.isBestCandidate() {
+	crowded := within(x.now, x.crowdedAt, peerLife)
+	if !crowded || isLeader(&x.self.Summary) || x.isBestCandidate() {
 		x.beaconSoon(x.now)
 	}
 }
 
+// beaconSoon plans an early beacon, unless one is planned already.
 func (x *Exchange) beaconSoon(now time.Time) {
-	s := &x.schedule
-	if !s.early.IsZero() {
+	if !x.schedule.early.IsZero() {
 		return
 	}
+
 	gap := beaconGap
-	if s.earlyBudget.Tokens(now, earlyRate) == 0 {
+	if x.schedule.earlyBudget.Tokens(now, earlyRate) == 0 {
 		gap = earlyRate.Every
 	}
-	s.early = now.Add(max(x.random(beaconSpread), s.last.Add(gap).Sub(now)))
+	untilAllowed := x.schedule.last.Add(gap).Sub(now)
+	x.schedule.early = now.Add(max(x.random(beaconSpread), untilAllowed))
 }
 
 // handleChallenge answers a challenge from any fleet. The proof reveals no more than the beacon does.
-func (x *Exchange) handleChallenge(p packet) {
-	c, err := wire.DecodeChallenge(p.payload)
-	summary := x.self.encoded
-	switch {
-	case err != nil:
+func (x *Exchange) handleChallenge(in packet) {
+	challenge, err := wire.DecodeChallenge(in.payload)
+	if err != nil {
 		x.counts[CountDatagramsMalformed]++
-	case !x.cloneAsked.IsZero() && c.Nonce == x.cloneNonce:
-		// This node challenged itself, at an address that it does not know as its own.
-	case summary == nil || wire.ProofSize(len(summary)) > p.size || !x.allow(&x.limits.sign, p):
-		x.counts[CountRepliesWithheld]++
-	default:
-		key := x.cfg.Key.Public()
-		signature := x.cfg.Key.Sign(wire.DiscoveryProofMessage(c.FleetID, c.Nonce, summary, key))
-		x.counts[CountProofsSent]++
-		x.reply(p, wire.EncodeProof(summary, c.Nonce, key, signature))
+		return
 	}
+	if !x.cloneAsked.IsZero() && challenge.Nonce == x.cloneNonce {
+		return // This node challenged itself, at an address that it does not know as its own.
+	}
+
+	summary := x.self.encoded
+	amplifies := wire.ProofSize(len(summary)) > in.size
+	if summary == nil || amplifies || !x.allow(&x.limits.sign, in) {
+		x.counts[CountRepliesWithheld]++
+		return
+	}
+
+	key := x.cfg.Key.Public()
+	signature := x.cfg.Key.Sign(wire.DiscoveryProofMessage(challenge.FleetID, challenge.Nonce, summary, key))
+	x.counts[CountProofsSent]++
+	x.reply(in, wire.EncodeProof(summary, challenge.Nonce, key, signature))
 }

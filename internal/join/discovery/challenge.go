@@ -18,77 +18,82 @@ var sampleRate = limit.Rate{Burst: 8, Every: time.Second}
 func (x *Exchange) SetRetained(fleets []string) { x.retained = slices.Clone(fleets) }
 
 // handleBeacon decides whether to challenge the sender.
-func (x *Exchange) handleBeacon(p packet) {
-	beacon, err := wire.DecodeBeacon(p.payload)
-	s := &beacon.Summary
-	if err != nil || undialable(s, x.sameMachine(p)) != "" {
+func (x *Exchange) handleBeacon(in packet) {
+	beacon, err := wire.DecodeBeacon(in.payload)
+	claim := &beacon.Summary
+	if err != nil || undialable(claim, x.sameMachine(in)) != "" {
 		x.counts[CountDatagramsMalformed]++
 		return
 	}
-	if s.Node == x.self.Node && x.cfg.OwnAddress(p.from.Addr()) {
-		return
+	if claim.Node == x.self.Node && x.cfg.OwnAddress(in.from.Addr()) {
+		return // A broadcast also reaches its sender.
 	}
 	x.counts[CountBeaconsHeard]++
 
-	if s.Node == x.self.Node && s.FleetID == x.self.FleetID {
-		x.challengeClone(p, s)
+	if claim.Node == x.self.Node && claim.FleetID == x.self.FleetID {
+		x.challengeClone(in, claim)
 		return
 	}
-	if x.refreshPeer(s, p.from.Addr()) {
+	if x.refreshPeer(claim, in.from.Addr()) {
 		return
 	}
-	if !x.matters(s) && !x.samples.Take(x.now, sampleRate) {
+
+	if !x.matters(claim) && !x.samples.Take(x.now, sampleRate) {
 		x.crowdedAt = x.now
 		if x.self.State != wire.StateEstablished && !x.isBestCandidate() {
 			x.schedule.early = time.Time{} // A better candidate greets the newcomers.
 		}
 		return
 	}
-	if _, sent := x.challenge(p, s); sent {
-		x.addUnproven(s, p.from)
+
+	if _, sent := x.challenge(in, claim); sent {
+		x.addUnproven(claim, in.from)
 	}
 }
 
 // challengeClone checks once a minute whether a machine that uses this node's id also has its key.
-func (x *Exchange) challengeClone(p packet, s *wire.Summary) {
+func (x *Exchange) challengeClone(in packet, claim *wire.Summary) {
 	if within(x.now, x.cloneAsked, reproveAfter) {
 		return
 	}
-	if nonce, sent := x.challenge(p, s); sent {
-		x.cloneAsked, x.cloneNonce = x.now, nonce
+	if nonce, sent := x.challenge(in, claim); sent {
+		x.cloneAsked = x.now
+		x.cloneNonce = nonce
 	}
 }
 
-func (x *Exchange) challenge(p packet, s *wire.Summary) (nonce [32]byte, sent bool) {
-	if x.self.FleetID != "" && x.allow(&x.limits.challenge, p) {
-		nonce = x.cookies.issue(x.now, x.self.FleetID, s, p.from.Addr())
-		if datagram, fits := wire.EncodeChallenge(x.self.FleetID, nonce, p.size); fits {
+func (x *Exchange) challenge(in packet, claim *wire.Summary) (nonce [32]byte, sent bool) {
+	if x.self.FleetID != "" && x.allow(&x.limits.challenge, in) {
+		nonce = x.cookies.issue(x.now, x.self.FleetID, claim, in.from.Addr())
+		if datagram, fits := wire.EncodeChallenge(x.self.FleetID, nonce, in.size); fits {
 			x.counts[CountChallengesSent]++
-			x.reply(p, datagram)
+			x.reply(in, datagram)
 			return nonce, true
 		}
 	}
+
 	x.counts[CountRepliesWithheld]++
 	return nonce, false
 }
 
 // matters reports whether a beacon, if true, could change a decision or a warning of this node.
 // It compares the beacon with proven summaries only, so a forged beacon cannot hide an honest one.
-func (x *Exchange) matters(s *wire.Summary) bool {
+func (x *Exchange) matters(claim *wire.Summary) bool {
 	switch {
 	case isVoter(&x.self.Summary):
 		return true // Voters track every member's address, and report unknown keys.
-	case s.FleetID == x.self.FleetID:
-		member := x.peers.members[s.Node]
-		return isVoter(s) || member != nil && !sameEndpoints(&member.summary, s)
-	case s.State == wire.StateEstablished || slices.Contains(x.retained, s.FleetID):
+	case claim.FleetID == x.self.FleetID:
+		member := x.peers.members[claim.Node]
+		moved := member != nil && !sameEndpoints(&member.summary, claim)
+		return isVoter(claim) || moved
+	case claim.State == wire.StateEstablished || slices.Contains(x.retained, claim.FleetID):
 		return true
 	case x.self.State != wire.StateSolitary:
 		return false
-	case x.isBestCandidate() && (s.State == wire.StatePending || x.schedule.early.IsZero()):
+	case x.isBestCandidate() && (claim.State == wire.StatePending || x.schedule.early.IsZero()):
 		return true // The sender may point to a fleet, or be a newcomer that needs an early beacon.
 	}
-	return outranks(s, &x.self.Summary) && x.countBetter(s) < wantedCandidates
+	return outranks(claim, &x.self.Summary) && x.countBetter(claim) < wantedCandidates
 }
 
 // isBestCandidate reports whether this node is solitary and knows no fleet that it would join.
@@ -109,7 +114,7 @@ func (x *Exchange) countBetter(solitary *wire.Summary) (n int) {
 // outranks reports whether a solitary machine would ask to join the fleet of s.
 func outranks(s, solitary *wire.Summary) bool {
 	older := wire.CompareAge(s.Created, s.FleetID, solitary.Created, solitary.FleetID) < 0
-	return s.State == wire.StateEstablished || s.State == wire.StateSolitary && older
+	return s.State == wire.StateEstablished || (s.State == wire.StateSolitary && older)
 }
 
 func isVoter(s *wire.Summary) bool  { return s.State == wire.StateEstablished && s.RaftEndpoint != "" }

@@ -34,28 +34,81 @@ type CounterRow struct {
 
 // Counters lists all counters.
 var Counters = [counterKinds]CounterRow{
-	{CountBeaconsSent, "pace_discovery_beacons_sent_total", "Beacons sent on at least one interface."},
-	{CountBeaconsHeard, "pace_discovery_beacons_heard_total", "Well-formed beacons of other nodes."},
-	{CountChallengesSent, "pace_discovery_challenges_sent_total", "Challenges sent."},
-	{CountProofsSent, "pace_discovery_proofs_sent_total", "Challenges answered with a proof."},
-	{CountProofsVerified, "pace_discovery_proofs_verified_total",
-		"Proofs whose signature verified, whatever the key."},
-	{CountRefusedUnknownKey, "pace_discovery_proofs_refused_unknown_key_total",
-		"Proofs that name this fleet but use an unknown key."},
-	{CountRefusedRevokedKey, "pace_discovery_proofs_refused_revoked_key_total",
-		"Proofs under a revoked key, which is never admitted again."},
-	{CountRefusedForged, "pace_discovery_proofs_refused_forged_total", "Proofs with an invalid signature."},
-	{CountRefusedReplayed, "pace_discovery_proofs_refused_replayed_total",
-		"Proofs of a challenge that was already answered."},
-	{CountRefusedExpired, "pace_discovery_proofs_refused_expired_total", "Proofs that came too late."},
-	{CountRefusedNotIssued, "pace_discovery_proofs_refused_not_issued_total",
-		"Proofs that answer no challenge of this node to that address."},
-	{CountProofChecksWithheld, "pace_discovery_proof_checks_withheld_total", "Proofs delayed by the rate limit."},
-	{CountRepliesWithheld, "pace_discovery_replies_withheld_total",
-		"Replies not sent: rate limit, size limit or nothing to announce."},
-	{CountBeaconsOverBound, "pace_discovery_beacons_over_bound_total", "Entries displaced from a full table."},
-	{CountDatagramsMalformed, "pace_discovery_datagrams_malformed_total",
-		"Datagrams that are invalid or reached the wrong socket."},
+	{
+		Counter: CountBeaconsSent,
+		Metric:  "pace_discovery_beacons_sent_total",
+		Help:    "Beacons sent on at least one interface.",
+	},
+	{
+		Counter: CountBeaconsHeard,
+		Metric:  "pace_discovery_beacons_heard_total",
+		Help:    "Well-formed beacons of other nodes.",
+	},
+	{
+		Counter: CountChallengesSent,
+		Metric:  "pace_discovery_challenges_sent_total",
+		Help:    "Challenges sent.",
+	},
+	{
+		Counter: CountProofsSent,
+		Metric:  "pace_discovery_proofs_sent_total",
+		Help:    "Challenges answered with a proof.",
+	},
+	{
+		Counter: CountProofsVerified,
+		Metric:  "pace_discovery_proofs_verified_total",
+		Help:    "Proofs whose signature verified, whatever the key.",
+	},
+	{
+		Counter: CountRefusedUnknownKey,
+		Metric:  "pace_discovery_proofs_refused_unknown_key_total",
+		Help:    "Proofs that name this fleet but use an unknown key.",
+	},
+	{
+		Counter: CountRefusedRevokedKey,
+		Metric:  "pace_discovery_proofs_refused_revoked_key_total",
+		Help:    "Proofs under a revoked key, which is never admitted again.",
+	},
+	{
+		Counter: CountRefusedForged,
+		Metric:  "pace_discovery_proofs_refused_forged_total",
+		Help:    "Proofs with an invalid signature.",
+	},
+	{
+		Counter: CountRefusedReplayed,
+		Metric:  "pace_discovery_proofs_refused_replayed_total",
+		Help:    "Proofs of a challenge that was already answered.",
+	},
+	{
+		Counter: CountRefusedExpired,
+		Metric:  "pace_discovery_proofs_refused_expired_total",
+		Help:    "Proofs that came too late.",
+	},
+	{
+		Counter: CountRefusedNotIssued,
+		Metric:  "pace_discovery_proofs_refused_not_issued_total",
+		Help:    "Proofs that answer no challenge of this node to that address.",
+	},
+	{
+		Counter: CountProofChecksWithheld,
+		Metric:  "pace_discovery_proof_checks_withheld_total",
+		Help:    "Proofs delayed by the rate limit.",
+	},
+	{
+		Counter: CountRepliesWithheld,
+		Metric:  "pace_discovery_replies_withheld_total",
+		Help:    "Replies not sent: rate limit, size limit or nothing to announce.",
+	},
+	{
+		Counter: CountBeaconsOverBound,
+		Metric:  "pace_discovery_beacons_over_bound_total",
+		Help:    "Entries displaced from a full table.",
+	},
+	{
+		Counter: CountDatagramsMalformed,
+		Metric:  "pace_discovery_datagrams_malformed_total",
+		Help:    "Datagrams that are invalid or reached the wrong socket.",
+	},
 }
 
 // Count returns the value of a counter.

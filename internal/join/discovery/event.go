@@ -28,8 +28,17 @@ const (
 )
 
 func (k EventKind) String() string {
-	return [eventKinds]string{"foreign-proven", "peer-proven", "unknown-key", "revoked-key", "forged",
-		"summary-withheld", "self-cloned", "peer-cloned", "rate-limited"}[k]
+	return [eventKinds]string{
+		EventForeignProven:   "foreign-proven",
+		EventPeerProven:      "peer-proven",
+		EventUnknownKey:      "unknown-key",
+		EventRevokedKey:      "revoked-key",
+		EventForged:          "forged",
+		EventSummaryWithheld: "summary-withheld",
+		EventSelfCloned:      "self-cloned",
+		EventPeerCloned:      "peer-cloned",
+		EventRateLimited:     "rate-limited",
+	}[k]
 }
 
 // Event is something to act on or to log. Escape its text, which comes from another machine.
@@ -64,6 +73,7 @@ func (x *Exchange) warn(e Event) {
 	x.flush(w)
 }
 
+// flush reports the merged events, unless their kind was reported within the last minute.
 func (x *Exchange) flush(w *warning) {
 	if w.latest.Count > 0 && !x.now.Before(w.quietUntil) {
 		x.out.Events = append(x.out.Events, w.latest)
@@ -72,31 +82,33 @@ func (x *Exchange) flush(w *warning) {
 }
 
 // warnAboutKey reports a machine that claims to be in this fleet but is no member.
-func (x *Exchange) warnAboutKey(e Event, verdict RosterVerdict) {
+func (x *Exchange) warnAboutKey(event Event, verdict RosterVerdict) {
 	if verdict == RosterRevoked {
 		x.counts[CountRefusedRevokedKey]++
-		e.Kind = EventRevokedKey
+		event.Kind = EventRevokedKey
 	} else {
 		x.counts[CountRefusedUnknownKey]++
-		e.Kind, e.AddFlag = EventUnknownKey, addFlag(&e)
+		event.Kind = EventUnknownKey
+		event.AddFlag = addFlag(&event)
 	}
 	if verdict == RosterOtherKey {
-		e.Reason = "a member has this id with another key; compare both keys before you replace it"
+		event.Reason = "a member has this id with another key; compare both keys before you replace it"
 	}
-	x.warn(e)
+	x.warn(event)
 }
 
 // addFlag returns the flag that adds the sender to the fleet, or "" if a shell could misread it.
-func addFlag(e *Event) string {
+func addFlag(event *Event) string {
 	const (
 		defaultRaftPort = ":6680"
 		shellSafe       = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_:[]"
 	)
-	session := cmp.Or(e.Summary.OwnEndpoint, e.From.String())
+
+	session := cmp.Or(event.Summary.OwnEndpoint, event.From.String())
 	host := session[:max(0, strings.LastIndexByte(session, ':'))]
-	endpoint := cmp.Or(e.Summary.RaftEndpoint, host+defaultRaftPort)
-	if !wire.ValidID(e.ID) || strings.Trim(endpoint, shellSafe) != "" {
+	endpoint := cmp.Or(event.Summary.RaftEndpoint, host+defaultRaftPort)
+	if !wire.ValidID(event.ID) || strings.Trim(endpoint, shellSafe) != "" {
 		return ""
 	}
-	return "--cluster-admit=" + e.ID + "=" + endpoint + "@" + e.Key.String()
+	return "--cluster-admit=" + event.ID + "=" + endpoint + "@" + event.Key.String()
 }

@@ -52,9 +52,6 @@ type Config struct {
 	Broadcast func(a netip.Addr) bool
 }
 
-// Self is what this node announces. Without a fleet id, it announces nothing.
-type Self struct{ Summary wire.Summary }
-
 // Datagram is a datagram to send from the answering socket.
 type Datagram struct {
 	To    netip.AddrPort
@@ -99,7 +96,7 @@ type packet struct {
 }
 
 // New returns an Exchange whose first beacon is due within 50 ms.
-func New(cfg Config, now time.Time, self Self) *Exchange {
+func New(cfg Config, now time.Time, self wire.Summary) *Exchange {
 	x := &Exchange{
 		cfg:     cfg,
 		now:     now,
@@ -113,7 +110,7 @@ func New(cfg Config, now time.Time, self Self) *Exchange {
 }
 
 // Next returns when Tick is due. Any other call may change it.
-func (x *Exchange) Next(time.Time) time.Time {
+func (x *Exchange) Next() time.Time {
 	next := x.schedule.next()
 	if len(x.limits.backlog) > 0 && x.limits.backlogAt.Before(next) {
 		next = x.limits.backlogAt
@@ -135,6 +132,7 @@ func (x *Exchange) Tick(now time.Time) Output {
 		x.cookies.expire(now)
 		x.limits.expire(now)
 	}
+
 	x.verifyBacklog()
 	for i := range x.warnings {
 		x.flush(&x.warnings[i])
@@ -145,29 +143,31 @@ func (x *Exchange) Tick(now time.Time) Output {
 // Handle processes a datagram, and does not keep its bytes. local is the address that received it, if known.
 func (x *Exchange) Handle(now time.Time, on Socket, from netip.AddrPort, local netip.Addr, datagram []byte) Output {
 	x.begin(now)
+
 	kind, payload, verdict := wire.ParseDatagram(datagram)
-	p := packet{from: netip.AddrPortFrom(from.Addr().Unmap(), from.Port()), size: len(datagram), payload: payload}
+	in := packet{from: netip.AddrPortFrom(from.Addr().Unmap(), from.Port()), size: len(datagram), payload: payload}
 	if verdict == wire.VerdictOK && x.unicast(local.Unmap()) {
-		p.local = local.Unmap()
+		in.local = local.Unmap()
 	}
 
 	switch {
 	case verdict == wire.VerdictVersion:
 		// No counter and no log line: nodes of different versions do not see each other.
-	case verdict != wire.VerdictOK || from.Port() == 0 || !x.unicast(p.from.Addr()):
+	case verdict != wire.VerdictOK || from.Port() == 0 || !x.unicast(in.from.Addr()):
 		x.counts[CountDatagramsMalformed]++
 	case kind == wire.KindBeacon && on == SocketListener:
-		x.handleBeacon(p)
+		x.handleBeacon(in)
 	case kind == wire.KindChallenge && on == SocketAnswering:
-		x.handleChallenge(p)
+		x.handleChallenge(in)
 	case kind == wire.KindProof && on == SocketAnswering:
-		x.handleProof(p, false)
+		x.handleProof(in, false)
 	default:
 		x.counts[CountDatagramsMalformed]++
 	}
 	return x.out
 }
 
+// begin starts a new Output. It reuses the memory, so that a flood of junk allocates nothing.
 func (x *Exchange) begin(now time.Time) {
 	x.now = now
 	x.out = Output{Send: x.out.Send[:0], Events: x.out.Events[:0]}
@@ -181,8 +181,10 @@ var wellKnownBroadcasts = []netip.Addr{netip.MustParseAddr("255.255.255.255"), n
 
 // unicast reports whether a names one machine. A reply to any other address could make a whole network answer.
 func (x *Exchange) unicast(a netip.Addr) bool {
-	return a.IsValid() && !a.IsUnspecified() && !a.IsMulticast() &&
-		!slices.Contains(wellKnownBroadcasts, a) && (x.cfg.Broadcast == nil || !x.cfg.Broadcast(a))
+	if !a.IsValid() || a.IsUnspecified() || a.IsMulticast() || slices.Contains(wellKnownBroadcasts, a) {
+		return false
+	}
+	return x.cfg.Broadcast == nil || !x.cfg.Broadcast(a)
 }
 
 // sameMachine reports whether p comes from another node on this machine, and that is allowed.

@@ -37,9 +37,9 @@ func TestOnlyNewChangedOrStaleSendersAreChallenged(t *testing.T) {
 func TestIdleNodeWakesOnlyForBeacons(t *testing.T) {
 	n := newNode(t, voter(1))
 	for range 20 {
-		at := n.Next(n.clock)
+		at := n.Next()
 		equal(t, "beacon", n.Tick(at).Beacon != nil, true)
-		equal(t, "period is about 15 s", (n.Next(at).Sub(at)-15*time.Second).Abs() <= 1500*time.Millisecond, true)
+		equal(t, "period is about 15 s", (n.Next().Sub(at)-15*time.Second).Abs() <= 1500*time.Millisecond, true)
 	}
 }
 
@@ -52,7 +52,7 @@ func TestEarlyBeacons(t *testing.T) {
 	n.meet(learner(2))
 	equal(t, "for a known key", n.wait(time.Second), 0)
 	self.Leader.ID = self.Node
-	n.SetSelf(n.clock, Self{self.Summary})
+	n.SetSelf(n.clock, self.Summary)
 	equal(t, "after winning an election", n.wait(beaconGap), 1)
 
 	beacons := 0

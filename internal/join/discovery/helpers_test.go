@@ -99,7 +99,7 @@ func newNode(t testing.TB, self remote) *node {
 		Roster:     n.roster,
 		OwnAddress: func(a netip.Addr) bool { return a == n.local },
 		Broadcast:  func(a netip.Addr) bool { return a == address(0xffff).Addr() },
-	}, n.clock, Self{self.Summary})
+	}, n.clock, self.Summary)
 	n.wait(time.Second)
 	return n
 }
@@ -126,7 +126,7 @@ func (n *node) record(out Output) Output {
 // wait ticks whenever Next says so, and counts the beacons.
 func (n *node) wait(d time.Duration) (beacons int) {
 	end := n.clock.Add(d)
-	for at := n.Next(n.clock); !at.After(end); at = n.Next(at) {
+	for at := n.Next(); !at.After(end); at = n.Next() {
 		if n.record(n.Tick(at)).Beacon != nil {
 			beacons++
 		}

@@ -60,24 +60,30 @@ func sourceOf(host netip.Addr) netip.Addr {
 }
 
 // allow takes a token from the sender's bucket and from the total, or from neither.
-func (x *Exchange) allow(l *limiter, p packet) bool {
-	source, reserve := sourceOf(p.from.Addr()), reservedTokens
+func (x *Exchange) allow(work *limiter, in packet) bool {
+	source := sourceOf(in.from.Addr())
+	reserve := reservedTokens
 	if within(x.now, x.limits.proven[source], peerLife) {
 		reserve = 0
 	}
-	bucket := l.sources[source]
-	if l.total.Tokens(x.now, l.rate) <= reserve || !x.sameMachine(p) && !bucket.Take(x.now, sourceRate) {
-		x.warn(Event{Kind: EventRateLimited, From: p.from})
+
+	bucket := work.sources[source]
+	allowed := work.total.Tokens(x.now, work.rate) > reserve
+	if allowed && !x.sameMachine(in) { // Nodes on one machine share an address.
+		allowed = bucket.Take(x.now, sourceRate)
+	}
+	if !allowed {
+		x.warn(Event{Kind: EventRateLimited, From: in.from})
 		return false
 	}
 
-	if len(l.sources) >= sweepSourcesAt {
-		maps.DeleteFunc(l.sources, func(_ netip.Addr, b limit.Bucket) bool {
+	if len(work.sources) >= sweepSourcesAt { // A full bucket is the same as none.
+		maps.DeleteFunc(work.sources, func(_ netip.Addr, b limit.Bucket) bool {
 			return b.Tokens(x.now, sourceRate) == sourceRate.Burst
 		})
 	}
-	l.sources[source] = bucket
-	return l.total.Take(x.now, l.rate)
+	work.sources[source] = bucket
+	return work.total.Take(x.now, work.rate)
 }
 
 func (l *limits) markProven(now time.Time, host netip.Addr) {
@@ -93,27 +99,34 @@ func (l *limits) expire(now time.Time) {
 
 // postpone queues a proof. Dropping it would let a few forgeries from a spoofed address destroy the honest proof.
 // A full backlog loses a random entry, so a forger cannot choose which one.
-func (x *Exchange) postpone(p packet) {
-	l := &x.limits
-	if len(l.backlog) == 0 {
-		l.backlogAt = x.now.Add(backlogDelay)
+func (x *Exchange) postpone(proof packet) {
+	if len(x.limits.backlog) == 0 {
+		x.limits.backlogAt = x.now.Add(backlogDelay)
 	}
-	p.payload = slices.Clone(p.payload)
-	if len(l.backlog) < maxBacklog {
-		l.backlog = append(l.backlog, p)
+
+	proof.payload = slices.Clone(proof.payload)
+	if len(x.limits.backlog) < maxBacklog {
+		x.limits.backlog = append(x.limits.backlog, proof)
 		return
 	}
+
 	x.counts[CountBeaconsOverBound]++
-	l.backlog[x.random(maxBacklog)] = p
+	x.limits.backlog[x.random(maxBacklog)] = proof
 }
 
 // verifyBacklog verifies queued proofs. It leaves half of the total to sources within their rate limit.
 func (x *Exchange) verifyBacklog() {
-	l := &x.limits
+	verify := &x.limits.verify
 	done := 0
-	for ; done < len(l.backlog) && l.verify.total.Tokens(x.now, l.verify.rate) > totalBurst/2; done++ {
-		l.verify.total.Take(x.now, l.verify.rate)
-		x.handleProof(l.backlog[done], true)
+	for _, proof := range x.limits.backlog {
+		if verify.total.Tokens(x.now, verify.rate) <= totalBurst/2 {
+			break
+		}
+		verify.total.Take(x.now, verify.rate)
+		x.handleProof(proof, true)
+		done++
 	}
-	l.backlog, l.backlogAt = slices.Delete(l.backlog, 0, done), x.now.Add(backlogDelay)
+
+	x.limits.backlog = slices.Delete(x.limits.backlog, 0, done)
+	x.limits.backlogAt = x.now.Add(backlogDelay)
 }

@@ -64,7 +64,8 @@ func (p *peer) sent(s *wire.Summary, host netip.Addr) bool {
 // replaces reports whether p is a newer entry for the same machine.
 func (p *peer) replaces(old *peer) bool {
 	sameKey := old.key == p.key && old.summary.Node == p.summary.Node && old.summary.FleetID == p.summary.FleetID
-	return old.sent(&p.summary, p.from.Addr()) || sameKey && !p.key.IsZero() && !sameEndpoints(&old.summary, &p.summary)
+	moved := sameKey && !p.key.IsZero() && !sameEndpoints(&old.summary, &p.summary)
+	return moved || old.sent(&p.summary, p.from.Addr())
 }
 
 func sameEndpoints(a, b *wire.Summary) bool {
@@ -82,6 +83,7 @@ func (p *peer) refresh(now time.Time, s *wire.Summary, host netip.Addr) bool {
 	if host == p.from.Addr() { // Anybody can send a beacon from another address, so that must not cancel a proof.
 		p.moved = !sameEndpoints(&p.summary, s)
 	}
+
 	covered := sameClaims(&p.summary, s) && within(now, p.lastProof, reproveAfter)
 	if covered {
 		p.lastBeacon = now
@@ -90,16 +92,17 @@ func (p *peer) refresh(now time.Time, s *wire.Summary, host netip.Addr) bool {
 }
 
 // refreshPeer records a beacon of a known machine, and reports whether it needs no challenge.
-func (x *Exchange) refreshPeer(s *wire.Summary, host netip.Addr) bool {
-	ownFleet := s.FleetID == x.self.FleetID
-	if member := x.peers.members[s.Node]; ownFleet && member != nil {
-		return member.refresh(x.now, s, host)
+func (x *Exchange) refreshPeer(claim *wire.Summary, host netip.Addr) bool {
+	ownFleet := claim.FleetID == x.self.FleetID
+	if member := x.peers.members[claim.Node]; ownFleet && member != nil {
+		return member.refresh(x.now, claim, host)
 	}
-	for _, p := range x.peers.strangers {
-		if p.sent(s, host) {
+
+	for _, stranger := range x.peers.strangers {
+		if stranger.sent(claim, host) {
 			// An impostor's proof must not stop the challenges to the real member.
-			claimsMember := ownFleet && x.cfg.Roster(s.Node, identity.PublicKey{}) != RosterUnknown
-			return p.refresh(x.now, s, host) && !claimsMember
+			claimsMember := ownFleet && x.cfg.Roster(claim.Node, identity.PublicKey{}) != RosterUnknown
+			return stranger.refresh(x.now, claim, host) && !claimsMember
 		}
 	}
 	return false
@@ -133,29 +136,36 @@ func (x *Exchange) addStranger(p *peer) {
 	}
 }
 
-// addMember stores a member's proof, and warns if two machines seem to share its key.
-// A laptop may move away and back, but only copies return twice in a row.
-func (x *Exchange) addMember(p *peer) {
-	id := p.summary.Node
-	old := x.peers.members[id]
-	x.peers.members[id] = p
-	x.peers.unproven = slices.DeleteFunc(x.peers.unproven, p.replaces)
-	x.peers.strangers = slices.DeleteFunc(x.peers.strangers, p.replaces)
-	if old == nil || old.key != p.key {
-		return
-	}
+// addMember stores a member's proof.
+func (x *Exchange) addMember(member *peer) {
+	old := x.peers.members[member.summary.Node]
+	x.peers.members[member.summary.Node] = member
+	x.peers.unproven = slices.DeleteFunc(x.peers.unproven, member.replaces)
+	x.peers.strangers = slices.DeleteFunc(x.peers.strangers, member.replaces)
 
-	p.moves = slices.DeleteFunc(old.moves, func(m move) bool { return !within(x.now, m.at, peerLife) })
-	from, to := old.summary.OwnEndpoint, p.summary.OwnEndpoint
+	if old != nil && old.key == member.key {
+		x.trackMoves(old, member)
+	}
+}
+
+// trackMoves warns if two machines seem to share a member's key.
+// A laptop may move away and back, but only copies return twice in a row.
+func (x *Exchange) trackMoves(old, member *peer) {
+	member.moves = slices.DeleteFunc(old.moves, func(m move) bool { return !within(x.now, m.at, peerLife) })
+	from := old.summary.OwnEndpoint
+	to := member.summary.OwnEndpoint
 	if from == to {
 		return
 	}
-	back := slices.ContainsFunc(p.moves, func(m move) bool { return m.from == to })
-	if back && p.moves[len(p.moves)-1].back {
-		x.warn(Event{Kind: EventPeerCloned, Summary: p.summary, ID: id, Key: p.key, From: p.from})
+
+	back := slices.ContainsFunc(member.moves, func(m move) bool { return m.from == to })
+	if back && member.moves[len(member.moves)-1].back {
+		id := member.summary.Node
+		x.warn(Event{Kind: EventPeerCloned, Summary: member.summary, ID: id, Key: member.key, From: member.from})
 	}
-	p.moves = append(p.moves, move{from, x.now, back})
-	p.moves = p.moves[max(0, len(p.moves)-maxMoves):]
+
+	member.moves = append(member.moves, move{from: from, at: x.now, back: back})
+	member.moves = member.moves[max(0, len(member.moves)-maxMoves):]
 }
 
 // dropFleet drops the machines of a fleet that this node has left.

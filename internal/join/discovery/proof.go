@@ -45,6 +45,7 @@ func (c *cookies) issue(now time.Time, ownFleet string, s *wire.Summary, host ne
 func (c *cookies) compute(stamp time.Duration, ownFleet string, s *wire.Summary, host netip.Addr) (cookie [32]byte) {
 	c.mac.Reset()
 	c.mac.Write(wire.CookieFields(uint64(stamp), ownFleet, s.FleetID, s.Node, s.RaftEndpoint, host.String()))
+
 	binary.BigEndian.PutUint64(cookie[:], uint64(stamp))
 	copy(cookie[8:], c.mac.Sum(nil))
 	return cookie
@@ -59,59 +60,64 @@ func (c *cookies) expire(now time.Time) {
 }
 
 // handleProof verifies a proof, cheap checks first. A proof from the backlog has already passed the rate limit.
-func (x *Exchange) handleProof(p packet, fromBacklog bool) {
-	proof, err := wire.DecodeProof(p.payload)
-	if err != nil || undialable(&proof.Summary, x.sameMachine(p)) != "" {
+func (x *Exchange) handleProof(in packet, fromBacklog bool) {
+	proof, err := wire.DecodeProof(in.payload)
+	if err != nil || undialable(&proof.Summary, x.sameMachine(in)) != "" {
 		x.counts[CountDatagramsMalformed]++
 		return
 	}
-	stamp, key := time.Duration(binary.BigEndian.Uint64(proof.Nonce[:])), proof.Key
-	cookie := x.cookies.compute(stamp, x.self.FleetID, &proof.Summary, p.from.Addr())
+
+	stamp := time.Duration(binary.BigEndian.Uint64(proof.Nonce[:]))
+	key := proof.Key
+	cookie := x.cookies.compute(stamp, x.self.FleetID, &proof.Summary, in.from.Addr())
 
 	switch {
 	case !hmac.Equal(cookie[:], proof.Nonce[:]):
 		x.counts[CountRefusedNotIssued]++
 	case x.cookies.expired(x.now, stamp):
 		x.counts[CountRefusedExpired]++
-	case x.cookies.spent[spentCookie{stamp, key}]:
+	case x.cookies.spent[spentCookie{stamp: stamp, key: key}]:
 		x.counts[CountRefusedReplayed]++
-	case !fromBacklog && !x.allow(&x.limits.verify, p):
+	case !fromBacklog && !x.allow(&x.limits.verify, in):
 		x.counts[CountProofChecksWithheld]++
-		x.postpone(p)
+		x.postpone(in)
 	case !identity.Verify(key, wire.DiscoveryProofMessage(x.self.FleetID, cookie, proof.Raw, key), proof.Signature):
 		x.counts[CountRefusedForged]++
-		x.warn(Event{Kind: EventForged, From: p.from})
+		x.warn(Event{Kind: EventForged, From: in.from})
 	default:
 		x.counts[CountProofsVerified]++
-		x.cookies.spent[spentCookie{stamp, key}] = true
-		x.limits.markProven(x.now, p.from.Addr())
-		x.accept(Event{Summary: proof.Summary, ID: proof.Summary.Node, Key: key, From: p.from})
+		x.cookies.spent[spentCookie{stamp: stamp, key: key}] = true
+		x.limits.markProven(x.now, in.from.Addr())
+		x.accept(Event{Summary: proof.Summary, ID: proof.Summary.Node, Key: key, From: in.from})
 	}
 }
 
-// accept records and reports a verified proof. It fills in the rest of e.
-func (x *Exchange) accept(e Event) {
-	if e.Key == x.cfg.Key.Public() {
-		if !x.cfg.OwnAddress(e.From.Addr()) {
-			e.Kind = EventSelfCloned
-			x.warn(e)
+// accept records and reports a verified proof. It fills in the event's kind.
+func (x *Exchange) accept(event Event) {
+	if event.Key == x.cfg.Key.Public() {
+		if !x.cfg.OwnAddress(event.From.Addr()) {
+			event.Kind = EventSelfCloned
+			x.warn(event)
 		}
 		return
 	}
 
-	p := newPeer(x.now, &e.Summary, e.From)
-	p.key, p.lastProof = e.Key, x.now
-	newcomer := !x.peers.knows(x.now, p)
-	if e.Summary.FleetID != x.self.FleetID {
-		x.addStranger(p)
-		x.report(EventForeignProven, e)
-	} else if verdict := x.cfg.Roster(e.ID, e.Key); verdict != RosterMember {
-		x.addStranger(p)
-		x.warnAboutKey(e, verdict)
+	sender := newPeer(x.now, &event.Summary, event.From)
+	sender.key = event.Key
+	sender.lastProof = x.now
+
+	newcomer := !x.peers.knows(x.now, sender)
+	if event.Summary.FleetID != x.self.FleetID {
+		x.addStranger(sender)
+		x.report(EventForeignProven, event)
+	} else if verdict := x.cfg.Roster(event.ID, event.Key); verdict != RosterMember {
+		x.addStranger(sender)
+		x.warnAboutKey(event, verdict)
 	} else {
-		x.report(EventPeerProven, e)
-		x.addMember(p)
+		x.report(EventPeerProven, event)
+		x.addMember(sender)
 	}
+
 	if newcomer {
 		x.greet()
 	}

@@ -26,7 +26,8 @@ func (x *Exchange) authenticated(now time.Time, p *peer) bool {
 
 // Peers counts the machines that claim to be in this node's fleet, and those of them that are authenticated.
 func (x *Exchange) Peers(now time.Time) (heard, authenticated int) {
-	all, proven := map[string]bool{}, map[string]bool{}
+	all := map[string]bool{}
+	proven := map[string]bool{}
 	for _, p := range x.peers.current(now) {
 		if p.summary.FleetID == x.self.FleetID {
 			all[p.summary.Node] = true
@@ -44,6 +45,7 @@ func (x *Exchange) Lookup(now time.Time, id string) (session, raft string, sourc
 	if member := x.peers.members[id]; member != nil {
 		candidates = []*peer{member}
 	}
+
 	for _, p := range candidates {
 		if p.summary.Node == id && x.authenticated(now, p) {
 			return p.summary.OwnEndpoint, p.summary.RaftEndpoint, p.from.Addr()
@@ -54,13 +56,14 @@ func (x *Exchange) Lookup(now time.Time, id string) (session, raft string, sourc
 
 // Foreign returns the sorted ids of other proven fleets. It omits fleets of one whose machine has joined this fleet.
 func (x *Exchange) Foreign(now time.Time) (ids []string) {
-	for _, p := range x.peers.strangers {
-		s := &p.summary
-		joined := s.State != wire.StateEstablished && x.cfg.Roster(s.Node, p.key) == RosterMember
-		if s.FleetID != x.self.FleetID && p.proven(now) && !joined {
-			ids = append(ids, s.FleetID)
+	for _, stranger := range x.peers.strangers {
+		summary := &stranger.summary
+		joined := summary.State != wire.StateEstablished && x.cfg.Roster(summary.Node, stranger.key) == RosterMember
+		if summary.FleetID != x.self.FleetID && stranger.proven(now) && !joined {
+			ids = append(ids, summary.FleetID)
 		}
 	}
+
 	slices.Sort(ids)
 	return slices.Compact(ids)
 }
@@ -76,12 +79,13 @@ type Heard struct {
 func (x *Exchange) Heard(now time.Time) []Heard {
 	byHost := map[netip.Addr]Heard{}
 	for _, p := range x.peers.current(now) {
-		h := byHost[p.from.Addr()]
-		h.From, h.Proven = p.from.Addr(), h.Proven || p.proven(now)
-		if p.lastBeacon.After(h.LastBeacon) {
-			h.LastBeacon = p.lastBeacon
+		heard := byHost[p.from.Addr()]
+		heard.From = p.from.Addr()
+		heard.Proven = heard.Proven || p.proven(now)
+		if p.lastBeacon.After(heard.LastBeacon) {
+			heard.LastBeacon = p.lastBeacon
 		}
-		byHost[h.From] = h
+		byHost[heard.From] = heard
 	}
 	return slices.SortedFunc(maps.Values(byHost), func(a, b Heard) int { return a.From.Compare(b.From) })
 }

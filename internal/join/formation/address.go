@@ -89,15 +89,21 @@ type SRVRecord struct {
 // SRVEndpoints returns the best valid endpoints, by priority and then weight, and how many records it skipped.
 func SRVEndpoints(records []SRVRecord) (endpoints []string, skipped int) {
 	sorted := slices.SortedFunc(slices.Values(records), func(a, b SRVRecord) int {
-		return cmp.Or(cmp.Compare(a.Priority, b.Priority), cmp.Compare(b.Weight, a.Weight),
-			cmp.Compare(a.Target, b.Target), cmp.Compare(a.Port, b.Port))
+		return cmp.Or(
+			cmp.Compare(a.Priority, b.Priority),
+			cmp.Compare(b.Weight, a.Weight),
+			cmp.Compare(a.Target, b.Target),
+			cmp.Compare(a.Port, b.Port),
+		)
 	})
-	for _, r := range sorted {
-		host := strings.TrimSuffix(r.Target, ".")
+
+	for _, record := range sorted {
+		host := strings.TrimSuffix(record.Target, ".")
 		if !strings.Contains(host, ".") {
-			host = r.Target // A single label keeps its dot, or the resolver would apply the search list.
+			host = record.Target // A single label keeps its dot, or the resolver would apply the search list.
 		}
-		endpoint, err := ParseSeed(fmt.Sprintf("%s:%d", host, r.Port))
+
+		endpoint, err := ParseSeed(fmt.Sprintf("%s:%d", host, record.Port))
 		if err == nil && host != "." && len(endpoints) < maxSRV {
 			endpoints = append(endpoints, endpoint)
 		}

@@ -27,6 +27,7 @@ type choice struct {
 	candidates []*candidate // one for each fleet
 }
 
+// candidate is a summary, and when it was last proven.
 type candidate struct {
 	Fleet
 	lastProof time.Time
@@ -50,27 +51,36 @@ func (c *choice) knows(leader wire.Leader) bool {
 	})
 }
 
-// remember keeps the best summary of each fleet. A full table evicts the worst fleet, but never the pinned one.
-func (m *Machine) remember(f Fleet) {
-	c := &m.choice
-	c.firstProof = cmp.Or(c.firstProof, m.now)
-	old := c.find(f.FleetID)
-	switch {
-	case old == nil:
-	case old.SpeakerKey == f.SpeakerKey && old.Origin < f.Origin: // A beacon does not undo that a seed found it.
-		f.Origin, f.dialed = old.Origin, old.dialed
-	case old.SpeakerKey != f.SpeakerKey && m.now.Sub(old.lastProof) < speakerLife && !m.betterSpeaker(f, old.Fleet):
-		return
-	}
-	c.candidates = append(without(c.candidates, old), &candidate{f, m.now})
+// remember keeps the best summary of each fleet.
+func (m *Machine) remember(seen Fleet) {
+	m.choice.firstProof = cmp.Or(m.choice.firstProof, m.now)
 
-	if len(c.candidates) > maxCandidates {
-		worst := slices.MaxFunc(c.candidates, func(a, b *candidate) int {
-			return cmp.Or(prefer(m.pin.isFor(a.FleetID), m.pin.isFor(b.FleetID)), rank(a.Fleet, b.Fleet))
-		})
-		c.drop(worst.FleetID)
-		m.counts[CountFleetsOverBound]++
+	if old := m.choice.find(seen.FleetID); old != nil {
+		sameSpeaker := old.SpeakerKey == seen.SpeakerKey
+		recent := m.now.Sub(old.lastProof) < speakerLife
+		if !sameSpeaker && recent && !m.betterSpeaker(seen, old.Fleet) {
+			return
+		}
+		if sameSpeaker && old.Origin < seen.Origin { // A beacon does not undo that a seed found it.
+			seen.Origin = old.Origin
+			seen.dialed = old.dialed
+		}
+		m.choice.drop(seen.FleetID)
 	}
+
+	m.choice.candidates = append(m.choice.candidates, &candidate{Fleet: seen, lastProof: m.now})
+	if len(m.choice.candidates) > maxCandidates {
+		m.evictCandidate()
+	}
+}
+
+// evictCandidate drops the worst fleet, but never the pinned one.
+func (m *Machine) evictCandidate() {
+	worst := slices.MaxFunc(m.choice.candidates, func(a, b *candidate) int {
+		return cmp.Or(prefer(m.pin.isFor(a.FleetID), m.pin.isFor(b.FleetID)), rank(a.Fleet, b.Fleet))
+	})
+	m.choice.drop(worst.FleetID)
+	m.counts[CountFleetsOverBound]++
 }
 
 func (m *Machine) betterSpeaker(a, b Fleet) bool {
@@ -89,19 +99,23 @@ func (m *Machine) search() {
 		m.move(YieldDecided, Action{Target: m.targetOf(best.Fleet)})
 		return
 	}
+
 	m.lookUpSRV()
 	m.pollSeeds()
 }
 
 // bestCandidate returns the fleet to ask, or nil.
 func (m *Machine) bestCandidate() (best *candidate) {
-	for _, c := range m.choice.candidates {
-		merged := c.FleetID == m.own.OldFleetID && c.Origin != OriginSeed // Its machines are about to leave too.
-		if merged || !m.classify(c.Fleet).yields() || m.avoids(c.FleetID) {
+	for _, other := range m.choice.candidates {
+		// The machines of a fleet that has merged are about to leave it too.
+		merged := other.FleetID == m.own.OldFleetID && other.Origin != OriginSeed
+		if merged || !m.classify(other.Fleet).yields() || m.avoids(other.FleetID) {
 			continue
 		}
-		if (best == nil || m.betterFleet(c.Fleet, best.Fleet)) && m.targetOf(c.Fleet).Endpoint != "" {
-			best = c
+
+		better := best == nil || m.betterFleet(other.Fleet, best.Fleet)
+		if better && m.targetOf(other.Fleet).Endpoint != "" {
+			best = other
 		}
 	}
 	return best
@@ -121,6 +135,8 @@ func (m *Machine) Settling(now time.Time) bool {
 	if m.own.State() != wire.StateSolitary {
 		return false
 	}
-	return now.Sub(m.choice.began) < SettleAfter || m.moves.running != nil || !m.typedSeedsTried() ||
-		m.bestCandidate() != nil
+
+	listening := now.Sub(m.choice.began) < SettleAfter || !m.typedSeedsTried()
+	moving := m.moves.running != nil
+	return listening || moving || m.bestCandidate() != nil
 }

@@ -29,9 +29,19 @@ type Fleet struct {
 }
 
 // FleetOf converts a summary that key has signed.
-func FleetOf(s *wire.Summary, key identity.PublicKey, origin Origin, from netip.AddrPort) Fleet {
-	return Fleet{FleetID: s.FleetID, Created: s.Created, State: s.State, Leader: s.Leader, Pointer: s.Pointer,
-		Speaker: s.Node, SpeakerKey: key, SpeakerEndpoint: s.OwnEndpoint, Origin: origin, From: from}
+func FleetOf(summary *wire.Summary, key identity.PublicKey, origin Origin, from netip.AddrPort) Fleet {
+	return Fleet{
+		FleetID:         summary.FleetID,
+		Created:         summary.Created,
+		State:           summary.State,
+		Leader:          summary.Leader,
+		Pointer:         summary.Pointer,
+		Speaker:         summary.Node,
+		SpeakerKey:      key,
+		SpeakerEndpoint: summary.OwnEndpoint,
+		Origin:          origin,
+		From:            from,
+	}
 }
 
 func (f *Fleet) fromLeader() bool { return names(f.Leader, f.Speaker, f.SpeakerKey) }
@@ -73,22 +83,23 @@ type encounter struct{ own, seen wire.SummaryState }
 
 // encounters says who yields to whom. For all other pairs, the machine stays.
 var encounters = map[encounter]Outcome{
-	{wire.StateSolitary, wire.StateEstablished}:    Yield,
-	{wire.StateSolitary, wire.StateSolitary}:       TieBreakYield,
-	{wire.StateSolitary, wire.StatePending}:        FollowPointer,
-	{wire.StateEstablished, wire.StateEstablished}: ForeignFleet,
+	{own: wire.StateSolitary, seen: wire.StateEstablished}:    Yield,
+	{own: wire.StateSolitary, seen: wire.StateSolitary}:       TieBreakYield,
+	{own: wire.StateSolitary, seen: wire.StatePending}:        FollowPointer,
+	{own: wire.StateEstablished, seen: wire.StateEstablished}: ForeignFleet,
 }
 
 // Classify decides what a machine does about a proven fleet.
 func Classify(own Own, seen Fleet, evidence Evidence, pin *Pin) Outcome {
-	outcome := encounters[encounter{own.State(), seen.State}]
+	outcome := encounters[encounter{own: own.State(), seen: seen.State}]
 	if outcome == ForeignFleet && evidence == VoterSpeaks {
 		outcome = TieBreakYield
 	}
+
+	asksThisMachine := outcome == FollowPointer && names(seen.Pointer, own.NodeID, own.Key)
+	losesTieBreak := outcome == TieBreakYield && !winsTieBreak(own, seen, pin)
 	switch {
-	case seen.FleetID == own.FleetID,
-		outcome == FollowPointer && names(seen.Pointer, own.NodeID, own.Key),
-		outcome == TieBreakYield && !winsTieBreak(own, seen, pin):
+	case seen.FleetID == own.FleetID || asksThisMachine || losesTieBreak:
 		return Stay
 	case outcome.yields() && !pin.Allows(seen.FleetID, seen.SpeakerKey):
 		return PinnedElsewhere

@@ -119,39 +119,3 @@ func (s Message) String() string {
 
 // Warn reports whether the message is a warning.
 func (s Message) Warn() bool { return s != LogSeedIsSelf && s != LogSRVFailed }
-
-// Counter names a counter of the Machine.
-type Counter uint8
-
-// Counters.
-const (
-	CountYields Counter = iota
-	CountJoinsAbandoned
-	CountMovesIgnored
-	CountPinRefusals
-	CountAdmissionsRefused
-	CountEndpointsRefused
-	CountFleetsOverBound
-	counters
-)
-
-// CounterRow describes the metric of a counter.
-type CounterRow struct {
-	Counter      Counter
-	Metric, Help string
-}
-
-// Counters lists all counters.
-var Counters = []CounterRow{
-	{CountYields, "pace_formation_yields_total", "Times this node decided to join another fleet."},
-	{CountJoinsAbandoned, "pace_formation_joins_abandoned_total",
-		"Join requests abandoned after ten minutes without an answer."},
-	{CountMovesIgnored, "pace_formation_moves_ignored_total",
-		"Events ignored because they do not apply in this mode."},
-	{CountPinRefusals, "pace_formation_pin_refusals_total", "Joins that --fleet-id prevented."},
-	{CountAdmissionsRefused, "pace_formation_admissions_refused_total",
-		"Invalid or unexpected answers to join requests."},
-	{CountEndpointsRefused, "pace_formation_endpoints_refused_total",
-		"Loopback or wildcard addresses sent by other machines."},
-	{CountFleetsOverBound, "pace_formation_fleets_over_bound_total", "Verified fleets evicted from a full table."},
-}

@@ -18,7 +18,7 @@ const (
 // Why is the reason for a warning about another fleet.
 type Why uint8
 
-// Reasons. The last three raise fleet-split-healing, and the others foreign-fleet-visible.
+// Reasons. Those for a split come last.
 const (
 	WhyNeitherYields  Why = iota + 1 // both fleets are established
 	WhyPinnedFleet                   // the pin names another fleet
@@ -30,6 +30,9 @@ const (
 	WhySplitStays                    // the other fleet is newer
 	WhySplitByHand                   // an administrator must decide
 )
+
+// Split reports whether the other fleet has a member of this one.
+func (w Why) Split() bool { return w >= WhySplitYields }
 
 // VisibleFleet is a warning about another fleet.
 type VisibleFleet struct {
@@ -44,32 +47,33 @@ func (m *Machine) warningAbout(id string) *VisibleFleet {
 }
 
 // warn raises or renews a warning. In a full table, only the pinned fleet or a voter's key evicts the oldest one.
-func (m *Machine) warn(f VisibleFleet) {
-	if m.pinnedByInvite() || m.bound() { // This machine is on its way into one fleet, so other fleets need no attention.
+func (m *Machine) warn(warning VisibleFleet) {
+	if m.pinnedByInvite() || m.bound() { // This machine is on its way into one fleet, so others need no attention.
 		return
 	}
-	old := m.warningAbout(f.FleetID)
+
+	old := m.warningAbout(warning.FleetID)
 	if old == nil && len(m.foreign) == maxWarnings {
 		m.counts[CountFleetsOverBound]++
-		if !m.pin.isFor(f.FleetID) && f.Evidence != VoterSpeaks {
+		if !m.pin.isFor(warning.FleetID) && warning.Evidence != VoterSpeaks {
 			return
 		}
 		oldest := m.foreign[0]
 		m.dropWarnings(func(other *VisibleFleet) bool { return other == oldest })
 	}
 
-	f.LastProof = m.now
-	m.foreign = append(without(m.foreign, old), &f)
-	if old == nil || old.Why != f.Why || old.PinKey != f.PinKey {
-		m.emit(Action{Kind: ActForeignVisible, Fleet: f.Fleet, Why: f.Why, PinKey: f.PinKey})
+	warning.LastProof = m.now
+	m.foreign = append(without(m.foreign, old), &warning)
+	if old == nil || old.Why != warning.Why || old.PinKey != warning.PinKey {
+		m.emit(Action{Kind: ActForeignVisible, Fleet: warning.Fleet, Why: warning.Why, PinKey: warning.PinKey})
 	}
 }
 
 func (m *Machine) dropWarnings(match func(*VisibleFleet) bool) {
-	for _, f := range slices.Clone(m.foreign) {
-		if match(f) {
-			m.foreign = without(m.foreign, f)
-			m.emit(Action{Kind: ActForeignClear, Fleet: f.Fleet})
+	for _, warning := range slices.Clone(m.foreign) {
+		if match(warning) {
+			m.foreign = without(m.foreign, warning)
+			m.emit(Action{Kind: ActForeignClear, Fleet: warning.Fleet})
 		}
 	}
 }
@@ -80,21 +84,21 @@ func (m *Machine) ForeignClear(now time.Time) bool {
 }
 
 // meetEstablished warns about another established fleet.
-func (m *Machine) meetEstablished(f Fleet) {
+func (m *Machine) meetEstablished(seen Fleet) {
 	// Anybody can claim the fleet's id. So a weaker speaker neither changes nor renews what a member has signed.
-	if old := m.warningAbout(f.FleetID); old != nil && old.Evidence > f.Evidence {
+	if old := m.warningAbout(seen.FleetID); old != nil && old.Evidence > seen.Evidence {
 		return
 	}
 
-	warning := VisibleFleet{Fleet: f}
+	warning := VisibleFleet{Fleet: seen}
 	switch {
-	case f.Evidence == NoSplit:
+	case seen.Evidence == NoSplit:
 		warning.Why = WhyNeitherYields
-	case f.Evidence == LearnerSpeaks:
+	case seen.Evidence == LearnerSpeaks:
 		warning.Why = WhySplitByHand
-	case m.classify(f) == TieBreakYield:
+	case m.classify(seen) == TieBreakYield:
 		warning.Why = WhySplitYields
-		m.addWitness(f)
+		m.addWitness(seen)
 	default:
 		warning.Why = WhySplitStays
 	}

@@ -2,6 +2,8 @@
 //
 // A solitary machine collects proven summaries from beacons and seeds (seeds.go), and picks the best (choose.go).
 // It then keeps a join request open, and follows its target until a leader decides (request.go, target.go).
+// A pin limits that choice (pin.go). A member only warns about other fleets, unless its own has split (foreign.go,
+// merge.go). Every change of mode is a row of one table (mode.go, move.go).
 //
 // The package is pure: events and the time come in, and actions go out. All deadlines use elapsed time.
 package formation
@@ -69,12 +71,14 @@ func New(cfg Config, now time.Time) *Machine {
 	m.updatePin()
 	m.choice.began = now
 	m.request = request{lastAnswer: now, resumed: true}
-	for _, s := range cfg.Seeds {
-		m.seeds.byOrigin[s.Origin] = append(m.seeds.byOrigin[s.Origin], s.Endpoint)
+
+	for _, seed := range cfg.Seeds {
+		m.seeds.byOrigin[seed.Origin] = append(m.seeds.byOrigin[seed.Origin], seed.Endpoint)
 	}
 	m.seeds.rebuild()
-	for _, r := range cfg.Rejections {
-		m.avoid.rejected.add(r.FleetID, now.Add(min(r.Left, RejectionFor)))
+
+	for _, rejection := range cfg.Rejections {
+		m.avoid.rejected.add(rejection.FleetID, now.Add(min(rejection.Left, RejectionFor)))
 	}
 	for _, id := range cfg.RevokedIn {
 		m.avoid.revoked.add(id, now)
@@ -96,50 +100,54 @@ func (m *Machine) Count(c Counter) uint64 { return m.counts[c] }
 func (m *Machine) Next(now time.Time) time.Time { return later(m.next, now) }
 
 // Step handles an event, and returns the actions to carry out in order. At most one of them is a move.
-func (m *Machine) Step(now time.Time, e Event) []Action {
-	m.now, m.out = now, nil
+func (m *Machine) Step(now time.Time, event Event) []Action {
+	m.now = now
+	m.out = nil
 	m.choice.expire(now)
 	m.avoid.expire(now)
-	m.handle(e)
+	m.handle(event)
 
+	// Each rule below asks reached about its deadlines, which moves next forward.
 	m.next = now.Add(idleWait)
 	m.expireFetches()
 	m.runTriggers()
+
 	switch {
 	case m.own.State() == wire.StateEstablished:
 		m.ignoreSeeds()
-	case !m.canMove():
+	case !m.canMove(): // Decide nothing until the record is saved.
 	case m.own.Mode == Pending:
 		m.keepRequesting()
 	default:
 		m.search()
 	}
+
 	m.dropWarnings(func(f *VisibleFleet) bool { return m.reached(f.LastProof.Add(warningLife)) })
 	return m.out
 }
 
-func (m *Machine) handle(e Event) {
-	switch e.Kind {
+func (m *Machine) handle(event Event) {
+	switch event.Kind {
 	case EvProven:
-		m.handleSummary(e.Fleet, e.Endpoint)
+		m.handleSummary(event.Fleet, event.Endpoint)
 	case EvSummaryFailed:
-		m.fetchFailed(m.takeFetch(e.Endpoint), e)
+		m.fetchFailed(m.takeFetch(event.Endpoint), event)
 	case EvSRV:
-		m.handleSRV(e)
+		m.handleSRV(event)
 	case EvRemembered:
-		m.seeds.byOrigin[OriginRemembered] = slices.Clone(e.Endpoints)
+		m.seeds.byOrigin[OriginRemembered] = slices.Clone(event.Endpoints)
 		m.seeds.rebuild()
 	case EvAnswer, EvAnswerRefused, EvKeyRefused, EvRedirect, EvRequestEnded:
-		m.handleReply(e)
+		m.handleReply(event)
 	case EvTrigger:
-		m.queueTrigger(e)
+		m.queueTrigger(event)
 	case EvEstablished:
 		m.own.Established = true
 		m.updatePin()
 	case EvMoved:
-		m.finishMove(e.Own)
+		m.finishMove(event.Own)
 	case EvMoveFailed:
-		m.failMove(e.Err)
+		m.failMove(event.Err)
 	}
 }
 
@@ -168,7 +176,8 @@ func (m *Machine) wakeAt(t time.Time) {
 func (m *Machine) retryAt(backoff limit.Backoff, failures int) time.Time {
 	m.retries++
 	sum := sha256.Sum256(binary.BigEndian.AppendUint64(m.own.Key[:], m.retries))
-	return m.now.Add(backoff.Delay(failures, float64(binary.BigEndian.Uint32(sum[:]))/(1<<32)))
+	jitter := float64(binary.BigEndian.Uint32(sum[:])) / (1 << 32)
+	return m.now.Add(backoff.Delay(failures, jitter))
 }
 
 func later(a, b time.Time) time.Time {

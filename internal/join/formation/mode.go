@@ -117,9 +117,14 @@ const (
 
 func (t Trigger) String() string { return string(t) }
 
+// external reports whether the caller may send t.
 func (t Trigger) external() bool {
-	return slices.Contains([]Trigger{ApprovedAnother, RequestCancelled, Promoted, Demoted,
-		Removed, Left, Disowned, Recovered, RecoveryFollowed, MergedInto}, t)
+	switch t {
+	case ApprovedAnother, RequestCancelled, Promoted, Demoted, Removed, Left, Disowned,
+		Recovered, RecoveryFollowed, MergedInto:
+		return true
+	}
+	return false
 }
 
 // Transition is a change of mode, also called a move.
@@ -132,33 +137,44 @@ type Transition struct {
 
 // Transitions lists every change of mode. Any other pair of mode and trigger is ignored and counted.
 var Transitions = []Transition{
-	{Solitary, YieldDecided, Pending, false},
-	{Solitary, ApprovedAnother, Voter, false},
-	{Solitary, RequestCancelled, Solitary, true},
-	{Pending, Approved, Learner, true},
-	{Pending, Rejected, Solitary, false},
-	{Pending, Abandoned, Solitary, false},
-	{Pending, TargetYielded, Pending, false},
-	{Pending, SeedAnswered, Pending, false},
-	{Pending, TargetPendingHere, Solitary, false},
-	{Pending, TargetClosed, Solitary, false},
-	{Pending, RequestCancelled, Solitary, false},
-	{Pending, ApprovedAnother, Voter, false},
-	{Learner, Promoted, Voter, true},
-	{Voter, Demoted, Learner, true},
-	{Learner, Removed, Solitary, true},
-	{Voter, Removed, Solitary, true},
-	{Learner, Left, Solitary, true},
-	{Voter, Left, Solitary, true},
-	{Voter, Disowned, Solitary, true},
-	{Learner, Recovered, Voter, true},
-	{Voter, Recovered, Voter, true},
-	{Solitary, RecoveryFollowed, Learner, true},
-	{Pending, RecoveryFollowed, Learner, true},
-	{Learner, RecoveryFollowed, Learner, true},
-	{Voter, RecoveryFollowed, Learner, true},
-	{Learner, MergedInto, Pending, true},
-	{Voter, MergedInto, Pending, true},
+	// Looking for a fleet.
+	{From: Solitary, On: YieldDecided, To: Pending},
+	{From: Solitary, On: ApprovedAnother, To: Voter},
+	{From: Solitary, On: RequestCancelled, To: Solitary, Rebuild: true},
+
+	// Waiting for approval.
+	{From: Pending, On: Approved, To: Learner, Rebuild: true},
+	{From: Pending, On: Rejected, To: Solitary},
+	{From: Pending, On: Abandoned, To: Solitary},
+	{From: Pending, On: TargetYielded, To: Pending},
+	{From: Pending, On: SeedAnswered, To: Pending},
+	{From: Pending, On: TargetPendingHere, To: Solitary},
+	{From: Pending, On: TargetClosed, To: Solitary},
+	{From: Pending, On: RequestCancelled, To: Solitary},
+	{From: Pending, On: ApprovedAnother, To: Voter},
+
+	// Changing the role.
+	{From: Learner, On: Promoted, To: Voter, Rebuild: true},
+	{From: Voter, On: Demoted, To: Learner, Rebuild: true},
+
+	// Leaving.
+	{From: Learner, On: Removed, To: Solitary, Rebuild: true},
+	{From: Voter, On: Removed, To: Solitary, Rebuild: true},
+	{From: Learner, On: Left, To: Solitary, Rebuild: true},
+	{From: Voter, On: Left, To: Solitary, Rebuild: true},
+	{From: Voter, On: Disowned, To: Solitary, Rebuild: true},
+
+	// Recovering.
+	{From: Learner, On: Recovered, To: Voter, Rebuild: true},
+	{From: Voter, On: Recovered, To: Voter, Rebuild: true},
+	{From: Solitary, On: RecoveryFollowed, To: Learner, Rebuild: true},
+	{From: Pending, On: RecoveryFollowed, To: Learner, Rebuild: true},
+	{From: Learner, On: RecoveryFollowed, To: Learner, Rebuild: true},
+	{From: Voter, On: RecoveryFollowed, To: Learner, Rebuild: true},
+
+	// Merging.
+	{From: Learner, On: MergedInto, To: Pending, Rebuild: true},
+	{From: Voter, On: MergedInto, To: Pending, Rebuild: true},
 }
 
 // Next returns the transition for a trigger, if the mode has one.

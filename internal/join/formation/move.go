@@ -1,7 +1,6 @@
 package formation
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -28,72 +27,99 @@ type moves struct {
 
 func (m *Machine) canMove() bool { return m.moves.running == nil && m.reached(m.moves.retryAt) }
 
-func (m *Machine) queueTrigger(e Event) {
-	if !e.Trigger.external() || e.Trigger == MergedInto && e.Target == nil {
+func (m *Machine) queueTrigger(event Event) {
+	lacksTarget := event.Trigger == MergedInto && event.Target == nil
+	if !event.Trigger.external() || lacksTarget {
 		m.counts[CountMovesIgnored]++
-	} else if !slices.ContainsFunc(m.moves.queue, func(q Event) bool { return q.Trigger == e.Trigger }) {
-		m.moves.queue = append(m.moves.queue, e)
+		return
+	}
+
+	queued := slices.ContainsFunc(m.moves.queue, func(other Event) bool { return other.Trigger == event.Trigger })
+	if !queued {
+		m.moves.queue = append(m.moves.queue, event)
 	}
 }
 
-// runTriggers starts the first queued move that applies. Merges and recoveries lead into a fleet, so the pin applies.
+// runTriggers starts the first queued move that applies.
 func (m *Machine) runTriggers() {
 	for len(m.moves.queue) > 0 && m.canMove() {
-		e := m.moves.queue[0]
-		m.moves.cause, m.moves.queue = e, m.moves.queue[1:]
-		fleet := m.own.FleetID
-		if e.Target != nil {
-			fleet = e.Target.FleetID
-		}
+		event := m.moves.queue[0]
+		m.moves.queue = m.moves.queue[1:]
+		m.moves.cause = event
 
-		switch {
-		case e.Trigger != MergedInto && e.Trigger != RecoveryFollowed:
-			m.move(e.Trigger, Action{})
-		case m.adminPin().Allows(fleet, e.From):
-			m.move(e.Trigger, Action{Target: e.Target.clone(), Roster: e.Roster, From: e.From, Chosen: m.chosen()})
-		case e.Trigger == MergedInto:
-			m.refuseByPin(e.Target.fleet(), WhyOrderUnpinned, e.From)
-		default:
-			m.counts[CountPinRefusals]++
+		if event.Trigger == MergedInto || event.Trigger == RecoveryFollowed {
+			m.moveIntoFleet(event)
+		} else {
+			m.move(event.Trigger, Action{})
 		}
 	}
+
 	if m.moves.running == nil {
 		m.moves.cause = Event{}
 	}
 }
 
-// move starts a transition. It updates the avoided fleets first, so that the caller saves them with the record.
-func (m *Machine) move(on Trigger, a Action) {
-	transition, ok := Next(m.own.Mode, on)
-	if !ok {
-		m.counts[CountMovesIgnored]++
-	}
-	if !ok || !m.canMove() {
-		return
-	}
+// moveIntoFleet starts a merge or follows a recovery. Both lead into a fleet, so the pin applies.
+func (m *Machine) moveIntoFleet(event Event) {
 	fleet := m.own.FleetID
-	if m.own.Target != nil {
-		fleet = m.own.Target.FleetID
+	if event.Target != nil {
+		fleet = event.Target.FleetID
 	}
 
 	switch {
-	case on == Removed || a.Revoked:
-		m.avoid.revoked.add(fleet, m.now)
-	case on == Rejected || on == RequestCancelled || on == Left || on == Disowned:
-		m.avoid.rejected.add(fleet, m.now.Add(RejectionFor))
-	case on == Abandoned || on == TargetClosed:
-		m.avoid.abandoned.add(fleet, m.now)
+	case m.adminPin().Allows(fleet, event.From):
+		action := Action{Target: event.Target.clone(), Roster: event.Roster, From: event.From, Chosen: m.chosen()}
+		m.move(event.Trigger, action)
+	case event.Trigger == MergedInto:
+		m.refuseByPin(event.Target.fleet(), WhyOrderUnpinned, event.From)
+	default:
+		m.counts[CountPinRefusals]++
 	}
-	if on == TargetClosed {
-		m.choice.drop(fleet)
+}
+
+// move starts a transition. It updates the avoided fleets first, so that the caller saves them with the record.
+func (m *Machine) move(on Trigger, action Action) {
+	transition, ok := Next(m.own.Mode, on)
+	if !ok {
+		m.counts[CountMovesIgnored]++
+		return
 	}
+	if !m.canMove() {
+		return
+	}
+
+	m.avoidAfter(on, action.Revoked)
 	if transition.Rebuild { // A merge order ends with the replica that holds it. The next one learns it again.
 		m.moves.queue = slices.DeleteFunc(m.moves.queue, func(e Event) bool { return e.Trigger == MergedInto })
 	}
 	m.closeRequest()
+
 	m.moves.running = &transition
-	a.Kind, a.Transition = ActMove, transition
-	m.emit(a)
+	action.Kind = ActMove
+	action.Transition = transition
+	m.emit(action)
+}
+
+// avoidAfter keeps the machine from asking the fleet that it now turns away from.
+func (m *Machine) avoidAfter(on Trigger, revoked bool) {
+	fleet := m.own.FleetID
+	if m.own.Target != nil {
+		fleet = m.own.Target.FleetID
+	}
+	if on == Removed || revoked {
+		m.avoid.revoked.add(fleet, m.now)
+		return
+	}
+
+	switch on {
+	case Rejected, RequestCancelled, Left, Disowned:
+		m.avoid.rejected.add(fleet, m.now.Add(RejectionFor))
+	case Abandoned:
+		m.avoid.abandoned.add(fleet, m.now)
+	case TargetClosed:
+		m.avoid.abandoned.add(fleet, m.now)
+		m.choice.drop(fleet)
+	}
 }
 
 // finishMove adopts the saved record, and drops the state that belonged to the old mode.
@@ -106,18 +132,20 @@ func (m *Machine) finishMove(own Own) {
 		return
 	}
 
-	done := cmp.Or(m.moves.running, &Transition{})
+	rebuilt := m.moves.running != nil && m.moves.running.Rebuild
 	m.moves = moves{queue: m.moves.queue, finished: m.now}
 	m.request = request{lastAnswer: m.now}
-	if done.Rebuild && own.Mode == Solitary { // Machines heard earlier may have joined the fleet that it left.
+
+	if rebuilt && own.Mode == Solitary { // Machines heard earlier may have joined the fleet that it left.
 		m.choice = choice{began: m.now}
 	}
 	m.witnesses = nil
 	m.choice.drop(own.FleetID)
 	m.dropSeedAnswers()
+
 	delete(m.avoid.revoked, own.FleetID) // The fleet took this machine back, so the revocation was false.
 	m.dropWarnings(func(f *VisibleFleet) bool {
-		return f.FleetID == own.FleetID || done.Rebuild && f.Why >= WhySplitYields
+		return f.FleetID == own.FleetID || (rebuilt && f.Why.Split())
 	})
 }
 
@@ -126,10 +154,12 @@ func (m *Machine) failMove(err string) {
 	if m.moves.running == nil {
 		return
 	}
+
 	if m.moves.cause.Trigger != "" {
 		m.queueTrigger(m.moves.cause)
 	}
-	m.moves.running, m.moves.retryAt = nil, m.now.Add(moveRetry)
+	m.moves.running = nil
+	m.moves.retryAt = m.now.Add(moveRetry)
 	m.emit(Action{Kind: ActLog, Message: LogMoveRefused, Err: err})
 }
 
@@ -147,6 +177,7 @@ func (t *fleetTimes) add(id string, at time.Time) {
 	if *t == nil {
 		*t = fleetTimes{}
 	}
+
 	times := *t
 	times[id] = at
 	if len(times) > maxAvoided {
@@ -164,7 +195,8 @@ func (a *avoided) expire(now time.Time) {
 
 // avoids reports whether a fleet must not be asked now.
 func (m *Machine) avoids(id string) bool {
-	return m.avoid.revoked.has(id) || !m.reached(later(m.avoid.rejected[id], m.avoid.abandoned[id].Add(abandonPause)))
+	until := later(m.avoid.rejected[id], m.avoid.abandoned[id].Add(abandonPause))
+	return m.avoid.revoked.has(id) || !m.reached(until)
 }
 
 // Rejection is a fleet to avoid. It holds a duration, because the clock may be wrong after a restart.
@@ -177,7 +209,7 @@ type Rejection struct {
 func (m *Machine) Rejections(now time.Time) (out []Rejection) {
 	for _, id := range m.avoid.rejected.ids() {
 		if left := m.avoid.rejected[id].Sub(now); left > 0 {
-			out = append(out, Rejection{id, left})
+			out = append(out, Rejection{FleetID: id, Left: left})
 		}
 	}
 	return out

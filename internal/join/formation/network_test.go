@@ -72,7 +72,7 @@ func (n *network) powerOn(number int, mode Mode, seeds ...Seed) {
 		Entropy:    func(b []byte) { _, _ = entropy.Read(b) },
 		Roster:     func(string, identity.PublicKey) discovery.RosterVerdict { return discovery.RosterUnknown },
 		OwnAddress: func(a netip.Addr) bool { return a == h.addr.Addr() },
-	}, n.now, discovery.Self{})
+	}, n.now, wire.Summary{})
 	n.hosts = append(n.hosts, h)
 	h.step(Event{Kind: EvTick})
 }
@@ -90,12 +90,12 @@ func (h *host) step(e Event) {
 	for _, a := range h.Step(h.net.now, e) {
 		h.net.within(h.net.latency, func() { h.perform(a) })
 	}
-	h.exchange.SetSelf(h.net.now, discovery.Self{Summary: *h.summary()})
+	h.exchange.SetSelf(h.net.now, *h.summary())
 	h.planTick()
 }
 
 func (h *host) planTick() {
-	at := slices.MinFunc([]time.Time{h.Next(h.net.now), h.exchange.Next(h.net.now)}, time.Time.Compare)
+	at := slices.MinFunc([]time.Time{h.Next(h.net.now), h.exchange.Next()}, time.Time.Compare)
 	if at.Equal(h.tickAt) {
 		return
 	}

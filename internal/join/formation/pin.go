@@ -34,18 +34,18 @@ func ParsePin(text string) (*Pin, error) {
 		return nil, fmt.Errorf("expected at most %d keys; list only the voters", MaxPinKeys)
 	}
 
-	p := &Pin{FleetID: id}
+	pin := &Pin{FleetID: id}
 	for _, part := range keys {
 		key, err := identity.ParsePublicKey(part)
 		if err != nil {
 			return nil, fmt.Errorf("expected keys of 43 characters, separated by commas: %.80q: %w", part, err)
 		}
-		if p.HasKey(key) {
+		if pin.HasKey(key) {
 			return nil, fmt.Errorf("a key is listed twice: %s", key)
 		}
-		p.Keys = append(p.Keys, key)
+		pin.Keys = append(pin.Keys, key)
 	}
-	return p, nil
+	return pin, nil
 }
 
 // String is the inverse of ParsePin. It is empty for nil.
@@ -53,6 +53,7 @@ func (p *Pin) String() string {
 	if p == nil {
 		return ""
 	}
+
 	var keys []string
 	for _, key := range p.Keys {
 		keys = append(keys, key.String())
@@ -62,7 +63,7 @@ func (p *Pin) String() string {
 
 // Allows reports whether p allows the fleet and at least one of the signers.
 func (p *Pin) Allows(fleet string, signers ...identity.PublicKey) bool {
-	return p == nil || p.FleetID == fleet && slices.ContainsFunc(signers, p.HasKey)
+	return p == nil || (p.FleetID == fleet && slices.ContainsFunc(signers, p.HasKey))
 }
 
 // HasKey reports whether key is pinned.
@@ -128,26 +129,27 @@ func (m *Machine) Invite(pin *Pin, seed string, approved bool) {
 
 	m.seeds.invite = seed
 	m.seeds.rebuild()
+
 	if approved {
 		delete(m.avoid.rejected, pin.FleetID)
 		delete(m.avoid.abandoned, pin.FleetID)
 	}
 }
 
-// checkPin reports whether the pin allows acting on f, and warns about a refusal.
+// checkPin reports whether the pin allows acting on a summary, and warns about a refusal.
 // Learners are not pinned. If one names a pinned leader, that leader is asked for its own summary.
-func (m *Machine) checkPin(f Fleet) bool {
+func (m *Machine) checkPin(seen Fleet) bool {
 	switch {
-	case m.pin.Allows(f.FleetID, f.SpeakerKey):
+	case m.pin.Allows(seen.FleetID, seen.SpeakerKey):
 		return true
-	case !m.pin.isFor(f.FleetID):
-		m.refuseByPin(f, WhyPinnedFleet, identity.PublicKey{})
-	case m.namesPinnedLeader(f):
-		m.addReferral(f.Leader, f.Origin, f.Leader.Key).namedBy = &f
-	case f.Leader.HasKey && !m.pin.HasKey(f.Leader.Key):
-		m.refuseByPin(f, WhyPinnedKey, f.Leader.Key)
+	case !m.pin.isFor(seen.FleetID):
+		m.refuseByPin(seen, WhyPinnedFleet, identity.PublicKey{})
+	case m.namesPinnedLeader(seen):
+		m.addReferral(seen.Leader, seen.Origin, seen.Leader.Key).namedBy = &seen
+	case seen.Leader.HasKey && !m.pin.HasKey(seen.Leader.Key):
+		m.refuseByPin(seen, WhyPinnedKey, seen.Leader.Key)
 	default:
-		m.refuseByPin(f, WhyPinnedKey, f.SpeakerKey)
+		m.refuseByPin(seen, WhyPinnedKey, seen.SpeakerKey)
 	}
 	return false
 }

@@ -36,56 +36,67 @@ type request struct {
 
 func (r *request) lost() bool { return r.unanswered >= lostAfter }
 
+func (r *request) probes(endpoint string) bool { return r.probe != nil && r.probe.endpoint == endpoint }
+
 func (m *Machine) requesting() bool {
 	return m.own.Mode == Pending && m.own.Target != nil && m.moves.running == nil
 }
 
 // keepRequesting keeps the join request open, or gives it up.
 func (m *Machine) keepRequesting() {
-	t, r := m.own.Target, &m.request
-	switch {
-	case t == nil:
+	switch target := m.own.Target; {
+	case target == nil:
 		m.move(RequestCancelled, Action{})
-	case !m.pin.Allows(t.FleetID, t.Keys...):
-		m.cancelUnpinned(t)
-	case m.reached(r.lastAnswer.Add(AbandonAfter)):
+	case !m.pin.Allows(target.FleetID, target.Keys...):
+		m.cancelUnpinned(target)
+	case m.reached(m.request.lastAnswer.Add(AbandonAfter)):
 		m.counts[CountJoinsAbandoned]++
 		m.move(Abandoned, Action{})
-	case m.switchToSeed():
 	default:
-		if r.lost() && r.successor != nil {
-			m.updateLeader(*r.successor)
+		if switched := m.switchToSeed(); !switched {
+			m.retryRequest()
+			m.pollSeeds()
 		}
-		if !r.open && m.reached(r.retryAt) && !m.seedsDelayResume() {
-			m.openRequest(0)
-		}
-		m.pollSeeds()
+	}
+}
+
+// retryRequest starts the next attempt if it is due, or if a lost leader has a successor.
+func (m *Machine) retryRequest() {
+	if m.request.lost() && m.request.successor != nil {
+		m.updateLeader(*m.request.successor)
+	}
+	if !m.request.open && m.reached(m.request.retryAt) && !m.seedsDelayResume() {
+		m.openRequest(0)
 	}
 }
 
 // cancelUnpinned cancels a join request that is older than the pin.
-func (m *Machine) cancelUnpinned(t *Target) {
+func (m *Machine) cancelUnpinned(target *Target) {
 	if m.bound() { // Cancelling would end the binding.
 		m.move(TargetClosed, Action{})
 		return
 	}
 	if m.pinnedByInvite() {
 		m.move(RequestCancelled, Action{})
-		delete(m.avoid.rejected, t.FleetID) // The old target may have the id of the invite's fleet.
+		delete(m.avoid.rejected, target.FleetID) // The old target may have the id of the invite's fleet.
 		return
 	}
-	if m.pin.isFor(t.FleetID) && len(t.Keys) > 0 {
-		m.refuseByPin(t.fleet(), WhyPinnedKey, t.Keys[0])
+
+	if m.pin.isFor(target.FleetID) && len(target.Keys) > 0 {
+		m.refuseByPin(target.fleet(), WhyPinnedKey, target.Keys[0])
 	} else {
-		m.refuseByPin(t.fleet(), WhyPinnedFleet, identity.PublicKey{})
+		m.refuseByPin(target.fleet(), WhyPinnedFleet, identity.PublicKey{})
 	}
-	m.log(LogTargetRefused, t.Endpoint, t.Origin, "")
+	m.log(LogTargetRefused, target.Endpoint, target.Origin, "")
 	m.move(RequestCancelled, Action{})
 }
 
 func (m *Machine) openRequest(redirects int) {
-	r := &m.request
-	r.open, r.answered, r.resumed, r.redirects = true, false, false, redirects
+	m.request.open = true
+	m.request.answered = false
+	m.request.resumed = false
+	m.request.redirects = redirects
+
 	m.requests++
 	m.emit(Action{Kind: ActRequest, Target: m.own.Target.clone(), Request: m.requests})
 }
@@ -94,72 +105,89 @@ func (m *Machine) closeRequest() {
 	if m.request.open {
 		m.emit(Action{Kind: ActStopRequest, Request: m.requests})
 	}
-	m.request.open, m.request.probe = false, nil
+	m.request.open = false
+	m.request.probe = nil
 	m.requests++ // Late replies are ignored.
 }
 
 // handleReply takes an event of the join request.
-func (m *Machine) handleReply(e Event) {
-	t, r := m.own.Target, &m.request
-	current := m.requesting() && (e.Request == 0 || e.Request == m.requests)
-	switch {
-	case e.Kind == EvAnswer && (!current || e.FleetID != t.FleetID):
+func (m *Machine) handleReply(reply Event) {
+	target := m.own.Target
+	current := m.requesting() && (reply.Request == 0 || reply.Request == m.requests)
+	if reply.Kind == EvAnswer && (!current || reply.FleetID != target.FleetID) {
 		m.counts[CountAdmissionsRefused]++
-	case !current:
-	case e.Kind == EvAnswer:
-		m.handleAnswer(e)
-	case e.Kind == EvAnswerRefused:
-		m.counts[CountAdmissionsRefused]++
-		if !r.warned {
-			m.log(LogAnswerRefused, t.Endpoint, t.Origin, e.Err)
-		}
-		r.warned = true
-	case e.Kind == EvKeyRefused:
-		m.refuseSigner(e, WhyLeaderUnpinned)
-	default:
-		m.planRetry(e.Full)
-		if e.Kind == EvRedirect && wire.ValidEndpoint(e.Endpoint) && r.redirects < maxRedirects {
-			m.startProbe(probe{endpoint: e.Endpoint, redirect: true})
-		}
-	}
-}
-
-func (m *Machine) handleAnswer(e Event) {
-	if !m.pin.Allows(e.FleetID, e.From) {
-		m.refuseSigner(e, WhyAnswerUnpinned)
 		return
 	}
-	r := &m.request
-	r.answered, r.lastAnswer = true, m.now
-	r.failures, r.unanswered, r.successor = 0, 0, nil
+	if !current {
+		return
+	}
 
-	switch e.Outcome {
-	case wire.OutcomeApproved:
-		m.move(Approved, Action{Target: m.own.Target.clone(), Roster: e.Roster, From: e.From, Chosen: m.chosen()})
-	case wire.OutcomeRejected, wire.OutcomeRevoked:
-		m.move(Rejected, Action{Revoked: e.Outcome == wire.OutcomeRevoked})
+	switch reply.Kind {
+	case EvAnswer:
+		m.handleAnswer(reply)
+	case EvAnswerRefused:
+		m.counts[CountAdmissionsRefused]++
+		if !m.request.warned {
+			m.log(LogAnswerRefused, target.Endpoint, target.Origin, reply.Err)
+		}
+		m.request.warned = true
+	case EvKeyRefused:
+		m.refuseSigner(reply, WhyLeaderUnpinned)
+	case EvRequestEnded:
+		m.planRetry(reply.Full)
+	case EvRedirect:
+		m.planRetry(reply.Full)
+		if wire.ValidEndpoint(reply.Endpoint) && m.request.redirects < maxRedirects {
+			m.startProbe(probe{endpoint: reply.Endpoint, redirect: true})
+		}
 	}
 }
 
-func (m *Machine) refuseSigner(e Event, why Why) {
-	if m.pin != nil {
-		f := m.own.Target.fleet()
-		f.SpeakerKey, f.SpeakerEndpoint = e.From, e.Endpoint
-		m.refuseByPin(f, why, e.From)
+func (m *Machine) handleAnswer(answer Event) {
+	if !m.pin.Allows(answer.FleetID, answer.From) {
+		m.refuseSigner(answer, WhyAnswerUnpinned)
+		return
 	}
+
+	m.request.answered = true
+	m.request.lastAnswer = m.now
+	m.request.failures = 0
+	m.request.unanswered = 0
+	m.request.successor = nil
+
+	switch answer.Outcome {
+	case wire.OutcomeApproved:
+		approval := Action{Target: m.own.Target.clone(), Roster: answer.Roster, From: answer.From, Chosen: m.chosen()}
+		m.move(Approved, approval)
+	case wire.OutcomeRejected, wire.OutcomeRevoked:
+		m.move(Rejected, Action{Revoked: answer.Outcome == wire.OutcomeRevoked})
+	}
+}
+
+func (m *Machine) refuseSigner(reply Event, why Why) {
+	if m.pin == nil {
+		return
+	}
+
+	impostor := m.own.Target.fleet()
+	impostor.SpeakerKey = reply.From
+	impostor.SpeakerEndpoint = reply.Endpoint
+	m.refuseByPin(impostor, why, reply.From)
 }
 
 // planRetry records the end of an attempt.
 func (m *Machine) planRetry(listFull bool) {
-	r, backoff := &m.request, quickRetry
-	if !r.answered {
-		r.failures++
+	m.request.open = false
+	if !m.request.answered {
+		m.request.failures++
+		if !listFull {
+			m.request.unanswered++
+		}
 	}
-	if !r.answered && !listFull {
-		r.unanswered++
-	}
+
+	backoff := quickRetry
 	if listFull && m.own.OldFleetID != "" { // In a merge, a whole fleet waits for room at once.
 		backoff = slowRetry
 	}
-	r.open, r.retryAt = false, m.retryAt(backoff, r.failures)
+	m.request.retryAt = m.retryAt(backoff, m.request.failures)
 }

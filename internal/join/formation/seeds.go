@@ -59,6 +59,7 @@ type seeds struct {
 	srvFailed bool
 }
 
+// pollList is a list of seeds, of which at most one is polled in each pollGap.
 type pollList struct {
 	all    []*seed
 	nextAt time.Time
@@ -87,18 +88,26 @@ type seed struct {
 
 // rebuild lists the seeds in dial order, without duplicates. Seeds that stay keep their state.
 func (s *seeds) rebuild() {
-	old, sources := s.list, s.byOrigin
+	sources := s.byOrigin
 	sources[OriginSeed] = append([]string{s.invite}, sources[OriginSeed]...)
+
+	old := s.list
 	s.list.all = nil
 	for _, origin := range []Origin{OriginRemembered, OriginSeed, OriginSRV} {
+		typed := origin == OriginSeed
 		for _, endpoint := range sources[origin] {
-			if listed := s.list.find(endpoint); listed != nil {
-				listed.typed = listed.typed || origin == OriginSeed
-			} else if endpoint != "" {
-				entry := cmp.Or(old.find(endpoint), &seed{})
-				entry.Seed, entry.typed = Seed{endpoint, origin}, origin == OriginSeed
-				s.list.all = append(s.list.all, entry)
+			if endpoint == "" {
+				continue
 			}
+			if listed := s.list.find(endpoint); listed != nil {
+				listed.typed = listed.typed || typed
+				continue
+			}
+
+			entry := cmp.Or(old.find(endpoint), &seed{})
+			entry.Seed = Seed{Endpoint: endpoint, Origin: origin}
+			entry.typed = typed
+			s.list.all = append(s.list.all, entry)
 		}
 	}
 }
@@ -113,59 +122,77 @@ func (m *Machine) Seeds() (out []SeedStatus) {
 
 // addReferral polls a leader for as long as other machines name it. A full list drops its oldest entry.
 func (m *Machine) addReferral(leader wire.Leader, origin Origin, requireKey identity.PublicKey) *seed {
-	l := &m.seeds.referrals
-	s := first(l.all, func(s *seed) bool { return s.Endpoint == leader.Endpoint && s.requireKey == requireKey })
-	if s == nil {
-		s = &seed{requireKey: requireKey}
+	list := &m.seeds.referrals
+	referral := first(list.all, func(s *seed) bool {
+		return s.Endpoint == leader.Endpoint && s.requireKey == requireKey
+	})
+	if referral == nil {
+		referral = &seed{requireKey: requireKey}
 		if requireKey.IsZero() { // The leader's own beacon may still make the fetch unnecessary.
-			s.due = m.choice.firstProof.Add(ChoiceAfterProof)
+			referral.due = m.choice.firstProof.Add(ChoiceAfterProof)
 		}
-		l.all = append(l.all, s)
-		l.all = l.all[max(0, len(l.all)-maxReferrals):]
+		list.all = append(list.all, referral)
+		list.all = list.all[max(0, len(list.all)-maxReferrals):]
 	}
-	s.Seed, s.leader, s.namedAt = Seed{leader.Endpoint, origin}, leader, m.now
-	return s
+
+	referral.Seed = Seed{Endpoint: leader.Endpoint, Origin: origin}
+	referral.leader = leader
+	referral.namedAt = m.now
+	return referral
 }
 
 func (m *Machine) pollSeeds() {
-	m.poll(&m.seeds.list, func(s *seed) bool {
-		needed := m.own.Mode == Solitary || m.request.lost() || s.typed && !m.waitsAt(s)
-		return needed && s.Problem != LogSeedIsSelf
-	})
-	m.poll(&m.seeds.referrals, func(s *seed) bool {
-		return m.now.Sub(s.namedAt) <= proofLife && (!s.requireKey.IsZero() || !m.choice.knows(s.leader))
-	})
+	m.poll(&m.seeds.list, m.needsSeed)
+	m.poll(&m.seeds.referrals, m.needsReferral)
+}
+
+func (m *Machine) needsSeed(s *seed) bool {
+	searching := m.own.Mode == Solitary || m.request.lost()
+	mayReplaceTarget := s.typed && !m.waitsAt(s)
+	return (searching || mayReplaceTarget) && s.Problem != LogSeedIsSelf
+}
+
+func (m *Machine) needsReferral(s *seed) bool {
+	stillNamed := m.now.Sub(s.namedAt) <= proofLife
+	pinned := !s.requireKey.IsZero()
+	return stillNamed && (pinned || !m.choice.knows(s.leader))
 }
 
 // poll fetches from the needed seed that has been due longest. Of new seeds, the typed ones come first.
-func (m *Machine) poll(l *pollList, needed func(*seed) bool) {
-	candidates := slices.DeleteFunc(slices.Clone(l.all), func(s *seed) bool { return !needed(s) })
+func (m *Machine) poll(list *pollList, needed func(*seed) bool) {
+	candidates := slices.DeleteFunc(slices.Clone(list.all), func(s *seed) bool { return !needed(s) })
 	for len(candidates) > 0 {
-		s := slices.MinFunc(candidates, func(a, b *seed) int {
+		next := slices.MinFunc(candidates, func(a, b *seed) int {
 			return cmp.Or(a.due.Compare(b.due), prefer(a.typed, b.typed))
 		})
-		if !m.reached(later(s.due, l.nextAt)) {
+		if !m.reached(later(next.due, list.nextAt)) {
 			return
 		}
-		origin, period := s.Origin, seedPeriod
-		if s.typed {
-			origin, period = OriginSeed, typedSeedPeriod
+
+		origin := next.Origin
+		period := seedPeriod
+		if next.typed {
+			origin = OriginSeed
+			period = typedSeedPeriod
 		}
-		s.due, l.nextAt = m.now.Add(period), m.now.Add(pollGap)
-		m.fetch(s.Endpoint, origin, s.requireKey)
+
+		next.due = m.now.Add(period)
+		list.nextAt = m.now.Add(pollGap)
+		m.fetch(next.Endpoint, origin, next.requireKey)
 	}
 }
 
-func (m *Machine) seedAnswered(f Fleet) {
-	if s := m.seeds.list.find(f.dialed); s != nil {
-		s.tried, s.failures = true, 0
-		if f.SpeakerKey == m.own.Key {
+func (m *Machine) seedAnswered(answer Fleet) {
+	if s := m.seeds.list.find(answer.dialed); s != nil {
+		s.tried = true
+		s.failures = 0
+		if answer.SpeakerKey == m.own.Key {
 			m.setProblem(s, LogSeedIsSelf, "")
 		} else {
 			s.Problem = 0
 		}
 	}
-	m.resolveTypedSeeds(f)
+	m.resolveTypedSeeds(answer)
 }
 
 // seedFailed brings the next poll forward, because a busy leader refuses connections only briefly.
@@ -179,8 +206,10 @@ func (m *Machine) seedFailed(endpoint, err string) {
 			s.due = retry
 		}
 	}
+
 	if s := m.seeds.list.find(endpoint); s != nil {
-		s.tried, s.answer = true, seedAnswer{}
+		s.tried = true
+		s.answer = seedAnswer{}
 		m.setProblem(s, LogSeedFailed, err)
 	}
 }
@@ -211,12 +240,12 @@ func (m *Machine) lookUpSRV() {
 }
 
 // handleSRV takes the result of a lookup. After a failure, the earlier seeds stay.
-func (m *Machine) handleSRV(e Event) {
-	if e.Err == "" {
-		m.seeds.byOrigin[OriginSRV] = slices.Clone(e.Endpoints[:min(len(e.Endpoints), maxSRV)])
+func (m *Machine) handleSRV(result Event) {
+	if result.Err == "" {
+		m.seeds.byOrigin[OriginSRV] = slices.Clone(result.Endpoints[:min(len(result.Endpoints), maxSRV)])
 		m.seeds.rebuild()
 	} else if !m.seeds.srvFailed {
-		m.log(LogSRVFailed, e.Endpoint, OriginSRV, e.Err)
+		m.log(LogSRVFailed, result.Endpoint, OriginSRV, result.Err)
 	}
-	m.seeds.srvFailed = e.Err != ""
+	m.seeds.srvFailed = result.Err != ""
 }

@@ -18,15 +18,25 @@ type fetch struct {
 	deadline   time.Time
 }
 
+// refuses reports whether the fetch requires another key.
+func (f *fetch) refuses(key identity.PublicKey) bool {
+	return !f.requireKey.IsZero() && key != f.requireKey
+}
+
 // fetch asks an endpoint for its summary. If a fetch is already running there, its result serves both purposes.
 func (m *Machine) fetch(endpoint string, origin Origin, requireKey identity.PublicKey) {
 	if running := first(m.fetches, func(f *fetch) bool { return f.Endpoint == endpoint }); running != nil {
 		running.Origin = min(running.Origin, origin)
 		return
 	}
+
 	deadline := m.now.Add(DialTimeout + time.Second) // The caller's own timeout has the better error text.
 	m.wakeAt(deadline)
-	m.fetches = append(m.fetches, &fetch{Seed{endpoint, origin}, requireKey, deadline})
+	m.fetches = append(m.fetches, &fetch{
+		Seed:       Seed{Endpoint: endpoint, Origin: origin},
+		requireKey: requireKey,
+		deadline:   deadline,
+	})
 	m.emit(Action{Kind: ActFetchSummary, Endpoint: endpoint, Origin: origin, RequireKey: requireKey})
 }
 
@@ -45,53 +55,70 @@ func (m *Machine) expireFetches() {
 	}
 }
 
-func (m *Machine) fetchFailed(f *fetch, e Event) {
-	if f == nil {
+func (m *Machine) fetchFailed(failed *fetch, result Event) {
+	if failed == nil {
 		return
 	}
-	if m.pin != nil && !f.requireKey.IsZero() && !e.From.IsZero() && e.From != f.requireKey {
-		impostor := Fleet{FleetID: m.pin.FleetID, State: wire.StateEstablished, Origin: f.Origin,
-			SpeakerKey: e.From, SpeakerEndpoint: f.Endpoint}
-		m.refuseByPin(impostor, WhyLeaderUnpinned, e.From)
-	} else if referral := m.seeds.referrals.find(f.Endpoint); referral != nil && referral.namedBy != nil {
+
+	referral := m.seeds.referrals.find(failed.Endpoint)
+	switch {
+	case m.pin != nil && !result.From.IsZero() && failed.refuses(result.From):
+		impostor := Fleet{
+			FleetID:         m.pin.FleetID,
+			State:           wire.StateEstablished,
+			Origin:          failed.Origin,
+			SpeakerKey:      result.From,
+			SpeakerEndpoint: failed.Endpoint,
+		}
+		m.refuseByPin(impostor, WhyLeaderUnpinned, result.From)
+	case referral != nil && referral.namedBy != nil: // No pinned leader confirms that machine's claim.
 		m.refuseByPin(*referral.namedBy, WhyPinnedKey, referral.namedBy.SpeakerKey)
 	}
-	m.seedFailed(f.Endpoint, e.Err)
-	m.probeFailed(f.Endpoint)
+
+	m.seedFailed(failed.Endpoint, result.Err)
+	m.probeFailed(failed.Endpoint)
 }
 
 // handleSummary takes a proven summary from a beacon, or from a fetch of endpoint.
-func (m *Machine) handleSummary(f Fleet, endpoint string) {
-	f.dialed = endpoint
-	m.dropUndialable(&f)
+func (m *Machine) handleSummary(seen Fleet, endpoint string) {
+	seen.dialed = endpoint
+	m.dropUndialable(&seen)
+
 	if fetched := m.takeFetch(endpoint); fetched != nil {
-		if !fetched.requireKey.IsZero() && fetched.requireKey != f.SpeakerKey {
-			m.fetchFailed(fetched, Event{Err: "the machine's key is not in --fleet-id", From: f.SpeakerKey})
+		if fetched.refuses(seen.SpeakerKey) {
+			m.fetchFailed(fetched, Event{Err: "the machine's key is not in --fleet-id", From: seen.SpeakerKey})
 			return
 		}
-		f.Origin = fetched.Origin
+		seen.Origin = fetched.Origin
 	}
 	if endpoint == "" {
-		f.Origin = OriginBeacon
+		seen.Origin = OriginBeacon
 	} else {
-		m.seedAnswered(f)
+		m.seedAnswered(seen)
 	}
 
-	if !m.isOwn(f) {
-		probed := m.request.probe != nil && m.request.probe.endpoint == endpoint // trackTarget checks the pin then.
-		m.pinNextLeader(f)
-		m.remember(f)
-		switch outcome := m.classify(f); {
-		case outcome == PinnedElsewhere, m.isImpostor(f) && !probed:
-			m.checkPin(f)
-		case outcome == FollowPointer && f.Pointer.Endpoint != "":
-			m.addReferral(f.Pointer, OriginBeacon, identity.PublicKey{})
-		case m.own.State() == wire.StateEstablished && f.State == wire.StateEstablished:
-			m.meetEstablished(f)
-		}
+	if !m.isOwn(seen) {
+		m.meet(seen)
 	}
 	if m.requesting() {
-		m.trackTarget(f)
+		m.trackTarget(seen)
+	}
+}
+
+// meet takes note of another fleet. Whether to ask it is decided later, among all candidates.
+func (m *Machine) meet(seen Fleet) {
+	m.pinNextLeader(seen)
+	m.remember(seen)
+
+	switch outcome := m.classify(seen); {
+	case outcome == PinnedElsewhere:
+		m.checkPin(seen)
+	case m.isImpostor(seen) && !m.request.probes(seen.dialed): // For a probe, trackTarget checks the pin.
+		m.checkPin(seen)
+	case outcome == FollowPointer && seen.Pointer.Endpoint != "":
+		m.addReferral(seen.Pointer, OriginBeacon, identity.PublicKey{})
+	case m.own.State() == wire.StateEstablished && seen.State == wire.StateEstablished:
+		m.meetEstablished(seen)
 	}
 }
 
@@ -104,6 +131,7 @@ func (m *Machine) dropUndialable(f *Fleet) {
 	if m.cfg.LoopbackOK && f.From.Addr().Unmap().IsLoopback() {
 		return
 	}
+
 	for _, endpoint := range []*string{&f.Leader.Endpoint, &f.Pointer.Endpoint, &f.SpeakerEndpoint} {
 		if *endpoint != "" && wire.ReachOf(*endpoint) != wire.ReachOthers {
 			*endpoint = ""

@@ -28,100 +28,135 @@ type probe struct {
 	chain    []Fleet // the pending machines that led here, starting with the target
 }
 
-// targetOf returns where to send a join request for f. The endpoint is empty if there is no way to reach the fleet.
-func (m *Machine) targetOf(f Fleet) *Target {
-	t := &Target{FleetID: f.FleetID, Created: f.Created, State: f.State, Origin: f.Origin,
-		LeaderID: f.Leader.ID, Endpoint: f.Leader.Endpoint}
-	keys := []identity.PublicKey{f.Leader.Key, f.SpeakerKey}
-	if t.Endpoint == "" { // The speaker will redirect once it knows the leader.
-		t.LeaderID, t.Endpoint = f.Speaker, f.SpeakerEndpoint
+// targetOf returns where to send a join request. The endpoint is empty if there is no way to reach the fleet.
+func (m *Machine) targetOf(seen Fleet) *Target {
+	target := &Target{
+		FleetID:  seen.FleetID,
+		Created:  seen.Created,
+		State:    seen.State,
+		Origin:   seen.Origin,
+		LeaderID: seen.Leader.ID,
+		Endpoint: seen.Leader.Endpoint,
+	}
+
+	keys := []identity.PublicKey{seen.Leader.Key, seen.SpeakerKey}
+	if target.Endpoint == "" { // The speaker will redirect once it knows the leader.
+		target.LeaderID = seen.Speaker
+		target.Endpoint = seen.SpeakerEndpoint
 		slices.Reverse(keys)
 	}
-	t.Keys = slices.DeleteFunc(slices.Compact(keys), func(key identity.PublicKey) bool {
-		return key.Check() != nil || !m.pin.Allows(f.FleetID, key)
+	target.Keys = slices.DeleteFunc(slices.Compact(keys), func(key identity.PublicKey) bool {
+		return key.Check() != nil || !m.pin.Allows(seen.FleetID, key)
 	})
 
-	if t.LeaderID == f.Speaker || f.fromLeader() {
-		heardAt := cmp.Or(f.dialed, AtSource(f.SpeakerEndpoint, f.From.Addr()))
-		t.Endpoint = cmp.Or(t.Endpoint, heardAt)
-		if heardAt != t.Endpoint {
-			t.Fallback = heardAt
+	// A machine on two networks may be reachable only where it was heard.
+	if target.LeaderID == seen.Speaker || seen.fromLeader() {
+		heardAt := cmp.Or(seen.dialed, AtSource(seen.SpeakerEndpoint, seen.From.Addr()))
+		target.Endpoint = cmp.Or(target.Endpoint, heardAt)
+		if heardAt != target.Endpoint {
+			target.Fallback = heardAt
 		}
 	}
-	return t
+	return target
 }
 
 // fleet describes the target in a warning.
 func (t *Target) fleet() Fleet {
-	return Fleet{FleetID: t.FleetID, Created: t.Created, State: t.State, Origin: t.Origin,
-		Leader: wire.Leader{ID: t.LeaderID, Endpoint: t.Endpoint}}
+	return Fleet{
+		FleetID: t.FleetID,
+		Created: t.Created,
+		State:   t.State,
+		Origin:  t.Origin,
+		Leader:  wire.Leader{ID: t.LeaderID, Endpoint: t.Endpoint},
+	}
 }
 
 // trackTarget uses a summary to keep the join request aimed at a leader.
-// Anybody can claim a fleet's id, so only the target's own keys can move a request that is being answered.
-func (m *Machine) trackTarget(f Fleet) {
-	t, r := m.own.Target, &m.request
+func (m *Machine) trackTarget(seen Fleet) {
 	var finished probe
-	if r.probe != nil && r.probe.endpoint == f.dialed {
-		finished, r.probe = *r.probe, nil
+	if m.request.probes(seen.dialed) {
+		finished = *m.request.probe
+		m.request.probe = nil
 	}
 
-	switch {
+	switch target := m.own.Target; {
 	case finished.redirect:
-		m.followRedirect(f)
-	case finished.chain != nil || slices.Contains(t.Keys, f.SpeakerKey):
-		m.follow(f, finished.chain)
-	case f.FleetID != t.FleetID || f.State == wire.StatePending:
-	case m.pin.HasKey(f.SpeakerKey) || m.now.Sub(r.lastAnswer) >= targetSilent:
-		m.updateLeader(f)
-	case f.Leader.Endpoint != "" && (f.Leader.ID != t.LeaderID || f.Leader.Endpoint != t.Endpoint):
-		r.successor = &f
-		if r.open && r.answered { // The stream stays open for a while after the target loses power.
-			m.probeTarget()
-		}
+		m.followRedirect(seen)
+	case finished.chain != nil || slices.Contains(target.Keys, seen.SpeakerKey):
+		m.follow(seen, finished.chain)
+	case seen.FleetID == target.FleetID && seen.State != wire.StatePending:
+		m.hearOtherMember(seen)
+	}
+}
+
+// hearOtherMember takes a summary of the target's fleet that none of the target's keys has signed.
+// Anybody can claim a fleet's id, so only a pinned key can move a request that is being answered.
+func (m *Machine) hearOtherMember(seen Fleet) {
+	silent := m.now.Sub(m.request.lastAnswer) >= targetSilent
+	if silent || m.pin.HasKey(seen.SpeakerKey) {
+		m.updateLeader(seen)
+		return
+	}
+
+	target := m.own.Target
+	sameLeader := seen.Leader.ID == target.LeaderID && seen.Leader.Endpoint == target.Endpoint
+	if sameLeader || seen.Leader.Endpoint == "" {
+		return
+	}
+
+	m.request.successor = &seen
+	if m.request.open && m.request.answered { // The stream stays open for a while after the target loses power.
+		m.probeTarget()
 	}
 }
 
 // followRedirect takes the summary of the machine that a redirect named.
 // A redirect is unsigned, so it cannot end the request. Only the target's own summary can.
-func (m *Machine) followRedirect(f Fleet) {
+func (m *Machine) followRedirect(seen Fleet) {
 	switch {
-	case m.isOwn(f) || f.State == wire.StatePending:
+	case m.isOwn(seen) || seen.State == wire.StatePending:
 		m.probeTarget()
-	case f.FleetID == m.own.Target.FleetID:
-		if m.checkPin(f) {
-			m.aimAt(f)
+	case seen.FleetID == m.own.Target.FleetID:
+		if m.checkPin(seen) {
+			m.aimAt(seen)
 			m.openRequest(m.request.redirects + 1)
 		}
-	case !m.checkPin(f) || m.avoids(f.FleetID):
+	case !m.checkPin(seen) || m.avoids(seen.FleetID):
 		m.probeTarget()
 	default:
-		m.follow(f, nil)
+		m.follow(seen, nil)
 	}
 }
 
 // follow takes a summary of the target, or of the machine that a chain of pending machines leads to.
-func (m *Machine) follow(f Fleet, chain []Fleet) {
+func (m *Machine) follow(seen Fleet, chain []Fleet) {
 	switch {
-	case f.SpeakerKey == m.own.Key && chain != nil:
+	case seen.SpeakerKey == m.own.Key && chain != nil:
 		m.breakCycle(chain)
-	case m.isOwn(f):
-	case f.State == wire.StatePending:
-		visited := slices.ContainsFunc(chain, func(other Fleet) bool { return other.FleetID == f.FleetID })
-		chain = append(chain, f)
-		if names(f.Pointer, m.own.NodeID, m.own.Key) {
-			m.breakCycle(chain)
-		} else if !visited && len(chain) <= maxChain {
-			m.startProbe(probe{endpoint: f.Pointer.Endpoint, chain: chain})
-		}
-	case f.FleetID == m.own.Target.FleetID:
-		m.updateLeader(f)
-	case !m.checkPin(f) || m.avoids(f.FleetID):
+	case m.isOwn(seen): // There is nothing to follow.
+	case seen.State == wire.StatePending:
+		m.followPointer(seen, chain)
+	case seen.FleetID == m.own.Target.FleetID:
+		m.updateLeader(seen)
+	case !m.checkPin(seen) || m.avoids(seen.FleetID):
 		m.move(TargetClosed, Action{})
 	default:
-		if t := m.targetOf(f); t.Endpoint != "" {
-			m.move(TargetYielded, Action{Target: t})
+		if next := m.targetOf(seen); next.Endpoint != "" {
+			m.move(TargetYielded, Action{Target: next})
 		}
+	}
+}
+
+// followPointer probes the machine that a pending machine has asked.
+func (m *Machine) followPointer(pending Fleet, chain []Fleet) {
+	visited := slices.ContainsFunc(chain, func(other Fleet) bool { return other.FleetID == pending.FleetID })
+	chain = append(chain, pending)
+
+	switch {
+	case names(pending.Pointer, m.own.NodeID, m.own.Key):
+		m.breakCycle(chain)
+	case !visited && len(chain) <= maxChain:
+		m.startProbe(probe{endpoint: pending.Pointer.Endpoint, chain: chain})
 	}
 }
 
@@ -133,56 +168,77 @@ func (m *Machine) breakCycle(others []Fleet) {
 }
 
 // updateLeader takes a newer summary of the target's fleet, and asks again if the leader has changed.
-func (m *Machine) updateLeader(f Fleet) {
+func (m *Machine) updateLeader(seen Fleet) {
 	m.request.successor = nil
-	if m.checkPin(f) && m.aimAt(f) && !m.seedsDelayResume() {
+	if !m.checkPin(seen) {
+		return
+	}
+
+	changed := m.aimAt(seen)
+	if changed && !m.seedsDelayResume() {
 		m.openRequest(0)
 	}
 }
 
-// aimAt points the target at the leader that f names, and reports whether that is another machine.
-func (m *Machine) aimAt(f Fleet) (changed bool) {
-	t, next := m.own.Target, m.targetOf(f)
+// aimAt points the target at the leader that a summary names, and reports whether that is another machine.
+func (m *Machine) aimAt(seen Fleet) (changed bool) {
+	next := m.targetOf(seen)
 	if next.Endpoint == "" {
 		return false
 	}
-	if changed = next.LeaderID != t.LeaderID; changed {
-		m.request.failures, m.request.unanswered = 0, 0
+
+	target := m.own.Target
+	changed = next.LeaderID != target.LeaderID
+	if changed {
+		m.request.failures = 0
+		m.request.unanswered = 0
 	}
-	if changed || next.Endpoint != t.Endpoint || next.Fallback != "" {
-		t.Fallback = next.Fallback
-	}
-	for _, key := range t.Keys {
+
+	// Earlier keys stay, because a former leader may win the next election.
+	for _, key := range target.Keys {
 		if len(next.Keys) < maxTargetKeys && !slices.Contains(next.Keys, key) {
 			next.Keys = append(next.Keys, key)
 		}
 	}
-	t.LeaderID, t.Endpoint, t.State, t.Keys = next.LeaderID, next.Endpoint, next.State, next.Keys
+
+	if changed || next.Endpoint != target.Endpoint || next.Fallback != "" {
+		target.Fallback = next.Fallback
+	}
+	target.LeaderID = next.LeaderID
+	target.Endpoint = next.Endpoint
+	target.State = next.State
+	target.Keys = next.Keys
 	return changed
 }
 
 func (m *Machine) probeTarget() { m.startProbe(probe{endpoint: m.own.Target.Endpoint}) }
 
-// startProbe starts p unless another probe is running. A chain counts against the rate limit only once.
-func (m *Machine) startProbe(p probe) {
-	r := &m.request
-	if r.probe == nil && p.endpoint != "" && (len(p.chain) > 1 || r.probeBudget.Take(m.now, probeRate)) {
-		r.probe = &p
-		m.fetch(p.endpoint, OriginBeacon, identity.PublicKey{})
+// startProbe starts a probe unless another one is running. A chain counts against the rate limit only once.
+func (m *Machine) startProbe(next probe) {
+	if m.request.probe != nil || next.endpoint == "" {
+		return
+	}
+
+	counted := len(next.chain) > 1
+	if counted || m.request.probeBudget.Take(m.now, probeRate) {
+		m.request.probe = &next
+		m.fetch(next.endpoint, OriginBeacon, identity.PublicKey{})
 	}
 }
 
 // probeFailed counts the target as lost if it is unreachable at all of its addresses.
 func (m *Machine) probeFailed(endpoint string) {
-	t, r := m.own.Target, &m.request
-	if !m.requesting() || r.probe == nil || r.probe.endpoint != endpoint {
+	if !m.requesting() || !m.request.probes(endpoint) {
 		return
 	}
-	r.probe = nil
+	m.request.probe = nil
+
+	target := m.own.Target
+	lastAddress := cmp.Or(target.Fallback, target.Endpoint)
 	switch endpoint {
-	case cmp.Or(t.Fallback, t.Endpoint):
-		r.unanswered = lostAfter
-	case t.Endpoint:
-		m.startProbe(probe{endpoint: t.Fallback})
+	case lastAddress:
+		m.request.unanswered = lostAfter
+	case target.Endpoint:
+		m.startProbe(probe{endpoint: target.Fallback})
 	}
 }

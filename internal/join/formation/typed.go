@@ -8,6 +8,8 @@ import (
 	"pace-node/internal/wire"
 )
 
+// A typed seed is one that a person gave: with --fleet-seed, or in an invite. It outranks every beacon.
+
 // TypedSeedWait is how long a silent typed seed delays a join request to another fleet.
 // That fleet may auto-approve, and a join is final. So a typed seed stays preferred until the machine is a member.
 const TypedSeedWait = 30 * time.Second
@@ -33,29 +35,36 @@ func (m *Machine) typedSeedsTried() bool {
 }
 
 // resolveTypedSeeds records where a fetched summary leads. A pending seed leads to the fleet that it asked.
-func (m *Machine) resolveTypedSeeds(f Fleet) {
-	f.Origin = OriginSeed
+func (m *Machine) resolveTypedSeeds(seen Fleet) {
+	seen.Origin = OriginSeed
 	for _, s := range m.seeds.list.all {
-		a, direct := &s.answer, f.dialed == s.Endpoint
-		if !s.typed || !direct && f.dialed != a.pointer {
-			continue
+		direct := seen.dialed == s.Endpoint
+		if s.typed && (direct || seen.dialed == s.answer.pointer) {
+			m.resolve(&s.answer, seen, direct)
 		}
-		if direct && a.pointer != f.Pointer.Endpoint {
-			*a = seedAnswer{pointer: f.Pointer.Endpoint}
-		}
+	}
+}
 
-		switch {
-		case m.isOwn(f) || names(f.Pointer, m.own.NodeID, m.own.Key):
-			a.resolved, a.target = true, nil
-		case f.State != wire.StatePending:
-			a.resolved, a.target = true, m.targetOf(f)
-		case !direct || a.pointer == "": // Wait until the seed has found a leader.
-			a.resolved, a.target = false, nil
-		case m.anyTypedSeed(func(other *seed) bool { return other.Endpoint == a.pointer }):
-			// That seed is polled anyway. Fetching here would loop if two seeds point at each other.
-		default:
-			m.fetch(a.pointer, OriginSeed, identity.PublicKey{})
-		}
+// resolve updates one seed's answer. direct says that the summary is the seed's own, not that of the fleet it asked.
+func (m *Machine) resolve(answer *seedAnswer, seen Fleet, direct bool) {
+	if direct && answer.pointer != seen.Pointer.Endpoint {
+		*answer = seedAnswer{pointer: seen.Pointer.Endpoint}
+	}
+
+	switch {
+	case m.isOwn(seen) || names(seen.Pointer, m.own.NodeID, m.own.Key):
+		answer.resolved = true
+		answer.target = nil
+	case seen.State != wire.StatePending:
+		answer.resolved = true
+		answer.target = m.targetOf(seen)
+	case !direct || answer.pointer == "": // Wait until the seed has found a leader.
+		answer.resolved = false
+		answer.target = nil
+	case m.anyTypedSeed(func(other *seed) bool { return other.Endpoint == answer.pointer }):
+		// That seed is polled anyway. Fetching here would loop if two seeds point at each other.
+	default:
+		m.fetch(answer.pointer, OriginSeed, identity.PublicKey{})
 	}
 }
 
@@ -73,6 +82,7 @@ func (m *Machine) seedsDelay(best *candidate) bool {
 	if best.Origin == OriginSeed || !m.prefersSeed() {
 		return false
 	}
+
 	// A timeout at a seed's fleet is retried, not replaced: a stranger can cause one by filling the waiting list.
 	for _, c := range m.choice.candidates {
 		retryAt := m.avoid.abandoned[c.FleetID].Add(abandonPause)
@@ -80,6 +90,7 @@ func (m *Machine) seedsDelay(best *candidate) bool {
 			return true
 		}
 	}
+
 	// The wait counts from the first proof, because the network may come up long after the start.
 	return m.awaitsSeed(later(m.choice.firstProof, m.moves.finished))
 }
@@ -91,8 +102,9 @@ func (m *Machine) seedsDelayResume() bool {
 
 // leadsToTarget reports whether the target came from a typed seed, and s still names its fleet.
 func (m *Machine) leadsToTarget(s *seed) bool {
-	t := m.own.Target
-	return t != nil && t.Origin == OriginSeed && s.answer.target != nil && s.answer.target.FleetID == t.FleetID
+	target := m.own.Target
+	fromSeed := target != nil && target.Origin == OriginSeed
+	return fromSeed && s.answer.target != nil && s.answer.target.FleetID == target.FleetID
 }
 
 // waitsAt reports whether the join request goes to the seed itself, which makes polling it unnecessary.
@@ -105,16 +117,21 @@ func (m *Machine) switchToSeed() bool {
 	if !m.prefersSeed() || !m.typedSeedsTried() || m.anyTypedSeed(m.leadsToTarget) {
 		return false
 	}
+
 	for _, s := range m.seeds.list.all {
 		next := s.answer.target.clone()
 		if next == nil || next.Endpoint == "" || m.avoids(next.FleetID) {
 			continue
 		}
+
 		// The endpoint must match too, because any beacon can claim the fleet's id.
-		if t := m.own.Target; t.FleetID == next.FleetID && t.Endpoint == next.Endpoint {
-			t.Origin, t.Fallback, t.Keys = OriginSeed, next.Fallback, next.Keys
+		if target := m.own.Target; target.FleetID == next.FleetID && target.Endpoint == next.Endpoint {
+			target.Origin = OriginSeed
+			target.Fallback = next.Fallback
+			target.Keys = next.Keys
 			return false
 		}
+
 		m.move(SeedAnswered, Action{Target: next})
 		return true
 	}
