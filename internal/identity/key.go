@@ -28,14 +28,17 @@ func (k PublicKey) String() string { return base64.RawURLEncoding.EncodeToString
 
 // ParsePublicKey is the inverse of String. It accepts only one spelling of each key, and applies Check.
 func ParsePublicKey(text string) (PublicKey, error) {
-	b, err := base64.RawURLEncoding.Strict().DecodeString(text)
-	if err != nil || len(text) != 43 || len(b) != 32 { // The decoder skips line breaks.
+	const textLength = 43 // checked too, because the decoder skips line breaks
+	raw, err := base64.RawURLEncoding.Strict().DecodeString(text)
+	if err != nil || len(text) != textLength || len(raw) != ed25519.PublicKeySize {
 		return PublicKey{}, fmt.Errorf("invalid key %.64q: %w", text, errKeyText)
 	}
-	if err := PublicKey(b).Check(); err != nil {
+
+	key := PublicKey(raw)
+	if err := key.Check(); err != nil {
 		return PublicKey{}, fmt.Errorf("%q: %w", text, err)
 	}
-	return PublicKey(b), nil
+	return key, nil
 }
 
 // MarshalText implements encoding.TextMarshaler.
@@ -69,11 +72,14 @@ func fromHex(s string) PublicKey {
 
 // Check refuses points of small order, and second encodings of a point. crypto/ed25519 accepts both.
 func (k PublicKey) Check() error {
-	k[31] &= 0x7f // Without the sign bit, k is the y coordinate.
+	y := k
+	y[31] &= 0x7f // A key is a y coordinate and a sign bit.
+	atLeastPrime := y[0] >= prime[0] && bytes.Equal(y[1:], prime[1:])
+
 	switch {
-	case slices.Contains(smallOrderY, k):
+	case slices.Contains(smallOrderY, y):
 		return ErrSmallOrder
-	case k[0] >= prime[0] && bytes.Equal(k[1:], prime[1:]):
+	case atLeastPrime:
 		return errNotCanonical
 	}
 	return nil
@@ -84,14 +90,16 @@ type PrivateKey struct{ key [ed25519.PrivateKeySize]byte }
 
 // NewPrivateKey derives a key from a random seed.
 func NewPrivateKey(seed [32]byte) PrivateKey {
-	return PrivateKey{[ed25519.PrivateKeySize]byte(ed25519.NewKeyFromSeed(seed[:]))}
+	return PrivateKey{key: [ed25519.PrivateKeySize]byte(ed25519.NewKeyFromSeed(seed[:]))}
 }
 
 // Public returns the public key.
-func (k PrivateKey) Public() PublicKey { return PublicKey(k.key[32:]) }
+func (k PrivateKey) Public() PublicKey { return PublicKey(k.key[ed25519.SeedSize:]) }
 
 // Seed returns the secret to store.
-func (k PrivateKey) Seed() [32]byte { return [32]byte(k.key[:32]) }
+func (k PrivateKey) Seed() [32]byte {
+	return [32]byte(k.key[:ed25519.SeedSize])
+}
 
 // Ed25519 returns a copy for crypto/tls and crypto/x509.
 func (k PrivateKey) Ed25519() ed25519.PrivateKey { return k.key[:] }

@@ -18,8 +18,10 @@ func (b Backoff) Delay(failures int, random float64) time.Duration {
 	for ; failures > 1 && delay < b.Max; failures-- {
 		delay *= 2
 	}
+
 	middle := float64(min(delay, b.Max))
-	low, high := middle*(1-b.Jitter), min(middle*(1+b.Jitter), float64(b.Max))
+	low := middle * (1 - b.Jitter)
+	high := min(middle*(1+b.Jitter), float64(b.Max))
 	return time.Duration(low + random*(high-low))
 }
 
@@ -31,7 +33,7 @@ type Rate struct {
 
 // Bucket is a token bucket. The zero value is full. It is not safe for concurrent use.
 type Bucket struct {
-	fullAt time.Time
+	fullAt time.Time // when all tokens are back; each Take delays it
 }
 
 // Tokens returns how many tokens the bucket holds.
@@ -39,7 +41,7 @@ func (b Bucket) Tokens(now time.Time, rate Rate) int {
 	if !b.fullAt.After(now) {
 		return rate.Burst
 	}
-	missing := (b.fullAt.Sub(now) + rate.Every - 1) / rate.Every
+	missing := (b.fullAt.Sub(now) + rate.Every - 1) / rate.Every // rounded up
 	return max(rate.Burst-int(missing), 0)
 }
 
@@ -48,6 +50,7 @@ func (b *Bucket) Take(now time.Time, rate Rate) bool {
 	if b.Tokens(now, rate) == 0 {
 		return false
 	}
+
 	if b.fullAt.Before(now) {
 		b.fullAt = now
 	}

@@ -24,8 +24,8 @@ type Log struct {
 }
 
 type logEntry struct {
-	next       time.Time
-	suppressed int
+	next       time.Time // when the key may be logged again
+	suppressed int       // calls since its last line
 }
 
 // NewLog returns a Log that writes to logger. A nil logger discards everything.
@@ -53,19 +53,23 @@ func (l *Log) At(level slog.Level, key, message string, args ...any) {
 	}
 }
 
+// allow reports whether a line is due for key, and how many calls that line stands for.
 func (l *Log) allow(now time.Time, key string) (count int, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	if _, known := l.keys[key]; !known && len(l.keys) >= maxLogKeys {
-		key = ""
+		key = "" // the shared entry
 	}
+
 	entry := l.keys[key]
 	if now.Before(entry.next) {
 		entry.suppressed++
 		l.keys[key] = entry
 		return 0, false
 	}
+
+	// Make room by forgetting the keys whose minute has passed.
 	if len(l.keys) >= maxLogKeys {
 		maps.DeleteFunc(l.keys, func(_ string, e logEntry) bool { return !now.Before(e.next) })
 	}

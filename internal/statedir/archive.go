@@ -1,7 +1,6 @@
 package statedir
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -37,17 +36,23 @@ type journal struct {
 
 func (j *journal) replacesIdentity() bool { return strings.HasPrefix(j.Folder, identityPrefix) }
 
-func readJournal(dir string) (j journal, err error) {
+func readJournal(dir string) (journal, error) {
 	data, err := readFile(filepath.Join(dir, journalFile), maxRecordBytes)
-	if err == nil {
-		err = json.Unmarshal(data, &j)
+	if err != nil {
+		return journal{}, err
 	}
-	if err == nil && !(plainName(j.Folder) && all(j.Archive, plainName) && all(j.Install, plainName)) {
-		err = errors.New("it names a path outside the state directory")
+
+	var j journal
+	if err := json.Unmarshal(data, &j); err != nil {
+		return journal{}, err
 	}
-	return j, err
+	if !plainName(j.Folder) || !all(j.Archive, plainName) || !all(j.Install, plainName) {
+		return journal{}, errors.New("it names a path outside the state directory")
+	}
+	return j, nil
 }
 
+// plainName reports whether name is a single entry of a folder, and not a path.
 func plainName(name string) bool {
 	return filepath.IsLocal(name) && filepath.Base(name) == name && name != "."
 }
@@ -61,6 +66,7 @@ func (d *Dir) Archive(fleetID string, names ...string) (string, error) {
 	if !identity.ValidGeneratedID(fleetID) || !all(names, isStore) {
 		return "", fmt.Errorf("%w: cannot archive %q of fleet %q", ErrRecord, names, fleetID)
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.lock == nil {
@@ -69,6 +75,7 @@ func (d *Dir) Archive(fleetID string, names ...string) (string, error) {
 	if err := d.finishJournal(); err != nil { // An earlier call may have failed halfway.
 		return "", err
 	}
+
 	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !exists(d.file(name)) })
 	return d.commit(journal{Folder: fleetID, Archive: names})
 }
@@ -79,6 +86,7 @@ func Reset(path string, opt Options) (string, error) {
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 		return "", empty(path)
 	}
+
 	d, err := open(path, opt, kindFile) // A key that others can read is a reason to reset.
 	if err != nil {
 		return "", err
@@ -93,13 +101,14 @@ func (d *Dir) replaceIdentity(install ...string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	j := journal{Folder: identityPrefix + "unknown", Install: install}
 	if record, err := readRecord(d.path); err == nil {
 		j.Folder = identityPrefix + record.NodeID
 	}
-	for _, e := range entries {
-		if !slices.Contains(keptByReset, e.Name()) {
-			j.Archive = append(j.Archive, e.Name())
+	for _, entry := range entries {
+		if !slices.Contains(keptByReset, entry.Name()) {
+			j.Archive = append(j.Archive, entry.Name())
 		}
 	}
 	return d.commit(j)
@@ -110,10 +119,13 @@ func (d *Dir) commit(j journal) (string, error) {
 	if len(j.Archive)+len(j.Install) == 0 {
 		return "", nil
 	}
+
 	d.failpoint("archive.begin.before")
-	for base, n := j.Folder, 2; exists(d.file(ArchiveDir, j.Folder)); n++ {
-		j.Folder = fmt.Sprintf("%s-%d", base, n)
+	base := j.Folder
+	for suffix := 2; exists(d.file(ArchiveDir, j.Folder)); suffix++ {
+		j.Folder = fmt.Sprintf("%s-%d", base, suffix)
 	}
+
 	data, err := json.Marshal(j)
 	if err != nil {
 		return "", err
@@ -121,8 +133,12 @@ func (d *Dir) commit(j journal) (string, error) {
 	if err := d.writeFile(journalFile, data, "archive.intent"); err != nil {
 		return "", err
 	}
-	if err := d.finishJournal(); err != nil || len(j.Archive) == 0 {
+
+	if err := d.finishJournal(); err != nil {
 		return "", err
+	}
+	if len(j.Archive) == 0 {
+		return "", nil
 	}
 	return d.file(ArchiveDir, j.Folder), nil
 }
@@ -130,40 +146,52 @@ func (d *Dir) commit(j journal) (string, error) {
 // finishJournal carries out the journal, if there is one. It always removes stagingDir, which may hold a key.
 func (d *Dir) finishJournal() error {
 	j, err := readJournal(d.path)
-	if err == nil {
+	switch {
+	case errors.Is(err, fs.ErrNotExist): // Nothing is left to do.
+	case err != nil:
+		return unreadable(d.file(journalFile), err, "Delete that file, and try again.")
+	default:
 		if err := d.replay(j); err != nil {
 			return fmt.Errorf("archive: %w", err)
 		}
-	} else if !errors.Is(err, fs.ErrNotExist) {
-		return unreadable(d.file(journalFile), err, "Delete that file, and try again.")
 	}
 	return os.RemoveAll(d.file(stagingDir))
 }
 
+// replay makes the journal's moves, and then deletes it. Each step is safe to repeat.
 func (d *Dir) replay(j journal) error {
 	folder := d.file(ArchiveDir, j.Folder)
 	for _, name := range j.Archive {
-		if err := cmp.Or(MakeFolder(d.file(ArchiveDir)), MakeFolder(folder)); err != nil {
+		if err := MakeFolder(d.file(ArchiveDir)); err != nil {
 			return err
 		}
+		if err := MakeFolder(folder); err != nil {
+			return err
+		}
+
 		d.failpoint("archive.move.before")
 		if err := moveOnce(d.file(name), filepath.Join(folder, name)); err != nil {
 			return err
 		}
 		d.failpoint("archive.move.after")
 	}
+
 	for _, name := range j.Install {
 		if err := moveOnce(d.file(stagingDir, name), d.file(name)); err != nil {
 			return err
 		}
 		d.failpoint("restore.place.after")
 	}
+
 	if !j.replacesIdentity() {
 		if err := d.prune(j.Folder); err != nil {
 			return err
 		}
 	}
-	return cmp.Or(os.Remove(d.file(journalFile)), SyncFolder(d.path))
+	if err := os.Remove(d.file(journalFile)); err != nil {
+		return err
+	}
+	return SyncFolder(d.path)
 }
 
 // moveOnce skips a move that happened before a crash. If from exists again by then, it is a newer file.

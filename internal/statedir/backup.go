@@ -42,12 +42,12 @@ type Backup struct {
 }
 
 // CheckPassphrase refuses a passphrase that is too short, or that could not be typed in a terminal.
-func CheckPassphrase(p []byte) error {
+func CheckPassphrase(passphrase []byte) error {
 	switch {
-	case len(p) < MinPassphrase:
-		return refuse(ErrPassphrase, fmt.Sprintf("the passphrase is too short: %d bytes", len(p)),
+	case len(passphrase) < MinPassphrase:
+		return refuse(ErrPassphrase, fmt.Sprintf("the passphrase is too short: %d bytes", len(passphrase)),
 			fmt.Sprintf("Use at least %d bytes, for example five words.", MinPassphrase))
-	case len(p) > MaxPassphrase || bytes.ContainsAny(p, "\x00\r\n"):
+	case len(passphrase) > MaxPassphrase || bytes.ContainsAny(passphrase, "\x00\r\n"):
 		return refuse(ErrPassphrase, "the passphrase is too long or contains a line break",
 			fmt.Sprintf("Use one line of at most %d bytes.", MaxPassphrase))
 	}
@@ -56,15 +56,23 @@ func CheckPassphrase(p []byte) error {
 
 // Seal encrypts the backup as an age file.
 func (b *Backup) Seal(passphrase []byte) ([]byte, error) {
-	body, err := json.Marshal(b)
-	if err := cmp.Or(err, CheckPassphrase(passphrase), b.validate()); err != nil {
+	if err := CheckPassphrase(passphrase); err != nil {
 		return nil, err
 	}
+	if err := b.validate(); err != nil {
+		return nil, err
+	}
+	body, err := json.Marshal(b)
+	if err != nil {
+		return nil, err
+	}
+
 	recipient, err := age.NewScryptRecipient(string(passphrase))
 	if err != nil {
 		return nil, err
 	}
 	recipient.SetWorkFactor(workFactor)
+
 	encrypted, err := age.EncryptReader(bytes.NewReader(Seal(backupMagic, backupFormat, body)), recipient)
 	if err != nil {
 		return nil, err
@@ -74,11 +82,7 @@ func (b *Backup) Seal(passphrase []byte) ([]byte, error) {
 
 // OpenBackup decrypts and validates a backup. The error is ErrPassphrase, ErrNewerFormat or ErrBackup.
 func OpenBackup(data, passphrase []byte) (*Backup, error) {
-	var b Backup
-	plain, err := decrypt(data, passphrase)
-	if err == nil {
-		err = cmp.Or(unsealJSON(backupMagic, backupFormat, plain, &b), b.validate())
-	}
+	backup, err := decodeBackup(data, passphrase)
 	switch {
 	case errors.Is(err, age.ErrIncorrectIdentity):
 		return nil, refuse(ErrPassphrase, "wrong passphrase for this backup",
@@ -89,7 +93,20 @@ func OpenBackup(data, passphrase []byte) (*Backup, error) {
 		return nil, refuse(ErrBackup, "the file is damaged or not a pace-node backup: "+err.Error(),
 			"Use another copy of the backup.")
 	}
-	return &b, nil
+	return backup, nil
+}
+
+func decodeBackup(data, passphrase []byte) (*Backup, error) {
+	plain, err := decrypt(data, passphrase)
+	if err != nil {
+		return nil, err
+	}
+
+	var backup Backup
+	if err := unsealJSON(backupMagic, backupFormat, plain, &backup); err != nil {
+		return nil, err
+	}
+	return &backup, backup.validate()
 }
 
 func decrypt(data, passphrase []byte) ([]byte, error) {
@@ -97,11 +114,13 @@ func decrypt(data, passphrase []byte) ([]byte, error) {
 	if !bytes.HasPrefix(data, []byte("age-encryption.org/")) {
 		return nil, errors.New("its header is invalid")
 	}
+
 	key, err := age.NewScryptIdentity(string(passphrase))
 	if err != nil {
 		return nil, err
 	}
 	key.SetMaxWorkFactor(maxWorkFactor)
+
 	plain, err := age.Decrypt(bytes.NewReader(data), key)
 	if err != nil {
 		return nil, err
@@ -144,9 +163,14 @@ func CheckBackupPath(path string) error {
 func WriteBackup(path string, data []byte) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, fileMode)
 	if err != nil {
-		return cmp.Or(CheckBackupPath(path), err)
+		return cmp.Or(CheckBackupPath(path), err) // Prefer the error that names a fix.
 	}
-	if err := cmp.Or(writeAndClose(f, data, fileMode), SyncFolder(filepath.Dir(path))); err != nil {
+
+	err = writeAndClose(f, data, fileMode)
+	if err == nil {
+		err = SyncFolder(filepath.Dir(path))
+	}
+	if err != nil {
 		os.Remove(path)
 		return fmt.Errorf("write the backup: %w", err)
 	}
@@ -167,10 +191,11 @@ func Restorable(r Record) error {
 
 // Restore replaces this machine's identity with the backup's, unless the machine is in a fleet (ErrEstablished).
 // build must create the recovered store as the folder dir. Restore returns the old identity's archive, or "".
-func Restore(path string, opt Options, b *Backup, build func(dir string) error) (string, error) {
-	if err := Restorable(b.Record); err != nil {
+func Restore(path string, opt Options, backup *Backup, build func(dir string) error) (string, error) {
+	if err := Restorable(backup.Record); err != nil {
 		return "", err
 	}
+
 	d, err := Open(path, opt)
 	if err != nil {
 		return "", err
@@ -185,7 +210,8 @@ func Restore(path string, opt Options, b *Backup, build func(dir string) error) 
 		return "", refuse(ErrEstablished, "this machine is in the fleet "+old.FleetID,
 			"First run pacectl leave, or archive this identity with pace-node --reset-identity. Then restore again.")
 	}
-	if err := d.stage(b, build); err != nil {
+
+	if err := d.stage(backup, build); err != nil {
 		return "", errors.Join(err, os.RemoveAll(d.file(stagingDir)))
 	}
 	d.failpoint("restore.built.after")
@@ -193,21 +219,28 @@ func Restore(path string, opt Options, b *Backup, build func(dir string) error) 
 }
 
 // stage fills stagingDir with the store, the key, and a record that starts the next epoch.
-func (d *Dir) stage(b *Backup, build func(dir string) error) error {
-	r := b.Record
-	r.Mode, r.Established = "voter", true
-	r.Target, r.ArchiveAs = nil, ""
-	r.Recovery = &Recovery{Epoch: b.Epoch + 1, From: FromBackup}
-	record, err := encodeRecord(&r)
-	if err := cmp.Or(err, MakeFolder(d.file(stagingDir))); err != nil {
+func (d *Dir) stage(backup *Backup, build func(dir string) error) error {
+	record := backup.Record
+	record.Mode = "voter"
+	record.Established = true
+	record.Target = nil
+	record.ArchiveAs = ""
+	record.Recovery = &Recovery{Epoch: backup.Epoch + 1, From: FromBackup}
+	encoded, err := encodeRecord(&record)
+	if err != nil {
+		return err
+	}
+
+	if err := MakeFolder(d.file(stagingDir)); err != nil {
 		return err
 	}
 	d.failpoint("restore.begin.after")
-	if err := WriteFileAtomic(d.file(stagingDir, KeyFile), encodeKey(b.Seed), fileMode, nil); err != nil {
+
+	if err := WriteFileAtomic(d.file(stagingDir, KeyFile), encodeKey(backup.Seed), fileMode, nil); err != nil {
 		return err
 	}
 	if err := build(d.file(stagingDir, RecoveredDir)); err != nil {
 		return err
 	}
-	return WriteFileAtomic(d.file(stagingDir, RecordFile), record, fileMode, nil)
+	return WriteFileAtomic(d.file(stagingDir, RecordFile), encoded, fileMode, nil)
 }

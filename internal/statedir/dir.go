@@ -42,6 +42,8 @@ const (
 	// lockWait lets a node start while a command holds the lock for a moment.
 	lockWait = 500 * time.Millisecond
 	lockPoll = 10 * time.Millisecond
+
+	maxLockBytes = 20 // enough for any pid
 )
 
 // Options configures Open.
@@ -78,6 +80,7 @@ func open(path string, opt Options, keyKind kind) (*Dir, error) {
 	if err != nil {
 		return nil, fmt.Errorf("state directory: %w", err)
 	}
+
 	d := &Dir{path: path, options: opt}
 	if err := d.create(); err != nil {
 		return nil, unusable(path, err)
@@ -85,6 +88,7 @@ func open(path string, opt Options, keyKind kind) (*Dir, error) {
 	if err := checkPermissions(path, keyKind); err != nil {
 		return nil, err
 	}
+
 	if err := d.takeLock(); err != nil {
 		return nil, err
 	}
@@ -98,6 +102,7 @@ func (d *Dir) create() error {
 	if _, err := os.Lstat(d.path); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	if err := makeParents(filepath.Dir(d.path)); err != nil {
 		return err
 	}
@@ -110,16 +115,22 @@ func (d *Dir) create() error {
 
 func (d *Dir) takeLock() error {
 	for deadline := time.Now().Add(lockWait); time.Now().Before(deadline); time.Sleep(lockPoll) {
-		var err error
-		if d.lock, err = openLock(d.file(LockFile)); err == nil {
+		lock, err := openLock(d.file(LockFile))
+		if err == nil {
+			d.lock = lock
 			return nil
 		}
 		if !errors.Is(err, ErrInUse) {
 			return unusable(d.path, err)
 		}
 	}
+	return d.inUse()
+}
+
+// inUse returns ErrInUse, with the pid of the lock's holder if it is known.
+func (d *Dir) inUse() error {
 	what := "the state directory " + d.path + " is in use by another process"
-	text, _ := readFile(d.file(LockFile), 20)
+	text, _ := readFile(d.file(LockFile), maxLockBytes)
 	if pid, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil {
 		what += fmt.Sprintf(" (pid %d)", pid)
 	}
@@ -148,6 +159,7 @@ func (d *Dir) Close() error {
 	if d.lock == nil {
 		return nil
 	}
+
 	err := d.lock.Close()
 	d.lock = nil
 	return err
@@ -161,6 +173,7 @@ func (d *Dir) Load(firstStart FirstStart) (Record, identity.PrivateKey, error) {
 	if d.lock == nil {
 		return Record{}, identity.PrivateKey{}, os.ErrClosed
 	}
+
 	record, key, err := readIdentity(d.path)
 	if errors.Is(err, ErrEmpty) {
 		record, key, err = d.createIdentity(firstStart)
@@ -182,7 +195,8 @@ func (d *Dir) createIdentity(firstStart FirstStart) (Record, identity.PrivateKey
 	if errors.Is(err, fs.ErrNotExist) {
 		var seed [32]byte
 		firstStart.Entropy(seed[:])
-		key, err = identity.NewPrivateKey(seed), d.writeFile(KeyFile, encodeKey(seed), "key")
+		key = identity.NewPrivateKey(seed)
+		err = d.writeFile(KeyFile, encodeKey(seed), "key")
 	}
 	if err != nil {
 		return Record{}, key, err
@@ -210,27 +224,29 @@ func (d *Dir) Record() Record {
 }
 
 // Save writes the record durably. The node's id and key cannot change.
-func (d *Dir) Save(r Record) error {
+func (d *Dir) Save(record Record) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if r.NodeID != d.record.NodeID || r.PublicKey != d.record.PublicKey {
+	if record.NodeID != d.record.NodeID || record.PublicKey != d.record.PublicKey {
 		return fmt.Errorf("%w: a node's id and key cannot change", ErrRecord)
 	}
-	r.Format = RecordFormat
-	return d.save(r.clone())
+
+	record.Format = RecordFormat
+	return d.save(record.clone())
 }
 
-func (d *Dir) save(r Record) error {
+func (d *Dir) save(record Record) error {
 	if d.lock == nil {
 		return os.ErrClosed
 	}
-	data, err := encodeRecord(&r)
+
+	data, err := encodeRecord(&record)
 	if err != nil {
 		return err
 	}
 	if err := d.writeFile(RecordFile, data, "record"); err != nil {
 		return err
 	}
-	d.record = r
+	d.record = record
 	return nil
 }

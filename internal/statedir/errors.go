@@ -31,7 +31,10 @@ func (e *fixableError) Unwrap() error  { return e.cause }
 func (e *fixableError) What() string   { return e.what }
 func (e *fixableError) Remedy() string { return e.fix }
 
-func refuse(cause error, what, fix string) error { return &fixableError{cause, what, fix} }
+// refuse returns an error that matches cause, and prints as "what. fix".
+func refuse(cause error, what, fix string) error {
+	return &fixableError{cause: cause, what: what, fix: fix}
+}
 
 // unreadable returns the ErrNewerFormat or ErrDamaged for a file that cannot be read. fix applies to ErrDamaged.
 func unreadable(path string, err error, fix string) error {

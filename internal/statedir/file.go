@@ -2,7 +2,6 @@ package statedir
 
 import (
 	"bytes"
-	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -22,33 +21,49 @@ func WriteFileAtomic(path string, data []byte, mode fs.FileMode, failpoint func(
 	if failpoint == nil {
 		failpoint = func(string) {}
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+tempMark)
+
+	temp, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+tempMark)
 	if err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
-	if err = writeAndClose(f, data, mode); err == nil {
+
+	err = writeAndClose(temp, data, mode)
+	if err == nil {
 		failpoint("rename.before")
-		err = Rename(f.Name(), path)
+		err = Rename(temp.Name(), path)
 	}
 	if err != nil {
-		os.Remove(f.Name())
+		os.Remove(temp.Name())
 		return fmt.Errorf("write %s: %w", path, err)
 	}
 	failpoint("rename.after")
 	return nil
 }
 
+// writeAndClose returns once data is on the disk. It closes f even if it fails.
 func writeAndClose(f *os.File, data []byte, mode fs.FileMode) error {
-	_, err := f.Write(data)
-	return cmp.Or(err, setMode(f, mode), f.Sync(), f.Close())
+	defer f.Close()
+
+	if _, err := f.Write(data); err != nil {
+		return err
+	}
+	if err := setMode(f, mode); err != nil {
+		return err
+	}
+	if err := f.Sync(); err != nil {
+		return err
+	}
+	return f.Close()
 }
 
 // SweepTemp removes the temporary files that a crash left in dir. Only the folder's sole writer may call it.
 func SweepTemp(dir string) error {
 	entries, err := os.ReadDir(dir)
-	for _, e := range entries {
-		if e.Type().IsRegular() && strings.HasPrefix(e.Name(), ".") && strings.Contains(e.Name(), tempMark) {
-			err = errors.Join(err, os.Remove(filepath.Join(dir, e.Name())))
+	for _, entry := range entries {
+		name := entry.Name()
+		temporary := strings.HasPrefix(name, ".") && strings.Contains(name, tempMark)
+		if temporary && entry.Type().IsRegular() {
+			err = errors.Join(err, os.Remove(filepath.Join(dir, name)))
 		}
 	}
 	return err
@@ -75,14 +90,18 @@ func makeParents(path string) error {
 	if err := makeParents(parent); err != nil {
 		return err
 	}
+
 	err := os.Mkdir(path, 0o755)
-	if err == nil {
-		return cmp.Or(os.Chmod(path, 0o755), SyncFolder(parent))
-	}
-	if errors.Is(err, fs.ErrExist) {
+	if errors.Is(err, fs.ErrExist) { // Another process was faster.
 		return nil
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	if err := os.Chmod(path, 0o755); err != nil {
+		return err
+	}
+	return SyncFolder(parent)
 }
 
 func exists(path string) bool {
@@ -122,6 +141,7 @@ func unsealJSON(magic string, known uint64, data []byte, v any) error {
 	case string(line) != header(magic, format, body):
 		return errors.New("its checksum is wrong")
 	}
+
 	decoder := json.NewDecoder(bytes.NewReader(body))
 	decoder.DisallowUnknownFields() // The next write would lose them.
 	return decoder.Decode(v)

@@ -1,7 +1,6 @@
 package statedir
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -14,12 +13,12 @@ type DiskSpace struct{ Free, Size uint64 }
 
 // Low reports whether less than 64 MiB, or a tenth of a small disk, is free.
 // If space was low before, the threshold is 50% higher, so that the warning does not flap.
-func (r DiskSpace) Low(wasLow bool) bool {
-	threshold := min(64<<20, r.Size/10)
+func (s DiskSpace) Low(wasLow bool) bool {
+	threshold := min(64<<20, s.Size/10)
 	if wasLow {
 		threshold += threshold / 2
 	}
-	return r.Free < threshold
+	return s.Free < threshold
 }
 
 // DiskSpace returns the disk space of the directory's file system.
@@ -32,17 +31,26 @@ func (d *Dir) Lost() error {
 	if d.lock == nil {
 		return nil
 	}
+
 	for _, name := range []string{"", LockFile, KeyFile, RecordFile} {
 		if _, err := os.Lstat(d.file(name)); errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("%s was removed", d.file(name))
 		}
 	}
-	locked, lockedErr := d.lock.Stat()
-	current, err := os.Lstat(d.file(LockFile))
-	if err := cmp.Or(lockedErr, err); err != nil || os.SameFile(locked, current) {
+
+	// A copy that was put in the directory's place has the same names, but is not locked.
+	locked, err := d.lock.Stat()
+	if err != nil {
 		return err
 	}
-	return fmt.Errorf("%s was replaced while the node was running", d.path)
+	current, err := os.Lstat(d.file(LockFile))
+	if err != nil {
+		return err
+	}
+	if !os.SameFile(locked, current) {
+		return fmt.Errorf("%s was replaced while the node was running", d.path)
+	}
+	return nil
 }
 
 // Health is the result of Examine.
@@ -56,13 +64,14 @@ type Health struct {
 // Examine checks a state directory as a node would, but does not lock or change it.
 func Examine(path string) Health {
 	_, _, err := Peek(path)
-	h := Health{Absent: errors.Is(err, ErrEmpty), Denied: errors.Is(err, fs.ErrPermission)}
-	if !h.Absent && !h.Denied {
-		h.Err = err
+	health := Health{Absent: errors.Is(err, ErrEmpty), Denied: errors.Is(err, fs.ErrPermission)}
+	if !health.Absent && !health.Denied {
+		health.Err = err
 	}
+
 	for !exists(path) && filepath.Dir(path) != path {
 		path = filepath.Dir(path)
 	}
-	h.DiskSpace, _ = diskSpace(path)
-	return h
+	health.DiskSpace, _ = diskSpace(path)
+	return health
 }

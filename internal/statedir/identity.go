@@ -24,6 +24,8 @@ func encodeKey(seed [32]byte) []byte {
 func decodeKey(data []byte) (seed [32]byte, err error) {
 	raw, err := base64.RawURLEncoding.AppendDecode(nil, bytes.TrimPrefix(data, []byte(keyPrefix)))
 	copy(seed[:], raw)
+
+	// Encoding the seed again checks the prefix, the length and the final line break.
 	if err != nil || !bytes.Equal(data, encodeKey(seed)) {
 		return seed, errors.New("it is empty, incomplete or not a key file")
 	}
@@ -56,10 +58,14 @@ func readIdentity(dir string) (Record, identity.PrivateKey, error) {
 	record, recordErr := readRecord(dir)
 	key, keyErr := readKey(dir)
 
-	name, err := KeyFile, keyErr
+	// If both files have a problem, report the key's.
+	name := KeyFile
+	err := keyErr
 	if keyErr == nil {
-		name, err = RecordFile, recordErr
+		name = RecordFile
+		err = recordErr
 	}
+
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && used == "":
 		return Record{}, identity.PrivateKey{}, empty(dir)
@@ -79,12 +85,13 @@ func readIdentity(dir string) (Record, identity.PrivateKey, error) {
 // It returns ErrEmpty if no node has run yet, and otherwise the errors of Open and Load.
 func PeekKey(path string) (Record, identity.PrivateKey, error) {
 	path, err := filepath.Abs(path)
-	if err == nil {
-		err = checkPermissions(path, kindSecret)
-	}
 	if err != nil {
 		return Record{}, identity.PrivateKey{}, err
 	}
+	if err := checkPermissions(path, kindSecret); err != nil {
+		return Record{}, identity.PrivateKey{}, err
+	}
+
 	if j, err := readJournal(path); err == nil && j.replacesIdentity() {
 		return Record{}, identity.PrivateKey{}, refuse(ErrDamaged, "a reset or restore of "+path+" was interrupted",
 			"Start the node to finish it: sudo systemctl start pace-node")
@@ -104,10 +111,12 @@ func Peek(path string) (Record, identity.PublicKey, error) {
 // Identity is like Peek, but creates the identity if there is none.
 // If another process is creating it, Identity waits for up to 2.5 seconds.
 func Identity(path string, opt Options, firstStart FirstStart) (Record, identity.PublicKey, error) {
-	for range 5 {
+	const attempts = 5 // Each waits up to lockWait.
+	for range attempts {
 		if _, _, err := Peek(path); !errors.Is(err, ErrEmpty) {
 			break
 		}
+
 		d, err := Open(path, opt)
 		if err == nil {
 			_, _, err = d.Load(firstStart)

@@ -1,7 +1,6 @@
 package statedir
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -21,14 +20,25 @@ const (
 
 // checkPermissions returns ErrUnsafe if other accounts could change the directory or read the key.
 func checkPermissions(dir string, keyKind kind) error {
-	check := func(name string, k kind) error {
-		if err := checkPath(filepath.Join(dir, name), k); !errors.Is(err, fs.ErrNotExist) {
+	rules := []struct {
+		name string
+		kind kind
+	}{
+		{name: "..", kind: kindParent},
+		{name: ".", kind: kindDir},
+		{name: LockFile, kind: kindFile},
+		{name: ArchiveDir, kind: kindDir},
+		{name: RecordFile, kind: kindFile},
+		{name: KeyFile, kind: keyKind},
+	}
+
+	for _, rule := range rules {
+		err := checkPath(filepath.Join(dir, rule.name), rule.kind)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		return nil
 	}
-	return cmp.Or(check("..", kindParent), check(".", kindDir), check(LockFile, kindFile),
-		check(ArchiveDir, kindDir), check(RecordFile, kindFile), check(KeyFile, keyKind))
+	return nil
 }
 
 func unsafeLink(path string) error {

@@ -78,28 +78,29 @@ func (r *Record) validate() error {
 			invalid = append(invalid, field)
 		}
 	}
+
 	check("format", r.Format == RecordFormat)
 	check("node_id", identity.ValidGeneratedID(r.NodeID))
 	check("public_key", validKey(r.PublicKey))
 	check("mode", slices.Contains([]string{"solitary", "pending", "learner", "voter"}, r.Mode))
 	check("cluster", identity.ValidGeneratedID(r.FleetID))
 	check("target", (r.Target != nil) == (r.Mode == "pending"))
-	check("rejections", all(r.Rejections, func(x Rejection) bool {
-		return validFleetID(x.FleetID) && x.LeftSeconds >= 0
+	check("rejections", all(r.Rejections, func(rejection Rejection) bool {
+		return validFleetID(rejection.FleetID) && rejection.LeftSeconds >= 0
 	}))
 	check("revoked_in", all(r.RevokedIn, validFleetID))
 	check("remembered", all(r.Remembered, wire.ValidEndpoint))
 
-	if t := r.Target; t != nil {
-		check("target.cluster", validFleetID(t.FleetID))
-		check("target.endpoint", wire.ValidEndpoint(t.Endpoint))
-		check("target.fallback", t.Fallback == "" || wire.ValidEndpoint(t.Fallback))
+	if target := r.Target; target != nil {
+		check("target.cluster", validFleetID(target.FleetID))
+		check("target.endpoint", wire.ValidEndpoint(target.Endpoint))
+		check("target.fallback", target.Fallback == "" || wire.ValidEndpoint(target.Fallback))
 		usable := func(k identity.PublicKey) bool { return k.Check() == nil }
-		check("target.keys", len(t.Keys) > 0 && all(t.Keys, usable))
+		check("target.keys", len(target.Keys) > 0 && all(target.Keys, usable))
 	}
-	if j := r.Joined; j != nil {
-		check("joined.signer", validKey(j.Signer))
-		check("joined.roster", len(j.Roster) == 0 || json.Valid(j.Roster))
+	if joined := r.Joined; joined != nil {
+		check("joined.signer", validKey(joined.Signer))
+		check("joined.roster", len(joined.Roster) == 0 || json.Valid(joined.Roster))
 	}
 	if r.Recovery != nil {
 		check("recovery", r.Mode == "voter" && r.Recovery.Epoch > 0)
@@ -137,6 +138,7 @@ func encodeRecord(r *Record) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	data := Seal(recordMagic, RecordFormat, append(body, '\n'))
 	if len(data) > maxRecordBytes {
 		return nil, fmt.Errorf("%w: it has %d bytes, but the limit is %d", ErrRecord, len(data), maxRecordBytes)
@@ -176,6 +178,7 @@ func (r Record) clone() Record {
 	if r.Recovery != nil {
 		r.Recovery = new(*r.Recovery)
 	}
+
 	r.Rejections = slices.Clone(r.Rejections)
 	r.RevokedIn = slices.Clone(r.RevokedIn)
 	r.Remembered = slices.Clone(r.Remembered)

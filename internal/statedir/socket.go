@@ -17,12 +17,14 @@ func SocketPath(stateDir string) string {
 	if abs, err := filepath.Abs(stateDir); err == nil {
 		stateDir = abs
 	}
+
 	if runtime.GOOS == "windows" {
 		return fmt.Sprintf(`\\.\pipe\pace-node-%.8x`, sha256.Sum256([]byte(strings.ToLower(stateDir))))
 	}
 	if path := filepath.Join(stateDir, SocketFile); len(path) <= maxSocketPath {
 		return path
 	}
+
 	// Not TMPDIR, because it differs between a service and a shell.
 	return fmt.Sprintf("/tmp/pace-node-%.8x.sock", sha256.Sum256([]byte(stateDir)))
 }

@@ -3,7 +3,6 @@
 package statedir
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -29,11 +28,15 @@ func Rename(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
-	source, target := filepath.Dir(from), filepath.Dir(to)
-	if source == target {
-		return SyncFolder(target)
+
+	// Sync the new name first, so that a power cut cannot lose both names.
+	if err := SyncFolder(filepath.Dir(to)); err != nil {
+		return err
 	}
-	return cmp.Or(SyncFolder(target), SyncFolder(source))
+	if filepath.Dir(from) == filepath.Dir(to) {
+		return nil
+	}
+	return SyncFolder(filepath.Dir(from))
 }
 
 func setMode(f *os.File, mode fs.FileMode) error { return f.Chmod(mode) }
@@ -45,30 +48,35 @@ func makePrivateDir(path string) error {
 	return os.Chmod(path, dirMode) // The umask may have removed the owner's rights.
 }
 
-func checkPath(path string, k kind) error {
+// checkPath returns ErrUnsafe if a path's type, owner or mode is wrong for its kind.
+func checkPath(path string, want kind) error {
 	info, err := os.Lstat(path)
 	if err != nil {
 		return err
 	}
-	mode, quoted := info.Mode(), shellQuote(path)
+
+	mode := info.Mode()
+	owner := int(info.Sys().(*syscall.Stat_t).Uid)
+	self := os.Geteuid()
+	quoted := shellQuote(path)
 	detail := fmt.Sprintf("mode %04o", mode.Perm())
-	owner, self := int(info.Sys().(*syscall.Stat_t).Uid), os.Geteuid()
 
 	switch {
-	case k == kindParent:
+	case want == kindParent:
+		// In a sticky folder such as /tmp, only an entry's owner can rename it.
 		if mode&0o002 != 0 && mode&fs.ModeSticky == 0 {
 			return writableByOthers(path+", the parent of the state directory,", detail, "chmod o-w "+quoted)
 		}
 	case mode&fs.ModeSymlink != 0:
 		return unsafeLink(path)
-	case k == kindDir && !mode.IsDir(), k != kindDir && !mode.IsRegular():
+	case want == kindDir && !mode.IsDir(), want != kindDir && !mode.IsRegular():
 		return wrongType(path)
 	case owner != self:
 		return refuse(ErrUnsafe, fmt.Sprintf("%s belongs to user %d, but the node runs as user %d", path, owner, self),
 			fmt.Sprintf("sudo chown -R %d %s # or use another --state-dir", self, quoted))
 	case mode&0o022 != 0:
 		return writableByOthers(path, detail, "chmod go-w "+quoted)
-	case k == kindSecret && mode&0o077 != 0:
+	case want == kindSecret && mode&0o077 != 0:
 		return readableByOthers(path, detail, "chmod 600 "+quoted)
 	}
 	return nil
@@ -80,9 +88,15 @@ func openLock(path string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err = cmp.Or(unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB), f.Chmod(fileMode)); err == nil {
+
+	err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	if err == nil {
+		err = f.Chmod(fileMode)
+	}
+	if err == nil {
 		return f, nil
 	}
+
 	f.Close()
 	if errors.Is(err, unix.EWOULDBLOCK) {
 		return nil, ErrInUse
@@ -91,9 +105,10 @@ func openLock(path string) (*os.File, error) {
 }
 
 func diskSpace(path string) (DiskSpace, error) {
-	var s unix.Statfs_t
-	err := unix.Statfs(path, &s)
-	return DiskSpace{Free: uint64(s.Bavail) * uint64(s.Bsize), Size: uint64(s.Blocks) * uint64(s.Bsize)}, err
+	var stat unix.Statfs_t
+	err := unix.Statfs(path, &stat)
+	blockSize := uint64(stat.Bsize)
+	return DiskSpace{Free: uint64(stat.Bavail) * blockSize, Size: uint64(stat.Blocks) * blockSize}, err
 }
 
 func isFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
