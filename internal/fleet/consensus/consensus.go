@@ -71,7 +71,7 @@ type Config struct {
 	NoSync    bool         // skips fsync, for tests
 	Failpoint func(string) // called at each failpoint; may be nil
 
-	diskError func(kind string) error // lets tests fail a write of the "log", "term" or "vote"
+	diskError func(kind writeKind) error // lets tests fail a write
 }
 
 func (cfg *Config) failpoint(name string) {
@@ -84,9 +84,11 @@ func (cfg *Config) raftConfig() *raft.Config {
 	conf := raft.DefaultConfig()
 	conf.LocalID = raft.ServerID(cfg.NodeID)
 	conf.Logger = newRaftLogger(cfg.Logger)
+
 	conf.HeartbeatTimeout = electionTimeout
 	conf.ElectionTimeout = electionTimeout
 	conf.LeaderLeaseTimeout = electionTimeout / 2
+
 	conf.SnapshotThreshold = snapshotThreshold
 	conf.TrailingLogs = trailingLogs
 	conf.NoSnapshotRestoreOnStart = true // See load.
@@ -117,8 +119,11 @@ type Consensus struct {
 func Open(ctx context.Context, cfg Config) (*Consensus, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	c := &Consensus{
-		cfg: cfg, opened: time.Now(), updates: make(limit.Signal, 1), wake: make(limit.Signal, 1),
-		stop: make(chan struct{}),
+		cfg:     cfg,
+		opened:  time.Now(),
+		updates: make(limit.Signal, 1),
+		wake:    make(limit.Signal, 1),
+		stop:    make(chan struct{}),
 	}
 	c.close = sync.OnceValue(c.shutdown)
 	c.fsm = newFSM(&c.cfg, c.updates, c.wake)
@@ -132,12 +137,14 @@ func Open(ctx context.Context, cfg Config) (*Consensus, error) {
 	if err := c.startRaft(); err != nil {
 		return nil, fmt.Errorf("open the consensus store in %s: %w", cfg.Dir, err)
 	}
+
 	if cfg.Promoting || !c.soleVoter() {
 		return c, nil
 	}
 
 	if err := c.leadAlone(ctx); err != nil {
-		err = fmt.Errorf("start the fleet's log in %s: %w", cfg.Dir, cmp.Or(c.Err(), c.WriteErr(), err))
+		cause := cmp.Or(c.Err(), c.WriteErr(), err) // A failed store explains more than the timeout that follows.
+		err = fmt.Errorf("start the fleet's log in %s: %w", cfg.Dir, cause)
 		return nil, errors.Join(err, c.Close())
 	}
 	return c, nil
@@ -176,10 +183,13 @@ func (c *Consensus) startRaft() error {
 	return nil
 }
 
+// soleVoter reports whether this machine has a vote, and no other machine has one.
 func (c *Consensus) soleVoter() bool {
 	servers := c.servers()
-	for _, s := range servers {
-		if (s.Suffrage == raft.Voter) != (string(s.ID) == c.cfg.NodeID) {
+	for _, server := range servers {
+		votes := server.Suffrage == raft.Voter
+		isSelf := string(server.ID) == c.cfg.NodeID
+		if votes != isSelf {
 			return false
 		}
 	}
@@ -191,6 +201,7 @@ func (c *Consensus) leadAlone(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
+	// Raft starts an election at once when it gets the request that ends a leadership transfer.
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
 	elect := raft.RPC{Command: &raft.TimeoutNowRequest{RPCHeader: header}, RespChan: discardResponse()}
 	select {
@@ -198,15 +209,21 @@ func (c *Consensus) leadAlone(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if err := cmp.Or(c.Barrier(ctx), c.Err()); err != nil {
+	if err := c.Barrier(ctx); err != nil {
+		return err
+	}
+	if err := c.Err(); err != nil {
 		return err
 	}
 
-	switch view, first := c.View(), c.cfg.Bootstrap; {
-	case view.Revision() == 0 && first == nil:
+	view := c.View()
+	bootstrap := c.cfg.Bootstrap
+	switch {
+
+	case view.Revision() == 0 && bootstrap == nil:
 		return damaged(c.cfg.path(logFile), errors.New("it contains no fleet"))
 	case view.Revision() == 0:
-		return c.applyFirst(ctx, "found", fleet.Create(c.cfg.FleetID, first.Created, first.Member))
+		return c.applyFirst(ctx, "found", fleet.Create(c.cfg.FleetID, bootstrap.Created, bootstrap.Member))
 	case view.Epoch()+1 < c.cfg.Epoch:
 		return fmt.Errorf("cannot recover from epoch %d to epoch %d", view.Epoch(), c.cfg.Epoch)
 	case view.Epoch() < c.cfg.Epoch:
@@ -215,6 +232,7 @@ func (c *Consensus) leadAlone(ctx context.Context) error {
 	return nil
 }
 
+// applyFirst commits the first command of a fleet or an epoch. Unlike Apply, it treats a refusal as an error.
 func (c *Consensus) applyFirst(ctx context.Context, failpoint string, command fleet.Command) error {
 	c.cfg.failpoint(failpoint + ".before")
 	defer c.cfg.failpoint(failpoint + ".after")
@@ -267,10 +285,10 @@ func (c *Consensus) LastContact() time.Duration {
 // Configuration returns raft's latest configuration, by machine id.
 func (c *Consensus) Configuration() map[string]fleet.RaftStatus {
 	suffrage := map[string]fleet.RaftStatus{}
-	for _, s := range c.servers() {
-		suffrage[string(s.ID)] = fleet.RaftNonvoter
-		if s.Suffrage == raft.Voter {
-			suffrage[string(s.ID)] = fleet.RaftVoter
+	for _, server := range c.servers() {
+		suffrage[string(server.ID)] = fleet.RaftNonvoter
+		if server.Suffrage == raft.Voter {
+			suffrage[string(server.ID)] = fleet.RaftVoter
 		}
 	}
 	return suffrage

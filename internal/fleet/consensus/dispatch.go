@@ -15,7 +15,7 @@ func (c *Consensus) dispatch() {
 	idle := time.NewTimer(pauseAfter)
 	defer idle.Stop()
 
-	resume := func() {}
+	resume := func() {} // does nothing unless raft is paused
 	for c.Err() == nil {
 		select {
 		case <-c.stop:
@@ -39,6 +39,7 @@ func (c *Consensus) dispatch() {
 		}
 	}
 
+	// The state machine has failed, so this voter must stop voting.
 	resume()
 	c.stopRaft()
 }
@@ -63,10 +64,11 @@ func (c *Consensus) forward(rpc raft.RPC) {
 	if !c.transport.validator.allow(&rpc) {
 		return
 	}
+
 	before := c.servers()
 	c.deliver(rpc)
-	if r, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && len(r.Entries) == 0 {
-		return
+	if request, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && len(request.Entries) == 0 {
+		return // Without entries, the configuration cannot have changed.
 	}
 
 	// A follower's raft does not report a new configuration. It has finished a request when it takes the next one.

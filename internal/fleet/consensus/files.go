@@ -1,7 +1,7 @@
 package consensus
 
 import (
-	"cmp"
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -82,10 +82,18 @@ func createIfMissing(cfg *Config) error {
 
 // create makes a store. The log gets its name last, so a crash never leaves an incomplete store.
 func create(cfg *Config, fill func(*raftboltdb.BoltStore) error) error {
-	err := cmp.Or(statedir.MakeFolder(cfg.Dir), statedir.SweepTemp(cfg.Dir), os.RemoveAll(cfg.path(newLogFile)))
-	if err != nil {
+	if err := statedir.MakeFolder(cfg.Dir); err != nil {
 		return err
 	}
+
+	// Remove what an interrupted attempt has left.
+	if err := statedir.SweepTemp(cfg.Dir); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(cfg.path(newLogFile)); err != nil {
+		return err
+	}
+
 	if err := writeLine(cfg, ownerFile, cfg.FleetID, "cluster-file"); err != nil {
 		return err
 	}
@@ -118,6 +126,7 @@ func readLine(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	line, complete := strings.CutSuffix(string(data), "\n")
 	if !complete || line == "" {
 		return "", damaged(path, errors.New("it is truncated"))
@@ -126,7 +135,8 @@ func readLine(path string) (string, error) {
 }
 
 func writeLine(cfg *Config, name, line, failpoint string) error {
-	path, data := cfg.path(name), []byte(line+"\n")
+	path := cfg.path(name)
+	data := []byte(line + "\n")
 	if cfg.NoSync {
 		return os.WriteFile(path, data, 0o600)
 	}
@@ -143,9 +153,11 @@ func writeApplied(f *os.File, index uint64) {
 	_, _ = f.WriteAt(append(data, checksum(data)...), 0)
 }
 
+// readApplied returns the index that writeApplied wrote, or 0 if the file is missing or invalid.
 func readApplied(path string) uint64 {
+	const indexSize = 8
 	data, _ := os.ReadFile(path)
-	if len(data) != 12 || crc32.ChecksumIEEE(data[:8]) != binary.BigEndian.Uint32(data[8:]) {
+	if len(data) < indexSize || !bytes.Equal(data[indexSize:], checksum(data[:indexSize])) {
 		return 0
 	}
 	return binary.BigEndian.Uint64(data)

@@ -43,6 +43,7 @@ func (f *fsm) Apply(entry *raft.Log) any {
 	if f.err() != nil || entry.Index <= f.index { // Raft repeats the entries that load has applied.
 		return nil
 	}
+
 	result, err := f.apply(entry)
 	if err != nil {
 		f.fail(fmt.Errorf("log entry %d: %w", entry.Index, err))
@@ -56,10 +57,12 @@ func (f *fsm) apply(entry *raft.Log) (fleet.Result, error) {
 	if err != nil {
 		return result, err
 	}
+
 	f.index = entry.Index
 	if f.applied != nil {
 		writeApplied(f.applied, f.index)
 	}
+
 	f.commits.Add(1)
 	f.publish(entry.Data, result)
 	return result, nil
@@ -83,6 +86,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	if err != nil {
 		return err
 	}
+
 	// Ignore an older snapshot, because Apply would skip the entries that follow it.
 	f.replaying = state.View().Revision() < f.state.View().Revision()
 	if !f.replaying {
@@ -95,11 +99,13 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 // restoreFleet is fleet.Restore for a snapshot that must belong to the given fleet.
 func restoreFleet(data []byte, id string) (*fleet.State, error) {
 	state, err := fleet.Restore(data)
-	if err == nil && state.View().FleetID() != id {
-		return nil, fmt.Errorf("%w: the snapshot is of fleet %.64q, not %q",
-			ErrOtherFleet, state.View().FleetID(), id)
+	if err != nil {
+		return nil, err
 	}
-	return state, err
+	if owner := state.View().FleetID(); owner != id {
+		return nil, fmt.Errorf("%w: the snapshot is of fleet %.64q, not %q", ErrOtherFleet, owner, id)
+	}
+	return state, nil
 }
 
 // Snapshot implements raft.FSM.
@@ -108,7 +114,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 		return nil, raft.ErrNothingNewToSnapshot
 	}
 	f.wake.Send() // Raft needs its main loop next.
-	return snapshot{f.state.View()}, f.err()
+	return snapshot{view: f.state.View()}, f.err()
 }
 
 // fail stops this voter until its next start. Skipping a command would make its state differ from the others'.

@@ -1,7 +1,6 @@
 package consensus
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -18,7 +17,8 @@ import (
 //
 // Raft replays its log only once there is a leader. But to elect one, a voter needs the other voters' keys.
 func load(cfg *Config, f *fsm, uncommitted bool) error {
-	switch owner, err := Owner(cfg.Dir); {
+	owner, err := Owner(cfg.Dir)
+	switch {
 	case err != nil:
 		return err
 	case owner == "":
@@ -49,19 +49,28 @@ func loadSnapshot(cfg *Config, f *fsm) error {
 	}
 
 	newest := list[0]
-	_, r, err := snapshots.Open(newest.ID)
-	if err == nil {
-		defer r.Close()
-		err = cmp.Or(checkConfiguration(raft.EncodeConfiguration(newest.Configuration)), f.Restore(r))
-	}
-	if !strings.HasPrefix(newest.ID, fmt.Sprintf("%d-%d-", newest.Term, newest.Index)) {
-		err = errors.New("its term or index does not match its name")
-	}
-	if err != nil {
+	if err := restoreSnapshot(f, snapshots, newest); err != nil {
 		return damaged(filepath.Join(cfg.Dir, "snapshots", newest.ID), err)
 	}
 	f.index = newest.Index
 	return nil
+}
+
+func restoreSnapshot(f *fsm, snapshots raft.SnapshotStore, meta *raft.SnapshotMeta) error {
+	// Raft's checksum covers the state, but not the metadata.
+	if !strings.HasPrefix(meta.ID, fmt.Sprintf("%d-%d-", meta.Term, meta.Index)) {
+		return errors.New("its term or index does not match its name")
+	}
+	if err := checkConfiguration(raft.EncodeConfiguration(meta.Configuration)); err != nil {
+		return err
+	}
+
+	_, state, err := snapshots.Open(meta.ID)
+	if err != nil {
+		return err
+	}
+	defer state.Close()
+	return f.Restore(state)
 }
 
 func loadLog(cfg *Config, f *fsm, uncommitted bool) (err error) {
@@ -82,14 +91,21 @@ func loadLog(cfg *Config, f *fsm, uncommitted bool) (err error) {
 		return err
 	}
 	defer db.Close()
+	return replayLog(cfg, f, db, uncommitted)
+}
 
+// replayLog validates every entry after the snapshot, and applies those that load asks for.
+func replayLog(cfg *Config, f *fsm, db *raftboltdb.BoltStore, uncommitted bool) error {
 	_, _ = db.GetUint64([]byte("LastVoteTerm")) // A short value must panic here, and not in raft.
 	term, _ := db.GetUint64(keyTerm)            // Without a term, checkEntry refuses every entry.
 	applied := readApplied(cfg.path(appliedFile))
+
 	last, err := db.LastIndex()
-	switch last = max(last, f.index); {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+	last = max(last, f.index) // The log may end before the snapshot.
+	switch {
 	case last < applied:
 		return fmt.Errorf("it ends at entry %d, but entry %d was applied", last, applied)
 	case last == 0 && !cfg.Promoting:
@@ -97,14 +113,22 @@ func loadLog(cfg *Config, f *fsm, uncommitted bool) (err error) {
 	}
 
 	for index := f.index + 1; index <= last; index++ {
-		var entry raft.Log
-		err := cmp.Or(db.GetLog(index, &entry), checkEntry(&entry, index, term))
-		if err == nil && entry.Type == raft.LogCommand && (uncommitted || index <= applied) {
-			_, err = f.apply(&entry)
+		entry, err := readEntry(db, index, term)
+		wanted := uncommitted || index <= applied
+		if err == nil && wanted && entry.Type == raft.LogCommand {
+			_, err = f.apply(entry)
 		}
 		if err != nil {
 			return fmt.Errorf("log entry %d: %w", index, err)
 		}
 	}
 	return nil
+}
+
+func readEntry(db raft.LogStore, index, maxTerm uint64) (*raft.Log, error) {
+	var entry raft.Log
+	if err := db.GetLog(index, &entry); err != nil {
+		return nil, err
+	}
+	return &entry, checkEntry(&entry, index, maxTerm)
 }

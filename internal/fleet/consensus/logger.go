@@ -19,7 +19,7 @@ type raftLogger struct {
 }
 
 func newRaftLogger(logger *slog.Logger) hclog.Logger {
-	return raftLogger{hclog.NewNullLogger(), limit.NewLog(logger)}
+	return raftLogger{Logger: hclog.NewNullLogger(), log: limit.NewLog(logger)}
 }
 
 // Warn logs at debug level, because raft warns about every normal election.
@@ -29,21 +29,27 @@ func (r raftLogger) Warn(message string, args ...any) {
 
 // Error lowers the level of errors that any restart or leadership transfer causes.
 func (r raftLogger) Error(message string, args ...any) {
-	level, text := slog.LevelError, "raft: "+message
+	level := slog.LevelError
+	text := "raft: " + message
+
 	switch message {
 	case "failed to decode incoming command", "failed to flush response",
 		"failed to pipeline appendEntries", "failed to start pipeline replication to":
 		level = slog.LevelDebug
 	case "failed to heartbeat to", "failed to appendEntries to", "failed to make requestVote RPC":
-		level, text = slog.LevelWarn, "Cannot reach another voter. Retrying"
+		level = slog.LevelWarn
+		text = "Cannot reach another voter. Retrying"
 		if slices.ContainsFunc(args, tooEarlyToWarn) {
 			level = slog.LevelDebug
 		}
 	case "failed to install snapshot", "failed to send snapshot to":
-		level, text = slog.LevelWarn, "Cannot copy the fleet's state between voters. Retrying"
+		level = slog.LevelWarn
+		text = "Cannot copy the fleet's state between voters. Retrying"
 	case "peer has newer term, stopping replication":
-		level, text = slog.LevelInfo, "Another voter is taking over leadership"
+		level = slog.LevelInfo
+		text = "Another voter is taking over leadership"
 	}
+
 	if slices.ContainsFunc(args, harmless) {
 		level = slog.LevelDebug
 	}

@@ -11,9 +11,21 @@ import (
 )
 
 // The layout of a bbolt file. A page is a header, a table of elements, and their keys and values.
+//
+//	page header:     id (8 bytes), kind (2), elements (2), overflow pages (4)
+//	branch element:  key offset (4), key length (4), child page (8)
+//	leaf element:    bucket flag (4), key offset (4), key length (4), value length (4)
 const (
-	branchPage, leafPage = 1, 2
-	boltHeaderSize       = 16 // of a page, an element and a bucket
+	branchPage     = 1
+	leafPage       = 2
+	boltHeaderSize = 16 // of a page, an element and a bucket
+)
+
+// bbolt writes numbers in the machine's byte order.
+var (
+	u16 = binary.NativeEndian.Uint16
+	u32 = binary.NativeEndian.Uint32
+	u64 = binary.NativeEndian.Uint64
 )
 
 // checkBolt validates the tree of pages. It panics on an offset that is out of range, so the caller must recover.
@@ -24,6 +36,7 @@ func checkBolt(path string, options *bbolt.Options) error {
 		return err
 	}
 	defer db.Close()
+
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return err
@@ -33,8 +46,14 @@ func checkBolt(path string, options *bbolt.Options) error {
 		if tx.Size() > int64(len(data)) {
 			return errors.New("it is truncated")
 		}
-		file := boltFile{data[:tx.Size():tx.Size()], uint64(db.Info().PageSize), map[uint64]bool{}}
-		if !file.validTree(uint64(tx.Cursor().Bucket().Root()), nil, nil) {
+
+		file := boltFile{
+			data:     slices.Clip(data[:tx.Size()]),
+			pageSize: uint64(db.Info().PageSize),
+			seen:     map[uint64]bool{},
+		}
+		root := uint64(tx.Cursor().Bucket().Root())
+		if !file.validTree(root, nil, nil) {
 			return errors.New("its index is invalid")
 		}
 		return nil
@@ -44,48 +63,62 @@ func checkBolt(path string, options *bbolt.Options) error {
 type boltFile struct {
 	data     []byte
 	pageSize uint64
-	seen     map[uint64]bool
+	seen     map[uint64]bool // by page id, to detect cycles and shared pages
 }
 
 // validTree checks a page and its children. Their keys must start with first and stay below limit, unless nil.
 func (f boltFile) validTree(id uint64, first, limit []byte) bool {
 	page := f.data[id*f.pageSize:]
-	count := 1 + uint64(binary.NativeEndian.Uint32(page[12:]))
-	page = page[: count*f.pageSize : count*f.pageSize]
+	count := 1 + uint64(u32(page[12:])) // with its overflow pages
+	page = slices.Clip(page[:count*f.pageSize])
+
 	for i := range count {
 		if f.seen[id+i] {
 			return false
 		}
 		f.seen[id+i] = true
 	}
-	return binary.NativeEndian.Uint64(page) == id && f.validPage(page, first, limit)
+	return u64(page) == id && f.validPage(page, first, limit)
 }
 
 func (f boltFile) validPage(page, first, limit []byte) bool {
-	u16, u32, u64 := binary.NativeEndian.Uint16, binary.NativeEndian.Uint32, binary.NativeEndian.Uint64
-	kind, count := u16(page[8:]), int(u16(page[10:]))
-	valid := kind == leafPage || kind == branchPage && count > 0
+	kind := u16(page[8:])
+	count := int(u16(page[10:]))
+	validHeader := kind == leafPage || (kind == branchPage && count > 0)
+	if !validHeader {
+		return false
+	}
 
-	for i := count; valid && i > 0; i-- { // Each key is the limit for the element before it.
-		var key []byte
-		if element := page[i*boltHeaderSize:]; kind == branchPage { // offset, key length, child
-			key = element[u32(element):][:u32(element[4:])]
-			valid = f.validTree(u64(element[8:]), key, limit)
-		} else { // bucket flag, offset, key length, value length
-			pair := element[u32(element[4:]):]
-			key = pair[:u32(element[8:])]
-			value := pair[len(key):][:u32(element[12:])]
-			valid = u32(element) == 0 || f.validBucket(slices.Clip(value))
+	// Go backwards, because each key is the limit for the element before it.
+	for i := count; i > 0; i-- {
+		key, valid := f.validElement(kind, page[i*boltHeaderSize:], limit)
+		inOrder := limit == nil || bytes.Compare(key, limit) < 0
+		if !valid || len(key) == 0 || !inOrder {
+			return false
 		}
-		valid = valid && len(key) > 0 && (limit == nil || bytes.Compare(key, limit) < 0)
 		limit = key
 	}
-	return valid && (first == nil || bytes.Equal(first, limit))
+	return first == nil || bytes.Equal(first, limit)
+}
+
+// validElement returns an element's key, and checks the page or bucket that it points to.
+func (f boltFile) validElement(kind uint16, element, limit []byte) (key []byte, valid bool) {
+	if kind == branchPage {
+		key = element[u32(element):][:u32(element[4:])]
+		child := u64(element[8:])
+		return key, f.validTree(child, key, limit)
+	}
+
+	isBucket := u32(element) != 0
+	pair := element[u32(element[4:]):]
+	key = pair[:u32(element[8:])]
+	value := pair[len(key):][:u32(element[12:])]
+	return key, !isBucket || f.validBucket(slices.Clip(value))
 }
 
 // validBucket checks a bucket, which either names its root page or contains its only leaf.
 func (f boltFile) validBucket(value []byte) bool {
-	if root := binary.NativeEndian.Uint64(value); root != 0 {
+	if root := u64(value); root != 0 {
 		return len(value) == boltHeaderSize && f.validTree(root, nil, nil)
 	}
 	return f.validPage(value[boltHeaderSize:], nil, nil)

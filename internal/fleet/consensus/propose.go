@@ -33,7 +33,7 @@ func (c *Consensus) Apply(ctx context.Context, command fleet.Command) (fleet.Res
 	c.cfg.failpoint("commit.after")
 
 	result, ok := future.Response().(fleet.Result)
-	if !ok {
+	if !ok { // The state machine has failed, and applies nothing more.
 		return result, ErrClosed
 	}
 	return result, nil
@@ -130,6 +130,7 @@ func (c *Consensus) callOnce(ctx context.Context, start func() raft.Future) erro
 		defer c.requests.done()
 		answer <- start().Error()
 	}()
+
 	select {
 	case err := <-answer:
 		return err
@@ -149,10 +150,11 @@ type requests struct {
 func (r *requests) add() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.draining {
-		r.count++
+	if r.draining {
+		return false
 	}
-	return !r.draining
+	r.count++
+	return true
 }
 
 func (r *requests) done() {

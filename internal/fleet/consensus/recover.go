@@ -44,13 +44,17 @@ func (b Build) FromStore(dir string) error {
 	return b.write(f.state.View())
 }
 
+// write creates a store with an empty log, and view as its only snapshot.
 func (b Build) write(view *fleet.View) error {
 	if err := os.Mkdir(b.Dir, 0o700); err != nil {
 		return err
 	}
 
 	// The log can start again, because no replication crosses epochs.
-	const index, term = 1, 1
+	const (
+		index = 1
+		term  = 1
+	)
 	cfg := &Config{Dir: b.Dir, FleetID: b.FleetID, Logger: b.Logger, NoSync: b.NoSync, Failpoint: b.Failpoint}
 	if err := create(cfg, func(db *raftboltdb.BoltStore) error { return db.SetUint64(keyTerm, term) }); err != nil {
 		return fmt.Errorf("create the recovered store in %s: %w", b.Dir, err)
@@ -61,12 +65,12 @@ func (b Build) write(view *fleet.View) error {
 	if err != nil {
 		return err
 	}
-	_, encoder := raft.NewInmemTransport(raft.ServerAddress(b.NodeID))
+	_, encoder := raft.NewInmemTransport(raft.ServerAddress(b.NodeID)) // Raft needs a transport to encode addresses.
 	sink, err := snapshots.Create(raft.SnapshotVersionMax, index, term, onlyVoter(b.NodeID), index, encoder)
 	if err != nil {
 		return err
 	}
-	if err := (snapshot{view}).Persist(sink); err != nil {
+	if err := (snapshot{view: view}).Persist(sink); err != nil {
 		return err
 	}
 	cfg.failpoint("recover.snapshot.after")
@@ -81,6 +85,7 @@ func RecoveredEpoch(dir string) (uint64, error) {
 	if line == "" {
 		return 0, err
 	}
+
 	epoch, err := strconv.ParseUint(line, 10, 64)
 	if err != nil || epoch == 0 {
 		return 0, damaged(path, fmt.Errorf("%.30q is not an epoch", line))

@@ -26,6 +26,15 @@ const (
 	abstainFor = 5 * time.Second
 )
 
+// writeKind says what raft is writing.
+type writeKind string
+
+const (
+	writeLog  writeKind = "log"
+	writeTerm writeKind = "term"
+	writeVote writeKind = "vote"
+)
+
 // store is raft's log and stable store, made safe for a full disk. By itself, raft panics if it cannot write a term,
 // and keeps electing a leader that cannot write its log.
 type store struct {
@@ -58,15 +67,16 @@ func (s *store) Close() error { return errors.Join(s.applied.Close(), s.BoltStor
 func (s *store) StoreLogs(entries []*raft.Log) error {
 	s.cfg.failpoint("log.before")
 	defer s.cfg.failpoint("log.after")
-	return s.write("log", func() error { return s.BoltStore.StoreLogs(entries) })
+	return s.write(writeLog, func() error { return s.BoltStore.StoreLogs(entries) })
 }
 
 // Set implements raft.StableStore. Raft does not cast a vote that it cannot store.
 func (s *store) Set(key, value []byte) error {
-	if bytes.Equal(key, keyVote) && string(value) == s.cfg.NodeID && s.abstains() {
+	votesForSelf := bytes.Equal(key, keyVote) && string(value) == s.cfg.NodeID
+	if votesForSelf && s.abstains() {
 		return errors.New("this voter cannot write its log, so it must not lead")
 	}
-	return s.write("vote", func() error { return s.BoltStore.Set(key, value) })
+	return s.write(writeVote, func() error { return s.BoltStore.Set(key, value) })
 }
 
 // SetUint64 implements raft.StableStore. It retries a term until it is written, which blocks raft meanwhile.
@@ -74,14 +84,16 @@ func (s *store) SetUint64(key []byte, value uint64) error {
 	if old, _ := s.GetUint64(key); old == value {
 		return nil // Raft rewrites its term at each start.
 	}
+
 	s.cfg.failpoint("term.before")
 	defer s.cfg.failpoint("term.after")
 
 	commit := func() error { return s.BoltStore.SetUint64(key, value) }
 	if !bytes.Equal(key, keyTerm) {
-		return s.write("vote", commit)
+		return s.write(writeVote, commit)
 	}
-	for s.write("term", commit) != nil {
+
+	for s.write(writeTerm, commit) != nil {
 		select {
 		case <-s.stop:
 			return nil // This is safe, because write now refuses every vote and entry.
@@ -92,29 +104,31 @@ func (s *store) SetUint64(key []byte, value uint64) error {
 }
 
 // write runs commit, and records the outcome.
-func (s *store) write(kind string, commit func() error) (err error) {
+func (s *store) write(kind writeKind, commit func() error) (err error) {
 	select {
 	case <-s.stop:
 		return ErrClosed
 	default:
 	}
+
 	if s.cfg.diskError != nil {
 		err = s.cfg.diskError(kind)
 	}
 	if err == nil {
 		err = commit()
 	}
-	if err == nil && kind != "log" {
+	if err == nil && kind != writeLog {
 		return nil // A term or vote often fits on a full disk.
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if (err == nil) != (s.failure == nil) {
+	healthChanged := (err == nil) != (s.failure == nil)
+	if healthChanged {
 		s.updates.Send()
 	}
 	s.failure = err
-	if err != nil && kind == "log" {
+	if err != nil && kind == writeLog {
 		s.logFailed = time.Now()
 	}
 	return err

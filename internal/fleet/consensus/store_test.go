@@ -198,10 +198,10 @@ func TestStartAfterACrashAtEachFailpoint(t *testing.T) {
 }
 
 // fullDisk fails writes of the log and of one other kind while full is set.
-func fullDisk(full *atomic.Bool, kind string) func(*Config) {
+func fullDisk(full *atomic.Bool, kind writeKind) func(*Config) {
 	return func(cfg *Config) {
-		cfg.diskError = func(written string) error {
-			if full.Load() && (written == kind || written == "log") {
+		cfg.diskError = func(written writeKind) error {
+			if full.Load() && (written == kind || written == writeLog) {
 				return syscall.ENOSPC
 			}
 			return nil
@@ -210,7 +210,7 @@ func fullDisk(full *atomic.Bool, kind string) func(*Config) {
 }
 
 func TestSoleVoterSurvivesAFullDisk(t *testing.T) {
-	for _, kind := range []string{"log", "term", "vote"} {
+	for _, kind := range []writeKind{writeLog, writeTerm, writeVote} {
 		simulate(t, func(q *testFleet) {
 			var full atomic.Bool
 			a := q.start("n-a", fullDisk(&full, kind))
@@ -236,7 +236,7 @@ func TestSoleVoterSurvivesAFullDisk(t *testing.T) {
 func TestLeaderWithAFullDiskIsReplaced(t *testing.T) {
 	simulate(t, func(q *testFleet) {
 		var full atomic.Bool
-		a := q.start("n-a", fullDisk(&full, "log"))
+		a := q.start("n-a", fullDisk(&full, writeLog))
 		b, c := q.promote(a, "n-b"), q.promote(a, "n-c")
 		full.Store(true)
 		_, _ = a.Apply(q.Context(), change)

@@ -2,7 +2,6 @@ package consensus
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -24,18 +23,22 @@ const ceilingStep = 1 << 32
 // A fixed limit would not help: an attacker would jump to it, and the next honest election would be refused.
 // So a value over the limit raises it by one step, at most once a second. Honest voters always catch up that way.
 type ceiling struct {
-	mu           sync.Mutex
-	start, steps uint64
-	raised       time.Time
+	mu     sync.Mutex
+	start  uint64 // the counter's value when the store was opened
+	steps  uint64 // how often the limit was raised
+	raised time.Time
 }
 
 func (c *ceiling) check(name string, value uint64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	needed := (max(value, c.start) - c.start) / ceilingStep
 	if needed > c.steps && time.Since(c.raised) >= time.Second {
-		c.steps, c.raised = c.steps+1, time.Now()
+		c.steps++
+		c.raised = time.Now()
 	}
+
 	if needed > c.steps {
 		return fmt.Errorf("implausible %s %d", name, value)
 	}
@@ -61,6 +64,7 @@ func (v *validator) allow(rpc *raft.RPC) bool {
 	if err == nil {
 		return true
 	}
+
 	if errors.Is(err, fleet.ErrFormatNewer) {
 		v.fsm.fail(err) // Nothing is stored, so a restart undoes a false claim.
 	} else {
@@ -72,21 +76,26 @@ func (v *validator) allow(rpc *raft.RPC) bool {
 }
 
 func (v *validator) check(rpc *raft.RPC) error {
-	switch r := rpc.Command.(type) {
+	switch request := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
-		return cmp.Or(v.term.check("term", r.Term), checkEntries(r))
-	case *raft.RequestPreVoteRequest:
-		return v.term.check("term", r.Term)
-	case *raft.RequestVoteRequest:
-		//lint:ignore SA1019 a hostile voter can still send this field
-		if max(len(r.Addr), len(r.Candidate)) > wire.MaxID { // Raft stores one of them as its vote.
-			return errors.New("the candidate's id is too long")
-		}
-		return v.term.check("term", r.Term)
-	case *raft.InstallSnapshotRequest:
-		if err := v.checkSnapshotHeader(r); err != nil {
+		if err := v.term.check("term", request.Term); err != nil {
 			return err
 		}
+		return checkEntries(request)
+	case *raft.RequestPreVoteRequest:
+		return v.term.check("term", request.Term)
+	case *raft.RequestVoteRequest:
+		//lint:ignore SA1019 a hostile voter can still send this field
+		if max(len(request.Addr), len(request.Candidate)) > wire.MaxID { // Raft stores one of them as its vote.
+			return errors.New("the candidate's id is too long")
+		}
+		return v.term.check("term", request.Term)
+	case *raft.InstallSnapshotRequest:
+		if err := v.checkSnapshotHeader(request); err != nil {
+			return err
+		}
+
+		// Validating the snapshot consumes it, so raft gets a copy.
 		state, err := io.ReadAll(rpc.Reader) // The transport limits it to r.Size.
 		if err == nil {
 			_, err = restoreFleet(state, v.fsm.cfg.FleetID)
@@ -97,12 +106,12 @@ func (v *validator) check(rpc *raft.RPC) error {
 	return nil
 }
 
-func checkEntries(r *raft.AppendEntriesRequest) error {
-	for i, e := range r.Entries {
-		index := r.PrevLogEntry + 1 + uint64(i)
-		err := checkEntry(e, index, r.Term)
-		if err == nil && e.Type == raft.LogCommand {
-			_, err = fleet.DecodeCommand(e.Data)
+func checkEntries(request *raft.AppendEntriesRequest) error {
+	for i, entry := range request.Entries {
+		index := request.PrevLogEntry + 1 + uint64(i)
+		err := checkEntry(entry, index, request.Term)
+		if err == nil && entry.Type == raft.LogCommand {
+			_, err = fleet.DecodeCommand(entry.Data)
 		}
 		if err != nil {
 			return fmt.Errorf("log entry %d: %w", index, err)
@@ -112,38 +121,48 @@ func checkEntries(r *raft.AppendEntriesRequest) error {
 }
 
 // checkEntry validates everything in a log entry that raft itself reads.
-func checkEntry(e *raft.Log, index, maxTerm uint64) error {
+func checkEntry(entry *raft.Log, index, maxTerm uint64) error {
 	switch {
-	case e == nil:
+	case entry == nil:
 		return errors.New("it is empty")
-	case e.Index != index || e.Term > maxTerm:
+	case entry.Index != index || entry.Term > maxTerm:
 		return errors.New("its index or term is out of order")
-	case len(e.Data) > fleet.MaxCommand:
+	case len(entry.Data) > fleet.MaxCommand:
 		return errors.New("it is too large")
-	case len(e.Extensions) > 0 && !bytes.Equal(e.Extensions, checksum(e.Data)): // bbolt has no checksums for data.
+	case len(entry.Extensions) > 0 && !bytes.Equal(entry.Extensions, checksum(entry.Data)):
+		// Apply adds this checksum, because bbolt has none for data.
 		return errors.New("its checksum is wrong")
-	case e.Type == raft.LogConfiguration:
-		return checkConfiguration(e.Data)
-	case e.Type != raft.LogCommand && e.Type != raft.LogNoop && e.Type != raft.LogBarrier:
-		return fmt.Errorf("unknown type %d", e.Type)
+	case entry.Type == raft.LogConfiguration:
+		return checkConfiguration(entry.Data)
+	case entry.Type != raft.LogCommand && entry.Type != raft.LogNoop && entry.Type != raft.LogBarrier:
+		return fmt.Errorf("unknown type %d", entry.Type)
 	}
 	return nil
 }
 
-func (v *validator) checkSnapshotHeader(r *raft.InstallSnapshotRequest) error {
-	switch own, err := v.snapshots.List(); {
-	case err != nil:
+func (v *validator) checkSnapshotHeader(request *raft.InstallSnapshotRequest) error {
+	own, err := v.snapshots.List()
+	if err != nil {
 		return err
-	case r.Size > fleet.MaxSnapshot:
+	}
+
+	inOrder := request.LastLogTerm <= request.Term && request.ConfigurationIndex <= request.LastLogIndex
+	switch {
+	case request.Size > fleet.MaxSnapshot:
 		return fleet.ErrSnapshotSize
-	case r.SnapshotVersion != raft.SnapshotVersionMax || r.LastLogTerm > r.Term,
-		r.ConfigurationIndex > r.LastLogIndex || len(r.Configuration) > fleet.MaxCommand:
+	case request.SnapshotVersion != raft.SnapshotVersionMax, !inOrder, len(request.Configuration) > fleet.MaxCommand:
 		return errors.New("invalid snapshot header")
-	case len(own) > 0 && r.LastLogIndex < own[0].Index: // The log entries that follow it may be deleted already.
+	case len(own) > 0 && request.LastLogIndex < own[0].Index: // The log entries that follow it may be deleted already.
 		return errors.New("the snapshot is older than this voter's")
 	}
-	return cmp.Or(v.term.check("term", r.Term), v.index.check("index", r.LastLogIndex),
-		checkConfiguration(r.Configuration))
+
+	if err := v.term.check("term", request.Term); err != nil {
+		return err
+	}
+	if err := v.index.check("index", request.LastLogIndex); err != nil {
+		return err
+	}
+	return checkConfiguration(request.Configuration)
 }
 
 func checkConfiguration(data []byte) (err error) {
@@ -152,13 +171,19 @@ func checkConfiguration(data []byte) (err error) {
 			err = errors.New("the list of voters cannot be decoded")
 		}
 	}()
-	seen, hasVoter := map[raft.ServerID]bool{}, false
-	for _, s := range raft.DecodeConfiguration(data).Servers {
-		if !wire.ValidID(string(s.ID)) || string(s.Address) != string(s.ID) || seen[s.ID] {
+
+	seen := map[raft.ServerID]bool{}
+	hasVoter := false
+	for _, server := range raft.DecodeConfiguration(data).Servers {
+		if !wire.ValidID(string(server.ID)) || string(server.Address) != string(server.ID) || seen[server.ID] {
 			return errors.New("the list of voters has an invalid or repeated id")
 		}
-		seen[s.ID], hasVoter = true, hasVoter || s.Suffrage == raft.Voter
+		seen[server.ID] = true
+		if server.Suffrage == raft.Voter {
+			hasVoter = true
+		}
 	}
+
 	if !hasVoter {
 		return errors.New("the list of voters is empty")
 	}

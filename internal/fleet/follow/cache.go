@@ -1,7 +1,6 @@
 package follow
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -29,9 +28,13 @@ func State(dir string) ([]byte, error) {
 
 // Install replaces the snapshot in dir. A demoted voter uses it to keep its state.
 func Install(dir string, noSync bool, failpoint func(string), snapshot []byte) error {
-	if err := cmp.Or(statedir.MakeFolder(dir), statedir.SweepTemp(dir)); err != nil {
+	if err := statedir.MakeFolder(dir); err != nil {
 		return err
 	}
+	if err := statedir.SweepTemp(dir); err != nil {
+		return err
+	}
+
 	path := filepath.Join(dir, snapshotFile)
 	if noSync {
 		if err := os.WriteFile(path+".new", snapshot, 0o600); err != nil {
@@ -52,12 +55,14 @@ func load(dir, fleetID string) (*fleet.State, error) {
 	if data == nil || err != nil {
 		return fleet.New(), err
 	}
+
 	state, err := fleet.Restore(data)
 	if err == nil && state.View().FleetID() != fleetID {
 		err = fmt.Errorf("it belongs to fleet %q, not %q", state.View().FleetID(), fleetID)
 	}
 
-	switch path := filepath.Join(dir, snapshotFile); {
+	path := filepath.Join(dir, snapshotFile)
+	switch {
 	case errors.Is(err, fleet.ErrFormatNewer):
 		return nil, fmt.Errorf("%s is from a later version: %w", path, err)
 	case err != nil:
@@ -69,7 +74,9 @@ func load(dir, fleetID string) (*fleet.State, error) {
 // save writes the cache. A failure does not stop following: a machine with a full disk must still learn of removals.
 func (l *Learner) save() {
 	err := Install(l.cfg.Dir, l.cfg.NoSync, l.cfg.Failpoint, l.state.View().SnapshotFor(l.cfg.Self))
-	if l.savedAt, l.unsaved = time.Now(), err != nil; err != nil {
+	l.savedAt = time.Now()
+	l.unsaved = err != nil
+	if err != nil {
 		l.log.Warn("save", "Cannot save the fleet's state. Check the disk. Retrying", "error", err)
 	}
 }

@@ -314,7 +314,7 @@ func TestOpenRefuses(t *testing.T) {
 		good := l.View().SnapshotFor("self")
 		refuses := func(snapshot []byte, want error, edit func(*wire.Roster)) {
 			q.Helper()
-			cfg, seed := l.cfg, l.seed
+			cfg, seed := l.cfg, l.approval
 			edit(&seed)
 			cfg.FleetID = seed.FleetID
 			cfg.Roster, _ = json.Marshal(seed)

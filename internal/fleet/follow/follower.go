@@ -42,8 +42,14 @@ func (s *Source) Begin(learner string, req wire.FollowRequest) (*Follower, error
 	case !ok:
 		return nil, notMember()
 	}
+
 	return &Follower{
-		source: s, id: learner, key: member.Key, wake: make(limit.Signal, 1), epoch: req.Epoch, revision: req.Revision,
+		source:   s,
+		id:       learner,
+		key:      member.Key,
+		wake:     make(limit.Signal, 1),
+		epoch:    req.Epoch,
+		revision: req.Revision,
 	}, nil
 }
 
@@ -90,43 +96,47 @@ func (f *Follower) Run(ctx context.Context, push func(...[]byte) error) error {
 
 // register adds f to the source, and returns the state at that moment. It ends the learner's older stream.
 func (f *Follower) register() (view *fleet.View, digest func() [32]byte, err error) {
-	s := f.source
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	source := f.source
+	source.mu.Lock()
+	defer source.mu.Unlock()
 
 	switch {
-	case s.closed:
+	case source.closed:
 		return nil, nil, ErrClosed
-	case !s.view.IsMember(f.id, f.key):
+	case !source.view.IsMember(f.id, f.key):
 		return nil, nil, notMember()
-	case len(s.followers) == 0:
-		s.heartbeat.Reset(HeartbeatEvery)
+	case len(source.followers) == 0: // The timer does not run without learners.
+		source.heartbeat.Reset(HeartbeatEvery)
 	}
-	if older := s.followers[f.id]; older != nil {
+
+	if older := source.followers[f.id]; older != nil {
 		older.wake.Send()
 	}
-	s.followers[f.id] = f
-	s.running.Add(1)
-	return s.view, s.digest, nil
+	source.followers[f.id] = f
+	source.running.Add(1)
+	return source.view, source.digest, nil
 }
 
 func (f *Follower) unregister() {
-	s := f.source
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	source := f.source
+	source.mu.Lock()
+	defer source.mu.Unlock()
 
-	if s.followers[f.id] == f {
-		delete(s.followers, f.id)
+	if source.followers[f.id] == f {
+		delete(source.followers, f.id)
 	}
-	s.running.Done()
+	source.running.Done()
 }
 
 // catchUp sends everything that is due. done means that the learner has received its removal.
 func (f *Follower) catchUp() (done bool, err error) {
-	s := f.source
-	s.mu.Lock()
-	view, backlog, removedAt, registered := s.view, s.backlog, f.removedAt, s.followers[f.id] == f
-	s.mu.Unlock()
+	source := f.source
+	source.mu.Lock()
+	view := source.view
+	backlog := source.backlog
+	removedAt := f.removedAt
+	registered := source.followers[f.id] == f
+	source.mu.Unlock()
 
 	missing := view.Revision() - f.revision
 	needsSnapshot := f.revision == 0 || missing > uint64(len(backlog))
@@ -143,11 +153,16 @@ func (f *Follower) catchUp() (done bool, err error) {
 	}
 
 	entries := backlog[len(backlog)-int(missing):]
-	if removedAt > 0 {
-		return true, f.sendCommands(entries[:removedAt-min(removedAt, f.revision)])
+	if removedAt > 0 { // A former member must see nothing that happened after its removal.
+		untilRemoval := removedAt - min(removedAt, f.revision)
+		return true, f.sendCommands(entries[:untilRemoval])
 	}
-	if err := f.sendCommands(entries); err != nil || !f.heartbeatDue.Swap(false) {
+
+	if err := f.sendCommands(entries); err != nil {
 		return false, err
+	}
+	if !f.heartbeatDue.Swap(false) {
+		return false, nil
 	}
 	return false, f.push(f.heartbeat(view).Append(nil))
 }
@@ -167,21 +182,28 @@ func (f *Follower) sendSnapshot() error {
 func (f *Follower) sendCommands(entries []*entry) error {
 	var batch [][]byte
 	size := 0
-	for i, e := range entries {
-		push, last := e.pushFor(f.id), i == len(entries)-1
-		if push == nil && !last && entries[i+1].pushFor(f.id) == nil {
-			continue
-		}
+	for i, commit := range entries {
+		last := i == len(entries)-1
+		push := commit.pushFor(f.id)
 		if push == nil {
-			push = (&wire.CommandPush{Epoch: f.epoch, Prev: f.revision, Revision: e.revision}).Append(nil)
+			nextIsHidden := !last && entries[i+1].pushFor(f.id) == nil
+			if nextIsHidden {
+				continue
+			}
+			skip := wire.CommandPush{Epoch: f.epoch, Prev: f.revision, Revision: commit.revision}
+			push = skip.Append(nil)
 		}
-		batch, size, f.revision = append(batch, push), size+len(push), e.revision
+
+		batch = append(batch, push)
+		size += len(push)
+		f.revision = commit.revision
 
 		if last || size >= batchBytes {
 			if err := f.push(batch...); err != nil {
 				return err
 			}
-			batch, size = nil, 0
+			batch = nil
+			size = 0
 		}
 	}
 	return nil
@@ -189,10 +211,16 @@ func (f *Follower) sendCommands(entries []*entry) error {
 
 func (f *Follower) heartbeat(view *fleet.View) *wire.Heartbeat {
 	cfg := &f.source.cfg
-	h := &wire.Heartbeat{
-		FleetID: view.FleetID(), Epoch: view.Epoch(), Revision: view.Revision(), Term: cfg.Term(),
-		WallMS: uint64(max(0, time.Now().UnixMilli())), SilentMS: uint64(cfg.Silent().Milliseconds()),
+	term := cfg.Term()
+	leaderID, leaderEndpoint := cfg.Leader()
+	return &wire.Heartbeat{
+		FleetID:        view.FleetID(),
+		Epoch:          view.Epoch(),
+		Revision:       view.Revision(),
+		Term:           term,
+		LeaderID:       leaderID,
+		LeaderEndpoint: leaderEndpoint,
+		WallMS:         uint64(max(0, time.Now().UnixMilli())),
+		SilentMS:       uint64(cfg.Silent().Milliseconds()),
 	}
-	h.LeaderID, h.LeaderEndpoint = cfg.Leader()
-	return h
 }

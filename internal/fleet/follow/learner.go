@@ -38,27 +38,33 @@ type Status struct {
 	Heard     time.Time // of the latest push
 	LastError string    // why the previous stream ended; safe to print
 	Frozen    bool      // the fleet uses a newer format, so only heartbeats are read
+	NotMember bool      // since the last push, a voter has refused this machine as unknown
 
 	// These come from heartbeats. During an election, the previous leader and term stay.
-	LeaderID, LeaderEndpoint string
-	Term, VoterRevision      uint64
-	LeaderSilent             time.Duration
-	NotMember                bool // since the last push, a voter has refused this machine as unknown
-	voterClock, heartbeatAt  time.Time
+	LeaderID       string
+	LeaderEndpoint string
+	Term           uint64
+	VoterRevision  uint64
+	LeaderSilent   time.Duration // since the voter last heard its leader
+	voterClock     time.Time     // the voter's date at heartbeatAt
+	heartbeatAt    time.Time
 }
 
 // LearnerStats holds a learner's metrics.
 type LearnerStats struct {
-	Lag                 uint64 // revisions behind the followed voter
-	Switches, Snapshots uint64
+	Lag       uint64 // revisions behind the followed voter
+	Switches  uint64 // from one voter to another
+	Snapshots uint64 // received
 }
 
 // Learner is a learner's replica. Its methods are safe for concurrent use.
 type Learner struct {
-	cfg        LearnerConfig
-	log        *limit.Log
-	seed       wire.Roster
-	seedVoters []fleet.Member
+	cfg LearnerConfig
+	log *limit.Log
+
+	// The approval says which voters to trust until the first snapshot arrives.
+	approval    wire.Roster
+	firstVoters []fleet.Member
 
 	// Only Run uses these.
 	followed []string // the voters followed so far, the latest last
@@ -86,22 +92,23 @@ func OpenLearner(cfg LearnerConfig) (*Learner, error) {
 	l := &Learner{cfg: cfg, log: limit.NewLog(cfg.Logger), state: *state, updates: make(limit.Signal, 1)}
 	l.status.Store(&Status{})
 
-	if err := l.readSeed(); err != nil {
+	if err := l.readApproval(); err != nil {
 		return nil, fmt.Errorf("the stored approval is invalid: %w", err)
 	}
-	if state.View().Epoch() < l.seed.Epoch { // The cache is from before a recovery.
+	if state.View().Epoch() < l.approval.Epoch { // The cache is from before a recovery.
 		l.state = *fleet.New()
 	}
 	l.view.Store(l.state.View())
 	return l, nil
 }
 
-func (l *Learner) readSeed() error {
-	if err := json.Unmarshal(l.cfg.Roster, &l.seed); err != nil {
+func (l *Learner) readApproval() error {
+	if err := json.Unmarshal(l.cfg.Roster, &l.approval); err != nil {
 		return err
 	}
-	l.seedVoters = fleet.VotersOf(l.seed)
-	if l.seed.FleetID != l.cfg.FleetID || len(l.seedVoters) == 0 {
+
+	l.firstVoters = fleet.VotersOf(l.approval)
+	if l.approval.FleetID != l.cfg.FleetID || len(l.firstVoters) == 0 {
 		return errors.New("it names no voter of this fleet")
 	}
 	return nil
@@ -118,7 +125,7 @@ func (l *Learner) Voters() []fleet.Member {
 	if view := l.View(); view.FleetID() != "" {
 		return view.Voters()
 	}
-	return l.seedVoters
+	return l.firstVoters
 }
 
 // Epoch returns the recovery epoch of the applied state, or else of the approval.
@@ -126,19 +133,21 @@ func (l *Learner) Epoch() uint64 {
 	if view := l.View(); view.FleetID() != "" {
 		return view.Epoch()
 	}
-	return l.seed.Epoch
+	return l.approval.Epoch
 }
 
 // Status returns the state of the connection.
 func (l *Learner) Status() Status { return *l.status.Load() }
 
 func (l *Learner) setStatus(edit func(*Status)) {
-	old, next := l.Status(), l.Status()
+	old := l.Status()
+	next := old
 	edit(&next)
 	l.status.Store(&next)
 
-	if old.Following != next.Following || old.Frozen != next.Frozen ||
-		old.LeaderID != next.LeaderID || old.LeaderEndpoint != next.LeaderEndpoint || old.Term != next.Term {
+	streamChanged := old.Following != next.Following || old.Frozen != next.Frozen
+	leaderChanged := old.LeaderID != next.LeaderID || old.LeaderEndpoint != next.LeaderEndpoint || old.Term != next.Term
+	if streamChanged || leaderChanged {
 		l.updates.Send()
 	}
 }
@@ -147,7 +156,7 @@ func (l *Learner) setStatus(edit func(*Status)) {
 func (l *Learner) Stats() LearnerStats {
 	own := l.View().Revision()
 	lag := max(l.Status().VoterRevision, own) - own
-	return LearnerStats{lag, l.switches.Load(), l.snapshots.Load()}
+	return LearnerStats{Lag: lag, Switches: l.switches.Load(), Snapshots: l.snapshots.Load()}
 }
 
 // Silence returns the time since the latest push. Before the first, it returns the longest duration.
@@ -155,9 +164,11 @@ func (l *Learner) Silence(now time.Time) time.Duration { return max(0, now.Sub(l
 
 // ClockOffset returns how far the voter's clock is ahead of this machine's. ok is false before the first heartbeat.
 func (l *Learner) ClockOffset(now time.Time) (offset time.Duration, ok bool) {
-	s := l.Status()
-	if s.heartbeatAt.IsZero() {
+	status := l.Status()
+	if status.heartbeatAt.IsZero() {
 		return 0, false
 	}
-	return s.voterClock.Add(now.Sub(s.heartbeatAt)).Sub(now), true
+
+	voterNow := status.voterClock.Add(now.Sub(status.heartbeatAt))
+	return voterNow.Sub(now), true
 }

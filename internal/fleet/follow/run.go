@@ -18,22 +18,29 @@ var reconnect = limit.Backoff{First: 2 * time.Second, Max: 30 * time.Second, Jit
 // Run follows one voter at a time, until ctx ends or this machine is removed. It saves the state before it returns.
 // Call it only once.
 func (l *Learner) Run(ctx context.Context, subscribe Subscribe) {
-	defer func(opened *fleet.View) {
+	opened := l.View()
+	defer func() {
 		if l.View() != opened {
 			l.save()
 		}
-	}(l.View())
+	}()
 
 	for failures := 1; ; failures++ {
 		for _, voter := range l.dialOrder() {
-			s := &session{Learner: l, voter: voter, staged: l.state}
-			err := l.handleRefusal(s.run(ctx, subscribe))
-			l.setStatus(func(st *Status) { st.Following, st.LastError = "", wire.Printable(err.Error()) })
+			stream := &session{Learner: l, voter: voter, staged: l.state}
+			err := l.handleRefusal(stream.run(ctx, subscribe))
+			l.setStatus(func(status *Status) {
+				status.Following = ""
+				status.LastError = wire.Printable(err.Error())
+			})
 			if errors.Is(err, errRemoved) || ctx.Err() != nil {
 				return
 			}
-			l.diverged = l.diverged || errors.Is(err, errDiverged)
-			if s.heard {
+
+			if errors.Is(err, errDiverged) {
+				l.diverged = true
+			}
+			if stream.heard {
 				if !errors.Is(err, errInvalid) {
 					failures = 1
 				}
@@ -50,18 +57,23 @@ func (l *Learner) Run(ctx context.Context, subscribe Subscribe) {
 // dialOrder starts with the leader, which has each commit first. Until that is known, the approver is the best guess.
 // Voters that this machine has left come last, in the order in which it left them.
 func (l *Learner) dialOrder() []fleet.Member {
-	voters, leader := slices.Clone(l.Voters()), l.Status().LeaderID
+	voters := slices.Clone(l.Voters())
+	leader := l.Status().LeaderID
+
 	rank := map[string]float64{}
-	for _, m := range voters {
-		switch i := slices.Index(l.followed, m.ID); {
-		case i >= 0:
-			rank[m.ID] = float64(1 + i)
-		case m.ID == leader || leader == "" && m.Key.String() == l.seed.Self.ApprovedBy:
-			rank[m.ID] = -1
+	for _, voter := range voters {
+		leftAt := slices.Index(l.followed, voter.ID)
+		isApprover := voter.Key.String() == l.approval.Self.ApprovedBy
+		switch {
+		case leftAt >= 0:
+			rank[voter.ID] = float64(1 + leftAt)
+		case voter.ID == leader || (leader == "" && isApprover):
+			rank[voter.ID] = -1
 		default:
-			rank[m.ID] = l.cfg.Rand()
+			rank[voter.ID] = l.cfg.Rand() // spreads the learners over the other voters
 		}
 	}
+
 	slices.SortStableFunc(voters, func(a, b fleet.Member) int { return cmp.Compare(rank[a.ID], rank[b.ID]) })
 	return voters
 }
@@ -75,6 +87,7 @@ func (l *Learner) handleRefusal(err error) error {
 	if l.cfg.OnRefused != nil {
 		l.cfg.OnRefused(refusal)
 	}
+
 	switch refusal.Code {
 	case wire.CodeRevoked:
 		return l.removed(true)

@@ -36,7 +36,7 @@ type session struct {
 	staged  fleet.State
 	changed fleet.Changed   // since the last publish
 	verify  *wire.Heartbeat // has the digest that staged must reach
-	chunks  []byte
+	chunks  []byte          // the part of a snapshot that has arrived
 }
 
 // run reads pushes until the stream ends or another voter should be tried. It always returns the reason.
@@ -48,18 +48,20 @@ func (s *session) run(ctx context.Context, subscribe Subscribe) error {
 
 	request := wire.FollowRequest{Epoch: s.Epoch(), Revision: s.View().Revision()}
 	if s.diverged {
-		request.Revision = 0
+		request.Revision = 0 // asks for a snapshot
 	}
 	next, err := subscribe(ctx, s.voter, request)
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 
-	for s.started = time.Now(); ; watchdog.Reset(SilenceLimit) {
+	s.started = time.Now()
+	for {
 		push, err := next()
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
+
 		if err == nil {
 			err = s.handle(push)
 		}
@@ -68,18 +70,20 @@ func (s *session) run(ctx context.Context, subscribe Subscribe) error {
 		} else if err != nil {
 			return err
 		}
+		watchdog.Reset(SilenceLimit)
 	}
 }
 
 func (s *session) handle(push []byte) error {
 	if !s.heard {
-		if n := len(s.followed); n > 0 && s.followed[n-1] != s.voter.ID {
-			s.switches.Add(1)
-		}
-		others := slices.DeleteFunc(s.followed, func(id string) bool { return id == s.voter.ID })
-		s.followed, s.heard = append(others, s.voter.ID), true
+		s.heard = true
+		s.noteVoter()
 	}
-	s.setStatus(func(st *Status) { st.Following, st.Heard, st.NotMember = s.voter.ID, time.Now(), false })
+	s.setStatus(func(status *Status) {
+		status.Following = s.voter.ID
+		status.Heard = time.Now()
+		status.NotMember = false
+	})
 
 	switch kind, _ := wire.ReadPushKind(push); {
 	case kind == wire.PushHeartbeat:
@@ -93,46 +97,62 @@ func (s *session) handle(push []byte) error {
 	}
 }
 
+// noteVoter records this session's voter as the one followed last.
+func (s *session) noteVoter() {
+	if n := len(s.followed); n > 0 && s.followed[n-1] != s.voter.ID {
+		s.switches.Add(1)
+	}
+	s.followed = slices.DeleteFunc(s.followed, func(id string) bool { return id == s.voter.ID })
+	s.followed = append(s.followed, s.voter.ID)
+}
+
 func (s *session) heartbeat(push []byte) error {
-	h, err := wire.DecodeHeartbeat(push)
-	if err != nil || h.FleetID != s.cfg.FleetID || h.Epoch != s.Epoch() {
+	beat, err := wire.DecodeHeartbeat(push)
+	if err != nil || beat.FleetID != s.cfg.FleetID || beat.Epoch != s.Epoch() {
 		return errInvalid
 	}
-	silent := time.Duration(min(h.SilentMS, math.MaxInt32)) * time.Millisecond
-	s.setStatus(func(st *Status) {
-		st.VoterRevision, st.LeaderSilent = h.Revision, silent
-		st.voterClock, st.heartbeatAt = time.UnixMilli(int64(h.WallMS)), time.Now()
-		if h.LeaderID != "" {
-			st.LeaderID, st.LeaderEndpoint, st.Term = h.LeaderID, h.LeaderEndpoint, h.Term
+
+	silent := time.Duration(min(beat.SilentMS, math.MaxInt32)) * time.Millisecond
+	s.setStatus(func(status *Status) {
+		status.VoterRevision = beat.Revision
+		status.LeaderSilent = silent
+		status.voterClock = time.UnixMilli(int64(beat.WallMS))
+		status.heartbeatAt = time.Now()
+		if beat.LeaderID != "" {
+			status.LeaderID = beat.LeaderID
+			status.LeaderEndpoint = beat.LeaderEndpoint
+			status.Term = beat.Term
 		}
 	})
 
 	if s.unsaved && time.Since(s.savedAt) >= saveEvery {
 		s.save()
 	}
-	if len(h.Digest) > 0 {
-		s.verify = &h
+	if len(beat.Digest) > 0 {
+		s.verify = &beat
 		return s.publish()
 	}
 
 	// Stay for a while in any case. If no voter has a leader, learners would otherwise keep switching.
-	if silent >= HeartbeatEvery && time.Since(s.started) >= SilenceLimit && len(s.Voters()) > 1 {
+	stayed := time.Since(s.started) >= SilenceLimit
+	leaderless := silent >= HeartbeatEvery
+	if stayed && leaderless && len(s.Voters()) > 1 {
 		return errors.New("the voter has no leader")
 	}
 	return nil
 }
 
 func (s *session) command(push []byte) error {
-	c, err := wire.DecodeCommandPush(push)
+	commit, err := wire.DecodeCommandPush(push)
 	switch {
-	case err != nil || c.Epoch != s.Epoch() || c.Revision <= c.Prev || c.Prev == 0:
+	case err != nil || commit.Epoch != s.Epoch() || commit.Revision <= commit.Prev || commit.Prev == 0:
 		return errInvalid
-	case c.Prev != s.staged.View().Revision():
+	case commit.Prev != s.staged.View().Revision():
 		return errDiverged
-	case len(c.Bytes) == 0:
-		s.staged.Skip(c.Revision - c.Prev)
+	case len(commit.Bytes) == 0: // stands for commits that learners do not see
+		s.staged.Skip(commit.Revision - commit.Prev)
 	default:
-		result, err := s.staged.Apply(c.Bytes)
+		result, err := s.staged.Apply(commit.Bytes)
 		if err != nil {
 			return fmt.Errorf("%w: %w", errInvalid, err)
 		}
@@ -143,32 +163,41 @@ func (s *session) command(push []byte) error {
 
 // chunk collects a snapshot. The snapshot's own checksum detects missing or repeated chunks.
 func (s *session) chunk(push []byte) error {
-	c, err := wire.DecodeSnapshotChunk(push)
+	part, err := wire.DecodeSnapshotChunk(push)
 	if err != nil {
 		return errInvalid
 	}
-	if len(s.chunks)+len(c.Bytes) > wire.MaxSnapshot {
+	if len(s.chunks)+len(part.Bytes) > wire.MaxSnapshot {
 		return fmt.Errorf("%w: the snapshot is too large", errInvalid)
 	}
-	if s.chunks = append(s.chunks, c.Bytes...); c.Index+1 < c.Count {
+
+	s.chunks = append(s.chunks, part.Bytes...)
+	if part.Index+1 < part.Count {
 		return nil
 	}
 
 	state, err := fleet.Restore(s.chunks)
-	if s.chunks = nil; err != nil {
+	s.chunks = nil
+	if err != nil {
 		return fmt.Errorf("%w: %w", errInvalid, err)
 	}
-	s.staged, s.changed, s.diverged, s.verify = *state, ^fleet.Changed(0), false, nil
+
+	s.staged = *state
+	s.changed = ^fleet.Changed(0) // everything
+	s.diverged = false
+	s.verify = nil
 	s.snapshots.Add(1)
 	return s.publish()
 }
 
 // publish makes staged the learner's state, once it is verified and not older than that state or the approval.
 func (s *session) publish() error {
-	old, view := s.View(), s.staged.View()
+	old := s.View()
+	view := s.staged.View()
 	if view.FleetID() != s.cfg.FleetID || view.Epoch() != s.Epoch() || len(view.Voters()) == 0 {
 		return errInvalid // Only this machine's administrator may change its epoch.
 	}
+
 	if s.verify != nil {
 		if view.Revision() < s.verify.Revision {
 			return nil
@@ -178,19 +207,16 @@ func (s *session) publish() error {
 		}
 		s.verify = nil
 	}
-	if view.Revision() < max(old.Revision(), s.seed.Revision) {
+
+	if view.Revision() < max(old.Revision(), s.approval.Revision) {
 		return nil
 	}
 
-	// Save at once what a crash must not undo: whom this machine trusts, and its own place in the fleet.
-	before, _ := old.Member(s.cfg.Self)
-	self, _ := view.Member(s.cfg.Self)
-	newVoters := !slices.EqualFunc(s.Voters(), view.Voters(), func(a, b fleet.Member) bool {
-		return a.ID == b.ID && a.Key == b.Key && a.Endpoints == b.Endpoints
-	})
 	s.state = s.staged
-	s.unsaved = s.unsaved || s.changed&^fleet.ChangedProvision != 0
-	if newVoters || self.Role != before.Role || s.changed&(fleet.ChangedRevocations|fleet.ChangedMerging) != 0 {
+	if s.changed&^fleet.ChangedProvision != 0 {
+		s.unsaved = true
+	}
+	if s.mustSaveNow(old, view) {
 		s.save()
 	}
 	s.changed = 0
@@ -200,10 +226,27 @@ func (s *session) publish() error {
 	if old.Revision() == 0 {
 		s.log.At(slog.LevelDebug, "state", "Received the fleet's state", "event", "state-applied", "voter", s.voter.ID)
 	}
+	return s.checkRoles(view)
+}
 
+// mustSaveNow reports a change that a crash must not undo: whom this machine trusts, or its own place in the fleet.
+func (s *session) mustSaveNow(old, view *fleet.View) bool {
+	before, _ := old.Member(s.cfg.Self)
+	after, _ := view.Member(s.cfg.Self)
+	sameVoters := slices.EqualFunc(s.Voters(), view.Voters(), func(a, b fleet.Member) bool {
+		return a.ID == b.ID && a.Key == b.Key && a.Endpoints == b.Endpoints
+	})
+	revokedOrMerging := s.changed&(fleet.ChangedRevocations|fleet.ChangedMerging) != 0
+	return !sameVoters || after.Role != before.Role || revokedOrMerging
+}
+
+// checkRoles returns an error if this machine is no longer a member, or the followed one no longer a voter.
+func (s *session) checkRoles(view *fleet.View) error {
+	self, _ := view.Member(s.cfg.Self)
 	voter, _ := view.ByKey(s.voter.Key)
-	switch _, revoked := view.Revoked(s.cfg.Key); {
+	switch {
 	case self.Key != s.cfg.Key:
+		_, revoked := view.Revoked(s.cfg.Key)
 		return s.removed(revoked)
 	case voter.Role != fleet.RoleVoter:
 		return errors.New("the machine is no longer a voter")

@@ -24,6 +24,7 @@ const (
 	burstCommits  = 16
 	burstDelay    = 2 * time.Millisecond // for each learner
 	maxBurstDelay = 2 * time.Second
+
 	// snapshotReuse is for how many revisions an encoded snapshot is reused.
 	snapshotReuse = 128
 )
@@ -83,36 +84,53 @@ func (s *Source) Publish(command []byte, view *fleet.View, result fleet.Result) 
 
 	previous := s.view
 	s.view = view
-	e := &entry{revision: view.Revision(), offset: s.published}
+
+	commit := &entry{revision: view.Revision(), offset: s.published}
 	if command == nil || view.Epoch() != previous.Epoch() {
-		s.backlog, s.shared = nil, nil
+		// No commands lead to this state, so learners need a new snapshot.
+		s.backlog = nil
+		s.shared = nil
 	} else {
-		e.encode(command, previous, view, result)
-		s.append(e)
+		commit.encode(command, previous, view, result)
+		s.append(commit)
 	}
-	if f := s.followers[e.subject]; f != nil {
-		f.wake.Send()
+
+	if subject := s.followers[commit.subject]; subject != nil {
+		subject.wake.Send()
 	}
-	if command == nil || view.Len() < previous.Len() || result.Changed.Has(fleet.ChangedRevocations) {
+	mayHaveRemoved := command == nil || view.Len() < previous.Len() || result.Changed.Has(fleet.ChangedRevocations)
+	if mayHaveRemoved {
 		s.markRemoved()
 	}
 
-	learners := time.Duration(len(s.followers))
-	delay := learners * hiddenDelay
-	if e.public != nil || len(s.backlog) == 0 {
+	visible := commit.public != nil || len(s.backlog) == 0
+	if visible {
 		s.digest = sync.OnceValue(view.Digest)
-		delay = min(learners*burstDelay, maxBurstDelay)
-		if delay > 0 && s.burst.Take(time.Now(), limit.Rate{Burst: burstCommits, Every: delay}) {
-			delay = 0
-		}
 	}
-	s.wakeWithin(delay)
+	s.wakeWithin(s.commitDelay(visible))
+}
+
+// commitDelay returns how long a commit may wait for others to share its write.
+func (s *Source) commitDelay(visible bool) time.Duration {
+	learners := time.Duration(len(s.followers))
+	if !visible {
+		return learners * hiddenDelay
+	}
+
+	delay := min(learners*burstDelay, maxBurstDelay)
+	if delay > 0 && s.burst.Take(time.Now(), limit.Rate{Burst: burstCommits, Every: delay}) {
+		return 0
+	}
+	return delay
 }
 
 // wakeWithin wakes all learners after delay, or earlier if they would otherwise fall out of the backlog.
 func (s *Source) wakeWithin(delay time.Duration) {
-	switch due := time.Now().Add(delay); {
-	case delay == 0 || s.exceeds(&s.flushed, backlogEntries/2, backlogBytes/2):
+	due := time.Now().Add(delay)
+	backlogHalfFull := s.exceeds(&s.flushed, backlogEntries/2, backlogBytes/2)
+
+	switch {
+	case delay == 0 || backlogHalfFull:
 		s.wakeAll()
 	case s.flush == nil:
 		s.flushAt = due
@@ -131,10 +149,13 @@ func (e *entry) encode(command []byte, previous, view *fleet.View, result fleet.
 	public, subject := fleet.ForLearners(command)
 	push := wire.CommandPush{Epoch: view.Epoch(), Prev: previous.Revision(), Revision: e.revision, Bytes: command}
 	if subject != "" {
-		e.subject, e.private = subject, push.Append(nil)
+		e.subject = subject
+		e.private = push.Append(nil)
 	}
 
-	hidden := subject != "" && !result.Changed.Has(fleet.ChangedRoster) || bytes.Equal(public, fleet.EmptyCommand(1))
+	onlyForSubject := subject != "" && !result.Changed.Has(fleet.ChangedRoster)
+	onlyForVoters := bytes.Equal(public, fleet.EmptyCommand(1))
+	hidden := onlyForSubject || onlyForVoters
 	if !hidden || view.FormatInUse() != previous.FormatInUse() {
 		push.Bytes = public
 		e.public = push.Append(nil)
@@ -175,7 +196,9 @@ func (s *Source) wakeAll() {
 	if s.flush != nil {
 		s.flush.Stop()
 	}
-	s.flush, s.flushed = nil, entry{revision: s.view.Revision(), offset: s.published}
+	s.flush = nil
+	s.flushed = entry{revision: s.view.Revision(), offset: s.published}
+
 	for _, f := range s.followers {
 		f.wake.Send()
 	}
@@ -219,9 +242,11 @@ func (s *Source) snapshotFor(learner string) *encodedSnapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.shared == nil || s.view.Revision()-s.shared.view.Revision() > uint64(min(snapshotReuse, len(s.backlog))) {
+	maxAge := uint64(min(snapshotReuse, len(s.backlog)))
+	if s.shared == nil || s.view.Revision()-s.shared.view.Revision() > maxAge {
 		s.shared = newSnapshot(s.view, "")
 	}
+
 	if m, _ := s.shared.view.Member(learner); m.Provision.IsZero() {
 		return s.shared
 	}
@@ -229,16 +254,21 @@ func (s *Source) snapshotFor(learner string) *encodedSnapshot {
 }
 
 func newSnapshot(view *fleet.View, learner string) *encodedSnapshot {
-	return &encodedSnapshot{view, sync.OnceValue(func() (pushes [][]byte) {
-		data := view.SnapshotFor(learner)
-		parts := slices.Collect(slices.Chunk(data, wire.SnapshotChunkSize))
+	encode := func() [][]byte { return encodeSnapshot(view, learner) }
+	return &encodedSnapshot{view: view, pushes: sync.OnceValue(encode)}
+}
+
+func encodeSnapshot(view *fleet.View, learner string) (pushes [][]byte) {
+	parts := slices.Collect(slices.Chunk(view.SnapshotFor(learner), wire.SnapshotChunkSize))
+	for i, part := range parts {
 		chunk := wire.SnapshotChunk{
-			Epoch: view.Epoch(), Revision: view.Revision(), Count: uint32(len(parts)),
+			Epoch:    view.Epoch(),
+			Revision: view.Revision(),
+			Index:    uint32(i),
+			Count:    uint32(len(parts)),
+			Bytes:    part,
 		}
-		for i, part := range parts {
-			chunk.Index, chunk.Bytes = uint32(i), part
-			pushes = append(pushes, chunk.Append(nil))
-		}
-		return pushes
-	})}
+		pushes = append(pushes, chunk.Append(nil))
+	}
+	return pushes
 }
