@@ -18,8 +18,10 @@ const (
 	stagingDir     = "restoring" // holds the files of a restore until the journal installs them
 	identityPrefix = "identity-" // starts the name of an archived identity
 
-	// keptArchives limits the archived fleets, because a stranger's fleet can approve and remove a machine repeatedly.
-	keptArchives = 8
+	// MaxArchive is the size of ArchiveDir, in bytes, above which this machine joins no further fleet.
+	MaxArchive = 256 << 20
+	// blockSize is the least disk space that a file or folder takes.
+	blockSize = 4096
 )
 
 // keptByReset lists the entries that outlive an identity. Any other entry may hold the old id or key.
@@ -183,11 +185,6 @@ func (d *Dir) replay(j journal) error {
 		d.failpoint("restore.place.after")
 	}
 
-	if !j.replacesIdentity() {
-		if err := d.prune(j.Folder); err != nil {
-			return err
-		}
-	}
 	if err := os.Remove(d.file(journalFile)); err != nil {
 		return err
 	}
@@ -205,20 +202,34 @@ func moveOnce(from, to string) error {
 	return nil
 }
 
-// prune deletes the oldest archived fleets beyond keptArchives. It keeps newest even if the clock has gone back.
-func (d *Dir) prune(newest string) error {
-	entries, err := os.ReadDir(d.file(ArchiveDir))
-	var older []fs.FileInfo
-	for _, e := range entries {
-		id, _, _ := strings.Cut(e.Name(), "-")
-		if info, err := e.Info(); err == nil && identity.ValidGeneratedID(id) && e.Name() != newest {
-			older = append(older, info)
+// CheckArchive returns ErrArchiveFull if the archive is larger than MaxArchive, or than the free disk space.
+//
+// Only a person deletes archives, but a stranger's fleet can approve and remove a machine repeatedly.
+// So a machine checks this before it joins a fleet. Leaving a fleet must always work.
+func (d *Dir) CheckArchive() error {
+	limit := uint64(MaxArchive)
+	if space, err := d.DiskSpace(); err == nil && space.Size > 0 {
+		limit = min(limit, space.Free)
+	}
+
+	archive := d.file(ArchiveDir)
+	if used := diskUsage(archive); used > limit {
+		what := fmt.Sprintf("the archive of earlier fleets uses %d KiB, but may use only %d KiB", used>>10, limit>>10)
+		return refuse(ErrArchiveFull, what, "To join another fleet, move or delete old folders in "+archive)
+	}
+	return nil
+}
+
+// diskUsage estimates the bytes that a folder takes. It skips what it cannot read.
+func diskUsage(folder string) (used uint64) {
+	entries, _ := os.ReadDir(folder)
+	for _, entry := range entries {
+		if info, err := entry.Info(); err == nil {
+			used += uint64(max(info.Size(), blockSize))
+		}
+		if entry.IsDir() {
+			used += diskUsage(filepath.Join(folder, entry.Name()))
 		}
 	}
-	slices.SortStableFunc(older, func(a, b fs.FileInfo) int { return a.ModTime().Compare(b.ModTime()) })
-	for ; len(older) >= keptArchives && err == nil; older = older[1:] {
-		d.failpoint("archive.prune.before")
-		err = os.RemoveAll(d.file(ArchiveDir, older[0].Name()))
-	}
-	return err
+	return used
 }

@@ -1,11 +1,9 @@
 package statedir
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 func buildStore(dir string) error { return write(filepath.Join(dir, "log"), "store") }
@@ -37,22 +35,15 @@ func TestArchiveMovesOnlyStores(t *testing.T) {
 	wantRefusal(t, d.path, journalFile, ErrDamaged)
 }
 
-func TestOnlyTheOldestFleetIsPruned(t *testing.T) {
+func TestArchivesAreNeverDeleted(t *testing.T) {
+	const fleets = 20
 	d := start(t, newPath(t))
-	folders := []string{"notes", identityPrefix + fleetID(1)}
-	for i := range keptArchives {
-		folders = append(folders, fleetID(100-i))
+	for i := range fleets {
+		must(t, buildStore(d.file(FollowDir)))
+		_, err := d.Archive(fleetID(i), FollowDir)
+		must(t, err)
 	}
-	for i, name := range folders {
-		date := time.Now().AddDate(1, 0, i) // The clock has gone back since.
-		must(t, buildStore(d.file(ArchiveDir, name)), os.Chtimes(d.file(ArchiveDir, name), date, date))
-	}
-	must(t, buildStore(d.file(FollowDir)))
-	_, err := d.Archive(fleetID(1), FollowDir)
-	must(t, err)
-	for _, name := range append(folders, fleetID(1)) {
-		equal(t, exists(d.file(ArchiveDir, name)), name != fleetID(100))
-	}
+	equal(t, len(files(t, d.file(ArchiveDir))), fleets)
 }
 
 func TestResetKeepsOnlySettings(t *testing.T) {

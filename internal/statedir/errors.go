@@ -16,6 +16,7 @@ var (
 	ErrEmpty       = errors.New("no node has run here yet")
 	ErrRecord      = errors.New("invalid formation record")
 	ErrEstablished = errors.New("this machine is in a fleet")
+	ErrArchiveFull = errors.New("the archive is full")
 	ErrBackup      = errors.New("invalid backup")
 	ErrPassphrase  = errors.New("invalid passphrase")
 )

@@ -107,8 +107,8 @@ func openLock(path string) (*os.File, error) {
 func diskSpace(path string) (DiskSpace, error) {
 	var stat unix.Statfs_t
 	err := unix.Statfs(path, &stat)
-	blockSize := uint64(stat.Bsize)
-	return DiskSpace{Free: uint64(stat.Bavail) * blockSize, Size: uint64(stat.Blocks) * blockSize}, err
+	unit := uint64(stat.Bsize)
+	return DiskSpace{Free: uint64(stat.Bavail) * unit, Size: uint64(stat.Blocks) * unit}, err
 }
 
 func isFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }

@@ -99,6 +99,9 @@ func (m *Manager) applyMove(rec *statedir.Record, move Move, from *Place) error 
 
 	switch move.Transition.On {
 	case formation.Approved:
+		if err := m.Dir.CheckArchive(); err != nil {
+			return err
+		}
 		return m.enterFleet(rec, from.Target.FleetID, move)
 	case formation.RecoveryFollowed:
 		move.Chosen = move.Chosen || (from.Chosen && from.FleetID == move.Target.FleetID)

@@ -44,6 +44,26 @@ func TestNothingMovesBeforeTheRecordIsWritten(t *testing.T) {
 	})
 }
 
+func TestFullArchiveStopsJoiningButNotLeaving(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow(moveRefused)
+		a, b := s.Pair()
+		filler := s.WriteFile(b.Path(statedir.ArchiveDir+"/old/store"), "")
+		s.Must(os.Truncate(filler, statedir.MaxArchive))
+
+		s.Must(b.Leave())
+		own := b.FleetID()
+		s.Within(65*time.Minute, b.WaitsAt(a))
+		s.Must(a.Approve(b))
+		s.Soon(b.Reports(moveRefused, b.Path(statedir.ArchiveDir)))
+		s.During(5*time.Minute, b.In(own))
+		s.Equal(b.Archived(own), "")
+
+		s.Must(os.Remove(filler))
+		s.Within(2*time.Minute, b.Follows(a), b.Clears(moveRefused))
+	})
+}
+
 func TestFounderFinishesItsFirstApprovalAfterARestart(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, b := s.Founder(), s.Start()
