@@ -113,7 +113,7 @@ bench: ## run all benchmarks
 
 SEEDS ?= 50
 sim: ## simulate SEEDS random scenarios in virtual time
-	PACE_SIM_SEEDS=$(SEEDS) go test -count=1 -timeout 0 ./test/sim/scenarios
+	PACE_SIM_SEEDS=$(SEEDS) go test -count=1 -timeout 0 ./test/sim/scenarios ./test/sim/rollouts
 
 FUZZTIME ?= 30s
 fuzz: ## run each fuzz target for FUZZTIME

@@ -17,6 +17,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/provision"
+	"pace-node/internal/rollout/plan"
 	"pace-node/internal/wire"
 )
 
@@ -45,7 +46,8 @@ var documents = []document{
 	doc[api.NewInvite]("invite", "New invite", "`pacectl invite`"),
 	doc[api.InviteList]("invite-list", "Invites", "`pacectl invite list`"),
 	doc[api.TrustList]("trust-list", "Trusted keys", "`pacectl trust`"),
-	doc[api.QueueList]("queue-list", "Rollout and queue", "`pacectl rollout`"),
+	doc[api.RolloutStatus]("rollout-status", "Rollout", "`pacectl rollout`"),
+	doc[api.QueueList]("queue-list", "Provisioning queue", "`pacectl queue`"),
 	doc[api.HelperRun]("helper-run", "Dry run of the helper", "`pacectl apply MACHINE --dry-run`"),
 	doc[api.Identity]("identity", "Identity", "`pace-node --print-identity`"),
 	doc[api.Surfaces]("surfaces", "Ports and sockets", "`pace-node --print-surfaces`"),
@@ -112,6 +114,8 @@ type duration string
 var options = &jsonschema.ForOptions{TypeSchemas: map[reflect.Type]*jsonschema.Schema{
 	reflect.TypeFor[[]byte]():          {Type: "string", ContentEncoding: "base64"},
 	reflect.TypeFor[json.RawMessage](): {Type: "object"},
+	reflect.TypeFor[plan.State]():      {Type: "string"},
+	reflect.TypeFor[plan.Stage]():      {Type: "string"},
 	reflect.TypeFor[duration]():        {Types: []string{"number", "string"}},
 }}
 

@@ -48,9 +48,9 @@ var Conditions = []Condition{
 	{"pin-disagrees", Alert, "pacectl node"},
 	{"fleet-unreachable", Alert, "pacectl recover"},
 	{"fleet-recovered-elsewhere", Alert, FollowKey},
-	{"formation-move-refused", Alert, showDisk},
+	{"formation-move-refused", Alert, ShowDisk},
 	{"consensus-leader-silent", Alert, "sudo pacectl doctor"},
-	{"consensus-store-unwritable", Alert, showDisk},
+	{"consensus-store-unwritable", Alert, ShowDisk},
 	{"single-voter-fleet", Notice, ""},
 	{"two-voter-fleet", Warning, ""},
 	{"promotion-stalled", Warning, "On {machine}: sudo pacectl doctor"},
@@ -60,11 +60,14 @@ var Conditions = []Condition{
 	{"discovery-no-interface", Warning, "sudo pace-node --install-service --fleet-seed=HOST"},
 	{"mixed-node-versions", Notice, "pacectl machines"},
 	{"admin-endpoint-off", Warning, showPort},
+	{"rollout-stopped", Warning, "pacectl rollout"},
+	{"configuration-failing", Warning, "pacectl rollout"},
+	{"bundle-store-unwritable", Warning, ""},
 	{"provisioning-paused", Warning, setHelper},
 	{"provisioning-helper-missing", Warning, setHelper},
 	{"provisioning-failing", Warning, "pacectl show {machine}"},
 	{"state-dir-lost", Alert, showFolder},
-	{"state-dir-nearly-full", Warning, showDisk},
+	{"state-dir-nearly-full", Warning, ShowDisk},
 	{"fleet-format-newer", Alert, "pacectl machines"},
 }
 
@@ -73,7 +76,7 @@ const (
 	FollowKey  = "pacectl recover --follow={key}"
 	PingLarge  = "ping -c 3 -s 1472 {host}"
 	setHelper  = "sudo pace-node --install-service --provision-helper=PATH"
-	showDisk   = "df -h {folder}"
+	ShowDisk   = "df -h {folder}"
 	showFolder = "ls -ld {folder}"
 	showPort   = "sudo ss -ltunp sport = :{port}"
 	syncClock  = "sudo timedatectl set-ntp true"
@@ -86,7 +89,7 @@ var systemCommands = map[string]map[string]string{
 	"darwin": {showPort: "sudo lsof -nP -i :{port}", syncClock: "sudo sntp -sS time.apple.com"},
 	"windows": {
 		showPort: "netstat -abno", syncClock: "w32tm /resync", PingLarge: "ping -l 1472 {host}",
-		showDisk: "dir {folder}", showFolder: "dir {folder}",
+		ShowDisk: "dir {folder}", showFolder: "dir {folder}",
 	},
 }
 

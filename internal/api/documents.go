@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"pace-node/internal/provision/queue"
+	"pace-node/internal/rollout/plan"
 	"pace-node/internal/wire"
 )
 
@@ -187,11 +188,14 @@ type MemberStatus struct {
 	Status       string            `json:"status"`                // online, offline or unknown
 	// PromoteCommand is the command that promotes a learner. Only --cluster-status sets it.
 	PromoteCommand string `json:"admit,omitempty"`
-	// Configuration is "up to date", "outdated", "applying", "failed" or "held". It covers bundles and helpers.
+	// Configuration is "up to date", "outdated", "applying", "failed", "unhealthy", "missing", "needs reboot",
+	// "blocked", "held" or "skipped". It covers bundles and helpers.
 	// It is empty if nothing configures the machine.
-	Configuration string `json:"configuration,omitempty"`
+	Configuration plan.State `json:"configuration,omitempty"`
 	// ConfigurationError is the short cause of a failure, or why the machine is held.
 	ConfigurationError string `json:"configuration_error,omitempty"`
+	// Activity says what an applying machine does now, such as "soaking, 20s left".
+	Activity string `json:"activity,omitempty"`
 	// Bundle names the last bundle that the machine applied successfully, such as "20261224-140205".
 	Bundle string `json:"bundle,omitempty"`
 }
@@ -431,8 +435,6 @@ type QueueList struct {
 	By      *QueuePause  `json:"paused_by,omitempty"` // absent once the log has dropped the entry
 	Entries []QueueEntry `json:"entries"`
 	Note    string       `json:"note,omitempty"` // what is missing here, and where to ask
-	// Rollout is added by "pacectl rollout" if a bundle was pushed.
-	Rollout *Rollout `json:"rollout,omitempty"`
 }
 
 // QueuePause says who paused the queue.

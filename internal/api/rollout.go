@@ -1,23 +1,69 @@
 package api
 
-// Rollout describes the newest bundle. Each machine's progress is in MemberStatus.Configuration.
-type Rollout struct {
-	Bundle  string `json:"bundle"`           // such as "20261224-140205"
-	Serial  int64  `json:"serial"`           // from the bundle's signed header
-	Started int64  `json:"started"`          // Unix seconds
-	Canary  string `json:"canary,omitempty"` // the machine's name; empty until one is chosen
-	Paused  bool   `json:"paused"`
-	Why     string `json:"why,omitempty"` // why the rollout is paused, or what it waits for
-	Done    bool   `json:"done"`          // every online machine that is not held has had its turn
-	// Batches lists the batches so far, oldest first. Only the last one may still be running.
-	Batches []RolloutBatch `json:"batches,omitempty"`
+import (
+	"pace-node/internal/fleet"
+	"pace-node/internal/rollout/plan"
+)
+
+// PushRequest is one part of a bundle. The last part starts the rollout.
+type PushRequest struct {
+	Bundle fleet.Bundle `json:"bundle"`
+	Offset int64        `json:"offset"`
+	Part   []byte       `json:"part"`
+	fleet.Policy
 }
 
-// RolloutBatch summarizes machines that got a bundle at the same time.
-type RolloutBatch struct {
+// Rollout describes the newest bundle. Each machine's state is in MemberStatus.Configuration.
+type Rollout struct {
+	Bundle      string `json:"bundle"`  // such as "20261224-140205"
+	Serial      int64  `json:"serial"`  // from the bundle's signed header
+	Started     int64  `json:"started"` // Unix seconds
+	SoakMS      int64  `json:"soak_ms"`
+	MaxFailures int    `json:"max_failures"`
+
+	// Stage is "canaries", "learners", "voters", "done", "waiting", "stopped" or "paused".
+	Stage  plan.Stage `json:"stage"`
+	Paused bool       `json:"paused"`           // the stage is "stopped" or "paused"
+	Done   bool       `json:"done"`             // every available machine has had its turn, even if some failed
+	Why    string     `json:"why,omitempty"`    // what the rollout, or one group, waits for
+	Remedy string     `json:"remedy,omitempty"` // the command that helps
+	Canary string     `json:"canary,omitempty"` // the first canary's name; empty until one is chosen
+
+	Untouched int `json:"untouched"` // how many machines have not run the bundle
+	// Turns lists the canaries and voters that got the bundle, and the learners that apply it now. Oldest first.
+	Turns []RolloutTurn `json:"turns,omitempty"`
+}
+
+// RolloutTurn is one machine's attempt at the newest bundle.
+type RolloutTurn struct {
+	ID       string `json:"id"`
+	Group    string `json:"group"` // such as "linux role=web"
 	Canary   bool   `json:"canary,omitempty"`
-	First    string `json:"first"` // the first machine's name
-	Machines int    `json:"machines"`
-	Applied  int    `json:"applied"` // how many succeeded
-	Seconds  int64  `json:"seconds"` // until the latest result
+	Rebooted bool   `json:"rebooted,omitempty"`
+}
+
+// RolloutStatus is the output of "pacectl rollout".
+type RolloutStatus struct {
+	V        int              `json:"v"`
+	View     View             `json:"view"`
+	Paused   bool             `json:"paused"`            // by an operator, or stopped by failures
+	Rollout  *Rollout         `json:"rollout,omitempty"` // absent if no bundle was pushed
+	Machines []RolloutMachine `json:"machines"`
+}
+
+// RolloutMachine is the part of a MemberStatus that is about its configuration.
+type RolloutMachine struct {
+	ID       string     `json:"id"`
+	Name     string     `json:"name"`
+	State    plan.State `json:"state,omitempty"`
+	Why      string     `json:"why,omitempty"`
+	Activity string     `json:"activity,omitempty"`
+	Bundle   string     `json:"bundle,omitempty"`
+}
+
+// Witnessed says which of a voter's ports another machine has just reached over new connections.
+type Witnessed struct {
+	FleetPort bool   `json:"fleet_port"`
+	RaftPort  bool   `json:"raft_port"`
+	Revision  uint64 `json:"revision"` // of the witness's state
 }

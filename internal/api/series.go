@@ -8,6 +8,7 @@ import (
 	"pace-node/internal/join/enroll"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/provision/queue"
+	"pace-node/internal/rollout/plan"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
@@ -115,6 +116,11 @@ var ownSeries = []Metric{
 	counter("pace_provision_unreachable_total", "Runs that found no session or no answer."),
 	counter("pace_provision_refused_total", "Requests that the queue refused.").
 		by("reason", names(queue.Refusals, func(v queue.Verdict) string { return string(v) })),
+
+	gauge("pace_rollout_stage", "1 for the stage of the newest bundle's rollout. Only on the leader.").
+		by("stage", plan.StageNames),
+	gauge("pace_rollout_machines", "Machines by the state of their configuration. Only on the leader, after a push.").
+		by("state", plan.StateNames[plan.UpToDate:]),
 }
 
 // derivedSeries returns the metrics that other tables declare.

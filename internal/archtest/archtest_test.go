@@ -31,7 +31,7 @@ var pure = []string{
 	"wire", "identity",
 	"join/discovery", "join/formation", "join/enroll",
 	"fleet",
-	"provision/queue",
+	"provision/queue", "rollout/plan",
 }
 
 var (

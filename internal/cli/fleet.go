@@ -98,7 +98,8 @@ func (f *fleet) matching(word string) []member {
 		if strings.Contains(word, "=") {
 			return slices.Contains(labels(m), word)
 		}
-		return word == m.Status || word == m.Configuration || word == m.Role || strings.Contains(m.Name, word)
+		inState := word == m.Status || word == m.Configuration.String()
+		return inState || word == m.Role || strings.Contains(m.Name, word)
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/config"
+	"pace-node/internal/rollout/plan"
 	"pace-node/internal/wire"
 )
 
@@ -82,8 +83,8 @@ func state(word string) styled {
 
 func (f *fleet) table(t *text, members []member) {
 	rows := each(members, func(m member) []styled {
-		return []styled{bold(f.name(m)), plain(f.role(m)), state(m.Status), state(m.Configuration), dim(lastSeen(m)),
-			plain(m.Version), plain(strings.Join(labels(m), " "))}
+		return []styled{bold(f.name(m)), plain(f.role(m)), state(m.Status), configuration(m.Configuration),
+			dim(lastSeen(m)), plain(m.Version), plain(strings.Join(labels(m), " "))}
 	})
 	t.table(rows, 1, "NAME", "ROLE", "STATUS", "CONFIGURATION", "LAST SEEN", "VERSION", "LABELS")
 }
@@ -114,9 +115,9 @@ func (a *app) printMachine(t *text, f *fleet, d *api.MemberShow) {
 	f.warnIfStale(t)
 	t.line("%s is %s.", bold(f.name(m)), state(pick(m.Status == api.Unknown, "in an unknown state", m.Status)))
 	if m.ConfigurationError != "" {
-		t.line("\n  Configuration %s: %s", state(m.Configuration), m.ConfigurationError)
+		t.line("\n  Configuration %s: %s", configuration(m.Configuration), m.ConfigurationError)
 	}
-	if m.Configuration == "failed" {
+	if m.Configuration == plan.Failed || m.Configuration == plan.Unhealthy {
 		if due := history.Entry.DueMS; due != nil && *due > 0 {
 			t.line("  Next try in %s.", duration(*due))
 		}
@@ -125,7 +126,8 @@ func (a *app) printMachine(t *text, f *fleet, d *api.MemberShow) {
 	facts := [][]styled{
 		{dim("Role"), plain(f.role(m))},
 		{dim("Labels"), plain(strings.Join(labels(m), " "))},
-		{dim("Configuration"), state(m.Configuration)},
+		{dim("Configuration"), configuration(m.Configuration)},
+		{dim("Now"), plain(m.Activity)},
 		{dim("Last applied"), plain(m.Bundle)},
 		{dim("Last seen"), plain(lastSeen(m))},
 		{dim("Version"), plain(m.Version)},

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -9,6 +10,7 @@ import (
 
 	"pace-node/internal/api"
 	fleetstate "pace-node/internal/fleet"
+	"pace-node/internal/rollout/plan"
 )
 
 func (a *app) configurationCommands() []*cobra.Command {
@@ -32,7 +34,7 @@ func (a *app) rolloutCmd() *cobra.Command {
 	}
 	cmd.AddCommand(
 		&cobra.Command{Use: "pause", Short: "Configure no more machines", Args: takes(0, 0), RunE: forFleet},
-		&cobra.Command{Use: "resume", Short: "Continue a paused rollout", Args: takes(0, 0), RunE: forFleet},
+		&cobra.Command{Use: "resume", Short: "Continue a paused or stopped rollout", Args: takes(0, 0), RunE: forFleet},
 		&cobra.Command{Use: "hold MACHINE", Short: "Keep a machine out of rollouts",
 			Args: takes(1, 1), RunE: forMachine, ValidArgsFunction: a.completeMachine},
 		&cobra.Command{Use: "release MACHINE", Short: "Include a held machine again",
@@ -46,61 +48,120 @@ func (a *app) rollout() error {
 	if err != nil {
 		return err
 	}
-	q, err := queue[api.QueueList](a, "list", "")
-	if err != nil {
-		return err
+
+	status := &api.RolloutStatus{
+		View:    f.View,
+		Rollout: f.Rollout,
+		Paused:  f.pausedByOperator() || (f.Rollout != nil && f.Rollout.Paused),
+		Machines: each(f.Members, func(m member) api.RolloutMachine {
+			return api.RolloutMachine{ID: m.ID, Name: m.Name, State: m.Configuration,
+				Why: m.ConfigurationError, Activity: m.Activity, Bundle: m.Bundle}
+		}),
 	}
-	if r := f.Rollout; r != nil { // Without a helper, the queue always counts as paused.
-		q.Rollout, q.Paused, q.Why = r, r.Paused, r.Why
-	}
-	return a.print(q, func(t *text) {
+	return a.print(status, func(t *text) {
 		f.warnIfStale(t)
-		if r := f.Rollout; r != nil {
-			t.line("Configuration %s was pushed %s.", r.Bundle, since(r.Started))
-		} else if f.leaderless() && f.View.Mode == "learner" {
+		switch {
+		case f.Rollout != nil:
+			t.line("Configuration %s was pushed %s.", f.Rollout.Bundle, since(f.Rollout.Started))
+		case f.leaderless() && f.View.Mode == "learner":
 			return // Only voters store the rollout.
-		} else {
+		default:
 			t.line("No bundle was pushed yet. %s", f.onVoter(a, "To start", "pacectl push FOLDER"))
-			t.line("%s", a.hint("To see what the helper is doing, run: pacectl queue"))
+			t.line("%s", f.onVoter(a, "To see the helper's work", "pacectl queue"))
 		}
 		a.printRollout(t, f)
 	})
 }
 
+func (f *fleet) pausedByOperator() bool {
+	return slices.Contains(f.Settings, api.Setting{Name: fleetstate.SettingProvisionPaused, Value: "true"})
+}
+
+// configured returns the members whose configuration is in a state.
+func (f *fleet) configured(state plan.State) []member {
+	return filter(f.Members, func(m member) bool { return m.Configuration == state })
+}
+
+func (f *fleet) needingAttention() []member {
+	return filter(f.Members, func(m member) bool { return m.Configuration.NeedsAttention() })
+}
+
+func (f *fleet) upToDateLine() string {
+	return fmt.Sprintf("%d of %d up to date", len(f.configured(plan.UpToDate)), len(f.Members))
+}
+
+func (f *fleet) nameWithActivity(m member) string {
+	if m.Activity == "" {
+		return f.name(m)
+	}
+	return f.name(m) + " (" + m.Activity + ")"
+}
+
+// configuration styles a machine's state.
+func configuration(state plan.State) styled {
+	if state.NeedsAttention() {
+		return red(state.String())
+	}
+	return plain(cmp.Or(state.String(), "none"))
+}
+
 // printRollout shows how far the fleet is, what failed, and what to do next.
 func (a *app) printRollout(t *text, f *fleet) {
-	t.line("%d of %d up to date\n", len(f.inState("up to date")), len(f.Members))
-	for _, word := range []string{"up to date", "failed", "applying", "outdated", "held"} {
-		if members := f.inState(word); len(members) > 0 {
-			t.line("%s %*d  %s", state(word), 14-len(word), len(members), list(each(members, f.name)))
+	t.line("%s\n", f.upToDateLine())
+
+	var explained []member
+	for state := plan.UpToDate; int(state) < len(plan.StateNames); state++ {
+		members := f.configured(state)
+		if len(members) == 0 {
+			continue
 		}
+		width := 16 - len(state.String())
+		t.line("%s %*d  %s", configuration(state), width, len(members), list(each(members, f.nameWithActivity)))
+
+		members = filter(members, func(m member) bool { return m.ConfigurationError != "" })
+		explained = append(explained, members[:min(len(members), maxFailures)]...)
 	}
-	stuck := append(f.inState("failed"), f.inState("held")...)
-	for _, m := range stuck[:min(len(stuck), fleetstate.MaxFailures)] {
-		t.line("\n%s %s: %s", bold(f.name(m)), state(m.Configuration), m.ConfigurationError)
+
+	for _, m := range explained {
+		t.line("\n%s %s: %s", bold(f.name(m)), configuration(m.Configuration), m.ConfigurationError)
 	}
+	a.printNextStep(t, f)
+}
+
+// printNextStep says why nothing moves, and which command helps.
+func (a *app) printNextStep(t *text, f *fleet) {
 	const resume = "pacectl rollout resume"
+	troubled := f.needingAttention()
+
 	switch r := cmp.Or(f.Rollout, &api.Rollout{}); {
-	case slices.Contains(f.Settings, api.Setting{Name: fleetstate.SettingProvisionPaused, Value: "true"}):
-		t.line("\npaused: an operator paused the rollout\n%s", f.onVoter(a, "To resume", resume))
-	case r.Paused:
-		t.line("\npaused: %s\nPush a fix. %s", r.Why, f.onVoter(a, "To continue anyway", resume))
+	case f.pausedByOperator():
+		t.line("\nAn operator paused the rollout.\n%s", f.onVoter(a, "To resume", resume))
+	case r.Stage == plan.Stopped:
+		t.line("\nStopped: %s. %s not touched.", r.Why, api.Plural(r.Untouched, "machine was", "machines were"))
+		if r.Remedy != resume {
+			t.line("%s", f.onVoter(a, "To see why", r.Remedy))
+		}
+		t.line("Push a fix. %s", f.onVoter(a, "To continue anyway", resume))
 	case r.Why != "":
-		t.line("\nwaiting: %s\nThe rollout continues by itself when that changes.", r.Why)
+		t.line("\nWaiting: %s.", r.Why)
+		t.line("The rollout continues by itself when that changes. %s", f.onVoter(a, "What may help", r.Remedy))
+	case len(troubled) > 0:
+		t.line("\n%s", f.onVoter(a, "To see why", "pacectl show "+f.arg(troubled[0])))
 	}
 }
 
 func (a *app) applyCmd() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:        "apply MACHINE|LABEL=VALUE",
+		Use:        "apply MACHINE|LABEL=VALUE|STATE",
 		Short:      "Apply the configuration again, now",
-		Example:    "  pacectl apply build-3\n  pacectl apply role=web\n  pacectl apply --all",
+		Example:    "  pacectl apply build-3\n  pacectl apply role=web\n  pacectl apply unhealthy",
 		SuggestFor: []string{"retry", "reprovision"},
 		Args:       oneUnless("all"),
 	}
 	all := cmd.Flags().Bool("all", false, "apply on every machine")
 	dryRun := cmd.Flags().Bool("dry-run", false, "try the helper for one machine and change nothing")
 	cmd.MarkFlagsMutuallyExclusive("all", "dry-run")
+
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if *dryRun {
 			return a.tryHelper(args[0])
@@ -109,25 +170,49 @@ func (a *app) applyCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
+
 		members := f.Members
 		if !*all {
-			if members = f.matching(args[0]); len(members) == 0 || !strings.Contains(args[0], "=") {
-				m, err := f.find(args[0])
-				if err != nil {
-					return err
-				}
-				members = []member{m}
+			if members, err = f.selected(args[0]); err != nil {
+				return err
 			}
 		}
-		return a.changeEach(members, func(m member) (*api.Done, error) {
-			done, err := queue[api.Done](a, "reprovision", m.ID)
-			if err != nil && len(members) > 1 && m.Configuration == "held" {
-				return &api.Done{Text: f.name(m) + " is held and was skipped."}, nil
-			}
-			return done, err
-		})
+		return a.reapply(f, members)
 	}
 	return cmd
+}
+
+// selected returns the members in a state, those with a label, or the one with a name.
+// A state wins over a name, because machines choose their own names.
+func (f *fleet) selected(word string) ([]member, error) {
+	var state plan.State
+	var members []member
+	switch {
+	case word != "" && state.UnmarshalText([]byte(word)) == nil:
+		members = f.configured(state)
+	case strings.Contains(word, "="):
+		members = f.matching(word)
+	default:
+		m, err := f.find(word)
+		return []member{m}, err
+	}
+
+	if len(members) == 0 {
+		return nil, refusal("unknown-machine", "To list them, run: pacectl machines", "no machine matches %q", word)
+	}
+	return members, nil
+}
+
+func (a *app) reapply(f *fleet, members []member) error {
+	return a.changeEach(members, func(m member) (*api.Done, error) {
+		done, err := queue[api.Done](a, "reprovision", m.ID)
+
+		leftOut := m.Configuration == plan.Held || m.Configuration == plan.Skipped
+		if err != nil && len(members) > 1 && leftOut {
+			return &api.Done{Text: f.name(m) + " was skipped: " + m.ConfigurationError}, nil
+		}
+		return done, err
+	})
 }
 
 func (a *app) tryHelper(word string) error {

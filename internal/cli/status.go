@@ -13,6 +13,7 @@ import (
 	"pace-node/internal/cli/doctor"
 	"pace-node/internal/config"
 	"pace-node/internal/limit"
+	"pace-node/internal/rollout/plan"
 )
 
 const (
@@ -87,9 +88,9 @@ func (a *app) status() error {
 			t.line("")
 			a.printProblems(t, notes)
 		}
-		current := len(f.inState("up to date"))
+		current := len(f.configured(plan.UpToDate))
 		if f.Rollout != nil && current < len(f.Members) {
-			t.section(pick(f.Rollout.Paused, "ROLLOUT (paused)", "ROLLOUT"))
+			t.section("ROLLOUT (" + f.Rollout.Stage.String() + ")")
 			t.line("  %d of %d machines are up to date: %s", current, len(f.Members), a.hint("pacectl rollout"))
 		}
 		switch offline := f.inState(api.Offline); {
@@ -103,9 +104,9 @@ func (a *app) status() error {
 	})
 }
 
-// inState returns the members with a status (offline) or a configuration state (failed).
+// inState returns the members with a status, such as offline.
 func (f *fleet) inState(state string) []member {
-	return filter(f.Members, func(m member) bool { return m.Status == state || m.Configuration == state })
+	return filter(f.Members, func(m member) bool { return m.Status == state })
 }
 
 func (f *fleet) leaderless() bool { return f.Leader == nil || f.View.LeaderSilentMS > 0 }
@@ -136,32 +137,53 @@ func (f *fleet) summary(t *text, problems int) {
 			t.line("It reaches %d of %s. A leader needs %d.", v.VotersHeard, count(v.VotersTotal, "voter"), need)
 		}
 	case len(f.Members) == 1:
-		t.line("%s It is the only machine in its fleet.", bold(self+" is working."))
+		t.line("%s It is the only machine in its fleet.", bold(self+" "+f.verdict()))
 		if len(f.Waiting) == 0 {
 			t.line("To add a machine, install pace-node on it. It finds this fleet and asks to join.")
 		}
 	default:
-		t.line("%s %s", bold("The fleet is working."), attention)
+		t.line("%s %s", bold("The fleet "+f.verdict()), attention)
 		t.line("%s, %d online. %s, led by %s.", count(len(f.Members), "machine"), len(f.inState(api.Online)),
 			count(f.View.VotersTotal, "voter"), cmp.Or(f.Leader.Name, f.Leader.ID))
 	}
 }
 
+// verdict ends a sentence about a fleet that has a leader.
+func (f *fleet) verdict() string {
+	switch {
+	case f.Rollout != nil && f.Rollout.Stage == plan.Stopped:
+		return "has stopped a rollout."
+	case len(f.needingAttention()) > 0:
+		return "has a problem with its configuration."
+	}
+	return "is working."
+}
+
+// troubles describes the states that need attention.
+var troubles = map[plan.State]string{
+	plan.Failed:      "could not apply its configuration",
+	plan.Unhealthy:   "is unhealthy",
+	plan.Missing:     "is missing",
+	plan.NeedsReboot: "needs a reboot",
+	plan.Blocked:     "is blocked",
+}
+
 // problems returns what needs a person, and the notices that can wait.
 func (f *fleet) problems() (problems, notes []problem) {
-	failed := f.inState("failed")
-	for _, m := range failed[:min(len(failed), maxFailures)] {
-		what := f.name(m) + " could not apply its configuration: " + m.ConfigurationError
-		problems = append(problems, problem{red("FAILED"), what, "pacectl show " + f.arg(m)})
+	troubled := f.needingAttention()
+	for _, m := range troubled[:min(len(troubled), maxFailures)] {
+		what := f.name(m) + " " + troubles[m.Configuration] + ": " + m.ConfigurationError
+		problems = append(problems, problem{label: red("FAILED"), what: what, toFix: "pacectl show " + f.arg(m)})
 	}
-	if more := len(failed) - maxFailures; more > 0 {
-		what := count(more, "more machine") + " failed"
-		problems = append(problems, problem{red("FAILED"), what, "pacectl machines failed"})
+	if more := len(troubled) - maxFailures; more > 0 {
+		what := api.Plural(more, "more machine needs", "more machines need") + " attention"
+		problems = append(problems, problem{label: red("FAILED"), what: what, toFix: "pacectl rollout"})
 	}
 	for _, c := range f.Conditions {
 		p := problem{severityLabels[c.Severity], c.Detail, c.Remedy}
 		switch {
-		case c.ID == "enrollment-requests-waiting", c.ID == "provisioning-failing" && len(failed) > 0:
+		case c.ID == "enrollment-requests-waiting", c.ID == "configuration-failing",
+			c.ID == "provisioning-failing" && len(troubled) > 0:
 			// These have lines of their own.
 		case c.Severity == "notice":
 			notes = append(notes, p)

@@ -23,8 +23,10 @@ func (p *Provision) fields() []any {
 }
 
 func (d *Deployment) fields() []any {
-	return []any{&d.Serial, &d.Tried.Serial, &d.Tried.Digest, &d.Tried.Size, &d.Turn,
-		&d.Error, &d.Lost, &d.Again, &d.Upgrade, &d.Held, &d.Unable}
+	return []any{&d.Serial, &d.Proves, &d.Unhealthy, &d.Unable,
+		&d.Turn, &d.Tried.Serial, &d.Tried.Digest, &d.Tried.Size, &d.Group, &d.Canary, &d.Late,
+		(*int)(&d.State), &d.Error, &d.Rebooted, &d.Seconds, &d.Failures,
+		&d.Again, &d.Upgrade, &d.Held}
 }
 
 type encoder struct{ data []byte }

@@ -141,7 +141,9 @@ type Command struct {
 	What      string             `json:"what,omitempty"`
 	Order     []byte             `json:"order,omitempty"`
 	Bundle    Bundle             `json:"bundle,omitzero"`
-	IDs       []string           `json:"ids,omitempty"`
+	Release   Release            `json:"release,omitzero"`
+	Turns     []Turn             `json:"turns,omitempty"`
+	After     uint64             `json:"after,omitempty"`
 	Reports   []Report           `json:"reports,omitempty"`
 }
 

@@ -26,8 +26,9 @@ func commandsFor(n, variant int, turn uint64) []Command {
 		Set(SettingPerSource, fmt.Sprint(variant), by, 1), ProvisionUpdate(id(n), provision),
 		preApprove(id(n), k, true, "secret", 1), {Kind: KindUnapprove, ID: id(n)}, Audit("secret", "", "", by, 1),
 		invite(0, 1), useInvite(0, n, 1), RevokeInvite(invite(0, 1).Invite.ID(), by, 1),
-		Push(bundle, "", "", by, 1), Grant(bundle, []string{id(n), id(variant)}, 1), FinishRollout(bundle),
-		Reported([]Report{{ID: id(n), Turn: turn, Error: text(variant % 2), Unable: "secret"}}, 1),
+		Push(release(bundle), "", by, 1), FinishRollout(bundle),
+		Grant([]Turn{{ID: id(n), Serial: bundle.Serial}, {ID: id(variant), Serial: bundle.Serial}}, turn),
+		Reported([]Report{{ID: id(n), Turn: turn, State: TurnFailed, Error: text(variant % 2), Unable: "secret"}}, 1),
 		ResumeRollout(), Hold(id(n), variant == 0, by, 1), Reapply(id(n), "secret"),
 		dissolve("fleet", "other", k, n, 0),
 	}
@@ -91,7 +92,7 @@ func FuzzApply(f *testing.F) {
 		f.Add(c.Encode())
 	}
 	start := newFleet(f, RoleLearner)
-	must(f, start, invite(0, 1), Push(Bundle{Serial: 1, Digest: "secret"}, "", "", by, 1))
+	must(f, start, invite(0, 1), Push(release(Bundle{Serial: 1, Digest: "secret"}), "", by, 1))
 	f.Fuzz(func(t *testing.T, command []byte) {
 		applyEverywhere(t, new(*start), restore(t, start.View().SnapshotFor(id(1))), command)
 	})
@@ -152,3 +153,5 @@ func BenchmarkRestore(b *testing.B) {
 		restore(b, snapshot)
 	}
 }
+
+func release(b Bundle) Release { return Release{Bundle: b, Policy: Policy{MaxFailures: 3}, Unix: true} }

@@ -2,118 +2,96 @@ package fleet
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
+
+// This file records the rollout as a whole, and deployment.go each machine's part. Package rollout/plan decides.
 
 const (
-	// MaxFailures is how many failed turns stop a rollout.
-	MaxFailures = 3
-	// MaxReports is how many reports always fit into one command.
-	MaxReports = 48
 	// MaxSerialAhead is how far a serial may be ahead of the leader's clock, in seconds.
 	MaxSerialAhead = 3600
-	// maxBatches limits Rollout.Batches. Later batches run, but are not listed.
-	maxBatches = 100
+	// MaxSetbacks limits Rollout.Setbacks, and so Policy.MaxFailures.
+	MaxSetbacks = 100
+
+	hintRollout = "pacectl rollout"
 )
 
-// Bundle identifies a signed bundle. The file itself stays out of the log.
+// Bundle identifies a signed bundle's file, which itself stays out of the log.
 type Bundle struct {
 	Serial int64  `json:"serial"` // from the signed header; 0 means no bundle
 	Digest string `json:"digest"` // SHA-256 of the whole file, in hex
 	Size   int64  `json:"size"`   // of the whole file, in bytes
 }
 
+// Policy is an operator's choice of how a bundle is rolled out.
+type Policy struct {
+	Canary      string        `json:"canary,omitempty"` // who goes first: an id, LABEL=VALUE, or empty for any machine
+	Soak        time.Duration `json:"soak_ns"`          // how long a canary or voter must stay healthy
+	MaxFailures int           `json:"max_failures"`     // how many failed learners stop the rollout
+}
+
+// Release is a pushed bundle.
+type Release struct {
+	Bundle
+	Policy
+	Signer  string `json:"signer"`  // the key's fingerprint
+	Unix    bool   `json:"unix"`    // it has an apply script for Linux and macOS
+	Windows bool   `json:"windows"` // it has one for Windows
+}
+
+// RunsOn reports whether the bundle has a script for m's operating system.
+func (r *Release) RunsOn(m *Member) bool {
+	if m.System() == "windows" {
+		return r.Windows
+	}
+	return r.Unix
+}
+
 // Rollout is the progress of the newest bundle. Only voters hold it.
 type Rollout struct {
-	Newest     Bundle   `json:"newest"`
-	Good       Bundle   `json:"good,omitzero"`         // the last bundle whose rollout finished
-	Started    int64    `json:"started"`               // Unix seconds
-	CanaryRule string   `json:"canary_rule,omitempty"` // a machine's id or LABEL=VALUE; empty allows any machine
-	Proven     bool     `json:"proven,omitempty"`      // a machine has applied Newest
-	Failed     []string `json:"failed,omitempty"`      // ids since the push or resume, up to MaxFailures
-	Stopped    string   `json:"stopped,omitempty"`     // why failures stopped the rollout
-	Batches    []Batch  `json:"batches,omitempty"`     // oldest first
+	Newest    Release   `json:"newest"`
+	Good      Release   `json:"good,omitzero"`       // the last bundle whose rollout finished
+	Started   int64     `json:"started"`             // Unix seconds
+	LastTurn  uint64    `json:"last_turn,omitempty"` // the revision of the latest grant
+	Spreading bool      `json:"spreading,omitempty"` // a machine other than a canary has got Newest
+	Setbacks  []Setback `json:"setbacks,omitempty"`  // oldest first
 }
 
 // Done reports whether the rollout of the newest bundle has finished. Machines that were offline may still follow.
-func (r *Rollout) Done() bool { return r.Good == r.Newest }
+func (r *Rollout) Done() bool { return r.Good.Bundle == r.Newest.Bundle }
 
-// Batch summarizes machines that got the newest bundle at the same time.
-type Batch struct {
-	Turn    uint64 `json:"turn"`
-	Canary  bool   `json:"canary,omitempty"`
-	First   string `json:"first"` // the first machine's id
-	Size    int    `json:"size"`
-	Applied int    `json:"applied,omitempty"`
-	Started int64  `json:"started"`         // Unix seconds
-	Ended   int64  `json:"ended,omitempty"` // Unix seconds of the latest result
+// Touched reports whether m has run the newest bundle, or may have.
+func (r *Rollout) Touched(m *Member) bool {
+	deployment := &m.Deployment
+	started := deployment.State != TurnNotStarted || deployment.Failures > 0
+	return deployment.Serial == r.Newest.Serial || (deployment.Tried == r.Newest.Bundle && started) ||
+		slices.ContainsFunc(r.Setbacks, func(s Setback) bool { return s.ID == m.ID })
 }
 
-// Deployment is where one machine stands with bundles. Only voters hold it. List a new field in codec.go too.
-// A turn is the leader's permission for one machine to apply one bundle once.
-type Deployment struct {
-	Serial  int64  `json:"serial,omitempty"`  // of the last bundle that the machine applied successfully
-	Tried   Bundle `json:"tried,omitzero"`    // the bundle of the latest turn
-	Turn    uint64 `json:"turn,omitempty"`    // the revision that granted the running turn; 0 if none runs
-	Error   string `json:"error,omitempty"`   // why the latest turn failed
-	Lost    bool   `json:"lost,omitempty"`    // the latest turn failed because the machine stopped answering
-	Again   bool   `json:"again,omitempty"`   // another turn was requested
-	Upgrade string `json:"upgrade,omitempty"` // the version of pace-node that a helper asked for
-	Held    bool   `json:"held,omitempty"`    // by an operator
-	Unable  string `json:"unable,omitempty"`  // why the machine accepts no bundle, such as trusting no key
-}
-
-// Report is news about one machine: the end of a turn, or only Unable if Turn is 0.
-type Report struct {
+// Setback is a machine whose result counts against the newest bundle. It lasts until that machine succeeds, or an
+// operator resumes. It outlives the member, so that removing a dead canary does not send the bundle to the next one.
+type Setback struct {
 	ID     string `json:"id"`
-	Turn   uint64 `json:"turn,omitempty"`
-	Error  string `json:"error,omitempty"`
-	Lost   bool   `json:"lost,omitempty"`
-	Broken bool   `json:"broken,omitempty"` // the machine could not go back to an earlier bundle
-	Unable string `json:"unable,omitempty"`
+	Turn   uint64 `json:"turn"`
+	Group  string `json:"group"`
+	Effect Effect `json:"effect"`
 }
+
+// Effect is what a Setback does to the rollout.
+type Effect int
+
+// The effects, mildest first.
+const (
+	NoEffect Effect = iota
+	Counts          // towards Policy.MaxFailures
+	StopsGroup
+	StopsRollout
+)
 
 // Rollout returns the rollout, or nil if nothing was pushed. Read only.
 func (v *View) Rollout() *Rollout { return v.data.Rollout }
-
-// Push starts the rollout of b. name is for the audit log.
-func Push(b Bundle, name, canaryRule, by string, at int64) Command {
-	return Command{Kind: KindPush, Bundle: b, Name: name, Value: canaryRule, By: by, At: at}
-}
-
-// Grant gives each machine a turn to apply b.
-func Grant(b Bundle, ids []string, at int64) Command {
-	return Command{Kind: KindGrant, Bundle: b, IDs: ids, At: at}
-}
-
-// Reported records at most MaxReports reports. It shortens their texts.
-func Reported(reports []Report, at int64) Command {
-	c := Command{Kind: KindReport, At: at}
-	for _, r := range reports {
-		r.Error, r.Unable = fit(r.Error, MaxLastError), fit(r.Unable, MaxOutcomeError)
-		c.Reports = append(c.Reports, r)
-	}
-	return c
-}
-
-// FinishRollout makes b the good bundle.
-func FinishRollout(b Bundle) Command { return Command{Kind: KindFinish, Bundle: b} }
-
-// ResumeRollout continues a rollout that failures stopped. If the canary failed, another machine becomes the canary.
-func ResumeRollout() Command { return Command{Kind: KindResume} }
-
-// Hold keeps a machine out of rollouts, or includes it again if held is false.
-func Hold(id string, held bool, by string, at int64) Command {
-	if held {
-		return Command{Kind: KindHold, ID: id, By: by, At: at}
-	}
-	return Command{Kind: KindRelease, ID: id, By: by, At: at}
-}
-
-// Reapply requests another turn for a machine. upgrade is a version of pace-node, or empty.
-func Reapply(id, upgrade string) Command { return Command{Kind: KindReapply, ID: id, Version: upgrade} }
 
 // Matches reports whether m is selected by rule, which is an id, LABEL=VALUE, or empty for any machine.
 func (m *Member) Matches(rule string) bool {
@@ -124,153 +102,133 @@ func (m *Member) Matches(rule string) bool {
 	return rule == "" || rule == m.ID
 }
 
-const hintRollout = "pacectl rollout"
-
-func (d *Deployment) check() *refusal {
-	return cmp.Or(
-		checkText("digest", d.Tried.Digest, maxDigest),
-		checkText("error", d.Error, MaxLastError),
-		checkText("version", d.Upgrade, MaxVersion),
-		checkText("reason", d.Unable, MaxOutcomeError),
-	)
-}
-
 // editRollout returns the writable rollout, or nil if nothing was pushed.
 func (ch *change) editRollout() *Rollout {
 	ch.result.Changed |= ChangedProvision
-	if r := ch.data.Rollout; r != nil {
-		ch.data.Rollout = new(*r)
-		ch.data.Rollout.Batches = slices.Clone(r.Batches)
+	if old := ch.data.Rollout; old != nil {
+		ch.data.Rollout = new(*old)
+		ch.data.Rollout.Setbacks = slices.Clone(old.Setbacks)
 	}
 	return ch.data.Rollout
 }
 
+// Push starts the rollout of a release. name is for the audit log.
+func Push(release Release, name, by string, at int64) Command {
+	return Command{Kind: KindPush, Release: release, Name: name, By: by, At: at}
+}
+
 func applyPush(ch *change, c *Command) *refusal {
-	old := cmp.Or(ch.editRollout(), &Rollout{})
-	if r := cmp.Or(checkText("digest", c.Bundle.Digest, maxDigest), checkText("canary", c.Value, maxDetail)); r != nil {
+	release := &c.Release
+	if r := release.check(); r != nil {
 		return r
 	}
+
 	// A bundle from the future, pushed under a wrong clock, must not block all later pushes.
-	if c.Bundle.Serial <= old.Newest.Serial && old.Newest.Serial <= c.At+MaxSerialAhead {
-		return refuse("Check this machine's clock, and push again.", "the bundle is not newer than the fleet's")
+	old := cmp.Or(ch.editRollout(), &Rollout{})
+	if release.Serial <= old.Newest.Serial && old.Newest.Serial <= c.At+MaxSerialAhead {
+		return refuse("Another push came first, or this machine's clock is wrong. To see it, run: pacectl rollout",
+			"the bundle is not newer than the fleet's")
 	}
+
 	hasCanary := false
 	for m := range ch.Members() {
-		hasCanary = hasCanary || m.Matches(c.Value)
+		hasCanary = hasCanary || (m.Matches(release.Canary) && release.RunsOn(&m))
 		if m.Deployment.Upgrade != "" { // The helper asks again if it still wants that version.
 			m.Deployment.Upgrade = ""
 			ch.put(m)
 		}
 	}
-	if !hasCanary {
-		return refuse("To list the labels, run: pacectl machines", "no machine matches the canary %q", c.Value)
+	if !hasCanary && release.Canary == "" {
+		return refuse("Linux and macOS run apply. Windows runs apply.ps1 or apply.cmd.",
+			"the bundle has no script for any machine in this fleet")
 	}
-	ch.data.Rollout = &Rollout{Newest: c.Bundle, Good: old.Good, Started: c.At, CanaryRule: c.Value}
+	if !hasCanary {
+		return refuse(hintMachines, "no machine that can run the bundle matches the canary %q", release.Canary)
+	}
+
+	ch.data.Rollout = &Rollout{Newest: *release, Good: old.Good, Started: c.At, LastTurn: old.LastTurn}
 	ch.establish()
 	ch.audit("push", "", c.Name)
 	return nil
 }
 
-// applyGrant checks again what an operator may have changed since the leader planned the batch.
-func applyGrant(ch *change, c *Command) *refusal {
-	r := ch.editRollout()
-	if r == nil || len(c.IDs) == 0 || c.Bundle != r.Newest && c.Bundle != r.Good || ch.Bool(SettingProvisionPaused) {
-		return refuse(hintRollout, "the rollout was paused or replaced")
+func (r *Release) check() *refusal {
+	if r.MaxFailures < 1 || r.MaxFailures > MaxSetbacks {
+		return refuse("Push again with another --max-failures.", "the limit of failures must be 1 to %d", MaxSetbacks)
 	}
-	for _, id := range c.IDs {
-		m, ok := ch.Member(id)
-		d := &m.Deployment
-		if !ok || d.Held || d.Turn != 0 {
-			return refuse(hintRollout, "%s is removed, held or applying", clip(id))
-		}
-		*d = Deployment{Serial: d.Serial, Tried: c.Bundle, Turn: ch.Revision(), Upgrade: d.Upgrade}
-		ch.put(m)
-	}
-	if c.Bundle == r.Newest && !r.Done() && len(r.Batches) < maxBatches {
-		r.Batches = append(r.Batches,
-			Batch{Turn: ch.Revision(), Canary: !r.Proven, First: c.IDs[0], Size: len(c.IDs), Started: c.At})
-	}
-	return nil
+	return cmp.Or(
+		checkText("digest", r.Digest, maxDigest),
+		checkText("signing key", r.Signer, maxDigest),
+		checkText("canary", r.Canary, maxDetail),
+	)
 }
 
-func applyReport(ch *change, c *Command) *refusal {
-	if ch.editRollout() == nil {
-		return refuse(hintRollout, "no bundle was pushed")
-	}
-	for _, report := range c.Reports {
-		switch m, ok := ch.Member(report.ID); {
-		case !ok:
-		case report.Turn == 0:
-			m.Deployment.Unable = fit(report.Unable, MaxOutcomeError)
-			ch.put(m)
-		case report.Turn == m.Deployment.Turn:
-			ch.endTurn(&m.Deployment, report)
-			ch.put(m)
-		}
-	}
-	return nil
-}
-
-func (ch *change) endTurn(d *Deployment, report Report) {
-	d.Turn, d.Error, d.Lost = 0, fit(report.Error, MaxLastError), report.Lost
-	applied := d.Error == ""
-	if applied {
-		d.Serial = d.Tried.Serial
-	} else {
-		ch.audit("apply-failed", report.ID, d.Error)
-	}
-	if report.Broken {
-		d.Serial = 0
-	}
-	r := ch.data.Rollout
-	if d.Tried != r.Newest {
-		return
-	}
-	if i := slices.IndexFunc(r.Batches, func(b Batch) bool { return b.Turn == report.Turn }); i >= 0 {
-		r.Batches[i].Ended = ch.cmd.At
-		if applied {
-			r.Batches[i].Applied++
-		}
-	}
-	// A machine counts once, and only by its latest result.
-	r.Failed = slices.DeleteFunc(slices.Clone(r.Failed), func(id string) bool { return id == report.ID })
-	if applied {
-		r.Proven = true
-		return
-	}
-	if len(r.Failed) < MaxFailures {
-		r.Failed = append(r.Failed, report.ID)
-	}
-	if !r.Proven {
-		r.Stopped = "the canary failed"
-	} else if len(r.Failed) >= MaxFailures {
-		r.Stopped = fmt.Sprintf("%d machines failed", MaxFailures)
-	}
-}
+// FinishRollout makes b the good bundle.
+func FinishRollout(b Bundle) Command { return Command{Kind: KindFinish, Bundle: b} }
 
 func applyFinish(ch *change, c *Command) *refusal {
-	if r := ch.editRollout(); r != nil && r.Newest == c.Bundle {
+	if r := ch.editRollout(); r != nil && r.Newest.Bundle == c.Bundle {
 		r.Good = r.Newest
+		r.Setbacks = slices.DeleteFunc(r.Setbacks, func(s Setback) bool { return s.Effect != StopsGroup })
 	}
 	return nil
 }
+
+// ResumeRollout forgets the setbacks. If a canary failed, another machine of its group becomes the canary.
+func ResumeRollout() Command { return Command{Kind: KindResume} }
 
 func applyResume(ch *change, _ *Command) *refusal {
 	if r := ch.editRollout(); r != nil {
-		r.Stopped, r.Failed, r.CanaryRule = "", nil, ""
+		r.Setbacks = nil
+		r.Newest.Canary = ""
 	}
 	return nil
 }
 
-func applyHold(ch *change, c *Command, m *Member) *refusal {
-	m.Deployment.Held = c.Kind == KindHold
-	ch.result.Changed |= ChangedProvision
-	ch.audit(string(c.Kind), c.ID, "")
-	return nil
+// weigh updates the setbacks after news from m.
+func (r *Rollout) weigh(m *Member) {
+	deployment := &m.Deployment
+	if deployment.Tried != r.Newest.Bundle {
+		return
+	}
+
+	effect := r.effectOf(m)
+	at := slices.IndexFunc(r.Setbacks, func(s Setback) bool { return s.ID == m.ID })
+	if at < 0 {
+		if effect != NoEffect && len(r.Setbacks) < MaxSetbacks {
+			setback := Setback{ID: m.ID, Turn: deployment.Turn, Group: deployment.Group, Effect: effect}
+			r.Setbacks = append(r.Setbacks, setback)
+		}
+		return
+	}
+
+	// A machine that vanished before apply began says nothing about the bundle.
+	neverRan := deployment.State == TurnNotStarted && deployment.Turn == r.Setbacks[at].Turn
+	if deployment.succeeded() || neverRan {
+		r.Setbacks = slices.Delete(r.Setbacks, at, at+1)
+	} else {
+		r.Setbacks[at].Effect = max(r.Setbacks[at].Effect, effect)
+	}
 }
 
-func applyReapply(ch *change, c *Command, m *Member) *refusal {
-	m.Deployment.Again, m.Deployment.Upgrade = true, fit(c.Version, MaxVersion)
-	ch.result.Changed |= ChangedProvision
-	return nil
+// effectOf returns what m's latest turn does to the rollout.
+func (r *Rollout) effectOf(m *Member) Effect {
+	deployment := &m.Deployment
+	needsReboot := deployment.State == TurnNeedsReboot
+
+	switch {
+	case deployment.succeeded(), deployment.State == TurnRunning, deployment.State == TurnNotStarted:
+		return NoEffect
+	case r.Done() && deployment.State == TurnApplied: // It became unhealthy after the rollout.
+		return NoEffect
+	case !r.Done() && m.Role != RoleLearner:
+		return StopsRollout
+	case deployment.Canary && (deployment.Late || needsReboot || r.Done()):
+		return StopsGroup
+	case deployment.Canary:
+		return StopsRollout
+	case r.Done(), needsReboot:
+		return NoEffect
+	}
+	return Counts
 }

@@ -49,8 +49,10 @@ func largestMember() Member {
 		text(MaxPlatform), text(MaxVersion), math.MaxInt, endpoints(endpoint, endpoint), -1, digest, true, true, true,
 		Provision{word, text(MaxLastError), word, math.MaxInt, -1, -2, -3, word, digest, true, word, true, outcomes},
 		Deployment{
-			-1, Bundle{-2, digest, -3}, math.MaxUint64, text(MaxLastError), true, true,
-			text(MaxVersion), true, text(MaxOutcomeError),
+			-1, text(maxGroup), text(maxDetail), text(MaxOutcomeError),
+			math.MaxUint64, Bundle{-2, digest, -3}, text(maxGroup), true, true,
+			TurnCutOff, text(MaxLastError), true, -4, math.MaxInt,
+			true, text(MaxVersion), true,
 		},
 	}
 }

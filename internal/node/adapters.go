@@ -23,7 +23,7 @@ type fleetAdapter struct{ *backend.Backend }
 func (a fleetAdapter) ID() string       { return a.Backend.ID }
 func (a fleetAdapter) Name() string     { return a.Now().Name }
 func (a fleetAdapter) LeaderID() string { return a.Now().Leader.ID }
-func (a fleetAdapter) HasHelper() bool  { return a.Provisioner.HasHelper() }
+func (a fleetAdapter) UsesHelper() bool { return a.Provisioner.UsesHelper() }
 func (a fleetAdapter) NotLeader() error { return a.Backend.NotLeader() }
 
 func (a fleetAdapter) Propose(ctx context.Context, c fleet.Command) error {

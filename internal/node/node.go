@@ -41,10 +41,10 @@ type Config struct {
 	FirstStart  statedir.FirstStart // how a first start creates its identity
 	Entropy     func([]byte)        // fills its argument with unpredictable bytes
 	Random      func() float64      // in [0, 1), for jitter
+	Bundles     bundle.Options      // the zero value never reboots
 
 	// For tests.
 	Failpoint func(name string) // called at each failpoint
-	Bundles   bundle.Options
 	NoSync    bool
 }
 
@@ -176,7 +176,7 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 	self, provisioned := fleetAdapter{b}, filepath.Join(dir, statedir.ProvisionedDir)
 	b.Rollout = rollout.New(rollout.Config{
 		Node: self, Dir: filepath.Join(dir, statedir.RolloutDir), Home: bundle.Locate(dir), Runner: cfg.Bundles,
-		Logger: b.Log,
+		Board: b.Board, Logger: b.Log,
 		Machine: func() bundle.Request {
 			current := filepath.Join(provisioned, "current")
 			return bundle.Request{Name: self.Name(), Labels: cfg.Settings.Labels, Provisioned: current}

@@ -173,13 +173,15 @@ func TestPause(t *testing.T) {
 		f.fail("busy", "inventory", errHang)
 		f.announce("busy")
 		f.announce("queued")
-		must(f.do("pause", ""))
+		commit := func(c fleet.Command) { equal(t, f.cfg.Node.Propose(t.Context(), c), nil) }
+		commit(fleet.Set(fleet.SettingProvisionPaused, "true", "", 1))
+		commit(fleet.Audit("queue-pause", "", "lunch", "", 1))
 		f.announce("late")
 		f.fail("busy", "", nil)
 		time.Sleep(time.Hour)
 		f.metrics("paused 1", "discover_cycles_total 1", `refused_total{reason="paused"} 1`, "provisioned_total 0")
 		equal(t, must(wire.DecodeDocument[api.QueueList](must(f.do("list", "")))).By.Reason, "lunch")
-		must(f.do("resume", ""))
+		commit(fleet.Set(fleet.SettingProvisionPaused, "false", "", 1))
 		f.metrics("paused 0", "provisioned_total 3")
 	})
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strconv"
 	"time"
 
 	"pace-node/internal/api"
@@ -18,7 +17,6 @@ import (
 const (
 	// leaderTimeout is how long a request waits for a leader that is slow or has just been elected.
 	leaderTimeout = 2 * time.Second
-	progressHint  = "To see the progress, run: pacectl rollout"
 )
 
 // Queue answers wire.VerbQueue. actor is the key for the audit log. local means this machine's administrator.
@@ -38,16 +36,10 @@ func (s *Service) Queue(ctx context.Context, r wire.QueueRequest, actor string, 
 	var text string
 	var err error
 	switch m, member := s.node.View().Member(r.ID); {
-	case r.Op == "pause":
-		text, err = "The rollout is paused. Running steps will finish.", s.pause(ctx, true, actor)
-	case r.Op == "resume":
-		text, err = "The rollout is resumed.", s.pause(ctx, false, actor)
 	case !member:
 		return nil, notMember(r.ID)
 	case r.Op == "reprovision":
 		text, err = l.reapply(ctx, m)
-	case r.Op == "hold" || r.Op == "release":
-		return s.hold(ctx, m.ID, r.Op == "hold", actor)
 	case r.Op == "run-helper":
 		return l.dryRun(ctx, m.ID, local)
 	default:
@@ -74,44 +66,9 @@ func (s *Service) awaitTerm(ctx context.Context) *leader {
 	}
 }
 
-// pause pauses or resumes both the queue and the rollout. Resuming also continues a rollout that failures stopped.
-func (s *Service) pause(ctx context.Context, paused bool, actor string) error {
-	v := s.node.View()
-	var commands []fleet.Command
-	if r := v.Rollout(); !paused && r != nil && r.Stopped != "" {
-		commands = append(commands, fleet.ResumeRollout())
-	}
-	if v.Bool(fleet.SettingProvisionPaused) != paused {
-		value := strconv.FormatBool(paused)
-		commands = append(commands, fleet.Set(fleet.SettingProvisionPaused, value, actor, time.Now().Unix()))
-	}
-	switch {
-	case commands == nil && paused:
-		return api.Refuse("the rollout is already paused", progressHint)
-	case commands == nil:
-		return api.Refuse("the rollout is not paused", progressHint)
-	}
-	for _, c := range commands {
-		if err := s.node.Propose(ctx, c); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (s *Service) hold(ctx context.Context, id string, held bool, actor string) (json.RawMessage, error) {
-	if err := s.node.Propose(ctx, fleet.Hold(id, held, actor, time.Now().Unix())); err != nil {
-		return nil, err
-	}
-	if held {
-		return s.done(s.name(id) + " gets no bundles until you release it."), nil
-	}
-	return s.done(s.name(id) + " gets bundles again."), nil
-}
-
 // reapply runs the helper and the bundle again for one machine, as far as the fleet has them.
 func (l *leader) reapply(ctx context.Context, m fleet.Member) (string, error) {
-	if l.node.View().Rollout() == nil {
+	if r := l.node.View().Rollout(); r == nil || (l.HasHelper() && !r.Newest.RunsOn(&m)) {
 		return l.reprovision(m.ID)
 	}
 	if l.HasHelper() && !m.Deployment.Held {

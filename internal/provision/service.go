@@ -113,6 +113,9 @@ func (s *Service) helperProblem() error { return *s.problem.Load() }
 // HasHelper reports whether this node has a usable helper or default answer.
 func (s *Service) HasHelper() bool { return s.helperProblem() == nil }
 
+// UsesHelper reports whether this node was given a helper or a default answer, even a broken one.
+func (s *Service) UsesHelper() bool { return !errors.Is(s.helperProblem(), errNoHelper) }
+
 // paused reports whether no run may start.
 func (s *Service) paused() bool {
 	return !s.HasHelper() || s.node.View().Bool(fleet.SettingProvisionPaused)
@@ -167,9 +170,7 @@ func (s *Service) updateHealth() {
 		board.Clear(missing)
 	}
 
-	switch leads, r := s.leader.Load() != nil, v.Rollout(); {
-	case leads && r != nil && r.Stopped != "":
-		board.RaiseWith(paused, "The rollout is paused: "+r.Stopped, "pacectl rollout")
+	switch leads := s.leader.Load() != nil; {
 	case leads && v.Len() > 1 && v.Bool(fleet.SettingProvisionPaused):
 		detail := "The rollout is paused"
 		if by := pausedBy(v); by != nil && by.Reason != "" {

@@ -2,206 +2,151 @@ package rollout
 
 import (
 	"context"
-	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/provision/queue"
+	"pace-node/internal/rollout/plan"
 )
 
 const (
 	// stepGap collects events between two steps, because a step looks at every machine.
-	stepGap = 50 * time.Millisecond
-	// settleTime is how long a new leader waits for machines to reconnect before it skips them as offline.
+	stepGap = 25 * time.Millisecond
+	// Without events, a step follows after busyTick while machines are working, and otherwise after idleTick.
+	busyTick = time.Second
+	idleTick = 15 * time.Second
+	// settleTime is how long a new leader waits for machines to reconnect before it takes them for offline.
 	settleTime = 40 * time.Second
-	// lostAfter is how long an applying machine may be unreachable. It covers a reboot, or going back after
-	// five minutes without a voter.
-	lostAfter = 10 * time.Minute
-	// turnTimeout exceeds the machine's own timeouts for apply, undo and the previous apply together.
-	turnTimeout = 2 * time.Hour
-	// turnRetry is the wait before an applying machine is asked for its result again.
-	turnRetry      = time.Second
-	parallelProbes = 64
 )
 
-// leader grants turns and records their results. It lives for one term.
+// leader gathers facts, asks package plan, and commits turns and their results. It lives for one term.
 type leader struct {
 	*Service
 	since   time.Time
-	newest  fleet.Bundle
-	answers map[string]bool   // by id: whether the machine answered its latest probe
-	turns   map[string]uint64 // by id: the latest turn that a goroutine was started for
 	workers sync.WaitGroup
+	probing chan struct{} // limits the probes that run at once
 
-	mu      sync.Mutex
-	reports []fleet.Report // not committed yet
+	mu       sync.Mutex
+	newest   fleet.Release
+	pushed   time.Time           // when this leader first saw newest
+	contacts map[string]*contact // by id
+	reports  []fleet.Report      // not committed yet
 }
 
 // Lead advances the rollout for one term of leadership, which ends with ctx.
 func (s *Service) Lead(ctx context.Context) {
-	l := &leader{Service: s, since: time.Now(), answers: map[string]bool{}, turns: map[string]uint64{}}
-	ctx, cancel := context.WithCancel(ctx)
-	defer s.waiting.Store(nil)
+	l := &leader{
+		Service:  s,
+		since:    time.Now(),
+		probing:  make(chan struct{}, parallelProbes),
+		contacts: map[string]*contact{},
+	}
+	s.leader.Store(l)
+	defer s.clearHealth()
+	defer s.leader.Store(nil)
 	defer l.workers.Wait()
-	defer cancel()
-	reconnected := time.After(settleTime)
-	var retry <-chan time.Time
-	for failures := 0; ctx.Err() == nil; {
-		settled, err := l.step(ctx)
+
+	for {
+		busy, err := l.step(ctx)
 		if err != nil {
 			s.cfg.Logger.Debug("Cannot advance the rollout", "error", err)
 		}
-		if settled && err == nil {
-			retry, failures = nil, 0
-		} else if retry == nil {
-			retry = time.After(backoff(failures))
-			failures++
+
+		tick := idleTick
+		if busy || err != nil {
+			tick = busyTick
 		}
-		select {
-		case <-ctx.Done():
+		if !limit.Sleep(ctx, stepGap) || !s.wakeLeader.Wait(ctx, time.After(tick)) {
 			return
-		case <-s.wakeLeader:
-			limit.Sleep(ctx, stepGap)
-		case <-reconnected:
-		case <-retry:
-			retry = nil
-			maps.DeleteFunc(l.answers, func(_ string, answered bool) bool { return !answered })
 		}
 	}
 }
 
-// step does what is due. If it is not settled, it must be repeated even if nothing happens.
-func (l *leader) step(ctx context.Context) (settled bool, err error) {
+// step does what is due, and reports whether more will be due soon.
+func (l *leader) step(ctx context.Context) (busy bool, err error) {
+	if l.node.View().Rollout() == nil {
+		return false, nil
+	}
+
+	// Facts are taken before the commit. So the state has all that a machine said in the answers that they count.
+	asked := l.node.View()
+	l.contactMachines(ctx, asked)
+	facts, complete := l.facts(asked)
+	if err := l.commitReports(ctx); err != nil {
+		return true, err
+	}
 	v := l.node.View()
-	if v.Rollout() == nil {
+	if v.Rollout() == nil || v.Rollout().Newest != asked.Rollout().Newest || !complete {
 		return true, nil
 	}
-	l.followTurns(ctx, v)
-	l.probe(ctx, v, l.unprobed(v))
-	if err := l.commitReports(ctx); err != nil {
-		return false, err
+
+	next := plan.Next(v, facts)
+	l.showHealth(v, facts, next)
+	for _, download := range next.Download {
+		l.startDownload(ctx, download)
 	}
-	if v = l.node.View(); v.Rollout() == nil || v.Rollout().Newest != l.newest {
-		return false, nil
-	}
-	facts := queue.RolloutFacts{Leader: l.node.ID(), Online: map[string]bool{}, Helper: l.node.HasHelper()}
-	settled = true
-	for m := range v.Members() {
-		switch {
-		case !l.connected(m.ID):
-		case l.answers[m.ID]:
-			facts.Online[m.ID] = true
-		default:
-			settled = false
-		}
-	}
-	if len(facts.Online) < v.Len() && time.Since(l.since) < settleTime {
-		return false, nil
-	}
-	next := queue.NextRolloutStep(v, facts)
-	l.waiting.Store(&next.Waiting)
+
 	switch {
+	case l.hasBadNews():
+		return true, nil
 	case next.Finish:
-		return settled, l.node.Propose(ctx, fleet.FinishRollout(next.Bundle))
-	case next.Grant == nil:
-		return settled, nil
-	case !l.probe(ctx, v, next.Needs): // A session outlives a machine that lost power.
-		l.wakeLeader.Send()
-		return false, nil
+		return true, l.node.Propose(ctx, fleet.FinishRollout(v.Rollout().Newest.Bundle))
+	case len(next.Grant) > 0:
+		return true, l.grant(ctx, v, next.Grant)
 	}
-	return settled, l.node.Propose(ctx, fleet.Grant(next.Bundle, next.Grant, time.Now().Unix()))
+	resting := next.Stage == plan.Done || next.Stage == plan.Stopped || next.Stage == plan.Paused
+	return !resting, nil
 }
 
-// unprobed lists the connected machines that were not probed since the push, or that may answer better now.
-func (l *leader) unprobed(v *fleet.View) (ids []string) {
-	if l.newest != v.Rollout().Newest {
-		l.newest = v.Rollout().Newest
-		clear(l.answers)
-	}
-	for m := range v.Members() {
-		if !l.connected(m.ID) {
-			continue
+// grant commits the turns whose machines answer now, because a session outlives a machine that lost power.
+// A voter's turn needs an answer from every voter.
+func (l *leader) grant(ctx context.Context, v *fleet.View, turns []fleet.Turn) error {
+	var doubtful sync.Map // of turns
+	var probes sync.WaitGroup
+	for _, turn := range turns {
+		m, _ := v.Member(turn.ID)
+		needed := []fleet.Member{m}
+		if m.Role != fleet.RoleLearner {
+			needed = append(needed, v.Voters()...)
 		}
-		answered, probed := l.answers[m.ID]
-		_, announced := l.announced.LoadAndDelete(m.ID)
-		if !probed || announced && (!answered || m.Deployment.Unable != "") {
-			ids = append(ids, m.ID)
+
+		for _, machine := range needed {
+			probes.Go(func() {
+				if !l.probe(ctx, v, machine) {
+					doubtful.Store(turn, true)
+				}
+			})
 		}
 	}
-	return ids
+	probes.Wait()
+
+	turns = slices.DeleteFunc(turns, func(turn fleet.Turn) bool {
+		_, found := doubtful.Load(turn)
+		return found
+	})
+	if len(turns) == 0 || l.hasBadNews() {
+		return nil
+	}
+	if err := l.node.Propose(ctx, fleet.Grant(turns, v.Rollout().LastTurn)); err != nil {
+		return err
+	}
+	l.contactMachines(ctx, l.node.View())
+	return nil
 }
 
-// probe asks machines whether they accept bundles. It reports whether all answered, and as v expects.
-func (l *leader) probe(ctx context.Context, v *fleet.View, ids []string) (expected bool) {
-	replies, errs := make([]reply, len(ids)), make([]error, len(ids))
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, parallelProbes)
-	for i, id := range ids {
-		slots <- struct{}{}
-		wg.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-			defer cancel()
-			replies[i], errs[i] = l.order(ctx, id, order{Op: "probe"})
-			<-slots
-		})
-	}
-	wg.Wait()
-	expected = true
-	for i, id := range ids {
-		l.answers[id] = errs[i] == nil
-		if m, _ := v.Member(id); errs[i] != nil {
-			expected = false
-		} else if (replies[i].Unable == "") != (m.Deployment.Unable == "") {
-			expected = false
-			l.report(fleet.Report{ID: id, Unable: replies[i].Unable})
-		}
-	}
-	return expected
-}
-
-// followTurns starts a goroutine for each running turn that has none, including turns that another leader granted.
-func (l *leader) followTurns(ctx context.Context, v *fleet.View) {
-	for m := range v.Members() {
-		id, d := m.ID, m.Deployment
-		if d.Turn == 0 || l.turns[id] == d.Turn {
-			continue
-		}
-		l.turns[id] = d.Turn
-		turn := fmt.Sprintf("%s-%d-%d", v.FleetID(), v.Epoch(), d.Turn)
-		o := order{Op: "apply", Bundle: d.Tried, Turn: turn, Upgrade: d.Upgrade}
-		l.workers.Go(func() {
-			if report := l.awaitTurn(ctx, id, o); ctx.Err() == nil {
-				report.ID, report.Turn = id, d.Turn
-				l.report(report)
-			}
-		})
-	}
-}
-
-// awaitTurn repeats an apply order until the machine has a result.
-// A machine that vanishes during its turn has failed, because the bundle may be the cause.
-func (l *leader) awaitTurn(ctx context.Context, id string, o order) fleet.Report {
-	ctx, cancel := context.WithTimeout(ctx, turnTimeout)
-	defer cancel()
-	for range lostAfter / turnRetry {
-		if r, err := l.order(ctx, id, o); err == nil {
-			return fleet.Report{Error: r.Error, Broken: r.Broken}
-		}
-		if !limit.Sleep(ctx, turnRetry) {
-			return fleet.Report{Error: "apply did not finish in time"}
-		}
-	}
-	return fleet.Report{Error: "it stopped answering while it applied the bundle", Lost: true}
-}
-
-func (l *leader) report(r fleet.Report) {
+// hasBadNews reports whether a result has arrived since the plan was made that may stop the rollout.
+func (l *leader) hasBadNews() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.reports = append(l.reports, r)
+	return slices.ContainsFunc(l.reports, func(r fleet.Report) bool {
+		return r.State.Failed() || r.State == fleet.TurnMissing
+	})
+}
+
+func (l *leader) reportLocked(report fleet.Report) {
+	l.reports = append(l.reports, report)
 	l.wakeLeader.Send()
 }
 
@@ -210,11 +155,13 @@ func (l *leader) commitReports(ctx context.Context) error {
 	l.mu.Lock()
 	reports := slices.Clone(l.reports)
 	l.mu.Unlock()
+
 	for chunk := range slices.Chunk(reports, fleet.MaxReports) {
 		if err := l.node.Propose(ctx, fleet.Reported(chunk, time.Now().Unix())); err != nil {
 			return err
 		}
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.reports = slices.Delete(l.reports, 0, len(reports))

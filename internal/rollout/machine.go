@@ -1,11 +1,13 @@
 package rollout
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
+	"time"
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
@@ -13,29 +15,75 @@ import (
 	"pace-node/internal/wire"
 )
 
-// downloadRetries lets a download fail for about a minute before the turn fails.
-const downloadRetries = 8
+// This file is what every machine does: it answers the leader's orders, runs its turns, and repeats check.
+
+const (
+	// checkInterval is how often a machine runs check between turns.
+	checkInterval = 5 * time.Minute
+	// heartbeat is how long a machine waits for news before it answers about a running turn anyway.
+	heartbeat = 5 * time.Second
+)
+
+// orderKind says what the leader wants.
+type orderKind string
+
+const (
+	orderProbe   orderKind = "probe"   // say how you are
+	orderCopy    orderKind = "copy"    // download a bundle
+	orderPrepare orderKind = "prepare" // download it, and make sure that it could start
+	orderApply   orderKind = "apply"   // start a turn unless it has started, and say how far it is
+	orderWatch   orderKind = "watch"   // say how far a turn is; if it has not started, it never will
+	orderOutput  orderKind = "output"  // say what the latest turn printed
+)
 
 // order is the request of wire.VerbBundleOrder, which only the leader may send.
 type order struct {
-	Op      string       `json:"op"` // probe, copy, apply or output
-	Bundle  fleet.Bundle `json:"bundle,omitzero"`
-	Turn    string       `json:"turn,omitempty"` // unique across fleets and recoveries
-	Upgrade string       `json:"upgrade,omitempty"`
+	Kind     orderKind     `json:"op"`
+	Signer   string        `json:"signer,omitempty"`   // probe: the key that the machine should trust
+	Revision uint64        `json:"revision,omitempty"` // probe: what a voter must have caught up with
+	Bundle   fleet.Bundle  `json:"bundle,omitzero"`
+	Turn     string        `json:"turn,omitempty"` // unique across fleets and recoveries
+	Upgrade  string        `json:"upgrade,omitempty"`
+	Soak     time.Duration `json:"soak_ns,omitempty"`
+	Seen     bundle.Phase  `json:"seen,omitempty"` // the phase that the leader knows
 }
 
 // reply answers an order.
 type reply struct {
-	Unable string `json:"unable,omitempty"` // probe: why the machine accepts no bundle
-	Error  string `json:"error,omitempty"`  // apply: why the turn failed
-	Broken bool   `json:"broken,omitempty"` // apply: there is no earlier bundle, or going back to it failed
-	Output string `json:"output,omitempty"` // output: the end of what the latest apply printed
+	progress
+	Unable    string `json:"unable,omitempty"`     // probe: why the machine does not accept the bundle
+	CanReboot bool   `json:"can_reboot,omitempty"` // probe
+	Output    string `json:"output,omitempty"`
 }
 
-// job is an apply order. It outlives its request, because apply may cut the connection.
-type job struct {
-	order
-	done chan reply
+// progress describes a machine's latest turn, and its health.
+type progress struct {
+	Turn      string          `json:"turn,omitempty"`
+	State     fleet.TurnState `json:"state,omitempty"`
+	Phase     bundle.Phase    `json:"phase,omitempty"`
+	Error     string          `json:"error,omitempty"`
+	Rebooted  bool            `json:"rebooted,omitempty"` // or is about to
+	Serial    int64           `json:"serial,omitempty"`   // of the bundle that the machine has
+	Unhealthy string          `json:"unhealthy,omitempty"`
+}
+
+// machine is this machine's own state. It lets a probe be answered without starting the root unit.
+type machine struct {
+	turns  chan order    // accepted, and not yet started
+	loaded chan struct{} // closed after the first try to read the last run
+
+	mu       sync.Mutex
+	progress progress
+	unknown  error         // why progress cannot be trusted
+	changed  chan struct{} // closed and replaced when progress changes
+	probed   order         // the latest probe,
+	told     reply         // and its answer
+}
+
+func (m *machine) setLocked(p progress) {
+	m.progress = p
+	close(m.changed)
+	m.changed = make(chan struct{})
 }
 
 // ServeOrder answers wire.VerbBundleOrder.
@@ -44,144 +92,323 @@ func (s *Service) ServeOrder(ctx context.Context, payload []byte) ([]byte, error
 	if err != nil {
 		return nil, err
 	}
-	r, err := s.execute(ctx, o)
+	answer, err := s.execute(ctx, o)
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(r)
+	return json.Marshal(answer)
 }
 
-// execute carries out an order. An error means that there is no result yet, so the leader asks again.
+// execute carries out an order. After an error, the leader asks again.
 func (s *Service) execute(ctx context.Context, o order) (reply, error) {
-	switch o.Op {
-	case "probe":
-		why := s.unable()
-		s.toldUnable.Store(why != "")
-		return reply{Unable: why}, nil
-	case "copy":
+	select {
+	case <-s.own.loaded:
+	case <-ctx.Done():
+		return reply{}, ctx.Err()
+	}
+
+	switch o.Kind {
+	case orderProbe:
+		return s.answerProbe(ctx, o)
+	case orderCopy:
 		return reply{}, s.download(ctx, o.Bundle)
-	case "output":
+	case orderPrepare:
+		return reply{}, s.prepare(ctx, o.Bundle)
+	case orderApply, orderWatch:
+		return s.answerTurn(ctx, o)
+	case orderOutput:
 		status, err := s.runner.Status(ctx)
 		if status.Fleet != s.node.View().FleetID() { // A former fleet's output is not for this one.
 			return reply{}, err
 		}
 		return reply{Output: status.Output}, err
-	case "apply":
-		return s.submit(ctx, job{o, make(chan reply, 1)})
 	}
-	return reply{}, fmt.Errorf("unknown order %q", wire.Printable(o.Op))
+	return reply{}, fmt.Errorf("unknown order %q", wire.Printable(string(o.Kind)))
 }
 
-func (s *Service) submit(ctx context.Context, j job) (reply, error) {
-	select {
-	case s.jobs <- j:
-	case <-ctx.Done():
-		return reply{}, ctx.Err()
+func (s *Service) answerProbe(ctx context.Context, o order) (reply, error) {
+	if !s.catchUp(ctx, o.Revision) {
+		return reply{}, errors.New("it is behind the other voters")
 	}
-	select {
-	case r := <-j.done:
-		return r, nil
-	case <-ctx.Done():
-		return reply{}, ctx.Err()
+	unable := s.unable(o.Signer)
+
+	s.own.mu.Lock()
+	defer s.own.mu.Unlock()
+	answer := reply{progress: s.own.progress, Unable: unable, CanReboot: s.runner.CanReboot()}
+	if o.Bundle.Serial != 0 { // A probe without a bundle is for a push that may yet be refused.
+		s.own.probed = o
+		s.own.told = answer
 	}
+	return answer, nil
 }
 
-// unable returns why this machine accepts no bundle, or "".
-func (s *Service) unable() string {
+// HasNews reports whether this machine would answer the leader's last probe differently now.
+// The node should then announce itself. HasNews may read a file.
+func (s *Service) HasNews() bool {
+	s.own.mu.Lock()
+	defer s.own.mu.Unlock()
+
+	told := &s.own.told
+	becameAble := told.Unable != "" && s.unable(s.own.probed.Signer) == ""
+	return s.own.probed.Kind != "" && (becameAble || told.Unhealthy != s.own.progress.Unhealthy)
+}
+
+// Able reports whether this machine accepts bundles. It reads a file.
+func (s *Service) Able() bool { return s.unable("") == "" }
+
+// unable returns why this machine accepts no bundle from signer, or "". An empty signer stands for any trusted key.
+func (s *Service) unable(signer string) string {
+	const remedy = ". On that machine, run: sudo pacectl trust FILE.pub"
+	isSigner := func(key bundle.Key) bool { return signer == "" || key.Fingerprint() == signer }
+
 	switch keys, err := s.cfg.Home.Keys(); {
 	case err != nil:
-		return "cannot read the trusted keys: " + err.Error()
+		return err.Error()
 	case len(keys) == 0:
-		return "it trusts no key. On that machine, run: sudo pacectl trust FILE.pub"
+		return "it trusts no key" + remedy
+	case !slices.ContainsFunc(keys, isSigner):
+		return "it does not trust the bundle's key" + remedy
 	}
 	return s.node.RefusesWork()
 }
 
-// Able reports whether this machine accepts bundles. It reads a file.
-func (s *Service) Able() bool { return s.unable() == "" }
-
-// BecameAble reports whether this machine accepts bundles now, although it told the leader otherwise.
-// The node should then announce itself. BecameAble may read a file.
-func (s *Service) BecameAble() bool { return s.toldUnable.Load() && s.Able() }
-
-func (s *Service) runJobs(ctx context.Context) {
-	// A run that restarted this node must be confirmed, or it is undone.
-	if _, err := s.runner.Finish(ctx, s.reachVoter, func(bundle.Status) {}); err != nil {
-		s.cfg.Logger.Debug("Cannot resume the latest bundle", "error", err)
+// prepare finds this machine's own problems before its turn, when they cannot be taken for the bundle's.
+func (s *Service) prepare(ctx context.Context, b fleet.Bundle) error {
+	if why := s.unable(""); why != "" {
+		return errors.New(why)
 	}
+
+	status, err := s.runner.Status(ctx)
+	if err != nil {
+		return err
+	}
+	if status.Phase.Running() {
+		return bundle.ErrBusy
+	}
+	return s.download(ctx, b)
+}
+
+// answerTurn returns a turn's progress when the leader does not know it yet, and at the latest after a heartbeat.
+func (s *Service) answerTurn(ctx context.Context, o order) (reply, error) {
+	timeout := time.After(heartbeat)
+	for {
+		current, changed, err := s.own.accept(o)
+		if err != nil || current.State != fleet.TurnRunning || current.Phase != o.Seen {
+			return reply{progress: current}, err
+		}
+
+		select {
+		case <-changed:
+		case <-timeout:
+			return reply{progress: current}, nil
+		case <-ctx.Done():
+			return reply{}, ctx.Err()
+		}
+	}
+}
+
+// accept returns the progress of the order's turn. It starts a new turn, which then outlives the request.
+func (m *machine) accept(o order) (progress, <-chan struct{}, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	next := progress{Turn: o.Turn, State: fleet.TurnNotStarted, Unhealthy: m.progress.Unhealthy}
+	switch {
+	case m.unknown != nil || m.progress.Turn == o.Turn:
+	case m.progress.State == fleet.TurnRunning || len(m.turns) > 0:
+		next.Error = bundle.ErrBusy.Error()
+		return next, nil, nil
+	case o.Kind == orderWatch:
+		next.Error = "it did not get its turn in time"
+		m.setLocked(next) // A delayed order to apply now gets the same answer.
+	default:
+		next.State = fleet.TurnRunning
+		m.setLocked(next)
+		m.turns <- o
+	}
+	return m.progress, m.changed, m.unknown
+}
+
+// runTurns runs turns, and check between them. One goroutine does both, so they never overlap.
+func (s *Service) runTurns(ctx context.Context) {
+	status, err := s.runner.Status(ctx)
+	s.observe(status, err)
+	close(s.own.loaded)
+
+	// A run that restarted this node must be confirmed, or it is undone.
+	if err != nil || status.Phase.Running() {
+		status = s.finish(ctx)
+	}
+
+	checks := time.NewTicker(checkInterval)
+	defer checks.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case j := <-s.jobs:
-			r := s.apply(ctx, j.order)
-			if ctx.Err() != nil {
-				return // Stopping is not a result. The leader asks again after the restart.
+		case o := <-s.own.turns:
+			status = s.runTurn(ctx, o)
+		case <-checks.C:
+			if status.HasCheck {
+				s.check(ctx)
 			}
-			if name := "Configuration " + bundle.Version(j.Bundle.Serial); r.Error != "" {
-				s.cfg.Logger.Warn(name+" failed: "+r.Error, "event", "bundle-failed")
-			} else {
-				s.cfg.Logger.Info(name+" applied", "event", "bundle-applied")
-			}
-			j.done <- r
 		}
 	}
 }
 
-// apply runs a turn, unless it has run already, and returns its result.
-func (s *Service) apply(ctx context.Context, o order) reply {
-	status, err := s.runner.Finish(ctx, s.reachVoter, func(bundle.Status) {})
-	if err != nil || status.Attempt != o.Turn {
-		if err = s.start(ctx, o); err == nil {
-			status, err = s.runner.Finish(ctx, s.reachVoter, func(bundle.Status) {})
-		}
+func (s *Service) runTurn(ctx context.Context, o order) bundle.Status {
+	// Only the runner knows whether the turn has started: an error may mean that its reply was lost.
+	startErr := s.start(ctx, o)
+	status := s.awaitStatus(ctx, s.runner.Status)
+	if ctx.Err() != nil {
+		return status // Stopping is not a result. The leader asks again after the restart.
 	}
-	switch {
-	case err != nil:
-		return reply{Error: err.Error()}
-	case status.Phase != bundle.Applied:
-		cause := cmp.Or(status.Error, "apply did not finish")
-		if status.Current != 0 && status.Current != status.Serial {
-			cause += " (went back to " + bundle.Version(status.Current) + ")"
-		}
-		return reply{Error: cause, Broken: status.Current == 0}
+	if status.Attempt == o.Turn {
+		return s.finish(ctx)
 	}
-	return reply{}
+
+	cause := fmt.Sprint("apply did not start: ", startErr)
+	s.cfg.Logger.Warn("Configuration "+bundle.Version(o.Bundle.Serial)+": "+cause, "event", "bundle-not-started")
+
+	s.own.mu.Lock()
+	defer s.own.mu.Unlock()
+	s.own.unknown = nil
+	s.own.setLocked(progress{Turn: o.Turn, State: fleet.TurnNotStarted, Error: cause, Unhealthy: status.Unhealthy})
+	return status
 }
 
 func (s *Service) start(ctx context.Context, o order) error {
-	if why := s.unable(); why != "" {
-		return errors.New(why)
+	if err := s.prepare(ctx, o.Bundle); err != nil {
+		return err
 	}
-	err := s.download(ctx, o.Bundle)
-	for i := 0; err != nil && i < downloadRetries && limit.Sleep(ctx, backoff(i)); i++ {
-		err = s.download(ctx, o.Bundle)
-	}
+	baseline, err := s.measureNetwork(ctx)
 	if err != nil {
 		return err
 	}
+
 	file, err := s.store.open(o.Bundle)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
+
 	request := s.cfg.Machine()
-	request.Fleet, request.Attempt, request.Upgrade = s.node.View().FleetID(), o.Turn, o.Upgrade
+	request.Fleet = s.node.View().FleetID()
+	request.Attempt = o.Turn
+	request.Upgrade = o.Upgrade
+	request.Soak = o.Soak
+	request.Baseline = uint8(baseline)
 	return s.runner.Start(ctx, request, file)
 }
 
-// reachVoter succeeds if another voter answers a new request, or if this machine leads as the only voter.
-func (s *Service) reachVoter(ctx context.Context, _ uint8) error {
-	if s.node.LeaderID() == s.node.ID() && s.node.View().CountRole(fleet.RoleVoter) == 1 {
-		return nil
+// finish follows the last run to its end.
+func (s *Service) finish(ctx context.Context) bundle.Status {
+	status := s.awaitStatus(ctx, func(ctx context.Context) (bundle.Status, error) {
+		return s.runner.Finish(ctx, s.testNetwork, func(status bundle.Status) { s.observe(status, nil) })
+	})
+	if ctx.Err() != nil {
+		return status
 	}
-	for _, voter := range s.otherVoters() {
-		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-		_, err := s.call(ctx, voter, wire.VerbStatus, wire.StatusRequest{What: "roster"})
-		cancel()
+	s.observe(status, nil)
+
+	switch name := "Configuration " + bundle.Version(status.Serial); status.Phase {
+	case bundle.Applied:
+		s.cfg.Logger.Info(name+" applied", "event", "bundle-applied")
+	case bundle.NeedsReboot:
+		s.cfg.Logger.Warn(name+" needs a reboot: "+status.Error, "event", "bundle-needs-reboot")
+	case bundle.Failed:
+		s.cfg.Logger.Warn(name+" failed: "+failureOf(status), "event", "bundle-failed")
+	default:
+	}
+	return status
+}
+
+// awaitStatus repeats ask until the runner answers, or ctx ends.
+func (s *Service) awaitStatus(ctx context.Context, ask func(context.Context) (bundle.Status, error)) bundle.Status {
+	for failures := 0; ; failures++ {
+		status, err := ask(ctx)
 		if err == nil {
-			return nil
+			return status
+		}
+
+		s.observe(status, err)
+		if !limit.Sleep(ctx, backoff(failures)) {
+			return status
 		}
 	}
-	return errors.New("no voter answers")
+}
+
+// observe records the runner's answer.
+func (s *Service) observe(status bundle.Status, err error) {
+	s.own.mu.Lock()
+	defer s.own.mu.Unlock()
+
+	s.own.unknown = err
+	if err == nil {
+		s.own.setLocked(progressOf(status))
+	}
+}
+
+func (s *Service) check(ctx context.Context) {
+	status, err := s.runner.Check(ctx)
+	if ctx.Err() != nil {
+		return
+	}
+	if err != nil {
+		status.Unhealthy = "cannot run check: " + err.Error()
+	}
+
+	s.own.mu.Lock()
+	defer s.own.mu.Unlock()
+	switch status.Unhealthy {
+	case s.own.progress.Unhealthy:
+	case "":
+		s.cfg.Logger.Info("This machine is healthy again", "event", "check-passed")
+	default:
+		s.cfg.Logger.Warn("This machine is unhealthy: "+status.Unhealthy, "event", "check-failed")
+	}
+	s.own.progress.Unhealthy = status.Unhealthy
+}
+
+func progressOf(status bundle.Status) progress {
+	p := progress{
+		Turn:      status.Attempt,
+		Phase:     status.Phase,
+		Serial:    status.Current,
+		Unhealthy: status.Unhealthy,
+		Rebooted:  status.Rebooted || status.Phase == bundle.Rebooting || status.Phase == bundle.RebootingBack,
+	}
+
+	switch status.Phase {
+	case bundle.Idle:
+	case bundle.Applied:
+		p.State = fleet.TurnApplied
+	case bundle.NeedsReboot:
+		p.State = fleet.TurnNeedsReboot
+		p.Error = status.Error
+	case bundle.Failed:
+		p.State = fleet.TurnFailed
+		p.Error = failureOf(status)
+		if status.CutOff && status.BackError == "" {
+			p.State = fleet.TurnCutOff
+		}
+	default:
+		p.State = fleet.TurnRunning
+	}
+	return p
+}
+
+// failureOf says why a run failed, and where that left the machine.
+func failureOf(status bundle.Status) string {
+	switch {
+	case status.BackError != "":
+		return status.Error + " (going back failed: " + status.BackError + ")"
+	case status.WentBack && status.Current == status.Serial:
+		return status.Error + " (the same bundle was applied again)"
+	case status.WentBack && status.Current != 0:
+		return status.Error + " (went back to " + bundle.Version(status.Current) + ")"
+	case status.WentBack:
+		return status.Error + " (went back)"
+	}
+	return status.Error + " (nothing to go back to)"
 }

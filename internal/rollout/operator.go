@@ -1,130 +1,97 @@
 package rollout
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"io"
-	"slices"
-	"sync"
 	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/provision/queue"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/identity"
+	"pace-node/internal/rollout/plan"
 )
 
-// PushTimeout bounds an upload. Its last request waits for the voters to copy the file.
-const PushTimeout = 10 * time.Minute
+const progressHint = "To see the progress, run: pacectl rollout"
 
-// PushRequest is the request of wire.VerbPush: one part of a bundle. The last part starts the rollout.
-type PushRequest struct {
-	Bundle fleet.Bundle `json:"bundle"`
-	Offset int64        `json:"offset"`
-	Part   []byte       `json:"part"`
-	Canary string       `json:"canary,omitempty"` // a machine's id or LABEL=VALUE
+// Pause stops granting turns. The provisioning queue obeys the same setting.
+func (s *Service) Pause(ctx context.Context, from identity.PublicKey, reason string) (api.Done, error) {
+	if s.node.View().Bool(fleet.SettingProvisionPaused) {
+		return api.Done{}, api.Refuse("the rollout is already paused", progressHint)
+	}
+
+	by := from.String()
+	now := time.Now().Unix()
+	return s.change(ctx, "The rollout is paused. Running steps will finish.",
+		fleet.Set(fleet.SettingProvisionPaused, "true", by, now),
+		fleet.Audit("queue-pause", "", reason, by, now))
 }
 
-// PushRequests splits a bundle file into the requests that push it, in order.
-func PushRequests(file []byte, canary string) (requests []PushRequest) {
-	b := Identify(file)
-	for part := range slices.Chunk(file, PartSize) {
-		requests = append(requests, PushRequest{b, int64(len(requests)) * PartSize, part, canary})
+// Resume ends a pause, or else continues despite failures.
+// It never does both, because a canary may have failed unseen during the pause.
+func (s *Service) Resume(ctx context.Context, from identity.PublicKey) (api.Done, error) {
+	by := from.String()
+	now := time.Now().Unix()
+	unpause := fleet.Set(fleet.SettingProvisionPaused, "false", by, now)
+	audit := fleet.Audit("queue-resume", "", "", by, now)
+
+	v := s.node.View()
+	paused := v.Bool(fleet.SettingProvisionPaused)
+	switch r := v.Rollout(); {
+	case paused && r != nil && plan.IsStopped(r):
+		return s.change(ctx, "The pause has ended, but failures still stop the rollout. "+progressHint, unpause, audit)
+	case paused:
+		return s.change(ctx, "The rollout is resumed.", unpause, audit)
+	case r != nil && len(r.Setbacks) > 0:
+		return s.change(ctx, "The rollout continues despite its failures.", fleet.ResumeRollout(), audit)
 	}
-	return requests
+	return api.Done{}, api.Refuse("the rollout is not paused", progressHint)
 }
 
-// Push handles one request on the leader. by is the acting key, for the audit log.
-func (s *Service) Push(ctx context.Context, r PushRequest, by string) error {
-	b := r.Bundle
-	s.keepNeeded()
-	if err := s.store.writePart(b, r.Offset, r.Part); err != nil || r.Offset+int64(len(r.Part)) < b.Size {
-		return err
-	}
-	header, err := s.inspect(b)
-	if err != nil {
-		return err
-	}
-	b.Serial = header.Serial
-	name := bundle.Version(b.Serial) + " signed by " + header.Key
-	push := fleet.Push(b, name, r.Canary, by, time.Now().Unix())
-	if trial := s.node.View().Try(push); trial.Err != "" {
-		return api.Refuse(trial.Err, trial.Hint)
-	}
-	if err := s.replicate(ctx, b); err != nil {
-		return api.Refuse("cannot copy the bundle to a majority of the voters: "+err.Error(), "pacectl status")
-	}
-	if !s.store.has(b) { // Another push has replaced it.
-		return errInterrupted
-	}
-	return s.node.Propose(ctx, push)
+// Hold keeps a machine out of rollouts.
+func (s *Service) Hold(ctx context.Context, from identity.PublicKey, id string) (api.Done, error) {
+	hold := fleet.Hold(id, true, from.String(), time.Now().Unix())
+	return s.change(ctx, s.name(id)+" gets no bundles until you release it.", hold)
 }
 
-// inspect catches an operator's mistakes early. Security does not depend on it: each machine verifies for itself.
-func (s *Service) inspect(b fleet.Bundle) (bundle.Header, error) {
-	f, err := s.store.open(b)
-	if err != nil {
-		return bundle.Header{}, err
-	}
-	defer f.Close()
-	r := bufio.NewReader(f)
-	h, err := bundle.ReadHeader(r)
-	switch {
-	case err != nil:
-		return h, err
-	case h.Fleet != s.node.View().FleetID():
-		return h, api.Refuse("the bundle is signed for another fleet", "Push its folder to this fleet.")
-	case h.Serial > time.Now().Unix()+fleet.MaxSerialAhead:
-		return h, api.Refuse("the bundle was signed in the future", "Check the clocks of this machine and the leader.")
-	}
-	return h, h.CopyArchive(io.Discard, r)
+// Release includes a held machine again.
+func (s *Service) Release(ctx context.Context, from identity.PublicKey, id string) (api.Done, error) {
+	release := fleet.Hold(id, false, from.String(), time.Now().Unix())
+	return s.change(ctx, s.name(id)+" gets bundles again.", release)
 }
 
-// replicate returns when a majority of the voters has b, so that any later leader can reach a copy.
-func (s *Service) replicate(ctx context.Context, b fleet.Bundle) error {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	ctx, cancel := context.WithTimeout(ctx, PushTimeout)
-	defer cancel()
-	voters := s.node.View().Voters()
-	results := make(chan error, len(voters))
-	for _, m := range voters {
-		wg.Go(func() {
-			_, err := s.order(ctx, m.ID, order{Op: "copy", Bundle: b})
-			if err != nil {
-				err = fmt.Errorf("%s: %w", cmp.Or(m.Name, m.ID), err)
-			}
-			results <- err
-		})
-	}
-	var failure error
-	copies := 0
-	for range voters {
-		if err := <-results; err != nil {
-			failure = err
-		} else if copies++; copies > len(voters)/2 {
-			return nil
+// change commits commands in order, and answers with text.
+func (s *Service) change(ctx context.Context, text string, commands ...fleet.Command) (api.Done, error) {
+	for _, command := range commands {
+		if err := s.node.Propose(ctx, command); err != nil {
+			return api.Done{}, err
 		}
 	}
-	return failure
+	return api.Done{V: api.DocumentVersion, Text: text, Revision: s.node.View().Revision()}, nil
 }
 
 // Reapply requests another turn for m, on the leader. It fails if the machine would not get one.
 func (s *Service) Reapply(ctx context.Context, m fleet.Member, upgrade string) error {
-	v, d, name := s.node.View(), m.Deployment, cmp.Or(m.Name, m.ID)
-	d.Again = true
+	v := s.node.View()
+	name := s.name(m.ID)
+
 	switch r := v.Rollout(); {
 	case r == nil:
 		return api.Refuse("no bundle was pushed", "To push one, run: pacectl push FOLDER")
-	case d.Held:
-		return api.Refuse(name+" is held", "To release it, run: pacectl rollout release "+m.ID)
-	case v.Bool(fleet.SettingProvisionPaused), r.Stopped != "" && queue.BundleFor(r, d).Serial == 0:
+	case m.Deployment.Held:
+		return api.Refuse(name+" is held", "To release it, run: pacectl rollout release "+name)
+	case v.Bool(fleet.SettingProvisionPaused):
 		return api.Refuse("the rollout is paused", "To resume it, run: pacectl rollout resume")
+	case !r.Newest.RunsOn(&m):
+		return api.Refuse("the bundle has no script for the system of "+name, "Add one, and push again.")
+	case plan.BundleFor(v, &m).Serial == 0:
+		return api.Refuse("the rollout has stopped before "+name, "To see why, run: pacectl rollout")
 	}
-	s.Announced(m.ID)
+
+	s.editContact(m.ID, func(c *contact) {
+		c.stale = true
+		c.forgetProblem()
+	})
 	return s.node.Propose(ctx, fleet.Reapply(m.ID, upgrade))
 }
 
@@ -132,24 +99,29 @@ func (s *Service) Reapply(ctx context.Context, m fleet.Member, upgrade string) e
 // runs another version. requested is false while an earlier request waits. It fails if that request had no effect.
 func (s *Service) Upgrade(ctx context.Context, id, version string) (requested bool, err error) {
 	m, _ := s.node.View().Member(id)
-	switch d := m.Deployment; {
-	case d.Unable != "":
-		return false, errors.New(d.Unable)
-	case d.Upgrade != version:
+	deployment := m.Deployment
+
+	switch {
+	case deployment.Unable != "":
+		return false, errors.New(deployment.Unable)
+	case deployment.Upgrade != version:
 		return true, s.Reapply(ctx, m, version)
-	case d.Again || d.Turn != 0:
+	case deployment.Again || deployment.State.Open():
 		return false, nil
-	default:
-		return false, errors.New(cmp.Or(d.Error, "the bundle's apply did not install the version in $PACE_UPGRADE"))
 	}
+	return false, errors.New(cmp.Or(deployment.Error, "the bundle's apply did not install $PACE_UPGRADE"))
 }
 
-// Output returns the end of what a machine's latest apply printed, or "" if the machine does not answer.
+// Output returns the end of what a machine's latest turn printed, or "" if the machine does not answer.
 // Only the leader can ask other machines. The text is not escaped.
 func (s *Service) Output(ctx context.Context, id string) string {
-	const timeout, maxOutput = 1500 * time.Millisecond, 16 << 10
+	const (
+		timeout   = 1500 * time.Millisecond
+		maxOutput = 16 << 10
+	)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	r, _ := s.order(ctx, id, order{Op: "output"})
-	return r.Output[max(0, len(r.Output)-maxOutput):]
+
+	answer, _ := s.order(ctx, id, order{Kind: orderOutput})
+	return answer.Output[max(0, len(answer.Output)-maxOutput):]
 }

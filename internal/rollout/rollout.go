@@ -1,8 +1,8 @@
 // Package rollout brings signed bundles to the machines of a fleet.
 //
 // An operator uploads a bundle to the leader. The leader has the voters copy it, and records its digest in the
-// replicated state. The leader then grants turns by the rules in package queue. A machine with a turn fetches the file
-// from a voter and hands it to package bundle, which alone decides whether it may run.
+// replicated state. The leader then grants turns by the rules in package plan. A machine fetches the file from a voter
+// before its turn, and hands it to package bundle, which alone decides whether it may run.
 //
 // A turn is committed before it starts, and asking a machine twice for one turn runs it once. So the leader can change
 // and any node can restart at any time.
@@ -16,20 +16,19 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/wire"
 )
 
-const (
-	probeTimeout = 5 * time.Second
-)
+// probeTimeout limits a request that a machine can answer at once.
+const probeTimeout = 5 * time.Second
 
 // Node is what a Service needs from its node. Any goroutine may call the methods.
 type Node interface {
 	ID() string
-	LeaderID() string
 	View() *fleet.View
 	// Propose commits a command. It fails unless this node leads.
 	Propose(context.Context, fleet.Command) error
@@ -37,8 +36,11 @@ type Node interface {
 	Connected(id string) bool
 	// Call sends one request over that session.
 	Call(ctx context.Context, id string, verb wire.Verb, payload []byte) ([]byte, error)
-	// HasHelper reports whether a helper or a default provisions machines while this node leads.
-	HasHelper() bool
+	// ReachesFleetPort and ReachesRaftPort try a new connection to another machine.
+	ReachesFleetPort(ctx context.Context, id string) bool
+	ReachesRaftPort(ctx context.Context, id string) bool
+	// UsesHelper reports whether this node was given a helper or a default answer, even a broken one.
+	UsesHelper() bool
 	// RefusesWork returns why this machine takes no work from its fleet, or "".
 	RefusesWork() string
 }
@@ -50,6 +52,7 @@ type Config struct {
 	Home    bundle.Home
 	Runner  bundle.Options
 	Machine func() bundle.Request // returns this machine's Name, Labels and Provisioned
+	Board   *api.Board
 	Logger  *slog.Logger
 }
 
@@ -59,33 +62,39 @@ type Service struct {
 	node   Node
 	store  *store
 	runner *bundle.Runner
-	jobs   chan job
+	own    machine
+	upload upload
+	leader atomic.Pointer[leader] // nil unless this node leads
 
-	toldUnable atomic.Bool            // this machine told a leader that it accepts no bundle
-	waiting    atomic.Pointer[string] // see Waiting
-	announced  sync.Map               // ids of machines that the leader should probe again
-
-	wakeLeader, wakeCopier limit.Signal
+	wakeLeader limit.Signal
+	wakeCopier limit.Signal
 }
 
 // New returns a Service that does nothing until Run is called.
 func New(cfg Config) *Service {
 	return &Service{
-		cfg: cfg, node: cfg.Node, store: newStore(cfg.Dir), runner: bundle.NewRunner(cfg.Home, cfg.Runner),
-		jobs: make(chan job), wakeLeader: make(limit.Signal, 1), wakeCopier: make(limit.Signal, 1),
+		cfg:        cfg,
+		node:       cfg.Node,
+		store:      newStore(cfg.Dir, func() []string { return neededDigests(cfg.Node.View()) }),
+		runner:     bundle.NewRunner(cfg.Home, cfg.Runner),
+		own:        machine{turns: make(chan order, 1), loaded: make(chan struct{}), changed: make(chan struct{})},
+		wakeLeader: make(limit.Signal, 1),
+		wakeCopier: make(limit.Signal, 1),
 	}
 }
 
 // Run works until ctx ends.
 func (s *Service) Run(ctx context.Context) {
-	var wg sync.WaitGroup
-	wg.Go(func() { s.runJobs(ctx) })
-	wg.Go(func() { s.keepCopies(ctx) })
-	wg.Wait()
-	s.runner.Close()
+	var tasks sync.WaitGroup
+	tasks.Go(func() { s.runTurns(ctx) })
+	tasks.Go(func() { s.keepCopies(ctx) })
+
+	<-ctx.Done()
+	s.runner.Close() // It interrupts a check that runTurns may be waiting for.
+	tasks.Wait()
 }
 
-// Changed says that the replicated state or the set of sessions has changed. It never blocks.
+// Changed says that the replicated state has changed. It never blocks.
 func (s *Service) Changed() {
 	if v := s.node.View(); v != nil && v.Rollout() != nil {
 		s.wakeLeader.Send()
@@ -93,21 +102,10 @@ func (s *Service) Changed() {
 	}
 }
 
-// Announced says that a machine has announced itself, so it may have started to trust a key. It never blocks.
-func (s *Service) Announced(id string) {
-	s.announced.Store(id, true)
-	s.Changed()
-}
-
-// Waiting returns why the rollout cannot continue although it is not paused, or "". Only the leader knows.
-func (s *Service) Waiting() string {
-	if why := s.waiting.Load(); why != nil {
-		return *why
-	}
-	return ""
-}
-
 func (s *Service) connected(id string) bool { return id == s.node.ID() || s.node.Connected(id) }
+
+// name returns a word for a machine that is safe and unambiguous in a command.
+func (s *Service) name(id string) string { return api.Word(s.node.View().NameOf(id)) }
 
 // order sends an order to a machine, which may be this one.
 func (s *Service) order(ctx context.Context, id string, o order) (reply, error) {
@@ -127,6 +125,14 @@ func (s *Service) call(ctx context.Context, id string, verb wire.Verb, request a
 		return nil, err
 	}
 	return s.node.Call(ctx, id, verb, payload)
+}
+
+func (s *Service) askWitness(ctx context.Context, id string) (api.Witnessed, error) {
+	answer, err := s.call(ctx, id, wire.VerbStatus, wire.StatusRequest{What: "witness"})
+	if err != nil {
+		return api.Witnessed{}, err
+	}
+	return wire.DecodeDocument[api.Witnessed](answer)
 }
 
 // backoff returns the wait after a number of earlier failures.

@@ -31,14 +31,16 @@ var errInterrupted = api.Refuse("the transfer of the bundle was interrupted", "P
 // store keeps bundle files under their digests. A file gets its name only when it is complete and verified.
 type store struct {
 	dir         string
-	downloading chan struct{} // held during a download
+	needed      func() []string // returns the digests that the fleet refers to
+	downloading chan struct{}   // held during a download
 
 	mu     sync.Mutex
-	needed []string // digests that the fleet refers to
-	latest string   // digest of the latest transfer, which the fleet may not refer to yet
+	latest string // digest of the latest transfer that the fleet did not refer to yet
 }
 
-func newStore(dir string) *store { return &store{dir: dir, downloading: make(chan struct{}, 1)} }
+func newStore(dir string, needed func() []string) *store {
+	return &store{dir: dir, needed: needed, downloading: make(chan struct{}, 1)}
+}
 
 // Identify returns the digest and size of a bundle file. It leaves Serial unset.
 func Identify(file []byte) fleet.Bundle {
@@ -78,6 +80,7 @@ func (s *store) readPart(b fleet.Bundle, offset int64) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
+
 	if offset < 0 || offset >= b.Size {
 		return nil, errors.New("the offset is outside the bundle")
 	}
@@ -95,6 +98,7 @@ func (s *store) writePart(b fleet.Bundle, offset int64, part []byte) error {
 	if int64(len(part)) != min(PartSize, b.Size-offset) {
 		return errors.New("a part of the bundle has the wrong size")
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	flags := os.O_RDWR
@@ -102,10 +106,13 @@ func (s *store) writePart(b fleet.Bundle, offset int64, part []byte) error {
 		if err := statedir.MakeFolder(s.dir); err != nil {
 			return err
 		}
-		s.latest = b.Digest
-		s.prune()
-		flags |= os.O_CREATE | os.O_TRUNC
+		if !slices.Contains(s.kept(), b.Digest) {
+			s.latest = b.Digest
+		}
+		s.pruneLocked()
+		flags |= os.O_CREATE // Without O_TRUNC, two transfers of one file cannot spoil each other.
 	}
+
 	f, err := os.OpenFile(path+partialSuffix, flags, 0o600)
 	if errors.Is(err, os.ErrNotExist) {
 		return errInterrupted
@@ -113,6 +120,7 @@ func (s *store) writePart(b fleet.Bundle, offset int64, part []byte) error {
 		return err
 	}
 	defer f.Close()
+
 	if _, err := f.WriteAt(part, offset); err != nil || offset+int64(len(part)) < b.Size {
 		return err
 	}
@@ -121,6 +129,9 @@ func (s *store) writePart(b fleet.Bundle, offset int64, part []byte) error {
 
 // complete verifies the partial file f and moves it to path, durably.
 func (s *store) complete(f *os.File, b fleet.Bundle, path string) error {
+	if err := f.Truncate(b.Size); err != nil {
+		return err
+	}
 	sum := sha256.New()
 	if _, err := io.Copy(sum, io.NewSectionReader(f, 0, b.Size)); err != nil {
 		return err
@@ -128,6 +139,7 @@ func (s *store) complete(f *os.File, b fleet.Bundle, path string) error {
 	if hex.EncodeToString(sum.Sum(nil)) != b.Digest {
 		return api.Refuse("the bundle does not match its digest", "Push again.")
 	}
+
 	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err
 	}
@@ -137,24 +149,26 @@ func (s *store) complete(f *os.File, b fleet.Bundle, path string) error {
 	return statedir.SyncFolder(s.dir)
 }
 
-// keep deletes all files but those with the first maxNeeded digests and the latest transfer.
-func (s *store) keep(digests []string) {
-	digests = digests[:min(len(digests), maxNeeded)]
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !slices.Equal(s.needed, digests) {
-		s.needed = digests
-		s.prune()
-	}
+func (s *store) kept() []string {
+	digests := s.needed()
+	return digests[:min(len(digests), maxNeeded)]
 }
 
-// prune ignores errors, because the next transfer prunes again.
+// prune deletes all files but the needed ones and the latest transfer.
 func (s *store) prune() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.pruneLocked()
+}
+
+// pruneLocked ignores errors, because the next transfer prunes again.
+func (s *store) pruneLocked() {
+	kept := s.kept()
 	entries, _ := os.ReadDir(s.dir)
-	for _, e := range entries {
-		digest := strings.TrimSuffix(e.Name(), partialSuffix)
-		if digest != s.latest && !slices.Contains(s.needed, digest) {
-			_ = os.Remove(filepath.Join(s.dir, e.Name()))
+	for _, entry := range entries {
+		digest := strings.TrimSuffix(entry.Name(), partialSuffix)
+		if digest != s.latest && !slices.Contains(kept, digest) {
+			_ = os.Remove(filepath.Join(s.dir, entry.Name()))
 		}
 	}
 }

@@ -7,12 +7,11 @@ import (
 
 // A hacked leader can forge a state in which every machine needs another file.
 func TestForgedStateCannotFillTheDisk(t *testing.T) {
-	s := newStore(t.TempDir())
 	var needed []string
+	s := newStore(t.TempDir(), func() []string { return needed })
 	for i := range byte(20) {
 		b := Identify([]byte{i})
 		needed = append(needed, b.Digest)
-		s.keep(needed)
 		if err := s.writePart(b, 0, []byte{i}); err != nil {
 			t.Fatal(err)
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -42,7 +41,7 @@ func (s *Service) otherVoters() []string {
 			ids = append(ids, m.ID)
 		}
 	}
-	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
+	shuffle(ids)
 	return ids
 }
 
@@ -57,7 +56,7 @@ func (s *Service) download(ctx context.Context, b fleet.Bundle) error {
 	if s.store.has(b) {
 		return nil
 	}
-	s.keepNeeded()
+
 	err := errors.New("no connected voter has it")
 	for _, voter := range s.otherVoters() {
 		if err = s.downloadFrom(ctx, voter, b); err == nil {
@@ -70,7 +69,7 @@ func (s *Service) download(ctx context.Context, b fleet.Bundle) error {
 func (s *Service) downloadFrom(ctx context.Context, voter string, b fleet.Bundle) error {
 	for offset := int64(0); offset < b.Size; offset += PartSize {
 		ctx, cancel := context.WithTimeout(ctx, partTimeout)
-		part, err := s.call(ctx, voter, wire.VerbBundlePart, partRequest{b, offset})
+		part, err := s.call(ctx, voter, wire.VerbBundlePart, partRequest{Bundle: b, Offset: offset})
 		cancel()
 		if err != nil {
 			return err
@@ -82,18 +81,19 @@ func (s *Service) downloadFrom(ctx context.Context, voter string, b fleet.Bundle
 	return nil
 }
 
-// keepNeeded tells the store which files machines may still ask for. On a learner, there are none.
-func (s *Service) keepNeeded() {
-	var digests []string
-	if v := s.node.View(); v.Rollout() != nil {
-		digests = []string{v.Rollout().Newest.Digest, v.Rollout().Good.Digest}
-		for m := range v.Members() {
-			if d := m.Deployment; d.Turn != 0 && !slices.Contains(digests, d.Tried.Digest) {
-				digests = append(digests, d.Tried.Digest)
-			}
+// neededDigests returns the files that machines may still ask for. On a learner, there are none.
+func neededDigests(v *fleet.View) []string {
+	if v.Rollout() == nil {
+		return nil
+	}
+
+	digests := []string{v.Rollout().Newest.Digest, v.Rollout().Good.Digest}
+	for m := range v.Members() {
+		if digest := m.Deployment.Tried.Digest; m.Deployment.State.Open() && !slices.Contains(digests, digest) {
+			digests = append(digests, digest)
 		}
 	}
-	s.store.keep(digests)
+	return digests
 }
 
 // keepCopies deletes a voter's old bundles, and fetches those that it missed while it was offline or a learner.
@@ -103,10 +103,11 @@ func (s *Service) keepCopies(ctx context.Context) {
 		if r == nil {
 			continue
 		}
-		s.keepNeeded()
-		err := s.download(ctx, r.Newest)
+
+		s.store.prune()
+		err := s.download(ctx, r.Newest.Bundle)
 		if r.Good.Serial != 0 {
-			err = errors.Join(err, s.download(ctx, r.Good))
+			err = errors.Join(err, s.download(ctx, r.Good.Bundle))
 		}
 		if err == nil {
 			failures = 0

@@ -99,6 +99,15 @@ func (h *Hub) Dial(ctx context.Context, endpoint string, want *identity.PublicKe
 	return s, nil
 }
 
+// TryConnect opens a connection to the peer with key, and closes it after the handshake.
+func (h *Hub) TryConnect(ctx context.Context, endpoint string, key identity.PublicKey) error {
+	conn, err := h.dial(ctx, endpoint, &key)
+	if err == nil {
+		conn.Close()
+	}
+	return err
+}
+
 // Connect returns the session with key. If there is none, it dials endpoint and calls greet, which may be nil.
 // Concurrent calls wait for both steps, because a second session would look like a cloned machine.
 func (h *Hub) Connect(

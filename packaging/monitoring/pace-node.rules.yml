@@ -89,6 +89,14 @@ groups:
           summary: "The rollout on {{ $labels.instance }} is paused"
           description: "Machines get no new configuration until it continues."
           remedy: "pacectl rollout shows why; fix the cause, then run pacectl rollout resume"
+      - alert: PaceRolloutNeedsAttention
+        expr: pace_condition{id=~"rollout-stopped|configuration-failing"} == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The rollout on {{ $labels.instance }} needs attention"
+          description: "It has stopped, or machines have failed, are unhealthy or are missing."
+          remedy: "pacectl rollout"
       - alert: PaceProvisioningHelperMissing
         expr: pace_condition{id="provisioning-helper-missing"} == 1
         for: 10m

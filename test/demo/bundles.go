@@ -7,6 +7,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/host"
 	"pace-node/internal/provision/queue"
+	"pace-node/internal/rollout/plan"
 )
 
 // applyScript is the bundle's script, given the folder of the machines. It installs a greeting, then tests it.
@@ -41,7 +42,7 @@ func (d *demo) push() {
 	fmt.Print(d.read("site/apply"))
 	d.pushGreeting(goodGreeting, 0)
 	for _, m := range query[api.FleetStatus](d, "alder", "status").Members {
-		d.require(m.Configuration == "up to date", "%s is %q", m.Name, m.Configuration)
+		d.require(m.Configuration == plan.UpToDate, "%s is %q", m.Name, m.Configuration)
 	}
 }
 
@@ -52,9 +53,9 @@ func (d *demo) pushBroken() {
 	status := query[api.FleetStatus](d, "alder", "status")
 	d.require(status.Rollout != nil && status.Rollout.Paused, "the rollout is not paused")
 	for _, m := range status.Members {
-		state, history := "outdated", greeting(m.Name)
+		state, history := plan.Outdated, greeting(m.Name)
 		if m.Name == canary {
-			state, history = "failed", history+brokenGreeting+history
+			state, history = plan.Failed, history+brokenGreeting+history
 		}
 		d.require(m.Configuration == state, "%s is %q, want %q", m.Name, m.Configuration, state)
 		got := d.read("machines/" + m.Name + "/history")
@@ -66,7 +67,7 @@ func (d *demo) pushBroken() {
 func (d *demo) pushGreeting(text string, wantStatus int, flags ...string) {
 	prompt("alder", "echo '"+strings.TrimSpace(text)+"' > site/motd")
 	d.write("site/motd", text, 0o644)
-	d.show("alder", wantStatus, append([]string{"push", "site", "--key=ops"}, flags...)...)
+	d.show("alder", wantStatus, append([]string{"push", "site", "--key=ops", "--soak=0"}, flags...)...)
 	prompt("", "cat machines/*/motd")
 	for _, name := range names {
 		got := d.read("machines/" + name + "/motd")

@@ -109,7 +109,7 @@ var rollout = measurement{
 
 		r.awaitCalm(pid)
 		r.time("rollout-time", func() {
-			leader.Run("push", site, "--key="+key)
+			leader.Run("push", site, "--key="+key, "--soak=0")
 			leader.AwaitFleet("has rolled out the bundle", func(f lab.Fleet) bool {
 				return !slices.ContainsFunc(f.Members, func(m lab.Member) bool { return m.Bundle == "" })
 			})

@@ -97,7 +97,7 @@ func (c *streamConn) Read(b []byte) (int, error) {
 			return 0, opError("read", c.local, c.remote, os.ErrDeadlineExceeded)
 		case len(b) == 0:
 			return 0, nil
-		case c.unreachable():
+		case c.unreachable(), c.net.frozen[c.local.Addr()], c.net.frozen[c.remote.Addr()]:
 		case len(c.in.buf) > 0:
 			n := copy(b, c.in.buf)
 			if c.in.buf = c.in.buf[n:]; len(c.in.buf) == 0 {

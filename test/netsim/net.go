@@ -27,6 +27,8 @@ type Net struct {
 	conns     map[*streamConn]struct{}
 	names     map[string]netip.Addr
 	separated func(a, b netip.Addr) bool
+	dropped   func(from netip.Addr, to netip.AddrPort) bool
+	frozen    map[netip.Addr]bool
 	changed   chan struct{} // closed and replaced on each change, to wake dialers
 	port      uint16
 	dials     uint64
@@ -38,6 +40,7 @@ func NewNet() *Net {
 		listeners: map[netip.AddrPort]*streamListener{},
 		conns:     map[*streamConn]struct{}{},
 		names:     map[string]netip.Addr{},
+		frozen:    map[netip.Addr]bool{},
 		changed:   make(chan struct{}),
 		port:      firstEphemeral,
 	}
@@ -56,6 +59,21 @@ func (n *Net) Partition(f func(a, b netip.Addr) bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.separated = f
+	n.notify()
+}
+
+// Firewall drops the new connections for which f is true. Open connections go on.
+func (n *Net) Firewall(f func(from netip.Addr, to netip.AddrPort) bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.dropped = f
+}
+
+// Freeze makes the program at addr look stopped: no data moves, but its kernel keeps the connections alive.
+func (n *Net) Freeze(addr netip.Addr, frozen bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.frozen[addr] = frozen
 	n.notify()
 }
 
@@ -165,7 +183,8 @@ func (n *Net) Dialer(from netip.Addr) func(ctx context.Context, network, addr st
 				return nil, opError("dial", netip.AddrPort{}, to, err)
 			}
 			n.mu.Lock()
-			if !n.apart(from, to.Addr()) {
+			dropped := n.dropped != nil && n.dropped(from, to)
+			if !n.apart(from, to.Addr()) && !dropped && !n.frozen[from] {
 				c, err := n.connect(from, to)
 				n.mu.Unlock()
 				return c, err

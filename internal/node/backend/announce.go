@@ -52,7 +52,7 @@ func (b *Backend) KeepAnnouncing(ctx context.Context) {
 			Platform: version.Platform(), Version: version.Version, Format: fleet.Format,
 			Provisions: b.Provisioner.HasHelper(),
 		}
-		if b.Rollout.BecameAble() || p.Leader != lastLeader || !reflect.DeepEqual(a, last) {
+		if b.Rollout.HasNews() || p.Leader != lastLeader || !reflect.DeepEqual(a, last) {
 			clear(delivered)
 		}
 		last, lastLeader = a, p.Leader

@@ -189,8 +189,21 @@ func (b *Backend) Work(ctx context.Context, peer api.Peer, r wire.WorkRequest) (
 
 // Queue implements api.Backend.
 func (b *Backend) Queue(ctx context.Context, peer api.Peer, r wire.QueueRequest) (json.RawMessage, error) {
-	_, _ = b.Leader.Term(ctx) // Wait for a term that is starting. The provisioner also answers without one.
-	return b.Provisioner.Queue(ctx, r, b.actor(peer).String(), peer.Local)
+	_, err := b.Leader.Term(ctx) // Wait for a term that is starting. The provisioner also answers without one.
+	by := b.actor(peer)
+	change := map[string]func() (api.Done, error){
+		"pause":   func() (api.Done, error) { return b.Rollout.Pause(ctx, by, r.Reason) },
+		"resume":  func() (api.Done, error) { return b.Rollout.Resume(ctx, by) },
+		"hold":    func() (api.Done, error) { return b.Rollout.Hold(ctx, by, r.ID) },
+		"release": func() (api.Done, error) { return b.Rollout.Release(ctx, by, r.ID) },
+	}[r.Op]
+	if change == nil {
+		return b.Provisioner.Queue(ctx, r, by.String(), peer.Local)
+	}
+	if err = cmp.Or(b.Now().RefuseIfPending(), err); err != nil {
+		return nil, err
+	}
+	return encode(change())
 }
 
 // Bundle implements api.Backend.
@@ -205,11 +218,11 @@ func (b *Backend) Bundle(ctx context.Context, peer api.Peer, verb wire.Verb, pay
 	if err = cmp.Or(err, b.Now().RefuseIfPending()); err != nil {
 		return nil, err
 	}
-	r, err := wire.DecodeDocument[rollout.PushRequest](payload)
+	r, err := wire.DecodeDocument[api.PushRequest](payload)
 	if err != nil {
 		return nil, err
 	}
-	return nil, b.Rollout.Push(ctx, r, b.actor(peer).String())
+	return nil, b.Rollout.Push(ctx, b.actor(peer), r)
 }
 
 // encode returns a document as JSON, or err. It leaves out HTML escapes: they take six bytes per character,

@@ -1,7 +1,6 @@
 package backend
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -12,8 +11,8 @@ import (
 	"pace-node/internal/fleet/membership"
 	"pace-node/internal/identity"
 	"pace-node/internal/join/formation"
-	"pace-node/internal/provision/queue"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/rollout"
+	"pace-node/internal/rollout/plan"
 	"pace-node/internal/wire"
 )
 
@@ -22,13 +21,14 @@ import (
 func (b *Backend) fleetStatus() api.FleetStatus {
 	p := b.Now()
 	v := p.Fleet
+	facts := b.Rollout.Facts(v)
 	out := api.FleetStatus{
 		V: api.DocumentVersion, FleetID: v.FleetID(), Created: v.Created(), Leader: leaderOf(p), View: b.Describe(),
-		AgeMS: ageMS(int64(v.Created())), Conditions: b.conditions(), Rollout: b.rolloutStatus(v),
+		AgeMS: ageMS(int64(v.Created())), Conditions: b.conditions(), Rollout: rollout.Describe(v, facts),
 		Members: make([]api.MemberStatus, 0, v.Len()), PreApprove: []api.PreApproved{},
 	}
 	for member := range v.Members() {
-		out.Members = append(out.Members, b.memberStatus(p, member))
+		out.Members = append(out.Members, b.memberStatus(p, member, facts))
 	}
 	for _, a := range v.PreApprovals() {
 		out.PreApprove = append(out.PreApprove, api.PreApproved{ID: a.ID, Key: a.Key.String(), Voter: a.Promote})
@@ -48,7 +48,7 @@ func ageMS(unix int64) int64 {
 	return max(time.Now().Unix()-unix, 0) * 1000
 }
 
-func (b *Backend) memberStatus(p *membership.Place, m fleet.Member) api.MemberStatus {
+func (b *Backend) memberStatus(p *membership.Place, m fleet.Member, facts plan.Facts) api.MemberStatus {
 	s := api.MemberStatus{
 		ID: m.ID, Key: m.Key.String(), Name: m.Name, Labels: m.Labels, Role: string(m.Role), Self: m.ID == b.ID,
 		Platform: m.Platform, Version: m.Version, Endpoints: m.Endpoints, Provisioning: provisioningText(m.Provision),
@@ -65,10 +65,7 @@ func (b *Backend) memberStatus(p *membership.Place, m fleet.Member) api.MemberSt
 		s.Status = api.Unknown
 	}
 	if p.Mode != formation.Learner {
-		s.Configuration, s.ConfigurationError = queue.Configuration(p.Fleet.Rollout(), m, b.Provisioner.HasHelper())
-		if serial := m.Deployment.Serial; serial != 0 {
-			s.Bundle = bundle.Version(serial)
-		}
+		rollout.DescribeMachine(p.Fleet, &m, facts, &s)
 	}
 	return s
 }
@@ -84,11 +81,12 @@ func provisioningText(p fleet.Provision) string {
 }
 
 // overview is the fleet's status for people. Only the leader knows every machine's state and the join requests,
-// so other machines take those parts from it. The health checks are always this machine's own.
+// so other machines take those parts from it. They also add those of its health checks that stop a push.
 func (b *Backend) overview(ctx context.Context, peer api.Peer) api.FleetStatus {
 	out := b.fleetStatus()
 	if leader, ok := fromLeader[api.FleetStatus](ctx, b, peer, "overview"); ok {
 		out.Members, out.Rollout, out.Waiting = leader.Members, leader.Rollout, leader.Waiting
+		out.Conditions = append(out.Conditions, fleetWideConditions(leader)...)
 		for i, member := range out.Members {
 			out.Members[i].Self = member.ID == b.ID
 		}
@@ -100,6 +98,24 @@ func (b *Backend) overview(ctx context.Context, peer api.Peer) api.FleetStatus {
 		})
 	}
 	return out
+}
+
+// fleetWideConditions returns the leader's health checks that matter on every machine.
+// Their remedies are replaced, because a command to paste must not come from another machine.
+func fleetWideConditions(leader api.FleetStatus) (shared []api.ConditionStatus) {
+	for _, c := range leader.Conditions {
+		switch c.ID {
+		case "rollout-stopped", "configuration-failing":
+			c.Remedy = "pacectl rollout"
+		case "bundle-store-unwritable", "state-dir-nearly-full":
+			c.Detail = "On the leader: " + c.Detail
+			c.Remedy = "On the leader: sudo pacectl doctor"
+		default:
+			continue
+		}
+		shared = append(shared, c)
+	}
+	return shared
 }
 
 // fromLeader fetches a status for this machine's administrator, if another machine leads and answers quickly.
@@ -173,26 +189,4 @@ func (b *Backend) staleMembers(forMS int64) (*api.StaleList, error) {
 		}
 	}
 	return out, nil
-}
-
-func (b *Backend) rolloutStatus(v *fleet.View) *api.Rollout {
-	r := v.Rollout()
-	if r == nil {
-		return nil
-	}
-	out := &api.Rollout{Bundle: bundle.Version(r.Newest.Serial), Serial: r.Newest.Serial, Started: r.Started,
-		Done: r.Done(), Paused: r.Stopped != "", Why: cmp.Or(r.Stopped, b.Rollout.Waiting())}
-	if !out.Paused && v.Bool(fleet.SettingProvisionPaused) {
-		out.Paused, out.Why = true, "an operator paused it"
-	}
-	for _, batch := range r.Batches {
-		m, _ := v.Member(batch.First)
-		name := cmp.Or(m.Name, batch.First)
-		if batch.Canary {
-			out.Canary = name
-		}
-		out.Batches = append(out.Batches, api.RolloutBatch{Canary: batch.Canary, First: name, Machines: batch.Size,
-			Applied: batch.Applied, Seconds: max(batch.Ended-batch.Started, 0)})
-	}
-	return out
 }

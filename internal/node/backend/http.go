@@ -89,6 +89,7 @@ func (b *Backend) measure(s *api.Snapshot) {
 		term.Joins.Measure(s)
 	}
 	b.Provisioner.Measure(s)
+	b.Rollout.Measure(s)
 
 	p := b.Now()
 	s.Set("pace_formation_mode", 1, p.Mode.String())

@@ -40,6 +40,8 @@ func (b *Backend) status(ctx context.Context, peer api.Peer, r wire.StatusReques
 		return b.staleMembers(r.ForMS)
 	case "promotion":
 		return b.Now().PromotionReport(), nil
+	case "witness":
+		return b.Rollout.Witness(ctx, peer.Key)
 	case "roster":
 		member, _ := b.View().ByKey(peer.Key)
 		return b.View().Roster(member.ID), nil

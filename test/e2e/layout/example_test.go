@@ -17,6 +17,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/identity"
 	"pace-node/internal/node/web"
+	"pace-node/internal/rollout/plan"
 	"pace-node/internal/wire"
 )
 
@@ -73,21 +74,21 @@ func newExampleFleet() *exampleFleet {
 		role, _, _ := strings.Cut(name, "-")
 		m := api.MemberStatus{
 			ID: exampleID(name), Key: exampleKey(byte(i)), Name: name, Role: "learner",
-			Status: api.Online, Configuration: "up to date", Bundle: "20261215-091044", Version: "1.4.2",
+			Status: api.Online, Configuration: plan.UpToDate, Bundle: "20261215-091044", Version: "1.4.2",
 			Platform: "linux/amd64", Endpoints: wire.Endpoints{Fleet: fmt.Sprintf("10.20.1.%d:6674", 31+i)},
 			Labels: map[string]string{"role": role, "site": []string{"oslo", "oslo", "bergen"}[i%3]},
 		}
 		switch {
 		case name == "build-3":
-			m.Configuration, m.ConfigurationError = "failed", exampleError
+			m.Configuration, m.ConfigurationError = plan.Failed, exampleError
 		case name == "build-4", name == "desk-4":
-			m.Configuration = "applying"
+			m.Configuration = plan.Applying
 		case name == "db-2":
-			m.Configuration, m.Status, m.HeardMS = "outdated", api.Offline, new((72 * time.Hour).Milliseconds())
+			m.Configuration, m.Status, m.HeardMS = plan.Outdated, api.Offline, new((72 * time.Hour).Milliseconds())
 		case role == "core":
-			m.Configuration, m.Role = "outdated", "voter"
+			m.Configuration, m.Role = plan.Outdated, "voter"
 		case role == "db", role == "edge":
-			m.Configuration = "outdated"
+			m.Configuration = plan.Outdated
 		}
 		f.fleet.Members = append(f.fleet.Members, m)
 	}

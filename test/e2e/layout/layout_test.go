@@ -15,6 +15,7 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"pace-node/internal/api"
+	"pace-node/internal/rollout/plan"
 	"pace-node/test/lab"
 	"pace-node/test/lab/browser"
 )
@@ -86,7 +87,7 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 	f.change(func() {
 		f.node.Conditions, f.fleet.Waiting, f.fleet.Members = nil, nil, newExampleFleet().fleet.Members
 		for i := range f.fleet.Members {
-			f.fleet.Members[i].Configuration, f.fleet.Members[i].Status = "up to date", api.Online
+			f.fleet.Members[i].Configuration, f.fleet.Members[i].Status = plan.UpToDate, api.Online
 		}
 	})
 	b.Shows("#done")

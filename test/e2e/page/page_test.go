@@ -137,7 +137,7 @@ while [ -e fixed ] && [ ! -e finish ]; do sleep 0.1; done`
 	lab.Script(t, site+"/apply", script)
 	b := browser.New(t, alder.Host)
 	b.Open(dashboard(t, alder))
-	_, err := alder.Try("push", site, "--key="+key.File, "--canary=birch")
+	_, err := alder.Try("push", site, "--key="+key.File, "--canary=birch", "--soak=0")
 	lab.Contains(t, fmt.Sprint(err), "ngnix")
 	b.Shows("#attention", "birch", "ngnix")
 	b.Shows("#attention [name=resume]")

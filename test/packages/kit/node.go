@@ -14,7 +14,7 @@ const (
 	// RootSocket is the socket of the service that runs bundles.
 	RootSocket = "/run/pace-node-bundle.sock"
 	// PushSite pushes the bundle in /root/site, signed with the key /root/ops.
-	PushSite = "pacectl push /root/site --key=/root/ops"
+	PushSite = "pacectl push /root/site --key=/root/ops --soak=0"
 	// KnowsLeader succeeds if the node knows its leader.
 	KnowsLeader = `pacectl status --json | grep -q '"leader":{'`
 )

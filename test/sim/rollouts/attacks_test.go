@@ -3,20 +3,23 @@ package rollouts
 import (
 	"context"
 	"fmt"
-	"io"
 	"math/rand/v2"
+	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/node"
-	"pace-node/internal/provision/queue"
 	"pace-node/internal/rollout"
 	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/rollout/plan"
 	"pace-node/internal/statedir"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
+	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )
 
@@ -24,44 +27,46 @@ func order(file []byte) []byte {
 	return sim.JSON(map[string]any{"op": "apply", "bundle": rollout.Identify(file), "turn": fmt.Sprint(rand.Int())})
 }
 
-// force acts as a hacked leader: it serves any file, and orders the victim to apply it. It returns the failure.
-func (s *site) force(victim *sim.Machine, file []byte) string {
+// force acts as a hacked leader: it serves any file, and orders the victim to apply it. It returns the refusal.
+func (s *site) force(victim *host, file []byte) string {
 	s.WriteFile(s.leader().Path(statedir.RolloutDir+"/"+rollout.Identify(file).Digest), string(file))
-	reply, err := sim.Decode[struct{ Error string }](
-		victim.API().Bundle(s.Context(), s.leader().Peer(), wire.VerbBundleOrder, order(file)))
-	if err != nil {
-		return err.Error()
-	}
+	answer, err := victim.API().Rollout.ServeOrder(s.Context(), order(file))
+	s.Must(err)
+	reply, err := wire.DecodeDocument[struct{ Error string }](answer)
+	s.Must(err)
 	return reply.Error
 }
 
 func TestLeaderCannotForceABundleOnAnUnwillingMachine(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
-		untrusting, never := s.add(), s.trust(s.add(sim.ProvisionMode("never")))
-		file := s.push("v1", "")
-		for _, m := range []*sim.Machine{untrusting, never} {
-			s.wantState(queue.Held, m)
-			if s.force(m, file) == "" || storedBundles(m) > 0 {
-				s.Errorf("%s took the bundle", m.Name)
+		untrusting := s.enroll(s.boot())
+		never := s.add(sim.ProvisionMode("never"))
+		file := s.push(v1)
+		for _, h := range []*host{untrusting, never} {
+			s.wantState(plan.Held, h)
+			if s.force(h, file) == "" || h.storedBundles() > 0 {
+				s.Errorf("%s took the bundle", h.Name)
 			}
 		}
 		s.wantRuns("v1", 1)
-		s.wantState(queue.UpToDate, s.trust(untrusting)) // control
+		s.wantState(plan.UpToDate, s.trust(untrusting)) // control
 	})
 }
 
 func TestLeaderCannotForgeABundle(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
-		victim, older := s.Machines[1], s.sign("evil")
-		s.Equal(s.force(victim, s.sign("honest")), "") // control
-		s.wantRuns("honest", 1)
+		victim := s.hosts[1]
+		evil := change{name: "evil"}
+		older := s.sign(evil)
+		s.Equal(s.force(victim, s.sign(v1)), "") // control
+		s.wantRuns("v1", 1)
 
-		whole := s.sign("evil")
+		whole := s.sign(evil)
 		changed := slices.Clone(whole)
 		changed[len(changed)-20] ^= 1
 		for want, files := range map[error][][]byte{
-			bundle.ErrUntrusted: {s.signAs(bundletest.NewKey(t), victim.FleetID(), "evil", 0)},
-			bundle.ErrFleet:     {s.signAs(s.key, strings.Repeat("0", 32), "evil", 0)},
+			bundle.ErrUntrusted: {s.signAs(bundletest.NewKey(t), victim.FleetID(), s.files(evil))},
+			bundle.ErrFleet:     {s.signAs(s.key, strings.Repeat("0", 32), s.files(evil))},
 			bundle.ErrOlder:     {older},
 			bundle.ErrDamaged:   {changed, whole[:len(whole)-1], []byte("#!/bin/sh\nevil")},
 		} {
@@ -75,49 +80,87 @@ func TestLeaderCannotForgeABundle(t *testing.T) {
 
 func TestLabelsAffectOnlyTheirOwnMachine(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
-		liar := s.trust(s.add(func(c *node.Config) { c.Settings.Labels = map[string]string{"role": "db"} }))
-		s.push("v1", "")
+		liar := s.add(role("db"))
+		s.push(v1)
 		for _, r := range s.wantRuns("v1", 3) {
-			s.Equal(slices.Contains(r.env, "PACE_LABEL_role=db"), r.machine == liar.Name)
+			s.Equal(slices.Contains(r.env, "PACE_LABEL_role=db"), r.host == liar)
 		}
 	})
 }
 
 func TestLearnersOnlyReadBundlesAndStrangersGetNothing(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
-		leader, learner := s.Machines[0], s.Machines[1]
+		leader := s.hosts[0]
+		learner := s.hosts[1]
 		learner.Stop()
 		part := func(b fleet.Bundle) []byte { return sim.JSON(map[string]any{"bundle": b}) }
-		pushed, next := part(rollout.Identify(s.push("v1", ""))), s.sign("v2")
+		pushed := part(rollout.Identify(s.push(v1)))
+		next := s.sign(v2)
+		push := sim.JSON(rollout.PushRequests(next, s.policy)[0])
 		key := fleet.Bundle{Digest: "../" + statedir.KeyFile, Size: int64(len(learner.Disk()[statedir.KeyFile]))}
 
 		member := leader.Connect(learner.PrivateKey(), learner.Addr)
 		s.Must(member.Call(wire.VerbBundlePart, pushed))
 		s.Refused(member.Call(wire.VerbBundlePart, part(key)))
-		s.Refused(member.Call(wire.VerbPush, sim.JSON(rollout.PushRequests(next, "")[0])))
+		s.Refused(member.Call(wire.VerbPush, push))
 		s.Refused(member.Call(wire.VerbBundleOrder, order(next)))
 
 		for i, verb := range []wire.Verb{wire.VerbBundlePart, wire.VerbBundleOrder, wire.VerbPush} {
 			s.Equal(s.Refused(leader.Connect(sim.Key(i), sim.Addr(100)).Call(verb, pushed)), wire.CodeNotMember)
 		}
-		s.upload(next, "") // control
+		s.Must(s.upload(next)) // control
 	})
 }
 
-func TestHangingLearnerStallsTheRolloutUntilItIsHeld(t *testing.T) {
-	run(t, 1, 0, func(s *site) {
-		hanging := s.trust(s.leader().AddLearner(func(c *node.Config) {
-			c.Bundles.Exec = func(ctx context.Context, _ string, _ []string, _ io.Writer) error {
-				<-ctx.Done()
-				return ctx.Err()
-			}
-		}))
-		s.push("v1", "")
-		s.wantState(queue.Applying, hanging)
-		s.wantRuns("v1", 0)
+// impersonate replaces a learner with a program that answers the leader's orders.
+func (s *site) impersonate(h *host, answer func(ctx context.Context, order string) string) {
+	h.Stop()
+	serve := func(ctx context.Context, _ *transport.Session, stream net.Conn) {
+		if request, payload, _ := netsim.ReadRequest(stream); request.Verb == wire.VerbBundleOrder {
+			netsim.WriteReply(stream, wire.StatusOK, []byte(answer(ctx, string(payload))))
+		}
+	}
+	hub := transport.NewHub(transport.HubConfig{Key: h.PrivateKey(), Dialer: s.TCP.Dialer(h.Addr), Serve: serve})
+	s.Cleanup(hub.Close)
+	_, err := hub.Dial(s.Context(), s.leader().Endpoint(), nil)
+	s.Must(err)
+	s.wait(time.Second)
+}
 
-		s.Must(s.leader().Queue("hold", hanging.ID()))
-		s.wantState(queue.Held, hanging) // pacectl push waits while any machine is applying.
-		s.wantRuns("v1", 1)
+const willing = `{"can_reboot":true}`
+
+func TestLearnerThatAnswersWithJunkIsNamedAndSkipped(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		var probes atomic.Int32
+		s.impersonate(s.hosts[1], func(_ context.Context, order string) string {
+			if strings.Contains(order, "probe") && probes.Add(1)%2 == 0 {
+				return "junk"
+			}
+			return willing
+		})
+
+		s.push(v1)
+		s.wantStage(plan.Done)
+		s.wait(5 * time.Minute)
+		s.wantRuns("v1", 2)
+		s.Equal(s.status(s.hosts[1]).Configuration, plan.Blocked)
+		s.Equal(probes.Load() < 30, true)
+	})
+}
+
+func TestEndlessDownloadDelaysNobodyElse(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		s.impersonate(s.hosts[1], func(ctx context.Context, order string) string {
+			if strings.Contains(order, "prepare") {
+				<-ctx.Done()
+			}
+			return willing
+		})
+
+		s.push(v1)
+		s.wait(time.Minute)
+		s.Equal(len(s.runsOf("v1")), 2)
+		s.Contains(s.leader().Fleet().Rollout.Why, s.hosts[1].Name)
+		s.wantStage(plan.Done)
 	})
 }

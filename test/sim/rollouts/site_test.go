@@ -2,21 +2,19 @@
 package rollouts
 
 import (
-	"context"
-	"errors"
-	"io"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
 	"pace-node/internal/node"
 	"pace-node/internal/rollout"
 	"pace-node/internal/rollout/bundle"
-	"pace-node/internal/statedir"
+	"pace-node/internal/rollout/plan"
 	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
@@ -24,145 +22,213 @@ import (
 
 func TestMain(m *testing.M) { sim.Main(m) }
 
-const applyTime = 2 * time.Second
-
-// site is a fleet with an operator's key. A script is a name, followed by the machines that it fails on.
+// site is a fleet with an operator's key.
 type site struct {
 	*sim.Sim
+	hosts  []*host
 	key    bundletest.Key
-	serial int64
+	policy fleet.Policy // of the next push
+	serial int64        // of the last signed bundle
+	always func()       // checks rules at each tick
 
-	mu   sync.Mutex
-	runs []scriptRun
-}
-
-type scriptRun struct {
-	script, machine string
-	env             []string
-	at              time.Time
+	mu      sync.Mutex
+	changes map[string]change // by name
+	runs    []scriptRun
 }
 
 // run runs f on a fleet whose machines all trust the operator's key. The voters come first.
 func run(t *testing.T, voters, learners int, f func(*site)) {
-	sim.Run(t, func(base *sim.Sim) {
-		s := &site{Sim: base, key: bundletest.NewKey(t)}
-		leader := s.trust(s.Founder(s.fakeScripts))
-		for range voters - 1 {
-			leader.MakeVoter(s.trust(s.add()))
-		}
-		for range learners {
-			s.trust(s.add())
-		}
-		f(s)
-	})
+	sim.Run(t, func(base *sim.Sim) { f(newSite(base, voters, learners)) })
 }
 
-func (s *site) fakeScripts(c *node.Config) {
-	c.Bundles.Exec = func(ctx context.Context, script string, env []string, _ io.Writer) error {
-		text, err := os.ReadFile(script)
-		if err != nil {
-			return err
-		}
-		words := strings.Fields(strings.TrimPrefix(string(text), "#!/bin/sh"))
-		s.mu.Lock()
-		s.runs = append(s.runs, scriptRun{words[0], c.Settings.Name, env, time.Now()})
-		s.mu.Unlock()
-
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(applyTime):
-		}
-		if slices.Contains(words, c.Settings.Name) {
-			return errors.New("the script failed")
-		}
-		return nil
+func newSite(base *sim.Sim, voters, learners int) *site {
+	s := &site{
+		Sim: base, key: bundletest.NewKey(base.T), policy: fleet.Policy{MaxFailures: 3},
+		changes: map[string]change{}, always: func() {},
 	}
+	leader := s.trust(s.boot())
+	time.Sleep(2 * time.Second) // The older fleet wins.
+
+	for range voters - 1 {
+		s.Soon(leader.MakeVoter(s.add().Machine).LedBy(leader.Machine))
+	}
+	for range learners {
+		s.add()
+	}
+	return s
 }
 
-// leader returns the leader, or any running machine during an election.
-func (s *site) leader() *sim.Machine {
-	running := s.Running()
-	return running[max(0, slices.IndexFunc(running, (*sim.Machine).Leads))]
+func (s *site) locked(f func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f()
 }
 
-// add adds a learner that trusts no key.
-func (s *site) add(options ...sim.Option) *sim.Machine {
-	return s.leader().AddLearner(append(options, s.fakeScripts)...)
+func role(name string) sim.Option {
+	return func(c *node.Config) { c.Settings.Labels = map[string]string{"role": name} }
 }
 
-func (s *site) trust(m *sim.Machine) *sim.Machine {
-	s.Must(bundle.Locate(m.Dir).Trust(s.Context(), s.key.Public))
-	return m
+func (s *site) boot(options ...sim.Option) *host {
+	h := &host{site: s}
+	h.Machine = s.New(append(options, h.configure)...)
+	s.hosts = append(s.hosts, h)
+	h.Start()
+	return h
 }
 
-func (s *site) signAs(key bundletest.Key, fleetID, script string, padding int) []byte {
-	data := make([]byte, padding)
-	rand.NewChaCha8([32]byte{}).Read(data)
+// add adds a learner. Earlier learners have been connected for longer, so they go first.
+func (s *site) add(options ...sim.Option) *host { return s.enroll(s.trust(s.boot(options...))) }
+
+func (s *site) enroll(h *host) *host {
+	s.leader().Enroll(h.Machine)
+	return h
+}
+
+func (s *site) trust(h *host) *host {
+	s.Must(bundle.Locate(h.Dir).Trust(s.Context(), s.key.Public))
+	return h
+}
+
+// leader returns the leader, or the founder if there is none.
+func (s *site) leader() *host {
+	leads := func(h *host) bool { return h.Running() && h.Leads() && h.FleetID() == s.hosts[0].FleetID() }
+	return s.hosts[max(0, slices.IndexFunc(s.hosts, leads))]
+}
+
+func (s *site) files(c change) map[string]string {
+	s.locked(func() { s.changes[c.name] = c })
+	data := make([]byte, c.padding)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(data)
+
+	files := map[string]string{"data": string(data)}
+	for name, present := range map[string]bool{"apply": true, "undo": true, "check": c.check != nil} {
+		if present {
+			files[name] = c.name
+			files[name+".ps1"] = c.name
+		}
+	}
+	return files
+}
+
+func (s *site) signAs(key bundletest.Key, fleetID string, files map[string]string) []byte {
 	s.serial = bundle.NextSerial(time.Now(), s.serial)
-	files := map[string]string{"apply": "#!/bin/sh\n" + script, "apply.ps1": script, "data": string(data)}
 	return key.Bundle(s.T, fleetID, s.serial, files)
 }
 
-func (s *site) sign(script string) []byte { return s.signAs(s.key, s.leader().FleetID(), script, 0) }
+func (s *site) sign(c change) []byte { return s.signAs(s.key, s.leader().FleetID(), s.files(c)) }
 
-func (s *site) upload(file []byte, canary string) []byte {
-	s.Helper()
-	for _, request := range rollout.PushRequests(file, canary) {
-		_, err := s.leader().API().Bundle(s.Context(), sim.Admin, wire.VerbPush, sim.JSON(request))
-		s.Must(err)
+func (s *site) send(request api.PushRequest) error {
+	_, err := s.leader().API().Bundle(s.Context(), sim.Admin, wire.VerbPush, sim.JSON(request))
+	return err
+}
+
+func (s *site) upload(file []byte) error {
+	for _, request := range rollout.PushRequests(file, s.policy) {
+		if err := s.send(request); err != nil {
+			return err
+		}
 	}
+	return nil
+}
+
+func (s *site) push(c change) []byte {
+	s.Helper()
+	file := s.sign(c)
+	s.Must(s.upload(file))
 	return file
 }
 
-func (s *site) push(script, canary string) []byte {
+// rollOut pushes a change that must reach every machine.
+func (s *site) rollOut(c change) {
 	s.Helper()
-	return s.upload(s.sign(script), canary)
+	s.push(c)
+	s.wantStage(plan.Done)
+	s.wantState(plan.UpToDate, s.hosts...)
 }
 
-func (s *site) runsOf(script string) []scriptRun {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(s.runs), func(r scriptRun) bool { return r.script != script })
+// do runs an operator's command for one machine.
+func (s *site) do(op string, h *host) {
+	s.Helper()
+	s.Must(s.leader().Queue(op, h.ID()))
 }
 
-// waitForStart waits until a script has started count times. It returns while that run lasts.
-func (s *site) waitForStart(script string, count int) {
+func (s *site) resume() {
 	s.Helper()
-	for start := time.Now(); len(s.runsOf(script)) < count; time.Sleep(applyTime / 10) {
-		if time.Since(start) > 3*time.Minute {
-			s.Fatalf("%s ran %d times, want %d", script, len(s.runsOf(script)), count)
+	s.Must(s.leader().Queue("resume", ""))
+}
+
+// wait lets time pass, and hosts reboot.
+func (s *site) wait(d time.Duration) {
+	for end := time.Now().Add(d); time.Now().Before(end); {
+		time.Sleep(min(time.Second, time.Until(end)))
+		for _, h := range s.hosts {
+			h.advanceReboot()
+		}
+		synctest.Wait()
+		s.always()
+	}
+}
+
+// until waits for a check.
+func (s *site) until(limit time.Duration, check sim.Check) {
+	s.Helper()
+	for start := time.Now(); !check(); s.wait(time.Second) {
+		if time.Since(start) > limit {
+			status := s.leader().Fleet()
+			for _, m := range status.Members {
+				s.Log.Write(sim.JSON([]any{m.Name, m.Configuration, m.ConfigurationError, m.Activity}))
+			}
+			s.Fatalf("still waiting after %s; the rollout is %+v", limit, status.Rollout)
 		}
 	}
 }
 
-// wantRuns checks how often a script has run, after leaving time for more runs.
-func (s *site) wantRuns(script string, count int) []scriptRun {
-	s.Helper()
-	s.waitForStart(script, count)
-	time.Sleep(3 * applyTime)
-	s.Equal(len(s.runsOf(script)), count)
-	return s.runsOf(script)
+// patience covers going back after a lost network.
+const patience = 10 * time.Minute
+
+func (s *site) runsOf(name string) []scriptRun {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(s.runs), func(r scriptRun) bool { return r.change != name })
 }
 
-func (s *site) wantDone() {
+// waitForStart waits until a change has started count times. It returns that host while its apply runs.
+func (s *site) waitForStart(name string, count int) *host {
 	s.Helper()
-	s.Within(3*time.Minute, func() bool {
-		r := s.leader().View().Rollout()
-		return r != nil && r.Newest.Serial == s.serial && r.Done()
-	})
+	s.until(patience, func() bool { return len(s.runsOf(name)) >= count })
+	return s.runsOf(name)[count-1].host
 }
 
-func (s *site) wantState(state string, machines ...*sim.Machine) {
+// wantRuns checks how often a change was applied, after leaving time for more runs.
+func (s *site) wantRuns(name string, count int) []scriptRun {
 	s.Helper()
-	for _, m := range machines {
-		s.Within(3*time.Minute, func() bool { return s.leader().StatusOf(m).Configuration == state })
+	if count > 0 {
+		s.waitForStart(name, count)
 	}
+	s.wait(4*applyTime + s.policy.Soak)
+	s.Equal(len(s.runsOf(name)), count)
+	return s.runsOf(name)
 }
 
-func (s *site) paused() bool { return s.leader().Fleet().Rollout.Paused }
-
-func storedBundles(m *sim.Machine) int {
-	files, _ := os.ReadDir(m.Path(statedir.RolloutDir))
-	return len(files)
+// wantStage waits for a stage of the last push, and returns what the rollout waits for.
+func (s *site) wantStage(stage plan.Stage) (why string) {
+	s.Helper()
+	s.until(patience, func() bool {
+		r := s.leader().Fleet().Rollout
+		return s.leader().Running() && r != nil && r.Serial == s.serial && r.Stage == stage
+	})
+	return s.leader().Fleet().Rollout.Why
 }
+
+func (s *site) status(h *host) api.MemberStatus { return s.leader().StatusOf(h.Machine) }
+
+// wantState waits for the state of hosts, and returns the first one's cause.
+func (s *site) wantState(state plan.State, hosts ...*host) (cause string) {
+	s.Helper()
+	for _, h := range hosts {
+		s.until(patience, func() bool { return s.status(h).Configuration == state })
+	}
+	return s.status(hosts[0]).ConfigurationError
+}
+
+func joinWith(invite string) sim.Option { return func(c *node.Config) { c.Settings.Join = invite } }

@@ -1,0 +1,147 @@
+package cli
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	"pace-node/internal/limit"
+	"pace-node/internal/rollout/plan"
+)
+
+const (
+	watchPoll      = 100 * time.Millisecond // plus a millisecond per machine
+	quietTimeout   = 10 * time.Second       // after this long without output, push says what it waits for
+	stallTimeout   = 15 * time.Second       // for a rollout that waits for a canary or a voter
+	restartTimeout = 10 * time.Minute       // for a node that does not answer: the bundle may restart it
+)
+
+// watcher prints the progress of one push.
+type watcher struct {
+	*app
+	serial   int64
+	poll     time.Duration
+	said     map[string]string // the last line on each topic
+	lastLine time.Time
+}
+
+// watchRollout prints what happens, until the rollout is done, stopped or stuck.
+func (a *app) watchRollout(serial int64) error {
+	w := &watcher{app: a, serial: serial, poll: watchPoll, said: map[string]string{}, lastLine: time.Now()}
+	for moved := time.Now(); ; {
+		f, err := w.nextStatus()
+		if err != nil {
+			return err
+		}
+		applying := w.printProgress(f)
+
+		if f.Rollout.Stage != plan.Waiting {
+			moved = time.Now()
+		}
+		stopped := f.Rollout.Paused && len(applying) == 0
+		stalled := time.Since(moved) > stallTimeout
+		if f.Rollout.Done || stopped || stalled {
+			return w.printResult(f)
+		}
+	}
+}
+
+// nextStatus polls until a leader describes this push.
+func (w *watcher) nextStatus() (*fleet, error) {
+	for began := time.Now(); time.Since(began) < restartTimeout && limit.Sleep(w.ctx, w.poll); {
+		switch f, err := w.fleet(); {
+		case err != nil || f.leaderless() || f.Rollout == nil || f.Rollout.Serial < w.serial:
+			w.disconnect()
+			w.sayIfQuiet("waiting for a leader")
+		case f.Rollout.Serial > w.serial:
+			return nil, refusal("replaced", "To see it, run: pacectl rollout",
+				"a newer push, %s, took over", f.Rollout.Bundle)
+		default:
+			w.poll = watchPoll + time.Duration(len(f.Members))*time.Millisecond
+			return f, nil
+		}
+	}
+	return nil, &api.Failure{Code: "interrupted", Exit: config.ExitFailed,
+		Reason: "stopped watching, but the rollout continues", Remedy: "To see it, run: pacectl rollout"}
+}
+
+// say prints a line, unless it repeats the last one on its topic.
+func (w *watcher) say(topic, line string) {
+	if w.said[topic] != line {
+		w.said[topic] = line
+		w.lastLine = time.Now()
+		w.progress("%s", line)
+	}
+}
+
+func (w *watcher) sayIfQuiet(line string) {
+	if time.Since(w.lastLine) > quietTimeout {
+		w.say("waiting", line)
+	}
+}
+
+// printProgress prints the news, and returns the machines that are applying this bundle.
+func (w *watcher) printProgress(f *fleet) (applying []member) {
+	r := f.Rollout
+	byID := map[string]member{}
+	for _, m := range f.Members {
+		byID[m.ID] = m
+	}
+
+	for _, turn := range r.Turns {
+		if m := byID[turn.ID]; m.Configuration == plan.Applying {
+			applying = append(applying, m)
+		} else {
+			w.say(m.ID, f.turnLine(turn, m))
+		}
+	}
+
+	rebooted := func(turn api.RolloutTurn) bool { return turn.Rebooted }
+	if f.View.VotersTotal <= 2 && !r.Done && !r.Paused && slices.ContainsFunc(r.Turns, rebooted) {
+		w.say("away", "This bundle reboots. With "+count(f.View.VotersTotal, "voter")+
+			", the fleet is away while a voter reboots. The rollout then continues by itself.")
+	}
+
+	if len(applying) > 0 {
+		w.sayIfQuiet(f.upToDateLine() + "; waiting for " + list(each(applying, f.nameWithActivity)))
+	} else if r.Why != "" {
+		w.sayIfQuiet("waiting: " + r.Why + ". Run: " + w.hint(r.Remedy))
+	}
+	return applying
+}
+
+// turnLine describes a turn's result: "canary  linux role=db  cedar  up to date, rebooted, healthy for 30s".
+func (f *fleet) turnLine(turn api.RolloutTurn, m member) string {
+	kind := fmt.Sprint(m.Role)
+	if turn.Canary {
+		kind = "canary"
+	}
+
+	result := strings.TrimSuffix(m.Configuration.String()+": "+m.ConfigurationError, ": ")
+	if m.Configuration == plan.UpToDate && turn.Rebooted {
+		result += ", rebooted"
+	}
+	if m.Configuration == plan.UpToDate && f.Rollout.SoakMS > 0 {
+		result += fmt.Sprint(", healthy for ", time.Duration(f.Rollout.SoakMS)*time.Millisecond)
+	}
+	return fmt.Sprintf("%-7s %-16s %-12s %s", kind, turn.Group, f.name(m), result)
+}
+
+// printResult prints where the rollout has ended. It fails unless all is well.
+func (w *watcher) printResult(f *fleet) error {
+	err := w.print(f.FleetStatus, func(t *text) {
+		if len(f.configured(plan.UpToDate)) == len(f.Members) {
+			t.line("%s", f.upToDateLine())
+		} else {
+			w.printRollout(t, f)
+		}
+	})
+
+	if !f.Rollout.Done || len(f.needingAttention()) > 0 {
+		return exitStatus(config.ExitFailed)
+	}
+	return err
+}

@@ -1,0 +1,261 @@
+package fleet
+
+import (
+	"cmp"
+	"strings"
+)
+
+// How many machines always fit into one command.
+const (
+	MaxReports = 32
+	MaxGrant   = 256
+)
+
+// maxGroup limits a group's name, in bytes. Longer names that begin alike share a group.
+const maxGroup = 80
+
+// TurnState is how far a turn has come. A turn is the leader's permission for one machine to apply one bundle once.
+type TurnState int
+
+// The states of a turn. The numbers are stored and sent.
+const (
+	NoTurn          TurnState = iota
+	TurnRunning               // granted, and without a result
+	TurnOverdue               // it runs far longer than on the canary
+	TurnMissing               // the machine stopped answering
+	TurnNeedsReboot           // apply asked for a reboot, which is left to a person
+	TurnNotStarted            // no script has run, which is the machine's problem and not the bundle's
+	TurnApplied
+	TurnFailed
+	TurnCutOff // it failed only because the machine lost its network
+)
+
+// Open reports whether a script of the turn may be running.
+func (s TurnState) Open() bool { return s == TurnRunning || s == TurnOverdue || s == TurnMissing }
+
+// Failed reports whether the machine tried the bundle and gave up.
+func (s TurnState) Failed() bool { return s == TurnFailed || s == TurnCutOff }
+
+// Deployment is where one machine stands with bundles. Only voters hold it. List a new field in codec.go too.
+type Deployment struct {
+	// What the machine has.
+	Serial    int64  // of the last bundle that succeeded; 0 if going back to it failed
+	Proves    string // the group that the machine was in for that bundle
+	Unhealthy string // why that bundle's check fails
+	Unable    string // why the machine does not accept the newest bundle, such as not trusting its key
+
+	// Its latest turn.
+	Turn     uint64 // the revision that granted it
+	Tried    Bundle
+	Group    string // at the grant, because a script may change the labels
+	Canary   bool
+	Late     bool // the rollout had moved on without this machine, or without its group
+	State    TurnState
+	Error    string
+	Rebooted bool
+	Seconds  int64 // how long it took
+	Failures int   // of Tried, since an operator last asked for it
+
+	// What was asked for.
+	Again   bool   // another turn
+	Upgrade string // a version of pace-node, by a helper
+	Held    bool   // no turns
+}
+
+func (d *Deployment) succeeded() bool { return d.State == TurnApplied && d.Unhealthy == "" }
+
+func (d *Deployment) check() *refusal {
+	if d.State < NoTurn || d.State > TurnCutOff || d.Failures < 0 {
+		return refuse(hintBug, "the turn's state or number of failures is out of range")
+	}
+	return cmp.Or(
+		checkText("digest", d.Tried.Digest, maxDigest),
+		checkText("group", d.Group, maxGroup),
+		checkText("group", d.Proves, maxGroup),
+		checkText("error", d.Error, MaxLastError),
+		checkText("version", d.Upgrade, MaxVersion),
+		checkText("reason", d.Unable, MaxOutcomeError),
+		checkText("reason", d.Unhealthy, maxDetail),
+	)
+}
+
+// System returns m's operating system, such as "linux".
+func (m *Member) System() string {
+	system, _, _ := strings.Cut(m.Platform, "/")
+	return system
+}
+
+// Group names the machines that share a canary with m, such as "linux role=web".
+func (m *Member) Group() string {
+	if role := m.Labels["role"]; role != "" {
+		return fit(m.System()+" role="+role, maxGroup)
+	}
+	return m.System()
+}
+
+// Turn is one machine's part of a grant.
+type Turn struct {
+	ID     string `json:"id"`
+	Serial int64  `json:"serial"` // of the newest or the good bundle
+	Canary bool   `json:"canary,omitempty"`
+}
+
+// Grant starts turns. after is the Rollout.LastTurn that they were planned with.
+func Grant(turns []Turn, after uint64) Command {
+	return Command{Kind: KindGrant, Turns: turns, After: after}
+}
+
+// applyGrant checks again what may have changed since the leader planned the turns.
+func applyGrant(ch *change, c *Command) *refusal {
+	r := ch.editRollout()
+	// A grant that timed out may still be committed. The next one must not add a second canary or voter.
+	if r == nil || r.LastTurn != c.After || ch.Bool(SettingProvisionPaused) {
+		return refuse(hintRollout, "the rollout was paused, or has moved on")
+	}
+	r.LastTurn = ch.Revision()
+
+	for _, turn := range c.Turns {
+		m, ok := ch.Member(turn.ID)
+		switch {
+		case !ok || m.Deployment.Held || m.Deployment.State.Open():
+			return refuse(hintRollout, "%s is removed, held or applying", clip(turn.ID))
+		case turn.Serial != r.Newest.Serial && turn.Serial != r.Good.Serial:
+			return refuse(hintRollout, "the bundle was replaced")
+		}
+		r.beginTurn(&m, turn)
+		ch.put(m)
+	}
+	return nil
+}
+
+func (r *Rollout) beginTurn(m *Member, turn Turn) {
+	old := m.Deployment
+	next := Deployment{
+		Serial: old.Serial, Proves: old.Proves, Unhealthy: old.Unhealthy, Upgrade: old.Upgrade,
+		Turn: r.LastTurn, Group: m.Group(), Canary: turn.Canary, State: TurnRunning,
+	}
+
+	if turn.Serial == r.Good.Serial {
+		next.Tried = r.Good.Bundle
+		next.Late = true
+	} else {
+		next.Tried = r.Newest.Bundle
+		next.Late = turn.Canary && r.Spreading
+		r.Spreading = r.Spreading || (!turn.Canary && old.Serial != turn.Serial)
+	}
+	if next.Tried == old.Tried && !old.Again {
+		next.Failures = old.Failures
+	}
+	m.Deployment = next
+}
+
+// Report is news about one machine. Its fields go to those of the Deployment.
+type Report struct {
+	ID        string `json:"id"`
+	Unable    string `json:"unable,omitempty"` // counts only without a turn
+	Unhealthy string `json:"unhealthy,omitempty"`
+
+	Turn     uint64    `json:"turn,omitempty"` // 0 if the news is not about a turn
+	State    TurnState `json:"state,omitempty"`
+	Error    string    `json:"error,omitempty"`
+	Serial   int64     `json:"serial,omitempty"` // counts only after a failure
+	Rebooted bool      `json:"rebooted,omitempty"`
+	Seconds  int64     `json:"seconds,omitempty"`
+}
+
+// Shortened returns the report with its texts as the state stores them.
+func (r Report) Shortened() Report {
+	r.Error = fit(r.Error, MaxLastError)
+	r.Unable = fit(r.Unable, MaxOutcomeError)
+	r.Unhealthy = fit(r.Unhealthy, maxDetail)
+	return r
+}
+
+// Reported records at most MaxReports reports.
+func Reported(reports []Report, at int64) Command {
+	c := Command{Kind: KindReport, At: at}
+	for _, report := range reports {
+		c.Reports = append(c.Reports, report.Shortened())
+	}
+	return c
+}
+
+func applyReport(ch *change, c *Command) *refusal {
+	r := ch.editRollout()
+	if r == nil {
+		return refuse(hintRollout, "no bundle was pushed")
+	}
+
+	for _, report := range c.Reports {
+		m, ok := ch.Member(report.ID)
+		if !ok {
+			continue
+		}
+
+		deployment := &m.Deployment
+		old := *deployment
+		unfinished := old.State.Open() || old.State == TurnNeedsReboot
+		if report.Turn == 0 {
+			deployment.Unable = report.Unable
+			deployment.Unhealthy = report.Unhealthy
+		} else if report.Turn == old.Turn && unfinished {
+			ch.advanceTurn(deployment, report)
+		}
+		if refused := deployment.check(); refused != nil {
+			return refused
+		}
+
+		// Old news must not bring back a setback that an operator has dismissed.
+		if deployment.State != old.State || deployment.succeeded() != old.succeeded() {
+			r.weigh(&m)
+		}
+		ch.put(m)
+	}
+	return nil
+}
+
+func (ch *change) advanceTurn(deployment *Deployment, report Report) {
+	deployment.State = report.State
+	deployment.Error = report.Error
+	deployment.Rebooted = deployment.Rebooted || report.Rebooted
+	deployment.Seconds = report.Seconds
+
+	switch {
+	case report.State == TurnApplied:
+		deployment.Serial = deployment.Tried.Serial
+		deployment.Proves = deployment.Group
+		deployment.Unhealthy = report.Unhealthy
+	case report.State.Failed():
+		if report.Serial != deployment.Serial {
+			deployment.Serial = report.Serial
+			deployment.Proves = ""
+		}
+		deployment.Failures++
+		ch.audit("apply-failed", report.ID, report.Error)
+	}
+}
+
+// Hold keeps a machine out of rollouts, or includes it again if held is false.
+func Hold(id string, held bool, by string, at int64) Command {
+	if held {
+		return Command{Kind: KindHold, ID: id, By: by, At: at}
+	}
+	return Command{Kind: KindRelease, ID: id, By: by, At: at}
+}
+
+func applyHold(ch *change, c *Command, m *Member) *refusal {
+	m.Deployment.Held = c.Kind == KindHold
+	ch.result.Changed |= ChangedProvision
+	ch.audit(string(c.Kind), c.ID, "")
+	return nil
+}
+
+// Reapply requests another turn for a machine. upgrade is a version of pace-node, or empty.
+func Reapply(id, upgrade string) Command { return Command{Kind: KindReapply, ID: id, Version: upgrade} }
+
+func applyReapply(ch *change, c *Command, m *Member) *refusal {
+	m.Deployment.Again = true
+	m.Deployment.Upgrade = fit(c.Version, MaxVersion)
+	ch.result.Changed |= ChangedProvision
+	return nil
+}

@@ -1,0 +1,283 @@
+package rollout
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
+	"pace-node/internal/rollout/plan"
+	"pace-node/internal/wire"
+)
+
+// This file is how the leader gets machines ready. Each request has its own goroutine, so no machine delays another.
+
+const (
+	parallelProbes = 64
+	// excusedProbes is how many probes a machine may fail and keep its place. That is normal after an election.
+	excusedProbes = 2
+	// probeGap limits how often a machine's announcements make the leader probe it, and commit its answer.
+	probeGap = time.Second
+)
+
+// problemBackoff is the wait after a machine's own problem, such as a full disk.
+var problemBackoff = limit.Backoff{First: time.Second, Max: 5 * time.Minute}
+
+// contact is the leader's memory of one machine. leader.mu guards it.
+type contact struct {
+	announced time.Time // when it last connected or had news
+	stale     bool      // it must be probed again
+	probing   bool
+	probed    time.Time // when the latest probe began; zero if none has since the push
+	answers   bool
+	canReboot bool
+
+	has         fleet.Bundle
+	downloading time.Time // since when; zero if it is not
+
+	problem  string
+	failures int // in a row
+	retryAt  time.Time
+
+	turn  *turn     // its open turn, or nil
+	ended time.Time // of its last turn
+}
+
+func (l *leader) contactLocked(id string) *contact {
+	if l.contacts[id] == nil {
+		l.contacts[id] = &contact{announced: l.since, ended: l.since}
+	}
+	return l.contacts[id]
+}
+
+// fail records a problem of the machine's own.
+func (c *contact) fail(problem string) {
+	c.has = fleet.Bundle{}
+	c.problem = api.Sentence(problem)
+	c.failures++
+	c.retryAt = time.Now().Add(problemBackoff.Delay(c.failures, 0))
+}
+
+func (c *contact) forgetProblem() {
+	c.problem = ""
+	c.failures = 0
+	c.retryAt = time.Time{}
+}
+
+// Announced says that a machine has connected, or has news. It never blocks for long.
+func (s *Service) Announced(id string) {
+	s.editContact(id, func(c *contact) {
+		c.announced = time.Now()
+		c.stale = true
+	})
+}
+
+// editContact changes what the leader remembers of a machine. On other machines, it does nothing.
+func (s *Service) editContact(id string, edit func(*contact)) {
+	if l := s.leader.Load(); l != nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		edit(l.contactLocked(id))
+		s.wakeLeader.Send()
+	}
+}
+
+// contactMachines starts the probes that are due, and follows each open turn, also one that another leader granted.
+func (l *leader) contactMachines(ctx context.Context, v *fleet.View) {
+	if v.Rollout() == nil {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.forgetOutdatedLocked(v)
+
+	running := map[string]time.Duration{}
+	for m := range v.Members() {
+		c := l.contactLocked(m.ID)
+		l.followTurnLocked(ctx, v, m, c)
+		if c.turn != nil && c.turn.state == fleet.TurnRunning {
+			running[m.ID] = time.Since(c.turn.began)
+		}
+
+		if !l.connected(m.ID) {
+			c.answers = false
+			c.forgetProblem()
+		} else if (c.stale || !c.answers) && !c.probing && !time.Now().Before(c.retryAt) {
+			l.startProbeLocked(ctx, v, m, c)
+		}
+	}
+
+	for _, m := range plan.Overdue(v, running) {
+		l.advanceLocked(l.contacts[m.ID].turn, progress{State: fleet.TurnOverdue})
+	}
+}
+
+// forgetOutdatedLocked drops removed machines, and gives all others a fresh start after a push.
+func (l *leader) forgetOutdatedLocked(v *fleet.View) {
+	if len(l.contacts) > v.Len() {
+		maps.DeleteFunc(l.contacts, func(id string, _ *contact) bool {
+			_, member := v.Member(id)
+			return !member
+		})
+	}
+
+	if l.newest.Bundle != v.Rollout().Newest.Bundle {
+		l.newest = v.Rollout().Newest
+		l.pushed = time.Now()
+		for _, c := range l.contacts {
+			c.answers = false
+			c.probed = time.Time{}
+			c.forgetProblem()
+		}
+	}
+}
+
+// facts returns the planner's input. complete is false just after a push, while machines have yet to answer.
+func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	now := time.Now()
+	facts = plan.Facts{
+		Leader:   l.node.ID(),
+		Helper:   l.node.UsesHelper(),
+		Age:      now.Sub(l.pushed),
+		Contacts: make(map[string]plan.Contact, len(l.contacts)),
+	}
+	complete = l.newest.Bundle == v.Rollout().Newest.Bundle
+
+	answering := 0
+	for id, c := range l.contacts {
+		if !l.connected(id) {
+			continue
+		}
+		facts.Contacts[id] = c.describe(now)
+
+		if c.answers {
+			answering++
+		} else if c.failures == 0 && c.turn == nil && facts.Age < 2*probeTimeout {
+			complete = false
+		}
+	}
+	facts.Settling = !complete || (answering < v.Len() && now.Sub(l.since) < settleTime)
+	return facts, complete
+}
+
+func (c *contact) describe(now time.Time) plan.Contact {
+	out := plan.Contact{
+		Answers:    c.answers,
+		CanReboot:  c.canReboot,
+		Connected:  now.Sub(c.announced),
+		Idle:       now.Sub(c.ended),
+		Has:        c.has,
+		Problem:    c.problem,
+		BackingOff: now.Before(c.retryAt),
+	}
+	if !c.downloading.IsZero() {
+		out.Downloading = max(now.Sub(c.downloading), time.Nanosecond)
+	}
+	if c.turn != nil {
+		out.Idle = 0
+		out.Activity = c.turn.activity(now)
+	}
+	return out
+}
+
+func (l *leader) startProbeLocked(ctx context.Context, v *fleet.View, m fleet.Member, c *contact) {
+	wait := max(time.Until(c.probed.Add(probeGap)), 0)
+	c.probed = time.Now().Add(wait)
+	c.probing = true
+	c.stale = false
+
+	l.workers.Go(func() {
+		limit.Sleep(ctx, wait)
+		l.probing <- struct{}{}
+		l.probe(ctx, v, m)
+		<-l.probing
+		l.editContact(m.ID, func(c *contact) { c.probing = false })
+	})
+}
+
+// probe asks a machine how it is, and reports whether it answered.
+func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool {
+	release := v.Rollout().Newest
+	request := order{Kind: orderProbe, Bundle: release.Bundle, Signer: release.Signer}
+	if m.Role == fleet.RoleVoter {
+		request.Revision = v.Revision()
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	answer, err := l.order(ctx, m.ID, request)
+
+	l.editContact(m.ID, func(c *contact) {
+		switch {
+		case l.newest.Bundle != release.Bundle: // The answer is about another bundle's key.
+		case err != nil:
+			if m.Role == fleet.RoleVoter { // All voters wait for this one, so its backoff stays short.
+				c.failures = min(c.failures, excusedProbes-1)
+			}
+			c.answers = false
+			c.fail("it does not answer the leader properly: " + reasonOf(err))
+		default:
+			if !c.answers && c.failures <= excusedProbes {
+				c.problem = ""
+			}
+			c.answers = true
+			c.canReboot = answer.CanReboot
+			l.noteAnswerLocked(m.ID, answer)
+		}
+	})
+	return err == nil
+}
+
+// noteAnswerLocked reports what a probe's answer adds to the fleet's state.
+func (l *leader) noteAnswerLocked(id string, answer reply) {
+	v := l.node.View()
+	m, _ := v.Member(id)
+	known := &m.Deployment
+
+	news := fleet.Report{ID: id, Unable: answer.Unable}
+	if known.Serial != 0 || known.State.Open() { // Otherwise the check is a former fleet's.
+		news.Unhealthy = answer.Unhealthy
+	}
+	if news = news.Shortened(); news.Unable != known.Unable || news.Unhealthy != known.Unhealthy {
+		l.reportLocked(news)
+	}
+
+	// After a person has rebooted the machine, its turn goes on.
+	movedOn := answer.Turn == turnID(v, known.Turn) && answer.State != fleet.TurnNeedsReboot
+	if known.State == fleet.TurnNeedsReboot && movedOn {
+		l.contactLocked(id).turn = nil
+		l.reportLocked(fleet.Report{ID: id, Turn: known.Turn, State: fleet.TurnRunning, Rebooted: true})
+	}
+}
+
+// startDownload has a machine get ready. There is no timeout, because each part of the file has its own.
+func (l *leader) startDownload(ctx context.Context, download plan.Download) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.contactLocked(download.ID).downloading = time.Now()
+
+	l.workers.Go(func() {
+		_, err := l.order(ctx, download.ID, order{Kind: orderPrepare, Bundle: download.Bundle})
+
+		l.editContact(download.ID, func(c *contact) {
+			c.downloading = time.Time{}
+			c.has = download.Bundle
+			if err != nil {
+				c.fail(reasonOf(err))
+			}
+		})
+	})
+}
+
+// reasonOf returns an error's text, without the protocol's prefixes if another machine sent it.
+func reasonOf(err error) string {
+	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Text != "" {
+		return refusal.Text
+	}
+	return err.Error()
+}

@@ -1,0 +1,159 @@
+package rollout
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/identity"
+	"pace-node/internal/limit"
+)
+
+// A firewall rule usually spares open connections, so it shows only at the next restart. A machine therefore tests
+// new connections with another machine, its witness. After apply, all that worked before must work again.
+
+const (
+	// witnessTimeout covers a witness that tries several addresses in vain.
+	witnessTimeout = 30 * time.Second
+	// maxLearnerWitnesses is how many learners a fleet's only voter asks in one test.
+	maxLearnerWitnesses = 3
+)
+
+// paths is a set of ways in which this machine and its witnesses reach each other. It is stored across upgrades.
+type paths uint8
+
+const (
+	pathSession paths = 1 << iota // a witness answers, on any connection
+	pathFleetOut
+	pathFleetIn
+	pathRaftOut
+	pathRaftIn
+	pathCaughtUp
+
+	learnerPaths   = pathSession | pathFleetOut
+	onlyVoterPaths = pathSession | pathFleetIn
+	voterPaths     = learnerPaths | pathFleetIn | pathRaftOut | pathRaftIn | pathCaughtUp
+)
+
+// problem describes the most basic of these paths as broken.
+func (p paths) problem() error {
+	switch {
+	case p == 0:
+		return nil
+	case p&pathSession != 0:
+		return errors.New("no other machine answered")
+	case p&pathFleetOut != 0:
+		return errors.New("it could not open a new connection to a voter")
+	case p&pathFleetIn != 0:
+		return errors.New("no new connection reached its fleet port")
+	case p&pathRaftOut != 0:
+		return errors.New("it could not open a new connection to a voter's consensus port")
+	case p&pathRaftIn != 0:
+		return errors.New("no new connection reached its consensus port")
+	}
+	return errors.New("it did not catch up with the other voters")
+}
+
+// measureNetwork returns the paths that work before apply.
+func (s *Service) measureNetwork(ctx context.Context) (paths, error) {
+	witnesses, wanted := s.witnesses()
+	working := s.tryPaths(ctx, witnesses, wanted)
+	if working != wanted { // A path that is missed here is not protected, so rule out a short outage.
+		working |= s.tryPaths(ctx, witnesses, wanted&^working)
+	}
+
+	if working&pathSession == 0 && wanted&pathFleetOut != 0 {
+		return 0, errors.New("no voter answers")
+	}
+	return working, nil
+}
+
+// testNetwork implements bundle.NetworkTest.
+func (s *Service) testNetwork(ctx context.Context, baseline uint8) error {
+	witnesses, wanted := s.witnesses()
+	wanted &= paths(baseline)
+	return (wanted &^ s.tryPaths(ctx, witnesses, wanted)).problem()
+}
+
+// witnesses returns whom this machine can test its network with, and which paths its role needs.
+func (s *Service) witnesses() (ids []string, wanted paths) {
+	v := s.node.View()
+	switch self, _ := v.Member(s.node.ID()); {
+	case self.Role != fleet.RoleVoter:
+		return s.otherVoters(), learnerPaths
+	case v.CountRole(fleet.RoleVoter) > 1:
+		return s.otherVoters(), voterPaths
+	case v.Len() == 1:
+		return nil, 0
+	}
+
+	for m := range v.Members() {
+		if m.ID != s.node.ID() && s.node.Connected(m.ID) {
+			ids = append(ids, m.ID)
+		}
+	}
+	shuffle(ids)
+	return ids[:min(len(ids), maxLearnerWitnesses)], onlyVoterPaths
+}
+
+func shuffle(ids []string) {
+	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
+}
+
+// tryPaths returns those of the wanted paths that work with at least one witness.
+func (s *Service) tryPaths(ctx context.Context, witnesses []string, wanted paths) (working paths) {
+	for _, id := range witnesses {
+		if working != wanted {
+			working |= s.tryWitness(ctx, id, wanted&^working)
+		}
+	}
+	return working
+}
+
+func (s *Service) tryWitness(ctx context.Context, id string, wanted paths) (working paths) {
+	note := func(path paths, works bool) {
+		if works {
+			working |= path
+		}
+	}
+	note(pathFleetOut, wanted&pathFleetOut != 0 && s.node.ReachesFleetPort(ctx, id))
+	note(pathRaftOut, wanted&pathRaftOut != 0 && s.node.ReachesRaftPort(ctx, id))
+
+	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
+	defer cancel()
+	if seen, err := s.askWitness(ctx, id); err == nil {
+		note(pathSession, true)
+		note(pathFleetIn, seen.FleetPort)
+		note(pathRaftIn, seen.RaftPort)
+		note(pathCaughtUp, wanted&pathCaughtUp != 0 && s.catchUp(ctx, seen.Revision))
+	}
+	return working & wanted
+}
+
+// catchUp reports whether this machine's state reaches a revision within a few seconds.
+func (s *Service) catchUp(ctx context.Context, revision uint64) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout/2)
+	defer cancel()
+
+	for s.node.View().Revision() < revision {
+		if !limit.Sleep(ctx, 10*time.Millisecond) {
+			return false
+		}
+	}
+	return true
+}
+
+// Witness tries new connections to the sender, if that is a voter. A learner cannot make others dial anywhere.
+func (s *Service) Witness(ctx context.Context, from identity.PublicKey) (api.Witnessed, error) {
+	v := s.node.View()
+	seen := api.Witnessed{Revision: v.Revision()}
+
+	if sender, _ := v.ByKey(from); sender.Role == fleet.RoleVoter {
+		seen.FleetPort = s.node.ReachesFleetPort(ctx, sender.ID)
+		seen.RaftPort = s.node.ReachesRaftPort(ctx, sender.ID)
+	}
+	return seen, nil
+}

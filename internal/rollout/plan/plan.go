@@ -1,0 +1,288 @@
+// Package plan decides which machine applies a bundle next, and says where a rollout stands. It is pure.
+//
+// It keeps two promises. Where they conflict, the first wins:
+//
+//  1. A bad change stops at its canary.
+//  2. Once the canaries have passed, no single learner stops a good change.
+package plan
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"pace-node/internal/fleet"
+)
+
+// Facts is what the leader knows besides the replicated state.
+type Facts struct {
+	Leader   string             // id
+	Helper   bool               // a helper or a default answer provisions machines
+	Age      time.Duration      // since this leader first saw the newest bundle
+	Settling bool               // the leader is new, and machines may still be on their way to it
+	Contacts map[string]Contact // the connected machines, by id
+}
+
+// Contact is what the leader knows about a connected machine.
+type Contact struct {
+	Answers     bool // it answered the latest probe
+	CanReboot   bool
+	Connected   time.Duration // for how long
+	Idle        time.Duration // since its last turn ended, as far as this leader has seen
+	Has         fleet.Bundle  // it has downloaded this bundle, and is ready to apply it
+	Downloading time.Duration // for how long; 0 if it is not downloading
+	Problem     string        // why it last failed to get ready
+	BackingOff  bool          // it is too early to retry after Problem
+	Activity    string        // what its open turn is doing
+}
+
+// Step is where a rollout stands, and what the leader does next.
+type Step struct {
+	Stage  Stage
+	Why    string // what the rollout, or one of its groups, waits for; empty while everything moves
+	Remedy string // the command that helps with Why
+
+	Download []Download
+	Grant    []fleet.Turn
+	Finish   bool
+}
+
+// Download tells a machine to get ready for its turn.
+type Download struct {
+	ID     string
+	Bundle fleet.Bundle
+}
+
+// Next plans the next step. v must have a rollout.
+//
+// One canary goes first, alone. The other groups' canaries follow, then the learners, then the voters one at a time.
+func Next(v *fleet.View, facts Facts) Step {
+	p := survey(v, facts)
+	switch {
+	case v.Bool(fleet.SettingProvisionPaused):
+		return Step{Stage: Paused, Why: "an operator paused the rollout", Remedy: "pacectl rollout resume"}
+	case p.stopped:
+		p.spread() // Only retries and the good bundle are due.
+		p.step.Stage = Stopped
+	case !p.proven && !p.rollout.Done():
+		p.startFirstCanary()
+	case p.canariesPending():
+		p.step.Stage = Canaries
+		p.startLearners(filter(p.learners, p.isCanary))
+	default:
+		p.step.Finish = p.spread() && !p.rollout.Done()
+	}
+
+	if p.rollout.Done() {
+		p.step.Stage = Done
+	}
+	p.explainSetbacks()
+	return p.step
+}
+
+// startFirstCanary picks the machine that tries the bundle before any other.
+func (p *planner) startFirstCanary() {
+	p.step.Stage = Canaries
+	if len(p.running) > 0 {
+		return
+	}
+
+	chosen := func(m *machine) bool { return m.Matches(p.rollout.Newest.Canary) }
+	learners := filter(p.learners, chosen)
+	voters := filter(p.voters, chosen)
+
+	p.slots = 1
+	p.startLearners(learners)
+	switch {
+	case len(p.step.Grant) > 0:
+	case slices.ContainsFunc(learners, (*machine).expected):
+		p.explainDelay(learners)
+	case !p.startVoter(voters) && !p.awaitsMachines():
+		p.explainNoCanary()
+	}
+}
+
+// canariesPending reports whether the other learners must still wait for a canary.
+func (p *planner) canariesPending() bool {
+	if p.rollout.Spreading || p.rollout.Done() {
+		return false
+	}
+
+	running := func(m *machine) bool { return m.Deployment.Canary }
+	next := func(m *machine) bool { return p.isCanary(m) && m.imminent() }
+	return slices.ContainsFunc(p.running, running) || slices.ContainsFunc(p.learners, next)
+}
+
+// spread starts learners or, after them, a voter. It reports whether there is nobody left to wait for.
+func (p *planner) spread() (complete bool) {
+	p.step.Stage = Learners
+	p.startLearners(p.learners)
+	if slices.ContainsFunc(p.running, (*machine).isLearner) || slices.ContainsFunc(p.learners, (*machine).imminent) {
+		return false
+	}
+
+	p.step.Stage = Voters
+	if p.startVoter(p.voters) || p.awaitsMachines() {
+		return false
+	}
+
+	// Slow learners delay no other machine. But the rollout stays open, so that their failures still count.
+	slow := filter(p.learners, (*machine).expected)
+	p.explainDelay(slow)
+	return len(slow) == 0
+}
+
+// startLearners grants turns while there is room, and lets as many machines again download for a later turn.
+func (p *planner) startLearners(learners []*machine) {
+	free := min(p.slots-len(p.running), fleet.MaxGrant)
+	ahead := 2 * p.slots
+
+	for _, m := range learners {
+		group := p.groups[m.group]
+		room := group.limit() - group.busy
+
+		switch {
+		case m.ready() && free > 0 && room > 0:
+			p.grant(m)
+			free--
+		case !m.imminent():
+			p.download(m) // It reserves nothing, so it delays nobody.
+		case ahead > 0 && room > -group.limit():
+			p.download(m)
+			group.busy++ // The place is reserved, or the fastest download would choose the canary.
+			ahead--
+			if room > 0 {
+				free--
+			}
+		}
+	}
+}
+
+// startVoter grants a turn to the first of voters, if the fleet can spare it. It reports whether voters remain.
+func (p *planner) startVoter(voters []*machine) (remain bool) {
+	if busy := p.busyVoter; busy != nil {
+		if busy.Deployment.Tried != p.rollout.Newest.Bundle {
+			p.explain("the voter %s is still busy with an earlier bundle", busy.ID)
+		}
+		return true
+	}
+
+	for _, m := range voters {
+		p.download(m)
+	}
+	voters = filter(voters, (*machine).expected)
+
+	switch {
+	case len(voters) == 0:
+		return false
+	case p.awaitsMachines():
+	case p.absentVoter != nil:
+		p.step.Stage = Waiting
+		p.explain("voters change only while all of them answer, and %s does not", p.absentVoter.ID)
+	case voters[0].ready():
+		p.grant(voters[0])
+	default:
+		p.explainDelay(voters)
+	}
+	return true
+}
+
+// awaitsMachines reports whether it is too early to take the missing machines for offline.
+func (p *planner) awaitsMachines() bool {
+	if p.facts.Settling && !p.rollout.Done() {
+		p.step.Why = "the leader is waiting for the machines to answer"
+		p.step.Remedy = "pacectl machines"
+	}
+	return p.facts.Settling
+}
+
+func (p *planner) grant(m *machine) {
+	p.step.Grant = append(p.step.Grant, fleet.Turn{ID: m.ID, Serial: m.wants.Serial, Canary: p.isCanary(m)})
+	p.running = append(p.running, m)
+	p.groups[m.group].busy++
+}
+
+func (p *planner) download(m *machine) {
+	if m.Has != m.wants && m.Downloading == 0 {
+		p.step.Download = append(p.step.Download, Download{ID: m.ID, Bundle: m.wants})
+	}
+}
+
+// explain says what the rollout waits for. The format's first verb is the machine's name.
+func (p *planner) explain(format, id string, args ...any) {
+	name := p.view.NameOf(id)
+	p.step.Why = fmt.Sprintf(format, append([]any{name}, args...)...)
+	p.step.Remedy = "pacectl show " + name
+}
+
+// explainDelay names the first of machines if its download is slow.
+func (p *planner) explainDelay(machines []*machine) {
+	if len(machines) > 0 && machines[0].Downloading >= slowDownload {
+		p.explain("%s is still downloading the bundle", machines[0].ID)
+		p.step.Remedy = "pacectl rollout hold " + p.view.NameOf(machines[0].ID)
+	}
+}
+
+func (p *planner) explainNoCanary() {
+	p.step.Stage = Waiting
+	p.step.Why = "no machine can be the canary"
+	p.step.Remedy = "pacectl push FOLDER"
+
+	for m := range p.view.Members() {
+		if !m.Matches(p.rollout.Newest.Canary) || !p.rollout.Newest.RunsOn(&m) {
+			continue
+		}
+		if _, cause := StateOf(p.rollout, &m, p.facts); cause != "" {
+			p.explain("no machine can be the canary. %s: %s", m.ID, cause)
+			return
+		}
+		p.explain("no machine can be the canary. %s is offline", m.ID)
+	}
+}
+
+// explainSetbacks names the machine that has stopped the rollout, or else a group.
+func (p *planner) explainSetbacks() {
+	worst := func(effect fleet.Effect) []fleet.Setback {
+		return filter(p.rollout.Setbacks, func(s fleet.Setback) bool { return s.Effect == effect })
+	}
+	ofRollout := worst(fleet.StopsRollout)
+	ofGroups := worst(fleet.StopsGroup)
+
+	var id string
+	switch {
+	case len(ofRollout) > 0:
+		id = ofRollout[0].ID
+		p.explain("%s %s", id, p.verdict(id))
+	case p.stopped:
+		id = p.rollout.Setbacks[0].ID
+		p.explain("the limit of failures (%[2]d) is reached, and %[1]s was the first", id, p.rollout.Newest.MaxFailures)
+	case len(ofGroups) > 0 && (p.step.Why == "" || !p.proven):
+		id = ofGroups[0].ID
+		p.explain("%s %s, so the group %q waits", id, p.verdict(id), ofGroups[0].Group)
+	default:
+		return
+	}
+	if _, member := p.view.Member(id); !member {
+		p.step.Remedy = "pacectl rollout resume"
+	}
+}
+
+// verdict says in a few words what is wrong with a machine that has a setback.
+func (p *planner) verdict(id string) string {
+	switch m, _ := p.view.Member(id); m.Deployment.State {
+	case fleet.TurnMissing:
+		return "stopped answering after it got the bundle"
+	case fleet.TurnNeedsReboot:
+		return "needs a reboot"
+	case fleet.TurnApplied:
+		return "is unhealthy"
+	case fleet.TurnRunning, fleet.TurnOverdue:
+		return "has not succeeded yet"
+	default:
+		return "failed"
+	}
+}
+
+func filter[T any](all []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(all), func(item T) bool { return !keep(item) })
+}

@@ -1,0 +1,174 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/provision/queue"
+)
+
+// Stage is where a rollout stands.
+type Stage uint8
+
+// The stages. A rollout that goes well passes through the first four.
+const (
+	Canaries Stage = iota
+	Learners
+	Voters
+	Done    // every machine that was available has had its turn; latecomers still follow
+	Waiting // for a canary or a voter; it continues by itself
+	Stopped // by setbacks
+	Paused  // by an operator
+)
+
+// StageNames has the word for each Stage.
+var StageNames = []string{"canaries", "learners", "voters", "done", "waiting", "stopped", "paused"}
+
+// String returns the stage's word.
+func (s Stage) String() string { return StageNames[s] }
+
+// MarshalText implements encoding.TextMarshaler.
+func (s Stage) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (s *Stage) UnmarshalText(text []byte) error { return parse(s, StageNames, text) }
+
+// State is the state of a machine's configuration, as people and scripts see it. It covers bundles and helpers.
+type State uint8
+
+// The states, in display order.
+const (
+	Unconfigured State = iota // nothing configures the machine
+	UpToDate
+	Failed
+	Unhealthy // its check fails
+	Missing   // it stopped answering during its turn
+	NeedsReboot
+	Blocked // a problem of its own keeps it from starting or finishing
+	Applying
+	Outdated
+	Held
+	Skipped // the bundle has no script for its system
+)
+
+// StateNames has the word for each State.
+var StateNames = []string{
+	"", "up to date", "failed", "unhealthy", "missing", "needs reboot", "blocked",
+	"applying", "outdated", "held", "skipped",
+}
+
+// String returns the state's word.
+func (s State) String() string { return StateNames[s] }
+
+// MarshalText implements encoding.TextMarshaler.
+func (s State) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (s *State) UnmarshalText(text []byte) error { return parse(s, StateNames, text) }
+
+// NeedsAttention reports whether a person should look at the machine.
+func (s State) NeedsAttention() bool {
+	return s == Failed || s == Unhealthy || s == Missing || s == NeedsReboot || s == Blocked
+}
+
+func parse[T ~uint8](value *T, names []string, text []byte) error {
+	index := slices.Index(names, string(text))
+	if index < 0 {
+		return fmt.Errorf("unknown state %.32q", text)
+	}
+	*value = T(index)
+	return nil
+}
+
+// StateOf returns the state of a machine's configuration, and the cause if it has one. r may be nil.
+func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause string) {
+	if state, cause = stateOfTurn(m, facts); state != Unconfigured {
+		return state, cause
+	}
+
+	deployment := &m.Deployment
+	provision := &m.Provision
+	lacksBundle := r != nil &&
+		(deployment.Serial != r.Newest.Serial || deployment.Again || deployment.State == fleet.TurnNotStarted)
+
+	switch {
+	case deployment.Unhealthy != "":
+		return Unhealthy, deployment.Unhealthy
+	case deployment.Held:
+		return Held, "an operator holds it"
+	case lacksBundle && r.Newest.RunsOn(m):
+		return stateBeforeTurn(m, facts)
+	case queue.StateOf(*provision) == queue.StateDeferred:
+		return Outdated, provision.LastError
+	case provision.LastError != "":
+		return Failed, provision.LastError
+	case lacksBundle:
+		return Skipped, "the bundle has no script for " + m.System()
+	case facts.awaitsHelper(m):
+		return Outdated, ""
+	case r != nil || provision.LastSuccess != 0 || provision.ConfigDigest != "":
+		return UpToDate, ""
+	}
+	return Unconfigured, ""
+}
+
+// stateOfTurn describes a machine whose latest turn is unfinished or has failed. For others, it returns Unconfigured.
+// A failure shows until the next turn, because a new push alone repairs nothing.
+func stateOfTurn(m *fleet.Member, facts Facts) (State, string) {
+	switch deployment := &m.Deployment; {
+	case deployment.State == fleet.TurnMissing:
+		return Missing, "it stopped answering after it got the bundle"
+	case deployment.Held && deployment.State.Open() && m.Role == fleet.RoleLearner:
+		return Held, "an operator holds it, and its apply is still running"
+	case deployment.State == fleet.TurnOverdue:
+		return Blocked, "it takes far longer than its canary"
+	case deployment.State == fleet.TurnRunning:
+		return Applying, ""
+	case deployment.Held:
+	case deployment.State == fleet.TurnNeedsReboot:
+		return NeedsReboot, deployment.Error + ". To continue, reboot it"
+	case deployment.State.Failed() && facts.Contacts[m.ID].Problem != "":
+		return Failed, deployment.Error + ". It cannot try again: " + facts.Contacts[m.ID].Problem
+	case willRetry(m):
+		return Failed, deployment.Error + ". It will try again by itself"
+	case deployment.State.Failed():
+		return Failed, deployment.Error
+	}
+	return Unconfigured, ""
+}
+
+// stateBeforeTurn says what a machine waits for.
+func stateBeforeTurn(m *fleet.Member, facts Facts) (State, string) {
+	contact := facts.Contacts[m.ID]
+	helperFails := m.Provision.LastError != "" && queue.StateOf(m.Provision) != queue.StateDeferred
+
+	switch {
+	case m.Deployment.Unable != "":
+		return Held, m.Deployment.Unable
+	case facts.awaitsHelper(m) && helperFails:
+		return Blocked, "apply waits for the helper: " + m.Provision.LastError
+	case facts.awaitsHelper(m):
+		return Outdated, "apply waits for the helper: " + cmp.Or(m.Provision.LastError, "it has not answered yet")
+	case contact.Problem != "":
+		return Blocked, contact.Problem
+	case m.Deployment.State == fleet.TurnNotStarted:
+		return Blocked, m.Deployment.Error
+	case contact.Downloading >= slowDownload:
+		return Outdated, "it is still downloading the bundle"
+	}
+	return Outdated, ""
+}
+
+// Activity says what a machine that is Applying does now.
+func Activity(m *fleet.Member, facts Facts) string {
+	contact, connected := facts.Contacts[m.ID]
+	switch {
+	case connected || facts.Leader == "": // Only the leader knows.
+		return contact.Activity
+	case m.Deployment.Rebooted:
+		return "rebooting"
+	}
+	return "not answering"
+}

@@ -1,0 +1,307 @@
+package plan
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"pace-node/internal/fleet"
+)
+
+const (
+	// slowDownload is how long other machines wait for one machine's download.
+	slowDownload = 10 * time.Second
+	// stuckDownload is how long the end of the rollout waits for it.
+	stuckDownload = 10 * time.Minute
+	// helperWait is how long after a push the rollout waits for the helper's first answers.
+	helperWait = 30 * time.Second
+)
+
+// retryDelays are the waits before a failed machine tries again by itself. Together they last about a day.
+var retryDelays = []time.Duration{2 * time.Minute, 10 * time.Minute, time.Hour, 6 * time.Hour, 16 * time.Hour}
+
+// planner holds the fleet, sorted by what each machine needs, and the step that is being planned.
+type planner struct {
+	view    *fleet.View
+	rollout *fleet.Rollout
+	facts   Facts
+
+	stopped bool
+	proven  bool // the newest bundle has succeeded on some machine
+	slots   int  // how many machines may apply at once
+	groups  map[string]*group
+
+	running          []*machine // they take a slot
+	learners, voters []*machine // they are due for a turn; best first
+	busyVoter        *machine
+	absentVoter      *machine
+
+	step Step
+}
+
+// group is the machines with one operating system and one role.
+type group struct {
+	online  int
+	busy    int // machines that apply, or are about to
+	stopped bool
+	proven  bool // for the newest bundle
+	hasGood bool // the good bundle has succeeded here
+}
+
+// limit returns how many of the group may apply at once.
+func (g *group) limit() int {
+	if !g.proven {
+		return 1
+	}
+	return max(g.online/2, 1)
+}
+
+// machine is a member, with what the leader knows about it.
+type machine struct {
+	fleet.Member
+	Contact
+	group       string
+	wants       fleet.Bundle
+	needsHelper bool
+}
+
+// isLearner is false during a promotion or demotion, because the quorum may depend on the machine.
+func (m *machine) isLearner() bool { return m.Role == fleet.RoleLearner }
+
+// ready reports whether the machine can start now.
+func (m *machine) ready() bool { return m.Has == m.wants && !m.needsHelper }
+
+// imminent reports whether the machine can start in a moment, so that it keeps its place in the order.
+func (m *machine) imminent() bool { return m.expected() && m.Downloading < slowDownload }
+
+// expected reports whether the machine is on its way to a turn.
+func (m *machine) expected() bool {
+	return m.ready() || (m.Problem == "" && m.Downloading < stuckDownload)
+}
+
+// IsStopped reports whether setbacks keep the newest bundle from all further machines.
+func IsStopped(r *fleet.Rollout) bool {
+	count := map[fleet.Effect]int{}
+	for _, setback := range r.Setbacks {
+		count[setback.Effect]++
+	}
+
+	tooMany := count[fleet.Counts] >= r.Newest.MaxFailures || len(r.Setbacks) == fleet.MaxSetbacks
+	return !r.Done() && len(r.Setbacks) > 0 && (count[fleet.StopsRollout] > 0 || tooMany)
+}
+
+// survey sorts the members.
+func survey(v *fleet.View, facts Facts) *planner {
+	p := &planner{
+		view:    v,
+		rollout: v.Rollout(),
+		facts:   facts,
+		stopped: IsStopped(v.Rollout()),
+		slots:   (v.Len() + 9) / 10, // a tenth, rounded up
+		groups:  map[string]*group{},
+	}
+	p.surveyGroups()
+
+	for member := range v.Members() {
+		deployment := &member.Deployment
+		finished := deployment.State == fleet.TurnApplied && !needs(&member, p.rollout.Newest.Bundle, 0)
+		if !finished || member.Role != fleet.RoleLearner {
+			p.place(&machine{Member: member, Contact: facts.Contacts[member.ID], group: member.Group()})
+		}
+	}
+
+	slices.SortStableFunc(p.learners, p.compare)
+	slices.SortStableFunc(p.voters, p.compare)
+	return p
+}
+
+func (p *planner) group(name string) *group {
+	if p.groups[name] == nil {
+		p.groups[name] = &group{}
+	}
+	return p.groups[name]
+}
+
+func (p *planner) surveyGroups() {
+	for m := range p.view.Members() {
+		own := p.group(m.Group())
+		if p.facts.Contacts[m.ID].Answers || m.Deployment.State == fleet.TurnRunning {
+			own.online++
+		}
+
+		switch deployment := &m.Deployment; {
+		case deployment.Proves == "":
+		case deployment.Serial == p.rollout.Newest.Serial:
+			p.group(deployment.Proves).proven = true
+			p.proven = true
+		case deployment.Serial == p.rollout.Good.Serial:
+			p.group(deployment.Proves).hasGood = true
+		}
+	}
+
+	for _, setback := range p.rollout.Setbacks {
+		if setback.Effect == fleet.StopsGroup {
+			p.group(setback.Group).stopped = true
+		}
+	}
+	if len(p.rollout.Setbacks) == fleet.MaxSetbacks { // The next failed canary could not be recorded.
+		for _, group := range p.groups {
+			group.stopped = group.stopped || !group.proven
+		}
+	}
+}
+
+// place adds m to the lists that it belongs in.
+func (p *planner) place(m *machine) {
+	deployment := &m.Deployment
+	if m.Role == fleet.RoleVoter && !m.Answers {
+		p.absentVoter = m
+	}
+	if deployment.State.Open() {
+		p.placeBusy(m)
+		return
+	}
+
+	m.wants = p.bundleFor(&m.Member)
+	m.needsHelper = p.facts.awaitsHelper(&m.Member)
+	helperIsLate := m.needsHelper && (m.Provision.LastError != "" || p.facts.Age > helperWait)
+	available := m.Answers && !m.BackingOff && !deployment.Held && deployment.Unable == "" && !helperIsLate
+
+	switch {
+	case !available || !needs(&m.Member, m.wants, m.Idle):
+	case m.isLearner():
+		p.learners = append(p.learners, m)
+	default:
+		p.voters = append(p.voters, m)
+	}
+}
+
+// placeBusy decides who waits for an open turn.
+func (p *planner) placeBusy(m *machine) {
+	deployment := &m.Deployment
+
+	// The quorum is at stake until a voter has a result, whichever bundle it runs and even if it is held.
+	if !m.isLearner() {
+		p.busyVoter = m
+	}
+
+	// A new push does not wait for the previous one. Holding a learner is how an operator gets past one that hangs.
+	current := deployment.Tried == p.rollout.Newest.Bundle || deployment.Tried == p.bundleFor(&m.Member)
+	passedOver := m.isLearner() && (deployment.Held || deployment.State != fleet.TurnRunning)
+	if current && !passedOver {
+		p.running = append(p.running, m)
+		p.group(deployment.Group).busy++
+	}
+}
+
+// BundleFor returns the bundle that m would apply in its next turn, or the zero value. v must have a rollout.
+func BundleFor(v *fleet.View, m *fleet.Member) fleet.Bundle {
+	p := &planner{view: v, rollout: v.Rollout(), stopped: IsStopped(v.Rollout()), groups: map[string]*group{}}
+	if len(p.rollout.Setbacks) > 0 { // Otherwise the groups do not matter, and a large fleet is slow to survey.
+		p.surveyGroups()
+	}
+	return p.bundleFor(m)
+}
+
+func (p *planner) bundleFor(m *fleet.Member) fleet.Bundle {
+	r := p.rollout
+	deployment := &m.Deployment
+	group := p.group(m.Group())
+
+	// A machine refuses a bundle that is older than one that it has tried, unless it went back to that bundle.
+	acceptsGood := deployment.Tried.Serial <= r.Good.Serial || deployment.Serial == r.Good.Serial ||
+		deployment.State == fleet.TurnNotStarted
+
+	switch {
+	case !r.Newest.RunsOn(m):
+	case !p.stopped && !group.stopped:
+		return r.Newest.Bundle
+	case r.Touched(m): // A retry there does not spread the bundle.
+		return r.Newest.Bundle
+	case group.hasGood && acceptsGood:
+		return r.Good.Bundle
+	}
+	return fleet.Bundle{}
+}
+
+// needs reports whether m, whose last turn ended idle ago, should apply b.
+func needs(m *fleet.Member, b fleet.Bundle, idle time.Duration) bool {
+	switch deployment := &m.Deployment; {
+	case b.Serial == 0:
+		return false
+	case deployment.Again:
+		return true
+	case deployment.Tried != b:
+		return deployment.Serial != b.Serial
+	case willRetry(m):
+		return idle >= retryDelays[deployment.Failures-1]
+	default:
+		return deployment.State == fleet.TurnNotStarted
+	}
+}
+
+// willRetry reports whether m has failed in a way that often passes. A machine that rebooted is left in peace.
+func willRetry(m *fleet.Member) bool {
+	deployment := &m.Deployment
+	passing := deployment.Late || (deployment.State == fleet.TurnCutOff && m.Role == fleet.RoleLearner)
+	triesLeft := deployment.Failures > 0 && deployment.Failures <= len(retryDelays)
+	return deployment.State.Failed() && passing && triesLeft && !deployment.Rebooted
+}
+
+// awaitsHelper reports whether m lacks the helper's answer, which apply may read.
+// With an upgrade, the helper waits for apply instead.
+func (f Facts) awaitsHelper(m *fleet.Member) bool {
+	provision := &m.Provision
+	unanswered := provision.ConfigDigest == "" || provision.LastError != ""
+	return f.Helper && m.Deployment.Upgrade == "" && (provision.Asked || (unanswered && !provision.Exempt))
+}
+
+func (p *planner) isCanary(m *machine) bool {
+	return m.wants == p.rollout.Newest.Bundle && !p.groups[m.group].proven
+}
+
+// compare orders machines by who goes first, and so who becomes a canary.
+func (p *planner) compare(a, b *machine) int {
+	prefer := func(good func(*machine) bool) int {
+		switch {
+		case good(a) == good(b):
+			return 0
+		case good(a):
+			return -1
+		}
+		return 1
+	}
+	return cmp.Or(
+		prefer(func(m *machine) bool { return m.ID != p.facts.Leader }),
+		prefer(func(m *machine) bool { return m.Problem == "" && !m.needsHelper }),
+		prefer(func(m *machine) bool { return m.Matches(p.rollout.Newest.Canary) }),
+		prefer(func(m *machine) bool { return m.CanReboot }),
+		cmp.Compare(b.Connected, a.Connected),
+	)
+}
+
+// Overdue lists the learners that take far longer than their canary. running says how long each turn has lasted.
+func Overdue(v *fleet.View, running map[string]time.Duration) (late []fleet.Member) {
+	if len(running) == 0 {
+		return nil
+	}
+
+	var slowest int64
+	byGroup := map[string]int64{}
+	for m := range v.Members() {
+		if done := &m.Deployment; done.Canary && done.State == fleet.TurnApplied {
+			byGroup[done.Group] = max(byGroup[done.Group], done.Seconds)
+			slowest = max(slowest, done.Seconds)
+		}
+	}
+
+	for m := range v.Members() {
+		deployment := &m.Deployment
+		allWait := m.Role != fleet.RoleLearner || (deployment.Canary && !deployment.Late)
+		usual := time.Duration(cmp.Or(byGroup[deployment.Group], slowest)) * time.Second
+		if deployment.State == fleet.TurnRunning && !allWait && running[m.ID] > 3*usual+2*time.Minute {
+			late = append(late, m)
+		}
+	}
+	return late
+}

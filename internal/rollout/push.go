@@ -1,0 +1,218 @@
+package rollout
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/identity"
+	"pace-node/internal/limit"
+	"pace-node/internal/rollout/bundle"
+)
+
+const (
+	// PushTimeout bounds an upload. Its last request waits for the voters to copy the file.
+	PushTimeout = 10 * time.Minute
+	// abandonedAfter is how long an unfinished upload keeps other pushes out.
+	abandonedAfter = 10 * time.Second
+)
+
+var errOtherPush = api.Refuse("another push is in progress", "To see it, run: pacectl rollout")
+
+// upload is the one push that the leader receives at a time.
+type upload struct {
+	sync.Mutex
+	digest     string    // of the unfinished file, or ""
+	lastPart   time.Time // when it last grew
+	committing bool      // the file is complete, and is being copied to the voters
+}
+
+// PushRequests splits a bundle file into the requests that push it, in order.
+func PushRequests(file []byte, policy fleet.Policy) (requests []api.PushRequest) {
+	b := Identify(file)
+	for part := range slices.Chunk(file, PartSize) {
+		offset := int64(len(requests)) * PartSize
+		requests = append(requests, api.PushRequest{Bundle: b, Offset: offset, Part: part, Policy: policy})
+	}
+	return requests
+}
+
+// Push receives one part of a bundle. The last part starts the rollout.
+func (s *Service) Push(ctx context.Context, from identity.PublicKey, request api.PushRequest) error {
+	if complete, err := s.receive(request); err != nil || !complete {
+		return err
+	}
+	err := s.commit(ctx, request, from.String())
+
+	s.upload.Lock()
+	defer s.upload.Unlock()
+	s.upload.committing = false
+	return err
+}
+
+// receive stores a part, and reports whether it was the last.
+func (s *Service) receive(request api.PushRequest) (complete bool, err error) {
+	u := &s.upload
+	u.Lock()
+	defer u.Unlock()
+
+	otherUpload := u.digest != "" && u.digest != request.Bundle.Digest && time.Since(u.lastPart) < abandonedAfter
+	if otherUpload || u.committing {
+		return false, errOtherPush
+	}
+
+	u.digest = ""
+	if err := s.store.writePart(request.Bundle, request.Offset, request.Part); err != nil {
+		return false, s.explainDisk(err)
+	}
+	s.cfg.Board.Clear("bundle-store-unwritable")
+
+	u.committing = request.Offset+int64(len(request.Part)) == request.Bundle.Size
+	if !u.committing {
+		u.digest = request.Bundle.Digest
+		u.lastPart = time.Now()
+	}
+	return u.committing, nil
+}
+
+// explainDisk names this machine in an error of its disk, because the operator may be at another one.
+func (s *Service) explainDisk(err error) error {
+	failure, ok := errors.AsType[*fs.PathError](err)
+	if !ok {
+		return err
+	}
+
+	name := s.name(s.node.ID())
+	cause := fmt.Sprintf("%s cannot write the bundle to its disk, in %s: %v", name, s.cfg.Dir, failure.Err)
+	s.cfg.Board.RaiseBriefly("bundle-store-unwritable", cause)
+	return api.Refuse(cause, "Nothing was pushed. On "+name+": "+api.Command(api.ShowDisk, s.cfg.Dir))
+}
+
+// commit validates the complete file, copies it to the voters, and starts its rollout.
+func (s *Service) commit(ctx context.Context, request api.PushRequest, by string) error {
+	release, err := s.inspect(request.Bundle)
+	if err != nil {
+		return err
+	}
+	release.Policy = request.Policy
+
+	push := fleet.Push(release, bundle.Version(release.Serial)+" signed by "+release.Signer, by, time.Now().Unix())
+	if trial := s.node.View().Try(push); trial.Err != "" {
+		return api.Refuse(trial.Err, trial.Hint)
+	}
+	if !s.anyMachineTrusts(ctx, release.Signer) {
+		return api.Refuse("no online machine accepts bundles that are signed with "+release.Signer,
+			"Sign with another --key, or run on each machine: sudo pacectl trust FILE.pub")
+	}
+
+	if err := s.replicate(ctx, release.Bundle); err != nil {
+		return api.Refuse("cannot copy the bundle to a majority of the voters: "+err.Error(), "pacectl status")
+	}
+	return s.node.Propose(ctx, push)
+}
+
+// inspect catches an operator's mistakes early. Security does not depend on it: each machine verifies for itself.
+func (s *Service) inspect(b fleet.Bundle) (release fleet.Release, err error) {
+	file, err := s.store.open(b)
+	if err != nil {
+		return release, err
+	}
+	defer file.Close()
+
+	content := bufio.NewReader(file)
+	header, err := bundle.ReadHeader(content)
+	switch {
+	case err != nil:
+		return release, err
+	case header.Fleet != s.node.View().FleetID():
+		return release, api.Refuse("the bundle is signed for another fleet", "Push its folder to this fleet.")
+	case header.Serial > time.Now().Unix()+fleet.MaxSerialAhead:
+		return release, api.Refuse("the bundle was signed in the future",
+			"Check the clocks of this machine and the leader.")
+	}
+	if err := header.CopyArchive(io.Discard, content); err != nil {
+		return release, err
+	}
+
+	b.Serial = header.Serial
+	release = fleet.Release{Bundle: b, Signer: header.Key}
+	release.Unix, release.Windows, err = bundle.Systems(io.NewSectionReader(file, int64(len(header.Raw)), header.Size))
+	return release, err
+}
+
+// anyMachineTrusts asks the online machines until one accepts bundles from signer.
+func (s *Service) anyMachineTrusts(ctx context.Context, signer string) bool {
+	if s.unable(signer) == "" {
+		return true
+	}
+	ctx, found := context.WithCancel(ctx)
+	defer found()
+
+	var trusted atomic.Bool
+	var probes sync.WaitGroup
+	slots := make(chan struct{}, parallelProbes)
+	for m := range s.node.View().Members() {
+		slots <- struct{}{}
+		probes.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+			defer cancel()
+
+			answer, err := s.order(ctx, m.ID, order{Kind: orderProbe, Signer: signer})
+			if err == nil && answer.Unable == "" {
+				trusted.Store(true)
+				found()
+			}
+			<-slots
+		})
+	}
+	probes.Wait()
+	return trusted.Load()
+}
+
+// replicate returns when a majority of the voters has b, so that any later leader can reach a copy.
+func (s *Service) replicate(ctx context.Context, b fleet.Bundle) error {
+	var copying sync.WaitGroup
+	defer copying.Wait()
+	ctx, cancel := context.WithTimeout(ctx, PushTimeout)
+	defer cancel()
+
+	voters := s.node.View().Voters()
+	results := make(chan error, len(voters))
+	for _, voter := range voters {
+		copying.Go(func() { results <- s.copyTo(ctx, voter.ID, b) })
+	}
+
+	var failure error
+	copies := 0
+	for range voters {
+		if err := <-results; err != nil {
+			failure = err
+		} else if copies++; copies > len(voters)/2 {
+			return nil
+		}
+	}
+	return failure
+}
+
+// copyTo has a voter download b. It retries briefly, because the voter may not know a new leader yet.
+func (s *Service) copyTo(ctx context.Context, id string, b fleet.Bundle) error {
+	const retries = 3
+	for failures := 0; ; failures++ {
+		_, err := s.order(ctx, id, order{Kind: orderCopy, Bundle: b})
+		if err == nil {
+			return nil
+		}
+		if failures == retries || !limit.Sleep(ctx, backoff(failures)) {
+			return fmt.Errorf("%s: %s", s.name(id), reasonOf(err))
+		}
+	}
+}

@@ -1,0 +1,118 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/rollout/plan"
+)
+
+// Facts returns what this node knows besides v. Only the leader is in contact with the machines.
+func (s *Service) Facts(v *fleet.View) plan.Facts {
+	if l := s.leader.Load(); l != nil && v.Rollout() != nil {
+		facts, _ := l.facts(v)
+		return facts
+	}
+	return plan.Facts{Helper: s.node.UsesHelper(), Settling: true}
+}
+
+// Describe returns the status of the rollout, or nil if nothing was pushed.
+// It asks the planner, so the status cannot differ from what the leader does.
+func Describe(v *fleet.View, facts plan.Facts) *api.Rollout {
+	r := v.Rollout()
+	if r == nil {
+		return nil
+	}
+
+	step := plan.Next(v, facts)
+	out := &api.Rollout{
+		Bundle: bundle.Version(r.Newest.Serial), Serial: r.Newest.Serial, Started: r.Started,
+		SoakMS: r.Newest.Soak.Milliseconds(), MaxFailures: r.Newest.MaxFailures,
+		Stage: step.Stage, Why: step.Why, Remedy: step.Remedy,
+		Paused: step.Stage == plan.Paused || step.Stage == plan.Stopped, Done: r.Done(),
+	}
+
+	var listed []fleet.Member
+	for m := range v.Members() {
+		switch deployment := &m.Deployment; {
+		case !r.Touched(&m):
+			out.Untouched++
+		case deployment.Canary || m.Role != fleet.RoleLearner || deployment.State.Open():
+			listed = append(listed, m)
+		}
+	}
+
+	slices.SortStableFunc(listed, func(a, b fleet.Member) int {
+		return cmp.Compare(a.Deployment.Turn, b.Deployment.Turn)
+	})
+	for _, m := range listed {
+		turn := m.Deployment
+		out.Turns = append(out.Turns,
+			api.RolloutTurn{ID: m.ID, Group: turn.Group, Canary: turn.Canary, Rebooted: turn.Rebooted})
+		if turn.Canary {
+			out.Canary = cmp.Or(out.Canary, m.Name, m.ID)
+		}
+	}
+	return out
+}
+
+// DescribeMachine fills in the fields of out that are about m's configuration.
+func DescribeMachine(v *fleet.View, m *fleet.Member, facts plan.Facts, out *api.MemberStatus) {
+	out.Configuration, out.ConfigurationError = plan.StateOf(v.Rollout(), m, facts)
+	if out.Configuration == plan.Applying {
+		out.Activity = plan.Activity(m, facts)
+	}
+	if serial := m.Deployment.Serial; serial != 0 {
+		out.Bundle = bundle.Version(serial)
+	}
+}
+
+// Measure sets the gauges for one scrape. Only the leader has them, so that a sum counts each machine once.
+func (s *Service) Measure(out *api.Snapshot) {
+	v := s.node.View()
+	if s.leader.Load() == nil || v.Rollout() == nil {
+		return
+	}
+	facts := s.Facts(v)
+	out.Set("pace_rollout_stage", 1, plan.Next(v, facts).Stage.String())
+
+	machines := map[plan.State]float64{}
+	for m := range v.Members() {
+		state, _ := plan.StateOf(v.Rollout(), &m, facts)
+		machines[state]++
+	}
+	for state, count := range machines {
+		out.Set("pace_rollout_machines", count, state.String())
+	}
+}
+
+// showHealth raises or clears the leader's health checks.
+func (s *Service) showHealth(v *fleet.View, facts plan.Facts, step plan.Step) {
+	stopsGroup := func(setback fleet.Setback) bool { return setback.Effect == fleet.StopsGroup }
+	groupStopped := step.Stage != plan.Paused && slices.ContainsFunc(v.Rollout().Setbacks, stopsGroup)
+	if step.Stage == plan.Stopped || step.Stage == plan.Waiting || groupStopped {
+		s.cfg.Board.RaiseWith("rollout-stopped", "The rollout cannot continue: "+step.Why, step.Remedy)
+	} else {
+		s.cfg.Board.Clear("rollout-stopped")
+	}
+
+	count := 0
+	example := ""
+	for m := range v.Members() {
+		if state, _ := plan.StateOf(v.Rollout(), &m, facts); state.NeedsAttention() {
+			count++
+			example = fmt.Sprintf("%s (%s)", v.NameOf(m.ID), state)
+		}
+	}
+	detail := "The configuration needs attention on " + api.Plural(count, "machine", "machines")
+	s.cfg.Board.Set(count > 0, "configuration-failing", detail+", such as "+example)
+}
+
+func (s *Service) clearHealth() {
+	s.cfg.Board.Clear("rollout-stopped")
+	s.cfg.Board.Clear("configuration-failing")
+}

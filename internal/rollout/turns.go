@@ -1,0 +1,180 @@
+package rollout
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
+	"pace-node/internal/rollout/bundle"
+)
+
+// This file is how the leader follows a turn to its result.
+
+const (
+	// A machine is missing after this long without an answer. Its turn stays open, so it can still succeed.
+	missingAfter       = time.Minute
+	missingAfterReboot = 5 * time.Minute
+	// turnRetry is the wait before a machine that did not answer is asked again.
+	turnRetry = time.Second
+)
+
+// turn is an open turn that a goroutine follows. leader.mu guards the fields that change.
+type turn struct {
+	id     string // the machine's
+	number uint64
+	began  time.Time
+	order  order
+
+	state      fleet.TurnState // as last reported
+	rebooted   bool
+	heard      time.Time
+	phaseBegan time.Time // of order.Seen
+}
+
+func turnID(v *fleet.View, number uint64) string {
+	return fmt.Sprintf("%s-%d-%d", v.FleetID(), v.Epoch(), number)
+}
+
+// followTurnLocked makes sure that a goroutine follows m's turn while that is open.
+func (l *leader) followTurnLocked(ctx context.Context, v *fleet.View, m fleet.Member, c *contact) {
+	deployment := &m.Deployment
+	if !deployment.State.Open() {
+		c.turn = nil
+		return
+	}
+	if c.turn != nil && c.turn.number == deployment.Turn {
+		return
+	}
+
+	t := &turn{
+		id:       m.ID,
+		number:   deployment.Turn,
+		began:    time.Now(),
+		order:    order{Bundle: deployment.Tried, Turn: turnID(v, deployment.Turn), Upgrade: deployment.Upgrade},
+		state:    deployment.State,
+		rebooted: deployment.Rebooted,
+		heard:    time.Now(),
+	}
+	if deployment.Canary || m.Role != fleet.RoleLearner {
+		t.order.Soak = v.Rollout().Newest.Soak
+	}
+	c.turn = t
+	l.workers.Go(func() { l.follow(ctx, t) })
+}
+
+// follow asks a machine about its turn until the turn has a result, or the machine is removed.
+func (l *leader) follow(ctx context.Context, t *turn) {
+	retry := limit.Backoff{First: time.Millisecond, Max: turnRetry}
+	for asked := 1; ; asked++ {
+		v := l.node.View()
+		m, member := v.Member(t.id)
+		if !member || v.Rollout() == nil || m.Deployment.Turn != t.number {
+			return
+		}
+
+		request := t.order
+		request.Kind = orderWatch
+		if mayStart(v, &m.Deployment) {
+			request.Kind = orderApply
+		}
+
+		// A request that times out also makes the session test the other end. So a frozen machine goes offline.
+		call, cancel := context.WithTimeout(ctx, heartbeat+probeTimeout)
+		answer, err := l.order(call, t.id, request)
+		cancel()
+
+		if ctx.Err() != nil || l.noteProgress(t, answer.progress, err) || !limit.Sleep(ctx, retry.Delay(asked, 0)) {
+			return
+		}
+	}
+}
+
+// mayStart reports whether a turn is still wanted, in case its machine has not begun it.
+func mayStart(v *fleet.View, deployment *fleet.Deployment) bool {
+	r := v.Rollout()
+	current := deployment.Tried == r.Newest.Bundle || deployment.Tried == r.Good.Bundle
+	return current && deployment.State == fleet.TurnRunning && !deployment.Held
+}
+
+// noteProgress records a machine's answer, or the lack of one. It reports whether the turn has ended.
+func (l *leader) noteProgress(t *turn, news progress, err error) (ended bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c := l.contactLocked(t.id)
+
+	if err != nil || news.Turn != t.order.Turn {
+		news.State = fleet.NoTurn
+	}
+	switch news.State {
+	case fleet.TurnRunning:
+		l.noteRunningLocked(t, news)
+		return false
+	case fleet.TurnNotStarted:
+		c.fail(news.Error)
+	case fleet.TurnApplied, fleet.TurnFailed, fleet.TurnCutOff, fleet.TurnNeedsReboot:
+		c.forgetProblem()
+	default: // An invalid answer counts as none.
+		if t.state != fleet.TurnMissing && time.Since(t.heard) > t.patience() {
+			l.advanceLocked(t, progress{State: fleet.TurnMissing})
+		}
+		return false
+	}
+
+	c.ended = time.Now()
+	l.advanceLocked(t, news)
+	return true
+}
+
+// noteRunningLocked commits only what the next leader needs. The phase stays in memory.
+func (l *leader) noteRunningLocked(t *turn, news progress) {
+	t.heard = time.Now()
+	if news.Phase != t.order.Seen {
+		t.order.Seen = news.Phase
+		t.phaseBegan = time.Now()
+	}
+
+	if t.state == fleet.TurnMissing {
+		l.advanceLocked(t, news)
+	} else if news.Rebooted && !t.rebooted {
+		l.advanceLocked(t, progress{State: t.state, Rebooted: true})
+	}
+}
+
+func (l *leader) advanceLocked(t *turn, news progress) {
+	t.state = news.State
+	t.rebooted = t.rebooted || news.Rebooted
+	l.reportLocked(fleet.Report{
+		ID: t.id, Turn: t.number, State: news.State, Error: news.Error, Serial: news.Serial,
+		Unhealthy: news.Unhealthy, Rebooted: t.rebooted, Seconds: int64(time.Since(t.began).Seconds()),
+	})
+}
+
+func (t *turn) patience() time.Duration {
+	if t.rebooted {
+		return missingAfterReboot
+	}
+	return missingAfter
+}
+
+// activity says in a few words what the machine does.
+func (t *turn) activity(now time.Time) string {
+	switch t.order.Seen {
+	case bundle.Applying:
+		return "running apply"
+	case bundle.Rebooting:
+		return "rebooting"
+	case bundle.Confirming, bundle.Reconfirming:
+		return "testing new connections"
+	case bundle.Checking:
+		return "waiting for check to pass"
+	case bundle.Soaking:
+		left := max(t.order.Soak-now.Sub(t.phaseBegan), 0)
+		return fmt.Sprintf("soaking, %s left", left.Round(time.Second))
+	case bundle.Reverting, bundle.RebootingBack:
+		return "going back"
+	default:
+		return "starting"
+	}
+}

@@ -1,0 +1,282 @@
+package rollouts
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/rollout/plan"
+	"pace-node/test/sim"
+)
+
+// These tests show that a bad change stops at its canary.
+
+func TestFailedCanaryStopsTheRollout(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		s.rollOut(v1)
+		good := bundle.Version(s.serial)
+		canary := s.hosts[2]
+
+		s.policy.Canary = canary.ID()
+		s.push(change{name: "bad", apply: fails})
+		s.Contains(s.wantStage(plan.Stopped), canary.Name)
+		s.Contains(s.wantState(plan.Failed, canary), "went back to "+good)
+		s.Equal(canary.installed(), "v1")
+		s.Equal(s.status(canary).Bundle, good)
+
+		// A voter that starts from a snapshot knows of the failure too.
+		state, err := fleet.Restore(s.leader().View().Snapshot())
+		s.Must(err)
+		s.Equal(plan.IsStopped(state.View().Rollout()), true)
+
+		// Neither a late joiner nor "pacectl apply" spreads the bad bundle. Nor does the end of a pause.
+		s.add()
+		s.do("reprovision", s.hosts[1])
+		s.Must(s.leader().Queue("pause", ""))
+		s.resume()
+		s.wantRuns("v1", 6)
+		s.wantRuns("bad", 1)
+
+		s.rollOut(v2)
+		for _, h := range s.hosts {
+			s.Soon(func() bool { return h.storedBundles() == 1 })
+		}
+	})
+}
+
+func TestThreeFailedLearnersStopTheRollout(t *testing.T) {
+	run(t, 1, 5, func(s *site) {
+		s.push(change{name: "two", apply: failsOn(s.hosts[2:4]...)})
+		s.wantState(plan.Failed, s.hosts[2])
+		s.do("reprovision", s.hosts[2]) // a third failure, but not a third machine
+		s.wantStage(plan.Done)
+
+		s.push(change{name: "four", apply: failsOn(s.hosts[2:]...)})
+		s.wantStage(plan.Stopped)
+		s.wantRuns("four", 4)
+		s.resume()
+		s.wantStage(plan.Done)
+		s.wantRuns("four", 6)
+	})
+}
+
+func TestBadKernelKillsOnlyTheCanary(t *testing.T) {
+	shutDownIn := func(d time.Duration) script {
+		return func(h *host) error { h.shutdownAt = time.Now().Add(d); return nil }
+	}
+	for _, kernel := range []change{
+		{name: "asks for a reboot", boot: fails, reboots: true},
+		{name: "powers off", boot: fails, apply: shutDownIn(0)},
+		{name: "schedules a reboot", boot: fails, apply: shutDownIn(time.Minute)},
+	} {
+		run(t, 1, 3, func(s *site) {
+			s.push(kernel)
+			canary := s.waitForStart(kernel.name, 1)
+			s.Contains(s.wantStage(plan.Stopped), canary.Name)
+			s.wantState(plan.Missing, canary)
+
+			s.Must(s.leader().Remove(canary.Machine)) // That proves nothing either.
+			s.wantRuns(kernel.name, 1)
+			s.Equal(len(s.Running()), 3)
+		})
+	}
+}
+
+func TestMachineRebootsOnceForwardAndOnceBack(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		canary := s.hosts[1]
+		s.rollOut(v1)
+		s.push(change{name: "driver", reboots: true, check: failsIf(func(h *host) bool { return h.boots > 0 })})
+		s.Contains(s.wantState(plan.Failed, canary), "went back")
+
+		s.wait(3 * time.Minute)
+		s.Equal(canary.BootID(), 2)
+		s.Equal(canary.installed(), "v1")
+		s.wantRuns("driver", 1)
+	})
+}
+
+func TestNodeThatCannotRebootProvesNothing(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		canary := s.hosts[1]
+		canary.Stop()
+		canary.byHand = true
+		canary.Start()
+		s.policy.Canary = canary.ID()
+
+		s.push(change{name: "kernel", reboots: true})
+		s.wantState(plan.NeedsReboot, canary)
+		canary.Restart() // only the node
+		s.Contains(s.wantStage(plan.Waiting), canary.Name)
+		s.wantRuns("kernel", 1)
+
+		canary.Stop()
+		canary.powerOn()
+		s.wantState(plan.UpToDate, s.hosts...)
+	})
+}
+
+// firewall returns a change that drops new connections to its host's ports, and spares the open ones.
+func (s *site) firewall(ports ...uint16) change {
+	hosts := s.hosts
+	s.TCP.Firewall(func(_ netip.Addr, to netip.AddrPort) bool {
+		closed := func(h *host) bool { return h.Addr == to.Addr() && h.installed() == "firewall" }
+		return slices.Contains(ports, to.Port()) && slices.ContainsFunc(hosts, closed)
+	})
+	return change{name: "firewall"}
+}
+
+func TestFirewallStopsAtTheFirstVoter(t *testing.T) {
+	for _, test := range []struct {
+		voters int
+		ports  []uint16
+	}{{3, []uint16{6674, 6680}}, {3, []uint16{6680}}, {1, []uint16{6674}}} {
+		run(t, test.voters, 1, func(s *site) {
+			s.push(s.firewall(test.ports...))
+			voter := s.waitForStart("firewall", 2)
+			s.Contains(s.wantStage(plan.Stopped), voter.Name)
+			s.Contains(s.wantState(plan.Failed, voter), "new connection", "went back")
+			s.wantRuns("firewall", 2)
+		})
+	}
+	run(t, 3, 1, func(s *site) { s.rollOut(s.firewall(22)) }) // control
+}
+
+func TestLearnerMustOpenANewConnection(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		canary := s.hosts[1]
+		s.TCP.Firewall(func(netip.Addr, netip.AddrPort) bool { return canary.installed() == "firewall" })
+		s.push(change{name: "firewall"})
+		s.Contains(s.wantState(plan.Failed, canary), "new connection")
+		s.wantRuns("firewall", 1)
+	})
+}
+
+func crashesAfter20s(h *host) bool { return time.Since(h.since) > 20*time.Second }
+
+func TestServiceThatCrashesLaterStopsAtTheCanary(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		s.policy.Soak = 30 * time.Second
+		s.push(change{name: "crashes", check: failsIf(crashesAfter20s)})
+		s.Contains(s.wantState(plan.Failed, s.hosts[1]), "check", errScript.Error())
+		s.wantRuns("crashes", 1)
+
+		startsSlowly := func(h *host) bool { return !crashesAfter20s(h) }
+		s.rollOut(change{name: "slow", check: failsIf(startsSlowly)}) // control
+	})
+}
+
+// setPlatform makes the fleet believe that h runs another system.
+func (s *site) setPlatform(h *host, platform string) {
+	m := s.leader().Entry(h.Machine)
+	_, err := s.leader().Propose(s.Context(), fleet.Command{
+		Kind: fleet.KindAnnounce, ID: m.ID, Name: m.Name, Labels: m.Labels, Platform: platform,
+		Version: m.Version, Format: m.Format, Endpoints: m.Endpoints,
+	})
+	s.Must(err)
+}
+
+func TestEachGroupHasItsOwnCanary(t *testing.T) {
+	for _, add := range []func(*site) *host{
+		func(s *site) *host { return s.add(role("web")) },
+		func(s *site) *host {
+			h := s.add()
+			s.setPlatform(h, "plan9/amd64")
+			return h
+		},
+	} {
+		run(t, 1, 2, func(s *site) {
+			group := []*host{add(s), add(s), add(s)}
+			s.push(change{name: "bad", apply: failsOn(group...)})
+			s.Contains(s.wantStage(plan.Stopped), group[0].Name)
+			s.Equal(waves(s.wantRuns("bad", 2)), []int{1, 1})
+			s.Equal(s.leader().Fleet().Rollout.Untouched, 4)
+		})
+	}
+}
+
+func TestLateCanaryStopsOnlyItsGroup(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		first := s.add(role("laptop"))
+		second := s.add(role("laptop"))
+		first.Stop()
+		second.Stop()
+		s.push(change{name: "bad", apply: failsOn(first, second)})
+		s.wantStage(plan.Done)
+
+		first.Start()
+		s.waitForStart("bad", 3)
+		second.Start()
+		s.wantState(plan.UpToDate, s.add())
+		s.wantRuns("bad", 4)
+		s.wantState(plan.Outdated, second)
+		s.Now(s.leader().Reports("rollout-stopped", first.Name, "laptop"))
+	})
+}
+
+func TestFailedUndoIsNotCalledGoingBack(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		s.rollOut(v1)
+		s.push(change{name: "bad", apply: fails, undo: fails})
+
+		cause := s.wantState(plan.Failed, s.hosts[1])
+		s.Contains(cause, "going back failed")
+		s.Equal(strings.Contains(cause, "went back"), false)
+		s.Equal(s.status(s.hosts[1]).Bundle, "")
+	})
+}
+
+func TestApplyWaitsForAFailingHelper(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		const answer = `{"configuration":{"a":"b"}}`
+		leader := s.leader()
+		file := s.TempFile(answer)
+		leader.Restart(leader.configure, sim.DefaultAnswer(file))
+		s.Soon(leader.ProvisionedBy(leader.Machine))
+
+		s.WriteFile(file, "{")
+		learner := s.add()
+		s.push(v1)
+		s.Contains(s.wantState(plan.Blocked, learner), "helper")
+		s.wait(2 * time.Minute)
+		s.Equal(learner.installed(), "")
+
+		s.WriteFile(file, answer)
+		s.wantState(plan.UpToDate, s.hosts...)
+	})
+}
+
+func TestOldBundleDoesNotProveTheNewOne(t *testing.T) {
+	run(t, 1, 3, func(s *site) {
+		s.hosts[1].slowDown(10 * time.Second)
+		s.hosts[2].slowDown(time.Minute)
+		s.push(v1)
+		s.waitForStart("v1", 1)
+		succeeding := bundle.Version(s.serial)
+
+		s.push(change{name: "bad", apply: fails})
+		s.wantStage(plan.Stopped)
+		s.wantRuns("bad", 1)
+		s.Equal(s.status(s.hosts[1]).Bundle, succeeding)
+	})
+}
+
+func TestStaleReportDoesNotEndTheCurrentTurn(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		canary := s.hosts[1]
+		s.rollOut(v1)
+		turn := s.leader().Entry(canary.Machine).Deployment.Turn
+		stale := []fleet.Report{{ID: canary.ID(), Turn: turn, State: fleet.TurnApplied}}
+
+		// A leader repeats its reports after a commit that timed out.
+		s.push(change{name: "bad", apply: fails})
+		s.waitForStart("bad", 1)
+		_, err := s.leader().Propose(s.Context(), fleet.Reported(stale, 1))
+		s.Must(err)
+		s.wantRuns("bad", 1)
+	})
+}

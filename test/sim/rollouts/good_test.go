@@ -1,0 +1,210 @@
+package rollouts
+
+import (
+	"net/netip"
+	"runtime"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/rollout"
+	"pace-node/internal/rollout/plan"
+	"pace-node/internal/wire"
+	"pace-node/test/bundletest"
+	"pace-node/test/sim"
+)
+
+// These tests show that a good change arrives by itself.
+
+func TestNewPushDoesNotWaitForAVanishedLearner(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		s.push(v1)
+		s.Cut(sim.Around(s.waitForStart("v1", 1).Machine))
+
+		s.push(v2)
+		s.until(time.Second, func() bool { return len(s.runsOf("v2")) > 0 })
+		s.wantStage(plan.Done)
+		s.Heal()
+		s.wantState(plan.UpToDate, s.hosts...)
+	})
+}
+
+func TestFrozenCanaryIsOfflineAndMayReturn(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		s.push(v1)
+		canary := s.waitForStart("v1", 1)
+		s.TCP.Freeze(canary.Addr, true)
+		s.Soon(func() bool { return s.status(canary).Status == api.Offline })
+		s.wantState(plan.Missing, canary)
+		s.wantStage(plan.Stopped)
+
+		s.TCP.Freeze(canary.Addr, false)
+		s.wantState(plan.UpToDate, s.hosts...)
+		s.wantRuns("v1", 3)
+	})
+}
+
+func TestCanaryThatLostItsNetworkGoesBackAndRetries(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		s.rollOut(v1)
+		s.push(v2)
+		canary := s.waitForStart("v2", 1)
+		s.Cut(sim.Everywhere)
+		s.wantRuns("v1", 3)
+
+		s.Heal()
+		s.wantState(plan.Failed, canary)
+		s.wantRuns("v2", 1)
+		s.wantState(plan.UpToDate, s.hosts...)
+	})
+}
+
+func TestVanishedAndHangingLearnersFreeTheirSlots(t *testing.T) {
+	run(t, 1, 4, func(s *site) {
+		hanging := s.hosts[3]
+		hanging.slowDown(time.Hour)
+		s.push(v1)
+		vanished := s.waitForStart("v1", 2)
+		vanished.Crash()
+
+		s.wantStage(plan.Done)
+		s.wantState(plan.Missing, vanished)
+		s.wantState(plan.Blocked, hanging)
+		s.wantState(plan.UpToDate, s.hosts[0], s.hosts[4])
+	})
+}
+
+func TestHoldingAHangingCanaryChoosesAnother(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		s.hosts[1].slowDown(time.Hour)
+		s.push(v1)
+		s.wait(5 * time.Minute)
+		s.wantRuns("v1", 1)
+
+		s.do("hold", s.hosts[1])
+		s.wantStage(plan.Done)
+	})
+}
+
+func TestCanaryWithAFullDiskIsReplaced(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		full := s.hosts[1]
+		free := full.fillDisk()
+		s.push(v1)
+		s.wantStage(plan.Done)
+		s.Contains(s.wantState(plan.Blocked, full), "cannot download")
+		s.Equal(s.leader().Fleet().Rollout.Canary, s.hosts[2].Name)
+
+		free()
+		s.wantState(plan.UpToDate, full)
+	})
+}
+
+func TestCanaryThatCannotUnpackIsReplaced(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		s.WriteFile(s.hosts[1].Path("bundle"), "")
+		s.push(v1)
+		s.wantStage(plan.Done)
+		s.Contains(s.wantState(plan.Blocked, s.hosts[1]), "did not start")
+		s.wantRuns("v1", 2)
+	})
+}
+
+func TestLatecomersRetry(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		mirrorDown := false
+		s.rollOut(change{name: "apt", apply: failsIf(func(*host) bool { return mirrorDown })})
+
+		s.locked(func() { mirrorDown = true })
+		s.wantState(plan.Failed, s.add(), s.add(), s.add())
+		s.wantStage(plan.Done)
+
+		s.locked(func() { mirrorDown = false })
+		s.add()
+		s.wantRuns("apt", 5)
+		s.wantState(plan.UpToDate, s.hosts...)
+	})
+}
+
+func TestLatecomerThatRebootedIsNotRetried(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		first := s.hosts[0]
+		s.rollOut(change{name: "kernel", reboots: true, check: failsIf(func(h *host) bool { return h != first })})
+		s.wantState(plan.Failed, s.add())
+		s.wait(5 * time.Minute)
+		s.wantRuns("kernel", 2)
+	})
+}
+
+func TestOnlyWhatWorkedBeforeIsRequired(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		s.TCP.Firewall(func(netip.Addr, netip.AddrPort) bool { return true })
+		s.rollOut(v1)
+	})
+}
+
+func TestLeaderWithAFullDiskIsNamed(t *testing.T) {
+	run(t, 2, 0, func(s *site) {
+		free := s.leader().fillDisk()
+		s.Refused(s.upload(s.sign(v1)), "m00", "disk")
+		for _, h := range s.hosts {
+			status, err := h.API().Status(s.Context(), sim.Admin, wire.StatusRequest{What: "overview"})
+			s.Must(err)
+			s.Contains(string(status), "m00 cannot", "disk")
+		}
+
+		free()
+		s.rollOut(v1)
+	})
+}
+
+func TestOneOfTwoSimultaneousPushesWins(t *testing.T) {
+	run(t, 3, 0, func(s *site) {
+		second := rollout.PushRequests(s.sign(change{name: "second", padding: rollout.PartSize}), s.policy)
+		first := rollout.PushRequests(s.sign(change{name: "first", padding: rollout.PartSize}), s.policy)
+		for part := range first {
+			s.Must(s.send(first[part]))
+			s.Refused(s.send(second[part]))
+		}
+		s.wantRuns("first", 3)
+
+		// An upload that was given up keeps nobody out for long.
+		s.Must(s.send(second[0]))
+		s.wait(15 * time.Second)
+		s.rollOut(v1)
+	})
+}
+
+func TestPushWithAKeyThatNobodyTrustsIsRefused(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		s.rollOut(v1)
+		s.key = bundletest.NewKey(t)
+		s.Refused(s.upload(s.sign(v2)), s.key.Public.Fingerprint())
+		s.wantState(plan.UpToDate, s.hosts...)
+
+		s.trust(s.hosts[1]) // control
+		s.push(v2)
+		s.wantStage(plan.Done)
+		s.wantState(plan.Held, s.hosts[0])
+	})
+}
+
+func TestSystemWithoutAScriptIsSkipped(t *testing.T) {
+	run(t, 1, 3, func(s *site) {
+		platform, script := "windows/amd64", "apply.ps1"
+		if runtime.GOOS == "windows" {
+			platform, script = "linux/amd64", "apply"
+		}
+		for _, h := range s.hosts[1:] {
+			s.setPlatform(h, platform)
+		}
+		files := s.files(v1)
+		delete(files, script)
+
+		s.Must(s.upload(s.signAs(s.key, s.leader().FleetID(), files)))
+		s.wantStage(plan.Done)
+		s.wantState(plan.Skipped, s.hosts[1:]...)
+		s.wantRuns("v1", 1)
+		s.Now(s.leader().Healthy)
+	})
+}

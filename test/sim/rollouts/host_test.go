@@ -1,0 +1,198 @@
+package rollouts
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"pace-node/internal/limit"
+	"pace-node/internal/node"
+	"pace-node/internal/statedir"
+	"pace-node/test/sim"
+)
+
+const (
+	applyTime = 2 * time.Second
+	bootTime  = 40 * time.Second
+)
+
+// change is what a bundle does to a host.
+type change struct {
+	name               string
+	apply, check, undo script // each may be nil
+	boot               script // fails if the host does not come up
+	reboots            bool   // apply creates $PACE_REBOOT
+	padding            int    // bytes
+}
+
+// A script runs with site.mu held.
+type script func(*host) error
+
+var errScript = errors.New("nginx is not running")
+
+func fails(*host) error { return errScript }
+
+func failsIf(broken func(*host) bool) script {
+	return func(h *host) error {
+		if broken(h) {
+			return errScript
+		}
+		return nil
+	}
+}
+
+func failsOn(hosts ...*host) script {
+	return failsIf(func(h *host) bool { return slices.Contains(hosts, h) })
+}
+
+func (s script) run(h *host) error {
+	if s == nil {
+		return nil
+	}
+	return s(h)
+}
+
+// host is the operating system below a node: it runs scripts, and implements bundle.Power. site.mu guards it.
+type host struct {
+	*sim.Machine
+	site *site
+
+	has       change // what the last apply installed
+	since     time.Time
+	applyTime time.Duration
+	byHand    bool // the node is not an installed service
+
+	boots      int
+	shutdownAt time.Time
+	bootAt     time.Time
+}
+
+// scriptRun is one start of apply.
+type scriptRun struct {
+	change string
+	host   *host
+	env    []string
+	at     time.Time
+}
+
+func (h *host) configure(c *node.Config) {
+	c.Bundles.Exec = h.exec
+	c.Bundles.Power = h
+}
+
+func (h *host) exec(ctx context.Context, path string, env []string, _ io.Writer) error {
+	name, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	h.site.mu.Lock()
+	defer h.site.mu.Unlock()
+	c := h.site.changes[string(name)]
+
+	switch strings.TrimSuffix(filepath.Base(path), ".ps1") {
+	case "check":
+		return c.check.run(h)
+	case "undo":
+		h.has = change{}
+		return c.undo.run(h)
+	}
+
+	h.site.runs = append(h.site.runs, scriptRun{change: c.name, host: h, env: env, at: time.Now()})
+	h.has = c
+	h.since = time.Now()
+	takes := cmp.Or(h.applyTime, applyTime)
+	h.site.mu.Unlock()
+	finished := limit.Sleep(ctx, takes)
+	h.site.mu.Lock()
+	if !finished {
+		return ctx.Err()
+	}
+
+	for _, variable := range env {
+		if file, ok := strings.CutPrefix(variable, "PACE_REBOOT="); ok && c.reboots {
+			err = os.WriteFile(file, nil, 0o600)
+		}
+	}
+	return errors.Join(err, c.apply.run(h))
+}
+
+func (h *host) CanReboot() bool { return !h.byHand }
+
+func (h *host) BootID() (id string) {
+	h.site.locked(func() { id = strconv.Itoa(h.boots) })
+	return id
+}
+
+func (h *host) Shutdown() (id string) {
+	h.site.locked(func() {
+		if !h.shutdownAt.IsZero() {
+			id = h.shutdownAt.String()
+		}
+	})
+	return id
+}
+
+func (h *host) Reboot(context.Context) error {
+	if h.byHand {
+		return errors.New("not a service")
+	}
+	h.site.locked(func() { h.shutdownAt = time.Now() })
+	return nil
+}
+
+// advanceReboot stops or starts the node when that is due. Only the test's own goroutine may do that.
+func (h *host) advanceReboot() {
+	due := func(at time.Time) bool { return !at.IsZero() && !at.After(time.Now()) }
+	var down, up bool
+	h.site.locked(func() {
+		down = due(h.shutdownAt)
+		up = due(h.bootAt) && h.has.boot.run(h) == nil
+	})
+
+	if down && h.Running() {
+		h.Stop()
+		h.bootAt = time.Now().Add(bootTime)
+	} else if up {
+		h.powerOn()
+	}
+}
+
+func (h *host) powerOn() {
+	h.site.locked(func() {
+		h.boots++
+		h.shutdownAt = time.Time{}
+		h.bootAt = time.Time{}
+	})
+	h.Start()
+}
+
+func (h *host) slowDown(d time.Duration) { h.site.locked(func() { h.applyTime = d }) }
+
+func (h *host) installed() (name string) {
+	h.site.locked(func() { name = h.has.name })
+	return name
+}
+
+// fillDisk makes every write of a bundle file fail, until free is called.
+func (h *host) fillDisk() (free func()) {
+	folder := h.Path(statedir.RolloutDir)
+	h.site.Must(os.MkdirAll(folder, 0o700))
+	h.site.Must(os.Rename(folder, folder+".full"))
+	h.site.WriteFile(folder, "")
+	return func() {
+		h.site.Must(os.Remove(folder))
+		h.site.Must(os.Rename(folder+".full", folder))
+	}
+}
+
+func (h *host) storedBundles() int {
+	files, _ := os.ReadDir(h.Path(statedir.RolloutDir))
+	return len(files)
+}
