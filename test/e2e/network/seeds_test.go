@@ -4,6 +4,7 @@ package network
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -86,4 +87,21 @@ func TestSeedNamesTheMachineItself(t *testing.T) {
 	alder := a.Node("alder", "--fleet-seed=alder").Found()
 	b.Node("birch", "--fleet-seed=alder", "--discovery=").Join(alder)
 	wantAdvertised(t, alder)
+}
+
+func TestFounderIsReachedOnlyAtItsSecondAddress(t *testing.T) {
+	t.Parallel()
+	vpn := lab.NewLAN(t)
+	first, second, founder := vpn.Host(), vpn.Host(), lab.NewHost(t)
+	vpn.Connect(founder, "vpn0", "10.1.0.100/16")
+	lab.NewLAN(t).Connect(founder, "eth0", "192.168.2.10/24")
+	founder.IP("route add default via 192.168.2.1")
+
+	alder := founder.Node("alder", "--discovery=").Found()
+	birch := first.Node("birch", "--discovery=").Start()
+	birch.Run("join", regexp.MustCompile(`pace1-[\w-]+`).FindString(alder.Run("invite")))
+	second.Node("cedar", "--discovery=", "--fleet-seed="+first.Addr).Join(alder)
+
+	alder.Promote(birch)
+	birch.Commit(alder)
 }
