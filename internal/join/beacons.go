@@ -24,15 +24,17 @@ import (
 // maxListed is how many member ids fit in a beacon.
 const maxListed = 10
 
-func (f *Finder) receive(d transport.Received) {
+func (f *Finder) receive(datagram transport.Received) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	socket := discovery.SocketListener
-	if d.Answering {
+	if datagram.Answering {
 		socket = discovery.SocketAnswering
 	}
+
 	f.sync()
-	f.deliver(f.exchange.Handle(time.Now(), socket, d.From, d.Local, d.Bytes))
+	f.deliver(f.exchange.Handle(time.Now(), socket, datagram.From, datagram.Local, datagram.Bytes))
 }
 
 // deliver carries out what discovery has decided.
@@ -40,20 +42,22 @@ func (f *Finder) deliver(out discovery.Output) {
 	if out.Beacon != nil {
 		f.sendBeacon(out.Beacon)
 	}
-	for _, d := range out.Send {
-		if err := f.port.Send(d.To, d.Local, d.Bytes); err != nil {
-			f.exchange.SendFailed(d.Bytes)
+	for _, datagram := range out.Send {
+		if err := f.port.Send(datagram.To, datagram.Local, datagram.Bytes); err != nil {
+			f.exchange.SendFailed(datagram.Bytes)
 			f.m.Limited.Warn("send", "Cannot send a discovery packet. Retrying at the next beacon",
-				"to", d.To.String(), "error", err.Error())
+				"to", datagram.To.String(), "error", err.Error())
 		}
 	}
-	for _, e := range out.Events {
-		f.discovered(e)
+	for _, event := range out.Events {
+		f.discovered(event)
 	}
 }
 
+// sendBeacon broadcasts on every interface, and explains the first failure.
 func (f *Finder) sendBeacon(beacon []byte) {
-	board, failed := f.m.Board, f.port.Beacon(beacon)
+	board := f.m.Board
+	failed := f.port.Beacon(beacon)
 	if len(failed) >= f.usedInterfaces() {
 		f.exchange.SendFailed(beacon)
 	}
@@ -61,6 +65,7 @@ func (f *Finder) sendBeacon(beacon []byte) {
 		board.Clear("beacons-failing")
 		return
 	}
+
 	err := failed[0].Err
 	detail := fmt.Sprintf("Discovery cannot send on %s: %v", failed[0].Interface, rootCause(err))
 	switch {
@@ -76,86 +81,114 @@ func (f *Finder) sendBeacon(beacon []byte) {
 }
 
 // discovered acts on a discovery event. Discovery limits their rate, and passes on only claims that were signed.
-func (f *Finder) discovered(e discovery.Event) {
-	p, log := f.m.Now(), f.m.Log
-	switch e.Kind {
+func (f *Finder) discovered(event discovery.Event) {
+	place := f.m.Now()
+	log := f.m.Log
+	switch event.Kind {
 	case discovery.EventForeignProven:
-		other := formation.FleetOf(&e.Summary, e.Key, formation.OriginBeacon, e.From)
-		other.Evidence = p.SplitEvidence(other.Speaker, e.Key)
+		other := formation.FleetOf(&event.Summary, event.Key, formation.OriginBeacon, event.From)
+		other.Evidence = place.SplitEvidence(other.Speaker, event.Key)
 		f.step(formation.Event{Kind: formation.EvProven, Fleet: other})
 	case discovery.EventPeerProven:
-		if e.Summary.Leader.ID == e.ID && e.ID != p.Leader.ID {
-			f.m.NoteRival(membership.Rival{Key: e.Key, Endpoint: e.Summary.OwnEndpoint})
+		if event.Summary.Leader.ID == event.ID && event.ID != place.Leader.ID {
+			f.m.NoteRival(membership.Rival{Key: event.Key, Endpoint: event.Summary.OwnEndpoint})
 		}
 	case discovery.EventUnknownKey:
-		if e.Summary.RaftEndpoint != "" {
-			f.m.NoteRival(membership.Rival{Key: e.Key, Endpoint: e.Summary.OwnEndpoint})
+		if event.Summary.RaftEndpoint != "" {
+			f.m.NoteRival(membership.Rival{Key: event.Key, Endpoint: event.Summary.OwnEndpoint})
 		}
-		f.tasks.Go(func() { f.logUnknownKey(e) })
+		f.tasks.Go(func() { f.logUnknownKey(event) })
 	case discovery.EventRevokedKey:
 		log.Warn("Ignoring a removed machine with a revoked key. It needs a new identity to join again",
-			"id", api.Word(e.ID), "from", e.From.String(), "key", e.Key.String(), "count", e.Count)
+			"id", api.Word(event.ID), "from", event.From.String(), "key", event.Key.String(), "count", event.Count)
 	case discovery.EventSelfCloned, discovery.EventPeerCloned:
 		f.m.Board.RaiseBriefly("identity-cloned",
-			"Two machines use the key of "+p.NameOf(e.ID)+": one is at "+e.From.Addr().String())
+			"Two machines use the key of "+place.NameOf(event.ID)+": one is at "+event.From.Addr().String())
 	case discovery.EventSummaryWithheld:
-		log.Warn("Cannot announce this machine. Other machines will not discover it", "reason", e.Reason)
+		log.Warn("Cannot announce this machine. Other machines will not discover it", "reason", event.Reason)
 	default:
-		log.Info("Ignoring discovery packets", "what", e.Kind.String(), "from", e.From.String(), "count", e.Count)
+		log.Info("Ignoring discovery packets",
+			"what", event.Kind.String(), "from", event.From.String(), "count", event.Count)
 	}
 }
 
 // logUnknownKey waits first, except on the leader. A new member's beacon can arrive before its approval does.
-func (f *Finder) logUnknownKey(e discovery.Event) {
+func (f *Finder) logUnknownKey(event discovery.Event) {
 	const replicationTime = 3 * time.Second
-	if !f.m.Now().Leads() && !limit.Sleep(f.ctx, replicationTime) || f.m.View().IsMember(e.ID, e.Key) {
+	if !f.m.Now().Leads() && !limit.Sleep(f.ctx, replicationTime) {
 		return
 	}
-	log := f.m.Log.With("id", api.Word(e.ID), "from", e.From.String(), "key", e.Key.String(), "count", e.Count)
-	if e.Reason != "" {
-		log = log.With("caution", e.Reason)
+	if f.m.View().IsMember(event.ID, event.Key) {
+		return
 	}
-	if e.AddFlag != "" {
-		log = log.With("to-admit", "pace-node "+e.AddFlag)
+
+	log := f.m.Log.With("id", api.Word(event.ID), "from", event.From.String(),
+		"key", event.Key.String(), "count", event.Count)
+	if event.Reason != "" {
+		log = log.With("caution", event.Reason)
+	}
+	if event.AddFlag != "" {
+		log = log.With("to-admit", "pace-node "+event.AddFlag)
 	}
 	log.Warn("Ignoring a machine that claims to be in this fleet with an unknown key")
 }
 
-// advertise updates the summary in this machine's beacons. A pending machine points at the fleet that it has asked.
-func (f *Finder) advertise(p *membership.Place) {
-	s := wire.Summary{
-		FleetID: p.FleetID, State: p.State(), Created: p.Created, Node: p.NodeID, OwnEndpoint: p.Endpoints.Fleet,
-		Members: listedMembers(p), Total: uint64(max(p.Fleet.Len(), 1)),
+// advertise updates the summary in this machine's beacons.
+func (f *Finder) advertise(place *membership.Place) {
+	summary := summarize(place)
+	if reflect.DeepEqual(summary, f.summary) {
+		return
 	}
-	if p.Mode != formation.Learner {
-		s.RaftEndpoint = p.Endpoints.Raft
-	}
+	f.summary = summary
+	f.exchange.SetSelf(time.Now(), summary)
+
 	var retained []string
 	if f.m.Pin != nil {
 		retained = append(retained, f.m.Pin.FleetID)
 	}
-	if t := p.Target; t != nil && s.State == wire.StatePending {
-		s.Pointer = wire.Leader{ID: t.LeaderID, Endpoint: t.Endpoint, Key: cmp.Or(t.Keys...), HasKey: len(t.Keys) > 0}
-		retained = append(retained, t.FleetID)
-	} else if l := p.Leader; l.ID != "" {
-		s.Leader = wire.Leader{ID: l.ID, Endpoint: l.Endpoint, Key: l.Key, HasKey: !l.Key.IsZero()}
+	if place.Target != nil {
+		retained = append(retained, place.Target.FleetID)
 	}
-	if !reflect.DeepEqual(s, f.summary) {
-		f.summary = s
-		f.exchange.SetSelf(time.Now(), s)
-		f.exchange.SetRetained(retained)
+	f.exchange.SetRetained(retained)
+}
+
+// summarize describes a place to other machines. A pending machine points at the fleet that it has asked.
+func summarize(place *membership.Place) wire.Summary {
+	summary := wire.Summary{
+		FleetID:     place.FleetID,
+		State:       place.State(),
+		Created:     place.Created,
+		Node:        place.NodeID,
+		OwnEndpoint: place.Endpoints.Fleet,
+		Members:     listedMembers(place),
+		Total:       uint64(max(place.Fleet.Len(), 1)),
 	}
+	if place.Mode != formation.Learner {
+		summary.RaftEndpoint = place.Endpoints.Raft
+	}
+
+	if target := place.Target; target != nil {
+		summary.Pointer = leaderAt(target.LeaderID, target.Endpoint, cmp.Or(target.Keys...))
+	} else if leader := place.Leader; leader.ID != "" {
+		summary.Leader = leaderAt(leader.ID, leader.Endpoint, leader.Key)
+	}
+	return summary
+}
+
+func leaderAt(id, endpoint string, key identity.PublicKey) wire.Leader {
+	return wire.Leader{ID: id, Endpoint: endpoint, Key: key, HasKey: !key.IsZero()}
 }
 
 // listedMembers returns the ids for a summary, voters first.
-func listedMembers(p *membership.Place) (ids []string) {
-	if p.Fleet.Len() == 0 {
-		return []string{p.NodeID}
+func listedMembers(place *membership.Place) (ids []string) {
+	if place.Fleet.Len() == 0 {
+		return []string{place.NodeID}
 	}
-	for _, voter := range p.Fleet.Voters() {
+
+	for _, voter := range place.Fleet.Voters() {
 		ids = append(ids, voter.ID)
 	}
-	for member := range p.Fleet.Members() {
+	for member := range place.Fleet.Members() {
 		if len(ids) >= maxListed {
 			return ids[:maxListed]
 		}
@@ -191,11 +224,12 @@ func (f *Finder) SignedSummary(nonce [32]byte) (wire.FleetSummaryAnswer, error) 
 
 // checkMember tells discovery what the fleet knows of an id and a key.
 func (f *Finder) checkMember(id string, key identity.PublicKey) discovery.RosterVerdict {
-	p := f.m.Now()
-	if _, revoked := p.Fleet.Revoked(key); revoked {
+	place := f.m.Now()
+	if _, revoked := place.Fleet.Revoked(key); revoked {
 		return discovery.RosterRevoked
 	}
-	switch member, ok := p.Replica.Member(id); {
+
+	switch member, ok := place.Replica.Member(id); {
 	case !ok:
 		return discovery.RosterUnknown
 	case member.Key != key:

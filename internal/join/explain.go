@@ -18,6 +18,7 @@ func explainFailure(endpoint, name string, err error) (why, remedy string) {
 		name = host
 	}
 	there := "On " + api.Word(name) + ": "
+
 	var (
 		refusal *wire.Error
 		lookup  *net.DNSError

@@ -51,12 +51,23 @@ func New(ctx context.Context, m *membership.Manager) (*Finder, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &Finder{m: m, ctx: ctx, wake: make(limit.Signal, 1), formation: formation.New(cfg, time.Now())}
-	f.health.foreign = map[string]foreignFleet{}
+
+	f := &Finder{
+		m:         m,
+		ctx:       ctx,
+		wake:      make(limit.Signal, 1),
+		formation: formation.New(cfg, time.Now()),
+		health:    observations{foreign: map[string]foreignFleet{}},
+	}
 	f.exchange = discovery.New(discovery.Config{
-		Key: m.Key, Entropy: m.Entropy, Loopback: m.Settings.DiscoveryLoopback,
-		Roster: f.checkMember, OwnAddress: f.isOwnAddress, Broadcast: f.isBroadcast,
+		Key:        m.Key,
+		Entropy:    m.Entropy,
+		Loopback:   m.Settings.DiscoveryLoopback,
+		Roster:     f.checkMember,
+		OwnAddress: f.isOwnAddress,
+		Broadcast:  f.isBroadcast,
 	}, time.Now(), wire.Summary{})
+
 	if err := f.storeInvite(); err != nil {
 		return nil, err
 	}
@@ -68,12 +79,17 @@ func New(ctx context.Context, m *membership.Manager) (*Finder, error) {
 }
 
 func formationConfig(m *membership.Manager) (formation.Config, error) {
-	rec, loopback := m.Dir.Record(), m.Settings.DiscoveryLoopback
+	record := m.Dir.Record()
+	loopback := m.Settings.DiscoveryLoopback
 	_, hasDNS := m.Network.(transport.SeedFinder)
 	cfg := formation.Config{
-		Own: m.Now().Own, Pin: m.Pin, RevokedIn: rec.RevokedIn, LoopbackOK: loopback,
-		SRV: hasDNS && !loopback, // With --discovery-loopback, not even a DNS query leaves this machine.
+		Own:        m.Now().Own,
+		Pin:        m.Pin,
+		RevokedIn:  record.RevokedIn,
+		LoopbackOK: loopback,
+		SRV:        hasDNS && !loopback, // With --discovery-loopback, not even a DNS query leaves this machine.
 	}
+
 	for _, text := range m.Settings.FleetSeeds {
 		endpoint, err := formation.ParseSeed(text)
 		if err != nil {
@@ -81,12 +97,13 @@ func formationConfig(m *membership.Manager) (formation.Config, error) {
 		}
 		cfg.Seeds = append(cfg.Seeds, formation.Seed{Endpoint: endpoint, Origin: formation.OriginSeed})
 	}
-	for _, endpoint := range rec.Remembered {
+	for _, endpoint := range record.Remembered {
 		cfg.Seeds = append(cfg.Seeds, formation.Seed{Endpoint: endpoint, Origin: formation.OriginRemembered})
 	}
-	for _, r := range rec.Rejections {
-		left := time.Duration(r.LeftSeconds) * time.Second
-		cfg.Rejections = append(cfg.Rejections, formation.Rejection{FleetID: r.FleetID, Left: left})
+
+	for _, rejection := range record.Rejections {
+		left := time.Duration(rejection.LeftSeconds) * time.Second
+		cfg.Rejections = append(cfg.Rejections, formation.Rejection{FleetID: rejection.FleetID, Left: left})
 	}
 	return cfg, nil
 }
@@ -99,21 +116,22 @@ func (f *Finder) Run(ctx context.Context) {
 	}
 	f.resumeInvite()
 	f.tasks.Go(func() { f.watchInterfaces(ctx) })
+
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		p := f.m.Now()
+		place := f.m.Now() // before advance, so that no change is missed
 		timer.Reset(time.Until(f.advance()))
 		select {
-		case d, ok := <-datagrams:
+		case datagram, ok := <-datagrams:
 			if !ok {
 				datagrams = nil
 				continue
 			}
-			f.receive(d)
+			f.receive(datagram)
 		case <-timer.C:
 		case <-f.wake:
-		case <-p.Changed():
+		case <-place.Changed():
 		case <-ctx.Done():
 			return
 		}
@@ -134,6 +152,7 @@ func (f *Finder) advance() time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.sync()
+
 	now := time.Now()
 	if !f.formation.Next(now).After(now) {
 		f.step(formation.Event{Kind: formation.EvTick})
@@ -141,6 +160,7 @@ func (f *Finder) advance() time.Time {
 	if f.port == nil {
 		return f.formation.Next(now)
 	}
+
 	if !f.exchange.Next().After(now) {
 		f.deliver(f.exchange.Tick(now))
 	}
@@ -154,6 +174,7 @@ func (f *Finder) update(change func()) {
 	if f.ctx.Err() != nil {
 		return
 	}
+
 	f.sync()
 	change()
 	f.wake.Send()
@@ -164,77 +185,89 @@ func (f *Finder) report(e formation.Event) { f.update(func() { f.step(e) }) }
 
 // sync tells discovery and formation of the newest place.
 func (f *Finder) sync() {
-	p := f.m.Now()
-	if p == f.synced || f.moving {
+	place := f.m.Now()
+	if place == f.synced || f.moving {
 		return
 	}
-	f.synced = p
-	f.advertise(p)
-	if p.Fleet.Established() && !f.formation.Own().Established {
+	f.synced = place
+	f.advertise(place)
+
+	if place.Fleet.Established() && !f.formation.Own().Established {
 		f.step(formation.Event{Kind: formation.EvEstablished})
 	}
-	if p.Established {
+	if place.Established {
 		f.dropInvite()
 	}
-	if !p.InFleet() && p.Fleet.Len() > 1 {
+	if !place.InFleet() && place.Fleet.Len() > 1 {
 		f.step(formation.Event{Kind: formation.EvTrigger, Trigger: formation.ApprovedAnother})
 	}
-	if r := f.request; r != nil && r.outcome == wire.OutcomePending && r.ownName != p.Name {
+
+	if r := f.request; r != nil && r.outcome == wire.OutcomePending && r.ownName != place.Name {
 		// The leader learns a waiting machine's new name only from a new request.
-		r.ownName = p.Name
+		r.ownName = place.Name
 		r.cancel()
 		f.step(formation.Event{Kind: formation.EvRequestEnded, Request: r.serial})
 	}
 }
 
 // step gives formation an event, and carries out its actions.
-func (f *Finder) step(e formation.Event) {
-	for _, a := range f.formation.Step(time.Now(), e) {
-		switch a.Kind {
+func (f *Finder) step(event formation.Event) {
+	for _, action := range f.formation.Step(time.Now(), event) {
+		switch action.Kind {
 		case formation.ActFetchSummary:
-			f.tasks.Go(func() { f.fetchSummary(a) })
+			f.tasks.Go(func() { f.fetchSummary(action) })
 		case formation.ActLookupSRV:
 			f.tasks.Go(f.lookupSRV)
 		case formation.ActMove:
-			f.startMove(a)
+			f.startMove(action)
 		case formation.ActRequest:
-			f.startRequest(a)
+			f.startRequest(action)
 		case formation.ActStopRequest:
 			if f.request != nil {
 				f.request.cancel()
 			}
 		case formation.ActForeignVisible:
-			f.health.foreign[a.Fleet.FleetID] = describeForeign(a, f.m.Now())
+			f.health.foreign[action.Fleet.FleetID] = describeForeign(action, f.m.Now())
 			f.showForeign()
 		case formation.ActForeignClear:
-			delete(f.health.foreign, a.Fleet.FleetID)
+			delete(f.health.foreign, action.Fleet.FleetID)
 			f.showForeign()
 		case formation.ActLog:
-			f.logNotice(a)
+			f.logNotice(action)
 		}
 	}
 }
 
-func (f *Finder) startMove(a formation.Action) {
-	move := membership.Move{Action: a, Rejections: f.formation.Rejections(time.Now()), RevokedIn: f.formation.Revoked()}
+// startMove runs a move in a task, because it waits for the disk.
+func (f *Finder) startMove(action formation.Action) {
+	move := membership.Move{
+		Action:     action,
+		Rejections: f.formation.Rejections(time.Now()),
+		RevokedIn:  f.formation.Revoked(),
+	}
 	f.moving = true
-	if a.Transition.Rebuild {
+	if action.Transition.Rebuild {
 		f.replacing = f.m.Now().Replica
 	}
+
 	f.tasks.Go(func() {
 		err := f.m.Move(f.ctx, move)
 		remembered := f.m.Dir.Record().Remembered
-		f.update(func() {
-			f.moving, f.replacing = false, nil
-			if err != nil {
-				f.step(formation.Event{Kind: formation.EvMoveFailed, Err: err.Error()})
-				return
-			}
-			f.request = nil
-			f.step(formation.Event{Kind: formation.EvRemembered, Endpoints: remembered})
-			f.step(formation.Event{Kind: formation.EvMoved, Own: f.m.Now().Own})
-		})
+		f.update(func() { f.finishMove(remembered, err) })
 	})
+}
+
+func (f *Finder) finishMove(remembered []string, err error) {
+	f.moving = false
+	f.replacing = nil
+	if err != nil {
+		f.step(formation.Event{Kind: formation.EvMoveFailed, Err: err.Error()})
+		return
+	}
+
+	f.request = nil
+	f.step(formation.Event{Kind: formation.EvRemembered, Endpoints: remembered})
+	f.step(formation.Event{Kind: formation.EvMoved, Own: f.m.Now().Own})
 }
 
 // Trigger implements membership.Finder.
@@ -260,22 +293,25 @@ func (f *Finder) Witnesses() []formation.Fleet {
 	return f.formation.Witnesses(time.Now())
 }
 
-func (f *Finder) fetchSummary(a formation.Action) {
+func (f *Finder) fetchSummary(action formation.Action) {
 	var want *identity.PublicKey
-	if !a.RequireKey.IsZero() {
-		want = &a.RequireKey
+	if !action.RequireKey.IsZero() {
+		want = &action.RequireKey
 	}
-	found, err := f.m.FetchSummary(f.ctx, a.Endpoint, want, a.Origin)
-	e := formation.Event{Kind: formation.EvProven, Endpoint: a.Endpoint, Fleet: found}
+	found, err := f.m.FetchSummary(f.ctx, action.Endpoint, want, action.Origin)
+
+	event := formation.Event{Kind: formation.EvProven, Endpoint: action.Endpoint, Fleet: found}
 	if err != nil {
-		e.Kind, e.Err = formation.EvSummaryFailed, err.Error()
+		event.Kind = formation.EvSummaryFailed
+		event.Err = err.Error()
 	}
 	if wrongKey, ok := errors.AsType[*transport.PeerKeyError](err); ok {
-		e.From = wrongKey.Got
+		event.From = wrongKey.Got
 	}
+
 	f.update(func() {
-		f.noteSeed(a.Endpoint, err)
-		f.step(e)
+		f.noteSeed(action.Endpoint, err)
+		f.step(event)
 	})
 }
 
@@ -283,26 +319,31 @@ func (f *Finder) lookupSRV() {
 	ctx, cancel := context.WithTimeout(f.ctx, formation.DialTimeout)
 	defer cancel()
 	suffix, found, err := f.m.Network.(transport.SeedFinder).LookupSRV(ctx, formation.SRVService, formation.SRVProto)
+
 	var records []formation.SRVRecord
 	for _, r := range found {
 		records = append(records, formation.SRVRecord(r))
 	}
 	endpoints, skipped := formation.SRVEndpoints(records)
-	e := formation.Event{Kind: formation.EvSRV, Endpoints: endpoints}
+
+	event := formation.Event{Kind: formation.EvSRV, Endpoints: endpoints}
 	if suffix != "" {
-		e.Endpoint = formation.SRVName(suffix)
+		event.Endpoint = formation.SRVName(suffix)
 	}
+
 	result := api.Plural(len(endpoints), "seed", "seeds")
 	switch {
 	case err != nil:
-		e.Err, result = err.Error(), "DNS did not answer for seeds: "+err.Error()
+		event.Err = err.Error()
+		result = "DNS did not answer for seeds: " + err.Error()
 	case len(found) == 0:
 		result = "DNS has no such records"
 	case skipped > 0:
 		result += ", " + api.Plural(skipped, "record", "records") + " skipped as invalid or over the limit"
 	}
+
 	f.update(func() {
-		f.health.srv = api.SeedStatus{Endpoint: e.Endpoint, Origin: formation.OriginSRV.String(), Result: result}
-		f.step(e)
+		f.health.srv = api.SeedStatus{Endpoint: event.Endpoint, Origin: formation.OriginSRV.String(), Result: result}
+		f.step(event)
 	})
 }

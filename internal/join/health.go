@@ -45,16 +45,17 @@ type observations struct {
 type foreignFleet struct{ condition, detail string }
 
 // CheckHealth updates the health checks about finding and joining a fleet. asked says that other machines ask to join.
-func (f *Finder) CheckHealth(p *membership.Place, asked bool) {
+func (f *Finder) CheckHealth(place *membership.Place, asked bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	// A machine that has a seed or a fleet needs no beacons.
-	searching := p.Mode == formation.Solitary && len(f.m.Settings.FleetSeeds) == 0 && !asked
-	f.checkInterfaces(p, searching)
+	searching := place.Mode == formation.Solitary && len(f.m.Settings.FleetSeeds) == 0 && !asked
+	f.checkInterfaces(place, searching)
 	f.checkHeard(searching)
 	f.checkProofs()
 	f.checkSeeds()
-	f.checkJoin(p)
+	f.checkJoin(place)
 }
 
 // checkJoin clears old failures, and explains why a bound machine stays alone.
@@ -68,12 +69,13 @@ func (f *Finder) checkJoin(place *membership.Place) {
 	}
 }
 
-func (f *Finder) checkInterfaces(p *membership.Place, searching bool) {
+func (f *Finder) checkInterfaces(place *membership.Place, searching bool) {
 	const id = "discovery-no-interface"
 	unusable := f.port != nil && f.usedInterfaces() == 0
 	hasAddress := slices.ContainsFunc(f.interfaces, func(c transport.InterfaceChoice) bool {
 		return c.Skip != transport.SkipDown && c.Addr.Addr().IsGlobalUnicast()
 	})
+
 	switch {
 	case searching && f.portErr != nil:
 		f.m.Board.Raise(id, "Discovery could not start: "+f.portErr.Error())
@@ -85,7 +87,7 @@ func (f *Finder) checkInterfaces(p *membership.Place, searching bool) {
 		}
 		f.m.Board.Raise(id, "Discovery needs a network interface with IPv4 broadcast ("+
 			strings.Join(slices.Sorted(maps.Values(examples)), "; ")+")")
-	case unusable && p.Endpoints.Fleet == "" && !hasAddress:
+	case unusable && place.Endpoints.Fleet == "" && !hasAddress:
 		f.m.Board.RaiseWith(id, "This machine has no network address", "")
 	default:
 		f.m.Board.Clear(id)
@@ -98,31 +100,35 @@ func (f *Finder) checkHeard(searching bool) {
 	if f.exchange.Count(discovery.CountBeaconsHeard) > 0 {
 		detail = "Another machine was heard but does not answer. Check the firewall on both"
 	}
+
 	onNetwork := f.usedInterfaces() > 0 && !f.m.Settings.DiscoveryLoopback
 	f.m.Board.Set(searching && silent && onNetwork, "nobody-heard", detail)
 }
 
 // checkProofs detects a firewall that lets beacons pass, but blocks the reply port.
 func (f *Finder) checkProofs() {
-	h := &f.health
 	challenges := f.exchange.Count(discovery.CountChallengesSent)
 	proofs := f.exchange.Count(discovery.CountProofsVerified)
-	if f.port == nil || proofs == h.proofs && time.Since(h.counted) < unansweredPeriod {
+	noNewProof := proofs == f.health.proofs
+	if f.port == nil || (noNewProof && time.Since(f.health.counted) < unansweredPeriod) {
 		return
 	}
-	blocked := proofs == h.proofs && challenges-h.challenges >= unansweredChallenges && !h.counted.IsZero()
-	h.counted, h.challenges, h.proofs = time.Now(), challenges, proofs
+
+	blocked := noNewProof && challenges-f.health.challenges >= unansweredChallenges && !f.health.counted.IsZero()
+	f.health.counted = time.Now()
+	f.health.challenges = challenges
+	f.health.proofs = proofs
 	f.m.Board.Set(blocked, "peers-never-authenticated", fmt.Sprintf("Other machines are heard but cannot be "+
 		"authenticated. A firewall may block UDP port %d", f.port.AnsweringAddr().Port()))
 }
 
 func (f *Finder) noteJoinFailure(endpoint, name string, err error) {
-	h := &f.health
-	h.lastFailure = time.Now()
-	if h.firstFailure.IsZero() {
-		h.firstFailure = h.lastFailure
+	f.health.lastFailure = time.Now()
+	if f.health.firstFailure.IsZero() {
+		f.health.firstFailure = f.health.lastFailure
 	}
-	if time.Since(h.firstFailure) >= joinFailingAfter {
+
+	if time.Since(f.health.firstFailure) >= joinFailingAfter {
 		why, remedy := explainFailure(endpoint, name, err)
 		f.m.Board.RaiseWith("join-failing", "Cannot join the fleet at "+api.Word(endpoint)+": "+why, remedy)
 	}
@@ -136,11 +142,11 @@ func (f *Finder) clearJoinFailures() {
 // noteSeed records the result of dialing endpoint, if it is a seed. It drops endpoints that are no longer seeds.
 func (f *Finder) noteSeed(endpoint string, err error) {
 	results := map[string]error{}
-	for _, s := range f.formation.Seeds() {
-		if s.Endpoint == endpoint {
+	for _, seed := range f.formation.Seeds() {
+		if seed.Endpoint == endpoint {
 			results[endpoint] = err
-		} else if last, tried := f.health.seeds[s.Endpoint]; tried {
-			results[s.Endpoint] = last
+		} else if last, tried := f.health.seeds[seed.Endpoint]; tried {
+			results[seed.Endpoint] = last
 		}
 	}
 	f.health.seeds = results
@@ -148,14 +154,16 @@ func (f *Finder) noteSeed(endpoint string, err error) {
 
 // checkSeeds warns while this machine looks for a fleet and none of its typed or DNS seeds answers.
 func (f *Finder) checkSeeds() {
-	failed, answered := "", false
-	for _, s := range f.formation.Seeds() {
-		err, tried := f.health.seeds[s.Endpoint]
-		answered = answered || tried && err == nil
-		if err != nil && s.Origin != formation.OriginRemembered {
-			failed = cmp.Or(failed, s.Endpoint)
+	var failed string // the first seed that failed
+	var answered bool
+	for _, seed := range f.formation.Seeds() {
+		err, tried := f.health.seeds[seed.Endpoint]
+		answered = answered || (tried && err == nil)
+		if err != nil && seed.Origin != formation.OriginRemembered {
+			failed = cmp.Or(failed, seed.Endpoint)
 		}
 	}
+
 	if failed == "" || answered || f.m.Now().Established {
 		f.m.Board.Clear("seed-failing")
 		return
@@ -177,47 +185,55 @@ func (f *Finder) showForeign() {
 	}
 }
 
-func describeForeign(a formation.Action, place *membership.Place) foreignFleet {
-	condition, text := "foreign-fleet-visible", ""
-	key := a.PinKey.String() + ", which --fleet-id does not name. Add the key only if it belongs to your voter"
-	switch a.Why {
-	case formation.WhySplitYields:
-		condition = "fleet-split-healing"
-		text = "is older and has the voter " + place.NameOf(a.Fleet.Speaker) + ". This fleet merges into it " +
-			"only if that voter founded it, or joined it by pin or invite. Otherwise remove the voter"
-	case formation.WhySplitStays:
-		condition, text = "fleet-split-healing", "is newer and has the voter "+place.NameOf(a.Fleet.Speaker)
-	case formation.WhySplitByHand:
-		condition, text = "fleet-split-healing", "may have split from this fleet, and will not merge by itself"
-	case formation.WhyNeitherYields:
-		text = "is a separate fleet on this network"
-	case formation.WhyPinnedFleet:
-		text = "does not match --fleet-id"
-	case formation.WhyOrderUnpinned:
-		text = "is the target of a merge ordered by the key " + key
-	default:
-		text = "uses the key " + key
-		if speaker := a.Fleet.SpeakerKey; !speaker.IsZero() && speaker != a.PinKey {
-			text = "uses the key " + speaker.String() + " and names a leader with the key " + key
-		}
+func describeForeign(warning formation.Action, place *membership.Place) foreignFleet {
+	detail := "Fleet " + api.Word(warning.Fleet.FleetID) + " " + explainForeign(warning, place)
+	if warning.Fleet.SpeakerEndpoint != "" {
+		detail += " (seen at " + api.Word(warning.Fleet.SpeakerEndpoint) + ")"
 	}
-	if a.Fleet.SpeakerEndpoint != "" {
-		text += " (seen at " + api.Word(a.Fleet.SpeakerEndpoint) + ")"
+
+	if warning.Why.Split() {
+		return foreignFleet{condition: "fleet-split-healing", detail: detail}
 	}
-	return foreignFleet{condition, "Fleet " + api.Word(a.Fleet.FleetID) + " " + text}
+	return foreignFleet{condition: "foreign-fleet-visible", detail: detail}
 }
 
-func (f *Finder) logNotice(a formation.Action) {
+// explainForeign completes a sentence that starts with the other fleet.
+func explainForeign(warning formation.Action, place *membership.Place) string {
+	key := warning.PinKey.String() + ", which --fleet-id does not name. Add the key only if it belongs to your voter"
+	switch warning.Why {
+	case formation.WhySplitYields:
+		return "is older and has the voter " + place.NameOf(warning.Fleet.Speaker) + ". This fleet merges into it " +
+			"only if that voter founded it, or joined it by pin or invite. Otherwise remove the voter"
+	case formation.WhySplitStays:
+		return "is newer and has the voter " + place.NameOf(warning.Fleet.Speaker)
+	case formation.WhySplitByHand:
+		return "may have split from this fleet, and will not merge by itself"
+	case formation.WhyNeitherYields:
+		return "is a separate fleet on this network"
+	case formation.WhyPinnedFleet:
+		return "does not match --fleet-id"
+	case formation.WhyOrderUnpinned:
+		return "is the target of a merge ordered by the key " + key
+	}
+
+	if speaker := warning.Fleet.SpeakerKey; !speaker.IsZero() && speaker != warning.PinKey {
+		return "uses the key " + speaker.String() + " and names a leader with the key " + key
+	}
+	return "uses the key " + key
+}
+
+func (f *Finder) logNotice(notice formation.Action) {
 	log := f.m.Log
-	if a.Endpoint != "" {
-		log = log.With("endpoint", api.Word(a.Endpoint), "found-by", a.Origin.String())
+	if notice.Endpoint != "" {
+		log = log.With("endpoint", api.Word(notice.Endpoint), "found-by", notice.Origin.String())
 	}
-	if a.Err != "" {
-		log = log.With("error", api.Sentence(a.Err))
+	if notice.Err != "" {
+		log = log.With("error", api.Sentence(notice.Err))
 	}
-	if !a.Message.Warn() {
-		log.Debug(a.Message.String(), "event", "seed-skipped")
+
+	if notice.Message.Warn() {
+		log.Warn(notice.Message.String())
 	} else {
-		log.Warn(a.Message.String())
+		log.Debug(notice.Message.String(), "event", "seed-skipped")
 	}
 }

@@ -25,21 +25,31 @@ const (
 
 // openPort opens the discovery sockets. A failure stops the node only if somebody has configured discovery.
 func (f *Finder) openPort() error {
-	s := f.m.Settings
-	if s.Discovery == "" {
+	settings := f.m.Settings
+	if settings.Discovery == "" {
 		return nil
 	}
-	host, port, _ := net.SplitHostPort(s.Discovery)
+
+	host, port, _ := net.SplitHostPort(settings.Discovery)
 	listen, err := netip.ParseAddrPort(net.JoinHostPort(cmp.Or(host, "0.0.0.0"), port))
 	if err != nil {
-		return fmt.Errorf("--discovery=%s: %w; use ADDRESS:PORT, or an empty value to turn it off", s.Discovery, err)
+		return fmt.Errorf("--discovery=%s: %w; use ADDRESS:PORT, or an empty value to turn it off",
+			settings.Discovery, err)
 	}
+
 	f.port, f.portErr = f.m.Network.Datagrams(transport.DatagramConfig{
-		Listen: listen, ReplyPort: s.DiscoveryReplyPort,
-		Include: s.DiscoveryInterfaces, Loopback: s.DiscoveryLoopback, Logger: f.m.Log,
+		Listen:    listen,
+		ReplyPort: settings.DiscoveryReplyPort,
+		Include:   settings.DiscoveryInterfaces,
+		Loopback:  settings.DiscoveryLoopback,
+		Logger:    f.m.Log,
 	})
+	if f.portErr == nil {
+		return nil
+	}
+
 	for _, option := range []string{"discovery", "discovery-interface", "discovery-reply-port"} {
-		if f.portErr != nil && s.Origins[option] != config.OriginDefault {
+		if settings.Origins[option] != config.OriginDefault {
 			return fmt.Errorf("%w. Stop the program that uses the port, or change --discovery and "+
 				"--discovery-reply-port", f.portErr)
 		}
@@ -58,6 +68,7 @@ func (f *Finder) watchInterfaces(ctx context.Context) {
 			}
 		})
 	}
+
 	for {
 		listed := time.Now()
 		select {
@@ -67,6 +78,7 @@ func (f *Finder) watchInterfaces(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		if f.port != nil {
 			f.port.Relist()
 		}
@@ -80,6 +92,7 @@ func (f *Finder) readInterfaces() {
 		f.interfaces = f.port.Interfaces()
 		f.mu.Unlock()
 	}
+
 	addr, ok := f.m.Network.Address()
 	if !ok {
 		addr = netip.Addr{}

@@ -44,6 +44,7 @@ func (f *Finder) storeInvite() error {
 			return err
 		}
 	}
+
 	inv, err := invite.Load(dir.Path())
 	if inv == nil {
 		return err
@@ -54,6 +55,7 @@ func (f *Finder) storeInvite() error {
 	if err != nil || dir.Record().Established {
 		return invite.Remove(dir.Path())
 	}
+
 	f.formation.Invite(inv.Pin(), "", false) // Otherwise the first step could resume a request to another fleet.
 	return nil
 }
@@ -77,17 +79,20 @@ func (f *Finder) useInvite(inv *invite.Invite) <-chan error {
 		}
 		ctx, cancel := context.WithCancel(f.ctx)
 		f.stopInvite = cancel
+
 		f.formation.Invite(inv.Pin(), "", false)
 		f.step(formation.Event{Kind: formation.EvTick})
-		f.tasks.Go(func() {
-			first <- f.tryInvite(ctx, inv)
-			// Retry after an approval too: the next leader may have a key that is not pinned yet.
-			for n := 1; limit.Sleep(ctx, redeemRetry.Delay(n, 0)); n++ {
-				_ = f.tryInvite(ctx, inv) // A health check shows the error.
-			}
-		})
+		f.tasks.Go(func() { f.keepRedeeming(ctx, inv, first) })
 	})
 	return first
+}
+
+// keepRedeeming goes on even after an approval, because the next leader may have a key that is not pinned yet.
+func (f *Finder) keepRedeeming(ctx context.Context, inv *invite.Invite, first chan<- error) {
+	first <- f.tryInvite(ctx, inv)
+	for attempts := 1; limit.Sleep(ctx, redeemRetry.Delay(attempts, 0)); attempts++ {
+		_ = f.tryInvite(ctx, inv) // A health check shows the error.
+	}
 }
 
 // DropInvite deletes the invite, and reports whether there was one.
@@ -103,6 +108,7 @@ func (f *Finder) dropInvite() {
 	if f.stopInvite == nil {
 		return
 	}
+
 	f.stopInvite()
 	f.stopInvite = nil
 	f.formation.Invite(nil, "", false)
@@ -134,6 +140,7 @@ func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem err
 		default:
 			f.m.Board.Clear("invite-failed")
 		}
+
 		pin := inv.Pin()
 		pin.Keys = append(pin.Keys, answer.leader) // A voter of the invite vouches for the leader.
 		f.formation.Invite(pin, answer.endpoint, problem == nil)
@@ -146,17 +153,19 @@ func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem err
 // One refusal is not final, because that voter may be behind.
 func (f *Finder) askVoters(ctx context.Context, inv *invite.Invite) (refusal *redemption, failure error) {
 	var endpoints []string
-	for _, v := range inv.Voters {
-		endpoints = append(endpoints, v.Endpoint)
+	for _, voter := range inv.Voters {
+		endpoints = append(endpoints, voter.Endpoint)
 	}
 	// Discovery or a seed may have found a voter at another address.
 	if target := f.m.Now().Target; target != nil && target.FleetID == inv.Fleet {
 		endpoints = append(endpoints, target.Endpoint, target.Fallback)
 	}
+
 	for i, endpoint := range endpoints {
 		if endpoint == "" || slices.Contains(endpoints[:i], endpoint) {
 			continue
 		}
+
 		answer, err := f.redeem(ctx, inv, endpoint)
 		if err != nil {
 			why, _ := explainFailure(endpoint, "", err)
@@ -171,15 +180,16 @@ func (f *Finder) askVoters(ctx context.Context, inv *invite.Invite) (refusal *re
 
 // redeem sends the secret to endpoint, but only after the machine there has proved a key of the invite.
 func (f *Finder) redeem(ctx context.Context, inv *invite.Invite, endpoint string) (*redemption, error) {
-	s, err := f.dial(ctx, endpoint)
+	session, err := f.dial(ctx, endpoint)
 	if err != nil {
 		return nil, err
 	}
-	defer s.Close(nil)
-	if !inv.Pin().HasKey(s.Peer()) {
+	defer session.Close(nil)
+	if !inv.Pin().HasKey(session.Peer()) {
 		return nil, errors.New("the machine at that address has a key that is not in the invite")
 	}
-	answer, err := membership.CallJSON[wire.RedeemAnswer](ctx, s, wire.VerbRedeem,
+
+	answer, err := membership.CallJSON[wire.RedeemAnswer](ctx, session, wire.VerbRedeem,
 		wire.RedeemRequest{Fleet: inv.Fleet, ID: f.m.ID, Secret: inv.Secret[:]})
 	if err != nil {
 		return nil, err
@@ -198,6 +208,7 @@ func (f *Finder) Join(ctx context.Context, wait bool) (string, error) {
 	if inv == nil {
 		return "", cmp.Or(err, errors.New("no invite is stored in "+dir))
 	}
+
 	if f.checkInvite(inv) == nil && !f.m.Now().Established {
 		first := f.useInvite(inv)
 		if !wait {
@@ -207,12 +218,19 @@ func (f *Finder) Join(ctx context.Context, wait bool) (string, error) {
 			return "", err
 		}
 	}
-	return f.m.Now().Name + " has joined the fleet.", cmp.Or(f.checkInvite(inv), invite.Remove(dir))
+
+	// The invite is deleted even if it was for another fleet.
+	removeErr := invite.Remove(dir)
+	if err := f.checkInvite(inv); err != nil {
+		return "", err
+	}
+	return f.m.Now().Name + " has joined the fleet.", removeErr
 }
 
 func (f *Finder) awaitJoin(ctx context.Context, first <-chan error) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
+
 	select {
 	case err := <-first:
 		if err != nil {
@@ -220,6 +238,7 @@ func (f *Finder) awaitJoin(ctx context.Context, first <-chan error) error {
 		}
 	case <-ctx.Done():
 	}
+
 	if _, err := f.m.Wait(ctx, func(p *membership.Place) bool { return p.Established }); err != nil {
 		return api.Busy("this machine has not joined yet and keeps trying", "To see why, run: pacectl status")
 	}

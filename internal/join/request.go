@@ -35,32 +35,42 @@ type request struct {
 }
 
 // startRequest starts an attempt, in place of the one before.
-func (f *Finder) startRequest(a formation.Action) {
-	p, r := f.m.Now(), f.request
-	var nonce [32]byte
-	f.m.Entropy(nonce[:])
-	if r != nil {
-		r.cancel()
+func (f *Finder) startRequest(action formation.Action) {
+	if f.request != nil {
+		f.request.cancel()
 	}
-	if r != nil && r.fleetID == a.Target.FleetID {
-		r.joiner = r.joiner.Again(nonce, p.Endpoints.Fleet)
-	} else {
-		r = &request{fleetID: a.Target.FleetID, began: time.Now()}
-		r.joiner = enroll.NewJoiner(r.fleetID, p.NodeID, p.Key, p.Endpoints.Fleet, nonce)
-	}
+
+	place := f.m.Now()
 	ctx, cancel := context.WithCancel(f.ctx)
-	r.serial, r.cancel, r.ownName, r.leaderName = a.Request, cancel, p.Name, ""
-	f.request = r
-	try := attempt{f: f, request: r, serial: a.Request, target: a.Target, pin: f.formation.Pin()}
+	f.request = f.requestTo(action.Target.FleetID, place)
+	f.request.serial = action.Request
+	f.request.cancel = cancel
+	f.request.ownName = place.Name
+	f.request.leaderName = ""
+
+	try := attempt{f: f, request: f.request, serial: action.Request, target: action.Target, pin: f.formation.Pin()}
 	f.tasks.Go(func() {
 		defer cancel()
-		f.m.Redirect(a.Target)
+		f.m.Redirect(action.Target)
 		err := try.run(ctx)
-		_ = try.update(ctx, func() error {
+		_ = try.update(ctx, func() error { // A cancelled attempt reports nothing.
 			try.ended(err)
 			return nil
 		})
 	})
+}
+
+// requestTo returns the request to a fleet, with a new nonce. A retry keeps the leader's latest challenge.
+func (f *Finder) requestTo(fleetID string, place *membership.Place) *request {
+	var nonce [32]byte
+	f.m.Entropy(nonce[:])
+
+	if last := f.request; last != nil && last.fleetID == fleetID {
+		last.joiner = last.joiner.Again(nonce, place.Endpoints.Fleet)
+		return last
+	}
+	joiner := enroll.NewJoiner(fleetID, place.NodeID, place.Key, place.Endpoints.Fleet, nonce)
+	return &request{fleetID: fleetID, began: time.Now(), joiner: joiner}
 }
 
 // attempt is one connection on which a request is sent and answered.
@@ -85,28 +95,30 @@ func (a attempt) update(ctx context.Context, change func() error) error {
 
 // run sends the request, and reads answers until one is final.
 func (a attempt) run(ctx context.Context) error {
-	s, err := a.dial(ctx)
+	session, err := a.dial(ctx)
 	if err != nil {
 		return err
 	}
 	var outcome wire.Outcome
 	defer func() {
 		if outcome != wire.OutcomeApproved { // A new learner follows the fleet over this session.
-			s.Close(nil)
+			session.Close(nil)
 		}
 	}()
-	payload, err := a.prepare(ctx, s)
+
+	payload, err := a.prepare(ctx, session)
 	if err != nil {
 		return err
 	}
-	answer, next, done, err := transport.Subscribe(ctx, s, wire.VerbEnroll, payload)
+	answer, next, done, err := transport.Subscribe(ctx, session, wire.VerbEnroll, payload)
 	if err != nil {
 		return err
 	}
 	defer done()
+
 	for ; err == nil; answer, err = next() {
 		err = a.update(ctx, func() (err error) {
-			outcome, err = a.takeAnswer(s, answer)
+			outcome, err = a.takeAnswer(session, answer)
 			return err
 		})
 		if err != nil || outcome != wire.OutcomePending {
@@ -116,22 +128,24 @@ func (a attempt) run(ctx context.Context) error {
 	return err
 }
 
-func (a attempt) dial(ctx context.Context) (s *transport.Session, err error) {
+func (a attempt) dial(ctx context.Context) (*transport.Session, error) {
 	// If an approval could not be saved, its session is still open. A second one would look like a clone.
+	var stale *transport.Session
 	_ = a.update(ctx, func() error {
 		if a.request.outcome == wire.OutcomeApproved {
-			s = a.f.m.Hub.ByKey(a.request.signer)
+			stale = a.f.m.Hub.ByKey(a.request.signer)
 		}
 		return nil
 	})
-	if s != nil {
-		s.Close(nil)
+	if stale != nil {
+		stale.Close(nil)
 	}
-	s, err = a.f.dial(ctx, a.target.Endpoint)
+
+	session, err := a.f.dial(ctx, a.target.Endpoint)
 	if err != nil && a.target.Fallback != "" {
 		return a.f.dial(ctx, a.target.Fallback)
 	}
-	return s, err
+	return session, err
 }
 
 func (f *Finder) dial(ctx context.Context, endpoint string) (*transport.Session, error) {
@@ -141,19 +155,23 @@ func (f *Finder) dial(ctx context.Context, endpoint string) (*transport.Session,
 }
 
 // prepare verifies that the session's machine may speak for the fleet, and returns the signed request.
-func (a attempt) prepare(ctx context.Context, s *transport.Session) (payload []byte, err error) {
+func (a attempt) prepare(ctx context.Context, session *transport.Session) (payload []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, membership.CallTimeout)
 	defer cancel()
-	m, addr := a.f.m, s.RemoteAddr().String()
-	if a.pin != nil && !a.pin.HasKey(s.Peer()) {
-		a.f.report(formation.Event{Kind: formation.EvKeyRefused, Request: a.serial, Endpoint: addr, From: s.Peer()})
-		return nil, fmt.Errorf("%s has the key %s, which is not pinned", addr, s.Peer())
+
+	m := a.f.m
+	addr := session.RemoteAddr().String()
+	key := session.Peer()
+	if a.pin != nil && !a.pin.HasKey(key) {
+		a.f.report(formation.Event{Kind: formation.EvKeyRefused, Request: a.serial, Endpoint: addr, From: key})
+		return nil, fmt.Errorf("%s has the key %s, which is not pinned", addr, key)
 	}
-	if err := m.Hello(ctx, s); err != nil {
+
+	if err := m.Hello(ctx, session); err != nil {
 		return nil, err
 	}
-	if !slices.Contains(a.target.Keys, s.Peer()) { // A redirect has led here.
-		found, err := m.SummaryOf(ctx, s, formation.OriginBeacon)
+	if !slices.Contains(a.target.Keys, key) { // A redirect has led here.
+		found, err := m.SummaryOf(ctx, session, formation.OriginBeacon)
 		if err != nil {
 			return nil, err
 		}
@@ -162,55 +180,76 @@ func (a attempt) prepare(ctx context.Context, s *transport.Session) (payload []b
 			return nil, fmt.Errorf("%s belongs to a different fleet", addr)
 		}
 	}
+
 	err = a.update(ctx, func() error {
-		hello, _, _ := s.Hello()
+		hello, _, _ := session.Hello()
 		signed := a.request.joiner.Request(m.Key)
-		a.request.leaderName, payload = hello.Name, signed.Append(nil)
+		a.request.leaderName = hello.Name
+		payload = signed.Append(nil)
 		return nil
 	})
 	return payload, err
 }
 
 // takeAnswer verifies an answer, and tells formation.
-func (a attempt) takeAnswer(s *transport.Session, payload []byte) (outcome wire.Outcome, err error) {
-	f, r := a.f, a.request
-	answer, err := wire.DecodeEnrollAnswer(payload)
-	if err == nil {
-		outcome, err = r.joiner.Answer(answer, s.Peer())
-	}
-	if err == nil && outcome == wire.OutcomeApproved {
-		_, err = enroll.CheckRoster(answer.Roster, r.fleetID, f.m.ID, f.m.Key.Public())
-	}
+func (a attempt) takeAnswer(session *transport.Session, payload []byte) (wire.Outcome, error) {
+	f := a.f
+	answer, err := a.verify(payload, session.Peer())
 	if err != nil {
 		f.step(formation.Event{Kind: formation.EvAnswerRefused, Request: a.serial, Err: err.Error()})
 		return 0, err
 	}
-	if outcome == wire.OutcomePending && r.answered.IsZero() && f.stopInvite == nil {
-		f.m.Log.Info("Waiting for approval. On "+api.Word(r.leaderName)+", run: pacectl approve",
+
+	needsPerson := answer.Outcome == wire.OutcomePending && f.stopInvite == nil
+	if needsPerson && a.request.answered.IsZero() {
+		f.m.Log.Info("Waiting for approval. On "+api.Word(a.request.leaderName)+", run: pacectl approve",
 			"event", "waiting", "key", f.m.Key.Public().String())
 	}
-	if outcome == wire.OutcomeApproved {
-		f.m.NoteDialed(s)
+	if answer.Outcome == wire.OutcomeApproved {
+		f.m.NoteDialed(session)
 	}
-	r.answered, r.outcome, r.signer = time.Now(), outcome, answer.Signer
+
+	a.request.answered = time.Now()
+	a.request.outcome = answer.Outcome
+	a.request.signer = answer.Signer
 	f.clearJoinFailures()
 	f.step(formation.Event{
-		Kind: formation.EvAnswer, Request: a.serial, FleetID: r.fleetID,
-		Outcome: outcome, From: answer.Signer, Roster: answer.Roster,
+		Kind:    formation.EvAnswer,
+		Request: a.serial,
+		FleetID: a.request.fleetID,
+		Outcome: answer.Outcome,
+		From:    answer.Signer,
+		Roster:  answer.Roster,
 	})
-	return outcome, nil
+	return answer.Outcome, nil
+}
+
+// verify decodes an answer, and checks its signature and the roster of an approval.
+func (a attempt) verify(payload []byte, leader identity.PublicKey) (wire.EnrollAnswer, error) {
+	answer, err := wire.DecodeEnrollAnswer(payload)
+	if err != nil {
+		return answer, err
+	}
+
+	outcome, err := a.request.joiner.Answer(answer, leader)
+	if err != nil || outcome != wire.OutcomeApproved {
+		return answer, err
+	}
+	_, err = enroll.CheckRoster(answer.Roster, a.request.fleetID, a.f.m.ID, a.f.m.Key.Public())
+	return answer, err
 }
 
 // ended tells formation why the attempt is over. err is nil after a final answer.
 func (a attempt) ended(err error) {
-	f := a.f
-	e := formation.Event{Kind: formation.EvRequestEnded, Request: a.serial}
+	event := formation.Event{Kind: formation.EvRequestEnded, Request: a.serial}
 	if err != nil {
-		f.noteJoinFailure(a.target.Endpoint, a.request.leaderName, err)
-		e.Err, e.Full = err.Error(), api.HasCode(err, wire.CodeWaitingListFull, wire.CodeSourceFull)
+		a.f.noteJoinFailure(a.target.Endpoint, a.request.leaderName, err)
+		event.Err = err.Error()
+		event.Full = api.HasCode(err, wire.CodeWaitingListFull, wire.CodeSourceFull)
 	}
 	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Code == wire.CodeNotLeader {
-		e.Kind, e.Endpoint = formation.EvRedirect, refusal.Text
+		event.Kind = formation.EvRedirect
+		event.Endpoint = refusal.Text
 	}
-	f.step(e)
+	a.f.step(event)
 }

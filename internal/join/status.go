@@ -13,10 +13,14 @@ import (
 func (f *Finder) Status(out *api.NodeStatus) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	now := time.Now()
-	out.Joining, out.Seeds, out.Discovery = f.requestStatus(), f.seedStatus(), f.discoveryStatus()
+	out.Joining = f.requestStatus()
+	out.Seeds = f.seedStatus()
+	out.Discovery = f.discoveryStatus()
 	out.Peers.Heard, out.Peers.Authenticated = f.exchange.Peers(now)
-	out.Peers.ForeignFleets, out.Peers.ForeignClear = len(f.exchange.Foreign(now)), f.formation.ForeignClear(now)
+	out.Peers.ForeignFleets = len(f.exchange.Foreign(now))
+	out.Peers.ForeignClear = f.formation.ForeignClear(now)
 }
 
 func (f *Finder) requestStatus() *api.PendingJoin {
@@ -24,26 +28,30 @@ func (f *Finder) requestStatus() *api.PendingJoin {
 	if target == nil {
 		return nil
 	}
+
 	out := &api.PendingJoin{FleetID: target.FleetID, Leader: target.LeaderID, Endpoint: target.Endpoint}
-	if r := f.request; r != nil {
-		out.AskedMS, out.HeardMS = time.Since(r.began).Milliseconds(), api.MillisecondsSince(r.answered)
+	if request := f.request; request != nil {
+		out.AskedMS = time.Since(request.began).Milliseconds()
+		out.HeardMS = api.MillisecondsSince(request.answered)
 		if out.HeardMS != nil {
-			out.Outcome, out.LeaderName = r.outcome.String(), r.leaderName
+			out.Outcome = request.outcome.String()
+			out.LeaderName = request.leaderName
 		}
 	}
 	return out
 }
 
 func (f *Finder) seedStatus() (out []api.SeedStatus) {
-	for _, s := range f.formation.Seeds() {
-		status := api.SeedStatus{Endpoint: s.Endpoint, Origin: s.Origin.String()}
-		if err := f.health.seeds[s.Endpoint]; err != nil && s.Problem == formation.LogSeedFailed {
-			status.Result, _ = explainFailure(s.Endpoint, "", err)
-		} else if s.Problem != 0 {
-			status.Result = s.Problem.String()
+	for _, seed := range f.formation.Seeds() {
+		status := api.SeedStatus{Endpoint: seed.Endpoint, Origin: seed.Origin.String()}
+		if err := f.health.seeds[seed.Endpoint]; err != nil && seed.Problem == formation.LogSeedFailed {
+			status.Result, _ = explainFailure(seed.Endpoint, "", err)
+		} else if seed.Problem != 0 {
+			status.Result = seed.Problem.String()
 		}
 		out = append(out, status)
 	}
+
 	if f.health.srv.Endpoint != "" {
 		out = append(out, f.health.srv)
 	}
@@ -58,15 +66,17 @@ func (f *Finder) discoveryStatus() api.DiscoveryStatus {
 	case f.port == nil:
 		out.OffReason = "--discovery is empty"
 	default:
-		out.Listener, out.Answering = f.port.ListenerAddr().String(), f.port.AnsweringAddr().String()
+		out.Listener = f.port.ListenerAddr().String()
+		out.Answering = f.port.AnsweringAddr().String()
 	}
-	for _, c := range f.interfaces {
-		status := api.InterfaceStatus{Name: c.Name, Used: c.Used}
-		if c.Addr.IsValid() {
-			status.Address = c.Addr.String()
+
+	for _, choice := range f.interfaces {
+		status := api.InterfaceStatus{Name: choice.Name, Used: choice.Used}
+		if choice.Addr.IsValid() {
+			status.Address = choice.Addr.String()
 		}
-		if !c.Used {
-			status.Why = c.Why
+		if !choice.Used {
+			status.Why = choice.Why
 		}
 		out.Interfaces = append(out.Interfaces, status)
 	}
@@ -77,34 +87,43 @@ func (f *Finder) discoveryStatus() api.DiscoveryStatus {
 func (f *Finder) Facts(out *api.NodeFacts) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	out.BeaconsSent = f.exchange.Count(discovery.CountBeaconsSent)
 	out.BeaconsHeard = f.exchange.Count(discovery.CountBeaconsHeard)
-	for _, h := range f.exchange.Heard(time.Now()) {
+	for _, heard := range f.exchange.Heard(time.Now()) {
 		out.Heard = append(out.Heard, api.BeaconSource{
-			Address: h.From.String(), HeardMS: time.Since(h.LastBeacon).Milliseconds(), Proven: h.Proven,
+			Address: heard.From.String(),
+			HeardMS: time.Since(heard.LastBeacon).Milliseconds(),
+			Proven:  heard.Proven,
 		})
 	}
 }
 
+// countingPort is a port of real sockets, which count their errors.
+type countingPort interface {
+	Stats() transport.DatagramStats
+}
+
 // Measure sets the metrics of discovery and formation.
-func (f *Finder) Measure(s *api.Snapshot) {
+func (f *Finder) Measure(snapshot *api.Snapshot) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	for _, row := range discovery.Counters {
-		s.Set(row.Metric, float64(f.exchange.Count(row.Counter)))
+		snapshot.Set(row.Metric, float64(f.exchange.Count(row.Counter)))
 	}
 	for _, row := range formation.Counters {
-		s.Set(row.Metric, float64(f.formation.Count(row.Counter)))
+		snapshot.Set(row.Metric, float64(f.formation.Count(row.Counter)))
 	}
+
 	peers, _ := f.exchange.Peers(time.Now())
-	s.Set("pace_discovery_peers", float64(peers))
-	s.Set("pace_discovery_foreign_fleets", float64(len(f.exchange.Foreign(time.Now()))))
-	if sockets, ok := f.port.(interface {
-		Stats() transport.DatagramStats
-	}); ok {
+	snapshot.Set("pace_discovery_peers", float64(peers))
+	snapshot.Set("pace_discovery_foreign_fleets", float64(len(f.exchange.Foreign(time.Now()))))
+
+	if sockets, ok := f.port.(countingPort); ok {
 		stats := sockets.Stats()
-		s.Set("pace_discovery_send_errors_total", float64(stats.SendErrors))
-		s.Set("pace_discovery_receive_errors_total", float64(stats.ReceiveErrors))
-		s.Set("pace_discovery_receive_dropped_total", float64(stats.ReceiveDropped))
+		snapshot.Set("pace_discovery_send_errors_total", float64(stats.SendErrors))
+		snapshot.Set("pace_discovery_receive_errors_total", float64(stats.ReceiveErrors))
+		snapshot.Set("pace_discovery_receive_dropped_total", float64(stats.ReceiveDropped))
 	}
 }
