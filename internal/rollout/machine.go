@@ -345,7 +345,7 @@ func (s *Service) observe(status bundle.Status, err error) {
 
 	s.own.unknown = err
 	if err == nil {
-		s.own.setLocked(progressOf(status))
+		s.own.setLocked(s.progressOf(status))
 	}
 }
 
@@ -370,13 +370,14 @@ func (s *Service) check(ctx context.Context) {
 	s.own.progress.Unhealthy = status.Unhealthy
 }
 
-func progressOf(status bundle.Status) progress {
+func (s *Service) progressOf(status bundle.Status) progress {
+	rebooting := status.Phase == bundle.Rebooting || status.Phase == bundle.RebootingBack
 	p := progress{
 		Turn:      status.Attempt,
 		Phase:     status.Phase,
 		Serial:    status.Current,
 		Unhealthy: status.Unhealthy,
-		Rebooted:  status.Rebooted || status.Phase == bundle.Rebooting || status.Phase == bundle.RebootingBack,
+		Rebooted:  status.Rebooted || (rebooting && s.runner.CanReboot()),
 	}
 
 	switch status.Phase {

@@ -50,6 +50,7 @@ type state struct {
 	Restarts        int           `json:"restarts"` // unplanned ones; going back counts from zero
 	Boot            string        `json:"boot"`
 	EarlierShutdown string        `json:"earlier_shutdown"` // was scheduled before the run, so not by a script
+	RebootOrdered   bool          `json:"reboot_ordered"`   // in this phase
 	RebootedForward bool          `json:"rebooted_forward"` // as apply asked
 }
 

@@ -73,6 +73,7 @@ func (a *applier) runPhase(s *state) (Phase, error) {
 // enter moves s to a phase.
 func (s *state) enter(phase Phase) {
 	s.Status.Phase = phase
+	s.RebootOrdered = false
 	s.Status.Error = head(oneLine(s.Status.Error), maxError)
 
 	if phase == Applied {
@@ -149,12 +150,16 @@ func (a *applier) reboot(s *state) error {
 		return errors.New("the scheduled shutdown was cancelled")
 	}
 
-	// If the phase were not on disk, the next start would run the script and reboot again.
-	if err := a.save(*s); err != nil {
-		return err
+	// The order is saved first, and never repeated. So not even a boot id that stays the same causes a loop.
+	if s.RebootOrdered {
+		return errors.New("a reboot was ordered, but the system reports no new boot")
 	}
 	if a.Power.CanReboot() && !limit.Sleep(a.ctx, rebootNotice) {
 		return a.ctx.Err()
+	}
+	s.RebootOrdered = true
+	if err := a.save(*s); err != nil {
+		return err
 	}
 	if err := a.Power.Reboot(a.ctx); err != nil {
 		return err

@@ -286,19 +286,20 @@ func Overdue(v *fleet.View, running map[string]time.Duration) (late []fleet.Memb
 		return nil
 	}
 
+	const assumedSeconds = 600 // if the canaries have had other turns since
 	var slowest int64
 	byGroup := map[string]int64{}
 	for m := range v.Members() {
 		if done := &m.Deployment; done.Canary && done.State == fleet.TurnApplied {
-			byGroup[done.Group] = max(byGroup[done.Group], done.Seconds)
-			slowest = max(slowest, done.Seconds)
+			byGroup[done.Group] = max(byGroup[done.Group], done.Seconds, 1)
+			slowest = max(slowest, done.Seconds, 1)
 		}
 	}
 
 	for m := range v.Members() {
 		deployment := &m.Deployment
 		allWait := m.Role != fleet.RoleLearner || (deployment.Canary && !deployment.Late)
-		usual := time.Duration(cmp.Or(byGroup[deployment.Group], slowest)) * time.Second
+		usual := time.Duration(cmp.Or(byGroup[deployment.Group], slowest, assumedSeconds)) * time.Second
 		if deployment.State == fleet.TurnRunning && !allWait && running[m.ID] > 3*usual+2*time.Minute {
 			late = append(late, m)
 		}

@@ -1,6 +1,7 @@
 package rollouts
 
 import (
+	"bytes"
 	"net/netip"
 	"slices"
 	"strings"
@@ -278,5 +279,41 @@ func TestStaleReportDoesNotEndTheCurrentTurn(t *testing.T) {
 		_, err := s.leader().Propose(s.Context(), fleet.Reported(stale, 1))
 		s.Must(err)
 		s.wantRuns("bad", 1)
+	})
+}
+
+func TestBootIDThatNeverChangesCausesNoLoop(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		s.push(change{name: "kernel", reboots: true, boot: func(h *host) error { h.boots--; return nil }})
+		s.wantState(plan.NeedsReboot, s.hosts[1])
+		s.wantRuns("kernel", 1)
+	})
+}
+
+func TestSignedTimeoutLimitsApply(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		archive := s.sign(v1)
+		header, err := bundle.ReadHeader(bytes.NewReader(archive))
+		s.Must(err)
+		limits := bundle.Limits{Timeout: applyTime / 2}
+		file, err := bundle.Sign(archive[len(header.Raw):], header.Fleet, s.serial, limits, s.key.Signer)
+		s.Must(err)
+
+		s.Must(s.upload(file))
+		s.Contains(s.wantState(plan.Failed, s.hosts[0]), "timed out after 1s")
+	})
+}
+
+func TestCanaryThatTurnsUnhealthyStopsTheRollout(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		canary := s.hosts[1]
+		canary.slowDown(2 * time.Minute)
+		s.hosts[2].slowDown(5 * time.Minute)
+		leaks := func(h *host) bool { return h == canary && time.Since(h.since) > 3*time.Minute }
+
+		s.push(change{name: "leak", check: failsIf(leaks)})
+		s.Contains(s.wantStage(plan.Stopped), canary.Name, "unhealthy")
+		s.wantState(plan.UpToDate, s.hosts[2])
+		s.wantRuns("leak", 2)
 	})
 }
