@@ -253,16 +253,17 @@ func TestApplyWaitsForAFailingHelper(t *testing.T) {
 
 func TestOldBundleDoesNotProveTheNewOne(t *testing.T) {
 	run(t, 1, 3, func(s *site) {
-		s.hosts[1].slowDown(10 * time.Second)
-		s.hosts[2].slowDown(time.Minute)
 		s.push(v1)
 		s.waitForStart("v1", 1)
 		succeeding := bundle.Version(s.serial)
 
+		// The old bundle succeeds after the push, and before the new canary is chosen.
+		s.Must(s.leader().Queue("pause", ""))
 		s.push(change{name: "bad", apply: fails})
+		s.Soon(func() bool { return s.status(s.hosts[1]).Bundle == succeeding })
+		s.resume()
 		s.wantStage(plan.Stopped)
 		s.wantRuns("bad", 1)
-		s.Equal(s.status(s.hosts[1]).Bundle, succeeding)
 	})
 }
 
