@@ -11,12 +11,11 @@ export GOFLAGS += -trimpath
 VERSION      ?= $(shell git describe --tags --always --dirty 2>/dev/null | sed 's/^v//' || echo 0.0.0)
 LDFLAGS      := -s -w -X pace-node/internal/version.Version=$(VERSION)
 PLATFORMS    := linux-amd64 linux-arm64 windows-amd64 windows-arm64 darwin-amd64 darwin-arm64
-RUN          := go run ./test/runner
 # These packages start no goroutines, so the race detector has nothing to find in them.
 SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|archtest|local|statedir
-STATICCHECK  := build/tools/staticcheck
+LINT         := $(CURDIR)/build/tools/golangci-lint
 
-.PHONY: help build $(PLATFORMS) test race lint vet e2e page bench-page screenshots demo demo-check bench sim fuzz figures docs clean vuln packages package-windows package-macos lint-packages test-packages
+.PHONY: help build $(PLATFORMS) test race cover lint vet e2e page bench-page screenshots demo demo-check bench sim fuzz figures docs clean vuln packages package-windows package-macos lint-packages test-packages
 
 help: ## list the targets
 	@grep -hE '^[a-z][a-z0-9-]*:.*## ' $(MAKEFILE_LIST) | sort | awk 'BEGIN {FS = ":.*## "}; {printf "  make %-15s %s\n", $$1, $$2}'
@@ -48,13 +47,20 @@ $(PLATFORMS):
 		-o build/$@/pace-node$(if $(findstring windows,$@),.exe) ./cmd/pace-node
 
 test: ## run the tests that need no root
-	$(RUN) test -vet=off ./...
+	test/run.sh -vet=off ./...
 
 # With more than one processor, the race detector itself can crash in testing/synctest (golang/go#78156).
 # It finds races on one processor too.
 race: ## run the tests with the race detector (needs a C compiler)
-	CGO_ENABLED=1 $(RUN) test -vet=off -race -cpu 1 -timeout 30m \
+	CGO_ENABLED=1 test/run.sh -vet=off -race -cpu 1 -timeout 30m \
 		$$(go list ./... | sed 's/^pace-node/./' | grep -vE '/($(SEQUENTIAL))$$')
+
+# Every test counts for every package, because the simulator tests most of them.
+cover: ## show test coverage per package, and write build/cover.html
+	@mkdir -p build
+	test/run.sh -vet=off -coverpkg=./cmd/...,./internal/...,./platform/... -coverprofile=build/cover.txt ./...
+	go tool cover -html=build/cover.txt -o=build/cover.html
+	@awk -f test/cover.awk build/cover.txt | sort
 
 vet: ## go vet for every system
 	for os in linux windows darwin; do for arch in amd64 arm64; do GOOS=$$os GOARCH=$$arch go vet ./...; done; done
@@ -62,20 +68,19 @@ vet: ## go vet for every system
 	go vet -tags formatnext ./internal/fleet
 	cd installer && go vet ./...
 
-$(STATICCHECK): tools/go.mod
-	@mkdir -p build/tools
-	cd tools && go build -o ../$@ honnef.co/go/tools/cmd/staticcheck
+$(LINT): tools/go.mod
+	go -C tools build -ldflags '-s -w' -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-# Under -trimpath, a shared cache returns file names of other checkouts, and staticcheck reports used code as unused.
-lint: export STATICCHECK_CACHE = $(CURDIR)/build/.staticcheck
+# Under -trimpath, a shared cache returns file names of other checkouts.
+lint: export GOLANGCI_LINT_CACHE = $(CURDIR)/build/.golangci-lint
 lint: export GOGC = 300
-lint: vet $(STATICCHECK) ## gofmt, line width, vet for every system, staticcheck, go.mod tidy
-	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "gofmt wants: $$out"; exit 1; fi
-	@git grep -n '' -- '*.go' | perl -CS -ne 's/^(.*?:\d+):// and $$at = $$1; s/\t/    /g;' \
-		-e 'if (/.{121}/) { print "$$at: wider than 120 columns\n"; $$bad = 1 } END { $$? = $$bad }'
+lint: $(LINT) ## run golangci-lint for every system, and check that go.mod is tidy
+	GOOS=linux $(LINT) run --build-tags e2e,packages,crashpoints
+	GOOS=windows $(LINT) run
+	GOOS=darwin GOARCH=arm64 $(LINT) run
+	$(LINT) run --build-tags formatnext ./internal/fleet
+	cd installer && $(LINT) run
 	go mod tidy -diff
-	printf '%s\n' 'linux: GOOS=linux' 'windows: GOOS=windows' 'darwin: GOOS=darwin' \
-		'tagged: GOOS=linux -tags=e2e,packages,crashpoints' | $(STATICCHECK) -matrix ./...
 
 # axe-core checks the page's accessibility. The lock file has its digest.
 build/axe/axe.min.js: test/axe/package.json test/axe/package-lock.json
@@ -86,8 +91,8 @@ build/axe/axe.min.js: test/axe/package.json test/axe/package-lock.json
 
 e2e: build/pace-node-next build/pace-node-crash build/pace-node-clock build/tools/helper-go
 e2e: build/pace-node build/axe/axe.min.js ## run the network, browser and crash tests (needs root, dnsmasq, chromium and npm)
-	$(RUN) test -tags formatnext -run TestNextFormat ./internal/fleet
-	$(RUN) test -vet=off -count=1 -tags e2e -p 1 -parallel 32 ./test/e2e/... ./test/crash ./test/figures
+	test/run.sh -tags formatnext -run TestNextFormat ./internal/fleet
+	test/run.sh -vet=off -count=1 -tags e2e -p 1 -parallel 32 ./test/e2e/... ./test/crash ./test/figures
 
 page: ## rebuild the web page's committed files from web/ (needs npm)
 	cd web && npm ci --ignore-scripts --no-audit --no-fund && node build.js
@@ -117,8 +122,9 @@ sim: ## simulate SEEDS random scenarios in virtual time
 
 FUZZTIME ?= 30s
 fuzz: ## run each fuzz target for FUZZTIME
-	$(RUN) fuzz -time $(FUZZTIME) ./internal/...
-	go build -o build/tools/runner ./test/runner && cd installer && ../build/tools/runner fuzz -time $(FUZZTIME) ./internal/linuxpkg ./macpkg ./msipkg
+	go build -o build/tools/fuzz ./test/fuzz
+	build/tools/fuzz -time $(FUZZTIME) ./internal/...
+	cd installer && ../build/tools/fuzz -time $(FUZZTIME) ./internal/linuxpkg ./macpkg ./msipkg
 
 figures: build/pace-node ## measure speed and size; BEFORE=DIR compares with a checkout, ONLY=REGEXP selects rows (needs root)
 	@go run ./test/figures -before '$(BEFORE)' -only '$(value ONLY)' | tee build/figures.md
@@ -128,8 +134,7 @@ docs: ## regenerate the list of metrics, the completions and the schemas
 	PACE_WRITE_DOCS=1 go test -count=1 -run '^TestDocs' $(DOCS)
 
 packages: ## build deb, rpm, msi and pkg files into dist/, and check that they are reproducible
-	@mkdir -p build/tools && go build -o build/tools/runner ./test/runner
-	cd installer && go vet ./... && ../build/tools/runner test ./... && go run ./cmd/mkpackages -out ../dist -twice
+	cd installer && go vet ./... && ../test/run.sh ./... && go run ./cmd/mkpackages -out ../dist -twice
 	$(MAKE) package-windows
 	$(MAKE) package-macos
 
@@ -158,7 +163,7 @@ lint-packages: ## check the built packages with lintian, rpmlint, shellcheck and
 
 test-packages: ## test the packages under systemd and Wine; TOPIC=deb runs one folder of test/packages (needs root)
 	test/packages/prepare.sh
-	$(RUN) test -vet=off -count=1 -tags packages -p 1 -parallel 4 -timeout 30m ./test/packages/$(or $(TOPIC),...)
+	test/run.sh -vet=off -count=1 -tags packages -p 1 -parallel 4 -timeout 30m ./test/packages/$(or $(TOPIC),...)
 
 VULNDB ?= v0.0.0-20261105234957-e22db6528018
 vuln: ## check for known vulnerabilities

@@ -1,0 +1,19 @@
+version: "2"
+
+linters:
+  default: none
+  enable: [govet, ineffassign, lll, staticcheck, unused]
+  settings:
+    lll:
+      line-length: 120
+      tab-width: 4
+    staticcheck:
+      # Staticcheck's own defaults, and a comment for every package.
+      checks: [all, -QF*, -SA9003, -ST1003, -ST1016, -ST1020, -ST1021, -ST1022, -ST1023]
+
+formatters:
+  enable: [gofmt]
+
+issues:
+  max-issues-per-linter: 0
+  max-same-issues: 0
