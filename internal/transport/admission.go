@@ -22,21 +22,22 @@ type Admission struct {
 
 // handleInbound starts an inbound session. A stranger waits for a slot, so that a crowd is served in turn.
 func (h *Hub) handleInbound(ctx context.Context, conn keyConn) error {
-	s := h.newSession(conn, "")
-	s.slot = slot{
-		source: sourceOf(s.remote),
-		evict:  func() { s.Close(refuseStrangersFull) },
-		exempt: func() bool { return !s.stranger() },
+	session := h.newSession(conn, "")
+	session.slot = slot{
+		source: sourceOf(session.remote),
+		evict:  func() { session.Close(refuseStrangersFull) },
+		exempt: func() bool { return !session.stranger() },
 	}
-	for tries := 1; s.stranger() && !h.strangers.add(&s.slot); tries++ {
+
+	for tries := 1; session.stranger() && !h.strangers.add(&session.slot); tries++ {
 		if !limit.Sleep(ctx, slotBackoff.Delay(tries, rand.Float64())) {
-			s.mux.send(frame{kind: frameRefuse, data: refuseStrangersFull.payload()})
-			s.Close(nil)
-			s.mux.finish()
+			session.mux.send(frame{kind: frameRefuse, data: refuseStrangersFull.payload()})
+			session.Close(nil)
+			session.mux.finish()
 			return refuseStrangersFull
 		}
 	}
-	return h.start(s)
+	return h.start(session)
 }
 
 // Recheck applies the limits for non-members to keys that are no longer members. Call it after a member was removed.

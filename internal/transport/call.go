@@ -40,11 +40,12 @@ func Call(ctx context.Context, to Opener, verb wire.Verb, payload []byte) ([]byt
 func Subscribe(
 	ctx context.Context, to Opener, verb wire.Verb, payload []byte,
 ) (answer []byte, next func() ([]byte, error), stop func(), err error) {
-	row, _ := wire.LookupVerb(verb)
-	if len(payload) > int(row.MaxRequest) {
-		err := fmt.Errorf("%s has %d bytes, at most %d: %w", verb, len(payload), row.MaxRequest, ErrFrameTooLarge)
+	info, _ := wire.LookupVerb(verb)
+	if len(payload) > int(info.MaxRequest) {
+		err := fmt.Errorf("%s has %d bytes, at most %d: %w", verb, len(payload), info.MaxRequest, ErrFrameTooLarge)
 		return nil, nil, nil, err
 	}
+
 	stream, err := to.Open(ctx)
 	if err != nil {
 		return nil, nil, nil, fmt.Errorf("%s: %w", verb, err)
@@ -54,21 +55,23 @@ func Subscribe(
 		unwatch()
 		stream.Close()
 	}
+
 	read := func(want wire.Status) ([]byte, error) {
-		reply, err := readReply(stream, want, row.MaxReply)
+		reply, err := readReply(stream, want, info.MaxReply)
 		if err == nil {
 			return reply, nil
 		}
 		if _, refused := errors.AsType[*wire.Error](err); !refused {
-			err = cmp.Or(ctx.Err(), err)
+			err = cmp.Or(ctx.Err(), err) // Report the cancellation, and not the deadline that it has set.
 		}
 		return nil, fmt.Errorf("%s: %w", verb, err)
 	}
 
-	session, _ := to.(*Session)
+	session, _ := to.(*Session) // nil on the admin socket
 	if session != nil {
-		session.classify(row)
+		session.classify(info)
 	}
+
 	// If the write fails, the read fails too, or returns the peer's reason for closing the stream.
 	_, _ = stream.Write(wire.AppendRequest(nil, verb, payload))
 	if answer, err = read(wire.StatusOK); err != nil {
@@ -78,7 +81,9 @@ func Subscribe(
 		}
 		return nil, nil, nil, err
 	}
-	return answer, func() ([]byte, error) { return read(wire.StatusPush) }, stop, nil
+
+	next = func() ([]byte, error) { return read(wire.StatusPush) }
+	return answer, next, stop, nil
 }
 
 func readReply(r io.Reader, want wire.Status, maxLength uint32) ([]byte, error) {
@@ -86,10 +91,13 @@ func readReply(r io.Reader, want wire.Status, maxLength uint32) ([]byte, error) 
 	if _, err := io.ReadFull(r, header[:]); err != nil {
 		return nil, fmt.Errorf("no answer: %w", err)
 	}
+
 	status, length, err := wire.ParseReplyHeader(header)
-	if err != nil || length > maxLength || status != want && status != wire.StatusError {
+	expected := status == want || status == wire.StatusError
+	if err != nil || length > maxLength || !expected {
 		return nil, errProtocol
 	}
+
 	payload, err := ReadBody(r, int(length))
 	if err != nil {
 		return nil, fmt.Errorf("incomplete answer: %w", err)
@@ -114,7 +122,8 @@ func ReadBody(r io.Reader, length int) ([]byte, error) {
 	body := []byte{}
 	for len(body) < length {
 		grown := make([]byte, min(length, max(firstSize, 2*len(body))))
-		if _, err := io.ReadFull(r, grown[copy(grown, body):]); err != nil {
+		filled := copy(grown, body)
+		if _, err := io.ReadFull(r, grown[filled:]); err != nil {
 			return nil, err
 		}
 		body = grown
@@ -122,17 +131,17 @@ func ReadBody(r io.Reader, length int) ([]byte, error) {
 	return body, nil
 }
 
-// HeaderError explains the code that wire.ParseRequestHeader returned for h.
-func HeaderError(code wire.ErrorCode, row wire.VerbInfo, h [wire.RequestHeaderSize]byte) *wire.Error {
+// HeaderError explains the code that wire.ParseRequestHeader returned for header.
+func HeaderError(code wire.ErrorCode, info wire.VerbInfo, header [wire.RequestHeaderSize]byte) *wire.Error {
 	switch code {
 	case wire.CodeTooLarge:
 		return wire.NewError(code, fmt.Sprintf("%s takes at most %d bytes, this request has %d",
-			row.Name, row.MaxRequest, binary.BigEndian.Uint32(h[3:])), "")
+			info.Name, info.MaxRequest, binary.BigEndian.Uint32(header[3:])), "")
 	case wire.CodeUnsupportedVersion:
 		return wire.NewError(code, fmt.Sprintf("this node speaks protocol versions %d to %d, the request has %d",
-			wire.OldestProtocolVersion, wire.ProtocolVersion, h[1]), "upgrade the older machine")
+			wire.OldestProtocolVersion, wire.ProtocolVersion, header[1]), "upgrade the older machine")
 	case wire.CodeUnknownVerb:
-		return wire.NewError(code, fmt.Sprintf("verb %#02x is unknown to this node", h[2]), "upgrade this node")
+		return wire.NewError(code, fmt.Sprintf("verb %#02x is unknown to this node", header[2]), "upgrade this node")
 	}
 	return wire.NewError(code, "", "")
 }
@@ -144,6 +153,7 @@ func WatchClose(ctx context.Context, conn net.Conn) (watched context.Context, st
 	if _, ok := conn.(replyStream); ok { // A handler's context already ends with its stream.
 		return ctx, cancel
 	}
+
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -108,6 +108,7 @@ func openDatagram(cfg DatagramConfig, goos string) (*Datagrams, error) {
 	if cfg.Listen.Addr().Unmap().Is6() {
 		return nil, fmt.Errorf("--discovery=%s: beacons need an IPv4 address; use 0.0.0.0 for all", cfg.Listen)
 	}
+
 	d := &Datagrams{
 		rules:      InterfaceRules{Include: cfg.Include, Exact: cfg.Listen.Addr().Unmap(), Loopback: cfg.Loopback},
 		perAddress: goos == "windows",
@@ -118,6 +119,7 @@ func openDatagram(cfg DatagramConfig, goos string) (*Datagrams, error) {
 		replies:    map[netip.Addr]*net.UDPConn{},
 	}
 	d.ctx, d.cancel = context.WithCancel(context.Background())
+
 	if err := d.open(cfg.Listen); err != nil {
 		d.Close()
 		return nil, err
@@ -128,7 +130,8 @@ func openDatagram(cfg DatagramConfig, goos string) (*Datagrams, error) {
 func (d *Datagrams) open(listen netip.AddrPort) (err error) {
 	d.list()
 	isExact := func(c InterfaceChoice) bool { return c.Addr.Addr() == d.rules.Exact }
-	if d.rules.hasExact() && !d.rules.Loopback && d.choices != nil && !slices.ContainsFunc(d.choices, isExact) {
+	mustExist := d.onlyOneAddress() && d.choices != nil
+	if mustExist && !slices.ContainsFunc(d.choices, isExact) {
 		return fmt.Errorf("--discovery=%s: no interface has that address; use 0.0.0.0 for all", listen)
 	}
 
@@ -139,12 +142,16 @@ func (d *Datagrams) open(listen netip.AddrPort) (err error) {
 	if d.listener, err = d.bind(netip.AddrPortFrom(host, listen.Port()), false); err != nil {
 		return fmt.Errorf("discovery listener (--discovery): %w", err)
 	}
+
 	// With a socket for each address, the others still work, and Relist retries the failed one.
 	if err := d.bindReplies(); err != nil && (!d.perAddress || d.rules.Loopback) {
 		return fmt.Errorf("discovery reply socket (--discovery-reply-port): %w", err)
 	}
 	return nil
 }
+
+// onlyOneAddress reports whether --discovery limits this node to one address of the real network.
+func (d *Datagrams) onlyOneAddress() bool { return d.rules.hasExact() && !d.rules.Loopback }
 
 // bind opens a socket and starts reading it.
 func (d *Datagrams) bind(addr netip.AddrPort, reply bool) (*net.UDPConn, error) {
@@ -156,7 +163,9 @@ func (d *Datagrams) bind(addr netip.AddrPort, reply bool) (*net.UDPConn, error) 
 	if err != nil {
 		return nil, err
 	}
-	conn, options := socket.(*net.UDPConn), ipv4.NewPacketConn(socket)
+
+	conn := socket.(*net.UDPConn)
+	options := ipv4.NewPacketConn(socket)
 	_ = conn.SetReadBuffer(receiveBuffer) // The system may have a lower limit.
 	if d.multicast {
 		err = useLoopbackGroup(options, reply)
@@ -167,6 +176,7 @@ func (d *Datagrams) bind(addr netip.AddrPort, reply bool) (*net.UDPConn, error) 
 		conn.Close()
 		return nil, err
 	}
+
 	d.readers.Go(func() { d.read(conn, reply) })
 	return conn, nil
 }
@@ -177,6 +187,7 @@ func useLoopbackGroup(c *ipv4.PacketConn, send bool) error {
 	if i < 0 {
 		return cmp.Or(err, errors.New("this machine has no loopback interface"))
 	}
+
 	if send {
 		return errors.Join(c.SetMulticastInterface(&links[i]), c.SetMulticastLoopback(true), c.SetMulticastTTL(0))
 	}
@@ -212,6 +223,7 @@ func (d *Datagrams) replyHost() netip.Addr {
 func (d *Datagrams) bindReplies() (failed error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	wanted := []netip.Addr{d.replyHost()}
 	if d.perAddress {
 		wanted = nil
@@ -228,6 +240,7 @@ func (d *Datagrams) bindReplies() (failed error) {
 			delete(d.replies, addr)
 		}
 	}
+
 	for _, addr := range wanted {
 		if d.replies[addr] != nil || d.ctx.Err() != nil {
 			continue
@@ -237,7 +250,8 @@ func (d *Datagrams) bindReplies() (failed error) {
 			failed = err
 			continue
 		}
-		d.replies[addr], d.replyPort = conn, addrPort(conn.LocalAddr()).Port()
+		d.replies[addr] = conn
+		d.replyPort = addrPort(conn.LocalAddr()).Port() // If the kernel chose it, the next sockets use it too.
 	}
 	return failed
 }
@@ -249,10 +263,12 @@ func (d *Datagrams) list() (changed bool) {
 		d.log.Warn("list", "Cannot list the network interfaces. Retrying", "error", err)
 		return false
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	changed = defaultLink != d.defaultLink || !slices.Equal(choices, d.choices)
-	d.choices, d.defaultLink = choices, defaultLink
+	d.choices = choices
+	d.defaultLink = defaultLink
 	return changed
 }
 
@@ -267,19 +283,21 @@ func (d *Datagrams) Relist() bool {
 
 // Beacon implements DatagramPort.
 func (d *Datagrams) Beacon(b []byte) (failed []SendError) {
-	for _, c := range d.Interfaces() {
-		if !c.Used {
+	for _, choice := range d.Interfaces() {
+		if !choice.Used {
 			continue
 		}
 		if d.multicast {
-			c.Broadcast = loopbackGroup
+			choice.Broadcast = loopbackGroup
 		}
-		from, to := c.Addr.Addr(), netip.AddrPortFrom(c.Broadcast, d.ListenerAddr().Port())
-		if err := d.write(from, c.Index, to, b); err != nil {
+
+		from := choice.Addr.Addr()
+		to := netip.AddrPortFrom(choice.Broadcast, d.ListenerAddr().Port())
+		if err := d.write(from, choice.Index, to, b); err != nil {
 			d.sendErrors.Add(1)
-			failed = append(failed, SendError{c.Name, from, to, err})
-			d.log.Warn("beacon "+c.Name, "Cannot send a discovery beacon. Retrying",
-				"interface", c.Name, "from", from.String(), "to", to.String(), "error", err)
+			failed = append(failed, SendError{Interface: choice.Name, From: from, To: to, Err: err})
+			d.log.Warn("beacon "+choice.Name, "Cannot send a discovery beacon. Retrying",
+				"interface", choice.Name, "from", from.String(), "to", to.String(), "error", err)
 		}
 	}
 	return failed
@@ -325,9 +343,12 @@ func (d *Datagrams) replySocket(from netip.Addr) *net.UDPConn {
 
 // read receives datagrams until conn is closed. No other error is fatal to a UDP socket.
 func (d *Datagrams) read(conn *net.UDPConn, reply bool) {
-	buffer, control := make([]byte, 2*wire.MaxDatagram), ipv4.NewControlMessage(packetInfo)
+	buffer := make([]byte, 2*wire.MaxDatagram)
+	control := ipv4.NewControlMessage(packetInfo)
 	bound := addrPort(conn.LocalAddr()).Addr()
-	for failures := 0; ; {
+
+	failures := 0
+	for {
 		var n, controlSize int
 		var from netip.AddrPort
 		var err error
@@ -354,11 +375,13 @@ func (d *Datagrams) read(conn *net.UDPConn, reply bool) {
 		}
 		to, _ := netip.AddrFromSlice(info.Dst.To4())
 		local, ok := d.replyAddr(info.IfIndex, from.Addr().Unmap(), cmp.Or(to, bound))
-		if !ok || d.rules.hasExact() && !d.rules.Loopback && local != d.rules.Exact {
+		if !ok || (d.onlyOneAddress() && local != d.rules.Exact) {
 			continue
 		}
+
+		data := slices.Clone(buffer[:min(n, wire.MaxDatagram+1)])
 		select {
-		case d.received <- Received{reply, unmap(from), local, slices.Clone(buffer[:min(n, wire.MaxDatagram+1)])}:
+		case d.received <- Received{Answering: reply, From: unmap(from), Local: local, Bytes: data}:
 		default:
 			d.dropped.Add(1)
 		}
@@ -371,18 +394,19 @@ func (d *Datagrams) replyAddr(index int, from, to netip.Addr) (local netip.Addr,
 	if d.rules.Loopback {
 		return loopbackAddr, from.IsLoopback()
 	}
+
 	var addressed, sameSubnet, sameLink netip.Addr
-	for _, c := range d.Interfaces() {
-		arrivedHere := c.Index == index || index == 0 && c.Addr.Contains(from)
+	for _, choice := range d.Interfaces() {
+		arrivedHere := choice.Index == index || (index == 0 && choice.Addr.Contains(from))
 		switch {
-		case arrivedHere && c.Skip == skipExcluded:
+		case arrivedHere && choice.Skip == skipExcluded:
 			return netip.Addr{}, false
-		case c.Addr.Addr() == to:
+		case choice.Addr.Addr() == to:
 			addressed = to
-		case arrivedHere && c.Used && c.Addr.Contains(from):
-			sameSubnet = cmp.Or(sameSubnet, c.Addr.Addr())
-		case arrivedHere && c.Used:
-			sameLink = cmp.Or(sameLink, c.Addr.Addr())
+		case arrivedHere && choice.Used && choice.Addr.Contains(from):
+			sameSubnet = cmp.Or(sameSubnet, choice.Addr.Addr())
+		case arrivedHere && choice.Used:
+			sameLink = cmp.Or(sameLink, choice.Addr.Addr())
 		}
 	}
 	return cmp.Or(addressed, sameSubnet, sameLink), true
@@ -410,7 +434,11 @@ func (d *Datagrams) Interfaces() []InterfaceChoice {
 
 // Stats returns the failure counters.
 func (d *Datagrams) Stats() DatagramStats {
-	return DatagramStats{d.receiveErrors.Load(), d.dropped.Load(), d.sendErrors.Load()}
+	return DatagramStats{
+		ReceiveErrors:  d.receiveErrors.Load(),
+		ReceiveDropped: d.dropped.Load(),
+		SendErrors:     d.sendErrors.Load(),
+	}
 }
 
 // Close implements DatagramPort.
@@ -419,11 +447,13 @@ func (d *Datagrams) Close() error {
 	if d.listener != nil {
 		d.listener.Close()
 	}
+
 	d.mu.Lock()
 	for _, conn := range d.replies {
 		conn.Close()
 	}
 	d.mu.Unlock()
+
 	d.readers.Wait()
 	d.closeOnce.Do(func() { close(d.received) })
 	return nil

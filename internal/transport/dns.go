@@ -14,16 +14,21 @@ type SRV = net.SRV
 
 // LookupSRV looks up a service under this machine's DNS suffix. It is not an error if there is no suffix or no record.
 func LookupSRV(ctx context.Context, service, proto string) (suffix string, records []SRV, err error) {
-	if suffix = firstSuffix(searchDomains()); suffix == "" {
+	suffix = firstSuffix(searchDomains())
+	if suffix == "" {
 		return "", nil, nil
 	}
+
 	// The final dot keeps the resolver from trying other suffixes.
 	_, found, err := net.DefaultResolver.LookupSRV(ctx, service, proto, suffix+".")
 	for _, record := range found {
 		records = append(records, *record)
 	}
+
 	// An error that comes with records only says that other records were invalid.
-	if dns, ok := errors.AsType[*net.DNSError](err); len(found) > 0 || ok && dns.IsNotFound {
+	dnsErr, ok := errors.AsType[*net.DNSError](err)
+	noSuchName := ok && dnsErr.IsNotFound
+	if len(found) > 0 || noSuchName {
 		err = nil
 	}
 	return suffix, records, err

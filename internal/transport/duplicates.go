@@ -18,8 +18,9 @@ func (s *Session) classify(verb wire.VerbInfo) {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
 	if kind <= s.kind {
-		return
+		return // Later requests can only show more about a session.
 	}
+
 	if kind == kindNode && s.Inbound() && !s.nonMember() {
 		for _, older := range s.peer.open(func(o *Session) bool { return o.Inbound() && o.kind == kindNode }) {
 			s.hub.spawn(func() { s.hub.detectClone(older, s) })
@@ -33,12 +34,15 @@ func (h *Hub) detectClone(older, newer *Session) {
 	if older.id > newer.id {
 		older, newer = newer, older
 	}
+
 	older.ping(duplicatePingTimeout)
 	if older.Err() != nil || newer.Err() != nil {
 		return
 	}
+
 	h.mu.Lock()
-	older.cloned, newer.cloned = true, true
+	older.cloned = true
+	newer.cloned = true
 	h.mu.Unlock()
 
 	h.log.Warn("duplicate", "Two machines use the same key, so the identity may be cloned. Run: pacectl doctor",

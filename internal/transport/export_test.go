@@ -7,6 +7,6 @@ const (
 )
 
 // Frame encodes a frame for a hostile peer.
-func Frame(kind byte, stream uint32, data []byte) []byte {
+func Frame(kind frameKind, stream uint32, data []byte) []byte {
 	return frame{kind, stream, data}.append(nil)
 }

@@ -69,9 +69,10 @@ func NewHub(cfg HubConfig) *Hub {
 	if cfg.Admission.Member == nil {
 		cfg.Admission.Member = cfg.Admission.Known
 	}
+
+	config := TLSConfig(cfg.Key, ProtocolSession, nil)
 	return &Hub{
-		port: newPort(TLSConfig(cfg.Key, ProtocolSession, nil), cfg.Dialer, cfg.Logger, cfg.Refused,
-			maxHandshakes),
+		port:      newPort(config, cfg.Dialer, cfg.Logger, cfg.Refused, maxHandshakes),
 		cfg:       cfg,
 		strangers: newPool(maxStrangers),
 		peers:     map[identity.PublicKey]*peer{},
@@ -91,12 +92,13 @@ func (h *Hub) Dial(ctx context.Context, endpoint string, want *identity.PublicKe
 	if err != nil {
 		return nil, err
 	}
-	s := h.newSession(conn, endpoint)
-	if err := h.start(s); err != nil {
+
+	session := h.newSession(conn, endpoint)
+	if err := h.start(session); err != nil {
 		conn.Close()
 		return nil, err
 	}
-	return s, nil
+	return session, nil
 }
 
 // TryConnect opens a connection to the peer with key, and closes it after the handshake.
@@ -122,18 +124,19 @@ func (h *Hub) Connect(
 	}
 	defer h.endConnect(key)
 
-	if s := h.ByKey(key); s != nil {
-		return s, nil
+	if session := h.ByKey(key); session != nil {
+		return session, nil
 	}
-	s, err := h.Dial(ctx, endpoint, &key)
+
+	session, err := h.Dial(ctx, endpoint, &key)
 	if err != nil || greet == nil {
-		return s, err
+		return session, err
 	}
-	if err := greet(ctx, s); err != nil {
-		s.Close(err)
+	if err := greet(ctx, session); err != nil {
+		session.Close(err)
 		return nil, err
 	}
-	return s, nil
+	return session, nil
 }
 
 // beginConnect returns nil if the caller may connect to key, and otherwise a channel to wait for.
@@ -159,13 +162,16 @@ func (h *Hub) endConnect(key identity.PublicKey) {
 func (h *Hub) ByKey(key identity.PublicKey) (best *Session) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	p := h.peers[key]
 	if p == nil {
 		return nil
 	}
+
 	for _, s := range p.sessions {
 		switch {
 		case s.Err() != nil:
+			continue
 		case s.kind == kindNode:
 			return s
 		case s.kind == kindUnused:
@@ -213,55 +219,63 @@ func (h *Hub) newSession(conn keyConn, dialed string) *Session {
 }
 
 // start registers a session and runs it. It uses a new goroutine, because the handshake has grown the caller's stack.
-func (h *Hub) start(s *Session) error {
-	h.register(s)
-	if !h.spawn(func() { h.run(s) }) {
-		h.unregister(s)
+func (h *Hub) start(session *Session) error {
+	h.register(session)
+	if !h.spawn(func() { h.run(session) }) {
+		h.unregister(session)
 		return ErrClosed
 	}
 	return nil
 }
 
-func (h *Hub) run(s *Session) {
-	for s.Err() == nil {
-		if err := s.receive(); err != nil {
-			s.Close(err)
+// run reads a session's frames until it ends, and then cleans up.
+func (h *Hub) run(session *Session) {
+	for session.Err() == nil {
+		if err := session.receive(); err != nil {
+			session.Close(err)
 		}
 	}
-	h.refuse(s.remote, s.Err())
+
+	h.refuse(session.remote, session.Err())
 	if h.cfg.Closed != nil {
-		h.cfg.Closed(s)
+		h.cfg.Closed(session)
 	}
-	s.mux.finish()
-	s.handlers.Wait()
-	h.unregister(s)
+
+	session.mux.finish()
+	session.handlers.Wait()
+	h.unregister(session)
 }
 
-func (h *Hub) register(s *Session) {
+func (h *Hub) register(session *Session) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.peers[s.key] == nil {
-		h.peers[s.key] = &peer{}
+
+	if h.peers[session.key] == nil {
+		h.peers[session.key] = &peer{}
 	}
 	h.lastID++
-	s.id, s.peer = h.lastID, h.peers[s.key]
-	s.peer.sessions = append(s.peer.sessions, s)
-	s.scheduleIdleCheckLocked()
+	session.id = h.lastID
+	session.peer = h.peers[session.key]
+	session.peer.sessions = append(session.peer.sessions, session)
+	session.scheduleIdleCheckLocked()
 
-	if inbound := s.peer.open((*Session).Inbound); len(inbound) > s.quota().sessions {
+	// Close the oldest, because it may be left over from before the peer's restart.
+	if inbound := session.peer.open((*Session).Inbound); len(inbound) > session.quota().sessions {
 		inbound[0].Close(refuseKeyFull)
 	}
 }
 
-func (h *Hub) unregister(s *Session) {
+func (h *Hub) unregister(session *Session) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.strangers.remove(&s.slot)
-	if s.idleCheck != nil {
-		s.idleCheck.Stop()
+
+	h.strangers.remove(&session.slot)
+	if session.idleCheck != nil {
+		session.idleCheck.Stop()
 	}
-	s.peer.sessions = slices.DeleteFunc(s.peer.sessions, func(o *Session) bool { return o == s })
-	if len(s.peer.sessions) == 0 {
-		delete(h.peers, s.key)
+
+	session.peer.sessions = slices.DeleteFunc(session.peer.sessions, func(s *Session) bool { return s == session })
+	if len(session.peer.sessions) == 0 {
+		delete(h.peers, session.key)
 	}
 }

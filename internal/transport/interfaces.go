@@ -85,7 +85,10 @@ func (c InterfaceChoice) String() string {
 }
 
 func (c *InterfaceChoice) skip(reason SkipReason) {
-	c.Used, c.Skip, c.Why, c.Broadcast = false, reason, string(reason), netip.Addr{}
+	c.Used = false
+	c.Skip = reason
+	c.Why = string(reason)
+	c.Broadcast = netip.Addr{}
 }
 
 // InterfaceRules holds the options that choose interfaces.
@@ -122,10 +125,15 @@ func (r InterfaceRules) allows(name string) bool {
 func CurrentInterfaces(rules InterfaceRules) (choices []InterfaceChoice, defaultLink string, err error) {
 	if rules.Loopback {
 		return []InterfaceChoice{{
-			Name: LoopbackName, Addr: netip.PrefixFrom(loopbackAddr, 8), Broadcast: loopbackBroadcast,
-			Used: true, Why: "used", Reachable: true,
+			Name:      LoopbackName,
+			Addr:      netip.PrefixFrom(loopbackAddr, 8),
+			Broadcast: loopbackBroadcast,
+			Used:      true,
+			Why:       "used",
+			Reachable: true,
 		}}, "", nil
 	}
+
 	links, err := listLinks()
 	if err != nil {
 		return nil, "", fmt.Errorf("list interfaces: %w", err)
@@ -137,35 +145,40 @@ func CurrentInterfaces(rules InterfaceRules) (choices []InterfaceChoice, default
 // bestRoute returns the name of the LAN interface with the best default route, or "".
 func bestRoute(links []link, routes []defaultRoute) string {
 	slices.SortStableFunc(routes, func(a, b defaultRoute) int { return cmp.Compare(a.metric, b.metric) })
-	for _, r := range routes {
-		if slices.ContainsFunc(links, func(l link) bool { return l.Name == r.link && l.onLAN() && len(l.addrs) > 0 }) {
-			return r.link
+	for _, route := range routes {
+		usable := func(l link) bool { return l.Name == route.link && l.onLAN() && len(l.addrs) > 0 }
+		if slices.ContainsFunc(links, usable) {
+			return route.link
 		}
 	}
 	return ""
 }
 
 func chooseInterfaces(links []link, rules InterfaceRules, defaultLink string) (choices []InterfaceChoice) {
-	for _, l := range links {
+	for _, link := range links {
 		usedSubnets := map[netip.Prefix]bool{}
-		for _, a := range primaryFirst(l.addrs) {
-			ip := a.prefix.Addr()
-			dialable := ip.IsGlobalUnicast() || ip.Is4() && ip.IsLinkLocalUnicast()
-			c := InterfaceChoice{Name: l.Name, Index: l.Index, Addr: a.prefix}
-			c.Reachable = dialable && l.onLAN() && rules.allows(l.Name)
+		for _, addr := range primaryFirst(link.addrs) {
+			ip := addr.prefix.Addr()
+			dialable := ip.IsGlobalUnicast() || (ip.Is4() && ip.IsLinkLocalUnicast())
+			choice := InterfaceChoice{Name: link.Name, Index: link.Index, Addr: addr.prefix}
+			choice.Reachable = dialable && link.onLAN() && rules.allows(link.Name)
 
-			switch reason := rules.skipReason(l, a.prefix); {
+			switch reason := rules.skipReason(link, addr.prefix); {
 			case reason != "":
-				c.skip(reason)
-			case usedSubnets[a.prefix.Masked()]:
-				c.skip(skipSameSubnet)
+				choice.skip(reason)
+			case usedSubnets[addr.prefix.Masked()]:
+				choice.skip(skipSameSubnet)
 			default:
-				c.Used, c.Why, c.Broadcast = true, "used", a.broadcastAddr()
-				usedSubnets[a.prefix.Masked()] = true
+				choice.Used = true
+				choice.Why = "used"
+				choice.Broadcast = addr.broadcastAddr()
+				usedSubnets[addr.prefix.Masked()] = true
 			}
-			choices = append(choices, c)
+			choices = append(choices, choice)
 		}
 	}
+
+	// Guess only if the administrator has not chosen.
 	if !rules.hasNames() && !rules.hasExact() {
 		dropVirtual(choices, defaultLink)
 	}
@@ -211,6 +224,7 @@ func dropVirtual(choices []InterfaceChoice, defaultLink string) {
 		if !slices.ContainsFunc(choices, func(c InterfaceChoice) bool { return c.Used && !virtual(c) }) {
 			return
 		}
+
 		for i, c := range choices {
 			if c.Used && virtual(c) {
 				choices[i].skip(skipVirtual)
@@ -229,8 +243,10 @@ func (a linkAddr) broadcastAddr() netip.Addr {
 	if a.prefix.Contains(a.broadcast) && a.broadcast != a.prefix.Addr() {
 		return a.broadcast
 	}
+
 	ip := a.prefix.Addr().As4()
-	binary.BigEndian.PutUint32(ip[:], binary.BigEndian.Uint32(ip[:])|^uint32(0)>>a.prefix.Bits())
+	hostBits := ^uint32(0) >> a.prefix.Bits()
+	binary.BigEndian.PutUint32(ip[:], binary.BigEndian.Uint32(ip[:])|hostBits)
 	return netip.AddrFrom4(ip)
 }
 
@@ -238,21 +254,23 @@ func (a linkAddr) broadcastAddr() netip.Addr {
 // the interface with the default route.
 func AdvertiseAddress(choices []InterfaceChoice, defaultLink string) (best netip.Addr, ok bool) {
 	bestScore := -1
-	for _, c := range choices {
+	for _, choice := range choices {
 		score := 0
 		switch {
-		case c.Used:
+		case choice.Used:
 			score = 4
-		case !c.Reachable:
+		case !choice.Reachable:
 			continue
-		case c.Addr.Addr().Is4():
+		case choice.Addr.Addr().Is4():
 			score = 2
 		}
-		if c.Name == defaultLink {
+		if choice.Name == defaultLink {
 			score++
 		}
+
 		if score > bestScore {
-			best, bestScore = c.Addr.Addr(), score
+			best = choice.Addr.Addr()
+			bestScore = score
 		}
 	}
 	return best, best.IsValid()

@@ -25,7 +25,7 @@ import (
 
 // send opens a stream and sends data on it, ignoring flow control.
 func send(conn net.Conn, stream uint32, data []byte) {
-	kind := byte(transport.FrameOpen)
+	kind := transport.FrameOpen
 	for part := range slices.Chunk(data, 16<<10) {
 		conn.Write(transport.Frame(kind, stream, part))
 		kind = transport.FrameData

@@ -11,18 +11,20 @@ import (
 	"time"
 )
 
-// The kinds of frame. docs/protocol.md has the format.
+// frameKind is the first byte of a frame. docs/protocol.md has the format.
+type frameKind byte
+
 const (
-	frameOpen   = 1 // the first data of a stream
-	frameData   = 2
-	frameCredit = 3 // the receiver has read creditStep more bytes
-	frameClose  = 4 // ends the stream in both directions
-	framePing   = 5 // opens a stream that the receiver closes at once
-	frameRefuse = 6 // ends the session with an error
+	frameOpen   frameKind = 1 // the first data of a stream
+	frameData   frameKind = 2
+	frameCredit frameKind = 3 // the receiver has read creditStep more bytes
+	frameClose  frameKind = 4 // ends the stream in both directions
+	framePing   frameKind = 5 // opens a stream that the receiver closes at once
+	frameRefuse frameKind = 6 // ends the session with an error
 )
 
 const (
-	frameHeaderSize = 7
+	frameHeaderSize = 7 // kind (1 byte), stream (4), length (2)
 	maxFrameData    = 16 << 10
 	streamWindow    = 256 << 10 // the most unread bytes on a stream
 	creditStep      = 64 << 10
@@ -35,13 +37,14 @@ const (
 var longAgo = time.Unix(1, 0)
 
 type frame struct {
-	kind   byte
+	kind   frameKind
 	stream uint32
 	data   []byte
 }
 
 func (f frame) append(dst []byte) []byte {
-	dst = binary.BigEndian.AppendUint32(append(dst, f.kind), f.stream)
+	dst = append(dst, byte(f.kind))
+	dst = binary.BigEndian.AppendUint32(dst, f.stream)
 	dst = binary.BigEndian.AppendUint16(dst, uint16(len(f.data)))
 	return append(dst, f.data...)
 }
@@ -55,7 +58,8 @@ func readFrame(r io.Reader) (frame, error) {
 	if length > maxFrameData {
 		return frame{}, errProtocol
 	}
-	f := frame{header[0], binary.BigEndian.Uint32(header[1:]), make([]byte, length)}
+
+	f := frame{kind: frameKind(header[0]), stream: binary.BigEndian.Uint32(header[1:]), data: make([]byte, length)}
 	_, err := io.ReadFull(r, f.data)
 	return f, err
 }
@@ -81,6 +85,7 @@ func newMux(ctx context.Context, conn net.Conn, dialed bool) *mux {
 		m.nextID = 1
 	}
 	m.changed.L = &m.mu
+
 	m.ctx, m.cancel = context.WithCancelCause(ctx)
 	context.AfterFunc(m.ctx, func() {
 		conn.SetReadDeadline(longAgo)
@@ -109,7 +114,8 @@ func (m *mux) wake() {
 // waitLocked waits until something changes or the deadline passes.
 func (m *mux) waitLocked(deadline time.Time) {
 	if !deadline.IsZero() {
-		defer time.AfterFunc(time.Until(deadline), m.wake).Stop()
+		timer := time.AfterFunc(time.Until(deadline), m.wake)
+		defer timer.Stop()
 	}
 	m.changed.Wait()
 }
@@ -128,6 +134,7 @@ func (m *mux) sendLocked(f frame) {
 	if m.ctx.Err() != nil {
 		return
 	}
+
 	m.queue = f.append(m.queue)
 	if !m.sending {
 		m.sending = true
@@ -135,6 +142,7 @@ func (m *mux) sendLocked(f frame) {
 	}
 }
 
+// flush writes until the queue is empty.
 func (m *mux) flush() {
 	for batch := m.dequeue(); batch != nil; batch = m.dequeue() {
 		for record := range slices.Chunk(batch, maxRecord) {
@@ -146,11 +154,14 @@ func (m *mux) flush() {
 	}
 }
 
+// dequeue takes all queued frames. If it returns nil, flush must end, because the next send starts another.
 func (m *mux) dequeue() []byte {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	batch := m.queue
-	m.queue, m.sending = nil, batch != nil
+	m.queue = nil
+	m.sending = batch != nil
 	m.changed.Broadcast()
 	return batch
 }
@@ -159,9 +170,12 @@ func (m *mux) dequeue() []byte {
 func (m *mux) open() *stream {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for m.nextID += 2; m.streams[m.nextID] != nil; { // IDs wrap around
+
+	m.nextID += 2
+	for m.streams[m.nextID] != nil { // IDs wrap around.
 		m.nextID += 2
 	}
+
 	s := &stream{mux: m, id: m.nextID}
 	m.streams[s.id] = s
 	return s
@@ -171,9 +185,12 @@ func (m *mux) open() *stream {
 func (m *mux) accept(id uint32, cancel func()) (*stream, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if id%2 == m.nextID%2 || m.streams[id] != nil {
+
+	ownID := id%2 == m.nextID%2
+	if ownID || m.streams[id] != nil {
 		return nil, errProtocol
 	}
+
 	s := &stream{mux: m, id: id, announced: true, cancelHandler: cancel}
 	m.streams[id] = s
 	return s, nil
@@ -184,6 +201,7 @@ func (m *mux) accept(id uint32, cancel func()) (*stream, error) {
 func (m *mux) deliver(f frame) (requestBytes int, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	s := m.streams[f.stream]
 	if s == nil {
 		return 0, nil
@@ -223,8 +241,12 @@ type stream struct {
 	uncredited   int // read here, but not yet reported to the peer
 	inFlight     int // sent, but not yet reported as read
 
-	announced, closed, peerClosed bool
-	readDeadline, writeDeadline   time.Time
+	announced  bool // the peer knows this stream
+	closed     bool
+	peerClosed bool
+
+	readDeadline  time.Time
+	writeDeadline time.Time
 }
 
 func expired(deadline time.Time) bool { return !deadline.IsZero() && time.Until(deadline) <= 0 }
@@ -233,6 +255,7 @@ func (s *stream) Read(b []byte) (int, error) {
 	m := s.mux
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	for len(s.unread) == 0 {
 		switch {
 		case s.closed:
@@ -248,10 +271,15 @@ func (s *stream) Read(b []byte) (int, error) {
 	}
 
 	n := copy(b, s.unread)
-	if s.unread = s.unread[n:]; len(s.unread) == 0 {
+	s.unread = s.unread[n:]
+	if len(s.unread) == 0 {
 		s.unread = nil // frees the buffer
 	}
-	for s.uncredited += n; s.uncredited >= creditStep; s.uncredited -= creditStep {
+
+	// Let the peer send as much again as was read.
+	s.uncredited += n
+	for s.uncredited >= creditStep {
+		s.uncredited -= creditStep
 		m.sendLocked(frame{kind: frameCredit, stream: s.id})
 	}
 	return n, nil
@@ -261,6 +289,7 @@ func (s *stream) Write(b []byte) (n int, err error) {
 	m := s.mux
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	for n < len(b) {
 		size := min(len(b)-n, maxFrameData, streamWindow-s.inFlight)
 		switch {
@@ -270,14 +299,15 @@ func (s *stream) Write(b []byte) (n int, err error) {
 			return n, context.Cause(m.ctx)
 		case expired(s.writeDeadline):
 			return n, os.ErrDeadlineExceeded
-		case size == 0 || len(m.queue) >= maxFrameData:
+		case size == 0 || len(m.queue) >= maxFrameData: // The peer or the connection must catch up first.
 			m.waitLocked(s.writeDeadline)
 			continue
 		}
 
-		f := frame{frameData, s.id, b[n : n+size]}
+		f := frame{kind: frameData, stream: s.id, data: b[n : n+size]}
 		if !s.announced {
-			f.kind, s.announced = frameOpen, true
+			f.kind = frameOpen
+			s.announced = true
 		}
 		m.sendLocked(f)
 		s.inFlight += size
@@ -293,7 +323,8 @@ func (s *stream) Close() error {
 			delete(s.mux.streams, s.id)
 			s.mux.sendLocked(frame{kind: frameClose, stream: s.id})
 		}
-		s.closed, s.unread = true, nil
+		s.closed = true
+		s.unread = nil
 	})
 }
 
@@ -307,7 +338,10 @@ func (s *stream) update(change func()) error {
 }
 
 func (s *stream) SetDeadline(t time.Time) error {
-	return s.update(func() { s.readDeadline, s.writeDeadline = t, t })
+	return s.update(func() {
+		s.readDeadline = t
+		s.writeDeadline = t
+	})
 }
 
 func (s *stream) SetReadDeadline(t time.Time) error  { return s.update(func() { s.readDeadline = t }) }

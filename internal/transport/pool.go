@@ -48,27 +48,33 @@ func (p *pool) add(s *slot) bool {
 	if len(p.slots) >= p.size && !p.makeRoom(s.source) {
 		return false
 	}
+
 	s.since = time.Now()
 	p.slots = append(p.slots, s)
 	p.bySource[s.source]++
 	return true
 }
 
+// makeRoom frees one slot for a connection from source, if that is fair.
 func (p *pool) makeRoom(source netip.Addr) bool {
 	var victim *slot
-	most := 0
+	busiest := 0
 	for _, s := range p.slots {
 		if s.exempt != nil && s.exempt() {
 			p.removeLocked(s)
 			return true
 		}
-		if count := p.bySource[s.source]; count > most {
-			victim, most = s, count
+		if count := p.bySource[s.source]; count > busiest {
+			victim = s
+			busiest = count
 		}
 	}
-	if most < p.bySource[source]+2 && time.Since(victim.since) < evictionGrace {
+
+	clearlyLessBusy := p.bySource[source]+2 <= busiest
+	if !clearlyLessBusy && time.Since(victim.since) < evictionGrace {
 		return false
 	}
+
 	p.removeLocked(victim)
 	victim.evict()
 	return true
@@ -85,8 +91,10 @@ func (p *pool) removeLocked(s *slot) {
 	if i < 0 {
 		return
 	}
+
 	p.slots = slices.Delete(p.slots, i, i+1)
-	if p.bySource[s.source]--; p.bySource[s.source] == 0 {
+	p.bySource[s.source]--
+	if p.bySource[s.source] == 0 {
 		delete(p.bySource, s.source)
 	}
 }

@@ -37,8 +37,14 @@ func newPort(config *tls.Config, dialer Dialer, logger *slog.Logger, refused fun
 	if dialer == nil {
 		dialer = new(net.Dialer).DialContext
 	}
-	p := &port{tls: config, dialer: dialer, log: limit.NewLog(logger), refused: refused,
-		handshakes: newPool(handshakes)}
+
+	p := &port{
+		tls:        config,
+		dialer:     dialer,
+		log:        limit.NewLog(logger),
+		handshakes: newPool(handshakes),
+		refused:    refused,
+	}
 	p.ctx, p.cancel = context.WithCancelCause(context.Background())
 	return p
 }
@@ -65,12 +71,18 @@ func (p *port) stop() {
 type inboundHandler func(ctx context.Context, conn keyConn) error
 
 // serve accepts connections until the listener is closed. If the port stops, it closes the listener and returns nil.
-func (p *port) serve(l net.Listener, handleInbound inboundHandler) error {
-	if !p.spawn(func() { <-p.ctx.Done(); l.Close() }) {
-		l.Close()
+func (p *port) serve(listener net.Listener, handleInbound inboundHandler) error {
+	closeOnStop := func() {
+		<-p.ctx.Done()
+		listener.Close()
 	}
-	for failures := 0; ; {
-		conn, err := l.Accept()
+	if !p.spawn(closeOnStop) {
+		listener.Close()
+	}
+
+	failures := 0
+	for {
+		conn, err := listener.Accept()
 		switch {
 		case err == nil:
 			failures = 0
@@ -83,7 +95,8 @@ func (p *port) serve(l net.Listener, handleInbound inboundHandler) error {
 			return err
 		default: // such as too many open files
 			failures++
-			p.log.Warn("accept", "Cannot accept a connection. Retrying", "listener", l.Addr().String(), "error", err)
+			p.log.Warn("accept", "Cannot accept a connection. Retrying",
+				"listener", listener.Addr().String(), "error", err)
 			limit.Sleep(p.ctx, socketBackoff.Delay(failures, 0))
 		}
 	}
@@ -103,11 +116,11 @@ func (p *port) authenticate(raw net.Conn, handleInbound inboundHandler) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, handshakeTimeout, refuseHandshakeLate)
 	defer cancel()
 
-	s := &slot{source: sourceOf(addrPort(raw.RemoteAddr())), evict: func() { evict(refuseHandshakesFull) }}
-	if !p.handshakes.add(s) {
+	held := &slot{source: sourceOf(addrPort(raw.RemoteAddr())), evict: func() { evict(refuseHandshakesFull) }}
+	if !p.handshakes.add(held) {
 		return refuseHandshakesFull
 	}
-	defer p.handshakes.remove(s)
+	defer p.handshakes.remove(held)
 
 	conn, err := handshake(ctx, raw, tls.Server, p.tls)
 	if err != nil {
@@ -121,9 +134,12 @@ func (p *port) dial(ctx context.Context, endpoint string, want *identity.PublicK
 	if !wire.ValidEndpoint(endpoint) {
 		return keyConn{}, fmt.Errorf("dial %q: not a host:port", endpoint)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	defer context.AfterFunc(p.ctx, cancel)()
+	unwatch := context.AfterFunc(p.ctx, cancel)
+	defer unwatch()
+
 	raw, err := p.dialer(ctx, "tcp", endpoint)
 	if err != nil {
 		return keyConn{}, fmt.Errorf("dial %s: %w", endpoint, causeOr(p.ctx, err))
@@ -131,6 +147,7 @@ func (p *port) dial(ctx context.Context, endpoint string, want *identity.PublicK
 
 	ctx, cancelHandshake := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancelHandshake()
+
 	config := p.tls.Clone()
 	config.VerifyConnection = verifyPeer(want)
 	conn, err := handshake(ctx, raw, tls.Client, config)
@@ -150,12 +167,14 @@ func (p *port) refuse(remote netip.AddrPort, err error) {
 	if !ok || p.ctx.Err() != nil {
 		return
 	}
+
 	if p.refused != nil {
 		p.refused(string(reason))
 	}
 	if errors.Is(err, io.EOF) { // a port check, such as pacectl doctor HOST
 		return
 	}
+
 	p.log.Warn(string(reason), "Refused a connection", "reason", string(reason), "source", remote.Addr().String(),
 		"protocol", p.tls.NextProtos[0], "why", wire.Printable(err.Error()))
 }

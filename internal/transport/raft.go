@@ -64,6 +64,7 @@ func NewRaftLayer(cfg RaftConfig) *RaftLayer {
 	if cfg.Epoch == nil {
 		cfg.Epoch = func() uint64 { return 0 }
 	}
+
 	l := &RaftLayer{
 		port:    newPort(TLSConfig(cfg.Key, ProtocolRaft, nil), cfg.Dialer, cfg.Logger, cfg.Refused, maxRaftHandshakes),
 		cfg:     cfg,
@@ -71,6 +72,7 @@ func NewRaftLayer(cfg RaftConfig) *RaftLayer {
 		conns:   map[*raftConn]struct{}{},
 		reached: map[string]string{},
 	}
+
 	l.spawn(func() {
 		if err := l.serve(cfg.Listen, l.handleInbound); err != nil {
 			l.log.Warn("listener", "The voter port stopped listening. Restart pace-node to reopen it", "error", err)
@@ -103,16 +105,18 @@ func (l *RaftLayer) Close() error {
 
 // Recheck closes the connections that Guard or Keep now refuse. Call it when the voters change.
 func (l *RaftLayer) Recheck() {
-	for _, c := range l.open() {
+	for _, conn := range l.open() {
 		var err error
-		if c.header.Target == l.cfg.NodeID {
-			err = l.guard(c)
+		inbound := conn.header.Target == l.cfg.NodeID
+		if inbound {
+			err = l.guard(conn)
 		} else if l.cfg.Keep != nil {
-			err = l.cfg.Keep(c.header.Target, c.key)
+			err = l.cfg.Keep(conn.header.Target, conn.key)
 		}
+
 		if err != nil {
-			l.refuse(addrPort(c.RemoteAddr()), err)
-			c.Close()
+			l.refuse(addrPort(conn.RemoteAddr()), err)
+			conn.Close()
 		}
 	}
 }
@@ -137,6 +141,7 @@ func (l *RaftLayer) Dial(ctx context.Context, id string) (net.Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connect to voter %s: %w", wire.Printable(id), err)
 	}
+
 	l.mu.Lock()
 	if last := l.reached[id]; last != "" && !slices.Contains(endpoints, last) {
 		endpoints = append(slices.Clip(endpoints), last)
@@ -149,6 +154,7 @@ func (l *RaftLayer) Dial(ctx context.Context, id string) (net.Conn, error) {
 		if i == len(endpoints)-1 {
 			timeout = dialTimeout
 		}
+
 		attempt, cancel := context.WithTimeout(ctx, timeout)
 		var conn keyConn
 		conn, err = l.dial(attempt, endpoint, &key)
@@ -167,24 +173,26 @@ func (l *RaftLayer) introduce(conn keyConn, id, endpoint string) (net.Conn, erro
 	l.mu.Unlock()
 
 	header := wire.RaftStreamHeader{FleetID: l.cfg.FleetID, Source: l.cfg.NodeID, Target: id, Epoch: l.cfg.Epoch()}
-	c := &raftConn{conn, l, header}
-	err := l.track(c)
+	tracked := &raftConn{keyConn: conn, layer: l, header: header}
+	err := l.track(tracked)
 	if err == nil {
-		_, err = c.Write(header.Append(nil))
+		_, err = tracked.Write(header.Append(nil))
 	}
 	if err != nil {
-		c.Close()
+		tracked.Close()
 		return nil, err
 	}
-	return c, nil
+	return tracked, nil
 }
 
 // handleInbound checks the header of an inbound connection, and passes the connection to Accept.
 func (l *RaftLayer) handleInbound(ctx context.Context, conn keyConn) error {
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	header, err := readRaftHeader(conn)
+	interrupted := !stop()
+
 	switch {
-	case !stop() || err != nil:
+	case interrupted || err != nil:
 		return refuseRaftHeader
 	case header.FleetID != l.cfg.FleetID || header.Target != l.cfg.NodeID || header.Source == l.cfg.NodeID:
 		return refuseRaftTarget
@@ -193,16 +201,21 @@ func (l *RaftLayer) handleInbound(ctx context.Context, conn keyConn) error {
 	}
 
 	// Track first, so that a concurrent Recheck cannot miss the connection.
-	c := &raftConn{conn, l, header}
-	if err := errors.Join(l.track(c), l.guard(c)); err != nil {
-		c.Close()
+	tracked := &raftConn{keyConn: conn, layer: l, header: header}
+	err = l.track(tracked)
+	if err == nil {
+		err = l.guard(tracked)
+	}
+	if err != nil {
+		tracked.Close()
 		return err
 	}
+
 	select {
-	case l.ready <- c:
+	case l.ready <- tracked:
 		return nil
 	case <-ctx.Done():
-		c.Close()
+		tracked.Close()
 		return context.Cause(ctx)
 	}
 }

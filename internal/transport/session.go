@@ -83,17 +83,20 @@ func (s *Session) Close(reason error) { s.mux.cancel(cmp.Or(reason, ErrClosed)) 
 
 // SetHello stores the peer's Hello. sent is when this side asked for it, or now if the peer sent it first.
 func (s *Session) SetHello(hello wire.Hello, sent time.Time) {
-	s.hello.Store(&greeting{hello, time.Now().Add(-time.Since(sent) / 2)})
+	halfRoundTrip := time.Since(sent) / 2
+	s.hello.Store(&greeting{Hello: hello, at: time.Now().Add(-halfRoundTrip)})
 }
 
 // Hello returns the peer's Hello, and how far its clock is ahead. The offset stays right if the local clock is set.
 func (s *Session) Hello() (hello wire.Hello, offset time.Duration, ok bool) {
-	g := s.hello.Load()
-	if g == nil {
+	greeted := s.hello.Load()
+	if greeted == nil {
 		return wire.Hello{}, 0, false
 	}
+
 	now := time.Now()
-	return g.Hello, time.UnixMilli(g.ClockMS).Add(now.Sub(g.at)).Sub(now), true
+	peerNow := time.UnixMilli(greeted.ClockMS).Add(now.Sub(greeted.at))
+	return greeted.Hello, peerNow.Sub(now), true
 }
 
 // Open opens a stream. Its first Write must hold the request's whole header.
@@ -108,6 +111,7 @@ func (s *Session) Open(ctx context.Context) (net.Conn, error) {
 func (s *Session) ping(timeout time.Duration) {
 	stream := s.mux.open()
 	defer stream.Close()
+
 	stream.SetDeadline(time.Now().Add(timeout))
 	s.mux.send(frame{kind: framePing, stream: stream.id})
 	if _, err := stream.Read(nil); err != io.EOF {
@@ -171,10 +175,12 @@ func (s *Session) deliver(f frame) error {
 	return err
 }
 
+// startRequest runs the handler for a stream that the peer opens. An error ends the session; a refusal does not.
 func (s *Session) startRequest(f frame) error {
 	if len(f.data) < wire.RequestHeaderSize {
 		return errProtocol
 	}
+
 	verb, _, _ := wire.ParseRequestHeader([wire.RequestHeaderSize]byte(f.data)) // The handler reports errors.
 	switch {
 	case s.peer.requests.Load() >= s.quota().requests:
@@ -193,10 +199,11 @@ func (s *Session) startRequest(f frame) error {
 		cancel()
 		return err
 	}
+
 	s.classify(verb)
 	s.countRequest(+1)
 	s.handlers.Go(func() {
-		s.hub.cfg.Serve(ctx, s, replyStream{stream, s})
+		s.hub.cfg.Serve(ctx, s, replyStream{stream: stream, session: s})
 		cancel()
 		stream.Close()
 		s.peer.bytes.Add(-int64(stream.requestBytes))
@@ -207,13 +214,14 @@ func (s *Session) startRequest(f frame) error {
 
 func (s *Session) refuseRequest(stream uint32, reason refusal) {
 	s.hub.refuse(s.remote, reason)
-	s.mux.send(frame{frameData, stream, reason.reply()})
+	s.mux.send(frame{kind: frameData, stream: stream, data: reason.reply()})
 	s.mux.send(frame{kind: frameClose, stream: stream})
 }
 
 func (s *Session) countRequest(delta int32) {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
+
 	s.serving += delta
 	s.peer.requests.Add(delta)
 	s.lastActive = time.Now()
@@ -228,14 +236,18 @@ type replyStream struct {
 
 // Write needs whole replies, because it may send an error instead.
 func (r replyStream) Write(b []byte) (int, error) {
-	if s, size := r.session, int64(len(b)); size > smallReply {
-		if s.peer.bytes.Add(size) > maxReplyBytes {
-			s.peer.bytes.Add(-size)
-			s.hub.refuse(s.remote, refuseAnswersUnread)
-			r.stream.Write(refuseAnswersUnread.reply())
-			return 0, refuseAnswersUnread
-		}
-		defer s.peer.bytes.Add(-size)
+	size := int64(len(b))
+	if size <= smallReply {
+		return r.stream.Write(b)
 	}
+
+	session := r.session
+	if session.peer.bytes.Add(size) > maxReplyBytes {
+		session.peer.bytes.Add(-size)
+		session.hub.refuse(session.remote, refuseAnswersUnread)
+		r.stream.Write(refuseAnswersUnread.reply())
+		return 0, refuseAnswersUnread
+	}
+	defer session.peer.bytes.Add(-size)
 	return r.stream.Write(b)
 }

@@ -22,8 +22,10 @@ func setRetransmitTimeout(fd uintptr, d time.Duration) error {
 }
 
 func openRouteSocket() (int, error) {
+	// macOS has no SOCK_CLOEXEC. The lock keeps a child process from inheriting the socket meanwhile.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
+
 	fd, err := unix.Socket(unix.AF_ROUTE, unix.SOCK_RAW, unix.AF_UNSPEC)
 	if err != nil {
 		return 0, err
@@ -37,9 +39,9 @@ func openRouteSocket() (int, error) {
 
 func listLinks() (links []link, err error) {
 	interfaces, err := net.Interfaces()
-	for _, i := range interfaces {
-		l := link{Interface: i}
-		addrs, _ := i.Addrs() // The interface may be gone by now.
+	for _, iface := range interfaces {
+		l := link{Interface: iface}
+		addrs, _ := iface.Addrs() // The interface may be gone by now.
 		for _, addr := range addrs {
 			if prefix, err := netip.ParsePrefix(addr.String()); err == nil {
 				l.addrs = append(l.addrs, linkAddr{prefix: prefix})
@@ -55,20 +57,22 @@ func defaultRoutes() (routes []defaultRoute) {
 	const flags = unix.RTF_UP | unix.RTF_GATEWAY
 	table, _ := route.FetchRIB(unix.AF_UNSPEC, route.RIBTypeRoute, 0)
 	messages, _ := route.ParseRIB(route.RIBTypeRoute, table)
+
 	for _, message := range messages {
-		r, ok := message.(*route.RouteMessage)
-		if !ok || r.Flags&flags != flags || len(r.Addrs) <= unix.RTAX_NETMASK {
+		entry, ok := message.(*route.RouteMessage)
+		if !ok || entry.Flags&flags != flags || len(entry.Addrs) <= unix.RTAX_NETMASK {
 			continue
 		}
-		if !isZeroAddr(r.Addrs[unix.RTAX_DST]) || !isZeroAddr(r.Addrs[unix.RTAX_NETMASK]) {
+		if !isZeroAddr(entry.Addrs[unix.RTAX_DST]) || !isZeroAddr(entry.Addrs[unix.RTAX_NETMASK]) {
 			continue
 		}
-		metric := uint64(r.Flags & unix.RTF_IFSCOPE)
-		if _, v6 := r.Addrs[unix.RTAX_DST].(*route.Inet6Addr); v6 {
+
+		metric := uint64(entry.Flags & unix.RTF_IFSCOPE)
+		if _, v6 := entry.Addrs[unix.RTAX_DST].(*route.Inet6Addr); v6 {
 			metric += ipv6Metric
 		}
-		if i, err := net.InterfaceByIndex(r.Index); err == nil {
-			routes = append(routes, defaultRoute{i.Name, metric})
+		if iface, err := net.InterfaceByIndex(entry.Index); err == nil {
+			routes = append(routes, defaultRoute{link: iface.Name, metric: metric})
 		}
 	}
 	return routes

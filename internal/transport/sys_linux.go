@@ -26,6 +26,7 @@ func setRetransmitTimeout(fd uintptr, d time.Duration) error {
 func openRouteSocket() (int, error) {
 	const groups = unix.RTMGRP_LINK | unix.RTMGRP_IPV4_IFADDR | unix.RTMGRP_IPV4_ROUTE |
 		unix.RTMGRP_IPV6_IFADDR | unix.RTMGRP_IPV6_ROUTE
+
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_ROUTE)
 	if err != nil {
 		return 0, err
@@ -46,6 +47,7 @@ func listLinks() (links []link, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	addrs := map[int][]linkAddr{}
 	for _, message := range messages {
 		if index, addr := parseAddr(message); addr.prefix.IsValid() {
@@ -54,8 +56,8 @@ func listLinks() (links []link, err error) {
 	}
 
 	interfaces, err := net.Interfaces()
-	for _, i := range interfaces {
-		links = append(links, link{i, addrs[i.Index]})
+	for _, iface := range interfaces {
+		links = append(links, link{Interface: iface, addrs: addrs[iface.Index]})
 	}
 	return links, err
 }
@@ -68,11 +70,13 @@ func parseAddr(message syscall.NetlinkMessage) (index int, addr linkAddr) {
 	if err != nil || message.Header.Type != unix.RTM_NEWADDR || header.Flags&unusable != 0 {
 		return 0, linkAddr{}
 	}
+
 	attrs, _ := syscall.ParseNetlinkRouteAttr(&message)
 	values := map[uint16]netip.Addr{}
 	for _, attr := range attrs {
 		values[attr.Attr.Type], _ = netip.AddrFromSlice(attr.Value)
 	}
+
 	return int(header.Index), linkAddr{
 		// On a point-to-point link, IFA_ADDRESS is the other end.
 		prefix:    netip.PrefixFrom(cmp.Or(values[unix.IFA_LOCAL], values[unix.IFA_ADDRESS]), int(header.Prefixlen)),
@@ -86,17 +90,18 @@ func defaultRoutes() (routes []defaultRoute) {
 	v4, _ := os.ReadFile("/proc/thread-self/net/route")
 	for line := range strings.Lines(string(v4)) {
 		// interface, destination, gateway, flags, references, uses, metric, mask
-		if f := strings.Fields(line); len(f) >= 8 && f[7] == "00000000" {
-			metric, _ := strconv.ParseUint(f[6], 10, 32)
-			routes = append(routes, defaultRoute{f[0], metric})
+		if fields := strings.Fields(line); len(fields) >= 8 && fields[7] == "00000000" {
+			metric, _ := strconv.ParseUint(fields[6], 10, 32)
+			routes = append(routes, defaultRoute{link: fields[0], metric: metric})
 		}
 	}
+
 	v6, _ := os.ReadFile("/proc/thread-self/net/ipv6_route")
 	for line := range strings.Lines(string(v6)) {
 		// destination, its length, source, its length, gateway, metric, references, uses, flags, interface
-		if f := strings.Fields(line); len(f) >= 10 && f[1] == "00" {
-			metric, _ := strconv.ParseUint(f[5], 16, 32)
-			routes = append(routes, defaultRoute{f[9], ipv6Metric + metric})
+		if fields := strings.Fields(line); len(fields) >= 10 && fields[1] == "00" {
+			metric, _ := strconv.ParseUint(fields[5], 16, 32)
+			routes = append(routes, defaultRoute{link: fields[9], metric: ipv6Metric + metric})
 		}
 	}
 	return routes

@@ -19,10 +19,13 @@ func WatchLinks(ctx context.Context, changed func()) error {
 	}
 	socket := os.NewFile(uintptr(fd), "route")
 	defer socket.Close()
-	defer context.AfterFunc(ctx, func() { socket.Close() })()
+	unwatch := context.AfterFunc(ctx, func() { socket.Close() })
+	defer unwatch()
 
-	for message := make([]byte, 8<<10); ; {
-		switch _, err := socket.Read(message); {
+	message := make([]byte, 8<<10)
+	for {
+		_, err := socket.Read(message)
+		switch {
 		case ctx.Err() != nil:
 			return nil
 		case err != nil && !errors.Is(err, syscall.ENOBUFS): // An overflow means changes too.
@@ -43,8 +46,9 @@ func searchDomains() []string {
 func parseResolvConf(text, host string) []string {
 	_, own, _ := strings.Cut(host, ".")
 	domains := []string{own}
+
 	for line := range strings.Lines(text) {
-		line, _, _ = strings.Cut(strings.ReplaceAll(line, ";", "#"), "#")
+		line, _, _ = strings.Cut(strings.ReplaceAll(line, ";", "#"), "#") // Both start a comment.
 		if words := strings.Fields(line); len(words) > 1 && (words[0] == "search" || words[0] == "domain") {
 			domains = words[1:]
 		}

@@ -34,15 +34,18 @@ func WatchLinks(ctx context.Context, changed func()) error {
 		changed()
 		return 0
 	})
+
 	var addresses, routes windows.Handle
 	if err := windows.NotifyUnicastIpAddressChange(windows.AF_UNSPEC, callback, nil, false, &addresses); err != nil {
 		return fmt.Errorf("watch addresses: %w", err)
 	}
 	defer windows.CancelMibChangeNotify2(addresses)
+
 	if err := windows.NotifyRouteChange2(windows.AF_UNSPEC, callback, nil, false, &routes); err != nil {
 		return fmt.Errorf("watch routes: %w", err)
 	}
 	defer windows.CancelMibChangeNotify2(routes)
+
 	<-ctx.Done()
 	return nil
 }
@@ -50,7 +53,9 @@ func WatchLinks(ctx context.Context, changed func()) error {
 // adapters returns the head of the list of adapters, or nil.
 func adapters() (*windows.IpAdapterAddresses, error) {
 	const flags = windows.GAA_FLAG_SKIP_ANYCAST | windows.GAA_FLAG_SKIP_MULTICAST | windows.GAA_FLAG_SKIP_DNS_SERVER
-	for size := uint32(15000); ; {
+
+	size := uint32(15000) // as Microsoft recommends; a call that needs more raises it
+	for {
 		buffer := make([]byte, size)
 		first := (*windows.IpAdapterAddresses)(unsafe.Pointer(&buffer[0]))
 		switch err := windows.GetAdaptersAddresses(windows.AF_UNSPEC, flags, 0, first, &size); {
@@ -67,10 +72,12 @@ func adapters() (*windows.IpAdapterAddresses, error) {
 // listLinks does not use net.Interfaces, which cannot tell VPN adapters or tentative addresses.
 func listLinks() (links []link, err error) {
 	first, err := adapters()
-	for a := first; a != nil; a = a.Next {
+	for adapter := first; adapter != nil; adapter = adapter.Next {
 		var l link
-		l.Index, l.Name = int(cmp.Or(a.IfIndex, a.Ipv6IfIndex)), windows.UTF16PtrToString(a.FriendlyName)
-		switch a.IfType {
+		l.Index = int(cmp.Or(adapter.IfIndex, adapter.Ipv6IfIndex))
+		l.Name = windows.UTF16PtrToString(adapter.FriendlyName)
+
+		switch adapter.IfType {
 		case windows.IF_TYPE_SOFTWARE_LOOPBACK:
 			l.Flags = net.FlagLoopback
 		case windows.IF_TYPE_PPP, windows.IF_TYPE_TUNNEL, ifTypePropVirtual:
@@ -78,15 +85,15 @@ func listLinks() (links []link, err error) {
 		default:
 			l.Flags = net.FlagBroadcast
 		}
-		if a.OperStatus == windows.IfOperStatusUp {
+		if adapter.OperStatus == windows.IfOperStatusUp {
 			l.Flags |= net.FlagUp
 		}
 
-		for u := a.FirstUnicastAddress; u != nil; u = u.Next {
-			addr, _ := netip.AddrFromSlice(u.Address.IP())
-			prefix := netip.PrefixFrom(addr.Unmap(), int(u.OnLinkPrefixLength))
-			deprecated := u.DadState == windows.IpDadStateDeprecated
-			if prefix.IsValid() && (deprecated || u.DadState == windows.IpDadStatePreferred) {
+		for unicast := adapter.FirstUnicastAddress; unicast != nil; unicast = unicast.Next {
+			addr, _ := netip.AddrFromSlice(unicast.Address.IP())
+			prefix := netip.PrefixFrom(addr.Unmap(), int(unicast.OnLinkPrefixLength))
+			deprecated := unicast.DadState == windows.IpDadStateDeprecated
+			if prefix.IsValid() && (deprecated || unicast.DadState == windows.IpDadStatePreferred) {
 				l.addrs = append(l.addrs, linkAddr{prefix: prefix, secondary: deprecated})
 			}
 		}
@@ -103,16 +110,18 @@ func defaultRoutes() (routes []defaultRoute) {
 	}
 	defer windows.FreeMibTable(unsafe.Pointer(table))
 
-	for a, _ := adapters(); a != nil; a = a.Next {
-		for _, r := range table.Rows() {
-			if r.InterfaceLuid != a.Luid || r.DestinationPrefix.PrefixLength != 0 || r.Loopback != 0 {
+	for adapter, _ := adapters(); adapter != nil; adapter = adapter.Next {
+		for _, route := range table.Rows() {
+			isDefault := route.DestinationPrefix.PrefixLength == 0 && route.Loopback == 0
+			if route.InterfaceLuid != adapter.Luid || !isDefault {
 				continue
 			}
-			metric := uint64(r.Metric + a.Ipv4Metric)
-			if r.DestinationPrefix.Prefix.Family == windows.AF_INET6 {
-				metric = ipv6Metric + uint64(r.Metric+a.Ipv6Metric)
+
+			metric := uint64(route.Metric + adapter.Ipv4Metric)
+			if route.DestinationPrefix.Prefix.Family == windows.AF_INET6 {
+				metric = ipv6Metric + uint64(route.Metric+adapter.Ipv6Metric)
 			}
-			routes = append(routes, defaultRoute{windows.UTF16PtrToString(a.FriendlyName), metric})
+			routes = append(routes, defaultRoute{link: windows.UTF16PtrToString(adapter.FriendlyName), metric: metric})
 		}
 	}
 	return routes
@@ -122,14 +131,15 @@ func defaultRoutes() (routes []defaultRoute) {
 func searchDomains() []string {
 	var ofDefaultLink, ofOthers []string
 	_, defaultLink, _ := CurrentInterfaces(InterfaceRules{})
-	for a, _ := adapters(); a != nil; a = a.Next {
-		suffix := windows.UTF16PtrToString(a.DnsSuffix)
-		if windows.UTF16PtrToString(a.FriendlyName) == defaultLink {
+	for adapter, _ := adapters(); adapter != nil; adapter = adapter.Next {
+		suffix := windows.UTF16PtrToString(adapter.DnsSuffix)
+		if windows.UTF16PtrToString(adapter.FriendlyName) == defaultLink {
 			ofDefaultLink = append(ofDefaultLink, suffix)
-		} else if a.OperStatus == windows.IfOperStatusUp {
+		} else if adapter.OperStatus == windows.IfOperStatusUp {
 			ofOthers = append(ofOthers, suffix)
 		}
 	}
+
 	const parameters = `SYSTEM\CurrentControlSet\Services\Tcpip\Parameters`
 	return slices.Concat(
 		registryList(`SOFTWARE\Policies\Microsoft\Windows NT\DNSClient`, "SearchList"),

@@ -36,6 +36,7 @@ func TLSConfig(key identity.PrivateKey, alpn string, want *identity.PublicKey) *
 	signer := key.Ed25519()
 	never := time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC) // RFC 5280
 	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: time.Unix(0, 0), NotAfter: never}
+
 	// This fails only for the zero key. Every handshake then returns the error.
 	der, err := x509.CreateCertificate(rand.Reader, template, template, signer.Public(), signer)
 	cert := &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: signer}
@@ -67,6 +68,7 @@ func peerKey(state tls.ConnectionState) (key identity.PublicKey, err error) {
 	if state.NegotiatedProtocol == "" || len(state.PeerCertificates) == 0 {
 		return key, errProtocol
 	}
+
 	raw, ok := state.PeerCertificates[0].PublicKey.(ed25519.PublicKey)
 	if !ok {
 		return key, errors.New("the certificate has no Ed25519 key")
@@ -97,14 +99,17 @@ type tlsSide func(net.Conn, *tls.Config) *tls.Conn
 
 func handshake(ctx context.Context, raw net.Conn, side tlsSide, config *tls.Config) (keyConn, error) {
 	enableKeepAlive(raw)
-	limited := &limitedConn{raw, io.LimitedReader{R: raw, N: maxHandshakeBytes}}
+
+	// Until the peer has proven a key, limit what it can make crypto/tls buffer.
+	limited := &limitedConn{Conn: raw, reader: io.LimitedReader{R: raw, N: maxHandshakeBytes}}
 	conn := side(limited, config)
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return keyConn{}, err
 	}
+
 	limited.reader.N = math.MaxInt64
 	key, err := peerKey(conn.ConnectionState())
-	return keyConn{conn, key}, err
+	return keyConn{Conn: conn, key: key}, err
 }
 
 // enableKeepAlive makes the kernel enforce DeadPeerTimeout, so that an idle connection never wakes this process.
@@ -114,8 +119,13 @@ func enableKeepAlive(conn net.Conn) {
 	if !ok {
 		return
 	}
-	const idle, probes = DeadPeerTimeout / 2, 5
+
+	const (
+		idle   = DeadPeerTimeout / 2
+		probes = 5
+	)
 	_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: idle, Interval: idle / probes, Count: probes})
+
 	// Keep-alive probes are not sent while data is unacknowledged, so retransmissions need their own timeout.
 	if raw, err := tcp.SyscallConn(); err == nil {
 		_ = raw.Control(func(fd uintptr) { _ = setRetransmitTimeout(fd, DeadPeerTimeout) })
