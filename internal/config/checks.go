@@ -71,10 +71,12 @@ func parseNetwork(s string) (string, error) {
 	if addr, err := netip.ParseAddr(s); err == nil && addr.Zone() == "" {
 		prefix = netip.PrefixFrom(addr, addr.BitLen())
 	}
-	if prefix.Addr().Is4In6() {
+	if prefix.Addr().Is4In6() { // ::ffff:10.0.0.0/104 is 10.0.0.0/8.
 		prefix = netip.PrefixFrom(prefix.Addr().Unmap(), prefix.Bits()-96)
 	}
-	if prefix.Bits() == 0 || prefix.Addr().IsUnspecified() && prefix.IsSingleIP() {
+
+	everything := prefix.Bits() == 0 || (prefix.Addr().IsUnspecified() && prefix.IsSingleIP())
+	if everything {
 		return "", errors.New("to allow all networks, leave this option out")
 	}
 	return prefix.Masked().String(), expect(prefix.IsValid(), "an address or network, such as 10.1.2.3 or 10.0.0.0/8")
@@ -86,6 +88,7 @@ func splitListen(s string) (host string, port uint16, ok bool) {
 		n, err := strconv.ParseUint(digits, 10, 16)
 		return "localhost", uint16(n), err == nil
 	}
+
 	if strings.HasPrefix(s, ":") {
 		s = "0.0.0.0" + s
 	}
@@ -103,7 +106,8 @@ func checkListen(s string) error {
 
 func checkDiscovery(s string) error {
 	host, port, ok := splitListen(s)
-	return expect(ok && port != 0 && host != "localhost" && s[0] != '[', `[IPv4]:PORT such as :6681, or "" for off`)
+	isIPv4 := host != "localhost" && !strings.HasPrefix(s, "[")
+	return expect(ok && port != 0 && isIPv4, `[IPv4]:PORT such as :6681, or "" for off`)
 }
 
 func checkAdvertise(s string) error {
@@ -129,8 +133,8 @@ func checkVoter(s string) error {
 	id, rest, _ := strings.Cut(s, "=")
 	endpoint, key, hasKey := strings.Cut(rest, "@")
 	_, err := identity.ParsePublicKey(key)
-	return expect(wire.ValidID(id) && wire.ValidEndpoint(endpoint) && (!hasKey || err == nil),
-		"ID=HOST:PORT[@KEY], as --print-identity prints it")
+	valid := wire.ValidID(id) && wire.ValidEndpoint(endpoint) && (!hasKey || err == nil)
+	return expect(valid, "ID=HOST:PORT[@KEY], as --print-identity prints it")
 }
 
 func checkSetting(s string) error {
@@ -156,22 +160,23 @@ func (l *loader) checkCombinations() error {
 		}
 		return refuse(a, "--"+b+" has the same port")
 	}
-	c := l.config
-	advertised, _ := formation.ParseSeed(c.Advertise)
+
+	config := l.config
+	advertised, _ := formation.ParseSeed(config.Advertise)
 	switch {
-	case samePort(c.ListenRaft, c.Listen):
+	case samePort(config.ListenRaft, config.Listen):
 		return collision("listen-raft", "listen")
-	case samePort(c.AdminListen, c.Listen):
+	case samePort(config.AdminListen, config.Listen):
 		return collision("admin-listen", "listen")
-	case samePort(c.AdminListen, c.ListenRaft):
+	case samePort(config.AdminListen, config.ListenRaft):
 		return collision("admin-listen", "listen-raft")
-	case samePort(c.Discovery, fmt.Sprintf(":%d", c.DiscoveryReplyPort)):
+	case samePort(config.Discovery, fmt.Sprintf(":%d", config.DiscoveryReplyPort)):
 		return collision("discovery-reply-port", "discovery")
-	case isLoopback(advertised) && !c.DiscoveryLoopback:
+	case isLoopback(advertised) && !config.DiscoveryLoopback:
 		return refuse("advertise", "other machines cannot dial loopback; for a local test, add --discovery-loopback")
-	case c.DiscoveryLoopback && slices.ContainsFunc(c.FleetSeeds, isRemoteIP):
+	case config.DiscoveryLoopback && slices.ContainsFunc(config.FleetSeeds, isRemoteIP):
 		return refuse("fleet-seed", "--discovery-loopback allows only seeds on this machine")
-	case len(c.FirewallAllow) > 64:
+	case len(config.FirewallAllow) > 64:
 		return refuse("firewall-allow", "a firewall rule holds at most 64 networks")
 	}
 	return nil
@@ -180,7 +185,8 @@ func (l *loader) checkCombinations() error {
 func samePort(a, b string) bool {
 	hostA, portA, _ := splitListen(a)
 	hostB, portB, _ := splitListen(b)
-	return portA != 0 && portA == portB && (hostA == hostB || hostA == "*" || hostB == "*")
+	hostsOverlap := hostA == hostB || hostA == "*" || hostB == "*"
+	return hostsOverlap && portA != 0 && portA == portB
 }
 
 func isLoopback(endpoint string) bool { return wire.ReachOf(endpoint) == wire.ReachLoopback }

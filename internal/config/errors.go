@@ -20,6 +20,8 @@ const seeHelp = "see pace-node --help"
 // UsageError reports a malformed command line.
 type UsageError struct{ What, Remedy string }
 
+func usageError(what, remedy string) error { return &UsageError{What: what, Remedy: remedy} }
+
 func (e *UsageError) Error() string { return e.What + "; " + e.Remedy }
 
 // InvalidError reports an invalid value, key or file. Only Why is always set.

@@ -16,22 +16,29 @@ func (l *loader) loadFile(name string, data []byte) error {
 	if err != nil {
 		return &InvalidError{Where: name, Why: err.Error(), Remedy: `write one "key: value" per line`}
 	}
+
 	seen := map[*option]bool{}
 	for pair := range slices.Chunk(pairs, 2) {
 		key := pair[0]
-		s := setting{origin: OriginFile, where: fmt.Sprintf("%s line %d", name, key.Line)}
-		if s.option = l.options.find(OriginFile, key.Value); s.option == nil {
-			return &InvalidError{Where: s.where, Why: "unknown setting " + quote(key.Value),
-				Remedy: "use a flag's name with underscores, such as fleet_seed"}
+		where := fmt.Sprintf("%s line %d", name, key.Line)
+		entry := setting{option: l.options.find(OriginFile, key.Value), origin: OriginFile, where: where}
+		if entry.option == nil {
+			return &InvalidError{
+				Where:  where,
+				Why:    "unknown setting " + quote(key.Value),
+				Remedy: "use a flag's name with underscores, such as fleet_seed",
+			}
 		}
-		if seen[s.option] {
-			return s.refuse("", errors.New("the key is given twice"))
+
+		if seen[entry.option] {
+			return entry.refuse("", errors.New("the key is given twice"))
 		}
-		seen[s.option] = true
-		if s.values, err = s.option.fileValues(pair[1]); err != nil {
-			return s.refuse("", err)
+		seen[entry.option] = true
+
+		if entry.values, err = entry.option.fileValues(pair[1]); err != nil {
+			return entry.refuse("", err)
 		}
-		if err := l.apply(s); err != nil {
+		if err := l.apply(entry); err != nil {
 			return err
 		}
 	}
@@ -43,27 +50,34 @@ func readMapping(data []byte) ([]*yaml.Node, error) {
 	if len(data) > 1<<20 {
 		return nil, errors.New("the file is larger than 1 MiB")
 	}
+
 	decoder := yaml.NewDecoder(bytes.NewReader(data))
 	var doc yaml.Node
-	if err := decoder.Decode(&doc); errors.Is(err, io.EOF) {
+	err := decoder.Decode(&doc)
+	if errors.Is(err, io.EOF) { // an empty file
 		return nil, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
 	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
 		return nil, errors.New("expected only one YAML document")
 	}
+
 	root := doc.Content[0]
 	empty := root.Kind == yaml.ScalarNode && root.Tag == "!!null"
 	return root.Content, expect(root.Kind == yaml.MappingNode || empty, "a YAML mapping")
 }
 
+// fileValues converts a YAML value to the texts that the option's flag would take.
 func (o *option) fileValues(node *yaml.Node) (values []string, err error) {
 	items := []*yaml.Node{node}
 	isLabelMap := node.Kind == yaml.MappingNode && o.name == "label"
-	if isLabelMap || node.Kind == yaml.SequenceNode && o.list {
+	isList := node.Kind == yaml.SequenceNode && o.list
+	if isLabelMap || isList {
 		items = node.Content
 	}
+
 	for i, item := range items {
 		switch {
 		case item.Kind != yaml.ScalarNode:

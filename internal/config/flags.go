@@ -71,10 +71,11 @@ func (o *options) add(spec string, v value, usage string, traits ...trait) {
 	if v.list {
 		opt.placeholder += ",..."
 	}
+
 	o.all = append(o.all, opt)
 	flag := o.groups[len(o.groups)-1].VarPF(opt, opt.name, "", usage)
 	if opt.placeholder == "" {
-		flag.NoOptDefVal = "true"
+		flag.NoOptDefVal = "true" // A boolean needs no value.
 	}
 }
 
@@ -116,12 +117,14 @@ Exit status: 0 OK, 1 failed, 2 invalid usage, 4 refused, 5 no answer, 78 invalid
 // Help writes the text of pace-node --help, at most 100 columns wide.
 func Help(w io.Writer) error {
 	const unused = "    " // pflag's column for one-letter flags
-	_, o := declare()
+	_, declared := declare()
+
 	help := helpHeader
-	for _, group := range o.groups {
+	for _, group := range declared.groups {
 		section := "\n" + group.Name() + ":\n" + group.FlagUsagesWrapped(100+len(unused))
 		help += strings.ReplaceAll(section, "\n"+unused, "\n")
 	}
+
 	_, err := io.WriteString(w, help+helpFooter)
 	return err
 }

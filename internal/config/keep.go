@@ -14,23 +14,24 @@ type ServiceSetting struct {
 }
 
 // Text returns the values as one string, which Parse reads back as the same values.
-func (k ServiceSetting) Text() string {
-	if k.List && strings.ContainsFunc(strings.Join(k.Values, ""), unicode.IsSpace) {
-		return strings.Join(k.Values, "\n") + "\n"
+func (s ServiceSetting) Text() string {
+	if s.List && strings.ContainsFunc(strings.Join(s.Values, ""), unicode.IsSpace) {
+		return strings.Join(s.Values, "\n") + "\n"
 	}
-	return strings.Join(k.Values, " ")
+	return strings.Join(s.Values, " ")
 }
 
 // ServiceSettings returns the flags that --install-service stores.
 // It passes paths through absolute, because the service starts in another directory. The error is a *InvalidError.
 func (c *Config) ServiceSettings(absolute func(string) (string, error)) ([]ServiceSetting, error) {
 	var kept []ServiceSetting
-	_, o := declare()
-	for _, opt := range o.all {
+	_, declared := declare()
+	for _, opt := range declared.all {
 		values := c.Flags[opt.name]
 		if values == nil || opt.has(notStored|perCommand|oneShot) {
 			continue
 		}
+
 		if opt.has(isPath) {
 			path, err := absolute(values[0])
 			if opt.has(secret) && isInlineJSON(values[0]) {
@@ -41,6 +42,7 @@ func (c *Config) ServiceSettings(absolute func(string) (string, error)) ([]Servi
 			}
 			values = []string{path}
 		}
+
 		kept = append(kept, ServiceSetting{Key: opt.key(OriginStored), Values: values, List: opt.list})
 	}
 	return kept, nil
@@ -49,8 +51,8 @@ func (c *Config) ServiceSettings(absolute func(string) (string, error)) ([]Servi
 // IgnoredByInstall returns the names of the settings in the environment, which --install-service ignores.
 func IgnoredByInstall(env func(string) (string, bool)) []string {
 	var names []string
-	_, o := declare()
-	for _, opt := range o.all {
+	_, declared := declare()
+	for _, opt := range declared.all {
 		if name := opt.key(OriginStored); name != "" {
 			if s, _ := env(name); s != "" {
 				names = append(names, name)

@@ -16,15 +16,15 @@ type loader struct {
 }
 
 func newLoader() *loader {
-	c, o := declare()
-	return &loader{config: c, options: o, applied: map[string]setting{}}
+	defaults, declared := declare()
+	return &loader{config: defaults, options: declared, applied: map[string]setting{}}
 }
 
 // setting is what one source says about one option.
 type setting struct {
 	option *option
 	origin Origin
-	where  string
+	where  string // as in InvalidError
 	values []string
 }
 
@@ -37,24 +37,14 @@ func (s setting) refuse(value string, err error) error {
 	return &InvalidError{Where: s.where, Key: s.option.key(s.origin), Value: value, Why: why}
 }
 
+// load applies every source, and then checks the result. The functions are those of Parse.
 func (l *loader) load(verb string, env func(string) (string, bool), stored func() (map[string]Stored, error),
 	readFile func(string) ([]byte, error)) error {
 	// The service will not see this shell's environment, and the flags will replace its stored settings.
-	forService := verb == "install-service" || verb == "uninstall-service"
-	for _, opt := range l.options.all {
-		if values := l.config.Flags[opt.name]; values != nil && !opt.has(oneShot) {
-			if err := l.apply(setting{opt, OriginFlag, "", values}); err != nil {
-				return err
-			}
-		}
-		if env == nil || opt.has(oneShot) || forService && !opt.has(perCommand) {
-			continue
-		}
-		if s, ok := env(opt.key(OriginEnv)); ok {
-			if err := l.applyVariable(opt, OriginEnv, "environment", s); err != nil {
-				return err
-			}
-		}
+	forService := verb == flagInstall || verb == flagUninstall
+
+	if err := l.loadFlagsAndEnv(env, forService); err != nil {
+		return err
 	}
 	if stored != nil {
 		if err := l.loadStored(stored, forService); err != nil {
@@ -70,7 +60,31 @@ func (l *loader) load(verb string, env func(string) (string, bool), stored func(
 			return err
 		}
 	}
+
 	return l.checkCombinations()
+}
+
+func (l *loader) loadFlagsAndEnv(env func(string) (string, bool), forService bool) error {
+	for _, opt := range l.options.all {
+		if opt.has(oneShot) {
+			continue
+		}
+		if values := l.config.Flags[opt.name]; values != nil {
+			if err := l.apply(setting{option: opt, origin: OriginFlag, values: values}); err != nil {
+				return err
+			}
+		}
+
+		if env == nil || (forService && !opt.has(perCommand)) {
+			continue
+		}
+		if text, ok := env(opt.key(OriginEnv)); ok {
+			if err := l.applyVariable(opt, OriginEnv, "environment", text); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // apply sets an option unless an earlier source has. An overridden value is still validated, because it takes
@@ -78,12 +92,13 @@ func (l *loader) load(verb string, env func(string) (string, bool), stored func(
 func (l *loader) apply(s setting) error {
 	target := s.option
 	if _, overridden := l.applied[target.name]; overridden {
-		_, scratch := declare()
+		_, scratch := declare() // bound to a Config that nobody reads
 		target = scratch.find(s.origin, target.key(s.origin))
 	} else {
 		l.applied[target.name] = s
 		l.config.Origins[target.name] = s.origin
 	}
+
 	for _, v := range s.values {
 		if err := target.Set(v); err != nil {
 			return s.refuse(v, err)
@@ -94,17 +109,20 @@ func (l *loader) apply(s setting) error {
 
 // applyVariable applies a PACE_NAME variable. An empty one counts as unset, unless empty means off.
 // Besides commas, line ends separate the items of a list. If there is no line end, spaces do.
-func (l *loader) applyVariable(opt *option, origin Origin, where, s string) error {
-	values := []string{s}
-	if opt.list && strings.Contains(s, "\n") {
-		values = strings.FieldsFunc(s, func(r rune) bool { return r == '\n' || r == '\r' })
+func (l *loader) applyVariable(opt *option, origin Origin, where, text string) error {
+	values := []string{text}
+	if opt.list && strings.Contains(text, "\n") {
+		values = strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' })
 	} else if opt.list {
-		values = strings.Fields(s)
+		values = strings.Fields(text)
 	}
-	if len(values) == 0 || s == "" && !opt.has(emptyIsOff) {
+
+	unset := len(values) == 0 || (text == "" && !opt.has(emptyIsOff))
+	if unset {
 		return nil
 	}
-	return l.apply(setting{opt, origin, where, opt.splitCommas(strings.Join(values, ","))})
+	values = opt.splitCommas(strings.Join(values, ","))
+	return l.apply(setting{option: opt, origin: origin, where: where, values: values})
 }
 
 // splitCommas returns the items of a list, or else s alone. A list without items yields "", which Set refuses.
@@ -112,6 +130,7 @@ func (o *option) splitCommas(s string) []string {
 	if !o.list {
 		return []string{s}
 	}
+
 	var items []string
 	for item := range strings.SplitSeq(s, ",") {
 		if item = strings.TrimSpace(item); item != "" {
@@ -124,11 +143,13 @@ func (o *option) splitCommas(s string) []string {
 	return items
 }
 
+// loadStored applies the stored settings. With flagsReplace, a flag can repair an invalid one.
 func (l *loader) loadStored(read func() (map[string]Stored, error), flagsReplace bool) error {
 	stored, err := read()
 	if err != nil {
 		return &InvalidError{Why: "cannot read the settings: " + err.Error()}
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(stored)) {
 		if !strings.HasPrefix(key, "PACE_") {
 			continue
@@ -137,6 +158,7 @@ func (l *loader) loadStored(read func() (map[string]Stored, error), flagsReplace
 		if opt == nil {
 			return &InvalidError{Where: stored[key].Where, Why: "unknown setting " + quote(key)}
 		}
+
 		if flagsReplace && l.config.Origins[opt.name] == OriginFlag {
 			continue
 		}
@@ -151,11 +173,11 @@ func (l *loader) loadStored(read func() (map[string]Stored, error), flagsReplace
 func (l *loader) storedFromArguments() (map[string]Stored, error) {
 	stored := map[string]Stored{}
 	for _, arg := range l.arguments {
-		key, s, _ := strings.Cut(arg, "=")
+		key, text, _ := strings.Cut(arg, "=")
 		if _, twice := stored[key]; twice {
 			return nil, errors.New(key + " is given twice")
 		}
-		stored[key] = Stored{Value: s}
+		stored[key] = Stored{Value: text}
 	}
 	return stored, nil
 }

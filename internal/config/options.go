@@ -59,14 +59,26 @@ type ProvisionConfig struct {
 // declare returns all options and one-shot flags, bound to a new Config that holds the defaults.
 func declare() (*Config, *options) {
 	c := &Config{
-		Labels: map[string]string{}, Origins: map[string]Origin{}, Flags: map[string][]string{},
-		Listen: ":6674", ListenRaft: ":6680", Discovery: ":6681", AdminListen: "127.0.0.1:6690",
-		LogLevel: "info", LogFormat: "text",
+		Labels:  map[string]string{},
+		Origins: map[string]Origin{},
+		Flags:   map[string][]string{},
+
+		Listen:      ":6674",
+		ListenRaft:  ":6680",
+		Discovery:   ":6681",
+		AdminListen: "127.0.0.1:6690",
+		LogLevel:    "info",
+		LogFormat:   "text",
+
 		Provision: ProvisionConfig{
-			Interval: time.Minute, Queue: 50000, HelperTimeout: 10 * time.Second,
-			Component: "provision_mode_server", Mode: "auto",
+			Interval:      time.Minute,
+			Queue:         50000,
+			HelperTimeout: 10 * time.Second,
+			Component:     "provision_mode_server",
+			Mode:          "auto",
 		},
 	}
+
 	o := &options{}
 	o.declareNode(c)
 	o.declareProvisioning(&c.Provision)

@@ -9,6 +9,15 @@ import (
 	"github.com/spf13/pflag"
 )
 
+// The one-shot flags that change which sources are read.
+const (
+	flagCheck     = "check-arguments"
+	flagHelp      = "help"
+	flagVersion   = "version"
+	flagInstall   = "install-service"
+	flagUninstall = "uninstall-service"
+)
+
 // Parse reads pace-node's arguments, without the program name, and then the environment, the stored settings and
 // the --config file. The first source that sets an option wins. Each function may be nil.
 //
@@ -21,24 +30,26 @@ func Parse(args []string, env func(string) (string, bool), stored func() (map[st
 	readFile func(string) ([]byte, error)) (Config, OneShot, error) {
 	l := newLoader()
 	call, err := l.parseFlags(args)
+
 	switch {
-	case call.Name == "check-arguments":
-		env = nil
+	case call.Name == flagCheck:
+		env = nil // also for wantsJSON
 		if usage, ok := errors.AsType[*UsageError](err); ok {
 			err = &InvalidError{Why: usage.What, Remedy: usage.Remedy}
 		} else {
 			err = l.load(call.Name, nil, l.storedFromArguments, nil)
 		}
-	case call.Name == "help", call.Name == "version":
+	case call.Name == flagHelp, call.Name == flagVersion:
 		return Config{JSON: wantsJSON(args, nil)}, call, err
-	case err != nil:
+	case err != nil: // returned below
 	case call.Name == "" && l.config.Flags["scheduler"] != nil:
-		err = &UsageError{"--scheduler needs a command to send", "add one, such as --cluster-status"}
-	case call.Name == "uninstall-service": // broken settings must not prevent it
+		err = usageError("--scheduler needs a command to send", "add one, such as --cluster-status")
+	case call.Name == flagUninstall: // broken settings must not prevent it
 		err = l.load(call.Name, env, nil, nil)
 	default:
 		err = l.load(call.Name, env, stored, readFile)
 	}
+
 	if err != nil {
 		return Config{JSON: wantsJSON(args, env)}, call, err
 	}
@@ -60,58 +71,71 @@ func (l *loader) parseFlags(args []string) (OneShot, error) {
 	for _, group := range l.options.groups {
 		set.AddFlagSet(group)
 	}
+
 	given := l.config.Flags
 	var call OneShot
 	if slices.Contains(beforeDashes(args), "--check-arguments") {
-		call.Name = "check-arguments" // pflag may fail before it gets there
+		call.Name = flagCheck // pflag may fail before it gets there
 	}
+
 	hasSecret := false
-	err := set.ParseAll(args, func(flag *pflag.Flag, s string) error {
+	err := set.ParseAll(args, func(flag *pflag.Flag, text string) error {
 		opt := flag.Value.(*option)
 		if given[opt.name] != nil && !opt.list {
-			return &UsageError{"--" + opt.name + " is given twice", "give it once"}
+			return usageError("--"+opt.name+" is given twice", "give it once")
 		}
-		given[opt.name] = append(given[opt.name], opt.splitCommas(s)...)
+		given[opt.name] = append(given[opt.name], opt.splitCommas(text)...)
 		hasSecret = hasSecret || opt.has(secret)
 		if opt.has(oneShot) {
-			return call.choose(opt, s)
+			return call.choose(opt, text)
 		}
 		return nil
 	})
 	if errors.Is(err, pflag.ErrHelp) {
-		return OneShot{Name: "help"}, nil
-	} else if err != nil {
+		return OneShot{Name: flagHelp}, nil
+	}
+	if err != nil {
 		return call, flagError(err)
 	}
+
 	l.arguments = set.Args()
+	return call, l.checkArguments(call, hasSecret)
+}
+
+// checkArguments refuses arguments that are not flags, except for the settings of --check-arguments.
+func (l *loader) checkArguments(call OneShot, hasSecret bool) error {
+	const longestWord = 24
 	for _, arg := range l.arguments {
-		if call.Name == "check-arguments" && strings.HasPrefix(arg, "PACE_") && strings.Contains(arg, "=") {
+		isSetting := strings.HasPrefix(arg, "PACE_") && strings.Contains(arg, "=")
+		if isSetting && call.Name == flagCheck {
 			continue
 		}
+
 		// Do not show what may be an invite, or part of a secret that the shell has split.
-		if hasSecret || len(arg) > 24 {
-			return call, &UsageError{"unexpected argument", "write --flag=VALUE, and quote values that contain spaces"}
+		if hasSecret || len(arg) > longestWord {
+			return usageError("unexpected argument", "write --flag=VALUE, and quote values that contain spaces")
 		}
-		return call, &UsageError{"unexpected argument " + quote(arg), "for commands, see pacectl --help"}
+		return usageError("unexpected argument "+quote(arg), "for commands, see pacectl --help")
 	}
-	return call, nil
+	return nil
 }
 
 // choose records a one-shot flag. With --check-arguments, other one-shot flags are only validated.
 func (call *OneShot) choose(opt *option, arg string) error {
 	switch {
-	case opt.name == "help":
+	case opt.name == flagHelp:
 		return pflag.ErrHelp
 	case call.Name == "":
 		call.Name = opt.name
 		if opt.placeholder != "" {
 			call.Arg = arg
 		}
-	case call.Name != "check-arguments":
-		return &UsageError{fmt.Sprintf("--%s and --%s cannot be combined", call.Name, opt.name), "run one at a time"}
+	case call.Name != flagCheck:
+		return usageError(fmt.Sprintf("--%s and --%s cannot be combined", call.Name, opt.name), "run one at a time")
 	}
+
 	if err := opt.set(arg); err != nil {
-		return &UsageError{fmt.Sprintf("invalid --%s %s: %v", opt.name, quote(arg), err), seeHelp}
+		return usageError(fmt.Sprintf("invalid --%s %s: %v", opt.name, quote(arg), err), seeHelp)
 	}
 	return nil
 }
@@ -121,7 +145,7 @@ func flagError(err error) error {
 		return err
 	}
 	what, _, _ := strings.Cut(err.Error(), "=") // a mistyped flag's value may be a secret
-	return &UsageError{what, seeHelp}
+	return usageError(what, seeHelp)
 }
 
 // wantsJSON finds --json or PACE_JSON even if the command line does not parse.

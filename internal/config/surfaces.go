@@ -49,11 +49,13 @@ func (c *Config) Surfaces() []Surface {
 		if !ok {
 			return // turned off
 		}
-		if isLoopback(address) || scope == ScopeSegment && c.DiscoveryLoopback {
+		localDiscovery := scope == ScopeSegment && c.DiscoveryLoopback
+		if isLoopback(address) || localDiscovery {
 			scope = ScopeLoopback
 		}
-		surfaces = append(surfaces, Surface{name, proto, port, host, scope})
+		surfaces = append(surfaces, Surface{Name: name, Proto: proto, Port: port, Bind: host, Scope: scope})
 	}
+
 	add(SurfaceNode, "tcp", ScopeNetwork, c.Listen)
 	add(SurfaceRaft, "tcp", ScopeNetwork, c.ListenRaft)
 	if host, _, on := strings.Cut(c.Discovery, ":"); on {

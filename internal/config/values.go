@@ -40,6 +40,7 @@ func expect(ok bool, form string) error {
 	return errors.New("expected " + form)
 }
 
+// typed stores what parse returns. The field's current value is the default.
 func typed[T any](field *T, parse func(string) (T, error)) value {
 	return value{initial: fmt.Sprint(*field), set: func(s string) (err error) {
 		*field, err = parse(s)
@@ -78,14 +79,16 @@ func parseBool(s string) (bool, error) {
 func number[T int | uint16](field *T, low, high int) value {
 	return typed(field, func(s string) (T, error) {
 		n, err := strconv.Atoi(s)
-		return T(n), expect(err == nil && low <= n && n <= high, fmt.Sprintf("a number from %d to %d", low, high))
+		valid := err == nil && low <= n && n <= high
+		return T(n), expect(valid, fmt.Sprintf("a number from %d to %d", low, high))
 	})
 }
 
 func duration(field *time.Duration, low, high time.Duration) value {
 	return typed(field, func(s string) (time.Duration, error) {
 		d, err := ParseDuration(s)
-		return d, expect(err == nil && low <= d && d <= high, fmt.Sprintf("a duration from %v to %v", low, high))
+		valid := err == nil && low <= d && d <= high
+		return d, expect(valid, fmt.Sprintf("a duration from %v to %v", low, high))
 	})
 }
 
@@ -107,6 +110,7 @@ func labels(field map[string]string) value {
 		if _, twice := field[key]; twice {
 			return fmt.Errorf("label %s is given twice", key)
 		}
+
 		field[key] = val
 		return expect(len(field) <= 32, "at most 32 labels")
 	}}
@@ -120,11 +124,12 @@ var (
 // ParseDuration is time.ParseDuration with two more units: "min", and a leading "d" of 24 hours.
 func ParseDuration(s string) (time.Duration, error) {
 	s = minutes.ReplaceAllString(s, "${1}m${2}")
-	if m := days.FindStringSubmatch(s); m != nil {
-		if n, err := strconv.ParseFloat(m[1], 64); err == nil {
-			s = strconv.FormatFloat(n*24, 'f', -1, 64) + "h" + m[2]
+	if match := days.FindStringSubmatch(s); match != nil {
+		if count, err := strconv.ParseFloat(match[1], 64); err == nil {
+			s = strconv.FormatFloat(count*24, 'f', -1, 64) + "h" + match[2]
 		}
 	}
+
 	d, err := time.ParseDuration(s)
 	if err != nil {
 		return 0, errors.New("expected a duration such as 90s, 15m, 1h30m or 30d")

@@ -1,6 +1,9 @@
 package wire
 
-import "cmp"
+import (
+	"cmp"
+	"math"
+)
 
 // EarliestCreated is 2026-01-01 in Unix seconds. An earlier creation time comes from a machine without a clock.
 const EarliestCreated uint64 = 1767225600
@@ -9,7 +12,7 @@ const EarliestCreated uint64 = 1767225600
 func CompareAge(createdA uint64, idA string, createdB uint64, idB string) int {
 	plausible := func(created uint64) uint64 {
 		if created < EarliestCreated {
-			return 1<<64 - 1
+			return math.MaxUint64
 		}
 		return created
 	}

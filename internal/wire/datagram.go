@@ -42,8 +42,11 @@ func ParseDatagram(b []byte) (Kind, []byte, Verdict) {
 	case len(b) < HeaderSize || len(b) > MaxDatagram:
 		return 0, nil, VerdictMalformed
 	}
-	kind, payload := Kind(b[2]), b[HeaderSize:]
-	if kind < KindBeacon || kind > KindProof || binary.BigEndian.Uint32(b[3:]) != uint32(len(payload)) {
+
+	kind := Kind(b[2])
+	length := binary.BigEndian.Uint32(b[3:])
+	payload := b[HeaderSize:]
+	if kind < KindBeacon || kind > KindProof || length != uint32(len(payload)) {
 		return 0, nil, VerdictMalformed
 	}
 	return kind, payload, VerdictOK
@@ -58,7 +61,9 @@ func ProofSize(summarySize int) int {
 func encodeDatagram(kind Kind, size int, fields ...any) []byte {
 	b := append(make([]byte, 0, size), Magic, DatagramVersion, byte(kind))
 	b = binary.BigEndian.AppendUint32(b, uint32(size-HeaderSize))
-	if b = appendFields(b, fields...); len(b) < size {
+	b = appendFields(b, fields...)
+
+	if len(b) < size { // The padding needs only its length, because the rest of the buffer is zero.
 		b = binary.BigEndian.AppendUint32(b, uint32(size-len(b)-fieldHeader))
 	}
 	return b[:size]
@@ -90,7 +95,8 @@ type Challenge struct {
 
 // EncodeChallenge returns a datagram of exactly size bytes, or false if that is not possible.
 func EncodeChallenge(fleetID string, nonce [32]byte, size int) ([]byte, bool) {
-	if size > MaxDatagram || size < HeaderSize+3*fieldHeader+len(fleetID)+nonceSize {
+	smallest := HeaderSize + 3*fieldHeader + len(fleetID) + nonceSize // with empty padding
+	if size < smallest || size > MaxDatagram {
 		return nil, false
 	}
 	return encodeDatagram(KindChallenge, size, fleetID, nonce), true
@@ -118,9 +124,11 @@ func EncodeProof(summary []byte, nonce, key [32]byte, signature [64]byte) []byte
 }
 
 // DecodeProof decodes a datagram's payload.
-func DecodeProof(payload []byte) (p Proof, err error) {
+func DecodeProof(payload []byte) (proof Proof, err error) {
 	r := &reader{rest: payload}
-	p.Summary, p.Raw = r.summary()
-	p.Nonce, p.Key, p.Signature = r.bytes32(), r.bytes32(), r.signature()
-	return finish(r, p)
+	proof.Summary, proof.Raw = r.summary()
+	proof.Nonce = r.bytes32()
+	proof.Key = r.bytes32()
+	proof.Signature = r.signature()
+	return finish(r, proof)
 }

@@ -42,31 +42,93 @@ type CodeInfo struct {
 
 // Codes lists every error code. A code whose text carries data has no default text.
 var Codes = []CodeInfo{
-	{CodeUnsupportedVersion, "unsupported-version", "this node does not speak that protocol version",
-		"Install the same version on both sides."},
-	{CodeUnknownVerb, "unknown-verb", "this node does not know that verb", "Install the same version on both sides."},
-	{CodeMalformed, "malformed", "the request does not follow its format", "Install the same version on both sides."},
-	{CodeTooLarge, "too-large", "the request is larger than its verb allows", "Send a smaller request."},
-	{CodeNotLeader, "not-leader", "", "Try again in a few seconds."},
-	{CodeNotMember, "not-a-member", "this key is not in the fleet's roster",
-		"This machine must join first. On a voter, run: pacectl approve"},
-	{CodeRevoked, "revoked", "", "To join again, stop that machine's node and run there: pace-node --reset-identity"},
-	{CodeWaitingListFull, "waiting-list-full", "the waiting list is full", "On a voter, run: pacectl approve"},
-	{CodeSourceFull, "source-full", "too many machines of this network are waiting",
-		"On a voter, run: pacectl approve"},
-	{CodeKeyMismatch, "key-mismatch", "the key does not match the session's key",
-		"Compare the keys. On that machine, run: pacectl key"},
-	{CodeBadSignature, "bad-signature", "the signature does not verify",
-		"Compare the keys. On that machine, run: pacectl key"},
-	{CodeLeaseRefused, "lease-refused", "the lease was refused", "The leader will retry with a new lease."},
-	{CodeRosterNotApplied, "roster-not-applied", "this node has not received the fleet's state yet",
-		"Try again in a few seconds."},
-	{CodeRefusedByRule, "refused-by-rule", "a rule of the fleet refuses this", "For details, run: pacectl status"},
-	{CodeBusy, "busy", "this node is busy with another change", "Try again in a few seconds."},
-	{CodeBehind, "behind", "this voter is behind", "The node will try another voter."},
-	{CodeNewerFormat, "newer-format", "the fleet uses a format that this version does not read",
-		"Upgrade this machine."},
-	{CodeMerged, "dissolved", "", "Its machines move to the other fleet by themselves."},
+	{
+		Code: CodeUnsupportedVersion, Name: "unsupported-version",
+		Text: "this node does not speak that protocol version",
+		Hint: "Install the same version on both sides.",
+	},
+	{
+		Code: CodeUnknownVerb, Name: "unknown-verb",
+		Text: "this node does not know that verb",
+		Hint: "Install the same version on both sides.",
+	},
+	{
+		Code: CodeMalformed, Name: "malformed",
+		Text: "the request does not follow its format",
+		Hint: "Install the same version on both sides.",
+	},
+	{
+		Code: CodeTooLarge, Name: "too-large",
+		Text: "the request is larger than its verb allows",
+		Hint: "Send a smaller request.",
+	},
+	{
+		Code: CodeNotLeader, Name: "not-leader",
+		Hint: "Try again in a few seconds.",
+	},
+	{
+		Code: CodeNotMember, Name: "not-a-member",
+		Text: "this key is not in the fleet's roster",
+		Hint: "This machine must join first. On a voter, run: pacectl approve",
+	},
+	{
+		Code: CodeRevoked, Name: "revoked",
+		Hint: "To join again, stop that machine's node and run there: pace-node --reset-identity",
+	},
+	{
+		Code: CodeWaitingListFull, Name: "waiting-list-full",
+		Text: "the waiting list is full",
+		Hint: "On a voter, run: pacectl approve",
+	},
+	{
+		Code: CodeSourceFull, Name: "source-full",
+		Text: "too many machines of this network are waiting",
+		Hint: "On a voter, run: pacectl approve",
+	},
+	{
+		Code: CodeKeyMismatch, Name: "key-mismatch",
+		Text: "the key does not match the session's key",
+		Hint: "Compare the keys. On that machine, run: pacectl key",
+	},
+	{
+		Code: CodeBadSignature, Name: "bad-signature",
+		Text: "the signature does not verify",
+		Hint: "Compare the keys. On that machine, run: pacectl key",
+	},
+	{
+		Code: CodeLeaseRefused, Name: "lease-refused",
+		Text: "the lease was refused",
+		Hint: "The leader will retry with a new lease.",
+	},
+	{
+		Code: CodeRosterNotApplied, Name: "roster-not-applied",
+		Text: "this node has not received the fleet's state yet",
+		Hint: "Try again in a few seconds.",
+	},
+	{
+		Code: CodeRefusedByRule, Name: "refused-by-rule",
+		Text: "a rule of the fleet refuses this",
+		Hint: "For details, run: pacectl status",
+	},
+	{
+		Code: CodeBusy, Name: "busy",
+		Text: "this node is busy with another change",
+		Hint: "Try again in a few seconds.",
+	},
+	{
+		Code: CodeBehind, Name: "behind",
+		Text: "this voter is behind",
+		Hint: "The node will try another voter.",
+	},
+	{
+		Code: CodeNewerFormat, Name: "newer-format",
+		Text: "the fleet uses a format that this version does not read",
+		Hint: "Upgrade this machine.",
+	},
+	{
+		Code: CodeMerged, Name: "dissolved",
+		Hint: "Its machines move to the other fleet by themselves.",
+	},
 }
 
 func (c ErrorCode) row() CodeInfo {
@@ -89,24 +151,25 @@ type Error struct {
 // NewError returns an error. An empty text or hint is replaced by the code's default.
 func NewError(code ErrorCode, text, hint string) *Error {
 	row := code.row()
-	return &Error{code, cmp.Or(text, row.Text), cmp.Or(hint, row.Hint)}
+	return &Error{Code: code, Text: cmp.Or(text, row.Text), Hint: cmp.Or(hint, row.Hint)}
 }
 
 // Error returns the text and the hint, escaped for a terminal.
 func (e *Error) Error() string {
-	s := Printable(e.Text)
+	text := Printable(e.Text)
 	switch {
 	case e.Code == CodeMerged:
-		s = "this fleet has merged into another"
-	case s == "":
-		s = e.Code.String()
+		text = "this fleet has merged into another"
+	case text == "":
+		text = e.Code.String()
 	case e.Code == CodeNotLeader:
-		s = "not the leader, which is at " + s
+		text = "not the leader, which is at " + text
 	}
+
 	if e.Hint != "" {
-		s += "; " + Printable(e.Hint)
+		text += "; " + Printable(e.Hint)
 	}
-	return s
+	return text
 }
 
 // Append encodes the error. It shortens texts that are too long.

@@ -40,7 +40,7 @@ func appendFields(dst []byte, values ...any) []byte {
 			dst = AppendField(dst, v[:])
 		case string:
 			dst = AppendText(dst, v)
-		case uint8:
+		case uint8: // A number also starts with its length.
 			dst = append(dst, 0, 0, 0, 1, v)
 		case uint32:
 			dst = binary.BigEndian.AppendUint32(append(dst, 0, 0, 0, 4), v)
@@ -79,7 +79,8 @@ func finish[T any](r *reader, message T) (T, error) {
 // require fails the reader unless ok is true. It returns ok.
 func (r *reader) require(ok bool) bool {
 	if !ok {
-		r.bad, r.rest = true, nil
+		r.bad = true
+		r.rest = nil
 	}
 	return ok
 }
@@ -88,12 +89,15 @@ func (r *reader) bytes(maxSize int) []byte {
 	if !r.require(len(r.rest) >= fieldHeader) {
 		return nil
 	}
-	size, rest := binary.BigEndian.Uint32(r.rest), r.rest[fieldHeader:]
+
+	size := binary.BigEndian.Uint32(r.rest)
+	rest := r.rest[fieldHeader:]
 	if !r.require(size <= uint32(min(maxSize, len(rest)))) {
 		return nil
 	}
+
 	r.rest = rest[size:]
-	return rest[:size:size]
+	return rest[:size:size] // Limit the capacity, so that an append cannot overwrite the next field.
 }
 
 var zeros [signatureSize]byte

@@ -35,12 +35,15 @@ func (c *SnapshotChunk) Append(dst []byte) []byte {
 func DecodeSnapshotChunk(b []byte) (SnapshotChunk, error) {
 	r := &reader{rest: b}
 	r.require(PushKind(r.u8()) == PushSnapshot)
-	c := SnapshotChunk{
-		Epoch: r.u64(), Revision: r.u64(), Index: r.u32(), Count: r.u32(),
-		Bytes: r.bytes(SnapshotChunkSize),
+	chunk := SnapshotChunk{
+		Epoch:    r.u64(),
+		Revision: r.u64(),
+		Index:    r.u32(),
+		Count:    r.u32(),
+		Bytes:    r.bytes(SnapshotChunkSize),
 	}
-	r.require(c.Index < c.Count && c.Count <= maxSnapshotChunks)
-	return finish(r, c)
+	r.require(chunk.Index < chunk.Count && chunk.Count <= maxSnapshotChunks)
+	return finish(r, chunk)
 }
 
 // CommandPush moves a learner's state from revision Prev to Revision.
@@ -86,8 +89,15 @@ func DecodeHeartbeat(b []byte) (Heartbeat, error) {
 	r := &reader{rest: b}
 	r.require(PushKind(r.u8()) == PushHeartbeat)
 	return finish(r, Heartbeat{
-		Epoch: r.u64(), FleetID: r.id(), Term: r.u64(), LeaderID: r.text(MaxID), LeaderEndpoint: r.endpoint(),
-		Revision: r.u64(), WallMS: r.u64(), SilentMS: r.u64(), Digest: optional(r.optional32()),
+		Epoch:          r.u64(),
+		FleetID:        r.id(),
+		Term:           r.u64(),
+		LeaderID:       r.text(MaxID),
+		LeaderEndpoint: r.endpoint(),
+		Revision:       r.u64(),
+		WallMS:         r.u64(),
+		SilentMS:       r.u64(),
+		Digest:         optional(r.optional32()),
 	})
 }
 

@@ -25,11 +25,18 @@ func (r *EnrollRequest) Append(dst []byte) []byte {
 // DecodeEnrollRequest is the inverse of Append.
 func DecodeEnrollRequest(b []byte) (EnrollRequest, error) {
 	r := &reader{rest: b}
-	e := EnrollRequest{ID: r.id(), Endpoint: r.text(MaxEndpoint), Role: r.u8(), Key: r.bytes32(), Nonce: r.bytes32()}
-	e.Challenge, e.HasChallenge = r.optional32()
-	e.Signature = r.signature()
-	r.require(e.Endpoint != "" && e.Role == RoleLearner)
-	return finish(r, e)
+	request := EnrollRequest{
+		ID:       r.id(),
+		Endpoint: r.text(MaxEndpoint),
+		Role:     r.u8(),
+		Key:      r.bytes32(),
+		Nonce:    r.bytes32(),
+	}
+	request.Challenge, request.HasChallenge = r.optional32()
+	request.Signature = r.signature()
+
+	r.require(request.Endpoint != "" && request.Role == RoleLearner)
+	return finish(r, request)
 }
 
 // Outcome is the state of a join request.
@@ -63,13 +70,15 @@ func (a *EnrollAnswer) Append(dst []byte) []byte {
 // DecodeEnrollAnswer is the inverse of Append.
 func DecodeEnrollAnswer(b []byte) (EnrollAnswer, error) {
 	r := &reader{rest: b}
-	a := EnrollAnswer{Outcome: Outcome(r.u8()), Roster: r.bytes(MaxAnswer)}
-	a.Challenge, a.HasChallenge = r.optional32()
-	a.Signer, a.Signature = r.bytes32(), r.signature()
-	r.require(a.Outcome >= OutcomePending && a.Outcome <= OutcomeRevoked)
-	r.require(len(a.Roster) == 0 || a.Outcome == OutcomeApproved)
-	r.require(!a.HasChallenge || a.Outcome == OutcomePending)
-	return finish(r, a)
+	answer := EnrollAnswer{Outcome: Outcome(r.u8()), Roster: r.bytes(MaxAnswer)}
+	answer.Challenge, answer.HasChallenge = r.optional32()
+	answer.Signer = r.bytes32()
+	answer.Signature = r.signature()
+
+	r.require(answer.Outcome >= OutcomePending && answer.Outcome <= OutcomeRevoked)
+	r.require(len(answer.Roster) == 0 || answer.Outcome == OutcomeApproved)
+	r.require(!answer.HasChallenge || answer.Outcome == OutcomePending)
+	return finish(r, answer)
 }
 
 // MergeOrder tells the members of OldFleetID to join the fleet Survivor.
@@ -82,23 +91,28 @@ type MergeOrder struct {
 	Signature            [64]byte
 }
 
-func (d *MergeOrder) appendSigned(dst []byte) []byte {
-	return appendFields(dst, d.OldFleetID, d.Survivor, d.LeaderID, d.LeaderKey, d.LeaderEndpoint, d.Signer)
+func (o *MergeOrder) appendSigned(dst []byte) []byte {
+	return appendFields(dst, o.OldFleetID, o.Survivor, o.LeaderID, o.LeaderKey, o.LeaderEndpoint, o.Signer)
 }
 
 // Append encodes the order.
-func (d *MergeOrder) Append(dst []byte) []byte {
-	return appendFields(d.appendSigned(dst), d.Signature)
+func (o *MergeOrder) Append(dst []byte) []byte {
+	return appendFields(o.appendSigned(dst), o.Signature)
 }
 
 // DecodeMergeOrder is the inverse of Append.
 func DecodeMergeOrder(b []byte) (MergeOrder, error) {
 	r := &reader{rest: b}
-	d := MergeOrder{
-		OldFleetID: r.id(), Survivor: r.id(),
-		LeaderID: r.id(), LeaderKey: r.bytes32(), LeaderEndpoint: r.endpoint(),
-		Signer: r.id(), Signature: r.signature(),
+	order := MergeOrder{
+		OldFleetID:     r.id(),
+		Survivor:       r.id(),
+		LeaderID:       r.id(),
+		LeaderKey:      r.bytes32(),
+		LeaderEndpoint: r.endpoint(),
+		Signer:         r.id(),
+		Signature:      r.signature(),
 	}
-	r.require(d.LeaderEndpoint != "")
-	return finish(r, d)
+
+	r.require(order.LeaderEndpoint != "")
+	return finish(r, order)
 }

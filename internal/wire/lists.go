@@ -13,33 +13,47 @@ const maxJSONDepth = 32
 func CheckLists(doc []byte, limits map[string]int, other int) error {
 	var room [maxJSONDepth + 1]int // of each open array or object
 	var name []byte                // the last string
-	for i, depth := 0, 0; i < len(doc); i++ {
+	depth := 0
+
+	for i := 0; i < len(doc); i++ {
 		switch doc[i] {
 		case '"':
 			start := i + 1
-			for i++; i < len(doc) && doc[i] != '"'; i++ {
-				if doc[i] == '\\' {
-					i++
-				}
-			}
-			name = doc[start:min(i, len(doc))]
+			i = endOfString(doc, start)
+			name = doc[start:i]
 		case '[', '{':
-			if depth++; depth > maxJSONDepth {
+			depth++
+			if depth > maxJSONDepth {
 				return fmt.Errorf("JSON is nested too deeply: %w", ErrTooLarge)
 			}
 			limit, ok := limits[string(name)]
 			if !ok {
 				limit = other
 			}
-			room[depth], name = limit, nil
+			room[depth] = limit
+			name = nil
 		case ']', '}':
 			depth = max(depth-1, 0)
 		case ',':
 			name = nil
-			if room[depth]--; room[depth] <= 0 {
+			room[depth]--
+			if room[depth] <= 0 {
 				return fmt.Errorf("a list at byte %d has too many elements: %w", i, ErrTooLarge)
 			}
 		}
 	}
 	return nil
+}
+
+// endOfString returns the index of the first unescaped quote from start on, or len(doc).
+func endOfString(doc []byte, start int) int {
+	for i := start; i < len(doc); i++ {
+		switch doc[i] {
+		case '"':
+			return i
+		case '\\':
+			i++
+		}
+	}
+	return len(doc)
 }

@@ -17,32 +17,45 @@ const (
 
 // ReachOf decides who can dial a host:port, from its text alone. It does not check the syntax: see ValidEndpoint.
 func ReachOf(endpoint string) Reach {
-	host := strings.Trim(endpoint[:max(0, strings.LastIndexByte(endpoint, ':'))], "[]")
+	colon := max(0, strings.LastIndexByte(endpoint, ':'))
+	host := strings.Trim(endpoint[:colon], "[]")
+
 	if addr, err := netip.ParseAddr(host); err == nil {
-		switch addr = addr.Unmap().WithZone(""); {
-		case addr.IsLoopback():
-			return ReachLoopback
-		case addr.IsUnspecified(), addr.IsMulticast(), addr == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
-			return ReachNobody
-		}
-		return ReachOthers
+		return reachOfAddr(addr.Unmap().WithZone(""))
 	}
-	name := strings.ToLower(strings.TrimSuffix(host, "."))
+	return reachOfName(strings.ToLower(strings.TrimSuffix(host, ".")))
+}
+
+func reachOfAddr(addr netip.Addr) Reach {
+	broadcast := netip.AddrFrom4([4]byte{255, 255, 255, 255})
+	switch {
+	case addr.IsLoopback():
+		return ReachLoopback
+	case addr.IsUnspecified(), addr.IsMulticast(), addr == broadcast:
+		return ReachNobody
+	}
+	return ReachOthers
+}
+
+func reachOfName(name string) Reach {
 	switch name {
 	case "localhost.localdomain", "localhost4", "localhost4.localdomain4", "localhost6", "localhost6.localdomain6",
 		"ip6-localhost", "ip6-loopback": // from the /etc/hosts of Red Hat and Debian
 		return ReachLoopback
 	}
-	last := name[strings.LastIndexByte(name, '.')+1:]
-	if last == "localhost" {
+
+	lastLabel := name[strings.LastIndexByte(name, '.')+1:]
+	if lastLabel == "localhost" {
 		return ReachLoopback
 	}
+
 	// Some resolvers read 127.1, 0x7f000001 and 0 as addresses. A container's name, such as 3f2a9c1b, is not a number.
 	digits := "0123456789"
-	if hex, ok := strings.CutPrefix(last, "0x"); ok {
-		last, digits = hex, "0123456789abcdef"
+	if hex, ok := strings.CutPrefix(lastLabel, "0x"); ok {
+		lastLabel = hex
+		digits += "abcdef"
 	}
-	if strings.Trim(last, digits) == "" {
+	if strings.Trim(lastLabel, digits) == "" {
 		return ReachNobody
 	}
 	return ReachOthers

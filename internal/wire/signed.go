@@ -13,33 +13,33 @@ func labeled(label string) []byte { return AppendText(make([]byte, 0, 512), labe
 
 // DiscoveryProofMessage is what a proof signs.
 func DiscoveryProofMessage(challengerFleet string, nonce [32]byte, summary []byte, key [32]byte) Message {
-	return Message{appendFields(labeled("fastcache-discovery-proof-v3"), challengerFleet, nonce, summary, key)}
+	return Message{bytes: appendFields(labeled("fastcache-discovery-proof-v3"), challengerFleet, nonce, summary, key)}
 }
 
 // FleetSummaryMessage is what the answer to FleetSummary signs.
 func FleetSummaryMessage(nonce [32]byte, summary []byte, key [32]byte) Message {
-	return Message{appendFields(labeled("fastcache-fleet-summary-v1"), nonce, summary, key)}
+	return Message{bytes: appendFields(labeled("fastcache-fleet-summary-v1"), nonce, summary, key)}
 }
 
 // VouchMessage is what a machine signs to say that its administrator chose the fleet in the summary.
 func VouchMessage(nonce [32]byte, summary []byte, key [32]byte) Message {
-	return Message{appendFields(labeled("pace-vouch-v1"), nonce, summary, key)}
+	return Message{bytes: appendFields(labeled("pace-vouch-v1"), nonce, summary, key)}
 }
 
 // Message is what the joining machine signs.
 func (r *EnrollRequest) Message() Message {
-	return Message{r.appendSigned(labeled("fastcache-enroll-request-v1"))}
+	return Message{bytes: r.appendSigned(labeled("fastcache-enroll-request-v1"))}
 }
 
 // Message is what the leader signs. It binds the answer to one request and one fleet.
 func (a *EnrollAnswer) Message(nonce [32]byte, joinerID string, joinerKey [32]byte, fleetID string) Message {
-	return Message{appendFields(labeled("fastcache-enroll-admission-v1"), nonce, joinerID, joinerKey, fleetID,
+	return Message{bytes: appendFields(labeled("fastcache-enroll-admission-v1"), nonce, joinerID, joinerKey, fleetID,
 		uint8(a.Outcome), sha256.Sum256(a.Roster), optional(a.Challenge, a.HasChallenge))}
 }
 
 // Message is what a voter of the merging fleet signs.
-func (d *MergeOrder) Message() Message {
-	return Message{d.appendSigned(labeled("pace-dissolve-order-v1"))}
+func (o *MergeOrder) Message() Message {
+	return Message{bytes: o.appendSigned(labeled("pace-dissolve-order-v1"))}
 }
 
 // CookieFields returns the HMAC input for a challenge's nonce. The last four arguments describe the beacon.

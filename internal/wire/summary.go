@@ -53,6 +53,7 @@ func AppendSummary(dst []byte, s *Summary) []byte {
 	for _, id := range s.Members {
 		members = AppendText(members, id)
 	}
+
 	leader := s.encodedLeader()
 	return appendFields(dst, s.FleetID, uint8(s.State), s.Created, leader.ID, leader.Endpoint, s.Node, s.RaftEndpoint,
 		members, s.Total, s.OwnEndpoint, optional(leader.Key, leader.HasKey))
@@ -61,14 +62,19 @@ func AppendSummary(dst []byte, s *Summary) []byte {
 // DecodeSummary is the inverse of AppendSummary.
 func DecodeSummary(b []byte) (Summary, error) {
 	r := &reader{rest: b}
-	s := Summary{FleetID: r.id(), State: SummaryState(r.u8()), Created: r.u64()}
-	leader := s.encodedLeader()
-	leader.ID, leader.Endpoint = r.text(MaxID), r.endpoint()
-	s.Node, s.RaftEndpoint = r.text(MaxID), r.endpoint()
-	s.Members, s.Total, s.OwnEndpoint = r.members(), r.u64(), r.endpoint()
+	summary := Summary{FleetID: r.id(), State: SummaryState(r.u8()), Created: r.u64()}
+	leader := summary.encodedLeader()
+	leader.ID = r.text(MaxID)
+	leader.Endpoint = r.endpoint()
+	summary.Node = r.text(MaxID)
+	summary.RaftEndpoint = r.endpoint()
+	summary.Members = r.members()
+	summary.Total = r.u64()
+	summary.OwnEndpoint = r.endpoint()
 	leader.Key, leader.HasKey = r.optional32()
-	r.require(s.State.Valid() && s.Total >= uint64(len(s.Members)))
-	return finish(r, s)
+
+	r.require(summary.State.Valid() && summary.Total >= uint64(len(summary.Members)))
+	return finish(r, summary)
 }
 
 func (r *reader) members() []string {
@@ -99,6 +105,8 @@ func FitSummary(s *Summary) (raw []byte, ok bool) {
 		if ProofSize(len(raw)) > MaxDatagram {
 			continue
 		}
+
+		// Never send what a receiver would refuse.
 		if _, err := DecodeSummary(raw); err != nil {
 			break
 		}
@@ -116,7 +124,7 @@ func (r *FleetSummaryRequest) Append(dst []byte) []byte { return appendFields(ds
 // DecodeFleetSummaryRequest is the inverse of Append.
 func DecodeFleetSummaryRequest(b []byte) (FleetSummaryRequest, error) {
 	r := &reader{rest: b}
-	return finish(r, FleetSummaryRequest{r.bytes32()})
+	return finish(r, FleetSummaryRequest{Nonce: r.bytes32()})
 }
 
 // FleetSummaryAnswer is a signed summary that is sent over a session.
@@ -138,12 +146,13 @@ func (a *FleetSummaryAnswer) Append(dst []byte) []byte {
 }
 
 // DecodeFleetSummaryAnswer is the inverse of Append.
-func DecodeFleetSummaryAnswer(b []byte) (a FleetSummaryAnswer, err error) {
+func DecodeFleetSummaryAnswer(b []byte) (answer FleetSummaryAnswer, err error) {
 	r := &reader{rest: b}
-	a.Summary, a.Raw = r.summary()
-	a.Key, a.Signature = r.bytes32(), r.signature()
+	answer.Summary, answer.Raw = r.summary()
+	answer.Key = r.bytes32()
+	answer.Signature = r.signature()
 	if len(r.rest) > 0 {
-		a.Vouch = new(r.signature())
+		answer.Vouch = new(r.signature())
 	}
-	return finish(r, a)
+	return finish(r, answer)
 }

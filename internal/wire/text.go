@@ -13,10 +13,13 @@ func ValidEndpoint(s string) bool {
 	if colon <= 0 || len(s) > MaxEndpoint {
 		return false
 	}
-	host, port := s[:colon], s[colon+1:]
+
+	port := s[colon+1:]
 	if number, err := strconv.ParseUint(port, 10, 16); err != nil || number == 0 || len(port) > 5 {
 		return false
 	}
+
+	host := s[:colon]
 	if host[0] != '[' {
 		return validHost(host) && !strings.Contains(host, ":")
 	}
@@ -31,7 +34,7 @@ func validHost(s string) bool { return ValidText(s) && !strings.ContainsAny(s, "
 // ValidID reports whether s matches [A-Za-z0-9._-]{1,64}.
 func ValidID(s string) bool {
 	for _, c := range []byte(s) {
-		alphanumeric := c >= 'A' && c <= 'Z' || c >= 'a' && c <= 'z' || c >= '0' && c <= '9'
+		alphanumeric := (c >= 'A' && c <= 'Z') || (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9')
 		if !alphanumeric && c != '.' && c != '_' && c != '-' {
 			return false
 		}
@@ -43,10 +46,12 @@ func ValidID(s string) bool {
 func ValidText(s string) bool { return utf8.ValidString(s) && !strings.ContainsFunc(s, isControl) }
 
 func isControl(r rune) bool {
-	return r < 0x20 || r >= 0x7f && r <= 0x9f ||
-		r == 0x2028 || r == 0x2029 || // line and paragraph separator
-		r >= 0x202a && r <= 0x202e || r >= 0x2066 && r <= 0x2069 || // bidirectional overrides
-		r == 0x200e || r == 0x200f || r == 0x061c || r == 0xfeff
+	control := r < 0x20 || (r >= 0x7f && r <= 0x9f)
+	lineBreak := r == 0x2028 || r == 0x2029
+	directionOverride := (r >= 0x202a && r <= 0x202e) || (r >= 0x2066 && r <= 0x2069)
+	directionMark := r == 0x200e || r == 0x200f || r == 0x061c
+	byteOrderMark := r == 0xfeff
+	return control || lineBreak || directionOverride || directionMark || byteOrderMark
 }
 
 // Printable makes s safe for a terminal or a log. Unless s is valid text, it is escaped as by strconv.Quote.
@@ -54,6 +59,6 @@ func Printable(s string) string {
 	if ValidText(s) {
 		return s
 	}
-	q := strconv.Quote(s)
-	return strings.ReplaceAll(q[1:len(q)-1], `\"`, `"`)
+	quoted := strconv.Quote(s)
+	return strings.ReplaceAll(quoted[1:len(quoted)-1], `\"`, `"`)
 }

@@ -108,37 +108,40 @@ func AppendRequest(dst []byte, v Verb, payload []byte) []byte {
 }
 
 // ParseRequestHeader validates a request's header. Unless code is 0, the payload must not be read.
-func ParseRequestHeader(h [RequestHeaderSize]byte) (row VerbInfo, length uint32, code ErrorCode) {
-	if h[0] != FrameMagic {
+func ParseRequestHeader(header [RequestHeaderSize]byte) (info VerbInfo, length uint32, code ErrorCode) {
+	if header[0] != FrameMagic {
 		return VerbInfo{}, 0, CodeMalformed
 	}
-	if h[1] < OldestProtocolVersion || h[1] > ProtocolVersion {
+	if header[1] < OldestProtocolVersion || header[1] > ProtocolVersion {
 		return VerbInfo{}, 0, CodeUnsupportedVersion
 	}
-	row, ok := LookupVerb(Verb(h[2]))
+
+	info, ok := LookupVerb(Verb(header[2]))
 	if !ok {
 		return VerbInfo{}, 0, CodeUnknownVerb
 	}
-	length = binary.BigEndian.Uint32(h[3:])
-	if length > row.MaxRequest {
-		return row, 0, CodeTooLarge
+	length = binary.BigEndian.Uint32(header[3:])
+	if length > info.MaxRequest {
+		return info, 0, CodeTooLarge
 	}
-	return row, length, 0
+	return info, length, 0
 }
 
 // AppendReply appends a reply frame: an answer, an error or a push.
-func AppendReply(dst []byte, s Status, payload []byte) []byte {
-	return AppendField(append(dst, byte(s)), payload)
+func AppendReply(dst []byte, status Status, payload []byte) []byte {
+	return AppendField(append(dst, byte(status)), payload)
 }
 
 // ParseReplyHeader validates a reply's header. The caller must also check the verb's MaxReply.
-func ParseReplyHeader(h [ReplyHeaderSize]byte) (Status, uint32, error) {
-	s, n := Status(h[0]), binary.BigEndian.Uint32(h[1:])
-	if s != StatusOK && s != StatusError && s != StatusPush {
+func ParseReplyHeader(header [ReplyHeaderSize]byte) (Status, uint32, error) {
+	status := Status(header[0])
+	if status != StatusOK && status != StatusError && status != StatusPush {
 		return 0, 0, ErrMalformed
 	}
-	if n > MaxStatusAnswer {
+
+	length := binary.BigEndian.Uint32(header[1:])
+	if length > MaxStatusAnswer {
 		return 0, 0, ErrTooLarge
 	}
-	return s, n, nil
+	return status, length, nil
 }
