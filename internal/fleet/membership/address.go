@@ -27,18 +27,22 @@ type ownAddress struct {
 	preferred netip.Addr   // the one of others that this voter announced last
 }
 
-func (a *ownAddress) init(s config.Config, listen net.Addr) {
-	host, port, err := net.SplitHostPort(s.Advertise)
-	if err != nil {
-		host = strings.Trim(s.Advertise, "[]")
+func (a *ownAddress) init(settings config.Config, listen net.Addr) {
+	host, port, err := net.SplitHostPort(settings.Advertise)
+	if err != nil { // --advertise is empty, or has no port.
+		host = strings.Trim(settings.Advertise, "[]")
 	}
-	a.fixedHost, a.port, a.raftPort = host, cmp.Or(port, portOf(listen.String())), portOf(s.ListenRaft)
+
+	a.fixedHost = host
+	a.port = cmp.Or(port, portOf(listen.String()))
+	a.raftPort = portOf(settings.ListenRaft)
 }
 
 // endpoints returns the advertised endpoints. raftAddr is the open consensus port's address, or "".
 func (a *ownAddress) endpoints(raftAddr string) wire.Endpoints {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	host := a.fixedHost
 	if host == "" && a.current.IsValid() {
 		host = a.current.String()
@@ -125,8 +129,8 @@ func (m *Manager) addressesInUse(p *Place) (used []netip.Addr) {
 	}
 
 	for member := range members {
-		if s := m.Hub.ByKey(member.Key); s != nil {
-			used = append(used, s.LocalAddr().Addr().Unmap())
+		if session := m.Hub.ByKey(member.Key); session != nil {
+			used = append(used, session.LocalAddr().Addr().Unmap())
 		}
 		if len(used) == sample {
 			break
@@ -151,8 +155,11 @@ func (m *Manager) PromotionEndpoint(learner fleet.Member) string {
 	host := hostOf(cmp.Or(learner.Endpoints.Raft, learner.Endpoints.Fleet))
 	_, err := netip.ParseAddr(host)
 	isName := host != "" && err != nil
-	if s := m.Hub.ByKey(learner.Key); s != nil && !isName && s.RemoteAddr().Addr().IsGlobalUnicast() {
-		host = s.RemoteAddr().Addr().Unmap().String()
+
+	if session := m.Hub.ByKey(learner.Key); session != nil && !isName {
+		if source := session.RemoteAddr().Addr(); source.IsGlobalUnicast() {
+			host = source.Unmap().String()
+		}
 	}
 	return endpoint(host, raftPortOf(learner.Endpoints.Raft))
 }

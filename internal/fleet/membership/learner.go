@@ -26,11 +26,20 @@ func (r *Replica) openLearner(rec statedir.Record) (err error) {
 		return errors.New("the formation record names no voters; restore the state directory from a backup")
 	}
 	r.roster.Store(&approval)
+
 	m := r.m
 	r.Learner, err = follow.OpenLearner(follow.LearnerConfig{
-		Dir: m.path(statedir.FollowDir), FleetID: r.fleetID, Self: m.ID, Key: m.Key.Public(), Roster: rec.Joined.Roster,
-		Logger: m.Log, NoSync: m.NoSync, Failpoint: m.Failpoint, Rand: m.Random,
-		OnRemoved: r.removed, OnRefused: func(err *wire.Error) { r.noteRefusal(err) },
+		Dir:       m.path(statedir.FollowDir),
+		FleetID:   r.fleetID,
+		Self:      m.ID,
+		Key:       m.Key.Public(),
+		Roster:    rec.Joined.Roster,
+		OnRemoved: r.removed,
+		OnRefused: func(err *wire.Error) { r.noteRefusal(err) },
+		Logger:    m.Log,
+		NoSync:    m.NoSync,
+		Failpoint: m.Failpoint,
+		Rand:      m.Random,
 	})
 	return err
 }
@@ -41,7 +50,7 @@ func (r *Replica) follow(ctx context.Context) { r.Learner.Run(ctx, r.subscribe) 
 func (r *Replica) subscribe(
 	ctx context.Context, voter fleet.Member, request wire.FollowRequest,
 ) (func() ([]byte, error), error) {
-	s, err := r.m.Connect(ctx, voter)
+	session, err := r.m.Connect(ctx, voter)
 	if err != nil {
 		return nil, err
 	}
@@ -49,14 +58,16 @@ func (r *Replica) subscribe(
 	if err != nil {
 		return nil, err
 	}
-	_, next, stop, err := transport.Subscribe(ctx, s, wire.VerbFollow, payload)
+
+	_, next, stop, err := transport.Subscribe(ctx, session, wire.VerbFollow, payload)
 	if api.HasCode(err, wire.CodeRevoked) && !r.stillInFleet(ctx, voter) {
 		return nil, ErrOtherFleet // Any fleet can revoke any key.
 	}
-	if err == nil {
-		context.AfterFunc(ctx, stop)
+	if err != nil {
+		return nil, err
 	}
-	return next, err
+	context.AfterFunc(ctx, stop)
+	return next, nil
 }
 
 // awaitPromotion keeps the consensus port open while the state gives this learner any other role.
@@ -67,6 +78,7 @@ func (r *Replica) awaitPromotion(ctx context.Context) {
 		// After a demotion, the state may be older than the roster, and still name this machine as a voter.
 		return ok && self.Role != fleet.RoleLearner && r.newerRoster() == nil
 	}
+
 	for p := range r.m.Watch(ctx) {
 		for ; promoted(p) && ctx.Err() == nil; p = r.m.Now() {
 			if err := r.advancePromotion(ctx, p); err != nil && ctx.Err() == nil {
@@ -76,21 +88,25 @@ func (r *Replica) awaitPromotion(ctx context.Context) {
 			}
 			limit.Sleep(ctx, PromotionPoll)
 		}
+
 		r.closePort()
 		r.portError.Store(nil)
 	}
 }
 
+// advancePromotion takes one step: it opens the port, or changes the mode once raft has caught up.
 func (r *Replica) advancePromotion(ctx context.Context, p *Place) error {
 	port := r.port.Load()
 	if port == nil {
 		listener, err := r.m.Listen(r.m.Settings.ListenRaft, "--listen-raft")
-		if err == nil {
-			_, err = r.openPort(listener, consensus.Config{Promoting: true})
-			r.m.Refresh()
+		if err != nil {
+			return err
 		}
+		_, err = r.openPort(listener, consensus.Config{Promoting: true})
+		r.m.Refresh()
 		return err
 	}
+
 	port.layer.Recheck()
 	if port.raft.IsLeader() {
 		// It won an election before it finished joining. It cannot commit, so it hands leadership on.
@@ -98,9 +114,11 @@ func (r *Replica) advancePromotion(ctx context.Context, p *Place) error {
 		defer cancel()
 		_ = port.raft.Transfer(ctx, "") // The next poll tries again.
 	}
+
 	self, _ := p.Self()
 	caughtUp := port.raft.Revision() >= p.Fleet.Revision()
-	if caughtUp && self.Role == fleet.RoleVoter && port.raft.Configuration()[self.ID] == fleet.RaftVoter {
+	hasVote := self.Role == fleet.RoleVoter && port.raft.Configuration()[self.ID] == fleet.RaftVoter
+	if caughtUp && hasVote {
 		r.trigger(formation.Promoted)
 	}
 	return nil
@@ -110,7 +128,8 @@ func (r *Replica) advancePromotion(ctx context.Context, p *Place) error {
 func (p *Place) PromotionReport() fleet.PromotionReport {
 	report := fleet.PromotionReport{LearnerRevision: p.Fleet.Revision(), Endpoint: p.Endpoints.Raft}
 	if port := p.Replica.port.Load(); port != nil {
-		report.Open, report.RaftRevision = true, port.raft.Revision()
+		report.Open = true
+		report.RaftRevision = port.raft.Revision()
 	} else if err := p.Replica.portError.Load(); err != nil {
 		report.Error = api.Sentence((*err).Error())
 	}

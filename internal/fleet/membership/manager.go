@@ -81,6 +81,7 @@ func New(env Env, listen net.Addr) (*Manager, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	m := &Manager{Env: env, saving: make(chan struct{}, 1)}
 	m.address.init(env.Settings, listen)
 	m.peers.init(rec.Remembered)
@@ -90,13 +91,16 @@ func New(env Env, listen net.Addr) (*Manager, error) {
 
 // Open opens the replica. It first finishes a move that a crash has interrupted.
 func (m *Manager) Open(ctx context.Context, hub *transport.Hub, finder Finder) error {
-	m.Hub, m.finder = hub, finder
-	r, err := m.openReplica(ctx)
-	if err == nil {
-		m.publish(func(p *Place) { p.Replica = r })
-		r.start()
+	m.Hub = hub
+	m.finder = finder
+
+	replica, err := m.openReplica(ctx)
+	if err != nil {
+		return err
 	}
-	return err
+	m.publish(func(p *Place) { p.Replica = replica })
+	replica.start()
+	return nil
 }
 
 // Close closes the replica. No Move may be running.
@@ -111,6 +115,7 @@ func (m *Manager) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	tasks.Go(func() { m.keepRecord(ctx) })
 	tasks.Go(func() { m.dropRemoved(ctx) })
+
 	for limit.Sleep(ctx, resyncPeriod) {
 		name := m.name()
 		m.publish(func(p *Place) { p.Name = name })
@@ -138,13 +143,13 @@ func (m *Manager) PinDisagrees() bool {
 
 // Listen opens a TCP listener. Its error names the flag that chooses another port.
 func (e *Env) Listen(addr, flag string) (net.Listener, error) {
-	l, err := e.Network.Listen(addr)
+	listener, err := e.Network.Listen(addr)
 	if err != nil {
 		return nil, fmt.Errorf(
 			"cannot listen on %s: %w. Stop the program that uses the port, or choose another port with %s",
 			addr, err, flag)
 	}
-	return l, nil
+	return listener, nil
 }
 
 func (e *Env) path(name string) string { return filepath.Join(e.Dir.Path(), name) }
@@ -164,15 +169,21 @@ func (m *Manager) RefusesWork() string {
 func (m *Manager) Describe() api.View {
 	p := m.Now()
 	view := api.View{
-		Mode: p.Mode.String(), Leads: p.Leads(), Epoch: p.Fleet.Epoch(), Revision: p.Fleet.Revision(),
-		VotersTotal: len(p.Fleet.Voters()), VotersHeard: m.VotersOnline(),
-		Behind: p.Replica.Behind(), AsOfMS: p.Replica.Age().Milliseconds(),
+		Mode:        p.Mode.String(),
+		Leads:       p.Leads(),
+		Epoch:       p.Fleet.Epoch(),
+		Revision:    p.Fleet.Revision(),
+		VotersTotal: len(p.Fleet.Voters()),
+		VotersHeard: m.VotersOnline(),
+		Behind:      p.Replica.Behind(),
+		AsOfMS:      p.Replica.Age().Milliseconds(),
 	}
-	normal := ElectionTime
+
+	normalSilence := ElectionTime
 	if p.Mode == formation.Learner {
-		normal = follow.SilenceLimit
+		normalSilence = follow.SilenceLimit
 	}
-	if silence := p.Replica.LeaderSilence(); silence > normal {
+	if silence := p.Replica.LeaderSilence(); silence > normalSilence {
 		view.LeaderSilentMS = silence.Milliseconds()
 	}
 	return view

@@ -30,9 +30,14 @@ func (p *Place) SplitEvidence(id string, key identity.PublicKey) formation.Evide
 
 func (r *Replica) obeyMergeOrders(ctx context.Context) {
 	for p := range r.m.Watch(ctx) {
-		if d := p.Fleet.Merging(); d != nil && (r.Learner != nil || limit.Sleep(ctx, mergeDelay)) {
-			r.obey(&d.MergeOrder)
+		merging := p.Fleet.Merging()
+		if merging == nil {
+			continue
 		}
+		if r.Learner == nil && !limit.Sleep(ctx, mergeDelay) {
+			return
+		}
+		r.obey(&merging.MergeOrder)
 	}
 }
 
@@ -42,14 +47,17 @@ func (r *Replica) noteRefusal(err error) {
 	if !ok || refusal.Code != wire.CodeMerged {
 		return
 	}
+
 	order, err := refusal.Order()
 	if err != nil {
 		r.ignoreOrder("malformed")
-	} else if reason := fleet.CheckOrder(r.fleetID, r.Member, &order); reason != "" {
-		r.ignoreOrder(reason)
-	} else {
-		r.obey(&order)
+		return
 	}
+	if reason := fleet.CheckOrder(r.fleetID, r.Member, &order); reason != "" {
+		r.ignoreOrder(reason)
+		return
+	}
+	r.obey(&order)
 }
 
 func (r *Replica) ignoreOrder(reason string) {
@@ -60,14 +68,22 @@ func (r *Replica) ignoreOrder(reason string) {
 // obey hands a verified order to formation, which checks it against --fleet-id.
 func (r *Replica) obey(order *wire.MergeOrder) {
 	signer, _ := r.Member(order.Signer)
-	if first := r.order.Swap(new(order.Append(nil))) == nil; first && !r.m.Pin.Allows(order.Survivor, signer.Key) {
+	previous := r.order.Swap(new(order.Append(nil)))
+	if previous == nil && !r.m.Pin.Allows(order.Survivor, signer.Key) { // Count the refusal only once.
 		r.ignoreOrder("pinned")
 	}
+
 	r.m.finder.Trigger(r, formation.Event{
-		Kind: formation.EvTrigger, Trigger: formation.MergedInto, From: signer.Key,
+		Kind:    formation.EvTrigger,
+		Trigger: formation.MergedInto,
+		From:    signer.Key,
 		Target: &formation.Target{
-			FleetID: order.Survivor, State: wire.StateEstablished, Origin: formation.OriginBeacon,
-			LeaderID: order.LeaderID, Endpoint: order.LeaderEndpoint, Keys: []identity.PublicKey{order.LeaderKey},
+			FleetID:  order.Survivor,
+			State:    wire.StateEstablished,
+			Origin:   formation.OriginBeacon,
+			LeaderID: order.LeaderID,
+			Endpoint: order.LeaderEndpoint,
+			Keys:     []identity.PublicKey{order.LeaderKey},
 		},
 	})
 }
@@ -77,6 +93,7 @@ func (m *Manager) MergedError(fleetID string) *wire.Error {
 	if fleetID == "" || fleetID != m.Now().OldFleetID {
 		return nil
 	}
+
 	order, err := wire.DecodeMergeOrder(m.Dir.Record().Order)
 	if err != nil {
 		return nil

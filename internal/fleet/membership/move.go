@@ -31,12 +31,13 @@ type Move struct {
 // Move saves the new record, then replaces the replica if the move needs that. Only one Move may run at a time.
 // An error means that nothing has changed, or that ctx has ended and the next start finishes the move.
 func (m *Manager) Move(ctx context.Context, move Move) error {
-	from, replica := m.Now(), m.Now().Replica
+	from := m.Now()
 	if move.Transition.On == formation.Recovered && from.HasLeader() { // A full disk can delay a move for hours.
 		m.Log.Warn("Cancelled the recovery, because the fleet has a leader again")
 		m.Board.Clear("formation-move-refused")
 		return nil
 	}
+
 	m.publish(func(p *Place) { p.Moving = move.Transition.Rebuild })
 	m.Failpoint("node.move.record.before")
 	err := m.save(func(rec *statedir.Record) error { return m.applyMove(rec, move, from) })
@@ -46,8 +47,9 @@ func (m *Manager) Move(ctx context.Context, move Move) error {
 		return err
 	}
 	m.Failpoint("node.move.record.after")
+
 	if move.Transition.Rebuild {
-		if err := m.replaceReplica(ctx, replica, move.Transition.On); err != nil {
+		if err := m.replaceReplica(ctx, from.Replica, move.Transition.On); err != nil {
 			return err
 		}
 	}
@@ -62,17 +64,25 @@ func (m *Manager) replaceReplica(ctx context.Context, old *Replica, reason forma
 	if reason != formation.Promoted && reason != formation.Demoted {
 		m.closeSessions(m.IsMember) // On these sessions, this machine has named its old fleet or epoch.
 	}
+
 	rec := m.Dir.Record()
 	own, err := ownOf(rec, m.Key.Public())
 	if err != nil {
 		return err
 	}
+
+	// The record is saved, so there is no way back. Retry until the new replica opens.
 	for {
-		r, err := m.openReplica(ctx)
+		replica, err := m.openReplica(ctx)
 		if err == nil {
 			m.Failpoint("node.move.opened.after")
-			m.publish(func(p *Place) { p.Own, p.RevokedIn, p.Replica, p.Moving = own, rec.RevokedIn, r, false })
-			r.start()
+			m.publish(func(p *Place) {
+				p.Own = own
+				p.RevokedIn = rec.RevokedIn
+				p.Replica = replica
+				p.Moving = false
+			})
+			replica.start()
 			return nil
 		}
 		if ctx.Err() == nil {
@@ -86,16 +96,7 @@ func (m *Manager) replaceReplica(ctx context.Context, old *Replica, reason forma
 
 // applyMove changes rec to the record after the move.
 func (m *Manager) applyMove(rec *statedir.Record, move Move, from *Place) error {
-	to := move.Transition.To
-	rec.Mode, rec.Target, rec.RevokedIn, rec.Rejections = to.String(), nil, move.RevokedIn, nil
-	rec.Established = rec.Established || to == formation.Voter || to == formation.Learner
-	if to == formation.Pending {
-		rec.Target = move.Target
-	}
-	for _, r := range move.Rejections {
-		rec.Rejections = append(rec.Rejections,
-			statedir.Rejection{FleetID: r.FleetID, LeftSeconds: int64(r.Left.Seconds())})
-	}
+	setMode(rec, move)
 
 	switch move.Transition.On {
 	case formation.Approved:
@@ -107,13 +108,7 @@ func (m *Manager) applyMove(rec *statedir.Record, move Move, from *Place) error 
 		move.Chosen = move.Chosen || (from.Chosen && from.FleetID == move.Target.FleetID)
 		return m.enterFleet(rec, move.Target.FleetID, move)
 	case formation.Demoted:
-		if err := m.keepState(from.Replica); err != nil {
-			return err
-		}
-		roster, err := json.Marshal(cmp.Or(from.Replica.newerRoster(), new(from.Replica.View().Roster(m.ID))))
-		signer := cmp.Or(from.ApprovedBy, from.Key)
-		rec.Joined = &statedir.Joined{Signer: signer.String(), Roster: roster, Chosen: from.Chosen}
-		return err
+		return m.becomeLearner(rec, from)
 	case formation.Recovered:
 		rec.Recovery = &statedir.Recovery{Epoch: from.Fleet.Epoch() + 1, From: from.Mode.String()}
 	case formation.RequestCancelled:
@@ -130,12 +125,50 @@ func (m *Manager) applyMove(rec *statedir.Record, move Move, from *Place) error 
 		rec.Remembered = nil
 		m.createFleet(rec)
 	case formation.MergedInto:
-		rec.Order, rec.OldFleetID = *from.Replica.order.Load(), rec.FleetID
+		rec.Order = *from.Replica.order.Load()
+		rec.OldFleetID = rec.FleetID
 		rec.BoundTo = &formation.Pin{FleetID: move.Target.FleetID, Keys: move.Target.Keys}
 		known := append([]string{move.Target.Endpoint}, rec.Remembered...)
 		rec.Remembered = firstEndpoints(known, formation.MaxRemembered)
 		m.createFleet(rec)
 	}
+	return nil
+}
+
+// setMode records what every move changes, whatever its reason.
+func setMode(rec *statedir.Record, move Move) {
+	to := move.Transition.To
+	rec.Mode = to.String()
+	rec.Target = nil
+	switch to {
+	case formation.Pending:
+		rec.Target = move.Target
+	case formation.Learner, formation.Voter:
+		rec.Established = true
+	}
+
+	rec.RevokedIn = move.RevokedIn
+	rec.Rejections = nil
+	for _, rejection := range move.Rejections {
+		rec.Rejections = append(rec.Rejections,
+			statedir.Rejection{FleetID: rejection.FleetID, LeftSeconds: int64(rejection.Left.Seconds())})
+	}
+}
+
+// becomeLearner gives a demoted voter what a learner starts from: a cached state, and a roster of the voters.
+func (m *Manager) becomeLearner(rec *statedir.Record, from *Place) error {
+	if err := m.keepState(from.Replica); err != nil {
+		return err
+	}
+
+	ownRoster := from.Replica.View().Roster(m.ID)
+	roster, err := json.Marshal(cmp.Or(from.Replica.newerRoster(), &ownRoster))
+	if err != nil {
+		return err
+	}
+
+	signer := cmp.Or(from.ApprovedBy, from.Key) // Nobody has approved the founder.
+	rec.Joined = &statedir.Joined{Signer: signer.String(), Roster: roster, Chosen: from.Chosen}
 	return nil
 }
 
@@ -145,15 +178,20 @@ func (m *Manager) enterFleet(rec *statedir.Record, fleetID string, move Move) er
 	if err != nil {
 		return err
 	}
-	rec.ArchiveAs, rec.Recovery = rec.FleetID, nil
-	rec.FleetID, rec.Created = fleetID, roster.Created
+
+	rec.ArchiveAs = rec.FleetID
+	rec.Recovery = nil
+	rec.FleetID = fleetID
+	rec.Created = roster.Created
 	rec.Joined = &statedir.Joined{Signer: move.From.String(), Roster: move.Roster, Chosen: move.Chosen}
 	rec.FleetSecret = roster.FleetSecret
 	rec.BoundTo = nil
+
 	rec.Remembered = m.peers.toRemember(fleet.VotersOf(roster))
 	rec.RevokedIn = slices.DeleteFunc(rec.RevokedIn, func(id string) bool { return id == fleetID })
 	if rec.OldFleetID == fleetID { // An operator has undone a merge.
-		rec.Order, rec.OldFleetID = nil, ""
+		rec.Order = nil
+		rec.OldFleetID = ""
 	}
 	return nil
 }
@@ -162,50 +200,64 @@ func (m *Manager) enterFleet(rec *statedir.Record, fleetID string, move Move) er
 func (m *Manager) createFleet(rec *statedir.Record) {
 	var random [16]byte
 	m.Entropy(random[:])
+
 	rec.ArchiveAs = rec.FleetID
 	rec.FleetID, rec.FleetSecret = identity.NewFleet(random)
 	rec.Created = statedir.CreationTime(time.Now())
-	rec.Established, rec.Joined, rec.Recovery = false, nil, nil
+	rec.Established = false
+	rec.Joined = nil
+	rec.Recovery = nil
 }
 
 func (m *Manager) logMove(move Move, from *Place) {
-	p, reason := m.Now(), move.Transition.On
-	level, msg := slog.LevelInfo, fmt.Sprintf("%s is now a %s of the fleet %s", p.Name, p.Mode, api.ShortID(p.FleetID))
+	p := m.Now()
+	reason := move.Transition.On
+	level := slog.LevelInfo
+	msg := fmt.Sprintf("%s is now a %s of the fleet %s", p.Name, p.Mode, api.ShortID(p.FleetID))
+
 	switch {
 	case reason == formation.MergedInto:
-		level, msg = slog.LevelWarn, "The fleet has merged into "+api.ShortID(p.Target.FleetID)+". Asking to join it"
+		level = slog.LevelWarn
+		msg = "The fleet has merged into " + api.ShortID(p.Target.FleetID) + ". Asking to join it"
 	case p.Mode == formation.Pending:
 		msg = fmt.Sprintf("Found the fleet %s at %s and asked to join",
 			api.ShortID(p.Target.FleetID), api.Word(hostOf(p.Target.Endpoint)))
 	case reason == formation.Approved:
 		msg = "Approved: " + msg
 	case reason == formation.Rejected:
-		level, msg = slog.LevelWarn, "The fleet rejected the join request. This machine keeps looking for a fleet"
+		level = slog.LevelWarn
+		msg = "The fleet rejected the join request. This machine keeps looking for a fleet"
 	case reason == formation.Removed:
-		level, msg = slog.LevelWarn, "This machine was removed from the fleet "+api.ShortID(from.FleetID)
+		level = slog.LevelWarn
+		msg = "This machine was removed from the fleet " + api.ShortID(from.FleetID)
 	case reason == formation.Left, reason == formation.Disowned:
 		msg = "This machine has left the fleet " + api.ShortID(from.FleetID)
 	case p.Mode == formation.Solitary:
 		msg = "Gave up the join request. This machine keeps looking for a fleet"
 	}
+
 	m.Log.Log(context.Background(), level, msg, "event", "moved",
 		"from", from.Mode.String(), "mode", p.Mode.String(), "because", reason.String(), "fleet", p.FleetID)
 }
 
 // Request makes the move that an operator has asked for, and waits until it is done.
 // from is the place in which the operator's request was checked.
-func (m *Manager) Request(ctx context.Context, from *Place, e formation.Event) (*Place, error) {
-	e.Kind = formation.EvTrigger
-	m.finder.Trigger(from.Replica, e)
-	transition, _ := formation.Next(from.Mode, e.Trigger)
+func (m *Manager) Request(ctx context.Context, from *Place, event formation.Event) (*Place, error) {
+	event.Kind = formation.EvTrigger
+	m.finder.Trigger(from.Replica, event)
+
+	transition, _ := formation.Next(from.Mode, event.Trigger)
 	p, err := m.Wait(ctx, func(p *Place) bool {
-		return p.Replica != from.Replica || !transition.Rebuild && p.Mode != from.Mode
+		return p.Replica != from.Replica || (!transition.Rebuild && p.Mode != from.Mode)
 	})
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, api.Busy("the change is not finished yet, and continues in the background",
 			"To see what delays it, run: pacectl status")
-	case p.Mode != transition.To && (p.InFleet() || transition.To != formation.Solitary):
+	}
+
+	// A machine that has left may already be asking to join another fleet.
+	hasLeft := transition.To == formation.Solitary && !p.InFleet()
+	if p.Mode != transition.To && !hasLeft {
 		return nil, api.Busy("this machine became a "+p.Mode.String()+" in the meantime", "Run the command again.")
 	}
 	return p, nil

@@ -45,7 +45,8 @@ type Rival struct {
 
 func (b *peerBook) init(remembered []string) {
 	b.remembered = remembered
-	b.dialed, b.lastSeen = map[identity.PublicKey]string{}, map[identity.PublicKey]time.Time{}
+	b.dialed = map[identity.PublicKey]string{}
+	b.lastSeen = map[identity.PublicKey]time.Time{}
 }
 
 // NoteDialed remembers the endpoint at which a session with a member was opened.
@@ -71,6 +72,7 @@ func (m *Manager) LastSeen(member fleet.Member) time.Time {
 	if m.Online(member) {
 		return time.Now()
 	}
+
 	m.peers.mu.Lock()
 	defer m.peers.mu.Unlock()
 	return m.peers.lastSeen[member.Key]
@@ -78,53 +80,63 @@ func (m *Manager) LastSeen(member fleet.Member) time.Time {
 
 // NoteRival remembers a rival for five minutes.
 func (m *Manager) NoteRival(rival Rival) {
-	b := &m.peers
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	book := &m.peers
+	book.mu.Lock()
+	defer book.mu.Unlock()
+
 	rival.seen = time.Now()
-	if i := slices.IndexFunc(b.rivals, func(r Rival) bool { return r.Key == rival.Key }); i >= 0 {
-		rival.Epoch = max(rival.Epoch, b.rivals[i].Epoch)
-		b.rivals[i] = rival
+	if i := slices.IndexFunc(book.rivals, func(r Rival) bool { return r.Key == rival.Key }); i >= 0 {
+		rival.Epoch = max(rival.Epoch, book.rivals[i].Epoch)
+		book.rivals[i] = rival
 		return
 	}
+
 	// The highest epochs come first, so strangers cannot crowd out a member that has recovered the fleet.
-	b.rivals = append(b.rivals, rival)
-	slices.SortStableFunc(b.rivals, func(x, y Rival) int { return cmp.Compare(y.Epoch, x.Epoch) })
-	b.rivals = b.rivals[:min(len(b.rivals), maxRivals)]
+	book.rivals = append(book.rivals, rival)
+	slices.SortStableFunc(book.rivals, func(x, y Rival) int { return cmp.Compare(y.Epoch, x.Epoch) })
+	book.rivals = book.rivals[:min(len(book.rivals), maxRivals)]
 }
 
 // Rivals returns the rivals whose claims still contradict this machine's state.
 func (m *Manager) Rivals() []Rival {
-	p, b := m.Now(), &m.peers
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.rivals = slices.DeleteFunc(b.rivals, func(r Rival) bool {
+	p := m.Now()
+	book := &m.peers
+	book.mu.Lock()
+	defer book.mu.Unlock()
+
+	book.rivals = slices.DeleteFunc(book.rivals, func(r Rival) bool {
 		member, known := p.Fleet.ByKey(r.Key)
-		if _, revoked := p.Fleet.Revoked(r.Key); revoked || !p.InFleet() || time.Since(r.seen) > rivalExpiry {
+		_, revoked := p.Fleet.Revoked(r.Key)
+		expired := time.Since(r.seen) > rivalExpiry
+		if revoked || expired || !p.InFleet() {
 			return true
 		}
+
 		if r.Epoch == 0 {
 			return member.Role == fleet.RoleVoter
 		}
 		return !known || r.Epoch <= p.Replica.Epoch()
 	})
-	return slices.Clone(b.rivals)
+	return slices.Clone(book.rivals)
 }
 
 // EndpointsOf returns where to try a member's fleet port, best first. The key decides whether it is the right machine.
 func (m *Manager) EndpointsOf(member fleet.Member) []string {
 	proven, source := m.finder.Lookup(member.ID)
-	b := &m.peers
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	all := []string{cmp.Or(proven.Fleet, member.Endpoints.Fleet), b.dialed[member.Key], member.Endpoints.Fleet}
+	book := &m.peers
+	book.mu.Lock()
+	defer book.mu.Unlock()
+
+	all := []string{cmp.Or(proven.Fleet, member.Endpoints.Fleet), book.dialed[member.Key], member.Endpoints.Fleet}
 	if source.IsValid() {
 		all = append(all, formation.AtSource(proven.Fleet, source))
 	}
-	taken := slices.Collect(maps.Values(b.dialed))
-	for _, e := range b.remembered {
-		if !slices.Contains(taken, e) {
-			all = append(all, e)
+
+	// The record does not say whose endpoints it has. Try those at which no machine has answered yet.
+	taken := slices.Collect(maps.Values(book.dialed))
+	for _, known := range book.remembered {
+		if !slices.Contains(taken, known) {
+			all = append(all, known)
 		}
 	}
 	return firstEndpoints(all, maxDials)
@@ -132,32 +144,35 @@ func (m *Manager) EndpointsOf(member fleet.Member) []string {
 
 // RouteToLeader returns where this machine reaches the leader. That may not be where other machines reach it.
 func (m *Manager) RouteToLeader(p *Place) string {
-	s := m.Hub.ByKey(p.Leader.Key)
-	if s == nil {
+	session := m.Hub.ByKey(p.Leader.Key)
+	if session == nil {
 		return p.Leader.Endpoint
 	}
 
 	// The source of an inbound session may be a NAT, so it counts only if dialing it has worked before.
 	m.peers.mu.Lock()
 	defer m.peers.mu.Unlock()
-	source := formation.AtSource(p.Leader.Endpoint, s.RemoteAddr().Addr())
-	if s.Inbound() && (source == m.peers.dialed[s.Peer()] || slices.Contains(m.peers.remembered, source)) {
+	source := formation.AtSource(p.Leader.Endpoint, session.RemoteAddr().Addr())
+	workedBefore := source == m.peers.dialed[session.Peer()] || slices.Contains(m.peers.remembered, source)
+	if session.Inbound() && workedBefore {
 		return source
 	}
-	return cmp.Or(s.Dialed(), p.Leader.Endpoint)
+	return cmp.Or(session.Dialed(), p.Leader.Endpoint)
 }
 
 // raftEndpointsOf returns where to try a voter's consensus port, best first.
 func (m *Manager) raftEndpointsOf(voter fleet.Member) []string {
 	proven, _ := m.finder.Lookup(voter.ID)
-	others := m.EndpointsOf(voter)
-	if s := m.Hub.ByKey(voter.Key); s != nil {
-		hello, _, _ := s.Hello()
-		others = slices.Insert(others, 0, s.RemoteAddr().String(), hello.Endpoints.Fleet)
+	fleetEndpoints := m.EndpointsOf(voter)
+	if session := m.Hub.ByKey(voter.Key); session != nil {
+		hello, _, _ := session.Hello()
+		fleetEndpoints = slices.Insert(fleetEndpoints, 0, session.RemoteAddr().String(), hello.Endpoints.Fleet)
 	}
+
+	// A host that has the voter's fleet port probably has its consensus port too.
 	all := []string{proven.Raft, voter.Endpoints.Raft}
 	port := raftPortOf(cmp.Or(all...))
-	for _, e := range others {
+	for _, e := range fleetEndpoints {
 		all = append(all, endpoint(hostOf(e), port))
 	}
 	return firstEndpoints(all, maxDials)
@@ -167,10 +182,11 @@ func (m *Manager) raftEndpointsOf(voter fleet.Member) []string {
 func (b *peerBook) toRemember(voters []fleet.Member) []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	var all, older []string
 	for _, voter := range voters {
 		all = append(all, b.dialed[voter.Key], voter.Endpoints.Fleet)
-		if b.dialed[voter.Key] == "" {
+		if b.dialed[voter.Key] == "" { // It was not reached yet, so an older endpoint may be the only way.
 			older = b.remembered
 		}
 	}
@@ -198,11 +214,13 @@ func (m *Manager) dropRemoved(ctx context.Context) {
 			continue
 		}
 		checked = p.Fleet
+
 		m.closeSessions(func(key identity.PublicKey) bool {
 			_, revoked := p.Fleet.Revoked(key)
 			return revoked && p.Replica == m.Now().Replica
 		})
 		m.Hub.Recheck()
+
 		m.peers.mu.Lock()
 		maps.DeleteFunc(m.peers.lastSeen, func(key identity.PublicKey, _ time.Time) bool { return !m.IsMember(key) })
 		m.peers.mu.Unlock()

@@ -64,6 +64,7 @@ func (p *Place) OtherVoters() (voters []fleet.Member) {
 	for _, voter := range p.Replica.KnownVoters() {
 		switch voter.ID {
 		case p.NodeID:
+			continue
 		case p.Leader.ID:
 			voters = slices.Insert(voters, 0, voter)
 		default:
@@ -115,11 +116,13 @@ func (m *Manager) WhileLeading(ctx context.Context, lead func(term context.Conte
 		if !p.Leads() {
 			continue
 		}
+
 		term, end := context.WithCancel(ctx)
 		go func() {
 			defer end()
-			_, _ = m.Wait(term, func(q *Place) bool { return q.Term != p.Term || q.Replica != p.Replica })
+			_, _ = m.Wait(term, func(now *Place) bool { return now.Term != p.Term || now.Replica != p.Replica })
 		}()
+
 		if p.Replica.Raft.Barrier(term) == nil {
 			m.Refresh()
 			lead(term, p)
@@ -135,22 +138,26 @@ func (m *Manager) Refresh() { m.publish(func(*Place) {}) }
 func (m *Manager) publish(edit func(*Place)) {
 	m.publishing.Lock()
 	defer m.publishing.Unlock()
+
 	old := m.Now()
-	p := *old
-	edit(&p)
-	p.changed = make(chan struct{})
-	p.Fleet = p.Replica.View()
-	p.Endpoints = m.address.endpoints(p.Replica.RaftAddr())
-	p.Leader, p.Term = Leader{}, 0
-	if !p.Moving {
-		p.Leader, p.Term = p.Replica.leader()
+	next := *old
+	edit(&next)
+
+	next.changed = make(chan struct{})
+	next.Fleet = next.Replica.View()
+	next.Endpoints = m.address.endpoints(next.Replica.RaftAddr())
+	next.Leader = Leader{}
+	next.Term = 0
+	if !next.Moving {
+		next.Leader, next.Term = next.Replica.leader()
 	}
-	if p.Leads() {
-		p.Leader = Leader{ID: m.ID, Key: p.Key, Endpoint: m.address.leaderEndpoint(&p)}
+	if next.Leads() {
+		next.Leader = Leader{ID: m.ID, Key: next.Key, Endpoint: m.address.leaderEndpoint(&next)}
 	}
-	m.place.Store(&p)
+
+	m.place.Store(&next)
 	close(old.changed)
-	if p.Leader != old.Leader && p.Replica.Source != nil {
-		p.Replica.Source.SendHeartbeat()
+	if next.Leader != old.Leader && next.Replica.Source != nil {
+		next.Replica.Source.SendHeartbeat()
 	}
 }

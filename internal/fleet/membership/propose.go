@@ -23,7 +23,7 @@ const (
 
 // Propose commits a command, which only the leader can do. After success, Now includes the change.
 // An error that an operator can fix is a *wire.Error with a hint.
-func (m *Manager) Propose(ctx context.Context, c fleet.Command) (fleet.Result, error) {
+func (m *Manager) Propose(ctx context.Context, command fleet.Command) (fleet.Result, error) {
 	p := m.Now()
 	if !p.Leads() {
 		return fleet.Result{}, m.NotLeader()
@@ -31,41 +31,55 @@ func (m *Manager) Propose(ctx context.Context, c fleet.Command) (fleet.Result, e
 	if err := ctx.Err(); err != nil { // The term of the caller may be over.
 		return fleet.Result{}, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, ProposeTimeout)
 	defer cancel()
-	result, err := p.Replica.Raft.Apply(ctx, c)
+	result, err := p.Replica.Raft.Apply(ctx, command)
 	if m.View() != p.Replica.View() || errors.Is(err, consensus.ErrNotLeader) {
 		m.Refresh()
 	}
+
+	if err != nil {
+		return result, m.explainFailure(p, err)
+	}
+	if result.Err != "" {
+		return result, api.Refuse(result.Err, result.Hint)
+	}
+	return result, nil
+}
+
+// explainFailure turns the error of a proposal into advice for the operator, if there is any.
+func (m *Manager) explainFailure(p *Place, err error) error {
 	switch {
-	case err == nil && result.Err != "":
-		err = api.Refuse(result.Err, result.Hint)
-	case err == nil:
 	case p.Replica.WriteErr() != nil:
-		err = m.cannotWrite(p.Replica.WriteErr())
+		return m.cannotWrite(p.Replica.WriteErr())
 	case errors.Is(err, consensus.ErrNotLeader), errors.Is(err, consensus.ErrClosed):
-		err = m.NotLeader()
+		return m.NotLeader()
 	case errors.Is(err, fleet.ErrFormatHeldBack):
 		oldest := p.NameOf(p.Fleet.OutdatedMember())
-		err = api.Refuse(oldest+" runs a version that is too old for this change",
+		return api.Refuse(oldest+" runs a version that is too old for this change",
 			"Upgrade "+oldest+" first. To see all versions, run: pacectl machines")
 	case errors.Is(err, consensus.ErrLeadershipLost):
-		err = api.Busy("the leader changed before the voters answered; the change may still take effect",
+		return api.Busy("the leader changed before the voters answered; the change may still take effect",
 			"Check the result before you try again: pacectl status")
 	case errors.Is(err, consensus.ErrTimeout):
-		err = api.Busy(fmt.Sprintf("no majority of the fleet's %d voters answered within %s; "+
+		return api.Busy(fmt.Sprintf("no majority of the fleet's %d voters answered within %s; "+
 			"the change may still take effect", len(p.Fleet.Voters()), ProposeTimeout), QuorumHint)
 	}
-	return result, err
+	return err
 }
 
 // NotLeader returns the refusal of a request that only the leader can serve.
 // Its text is the leader's endpoint, which clients follow. Without a leader, its hint says why there is none.
 func (m *Manager) NotLeader() *wire.Error {
 	p := m.Now()
-	hint := "Only the leader can do this. Run it on a voter."
-	switch silence, voters := p.Replica.LeaderSilence(), len(p.Fleet.Voters()); {
+	silence := p.Replica.LeaderSilence()
+	voters := len(p.Fleet.Voters())
+
+	var hint string
+	switch {
 	case p.Leader.ID != "":
+		hint = "Only the leader can do this. Run it on a voter."
 	case p.Replica.WriteErr() != nil:
 		return m.cannotWrite(p.Replica.WriteErr())
 	case silence < 2*ElectionTime:
@@ -99,19 +113,25 @@ func (m *Manager) HandOver(ctx context.Context, id string) error {
 	if !p.Leads() {
 		return consensus.ErrNotLeader
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, ElectionTime)
 	defer cancel()
 	defer m.Refresh()
+
 	var online, offline []string
 	for _, voter := range p.OtherVoters() {
+		hasVote := p.Replica.Raft.Configuration()[voter.ID] == fleet.RaftVoter
+		wanted := id == "" || id == voter.ID
 		switch {
-		case p.Replica.Raft.Configuration()[voter.ID] != fleet.RaftVoter || id != "" && id != voter.ID:
+		case !hasVote || !wanted:
+			continue
 		case m.Online(voter):
 			online = append(online, voter.ID)
 		default:
 			offline = append(offline, voter.ID)
 		}
 	}
+
 	err := consensus.ErrNoSuccessor
 	// A first attempt fails if raft still holds a stream from before that voter's restart.
 	for _, voter := range slices.Concat(online, online, offline) {

@@ -25,8 +25,15 @@ type raftPort struct {
 func (r *Replica) openPort(listener net.Listener, cfg consensus.Config) (*consensus.Consensus, error) {
 	m := r.m
 	layer := transport.NewRaftLayer(transport.RaftConfig{
-		Key: m.Key, NodeID: m.ID, FleetID: r.fleetID, Listen: listener, Dialer: m.Network.Dial, Logger: m.Log,
-		Guard: r.authorize, Keep: r.checkKey, Resolve: r.resolve,
+		Key:     m.Key,
+		NodeID:  m.ID,
+		FleetID: r.fleetID,
+		Listen:  listener,
+		Dialer:  m.Network.Dial,
+		Logger:  m.Log,
+		Guard:   r.authorize,
+		Keep:    r.checkKey,
+		Resolve: r.resolve,
 		Epoch: func() uint64 {
 			if !r.ready.Load() {
 				return 0
@@ -35,14 +42,21 @@ func (r *Replica) openPort(listener net.Listener, cfg consensus.Config) (*consen
 		},
 		Refused: r.m.CountRefusal,
 	})
-	cfg.Dir, cfg.NodeID, cfg.FleetID, cfg.Layer = m.path(statedir.ConsensusDir), m.ID, r.fleetID, layer
-	cfg.Logger, cfg.NoSync, cfg.Failpoint = m.Log, m.NoSync, m.Failpoint
+
+	cfg.Dir = m.path(statedir.ConsensusDir)
+	cfg.NodeID = m.ID
+	cfg.FleetID = r.fleetID
+	cfg.Layer = layer
+	cfg.Logger = m.Log
+	cfg.NoSync = m.NoSync
+	cfg.Failpoint = m.Failpoint
+
 	raft, err := consensus.Open(r.ctx, cfg)
 	if err != nil {
 		layer.Close()
 		return nil, err
 	}
-	r.port.Store(&raftPort{layer, raft})
+	r.port.Store(&raftPort{layer: layer, raft: raft})
 	return raft, nil
 }
 
@@ -66,17 +80,19 @@ func (r *Replica) RaftAddr() string {
 
 // authorize decides whether to serve an incoming raft stream. Raft itself trusts every connection.
 // A demoted voter is served while raft's configuration names it, because it may have the longest log.
-func (r *Replica) authorize(h wire.RaftStreamHeader, key identity.PublicKey) error {
-	if err := r.checkKey(h.Source, key); err != nil {
+func (r *Replica) authorize(header wire.RaftStreamHeader, key identity.PublicKey) error {
+	if err := r.checkKey(header.Source, key); err != nil {
 		return err
 	}
-	if h.FleetID != r.fleetID {
+	if header.FleetID != r.fleetID {
 		return errors.New("the connection is from another fleet")
 	}
-	if sender, _ := r.Member(h.Source); sender.Role == fleet.RoleVoter || sender.Role == fleet.RoleVoterPending {
+
+	sender, _ := r.Member(header.Source)
+	if sender.Role == fleet.RoleVoter || sender.Role == fleet.RoleVoterPending {
 		return nil
 	}
-	if port := r.port.Load(); port == nil || port.raft.Configuration()[h.Source] == fleet.RaftAbsent {
+	if port := r.port.Load(); port == nil || port.raft.Configuration()[header.Source] == fleet.RaftAbsent {
 		return errors.New("the sender is not a voter")
 	}
 	return nil

@@ -16,18 +16,30 @@ import (
 func (m *Manager) save(edit func(*statedir.Record) error) error {
 	m.saving <- struct{}{}
 	defer func() { <-m.saving }()
+
 	rec := m.Dir.Record()
-	if err := edit(&rec); err != nil || reflect.DeepEqual(rec, m.Dir.Record()) {
+	if err := edit(&rec); err != nil {
 		return err
 	}
+	if reflect.DeepEqual(rec, m.Dir.Record()) {
+		return nil
+	}
+
 	own, err := ownOf(rec, m.Key.Public())
-	if err == nil {
-		err = m.Dir.Save(rec)
+	if err != nil {
+		return err
 	}
-	if p := m.Now(); err == nil && p.Replica != nil && !p.Moving {
-		m.publish(func(p *Place) { p.Own, p.RevokedIn = own, rec.RevokedIn })
+	if err := m.Dir.Save(rec); err != nil {
+		return err
 	}
-	return err
+
+	if p := m.Now(); p.Replica != nil && !p.Moving {
+		m.publish(func(p *Place) {
+			p.Own = own
+			p.RevokedIn = rec.RevokedIn
+		})
+	}
+	return nil
 }
 
 // saveOrWarn saves a change that nothing waits for. It does nothing during a move.
@@ -51,6 +63,7 @@ func (m *Manager) keepRecord(ctx context.Context) {
 			if rec.Recovery != nil && p.Fleet.Epoch() >= rec.Recovery.Epoch {
 				rec.Recovery = nil
 			}
+
 			others := slices.DeleteFunc(slices.Clone(p.Fleet.Voters()), func(v fleet.Member) bool {
 				return v.ID == m.ID
 			})
@@ -76,14 +89,24 @@ func ownOf(rec statedir.Record, key identity.PublicKey) (own formation.Own, err 
 	if !ok {
 		return own, fmt.Errorf("the formation record has the mode %q, which this version does not know", rec.Mode)
 	}
+
 	own = formation.Own{
-		Mode: mode, NodeID: rec.NodeID, Key: key, Target: rec.Target,
-		FleetID: rec.FleetID, Created: rec.Created, Established: rec.Established, OldFleetID: rec.OldFleetID,
-		Chosen: rec.Joined == nil || rec.Joined.Chosen, BoundTo: rec.BoundTo,
+		Mode:        mode,
+		NodeID:      rec.NodeID,
+		Key:         key,
+		Target:      rec.Target,
+		FleetID:     rec.FleetID,
+		Created:     rec.Created,
+		Established: rec.Established,
+		OldFleetID:  rec.OldFleetID,
+		Chosen:      rec.Joined == nil || rec.Joined.Chosen,
+		BoundTo:     rec.BoundTo,
 	}
-	if rec.Joined != nil {
-		own.ApprovedBy, err = identity.ParsePublicKey(rec.Joined.Signer)
+	if rec.Joined == nil { // This machine founded its fleet.
+		return own, nil
 	}
+
+	own.ApprovedBy, err = identity.ParsePublicKey(rec.Joined.Signer)
 	if err != nil {
 		return own, fmt.Errorf("the formation record has an invalid key: %w", err)
 	}

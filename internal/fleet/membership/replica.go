@@ -44,19 +44,21 @@ func (m *Manager) openReplica(ctx context.Context) (*Replica, error) {
 		return nil, err
 	}
 	m.Failpoint("node.move.archived.after")
+
 	rec := m.Dir.Record()
-	r := &Replica{m: m, fleetID: rec.FleetID, Opened: time.Now()}
-	r.ctx, r.stop = context.WithCancel(ctx)
-	open := r.openVoter
+	replica := &Replica{m: m, fleetID: rec.FleetID, Opened: time.Now()}
+	replica.ctx, replica.stop = context.WithCancel(ctx)
+
+	open := replica.openVoter
 	if rec.Mode == formation.Learner.String() {
-		open = r.openLearner
+		open = replica.openLearner
 	}
 	if err := open(rec); err != nil {
-		r.stop()
+		replica.stop()
 		return nil, err
 	}
-	r.ready.Store(true)
-	return r, nil
+	replica.ready.Store(true)
+	return replica, nil
 }
 
 // start runs the replica's tasks. The Place must hold the replica already.
@@ -67,6 +69,7 @@ func (r *Replica) start() {
 	} else {
 		tasks = append(tasks, r.watchOwnRole, r.watchLeader)
 	}
+
 	for _, task := range tasks {
 		r.tasks.Go(func() { task(r.ctx) })
 	}
@@ -118,10 +121,12 @@ func (r *Replica) Feed(ctx context.Context, learner string, request wire.FollowR
 	if err != nil {
 		return nil, err
 	}
+
 	return func(push func(...[]byte) error) error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		defer context.AfterFunc(r.ctx, cancel)()
+		unwatch := context.AfterFunc(r.ctx, cancel)
+		defer unwatch()
 		return follower.Run(ctx, push)
 	}, nil
 }
@@ -139,8 +144,9 @@ func (r *Replica) Epoch() uint64 {
 
 // newerRoster returns the roster if it is ahead of the state, and otherwise nil.
 func (r *Replica) newerRoster() *wire.Roster {
-	roster, v := r.roster.Load(), r.View()
-	if roster == nil || fleet.ComparePosition(roster.Epoch, roster.Revision, v.Epoch(), v.Revision()) <= 0 {
+	roster := r.roster.Load()
+	view := r.View()
+	if roster == nil || fleet.ComparePosition(roster.Epoch, roster.Revision, view.Epoch(), view.Revision()) <= 0 {
 		return nil
 	}
 	return roster
@@ -152,6 +158,7 @@ func (r *Replica) KnownVoters() []fleet.Member {
 	if r.Learner != nil { // It uses its approval only until it has a state.
 		return r.Learner.Voters()
 	}
+
 	voters := r.View().Voters()
 	if roster := r.newerRoster(); roster != nil {
 		for _, voter := range fleet.VotersOf(*roster) {
@@ -182,13 +189,16 @@ func (r *Replica) leader() (Leader, uint64) {
 	var id, endpoint string
 	if r.Learner != nil {
 		status := r.Learner.Status()
-		id, endpoint = status.LeaderID, status.LeaderEndpoint
-	} else if term, leads := r.Raft.LeadsIn(); leads {
-		return Leader{}, term
+		id = status.LeaderID
+		endpoint = status.LeaderEndpoint
 	} else {
+		if term, leads := r.Raft.LeadsIn(); leads {
+			return Leader{}, term
+		}
 		id = r.Raft.Leader()
 	}
-	if id == r.m.ID {
+
+	if id == r.m.ID { // out of date, because this machine does not lead
 		return Leader{}, 0
 	}
 	member, _ := r.View().Member(id)
@@ -219,11 +229,12 @@ func (r *Replica) Behind() uint64 {
 	if r.Learner != nil {
 		return r.Learner.Stats().Lag
 	}
+
 	// Raft's heartbeats carry no commit index, so the voters' introductions must tell.
 	applied := r.View().Revision()
 	newest := applied
-	for _, s := range r.m.VoterSessions() {
-		if hello, _, _ := s.Hello(); !r.Raft.IsLeader() && r.m.checkHello(s) == nil {
+	for _, session := range r.m.VoterSessions() {
+		if hello, _, _ := session.Hello(); !r.Raft.IsLeader() && r.m.checkHello(session) == nil {
 			newest = max(newest, hello.Revision)
 		}
 	}
@@ -235,8 +246,8 @@ func (r *Replica) ClockOffset() (offset time.Duration, known bool) {
 	if r.Learner != nil {
 		return r.Learner.ClockOffset(time.Now())
 	}
-	if s := r.m.Hub.ByKey(r.m.Now().Leader.Key); s != nil {
-		_, offset, known = s.Hello()
+	if session := r.m.Hub.ByKey(r.m.Now().Leader.Key); session != nil {
+		_, offset, known = session.Hello()
 	}
 	return offset, known
 }

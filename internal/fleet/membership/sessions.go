@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"pace-node/internal/fleet"
@@ -52,8 +51,8 @@ func (m *Manager) Follows(member fleet.Member) bool {
 // VoterSessions returns the open sessions with other voters.
 func (m *Manager) VoterSessions() (sessions []*transport.Session) {
 	for _, voter := range m.Now().OtherVoters() {
-		if s := m.Hub.ByKey(voter.Key); s != nil {
-			sessions = append(sessions, s)
+		if session := m.Hub.ByKey(voter.Key); session != nil {
+			sessions = append(sessions, session)
 		}
 	}
 	return sessions
@@ -62,25 +61,27 @@ func (m *Manager) VoterSessions() (sessions []*transport.Session) {
 // Session returns the open session with another member, or ErrOffline or ErrCloned.
 func (m *Manager) Session(id string) (*transport.Session, error) {
 	member, _ := m.View().Member(id)
-	switch s := m.Hub.ByKey(member.Key); {
-	case s == nil:
+	session := m.Hub.ByKey(member.Key)
+	if session == nil {
 		return nil, ErrOffline
-	case s.Duplicate():
-		return nil, ErrCloned
-	default:
-		return s, nil
 	}
+	if session.Duplicate() {
+		return nil, ErrCloned
+	}
+	return session, nil
 }
 
 // CallJSON sends request as JSON and decodes the reply, within CallTimeout. A refusal is a *wire.Error.
-func CallJSON[Reply any](ctx context.Context, s *transport.Session, v wire.Verb, request any) (Reply, error) {
+func CallJSON[Reply any](ctx context.Context, s *transport.Session, verb wire.Verb, request any) (Reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
+
 	var reply Reply
 	payload, err := json.Marshal(request)
-	if err == nil {
-		payload, err = transport.Call(ctx, s, v, payload)
+	if err != nil {
+		return reply, err
 	}
+	payload, err = transport.Call(ctx, s, verb, payload)
 	if err != nil {
 		return reply, err
 	}
@@ -89,43 +90,51 @@ func CallJSON[Reply any](ctx context.Context, s *transport.Session, v wire.Verb,
 
 // Dial returns the session with a key. If there is none, it tries the endpoints in order.
 func (m *Manager) Dial(ctx context.Context, key identity.PublicKey, endpoints []string) (*transport.Session, error) {
-	if s := m.Hub.ByKey(key); s != nil && len(endpoints) == 0 {
-		return s, nil
+	if session := m.Hub.ByKey(key); session != nil && len(endpoints) == 0 {
+		return session, nil
 	}
-	last := errors.New("its address is unknown")
-	for i, e := range endpoints {
+
+	lastErr := errors.New("its address is unknown")
+	for i, address := range endpoints {
 		timeout := formation.DialTimeout
-		if i == len(endpoints)-1 {
+		if i == len(endpoints)-1 { // No other endpoint is waiting for its turn.
 			timeout = CallTimeout
 		}
-		dial, cancel := context.WithTimeout(ctx, timeout)
-		s, err := m.Hub.Connect(dial, e, key, m.Hello)
+
+		attempt, cancel := context.WithTimeout(ctx, timeout)
+		session, err := m.Hub.Connect(attempt, address, key, m.Hello)
 		cancel()
 		if err == nil {
-			m.NoteDialed(s)
-			return s, nil
+			m.NoteDialed(session)
+			return session, nil
 		}
-		last = err
+		lastErr = err
 	}
-	return nil, last
+	return nil, lastErr
 }
 
 // Connect returns a session with a member that is still in this fleet and recovery epoch.
 // A machine keeps its key when it moves to another fleet, but its answers then mean nothing here.
 func (m *Manager) Connect(ctx context.Context, member fleet.Member) (*transport.Session, error) {
-	s, err := m.Dial(ctx, member.Key, m.EndpointsOf(member))
-	if err != nil || m.checkHello(s) == nil {
-		return s, err
-	}
-	if err := m.Hello(ctx, s); err != nil { // Its last Hello may be out of date.
+	session, err := m.Dial(ctx, member.Key, m.EndpointsOf(member))
+	if err != nil {
 		return nil, err
 	}
-	return s, m.checkHello(s)
+	if m.checkHello(session) == nil {
+		return session, nil
+	}
+
+	if err := m.Hello(ctx, session); err != nil { // Its last Hello may be out of date.
+		return nil, err
+	}
+	return session, m.checkHello(session)
 }
 
-func (m *Manager) checkHello(s *transport.Session) error {
+// checkHello returns an error unless the session's last Hello named this fleet and recovery epoch.
+func (m *Manager) checkHello(session *transport.Session) error {
 	p := m.Now()
-	switch hello, _, _ := s.Hello(); {
+	hello, _, _ := session.Hello()
+	switch {
 	case hello.FleetID != p.FleetID:
 		return ErrOtherFleet
 	case hello.Epoch != p.Replica.Epoch():
@@ -135,13 +144,15 @@ func (m *Manager) checkHello(s *transport.Session) error {
 }
 
 // Hello introduces this machine on a session, and stores the answer with the session.
-func (m *Manager) Hello(ctx context.Context, s *transport.Session) error {
-	r, sent := m.Now().Replica, time.Now()
-	hello, err := CallJSON[wire.Hello](ctx, s, wire.VerbHello, m.OwnHello(s.Peer()))
+func (m *Manager) Hello(ctx context.Context, session *transport.Session) error {
+	replica := m.Now().Replica
+	sent := time.Now()
+
+	hello, err := CallJSON[wire.Hello](ctx, session, wire.VerbHello, m.OwnHello(session.Peer()))
 	if err == nil {
-		m.NoteHello(s, hello, sent)
-	} else if r.isVoter(s.Peer()) {
-		r.noteRefusal(err)
+		m.NoteHello(session, hello, sent)
+	} else if replica.isVoter(session.Peer()) {
+		replica.noteRefusal(err)
 	}
 	return err
 }
@@ -150,9 +161,16 @@ func (m *Manager) Hello(ctx context.Context, s *transport.Session) error {
 func (m *Manager) OwnHello(to identity.PublicKey) wire.Hello {
 	p := m.Now()
 	hello := wire.Hello{
-		ID: m.ID, Name: p.Name, Endpoints: p.Endpoints, FleetID: p.FleetID, Epoch: p.Replica.Epoch(),
-		Platform: version.Platform(), Version: version.Version, Wire: []int{wire.ProtocolVersion},
-		Format: fleet.Format, ClockMS: time.Now().UnixMilli(),
+		ID:        m.ID,
+		Name:      p.Name,
+		Endpoints: p.Endpoints,
+		FleetID:   p.FleetID,
+		Epoch:     p.Replica.Epoch(),
+		Platform:  version.Platform(),
+		Version:   version.Version,
+		Wire:      []int{wire.ProtocolVersion},
+		Format:    fleet.Format,
+		ClockMS:   time.Now().UnixMilli(),
 	}
 	if m.IsMember(to) {
 		hello.Revision = p.Fleet.Revision()
@@ -163,7 +181,10 @@ func (m *Manager) OwnHello(to identity.PublicKey) wire.Hello {
 // NoteHello stores another machine's introduction. sent is when the exchange began.
 func (m *Manager) NoteHello(s *transport.Session, hello wire.Hello, sent time.Time) {
 	s.SetHello(hello, sent)
-	if p := m.Now(); hello.FleetID == p.FleetID && hello.Epoch > p.Replica.Epoch() && m.IsMember(s.Peer()) {
+
+	p := m.Now()
+	claimsRecovery := hello.FleetID == p.FleetID && hello.Epoch > p.Replica.Epoch()
+	if claimsRecovery && m.IsMember(s.Peer()) {
 		m.NoteRival(Rival{Key: s.Peer(), Endpoint: cmp.Or(hello.Endpoints.Fleet, s.Dialed()), Epoch: hello.Epoch})
 	}
 }
@@ -173,6 +194,7 @@ func (m *Manager) FetchSummary(ctx context.Context, endpoint string, want *ident
 	origin formation.Origin) (formation.Fleet, error) {
 	ctx, cancel := context.WithTimeout(ctx, formation.DialTimeout)
 	defer cancel()
+
 	s, err := m.Hub.Dial(ctx, endpoint, want)
 	if err != nil {
 		return formation.Fleet{}, err
@@ -186,10 +208,12 @@ func (m *Manager) SummaryOf(ctx context.Context, s *transport.Session,
 	origin formation.Origin) (formation.Fleet, error) {
 	var nonce [32]byte
 	m.Entropy(nonce[:])
-	reply, err := transport.Call(ctx, s, wire.VerbFleetSummary, (&wire.FleetSummaryRequest{Nonce: nonce}).Append(nil))
+	request := wire.FleetSummaryRequest{Nonce: nonce}
+	reply, err := transport.Call(ctx, s, wire.VerbFleetSummary, request.Append(nil))
 	if err != nil {
 		return formation.Fleet{}, err
 	}
+
 	answer, err := wire.DecodeFleetSummaryAnswer(reply)
 	if err != nil {
 		return formation.Fleet{}, fmt.Errorf("invalid fleet summary: %w", err)
@@ -197,6 +221,7 @@ func (m *Manager) SummaryOf(ctx context.Context, s *transport.Session,
 	if !identity.Verify(s.Peer(), wire.FleetSummaryMessage(nonce, answer.Raw, s.Peer()), answer.Signature) {
 		return formation.Fleet{}, errors.New("the fleet summary is not signed with the connection's key")
 	}
+
 	other := formation.FleetOf(&answer.Summary, s.Peer(), origin, s.RemoteAddr())
 	other.Evidence = m.Now().SplitEvidence(other.Speaker, s.Peer())
 	if answer.Vouch != nil {
@@ -205,15 +230,13 @@ func (m *Manager) SummaryOf(ctx context.Context, s *transport.Session,
 	return other, nil
 }
 
-// closeSessions closes the sessions with the matching keys, and waits for that.
+// closeSessions closes the sessions with the matching keys.
 func (m *Manager) closeSessions(match func(identity.PublicKey) bool) {
-	var closing sync.WaitGroup
-	for _, s := range m.Hub.Sessions() {
-		if match(s.Peer()) {
-			closing.Go(func() { s.Close(nil) })
+	for _, session := range m.Hub.Sessions() {
+		if match(session.Peer()) {
+			session.Close(nil)
 		}
 	}
-	closing.Wait()
 }
 
 // connectVoters keeps a session with every voter, so that a new leader reaches this machine at once.
@@ -226,6 +249,7 @@ func (r *Replica) connectVoters(ctx context.Context) {
 				delete(running, key)
 			}
 		}
+
 		for _, voter := range p.OtherVoters() {
 			if running[voter.Key] == nil {
 				ctx, stop := context.WithCancel(ctx)
@@ -239,14 +263,15 @@ func (r *Replica) connectVoters(ctx context.Context) {
 func (r *Replica) stayConnected(ctx context.Context, id string) {
 	for failures := 1; ; failures++ {
 		voter, _ := r.Member(id)
-		if s, err := r.m.Dial(ctx, voter.Key, r.m.EndpointsOf(voter)); err == nil {
+		if session, err := r.m.Dial(ctx, voter.Key, r.m.EndpointsOf(voter)); err == nil {
 			failures = 1
 			r.m.Refresh()
 			select {
-			case <-s.Done():
+			case <-session.Done():
 			case <-ctx.Done():
 			}
 		}
+
 		if !limit.Sleep(ctx, reconnect.Delay(failures, r.m.Random())) {
 			return
 		}

@@ -20,6 +20,7 @@ func (m *Manager) prepareStores() error {
 	if rec.ArchiveAs == "" {
 		return nil
 	}
+
 	if err := m.archiveStores(rec.ArchiveAs); err != nil {
 		return err
 	}
@@ -40,11 +41,17 @@ func (m *Manager) archiveStores(fleetID string) error {
 
 // installRecovered builds a store with this machine as the only voter, and puts it in place of the old stores.
 func (m *Manager) installRecovered(rec statedir.Record) error {
-	current, recovered := m.path(statedir.ConsensusDir), m.path(statedir.RecoveredDir)
-	if epoch, err := consensus.RecoveredEpoch(current); err != nil || epoch == rec.Recovery.Epoch {
+	current := m.path(statedir.ConsensusDir)
+	epoch, err := consensus.RecoveredEpoch(current)
+	if err != nil {
 		return err
 	}
-	_, err := os.Lstat(recovered)
+	if epoch == rec.Recovery.Epoch { // An earlier start has installed it.
+		return nil
+	}
+
+	recovered := m.path(statedir.RecoveredDir)
+	_, err = os.Lstat(recovered)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = m.buildRecovered(rec, recovered)
 	}
@@ -52,6 +59,7 @@ func (m *Manager) installRecovered(rec statedir.Record) error {
 		return fmt.Errorf("cannot build the recovered store: %w", err)
 	}
 	m.Failpoint("node.recover.built.after")
+
 	if err := m.archiveStores(rec.FleetID); err != nil {
 		return err
 	}
@@ -62,13 +70,19 @@ func (m *Manager) installRecovered(rec statedir.Record) error {
 // buildRecovered works under a temporary name, so that dir exists only when it is complete.
 func (m *Manager) buildRecovered(rec statedir.Record, dir string) error {
 	build := consensus.Build{
-		Dir: dir + ".new", NodeID: m.ID, FleetID: rec.FleetID, Epoch: rec.Recovery.Epoch,
-		Logger: m.Log, NoSync: m.NoSync, Failpoint: m.Failpoint,
+		Dir:       dir + ".new",
+		NodeID:    m.ID,
+		FleetID:   rec.FleetID,
+		Epoch:     rec.Recovery.Epoch,
+		Logger:    m.Log,
+		NoSync:    m.NoSync,
+		Failpoint: m.Failpoint,
 	}
 	err := os.RemoveAll(build.Dir)
 	if err != nil {
 		return err
 	}
+
 	switch rec.Recovery.From {
 	case statedir.FromLearner:
 		var snapshot []byte

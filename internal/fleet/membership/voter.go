@@ -36,6 +36,7 @@ func (r *Replica) openVoter(rec statedir.Record) error {
 	if err != nil {
 		return err
 	}
+
 	r.Source = follow.NewSource(follow.SourceConfig{
 		Silent: func() time.Duration {
 			if r.WriteErr() != nil { // This voter's state gets old, so its learners should follow another one.
@@ -49,21 +50,35 @@ func (r *Replica) openVoter(rec statedir.Record) error {
 			return leader.ID, leader.Endpoint
 		},
 	})
+
 	cfg := consensus.Config{RecoveredBy: m.Key.Public().String(), OnApply: r.Source.Publish}
 	if rec.Recovery != nil {
 		cfg.Epoch = rec.Recovery.Epoch
 	}
 	// An established fleet is never founded again. With an empty store, it would forget its revoked keys.
 	if !rec.Established {
-		cfg.Bootstrap = &consensus.Bootstrap{Created: rec.Created, Member: fleet.Member{
-			ID: m.ID, Key: m.Key.Public(), Name: m.Now().Name, Labels: m.Settings.Labels, Role: fleet.RoleVoter,
-			Platform: version.Platform(), Version: version.Version, Format: fleet.Format,
-			Endpoints:  m.address.endpoints(listener.Addr().String()),
-			ApprovedAt: time.Now().Unix(), ApprovedBy: m.Key.Public().String(),
-		}}
+		cfg.Bootstrap = &consensus.Bootstrap{Created: rec.Created, Member: m.asFounder(listener.Addr().String())}
 	}
+
 	r.Raft, err = r.openPort(listener, cfg)
 	return err
+}
+
+// asFounder returns this machine as the first member of a new fleet.
+func (m *Manager) asFounder(raftAddr string) fleet.Member {
+	return fleet.Member{
+		ID:         m.ID,
+		Key:        m.Key.Public(),
+		Name:       m.Now().Name,
+		Labels:     m.Settings.Labels,
+		Role:       fleet.RoleVoter,
+		Platform:   version.Platform(),
+		Version:    version.Version,
+		Format:     fleet.Format,
+		Endpoints:  m.address.endpoints(raftAddr),
+		ApprovedAt: time.Now().Unix(),
+		ApprovedBy: m.Key.Public().String(),
+	}
 }
 
 // watchOwnRole changes the mode when the state no longer agrees with it.
@@ -73,9 +88,13 @@ func (r *Replica) watchOwnRole(ctx context.Context) {
 			r.roster.Store(nil) // It is no longer needed. With a false revision, it would stay newer for ever.
 		}
 		r.port.Load().layer.Recheck()
-		switch self, member := p.Self(); {
-		case p.Mode != formation.Voter || p.Fleet.FleetID() == "":
-		case !member:
+
+		if p.Mode != formation.Voter || p.Fleet.FleetID() == "" {
+			continue
+		}
+		self, isMember := p.Self()
+		switch {
+		case !isMember:
 			_, revoked := p.Fleet.Revoked(p.Key)
 			r.removed(revoked)
 		case self.Role == fleet.RoleLearner && !p.Leads():
@@ -104,6 +123,7 @@ func (r *Replica) watchLeader(ctx context.Context) {
 		if err != nil {
 			return
 		}
+
 		if r.LeaderSilence() >= ElectionTime {
 			r.askOtherVoters(ctx, p)
 		} else if s := r.m.Hub.ByKey(p.Leader.Key); s != nil && time.Since(clockCompared) >= clockPeriod {
@@ -139,6 +159,7 @@ func (r *Replica) askOtherVoters(ctx context.Context, p *Place) {
 		}
 		asked++
 	}
+
 	// One voter that is hostile or behind must not remove a machine that the others still know.
 	switch {
 	case revoked > known:
@@ -161,19 +182,23 @@ func AskStatus[T any](ctx context.Context, m *Manager, member fleet.Member, what
 
 // takeRoster keeps a roster unless this machine knows something newer.
 func (r *Replica) takeRoster(roster wire.Roster) bool {
-	v, old := r.View(), r.roster.Load()
-	if roster.Epoch != v.Epoch() || roster.Revision < v.Revision() || old != nil && roster.Revision < old.Revision {
+	view := r.View()
+	old := r.roster.Load()
+	outdated := roster.Revision < view.Revision() || (old != nil && roster.Revision < old.Revision)
+	if outdated || roster.Epoch != view.Epoch() {
 		return false
 	}
 	r.roster.Store(&roster)
 	return true
 }
 
+// showsDemotion reports whether to believe a roster that lists this machine as a learner.
 func (r *Replica) showsDemotion(roster wire.Roster, sender fleet.Member) bool {
 	self := roster.Self
-	return r.LeaderSilence() >= demotedAfter &&
-		self.ID == r.m.ID && self.Key == r.m.Key.Public().String() && self.Role == string(fleet.RoleLearner) &&
-		slices.ContainsFunc(roster.Voters, func(v wire.RosterVoter) bool { return v.ID == sender.ID })
+	isThisMachine := self.ID == r.m.ID && self.Key == r.m.Key.Public().String()
+	isLearner := self.Role == string(fleet.RoleLearner)
+	fromVoter := slices.ContainsFunc(roster.Voters, func(v wire.RosterVoter) bool { return v.ID == sender.ID })
+	return isThisMachine && isLearner && fromVoter && r.LeaderSilence() >= demotedAfter
 }
 
 // stillInFleet asks a voter again which fleet it is in. It may have moved since its session began.
@@ -184,9 +209,9 @@ func (r *Replica) stillInFleet(ctx context.Context, voter fleet.Member) bool {
 
 // hasLeader reports whether a voter follows a leader of this fleet. If not, it may be behind, or need this vote.
 func (r *Replica) hasLeader(ctx context.Context, voter fleet.Member) bool {
-	for _, e := range r.m.EndpointsOf(voter) {
-		if f, err := r.m.FetchSummary(ctx, e, &voter.Key, formation.OriginRemembered); err == nil {
-			return f.FleetID == r.fleetID && f.Leader.ID != "" && f.Leader.ID != r.m.ID
+	for _, address := range r.m.EndpointsOf(voter) {
+		if summary, err := r.m.FetchSummary(ctx, address, &voter.Key, formation.OriginRemembered); err == nil {
+			return summary.FleetID == r.fleetID && summary.Leader.ID != "" && summary.Leader.ID != r.m.ID
 		}
 	}
 	return false
