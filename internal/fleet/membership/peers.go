@@ -210,15 +210,21 @@ const removalGrace = 400 * time.Millisecond
 func (m *Manager) dropRemoved(ctx context.Context) {
 	var checked *fleet.View
 	for p := range m.Watch(ctx) {
-		if p.Fleet == checked || !limit.Sleep(ctx, removalGrace) {
+		if p.Fleet == checked {
 			continue
 		}
 		checked = p.Fleet
 
-		m.closeSessions(func(key identity.PublicKey) bool {
-			_, revoked := p.Fleet.Revoked(key)
-			return revoked && p.Replica == m.Now().Replica
-		})
+		// Spare the sessions that open during the wait. They must get the answer that their key is revoked.
+		sessions := m.Hub.Sessions()
+		if !limit.Sleep(ctx, removalGrace) {
+			return
+		}
+		for _, session := range sessions {
+			if _, revoked := p.Fleet.Revoked(session.Peer()); revoked && p.Replica == m.Now().Replica {
+				session.Close(nil)
+			}
+		}
 		m.Hub.Recheck()
 
 		m.peers.mu.Lock()

@@ -39,6 +39,20 @@ func TestLearnerLeavesAndMayReturn(t *testing.T) {
 	})
 }
 
+func TestMachineThatConnectsRightAfterItsRemovalIsToldWhy(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b := s.Pair()
+		b.Stop()
+		time.Sleep(time.Minute)
+		s.Must(a.Remove(b))
+
+		time.Sleep(100 * time.Millisecond)
+		client := a.Connect(b.PrivateKey(), b.Addr)
+		time.Sleep(time.Second) // Meanwhile, the leader closes the removed machine's older sessions.
+		s.Equal(s.Refused(client.Call(wire.VerbFollow, sim.JSON(wire.FollowRequest{}))), wire.CodeRevoked)
+	})
+}
+
 func TestLastVoterLeavesLast(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, b := s.Pair()
