@@ -341,9 +341,12 @@ func (d *Datagrams) replySocket(from netip.Addr) *net.UDPConn {
 	return nil
 }
 
+// largestUDP is the size of the receive buffer. Windows fails a read that does not fit, and a failure pauses reading.
+const largestUDP = 64 << 10
+
 // read receives datagrams until conn is closed. No other error is fatal to a UDP socket.
 func (d *Datagrams) read(conn *net.UDPConn, reply bool) {
-	buffer := make([]byte, 2*wire.MaxDatagram)
+	buffer := make([]byte, largestUDP)
 	control := ipv4.NewControlMessage(packetInfo)
 	bound := addrPort(conn.LocalAddr()).Addr()
 
