@@ -43,7 +43,9 @@ func exported(t *testing.T, msi []byte) func(table string) []string {
 		if table == "" {
 			args = []string{"suminfo", file}
 		}
-		out, err := exec.Command("msiinfo", args...).Output()
+		cmd := exec.Command("msiinfo", args...)
+		cmd.Dir = filepath.Dir(file) // It writes the Binary table's streams there.
+		out, err := cmd.Output()
 		if err != nil {
 			t.Fatalf("msiinfo %v: %v", args, err)
 		}
@@ -82,6 +84,7 @@ var tables = []struct {
 		"ProgramFolder\tPaceFolder\tCreateFolder\t" +
 			"O:SYG:SYD:PAI(A;OICI;FA;;;SY)(A;OICI;FA;;;BA)(A;OICI;0x1200a9;;;BU)\t",
 	}},
+	{"Environment", []string{"Path\t=-*PATH\t[~];[PaceFolder]\tTool"}}, // appended to the system's, and removed again
 	{"CreateFolder", []string{"PaceFolder\tNode"}},
 	{"Component", []string{"Settings\t{919EC8C2-E53C-453F-85D2-9B2D80653E69}\tPaceFolder\t276\t\treg"}}, // permanent
 	{"RegLocator", []string{
@@ -108,7 +111,7 @@ var tables = []struct {
 		"CheckReplyPort\t2\tCheckSettings\tPACE_DISCOVERY_REPLY_PORT=[PACE_DISCOVERY_REPLY_PORT]\t",
 		"CheckFirewallAllow\t2\tCheckSettings\tPACE_FIREWALL_ALLOW=[PACE_FIREWALL_ALLOW]\t",
 		// Type bits: 18 packaged file, 1024 deferred, 2048 as SYSTEM, 256 on rollback, 64 ignore the exit status.
-		fmt.Sprintf("ApplyService\t%d\tpace_node.exe\t--install-service --service-name=PaceNode\t", 18+1024+2048),
+		fmt.Sprintf("ApplyService\t%d\tpace_node.exe\t--install-service --service-name=PaceNode ", 18+1024+2048),
 		fmt.Sprintf("UndoService\t%d\tpace_node.exe\t--uninstall-service --service-name=PaceNode\t",
 			18+1024+2048+256+64),
 		fmt.Sprintf("ForgetService\t%d\tpace_node.exe\t--uninstall-service --service-name=PaceNode\t", 18+1024+2048+64),

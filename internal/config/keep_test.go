@@ -103,3 +103,18 @@ func TestKeptTextReadsBackTheSame(t *testing.T) {
 		}
 	}
 }
+
+func TestInstallKeepsOtherLabels(t *testing.T) {
+	stored := func() (map[string]Stored, error) {
+		return map[string]Stored{"PACE_LABEL": {Value: "role=web"}, "PACE_LISTEN": {Value: "nonsense"}}, nil
+	}
+	for flag, want := range map[string]string{"room=b12": "role=web room=b12", "role=db": "role=db", "role=": ""} {
+		c := mustParse(t, sources{args: []string{"--install-service", "--listen=:7000", "--label=" + flag}})
+		if err := c.MergeLabels(stored, nil); err != nil {
+			t.Fatal(err)
+		}
+		if kept, err := c.ServiceSettings(nil); err != nil || kept[0].Key != "PACE_LABEL" || kept[0].Text() != want {
+			t.Errorf("--label=%s stores %v, %v; want %q", flag, kept, err, want)
+		}
+	}
+}

@@ -56,9 +56,14 @@ func (m *Machine) registration(ctx context.Context) (r host.Registration, err er
 	if r.StateDir, err = filepath.Abs(m.Config.StateDir); err != nil {
 		return r, err
 	}
-	if r.Settings, err = m.Config.ServiceSettings(filepath.Abs); err == nil {
-		err = m.addInvite(ctx, &r)
+
+	if err := m.Config.MergeLabels(m.host.StoredSettings, os.ReadFile); err != nil {
+		return r, err
 	}
+	if r.Settings, err = m.Config.ServiceSettings(filepath.Abs); err != nil {
+		return r, err
+	}
+	err = m.addInvite(ctx, &r)
 	return r, err
 }
 
@@ -109,8 +114,8 @@ func (m *Machine) NoAnswer(ctx context.Context) error {
 	case err != nil:
 		failure = api.FailureOf(err)
 	case !service.Installed:
-		failure.Remedy = "Install and start the service with: sudo pace-node --install-service " +
-			"(if a node is running, check --state-dir)"
+		failure.Remedy = "Install and start the service with: " + api.Command("sudo pace-node --install-service") +
+			" (if a node is running, check --state-dir)"
 	case service.Running:
 		failure.Remedy = "The service is running but does not answer. Check its log: " + service.Log
 	default:
