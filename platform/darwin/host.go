@@ -8,7 +8,10 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"sync"
 	"time"
+
+	"github.com/kardianos/service"
 
 	"pace-node/internal/host"
 )
@@ -60,16 +63,49 @@ func (s system) StoredSettings() (map[string]host.Setting, error) {
 
 // RunService also rotates the daemon's log, unless the package's job does.
 func (s system) RunService(run func(context.Context) error, _ func(error) int) error {
-	if s.Privileged && os.Getppid() == 1 && !host.Exists(launchd{}.plist(serviceName+".rotate")) {
-		go func() {
-			for ; ; time.Sleep(time.Hour) {
-				if err := rotateLog(logFile); err != nil {
-					fmt.Fprintln(os.Stderr, "pace-node: cannot rotate the log:", err)
-				}
-			}
-		}()
+	if service.Interactive() {
+		return host.RunUnderSignals(run)
 	}
-	return host.RunUnderSignals(run)
+	if s.Privileged && !host.Exists(launchd{}.plist(serviceName+".rotate")) {
+		go rotateLogHourly()
+	}
+	return runDaemon(run)
+}
+
+// runDaemon runs the node under kardianos/service.
+func runDaemon(run func(context.Context) error) error {
+	node := &daemon{run: run}
+
+	// By default the library waits only for a signal, so launchd would never see a node that has failed.
+	options := service.KeyValue{"RunWait": node.running.Wait}
+	managed, err := service.New(node, &service.Config{Name: serviceName, Option: options})
+	if err != nil {
+		return err
+	}
+	return managed.Run()
+}
+
+// daemon implements service.Interface.
+type daemon struct {
+	run     func(context.Context) error
+	running sync.WaitGroup
+	err     error // the result of run
+}
+
+func (d *daemon) Start(service.Service) error {
+	d.running.Go(func() { d.err = host.RunUnderSignals(d.run) })
+	return nil
+}
+
+func (d *daemon) Stop(service.Service) error { return d.err }
+
+func rotateLogHourly() {
+	for {
+		if err := rotateLog(logFile); err != nil {
+			fmt.Fprintln(os.Stderr, "pace-node: cannot rotate the log:", err)
+		}
+		time.Sleep(time.Hour)
+	}
 }
 
 // rotateLog copies and truncates a large log, because launchd keeps it open. On a full disk, it only truncates.

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/windows/svc/eventlog"
 
 	"pace-node/internal/host"
+	"pace-node/internal/statedir"
 )
 
 const (
@@ -62,6 +63,15 @@ func (*system) StateDir(user bool) string {
 	return filepath.Join(path, "pace-node")
 }
 
+// AdminSocket uses a prefix under which only administrators can create pipes, so no user can take the name first.
+// An ordinary user's own node cannot use that prefix.
+func (s *system) AdminSocket(stateDir string) string {
+	if !s.Privileged && stateDir != s.DefaultDir {
+		return ""
+	}
+	return strings.Replace(statedir.SocketPath(stateDir), `\pipe\`, `\pipe\ProtectedPrefix\Administrators\`, 1)
+}
+
 func (s *system) Ready() error {
 	select {
 	case s.ready <- struct{}{}:
@@ -70,6 +80,7 @@ func (s *system) Ready() error {
 	return nil
 }
 
+// ReportFailure runs a service that fails at once. Otherwise Windows would report only a timeout.
 func (s *system) ReportFailure(why error, exit int) {
 	_ = s.RunService(func(context.Context) error { return why }, func(error) int { return exit })
 }
@@ -93,6 +104,7 @@ func (s *system) RunService(run func(context.Context) error, exit func(error) in
 	if !startedAsService() {
 		return host.RunUnderSignals(run)
 	}
+
 	h := &handler{system: s, run: run, exit: exit}
 	if err := svc.Run(serviceName, h); errors.Is(err, windows.ERROR_FAILED_SERVICE_CONTROLLER_CONNECT) {
 		return host.RunUnderSignals(run)
@@ -110,6 +122,7 @@ func startedAsService() bool {
 		return true // svc.Run will find out.
 	}
 	defer windows.CloseHandle(snapshot)
+
 	parent := uint32(os.Getppid())
 	entry := windows.ProcessEntry32{Size: uint32(unsafe.Sizeof(windows.ProcessEntry32{}))}
 	for err = windows.Process32First(snapshot, &entry); err == nil; err = windows.Process32Next(snapshot, &entry) {
@@ -128,15 +141,19 @@ type handler struct {
 	err  error // the result of run
 }
 
+// Execute returns whether the exit status is specific to this service, and that status.
 func (h *handler) Execute(args []string, requests <-chan svc.ChangeRequest, report chan<- svc.Status) (bool, uint32) {
 	name := serviceName
 	if len(args) > 0 && args[0] != "" {
 		name = args[0]
 	}
 	h.events, _ = eventlog.Open(name) // The service also runs without a log.
-	if h.err = h.supervise(requests, report); h.err == nil {
+
+	h.err = h.supervise(requests, report)
+	if h.err == nil {
 		return false, 0
 	}
+
 	if h.events != nil {
 		h.events.Error(eventID, "pace-node stopped: "+h.err.Error())
 	}
@@ -153,7 +170,9 @@ func (h *handler) supervise(requests <-chan svc.ChangeRequest, report chan<- svc
 
 	hint := uint32(waitHint.Milliseconds())
 	status := svc.Status{State: svc.StartPending, WaitHint: hint}
-	checkpoint, timeout := time.Tick(time.Second), time.After(startTimeout)
+	checkpoint := time.Tick(time.Second)
+	timeout := time.After(startTimeout)
+
 	for {
 		report <- status
 		select {
@@ -166,12 +185,15 @@ func (h *handler) supervise(requests <-chan svc.ChangeRequest, report chan<- svc
 		case <-h.ready:
 			if status.State == svc.StartPending {
 				status = svc.Status{State: svc.Running, Accepts: accepts}
-				checkpoint, timeout = nil, nil
+				checkpoint = nil
+				timeout = nil
 			}
-		case r := <-requests:
-			if (r.Cmd == svc.Stop || r.Cmd == svc.Shutdown || r.Cmd == svc.PreShutdown) && ctx.Err() == nil {
+		case request := <-requests:
+			stop := request.Cmd == svc.Stop || request.Cmd == svc.Shutdown || request.Cmd == svc.PreShutdown
+			if stop && status.State != svc.StopPending {
 				status = svc.Status{State: svc.StopPending, WaitHint: hint}
-				checkpoint, timeout = time.Tick(time.Second), time.After(stopTimeout)
+				checkpoint = time.Tick(time.Second)
+				timeout = time.After(stopTimeout)
 				cancel()
 			}
 		}

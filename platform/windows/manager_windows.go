@@ -1,6 +1,7 @@
 package windows
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/kardianos/service"
 	"golang.org/x/sys/windows"
 	"golang.org/x/sys/windows/svc"
 	"golang.org/x/sys/windows/svc/eventlog"
@@ -30,6 +32,9 @@ var serviceConfig = mgr.Config{
 }
 
 // manager implements host.Manager with the service control manager.
+//
+// kardianos/service creates and starts the service. It cannot update one or set its preshutdown time, and its stop
+// can wait forever. So those steps call Windows directly.
 type manager struct{}
 
 // withService opens a service with only the given rights, so that an ordinary user can query it.
@@ -39,11 +44,13 @@ func withService(name string, access uint32, use func(*mgr.Service) error) error
 		return err
 	}
 	defer windows.CloseServiceHandle(scm)
+
 	handle, err := windows.OpenService(scm, windows.StringToUTF16Ptr(name), access)
 	if err != nil {
 		return err
 	}
 	defer windows.CloseServiceHandle(handle)
+
 	return use(&mgr.Service{Handle: handle, Name: name})
 }
 
@@ -55,7 +62,9 @@ func readConfig(name string) (c mgr.Config, err error) {
 		if err := windows.QueryServiceConfig(s.Handle, raw, size, &size); err != nil {
 			return err
 		}
-		c.ServiceType, c.StartType = raw.ServiceType, raw.StartType
+
+		c.ServiceType = raw.ServiceType
+		c.StartType = raw.StartType
 		c.BinaryPathName = strings.Trim(windows.UTF16PtrToString(raw.BinaryPathName), `" `)
 		c.ServiceStartName = windows.UTF16PtrToString(raw.ServiceStartName)
 		c.DisplayName = windows.UTF16PtrToString(raw.DisplayName)
@@ -73,7 +82,8 @@ func settledState(ctx context.Context, name string) svc.State {
 			status, err = s.Query()
 			return err
 		})
-		return err != nil || status.State != svc.StartPending && status.State != svc.StopPending
+		pending := status.State == svc.StartPending || status.State == svc.StopPending
+		return err != nil || !pending
 	})
 	return status.State
 }
@@ -88,68 +98,83 @@ func (manager) Lookup(name string) (exists, ours bool) {
 func (manager) Query(ctx context.Context, name string) host.State {
 	return host.State{
 		Running: settledState(ctx, name) == svc.Running,
-		Start:   "sc start " + name,
-		Stop:    "sc stop " + name,
+		Start:   "sc.exe start " + name, // In PowerShell, sc means Set-Content.
+		Stop:    "sc.exe stop " + name,
 		Log:     "the Event Log, Windows Logs, Application, source " + name,
 	}
 }
 
 func (manager) Prepare(_ context.Context, r host.Registration, o *host.Outcome) error {
 	const move = `Copy it to C:\Program Files\Pace, and run that copy.`
-	if strings.HasPrefix(r.Program, `\\`) && !strings.HasPrefix(r.Program, `\\?\`) {
+	onShare := strings.HasPrefix(r.Program, `\\`) && !strings.HasPrefix(r.Program, `\\?\`)
+	if onShare {
 		return host.WithFix(nil, r.Program+" is on a network share, and the service starts before the network", move)
 	}
-	if account, _ := statedir.Outsider(r.Program); account != "" {
-		if sid, err := windows.StringToSid(account); err == nil {
-			if name, _, _, err := sid.LookupAccount(""); err == nil {
-				account = name
-			}
-		}
-		o.Notef("%s can change %s, which runs as LocalSystem. %s", account, r.Program, move)
+
+	if sid, _ := statedir.Outsider(r.Program); sid != "" {
+		o.Notef("%s can change %s, which runs as LocalSystem. %s", accountName(sid), r.Program, move)
 	}
 	return nil
 }
 
+// accountName returns the name of the account with a SID, or else the SID.
+func accountName(sid string) string {
+	parsed, err := windows.StringToSid(sid)
+	if err != nil {
+		return sid
+	}
+	name, _, _, _ := parsed.LookupAccount("")
+	return cmp.Or(name, sid)
+}
+
 func (manager) Register(_ context.Context, r host.Registration, o *host.Outcome) error {
 	have, err := readConfig(r.Name)
-	current := strings.EqualFold(have.BinaryPathName, r.Program) &&
+	upToDate := strings.EqualFold(have.BinaryPathName, r.Program) &&
 		strings.EqualFold(have.ServiceStartName, serviceConfig.ServiceStartName) &&
-		have.StartType == serviceConfig.StartType && have.ServiceType == serviceConfig.ServiceType
+		have.StartType == serviceConfig.StartType &&
+		have.ServiceType == serviceConfig.ServiceType
+
 	if errors.Is(err, windows.ERROR_SERVICE_DOES_NOT_EXIST) {
-		err = createService(r)
-	} else if err == nil && !current {
+		err = control(r.Name, r.Program, service.Service.Install)
+	} else if err == nil && !upToDate {
 		err = updateService(r)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot register the service %s: %w", r.Name, err)
 	}
-	if !current {
+	if !upToDate {
 		o.Changef("set %s to run %s", r.Name, r.Program)
 	}
+
+	// The package creates the service itself, and relies on the rest. A restart action needs the right to start.
 	if err := withService(r.Name, windows.SERVICE_CHANGE_CONFIG|windows.SERVICE_START, setRecovery); err != nil {
-		o.Notef("cannot set the recovery actions (%v). Check them with: sc qfailure %s", err, r.Name)
+		o.Notef("cannot set the recovery actions (%v). Check them with: sc.exe qfailure %s", err, r.Name)
 	}
+
 	// This fails if the source exists. Without a source, entries only lack their description.
 	_ = eventlog.InstallAsEventCreate(r.Name, eventlog.Error|eventlog.Warning|eventlog.Info)
 	return nil
 }
 
-func createService(r host.Registration) error {
-	scm, err := mgr.Connect()
+// control applies one of the library's actions. Only installing needs the program.
+func control(name, program string, action func(service.Service) error) error {
+	s, err := service.New(nil, &service.Config{
+		Name:        name,
+		DisplayName: serviceConfig.DisplayName,
+		Description: serviceConfig.Description,
+		UserName:    serviceConfig.ServiceStartName,
+		Executable:  program,
+	})
 	if err != nil {
 		return err
 	}
-	defer scm.Disconnect()
-	s, err := scm.CreateService(r.Name, r.Program, serviceConfig)
-	if err != nil {
-		return err
-	}
-	return s.Close()
+	return action(s)
 }
 
 func updateService(r host.Registration) error {
 	return withService(r.Name, windows.SERVICE_CHANGE_CONFIG, func(s *mgr.Service) error {
-		c, text := serviceConfig, windows.StringToUTF16Ptr
+		c := serviceConfig
+		text := windows.StringToUTF16Ptr
 		return windows.ChangeServiceConfig(s.Handle, c.ServiceType, c.StartType, c.ErrorControl,
 			text(`"`+r.Program+`"`), nil, nil, nil, text(c.ServiceStartName), nil, text(c.DisplayName))
 	})
@@ -182,6 +207,7 @@ func (manager) OpenFirewall(ctx context.Context, r host.Registration, o *host.Ou
 		}
 		return err == nil
 	})
+
 	stored, _ := settings{}.Read()
 	old := splitLines(stored[value].Value)
 	if current := netsh.update(old, firewallRules(r), o); !slices.Equal(old, current) {
@@ -195,11 +221,13 @@ func (m manager) Restart(ctx context.Context, name string) error {
 	if err := m.Stop(ctx, name); err != nil {
 		return err
 	}
-	err := withService(name, windows.SERVICE_START, func(s *mgr.Service) error { return s.Start() })
-	if err == nil && settledState(ctx, name) != svc.Running {
+	if err := control(name, "", service.Service.Start); err != nil {
+		return err
+	}
+	if settledState(ctx, name) != svc.Running {
 		return errors.New("it exited or timed out")
 	}
-	return err
+	return nil
 }
 
 func (manager) Stop(ctx context.Context, name string) error {
@@ -207,6 +235,8 @@ func (manager) Stop(ctx context.Context, name string) error {
 	if stopped() {
 		return nil
 	}
+
+	// The request fails if the service is just stopping by itself, so only the state decides.
 	err := withService(name, windows.SERVICE_STOP, func(s *mgr.Service) error {
 		_, err := s.Control(svc.Stop)
 		return err
@@ -222,9 +252,11 @@ func (m manager) Unregister(ctx context.Context, name string, o *host.Outcome) e
 	case err == nil:
 		o.Changef("removed %s", name)
 	case errors.Is(err, windows.ERROR_SERVICE_DOES_NOT_EXIST), errors.Is(err, windows.ERROR_SERVICE_MARKED_FOR_DELETE):
+		// Windows Installer, or an earlier call, has removed it.
 	default:
 		return fmt.Errorf("cannot remove the service %s: %w", name, err)
 	}
+
 	_ = eventlog.Remove(name)                   // The source may not exist.
 	m.OpenFirewall(ctx, host.Registration{}, o) // No ports means no rules.
 	return nil

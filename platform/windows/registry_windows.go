@@ -23,10 +23,12 @@ func (s settings) Read() (map[string]host.Setting, error) {
 	key, err := registry.OpenKey(registry.LOCAL_MACHINE, settingsKey, registry.QUERY_VALUE|registry.WOW64_64KEY)
 	if errors.Is(err, registry.ErrNotExist) {
 		return nil, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, fmt.Errorf("%s: %w", s, err)
 	}
 	defer key.Close()
+
 	values := map[string]host.Setting{}
 	names, err := key.ReadValueNames(-1)
 	for _, name := range names {
@@ -39,6 +41,7 @@ func (s settings) Read() (map[string]host.Setting, error) {
 	return values, err
 }
 
+// readValue returns a value of any type as text, because policies and people use all of them.
 func readValue(key registry.Key, name string) (string, error) {
 	if lines, _, err := key.GetStringsValue(name); err == nil {
 		return joinLines(lines), nil
@@ -59,6 +62,7 @@ func (settings) Write(values map[string]string) error {
 		return err
 	}
 	defer key.Close()
+
 	for name, text := range values {
 		if strings.Contains(text, "\n") {
 			err = errors.Join(err, key.SetStringsValue(name, splitLines(text)))
@@ -69,6 +73,7 @@ func (settings) Write(values map[string]string) error {
 	return err
 }
 
+// joinLines ends every line, so that a list of one item is still stored as a list.
 func joinLines(lines []string) string { return strings.Join(append(lines, ""), "\n") }
 
 func splitLines(text string) []string {

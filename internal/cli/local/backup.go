@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"strconv"
 	"time"
 
 	"golang.org/x/term"
@@ -67,7 +66,7 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, s ap
 	}
 	return api.Done{Revision: v.Revision(), Text: fmt.Sprintf(
 		"Saved this machine and fleet %s (%d machines) to %s. The file contains this machine's key. "+
-			"Store it on another machine, apart from its passphrase.", v.FleetID(), v.Len(), strconv.Quote(path))}, nil
+			"Store it on another machine, apart from its passphrase.", v.FleetID(), v.Len(), quotePath(path))}, nil
 }
 
 // Restore replaces this machine's identity with a backup, if confirm returns nil.
@@ -124,7 +123,7 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
 	message := fmt.Sprintf("Restored %s. Start its node to lead fleet %s in recovery epoch %d. "+
 		"On every other machine, run: pacectl recover --follow=%s", self.ID, s.FleetID, s.Epoch, b.Record.PublicKey)
 	if to != "" {
-		message = "The previous identity is archived in " + strconv.Quote(to) + ". " + message
+		message = "The previous identity is archived in " + quotePath(to) + ". " + message
 	}
 	return api.Done{Text: message}, nil
 }

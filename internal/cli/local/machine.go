@@ -9,6 +9,7 @@ import (
 	"errors"
 	"net"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -80,10 +81,13 @@ func (m *Machine) AdminSocket() string {
 
 // AdminPaths returns where a client looks for the administrators' socket, in order.
 func (m *Machine) AdminPaths() []string {
-	if m.DefaultStateDir {
-		return []string{api.PackagedSocket, statedir.SocketPath(m.Config.StateDir)}
+	paths := []string{m.AdminSocket(), statedir.SocketPath(m.Config.StateDir)}
+
+	// On Windows, that path would be a file below C:\run, which any user may create.
+	if m.DefaultStateDir && runtime.GOOS != "windows" {
+		paths = slices.Insert(paths, 0, api.PackagedSocket)
 	}
-	return []string{statedir.SocketPath(m.Config.StateDir)}
+	return slices.Compact(paths)
 }
 
 // Identity reads this machine's id and key, and creates them if no node has run yet.
@@ -135,6 +139,9 @@ func (m *Machine) Reset(context.Context) (api.Done, error) {
 	if to == "" {
 		return api.Done{Text: "There is no identity to reset."}, err
 	}
-	return api.Done{Text: "The old identity is archived in " + strconv.Quote(to) +
+	return api.Done{Text: "The old identity is archived in " + quotePath(to) +
 		". The next start creates a new one."}, err
 }
+
+// quotePath quotes a path for a message. Unlike strconv.Quote, it does not double the backslashes of Windows.
+func quotePath(path string) string { return strings.ReplaceAll(strconv.Quote(path), `\\`, `\`) }

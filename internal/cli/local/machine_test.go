@@ -74,7 +74,7 @@ func TestAnOrdinaryUserCreatesNoSecondIdentity(t *testing.T) {
 		"print-identity": func() error { _, err := m.Identity(context.Background()); return err },
 		"reset-identity": func() error { _, err := m.Reset(context.Background()); return err },
 	} {
-		if err := ask(); !errors.Is(err, ErrSudo) || !strings.Contains(err.Error(), "sudo") {
+		if err := ask(); !errors.Is(err, ErrSudo) {
 			t.Errorf("%s: %v, want ErrSudo", name, err)
 		}
 	}

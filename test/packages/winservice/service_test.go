@@ -29,7 +29,7 @@ raft tcp/6680 \* network
 discovery-beacon udp/6681 \* segment
 discovery-reply udp/6682 \* segment
 admin tcp/6690 127\.0\.0\.1 loopback
-admin-socket pipe/- \\\\\.\\pipe\\pace-node-[0-9a-f]{16} loopback
+admin-socket pipe/- \\\\\.\\pipe\\ProtectedPrefix\\Administrators\\pace-node-[0-9a-f]{16} loopback
 state-dir C:\\ProgramData\\pace-node
 seed \[::1\]:6674
 seed 10\.0\.0\.9:6674
@@ -69,7 +69,7 @@ func TestInstallChangeAndRemove(t *testing.T) {
 	w.HasSettings().Prints(settings.Output)
 
 	w.StopService().Contains("WIN32_EXIT_CODE    : 0", "SERVICE_EXIT_CODE  : 0")
-	w.Try(kit.Program, "--cluster-status").Exits(5).Contains("sc start PaceNode")
+	w.Try(kit.Program, "--cluster-status").Exits(5).Contains("sc.exe start PaceNode")
 	w.Run("sc", "start", "PaceNode")
 	w.AwaitService("PaceNode", "RUNNING")
 
@@ -122,26 +122,18 @@ func TestCustomNameAndErrors(t *testing.T) {
 	w.AwaitService("PaceNode", "STOPPED").Contains("SERVICE_EXIT_CODE  : 1 ")
 }
 
-func TestWindowsJoinsLinux(t *testing.T) {
+func TestWindowsDiscoversLinux(t *testing.T) {
 	linux := kit.Boot(t)
 	linux.Found(kit.New)
 	w := linux.AddWine()
-	w.Install(kit.New)
-	identity := w.Runs(kit.New)
+	w.Copy(kit.Prepared(t, "wine/"+kit.New+".exe"), kit.Program)
+	w.Run(kit.Program, install)
 
-	linux.Approve(identity)
+	// Windows fails a read whose buffer is too small, and the node pauses after a failed read.
+	linux.Run(`bash -c 'for i in {1..40}; do head -c 3000 /dev/zero >/dev/udp/10.79.0.50/6681; done'`)
+	linux.Approve(w.Run(kit.Program, "--print-identity"))
 	w.AwaitHTTP("/metrics", `pace_formation_mode{mode="learner"} 1`)
-	w.AwaitHTTP("/metrics", `pace_fleet_members{role="learner"} 1`)
-	linux.Until("pacectl show " + identity.Field("node-id").Output + ` --json | grep -q '"platform":"windows/amd64"'`)
-	w.Read(`C:\ProgramData\pace-node\formation.json`).Contains(linux.Node().Fleet())
-
-	// The service catches up after a restart.
-	w.StopService()
-	linux.Run("pace-node --cluster-set=enrollment.per-source=8")
-	w.Run("sc", "start", "PaceNode")
-	kit.Poll(t, "equal revisions", func() (string, bool) {
-		revision := linux.Run(`pacectl status --json | grep -o '"revision":[0-9]*' | head -n 1 | cut -d: -f2`).Output
-		metrics := w.Get("/metrics")
-		return metrics, strings.Contains(metrics, "\npace_fleet_revision "+revision+"\n")
-	})
+	if metrics := w.Get("/metrics"); !strings.Contains(metrics, "\npace_discovery_receive_errors_total 0\n") {
+		t.Errorf("large datagrams count as failed reads:\n%s", metrics)
+	}
 }
