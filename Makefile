@@ -6,16 +6,17 @@ SHELL        := /bin/bash
 .DELETE_ON_ERROR:
 
 export CGO_ENABLED ?= 0
+export GOARM ?= 6
 # With the same flags everywhere, build, vet, lint and test share their compiled packages.
 export GOFLAGS += -trimpath
 VERSION      ?= $(shell git describe --tags --always --dirty 2>/dev/null | sed 's/^v//' || echo 0.0.0)
 LDFLAGS      := -s -w -X pace-node/internal/version.Version=$(VERSION)
-PLATFORMS    := linux-amd64 linux-arm64 windows-amd64 windows-arm64 darwin-amd64 darwin-arm64
+PLATFORMS    := linux-amd64 linux-arm64 linux-arm windows-amd64 windows-arm64 darwin-amd64 darwin-arm64
 # These packages start no goroutines, so the race detector has nothing to find in them.
 SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|archtest|local|statedir
 LINT         := $(CURDIR)/build/tools/golangci-lint
 
-.PHONY: help build $(PLATFORMS) test race cover lint vet e2e page bench-page screenshots demo demo-check bench sim fuzz figures docs clean vuln packages package-windows package-macos lint-packages test-packages
+.PHONY: help build $(PLATFORMS) test race cover lint vet e2e page bench-page screenshots demo demo-check bench sim fuzz figures docs clean vuln packages deb rpm msi pkg acceptance lint-packages test-packages
 
 help: ## list the targets
 	@grep -hE '^[a-z][a-z0-9-]*:.*## ' $(MAKEFILE_LIST) | sort | awk 'BEGIN {FS = ":.*## "}; {printf "  make %-15s %s\n", $$1, $$2}'
@@ -39,7 +40,7 @@ build/pace-node-clock: build/pace-node test/e2e/system/build-clock.sh
 build/tools/helper-go: $(wildcard docs/examples/helper-go/*.go)
 	go build -o $@ ./docs/examples/helper-go
 
-build: $(PLATFORMS) ## build for Linux, Windows and macOS (amd64 and arm64) into build/
+build: $(PLATFORMS) ## build for Linux, Windows and macOS (amd64 and arm64), and 32-bit ARM Linux, into build/
 
 $(PLATFORMS):
 	@mkdir -p build/$@
@@ -133,30 +134,46 @@ DOCS := ./internal/cli ./internal/api ./docs/schema ./packaging/monitoring
 docs: ## regenerate the list of metrics, the completions and the schemas
 	PACE_WRITE_DOCS=1 go test -count=1 -run '^TestDocs' $(DOCS)
 
-packages: ## build deb, rpm, msi and pkg files into dist/, and check that they are reproducible
-	cd installer && go vet ./... && ../test/run.sh ./... && go run ./cmd/mkpackages -out ../dist -twice
-	$(MAKE) package-windows
-	$(MAKE) package-macos
+# ARCH=amd64 builds a deb, rpm or msi for one processor only.
+DIST          ?= dist
+PACKAGE_FLAGS  = -out '$(abspath $(DIST))' -version '$(VERSION)' $(if $(ARCH),-arch $(ARCH))
+CHECKSUMS      = cd installer && go run ./cmd/mkmacpkg sums '$(abspath $(DIST))'
+
+packages: ## build all packages into dist/, and check that they are reproducible
+	cd installer && go vet ./... && ../test/run.sh ./...
+	cd installer && go run ./cmd/mkpackages $(PACKAGE_FLAGS) -twice
+	$(MAKE) msi TWICE=-twice
+	$(MAKE) pkg
+
+deb: ## build the packages for Debian and Ubuntu into dist/
+rpm: ## build the packages for Fedora, RHEL and SUSE into dist/
+deb rpm:
+	cd installer && go run ./cmd/mkpackages $(PACKAGE_FLAGS) -format $@
+	$(CHECKSUMS)
 
 # To sign, set SIGN_CERTIFICATE and SIGN_KEY to PEM files.
 # SIGN_TIMESTAMP names a timestamp service, and turns off the reproducibility check.
-package-windows: ## build and verify the Windows packages in dist/ (needs wixl and msitools)
-	cd installer && go run ./cmd/mkmsi -out ../dist $(if $(SIGN_CERTIFICATE),-certificate '$(abspath $(SIGN_CERTIFICATE))' -key '$(abspath $(SIGN_KEY))') \
-		$(if $(SIGN_TIMESTAMP),-timestamp '$(SIGN_TIMESTAMP)',-twice)
-	cd installer && go run ./cmd/mkmacpkg sums ../dist
+msi: ## build the Windows packages into dist/ (needs wixl and msitools)
+	cd installer && go run ./cmd/mkmsi $(PACKAGE_FLAGS) \
+		$(if $(SIGN_CERTIFICATE),-certificate '$(abspath $(SIGN_CERTIFICATE))' -key '$(abspath $(SIGN_KEY))') \
+		$(if $(SIGN_TIMESTAMP),-timestamp '$(SIGN_TIMESTAMP)',$(TWICE))
+	$(CHECKSUMS)
 
 # To pack an already signed universal binary, set MACOS_PROGRAM.
-package-macos: export SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct)
-package-macos: darwin-amd64 darwin-arm64 ## build and verify the macOS package in dist/
+pkg: export SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct)
+pkg: darwin-amd64 darwin-arm64 ## build the macOS package into dist/
 	cd installer && go build -o ../build/tools/mkmacpkg ./cmd/mkmacpkg
 	build/tools/mkmacpkg universal -o build/darwin-universal/pace-node build/darwin-amd64/pace-node build/darwin-arm64/pace-node
-	rm -f dist/pace-node-*.pkg dist/pace-node_*_darwin_*.cdx.json
-	for out in build/again.pkg 'dist/pace-node-$(VERSION).pkg'; do \
+	rm -f $(DIST)/pace-node-*.pkg $(DIST)/pace-node_*_darwin_*.cdx.json
+	for out in build/again.pkg '$(DIST)/pace-node-$(VERSION).pkg'; do \
 		build/tools/mkmacpkg package -o "$$out" -version '$(VERSION)' -binary '$(or $(MACOS_PROGRAM),build/darwin-universal/pace-node)'; done
-	cmp build/again.pkg 'dist/pace-node-$(VERSION).pkg' && rm build/again.pkg
-	for arch in amd64 arm64; do build/tools/mkmacpkg sbom -o 'dist/pace-node_$(VERSION)_darwin_'$$arch.cdx.json -version '$(VERSION)' build/darwin-$$arch/pace-node; done
-	build/tools/mkmacpkg check 'dist/pace-node-$(VERSION).pkg'
-	build/tools/mkmacpkg sums dist
+	cmp build/again.pkg '$(DIST)/pace-node-$(VERSION).pkg' && rm build/again.pkg
+	for arch in amd64 arm64; do build/tools/mkmacpkg sbom -o '$(DIST)/pace-node_$(VERSION)_darwin_'$$arch.cdx.json -version '$(VERSION)' build/darwin-$$arch/pace-node; done
+	build/tools/mkmacpkg check '$(DIST)/pace-node-$(VERSION).pkg'
+	$(CHECKSUMS)
+
+acceptance: ## build the acceptance test for a disposable machine; set FORMAT=deb|rpm|msi|pkg and ARCH
+	test/acceptance/build.sh '$(FORMAT)' $(or $(ARCH),amd64)
 
 lint-packages: ## check the built packages with lintian, rpmlint, shellcheck and systemd-analyze
 	test/packages/lint.sh dist

@@ -23,7 +23,7 @@ func main() {
 	root := flag.String("root", "..", "the source `folder`")
 	out := flag.String("out", "../dist", "the output `folder`; older packages in it are deleted")
 	version := flag.String("version", "", "the `version` (default: from git describe)")
-	arch := flag.String("arch", "amd64,arm64", "architectures, separated by commas")
+	arch := flag.String("arch", "amd64,arm64,arm", "architectures, separated by commas")
 	format := flag.String("format", strings.Join(linuxpkg.Formats, ","), "formats, separated by commas")
 	tags := flag.String("tags", "", "build `tags` of the program, separated by commas")
 	twice := flag.Bool("twice", false, "build everything a second time and compare the bytes")
@@ -47,7 +47,7 @@ func run(root, out, version, tags string, archs, formats []string, twice bool) e
 	for _, a := range archs {
 		if !slices.ContainsFunc(linuxpkg.Architectures,
 			func(k struct{ Go, Deb, RPM string }) bool { return k.Go == a }) {
-			return fmt.Errorf("unsupported architecture %q; use amd64 or arm64", a)
+			return fmt.Errorf("unsupported architecture %q; use amd64, arm64 or arm", a)
 		}
 	}
 	when, err := source.Date(root)
@@ -83,7 +83,7 @@ func run(root, out, version, tags string, archs, formats []string, twice bool) e
 		}
 		fmt.Println("built twice, byte for byte the same")
 	}
-	return write(out, built)
+	return write(out, formats, built)
 }
 
 // buildAll builds all architectures in parallel, and returns the files by name.
@@ -136,11 +136,16 @@ func buildOne(b *linuxpkg.Build, formats []string) (built map[string][]byte, err
 }
 
 // write replaces the files of an earlier build, and writes SHA256SUMS.
-func write(out string, built map[string][]byte) error {
+func write(out string, formats []string, built map[string][]byte) error {
 	if err := os.MkdirAll(out, 0o755); err != nil {
 		return err
 	}
-	for _, pattern := range []string{"pace-node*.deb", "pace-node*.rpm", "pace-node*.cdx.json"} {
+
+	patterns := []string{"pace-node*_linux_*.cdx.json"}
+	for _, format := range formats {
+		patterns = append(patterns, "pace-node*."+format)
+	}
+	for _, pattern := range patterns {
 		old, err := filepath.Glob(filepath.Join(out, pattern))
 		if err != nil {
 			return err

@@ -57,6 +57,7 @@ func (b *Build) Binary() (string, error) {
 		"-ldflags", "-s -w -buildid= -X pace-node/internal/version.Version="+b.Version, "-o", out, "./cmd/pace-node")
 	cmd.Dir, cmd.Stderr = b.Root, os.Stderr
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS=linux", "GOARCH="+b.Arch, "GOFLAGS=", "GOWORK=off")
+	cmd.Env = append(cmd.Env, "GOARM=6") // The armhf of Raspberry Pi OS includes ARMv6.
 	if err := cmd.Run(); err != nil {
 		return "", fmt.Errorf("compiling for linux/%s: %w", b.Arch, err)
 	}
@@ -143,6 +144,9 @@ func (b *Build) info(format string) *nfpm.Info {
 			Scripts: nfpm.Scripts{PostInstall: where(s.postinstall), PreRemove: where(s.preremove),
 				PostRemove: where(s.postremove)},
 		},
+	}
+	if b.Arch == "arm" {
+		info.Arch = "arm7" // nfpm's name for armhf and armv7hl
 	}
 	switch format {
 	case "deb":

@@ -14,6 +14,7 @@ var Formats = []string{"deb", "rpm"}
 var Architectures = []struct{ Go, Deb, RPM string }{
 	{"amd64", "amd64", "x86_64"},
 	{"arm64", "arm64", "aarch64"},
+	{"arm", "armhf", "armv7hl"},
 }
 
 // File types.
