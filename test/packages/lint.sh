@@ -41,9 +41,16 @@ fail() {
 echo "== shellcheck"
 shellcheck -x -e SC1091,SC2119 -s sh packaging/linux/firewall-hint packaging/linux/store-settings \
 	packaging/linux/deb/config packaging/linux/deb/p* packaging/linux/rpm/* \
-	test/packages/*.sh test/packages/wine/*.sh ||
+	test/acceptance/*.sh test/packages/*.sh test/packages/wine/*.sh ||
 	fail "shellcheck failed"
 shellcheck -s bash -e SC2207 test/packages/kit/hosts.sh || fail "shellcheck failed"
+
+echo "== actionlint"
+if command -v actionlint >/dev/null; then
+	actionlint .github/workflows/*.yml || fail "actionlint failed"
+else
+	echo "skipped: actionlint is not installed"
+fi
 
 echo "== checksums"
 (cd "$dist" && sha256sum --quiet -c SHA256SUMS) || fail "SHA256SUMS differs from the files"

@@ -56,6 +56,7 @@ rm -rf "$work/unpacked"
 dpkg-deb -R "$work"/0.0.2/*.deb "$work/unpacked"
 dpkg-deb -Znone -b "$work/unpacked" "$work"/0.0.2/*.deb
 
+go test -c -tags packages -o "$work/acceptance" ./test/acceptance
 test/packages/wine/prepare.sh
 
 if [ -n "$bootstrap" ]; then

@@ -47,7 +47,7 @@ func TestRestartAfterCrashOrHang(t *testing.T) {
 
 	// These shorter timers apply from the next start.
 	h.Override("pace-node", "RestartSec=0", "WatchdogSec=4")
-	for _, signal := range []string{"SEGV", "KILL", "ABRT", "STOP"} {
+	for _, signal := range []string{"SEGV", "ABRT", "STOP"} {
 		h.Crash(signal)
 	}
 	h.Until("journalctl -u pace-node | grep -q 'Watchdog timeout'")

@@ -111,10 +111,10 @@ func (h *Host) Until(commands ...string) (result Result) {
 	return result
 }
 
-// Copy copies a file from this machine to the host.
+// Copy copies a file or folder from this machine to the host.
 func (h *Host) Copy(from, to string) {
 	h.t.Helper()
-	Exec(h.t, nil, "cp", from, fmt.Sprintf("%s/%d/root%s", h.dir, h.Number, to)).Exits(0)
+	Exec(h.t, nil, "cp", "-r", from, fmt.Sprintf("%s/%d/root%s", h.dir, h.Number, to)).Exits(0)
 }
 
 // Write writes a file, and creates its directory if needed.

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// docs/install/manual-checks.md lists what Wine cannot test.
+// docs/install/testing.md lists what Wine cannot test.
 
 // Paths and registry keys on Windows.
 const (
@@ -157,7 +157,7 @@ func (w *Wine) StopService() Result {
 	return w.AwaitService("PaceNode", "STOPPED")
 }
 
-// Get returns the node's HTTP response. pacectl does not work here, because Wine does not report a pipe's owner.
+// Get returns the node's HTTP response.
 func (w *Wine) Get(path string) string {
 	w.t.Helper()
 	request := "GET " + path + ` HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n`

@@ -1,0 +1,219 @@
+//go:build packages
+
+// Package acceptance follows one machine from installing the package to removing it, on Linux, Windows or macOS.
+// docs/install/testing.md says how to run it. test/packages/accept runs it under systemd and Wine.
+package acceptance
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"pace-node/test/bundletest"
+)
+
+// Answer is the leader's --provision-default.
+const Answer = `{"configuration":{"a":"b"},"pace":{"files":{"motd":{"text":"from-the-leader"}}}}`
+
+// The versions of the two packages.
+const (
+	oldVersion = "0.0.1"
+	newVersion = "0.0.2"
+)
+
+// patience bounds each wait. It is generous, so that a busy machine does not fail.
+const patience = 2 * time.Minute
+
+// Machine is a computer that the test controls as an administrator.
+type Machine struct {
+	Exec   func(args ...string) (output string, ok bool)
+	Upload func(path string) (pathThere string) // copies a file or a folder
+}
+
+// Test describes the two machines.
+type Test struct {
+	Leader Machine // runs a node that trusts no key; Exec gets pacectl's arguments
+	Seed   string  // the leader's HOST:PORT
+
+	Target   Machine // has no pace-node yet
+	Old, New string  // the package files
+	Wine     bool    // the target has no PowerShell, and does not restart a service that failed
+}
+
+// scenario is a Test in progress.
+type scenario struct {
+	Test
+	system
+	t        *testing.T
+	key      string // the signing key's path on the leader
+	identity string // the output of --print-identity
+	id       string
+}
+
+// Run runs all steps, and stops at the first that fails.
+func (test Test) Run(t *testing.T) {
+	s := &scenario{Test: test, system: systems[filepath.Ext(test.Old)], t: t}
+	step := func(name string, run func()) {
+		t.Helper()
+		start := time.Now()
+		run()
+		t.Logf("ok: %s (%.1f s)", name, time.Since(start).Seconds())
+	}
+
+	step("install with a seed, an invite and a label", s.installPackage)
+	step("join and get provisioned", s.join)
+	step("a good bundle, which restarts the service", s.applyGoodBundle)
+	step("a failing bundle", s.applyFailingBundle)
+	step("a bundle that upgrades pace-node", s.upgrade)
+	step("survive a kill", s.surviveKill)
+	step("uninstall", s.removePackage)
+}
+
+func (s *scenario) installPackage() {
+	key := bundletest.NewKey(s.t).File
+	s.key = s.Leader.Upload(key)
+	printed := s.await(s.Leader, "PACE_JOIN=", "invite", "--key="+s.Leader.Upload(key+".pub"))
+	invite := strings.Fields(printed[strings.Index(printed, "PACE_JOIN="):])[0]
+
+	settings := []string{"PACE_FLEET_SEED=" + s.Seed, "PACE_LABEL=role=web", invite}
+	s.run(s.Target, s.install(s.Target.Upload(s.Old), settings)...)
+	s.awaitVersion(oldVersion)
+	s.contains(s.run(s.Target, s.node, "--print-surfaces"), "seed "+s.Seed)
+
+	var identity struct {
+		NodeID string `json:"node_id"`
+	}
+	s.identity = s.run(s.Target, s.node, "--print-identity", "--json")
+	s.check(json.Unmarshal([]byte(s.identity), &identity))
+	s.id = identity.NodeID
+}
+
+func (s *scenario) join() {
+	s.await(s.Target, `"mode":"learner"`, s.pacectl, "node", "--json")
+	s.await(s.Leader, `"role":"web"`, "show", s.id, "--json")
+	s.await(s.Target, "from-the-leader", s.printProvisioned...)
+}
+
+func (s *scenario) applyGoodBundle() {
+	s.push(true, map[string]string{s.script: s.header + s.good})
+	s.await(s.Leader, "from-the-leader", "show", s.id)
+	s.contains(s.await(s.Leader, `"room":"b12"`, "show", s.id, "--json"), `"role":"web"`)
+	s.ran("good")
+}
+
+func (s *scenario) applyFailingBundle() {
+	s.contains(s.push(false, map[string]string{s.script: s.header + s.trace("bad") + "exit 7\n"}), "status 7")
+	s.ran("good bad good")
+}
+
+func (s *scenario) upgrade() {
+	content, err := os.ReadFile(s.New)
+	s.check(err)
+	name := "new" + filepath.Ext(s.New)
+	script := s.header + s.trace("upgrading") + strings.Join(s.install(name, nil), " ") + "\n" + s.trace("upgraded")
+	s.push(true, map[string]string{s.script: script, name: string(content)})
+
+	s.awaitVersion(newVersion)
+	s.ran("good bad good upgrading upgraded")
+	s.contains(s.run(s.Target, s.node, "--print-surfaces"), "seed "+s.Seed)
+	s.contains(s.run(s.Target, s.node, "--print-identity", "--json"), s.identity)
+}
+
+func (s *scenario) surviveKill() {
+	s.run(s.Target, s.kill...)
+	if s.Wine {
+		s.await(s.Target, "", "sc", "start", "PaceNode")
+	}
+	s.awaitVersion(newVersion)
+
+	// Only a node that is back in its fleet can apply a bundle.
+	files := map[string]string{s.script: s.header + "echo back-again\n"}
+	if s.script == "apply.cmd" && !s.Wine {
+		files = map[string]string{"apply.ps1": "Write-Output back-again"}
+	}
+	s.push(true, files)
+	s.await(s.Leader, "back-again", "show", s.id)
+}
+
+func (s *scenario) removePackage() {
+	for _, probe := range s.probes {
+		s.run(s.Target, probe...)
+	}
+	s.run(s.Target, s.uninstall(s.Target.Upload(s.New))...)
+
+	for _, probe := range append(s.probes, []string{s.node, "--version"}) {
+		if output, ok := s.Target.Exec(probe...); ok {
+			s.t.Fatalf("%q still succeeds:\n%s", probe, output)
+		}
+	}
+	s.run(s.Target, s.printProvisioned...) // The state stays.
+}
+
+// push rolls out a bundle, and returns what pacectl printed.
+func (s *scenario) push(wantSuccess bool, files map[string]string) string {
+	s.t.Helper()
+	if batch, ok := files["apply.cmd"]; ok {
+		files["apply.cmd"] = strings.ReplaceAll(batch, "\n", "\r\n")
+	}
+
+	s.await(s.Leader, "2 online", "status")
+	output, ok := s.Leader.Exec("push", s.Leader.Upload(bundletest.Folder(s.t, files)), "--key="+s.key, "--soak=0")
+	if ok != wantSuccess {
+		details, _ := s.Leader.Exec("show", s.id)
+		s.t.Fatalf("push succeeded: %v\n%s\n%s", ok, output, details)
+	}
+	return output
+}
+
+// ran checks the words that all scripts so far have traced.
+func (s *scenario) ran(want string) {
+	s.t.Helper()
+	if got := strings.Join(strings.Fields(s.run(s.Target, s.printTrace...)), " "); got != want {
+		s.t.Fatalf("the scripts traced %q, want %q", got, want)
+	}
+}
+
+func (s *scenario) awaitVersion(version string) {
+	s.t.Helper()
+	s.await(s.Target, `"version":"`+version+`"`, s.pacectl, "node", "--json")
+}
+
+// await repeats a command until it succeeds and prints text.
+func (s *scenario) await(m Machine, text string, args ...string) string {
+	s.t.Helper()
+	for deadline := time.Now().Add(patience); ; time.Sleep(200 * time.Millisecond) {
+		output, ok := m.Exec(args...)
+		if ok && strings.Contains(output, text) {
+			return output
+		}
+		if time.Now().After(deadline) {
+			s.t.Fatalf("%q never printed %q:\n%s", args, text, output)
+		}
+	}
+}
+
+func (s *scenario) run(m Machine, args ...string) string {
+	s.t.Helper()
+	output, ok := m.Exec(args...)
+	if !ok {
+		s.t.Fatalf("%q failed:\n%s", args, output)
+	}
+	return output
+}
+
+func (s *scenario) contains(output, text string) {
+	s.t.Helper()
+	if !strings.Contains(output, text) {
+		s.t.Fatalf("%q is missing from:\n%s", text, output)
+	}
+}
+
+func (s *scenario) check(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}

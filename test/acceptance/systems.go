@@ -1,0 +1,110 @@
+//go:build packages
+
+package acceptance
+
+import "slices"
+
+// system is what an administrator types on one operating system. It follows the guides in docs/install.
+type system struct {
+	shell
+	node, pacectl    string
+	install          func(file string, settings []string) []string
+	uninstall        func(file string) []string
+	kill             []string
+	printProvisioned []string   // prints the file in Answer
+	probes           [][]string // each succeeds only while the package is installed
+}
+
+// shell is the language of a system's bundles.
+type shell struct {
+	script, header string
+	good           string                   // prints the file in Answer, adds a label, and traces "good"
+	trace          func(word string) string // returns a line that appends word to a file
+	printTrace     []string
+}
+
+var posix = shell{
+	script: "apply",
+	header: "#!/bin/sh -e\n",
+	good: `cat "$PACE_PROVISIONED/files/motd"
+test "$(umask)" = 0022
+pace-node --install-service --label=room=b12
+echo good >>/etc/pace-trace
+`,
+	trace:      func(word string) string { return "echo " + word + " >>/etc/pace-trace\n" },
+	printTrace: []string{"cat", "/etc/pace-trace"},
+}
+
+var batch = shell{
+	script: "apply.cmd",
+	header: "@echo off\n",
+	good: `type "%PACE_PROVISIONED%\files\motd"
+pace-node --install-service --label=room=b12
+if errorlevel 1 exit 1
+echo good >>C:\pace-trace
+`,
+	trace:      func(word string) string { return "echo " + word + ` >>C:\pace-trace` + "\n" },
+	printTrace: []string{"cmd", "/c", "type", `C:\pace-trace`},
+}
+
+const macState = "/Library/Application Support/pace-node"
+
+// systems has an entry for each kind of package.
+var systems = map[string]system{
+	".deb": linux("dpkg", "-i", "-r"),
+	".rpm": linux("rpm", "-U", "-e"),
+	".msi": {
+		shell:   batch,
+		node:    `C:\Program Files\Pace\pace-node.exe`,
+		pacectl: `C:\Program Files\Pace\pacectl.exe`,
+		install: func(file string, settings []string) []string {
+			return append([]string{"msiexec", "/qn", "/i", file}, settings...)
+		},
+		uninstall:        func(file string) []string { return []string{"msiexec", "/qn", "/x", file} },
+		kill:             []string{"taskkill", "/f", "/im", "pace-node.exe"},
+		printProvisioned: []string{"cmd", "/c", "type", `C:\ProgramData\pace-node\provisioned\current\files\motd`},
+		probes: [][]string{
+			{"sc", "query", "PaceNode"},
+			{"netsh", "advfirewall", "firewall", "show", "rule", "name=PaceNode node tcp/6674"},
+		},
+	},
+	".pkg": {
+		shell:            posix,
+		node:             "/opt/pace-node/bin/pace-node",
+		pacectl:          "/usr/local/bin/pacectl",
+		install:          installOnMac,
+		uninstall:        func(string) []string { return []string{"/usr/local/bin/pace-node-uninstall"} },
+		kill:             []string{"launchctl", "kill", "KILL", "system/io.pace.node"},
+		printProvisioned: []string{"cat", macState + "/provisioned/current/files/motd"},
+		probes: [][]string{
+			{"launchctl", "print", "system/io.pace.node"},
+			{"pkgutil", "--pkg-info", "io.pace.node"},
+		},
+	},
+}
+
+func linux(tool, install, remove string) system {
+	return system{
+		shell:   posix,
+		node:    "/usr/bin/pace-node",
+		pacectl: "/usr/bin/pacectl",
+		install: func(file string, settings []string) []string {
+			return slices.Concat([]string{"env"}, settings, []string{tool, install, file})
+		},
+		uninstall:        func(string) []string { return []string{tool, remove, "pace-node"} },
+		kill:             []string{"systemctl", "kill", "--kill-who=main", "--signal=KILL", "pace-node"},
+		printProvisioned: []string{"cat", "/var/lib/pace-node/provisioned/current/files/motd"},
+		probes:           [][]string{{"systemctl", "is-active", "pace-node"}},
+	}
+}
+
+// installOnMac writes the settings to a file first, because installer passes no variables on.
+func installOnMac(file string, settings []string) []string {
+	if settings == nil {
+		return []string{"installer", "-pkg", file, "-target", "/"}
+	}
+	const script = `mkdir -m 700 '` + macState + `'
+printf '%s\n' "$@" >'` + macState + `/pace-node.env'
+installer -pkg "$0" -target /`
+	return append([]string{"sh", "-ec", script, file}, settings...)
+}
