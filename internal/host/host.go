@@ -69,8 +69,13 @@ func RunUnderSignals(run func(context.Context) error) error {
 // Watch pings the watchdog twice per timeout while alive succeeds, and calls failed for each missed ping.
 // It returns when ctx ends, or at once if there is no watchdog.
 func Watch(ctx context.Context, h Host, alive func(context.Context) error, failed func(error)) {
-	for every := h.WatchdogEvery() / 2; every > 0 && ctx.Err() == nil; {
-		round, cancel := context.WithTimeout(ctx, every)
+	interval := h.WatchdogEvery() / 2
+	if interval <= 0 {
+		return
+	}
+
+	for ctx.Err() == nil {
+		round, cancel := context.WithTimeout(ctx, interval)
 		err := alive(round)
 		if err == nil {
 			err = h.WatchdogPing()
@@ -78,13 +83,16 @@ func Watch(ctx context.Context, h Host, alive func(context.Context) error, faile
 		if err != nil && ctx.Err() == nil {
 			failed(err)
 		}
-		<-round.Done()
+
+		<-round.Done() // The time limit is also the pause.
 		cancel()
 	}
 }
 
 // WithFix returns an error that says what failed and how to fix it. cause may be nil.
-func WithFix(cause error, what, fix string) error { return &fixableError{cause, what, fix} }
+func WithFix(cause error, what, fix string) error {
+	return &fixableError{cause: cause, what: what, fix: fix}
+}
 
 type fixableError struct {
 	cause     error

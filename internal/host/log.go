@@ -38,8 +38,9 @@ func (l Line) Full() string {
 	var b strings.Builder
 	b.WriteString(l.Message)
 	if len(l.Fields) > 0 {
-		b.WriteByte(' ')
+		b.WriteByte(' ') // Two spaces set the fields apart.
 	}
+
 	for _, f := range l.Fields {
 		if f.Value == "" || strings.ContainsAny(f.Value, ` "=`) {
 			f.Value = strconv.Quote(f.Value)
@@ -78,7 +79,7 @@ func (write jsonLines) Write(record []byte) (int, error) {
 type textHandler struct {
 	level  slog.Leveler
 	write  func(Line) error
-	mu     *sync.Mutex
+	mu     *sync.Mutex // shared by all copies
 	group  string
 	fields []Field
 }
@@ -97,6 +98,7 @@ func (h textHandler) Handle(_ context.Context, r slog.Record) error {
 			line.complete = h.level.Level() > slog.LevelDebug
 		}
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.write(line)
@@ -118,7 +120,7 @@ func (h textHandler) WithGroup(name string) slog.Handler {
 }
 
 func (h textHandler) field(a slog.Attr) Field {
-	return Field{escape(h.group + a.Key), escape(a.Value.Resolve().String())}
+	return Field{Key: escape(h.group + a.Key), Value: escape(a.Value.Resolve().String())}
 }
 
 // escape replaces control characters, invisible characters and invalid UTF-8 by Go escapes.
@@ -136,11 +138,19 @@ func escape(s string) string {
 	return b.String()
 }
 
+// The ANSI codes of the colours.
+const (
+	plain  = "0"
+	dim    = "2"
+	red    = "31"
+	yellow = "33"
+)
+
 var levelStyles = map[slog.Level]struct{ name, colour string }{
-	slog.LevelDebug: {"DEBUG", "2"},
-	slog.LevelInfo:  {"INFO ", "0"},
-	slog.LevelWarn:  {"WARN ", "33"},
-	slog.LevelError: {"ERROR", "31"},
+	slog.LevelDebug: {name: "DEBUG", colour: dim},
+	slog.LevelInfo:  {name: "INFO ", colour: plain},
+	slog.LevelWarn:  {name: "WARN ", colour: yellow},
+	slog.LevelError: {name: "ERROR", colour: red},
 }
 
 // NewStderr returns a handler for a terminal or a file. format is "text" or "json".
@@ -149,7 +159,9 @@ func NewStderr(w io.Writer, level slog.Leveler, format string) slog.Handler {
 	if format == "json" {
 		return slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level})
 	}
-	layout, colour := time.DateTime, false
+
+	layout := time.DateTime
+	colour := false
 	if f, ok := w.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 		layout = time.TimeOnly
 		colour = os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && runtime.GOOS != "windows"
@@ -160,9 +172,10 @@ func NewStderr(w io.Writer, level slog.Leveler, format string) slog.Handler {
 		}
 		return "\x1b[" + code + "m" + text + "\x1b[0m"
 	}
+
 	return NewLog(level, format, func(l Line) error {
 		style := levelStyles[l.Level]
-		prefix := paint("2", l.Time.Format(layout)) + " " + paint(style.colour, style.name)
+		prefix := paint(dim, l.Time.Format(layout)) + " " + paint(style.colour, style.name)
 		_, err := io.WriteString(w, prefix+" "+l.Short()+"\n")
 		return err
 	})

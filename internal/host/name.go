@@ -20,11 +20,13 @@ func plainName(host string) string {
 	if len(host) > maxName {
 		host, _, _ = strings.Cut(host, ".")
 	}
-	host = strings.TrimSpace(strings.Map(func(r rune) rune {
+
+	printable := func(r rune) rune {
 		if !unicode.IsPrint(r) {
 			return -1
 		}
 		return r
-	}, strings.ToValidUTF8(host, "")))
-	return strings.ToValidUTF8(host[:min(len(host), maxName)], "")
+	}
+	host = strings.TrimSpace(strings.Map(printable, strings.ToValidUTF8(host, "")))
+	return strings.ToValidUTF8(host[:min(len(host), maxName)], "") // The cut may split a character.
 }

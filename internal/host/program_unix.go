@@ -16,15 +16,30 @@ func CheckProgram(path string) error {
 	if strings.ContainsFunc(path, unicode.IsControl) {
 		return fmt.Errorf("the path %q contains a control character", path)
 	}
+
+	const groupWrites, anybodyWrites = 0o020, 0o002
+	if err := checkRootOnly(path, groupWrites|anybodyWrites); err != nil {
+		return err
+	}
+
 	// A group may write to a folder, because Debian used to give /usr/local/bin to the group staff.
-	for forbidden := os.FileMode(0o022); ; path, forbidden = filepath.Dir(path), 0o002 {
-		switch info, err := os.Lstat(path); {
-		case err != nil:
+	for path != filepath.Dir(path) {
+		path = filepath.Dir(path)
+		if err := checkRootOnly(path, anybodyWrites); err != nil {
 			return err
-		case info.Sys().(*syscall.Stat_t).Uid != 0 || info.Mode()&forbidden != 0:
-			return fmt.Errorf("accounts other than root can change %s, and so take over the service", path)
-		case path == filepath.Dir(path):
-			return nil
 		}
 	}
+	return nil
+}
+
+// checkRootOnly fails unless root owns the path, and it has none of the forbidden permissions.
+func checkRootOnly(path string, forbidden os.FileMode) error {
+	info, err := os.Lstat(path)
+	if err != nil {
+		return err
+	}
+	if info.Sys().(*syscall.Stat_t).Uid != 0 || info.Mode()&forbidden != 0 {
+		return fmt.Errorf("accounts other than root can change %s, and so take over the service", path)
+	}
+	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"pace-node/internal/config"
@@ -20,17 +21,17 @@ type Manager interface {
 	// Query describes a service. It does not set Name and Installed.
 	Query(ctx context.Context, name string) State
 	// Prepare validates r, and creates what must exist before the settings are stored.
-	Prepare(ctx context.Context, r Registration, o *Outcome) error
+	Prepare(ctx context.Context, r Registration, outcome *Outcome) error
 	// Register creates or updates the service, and enables it.
-	Register(ctx context.Context, r Registration, o *Outcome) error
+	Register(ctx context.Context, r Registration, outcome *Outcome) error
 	// OpenFirewall reports failures as notes, because a policy may manage the firewall.
-	OpenFirewall(ctx context.Context, r Registration, o *Outcome)
+	OpenFirewall(ctx context.Context, r Registration, outcome *Outcome)
 	// Restart starts or restarts the service, and waits until it runs.
 	Restart(ctx context.Context, name string) error
 	// Stop stops the service if it runs, and waits for it.
 	Stop(ctx context.Context, name string) error
 	// Unregister undoes Register and OpenFirewall. It leaves a package's files in place.
-	Unregister(ctx context.Context, name string, o *Outcome) error
+	Unregister(ctx context.Context, name string, outcome *Outcome) error
 }
 
 // Registration describes the service to install.
@@ -62,13 +63,13 @@ type Outcome struct {
 }
 
 // Changef records a change.
-func (o *Outcome) Changef(format string, args ...any) {
-	o.Changes = append(o.Changes, fmt.Sprintf(format, args...))
+func (outcome *Outcome) Changef(format string, args ...any) {
+	outcome.Changes = append(outcome.Changes, fmt.Sprintf(format, args...))
 }
 
 // Notef records advice for the administrator.
-func (o *Outcome) Notef(format string, args ...any) {
-	o.Notes = append(o.Notes, fmt.Sprintf(format, args...))
+func (outcome *Outcome) Notef(format string, args ...any) {
+	outcome.Notes = append(outcome.Notes, fmt.Sprintf(format, args...))
 }
 
 // Service installs and removes this machine's one service.
@@ -98,7 +99,8 @@ func (s Service) Installed() bool {
 func (s Service) State(ctx context.Context) (State, error) {
 	name := s.name("")
 	state := s.Manager.Query(ctx, name)
-	state.Name, state.Installed = name, s.Installed()
+	state.Name = name
+	state.Installed = s.Installed()
 	return state, ctx.Err()
 }
 
@@ -116,35 +118,39 @@ func (s Service) checkAccess(name string) error {
 
 // Install creates or updates the service, and starts it. Repeating it changes nothing.
 func (s Service) Install(ctx context.Context, r Registration) (Outcome, error) {
-	r.Name, r.StateDir = s.name(r.Name), cmp.Or(r.StateDir, s.DefaultDir)
-	o := Outcome{Service: r.Name, StateDir: r.StateDir, Settings: s.Settings.String()}
-	if err := s.register(ctx, r, &o); err != nil {
-		return o, err
+	r.Name = s.name(r.Name)
+	r.StateDir = cmp.Or(r.StateDir, s.DefaultDir)
+	outcome := Outcome{Service: r.Name, StateDir: r.StateDir, Settings: s.Settings.String()}
+
+	if err := s.register(ctx, r, &outcome); err != nil {
+		return outcome, err
 	}
-	changed := len(o.Changes) > 0 // Firewall changes need no restart.
-	s.Manager.OpenFirewall(ctx, r, &o)
+	changed := len(outcome.Changes) > 0 // Firewall changes need no restart.
+	s.Manager.OpenFirewall(ctx, r, &outcome)
 
 	state := s.Manager.Query(ctx, r.Name)
 	if state.Offline {
-		o.Notef("the service manager is not running, so the service starts at the next boot")
-		return o, nil
+		outcome.Notef("the service manager is not running, so the service starts at the next boot")
+		return outcome, nil
 	}
 	if state.Running && !changed && !state.Outdated {
-		return o, nil
+		return outcome, nil
 	}
+
 	if err := s.Manager.Restart(ctx, r.Name); err != nil {
-		return o, WithFix(err, "the service "+r.Name+" is installed but did not start: "+err.Error(),
+		return outcome, WithFix(err, "the service "+r.Name+" is installed but did not start: "+err.Error(),
 			"Fix the cause, then run this command again. For details, see: "+state.Log)
 	}
 	if state.Running {
-		o.Changef("restarted %s", r.Name)
+		outcome.Changef("restarted %s", r.Name)
 	} else {
-		o.Changef("started %s", r.Name)
+		outcome.Changef("started %s", r.Name)
 	}
-	return o, nil
+	return outcome, nil
 }
 
-func (s Service) register(ctx context.Context, r Registration, o *Outcome) error {
+// register makes every change that needs a restart.
+func (s Service) register(ctx context.Context, r Registration, outcome *Outcome) error {
 	if err := s.checkAccess(r.Name); err != nil {
 		return err
 	}
@@ -154,35 +160,53 @@ func (s Service) register(ctx context.Context, r Registration, o *Outcome) error
 				"Use --service-name="+other+", or first uninstall that service or its package.")
 		}
 	}
-	if err := s.Manager.Prepare(ctx, r, o); err != nil {
+
+	if err := s.Manager.Prepare(ctx, r, outcome); err != nil {
 		return err
 	}
-	if err := s.store(r.Settings, o); err != nil {
+	if err := s.store(r.Settings, outcome); err != nil {
 		return err
 	}
-	if err := s.Manager.Register(ctx, r, o); err != nil || r.BeforeStart == nil {
+	if err := s.Manager.Register(ctx, r, outcome); err != nil {
 		return err
 	}
-	return r.BeforeStart(o)
+	if r.BeforeStart == nil {
+		return nil
+	}
+	return r.BeforeStart(outcome)
 }
 
 // store writes the settings that differ from the stored ones.
-func (s Service) store(settings []config.ServiceSetting, o *Outcome) error {
+func (s Service) store(settings []config.ServiceSetting, outcome *Outcome) error {
 	stored, err := s.Settings.Read()
-	var keys []string
-	values := map[string]string{}
-	for _, setting := range settings {
-		if old, ok := stored[setting.Key]; !ok || old.Value != setting.Text() {
-			keys, values[setting.Key] = append(keys, setting.Key), setting.Text()
-		}
-	}
-	if err != nil || keys == nil {
+	if err != nil {
 		return err
 	}
+
+	var keys []string // in the order of the options
+	values := map[string]string{}
+	for _, setting := range settings {
+		old, exists := stored[setting.Key]
+		if exists && old.Value == setting.Text() {
+			continue
+		}
+		keys = append(keys, setting.Key)
+		values[setting.Key] = setting.Text()
+
+		// Somebody who meant to add to a list must learn what it lost.
+		lost := func(item string) bool { return !slices.Contains(strings.Fields(setting.Text()), item) }
+		if setting.List && slices.ContainsFunc(strings.Fields(old.Value), lost) {
+			outcome.Notef("%s was replaced. Its old value was %q", setting.Key, old.Value)
+		}
+	}
+	if len(keys) == 0 {
+		return nil
+	}
+
 	if err := s.Settings.Write(values); err != nil {
 		return fmt.Errorf("cannot write %s: %w", s.Settings, err)
 	}
-	o.Changef("stored %s in %s", strings.Join(keys, ", "), s.Settings)
+	outcome.Changef("stored %s in %s", strings.Join(keys, ", "), s.Settings)
 	return nil
 }
 
@@ -191,22 +215,25 @@ func (s Service) Uninstall(ctx context.Context, name string) (Outcome, error) {
 	name = s.name(name)
 	stored, err := s.Settings.Read()
 	dir := cmp.Or(stored["PACE_STATE_DIR"].Value, s.DefaultDir)
-	o := Outcome{Service: name, StateDir: dir, Settings: s.Settings.String()}
+	outcome := Outcome{Service: name, StateDir: dir, Settings: s.Settings.String()}
 	if err != nil {
-		o.Notef("cannot read the settings (%v). If the service has another name, pass --service-name", err)
+		outcome.Notef("cannot read the settings (%v). If the service has another name, pass --service-name", err)
 	}
+
 	if err := s.checkAccess(name); err != nil {
-		return o, err
+		return outcome, err
 	}
+
 	state := s.Manager.Query(ctx, name)
 	if exists, _ := s.Manager.Lookup(name); exists && !state.Offline {
 		if err := s.Manager.Stop(ctx, name); err != nil {
-			return o, WithFix(err, "cannot stop "+name+": "+err.Error(), "Kill its process, then try again.")
+			return outcome, WithFix(err, "cannot stop "+name+": "+err.Error(), "Kill its process, then try again.")
 		}
 		if state.Running {
-			o.Changef("stopped %s", name)
+			outcome.Changef("stopped %s", name)
 		}
 	}
-	err = s.Manager.Unregister(ctx, name, &o)
-	return o, err
+
+	err = s.Manager.Unregister(ctx, name, &outcome)
+	return outcome, err
 }

@@ -62,17 +62,23 @@ func (f EnvFile) parse() (entries []envEntry, err error) {
 	if len(data) > 1<<20 || !utf8.Valid(data) {
 		return nil, fmt.Errorf("%s: expected at most 1 MiB of UTF-8 text", f)
 	}
+
+	// Windows editors add carriage returns and a byte order mark.
 	text := strings.TrimPrefix(carriageReturn.ReplaceAllString(string(data), "$1"), "\ufeff")
 	for line := 1; text != ""; {
 		entry := envEntry{text: envComment.FindString(text)}
 		entry.Where = fmt.Sprintf("%s line %d", f, line)
-		if m := envAssignment.FindStringSubmatch(text); m != nil {
-			entry.text, entry.key, entry.Value = m[0], m[1], envParts.ReplaceAllStringFunc(m[2], unquote)
+		if match := envAssignment.FindStringSubmatch(text); match != nil {
+			entry.text = match[0]
+			entry.key = match[1]
+			entry.Value = envParts.ReplaceAllStringFunc(match[2], unquote)
 		} else if entry.text == "" {
 			return nil, fmt.Errorf("%s: expected NAME=value, with all quotation marks closed", entry.Where)
 		}
+
 		entries = append(entries, entry)
-		text, line = text[len(entry.text):], line+strings.Count(entry.text, "\n")
+		text = text[len(entry.text):]
+		line += strings.Count(entry.text, "\n")
 	}
 	return entries, nil
 }
@@ -96,7 +102,7 @@ func (f EnvFile) Read() (map[string]Setting, error) {
 	for _, entry := range entries {
 		settings[entry.key] = entry.Setting
 	}
-	delete(settings, "")
+	delete(settings, "") // the comments
 	return settings, err
 }
 
@@ -106,12 +112,28 @@ func (f EnvFile) Write(values map[string]string) error {
 	if err != nil {
 		return err
 	}
-	text, pending := "", maps.Clone(values)
+
+	// Keep an administrator's link and mode.
+	if target, err := filepath.EvalSymlinks(f.Path); err == nil {
+		f.Path = target
+	}
+	if info, err := os.Stat(f.Path); err == nil {
+		f.Mode = info.Mode().Perm()
+	}
+
+	_, err = UpdateFile(f.Path, withValues(entries, values), f.Mode)
+	return err
+}
+
+// withValues returns the text of a file in which values are set.
+func withValues(entries []envEntry, values map[string]string) (text string) {
+	pending := maps.Clone(values)
 	for _, entry := range entries {
 		key := entry.key
-		if key == "" && strings.HasSuffix(entry.text, "=\n") {
+		if isPlaceholder := key == "" && strings.HasSuffix(entry.text, "=\n"); isPlaceholder {
 			key = strings.Trim(entry.text, "# =\n")
 		}
+
 		if value, ok := pending[key]; ok {
 			text += envLine(key, value)
 			delete(pending, key)
@@ -119,21 +141,14 @@ func (f EnvFile) Write(values map[string]string) error {
 			text += strings.TrimSuffix(entry.text, "\n") + "\n"
 		}
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(pending)) {
 		if strings.HasSuffix(text, "\\\n") {
 			text += "\n" // Otherwise the last line would continue into the new one.
 		}
 		text += envLine(key, pending[key])
 	}
-
-	if target, err := filepath.EvalSymlinks(f.Path); err == nil {
-		f.Path = target
-	}
-	if info, err := os.Stat(f.Path); err == nil {
-		f.Mode = info.Mode().Perm()
-	}
-	_, err = UpdateFile(f.Path, text, f.Mode)
-	return err
+	return text
 }
 
 func envLine(key, value string) string {

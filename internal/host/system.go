@@ -22,9 +22,11 @@ type Runner func(ctx context.Context, program string, args ...string) (string, e
 func Run(ctx context.Context, program string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute) // systemd waits 90 s for a service to start
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Env = append(os.Environ(), "LC_ALL=C", "SYSTEMD_COLORS=0")
-	cmd.WaitDelay = time.Second
+	cmd.WaitDelay = time.Second // A daemon that the tool starts may keep the pipes open.
+
 	out, err := cmd.Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		reason, _, _ := strings.Cut(string(exit.Stderr), "\n")
@@ -35,10 +37,12 @@ func Run(ctx context.Context, program string, args ...string) (string, error) {
 
 // Poll calls done until it returns true, and reports whether that happened in time.
 func Poll(ctx context.Context, timeout time.Duration, done func() bool) bool {
-	for deadline := time.Now().Add(timeout); !done(); time.Sleep(200 * time.Millisecond) {
+	deadline := time.Now().Add(timeout)
+	for !done() {
 		if ctx.Err() != nil || time.Now().After(deadline) {
 			return false
 		}
+		time.Sleep(200 * time.Millisecond)
 	}
 	return true
 }
@@ -60,9 +64,11 @@ func UpdateFile(path, content string, mode fs.FileMode) (changed bool, err error
 	if old, err := os.ReadFile(path); err == nil && string(old) == content {
 		return false, nil
 	}
-	if err = os.MkdirAll(filepath.Dir(path), 0o755); err == nil {
-		err = statedir.WriteFileAtomic(path, []byte(content), mode, nil)
+
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return false, err
 	}
+	err = statedir.WriteFileAtomic(path, []byte(content), mode, nil)
 	return err == nil, err
 }
 

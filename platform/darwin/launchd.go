@@ -19,7 +19,7 @@ const (
 	launchctl = "/bin/launchctl"
 	firewall  = "/usr/libexec/ApplicationFirewall/socketfilterfw"
 
-	startTimeout = 10 * time.Second
+	startTimeout = 20 * time.Second // twice the plist's ThrottleInterval
 	stopTimeout  = 40 * time.Second // twice the plist's ExitTimeOut
 
 	// plistMark is in the plist that --install-service writes. No other plist is ever changed or removed.
@@ -38,8 +38,10 @@ func (l launchd) plist(name string) string {
 	return l.root + "/Library/LaunchDaemons/" + name + ".plist"
 }
 
+// wrote reports whether the plist comes from --install-service.
 func (l launchd) wrote(name string) bool { return host.FileContains(l.plist(name), plistMark) }
 
+// packaged reports whether the plist comes from the package.
 func (l launchd) packaged(name string) bool {
 	return name == serviceName && host.Exists(l.root+packagedProgram) && host.Exists(l.plist(name)) && !l.wrote(name)
 }
@@ -68,18 +70,21 @@ func (l launchd) Query(ctx context.Context, name string) host.State {
 		Stop:    "sudo launchctl bootout system/" + name,
 		Log:     "sudo tail " + logFile,
 	}
+
 	if !loaded {
 		_, err := l.run(ctx, launchctl, "print", "system")
-		state.Offline, state.Start = err != nil, "sudo launchctl bootstrap system "+l.plist(name)
+		state.Offline = err != nil
+		state.Start = "sudo launchctl bootstrap system " + l.plist(name)
 	}
 	return state
 }
 
-func (l launchd) Prepare(_ context.Context, r host.Registration, o *host.Outcome) error {
+func (l launchd) Prepare(_ context.Context, r host.Registration, outcome *host.Outcome) error {
 	if err := host.CheckProgram(r.Program); err != nil && !l.packaged(r.Name) {
 		return host.WithFix(err, err.Error(), "Run a copy that only root can change: "+
 			"sudo mkdir -p /opt/pace-node/bin && sudo install -m 755 pace-node "+packagedProgram)
 	}
+
 	info, err := os.Lstat(l.root + stateDir)
 	if err != nil {
 		return os.Mkdir(l.root+stateDir, 0o700) // It holds the settings file.
@@ -90,45 +95,48 @@ func (l launchd) Prepare(_ context.Context, r host.Registration, o *host.Outcome
 	return nil
 }
 
-func (l launchd) Register(ctx context.Context, r host.Registration, o *host.Outcome) error {
+func (l launchd) Register(ctx context.Context, r host.Registration, outcome *host.Outcome) error {
 	if l.disabled(ctx, r.Name) {
 		if _, err := l.run(ctx, launchctl, "enable", "system/"+r.Name); err != nil {
 			return err
 		}
-		o.Changef("enabled %s", r.Name)
+		outcome.Changef("enabled %s", r.Name)
 	}
 	if l.packaged(r.Name) {
 		return nil
 	}
+
 	text := strings.NewReplacer(
 		packagedProgram, html.EscapeString(r.Program),
 		">"+serviceName+"<", ">"+r.Name+"<",
 		"<plist ", plistMark+"<plist ",
 	).Replace(packaging.Daemon)
-	if changed, err := host.UpdateFile(l.plist(r.Name), text, 0o644); !changed {
+	if changed, err := host.UpdateFile(l.plist(r.Name), text, 0o644); err != nil || !changed {
 		return err
 	}
-	o.Changef("set %s to run %s", l.plist(r.Name), r.Program)
+
+	outcome.Changef("set %s to run %s", l.plist(r.Name), r.Program)
 	return l.Stop(ctx, r.Name) // launchd reads a plist only when it loads the daemon.
 }
 
-func (l launchd) OpenFirewall(ctx context.Context, r host.Registration, o *host.Outcome) {
+func (l launchd) OpenFirewall(ctx context.Context, r host.Registration, outcome *host.Outcome) {
 	if len(r.Allow) > 0 {
-		o.Notef("--firewall-allow has no effect: the macOS application firewall cannot filter by address")
+		outcome.Notef("--firewall-allow has no effect: the macOS application firewall cannot filter by address")
 	}
-	l.updateFirewall(ctx, r.Name, "--add", o)
-	l.updateFirewall(ctx, r.Name, "--unblockapp", o)
+	l.updateFirewall(ctx, r.Name, "--add", outcome)
+	l.updateFirewall(ctx, r.Name, "--unblockapp", outcome)
 }
 
 // updateFirewall applies an action to the program that the plist names.
-func (l launchd) updateFirewall(ctx context.Context, name, action string, o *host.Outcome) {
+func (l launchd) updateFirewall(ctx context.Context, name, action string, outcome *host.Outcome) {
 	text, _ := os.ReadFile(l.plist(name))
 	program := packagedProgram
 	if match := plistProgram.FindSubmatch(text); match != nil {
 		program = html.UnescapeString(string(match[1]))
 	}
+
 	if _, err := l.run(ctx, firewall, action, program); err != nil {
-		o.Notef("cannot update the application firewall. If it is on, run: sudo %s %s %s",
+		outcome.Notef("cannot update the application firewall. If it is on, run: sudo %s %s %s",
 			firewall, action, host.ShellQuote(program))
 	}
 }
@@ -143,10 +151,15 @@ func (l launchd) Restart(ctx context.Context, name string) (err error) {
 		}
 		return err == nil
 	})
-	if err == nil && !host.Poll(ctx, startTimeout, func() bool { return l.Query(ctx, name).Running }) {
+	if err != nil {
+		return err
+	}
+
+	running := func() bool { return l.Query(ctx, name).Running }
+	if !host.Poll(ctx, startTimeout, running) {
 		return errors.New("it exits at once")
 	}
-	return err
+	return nil
 }
 
 func (l launchd) Stop(ctx context.Context, name string) error {
@@ -154,6 +167,7 @@ func (l launchd) Stop(ctx context.Context, name string) error {
 		loaded, _ := l.inspect(ctx, name)
 		return !loaded
 	}
+
 	if !unloaded() {
 		l.run(ctx, launchctl, "bootout", "system/"+name) // It also fails if the daemon is merely slow.
 	}
@@ -163,20 +177,20 @@ func (l launchd) Stop(ctx context.Context, name string) error {
 	return ctx.Err()
 }
 
-func (l launchd) Unregister(ctx context.Context, name string, o *host.Outcome) error {
+func (l launchd) Unregister(ctx context.Context, name string, outcome *host.Outcome) error {
 	switch {
 	case l.wrote(name):
-		l.updateFirewall(ctx, name, "--remove", o)
+		l.updateFirewall(ctx, name, "--remove", outcome)
 		if err := os.Remove(l.plist(name)); err != nil {
 			return err
 		}
-		o.Changef("removed %s", l.plist(name))
+		outcome.Changef("removed %s", l.plist(name))
 	case l.packaged(name) && !l.disabled(ctx, name):
 		if _, err := l.run(ctx, launchctl, "disable", "system/"+name); err != nil {
 			return err
 		}
-		o.Changef("disabled %s", name)
-		o.Notef("the package is still installed. To remove it, run: sudo pace-node-uninstall")
+		outcome.Changef("disabled %s", name)
+		outcome.Notef("the package is still installed. To remove it, run: sudo pace-node-uninstall")
 	}
 	return nil
 }

@@ -38,6 +38,7 @@ func New() host.Host {
 	if findTool("systemctl") == "" && !host.Exists(bootedDir) {
 		manager = initScript{}
 	}
+
 	return system{Service: host.Service{
 		Manager:     manager,
 		Settings:    host.EnvFile{Path: settingsFile, Mode: 0o644}, // Every user's pacectl reads it.
@@ -65,12 +66,13 @@ func runTool(ctx context.Context, name string, args ...string) (string, error) {
 }
 
 func (system) StateDir(user bool) string {
-	switch xdg, home := os.Getenv("XDG_STATE_HOME"), os.Getenv("HOME"); {
-	case !user:
+	if !user {
 		return stateDir
-	case filepath.IsAbs(xdg):
+	}
+	if xdg := os.Getenv("XDG_STATE_HOME"); filepath.IsAbs(xdg) {
 		return filepath.Join(xdg, "pace-node")
-	case home != "":
+	}
+	if home := os.Getenv("HOME"); home != "" {
 		return filepath.Join(home, ".local/state/pace-node")
 	}
 	return ""
@@ -82,15 +84,16 @@ func (s system) Unprivileged() bool {
 }
 
 func (system) Account() (uid, gid int, ok bool) {
-	u, err := user.Lookup(accountName)
+	account, err := user.Lookup(accountName)
 	if err != nil {
 		return 0, 0, false
 	}
-	uid, uidErr := strconv.Atoi(u.Uid)
-	gid, gidErr := strconv.Atoi(u.Gid)
+	uid, uidErr := strconv.Atoi(account.Uid)
+	gid, gidErr := strconv.Atoi(account.Gid)
 	return uid, gid, uidErr == nil && gidErr == nil
 }
 
+// AdminSocket is outside the state directory for the service, so that the group pace-admin can reach it.
 func (system) AdminSocket(dir string) string {
 	if info, err := os.Lstat(runtimeDir); err == nil && info.IsDir() && filepath.Clean(dir) == stateDir {
 		return runtimeDir + "/admin.sock"
@@ -144,6 +147,7 @@ func sendToJournal(l host.Line) error {
 	for _, f := range l.Fields {
 		fields["PACE_"+notInFieldName.ReplaceAllString(strings.ToUpper(f.Key), "_")] = f.Value
 	}
+
 	if journal.Send(l.Short(), priorities[l.Level], fields) == nil {
 		return nil
 	}

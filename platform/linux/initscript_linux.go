@@ -49,6 +49,7 @@ func (initScript) Query(_ context.Context, name string) host.State {
 		status, err = s.Status()
 		return err
 	})
+
 	return host.State{
 		Running: err == nil && status == service.StatusRunning,
 		Start:   "sudo service " + name + " start",
@@ -58,26 +59,30 @@ func (initScript) Query(_ context.Context, name string) host.State {
 }
 
 func (initScript) Prepare(_ context.Context, r host.Registration, _ *host.Outcome) error {
-	switch path, err := scriptPath(r.Name), host.CheckProgram(r.Program); {
-	case host.ShellQuote(r.Program) != r.Program:
+	if host.ShellQuote(r.Program) != r.Program {
 		return host.WithFix(nil, "an init script cannot run a path with spaces or special characters", moveProgram)
-	case err != nil:
+	}
+	if err := host.CheckProgram(r.Program); err != nil {
 		return host.WithFix(err, err.Error(), moveProgram)
-	case host.Exists(path) && !host.FileContains(path, r.Program):
+	}
+
+	// The library cannot update a script.
+	if path := scriptPath(r.Name); host.Exists(path) && !host.FileContains(path, r.Program) {
 		return host.WithFix(nil, path+" runs another copy of pace-node", "First run: pace-node --uninstall-service")
 	}
 	return nil
 }
 
-func (initScript) Register(_ context.Context, r host.Registration, o *host.Outcome) error {
+func (initScript) Register(_ context.Context, r host.Registration, outcome *host.Outcome) error {
 	if host.Exists(scriptPath(r.Name)) {
 		return nil
 	}
 	if err := control(r.Name, r.Program, service.Service.Install); err != nil {
 		return err
 	}
-	o.Changef("set %s to run %s", scriptPath(r.Name), r.Program)
-	o.Notef("without systemd, the service runs as root with no sandbox, and is not restarted after a failure")
+
+	outcome.Changef("set %s to run %s", scriptPath(r.Name), r.Program)
+	outcome.Notef("without systemd, the service runs as root with no sandbox, and is not restarted after a failure")
 	return nil
 }
 
@@ -95,14 +100,15 @@ func (s initScript) Stop(ctx context.Context, name string) error {
 	return control(name, "", service.Service.Stop)
 }
 
-func (initScript) Unregister(_ context.Context, name string, o *host.Outcome) error {
+func (initScript) Unregister(_ context.Context, name string, outcome *host.Outcome) error {
 	if !host.Exists(scriptPath(name)) {
 		return nil
 	}
 	if err := control(name, "", service.Service.Uninstall); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	o.Changef("removed %s", scriptPath(name))
+	outcome.Changef("removed %s", scriptPath(name))
+
 	// The library leaves the links of System V's run levels behind.
 	links, err := filepath.Glob("/etc/rc[0-6].d/[SK][0-9][0-9]" + name)
 	for _, link := range links {

@@ -12,9 +12,11 @@ import (
 //
 // The node cannot reap orphans itself: waiting for any child would take exit statuses away from os/exec.
 func runAsProcessOne() error {
-	signals, exited := make(chan os.Signal, 2), make(chan os.Signal, 1)
+	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT)
+	exited := make(chan os.Signal, 1)
 	signal.Notify(exited, syscall.SIGCHLD)
+
 	program, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("cannot run as process 1 without /proc: %w", err)
@@ -26,20 +28,29 @@ func runAsProcessOne() error {
 	if err != nil {
 		return fmt.Errorf("cannot start the node from process 1: %w", err)
 	}
+
+	for {
+		select {
+		case received := <-signals:
+			_ = child.Signal(received) // fails only if the child has exited
+		case <-exited:
+			reap(child.Pid)
+		}
+	}
+}
+
+// reap collects all children that have exited, because one SIGCHLD can stand for several.
+// If the node is among them, this process exits with its status.
+func reap(node int) {
 	for {
 		var status syscall.WaitStatus
 		switch pid, _ := syscall.Wait4(-1, &status, syscall.WNOHANG, nil); {
-		case pid == child.Pid && status.Signaled():
-			os.Exit(128 + int(status.Signal()))
-		case pid == child.Pid:
+		case pid <= 0:
+			return
+		case pid == node && status.Signaled():
+			os.Exit(128 + int(status.Signal())) // as a shell reports it
+		case pid == node:
 			os.Exit(status.ExitStatus())
-		case pid > 0:
-			continue // one SIGCHLD can stand for several children
-		}
-		select {
-		case s := <-signals:
-			_ = child.Signal(s) // fails only if the child has exited
-		case <-exited:
 		}
 	}
 }

@@ -20,7 +20,7 @@ const (
 	// unitMark starts the units that --install-service writes. No other unit is ever changed or removed.
 	unitMark = "# Written by pace-node --install-service. To change it, use: systemctl edit\n"
 
-	moveProgram = "Run a copy that only root can change: sudo install -m 755 pace-node /usr/local/bin/pace-node"
+	moveProgram = "Run a copy that only root can change: sudo install -m 755 pace-node /usr/bin/pace-node"
 )
 
 // hiddenPath matches the folders that ProtectHome= and PrivateTmp= hide from the service.
@@ -55,9 +55,13 @@ func (s systemd) active(ctx context.Context, unit string) bool {
 	return s.booted() && s.systemctl(ctx, "is-active", unit) == nil
 }
 
+func (s systemd) enabled(ctx context.Context, name string) bool {
+	return s.systemctl(ctx, "is-enabled", unit(name)) == nil
+}
+
 func (s systemd) Lookup(name string) (exists, ours bool) {
 	exists = s.packaged(name) || host.Exists(s.path(unit(name)))
-	ours = s.wrote(unit(name)) || name == serviceName && s.packaged(name)
+	ours = s.wrote(unit(name)) || (name == serviceName && s.packaged(name))
 	return exists, ours && unit(name) != bundle.ServiceUnit
 }
 
@@ -69,6 +73,7 @@ func (s systemd) Query(ctx context.Context, name string) host.State {
 		Stop:    "sudo systemctl stop " + name,
 		Log:     "journalctl -u " + name + " -n 20",
 	}
+
 	if state.Running {
 		pid, _ := s.run(ctx, "systemctl", "show", "--property=MainPID", "--value", unit(name))
 		program, _ := os.Readlink(s.root + "/proc/" + pid + "/exe")
@@ -77,7 +82,7 @@ func (s systemd) Query(ctx context.Context, name string) host.State {
 	return state
 }
 
-func (s systemd) Prepare(ctx context.Context, r host.Registration, o *host.Outcome) error {
+func (s systemd) Prepare(ctx context.Context, r host.Registration, outcome *host.Outcome) error {
 	const hidden = " is in a folder that the service's sandbox does not see"
 	switch link, _ := os.Readlink(s.path(unit(r.Name))); {
 	case link == os.DevNull:
@@ -92,55 +97,69 @@ func (s systemd) Prepare(ctx context.Context, r host.Registration, o *host.Outco
 	case hiddenPath.MatchString(r.StateDir):
 		return host.WithFix(nil, r.StateDir+hidden, "Use another --state-dir.")
 	}
+
 	if err := host.CheckProgram(r.Program); err != nil {
 		return host.WithFix(err, err.Error(), moveProgram)
 	}
-	if err := s.createAccount(ctx, o); err != nil {
+	if err := s.createAccount(ctx, outcome); err != nil {
 		return host.WithFix(err, "cannot create the account "+accountName+": "+err.Error(),
 			"Create a system account and a group with that name. Add the account to a group named pace-admin.")
 	}
 	return nil
 }
 
-func (s systemd) createAccount(ctx context.Context, o *host.Outcome) error {
+func (s systemd) createAccount(ctx context.Context, outcome *host.Outcome) error {
 	if _, _, exists := s.account(); exists {
 		return nil
 	}
+
 	for _, group := range []string{accountName, "pace-admin"} {
 		if _, err := s.run(ctx, "groupadd", "--system", "--force", group); err != nil {
 			return err
 		}
 	}
+
 	_, err := s.run(ctx, "useradd", "--system", "--gid", accountName, "--groups", "pace-admin", "--no-create-home",
 		"--home-dir", stateDir, "--shell", "/usr/sbin/nologin", "--comment", "Pace fleet node", accountName)
 	if err == nil {
-		o.Changef("created the account %s", accountName)
+		outcome.Changef("created the account %s", accountName)
 	}
 	return err
 }
 
-func (s systemd) Register(ctx context.Context, r host.Registration, o *host.Outcome) (err error) {
-	if s.packaged(r.Name) {
-		err = s.removeUnits(ctx, r.Name, o) // They would hide the package's units.
-	} else if err = s.createDirs(r, o); err == nil {
-		err = s.writeUnits(ctx, r, o)
-	}
-	if err != nil || s.systemctl(ctx, "is-enabled", unit(r.Name)) == nil {
+func (s systemd) Register(ctx context.Context, r host.Registration, outcome *host.Outcome) error {
+	if err := s.provideUnits(ctx, r, outcome); err != nil {
 		return err
 	}
-	if err = s.systemctl(ctx, "enable", unit(r.Name)); err == nil {
-		o.Changef("enabled %s", r.Name)
+	if s.enabled(ctx, r.Name) {
+		return nil
 	}
-	return err
+
+	if err := s.systemctl(ctx, "enable", unit(r.Name)); err != nil {
+		return err
+	}
+	outcome.Changef("enabled %s", r.Name)
+	return nil
+}
+
+func (s systemd) provideUnits(ctx context.Context, r host.Registration, outcome *host.Outcome) error {
+	if s.packaged(r.Name) {
+		return s.removeUnits(ctx, r.Name, outcome) // They would hide the package's units.
+	}
+	if err := s.createDirs(r, outcome); err != nil {
+		return err
+	}
+	return s.writeUnits(ctx, r, outcome)
 }
 
 // createDirs creates the folder for trusted keys, and a state directory that systemd does not create itself.
-func (s systemd) createDirs(r host.Registration, o *host.Outcome) error {
+func (s systemd) createDirs(r host.Registration, outcome *host.Outcome) error {
 	if keys := s.root + filepath.Dir(bundle.RootKeysFile); os.Mkdir(keys, 0o755) == nil {
 		if err := os.Chmod(keys, 0o755); err != nil { // The service must read it, whatever the umask.
 			return err
 		}
 	}
+
 	if r.StateDir == stateDir {
 		return nil
 	}
@@ -149,19 +168,25 @@ func (s systemd) createDirs(r host.Registration, o *host.Outcome) error {
 	} else if err != nil {
 		return host.WithFix(err, err.Error(), "Create its parent folder, or use another --state-dir.")
 	}
-	o.Changef("created %s", r.StateDir)
+
+	outcome.Changef("created %s", r.StateDir)
 	uid, gid, _ := s.account()
 	return os.Lchown(s.root+r.StateDir, uid, gid)
 }
 
-func (s systemd) writeUnits(ctx context.Context, r host.Registration, o *host.Outcome) error {
-	node, changed := packaging.Unit, false
+func (s systemd) writeUnits(ctx context.Context, r host.Registration, outcome *host.Outcome) error {
+	node := packaging.Unit
 	if r.StateDir != stateDir {
 		node = strings.Replace(node, "[Service]\n", "[Service]\nReadWritePaths="+quotePath(r.StateDir)+"\n", 1)
 	}
-	for name, text := range map[string]string{
-		unit(r.Name): node, bundle.SocketUnit: packaging.BundleSocket, bundle.ServiceUnit: packaging.BundleService,
-	} {
+	units := map[string]string{
+		unit(r.Name):       node,
+		bundle.SocketUnit:  packaging.BundleSocket,
+		bundle.ServiceUnit: packaging.BundleService,
+	}
+
+	changed := false
+	for name, text := range units {
 		if host.Exists(s.path(name)) && !s.wrote(name) {
 			continue // An administrator masked or replaced it.
 		}
@@ -175,7 +200,8 @@ func (s systemd) writeUnits(ctx context.Context, r host.Registration, o *host.Ou
 	if !changed {
 		return nil
 	}
-	o.Changef("set %s to run %s", s.path(unit(r.Name)), r.Program)
+
+	outcome.Changef("set %s to run %s", s.path(unit(r.Name)), r.Program)
 	return s.reload(ctx)
 }
 
@@ -184,10 +210,11 @@ func quotePath(path string) string {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, "%", "%%").Replace(path) + `"`
 }
 
-func (s systemd) removeUnits(ctx context.Context, name string, o *host.Outcome) error {
+func (s systemd) removeUnits(ctx context.Context, name string, outcome *host.Outcome) error {
 	if !s.wrote(unit(name)) {
 		return nil
 	}
+
 	for _, file := range []string{bundle.SocketUnit, bundle.ServiceUnit, unit(name)} {
 		if s.wrote(file) {
 			if err := os.Remove(s.path(file)); err != nil {
@@ -196,7 +223,8 @@ func (s systemd) removeUnits(ctx context.Context, name string, o *host.Outcome) 
 		}
 	}
 	os.Remove(s.root + filepath.Dir(bundle.RootKeysFile)) // only if it is empty
-	o.Changef("removed %s", s.path(unit(name)))
+
+	outcome.Changef("removed %s", s.path(unit(name)))
 	return s.reload(ctx)
 }
 
@@ -223,33 +251,36 @@ func (s systemd) Stop(ctx context.Context, name string) error {
 	return s.systemctl(ctx, "stop", unit(name))
 }
 
-func (s systemd) Unregister(ctx context.Context, name string, o *host.Outcome) error {
+func (s systemd) Unregister(ctx context.Context, name string, outcome *host.Outcome) error {
 	if exists, _ := s.Lookup(name); !exists {
 		return nil
 	}
+
 	if s.active(ctx, bundle.SocketUnit) {
 		if err := s.systemctl(ctx, "stop", bundle.SocketUnit); err != nil {
 			return err
 		}
-		o.Changef("stopped %s", bundle.SocketUnit)
+		outcome.Changef("stopped %s", bundle.SocketUnit)
 	}
-	if s.systemctl(ctx, "is-enabled", unit(name)) == nil {
+
+	if s.enabled(ctx, name) {
 		if err := s.systemctl(ctx, "disable", unit(name)); err != nil {
 			return err
 		}
-		o.Changef("disabled %s", name)
+		outcome.Changef("disabled %s", name)
 	}
+
 	if s.packaged(name) {
-		o.Notef("the package is still installed. To remove it, run apt remove pace-node or dnf remove pace-node")
+		outcome.Notef("the package is still installed. To remove it, run apt remove pace-node or dnf remove pace-node")
 	}
-	return s.removeUnits(ctx, name, o)
+	return s.removeUnits(ctx, name, outcome)
 }
 
 // manualFirewall leaves the firewall to the administrator.
 type manualFirewall struct{}
 
-func (manualFirewall) OpenFirewall(_ context.Context, r host.Registration, o *host.Outcome) {
+func (manualFirewall) OpenFirewall(_ context.Context, r host.Registration, outcome *host.Outcome) {
 	if len(r.Allow) > 0 {
-		o.Notef("--firewall-allow has no effect on Linux. Open the ports that pace-node --print-surfaces lists")
+		outcome.Notef("--firewall-allow has no effect on Linux. Open the ports that pace-node --print-surfaces lists")
 	}
 }
