@@ -238,7 +238,7 @@ func TestUnsafeStateDirectory(t *testing.T) {
 		m := newMac(t, shell)
 		m.check(os.MkdirAll(filepath.Join(m.root, stateFolder), 0o755))
 		m.check(os.Chmod(filepath.Join(m.root, stateFolder), 0o775))
-		says(t, m.postinstall(), "others can write it", "chmod 700", firstIsRunning)
+		says(t, m.postinstall(), "others can write it", "sudo mv", firstIsRunning)
 		if m.perm(stateFolder) != fs.ModeDir|0o775 {
 			t.Errorf("mode %v", m.perm(stateFolder))
 		}

@@ -143,10 +143,7 @@ func (s *store) complete(f *os.File, b fleet.Bundle, path string) error {
 	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return err
-	}
-	return statedir.SyncFolder(s.dir)
+	return statedir.Rename(f.Name(), path)
 }
 
 func (s *store) kept() []string {

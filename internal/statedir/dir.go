@@ -31,6 +31,7 @@ const (
 	RolloutDir      = "rollout"        // bundle files, by digest
 	RecoveredDir    = "recovered"      // a voter's store that a recovery has built but not installed yet
 	EnvFile         = "pace-node.env"  // the installer's settings on macOS
+	InviteFile      = "invite"         // kept until this machine has joined
 	TrustedKeysFile = "trusted-keys"   // keys that may sign bundles, unless the root unit runs them
 	BundleDir       = "bundle"         // unpacked bundles and the last result, unless the root unit runs them
 )

@@ -259,10 +259,31 @@ func TestWindowsPermissions(t *testing.T) {
 		"writable file":   {acl{owner: self, grants: []grant{{other, modify}}}, kindFile, ErrUnsafe},
 		"no access list":  {acl{owner: self, grants: []grant{{sidEveryone, rightsAll}}}, kindFile, ErrUnsafe},
 		"another owner":   {acl{owner: other, dir: true}, kindDir, ErrUnsafe},
+		"planted keys":    {acl{owner: other}, kindOwned, ErrUnsafe},
+		"taken over":      {acl{owner: self, grants: []grant{{other, modify}}}, kindOwned, ErrUnsafe},
 		"junction":        {acl{owner: self, dir: true, link: true}, kindDir, ErrUnsafe},
 		"file for folder": {acl{owner: self}, kindDir, ErrUnsafe},
 	} {
 		t.Run(name, func(t *testing.T) { wantErr(t, c.list.check(`C:\state`, c.kind, self), c.want) })
+	}
+}
+
+func TestOnlyOurOwnFolderIsRepaired(t *testing.T) {
+	const user, allUsers = "S-1-5-21-1-1001", "S-1-5-32-545"
+	for _, c := range []struct {
+		name, owner, grantee string
+		protected, want      bool
+	}{
+		{"opened in Explorer", sidSystem, user, true, true},
+		{"untouched", sidSystem, sidAdministrators, true, false},
+		{"created by a user", user, user, true, false},
+		{"created by a user, and taken over", sidAdministrators, user, false, false},
+		{"opened to all", sidSystem, allUsers, true, false},
+	} {
+		list := acl{dir: true, protected: c.protected, owner: c.owner, grants: []grant{{c.grantee, rightsAll}}}
+		if list.visited() != c.want {
+			t.Errorf("%s: repaired is %v", c.name, !c.want)
+		}
 	}
 }
 

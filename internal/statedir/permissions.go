@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
+	"strings"
 )
 
 // kind says which permissions a path must have.
@@ -16,6 +17,7 @@ const (
 	kindFile               // a file that others cannot write
 	kindSecret             // a file that others cannot read or write
 	kindParent             // the parent folder, in which others must not be able to rename
+	kindOwned              // anything that this account or an administrator has created
 )
 
 // checkPermissions returns ErrUnsafe if other accounts could change the directory or read the key.
@@ -30,6 +32,13 @@ func checkPermissions(dir string, keyKind kind) error {
 		{name: ArchiveDir, kind: kindDir},
 		{name: RecordFile, kind: kindFile},
 		{name: KeyFile, kind: keyKind},
+
+		// While the directory was open to others, they may have planted keys or a script to run.
+		{name: TrustedKeysFile, kind: kindOwned},
+		{name: BundleDir, kind: kindOwned},
+		{name: InviteFile, kind: kindOwned},
+		{name: EnvFile, kind: kindOwned},
+		{name: ProvisionedDir, kind: kindOwned},
 	}
 
 	for _, rule := range rules {
@@ -44,6 +53,11 @@ func checkPermissions(dir string, keyKind kind) error {
 func unsafeLink(path string) error {
 	return refuse(ErrUnsafe, path+" is a link, which is not safe here",
 		"Set --state-dir to the real path, or replace the link with its target.")
+}
+
+// foreign refuses what another account controls. The fix must never be to take it over, along with what was planted.
+func foreign(what, fix string) error {
+	return refuse(ErrUnsafe, what+", who may have planted keys or scripts in it", fix)
 }
 
 func wrongType(path string) error {
@@ -78,6 +92,7 @@ const (
 // It ignores "deny" entries: their effect depends on their order, and our own lists have none.
 type acl struct {
 	link, dir bool
+	protected bool // it inherits no rights
 	owner     string
 	grants    []grant
 }
@@ -93,7 +108,7 @@ func privileged(sid, alsoTrusted string) bool {
 
 // outsider returns the first unprivileged account that owns the path or has any of the rights, or "".
 func (a acl) outsider(rights uint32, alsoTrusted string) string {
-	for _, g := range append([]grant{{a.owner, rightsAll}}, a.grants...) {
+	for _, g := range append([]grant{{sid: a.owner, rights: rightsAll}}, a.grants...) {
 		if g.rights&rights != 0 && !privileged(g.sid, alsoTrusted) {
 			return g.sid
 		}
@@ -101,22 +116,42 @@ func (a acl) outsider(rights uint32, alsoTrusted string) string {
 	return ""
 }
 
+// visited reports whether this is the service's private folder, except that single accounts were given access.
+// Only an administrator can do that. Explorer does it when one opens the folder and clicks Continue.
+func (a acl) visited() bool {
+	if a.link || !a.dir || !a.protected || !privileged(a.owner, "") {
+		return false
+	}
+
+	visited := false
+	for _, g := range a.grants {
+		// The first prefix is for local and domain accounts, and the second for Entra ID.
+		isAccount := strings.HasPrefix(g.sid, "S-1-5-21-") || strings.HasPrefix(g.sid, "S-1-12-1-")
+		if !isAccount && !privileged(g.sid, "") {
+			return false
+		}
+		visited = visited || isAccount
+	}
+	return visited
+}
+
 // check returns ErrUnsafe if the path is not safe for the account self.
-func (a acl) check(path string, k kind, self string) error {
-	command := fmt.Sprintf(`icacls "%s" /inheritance:r /grant:r *%s:F *%s:F`, path, sidSystem, sidAdministrators)
-	writer, reader := a.outsider(rightsChange, self), a.outsider(rightsRead, self)
+func (a acl) check(path string, want kind, self string) error {
+	moveAway := fmt.Sprintf(`Do not take it over. Move it away, and start again: move "%[1]s" "%[1]s.foreign"`, path)
+	writer := a.outsider(rightsChange, self)
+	reader := a.outsider(rightsRead, self)
+
 	switch {
+	case !privileged(a.owner, self):
+		return foreign(path+" belongs to "+a.owner, moveAway)
+	case writer != "":
+		return foreign(path+" can be written by "+writer, moveAway)
 	case a.link:
 		return unsafeLink(path)
-	case a.dir != (k == kindDir):
+	case want != kindOwned && a.dir != (want == kindDir):
 		return wrongType(path)
-	case !privileged(a.owner, self):
-		return refuse(ErrUnsafe, path+" belongs to "+a.owner,
-			fmt.Sprintf(`Check who created it, then run: takeown /F "%s" /A /R`, path))
-	case writer != "":
-		return writableByOthers(path, writer, command)
-	case reader != "" && k == kindSecret:
-		return readableByOthers(path, reader, command)
+	case want == kindSecret && reader != "":
+		return readableByOthers(path, reader, fmt.Sprintf(`icacls "%s" /reset`, path))
 	}
 	return nil
 }

@@ -67,12 +67,17 @@ func checkPath(path string, want kind) error {
 		if mode&0o002 != 0 && mode&fs.ModeSticky == 0 {
 			return writableByOthers(path+", the parent of the state directory,", detail, "chmod o-w "+quoted)
 		}
+	case owner != self && owner != 0:
+		return foreign(fmt.Sprintf("%s belongs to user %d", path, owner),
+			fmt.Sprintf("sudo mv %s %s # or run this as that user", quoted, shellQuote(path+".foreign")))
+	case want == kindOwned:
+		return nil
 	case mode&fs.ModeSymlink != 0:
 		return unsafeLink(path)
 	case want == kindDir && !mode.IsDir(), want != kindDir && !mode.IsRegular():
 		return wrongType(path)
 	case owner != self:
-		return refuse(ErrUnsafe, fmt.Sprintf("%s belongs to user %d, but the node runs as user %d", path, owner, self),
+		return refuse(ErrUnsafe, fmt.Sprintf("%s belongs to root, but the node runs as user %d", path, self),
 			fmt.Sprintf("sudo chown -R %d %s # or use another --state-dir", self, quoted))
 	case mode&0o022 != 0:
 		return writableByOthers(path, detail, "chmod go-w "+quoted)

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/windows"
@@ -18,17 +19,39 @@ const sidInstaller = "S-1-5-80-956008885-3418522649-1831038044-1853292631-227147
 // SyncFolder does nothing, because Windows cannot sync a folder. Rename writes through instead.
 func SyncFolder(string) error { return nil }
 
-// Rename moves a file or folder durably.
+const (
+	// privateAccess is the access list for SYSTEM and Administrators only, in SDDL.
+	privateAccess = "D:PAI(A;OICI;FA;;;SY)(A;OICI;FA;;;BA)"
+
+	renameTimeout = 10 * time.Second
+	renamePause   = 25 * time.Millisecond
+)
+
+// Rename moves a file or folder durably. It retries while another program, such as a virus scanner, has it open.
 func Rename(from, to string) error {
-	source, sourceErr := windows.UTF16PtrFromString(from)
-	target, err := windows.UTF16PtrFromString(to)
-	if err = cmp.Or(sourceErr, err); err == nil {
-		err = windows.MoveFileEx(source, target, windows.MOVEFILE_REPLACE_EXISTING|windows.MOVEFILE_WRITE_THROUGH)
+	for deadline := time.Now().Add(renameTimeout); ; time.Sleep(renamePause) {
+		err := moveFile(from, to)
+		if err == nil {
+			return nil
+		}
+
+		inUse := errors.Is(err, windows.ERROR_SHARING_VIOLATION) || errors.Is(err, windows.ERROR_ACCESS_DENIED)
+		if !inUse || time.Now().After(deadline) {
+			return &os.LinkError{Op: "rename", Old: from, New: to, Err: err}
+		}
 	}
+}
+
+func moveFile(from, to string) error {
+	source, err := windows.UTF16PtrFromString(from)
 	if err != nil {
-		return &os.LinkError{Op: "rename", Old: from, New: to, Err: err}
+		return err
 	}
-	return nil
+	target, err := windows.UTF16PtrFromString(to)
+	if err != nil {
+		return err
+	}
+	return windows.MoveFileEx(source, target, windows.MOVEFILE_REPLACE_EXISTING|windows.MOVEFILE_WRITE_THROUGH)
 }
 
 // setMode does nothing, because a file inherits its folder's access list.
@@ -36,18 +59,18 @@ func setMode(*os.File, fs.FileMode) error { return nil }
 
 // makePrivateDir creates a folder for SYSTEM, Administrators and this account. It inherits no rights.
 func makePrivateDir(path string) error {
-	const access = "D:PAI(A;OICI;FA;;;SY)(A;OICI;FA;;;BA)"
 	self, err := currentSID()
 	if err != nil {
 		return err
 	}
 	if self != sidSystem && !windows.GetCurrentProcessToken().IsElevated() {
-		return createDirectory(path, "O:"+self+"G:"+self+access+"(A;OICI;FA;;;"+self+")")
+		return createDirectory(path, "O:"+self+"G:"+self+privateAccess+"(A;OICI;FA;;;"+self+")")
 	}
-	err = createDirectory(path, "O:SYG:SY"+access)
+
+	err = createDirectory(path, "O:SYG:SY"+privateAccess)
 	if errors.Is(err, windows.ERROR_INVALID_OWNER) || errors.Is(err, windows.ERROR_PRIVILEGE_NOT_HELD) {
 		// Without the restore privilege, an administrator cannot make SYSTEM the owner.
-		return createDirectory(path, "O:BAG:SY"+access)
+		return createDirectory(path, "O:BAG:SY"+privateAccess)
 	}
 	return err
 }
@@ -74,16 +97,41 @@ func currentSID() (string, error) {
 	return user.User.Sid.String(), nil
 }
 
-func checkPath(path string, k kind) error {
-	if k == kindParent {
+func checkPath(path string, want kind) error {
+	if want == kindParent {
 		return nil // Write access to the parent does not allow renaming a folder that has its own access list.
 	}
-	self, selfErr := currentSID()
+	self, err := currentSID()
+	if err != nil {
+		return err
+	}
+
+	// A visitor's access must not stay, or their programs could become SYSTEM without a prompt.
 	list, err := readACL(path, 0)
-	if err := cmp.Or(selfErr, err); err != nil {
+	if err == nil && list.visited() && windows.GetCurrentProcessToken().IsElevated() {
+		if err := makePrivateAgain(path); err != nil {
+			return fmt.Errorf("cannot reset the permissions of %s: %w", path, err)
+		}
+		list, err = readACL(path, 0)
+	}
+	if err != nil {
 		return fmt.Errorf("cannot read the permissions of %s: %w", path, err)
 	}
-	return list.check(path, k, self)
+	return list.check(path, want, self)
+}
+
+// makePrivateAgain resets a folder's access list. Windows passes the change on to the files in it.
+func makePrivateAgain(path string) error {
+	descriptor, err := windows.SecurityDescriptorFromString(privateAccess)
+	if err != nil {
+		return err
+	}
+	dacl, _, err := descriptor.DACL()
+	if err != nil {
+		return err
+	}
+	return windows.SetNamedSecurityInfo(path, windows.SE_FILE_OBJECT,
+		windows.DACL_SECURITY_INFORMATION|windows.PROTECTED_DACL_SECURITY_INFORMATION, nil, nil, dacl, nil)
 }
 
 // Outsider returns an unprivileged account that can change or replace a program, or "" if there is none.
@@ -106,6 +154,7 @@ func readACL(path string, skipFlags uint8) (acl, error) {
 	if err != nil {
 		return acl{}, err
 	}
+
 	descriptor, err := windows.GetNamedSecurityInfo(path, windows.SE_FILE_OBJECT,
 		windows.OWNER_SECURITY_INFORMATION|windows.DACL_SECURITY_INFORMATION)
 	if err != nil {
@@ -115,10 +164,15 @@ func readACL(path string, skipFlags uint8) (acl, error) {
 	if err != nil {
 		return acl{}, err
 	}
+	control, _, err := descriptor.Control()
+	if err != nil {
+		return acl{}, err
+	}
 	list := acl{
-		link:  attributes&windows.FILE_ATTRIBUTE_REPARSE_POINT != 0,
-		dir:   attributes&windows.FILE_ATTRIBUTE_DIRECTORY != 0,
-		owner: owner.String(),
+		protected: control&windows.SE_DACL_PROTECTED != 0,
+		link:      attributes&windows.FILE_ATTRIBUTE_REPARSE_POINT != 0,
+		dir:       attributes&windows.FILE_ATTRIBUTE_DIRECTORY != 0,
+		owner:     owner.String(),
 	}
 
 	dacl, _, err := descriptor.DACL()
@@ -126,9 +180,10 @@ func readACL(path string, skipFlags uint8) (acl, error) {
 		return acl{}, err
 	}
 	if dacl == nil { // Without a list, everyone has all rights.
-		list.grants = []grant{{sidEveryone, rightsAll}}
+		list.grants = []grant{{sid: sidEveryone, rights: rightsAll}}
 		return list, nil
 	}
+
 	for i := range uint32(dacl.AceCount) {
 		var ace *windows.ACCESS_ALLOWED_ACE
 		if err := windows.GetAce(dacl, i, &ace); err != nil {
@@ -136,7 +191,7 @@ func readACL(path string, skipFlags uint8) (acl, error) {
 		}
 		if ace.Header.AceType == windows.ACCESS_ALLOWED_ACE_TYPE && ace.Header.AceFlags&skipFlags == 0 {
 			sid := (*windows.SID)(unsafe.Pointer(&ace.SidStart))
-			list.grants = append(list.grants, grant{sid.String(), uint32(ace.Mask)})
+			list.grants = append(list.grants, grant{sid: sid.String(), rights: uint32(ace.Mask)})
 		}
 	}
 	return list, nil
@@ -148,12 +203,14 @@ func openLock(path string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	// Others cannot read a locked range, so lock a byte far beyond the pid.
 	const flags = windows.LOCKFILE_EXCLUSIVE_LOCK | windows.LOCKFILE_FAIL_IMMEDIATELY
 	err = windows.LockFileEx(windows.Handle(f.Fd()), flags, 0, 1, 0, &windows.Overlapped{Offset: 1 << 30})
 	if err == nil {
 		return f, nil
 	}
+
 	f.Close()
 	if errors.Is(err, windows.ERROR_LOCK_VIOLATION) || errors.Is(err, windows.ERROR_IO_PENDING) {
 		return nil, ErrInUse

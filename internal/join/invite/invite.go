@@ -34,7 +34,7 @@ const (
 	// MaxVoters is how many voters an invite names. One reachable voter is enough to join.
 	MaxVoters = 5
 	// File is the stored invite's name in the state directory.
-	File = "invite"
+	File = statedir.InviteFile
 
 	prefix       = "pace1-"
 	checksumSize = 4

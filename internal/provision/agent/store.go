@@ -11,7 +11,6 @@ import (
 	"path"
 	"path/filepath"
 	"runtime"
-	"time"
 
 	"pace-node/internal/statedir"
 )
@@ -193,16 +192,8 @@ func create(name string, f file) error {
 	return errors.Join(err, out.Sync(), out.Close())
 }
 
-// rename moves a folder durably. On Windows it retries for a second, because virus scanners keep new files open.
-func (s store) rename(from, to string) error {
-	for attempt := 1; ; attempt++ {
-		err := statedir.Rename(s.path(from), s.path(to))
-		if err == nil || errors.Is(err, fs.ErrNotExist) || runtime.GOOS != "windows" || attempt == 20 {
-			return err
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
-}
+// rename moves a folder durably.
+func (s store) rename(from, to string) error { return statedir.Rename(s.path(from), s.path(to)) }
 
 // verify checks a configuration against its manifest. The error is fs.ErrNotExist if there is no manifest.
 func (s store) verify(dir string) (manifest, error) {

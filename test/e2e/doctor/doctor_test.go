@@ -65,11 +65,18 @@ func TestStateDirectoryOfAnotherUser(t *testing.T) {
 	t.Parallel()
 	n := lab.NewLAN(t).Host().Node("alder").Start()
 	n.Stop()
+	planted := n.Dir + "/trusted-keys"
+	lab.Check(t, os.WriteFile(planted, nil, 0o600))
+	lab.Check(t, os.Chown(planted, 12345, 12345))
+	n.FailsToStart(planted)
 	lab.Check(t, os.Chown(n.Dir, 12345, 12345))
 	n.FailsToStart(n.Dir)
 
 	paste(t, n, diagnose(t, n, "state-directory", "problem").Remedy)
 	n.Start()
+	if _, err := os.Stat(planted); err == nil {
+		t.Error("the fix adopted the other user's keys")
+	}
 }
 
 func TestDiskNearlyFull(t *testing.T) {
