@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
 
@@ -58,6 +57,7 @@ func (s exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(s)
 // Run runs pacectl with args, which exclude the program name, and returns the exit status.
 func Run(ctx context.Context, env Env, args []string) int {
 	a := &app{Env: env, ctx: ctx}
+	args = decodeArguments(args)
 	root := a.commands()
 	root.SetArgs(append([]string{}, args...)) // cobra reads os.Args if given nil
 	parsed := false
@@ -200,42 +200,6 @@ func (a *app) use(cfg config.Config, localOnly bool) error {
 	a.machine = local.New(a.Host, cfg)
 	a.machine.Failpoint = a.Failpoint
 	return nil
-}
-
-// ssh runs pacectl with args on the --via host. If stdin is nil, the remote command gets this process's input and
-// terminal. If the remote command fails, the error is its exitStatus.
-func (a *app) ssh(stdin io.Reader, stdout io.Writer, args ...string) error {
-	command := []string{"pacectl"}
-	for _, arg := range slices.Concat([]string{"--reached-via=" + a.via}, a.nodeFlags, args) {
-		command = append(command, host.ShellQuote(arg))
-	}
-	options := "-aT" // never forward the ssh agent: the host could sign bundles with it
-	if stdin == nil {
-		stdin = a.Stdin
-		if a.interactive() {
-			options = "-at"
-		}
-	}
-	ssh := exec.CommandContext(a.ctx, "ssh", options, "--", a.via, strings.Join(command, " "))
-	ssh.Stdin, ssh.Stdout, ssh.Stderr = stdin, stdout, a.Stderr
-	err := ssh.Run()
-	if err == nil {
-		return nil
-	}
-	if a.ctx.Err() != nil {
-		return &api.Failure{Code: "interrupted", Exit: config.ExitFailed,
-			Reason: "interrupted; anything that " + a.via + " has started continues",
-			Remedy: "To check, run: pacectl status --via=" + host.ShellQuote(a.via)}
-	}
-	const shellErrors = 126 // from here on, a status comes from the shell or from ssh
-	if status := ssh.ProcessState.ExitCode(); status > 0 && status < shellErrors {
-		return exitStatus(status)
-	}
-	return &api.Failure{
-		Code: api.CodeNoAnswer, Exit: config.ExitNoAnswer,
-		Reason: fmt.Sprintf("cannot run pacectl on %s over ssh: %v", a.via, err),
-		Remedy: "Check that pace-node is installed there, and that this works: ssh " + host.ShellQuote(a.via),
-	}
 }
 
 // finish prints err, if any, and returns the exit status.

@@ -1,0 +1,105 @@
+package cli
+
+import (
+	"encoding/base64"
+	"fmt"
+	"io"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	"pace-node/internal/host"
+)
+
+const (
+	shellErrors     = 126 // from here on, an exit status comes from the shell or from ssh
+	commandNotFound = 127
+
+	// macPacectl needs its full path, because macOS gives a command over ssh only the system's own folders.
+	macPacectl = "/opt/pace-node/bin/pacectl"
+
+	encodedPrefix = "--encoded="
+)
+
+// plainArgument matches the words that mean the same to sh, cmd.exe and PowerShell.
+var plainArgument = regexp.MustCompile(`^(-|(--|[\w/])[\w./:@+=-]*)$`)
+
+// encodeArguments returns a command line for an unknown shell. No quoting works in all of them, so it uses base64.
+func encodeArguments(args []string) string {
+	words := slices.Clone(args)
+	for i, word := range words {
+		if !plainArgument.MatchString(word) || strings.HasPrefix(word, encodedPrefix) {
+			words[i] = encodedPrefix + base64.RawURLEncoding.EncodeToString([]byte(word))
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+// decodeArguments undoes encodeArguments on the --via host. Invalid base64 stays, and fails as an unknown flag.
+func decodeArguments(words []string) []string {
+	args := slices.Clone(words)
+	for i, word := range words {
+		encoded, isEncoded := strings.CutPrefix(word, encodedPrefix)
+		if decoded, err := base64.RawURLEncoding.DecodeString(encoded); isEncoded && err == nil {
+			args[i] = string(decoded)
+		}
+	}
+
+	// Only the ssh method starts with this flag. In any other command, a machine's name must not turn into a flag.
+	if len(args) == 0 || !strings.HasPrefix(args[0], "--reached-via=") {
+		return words
+	}
+	return args
+}
+
+// ssh runs pacectl with args on the --via host. If stdin is nil, the remote command gets this process's input and
+// terminal. If the remote command fails, the error is its exitStatus.
+func (a *app) ssh(stdin io.ReadSeeker, stdout io.Writer, args ...string) error {
+	arguments := encodeArguments(slices.Concat([]string{"--reached-via=" + a.via}, a.nodeFlags, args))
+	status, err := a.runOverSSH("pacectl "+arguments, stdin, stdout)
+	if status == commandNotFound {
+		status, err = a.runOverSSH(macPacectl+" "+arguments, stdin, stdout)
+	}
+
+	if err == nil {
+		return nil
+	}
+	if a.ctx.Err() != nil {
+		return &api.Failure{Code: "interrupted", Exit: config.ExitFailed,
+			Reason: "interrupted; anything that " + a.via + " has started continues",
+			Remedy: "To check, run: pacectl status --via=" + host.ShellQuote(a.via)}
+	}
+	if status > 0 && status < shellErrors {
+		return exitStatus(status)
+	}
+	return &api.Failure{
+		Code: api.CodeNoAnswer, Exit: config.ExitNoAnswer,
+		Reason: fmt.Sprintf("cannot run pacectl on %s over ssh: %v", a.via, err),
+		Remedy: "Check that pace-node is installed there, and that this works: ssh " + host.ShellQuote(a.via),
+	}
+}
+
+func (a *app) runOverSSH(command string, stdin io.ReadSeeker, stdout io.Writer) (status int, err error) {
+	options := "-aT" // never forward the ssh agent: the host could sign bundles with it
+	if stdin == nil && a.interactive() {
+		options = "-at"
+	}
+
+	ssh := exec.CommandContext(a.ctx, "ssh", options, "--", a.via, command)
+	ssh.Stdin = a.Stdin
+	ssh.Stdout = stdout
+	ssh.Stderr = a.Stderr
+	if stdin != nil {
+		// An earlier attempt may have read from it.
+		if _, err := stdin.Seek(0, io.SeekStart); err != nil {
+			return 0, err
+		}
+		ssh.Stdin = stdin
+	}
+
+	err = ssh.Run()
+	return ssh.ProcessState.ExitCode(), err
+}
