@@ -6,8 +6,12 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 	"syscall"
 	"testing"
+
+	"pace-node/internal/config"
+	"pace-node/internal/host"
 )
 
 // launchd restarts the daemon only if it exits with an error.
@@ -24,5 +28,19 @@ func TestDaemonEndsWithItsNode(t *testing.T) {
 	})
 	if err != nil {
 		t.Errorf("after SIGTERM: %v", err)
+	}
+}
+
+// The package takes its settings from a file that was written before the install.
+func TestSettingsFileGivesSeedAndInvite(t *testing.T) {
+	file := host.EnvFile{Path: t.TempDir() + "/pace-node.env"}
+	if err := os.WriteFile(file.Path, []byte("PACE_FLEET_SEED=alder\nPACE_JOIN=pace1-x\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	mac := system{Service: host.Service{Settings: file}}
+	got, _, err := config.Parse(nil, nil, mac.StoredSettings, nil)
+	if err != nil || got.Join != "pace1-x" || !slices.Equal(got.FleetSeeds, []string{"alder:6674"}) {
+		t.Errorf("invite %q, seeds %q, %v", got.Join, got.FleetSeeds, err)
 	}
 }

@@ -20,6 +20,7 @@ func ownsPathOrAncestor(uid int, path string) bool {
 	if info, err := os.Stat(path); err == nil && int(info.Sys().(*syscall.Stat_t).Uid) == uid {
 		return true
 	}
+
 	parent := filepath.Dir(path)
 	return parent != path && ownsPathOrAncestor(uid, parent)
 }
@@ -32,12 +33,15 @@ func runAs(uid, gid int, f func() error) (err error) {
 	if err != nil {
 		return fmt.Errorf("list the groups of this process: %w", err)
 	}
+
 	defer func() {
 		restoreErr := errors.Join(syscall.Seteuid(0), syscall.Setegid(oldGID), syscall.Setgroups(oldGroups))
 		if err == nil {
 			err = restoreErr
 		}
 	}()
+
+	// The user goes last, because only root may change the groups.
 	if err := errors.Join(syscall.Setgroups([]int{gid}), syscall.Setegid(gid), syscall.Seteuid(uid)); err != nil {
 		return host.WithFix(err, "cannot switch to the service's account: "+err.Error(),
 			"Run the command as user pace-node.")

@@ -31,8 +31,8 @@ func CheckBackupFile(file string, create bool) error {
 	return err
 }
 
-// Backup writes an encrypted file with the record and key from disk, and the state s from the running node.
-func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, s api.BackupState) (api.Done, error) {
+// Backup writes an encrypted file with the record and key from disk, and the state from the running node.
+func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, running api.BackupState) (api.Done, error) {
 	record, key, err := m.readKey()
 	if err != nil {
 		return api.Done{}, err
@@ -40,23 +40,30 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, s ap
 	if err := statedir.Restorable(record); err != nil {
 		return api.Done{}, err
 	}
-	state, err := fleet.Restore(s.State)
+
+	state, err := fleet.Restore(running.State)
 	if err != nil {
 		return api.Done{}, err
 	}
-	v := state.View()
-	if v.FleetID() != record.FleetID || !v.IsMember(record.NodeID, key.Public()) {
+	view := state.View()
+	if view.FleetID() != record.FleetID || !view.IsMember(record.NodeID, key.Public()) {
 		return api.Done{}, host.WithFix(nil, "the running node does not use the state directory "+m.Config.StateDir,
 			"Use the same --state-dir as the node.")
 	}
-	b := statedir.Backup{
-		Record: record, Seed: key.Seed(), State: s.State, Epoch: v.Epoch(),
-		At: time.Now().Unix(), Version: version.Version,
+
+	backup := statedir.Backup{
+		Record:  record,
+		Seed:    key.Seed(),
+		State:   running.State,
+		Epoch:   view.Epoch(),
+		At:      time.Now().Unix(),
+		Version: version.Version,
 	}
-	sealed, err := b.Seal(passphrase)
+	sealed, err := backup.Seal(passphrase)
 	if err != nil {
 		return api.Done{}, err
 	}
+
 	path, err := filepath.Abs(file)
 	if err != nil {
 		return api.Done{}, err
@@ -64,9 +71,11 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, s ap
 	if err := statedir.WriteBackup(path, sealed); err != nil {
 		return api.Done{}, err
 	}
-	return api.Done{Revision: v.Revision(), Text: fmt.Sprintf(
-		"Saved this machine and fleet %s (%d machines) to %s. The file contains this machine's key. "+
-			"Store it on another machine, apart from its passphrase.", v.FleetID(), v.Len(), quotePath(path))}, nil
+
+	message := fmt.Sprintf("Saved this machine and fleet %s (%d machines) to %s. ",
+		view.FleetID(), view.Len(), quotePath(path))
+	message += "The file contains this machine's key. Store it on another machine, apart from its passphrase."
+	return api.Done{Revision: view.Revision(), Text: message}, nil
 }
 
 // Restore replaces this machine's identity with a backup, if confirm returns nil.
@@ -75,57 +84,87 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
 	if err := m.checkStateDir(); err != nil {
 		return api.Done{}, err
 	}
+
 	sealed, err := statedir.ReadBackup(file)
 	if err != nil {
 		return api.Done{}, err
 	}
-	b, err := statedir.OpenBackup(sealed, passphrase)
+	backup, err := statedir.OpenBackup(sealed, passphrase)
 	if err != nil {
 		return api.Done{}, err
 	}
-	state, err := fleet.Restore(b.State)
+
+	preview, err := previewRestore(backup)
 	if err != nil {
 		return api.Done{}, err
 	}
-	v := state.View()
-	self, ok := v.Member(b.Record.NodeID)
-	if v.FleetID() != b.Record.FleetID || !ok || self.Key.String() != b.Record.PublicKey {
-		return api.Done{}, host.WithFix(statedir.ErrBackup, "the backup's machine is not in the backup's fleet",
-			"Use another copy of the backup.")
-	}
-	s := api.RestorePreview{
-		FleetID: v.FleetID(), Name: self.Name, ID: self.ID, Epoch: v.Epoch() + 1, Revision: v.Revision(),
-		Members: v.Len(), At: b.At, Version: b.Version,
-	}
-	b.Epoch = v.Epoch()
-	if err := confirm(s); err != nil {
+	if err := confirm(preview); err != nil {
 		return api.Done{}, err
 	}
+
+	archive, err := m.installBackup(backup, preview)
+	if err != nil {
+		return api.Done{}, err
+	}
+
+	message := fmt.Sprintf("Restored %s. Start its node to lead fleet %s in recovery epoch %d. ",
+		preview.ID, preview.FleetID, preview.Epoch)
+	message += "On every other machine, run: pacectl recover --follow=" + backup.Record.PublicKey
+	if archive != "" {
+		message = "The previous identity is archived in " + quotePath(archive) + ". " + message
+	}
+	return api.Done{Text: message}, nil
+}
+
+// previewRestore validates a backup, and describes the fleet that it would start.
+func previewRestore(backup *statedir.Backup) (api.RestorePreview, error) {
+	state, err := fleet.Restore(backup.State)
+	if err != nil {
+		return api.RestorePreview{}, err
+	}
+
+	view := state.View()
+	self, isMember := view.Member(backup.Record.NodeID)
+	if view.FleetID() != backup.Record.FleetID || !isMember || self.Key.String() != backup.Record.PublicKey {
+		return api.RestorePreview{}, host.WithFix(statedir.ErrBackup,
+			"the backup's machine is not in the backup's fleet", "Use another copy of the backup.")
+	}
+
+	return api.RestorePreview{
+		FleetID:  view.FleetID(),
+		Name:     self.Name,
+		ID:       self.ID,
+		Epoch:    view.Epoch() + 1,
+		Revision: view.Revision(),
+		Members:  view.Len(),
+		At:       backup.At,
+		Version:  backup.Version,
+	}, nil
+}
+
+// installBackup writes the state directory. It returns where the previous identity went, or "" if there was none.
+func (m *Machine) installBackup(backup *statedir.Backup, preview api.RestorePreview) (archive string, err error) {
 	if err := m.createServiceDir(); err != nil {
-		return api.Done{}, err
+		return "", err
 	}
-	build := func(dir string) error {
+
+	backup.Epoch = preview.Epoch - 1 // The state decides the epoch, not the backup's header.
+	buildStore := func(dir string) error {
 		log := slog.New(slog.DiscardHandler)
-		store := consensus.Build{Dir: dir, NodeID: self.ID, FleetID: v.FleetID(), Epoch: s.Epoch, Logger: log}
-		return store.FromState(b.State)
+		store := consensus.Build{
+			Dir: dir, NodeID: preview.ID, FleetID: preview.FleetID, Epoch: preview.Epoch, Logger: log,
+		}
+		return store.FromState(backup.State)
 	}
-	var to string
+
 	err = m.withState(func(opt statedir.Options) (err error) {
-		to, err = statedir.Restore(m.Config.StateDir, opt, b, build)
+		archive, err = statedir.Restore(m.Config.StateDir, opt, backup, buildStore)
 		return err
 	})
 	if errors.Is(err, statedir.ErrInUse) {
-		return api.Done{}, host.WithFix(err, "the node is still running", m.stopHint())
+		return "", host.WithFix(err, "the node is still running", m.stopHint())
 	}
-	if err != nil {
-		return api.Done{}, err
-	}
-	message := fmt.Sprintf("Restored %s. Start its node to lead fleet %s in recovery epoch %d. "+
-		"On every other machine, run: pacectl recover --follow=%s", self.ID, s.FleetID, s.Epoch, b.Record.PublicKey)
-	if to != "" {
-		message = "The previous identity is archived in " + quotePath(to) + ". " + message
-	}
-	return api.Done{Text: message}, nil
+	return archive, err
 }
 
 // Passphrase reads one line from a file, or from the terminal without echo.
@@ -137,6 +176,7 @@ func (m *Machine) Passphrase(file, prompt string, twice bool) ([]byte, error) {
 	case "-":
 		return firstLine(os.Stdin)
 	}
+
 	f, err := os.Open(file)
 	if err != nil {
 		return nil, host.WithFix(err, fmt.Sprintf("cannot read the passphrase file: %v", err),
@@ -160,6 +200,8 @@ func firstLine(r io.Reader) ([]byte, error) {
 		}
 		line = append(line, b[0])
 	}
+
+	// Windows PowerShell writes UTF-16, and Notepad may add a byte order mark.
 	if bytes.HasPrefix(line, []byte("\xff\xfe")) || bytes.HasPrefix(line, []byte("\xfe\xff")) {
 		return nil, host.WithFix(nil, "the passphrase file is encoded as UTF-16", "Save it as UTF-8.")
 	}
@@ -168,25 +210,26 @@ func firstLine(r io.Reader) ([]byte, error) {
 }
 
 func typedPassphrase(prompt string, twice bool) ([]byte, error) {
-	fd := int(os.Stdin.Fd())
-	if !term.IsTerminal(fd) {
+	if !term.IsTerminal(int(os.Stdin.Fd())) {
 		return nil, host.WithFix(nil, "there is no terminal to ask for the passphrase",
 			"Use --passphrase-file=FILE, or --passphrase-file=- to read it from stdin.")
 	}
-	p, err := process.AskPassphrase(prompt)
+
+	passphrase, err := process.AskPassphrase(prompt)
 	if err != nil {
 		return nil, err
 	}
-	if err := statedir.CheckPassphrase(p); err != nil || !twice {
-		return p, err
+	if err := statedir.CheckPassphrase(passphrase); err != nil || !twice {
+		return passphrase, err
 	}
+
 	again, err := process.AskPassphrase("Once more: ")
 	if err != nil {
 		return nil, err
 	}
-	if !bytes.Equal(p, again) {
+	if !bytes.Equal(passphrase, again) {
 		return nil, host.WithFix(statedir.ErrPassphrase, "the two passphrases differ; nothing was changed",
 			"Type the same passphrase twice.")
 	}
-	return p, nil
+	return passphrase, nil
 }

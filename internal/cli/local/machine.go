@@ -95,6 +95,7 @@ func (m *Machine) Identity(context.Context) (api.Identity, error) {
 	if err := m.createServiceDir(); err != nil {
 		return api.Identity{}, err
 	}
+
 	var record statedir.Record
 	var key identity.PublicKey
 	firstStart := m.FirstStart()
@@ -105,18 +106,21 @@ func (m *Machine) Identity(context.Context) (api.Identity, error) {
 	if err != nil {
 		return api.Identity{}, statedir.Explain(err, m.Config.StateDir)
 	}
+
 	_, port, _ := net.SplitHostPort(m.Config.ListenRaft)
-	raft, err := strconv.Atoi(port)
-	return api.Identity{NodeID: record.NodeID, PublicKey: key.String(), Host: m.address(), RaftPort: raft}, err
+	raftPort, err := strconv.Atoi(port)
+	return api.Identity{NodeID: record.NodeID, PublicKey: key.String(), Host: m.address(), RaftPort: raftPort}, err
 }
 
 // address is the host that this machine advertises, or "" if it has none.
 func (m *Machine) address() string {
 	if host, _, err := net.SplitHostPort(m.Config.Advertise); err == nil {
 		return host
-	} else if m.Config.Advertise != "" {
+	}
+	if m.Config.Advertise != "" {
 		return strings.Trim(m.Config.Advertise, "[]")
 	}
+
 	rules := transport.InterfaceRules{Include: m.Config.DiscoveryInterfaces, Loopback: m.Config.DiscoveryLoopback}
 	choices, route, err := transport.CurrentInterfaces(rules)
 	if addr, ok := transport.AdvertiseAddress(choices, route); err == nil && ok {
@@ -127,19 +131,20 @@ func (m *Machine) address() string {
 
 // Reset archives this machine's identity. It fails while a node is running.
 func (m *Machine) Reset(context.Context) (api.Done, error) {
-	var to string
+	var archive string
 	err := m.withState(func(opt statedir.Options) (err error) {
-		to, err = statedir.Reset(m.Config.StateDir, opt)
+		archive, err = statedir.Reset(m.Config.StateDir, opt)
 		return err
 	})
 	err = statedir.Explain(err, m.Config.StateDir)
 	if errors.Is(err, statedir.ErrInUse) {
 		return api.Done{}, host.WithFix(err, "the node is still running", m.stopHint())
 	}
-	if to == "" {
+
+	if archive == "" {
 		return api.Done{Text: "There is no identity to reset."}, err
 	}
-	return api.Done{Text: "The old identity is archived in " + quotePath(to) +
+	return api.Done{Text: "The old identity is archived in " + quotePath(archive) +
 		". The next start creates a new one."}, err
 }
 

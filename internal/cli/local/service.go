@@ -19,15 +19,17 @@ func (m *Machine) Surfaces(context.Context) (api.Surfaces, error) {
 	if m.Config.StateDir == "" {
 		return api.Surfaces{}, ErrNoStateDir
 	}
-	d := api.Surfaces{StateDir: m.Config.StateDir, Seeds: m.Config.FleetSeeds, Pin: m.Config.FleetID}
+
+	answer := api.Surfaces{StateDir: m.Config.StateDir, Seeds: m.Config.FleetSeeds, Pin: m.Config.FleetID}
 	socket := config.Surface{Name: "admin-socket", Proto: "unix", Bind: m.AdminSocket(), Scope: config.ScopeLoopback}
 	if runtime.GOOS == "windows" {
 		socket.Proto = "pipe"
 	}
+
 	for _, s := range append(m.Config.Surfaces(), socket) {
-		d.Surfaces = append(d.Surfaces, api.SurfaceRow(s))
+		answer.Surfaces = append(answer.Surfaces, api.SurfaceRow(s))
 	}
-	return d, nil
+	return answer, nil
 }
 
 // Install registers this program as the service, and stores the flags as its settings.
@@ -36,13 +38,14 @@ func (m *Machine) Install(ctx context.Context) (api.ServiceChange, error) {
 	if err != nil {
 		return api.ServiceChange{}, err
 	}
-	o, err := m.host.Install(ctx, r)
+
+	outcome, err := m.host.Install(ctx, r)
 	for _, name := range config.IgnoredByInstall(os.LookupEnv) {
-		if name != "PACE_JOIN" {
-			o.Notef("%s is set in this shell, but the service will not see it. Pass it as a flag instead", name)
+		if name != "PACE_JOIN" { // addInvite uses it.
+			outcome.Notef("%s is set in this shell, but the service will not see it. Pass it as a flag instead", name)
 		}
 	}
-	return serviceChange(o, err)
+	return serviceChange(outcome, err)
 }
 
 func (m *Machine) registration(ctx context.Context) (r host.Registration, err error) {
@@ -72,12 +75,16 @@ func (m *Machine) Uninstall(ctx context.Context) (api.ServiceChange, error) {
 	return serviceChange(m.host.Uninstall(ctx, m.Config.ServiceName))
 }
 
-func serviceChange(o host.Outcome, err error) (api.ServiceChange, error) {
+func serviceChange(outcome host.Outcome, err error) (api.ServiceChange, error) {
 	if errors.Is(err, host.ErrPrivilege) {
 		err = host.WithFix(err, err.Error(), repeatAsAdministrator())
 	}
 	return api.ServiceChange{
-		Service: o.Service, Changed: o.Changes, Notes: o.Notes, StateDir: o.StateDir, Settings: o.Settings,
+		Service:  outcome.Service,
+		Changed:  outcome.Changes,
+		Notes:    outcome.Notes,
+		StateDir: outcome.StateDir,
+		Settings: outcome.Settings,
 	}, err
 }
 
@@ -87,6 +94,7 @@ func repeatAsAdministrator() string {
 	if err != nil || runtime.GOOS == "windows" {
 		return sudo()
 	}
+
 	command := "sudo " + host.ShellQuote(program)
 	for _, arg := range os.Args[1:] {
 		command += " " + host.ShellQuote(invite.Redact(arg))
@@ -99,6 +107,7 @@ func (m *Machine) Service(ctx context.Context) host.State {
 	if !m.DefaultStateDir {
 		return host.State{}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	if state, err := m.host.State(ctx); err == nil {
@@ -121,7 +130,9 @@ func (m *Machine) NoAnswer(ctx context.Context) error {
 	default:
 		failure.Remedy = "Start it with: " + service.Start
 	}
-	failure.Code, failure.Exit = api.CodeNoAnswer, config.ExitNoAnswer
+
+	failure.Code = api.CodeNoAnswer
+	failure.Exit = config.ExitNoAnswer
 	return &failure
 }
 

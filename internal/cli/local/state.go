@@ -30,6 +30,7 @@ func (m *Machine) besideSystemNode() error {
 	if !m.DefaultStateDir || !m.host.Unprivileged() || m.host.Installed() {
 		return nil
 	}
+
 	system := m.host.StateDir(false)
 	if _, err := os.Stat(system); err != nil {
 		return nil
@@ -37,6 +38,7 @@ func (m *Machine) besideSystemNode() error {
 	if _, _, err := statedir.Peek(m.Config.StateDir); !errors.Is(err, statedir.ErrEmpty) {
 		return nil
 	}
+
 	return host.WithFix(ErrSudo, "this machine's node belongs to the administrator and keeps its identity in "+system,
 		sudo()+", or give --state-dir for a node of your own")
 }
@@ -63,6 +65,7 @@ func (m *Machine) withState(f func(statedir.Options) error) error {
 	if err := m.besideSystemNode(); err != nil {
 		return err
 	}
+
 	opt := statedir.Options{Failpoint: m.Failpoint}
 	if uid, gid, ok := m.rootInServiceDir(); ok {
 		return runAs(uid, gid, func() error { return f(opt) })
@@ -74,7 +77,8 @@ func (m *Machine) withState(f func(statedir.Options) error) error {
 // Package statedir refuses a directory that belongs to any third account.
 func (m *Machine) rootInServiceDir() (uid, gid int, ok bool) {
 	uid, gid, ok = m.host.Account()
-	return uid, gid, ok && uid != 0 && os.Geteuid() == 0 && ownsPathOrAncestor(uid, m.Config.StateDir)
+	morePrivileged := ok && uid != 0 && os.Geteuid() == 0
+	return uid, gid, morePrivileged && ownsPathOrAncestor(uid, m.Config.StateDir)
 }
 
 // createServiceDir creates the service's default state directory, empty, if the service has never run.
@@ -85,6 +89,7 @@ func (m *Machine) createServiceDir() error {
 	if !ok || os.Geteuid() != 0 || dir != m.host.StateDir(false) {
 		return nil
 	}
+
 	err := os.Mkdir(dir, 0o700)
 	if err == nil {
 		err = errors.Join(os.Lchown(dir, uid, gid), statedir.SyncFolder(filepath.Dir(dir)))

@@ -15,11 +15,12 @@ type Terminal struct {
 
 // ThisTerminal describes this process's standard streams. It honours NO_COLOR and TERM=dumb.
 func ThisTerminal() Terminal {
-	is := func(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
-	if !is(os.Stdout) || !is(os.Stderr) {
+	isTerminal := func(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
+	if !isTerminal(os.Stdout) || !isTerminal(os.Stderr) {
 		return Terminal{}
 	}
+
 	width, _, _ := term.GetSize(int(os.Stdout.Fd()))
 	colour := os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && enableANSI(os.Stdout)
-	return Terminal{Interactive: is(os.Stdin), Colour: colour, Width: width}
+	return Terminal{Interactive: isTerminal(os.Stdin), Colour: colour, Width: width}
 }
