@@ -25,33 +25,38 @@ var checks = []struct {
 	run        func(*facts) findings // returns nothing if the check does not apply
 	conditions []string              // the node's health checks on this topic; "fleet" gets all others
 }{
-	{"node", checkNode, nil},
-	{"state-directory", checkState, []string{"state-dir-lost", "formation-move-refused"}},
-	{"disk", checkDisk, []string{"state-dir-nearly-full", "consensus-store-unwritable"}},
-	{"ports", checkPorts, []string{"admin-endpoint-off"}},
-	{"interfaces", checkInterfaces, []string{"discovery-no-interface", "beacons-failing"}},
-	{"discovery", checkDiscovery, []string{"nobody-heard", "peers-never-authenticated"}},
-	{"firewall", checkFirewall, nil},
-	{"clock", checkClock, []string{"clock-skewed"}},
-	{"seeds", checkSeeds, []string{"seed-failing"}},
-	{"nat", checkNAT, nil},
-	{"voters", checkVoters,
-		[]string{"single-voter-fleet", "two-voter-fleet", "promotion-stalled", "fleet-unreachable"}},
-	{"fleet", checkFleet, nil},
+	{name: "node", run: checkNode},
+	{name: "state-directory", run: checkState, conditions: []string{"state-dir-lost", "formation-move-refused"}},
+	{name: "disk", run: checkDisk, conditions: []string{"state-dir-nearly-full", "consensus-store-unwritable"}},
+	{name: "ports", run: checkPorts, conditions: []string{"admin-endpoint-off"}},
+	{name: "interfaces", run: checkInterfaces, conditions: []string{"discovery-no-interface", "beacons-failing"}},
+	{name: "discovery", run: checkDiscovery, conditions: []string{"nobody-heard", "peers-never-authenticated"}},
+	{name: "firewall", run: checkFirewall},
+	{name: "clock", run: checkClock, conditions: []string{"clock-skewed"}},
+	{name: "seeds", run: checkSeeds, conditions: []string{"seed-failing"}},
+	{name: "nat", run: checkNAT},
+	{
+		name:       "voters",
+		run:        checkVoters,
+		conditions: []string{"single-voter-fleet", "two-voter-fleet", "promotion-stalled", "fleet-unreachable"},
+	},
+	{name: "fleet", run: checkFleet},
 }
 
 func checkNode(f *facts) findings {
-	switch s := f.service; {
+	service := f.service
+	switch {
 	case f.running():
 		return passed("The node is running version " + f.node.Version)
 	case errors.Is(f.nodeErr, fs.ErrPermission):
 		return found(unknown, "This account is not allowed to talk to the node", runDoctor)
-	case !s.Installed:
+	case !service.Installed:
 		return found(problem, "The node is not running, and no service is installed", install)
-	case s.Running:
-		return found(problem, "The service "+s.Name+" is running but does not answer: "+f.nodeErr.Error(), s.Log)
+	case service.Running:
+		detail := "The service " + service.Name + " is running but does not answer: " + f.nodeErr.Error()
+		return found(problem, detail, service.Log)
 	default:
-		return found(problem, "The service "+s.Name+" is not running", s.Start)
+		return found(problem, "The service "+service.Name+" is not running", service.Start)
 	}
 }
 
@@ -90,6 +95,7 @@ func checkPorts(f *facts) (all findings) {
 			all = append(all, found(problem, detail, "sudo ss -ltunp sport = :{port}", p.PortText())...)
 		}
 	}
+
 	if all == nil {
 		return passed("No other program uses the node's ports")
 	}
@@ -101,12 +107,16 @@ func checkClock(f *facts) findings {
 	if f.now.Unix() < int64(wire.EarliestCreated) {
 		return found(problem, "The date is wrong: "+f.now.UTC().Format(time.DateOnly), syncClock)
 	}
+
 	differing := 0
-	for _, s := range f.network.Sessions {
-		if ahead := time.Duration(s.ClockAheadMS) * time.Millisecond; ahead.Abs() > maxClockSkew {
-			if differing++; 2*differing >= len(f.network.Sessions) {
-				return compareClock(s.Address, ahead)
-			}
+	for _, session := range f.network.Sessions {
+		ahead := time.Duration(session.ClockAheadMS) * time.Millisecond
+		if ahead.Abs() <= maxClockSkew {
+			continue
+		}
+		differing++
+		if 2*differing >= len(f.network.Sessions) {
+			return compareClock(session.Address, ahead)
 		}
 	}
 	return passed("The date and time are plausible")
@@ -123,10 +133,13 @@ func compareClock(other string, ahead time.Duration) findings {
 func checkVoters(f *facts) findings {
 	view := f.node.View
 	count := fmt.Sprintf("%d of %d voters answer", view.VotersHeard, view.VotersTotal)
-	switch leaderless := f.node.Leader == nil || view.LeaderSilentMS > 0; {
+	leaderless := f.node.Leader == nil || view.LeaderSilentMS > 0
+	hasQuorum := view.VotersHeard > view.VotersTotal/2
+
+	switch {
 	case view.VotersTotal == 0:
 		return nil
-	case leaderless && view.VotersHeard <= view.VotersTotal/2:
+	case leaderless && !hasQuorum:
 		return found(problem, "Only "+count+". Start the others, or recover if they are lost for good",
 			"pacectl recover")
 	}

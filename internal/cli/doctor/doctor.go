@@ -20,6 +20,7 @@ const (
 	problem = "problem"
 )
 
+// rank orders verdicts from good to bad.
 func rank(verdict string) int {
 	return slices.Index([]string{ok, unknown, notice, warning, problem}, verdict)
 }
@@ -51,6 +52,7 @@ func (all findings) worst() int {
 	return worst
 }
 
+// report puts the worst finding first.
 func (all findings) report(target string) api.DoctorReport {
 	slices.SortStableFunc(all, func(a, b api.DoctorFinding) int { return rank(b.Verdict) - rank(a.Verdict) })
 	return api.DoctorReport{Target: target, Verdict: all[0].Verdict, Findings: all}
@@ -68,14 +70,10 @@ func Diagnose(ctx context.Context, m *local.Machine, target string) (api.DoctorR
 func examine(f *facts) api.DoctorReport {
 	raised := map[string]findings{}
 	for _, c := range f.node.Conditions {
-		owner := "fleet"
-		for _, check := range checks {
-			if slices.Contains(check.conditions, c.ID) {
-				owner = check.name
-			}
-		}
+		owner := checkFor(c)
 		raised[owner] = append(raised[owner], fromCondition(c)...)
 	}
+
 	var all findings
 	for _, check := range checks {
 		all.add(check.name, raised[check.name])
@@ -86,6 +84,17 @@ func examine(f *facts) api.DoctorReport {
 	return all.report("")
 }
 
+// checkFor returns the name of the check under which one of the node's health checks is shown.
+func checkFor(c api.ConditionStatus) string {
+	for _, check := range checks {
+		if slices.Contains(check.conditions, c.ID) {
+			return check.name
+		}
+	}
+	return "fleet"
+}
+
+// fromCondition adapts a health check for somebody who is looking for a fault.
 func fromCondition(c api.ConditionStatus) findings {
 	verdict := map[string]string{"notice": notice, "warning": warning, "alert": problem}[c.Severity]
 	switch {

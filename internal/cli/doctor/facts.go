@@ -77,6 +77,7 @@ func collect(ctx context.Context, m *local.Machine) *facts {
 	} else {
 		f.service = m.Service(ctx)
 	}
+
 	f.state, f.stateErr = m.ExamineState()
 	f.collectPorts(ctx, m.Config.Surfaces())
 
@@ -113,9 +114,12 @@ func nodeProgram() string {
 // collectPorts lists the node's ports. If no node runs, it tries to open each one.
 func (f *facts) collectPorts(ctx context.Context, surfaces []config.Surface) {
 	actual := map[string]string{ // The node may have been started with other flags.
-		config.SurfaceNode: f.node.Endpoints.Listen, config.SurfaceRaft: f.node.Endpoints.Raft,
-		config.SurfaceBeacon: f.node.Discovery.Listener, config.SurfaceReply: f.node.Discovery.Answering,
+		config.SurfaceNode:   f.node.Endpoints.Listen,
+		config.SurfaceRaft:   f.node.Endpoints.Raft,
+		config.SurfaceBeacon: f.node.Discovery.Listener,
+		config.SurfaceReply:  f.node.Discovery.Answering,
 	}
+
 	for _, s := range surfaces {
 		p := port{Surface: s}
 		if address, err := netip.ParseAddrPort(actual[s.Name]); err == nil {
@@ -124,6 +128,8 @@ func (f *facts) collectPorts(ctx context.Context, surfaces []config.Surface) {
 		if p.Port == 0 {
 			continue
 		}
+
+		// A node that this account may not talk to still holds its ports.
 		if !f.running() && !errors.Is(f.nodeErr, fs.ErrPermission) {
 			p.err = tryListen(ctx, s)
 		}
@@ -132,9 +138,11 @@ func (f *facts) collectPorts(ctx context.Context, surfaces []config.Surface) {
 }
 
 func tryListen(ctx context.Context, s config.Surface) (err error) {
+	address := net.JoinHostPort(strings.TrimPrefix(s.Bind, "*"), s.PortText())
+
 	var socket io.Closer
-	switch address := net.JoinHostPort(strings.TrimPrefix(s.Bind, "*"), s.PortText()); {
-	case s.Name == config.SurfaceBeacon:
+	switch {
+	case s.Name == config.SurfaceBeacon: // All nodes of a machine share this port.
 		return transport.TryShared(ctx, address)
 	case s.Proto == "tcp":
 		socket, err = net.Listen("tcp", address)

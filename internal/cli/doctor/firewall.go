@@ -80,7 +80,7 @@ const (
 	policyRulesKey = `HKLM\SOFTWARE\Policies\Microsoft\WindowsFirewall\FirewallRules`
 )
 
-// windowsRules holds rules in lower case, such as "v2.30|action=allow|dir=in|lport=80|". See [MS-GPFAS] 2.2.2.19.
+// windowsRules holds rules in lower case, such as "v2.30|action=allow|dir=in|lport=80|". See [MS-GPFAS].
 type windowsRules []string
 
 func readWindowsRules(ctx context.Context, run host.Runner) windowsRules {

@@ -12,11 +12,13 @@ import (
 func checkInterfaces(f *facts) findings {
 	var used []string
 	physical := false
-	for _, i := range f.node.Discovery.Interfaces {
-		if i.Used {
-			used, physical = append(used, i.Name), physical || i.Name == f.route || !transport.IsVirtual(i.Name)
+	for _, link := range f.node.Discovery.Interfaces {
+		if link.Used {
+			used = append(used, link.Name)
+			physical = physical || link.Name == f.route || !transport.IsVirtual(link.Name)
 		}
 	}
+
 	switch names := strings.Join(used, ", "); {
 	case !f.running():
 		return nil
@@ -34,10 +36,12 @@ func checkDiscovery(f *facts) findings {
 	if !f.node.Discovery.On || f.onLoopback() {
 		return nil
 	}
+
 	for _, source := range f.network.Heard {
 		from, _ := netip.ParseAddr(source.Address)
 		contains := func(i transport.InterfaceChoice) bool { return i.Addr.Contains(from) }
-		if f.alone() && !source.Proven && !slices.ContainsFunc(f.interfaces, contains) {
+		inSubnet := slices.ContainsFunc(f.interfaces, contains)
+		if f.alone() && !source.Proven && !inSubnet {
 			detail := "Beacons arrive from " + source.Address + ", outside this subnet. Compare the netmasks"
 			return found(problem, detail, "")
 		}
@@ -63,12 +67,17 @@ func checkNAT(f *facts) findings {
 		has := func(i transport.InterfaceChoice) bool { return i.Addr.Addr() == a }
 		return a.IsLoopback() || slices.ContainsFunc(f.interfaces, has)
 	}
+
+	// Whoever advertises a name or a foreign address knows about the NAT.
 	advertised := f.node.Endpoints.Advertised
-	if at, err := netip.ParseAddrPort(advertised); advertised != "" && (err != nil || !own(at.Addr())) {
+	at, err := netip.ParseAddrPort(advertised)
+	advertisesOwn := err == nil && own(at.Addr())
+	if advertised != "" && !advertisesOwn {
 		return passed("This machine advertises " + advertised)
 	}
-	for _, s := range f.network.Sessions {
-		if seen, err := netip.ParseAddr(s.Seen); err == nil && !own(seen) {
+
+	for _, session := range f.network.Sessions {
+		if seen, err := netip.ParseAddr(session.Seen); err == nil && !own(seen) {
 			return found(notice, "This machine is behind NAT. To be a voter, it needs its TCP ports forwarded",
 				install+" --advertise={address}", seen.String())
 		}

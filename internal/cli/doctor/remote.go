@@ -38,6 +38,7 @@ func diagnoseRemote(ctx context.Context, m *local.Machine, target string) (api.D
 	if err != nil {
 		return api.DoctorReport{}, host.WithFix(err, "invalid host: "+err.Error(), "pacectl doctor HOST[:PORT]")
 	}
+
 	var r remote
 	r.host, r.port, _ = net.SplitHostPort(endpoint)
 	_ = localStatus(ctx, m, "node", &r.local)
@@ -48,6 +49,7 @@ func diagnoseRemote(ctx context.Context, m *local.Machine, target string) (api.D
 		defer cancel()
 		return all.add(name, check(ctx))
 	}
+
 	answers := probe("name", r.checkName) && probe("tcp", r.checkTCP) && probe("identity", r.checkIdentity)
 	if answers && all.add("version", r.checkVersion()) {
 		all.add("clock", compareClock(r.host, r.clockAhead))
@@ -81,11 +83,13 @@ func (r *remote) checkIdentity(ctx context.Context) findings {
 	rand.Read(seed[:])
 	hub := transport.NewHub(transport.HubConfig{Key: identity.NewPrivateKey(seed)})
 	defer hub.Close()
+
 	started := time.Now()
 	session, err := hub.Dial(ctx, net.JoinHostPort(r.host, r.port), nil)
 	if err == nil {
 		err = r.query(ctx, session)
 	}
+
 	switch {
 	case err != nil && time.Since(started) > probeTimeout/2: // Either end may time out first.
 		return found(problem, "The connection opens, then stalls. If large packets are lost, lower the MTU",
@@ -107,12 +111,15 @@ func (r *remote) query(ctx context.Context, session *transport.Session) error {
 	if err != nil {
 		return err
 	}
+
 	hello, _ := json.Marshal(wire.Hello{Wire: []int{wire.ProtocolVersion}, Format: 1, ClockMS: time.Now().UnixMilli()})
 	if reply, err = transport.Call(ctx, session, wire.VerbHello, hello); err != nil {
 		return err
 	}
+
 	r.hello, err = wire.DecodeDocument[wire.Hello](reply)
-	r.summary, r.clockAhead = answer.Summary, time.Until(time.UnixMilli(r.hello.ClockMS))
+	r.summary = answer.Summary
+	r.clockAhead = time.Until(time.UnixMilli(r.hello.ClockMS))
 	return err
 }
 
@@ -147,11 +154,13 @@ func answersBeacon(address string) bool {
 		return false
 	}
 	defer conn.Close()
+
 	id := hex.EncodeToString([]byte(rand.Text()[:16]))
 	summary, _ := wire.FitSummary(&wire.Summary{
 		FleetID: id, Node: id, Members: []string{id}, Total: 1,
 		State: wire.StateSolitary, Created: uint64(time.Now().Unix()),
 	})
+
 	conn.SetDeadline(time.Now().Add(time.Second))
 	conn.WriteToUDP(wire.EncodeBeacon(summary), to) // After a failure, the read times out.
 	_, from, err := conn.ReadFromUDP(make([]byte, 2048))
@@ -164,6 +173,7 @@ func (r *remote) checkConsensus(ctx context.Context) findings {
 	if err != nil {
 		return passed("A learner needs no consensus port")
 	}
+
 	address := net.JoinHostPort(r.host, port)
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 	if err != nil {
