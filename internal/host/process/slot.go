@@ -75,7 +75,10 @@ func (s Slot) Run(ctx context.Context, name string, c Command) (Result, error) {
 
 	if result.End != Canceled {
 		result.Stderr = s.readOutput(c.MaxStderr)
-		_ = os.RemoveAll(s.Dir) // The next start resets what is left.
+
+		// Without a name, nothing is pending. The next start resets whatever cannot be deleted now.
+		_ = os.Remove(s.path(nameFile))
+		_ = os.RemoveAll(s.Dir)
 	}
 	return result, nil
 }
