@@ -14,7 +14,8 @@ func TestPowerShellFailuresCount(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		shell, exit7 = "powershell", "cmd /c exit 7"
 	}
-	if _, err := exec.LookPath(shell); err != nil {
+	// Wine has a program of that name, which does nothing.
+	if sum, _ := exec.Command(shell, "-NoProfile", "-Command", "1+1").Output(); len(sum) == 0 {
 		t.Skip("needs PowerShell (pwsh)")
 	}
 	example, err := os.ReadFile("../../../docs/examples/powershell/apply.ps1")
