@@ -278,7 +278,8 @@ func (s *storm) settle() {
 			}
 		}
 		behind := func(m api.MemberStatus) bool { return m.Configuration != plan.UpToDate }
-		return status.Rollout.Done && len(status.Members) == len(s.hosts) && !slices.ContainsFunc(status.Members, behind)
+		allJoined := len(status.Members) == len(s.hosts)
+		return status.Rollout.Done && allJoined && !slices.ContainsFunc(status.Members, behind)
 	})
 
 	for _, h := range s.hosts {
