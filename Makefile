@@ -130,7 +130,7 @@ fuzz: ## run each fuzz target for FUZZTIME
 figures: build/pace-node ## measure speed and size; BEFORE=DIR compares with a checkout, ONLY=REGEXP selects rows (needs root)
 	@go run ./test/figures -before '$(BEFORE)' -only '$(value ONLY)' | tee build/figures.md
 
-DOCS := ./internal/cli ./internal/api ./docs/schema ./packaging/monitoring
+DOCS := ./internal/cli ./internal/api/metrics ./docs/schema ./packaging/monitoring
 docs: ## regenerate the list of metrics, the completions and the schemas
 	PACE_WRITE_DOCS=1 go test -count=1 -run '^TestDocs' $(DOCS)
 

@@ -27,10 +27,10 @@ import (
 
 	"pace-node/docs/schema"
 	"pace-node/internal/api"
+	"pace-node/internal/api/client"
 	"pace-node/internal/cli"
 	"pace-node/internal/cli/local"
 	"pace-node/internal/statedir"
-	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
 )
 
@@ -224,7 +224,7 @@ func launch(ts *testscript.TestScript, name string, args []string) {
 			ts.Fatalf("%s ended at once:\n%s", name, p.errs)
 		}
 		// The socket accepts connections before the node has started, so wait for an answer.
-		_, err := api.DialAdmin(socket).Call(context.Background(), wire.VerbStatus, []byte(`{"what":"node"}`))
+		_, err := api.GetNode.Call(context.Background(), client.Local(socket), api.None{})
 		return err == nil
 	})
 	at(ts, []string{name})

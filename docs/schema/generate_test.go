@@ -74,16 +74,12 @@ var documents = []document{
 	doc[wire.ConfigureBody]("work-configure-body", "Configure request", "verb Work `configure`"),
 	doc[wire.ConfigureAnswer]("work-configure-answer", "Configure answer", "verb Work `configure`"),
 	doc[wire.ShutdownBody]("work-shutdown-body", "Shutdown request", "verb Work `shutdown`"),
-	doc[wire.StatusRequest]("wire-status-request", "Status request", "verb Status"),
-	doc[api.ConditionList]("condition-list", "Health checks", "verb Status `conditions`"),
-	doc[api.BackupPart]("backup-part", "Part of a backup", "verb Status `backup`"),
-	doc[api.StaleList]("stale-list", "Offline machines", "verb Status `stale`"),
-	doc[api.RecoverPreview]("recover-preview", "Recovery preview", "verb Status `recover`"),
-	doc[api.NodeFacts]("node-facts", "Network facts", "verb Status `doctor`"),
-	doc[wire.ChangeRequest]("wire-cluster-request", "Cluster request", "verb Cluster"),
-	doc[wire.ChangeAnswer]("wire-cluster-answer", "Cluster answer", "verb Cluster"),
-	doc[wire.QueueRequest]("wire-queue-request", "Queue request", "verb Queue"),
-	doc[api.QueueShow]("queue-show", "Provisioning history", "verb Queue `show`"),
+	doc[api.ConditionList]("condition-list", "Health checks", "operation `conditions`"),
+	doc[api.BackupPart]("backup-part", "Part of a backup", "operation `backup`"),
+	doc[api.StaleList]("stale-list", "Offline machines", "operation `stale`"),
+	doc[api.RecoverPreview]("recover-preview", "Recovery preview", "operation `preview-recovery`"),
+	doc[api.NodeFacts]("node-facts", "Network facts", "operation `facts`"),
+	doc[api.QueueShow]("queue-show", "Provisioning history", "operation `queue-entry`"),
 }
 
 // A helper prints one JSON object. It needs defer, shutdown or a configuration. Unknown keys are ignored.

@@ -1,3 +1,3 @@
-// Package api is a node's interface for operators and other nodes. It has the request server with its access rules,
-// the JSON documents, the admin socket, health checks and metrics. The node implements Backend.
+// Package api declares how people and nodes ask a node: the operations, their requests, and the JSON documents that
+// answer them. Start with operations.go.
 package api

@@ -507,3 +507,13 @@ type MemberList struct {
 	View    View           `json:"view"`
 	Members []MemberStatus `json:"members"`
 }
+
+// Health is the answer of /healthz and /readyz.
+type Health struct {
+	V        int    `json:"v"`
+	Status   string `json:"status"` // ok, or why not
+	Mode     string `json:"mode"`
+	LeaderID string `json:"leader_id"`
+	Leader   string `json:"leader"`
+	SilentMS int64  `json:"leader_silent_ms"`
+}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io/fs"
 
+	"pace-node/internal/api/socket"
 	"pace-node/internal/config"
 	"pace-node/internal/wire"
 )
@@ -28,6 +29,15 @@ type FailureDocument struct {
 
 // CodeNoAnswer is the code of a failure where no node answered.
 const CodeNoAnswer = "nobody"
+
+// NoAnswerError means that no answer came.
+type NoAnswerError struct {
+	Where string
+	Err   error
+}
+
+func (e *NoAnswerError) Error() string { return e.Where + " does not answer: " + e.Err.Error() }
+func (e *NoAnswerError) Unwrap() error { return e.Err }
 
 const diagnoseHint = "To look for the cause, run: pacectl doctor"
 
@@ -57,7 +67,7 @@ func FailureOf(err error) Failure {
 	}
 	_, silent := errors.AsType[*NoAnswerError](err)
 	switch {
-	case errors.Is(err, ErrSocketOwner), errors.Is(err, ErrNotSocket):
+	case errors.Is(err, socket.ErrSocketOwner), errors.Is(err, socket.ErrNotSocket):
 		return Failure{CodeNoAnswer, err.Error(), "Check who created that file, and remove it.", config.ExitFailed}
 	case silent, errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return Failure{CodeNoAnswer, err.Error(), diagnoseHint, config.ExitNoAnswer}

@@ -24,6 +24,11 @@ func Unsupported(op string) *wire.Error {
 		"Check that pacectl and the node have the same version.")
 }
 
+// Malformed refuses a request that cannot be decoded. name is its verb or operation.
+func Malformed(name string, err error) *wire.Error {
+	return wire.NewError(wire.CodeMalformed, fmt.Sprintf("invalid %s request: %v", name, err), "")
+}
+
 // HasCode reports whether err is a *wire.Error with one of the codes.
 func HasCode(err error, codes ...wire.ErrorCode) bool {
 	e, ok := errors.AsType[*wire.Error](err)

@@ -19,7 +19,7 @@ var layers = slices.Concat(
 	[]string{"statedir", "host/process", "host/power", "join/invite"},
 	[]string{"rollout/bundle"}, // It runs as root, so it comes before the network.
 	[]string{"transport", "fleet/follow", "fleet/consensus", "config", "host"},
-	[]string{"api", "node/web"},
+	[]string{"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server", "node/web"},
 	[]string{"provision/agent", "rollout", "provision"},
 	[]string{"fleet/membership", "join", "fleet/leader", "fleet/recovery"},
 	[]string{"node/health", "node/backend", "node"},
@@ -44,7 +44,7 @@ var (
 // owners names the only package that may import a library.
 var owners = map[string]string{
 	"github.com/hashicorp/raft": "fleet/consensus",
-	"github.com/prometheus/":    "api",
+	"github.com/prometheus/":    "api/metrics",
 	"github.com/spf13/cobra":    "cli",
 	"go.yaml.in/":               "config",
 }

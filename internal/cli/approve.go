@@ -34,7 +34,7 @@ func (a *app) keyCmd() *cobra.Command {
 		Args:        takes(0, 0),
 		Annotations: thisMachineOnly,
 		RunE: func(*cobra.Command, []string) error {
-			node, err := fetch[api.NodeStatus](a, "node")
+			node, err := fetch(a, api.GetNode)
 			if err != nil {
 				return err
 			}
@@ -90,7 +90,7 @@ func (a *app) approveCmd() *cobra.Command {
 // joinRequests returns the leader's list and the requests that wait. If args names a machine, it returns that
 // machine's requests instead, including a rejected one, and fails if there are none.
 func (a *app) joinRequests(args []string) (*api.EnrollList, []joinRequest, error) {
-	all, err := enroll[api.EnrollList](a, wire.EnrollControl{Op: wire.ControlList})
+	all, err := fetch(a, api.ListJoins)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -117,7 +117,7 @@ func (a *app) printRequests(t *text, all *api.EnrollList, waiting []joinRequest)
 	}
 	if len(waiting) == 0 {
 		t.line("No machine is waiting to join. If you expect one, run \"pacectl status\" on it.")
-		if node, err := fetch[api.NodeStatus](a, "node"); err == nil && node.Joining != nil {
+		if node, err := fetch(a, api.GetNode); err == nil && node.Joining != nil {
 			t.line("This machine has itself asked to join. %s", approvalHint(node.Joining))
 		}
 		return
@@ -164,7 +164,7 @@ func (a *app) review(waiting []joinRequest) error {
 		if answer == "" {
 			continue
 		}
-		op := pick(answer == "yes", wire.ControlApprove, wire.ControlReject)
+		op := pick(answer == "yes", api.Approve, api.Reject)
 		if err := a.done(a.decide(op, r.ID, r.Key)); err != nil {
 			return err
 		}
@@ -188,7 +188,7 @@ func (a *app) approveByKey(waiting []joinRequest, typed string) (*api.Done, erro
 	}
 	for _, r := range waiting {
 		if r.Key == key.String() {
-			return a.decide(wire.ControlApprove, r.ID, r.Key)
+			return a.decide(api.Approve, r.ID, r.Key)
 		}
 	}
 	return nil, refusal(wire.CodeKeyMismatch.String(), "Check for a typo. If there is no typo, do not approve it.",
@@ -196,24 +196,24 @@ func (a *app) approveByKey(waiting []joinRequest, typed string) (*api.Done, erro
 }
 
 // decide approves or rejects the request with this id and key.
-func (a *app) decide(op wire.ControlOp, id, typedKey string) (*api.Done, error) {
+func (a *app) decide(op api.Op[api.JoinRef, api.Done], id, typedKey string) (*api.Done, error) {
 	key, err := parseKey(typedKey)
 	if err != nil {
 		return nil, err
 	}
-	return enroll[api.Done](a, wire.EnrollControl{Op: op, ID: id, Key: key})
+	return call(a, op, api.JoinRef{ID: id, Key: key})
 }
 
 func (a *app) autoApprove(typed string) (*api.Done, error) {
 	if typed == "off" {
-		return enroll[api.Done](a, wire.EnrollControl{Op: wire.ControlWindowOff})
+		return call(a, api.StopAutoApprove, api.None{})
 	}
 	d, err := config.ParseDuration(typed)
 	if err != nil || d <= 0 {
 		return nil, usageError("Use a duration such as 15m, or off.", "invalid duration %q", typed)
 	}
 	seconds := (d-1)/time.Second + 1
-	return enroll[api.Done](a, wire.EnrollControl{Op: wire.ControlWindow, Seconds: uint64(seconds)})
+	return call(a, api.StartAutoApprove, api.AutoApproveRequest{Seconds: uint64(seconds)})
 }
 
 func (a *app) rejectCmd() *cobra.Command {
@@ -225,7 +225,7 @@ func (a *app) rejectCmd() *cobra.Command {
 	cmd.Args = oneUnless("all")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if *all {
-			return a.done(enroll[api.Done](a, wire.EnrollControl{Op: wire.ControlClear}))
+			return a.done(call(a, api.ClearJoins, api.None{}))
 		}
 		_, named, err := a.joinRequests(args)
 		if err != nil {
@@ -235,7 +235,7 @@ func (a *app) rejectCmd() *cobra.Command {
 			return usageError("To review each one by its key, run: pacectl approve",
 				"%s matches %d join requests", args[0], len(named))
 		}
-		return a.done(a.decide(wire.ControlReject, named[0].ID, named[0].Key))
+		return a.done(a.decide(api.Reject, named[0].ID, named[0].Key))
 	}
 	return cmd
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/client"
 	"pace-node/internal/cli/local"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
@@ -39,8 +40,10 @@ type app struct {
 	Env
 	ctx     context.Context
 	machine *local.Machine // nil until the settings are loaded
-	client  *api.Client    // nil until the first request
 	input   *bufio.Reader
+
+	client      *client.Client      // nil until the first request
+	connections []*local.Connection // to other machines
 
 	json       bool
 	via        string   // the host to run on, over ssh

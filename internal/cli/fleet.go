@@ -22,7 +22,7 @@ type fleet struct {
 }
 
 func (a *app) fleet() (*fleet, error) {
-	status, err := fetch[api.FleetStatus](a, "overview")
+	status, err := fetch(a, api.GetOverview)
 	if err != nil {
 		return nil, err
 	}

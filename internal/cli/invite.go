@@ -16,7 +16,6 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/join/invite"
 	"pace-node/internal/rollout/bundle"
-	"pace-node/internal/wire"
 )
 
 func (a *app) inviteCmd() *cobra.Command {
@@ -35,7 +34,7 @@ func (a *app) inviteCmd() *cobra.Command {
 	}, &cobra.Command{
 		Use: "revoke ID", Short: "End an invite; machines that joined with it stay", Args: takes(1, 1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			return a.done(change(a.call, wire.ChangeRequest{Op: "revoke-invite", ID: args[0]}))
+			return a.done(call(a, api.RevokeInvite, api.InviteRef{ID: args[0]}))
 		},
 	})
 	return cmd
@@ -73,11 +72,11 @@ func (a *app) invite(lasts string, uses int, keyFile string) error {
 
 func (a *app) requestInvite(seconds int64, uses int) (*invite.Invite, error) {
 	if a.via == "" {
-		done, err := change(a.call, wire.ChangeRequest{Op: "invite", Seconds: seconds, Uses: uses})
+		created, err := call(a, api.CreateInvite, api.InviteRequest{Seconds: seconds, Uses: uses})
 		if err != nil {
 			return nil, err
 		}
-		return invite.Parse(done.Text)
+		return invite.Parse(created.Invite)
 	}
 	// Print nothing that the other machine wrote as it is: it could show an invite with its own key.
 	var out, messages bytes.Buffer
@@ -106,7 +105,7 @@ func remoteFailure(err error, stdout []byte, stderr string) error {
 }
 
 func (a *app) listInvites() error {
-	doc, err := fetch[api.InviteList](a, "invites")
+	doc, err := fetch(a, api.ListInvites)
 	if err != nil {
 		return err
 	}
@@ -156,7 +155,7 @@ func (a *app) join(typed string, noWait bool) error {
 	if fingerprint != "" && !a.json {
 		fmt.Fprintln(a.Stdout, "This machine trusts", fingerprint)
 	}
-	done, err := change(a.callNode, wire.ChangeRequest{Op: "join", Force: noWait})
+	done, err := call(a, api.Join, api.JoinOptions{NoWait: noWait})
 	if err != nil && api.FailureOf(err).Code == api.CodeNoAnswer {
 		const stored = "The invite is stored. This machine joins when pace-node starts."
 		if noWait {

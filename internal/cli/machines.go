@@ -11,7 +11,6 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	"pace-node/internal/rollout/plan"
-	"pace-node/internal/wire"
 )
 
 func (a *app) machinesCmd() *cobra.Command {
@@ -52,8 +51,7 @@ func (a *app) offlineFor(members []member, typed string) ([]member, error) {
 	if err != nil || d < time.Minute {
 		return nil, usageError("Use a minute or more, such as --offline-for=30d", "invalid duration %q", typed)
 	}
-	req := wire.StatusRequest{What: "stale", ForMS: d.Milliseconds()}
-	stale, err := request[api.StaleList](a.call, wire.VerbStatus, req)
+	stale, err := call(a, api.ListStale, api.StaleRequest{ForMS: d.Milliseconds()})
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +102,7 @@ func (a *app) showCmd() *cobra.Command {
 				return err
 			}
 			d := &api.MemberShow{View: f.View, Member: m}
-			d.Queue, _ = queue[api.QueueShow](a, "show", m.ID) // a learner has only its own history
+			d.Queue, _ = call(a, api.ShowQueue, api.MachineRef{ID: m.ID}) // a learner has only its own history
 			return a.print(d, func(t *text) { a.printMachine(t, f, d) })
 		},
 	}
@@ -203,7 +201,7 @@ func (a *app) logCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		log, err := fetch[api.AuditList](a, "audit")
+		log, err := fetch(a, api.GetAudit)
 		if err != nil {
 			return err
 		}

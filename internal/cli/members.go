@@ -20,6 +20,17 @@ func yesFlag(cmd *cobra.Command) *bool {
 	return cmd.Flags().Bool("yes", false, "do not ask for confirmation")
 }
 
+// changeMachine returns a RunE that requests op for the machine that the argument names.
+func (a *app) changeMachine(op api.Op[api.MachineRef, api.Done]) func(*cobra.Command, []string) error {
+	return func(_ *cobra.Command, args []string) error {
+		_, m, err := a.member(args[0])
+		if err != nil {
+			return err
+		}
+		return a.done(call(a, op, api.MachineRef{ID: m.ID}))
+	}
+}
+
 // changeEach changes the members one by one, stops at the first error, and prints what was done.
 func (a *app) changeEach(members []member, do func(member) (*api.Done, error)) error {
 	var results []string
@@ -71,9 +82,11 @@ func (a *app) promoteCmd() *cobra.Command {
 				return err
 			}
 		}
-		op := pick(*leader, "transfer", "admit")
+		if *leader {
+			return a.done(call(a, api.HandOver, api.MachineRef{ID: members[0].ID}))
+		}
 		return a.changeEach(members, func(m member) (*api.Done, error) {
-			return change(a.call, wire.ChangeRequest{Op: op, ID: m.ID, Endpoint: *address})
+			return call(a, api.Promote, api.PromoteRequest{ID: m.ID, Endpoint: *address})
 		})
 	}
 	return cmd
@@ -105,13 +118,7 @@ func (a *app) demoteCmd() *cobra.Command {
 		Use:   "demote MACHINE",
 		Short: "Make a voter a learner",
 		Args:  takes(1, 1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			_, m, err := a.member(args[0])
-			if err != nil {
-				return err
-			}
-			return a.done(change(a.call, wire.ChangeRequest{Op: "admit-learner", ID: m.ID}))
-		},
+		RunE:  a.changeMachine(api.Demote),
 	}
 }
 
@@ -126,7 +133,7 @@ func (a *app) removeCmd() *cobra.Command {
 	yes := yesFlag(cmd)
 	offlineFor := cmd.Flags().String("offline-for", "", "remove all learners that are offline for `DURATION`")
 	remove := func(m member) (*api.Done, error) {
-		return change(a.call, wire.ChangeRequest{Op: "forget", ID: m.ID})
+		return call(a, api.Remove, api.MachineRef{ID: m.ID})
 	}
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		f, err := a.fleet()
@@ -168,7 +175,7 @@ func (a *app) leaveCmd() *cobra.Command {
 	yes := yesFlag(cmd)
 	force := cmd.Flags().Bool("force", false, "leave without telling the fleet, which still lists this machine")
 	cmd.RunE = func(*cobra.Command, []string) error {
-		node, err := fetch[api.NodeStatus](a, "node")
+		node, err := fetch(a, api.GetNode)
 		if err != nil {
 			return err
 		}
@@ -176,7 +183,7 @@ func (a *app) leaveCmd() *cobra.Command {
 		if err := a.confirm(*yes || node.Joining != nil, node.Name, explanation); err != nil {
 			return err
 		}
-		return a.done(change(a.callNode, wire.ChangeRequest{Op: "leave", Force: *force}))
+		return a.done(call(a, api.Leave, api.LeaveOptions{Force: *force}))
 	}
 	return cmd
 }
@@ -210,5 +217,5 @@ func (a *app) set(assignment string) (*api.Done, error) {
 	if !ok || name == "" {
 		return nil, usageError("To list the settings, run: pacectl set", "%q is not NAME=VALUE", assignment)
 	}
-	return change(a.call, wire.ChangeRequest{Op: "set", Name: name, Value: value})
+	return call(a, api.Set, api.SetRequest{Name: name, Value: value})
 }

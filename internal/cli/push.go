@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
@@ -16,7 +15,6 @@ import (
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/rollout"
 	"pace-node/internal/rollout/bundle"
-	"pace-node/internal/wire"
 )
 
 // pushOptions are the flags of push.
@@ -125,7 +123,7 @@ func (a *app) sign(folder string, options pushOptions) ([]byte, error) {
 // statusVia fetches the fleet's status from the --via host, if there is one.
 func (a *app) statusVia() (*api.FleetStatus, error) {
 	if a.via == "" {
-		return fetch[api.FleetStatus](a, "overview")
+		return fetch(a, api.GetOverview)
 	}
 	var out bytes.Buffer
 	err := a.ssh(strings.NewReader(""), &out, "status", "--json")
@@ -146,12 +144,8 @@ func (a *app) upload(file []byte, policy fleetstate.Policy) error {
 
 	ctx, cancel := context.WithTimeout(a.ctx, rollout.PushTimeout)
 	defer cancel()
-	slow := *a
-	slow.ctx, slow.client = ctx, nil
-	defer slow.disconnect()
 	for _, part := range rollout.PushRequests(file, policy) {
-		payload, _ := json.Marshal(part) // strings, numbers and bytes always encode
-		if _, err := slow.call(wire.VerbPush, payload); err != nil {
+		if _, err := api.Push.Call(ctx, a.send, part); err != nil {
 			return err
 		}
 	}

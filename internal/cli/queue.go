@@ -48,7 +48,7 @@ func (a *app) queueCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		status, err := queue[api.QueueList](a, "list", "")
+		status, err := fetch(a, api.ListQueue)
 		if err != nil {
 			return err
 		}

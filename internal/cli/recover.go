@@ -51,8 +51,8 @@ func (a *app) backupCmd() *cobra.Command {
 // fetchState downloads the fleet's state from this machine's node, in parts.
 func (a *app) fetchState() (s api.BackupState, err error) {
 	for {
-		req := wire.StatusRequest{What: "backup", Offset: uint64(len(s.State)), Revision: s.Revision}
-		part, err := request[api.BackupPart](a.callNode, wire.VerbStatus, req)
+		req := api.BackupRequest{Offset: uint64(len(s.State)), Revision: s.Revision}
+		part, err := call(a, api.GetBackupPart, req)
 		if err != nil {
 			return s, err
 		}
@@ -115,8 +115,7 @@ func (a *app) recoverCmd() *cobra.Command {
 		if cmd.Flags().Changed("follow") || cmd.Flags().Changed("address") {
 			return a.followRecovered(*follow, *address, *yes)
 		}
-		preview, err := request[api.RecoverPreview](a.callNode, wire.VerbStatus,
-			wire.StatusRequest{What: "recover"})
+		preview, err := fetch(a, api.PreviewRecovery)
 		if err != nil {
 			return err
 		}
@@ -131,7 +130,7 @@ func (a *app) recoverCmd() *cobra.Command {
 		if err := a.confirm(*yes, "recover", lines...); err != nil {
 			return err
 		}
-		return a.done(change(a.callNode, wire.ChangeRequest{Op: "recover", ID: preview.FleetID}))
+		return a.done(call(a, api.Recover, api.RecoverRequest{FleetID: preview.FleetID}))
 	}
 	return cmd
 }
@@ -149,5 +148,5 @@ func (a *app) followRecovered(typedKey, address string, yes bool) error {
 	if err != nil {
 		return err
 	}
-	return a.done(change(a.callNode, wire.ChangeRequest{Op: "accept", Key: key.String(), Endpoint: address}))
+	return a.done(call(a, api.FollowRecovery, api.RecoveredLeader{Key: key.String(), Endpoint: address}))
 }

@@ -1,83 +1,51 @@
 package cli
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/client"
 	"pace-node/internal/config"
-	"pace-node/internal/limit"
 	"pace-node/internal/wire"
 )
 
-const (
-	electionTimeout = 10 * time.Second // several times as long as an election
-	electionPoll    = 500 * time.Millisecond
-	dialTimeout     = 5 * time.Second
-	maxRedirects    = 2 // to the leader, and once more if leadership has just moved
-)
+const dialTimeout = 5 * time.Second
 
-// call sends one request to the node. It follows redirects to the leader, and waits for an election to end.
-func (a *app) call(verb wire.Verb, payload []byte) ([]byte, error) {
-	deadline := time.Now().Add(electionTimeout)
-	for {
-		answer, retry, err := a.callLeader(verb, payload)
-		if !retry || time.Now().After(deadline) || !limit.Sleep(a.ctx, electionPoll) {
-			return answer, err
-		}
-		a.disconnect()
+// call requests an operation from the machine that answers it.
+func call[In, Out any](a *app, op api.Op[In, Out], request In) (*Out, error) {
+	answer, err := op.Call(a.ctx, a.send, request)
+	if err != nil {
+		return nil, err
 	}
+	return &answer, nil
 }
 
-// callLeader makes one attempt. It sets retry if no leader was reached, which means that nothing was changed.
-func (a *app) callLeader(verb wire.Verb, payload []byte) (answer []byte, retry bool, err error) {
-	for redirects := 0; ; redirects++ {
-		answer, err = a.callNode(verb, payload)
-		refused, ok := errors.AsType[*wire.Error](err)
-		if !ok || refused.Code != wire.CodeNotLeader {
-			return answer, false, err
-		}
-		leader := refused.Text
-		if redirects == maxRedirects || !wire.ValidEndpoint(leader) {
-			return nil, true, err
-		}
-		if a.script {
-			a.note("not the leader, asking the leader at %s", leader)
-		} else if err := a.refuseLearner(verb); err != nil && redirects == 0 {
-			return nil, false, err
-		}
-		if err := a.connect(leader); err != nil {
-			return nil, api.FailureOf(err).Code == api.CodeNoAnswer, err
-		}
-	}
-}
+// fetch is call for an operation that takes nothing.
+func fetch[Out any](a *app, op api.Op[api.None, Out]) (*Out, error) { return call(a, op, api.None{}) }
 
-// refuseLearner names the leader, if this machine is a learner and the leader would refuse its request.
-func (a *app) refuseLearner(verb wire.Verb) error {
-	node, err := request[api.NodeStatus](a.callNode, wire.VerbStatus, wire.StatusRequest{What: "node"})
-	local := a.machine.Config.Scheduler == ""
-	if err != nil || !local || verb == wire.VerbStatus || node.Mode != "learner" || node.Leader == nil {
-		return nil
-	}
-	return refusal(wire.CodeRefusedByRule.String(), "Run it on "+node.Leader.Name+".",
-		"only a voter can do this, and %s is a learner", node.Name)
-}
-
-// callNode sends one request and follows no redirect.
-func (a *app) callNode(verb wire.Verb, payload []byte) ([]byte, error) {
+// send is the command's api.Caller. It connects at the first request.
+func (a *app) send(ctx context.Context, request api.Request) (answer []byte, err error) {
 	if a.client == nil {
-		if err := a.connect(a.machine.Config.Scheduler); err != nil {
-			return nil, err
+		node := a.sendLocal
+		if endpoint := a.machine.Config.Scheduler; endpoint != "" {
+			if node, err = a.dial(ctx, endpoint); err != nil {
+				return nil, err
+			}
 		}
+		a.client = &client.Client{Node: node, DialLeader: a.dialLeader}
 	}
-	answer, err := a.client.Call(a.ctx, verb, payload)
-	if errors.Is(err, api.ErrNotRunning) {
-		return nil, a.machine.NoAnswer(a.ctx)
+	return a.client.Send(ctx, request)
+}
+
+// sendLocal asks this machine's node, and explains why it does not answer.
+func (a *app) sendLocal(ctx context.Context, request api.Request) ([]byte, error) {
+	answer, err := client.Local(a.machine.AdminPaths()...)(ctx, request)
+	if errors.Is(err, client.ErrNotRunning) {
+		return nil, a.machine.NoAnswer(ctx)
 	}
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, &api.Failure{Code: api.CodeNoAnswer, Exit: config.ExitFailed,
@@ -87,42 +55,49 @@ func (a *app) callNode(verb wire.Verb, payload []byte) ([]byte, error) {
 	return answer, err
 }
 
-// connect selects the node at endpoint for the next requests, or this machine's node if endpoint is empty.
-func (a *app) connect(endpoint string) error {
-	a.disconnect()
-	if endpoint == "" {
-		a.client = api.DialAdmin(a.machine.AdminPaths()...)
+func (a *app) dialLeader(ctx context.Context, request api.Request, endpoint string) (api.Caller, error) {
+	if a.script {
+		a.note("not the leader, asking the leader at %s", endpoint)
+	} else if err := a.refuseLearner(request); err != nil {
+		return nil, err
+	}
+	return a.dial(ctx, endpoint)
+}
+
+// refuseLearner names the leader, if this machine is a learner and the leader would refuse its request.
+func (a *app) refuseLearner(request api.Request) error {
+	node, err := fetch(a, api.GetNode)
+	local := a.machine.Config.Scheduler == ""
+	if err != nil || !local || request.Verb == wire.VerbMemberOp || node.Mode != "learner" || node.Leader == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(a.ctx, dialTimeout)
+	return refusal(wire.CodeRefusedByRule.String(), "Run it on "+node.Leader.Name+".",
+		"only a voter can do this, and %s is a learner", node.Name)
+}
+
+// dial connects to another machine, until disconnect.
+func (a *app) dial(ctx context.Context, endpoint string) (api.Caller, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	session, err := a.machine.Dial(ctx, endpoint)
+
+	name := "the machine at " + endpoint
+	connection, err := a.machine.Dial(ctx, endpoint)
 	if err != nil {
-		return &api.NoAnswerError{Where: "the machine at " + endpoint, Err: err}
+		return nil, &api.NoAnswerError{Where: name, Err: err}
 	}
-	a.client = api.NewClient(session, "the machine at "+endpoint)
-	return nil
+	a.connections = append(a.connections, connection)
+	return client.Node(connection, name), nil
 }
 
 func (a *app) disconnect() {
-	if a.client != nil {
-		a.client.Close()
-		a.client = nil
+	for _, connection := range a.connections {
+		connection.Close()
 	}
+	a.connections = nil
+	a.client = nil
 }
 
-// caller is app.call or app.callNode.
-type caller func(wire.Verb, []byte) ([]byte, error)
-
-// request sends a JSON request and decodes the answer.
-func request[T any](call caller, verb wire.Verb, req any) (*T, error) {
-	payload, err := json.Marshal(req)
-	if err != nil {
-		return nil, err
-	}
-	return decode[T](call(verb, payload))
-}
-
+// decode reads the JSON that pacectl printed on another machine.
 func decode[T any](answer []byte, err error) (*T, error) {
 	if err != nil {
 		return nil, err
@@ -132,25 +107,4 @@ func decode[T any](answer []byte, err error) (*T, error) {
 		return nil, fmt.Errorf("cannot read the node's answer: %w", err)
 	}
 	return &doc, nil
-}
-
-func fetch[T any](a *app, what string) (*T, error) {
-	return request[T](a.call, wire.VerbStatus, wire.StatusRequest{What: what})
-}
-
-func enroll[T any](a *app, req wire.EnrollControl) (*T, error) {
-	return decode[T](a.call(wire.VerbEnrollControl, req.Append(nil)))
-}
-
-func queue[T any](a *app, op, id string) (*T, error) {
-	return request[T](a.call, wire.VerbQueue, wire.QueueRequest{Op: op, ID: id})
-}
-
-// change asks for one change of the fleet.
-func change(call caller, req wire.ChangeRequest) (*api.Done, error) {
-	answer, err := request[wire.ChangeAnswer](call, wire.VerbChange, req)
-	if err != nil {
-		return nil, err
-	}
-	return &api.Done{Text: cmp.Or(answer.Text, "done"), Revision: answer.Revision}, nil
 }

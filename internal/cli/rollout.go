@@ -24,21 +24,16 @@ func (a *app) rolloutCmd() *cobra.Command {
 		Args:  unknownCommand,
 		RunE:  func(*cobra.Command, []string) error { return a.rollout() },
 	}
-	forFleet := func(cmd *cobra.Command, _ []string) error { return a.done(queue[api.Done](a, cmd.Name(), "")) }
-	forMachine := func(cmd *cobra.Command, args []string) error {
-		_, m, err := a.member(args[0])
-		if err != nil {
-			return err
-		}
-		return a.done(queue[api.Done](a, cmd.Name(), m.ID))
-	}
+	pause := func(*cobra.Command, []string) error { return a.done(call(a, api.Pause, api.PauseRequest{})) }
+	resume := func(*cobra.Command, []string) error { return a.done(call(a, api.Resume, api.None{})) }
+
 	cmd.AddCommand(
-		&cobra.Command{Use: "pause", Short: "Configure no more machines", Args: takes(0, 0), RunE: forFleet},
-		&cobra.Command{Use: "resume", Short: "Continue a paused or stopped rollout", Args: takes(0, 0), RunE: forFleet},
+		&cobra.Command{Use: "pause", Short: "Configure no more machines", Args: takes(0, 0), RunE: pause},
+		&cobra.Command{Use: "resume", Short: "Continue a paused or stopped rollout", Args: takes(0, 0), RunE: resume},
 		&cobra.Command{Use: "hold MACHINE", Short: "Keep a machine out of rollouts",
-			Args: takes(1, 1), RunE: forMachine, ValidArgsFunction: a.completeMachine},
+			Args: takes(1, 1), RunE: a.changeMachine(api.Hold), ValidArgsFunction: a.completeMachine},
 		&cobra.Command{Use: "release MACHINE", Short: "Include a held machine again",
-			Args: takes(1, 1), RunE: forMachine, ValidArgsFunction: a.completeMachine},
+			Args: takes(1, 1), RunE: a.changeMachine(api.Release), ValidArgsFunction: a.completeMachine},
 	)
 	return cmd
 }
@@ -205,7 +200,7 @@ func (f *fleet) selected(word string) ([]member, error) {
 
 func (a *app) reapply(f *fleet, members []member) error {
 	return a.changeEach(members, func(m member) (*api.Done, error) {
-		done, err := queue[api.Done](a, "reprovision", m.ID)
+		done, err := call(a, api.Reapply, api.MachineRef{ID: m.ID})
 
 		leftOut := m.Configuration == plan.Held || m.Configuration == plan.Skipped
 		if err != nil && len(members) > 1 && leftOut {
@@ -220,7 +215,7 @@ func (a *app) tryHelper(word string) error {
 	if err != nil {
 		return err
 	}
-	run, err := queue[api.HelperRun](a, "run-helper", m.ID)
+	run, err := call(a, api.TryHelper, api.MachineRef{ID: m.ID})
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,6 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	"pace-node/internal/version"
-	"pace-node/internal/wire"
 )
 
 // RunFlag runs a one-shot flag of pace-node, such as --enroll-list, and returns the exit status.
@@ -67,14 +66,14 @@ func (a *app) runFlag(name, arg string) error {
 	case "enroll-list":
 		return a.printEnrollList()
 	case "enroll-approve":
-		return a.done(a.decide(wire.ControlApprove, id, key))
+		return a.done(a.decide(api.Approve, id, key))
 	case "enroll-reject":
 		if hasKey {
-			return a.done(a.decide(wire.ControlReject, id, key))
+			return a.done(a.decide(api.Reject, id, key))
 		}
-		return a.done(enroll[api.Done](a, wire.EnrollControl{Op: wire.ControlReject, ID: id}))
+		return a.done(call(a, api.Reject, api.JoinRef{ID: id}))
 	case "enroll-clear":
-		return a.done(enroll[api.Done](a, wire.EnrollControl{Op: wire.ControlClear}))
+		return a.done(call(a, api.ClearJoins, api.None{}))
 	case "enroll-auto-approve":
 		return a.done(a.autoApprove(arg))
 	case "cluster-status":
@@ -88,11 +87,11 @@ func (a *app) runFlag(name, arg string) error {
 		if err := f.checkVoterAddress(id, address); err != nil {
 			return err
 		}
-		return a.done(change(a.call, wire.ChangeRequest{Op: "admit", ID: id, Endpoint: address, Key: key}))
+		return a.done(call(a, api.Promote, api.PromoteRequest{ID: id, Endpoint: address, Key: key}))
 	case "cluster-admit-learner":
-		return a.done(change(a.call, wire.ChangeRequest{Op: "admit-learner", ID: id, Key: key}))
+		return a.done(call(a, api.AdmitLearner, api.LearnerRequest{ID: id, Key: key}))
 	case "cluster-forget":
-		return a.done(change(a.call, wire.ChangeRequest{Op: "forget", ID: id}))
+		return a.done(call(a, api.Remove, api.MachineRef{ID: id}))
 	case "cluster-set":
 		return a.done(a.set(arg))
 	}
@@ -180,7 +179,7 @@ func (a *app) printServiceChange(d api.ServiceChange, err error) error {
 }
 
 func (a *app) printEnrollList() error {
-	d, err := enroll[api.EnrollList](a, wire.EnrollControl{Op: wire.ControlList})
+	d, err := fetch(a, api.ListJoins)
 	if err != nil {
 		return err
 	}
@@ -235,7 +234,7 @@ func conditionLine(c api.ConditionStatus) string {
 }
 
 func (a *app) printFleetStatus() error {
-	d, err := fetch[api.FleetStatus](a, "cluster")
+	d, err := fetch(a, api.GetFleet)
 	if err != nil {
 		return err
 	}
@@ -291,7 +290,7 @@ func (a *app) nodeCmd() *cobra.Command {
 		Short: "Show this node's details and the fleet's pin, one per line",
 		Args:  takes(0, 0),
 		RunE: func(*cobra.Command, []string) error {
-			d, err := fetch[api.NodeStatus](a, "node")
+			d, err := fetch(a, api.GetNode)
 			if err != nil {
 				return err
 			}

@@ -72,7 +72,7 @@ func (a *app) status() error {
 	if err != nil {
 		return err
 	}
-	node, err := fetch[api.NodeStatus](a, "node")
+	node, err := fetch(a, api.GetNode)
 	if err != nil {
 		return err
 	}
@@ -286,7 +286,7 @@ func (a *app) dashboardCmd() *cobra.Command {
 		Args:        takes(0, 0),
 		Annotations: thisMachineOnly,
 		RunE: func(*cobra.Command, []string) error {
-			d, err := fetch[api.Dashboard](a, "dashboard")
+			d, err := fetch(a, api.OpenDashboard)
 			if err != nil {
 				return err
 			}

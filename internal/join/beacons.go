@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/membership"
 	"pace-node/internal/identity"
@@ -62,7 +63,7 @@ func (f *Finder) sendBeacon(beacon []byte) {
 		f.exchange.SendFailed(beacon)
 	}
 	if len(failed) == 0 {
-		board.Clear("beacons-failing")
+		board.Clear(conditions.BeaconsFailing)
 		return
 	}
 
@@ -71,12 +72,12 @@ func (f *Finder) sendBeacon(beacon []byte) {
 	switch {
 	case runtime.GOOS == "linux" && errors.Is(err, syscall.EPERM):
 		detail += fmt.Sprintf(". Allow outgoing UDP port %d in the firewall", failed[0].To.Port())
-		board.RaiseWith("beacons-failing", detail, "sudo nft list ruleset")
+		board.RaiseWith(conditions.BeaconsFailing, detail, "sudo nft list ruleset")
 	case runtime.GOOS == "darwin" && errors.Is(err, syscall.EHOSTUNREACH):
 		detail += ". Only the service works without the Local Network permission"
-		board.RaiseWith("beacons-failing", detail, "sudo pace-node --install-service")
+		board.RaiseWith(conditions.BeaconsFailing, detail, "sudo pace-node --install-service")
 	default:
-		board.Raise("beacons-failing", detail)
+		board.Raise(conditions.BeaconsFailing, detail)
 	}
 }
 
@@ -102,7 +103,7 @@ func (f *Finder) discovered(event discovery.Event) {
 		log.Warn("Ignoring a removed machine with a revoked key. It needs a new identity to join again",
 			"id", api.Word(event.ID), "from", event.From.String(), "key", event.Key.String(), "count", event.Count)
 	case discovery.EventSelfCloned, discovery.EventPeerCloned:
-		f.m.Board.RaiseBriefly("identity-cloned",
+		f.m.Board.RaiseBriefly(conditions.IdentityCloned,
 			"Two machines use the key of "+place.NameOf(event.ID)+": one is at "+event.From.Addr().String())
 	case discovery.EventSummaryWithheld:
 		log.Warn("Cannot announce this machine. Other machines will not discover it", "reason", event.Reason)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet/membership"
 	"pace-node/internal/join/discovery"
 	"pace-node/internal/join/formation"
@@ -42,7 +43,10 @@ type observations struct {
 }
 
 // foreignFleet is a warning about another fleet.
-type foreignFleet struct{ condition, detail string }
+type foreignFleet struct {
+	condition *conditions.Condition
+	detail    string
+}
 
 // CheckHealth updates the health checks about finding and joining a fleet. asked says that other machines ask to join.
 func (f *Finder) CheckHealth(place *membership.Place, asked bool) {
@@ -62,7 +66,7 @@ func (f *Finder) CheckHealth(place *membership.Place, asked bool) {
 func (f *Finder) checkJoin(place *membership.Place) {
 	switch {
 	case place.BoundTo != nil && place.State() == wire.StateSolitary:
-		f.m.Board.RaiseWith("join-failing", "This machine waits for the fleet "+api.Word(place.BoundTo.FleetID)+
+		f.m.Board.RaiseWith(conditions.JoinFailing, "This machine waits for the fleet "+api.Word(place.BoundTo.FleetID)+
 			", and joins no other. Give it an invite, or let it choose again", "pacectl leave")
 	case place.InFleet() || time.Since(f.health.lastFailure) > joinFailureExpiry:
 		f.clearJoinFailures()
@@ -70,7 +74,7 @@ func (f *Finder) checkJoin(place *membership.Place) {
 }
 
 func (f *Finder) checkInterfaces(place *membership.Place, searching bool) {
-	const id = "discovery-no-interface"
+	id := conditions.DiscoveryNoInterface
 	unusable := f.port != nil && f.usedInterfaces() == 0
 	hasAddress := slices.ContainsFunc(f.interfaces, func(c transport.InterfaceChoice) bool {
 		return c.Skip != transport.SkipDown && c.Addr.Addr().IsGlobalUnicast()
@@ -102,7 +106,7 @@ func (f *Finder) checkHeard(searching bool) {
 	}
 
 	onNetwork := f.usedInterfaces() > 0 && !f.m.Settings.DiscoveryLoopback
-	f.m.Board.Set(searching && silent && onNetwork, "nobody-heard", detail)
+	f.m.Board.Set(searching && silent && onNetwork, conditions.NobodyHeard, detail)
 }
 
 // checkProofs detects a firewall that lets beacons pass, but blocks the reply port.
@@ -118,7 +122,7 @@ func (f *Finder) checkProofs() {
 	f.health.counted = time.Now()
 	f.health.challenges = challenges
 	f.health.proofs = proofs
-	f.m.Board.Set(blocked, "peers-never-authenticated", fmt.Sprintf("Other machines are heard but cannot be "+
+	f.m.Board.Set(blocked, conditions.PeersNeverAuthenticated, fmt.Sprintf("Other machines are heard but cannot be "+
 		"authenticated. A firewall may block UDP port %d", f.port.AnsweringAddr().Port()))
 }
 
@@ -130,13 +134,13 @@ func (f *Finder) noteJoinFailure(endpoint, name string, err error) {
 
 	if time.Since(f.health.firstFailure) >= joinFailingAfter {
 		why, remedy := explainFailure(endpoint, name, err)
-		f.m.Board.RaiseWith("join-failing", "Cannot join the fleet at "+api.Word(endpoint)+": "+why, remedy)
+		f.m.Board.RaiseWith(conditions.JoinFailing, "Cannot join the fleet at "+api.Word(endpoint)+": "+why, remedy)
 	}
 }
 
 func (f *Finder) clearJoinFailures() {
 	f.health.firstFailure = time.Time{}
-	f.m.Board.Clear("join-failing")
+	f.m.Board.Clear(conditions.JoinFailing)
 }
 
 // noteSeed records the result of dialing endpoint, if it is a seed. It drops endpoints that are no longer seeds.
@@ -165,15 +169,15 @@ func (f *Finder) checkSeeds() {
 	}
 
 	if failed == "" || answered || f.m.Now().Established {
-		f.m.Board.Clear("seed-failing")
+		f.m.Board.Clear(conditions.SeedFailing)
 		return
 	}
 	why, remedy := explainFailure(failed, "", f.health.seeds[failed])
-	f.m.Board.RaiseWith("seed-failing", "Cannot reach the seed "+api.Word(failed)+": "+why, remedy)
+	f.m.Board.RaiseWith(conditions.SeedFailing, "Cannot reach the seed "+api.Word(failed)+": "+why, remedy)
 }
 
 func (f *Finder) showForeign() {
-	for _, condition := range []string{"foreign-fleet-visible", "fleet-split-healing"} {
+	for _, condition := range []*conditions.Condition{conditions.ForeignFleetVisible, conditions.FleetSplitHealing} {
 		var details []string
 		for _, other := range f.health.foreign {
 			if other.condition == condition {
@@ -192,9 +196,9 @@ func describeForeign(warning formation.Action, place *membership.Place) foreignF
 	}
 
 	if warning.Why.Split() {
-		return foreignFleet{condition: "fleet-split-healing", detail: detail}
+		return foreignFleet{condition: conditions.FleetSplitHealing, detail: detail}
 	}
-	return foreignFleet{condition: "foreign-fleet-visible", detail: detail}
+	return foreignFleet{condition: conditions.ForeignFleetVisible, detail: detail}
 }
 
 // explainForeign completes a sentence that starts with the other fleet.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet/membership"
 	"pace-node/internal/identity"
 	"pace-node/internal/join/formation"
@@ -112,7 +113,7 @@ func (f *Finder) dropInvite() {
 	f.stopInvite()
 	f.stopInvite = nil
 	f.formation.Invite(nil, "", false)
-	f.m.Board.Clear("invite-failed")
+	f.m.Board.Clear(conditions.InviteFailed)
 	f.tasks.Go(func() {
 		if err := invite.Remove(f.m.Dir.Path()); err != nil {
 			f.m.Log.Warn("Cannot delete the invite", "error", err.Error())
@@ -130,15 +131,15 @@ func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem err
 		case answer == nil:
 			problem = api.Busy("cannot use the invite yet: "+api.Sentence(err.Error()),
 				"the node keeps trying. To give up, run: pacectl leave")
-			f.m.Board.RaiseWith("invite-failed", "Cannot use the invite yet: "+err.Error(),
+			f.m.Board.RaiseWith(conditions.InviteFailed, "Cannot use the invite yet: "+err.Error(),
 				api.Command("pacectl doctor {host}", inv.Voters[0].Endpoint))
 			return
 		case answer.refused != "":
 			why := answer.refused + ", so this machine needs approval to join"
 			problem = api.Refuse(why, "on a voter, run pacectl approve, or create a new invite with pacectl invite")
-			f.m.Board.Raise("invite-failed", "The invite was refused: "+why)
+			f.m.Board.Raise(conditions.InviteFailed, "The invite was refused: "+why)
 		default:
-			f.m.Board.Clear("invite-failed")
+			f.m.Board.Clear(conditions.InviteFailed)
 		}
 
 		pin := inv.Pin()

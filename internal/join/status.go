@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/metrics"
 	"pace-node/internal/join/discovery"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/transport"
@@ -105,25 +106,25 @@ type countingPort interface {
 }
 
 // Measure sets the metrics of discovery and formation.
-func (f *Finder) Measure(snapshot *api.Snapshot) {
+func (f *Finder) Measure(snapshot *metrics.Snapshot) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
 	for _, row := range discovery.Counters {
-		snapshot.Set(row.Metric, float64(f.exchange.Count(row.Counter)))
+		snapshot.SetTotal(metrics.Discovery[row.Counter], float64(f.exchange.Count(row.Counter)))
 	}
 	for _, row := range formation.Counters {
-		snapshot.Set(row.Metric, float64(f.formation.Count(row.Counter)))
+		snapshot.SetTotal(metrics.Formation[row.Counter], float64(f.formation.Count(row.Counter)))
 	}
 
 	peers, _ := f.exchange.Peers(time.Now())
-	snapshot.Set("pace_discovery_peers", float64(peers))
-	snapshot.Set("pace_discovery_foreign_fleets", float64(len(f.exchange.Foreign(time.Now()))))
+	snapshot.Set(metrics.DiscoveryPeers, float64(peers))
+	snapshot.Set(metrics.DiscoveryForeignFleets, float64(len(f.exchange.Foreign(time.Now()))))
 
 	if sockets, ok := f.port.(countingPort); ok {
 		stats := sockets.Stats()
-		snapshot.Set("pace_discovery_send_errors_total", float64(stats.SendErrors))
-		snapshot.Set("pace_discovery_receive_errors_total", float64(stats.ReceiveErrors))
-		snapshot.Set("pace_discovery_receive_dropped_total", float64(stats.ReceiveDropped))
+		snapshot.SetTotal(metrics.DiscoverySendErrors, float64(stats.SendErrors))
+		snapshot.SetTotal(metrics.DiscoveryReceiveErrors, float64(stats.ReceiveErrors))
+		snapshot.SetTotal(metrics.DiscoveryReceiveDropped, float64(stats.ReceiveDropped))
 	}
 }

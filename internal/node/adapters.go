@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"net"
 
-	"pace-node/internal/api"
+	"pace-node/internal/api/server"
 	"pace-node/internal/fleet"
 	"pace-node/internal/node/backend"
 	"pace-node/internal/transport"
@@ -13,8 +13,7 @@ import (
 )
 
 func (n *Node) serveStream(ctx context.Context, s *transport.Session, stream net.Conn) {
-	hello, _, _ := s.Hello()
-	n.server.ServeStream(ctx, api.Peer{Key: s.Peer(), ID: hello.ID, Addr: s.RemoteAddr(), Session: s}, stream)
+	n.server.ServeStream(ctx, server.Peer{Key: s.Peer(), Addr: s.RemoteAddr(), Session: s}, stream)
 }
 
 // fleetAdapter implements agent.Node, provision.Node and rollout.Node.

@@ -13,6 +13,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/api/metrics"
+	"pace-node/internal/api/server"
+	"pace-node/internal/api/socket"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/leader"
@@ -51,7 +55,7 @@ type Config struct {
 // Node is one running node. It is safe for concurrent use.
 type Node struct {
 	backend *backend.Backend // holds the components
-	server  *api.Server
+	server  *server.Server
 
 	ctx     context.Context // ends when the node stops
 	cancel  context.CancelFunc
@@ -90,7 +94,7 @@ func (n *Node) start(cfg Config) error {
 	n.onStop(func() { port.Close() })
 	var admin net.Listener
 	if cfg.AdminSocket != "" {
-		if admin, err = api.ListenAdmin(cfg.AdminSocket); err != nil {
+		if admin, err = socket.Listen(cfg.AdminSocket); err != nil {
 			return fmt.Errorf("cannot open the admin socket %s: %w", cfg.AdminSocket, err)
 		}
 		n.onStop(func() { admin.Close() })
@@ -117,10 +121,10 @@ func (n *Node) start(cfg Config) error {
 
 // openState locks the state directory, and reads or creates this machine's identity.
 func (n *Node) openState(cfg Config) (env membership.Env, err error) {
-	log, board := cfg.Logger, api.NewBoard(cfg.Logger)
+	log, board := cfg.Logger, conditions.NewBoard(cfg.Logger)
 	env = membership.Env{
 		Settings: cfg.Settings, Started: time.Now(),
-		Log: log, Limited: limit.NewLog(log), Board: board, Metrics: api.NewMetrics(board, log),
+		Log: log, Limited: limit.NewLog(log), Board: board, Metrics: metrics.New(board, log),
 		Network: cfg.Network, HostName: cfg.HostName, Entropy: cfg.Entropy, Random: cfg.Random,
 		Failpoint: cfg.Failpoint, NoSync: cfg.NoSync,
 	}
@@ -159,7 +163,7 @@ func (n *Node) openComponents(cfg Config, env membership.Env, listen net.Addr) (
 	b.Leader = leader.New(b.Manager, b.Finder, b.Provisioner.Lead, b.Rollout.Lead)
 	b.Health = health.New(b.Manager, b.Finder)
 
-	n.server = api.NewServer(api.ServerConfig{Backend: b, Logger: b.Log, Metrics: b.Metrics})
+	n.server = server.New(server.Config{Backend: b, Logger: b.Log, Metrics: b.Metrics})
 	hub := transport.NewHub(transport.HubConfig{
 		Key: b.Key, Logger: b.Log, Dialer: cfg.Network.Dial,
 		Admission: transport.Admission{Known: b.Knows, Member: b.IsMember},

@@ -15,6 +15,8 @@ import (
 	"testing/synctest"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/api/metrics"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
@@ -51,7 +53,7 @@ func simulate(t *testing.T, o config.ProvisionConfig, test func(*testing.T, *tes
 		log := slog.New(slog.DiscardHandler)
 		o.Workers = 1
 		f.Service = must(New(Config{
-			Node: f, Agent: f, Options: o, Board: api.NewBoard(log), Metrics: api.NewMetrics(nil, log), Logger: log,
+			Node: f, Agent: f, Options: o, Board: conditions.NewBoard(log), Metrics: metrics.New(nil, log), Logger: log,
 			Failpoint: func(string) {},
 		}))
 		f.cfg.Metrics.SetSource(f.Measure)
@@ -156,15 +158,16 @@ func (f *testFleet) announce(id string) {
 	synctest.Wait()
 }
 
-func (f *testFleet) do(op, id string) (json.RawMessage, error) {
+// do calls a handler as the leader's administrator. It must succeed.
+func do[In, Out any](f *testFleet, handler func(context.Context, api.Sender, In) (Out, error), request In) Out {
 	synctest.Wait()
-	return f.Queue(f.t.Context(), wire.QueueRequest{Op: op, ID: id, Reason: "lunch"}, keyOf("leader").String(), true)
+	return must(handler(f.t.Context(), api.Sender{Key: keyOf("leader"), Local: true}, request))
 }
 
 // expect checks a machine's state, and how often it was configured.
 func (f *testFleet) expect(id string, state queue.State, configured int) api.QueueEntry {
 	f.t.Helper()
-	entry := must(wire.DecodeDocument[api.QueueShow](must(f.do("show", id)))).Entry
+	entry := do(f, f.ShowQueue, api.MachineRef{ID: id}).Entry
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if got := f.machines[id].configured; entry.State != state || got != configured {

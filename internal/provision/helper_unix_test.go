@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/config"
-	"pace-node/internal/wire"
 )
 
 func script(t *testing.T, text string) config.ProvisionConfig {
@@ -53,7 +53,7 @@ func TestOnlyTheLocalAdministratorSeesStderr(t *testing.T) {
 	simulate(t, script(t, "#!/bin/sh\necho SECRET >&2"), func(t *testing.T, f *testFleet) {
 		f.join("a")
 		for _, local := range []bool{true, false} {
-			_, err := f.Queue(t.Context(), wire.QueueRequest{Op: "run-helper", ID: "a"}, "", local)
+			_, err := f.TryHelper(t.Context(), api.Sender{Local: local}, api.MachineRef{ID: "a"})
 			equal(t, strings.Contains(err.Error(), "SECRET"), local)
 		}
 	})

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/provision/queue"
@@ -19,8 +21,7 @@ import (
 const (
 	parallelQueries = 64
 	// slowQuery is when a query gives up its slot, so that silent machines do not delay the rest.
-	slowQuery    = 150 * time.Millisecond
-	failingCheck = "provisioning-failing"
+	slowQuery = 150 * time.Millisecond
 )
 
 var commitBackoff = limit.Backoff{First: time.Second, Max: time.Minute}
@@ -53,7 +54,7 @@ func (s *Service) Lead(term context.Context) {
 	if !errors.Is(s.helperProblem(), errNoHelper) {
 		s.cfg.Logger.Info("Provisioner started", "event", "startup", "component", "provisioner")
 	}
-	s.count("pace_provision_leader_changes_total")
+	s.count(metrics.ProvisionLeaderChanges)
 	s.checkHelper()
 	l.updateFailing()
 	s.leader.Store(l)
@@ -66,7 +67,7 @@ func (s *Service) Lead(term context.Context) {
 
 	l.mu.Lock()
 	if s.leader.CompareAndSwap(l, nil) {
-		s.cfg.Board.Clear(failingCheck)
+		s.cfg.Board.Clear(conditions.ProvisioningFailing)
 	}
 	l.mu.Unlock()
 	s.updateHealth()
@@ -123,7 +124,7 @@ func (l *leader) discover() {
 
 // round queries all connected members. Each answer is queued as it arrives, so nothing waits for silent machines.
 func (l *leader) round() {
-	l.count("pace_provision_discover_cycles_total")
+	l.count(metrics.ProvisionDiscoverCycles)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	slots := make(semaphore, parallelQueries)
@@ -169,11 +170,11 @@ func (l *leader) add(r queue.Request) queue.Verdict {
 	case verdict != queue.Accepted && verdict != queue.RunsAgain:
 		l.refused(r.ID, verdict)
 	case r.Source == queue.SourceDiscovery:
-		l.count("pace_provision_discovered_total")
+		l.count(metrics.ProvisionDiscovered)
 	case r.Source == queue.SourceEvent:
-		l.count("pace_provision_event_discovered_total")
+		l.count(metrics.ProvisionEventDiscovered)
 	case r.Source == queue.SourceRetry && record.Attempts > 0:
-		l.count("pace_provision_retries_total", record.Stage)
+		l.count(metrics.ProvisionRetries.With(record.Stage))
 	}
 	l.wakeDispatcher.Send()
 	return verdict
@@ -181,7 +182,7 @@ func (l *leader) add(r queue.Request) queue.Verdict {
 
 // refused counts a refusal. It also logs those that mean that the leader cannot keep up.
 func (l *leader) refused(id string, verdict queue.Verdict) {
-	l.count("pace_provision_refused_total", string(verdict))
+	l.count(metrics.ProvisionRefused.With(string(verdict)))
 
 	switch verdict {
 	case queue.Full:
@@ -346,20 +347,20 @@ func (l *leader) report(job queue.Job, r *run, result queue.Result) {
 	switch result.Outcome {
 	case queue.Provisioned:
 		r.leave()
-		l.cfg.Metrics.Observe("pace_provision_duration_seconds", time.Since(job.Added))
-		l.count("pace_provision_provisioned_total")
+		l.cfg.Metrics.Observe(metrics.ProvisionDurationSeconds, time.Since(job.Added))
+		l.count(metrics.ProvisionProvisioned)
 		if job.ID != l.node.ID() { // The agent has logged this machine's own configuration.
 			l.cfg.Logger.Info("Configured "+api.Word(cmp.Or(r.member.Name, job.ID)),
 				"event", "provisioned", "id", job.ID, "digest", result.Digest)
 		}
 	case queue.Deferred:
-		l.count("pace_provision_deferred_total")
+		l.count(metrics.ProvisionDeferred)
 	case queue.ShutDown:
-		l.count("pace_provision_shutdowns_total")
+		l.count(metrics.ProvisionShutdowns)
 	case queue.Error:
-		l.count("pace_provision_errors_total", result.Stage)
+		l.count(metrics.ProvisionErrors.With(result.Stage))
 		if result.Unreachable {
-			l.count("pace_provision_unreachable_total")
+			l.count(metrics.ProvisionUnreachable)
 		}
 		name, cause := l.name(job.ID), result.Error+r.stderr
 		l.log.Warn("failed "+job.ID, "Cannot configure "+name+": "+cause+". For details, run: pacectl show "+name,
@@ -372,7 +373,7 @@ func (l *leader) report(job queue.Job, r *run, result queue.Result) {
 func (l *leader) updateFailing() {
 	count, id := l.queue.Failing()
 	if count == 0 || l.term.Err() != nil {
-		l.cfg.Board.Clear(failingCheck)
+		l.cfg.Board.Clear(conditions.ProvisioningFailing)
 		return
 	}
 	name := l.name(id)
@@ -380,5 +381,5 @@ func (l *leader) updateFailing() {
 	if count > 1 {
 		detail += fmt.Sprintf(" (and %d more)", count-1)
 	}
-	l.cfg.Board.Raise(failingCheck, detail, name)
+	l.cfg.Board.Raise(conditions.ProvisioningFailing, detail, name)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/provision/queue"
@@ -91,7 +92,7 @@ func TestFailedRequests(t *testing.T) {
 			f.fail("a", "", nil)
 			time.Sleep(40 * time.Second)
 			f.expect("a", "confirmed", 1)
-			equal(t, f.cfg.Board.Raised(failingCheck), false)
+			equal(t, f.cfg.Board.Raised(conditions.ProvisioningFailing), false)
 		})
 	}
 }
@@ -136,7 +137,7 @@ func TestOperatorRequestOutlivesTheLeader(t *testing.T) {
 		f.join("a")
 		f.announce("a")
 		f.fail("a", "inventory", errHang)
-		must(f.do("reprovision", "a"))
+		do(f, f.Reapply, api.MachineRef{ID: "a"})
 		equal(t, f.expect("a", "running", 1).Stage, "inventory")
 		f.fail("a", "", nil)
 		f.elect()
@@ -180,7 +181,7 @@ func TestPause(t *testing.T) {
 		f.fail("busy", "", nil)
 		time.Sleep(time.Hour)
 		f.metrics("paused 1", "discover_cycles_total 1", `refused_total{reason="paused"} 1`, "provisioned_total 0")
-		equal(t, must(wire.DecodeDocument[api.QueueList](must(f.do("list", "")))).By.Reason, "lunch")
+		equal(t, do(f, f.ListQueue, api.None{}).By.Reason, "lunch")
 		commit(fleet.Set(fleet.SettingProvisionPaused, "false", "", 1))
 		f.metrics("paused 0", "provisioned_total 3")
 	})
@@ -194,8 +195,8 @@ func TestLeaderWithoutItsHelperWarnsAndRecovers(t *testing.T) {
 		f.join("a")
 		f.elect()
 		f.expect("a", "none", 0)
-		equal(t, f.cfg.Board.Raised("provisioning-paused"), true)
-		equal(t, f.cfg.Board.Raised("provisioning-helper-missing"), true)
+		equal(t, f.cfg.Board.Raised(conditions.ProvisioningPaused), true)
+		equal(t, f.cfg.Board.Raised(conditions.ProvisioningHelperMissing), true)
 		equal(t, os.Rename(file+"2", file), nil)
 		time.Sleep(time.Minute)
 		f.expect("a", "confirmed", 1)
@@ -224,7 +225,7 @@ func TestDryRunWithholdsValues(t *testing.T) {
 		"server_claims":{"a":"SECRET"},"pace":{"files":{"motd":{"text":"SECRET"}}}}`}
 	simulate(t, o, func(t *testing.T, f *testFleet) {
 		f.join("a")
-		out := string(must(f.do("run-helper", "a")))
+		out := string(encode(do(f, f.TryHelper, api.MachineRef{ID: "a"})))
 		for _, want := range []string{`"identity":"a","csr":null`, `"inventory":"{`, `"labels":{}`, `"motd"`} {
 			if !strings.Contains(out, want) || strings.Contains(out, "SECRET") {
 				t.Errorf("want %s and no secret in %s", want, out)

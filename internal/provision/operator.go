@@ -2,9 +2,7 @@ package provision
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"time"
 
 	"pace-node/internal/api"
@@ -19,39 +17,52 @@ const (
 	leaderTimeout = 2 * time.Second
 )
 
-// Queue answers wire.VerbQueue. actor is the key for the audit log. local means this machine's administrator.
-func (s *Service) Queue(ctx context.Context, r wire.QueueRequest, actor string, local bool) (json.RawMessage, error) {
-	if r.Op == "list" || r.Op == "show" {
-		return s.read(ctx, r)
+// Reapply configures a machine again.
+func (s *Service) Reapply(ctx context.Context, from api.Sender, r api.MachineRef) (api.Done, error) {
+	l, member, err := s.leaderFor(ctx, r.ID)
+	if err != nil {
+		return api.Done{}, err
 	}
-	if r.Op != "run-helper" && s.node.Describe().Mode == "pending" {
-		// A change would establish this machine's own fleet, which ends its join request.
-		return nil, api.Refuse("this machine is waiting to join another fleet", "Run this on a voter of that fleet.")
+	text, err := l.reapply(ctx, member)
+	if err != nil {
+		return api.Done{}, err
 	}
+	s.audit(ctx, from, "queue-reprovision", r.ID, "")
+	return s.done(text), nil
+}
+
+// TryHelper runs the helper for one machine, and changes nothing.
+func (s *Service) TryHelper(ctx context.Context, from api.Sender, r api.MachineRef) (api.HelperRun, error) {
+	l, member, err := s.leaderFor(ctx, r.ID)
+	if err != nil {
+		return api.HelperRun{}, err
+	}
+	run, err := l.dryRun(ctx, member.ID, from.Local)
+	if err != nil {
+		return api.HelperRun{}, err
+	}
+	return *run, nil
+}
+
+// leaderFor returns this node's leader, and the member that an operation names.
+func (s *Service) leaderFor(ctx context.Context, id string) (*leader, fleet.Member, error) {
 	l := s.awaitTerm(ctx)
 	if l == nil {
-		return nil, s.node.NotLeader()
+		return nil, fleet.Member{}, s.node.NotLeader()
 	}
+	member, ok := s.node.View().Member(id)
+	if !ok {
+		return nil, member, notMember(id)
+	}
+	return l, member, nil
+}
 
-	var text string
-	var err error
-	switch m, member := s.node.View().Member(r.ID); {
-	case !member:
-		return nil, notMember(r.ID)
-	case r.Op == "reprovision":
-		text, err = l.reapply(ctx, m)
-	case r.Op == "run-helper":
-		return l.dryRun(ctx, m.ID, local)
-	default:
-		err = api.Refuse(fmt.Sprintf("unknown operation %q", r.Op), "Use the same version of pacectl and pace-node.")
-	}
-	if err != nil {
-		return nil, err
-	}
-	if err := s.node.Propose(ctx, fleet.Audit("queue-"+r.Op, r.ID, r.Reason, actor, time.Now().Unix())); err != nil {
+// audit records an action that has already happened.
+func (s *Service) audit(ctx context.Context, from api.Sender, what, subject, detail string) {
+	entry := fleet.Audit(what, subject, detail, from.Key.String(), time.Now().Unix())
+	if err := s.node.Propose(ctx, entry); err != nil {
 		s.cfg.Logger.Warn("Cannot record an action. It will be missing from pacectl log", "error", err.Error())
 	}
-	return s.done(text), nil
 }
 
 // awaitTerm returns this node's leader, or nil. It covers the moment between an election and the call of Lead.
@@ -103,7 +114,7 @@ func (l *leader) reprovision(id string) (string, error) {
 }
 
 // dryRun runs the helper for one machine, which validates the answer without storing it.
-func (l *leader) dryRun(ctx context.Context, id string, local bool) (json.RawMessage, error) {
+func (l *leader) dryRun(ctx context.Context, id string, local bool) (*api.HelperRun, error) {
 	if err := l.helperProblem(); errors.Is(err, errNoHelper) {
 		return nil, api.Refuse(err.Error(),
 			"On the leader, run: sudo pace-node --install-service --provision-helper=PATH")
@@ -113,7 +124,7 @@ func (l *leader) dryRun(ctx context.Context, id string, local bool) (json.RawMes
 	}
 	out, err := l.newRun(ctx, id, l.record(id)).try()
 	if err == nil {
-		return encode(out), nil
+		return out, nil
 	}
 	text := classify(err).Error
 	if failure, ok := errors.AsType[*helperError](err); ok && local {
@@ -147,8 +158,8 @@ func (r *run) try() (*api.HelperRun, error) {
 	return out, err
 }
 
-func (s *Service) done(text string) json.RawMessage {
-	return encode(api.Done{V: api.DocumentVersion, Text: text, Revision: s.node.View().Revision()})
+func (s *Service) done(text string) api.Done {
+	return api.Done{V: api.DocumentVersion, Text: text, Revision: s.node.View().Revision()}
 }
 
 func notMember(id string) error {

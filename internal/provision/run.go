@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/provision/queue"
@@ -97,7 +98,7 @@ func (r *run) provision() (queue.Result, error) {
 	start := time.Now()
 	a, err := r.helper.run(r.ctx, r.input())
 	if r.helper.argv != nil {
-		r.cfg.Metrics.Observe("pace_provision_helper_seconds", time.Since(start))
+		r.cfg.Metrics.Observe(metrics.ProvisionHelperSeconds, time.Since(start))
 	}
 	if err != nil {
 		return queue.Result{}, r.helperFailed(err)
@@ -157,7 +158,7 @@ func (r *run) helperFailed(err error) error {
 	if !ok {
 		return err
 	}
-	r.count("pace_provision_helper_errors_total", failure.reason)
+	r.count(metrics.ProvisionHelperErrors.With(failure.reason))
 	if r.stderr = failure.stderr; r.stderr != "" {
 		err = fmt.Errorf("%w; the leader's log has its output", err)
 	}
@@ -240,11 +241,11 @@ func (s *Service) call(ctx context.Context, id, rpc string, verb wire.Verb, payl
 	}
 	start := time.Now()
 	answer, err := s.node.Call(ctx, id, verb, payload)
-	s.cfg.Metrics.Observe("pace_provision_rpc_seconds", time.Since(start), rpc)
+	s.cfg.Metrics.Observe(metrics.ProvisionRPCSeconds.With(rpc), time.Since(start))
 	if err == nil {
 		return json.Unmarshal(answer, out)
 	}
-	s.count("pace_provision_rpc_errors_total", rpc)
+	s.count(metrics.ProvisionRPCErrors.With(rpc))
 	if _, refused := errors.AsType[*wire.Error](err); refused {
 		return fmt.Errorf("%s was refused: %w", rpc, err)
 	}

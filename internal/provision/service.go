@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/api/metrics"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
@@ -63,8 +65,8 @@ type Config struct {
 	Options   config.ProvisionConfig
 	Agent     Agent
 	Rollout   Rollout
-	Board     *api.Board
-	Metrics   *api.Metrics
+	Board     *conditions.Board
+	Metrics   *metrics.Registry
 	Logger    *slog.Logger
 	Failpoint func(string) // called at each failpoint, for crash tests
 }
@@ -151,7 +153,8 @@ func (s *Service) Announced(id string, a wire.Announce) {
 
 // updateHealth reports why machines are not configured. A fleet without any helper is normal.
 func (s *Service) updateHealth() {
-	const missing, paused = "provisioning-helper-missing", "provisioning-paused"
+	missing := conditions.ProvisioningHelperMissing
+	paused := conditions.ProvisioningPaused
 	s.healthMu.Lock()
 	defer s.healthMu.Unlock()
 	v, board, problem := s.node.View(), s.cfg.Board, s.helperProblem()
@@ -185,10 +188,10 @@ func (s *Service) updateHealth() {
 }
 
 // Measure sets the gauges for one scrape.
-func (s *Service) Measure(out *api.Snapshot) {
+func (s *Service) Measure(out *metrics.Snapshot) {
 	l := s.leader.Load()
 	if l == nil || s.paused() {
-		out.Set("pace_provision_paused", 1)
+		out.Set(metrics.ProvisionPaused, 1)
 	}
 	if l == nil {
 		return
@@ -196,13 +199,13 @@ func (s *Service) Measure(out *api.Snapshot) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	stats := l.queue.Stats(time.Now())
-	out.Set("pace_provision_busy_workers", float64(len(l.workers)))
-	out.Set("pace_provision_work_queue_entries", float64(stats.Waiting))
-	out.Set("pace_provision_waiting_nodes", float64(stats.Tracked))
-	out.Set("pace_provision_oldest_entry_seconds", stats.Oldest.Seconds())
+	out.Set(metrics.ProvisionBusyWorkers, float64(len(l.workers)))
+	out.Set(metrics.ProvisionWorkQueueEntries, float64(stats.Waiting))
+	out.Set(metrics.ProvisionWaitingNodes, float64(stats.Tracked))
+	out.Set(metrics.ProvisionOldestEntrySeconds, stats.Oldest.Seconds())
 }
 
-func (s *Service) count(metric string, labels ...string) { s.cfg.Metrics.Add(metric, 1, labels...) }
+func (s *Service) count(counter metrics.Counter) { s.cfg.Metrics.Add(counter, 1) }
 
 func (s *Service) connected(id string) bool { return id == s.node.ID() || s.node.Connected(id) }
 

@@ -3,7 +3,7 @@ package provision
 import (
 	"cmp"
 	"context"
-	"encoding/json"
+	"errors"
 	"slices"
 	"strings"
 
@@ -11,25 +11,36 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/provision/queue"
-	"pace-node/internal/wire"
 )
 
 const learnerNote = "a learner knows only its own configuration status"
 
-// read answers list and show. A voter asks the leader first, because only the leader knows what is running.
-func (s *Service) read(ctx context.Context, r wire.QueueRequest) (json.RawMessage, error) {
-	view := s.node.Describe()
-	if leader := s.node.LeaderID(); view.Mode == "voter" && leader != "" && leader != s.node.ID() {
-		ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
-		defer cancel()
-		if answer, err := s.node.Call(ctx, leader, wire.VerbQueue, encode(r)); err == nil {
-			return answer, nil
-		}
+// ListQueue returns the provisioning queue.
+func (s *Service) ListQueue(ctx context.Context, _ api.Sender, _ api.None) (api.QueueList, error) {
+	if list, err := api.ListQueue.Call(ctx, s.askLeader, api.None{}); err == nil {
+		return list, nil
 	}
-	if r.Op == "list" {
-		return encode(s.list(view)), nil
+	return s.list(s.node.Describe()), nil
+}
+
+// ShowQueue returns one machine's provisioning history.
+func (s *Service) ShowQueue(ctx context.Context, _ api.Sender, r api.MachineRef) (api.QueueShow, error) {
+	if history, err := api.ShowQueue.Call(ctx, s.askLeader, r); err == nil {
+		return history, nil
 	}
-	return s.show(ctx, view, r.ID)
+	return s.show(ctx, s.node.Describe(), r.ID)
+}
+
+// askLeader is an api.Caller for a voter that does not lead. Only the leader knows what is running.
+func (s *Service) askLeader(ctx context.Context, r api.Request) ([]byte, error) {
+	leader := s.node.LeaderID()
+	if s.node.Describe().Mode != "voter" || leader == "" || leader == s.node.ID() {
+		return nil, errors.New("there is no leader to ask")
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	defer cancel()
+	return s.node.Call(ctx, leader, r.Verb, r.Payload)
 }
 
 func (s *Service) list(view api.View) api.QueueList {
@@ -61,14 +72,14 @@ func (s *Service) list(view api.View) api.QueueList {
 	return out
 }
 
-func (s *Service) show(ctx context.Context, view api.View, id string) (json.RawMessage, error) {
+func (s *Service) show(ctx context.Context, view api.View, id string) (api.QueueShow, error) {
 	m, member := s.node.View().Member(id)
 	self := id == s.node.ID()
 	switch {
 	case !member:
-		return nil, notMember(id)
+		return api.QueueShow{}, notMember(id)
 	case view.Mode == "learner" && !self:
-		return nil, api.Refuse(learnerNote, "Run this on a voter. To find one, run: pacectl machines")
+		return api.QueueShow{}, api.Refuse(learnerNote, "Run this on a voter. To find one, run: pacectl machines")
 	}
 	out := api.QueueShow{
 		V: api.DocumentVersion, View: view, Entry: s.entry(m), Outcomes: []api.QueueOutcome{},
@@ -84,7 +95,7 @@ func (s *Service) show(ctx context.Context, view api.View, id string) (json.RawM
 	if self && !view.Leads || view.Leads && m.Deployment.Tried.Serial != 0 {
 		out.Output = s.cfg.Rollout.Output(ctx, id)
 	}
-	return encode(out), nil
+	return out, nil
 }
 
 // pausedBy returns who paused the rollout and why, or nil if the audit log no longer has it.

@@ -8,7 +8,6 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
 	"pace-node/internal/limit"
 )
 
@@ -124,7 +123,7 @@ func (s *Service) tryWitness(ctx context.Context, id string, wanted paths) (work
 
 	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
 	defer cancel()
-	if seen, err := s.askWitness(ctx, id); err == nil {
+	if seen, err := api.Witness.Call(ctx, s.caller(id), api.None{}); err == nil {
 		note(pathSession, true)
 		note(pathFleetIn, seen.FleetPort)
 		note(pathRaftIn, seen.RaftPort)
@@ -147,11 +146,11 @@ func (s *Service) catchUp(ctx context.Context, revision uint64) bool {
 }
 
 // Witness tries new connections to the sender, if that is a voter. A learner cannot make others dial anywhere.
-func (s *Service) Witness(ctx context.Context, from identity.PublicKey) (api.Witnessed, error) {
+func (s *Service) Witness(ctx context.Context, from api.Sender, _ api.None) (api.Witnessed, error) {
 	v := s.node.View()
 	seen := api.Witnessed{Revision: v.Revision()}
 
-	if sender, _ := v.ByKey(from); sender.Role == fleet.RoleVoter {
+	if sender, _ := v.ByKey(from.Key); sender.Role == fleet.RoleVoter && !from.Local {
 		seen.FleetPort = s.node.ReachesFleetPort(ctx, sender.ID)
 		seen.RaftPort = s.node.ReachesRaftPort(ctx, sender.ID)
 	}

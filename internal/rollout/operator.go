@@ -8,29 +8,28 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
 	"pace-node/internal/rollout/plan"
 )
 
 const progressHint = "To see the progress, run: pacectl rollout"
 
 // Pause stops granting turns. The provisioning queue obeys the same setting.
-func (s *Service) Pause(ctx context.Context, from identity.PublicKey, reason string) (api.Done, error) {
+func (s *Service) Pause(ctx context.Context, from api.Sender, request api.PauseRequest) (api.Done, error) {
 	if s.node.View().Bool(fleet.SettingProvisionPaused) {
 		return api.Done{}, api.Refuse("the rollout is already paused", progressHint)
 	}
 
-	by := from.String()
+	by := from.Key.String()
 	now := time.Now().Unix()
 	return s.change(ctx, "The rollout is paused. Running steps will finish.",
 		fleet.Set(fleet.SettingProvisionPaused, "true", by, now),
-		fleet.Audit("queue-pause", "", reason, by, now))
+		fleet.Audit("queue-pause", "", request.Reason, by, now))
 }
 
 // Resume ends a pause, or else continues despite failures.
 // It never does both, because a canary may have failed unseen during the pause.
-func (s *Service) Resume(ctx context.Context, from identity.PublicKey) (api.Done, error) {
-	by := from.String()
+func (s *Service) Resume(ctx context.Context, from api.Sender, _ api.None) (api.Done, error) {
+	by := from.Key.String()
 	now := time.Now().Unix()
 	unpause := fleet.Set(fleet.SettingProvisionPaused, "false", by, now)
 	audit := fleet.Audit("queue-resume", "", "", by, now)
@@ -49,15 +48,15 @@ func (s *Service) Resume(ctx context.Context, from identity.PublicKey) (api.Done
 }
 
 // Hold keeps a machine out of rollouts.
-func (s *Service) Hold(ctx context.Context, from identity.PublicKey, id string) (api.Done, error) {
-	hold := fleet.Hold(id, true, from.String(), time.Now().Unix())
-	return s.change(ctx, s.name(id)+" gets no bundles until you release it.", hold)
+func (s *Service) Hold(ctx context.Context, from api.Sender, machine api.MachineRef) (api.Done, error) {
+	hold := fleet.Hold(machine.ID, true, from.Key.String(), time.Now().Unix())
+	return s.change(ctx, s.name(machine.ID)+" gets no bundles until you release it.", hold)
 }
 
 // Release includes a held machine again.
-func (s *Service) Release(ctx context.Context, from identity.PublicKey, id string) (api.Done, error) {
-	release := fleet.Hold(id, false, from.String(), time.Now().Unix())
-	return s.change(ctx, s.name(id)+" gets bundles again.", release)
+func (s *Service) Release(ctx context.Context, from api.Sender, machine api.MachineRef) (api.Done, error) {
+	release := fleet.Hold(machine.ID, false, from.Key.String(), time.Now().Unix())
+	return s.change(ctx, s.name(machine.ID)+" gets bundles again.", release)
 }
 
 // change commits commands in order, and answers with text.

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
 	"pace-node/internal/limit"
 	"pace-node/internal/rollout/bundle"
 )
@@ -47,16 +47,16 @@ func PushRequests(file []byte, policy fleet.Policy) (requests []api.PushRequest)
 }
 
 // Push receives one part of a bundle. The last part starts the rollout.
-func (s *Service) Push(ctx context.Context, from identity.PublicKey, request api.PushRequest) error {
+func (s *Service) Push(ctx context.Context, from api.Sender, request api.PushRequest) (api.None, error) {
 	if complete, err := s.receive(request); err != nil || !complete {
-		return err
+		return api.None{}, err
 	}
-	err := s.commit(ctx, request, from.String())
+	err := s.commit(ctx, request, from.Key.String())
 
 	s.upload.Lock()
 	defer s.upload.Unlock()
 	s.upload.committing = false
-	return err
+	return api.None{}, err
 }
 
 // receive stores a part, and reports whether it was the last.
@@ -74,7 +74,7 @@ func (s *Service) receive(request api.PushRequest) (complete bool, err error) {
 	if err := s.store.writePart(request.Bundle, request.Offset, request.Part); err != nil {
 		return false, s.explainDisk(err)
 	}
-	s.cfg.Board.Clear("bundle-store-unwritable")
+	s.cfg.Board.Clear(conditions.BundleStoreUnwritable)
 
 	u.committing = request.Offset+int64(len(request.Part)) == request.Bundle.Size
 	if !u.committing {
@@ -93,7 +93,7 @@ func (s *Service) explainDisk(err error) error {
 
 	name := s.name(s.node.ID())
 	cause := fmt.Sprintf("%s cannot write the bundle to its disk, in %s: %v", name, s.cfg.Dir, failure.Err)
-	s.cfg.Board.RaiseBriefly("bundle-store-unwritable", cause)
+	s.cfg.Board.RaiseBriefly(conditions.BundleStoreUnwritable, cause)
 	return api.Refuse(cause, "Nothing was pushed. On "+name+": "+api.Command(api.ShowDisk, s.cfg.Dir))
 }
 

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/rollout/bundle"
@@ -52,7 +53,7 @@ type Config struct {
 	Home    bundle.Home
 	Runner  bundle.Options
 	Machine func() bundle.Request // returns this machine's Name, Labels and Provisioned
-	Board   *api.Board
+	Board   *conditions.Board
 	Logger  *slog.Logger
 }
 
@@ -127,12 +128,11 @@ func (s *Service) call(ctx context.Context, id string, verb wire.Verb, request a
 	return s.node.Call(ctx, id, verb, payload)
 }
 
-func (s *Service) askWitness(ctx context.Context, id string) (api.Witnessed, error) {
-	answer, err := s.call(ctx, id, wire.VerbStatus, wire.StatusRequest{What: "witness"})
-	if err != nil {
-		return api.Witnessed{}, err
+// caller sends operations to another machine.
+func (s *Service) caller(id string) api.Caller {
+	return func(ctx context.Context, request api.Request) ([]byte, error) {
+		return s.node.Call(ctx, id, request.Verb, request.Payload)
 	}
-	return wire.DecodeDocument[api.Witnessed](answer)
 }
 
 // backoff returns the wait after a number of earlier failures.

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
@@ -72,13 +74,13 @@ func DescribeMachine(v *fleet.View, m *fleet.Member, facts plan.Facts, out *api.
 }
 
 // Measure sets the gauges for one scrape. Only the leader has them, so that a sum counts each machine once.
-func (s *Service) Measure(out *api.Snapshot) {
+func (s *Service) Measure(out *metrics.Snapshot) {
 	v := s.node.View()
 	if s.leader.Load() == nil || v.Rollout() == nil {
 		return
 	}
 	facts := s.Facts(v)
-	out.Set("pace_rollout_stage", 1, plan.Next(v, facts).Stage.String())
+	out.Set(metrics.RolloutStage.With(plan.Next(v, facts).Stage.String()), 1)
 
 	machines := map[plan.State]float64{}
 	for m := range v.Members() {
@@ -86,7 +88,7 @@ func (s *Service) Measure(out *api.Snapshot) {
 		machines[state]++
 	}
 	for state, count := range machines {
-		out.Set("pace_rollout_machines", count, state.String())
+		out.Set(metrics.RolloutMachines.With(state.String()), count)
 	}
 }
 
@@ -95,9 +97,9 @@ func (s *Service) showHealth(v *fleet.View, facts plan.Facts, step plan.Step) {
 	stopsGroup := func(setback fleet.Setback) bool { return setback.Effect == fleet.StopsGroup }
 	groupStopped := step.Stage != plan.Paused && slices.ContainsFunc(v.Rollout().Setbacks, stopsGroup)
 	if step.Stage == plan.Stopped || step.Stage == plan.Waiting || groupStopped {
-		s.cfg.Board.RaiseWith("rollout-stopped", "The rollout cannot continue: "+step.Why, step.Remedy)
+		s.cfg.Board.RaiseWith(conditions.RolloutStopped, "The rollout cannot continue: "+step.Why, step.Remedy)
 	} else {
-		s.cfg.Board.Clear("rollout-stopped")
+		s.cfg.Board.Clear(conditions.RolloutStopped)
 	}
 
 	count := 0
@@ -109,10 +111,10 @@ func (s *Service) showHealth(v *fleet.View, facts plan.Facts, step plan.Step) {
 		}
 	}
 	detail := "The configuration needs attention on " + api.Plural(count, "machine", "machines")
-	s.cfg.Board.Set(count > 0, "configuration-failing", detail+", such as "+example)
+	s.cfg.Board.Set(count > 0, conditions.ConfigurationFailing, detail+", such as "+example)
 }
 
 func (s *Service) clearHealth() {
-	s.cfg.Board.Clear("rollout-stopped")
-	s.cfg.Board.Clear("configuration-failing")
+	s.cfg.Board.Clear(conditions.RolloutStopped)
+	s.cfg.Board.Clear(conditions.ConfigurationFailing)
 }

@@ -27,7 +27,7 @@ func Call(ctx context.Context, to Opener, verb wire.Verb, payload []byte) ([]byt
 		return nil, err
 	}
 	stop()
-	if verb == wire.VerbStatus {
+	if verb == wire.VerbMemberOp || verb == wire.VerbAdminOp {
 		if err := wire.CheckLists(answer, nil, maxStatusList); err != nil {
 			return nil, fmt.Errorf("%s: %w", verb, err)
 		}

@@ -10,8 +10,11 @@ import (
 // A second node that connects with a member's key is either that machine after a restart, or a clone of it.
 func (s *Session) classify(verb wire.VerbInfo) {
 	kind := kindNode
-	toolVerbs := []wire.Verb{0, wire.VerbFleetSummary, wire.VerbStatus, wire.VerbRedeem} // 0 is an unknown verb
-	if verb.Access == wire.AccessAdministrator || slices.Contains(toolVerbs, verb.Verb) {
+	const unknown = 0
+	toolVerbs := []wire.Verb{
+		unknown, wire.VerbFleetSummary, wire.VerbRedeem, wire.VerbMemberOp, wire.VerbAdminOp, wire.VerbLocalOp,
+	}
+	if slices.Contains(toolVerbs, verb.Verb) {
 		kind = kindTool
 	}
 

@@ -117,7 +117,7 @@ func (l *lab) handle(ctx context.Context, _ *transport.Session, stream net.Conn)
 	if err != nil {
 		return
 	}
-	if verb.Verb == wire.VerbStatus {
+	if verb.Verb == wire.VerbMemberOp {
 		payload = make([]byte, wire.MaxAnswer)
 	}
 	netsim.WriteReply(stream, wire.StatusOK, payload)

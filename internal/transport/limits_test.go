@@ -265,7 +265,7 @@ func TestOneKeyCannotFillMemory(t *testing.T) {
 		"claimed length":    work[:wire.RequestHeaderSize],
 		"unfinished bodies": work[:1<<20],
 		"extra bytes":       append(wire.AppendRequest(nil, wire.VerbFollow, nil), make([]byte, 200<<10)...),
-		"unread answers":    wire.AppendRequest(nil, wire.VerbStatus, nil),
+		"unread answers":    wire.AppendRequest(nil, wire.VerbMemberOp, nil),
 	} {
 		simulate(t, func(l *lab) {
 			before := liveKiB()
@@ -279,7 +279,7 @@ func TestOneKeyCannotFillMemory(t *testing.T) {
 			if grown := (liveKiB() - before) >> 10; grown > 32 {
 				l.Errorf("%s: memory grew by %d MiB", name, grown)
 			}
-			l.must(l.call(l.dial(otherMember), wire.VerbStatus))
+			l.must(l.call(l.dial(otherMember), wire.VerbMemberOp))
 		})
 	}
 }
@@ -290,7 +290,7 @@ func FuzzSession(f *testing.F) {
 	f.Fuzz(func(t *testing.T, input []byte) {
 		simulate(t, func(l *lab) {
 			conn := l.raw(member)
-			go l.call(l.hub.Sessions()[0], wire.VerbStatus)
+			go l.call(l.hub.Sessions()[0], wire.VerbMemberOp)
 			synctest.Wait()
 			conn.Write(input)
 			synctest.Wait()

@@ -45,9 +45,9 @@ func TestUnreadStreamDoesNotBlockOthers(t *testing.T) {
 		s := l.dial(member)
 		stream, err := s.Open(l.Context())
 		l.must(err)
-		stream.Write(wire.AppendRequest(nil, wire.VerbStatus, nil))
+		stream.Write(wire.AppendRequest(nil, wire.VerbMemberOp, nil))
 		synctest.Wait()
-		l.must(l.call(s, wire.VerbStatus))
+		l.must(l.call(s, wire.VerbMemberOp))
 	})
 }
 
@@ -152,8 +152,8 @@ func TestClonedKeyIsReported(t *testing.T) {
 				l.Errorf("%s: duplicate %v", when, first.Duplicate())
 			}
 		}
-		l.must(l.call(second, wire.VerbStatus))
-		l.must(l.call(second, wire.VerbChange))
+		l.must(l.call(second, wire.VerbMemberOp))
+		l.must(l.call(second, wire.VerbAdminOp))
 		want("pacectl with the same key", false)
 		l.hello(l.hello(second))
 		want("a second node", true)

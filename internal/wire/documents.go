@@ -88,41 +88,6 @@ type FollowRequest struct {
 	Revision uint64 `json:"revision"`
 }
 
-// StatusRequest is the request of Status.
-type StatusRequest struct {
-	What     string `json:"what"`               // the name of the document
-	Offset   uint64 `json:"offset,omitempty"`   // backup: of the part
-	Revision uint64 `json:"revision,omitempty"` // backup: the revision of the first part
-	ForMS    int64  `json:"for_ms,omitempty"`   // stale: the minimum time offline
-}
-
-// ChangeRequest asks for one change of the fleet.
-type ChangeRequest struct {
-	// Op is admit, admit-learner, forget, set, transfer, leave, invite, revoke-invite, use-invite or join.
-	Op       string `json:"op"`
-	ID       string `json:"id,omitempty"`
-	Key      string `json:"key,omitempty"`
-	Endpoint string `json:"endpoint,omitempty"`
-	Name     string `json:"name,omitempty"`
-	Value    string `json:"value,omitempty"`
-	Seconds  int64  `json:"seconds,omitempty"` // invite: how long it lasts
-	Uses     int    `json:"uses,omitempty"`    // invite: for how many machines
-	Force    bool   `json:"force,omitempty"`   // leave: without the fleet's consent; join: don't wait
-}
-
-// ChangeAnswer is the result of a change of the fleet.
-type ChangeAnswer struct {
-	Revision uint64 `json:"revision"`
-	Text     string `json:"text,omitempty"`
-}
-
-// QueueRequest is the request of Queue.
-type QueueRequest struct {
-	Op     string `json:"op"` // list, show, pause, resume, hold, release, reprovision, run-helper
-	ID     string `json:"id,omitempty"`
-	Reason string `json:"reason,omitempty"`
-}
-
 // DecodeDocument decodes JSON. It ignores unknown fields, so that later versions can add some.
 func DecodeDocument[T any](b []byte) (T, error) {
 	var v T

@@ -45,7 +45,6 @@ func formats() map[string]format {
 	summary := []any{"c", uint8(3), u64(1), "l", "l:1", "n", "n:2", fields("a", "b"), u64(99), "n:3", key}
 	eleven := fields("a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k")
 	answer := recode(DecodeEnrollAnswer, (*EnrollAnswer).Append)
-	control := recode(DecodeEnrollControl, (*EnrollControl).Append)
 
 	return map[string]format{
 		"summary": {
@@ -73,8 +72,6 @@ func formats() map[string]format {
 		"pending":  {answer, []any{uint8(1), "", nonce, key, signature}, changes{1: {"{}"}}},
 		"approved": {answer, []any{uint8(2), "{}", "", key, signature}, changes{2: {nonce}}},
 		"revoked":  {answer, []any{uint8(4), "", "", key, signature}, changes{0: {uint8(0), uint8(5)}}},
-		"list":     {control, []any{uint8(1), "", key, u64(0)}, changes{0: {uint8(0), uint8(7)}}},
-		"approve":  {control, []any{uint8(2), "n", key, u64(5)}, changes{1: {"", "a b"}}},
 		"merge order": {
 			recode(DecodeMergeOrder, (*MergeOrder).Append),
 			[]any{"old", "new", "l", key, "l:1", "s", signature}, changes{1: badIDs, 4: {"", "l"}},

@@ -16,21 +16,19 @@ type Verb uint8
 
 // The verbs.
 const (
-	VerbEnroll        Verb = 0x10
-	VerbEnrollControl Verb = 0x11
-	VerbFollow        Verb = 0x12
-	VerbHello         Verb = 0x13
-	VerbAnnounce      Verb = 0x14
-	VerbQuery         Verb = 0x16
-	VerbWork          Verb = 0x17
-	VerbStatus        Verb = 0x18
-	VerbChange        Verb = 0x19
-	VerbQueue         Verb = 0x1A
-	VerbRedeem        Verb = 0x1B
-	VerbPush          Verb = 0x1C
-	VerbBundleOrder   Verb = 0x1D
-	VerbBundlePart    Verb = 0x1E
-	VerbFleetSummary  Verb = 0x1F
+	VerbEnroll       Verb = 0x10
+	VerbFollow       Verb = 0x12
+	VerbHello        Verb = 0x13
+	VerbAnnounce     Verb = 0x14
+	VerbQuery        Verb = 0x16
+	VerbWork         Verb = 0x17
+	VerbMemberOp     Verb = 0x18
+	VerbAdminOp      Verb = 0x19
+	VerbLocalOp      Verb = 0x1A
+	VerbRedeem       Verb = 0x1B
+	VerbBundleOrder  Verb = 0x1D
+	VerbBundlePart   Verb = 0x1E
+	VerbFleetSummary Verb = 0x1F
 )
 
 // Access is who may send a verb.
@@ -42,6 +40,7 @@ const (
 	AccessMember
 	AccessLeader
 	AccessAdministrator // a voter, or a client of the admin socket
+	AccessLocal         // only a client of the admin socket
 )
 
 // VerbInfo describes a verb.
@@ -52,26 +51,25 @@ type VerbInfo struct {
 	MaxRequest        uint32 // the largest request, in bytes
 	OncePerConnection bool
 	MaxReply          uint32 // the largest answer or push, in bytes
-	MemberOp          string // an operation that any member may request for itself
 }
 
 // Verbs lists every verb with its access rule and size limits.
 var Verbs = []VerbInfo{
-	{VerbEnroll, "Enroll", AccessAnybody, 1 << 10, false, MaxAnswer, ""},
-	{VerbEnrollControl, "EnrollControl", AccessAdministrator, 64 << 10, false, MaxAnswer, ""},
-	{VerbFollow, "Follow", AccessMember, 64 << 10, false, MaxAnswer, ""},
-	{VerbHello, "Hello", AccessAnybody, 4 << 10, false, MaxAnswer, ""},
-	{VerbAnnounce, "Announce", AccessMember, 16 << 10, false, MaxAnswer, ""},
-	{VerbQuery, "Query", AccessLeader, 4 << 10, false, MaxAnswer, ""},
-	{VerbWork, "Work", AccessLeader, 4 << 20, false, MaxAnswer, ""},
-	{VerbStatus, "Status", AccessMember, 64 << 10, false, MaxStatusAnswer, ""},
-	{VerbChange, "Cluster", AccessAdministrator, 64 << 10, false, MaxAnswer, "leave"},
-	{VerbQueue, "Queue", AccessAdministrator, 64 << 10, false, MaxAnswer, ""},
-	{VerbRedeem, "Redeem", AccessAnybody, 1 << 10, true, 4 << 10, ""},
-	{VerbPush, "Push", AccessAdministrator, 512 << 10, false, MaxAnswer, ""},
-	{VerbBundleOrder, "BundleOrder", AccessLeader, 4 << 10, false, 64 << 10, ""},
-	{VerbBundlePart, "BundlePart", AccessMember, 4 << 10, false, MaxAnswer, ""},
-	{VerbFleetSummary, "FleetSummary", AccessAnybody, 64, true, 64 << 10, ""},
+	{Verb: VerbEnroll, Name: "Enroll", Access: AccessAnybody, MaxRequest: 1 << 10, MaxReply: MaxAnswer},
+	{Verb: VerbFollow, Name: "Follow", Access: AccessMember, MaxRequest: 64 << 10, MaxReply: MaxAnswer},
+	{Verb: VerbHello, Name: "Hello", Access: AccessAnybody, MaxRequest: 4 << 10, MaxReply: MaxAnswer},
+	{Verb: VerbAnnounce, Name: "Announce", Access: AccessMember, MaxRequest: 16 << 10, MaxReply: MaxAnswer},
+	{Verb: VerbQuery, Name: "Query", Access: AccessLeader, MaxRequest: 4 << 10, MaxReply: MaxAnswer},
+	{Verb: VerbWork, Name: "Work", Access: AccessLeader, MaxRequest: 4 << 20, MaxReply: MaxAnswer},
+	{Verb: VerbMemberOp, Name: "MemberOp", Access: AccessMember, MaxRequest: 64 << 10, MaxReply: MaxStatusAnswer},
+	{Verb: VerbAdminOp, Name: "AdminOp", Access: AccessAdministrator, MaxRequest: 512 << 10, MaxReply: MaxAnswer},
+	{Verb: VerbLocalOp, Name: "LocalOp", Access: AccessLocal, MaxRequest: 64 << 10, MaxReply: MaxAnswer},
+	{Verb: VerbRedeem, Name: "Redeem", Access: AccessAnybody, MaxRequest: 1 << 10, MaxReply: 4 << 10,
+		OncePerConnection: true},
+	{Verb: VerbBundleOrder, Name: "BundleOrder", Access: AccessLeader, MaxRequest: 4 << 10, MaxReply: 64 << 10},
+	{Verb: VerbBundlePart, Name: "BundlePart", Access: AccessMember, MaxRequest: 4 << 10, MaxReply: MaxAnswer},
+	{Verb: VerbFleetSummary, Name: "FleetSummary", Access: AccessAnybody, MaxRequest: 64, MaxReply: 64 << 10,
+		OncePerConnection: true},
 }
 
 // LookupVerb returns the row of v.

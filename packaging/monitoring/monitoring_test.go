@@ -13,7 +13,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"pace-node/internal/api"
+	"pace-node/internal/api/metrics"
 )
 
 const (
@@ -130,21 +130,21 @@ func TestEveryNamedSeriesExists(t *testing.T) {
 }
 
 // series finds a metric by name, with or without a histogram suffix.
-func series(name string) (api.Metric, bool) {
-	for _, row := range api.Series {
-		if row.Name == name && row.Kind != api.Histogram {
-			return row, true
+func series(name string) (metrics.Metric, bool) {
+	for _, row := range metrics.All {
+		if row.Name == name && row.Kind != metrics.KindHistogram {
+			return *row, true
 		}
 		for _, suffix := range []string{"_bucket", "_sum", "_count"} {
-			if row.Kind == api.Histogram && row.Name+suffix == name {
-				return row, true
+			if row.Kind == metrics.KindHistogram && row.Name+suffix == name {
+				return *row, true
 			}
 		}
 	}
-	return api.Metric{}, false
+	return metrics.Metric{}, false
 }
 
-func checkMatcher(t *testing.T, where string, row api.Metric, label, op, value string) {
+func checkMatcher(t *testing.T, where string, row metrics.Metric, label, op, value string) {
 	t.Helper()
 	if label == "instance" || label == "job" {
 		return

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/server"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/transport"
@@ -51,6 +52,9 @@ func (c *Client) Call(verb wire.Verb, payload []byte) error {
 	return err
 }
 
+// Do requests an operation and discards the answer.
+func (c *Client) Do(r api.Request) error { return c.Call(r.Verb, r.Payload) }
+
 // JSON encodes a payload.
 func JSON(v any) []byte {
 	encoded, err := json.Marshal(v)
@@ -87,7 +91,7 @@ func (m *Machine) SendJoinRequest(id string, key identity.PrivateKey, from netip
 }
 
 // Peer returns m as the sender of a request.
-func (m *Machine) Peer() api.Peer { return api.Peer{ID: m.ID(), Key: m.Key()} }
+func (m *Machine) Peer() server.Peer { return server.Peer{Key: m.Key()} }
 
 // SendStep sends any step with a valid lease, as a hacked leader could. A failed step is an error.
 func (m *Machine) SendStep(target *Machine, step string, body any) error {

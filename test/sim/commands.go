@@ -6,22 +6,23 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/server"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/wire"
 )
 
 // Admin is a machine's local administrator.
-var Admin = api.Peer{Local: true}
+var Admin = server.Peer{Local: true}
 
 // Do sends a request as m's administrator.
-func (m *Machine) Do(r wire.ChangeRequest) error {
-	_, err := m.API().Change(m.sim.Context(), Admin, r)
+func (m *Machine) Do(r api.Request) error {
+	_, err := m.API().AsAdmin(m.sim.Context(), r)
 	return err
 }
 
 // doOnLeader is Do, but follows redirects and waits for elections, as pacectl does.
-func (m *Machine) doOnLeader(r wire.ChangeRequest) error {
+func (m *Machine) doOnLeader(r api.Request) error {
 	for start := time.Now(); ; time.Sleep(50 * time.Millisecond) {
 		err := m.Do(r)
 		refusal, ok := errors.AsType[*wire.Error](err)
@@ -38,75 +39,63 @@ func (m *Machine) doOnLeader(r wire.ChangeRequest) error {
 
 // Write commits a small change: it sets the limit of join requests per address. Written reads it.
 func (m *Machine) Write(value int) error {
-	return m.Do(wire.ChangeRequest{Op: "set", Name: fleet.SettingPerSource, Value: strconv.Itoa(value)})
+	return m.Do(api.Set.With(api.SetRequest{Name: fleet.SettingPerSource, Value: strconv.Itoa(value)}))
 }
 
 // Written returns the value of the last Write that m has applied.
 func (m *Machine) Written() int { return m.View().Number(fleet.SettingPerSource) }
 
-// Control changes m's list of join requests.
-func (m *Machine) Control(c wire.EnrollControl) error {
-	_, err := m.API().EnrollControl(m.sim.Context(), Admin, c)
-	return err
-}
-
 // Approve approves a join request.
 func (m *Machine) Approve(joiner *Machine) error {
-	return m.Control(wire.EnrollControl{Op: wire.ControlApprove, ID: joiner.ID(), Key: joiner.Key()})
+	return m.Do(api.Approve.With(api.JoinRef{ID: joiner.ID(), Key: joiner.Key()}))
 }
 
 // Reject rejects the join requests under an id.
 func (m *Machine) Reject(id string) error {
-	return m.Control(wire.EnrollControl{Op: wire.ControlReject, ID: id})
+	return m.Do(api.Reject.With(api.JoinRef{ID: id}))
 }
 
 // AutoApprove approves all join requests for a while.
 func (m *Machine) AutoApprove(d time.Duration) error {
-	return m.Control(wire.EnrollControl{Op: wire.ControlWindow, Seconds: uint64(d.Seconds())})
+	return m.Do(api.StartAutoApprove.With(api.AutoApproveRequest{Seconds: uint64(d.Seconds())}))
 }
 
 // PreApprove approves an id and a key in advance. If the id is a member's, it replaces that member's key.
 func (m *Machine) PreApprove(id string, key identity.PublicKey) error {
-	return m.Do(wire.ChangeRequest{Op: "admit-learner", ID: id, Key: key.String()})
+	return m.Do(api.AdmitLearner.With(api.LearnerRequest{ID: id, Key: key.String()}))
 }
 
 // Promote starts the promotion of a learner.
 func (m *Machine) Promote(learner *Machine) error {
-	return m.doOnLeader(wire.ChangeRequest{Op: "admit", ID: learner.ID(), Endpoint: learner.RaftEndpoint()})
+	return m.doOnLeader(api.Promote.With(api.PromoteRequest{ID: learner.ID(), Endpoint: learner.RaftEndpoint()}))
 }
 
 // Demote makes a voter a learner.
 func (m *Machine) Demote(voter *Machine) error {
-	return m.doOnLeader(wire.ChangeRequest{Op: "admit-learner", ID: voter.ID()})
+	return m.doOnLeader(api.Demote.With(api.MachineRef{ID: voter.ID()}))
 }
 
 // Remove removes a member and revokes its key.
 func (m *Machine) Remove(member *Machine) error {
 	m.sim.Allow("own-key-revoked")
-	return m.doOnLeader(wire.ChangeRequest{Op: "forget", ID: member.ID()})
+	return m.doOnLeader(api.Remove.With(api.MachineRef{ID: member.ID()}))
 }
 
 // Leave is pacectl leave.
-func (m *Machine) Leave() error { return m.Do(wire.ChangeRequest{Op: "leave"}) }
+func (m *Machine) Leave() error { return m.Do(api.Leave.With(api.LeaveOptions{})) }
 
 // ForceLeave is pacectl leave --force.
-func (m *Machine) ForceLeave() error { return m.Do(wire.ChangeRequest{Op: "leave", Force: true}) }
+func (m *Machine) ForceLeave() error { return m.Do(api.Leave.With(api.LeaveOptions{Force: true})) }
 
 // Recover is pacectl recover.
 func (m *Machine) Recover() error {
 	m.sim.Allow("fleet-recovered-elsewhere")
-	return m.Do(wire.ChangeRequest{Op: "recover", ID: m.FleetID()})
+	return m.Do(api.Recover.With(api.RecoverRequest{FleetID: m.FleetID()}))
 }
 
 // Follow is pacectl recover --follow. The endpoint may be empty.
 func (m *Machine) Follow(leader *Machine, endpoint string) error {
-	return m.Do(wire.ChangeRequest{Op: "accept", Key: leader.Key().String(), Endpoint: endpoint})
-}
-
-// Queue runs an operation of the provisioning queue. The id may be empty.
-func (m *Machine) Queue(op, id string) error {
-	_, err := m.API().Queue(m.sim.Context(), Admin, wire.QueueRequest{Op: op, ID: id})
-	return err
+	return m.Do(api.FollowRecovery.With(api.RecoveredLeader{Key: leader.Key().String(), Endpoint: endpoint}))
 }
 
 // Enroll waits for a join request, approves it, and waits until the joiner follows m.
@@ -141,6 +130,6 @@ func (m *Machine) AddVoter(options ...Option) *Machine {
 // HandOver transfers leadership and waits until the voter has it.
 func (m *Machine) HandOver(voter *Machine) {
 	m.sim.Helper()
-	m.sim.Must(m.Do(wire.ChangeRequest{Op: "transfer", ID: voter.ID()}))
+	m.sim.Must(m.Do(api.HandOver.With(api.MachineRef{ID: voter.ID()})))
 	m.sim.Within(10*time.Second, voter.Leads, m.LedBy(voter))
 }

@@ -3,7 +3,8 @@ package sim
 import (
 	"context"
 
-	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/join/formation"
@@ -29,10 +30,10 @@ func (n Node) View() *fleet.View { return n.API().View() }
 func (n Node) Leads() bool { return n.API().Now().Leads() }
 
 // Metrics returns the node's metrics.
-func (n Node) Metrics() *api.Metrics { return n.API().Metrics }
+func (n Node) Metrics() *metrics.Registry { return n.API().Metrics }
 
 // Health runs the health checks and returns their results.
-func (n Node) Health() *api.Board {
+func (n Node) Health() *conditions.Board {
 	n.API().Health.Check()
 	return n.API().Board
 }

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -14,31 +13,22 @@ import (
 	"pace-node/internal/wire"
 )
 
-// Decode decodes the JSON answer to a request.
-func Decode[T any](answer []byte, err error) (T, error) {
-	var doc T
-	if err == nil {
-		err = json.Unmarshal(answer, &doc)
-	}
-	return doc, err
-}
-
-// Document fetches a status document as m's administrator.
-func Document[T any](m *Machine, r wire.StatusRequest) T {
+// Ask requests an operation as m's administrator. It must succeed.
+func Ask[In, Out any](m *Machine, op api.Op[In, Out], request In) Out {
 	m.sim.Helper()
-	doc, err := Decode[T](m.API().Status(m.sim.Context(), Admin, r))
+	answer, err := op.Call(m.sim.Context(), m.API().AsAdmin, request)
 	m.sim.Must(err)
-	return doc
+	return answer
 }
 
 // Status returns what pacectl node shows.
 func (m *Machine) Status() api.NodeStatus {
-	return Document[api.NodeStatus](m, wire.StatusRequest{What: "node"})
+	return Ask(m, api.GetNode, api.None{})
 }
 
 // Fleet returns what pacectl status shows.
 func (m *Machine) Fleet() api.FleetStatus {
-	return Document[api.FleetStatus](m, wire.StatusRequest{What: "cluster"})
+	return Ask(m, api.GetFleet, api.None{})
 }
 
 // FleetID returns the id of m's fleet.
@@ -57,8 +47,7 @@ func (m *Machine) Entry(member *Machine) fleet.Member {
 
 // Requests returns m's list of join requests. It is empty unless m leads.
 func (m *Machine) Requests() api.EnrollList {
-	request := wire.EnrollControl{Op: wire.ControlList}
-	list, _ := Decode[api.EnrollList](m.API().EnrollControl(m.sim.Context(), Admin, request))
+	list, _ := api.ListJoins.Call(m.sim.Context(), m.API().AsAdmin, api.None{})
 	return list
 }
 
@@ -69,11 +58,7 @@ func (m *Machine) RequestOf(joiner *Machine) api.JoinRequest {
 }
 
 // QueueList returns the provisioning queue as m shows it.
-func (m *Machine) QueueList() api.QueueList {
-	list, err := Decode[api.QueueList](m.API().Queue(m.sim.Context(), Admin, wire.QueueRequest{Op: "list"}))
-	m.sim.Must(err)
-	return list
-}
+func (m *Machine) QueueList() api.QueueList { return Ask(m, api.ListQueue, api.None{}) }
 
 // QueueEntry returns a member's entry in QueueList.
 func (m *Machine) QueueEntry(member *Machine) api.QueueEntry {

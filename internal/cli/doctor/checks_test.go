@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/client"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
@@ -35,7 +36,7 @@ func TestLocalChecks(t *testing.T) {
 		change func()
 	}{
 		{"", func() {}},
-		{"node problem", func() { f.nodeErr = api.ErrNotRunning }},
+		{"node problem", func() { f.nodeErr = client.ErrNotRunning }},
 		{"node unknown", func() { f.nodeErr = fs.ErrPermission }},
 		{"state-directory problem", func() { f.state.Err = fs.ErrInvalid }},
 		{"disk problem", func() { f.state.DiskSpace.Free = 0; raise("state-dir-nearly-full", "warning") }},

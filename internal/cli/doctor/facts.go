@@ -2,7 +2,6 @@ package doctor
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"io"
 	"io/fs"
@@ -16,13 +15,13 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/client"
 	"pace-node/internal/cli/local"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 )
 
 // probeTimeout limits each question to DNS or to another machine.
@@ -71,8 +70,9 @@ func (f *facts) onLoopback() bool {
 
 func collect(ctx context.Context, m *local.Machine) *facts {
 	f := &facts{now: time.Now(), stateDir: m.Config.StateDir}
-	if f.nodeErr = localStatus(ctx, m, "node", &f.node); f.running() {
-		_ = localStatus(ctx, m, "doctor", &f.network) // The checks accept missing facts.
+	node := client.Local(m.AdminPaths()...)
+	if f.node, f.nodeErr = api.GetNode.Call(ctx, node, api.None{}); f.running() {
+		f.network, _ = api.GetFacts.Call(ctx, node, api.None{}) // The checks accept missing facts.
 		f.interfaces, f.route, _ = transport.CurrentInterfaces(transport.InterfaceRules{})
 	} else {
 		f.service = m.Service(ctx)
@@ -90,15 +90,6 @@ func collect(ctx context.Context, m *local.Machine) *facts {
 		_, _, f.srvErr = transport.LookupSRV(ctx, formation.SRVService, formation.SRVProto)
 	}
 	return f
-}
-
-func localStatus(ctx context.Context, m *local.Machine, what string, answer any) error {
-	request, _ := json.Marshal(wire.StatusRequest{What: what})
-	reply, err := api.DialAdmin(m.AdminPaths()...).Call(ctx, wire.VerbStatus, request)
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal(reply, answer)
 }
 
 // nodeProgram returns the path under which a firewall knows the node. pacectl is a link to it, or on Windows a copy.

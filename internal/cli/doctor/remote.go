@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/client"
 	"pace-node/internal/cli/local"
 	"pace-node/internal/host"
 	"pace-node/internal/identity"
@@ -41,7 +42,7 @@ func diagnoseRemote(ctx context.Context, m *local.Machine, target string) (api.D
 
 	var r remote
 	r.host, r.port, _ = net.SplitHostPort(endpoint)
-	_ = localStatus(ctx, m, "node", &r.local)
+	r.local, _ = api.GetNode.Call(ctx, client.Local(m.AdminPaths()...), api.None{})
 
 	var all findings
 	probe := func(name string, check func(context.Context) findings) bool {

@@ -10,7 +10,7 @@ import (
 
 // Dial connects to another machine with this machine's key.
 // It sends no Hello, because a second session that does would look like a clone.
-func (m *Machine) Dial(ctx context.Context, endpoint string) (api.Transport, error) {
+func (m *Machine) Dial(ctx context.Context, endpoint string) (*Connection, error) {
 	_, key, err := m.readKey()
 	if err != nil {
 		return nil, &api.Failure{Code: "failed",
@@ -23,16 +23,14 @@ func (m *Machine) Dial(ctx context.Context, endpoint string) (api.Transport, err
 		hub.Close()
 		return nil, err
 	}
-	return connection{session, hub}, nil
+	return &Connection{Session: session, hub: hub}, nil
 }
 
-// connection is a session that owns its hub.
-type connection struct {
+// Connection is a session that owns its hub.
+type Connection struct {
 	*transport.Session
 	hub *transport.Hub
 }
 
-func (c connection) Close() error {
-	c.hub.Close()
-	return nil
-}
+// Close ends the session.
+func (c *Connection) Close() { c.hub.Close() }

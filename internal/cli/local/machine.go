@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/socket"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
 	"pace-node/internal/identity"
@@ -85,7 +86,7 @@ func (m *Machine) AdminPaths() []string {
 
 	// On Windows, that path would be a file below C:\run, which any user may create.
 	if m.DefaultStateDir && runtime.GOOS != "windows" {
-		paths = slices.Insert(paths, 0, api.PackagedSocket)
+		paths = slices.Insert(paths, 0, socket.Packaged)
 	}
 	return slices.Compact(paths)
 }

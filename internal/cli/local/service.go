@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/client"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
 	"pace-node/internal/join/invite"
@@ -118,7 +119,7 @@ func (m *Machine) Service(ctx context.Context) host.State {
 
 // NoAnswer returns the error to show when nothing listens on the admin socket.
 func (m *Machine) NoAnswer(ctx context.Context) error {
-	failure := api.Failure{Reason: api.ErrNotRunning.Error()}
+	failure := api.Failure{Reason: client.ErrNotRunning.Error()}
 	switch service, err := m.Service(ctx), m.besideSystemNode(); {
 	case err != nil:
 		failure = api.FailureOf(err)

@@ -54,37 +54,69 @@ func (j *Joins) List() api.EnrollList {
 	return out
 }
 
-// Decide carries out an operator's decision, and returns a sentence for the operator. by is the key that asked.
-func (j *Joins) Decide(ctx context.Context, c wire.EnrollControl, by identity.PublicKey) (text string, err error) {
+// ListJoins returns the join requests.
+func (s *Service) ListJoins(ctx context.Context, _ api.Sender, _ api.None) (api.EnrollList, error) {
+	term, err := s.Term(ctx)
+	if err != nil {
+		return api.EnrollList{}, err
+	}
+	return term.Joins.List(), nil
+}
+
+// Approve lets a waiting machine join.
+func (s *Service) Approve(ctx context.Context, _ api.Sender, r api.JoinRef) (api.Done, error) {
 	// An approval right after the start could split machines that started together into two fleets.
-	for c.Op == wire.ControlApprove && j.term.finder.Settling() {
+	for s.finder.Settling() {
 		if !limit.Sleep(ctx, settlePoll) {
-			return "", api.Busy("this machine has just started and is still looking for a fleet; nothing was approved",
+			return api.Done{}, api.Busy(
+				"this machine has just started and is still looking for a fleet; nothing was approved",
 				"Try again in a few seconds.")
 		}
 	}
-	if err := j.refusal(); err != nil {
-		return "", err
-	}
-	switch c.Op {
-	case wire.ControlApprove:
-		return j.approve(ctx, c.ID, c.Key)
-	case wire.ControlReject:
-		return j.reject(ctx, c.ID, c.Key, by)
-	case wire.ControlWindow:
-		return j.startAutoApprove(ctx, c.Seconds, by)
-	case wire.ControlWindowOff:
+	return s.changeJoins(ctx, func(j *Joins) (string, error) { return j.approve(ctx, r.ID, r.Key) })
+}
+
+// Reject refuses a join request.
+func (s *Service) Reject(ctx context.Context, from api.Sender, r api.JoinRef) (api.Done, error) {
+	return s.changeJoins(ctx, func(j *Joins) (string, error) { return j.reject(ctx, r.ID, r.Key, from.Key) })
+}
+
+// StartAutoApprove approves all join requests for a while.
+func (s *Service) StartAutoApprove(ctx context.Context, from api.Sender, r api.AutoApproveRequest) (api.Done, error) {
+	return s.changeJoins(ctx, func(j *Joins) (string, error) { return j.startAutoApprove(ctx, r.Seconds, from.Key) })
+}
+
+// StopAutoApprove makes join requests wait for a person again.
+func (s *Service) StopAutoApprove(ctx context.Context, from api.Sender, _ api.None) (api.Done, error) {
+	return s.changeJoins(ctx, func(j *Joins) (string, error) {
 		j.update(j.list.StopAutoApprove)
-		j.term.audit(ctx, "window", "", "off", by)
+		j.term.audit(ctx, "window", "", "off", from.Key)
 		return "Auto-approve is off.", nil
-	case wire.ControlClear:
-		j.update(func(now time.Time) {
+	})
+}
+
+// ClearJoins empties the waiting list.
+func (s *Service) ClearJoins(ctx context.Context, _ api.Sender, _ api.None) (api.Done, error) {
+	return s.changeJoins(ctx, func(j *Joins) (string, error) {
+		var cleared string
+		j.update(func(time.Time) {
 			j.endAll(nil)
-			text = api.Plural(j.list.Clear(), "join request was", "join requests were")
+			cleared = api.Plural(j.list.Clear(), "join request was", "join requests were")
 		})
-		return text + " cleared. Machines that are still running will ask again.", nil
+		return cleared + " cleared. Machines that are still running will ask again.", nil
+	})
+}
+
+// changeJoins carries out an operator's decision. do returns a sentence for the operator.
+func (s *Service) changeJoins(ctx context.Context, do func(*Joins) (string, error)) (api.Done, error) {
+	term, err := s.Term(ctx)
+	if err != nil {
+		return api.Done{}, err
 	}
-	return "", api.Unsupported(fmt.Sprint(c.Op))
+	if err := term.Joins.refusal(); err != nil {
+		return api.Done{}, err
+	}
+	return s.done(do(term.Joins))
 }
 
 // refusal returns why this machine cannot decide on join requests, or nil.

@@ -20,52 +20,89 @@ import (
 // announceRate limits how often one member changes its own entry. Every change goes to every machine.
 var announceRate = limit.Rate{Burst: 16, Every: time.Second}
 
-// Change carries out a change of the fleet, and returns a sentence for the operator. by is the key that asked.
-func (t *Term) Change(ctx context.Context, r wire.ChangeRequest, by identity.PublicKey) (string, error) {
+// change runs a change in the current term. do returns a sentence for the operator.
+func (s *Service) change(ctx context.Context, do func(context.Context, *Term) (string, error)) (api.Done, error) {
+	term, err := s.Term(ctx)
+	if err != nil {
+		return api.Done{}, err
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, membership.ProposeTimeout)
 	defer cancel()
-	p, now := t.m.Now(), time.Now().Unix()
-	if err := p.RefuseIfPending(); err != nil {
-		return "", err
-	}
-	switch r.Op {
-	case "set":
-		if err := fleet.CheckSetting(r.Name, r.Value); err != nil {
-			return "", err
-		}
-		_, err := t.m.Propose(ctx, fleet.Set(r.Name, r.Value, by.String(), now))
-		return fmt.Sprintf("%s is now %s.", r.Name, cmp.Or(r.Value, "at its default")), err
-	case "invite":
-		return t.createInvite(ctx, r, by)
-	case "use-invite":
-		return "", t.useInvite(ctx, r, by)
-	case "revoke-invite":
-		_, err := t.m.Propose(ctx, fleet.RevokeInvite(r.ID, by.String(), now))
-		return "The invite is revoked. Machines that joined with it stay in the fleet.", err
-	case "admit-learner":
-		return t.changeMember(ctx, fleet.VerbMakeLearner, r, by)
-	case "admit":
-		if member, _ := p.Fleet.Member(r.ID); member.Role == fleet.RoleLearner && r.Endpoint == "" {
-			r.Endpoint = t.m.PromotionEndpoint(member)
-		}
-		return t.changeMember(ctx, fleet.VerbMakeVoter, r, by)
-	case "forget":
-		return t.changeMember(ctx, fleet.VerbRemove, r, by)
-	case "leave":
-		member, ok := p.Fleet.ByKey(by)
-		if !ok || r.ID != "" && r.ID != member.ID {
-			return "", api.Refuse("only the machine itself can ask to leave",
-				"Run pacectl leave on that machine, or remove it for good: pacectl remove "+p.NameOf(r.ID))
-		}
-		return t.changeMember(ctx, fleet.VerbLeave, wire.ChangeRequest{ID: member.ID}, by)
-	case "transfer":
-		return "Leadership was handed over.", t.transfer(ctx, r.ID)
-	}
-	return "", api.Unsupported(r.Op)
+	return s.done(do(ctx, term))
 }
 
+// commit is a change that takes one command. text is the sentence for the operator.
+func (s *Service) commit(ctx context.Context, command fleet.Command, text string) (api.Done, error) {
+	_, err := s.m.Propose(ctx, command)
+	return s.done(text, err)
+}
+
+func (s *Service) done(text string, err error) (api.Done, error) {
+	return api.Done{V: api.DocumentVersion, Text: text, Revision: s.m.View().Revision()}, err
+}
+
+// Set changes a setting of the fleet.
+func (s *Service) Set(ctx context.Context, from api.Sender, r api.SetRequest) (api.Done, error) {
+	if err := fleet.CheckSetting(r.Name, r.Value); err != nil {
+		return api.Done{}, err
+	}
+	text := fmt.Sprintf("%s is now %s.", r.Name, cmp.Or(r.Value, "at its default"))
+	return s.commit(ctx, fleet.Set(r.Name, r.Value, from.Key.String(), time.Now().Unix()), text)
+}
+
+// AdmitLearner approves a machine in advance. For a member, it replaces the key or takes the vote away.
+func (s *Service) AdmitLearner(ctx context.Context, from api.Sender, r api.LearnerRequest) (api.Done, error) {
+	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
+		return t.changeMember(ctx, fleet.VerbMakeLearner, subject{ID: r.ID, Key: r.Key}, from.Key)
+	})
+}
+
+// Promote makes a learner a voter, or approves a new voter in advance.
+func (s *Service) Promote(ctx context.Context, from api.Sender, r api.PromoteRequest) (api.Done, error) {
+	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
+		if member, _ := t.m.View().Member(r.ID); member.Role == fleet.RoleLearner && r.Endpoint == "" {
+			r.Endpoint = t.m.PromotionEndpoint(member)
+		}
+		return t.changeMember(ctx, fleet.VerbMakeVoter, subject(r), from.Key)
+	})
+}
+
+// Demote makes a voter a learner.
+func (s *Service) Demote(ctx context.Context, from api.Sender, r api.MachineRef) (api.Done, error) {
+	return s.AdmitLearner(ctx, from, api.LearnerRequest{ID: r.ID})
+}
+
+// Remove removes a member and revokes its key.
+func (s *Service) Remove(ctx context.Context, from api.Sender, r api.MachineRef) (api.Done, error) {
+	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
+		return t.changeMember(ctx, fleet.VerbRemove, subject{ID: r.ID}, from.Key)
+	})
+}
+
+// Withdraw takes the sender out of the fleet, without revoking its key. A machine sends it when it leaves.
+func (s *Service) Withdraw(ctx context.Context, from api.Sender, _ api.None) (api.Done, error) {
+	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
+		member, ok := t.m.View().ByKey(from.Key)
+		if !ok {
+			return "", wire.NewError(wire.CodeNotMember, "", "")
+		}
+		return t.changeMember(ctx, fleet.VerbLeave, subject{ID: member.ID}, from.Key)
+	})
+}
+
+// HandOver makes another voter the leader.
+func (s *Service) HandOver(ctx context.Context, _ api.Sender, r api.MachineRef) (api.Done, error) {
+	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
+		return "Leadership was handed over.", t.transfer(ctx, r.ID)
+	})
+}
+
+// subject is the machine that changeMember acts on. Only ID is required.
+type subject struct{ ID, Key, Endpoint string }
+
 // changeMember adds, promotes, demotes or removes a machine, by the rules in package fleet.
-func (t *Term) changeMember(ctx context.Context, verb fleet.MembershipVerb, r wire.ChangeRequest,
+func (t *Term) changeMember(ctx context.Context, verb fleet.MembershipVerb, r subject,
 	by identity.PublicKey) (string, error) {
 	var key *identity.PublicKey
 	if r.Key != "" {

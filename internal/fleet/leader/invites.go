@@ -17,25 +17,25 @@ import (
 // forwardTimeout limits a voter's wait for the leader, so that the new machine can try the next voter.
 const forwardTimeout = 4 * time.Second
 
-// createInvite records a new invite and returns it. pacectl adds the signing key.
-func (t *Term) createInvite(ctx context.Context, r wire.ChangeRequest, by identity.PublicKey) (string, error) {
-	p, now := t.m.Now(), time.Now().Unix()
+// CreateInvite records a new invite and returns it. pacectl adds the signing key.
+func (s *Service) CreateInvite(ctx context.Context, from api.Sender, r api.InviteRequest) (api.NewInvite, error) {
+	p, now := s.m.Now(), time.Now().Unix()
 	inv := invite.Invite{Fleet: p.FleetID}
-	t.m.Entropy(inv.Secret[:])
-	inv.Voters = t.inviteVoters(p)
+	s.m.Entropy(inv.Secret[:])
+	inv.Voters = s.inviteVoters(p)
 	if len(inv.Voters) == 0 {
-		return "", api.Refuse("cannot create an invite: no voter has a network address", "pacectl doctor")
+		return api.NewInvite{}, api.Refuse("cannot create an invite: no voter has a network address", "pacectl doctor")
 	}
 	record := fleet.Invite{Hash: fleet.InviteHash(inv.Secret[:]), Expires: now + r.Seconds, Uses: r.Uses}
-	_, err := t.m.Propose(ctx, fleet.CreateInvite(record, by.String(), now))
-	return inv.Encode(), err
+	_, err := s.m.Propose(ctx, fleet.CreateInvite(record, from.Key.String(), now))
+	return api.NewInvite{V: api.DocumentVersion, ID: record.ID(), Invite: inv.Encode()}, err
 }
 
 // inviteVoters lists the leader, then the other voters. The leader is listed at several addresses if it has them,
 // because nobody knows which network the new machine is in.
-func (t *Term) inviteVoters(p *membership.Place) (voters []invite.Voter) {
+func (s *Service) inviteVoters(p *membership.Place) (voters []invite.Voter) {
 	const maxOwnAddresses = 3
-	for _, endpoint := range t.m.OwnEndpoints(p, maxOwnAddresses) {
+	for _, endpoint := range s.m.OwnEndpoints(p, maxOwnAddresses) {
 		voters = append(voters, invite.Voter{Key: p.Key, Endpoint: endpoint})
 	}
 	for _, voter := range p.OtherVoters() {
@@ -68,18 +68,20 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 	}
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 	defer cancel()
-	err := s.Ask(ctx, wire.ChangeRequest{Op: "use-invite", ID: r.ID, Key: key.String(), Value: hash})
+	err := s.Ask(ctx, api.UseInvite.With(api.InviteUse{Hash: hash, ID: r.ID, Key: key}))
 	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Code == wire.CodeRefusedByRule {
 		answer.Refused, err = refusal.Text, nil
 	}
 	return answer, err
 }
 
-// useInvite commits a use that a voter has forwarded. The leader's clock decides whether the invite has expired.
-func (t *Term) useInvite(ctx context.Context, r wire.ChangeRequest, by identity.PublicKey) error {
-	key, err := identity.ParsePublicKey(r.Key)
-	if err == nil {
-		_, err = t.m.Propose(ctx, fleet.UseInvite(r.Value, r.ID, key, by.String(), time.Now().Unix()))
-	}
-	return err
+// UseInvite commits a use that a voter has forwarded. The leader's clock decides whether the invite has expired.
+func (s *Service) UseInvite(ctx context.Context, from api.Sender, r api.InviteUse) (api.Done, error) {
+	return s.commit(ctx, fleet.UseInvite(r.Hash, r.ID, r.Key, from.Key.String(), time.Now().Unix()), "")
+}
+
+// RevokeInvite ends an invite before it expires.
+func (s *Service) RevokeInvite(ctx context.Context, from api.Sender, r api.InviteRef) (api.Done, error) {
+	return s.commit(ctx, fleet.RevokeInvite(r.ID, from.Key.String(), time.Now().Unix()),
+		"The invite is revoked. Machines that joined with it stay in the fleet.")
 }

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/membership"
 	"pace-node/internal/identity"
@@ -49,7 +51,8 @@ func newJoins(t *Term) *Joins {
 	j := &Joins{term: t, m: t.m, turn: make(chan struct{}, 1), streams: map[enroll.RowID][]*stream{}}
 	j.waiting.Store(new(map[identity.PublicKey]bool))
 	j.list = enroll.NewList(enroll.ListConfig{
-		Count:      func(metric string, labels ...string) { t.m.Metrics.Add(metric, 1, labels...) },
+		Count:      func(counter enroll.Counter) { t.m.Metrics.Add(metrics.Enrollment[counter], 1) },
+		Refused:    func(reason string) { t.m.Metrics.Add(metrics.EnrollmentRequestsRefused.With(reason), 1) },
 		LoopbackOK: t.m.Settings.DiscoveryLoopback,
 		PerSource:  func() int { return t.m.View().Number(fleet.SettingPerSource) },
 	})
@@ -79,10 +82,10 @@ func (j *Joins) update(change func(now time.Time)) {
 
 	board, count := j.m.Board, j.list.Waiting()
 	left, _, open := j.list.AutoApprove(now)
-	board.Set(count > 0, "enrollment-requests-waiting", api.Plural(count, "machine wants", "machines want")+" to join")
-	board.Set(j.list.Full(), "enrollment-list-full",
+	board.Set(count > 0, conditions.EnrollmentRequestsWaiting, api.Plural(count, "machine wants", "machines want")+" to join")
+	board.Set(j.list.Full(), conditions.EnrollmentListFull,
 		"The list of join requests is full, so requests from the busiest addresses are dropped")
-	board.Set(open, "enrollment-window-open",
+	board.Set(open, conditions.EnrollmentWindowOpen,
 		fmt.Sprintf("Every join request is auto-approved for another %d min", enroll.MinutesLeft(left)))
 }
 
@@ -255,9 +258,9 @@ func (j *Joins) endAll(err error) {
 }
 
 // Measure updates the metrics of join requests.
-func (j *Joins) Measure(s *api.Snapshot) {
+func (j *Joins) Measure(s *metrics.Snapshot) {
 	j.update(func(time.Time) {
-		s.Set("pace_enrollment_waiting", float64(j.list.Waiting()))
+		s.Set(metrics.EnrollmentWaiting, float64(j.list.Waiting()))
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/consensus"
 	"pace-node/internal/fleet/membership"
@@ -99,9 +100,24 @@ func (s *Service) Term(ctx context.Context) (*Term, error) {
 	return nil, ctx.Err()
 }
 
-// Ask sends a change to the leader, which may be this machine. It retries until a leader answers or ctx ends.
+// CheckRoute returns a redirect or a refusal, unless this machine answers the route now.
+func (s *Service) CheckRoute(ctx context.Context, route api.Route) error {
+	if route == api.Here || (route == api.OnVoter && s.m.Now().Mode != formation.Learner) {
+		return nil
+	}
+	if _, err := s.Term(ctx); err != nil {
+		return err
+	}
+	if route == api.Change {
+		return s.m.Now().RefuseIfPending()
+	}
+	return nil
+}
+
+// Ask sends one of this package's operations to the leader, which may be this machine.
+// It retries until a leader answers or ctx ends.
 // Only the leader's refusal is a *wire.Error. After another error, the change may still take effect.
-func (s *Service) Ask(ctx context.Context, r wire.ChangeRequest) error {
+func (s *Service) Ask(ctx context.Context, r api.Request) error {
 	fleetID := s.m.Now().FleetID
 	for {
 		p := s.m.Now()
@@ -118,18 +134,18 @@ func (s *Service) Ask(ctx context.Context, r wire.ChangeRequest) error {
 	}
 }
 
-func (s *Service) askOnce(ctx context.Context, p *membership.Place, r wire.ChangeRequest) error {
-	t, err := s.Term(ctx)
-	if err == nil {
-		_, err = t.Change(ctx, r, p.Key)
-	}
+func (s *Service) askOnce(ctx context.Context, p *membership.Place, r api.Request) error {
+	self := api.Handlers{JoinHandlers: s, FleetHandlers: s, CheckRoute: s.CheckRoute}
+	_, err := self.Serve(ctx, api.Sender{Key: p.Key}, r.Verb, r.Payload)
 	for _, voter := range p.OtherVoters() {
 		if isFinal(err) {
 			break
 		}
 		var session *transport.Session
 		if session, err = s.m.Connect(ctx, voter); err == nil {
-			_, err = membership.CallJSON[wire.ChangeAnswer](ctx, session, wire.VerbChange, r)
+			attempt, cancel := context.WithTimeout(ctx, membership.CallTimeout)
+			_, err = api.Over(session)(attempt, r)
+			cancel()
 		}
 	}
 	return err

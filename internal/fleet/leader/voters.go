@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/membership"
 	"pace-node/internal/limit"
@@ -31,7 +32,7 @@ type promotion struct {
 
 // reconcileVoters makes raft's configuration follow the roles in the fleet's state, one change at a time.
 func (t *Term) reconcileVoters(ctx context.Context) {
-	defer t.m.Board.Clear("promotion-stalled")
+	defer t.m.Board.Clear(conditions.PromotionStalled)
 	promotions := map[string]*promotion{} // by member id
 	for range t.m.Watch(ctx) {
 		for ctx.Err() == nil && t.reconcileOnce(ctx, promotions) {
@@ -78,7 +79,7 @@ func (t *Term) askProgress(ctx context.Context, in fleet.ReconcileInput,
 			p.began = old.began
 		}
 		learner, _ := in.View.Member(id)
-		if report, err := membership.AskStatus[fleet.PromotionReport](ctx, t.m, learner, "promotion"); err == nil {
+		if report, err := membership.AskStatus(ctx, t.m, learner, api.GetPromotion); err == nil {
 			p.report = &report
 		}
 		promotions[id], progress[id] = p, fleet.ProgressOf(p.report, time.Since(p.began))
@@ -137,7 +138,7 @@ func (t *Term) showStalled(promotions map[string]*promotion) {
 		learner, _ := place.Fleet.Member(id)
 		details, names = append(details, detail+whyStalled(learner, p.report)), append(names, name)
 	}
-	t.m.Board.Set(len(details) > 0, "promotion-stalled", strings.Join(details, ". "), names...)
+	t.m.Board.Set(len(details) > 0, conditions.PromotionStalled, strings.Join(details, ". "), names...)
 }
 
 func whyStalled(learner fleet.Member, r *fleet.PromotionReport) string {

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/api/metrics"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/follow"
@@ -38,8 +40,8 @@ type Env struct {
 
 	Log     *slog.Logger
 	Limited *limit.Log // for lines that may repeat often
-	Board   *api.Board
-	Metrics *api.Metrics
+	Board   *conditions.Board
+	Metrics *metrics.Registry
 
 	Network   transport.Network
 	HostName  func() string  // nil if --name is given

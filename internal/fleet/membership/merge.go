@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/join/formation"
@@ -61,7 +62,7 @@ func (r *Replica) noteRefusal(err error) {
 }
 
 func (r *Replica) ignoreOrder(reason string) {
-	r.m.Metrics.Add("pace_dissolve_orders_refused_total", 1, reason)
+	r.m.Metrics.Add(metrics.DissolveOrdersRefused.With(reason), 1)
 	r.m.Limited.Warn("merge-order", "Ignoring an order to merge into another fleet", "reason", reason)
 }
 

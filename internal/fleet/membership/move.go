@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/join/enroll"
@@ -34,7 +35,7 @@ func (m *Manager) Move(ctx context.Context, move Move) error {
 	from := m.Now()
 	if move.Transition.On == formation.Recovered && from.HasLeader() { // A full disk can delay a move for hours.
 		m.Log.Warn("Cancelled the recovery, because the fleet has a leader again")
-		m.Board.Clear("formation-move-refused")
+		m.Board.Clear(conditions.FormationMoveRefused)
 		return nil
 	}
 
@@ -43,7 +44,7 @@ func (m *Manager) Move(ctx context.Context, move Move) error {
 	err := m.save(func(rec *statedir.Record) error { return m.applyMove(rec, move, from) })
 	if err != nil {
 		m.publish(func(p *Place) { p.Moving = false })
-		m.Board.Raise("formation-move-refused", "Cannot write to the state directory: "+err.Error(), m.Dir.Path())
+		m.Board.Raise(conditions.FormationMoveRefused, "Cannot write to the state directory: "+err.Error(), m.Dir.Path())
 		return err
 	}
 	m.Failpoint("node.move.record.after")
@@ -53,7 +54,7 @@ func (m *Manager) Move(ctx context.Context, move Move) error {
 			return err
 		}
 	}
-	m.Board.Clear("formation-move-refused")
+	m.Board.Clear(conditions.FormationMoveRefused)
 	m.logMove(move, from)
 	return nil
 }
@@ -86,7 +87,7 @@ func (m *Manager) replaceReplica(ctx context.Context, old *Replica, reason forma
 			return nil
 		}
 		if ctx.Err() == nil {
-			m.Board.Raise("formation-move-refused", "Cannot open the fleet's database: "+err.Error(), m.Dir.Path())
+			m.Board.Raise(conditions.FormationMoveRefused, "Cannot open the fleet's database: "+err.Error(), m.Dir.Path())
 		}
 		if !limit.Sleep(ctx, reopenDelay) {
 			return ctx.Err()

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 
+	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/consensus"
 	"pace-node/internal/identity"
@@ -121,5 +122,5 @@ func (r *Replica) resolve(id string) (endpoints []string, key identity.PublicKey
 
 // CountRefusal counts a connection that either TCP port refused.
 func (m *Manager) CountRefusal(reason string) {
-	m.Metrics.Add("pace_sessions_refused_total", 1, reason)
+	m.Metrics.Add(metrics.SessionsRefused.With(reason), 1)
 }

@@ -138,7 +138,7 @@ func (r *Replica) watchLeader(ctx context.Context) {
 func (r *Replica) askOtherVoters(ctx context.Context, p *Place) {
 	var asked, known, unknown, revoked int
 	for _, voter := range p.OtherVoters() {
-		roster, err := AskStatus[wire.Roster](ctx, r.m, voter, "roster")
+		roster, err := AskStatus(ctx, r.m, voter, api.GetRoster)
 		r.noteRefusal(err)
 		switch {
 		case err == nil && roster.FleetID == r.fleetID && len(roster.Voters) <= maxRoster:
@@ -170,14 +170,14 @@ func (r *Replica) askOtherVoters(ctx context.Context, p *Place) {
 }
 
 // AskStatus fetches a status document from a member, within StatusTimeout.
-func AskStatus[T any](ctx context.Context, m *Manager, member fleet.Member, what string) (status T, err error) {
+func AskStatus[T any](ctx context.Context, m *Manager, member fleet.Member, op api.Op[api.None, T]) (T, error) {
 	ctx, cancel := context.WithTimeout(ctx, StatusTimeout)
 	defer cancel()
 	s, err := m.Connect(ctx, member)
 	if err != nil {
-		return status, err
+		return *new(T), err
 	}
-	return CallJSON[T](ctx, s, wire.VerbStatus, wire.StatusRequest{What: what})
+	return op.Call(ctx, api.Over(s), api.None{})
 }
 
 // takeRoster keeps a roster unless this machine knows something newer.

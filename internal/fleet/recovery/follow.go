@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/membership"
 	"pace-node/internal/identity"
@@ -86,7 +87,7 @@ func checkKey(m *membership.Manager, p *membership.Place, key identity.PublicKey
 	case revoked:
 		return api.Refuse("that key was revoked when its machine was removed", api.ResetHint)
 	case !slices.ContainsFunc(fleets, func(id string) bool { return m.Pin.Allows(id, key) }):
-		m.Metrics.Add("pace_formation_pin_refusals_total", 1)
+		m.Metrics.Add(metrics.Formation[formation.CountPinRefusals], 1)
 		return api.Refuse("that key is not in --fleet-id",
 			"If you trust the key, add it to --fleet-id on this machine: "+key.String())
 	}

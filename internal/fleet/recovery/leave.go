@@ -44,7 +44,7 @@ func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, for
 			p.Mode, p.NameOf(m.ID))
 	default:
 		text += "Its key is not revoked. It will not ask to join that fleet for an hour."
-		if err := askToLeave(ctx, m, lead); err != nil && m.Now().FleetID == p.FleetID {
+		if err := askToLeave(ctx, lead); err != nil && m.Now().FleetID == p.FleetID {
 			return "", err
 		}
 	}
@@ -56,8 +56,8 @@ func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, for
 	return text, err
 }
 
-func askToLeave(ctx context.Context, m *membership.Manager, lead *leader.Service) error {
-	err := lead.Ask(ctx, wire.ChangeRequest{Op: "leave", ID: m.ID})
+func askToLeave(ctx context.Context, lead *leader.Service) error {
+	err := lead.Ask(ctx, api.Withdraw.With(api.None{}))
 	if err == nil || api.HasCode(err, wire.CodeNotMember) { // An earlier request has worked.
 		return nil
 	}

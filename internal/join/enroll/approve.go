@@ -40,7 +40,7 @@ func (l *List) Reject(now time.Time, id string, key *identity.PublicKey) ([]RowI
 	}
 	if !e.rejected() {
 		l.decide(now, e, Rejected)
-		l.cfg.Count(metricRejections)
+		l.cfg.Count(CountRejections)
 	}
 	for _, other := range l.entries {
 		if other.Key == e.Key && other != e {
@@ -92,9 +92,9 @@ func (l *List) decide(now time.Time, e *entry, d Decision) {
 // Committed counts an approval that is now in the fleet's state.
 func (l *List) Committed(auto bool) {
 	if auto {
-		l.cfg.Count(metricApprovalsAuto)
+		l.cfg.Count(CountApprovalsAuto)
 	} else {
-		l.cfg.Count(metricApprovalsManual)
+		l.cfg.Count(CountApprovalsManual)
 	}
 }
 
@@ -128,7 +128,7 @@ func (l *List) DropApprovals(gone func(RowID) bool) {
 func (l *List) Clear() int {
 	n := l.Waiting()
 	for range n {
-		l.cfg.Count(metricRequestsCleared)
+		l.cfg.Count(CountRequestsCleared)
 	}
 	l.entries = nil
 	return n

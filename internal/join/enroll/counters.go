@@ -1,27 +1,52 @@
 package enroll
 
-const (
-	metricRequests        = "pace_enrollment_requests_total"
-	metricApprovalsManual = "pace_enrollment_approvals_manual_total"
-	metricApprovalsAuto   = "pace_enrollment_approvals_auto_total"
-	metricRejections      = "pace_enrollment_rejections_total"
-	metricRequestsExpired = "pace_enrollment_requests_expired_total"
-	metricRequestsCleared = "pace_enrollment_requests_cleared_total"
-	metricRequestsEvicted = "pace_enrollment_requests_evicted_total"
+// Counter names a counter without labels.
+type Counter uint8
 
-	// RefusedMetric counts refused join requests by reason.
-	RefusedMetric = "pace_enrollment_requests_refused_total"
+// The counters.
+const (
+	CountRequests Counter = iota
+	CountApprovalsManual
+	CountApprovalsAuto
+	CountRejections
+	CountRequestsExpired
+	CountRequestsCleared
+	CountRequestsEvicted
 )
 
 // Counters describes the counters without labels.
-var Counters = []struct{ Metric, Help string }{
-	{metricRequests, "Join requests received."},
-	{metricApprovalsManual, "Machines approved by an administrator."},
-	{metricApprovalsAuto, "Machines approved automatically."},
-	{metricRejections, "Join requests rejected by an administrator."},
-	{metricRequestsExpired, "Join requests not renewed for ten minutes."},
-	{metricRequestsCleared, "Join requests cleared by an administrator."},
-	{metricRequestsEvicted, "Join requests evicted from a full waiting list."},
+var Counters = []struct {
+	Counter      Counter
+	Metric, Help string
+}{
+	{
+		Counter: CountRequests, Metric: "pace_enrollment_requests_total",
+		Help: "Join requests received.",
+	},
+	{
+		Counter: CountApprovalsManual, Metric: "pace_enrollment_approvals_manual_total",
+		Help: "Machines approved by an administrator.",
+	},
+	{
+		Counter: CountApprovalsAuto, Metric: "pace_enrollment_approvals_auto_total",
+		Help: "Machines approved automatically.",
+	},
+	{
+		Counter: CountRejections, Metric: "pace_enrollment_rejections_total",
+		Help: "Join requests rejected by an administrator.",
+	},
+	{
+		Counter: CountRequestsExpired, Metric: "pace_enrollment_requests_expired_total",
+		Help: "Join requests not renewed for ten minutes.",
+	},
+	{
+		Counter: CountRequestsCleared, Metric: "pace_enrollment_requests_cleared_total",
+		Help: "Join requests cleared by an administrator.",
+	},
+	{
+		Counter: CountRequestsEvicted, Metric: "pace_enrollment_requests_evicted_total",
+		Help: "Join requests evicted from a full waiting list.",
+	},
 }
 
 // Reasons to refuse a join request.

@@ -96,9 +96,10 @@ func (e *entry) due() time.Time {
 
 // ListConfig configures a List.
 type ListConfig struct {
-	PerSource  func() int                            // the setting enrollment.per-source
-	LoopbackOK bool                                  // allows several nodes on one machine (--discovery-loopback)
-	Count      func(metric string, labels ...string) // adds one to a counter
+	PerSource  func() int          // the setting enrollment.per-source
+	LoopbackOK bool                // allows several nodes on one machine (--discovery-loopback)
+	Count      func(Counter)       // adds one to a counter
+	Refused    func(reason string) // counts a refusal
 }
 
 // List holds the join requests of one leadership term, in memory only. It is not safe for concurrent use.
@@ -187,7 +188,7 @@ func (l *List) expire(now time.Time) (expired []RowID) {
 	l.remove(func(e *entry) bool {
 		over := !e.open() && !now.Before(e.due())
 		if over && e.waiting() {
-			l.cfg.Count(metricRequestsExpired)
+			l.cfg.Count(CountRequestsExpired)
 			expired = append(expired, e.RowID())
 		}
 		return over

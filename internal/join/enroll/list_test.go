@@ -35,7 +35,8 @@ func newLeader() *leader {
 	l := &leader{now: time.Unix(1_800_000_000, 0), facts: Facts{FormatInUse: 2}, counts: map[string]int{}}
 	l.List = NewList(ListConfig{
 		PerSource: func() int { return 4 },
-		Count:     func(metric string, labels ...string) { l.counts[metric+strings.Join(labels, "")]++ },
+		Count:     func(Counter) {},
+		Refused:   func(reason string) { l.counts[reason]++ },
 	})
 	return l
 }
@@ -90,7 +91,7 @@ func TestInvalidRequestsAreRefusedEvenIfPreApproved(t *testing.T) {
 				t.Errorf("refusal %s, case %d: %+v", refusal, i, result)
 			}
 		}
-		equal(t, "counted", l.counts[RefusedMetric+refusal], len(changes))
+		equal(t, "counted", l.counts[refusal], len(changes))
 		equal(t, "a valid request is approved", l.ask(1).AddMember, true)
 	}
 }

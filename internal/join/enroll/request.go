@@ -69,9 +69,9 @@ func (l *List) Decide(now time.Time, r Request, f Facts, entropy func([]byte)) R
 	if result.Err == nil {
 		result = l.answer(now, &r, &f, entropy)
 	}
-	l.cfg.Count(metricRequests)
+	l.cfg.Count(CountRequests)
 	if result.Refusal != "" {
-		l.cfg.Count(RefusedMetric, result.Refusal)
+		l.cfg.Refused(result.Refusal)
 	}
 	return result
 }
@@ -154,7 +154,7 @@ func (l *List) enqueue(now time.Time, r *Request, f *Facts, entropy func([]byte)
 		if victim != nil {
 			result.Evicted = victim.RowID()
 			l.remove(func(other *entry) bool { return other == victim })
-			l.cfg.Count(metricRequestsEvicted)
+			l.cfg.Count(CountRequestsEvicted)
 		}
 		l.update(now, e, r, f, entropy)
 	case e.Decision == Rejected:

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/server"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/membership"
 	"pace-node/internal/join/formation"
@@ -22,8 +23,8 @@ import (
 
 var announceRetry = limit.Backoff{First: 250 * time.Millisecond, Max: 5 * time.Second, Jitter: 0.5}
 
-// Announce implements api.Backend.
-func (b *Backend) Announce(ctx context.Context, peer api.Peer, a wire.Announce) error {
+// Announce implements server.Backend.
+func (b *Backend) Announce(ctx context.Context, peer server.Peer, a wire.Announce) error {
 	member, ok := b.View().ByKey(peer.Key)
 	if !ok {
 		return wire.NewError(wire.CodeNotMember, "", "")
@@ -98,7 +99,7 @@ func (b *Backend) announceTo(ctx context.Context, p *membership.Place, s *transp
 	a.Agent = b.Agent.Status()
 	payload, err := json.Marshal(a)
 	if s == nil {
-		err = b.Announce(ctx, api.Peer{Key: p.Key}, a)
+		err = b.Announce(ctx, server.Peer{Key: p.Key}, a)
 	} else if err == nil {
 		_, err = transport.Call(ctx, s, wire.VerbAnnounce, payload)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/membership"
 	"pace-node/internal/identity"
@@ -17,6 +18,11 @@ import (
 )
 
 // This file has the status documents about the whole fleet.
+
+// GetFleet describes the fleet as this machine knows it.
+func (b *Backend) GetFleet(context.Context, api.Sender, api.None) (api.FleetStatus, error) {
+	return b.fleetStatus(), nil
+}
 
 func (b *Backend) fleetStatus() api.FleetStatus {
 	p := b.Now()
@@ -80,24 +86,24 @@ func provisioningText(p fleet.Provision) string {
 	return "-"
 }
 
-// overview is the fleet's status for people. Only the leader knows every machine's state and the join requests,
+// GetOverview is the fleet's status for people. Only the leader knows every machine's state and the join requests,
 // so other machines take those parts from it. They also add those of its health checks that stop a push.
-func (b *Backend) overview(ctx context.Context, peer api.Peer) api.FleetStatus {
+func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) (api.FleetStatus, error) {
 	out := b.fleetStatus()
-	if leader, ok := fromLeader[api.FleetStatus](ctx, b, peer, "overview"); ok {
+	if leader, ok := fromLeader(ctx, b, from, api.GetOverview); ok {
 		out.Members, out.Rollout, out.Waiting = leader.Members, leader.Rollout, leader.Waiting
 		out.Conditions = append(out.Conditions, fleetWideConditions(leader)...)
 		for i, member := range out.Members {
 			out.Members[i].Self = member.ID == b.ID
 		}
 	}
-	access, _ := b.Access(peer)
-	if term := b.Leader.Current(); term != nil && (peer.Local || access == wire.AccessAdministrator) {
+	sender, _ := b.View().ByKey(from.Key)
+	if term := b.Leader.Current(); term != nil && (from.Local || sender.Role == fleet.RoleVoter) {
 		out.Waiting = slices.DeleteFunc(term.Joins.List().Rows, func(r api.JoinRequest) bool {
 			return r.Decision != api.DecisionWaiting
 		})
 	}
-	return out
+	return out, nil
 }
 
 // fleetWideConditions returns the leader's health checks that matter on every machine.
@@ -105,9 +111,9 @@ func (b *Backend) overview(ctx context.Context, peer api.Peer) api.FleetStatus {
 func fleetWideConditions(leader api.FleetStatus) (shared []api.ConditionStatus) {
 	for _, c := range leader.Conditions {
 		switch c.ID {
-		case "rollout-stopped", "configuration-failing":
+		case conditions.RolloutStopped.ID, conditions.ConfigurationFailing.ID:
 			c.Remedy = "pacectl rollout"
-		case "bundle-store-unwritable", "state-dir-nearly-full":
+		case conditions.BundleStoreUnwritable.ID, conditions.StateDirNearlyFull.ID:
 			c.Detail = "On the leader: " + c.Detail
 			c.Remedy = "On the leader: sudo pacectl doctor"
 		default:
@@ -119,22 +125,23 @@ func fleetWideConditions(leader api.FleetStatus) (shared []api.ConditionStatus) 
 }
 
 // fromLeader fetches a status for this machine's administrator, if another machine leads and answers quickly.
-func fromLeader[T any](ctx context.Context, b *Backend, peer api.Peer, what string) (status T, ok bool) {
+func fromLeader[T any](ctx context.Context, b *Backend, from api.Sender, op api.Op[api.None, T]) (status T, ok bool) {
 	p := b.Now()
 	leader, known := p.Fleet.Member(p.Leader.ID)
-	if !peer.Local || p.Leads() || !known || !b.Online(leader) {
+	if !from.Local || p.Leads() || !known || !b.Online(leader) {
 		return status, false
 	}
-	status, err := membership.AskStatus[T](ctx, b.Manager, leader, what)
+	status, err := membership.AskStatus(ctx, b.Manager, leader, op)
 	return status, err == nil
 }
 
-func (b *Backend) auditLog(ctx context.Context, peer api.Peer) api.AuditList {
+// GetAudit returns the fleet's history.
+func (b *Backend) GetAudit(ctx context.Context, from api.Sender, _ api.None) (api.AuditList, error) {
 	p := b.Now()
 	out := api.AuditList{V: api.DocumentVersion, View: b.Describe(), Entries: []api.AuditEntry{}}
 	if p.Mode == formation.Learner {
-		if list, ok := fromLeader[api.AuditList](ctx, b, peer, "audit"); ok {
-			return list
+		if list, ok := fromLeader(ctx, b, from, api.GetAudit); ok {
+			return list, nil
 		}
 		out.Note = "Only voters keep the fleet's history. Run pacectl log on a voter"
 	}
@@ -147,14 +154,12 @@ func (b *Backend) auditLog(ctx context.Context, peer api.Peer) api.AuditList {
 			Did: e.What, What: strings.TrimSpace(e.Subject + " " + e.Detail),
 		})
 	}
-	return out
+	return out, nil
 }
 
-func (b *Backend) invites() (*api.InviteList, error) {
-	if b.Now().Mode == formation.Learner {
-		return nil, b.NotLeader()
-	}
-	out := &api.InviteList{V: api.DocumentVersion, Invites: []api.InviteStatus{}}
+// ListInvites returns the invites that can still be used.
+func (b *Backend) ListInvites(context.Context, api.Sender, api.None) (api.InviteList, error) {
+	out := api.InviteList{V: api.DocumentVersion, Invites: []api.InviteStatus{}}
 	for _, i := range b.View().Invites() {
 		if i.Active(time.Now().Unix()) {
 			status := api.InviteStatus{ID: i.ID(), Expires: i.Expires, Uses: i.Uses, Used: i.Used}
@@ -164,14 +169,11 @@ func (b *Backend) invites() (*api.InviteList, error) {
 	return out, nil
 }
 
-// staleMembers returns the members that have been offline for at least forMS, as far as this leader can tell.
-func (b *Backend) staleMembers(forMS int64) (*api.StaleList, error) {
+// ListStale returns the members that have been offline for a while, as far as this leader can tell.
+func (b *Backend) ListStale(_ context.Context, _ api.Sender, r api.StaleRequest) (api.StaleList, error) {
 	p := b.Now()
-	if !p.Leads() {
-		return nil, b.NotLeader()
-	}
-	out := &api.StaleList{
-		V: api.DocumentVersion, View: b.Describe(), FleetID: p.FleetID, ForMS: forMS,
+	out := api.StaleList{
+		V: api.DocumentVersion, View: b.Describe(), FleetID: p.FleetID, ForMS: r.ForMS,
 		ListenedMS: time.Since(p.Replica.Opened).Milliseconds(), Members: []api.StaleMember{},
 	}
 	for m := range p.Fleet.Members() {
@@ -181,7 +183,7 @@ func (b *Backend) staleMembers(forMS int64) (*api.StaleList, error) {
 		} else if !m.Arrived && m.ApprovedAt >= int64(wire.EarliestCreated) { // else the clock was not set
 			silent = max(silent, ageMS(m.ApprovedAt))
 		}
-		if m.ID != b.ID && silent >= forMS {
+		if m.ID != b.ID && silent >= r.ForMS {
 			out.Members = append(out.Members, api.StaleMember{
 				ID: m.ID, Name: m.Name, Role: string(m.Role), Key: m.Key.String(),
 				SilentMS: silent, NeverArrived: !m.Arrived,

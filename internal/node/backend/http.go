@@ -7,10 +7,10 @@ import (
 	"net/netip"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/metrics"
+	"pace-node/internal/api/server"
 	"pace-node/internal/fleet"
 	"pace-node/internal/node/web"
-	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 )
 
 // StartHTTP serves the web page, metrics and health endpoints on --admin-listen. It returns how to stop that.
@@ -20,15 +20,15 @@ func (b *Backend) StartHTTP() (stop func()) {
 		return func() {}
 	}
 	b.page = web.New(web.Config{
-		Backend: b, Leader: b.callLeader, Metrics: b.Metrics, Logger: b.Log, Entropy: b.Entropy,
+		Node: b.AsAdmin, Leader: b.callLeader, Metrics: b.Metrics, Logger: b.Log, Entropy: b.Entropy,
 	})
-	server := api.StartHTTP(api.HTTPConfig{
+	listener := server.StartHTTP(server.HTTPConfig{
 		Addr: b.Settings.AdminListen, Listen: b.Network.Listen,
 		Page: b.page, Metrics: b.Metrics, Health: b.Health.Facts, Board: b.Board, Logger: b.Log,
 		Hosts: func() []string { return []string{b.Now().Name, b.advertisedHost()} },
 	})
-	b.http.Store(server)
-	return server.Close
+	b.http.Store(listener)
+	return listener.Close
 }
 
 func (b *Backend) httpAddr() string {
@@ -44,7 +44,7 @@ func (b *Backend) advertisedHost() string {
 }
 
 // callLeader forwards a request of the web page, under this machine's key.
-func (b *Backend) callLeader(ctx context.Context, verb wire.Verb, payload []byte) ([]byte, error) {
+func (b *Backend) callLeader(ctx context.Context, r api.Request) ([]byte, error) {
 	p := b.Now()
 	if p.Leader.ID == "" || p.Leads() {
 		return nil, b.NotLeader()
@@ -53,21 +53,21 @@ func (b *Backend) callLeader(ctx context.Context, verb wire.Verb, payload []byte
 	if err != nil {
 		return nil, api.Busy("cannot reach the leader: "+err.Error(), "For details, run: pacectl status")
 	}
-	return transport.Call(ctx, s, verb, payload)
+	return api.Over(s)(ctx, r)
 }
 
-// dashboard returns a one-time link to the web page.
-func (b *Backend) dashboard() (*api.Dashboard, error) {
+// OpenDashboard returns a one-time link to the web page.
+func (b *Backend) OpenDashboard(context.Context, api.Sender, api.None) (api.Dashboard, error) {
 	addr, err := netip.ParseAddrPort(b.httpAddr())
 	if err != nil && b.Settings.AdminListen != "" {
-		return nil, api.Refuse("the web page is off, because the node cannot listen on "+b.Settings.AdminListen,
+		return api.Dashboard{}, api.Refuse("the web page is off, because the node cannot listen on "+b.Settings.AdminListen,
 			"To find the cause, run: pacectl doctor")
 	}
 	if addr.Addr().IsUnspecified() {
 		addr = netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), addr.Port())
 	}
 	if !addr.Addr().IsLoopback() {
-		return nil, api.Refuse("the web page is off, because --admin-listen does not include a loopback address",
+		return api.Dashboard{}, api.Refuse("the web page is off, because --admin-listen does not include a loopback address",
 			"Restart the node with --admin-listen=127.0.0.1:6690, or 0.0.0.0:6690 for remote metrics.")
 	}
 	host := b.advertisedHost()
@@ -75,14 +75,14 @@ func (b *Backend) dashboard() (*api.Dashboard, error) {
 		host = api.Command("{host}", b.Now().Name)
 	}
 	token, life := b.page.Ticket()
-	return &api.Dashboard{
+	return api.Dashboard{
 		V: api.DocumentVersion, URL: "http://" + addr.String() + "/#token=" + token, LifeMS: life.Milliseconds(),
 		Tunnel: fmt.Sprintf("ssh -N -L %d:%s %s", addr.Port(), addr, host),
 	}, nil
 }
 
 // measure sets the metrics that are read at each scrape.
-func (b *Backend) measure(s *api.Snapshot) {
+func (b *Backend) measure(s *metrics.Snapshot) {
 	b.Health.Check()
 	b.Finder.Measure(s)
 	if term := b.Leader.Current(); term != nil {
@@ -92,24 +92,24 @@ func (b *Backend) measure(s *api.Snapshot) {
 	b.Rollout.Measure(s)
 
 	p := b.Now()
-	s.Set("pace_formation_mode", 1, p.Mode.String())
-	s.Set("pace_fleet_revision", float64(p.Fleet.Revision()))
+	s.Set(metrics.FormationMode.With(p.Mode.String()), 1)
+	s.Set(metrics.FleetRevision, float64(p.Fleet.Revision()))
 	for _, role := range fleet.Roles {
-		s.Set("pace_fleet_members", float64(p.Fleet.CountRole(role)), string(role))
+		s.Set(metrics.FleetMembers.With(string(role)), float64(p.Fleet.CountRole(role)))
 	}
 	for kind, count := range b.Hub.Count() {
-		s.Set("pace_sessions", float64(count), kind)
+		s.Set(metrics.Sessions.With(kind), float64(count))
 	}
 	if p.Leads() {
-		s.Set("pace_consensus_is_leader", 1)
+		s.Set(metrics.ConsensusIsLeader, 1)
 	}
 	if raft := p.Replica.Raft; raft != nil {
-		s.Set("pace_consensus_term", float64(raft.Term()))
-		s.Set("pace_consensus_commits_total", float64(raft.Commits()))
+		s.Set(metrics.ConsensusTerm, float64(raft.Term()))
+		s.SetTotal(metrics.ConsensusCommits, float64(raft.Commits()))
 		return
 	}
 	stats := p.Replica.Learner.Stats()
-	s.Set("pace_follow_lag", float64(stats.Lag))
-	s.Set("pace_follow_switches_total", float64(stats.Switches))
-	s.Set("pace_follow_snapshots_total", float64(stats.Snapshots))
+	s.Set(metrics.FollowLag, float64(stats.Lag))
+	s.SetTotal(metrics.FollowSwitches, float64(stats.Switches))
+	s.SetTotal(metrics.FollowSnapshots, float64(stats.Snapshots))
 }

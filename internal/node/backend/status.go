@@ -3,68 +3,37 @@ package backend
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"strings"
 	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/membership"
-	"pace-node/internal/fleet/recovery"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/version"
 	"pace-node/internal/wire"
 )
 
-// Status implements api.Backend.
-func (b *Backend) Status(ctx context.Context, peer api.Peer, r wire.StatusRequest) (json.RawMessage, error) {
-	return encode(b.status(ctx, peer, r))
+// GetNode describes this machine.
+func (b *Backend) GetNode(context.Context, api.Sender, api.None) (api.NodeStatus, error) {
+	return b.nodeStatus(), nil
 }
 
-// status returns the documents that every member may read.
-func (b *Backend) status(ctx context.Context, peer api.Peer, r wire.StatusRequest) (any, error) {
-	switch r.What {
-	case "node":
-		return b.nodeStatus(), nil
-	case "cluster":
-		return b.fleetStatus(), nil
-	case "overview":
-		return b.overview(ctx, peer), nil
-	case "conditions":
-		return api.ConditionList{V: api.DocumentVersion, View: b.Describe(), Conditions: b.conditions()}, nil
-	case "audit":
-		return b.auditLog(ctx, peer), nil
-	case "invites":
-		return b.invites()
-	case "stale":
-		return b.staleMembers(r.ForMS)
-	case "promotion":
-		return b.Now().PromotionReport(), nil
-	case "witness":
-		return b.Rollout.Witness(ctx, peer.Key)
-	case "roster":
-		member, _ := b.View().ByKey(peer.Key)
-		return b.View().Roster(member.ID), nil
-	}
-	if !peer.Local {
-		return nil, api.Refuse("other machines cannot read this status", "Run the command on that machine.")
-	}
-	return b.localStatus(ctx, r)
+// GetConditions returns the health checks that have something to report.
+func (b *Backend) GetConditions(context.Context, api.Sender, api.None) (api.ConditionList, error) {
+	return api.ConditionList{V: api.DocumentVersion, View: b.Describe(), Conditions: b.conditions()}, nil
 }
 
-// localStatus returns the documents that only this machine's administrators may read.
-func (b *Backend) localStatus(ctx context.Context, r wire.StatusRequest) (any, error) {
-	switch r.What {
-	case "recover":
-		return recovery.Preview(ctx, b.Manager)
-	case "doctor":
-		return b.doctorFacts(), nil
-	case "backup":
-		return b.backupPart(r)
-	case "dashboard":
-		return b.dashboard()
-	}
-	return nil, api.Unsupported(r.What)
+// GetPromotion tells the leader how far this machine is on its way to becoming a voter.
+func (b *Backend) GetPromotion(context.Context, api.Sender, api.None) (fleet.PromotionReport, error) {
+	return b.Now().PromotionReport(), nil
+}
+
+// GetRoster returns the voters, and the sender's own entry.
+func (b *Backend) GetRoster(_ context.Context, from api.Sender, _ api.None) (wire.Roster, error) {
+	state := b.View()
+	member, _ := state.ByKey(from.Key)
+	return state.Roster(member.ID), nil
 }
 
 func (b *Backend) conditions() []api.ConditionStatus {
@@ -108,7 +77,8 @@ func (b *Backend) nodeStatus() api.NodeStatus {
 	return out
 }
 
-func (b *Backend) doctorFacts() api.NodeFacts {
+// GetFacts returns what this node has seen of its network, for pacectl doctor.
+func (b *Backend) GetFacts(context.Context, api.Sender, api.None) (api.NodeFacts, error) {
 	out := api.NodeFacts{V: api.DocumentVersion, Heard: []api.BeaconSource{}, Sessions: []api.SessionFacts{}}
 	for _, s := range b.Hub.Sessions() {
 		hello, offset, ok := s.Hello()
@@ -125,24 +95,24 @@ func (b *Backend) doctorFacts() api.NodeFacts {
 		out.Sessions = append(out.Sessions, facts)
 	}
 	b.Finder.Facts(&out)
-	return out
+	return out, nil
 }
 
 // backupPartSize stays well below the limit of a frame, even in base64.
 const backupPartSize = 512 << 10
 
-// backupPart returns a part of the fleet's state. The request for the first part chooses the revision.
-func (b *Backend) backupPart(r wire.StatusRequest) (*api.BackupPart, error) {
+// GetBackupPart returns a part of the fleet's state. The request for the first part chooses the revision.
+func (b *Backend) GetBackupPart(_ context.Context, _ api.Sender, r api.BackupRequest) (api.BackupPart, error) {
 	switch p := b.Now(); {
 	case p.Mode == formation.Learner:
 		var names []string
 		for _, voter := range p.OtherVoters() {
 			names = append(names, p.NameOf(voter.ID))
 		}
-		return nil, api.Refuse("this machine is a learner, which has only part of the fleet's state",
+		return api.BackupPart{}, api.Refuse("this machine is a learner, which has only part of the fleet's state",
 			"Run the backup on a voter: "+strings.Join(names, ", "))
 	case p.Mode != formation.Voter && !p.Fleet.Established():
-		return nil, api.Refuse("this machine has always been alone, so there is nothing to back up",
+		return api.BackupPart{}, api.Refuse("this machine has always been alone, so there is nothing to back up",
 			"Make a backup after another machine has joined.")
 	case r.Offset == 0:
 		r.Revision = p.Fleet.Revision()
@@ -150,11 +120,11 @@ func (b *Backend) backupPart(r wire.StatusRequest) (*api.BackupPart, error) {
 	}
 	v := b.backup.Load()
 	if v == nil || v.Revision() != r.Revision {
-		return nil, api.Busy("another backup has started", "Run the backup again.")
+		return api.BackupPart{}, api.Busy("another backup has started", "Run the backup again.")
 	}
 	snapshot := v.Snapshot()
 	rest := snapshot[min(r.Offset, uint64(len(snapshot))):]
-	return &api.BackupPart{
+	return api.BackupPart{
 		V: api.DocumentVersion, FleetID: v.FleetID(), Epoch: v.Epoch(), Revision: v.Revision(), Members: v.Len(),
 		Total: uint64(len(snapshot)), Offset: r.Offset, Bytes: rest[:min(len(rest), backupPartSize)],
 	}, nil

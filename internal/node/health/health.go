@@ -1,4 +1,4 @@
-// Package health checks this machine and its fleet, and shows the problems on the node's api.Board.
+// Package health checks this machine and its fleet, and shows the problems on the node's conditions.Board.
 // docs/conditions.md explains each one. A component raises the problems that only it can see.
 package health
 
@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/api/server"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/membership"
 	"pace-node/internal/join"
@@ -35,7 +37,7 @@ const (
 // Monitor runs the health checks. It is safe for concurrent use.
 type Monitor struct {
 	m       *membership.Manager
-	board   *api.Board
+	board   *conditions.Board
 	finder  *join.Finder
 	checked atomic.Pointer[time.Time]
 
@@ -59,9 +61,9 @@ func (h *Monitor) Run(ctx context.Context) {
 }
 
 // Facts returns what /healthz, /readyz and the service manager's watchdog need.
-func (h *Monitor) Facts() api.HealthFacts {
+func (h *Monitor) Facts() server.HealthFacts {
 	p := h.m.Now()
-	return api.HealthFacts{
+	return server.HealthFacts{
 		Alive: time.Since(*h.checked.Load()) < stuckAfter, Mode: p.Mode.String(),
 		LeaderID: p.Leader.ID, Leader: p.Leader.Endpoint, SilentFor: p.Replica.LeaderSilence(),
 	}
@@ -72,7 +74,7 @@ func (h *Monitor) Check() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if p := h.m.Now(); !p.Moving {
-		h.finder.CheckHealth(p, h.board.Raised("enrollment-requests-waiting"))
+		h.finder.CheckHealth(p, h.board.Raised(conditions.EnrollmentRequestsWaiting))
 		h.checkIdentity(p)
 		h.checkReplica(p)
 		h.checkClock(p)
@@ -92,23 +94,23 @@ func (h *Monitor) WatchDisk(ctx context.Context) {
 		}
 		checked = time.Now()
 		lost := dir.Lost()
-		h.board.Set(lost != nil, "state-dir-lost",
+		h.board.Set(lost != nil, conditions.StateDirLost,
 			fmt.Sprint("Restore the state directory before the next restart: ", lost), dir.Path())
 		if space, err := dir.DiskSpace(); lost == nil && err == nil {
 			detail := fmt.Sprintf("The disk is nearly full: %d MiB of %d MiB are free", space.Free>>20, space.Size>>20)
-			h.board.Set(space.Low(h.board.Raised("state-dir-nearly-full")), "state-dir-nearly-full", detail, dir.Path())
+			h.board.Set(space.Low(h.board.Raised(conditions.StateDirNearlyFull)), conditions.StateDirNearlyFull, detail, dir.Path())
 		}
 	}
 }
 
 func (h *Monitor) checkIdentity(p *membership.Place) {
-	h.board.Set(len(p.RevokedIn) > 0, "own-key-revoked", "This machine was removed from fleet "+
+	h.board.Set(len(p.RevokedIn) > 0, conditions.OwnKeyRevoked, "This machine was removed from fleet "+
 		strings.Join(p.RevokedIn, ", ")+" and needs a new identity to join it again")
-	h.board.Set(h.m.PinDisagrees(), "pin-disagrees",
+	h.board.Set(h.m.PinDisagrees(), conditions.PinDisagrees,
 		"This machine takes no work, because --fleet-id does not match its fleet "+api.Word(p.FleetID))
 	for _, pair := range h.m.Hub.Duplicates() {
 		member, _ := p.Fleet.ByKey(pair[0].Peer())
-		h.board.RaiseBriefly("identity-cloned", fmt.Sprintf("Two machines use the key of %s: %s and %s",
+		h.board.RaiseBriefly(conditions.IdentityCloned, fmt.Sprintf("Two machines use the key of %s: %s and %s",
 			p.NameOf(member.ID), pair[0].RemoteAddr(), pair[1].RemoteAddr()))
 	}
 }
@@ -119,19 +121,19 @@ func (h *Monitor) checkReplica(p *membership.Place) {
 	if r.Learner != nil && r.Learner.Status().LastError != "" {
 		detail += ". Last error: " + r.Learner.Status().LastError
 	}
-	h.board.Set(r.LeaderSilence() >= membership.LeaderLostAfter, "consensus-leader-silent", detail)
-	h.board.Set(r.WriteErr() != nil, "consensus-store-unwritable",
+	h.board.Set(r.LeaderSilence() >= membership.LeaderLostAfter, conditions.ConsensusLeaderSilent, detail)
+	h.board.Set(r.WriteErr() != nil, conditions.ConsensusStoreUnwritable,
 		fmt.Sprint("Cannot write the fleet's log: ", r.WriteErr()), h.m.Dir.Path())
-	h.board.Set(r.NeedsUpgrade(), "fleet-format-newer",
+	h.board.Set(r.NeedsUpgrade(), conditions.FleetFormatNewer,
 		"Upgrade pace-node on this machine: the fleet uses a newer data format")
-	h.board.Set(oldest != "", "mixed-node-versions", "An older version of pace-node runs on "+p.NameOf(oldest))
+	h.board.Set(oldest != "", conditions.MixedNodeVersions, "An older version of pace-node runs on "+p.NameOf(oldest))
 
 	behind := r.Behind()
 	if behind == 0 || r.NeedsUpgrade() {
 		h.behindSince = time.Time{}
-		h.board.Clear("catching-up")
+		h.board.Clear(conditions.CatchingUp)
 	} else if h.behindSince = cmp.Or(h.behindSince, time.Now()); time.Since(h.behindSince) >= time.Second {
-		h.board.Raise("catching-up",
+		h.board.Raise(conditions.CatchingUp,
 			"This machine is catching up with the fleet: "+api.Plural(int(behind), "change", "changes")+" to go")
 	}
 }
@@ -146,7 +148,7 @@ func (h *Monitor) checkClock(p *membership.Place) {
 	if offset < 0 {
 		direction = "behind"
 	}
-	h.board.Set(known && offset.Abs() > maxSkew, "clock-skewed",
+	h.board.Set(known && offset.Abs() > maxSkew, conditions.ClockSkewed,
 		"The leader's clock is "+distance+" "+direction+" this machine's")
 }
 
@@ -163,22 +165,22 @@ func (h *Monitor) checkReach(p *membership.Place) {
 			unknown, unknownKeys = append(unknown, key+" at "+at), append(unknownKeys, key)
 		}
 	}
-	h.board.Set(len(recovered) > 0, "fleet-recovered-elsewhere",
+	h.board.Set(len(recovered) > 0, conditions.FleetRecoveredElsewhere,
 		strings.Join(recovered, ". ")+". Follow it only if you meant to recover and the key matches", recoveredKeys...)
 
 	silence := p.Replica.LeaderSilence()
 	if len(unknown) > 0 && silence >= membership.LeaderLostAfter {
-		h.board.RaiseWith("fleet-unreachable",
+		h.board.RaiseWith(conditions.FleetUnreachable,
 			"No known voter answers. Compare the key before you follow an unknown leader: "+strings.Join(unknown, ", "),
 			api.Command(api.FollowKey, unknownKeys...))
 		return
 	}
 	if l := p.Replica.Learner; l != nil && l.Status().NotMember && silence >= membership.LeaderLostAfter {
-		h.board.RaiseWith("fleet-unreachable", "The fleet does not know this machine. If its disk is from before "+
+		h.board.RaiseWith(conditions.FleetUnreachable, "The fleet does not know this machine. If its disk is from before "+
 			"it left, leave again", "pacectl leave --force")
 		return
 	}
-	h.board.Set(silence >= unreachableAfter, "fleet-unreachable", fmt.Sprintf(
+	h.board.Set(silence >= unreachableAfter, conditions.FleetUnreachable, fmt.Sprintf(
 		"No leader has answered for %d hours. Recover only if the voters are lost for good", silence/time.Hour))
 }
 
@@ -188,14 +190,14 @@ func (h *Monitor) checkVoters(p *membership.Place) {
 	settled := p.Fleet.CountRole(fleet.RoleVoterPending) == 0
 	if settled && len(voters) == 1 && p.Fleet.CountRole(fleet.RoleLearner) >= 2 {
 		detail := "The fleet depends on its only voter, " + p.NameOf(voters[0].ID)
-		h.board.RaiseWith("single-voter-fleet", detail, h.voterAdvice(p))
+		h.board.RaiseWith(conditions.SingleVoterFleet, detail, h.voterAdvice(p))
 	} else {
-		h.board.Clear("single-voter-fleet")
+		h.board.Clear(conditions.SingleVoterFleet)
 	}
 	if settled && len(voters) == 2 {
-		h.board.RaiseWith("two-voter-fleet", "The fleet has two voters, and stops if either fails", h.voterAdvice(p))
+		h.board.RaiseWith(conditions.TwoVoterFleet, "The fleet has two voters, and stops if either fails", h.voterAdvice(p))
 	} else {
-		h.board.Clear("two-voter-fleet")
+		h.board.Clear(conditions.TwoVoterFleet)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/client"
 	"pace-node/internal/identity"
 	"pace-node/internal/wire"
 )
@@ -17,9 +18,6 @@ const (
 	actionTimeout  = 35 * time.Second
 	maxActionBytes = 4 << 10
 )
-
-// local is an administrator of this machine.
-var local = api.Peer{Local: true}
 
 // target is the body of an action. Key is the key that the person compared.
 type target struct {
@@ -41,79 +39,47 @@ func (p *Page) serveAction(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusConflict, err)
 		return
 	}
-	w.Write(done)
+	json.NewEncoder(w).Encode(done)
 }
 
-// act makes one change and returns a api.Done.
-func (p *Page) act(ctx context.Context, action string, machine target) ([]byte, error) {
+// act makes one change. The page can request no other operations than these.
+func (p *Page) act(ctx context.Context, action string, machine target) (api.Done, error) {
+	fleet := &client.Client{Node: p.cfg.Node, DialLeader: p.dialLeader}
+	member := api.MachineRef{ID: machine.ID}
+
 	switch action {
 	case "approve":
-		return p.decide(ctx, wire.ControlApprove, machine)
+		return decide(ctx, fleet.Send, api.Approve, machine)
 	case "reject":
-		return p.decide(ctx, wire.ControlReject, machine)
+		return decide(ctx, fleet.Send, api.Reject, machine)
 	case "stop-auto-approve":
-		return p.enroll(ctx, wire.EnrollControl{Op: wire.ControlWindowOff})
+		return api.StopAutoApprove.Call(ctx, fleet.Send, api.None{})
 	case "promote":
-		return p.change(ctx, wire.ChangeRequest{Op: "admit", ID: machine.ID})
+		return api.Promote.Call(ctx, fleet.Send, api.PromoteRequest{ID: machine.ID})
 	case "demote":
-		return p.change(ctx, wire.ChangeRequest{Op: "admit-learner", ID: machine.ID})
+		return api.Demote.Call(ctx, fleet.Send, member)
 	case "remove":
-		return p.change(ctx, wire.ChangeRequest{Op: "forget", ID: machine.ID})
-	case "pause", "resume", "reprovision":
-		request := wire.QueueRequest{Op: action, ID: machine.ID}
-		done, err := p.cfg.Backend.Queue(ctx, local, request)
-		if needsLeader(err) {
-			return p.askLeader(ctx, wire.VerbQueue, request)
-		}
-		return done, err
+		return api.Remove.Call(ctx, fleet.Send, member)
+	case "pause":
+		return api.Pause.Call(ctx, fleet.Send, api.PauseRequest{})
+	case "resume":
+		return api.Resume.Call(ctx, fleet.Send, api.None{})
+	case "reprovision":
+		return api.Reapply.Call(ctx, fleet.Send, member)
 	}
-	return nil, fmt.Errorf("unknown action %q; reload the page", action)
+	return api.Done{}, fmt.Errorf("unknown action %q; reload the page", action)
 }
 
-func (p *Page) decide(ctx context.Context, op wire.ControlOp, machine target) ([]byte, error) {
+// dialLeader needs no address: the node already has a session in which the leader has proved its key.
+func (p *Page) dialLeader(context.Context, api.Request, string) (api.Caller, error) {
+	return p.cfg.Leader, nil
+}
+
+// decide approves or rejects a join request.
+func decide(ctx context.Context, send api.Caller, op api.Op[api.JoinRef, api.Done], machine target) (api.Done, error) {
 	key, err := identity.ParsePublicKey(machine.Key)
 	if err != nil || !wire.ValidID(machine.ID) {
-		return nil, errors.New("invalid id or key; reload the page")
+		return api.Done{}, errors.New("invalid id or key; reload the page")
 	}
-	return p.enroll(ctx, wire.EnrollControl{Op: op, ID: machine.ID, Key: key})
-}
-
-func (p *Page) enroll(ctx context.Context, request wire.EnrollControl) ([]byte, error) {
-	answer, err := p.cfg.Backend.EnrollControl(ctx, local, request)
-	if needsLeader(err) {
-		return validJSON(p.cfg.Leader(ctx, wire.VerbEnrollControl, request.Append(nil)))
-	}
-	return answer, err
-}
-
-func (p *Page) change(ctx context.Context, request wire.ChangeRequest) ([]byte, error) {
-	answer, err := p.cfg.Backend.Change(ctx, local, request)
-	if needsLeader(err) {
-		return p.askLeader(ctx, wire.VerbChange, request)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(answer)
-}
-
-func (p *Page) askLeader(ctx context.Context, verb wire.Verb, request any) ([]byte, error) {
-	payload, err := json.Marshal(request)
-	if err != nil {
-		return nil, err
-	}
-	return validJSON(p.cfg.Leader(ctx, verb, payload))
-}
-
-// validJSON checks another machine's answer, which is embedded in the state without being decoded.
-func validJSON(answer []byte, err error) ([]byte, error) {
-	if err == nil && !json.Valid(answer) {
-		return nil, errors.New("the leader's answer is not valid JSON")
-	}
-	return answer, err
-}
-
-func needsLeader(err error) bool {
-	refusal, ok := errors.AsType[*wire.Error](err)
-	return ok && refusal.Code == wire.CodeNotLeader
+	return op.Call(ctx, send, api.JoinRef{ID: machine.ID, Key: key})
 }

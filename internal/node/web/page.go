@@ -1,13 +1,12 @@
 // Package web serves the web page of --admin-listen and its private API.
 //
 // Every account on this machine may read. A change needs a session, which starts with the one-time link from
-// `pacectl dashboard`. The page decides nothing: it calls the same backend as pacectl.
+// `pacectl dashboard`. The page decides nothing: it requests the same operations as pacectl.
 //
 // `make page` builds the files in assets from the repository's web directory.
 package web
 
 import (
-	"context"
 	"embed"
 	"encoding/json"
 	"errors"
@@ -16,6 +15,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/metrics"
 	"pace-node/internal/wire"
 )
 
@@ -28,10 +28,11 @@ const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect
 
 // Config configures a Page. Every field is required.
 type Config struct {
-	Backend api.Backend
+	// Node sends a request to this node, as its administrator.
+	Node api.Caller
 	// Leader sends a request to the leader with this machine's key. It fails if this machine is the leader.
-	Leader  func(ctx context.Context, v wire.Verb, payload []byte) ([]byte, error)
-	Metrics *api.Metrics
+	Leader  api.Caller
+	Metrics *metrics.Registry
 	Logger  *slog.Logger
 	Entropy func([]byte) // fills its argument with unpredictable bytes
 }

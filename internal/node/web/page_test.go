@@ -13,33 +13,32 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/metrics"
 	"pace-node/internal/wire"
 )
 
 // follower is a node that does not lead. It counts the requests that reach the leader.
 type follower struct {
-	api.Backend
 	leaderAnswer string
 	forwarded    map[wire.Verb]int
 }
 
-func (*follower) Status(context.Context, api.Peer, wire.StatusRequest) (json.RawMessage, error) {
+func (*follower) node(_ context.Context, r api.Request) ([]byte, error) {
+	if r.Route != api.Here {
+		return nil, wire.NewError(wire.CodeNotLeader, "leader:6674", "")
+	}
 	return []byte(`"local"`), nil
 }
 
-func (*follower) Queue(context.Context, api.Peer, wire.QueueRequest) (json.RawMessage, error) {
-	return nil, wire.NewError(wire.CodeNotLeader, "", "")
-}
-
-func (f *follower) leader(_ context.Context, verb wire.Verb, _ []byte) ([]byte, error) {
-	f.forwarded[verb]++
+func (f *follower) leader(_ context.Context, r api.Request) ([]byte, error) {
+	f.forwarded[r.Verb]++
 	return []byte(f.leaderAnswer), nil
 }
 
 func newPage(leaderAnswer string) (*Page, *follower) {
 	f := &follower{leaderAnswer: leaderAnswer, forwarded: map[wire.Verb]int{}}
 	return New(Config{
-		Backend: f, Leader: f.leader, Metrics: api.NewMetrics(nil, nil),
+		Node: f.node, Leader: f.leader, Metrics: metrics.New(nil, nil),
 		Logger: slog.New(slog.DiscardHandler), Entropy: func(b []byte) { rand.Read(b) },
 	}), f
 }
@@ -81,7 +80,7 @@ func TestChangesNeedALiveSession(t *testing.T) {
 		call(t, p, "POST /api/actions/run-helper", session, http.StatusConflict)
 		time.Sleep(8 * time.Hour)
 		call(t, p, pause, session, http.StatusUnauthorized)
-		if got := node.forwarded[wire.VerbQueue]; got != 1 {
+		if got := node.forwarded[wire.VerbAdminOp]; got != 1 {
 			t.Errorf("%d changes reached the leader, want 1", got)
 		}
 	})
@@ -93,8 +92,8 @@ func TestReadersShareOneStateUntilAChange(t *testing.T) {
 		readAfter := func(wait time.Duration, builds int) {
 			t.Helper()
 			time.Sleep(wait)
-			if call(t, p, state, "", http.StatusOK); node.forwarded[wire.VerbStatus] != builds {
-				t.Fatalf("built %d times, want %d", node.forwarded[wire.VerbStatus], builds)
+			if call(t, p, state, "", http.StatusOK); node.forwarded[wire.VerbMemberOp] != builds {
+				t.Fatalf("built %d times, want %d", node.forwarded[wire.VerbMemberOp], builds)
 			}
 		}
 		readAfter(0, 1)

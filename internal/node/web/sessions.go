@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"pace-node/internal/api/metrics"
 )
 
 // maxSecrets bounds tickets and sessions. One more replaces the oldest.
@@ -100,6 +102,6 @@ func (p *Page) signedIn(next http.HandlerFunc) http.HandlerFunc {
 }
 
 func (p *Page) unauthorized(w http.ResponseWriter, reason, text string) {
-	p.cfg.Metrics.Add("pace_admin_requests_refused_total", 1, reason)
+	p.cfg.Metrics.Add(metrics.AdminRequestsRefused.With(reason), 1)
 	fail(w, http.StatusUnauthorized, errors.New(text+" Run pacectl dashboard for a new link"))
 }

@@ -2,12 +2,13 @@ package web
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"sync"
 	"time"
 
-	"pace-node/internal/wire"
+	"pace-node/internal/api"
 )
 
 const (
@@ -59,20 +60,20 @@ func (p *Page) buildState(ctx context.Context) ([]byte, error) {
 	// Other pages share the result, so a closed tab must not cut it short.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), readTimeout)
 	defer cancel()
-	node, err := p.cfg.Backend.Status(ctx, local, wire.StatusRequest{What: "node"})
+	node, err := p.cfg.Node(ctx, api.GetNode.With(api.None{}))
 	if err != nil {
 		return nil, err
 	}
-	audit, err := p.cfg.Backend.Status(ctx, local, wire.StatusRequest{What: "audit"})
+	audit, err := p.cfg.Node(ctx, api.GetAudit.With(api.None{}))
 	if err != nil {
 		return nil, err
 	}
 	brief, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	// Only the leader hears from every machine. The backend would ask it too, but would decode its answer.
-	fleet, err := p.askLeader(brief, wire.VerbStatus, wire.StatusRequest{What: "overview"})
-	if err != nil {
-		fleet, err = p.cfg.Backend.Status(ctx, local, wire.StatusRequest{What: "overview"})
+	fleet, err := p.cfg.Leader(brief, api.GetOverview.With(api.None{}))
+	if err != nil || !json.Valid(fleet) { // Invalid JSON could add its own fields to the state.
+		fleet, err = p.cfg.Node(ctx, api.GetOverview.With(api.None{}))
 	}
 	const layout = `{"now":%d,"node":%s,"audit":%s,"fleet":%s}`
 	return fmt.Appendf(nil, layout, time.Now().UnixMilli(), node, audit, fleet), err
@@ -83,7 +84,7 @@ func (p *Page) buildState(ctx context.Context) ([]byte, error) {
 func (p *Page) serveMachine(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), readTimeout)
 	defer cancel()
-	show, err := p.cfg.Backend.Queue(ctx, local, wire.QueueRequest{Op: "show", ID: r.FormValue("id")})
+	show, err := p.cfg.Node(ctx, api.ShowQueue.With(api.MachineRef{ID: r.FormValue("id")}))
 	if err != nil {
 		show = []byte("null")
 	}

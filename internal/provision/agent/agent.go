@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/limit"
@@ -47,7 +48,7 @@ type Config struct {
 	Labels     map[string]string
 	Upgradable func() bool      // reports whether this machine accepts bundles
 	Shutdown   func(msg string) // stops the node once the answer is sent; must not block
-	Metrics    *api.Metrics
+	Metrics    *metrics.Registry
 	Logger     *slog.Logger
 	Failpoint  func(string) // called at each failpoint, for crash tests
 }
@@ -200,7 +201,7 @@ func (a *Agent) Work(ctx context.Context, from identity.PublicKey, w wire.WorkRe
 		return wire.WorkAnswer{}, api.Refuse("this machine takes no work: "+why, "")
 	}
 	if reason := a.verifyLease(from, w.Lease); reason != "" {
-		a.cfg.Metrics.Add("pace_leases_refused_total", 1, reason)
+		a.cfg.Metrics.Add(metrics.LeasesRefused.With(reason), 1)
 		return wire.WorkAnswer{}, wire.NewError(wire.CodeLeaseRefused, "invalid lease: "+reason,
 			"If this continues, run on that machine: pacectl status")
 	}

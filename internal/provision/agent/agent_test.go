@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"pace-node/internal/api"
+	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/wire"
@@ -60,7 +60,7 @@ func (m *machine) restart() {
 	m.Agent = must(Open(Config{
 		Node: m, Dir: m.dir, Always: m.always, Name: m.ID, Upgradable: func() bool { return true },
 		Shutdown: func(string) { m.shutDown = true },
-		Metrics:  api.NewMetrics(nil, nil), Logger: slog.New(slog.DiscardHandler),
+		Metrics:  metrics.New(nil, nil), Logger: slog.New(slog.DiscardHandler),
 		Failpoint: func(name string) {
 			if f := m.at[name]; f != nil {
 				f()

@@ -23,7 +23,6 @@ import (
 
 // exampleFleet is a backend with 24 invented machines in the middle of a rollout.
 type exampleFleet struct {
-	api.Backend
 	mu    sync.Mutex
 	node  api.NodeStatus
 	fleet api.FleetStatus
@@ -38,14 +37,15 @@ func exampleKey(n byte) string {
 }
 func minutesAgo(n int64) int64 { return time.Now().Unix() - 60*n }
 
-func (f *exampleFleet) Status(_ context.Context, _ api.Peer, r wire.StatusRequest) (json.RawMessage, error) {
+func (f *exampleFleet) answer(_ context.Context, r api.Request) ([]byte, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return json.Marshal(map[string]any{"node": f.node, "overview": f.fleet, "audit": f.audit}[r.What])
-}
-
-func (f *exampleFleet) Queue(context.Context, api.Peer, wire.QueueRequest) (json.RawMessage, error) {
-	return json.Marshal(api.QueueShow{Output: "Installing nginx\nNo space left on /var\n"})
+	return json.Marshal(map[string]any{
+		api.GetNode.Name():     f.node,
+		api.GetOverview.Name(): f.fleet,
+		api.GetAudit.Name():    f.audit,
+		api.ShowQueue.Name():   api.QueueShow{Output: "Installing nginx\nNo space left on /var\n"},
+	}[r.Name])
 }
 
 func (f *exampleFleet) change(edit func()) {
@@ -56,8 +56,8 @@ func (f *exampleFleet) change(edit func()) {
 
 func (f *exampleFleet) page() *web.Page {
 	return web.New(web.Config{
-		Backend: f, Logger: slog.New(slog.DiscardHandler), Entropy: func(b []byte) { rand.Read(b) },
-		Leader: func(context.Context, wire.Verb, []byte) ([]byte, error) { return nil, errors.ErrUnsupported },
+		Node: f.answer, Logger: slog.New(slog.DiscardHandler), Entropy: func(b []byte) { rand.Read(b) },
+		Leader: func(context.Context, api.Request) ([]byte, error) { return nil, errors.ErrUnsupported },
 	})
 }
 

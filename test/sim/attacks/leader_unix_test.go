@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/wire"
@@ -29,7 +30,7 @@ func TestLeaderCannotSetAHelper(t *testing.T) {
 		leader := s.Founder()
 		victim := leader.AddVoter()
 		profile := fmt.Sprintf(`{"provision-helper":%q}`, helper)
-		s.Refused(leader.Do(wire.ChangeRequest{Op: "set", Name: "provision.profile", Value: profile}))
+		s.Refused(leader.Do(api.Set.With(api.SetRequest{Name: "provision.profile", Value: profile})))
 
 		// A hostile leader skips that check and writes to the log.
 		leader.Propose(s.Context(), fleet.Set("provision.profile", profile, leader.ID(), 1))
@@ -57,7 +58,7 @@ func TestLeaderCannotReplaceTheProgram(t *testing.T) {
 		}
 
 		s.WriteFile(answer, `{"configuration":{"a":"c"},"upgrade":"999.0"}`)
-		s.Must(leader.Queue("reprovision", victim.ID()))
+		s.Must(leader.Do(api.Reapply.With(api.MachineRef{ID: victim.ID()})))
 		s.Within(2*time.Minute, func() bool { return strings.Contains(leader.QueueEntry(victim).LastError, "upgrade") })
 		s.Equal(victim.Manifest(), before)
 	})

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/join/enroll"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"
@@ -30,7 +31,7 @@ func TestJoinFloodDoesNotEvictAnHonestMachine(t *testing.T) {
 		flood(a, 1000, enroll.MaxRows/3, 1)
 		s.Now(honest.WaitsAt(a), a.Reports(full), a.Counted(evictions))
 
-		list, err := a.API().EnrollControl(s.Context(), sim.Admin, wire.EnrollControl{Op: wire.ControlList})
+		list, err := a.API().AsAdmin(s.Context(), api.ListJoins.With(api.None{}))
 		s.Must(err)
 		s.Now(func() bool { return a.Requests().Full }, func() bool { return len(list) < wire.MaxAnswer/2 })
 
@@ -108,8 +109,8 @@ func TestStolenKeyIsUselessOnceRevoked(t *testing.T) {
 			x.expect(a, verified, x.proof(a, memberOf(a, victim.ID()), stolen))
 			s.Equal(a.Entry(victim).Endpoints.Fleet, victim.Endpoint())
 			atLeader, atFollower := a.Connect(stolen, attackerAddr), b.Connect(stolen, attackerAddr)
-			s.Must(atLeader.Call(wire.VerbStatus, []byte(`{"what":"cluster"}`)))
-			s.Must(atFollower.Call(wire.VerbStatus, []byte(`{"what":"cluster"}`)))
+			s.Must(atLeader.Do(api.GetFleet.With(api.None{})))
+			s.Must(atFollower.Do(api.GetFleet.With(api.None{})))
 
 			s.Must(revoke())
 			s.Within(2*time.Second, atLeader.Closed, atFollower.Closed)
@@ -138,7 +139,7 @@ func liveMiB() uint64 {
 
 func TestLearnerCannotFillAVotersMemory(t *testing.T) {
 	work := wire.AppendRequest(nil, wire.VerbWork, make([]byte, 4<<20))
-	status := wire.AppendRequest(nil, wire.VerbStatus, make([]byte, 64<<10))
+	status := wire.AppendRequest(nil, wire.VerbMemberOp, make([]byte, 64<<10))
 	for name, request := range map[string][]byte{
 		"forbidden verb, header only":   work[:wire.RequestHeaderSize],
 		"allowed verb, nearly complete": status[:len(status)-1],

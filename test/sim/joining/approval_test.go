@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/host"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/node"
@@ -37,7 +38,7 @@ func TestApprovalArrivesAtOnce(t *testing.T) {
 		s.Within(100*time.Millisecond, b.Follows(a))
 		s.Equal(a.Entry(b).Name, b.Name)
 		s.Contains(b.Archived(own), statedir.ConsensusDir)
-		s.Equal(s.Refused(b.Control(wire.EnrollControl{Op: wire.ControlList}), a.Endpoint()), wire.CodeNotLeader)
+		s.Equal(s.Refused(b.Do(api.ListJoins.With(api.None{})), a.Endpoint()), wire.CodeNotLeader)
 		s.Within(2*time.Second, a.Clears("enrollment-requests-waiting"))
 	})
 }

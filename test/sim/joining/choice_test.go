@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/join/formation"
@@ -66,7 +67,7 @@ func TestJoinerFollowsAFleetThatYields(t *testing.T) {
 		s.Refused(a.Approve(b), oldest.Endpoint())
 		s.Refused(a.AutoApprove(time.Minute), oldest.Endpoint())
 		s.Refused(a.PreApprove(b.ID(), b.Key()), oldest.Endpoint())
-		s.Refused(a.Queue("pause", ""))
+		s.Refused(a.Do(api.Pause.With(api.PauseRequest{})))
 		oldest.Enroll(b)
 		oldest.Enroll(a)
 	})
@@ -115,10 +116,10 @@ func TestEstablishedFleetsDoNotYield(t *testing.T) {
 func TestFleetOfOneStaysEstablished(t *testing.T) {
 	for name, change := range map[string]func(*sim.Machine) error{
 		"setting that was reset": func(m *sim.Machine) error {
-			return errors.Join(m.Write(7), m.Do(wire.ChangeRequest{Op: "set", Name: fleet.SettingPerSource}))
+			return errors.Join(m.Write(7), m.Do(api.Set.With(api.SetRequest{Name: fleet.SettingPerSource})))
 		},
 		"withdrawn pre-approval": func(m *sim.Machine) error {
-			return errors.Join(m.PreApprove("x", sim.Key(0).Public()), m.Do(wire.ChangeRequest{Op: "forget", ID: "x"}))
+			return errors.Join(m.PreApprove("x", sim.Key(0).Public()), m.Do(api.Remove.With(api.MachineRef{ID: "x"})))
 		},
 		"expired auto-approve": func(m *sim.Machine) error { return m.AutoApprove(time.Second) },
 	} {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/server"
 	"pace-node/internal/identity"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/join/invite"
@@ -28,10 +29,8 @@ const (
 
 // newInvite creates an invite that lasts one minute.
 func newInvite(s *sim.Sim, leader *sim.Machine, uses int) *invite.Invite {
-	request := wire.ChangeRequest{Op: "invite", Seconds: 60, Uses: uses}
-	answer, err := leader.API().Change(s.Context(), sim.Admin, request)
-	s.Must(err)
-	inv, err := invite.Parse(answer.Text)
+	answer := sim.Ask(leader, api.CreateInvite, api.InviteRequest{Seconds: 60, Uses: uses})
+	inv, err := invite.Parse(answer.Invite)
 	s.Must(err)
 	return inv
 }
@@ -42,7 +41,7 @@ func invited(inv *invite.Invite) sim.Option {
 
 // join is pacectl join.
 func join(m *sim.Machine, inv *invite.Invite) error {
-	return errors.Join(inv.Save(m.Dir), m.Do(wire.ChangeRequest{Op: "join"}))
+	return errors.Join(inv.Save(m.Dir), m.Do(api.Join.With(api.JoinOptions{})))
 }
 
 func hasNoInvite(m *sim.Machine) sim.Check {
@@ -52,7 +51,7 @@ func hasNoInvite(m *sim.Machine) sim.Check {
 // redeems reports whether a voter approves an id and a key for the invite's secret.
 func redeems(voter *sim.Machine, inv *invite.Invite, id string, key identity.PublicKey) bool {
 	request := wire.RedeemRequest{Fleet: inv.Fleet, ID: id, Secret: inv.Secret[:]}
-	answer, err := voter.API().Redeem(context.Background(), api.Peer{Key: key}, request)
+	answer, err := voter.API().Redeem(context.Background(), server.Peer{Key: key}, request)
 	return err == nil && answer.Refused == ""
 }
 
@@ -147,8 +146,8 @@ func TestLeakedInviteGivesOnlyALearnersRights(t *testing.T) {
 		s.Equal(redeems(a, inv, stranger.ID(), sim.Key(0).Public()), false)
 
 		stranger.Stop()
-		request := sim.JSON(wire.ChangeRequest{Op: "invite", Seconds: 60, Uses: 1})
-		s.Refused(a.Connect(stranger.PrivateKey(), stranger.Addr).Call(wire.VerbChange, request))
+		request := api.CreateInvite.With(api.InviteRequest{Seconds: 60, Uses: 1})
+		s.Refused(a.Connect(stranger.PrivateKey(), stranger.Addr).Do(request))
 	})
 }
 
@@ -167,7 +166,7 @@ func TestSavedApprovalEndsWithItsInvite(t *testing.T) {
 			if end == "expired" {
 				time.Sleep(time.Minute)
 			} else {
-				s.Must(a.Do(wire.ChangeRequest{Op: "revoke-invite", ID: a.View().Invites()[0].ID()}))
+				s.Must(a.Do(api.RevokeInvite.With(api.InviteRef{ID: a.View().Invites()[0].ID()})))
 			}
 			s.Equal(s.Refused(join(late, inv)), wire.CodeRefusedByRule)
 			a.Enroll(late)

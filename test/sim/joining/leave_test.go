@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
@@ -72,9 +73,9 @@ func TestLearnerCannotMakeAnotherLeave(t *testing.T) {
 		c := a.AddLearner()
 		b.Stop()
 		client := a.Connect(b.PrivateKey(), b.Addr)
-		s.Refused(client.Call(wire.VerbChange, sim.JSON(wire.ChangeRequest{Op: "leave", ID: c.ID()})))
-		s.Now(a.Lists(b), a.Lists(c))
-		s.Must(client.Call(wire.VerbChange, sim.JSON(wire.ChangeRequest{Op: "leave"})))
+		s.Must(client.Call(wire.VerbMemberOp, []byte(`{"op":"withdraw","request":{"id":"`+c.ID()+`"}}`)))
+		s.Equal(a.Lists(b)(), false)
+		s.Now(a.Lists(c))
 	})
 }
 
@@ -86,8 +87,7 @@ func TestLeaveWithoutALeaderNeedsForce(t *testing.T) {
 		s.Refused(b.Leave(), "--force")
 		s.Now(b.Is(formation.Learner), func() bool { return time.Since(start) <= 35*time.Second })
 
-		answer, err := b.API().Change(s.Context(), sim.Admin, wire.ChangeRequest{Op: "leave", Force: true})
-		s.Must(err)
+		answer := sim.Ask(b, api.Leave, api.LeaveOptions{Force: true})
 		s.Contains(answer.Text, "pacectl remove "+b.Name)
 		s.Now(b.Is(formation.Solitary), a.Start().Lists(b))
 		s.Must(a.ForceLeave())

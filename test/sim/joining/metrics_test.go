@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/wire"
+	"pace-node/internal/api/metrics"
 	"pace-node/test/sim"
 )
 
@@ -13,15 +13,17 @@ func TestNewNodeHasAllMetricsAndDocuments(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a := s.Founder()
 		page := a.MetricsPage()
-		for _, series := range api.Series {
+		for _, series := range metrics.All {
 			s.Contains(page, "\n"+series.Name)
 		}
 		s.Contains(page, `pace_formation_mode{mode="solitary"} 1`, `pace_formation_mode{mode="learner"} 0`,
 			"pace_consensus_is_leader 1", `pace_fleet_members{role="voter"} 1`)
 
-		for _, what := range []string{"node", "cluster", "conditions", "audit"} {
-			doc := sim.Document[struct{ View api.View }](a, wire.StatusRequest{What: what})
-			s.Equal(doc.View.Revision, a.View().Revision())
+		for _, view := range []api.View{
+			a.Status().View, a.Fleet().View,
+			sim.Ask(a, api.GetConditions, api.None{}).View, sim.Ask(a, api.GetAudit, api.None{}).View,
+		} {
+			s.Equal(view.Revision, a.View().Revision())
 		}
 	})
 }
@@ -32,7 +34,7 @@ func TestMetricsFollowAJoin(t *testing.T) {
 		s.Soon(a.Counts("pace_enrollment_waiting", 2), a.Counts("pace_enrollment_requests_total", 2))
 		s.Must(a.Reject(b.ID()))
 		s.Now(a.Counts("pace_enrollment_waiting", 1), a.Counts("pace_enrollment_rejections_total", 1))
-		s.Must(a.Control(wire.EnrollControl{Op: wire.ControlClear}))
+		s.Must(a.Do(api.ClearJoins.With(api.None{})))
 		s.Now(a.Counts("pace_enrollment_requests_cleared_total", 1))
 
 		a.Enroll(c)

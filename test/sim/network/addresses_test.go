@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/node"
 	"pace-node/internal/transport"
@@ -217,7 +218,7 @@ func TestVoterCannotAnnounceAnotherHostsConsensusPort(t *testing.T) {
 		a, b, _ := s.ThreeVoters()
 		b.Stop()
 		typed := sim.Endpoints(sim.Addr(100))
-		s.Must(a.Do(wire.ChangeRequest{Op: "admit", ID: b.ID(), Endpoint: typed.Raft}))
+		s.Must(a.Do(api.Promote.With(api.PromoteRequest{ID: b.ID(), Endpoint: typed.Raft})))
 		s.Equal(a.Entry(b).Endpoints, typed)
 
 		announce := func(raft string) string {
@@ -303,8 +304,8 @@ func TestPromotionUsesTheAddressThatWorks(t *testing.T) {
 		a.Enroll(nat.Start(sim.Seed(a.Endpoint()), translate(s, nat.Addr, sim.Addr(100))))
 		s.Equal(a.StatusOf(vpn).Endpoints.Raft, vpn.RaftEndpoint())
 
-		s.Must(a.Do(wire.ChangeRequest{Op: "admit", ID: vpn.ID()}))
-		s.Must(a.Do(wire.ChangeRequest{Op: "admit", ID: nat.ID()}))
+		s.Must(a.Do(api.Promote.With(api.PromoteRequest{ID: vpn.ID()})))
+		s.Must(a.Do(api.Promote.With(api.PromoteRequest{ID: nat.ID()})))
 		s.Soon(vpn.VotesWith(a), nat.VotesWith(a))
 		vpn.Restart()
 		time.Sleep(20 * time.Second)

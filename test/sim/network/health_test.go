@@ -11,7 +11,6 @@ import (
 	"pace-node/internal/join/formation"
 	"pace-node/internal/node"
 	"pace-node/internal/transport"
-	"pace-node/internal/wire"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )
@@ -198,8 +197,8 @@ func TestOfflineMembersAreListed(t *testing.T) {
 
 		offlineFor := func(d time.Duration) map[string]bool {
 			names := map[string]bool{}
-			request := wire.StatusRequest{What: "stale", ForMS: d.Milliseconds()}
-			for _, m := range sim.Document[api.StaleList](a, request).Members {
+			request := api.StaleRequest{ForMS: d.Milliseconds()}
+			for _, m := range sim.Ask(a, api.ListStale, request).Members {
 				names[m.Name] = m.NeverArrived
 			}
 			return names

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/node"
 	"pace-node/internal/provision/queue"
 	"pace-node/test/sim"
@@ -92,7 +93,7 @@ func TestStartAndSkippedRoundsAreLogged(t *testing.T) {
 		leader := s.Founder(sim.Provisioner)
 		s.Soon(logged(s, "level=INFO", "event=startup", "component=provisioner"))
 
-		s.Must(leader.Queue("pause", ""))
+		s.Must(leader.Do(api.Pause.With(api.PauseRequest{})))
 		s.Within(2*time.Minute, logged(s, "level=INFO", "event=discovery-skipped"))
 	})
 }

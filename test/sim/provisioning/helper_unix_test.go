@@ -6,14 +6,13 @@ import (
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/hex"
-	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/wire"
+	"pace-node/internal/api/server"
 	"pace-node/test/sim"
 )
 
@@ -30,7 +29,7 @@ func TestFailingHelperIsReportedAndRetried(t *testing.T) {
 		s.Soon(b.ProvisionedBy(a))
 
 		s.WriteFile(helper, shebang+"exit 3")
-		s.Must(a.Queue("reprovision", b.ID()))
+		s.Must(a.Do(api.Reapply.With(api.MachineRef{ID: b.ID()})))
 		s.Within(time.Hour, a.Reports("provisioning-failing", "exit code 3", "pacectl show "+b.Name))
 
 		s.WriteFile(helper, shebang+printAnswer)
@@ -65,7 +64,7 @@ func TestBrokenScriptNamesTheCause(t *testing.T) {
 	} {
 		sim.Run(t, func(s *sim.Sim) {
 			a := s.Founder(sim.Helper(s.Script(firstLine + printAnswer)))
-			s.Refused(a.Queue("run-helper", a.ID()), cause)
+			s.Refused(a.Do(api.TryHelper.With(api.MachineRef{ID: a.ID()})), cause)
 			s.Contains(a.QueueEntry(a).LastError, cause)
 		})
 	}
@@ -87,7 +86,7 @@ func TestDryRunChecksEverythingAndChangesNothing(t *testing.T) {
 		before := b.Manifest()
 		dryRun := func(extra string) error {
 			s.WriteFile(file, `{"configuration":{"a":"b"},`+extra+"}")
-			return a.Queue("run-helper", b.ID())
+			return a.Do(api.TryHelper.With(api.MachineRef{ID: b.ID()}))
 		}
 		s.Refused(dryRun(`"pace":{"files":{"/etc/motd":{"text":""}}}`), "/etc/motd")
 		s.Refused(dryRun(`"pace":{"files":{"a":{"text":""},"a/b":{"text":""}}}`), "a/b")
@@ -100,11 +99,12 @@ func TestDryRunChecksEverythingAndChangesNothing(t *testing.T) {
 // publicText returns what another member or an ordinary local account can read from m, and its replicated state.
 func publicText(s *sim.Sim, m, subject *sim.Machine) string {
 	text := m.MetricsPage() + string(m.View().Snapshot()) + string(m.Disk()["consensus/raft.db"])
-	for _, what := range []string{"node", "cluster", "overview", "conditions", "audit"} {
-		text += string(sim.Document[json.RawMessage](m, wire.StatusRequest{What: what}))
-	}
-	for _, op := range []string{"list", "show", "run-helper"} {
-		doc, err := m.API().Queue(s.Context(), api.Peer{}, wire.QueueRequest{Op: op, ID: subject.ID()})
+	none, machine := api.None{}, api.MachineRef{ID: subject.ID()}
+	text += string(sim.JSON([]any{
+		m.Status(), m.Fleet(), sim.Ask(m, api.GetOverview, none), sim.Ask(m, api.GetAudit, none), m.QueueList(),
+	}))
+	for _, r := range []api.Request{api.ShowQueue.With(machine), api.TryHelper.With(machine)} {
+		doc, err := m.API().Operate(s.Context(), server.Peer{}, r.Verb, r.Payload)
 		text += fmt.Sprint(string(doc), err)
 	}
 	return text
@@ -129,7 +129,7 @@ func TestSecretsStayPrivate(t *testing.T) {
 
 		var public, dryRuns string
 		for _, name := range []string{"provision.paused", "enrollment.per-source", "token"} {
-			public += fmt.Sprint(leader.Do(wire.ChangeRequest{Op: "set", Name: name, Value: "secret-setting"}))
+			public += fmt.Sprint(leader.Do(api.Set.With(api.SetRequest{Name: name, Value: "secret-setting"})))
 		}
 		for _, script := range []string{
 			answer + "'",
@@ -141,10 +141,10 @@ func TestSecretsStayPrivate(t *testing.T) {
 			answer + "}'",
 		} {
 			s.WriteFile(helper, script)
-			s.Must(leader.Queue("reprovision", learner.ID()))
+			s.Must(leader.Do(api.Reapply.With(api.MachineRef{ID: learner.ID()})))
 			time.Sleep(30 * time.Second)
-			request := wire.QueueRequest{Op: "run-helper", ID: learner.ID()}
-			doc, err := leader.API().Queue(s.Context(), sim.Admin, request)
+			request := api.TryHelper.With(api.MachineRef{ID: learner.ID()})
+			doc, err := leader.API().AsAdmin(s.Context(), request)
 			dryRuns += fmt.Sprint(string(doc), err)
 			for _, m := range s.Machines {
 				public += publicText(s, m, learner)

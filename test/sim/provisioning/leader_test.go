@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/test/sim"
 )
 
@@ -18,13 +19,13 @@ func TestNextLeaderFinishesTheQueue(t *testing.T) {
 				s.TCP.Partition(sim.Around(a))
 			}
 		}))
-		s.Must(a.Queue("pause", ""))
+		s.Must(a.Do(api.Pause.With(api.PauseRequest{})))
 		b, c := a.AddVoter(sim.Provisioner), a.AddVoter(sim.Provisioner)
 		for range 4 {
 			a.AddLearner()
 		}
 		armed.Store(true)
-		s.Must(a.Queue("resume", ""))
+		s.Must(a.Do(api.Resume.With(api.None{})))
 		s.Soon(sim.Not(armed.Load))
 
 		s.Within(5*time.Second, func() bool { return b.Leads() || c.Leads() })
@@ -43,7 +44,7 @@ func TestNextLeaderKeepsAnOperatorsRequest(t *testing.T) {
 		s.Soon(learner.ProvisionedBy(a))
 		learner.Stop()
 		before := b.Metric(provisioned)
-		s.Must(a.Queue("reprovision", learner.ID()))
+		s.Must(a.Do(api.Reapply.With(api.MachineRef{ID: learner.ID()})))
 		a.HandOver(b)
 		learner.Start()
 		s.Within(2*time.Minute, b.Counts(provisioned, before+1))

@@ -10,7 +10,6 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/join/formation"
-	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
 
@@ -86,15 +85,15 @@ func TestModesAlwaysAndNever(t *testing.T) {
 func TestPauseSurvivesARestart(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a := s.Founder(sim.Provisioner)
-		s.Must(a.Queue("pause", ""))
-		s.Refused(a.Queue("pause", ""))
+		s.Must(a.Do(api.Pause.With(api.PauseRequest{})))
+		s.Refused(a.Do(api.Pause.With(api.PauseRequest{})))
 		a.Restart()
 		b := a.AddLearner()
 		s.During(5*time.Minute, func() bool { return b.Manifest() == "" && a.QueueList().Paused })
 		s.Now(a.Reports(paused))
 		s.Contains(a.QueueEntry(b).Why, "paused")
 
-		s.Must(a.Queue("resume", ""))
+		s.Must(a.Do(api.Resume.With(api.None{})))
 		s.Within(10*time.Second, b.ProvisionedBy(a), a.Clears(paused))
 	})
 }
@@ -104,7 +103,7 @@ func TestPauseShowsWhoAndWhy(t *testing.T) {
 		const reason = "new disks"
 		a := s.Founder(sim.Provisioner)
 		b := a.AddVoter(sim.Provisioner)
-		_, err := a.API().Queue(s.Context(), sim.Admin, wire.QueueRequest{Op: "pause", Reason: reason})
+		_, err := a.API().AsAdmin(s.Context(), api.Pause.With(api.PauseRequest{Reason: reason}))
 		s.Must(err)
 		a.HandOver(b)
 		s.Soon(b.Reports(paused, reason))
@@ -112,10 +111,10 @@ func TestPauseShowsWhoAndWhy(t *testing.T) {
 			s.Contains(fmt.Sprint(m.QueueList().By), a.Name, reason)
 		}
 
-		s.Must(b.Queue("resume", ""))
+		s.Must(b.Do(api.Resume.With(api.None{})))
 		s.Soon(b.Clears(paused))
 		s.Equal(b.QueueList().By, nil)
-		s.Must(b.Do(wire.ChangeRequest{Op: "set", Name: fleet.SettingProvisionPaused, Value: "true"}))
+		s.Must(b.Do(api.Set.With(api.SetRequest{Name: fleet.SettingProvisionPaused, Value: "true"})))
 		s.Soon(b.Reports(paused), sim.Not(b.Reports(paused, reason)))
 	})
 }
@@ -134,10 +133,10 @@ func TestQueueIsShownOnOtherMembers(t *testing.T) {
 		}
 		s.Soon(shows(leader, 3, true), shows(voter, 3, true), shows(learner, 1, false))
 		s.Contains(learner.QueueList().Note, leader.Name)
-		s.Must(learner.Queue("show", learner.ID()))
-		s.Refused(learner.Queue("show", leader.ID()))
-		s.Refused(voter.Queue("show", "nobody"))
-		audit := sim.Document[api.AuditList](learner, wire.StatusRequest{What: "audit"})
+		s.Must(learner.Do(api.ShowQueue.With(api.MachineRef{ID: learner.ID()})))
+		s.Refused(learner.Do(api.ShowQueue.With(api.MachineRef{ID: leader.ID()})))
+		s.Refused(voter.Do(api.ShowQueue.With(api.MachineRef{ID: "nobody"})))
+		audit := sim.Ask(learner, api.GetAudit, api.None{})
 		s.Contains(fmt.Sprint(audit.Entries), learner.Name, voter.Name)
 
 		leader.Stop()
@@ -149,7 +148,7 @@ func TestRemovedMachineLeavesTheQueue(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, b := s.Pair(sim.Provisioner)
 		b.Stop()
-		s.Must(a.Queue("reprovision", b.ID()))
+		s.Must(a.Do(api.Reapply.With(api.MachineRef{ID: b.ID()})))
 		a.Restart()
 		queued := func() bool { return a.QueueEntry(b).ID != "" }
 		s.Soon(queued)
@@ -169,7 +168,7 @@ func TestClonesAreReportedAndNotProvisioned(t *testing.T) {
 		s.Soon(b.Follows(a))
 		s.Within(2*time.Minute, clone.Start().Reports(cloned), b.Reports(cloned), a.Reports(cloned))
 
-		s.Must(a.Queue("reprovision", b.ID()))
+		s.Must(a.Do(api.Reapply.With(api.MachineRef{ID: b.ID()})))
 		time.Sleep(2 * time.Minute)
 		s.Now(a.Counts(provisioned, 2))
 		clone.Stop()

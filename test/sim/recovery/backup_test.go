@@ -9,13 +9,12 @@ import (
 	"pace-node/internal/fleet/consensus"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/statedir"
-	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
 
 // backUp is pacectl backup, without the encryption.
 func backUp(s *sim.Sim, m *sim.Machine) *statedir.Backup {
-	part := sim.Document[api.BackupPart](m, wire.StatusRequest{What: "backup"})
+	part := sim.Ask(m, api.GetBackupPart, api.BackupRequest{})
 	s.Equal(len(part.Bytes), part.Total)
 	record, key, err := statedir.PeekKey(m.Dir)
 	s.Must(err)
@@ -59,16 +58,13 @@ func TestRestoreOnAnotherMachine(t *testing.T) {
 
 func TestBackupIsOnlyForAVotersAdministrator(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
-		fetch := func(m *sim.Machine, from api.Peer) error {
-			_, err := m.API().Status(s.Context(), from, wire.StatusRequest{What: "backup"})
-			return err
-		}
+		backup := api.GetBackupPart.With(api.BackupRequest{})
 		a := s.Founder()
-		s.Refused(fetch(a, sim.Admin))
+		s.Refused(a.Do(backup))
 		b := a.AddLearner()
-		s.Refused(fetch(b, sim.Admin), a.Name)
-		s.Refused(fetch(a, a.Peer()))
-		s.Must(fetch(a, sim.Admin))
+		s.Refused(b.Do(backup), a.Name)
+		s.Refused(a.Connect(b.PrivateKey(), b.Addr).Do(backup))
+		s.Must(a.Do(backup))
 
 		b.Stop()
 		s.Contains(fmt.Sprint(restore(b, backUp(s, a))), "--reset-identity")

@@ -9,7 +9,6 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/statedir"
-	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
 
@@ -64,8 +63,8 @@ func TestRecoverOnALearner(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		s.Refused(b.Recover()) // The leader may only be restarting.
 		time.Sleep(20 * time.Second)
-		s.Refused(b.Do(wire.ChangeRequest{Op: "recover", ID: removed.FleetID()}), a.FleetID())
-		preview := sim.Document[api.RecoverPreview](b, wire.StatusRequest{What: "recover"})
+		s.Refused(b.Do(api.Recover.With(api.RecoverRequest{FleetID: removed.FleetID()})), a.FleetID())
+		preview := sim.Ask(b, api.PreviewRecovery, api.None{})
 		if preview.Epoch != 1 || preview.Members != 2 || len(preview.Voters) != 1 || len(preview.Lost) == 0 {
 			s.Errorf("preview: %+v", preview)
 		}
@@ -125,7 +124,7 @@ func TestNobodyFollowsARecoveryUnasked(t *testing.T) {
 		founder, leader, learner := recovered(s)
 		command := "pacectl recover --follow=" + leader.Key().String()
 		s.Soon(learner.Reports(recoveredElsewhere, command))
-		s.Contains(fmt.Sprint(sim.Document[api.RecoverPreview](learner, wire.StatusRequest{What: "recover"})), command)
+		s.Contains(fmt.Sprint(sim.Ask(learner, api.PreviewRecovery, api.None{})), command)
 
 		founder.Start()
 		s.Within(2*time.Minute, founder.Reports(recoveredElsewhere), learner.Follows(founder), inEpoch(founder, 0))
@@ -144,7 +143,7 @@ func TestFollowRefusesTheWrongMachine(t *testing.T) {
 		_, leader, learner := recovered(s)
 		s.UDP.Partition(sim.Around(leader, learner))
 		stranger := s.Start()
-		s.Refused(learner.Do(wire.ChangeRequest{Op: "accept", Key: "x"}))
+		s.Refused(learner.Do(api.FollowRecovery.With(api.RecoveredLeader{Key: "x"})))
 		s.Refused(learner.Follow(learner, ""))
 		s.Refused(learner.Follow(stranger, ""), ":6674")
 		s.Refused(learner.Follow(stranger, stranger.Endpoint()), stranger.FleetID())

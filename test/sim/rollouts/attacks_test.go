@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout"
 	"pace-node/internal/rollout/bundle"
@@ -96,16 +97,16 @@ func TestLearnersOnlyReadBundlesAndStrangersGetNothing(t *testing.T) {
 		part := func(b fleet.Bundle) []byte { return sim.JSON(map[string]any{"bundle": b}) }
 		pushed := part(rollout.Identify(s.push(v1)))
 		next := s.sign(v2)
-		push := sim.JSON(rollout.PushRequests(next, s.policy)[0])
+		push := api.Push.With(rollout.PushRequests(next, s.policy)[0])
 		key := fleet.Bundle{Digest: "../" + statedir.KeyFile, Size: int64(len(learner.Disk()[statedir.KeyFile]))}
 
 		member := leader.Connect(learner.PrivateKey(), learner.Addr)
 		s.Must(member.Call(wire.VerbBundlePart, pushed))
 		s.Refused(member.Call(wire.VerbBundlePart, part(key)))
-		s.Refused(member.Call(wire.VerbPush, push))
+		s.Refused(member.Call(push.Verb, push.Payload))
 		s.Refused(member.Call(wire.VerbBundleOrder, order(next)))
 
-		for i, verb := range []wire.Verb{wire.VerbBundlePart, wire.VerbBundleOrder, wire.VerbPush} {
+		for i, verb := range []wire.Verb{wire.VerbBundlePart, wire.VerbBundleOrder, push.Verb} {
 			s.Equal(s.Refused(leader.Connect(sim.Key(i), sim.Addr(100)).Call(verb, pushed)), wire.CodeNotMember)
 		}
 		s.Must(s.upload(next)) // control

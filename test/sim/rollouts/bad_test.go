@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
@@ -36,8 +38,8 @@ func TestFailedCanaryStopsTheRollout(t *testing.T) {
 
 		// Neither a late joiner nor "pacectl apply" spreads the bad bundle. Nor does the end of a pause.
 		s.add()
-		s.do("reprovision", s.hosts[1])
-		s.Must(s.leader().Queue("pause", ""))
+		s.do(api.Reapply, s.hosts[1])
+		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
 		s.resume()
 		s.wantRuns("v1", 6)
 		s.wantRuns("bad", 1)
@@ -53,7 +55,7 @@ func TestThreeFailedLearnersStopTheRollout(t *testing.T) {
 	run(t, 1, 5, func(s *site) {
 		s.push(change{name: "two", apply: failsOn(s.hosts[2:4]...)})
 		s.wantState(plan.Failed, s.hosts[2])
-		s.do("reprovision", s.hosts[2]) // a third failure, but not a third machine
+		s.do(api.Reapply, s.hosts[2]) // a third failure, but not a third machine
 		s.wantStage(plan.Done)
 
 		s.push(change{name: "four", apply: failsOn(s.hosts[2:]...)})
@@ -215,7 +217,7 @@ func TestLateCanaryStopsOnlyItsGroup(t *testing.T) {
 		s.wantState(plan.UpToDate, s.add())
 		s.wantRuns("bad", 4)
 		s.wantState(plan.Outdated, second)
-		s.Now(s.leader().Reports("rollout-stopped", first.Name, "laptop"))
+		s.Now(s.leader().Reports(conditions.RolloutStopped.ID, first.Name, "laptop"))
 	})
 }
 
@@ -258,7 +260,7 @@ func TestOldBundleDoesNotProveTheNewOne(t *testing.T) {
 		succeeding := bundle.Version(s.serial)
 
 		// The old bundle succeeds after the push, and before the new canary is chosen.
-		s.Must(s.leader().Queue("pause", ""))
+		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
 		s.push(change{name: "bad", apply: fails})
 		s.Soon(func() bool { return s.status(s.hosts[1]).Bundle == succeeding })
 		s.resume()

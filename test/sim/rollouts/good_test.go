@@ -1,6 +1,7 @@
 package rollouts
 
 import (
+	"fmt"
 	"net/netip"
 	"runtime"
 	"testing"
@@ -9,7 +10,6 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/rollout"
 	"pace-node/internal/rollout/plan"
-	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )
@@ -81,7 +81,7 @@ func TestHoldingAHangingCanaryChoosesAnother(t *testing.T) {
 		s.wait(5 * time.Minute)
 		s.wantRuns("v1", 1)
 
-		s.do("hold", s.hosts[1])
+		s.do(api.Hold, s.hosts[1])
 		s.wantStage(plan.Done)
 	})
 }
@@ -148,9 +148,7 @@ func TestLeaderWithAFullDiskIsNamed(t *testing.T) {
 		free := s.leader().fillDisk()
 		s.Refused(s.upload(s.sign(v1)), "m00", "disk")
 		for _, h := range s.hosts {
-			status, err := h.API().Status(s.Context(), sim.Admin, wire.StatusRequest{What: "overview"})
-			s.Must(err)
-			s.Contains(string(status), "m00 cannot", "disk")
+			s.Contains(fmt.Sprint(sim.Ask(h.Machine, api.GetOverview, api.None{}).Conditions), "m00 cannot", "disk")
 		}
 
 		free()
@@ -163,13 +161,13 @@ func TestOneOfTwoSimultaneousPushesWins(t *testing.T) {
 		second := rollout.PushRequests(s.sign(change{name: "second", padding: rollout.PartSize}), s.policy)
 		first := rollout.PushRequests(s.sign(change{name: "first", padding: rollout.PartSize}), s.policy)
 		for part := range first {
-			s.Must(s.send(first[part]))
-			s.Refused(s.send(second[part]))
+			s.Must(s.leader().Do(api.Push.With(first[part])))
+			s.Refused(s.leader().Do(api.Push.With(second[part])))
 		}
 		s.wantRuns("first", 3)
 
 		// An upload that was given up keeps nobody out for long.
-		s.Must(s.send(second[0]))
+		s.Must(s.leader().Do(api.Push.With(second[0])))
 		s.wait(15 * time.Second)
 		s.rollOut(v1)
 	})

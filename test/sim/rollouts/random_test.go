@@ -14,7 +14,6 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
-	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
 
@@ -122,13 +121,13 @@ func (s *storm) tryPush(c change) bool {
 }
 
 func (s *storm) invite() {
-	invite, err := s.leader().API().Change(s.Context(), sim.Admin,
-		wire.ChangeRequest{Op: "invite", Seconds: 24 * 3600, Uses: 1})
+	invite, err := api.CreateInvite.Call(s.Context(), s.leader().API().AsAdmin,
+		api.InviteRequest{Seconds: 24 * 3600, Uses: 1})
 	if err != nil {
 		return
 	}
 	name := oneOf(s, "web", "web", "db")
-	h := s.boot(role(name), joinWith(invite.Text))
+	h := s.boot(role(name), joinWith(invite.Invite))
 	s.locked(func() { s.roles[h] = name })
 	s.trust(h)
 }
@@ -172,7 +171,7 @@ func (s *storm) strike(h *host, kind string) {
 	case "full disk":
 		end = h.fillDisk()
 	case "leader change":
-		_ = s.leader().API().HandOver(s.Context(), oneOf(s, s.hosts[:stormVoters]...).ID())
+		_ = s.leader().Do(api.HandOver.With(api.MachineRef{ID: oneOf(s, s.hosts[:stormVoters]...).ID()}))
 		return
 	case "invite":
 		s.invite()
@@ -274,7 +273,7 @@ func (s *storm) settle() {
 		for _, h := range s.hosts {
 			if s.needsPerson(h) {
 				s.Logf("a person retries %s: %s", h.Name, s.status(h).ConfigurationError)
-				_ = leader.Queue("reprovision", h.ID())
+				_ = leader.Do(api.Reapply.With(api.MachineRef{ID: h.ID()}))
 			}
 		}
 		behind := func(m api.MemberStatus) bool { return m.Configuration != plan.UpToDate }

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/rollout"
 	"pace-node/internal/rollout/plan"
 	"pace-node/internal/version"
@@ -30,7 +32,7 @@ func waves(runs []scriptRun) (sizes []int) {
 func TestOrderOfMachines(t *testing.T) {
 	run(t, 3, 8, func(s *site) {
 		absent := s.hosts[2]
-		s.Must(s.leader().Queue("pause", ""))
+		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
 		s.push(v1)
 		s.wantRuns("v1", 0)
 
@@ -97,7 +99,7 @@ func TestHoldingABusyVoterStartsNoOtherVoter(t *testing.T) {
 		s.hosts[1].slowDown(time.Minute)
 		s.hosts[2].slowDown(time.Minute)
 		s.push(v1)
-		s.do("hold", s.waitForStart("v1", 2))
+		s.do(api.Hold, s.waitForStart("v1", 2))
 		s.wantRuns("v1", 2)
 
 		s.push(v2) // Nor does a new push.
@@ -111,7 +113,7 @@ func TestOfflineAndHeldMachinesCatchUp(t *testing.T) {
 		offline := s.hosts[1]
 		held := s.hosts[2]
 		untrusting := s.enroll(s.boot())
-		s.do("hold", held)
+		s.do(api.Hold, held)
 		s.Cut(sim.Around(offline.Machine))
 
 		s.push(v1)
@@ -121,7 +123,7 @@ func TestOfflineAndHeldMachinesCatchUp(t *testing.T) {
 		s.wantState(plan.Held, held, untrusting)
 
 		s.Heal()
-		s.do("release", held)
+		s.do(api.Release, held)
 		s.trust(untrusting)
 		s.wantState(plan.UpToDate, s.hosts...)
 	})
@@ -138,7 +140,7 @@ func TestHelperAsksForAnUpgrade(t *testing.T) {
 		s.rollOut(v1)
 
 		s.WriteFile(file, answer("99.0"))
-		s.do("reprovision", learner)
+		s.do(api.Reapply, learner)
 		s.Contains(fmt.Sprint(s.wantRuns("v1", 3)[2].env), "PACE_UPGRADE=99.0")
 		s.Contains(fmt.Sprint(leader.Entry(learner.Machine).Provision.Outcomes), "upgraded")
 		s.wantState(plan.Failed, learner) // The version has not changed.
@@ -152,13 +154,13 @@ func TestHelperAsksForAnUpgrade(t *testing.T) {
 func TestEveryLeaderReportsAStoppedRollout(t *testing.T) {
 	run(t, 3, 1, func(s *site) {
 		s.push(change{name: "bad", apply: fails})
-		s.Soon(s.leader().Reports("rollout-stopped", "m03"))
+		s.Soon(s.leader().Reports(conditions.RolloutStopped.ID, "m03"))
 
 		s.leader().Stop()
 		next := s.Leader(s.Running()...)
-		s.Soon(next.Reports("rollout-stopped", "m03"), next.Counts(`pace_rollout_stage{stage="stopped"}`, 1))
+		s.Soon(next.Reports(conditions.RolloutStopped.ID, "m03"), next.Counts(`pace_rollout_stage{stage="stopped"}`, 1))
 		s.push(v1)
-		s.Soon(next.Clears("rollout-stopped"))
+		s.Soon(next.Clears(conditions.RolloutStopped.ID))
 	})
 }
 
@@ -175,7 +177,7 @@ func TestUnhealthyMachineIsShownAndRepaired(t *testing.T) {
 
 		s.locked(func() { crashed = true })
 		s.Contains(s.wantState(plan.Unhealthy, learner), errScript.Error())
-		s.Soon(leader.Reports("configuration-failing"),
+		s.Soon(leader.Reports(conditions.ConfigurationFailing.ID),
 			leader.Counts(`pace_rollout_machines{state="unhealthy"}`, 1))
 
 		// Nothing reverts, and the same result is not committed again.
@@ -184,8 +186,8 @@ func TestUnhealthyMachineIsShownAndRepaired(t *testing.T) {
 		s.Equal(leader.View().Revision(), revision)
 		s.wantRuns("nginx", 2)
 
-		s.do("reprovision", learner)
+		s.do(api.Reapply, learner)
 		s.wantState(plan.UpToDate, learner)
-		s.Soon(leader.Clears("configuration-failing"))
+		s.Soon(leader.Clears(conditions.ConfigurationFailing.ID))
 	})
 }

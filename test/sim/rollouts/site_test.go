@@ -15,7 +15,6 @@ import (
 	"pace-node/internal/rollout"
 	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
-	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )
@@ -117,14 +116,9 @@ func (s *site) signAs(key bundletest.Key, fleetID string, files map[string]strin
 
 func (s *site) sign(c change) []byte { return s.signAs(s.key, s.leader().FleetID(), s.files(c)) }
 
-func (s *site) send(request api.PushRequest) error {
-	_, err := s.leader().API().Bundle(s.Context(), sim.Admin, wire.VerbPush, sim.JSON(request))
-	return err
-}
-
 func (s *site) upload(file []byte) error {
 	for _, request := range rollout.PushRequests(file, s.policy) {
-		if err := s.send(request); err != nil {
+		if err := s.leader().Do(api.Push.With(request)); err != nil {
 			return err
 		}
 	}
@@ -147,14 +141,14 @@ func (s *site) rollOut(c change) {
 }
 
 // do runs an operator's command for one machine.
-func (s *site) do(op string, h *host) {
+func (s *site) do(op api.Op[api.MachineRef, api.Done], h *host) {
 	s.Helper()
-	s.Must(s.leader().Queue(op, h.ID()))
+	s.Must(s.leader().Do(op.With(api.MachineRef{ID: h.ID()})))
 }
 
 func (s *site) resume() {
 	s.Helper()
-	s.Must(s.leader().Queue("resume", ""))
+	s.Must(s.leader().Do(api.Resume.With(api.None{})))
 }
 
 // wait lets time pass, and hosts reboot.

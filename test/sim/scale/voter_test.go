@@ -5,7 +5,6 @@ package scale
 
 import (
 	"crypto/rand"
-	"encoding/json"
 	"fmt"
 	"io"
 	mathrand "math/rand/v2"
@@ -68,10 +67,9 @@ func check(tb testing.TB, err error) {
 	}
 }
 
-func (v *voter) status() (status api.NodeStatus) {
-	data, err := v.API().Status(v.tb.Context(), api.Peer{Local: true}, wire.StatusRequest{What: "node"})
+func (v *voter) status() api.NodeStatus {
+	status, err := api.GetNode.Call(v.tb.Context(), v.API().AsAdmin, api.None{})
 	check(v.tb, err)
-	check(v.tb, json.Unmarshal(data, &status))
 	return status
 }
 

@@ -11,7 +11,6 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/identity"
 	"pace-node/internal/join/formation"
-	"pace-node/internal/wire"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )
@@ -88,7 +87,7 @@ func approveAll(m *sim.Machine) {
 		}
 		for _, row := range m.Requests().Rows {
 			if key, _ := identity.ParsePublicKey(row.Key); row.Decision == api.DecisionWaiting {
-				m.Control(wire.EnrollControl{Op: wire.ControlApprove, ID: row.ID, Key: key})
+				m.Do(api.Approve.With(api.JoinRef{ID: row.ID, Key: key}))
 			}
 		}
 	}

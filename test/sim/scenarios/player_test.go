@@ -81,7 +81,7 @@ func (p *player) doOnMachine(st step, m, other *sim.Machine) {
 		m.SetDisk(nil)
 	case "leave":
 		p.mayLeave(m, m)
-		p.send(m, wire.ChangeRequest{Op: "leave"}, nil)
+		p.send(m, api.Leave.With(api.LeaveOptions{}), nil)
 	case "force-leave":
 		p.mayLeave(m, m)
 		p.Must(m.ForceLeave())
@@ -109,28 +109,30 @@ func (p *player) doOnLeader(st step, leader, m *sim.Machine) {
 		p.autoApproving(leader, d)
 		p.background(func() { leader.AutoApprove(d) })
 	case "pre-approve", "pre-approve-voter":
-		r := wire.ChangeRequest{Op: "admit-learner", ID: id, Key: key.String()}
+		r := api.AdmitLearner.With(api.LearnerRequest{ID: id, Key: key.String()})
 		if st.action == "pre-approve-voter" {
-			r.Op, r.Endpoint = "admit", m.RaftEndpoint()
+			r = api.Promote.With(api.PromoteRequest{ID: id, Key: key.String(), Endpoint: m.RaftEndpoint()})
 		}
 		p.send(leader, r, p.approving(leader, m))
 	case "promote":
-		p.send(leader, wire.ChangeRequest{Op: "admit", ID: id, Endpoint: m.RaftEndpoint()}, nil)
+		p.send(leader, api.Promote.With(api.PromoteRequest{ID: id, Endpoint: m.RaftEndpoint()}), nil)
 	case "demote":
-		p.send(leader, wire.ChangeRequest{Op: "admit-learner", ID: id}, nil)
+		p.send(leader, api.Demote.With(api.MachineRef{ID: id}), nil)
 	case "remove":
 		p.mayLeave(leader, m)
 		var done func(uint64)
 		if member && leader.Entry(m).Role == fleet.RoleLearner { // A voter's removal takes more than one commit.
 			done = p.revoking(leader, m)
 		}
-		p.send(leader, wire.ChangeRequest{Op: "forget", ID: id}, done)
+		p.send(leader, api.Remove.With(api.MachineRef{ID: id}), done)
 	case "write":
 		p.background(func() { leader.Write(1 + st.number) })
-	case "pause", "resume":
-		p.background(func() { leader.Queue(st.action, "") })
+	case "pause":
+		p.background(func() { leader.Do(api.Pause.With(api.PauseRequest{})) })
+	case "resume":
+		p.background(func() { leader.Do(api.Resume.With(api.None{})) })
 	case "reprovision":
-		p.background(func() { leader.Queue(st.action, id) })
+		p.background(func() { leader.Do(api.Reapply.With(api.MachineRef{ID: id})) })
 	default:
 		p.Fatalf("unknown action %q", st.action)
 	}
@@ -143,9 +145,11 @@ func (p *player) background(command func()) {
 }
 
 // send sends a request in the background. If it succeeds, done gets the revision.
-func (p *player) send(m *sim.Machine, r wire.ChangeRequest, done func(revision uint64)) {
+func (p *player) send(m *sim.Machine, r api.Request, done func(revision uint64)) {
 	p.background(func() {
-		if answer, err := m.API().Change(p.Context(), sim.Admin, r); err == nil && done != nil {
+		if encoded, err := m.API().AsAdmin(p.Context(), r); err == nil && done != nil {
+			answer, err := wire.DecodeDocument[api.Done](encoded)
+			p.Must(err)
 			done(answer.Revision)
 		}
 	})
@@ -155,14 +159,7 @@ func (p *player) approve(leader, m *sim.Machine) {
 	if !m.WaitsAt(leader)() {
 		return
 	}
-	done := p.approving(leader, m)
-	request := wire.EnrollControl{Op: wire.ControlApprove, ID: m.ID(), Key: m.Key()}
-	p.background(func() {
-		answer, err := sim.Decode[api.Done](leader.API().EnrollControl(p.Context(), sim.Admin, request))
-		if err == nil {
-			done(answer.Revision)
-		}
-	})
+	p.send(leader, api.Approve.With(api.JoinRef{ID: m.ID(), Key: m.Key()}), p.approving(leader, m))
 }
 
 // leaderOf returns the leader of the fleet that m is in or asks to join, or nil.

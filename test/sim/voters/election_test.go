@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"
@@ -154,7 +155,7 @@ func TestVoterRestoredFromAnOldDiskCatchesUp(t *testing.T) {
 		c.Stop()
 		c.SetDisk(old).Start()
 		s.Within(30*time.Second, c.VotesWith(a))
-		err := c.Connect(removed.PrivateKey(), removed.Addr).Call(wire.VerbStatus, []byte(`{"what":"node"}`))
+		err := c.Connect(removed.PrivateKey(), removed.Addr).Do(api.GetNode.With(api.None{}))
 		s.Equal(s.Refused(err), wire.CodeRevoked)
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"
@@ -17,15 +18,18 @@ func TestRequestsBetweenTwoModes(t *testing.T) {
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		b.Start(s.At("node.move.closed.after", func() {
-			for _, what := range []string{"node", "overview", "recover", "doctor", "stale", "audit", "backup"} {
-				wg.Go(func() { b.API().Status(s.Context(), sim.Admin, wire.StatusRequest{What: what}) })
-			}
-			for _, op := range []string{"list", "show", "resume", "reprovision"} {
-				wg.Go(func() { b.Queue(op, b.ID()) })
+			none, self := api.None{}, api.MachineRef{ID: b.ID()}
+			for _, request := range []api.Request{
+				api.GetNode.With(none), api.GetOverview.With(none), api.GetFacts.With(none), api.GetAudit.With(none),
+				api.ListStale.With(api.StaleRequest{}), api.GetBackupPart.With(api.BackupRequest{}),
+				api.PreviewRecovery.With(none), api.ListQueue.With(none), api.ShowQueue.With(self),
+				api.Resume.With(none), api.Reapply.With(self),
+			} {
+				wg.Go(func() { b.Do(request) })
 			}
 			wg.Go(func() { b.Approve(a) })
 			wg.Go(func() { b.Write(9) })
-			wg.Go(func() { b.Do(wire.ChangeRequest{Op: "transfer"}) })
+			wg.Go(func() { b.Do(api.HandOver.With(api.MachineRef{})) })
 			wg.Go(func() { b.MetricsPage() })
 			wg.Go(func() { a.SendStep(b, wire.StepInventory, nil) })
 			time.Sleep(3 * time.Second)

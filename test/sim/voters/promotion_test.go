@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/wire"
@@ -47,7 +48,7 @@ func TestPreApprovalAsAVoter(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, b := s.Founder(), s.Start()
 		b.Stop()
-		s.Must(a.Do(wire.ChangeRequest{Op: "admit", ID: b.ID(), Key: b.Key().String(), Endpoint: b.RaftEndpoint()}))
+		s.Must(a.Do(api.Promote.With(api.PromoteRequest{ID: b.ID(), Key: b.Key().String(), Endpoint: b.RaftEndpoint()})))
 		s.Soon(b.Start().VotesWith(a))
 	})
 }

@@ -1,0 +1,66 @@
+// Package client takes a request to the machine that answers it. The command line and the web page both use it.
+package client
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/limit"
+	"pace-node/internal/wire"
+)
+
+const (
+	electionTimeout = 10 * time.Second // several times as long as an election
+	electionPoll    = 500 * time.Millisecond
+)
+
+// Client sends requests to a node, or to its leader. It is not safe for concurrent use.
+type Client struct {
+	// Node is asked first.
+	Node api.Caller
+	// DialLeader connects to the leader, after Node has redirected a request to endpoint.
+	DialLeader func(ctx context.Context, redirected api.Request, endpoint string) (api.Caller, error)
+
+	leader api.Caller // kept until a request fails
+}
+
+// Send is an api.Caller. It follows the request's route, and waits for an election to end.
+func (c *Client) Send(ctx context.Context, request api.Request) ([]byte, error) {
+	if request.Route == api.Here {
+		return c.Node(ctx, request)
+	}
+
+	deadline := time.Now().Add(electionTimeout)
+	for {
+		answer, retry, err := c.tryLeader(ctx, request)
+		if !retry || time.Now().After(deadline) || !limit.Sleep(ctx, electionPoll) {
+			return answer, err
+		}
+	}
+}
+
+// tryLeader makes one attempt. It sets retry if no leader was reached, which means that nothing was changed.
+func (c *Client) tryLeader(ctx context.Context, request api.Request) (answer []byte, retry bool, err error) {
+	if c.leader == nil {
+		answer, err = c.Node(ctx, request)
+		redirect, refused := errors.AsType[*wire.Error](err)
+		if !refused || redirect.Code != wire.CodeNotLeader {
+			return answer, false, err
+		}
+		if !wire.ValidEndpoint(redirect.Text) {
+			return nil, true, err // The voters are electing a leader.
+		}
+
+		if c.leader, err = c.DialLeader(ctx, request, redirect.Text); err != nil {
+			return nil, api.FailureOf(err).Code == api.CodeNoAnswer, err
+		}
+	}
+
+	answer, err = c.leader(ctx, request)
+	if err != nil {
+		c.leader = nil
+	}
+	return answer, api.HasCode(err, wire.CodeNotLeader), err
+}

@@ -1,0 +1,62 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"syscall"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/socket"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// callTimeout is a little longer than a node waits for a quorum.
+const callTimeout = 35 * time.Second
+
+// ErrNotRunning means that nothing listens on the admin socket.
+var ErrNotRunning = errors.New("pace-node is not running on this machine")
+
+// Node returns a Caller for one node, which error messages call name. Without a deadline, a call waits 35 seconds.
+// Its error is a *wire.Error if the node refused, and an *api.NoAnswerError if it did not answer.
+func Node(streams transport.Opener, name string) api.Caller {
+	return func(ctx context.Context, request api.Request) ([]byte, error) {
+		if _, limited := ctx.Deadline(); !limited {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, callTimeout)
+			defer cancel()
+		}
+
+		answer, err := transport.Call(ctx, streams, request.Verb, request.Payload)
+		if refused, ok := errors.AsType[*wire.Error](err); ok {
+			return nil, refused
+		}
+		if err != nil && !errors.Is(err, transport.ErrFrameTooLarge) {
+			return nil, &api.NoAnswerError{Where: name, Err: err}
+		}
+		return answer, err
+	}
+}
+
+// Local returns a Caller for this machine's node. Each call uses the first of the sockets that a node listens on.
+func Local(sockets ...string) api.Caller { return Node(adminSockets(sockets), "this machine's node") }
+
+type adminSockets []string
+
+func (paths adminSockets) Open(ctx context.Context) (net.Conn, error) {
+	for _, path := range paths {
+		conn, err := socket.Dial(ctx, path)
+		if err == nil {
+			return conn, nil
+		}
+		nobodyListens := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED)
+		if !nobodyListens {
+			return nil, fmt.Errorf("%s: %w", path, err)
+		}
+	}
+	return nil, ErrNotRunning
+}

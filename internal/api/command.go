@@ -1,0 +1,56 @@
+package api
+
+import (
+	"cmp"
+	"regexp"
+	"runtime"
+	"strings"
+)
+
+// Templates for Command, as typed on Linux.
+const (
+	FollowKey  = "pacectl recover --follow={key}"
+	PingLarge  = "ping -c 3 -s 1472 {host}"
+	SetHelper  = "sudo pace-node --install-service --provision-helper=PATH"
+	ShowDisk   = "df -h {folder}"
+	ShowFolder = "ls -ld {folder}"
+	ShowPort   = "sudo ss -ltunp sport = :{port}"
+	SyncClock  = "sudo timedatectl set-ntp true"
+
+	ResetService = "sudo systemctl stop pace-node && sudo pace-node --reset-identity && sudo systemctl start pace-node"
+)
+
+// systemCommands translates templates for other systems.
+var systemCommands = map[string]map[string]string{
+	"darwin": {ShowPort: "sudo lsof -nP -i :{port}", SyncClock: "sudo sntp -sS time.apple.com"},
+	"windows": {
+		ShowPort: "netstat -abno", SyncClock: "w32tm /resync", PingLarge: "ping -l 1472 {host}",
+		ShowDisk: "dir {folder}", ShowFolder: "dir {folder}",
+	},
+}
+
+var commandField = regexp.MustCompile(`\{[a-z]+\}`)
+
+// Command translates a template for this system and fills each {placeholder} with the next argument.
+// If the argument is missing or unsafe to paste, the placeholder's name appears in capitals.
+func Command(template string, args ...string) string {
+	template = cmp.Or(systemCommands[runtime.GOOS][template], template)
+	if runtime.GOOS != "linux" { // The reset itself says how to stop the node there.
+		template = strings.Replace(template, ResetService, "sudo pace-node --reset-identity", 1)
+	}
+	if runtime.GOOS == "windows" {
+		template = strings.TrimPrefix(template, "sudo ")
+	}
+	return commandField.ReplaceAllStringFunc(template, func(name string) (arg string) {
+		if len(args) > 0 {
+			arg, args = args[0], args[1:]
+		}
+		switch {
+		case Pasteable(arg), name == "{key}" && Pasteable(strings.TrimLeft(arg, "-")):
+			return arg
+		case name == "{folder}" && Pasteable(strings.NewReplacer(" ", "", `\`, "").Replace(arg)):
+			return `"` + arg + `"`
+		}
+		return strings.ToUpper(strings.Trim(name, "{}"))
+	})
+}

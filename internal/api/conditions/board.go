@@ -1,0 +1,165 @@
+package conditions
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"pace-node/internal/api"
+)
+
+// logInterval limits how often the log reports that one condition was raised, changed or cleared.
+const logInterval = time.Minute
+
+// Board holds the state of all conditions. It is safe for concurrent use.
+type Board struct {
+	logger *slog.Logger
+	mu     sync.Mutex
+	states map[*Condition]*conditionState // the map itself never changes
+}
+
+type conditionState struct {
+	condition      *Condition
+	raised         bool
+	detail, remedy string
+	since          time.Time
+	logged         map[string]time.Time // by event
+	unlogged       int                  // how often it was raised or cleared since the last log line
+	expiry         *time.Timer          // of RaiseBriefly
+	delayed        bool                 // logLater has started a timer
+}
+
+// NewBoard returns a board with nothing raised. A nil logger logs nothing.
+func NewBoard(logger *slog.Logger) *Board {
+	b := &Board{logger: cmp.Or(logger, slog.New(slog.DiscardHandler)), states: map[*Condition]*conditionState{}}
+	for _, condition := range All {
+		b.states[condition] = &conditionState{condition: condition, logged: map[string]time.Time{}}
+	}
+	return b
+}
+
+// Raise raises or updates a condition with its usual remedy, filled with args. detail is one plain sentence.
+func (b *Board) Raise(condition *Condition, detail string, args ...string) {
+	b.RaiseWith(condition, detail, api.Command(condition.Remedy, args...))
+}
+
+// RaiseWith is Raise with another remedy, which must be safe to paste.
+func (b *Board) RaiseWith(condition *Condition, detail, remedy string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch c := b.states[condition]; {
+	case !c.raised:
+		c.raised, c.detail, c.remedy, c.since = true, detail, remedy, time.Now()
+		c.unlogged++
+		b.log(c)
+	case c.detail != detail || c.remedy != remedy:
+		c.detail, c.remedy = detail, remedy
+		b.log(c)
+	}
+}
+
+// RaiseBriefly raises a condition whose end cannot be observed. It clears five minutes after the last call.
+func (b *Board) RaiseBriefly(condition *Condition, detail string) {
+	const lifetime = 5 * time.Minute
+	b.Raise(condition, detail)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if c := b.states[condition]; c.expiry == nil {
+		c.expiry = time.AfterFunc(lifetime, func() { b.Clear(condition) })
+	} else {
+		c.expiry.Reset(lifetime)
+	}
+}
+
+// Clear clears a condition if it is raised.
+func (b *Board) Clear(condition *Condition) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if c := b.states[condition]; c.raised {
+		c.raised = false
+		c.unlogged++
+		b.log(c)
+	}
+}
+
+// Set raises the condition if on is true, and clears it otherwise.
+func (b *Board) Set(on bool, condition *Condition, detail string, args ...string) {
+	if on {
+		b.Raise(condition, detail, args...)
+	} else {
+		b.Clear(condition)
+	}
+}
+
+// log logs a condition's state, unless the rate limit forbids it.
+func (b *Board) log(c *conditionState) {
+	event, level, msg := "condition-raised", slog.LevelWarn, api.Sentence(c.detail)
+	if c.remedy != "" {
+		msg += ". Next step: " + c.remedy
+	}
+	if !c.raised {
+		event, level, msg = "condition-cleared", slog.LevelInfo, "Resolved: "+strings.ReplaceAll(c.condition.ID, "-", " ")
+	} else if c.unlogged == 0 {
+		event = "condition-changed"
+	}
+	if wait := logInterval - time.Since(c.logged[event]); wait > 0 {
+		b.logLater(c, wait)
+		return
+	}
+	c.logged[event], c.logged["condition-changed"] = time.Now(), time.Now()
+	if c.raised && c.condition == EnrollmentRequestsWaiting {
+		level = slog.LevelInfo
+	} else if c.condition.Severity == Notice {
+		level = slog.LevelDebug // Advice belongs in pacectl status.
+	}
+	attrs := []any{"event", event, "id", c.condition.ID, "severity", c.condition.Severity.String()}
+	if c.raised {
+		attrs = append(attrs, "detail", api.Sentence(c.detail), "remedy", c.remedy)
+	}
+	if c.unlogged > 1 {
+		attrs = append(attrs, "count", c.unlogged)
+	}
+	c.unlogged = 0
+	b.logger.Log(context.Background(), level, msg, attrs...)
+}
+
+// logLater makes sure that the log ends with the true state of a flapping condition.
+func (b *Board) logLater(c *conditionState, wait time.Duration) {
+	if c.delayed || c.unlogged == 0 {
+		return
+	}
+	c.delayed = true
+	time.AfterFunc(wait, func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if c.delayed = false; c.unlogged > 0 {
+			b.log(c)
+		}
+	})
+}
+
+// List returns the raised conditions, worst first and then in the order of All.
+func (b *Board) List() []api.ConditionStatus {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	out := []api.ConditionStatus{}
+	for _, severity := range []Severity{Alert, Warning, Notice} {
+		for _, condition := range All {
+			if c := b.states[condition]; c.raised && condition.Severity == severity {
+				out = append(out, api.ConditionStatus{ID: condition.ID, Severity: severity.String(), Detail: c.detail,
+					Remedy: c.remedy, SinceMS: time.Since(c.since).Milliseconds()})
+			}
+		}
+	}
+	return out
+}
+
+// Raised reports whether a condition is raised.
+func (b *Board) Raised(condition *Condition) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.states[condition].raised
+}

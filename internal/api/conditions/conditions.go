@@ -1,0 +1,83 @@
+// Package conditions declares the health checks, and has the Board on which a node raises and clears them.
+package conditions
+
+import (
+	"slices"
+
+	"pace-node/internal/api"
+)
+
+// The conditions that a node can raise. docs/conditions.md explains them.
+var (
+	JoinFailing               = declare("join-failing", Warning, "")
+	SeedFailing               = declare("seed-failing", Warning, "")
+	BeaconsFailing            = declare("beacons-failing", Warning, "sudo pacectl doctor")
+	NobodyHeard               = declare("nobody-heard", Notice, "sudo pacectl doctor")
+	CatchingUp                = declare("catching-up", Notice, "")
+	ForeignFleetVisible       = declare("foreign-fleet-visible", Warning, "pacectl node")
+	FleetSplitHealing         = declare("fleet-split-healing", Alert, "pacectl machines")
+	EnrollmentWindowOpen      = declare("enrollment-window-open", Notice, "pacectl approve --all-for=off")
+	EnrollmentListFull        = declare("enrollment-list-full", Warning, "pacectl approve --list")
+	EnrollmentRequestsWaiting = declare("enrollment-requests-waiting", Notice, "pacectl approve")
+	InviteFailed              = declare("invite-failed", Warning, "sudo pacectl join NEW-INVITE")
+	OwnKeyRevoked             = declare("own-key-revoked", Alert, api.ResetService)
+	PinDisagrees              = declare("pin-disagrees", Alert, "pacectl node")
+	FleetUnreachable          = declare("fleet-unreachable", Alert, "pacectl recover")
+	FleetRecoveredElsewhere   = declare("fleet-recovered-elsewhere", Alert, api.FollowKey)
+	FormationMoveRefused      = declare("formation-move-refused", Alert, api.ShowDisk)
+	ConsensusLeaderSilent     = declare("consensus-leader-silent", Alert, "sudo pacectl doctor")
+	ConsensusStoreUnwritable  = declare("consensus-store-unwritable", Alert, api.ShowDisk)
+	SingleVoterFleet          = declare("single-voter-fleet", Notice, "")
+	TwoVoterFleet             = declare("two-voter-fleet", Warning, "")
+	PromotionStalled          = declare("promotion-stalled", Warning, "On {machine}: sudo pacectl doctor")
+	ClockSkewed               = declare("clock-skewed", Warning, api.SyncClock)
+	IdentityCloned            = declare("identity-cloned", Alert, "On the copy: "+api.ResetService)
+	PeersNeverAuthenticated   = declare("peers-never-authenticated", Warning, "sudo pacectl doctor")
+	DiscoveryNoInterface      = declare("discovery-no-interface", Warning, "sudo pace-node --install-service --fleet-seed=HOST")
+	MixedNodeVersions         = declare("mixed-node-versions", Notice, "pacectl machines")
+	AdminEndpointOff          = declare("admin-endpoint-off", Warning, api.ShowPort)
+	RolloutStopped            = declare("rollout-stopped", Warning, "pacectl rollout")
+	ConfigurationFailing      = declare("configuration-failing", Warning, "pacectl rollout")
+	BundleStoreUnwritable     = declare("bundle-store-unwritable", Warning, "")
+	ProvisioningPaused        = declare("provisioning-paused", Warning, api.SetHelper)
+	ProvisioningHelperMissing = declare("provisioning-helper-missing", Warning, api.SetHelper)
+	ProvisioningFailing       = declare("provisioning-failing", Warning, "pacectl show {machine}")
+	StateDirLost              = declare("state-dir-lost", Alert, api.ShowFolder)
+	StateDirNearlyFull        = declare("state-dir-nearly-full", Warning, api.ShowDisk)
+	FleetFormatNewer          = declare("fleet-format-newer", Alert, "pacectl machines")
+)
+
+// Severity of a condition.
+type Severity uint8
+
+// Severities, mildest first.
+const (
+	Notice Severity = iota
+	Warning
+	Alert
+)
+
+// String returns the severity's word.
+func (s Severity) String() string { return [...]string{"notice", "warning", "alert"}[s] }
+
+// Condition defines one health check.
+type Condition struct {
+	ID       string
+	Severity Severity
+	Remedy   string // the usual fix, as a template for api.Command; empty if there is no usual fix
+}
+
+// All lists every condition, in the order above.
+var All []*Condition
+
+func declare(id string, severity Severity, remedy string) *Condition {
+	condition := &Condition{ID: id, Severity: severity, Remedy: remedy}
+	All = append(All, condition)
+	return condition
+}
+
+// In reports whether a status document lists the condition.
+func (c *Condition) In(raised []api.ConditionStatus) bool { return slices.ContainsFunc(raised, c.Is) }
+
+// Is reports whether status is about this condition.
+func (c *Condition) Is(status api.ConditionStatus) bool { return status.ID == c.ID }

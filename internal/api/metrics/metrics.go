@@ -1,0 +1,139 @@
+// Package metrics declares the metrics, in series.go, and exports them to Prometheus.
+package metrics
+
+import (
+	"log/slog"
+	"net/http"
+	"sync"
+	"time"
+
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/limit"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+)
+
+// Snapshot holds the values of one scrape. It is safe for concurrent use.
+type Snapshot struct{ values sync.Map }
+
+// buckets are the upper bounds of every histogram, in seconds.
+var buckets = []float64{0.005, 0.02, 0.1, 0.5, 2, 10, 60, 300}
+
+// Set sets a gauge.
+func (s *Snapshot) Set(gauge Gauge, value float64) { s.values.Store(series(gauge), value) }
+
+// SetTotal sets a counter that its component keeps itself.
+func (s *Snapshot) SetTotal(counter Counter, total float64) { s.values.Store(series(counter), total) }
+
+// Registry exports every metric, starting at zero. It is safe for concurrent use.
+type Registry struct {
+	log        *limit.Log
+	board      *conditions.Board
+	histograms map[series]prometheus.Histogram // by series; read-only
+
+	mu     sync.Mutex
+	source func(*Snapshot)
+	own    map[series]float64 // the sums of Add, with an entry for every series
+}
+
+// New returns the node's metrics. board supplies pace_condition. Both arguments may be nil.
+func New(board *conditions.Board, logger *slog.Logger) *Registry {
+	m := &Registry{log: limit.NewLog(logger), board: board, own: map[series]float64{}}
+	m.histograms = map[series]prometheus.Histogram{}
+	for _, row := range All {
+		for _, labels := range row.Values {
+			key := row.with(labels...)
+			m.own[key] = 0
+			if row.Kind == KindHistogram {
+				options := prometheus.HistogramOpts{Name: row.Name, Help: row.Help, Buckets: buckets}
+				vector := prometheus.NewHistogramVec(options, row.Labels)
+				m.histograms[key] = vector.WithLabelValues(labels...).(prometheus.Histogram)
+			}
+		}
+	}
+	return m
+}
+
+// SetSource sets the function that supplies values at each scrape. It must be quick, or nil.
+func (m *Registry) SetSource(source func(*Snapshot)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.source = source
+}
+
+// Add adds to a counter. It does nothing if m is nil.
+func (m *Registry) Add(counter Counter, value float64) {
+	if m == nil {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if key := series(counter); m.declared(key) {
+		m.own[key] += value
+	}
+}
+
+// Observe adds a sample to a histogram.
+func (m *Registry) Observe(histogram Histogram, d time.Duration) {
+	if h := m.histograms[series(histogram)]; h != nil {
+		h.Observe(d.Seconds())
+	}
+}
+
+// declared reports whether the metric lists the label value. A missing one is a bug.
+func (m *Registry) declared(key series) bool {
+	_, ok := m.own[key]
+	if !ok {
+		m.log.At(slog.LevelError, key.Name, "Bug: a label value is not declared", "metric", key.Name, "value", key.values)
+	}
+	return ok
+}
+
+// Handler serves the Prometheus text format. It reports errors to the scraper, with status 500.
+func (m *Registry) Handler() http.Handler {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(m, collectors.NewGoCollector())
+	registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
+}
+
+// Describe implements prometheus.Collector. It sends nothing, so registering does not call the source.
+func (m *Registry) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (m *Registry) Collect(out chan<- prometheus.Metric) {
+	m.mu.Lock()
+	source := m.source
+	m.mu.Unlock()
+	var snap Snapshot
+	if source != nil {
+		source(&snap)
+	}
+	if m.board != nil {
+		for _, c := range m.board.List() {
+			snap.Set(Gauge(raised.with(c.ID, c.Severity)), 1)
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for key := range snap.values.Range {
+		m.declared(key.(series))
+	}
+	for _, row := range All {
+		desc := prometheus.NewDesc(row.Name, row.Help, row.Labels, nil)
+		for _, labels := range row.Values {
+			key := row.with(labels...)
+			value, _ := snap.values.Load(key)
+			switch number, _ := value.(float64); row.Kind {
+			case KindCounter:
+				out <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, number+m.own[key], labels...)
+			case KindGauge:
+				out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, number+m.own[key], labels...)
+			case KindHistogram:
+				out <- m.histograms[key]
+			}
+		}
+	}
+}

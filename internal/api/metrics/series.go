@@ -1,0 +1,179 @@
+package metrics
+
+import (
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/fleet"
+	"pace-node/internal/join/discovery"
+	"pace-node/internal/join/enroll"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/provision/queue"
+	"pace-node/internal/rollout/plan"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// ReasonNoRequest labels a stream on which no complete request arrived in time.
+const ReasonNoRequest = "no-request"
+
+// adminRefusals lists the reasons for which --admin-listen refuses a request.
+var adminRefusals = []string{"connections", "host", "origin", "not-served", "token", "session"}
+
+// rpcs are the calls that the leader makes to provision a machine.
+var rpcs = []string{"query", "inventory", "csr", "shutdown", "configure"}
+
+// Discovery and joining.
+var (
+	DiscoverySendErrors = counter("pace_discovery_send_errors_total",
+		"Datagrams that could not be sent.")
+	DiscoveryReceiveErrors = counter("pace_discovery_receive_errors_total",
+		"Errors while receiving datagrams.")
+	DiscoveryReceiveDropped = counter("pace_discovery_receive_dropped_total",
+		"Datagrams dropped because the receive queue was full.")
+	DiscoveryPeers = gauge("pace_discovery_peers",
+		"Machines found by discovery, authenticated or not.")
+	DiscoveryForeignFleets = gauge("pace_discovery_foreign_fleets",
+		"Other fleets that were verified recently.")
+	FormationMode = gauge("pace_formation_mode",
+		"1 for the mode that this node is in.").
+		by("mode", formation.ModeNames)
+	EnrollmentWaiting = gauge("pace_enrollment_waiting",
+		"Join requests that wait for approval.")
+	EnrollmentRequestsRefused = counter("pace_enrollment_requests_refused_total",
+		"Refused join requests.").
+		by("reason", enroll.Refusals)
+)
+
+// Sessions and requests.
+var (
+	Sessions = gauge("pace_sessions",
+		"Open sessions. A stranger is a machine outside the fleet.").
+		by("kind", transport.SessionKinds)
+	SessionsRefused = counter("pace_sessions_refused_total",
+		"Refused connections, sessions and streams.").
+		by("reason", transport.RefusalReasons())
+	Requests = counter("pace_requests_total",
+		"Requests received in full.").
+		by("verb", names(wire.Verbs, func(r wire.VerbInfo) string { return r.Name }))
+	RequestsRefused = counter("pace_requests_refused_total",
+		"Requests that got an error, or did not arrive in time (no-request).").
+		by("reason", []string{ReasonNoRequest}, names(wire.Codes, func(r wire.CodeInfo) string { return r.Name }))
+	AdminRequestsRefused = counter("pace_admin_requests_refused_total",
+		"Refused requests to --admin-listen.").
+		by("reason", adminRefusals)
+	DissolveOrdersRefused = counter("pace_dissolve_orders_refused_total",
+		"Refused orders to merge into another fleet.").
+		by("reason", fleet.OrderRefusals, []string{"malformed", "pinned"})
+)
+
+// The fleet's state.
+var (
+	FleetRevision = gauge("pace_fleet_revision",
+		"Revision of the fleet state on this node.")
+	FleetMembers = gauge("pace_fleet_members",
+		"Machines in the fleet.").
+		by("role", names(fleet.Roles, func(r fleet.Role) string { return string(r) }))
+	FollowLag = gauge("pace_follow_lag",
+		"Revisions that this learner is behind its voter.")
+	FollowSwitches = counter("pace_follow_switches_total",
+		"Times this learner switched to another voter.")
+	FollowSnapshots = counter("pace_follow_snapshots_total",
+		"Snapshots that this learner received.")
+	ConsensusTerm = gauge("pace_consensus_term",
+		"Consensus term, 0 on a learner.")
+	ConsensusIsLeader = gauge("pace_consensus_is_leader",
+		"1 while this node leads.")
+	ConsensusCommits = counter("pace_consensus_commits_total",
+		"Entries committed while this node was a voter.")
+	LeasesRefused = counter("pace_leases_refused_total",
+		"Refused leases.").
+		by("reason", []string{"not_leader", "wrong_fleet", "expired"})
+)
+
+// Provisioning.
+var (
+	ProvisionDiscoverCycles = counter("pace_provision_discover_cycles_total",
+		"Rounds of broadcast discovery, not counting paused ones.")
+	ProvisionLeaderChanges = counter("pace_provision_leader_changes_total",
+		"Times this node became the leader.")
+	ProvisionBusyWorkers = gauge("pace_provision_busy_workers",
+		"Workers that are provisioning a machine.")
+	ProvisionWorkQueueEntries = gauge("pace_provision_work_queue_entries",
+		"Entries in the work queue.")
+	ProvisionWaitingNodes = gauge("pace_provision_waiting_nodes",
+		"Machines queued, running or in the 60 s delay.")
+	ProvisionPaused = gauge("pace_provision_paused",
+		"1 while the queue is paused.")
+	ProvisionOldestEntrySeconds = gauge("pace_provision_oldest_entry_seconds",
+		"Age of the oldest entry in the queue.")
+	ProvisionRPCSeconds = histogram("pace_provision_rpc_seconds",
+		"Duration of calls to machines.").
+		by("rpc", rpcs)
+	ProvisionRPCErrors = counter("pace_provision_rpc_errors_total",
+		"Failed calls to machines.").
+		by("rpc", rpcs)
+	ProvisionHelperSeconds = histogram("pace_provision_helper_seconds",
+		"Run time of the helper program.")
+	ProvisionHelperErrors = counter("pace_provision_helper_errors_total",
+		"Failures of the helper program.").
+		by("reason", []string{"start", "timeout", "exit", "output", "invalid"})
+	ProvisionDurationSeconds = histogram("pace_provision_duration_seconds",
+		"Time from queueing a machine to committing its success.")
+	ProvisionDiscovered = counter("pace_provision_discovered_total",
+		"Machines queued by broadcast discovery.")
+	ProvisionEventDiscovered = counter("pace_provision_event_discovered_total",
+		"Machines queued by their startup events.")
+	ProvisionErrors = counter("pace_provision_errors_total",
+		"Failed runs.").
+		by("stage", queue.Stages)
+	ProvisionRetries = counter("pace_provision_retries_total",
+		"Retries, by the stage that had failed.").
+		by("stage", queue.Stages)
+	ProvisionProvisioned = counter("pace_provision_provisioned_total",
+		"Machines provisioned.")
+	ProvisionDeferred = counter("pace_provision_deferred_total",
+		"Machines deferred by the helper.")
+	ProvisionShutdowns = counter("pace_provision_shutdowns_total",
+		"Machines told to shut down.")
+	ProvisionUnreachable = counter("pace_provision_unreachable_total",
+		"Runs that found no session or no answer.")
+	ProvisionRefused = counter("pace_provision_refused_total",
+		"Requests that the queue refused.").
+		by("reason", names(queue.Refusals, func(v queue.Verdict) string { return string(v) }))
+)
+
+// Rollouts.
+var (
+	RolloutStage = gauge("pace_rollout_stage", "1 for the stage of the newest bundle's rollout. Only on the leader.").
+			by("stage", plan.StageNames)
+	RolloutMachines = gauge("pace_rollout_machines",
+		"Machines by the state of their configuration. Only on the leader, after a push.").
+		by("state", plan.StateNames[plan.UpToDate:])
+)
+
+// The pure packages cannot import this one, so they list their counters themselves.
+var (
+	Discovery  = map[discovery.Counter]Counter{}
+	Formation  = map[formation.Counter]Counter{}
+	Enrollment = map[enroll.Counter]Counter{}
+)
+
+// raised has one series for each health check.
+var raised = gauge("pace_condition", "1 while the health check fails. See docs/conditions.md.")
+
+func init() {
+	for _, row := range discovery.Counters {
+		Discovery[row.Counter] = counter(row.Metric, row.Help)
+	}
+	for _, row := range formation.Counters {
+		Formation[row.Counter] = counter(row.Metric, row.Help)
+	}
+	for _, row := range enroll.Counters {
+		Enrollment[row.Counter] = counter(row.Metric, row.Help)
+	}
+
+	raised.Labels = []string{"id", "severity"}
+	raised.Values = nil
+	for _, condition := range conditions.All {
+		raised.Values = append(raised.Values, []string{condition.ID, condition.Severity.String()})
+	}
+}

@@ -1,0 +1,161 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+
+	"pace-node/internal/identity"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// Access says who may request an operation. Each level has its own verb, so a node checks access from the frame's
+// header, before it reads the body.
+type Access wire.Verb
+
+// The access levels. A machine's own administrator has all three.
+const (
+	Member = Access(wire.VerbMemberOp) // every machine in the fleet, so the answer must hold nothing private
+	Admin  = Access(wire.VerbAdminOp)  // voters
+	Local  = Access(wire.VerbLocalOp)  // no other machine
+)
+
+// Route says which machine answers an operation. Any other machine redirects to the leader.
+type Route uint8
+
+// The routes.
+const (
+	Here     Route = iota // the machine that is asked
+	OnVoter               // any voter
+	OnLeader              // the leader
+	// Change is OnLeader for an operation that changes the fleet. A machine that waits to join another fleet refuses
+	// it, because a change would establish its own fleet and end the join request.
+	Change
+)
+
+// Sender is who requested an operation.
+type Sender struct {
+	Key   identity.PublicKey // the sending machine's key, which the audit log names
+	Local bool               // this machine's own administrator
+}
+
+// Op is an operation that takes an In and answers with an Out.
+type Op[In, Out any] struct{ *operation }
+
+// operation is an Op without its types.
+type operation struct {
+	name   string
+	access Access
+	route  Route
+	serve  func(context.Context, Handlers, Sender, json.RawMessage) (any, error)
+}
+
+// declared holds every operation by name.
+var declared = map[string]*operation{}
+
+// Names returns the name of every operation.
+func Names() []string { return slices.Sorted(maps.Keys(declared)) }
+
+// declare creates an operation. It takes its types from handler, which is a method of Handlers.
+func declare[In, Out any](
+	name string, access Access, route Route, handler func(Handlers, context.Context, Sender, In) (Out, error),
+) Op[In, Out] {
+	if declared[name] != nil {
+		panic("two operations are named " + name)
+	}
+
+	serve := func(ctx context.Context, handlers Handlers, from Sender, body json.RawMessage) (any, error) {
+		in, err := wire.DecodeDocument[In](body)
+		if err != nil {
+			return nil, Malformed(name, err)
+		}
+		if err := handlers.CheckRoute(ctx, route); err != nil {
+			return nil, err
+		}
+		return handler(handlers, ctx, from, in)
+	}
+	declared[name] = &operation{name: name, access: access, route: route, serve: serve}
+	return Op[In, Out]{declared[name]}
+}
+
+// Name returns the operation's name in the protocol.
+func (op *operation) Name() string { return op.name }
+
+// Request is an encoded request for an operation.
+type Request struct {
+	Name    string
+	Route   Route
+	Verb    wire.Verb
+	Payload []byte
+}
+
+// envelope is the payload of a Request.
+type envelope[In any] struct {
+	Op      string `json:"op"`
+	Request In     `json:"request"`
+}
+
+// With encodes a request. Use Call instead if you need the decoded answer.
+func (op Op[In, Out]) With(in In) Request {
+	payload, err := json.Marshal(envelope[In]{Op: op.name, Request: in})
+	if err != nil {
+		panic(err) // Requests hold only text, numbers and bytes, which always encode.
+	}
+	return Request{Name: op.name, Route: op.route, Verb: wire.Verb(op.access), Payload: payload}
+}
+
+// Caller sends a request to a node and returns the encoded answer. If the node refuses, the error wraps a *wire.Error.
+type Caller func(context.Context, Request) ([]byte, error)
+
+// Over returns a Caller that uses one session and follows no redirect.
+func Over(session transport.Opener) Caller {
+	return func(ctx context.Context, r Request) ([]byte, error) {
+		return transport.Call(ctx, session, r.Verb, r.Payload)
+	}
+}
+
+// Call requests the operation and decodes its answer.
+func (op Op[In, Out]) Call(ctx context.Context, send Caller, in In) (out Out, err error) {
+	answer, err := send(ctx, op.With(in))
+	if err != nil {
+		return out, err
+	}
+	if out, err = wire.DecodeDocument[Out](answer); err != nil {
+		return out, fmt.Errorf("cannot read the node's answer: %w", err)
+	}
+	return out, nil
+}
+
+// Serve runs the operation in payload and returns the encoded answer. The sender must be allowed to send the verb.
+func (h Handlers) Serve(ctx context.Context, from Sender, verb wire.Verb, payload []byte) ([]byte, error) {
+	request := envelope[json.RawMessage]{Request: []byte("{}")}
+	if err := json.Unmarshal(payload, &request); err != nil {
+		return nil, Malformed(verb.String(), err)
+	}
+
+	// Only the verb was authorized, so it must not carry an operation of another level.
+	op := declared[request.Op]
+	if op == nil || op.access != Access(verb) {
+		return nil, Unsupported(request.Op)
+	}
+
+	answer, err := op.serve(ctx, h, from, request.Request)
+	if err != nil {
+		return nil, err
+	}
+	return encodeAnswer(answer)
+}
+
+// encodeAnswer leaves out HTML escapes. They take six bytes per character, so strangers could use up most of a frame
+// with a full waiting list.
+func encodeAnswer(answer any) ([]byte, error) {
+	var out bytes.Buffer
+	encoder := json.NewEncoder(&out)
+	encoder.SetEscapeHTML(false)
+	err := encoder.Encode(answer)
+	return bytes.TrimSpace(out.Bytes()), err
+}

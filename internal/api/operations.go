@@ -1,0 +1,158 @@
+package api
+
+import (
+	"context"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/wire"
+)
+
+// Handlers are the components that answer operations. The node does not compile if one of them lacks a method.
+//
+// An operation is a method of one of these interfaces, which gives its types, and a line above that interface, which
+// gives its name, access and route.
+type Handlers struct {
+	StatusHandlers
+	MachineHandlers
+	JoinHandlers
+	FleetHandlers
+	QueueHandlers
+	RolloutHandlers
+
+	// CheckRoute returns a redirect or a refusal, unless this machine answers the route now.
+	CheckRoute func(context.Context, Route) error
+}
+
+// Operations that describe this machine and its fleet.
+var (
+	GetNode       = declare("node", Member, Here, Handlers.GetNode)
+	GetFleet      = declare("fleet", Member, Here, Handlers.GetFleet)
+	GetOverview   = declare("overview", Member, Here, Handlers.GetOverview)
+	GetConditions = declare("conditions", Member, Here, Handlers.GetConditions)
+	GetAudit      = declare("audit", Member, Here, Handlers.GetAudit)
+	GetPromotion  = declare("promotion", Member, Here, Handlers.GetPromotion)
+	GetRoster     = declare("roster", Member, Here, Handlers.GetRoster)
+	ListInvites   = declare("invites", Member, OnVoter, Handlers.ListInvites)
+	ListStale     = declare("stale", Member, OnLeader, Handlers.ListStale)
+)
+
+// StatusHandlers is implemented in node/backend.
+type StatusHandlers interface {
+	GetNode(context.Context, Sender, None) (NodeStatus, error)
+	GetFleet(context.Context, Sender, None) (FleetStatus, error)
+	GetOverview(context.Context, Sender, None) (FleetStatus, error)
+	GetConditions(context.Context, Sender, None) (ConditionList, error)
+	GetAudit(context.Context, Sender, None) (AuditList, error)
+	GetPromotion(context.Context, Sender, None) (fleet.PromotionReport, error)
+	GetRoster(context.Context, Sender, None) (wire.Roster, error)
+	ListInvites(context.Context, Sender, None) (InviteList, error)
+	ListStale(context.Context, Sender, StaleRequest) (StaleList, error)
+}
+
+// Operations that act on this machine alone.
+var (
+	GetFacts        = declare("facts", Local, Here, Handlers.GetFacts)
+	GetBackupPart   = declare("backup", Local, Here, Handlers.GetBackupPart)
+	OpenDashboard   = declare("dashboard", Local, Here, Handlers.OpenDashboard)
+	Join            = declare("join", Local, Here, Handlers.Join)
+	Leave           = declare("leave", Local, Here, Handlers.Leave)
+	PreviewRecovery = declare("preview-recovery", Local, Here, Handlers.PreviewRecovery)
+	Recover         = declare("recover", Local, Here, Handlers.Recover)
+	FollowRecovery  = declare("follow-recovery", Local, Here, Handlers.FollowRecovery)
+)
+
+// MachineHandlers is implemented in node/backend.
+type MachineHandlers interface {
+	GetFacts(context.Context, Sender, None) (NodeFacts, error)
+	GetBackupPart(context.Context, Sender, BackupRequest) (BackupPart, error)
+	OpenDashboard(context.Context, Sender, None) (Dashboard, error)
+	Join(context.Context, Sender, JoinOptions) (Done, error)
+	Leave(context.Context, Sender, LeaveOptions) (Done, error)
+	PreviewRecovery(context.Context, Sender, None) (RecoverPreview, error)
+	Recover(context.Context, Sender, RecoverRequest) (Done, error)
+	FollowRecovery(context.Context, Sender, RecoveredLeader) (Done, error)
+}
+
+// Operations that let machines join.
+var (
+	ListJoins        = declare("joins", Admin, OnLeader, Handlers.ListJoins)
+	Approve          = declare("approve", Admin, Change, Handlers.Approve)
+	Reject           = declare("reject", Admin, Change, Handlers.Reject)
+	ClearJoins       = declare("clear-joins", Admin, Change, Handlers.ClearJoins)
+	StartAutoApprove = declare("start-auto-approve", Admin, Change, Handlers.StartAutoApprove)
+	StopAutoApprove  = declare("stop-auto-approve", Admin, Change, Handlers.StopAutoApprove)
+	CreateInvite     = declare("create-invite", Admin, Change, Handlers.CreateInvite)
+	UseInvite        = declare("use-invite", Admin, Change, Handlers.UseInvite)
+	RevokeInvite     = declare("revoke-invite", Admin, Change, Handlers.RevokeInvite)
+)
+
+// JoinHandlers is implemented in fleet/leader.
+type JoinHandlers interface {
+	ListJoins(context.Context, Sender, None) (EnrollList, error)
+	Approve(context.Context, Sender, JoinRef) (Done, error)
+	Reject(context.Context, Sender, JoinRef) (Done, error)
+	ClearJoins(context.Context, Sender, None) (Done, error)
+	StartAutoApprove(context.Context, Sender, AutoApproveRequest) (Done, error)
+	StopAutoApprove(context.Context, Sender, None) (Done, error)
+	CreateInvite(context.Context, Sender, InviteRequest) (NewInvite, error)
+	UseInvite(context.Context, Sender, InviteUse) (Done, error)
+	RevokeInvite(context.Context, Sender, InviteRef) (Done, error)
+}
+
+// Operations that change members, roles and settings.
+var (
+	AdmitLearner = declare("admit-learner", Admin, Change, Handlers.AdmitLearner)
+	Promote      = declare("promote", Admin, Change, Handlers.Promote)
+	Demote       = declare("demote", Admin, Change, Handlers.Demote)
+	Remove       = declare("remove", Admin, Change, Handlers.Remove)
+	Withdraw     = declare("withdraw", Member, Change, Handlers.Withdraw)
+	HandOver     = declare("hand-over", Admin, Change, Handlers.HandOver)
+	Set          = declare("set", Admin, Change, Handlers.Set)
+)
+
+// FleetHandlers is implemented in fleet/leader.
+type FleetHandlers interface {
+	AdmitLearner(context.Context, Sender, LearnerRequest) (Done, error)
+	Promote(context.Context, Sender, PromoteRequest) (Done, error)
+	Demote(context.Context, Sender, MachineRef) (Done, error)
+	Remove(context.Context, Sender, MachineRef) (Done, error)
+	Withdraw(context.Context, Sender, None) (Done, error)
+	HandOver(context.Context, Sender, MachineRef) (Done, error)
+	Set(context.Context, Sender, SetRequest) (Done, error)
+}
+
+// Operations that show and control provisioning.
+var (
+	ListQueue = declare("queue", Admin, Here, Handlers.ListQueue)
+	ShowQueue = declare("queue-entry", Admin, Here, Handlers.ShowQueue)
+	TryHelper = declare("try-helper", Admin, OnLeader, Handlers.TryHelper)
+	Reapply   = declare("reapply", Admin, Change, Handlers.Reapply)
+)
+
+// QueueHandlers is implemented in provision.
+type QueueHandlers interface {
+	ListQueue(context.Context, Sender, None) (QueueList, error)
+	ShowQueue(context.Context, Sender, MachineRef) (QueueShow, error)
+	TryHelper(context.Context, Sender, MachineRef) (HelperRun, error)
+	Reapply(context.Context, Sender, MachineRef) (Done, error)
+}
+
+// Operations that roll out bundles.
+var (
+	Push    = declare("push", Admin, Change, Handlers.Push)
+	Pause   = declare("pause", Admin, Change, Handlers.Pause)
+	Resume  = declare("resume", Admin, Change, Handlers.Resume)
+	Hold    = declare("hold", Admin, Change, Handlers.Hold)
+	Release = declare("release", Admin, Change, Handlers.Release)
+	Witness = declare("witness", Member, Here, Handlers.Witness)
+)
+
+// RolloutHandlers is implemented in rollout.
+type RolloutHandlers interface {
+	Push(context.Context, Sender, PushRequest) (None, error)
+	Pause(context.Context, Sender, PauseRequest) (Done, error)
+	Resume(context.Context, Sender, None) (Done, error)
+	Hold(context.Context, Sender, MachineRef) (Done, error)
+	Release(context.Context, Sender, MachineRef) (Done, error)
+	Witness(context.Context, Sender, None) (Witnessed, error)
+}

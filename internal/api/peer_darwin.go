@@ -1,7 +1,0 @@
-package api
-
-import "golang.org/x/sys/unix"
-
-func peerCredentials(fd uintptr) (*unix.Xucred, error) {
-	return unix.GetsockoptXucred(int(fd), unix.SOL_LOCAL, unix.LOCAL_PEERCRED)
-}

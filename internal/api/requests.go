@@ -1,0 +1,98 @@
+package api
+
+import (
+	"pace-node/internal/identity"
+)
+
+// None is a request or an answer without content.
+type None struct{}
+
+// MachineRef names a member.
+type MachineRef struct {
+	ID string `json:"id"`
+}
+
+// StaleRequest selects offline machines.
+type StaleRequest struct {
+	ForMS int64 `json:"for_ms"` // the minimum time offline
+}
+
+// BackupRequest selects a part of the fleet's state.
+type BackupRequest struct {
+	Offset   uint64 `json:"offset"`
+	Revision uint64 `json:"revision"` // as in the first part
+}
+
+// JoinOptions says how a machine uses its stored invite.
+type JoinOptions struct {
+	NoWait bool `json:"no_wait,omitempty"` // answer before the machine has joined
+}
+
+// LeaveOptions says how a machine leaves its fleet.
+type LeaveOptions struct {
+	Force bool `json:"force,omitempty"` // without telling the fleet
+}
+
+// RecoverRequest confirms a RecoverPreview.
+type RecoverRequest struct {
+	FleetID string `json:"cluster"`
+}
+
+// RecoveredLeader is the machine that has recovered the fleet.
+type RecoveredLeader struct {
+	Key      string `json:"key"`
+	Endpoint string `json:"endpoint,omitempty"` // if its address has changed
+}
+
+// JoinRef names a join request.
+type JoinRef struct {
+	ID  string             `json:"id"`
+	Key identity.PublicKey `json:"key,omitzero"` // Reject takes a missing key to mean every request with the id
+}
+
+// AutoApproveRequest says for how long joins are auto-approved.
+type AutoApproveRequest struct {
+	Seconds uint64 `json:"seconds"`
+}
+
+// InviteRequest describes a new invite.
+type InviteRequest struct {
+	Seconds int64 `json:"seconds"` // how long it lasts
+	Uses    int   `json:"uses"`    // for how many machines
+}
+
+// InviteRef names an invite.
+type InviteRef struct {
+	ID string `json:"id"`
+}
+
+// InviteUse says which machine has shown an invite's secret to a voter.
+type InviteUse struct {
+	Hash string             `json:"hash"` // of the secret
+	ID   string             `json:"id"`
+	Key  identity.PublicKey `json:"key"`
+}
+
+// SetRequest changes a setting of the fleet.
+type SetRequest struct {
+	Name  string `json:"name"`
+	Value string `json:"value"` // empty restores the default
+}
+
+// LearnerRequest names a machine that may be a learner.
+type LearnerRequest struct {
+	ID  string `json:"id"`
+	Key string `json:"key,omitempty"` // needed unless it is a member
+}
+
+// PromoteRequest names a machine that should be a voter.
+type PromoteRequest struct {
+	ID       string `json:"id"`
+	Key      string `json:"key,omitempty"`      // needed unless it is a member
+	Endpoint string `json:"endpoint,omitempty"` // of its consensus port; the leader knows a learner's
+}
+
+// PauseRequest says why an operator pauses.
+type PauseRequest struct {
+	Reason string `json:"reason,omitempty"`
+}

@@ -1,0 +1,99 @@
+package server
+
+import (
+	"cmp"
+	"net/netip"
+
+	"pace-node/internal/api"
+	"pace-node/internal/identity"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+// Peer is the sender of a request.
+type Peer struct {
+	Local   bool               // on the admin socket; the other fields are then zero
+	Key     identity.PublicKey // the session's TLS key
+	Addr    netip.AddrPort     // the session's remote address
+	Session *transport.Session // nil for a request from this machine
+}
+
+// peerKind is a peer's role at the time of a request.
+type peerKind string
+
+const (
+	kindStranger peerKind = "a stranger" // also a machine that waits for approval
+	kindRevoked  peerKind = "a removed machine"
+	kindLearner  peerKind = "a learner"
+	kindVoter    peerKind = "a voter"
+	kindLeader   peerKind = "the leader"
+	kindLocal    peerKind = "the admin socket"
+)
+
+// classify returns the peer's kind, and the backend's reason if it gave one for denying access.
+func (s *Server) classify(p Peer) (peerKind, *wire.Error) {
+	if p.Local {
+		return kindLocal, nil
+	}
+	switch role, denied := s.cfg.Backend.Access(p); {
+	case denied != nil && denied.Code == wire.CodeRevoked:
+		return kindRevoked, denied
+	case denied != nil:
+		return kindStranger, denied
+	case role == wire.AccessMember:
+		return kindLearner, nil
+	case role == wire.AccessAdministrator:
+		return kindVoter, nil
+	case role == wire.AccessLeader:
+		return kindLeader, nil
+	}
+	return kindStranger, nil
+}
+
+// allowed reports whether this kind of peer may send the verb.
+func allowed(verb wire.VerbInfo, kind peerKind) bool {
+	local := kind == kindLocal
+	voter := kind == kindVoter || kind == kindLeader
+
+	// The admin socket has no key, so it cannot join, follow or announce.
+	switch verb.Access {
+	case wire.AccessAnybody:
+		return !local || verb.Verb != wire.VerbEnroll
+	case wire.AccessMember:
+		return voter || kind == kindLearner || (local && verb.Verb == wire.VerbMemberOp)
+	case wire.AccessAdministrator:
+		return voter || local
+	case wire.AccessLeader:
+		return kind == kindLeader
+	case wire.AccessLocal:
+		return local
+	}
+	return false
+}
+
+// authorize returns why p may not send the verb now, or nil.
+func (s *Server) authorize(p Peer, verb wire.VerbInfo) error {
+	const approve = "to add the machine, run pacectl approve on a voter"
+	switch kind, denied := s.classify(p); {
+	case allowed(verb, kind):
+		return nil
+	case kind == kindRevoked:
+		const reset = "to join again, run pace-node --reset-identity on the removed machine"
+		return wire.NewError(denied.Code, denied.Text, cmp.Or(denied.Hint, reset))
+	case denied != nil && denied.Code == wire.CodeMerged:
+		return denied // It tells a former member where the fleet went.
+	case denied != nil && denied.Code == wire.CodeNotMember:
+		return wire.NewError(denied.Code, denied.Text, cmp.Or(denied.Hint, approve))
+	case kind == kindStranger:
+		return wire.NewError(wire.CodeNotMember, "this machine is not in the fleet", approve)
+	case verb.Access == wire.AccessLocal:
+		return api.Refuse("other machines may not make this request", "Run the command on that machine.")
+	case kind != kindLocal && verb.Access == wire.AccessLeader:
+		// The sender may have won an election that this node has not heard of yet.
+		return wire.NewError(wire.CodeRosterNotApplied,
+			"only the leader may send "+verb.Name+", and the sender is not known to lead", "try again in a few seconds")
+	default:
+		return wire.NewError(wire.CodeRefusedByRule,
+			string(kind)+" may not make this request", "run it on a voter; pacectl machines lists them")
+	}
+}

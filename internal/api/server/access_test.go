@@ -1,0 +1,59 @@
+package server
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"pace-node/internal/wire"
+)
+
+// Each request has an invalid body, so only a peer that is allowed to send it gets the error "malformed".
+func TestEveryVerbByEveryPeer(t *testing.T) {
+	const (
+		yes, no              = wire.CodeMalformed, wire.CodeRefusedByRule
+		join, revoked, retry = wire.CodeNotMember, wire.CodeRevoked, wire.CodeRosterNotApplied
+	)
+	peers := []struct {
+		name string
+		node fakeNode
+	}{
+		{"stranger", fakeNode{}},
+		{"removed", fakeNode{denied: wire.NewError(revoked, "17", "")}},
+		{"learner", fakeNode{access: wire.AccessMember}},
+		{"voter", fakeNode{access: wire.AccessAdministrator}},
+		{"leader", fakeNode{access: wire.AccessLeader}},
+		{"socket", fakeNode{}},
+	}
+	want := map[string][6]wire.ErrorCode{}
+	for verbs, codes := range map[string][6]wire.ErrorCode{
+		"Hello Redeem FleetSummary":  {yes, yes, yes, yes, yes, yes},
+		"Enroll":                     {yes, yes, yes, yes, yes, no},
+		"MemberOp":                   {join, revoked, yes, yes, yes, yes},
+		"Follow Announce BundlePart": {join, revoked, yes, yes, yes, no},
+		"LocalOp":                    {join, revoked, no, no, no, yes},
+		"AdminOp":                    {join, revoked, no, yes, yes, yes},
+		"Query Work BundleOrder":     {join, revoked, retry, retry, yes, no},
+	} {
+		for verb := range strings.FieldsSeq(verbs) {
+			want[verb] = codes
+		}
+	}
+	for _, verb := range wire.Verbs {
+		for i, p := range peers {
+			t.Run(verb.Name+" by "+p.name, func(t *testing.T) {
+				s := send(t, p.node, Peer{Local: p.name == "socket"}, frame(verb.Verb, "{"))
+				e := s.expectError(want[verb.Name][i])
+				if e.Code != yes && e.Hint == "" || e.Code == revoked && e.Text != "17" {
+					t.Errorf("incomplete error: %+v", e)
+				}
+				page := httptest.NewRecorder()
+				s.server.cfg.Metrics.Handler().ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/", nil))
+				if !strings.Contains(page.Body.String(), `pace_requests_refused_total{reason="`+e.Code.String()+`"} 1`) {
+					t.Error("the refusal was not counted")
+				}
+			})
+		}
+	}
+}

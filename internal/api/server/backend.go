@@ -1,0 +1,35 @@
+package server
+
+import (
+	"context"
+
+	"pace-node/internal/wire"
+)
+
+// Backend is the node that answers requests. Calls are concurrent. ctx ends with the stream or the server.
+//
+// A *wire.Error is sent unchanged, a context error as "busy", and any other error as "refused-by-rule".
+// Documents may hold raw text from other machines, so escape it before printing.
+type Backend interface {
+	// Access returns the current role of p's key: AccessAnybody for a stranger, AccessMember for a learner,
+	// AccessAdministrator for a voter, or AccessLeader. A removed machine gets CodeRevoked. p is never local.
+	Access(p Peer) (wire.Access, *wire.Error)
+
+	// Hello stores the peer's Hello with the session and returns this node's.
+	Hello(ctx context.Context, p Peer, h wire.Hello) (wire.Hello, error)
+	// Enroll answers a join request. It calls send, from one goroutine, for the first answer and each later one.
+	Enroll(ctx context.Context, p Peer, r wire.EnrollRequest, send func(wire.EnrollAnswer) error) error
+	// Redeem uses an invite to pre-approve the peer. An error means that a retry may succeed.
+	Redeem(ctx context.Context, p Peer, r wire.RedeemRequest) (wire.RedeemAnswer, error)
+	// Follow accepts a follower. serve then pushes encoded payloads, from one goroutine, until it fails or ctx ends.
+	// A voter runs one serve for each learner, so keep its stack small.
+	Follow(ctx context.Context, p Peer, r wire.FollowRequest) (serve func(push func(...[]byte) error) error, err error)
+	Announce(ctx context.Context, p Peer, a wire.Announce) error
+	Query(ctx context.Context, p Peer) (wire.QueryAnswer, error)
+	Work(ctx context.Context, p Peer, w wire.WorkRequest) (wire.WorkAnswer, error)
+	// Operate answers MemberOp, AdminOp and LocalOp, which carry the operations of package api.
+	Operate(ctx context.Context, p Peer, verb wire.Verb, payload []byte) ([]byte, error)
+	// Bundle answers BundleOrder and BundlePart. Package rollout defines their payloads.
+	Bundle(ctx context.Context, p Peer, verb wire.Verb, payload []byte) ([]byte, error)
+	FleetSummary(ctx context.Context, p Peer, nonce [32]byte) (wire.FleetSummaryAnswer, error)
+}

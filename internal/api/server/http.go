@@ -1,0 +1,148 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/api/metrics"
+	"pace-node/internal/limit"
+)
+
+const (
+	silentNotReady = 90 * time.Second // a member that hears no leader for this long is not ready
+	httpRetry      = 30 * time.Second // between attempts to bind an address that is in use
+)
+
+// HealthFacts is the input of /healthz and /readyz.
+type HealthFacts struct {
+	Alive     bool          // the event loop is running
+	Mode      string        // solitary, pending, learner, voter
+	LeaderID  string        // "" if unknown
+	Leader    string        // the leader's host:port
+	SilentFor time.Duration // since a leader was heard; 0 on the leader
+}
+
+// HTTPConfig configures the server of --admin-listen. Every field is required.
+type HTTPConfig struct {
+	Addr    string       // host:port
+	Page    http.Handler // served to loopback clients only
+	Metrics *metrics.Registry
+	Health  func() HealthFacts // called for each request
+	Hosts   func() []string    // allowed Host names, besides localhost and IP addresses
+	Board   *conditions.Board
+	Logger  *slog.Logger
+	Listen  func(address string) (net.Listener, error)
+}
+
+// HTTP serves /metrics, /healthz, /readyz and the web page.
+type HTTP struct {
+	cfg    HTTPConfig
+	cancel context.CancelFunc
+	wait   sync.WaitGroup
+	addr   atomic.Value // string
+}
+
+// StartHTTP starts the server. If it cannot listen, it raises admin-endpoint-off and retries every 30 seconds.
+func StartHTTP(cfg HTTPConfig) *HTTP {
+	ctx, cancel := context.WithCancel(context.Background())
+	h := &HTTP{cfg: cfg, cancel: cancel}
+	listener := h.listen()
+	h.wait.Go(func() {
+		for {
+			if listener != nil {
+				h.serve(ctx, listener)
+			}
+			if !limit.Sleep(ctx, httpRetry) {
+				return
+			}
+			listener = h.listen()
+		}
+	})
+	return h
+}
+
+// Addr returns the bound host:port, or "" while the server is not listening.
+func (h *HTTP) Addr() string {
+	addr, _ := h.addr.Load().(string)
+	return addr
+}
+
+// Close stops the server and closes its connections.
+func (h *HTTP) Close() {
+	h.cancel()
+	h.wait.Wait()
+}
+
+func (h *HTTP) listen() net.Listener {
+	listener, err := h.cfg.Listen(h.cfg.Addr)
+	if err != nil {
+		h.reportDown(err)
+		return nil
+	}
+	h.addr.Store(listener.Addr().String())
+	h.cfg.Board.Clear(conditions.AdminEndpointOff)
+	return listener
+}
+
+func (h *HTTP) reportDown(err error) {
+	h.addr.Store("")
+	_, port, _ := net.SplitHostPort(h.cfg.Addr)
+	h.cfg.Board.Raise(conditions.AdminEndpointOff,
+		fmt.Sprintf("The web page and metrics are off: cannot use --admin-listen=%s: %v", h.cfg.Addr, err), port)
+}
+
+func (h *HTTP) serve(ctx context.Context, listener net.Listener) {
+	limit := &connLimit{evicted: func() { h.countRefusal("connections") }}
+	server := &http.Server{
+		Handler:        h.handler(),
+		ConnState:      limit.track,
+		BaseContext:    func(net.Listener) context.Context { return ctx },
+		ReadTimeout:    5 * time.Second,
+		WriteTimeout:   45 * time.Second, // a change from the page may take 35
+		IdleTimeout:    time.Minute,
+		MaxHeaderBytes: 16 << 10,
+		ErrorLog:       slog.NewLogLogger(h.cfg.Logger.Handler(), slog.LevelDebug),
+	}
+	defer server.Close()
+	defer context.AfterFunc(ctx, func() { server.Close() })()
+	if err := server.Serve(listener); ctx.Err() == nil {
+		h.reportDown(err)
+	}
+}
+
+func (h *HTTP) handler() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", h.cfg.Metrics.Handler())
+	mux.HandleFunc("GET /healthz", h.health)
+	mux.HandleFunc("GET /readyz", h.health)
+	mux.Handle("/", h.loopbackOnly(h.cfg.Page))
+	return h.sameOriginOnly(mux)
+}
+
+func (h *HTTP) health(w http.ResponseWriter, r *http.Request) {
+	f, problem := h.cfg.Health(), ""
+	switch {
+	case r.URL.Path == "/healthz" && !f.Alive:
+		problem = "the event loop is stuck"
+	case r.URL.Path == "/readyz" && (f.Mode == "learner" || f.Mode == "voter") && f.SilentFor >= silentNotReady:
+		problem = "no leader has been heard for 90 s"
+	}
+	w.Header().Set("Content-Type", "application/json")
+	if problem != "" {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+	json.NewEncoder(w).Encode(api.Health{
+		V: api.DocumentVersion, Status: cmp.Or(problem, "ok"), Mode: f.Mode,
+		LeaderID: f.LeaderID, Leader: f.Leader, SilentMS: f.SilentFor.Milliseconds(),
+	})
+}

@@ -1,0 +1,173 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net"
+	"sync"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/wire"
+)
+
+const (
+	answerTimeout   = 30 * time.Second // for the client to receive one frame
+	stoppingTimeout = time.Second      // replaces answerTimeout while the node stops
+	maxPooledBuffer = 64 << 10         // bytes
+)
+
+// frameBuffers saves allocations when a voter pushes one entry to a thousand learners.
+var frameBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// request is the server's side of one stream.
+type request struct {
+	ctx      context.Context
+	peer     Peer
+	verb     wire.VerbInfo
+	stream   net.Conn
+	writing  sync.Mutex
+	follow   func(push func(...[]byte) error) error // the rest of an accepted Follow
+	accepted bool                                   // the Follow has been answered
+}
+
+// write sends one frame for each payload. It uses a single Write, because each Write costs a TLS record.
+func (r *request) write(status wire.Status, payloads ...[]byte) error {
+	buffer := frameBuffers.Get().(*[]byte)
+	*buffer = (*buffer)[:0]
+	for _, payload := range payloads {
+		if status != wire.StatusError && len(payload) > int(r.verb.MaxReply) {
+			return wire.NewError(wire.CodeTooLarge, "the answer is too large to send", "request fewer items")
+		}
+		*buffer = wire.AppendReply(*buffer, status, payload)
+	}
+	if cap(*buffer) <= maxPooledBuffer {
+		defer frameBuffers.Put(buffer)
+	}
+	r.writing.Lock()
+	defer r.writing.Unlock()
+	r.stream.SetWriteDeadline(time.Now().Add(answerTimeout))
+	if r.ctx.Err() != nil {
+		r.stream.SetWriteDeadline(time.Now().Add(stoppingTimeout))
+	}
+	if _, err := r.stream.Write(*buffer); err != nil {
+		return errors.Join(errGone, err)
+	}
+	return nil
+}
+
+// pushToFollower sends pushes. The first call also sends the empty answer that accepts the Follow.
+func (r *request) pushToFollower(payloads ...[]byte) error {
+	if !r.accepted {
+		r.accepted = true
+		if err := r.write(wire.StatusOK, []byte{}); err != nil {
+			return err
+		}
+	}
+	return r.write(wire.StatusPush, payloads...)
+}
+
+// handler decodes an authorized request, calls the backend and writes the answer.
+type handler func(ctx context.Context, b Backend, r *request, body []byte) error
+
+// handlers has an entry for every row of wire.Verbs.
+var handlers = map[wire.Verb]handler{
+	wire.VerbEnroll:      handleEnroll,
+	wire.VerbFollow:      handleFollow,
+	wire.VerbBundleOrder: raw(Backend.Bundle),
+	wire.VerbBundlePart:  raw(Backend.Bundle),
+	wire.VerbRedeem:      document(Backend.Redeem),
+	wire.VerbHello:       document(Backend.Hello),
+	wire.VerbWork:        document(Backend.Work),
+	wire.VerbMemberOp:    raw(Backend.Operate),
+	wire.VerbAdminOp:     raw(Backend.Operate),
+	wire.VerbLocalOp:     raw(Backend.Operate),
+	wire.VerbAnnounce: document(func(b Backend, ctx context.Context, p Peer, a wire.Announce) ([]byte, error) {
+		return nil, b.Announce(ctx, p, a)
+	}),
+	wire.VerbQuery: document(func(b Backend, ctx context.Context, p Peer, _ struct{}) (wire.QueryAnswer, error) {
+		return b.Query(ctx, p)
+	}),
+	wire.VerbFleetSummary: unary(wire.DecodeFleetSummaryRequest,
+		func(b Backend, ctx context.Context, p Peer, r wire.FleetSummaryRequest) ([]byte, error) {
+			answer, err := b.FleetSummary(ctx, p, r.Nonce)
+			if err != nil {
+				return nil, err
+			}
+			return answer.Append(nil), nil
+		}),
+}
+
+type backendCall[In, Out any] = func(Backend, context.Context, Peer, In) (Out, error)
+
+// unary handles a verb with one answer. A []byte is sent unchanged, and any other type as JSON.
+func unary[In, Out any](decode func([]byte) (In, error), call backendCall[In, Out]) handler {
+	return func(ctx context.Context, b Backend, r *request, body []byte) error {
+		in, err := decode(body)
+		if err != nil {
+			return api.Malformed(r.verb.Name, err)
+		}
+		out, err := call(b, ctx, r.peer, in)
+		if err != nil {
+			return err
+		}
+		answer, encoded := any(out).([]byte)
+		if !encoded {
+			if answer, err = json.Marshal(out); err != nil {
+				return err
+			}
+		}
+		return r.write(wire.StatusOK, answer)
+	}
+}
+
+// document is unary for a JSON request. An empty body means an empty document.
+func document[In, Out any](call backendCall[In, Out]) handler {
+	return unary(func(body []byte) (empty In, _ error) {
+		if len(body) == 0 {
+			return empty, nil
+		}
+		return wire.DecodeDocument[In](body)
+	}, call)
+}
+
+// raw handles a verb whose payloads the backend decodes and encodes itself.
+func raw(call func(Backend, context.Context, Peer, wire.Verb, []byte) ([]byte, error)) handler {
+	return func(ctx context.Context, b Backend, r *request, body []byte) error {
+		answer, err := call(b, ctx, r.peer, r.verb.Verb, body)
+		if err != nil {
+			return err
+		}
+		return r.write(wire.StatusOK, answer)
+	}
+}
+
+func handleEnroll(ctx context.Context, b Backend, r *request, body []byte) error {
+	in, err := wire.DecodeEnrollRequest(body)
+	if err != nil {
+		return api.Malformed(r.verb.Name, err)
+	}
+	status := wire.StatusOK
+	err = b.Enroll(ctx, r.peer, in, func(a wire.EnrollAnswer) error {
+		err := r.write(status, a.Append(nil))
+		status = wire.StatusPush
+		return err
+	})
+	if status == wire.StatusPush && ctx.Err() != nil {
+		return nil // An answered request may end at any time.
+	}
+	return err
+}
+
+func handleFollow(ctx context.Context, b Backend, r *request, body []byte) error {
+	in, err := wire.DecodeDocument[wire.FollowRequest](body)
+	if err != nil {
+		return api.Malformed(r.verb.Name, err)
+	}
+	follow, err := b.Follow(ctx, r.peer, in)
+	if err == nil {
+		r.follow = follow
+	}
+	return err
+}

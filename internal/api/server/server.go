@@ -1,0 +1,205 @@
+// Package server reads requests, checks who may send them, and passes them to a Backend.
+// It also has the HTTP server of --admin-listen.
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"sync"
+	"time"
+
+	"golang.org/x/net/netutil"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/metrics"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+const (
+	requestTimeout       = 5 * time.Second  // to receive a request from a stranger or on the admin socket
+	memberRequestTimeout = 60 * time.Second // enough for 4 MiB on a slow link
+	maxStrangerRequest   = 4 << 10          // bytes
+	maxAdminConns        = 256              // further connections wait in the socket's backlog
+	acceptBackoff        = 100 * time.Millisecond
+)
+
+var errGone = errors.New("the client has disconnected")
+
+// longAgo is a deadline that interrupts reads and writes at once.
+var longAgo = time.Unix(1, 0)
+
+// Config configures a Server.
+type Config struct {
+	Backend Backend
+	Logger  *slog.Logger      // optional
+	Metrics *metrics.Registry // optional
+}
+
+// Server answers requests from other machines and from the admin socket.
+type Server struct {
+	cfg     Config
+	ctx     context.Context
+	cancel  context.CancelFunc
+	mu      sync.Mutex // orders running.Add before running.Wait
+	running sync.WaitGroup
+}
+
+// New returns a server. Call ServeStream or ServeAdmin to use it.
+func New(cfg Config) *Server {
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	ctx, cancel := context.WithCancel(context.Background())
+	return &Server{cfg: cfg, ctx: ctx, cancel: cancel}
+}
+
+// Close ends every stream and listener, and waits for them.
+func (s *Server) Close() {
+	s.mu.Lock()
+	s.cancel()
+	s.mu.Unlock()
+	s.running.Wait()
+}
+
+// enter adds one to s.running, unless the server has stopped.
+func (s *Server) enter() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ctx.Err() != nil {
+		return false
+	}
+	s.running.Add(1)
+	return true
+}
+
+// ServeAdmin serves the admin socket until l or the server is closed, and then returns net.ErrClosed.
+// Every client is an administrator, because the socket's permissions decide who can connect.
+func (s *Server) ServeAdmin(l net.Listener) error {
+	if !s.enter() {
+		l.Close()
+		return net.ErrClosed
+	}
+	defer s.running.Done()
+	l = netutil.LimitListener(l, maxAdminConns)
+	defer l.Close()
+	defer context.AfterFunc(s.ctx, func() { l.Close() })()
+	for {
+		switch conn, err := l.Accept(); {
+		case err == nil:
+			s.running.Go(func() { s.ServeStream(s.ctx, Peer{Local: true}, conn) })
+		case errors.Is(err, net.ErrClosed) || s.ctx.Err() != nil:
+			return net.ErrClosed
+		default:
+			s.cfg.Logger.Warn("Cannot accept a connection on the admin socket", "error", err)
+			time.Sleep(acceptBackoff)
+		}
+	}
+}
+
+// ServeStream reads one request, checks access, answers and closes the stream.
+func (s *Server) ServeStream(ctx context.Context, p Peer, stream net.Conn) {
+	if !s.enter() {
+		stream.Close()
+		return
+	}
+	defer s.running.Done()
+	defer stream.Close()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.ctx, func() { cancel(); stream.SetDeadline(longAgo) })()
+
+	r := &request{ctx: ctx, peer: p, stream: stream}
+	s.refuse(r, s.handle(r))
+	if r.follow != nil { // It runs here, on a shallow stack, because a voter has one for each learner.
+		if err := r.follow(r.pushToFollower); ctx.Err() == nil {
+			s.refuse(r, err)
+		}
+	}
+}
+
+// handle reads the request and runs its handler.
+func (s *Server) handle(r *request) error {
+	defer context.AfterFunc(r.ctx, func() { r.stream.SetDeadline(longAgo) })()
+	body, err := s.read(r)
+	if errors.Is(err, errGone) {
+		s.cfg.Metrics.Add(metrics.RequestsRefused.With(metrics.ReasonNoRequest), 1)
+	}
+	if err != nil {
+		return err
+	}
+	s.cfg.Metrics.Add(metrics.Requests.With(r.verb.Name), 1)
+	// Check again: the role may have changed while the body arrived.
+	if err := s.authorize(r.peer, r.verb); err != nil {
+		return err
+	}
+	r.stream.SetReadDeadline(time.Time{})
+	ctx := r.ctx
+	if r.peer.Local { // Only a session cancels the context itself when the client disconnects.
+		var stop func()
+		ctx, stop = transport.WatchClose(ctx, r.stream)
+		defer stop()
+	}
+	return handlers[r.verb.Verb](ctx, s.cfg.Backend, r, body)
+}
+
+// read sets r.verb and returns the body. It checks length and access from the header, before it reads the body.
+func (s *Server) read(r *request) ([]byte, error) {
+	kind, _ := s.classify(r.peer)
+	stranger := kind == kindStranger || kind == kindRevoked
+	timeout := memberRequestTimeout
+	if stranger || kind == kindLocal {
+		timeout = requestTimeout
+	}
+	r.stream.SetReadDeadline(time.Now().Add(timeout))
+	if r.ctx.Err() != nil { // The line above may have replaced the deadline that cancellation set.
+		return nil, errGone
+	}
+	var header [wire.RequestHeaderSize]byte
+	if _, err := io.ReadFull(r.stream, header[:]); err != nil {
+		return nil, errGone
+	}
+	verb, length, code := wire.ParseRequestHeader(header)
+	if stranger {
+		verb.MaxRequest = min(verb.MaxRequest, maxStrangerRequest)
+	}
+	r.verb = verb
+	if code != 0 || length > verb.MaxRequest {
+		return nil, transport.HeaderError(cmp.Or(code, wire.CodeTooLarge), verb, header)
+	}
+	if err := s.authorize(r.peer, verb); err != nil {
+		return nil, err
+	}
+	body, err := transport.ReadBody(r.stream, int(length))
+	if err != nil {
+		return nil, errGone
+	}
+	return body, nil
+}
+
+// refuse sends err as an error frame, unless it is nil or the client has disconnected.
+func (s *Server) refuse(r *request, err error) {
+	var e *wire.Error
+	switch {
+	case err == nil || errors.Is(err, errGone):
+		return
+	case errors.As(err, &e):
+	case errors.Is(err, context.DeadlineExceeded):
+		e = api.Busy("the node did not finish in time", "run pacectl status, then try again")
+	case errors.Is(err, context.Canceled):
+		e = api.Busy("the node is stopping", "try again in a few seconds")
+	default:
+		e = api.Refuse(err.Error(), "")
+	}
+	from := "admin socket"
+	if !r.peer.Local {
+		from = fmt.Sprint(r.peer.Key, " at ", r.peer.Addr)
+	}
+	s.cfg.Metrics.Add(metrics.RequestsRefused.With(e.Code.String()), 1)
+	s.cfg.Logger.Debug("Request refused",
+		"verb", r.verb.Name, "peer", from, "reason", e.Code.String(), "text", api.Sentence(e.Text))
+	_ = r.write(wire.StatusError, e.Append(nil)) // There is nobody left to tell about a failure.
+}

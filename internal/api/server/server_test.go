@@ -1,0 +1,160 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+)
+
+var (
+	local   = Peer{Local: true}
+	learner = fakeNode{access: wire.AccessMember}
+)
+
+func TestInvalidHeaders(t *testing.T) {
+	for header, want := range map[string]wire.ErrorCode{
+		"\xfd\x09\x77": wire.CodeMalformed,
+		"\xfc\x09\x77": wire.CodeUnsupportedVersion,
+		"\xfc\x01\x77": wire.CodeUnknownVerb,
+		"\xfc\x01\x10": wire.CodeTooLarge,
+	} {
+		send(t, learner, Peer{}, []byte(header+"\xff\xff\xff\xff")).expectError(want)
+	}
+}
+
+func TestStrangersHaveASmallerSizeLimit(t *testing.T) {
+	large := frame(wire.VerbAnnounce, strings.Repeat("x", maxStrangerRequest+1))
+	send(t, fakeNode{}, Peer{}, large).expectError(wire.CodeTooLarge)
+	send(t, learner, Peer{}, large).expectError(wire.CodeMalformed)
+}
+
+func TestEnrollAnswersBeforeItPushes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := fakeNode{enroll: func(send func(wire.EnrollAnswer) error) error {
+			return errors.Join(send(wire.EnrollAnswer{Outcome: wire.OutcomePending}),
+				send(wire.EnrollAnswer{Outcome: wire.OutcomeRejected}), wire.NewError(wire.CodeNotLeader, "", ""))
+		}}
+		request := wire.EnrollRequest{ID: "joiner", Endpoint: "10.1.0.2:6674", Role: wire.RoleLearner}
+		s := send(t, node, Peer{}, frame(wire.VerbEnroll, string(request.Append(nil))))
+		s.expect(wire.StatusOK)
+		s.expect(wire.StatusPush)
+		s.expectError(wire.CodeNotLeader)
+	})
+}
+
+func TestFollowAnswersBeforeItPushes(t *testing.T) {
+	node := learner
+	node.follow = func(push func(...[]byte) error) error {
+		return errors.Join(push([]byte("a"), []byte("b")), push([]byte("c")), wire.NewError(wire.CodeRevoked, "9", ""))
+	}
+	s := send(t, node, Peer{}, frame(wire.VerbFollow, "{}"))
+	s.expect(wire.StatusOK)
+	for _, want := range []string{"a", "b", "c"} {
+		if got := s.expect(wire.StatusPush); string(got) != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	s.expectError(wire.CodeRevoked)
+}
+
+func TestRequestEndsWithTheClientOrTheServer(t *testing.T) {
+	node := fakeNode{status: func(ctx context.Context) (json.RawMessage, error) {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}}
+	for _, end := range []func(stream){func(s stream) { s.Close() }, func(s stream) { s.server.Close() }} {
+		synctest.Test(t, func(t *testing.T) {
+			s := send(t, node, local, frame(wire.VerbMemberOp, "{}"))
+			synctest.Wait()
+			end(s)
+			<-s.done
+		})
+	}
+}
+
+func TestBackendErrorsAndLargeAnswers(t *testing.T) {
+	answer := func(doc any, err error) stream {
+		raw, _ := json.Marshal(doc)
+		node := fakeNode{status: func(context.Context) (json.RawMessage, error) { return raw, err }}
+		return send(t, node, local, frame(wire.VerbMemberOp, "{}"))
+	}
+	answer(nil, context.DeadlineExceeded).expectError(wire.CodeBusy)
+	answer(nil, context.Canceled).expectError(wire.CodeBusy)
+	answer(nil, errors.New("other")).expectError(wire.CodeRefusedByRule)
+	answer(strings.Repeat("x", wire.MaxStatusAnswer), nil).expectError(wire.CodeTooLarge)
+	member := api.MemberStatus{ConfigurationError: strings.Repeat("x", 600)}
+	answer(slices.Repeat([]api.MemberStatus{member}, 5000), nil).expect(wire.StatusOK)
+}
+
+func TestSlowClientsTimeOut(t *testing.T) {
+	hello := frame(wire.VerbHello, "{}")
+	for sent, want := range map[int]time.Duration{2: requestTimeout, 8: requestTimeout, len(hello): answerTimeout} {
+		synctest.Test(t, func(t *testing.T) {
+			start := time.Now()
+			if <-send(t, fakeNode{}, Peer{}, hello[:sent]).done; time.Since(start) != want {
+				t.Errorf("after %d bytes, it waited %v, want %v", sent, time.Since(start), want)
+			}
+		})
+	}
+}
+
+// pipes is both a listener and a transport.Opener that connects to it. Sending it nil makes Accept fail once.
+type pipes struct {
+	net.Listener
+	ctx   context.Context
+	conns chan net.Conn
+}
+
+func (pipes) Close() error { return nil }
+
+func (p pipes) Accept() (net.Conn, error) {
+	select {
+	case conn := <-p.conns:
+		if conn == nil {
+			return nil, syscall.EMFILE
+		}
+		return conn, nil
+	case <-p.ctx.Done():
+		return nil, net.ErrClosed
+	}
+}
+
+func (p pipes) Open(ctx context.Context) (net.Conn, error) {
+	client, server := net.Pipe()
+	select {
+	case p.conns <- server:
+		return client, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func TestAdminSocketLimitsConnectionsAndSurvivesErrors(t *testing.T) {
+	for idle, want := range map[int]time.Duration{maxAdminConns - 1: 0, maxAdminConns: requestTimeout} {
+		synctest.Test(t, func(t *testing.T) {
+			l, s := pipes{ctx: t.Context(), conns: make(chan net.Conn)}, New(Config{Backend: fakeNode{}})
+			t.Cleanup(s.Close)
+			go s.ServeAdmin(l)
+			l.conns <- nil
+			for range idle {
+				l.Open(t.Context())
+			}
+			start := time.Now()
+			_, err := transport.Call(t.Context(), l, wire.VerbHello, nil)
+			if err != nil || time.Since(start) != want {
+				t.Errorf("with %d idle connections: %v after %s", idle, err, time.Since(start))
+			}
+		})
+	}
+}

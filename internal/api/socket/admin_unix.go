@@ -1,0 +1,139 @@
+//go:build unix
+
+package socket
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"syscall"
+	"time"
+)
+
+const (
+	runtimeDir   = "/run/pace-node" // the Linux packages create this directory, the group and the user
+	adminGroup   = "pace-admin"
+	serviceUser  = "pace-node"
+	staleTimeout = 2 * time.Second // for another node to accept a connection
+)
+
+// Listen opens the admin socket with mode 0600, or 0660 for the group pace-admin in /run/pace-node.
+// It replaces a dead node's socket. If the path is taken, the error wraps ErrInUse or ErrNotSocket.
+func Listen(path string) (net.Listener, error) {
+	l := &unixListener{path: path}
+	if err := l.open(); err != nil {
+		return nil, fmt.Errorf("cannot open the admin socket %s: %w", path, err)
+	}
+	return l, nil
+}
+
+// unixListener is a socket that was moved to path after it was created.
+type unixListener struct {
+	net.Listener
+	path   string
+	file   os.FileInfo
+	remove sync.Once
+}
+
+func (l *unixListener) open() error {
+	if info, err := os.Lstat(l.path); err == nil && info.Mode().Type() != os.ModeSocket {
+		return ErrNotSocket
+	}
+	if c, err := net.DialTimeout("unix", l.path, staleTimeout); err == nil {
+		c.Close()
+		return ErrInUse
+	} else if !errors.Is(err, syscall.ECONNREFUSED) && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	// A private directory hides the socket until its mode is set. The name is short: macOS allows 103 bytes.
+	private := filepath.Join(filepath.Dir(l.path), "."+rand.Text()[:6])
+	if err := os.Mkdir(private, 0o700); err != nil {
+		return err
+	}
+	defer os.RemoveAll(private)
+	hidden := filepath.Join(private, "s")
+	inner, err := net.ListenUnix("unix", &net.UnixAddr{Name: hidden, Net: "unix"})
+	if err != nil {
+		return err
+	}
+	inner.SetUnlinkOnClose(false)
+	file, err := os.Lstat(hidden)
+	if err == nil {
+		err = publishSocket(hidden, l.path)
+	}
+	if err != nil {
+		inner.Close()
+		return err
+	}
+	l.Listener, l.file = inner, file
+	return nil
+}
+
+// publishSocket sets the socket's permissions and then moves it to path.
+func publishSocket(hidden, path string) error {
+	mode := os.FileMode(0o600)
+	if group, err := user.LookupGroup(adminGroup); err == nil && filepath.Dir(path) == runtimeDir {
+		// Chown fails if this account is not in the group. The node then serves only root and itself.
+		if gid, err := strconv.Atoi(group.Gid); err == nil && os.Chown(hidden, -1, gid) == nil {
+			mode = 0o660
+		}
+	}
+	if err := os.Chmod(hidden, mode); err != nil {
+		return err
+	}
+	return os.Rename(hidden, path)
+}
+
+// Close also removes the socket file, unless another node has replaced it.
+func (l *unixListener) Close() error {
+	l.remove.Do(func() {
+		if now, err := os.Lstat(l.path); err == nil && os.SameFile(now, l.file) {
+			os.Remove(l.path)
+		}
+	})
+	return l.Listener.Close()
+}
+
+// Dial connects to the admin socket. Both the file and the listening process must have a trusted owner.
+func Dial(ctx context.Context, path string) (net.Conn, error) {
+	switch info, err := os.Lstat(path); {
+	case err != nil:
+		return nil, err
+	case info.Mode().Type() != os.ModeSocket:
+		return nil, ErrNotSocket
+	case !trustedOwner(info.Sys().(*syscall.Stat_t).Uid):
+		return nil, ErrSocketOwner
+	}
+	c, err := new(net.Dialer).DialContext(ctx, "unix", path)
+	if err == nil && !trustedPeer(c.(*net.UnixConn)) {
+		c.Close()
+		return nil, ErrSocketOwner
+	}
+	return c, err
+}
+
+func trustedPeer(c *net.UnixConn) (trusted bool) {
+	if raw, err := c.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { // A failure leaves the peer untrusted.
+			peer, err := peerCredentials(fd)
+			trusted = err == nil && trustedOwner(peer.Uid)
+		})
+	}
+	return trusted
+}
+
+// trustedOwner reports whether uid is root, this account or the service.
+func trustedOwner(uid uint32) bool {
+	if uid == 0 || uint64(uid) == uint64(os.Geteuid()) {
+		return true
+	}
+	u, err := user.Lookup(serviceUser)
+	return err == nil && u.Uid == fmt.Sprint(uid)
+}

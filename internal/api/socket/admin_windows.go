@@ -1,0 +1,101 @@
+package socket
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+
+	"github.com/Microsoft/go-winio"
+	"golang.org/x/sys/windows"
+)
+
+const pipeBuffer = 64 << 10 // bytes in each direction
+
+// Listen opens the admin pipe for SYSTEM, Administrators and this account.
+// The error wraps ErrInUse if another process has created the pipe.
+func Listen(path string) (net.Listener, error) {
+	descriptor, err := pipeSecurity()
+	if err != nil {
+		return nil, err
+	}
+
+	listener, err := winio.ListenPipe(path, &winio.PipeConfig{
+		SecurityDescriptor: descriptor,
+		InputBufferSize:    pipeBuffer,
+		OutputBufferSize:   pipeBuffer,
+	})
+	if errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrExist) {
+		err = ErrInUse
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot open the admin pipe %s: %w", path, err)
+	}
+
+	// The library's first instance only reserves the name, and is never served. Windows lets no client connect to it.
+	// Wine does, so take that place before a client hangs in it.
+	if unserved, err := os.OpenFile(path, os.O_RDWR, 0); err == nil {
+		unserved.Close()
+	}
+	return listener, nil
+}
+
+// pipeSecurity returns the pipe's owner and access list, in SDDL. It names the owner, because clients check it.
+func pipeSecurity() (string, error) {
+	const administrators = "D:P(A;;GA;;;SY)(A;;GA;;;BA)"
+	token := windows.GetCurrentProcessToken()
+	if token.IsElevated() {
+		return "O:BAG:BA" + administrators, nil
+	}
+
+	self, err := token.GetTokenUser()
+	if err != nil {
+		return "", fmt.Errorf("cannot find the account of this process: %w", err)
+	}
+	sid := self.User.Sid.String()
+	return "O:" + sid + administrators + "(A;;GA;;;" + sid + ")", nil
+}
+
+// Dial connects to the admin pipe, whose owner must be SYSTEM, Administrators or this account.
+// The server cannot impersonate the client.
+func Dial(ctx context.Context, path string) (net.Conn, error) {
+	const access = windows.GENERIC_READ | windows.GENERIC_WRITE
+	conn, err := winio.DialPipeAccessImpLevel(ctx, path, access, winio.PipeImpLevelIdentification)
+	if err != nil {
+		return nil, err
+	}
+
+	if err := checkOwner(conn); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return conn, nil
+}
+
+func checkOwner(conn net.Conn) error {
+	pipe, ok := conn.(interface{ Fd() uintptr })
+	if !ok {
+		return ErrSocketOwner
+	}
+	descriptor, err := windows.GetSecurityInfo(windows.Handle(pipe.Fd()), windows.SE_KERNEL_OBJECT,
+		windows.OWNER_SECURITY_INFORMATION)
+	if err != nil {
+		return err
+	}
+	owner, _, err := descriptor.Owner()
+	if err != nil || owner == nil {
+		return errors.Join(ErrSocketOwner, err)
+	}
+
+	self, err := windows.GetCurrentProcessToken().GetTokenUser()
+	if err != nil {
+		return err
+	}
+	privileged := owner.IsWellKnown(windows.WinLocalSystemSid) || owner.IsWellKnown(windows.WinBuiltinAdministratorsSid)
+	if !privileged && !owner.Equals(self.User.Sid) {
+		return ErrSocketOwner
+	}
+	return nil
+}

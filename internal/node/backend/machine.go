@@ -1,0 +1,45 @@
+package backend
+
+import (
+	"context"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet/recovery"
+	"pace-node/internal/join/formation"
+)
+
+// Join uses the invite that pacectl has stored.
+func (b *Backend) Join(ctx context.Context, _ api.Sender, r api.JoinOptions) (api.Done, error) {
+	return b.done(b.Finder.Join(ctx, !r.NoWait))
+}
+
+// Leave takes this machine out of its fleet, or stops it from joining one.
+func (b *Backend) Leave(ctx context.Context, _ api.Sender, r api.LeaveOptions) (api.Done, error) {
+	if b.Finder.DropInvite() && b.Now().Mode == formation.Solitary {
+		return b.done("This machine has discarded its invite.", nil)
+	}
+	return b.done(recovery.Leave(ctx, b.Manager, b.Leader, r.Force))
+}
+
+// PreviewRecovery says what Recover would do.
+func (b *Backend) PreviewRecovery(ctx context.Context, _ api.Sender, _ api.None) (api.RecoverPreview, error) {
+	preview, err := recovery.Preview(ctx, b.Manager)
+	if err != nil {
+		return api.RecoverPreview{}, err
+	}
+	return *preview, nil
+}
+
+// Recover makes this machine the only voter of its fleet.
+func (b *Backend) Recover(ctx context.Context, _ api.Sender, r api.RecoverRequest) (api.Done, error) {
+	return b.done(recovery.Recover(ctx, b.Manager, r.FleetID))
+}
+
+// FollowRecovery follows the machine that has recovered the fleet.
+func (b *Backend) FollowRecovery(ctx context.Context, _ api.Sender, r api.RecoveredLeader) (api.Done, error) {
+	return b.done(recovery.Follow(ctx, b.Manager, r.Key, r.Endpoint))
+}
+
+func (b *Backend) done(text string, err error) (api.Done, error) {
+	return api.Done{V: api.DocumentVersion, Text: text, Revision: b.View().Revision()}, err
+}
