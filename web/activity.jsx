@@ -14,7 +14,6 @@ const aboutMachine = {
   forget: 'was removed',
   leave: 'left the fleet',
   move: 'changed its address',
-  're-key': 'has a new key',
   recover: 'recovered the fleet',
   'queue-reprovision': 'was asked to apply its configuration',
   hold: 'was put on hold',

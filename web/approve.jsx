@@ -4,8 +4,6 @@ import { Command, Dialog, Icon } from './parts.jsx';
 import { act, canChange, go, joinLink, store } from './store.js';
 
 const warnings = (join) => [
-  join.key_conflict && 'Another machine uses this ID with a different key.',
-  join.key_rejected && 'This key was rejected before.',
   join.name_of && 'A machine in the fleet already has this name.',
   join.address_differs && `It claims a different address: ${join.endpoint}.`,
 ].filter(Boolean);

@@ -121,10 +121,6 @@ type JoinRequest struct {
 	Attempts uint64 `json:"attempts"`
 	// AddressDiffers is set if the endpoint and the source disagree.
 	AddressDiffers bool `json:"address_differs,omitempty"`
-	// KeyConflict is set if another request or a member has this id with another key.
-	KeyConflict bool `json:"key_conflict,omitempty"`
-	// KeyRejected is set if this key was rejected under another id. It is then not auto-approved.
-	KeyRejected bool `json:"key_rejected,omitempty"`
 	// NameOf is the member that has the same name.
 	NameOf *NameClash `json:"name_of,omitempty"`
 	// ArmedAt is when auto-approve was turned on, if it approved this request. Unix seconds.

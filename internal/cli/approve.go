@@ -138,8 +138,7 @@ func warnAbout(t *text, r joinRequest) {
 			t.line("%s  %s %s", yellow("WARNING"), requestName(r), why)
 		}
 	}
-	warn(r.KeyConflict, "has the id of another machine, with a different key")
-	warn(r.KeyRejected || r.Decision == api.DecisionRejected, "has a key that was rejected before")
+	warn(r.Decision == api.DecisionRejected, "has a key that was rejected before")
 	warn(r.NameOf != nil, "has the name of a machine that is already in the fleet")
 	warn(r.AddressDiffers, "says it is at "+r.Endpoint+", but asks from "+r.Source)
 }

@@ -55,7 +55,7 @@ func refersTo(word, id, name string) bool {
 	return word == id || strings.EqualFold(word, name) || len(word) >= minPrefix && strings.HasPrefix(id, word)
 }
 
-// find returns the one member that word refers to. Machines choose their own names and ids, so any overlap is an
+// find returns the one member that word refers to. Machines choose their own names, so any overlap is an
 // error, unless word is a whole id that nobody would take for a name.
 func (f *fleet) find(word string) (member, error) {
 	found := filter(f.Members, func(m member) bool { return refersTo(word, m.ID, m.Name) })

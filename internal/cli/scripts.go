@@ -198,9 +198,7 @@ func (a *app) printEnrollList() error {
 			t.line("(nothing waiting)")
 		}
 		for _, r := range d.Rows {
-			marks := pick(r.AddressDiffers, " ADDRESS-DIFFERS", "") +
-				pick(r.KeyConflict, " KEY-CONFLICT", "") +
-				pick(r.KeyRejected, " KEY-REJECTED", "")
+			marks := pick(r.AddressDiffers, " ADDRESS-DIFFERS", "")
 			if r.Decision == api.DecisionAuto {
 				marks += " armed=" + time.Unix(r.ArmedAt, 0).UTC().Format(time.RFC3339)
 			}

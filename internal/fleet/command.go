@@ -37,7 +37,6 @@ const (
 	KindEstablished  Kind = "established"
 	KindSetRole      Kind = "set-role"
 	KindMoveEndpoint Kind = "move-endpoint"
-	KindRekey        Kind = "re-key"
 	KindRecover      Kind = "recover"
 	KindAudit        Kind = "audit"
 	KindMergeInto    Kind = "dissolve-into"
@@ -74,7 +73,6 @@ var kinds = map[Kind]struct {
 	KindAnnounce:     {toAll, editMember(applyAnnounce)},
 	KindSetRole:      {toAll, editMember(applySetRole)},
 	KindMoveEndpoint: {toAll, editMember(applyMoveEndpoint)},
-	KindRekey:        {toAll, editMember(applyRekey)},
 	KindRecover:      {toAll, editMember(applyRecover)},
 	KindRemove:       {toAll, applyRemove},
 	KindLeave:        {toAll, applyRemove},

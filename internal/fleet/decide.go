@@ -59,7 +59,7 @@ func (v *View) Decide(verb MembershipVerb, id string, key *identity.PublicKey, r
 	case m.Role == RoleLeaving:
 		d = v.checkNotLeaving(&m).decision()
 	case key != nil && *key != m.Key:
-		d = Decision{Command: Rekey(id, *key, by, at), Text: "now has the new key, and is a learner."}
+		d = v.idTaken(id).decision()
 	default:
 		d = decideRole(&m, verb == VerbMakeVoter, raft)
 	}

@@ -70,16 +70,8 @@ func applyApprove(ch *change, c *Command) *refusal {
 	case old == nil:
 	case old.Key == m.Key:
 		return nil
-	case old.Role != RoleLearner:
-		return refuse("Remove the old machine first: pacectl remove "+ch.NameOf(m.ID),
-			"the id %s belongs to a %s with another key", m.ID, old.Role)
-	case m.Auto:
-		return refuse("Compare the keys and approve it yourself: pacectl approve",
-			"the id %s belongs to a machine with another key", m.ID)
-	default: // A person compared the new key, so it replaces the old one.
-		if r := ch.revoke(old.Key); r != nil {
-			return r
-		}
+	default:
+		return ch.idTaken(m.ID)
 	}
 
 	ch.put(m)
@@ -90,6 +82,12 @@ func applyApprove(ch *change, c *Command) *refusal {
 		ch.audit("approve", m.ID, m.Name)
 	}
 	return nil
+}
+
+// idTaken refuses a second key for a member's id. No approval revokes a key: only a removal does.
+func (v *View) idTaken(id string) *refusal {
+	return refuse("If you mean to replace that machine, remove it first: pacectl remove MACHINE",
+		"the id %s belongs to %s, which has another key", id, v.NameOf(id))
 }
 
 // checkKeyFree refuses a key that is invalid, revoked, or used by a member other than id.

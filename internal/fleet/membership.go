@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/identity"
 	"pace-node/internal/wire"
 )
 
@@ -73,27 +72,6 @@ func applySetRole(ch *change, c *Command, m *Member) *refusal {
 	ch.audit("role", m.ID, string(m.Role+" → "+c.Role))
 	m.Role, m.Voluntary = c.Role, c.Voluntary && c.Role == RoleLeaving
 	m.move(c.Endpoints)
-	return nil
-}
-
-// Rekey gives a member a new key, and revokes the old one.
-func Rekey(id string, key identity.PublicKey, by string, at int64) Command {
-	return Command{Kind: KindRekey, ID: id, Key: key, By: by, At: at}
-}
-
-func applyRekey(ch *change, c *Command, m *Member) *refusal {
-	if m.Key == c.Key {
-		return nil
-	}
-	r := cmp.Or(ch.checkKeyFree(m.ID, c.Key), ch.checkNotOnlyVoter(m), ch.checkNotLeaving(m), ch.revoke(m.Key))
-	if r != nil {
-		return r
-	}
-	// A voter with a new key has forgotten its votes, and could vote twice.
-	m.Role = RoleLearner
-	m.Key, m.ApprovedAt, m.ApprovedBy, m.Arrived = c.Key, c.At, c.By, false
-	ch.dropPreApprovals(forID(m.ID))
-	ch.audit("re-key", m.ID, m.Key.String())
 	return nil
 }
 

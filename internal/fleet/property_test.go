@@ -19,7 +19,7 @@ func commandsFor(n, variant int, turn uint64) []Command {
 		provision.LastError = "its own"
 	}
 	return []Command{
-		admit(n), admitWithKey(n, k), Rekey(id(n), k, by, 1), Remove(id(n), by, 1), Leave(id(n), by, 1),
+		admit(n), admitWithKey(n, k), Remove(id(n), by, 1), Leave(id(n), by, 1),
 		SetRole(id(n), Roles[variant%len(Roles)], by, 1), Recover(id(n), by, 1),
 		Announce(id(n), wire.Announce{Name: text(50 * variant), Labels: labels(variant, 1), Format: variant}),
 		{Kind: KindMoveEndpoint, ID: id(n), Endpoints: endpoints(fmt.Sprint("h:", variant), "")},

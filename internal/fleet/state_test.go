@@ -111,25 +111,22 @@ func TestRemovalRevokesButLeavingDoesNot(t *testing.T) {
 	s := newFleet(t, RoleLearner, RoleLearner)
 	r := must(t, s, Leave(id(1), by, 1), admit(1), Remove(id(1), by, 1))
 	equal(t, r.Changed.Has(ChangedRoster|ChangedRevocations), true)
-	refused(t, s, admit(1), admitWithKey(7, key(1)), preApprove("x", key(1), false, by, 1), Rekey(id(2), key(1), by, 1))
+	refused(t, s, admit(1), admitWithKey(7, key(1)), preApprove("x", key(1), false, by, 1))
 }
 
-func TestOnlyAPersonReplacesAKey(t *testing.T) {
+func TestNoApprovalReplacesAKey(t *testing.T) {
 	s := newFleet(t, RoleLearner, RoleVoter)
 	auto := admitWithKey(1, key(8))
 	auto.Auto = true
-	refused(t, s, auto)
-	must(t, s, admitWithKey(1, key(8)), Rekey(id(2), key(9), by, 1))
-	equal(t, member(s, 1).Key, key(8))
-	equal(t, member(s, 2).Role, RoleLearner)
-	refused(t, s, admit(1), admit(2))
+	refused(t, s, auto, admitWithKey(1, key(8)), admitWithKey(2, key(8)))
+	must(t, s, Remove(id(1), by, 1), admitWithKey(1, key(8)))
 }
 
 func TestVotersAreDemotedBeforeRemoval(t *testing.T) {
 	s := newFleet(t, RoleVoter, RoleVoterPending)
 	refused(t, s, Remove(id(1), by, 1), Leave(id(2), by, 1), SetRole(id(1), "king", by, 1))
 	must(t, s, SetRole(id(1), RoleLeaving, by, 1))
-	refused(t, s, SetRole(id(1), RoleVoter, by, 1), Rekey(id(1), key(9), by, 1), SetRole(id(0), RoleLearner, by, 1))
+	refused(t, s, SetRole(id(1), RoleVoter, by, 1), SetRole(id(0), RoleLearner, by, 1))
 	must(t, s, Remove(id(1), by, 1))
 }
 
@@ -146,11 +143,11 @@ func TestDecide(t *testing.T) {
 	}{
 		{s, learner, nil, "- voter-pending forget leave"},
 		{s, learner, new(key(learner)), "- voter-pending"},
-		{s, learner, new(key(9)), "re-key re-key"},
+		{s, learner, new(key(9)), "refused refused"},
 		{s, learner, new(key(7)), "refused refused"},
 		{s, pending, nil, "learner move-endpoint leaving leaving"},
 		{s, voter, nil, "learner move-endpoint leaving leaving"},
-		{s, voter, new(key(9)), "re-key re-key"},
+		{s, voter, new(key(9)), "refused refused"},
 		{s, leaving, nil, "refused refused - -"},
 		{s, preApproved, nil, "- refused withdraw-pre-approval refused"},
 		{s, unknown, nil, "refused refused refused refused"},

@@ -2,6 +2,7 @@
 package identity
 
 import (
+	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
 	"strings"
@@ -9,10 +10,17 @@ import (
 	"pace-node/internal/wire"
 )
 
-// NewID returns a machine id or a fleet id.
+// NewID returns a fleet id.
 func NewID(random [16]byte) string { return hex.EncodeToString(random[:]) }
 
-// ValidGeneratedID reports whether s has the form that NewID returns: 32 lowercase hex digits.
+// MachineID returns the id of the machine with this key.
+// Helpers hand out secrets by id, so a machine must not be able to choose one.
+func (k PublicKey) MachineID() string {
+	sum := sha256.Sum256(k[:])
+	return hex.EncodeToString(sum[:16])
+}
+
+// ValidGeneratedID reports whether s has the form that NewID and MachineID return: 32 lowercase hex digits.
 func ValidGeneratedID(s string) bool {
 	return len(s) == 32 && strings.Trim(s, "0123456789abcdef") == ""
 }

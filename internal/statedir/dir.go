@@ -203,11 +203,10 @@ func (d *Dir) createIdentity(firstStart FirstStart) (Record, identity.PrivateKey
 		return Record{}, key, err
 	}
 
-	var nodeID, fleetID [16]byte
-	firstStart.Entropy(nodeID[:])
+	var fleetID [16]byte
 	firstStart.Entropy(fleetID[:])
 	record := Record{
-		Format: RecordFormat, NodeID: identity.NewID(nodeID), PublicKey: key.Public().String(),
+		Format: RecordFormat, NodeID: key.Public().MachineID(), PublicKey: key.Public().String(),
 		Mode: "solitary", Created: CreationTime(firstStart.Now),
 	}
 	record.FleetID, record.FleetSecret = identity.NewFleet(fleetID)

@@ -30,6 +30,9 @@ type Client struct {
 	sim *Sim
 }
 
+// ID returns the machine id of Key(i).
+func ID(i int) string { return Key(i).Public().MachineID() }
+
 // Connect opens a session to m. It lasts until Close or the end of the test.
 func (m *Machine) Connect(key identity.PrivateKey, from netip.Addr) *Client {
 	m.sim.Helper()

@@ -60,7 +60,7 @@ func (m *Machine) AutoApprove(d time.Duration) error {
 	return m.Do(api.StartAutoApprove.With(api.AutoApproveRequest{Seconds: uint64(d.Seconds())}))
 }
 
-// PreApprove approves an id and a key in advance. If the id is a member's, it replaces that member's key.
+// PreApprove approves an id and a key in advance.
 func (m *Machine) PreApprove(id string, key identity.PublicKey) error {
 	return m.Do(api.AdmitLearner.With(api.LearnerRequest{ID: id, Key: key.String()}))
 }

@@ -40,8 +40,7 @@ func (j *Joins) List() api.EnrollList {
 			Decision: decisionNames[r.Decision], ID: r.ID, Key: r.Key.String(),
 			Name: r.Name, Platform: r.Platform, Version: r.Version, Endpoint: r.Endpoint, Source: r.Source.String(),
 			AgeMS: r.Age.Milliseconds(), HeardMS: r.Heard.Milliseconds(), Attempts: uint64(r.Attempts),
-			AddressDiffers: r.EndpointDiffers, KeyConflict: r.ConflictRow || r.ConflictMember,
-			KeyRejected: r.KeyRejected,
+			AddressDiffers: r.EndpointDiffers,
 		}
 		if r.NameOf != "" {
 			row.NameOf = &api.NameClash{ID: r.NameOf, HeardMS: api.MillisecondsSince(r.NameHeard)}

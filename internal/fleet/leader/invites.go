@@ -9,6 +9,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/membership"
 	"pace-node/internal/identity"
+	"pace-node/internal/join/enroll"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/join/invite"
 	"pace-node/internal/wire"
@@ -64,6 +65,10 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 	hash := fleet.InviteHash(r.Secret)
 	if trial := p.Fleet.Try(fleet.UseInvite(hash, r.ID, key, "", time.Now().Unix())); trial.Changed == 0 {
 		answer.Refused = trial.Err
+		return answer, nil
+	}
+	if refusal := enroll.CheckID(r.ID, key); refusal != nil {
+		answer.Refused = refusal.Text
 		return answer, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)

@@ -161,10 +161,6 @@ func (j *Joins) facts(now time.Time) enroll.Facts {
 	return enroll.Facts{
 		FormatInUse: v.FormatInUse(), Revoked: v.Revoked, IsMember: v.IsMember,
 		PreApproved: func(id string, key identity.PublicKey) bool { return v.MayJoin(id, key, now.Unix()) },
-		MemberID: func(id string) bool {
-			_, ok := v.Member(id)
-			return ok
-		},
 		MemberNamed: func(name string) (string, time.Time, bool) {
 			for member := range v.Named(name) {
 				return member.ID, j.m.LastSeen(member), true

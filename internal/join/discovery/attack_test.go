@@ -82,17 +82,21 @@ func TestImpostorDoesNotStopChallenges(t *testing.T) {
 func TestUnknownKeysAreReportedOnceAMinute(t *testing.T) {
 	n := newNode(t, voter(1))
 	for i := range 20 {
-		n.meet(learner(10 + i))
+		stranger := learner(10 + i)
+		stranger.Node = keyOf(10 + i).Public().MachineID()
+		n.meet(stranger)
 	}
 	hostile := voter(66)
-	hostile.Node = "$(reboot)"
+	hostile.Node = "vault.corp.example"
 	n.meet(hostile)
 	n.wait(time.Minute)
 	events := n.events[EventUnknownKey]
 	equal(t, "events", len(events), 2)
-	equal(t, "flag", events[0].AddFlag, "--cluster-admit=n-10=10.1.0.10:6680@"+keyOf(10).Public().String())
-	equal(t, "flag for an unsafe id", events[1].AddFlag, "")
-	equal(t, "flag for an unsafe host", addFlag(&Event{ID: "n", Summary: wire.Summary{RaftEndpoint: "a;b:1"}}), "")
+	key := keyOf(10).Public()
+	equal(t, "flag", events[0].AddFlag, "--cluster-admit="+key.MachineID()+"=10.1.0.10:6680@"+key.String())
+	equal(t, "flag for a chosen id", events[1].AddFlag, "")
+	events[0].Summary.RaftEndpoint = "a;b:1"
+	equal(t, "flag for an unsafe host", addFlag(&events[0]), "")
 	equal(t, "merged", events[1].Count, 20)
 	equal(t, "counted", n.Count(CountRefusedUnknownKey), 21)
 }

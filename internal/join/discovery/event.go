@@ -90,14 +90,16 @@ func (x *Exchange) warnAboutKey(event Event, verdict RosterVerdict) {
 		x.counts[CountRefusedUnknownKey]++
 		event.Kind = EventUnknownKey
 		event.AddFlag = addFlag(&event)
+		event.Reason = "anybody can claim this; admit it only if pacectl key on your own machine shows this key"
 	}
 	if verdict == RosterOtherKey {
-		event.Reason = "a member has this id with another key; compare both keys before you replace it"
+		event.Reason = "a member has this id with another key"
 	}
 	x.warn(event)
 }
 
-// addFlag returns the flag that adds the sender to the fleet, or "" if a shell could misread it.
+// addFlag returns the flag that adds the sender to the fleet.
+// It returns "" if the sender has chosen its id, or if a shell could misread the flag.
 func addFlag(event *Event) string {
 	const (
 		defaultRaftPort = ":6680"
@@ -107,7 +109,7 @@ func addFlag(event *Event) string {
 	session := cmp.Or(event.Summary.OwnEndpoint, event.From.String())
 	host := session[:max(0, strings.LastIndexByte(session, ':'))]
 	endpoint := cmp.Or(event.Summary.RaftEndpoint, host+defaultRaftPort)
-	if !wire.ValidID(event.ID) || strings.Trim(endpoint, shellSafe) != "" {
+	if event.ID != event.Key.MachineID() || strings.Trim(endpoint, shellSafe) != "" {
 		return ""
 	}
 	return "--cluster-admit=" + event.ID + "=" + endpoint + "@" + event.Key.String()

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"pace-node/internal/identity"
@@ -15,11 +14,10 @@ const maxAutoApprove = 24 * time.Hour
 
 // Errors of an administrator's commands.
 var (
-	ErrNoRow     = errors.New("there is no join request with that id")
-	ErrOtherKey  = errors.New("the key does not match the join request")
-	ErrAmbiguous = errors.New("several join requests have that id; choose one with ID@KEY")
-	ErrDecided   = errors.New("that machine is already approved")
-	ErrWindow    = errors.New("auto-approve needs a duration above 0 and at most 24h, or off")
+	ErrNoRow    = errors.New("there is no join request with that id")
+	ErrOtherKey = errors.New("the key does not match the join request")
+	ErrDecided  = errors.New("that machine is already approved")
+	ErrWindow   = errors.New("auto-approve needs a duration above 0 and at most 24h, or off")
 )
 
 // Approve approves a waiting or rejected row. The caller commits the member, and then calls Committed or Failed.
@@ -32,7 +30,7 @@ func (l *List) Approve(now time.Time, id string, key identity.PublicKey) (RowID,
 	return e.RowID(), nil
 }
 
-// Reject rejects a row for an hour. The key may be nil if only one row with that id is waiting.
+// Reject rejects a row for an hour. The key may be nil.
 func (l *List) Reject(now time.Time, id string, key *identity.PublicKey) ([]RowID, error) {
 	e, err := l.choose(now, id, key)
 	if err != nil {
@@ -42,38 +40,25 @@ func (l *List) Reject(now time.Time, id string, key *identity.PublicKey) ([]RowI
 		l.decide(now, e, Rejected)
 		l.cfg.Count(CountRejections)
 	}
-	for _, other := range l.entries {
-		if other.Key == e.Key && other != e {
-			other.KeyRejected = true
-		}
-	}
 	return []RowID{e.RowID()}, nil
 }
 
-// choose returns the row that a command names. It never guesses, because a stranger can ask with any id.
+// choose returns the row that a command names, unless it is already approved. The key may be nil.
 func (l *List) choose(now time.Time, id string, key *identity.PublicKey) (*entry, error) {
 	l.expire(now)
-	var matches []*entry
-	var names []string
-	sameID := l.withID(id)
-	for _, e := range sameID {
-		names = append(names, e.RowID().String())
-		if key == nil && e.waiting() || key != nil && e.Key == *key {
-			matches = append(matches, e)
-		}
+	at := slices.IndexFunc(l.entries, func(e *entry) bool { return e.ID == id })
+	if at < 0 {
+		return nil, fmt.Errorf("%w: %q", ErrNoRow, id)
 	}
 
+	row := l.entries[at]
 	switch {
-	case len(matches) > 1:
-		return nil, fmt.Errorf("%w: %s", ErrAmbiguous, strings.Join(names, ", "))
-	case len(matches) == 1 && !matches[0].approved():
-		return matches[0], nil
-	case len(matches) == 0 && key != nil && len(sameID) > 0:
-		return nil, fmt.Errorf("%w: %s", ErrOtherKey, strings.Join(names, ", "))
-	case slices.ContainsFunc(sameID, (*entry).approved):
+	case key != nil && row.Key != *key:
+		return nil, ErrOtherKey // It does not name the request's key, which would invite a retry without comparing.
+	case row.approved():
 		return nil, fmt.Errorf("%w: %q", ErrDecided, id)
 	}
-	return nil, fmt.Errorf("%w: %q", ErrNoRow, id)
+	return row, nil
 }
 
 // decide records a decision. If there are too many of its kind, it drops the oldest.
@@ -112,8 +97,8 @@ func (l *List) Review(now time.Time, f Facts) (members []RowID) {
 		if f.IsMember != nil && f.IsMember(e.ID, e.Key) {
 			l.decide(now, e, ApprovedManually)
 			members = append(members, e.RowID())
-		} else if e.ConflictMember || e.NameOf != "" { // Only these, because a search by name is expensive.
-			l.markConflicts(e, &f)
+		} else if e.NameOf != "" { // Only these, because a search by name is expensive.
+			e.markNameClash(&f)
 		}
 	}
 	return members
@@ -152,9 +137,9 @@ func (l *List) StartAutoApprove(now time.Time, d time.Duration) (approved []RowI
 	return approved, nil
 }
 
-// autoApprove approves a waiting row while auto-approve is on. A row with a conflict always needs a person.
+// autoApprove approves a waiting row while auto-approve is on.
 func (l *List) autoApprove(now time.Time, e *entry) bool {
-	if !now.Before(l.autoUntil) || !e.waiting() || e.ConflictRow || e.ConflictMember || e.KeyRejected {
+	if !now.Before(l.autoUntil) || !e.waiting() {
 		return false
 	}
 	e.AutoSince = l.autoSince

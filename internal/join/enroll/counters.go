@@ -54,6 +54,7 @@ const (
 	RefusalInvalid   = "invalid"
 	RefusalFormat    = "format"
 	RefusalSignature = "signature"
+	RefusalID        = "id"
 	RefusalRevoked   = "revoked"
 	RefusalRejected  = "rejected"
 	RefusalSource    = "source"
@@ -62,5 +63,6 @@ const (
 
 // Refusals lists all reasons.
 var Refusals = []string{
-	RefusalInvalid, RefusalFormat, RefusalSignature, RefusalRevoked, RefusalRejected, RefusalSource, RefusalListFull,
+	RefusalInvalid, RefusalFormat, RefusalSignature, RefusalID,
+	RefusalRevoked, RefusalRejected, RefusalSource, RefusalListFull,
 }

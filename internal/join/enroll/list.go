@@ -23,7 +23,7 @@ const (
 	repeatEvery = time.Minute
 )
 
-// RowID identifies a row. The same id with another key is another row.
+// RowID identifies a row.
 type RowID struct {
 	ID  string
 	Key identity.PublicKey
@@ -57,9 +57,6 @@ type Row struct {
 	Attempts                          int
 	Format                            int // the newest data format that it reads
 	Decision                          Decision
-	ConflictRow                       bool      // another key asked with this id
-	ConflictMember                    bool      // a member has this id
-	KeyRejected                       bool      // this key was rejected under another id
 	EndpointDiffers                   bool      // Endpoint is an address other than Source
 	NameOf                            string    // the id of a member with the same name
 	NameHeard                         time.Time // when that member was last heard
@@ -124,8 +121,6 @@ func (l *List) find(id RowID) *entry {
 func (l *List) filter(keep func(*entry) bool) []*entry {
 	return slices.DeleteFunc(slices.Clone(l.entries), func(e *entry) bool { return !keep(e) })
 }
-
-func (l *List) withID(id string) []*entry { return l.filter(func(e *entry) bool { return e.ID == id }) }
 
 func (l *List) remove(match func(*entry) bool) { l.entries = slices.DeleteFunc(l.entries, match) }
 

@@ -17,6 +17,7 @@ func privateKey(n int) identity.PrivateKey {
 	return identity.NewPrivateKey([32]byte{byte(n), byte(n >> 8)})
 }
 func keyOf(n int) identity.PublicKey         { return privateKey(n).Public() }
+func idOf(n int) string                      { return keyOf(n).MachineID() }
 func host(n int) netip.Addr                  { return netip.AddrFrom4([4]byte{10, 1, byte(n >> 8), byte(n)}) }
 func always(string, identity.PublicKey) bool { return true }
 func withID(id string) func(*Request)        { return func(r *Request) { r.ID = id } }
@@ -45,7 +46,7 @@ func newLeader() *leader {
 func (l *leader) ask(n int, changes ...func(*Request)) Result {
 	key := privateKey(n)
 	r := Request{Name: "pc", Format: 2, Source: host(n), SessionKey: key.Public()}
-	r.ID, r.Key, r.Endpoint = fmt.Sprint("n-", n), key.Public(), host(n).String()+":6674"
+	r.ID, r.Key, r.Endpoint = idOf(n), key.Public(), host(n).String()+":6674"
 	for _, change := range changes {
 		change(&r)
 	}
@@ -167,21 +168,17 @@ func TestDeadlines(t *testing.T) {
 
 func TestCommandsNeverGuessTheKey(t *testing.T) {
 	l := newLeader()
-	l.ask(66, withID("n-1"))
 	row := l.ask(1).Row
 	for i, step := range []struct{ got, want error }{
-		{errOf(l.Approve(l.now, "n-2", keyOf(1))), ErrNoRow},
-		{errOf(l.Approve(l.now, "n-1", keyOf(2))), ErrOtherKey},
-		{errOf(l.Reject(l.now, "n-1", nil)), ErrAmbiguous},
-		{errOf(l.Approve(l.now, "n-1", keyOf(1))), nil},
-		{errOf(l.Reject(l.now, "n-1", nil)), nil},
-		{errOf(l.Reject(l.now, "n-1", nil)), ErrDecided},
+		{errOf(l.Approve(l.now, idOf(2), keyOf(1))), ErrNoRow},
+		{errOf(l.Approve(l.now, idOf(1), keyOf(2))), ErrOtherKey},
+		{errOf(l.Approve(l.now, idOf(1), keyOf(1))), nil},
+		{errOf(l.Reject(l.now, idOf(1), nil)), ErrDecided},
 	} {
 		if !errors.Is(step.got, step.want) {
 			t.Errorf("step %d: got %v, want %v", i, step.got, step.want)
 		}
 	}
-	equal(t, "the impostor", l.ask(66, withID("n-1")).Outcome, wire.OutcomeRejected)
 	l.Failed(l.now, row)
 	equal(t, "waiting after a failed commit", l.Clear(), 1)
 }
@@ -193,25 +190,21 @@ func TestRejectionsAreBoundedAndExpire(t *testing.T) {
 	}
 	equal(t, "the oldest", l.ask(0).Outcome, wire.OutcomePending)
 	equal(t, "the second", l.ask(1).Outcome, wire.OutcomeRejected)
-	equal(t, "approve after all", errOf(l.Approve(l.now, "n-2", keyOf(2))), nil)
+	equal(t, "approve after all", errOf(l.Approve(l.now, idOf(2), keyOf(2))), nil)
 	l.now = l.now.Add(time.Hour)
 	equal(t, "an hour later", l.ask(1).Outcome, wire.OutcomePending)
 }
 
-func TestAutoApproveSkipsConflicts(t *testing.T) {
+func TestAutoApproveSkipsRejectedKeysAndChosenIDs(t *testing.T) {
 	l := newLeader()
-	l.facts.MemberID = func(id string) bool { return id == "member" }
 	clean := l.ask(1).Row
-	l.ask(2, withID("twice"))
-	l.ask(3, withID("twice"))
-	l.ask(4, withID("member"))
 	l.ask(5, withID("earlier-alias"))
 	equal(t, "reject", errOf(l.Reject(l.now, l.ask(5).Row.ID, nil)), nil)
 
 	approved, _ := l.StartAutoApprove(l.now, time.Minute)
 	equal(t, "approved", fmt.Sprint(approved), fmt.Sprint([]RowID{clean}))
 	equal(t, "rejected key", l.ask(5, withID("later-alias")).AddMember, false)
-	equal(t, "approved id with another key", l.ask(6, withID("n-1")).AddMember, false)
+	equal(t, "approved id with another key", l.ask(6, withID(idOf(1))).AddMember, false)
 	equal(t, "new machine", l.ask(7).Auto, true)
 	l.now = l.now.Add(time.Minute)
 	equal(t, "after the deadline", l.ask(8).AddMember, false)
@@ -225,10 +218,10 @@ func TestAutoApproveLastsAtMostADay(t *testing.T) {
 
 func TestListFollowsTheFleetsState(t *testing.T) {
 	l := newLeader()
-	l.facts.MemberID = func(string) bool { return true }
+	l.facts.MemberNamed = func(string) (string, time.Time, bool) { return "member", l.now, true }
 	l.ask(1)
 	l.Review(l.now, Facts{})
-	equal(t, "conflict with a removed member", l.Rows(l.now)[0].ConflictMember, false)
+	equal(t, "conflict with a removed member", l.Rows(l.now)[0].NameOf, "")
 	equal(t, "new members", len(l.Review(l.now, Facts{IsMember: always})), 1)
 	l.DropApprovals(func(RowID) bool { return true })
 	l.ask(1)

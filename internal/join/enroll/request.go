@@ -33,7 +33,6 @@ type Facts struct {
 	IsMember    func(id string, key identity.PublicKey) bool
 	PreApproved func(id string, key identity.PublicKey) bool
 	MemberNamed func(name string) (id string, heard time.Time, ok bool)
-	MemberID    func(id string) bool
 }
 
 // Result tells the leader how to answer a join request: with Err, or else with the signed Outcome.
@@ -60,6 +59,16 @@ func FullError() *wire.Error {
 	return wire.NewError(wire.CodeWaitingListFull,
 		fmt.Sprintf("the waiting list is full with %d join requests", MaxRows),
 		"Approve this machine by key on the leader: pace-node --cluster-admit-learner=ID@KEY")
+}
+
+// CheckID refuses an id that a new machine has chosen itself. Only an administrator may pair another id with a key.
+func CheckID(id string, key identity.PublicKey) *wire.Error {
+	if id == key.MachineID() {
+		return nil
+	}
+	// The fix is in the text, because a joining machine does not show a stranger's hint.
+	return wire.NewError(wire.CodeRefusedByRule,
+		"the machine's id does not belong to its key; stop its node and run pace-node --reset-identity", "")
 }
 
 // Decide decides on a join request. entropy fills its argument with random bytes.
@@ -129,6 +138,9 @@ func (l *List) answer(now time.Time, r *Request, f *Facts, entropy func([]byte))
 	}
 	member := f.IsMember != nil && f.IsMember(id.ID, id.Key)
 	if !member && (f.PreApproved == nil || !f.PreApproved(id.ID, id.Key)) {
+		if err := CheckID(id.ID, id.Key); err != nil {
+			return Result{Refusal: RefusalID, Err: err}
+		}
 		return l.enqueue(now, r, f, entropy)
 	}
 
@@ -150,7 +162,8 @@ func (l *List) enqueue(now time.Time, r *Request, f *Facts, entropy func([]byte)
 		if refusal.Err != nil {
 			return refusal
 		}
-		e = l.add(now, r) // before the eviction, so that a conflict with the victim is marked
+		e = &entry{Row: Row{ID: r.ID, Key: r.Key, Decision: Waiting}, first: now, network: network(r.Source)}
+		l.entries = append(l.entries, e)
 		if victim != nil {
 			result.Evicted = victim.RowID()
 			l.remove(func(other *entry) bool { return other == victim })
@@ -202,20 +215,6 @@ func network(a netip.Addr) netip.Prefix {
 	return netip.PrefixFrom(a, min(a.BitLen(), 64)).Masked()
 }
 
-func (l *List) add(now time.Time, r *Request) *entry {
-	e := &entry{Row: Row{ID: r.ID, Key: r.Key, Decision: Waiting}, first: now, network: network(r.Source)}
-	for _, other := range l.entries {
-		if other.ID == e.ID {
-			other.ConflictRow, e.ConflictRow = true, true
-		}
-		if other.Key == e.Key && other.Decision == Rejected {
-			e.KeyRejected = true
-		}
-	}
-	l.entries = append(l.entries, e)
-	return e
-}
-
 // update copies a request into its row, and creates the next challenge.
 func (l *List) update(now time.Time, e *entry, r *Request, f *Facts, entropy func([]byte)) {
 	e.Name, e.Platform, e.Version, e.Format = r.Name, r.Platform, r.Version, r.Format
@@ -223,21 +222,15 @@ func (l *List) update(now time.Time, e *entry, r *Request, f *Facts, entropy fun
 	e.Attempts++
 	claimed, err := netip.ParseAddrPort(r.Endpoint)
 	e.EndpointDiffers = err == nil && claimed.Addr().Unmap().WithZone("") != r.Source.Unmap().WithZone("")
-	l.markConflicts(e, f)
+	e.markNameClash(f)
 	entropy(e.challenge[:])
 }
 
-// markConflicts records whether a member has the row's id or name.
-func (l *List) markConflicts(e *entry, f *Facts) {
-	taken := f.MemberID != nil && f.MemberID(e.ID)
-	if e.ConflictMember && !taken { // The former member's own join request no longer counts either.
-		e.ConflictRow = len(l.withID(e.ID)) > 1
-	}
-	e.ConflictMember = taken
-	e.NameOf, e.NameHeard = "", time.Time{}
-	if f.MemberNamed != nil && e.Name != "" {
-		if id, heard, ok := f.MemberNamed(e.Name); ok {
-			e.NameOf, e.NameHeard = id, heard
-		}
+// markNameClash records whether a member has the row's name.
+func (e *entry) markNameClash(facts *Facts) {
+	e.NameOf = ""
+	e.NameHeard = time.Time{}
+	if facts.MemberNamed != nil && e.Name != "" {
+		e.NameOf, e.NameHeard, _ = facts.MemberNamed(e.Name)
 	}
 }

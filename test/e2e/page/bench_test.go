@@ -45,7 +45,7 @@ func addMember(t *testing.T, leader *lab.Node, i int) {
 
 	name, endpoint := fmt.Sprintf("web-%d", i), fmt.Sprintf("10.9.%d.%d:6674", high, low)
 	join := wire.EnrollRequest{
-		ID: fmt.Sprintf("%032x", i), Endpoint: endpoint, Role: wire.RoleLearner, Key: key.Public(),
+		ID: key.Public().MachineID(), Endpoint: endpoint, Role: wire.RoleLearner, Key: key.Public(),
 	}
 	join.Signature = key.Sign(join.Message())
 	hello, _ := json.Marshal(wire.Hello{

@@ -204,7 +204,7 @@ func TestAttackerCannotFloodTheLog(t *testing.T) {
 				x.prove(a, ownFleet(before*100+i), x.key)
 				x.send(a.Port.ListenerAddr(), header(2, wire.KindBeacon, 0))
 				x.send(a.Port.ListenerAddr(), []byte("junk"))
-				a.SendJoinRequest("stranger", x.key, attackerAddr)
+				a.SendJoinRequest(sim.ID(0), x.key, attackerAddr)
 				a.SendJoinRequest(removed.ID(), removed.PrivateKey(), attackerAddr)
 				time.Sleep(2 * time.Second)
 			}

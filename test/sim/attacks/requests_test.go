@@ -16,7 +16,7 @@ import (
 // flood sends join requests under the keys from first on, perAddress from each address.
 func flood(leader *sim.Machine, first, addresses, perAddress int) {
 	for i := range addresses * perAddress {
-		leader.SendJoinRequest(fmt.Sprintf("%064d", first+i), sim.Key(first+i), sim.Addr(1000+i/perAddress))
+		leader.SendJoinRequest(sim.ID(first+i), sim.Key(first+i), sim.Addr(1000+i/perAddress))
 	}
 }
 
@@ -44,7 +44,7 @@ func TestFullListOfJoinRequests(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, _ := s.Pair()
 		evictee := s.New()
-		a.SendJoinRequest("same-address", sim.Key(1000), evictee.Addr)
+		a.SendJoinRequest(sim.ID(1000), sim.Key(1000), evictee.Addr)
 		s.Soon(evictee.Start().WaitsAt(a))
 		flood(a, 0, enroll.MaxRows-1, 1)
 		s.Now(sim.Not(evictee.WaitsAt(a))) // the newest request of the busiest address
@@ -54,7 +54,7 @@ func TestFullListOfJoinRequests(t *testing.T) {
 		s.Soon(preApproved.Follows(a), evictee.Asks(a),
 			a.Counted(`pace_enrollment_requests_refused_total{reason="list-full"}`))
 
-		s.Must(a.Reject("same-address"))
+		s.Must(a.Reject(sim.ID(1000)))
 		a.Enroll(evictee)
 	})
 }
@@ -64,7 +64,7 @@ func TestOneIPv6NetworkIsOneSource(t *testing.T) {
 		a := s.Founder()
 		request := func(network, i int) any {
 			from := netip.MustParseAddr(fmt.Sprintf("fd00:0:0:%d:%d::1", network, i))
-			return a.SendJoinRequest(fmt.Sprint(i), sim.Key(i), from)
+			return a.SendJoinRequest(sim.ID(i), sim.Key(i), from)
 		}
 		for i := range 4 {
 			s.Equal(request(1, i), wire.OutcomePending)
@@ -75,32 +75,13 @@ func TestOneIPv6NetworkIsOneSource(t *testing.T) {
 	})
 }
 
-func TestContestedIDIsNeverAutoApproved(t *testing.T) {
-	sim.Run(t, func(s *sim.Sim) {
-		a, member := s.Pair()
-		honest := s.Start()
-		s.Soon(honest.WaitsAt(a))
-		for i := range 10 {
-			s.Equal(a.SendJoinRequest(honest.ID(), sim.Key(i), sim.Addr(100+i)), wire.OutcomePending)
-		}
-		s.Equal(a.SendJoinRequest(member.ID(), sim.Key(10), attackerAddr), wire.OutcomePending)
-
-		s.Must(a.AutoApprove(time.Hour))
-		s.During(5*time.Second, a.Lists(member), func() bool { return a.View().Len() == 2 })
-		a.Enroll(honest)
-		s.During(5*time.Second, a.Lists(member), a.Lists(honest))
-	})
-}
-
 func TestStolenKeyIsUselessOnceRevoked(t *testing.T) {
-	for _, how := range []string{"learner removed", "voter's key replaced"} {
+	for _, how := range []string{"learner removed", "voter removed"} {
 		sim.Sub(t, how, func(s *sim.Sim) {
 			a := s.Founder()
 			b, victim := a.AddVoter(), a.AddLearner()
-			revoke := func() error { return a.Remove(victim) }
 			if how != "learner removed" {
 				a.MakeVoter(victim)
-				revoke = func() error { return a.PreApprove(victim.ID(), sim.Key(1).Public()) }
 			}
 			victim.Stop()
 
@@ -112,7 +93,7 @@ func TestStolenKeyIsUselessOnceRevoked(t *testing.T) {
 			s.Must(atLeader.Do(api.GetFleet.With(api.None{})))
 			s.Must(atFollower.Do(api.GetFleet.With(api.None{})))
 
-			s.Must(revoke())
+			s.Must(a.Remove(victim))
 			s.Within(2*time.Second, atLeader.Closed, atFollower.Closed)
 			for _, verb := range wire.Verbs {
 				if verb.Access != wire.AccessAnybody {

@@ -1,7 +1,6 @@
 package joining
 
 import (
-	"encoding/hex"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -140,29 +139,6 @@ func TestRequestShowsAMemberWithTheSameName(t *testing.T) {
 		joiner.Restart()
 		time.Sleep(3 * time.Second)
 		s.Equal(minutesOffline(), 5*time.Minute)
-	})
-}
-
-func TestReinstalledMachineWithItsOldID(t *testing.T) {
-	reinstall := func(s *sim.Sim) (a, b *sim.Machine) {
-		a, b = s.Pair()
-		id, _ := hex.DecodeString(b.ID())
-		b.Stop()
-		b.SetDisk(nil).Start(func(c *node.Config) {
-			c.FirstStart.Entropy, c.FirstStart.Now = func(random []byte) { copy(random, id) }, time.Now()
-		})
-		s.Soon(b.WaitsAt(a), func() bool { return a.RequestOf(b).KeyConflict && a.RequestOf(b).NameOf != nil })
-		return a, b
-	}
-	sim.Sub(t, "removing the member ends the conflict", func(s *sim.Sim) {
-		a, b := reinstall(s)
-		s.Must(a.Remove(b))
-		s.Within(time.Second, func() bool { return !a.RequestOf(b).KeyConflict && a.RequestOf(b).NameOf == nil })
-	})
-	sim.Sub(t, "replacing the key lets it join", func(s *sim.Sim) {
-		a, b := reinstall(s)
-		s.Must(a.PreApprove(b.ID(), b.Key()))
-		s.Within(3*time.Second, b.Follows(a), sim.Not(b.WaitsAt(a)))
 	})
 }
 

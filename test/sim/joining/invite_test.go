@@ -142,7 +142,7 @@ func TestLeakedInviteGivesOnlyALearnersRights(t *testing.T) {
 		s.Must(join(stranger, inv))
 		s.Soon(stranger.Follows(a))
 		s.Equal(len(stranger.View().Invites()), 0)
-		s.Equal(redeems(a, &invite.Invite{Fleet: inv.Fleet}, "guess", sim.Key(0).Public()), false)
+		s.Equal(redeems(a, &invite.Invite{Fleet: inv.Fleet}, sim.ID(0), sim.Key(0).Public()), false)
 		s.Equal(redeems(a, inv, stranger.ID(), sim.Key(0).Public()), false)
 
 		stranger.Stop()
@@ -171,27 +171,6 @@ func TestSavedApprovalEndsWithItsInvite(t *testing.T) {
 			s.Equal(s.Refused(join(late, inv)), wire.CodeRefusedByRule)
 			a.Enroll(late)
 			s.Within(time.Second, hasNoInvite(late), late.Clears(inviteFailed))
-		})
-	}
-}
-
-func TestEarlierApprovalCannotReplaceAMember(t *testing.T) {
-	for _, by := range []string{"invite", "pre-approval"} {
-		sim.Sub(t, by, func(s *sim.Sim) {
-			a, victim, key := s.Founder(), s.Start(), sim.Key(0)
-			if by == "invite" {
-				s.Equal(redeems(a, newInvite(s, a, 1), victim.ID(), key.Public()), true)
-			} else {
-				s.Must(a.PreApprove(victim.ID(), key.Public()))
-			}
-			a.Enroll(victim)
-			time.Sleep(5 * time.Second)
-
-			revision := a.View().Revision()
-			s.Equal(a.SendJoinRequest(victim.ID(), key, sim.Addr(100)), wire.OutcomePending)
-			s.Must(a.Write(9)) // Any change makes the leader look at pre-approvals again.
-			s.During(5*time.Second, a.Lists(victim))
-			s.Equal(a.View().Revision(), revision+1)
 		})
 	}
 }

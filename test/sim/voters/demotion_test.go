@@ -113,7 +113,7 @@ func TestVoterLearnsOfItsDemotionWithoutRaft(t *testing.T) {
 }
 
 func TestRemoveVoter(t *testing.T) {
-	for _, kind := range []string{"follower", "leader", "offline", "being promoted", "key replaced"} {
+	for _, kind := range []string{"follower", "leader", "offline", "being promoted"} {
 		sim.Sub(t, kind, func(s *sim.Sim) {
 			s.Allow("own-key-revoked")
 			a, b, gone := s.ThreeVoters()
@@ -129,11 +129,7 @@ func TestRemoveVoter(t *testing.T) {
 			}
 
 			start := time.Now()
-			if kind == "key replaced" {
-				s.Must(a.PreApprove(gone.ID(), sim.Key(0).Public()))
-			} else {
-				s.Must(a.Remove(gone))
-			}
+			s.Must(a.Remove(gone))
 			s.Soon(a.Revokes(gone), b.Revokes(gone), sim.Not(a.Lists(gone)))
 			s.Now(func() bool { return time.Since(start) < 5*time.Second })
 			if kind == "offline" {
