@@ -9,7 +9,7 @@ import (
 
 // Templates for Command, as typed on Linux.
 const (
-	FollowKey  = "pacectl recover --follow={key}"
+	FollowKey  = "pacectl recover --follow=KEY"
 	PingLarge  = "ping -c 3 -s 1472 {host}"
 	SetHelper  = "sudo pace-node --install-service --provision-helper=PATH"
 	ShowDisk   = "df -h {folder}"
@@ -46,7 +46,7 @@ func Command(template string, args ...string) string {
 			arg, args = args[0], args[1:]
 		}
 		switch {
-		case Pasteable(arg), name == "{key}" && Pasteable(strings.TrimLeft(arg, "-")):
+		case Pasteable(arg):
 			return arg
 		case name == "{folder}" && Pasteable(strings.NewReplacer(" ", "", `\`, "").Replace(arg)):
 			return `"` + arg + `"`

@@ -37,7 +37,6 @@ func TestCommandIsSafeToPaste(t *testing.T) {
 		{"show {machine}", "$(touch pwned)", "show MACHINE"},
 		{"show {machine}", "--help", "show MACHINE"},
 		{"show {machine}", "{machine}", "show MACHINE"},
-		{"--follow={key}", "-abc", "--follow=-abc"},
 		{"cd {folder}", "/Application Support", `cd "/Application Support"`},
 		{"cd {folder}", "/a $b", "cd FOLDER"},
 	} {

@@ -144,7 +144,7 @@ func (a *app) followRecovered(typedKey, address string, yes bool) error {
 		return usageError("Use HOST:PORT, such as --address=192.0.2.7:6674", "invalid address %q", address)
 	}
 	err = a.confirm(yes, "follow", "This machine will follow "+key.String()+" instead of the voters it knows.",
-		`First compare that key with "pacectl key" on the recovered machine.`)
+		"That key gets control of this machine. Continue only if you made its machine the leader yourself.")
 	if err != nil {
 		return err
 	}

@@ -136,16 +136,8 @@ func (v *View) checkNotOnlyVoter(m *Member) *refusal {
 	if m.Role != RoleVoter || v.CountRole(RoleVoter) > 1 {
 		return nil
 	}
-	return refuse(v.PromoteHint(), "%s is the only voter, and a fleet needs one", v.NameOf(m.ID))
+	return refuse(PromoteHint, "%s is the only voter, and a fleet needs one", v.NameOf(m.ID))
 }
 
-// PromoteHint tells a person how to replace the only voter. It names a learner if there is one.
-func (v *View) PromoteHint() string {
-	const hint = "Make another machine a voter first: pacectl promote "
-	for m := range v.Members() {
-		if m.Role == RoleLearner && m.Arrived {
-			return hint + v.NameOf(m.ID)
-		}
-	}
-	return hint + "MACHINE"
-}
+// PromoteHint tells how to replace the only voter. It suggests no machine, because any learner may be hostile.
+const PromoteHint = "First make a machine that you trust a voter: pacectl promote MACHINE"

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"pace-node/internal/api"
+	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/leader"
 	"pace-node/internal/fleet/membership"
 	"pace-node/internal/join/formation"
@@ -35,7 +36,7 @@ func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, for
 	case p.Mode == formation.Voter && voters == 1 && !force:
 		return "", api.Refuse("this machine is the last voter of its fleet, and "+
 			api.Plural(others, "machine depends", "machines depend")+" on it",
-			p.Fleet.PromoteHint()+" (or leave the fleet without a voter: pacectl leave --force)")
+			fleet.PromoteHint+" (or leave the fleet without a voter: pacectl leave --force)")
 	case p.Mode == formation.Voter && voters == 1:
 		text += api.Plural(others, "machine is", "machines are") +
 			" left without a voter. On one of them, run: pacectl recover"

@@ -118,8 +118,8 @@ func Preview(ctx context.Context, m *membership.Manager) (*api.RecoverPreview, e
 	}
 	for _, rival := range m.Rivals() { // only a warning, because a member may lie
 		if member, _ := p.Fleet.ByKey(rival.Key); rival.Epoch > 0 {
-			out.Lost = append(out.Lost, fmt.Sprintf("a single fleet: %s has already recovered it. "+
-				"To follow that machine instead, run: pacectl recover --follow=%s", p.NameOf(member.ID), rival.Key))
+			out.Lost = append(out.Lost, "a single fleet: "+p.NameOf(member.ID)+" claims to have recovered it. "+
+				"If you ran that recovery, follow the key that it printed instead")
 		}
 	}
 	data := "none of this voter's data; changes that a majority never confirmed are kept too"

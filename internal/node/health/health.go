@@ -153,26 +153,24 @@ func (h *Monitor) checkClock(p *membership.Place) {
 }
 
 // checkReach reports a fleet that is lost, or that goes on under a leader which this machine does not know.
+// It never shows that leader's key. The leader is only a claim, and following it hands over this machine.
 func (h *Monitor) checkReach(p *membership.Place) {
-	var recovered, recoveredKeys, unknown, unknownKeys []string
+	var recovered, unknown []string
 	for _, rival := range h.m.Rivals() {
-		key, at := rival.Key.String(), api.Word(rival.Endpoint)
 		if member, _ := p.Fleet.ByKey(rival.Key); rival.Epoch > 0 {
-			recovered = append(recovered, fmt.Sprintf("The fleet was recovered (epoch %d) on %s at %s, with the key %s",
-				rival.Epoch, p.NameOf(member.ID), at, key))
-			recoveredKeys = append(recoveredKeys, key)
+			recovered = append(recovered, p.NameOf(member.ID)+" claims to have recovered the fleet. ")
 		} else {
-			unknown, unknownKeys = append(unknown, key+" at "+at), append(unknownKeys, key)
+			unknown = append(unknown, api.Word(rival.Endpoint))
 		}
 	}
-	h.board.Set(len(recovered) > 0, conditions.FleetRecoveredElsewhere,
-		strings.Join(recovered, ". ")+". Follow it only if you meant to recover and the key matches", recoveredKeys...)
+	h.board.Set(len(recovered) > 0, conditions.FleetRecoveredElsewhere, strings.Join(recovered, "")+
+		"If you ran that recovery, follow the key that it printed. Otherwise remove that machine")
 
 	silence := p.Replica.LeaderSilence()
 	if len(unknown) > 0 && silence >= membership.LeaderLostAfter {
 		h.board.RaiseWith(conditions.FleetUnreachable,
-			"No known voter answers. Compare the key before you follow an unknown leader: "+strings.Join(unknown, ", "),
-			api.Command(api.FollowKey, unknownKeys...))
+			"No known voter answers. An unknown machine claims to lead, at "+strings.Join(unknown, ", ")+
+				". If you replaced the voters, get the key with pacectl key on your leader", api.FollowKey)
 		return
 	}
 	if l := p.Replica.Learner; l != nil && l.Status().NotMember && silence >= membership.LeaderLostAfter {
@@ -212,7 +210,7 @@ func (h *Monitor) voterAdvice(p *membership.Place) string {
 		if member.Role != fleet.RoleLearner || !h.m.Online(member) {
 			continue
 		}
-		command += api.Command(" {machine}", p.NameOf(member.ID))
+		command += " MACHINE" // A voter controls the fleet, so a person must choose it.
 		if missing--; missing == 0 {
 			return command
 		}

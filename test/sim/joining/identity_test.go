@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
@@ -26,7 +27,7 @@ func TestJoinerCannotChooseItsID(t *testing.T) {
 				case "auto-approve":
 					s.Must(leader.AutoApprove(time.Minute))
 				default:
-					_ = leader.Control(wire.EnrollControl{Op: wire.ControlApprove, ID: id, Key: key.Public()})
+					_ = leader.Do(api.Approve.With(api.JoinRef{ID: id, Key: key.Public()}))
 				}
 				return leader.SendJoinRequest(id, key, sim.Addr(100)) == wire.OutcomeApproved
 			}

@@ -3,6 +3,7 @@ package recovery
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -122,9 +123,10 @@ func TestRecoverIsRefusedWhileAQuorumIsReachable(t *testing.T) {
 func TestNobodyFollowsARecoveryUnasked(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		founder, leader, learner := recovered(s)
-		command := "pacectl recover --follow=" + leader.Key().String()
-		s.Soon(learner.Reports(recoveredElsewhere, command))
-		s.Contains(fmt.Sprint(sim.Ask(learner, api.PreviewRecovery, api.None{})), command)
+		s.Soon(learner.Reports(recoveredElsewhere, leader.Name))
+		preview := fmt.Sprint(sim.Ask(learner, api.PreviewRecovery, api.None{}).Lost)
+		s.Contains(preview, leader.Name)
+		s.Equal(strings.Contains(preview, leader.Key().String()), false)
 
 		founder.Start()
 		s.Within(2*time.Minute, founder.Reports(recoveredElsewhere), learner.Follows(founder), inEpoch(founder, 0))
@@ -222,7 +224,8 @@ func TestAllVotersWereReplacedWhileALearnerWasOff(t *testing.T) {
 			founder.Stop()
 
 			learner.Start()
-			s.Within(5*time.Minute, learner.Reports("fleet-unreachable", "recover --follow="+leader.Key().String()))
+			s.Within(5*time.Minute, learner.Reports("fleet-unreachable", leader.Endpoint()))
+			s.Now(sim.Not(learner.Reports("fleet-unreachable", leader.Key().String())))
 			follow(s, leader, learner)
 			s.Soon(learner.Clears("fleet-unreachable"))
 		})

@@ -199,7 +199,7 @@ func (p *player) operate() {
 		for _, m := range p.Machines {
 			p.approve(leader, m)
 			switch {
-			case !leader.Leads() || !m.Reports("fleet-unreachable", leader.Key().String())():
+			case !leader.Leads() || !m.Reports("fleet-unreachable", leader.Endpoint())():
 			case leader.Lists(m)():
 				p.background(func() { m.Follow(leader, "") })
 			default: // It was removed while it was away.

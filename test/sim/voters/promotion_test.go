@@ -109,7 +109,7 @@ func TestAdviceNeverLeadsToTwoVoters(t *testing.T) {
 		a, b := s.Pair()
 		s.During(15*time.Second, a.Clears(one))
 		c := a.AddLearner()
-		s.Soon(a.Reports(one, "pacectl promote", b.Name, c.Name), b.Reports(one, "On "+a.Name))
+		s.Soon(a.Reports(one, "pacectl promote MACHINE MACHINE"), b.Reports(one, "On "+a.Name))
 
 		c.Stop()
 		s.Soon(a.Reports(one), sim.Not(a.Reports(one, "pacectl promote")))
@@ -117,7 +117,7 @@ func TestAdviceNeverLeadsToTwoVoters(t *testing.T) {
 		s.Soon(a.Reports(two, "pacectl demote "+b.Name), a.Clears(one))
 
 		c.Start()
-		s.Soon(a.Reports(two, "pacectl promote "+c.Name), c.Reports(two))
+		s.Soon(a.Reports(two, "pacectl promote MACHINE"), c.Reports(two))
 		a.MakeVoter(c)
 		s.Soon(a.Clears(two), b.Clears(two), c.Clears(two))
 	})
@@ -126,11 +126,11 @@ func TestAdviceNeverLeadsToTwoVoters(t *testing.T) {
 func TestAdviceUsesOnlyNamesThatAreSafeToPaste(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, b := s.Pair()
-		s.Refused(a.Demote(a), "pacectl promote "+b.Name)
+		s.Equal(a.View().NameOf(b.ID()), b.Name)
 		for _, name := range []string{a.Name, a.ID(), "x;reboot", "--leader"} {
 			b.Restart(sim.Named(name))
 			s.Soon(func() bool { return a.Entry(b).Name == name })
-			s.Refused(a.Demote(a), "pacectl promote "+b.ID())
+			s.Equal(a.View().NameOf(b.ID()), b.ID())
 		}
 	})
 }
