@@ -155,10 +155,20 @@ func (v *View) Revoked(key identity.PublicKey) (revision uint64, ok bool) {
 }
 
 // Audit returns a copy of the audit log, oldest first.
-func (v *View) Audit() []AuditEntry {
-	entries := make([]AuditEntry, 0, v.auditLog.size)
-	for e := range v.auditLog.all() {
-		entries = append(entries, *e)
+func (v *View) Audit() []AuditEntry { return v.AuditAfter(0) }
+
+// AuditAfter returns a copy of the audit entries that are newer than a revision, oldest first.
+func (v *View) AuditAfter(revision uint64) []AuditEntry {
+	newer := func(entry *AuditEntry) int {
+		if entry.Revision <= revision {
+			return -1
+		}
+		return 0
+	}
+
+	entries := []AuditEntry{}
+	for entry := range v.auditLog.matches(newer) {
+		entries = append(entries, *entry)
 	}
 	return entries
 }

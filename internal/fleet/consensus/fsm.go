@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
+	"strconv"
+	"strings"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
@@ -69,11 +72,34 @@ func (f *fsm) apply(entry *raft.Log) (fleet.Result, error) {
 }
 
 func (f *fsm) publish(command []byte, result fleet.Result) {
+	f.logAudit(f.view.Load(), f.state.View())
 	f.view.Store(f.state.View())
 	if f.cfg.OnApply != nil {
 		f.cfg.OnApply(command, f.state.View(), result)
 	}
 	f.updates.Send()
+}
+
+// logAudit copies new audit entries to this machine's own log.
+// The fleet keeps only the newest ones, so a hostile voter can push its traces out of the state.
+func (f *fsm) logAudit(before, after *fleet.View) {
+	loading := f.applied == nil // An earlier run has logged these entries.
+	if loading || !after.Established() {
+		return
+	}
+
+	for _, entry := range after.AuditAfter(before.Revision()) {
+		// It names ids and keys, because a machine chooses its own name.
+		words := []string{"Audit:", entry.What, entry.Subject}
+		if entry.Detail != "" {
+			words = append(words, strconv.Quote(entry.Detail))
+		}
+		if entry.By != "" {
+			words = append(words, "by", entry.By)
+		}
+		words = slices.DeleteFunc(words, func(word string) bool { return word == "" })
+		f.cfg.Logger.Info(strings.Join(words, " "), "event", "audit", "revision", entry.Revision)
+	}
 }
 
 // Restore implements raft.FSM.

@@ -26,3 +26,22 @@ func TestClaimedRecoveryOffersNoKeyToFollow(t *testing.T) {
 		s.Now(sim.Not(leader.Reports(alert, hacked.Key().String())))
 	})
 }
+
+func TestVoterCannotFlushItsTracesFromOtherVotersLogs(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		hacked, witness, late := s.ThreeVoters()
+		late.Stop()
+		accomplice := sim.Key(0).Public()
+		s.Must(hacked.PreApprove(sim.ID(0), accomplice))
+		for range 1000 {
+			s.Must(hacked.Write(9))
+		}
+		s.Equal(hacked.View().Audit()[0].What, "set")
+
+		witness.Restart() // This must not repeat the line.
+		s.Soon(sim.Agree(hacked, witness, late.Start()))
+		for _, voter := range []*sim.Machine{witness, late} {
+			s.Equal(len(s.Log.Lines("on="+voter.Name, accomplice.String(), hacked.Key().String())), 1)
+		}
+	})
+}
