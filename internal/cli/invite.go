@@ -148,12 +148,12 @@ func (a *app) join(typed string, noWait bool) error {
 		return a.ssh(strings.NewReader(inv.Encode()), a.Stdout,
 			"join", fmt.Sprint("--json=", a.json), fmt.Sprint("--no-wait=", noWait), "-")
 	}
-	fingerprint, err := a.machine.AcceptInvite(a.ctx, inv)
+	aboutKey, err := a.machine.AcceptInvite(a.ctx, inv)
 	if err != nil {
 		return err
 	}
-	if fingerprint != "" && !a.json {
-		fmt.Fprintln(a.Stdout, "This machine trusts", fingerprint)
+	if aboutKey != "" && !a.json {
+		fmt.Fprintln(a.Stdout, aboutKey)
 	}
 	done, err := call(a, api.Join, api.JoinOptions{NoWait: noWait})
 	if err != nil && api.FailureOf(err).Code == api.CodeNoAnswer {

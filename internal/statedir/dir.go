@@ -33,6 +33,7 @@ const (
 	EnvFile         = "pace-node.env"  // the installer's settings on macOS
 	InviteFile      = "invite"         // kept until this machine has joined
 	TrustedKeysFile = "trusted-keys"   // keys that may sign bundles, unless the root unit runs them
+	KeyHistoryFile  = "key-history"    // keys that an invite may not add to TrustedKeysFile again
 	BundleDir       = "bundle"         // unpacked bundles and the last result, unless the root unit runs them
 )
 

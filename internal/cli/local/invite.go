@@ -17,8 +17,8 @@ import (
 )
 
 // AcceptInvite trusts the invite's key and stores the invite for the node, which need not be running.
-// It returns the key's fingerprint, or "" if the invite has no key. It creates no identity, so it suits an image.
-func (m *Machine) AcceptInvite(ctx context.Context, inv *invite.Invite) (fingerprint string, err error) {
+// It returns a sentence about the key, or "" if the invite has no key. It creates no identity, so it suits an image.
+func (m *Machine) AcceptInvite(ctx context.Context, inv *invite.Invite) (aboutKey string, err error) {
 	dir := m.Config.StateDir
 	if err := m.createServiceDir(); err != nil {
 		return "", err
@@ -37,17 +37,11 @@ func (m *Machine) AcceptInvite(ctx context.Context, inv *invite.Invite) (fingerp
 		return "", err
 	}
 	if len(inv.Trust) > 0 {
-		public, err := ssh.ParsePublicKey(inv.Trust)
-		if err != nil {
-			return "", fmt.Errorf("cannot read the invite's key: %w", err)
-		}
-		key := bundle.Key{PublicKey: public, Comment: "from an invite"}
-		if err := m.trustKey(ctx, key); err != nil {
+		if aboutKey, err = m.trustKey(ctx, inv); err != nil {
 			return "", err
 		}
-		fingerprint = key.Fingerprint()
 	}
-	return fingerprint, m.withState(func(statedir.Options) error { return inv.Save(dir) })
+	return aboutKey, m.withState(func(statedir.Options) error { return inv.Save(dir) })
 }
 
 func createStateDir(path string, opt statedir.Options) error {
@@ -61,16 +55,35 @@ func createStateDir(path string, opt statedir.Options) error {
 	return dir.Close()
 }
 
-func (m *Machine) trustKey(ctx context.Context, key bundle.Key) error {
-	home := bundle.Locate(m.Config.StateDir)
-	if home.RootUnit {
-		return home.Trust(ctx, key)
+// trustKey trusts the invite's key unless it was removed, and returns a sentence that says which.
+func (m *Machine) trustKey(ctx context.Context, inv *invite.Invite) (string, error) {
+	public, err := ssh.ParsePublicKey(inv.Trust)
+	if err != nil {
+		return "", fmt.Errorf("cannot read the invite's key: %w", err)
 	}
-	return m.withState(func(statedir.Options) error { return home.Trust(ctx, key) })
+	key := bundle.Key{PublicKey: public, Comment: "from an invite"}
+
+	var trusted bool
+	if home := bundle.Locate(m.Config.StateDir); home.RootUnit {
+		trusted, err = home.TrustOnce(ctx, key)
+	} else {
+		err = m.withState(func(statedir.Options) error {
+			trusted, err = home.TrustOnce(ctx, key)
+			return err
+		})
+	}
+
+	switch {
+	case err != nil:
+		return "", err
+	case trusted:
+		return "This machine trusts " + key.Fingerprint(), nil
+	}
+	return "The invite's key was removed from this machine. To trust it again, run: pacectl trust FILE.pub", nil
 }
 
 // AcceptJoinOption trusts the key of --join before a node starts. The sandboxed service only prints a warning.
-// A machine that is in a fleet ignores the key, so that a restart does not trust a removed key again.
+// A machine that is in a fleet ignores the key.
 func (m *Machine) AcceptJoinOption(ctx context.Context, stderr io.Writer) error {
 	if m.Config.Join == "" {
 		return nil
@@ -104,12 +117,12 @@ func (m *Machine) addInvite(ctx context.Context, r *host.Registration) error {
 		return err
 	}
 	r.BeforeStart = func(o *host.Outcome) error {
-		fingerprint, err := m.AcceptInvite(ctx, inv)
+		aboutKey, err := m.AcceptInvite(ctx, inv)
 		if err != nil {
 			return err
 		}
-		if fingerprint != "" {
-			o.Changef("this machine trusts %s", fingerprint)
+		if aboutKey != "" {
+			o.Changef("%s", aboutKey)
 		}
 		o.Changef("the invite is stored until this machine has joined")
 		return nil

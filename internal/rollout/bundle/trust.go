@@ -112,6 +112,9 @@ func (h Home) Distrust(ctx context.Context, fingerprint string) error {
 		return fmt.Errorf("%s is not a trusted key; to list the keys, run: pacectl trust", fingerprint)
 	}
 
+	if err := h.addToHistory(fingerprint); err != nil {
+		return err
+	}
 	keys = slices.DeleteFunc(keys, func(k Key) bool { return k.Fingerprint() == fingerprint })
 	if err := h.writeKeys(keys); err != nil || len(keys) > 0 {
 		return err

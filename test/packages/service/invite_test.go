@@ -12,6 +12,7 @@ import (
 func TestInviteAtInstall(t *testing.T) {
 	const key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAINdamAGCsQq31Uv+08lkBzoO4XLz2qYjJa8CGmj3B1Ea"
 	const trusted = "/etc/pace-node/trusted-keys"
+	const forgetKey = "rm " + trusted + " /etc/pace-node/key-history"
 	hosts := kit.BootLAN(t, 2)
 	leader, h := hosts[0], hosts[1]
 	leader.Install(kit.New)
@@ -29,12 +30,12 @@ func TestInviteAtInstall(t *testing.T) {
 	h.Run("cat "+trusted, "systemctl is-active pace-node-bundle.socket").Contains(key)
 	h.Try("grep -rlsE 'pace1-[A-Za-z0-9_-]{40}' /etc /var/log /var/cache/debconf").Prints()
 
-	h.Run("pacectl leave --yes", "rm "+trusted, invite+" pace-node --install-service")
+	h.Run("pacectl leave --yes", forgetKey, invite+" pace-node --install-service")
 	awaitJoin()
 	h.Run("cat " + trusted).Contains(key)
 
 	// The service can join with an invite, but it cannot trust the key.
-	h.Run("pacectl leave --yes", "rm "+trusted, "systemctl set-environment "+invite, "systemctl restart pace-node")
+	h.Run("pacectl leave --yes", forgetKey, "systemctl set-environment "+invite, "systemctl restart pace-node")
 	awaitJoin()
 	h.Run("test ! -e "+trusted, "test ! -e /var/lib/pace-node/trusted-keys")
 }
