@@ -291,10 +291,9 @@ func (a *app) dashboardCmd() *cobra.Command {
 				return err
 			}
 			return a.print(d, func(t *text) {
-				t.line("%s\n\nOpen this link within %s. It works once.", d.URL, duration(d.LifeMS))
-				if d.Tunnel != "" {
-					t.line("To open it on another machine, first run there:\n%s", d.Tunnel)
-				}
+				t.line("On this machine, open:\n  %s\n", d.URL)
+				t.line("On another machine, start this tunnel and open its own link:\n  %s\n  %s\n", d.Tunnel, d.TunnelURL)
+				t.line("You can sign in once, within %s.", duration(d.LifeMS))
 			})
 		},
 	}

@@ -2,6 +2,7 @@ package backend
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"net"
 	"net/netip"
@@ -74,11 +75,26 @@ func (b *Backend) OpenDashboard(context.Context, api.Sender, api.None) (api.Dash
 	if host == "" || b.Settings.DiscoveryLoopback {
 		host = api.Command("{host}", b.Now().Name)
 	}
+
+	desk := b.tunnelAddress()
 	token, life := b.page.Ticket()
 	return api.Dashboard{
 		V: api.DocumentVersion, URL: "http://" + addr.String() + "/#token=" + token, LifeMS: life.Milliseconds(),
-		Tunnel: fmt.Sprintf("ssh -N -L %d:%s %s", addr.Port(), addr, host),
+		Tunnel:    fmt.Sprintf("ssh -N -o ExitOnForwardFailure=yes -L %s:%s %s", desk, addr, host),
+		TunnelURL: "http://" + desk + "/#token=" + token,
 	}, nil
+}
+
+// tunnelAddress returns where a tunnel should listen at the desk. Each link gets a port that no machine can predict.
+// Pages on one port share a browser origin, so a hacked machine's page could leave a script for the next page.
+func (b *Backend) tunnelAddress() string {
+	const (
+		firstPort = 10240 // Browsers refuse some lower ports.
+		lastPort  = 49151 // Windows reserves some higher ones.
+	)
+	var random [4]byte
+	b.Entropy(random[:])
+	return fmt.Sprint("127.0.0.1:", firstPort+binary.BigEndian.Uint32(random[:])%(lastPort-firstPort+1))
 }
 
 // measure sets the metrics that are read at each scrape.
