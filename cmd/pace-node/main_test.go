@@ -41,7 +41,7 @@ func TestExitStatusAndStreams(t *testing.T) {
 		{"pace-node --enroll-list", 5, "remedy"},
 		{"pace-node --print-identity --advertise=10.1.0.2", 0, "=10.1.0.2:6680@"},
 		{"pace-node --print-surfaces", 0, "node tcp/6674 * network\nraft tcp/6680 * network\n"},
-		{"pace-node --install-service", 1, "remedy: sudo "},
+		{"pace-node --install-service", 1, "remedy: "},
 		{"pace-node --install-service", 1, "the first step"},
 		{"pace-node --uninstall-service", 0, "changed nothing\n"},
 		{"/usr/bin/pacectl nonsense", 2, "unknown command"},

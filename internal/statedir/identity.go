@@ -94,7 +94,7 @@ func PeekKey(path string) (Record, identity.PrivateKey, error) {
 
 	if j, err := readJournal(path); err == nil && j.replacesIdentity() {
 		return Record{}, identity.PrivateKey{}, refuse(ErrDamaged, "a reset or restore of "+path+" was interrupted",
-			"Start the node to finish it: sudo systemctl start pace-node")
+			"Start the node to finish it.")
 	}
 	return readIdentity(path)
 }

@@ -36,6 +36,9 @@ func Rename(from, to string) error {
 		}
 
 		inUse := errors.Is(err, windows.ERROR_SHARING_VIOLATION) || errors.Is(err, windows.ERROR_ACCESS_DENIED)
+		if target, err := os.Lstat(to); err == nil && target.IsDir() {
+			inUse = false // Windows never replaces a folder, and gives the same error for that.
+		}
 		if !inUse || time.Now().After(deadline) {
 			return &os.LinkError{Op: "rename", Old: from, New: to, Err: err}
 		}

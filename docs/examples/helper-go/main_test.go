@@ -124,7 +124,7 @@ func TestRefuses(t *testing.T) {
 		"another name": {input(t, "alder"), ca, key, `asks for a certificate of "alder"`},
 		"no PEM":       {strings.ReplaceAll(input(t, "birch"), "-----BEGIN", "X"), ca, key, "is no PEM"},
 		"no JSON":      {"", ca, key, "is invalid"},
-		"no authority": {input(t, "birch"), "/does/not/exist", key, "no such file"},
+		"no authority": {input(t, "birch"), "/does/not/exist", key, "/does/not/exist"},
 		"no key":       {input(t, "birch"), ca, ca, "ca.pem"},
 	} {
 		var out bytes.Buffer
