@@ -33,7 +33,8 @@ func TestReadme(t *testing.T) {
 	motds := t.TempDir()
 	tools := sshTools(t, alder, birch)
 
-	for _, line := range regexp.MustCompile(`(?m)^(alder|birch|desk)\$ (.*)`).FindAllStringSubmatch(string(readme), -1) {
+	typed := regexp.MustCompile(`(?m)^(alder|birch|desk)\$ (.*)`)
+	for _, line := range typed.FindAllStringSubmatch(string(readme), -1) {
 		node := nodes[line[1]]
 		command := strings.ReplaceAll(line[2], "/etc/motd", motds+"/$PACE_NAME")
 		cmd := node.Shell("PATH=" + tools + ":$PATH; " + command)

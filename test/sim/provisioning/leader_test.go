@@ -13,8 +13,12 @@ import (
 func TestNextLeaderFinishesTheQueue(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		var armed atomic.Bool
+		resumed := make(chan struct{})
 		a := s.New()
 		a.Start(sim.Provisioner, s.At("provision.confirm.before", func() {
+			if armed.Load() {
+				<-resumed // Resuming takes two commits, and the cut must not fail the second.
+			}
 			if armed.Swap(false) {
 				s.TCP.Partition(sim.Around(a))
 			}
@@ -26,6 +30,7 @@ func TestNextLeaderFinishesTheQueue(t *testing.T) {
 		}
 		armed.Store(true)
 		s.Must(a.Do(api.Resume.With(api.None{})))
+		close(resumed)
 		s.Soon(sim.Not(armed.Load))
 
 		s.Within(5*time.Second, func() bool { return b.Leads() || c.Leads() })
