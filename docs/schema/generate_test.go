@@ -17,6 +17,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/provision"
+	"pace-node/internal/provision/queue"
 	"pace-node/internal/rollout/plan"
 	"pace-node/internal/wire"
 )
@@ -110,6 +111,7 @@ type duration string
 var options = &jsonschema.ForOptions{TypeSchemas: map[reflect.Type]*jsonschema.Schema{
 	reflect.TypeFor[[]byte]():          {Type: "string", ContentEncoding: "base64"},
 	reflect.TypeFor[json.RawMessage](): {Type: "object"},
+	reflect.TypeFor[queue.State]():     {Type: "string"},
 	reflect.TypeFor[plan.State]():      {Type: "string"},
 	reflect.TypeFor[plan.Stage]():      {Type: "string"},
 	reflect.TypeFor[duration]():        {Types: []string{"number", "string"}},

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"pace-node/internal/config"
+	"pace-node/internal/provision/queue"
 	"pace-node/internal/wire"
 )
 
@@ -69,7 +70,7 @@ func TestInvalidCSRNeverReachesTheHelper(t *testing.T) {
 	simulate(t, config.ProvisionConfig{Default: goodAnswer, PKI: true}, func(t *testing.T, f *testFleet) {
 		f.join("a")
 		f.announce("a")
-		equal(t, f.expect("a", "backing off", 0).Stage, "csr")
+		equal(t, f.expect("a", queue.StateBackingOff, 0).Stage, "csr")
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/config"
+	"pace-node/internal/provision/queue"
 )
 
 func script(t *testing.T, text string) config.ProvisionConfig {
@@ -35,7 +36,7 @@ func TestHelperFailures(t *testing.T) {
 		simulate(t, script(t, c.script), func(t *testing.T, f *testFleet) {
 			f.join("a")
 			f.announce("a")
-			got := f.expect("a", "backing off", 0).LastError
+			got := f.expect("a", queue.StateBackingOff, 0).LastError
 			if !strings.Contains(got, c.cause) || strings.Contains(got, "SECRET") {
 				t.Errorf("%q: %s", c.script, got)
 			}

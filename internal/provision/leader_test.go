@@ -26,15 +26,15 @@ func TestEventsAndRoundsCountApart(t *testing.T) {
 		f.announce("a")
 		f.announce("a")
 		f.Announced("b", wire.Announce{Agent: wire.QueryAnswer{Wants: true, Component: "other"}})
-		f.expect("a", "confirmed", 1)
-		f.expect("b", "none", 0)
+		f.expect("a", queue.StateConfirmed, 1)
+		f.expect("b", queue.StateNone, 0)
 		f.metrics("waiting_nodes 1", `refused_total{reason="duplicate"} 1`)
 		time.Sleep(3 * time.Minute)
 		f.metrics("event_discovered_total 1", "discovered_total 1", "provisioned_total 2", "waiting_nodes 0",
 			"discover_cycles_total 4", "duration_seconds_count 2")
 
 		f.announce("a") // The probe finds that this is out of date.
-		f.expect("a", "confirmed", 1)
+		f.expect("a", queue.StateConfirmed, 1)
 	})
 }
 
@@ -64,9 +64,9 @@ func TestSilentMachinesDelayNoOthers(t *testing.T) {
 		f.join("round")
 		f.announce("event")
 		time.Sleep(time.Second)
-		f.expect("event", "confirmed", 1)
+		f.expect("event", queue.StateConfirmed, 1)
 		time.Sleep(time.Minute)
-		f.expect("round", "confirmed", 1)
+		f.expect("round", queue.StateConfirmed, 1)
 	})
 }
 
@@ -76,12 +76,12 @@ func TestFailedRequests(t *testing.T) {
 		err   error
 		state queue.State
 	}{
-		{"query", errors.New("offline"), "backing off"},
-		{"query", wire.NewError(wire.CodeRosterNotApplied, "", ""), "waiting"},
-		{"inventory", errHang, "running"},
-		{"configure", errHang, "running"},
-		{"configure", wire.NewError(wire.CodeLeaseRefused, "", ""), "waiting"},
-		{"configure", wire.NewError(wire.CodeRefusedByRule, "", ""), "backing off"},
+		{"query", errors.New("offline"), queue.StateBackingOff},
+		{"query", wire.NewError(wire.CodeRosterNotApplied, "", ""), queue.StateWaiting},
+		{"inventory", errHang, queue.StateRunning},
+		{"configure", errHang, queue.StateRunning},
+		{"configure", wire.NewError(wire.CodeLeaseRefused, "", ""), queue.StateWaiting},
+		{"configure", wire.NewError(wire.CodeRefusedByRule, "", ""), queue.StateBackingOff},
 	} {
 		simulate(t, withDefault, func(t *testing.T, f *testFleet) {
 			f.join("a")
@@ -91,7 +91,7 @@ func TestFailedRequests(t *testing.T) {
 			f.expect("a", c.state, 0)
 			f.fail("a", "", nil)
 			time.Sleep(40 * time.Second)
-			f.expect("a", "confirmed", 1)
+			f.expect("a", queue.StateConfirmed, 1)
 			equal(t, f.cfg.Board.Raised(conditions.ProvisioningFailing), false)
 		})
 	}
@@ -108,8 +108,8 @@ func TestEndOfTermEmptiesTheQueue(t *testing.T) {
 		f.endTerm()
 		time.Sleep(time.Hour)
 		f.metrics("busy_workers 0", "waiting_nodes 0", "paused 1", "discover_cycles_total 1")
-		f.expect("a", "none", 0)
-		f.expect("b", "none", 0)
+		f.expect("a", queue.StateNone, 0)
+		f.expect("b", queue.StateNone, 0)
 	})
 }
 
@@ -119,16 +119,16 @@ func TestUncommittedResultIsNotLost(t *testing.T) {
 		f.join("b")
 		f.failCommits.Store(true)
 		f.announce("a")
-		f.expect("a", "running", 1)
+		f.expect("a", queue.StateRunning, 1)
 		f.failCommits.Store(false)
 		time.Sleep(time.Second)
-		f.expect("a", "confirmed", 1)
+		f.expect("a", queue.StateConfirmed, 1)
 
 		f.failCommits.Store(true)
 		f.announce("b")
 		f.elect()
-		f.expect("a", "confirmed", 1)
-		f.expect("b", "confirmed", 2)
+		f.expect("a", queue.StateConfirmed, 1)
+		f.expect("b", queue.StateConfirmed, 2)
 	})
 }
 
@@ -138,10 +138,10 @@ func TestOperatorRequestOutlivesTheLeader(t *testing.T) {
 		f.announce("a")
 		f.fail("a", "inventory", errHang)
 		do(f, f.Reapply, api.MachineRef{ID: "a"})
-		equal(t, f.expect("a", "running", 1).Stage, "inventory")
+		equal(t, f.expect("a", queue.StateRunning, 1).Stage, "inventory")
 		f.fail("a", "", nil)
 		f.elect()
-		f.expect("a", "confirmed", 2)
+		f.expect("a", queue.StateConfirmed, 2)
 	})
 }
 
@@ -152,9 +152,9 @@ func TestDeferralOutlivesTheLeader(t *testing.T) {
 		f.announce("a")
 		time.Sleep(14*time.Minute + 30*time.Second)
 		f.elect()
-		equal(t, f.expect("a", "deferred", 0).Attempt, 1)
+		equal(t, f.expect("a", queue.StateDeferred, 0).Attempt, 1)
 		time.Sleep(30 * time.Second)
-		equal(t, f.expect("a", "deferred", 0).Attempt, 2)
+		equal(t, f.expect("a", queue.StateDeferred, 0).Attempt, 2)
 	})
 }
 
@@ -194,12 +194,12 @@ func TestLeaderWithoutItsHelperWarnsAndRecovers(t *testing.T) {
 		equal(t, os.Rename(file, file+"2"), nil)
 		f.join("a")
 		f.elect()
-		f.expect("a", "none", 0)
+		f.expect("a", queue.StateNone, 0)
 		equal(t, f.cfg.Board.Raised(conditions.ProvisioningPaused), true)
 		equal(t, f.cfg.Board.Raised(conditions.ProvisioningHelperMissing), true)
 		equal(t, os.Rename(file+"2", file), nil)
 		time.Sleep(time.Minute)
-		f.expect("a", "confirmed", 1)
+		f.expect("a", queue.StateConfirmed, 1)
 		equal(t, len(f.cfg.Board.List()), 0)
 	})
 }
@@ -231,6 +231,6 @@ func TestDryRunWithholdsValues(t *testing.T) {
 				t.Errorf("want %s and no secret in %s", want, out)
 			}
 		}
-		f.expect("a", "none", 0)
+		f.expect("a", queue.StateNone, 0)
 	})
 }

@@ -70,8 +70,9 @@ func (s *Service) awaitTerm(ctx context.Context) *leader {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	for {
-		if l := s.leader.Load(); l != nil || s.node.LeaderID() != s.node.ID() ||
-			!limit.Sleep(ctx, 10*time.Millisecond) {
+		l := s.leader.Load()
+		starting := l == nil && s.node.LeaderID() == s.node.ID()
+		if !starting || !limit.Sleep(ctx, 10*time.Millisecond) {
 			return l
 		}
 	}
@@ -104,9 +105,11 @@ func (l *leader) reprovision(id string) (string, error) {
 		return "", api.Refuse(l.name(id)+" was not queued, because the rollout is paused",
 			"To resume, run: pacectl rollout resume")
 	}
+
 	l.mu.Lock()
 	verdict := l.add(queue.Request{ID: id, Source: queue.SourceOperator})
 	l.mu.Unlock()
+
 	if verdict == queue.RunsAgain {
 		return l.name(id) + " is being configured, and will be configured again afterwards.", l.commit(id)
 	}
@@ -122,10 +125,12 @@ func (l *leader) dryRun(ctx context.Context, id string, local bool) (*api.Helper
 	if !l.connected(id) {
 		return nil, api.Refuse(l.name(id)+" is offline", "For details, run: pacectl show "+l.name(id))
 	}
+
 	out, err := l.newRun(ctx, id, l.record(id)).try()
 	if err == nil {
 		return out, nil
 	}
+
 	text := classify(err).Error
 	if failure, ok := errors.AsType[*helperError](err); ok && local {
 		text += failure.stderr
@@ -135,6 +140,7 @@ func (l *leader) dryRun(ctx context.Context, id string, local bool) (*api.Helper
 	return nil, api.Refuse(text, "Nothing was changed. Fix this, then run: pacectl apply "+l.name(id)+" --dry-run")
 }
 
+// try is provision for a dry run: the machine validates the answer, but does not store it.
 func (r *run) try() (*api.HelperRun, error) {
 	if err := r.probe(); err != nil {
 		return nil, err
@@ -142,19 +148,23 @@ func (r *run) try() (*api.HelperRun, error) {
 	if err := r.collect(); err != nil {
 		return nil, err
 	}
-	out, start := &api.HelperRun{V: api.DocumentVersion, Input: r.input()}, time.Now()
-	a, err := r.helper.run(r.ctx, out.Input)
+
+	out := &api.HelperRun{V: api.DocumentVersion, Input: r.input()}
+	start := time.Now()
+	reply, err := r.helper.run(r.ctx, out.Input)
 	if err != nil {
 		return nil, err
 	}
 	out.TookMS = time.Since(start).Milliseconds()
-	if !a.Defer && !a.Shutdown {
-		body := a.body()
+
+	if !reply.Defer && !reply.Shutdown {
+		body := reply.body()
 		body.DryRun = true
 		err = r.step(wire.StepConfigure, body, &struct{}{})
 	}
-	a.redact()
-	out.Output = encode(a)
+
+	reply.redact()
+	out.Output = encode(reply)
 	return out, err
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -25,6 +26,7 @@ const (
 	stepTimeout      = 10 * time.Second
 	configureTimeout = 30 * time.Second
 	maxErrorText     = 4096 // characters; a machine writes its own errors
+	bootIDSize       = 16   // bytes
 )
 
 var queryBackoff = limit.Backoff{First: 5 * time.Millisecond, Max: 200 * time.Millisecond}
@@ -34,15 +36,16 @@ type unreachable struct{ error }
 
 // classify turns the error of a run into its result.
 func classify(err error) queue.Result {
-	r := queue.Result{Outcome: queue.Error, Error: wire.Printable(fmt.Sprintf("%.*s", maxErrorText, err))}
-	_, r.Unreachable = errors.AsType[unreachable](err)
+	result := queue.Result{Outcome: queue.Error, Error: wire.Printable(fmt.Sprintf("%.*s", maxErrorText, err))}
+	_, result.Unreachable = errors.AsType[unreachable](err)
+
 	if refusal, ok := errors.AsType[*wire.Error](err); ok {
 		switch refusal.Code {
 		case wire.CodeBusy, wire.CodeRosterNotApplied, wire.CodeNotMember, wire.CodeLeaseRefused:
-			r.Outcome = queue.NotReady
+			result.Outcome = queue.NotReady
 		}
 	}
-	return r
+	return result
 }
 
 // run is one attempt to configure a machine.
@@ -61,10 +64,13 @@ type run struct {
 }
 
 func (s *Service) newRun(ctx context.Context, id string, record fleet.Provision) *run {
-	v := s.node.View()
-	m, _ := v.Member(id)
-	m.ID, m.Provision = id, record
-	return &run{Service: s, ctx: ctx, member: m, lease: wire.Lease{FleetID: v.FleetID(), Epoch: v.Epoch()}}
+	view := s.node.View()
+	member, _ := view.Member(id)
+	member.ID = id // The machine may just have been removed.
+	member.Provision = record
+
+	lease := wire.Lease{FleetID: view.FleetID(), Epoch: view.Epoch()}
+	return &run{Service: s, ctx: ctx, member: member, lease: lease}
 }
 
 // enter starts a stage. Call leave once the stage has succeeded.
@@ -84,6 +90,7 @@ func (r *run) probe() (err error) {
 	if r.status.Busy {
 		return api.Busy("it is still writing an earlier configuration", "")
 	}
+
 	r.lease.Token = r.status.Token
 	r.leave()
 	return nil
@@ -94,39 +101,52 @@ func (r *run) provision() (queue.Result, error) {
 	if err := r.collect(); err != nil {
 		return queue.Result{}, err
 	}
+	reply, err := r.askHelper()
+	if err != nil {
+		return queue.Result{}, err
+	}
+
+	switch {
+	case reply.Defer:
+		result := queue.Result{Outcome: queue.Deferred, RetryAfter: reply.retryAfter()}
+		if reply.Msg != "" {
+			result.Error = fmt.Sprintf("the helper deferred it: %q", reply.Msg)
+		}
+		return result, nil
+	case reply.Shutdown:
+		err := r.step(wire.StepShutdown, wire.ShutdownBody{Msg: reply.Msg}, &struct{}{})
+		return queue.Result{Outcome: queue.ShutDown}, err
+	case reply.Upgrade != "" && !r.runsVersion(reply.Upgrade):
+		return r.upgrade(reply.Upgrade)
+	}
+	return r.configure(reply.body())
+}
+
+func (r *run) askHelper() (*answer, error) {
 	r.enter(queue.StageHelper)
 	start := time.Now()
-	a, err := r.helper.run(r.ctx, r.input())
+	reply, err := r.helper.run(r.ctx, r.input())
 	if r.helper.argv != nil {
 		r.cfg.Metrics.Observe(metrics.ProvisionHelperSeconds, time.Since(start))
 	}
 	if err != nil {
-		return queue.Result{}, r.helperFailed(err)
+		return nil, r.helperFailed(err)
 	}
 	r.leave()
+	return reply, nil
+}
 
-	switch {
-	case a.Defer:
-		result := queue.Result{Outcome: queue.Deferred, RetryAfter: a.retryAfter()}
-		if a.Msg != "" {
-			result.Error = fmt.Sprintf("the helper deferred it: %q", a.Msg)
-		}
-		return result, nil
-	case a.Shutdown:
-		err := r.step(wire.StepShutdown, wire.ShutdownBody{Msg: a.Msg}, &struct{}{})
-		return queue.Result{Outcome: queue.ShutDown}, err
-	case a.Upgrade != "" && !r.runsVersion(a.Upgrade):
-		return r.upgrade(a.Upgrade)
-	}
-
+// configure has the machine store its configuration.
+func (r *run) configure(body wire.ConfigureBody) (queue.Result, error) {
 	var configured wire.ConfigureAnswer
-	if err := r.step(wire.StepConfigure, a.body(), &configured); err != nil {
+	if err := r.step(wire.StepConfigure, body, &configured); err != nil {
 		return queue.Result{}, err
 	}
-	if !isHex(configured.Digest, 32) {
+	if !isHex(configured.Digest, sha256.Size) {
 		return queue.Result{}, errors.New("it reported an invalid digest")
 	}
-	r.enter(queue.StageConfirm)
+
+	r.enter(queue.StageConfirm) // leader.report leaves this stage, after the commit.
 	return queue.Result{Outcome: queue.Provisioned, Digest: configured.Digest}, nil
 }
 
@@ -141,6 +161,7 @@ func (r *run) collect() error {
 	if !r.cfg.Options.PKI {
 		return nil
 	}
+
 	r.csr = &wire.CSRAnswer{}
 	if err := r.step(wire.StepCSR, struct{}{}, r.csr); err != nil {
 		return err
@@ -159,7 +180,9 @@ func (r *run) helperFailed(err error) error {
 		return err
 	}
 	r.count(metrics.ProvisionHelperErrors.With(failure.reason))
-	if r.stderr = failure.stderr; r.stderr != "" {
+
+	r.stderr = failure.stderr
+	if r.stderr != "" {
 		err = fmt.Errorf("%w; the leader's log has its output", err)
 	}
 	return err
@@ -202,6 +225,7 @@ func (r *run) step(step string, body, out any) error {
 	if err != nil {
 		return err
 	}
+
 	if !answer.OK {
 		return fmt.Errorf("%s failed on the machine: %s", step, cmp.Or(answer.Error, "no reason given"))
 	}
@@ -217,18 +241,21 @@ func (s *Service) query(ctx context.Context, id string) (wire.QueryAnswer, error
 	if id == s.node.ID() {
 		return s.cfg.Agent.Query(), nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	for failures := 1; ; failures++ {
 		var status wire.QueryAnswer
 		err := s.call(ctx, id, "query", wire.VerbQuery, nil, &status)
-		if err == nil && !isHex(status.BootID, 16) {
+		if err == nil && !isHex(status.BootID, bootIDSize) {
 			err = errors.New("it reported an invalid boot id")
 		}
 		if err == nil {
 			return status, nil
 		}
-		if classify(err).Outcome != queue.NotReady || !limit.Sleep(ctx, queryBackoff.Delay(failures, 0)) {
+
+		notReady := classify(err).Outcome == queue.NotReady
+		if !notReady || !limit.Sleep(ctx, queryBackoff.Delay(failures, 0)) {
 			return wire.QueryAnswer{}, err
 		}
 	}
@@ -239,12 +266,14 @@ func (s *Service) call(ctx context.Context, id, rpc string, verb wire.Verb, payl
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	start := time.Now()
 	answer, err := s.node.Call(ctx, id, verb, payload)
 	s.cfg.Metrics.Observe(metrics.ProvisionRPCSeconds.With(rpc), time.Since(start))
 	if err == nil {
 		return json.Unmarshal(answer, out)
 	}
+
 	s.count(metrics.ProvisionRPCErrors.With(rpc))
 	if _, refused := errors.AsType[*wire.Error](err); refused {
 		return fmt.Errorf("%s was refused: %w", rpc, err)
@@ -255,6 +284,7 @@ func (s *Service) call(ctx context.Context, id, rpc string, verb wire.Verb, payl
 	return unreachable{err}
 }
 
+// isHex reports whether s is exactly size bytes in lower-case hex.
 func isHex(s string, size int) bool {
 	b, err := hex.DecodeString(s)
 	return err == nil && len(b) == size && s == strings.ToLower(s)

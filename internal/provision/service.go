@@ -86,17 +86,24 @@ type Service struct {
 
 // New returns a Service. It fails if --provision-default is invalid.
 func New(cfg Config) (*Service, error) {
-	o := &cfg.Options
-	o.Interval = max(o.Interval, time.Minute)
-	o.Workers = cmp.Or(o.Workers, runtime.NumCPU())
-	o.Queue = cmp.Or(o.Queue, fleet.MaxMembers)
-	o.HelperTimeout = cmp.Or(o.HelperTimeout, 10*time.Second)
-	o.Component = cmp.Or(o.Component, wire.ComponentProvision)
-	h, err := newHelper(*o)
+	options := &cfg.Options
+	options.Interval = max(options.Interval, time.Minute)
+	options.Workers = cmp.Or(options.Workers, runtime.NumCPU())
+	options.Queue = cmp.Or(options.Queue, fleet.MaxMembers)
+	options.HelperTimeout = cmp.Or(options.HelperTimeout, 10*time.Second)
+	options.Component = cmp.Or(options.Component, wire.ComponentProvision)
+
+	answers, err := newHelper(*options)
 	if err != nil {
 		return nil, err
 	}
-	s := &Service{cfg: cfg, node: cfg.Node, log: limit.NewLog(cfg.Logger), helper: h, withHelper: map[string]bool{}}
+	s := &Service{
+		cfg:        cfg,
+		node:       cfg.Node,
+		log:        limit.NewLog(cfg.Logger),
+		helper:     answers,
+		withHelper: map[string]bool{},
+	}
 	s.checkHelper()
 	return s, nil
 }
@@ -132,12 +139,13 @@ func (s *Service) Changed() {
 }
 
 // Announced handles a member's announcement, which is also its startup event. It never blocks.
-func (s *Service) Announced(id string, a wire.Announce) {
+func (s *Service) Announced(id string, event wire.Announce) {
 	if id == s.node.ID() {
 		return
 	}
+
 	s.healthMu.Lock()
-	if a.Provisions {
+	if event.Provisions {
 		s.withHelper[id] = true
 	} else {
 		delete(s.withHelper, id)
@@ -146,45 +154,60 @@ func (s *Service) Announced(id string, a wire.Announce) {
 	s.updateHealth()
 
 	// The component selects only events. A discovery round finds the other machines too.
-	if l := s.leader.Load(); l != nil && a.Agent.Component == s.cfg.Options.Component {
-		l.found(queue.Request{ID: id, Source: queue.SourceEvent}, a.Agent)
+	if l := s.leader.Load(); l != nil && event.Agent.Component == s.cfg.Options.Component {
+		l.found(queue.Request{ID: id, Source: queue.SourceEvent}, event.Agent)
 	}
 }
 
-// updateHealth reports why machines are not configured. A fleet without any helper is normal.
+// updateHealth reports why machines are not configured.
 func (s *Service) updateHealth() {
 	missing := conditions.ProvisioningHelperMissing
 	paused := conditions.ProvisioningPaused
+
 	s.healthMu.Lock()
 	defer s.healthMu.Unlock()
-	v, board, problem := s.node.View(), s.cfg.Board, s.helperProblem()
+	view := s.node.View()
+	board := s.cfg.Board
 
-	self, _ := v.Member(s.node.ID())
-	broken := problem != nil && self.Role == fleet.RoleVoter
-	if broken && errors.Is(problem, errNoHelper) {
-		broken = false
-		for _, voter := range v.Voters() {
-			broken = broken || s.withHelper[voter.ID]
-		}
-	}
-	if broken {
+	problem := s.voterProblem(view)
+	if problem != nil {
 		board.Raise(missing, fmt.Sprint("This voter cannot provision machines when it leads: ", problem))
 	} else {
 		board.Clear(missing)
 	}
 
-	switch leads := s.leader.Load() != nil; {
-	case leads && v.Len() > 1 && v.Bool(fleet.SettingProvisionPaused):
+	leadsOthers := s.leader.Load() != nil && view.Len() > 1
+	switch {
+	case leadsOthers && view.Bool(fleet.SettingProvisionPaused):
 		detail := "The rollout is paused"
-		if by := pausedBy(v); by != nil && by.Reason != "" {
+		if by := pausedBy(view); by != nil && by.Reason != "" {
 			detail += ": " + by.Reason
 		}
 		board.RaiseWith(paused, detail, "pacectl rollout resume")
-	case leads && v.Len() > 1 && broken:
+	case leadsOthers && problem != nil:
 		board.Raise(paused, fmt.Sprint("Provisioning has stopped: ", problem))
 	default:
 		board.Clear(paused)
 	}
+}
+
+// voterProblem returns why this voter could not provision as the leader, or nil. The caller holds healthMu.
+func (s *Service) voterProblem(view *fleet.View) error {
+	if self, _ := view.Member(s.node.ID()); self.Role != fleet.RoleVoter {
+		return nil
+	}
+	problem := s.helperProblem()
+	if !errors.Is(problem, errNoHelper) {
+		return problem
+	}
+
+	// Having no helper is normal, unless another voter has one.
+	for _, voter := range view.Voters() {
+		if s.withHelper[voter.ID] {
+			return problem
+		}
+	}
+	return nil
 }
 
 // Measure sets the gauges for one scrape.
@@ -196,6 +219,7 @@ func (s *Service) Measure(out *metrics.Snapshot) {
 	if l == nil {
 		return
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	stats := l.queue.Stats(time.Now())

@@ -44,17 +44,22 @@ func (s *Service) askLeader(ctx context.Context, r api.Request) ([]byte, error) 
 }
 
 func (s *Service) list(view api.View) api.QueueList {
-	v := s.node.View()
+	state := s.node.View()
 	out := api.QueueList{V: api.DocumentVersion, View: view, Entries: []api.QueueEntry{}}
-	if v.Bool(fleet.SettingProvisionPaused) {
-		out.Paused, out.Why, out.By = true, "an operator paused it", pausedBy(v)
+
+	if state.Bool(fleet.SettingProvisionPaused) {
+		out.Paused = true
+		out.Why = "an operator paused it"
+		out.By = pausedBy(state)
 	} else if problem := s.helperProblem(); view.Leads && problem != nil {
-		out.Paused, out.Why = true, problem.Error()
+		out.Paused = true
+		out.Why = problem.Error()
 	}
 	if by := out.By; by != nil {
 		who := api.Word(cmp.Or(by.ByName, by.By))
 		out.Why += " (" + strings.TrimSuffix(who+": "+api.Sentence(by.Reason), ": ") + ")"
 	}
+
 	if view.Mode == "learner" {
 		where := "a voter"
 		if leader := s.node.LeaderID(); leader != "" {
@@ -62,11 +67,12 @@ func (s *Service) list(view api.View) api.QueueList {
 		}
 		out.Note = learnerNote + ". To see all machines, run pacectl queue on " + where
 	}
-	for m := range v.Members() {
-		e := s.entry(m)
-		hasNews := e.State != queue.StateNone || e.Why != ""
-		if hasNews && (view.Mode != "learner" || m.ID == s.node.ID()) {
-			out.Entries = append(out.Entries, e)
+
+	for member := range state.Members() {
+		entry := s.entry(member)
+		hasNews := entry.State != queue.StateNone || entry.Why != ""
+		if hasNews && (view.Mode != "learner" || member.ID == s.node.ID()) {
+			out.Entries = append(out.Entries, entry)
 		}
 	}
 	return out
@@ -81,6 +87,7 @@ func (s *Service) show(ctx context.Context, view api.View, id string) (api.Queue
 	case view.Mode == "learner" && !self:
 		return api.QueueShow{}, api.Refuse(learnerNote, "Run this on a voter. To find one, run: pacectl machines")
 	}
+
 	out := api.QueueShow{
 		V: api.DocumentVersion, View: view, Entry: s.entry(m), Outcomes: []api.QueueOutcome{},
 		BootID: m.Provision.BootID, Digest: m.Provision.ConfigDigest,
@@ -92,7 +99,10 @@ func (s *Service) show(ctx context.Context, view api.View, id string) (api.Queue
 	if status := s.cfg.Agent.Status(); self && status.Wants {
 		out.Wants = status.Why
 	}
-	if self && !view.Leads || view.Leads && m.Deployment.Tried.Serial != 0 {
+
+	ownOutput := self && !view.Leads
+	hasApplied := m.Deployment.Tried.Serial != 0
+	if ownOutput || (view.Leads && hasApplied) {
 		out.Output = s.cfg.Rollout.Output(ctx, id)
 	}
 	return out, nil
@@ -100,16 +110,16 @@ func (s *Service) show(ctx context.Context, view api.View, id string) (api.Queue
 
 // pausedBy returns who paused the rollout and why, or nil if the audit log no longer has it.
 // The reason is in an entry of its own, after that of the setting.
-func pausedBy(v *fleet.View) *api.QueuePause {
+func pausedBy(state *fleet.View) *api.QueuePause {
 	reason := ""
-	for _, e := range slices.Backward(v.Audit()) {
-		if e.What == "queue-pause" {
-			reason = e.Detail
+	for _, entry := range slices.Backward(state.Audit()) {
+		if entry.What == "queue-pause" {
+			reason = entry.Detail
 		}
-		if e.What == "set" && e.Detail == fleet.SettingProvisionPaused+"=true" {
-			key, _ := identity.ParsePublicKey(e.By)
-			m, _ := v.ByKey(key)
-			return &api.QueuePause{By: e.By, ByName: m.Name, At: e.At, Reason: reason}
+		if entry.What == "set" && entry.Detail == fleet.SettingProvisionPaused+"=true" {
+			key, _ := identity.ParsePublicKey(entry.By)
+			member, _ := state.ByKey(key)
+			return &api.QueuePause{By: entry.By, ByName: member.Name, At: entry.At, Reason: reason}
 		}
 	}
 	return nil

@@ -249,10 +249,10 @@ func (q *Queue) Start(now time.Time, job Job) Verdict {
 	return Accepted
 }
 
-// Prune drops the machines that are not members in v.
-func (q *Queue) Prune(v *fleet.View) {
+// Prune drops the machines that are no longer members.
+func (q *Queue) Prune(view *fleet.View) {
 	for id, m := range q.machines {
-		if _, member := v.Member(id); !member {
+		if _, member := view.Member(id); !member {
 			q.setPhase(m, idle)
 			delete(q.machines, id)
 			delete(q.failing, id)

@@ -1,24 +1,45 @@
 package queue
 
 import (
+	"fmt"
+	"slices"
 	"time"
 
 	"pace-node/internal/fleet"
 )
 
 // State is where a machine is in the queue, as operators see it.
-type State string
+type State uint8
 
 // The states. Only the leader knows that a machine is running or delayed.
 const (
-	StateRunning    State = "running"
-	StateWaiting    State = "waiting"
-	StateDelayed    State = "delayed"     // it restarted within its RestartDelay
-	StateDeferred   State = "deferred"    // by the helper, or for an upgrade
-	StateBackingOff State = "backing off" // it failed, and will be retried
-	StateConfirmed  State = "confirmed"
-	StateNone       State = "none"
+	StateNone State = iota
+	StateRunning
+	StateWaiting
+	StateDelayed    // it restarted within its RestartDelay
+	StateDeferred   // by the helper, or for an upgrade
+	StateBackingOff // it failed, and will be retried
+	StateConfirmed
 )
+
+// StateNames has the word for each State.
+var StateNames = []string{"none", "running", "waiting", "delayed", "deferred", "backing off", "confirmed"}
+
+// String returns the state's word.
+func (s State) String() string { return StateNames[s] }
+
+// MarshalText implements encoding.TextMarshaler.
+func (s State) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (s *State) UnmarshalText(text []byte) error {
+	index := slices.Index(StateNames, string(text))
+	if index < 0 {
+		return fmt.Errorf("unknown queue state %.32q", text)
+	}
+	*s = State(index)
+	return nil
+}
 
 // StateOf returns a machine's state according to its record.
 func StateOf(record fleet.Provision) State {

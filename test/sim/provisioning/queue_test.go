@@ -10,6 +10,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/join/formation"
+	"pace-node/internal/provision/queue"
 	"pace-node/test/sim"
 )
 
@@ -35,7 +36,7 @@ func TestEachMachineIsProvisionedOnceAndAtOnce(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		s.Now(a.Counts(provisioned, 3), a.Counts("pace_provision_waiting_nodes", 0))
 		for _, m := range s.Machines {
-			s.Equal(a.QueueEntry(m).State, "confirmed")
+			s.Equal(a.QueueEntry(m).State, queue.StateConfirmed)
 		}
 	})
 }
@@ -128,7 +129,7 @@ func TestQueueIsShownOnOtherMembers(t *testing.T) {
 			return func() bool {
 				list, entry := m.QueueList(), m.QueueEntry(learner)
 				return len(list.Entries) == entries && list.View.Leads == fromLeader &&
-					entry.State == "deferred" && entry.DueMS != nil
+					entry.State == queue.StateDeferred && entry.DueMS != nil
 			}
 		}
 		s.Soon(shows(leader, 3, true), shows(voter, 3, true), shows(learner, 1, false))

@@ -1,0 +1,114 @@
+package provision
+
+import (
+	"sync"
+	"time"
+
+	"pace-node/internal/api/metrics"
+	"pace-node/internal/provision/queue"
+	"pace-node/internal/wire"
+)
+
+// discover runs a round at once, at each interval, and after each pause.
+func (l *leader) discover() {
+	for {
+		l.mu.Lock()
+		l.prune() // followState misses a removal that coincides with a join.
+		paused := l.notePause()
+		l.mu.Unlock()
+
+		var next <-chan time.Time
+		if !paused {
+			next = time.After(l.cfg.Options.Interval)
+			l.round()
+		} else if l.HasHelper() { // A fleet without a helper is normal.
+			l.log.Info("paused", "Skipping discovery, because provisioning is paused", "event", "discovery-skipped")
+		}
+		if !l.wakeRound.Wait(l.term, next) {
+			return
+		}
+	}
+}
+
+// round queries all connected members. Each answer is queued as it arrives, so nothing waits for silent machines.
+func (l *leader) round() {
+	l.count(metrics.ProvisionDiscoverCycles)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+
+	slots := make(semaphore, parallelQueries)
+	for member := range l.node.View().Members() {
+		id := member.ID
+		// A new member must announce itself first, because the helper reads its labels.
+		announced := member.Arrived || id == l.node.ID()
+		if !announced || !l.connected(id) {
+			continue
+		}
+
+		release, ok := slots.acquire(l.term)
+		if !ok {
+			return
+		}
+		wg.Go(func() {
+			defer release()
+			slow := time.AfterFunc(slowQuery, release)
+			defer slow.Stop()
+
+			asked := time.Now()
+			if status, err := l.query(l.term, id); err == nil {
+				l.found(queue.Request{ID: id, Source: queue.SourceDiscovery, Age: time.Since(asked)}, status)
+			}
+		})
+	}
+}
+
+// found queues a machine if its status calls for a run.
+func (l *leader) found(request queue.Request, status wire.QueryAnswer) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	if !l.queue.Needs(request.ID, status) {
+		return
+	}
+	if l.notePause() {
+		l.refused(request.ID, queue.Paused)
+		return
+	}
+	request.BootID = status.BootID
+	l.add(request)
+}
+
+// add adds a request to the queue, and counts the verdict. The caller holds mu.
+func (l *leader) add(request queue.Request) queue.Verdict {
+	verdict := l.queue.Add(time.Now(), request)
+	record := l.queue.Record(request.ID)
+	switch {
+	case verdict != queue.Accepted && verdict != queue.RunsAgain:
+		l.refused(request.ID, verdict)
+	case request.Source == queue.SourceDiscovery:
+		l.count(metrics.ProvisionDiscovered)
+	case request.Source == queue.SourceEvent:
+		l.count(metrics.ProvisionEventDiscovered)
+	case request.Source == queue.SourceRetry && record.Attempts > 0:
+		l.count(metrics.ProvisionRetries.With(record.Stage))
+	}
+
+	l.wakeDispatcher.Send()
+	return verdict
+}
+
+// refused counts a refusal. It also logs those that mean that the leader cannot keep up.
+func (l *leader) refused(id string, verdict queue.Verdict) {
+	l.count(metrics.ProvisionRefused.With(string(verdict)))
+
+	switch verdict {
+	case queue.Full:
+		l.log.Warn("full", "The provisioning queue is full. Retrying. If this continues, raise --provision-queue",
+			"event", "queue-full", "id", id)
+	case queue.Stale:
+		if _, member := l.node.View().Member(id); member {
+			l.log.Warn("stale", "A machine waited too long. Retrying. If this continues, raise --provision-workers",
+				"event", "queue-stale", "id", id)
+		}
+	}
+}

@@ -1,0 +1,201 @@
+package provision
+
+import (
+	"cmp"
+	"sync"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/metrics"
+	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
+	"pace-node/internal/provision/queue"
+)
+
+// dispatch starts a goroutine for each job, until the term ends. A job holds a slot until it gets a worker.
+func (l *leader) dispatch(wg *sync.WaitGroup) {
+	slots := make(semaphore, parallelQueries)
+	for {
+		release, ok := slots.acquire(l.term)
+		if !ok {
+			return
+		}
+
+		if job, ok, retry := l.take(); ok {
+			wg.Go(func() { l.process(job, release) })
+		} else {
+			release()
+			l.wakeDispatcher.Wait(l.term, retry)
+		}
+	}
+}
+
+// take returns the next job. If there is none, it returns a timer for the next retry, or nil.
+func (l *leader) take() (job queue.Job, ok bool, retry <-chan time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.notePause() {
+		return job, false, nil
+	}
+
+	for _, request := range l.queue.Due(time.Now()) {
+		l.add(request)
+	}
+	job, ok = l.queue.Take()
+	if at, scheduled := l.queue.NextDue(); scheduled && !ok {
+		retry = time.After(time.Until(at))
+	}
+	return job, ok, retry
+}
+
+// process runs a job, and commits its result.
+func (l *leader) process(job queue.Job, releaseSlot func()) {
+	r := l.newRun(l.term, job.ID, job.Record)
+	result, err := l.attempt(job, r, releaseSlot)
+	if l.term.Err() != nil {
+		return // This is not the machine's fault, and the next leader will find it.
+	}
+	if err != nil {
+		result = classify(err)
+	}
+	result.Stage = *r.stage.Load()
+	result.BootID = r.status.BootID
+
+	l.mu.Lock()
+	result.Outcome = l.queue.Finish(time.Now(), job, result)
+	l.updateFailing()
+	l.mu.Unlock()
+	l.wakeDispatcher.Send()
+
+	if result.Outcome != "" && l.commitResult(job.ID) {
+		l.report(job, r, result)
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.running[job.ID] == r { // The next run may have started during the commit.
+		delete(l.running, job.ID)
+	}
+}
+
+// attempt probes a machine before it takes a worker, so that offline machines occupy none.
+func (l *leader) attempt(job queue.Job, r *run, releaseSlot func()) (queue.Result, error) {
+	defer releaseSlot()
+	slow := time.AfterFunc(slowQuery, releaseSlot)
+	err := r.probe()
+	slow.Stop()
+
+	l.mu.Lock()
+	needed := l.queue.Needs(job.ID, r.status)
+	asked := l.queue.Record(job.ID).Asked
+	l.mu.Unlock()
+	switch {
+	case err != nil:
+		return queue.Result{}, err
+	case !needed:
+		return queue.Result{Outcome: queue.Unneeded}, nil
+	case r.status.Exempt && !asked: // If an operator asked, the machine's refusal becomes the result.
+		return queue.Result{Outcome: queue.Exempt}, nil
+	}
+
+	releaseWorker, ok := l.workers.acquire(l.term)
+	if !ok {
+		return queue.Result{}, l.term.Err()
+	}
+	defer releaseWorker()
+	releaseSlot()
+
+	if !l.start(job, r) {
+		return queue.Result{Outcome: queue.Skipped}, nil
+	}
+	return r.provision()
+}
+
+// start reports whether a job may still run, now that it has a worker.
+func (l *leader) start(job queue.Job, r *run) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	if l.paused() {
+		return false
+	}
+	if verdict := l.queue.Start(time.Now(), job); verdict != queue.Accepted {
+		l.refused(job.ID, verdict)
+		return false
+	}
+	l.running[job.ID] = r
+	return true
+}
+
+// commit writes a machine's record to the fleet's state.
+// It reads the record only after the previous commit has ended, so an older record never overwrites a newer one.
+func (l *leader) commit(id string) error {
+	l.mu.Lock()
+	if l.commits[id] == nil {
+		l.commits[id] = make(semaphore, 1)
+	}
+	turn := l.commits[id]
+	l.mu.Unlock()
+
+	release, ok := turn.acquire(l.term)
+	if !ok {
+		return l.node.NotLeader()
+	}
+	defer release()
+	return l.node.Propose(l.term, fleet.ProvisionUpdate(id, l.record(id)))
+}
+
+func (l *leader) record(id string) fleet.Provision {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.queue.Record(id)
+}
+
+// commitResult retries commit until it succeeds, the machine is removed, or the term ends.
+func (l *leader) commitResult(id string) bool {
+	for failures := 1; ; failures++ {
+		err := l.commit(id)
+		if err == nil {
+			return true
+		}
+
+		if _, member := l.node.View().Member(id); !member {
+			return false
+		}
+		if !limit.Sleep(l.term, commitBackoff.Delay(failures, 0)) {
+			return false
+		}
+		l.log.Warn("commit", "Cannot record the result for "+l.name(id)+". Retrying", "id", id, "error", err.Error())
+	}
+}
+
+// report counts and logs a committed result.
+func (l *leader) report(job queue.Job, r *run, result queue.Result) {
+	switch result.Outcome {
+	case queue.Provisioned:
+		r.leave()
+		l.cfg.Metrics.Observe(metrics.ProvisionDurationSeconds, time.Since(job.Added))
+		l.count(metrics.ProvisionProvisioned)
+		if job.ID != l.node.ID() { // The agent has logged this machine's own configuration.
+			l.cfg.Logger.Info("Configured "+api.Word(cmp.Or(r.member.Name, job.ID)),
+				"event", "provisioned", "id", job.ID, "digest", result.Digest)
+		}
+
+	case queue.Deferred:
+		l.count(metrics.ProvisionDeferred)
+
+	case queue.ShutDown:
+		l.count(metrics.ProvisionShutdowns)
+
+	case queue.Error:
+		l.count(metrics.ProvisionErrors.With(result.Stage))
+		if result.Unreachable {
+			l.count(metrics.ProvisionUnreachable)
+		}
+		name := l.name(job.ID)
+		cause := result.Error + r.stderr
+		l.log.Warn("failed "+job.ID, "Cannot configure "+name+": "+cause+". For details, run: pacectl show "+name,
+			"event", "provision-failed", "id", job.ID, "stage", result.Stage, "error", cause,
+			"attempt", job.Record.Attempts+1)
+	}
+}
