@@ -38,10 +38,12 @@ func (a *app) keyCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			return a.print(node, func(t *text) {
 				t.line("The key of %s:", node.Name)
 				t.key(node.PublicKey)
-				if node.Joining != nil && node.Joining.HeardMS != nil && !joinFails(node.Conditions) {
+				leaderAnswered := node.Joining != nil && node.Joining.HeardMS != nil
+				if leaderAnswered && !joinFails(node.Conditions) {
 					t.line("It is waiting for approval. %s", approvalHint(node.Joining))
 				}
 			})
@@ -63,6 +65,7 @@ func (a *app) approveCmd() *cobra.Command {
 	onlyList := cmd.Flags().Bool("list", false, "list the join requests and change nothing")
 	allFor := cmd.Flags().String("all-for", "", "auto-approve joins for `DURATION` (up to 24h), or off")
 	cmd.MarkFlagsMutuallyExclusive("key", "list", "all-for")
+
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if cmd.Flags().Changed("all-for") {
 			if err := takes(0, 0)(cmd, args); err != nil {
@@ -70,6 +73,7 @@ func (a *app) approveCmd() *cobra.Command {
 			}
 			return a.done(a.autoApprove(*allFor))
 		}
+
 		all, waiting, err := a.joinRequests(args)
 		switch {
 		case err != nil:
@@ -100,6 +104,7 @@ func (a *app) joinRequests(args []string) (*api.EnrollList, []joinRequest, error
 	if len(args) == 0 {
 		return all, filter(all.Rows, func(r joinRequest) bool { return r.Decision == api.DecisionWaiting }), nil
 	}
+
 	named := filter(all.Rows, func(r joinRequest) bool {
 		open := r.Decision == api.DecisionWaiting || r.Decision == api.DecisionRejected
 		return open && refersTo(args[0], r.ID, r.Name)
@@ -122,6 +127,7 @@ func (a *app) printRequests(t *text, all *api.EnrollList, waiting []joinRequest)
 		}
 		return
 	}
+
 	t.table(each(waiting, func(r joinRequest) []styled {
 		return []styled{bold(requestName(r)), dim(ago(r.AgeMS)), plain(r.Source), plain(r.Key)}
 	}), 4, "NAME", "ASKED", "FROM", "KEY")
@@ -145,30 +151,50 @@ func warnAbout(t *text, r joinRequest) {
 
 // review asks about each request. Only the whole word "yes" approves.
 func (a *app) review(waiting []joinRequest) error {
-	for i, r := range waiting {
-		t := &text{Terminal: a.Terminal}
-		position := pick(len(waiting) > 1, fmt.Sprintf("%d of %d: ", i+1, len(waiting)), "")
-		t.line("%s%s asked to join %s, from %s.", position, bold(requestName(r)), ago(r.AgeMS), r.Source)
-		warnAbout(t, r)
-		t.line("Run \"pacectl key\" on it. It must show exactly this:")
-		t.key(r.Key)
-		fmt.Fprint(a.Stderr, pick(i > 0, "\n", ""), t.String())
-		answer, ok := a.ask("Does it match? (yes, no, Enter to skip) ")
-		for ok && answer != "yes" && answer != "no" && answer != "" {
-			answer, ok = a.ask("Type yes or no, or press Enter to skip: ")
-		}
+	for i, request := range waiting {
+		a.presentRequest(request, i+1, len(waiting))
+		answer, ok := a.askIfKeyMatches()
 		if !ok {
 			return exitStatus(config.ExitFailed)
 		}
 		if answer == "" {
 			continue
 		}
-		op := pick(answer == "yes", api.Approve, api.Reject)
-		if err := a.done(a.decide(op, r.ID, r.Key)); err != nil {
+
+		decision := api.Reject
+		if answer == "yes" {
+			decision = api.Approve
+		}
+		if err := a.done(a.decide(decision, request.ID, request.Key)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (a *app) presentRequest(request joinRequest, number, total int) {
+	t := &text{Terminal: a.Terminal}
+	if number > 1 {
+		t.line("")
+	}
+	if total > 1 {
+		fmt.Fprintf(t, "%d of %d: ", number, total)
+	}
+
+	t.line("%s asked to join %s, from %s.", bold(requestName(request)), ago(request.AgeMS), request.Source)
+	warnAbout(t, request)
+	t.line("Run \"pacectl key\" on it. It must show exactly this:")
+	t.key(request.Key)
+	fmt.Fprint(a.Stderr, t.String())
+}
+
+// askIfKeyMatches asks until the answer is "yes", "no" or "".
+func (a *app) askIfKeyMatches() (answer string, ok bool) {
+	answer, ok = a.ask("Does it match? (yes, no, Enter to skip) ")
+	for ok && answer != "yes" && answer != "no" && answer != "" {
+		answer, ok = a.ask("Type yes or no, or press Enter to skip: ")
+	}
+	return answer, ok
 }
 
 // parseKey reads a public key, with or without the spaces between its groups.
@@ -185,6 +211,7 @@ func (a *app) approveByKey(waiting []joinRequest, typed string) (*api.Done, erro
 	if err != nil {
 		return nil, err
 	}
+
 	for _, r := range waiting {
 		if r.Key == key.String() {
 			return a.decide(api.Approve, r.ID, r.Key)
@@ -207,11 +234,12 @@ func (a *app) autoApprove(typed string) (*api.Done, error) {
 	if typed == "off" {
 		return call(a, api.StopAutoApprove, api.None{})
 	}
-	d, err := config.ParseDuration(typed)
-	if err != nil || d <= 0 {
+
+	window, err := config.ParseDuration(typed)
+	if err != nil || window <= 0 {
 		return nil, usageError("Use a duration such as 15m, or off.", "invalid duration %q", typed)
 	}
-	seconds := (d-1)/time.Second + 1
+	seconds := (window-1)/time.Second + 1 // rounded up
 	return call(a, api.StartAutoApprove, api.AutoApproveRequest{Seconds: uint64(seconds)})
 }
 
@@ -222,10 +250,12 @@ func (a *app) rejectCmd() *cobra.Command {
 	}
 	all := cmd.Flags().Bool("all", false, "clear all join requests; the machines may ask again at once")
 	cmd.Args = oneUnless("all")
+
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if *all {
 			return a.done(call(a, api.ClearJoins, api.None{}))
 		}
+
 		_, named, err := a.joinRequests(args)
 		if err != nil {
 			return err

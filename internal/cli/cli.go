@@ -63,6 +63,8 @@ func Run(ctx context.Context, env Env, args []string) int {
 	args = decodeArguments(args)
 	root := a.commands()
 	root.SetArgs(append([]string{}, args...)) // cobra reads os.Args if given nil
+
+	// Cobra returns its own errors and those of a command alike. Errors before this hook are usage errors.
 	parsed := false
 	root.PersistentPreRunE = func(cmd *cobra.Command, words []string) error {
 		if err := cmd.ValidateFlagGroups(); err != nil {
@@ -71,9 +73,10 @@ func Run(ctx context.Context, env Env, args []string) int {
 		parsed = true
 		return a.prepare(cmd, words)
 	}
+
 	cmd, err := root.ExecuteC()
 	if err != nil && !parsed {
-		a.json = a.json || slices.Contains(args, "--json")
+		a.json = a.json || slices.Contains(args, "--json") // Parsing may have stopped before the flag.
 		if _, explained := errors.AsType[*api.Failure](err); !explained {
 			err = usageError("For usage, run: "+cmd.CommandPath()+" --help", "%v", err)
 		}
@@ -98,6 +101,7 @@ func (a *app) commands() *cobra.Command {
 	}
 	root.SetOut(a.Stdout)
 	root.SetErr(a.Stderr)
+
 	group := func(title string, commands []*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
 		for _, cmd := range commands {
@@ -114,7 +118,11 @@ func (a *app) commands() *cobra.Command {
 	group("Configuration", a.configurationCommands())
 	group("Emergencies", a.emergencyCommands())
 
-	flags := root.PersistentFlags()
+	a.addGlobalFlags(root.PersistentFlags())
+	return root
+}
+
+func (a *app) addGlobalFlags(flags *pflag.FlagSet) {
 	flags.BoolVar(&a.json, "json", false, "print one JSON value, for scripts")
 	flags.StringVar(&a.via, "via", "", "run the command on `HOST`, over ssh")
 	flags.String("state-dir", "", "use the node that keeps its state in `FOLDER`")
@@ -124,7 +132,6 @@ func (a *app) commands() *cobra.Command {
 	for _, name := range []string{"config", "scheduler", "reached-via"} {
 		flags.Lookup(name).Hidden = true
 	}
-	return root
 }
 
 func unknownCommand(cmd *cobra.Command, args []string) error {
@@ -151,12 +158,30 @@ func takes(least, most int) cobra.PositionalArgs {
 	}
 }
 
+// oneUnless requires one argument, or none if the flag is set.
+func oneUnless(flag string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if f := cmd.Flags().Lookup(flag); f.Value.String() != f.DefValue {
+			return takes(0, 0)(cmd, args)
+		}
+		return takes(1, 1)(cmd, args)
+	}
+}
+
+// The keys of annotations.
+const (
+	annotationLocal = "local"
+	annotationVia   = "via"
+)
+
 // Annotations of commands.
 var (
 	// thisMachineOnly marks a command that acts on the machine it runs on, so --scheduler cannot redirect it.
-	thisMachineOnly = map[string]string{"local": "yes"}
+	thisMachineOnly = map[string]string{annotationLocal: "yes"}
 	// handlesVia marks a command that reads local files, so it runs here and calls a.ssh itself.
-	handlesVia = map[string]string{"via": "yes"}
+	handlesVia = map[string]string{annotationVia: "yes"}
+	// thisMachineOrVia combines both.
+	thisMachineOrVia = map[string]string{annotationLocal: "yes", annotationVia: "yes"}
 )
 
 // prepare loads the settings for a command. With --via, it runs the command over ssh and returns an exitStatus.
@@ -164,21 +189,13 @@ func (a *app) prepare(cmd *cobra.Command, words []string) error {
 	if cmd.Flags().Changed("via") && a.via == "" {
 		return usageError("Name a host, such as --via=root@alder", "--via is empty")
 	}
-	if a.via != "" && cmd.Annotations["via"] == "" {
-		args := strings.Fields(cmd.CommandPath())[1:]
-		cmd.Flags().Visit(func(f *pflag.Flag) {
-			if f.Name != "via" {
-				args = append(args, "--"+f.Name+"="+f.Value.String())
-			}
-		})
-		if err := a.ssh(nil, a.Stdout, slices.Concat(args, []string{"--"}, words)...); err != nil {
-			return err
-		}
-		return exitStatus(config.ExitOK)
+	if a.via != "" && cmd.Annotations[annotationVia] == "" {
+		return a.forward(cmd, words)
 	}
 	if cmd.Name() == "help" { // help must work when the settings are broken
 		return nil
 	}
+
 	var flags []string
 	for _, name := range []string{"state-dir", "config", "scheduler"} {
 		if f := cmd.Flags().Lookup(name); f != nil && f.Changed {
@@ -190,7 +207,22 @@ func (a *app) prepare(cmd *cobra.Command, words []string) error {
 		return err
 	}
 	a.nodeFlags = flags
-	return a.use(cfg, cmd.Annotations["local"] != "")
+	return a.use(cfg, cmd.Annotations[annotationLocal] != "")
+}
+
+// forward runs the typed command on the --via host. It never returns nil, or cobra would run the command here too.
+func (a *app) forward(cmd *cobra.Command, words []string) error {
+	args := strings.Fields(cmd.CommandPath())[1:]
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		if f.Name != "via" {
+			args = append(args, "--"+f.Name+"="+f.Value.String())
+		}
+	})
+
+	if err := a.ssh(nil, a.Stdout, slices.Concat(args, []string{"--"}, words)...); err != nil {
+		return err
+	}
+	return exitStatus(config.ExitOK)
 }
 
 // use adopts the settings. If localOnly is set, they must not name another machine.
@@ -211,20 +243,25 @@ func (a *app) finish(err error) int {
 	if status, printed := errors.AsType[exitStatus](err); printed || err == nil {
 		return int(status)
 	}
-	f := api.FailureOf(err)
-	f.Code, f.Reason, f.Remedy = invite.Redact(f.Code), invite.Redact(f.Reason), invite.Redact(f.Remedy)
+
+	failure := api.FailureOf(err)
+	// An error may quote an invite, which is a secret.
+	failure.Code = invite.Redact(failure.Code)
+	failure.Reason = invite.Redact(failure.Reason)
+	failure.Remedy = invite.Redact(failure.Remedy)
+
 	switch {
 	case a.json:
-		_ = a.print(&api.FailureDocument{Error: f}, nil) // the status reports the failure anyway
+		_ = a.print(&api.FailureDocument{Error: failure}, nil) // the status reports the failure anyway
 	case a.script:
-		fmt.Fprintf(a.Stderr, "pace-node: %s\nremedy: %s\n", api.Sentence(f.Reason), api.Sentence(f.Remedy))
+		fmt.Fprintf(a.Stderr, "pace-node: %s\nremedy: %s\n", api.Sentence(failure.Reason), api.Sentence(failure.Remedy))
 	default:
 		t := &text{Terminal: a.Terminal}
-		t.line("%s %s", red("error:"), f.Reason)
-		t.line("%s", a.hint(f.Remedy))
+		t.line("%s %s", red("error:"), failure.Reason)
+		t.line("%s", a.hint(failure.Remedy))
 		fmt.Fprint(a.Stderr, t.String())
 	}
-	return f.Exit
+	return failure.Exit
 }
 
 func usageError(hint, format string, args ...any) error {
@@ -233,16 +270,6 @@ func usageError(hint, format string, args ...any) error {
 
 func refusal(code, hint, format string, args ...any) error {
 	return &api.Failure{Code: code, Exit: config.ExitRefused, Reason: fmt.Sprintf(format, args...), Remedy: hint}
-}
-
-// oneUnless requires one argument, or none if the flag is set.
-func oneUnless(flag string) cobra.PositionalArgs {
-	return func(cmd *cobra.Command, args []string) error {
-		if f := cmd.Flags().Lookup(flag); f.Value.String() != f.DefValue {
-			return takes(0, 0)(cmd, args)
-		}
-		return takes(1, 1)(cmd, args)
-	}
 }
 
 // Commands returns pacectl's command tree, for generating documentation.

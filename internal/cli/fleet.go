@@ -26,6 +26,7 @@ func (a *app) fleet() (*fleet, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	f := &fleet{FleetStatus: status, nameUse: map[string]int{}}
 	slices.SortStableFunc(f.Members, func(x, y member) int { return cmp.Compare(x.Name, y.Name) })
 	for _, m := range f.Members {
@@ -52,7 +53,8 @@ const minPrefix = 6
 
 // refersTo reports whether a typed word is a machine's name, its id or a prefix of its id.
 func refersTo(word, id, name string) bool {
-	return word == id || strings.EqualFold(word, name) || len(word) >= minPrefix && strings.HasPrefix(id, word)
+	isPrefix := len(word) >= minPrefix && strings.HasPrefix(id, word)
+	return word == id || isPrefix || strings.EqualFold(word, name)
 }
 
 // find returns the one member that word refers to. Machines choose their own names, so any overlap is an
@@ -67,11 +69,13 @@ func (f *fleet) find(word string) (member, error) {
 	if len(found) == 1 {
 		return found[0], nil
 	}
+
 	if len(found) > 1 {
 		return member{}, &api.Failure{Code: "ambiguous", Exit: config.ExitUsage,
 			Reason: word + " matches " + count(len(found), "machine"),
 			Remedy: "Use one of their ids: " + list(each(found, func(m member) string { return api.Word(m.ID) }))}
 	}
+
 	hint := "To list the machines, run: pacectl machines"
 	if similar := f.similar(word); len(similar) > 0 {
 		hint = "Did you mean " + strings.Join(similar[:min(len(similar), 3)], " or ") + "?"
@@ -85,6 +89,7 @@ func (f *fleet) similar(word string) []string {
 	for _, m := range f.Members {
 		names.AddCommand(&cobra.Command{Use: f.arg(m), Run: func(*cobra.Command, []string) {}})
 	}
+
 	if closest := names.SuggestionsFor(word); len(closest) > 0 {
 		return closest
 	}
@@ -117,14 +122,20 @@ func (f *fleet) name(m member) string {
 
 // arg names a machine in a command to paste.
 func (f *fleet) arg(m member) string {
-	return pick(f.uniqueName(m) && api.Pasteable(m.Name), m.Name, api.Word(m.ID))
+	if f.uniqueName(m) && api.Pasteable(m.Name) {
+		return m.Name
+	}
+	return api.Word(m.ID)
 }
 
 func (f *fleet) role(m member) string {
 	if f.Leader != nil && f.Leader.ID == m.ID {
 		return m.Role + ", leader"
 	}
-	return pick(m.Role == "voter-pending", "becoming a voter", m.Role)
+	if m.Role == "voter-pending" {
+		return "becoming a voter"
+	}
+	return m.Role
 }
 
 func labels(m member) []string {
@@ -135,7 +146,10 @@ func lastSeen(m member) string {
 	if m.HeardMS == nil {
 		return "unknown"
 	}
-	return pick(m.Status == api.Online, "now", ago(*m.HeardMS))
+	if m.Status == api.Online {
+		return "now"
+	}
+	return ago(*m.HeardMS)
 }
 
 func (a *app) completeMachine(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
@@ -146,6 +160,7 @@ func (a *app) completeMachine(cmd *cobra.Command, _ []string, _ string) ([]strin
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
+
 	names := each(f.Members, f.arg)
 	if cmd.GroupID == "Join" {
 		names = each(f.Waiting, requestName)

@@ -20,14 +20,17 @@ import (
 
 func (a *app) inviteCmd() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "invite", Args: unknownCommand, Annotations: handlesVia,
-		Short:   "Create a string that lets machines join without approval",
-		Example: "  pacectl invite --for=7d --uses=60 --key=ops.pub",
+		Use:         "invite",
+		Args:        unknownCommand,
+		Annotations: handlesVia,
+		Short:       "Create a string that lets machines join without approval",
+		Example:     "  pacectl invite --for=7d --uses=60 --key=ops.pub",
 	}
 	lasts := cmd.Flags().String("for", "24h", "expire after `DURATION`, at most 365d")
 	uses := cmd.Flags().Int("uses", 1, "let `N` machines join")
 	key := cmd.Flags().String("key", "", "make the machines trust the SSH key in `FILE`")
 	cmd.RunE = func(*cobra.Command, []string) error { return a.invite(*lasts, *uses, *key) }
+
 	cmd.AddCommand(&cobra.Command{
 		Use: "list", Short: "List the invites that are not expired or revoked", Args: takes(0, 0),
 		RunE: func(*cobra.Command, []string) error { return a.listInvites() },
@@ -41,10 +44,11 @@ func (a *app) inviteCmd() *cobra.Command {
 }
 
 func (a *app) invite(lasts string, uses int, keyFile string) error {
-	d, err := config.ParseDuration(lasts)
+	lifetime, err := config.ParseDuration(lasts)
 	if err != nil {
 		return usageError("Give a duration, such as --for=7d", "invalid --for: %v", err)
 	}
+
 	var doc api.NewInvite
 	var trust []byte
 	if keyFile != "" {
@@ -52,22 +56,35 @@ func (a *app) invite(lasts string, uses int, keyFile string) error {
 		if err != nil {
 			return usageError("Name a public SSH key, such as --key=ops.pub", "%v", err)
 		}
-		trust, doc.Key = key.Marshal(), key.Fingerprint()
+		trust = key.Marshal()
+		doc.Key = key.Fingerprint()
 	}
-	inv, err := a.requestInvite(int64(d.Seconds()), uses)
+
+	inv, err := a.requestInvite(int64(lifetime.Seconds()), uses)
 	if err != nil {
 		return err
 	}
 	inv.Trust = trust // Always overwrite it: a hacked voter must not add its own key.
-	doc.Invite, doc.ID = inv.Encode(), inv.ID()
+	doc.Invite = inv.Encode()
+	doc.ID = inv.ID()
+
 	err = a.print(&doc, func(t *text) { t.line("PACE_JOIN=%s", doc.Invite) })
 	if !a.json {
-		fmt.Fprintf(a.Stderr, "\nInvite %s lets %s join within %s. Keep it secret.\n%s\n%s\n",
-			doc.ID, count(uses, "machine"), duration(d.Milliseconds()),
-			pick(doc.Key == "", "It has no key to trust. For bundles, add --key=FILE.pub.", "Key to trust: "+doc.Key),
-			"On a new machine, set PACE_JOIN when you install, or run: sudo pacectl join INVITE")
+		a.explainInvite(doc, uses, lifetime)
 	}
 	return err
+}
+
+// explainInvite writes to stderr, so that stdout holds only the line for an environment file.
+func (a *app) explainInvite(doc api.NewInvite, uses int, lifetime time.Duration) {
+	fmt.Fprintf(a.Stderr, "\nInvite %s lets %s join within %s. Keep it secret.\n",
+		doc.ID, count(uses, "machine"), duration(lifetime.Milliseconds()))
+	if doc.Key == "" {
+		fmt.Fprintln(a.Stderr, "It has no key to trust. For bundles, add --key=FILE.pub.")
+	} else {
+		fmt.Fprintln(a.Stderr, "Key to trust:", doc.Key)
+	}
+	fmt.Fprintln(a.Stderr, "On a new machine, set PACE_JOIN when you install, or run: sudo pacectl join INVITE")
 }
 
 func (a *app) requestInvite(seconds int64, uses int) (*invite.Invite, error) {
@@ -78,12 +95,14 @@ func (a *app) requestInvite(seconds int64, uses int) (*invite.Invite, error) {
 		}
 		return invite.Parse(created.Invite)
 	}
+
 	// Print nothing that the other machine wrote as it is: it could show an invite with its own key.
 	var out, messages bytes.Buffer
 	remote := *a
 	remote.Stderr = &messages
 	err := remote.ssh(strings.NewReader(""), &out,
 		"invite", "--json", fmt.Sprintf("--for=%ds", seconds), fmt.Sprint("--uses=", uses))
+
 	doc, err := decode[api.NewInvite](out.Bytes(), err)
 	if err != nil {
 		return nil, remoteFailure(err, out.Bytes(), messages.String())
@@ -93,15 +112,15 @@ func (a *app) requestInvite(seconds int64, uses int) (*invite.Invite, error) {
 
 // remoteFailure explains why pacectl invite --json failed over ssh. finish redacts any invite in the text.
 func remoteFailure(err error, stdout []byte, stderr string) error {
-	f := api.FailureOf(err)
+	failure := api.FailureOf(err)
 	if doc, _ := decode[api.FailureDocument](stdout, nil); doc != nil && doc.Error.Reason != "" {
 		status, _ := errors.AsType[exitStatus](err)
-		doc.Error.Exit = cmp.Or(int(status), f.Exit)
-		f = doc.Error
+		doc.Error.Exit = cmp.Or(int(status), failure.Exit)
+		failure = doc.Error
 	} else if stderr != "" {
-		f.Reason += ": " + strings.TrimSpace(stderr)
+		failure.Reason += ": " + strings.TrimSpace(stderr)
 	}
-	return &f
+	return &failure
 }
 
 func (a *app) listInvites() error {
@@ -109,6 +128,7 @@ func (a *app) listInvites() error {
 	if err != nil {
 		return err
 	}
+
 	return a.print(doc, func(t *text) {
 		if len(doc.Invites) == 0 {
 			t.line("%s", a.hint("There are no invites. To create one, run: pacectl invite"))
@@ -123,12 +143,15 @@ func (a *app) listInvites() error {
 
 func (a *app) joinCmd() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "join [INVITE]", Args: takes(0, 1), Annotations: map[string]string{"via": "yes", "local": "yes"},
-		Short: "Join a fleet with an invite, and trust the invite's key",
+		Use:         "join [INVITE]",
+		Args:        takes(0, 1),
+		Annotations: thisMachineOrVia,
+		Short:       "Join a fleet with an invite, and trust the invite's key",
 		Long: "Join a fleet with an invite, and trust the invite's key.\n\n" +
 			"Other accounts can see arguments. To hide the invite, set PACE_JOIN, or give - to read it from stdin.",
 	}
 	noWait := cmd.Flags().Bool("no-wait", false, "return at once; the node need not be running")
+
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		return a.join(cmp.Or(strings.Join(args, ""), os.Getenv("PACE_JOIN")), *noWait)
 	}
@@ -137,13 +160,13 @@ func (a *app) joinCmd() *cobra.Command {
 
 func (a *app) join(typed string, noWait bool) error {
 	if typed == "-" {
-		a.Stdin = io.MultiReader(a.Stdin, strings.NewReader("\n")) // A pipe may end without a newline.
-		typed, _ = a.ask(pick(a.interactive(), "Invite: ", ""))
+		typed = a.readInvite()
 	}
 	inv, err := invite.Parse(typed)
 	if err != nil {
 		return usageError("To create an invite, run this on a voter: pacectl invite", "%v", err)
 	}
+
 	if a.via != "" {
 		return a.ssh(strings.NewReader(inv.Encode()), a.Stdout,
 			"join", fmt.Sprint("--json=", a.json), fmt.Sprint("--no-wait=", noWait), "-")
@@ -155,6 +178,7 @@ func (a *app) join(typed string, noWait bool) error {
 	if aboutKey != "" && !a.json {
 		fmt.Fprintln(a.Stdout, aboutKey)
 	}
+
 	done, err := call(a, api.Join, api.JoinOptions{NoWait: noWait})
 	if err != nil && api.FailureOf(err).Code == api.CodeNoAnswer {
 		const stored = "The invite is stored. This machine joins when pace-node starts."
@@ -164,4 +188,14 @@ func (a *app) join(typed string, noWait bool) error {
 		a.note(stored)
 	}
 	return a.done(done, err)
+}
+
+func (a *app) readInvite() string {
+	prompt := ""
+	if a.interactive() {
+		prompt = "Invite: "
+	}
+	a.Stdin = io.MultiReader(a.Stdin, strings.NewReader("\n")) // A pipe may end without a newline.
+	typed, _ := a.ask(prompt)
+	return typed
 }

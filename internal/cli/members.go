@@ -36,18 +36,20 @@ func (a *app) changeEach(members []member, do func(member) (*api.Done, error)) e
 	var results []string
 	var revision uint64
 	for _, m := range members {
-		d, err := do(m)
+		done, err := do(m)
 		if err != nil {
-			for _, s := range results {
-				a.note("done before the error: %s", s)
+			for _, result := range results {
+				a.note("done before the error: %s", result)
 			}
 			return err
 		}
-		results, revision = append(results, d.Text), d.Revision
+		results = append(results, done.Text)
+		revision = done.Revision
 	}
+
 	return a.print(&api.Done{Text: strings.Join(results, "\n"), Revision: revision}, func(t *text) {
-		for _, s := range results {
-			t.line("%s", a.hint(s))
+		for _, result := range results {
+			t.line("%s", a.hint(result))
 		}
 	})
 }
@@ -63,33 +65,42 @@ func (a *app) promoteCmd() *cobra.Command {
 	address := cmd.Flags().String("address", "", "the `HOST:PORT` where other voters reach it")
 	leader := cmd.Flags().Bool("leader", false, "hand leadership to this voter")
 	cmd.MarkFlagsMutuallyExclusive("address", "leader")
+
 	cmd.Args = func(_ *cobra.Command, args []string) error {
-		return takes(1, pick(*leader || *address != "", 1, math.MaxInt))(cmd, args)
+		if *leader || *address != "" {
+			return takes(1, 1)(cmd, args)
+		}
+		return takes(1, math.MaxInt)(cmd, args)
 	}
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		f, err := a.fleet()
-		if err != nil {
-			return err
-		}
-		members := make([]member, len(args))
-		for i, word := range args {
-			if members[i], err = f.find(word); err != nil {
-				return err
-			}
-		}
-		if *address != "" {
-			if err := f.checkVoterAddress(members[0].ID, *address); err != nil {
-				return err
-			}
-		}
-		if *leader {
-			return a.done(call(a, api.HandOver, api.MachineRef{ID: members[0].ID}))
-		}
-		return a.changeEach(members, func(m member) (*api.Done, error) {
-			return call(a, api.Promote, api.PromoteRequest{ID: m.ID, Endpoint: *address})
-		})
+		return a.promote(args, *address, *leader)
 	}
 	return cmd
+}
+
+func (a *app) promote(machines []string, address string, handOver bool) error {
+	f, err := a.fleet()
+	if err != nil {
+		return err
+	}
+	members := make([]member, len(machines))
+	for i, word := range machines {
+		if members[i], err = f.find(word); err != nil {
+			return err
+		}
+	}
+	if address != "" {
+		if err := f.checkVoterAddress(members[0].ID, address); err != nil {
+			return err
+		}
+	}
+
+	if handOver {
+		return a.done(call(a, api.HandOver, api.MachineRef{ID: members[0].ID}))
+	}
+	return a.changeEach(members, func(m member) (*api.Done, error) {
+		return call(a, api.Promote, api.PromoteRequest{ID: m.ID, Endpoint: address})
+	})
 }
 
 func hostOf(endpoint string) string {
@@ -102,11 +113,14 @@ func (f *fleet) checkVoterAddress(id, address string) error {
 	const hint = "Use the machine's own address and its --listen-raft port, such as 192.0.2.7:6680."
 	reach := wire.ReachOf(address)
 	sameMachine := reach == wire.ReachLoopback && wire.ReachOf(f.self.Endpoints.Fleet) == wire.ReachLoopback
-	if !wire.ValidEndpoint(address) || reach != wire.ReachOthers && !sameMachine {
+	reachable := reach == wire.ReachOthers || sameMachine
+	if !wire.ValidEndpoint(address) || !reachable {
 		return usageError(hint, "other voters cannot connect to %q", address)
 	}
+
 	for _, m := range f.Members {
-		if m.Endpoints.Fleet == address || m.Endpoints.Raft == address && m.Role != "learner" && m.ID != id {
+		otherVoter := m.Role != "learner" && m.ID != id
+		if m.Endpoints.Fleet == address || (otherVoter && m.Endpoints.Raft == address) {
 			return usageError(hint, "%s already uses %s", f.name(m), address)
 		}
 	}
@@ -132,37 +146,52 @@ func (a *app) removeCmd() *cobra.Command {
 	}
 	yes := yesFlag(cmd)
 	offlineFor := cmd.Flags().String("offline-for", "", "remove all learners that are offline for `DURATION`")
-	remove := func(m member) (*api.Done, error) {
-		return call(a, api.Remove, api.MachineRef{ID: m.ID})
-	}
+
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		f, err := a.fleet()
 		if err != nil {
 			return err
 		}
 		if len(args) == 1 {
-			m, err := f.find(args[0])
-			if err != nil {
-				return err
-			}
-			explanation := "This removes " + f.name(m) + " from the fleet and revokes its key for good."
-			if err := a.confirm(*yes, f.arg(m), explanation); err != nil {
-				return err
-			}
-			return a.done(remove(m))
+			return a.removeNamed(f, args[0], *yes)
 		}
-		isLearner := func(m member) bool { return m.Role == "learner" }
-		learners, err := a.offlineFor(filter(f.Members, isLearner), *offlineFor)
-		if err != nil || len(learners) == 0 {
-			return a.done(&api.Done{Text: "No learner has been offline for " + *offlineFor}, err)
-		}
-		explanation := "This removes " + count(len(learners), "machine") + " and revokes each key for good."
-		if err := a.confirm(*yes, "remove", append(each(learners, f.name), explanation)...); err != nil {
-			return err
-		}
-		return a.changeEach(learners, remove)
+		return a.removeOffline(f, *offlineFor, *yes)
 	}
 	return cmd
+}
+
+func (a *app) removeNamed(f *fleet, machine string, yes bool) error {
+	m, err := f.find(machine)
+	if err != nil {
+		return err
+	}
+
+	explanation := "This removes " + f.name(m) + " from the fleet and revokes its key for good."
+	if err := a.confirm(yes, f.arg(m), explanation); err != nil {
+		return err
+	}
+	return a.done(a.remove(m))
+}
+
+func (a *app) removeOffline(f *fleet, offlineFor string, yes bool) error {
+	isLearner := func(m member) bool { return m.Role == "learner" }
+	learners, err := a.offlineFor(filter(f.Members, isLearner), offlineFor)
+	if err != nil {
+		return err
+	}
+	if len(learners) == 0 {
+		return a.done(&api.Done{Text: "No learner has been offline for " + offlineFor}, nil)
+	}
+
+	explanation := "This removes " + count(len(learners), "machine") + " and revokes each key for good."
+	if err := a.confirm(yes, "remove", append(each(learners, f.name), explanation)...); err != nil {
+		return err
+	}
+	return a.changeEach(learners, a.remove)
+}
+
+func (a *app) remove(m member) (*api.Done, error) {
+	return call(a, api.Remove, api.MachineRef{ID: m.ID})
 }
 
 func (a *app) leaveCmd() *cobra.Command {
@@ -174,13 +203,16 @@ func (a *app) leaveCmd() *cobra.Command {
 	}
 	yes := yesFlag(cmd)
 	force := cmd.Flags().Bool("force", false, "leave without telling the fleet, which still lists this machine")
+
 	cmd.RunE = func(*cobra.Command, []string) error {
 		node, err := fetch(a, api.GetNode)
 		if err != nil {
 			return err
 		}
+
 		explanation := "This takes " + node.Name + " out of its fleet. To come back, it needs a new approval."
-		if err := a.confirm(*yes || node.Joining != nil, node.Name, explanation); err != nil {
+		onlyWithdraws := node.Joining != nil
+		if err := a.confirm(*yes || onlyWithdraws, node.Name, explanation); err != nil {
 			return err
 		}
 		return a.done(call(a, api.Leave, api.LeaveOptions{Force: *force}))
@@ -199,17 +231,22 @@ func (a *app) setCmd() *cobra.Command {
 			if len(args) == 1 {
 				return a.done(a.set(args[0]))
 			}
+
 			f, err := a.fleet()
 			if err != nil {
 				return err
 			}
-			return a.print(f.FleetStatus, func(t *text) {
-				t.table(each(f.Settings, func(s api.Setting) []styled {
-					return []styled{plain(s.Name), plain(cmp.Or(s.Value, "-") + pick(s.Default, " (default)", ""))}
-				}), 2, "NAME", "VALUE")
-			})
+			return a.print(f.FleetStatus, func(t *text) { t.table(each(f.Settings, settingRow), 2, "NAME", "VALUE") })
 		},
 	}
+}
+
+func settingRow(setting api.Setting) []styled {
+	value := cmp.Or(setting.Value, "-")
+	if setting.Default {
+		value += " (default)"
+	}
+	return []styled{plain(setting.Name), plain(value)}
 }
 
 func (a *app) set(assignment string) (*api.Done, error) {

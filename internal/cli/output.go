@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bufio"
 	"fmt"
 	"io"
 	"os"
@@ -25,11 +24,11 @@ type text struct {
 // styled is a string with an ANSI style. The style only repeats what the words say.
 type styled struct{ code, text string }
 
-func plain(s string) styled  { return styled{"", s} }
-func bold(s string) styled   { return styled{"1", s} }
-func dim(s string) styled    { return styled{"2", s} }
-func red(s string) styled    { return styled{"31", s} }
-func yellow(s string) styled { return styled{"33", s} }
+func plain(s string) styled  { return styled{text: s} }
+func bold(s string) styled   { return styled{code: "1", text: s} }
+func dim(s string) styled    { return styled{code: "2", text: s} }
+func red(s string) styled    { return styled{code: "31", text: s} }
+func yellow(s string) styled { return styled{code: "33", text: s} }
 
 func (s styled) width() int { return utf8.RuneCountInString(api.Sentence(s.text)) }
 
@@ -65,26 +64,37 @@ func (t *text) table(rows [][]styled, keep int, headings ...string) {
 	if len(rows) == 0 {
 		return
 	}
-	const gap = 2
+
+	widths := t.columnWidths(rows, keep)
+	for _, row := range rows {
+		line := ""
+		for column, width := range widths {
+			line += t.paint(row[column]) + strings.Repeat(" ", width+columnGap-row[column].width())
+		}
+		t.WriteString(strings.TrimRight(line, " ") + "\n")
+	}
+}
+
+const columnGap = 2
+
+// columnWidths returns the widths of the columns that fit the terminal, but of at least keep columns.
+func (t *text) columnWidths(rows [][]styled, keep int) []int {
 	var widths []int
-	for column, total := 0, -gap; column < len(rows[0]); column++ {
+	used := 0
+	for column := range rows[0] {
 		width := 0
 		for _, row := range rows {
 			width = max(width, row[column].width())
 		}
-		total += gap + width
-		if t.Width > 0 && total > t.Width && column >= keep {
+
+		overflows := t.Width > 0 && used+width > t.Width
+		if overflows && column >= keep {
 			break
 		}
 		widths = append(widths, width)
+		used += width + columnGap
 	}
-	for _, row := range rows {
-		line := ""
-		for column, width := range widths {
-			line += t.paint(row[column]) + strings.Repeat(" ", width+gap-row[column].width())
-		}
-		t.WriteString(strings.TrimRight(line, " ") + "\n")
-	}
+	return widths
 }
 
 // key adds a public key in the one shape that people compare: four groups of four characters per line.
@@ -112,23 +122,24 @@ func (a *app) print(doc any, render func(*text)) error {
 	} else {
 		render(t)
 	}
+
 	_, err := io.WriteString(a.Stdout, t.String())
 	return err
 }
 
 // done prints the outcome of a change.
-func (a *app) done(d *api.Done, err error) error {
+func (a *app) done(result *api.Done, err error) error {
 	if err != nil {
 		return err
 	}
-	return a.print(d, func(t *text) {
+	return a.print(result, func(t *text) {
 		if !a.script {
-			t.line("%s", a.hint(d.Text))
+			t.line("%s", a.hint(result.Text))
 			return
 		}
-		t.line("done: %s", d.Text)
-		if d.Revision != 0 {
-			t.line("revision %d", d.Revision)
+		t.line("done: %s", result.Text)
+		if result.Revision != 0 {
+			t.line("revision %d", result.Revision)
 		}
 	})
 }
@@ -145,10 +156,11 @@ var (
 
 // hint adds what a suggested pacectl command needs to work in the same shell: sudo, --via or --state-dir.
 // It leaves a command for another machine alone.
-func (a *app) hint(s string) string {
-	if otherMachine.MatchString(s) {
-		return s
+func (a *app) hint(advice string) string {
+	if otherMachine.MatchString(advice) {
+		return advice
 	}
+
 	words := append([]string{"pacectl"}, a.nodeFlags...)
 	if via := a.via + a.reachedVia; via != "" {
 		words = append(words, "--via="+via)
@@ -156,52 +168,11 @@ func (a *app) hint(s string) string {
 		words = append([]string{"sudo"}, words...)
 	}
 	if len(words) == 1 {
-		return s
+		return advice
 	}
+
 	command := strings.Join(each(words, host.ShellQuote), " ")
-	return suggestedCommand.ReplaceAllString(s, "${1}"+strings.ReplaceAll(command, "$", "$$")+" ")
-}
-
-func (a *app) interactive() bool { return a.Terminal.Interactive && !a.json }
-
-// ask prints a question and returns the answer. It returns false at the end of input and on an interrupt.
-func (a *app) ask(question string) (answer string, ok bool) {
-	fmt.Fprint(a.Stderr, api.Sentence(question))
-	if a.input == nil {
-		a.input = bufio.NewReader(a.Stdin)
-	}
-	answers := make(chan string, 1)
-	go func() {
-		defer close(answers)
-		if line, err := a.input.ReadString('\n'); err == nil {
-			answers <- strings.TrimSpace(line)
-		}
-	}()
-	select {
-	case answer, ok = <-answers:
-	case <-a.ctx.Done():
-	}
-	if !ok {
-		fmt.Fprintln(a.Stderr)
-	}
-	return answer, ok
-}
-
-// confirm explains a change that cannot be undone and has the person type word, unless yes is set.
-func (a *app) confirm(yes bool, word string, explanation ...string) error {
-	if yes {
-		return nil
-	}
-	if !a.json {
-		fmt.Fprintln(a.Stderr, strings.Join(each(explanation, api.Sentence), "\n"))
-	}
-	if !a.interactive() {
-		return usageError("Run it in a terminal, or add --yes.", "this needs confirmation; nothing was changed")
-	}
-	if answer, ok := a.ask("Type " + word + " to confirm: "); !ok || answer != word {
-		return usageError("Run it again and type "+word+".", "confirmation did not match; nothing was changed")
-	}
-	return nil
+	return suggestedCommand.ReplaceAllString(advice, "${1}"+strings.ReplaceAll(command, "$", "$$")+" ")
 }
 
 // duration rounds milliseconds down to one unit: "3 days".
@@ -241,13 +212,7 @@ func list(names []string) string {
 	return strings.Join(names, "")
 }
 
-func pick[T any](condition bool, yes, no T) T {
-	if condition {
-		return yes
-	}
-	return no
-}
-
+// each converts every item.
 func each[T, U any](items []T, convert func(T) U) []U {
 	out := make([]U, len(items))
 	for i, item := range items {
@@ -256,6 +221,7 @@ func each[T, U any](items []T, convert func(T) U) []U {
 	return out
 }
 
+// filter returns a copy with only the items to keep.
 func filter[T any](items []T, keep func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(items), func(item T) bool { return !keep(item) })
 }

@@ -30,6 +30,7 @@ func (a *app) backupCmd() *cobra.Command {
 		Annotations: thisMachineOnly,
 	}
 	passphraseFile := passphraseFlag(cmd)
+
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if err := local.CheckBackupFile(args[0], true); err != nil {
 			return err
@@ -38,32 +39,36 @@ func (a *app) backupCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
+
 		passphrase, err := a.machine.Passphrase(*passphraseFile, passphrasePrompt, true)
 		if err != nil {
 			return err
 		}
-		d, err := a.machine.Backup(a.ctx, args[0], passphrase, state)
-		return a.done(&d, err)
+		done, err := a.machine.Backup(a.ctx, args[0], passphrase, state)
+		return a.done(&done, err)
 	}
 	return cmd
 }
 
 // fetchState downloads the fleet's state from this machine's node, in parts.
-func (a *app) fetchState() (s api.BackupState, err error) {
+func (a *app) fetchState() (backup api.BackupState, err error) {
 	for {
-		req := api.BackupRequest{Offset: uint64(len(s.State)), Revision: s.Revision}
-		part, err := call(a, api.GetBackupPart, req)
+		request := api.BackupRequest{Offset: uint64(len(backup.State)), Revision: backup.Revision}
+		part, err := call(a, api.GetBackupPart, request)
 		if err != nil {
-			return s, err
+			return backup, err
 		}
-		s.Revision = part.Revision
-		s.State = append(s.State, part.Bytes...)
-		size := uint64(len(s.State))
-		if part.Total > wire.MaxState || part.Offset != req.Offset || len(part.Bytes) == 0 || size > part.Total {
-			return s, errors.New("the node sent an invalid part of the fleet's state")
+		backup.Revision = part.Revision
+		backup.State = append(backup.State, part.Bytes...)
+
+		size := uint64(len(backup.State))
+		continues := part.Offset == request.Offset && len(part.Bytes) > 0
+		fits := size <= part.Total && part.Total <= wire.MaxState
+		if !continues || !fits {
+			return backup, errors.New("the node sent an invalid part of the fleet's state")
 		}
 		if size == part.Total {
-			return s, nil
+			return backup, nil
 		}
 	}
 }
@@ -76,7 +81,9 @@ func (a *app) restoreCmd() *cobra.Command {
 		Args:        takes(1, 1),
 		Annotations: thisMachineOnly,
 	}
-	yes, passphraseFile := yesFlag(cmd), passphraseFlag(cmd)
+	yes := yesFlag(cmd)
+	passphraseFile := passphraseFlag(cmd)
+
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if err := local.CheckBackupFile(args[0], false); err != nil {
 			return err
@@ -85,16 +92,22 @@ func (a *app) restoreCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		d, err := a.machine.Restore(a.ctx, args[0], passphrase, func(b api.RestorePreview) error {
-			name := cmp.Or(b.Name, b.ID)
-			return a.confirm(*yes, name,
-				fmt.Sprintf("This backup of %s was made %s, with %s.", name, since(b.At), count(b.Members, "machine")),
-				"This machine takes its identity and becomes the fleet's only voter. Later changes are lost.",
-				"If the original machine still runs, stop it for good first.")
+
+		done, err := a.machine.Restore(a.ctx, args[0], passphrase, func(backup api.RestorePreview) error {
+			return a.confirmRestore(backup, *yes)
 		})
-		return a.done(&d, err)
+		return a.done(&done, err)
 	}
 	return cmd
+}
+
+func (a *app) confirmRestore(backup api.RestorePreview, yes bool) error {
+	name := cmp.Or(backup.Name, backup.ID)
+	machines := count(backup.Members, "machine")
+	return a.confirm(yes, name,
+		fmt.Sprintf("This backup of %s was made %s, with %s.", name, since(backup.At), machines),
+		"This machine takes its identity and becomes the fleet's only voter. Later changes are lost.",
+		"If the original machine still runs, stop it for good first.")
 }
 
 func (a *app) recoverCmd() *cobra.Command {
@@ -111,28 +124,36 @@ func (a *app) recoverCmd() *cobra.Command {
 	yes := yesFlag(cmd)
 	follow := cmd.Flags().String("follow", "", "follow the recovered machine that has this `KEY`")
 	address := cmd.Flags().String("address", "", "with --follow: that machine's `HOST:PORT`")
+
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if cmd.Flags().Changed("follow") || cmd.Flags().Changed("address") {
 			return a.followRecovered(*follow, *address, *yes)
 		}
-		preview, err := fetch(a, api.PreviewRecovery)
-		if err != nil {
-			return err
-		}
-		lines := []string{"This makes this machine the only voter of " + count(preview.Members, "machine") + "."}
-		for _, v := range preview.Voters {
-			name := cmp.Or(v.Machine.Name, v.Machine.ID)
-			lines = append(lines, "  "+name+" stops voting. Last seen: "+lastSeen(member{HeardMS: v.HeardMS}))
-		}
-		for _, lost := range preview.Lost {
-			lines = append(lines, "  May be lost: "+lost)
-		}
-		if err := a.confirm(*yes, "recover", lines...); err != nil {
-			return err
-		}
-		return a.done(call(a, api.Recover, api.RecoverRequest{FleetID: preview.FleetID}))
+		return a.recoverHere(*yes)
 	}
 	return cmd
+}
+
+// recoverHere makes this machine the fleet's only voter, after showing what that loses.
+func (a *app) recoverHere(yes bool) error {
+	preview, err := fetch(a, api.PreviewRecovery)
+	if err != nil {
+		return err
+	}
+
+	lines := []string{"This makes this machine the only voter of " + count(preview.Members, "machine") + "."}
+	for _, voter := range preview.Voters {
+		name := cmp.Or(voter.Machine.Name, voter.Machine.ID)
+		lines = append(lines, "  "+name+" stops voting. Last seen: "+lastSeen(member{HeardMS: voter.HeardMS}))
+	}
+	for _, lost := range preview.Lost {
+		lines = append(lines, "  May be lost: "+lost)
+	}
+
+	if err := a.confirm(yes, "recover", lines...); err != nil {
+		return err
+	}
+	return a.done(call(a, api.Recover, api.RecoverRequest{FleetID: preview.FleetID}))
 }
 
 func (a *app) followRecovered(typedKey, address string, yes bool) error {
@@ -143,6 +164,7 @@ func (a *app) followRecovered(typedKey, address string, yes bool) error {
 	if address != "" && !wire.ValidEndpoint(address) {
 		return usageError("Use HOST:PORT, such as --address=192.0.2.7:6674", "invalid address %q", address)
 	}
+
 	err = a.confirm(yes, "follow", "This machine will follow "+key.String()+" instead of the voters it knows.",
 		"That key gets control of this machine. Continue only if you made its machine the leader yourself.")
 	if err != nil {

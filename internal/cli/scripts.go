@@ -23,6 +23,8 @@ import (
 func RunFlag(ctx context.Context, env Env, cfg config.Config, call config.OneShot) int {
 	a := &app{Env: env, ctx: ctx, script: true}
 	local := !strings.HasPrefix(call.Name, "enroll-") && !strings.HasPrefix(call.Name, "cluster-")
+
+	// A stored --scheduler must not get in the way of a local flag. A typed one is a mistake, which a.use reports.
 	if cfg.Origins["scheduler"] == config.OriginFlag && call.Name != "check-arguments" {
 		a.nodeFlags = append(a.nodeFlags, "--scheduler="+cfg.Scheduler)
 	} else if local {
@@ -31,6 +33,7 @@ func RunFlag(ctx context.Context, env Env, cfg config.Config, call config.OneSho
 	if cfg.Origins["state-dir"] == config.OriginFlag {
 		a.nodeFlags = append(a.nodeFlags, "--state-dir="+cfg.StateDir)
 	}
+
 	if err := a.use(cfg, local); err != nil {
 		return a.finish(err)
 	}
@@ -52,17 +55,19 @@ func (a *app) runFlag(name, arg string) error {
 		return a.print(&api.Done{Text: line}, func(t *text) { t.line("%s", line) })
 	case "check-arguments":
 		return a.print(&api.Done{Text: "all arguments are valid"}, func(*text) {})
+
 	case "print-identity":
 		return a.printIdentity()
 	case "print-surfaces":
 		return a.printSurfaces()
 	case "reset-identity":
-		d, err := a.machine.Reset(a.ctx)
-		return a.done(&d, err)
+		done, err := a.machine.Reset(a.ctx)
+		return a.done(&done, err)
 	case "install-service":
 		return a.printServiceChange(a.machine.Install(a.ctx))
 	case "uninstall-service":
 		return a.printServiceChange(a.machine.Uninstall(a.ctx))
+
 	case "enroll-list":
 		return a.printEnrollList()
 	case "enroll-approve":
@@ -76,18 +81,12 @@ func (a *app) runFlag(name, arg string) error {
 		return a.done(call(a, api.ClearJoins, api.None{}))
 	case "enroll-auto-approve":
 		return a.done(a.autoApprove(arg))
+
 	case "cluster-status":
 		return a.printFleetStatus()
 	case "cluster-admit":
 		id, address, _ := strings.Cut(id, "=")
-		f, err := a.fleet()
-		if err != nil {
-			return err
-		}
-		if err := f.checkVoterAddress(id, address); err != nil {
-			return err
-		}
-		return a.done(call(a, api.Promote, api.PromoteRequest{ID: id, Endpoint: address, Key: key}))
+		return a.admitVoter(id, address, key)
 	case "cluster-admit-learner":
 		return a.done(call(a, api.AdmitLearner, api.LearnerRequest{ID: id, Key: key}))
 	case "cluster-forget":
@@ -98,11 +97,27 @@ func (a *app) runFlag(name, arg string) error {
 	return usageError("For usage, run: pace-node --help", "unknown flag --%s", name)
 }
 
+func (a *app) admitVoter(id, address, key string) error {
+	f, err := a.fleet()
+	if err != nil {
+		return err
+	}
+	if err := f.checkVoterAddress(id, address); err != nil {
+		return err
+	}
+	return a.done(call(a, api.Promote, api.PromoteRequest{ID: id, Endpoint: address, Key: key}))
+}
+
 // words joins columns with spaces. Each column is one word that is safe in a shell.
 func words(columns ...string) string { return strings.Join(each(columns, api.Word), " ") }
 
 // quoted makes one column of a local path or name.
-func quoted(s string) string { return pick(strings.Contains(s, " "), strconv.Quote(s), cmp.Or(s, "-")) }
+func quoted(s string) string {
+	if strings.Contains(s, " ") {
+		return strconv.Quote(s)
+	}
+	return cmp.Or(s, "-")
+}
 
 func span(ms int64) string { return api.Span(time.Duration(ms) * time.Millisecond) }
 
@@ -113,6 +128,7 @@ func heard(ms *int64, suffix string) string {
 	return span(*ms) + suffix
 }
 
+// minutesLeft rounds up, so that it is 0 only when auto-approve has ended.
 func minutesLeft(w api.AutoApprove) int64 { return (max(w.LeftMS, 0) + 59_999) / 60_000 }
 
 // flagCommand returns a pace-node command to paste, or "" if value is not safe in a shell.
@@ -125,106 +141,152 @@ func (a *app) flagCommand(flag, value string) string {
 }
 
 func (a *app) printIdentity() error {
-	d, err := a.machine.Identity(a.ctx)
+	identity, err := a.machine.Identity(a.ctx)
 	if err != nil {
 		return err
 	}
-	d.RaftPort = cmp.Or(d.RaftPort, api.DefaultRaftPort)
-	if d.Host != "" {
-		d.ClusterAdmit = d.NodeID + "=" + net.JoinHostPort(d.Host, strconv.Itoa(d.RaftPort)) + "@" + d.PublicKey
+	identity.RaftPort = cmp.Or(identity.RaftPort, api.DefaultRaftPort)
+	if identity.Host != "" {
+		address := net.JoinHostPort(identity.Host, strconv.Itoa(identity.RaftPort))
+		identity.ClusterAdmit = identity.NodeID + "=" + address + "@" + identity.PublicKey
 	}
-	return a.print(&d, func(t *text) {
-		t.line("node-id %s\npublic-key %s\ncluster-admit %s", d.NodeID, d.PublicKey, words(d.ClusterAdmit))
+
+	return a.print(&identity, func(t *text) {
+		t.line("node-id %s", identity.NodeID)
+		t.line("public-key %s", identity.PublicKey)
+		t.line("cluster-admit %s", words(identity.ClusterAdmit))
 	})
 }
 
 func (a *app) printSurfaces() error {
-	d, err := a.machine.Surfaces(a.ctx)
+	report, err := a.machine.Surfaces(a.ctx)
 	if err != nil {
 		return err
 	}
-	return a.print(&d, func(t *text) {
-		for _, s := range d.Surfaces {
-			port := "-"
-			if s.Proto == "tcp" || s.Proto == "udp" {
-				port = pick(s.Port == 0, "any", strconv.Itoa(int(s.Port)))
-			}
-			t.line("%s %s/%s %s %s", s.Name, s.Proto, port, quoted(s.Bind), s.Scope)
+
+	return a.print(&report, func(t *text) {
+		for _, s := range report.Surfaces {
+			t.line("%s %s/%s %s %s", s.Name, s.Proto, portColumn(s.Proto, int(s.Port)), quoted(s.Bind), s.Scope)
 		}
-		t.line("state-dir %s", d.StateDir)
-		for _, seed := range pick(len(d.Seeds) > 0, d.Seeds, []string{"-"}) {
+		t.line("state-dir %s", report.StateDir)
+		if len(report.Seeds) == 0 {
+			t.line("seed -")
+		}
+		for _, seed := range report.Seeds {
 			t.line("seed %s", seed)
 		}
-		t.line("pin %s", cmp.Or(d.Pin, "-"))
+		t.line("pin %s", cmp.Or(report.Pin, "-"))
 	})
 }
 
-func (a *app) printServiceChange(d api.ServiceChange, err error) error {
+func portColumn(protocol string, port int) string {
+	switch {
+	case protocol != "tcp" && protocol != "udp":
+		return "-"
+	case port == 0:
+		return "any"
+	}
+	return strconv.Itoa(port)
+}
+
+func (a *app) printServiceChange(report api.ServiceChange, err error) error {
 	if err != nil {
-		for _, change := range d.Changed {
+		for _, change := range report.Changed {
 			a.note("done before this failed: %s", change)
 		}
 		return err
 	}
-	return a.print(&d, func(t *text) {
-		t.line("service %s", quoted(d.Service))
-		for _, change := range pick(len(d.Changed) > 0, d.Changed, []string{"nothing"}) {
+
+	return a.print(&report, func(t *text) {
+		t.line("service %s", quoted(report.Service))
+		if len(report.Changed) == 0 {
+			t.line("changed nothing")
+		}
+		for _, change := range report.Changed {
 			t.line("changed %s", change)
 		}
-		for _, note := range d.Notes {
+		for _, note := range report.Notes {
 			t.line("note %s", note)
 		}
-		t.line("state-dir %s\nsettings %s", cmp.Or(d.StateDir, "-"), cmp.Or(d.Settings, "-"))
+		t.line("state-dir %s\nsettings %s", cmp.Or(report.StateDir, "-"), cmp.Or(report.Settings, "-"))
 	})
 }
 
 func (a *app) printEnrollList() error {
-	d, err := fetch(a, api.ListJoins)
+	joins, err := fetch(a, api.ListJoins)
 	if err != nil {
 		return err
 	}
-	for i, r := range d.Rows {
-		waiting := r.Decision == api.DecisionWaiting
-		d.Rows[i].Approve = pick(waiting, a.flagCommand("enroll-approve", r.ID+"@"+r.Key), "")
+	for i, request := range joins.Rows {
+		joins.Rows[i].Approve = "" // Never offer a command that the other machine wrote.
+		if request.Decision == api.DecisionWaiting {
+			joins.Rows[i].Approve = a.flagCommand("enroll-approve", request.ID+"@"+request.Key)
+		}
 	}
-	return a.print(d, func(t *text) {
-		window := fmt.Sprintf("auto-approve (%d min left)", minutesLeft(d.Window))
-		t.line("enrollment: %s", pick(d.Window.Armed, window, "manual"))
-		if d.Full {
+
+	return a.print(joins, func(t *text) {
+		if joins.Window.Armed {
+			t.line("enrollment: auto-approve (%d min left)", minutesLeft(joins.Window))
+		} else {
+			t.line("enrollment: manual")
+		}
+		if joins.Full {
 			t.line("warning: the waiting list is full; join requests from the busiest addresses are evicted first")
 			t.line("if a machine is missing, approve it by key: pace-node --cluster-admit-learner=ID@KEY")
 		}
-		if len(d.Rows) == 0 {
+
+		if len(joins.Rows) == 0 {
 			t.line("(nothing waiting)")
 		}
-		for _, r := range d.Rows {
-			marks := pick(r.AddressDiffers, " ADDRESS-DIFFERS", "")
-			if r.Decision == api.DecisionAuto {
-				marks += " armed=" + time.Unix(r.ArmedAt, 0).UTC().Format(time.RFC3339)
-			}
-			t.line("%s %d%s", words(r.Decision, r.ID, r.Name, r.Endpoint, r.Source, span(r.AgeMS)), r.Attempts, marks)
-			t.line("key %s", words(r.Key))
-			if r.NameOf != nil {
-				t.line("note: the name %s is also that of the member %s, last heard %s",
-					words(r.Name), words(r.NameOf.ID), heard(r.NameOf.HeardMS, " ago"))
-			}
-			if r.Approve != "" {
-				t.line("approve %s", r.Approve)
-			}
+		for _, request := range joins.Rows {
+			joinRequestLines(t, request)
 		}
 	})
 }
 
-func viewLine(v api.View) string {
-	age := "current"
-	if ms := pick(v.AsOfMS >= 1000, v.AsOfMS, v.LeaderSilentMS); ms > 0 {
-		age = "as of " + span(ms) + " ago"
-	} else if v.Behind > 0 {
-		age = fmt.Sprintf("catching up, %d entries behind", v.Behind)
+func joinRequestLines(t *text, r joinRequest) {
+	marks := ""
+	if r.AddressDiffers {
+		marks += " ADDRESS-DIFFERS"
 	}
-	line := fmt.Sprintf("of a %s's applied state, revision %d, %s", words(v.Mode), v.Revision, age)
-	silence := pick(v.LeaderSilentMS > 0, ", no leader is heard since "+span(v.LeaderSilentMS), "")
-	return pick(v.Leads, "of the leader itself, current", line) + silence
+	if r.Decision == api.DecisionAuto {
+		marks += " armed=" + time.Unix(r.ArmedAt, 0).UTC().Format(time.RFC3339)
+	}
+	t.line("%s %d%s", words(r.Decision, r.ID, r.Name, r.Endpoint, r.Source, span(r.AgeMS)), r.Attempts, marks)
+	t.line("key %s", words(r.Key))
+
+	if r.NameOf != nil {
+		t.line("note: the name %s is also that of the member %s, last heard %s",
+			words(r.Name), words(r.NameOf.ID), heard(r.NameOf.HeardMS, " ago"))
+	}
+	if r.Approve != "" {
+		t.line("approve %s", r.Approve)
+	}
+}
+
+// viewLine says whose state an answer shows, and how current it is.
+func viewLine(view api.View) string {
+	line := "of the leader itself, current"
+	if !view.Leads {
+		mode := words(view.Mode)
+		line = fmt.Sprintf("of a %s's applied state, revision %d, %s", mode, view.Revision, viewAge(view))
+	}
+	if view.LeaderSilentMS > 0 {
+		line += ", no leader is heard since " + span(view.LeaderSilentMS)
+	}
+	return line
+}
+
+func viewAge(view api.View) string {
+	switch {
+	case view.AsOfMS >= 1000:
+		return "as of " + span(view.AsOfMS) + " ago"
+	case view.LeaderSilentMS > 0:
+		return "as of " + span(view.LeaderSilentMS) + " ago"
+	case view.Behind > 0:
+		return fmt.Sprintf("catching up, %d entries behind", view.Behind)
+	}
+	return "current"
 }
 
 func conditionLine(c api.ConditionStatus) string {
@@ -232,36 +294,50 @@ func conditionLine(c api.ConditionStatus) string {
 }
 
 func (a *app) printFleetStatus() error {
-	d, err := fetch(a, api.GetFleet)
+	status, err := fetch(a, api.GetFleet)
 	if err != nil {
 		return err
 	}
-	for i, m := range d.Members {
-		promotable := m.Role == "learner" && m.RaftEndpoint() != ""
-		command := a.flagCommand("cluster-admit", m.ID+"="+m.RaftEndpoint()+"@"+m.Key)
-		d.Members[i].PromoteCommand = pick(promotable, command, "")
+
+	for i, m := range status.Members {
+		status.Members[i].PromoteCommand = "" // Never offer a command that the other machine wrote.
+		if m.Role == "learner" && m.RaftEndpoint() != "" {
+			status.Members[i].PromoteCommand = a.flagCommand("cluster-admit", m.ID+"="+m.RaftEndpoint()+"@"+m.Key)
+		}
 	}
-	return a.print(d, func(t *text) {
-		leader := cmp.Or(d.Leader, &api.Machine{ID: "none"})
-		t.line("fleet %s age %s leader %s revision %d", words(d.FleetID), span(d.AgeMS), words(leader.ID),
-			d.View.Revision)
-		t.line("view %s", viewLine(d.View))
-		if d.View.VotersTotal > 1 {
-			t.line("voters %d of %d heard", d.View.VotersHeard, d.View.VotersTotal)
+	return a.print(status, func(t *text) { a.fleetLines(t, status) })
+}
+
+func (a *app) fleetLines(t *text, status *api.FleetStatus) {
+	leader := cmp.Or(status.Leader, &api.Machine{ID: "none"})
+	t.line("fleet %s age %s leader %s revision %d", words(status.FleetID), span(status.AgeMS), words(leader.ID),
+		status.View.Revision)
+	t.line("view %s", viewLine(status.View))
+	if status.View.VotersTotal > 1 {
+		t.line("voters %d of %d heard", status.View.VotersHeard, status.View.VotersTotal)
+	}
+
+	for _, m := range status.Members {
+		memberLines(t, m)
+	}
+	for _, approval := range status.PreApprove {
+		role := "learner"
+		if approval.Voter {
+			role = "voter"
 		}
-		for _, m := range d.Members {
-			memberLines(t, m)
+		t.line("pre-approved %s", words(approval.ID, role, "key", approval.Key))
+	}
+
+	for _, setting := range status.Settings {
+		columns := words(setting.Name, setting.Value)
+		if setting.Default {
+			columns += " default"
 		}
-		for _, p := range d.PreApprove {
-			t.line("pre-approved %s", words(p.ID, pick(p.Voter, "voter", "learner"), "key", p.Key))
-		}
-		for _, s := range d.Settings {
-			t.line("setting %s%s", words(s.Name, s.Value), pick(s.Default, " default", ""))
-		}
-		for _, c := range d.Conditions {
-			t.line("condition %s\nremedy %s", conditionLine(c), a.hint(c.Remedy))
-		}
-	})
+		t.line("setting %s", columns)
+	}
+	for _, check := range status.Conditions {
+		t.line("condition %s\nremedy %s", conditionLine(check), a.hint(check.Remedy))
+	}
 }
 
 func memberLines(t *text, m member) {
@@ -271,6 +347,7 @@ func memberLines(t *text, m member) {
 	} else if !m.Arrived && m.ApprovedMS >= (10*time.Minute).Milliseconds() {
 		seen = "never arrived"
 	}
+
 	state, _, _ := strings.Cut(m.Provisioning, ":")
 	columns := words(m.ID, m.Name, m.Role, m.Platform, m.Version, state, m.Endpoints.Fleet, m.RaftEndpoint())
 	t.line("%s %s", columns, seen)
@@ -288,63 +365,82 @@ func (a *app) nodeCmd() *cobra.Command {
 		Short: "Show this node's details and the fleet's pin, one per line",
 		Args:  takes(0, 0),
 		RunE: func(*cobra.Command, []string) error {
-			d, err := fetch(a, api.GetNode)
+			node, err := fetch(a, api.GetNode)
 			if err != nil {
 				return err
 			}
-			return a.print(d, func(t *text) {
-				membershipLines(t, d)
-				networkLines(t, d)
-				t.line("uptime  %s\nstate-dir  %s", span(d.UptimeMS), d.StateDir)
-				if len(d.Conditions) == 0 {
+
+			return a.print(node, func(t *text) {
+				membershipLines(t, node)
+				networkLines(t, node)
+				t.line("uptime  %s\nstate-dir  %s", span(node.UptimeMS), node.StateDir)
+				if len(node.Conditions) == 0 {
 					t.line("conditions  none")
 				}
-				for _, c := range d.Conditions {
-					t.line("conditions  %s\nremedy  %s", conditionLine(c), a.hint(c.Remedy))
+				for _, check := range node.Conditions {
+					t.line("conditions  %s\nremedy  %s", conditionLine(check), a.hint(check.Remedy))
 				}
 			})
 		},
 	}
 }
 
-func membershipLines(t *text, d *api.NodeStatus) {
-	t.line("version  %s\nmode  %s\nnode-id  %s\nname  %s", d.Version, d.Mode, d.NodeID, words(d.Name))
-	t.line("public-key  %s", d.PublicKey)
-	t.line("fleet-id  %s\nfleet-pin  %s", cmp.Or(d.FleetID, "none"), cmp.Or(d.FleetPin, "none"))
+func membershipLines(t *text, node *api.NodeStatus) {
+	t.line("version  %s\nmode  %s\nnode-id  %s\nname  %s", node.Version, node.Mode, node.NodeID, words(node.Name))
+	t.line("public-key  %s", node.PublicKey)
+	t.line("fleet-id  %s\nfleet-pin  %s", cmp.Or(node.FleetID, "none"), cmp.Or(node.FleetPin, "none"))
+
 	leader := "none"
-	if d.Leader != nil {
-		leader = words(d.Leader.ID, d.Leader.Name)
+	if node.Leader != nil {
+		leader = words(node.Leader.ID, node.Leader.Name)
 	}
-	t.line("leader  %s\nmembers  %d/%d\nview  %s", leader, d.Voters, d.Learners, viewLine(d.View))
-	if d.View.VotersTotal > 1 {
-		t.line("voters  %d of %d heard", d.View.VotersHeard, d.View.VotersTotal)
+	t.line("leader  %s\nmembers  %d/%d\nview  %s", leader, node.Voters, node.Learners, viewLine(node.View))
+	if node.View.VotersTotal > 1 {
+		t.line("voters  %d of %d heard", node.View.VotersHeard, node.View.VotersTotal)
 	}
-	off := pick(d.Window.AskOn == "", "off", "unknown here; run pacectl node on "+d.Window.AskOn)
-	t.line("auto-approve %s", pick(d.Window.Armed, fmt.Sprintf("(%d min left)", minutesLeft(d.Window)), " "+off))
-	if joining := d.Joining; joining != nil {
+
+	switch {
+	case node.Window.Armed:
+		t.line("auto-approve (%d min left)", minutesLeft(node.Window))
+	case node.Window.AskOn != "":
+		t.line("auto-approve  unknown here; run pacectl node on %s", node.Window.AskOn)
+	default:
+		t.line("auto-approve  off")
+	}
+	if joining := node.Joining; joining != nil {
 		t.line("asks  fleet %s since %s, last signed answer %s %s",
 			words(joining.FleetID, "at", joining.Endpoint), span(joining.AskedMS), words(joining.Outcome),
 			heard(joining.HeardMS, " ago"))
 	}
 }
 
-func networkLines(t *text, d *api.NodeStatus) {
-	t.line("endpoints  advertised %s", cmp.Or(d.Endpoints.Advertised, "nothing"))
-	t.line("endpoints  listen %s", cmp.Or(d.Endpoints.Listen, "closed"))
-	t.line("endpoints  raft %s", cmp.Or(d.Endpoints.Raft, "closed"))
-	t.line("endpoints  admin %s", cmp.Or(d.Endpoints.Admin, "off"))
-	if d.Discovery.On {
-		t.line("discovery  listener %s\ndiscovery  answering %s", d.Discovery.Listener, d.Discovery.Answering)
+func networkLines(t *text, node *api.NodeStatus) {
+	t.line("endpoints  advertised %s", cmp.Or(node.Endpoints.Advertised, "nothing"))
+	t.line("endpoints  listen %s", cmp.Or(node.Endpoints.Listen, "closed"))
+	t.line("endpoints  raft %s", cmp.Or(node.Endpoints.Raft, "closed"))
+	t.line("endpoints  admin %s", cmp.Or(node.Endpoints.Admin, "off"))
+
+	if node.Discovery.On {
+		t.line("discovery  listener %s\ndiscovery  answering %s", node.Discovery.Listener, node.Discovery.Answering)
 	} else {
-		t.line("discovery  off %s", d.Discovery.OffReason)
+		t.line("discovery  off %s", node.Discovery.OffReason)
 	}
-	for _, i := range d.Discovery.Interfaces {
-		t.line("discovery  interface %s %s", words(i.Name, i.Address), pick(i.Used, "used", "passed over: "+i.Why))
+	for _, link := range node.Discovery.Interfaces {
+		use := "used"
+		if !link.Used {
+			use = "passed over: " + link.Why
+		}
+		t.line("discovery  interface %s %s", words(link.Name, link.Address), use)
 	}
-	for _, s := range d.Seeds {
-		t.line("seed  %s %s", words(s.Endpoint, s.Origin), s.Result)
+	for _, seed := range node.Seeds {
+		t.line("seed  %s %s", words(seed.Endpoint, seed.Origin), seed.Result)
 	}
-	p := d.Peers
-	t.line("peers  %d heard, %d authenticated, %d foreign fleets%s, %d sessions", p.Heard, p.Authenticated,
-		p.ForeignFleets, pick(p.ForeignFleets == 0 && !p.ForeignClear, " so far", ""), p.Sessions)
+
+	peers := node.Peers
+	foreign := fmt.Sprint(peers.ForeignFleets, " foreign fleets")
+	if peers.ForeignFleets == 0 && !peers.ForeignClear {
+		foreign += " so far"
+	}
+	t.line("peers  %d heard, %d authenticated, %s, %d sessions",
+		peers.Heard, peers.Authenticated, foreign, peers.Sessions)
 }

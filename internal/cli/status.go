@@ -10,8 +10,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli/doctor"
-	"pace-node/internal/config"
 	"pace-node/internal/limit"
 	"pace-node/internal/rollout/plan"
 )
@@ -37,22 +35,29 @@ func (a *app) statusCmd() *cobra.Command {
 		Args:       takes(0, 0),
 	}
 	follow := cmd.Flags().Bool("follow", false, "refresh every 2 seconds, until Ctrl-C")
+
 	cmd.RunE = func(*cobra.Command, []string) error {
-		for {
-			if *follow && a.Terminal.Colour && !a.json {
-				fmt.Fprint(a.Stdout, "\x1b[H\x1b[J") // clear the screen
-			}
-			err := a.status()
-			if !*follow {
-				return err
-			}
-			a.finish(err) // Print it and go on: the node may be restarting.
-			if !limit.Sleep(a.ctx, followInterval) {
-				return nil
-			}
+		if *follow {
+			a.followStatus()
+			return nil
 		}
+		return a.status()
 	}
 	return cmd
+}
+
+// followStatus prints the status again and again, until an interrupt.
+func (a *app) followStatus() {
+	const clearScreen = "\x1b[H\x1b[J"
+	for {
+		if a.Terminal.Colour && !a.json {
+			fmt.Fprint(a.Stdout, clearScreen)
+		}
+		a.finish(a.status()) // Print an error and go on: the node may be restarting.
+		if !limit.Sleep(a.ctx, followInterval) {
+			return
+		}
+	}
 }
 
 // problem is one thing that needs a person, with one command to paste.
@@ -77,31 +82,35 @@ func (a *app) status() error {
 		return err
 	}
 	f.Joining = node.Joining
-	return a.print(f.FleetStatus, func(t *text) {
-		problems, notes := f.problems()
-		f.summary(t, len(problems))
-		if len(problems) > 0 {
-			t.section("NEEDS ATTENTION")
-			a.printProblems(t, problems)
-		}
-		if len(notes) > 0 {
-			t.line("")
-			a.printProblems(t, notes)
-		}
-		current := len(f.configured(plan.UpToDate))
-		if f.Rollout != nil && current < len(f.Members) {
-			t.section("ROLLOUT (" + f.Rollout.Stage.String() + ")")
-			t.line("  %d of %d machines are up to date: %s", current, len(f.Members), a.hint("pacectl rollout"))
-		}
-		switch offline := f.inState(api.Offline); {
-		case len(f.Members) > 1 && len(f.Members) <= smallFleet:
-			t.line("")
-			f.table(t, f.Members)
-		case len(offline) > 0:
-			t.section("OFFLINE")
-			t.line("  %s", list(each(offline, f.name)))
-		}
-	})
+	return a.print(f.FleetStatus, func(t *text) { a.printStatus(t, f) })
+}
+
+func (a *app) printStatus(t *text, f *fleet) {
+	problems, notes := f.problems()
+	f.summary(t, len(problems))
+	if len(problems) > 0 {
+		t.section("NEEDS ATTENTION")
+		a.printProblems(t, problems)
+	}
+	if len(notes) > 0 {
+		t.line("")
+		a.printProblems(t, notes)
+	}
+
+	current := len(f.configured(plan.UpToDate))
+	if f.Rollout != nil && current < len(f.Members) {
+		t.section("ROLLOUT (" + f.Rollout.Stage.String() + ")")
+		t.line("  %d of %d machines are up to date: %s", current, len(f.Members), a.hint("pacectl rollout"))
+	}
+
+	switch offline := f.inState(api.Offline); {
+	case len(f.Members) > 1 && len(f.Members) <= smallFleet:
+		t.line("")
+		f.table(t, f.Members)
+	case len(offline) > 0:
+		t.section("OFFLINE")
+		t.line("  %s", list(each(offline, f.name)))
+	}
 }
 
 // inState returns the members with a status, such as offline.
@@ -120,8 +129,9 @@ func (f *fleet) summary(t *text, problems int) {
 	self := f.name(f.self)
 	attention := ""
 	if problems > 0 {
-		attention = count(problems, "thing") + pick(problems == 1, " needs", " need") + " your attention."
+		attention = api.Plural(problems, "thing needs", "things need") + " your attention."
 	}
+
 	switch {
 	case f.Joining != nil && joinFails(f.Conditions):
 		t.line("%s", bold(self+" found a fleet at "+f.Joining.Endpoint+", but cannot join it."))
@@ -131,16 +141,21 @@ func (f *fleet) summary(t *text, problems int) {
 		t.line("%s It asked %s. Its key is:", bold(self+" is waiting for approval."), ago(f.Joining.AskedMS))
 		t.key(f.self.Key)
 		t.line("%s", approvalHint(f.Joining))
+
 	case f.leaderless():
 		t.line("%s Changes have to wait, and this view may be out of date.", bold(self+" cannot reach a leader."))
-		if v, need := f.View, f.View.VotersTotal/2+1; v.VotersHeard < need {
-			t.line("It reaches %d of %s. A leader needs %d.", v.VotersHeard, count(v.VotersTotal, "voter"), need)
+		heard := f.View.VotersHeard
+		total := f.View.VotersTotal
+		if majority := total/2 + 1; heard < majority {
+			t.line("It reaches %d of %s. A leader needs %d.", heard, count(total, "voter"), majority)
 		}
+
 	case len(f.Members) == 1:
 		t.line("%s It is the only machine in its fleet.", bold(self+" "+f.verdict()))
 		if len(f.Waiting) == 0 {
 			t.line("To add a machine, install pace-node on it. It finds this fleet and asks to join.")
 		}
+
 	default:
 		t.line("%s %s", bold("The fleet "+f.verdict()), attention)
 		t.line("%s, %d online. %s, led by %s.", count(len(f.Members), "machine"), len(f.inState(api.Online)),
@@ -179,28 +194,36 @@ func (f *fleet) problems() (problems, notes []problem) {
 		what := api.Plural(more, "more machine needs", "more machines need") + " attention"
 		problems = append(problems, problem{label: red("FAILED"), what: what, toFix: "pacectl rollout"})
 	}
-	for _, c := range f.Conditions {
-		p := problem{severityLabels[c.Severity], c.Detail, c.Remedy}
+
+	for _, check := range f.Conditions {
+		item := problem{label: severityLabels[check.Severity], what: check.Detail, toFix: check.Remedy}
 		switch {
-		case c.ID == "enrollment-requests-waiting", c.ID == "configuration-failing",
-			c.ID == "provisioning-failing" && len(troubled) > 0:
+		case check.ID == "enrollment-requests-waiting", check.ID == "configuration-failing",
+			check.ID == "provisioning-failing" && len(troubled) > 0:
 			// These have lines of their own.
-		case c.Severity == "notice":
-			notes = append(notes, p)
+		case check.Severity == "notice":
+			notes = append(notes, item)
 		default:
-			p.what += " (started " + ago(c.SinceMS) + ")"
-			problems = append(problems, p)
+			item.what += " (started " + ago(check.SinceMS) + ")"
+			problems = append(problems, item)
 		}
 	}
+
 	for _, m := range f.inState(api.Offline) {
 		if m.Role == "voter" {
 			what := "The voter " + f.name(m) + " is offline"
-			problems = append(problems, problem{yellow("WARNING"), what, "On " + f.arg(m) + ": pacectl doctor"})
+			toFix := "On " + f.arg(m) + ": pacectl doctor"
+			problems = append(problems, problem{label: yellow("WARNING"), what: what, toFix: toFix})
 		}
 	}
+
 	if n := len(f.Waiting); n > 0 {
-		what := list(each(f.Waiting, requestName)) + pick(n == 1, " wants", " want") + " to join"
-		problems = append(problems, problem{bold("JOIN"), what, "pacectl approve"})
+		verb := "want"
+		if n == 1 {
+			verb = "wants"
+		}
+		what := list(each(f.Waiting, requestName)) + " " + verb + " to join"
+		problems = append(problems, problem{label: bold("JOIN"), what: what, toFix: "pacectl approve"})
 	}
 	return problems, notes
 }
@@ -227,56 +250,10 @@ func wrap(s string, width int) (lines []string) {
 		if space < 0 {
 			break
 		}
-		lines, s = append(lines, s[:space]), s[space+1:]
+		lines = append(lines, s[:space])
+		s = s[space+1:]
 	}
 	return append(lines, s)
-}
-
-func (a *app) doctorCmd() *cobra.Command {
-	cmd := &cobra.Command{
-		Use:         "doctor [HOST]",
-		Short:       "Diagnose this machine, or the connection to another one",
-		Long:        "List problems and how to fix them. The exit status is 1 if a check failed.",
-		Args:        takes(0, 1),
-		Annotations: thisMachineOnly,
-	}
-	all := cmd.Flags().Bool("all", false, "also list the checks that passed")
-	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if len(args) > 0 {
-			if _, m, err := a.member(args[0]); err == nil { // A member's name needs no DNS.
-				args[0] = cmp.Or(m.Endpoints.Fleet, args[0])
-			}
-		}
-		report, err := doctor.Diagnose(a.ctx, a.machine, strings.Join(args, ""))
-		if err != nil {
-			return err
-		}
-		err = a.print(&report, func(t *text) { a.printReport(t, report, *all) })
-		if err == nil && report.Verdict == "problem" {
-			return exitStatus(config.ExitFailed)
-		}
-		return err
-	}
-	return cmd
-}
-
-func (a *app) printReport(t *text, report api.DoctorReport, all bool) {
-	verdicts := map[string]int{}
-	var findings []problem
-	for _, f := range report.Findings {
-		verdicts[f.Verdict]++
-		if all || f.Verdict != "ok" {
-			findings = append(findings, problem{severityLabels[f.Verdict], f.Detail, f.Remedy})
-		}
-	}
-	bad := verdicts["problem"] + verdicts["warning"]
-	noun := pick(verdicts["problem"] > 0, "problem", "warning")
-	verdict := cmp.Or(report.Target, "This machine") + pick(bad == 0, " is fine.", " has "+count(bad, noun)+".")
-	t.line("%s %s passed.", bold(verdict), count(verdicts["ok"], "check"))
-	if len(findings) > 0 {
-		t.line("")
-		a.printProblems(t, findings)
-	}
 }
 
 func (a *app) dashboardCmd() *cobra.Command {
@@ -286,14 +263,15 @@ func (a *app) dashboardCmd() *cobra.Command {
 		Args:        takes(0, 0),
 		Annotations: thisMachineOnly,
 		RunE: func(*cobra.Command, []string) error {
-			d, err := fetch(a, api.OpenDashboard)
+			page, err := fetch(a, api.OpenDashboard)
 			if err != nil {
 				return err
 			}
-			return a.print(d, func(t *text) {
-				t.line("On this machine, open:\n  %s\n", d.URL)
-				t.line("On another machine, start this tunnel and open its own link:\n  %s\n  %s\n", d.Tunnel, d.TunnelURL)
-				t.line("You can sign in once, within %s.", duration(d.LifeMS))
+			return a.print(page, func(t *text) {
+				t.line("On this machine, open:\n  %s\n", page.URL)
+				t.line("On another machine, start this tunnel and open its own link:\n  %s\n  %s\n",
+					page.Tunnel, page.TunnelURL)
+				t.line("You can sign in once, within %s.", duration(page.LifeMS))
 			})
 		},
 	}

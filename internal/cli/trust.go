@@ -18,32 +18,46 @@ func (a *app) trustCmd() *cobra.Command {
 		Long: "Let an SSH key sign bundles for this machine. The key's owner can then run anything here.\n" +
 			"Without a file, list the trusted keys. The file - is standard input. With --via, the file is read here.",
 		Example:     "  sudo pacectl trust ops.pub\n  sudo pacectl trust --remove SHA256:k17ivk...",
-		Annotations: map[string]string{"local": "yes", "via": "yes"},
-		Args:        func(cmd *cobra.Command, args []string) error { return takes(pick(remove, 1, 0), 1)(cmd, args) },
-		RunE:        func(_ *cobra.Command, args []string) error { return a.trust(strings.Join(args, ""), remove) },
+		Annotations: thisMachineOrVia,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if remove {
+				return takes(1, 1)(cmd, args)
+			}
+			return takes(0, 1)(cmd, args)
+		},
+		RunE: func(_ *cobra.Command, args []string) error { return a.trust(strings.Join(args, ""), remove) },
 	}
 	cmd.Flags().BoolVar(&remove, "remove", false, "stop trusting the key, given as a file or a fingerprint")
 	return cmd
 }
 
+// trust adds or removes the key that arg names. Without arg, it lists the keys.
 func (a *app) trust(arg string, remove bool) (err error) {
 	var key bundle.Key
 	fingerprint := arg
-	if arg != "" && !(remove && strings.HasPrefix(arg, "SHA256:")) {
+	isFingerprint := remove && strings.HasPrefix(arg, "SHA256:")
+	if arg != "" && !isFingerprint {
 		if key, err = a.readPublicKey(arg); err != nil {
 			return err
 		}
 		fingerprint = key.Fingerprint()
 	}
+
 	if a.via != "" {
-		input, args := "", pick(a.json, []string{"trust", "--json"}, []string{"trust"})
+		input := ""
+		args := []string{"trust"}
+		if a.json {
+			args = append(args, "--json")
+		}
 		if remove {
 			args = append(args, "--remove", fingerprint)
 		} else if arg != "" {
-			input, args = key.String(), append(args, "-")
+			input = key.String()
+			args = append(args, "-")
 		}
 		return a.ssh(strings.NewReader(input), a.Stdout, args...)
 	}
+
 	home := bundle.Locate(a.machine.Config.StateDir)
 	switch {
 	case arg == "":
@@ -75,6 +89,7 @@ func (a *app) listTrusted(home bundle.Home) error {
 	doc := api.TrustList{Keys: each(keys, func(k bundle.Key) api.TrustedKey {
 		return api.TrustedKey{Fingerprint: k.Fingerprint(), Key: k.String()}
 	})}
+
 	return a.print(&doc, func(t *text) {
 		if len(keys) == 0 {
 			t.line("This machine trusts no key, so it runs no bundles.")

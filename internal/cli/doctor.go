@@ -1,0 +1,70 @@
+package cli
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/doctor"
+	"pace-node/internal/config"
+)
+
+func (a *app) doctorCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:         "doctor [HOST]",
+		Short:       "Diagnose this machine, or the connection to another one",
+		Long:        "List problems and how to fix them. The exit status is 1 if a check failed.",
+		Args:        takes(0, 1),
+		Annotations: thisMachineOnly,
+	}
+	all := cmd.Flags().Bool("all", false, "also list the checks that passed")
+
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if len(args) > 0 {
+			if _, m, err := a.member(args[0]); err == nil { // A member's name needs no DNS.
+				args[0] = cmp.Or(m.Endpoints.Fleet, args[0])
+			}
+		}
+		report, err := doctor.Diagnose(a.ctx, a.machine, strings.Join(args, ""))
+		if err != nil {
+			return err
+		}
+
+		err = a.print(&report, func(t *text) { a.printReport(t, report, *all) })
+		if err == nil && report.Verdict == "problem" {
+			return exitStatus(config.ExitFailed)
+		}
+		return err
+	}
+	return cmd
+}
+
+func (a *app) printReport(t *text, report api.DoctorReport, all bool) {
+	verdicts := map[string]int{}
+	var findings []problem
+	for _, f := range report.Findings {
+		verdicts[f.Verdict]++
+		if all || f.Verdict != "ok" {
+			findings = append(findings, problem{label: severityLabels[f.Verdict], what: f.Detail, toFix: f.Remedy})
+		}
+	}
+
+	bad := verdicts["problem"] + verdicts["warning"]
+	verdict := cmp.Or(report.Target, "This machine")
+	switch {
+	case bad == 0:
+		verdict += " is fine."
+	case verdicts["problem"] > 0:
+		verdict += " has " + count(bad, "problem") + "."
+	default:
+		verdict += " has " + count(bad, "warning") + "."
+	}
+
+	t.line("%s %s passed.", bold(verdict), count(verdicts["ok"], "check"))
+	if len(findings) > 0 {
+		t.line("")
+		a.printProblems(t, findings)
+	}
+}

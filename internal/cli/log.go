@@ -1,0 +1,123 @@
+package cli
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/api"
+)
+
+// logSentences describes the entries of the audit log. {name} is the subject and {detail} the entry's detail.
+var logSentences = map[string]string{
+	"found":                 "{name} founded the fleet",
+	"established":           "The fleet is established and no longer joins other fleets",
+	"ask":                   "{name} asked to join",
+	"approve":               "{name} was approved",
+	"approve-auto":          "{name} was auto-approved",
+	"pre-approve":           "{name} was approved in advance",
+	"invite":                "Invite {detail} was created",
+	"revoke-invite":         "Invite {detail} was revoked",
+	"use-invite":            "{name} used invite {detail}",
+	"withdraw-pre-approval": "The approval of {name} was withdrawn",
+	"reject":                "{name} was rejected",
+	"window":                "Auto-approve was set to {detail}",
+	"forget":                "{name} was removed",
+	"leave":                 "{name} left",
+	"offline":               "{name} went offline",
+	"role":                  "{name} changed role: {detail}",
+	"move":                  "{name} moved to {detail}",
+	"set":                   "{detail} was set",
+	"recover":               "{name} recovered the fleet",
+	"push":                  "{detail} was pushed",
+	"apply-failed":          "{name} failed: {detail}",
+	"hold":                  "{name} was held",
+	"release":               "{name} was released",
+	"queue-pause":           "The rollout was paused",
+	"queue-resume":          "The rollout was resumed",
+	"queue-reprovision":     "{name} was told to apply its configuration again",
+}
+
+func (a *app) logCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:        "log [MACHINE]",
+		Short:      "Show what happened in the fleet, newest last",
+		SuggestFor: []string{"audit", "events", "history"},
+		Args:       takes(0, 1),
+	}
+	dates := cmd.Flags().Bool("time", false, "print dates instead of relative times")
+
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		f, err := a.fleet()
+		if err != nil {
+			return err
+		}
+		log, err := fetch(a, api.GetAudit)
+		if err != nil {
+			return err
+		}
+
+		log.Entries = f.events(log.Entries)
+		if len(args) > 0 {
+			log.Entries = filter(log.Entries, func(e api.AuditEntry) bool {
+				return refersTo(args[0], e.Subject, e.Name)
+			})
+			// A removed machine is no member, but it still has entries.
+			if _, err := f.find(args[0]); err != nil && len(log.Entries) == 0 {
+				return err
+			}
+		}
+
+		if log.Note != "" {
+			a.note("%s", log.Note)
+		}
+		return a.print(log, func(t *text) {
+			t.table(each(log.Entries, func(e api.AuditEntry) []styled {
+				when := since(e.At)
+				if *dates {
+					when = time.Unix(e.At, 0).Format(time.DateTime)
+				}
+				return []styled{dim(when), plain(cmp.Or(e.ByName, "-")), plain(logSentence(e))}
+			}), 3, "WHEN", "BY", "WHAT")
+		})
+	}
+	return cmd
+}
+
+// events adds join requests and offline machines to the audit log, and names the machines that have left.
+func (f *fleet) events(log []api.AuditEntry) []api.AuditEntry {
+	formerNames := map[string]string{}
+	for i, entry := range slices.Backward(log) {
+		if entry.Did == "forget" || entry.Did == "leave" {
+			formerNames[entry.Subject] = logDetail(entry)
+		}
+		log[i].Name = cmp.Or(entry.Name, formerNames[entry.Subject])
+	}
+
+	add := func(did, id, name string, ageMS int64) {
+		log = append(log, api.AuditEntry{At: time.Now().Unix() - ageMS/1000, Did: did, Subject: id, Name: name})
+	}
+	for _, request := range f.Waiting {
+		add("ask", request.ID, request.Name, request.AgeMS)
+	}
+	for _, m := range f.inState(api.Offline) {
+		if m.HeardMS != nil {
+			add("offline", m.ID, m.Name, *m.HeardMS)
+		}
+	}
+
+	slices.SortStableFunc(log, func(x, y api.AuditEntry) int { return cmp.Compare(x.At, y.At) })
+	return log
+}
+
+func logDetail(e api.AuditEntry) string {
+	return strings.TrimSpace(strings.TrimPrefix(e.What, e.Subject))
+}
+
+func logSentence(e api.AuditEntry) string {
+	sentence := cmp.Or(logSentences[e.Did], e.Did+": {name} {detail}")
+	return strings.NewReplacer("{name}", cmp.Or(e.Name, e.Subject), "{detail}", logDetail(e)).Replace(sentence)
+}

@@ -1,0 +1,55 @@
+package cli
+
+import (
+	"bufio"
+	"fmt"
+	"strings"
+
+	"pace-node/internal/api"
+)
+
+func (a *app) interactive() bool { return a.Terminal.Interactive && !a.json }
+
+// ask prints a question and returns the answer. It returns false at the end of input and on an interrupt.
+func (a *app) ask(question string) (answer string, ok bool) {
+	fmt.Fprint(a.Stderr, api.Sentence(question))
+	if a.input == nil {
+		a.input = bufio.NewReader(a.Stdin)
+	}
+
+	// A read cannot be canceled, so it needs a goroutine of its own.
+	answers := make(chan string, 1)
+	go func() {
+		defer close(answers)
+		if line, err := a.input.ReadString('\n'); err == nil {
+			answers <- strings.TrimSpace(line)
+		}
+	}()
+
+	select {
+	case answer, ok = <-answers:
+	case <-a.ctx.Done():
+	}
+	if !ok {
+		fmt.Fprintln(a.Stderr)
+	}
+	return answer, ok
+}
+
+// confirm explains a change that cannot be undone and has the person type word, unless yes is set.
+func (a *app) confirm(yes bool, word string, explanation ...string) error {
+	if yes {
+		return nil
+	}
+	if !a.json {
+		fmt.Fprintln(a.Stderr, strings.Join(each(explanation, api.Sentence), "\n"))
+	}
+
+	if !a.interactive() {
+		return usageError("Run it in a terminal, or add --yes.", "this needs confirmation; nothing was changed")
+	}
+	if answer, ok := a.ask("Type " + word + " to confirm: "); !ok || answer != word {
+		return usageError("Run it again and type "+word+".", "confirmation did not match; nothing was changed")
+	}
+	return nil
+}
