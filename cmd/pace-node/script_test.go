@@ -96,6 +96,7 @@ func commands(t *testing.T) map[string]func(*testscript.TestScript, bool, []stri
 	for name, command := range map[string]func(*testscript.TestScript, []string){
 		"start": start, "again": again, "term": term, "at": at, "exits": exits, "answers": answers, "await": await,
 		"capture": capture, "prints": prints, "onejson": oneJSON, "mode": mode, "conforms": conforms, "sshkey": sshKey,
+		"relay": relay, "divert": divert, "impostor": impostor,
 	} {
 		all[name] = func(ts *testscript.TestScript, negated bool, args []string) {
 			if negated {

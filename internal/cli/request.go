@@ -75,7 +75,7 @@ func (a *app) refuseLearner(request api.Request) error {
 		"only a voter can do this, and %s is a learner", node.Name)
 }
 
-// dial connects to another machine, until disconnect.
+// dial connects to another member of this fleet, until disconnect.
 func (a *app) dial(ctx context.Context, endpoint string) (api.Caller, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
@@ -86,7 +86,23 @@ func (a *app) dial(ctx context.Context, endpoint string) (api.Caller, error) {
 		return nil, &api.NoAnswerError{Where: name, Err: err}
 	}
 	a.connections = append(a.connections, connection)
-	return client.Node(connection, name), nil
+
+	// Anybody can answer at an address. Only this machine's own node can say whose key that is.
+	own, _ := api.GetFleet.Call(ctx, a.sendLocal, api.None{})
+	send := client.Node(connection, name)
+	for _, member := range own.Members {
+		if member.Key != connection.Peer().String() {
+			continue
+		}
+		if member.Role == "learner" {
+			return client.Learner(send, own.Leader), nil
+		}
+		return send, nil
+	}
+
+	return nil, refusal(wire.CodeNotMember.String(),
+		"Check the address. Run the command on a machine of that fleet, while its node runs.",
+		"nothing was sent to %s, because this machine does not know its key as a member's", name)
 }
 
 func (a *app) disconnect() {

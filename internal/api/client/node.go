@@ -45,6 +45,20 @@ func Node(streams transport.Opener, name string) api.Caller {
 // Local returns a Caller for this machine's node. Each call uses the first of the sockets that a node listens on.
 func Local(sockets ...string) api.Caller { return Node(adminSockets(sockets), "this machine's node") }
 
+// Learner wraps a Caller for another machine that is a learner. It may only describe itself, because it could fake
+// the result of any other request. Those are redirected to leader, which is nil during an election.
+func Learner(send api.Caller, leader *api.Machine) api.Caller {
+	return func(ctx context.Context, request api.Request) ([]byte, error) {
+		switch {
+		case request.Route == api.Here:
+			return send(ctx, request)
+		case leader == nil:
+			return nil, wire.NewError(wire.CodeNotLeader, "", "")
+		}
+		return nil, wire.NewError(wire.CodeNotLeader, leader.Endpoint, "")
+	}
+}
+
 type adminSockets []string
 
 func (paths adminSockets) Open(ctx context.Context) (net.Conn, error) {
