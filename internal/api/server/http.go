@@ -56,6 +56,7 @@ type HTTP struct {
 func StartHTTP(cfg HTTPConfig) *HTTP {
 	ctx, cancel := context.WithCancel(context.Background())
 	h := &HTTP{cfg: cfg, cancel: cancel}
+
 	listener := h.listen()
 	h.wait.Go(func() {
 		for {
@@ -102,10 +103,10 @@ func (h *HTTP) reportDown(err error) {
 }
 
 func (h *HTTP) serve(ctx context.Context, listener net.Listener) {
-	limit := &connLimit{evicted: func() { h.countRefusal("connections") }}
+	connections := &connLimit{evicted: func() { h.countRefusal("connections") }}
 	server := &http.Server{
 		Handler:        h.handler(),
-		ConnState:      limit.track,
+		ConnState:      connections.track,
 		BaseContext:    func(net.Listener) context.Context { return ctx },
 		ReadTimeout:    5 * time.Second,
 		WriteTimeout:   45 * time.Second, // a change from the page may take 35
@@ -113,6 +114,7 @@ func (h *HTTP) serve(ctx context.Context, listener net.Listener) {
 		MaxHeaderBytes: 16 << 10,
 		ErrorLog:       slog.NewLogLogger(h.cfg.Logger.Handler(), slog.LevelDebug),
 	}
+
 	defer server.Close()
 	defer context.AfterFunc(ctx, func() { server.Close() })()
 	if err := server.Serve(listener); ctx.Err() == nil {
@@ -130,13 +132,16 @@ func (h *HTTP) handler() http.Handler {
 }
 
 func (h *HTTP) health(w http.ResponseWriter, r *http.Request) {
-	f, problem := h.cfg.Health(), ""
+	f := h.cfg.Health()
+
+	var problem string
 	switch {
 	case r.URL.Path == "/healthz" && !f.Alive:
 		problem = "the event loop is stuck"
 	case r.URL.Path == "/readyz" && (f.Mode == "learner" || f.Mode == "voter") && f.SilentFor >= silentNotReady:
 		problem = "no leader has been heard for 90 s"
 	}
+
 	w.Header().Set("Content-Type", "application/json")
 	if problem != "" {
 		w.WriteHeader(http.StatusServiceUnavailable)

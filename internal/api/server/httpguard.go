@@ -32,21 +32,40 @@ func (h *HTTP) sameOriginOnly(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
-		host := strings.TrimSuffix((&url.URL{Host: r.Host}).Hostname(), ".")
-		isHost := func(name string) bool { return name != "" && strings.EqualFold(name, host) }
-		origin, site := r.Header.Get("Origin"), r.Header.Get("Sec-Fetch-Site")
-		switch _, err := netip.ParseAddr(host); {
-		case err != nil && !isHost("localhost") && !slices.ContainsFunc(h.cfg.Hosts(), isHost):
+
+		switch {
+		case !h.isOwnHost(r.Host):
 			h.countRefusal("host")
 			http.Error(w, "Unknown host name. Use this machine's name or address.", http.StatusForbidden)
-		case origin != "" && !strings.EqualFold(origin, "http://"+r.Host),
-			strings.HasPrefix(r.URL.Path, "/api/") && (site == "cross-site" || site == "same-site"):
+		case fromOtherSite(r):
 			h.countRefusal("origin")
 			http.Error(w, "Requests from other sites are not allowed.", http.StatusForbidden)
 		default:
 			next.ServeHTTP(w, r)
 		}
 	})
+}
+
+// isOwnHost reports whether a Host header holds an IP address, localhost, or one of this machine's names.
+func (h *HTTP) isOwnHost(header string) bool {
+	host := strings.TrimSuffix((&url.URL{Host: header}).Hostname(), ".")
+	if _, err := netip.ParseAddr(host); err == nil {
+		return true
+	}
+
+	matches := func(name string) bool { return name != "" && strings.EqualFold(name, host) }
+	return matches("localhost") || slices.ContainsFunc(h.cfg.Hosts(), matches)
+}
+
+func fromOtherSite(r *http.Request) bool {
+	origin := r.Header.Get("Origin")
+	if origin != "" && !strings.EqualFold(origin, "http://"+r.Host) {
+		return true
+	}
+
+	// Another site may link to the page, but not to its API.
+	site := r.Header.Get("Sec-Fetch-Site")
+	return strings.HasPrefix(r.URL.Path, "/api/") && (site == "cross-site" || site == "same-site")
 }
 
 func addressOf(hostPort string) netip.Addr {
@@ -67,23 +86,33 @@ type connLimit struct {
 func (l *connLimit) track(conn net.Conn, state http.ConnState) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	known := slices.Index(l.conns, conn)
 	if known >= 0 {
 		l.conns = slices.Delete(l.conns, known, known+1)
 	}
-	if state == http.StateNew || known >= 0 && state != http.StateClosed {
+	stillOpen := known >= 0 && state != http.StateClosed
+	if state == http.StateNew || stillOpen {
 		l.conns = append(l.conns, conn)
 	}
-	if len(l.conns) <= maxHTTPConns {
-		return
+
+	if len(l.conns) > maxHTTPConns {
+		l.evictFromBusiest()
 	}
-	counts, most, victim := map[netip.Addr]int{}, 0, 0
-	for i, c := range slices.Backward(l.conns) {
-		source := addressOf(c.RemoteAddr().String())
-		if counts[source]++; counts[source] >= most {
-			most, victim = counts[source], i
+}
+
+func (l *connLimit) evictFromBusiest() {
+	counts := map[netip.Addr]int{}
+	var most, victim int
+	for i, conn := range slices.Backward(l.conns) {
+		source := addressOf(conn.RemoteAddr().String())
+		counts[source]++
+		if counts[source] >= most {
+			most = counts[source]
+			victim = i
 		}
 	}
+
 	l.conns[victim].Close()
 	l.conns = slices.Delete(l.conns, victim, victim+1)
 	l.evicted()
