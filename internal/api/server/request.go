@@ -45,6 +45,7 @@ func (r *request) write(status wire.Status, payloads ...[]byte) error {
 	if cap(*buffer) <= maxPooledBuffer {
 		defer frameBuffers.Put(buffer)
 	}
+
 	r.writing.Lock()
 	defer r.writing.Unlock()
 	r.stream.SetWriteDeadline(time.Now().Add(answerTimeout))
@@ -108,10 +109,12 @@ func unary[In, Out any](decode func([]byte) (In, error), call backendCall[In, Ou
 		if err != nil {
 			return api.Malformed(r.verb.Name, err)
 		}
+
 		out, err := call(b, ctx, r.peer, in)
 		if err != nil {
 			return err
 		}
+
 		answer, encoded := any(out).([]byte)
 		if !encoded {
 			if answer, err = json.Marshal(out); err != nil {
@@ -148,12 +151,14 @@ func handleEnroll(ctx context.Context, b Backend, r *request, body []byte) error
 	if err != nil {
 		return api.Malformed(r.verb.Name, err)
 	}
+
 	status := wire.StatusOK
 	err = b.Enroll(ctx, r.peer, in, func(a wire.EnrollAnswer) error {
 		err := r.write(status, a.Append(nil))
 		status = wire.StatusPush
 		return err
 	})
+
 	if status == wire.StatusPush && ctx.Err() != nil {
 		return nil // An answered request may end at any time.
 	}
@@ -165,6 +170,7 @@ func handleFollow(ctx context.Context, b Backend, r *request, body []byte) error
 	if err != nil {
 		return api.Malformed(r.verb.Name, err)
 	}
+
 	follow, err := b.Follow(ctx, r.peer, in)
 	if err == nil {
 		r.follow = follow

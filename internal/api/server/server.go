@@ -17,6 +17,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/metrics"
+	"pace-node/internal/identity"
+	"pace-node/internal/limit"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
@@ -48,6 +50,8 @@ type Server struct {
 	cancel  context.CancelFunc
 	mu      sync.Mutex // orders running.Add before running.Wait
 	running sync.WaitGroup
+
+	learnerTurns limit.Turns[identity.PublicKey]
 }
 
 // New returns a server. Call ServeStream or ServeAdmin to use it.
@@ -76,19 +80,21 @@ func (s *Server) enter() bool {
 	return true
 }
 
-// ServeAdmin serves the admin socket until l or the server is closed, and then returns net.ErrClosed.
+// ServeAdmin serves the admin socket until the listener or the server is closed, and then returns net.ErrClosed.
 // Every client is an administrator, because the socket's permissions decide who can connect.
-func (s *Server) ServeAdmin(l net.Listener) error {
+func (s *Server) ServeAdmin(listener net.Listener) error {
 	if !s.enter() {
-		l.Close()
+		listener.Close()
 		return net.ErrClosed
 	}
 	defer s.running.Done()
-	l = netutil.LimitListener(l, maxAdminConns)
-	defer l.Close()
-	defer context.AfterFunc(s.ctx, func() { l.Close() })()
+
+	listener = netutil.LimitListener(listener, maxAdminConns)
+	defer listener.Close()
+	defer context.AfterFunc(s.ctx, func() { listener.Close() })()
+
 	for {
-		switch conn, err := l.Accept(); {
+		switch conn, err := listener.Accept(); {
 		case err == nil:
 			s.running.Go(func() { s.ServeStream(s.ctx, Peer{Local: true}, conn) })
 		case errors.Is(err, net.ErrClosed) || s.ctx.Err() != nil:
@@ -108,9 +114,13 @@ func (s *Server) ServeStream(ctx context.Context, p Peer, stream net.Conn) {
 	}
 	defer s.running.Done()
 	defer stream.Close()
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(s.ctx, func() { cancel(); stream.SetDeadline(longAgo) })()
+	defer context.AfterFunc(s.ctx, func() {
+		cancel()
+		stream.SetDeadline(longAgo)
+	})()
 
 	r := &request{ctx: ctx, peer: p, stream: stream}
 	s.refuse(r, s.handle(r))
@@ -124,6 +134,7 @@ func (s *Server) ServeStream(ctx context.Context, p Peer, stream net.Conn) {
 // handle reads the request and runs its handler.
 func (s *Server) handle(r *request) error {
 	defer context.AfterFunc(r.ctx, func() { r.stream.SetDeadline(longAgo) })()
+
 	body, err := s.read(r)
 	if errors.Is(err, errGone) {
 		s.cfg.Metrics.Add(metrics.RequestsRefused.With(metrics.ReasonNoRequest), 1)
@@ -132,11 +143,22 @@ func (s *Server) handle(r *request) error {
 		return err
 	}
 	s.cfg.Metrics.Add(metrics.Requests.With(r.verb.Name), 1)
-	// Check again: the role may have changed while the body arrived.
+	r.stream.SetReadDeadline(time.Time{})
+
+	// A tiny request can cost megabytes to answer. So a learner must read each answer before the next is built.
+	if kind, _ := s.classify(r.peer); kind == kindLearner && r.verb.Verb == wire.VerbMemberOp {
+		endTurn, err := s.learnerTurns.Take(r.ctx, r.peer.Key)
+		if err != nil {
+			return err
+		}
+		defer endTurn()
+	}
+
+	// Check again: the role may have changed since the header arrived.
 	if err := s.authorize(r.peer, r.verb); err != nil {
 		return err
 	}
-	r.stream.SetReadDeadline(time.Time{})
+
 	ctx := r.ctx
 	if r.peer.Local { // Only a session cancels the context itself when the client disconnects.
 		var stop func()
@@ -158,21 +180,25 @@ func (s *Server) read(r *request) ([]byte, error) {
 	if r.ctx.Err() != nil { // The line above may have replaced the deadline that cancellation set.
 		return nil, errGone
 	}
+
 	var header [wire.RequestHeaderSize]byte
 	if _, err := io.ReadFull(r.stream, header[:]); err != nil {
 		return nil, errGone
 	}
+
 	verb, length, code := wire.ParseRequestHeader(header)
 	if stranger {
 		verb.MaxRequest = min(verb.MaxRequest, maxStrangerRequest)
 	}
 	r.verb = verb
+
 	if code != 0 || length > verb.MaxRequest {
 		return nil, transport.HeaderError(cmp.Or(code, wire.CodeTooLarge), verb, header)
 	}
 	if err := s.authorize(r.peer, verb); err != nil {
 		return nil, err
 	}
+
 	body, err := transport.ReadBody(r.stream, int(length))
 	if err != nil {
 		return nil, errGone
@@ -182,24 +208,26 @@ func (s *Server) read(r *request) ([]byte, error) {
 
 // refuse sends err as an error frame, unless it is nil or the client has disconnected.
 func (s *Server) refuse(r *request, err error) {
-	var e *wire.Error
+	var refusal *wire.Error
 	switch {
 	case err == nil || errors.Is(err, errGone):
 		return
-	case errors.As(err, &e):
+	case errors.As(err, &refusal):
 	case errors.Is(err, context.DeadlineExceeded):
-		e = api.Busy("the node did not finish in time", "run pacectl status, then try again")
+		refusal = api.Busy("the node did not finish in time", "run pacectl status, then try again")
 	case errors.Is(err, context.Canceled):
-		e = api.Busy("the node is stopping", "try again in a few seconds")
+		refusal = api.Busy("the node is stopping", "try again in a few seconds")
 	default:
-		e = api.Refuse(err.Error(), "")
+		refusal = api.Refuse(err.Error(), "")
 	}
+
 	from := "admin socket"
 	if !r.peer.Local {
 		from = fmt.Sprint(r.peer.Key, " at ", r.peer.Addr)
 	}
-	s.cfg.Metrics.Add(metrics.RequestsRefused.With(e.Code.String()), 1)
+	s.cfg.Metrics.Add(metrics.RequestsRefused.With(refusal.Code.String()), 1)
 	s.cfg.Logger.Debug("Request refused",
-		"verb", r.verb.Name, "peer", from, "reason", e.Code.String(), "text", api.Sentence(e.Text))
-	_ = r.write(wire.StatusError, e.Append(nil)) // There is nobody left to tell about a failure.
+		"verb", r.verb.Name, "peer", from, "reason", refusal.Code.String(), "text", api.Sentence(refusal.Text))
+
+	_ = r.write(wire.StatusError, refusal.Append(nil)) // There is nobody left to tell about a failure.
 }

@@ -4,15 +4,18 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"io"
 	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/identity"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
@@ -157,4 +160,45 @@ func TestAdminSocketLimitsConnectionsAndSurvivesErrors(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestLearnerGetsOneAnswerBuiltAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var built atomic.Int32
+		node := learner
+		node.status = func(context.Context) (json.RawMessage, error) {
+			built.Add(1)
+			return []byte("{}"), nil
+		}
+		server := New(Config{Backend: node})
+		defer server.Close()
+
+		ask := func(key byte) net.Conn {
+			client, conn := net.Pipe()
+			go server.ServeStream(t.Context(), Peer{Key: identity.PublicKey{key}}, conn)
+			client.Write(frame(wire.VerbMemberOp, "{}"))
+			return client
+		}
+		wantBuilt := func(want int32) {
+			t.Helper()
+			synctest.Wait()
+			if got := built.Load(); got != want {
+				t.Fatalf("built %d answers, want %d", got, want)
+			}
+		}
+
+		var unread []net.Conn
+		for range 60 {
+			unread = append(unread, ask(1))
+		}
+		wantBuilt(1)
+
+		// The controls: another learner does not wait, and the first gets every answer once it reads.
+		ask(2)
+		wantBuilt(2)
+		for _, client := range unread {
+			go io.Copy(io.Discard, client)
+		}
+		wantBuilt(61)
+	})
 }

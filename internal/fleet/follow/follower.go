@@ -83,7 +83,7 @@ func (f *Follower) Run(ctx context.Context, push func(...[]byte) error) error {
 	}
 
 	for {
-		if done, err := f.catchUp(); done || err != nil {
+		if done, err := f.catchUp(ctx); done || err != nil {
 			return err
 		}
 		select {
@@ -129,7 +129,7 @@ func (f *Follower) unregister() {
 }
 
 // catchUp sends everything that is due. done means that the learner has received its removal.
-func (f *Follower) catchUp() (done bool, err error) {
+func (f *Follower) catchUp(ctx context.Context) (done bool, err error) {
 	source := f.source
 	source.mu.Lock()
 	view := source.view
@@ -149,7 +149,7 @@ func (f *Follower) catchUp() (done bool, err error) {
 		return false, notMember()
 	case needsSnapshot:
 		f.wake.Send() // Commands may follow it.
-		return false, f.sendSnapshot()
+		return false, f.sendSnapshot(ctx)
 	}
 
 	entries := backlog[len(backlog)-int(missing):]
@@ -167,7 +167,14 @@ func (f *Follower) catchUp() (done bool, err error) {
 	return false, f.push(f.heartbeat(view).Append(nil))
 }
 
-func (f *Follower) sendSnapshot() error {
+// sendSnapshot waits for the learner's older streams. Otherwise each could hold its own copy of the state in memory.
+func (f *Follower) sendSnapshot(ctx context.Context) error {
+	endTurn, err := f.source.snapshots.Take(ctx, f.id)
+	if err != nil {
+		return err
+	}
+	defer endTurn()
+
 	snapshot := f.source.snapshotFor(f.id)
 	for _, chunk := range snapshot.pushes() {
 		if err := f.push(chunk); err != nil {

@@ -39,8 +39,9 @@ type SourceConfig struct {
 
 // Source sends a voter's commits to its learners. Its methods are safe for concurrent use.
 type Source struct {
-	cfg     SourceConfig
-	running sync.WaitGroup
+	cfg       SourceConfig
+	running   sync.WaitGroup
+	snapshots limit.Turns[string] // by learner
 
 	mu        sync.Mutex
 	view      *fleet.View
