@@ -1,0 +1,55 @@
+package attacks
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"pace-node/internal/api"
+	"pace-node/internal/wire"
+	"pace-node/test/sim"
+)
+
+// What each role may do, beyond the roles before it. A stranger may do nothing, and an administrator everything.
+// So a new operation fails this test until it is listed here, unless only the administrator may use it.
+const (
+	learnerMay = `node fleet overview conditions audit promotion roster invites stale witness withdraw`
+	voterMay   = `joins approve reject clear-joins start-auto-approve stop-auto-approve
+		create-invite use-invite revoke-invite admit-learner promote demote remove hand-over set
+		queue queue-entry try-helper reapply push pause resume hold release`
+)
+
+// reaches reports whether any verb takes a sender as far as the operation's decoder, which comes after all access
+// checks. The request is invalid, so that no operation changes the roles for the next one.
+func reaches(s *sim.Sim, send api.Caller, operation string) bool {
+	payload := sim.JSON(map[string]any{"op": operation, "request": 0})
+	return slices.ContainsFunc([]wire.Verb{wire.VerbMemberOp, wire.VerbAdminOp, wire.VerbLocalOp},
+		func(verb wire.Verb) bool {
+			_, err := send(s.Context(), api.Request{Verb: verb, Payload: payload})
+			return s.Refused(err) == wire.CodeMalformed
+		})
+}
+
+func TestEveryOperationAsEveryRole(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		leader := s.Founder()
+		voter := leader.AddVoter()
+		learner := leader.AddLearner()
+
+		check := func(role string, send api.Caller, operation string, allowed []string) {
+			if got, want := reaches(s, send, operation), slices.Contains(allowed, operation); got != want {
+				s.Errorf("%s may request %q: %v, want %v", role, operation, got, want)
+			}
+		}
+		asLearner := api.Over(leader.Connect(learner.PrivateKey(), learner.Addr))
+		asVoter := api.Over(leader.Connect(voter.PrivateKey(), voter.Addr))
+
+		for i, operation := range api.Names() {
+			asStranger := api.Over(leader.Connect(sim.Key(i), sim.Addr(100+i))) // One would hit its rate limit.
+			check("a stranger", asStranger, operation, nil)
+			check("a learner", asLearner, operation, strings.Fields(learnerMay))
+			check("a voter", asVoter, operation, strings.Fields(learnerMay+" "+voterMay))
+			check("the administrator", leader.API().AsAdmin, operation, api.Names())
+		}
+	})
+}
