@@ -23,6 +23,8 @@ func (m *Machine) AcceptInvite(ctx context.Context, inv *invite.Invite) (aboutKe
 	if err := m.createServiceDir(); err != nil {
 		return "", err
 	}
+
+	// Check the invite first, so that one that does not fit this machine trusts no key.
 	err = m.withState(func(opt statedir.Options) error {
 		record, _, err := statedir.Peek(dir)
 		if errors.Is(err, statedir.ErrEmpty) {
@@ -36,6 +38,7 @@ func (m *Machine) AcceptInvite(ctx context.Context, inv *invite.Invite) (aboutKe
 	if err != nil {
 		return "", err
 	}
+
 	if len(inv.Trust) > 0 {
 		if aboutKey, err = m.trustKey(ctx, inv); err != nil {
 			return "", err
@@ -92,6 +95,7 @@ func (m *Machine) AcceptJoinOption(ctx context.Context, stderr io.Writer) error 
 	if err != nil || len(inv.Trust) == 0 {
 		return err
 	}
+
 	if record, _, err := statedir.Peek(m.Config.StateDir); err == nil && record.Established {
 		return nil
 	}
@@ -99,6 +103,7 @@ func (m *Machine) AcceptJoinOption(ctx context.Context, stderr io.Writer) error 
 		fmt.Fprintln(stderr, "pace-node: only root can trust the invite's key. Run: sudo pacectl join INVITE")
 		return nil
 	}
+
 	_, err = m.AcceptInvite(ctx, inv)
 	return err
 }
@@ -116,15 +121,16 @@ func (m *Machine) addInvite(ctx context.Context, r *host.Registration) error {
 	if err != nil {
 		return err
 	}
-	r.BeforeStart = func(o *host.Outcome) error {
+
+	r.BeforeStart = func(outcome *host.Outcome) error {
 		aboutKey, err := m.AcceptInvite(ctx, inv)
 		if err != nil {
 			return err
 		}
 		if aboutKey != "" {
-			o.Changef("%s", aboutKey)
+			outcome.Changef("%s", aboutKey)
 		}
-		o.Changef("the invite is stored until this machine has joined")
+		outcome.Changef("the invite is stored until this machine has joined")
 		return nil
 	}
 	return nil
