@@ -1,7 +1,7 @@
 // Needs attention: each item is a sentence and the one thing to do.
-import { ago, count, duration, explainFailure, nameOf, names, sentence } from './format.js';
+import { ago, capital, count, duration, explainFailure, nameOf, names, sentence } from './format.js';
 import { Action, Copy, Icon, Section } from './parts.jsx';
-import { canChange, inState, joinLink, machineLink, showMachines, store } from './store.js';
+import { canChange, inState, joinLink, machineLink, showMachines, store, troubledStates } from './store.js';
 
 const show = (machine) => <a class="button" href={machineLink(machine)}><span>Show {machine.name}</span></a>;
 
@@ -30,6 +30,18 @@ function failures() {
     action: show(machine),
   }));
 }
+
+const troubles = () => troubledStates.filter((state) => inState(state).length > 0).map((state) => {
+  const machines = inState(state);
+  return {
+    id: 'configuration-failing',
+    key: state,
+    icon: 'bad',
+    title: `${capital(state)}: ${names(machines)}`,
+    text: `On ${machines[0].name}: ${sentence(machines[0].configuration_error ?? state)}`,
+    action: machines.length > 1 ? <button onClick={() => showMachines(state)}>Show them</button> : show(machines[0]),
+  };
+});
 
 // An offline learner is normal: it may be a laptop.
 const offlineVoters = () => inState('offline').filter((m) => m.role === 'voter').map((machine) => ({
@@ -101,12 +113,16 @@ function healthCheck({ id, severity, detail, remedy }, node) {
   };
 }
 
+// Bundles and helpers have separate health checks, but share the items for failures and for a pause.
+const sharedItems = { 'configuration-failing': 'provisioning-failing', 'rollout-stopped': 'provisioning-paused' };
+const replaces = (item, check) => item.id === check.id || item.id === sharedItems[check.id];
+
 // attentionItems returns the list, worst first. An item with a button replaces the health check that has its id.
 // Health checks come from this node only: a command to paste must not come from another machine.
 export function attentionItems(fleet) {
-  const items = [failures, offlineVoters, pausedRollout, joinRequests, autoApproval, ownRequest]
+  const items = [failures, troubles, offlineVoters, pausedRollout, joinRequests, autoApproval, ownRequest]
     .flatMap((find) => find(fleet) || []);
-  const checks = (fleet.node.conditions ?? []).filter((check) => !items.some((item) => item.id === check.id));
+  const checks = (fleet.node.conditions ?? []).filter((check) => !items.some((item) => replaces(item, check)));
   const rank = (item) => ['bad', 'warn', 'join', 'info'].indexOf(item.icon);
   return [...checks.map((check) => healthCheck(check, fleet.node)), ...items].sort((a, b) => rank(a) - rank(b));
 }

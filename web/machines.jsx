@@ -2,16 +2,18 @@
 import { useMemo, useState } from 'preact/hooks';
 import { capital, lastSeen, number } from './format.js';
 import { Icon, MachineLink } from './parts.jsx';
-import { hasState, showMachines, store, update } from './store.js';
+import { hasState, showMachines, store, troubledStates, update } from './store.js';
 
 const pageSize = 30; // drawing more rows makes typing slow
 const maxLabels = 200; // in the menu; the search finds the others
-const states = ['online', 'offline', 'up to date', 'behind', 'outdated', 'applying', 'failed', 'held'];
+const states = [
+  'online', 'offline', 'up to date', 'behind', 'outdated', 'applying', 'failed', ...troubledStates, 'held', 'skipped',
+];
 const columns = ['Name', 'Role', 'Status', 'Configuration', 'Last seen', 'Version', 'Labels'];
 const icons = { failed: 'bad', outdated: 'clock', applying: 'half', held: 'pause' };
 
 function Row({ machine }) {
-  const icon = icons[machine.configuration];
+  const icon = troubledStates.includes(machine.configuration) ? 'bad' : icons[machine.configuration];
   return useMemo(() => (
     <tr>
       <th scope="row"><MachineLink machine={machine} /></th>

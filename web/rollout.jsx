@@ -1,13 +1,21 @@
 // Rollout: how many machines have the newest configuration.
 import { ago, count, number, sentence } from './format.js';
 import { Action, Command, Icon, Section } from './parts.jsx';
-import { inState, showMachines, store } from './store.js';
+import { inState, showMachines, store, troubledStates } from './store.js';
 
-const colours = { 'up to date': 'good', failed: 'bad', applying: 'accent', held: 'warn', outdated: '' };
+const colours = {
+  'up to date': 'good',
+  failed: 'bad',
+  ...Object.fromEntries(troubledStates.map((state) => [state, 'bad'])),
+  applying: 'accent',
+  held: 'warn',
+  outdated: '',
+};
 
 function Canary({ name }) {
   const state = store.fleet.machines.find((m) => m.name === name)?.configuration;
-  const verdict = { 'up to date': 'is fine', failed: 'failed' }[state] ?? 'goes first';
+  const otherwise = troubledStates.includes(state) ? 'needs attention' : 'goes first';
+  const verdict = { 'up to date': 'is fine', failed: 'failed' }[state] ?? otherwise;
   return <>The canary, <span class="name">{name}</span>, {verdict}.</>;
 }
 
@@ -30,7 +38,7 @@ function Progress() {
       </div>
     );
   }
-  if (!paused && total > 0 && current === total) {
+  if (!paused && !rollout?.why && total > 0 && current === total) {
     const who = total === store.fleet.machines.length ? 'All machines' : 'All configured machines';
     return (
       <p id="done" class="card nothing">
@@ -65,7 +73,8 @@ function Progress() {
       <p class="small muted">
         {paused && <strong class="warn">Paused{rollout?.why ? ':' : '.'} </strong>}
         {rollout?.why ? sentence(rollout.why) : rollout?.canary && <Canary name={rollout.canary} />}
-        {rollout && !paused && !rollout.done && ' The rollout pauses when the canary or 3 machines fail.'}
+        {rollout && !paused && !rollout.done
+          && ` The rollout stops when a canary, a voter or ${count(rollout.max_failures, 'learner')} fail.`}
       </p>
       {rollout && paused && (
         <p class="small muted">To roll back, push the previous folder: <code>pacectl push FOLDER</code></p>

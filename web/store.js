@@ -180,3 +180,6 @@ export function showMachines(state) {
   update({ filter: { text: '', state, label: '' } });
   document.getElementById('h-machines').focus();
 }
+
+// The states of a machine's configuration, other than 'failed', that a person should look at.
+export const troubledStates = ['unhealthy', 'missing', 'needs reboot', 'blocked'];

@@ -68,7 +68,7 @@ func newExampleFleet() *exampleFleet {
 		Detail: "The disk is nearly full: 48 MiB of 20480 MiB are free", Remedy: "df -h /var/lib/pace-node",
 	}}}
 	f.fleet.Leader = &api.Machine{ID: exampleID("core-1"), Name: "core-1"}
-	f.fleet.Rollout = &api.Rollout{Bundle: "20261224-140205", Started: minutesAgo(14), Canary: "web-1"}
+	f.fleet.Rollout = &api.Rollout{Bundle: "20261224-140205", Started: minutesAgo(14), Canary: "web-1", MaxFailures: 3}
 	for i, name := range strings.Fields(`build-1 build-2 build-3 build-4 core-1 core-2 core-3 db-1 db-2 db-3
 		desk-1 desk-2 desk-3 desk-4 desk-5 desk-6 edge-1 edge-2 web-1 web-2 web-3 web-4 web-5 web-6`) {
 		role, _, _ := strings.Cut(name, "-")

@@ -101,6 +101,32 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 	inspect(b, "lost", true)
 }
 
+func TestPageNamesEveryMachineThatNeedsAttention(t *testing.T) {
+	t.Parallel()
+	f, host := newExampleFleet(), lab.NewHost(t)
+	for i := range f.fleet.Members {
+		f.fleet.Members[i].Configuration = plan.UpToDate
+	}
+	host.Serve("127.0.0.1:6690", f.page())
+	b := browser.New(t, host)
+	b.Open(pageAddress)
+	b.Shows("#done")
+
+	machine := &f.fleet.Members[0]
+	for state := range plan.State(len(plan.StateNames)) {
+		if !state.NeedsAttention() {
+			continue
+		}
+		cause := fmt.Sprintf("Cause %d", state)
+		f.change(func() {
+			machine.Configuration = state
+			machine.ConfigurationError = cause
+		})
+		b.Shows("#attention", machine.Name, cause)
+		b.Counts("#done", 0)
+	}
+}
+
 func TestPageActsOnlyWhenThePersonDoes(t *testing.T) {
 	t.Parallel()
 	f, host := newExampleFleet(), lab.NewHost(t)
