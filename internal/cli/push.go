@@ -30,6 +30,7 @@ func (a *app) pushCmd() *cobra.Command {
 		Use:   "push FOLDER",
 		Short: "Sign a configuration and roll it out",
 		Long: "Sign a folder that has an apply script. Try it on one machine per system and role, then on all.\n" +
+			"If the folder also has a check script, that must pass after apply, or the machine goes back.\n" +
 			"The exit status is 1 if a machine needs attention or the rollout cannot finish.",
 		Example:     "  pacectl push site\n  pacectl push site --via=alder --canary=role=staging --soak=5m",
 		Args:        takes(1, 1),
