@@ -266,8 +266,8 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 		return errors.Join(err, os.RemoveAll(a.path(run, "")))
 	}
 
-	// The same apply finds nothing left to do, so it would not ask again for the reboot that is still due.
-	if old.Trying != nil && old.Trying.SHA256 == header.SHA256 {
+	// This apply may find nothing left to do, so it would not ask again for the reboot that is still due.
+	if old.Trying != nil {
 		if err := a.requestReboot(run); err != nil {
 			return err
 		}

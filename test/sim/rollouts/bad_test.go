@@ -123,6 +123,27 @@ func TestNodeThatCannotRebootProvesNothing(t *testing.T) {
 	})
 }
 
+func TestNewPushKeepsARebootThatIsStillDue(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		canary := s.hosts[1]
+		canary.Stop()
+		canary.byHand = true
+		canary.Start()
+		s.policy.Canary = canary.ID()
+		s.push(change{name: "kernel", reboots: true})
+		s.wantState(plan.NeedsReboot, canary)
+
+		// The kernel is already installed there, so the edited apply asks for no reboot.
+		s.push(change{name: "edited"})
+		s.wantRuns("edited", 1)
+		s.wantState(plan.NeedsReboot, canary)
+
+		canary.Stop()
+		canary.powerOn()
+		s.wantState(plan.UpToDate, s.hosts...)
+	})
+}
+
 // firewall returns a change that drops new connections to its host's ports, and spares the open ones.
 func (s *site) firewall(ports ...uint16) change {
 	hosts := s.hosts
