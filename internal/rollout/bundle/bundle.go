@@ -11,7 +11,6 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -74,19 +73,11 @@ func Version(serial int64) string { return time.Unix(serial, 0).UTC().Format("20
 // Sign returns the bundle file for an archive made by Pack.
 func Sign(archive []byte, fleet string, serial int64, limits Limits, key ssh.Signer) ([]byte, error) {
 	sum := sha256.Sum256(archive)
-	line, err := json.Marshal(Header{
+	header := Header{
 		Fleet: fleet, Serial: serial, SHA256: hex.EncodeToString(sum[:]), Size: int64(len(archive)), Limits: limits,
-	})
-	if err != nil {
-		return nil, err
 	}
-	line = append(line, '\n')
-
-	signature, err := signSSH(line, key)
-	if err != nil {
-		return nil, fmt.Errorf("cannot sign with %s: %w", ssh.FingerprintSHA256(key.PublicKey()), err)
-	}
-	return slices.Concat(line, signature, archive), nil
+	signed, err := SignDocument(BundleNamespace, header, key)
+	return slices.Concat(signed, archive), err
 }
 
 // ReadHeader reads the start of a bundle file and leaves r at the tar.gz. It verifies that Header.Key signed the
@@ -101,14 +92,13 @@ func ReadHeader(r io.Reader) (Header, error) {
 		h.Raw = append(h.Raw, next[0])
 	}
 
-	line := h.Raw[:bytes.IndexByte(h.Raw, '\n')+1]
-	key, err := verifySSH(line, h.Raw[len(line):])
+	key, err := VerifyDocument(BundleNamespace, h.Raw, &h)
 	if err != nil {
 		return Header{}, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
-	h.Key = ssh.FingerprintSHA256(key)
+	h.Key = key
 
-	if json.Unmarshal(line, &h) != nil || !h.valid() {
+	if !h.valid() {
 		return Header{}, fmt.Errorf("%w: the header needs fleet, serial, sha256 and a size up to 64 MiB", ErrDamaged)
 	}
 	return h, nil

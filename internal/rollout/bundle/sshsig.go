@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/rand"
 	"crypto/sha512"
+	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -11,8 +12,14 @@ import (
 	"golang.org/x/crypto/ssh"
 )
 
+// Namespace says what a signature is for. It keeps the signature of a git commit, or of another kind of document,
+// from counting here.
+type Namespace string
+
+// BundleNamespace is for a bundle's Header.
+const BundleNamespace Namespace = "pace-bundle"
+
 const (
-	namespace      = "pace-bundle" // keeps signatures of git commits or other files from counting here
 	signatureMagic = "SSHSIG"
 	signatureType  = "SSH SIGNATURE"
 	signatureHash  = "sha512"
@@ -26,16 +33,45 @@ type envelope struct {
 	Signature                 []byte
 }
 
-func signedBytes(message []byte) []byte {
+// SignDocument returns document as one line of JSON, followed by the OpenSSH signature of that line and its newline.
+func SignDocument(namespace Namespace, document any, key ssh.Signer) ([]byte, error) {
+	line, err := json.Marshal(document)
+	if err != nil {
+		return nil, err
+	}
+	line = append(line, '\n')
+
+	signature, err := signSSH(namespace, line, key)
+	if err != nil {
+		return nil, fmt.Errorf("cannot sign with %s: %w", ssh.FingerprintSHA256(key.PublicKey()), err)
+	}
+	return append(line, signature...), nil
+}
+
+// VerifyDocument decodes what SignDocument returned into document, a pointer. It returns the fingerprint of the key
+// that signed. The caller must decide whether it trusts that key.
+func VerifyDocument(namespace Namespace, signed []byte, document any) (signer string, err error) {
+	line := signed[:bytes.IndexByte(signed, '\n')+1]
+	key, err := verifySSH(namespace, line, signed[len(line):])
+	if err != nil {
+		return "", err
+	}
+	if err := json.Unmarshal(line, document); err != nil {
+		return "", fmt.Errorf("the signed text is invalid: %w", err)
+	}
+	return ssh.FingerprintSHA256(key), nil
+}
+
+func signedBytes(namespace Namespace, message []byte) []byte {
 	digest := sha512.Sum512(message)
 	return append([]byte(signatureMagic), ssh.Marshal(struct {
 		Namespace, Reserved, Hash string
 		Digest                    []byte
-	}{Namespace: namespace, Hash: signatureHash, Digest: digest[:]})...)
+	}{Namespace: string(namespace), Hash: signatureHash, Digest: digest[:]})...)
 }
 
-// signSSH does what `ssh-keygen -Y sign -n pace-bundle` does.
-func signSSH(message []byte, key ssh.Signer) ([]byte, error) {
+// signSSH does what `ssh-keygen -Y sign -n NAMESPACE` does.
+func signSSH(namespace Namespace, message []byte, key ssh.Signer) ([]byte, error) {
 	err := checkKeyType(key.PublicKey())
 	if err != nil {
 		return nil, err
@@ -44,9 +80,9 @@ func signSSH(message []byte, key ssh.Signer) ([]byte, error) {
 	// RSA keys would sign with SHA-1 by default.
 	var sig *ssh.Signature
 	if rsa, ok := key.(ssh.AlgorithmSigner); ok && key.PublicKey().Type() == ssh.KeyAlgoRSA {
-		sig, err = rsa.SignWithAlgorithm(rand.Reader, signedBytes(message), ssh.KeyAlgoRSASHA512)
+		sig, err = rsa.SignWithAlgorithm(rand.Reader, signedBytes(namespace, message), ssh.KeyAlgoRSASHA512)
 	} else {
-		sig, err = key.Sign(rand.Reader, signedBytes(message))
+		sig, err = key.Sign(rand.Reader, signedBytes(namespace, message))
 	}
 	if err != nil {
 		return nil, err
@@ -55,7 +91,7 @@ func signSSH(message []byte, key ssh.Signer) ([]byte, error) {
 	body := ssh.Marshal(envelope{
 		Version:   1,
 		Key:       key.PublicKey().Marshal(),
-		Namespace: namespace,
+		Namespace: string(namespace),
 		Hash:      signatureHash,
 		Signature: ssh.Marshal(sig),
 	})
@@ -63,7 +99,7 @@ func signSSH(message []byte, key ssh.Signer) ([]byte, error) {
 }
 
 // verifySSH returns the key that signed message. The caller decides whether it trusts that key.
-func verifySSH(message, armored []byte) (ssh.PublicKey, error) {
+func verifySSH(namespace Namespace, message, armored []byte) (ssh.PublicKey, error) {
 	malformed := errors.New("the signature is malformed")
 	block, rest := pem.Decode(armored)
 	if block == nil || block.Type != signatureType || len(rest) > 0 {
@@ -81,12 +117,12 @@ func verifySSH(message, armored []byte) (ssh.PublicKey, error) {
 	switch {
 	case err != nil || checkKeyType(key) != nil:
 		return nil, malformed
-	case e.Namespace != namespace || e.Hash != signatureHash:
+	case e.Namespace != string(namespace) || e.Hash != signatureHash:
 		return nil, fmt.Errorf("the signature must use namespace %s and %s", namespace, signatureHash)
 	case sig.Format == ssh.KeyAlgoRSA:
 		return nil, errors.New("the signature uses SHA-1")
-	case key.Verify(signedBytes(message), &sig) != nil:
-		return nil, errors.New("the header was changed after signing")
+	case key.Verify(signedBytes(namespace, message), &sig) != nil:
+		return nil, errors.New("the text was changed after signing")
 	}
 	return key, nil
 }
