@@ -73,6 +73,7 @@ func TestScripts(t *testing.T) {
 			env.Setenv("BEACONS", strconv.Itoa(port))
 			env.Setenv("EXAMPLES", filepath.Join(docs, "examples"))
 			env.Setenv("GOHELPER", goHelper)
+			env.Setenv("HOME", filepath.Join(env.WorkDir, "home"))
 			env.Setenv("PACE_STATE_DIR", filepath.Join(env.WorkDir, "none")) // never this machine's own node
 			if env.Getenv("GORACE") == "" {
 				env.Setenv("GORACE", "atexit_sleep_ms=10") // the default is one second

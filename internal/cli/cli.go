@@ -44,9 +44,11 @@ type app struct {
 
 	client      *client.Client      // nil until the first request
 	connections []*local.Connection // to other machines
+	relay       *relay              // to the --via host; nil until the first request
 
 	json       bool
 	via        string   // the host to run on, over ssh
+	remembered bool     // via was not typed, but comes from pacectl use
 	reachedVia string   // on that host: the name that the person typed for it
 	nodeFlags  []string // flags that a suggested command needs to reach the same node
 	script     bool     // called through a flag of pace-node
@@ -71,6 +73,9 @@ func Run(ctx context.Context, env Env, args []string) int {
 			return err
 		}
 		parsed = true
+		if err := a.useRememberedHost(cmd); err != nil {
+			return err
+		}
 		return a.prepare(cmd, words)
 	}
 
@@ -117,6 +122,7 @@ func (a *app) commands() *cobra.Command {
 	group("Machines", a.machineCommands())
 	group("Configuration", a.configurationCommands())
 	group("Emergencies", a.emergencyCommands())
+	root.AddCommand(a.relayCmd())
 
 	a.addGlobalFlags(root.PersistentFlags())
 	return root
@@ -178,7 +184,7 @@ const (
 var (
 	// thisMachineOnly marks a command that acts on the machine it runs on, so --scheduler cannot redirect it.
 	thisMachineOnly = map[string]string{annotationLocal: "yes"}
-	// handlesVia marks a command that reads local files, so it runs here and calls a.ssh itself.
+	// handlesVia marks a command that reads local files, so it runs here. Only its requests go over ssh.
 	handlesVia = map[string]string{annotationVia: "yes"}
 	// thisMachineOrVia combines both.
 	thisMachineOrVia = map[string]string{annotationLocal: "yes", annotationVia: "yes"}

@@ -2,10 +2,7 @@ package cli
 
 import (
 	"bytes"
-	"cmp"
 	"context"
-	"fmt"
-	"io"
 	"strings"
 	"time"
 
@@ -72,12 +69,6 @@ func (a *app) push(folder string, options pushOptions) error {
 	}
 
 	policy := options.policy
-	if a.via != "" {
-		return a.ssh(bytes.NewReader(file), a.Stdout, "push", "-", "--canary="+policy.Canary,
-			fmt.Sprint("--soak=", policy.Soak), fmt.Sprint("--max-failures=", policy.MaxFailures),
-			fmt.Sprint("--json=", a.json))
-	}
-
 	header, err := bundle.ReadHeader(bytes.NewReader(file))
 	if err != nil {
 		return err
@@ -93,45 +84,26 @@ func (a *app) push(folder string, options pushOptions) error {
 	return a.watchRollout(header.Serial)
 }
 
-// sign returns the bundle file for a folder. For "-", it reads a signed file from stdin, as --via sends it.
+// sign returns the bundle file for a folder.
 func (a *app) sign(folder string, options pushOptions) ([]byte, error) {
-	if folder == "-" {
-		return io.ReadAll(io.LimitReader(a.Stdin, bundle.MaxSize))
-	}
-
 	archive, err := bundle.Pack(folder)
 	if err != nil {
 		return nil, usageError(pushHint, "%v", err)
 	}
-	key, err := bundle.LoadSigner(options.keyFile, nil)
-	if err != nil {
-		return nil, usageError("Name your ssh key with --key=FILE, or create one with ssh-keygen.", "%v", err)
-	}
-
-	status, err := a.statusVia()
+	key, err := loadSigningKey(options.keyFile)
 	if err != nil {
 		return nil, err
 	}
-	if status.View.Mode == "learner" {
-		voter := api.Word(cmp.Or(status.Leader, &api.Machine{Name: "VOTER"}).Name)
-		return nil, refusal("refused-by-rule", "Run it on "+voter+", or add --via="+voter, "a learner cannot push")
+	f, err := a.fleetToSignFor()
+	if err != nil {
+		return nil, err
 	}
 
-	last := cmp.Or(status.Rollout, &api.Rollout{}).Serial
-	return bundle.Sign(archive, status.FleetID, bundle.NextSerial(time.Now(), last), options.limits, key)
-}
-
-// statusVia fetches the fleet's status from the --via host, if there is one.
-func (a *app) statusVia() (*api.FleetStatus, error) {
-	if a.via == "" {
-		return fetch(a, api.GetOverview)
+	serial, err := a.nextSerial(f)
+	if err != nil {
+		return nil, err
 	}
-	var out bytes.Buffer
-	err := a.ssh(strings.NewReader(""), &out, "status", "--json")
-	if failed, _ := decode[api.FailureDocument](out.Bytes(), nil); failed != nil && failed.Error.Exit != 0 {
-		return nil, &failed.Error
-	}
-	return decode[api.FleetStatus](out.Bytes(), err)
+	return bundle.Sign(archive, f.FleetID, serial, options.limits, key)
 }
 
 func (a *app) upload(file []byte, policy fleetstate.Policy) error {

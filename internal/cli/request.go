@@ -29,6 +29,10 @@ func fetch[Out any](a *app, op api.Op[api.None, Out]) (*Out, error) { return cal
 
 // send is the command's api.Caller. It connects at the first request.
 func (a *app) send(ctx context.Context, request api.Request) (answer []byte, err error) {
+	if a.via != "" {
+		return a.sendOverSSH(ctx, request)
+	}
+
 	if a.client == nil {
 		node := a.sendLocal
 		if endpoint := a.machine.Config.Scheduler; endpoint != "" {
@@ -111,6 +115,11 @@ func (a *app) disconnect() {
 	}
 	a.connections = nil
 	a.client = nil
+
+	if a.relay != nil {
+		_ = a.relay.close() // A request has already reported any failure.
+		a.relay = nil
+	}
 }
 
 // decode reads the JSON that pacectl printed on another machine.

@@ -14,7 +14,7 @@ import (
 )
 
 func (a *app) configurationCommands() []*cobra.Command {
-	return []*cobra.Command{a.trustCmd(), a.pushCmd(), a.rolloutCmd(), a.applyCmd(), a.setCmd()}
+	return []*cobra.Command{a.useCmd(), a.trustCmd(), a.pushCmd(), a.rolloutCmd(), a.applyCmd(), a.setCmd()}
 }
 
 func (a *app) rolloutCmd() *cobra.Command {

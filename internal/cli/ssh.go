@@ -58,10 +58,15 @@ func decodeArguments(words []string) []string {
 // ssh runs pacectl with args on the --via host. If stdin is nil, the remote command gets this process's input and
 // terminal. If the remote command fails, the error is its exitStatus.
 func (a *app) ssh(stdin io.ReadSeeker, stdout io.Writer, args ...string) error {
-	arguments := encodeArguments(slices.Concat([]string{"--reached-via=" + a.via}, a.nodeFlags, args))
-	status, err := a.runOverSSH("pacectl "+arguments, stdin, stdout)
+	return a.tryPacectl(args, func(command string) (int, error) { return a.runOverSSH(command, stdin, stdout) })
+}
+
+// tryPacectl has run start pacectl with args on the --via host, and explains a failure.
+func (a *app) tryPacectl(args []string, run func(command string) (status int, err error)) error {
+	arguments := encodeArguments(slices.Concat([]string{"--reached-via=" + a.typedVia()}, a.nodeFlags, args))
+	status, err := run("pacectl " + arguments)
 	if status == commandNotFound {
-		status, err = a.runOverSSH(macPacectl+" "+arguments, stdin, stdout)
+		status, err = run(macPacectl + " " + arguments)
 	}
 
 	if err == nil {
@@ -70,7 +75,7 @@ func (a *app) ssh(stdin io.ReadSeeker, stdout io.Writer, args ...string) error {
 	if a.ctx.Err() != nil {
 		return &api.Failure{Code: "interrupted", Exit: config.ExitFailed,
 			Reason: "interrupted; anything that " + a.via + " has started continues",
-			Remedy: "To check, run: pacectl status --via=" + host.ShellQuote(a.via)}
+			Remedy: "To check, run: pacectl status"}
 	}
 	if status > 0 && status < shellErrors {
 		return exitStatus(status)

@@ -1,0 +1,93 @@
+// Package desk is what an operator's own computer remembers about fleets, as ssh remembers hosts.
+//
+// A hacked host can claim anything. So the desk signs only for the fleet that it first saw behind that host.
+package desk
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"pace-node/internal/statedir"
+)
+
+// Desk is the content of the file pace-node/desk.json in the account's configuration folder.
+type Desk struct {
+	Host   string            `json:"host,omitempty"` // replaces --via
+	Hosts  map[string]string `json:"hosts"`          // the fleet id behind each host
+	Fleets map[string]Fleet  `json:"fleets"`         // by fleet id
+}
+
+// Fleet is what the desk knows about one fleet.
+type Fleet struct {
+	Serial int64 `json:"serial,omitempty"` // of the last bundle that this desk signed
+}
+
+func file() (string, error) {
+	folder, err := os.UserConfigDir()
+	return filepath.Join(folder, "pace-node", "desk.json"), err
+}
+
+// Load reads this account's desk. It is empty if there is no file yet, or no home folder.
+func Load() (*Desk, error) {
+	d := &Desk{}
+	if path, err := file(); err == nil {
+		if err := d.read(path); err != nil {
+			return nil, fmt.Errorf("cannot read %s: %w; repair it, or delete it and run: pacectl use HOST", path, err)
+		}
+	}
+
+	if d.Hosts == nil {
+		d.Hosts = map[string]string{}
+	}
+	if d.Fleets == nil {
+		d.Fleets = map[string]Fleet{}
+	}
+	return d, nil
+}
+
+func (d *Desk) read(path string) error {
+	// Any error means that there is no desk yet. Services often inherit a HOME that they may not enter.
+	if _, err := os.Stat(path); err != nil {
+		return nil
+	}
+
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(data, d)
+}
+
+// Update loads the desk, lets edit change it, and saves it. If edit fails, nothing is saved.
+func Update(edit func(*Desk) error) error {
+	d, err := Load()
+	if err != nil {
+		return err
+	}
+	if err := edit(d); err != nil {
+		return err
+	}
+
+	if err := d.save(); err != nil {
+		return fmt.Errorf("cannot remember the fleet on this computer: %w; set HOME to a writable folder", err)
+	}
+	return nil
+}
+
+func (d *Desk) save() error {
+	path, err := file()
+	if err != nil {
+		return err
+	}
+	data, err := json.MarshalIndent(d, "", "  ")
+	if err != nil {
+		return err
+	}
+
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	return statedir.WriteFileAtomic(path, append(data, '\n'), 0o600, nil)
+}

@@ -1,0 +1,177 @@
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/api"
+	"pace-node/internal/wire"
+)
+
+// A command that signs must run at the desk, where the key is. It sends its requests through "pacectl relay" on the
+// --via host, over one ssh connection. Each request and each reply is one line of JSON.
+
+const (
+	// relayGreeting is the relay's first line. Whatever the host's shell prints before it is skipped.
+	relayGreeting = "pacectl relay 1"
+	// maxRelayLine leaves room for the largest answer in base64.
+	maxRelayLine = 2 * wire.MaxStatusAnswer
+	// relayExitTimeout is how long to wait for the last messages of ssh.
+	relayExitTimeout = time.Second
+)
+
+type relayRequest struct {
+	Request api.Request   `json:"request"`
+	Timeout time.Duration `json:"timeout_ns,omitempty"` // 0 means the usual time
+}
+
+// relayReply has one of its fields set.
+type relayReply struct {
+	Answer  []byte       `json:"answer,omitempty"`
+	Refusal *wire.Error  `json:"refusal,omitempty"`
+	Failure *api.Failure `json:"failure,omitempty"`
+}
+
+func (a *app) relayCmd() *cobra.Command {
+	return &cobra.Command{
+		Use:    "relay",
+		Hidden: true,
+		Args:   takes(0, 0),
+		RunE:   func(*cobra.Command, []string) error { return a.serveRelay() },
+	}
+}
+
+// serveRelay answers requests until its input ends.
+func (a *app) serveRelay() error {
+	fmt.Fprintln(a.Stdout, "\n"+relayGreeting)
+	requests := json.NewDecoder(a.Stdin)
+	replies := json.NewEncoder(a.Stdout)
+
+	for {
+		var request relayRequest
+		if err := requests.Decode(&request); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if err := replies.Encode(a.relayOne(request)); err != nil {
+			return err
+		}
+	}
+}
+
+func (a *app) relayOne(request relayRequest) relayReply {
+	ctx := a.ctx
+	if request.Timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, request.Timeout)
+		defer cancel()
+	}
+
+	answer, err := a.send(ctx, request.Request)
+	if err == nil {
+		return relayReply{Answer: answer}
+	}
+	if refused, ok := errors.AsType[*wire.Error](err); ok {
+		return relayReply{Refusal: refused}
+	}
+	a.disconnect() // The next request may find another leader.
+	return relayReply{Failure: new(api.FailureOf(err))}
+}
+
+// relay is the desk's end of the ssh connection.
+type relay struct {
+	ssh     *exec.Cmd
+	input   io.WriteCloser
+	replies *bufio.Scanner
+	output  io.Closer
+}
+
+// sendOverSSH is an api.Caller for the --via host. It connects at the first request, and again after an error.
+func (a *app) sendOverSSH(ctx context.Context, request api.Request) ([]byte, error) {
+	if a.relay == nil {
+		if err := a.tryPacectl([]string{"relay"}, a.startRelay); err != nil {
+			return nil, err
+		}
+	}
+
+	reply, err := a.relay.exchange(ctx, request)
+	switch {
+	case err != nil:
+		a.disconnect()
+		return nil, &api.NoAnswerError{Where: a.via, Err: cmp.Or(ctx.Err(), err)}
+	case reply.Refusal != nil:
+		return nil, reply.Refusal
+	case reply.Failure != nil:
+		reply.Failure.Exit = max(reply.Failure.Exit, 1) // The host must not turn a failure into a success.
+		return nil, reply.Failure
+	}
+	return reply.Answer, nil
+}
+
+// startRelay sets a.relay. If the relay does not greet, it returns how ssh ended.
+func (a *app) startRelay(command string) (status int, err error) {
+	ssh := exec.CommandContext(a.ctx, "ssh", "-aT", "--", a.via, command)
+	ssh.Stderr = a.Stderr
+	ssh.WaitDelay = relayExitTimeout
+	input, inputErr := ssh.StdinPipe()
+	output, outputErr := ssh.StdoutPipe()
+	if err := errors.Join(inputErr, outputErr); err != nil {
+		return 0, err
+	}
+	if err := ssh.Start(); err != nil {
+		return 0, err
+	}
+
+	r := &relay{ssh: ssh, input: input, output: output, replies: bufio.NewScanner(output)}
+	r.replies.Buffer(nil, maxRelayLine)
+	for r.replies.Scan() {
+		if strings.TrimSpace(r.replies.Text()) == relayGreeting {
+			a.relay = r
+			return 0, nil
+		}
+	}
+
+	err = cmp.Or(r.close(), errors.New("it ended without an answer"))
+	return ssh.ProcessState.ExitCode(), err
+}
+
+func (r *relay) exchange(ctx context.Context, request api.Request) (reply relayReply, err error) {
+	defer context.AfterFunc(ctx, r.hangUp)()
+
+	message := relayRequest{Request: request}
+	if deadline, limited := ctx.Deadline(); limited {
+		message.Timeout = time.Until(deadline)
+	}
+	if err := json.NewEncoder(r.input).Encode(message); err != nil {
+		return reply, err
+	}
+
+	if !r.replies.Scan() {
+		return reply, cmp.Or(r.replies.Err(), errors.New("the ssh connection has ended"))
+	}
+	err = json.Unmarshal(r.replies.Bytes(), &reply)
+	return reply, err
+}
+
+func (r *relay) hangUp() {
+	r.input.Close()
+	r.output.Close()
+}
+
+// close ends ssh, and returns how it ended.
+func (r *relay) close() error {
+	r.hangUp()
+	defer time.AfterFunc(relayExitTimeout, func() { _ = r.ssh.Process.Kill() }).Stop()
+	return r.ssh.Wait()
+}

@@ -1,0 +1,171 @@
+package cli
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/desk"
+	"pace-node/internal/host"
+	"pace-node/internal/rollout/bundle"
+)
+
+func (a *app) useCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "use [HOST]",
+		Short: "Send this account's commands to a voter, over ssh",
+		Long: "Remember a voter and its fleet, so that commands need no --via. Without a host, show the one in use.\n" +
+			"Commands about this machine itself, such as key, trust and leave, still run here.",
+		Example:     "  pacectl use root@alder\n  pacectl use --none",
+		Args:        takes(0, 1),
+		Annotations: thisMachineOrVia,
+	}
+	none := cmd.Flags().Bool("none", false, "talk to this machine's own node again")
+
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		switch {
+		case a.via != "" || (*none && len(args) > 0):
+			return usageError("Usage: "+cmd.UseLine(), "give either a host or --none, and no --via")
+		case *none:
+			return a.forgetHost()
+		case len(args) == 0:
+			return a.showHost()
+		}
+		return a.rememberHost(args[0])
+	}
+	return cmd
+}
+
+const ownNodeInUse = "Commands go to this machine's own node."
+
+func (a *app) forgetHost() error {
+	err := desk.Update(func(d *desk.Desk) error {
+		d.Host = ""
+		return nil
+	})
+	return a.done(&api.Done{Text: ownNodeInUse}, err)
+}
+
+func (a *app) showHost() error {
+	d, err := desk.Load()
+	if err != nil || d.Host == "" {
+		return a.done(&api.Done{Text: ownNodeInUse}, err)
+	}
+	return a.done(&api.Done{Text: "Commands go to " + d.Host + ", in fleet " + d.Hosts[d.Host] + "."}, nil)
+}
+
+func (a *app) rememberHost(name string) error {
+	a.via = name
+	a.remembered = true
+	f, err := a.fleetOnVoter()
+	if err != nil {
+		return err
+	}
+
+	err = desk.Update(func(d *desk.Desk) error {
+		if old := d.Hosts[name]; old != "" && old != f.FleetID {
+			a.note("%s was in fleet %s before", name, old)
+		}
+		d.Host = name
+		d.Hosts[name] = f.FleetID
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return a.showHost()
+}
+
+// useRememberedHost sets a.via from the desk, unless the command is about this machine or names a node itself.
+func (a *app) useRememberedHost(cmd *cobra.Command) error {
+	topLevel := cmd
+	for topLevel.HasParent() && topLevel.Parent().HasParent() {
+		topLevel = topLevel.Parent()
+	}
+	builtIn := topLevel.HasParent() && topLevel.GroupID == "" // such as help and completion
+	namesNode := slices.ContainsFunc([]string{"via", "reached-via", "state-dir", "config", "scheduler"},
+		cmd.Flags().Changed)
+	if builtIn || namesNode || cmd.Annotations[annotationLocal] != "" {
+		return nil
+	}
+
+	d, err := desk.Load()
+	if err != nil {
+		return err
+	}
+	a.via = d.Host
+	a.remembered = true
+	return nil
+}
+
+// typedVia returns the --via that a suggested command needs.
+func (a *app) typedVia() string {
+	if a.remembered {
+		return ""
+	}
+	return a.via
+}
+
+// fleetOnVoter fetches the fleet, and fails if a learner answers.
+func (a *app) fleetOnVoter() (*fleet, error) {
+	f, err := a.fleet()
+	if err != nil || f.View.Mode != "learner" {
+		return f, err
+	}
+
+	voter := api.Word(cmp.Or(f.Leader, &api.Machine{Name: "VOTER"}).Name)
+	return nil, refusal("refused-by-rule", "Run it on "+voter+", or add --via="+voter,
+		"only a voter can do this, and %s is a learner", f.self.Name)
+}
+
+// fleetToSignFor fetches the fleet. It fails if the --via host names another fleet than before, because a hacked host
+// could otherwise collect signatures for any fleet.
+func (a *app) fleetToSignFor() (*fleet, error) {
+	f, err := a.fleetOnVoter()
+	if err != nil || a.via == "" {
+		return f, err
+	}
+
+	return f, desk.Update(func(d *desk.Desk) error {
+		if known := d.Hosts[a.via]; known != "" && known != f.FleetID {
+			return refusal("other-fleet", "If you moved it there, run: pacectl use "+host.ShellQuote(a.via),
+				"nothing was signed, because %s was in fleet %s and now names %s", a.via, known, f.FleetID)
+		}
+		d.Hosts[a.via] = f.FleetID
+		return nil
+	})
+}
+
+// nextSerial returns the serial for a new bundle. Over ssh, it is also above every serial that this desk has signed.
+// Otherwise a host could obtain a high serial for one bundle, and later replace the next bundle with it.
+func (a *app) nextSerial(f *fleet) (serial int64, err error) {
+	serial = bundle.NextSerial(time.Now(), cmp.Or(f.Rollout, &api.Rollout{}).Serial)
+	if a.via == "" {
+		return serial, nil
+	}
+
+	err = desk.Update(func(d *desk.Desk) error {
+		known := d.Fleets[f.FleetID]
+		// A serial from over a day ahead was signed under a wrong clock, and no leader has accepted it.
+		if known.Serial < time.Now().Add(24*time.Hour).Unix() {
+			serial = max(serial, known.Serial+1)
+		}
+		known.Serial = serial
+		d.Fleets[f.FleetID] = known
+		return nil
+	})
+	return serial, err
+}
+
+// loadSigningKey returns the key that --key names, or the account's usual one.
+func loadSigningKey(file string) (ssh.Signer, error) {
+	key, err := bundle.LoadSigner(file, nil)
+	if err != nil {
+		return nil, usageError("Name your ssh key with --key=FILE, or create one with ssh-keygen.", "%v", err)
+	}
+	return key, nil
+}
