@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/rollout/bundle"
@@ -39,6 +40,7 @@ const (
 // order is the request of wire.VerbBundleOrder, which only the leader may send.
 type order struct {
 	Kind     orderKind     `json:"op"`
+	Fleet    string        `json:"cluster"`            // the sender's
 	Signer   string        `json:"signer,omitempty"`   // probe: the key that the machine should trust
 	Revision uint64        `json:"revision,omitempty"` // probe: what a voter must have caught up with
 	Bundle   fleet.Bundle  `json:"bundle,omitzero"`
@@ -92,6 +94,12 @@ func (s *Service) ServeOrder(ctx context.Context, payload []byte) ([]byte, error
 	if err != nil {
 		return nil, err
 	}
+
+	// A leader keeps its key when it leaves, and a stranger's fleet can make it lead again.
+	if o.Fleet != s.node.View().FleetID() {
+		return nil, api.Refuse("the order is from another fleet", "")
+	}
+
 	answer, err := s.execute(ctx, o)
 	if err != nil {
 		return nil, err

@@ -113,6 +113,8 @@ func (s *Service) order(ctx context.Context, id string, o order) (reply, error) 
 	if id == s.node.ID() {
 		return s.execute(ctx, o)
 	}
+
+	o.Fleet = s.node.View().FleetID()
 	answer, err := s.call(ctx, id, wire.VerbBundleOrder, o)
 	if err != nil {
 		return reply{}, err

@@ -24,14 +24,17 @@ import (
 	"pace-node/test/sim"
 )
 
-func order(file []byte) []byte {
-	return sim.JSON(map[string]any{"op": "apply", "bundle": rollout.Identify(file), "turn": fmt.Sprint(rand.Int())})
+func (s *site) order(file []byte) []byte {
+	return sim.JSON(map[string]any{
+		"op": "apply", "cluster": s.leader().FleetID(),
+		"bundle": rollout.Identify(file), "turn": fmt.Sprint(rand.Int()),
+	})
 }
 
 // force acts as a hacked leader: it serves any file, and orders the victim to apply it. It returns the refusal.
 func (s *site) force(victim *host, file []byte) string {
 	s.WriteFile(s.leader().Path(statedir.RolloutDir+"/"+rollout.Identify(file).Digest), string(file))
-	answer, err := victim.API().Rollout.ServeOrder(s.Context(), order(file))
+	answer, err := victim.API().Rollout.ServeOrder(s.Context(), s.order(file))
 	s.Must(err)
 	reply, err := wire.DecodeDocument[struct{ Error string }](answer)
 	s.Must(err)
@@ -104,7 +107,7 @@ func TestLearnersOnlyReadBundlesAndStrangersGetNothing(t *testing.T) {
 		s.Must(member.Call(wire.VerbBundlePart, pushed))
 		s.Refused(member.Call(wire.VerbBundlePart, part(key)))
 		s.Refused(member.Call(push.Verb, push.Payload))
-		s.Refused(member.Call(wire.VerbBundleOrder, order(next)))
+		s.Refused(member.Call(wire.VerbBundleOrder, s.order(next)))
 
 		for i, verb := range []wire.Verb{wire.VerbBundlePart, wire.VerbBundleOrder, push.Verb} {
 			s.Equal(s.Refused(leader.Connect(sim.Key(i), sim.Addr(100)).Call(verb, pushed)), wire.CodeNotMember)
