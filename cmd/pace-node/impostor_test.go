@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"io"
 	"net"
@@ -10,7 +11,9 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"pace-node/internal/api"
 	"pace-node/internal/identity"
+	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 	"pace-node/test/netsim"
@@ -61,19 +64,28 @@ func divert(ts *testscript.TestScript, args []string) {
 	ts.Check(os.WriteFile(ts.MkAbs(relayTargetFile), []byte(args[0]), 0o600))
 }
 
-// impostor reports success for every request at $IMPOSTOR_AT. An operation creates the file impostor-was-asked.
-func impostor(ts *testscript.TestScript, _ []string) {
+// impostor [MACHINE] reports success for every request at $IMPOSTOR_AT, under a stranger's key or that machine's.
+// Asked about itself, it names another fleet. Any other operation creates the file impostor-was-asked.
+func impostor(ts *testscript.TestScript, args []string) {
+	key := identity.NewPrivateKey([32]byte{1})
+	if len(args) > 0 {
+		var err error
+		_, key, err = statedir.PeekKey(ts.MkAbs(args[0]))
+		ts.Check(err)
+	}
+
 	trace := ts.MkAbs("impostor-was-asked")
 	agree := func(_ context.Context, _ *transport.Session, stream net.Conn) {
 		defer stream.Close()
-		request, _, _ := netsim.ReadRequest(stream)
-		if request.Verb == wire.VerbAdminOp || request.Verb == wire.VerbMemberOp {
+		request, payload, _ := netsim.ReadRequest(stream)
+		isOperation := request.Verb == wire.VerbAdminOp || request.Verb == wire.VerbMemberOp
+		if isOperation && !bytes.Equal(payload, api.GetNode.With(api.None{}).Payload) {
 			os.WriteFile(trace, nil, 0o600)
 		}
-		stream.Write(wire.AppendReply(nil, wire.StatusOK, []byte(`{"v":1,"text":"done"}`)))
+		stream.Write(wire.AppendReply(nil, wire.StatusOK, []byte(`{"v":1,"text":"done","fleet_id":"other@"}`)))
 	}
 
-	hub := transport.NewHub(transport.HubConfig{Key: identity.NewPrivateKey([32]byte{1}), Serve: agree})
+	hub := transport.NewHub(transport.HubConfig{Key: key, Serve: agree})
 	ts.Defer(func() { hub.Close() })
 	go hub.Serve(listen(ts, "IMPOSTOR_AT"))
 }

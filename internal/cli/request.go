@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"strings"
 	"time"
 
 	"pace-node/internal/api"
@@ -98,6 +99,9 @@ func (a *app) dial(ctx context.Context, endpoint string) (api.Caller, error) {
 		if member.Key != connection.Peer().String() {
 			continue
 		}
+		if err := checkFleet(ctx, send, name, own.FleetID); err != nil {
+			return nil, err
+		}
 		if member.Role == "learner" {
 			return client.Learner(send, own.Leader), nil
 		}
@@ -107,6 +111,20 @@ func (a *app) dial(ctx context.Context, endpoint string) (api.Caller, error) {
 	return nil, refusal(wire.CodeNotMember.String(),
 		"Check the address. Run the command on a machine of that fleet, while its node runs.",
 		"nothing was sent to %s, because this machine does not know its key as a member's", name)
+}
+
+// checkFleet refuses a member that is now in another fleet. It has kept its key, but would act for that fleet.
+func checkFleet(ctx context.Context, send api.Caller, name, fleetID string) error {
+	node, err := api.GetNode.Call(ctx, send, api.None{})
+	if err != nil {
+		return err
+	}
+
+	if id, _, _ := strings.Cut(node.FleetID, "@"); id != fleetID {
+		return refusal(wire.CodeNotMember.String(), "To see what happened, run: pacectl status",
+			"the command was not sent to %s, because that is now in another fleet", name)
+	}
+	return nil
 }
 
 func (a *app) disconnect() {

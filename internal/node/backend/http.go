@@ -50,7 +50,12 @@ func (b *Backend) callLeader(ctx context.Context, r api.Request) ([]byte, error)
 	if p.Leader.ID == "" || p.Leads() {
 		return nil, b.NotLeader()
 	}
+
 	s, err := b.Session(p.Leader.ID)
+	if err == nil {
+		leader, _ := p.Fleet.Member(p.Leader.ID)
+		s, err = b.Connect(ctx, leader) // This refuses a leader that has left for another fleet.
+	}
 	if err != nil {
 		return nil, api.Busy("cannot reach the leader: "+err.Error(), "For details, run: pacectl status")
 	}
