@@ -8,7 +8,9 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/kardianos/service"
@@ -54,11 +56,35 @@ func (system) StateDir(user bool) string {
 }
 
 func (s system) StoredSettings() (map[string]host.Setting, error) {
+	if s.Privileged {
+		if err := checkSettingsFile(s.Settings.String()); err != nil {
+			return nil, err
+		}
+	}
+
 	settings, err := s.Settings.Read()
 	if errors.Is(err, fs.ErrPermission) && s.Unprivileged() {
 		return nil, nil // Only root can open the folder, and a user's own node does not need it.
 	}
 	return settings, err
+}
+
+// checkSettingsFile fails if another account controls the file or its folder. The node's own check of its state
+// directory comes too late: planted settings can name a safe directory, and any helper.
+func checkSettingsFile(file string) error {
+	for _, path := range []string{filepath.Dir(file), file} {
+		info, err := os.Lstat(path)
+		if err != nil {
+			return nil // Reading the file reports any error that matters.
+		}
+
+		owner := int(info.Sys().(*syscall.Stat_t).Uid)
+		if owner != os.Geteuid() || info.Mode()&0o022 != 0 {
+			return fmt.Errorf("others can change %s, and may have planted settings. Move it away: sudo mv %s %s",
+				path, host.ShellQuote(path), host.ShellQuote(path+".foreign"))
+		}
+	}
+	return nil
 }
 
 // RunService also rotates the daemon's log, unless the package's job does.

@@ -44,3 +44,28 @@ func TestSettingsFileGivesSeedAndInvite(t *testing.T) {
 		t.Errorf("invite %q, seeds %q, %v", got.Join, got.FleetSeeds, err)
 	}
 }
+
+func TestPlantedSettingsAreRefused(t *testing.T) {
+	folder := t.TempDir()
+	file := host.EnvFile{Path: folder + "/pace-node.env"}
+	if err := os.WriteFile(file.Path, []byte("PACE_STATE_DIR=/var/safe\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	mac := system{Service: host.Service{Settings: file, Privileged: true}}
+
+	for _, modes := range []struct {
+		folder, file os.FileMode
+		safe         bool
+	}{
+		{folder: 0o755, file: 0o644, safe: true},
+		{folder: 0o775, file: 0o600},
+		{folder: 0o700, file: 0o666},
+	} {
+		if err := errors.Join(os.Chmod(folder, modes.folder), os.Chmod(file.Path, modes.file)); err != nil {
+			t.Fatal(err)
+		}
+		if _, _, err := config.Parse(nil, nil, mac.StoredSettings, nil); (err == nil) != modes.safe {
+			t.Errorf("folder %o, file %o: %v", modes.folder, modes.file, err)
+		}
+	}
+}
