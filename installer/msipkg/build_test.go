@@ -122,7 +122,8 @@ var tables = []struct {
 			"\tPACE_FLEET_SEED\t[PACE_FLEET_SEED]\tSettings",
 	}},
 	{"LaunchCondition", []string{"Installed OR NOT PACE_NEWER\t" +
-		"A newer pace-node is installed on this machine. Nothing is changed.", "Installed OR WINDOWS_MAJOR\t"}},
+		"A newer pace-node is installed on this machine. Nothing is changed.", "Installed OR WINDOWS_MAJOR\t",
+		`AdminUser OR NOT Installed OR (REMOVE~="ALL" AND NOT (REINSTALL OR `}},
 	{"Binary", []string{"CheckSettings\t"}},
 	{"Error", []string{"1722\t"}},
 }
