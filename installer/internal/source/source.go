@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -29,11 +30,12 @@ func Git(root string, args ...string) (string, error) {
 }
 
 // Date returns SOURCE_DATE_EPOCH, or else the date of the last commit.
+// Without git, as in a downloaded archive, it returns the date of go.mod.
 func Date(root string) (date time.Time, err error) {
 	text := os.Getenv("SOURCE_DATE_EPOCH")
 	if text == "" {
 		if text, err = Git(root, "log", "-1", "--format=%ct"); err != nil {
-			return date, err
+			return fileDate(filepath.Join(root, "go.mod"))
 		}
 	}
 	seconds, err := strconv.ParseInt(text, 10, 64)
@@ -41,6 +43,14 @@ func Date(root string) (date time.Time, err error) {
 		return date, fmt.Errorf("invalid SOURCE_DATE_EPOCH %q; use Unix seconds", text)
 	}
 	return time.Unix(seconds, 0).UTC(), nil
+}
+
+func fileDate(path string) (time.Time, error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return time.Time{}, err
+	}
+	return info.ModTime().Truncate(time.Second).UTC(), nil
 }
 
 // ManualPages returns the manual pages by file name.
