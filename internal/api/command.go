@@ -12,6 +12,7 @@ const (
 	FollowKey  = "pacectl recover --follow=KEY"
 	PingLarge  = "ping -c 3 -s 1472 {host}"
 	SetHelper  = "sudo pace-node --install-service --provision-helper=PATH"
+	SetSeed    = "sudo pace-node --install-service --fleet-seed=HOST"
 	ShowDisk   = "df -h {folder}"
 	ShowFolder = "ls -ld {folder}"
 	ShowPort   = "sudo ss -ltunp sport = :{port}"
@@ -41,10 +42,13 @@ func Command(template string, args ...string) string {
 	if runtime.GOOS == "windows" {
 		template = strings.TrimPrefix(template, "sudo ")
 	}
+
 	return commandField.ReplaceAllStringFunc(template, func(name string) (arg string) {
 		if len(args) > 0 {
-			arg, args = args[0], args[1:]
+			arg = args[0]
+			args = args[1:]
 		}
+
 		switch {
 		case Pasteable(arg):
 			return arg

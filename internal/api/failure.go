@@ -57,45 +57,66 @@ func FailureOf(err error) Failure {
 		return refusalOf(e)
 	}
 	if e, ok := errors.AsType[*config.UsageError](err); ok {
-		return Failure{"usage", e.What, e.Remedy, config.ExitUsage}
+		return Failure{Code: "usage", Reason: e.What, Remedy: e.Remedy, Exit: config.ExitUsage}
 	}
 	if e, ok := errors.AsType[*config.InvalidError](err); ok {
-		return Failure{"configuration", e.Reason(), e.Hint(), config.ExitConfig}
+		return Failure{Code: "configuration", Reason: e.Reason(), Remedy: e.Hint(), Exit: config.ExitConfig}
 	}
 	if e, ok := errors.AsType[explained](err); ok {
-		return Failure{"failed", e.What(), e.Remedy(), config.ExitFailed}
+		return Failure{Code: "failed", Reason: e.What(), Remedy: e.Remedy(), Exit: config.ExitFailed}
 	}
+	return plainFailure(err)
+}
+
+// plainFailure finds a fix for an error that brings none.
+func plainFailure(err error) Failure {
+	failure := Failure{Code: "failed", Reason: err.Error(), Exit: config.ExitFailed}
 	_, silent := errors.AsType[*NoAnswerError](err)
+
 	switch {
 	case errors.Is(err, socket.ErrSocketOwner), errors.Is(err, socket.ErrNotSocket):
-		return Failure{CodeNoAnswer, err.Error(), "Check who created that file, and remove it.", config.ExitFailed}
+		failure.Code = CodeNoAnswer
+		failure.Remedy = "Check who created that file, and remove it."
 	case silent, errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return Failure{CodeNoAnswer, err.Error(), diagnoseHint, config.ExitNoAnswer}
+		failure.Code = CodeNoAnswer
+		failure.Remedy = diagnoseHint
+		failure.Exit = config.ExitNoAnswer
 	case errors.Is(err, fs.ErrPermission):
-		return Failure{"failed", err.Error(), "Run it as an administrator, with sudo.", config.ExitFailed}
+		failure.Remedy = "Run it as an administrator, with sudo."
+	default:
+		failure.Remedy = "Fix this and run the command again."
 	}
-	return Failure{"failed", err.Error(), "Fix this and run the command again.", config.ExitFailed}
+	return failure
 }
 
 // refusalOf explains a node's error frame. For some codes, the frame's text is data rather than a sentence.
 func refusalOf(e *wire.Error) Failure {
-	f := Failure{e.Code.String(), cmp.Or(e.Text, e.Code.String()), "For details, run: pacectl status",
-		config.ExitRefused}
+	failure := Failure{
+		Code:   e.Code.String(),
+		Reason: cmp.Or(e.Text, e.Code.String()),
+		Remedy: "For details, run: pacectl status",
+		Exit:   config.ExitRefused,
+	}
+
 	switch e.Code {
 	case wire.CodeUnsupportedVersion, wire.CodeUnknownVerb, wire.CodeMalformed, wire.CodeTooLarge:
-		f.Exit, f.Remedy = config.ExitFailed, "Check that pacectl and the node have the same version."
+		failure.Exit = config.ExitFailed
+		failure.Remedy = "Check that pacectl and the node have the same version."
 	case wire.CodeRosterNotApplied, wire.CodeBusy, wire.CodeBehind:
-		f.Exit, f.Remedy = config.ExitNoAnswer, "Try again in a few seconds."
+		failure.Exit = config.ExitNoAnswer
+		failure.Remedy = "Try again in a few seconds."
 	case wire.CodeNotLeader:
-		f.Exit, f.Reason = config.ExitNoAnswer, "the fleet has no leader at the moment"
+		failure.Exit = config.ExitNoAnswer
+		failure.Reason = "the fleet has no leader at the moment"
 		if e.Text != "" {
-			f.Reason = "the leader is at " + e.Text
+			failure.Reason = "the leader is at " + e.Text
 		}
 	case wire.CodeRevoked:
-		f.Reason = "this machine's key was revoked"
+		failure.Reason = "this machine's key was revoked"
 	case wire.CodeMerged:
-		f.Reason = "this fleet has merged into another one"
+		failure.Reason = "this fleet has merged into another one"
 	}
-	f.Remedy = cmp.Or(e.Hint, f.Remedy)
-	return f
+
+	failure.Remedy = cmp.Or(e.Hint, failure.Remedy)
+	return failure
 }

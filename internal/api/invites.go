@@ -1,6 +1,6 @@
 package api
 
-// InviteList is the answer of Status "invites": the invites that are neither expired nor revoked, oldest first.
+// InviteList is the answer of ListInvites: the invites that are neither expired nor revoked, oldest first.
 type InviteList struct {
 	V       int            `json:"v"`
 	Invites []InviteStatus `json:"invites"`

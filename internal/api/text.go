@@ -32,7 +32,8 @@ func escape(s string, safe func(rune) bool) string {
 	var b strings.Builder
 	for len(s) > 0 {
 		r, size := utf8.DecodeRuneInString(s)
-		switch invalid := r == utf8.RuneError && size == 1; {
+		invalid := r == utf8.RuneError && size == 1
+		switch {
 		case !invalid && safe(r):
 			b.WriteRune(r)
 		case size == 1:
@@ -53,10 +54,13 @@ func Pasteable(s string) bool { return pasteable.MatchString(s) }
 // Span formats a duration as one word with at most two units, such as "3h5m".
 func Span(d time.Duration) string {
 	s := max(int64(d/time.Second), 0)
-	amounts, units := []int64{s / 86400, s / 3600 % 24, s / 60 % 60, s % 60}, "dhms"
+	amounts := []int64{s / 86400, s / 3600 % 24, s / 60 % 60, s % 60}
+	units := "dhms"
 	for len(amounts) > 1 && amounts[0] == 0 {
-		amounts, units = amounts[1:], units[1:]
+		amounts = amounts[1:]
+		units = units[1:]
 	}
+
 	if len(amounts) == 1 || amounts[1] == 0 {
 		return fmt.Sprintf("%d%c", amounts[0], units[0])
 	}
@@ -66,20 +70,12 @@ func Span(d time.Duration) string {
 // Encode returns doc as one line of JSON that is safe for a terminal.
 // If doc points to a struct, Encode first sets its version and replaces its nil lists with empty ones.
 func Encode(doc any) ([]byte, error) {
-	if v := reflect.Indirect(reflect.ValueOf(doc)); v.Kind() == reflect.Struct && v.CanSet() {
-		for field, value := range v.Fields() {
-			isList := value.Kind() == reflect.Slice && field.Type.Elem().Kind() != reflect.Uint8
-			if field.Name == "V" {
-				value.SetInt(DocumentVersion)
-			} else if isList && value.IsNil() && value.CanSet() {
-				value.Set(reflect.MakeSlice(field.Type, 0, 0))
-			}
-		}
-	}
+	fillIn(doc)
 	raw, err := json.Marshal(doc)
 	if err != nil {
 		return nil, fmt.Errorf("encode %T: %w", doc, err)
 	}
+
 	out := make([]byte, 0, len(raw)+1)
 	for _, r := range string(raw) {
 		if unicode.IsPrint(r) {
@@ -91,4 +87,21 @@ func Encode(doc any) ([]byte, error) {
 		}
 	}
 	return append(out, '\n'), nil
+}
+
+// fillIn sets the version and the missing lists of the struct that doc points to. It ignores any other value.
+func fillIn(doc any) {
+	document := reflect.Indirect(reflect.ValueOf(doc))
+	if document.Kind() != reflect.Struct || !document.CanSet() {
+		return
+	}
+
+	for field, value := range document.Fields() {
+		isList := value.Kind() == reflect.Slice && field.Type.Elem().Kind() != reflect.Uint8
+		if field.Name == "V" {
+			value.SetInt(DocumentVersion)
+		} else if isList && value.IsNil() && value.CanSet() {
+			value.Set(reflect.MakeSlice(field.Type, 0, 0))
+		}
+	}
 }

@@ -50,21 +50,27 @@ func (b *Board) Raise(condition *Condition, detail string, args ...string) {
 func (b *Board) RaiseWith(condition *Condition, detail, remedy string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	switch c := b.states[condition]; {
-	case !c.raised:
-		c.raised, c.detail, c.remedy, c.since = true, detail, remedy, time.Now()
-		c.unlogged++
-		b.log(c)
-	case c.detail != detail || c.remedy != remedy:
-		c.detail, c.remedy = detail, remedy
-		b.log(c)
+
+	state := b.states[condition]
+	if state.raised && state.detail == detail && state.remedy == remedy {
+		return
 	}
+
+	if !state.raised {
+		state.raised = true
+		state.since = time.Now()
+		state.unlogged++
+	}
+	state.detail = detail
+	state.remedy = remedy
+	b.log(state)
 }
 
 // RaiseBriefly raises a condition whose end cannot be observed. It clears five minutes after the last call.
 func (b *Board) RaiseBriefly(condition *Condition, detail string) {
 	const lifetime = 5 * time.Minute
 	b.Raise(condition, detail)
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if c := b.states[condition]; c.expiry == nil {
@@ -94,27 +100,23 @@ func (b *Board) Set(on bool, condition *Condition, detail string, args ...string
 	}
 }
 
+// The events in the log.
+const (
+	eventRaised  = "condition-raised"
+	eventChanged = "condition-changed"
+	eventCleared = "condition-cleared"
+)
+
 // log logs a condition's state, unless the rate limit forbids it.
 func (b *Board) log(c *conditionState) {
-	event, level, msg := "condition-raised", slog.LevelWarn, api.Sentence(c.detail)
-	if c.remedy != "" {
-		msg += ". Next step: " + c.remedy
-	}
-	if !c.raised {
-		event, level, msg = "condition-cleared", slog.LevelInfo, "Resolved: "+strings.ReplaceAll(c.condition.ID, "-", " ")
-	} else if c.unlogged == 0 {
-		event = "condition-changed"
-	}
+	event := c.event()
 	if wait := logInterval - time.Since(c.logged[event]); wait > 0 {
 		b.logLater(c, wait)
 		return
 	}
-	c.logged[event], c.logged["condition-changed"] = time.Now(), time.Now()
-	if c.raised && c.condition == EnrollmentRequestsWaiting {
-		level = slog.LevelInfo
-	} else if c.condition.Severity == Notice {
-		level = slog.LevelDebug // Advice belongs in pacectl status.
-	}
+	c.logged[event] = time.Now()
+	c.logged[eventChanged] = time.Now()
+
 	attrs := []any{"event", event, "id", c.condition.ID, "severity", c.condition.Severity.String()}
 	if c.raised {
 		attrs = append(attrs, "detail", api.Sentence(c.detail), "remedy", c.remedy)
@@ -122,8 +124,41 @@ func (b *Board) log(c *conditionState) {
 	if c.unlogged > 1 {
 		attrs = append(attrs, "count", c.unlogged)
 	}
+
 	c.unlogged = 0
-	b.logger.Log(context.Background(), level, msg, attrs...)
+	b.logger.Log(context.Background(), c.level(), c.message(), attrs...)
+}
+
+func (c *conditionState) event() string {
+	switch {
+	case !c.raised:
+		return eventCleared
+	case c.unlogged == 0:
+		return eventChanged
+	}
+	return eventRaised
+}
+
+func (c *conditionState) level() slog.Level {
+	switch {
+	case c.raised && c.condition == EnrollmentRequestsWaiting:
+		return slog.LevelInfo
+	case c.condition.Severity == Notice:
+		return slog.LevelDebug // Advice belongs in pacectl status.
+	case c.raised:
+		return slog.LevelWarn
+	}
+	return slog.LevelInfo
+}
+
+func (c *conditionState) message() string {
+	switch {
+	case !c.raised:
+		return "Resolved: " + strings.ReplaceAll(c.condition.ID, "-", " ")
+	case c.remedy != "":
+		return api.Sentence(c.detail) + ". Next step: " + c.remedy
+	}
+	return api.Sentence(c.detail)
 }
 
 // logLater makes sure that the log ends with the true state of a flapping condition.
@@ -131,11 +166,13 @@ func (b *Board) logLater(c *conditionState, wait time.Duration) {
 	if c.delayed || c.unlogged == 0 {
 		return
 	}
+
 	c.delayed = true
 	time.AfterFunc(wait, func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		if c.delayed = false; c.unlogged > 0 {
+		c.delayed = false
+		if c.unlogged > 0 {
 			b.log(c)
 		}
 	})
@@ -145,6 +182,7 @@ func (b *Board) logLater(c *conditionState, wait time.Duration) {
 func (b *Board) List() []api.ConditionStatus {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	out := []api.ConditionStatus{}
 	for _, severity := range []Severity{Alert, Warning, Notice} {
 		for _, condition := range All {

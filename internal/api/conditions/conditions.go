@@ -1,4 +1,5 @@
 // Package conditions declares the health checks, and has the Board on which a node raises and clears them.
+// It checks nothing itself: most checks run in package node/health.
 package conditions
 
 import (
@@ -33,7 +34,7 @@ var (
 	ClockSkewed               = declare("clock-skewed", Warning, api.SyncClock)
 	IdentityCloned            = declare("identity-cloned", Alert, "On the copy: "+api.ResetService)
 	PeersNeverAuthenticated   = declare("peers-never-authenticated", Warning, "sudo pacectl doctor")
-	DiscoveryNoInterface      = declare("discovery-no-interface", Warning, "sudo pace-node --install-service --fleet-seed=HOST")
+	DiscoveryNoInterface      = declare("discovery-no-interface", Warning, api.SetSeed)
 	MixedNodeVersions         = declare("mixed-node-versions", Notice, "pacectl machines")
 	AdminEndpointOff          = declare("admin-endpoint-off", Warning, api.ShowPort)
 	RolloutStopped            = declare("rollout-stopped", Warning, "pacectl rollout")

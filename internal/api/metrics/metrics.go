@@ -27,6 +27,13 @@ func (s *Snapshot) Set(gauge Gauge, value float64) { s.values.Store(series(gauge
 // SetTotal sets a counter that its component keeps itself.
 func (s *Snapshot) SetTotal(counter Counter, total float64) { s.values.Store(series(counter), total) }
 
+// get returns the value of a series, or 0 if it was not set.
+func (s *Snapshot) get(key series) float64 {
+	value, _ := s.values.Load(key)
+	number, _ := value.(float64)
+	return number
+}
+
 // Registry exports every metric, starting at zero. It is safe for concurrent use.
 type Registry struct {
 	log        *limit.Log
@@ -86,7 +93,8 @@ func (m *Registry) Observe(histogram Histogram, d time.Duration) {
 func (m *Registry) declared(key series) bool {
 	_, ok := m.own[key]
 	if !ok {
-		m.log.At(slog.LevelError, key.Name, "Bug: a label value is not declared", "metric", key.Name, "value", key.values)
+		m.log.At(slog.LevelError, key.Name, "Bug: a label value is not declared",
+			"metric", key.Name, "value", key.values)
 	}
 	return ok
 }
@@ -104,36 +112,45 @@ func (m *Registry) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
 func (m *Registry) Collect(out chan<- prometheus.Metric) {
-	m.mu.Lock()
-	source := m.source
-	m.mu.Unlock()
-	var snap Snapshot
-	if source != nil {
-		source(&snap)
-	}
-	if m.board != nil {
-		for _, c := range m.board.List() {
-			snap.Set(Gauge(raised.with(c.ID, c.Severity)), 1)
-		}
-	}
+	snapshot := m.measure()
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for key := range snap.values.Range {
+	for key := range snapshot.values.Range {
 		m.declared(key.(series))
 	}
+
 	for _, row := range All {
 		desc := prometheus.NewDesc(row.Name, row.Help, row.Labels, nil)
 		for _, labels := range row.Values {
 			key := row.with(labels...)
-			value, _ := snap.values.Load(key)
-			switch number, _ := value.(float64); row.Kind {
+			value := snapshot.get(key) + m.own[key]
+			switch row.Kind {
 			case KindCounter:
-				out <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, number+m.own[key], labels...)
+				out <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, value, labels...)
 			case KindGauge:
-				out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, number+m.own[key], labels...)
+				out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, labels...)
 			case KindHistogram:
 				out <- m.histograms[key]
 			}
 		}
 	}
+}
+
+// measure asks the source and the board. It does not hold the lock meanwhile, because the source may call Add.
+func (m *Registry) measure() *Snapshot {
+	m.mu.Lock()
+	source := m.source
+	m.mu.Unlock()
+
+	snapshot := &Snapshot{}
+	if source != nil {
+		source(snapshot)
+	}
+	if m.board != nil {
+		for _, c := range m.board.List() {
+			snapshot.Set(Gauge(raised.with(c.ID, c.Severity)), 1)
+		}
+	}
+	return snapshot
 }

@@ -35,7 +35,8 @@ func (s *Server) classify(p Peer) (peerKind, *wire.Error) {
 	if p.Local {
 		return kindLocal, nil
 	}
-	switch role, denied := s.cfg.Backend.Access(p); {
+	role, denied := s.cfg.Backend.Access(p)
+	switch {
 	case denied != nil && denied.Code == wire.CodeRevoked:
 		return kindRevoked, denied
 	case denied != nil:
@@ -74,7 +75,8 @@ func allowed(verb wire.VerbInfo, kind peerKind) bool {
 // authorize returns why p may not send the verb now, or nil.
 func (s *Server) authorize(p Peer, verb wire.VerbInfo) error {
 	const approve = "to add the machine, run pacectl approve on a voter"
-	switch kind, denied := s.classify(p); {
+	kind, denied := s.classify(p)
+	switch {
 	case allowed(verb, kind):
 		return nil
 	case kind == kindRevoked:

@@ -50,7 +50,8 @@ func TestEveryVerbByEveryPeer(t *testing.T) {
 				}
 				page := httptest.NewRecorder()
 				s.server.cfg.Metrics.Handler().ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/", nil))
-				if !strings.Contains(page.Body.String(), `pace_requests_refused_total{reason="`+e.Code.String()+`"} 1`) {
+				counted := `pace_requests_refused_total{reason="` + e.Code.String() + `"} 1`
+				if !strings.Contains(page.Body.String(), counted) {
 					t.Error("the refusal was not counted")
 				}
 			})

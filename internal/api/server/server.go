@@ -94,7 +94,8 @@ func (s *Server) ServeAdmin(listener net.Listener) error {
 	defer context.AfterFunc(s.ctx, func() { listener.Close() })()
 
 	for {
-		switch conn, err := listener.Accept(); {
+		conn, err := listener.Accept()
+		switch {
 		case err == nil:
 			s.running.Go(func() { s.ServeStream(s.ctx, Peer{Local: true}, conn) })
 		case errors.Is(err, net.ErrClosed) || s.ctx.Err() != nil:

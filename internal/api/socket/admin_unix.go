@@ -42,28 +42,42 @@ type unixListener struct {
 	remove sync.Once
 }
 
-func (l *unixListener) open() error {
-	if info, err := os.Lstat(l.path); err == nil && info.Mode().Type() != os.ModeSocket {
+// checkFree returns an error unless path is missing, or is the socket of a dead node.
+func checkFree(path string) error {
+	if info, err := os.Lstat(path); err == nil && info.Mode().Type() != os.ModeSocket {
 		return ErrNotSocket
 	}
-	if c, err := net.DialTimeout("unix", l.path, staleTimeout); err == nil {
-		c.Close()
+
+	conn, err := net.DialTimeout("unix", path, staleTimeout)
+	switch {
+	case err == nil:
+		conn.Close()
 		return ErrInUse
-	} else if !errors.Is(err, syscall.ECONNREFUSED) && !errors.Is(err, os.ErrNotExist) {
+	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, os.ErrNotExist):
+		return nil
+	}
+	return err
+}
+
+func (l *unixListener) open() error {
+	if err := checkFree(l.path); err != nil {
 		return err
 	}
+
 	// A private directory hides the socket until its mode is set. The name is short: macOS allows 103 bytes.
 	private := filepath.Join(filepath.Dir(l.path), "."+rand.Text()[:6])
 	if err := os.Mkdir(private, 0o700); err != nil {
 		return err
 	}
 	defer os.RemoveAll(private)
+
 	hidden := filepath.Join(private, "s")
 	inner, err := net.ListenUnix("unix", &net.UnixAddr{Name: hidden, Net: "unix"})
 	if err != nil {
 		return err
 	}
 	inner.SetUnlinkOnClose(false)
+
 	file, err := os.Lstat(hidden)
 	if err == nil {
 		err = publishSocket(hidden, l.path)
@@ -72,7 +86,9 @@ func (l *unixListener) open() error {
 		inner.Close()
 		return err
 	}
-	l.Listener, l.file = inner, file
+
+	l.Listener = inner
+	l.file = file
 	return nil
 }
 
@@ -103,7 +119,8 @@ func (l *unixListener) Close() error {
 
 // Dial connects to the admin socket. Both the file and the listening process must have a trusted owner.
 func Dial(ctx context.Context, path string) (net.Conn, error) {
-	switch info, err := os.Lstat(path); {
+	info, err := os.Lstat(path)
+	switch {
 	case err != nil:
 		return nil, err
 	case info.Mode().Type() != os.ModeSocket:
@@ -111,6 +128,7 @@ func Dial(ctx context.Context, path string) (net.Conn, error) {
 	case !trustedOwner(info.Sys().(*syscall.Stat_t).Uid):
 		return nil, ErrSocketOwner
 	}
+
 	c, err := new(net.Dialer).DialContext(ctx, "unix", path)
 	if err == nil && !trustedPeer(c.(*net.UnixConn)) {
 		c.Close()
