@@ -42,6 +42,13 @@ type Config struct {
 	Flags   map[string][]string // the values on the command line, by option name
 }
 
+// The values of --provision-mode.
+const (
+	ProvisionAuto   = "auto"
+	ProvisionAlways = "always"
+	ProvisionNever  = "never"
+)
+
 // ProvisionConfig holds the --provision-* options.
 type ProvisionConfig struct {
 	Interval      time.Duration
@@ -75,7 +82,7 @@ func declare() (*Config, *options) {
 			Queue:         50000,
 			HelperTimeout: 10 * time.Second,
 			Component:     "provision_mode_server",
-			Mode:          "auto",
+			Mode:          ProvisionAuto,
 		},
 	}
 
@@ -123,7 +130,7 @@ func (o *options) declareProvisioning(p *ProvisionConfig) {
 		"time limit for the helper")
 	o.add("provision-default=FILE|JSON", text(&p.Default, checkAnswer),
 		"answer to use if there is no helper", isPath, secret)
-	o.add("provision-mode=MODE", choice(&p.Mode, "auto", "always", "never"),
+	o.add("provision-mode=MODE", choice(&p.Mode, ProvisionAuto, ProvisionAlways, ProvisionNever),
 		"auto, always (at each boot) or never")
 	o.add("provision-interval=TIME", duration(&p.Interval, time.Minute, 24*time.Hour),
 		"how often the leader looks for work")
