@@ -165,6 +165,7 @@ func (c Command) EncodeFor(format int) ([]byte, error) {
 		return nil, fmt.Errorf("%s %s needs format %d, the fleet writes %d: %w",
 			c.Kind, c.Name, c.since(), format, ErrFormatHeldBack)
 	}
+
 	b := c.Encode()
 	if _, known := kinds[c.Kind]; !known || len(b) > MaxCommand {
 		return nil, fmt.Errorf("%w: kind %q, %d bytes", ErrMalformed, c.Kind, len(b))
@@ -180,12 +181,15 @@ func DecodeCommand(b []byte) (Command, error) {
 	if string(b) == `{"v":1,"kind":"empty"}` { // The most frequent command on a learner.
 		return Command{V: 1, Kind: KindEmpty}, nil
 	}
+
 	var c Command
 	err := decodeJSON(b, &c)
 	if err != nil { // A newer format may have any layout, so read only its number.
 		json.Unmarshal(b, &struct{ V *int }{&c.V})
 	}
-	switch _, known := kinds[c.Kind]; {
+
+	_, known := kinds[c.Kind]
+	switch {
 	case c.V > Format:
 		return Command{}, fmt.Errorf("format %d, this version reads %d: %w", c.V, Format, ErrFormatNewer)
 	case err != nil:

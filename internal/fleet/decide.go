@@ -50,26 +50,31 @@ func (v *View) Decide(verb MembershipVerb, id string, key *identity.PublicKey, r
 	if r := cmp.Or(checkID(id), checkEndpoints(wire.Endpoints{Raft: raft})); r != nil {
 		return r.decision()
 	}
+
 	var d Decision
-	switch m, known := v.Member(id); {
+	member, known := v.Member(id)
+	switch {
 	case !known:
 		d = v.decideNonMember(verb, id, key, raft)
 	case verb == VerbRemove || verb == VerbLeave:
-		d = decideRemoval(&m, verb == VerbLeave)
-	case m.Role == RoleLeaving:
-		d = v.checkNotLeaving(&m).decision()
-	case key != nil && *key != m.Key:
+		d = decideRemoval(&member, verb == VerbLeave)
+	case member.Role == RoleLeaving:
+		d = v.checkNotLeaving(&member).decision()
+	case key != nil && *key != member.Key:
 		d = v.idTaken(id).decision()
 	default:
-		d = decideRole(&m, verb == VerbMakeVoter, raft)
+		d = decideRole(&member, verb == VerbMakeVoter, raft)
 	}
 	if d.Refused() {
 		return d
 	}
 
 	d.Text = v.NameOf(id) + " " + d.Text
-	if d.Commit = d.Command.Kind != ""; d.Commit {
-		d.Command.ID, d.Command.By, d.Command.At = id, by, at
+	d.Commit = d.Command.Kind != ""
+	if d.Commit {
+		d.Command.ID = id
+		d.Command.By = by
+		d.Command.At = at
 		if result := v.Try(d.Command); result.Err != "" {
 			return Decision{Do: DoRefuse, Text: result.Err, Hint: result.Hint}
 		}
@@ -90,40 +95,48 @@ func (v *View) decideNonMember(verb MembershipVerb, id string, key *identity.Pub
 		return refuse("Use ID@KEY. To see both, run on that machine: pace-node --print-identity",
 			"%s is unknown, and approving it in advance needs its key", id).decision()
 	}
+
 	c := Command{Kind: KindPreApprove, Key: *key}
 	if verb == VerbMakeLearner {
 		return Decision{Command: c, Text: "is approved in advance. It joins as soon as it asks."}
 	}
-	c.Promote, c.Endpoints.Raft = true, raft
+	c.Promote = true
+	c.Endpoints.Raft = raft
 	return Decision{Command: c, Text: "is approved in advance. It becomes a voter as soon as it joins."}
 }
 
 func decideRemoval(m *Member, voluntary bool) Decision {
-	d := Decision{Do: DoDemoteAndRemove, Command: Command{Kind: KindSetRole, Role: RoleLeaving, Voluntary: voluntary}}
+	demote := Command{Kind: KindSetRole, Role: RoleLeaving, Voluntary: voluntary}
+	decision := Decision{Do: DoDemoteAndRemove, Command: demote}
+
 	switch {
 	case m.Role == RoleLearner && voluntary:
-		d = Decision{Command: Command{Kind: KindLeave}, Text: "has left. Its key is not revoked."}
+		decision = Decision{Command: Command{Kind: KindLeave}, Text: "has left. Its key is not revoked."}
 	case m.Role == RoleLearner:
-		d = Decision{Command: Command{Kind: KindRemove}, Text: "is removed, and its key is revoked: " + m.Key.String()}
+		text := "is removed, and its key is revoked: " + m.Key.String()
+		decision = Decision{Command: Command{Kind: KindRemove}, Text: text}
 	case m.Role == RoleLeaving && (voluntary || !m.Voluntary): // A machine cannot escape revocation by leaving.
-		d.Command, d.Text = Command{}, "is already being removed."
+		decision.Command = Command{}
+		decision.Text = "is already being removed."
 	case voluntary:
-		d.Text = "is being demoted, and will then leave."
+		decision.Text = "is being demoted, and will then leave."
 	default:
-		d.Text = "is being demoted, and will then be removed."
+		decision.Text = "is being demoted, and will then be removed."
 	}
-	return d
+	return decision
 }
 
 func decideRole(m *Member, promote bool, raft string) Decision {
 	// If both endpoints share a host, they move together.
 	var move Command
 	if raft != "" && raft != m.Endpoints.Raft {
-		move.Kind, move.Endpoints.Raft = KindMoveEndpoint, raft
+		move.Kind = KindMoveEndpoint
+		move.Endpoints.Raft = raft
 		if sharesHost(m.Endpoints) {
 			move.Endpoints.Fleet = hostOf(raft) + strings.TrimPrefix(m.Endpoints.Fleet, hostOf(m.Endpoints.Fleet))
 		}
 	}
+
 	switch {
 	case !promote && m.Role == RoleLearner:
 		return Decision{Text: "is already a learner."}

@@ -48,16 +48,15 @@ func (v *View) inviteIndex(id string) int {
 // MayJoin reports whether a pre-approval lets this machine join at now (Unix seconds).
 // A pre-approval never replaces a member, and it ends with the invite that made it.
 func (v *View) MayJoin(id string, key identity.PublicKey, now int64) bool {
-	p, ok := v.PreApproval(id, key)
-	if m := v.members.get(id); !ok || m != nil && m.Key != key {
-		return false
-	}
-	return v.stillValid(p, now)
+	approval, approved := v.PreApproval(id, key)
+	member := v.members.get(id)
+	idTaken := member != nil && member.Key != key
+	return approved && !idTaken && v.stillValid(approval, now)
 }
 
 func (v *View) stillValid(p PreApproval, now int64) bool {
 	at := v.inviteIndex(p.Invite)
-	return p.Invite == "" || at >= 0 && v.data.Invites[at].Active(now)
+	return p.Invite == "" || (at >= 0 && v.data.Invites[at].Active(now))
 }
 
 // CreateInvite records an invite.
@@ -76,15 +75,17 @@ func UseInvite(hash, id string, key identity.PublicKey, by string, at int64) Com
 }
 
 func applyInvite(ch *change, c *Command) *refusal {
-	i, now := c.Invite, c.At
+	invite := c.Invite
+	now := c.At
 	switch {
-	case i == nil || len(i.Hash) != maxDigest || ch.inviteIndex(i.ID()) >= 0:
+	case invite == nil || len(invite.Hash) != maxDigest || ch.inviteIndex(invite.ID()) >= 0:
 		return refuse(hintNewInvite, "the invite's id is invalid or taken")
-	case i.Uses < 1 || i.Uses > MaxMembers:
+	case invite.Uses < 1 || invite.Uses > MaxMembers:
 		return refuse("For example: pacectl invite --uses=10", "an invite must allow 1 to %d machines", MaxMembers)
-	case i.Expires <= now || i.Expires > now+MaxInviteSeconds:
+	case invite.Expires <= now || invite.Expires > now+MaxInviteSeconds:
 		return refuse("For example: pacectl invite --for=7d", "an invite must last between 1 second and 365 days")
 	}
+
 	ch.data.Invites = slices.Clone(ch.data.Invites)
 	if len(ch.data.Invites) >= MaxInvites {
 		ch.data.Invites = slices.DeleteFunc(ch.data.Invites, func(old Invite) bool { return !old.Active(now) })
@@ -93,10 +94,11 @@ func applyInvite(ch *change, c *Command) *refusal {
 		return refuse("Revoke some. To see them, run: pacectl invite list",
 			"the fleet has reached its limit of %d invites", MaxInvites)
 	}
-	ch.data.Invites = append(ch.data.Invites, *i)
+
+	ch.data.Invites = append(ch.data.Invites, *invite)
 	ch.dropEndedApprovals()
 	ch.establish()
-	ch.audit("invite", "", i.ID())
+	ch.audit("invite", "", invite.ID())
 	return ch.checkNotMerging()
 }
 
@@ -105,6 +107,7 @@ func applyRevokeInvite(ch *change, c *Command) *refusal {
 	if at < 0 {
 		return refuse("To see the invites, run: pacectl invite list", "no invite has that id")
 	}
+
 	ch.data.Invites = slices.Clone(ch.data.Invites)
 	ch.data.Invites[at].Revoked = true
 	ch.dropEndedApprovals()
@@ -126,10 +129,12 @@ func applyUseInvite(ch *change, c *Command) *refusal {
 	case ch.data.Invites[at].Used >= ch.data.Invites[at].Uses:
 		return refuse(hintNewInvite, "the invite is used up")
 	}
+
 	id := ch.data.Invites[at].ID()
 	if r := ch.preApprove(c, id); r != nil {
 		return r
 	}
+
 	ch.data.Invites = slices.Clone(ch.data.Invites)
 	ch.data.Invites[at].Used++
 	ch.audit("use-invite", c.ID, id)

@@ -24,9 +24,11 @@ func applyCreate(ch *change, c *Command) *refusal {
 	if c.FleetID == "" {
 		return refuse(hintBug, "the fleet id is missing")
 	}
+
 	m := c.newMember(RoleVoter)
 	m.Arrived = true
-	ch.data.FleetID, ch.data.Created = c.FleetID, c.Created
+	ch.data.FleetID = c.FleetID
+	ch.data.Created = c.Created
 	ch.put(m)
 	ch.audit("found", m.ID, "")
 	return cmp.Or(checkText("fleet id", c.FleetID, wire.MaxID), m.check())
@@ -50,36 +52,37 @@ func Approve(id string, key identity.PublicKey, name, platform, version string, 
 }
 
 func applyApprove(ch *change, c *Command) *refusal {
-	m := c.newMember(RoleLearner)
+	member := c.newMember(RoleLearner)
 	if c.Promote {
-		m.Role = RoleVoterPending
+		member.Role = RoleVoterPending
 	}
-	if r := cmp.Or(m.check(), ch.checkNotMerging(), ch.checkKeyFree(m.ID, m.Key)); r != nil {
+	if r := cmp.Or(member.check(), ch.checkNotMerging(), ch.checkKeyFree(member.ID, member.Key)); r != nil {
 		return r
 	}
-	if m.reads() < ch.FormatInUse() {
+	if member.reads() < ch.FormatInUse() {
 		return refuse("Upgrade that machine first.",
-			"the machine reads format %d, this fleet uses %d", m.reads(), ch.FormatInUse())
+			"the machine reads format %d, this fleet uses %d", member.reads(), ch.FormatInUse())
 	}
-	ch.dropPreApprovals(forMachine(m.ID, m.Key))
+	ch.dropPreApprovals(forMachine(member.ID, member.Key))
 
-	switch old := ch.members.get(m.ID); {
+	old := ch.members.get(member.ID)
+	switch {
 	case old == nil && ch.Len() >= MaxMembers:
 		return refuse("Remove machines that are gone. To find them, run: pacectl machines --offline-for=30d",
 			"the fleet has reached its limit of %d machines", MaxMembers)
-	case old == nil:
-	case old.Key == m.Key:
+	case old == nil: // It is new, and there is room.
+	case old.Key == member.Key: // It is a member already.
 		return nil
 	default:
-		return ch.idTaken(m.ID)
+		return ch.idTaken(member.ID)
 	}
 
-	ch.put(m)
+	ch.put(member)
 	ch.establish()
-	if m.Auto {
-		ch.audit("approve-auto", m.ID, m.Name)
+	if member.Auto {
+		ch.audit("approve-auto", member.ID, member.Name)
 	} else {
-		ch.audit("approve", m.ID, m.Name)
+		ch.audit("approve", member.ID, member.Name)
 	}
 	return nil
 }
@@ -151,11 +154,13 @@ func (ch *change) preApprove(c *Command, inviteID string) *refusal {
 	if ch.members.get(c.ID) != nil {
 		return refuse("For details, run: pacectl show "+ch.NameOf(c.ID), "%s is already a member", ch.NameOf(c.ID))
 	}
+
 	ch.dropPreApprovals(forMachine(c.ID, c.Key))
 	if len(ch.data.PreApproved) >= maxPreApproved {
 		return refuse("Wait for them to join, or withdraw some: pace-node --cluster-forget=ID",
 			"%d machines are approved in advance, which is the limit", maxPreApproved)
 	}
+
 	ch.data.PreApproved = append(slices.Clip(ch.data.PreApproved), PreApproval{
 		ID: c.ID, Key: c.Key, Promote: c.Promote, Raft: c.Endpoints.Raft, By: c.By, At: c.At, Invite: inviteID,
 	})

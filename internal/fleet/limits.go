@@ -100,6 +100,7 @@ func checkLabels(labels map[string]string) *refusal {
 	if len(labels) > maxLabels {
 		return refuse("Remove some labels.", "there are %d labels, but the limit is %d", len(labels), maxLabels)
 	}
+
 	total := 0
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
 		if len(key) > maxLabelKey || !wire.ValidID(key) {
@@ -111,6 +112,7 @@ func checkLabels(labels map[string]string) *refusal {
 		}
 		total += len(key) + len(labels[key])
 	}
+
 	if total > maxLabelBytes {
 		return refuse("Shorten the labels.", "the labels have %d bytes, but the limit is %d", total, maxLabelBytes)
 	}

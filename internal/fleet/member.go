@@ -87,23 +87,23 @@ func atName(m *record) locator[record] {
 
 // newMemberTable indexes records, which must be sorted by id. It reorders the slice.
 func newMemberTable(records []*record) (memberTable, error) {
-	t := memberTable{byID: newSortedList(records)}
+	table := memberTable{byID: newSortedList(records)}
 	for i, r := range records {
 		if i > 0 && records[i-1].ID >= r.ID {
-			return t, errors.New("the members are not sorted")
+			return table, errors.New("the members are not sorted")
 		}
-		t.count(r)
+		table.count(r)
 	}
 
 	slices.SortFunc(records, func(a, b *record) int { return atName(b)(a) })
-	t.byName = newSortedList(records)
+	table.byName = newSortedList(records)
 
 	slices.SortFunc(records, func(a, b *record) int { return atKey(b.Key)(a) })
-	t.byKey = newSortedList(slices.CompactFunc(records, func(a, b *record) bool { return a.Key == b.Key }))
-	if t.byKey.size != t.byID.size {
-		return t, errors.New("two members have the same key")
+	table.byKey = newSortedList(slices.CompactFunc(records, func(a, b *record) bool { return a.Key == b.Key }))
+	if table.byKey.size != table.byID.size {
+		return table, errors.New("two members have the same key")
 	}
-	return t, nil
+	return table, nil
 }
 
 func (t *memberTable) get(id string) *record { return t.byID.get(atID(id)) }

@@ -17,8 +17,12 @@ func Announce(id string, a wire.Announce) Command {
 }
 
 func applyAnnounce(_ *change, c *Command, m *Member) *refusal {
-	m.Name, m.Labels, m.Arrived = c.Name, c.Labels, true
-	m.Platform, m.Version, m.Format = c.Platform, c.Version, c.Format
+	m.Name = c.Name
+	m.Labels = c.Labels
+	m.Arrived = true
+	m.Platform = c.Platform
+	m.Version = c.Version
+	m.Format = c.Format
 
 	// A voter moves only if both endpoints share a host, before and after.
 	// So an announcement cannot point consensus at a stranger, or undo an operator's choice.
@@ -69,8 +73,10 @@ func applySetRole(ch *change, c *Command, m *Member) *refusal {
 	if r := cmp.Or(ch.checkNotOnlyVoter(m), checkEndpoints(c.Endpoints)); r != nil {
 		return r
 	}
+
 	ch.audit("role", m.ID, string(m.Role+" → "+c.Role))
-	m.Role, m.Voluntary = c.Role, c.Voluntary && c.Role == RoleLeaving
+	m.Role = c.Role
+	m.Voluntary = c.Voluntary && c.Role == RoleLeaving
 	m.move(c.Endpoints)
 	return nil
 }
@@ -84,20 +90,21 @@ func Remove(id, by string, at int64) Command {
 func Leave(id, by string, at int64) Command { return Command{Kind: KindLeave, ID: id, By: by, At: at} }
 
 func applyRemove(ch *change, c *Command) *refusal {
-	m := ch.members.get(c.ID)
-	if m == nil {
+	member := ch.members.get(c.ID)
+	if member == nil {
 		return unknownMachine(c.ID)
 	}
-	if m.Role == RoleVoter || m.Role == RoleVoterPending {
-		name := ch.NameOf(m.ID)
-		return cmp.Or(ch.checkNotOnlyVoter(&m.Member),
+	if member.Role == RoleVoter || member.Role == RoleVoterPending {
+		name := ch.NameOf(member.ID)
+		return cmp.Or(ch.checkNotOnlyVoter(&member.Member),
 			refuse("To demote and remove it, run: pacectl remove "+name, "%s is still a voter", name))
 	}
-	ch.members.delete(m)
+
+	ch.members.delete(member)
 	ch.result.Changed |= ChangedRoster
-	ch.audit(string(c.Kind), m.ID, m.Name)
+	ch.audit(string(c.Kind), member.ID, member.Name)
 	if c.Kind == KindRemove {
-		return ch.revoke(m.Key)
+		return ch.revoke(member.Key)
 	}
 	return nil
 }
@@ -112,6 +119,7 @@ func applyRecover(ch *change, _ *Command, m *Member) *refusal {
 		other.Role = RoleLearner
 		ch.put(other)
 	}
+
 	m.Role = RoleVoter
 	ch.data.Epoch++
 	ch.merging = nil

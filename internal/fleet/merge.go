@@ -61,7 +61,8 @@ func applyMergeInto(ch *change, c *Command) *refusal {
 	if reason := CheckOrder(ch.FleetID(), ch.Member, &order); reason != "" {
 		return refuse("For details, run: pacectl status", "invalid merge order: %s", reason)
 	}
-	ch.merging = &Merge{order, c.Order, ch.Revision()}
+
+	ch.merging = &Merge{MergeOrder: order, Raw: c.Order, Revision: ch.Revision()}
 	ch.result.Changed |= ChangedMerging
 	ch.audit("dissolve-into", order.LeaderID, order.Survivor+" at "+order.LeaderEndpoint)
 	return nil

@@ -35,10 +35,18 @@ type Outcome struct {
 
 // ProvisionUpdate replaces a member's record. It shortens the texts, and keeps the newest MaxOutcomes outcomes.
 func ProvisionUpdate(id string, p Provision) Command {
-	p.Stage, p.ErrorKind, p.LastError = fit(p.Stage, maxWord), fit(p.ErrorKind, maxWord), fit(p.LastError, MaxLastError)
+	p.Stage = fit(p.Stage, maxWord)
+	p.ErrorKind = fit(p.ErrorKind, maxWord)
+	p.LastError = fit(p.LastError, MaxLastError)
+
 	p.Outcomes = slices.Clone(p.Outcomes[max(0, len(p.Outcomes)-MaxOutcomes):])
 	for i, o := range p.Outcomes {
-		p.Outcomes[i] = Outcome{o.At, fit(o.Stage, maxWord), fit(o.Result, maxWord), fit(o.Error, MaxOutcomeError)}
+		p.Outcomes[i] = Outcome{
+			At:     o.At,
+			Stage:  fit(o.Stage, maxWord),
+			Result: fit(o.Result, maxWord),
+			Error:  fit(o.Error, MaxOutcomeError),
+		}
 	}
 	return Command{Kind: KindProvision, ID: id, Provision: &p}
 }

@@ -83,21 +83,25 @@ func Reconcile(in ReconcileInput) (step ReconcileStep, id string) {
 		candidates = append(candidates, m.ID)
 	}
 	slices.Sort(candidates)
+
 	for _, candidate := range candidates {
 		if s := in.stepFor(candidate); s > step {
-			step, id = s, candidate
+			step = s
+			id = candidate
 		}
 	}
 	return step, id
 }
 
 func (in *ReconcileInput) stepFor(id string) ReconcileStep {
-	m, _ := in.View.Member(id)
-	status, progress := in.Raft[id], in.Progress[id]
-	shouldVote := m.Role == RoleVoter || m.Role == RoleVoterPending
+	member, _ := in.View.Member(id)
+	status := in.Raft[id]
+	progress := in.Progress[id]
+	shouldVote := member.Role == RoleVoter || member.Role == RoleVoterPending
 	ready := progress == ProgressListening || progress == ProgressCaughtUp
+
 	switch {
-	case m.Role == RoleVoterPending && status == RaftVoter:
+	case member.Role == RoleVoterPending && status == RaftVoter:
 		return StepRecordVoter
 	case id == in.Self && !shouldVote && status == RaftVoter:
 		return StepHandOver
@@ -105,9 +109,9 @@ func (in *ReconcileInput) stepFor(id string) ReconcileStep {
 		return StepNone
 	case !shouldVote && status != RaftAbsent:
 		return StepRemoveFromRaft
-	case m.Role == RoleLeaving:
+	case member.Role == RoleLeaving:
 		return StepFinish
-	case m.Role == RoleVoterPending && progress == ProgressStalled:
+	case member.Role == RoleVoterPending && progress == ProgressStalled:
 		return StepWithdraw
 	case status == RaftNonvoter && progress == ProgressCaughtUp:
 		return StepMakeVoter

@@ -28,8 +28,14 @@ type SettingInfo struct {
 // Settings lists what may be set for the whole fleet. Any leader can change a setting, and every member can read it.
 // So a setting must never hold a command, a path or a secret.
 var Settings = append([]SettingInfo{
-	{SettingPerSource, "4", 1, 64, "maximum number of waiting join requests from one source network", 1},
-	{SettingProvisionPaused, "false", 0, 0, "pauses the configuration of machines", 1},
+	{
+		Name: SettingPerSource, Default: "4", Min: 1, Max: 64, Since: 1,
+		About: "maximum number of waiting join requests from one source network",
+	},
+	{
+		Name: SettingProvisionPaused, Default: "false", Since: 1,
+		About: "pauses the configuration of machines",
+	},
 }, testSettings...)
 
 func lookupSetting(name string) *SettingInfo {
@@ -44,28 +50,35 @@ func lookupSetting(name string) *SettingInfo {
 // normalizeSetting returns the value to store, or "" for the default.
 // A refusal never repeats the value, which may be a secret.
 func normalizeSetting(name, value string) (string, *refusal) {
-	s := lookupSetting(name)
+	setting := lookupSetting(name)
 	switch {
-	case s == nil:
-		var names []string
-		for _, s := range Settings {
-			names = append(names, s.Name)
-		}
-		return "", refuse("The settings are: "+strings.Join(names, ", "), "there is no setting %q", clip(name))
+	case setting == nil:
+		return "", unknownSetting(name)
 	case value == "":
-	case s.Max > 0:
+		return "", nil
+	case setting.Max > 0:
 		n, err := strconv.Atoi(value)
-		if err != nil || n < s.Min || n > s.Max {
-			return "", refuse(fmt.Sprintf("Use a number from %d to %d", s.Min, s.Max), "%s is out of range", name)
+		if err != nil || n < setting.Min || n > setting.Max {
+			hint := fmt.Sprintf("Use a number from %d to %d", setting.Min, setting.Max)
+			return "", refuse(hint, "%s is out of range", name)
 		}
 		value = strconv.Itoa(n)
 	case value != "true" && value != "false":
 		return "", refuse("Use true or false.", "%s has an invalid value", name)
 	}
-	if value == s.Default {
+
+	if value == setting.Default {
 		return "", nil
 	}
 	return value, nil
+}
+
+func unknownSetting(name string) *refusal {
+	var names []string
+	for _, setting := range Settings {
+		names = append(names, setting.Name)
+	}
+	return refuse("The settings are: "+strings.Join(names, ", "), "there is no setting %q", clip(name))
 }
 
 // CheckSetting validates a setting before it is proposed.
@@ -86,11 +99,13 @@ func applySet(ch *change, c *Command) *refusal {
 	if r != nil {
 		return r
 	}
+
 	ch.data.Settings = maps.Collect(maps.All(ch.data.Settings)) // Unlike maps.Clone, this never returns nil.
 	ch.data.Settings[c.Name] = value
 	if value == "" {
 		delete(ch.data.Settings, c.Name)
 	}
+
 	ch.establish()
 	ch.audit("set", "", c.Name+"="+value)
 	return nil

@@ -61,16 +61,21 @@ func (v *View) SnapshotFor(learner string) []byte {
 func (v *View) encode(doc snapshotJSON, redact func(*Member)) []byte {
 	const typicalMemberSize = 256
 	if d := v.merging; d != nil {
-		doc.Order, doc.OrderRevision = d.Raw, d.Revision
+		doc.Order = d.Raw
+		doc.OrderRevision = d.Revision
 	}
+
 	e := encoder{make([]byte, headerSize, headerSize+v.Len()*typicalMemberSize)}
 	e.data = append(append(e.data, encodeJSON(doc)...), '\n')
+
+	// The fields point into m, so one list serves all members.
 	var m Member
 	fields := slices.Concat(m.sharedFields(), m.Provision.fields(), m.Deployment.fields())
 	for m = range v.Members() {
 		redact(&m)
 		e.write(fields...)
 	}
+
 	// The header names the format in use, not ours, so that older members can still read the snapshot.
 	copy(e.data, snapshotHeader(uint32(v.FormatInUse()), e.data[headerSize:]))
 	return e.data
@@ -91,7 +96,9 @@ func Restore(b []byte) (*State, error) {
 	if len(b) < headerSize || !bytes.HasPrefix(b, []byte(snapshotMagic)) {
 		return nil, fmt.Errorf("%w: invalid header", ErrSnapshot)
 	}
-	format, body := binary.BigEndian.Uint32(b[len(snapshotMagic):]), b[headerSize:]
+
+	format := binary.BigEndian.Uint32(b[len(snapshotMagic):])
+	body := b[headerSize:]
 	if format > Format {
 		return nil, fmt.Errorf("the snapshot has format %d, this version reads %d: %w", format, Format, ErrFormatNewer)
 	}
@@ -115,7 +122,8 @@ func (v *View) decodeData(line []byte) error {
 	if err := decodeJSON(line, &doc); err != nil {
 		return err
 	}
-	v.data, v.auditLog = doc.fleetData, newSortedList(doc.Audit)
+	v.data = doc.fleetData
+	v.auditLog = newSortedList(doc.Audit)
 
 	switch {
 	case doc.Format < 0 || doc.Format > Format:
@@ -125,17 +133,19 @@ func (v *View) decodeData(line []byte) error {
 	case !slices.IsSortedFunc(doc.Revoked, compareRevocations):
 		return errors.New("the revoked keys are not sorted")
 	}
+
 	for name, value := range doc.Settings {
 		if normal, _ := normalizeSetting(name, value); normal == "" || normal != value {
 			return errors.New("invalid settings")
 		}
 	}
+
 	if len(doc.Order) > 0 {
 		order, err := wire.DecodeMergeOrder(doc.Order)
 		if err != nil || order.OldFleetID != doc.FleetID || doc.OrderRevision > doc.Revision {
 			return errors.New("invalid merge order")
 		}
-		v.merging = &Merge{order, doc.Order, doc.OrderRevision}
+		v.merging = &Merge{MergeOrder: order, Raw: doc.Order, Revision: doc.OrderRevision}
 	}
 	return nil
 }
@@ -147,7 +157,9 @@ func (v *View) decodeMembers(data []byte) (err error) {
 		if len(records) == MaxMembers {
 			return errors.New("too many members")
 		}
-		r, start := &record{}, d.data
+
+		r := &record{}
+		start := d.data
 		d.read(r.sharedFields()...)
 		r.sharedHash = sha256.Sum256(start[:len(start)-len(d.data)])
 		d.read(r.Provision.fields()...)
@@ -157,6 +169,7 @@ func (v *View) decodeMembers(data []byte) (err error) {
 		}
 		records = append(records, r)
 	}
+
 	v.members, err = newMemberTable(records)
 	return err
 }
@@ -169,6 +182,7 @@ func (v *View) Digest() [sha256.Size]byte {
 	for _, r := range v.data.Revoked {
 		e.write(&r.Key, &r.Revision)
 	}
+
 	hash := sha256.New()
 	hash.Write(e.data)
 	for r := range v.members.byID.all() {

@@ -65,7 +65,8 @@ func (l *sortedList[T]) all() iter.Seq[*T] { return l.matches(func(*T) int { ret
 
 // put replaces the first match, or inserts item if there is none.
 func (l *sortedList[T]) put(where locator[T], item *T) {
-	switch chunk, at, found := l.search(where); {
+	chunk, at, found := l.search(where)
+	switch {
 	case l.size == 0:
 		*l = newSortedList([]*T{item})
 	case found:

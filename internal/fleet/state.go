@@ -52,6 +52,7 @@ func (s *State) Apply(encoded []byte) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+
 	base := *s.view
 	base.data.Revision++
 	base.data.Format = max(base.data.Format, c.V)
@@ -102,7 +103,8 @@ func (ch *change) apply(c *Command) *refusal {
 
 // put adds or replaces a member.
 func (ch *change) put(m Member) {
-	old, r := ch.members.get(m.ID), newRecord(m)
+	old := ch.members.get(m.ID)
+	r := newRecord(m)
 	if old == nil || old.sharedHash != r.sharedHash {
 		ch.result.Changed |= ChangedRoster
 	}
@@ -115,7 +117,8 @@ func (ch *change) revoke(key identity.PublicKey) *refusal {
 		return refuse("Create a new fleet and move the machines to it.",
 			"the fleet has reached its limit of %d revoked keys", maxRevoked)
 	}
-	r := revocation{key, ch.Revision()}
+
+	r := revocation{Key: key, Revision: ch.Revision()}
 	at, _ := slices.BinarySearchFunc(ch.data.Revoked, r, compareRevocations)
 	ch.data.Revoked = splice(ch.data.Revoked, at, at, r)
 	ch.result.Changed |= ChangedRevocations

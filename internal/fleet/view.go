@@ -175,17 +175,17 @@ func (v *View) AuditAfter(revision uint64) []AuditEntry {
 
 // Roster returns what an approved machine is told: the voters and its own record. Self is zero for an unknown id.
 func (v *View) Roster(id string) wire.Roster {
-	r := wire.Roster{FleetID: v.FleetID(), Created: v.Created(), Epoch: v.Epoch(), Revision: v.Revision()}
+	roster := wire.Roster{FleetID: v.FleetID(), Created: v.Created(), Epoch: v.Epoch(), Revision: v.Revision()}
 	for _, m := range v.Voters() {
-		r.Voters = append(r.Voters, wire.RosterVoter{ID: m.ID, Key: m.Key.String(), Endpoints: m.Endpoints})
+		roster.Voters = append(roster.Voters, wire.RosterVoter{ID: m.ID, Key: m.Key.String(), Endpoints: m.Endpoints})
 	}
 	if m := v.members.get(id); m != nil {
-		r.Self = wire.RosterMember{
+		roster.Self = wire.RosterMember{
 			ID: m.ID, Key: m.Key.String(), Name: m.Name, Role: string(m.Role), Endpoints: m.Endpoints,
 			ApprovedAt: m.ApprovedAt, ApprovedBy: m.ApprovedBy,
 		}
 	}
-	return r
+	return roster
 }
 
 // FormatInUse returns the newest format written so far. A machine that cannot read it cannot join.

@@ -54,7 +54,7 @@ type transport struct {
 
 func newTransport(cfg *Config, v *validator, logger hclog.Logger) *transport {
 	const pooledConnections = 2
-	layer := streamLayer{cfg.Layer, idAddr(cfg.NodeID)}
+	layer := streamLayer{Layer: cfg.Layer, self: idAddr(cfg.NodeID)}
 	network := raft.NewNetworkTransportWithLogger(layer, pooledConnections, rpcTimeout, logger)
 	return &transport{NetworkTransport: network, validator: v, validated: make(chan raft.RPC)}
 }

@@ -85,7 +85,8 @@ func (s *session) handle(push []byte) error {
 		status.NotMember = false
 	})
 
-	switch kind, _ := wire.ReadPushKind(push); {
+	kind, _ := wire.ReadPushKind(push)
+	switch {
 	case kind == wire.PushHeartbeat:
 		return s.heartbeat(push)
 	case s.Status().Frozen:
