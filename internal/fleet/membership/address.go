@@ -52,17 +52,17 @@ func (a *ownAddress) endpoints(raftAddr string) wire.Endpoints {
 
 // SetAddresses sets the address that this machine routes from, and the list of all its addresses.
 func (m *Manager) SetAddresses(route netip.Addr, all []netip.Addr) {
-	a := &m.address
-	a.mu.Lock()
-	old := a.current
+	address := &m.address
+	address.mu.Lock()
+	old := address.current
 	if route != old {
-		a.previous = old
-		a.current = route
+		address.previous = old
+		address.current = route
 	}
-	a.others = slices.DeleteFunc(all, func(addr netip.Addr) bool { return addr == route })
-	a.mu.Unlock()
+	address.others = slices.DeleteFunc(all, func(addr netip.Addr) bool { return addr == route })
+	address.mu.Unlock()
 
-	if route == old || a.fixedHost != "" || m.Now().Replica == nil {
+	if route == old || address.fixedHost != "" || m.Now().Replica == nil {
 		return
 	}
 	if old.IsValid() {

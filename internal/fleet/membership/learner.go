@@ -27,19 +27,19 @@ func (r *Replica) openLearner(rec statedir.Record) (err error) {
 	}
 	r.roster.Store(&approval)
 
-	m := r.m
+	manager := r.manager
 	r.Learner, err = follow.OpenLearner(follow.LearnerConfig{
-		Dir:       m.path(statedir.FollowDir),
+		Dir:       manager.path(statedir.FollowDir),
 		FleetID:   r.fleetID,
-		Self:      m.ID,
-		Key:       m.Key.Public(),
+		Self:      manager.ID,
+		Key:       manager.Key.Public(),
 		Roster:    rec.Joined.Roster,
 		OnRemoved: r.removed,
 		OnRefused: func(err *wire.Error) { r.noteRefusal(err) },
-		Logger:    m.Log,
-		NoSync:    m.NoSync,
-		Failpoint: m.Failpoint,
-		Rand:      m.Random,
+		Logger:    manager.Log,
+		NoSync:    manager.NoSync,
+		Failpoint: manager.Failpoint,
+		Rand:      manager.Random,
 	})
 	return err
 }
@@ -50,7 +50,7 @@ func (r *Replica) follow(ctx context.Context) { r.Learner.Run(ctx, r.subscribe) 
 func (r *Replica) subscribe(
 	ctx context.Context, voter fleet.Member, request wire.FollowRequest,
 ) (func() ([]byte, error), error) {
-	session, err := r.m.Connect(ctx, voter)
+	session, err := r.manager.Connect(ctx, voter)
 	if err != nil {
 		return nil, err
 	}
@@ -79,11 +79,11 @@ func (r *Replica) awaitPromotion(ctx context.Context) {
 		return ok && self.Role != fleet.RoleLearner && r.newerRoster() == nil
 	}
 
-	for p := range r.m.Watch(ctx) {
-		for ; promoted(p) && ctx.Err() == nil; p = r.m.Now() {
+	for p := range r.manager.Watch(ctx) {
+		for ; promoted(p) && ctx.Err() == nil; p = r.manager.Now() {
 			if err := r.advancePromotion(ctx, p); err != nil && ctx.Err() == nil {
 				r.portError.Store(&err)
-				r.m.Limited.Warn("promotion", "Cannot prepare this machine to become a voter. Retrying",
+				r.manager.Limited.Warn("promotion", "Cannot prepare this machine to become a voter. Retrying",
 					"error", err.Error())
 			}
 			limit.Sleep(ctx, PromotionPoll)
@@ -98,12 +98,12 @@ func (r *Replica) awaitPromotion(ctx context.Context) {
 func (r *Replica) advancePromotion(ctx context.Context, p *Place) error {
 	port := r.port.Load()
 	if port == nil {
-		listener, err := r.m.Listen(r.m.Settings.ListenRaft, "--listen-raft")
+		listener, err := r.manager.Listen(r.manager.Settings.ListenRaft, "--listen-raft")
 		if err != nil {
 			return err
 		}
 		_, err = r.openPort(listener, consensus.Config{Promoting: true})
-		r.m.Refresh()
+		r.manager.Refresh()
 		return err
 	}
 

@@ -161,7 +161,7 @@ func (m *Manager) RefusesWork() string {
 	switch {
 	case m.PinDisagrees():
 		return "its fleet does not match its --fleet-id"
-	case m.Settings.Provision.Mode == "never":
+	case m.Settings.Provision.Mode == config.ProvisionNever:
 		return "it runs with --provision-mode=never"
 	}
 	return ""
@@ -169,23 +169,23 @@ func (m *Manager) RefusesWork() string {
 
 // Describe says how current this machine's state is, for status documents.
 func (m *Manager) Describe() api.View {
-	p := m.Now()
+	place := m.Now()
 	view := api.View{
-		Mode:        p.Mode.String(),
-		Leads:       p.Leads(),
-		Epoch:       p.Fleet.Epoch(),
-		Revision:    p.Fleet.Revision(),
-		VotersTotal: len(p.Fleet.Voters()),
+		Mode:        place.Mode.String(),
+		Leads:       place.Leads(),
+		Epoch:       place.Fleet.Epoch(),
+		Revision:    place.Fleet.Revision(),
+		VotersTotal: len(place.Fleet.Voters()),
 		VotersHeard: m.VotersOnline(),
-		Behind:      p.Replica.Behind(),
-		AsOfMS:      p.Replica.Age().Milliseconds(),
+		Behind:      place.Replica.Behind(),
+		AsOfMS:      place.Replica.Age().Milliseconds(),
 	}
 
 	normalSilence := ElectionTime
-	if p.Mode == formation.Learner {
+	if place.Mode == formation.Learner {
 		normalSilence = follow.SilenceLimit
 	}
-	if silence := p.Replica.LeaderSilence(); silence > normalSilence {
+	if silence := place.Replica.LeaderSilence(); silence > normalSilence {
 		view.LeaderSilentMS = silence.Milliseconds()
 	}
 	return view

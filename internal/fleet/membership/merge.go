@@ -20,7 +20,8 @@ const mergeDelay = 3 * time.Second
 
 // SplitEvidence returns what it means that a machine speaks for another fleet. If it is a member, the fleet is split.
 func (p *Place) SplitEvidence(id string, key identity.PublicKey) formation.Evidence {
-	switch member, ok := p.Fleet.Member(id); {
+	member, ok := p.Fleet.Member(id)
+	switch {
 	case !ok || member.Key != key:
 		return formation.NoSplit
 	case member.Role == fleet.RoleVoter:
@@ -30,7 +31,7 @@ func (p *Place) SplitEvidence(id string, key identity.PublicKey) formation.Evide
 }
 
 func (r *Replica) obeyMergeOrders(ctx context.Context) {
-	for p := range r.m.Watch(ctx) {
+	for p := range r.manager.Watch(ctx) {
 		merging := p.Fleet.Merging()
 		if merging == nil {
 			continue
@@ -62,19 +63,19 @@ func (r *Replica) noteRefusal(err error) {
 }
 
 func (r *Replica) ignoreOrder(reason string) {
-	r.m.Metrics.Add(metrics.DissolveOrdersRefused.With(reason), 1)
-	r.m.Limited.Warn("merge-order", "Ignoring an order to merge into another fleet", "reason", reason)
+	r.manager.Metrics.Add(metrics.DissolveOrdersRefused.With(reason), 1)
+	r.manager.Limited.Warn("merge-order", "Ignoring an order to merge into another fleet", "reason", reason)
 }
 
 // obey hands a verified order to formation, which checks it against --fleet-id.
 func (r *Replica) obey(order *wire.MergeOrder) {
 	signer, _ := r.Member(order.Signer)
 	previous := r.order.Swap(new(order.Append(nil)))
-	if previous == nil && !r.m.Pin.Allows(order.Survivor, signer.Key) { // Count the refusal only once.
+	if previous == nil && !r.manager.Pin.Allows(order.Survivor, signer.Key) { // Count the refusal only once.
 		r.ignoreOrder("pinned")
 	}
 
-	r.m.finder.Trigger(r, formation.Event{
+	r.manager.finder.Trigger(r, formation.Event{
 		Kind:    formation.EvTrigger,
 		Trigger: formation.MergedInto,
 		From:    signer.Key,

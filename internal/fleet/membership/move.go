@@ -44,7 +44,8 @@ func (m *Manager) Move(ctx context.Context, move Move) error {
 	err := m.save(func(rec *statedir.Record) error { return m.applyMove(rec, move, from) })
 	if err != nil {
 		m.publish(func(p *Place) { p.Moving = false })
-		m.Board.Raise(conditions.FormationMoveRefused, "Cannot write to the state directory: "+err.Error(), m.Dir.Path())
+		m.Board.Raise(conditions.FormationMoveRefused,
+			"Cannot write to the state directory: "+err.Error(), m.Dir.Path())
 		return err
 	}
 	m.Failpoint("node.move.record.after")
@@ -87,7 +88,8 @@ func (m *Manager) replaceReplica(ctx context.Context, old *Replica, reason forma
 			return nil
 		}
 		if ctx.Err() == nil {
-			m.Board.Raise(conditions.FormationMoveRefused, "Cannot open the fleet's database: "+err.Error(), m.Dir.Path())
+			m.Board.Raise(conditions.FormationMoveRefused,
+				"Cannot open the fleet's database: "+err.Error(), m.Dir.Path())
 		}
 		if !limit.Sleep(ctx, reopenDelay) {
 			return ctx.Err()
@@ -211,18 +213,18 @@ func (m *Manager) createFleet(rec *statedir.Record) {
 }
 
 func (m *Manager) logMove(move Move, from *Place) {
-	p := m.Now()
+	place := m.Now()
 	reason := move.Transition.On
 	level := slog.LevelInfo
-	msg := fmt.Sprintf("%s is now a %s of the fleet %s", p.Name, p.Mode, api.ShortID(p.FleetID))
+	msg := fmt.Sprintf("%s is now a %s of the fleet %s", place.Name, place.Mode, api.ShortID(place.FleetID))
 
 	switch {
 	case reason == formation.MergedInto:
 		level = slog.LevelWarn
-		msg = "The fleet has merged into " + api.ShortID(p.Target.FleetID) + ". Asking to join it"
-	case p.Mode == formation.Pending:
+		msg = "The fleet has merged into " + api.ShortID(place.Target.FleetID) + ". Asking to join it"
+	case place.Mode == formation.Pending:
 		msg = fmt.Sprintf("Found the fleet %s at %s and asked to join",
-			api.ShortID(p.Target.FleetID), api.Word(hostOf(p.Target.Endpoint)))
+			api.ShortID(place.Target.FleetID), api.Word(hostOf(place.Target.Endpoint)))
 	case reason == formation.Approved:
 		msg = "Approved: " + msg
 	case reason == formation.Rejected:
@@ -233,12 +235,12 @@ func (m *Manager) logMove(move Move, from *Place) {
 		msg = "This machine was removed from the fleet " + api.ShortID(from.FleetID)
 	case reason == formation.Left, reason == formation.Disowned:
 		msg = "This machine has left the fleet " + api.ShortID(from.FleetID)
-	case p.Mode == formation.Solitary:
+	case place.Mode == formation.Solitary:
 		msg = "Gave up the join request. This machine keeps looking for a fleet"
 	}
 
 	m.Log.Log(context.Background(), level, msg, "event", "moved",
-		"from", from.Mode.String(), "mode", p.Mode.String(), "because", reason.String(), "fleet", p.FleetID)
+		"from", from.Mode.String(), "mode", place.Mode.String(), "because", reason.String(), "fleet", place.FleetID)
 }
 
 // Request makes the move that an operator has asked for, and waits until it is done.
@@ -248,7 +250,7 @@ func (m *Manager) Request(ctx context.Context, from *Place, event formation.Even
 	m.finder.Trigger(from.Replica, event)
 
 	transition, _ := formation.Next(from.Mode, event.Trigger)
-	p, err := m.Wait(ctx, func(p *Place) bool {
+	place, err := m.Wait(ctx, func(p *Place) bool {
 		return p.Replica != from.Replica || (!transition.Rebuild && p.Mode != from.Mode)
 	})
 	if err != nil {
@@ -257,9 +259,9 @@ func (m *Manager) Request(ctx context.Context, from *Place, event formation.Even
 	}
 
 	// A machine that has left may already be asking to join another fleet.
-	hasLeft := transition.To == formation.Solitary && !p.InFleet()
-	if p.Mode != transition.To && !hasLeft {
-		return nil, api.Busy("this machine became a "+p.Mode.String()+" in the meantime", "Run the command again.")
+	hasLeft := transition.To == formation.Solitary && !place.InFleet()
+	if place.Mode != transition.To && !hasLeft {
+		return nil, api.Busy("this machine became a "+place.Mode.String()+" in the meantime", "Run the command again.")
 	}
-	return p, nil
+	return place, nil
 }

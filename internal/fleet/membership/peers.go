@@ -99,23 +99,23 @@ func (m *Manager) NoteRival(rival Rival) {
 
 // Rivals returns the rivals whose claims still contradict this machine's state.
 func (m *Manager) Rivals() []Rival {
-	p := m.Now()
+	place := m.Now()
 	book := &m.peers
 	book.mu.Lock()
 	defer book.mu.Unlock()
 
 	book.rivals = slices.DeleteFunc(book.rivals, func(r Rival) bool {
-		member, known := p.Fleet.ByKey(r.Key)
-		_, revoked := p.Fleet.Revoked(r.Key)
+		member, known := place.Fleet.ByKey(r.Key)
+		_, revoked := place.Fleet.Revoked(r.Key)
 		expired := time.Since(r.seen) > rivalExpiry
-		if revoked || expired || !p.InFleet() {
+		if revoked || expired || !place.InFleet() {
 			return true
 		}
 
 		if r.Epoch == 0 {
 			return member.Role == fleet.RoleVoter
 		}
-		return !known || r.Epoch <= p.Replica.Epoch()
+		return !known || r.Epoch <= place.Replica.Epoch()
 	})
 	return slices.Clone(book.rivals)
 }
@@ -209,11 +209,11 @@ const removalGrace = 400 * time.Millisecond
 // dropRemoved closes the sessions of revoked keys, and drops machines that are no longer members.
 func (m *Manager) dropRemoved(ctx context.Context) {
 	var checked *fleet.View
-	for p := range m.Watch(ctx) {
-		if p.Fleet == checked {
+	for place := range m.Watch(ctx) {
+		if place.Fleet == checked {
 			continue
 		}
-		checked = p.Fleet
+		checked = place.Fleet
 
 		// Spare the sessions that open during the wait. They must get the answer that their key is revoked.
 		sessions := m.Hub.Sessions()
@@ -221,7 +221,7 @@ func (m *Manager) dropRemoved(ctx context.Context) {
 			return
 		}
 		for _, session := range sessions {
-			if _, revoked := p.Fleet.Revoked(session.Peer()); revoked && p.Replica == m.Now().Replica {
+			if _, revoked := place.Fleet.Revoked(session.Peer()); revoked && place.Replica == m.Now().Replica {
 				session.Close(nil)
 			}
 		}

@@ -2,6 +2,7 @@
 //
 // A Manager publishes that as one immutable Place. Other packages read the newest Place and keep no copy of it.
 // The Manager also runs the replica that the Place comes from, and keeps the sessions with the fleet's voters.
+// When the machine is approved, promoted, demoted or removed, move.go saves that and replaces the replica.
 package membership
 
 import (
@@ -112,20 +113,20 @@ func (m *Manager) Wait(ctx context.Context, want func(*Place) bool) (*Place, err
 // WhileLeading calls lead once for each term in which this machine leads, until ctx ends.
 // By then, all commits of earlier leaders are applied. lead must return when its context ends with the term.
 func (m *Manager) WhileLeading(ctx context.Context, lead func(term context.Context, p *Place)) {
-	for p := range m.Watch(ctx) {
-		if !p.Leads() {
+	for place := range m.Watch(ctx) {
+		if !place.Leads() {
 			continue
 		}
 
 		term, end := context.WithCancel(ctx)
 		go func() {
 			defer end()
-			_, _ = m.Wait(term, func(now *Place) bool { return now.Term != p.Term || now.Replica != p.Replica })
+			_, _ = m.Wait(term, func(now *Place) bool { return now.Term != place.Term || now.Replica != place.Replica })
 		}()
 
-		if p.Replica.Raft.Barrier(term) == nil {
+		if place.Replica.Raft.Barrier(term) == nil {
 			m.Refresh()
-			lead(term, p)
+			lead(term, place)
 		}
 		end()
 	}

@@ -24,8 +24,8 @@ const (
 // Propose commits a command, which only the leader can do. After success, Now includes the change.
 // An error that an operator can fix is a *wire.Error with a hint.
 func (m *Manager) Propose(ctx context.Context, command fleet.Command) (fleet.Result, error) {
-	p := m.Now()
-	if !p.Leads() {
+	place := m.Now()
+	if !place.Leads() {
 		return fleet.Result{}, m.NotLeader()
 	}
 	if err := ctx.Err(); err != nil { // The term of the caller may be over.
@@ -34,13 +34,13 @@ func (m *Manager) Propose(ctx context.Context, command fleet.Command) (fleet.Res
 
 	ctx, cancel := context.WithTimeout(ctx, ProposeTimeout)
 	defer cancel()
-	result, err := p.Replica.Raft.Apply(ctx, command)
-	if m.View() != p.Replica.View() || errors.Is(err, consensus.ErrNotLeader) {
+	result, err := place.Replica.Raft.Apply(ctx, command)
+	if m.View() != place.Replica.View() || errors.Is(err, consensus.ErrNotLeader) {
 		m.Refresh()
 	}
 
 	if err != nil {
-		return result, m.explainFailure(p, err)
+		return result, m.explainFailure(place, err)
 	}
 	if result.Err != "" {
 		return result, api.Refuse(result.Err, result.Hint)
@@ -72,23 +72,23 @@ func (m *Manager) explainFailure(p *Place, err error) error {
 // NotLeader returns the refusal of a request that only the leader can serve.
 // Its text is the leader's endpoint, which clients follow. Without a leader, its hint says why there is none.
 func (m *Manager) NotLeader() *wire.Error {
-	p := m.Now()
-	silence := p.Replica.LeaderSilence()
-	voters := len(p.Fleet.Voters())
+	place := m.Now()
+	silence := place.Replica.LeaderSilence()
+	voters := len(place.Fleet.Voters())
 
 	var hint string
 	switch {
-	case p.Leader.ID != "":
+	case place.Leader.ID != "":
 		hint = "Only the leader can do this. Run it on a voter."
-	case p.Replica.WriteErr() != nil:
-		return m.cannotWrite(p.Replica.WriteErr())
+	case place.Replica.WriteErr() != nil:
+		return m.cannotWrite(place.Replica.WriteErr())
 	case silence < 2*ElectionTime:
 		hint = "The voters are electing a leader. Try again in a few seconds."
 	default:
 		hint = fmt.Sprintf("No leader for %s. An election needs %d of %d voters, and this machine reaches %d. %s",
 			silence.Truncate(time.Second), voters/2+1, voters, m.VotersOnline(), QuorumHint)
 	}
-	return wire.NewError(wire.CodeNotLeader, m.RouteToLeader(p), hint)
+	return wire.NewError(wire.CodeNotLeader, m.RouteToLeader(place), hint)
 }
 
 func (m *Manager) cannotWrite(err error) *wire.Error {
@@ -109,8 +109,8 @@ func (m *Manager) VotersOnline() (count int) {
 // HandOver makes another voter the leader: the one with the id, or any if id is empty.
 // It returns consensus.ErrNoSuccessor if no voter took over, and consensus.ErrNotLeader if this machine does not lead.
 func (m *Manager) HandOver(ctx context.Context, id string) error {
-	p := m.Now()
-	if !p.Leads() {
+	place := m.Now()
+	if !place.Leads() {
 		return consensus.ErrNotLeader
 	}
 
@@ -119,8 +119,8 @@ func (m *Manager) HandOver(ctx context.Context, id string) error {
 	defer m.Refresh()
 
 	var online, offline []string
-	for _, voter := range p.OtherVoters() {
-		hasVote := p.Replica.Raft.Configuration()[voter.ID] == fleet.RaftVoter
+	for _, voter := range place.OtherVoters() {
+		hasVote := place.Replica.Raft.Configuration()[voter.ID] == fleet.RaftVoter
 		wanted := id == "" || id == voter.ID
 		switch {
 		case !hasVote || !wanted:
@@ -135,7 +135,7 @@ func (m *Manager) HandOver(ctx context.Context, id string) error {
 	err := consensus.ErrNoSuccessor
 	// A first attempt fails if raft still holds a stream from before that voter's restart.
 	for _, voter := range slices.Concat(online, online, offline) {
-		if err = p.Replica.Raft.Transfer(ctx, voter); !errors.Is(err, consensus.ErrNoSuccessor) {
+		if err = place.Replica.Raft.Transfer(ctx, voter); !errors.Is(err, consensus.ErrNoSuccessor) {
 			break
 		}
 	}

@@ -24,14 +24,14 @@ type raftPort struct {
 
 // openPort starts raft on a listener. It fills in the parts of cfg that do not depend on the role.
 func (r *Replica) openPort(listener net.Listener, cfg consensus.Config) (*consensus.Consensus, error) {
-	m := r.m
+	manager := r.manager
 	layer := transport.NewRaftLayer(transport.RaftConfig{
-		Key:     m.Key,
-		NodeID:  m.ID,
+		Key:     manager.Key,
+		NodeID:  manager.ID,
 		FleetID: r.fleetID,
 		Listen:  listener,
-		Dialer:  m.Network.Dial,
-		Logger:  m.Log,
+		Dialer:  manager.Network.Dial,
+		Logger:  manager.Log,
 		Guard:   r.authorize,
 		Keep:    r.checkKey,
 		Resolve: r.resolve,
@@ -41,16 +41,16 @@ func (r *Replica) openPort(listener net.Listener, cfg consensus.Config) (*consen
 			}
 			return r.Epoch()
 		},
-		Refused: r.m.CountRefusal,
+		Refused: r.manager.CountRefusal,
 	})
 
-	cfg.Dir = m.path(statedir.ConsensusDir)
-	cfg.NodeID = m.ID
+	cfg.Dir = manager.path(statedir.ConsensusDir)
+	cfg.NodeID = manager.ID
 	cfg.FleetID = r.fleetID
 	cfg.Layer = layer
-	cfg.Logger = m.Log
-	cfg.NoSync = m.NoSync
-	cfg.Failpoint = m.Failpoint
+	cfg.Logger = manager.Log
+	cfg.NoSync = manager.NoSync
+	cfg.Failpoint = manager.Failpoint
 
 	raft, err := consensus.Open(r.ctx, cfg)
 	if err != nil {
@@ -67,7 +67,7 @@ func (r *Replica) closePort() {
 		return
 	}
 	if err := port.raft.Close(); err != nil {
-		r.m.Log.Error("Cannot close the voter's database. Continuing", "error", err.Error())
+		r.manager.Log.Error("Cannot close the voter's database. Continuing", "error", err.Error())
 	}
 }
 
@@ -117,7 +117,7 @@ func (r *Replica) resolve(id string) (endpoints []string, key identity.PublicKey
 	if !ok {
 		return nil, key, fmt.Errorf("no member has the id %q", id)
 	}
-	return r.m.raftEndpointsOf(voter), voter.Key, nil
+	return r.manager.raftEndpointsOf(voter), voter.Key, nil
 }
 
 // CountRefusal counts a connection that either TCP port refused.

@@ -24,7 +24,7 @@ type Replica struct {
 	Learner *follow.Learner      // only on a learner
 	Opened  time.Time
 
-	m       *Manager
+	manager *Manager
 	fleetID string
 	ready   atomic.Bool // the fields above are set; the consensus port accepts connections earlier
 
@@ -46,7 +46,7 @@ func (m *Manager) openReplica(ctx context.Context) (*Replica, error) {
 	m.Failpoint("node.move.archived.after")
 
 	rec := m.Dir.Record()
-	replica := &Replica{m: m, fleetID: rec.FleetID, Opened: time.Now()}
+	replica := &Replica{manager: m, fleetID: rec.FleetID, Opened: time.Now()}
 	replica.ctx, replica.stop = context.WithCancel(ctx)
 
 	open := replica.openVoter
@@ -102,7 +102,7 @@ func (r *Replica) publishUpdates(ctx context.Context) {
 	for {
 		select {
 		case <-r.store().Updates():
-			r.m.Refresh()
+			r.manager.Refresh()
 		case <-ctx.Done():
 			return
 		}
@@ -111,7 +111,7 @@ func (r *Replica) publishUpdates(ctx context.Context) {
 
 // trigger asks for a change of mode because of what this replica has learned.
 func (r *Replica) trigger(t formation.Trigger) {
-	r.m.finder.Trigger(r, formation.Event{Kind: formation.EvTrigger, Trigger: t})
+	r.manager.finder.Trigger(r, formation.Event{Kind: formation.EvTrigger, Trigger: t})
 }
 
 // Feed accepts a learner. serve then pushes the state to it, until ctx ends or this replica closes.
@@ -198,7 +198,7 @@ func (r *Replica) leader() (Leader, uint64) {
 		id = r.Raft.Leader()
 	}
 
-	if id == r.m.ID { // out of date, because this machine does not lead
+	if id == r.manager.ID { // out of date, because this machine does not lead
 		return Leader{}, 0
 	}
 	member, _ := r.View().Member(id)
@@ -233,8 +233,8 @@ func (r *Replica) Behind() uint64 {
 	// Raft's heartbeats carry no commit index, so the voters' introductions must tell.
 	applied := r.View().Revision()
 	newest := applied
-	for _, session := range r.m.VoterSessions() {
-		if hello, _, _ := session.Hello(); !r.Raft.IsLeader() && r.m.checkHello(session) == nil {
+	for _, session := range r.manager.VoterSessions() {
+		if hello, _, _ := session.Hello(); !r.Raft.IsLeader() && r.manager.checkHello(session) == nil {
 			newest = max(newest, hello.Revision)
 		}
 	}
@@ -246,7 +246,7 @@ func (r *Replica) ClockOffset() (offset time.Duration, known bool) {
 	if r.Learner != nil {
 		return r.Learner.ClockOffset(time.Now())
 	}
-	if session := r.m.Hub.ByKey(r.m.Now().Leader.Key); session != nil {
+	if session := r.manager.Hub.ByKey(r.manager.Now().Leader.Key); session != nil {
 		_, offset, known = session.Hello()
 	}
 	return offset, known

@@ -159,13 +159,13 @@ func (m *Manager) Hello(ctx context.Context, session *transport.Session) error {
 
 // OwnHello returns this machine's introduction to a key. Only members learn the revision.
 func (m *Manager) OwnHello(to identity.PublicKey) wire.Hello {
-	p := m.Now()
+	place := m.Now()
 	hello := wire.Hello{
 		ID:        m.ID,
-		Name:      p.Name,
-		Endpoints: p.Endpoints,
-		FleetID:   p.FleetID,
-		Epoch:     p.Replica.Epoch(),
+		Name:      place.Name,
+		Endpoints: place.Endpoints,
+		FleetID:   place.FleetID,
+		Epoch:     place.Replica.Epoch(),
 		Platform:  version.Platform(),
 		Version:   version.Version,
 		Wire:      []int{wire.ProtocolVersion},
@@ -173,7 +173,7 @@ func (m *Manager) OwnHello(to identity.PublicKey) wire.Hello {
 		ClockMS:   time.Now().UnixMilli(),
 	}
 	if m.IsMember(to) {
-		hello.Revision = p.Fleet.Revision()
+		hello.Revision = place.Fleet.Revision()
 	}
 	return hello
 }
@@ -242,7 +242,7 @@ func (m *Manager) closeSessions(match func(identity.PublicKey) bool) {
 // connectVoters keeps a session with every voter, so that a new leader reaches this machine at once.
 func (r *Replica) connectVoters(ctx context.Context) {
 	running := map[identity.PublicKey]context.CancelFunc{}
-	for p := range r.m.Watch(ctx) {
+	for place := range r.manager.Watch(ctx) {
 		for key, stop := range running {
 			if !r.isVoter(key) {
 				stop()
@@ -250,7 +250,7 @@ func (r *Replica) connectVoters(ctx context.Context) {
 			}
 		}
 
-		for _, voter := range p.OtherVoters() {
+		for _, voter := range place.OtherVoters() {
 			if running[voter.Key] == nil {
 				ctx, stop := context.WithCancel(ctx)
 				running[voter.Key] = stop
@@ -263,16 +263,16 @@ func (r *Replica) connectVoters(ctx context.Context) {
 func (r *Replica) stayConnected(ctx context.Context, id string) {
 	for failures := 1; ; failures++ {
 		voter, _ := r.Member(id)
-		if session, err := r.m.Dial(ctx, voter.Key, r.m.EndpointsOf(voter)); err == nil {
+		if session, err := r.manager.Dial(ctx, voter.Key, r.manager.EndpointsOf(voter)); err == nil {
 			failures = 1
-			r.m.Refresh()
+			r.manager.Refresh()
 			select {
 			case <-session.Done():
 			case <-ctx.Done():
 			}
 		}
 
-		if !limit.Sleep(ctx, reconnect.Delay(failures, r.m.Random())) {
+		if !limit.Sleep(ctx, reconnect.Delay(failures, r.manager.Random())) {
 			return
 		}
 	}

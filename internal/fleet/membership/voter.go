@@ -31,8 +31,8 @@ const (
 
 // openVoter opens raft. A machine that is alone is the only voter of its fleet of one.
 func (r *Replica) openVoter(rec statedir.Record) error {
-	m := r.m
-	listener, err := m.Listen(m.Settings.ListenRaft, "--listen-raft")
+	manager := r.manager
+	listener, err := manager.Listen(manager.Settings.ListenRaft, "--listen-raft")
 	if err != nil {
 		return err
 	}
@@ -46,18 +46,18 @@ func (r *Replica) openVoter(rec statedir.Record) error {
 		},
 		Term: func() uint64 { return r.Raft.Term() },
 		Leader: func() (id, endpoint string) {
-			leader := m.Now().Leader
+			leader := manager.Now().Leader
 			return leader.ID, leader.Endpoint
 		},
 	})
 
-	cfg := consensus.Config{RecoveredBy: m.Key.Public().String(), OnApply: r.Source.Publish}
+	cfg := consensus.Config{RecoveredBy: manager.Key.Public().String(), OnApply: r.Source.Publish}
 	if rec.Recovery != nil {
 		cfg.Epoch = rec.Recovery.Epoch
 	}
 	// An established fleet is never founded again. With an empty store, it would forget its revoked keys.
 	if !rec.Established {
-		cfg.Bootstrap = &consensus.Bootstrap{Created: rec.Created, Member: m.asFounder(listener.Addr().String())}
+		cfg.Bootstrap = &consensus.Bootstrap{Created: rec.Created, Member: manager.asFounder(listener.Addr().String())}
 	}
 
 	r.Raft, err = r.openPort(listener, cfg)
@@ -83,21 +83,21 @@ func (m *Manager) asFounder(raftAddr string) fleet.Member {
 
 // watchOwnRole changes the mode when the state no longer agrees with it.
 func (r *Replica) watchOwnRole(ctx context.Context) {
-	for p := range r.m.Watch(ctx) {
-		if leader, _ := p.Fleet.Member(p.Leader.ID); leader.Role == fleet.RoleVoter && p.HasLeader() {
+	for place := range r.manager.Watch(ctx) {
+		if leader, _ := place.Fleet.Member(place.Leader.ID); leader.Role == fleet.RoleVoter && place.HasLeader() {
 			r.roster.Store(nil) // It is no longer needed. With a false revision, it would stay newer for ever.
 		}
 		r.port.Load().layer.Recheck()
 
-		if p.Mode != formation.Voter || p.Fleet.FleetID() == "" {
+		if place.Mode != formation.Voter || place.Fleet.FleetID() == "" {
 			continue
 		}
-		self, isMember := p.Self()
+		self, isMember := place.Self()
 		switch {
 		case !isMember:
-			_, revoked := p.Fleet.Revoked(p.Key)
+			_, revoked := place.Fleet.Revoked(place.Key)
 			r.removed(revoked)
-		case self.Role == fleet.RoleLearner && !p.Leads():
+		case self.Role == fleet.RoleLearner && !place.Leads():
 			// Until raft's configuration drops this machine, the next leader may need its vote.
 			if servers := r.Raft.Configuration(); servers != nil && servers[self.ID] == fleet.RaftAbsent {
 				r.trigger(formation.Demoted)
@@ -119,16 +119,16 @@ func (r *Replica) removed(revoked bool) {
 func (r *Replica) watchLeader(ctx context.Context) {
 	var clockCompared time.Time
 	for {
-		p, err := r.m.Wait(ctx, func(p *Place) bool { return !p.Leads() })
+		p, err := r.manager.Wait(ctx, func(p *Place) bool { return !p.Leads() })
 		if err != nil {
 			return
 		}
 
 		if r.LeaderSilence() >= ElectionTime {
 			r.askOtherVoters(ctx, p)
-		} else if s := r.m.Hub.ByKey(p.Leader.Key); s != nil && time.Since(clockCompared) >= clockPeriod {
+		} else if s := r.manager.Hub.ByKey(p.Leader.Key); s != nil && time.Since(clockCompared) >= clockPeriod {
 			clockCompared = time.Now()
-			_ = r.m.Hello(ctx, s) // After a failure, the last comparison stands.
+			_ = r.manager.Hello(ctx, s) // After a failure, the last comparison stands.
 		}
 		limit.Sleep(ctx, time.Second)
 	}
@@ -138,7 +138,7 @@ func (r *Replica) watchLeader(ctx context.Context) {
 func (r *Replica) askOtherVoters(ctx context.Context, p *Place) {
 	var asked, known, unknown, revoked int
 	for _, voter := range p.OtherVoters() {
-		roster, err := AskStatus(ctx, r.m, voter, api.GetRoster)
+		roster, err := AskStatus(ctx, r.manager, voter, api.GetRoster)
 		r.noteRefusal(err)
 		switch {
 		case err == nil && roster.FleetID == r.fleetID && len(roster.Voters) <= maxRoster:
@@ -195,7 +195,7 @@ func (r *Replica) takeRoster(roster wire.Roster) bool {
 // showsDemotion reports whether to believe a roster that lists this machine as a learner.
 func (r *Replica) showsDemotion(roster wire.Roster, sender fleet.Member) bool {
 	self := roster.Self
-	isThisMachine := self.ID == r.m.ID && self.Key == r.m.Key.Public().String()
+	isThisMachine := self.ID == r.manager.ID && self.Key == r.manager.Key.Public().String()
 	isLearner := self.Role == string(fleet.RoleLearner)
 	fromVoter := slices.ContainsFunc(roster.Voters, func(v wire.RosterVoter) bool { return v.ID == sender.ID })
 	return isThisMachine && isLearner && fromVoter && r.LeaderSilence() >= demotedAfter
@@ -203,15 +203,15 @@ func (r *Replica) showsDemotion(roster wire.Roster, sender fleet.Member) bool {
 
 // stillInFleet asks a voter again which fleet it is in. It may have moved since its session began.
 func (r *Replica) stillInFleet(ctx context.Context, voter fleet.Member) bool {
-	s := r.m.Hub.ByKey(voter.Key)
-	return s != nil && r.m.Hello(ctx, s) == nil && r.m.checkHello(s) == nil
+	s := r.manager.Hub.ByKey(voter.Key)
+	return s != nil && r.manager.Hello(ctx, s) == nil && r.manager.checkHello(s) == nil
 }
 
 // hasLeader reports whether a voter follows a leader of this fleet. If not, it may be behind, or need this vote.
 func (r *Replica) hasLeader(ctx context.Context, voter fleet.Member) bool {
-	for _, address := range r.m.EndpointsOf(voter) {
-		if summary, err := r.m.FetchSummary(ctx, address, &voter.Key, formation.OriginRemembered); err == nil {
-			return summary.FleetID == r.fleetID && summary.Leader.ID != "" && summary.Leader.ID != r.m.ID
+	for _, address := range r.manager.EndpointsOf(voter) {
+		if summary, err := r.manager.FetchSummary(ctx, address, &voter.Key, formation.OriginRemembered); err == nil {
+			return summary.FleetID == r.fleetID && summary.Leader.ID != "" && summary.Leader.ID != r.manager.ID
 		}
 	}
 	return false
