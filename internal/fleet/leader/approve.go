@@ -28,29 +28,37 @@ var decisionNames = map[enroll.Decision]string{
 func (j *Joins) List() api.EnrollList {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	now := time.Now()
 	out := api.EnrollList{
-		V: api.DocumentVersion, FleetID: j.m.Now().FleetID, Full: j.list.Full(), Rows: []api.JoinRequest{},
+		V: api.DocumentVersion, FleetID: j.manager.Now().FleetID, Full: j.list.Full(), Rows: []api.JoinRequest{},
 	}
 	if left, since, open := j.list.AutoApprove(now); open {
 		out.Window = api.AutoApprove{Armed: true, LeftMS: left.Milliseconds(), ArmedAt: since.Unix()}
 	}
-	for _, r := range j.list.Rows(now) {
-		row := api.JoinRequest{
-			Decision: decisionNames[r.Decision], ID: r.ID, Key: r.Key.String(),
-			Name: r.Name, Platform: r.Platform, Version: r.Version, Endpoint: r.Endpoint, Source: r.Source.String(),
-			AgeMS: r.Age.Milliseconds(), HeardMS: r.Heard.Milliseconds(), Attempts: uint64(r.Attempts),
-			AddressDiffers: r.EndpointDiffers,
-		}
-		if r.NameOf != "" {
-			row.NameOf = &api.NameClash{ID: r.NameOf, HeardMS: api.MillisecondsSince(r.NameHeard)}
-		}
-		if !r.AutoSince.IsZero() {
-			row.ArmedAt = r.AutoSince.Unix()
-		}
-		out.Rows = append(out.Rows, row)
+
+	for _, row := range j.list.Rows(now) {
+		out.Rows = append(out.Rows, describeRequest(row))
 	}
 	return out
+}
+
+func describeRequest(row enroll.Row) api.JoinRequest {
+	request := api.JoinRequest{
+		Decision: decisionNames[row.Decision], ID: row.ID, Key: row.Key.String(),
+		Name: row.Name, Platform: row.Platform, Version: row.Version,
+		Endpoint: row.Endpoint, Source: row.Source.String(),
+		AgeMS: row.Age.Milliseconds(), HeardMS: row.Heard.Milliseconds(), Attempts: uint64(row.Attempts),
+		AddressDiffers: row.EndpointDiffers,
+	}
+
+	if row.NameOf != "" {
+		request.NameOf = &api.NameClash{ID: row.NameOf, HeardMS: api.MillisecondsSince(row.NameHeard)}
+	}
+	if !row.AutoSince.IsZero() {
+		request.ArmedAt = row.AutoSince.Unix()
+	}
+	return request
 }
 
 // ListJoins returns the join requests.
@@ -120,15 +128,15 @@ func (s *Service) changeJoins(ctx context.Context, do func(*Joins) (string, erro
 
 // refusal returns why this machine cannot decide on join requests, or nil.
 func (j *Joins) refusal() error {
-	p := j.m.Now()
-	if merge := p.Fleet.Merging(); merge != nil {
+	place := j.manager.Now()
+	if merge := place.Fleet.Merging(); merge != nil {
 		return api.Refuse("this fleet is merging into "+api.ShortID(merge.Survivor)+", so it cannot approve machines",
 			"Run this on that fleet's leader, at "+api.Word(merge.LeaderEndpoint))
 	}
 	if j.term.ctx.Err() != nil {
-		return j.m.NotLeader()
+		return j.manager.NotLeader()
 	}
-	return p.RefuseIfPending()
+	return place.RefuseIfPending()
 }
 
 // decide changes the list, and returns the rows that the change names.
@@ -137,6 +145,7 @@ func (j *Joins) decide(change func(now time.Time) ([]enroll.RowID, error)) (rows
 		if err = j.refusal(); err != nil {
 			return
 		}
+
 		ids, refused := change(now)
 		if refused != nil {
 			err = api.Refuse(refused.Error(), "To see the join requests, run: pacectl approve --list")
@@ -147,9 +156,10 @@ func (j *Joins) decide(change func(now time.Time) ([]enroll.RowID, error)) (rows
 }
 
 func (j *Joins) approve(ctx context.Context, id string, key identity.PublicKey) (string, error) {
-	if _, revoked := j.m.View().Revoked(key); revoked {
+	if _, revoked := j.manager.View().Revoked(key); revoked {
 		return "", api.Refuse("the key of "+api.Word(id)+" is revoked and cannot join again", api.ResetHint)
 	}
+
 	rows, err := j.decide(func(now time.Time) ([]enroll.RowID, error) {
 		row, err := j.list.Approve(now, id, key)
 		return []enroll.RowID{row}, err
@@ -157,7 +167,7 @@ func (j *Joins) approve(ctx context.Context, id string, key identity.PublicKey) 
 	if err == nil {
 		err = j.addMembers(ctx, rows, false)
 	}
-	return j.m.Now().NameOf(id) + " has joined.", err
+	return j.manager.Now().NameOf(id) + " has joined.", err
 }
 
 func (j *Joins) reject(ctx context.Context, id string, only, by identity.PublicKey) (string, error) {
@@ -165,6 +175,7 @@ func (j *Joins) reject(ctx context.Context, id string, only, by identity.PublicK
 	if !only.IsZero() {
 		key = &only
 	}
+
 	rows, err := j.decide(func(now time.Time) ([]enroll.RowID, error) {
 		rejected, err := j.list.Reject(now, id, key)
 		for _, row := range rejected {
@@ -172,6 +183,7 @@ func (j *Joins) reject(ctx context.Context, id string, only, by identity.PublicK
 		}
 		return rejected, err
 	})
+
 	name := id
 	for _, row := range rows {
 		name = cmp.Or(row.Name, id)
@@ -182,21 +194,25 @@ func (j *Joins) reject(ctx context.Context, id string, only, by identity.PublicK
 
 // startAutoApprove first marks the fleet as established, so that this machine does not ask to join another one.
 func (j *Joins) startAutoApprove(ctx context.Context, seconds uint64, by identity.PublicKey) (string, error) {
-	d, err := enroll.AutoApproveDuration(seconds)
+	window, err := enroll.AutoApproveDuration(seconds)
 	if err != nil {
 		return "", api.Refuse(err.Error(), "For example: pacectl approve --all-for=15m")
 	}
-	establish := fleet.MarkEstablished("window of "+d.String(), by.String(), time.Now().Unix())
-	if _, err := j.m.Propose(ctx, establish); err != nil {
+
+	establish := fleet.MarkEstablished("window of "+window.String(), by.String(), time.Now().Unix())
+	if _, err := j.manager.Propose(ctx, establish); err != nil {
 		return "", err
 	}
-	rows, err := j.decide(func(now time.Time) ([]enroll.RowID, error) { return j.list.StartAutoApprove(now, d) })
+
+	rows, err := j.decide(func(now time.Time) ([]enroll.RowID, error) { return j.list.StartAutoApprove(now, window) })
 	if err != nil {
 		return "", err
 	}
-	time.AfterFunc(d, j.m.Refresh) // clears the notice on time
-	j.m.Log.Warn("Auto-approving joins for "+api.Span(d)+". To stop, run: pacectl approve --all-for=off",
-		"event", "auto-approve", "for", d)
+	time.AfterFunc(window, j.manager.Refresh) // clears the notice on time
+
+	j.manager.Log.Warn("Auto-approving joins for "+api.Span(window)+". To stop, run: pacectl approve --all-for=off",
+		"event", "auto-approve", "for", window)
 	joined := api.Plural(len(rows), "waiting machine has", "waiting machines have")
-	return fmt.Sprintf("Joins are auto-approved for %s. %s joined.", api.Span(d), joined), j.addMembers(ctx, rows, true)
+	text := fmt.Sprintf("Joins are auto-approved for %s. %s joined.", api.Span(window), joined)
+	return text, j.addMembers(ctx, rows, true)
 }

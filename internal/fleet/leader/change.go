@@ -34,12 +34,12 @@ func (s *Service) change(ctx context.Context, do func(context.Context, *Term) (s
 
 // commit is a change that takes one command. text is the sentence for the operator.
 func (s *Service) commit(ctx context.Context, command fleet.Command, text string) (api.Done, error) {
-	_, err := s.m.Propose(ctx, command)
+	_, err := s.manager.Propose(ctx, command)
 	return s.done(text, err)
 }
 
 func (s *Service) done(text string, err error) (api.Done, error) {
-	return api.Done{V: api.DocumentVersion, Text: text, Revision: s.m.View().Revision()}, err
+	return api.Done{V: api.DocumentVersion, Text: text, Revision: s.manager.View().Revision()}, err
 }
 
 // Set changes a setting of the fleet.
@@ -61,8 +61,8 @@ func (s *Service) AdmitLearner(ctx context.Context, from api.Sender, r api.Learn
 // Promote makes a learner a voter, or approves a new voter in advance.
 func (s *Service) Promote(ctx context.Context, from api.Sender, r api.PromoteRequest) (api.Done, error) {
 	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
-		if member, _ := t.m.View().Member(r.ID); member.Role == fleet.RoleLearner && r.Endpoint == "" {
-			r.Endpoint = t.m.PromotionEndpoint(member)
+		if member, _ := t.manager.View().Member(r.ID); member.Role == fleet.RoleLearner && r.Endpoint == "" {
+			r.Endpoint = t.manager.PromotionEndpoint(member)
 		}
 		return t.changeMember(ctx, fleet.VerbMakeVoter, subject(r), from.Key)
 	})
@@ -83,7 +83,7 @@ func (s *Service) Remove(ctx context.Context, from api.Sender, r api.MachineRef)
 // Withdraw takes the sender out of the fleet, without revoking its key. A machine sends it when it leaves.
 func (s *Service) Withdraw(ctx context.Context, from api.Sender, _ api.None) (api.Done, error) {
 	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
-		member, ok := t.m.View().ByKey(from.Key)
+		member, ok := t.manager.View().ByKey(from.Key)
 		if !ok {
 			return "", wire.NewError(wire.CodeNotMember, "", "")
 		}
@@ -112,75 +112,82 @@ func (t *Term) changeMember(ctx context.Context, verb fleet.MembershipVerb, r su
 		}
 		key = &parsed
 	}
-	p := t.m.Now()
-	d := p.Fleet.Decide(verb, r.ID, key, r.Endpoint, by.String(), time.Now().Unix())
+
+	place := t.manager.Now()
+	decision := place.Fleet.Decide(verb, r.ID, key, r.Endpoint, by.String(), time.Now().Unix())
+	losesVote := decision.Do == fleet.DoDemote || decision.Do == fleet.DoDemoteAndRemove
 	switch {
-	case d.Refused():
-		return "", api.Refuse(d.Text, d.Hint)
-	case r.ID == t.m.ID && (d.Do == fleet.DoDemote || d.Do == fleet.DoDemoteAndRemove):
+	case decision.Refused():
+		return "", api.Refuse(decision.Text, decision.Hint)
+	case r.ID == t.manager.ID && losesVote:
 		return "", t.stepDown(ctx)
-	case d.Commit:
-		if _, err := t.m.Propose(ctx, d.Command); err != nil {
+	case decision.Commit:
+		if _, err := t.manager.Propose(ctx, decision.Command); err != nil {
 			return "", err
 		}
 	}
-	if d.Do != fleet.DoDemoteAndRemove {
-		return d.Text, nil
+	if decision.Do != fleet.DoDemoteAndRemove {
+		return decision.Text, nil
 	}
-	text := p.NameOf(r.ID) + " is removed, and its key is revoked."
+
+	text := place.NameOf(r.ID) + " is removed, and its key is revoked."
 	if verb == fleet.VerbLeave {
-		text = p.NameOf(r.ID) + " has left. Its key is not revoked."
+		text = place.NameOf(r.ID) + " has left. Its key is not revoked."
 	}
 	return text, t.awaitRemoval(ctx, r.ID)
 }
 
 // awaitRemoval waits until this leader or the next has taken a voter out of raft, and then out of the fleet.
 func (t *Term) awaitRemoval(ctx context.Context, id string) error {
-	for p := range t.m.Watch(ctx) {
+	for p := range t.manager.Watch(ctx) {
 		if _, member := p.Fleet.Member(id); !member {
 			return nil
 		}
 	}
 	return api.Busy(fmt.Sprintf("removing %s did not finish within %s; the leader keeps trying",
-		t.m.Now().NameOf(id), membership.ProposeTimeout), membership.QuorumHint)
+		t.manager.Now().NameOf(id), membership.ProposeTimeout), membership.QuorumHint)
 }
 
 // stepDown hands leadership over before this machine loses its vote. It returns the redirect to the new leader.
 func (t *Term) stepDown(ctx context.Context) error {
-	if err := t.m.HandOver(ctx, ""); err != nil && !errors.Is(err, consensus.ErrNotLeader) {
+	if err := t.manager.HandOver(ctx, ""); err != nil && !errors.Is(err, consensus.ErrNotLeader) {
 		return api.Refuse("this machine is the leader, and no other voter took over: "+err.Error(),
 			membership.QuorumHint)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 2*membership.ElectionTime)
 	defer cancel()
-	_, _ = t.m.Wait(ctx, func(p *membership.Place) bool { return p.Leader.ID != "" && !p.Leads() })
-	return t.m.NotLeader()
+	_, _ = t.manager.Wait(ctx, func(p *membership.Place) bool { return p.Leader.ID != "" && !p.Leads() })
+	return t.manager.NotLeader()
 }
 
 // transfer hands leadership to the voter with the id, or to any voter if id is empty.
 func (t *Term) transfer(ctx context.Context, id string) error {
-	p := t.m.Now()
+	p := t.manager.Now()
 	if member, _ := p.Fleet.Member(id); id != "" && member.Role != fleet.RoleVoter {
 		return api.Refuse(p.NameOf(id)+" is not a voter", "To list the machines, run: pacectl machines")
 	}
-	if id == t.m.ID {
+	if id == t.manager.ID {
 		return api.Refuse(p.NameOf(id)+" is already the leader", "To see the leader, run: pacectl status")
 	}
-	switch err := t.m.HandOver(ctx, id); {
+
+	err := t.manager.HandOver(ctx, id)
+	switch {
 	case errors.Is(err, consensus.ErrNoSuccessor), errors.Is(err, consensus.ErrTimeout):
 		return api.Refuse("cannot hand over leadership: "+err.Error(),
 			"To see which voters are online, run: pacectl machines")
 	case err != nil:
-		return t.m.NotLeader()
+		return t.manager.NotLeader()
 	}
 	return nil
 }
 
 // Announce commits what a member says about itself, if the fleet's state says something else.
 func (t *Term) Announce(ctx context.Context, id string, a wire.Announce) error {
-	if member, _ := t.m.View().Member(id); matches(member, a) {
+	if member, _ := t.manager.View().Member(id); matches(member, a) {
 		return nil
 	}
+
 	t.mu.Lock()
 	bucket := t.announced[id]
 	allowed := bucket.Take(time.Now(), announceRate)
@@ -189,12 +196,15 @@ func (t *Term) Announce(ctx context.Context, id string, a wire.Announce) error {
 	if !allowed {
 		return api.Busy("this machine announces changes too often", "Try again in a second.")
 	}
-	_, err := t.m.Propose(ctx, fleet.Announce(id, a))
+
+	_, err := t.manager.Propose(ctx, fleet.Announce(id, a))
 	return err
 }
 
+// matches reports whether the member's entry already says what the announcement says.
 func matches(m fleet.Member, a wire.Announce) bool {
-	return m.Arrived && m.Name == a.Name && maps.Equal(m.Labels, a.Labels) &&
-		m.Platform == a.Platform && m.Version == a.Version && m.Format == a.Format &&
-		m.Endpoints.Fleet == a.Endpoints.Fleet && (a.Endpoints.Raft == "" || m.Endpoints.Raft == a.Endpoints.Raft)
+	sameNames := m.Name == a.Name && maps.Equal(m.Labels, a.Labels)
+	sameBuild := m.Platform == a.Platform && m.Version == a.Version && m.Format == a.Format
+	sameRaft := a.Endpoints.Raft == "" || m.Endpoints.Raft == a.Endpoints.Raft
+	return m.Arrived && sameNames && sameBuild && sameRaft && m.Endpoints.Fleet == a.Endpoints.Fleet
 }

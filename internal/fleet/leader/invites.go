@@ -20,15 +20,17 @@ const forwardTimeout = 4 * time.Second
 
 // CreateInvite records a new invite and returns it. pacectl adds the signing key.
 func (s *Service) CreateInvite(ctx context.Context, from api.Sender, r api.InviteRequest) (api.NewInvite, error) {
-	p, now := s.m.Now(), time.Now().Unix()
+	p := s.manager.Now()
+	now := time.Now().Unix()
 	inv := invite.Invite{Fleet: p.FleetID}
-	s.m.Entropy(inv.Secret[:])
+	s.manager.Entropy(inv.Secret[:])
 	inv.Voters = s.inviteVoters(p)
 	if len(inv.Voters) == 0 {
 		return api.NewInvite{}, api.Refuse("cannot create an invite: no voter has a network address", "pacectl doctor")
 	}
+
 	record := fleet.Invite{Hash: fleet.InviteHash(inv.Secret[:]), Expires: now + r.Seconds, Uses: r.Uses}
-	_, err := s.m.Propose(ctx, fleet.CreateInvite(record, from.Key.String(), now))
+	_, err := s.manager.Propose(ctx, fleet.CreateInvite(record, from.Key.String(), now))
 	return api.NewInvite{V: api.DocumentVersion, ID: record.ID(), Invite: inv.Encode()}, err
 }
 
@@ -36,7 +38,7 @@ func (s *Service) CreateInvite(ctx context.Context, from api.Sender, r api.Invit
 // because nobody knows which network the new machine is in.
 func (s *Service) inviteVoters(p *membership.Place) (voters []invite.Voter) {
 	const maxOwnAddresses = 3
-	for _, endpoint := range s.m.OwnEndpoints(p, maxOwnAddresses) {
+	for _, endpoint := range s.manager.OwnEndpoints(p, maxOwnAddresses) {
 		voters = append(voters, invite.Voter{Key: p.Key, Endpoint: endpoint})
 	}
 	for _, voter := range p.OtherVoters() {
@@ -50,20 +52,21 @@ func (s *Service) inviteVoters(p *membership.Place) (voters []invite.Voter) {
 // Redeem approves a key in advance, in exchange for an invite's secret. Any voter can do that, through the leader.
 // An error means that a retry may succeed.
 func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.RedeemRequest) (wire.RedeemAnswer, error) {
-	p := s.m.Now()
-	answer := wire.RedeemAnswer{LeaderKey: p.Leader.Key.String()}
+	place := s.manager.Now()
+	answer := wire.RedeemAnswer{LeaderKey: place.Leader.Key.String()}
 	switch {
-	case r.Fleet != p.FleetID:
+	case r.Fleet != place.FleetID:
 		return answer, api.Refuse("that machine has left the fleet", "")
-	case p.Leader.Key.IsZero():
+	case place.Leader.Key.IsZero():
 		return answer, api.Busy("the fleet has no leader", "")
-	case p.Mode == formation.Learner:
+	case place.Mode == formation.Learner:
 		answer.Refused = "the invite names a machine that is no longer a voter"
 		return answer, nil
 	}
+
 	// Anybody can send this request. Only one that spends a use may reach the leader and its disk.
 	hash := fleet.InviteHash(r.Secret)
-	if trial := p.Fleet.Try(fleet.UseInvite(hash, r.ID, key, "", time.Now().Unix())); trial.Changed == 0 {
+	if trial := place.Fleet.Try(fleet.UseInvite(hash, r.ID, key, "", time.Now().Unix())); trial.Changed == 0 {
 		answer.Refused = trial.Err
 		return answer, nil
 	}
@@ -71,11 +74,13 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 		answer.Refused = refusal.Text
 		return answer, nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 	defer cancel()
 	err := s.Ask(ctx, api.UseInvite.With(api.InviteUse{Hash: hash, ID: r.ID, Key: key}))
 	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Code == wire.CodeRefusedByRule {
-		answer.Refused, err = refusal.Text, nil
+		answer.Refused = refusal.Text
+		err = nil
 	}
 	return answer, err
 }

@@ -23,9 +23,9 @@ import (
 
 // Joins holds the join requests of one term. Package enroll has the rules. It is safe for concurrent use.
 type Joins struct {
-	term *Term
-	m    *membership.Manager
-	turn chan struct{} // Strangers queue here, so that operators never wait behind a flood.
+	term    *Term
+	manager *membership.Manager
+	turn    chan struct{} // Strangers queue here, so that operators never wait behind a flood.
 
 	// waiting is the set of keys that wait for a decision. The hub reads it under its own lock.
 	waiting atomic.Pointer[map[identity.PublicKey]bool]
@@ -48,13 +48,13 @@ type ending struct {
 }
 
 func newJoins(t *Term) *Joins {
-	j := &Joins{term: t, m: t.m, turn: make(chan struct{}, 1), streams: map[enroll.RowID][]*stream{}}
+	j := &Joins{term: t, manager: t.manager, turn: make(chan struct{}, 1), streams: map[enroll.RowID][]*stream{}}
 	j.waiting.Store(new(map[identity.PublicKey]bool))
 	j.list = enroll.NewList(enroll.ListConfig{
-		Count:      func(counter enroll.Counter) { t.m.Metrics.Add(metrics.Enrollment[counter], 1) },
-		Refused:    func(reason string) { t.m.Metrics.Add(metrics.EnrollmentRequestsRefused.With(reason), 1) },
-		LoopbackOK: t.m.Settings.DiscoveryLoopback,
-		PerSource:  func() int { return t.m.View().Number(fleet.SettingPerSource) },
+		Count:      func(counter enroll.Counter) { t.manager.Metrics.Add(metrics.Enrollment[counter], 1) },
+		Refused:    func(reason string) { t.manager.Metrics.Add(metrics.EnrollmentRequestsRefused.With(reason), 1) },
+		LoopbackOK: t.manager.Settings.DiscoveryLoopback,
+		PerSource:  func() int { return t.manager.View().Number(fleet.SettingPerSource) },
 	})
 	return j
 }
@@ -68,10 +68,16 @@ func (j *Joins) update(change func(now time.Time)) {
 	defer j.mu.Unlock()
 	now := time.Now()
 	change(now)
-	if j.term.ctx.Err() != nil || Redirect(j.m.Now()) != nil {
+
+	if j.term.ctx.Err() != nil || Redirect(j.manager.Now()) != nil {
 		j.list.Drop()
-		j.endAll(cmp.Or(Redirect(j.m.Now()), wire.NewError(wire.CodeNotLeader, "", "")))
+		j.endAll(cmp.Or(Redirect(j.manager.Now()), wire.NewError(wire.CodeNotLeader, "", "")))
 	}
+	j.publishWaiting(now)
+	j.showConditions(now)
+}
+
+func (j *Joins) publishWaiting(now time.Time) {
 	waiting := map[identity.PublicKey]bool{}
 	if j.list.Waiting() > 0 {
 		for _, row := range j.list.Rows(now) {
@@ -79,12 +85,17 @@ func (j *Joins) update(change func(now time.Time)) {
 		}
 	}
 	j.waiting.Store(&waiting)
+}
 
-	board, count := j.m.Board, j.list.Waiting()
-	left, _, open := j.list.AutoApprove(now)
-	board.Set(count > 0, conditions.EnrollmentRequestsWaiting, api.Plural(count, "machine wants", "machines want")+" to join")
+func (j *Joins) showConditions(now time.Time) {
+	board := j.manager.Board
+	count := j.list.Waiting()
+	board.Set(count > 0, conditions.EnrollmentRequestsWaiting,
+		api.Plural(count, "machine wants", "machines want")+" to join")
 	board.Set(j.list.Full(), conditions.EnrollmentListFull,
 		"The list of join requests is full, so requests from the busiest addresses are dropped")
+
+	left, _, open := j.list.AutoApprove(now)
 	board.Set(open, conditions.EnrollmentWindowOpen,
 		fmt.Sprintf("Every join request is auto-approved for another %d min", enroll.MinutesLeft(left)))
 }
@@ -92,7 +103,8 @@ func (j *Joins) update(change func(now time.Time)) {
 // Redirect returns where join requests must go instead of this machine, or nil if it takes them.
 func Redirect(p *membership.Place) *wire.Error {
 	const hint = "This machine does not accept join requests."
-	switch merge := p.Fleet.Merging(); {
+	merge := p.Fleet.Merging()
+	switch {
 	case merge != nil:
 		return wire.NewError(wire.CodeNotLeader, merge.LeaderEndpoint, hint)
 	case p.Target != nil:
@@ -106,17 +118,19 @@ func Redirect(p *membership.Place) *wire.Error {
 // run makes the requests follow the clock and the fleet's state. A machine with an open stream does not ask again.
 func (j *Joins) run(ctx context.Context) {
 	defer j.update(func(time.Time) {}) // This redirects the open streams.
-	before := j.m.View()
-	for p := range j.m.Watch(ctx) {
+
+	before := j.manager.View()
+	for place := range j.manager.Watch(ctx) {
 		var approved []enroll.Row
 		j.update(func(now time.Time) {
 			j.tick(now)
 			j.list.DropApprovals(func(r enroll.RowID) bool {
-				return before.IsMember(r.ID, r.Key) && !p.Fleet.IsMember(r.ID, r.Key)
+				return before.IsMember(r.ID, r.Key) && !place.Fleet.IsMember(r.ID, r.Key)
 			})
-			before = p.Fleet
-			approved = j.review(now, p.Fleet)
+			before = place.Fleet
+			approved = j.review(now, place.Fleet)
 		})
+
 		if err := j.addMembers(ctx, approved, false); err != nil {
 			j.warnNotSaved(err)
 			limit.Sleep(ctx, time.Second)
@@ -124,11 +138,13 @@ func (j *Joins) run(ctx context.Context) {
 	}
 }
 
+// tick ends the streams of expired requests, and reminds the others that they still wait.
 func (j *Joins) tick(now time.Time) {
 	expired, remind := j.list.Tick(now)
 	for _, id := range expired {
 		j.end(id, ending{})
 	}
+
 	for _, id := range remind {
 		answer := wire.EnrollAnswer{Outcome: wire.OutcomePending}
 		answer.Challenge, answer.HasChallenge = j.list.Challenge(id)
@@ -146,6 +162,7 @@ func (j *Joins) review(now time.Time, v *fleet.View) (approved []enroll.Row) {
 	if j.list.Waiting() == 0 {
 		return nil
 	}
+
 	for _, row := range j.list.Rows(now) {
 		if row.Decision == enroll.Waiting && v.MayJoin(row.ID, row.Key, now.Unix()) {
 			if _, err := j.list.Approve(now, row.ID, row.Key); err == nil {
@@ -157,13 +174,13 @@ func (j *Joins) review(now time.Time, v *fleet.View) (approved []enroll.Row) {
 }
 
 func (j *Joins) facts(now time.Time) enroll.Facts {
-	v := j.m.View()
+	v := j.manager.View()
 	return enroll.Facts{
 		FormatInUse: v.FormatInUse(), Revoked: v.Revoked, IsMember: v.IsMember,
 		PreApproved: func(id string, key identity.PublicKey) bool { return v.MayJoin(id, key, now.Unix()) },
 		MemberNamed: func(name string) (string, time.Time, bool) {
 			for member := range v.Named(name) {
-				return member.ID, j.m.LastSeen(member), true
+				return member.ID, j.manager.LastSeen(member), true
 			}
 			return "", time.Time{}, false
 		},
@@ -172,46 +189,66 @@ func (j *Joins) facts(now time.Time) enroll.Facts {
 
 // Request answers a join request. If the machine must wait, it blocks and also sends the later answers.
 func (j *Joins) Request(ctx context.Context, r enroll.Request, send func(wire.EnrollAnswer) error) error {
-	select {
-	case j.turn <- struct{}{}:
-	case <-ctx.Done():
-		return ctx.Err()
+	later := &stream{remind: make(chan wire.EnrollAnswer, 1), end: make(chan ending, 1)}
+	decision, err := j.submit(ctx, r, later)
+	if err != nil {
+		return err
 	}
-	var decision enroll.Result
-	s := &stream{remind: make(chan wire.EnrollAnswer, 1), end: make(chan ending, 1)}
-	j.update(func(now time.Time) {
-		decision = j.list.Decide(now, r, j.facts(now), j.m.Entropy)
-		j.end(decision.Evicted, ending{err: enroll.FullError()})
-		if decision.Waits {
-			j.streams[decision.Row] = append(j.streams[decision.Row], s)
-			j.list.Opened(now, decision.Row)
-			context.AfterFunc(ctx, func() { j.closed(decision.Row, s) })
-		}
-	})
-	<-j.turn
 	if decision.Err != nil {
 		return decision.Err
 	}
-	first := wire.EnrollAnswer{Outcome: decision.Outcome}
+
+	signAndSend := func(a wire.EnrollAnswer) error { return send(j.sign(r, a)) }
+	first := j.carryOut(ctx, r, decision)
+	waits := decision.Waits && first.Outcome == wire.OutcomePending
+	if err := signAndSend(first); err != nil || !waits {
+		return err
+	}
+	return later.serve(ctx, signAndSend)
+}
+
+// submit gives a request to the list, when its turn comes. If the machine must wait, later gets the next answers.
+func (j *Joins) submit(ctx context.Context, r enroll.Request, later *stream) (decision enroll.Result, err error) {
+	select {
+	case j.turn <- struct{}{}:
+		defer func() { <-j.turn }()
+	case <-ctx.Done():
+		return decision, ctx.Err()
+	}
+
+	j.update(func(now time.Time) {
+		decision = j.list.Decide(now, r, j.facts(now), j.manager.Entropy)
+		j.end(decision.Evicted, ending{err: enroll.FullError()})
+		if decision.Waits {
+			j.streams[decision.Row] = append(j.streams[decision.Row], later)
+			j.list.Opened(now, decision.Row)
+			context.AfterFunc(ctx, func() { j.closed(decision.Row, later) })
+		}
+	})
+	return decision, nil
+}
+
+// carryOut adds the member if the decision says so, and returns the first answer.
+func (j *Joins) carryOut(ctx context.Context, r enroll.Request, decision enroll.Result) wire.EnrollAnswer {
+	answer := wire.EnrollAnswer{Outcome: decision.Outcome}
 	if decision.AddMember {
 		row := enroll.Row{ID: r.ID, Key: r.Key, Endpoint: r.Endpoint, Source: r.Source,
 			Name: r.Name, Platform: r.Platform, Version: r.Version, Format: r.Format}
-		first.Outcome = wire.OutcomeApproved
+		answer.Outcome = wire.OutcomeApproved
 		if err := j.addMember(ctx, row, decision.Auto); err != nil {
 			j.warnNotSaved(err)
-			first.Outcome = wire.OutcomePending
+			answer.Outcome = wire.OutcomePending
 		}
 	}
-	if first.Outcome == wire.OutcomePending {
-		first.Challenge, first.HasChallenge = decision.Challenge, decision.HasChallenge
+
+	if answer.Outcome == wire.OutcomePending {
+		answer.Challenge = decision.Challenge
+		answer.HasChallenge = decision.HasChallenge
 	}
-	signAndSend := func(a wire.EnrollAnswer) error { return send(j.sign(r, a)) }
-	if err := signAndSend(first); err != nil || first.Outcome != wire.OutcomePending || !decision.Waits {
-		return err
-	}
-	return s.serve(ctx, signAndSend)
+	return answer
 }
 
+// serve pushes the later answers, until the stream or ctx ends.
 func (s *stream) serve(ctx context.Context, push func(wire.EnrollAnswer) error) error {
 	for {
 		select {
@@ -260,6 +297,7 @@ func (j *Joins) Measure(s *metrics.Snapshot) {
 	})
 }
 
+// offer sends value, unless c is full.
 func offer[T any](c chan<- T, value T) {
 	select {
 	case c <- value:
@@ -274,8 +312,9 @@ func (j *Joins) sign(r enroll.Request, a wire.EnrollAnswer) wire.EnrollAnswer {
 		roster.FleetSecret = j.term.fleetSecret
 		a.Roster, _ = json.Marshal(roster) // It holds only strings and numbers.
 	}
-	a.Signer = j.m.Key.Public()
-	a.Signature = j.m.Key.Sign(a.Message(r.Nonce, r.ID, r.Key, v.FleetID()))
+
+	a.Signer = j.manager.Key.Public()
+	a.Signature = j.manager.Key.Sign(a.Message(r.Nonce, r.ID, r.Key, v.FleetID()))
 	return a
 }
 
@@ -292,36 +331,39 @@ func (j *Joins) addMembers(ctx context.Context, rows []enroll.Row, auto bool) er
 
 // addMember commits a new member, and only then tells it.
 func (j *Joins) addMember(ctx context.Context, row enroll.Row, auto bool) (err error) {
-	v := j.m.View()
+	v := j.manager.View()
 	advance, _ := v.PreApproval(row.ID, row.Key)
-	c := fleet.Approve(row.ID, row.Key, row.Name, row.Platform, row.Version,
+	command := fleet.Approve(row.ID, row.Key, row.Name, row.Platform, row.Version,
 		wire.Endpoints{Fleet: row.Endpoint, Raft: advance.Raft}, row.Format,
-		j.m.Key.Public().String(), time.Now().Unix(), auto)
-	c.Promote = advance.Promote
+		j.manager.Key.Public().String(), time.Now().Unix(), auto)
+	command.Promote = advance.Promote
+
 	// Try it first. Otherwise a full fleet would write a refusal to its log for each retry.
-	if trial := v.Try(c); trial.Err != "" {
+	if trial := v.Try(command); trial.Err != "" {
 		err = api.Refuse(trial.Err, trial.Hint)
 	} else {
-		_, err = j.m.Propose(ctx, c)
+		_, err = j.manager.Propose(ctx, command)
 	}
 	if err != nil {
 		j.update(func(now time.Time) { j.list.Failed(now, row.RowID()) })
 		return err
 	}
+
 	j.update(func(time.Time) {
 		j.list.Committed(auto)
 		j.end(row.RowID(), ending{outcome: wire.OutcomeApproved})
 	})
+
 	how := "approved"
 	if auto {
 		how = "auto-approved"
 	}
-	j.m.Log.Info(api.Word(row.Name)+" at "+row.Source.String()+" was "+how, "event", "approved",
+	j.manager.Log.Info(api.Word(row.Name)+" at "+row.Source.String()+" was "+how, "event", "approved",
 		"id", row.ID, "name", api.Word(row.Name), "key", row.Key.String(), "by-window", auto)
 	return nil
 }
 
 func (j *Joins) warnNotSaved(err error) {
-	j.m.Limited.Warn("admit", "Cannot save an approval. The machine has not joined yet",
+	j.manager.Limited.Warn("admit", "Cannot save an approval. The machine has not joined yet",
 		"error", api.Sentence(err.Error()))
 }

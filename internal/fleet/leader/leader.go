@@ -1,4 +1,5 @@
 // Package leader is what a machine does while it leads its fleet: it approves joins, and changes members and roles.
+// What a promoted or demoted machine then does itself is in package membership.
 //
 // All state belongs to a Term, and ends with it. A new leader starts from the fleet's replicated state alone.
 package leader
@@ -30,7 +31,7 @@ type Finder interface {
 
 // Service creates a Term whenever this machine leads. It is safe for concurrent use.
 type Service struct {
-	m       *membership.Manager
+	manager *membership.Manager
 	finder  Finder
 	duties  []func(term context.Context)
 	current atomic.Pointer[Term]
@@ -40,10 +41,10 @@ type Service struct {
 type Term struct {
 	Joins *Joins
 
-	m      *membership.Manager
-	finder Finder
-	ctx    context.Context // ends with the term
-	raft   *consensus.Consensus
+	manager *membership.Manager
+	finder  Finder
+	ctx     context.Context // ends with the term
+	raft    *consensus.Consensus
 
 	fleetSecret string
 
@@ -53,26 +54,35 @@ type Term struct {
 
 // New returns a Service. Each of the duties runs once per term, and must return when its context ends.
 func New(m *membership.Manager, finder Finder, duties ...func(term context.Context)) *Service {
-	return &Service{m: m, finder: finder, duties: duties}
+	return &Service{manager: m, finder: finder, duties: duties}
 }
 
 // Run serves each term until ctx ends.
-func (s *Service) Run(ctx context.Context) { s.m.WhileLeading(ctx, s.lead) }
+func (s *Service) Run(ctx context.Context) { s.manager.WhileLeading(ctx, s.lead) }
 
 func (s *Service) lead(ctx context.Context, p *membership.Place) {
 	if p.Fleet.Len() > 1 {
-		s.m.Log.Info(p.Name+" is now the leader", "event", "leading", "fleet", p.FleetID, "term", p.Term)
+		s.manager.Log.Info(p.Name+" is now the leader", "event", "leading", "fleet", p.FleetID, "term", p.Term)
 	}
-	t := &Term{m: s.m, finder: s.finder, ctx: ctx, raft: p.Replica.Raft, announced: map[string]limit.Bucket{}}
-	t.fleetSecret = s.m.Dir.Record().FleetSecret
-	t.Joins = newJoins(t)
-	own := []func(context.Context){t.Joins.run, t.reconcileVoters, t.mergeSplits, t.announceRecovery}
+
+	term := &Term{
+		manager:     s.manager,
+		finder:      s.finder,
+		ctx:         ctx,
+		raft:        p.Replica.Raft,
+		fleetSecret: s.manager.Dir.Record().FleetSecret,
+		announced:   map[string]limit.Bucket{},
+	}
+	term.Joins = newJoins(term)
+
+	own := []func(context.Context){term.Joins.run, term.reconcileVoters, term.mergeSplits, term.announceRecovery}
 	var running sync.WaitGroup
 	for _, duty := range append(own, s.duties...) {
 		running.Go(func() { duty(ctx) })
 	}
-	s.current.Store(t)
-	s.m.Refresh()
+
+	s.current.Store(term)
+	s.manager.Refresh()
 	running.Wait()
 	s.current.Store(nil)
 }
@@ -89,9 +99,10 @@ func (s *Service) Current() *Term {
 func (s *Service) Term(ctx context.Context) (*Term, error) {
 	ctx, cancel := context.WithTimeout(ctx, membership.ProposeTimeout)
 	defer cancel()
-	for p := range s.m.Watch(ctx) {
+
+	for p := range s.manager.Watch(ctx) {
 		if !p.Leads() {
-			return nil, s.m.NotLeader()
+			return nil, s.manager.NotLeader()
 		}
 		if t := s.Current(); t != nil {
 			return t, nil
@@ -102,14 +113,14 @@ func (s *Service) Term(ctx context.Context) (*Term, error) {
 
 // CheckRoute returns a redirect or a refusal, unless this machine answers the route now.
 func (s *Service) CheckRoute(ctx context.Context, route api.Route) error {
-	if route == api.Here || (route == api.OnVoter && s.m.Now().Mode != formation.Learner) {
+	if route == api.Here || (route == api.OnVoter && s.manager.Now().Mode != formation.Learner) {
 		return nil
 	}
 	if _, err := s.Term(ctx); err != nil {
 		return err
 	}
 	if route == api.Change {
-		return s.m.Now().RefuseIfPending()
+		return s.manager.Now().RefuseIfPending()
 	}
 	return nil
 }
@@ -118,12 +129,13 @@ func (s *Service) CheckRoute(ctx context.Context, route api.Route) error {
 // It retries until a leader answers or ctx ends.
 // Only the leader's refusal is a *wire.Error. After another error, the change may still take effect.
 func (s *Service) Ask(ctx context.Context, r api.Request) error {
-	fleetID := s.m.Now().FleetID
+	fleetID := s.manager.Now().FleetID
 	for {
-		p := s.m.Now()
+		p := s.manager.Now()
 		if p.FleetID != fleetID {
 			return errors.New("this machine is no longer in that fleet")
 		}
+
 		err := s.askOnce(ctx, p, r)
 		if isFinal(err) {
 			return err
@@ -137,12 +149,13 @@ func (s *Service) Ask(ctx context.Context, r api.Request) error {
 func (s *Service) askOnce(ctx context.Context, p *membership.Place, r api.Request) error {
 	self := api.Handlers{JoinHandlers: s, FleetHandlers: s, CheckRoute: s.CheckRoute}
 	_, err := self.Serve(ctx, api.Sender{Key: p.Key}, r.Verb, r.Payload)
+
 	for _, voter := range p.OtherVoters() {
 		if isFinal(err) {
 			break
 		}
 		var session *transport.Session
-		if session, err = s.m.Connect(ctx, voter); err == nil {
+		if session, err = s.manager.Connect(ctx, voter); err == nil {
 			attempt, cancel := context.WithTimeout(ctx, membership.CallTimeout)
 			_, err = api.Over(session)(attempt, r)
 			cancel()
@@ -154,12 +167,14 @@ func (s *Service) askOnce(ctx context.Context, p *membership.Place, r api.Reques
 // isFinal reports whether asking again, or asking another voter, would not help.
 func isFinal(err error) bool {
 	refusal, refused := errors.AsType[*wire.Error](err)
-	return err == nil || refused && refusal.Code != wire.CodeNotLeader && refusal.Code != wire.CodeBusy
+	return err == nil || (refused && refusal.Code != wire.CodeNotLeader && refusal.Code != wire.CodeBusy)
 }
 
 // audit records an action that has already happened.
 func (t *Term) audit(ctx context.Context, what, subject, detail string, by identity.PublicKey) {
-	if _, err := t.m.Propose(ctx, fleet.Audit(what, subject, detail, by.String(), time.Now().Unix())); err != nil {
-		t.m.Log.Warn("Cannot record an action. It will be missing from pacectl log", "what", what, "error", err.Error())
+	entry := fleet.Audit(what, subject, detail, by.String(), time.Now().Unix())
+	if _, err := t.manager.Propose(ctx, entry); err != nil {
+		t.manager.Log.Warn("Cannot record an action. It will be missing from pacectl log",
+			"what", what, "error", err.Error())
 	}
 }

@@ -22,7 +22,7 @@ const (
 
 // mergeSplits orders this fleet to merge into an older one, if one of its voters vouches for that fleet.
 func (t *Term) mergeSplits(ctx context.Context) {
-	for p := range t.m.Watch(ctx) {
+	for place := range t.manager.Watch(ctx) {
 		witnesses := t.finder.Witnesses()
 		if len(witnesses) == 0 {
 			continue
@@ -33,8 +33,8 @@ func (t *Term) mergeSplits(ctx context.Context) {
 			if err == nil || ctx.Err() != nil {
 				break
 			}
-			t.m.Limited.Warn("merge", "A voter is in another fleet. Not merging into that fleet",
-				"voter", p.NameOf(witness.Speaker), "error", api.Sentence(err.Error()))
+			t.manager.Limited.Warn("merge", "A voter is in another fleet. Not merging into that fleet",
+				"voter", place.NameOf(witness.Speaker), "error", api.Sentence(err.Error()))
 		}
 		limit.Sleep(ctx, mergeRetry)
 	}
@@ -42,22 +42,22 @@ func (t *Term) mergeSplits(ctx context.Context) {
 
 // orderMerge asks a voter about its other fleet. The order holds only what the voter signed in that one answer.
 func (t *Term) orderMerge(ctx context.Context, witness formation.Fleet) error {
-	m := t.m
+	manager := t.manager
 	other, err := t.askWitness(ctx, witness)
 	if err != nil {
 		return fmt.Errorf("cannot reach the voter: %w", err)
 	}
-	if merge := m.View().Merging(); merge != nil && merge.Survivor == other.FleetID {
+	if merge := manager.View().Merging(); merge != nil && merge.Survivor == other.FleetID {
 		return nil
 	}
-	if err := formation.CheckMerge(m.Now().Own, other, m.Pin); err != nil {
+	if err := formation.CheckMerge(manager.Now().Own, other, manager.Pin); err != nil {
 		return err
 	}
 
 	// Every member will go to the other leader's address, so it must work.
 	leader := other.Leader
 	key := identity.PublicKey(leader.Key)
-	reached, err := m.FetchSummary(ctx, leader.Endpoint, &key, formation.OriginBeacon)
+	reached, err := manager.FetchSummary(ctx, leader.Endpoint, &key, formation.OriginBeacon)
 	if err != nil {
 		return fmt.Errorf("cannot reach the other fleet's leader: %w", err)
 	}
@@ -65,22 +65,24 @@ func (t *Term) orderMerge(ctx context.Context, witness formation.Fleet) error {
 		return errors.New("the other fleet's leader has changed")
 	}
 
-	p := m.Now()
-	order := fleet.SignMerge(p.FleetID, other.FleetID, leader.ID, key, leader.Endpoint, m.ID, m.Key)
-	if _, err := m.Propose(ctx, fleet.MergeInto(order.Append(nil), p.Key.String(), time.Now().Unix())); err != nil {
+	p := manager.Now()
+	order := fleet.SignMerge(p.FleetID, other.FleetID, leader.ID, key, leader.Endpoint, manager.ID, manager.Key)
+	command := fleet.MergeInto(order.Append(nil), p.Key.String(), time.Now().Unix())
+	if _, err := manager.Propose(ctx, command); err != nil {
 		return err
 	}
-	m.Log.Warn("The fleet is split. This part will merge into the fleet "+api.ShortID(other.FleetID), "event", "split",
-		"survivor", api.Word(other.FleetID), "shown-by", api.Word(other.Speaker), "key", other.SpeakerKey.String())
+	manager.Log.Warn("The fleet is split. This part will merge into the fleet "+api.ShortID(other.FleetID),
+		"event", "split", "survivor", api.Word(other.FleetID),
+		"shown-by", api.Word(other.Speaker), "key", other.SpeakerKey.String())
 	return nil
 }
 
 // askWitness fetches a voter's summary, and requires that voter's key.
 func (t *Term) askWitness(ctx context.Context, witness formation.Fleet) (formation.Fleet, error) {
-	answer, err := t.m.FetchSummary(ctx, witness.SpeakerEndpoint, &witness.SpeakerKey, formation.OriginBeacon)
+	answer, err := t.manager.FetchSummary(ctx, witness.SpeakerEndpoint, &witness.SpeakerKey, formation.OriginBeacon)
 	heardAt := formation.AtSource(witness.SpeakerEndpoint, witness.From.Addr())
 	if err != nil && heardAt != witness.SpeakerEndpoint {
-		return t.m.FetchSummary(ctx, heardAt, &witness.SpeakerKey, formation.OriginBeacon)
+		return t.manager.FetchSummary(ctx, heardAt, &witness.SpeakerKey, formation.OriginBeacon)
 	}
 	return answer, err
 }
@@ -91,11 +93,11 @@ func (t *Term) announceRecovery(ctx context.Context) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	for epoch := t.raft.View().Epoch(); epoch > 0 && ctx.Err() == nil; limit.Sleep(ctx, recoveryNotice) {
-		for member := range t.m.View().Members() {
-			if member.ID == t.m.ID || t.m.Follows(member) {
+		for member := range t.manager.View().Members() {
+			if member.ID == t.manager.ID || t.manager.Follows(member) {
 				continue
 			}
-			calls.Go(func() { _, _ = t.m.Connect(ctx, member) }) // It fails until that member follows.
+			calls.Go(func() { _, _ = t.manager.Connect(ctx, member) }) // It fails until that member follows.
 			if !limit.Sleep(ctx, time.Second) {
 				return
 			}

@@ -32,9 +32,9 @@ type promotion struct {
 
 // reconcileVoters makes raft's configuration follow the roles in the fleet's state, one change at a time.
 func (t *Term) reconcileVoters(ctx context.Context) {
-	defer t.m.Board.Clear(conditions.PromotionStalled)
+	defer t.manager.Board.Clear(conditions.PromotionStalled)
 	promotions := map[string]*promotion{} // by member id
-	for range t.m.Watch(ctx) {
+	for range t.manager.Watch(ctx) {
 		for ctx.Err() == nil && t.reconcileOnce(ctx, promotions) {
 		}
 	}
@@ -42,26 +42,29 @@ func (t *Term) reconcileVoters(ctx context.Context) {
 
 // reconcileOnce makes the next change or waits a moment for it. It returns false if there is nothing left to do.
 func (t *Term) reconcileOnce(ctx context.Context, promotions map[string]*promotion) bool {
-	in := fleet.ReconcileInput{View: t.raft.View(), Self: t.m.ID, Raft: t.raft.Configuration()}
+	in := fleet.ReconcileInput{View: t.raft.View(), Self: t.manager.ID, Raft: t.raft.Configuration()}
 	if in.Raft == nil {
 		return false
 	}
 	in.Progress = t.askProgress(ctx, in, promotions)
 	t.showStalled(promotions)
+
 	step, id := fleet.Reconcile(in)
 	if step == fleet.StepNone {
 		return len(in.Progress) > 0 && limit.Sleep(ctx, membership.PromotionPoll)
 	}
-	name := t.m.Now().NameOf(id)
+
+	name := t.manager.Now().NameOf(id)
 	result, err := t.takeStep(ctx, step, id)
 	if err != nil {
-		t.m.Limited.Info("voters", "Cannot change the role of "+name+" yet. Retrying", "error", err.Error())
+		t.manager.Limited.Info("voters", "Cannot change the role of "+name+" yet. Retrying", "error", err.Error())
 		return limit.Sleep(ctx, time.Second)
 	}
+
 	if step == fleet.StepWithdraw {
 		promotions[id].timedOut = true
 	}
-	t.m.Log.Info(name+" "+result, "event", "voters-changed", "id", api.Word(id))
+	t.manager.Log.Info(name+" "+result, "event", "voters-changed", "id", api.Word(id))
 	return step != fleet.StepHandOver
 }
 
@@ -74,18 +77,23 @@ func (t *Term) askProgress(ctx context.Context, in fleet.ReconcileInput,
 		if waiting[id] {
 			continue
 		}
-		p := &promotion{began: time.Now()}
+
+		current := &promotion{began: time.Now()}
 		if old := promotions[id]; old != nil && !old.timedOut {
-			p.began = old.began
+			current.began = old.began
 		}
 		learner, _ := in.View.Member(id)
-		if report, err := membership.AskStatus(ctx, t.m, learner, api.GetPromotion); err == nil {
-			p.report = &report
+		if report, err := membership.AskStatus(ctx, t.manager, learner, api.GetPromotion); err == nil {
+			current.report = &report
 		}
-		promotions[id], progress[id] = p, fleet.ProgressOf(p.report, time.Since(p.began))
+		promotions[id] = current
+		progress[id] = fleet.ProgressOf(current.report, time.Since(current.began))
 	}
+
+	// Forget the promotions that have ended. One that timed out stays for a while, to explain why.
 	maps.DeleteFunc(promotions, func(id string, p *promotion) bool {
-		if member, _ := in.View.Member(id); p.timedOut {
+		if p.timedOut {
+			member, _ := in.View.Member(id)
 			return member.Role != fleet.RoleLearner || time.Since(p.began) > timedOutFor
 		}
 		_, running := progress[id]
@@ -98,11 +106,14 @@ func (t *Term) askProgress(ctx context.Context, in fleet.ReconcileInput,
 func (t *Term) takeStep(ctx context.Context, step fleet.ReconcileStep, id string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, membership.ProposeTimeout)
 	defer cancel()
-	by, now := t.m.Key.Public().String(), time.Now().Unix()
+
+	by := t.manager.Key.Public().String()
+	now := time.Now().Unix()
 	commit := func(c fleet.Command) error {
-		_, err := t.m.Propose(ctx, c)
+		_, err := t.manager.Propose(ctx, c)
 		return err
 	}
+
 	switch step {
 	case fleet.StepAddNonvoter:
 		return "is catching up to become a voter", t.raft.AddNonvoter(ctx, id)
@@ -113,10 +124,11 @@ func (t *Term) takeStep(ctx context.Context, step fleet.ReconcileStep, id string
 	case fleet.StepWithdraw:
 		return "stays a learner: its promotion timed out", commit(fleet.SetRole(id, fleet.RoleLearner, by, now))
 	case fleet.StepHandOver:
-		return "handed over leadership", t.m.HandOver(ctx, "")
+		return "handed over leadership", t.manager.HandOver(ctx, "")
 	case fleet.StepRemoveFromRaft:
 		return "no longer votes", t.raft.RemoveServer(ctx, id)
 	}
+
 	if member, _ := t.raft.View().Member(id); member.Voluntary {
 		return "has left the fleet", commit(fleet.Leave(id, by, now))
 	}
@@ -125,27 +137,33 @@ func (t *Term) takeStep(ctx context.Context, step fleet.ReconcileStep, id string
 
 func (t *Term) showStalled(promotions map[string]*promotion) {
 	var details, names []string
-	place := t.m.Now()
+	place := t.manager.Now()
 	for _, id := range slices.Sorted(maps.Keys(promotions)) {
-		p, name := promotions[id], place.NameOf(id)
+		p := promotions[id]
+		name := place.NameOf(id)
 		if time.Since(p.began) < stalledAfter {
 			continue
 		}
+
 		detail := "The promotion of " + name + " is stuck: "
 		if p.timedOut {
 			detail = "The promotion timed out, so " + name + " stays a learner: "
 		}
 		learner, _ := place.Fleet.Member(id)
-		details, names = append(details, detail+whyStalled(learner, p.report)), append(names, name)
+		details = append(details, detail+whyStalled(learner, p.report))
+		names = append(names, name)
 	}
-	t.m.Board.Set(len(details) > 0, conditions.PromotionStalled, strings.Join(details, ". "), names...)
+
+	t.manager.Board.Set(len(details) > 0, conditions.PromotionStalled, strings.Join(details, ". "), names...)
 }
 
 func whyStalled(learner fleet.Member, r *fleet.PromotionReport) string {
 	if r == nil {
 		return "it does not answer at " + api.Word(learner.Endpoints.Fleet)
 	}
-	switch port := api.Word(cmp.Or(learner.Endpoints.Raft, r.Endpoint)); {
+
+	port := api.Word(cmp.Or(learner.Endpoints.Raft, r.Endpoint))
+	switch {
 	case !r.Open:
 		return strings.TrimSuffix("its consensus port "+port+" did not open: "+api.Sentence(r.Error), ": ")
 	case r.RaftRevision == 0:
