@@ -21,41 +21,46 @@ import (
 func Follow(ctx context.Context, m *membership.Manager, keyText, endpoint string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	key, err := identity.ParsePublicKey(keyText)
 	if err != nil {
 		return "", api.Refuse(err.Error(), "To get the key, run on the machine that recovered the fleet: pacectl key")
 	}
-	p := m.Now()
-	fleets := allowedFleets(m, p)
-	if err := checkKey(m, p, key, fleets); err != nil {
+
+	place := m.Now()
+	fleets := allowedFleets(m, place)
+	if err := checkKey(m, place, key, fleets); err != nil {
 		return "", err
 	}
-	s, err := dialLeader(ctx, m, key, endpoint)
+
+	session, err := dialLeader(ctx, m, key, endpoint)
 	if err != nil {
 		return "", err
 	}
-	hello, _, _ := s.Hello()
+	hello, _, _ := session.Hello()
 	if !slices.Contains(fleets, hello.FleetID) || !m.Pin.Allows(hello.FleetID, key) {
-		return "", api.Refuse("that machine is in fleet "+api.Word(hello.FleetID)+", but this one is in "+p.FleetID,
+		return "", api.Refuse("that machine is in fleet "+api.Word(hello.FleetID)+", but this one is in "+place.FleetID,
 			"To let this machine join that fleet, run: pacectl leave")
 	}
-	raw, err := fetchRoster(ctx, m, s, hello.FleetID)
+
+	raw, err := fetchRoster(ctx, m, session, hello.FleetID)
 	if err != nil {
 		return "", err
 	}
-	roster, err := enroll.CheckRoster(raw, hello.FleetID, m.ID, p.Key)
+	roster, err := enroll.CheckRoster(raw, hello.FleetID, m.ID, place.Key)
 	if err != nil {
 		return "", err
 	}
-	if err := checkNewer(p, key, roster); err != nil {
+	if err := checkNewer(place, key, roster); err != nil {
 		return "", err
 	}
+
 	m.Log.Warn("Following the recovered fleet. Its state will replace this machine's copy",
 		"event", "recovery-accepted", "key", key.String(), "epoch", roster.Epoch, "revision", roster.Revision)
-	p, err = m.Request(ctx, p, formation.Event{
+	place, err = m.Request(ctx, place, formation.Event{
 		Trigger: formation.RecoveryFollowed, Roster: raw, From: key, Target: &formation.Target{FleetID: roster.FleetID},
 	})
-	if err == nil && (p.ApprovedBy != key || p.Replica.Epoch() != roster.Epoch) {
+	if err == nil && (place.ApprovedBy != key || place.Replica.Epoch() != roster.Epoch) {
 		err = errMoving
 	}
 	return fmt.Sprintf("This machine now follows %s, in recovery epoch %d of fleet %s. Its old data is in the archive.",
@@ -67,6 +72,7 @@ func allowedFleets(m *membership.Manager, p *membership.Place) []string {
 	if p.InFleet() {
 		return []string{p.FleetID}
 	}
+
 	rec := m.Dir.Record()
 	fleets := slices.Clone(rec.RevokedIn)
 	for _, r := range rec.Rejections {
@@ -76,7 +82,8 @@ func allowedFleets(m *membership.Manager, p *membership.Place) []string {
 }
 
 func checkKey(m *membership.Manager, p *membership.Place, key identity.PublicKey, fleets []string) error {
-	switch _, revoked := p.Fleet.Revoked(key); {
+	_, revoked := p.Fleet.Revoked(key)
+	switch {
 	case p.Moving:
 		return errMoving
 	case len(fleets) == 0:
@@ -109,6 +116,7 @@ func dialLeader(ctx context.Context, m *membership.Manager, key identity.PublicK
 	if endpoint != "" {
 		endpoints = []string{endpoint}
 	}
+
 	if old := m.Hub.ByKey(key); old != nil {
 		old.Close(nil)
 	}
@@ -132,6 +140,7 @@ func fetchRoster(ctx context.Context, m *membership.Manager, s *transport.Sessio
 	m.Entropy(nonce[:])
 	joiner := enroll.NewJoiner(fleetID, m.ID, m.Key.Public(), m.Now().Endpoints.Fleet, nonce)
 	request := joiner.Request(m.Key)
+
 	reply, _, done, err := transport.Subscribe(ctx, s, wire.VerbEnroll, request.Append(nil))
 	if api.HasCode(err, wire.CodeNotLeader) {
 		return nil, api.Refuse("that machine does not lead the recovered fleet",
@@ -141,6 +150,7 @@ func fetchRoster(ctx context.Context, m *membership.Manager, s *transport.Sessio
 		return nil, api.Busy("the machine with that key did not answer: "+err.Error(), "Run the command again.")
 	}
 	done()
+
 	answer, err := wire.DecodeEnrollAnswer(reply)
 	if err == nil {
 		_, err = joiner.Answer(answer, s.Peer())
@@ -162,9 +172,11 @@ func fetchRoster(ctx context.Context, m *membership.Manager, s *transport.Sessio
 // Within one epoch, a learner may always fetch the state again. Its copy may be forged, and it has no vote to lose.
 func checkNewer(p *membership.Place, key identity.PublicKey, roster wire.Roster) error {
 	const discard = "To discard this machine's state, run pacectl leave --force, then repeat this with --address."
-	epoch, revision := p.Replica.Epoch(), p.Fleet.Revision()
+	epoch := p.Replica.Epoch()
+	revision := p.Fleet.Revision()
 	member, _ := p.Fleet.ByKey(key)
 	abandoned := member.Role != fleet.RoleVoter && p.Replica.LeaderSilence() >= membership.LeaderLostAfter
+
 	switch {
 	case roster.Epoch > epoch, roster.Epoch == epoch && p.Mode != formation.Voter:
 		return nil

@@ -18,43 +18,56 @@ import (
 func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, force bool) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	p := m.Now()
-	text := "This machine has left the fleet " + p.FleetID + ". "
-	switch voters, others := len(p.Fleet.Voters()), p.Fleet.Len()-1; {
-	case p.Mode == formation.Solitary && p.BoundTo != nil:
-		_, err := m.Request(ctx, p, formation.Event{Trigger: formation.RequestCancelled})
-		return "This machine no longer waits for the fleet " + api.Word(p.BoundTo.FleetID) + ".", err
-	case p.Mode == formation.Solitary:
-		return "", api.Refuse("this machine is alone, so there is no fleet to leave",
-			"For details, run: pacectl status")
-	case p.Mode == formation.Pending:
-		_, err := m.Request(ctx, p, formation.Event{Trigger: formation.RequestCancelled})
-		return "The join request to the fleet " + api.Word(p.Target.FleetID) +
-			" is cancelled. This machine will not ask again for an hour.", err
-	case p.Mode == formation.Voter && others == 0:
+
+	place := m.Now()
+	if !place.InFleet() {
+		return stopJoining(ctx, m, place)
+	}
+
+	voters := len(place.Fleet.Voters())
+	others := place.Fleet.Len() - 1
+	text := "This machine has left the fleet " + place.FleetID + ". "
+	switch {
+	case place.Mode == formation.Voter && others == 0:
 		text += "It was the only machine."
-	case p.Mode == formation.Voter && voters == 1 && !force:
+	case place.Mode == formation.Voter && voters == 1 && !force:
 		return "", api.Refuse("this machine is the last voter of its fleet, and "+
 			api.Plural(others, "machine depends", "machines depend")+" on it",
 			fleet.PromoteHint+" (or leave the fleet without a voter: pacectl leave --force)")
-	case p.Mode == formation.Voter && voters == 1:
+	case place.Mode == formation.Voter && voters == 1:
 		text += api.Plural(others, "machine is", "machines are") +
 			" left without a voter. On one of them, run: pacectl recover"
 	case force:
 		text += fmt.Sprintf("The fleet still lists it as a %s. On a voter, run: pacectl remove %s",
-			p.Mode, p.NameOf(m.ID))
+			place.Mode, place.NameOf(m.ID))
 	default:
 		text += "Its key is not revoked. It will not ask to join that fleet for an hour."
-		if err := askToLeave(ctx, lead); err != nil && m.Now().FleetID == p.FleetID {
+		if err := askToLeave(ctx, lead); err != nil && m.Now().FleetID == place.FleetID {
 			return "", err
 		}
 	}
+
 	now := m.Now()
-	if now.FleetID != p.FleetID { // The replica has already seen the removal.
+	if now.FleetID != place.FleetID { // The replica has already seen the removal.
 		return text, nil
 	}
 	_, err := m.Request(ctx, now, formation.Event{Trigger: formation.Left})
 	return text, err
+}
+
+// stopJoining is Leave for a machine that is solitary or pending.
+func stopJoining(ctx context.Context, m *membership.Manager, p *membership.Place) (string, error) {
+	if p.Mode == formation.Solitary && p.BoundTo == nil {
+		return "", api.Refuse("this machine is alone, so there is no fleet to leave",
+			"For details, run: pacectl status")
+	}
+
+	_, err := m.Request(ctx, p, formation.Event{Trigger: formation.RequestCancelled})
+	if p.Mode == formation.Solitary {
+		return "This machine no longer waits for the fleet " + api.Word(p.BoundTo.FleetID) + ".", err
+	}
+	return "The join request to the fleet " + api.Word(p.Target.FleetID) +
+		" is cancelled. This machine will not ask again for an hour.", err
 }
 
 func askToLeave(ctx context.Context, lead *leader.Service) error {

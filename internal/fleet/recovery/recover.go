@@ -26,57 +26,62 @@ const maxRevision = 1<<64 - 1<<32
 func Recover(ctx context.Context, m *membership.Manager, confirm string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	p, err := checkRecovery(ctx, m)
+
+	place, err := checkRecovery(ctx, m)
 	if err != nil {
 		return "", err
 	}
-	if p.Fleet.Revision() > maxRevision {
+	if place.Fleet.Revision() > maxRevision {
 		return "", api.Refuse("a voter has forged this machine's copy of the fleet's state",
 			"Recover on another machine, or restore a backup.")
 	}
-	if confirm != p.FleetID {
+	if confirm != place.FleetID {
 		return "", api.Refuse("confirmation did not match; nothing was changed",
-			"Confirm with the fleet's id: "+p.FleetID)
+			"Confirm with the fleet's id: "+place.FleetID)
 	}
+
 	m.Log.Warn("Recovering the fleet. This machine will be its only voter", "event", "recovering",
-		"fleet", p.FleetID, "epoch", p.Fleet.Epoch()+1, "revision", p.Fleet.Revision())
-	if p, err = m.Request(ctx, p, formation.Event{Trigger: formation.Recovered}); err != nil {
+		"fleet", place.FleetID, "epoch", place.Fleet.Epoch()+1, "revision", place.Fleet.Revision())
+	if place, err = m.Request(ctx, place, formation.Event{Trigger: formation.Recovered}); err != nil {
 		return "", err
 	}
 	return fmt.Sprintf("This machine is now the only voter of fleet %s, in recovery epoch %d. "+
-		"On every other machine, run: pacectl recover --follow=%s", p.FleetID, p.Fleet.Epoch(), p.Key), nil
+		"On every other machine, run: pacectl recover --follow=%s", place.FleetID, place.Fleet.Epoch(), place.Key), nil
 }
 
 // checkRecovery refuses a recovery that is impossible, or that would split a working fleet.
 func checkRecovery(ctx context.Context, m *membership.Manager) (*membership.Place, error) {
 	online := countVoters(ctx, m)
-	p := m.Now()
-	_, member := p.Self()
-	switch silence, voters := p.Replica.LeaderSilence(), len(p.Fleet.Voters()); {
-	case p.Moving:
+	place := m.Now()
+	_, member := place.Self()
+	silence := place.Replica.LeaderSilence()
+	voters := len(place.Fleet.Voters())
+
+	switch {
+	case place.Moving:
 		return nil, errMoving
-	case !p.InFleet():
+	case !place.InFleet():
 		return nil, api.Refuse("this machine is alone, so there is nothing to recover",
 			"For details, run: pacectl status")
 	case !member:
 		return nil, api.Refuse("this machine has no copy of the fleet's state in which it is a member",
 			"Run this on another machine of the fleet.")
-	case p.Replica.NeedsUpgrade():
+	case place.Replica.NeedsUpgrade():
 		return nil, api.Refuse("the fleet uses a newer data format, so this machine's copy is incomplete",
 			"Upgrade this machine first.")
-	case p.Leads():
+	case place.Leads():
 		return nil, api.Refuse("this machine leads the fleet: there is nothing to recover",
 			"To remove a lost machine, run: pacectl remove MACHINE")
-	case p.HasLeader():
+	case place.HasLeader():
 		text := fmt.Sprintf("the fleet has a leader, %s, last seen %s ago; recovering would split the fleet",
-			p.NameOf(p.Leader.ID), silence.Truncate(time.Second))
+			place.NameOf(place.Leader.ID), silence.Truncate(time.Second))
 		return nil, api.Refuse(text, "If the leader is lost, try again in "+follow.SilenceLimit.String())
 	case online > voters/2:
 		text := fmt.Sprintf("%d of the fleet's %d voters are online, enough to elect a leader; "+
 			"recovering would split the fleet", online, voters)
 		return nil, api.Refuse(text, "Wait a few seconds. To see which voters are online, run: pacectl machines")
 	}
-	return p, nil
+	return place, nil
 }
 
 var errMoving = api.Busy("this machine is changing its role or fleet", "Try again in a few seconds.")
@@ -85,6 +90,7 @@ var errMoving = api.Busy("this machine is changing its role or fleet", "Try agai
 func countVoters(ctx context.Context, m *membership.Manager) (count int) {
 	ctx, cancel := context.WithTimeout(ctx, membership.StatusTimeout)
 	defer cancel()
+
 	p := m.Now()
 	if p.Mode == formation.Voter {
 		count++
@@ -102,32 +108,36 @@ func countVoters(ctx context.Context, m *membership.Manager) (count int) {
 
 // Preview returns what Recover would do, and what may be lost.
 func Preview(ctx context.Context, m *membership.Manager) (*api.RecoverPreview, error) {
-	p, err := checkRecovery(ctx, m)
+	place, err := checkRecovery(ctx, m)
 	if err != nil {
 		return nil, err
 	}
+
 	out := &api.RecoverPreview{
 		V: api.DocumentVersion, View: m.Describe(),
-		FleetID: p.FleetID, Epoch: p.Fleet.Epoch() + 1, Members: p.Fleet.Len(),
+		FleetID: place.FleetID, Epoch: place.Fleet.Epoch() + 1, Members: place.Fleet.Len(),
 	}
-	for _, voter := range p.OtherVoters() {
+	for _, voter := range place.OtherVoters() {
 		out.Voters = append(out.Voters, api.RecoverVoter{
 			Machine: api.Machine{ID: voter.ID, Name: voter.Name, Endpoint: voter.Endpoints.Fleet},
 			HeardMS: api.MillisecondsSince(m.LastSeen(voter)),
 		})
 	}
+
 	for _, rival := range m.Rivals() { // only a warning, because a member may lie
-		if member, _ := p.Fleet.ByKey(rival.Key); rival.Epoch > 0 {
-			out.Lost = append(out.Lost, "a single fleet: "+p.NameOf(member.ID)+" claims to have recovered it. "+
+		if member, _ := place.Fleet.ByKey(rival.Key); rival.Epoch > 0 {
+			out.Lost = append(out.Lost, "a single fleet: "+place.NameOf(member.ID)+" claims to have recovered it. "+
 				"If you ran that recovery, follow the key that it printed instead")
 		}
 	}
+
 	data := "none of this voter's data; changes that a majority never confirmed are kept too"
-	if p.Mode == formation.Learner {
+	if place.Mode == formation.Learner {
 		data = "data that only voters keep: the history, advance approvals and each machine's configuration status"
 	}
-	out.Lost = append(out.Lost,
-		fmt.Sprintf("any change after revision %d, the last one that this machine received", p.Fleet.Revision()), data,
+	changes := fmt.Sprintf("any change after revision %d, the last one that this machine received",
+		place.Fleet.Revision())
+	out.Lost = append(out.Lost, changes, data,
 		"the other voters: they become learners, after you run pacectl recover --follow=KEY on each")
 	return out, nil
 }
