@@ -63,15 +63,19 @@ func (l *List) choose(now time.Time, id string, key *identity.PublicKey) (*entry
 
 // decide records a decision. If there are too many of its kind, it drops the oldest.
 func (l *List) decide(now time.Time, e *entry, d Decision) {
-	sameKind, limit := (*entry).approved, MaxRows // Auto-approve can decide a full list at once.
+	sameKind := (*entry).approved
+	limit := MaxRows // Auto-approve can decide a full list at once.
 	if d == Rejected {
-		sameKind, limit = (*entry).rejected, maxRejected
+		sameKind = (*entry).rejected
+		limit = maxRejected
 	}
+
 	if others := l.filter(sameKind); len(others) >= limit {
 		oldest := slices.MinFunc(others, func(a, b *entry) int { return a.decided.Compare(b.decided) })
 		l.remove(func(other *entry) bool { return other == oldest })
 	}
-	e.Decision, e.decided = d, now
+	e.Decision = d
+	e.decided = now
 }
 
 // Committed counts an approval that is now in the fleet's state.
@@ -86,7 +90,9 @@ func (l *List) Committed(auto bool) {
 // Failed makes a row wait again, because its approval could not be committed.
 func (l *List) Failed(now time.Time, id RowID) {
 	if e := l.find(id); e != nil && e.approved() {
-		e.Decision, e.AutoSince, e.heard = Waiting, time.Time{}, now
+		e.Decision = Waiting
+		e.AutoSince = time.Time{}
+		e.heard = now
 	}
 }
 
@@ -120,7 +126,10 @@ func (l *List) Clear() int {
 }
 
 // Drop removes all rows and ends auto-approve, because this node no longer accepts join requests.
-func (l *List) Drop() { l.entries, l.autoUntil = nil, time.Time{} }
+func (l *List) Drop() {
+	l.entries = nil
+	l.autoUntil = time.Time{}
+}
 
 // StartAutoApprove turns auto-approve on for d. It returns the waiting rows that it approved, for the caller to commit.
 func (l *List) StartAutoApprove(now time.Time, d time.Duration) (approved []RowID, err error) {
@@ -128,7 +137,9 @@ func (l *List) StartAutoApprove(now time.Time, d time.Duration) (approved []RowI
 		return nil, ErrWindow
 	}
 	l.expire(now)
-	l.autoSince, l.autoUntil = now, now.Add(d)
+
+	l.autoSince = now
+	l.autoUntil = now.Add(d)
 	for _, e := range l.filter((*entry).waiting) {
 		if l.autoApprove(now, e) {
 			approved = append(approved, e.RowID())

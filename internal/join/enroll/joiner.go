@@ -17,61 +17,68 @@ type Joiner struct {
 // NewJoiner prepares a request to join fleet. The nonce must be fresh and random.
 func NewJoiner(fleet, id string, key identity.PublicKey, endpoint string, nonce [32]byte) *Joiner {
 	request := wire.EnrollRequest{ID: id, Endpoint: endpoint, Role: wire.RoleLearner, Key: key, Nonce: nonce}
-	return &Joiner{fleet, request}
+	return &Joiner{fleet: fleet, request: request}
 }
 
 // Again prepares a retry. It carries the leader's latest challenge, which lets it update the waiting list.
-func (a *Joiner) Again(nonce [32]byte, endpoint string) *Joiner {
-	retry := &Joiner{a.fleet, a.request}
-	retry.request.Nonce, retry.request.Endpoint = nonce, endpoint
+func (j *Joiner) Again(nonce [32]byte, endpoint string) *Joiner {
+	retry := &Joiner{fleet: j.fleet, request: j.request}
+	retry.request.Nonce = nonce
+	retry.request.Endpoint = endpoint
 	return retry
 }
 
 // Request returns the signed request.
-func (a *Joiner) Request(key identity.PrivateKey) wire.EnrollRequest {
-	r := a.request
+func (j *Joiner) Request(key identity.PrivateKey) wire.EnrollRequest {
+	r := j.request
 	r.Signature = key.Sign(r.Message())
 	return r
 }
 
 // Answer verifies an answer and returns its outcome. leader is a key that has proved a summary of the fleet.
-func (a *Joiner) Answer(answer wire.EnrollAnswer, leader identity.PublicKey) (wire.Outcome, error) {
-	r, signer := &a.request, identity.PublicKey(answer.Signer)
+func (j *Joiner) Answer(answer wire.EnrollAnswer, leader identity.PublicKey) (wire.Outcome, error) {
+	request := &j.request
+	signer := identity.PublicKey(answer.Signer)
+	knownOutcome := answer.Outcome >= wire.OutcomePending && answer.Outcome <= wire.OutcomeRevoked
+	rosterFits := (len(answer.Roster) > 0) == (answer.Outcome == wire.OutcomeApproved)
+	challengeFits := !answer.HasChallenge || answer.Outcome == wire.OutcomePending
+
 	switch {
-	case answer.Outcome < wire.OutcomePending || answer.Outcome > wire.OutcomeRevoked,
-		(len(answer.Roster) > 0) != (answer.Outcome == wire.OutcomeApproved),
-		answer.HasChallenge && answer.Outcome != wire.OutcomePending:
+	case !knownOutcome || !rosterFits || !challengeFits:
 		return 0, errors.New("the answer has unexpected fields")
 	case signer != leader:
 		return 0, fmt.Errorf("the answer is signed with an unknown key: %s", signer)
-	case !identity.Verify(signer, answer.Message(r.Nonce, r.ID, r.Key, a.fleet), answer.Signature):
+	case !identity.Verify(signer, answer.Message(request.Nonce, request.ID, request.Key, j.fleet), answer.Signature):
 		return 0, errors.New("the answer's signature is invalid")
 	}
+
 	if answer.HasChallenge {
-		r.Challenge, r.HasChallenge = answer.Challenge, true
+		request.Challenge = answer.Challenge
+		request.HasChallenge = true
 	}
 	return answer.Outcome, nil
 }
 
 // CheckRoster decodes the roster of an approval, and verifies that it is for this fleet and this machine.
 func CheckRoster(raw []byte, fleet, id string, key identity.PublicKey) (wire.Roster, error) {
-	r, err := wire.DecodeDocument[wire.Roster](raw)
+	roster, err := wire.DecodeDocument[wire.Roster](raw)
 	switch {
 	case err != nil:
 		return wire.Roster{}, fmt.Errorf("the approval is invalid: %w", err)
-	case r.FleetID != fleet:
-		return wire.Roster{}, fmt.Errorf("the approval is for another fleet: %.80q", r.FleetID)
-	case !identity.ProvesFleet(r.FleetSecret, fleet):
+	case roster.FleetID != fleet:
+		return wire.Roster{}, fmt.Errorf("the approval is for another fleet: %.80q", roster.FleetID)
+	case !identity.ProvesFleet(roster.FleetSecret, fleet):
 		return wire.Roster{}, errors.New("the approval comes from an impostor that has copied the fleet's id")
-	case r.Self.ID != id || r.Self.Key != key.String():
-		return wire.Roster{}, fmt.Errorf("the approval is for another id or key: %.80q", r.Self.ID)
-	case len(r.Voters) == 0:
+	case roster.Self.ID != id || roster.Self.Key != key.String():
+		return wire.Roster{}, fmt.Errorf("the approval is for another id or key: %.80q", roster.Self.ID)
+	case len(roster.Voters) == 0:
 		return wire.Roster{}, errors.New("the approval names no voter")
 	}
-	for _, v := range r.Voters {
+
+	for _, v := range roster.Voters {
 		if _, err := identity.ParsePublicKey(v.Key); err != nil {
 			return wire.Roster{}, fmt.Errorf("the approval has an invalid voter %.80q: %w", v.ID, err)
 		}
 	}
-	return r, nil
+	return roster, nil
 }

@@ -13,7 +13,8 @@ import (
 
 // Anybody who reaches the leader can fill the list, so everything in it is limited.
 const (
-	// MaxRows limits the waiting rows. It exceeds the hosts of a /24, so on such a LAN every address gets a row.
+	// MaxRows limits the waiting join requests. It exceeds the hosts of a /24, so every address there gets a row.
+	// The limit for one source is a setting of the fleet: see ListConfig.PerSource.
 	MaxRows     = 256
 	maxRejected = 64
 
@@ -23,7 +24,7 @@ const (
 	repeatEvery = time.Minute
 )
 
-// RowID identifies a row.
+// RowID identifies a row: one machine's join request in the list.
 type RowID struct {
 	ID  string
 	Key identity.PublicKey
@@ -64,7 +65,7 @@ type Row struct {
 }
 
 // RowID returns the row's identity.
-func (r Row) RowID() RowID { return RowID{r.ID, r.Key} }
+func (r Row) RowID() RowID { return RowID{ID: r.ID, Key: r.Key} }
 
 // entry is a stored Row.
 type entry struct {
@@ -149,14 +150,16 @@ func (l *List) Rows(now time.Time) []Row {
 // Opened records an open stream. A waiting row does not expire while it has one.
 func (l *List) Opened(now time.Time, id RowID) {
 	if e := l.find(id); e != nil {
-		e.streams, e.heard = e.streams+1, now
+		e.streams++
+		e.heard = now
 	}
 }
 
 // Closed records the end of a stream.
 func (l *List) Closed(now time.Time, id RowID) {
 	if e := l.find(id); e != nil && e.streams > 0 {
-		e.streams, e.heard = e.streams-1, now
+		e.streams--
+		e.heard = now
 	}
 }
 

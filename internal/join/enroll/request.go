@@ -78,6 +78,7 @@ func (l *List) Decide(now time.Time, r Request, f Facts, entropy func([]byte)) R
 	if result.Err == nil {
 		result = l.answer(now, &r, &f, entropy)
 	}
+
 	l.cfg.Count(CountRequests)
 	if result.Refusal != "" {
 		l.cfg.Refused(result.Refusal)
@@ -93,7 +94,8 @@ func (l *List) validate(r *Request, f *Facts) Result {
 		fixAddress    = "Fix --advertise on that machine, and remove --discovery-loopback."
 	)
 	validText := func(text string, limit int) bool { return len(text) <= limit && wire.ValidText(text) }
-	key, reach := identity.PublicKey(r.Key), wire.ReachOf(r.Endpoint)
+	key := identity.PublicKey(r.Key)
+	reach := wire.ReachOf(r.Endpoint)
 
 	switch {
 	case r.Format < 1:
@@ -108,7 +110,7 @@ func (l *List) validate(r *Request, f *Facts) Result {
 	case len(r.Endpoint) > MaxEndpoint || !wire.ValidEndpoint(r.Endpoint):
 		return refuse(RefusalInvalid, wire.CodeMalformed, fixAddress,
 			"the address %.80q must be HOST:PORT, with at most %d bytes", r.Endpoint, MaxEndpoint)
-	case reach == wire.ReachNobody || reach == wire.ReachLoopback && !l.sameMachine(r):
+	case reach == wire.ReachNobody || (reach == wire.ReachLoopback && !l.sameMachine(r)):
 		return refuse(RefusalInvalid, wire.CodeRefusedByRule, fixAddress,
 			"the machine at %s advertises %.80q, which other machines cannot reach", r.Source, r.Endpoint)
 	case !validText(r.Name, MaxName):
@@ -130,14 +132,16 @@ func (l *List) sameMachine(r *Request) bool { return l.cfg.LoopbackOK && r.Sourc
 
 // answer decides on a valid request. A machine that the fleet knows needs no row, so a full list cannot block it.
 func (l *List) answer(now time.Time, r *Request, f *Facts, entropy func([]byte)) Result {
-	id := RowID{r.ID, r.Key}
+	id := RowID{ID: r.ID, Key: r.Key}
 	if f.Revoked != nil {
 		if _, revoked := f.Revoked(id.Key); revoked {
 			return Result{Row: id, Outcome: wire.OutcomeRevoked, Refusal: RefusalRevoked}
 		}
 	}
+
 	member := f.IsMember != nil && f.IsMember(id.ID, id.Key)
-	if !member && (f.PreApproved == nil || !f.PreApproved(id.ID, id.Key)) {
+	known := member || (f.PreApproved != nil && f.PreApproved(id.ID, id.Key))
+	if !known {
 		if err := CheckID(id.ID, id.Key); err != nil {
 			return Result{Refusal: RefusalID, Err: err}
 		}
@@ -154,32 +158,37 @@ func (l *List) answer(now time.Time, r *Request, f *Facts, entropy func([]byte))
 
 // enqueue adds or updates the row of a request, and auto-approves it if allowed.
 func (l *List) enqueue(now time.Time, r *Request, f *Facts, entropy func([]byte)) Result {
-	result := Result{Row: RowID{r.ID, r.Key}, Outcome: wire.OutcomePending, Waits: true, HasChallenge: true}
-	e := l.find(result.Row)
+	id := RowID{ID: r.ID, Key: r.Key}
+	result := Result{Row: id, Outcome: wire.OutcomePending, Waits: true, HasChallenge: true}
+
+	row := l.find(id)
 	switch {
-	case e == nil:
+	case row == nil:
 		victim, refusal := l.findRoom(r)
 		if refusal.Err != nil {
 			return refusal
 		}
-		e = &entry{Row: Row{ID: r.ID, Key: r.Key, Decision: Waiting}, first: now, network: network(r.Source)}
-		l.entries = append(l.entries, e)
+		row = &entry{Row: Row{ID: r.ID, Key: r.Key, Decision: Waiting}, first: now, network: network(r.Source)}
+		l.entries = append(l.entries, row)
 		if victim != nil {
 			result.Evicted = victim.RowID()
 			l.remove(func(other *entry) bool { return other == victim })
 			l.cfg.Count(CountRequestsEvicted)
 		}
-		l.update(now, e, r, f, entropy)
-	case e.Decision == Rejected:
-		e.Attempts++
-		return Result{Row: result.Row, Outcome: wire.OutcomeRejected, Refusal: RefusalRejected}
-	case r.HasChallenge && r.Challenge == e.challenge: // A replayed request must not change the row.
-		l.update(now, e, r, f, entropy)
+		l.update(now, row, r, f, entropy)
+	case row.Decision == Rejected:
+		row.Attempts++
+		return Result{Row: id, Outcome: wire.OutcomeRejected, Refusal: RefusalRejected}
+	case r.HasChallenge && r.Challenge == row.challenge: // A replayed request must not change the row.
+		l.update(now, row, r, f, entropy)
 	}
 
-	e.answered, result.Challenge = now, e.challenge
-	if l.autoApprove(now, e) {
-		result.Outcome, result.AddMember, result.Auto = wire.OutcomeApproved, true, true
+	row.answered = now
+	result.Challenge = row.challenge
+	if l.autoApprove(now, row) {
+		result.Outcome = wire.OutcomeApproved
+		result.AddMember = true
+		result.Auto = true
 	}
 	return result
 }
@@ -194,7 +203,8 @@ func (l *List) findRoom(r *Request) (victim *entry, refusal Result) {
 			victim = e
 		}
 	}
-	source, limit := network(r.Source), l.cfg.PerSource()
+	source := network(r.Source)
+	limit := l.cfg.PerSource()
 
 	switch {
 	case rows[source] >= limit && !l.sameMachine(r):
@@ -217,9 +227,15 @@ func network(a netip.Addr) netip.Prefix {
 
 // update copies a request into its row, and creates the next challenge.
 func (l *List) update(now time.Time, e *entry, r *Request, f *Facts, entropy func([]byte)) {
-	e.Name, e.Platform, e.Version, e.Format = r.Name, r.Platform, r.Version, r.Format
-	e.Endpoint, e.Source, e.heard = r.Endpoint, r.Source, now
+	e.Name = r.Name
+	e.Platform = r.Platform
+	e.Version = r.Version
+	e.Format = r.Format
+	e.Endpoint = r.Endpoint
+	e.Source = r.Source
+	e.heard = now
 	e.Attempts++
+
 	claimed, err := netip.ParseAddrPort(r.Endpoint)
 	e.EndpointDiffers = err == nil && claimed.Addr().Unmap().WithZone("") != r.Source.Unmap().WithZone("")
 	e.markNameClash(f)
