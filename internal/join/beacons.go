@@ -46,7 +46,7 @@ func (f *Finder) deliver(out discovery.Output) {
 	for _, datagram := range out.Send {
 		if err := f.port.Send(datagram.To, datagram.Local, datagram.Bytes); err != nil {
 			f.exchange.SendFailed(datagram.Bytes)
-			f.m.Limited.Warn("send", "Cannot send a discovery packet. Retrying at the next beacon",
+			f.manager.Limited.Warn("send", "Cannot send a discovery packet. Retrying at the next beacon",
 				"to", datagram.To.String(), "error", err.Error())
 		}
 	}
@@ -57,7 +57,7 @@ func (f *Finder) deliver(out discovery.Output) {
 
 // sendBeacon broadcasts on every interface, and explains the first failure.
 func (f *Finder) sendBeacon(beacon []byte) {
-	board := f.m.Board
+	board := f.manager.Board
 	failed := f.port.Beacon(beacon)
 	if len(failed) >= f.usedInterfaces() {
 		f.exchange.SendFailed(beacon)
@@ -83,8 +83,8 @@ func (f *Finder) sendBeacon(beacon []byte) {
 
 // discovered acts on a discovery event. Discovery limits their rate, and passes on only claims that were signed.
 func (f *Finder) discovered(event discovery.Event) {
-	place := f.m.Now()
-	log := f.m.Log
+	place := f.manager.Now()
+	log := f.manager.Log
 	switch event.Kind {
 	case discovery.EventForeignProven:
 		other := formation.FleetOf(&event.Summary, event.Key, formation.OriginBeacon, event.From)
@@ -92,18 +92,18 @@ func (f *Finder) discovered(event discovery.Event) {
 		f.step(formation.Event{Kind: formation.EvProven, Fleet: other})
 	case discovery.EventPeerProven:
 		if event.Summary.Leader.ID == event.ID && event.ID != place.Leader.ID {
-			f.m.NoteRival(membership.Rival{Key: event.Key, Endpoint: event.Summary.OwnEndpoint})
+			f.manager.NoteRival(membership.Rival{Key: event.Key, Endpoint: event.Summary.OwnEndpoint})
 		}
 	case discovery.EventUnknownKey:
 		if event.Summary.RaftEndpoint != "" {
-			f.m.NoteRival(membership.Rival{Key: event.Key, Endpoint: event.Summary.OwnEndpoint})
+			f.manager.NoteRival(membership.Rival{Key: event.Key, Endpoint: event.Summary.OwnEndpoint})
 		}
 		f.tasks.Go(func() { f.logUnknownKey(event) })
 	case discovery.EventRevokedKey:
 		log.Warn("Ignoring a removed machine with a revoked key. It needs a new identity to join again",
 			"id", api.Word(event.ID), "from", event.From.String(), "key", event.Key.String(), "count", event.Count)
 	case discovery.EventSelfCloned, discovery.EventPeerCloned:
-		f.m.Board.RaiseBriefly(conditions.IdentityCloned,
+		f.manager.Board.RaiseBriefly(conditions.IdentityCloned,
 			"Two machines use the key of "+place.NameOf(event.ID)+": one is at "+event.From.Addr().String())
 	case discovery.EventSummaryWithheld:
 		log.Warn("Cannot announce this machine. Other machines will not discover it", "reason", event.Reason)
@@ -116,14 +116,14 @@ func (f *Finder) discovered(event discovery.Event) {
 // logUnknownKey waits first, except on the leader. A new member's beacon can arrive before its approval does.
 func (f *Finder) logUnknownKey(event discovery.Event) {
 	const replicationTime = 3 * time.Second
-	if !f.m.Now().Leads() && !limit.Sleep(f.ctx, replicationTime) {
+	if !f.manager.Now().Leads() && !limit.Sleep(f.ctx, replicationTime) {
 		return
 	}
-	if f.m.View().IsMember(event.ID, event.Key) {
+	if f.manager.View().IsMember(event.ID, event.Key) {
 		return
 	}
 
-	log := f.m.Log.With("id", api.Word(event.ID), "from", event.From.String(),
+	log := f.manager.Log.With("id", api.Word(event.ID), "from", event.From.String(),
 		"key", event.Key.String(), "count", event.Count)
 	if event.Reason != "" {
 		log = log.With("caution", event.Reason)
@@ -144,8 +144,8 @@ func (f *Finder) advertise(place *membership.Place) {
 	f.exchange.SetSelf(time.Now(), summary)
 
 	var retained []string
-	if f.m.Pin != nil {
-		retained = append(retained, f.m.Pin.FleetID)
+	if f.manager.Pin != nil {
+		retained = append(retained, f.manager.Pin.FleetID)
 	}
 	if place.Target != nil {
 		retained = append(retained, place.Target.FleetID)
@@ -202,7 +202,7 @@ func listedMembers(place *membership.Place) (ids []string) {
 
 // SignedSummary answers a machine that uses this one as a seed, or that asks it to vouch for its fleet.
 func (f *Finder) SignedSummary(nonce [32]byte) (wire.FleetSummaryAnswer, error) {
-	answer := wire.FleetSummaryAnswer{Key: f.m.Key.Public()}
+	answer := wire.FleetSummaryAnswer{Key: f.manager.Key.Public()}
 	var vouches bool
 	f.update(func() {
 		// Both come from one place. Otherwise a machine that is moving could vouch for the wrong fleet.
@@ -216,21 +216,22 @@ func (f *Finder) SignedSummary(nonce [32]byte) (wire.FleetSummaryAnswer, error) 
 	}
 
 	answer.Raw = raw
-	answer.Signature = f.m.Key.Sign(wire.FleetSummaryMessage(nonce, raw, answer.Key))
+	answer.Signature = f.manager.Key.Sign(wire.FleetSummaryMessage(nonce, raw, answer.Key))
 	if vouches {
-		answer.Vouch = new([64]byte(f.m.Key.Sign(wire.VouchMessage(nonce, raw, answer.Key))))
+		answer.Vouch = new([64]byte(f.manager.Key.Sign(wire.VouchMessage(nonce, raw, answer.Key))))
 	}
 	return answer, nil
 }
 
 // checkMember tells discovery what the fleet knows of an id and a key.
 func (f *Finder) checkMember(id string, key identity.PublicKey) discovery.RosterVerdict {
-	place := f.m.Now()
+	place := f.manager.Now()
 	if _, revoked := place.Fleet.Revoked(key); revoked {
 		return discovery.RosterRevoked
 	}
 
-	switch member, ok := place.Replica.Member(id); {
+	member, ok := place.Replica.Member(id)
+	switch {
 	case !ok:
 		return discovery.RosterUnknown
 	case member.Key != key:

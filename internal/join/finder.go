@@ -23,7 +23,7 @@ import (
 
 // Finder runs discovery and formation. It is safe for concurrent use.
 type Finder struct {
-	m       *membership.Manager
+	manager *membership.Manager
 	port    transport.DatagramPort // nil if discovery is off
 	portErr error                  // why the default port could not be opened
 
@@ -35,8 +35,8 @@ type Finder struct {
 	mu         sync.Mutex
 	exchange   *discovery.Exchange
 	formation  *formation.Machine
-	synced     *membership.Place   // the last place that both were told of
-	moving     bool                // a move is running
+	synced     *membership.Place   // the last place that exchange and formation were told of
+	moving     bool                // a move, which is a change of mode, is being saved
 	replacing  *membership.Replica // the replica that this move replaces, if any
 	summary    wire.Summary
 	interfaces []transport.InterfaceChoice
@@ -53,7 +53,7 @@ func New(ctx context.Context, m *membership.Manager) (*Finder, error) {
 	}
 
 	f := &Finder{
-		m:         m,
+		manager:   m,
 		ctx:       ctx,
 		wake:      make(limit.Signal, 1),
 		formation: formation.New(cfg, time.Now()),
@@ -120,7 +120,7 @@ func (f *Finder) Run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		place := f.m.Now() // before advance, so that no change is missed
+		place := f.manager.Now() // before advance, so that no change is missed
 		timer.Reset(time.Until(f.advance()))
 		select {
 		case datagram, ok := <-datagrams:
@@ -185,7 +185,7 @@ func (f *Finder) report(e formation.Event) { f.update(func() { f.step(e) }) }
 
 // sync tells discovery and formation of the newest place.
 func (f *Finder) sync() {
-	place := f.m.Now()
+	place := f.manager.Now()
 	if place == f.synced || f.moving {
 		return
 	}
@@ -202,11 +202,12 @@ func (f *Finder) sync() {
 		f.step(formation.Event{Kind: formation.EvTrigger, Trigger: formation.ApprovedAnother})
 	}
 
-	if r := f.request; r != nil && r.outcome == wire.OutcomePending && r.ownName != place.Name {
-		// The leader learns a waiting machine's new name only from a new request.
-		r.ownName = place.Name
-		r.cancel()
-		f.step(formation.Event{Kind: formation.EvRequestEnded, Request: r.serial})
+	// The leader learns a waiting machine's new name only from a new request.
+	waiting := f.request != nil && f.request.outcome == wire.OutcomePending
+	if waiting && f.request.ownName != place.Name {
+		f.request.ownName = place.Name
+		f.request.cancel()
+		f.step(formation.Event{Kind: formation.EvRequestEnded, Request: f.request.serial})
 	}
 }
 
@@ -227,7 +228,7 @@ func (f *Finder) step(event formation.Event) {
 				f.request.cancel()
 			}
 		case formation.ActForeignVisible:
-			f.health.foreign[action.Fleet.FleetID] = describeForeign(action, f.m.Now())
+			f.health.foreign[action.Fleet.FleetID] = describeForeign(action, f.manager.Now())
 			f.showForeign()
 		case formation.ActForeignClear:
 			delete(f.health.foreign, action.Fleet.FleetID)
@@ -247,12 +248,12 @@ func (f *Finder) startMove(action formation.Action) {
 	}
 	f.moving = true
 	if action.Transition.Rebuild {
-		f.replacing = f.m.Now().Replica
+		f.replacing = f.manager.Now().Replica
 	}
 
 	f.tasks.Go(func() {
-		err := f.m.Move(f.ctx, move)
-		remembered := f.m.Dir.Record().Remembered
+		err := f.manager.Move(f.ctx, move)
+		remembered := f.manager.Dir.Record().Remembered
 		f.update(func() { f.finishMove(remembered, err) })
 	})
 }
@@ -267,13 +268,13 @@ func (f *Finder) finishMove(remembered []string, err error) {
 
 	f.request = nil
 	f.step(formation.Event{Kind: formation.EvRemembered, Endpoints: remembered})
-	f.step(formation.Event{Kind: formation.EvMoved, Own: f.m.Now().Own})
+	f.step(formation.Event{Kind: formation.EvMoved, Own: f.manager.Now().Own})
 }
 
 // Trigger implements membership.Finder.
 func (f *Finder) Trigger(from *membership.Replica, e formation.Event) {
 	f.update(func() {
-		if from == f.m.Now().Replica && from != f.replacing {
+		if from == f.manager.Now().Replica && from != f.replacing {
 			f.step(e)
 		}
 	})
@@ -298,7 +299,7 @@ func (f *Finder) fetchSummary(action formation.Action) {
 	if !action.RequireKey.IsZero() {
 		want = &action.RequireKey
 	}
-	found, err := f.m.FetchSummary(f.ctx, action.Endpoint, want, action.Origin)
+	found, err := f.manager.FetchSummary(f.ctx, action.Endpoint, want, action.Origin)
 
 	event := formation.Event{Kind: formation.EvProven, Endpoint: action.Endpoint, Fleet: found}
 	if err != nil {
@@ -318,7 +319,8 @@ func (f *Finder) fetchSummary(action formation.Action) {
 func (f *Finder) lookupSRV() {
 	ctx, cancel := context.WithTimeout(f.ctx, formation.DialTimeout)
 	defer cancel()
-	suffix, found, err := f.m.Network.(transport.SeedFinder).LookupSRV(ctx, formation.SRVService, formation.SRVProto)
+	dns := f.manager.Network.(transport.SeedFinder)
+	suffix, found, err := dns.LookupSRV(ctx, formation.SRVService, formation.SRVProto)
 
 	var records []formation.SRVRecord
 	for _, r := range found {

@@ -54,7 +54,7 @@ func (f *Finder) CheckHealth(place *membership.Place, asked bool) {
 	defer f.mu.Unlock()
 
 	// A machine that has a seed or a fleet needs no beacons.
-	searching := place.Mode == formation.Solitary && len(f.m.Settings.FleetSeeds) == 0 && !asked
+	searching := place.Mode == formation.Solitary && len(f.manager.Settings.FleetSeeds) == 0 && !asked
 	f.checkInterfaces(place, searching)
 	f.checkHeard(searching)
 	f.checkProofs()
@@ -66,8 +66,9 @@ func (f *Finder) CheckHealth(place *membership.Place, asked bool) {
 func (f *Finder) checkJoin(place *membership.Place) {
 	switch {
 	case place.BoundTo != nil && place.State() == wire.StateSolitary:
-		f.m.Board.RaiseWith(conditions.JoinFailing, "This machine waits for the fleet "+api.Word(place.BoundTo.FleetID)+
-			", and joins no other. Give it an invite, or let it choose again", "pacectl leave")
+		detail := "This machine waits for the fleet " + api.Word(place.BoundTo.FleetID) +
+			", and joins no other. Give it an invite, or let it choose again"
+		f.manager.Board.RaiseWith(conditions.JoinFailing, detail, "pacectl leave")
 	case place.InFleet() || time.Since(f.health.lastFailure) > joinFailureExpiry:
 		f.clearJoinFailures()
 	}
@@ -82,31 +83,31 @@ func (f *Finder) checkInterfaces(place *membership.Place, searching bool) {
 
 	switch {
 	case searching && f.portErr != nil:
-		f.m.Board.Raise(id, "Discovery could not start: "+f.portErr.Error())
+		f.manager.Board.Raise(id, "Discovery could not start: "+f.portErr.Error())
 	case searching && unusable:
 		// One example for each reason is enough. A container host has hundreds of interfaces.
 		examples := map[string]string{}
 		for _, c := range slices.Backward(f.interfaces) {
 			examples[c.Why] = c.Name + ": " + c.Why
 		}
-		f.m.Board.Raise(id, "Discovery needs a network interface with IPv4 broadcast ("+
+		f.manager.Board.Raise(id, "Discovery needs a network interface with IPv4 broadcast ("+
 			strings.Join(slices.Sorted(maps.Values(examples)), "; ")+")")
 	case unusable && place.Endpoints.Fleet == "" && !hasAddress:
-		f.m.Board.RaiseWith(id, "This machine has no network address", "")
+		f.manager.Board.RaiseWith(id, "This machine has no network address", "")
 	default:
-		f.m.Board.Clear(id)
+		f.manager.Board.Clear(id)
 	}
 }
 
 func (f *Finder) checkHeard(searching bool) {
-	silent := time.Since(f.m.Started) >= nobodyHeardAfter && f.exchange.Count(discovery.CountProofsVerified) == 0
+	silent := time.Since(f.manager.Started) >= nobodyHeardAfter && f.exchange.Count(discovery.CountProofsVerified) == 0
 	detail := "No other machine was heard. If you expect one, check the firewall and the netmask"
 	if f.exchange.Count(discovery.CountBeaconsHeard) > 0 {
 		detail = "Another machine was heard but does not answer. Check the firewall on both"
 	}
 
-	onNetwork := f.usedInterfaces() > 0 && !f.m.Settings.DiscoveryLoopback
-	f.m.Board.Set(searching && silent && onNetwork, conditions.NobodyHeard, detail)
+	onNetwork := f.usedInterfaces() > 0 && !f.manager.Settings.DiscoveryLoopback
+	f.manager.Board.Set(searching && silent && onNetwork, conditions.NobodyHeard, detail)
 }
 
 // checkProofs detects a firewall that lets beacons pass, but blocks the reply port.
@@ -122,8 +123,10 @@ func (f *Finder) checkProofs() {
 	f.health.counted = time.Now()
 	f.health.challenges = challenges
 	f.health.proofs = proofs
-	f.m.Board.Set(blocked, conditions.PeersNeverAuthenticated, fmt.Sprintf("Other machines are heard but cannot be "+
-		"authenticated. A firewall may block UDP port %d", f.port.AnsweringAddr().Port()))
+
+	detail := fmt.Sprintf("Other machines are heard but cannot be authenticated. A firewall may block UDP port %d",
+		f.port.AnsweringAddr().Port())
+	f.manager.Board.Set(blocked, conditions.PeersNeverAuthenticated, detail)
 }
 
 func (f *Finder) noteJoinFailure(endpoint, name string, err error) {
@@ -134,13 +137,14 @@ func (f *Finder) noteJoinFailure(endpoint, name string, err error) {
 
 	if time.Since(f.health.firstFailure) >= joinFailingAfter {
 		why, remedy := explainFailure(endpoint, name, err)
-		f.m.Board.RaiseWith(conditions.JoinFailing, "Cannot join the fleet at "+api.Word(endpoint)+": "+why, remedy)
+		f.manager.Board.RaiseWith(conditions.JoinFailing,
+			"Cannot join the fleet at "+api.Word(endpoint)+": "+why, remedy)
 	}
 }
 
 func (f *Finder) clearJoinFailures() {
 	f.health.firstFailure = time.Time{}
-	f.m.Board.Clear(conditions.JoinFailing)
+	f.manager.Board.Clear(conditions.JoinFailing)
 }
 
 // noteSeed records the result of dialing endpoint, if it is a seed. It drops endpoints that are no longer seeds.
@@ -168,12 +172,12 @@ func (f *Finder) checkSeeds() {
 		}
 	}
 
-	if failed == "" || answered || f.m.Now().Established {
-		f.m.Board.Clear(conditions.SeedFailing)
+	if failed == "" || answered || f.manager.Now().Established {
+		f.manager.Board.Clear(conditions.SeedFailing)
 		return
 	}
 	why, remedy := explainFailure(failed, "", f.health.seeds[failed])
-	f.m.Board.RaiseWith(conditions.SeedFailing, "Cannot reach the seed "+api.Word(failed)+": "+why, remedy)
+	f.manager.Board.RaiseWith(conditions.SeedFailing, "Cannot reach the seed "+api.Word(failed)+": "+why, remedy)
 }
 
 func (f *Finder) showForeign() {
@@ -185,7 +189,7 @@ func (f *Finder) showForeign() {
 			}
 		}
 		slices.Sort(details)
-		f.m.Board.Set(len(details) > 0, condition, strings.Join(details, ". "))
+		f.manager.Board.Set(len(details) > 0, condition, strings.Join(details, ". "))
 	}
 }
 
@@ -227,7 +231,7 @@ func explainForeign(warning formation.Action, place *membership.Place) string {
 }
 
 func (f *Finder) logNotice(notice formation.Action) {
-	log := f.m.Log
+	log := f.manager.Log
 	if notice.Endpoint != "" {
 		log = log.With("endpoint", api.Word(notice.Endpoint), "found-by", notice.Origin.String())
 	}

@@ -25,7 +25,7 @@ const (
 
 // openPort opens the discovery sockets. A failure stops the node only if somebody has configured discovery.
 func (f *Finder) openPort() error {
-	settings := f.m.Settings
+	settings := f.manager.Settings
 	if settings.Discovery == "" {
 		return nil
 	}
@@ -37,12 +37,12 @@ func (f *Finder) openPort() error {
 			settings.Discovery, err)
 	}
 
-	f.port, f.portErr = f.m.Network.Datagrams(transport.DatagramConfig{
+	f.port, f.portErr = f.manager.Network.Datagrams(transport.DatagramConfig{
 		Listen:    listen,
 		ReplyPort: settings.DiscoveryReplyPort,
 		Include:   settings.DiscoveryInterfaces,
 		Loopback:  settings.DiscoveryLoopback,
-		Logger:    f.m.Log,
+		Logger:    f.manager.Log,
 	})
 	if f.portErr == nil {
 		return nil
@@ -60,11 +60,11 @@ func (f *Finder) openPort() error {
 // watchInterfaces follows changes of this machine's interfaces and addresses.
 func (f *Finder) watchInterfaces(ctx context.Context) {
 	changed := make(limit.Signal, 1)
-	if watcher, ok := f.m.Network.(transport.LinkWatcher); ok {
+	if watcher, ok := f.manager.Network.(transport.LinkWatcher); ok {
 		f.tasks.Go(func() {
 			err := watcher.WatchLinks(ctx, changed.Send)
 			if err != nil {
-				f.m.Log.Debug("Cannot watch for network changes. Polling instead", "error", err.Error())
+				f.manager.Log.Debug("Cannot watch for network changes. Polling instead", "error", err.Error())
 			}
 		})
 	}
@@ -93,19 +93,19 @@ func (f *Finder) readInterfaces() {
 		f.mu.Unlock()
 	}
 
-	addr, ok := f.m.Network.Address()
+	addr, ok := f.manager.Network.Address()
 	if !ok {
 		addr = netip.Addr{}
 	}
 	var all []netip.Addr
-	if lister, ok := f.m.Network.(transport.AddressLister); ok {
+	if lister, ok := f.manager.Network.(transport.AddressLister); ok {
 		all = lister.Addresses()
 	}
-	f.m.SetAddresses(addr, all)
+	f.manager.SetAddresses(addr, all)
 }
 
 func (f *Finder) isOwnAddress(a netip.Addr) bool {
-	if f.m.Settings.DiscoveryLoopback && a.IsLoopback() {
+	if f.manager.Settings.DiscoveryLoopback && a.IsLoopback() {
 		return false // Several nodes share it.
 	}
 	return slices.ContainsFunc(f.interfaces, func(c transport.InterfaceChoice) bool { return c.Addr.Addr() == a })

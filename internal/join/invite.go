@@ -35,8 +35,8 @@ type redemption struct {
 
 // storeInvite stores the invite of --join, and deletes a stored invite that cannot be used.
 func (f *Finder) storeInvite() error {
-	dir := f.m.Dir
-	if text := f.m.Settings.Join; text != "" {
+	dir := f.manager.Dir
+	if text := f.manager.Settings.Join; text != "" {
 		inv, err := invite.Parse(text)
 		if err != nil {
 			return err
@@ -51,7 +51,7 @@ func (f *Finder) storeInvite() error {
 		return err
 	}
 	if err = f.checkInvite(inv); err != nil {
-		f.m.Log.Warn("Ignoring the invite", "error", err.Error())
+		f.manager.Log.Warn("Ignoring the invite", "error", err.Error())
 	}
 	if err != nil || dir.Record().Established {
 		return invite.Remove(dir.Path())
@@ -62,11 +62,11 @@ func (f *Finder) storeInvite() error {
 }
 
 func (f *Finder) checkInvite(inv *invite.Invite) error {
-	return inv.Check(f.m.Dir.Record(), f.m.Settings.FleetID)
+	return inv.Check(f.manager.Dir.Record(), f.manager.Settings.FleetID)
 }
 
 func (f *Finder) resumeInvite() {
-	if inv, _ := invite.Load(f.m.Dir.Path()); inv != nil { // storeInvite has reported any error.
+	if inv, _ := invite.Load(f.manager.Dir.Path()); inv != nil { // storeInvite has reported any error.
 		f.useInvite(inv)
 	}
 }
@@ -113,10 +113,10 @@ func (f *Finder) dropInvite() {
 	f.stopInvite()
 	f.stopInvite = nil
 	f.formation.Invite(nil, "", false)
-	f.m.Board.Clear(conditions.InviteFailed)
+	f.manager.Board.Clear(conditions.InviteFailed)
 	f.tasks.Go(func() {
-		if err := invite.Remove(f.m.Dir.Path()); err != nil {
-			f.m.Log.Warn("Cannot delete the invite", "error", err.Error())
+		if err := invite.Remove(f.manager.Dir.Path()); err != nil {
+			f.manager.Log.Warn("Cannot delete the invite", "error", err.Error())
 		}
 	})
 }
@@ -131,15 +131,15 @@ func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem err
 		case answer == nil:
 			problem = api.Busy("cannot use the invite yet: "+api.Sentence(err.Error()),
 				"the node keeps trying. To give up, run: pacectl leave")
-			f.m.Board.RaiseWith(conditions.InviteFailed, "Cannot use the invite yet: "+err.Error(),
+			f.manager.Board.RaiseWith(conditions.InviteFailed, "Cannot use the invite yet: "+err.Error(),
 				api.Command("pacectl doctor {host}", inv.Voters[0].Endpoint))
 			return
 		case answer.refused != "":
 			why := answer.refused + ", so this machine needs approval to join"
 			problem = api.Refuse(why, "on a voter, run pacectl approve, or create a new invite with pacectl invite")
-			f.m.Board.Raise(conditions.InviteFailed, "The invite was refused: "+why)
+			f.manager.Board.Raise(conditions.InviteFailed, "The invite was refused: "+why)
 		default:
-			f.m.Board.Clear(conditions.InviteFailed)
+			f.manager.Board.Clear(conditions.InviteFailed)
 		}
 
 		pin := inv.Pin()
@@ -158,7 +158,7 @@ func (f *Finder) askVoters(ctx context.Context, inv *invite.Invite) (refusal *re
 		endpoints = append(endpoints, voter.Endpoint)
 	}
 	// Discovery or a seed may have found a voter at another address.
-	if target := f.m.Now().Target; target != nil && target.FleetID == inv.Fleet {
+	if target := f.manager.Now().Target; target != nil && target.FleetID == inv.Fleet {
 		endpoints = append(endpoints, target.Endpoint, target.Fallback)
 	}
 
@@ -191,7 +191,7 @@ func (f *Finder) redeem(ctx context.Context, inv *invite.Invite, endpoint string
 	}
 
 	answer, err := membership.CallJSON[wire.RedeemAnswer](ctx, session, wire.VerbRedeem,
-		wire.RedeemRequest{Fleet: inv.Fleet, ID: f.m.ID, Secret: inv.Secret[:]})
+		wire.RedeemRequest{Fleet: inv.Fleet, ID: f.manager.ID, Secret: inv.Secret[:]})
 	if err != nil {
 		return nil, err
 	}
@@ -204,13 +204,13 @@ func (f *Finder) redeem(ctx context.Context, inv *invite.Invite, endpoint string
 
 // Join uses the invite that pacectl join has stored, and returns a sentence for the operator.
 func (f *Finder) Join(ctx context.Context, wait bool) (string, error) {
-	dir := f.m.Dir.Path()
+	dir := f.manager.Dir.Path()
 	inv, err := invite.Load(dir)
 	if inv == nil {
 		return "", cmp.Or(err, errors.New("no invite is stored in "+dir))
 	}
 
-	if f.checkInvite(inv) == nil && !f.m.Now().Established {
+	if f.checkInvite(inv) == nil && !f.manager.Now().Established {
 		first := f.useInvite(inv)
 		if !wait {
 			return "This machine is joining the fleet. To check, run: pacectl status", nil
@@ -225,7 +225,7 @@ func (f *Finder) Join(ctx context.Context, wait bool) (string, error) {
 	if err := f.checkInvite(inv); err != nil {
 		return "", err
 	}
-	return f.m.Now().Name + " has joined the fleet.", removeErr
+	return f.manager.Now().Name + " has joined the fleet.", removeErr
 }
 
 func (f *Finder) awaitJoin(ctx context.Context, first <-chan error) error {
@@ -240,7 +240,7 @@ func (f *Finder) awaitJoin(ctx context.Context, first <-chan error) error {
 	case <-ctx.Done():
 	}
 
-	if _, err := f.m.Wait(ctx, func(p *membership.Place) bool { return p.Established }); err != nil {
+	if _, err := f.manager.Wait(ctx, func(p *membership.Place) bool { return p.Established }); err != nil {
 		return api.Busy("this machine has not joined yet and keeps trying", "To see why, run: pacectl status")
 	}
 	return nil

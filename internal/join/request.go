@@ -40,7 +40,7 @@ func (f *Finder) startRequest(action formation.Action) {
 		f.request.cancel()
 	}
 
-	place := f.m.Now()
+	place := f.manager.Now()
 	ctx, cancel := context.WithCancel(f.ctx)
 	f.request = f.requestTo(action.Target.FleetID, place)
 	f.request.serial = action.Request
@@ -48,10 +48,10 @@ func (f *Finder) startRequest(action formation.Action) {
 	f.request.ownName = place.Name
 	f.request.leaderName = ""
 
-	try := attempt{f: f, request: f.request, serial: action.Request, target: action.Target, pin: f.formation.Pin()}
+	try := attempt{finder: f, request: f.request, serial: action.Request, target: action.Target, pin: f.formation.Pin()}
 	f.tasks.Go(func() {
 		defer cancel()
-		f.m.Redirect(action.Target)
+		f.manager.Redirect(action.Target)
 		err := try.run(ctx)
 		_ = try.update(ctx, func() error { // A cancelled attempt reports nothing.
 			try.ended(err)
@@ -63,7 +63,7 @@ func (f *Finder) startRequest(action formation.Action) {
 // requestTo returns the request to a fleet, with a new nonce. A retry keeps the leader's latest challenge.
 func (f *Finder) requestTo(fleetID string, place *membership.Place) *request {
 	var nonce [32]byte
-	f.m.Entropy(nonce[:])
+	f.manager.Entropy(nonce[:])
 
 	if last := f.request; last != nil && last.fleetID == fleetID {
 		last.joiner = last.joiner.Again(nonce, place.Endpoints.Fleet)
@@ -75,7 +75,7 @@ func (f *Finder) requestTo(fleetID string, place *membership.Place) *request {
 
 // attempt is one connection on which a request is sent and answered.
 type attempt struct {
-	f       *Finder
+	finder  *Finder
 	request *request
 	serial  uint64
 	target  *formation.Target
@@ -85,7 +85,7 @@ type attempt struct {
 // update is Finder.update for an attempt that may have been cancelled.
 func (a attempt) update(ctx context.Context, change func() error) error {
 	err := context.Canceled
-	a.f.update(func() {
+	a.finder.update(func() {
 		if ctx.Err() == nil {
 			err = change()
 		}
@@ -133,7 +133,7 @@ func (a attempt) dial(ctx context.Context) (*transport.Session, error) {
 	var stale *transport.Session
 	_ = a.update(ctx, func() error {
 		if a.request.outcome == wire.OutcomeApproved {
-			stale = a.f.m.Hub.ByKey(a.request.signer)
+			stale = a.finder.manager.Hub.ByKey(a.request.signer)
 		}
 		return nil
 	})
@@ -141,9 +141,9 @@ func (a attempt) dial(ctx context.Context) (*transport.Session, error) {
 		stale.Close(nil)
 	}
 
-	session, err := a.f.dial(ctx, a.target.Endpoint)
+	session, err := a.finder.dial(ctx, a.target.Endpoint)
 	if err != nil && a.target.Fallback != "" {
-		return a.f.dial(ctx, a.target.Fallback)
+		return a.finder.dial(ctx, a.target.Fallback)
 	}
 	return session, err
 }
@@ -151,7 +151,7 @@ func (a attempt) dial(ctx context.Context) (*transport.Session, error) {
 func (f *Finder) dial(ctx context.Context, endpoint string) (*transport.Session, error) {
 	ctx, cancel := context.WithTimeout(ctx, formation.DialTimeout)
 	defer cancel()
-	return f.m.Hub.Dial(ctx, endpoint, nil)
+	return f.manager.Hub.Dial(ctx, endpoint, nil)
 }
 
 // prepare verifies that the session's machine may speak for the fleet, and returns the signed request.
@@ -159,31 +159,31 @@ func (a attempt) prepare(ctx context.Context, session *transport.Session) (paylo
 	ctx, cancel := context.WithTimeout(ctx, membership.CallTimeout)
 	defer cancel()
 
-	m := a.f.m
+	manager := a.finder.manager
 	addr := session.RemoteAddr().String()
 	key := session.Peer()
 	if a.pin != nil && !a.pin.HasKey(key) {
-		a.f.report(formation.Event{Kind: formation.EvKeyRefused, Request: a.serial, Endpoint: addr, From: key})
+		a.finder.report(formation.Event{Kind: formation.EvKeyRefused, Request: a.serial, Endpoint: addr, From: key})
 		return nil, fmt.Errorf("%s has the key %s, which is not pinned", addr, key)
 	}
 
-	if err := m.Hello(ctx, session); err != nil {
+	if err := manager.Hello(ctx, session); err != nil {
 		return nil, err
 	}
 	if !slices.Contains(a.target.Keys, key) { // A redirect has led here.
-		found, err := m.SummaryOf(ctx, session, formation.OriginBeacon)
+		found, err := manager.SummaryOf(ctx, session, formation.OriginBeacon)
 		if err != nil {
 			return nil, err
 		}
 		if found.FleetID != a.target.FleetID {
-			a.f.report(formation.Event{Kind: formation.EvProven, Fleet: found})
+			a.finder.report(formation.Event{Kind: formation.EvProven, Fleet: found})
 			return nil, fmt.Errorf("%s belongs to a different fleet", addr)
 		}
 	}
 
 	err = a.update(ctx, func() error {
 		hello, _, _ := session.Hello()
-		signed := a.request.joiner.Request(m.Key)
+		signed := a.request.joiner.Request(manager.Key)
 		a.request.leaderName = hello.Name
 		payload = signed.Append(nil)
 		return nil
@@ -193,27 +193,27 @@ func (a attempt) prepare(ctx context.Context, session *transport.Session) (paylo
 
 // takeAnswer verifies an answer, and tells formation.
 func (a attempt) takeAnswer(session *transport.Session, payload []byte) (wire.Outcome, error) {
-	f := a.f
+	finder := a.finder
 	answer, err := a.verify(payload, session.Peer())
 	if err != nil {
-		f.step(formation.Event{Kind: formation.EvAnswerRefused, Request: a.serial, Err: err.Error()})
+		finder.step(formation.Event{Kind: formation.EvAnswerRefused, Request: a.serial, Err: err.Error()})
 		return 0, err
 	}
 
-	needsPerson := answer.Outcome == wire.OutcomePending && f.stopInvite == nil
+	needsPerson := answer.Outcome == wire.OutcomePending && finder.stopInvite == nil
 	if needsPerson && a.request.answered.IsZero() {
-		f.m.Log.Info("Waiting for approval. On "+api.Word(a.request.leaderName)+", run: pacectl approve",
-			"event", "waiting", "key", f.m.Key.Public().String())
+		finder.manager.Log.Info("Waiting for approval. On "+api.Word(a.request.leaderName)+", run: pacectl approve",
+			"event", "waiting", "key", finder.manager.Key.Public().String())
 	}
 	if answer.Outcome == wire.OutcomeApproved {
-		f.m.NoteDialed(session)
+		finder.manager.NoteDialed(session)
 	}
 
 	a.request.answered = time.Now()
 	a.request.outcome = answer.Outcome
 	a.request.signer = answer.Signer
-	f.clearJoinFailures()
-	f.step(formation.Event{
+	finder.clearJoinFailures()
+	finder.step(formation.Event{
 		Kind:    formation.EvAnswer,
 		Request: a.serial,
 		FleetID: a.request.fleetID,
@@ -235,7 +235,7 @@ func (a attempt) verify(payload []byte, leader identity.PublicKey) (wire.EnrollA
 	if err != nil || outcome != wire.OutcomeApproved {
 		return answer, err
 	}
-	_, err = enroll.CheckRoster(answer.Roster, a.request.fleetID, a.f.m.ID, a.f.m.Key.Public())
+	_, err = enroll.CheckRoster(answer.Roster, a.request.fleetID, a.finder.manager.ID, a.finder.manager.Key.Public())
 	return answer, err
 }
 
@@ -243,7 +243,7 @@ func (a attempt) verify(payload []byte, leader identity.PublicKey) (wire.EnrollA
 func (a attempt) ended(err error) {
 	event := formation.Event{Kind: formation.EvRequestEnded, Request: a.serial}
 	if err != nil {
-		a.f.noteJoinFailure(a.target.Endpoint, a.request.leaderName, err)
+		a.finder.noteJoinFailure(a.target.Endpoint, a.request.leaderName, err)
 		event.Err = err.Error()
 		event.Full = api.HasCode(err, wire.CodeWaitingListFull, wire.CodeSourceFull)
 	}
@@ -251,5 +251,5 @@ func (a attempt) ended(err error) {
 		event.Kind = formation.EvRedirect
 		event.Endpoint = refusal.Text
 	}
-	a.f.step(event)
+	a.finder.step(event)
 }

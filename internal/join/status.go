@@ -25,7 +25,7 @@ func (f *Finder) Status(out *api.NodeStatus) {
 }
 
 func (f *Finder) requestStatus() *api.PendingJoin {
-	target := f.m.Now().Target
+	target := f.manager.Now().Target
 	if target == nil {
 		return nil
 	}

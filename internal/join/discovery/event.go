@@ -55,6 +55,9 @@ type Event struct {
 	AddFlag string // for EventUnknownKey: the flag that adds the machine, if it is safe to paste
 }
 
+// warningPause is the least time between two warnings of one kind.
+const warningPause = time.Minute
+
 // warning merges the events of one kind, so that a flood causes no work for the caller.
 type warning struct {
 	latest     Event
@@ -77,7 +80,7 @@ func (x *Exchange) warn(e Event) {
 func (x *Exchange) flush(w *warning) {
 	if w.latest.Count > 0 && !x.now.Before(w.quietUntil) {
 		x.out.Events = append(x.out.Events, w.latest)
-		*w = warning{quietUntil: x.now.Add(time.Minute)}
+		*w = warning{quietUntil: x.now.Add(warningPause)}
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 const (
 	// peerLife is how long a beacon or a proof counts: six periods, so that lost datagrams do no harm.
 	peerLife = 90 * time.Second
-	// reproveAfter leaves two beacons to renew a proof before it expires.
+	// reproveAfter is the age at which a proof is renewed. Two more beacons arrive before it expires.
 	reproveAfter = 60 * time.Second
 
 	maxStrangers = 256
@@ -159,7 +159,8 @@ func (x *Exchange) trackMoves(old, member *peer) {
 	}
 
 	back := slices.ContainsFunc(member.moves, func(m move) bool { return m.from == to })
-	if back && member.moves[len(member.moves)-1].back {
+	backTwice := back && member.moves[len(member.moves)-1].back
+	if backTwice {
 		id := member.summary.Node
 		x.warn(Event{Kind: EventPeerCloned, Summary: member.summary, ID: id, Key: member.key, From: member.from})
 	}

@@ -1,6 +1,7 @@
 // Package formation decides which fleet a machine joins, and when the machine changes its mode.
 //
 // A solitary machine collects proven summaries from beacons and seeds (seeds.go), and picks the best (choose.go).
+// Of two fleets that meet, the one that yields asks to join the other (encounter.go).
 // It then keeps a join request open, and follows its target until a leader decides (request.go, target.go).
 // A pin limits that choice (pin.go). A member only warns about other fleets, unless its own has split (foreign.go,
 // merge.go). Every change of mode is a row of one table (mode.go, move.go).

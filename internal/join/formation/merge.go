@@ -6,8 +6,11 @@ import (
 	"time"
 )
 
+// A fleet is split if its machines have ended up in two fleets. The newer one then merges into the older one.
+//
 // A witness is a voter of this fleet that was heard in an older fleet. That alone proves no split: after
 // pacectl leave --force, or with a disk that was rolled back, a voter joins any stranger's fleet.
+// So the leader asks the witness, and merges only if CheckMerge accepts the answer.
 
 // addWitness keeps one summary for each voter, so a voter in a stranger's fleet cannot hide a real split.
 func (m *Machine) addWitness(f Fleet) {

@@ -44,7 +44,8 @@ func (m *Machine) requesting() bool {
 
 // keepRequesting keeps the join request open, or gives it up.
 func (m *Machine) keepRequesting() {
-	switch target := m.own.Target; {
+	target := m.own.Target
+	switch {
 	case target == nil:
 		m.move(RequestCancelled, Action{})
 	case !m.pin.Allows(target.FleetID, target.Keys...):

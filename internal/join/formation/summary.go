@@ -110,7 +110,8 @@ func (m *Machine) meet(seen Fleet) {
 	m.pinNextLeader(seen)
 	m.remember(seen)
 
-	switch outcome := m.classify(seen); {
+	outcome := m.classify(seen)
+	switch {
 	case outcome == PinnedElsewhere:
 		m.checkPin(seen)
 	case m.isImpostor(seen) && !m.request.probes(seen.dialed): // For a probe, trackTarget checks the pin.

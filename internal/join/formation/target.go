@@ -79,7 +79,8 @@ func (m *Machine) trackTarget(seen Fleet) {
 		m.request.probe = nil
 	}
 
-	switch target := m.own.Target; {
+	target := m.own.Target
+	switch {
 	case finished.redirect:
 		m.followRedirect(seen)
 	case finished.chain != nil || slices.Contains(target.Keys, seen.SpeakerKey):

@@ -64,6 +64,7 @@ func (i *Invite) Encode() string {
 		b.AddUint16(uint16(len(field)))
 		b.AddBytes(field)
 	}
+
 	id, _ := hex.DecodeString(i.Fleet) // Parse refuses the result of an invalid id.
 	b.AddBytes(id)
 	b.AddBytes(i.Secret[:])
@@ -73,6 +74,7 @@ func (i *Invite) Encode() string {
 		addField([]byte(v.Endpoint))
 	}
 	addField(i.Trust)
+
 	body := b.BytesOrPanic()
 	return prefix + base64.RawURLEncoding.EncodeToString(append(body, checksum(body)...))
 }
@@ -87,34 +89,42 @@ func Parse(text string) (*Invite, error) {
 	text = strings.TrimPrefix(text, "\ufeff")
 	text = strings.TrimPrefix(strings.Join(strings.Fields(text), ""), "PACE_JOIN=")
 	text, ok := strings.CutPrefix(text, prefix)
+
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(text)
 	end := len(raw) - checksumSize
 	if !ok || err != nil || end < 0 || !bytes.Equal(raw[end:], checksum(raw[:end])) {
 		return nil, ErrInvalid
 	}
-	var (
-		i     Invite
-		id    [16]byte
-		count uint8
-		field cryptobyte.String
-	)
-	s := cryptobyte.String(raw[:end])
-	if !s.CopyBytes(id[:]) || !s.CopyBytes(i.Secret[:]) || !s.ReadUint8(&count) || count < 1 || count > MaxVoters {
+	return decode(raw[:end])
+}
+
+// decode reads the bytes before the checksum.
+func decode(body cryptobyte.String) (*Invite, error) {
+	var invite Invite
+	var fleetID [16]byte
+	var count uint8
+	complete := body.CopyBytes(fleetID[:]) && body.CopyBytes(invite.Secret[:]) && body.ReadUint8(&count)
+	if !complete || count < 1 || count > MaxVoters {
 		return nil, ErrInvalid
 	}
+	invite.Fleet = identity.NewID(fleetID)
+
 	for range count {
 		var key identity.PublicKey
-		if !s.CopyBytes(key[:]) || !s.ReadUint16LengthPrefixed(&field) ||
-			key.Check() != nil || !wire.ValidEndpoint(string(field)) {
+		var endpoint cryptobyte.String
+		complete = body.CopyBytes(key[:]) && body.ReadUint16LengthPrefixed(&endpoint)
+		if !complete || key.Check() != nil || !wire.ValidEndpoint(string(endpoint)) {
 			return nil, ErrInvalid
 		}
-		i.Voters = append(i.Voters, Voter{Key: key, Endpoint: string(field)})
+		invite.Voters = append(invite.Voters, Voter{Key: key, Endpoint: string(endpoint)})
 	}
-	if !s.ReadUint16LengthPrefixed(&field) || !s.Empty() {
+
+	var trust cryptobyte.String
+	if !body.ReadUint16LengthPrefixed(&trust) || !body.Empty() {
 		return nil, ErrInvalid
 	}
-	i.Fleet, i.Trust = identity.NewID(id), field
-	return &i, nil
+	invite.Trust = trust
+	return &invite, nil
 }
 
 // pattern matches from the length at which the secret begins, so that a host name such as pace1-web stays readable.
@@ -145,6 +155,7 @@ func (i *Invite) Check(rec statedir.Record, fleetID string) error {
 	if !rec.Established || rec.FleetID == i.Fleet {
 		return nil
 	}
+
 	hint := "leave that fleet first: pacectl leave"
 	if rec.Mode == formation.Solitary.String() {
 		hint = "to discard that fleet, stop the node and run: pace-node --reset-identity"
@@ -170,6 +181,7 @@ func Load(stateDir string) (*Invite, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	i, err := Parse(string(text))
 	if err != nil {
 		return nil, fmt.Errorf("%s is damaged; delete it, then run pacectl join again", path)
