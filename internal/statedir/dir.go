@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"pace-node/internal/identity"
+	"pace-node/internal/join/formation"
 )
 
 // Names inside the state directory.
@@ -208,7 +209,7 @@ func (d *Dir) createIdentity(firstStart FirstStart) (Record, identity.PrivateKey
 	firstStart.Entropy(fleetID[:])
 	record := Record{
 		Format: RecordFormat, NodeID: key.Public().MachineID(), PublicKey: key.Public().String(),
-		Mode: "solitary", Created: CreationTime(firstStart.Now),
+		Mode: formation.Solitary.String(), Created: CreationTime(firstStart.Now),
 	}
 	record.FleetID, record.FleetSecret = identity.NewFleet(fleetID)
 	return record, key, d.save(record)

@@ -82,9 +82,9 @@ func (r *Record) validate() error {
 	check("format", r.Format == RecordFormat)
 	check("node_id", identity.ValidGeneratedID(r.NodeID))
 	check("public_key", validKey(r.PublicKey))
-	check("mode", slices.Contains([]string{"solitary", "pending", "learner", "voter"}, r.Mode))
+	check("mode", slices.Contains(formation.ModeNames, r.Mode))
 	check("cluster", identity.ValidGeneratedID(r.FleetID))
-	check("target", (r.Target != nil) == (r.Mode == "pending"))
+	check("target", (r.Target != nil) == (r.Mode == formation.Pending.String()))
 	check("rejections", all(r.Rejections, func(rejection Rejection) bool {
 		return validFleetID(rejection.FleetID) && rejection.LeftSeconds >= 0
 	}))
@@ -103,7 +103,7 @@ func (r *Record) validate() error {
 		check("joined.roster", len(joined.Roster) == 0 || json.Valid(joined.Roster))
 	}
 	if r.Recovery != nil {
-		check("recovery", r.Mode == "voter" && r.Recovery.Epoch > 0)
+		check("recovery", r.Mode == formation.Voter.String() && r.Recovery.Epoch > 0)
 		check("recovery.from", slices.Contains([]string{FromLearner, FromVoter, FromBackup}, r.Recovery.From))
 	}
 	if len(r.Order) > 0 || r.OldFleetID != "" {

@@ -89,20 +89,20 @@ func checkPath(path string, want kind) error {
 
 // openLock opens and locks a file, or returns ErrInUse. The lock ends with the process.
 func openLock(path string) (*os.File, error) {
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|unix.O_NOFOLLOW|unix.O_NONBLOCK, fileMode)
+	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|unix.O_NOFOLLOW|unix.O_NONBLOCK, fileMode)
 	if err != nil {
 		return nil, err
 	}
 
-	err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	err = unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	if err == nil {
-		err = f.Chmod(fileMode)
+		err = file.Chmod(fileMode)
 	}
 	if err == nil {
-		return f, nil
+		return file, nil
 	}
 
-	f.Close()
+	file.Close()
 	if errors.Is(err, unix.EWOULDBLOCK) {
 		return nil, ErrInUse
 	}

@@ -202,19 +202,19 @@ func readACL(path string, skipFlags uint8) (acl, error) {
 
 // openLock opens and locks a file, or returns ErrInUse. The lock ends with the process.
 func openLock(path string) (*os.File, error) {
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, fileMode)
+	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, fileMode)
 	if err != nil {
 		return nil, err
 	}
 
 	// Others cannot read a locked range, so lock a byte far beyond the pid.
 	const flags = windows.LOCKFILE_EXCLUSIVE_LOCK | windows.LOCKFILE_FAIL_IMMEDIATELY
-	err = windows.LockFileEx(windows.Handle(f.Fd()), flags, 0, 1, 0, &windows.Overlapped{Offset: 1 << 30})
+	err = windows.LockFileEx(windows.Handle(file.Fd()), flags, 0, 1, 0, &windows.Overlapped{Offset: 1 << 30})
 	if err == nil {
-		return f, nil
+		return file, nil
 	}
 
-	f.Close()
+	file.Close()
 	if errors.Is(err, windows.ERROR_LOCK_VIOLATION) || errors.Is(err, windows.ERROR_IO_PENDING) {
 		return nil, ErrInUse
 	}

@@ -318,7 +318,8 @@ func (d *Datagrams) Send(to netip.AddrPort, local netip.Addr, b []byte) (err err
 
 // write sends a datagram. The source address and the interface index are optional.
 func (d *Datagrams) write(from netip.Addr, index int, to netip.AddrPort, b []byte) (err error) {
-	switch conn := d.replySocket(from); {
+	conn := d.replySocket(from)
+	switch {
 	case conn == nil:
 		err = fmt.Errorf("no reply socket is open at %s", from)
 	case d.perAddress || d.rules.Loopback || !from.IsValid():

@@ -163,7 +163,8 @@ func chooseInterfaces(links []link, rules InterfaceRules, defaultLink string) (c
 			choice := InterfaceChoice{Name: link.Name, Index: link.Index, Addr: addr.prefix}
 			choice.Reachable = dialable && link.onLAN() && rules.allows(link.Name)
 
-			switch reason := rules.skipReason(link, addr.prefix); {
+			reason := rules.skipReason(link, addr.prefix)
+			switch {
 			case reason != "":
 				choice.skip(reason)
 			case usedSubnets[addr.prefix.Masked()]:

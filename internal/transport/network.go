@@ -89,7 +89,8 @@ func (s SystemNetwork) Addresses() []netip.Addr {
 	var v4, v6 []netip.Addr
 	for _, choice := range choices {
 		forContainers := IsVirtual(choice.Name) && !choice.Used
-		switch addr := choice.Addr.Addr(); {
+		addr := choice.Addr.Addr()
+		switch {
 		case choice.Skip == SkipDown || forContainers || !addr.IsGlobalUnicast():
 		case addr.Is4():
 			v4 = append(v4, addr)
