@@ -8,38 +8,47 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/wire"
 )
 
 const (
 	runDoctor = "sudo pacectl doctor"
 	install   = "sudo pace-node --install-service"
-	syncClock = "sudo timedatectl set-ntp true"
 
 	maxClockSkew = 30 * time.Second
 )
+
+// topic lists the node's own health checks that belong to one check.
+type topic []*conditions.Condition
 
 // checks lists the checks of this machine.
 var checks = []struct {
 	name       string
 	run        func(*facts) findings // returns nothing if the check does not apply
-	conditions []string              // the node's health checks on this topic; "fleet" gets all others
+	conditions topic                 // "fleet" gets those that no check lists
 }{
 	{name: "node", run: checkNode},
-	{name: "state-directory", run: checkState, conditions: []string{"state-dir-lost", "formation-move-refused"}},
-	{name: "disk", run: checkDisk, conditions: []string{"state-dir-nearly-full", "consensus-store-unwritable"}},
-	{name: "ports", run: checkPorts, conditions: []string{"admin-endpoint-off"}},
-	{name: "interfaces", run: checkInterfaces, conditions: []string{"discovery-no-interface", "beacons-failing"}},
-	{name: "discovery", run: checkDiscovery, conditions: []string{"nobody-heard", "peers-never-authenticated"}},
+	{name: "state-directory", run: checkState, conditions: topic{
+		conditions.StateDirLost, conditions.FormationMoveRefused,
+	}},
+	{name: "disk", run: checkDisk, conditions: topic{
+		conditions.StateDirNearlyFull, conditions.ConsensusStoreUnwritable,
+	}},
+	{name: "ports", run: checkPorts, conditions: topic{conditions.AdminEndpointOff}},
+	{name: "interfaces", run: checkInterfaces, conditions: topic{
+		conditions.DiscoveryNoInterface, conditions.BeaconsFailing,
+	}},
+	{name: "discovery", run: checkDiscovery, conditions: topic{
+		conditions.NobodyHeard, conditions.PeersNeverAuthenticated,
+	}},
 	{name: "firewall", run: checkFirewall},
-	{name: "clock", run: checkClock, conditions: []string{"clock-skewed"}},
-	{name: "seeds", run: checkSeeds, conditions: []string{"seed-failing"}},
+	{name: "clock", run: checkClock, conditions: topic{conditions.ClockSkewed}},
+	{name: "seeds", run: checkSeeds, conditions: topic{conditions.SeedFailing}},
 	{name: "nat", run: checkNAT},
-	{
-		name:       "voters",
-		run:        checkVoters,
-		conditions: []string{"single-voter-fleet", "two-voter-fleet", "promotion-stalled", "fleet-unreachable"},
-	},
+	{name: "voters", run: checkVoters, conditions: topic{
+		conditions.SingleVoterFleet, conditions.TwoVoterFleet, conditions.PromotionStalled, conditions.FleetUnreachable,
+	}},
 	{name: "fleet", run: checkFleet},
 }
 
@@ -82,7 +91,7 @@ func checkDisk(f *facts) findings {
 	case disk.Size == 0:
 		return found(unknown, "Cannot measure the free disk space", "")
 	case disk.Low(false):
-		return found(problem, "The disk is nearly full: "+free, "df -h {folder}", f.stateDir)
+		return found(problem, "The disk is nearly full: "+free, api.ShowDisk, f.stateDir)
 	}
 	return passed("The disk has enough space: " + free)
 }
@@ -92,7 +101,7 @@ func checkPorts(f *facts) (all findings) {
 		if p.err != nil {
 			detail := fmt.Sprintf("%s port %d (%s) is in use or unavailable: %s",
 				strings.ToUpper(p.Proto), p.Port, p.Name, cause(p.err))
-			all = append(all, found(problem, detail, "sudo ss -ltunp sport = :{port}", p.PortText())...)
+			all = append(all, found(problem, detail, api.ShowPort, p.PortText())...)
 		}
 	}
 
@@ -105,7 +114,7 @@ func checkPorts(f *facts) (all findings) {
 // checkClock blames this machine only if at least half of its sessions disagree with it.
 func checkClock(f *facts) findings {
 	if f.now.Unix() < int64(wire.EarliestCreated) {
-		return found(problem, "The date is wrong: "+f.now.UTC().Format(time.DateOnly), syncClock)
+		return found(problem, "The date is wrong: "+f.now.UTC().Format(time.DateOnly), api.SyncClock)
 	}
 
 	differing := 0
@@ -127,7 +136,7 @@ func compareClock(other string, ahead time.Duration) findings {
 		return passed("The clocks agree")
 	}
 	detail := fmt.Sprintf("The clocks of this machine and %s differ by %s", other, ahead.Abs().Round(time.Second))
-	return found(warning, detail, syncClock)
+	return found(warning, detail, api.SyncClock)
 }
 
 func checkVoters(f *facts) findings {
@@ -147,7 +156,8 @@ func checkVoters(f *facts) findings {
 }
 
 func checkFleet(f *facts) findings {
-	switch join := f.node.Joining; {
+	join := f.node.Joining
+	switch {
 	case !f.running():
 		return nil
 	case join != nil && join.LeaderName != "":

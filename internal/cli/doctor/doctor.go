@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/cli/local"
 )
 
@@ -87,23 +88,32 @@ func examine(f *facts) api.DoctorReport {
 // checkFor returns the name of the check under which one of the node's health checks is shown.
 func checkFor(c api.ConditionStatus) string {
 	for _, check := range checks {
-		if slices.Contains(check.conditions, c.ID) {
-			return check.name
+		for _, condition := range check.conditions {
+			if condition.Is(c) {
+				return check.name
+			}
 		}
 	}
 	return "fleet"
 }
 
+// verdicts has the usual verdict for each severity of a health check.
+var verdicts = map[string]string{
+	conditions.Notice.String():  notice,
+	conditions.Warning.String(): warning,
+	conditions.Alert.String():   problem,
+}
+
 // fromCondition adapts a health check for somebody who is looking for a fault.
 func fromCondition(c api.ConditionStatus) findings {
-	verdict := map[string]string{"notice": notice, "warning": warning, "alert": problem}[c.Severity]
+	verdict := verdicts[c.Severity]
 	switch {
-	case c.ID == "nobody-heard":
+	case conditions.NobodyHeard.Is(c):
 		c.Remedy = "On the other machine: " + runDoctor
 		c.Detail += ". Across a router, start the node with --fleet-seed=HOST"
 	case c.Remedy == api.Command(runDoctor): // The user is already running it.
 		c.Remedy = ""
-	case c.ID == "join-failing", c.ID == "seed-failing", c.ID == "state-dir-nearly-full":
+	case conditions.JoinFailing.Is(c), conditions.SeedFailing.Is(c), conditions.StateDirNearlyFull.Is(c):
 		verdict = problem
 	}
 	return found(cmp.Or(verdict, unknown), c.Detail, c.Remedy)

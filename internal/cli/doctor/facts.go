@@ -16,6 +16,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/cli/local"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
@@ -57,9 +58,7 @@ type port struct {
 func (f *facts) running() bool { return f.nodeErr == nil }
 func (f *facts) alone() bool   { return f.node.Mode == formation.Solitary.String() }
 
-func (f *facts) raised(id string) bool {
-	return slices.ContainsFunc(f.node.Conditions, func(c api.ConditionStatus) bool { return c.ID == id })
-}
+func (f *facts) raised(condition *conditions.Condition) bool { return condition.In(f.node.Conditions) }
 
 // onLoopback reports whether the node runs with --discovery-loopback.
 func (f *facts) onLoopback() bool {
@@ -71,7 +70,8 @@ func (f *facts) onLoopback() bool {
 func collect(ctx context.Context, m *local.Machine) *facts {
 	f := &facts{now: time.Now(), stateDir: m.Config.StateDir}
 	node := client.Local(m.AdminPaths()...)
-	if f.node, f.nodeErr = api.GetNode.Call(ctx, node, api.None{}); f.running() {
+	f.node, f.nodeErr = api.GetNode.Call(ctx, node, api.None{})
+	if f.running() {
 		f.network, _ = api.GetFacts.Call(ctx, node, api.None{}) // The checks accept missing facts.
 		f.interfaces, f.route, _ = transport.CurrentInterfaces(transport.InterfaceRules{})
 	} else {
@@ -111,9 +111,9 @@ func (f *facts) collectPorts(ctx context.Context, surfaces []config.Surface) {
 		config.SurfaceReply:  f.node.Discovery.Answering,
 	}
 
-	for _, s := range surfaces {
-		p := port{Surface: s}
-		if address, err := netip.ParseAddrPort(actual[s.Name]); err == nil {
+	for _, surface := range surfaces {
+		p := port{Surface: surface}
+		if address, err := netip.ParseAddrPort(actual[surface.Name]); err == nil {
 			p.Port = address.Port()
 		}
 		if p.Port == 0 {
@@ -122,7 +122,7 @@ func (f *facts) collectPorts(ctx context.Context, surfaces []config.Surface) {
 
 		// A node that this account may not talk to still holds its ports.
 		if !f.running() && !errors.Is(f.nodeErr, fs.ErrPermission) {
-			p.err = tryListen(ctx, s)
+			p.err = tryListen(ctx, surface)
 		}
 		f.ports = append(f.ports, p)
 	}

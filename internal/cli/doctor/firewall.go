@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
 )
@@ -152,7 +153,7 @@ func droppingChain(ruleset string) []string {
 
 func checkFirewall(f *facts) findings {
 	kind := f.firewall.kind
-	blocked := f.raised("peers-never-authenticated")
+	blocked := f.raised(conditions.PeersNeverAuthenticated)
 	switch {
 	case kind == noFirewall && f.firewallHidden:
 		return found(unknown, "Only root can check the firewall", runDoctor)
@@ -164,7 +165,7 @@ func checkFirewall(f *facts) findings {
 
 	// Without a symptom, the firewall may well have a rule that this check does not understand.
 	verdict := notice
-	if blocked || f.raised("nobody-heard") {
+	if blocked || f.raised(conditions.NobodyHeard) {
 		verdict = warning
 	}
 

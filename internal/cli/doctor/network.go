@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"pace-node/internal/api"
 	"pace-node/internal/transport"
 )
 
@@ -19,7 +20,8 @@ func checkInterfaces(f *facts) findings {
 		}
 	}
 
-	switch names := strings.Join(used, ", "); {
+	names := strings.Join(used, ", ")
+	switch {
 	case !f.running():
 		return nil
 	case len(used) == 0 || f.onLoopback():
@@ -54,7 +56,7 @@ func checkSeeds(f *facts) findings {
 	case !f.running():
 		return nil
 	case f.srvErr != nil:
-		return found(notice, "Cannot look up seeds in DNS: "+f.srvErr.Error(), install+" --fleet-seed=HOST")
+		return found(notice, "Cannot look up seeds in DNS: "+f.srvErr.Error(), api.SetSeed)
 	}
 	return passed("No seed keeps this machine from joining")
 }

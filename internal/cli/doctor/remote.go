@@ -186,7 +186,8 @@ func (r *remote) checkConsensus(ctx context.Context) findings {
 
 func (r *remote) checkFleet() findings {
 	const statusThere = "On {host}: pacectl status"
-	switch ownFleet, _, _ := strings.Cut(r.local.FleetID, "@"); {
+	ownFleet, _, _ := strings.Cut(r.local.FleetID, "@")
+	switch {
 	case r.summary.State == wire.StatePending:
 		return found(notice, "The machine is trying to join a fleet", statusThere, r.host)
 	case r.summary.Leader.ID == "":
