@@ -5,6 +5,7 @@ import (
 	"net"
 	"strconv"
 
+	"pace-node/internal/fleet"
 	"pace-node/internal/provision/queue"
 	"pace-node/internal/rollout/plan"
 	"pace-node/internal/wire"
@@ -170,7 +171,7 @@ type MemberStatus struct {
 	Key          string            `json:"key"`
 	Name         string            `json:"name,omitempty"`
 	Labels       map[string]string `json:"labels,omitempty"`
-	Role         string            `json:"role"` // voter, learner, voter-pending, leaving
+	Role         fleet.Role        `json:"role"` // voter, learner, voter-pending, leaving
 	Platform     string            `json:"platform,omitempty"`
 	Version      string            `json:"version,omitempty"`
 	Provisioning string            `json:"provisioning,omitempty"`
@@ -211,7 +212,7 @@ type Setting struct {
 	Default bool   `json:"default,omitempty"` // nobody has set it
 }
 
-// FleetStatus describes the fleet. It answers Status "cluster" and "overview".
+// FleetStatus describes the fleet. It answers GetFleet and GetOverview.
 type FleetStatus struct {
 	V          int               `json:"v"`
 	FleetID    string            `json:"cluster"`
@@ -223,7 +224,7 @@ type FleetStatus struct {
 	PreApprove []PreApproved     `json:"pre_approved"`
 	Settings   []Setting         `json:"settings"`
 	Conditions []ConditionStatus `json:"conditions"`        // worst first
-	Waiting    []JoinRequest     `json:"waiting,omitempty"` // join requests; in Status "overview" on voters
+	Waiting    []JoinRequest     `json:"waiting,omitempty"` // join requests; from GetOverview on voters
 	Joining    *PendingJoin      `json:"asks,omitempty"`    // this machine's own join request; in pacectl status
 	// Rollout is absent if no bundle was pushed.
 	Rollout *Rollout `json:"rollout,omitempty"`
@@ -245,7 +246,7 @@ type ConditionStatus struct {
 	SinceMS  int64  `json:"since_ms"`
 }
 
-// RecoverPreview says what a recovery on this machine would do. It answers Status "recover".
+// RecoverPreview says what a recovery on this machine would do. It answers PreviewRecovery.
 type RecoverPreview struct {
 	V       int            `json:"v"`
 	FleetID string         `json:"cluster"`
@@ -256,7 +257,7 @@ type RecoverPreview struct {
 	Lost    []string       `json:"lost"`    // what may be lost, in sentences
 }
 
-// BackupPart is one part of the fleet's state. It answers Status "backup".
+// BackupPart is one part of the fleet's state. It answers GetBackupPart.
 type BackupPart struct {
 	V        int    `json:"v"`
 	FleetID  string `json:"cluster"`
@@ -291,7 +292,7 @@ type DiscoveryStatus struct {
 	OffReason  string            `json:"said,omitempty"` // why it is off
 }
 
-// NodeStatus is the answer of Status "node".
+// NodeStatus is the answer of GetNode.
 type NodeStatus struct {
 	V         int          `json:"v"`
 	Version   string       `json:"version"`
@@ -317,7 +318,7 @@ type NodeStatus struct {
 	Conditions []ConditionStatus `json:"conditions"`
 }
 
-// NodeFacts is what the node has seen of its network. It answers Status "doctor".
+// NodeFacts is what the node has seen of its network. It answers GetFacts.
 type NodeFacts struct {
 	V            int            `json:"v"`
 	BeaconsSent  uint64         `json:"beacons_sent"`
@@ -379,7 +380,7 @@ type PeersStatus struct {
 	Sessions     int  `json:"sessions"`
 }
 
-// ConditionList is the answer of Status "conditions".
+// ConditionList is the answer of GetConditions.
 type ConditionList struct {
 	V          int               `json:"v"`
 	View       View              `json:"view"`
@@ -398,7 +399,7 @@ type AuditEntry struct {
 	Name     string `json:"name,omitempty"`    // the affected machine's current name
 }
 
-// AuditList is the answer of Status "audit", oldest first.
+// AuditList is the answer of GetAudit, oldest first.
 type AuditList struct {
 	V       int          `json:"v"`
 	View    View         `json:"view"`
@@ -422,7 +423,7 @@ type QueueEntry struct {
 	Again         bool         `json:"again,omitempty"` // another run follows the current one
 }
 
-// QueueList is the answer of Queue list.
+// QueueList is the answer of ListQueue.
 type QueueList struct {
 	V       int          `json:"v"`
 	View    View         `json:"view"`
@@ -449,7 +450,7 @@ type QueueOutcome struct {
 	Error   string `json:"error,omitempty"`
 }
 
-// QueueShow is one machine's provisioning history. It answers Queue show.
+// QueueShow is one machine's provisioning history. It answers ShowQueue.
 type QueueShow struct {
 	V        int            `json:"v"`
 	View     View           `json:"view"`
@@ -461,7 +462,7 @@ type QueueShow struct {
 	Output   string         `json:"output,omitempty"` // the end of what the latest bundle's apply printed
 }
 
-// HelperRun is the input and the redacted output of a dry run. It answers Queue run-helper.
+// HelperRun is the input and the redacted output of a dry run. It answers TryHelper.
 type HelperRun struct {
 	V      int             `json:"v"`
 	Input  json.RawMessage `json:"input"`
@@ -477,7 +478,7 @@ type MemberShow struct {
 	Queue  *QueueShow   `json:"queue,omitempty"` // a learner has this only for itself
 }
 
-// StaleList lists machines that have been offline for a while. It answers Status "stale" on the leader.
+// StaleList lists machines that have been offline for a while. It answers ListStale.
 type StaleList struct {
 	V          int           `json:"v"`
 	View       View          `json:"view"`
@@ -489,12 +490,12 @@ type StaleList struct {
 
 // StaleMember is an offline machine.
 type StaleMember struct {
-	ID           string `json:"id"`
-	Name         string `json:"name,omitempty"`
-	Role         string `json:"role"` // voter, learner, voter-pending, leaving
-	Key          string `json:"key"`
-	SilentMS     int64  `json:"silent_ms"`               // offline for at least this long
-	NeverArrived bool   `json:"never_arrived,omitempty"` // it has not connected since its approval
+	ID           string     `json:"id"`
+	Name         string     `json:"name,omitempty"`
+	Role         fleet.Role `json:"role"` // voter, learner, voter-pending, leaving
+	Key          string     `json:"key"`
+	SilentMS     int64      `json:"silent_ms"`               // offline for at least this long
+	NeverArrived bool       `json:"never_arrived,omitempty"` // it has not connected since its approval
 }
 
 // MemberList is what pacectl machines prints.

@@ -10,6 +10,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/config"
+	fleetstate "pace-node/internal/fleet"
 )
 
 type member = api.MemberStatus
@@ -104,7 +105,7 @@ func (f *fleet) matching(word string) []member {
 			return slices.Contains(labels(m), word)
 		}
 		inState := word == m.Status || word == m.Configuration.String()
-		return inState || word == m.Role || strings.Contains(m.Name, word)
+		return inState || word == string(m.Role) || strings.Contains(m.Name, word)
 	})
 }
 
@@ -130,12 +131,12 @@ func (f *fleet) arg(m member) string {
 
 func (f *fleet) role(m member) string {
 	if f.Leader != nil && f.Leader.ID == m.ID {
-		return m.Role + ", leader"
+		return string(m.Role) + ", leader"
 	}
-	if m.Role == "voter-pending" {
+	if m.Role == fleetstate.RoleVoterPending {
 		return "becoming a voter"
 	}
-	return m.Role
+	return string(m.Role)
 }
 
 func labels(m member) []string {

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/wire"
 )
 
@@ -119,7 +120,7 @@ func (f *fleet) checkVoterAddress(id, address string) error {
 	}
 
 	for _, m := range f.Members {
-		otherVoter := m.Role != "learner" && m.ID != id
+		otherVoter := m.Role != fleetstate.RoleLearner && m.ID != id
 		if m.Endpoints.Fleet == address || (otherVoter && m.Endpoints.Raft == address) {
 			return usageError(hint, "%s already uses %s", f.name(m), address)
 		}
@@ -174,7 +175,7 @@ func (a *app) removeNamed(f *fleet, machine string, yes bool) error {
 }
 
 func (a *app) removeOffline(f *fleet, offlineFor string, yes bool) error {
-	isLearner := func(m member) bool { return m.Role == "learner" }
+	isLearner := func(m member) bool { return m.Role == fleetstate.RoleLearner }
 	learners, err := a.offlineFor(filter(f.Members, isLearner), offlineFor)
 	if err != nil {
 		return err

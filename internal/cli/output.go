@@ -177,7 +177,8 @@ func (a *app) hint(advice string) string {
 
 // duration rounds milliseconds down to one unit: "3 days".
 func duration(ms int64) string {
-	switch d := time.Duration(max(ms, 0)) * time.Millisecond; {
+	d := time.Duration(max(ms, 0)) * time.Millisecond
+	switch {
 	case d < time.Minute:
 		return count(int(d.Seconds()), "second")
 	case d < time.Hour:

@@ -11,6 +11,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
 	"pace-node/internal/config"
+	fleetstate "pace-node/internal/fleet"
+	"pace-node/internal/join/formation"
 	"pace-node/internal/wire"
 )
 
@@ -73,7 +75,8 @@ func (a *app) dialLeader(ctx context.Context, request api.Request, endpoint stri
 func (a *app) refuseLearner(request api.Request) error {
 	node, err := fetch(a, api.GetNode)
 	local := a.machine.Config.Scheduler == ""
-	if err != nil || !local || request.Verb == wire.VerbMemberOp || node.Mode != "learner" || node.Leader == nil {
+	localLearner := err == nil && local && node.Mode == formation.Learner.String()
+	if !localLearner || request.Verb == wire.VerbMemberOp || node.Leader == nil {
 		return nil
 	}
 	return refusal(wire.CodeRefusedByRule.String(), "Run it on "+node.Leader.Name+".",
@@ -102,7 +105,7 @@ func (a *app) dial(ctx context.Context, endpoint string) (api.Caller, error) {
 		if err := checkFleet(ctx, send, name, own.FleetID); err != nil {
 			return nil, err
 		}
-		if member.Role == "learner" {
+		if member.Role == fleetstate.RoleLearner {
 			return client.Learner(send, own.Leader), nil
 		}
 		return send, nil

@@ -15,6 +15,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/config"
+	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/version"
 )
 
@@ -301,7 +302,7 @@ func (a *app) printFleetStatus() error {
 
 	for i, m := range status.Members {
 		status.Members[i].PromoteCommand = "" // Never offer a command that the other machine wrote.
-		if m.Role == "learner" && m.RaftEndpoint() != "" {
+		if m.Role == fleetstate.RoleLearner && m.RaftEndpoint() != "" {
 			status.Members[i].PromoteCommand = a.flagCommand("cluster-admit", m.ID+"="+m.RaftEndpoint()+"@"+m.Key)
 		}
 	}
@@ -349,7 +350,7 @@ func memberLines(t *text, m member) {
 	}
 
 	state, _, _ := strings.Cut(m.Provisioning, ":")
-	columns := words(m.ID, m.Name, m.Role, m.Platform, m.Version, state, m.Endpoints.Fleet, m.RaftEndpoint())
+	columns := words(m.ID, m.Name, string(m.Role), m.Platform, m.Version, state, m.Endpoints.Fleet, m.RaftEndpoint())
 	t.line("%s %s", columns, seen)
 	if len(m.Labels) > 0 {
 		t.line("labels %s", words(labels(m)...))

@@ -3,13 +3,14 @@ package cli
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/rollout/plan"
 )
@@ -103,7 +104,8 @@ func (a *app) printStatus(t *text, f *fleet) {
 		t.line("  %d of %d machines are up to date: %s", current, len(f.Members), a.hint("pacectl rollout"))
 	}
 
-	switch offline := f.inState(api.Offline); {
+	offline := f.inState(api.Offline)
+	switch {
 	case len(f.Members) > 1 && len(f.Members) <= smallFleet:
 		t.line("")
 		f.table(t, f.Members)
@@ -120,9 +122,7 @@ func (f *fleet) inState(state string) []member {
 
 func (f *fleet) leaderless() bool { return f.Leader == nil || f.View.LeaderSilentMS > 0 }
 
-func joinFails(conditions []api.ConditionStatus) bool {
-	return slices.ContainsFunc(conditions, func(c api.ConditionStatus) bool { return c.ID == "join-failing" })
-}
+func joinFails(raised []api.ConditionStatus) bool { return conditions.JoinFailing.In(raised) }
 
 // summary answers "is it working?".
 func (f *fleet) summary(t *text, problems int) {
@@ -198,10 +198,10 @@ func (f *fleet) problems() (problems, notes []problem) {
 	for _, check := range f.Conditions {
 		item := problem{label: severityLabels[check.Severity], what: check.Detail, toFix: check.Remedy}
 		switch {
-		case check.ID == "enrollment-requests-waiting", check.ID == "configuration-failing",
-			check.ID == "provisioning-failing" && len(troubled) > 0:
+		case conditions.EnrollmentRequestsWaiting.Is(check), conditions.ConfigurationFailing.Is(check),
+			conditions.ProvisioningFailing.Is(check) && len(troubled) > 0:
 			// These have lines of their own.
-		case check.Severity == "notice":
+		case check.Severity == conditions.Notice.String():
 			notes = append(notes, item)
 		default:
 			item.what += " (started " + ago(check.SinceMS) + ")"
@@ -210,7 +210,7 @@ func (f *fleet) problems() (problems, notes []problem) {
 	}
 
 	for _, m := range f.inState(api.Offline) {
-		if m.Role == "voter" {
+		if m.Role == fleetstate.RoleVoter {
 			what := "The voter " + f.name(m) + " is offline"
 			toFix := "On " + f.arg(m) + ": pacectl doctor"
 			problems = append(problems, problem{label: yellow("WARNING"), what: what, toFix: toFix})

@@ -73,6 +73,7 @@ func Start(cfg Config) (*Node, error) {
 	if cfg.Failpoint == nil {
 		cfg.Failpoint = func(string) {}
 	}
+
 	n := &Node{backend: &backend.Backend{}, stopped: make(chan struct{})}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	if err := n.start(cfg); err != nil {
@@ -87,11 +88,13 @@ func (n *Node) start(cfg Config) error {
 	if err != nil {
 		return err
 	}
+
 	port, err := env.Listen(cfg.Settings.Listen, "--listen")
 	if err != nil {
 		return err
 	}
 	n.onStop(func() { port.Close() })
+
 	var admin net.Listener
 	if cfg.AdminSocket != "" {
 		if admin, err = socket.Listen(cfg.AdminSocket); err != nil {
@@ -99,6 +102,7 @@ func (n *Node) start(cfg Config) error {
 		}
 		n.onStop(func() { admin.Close() })
 	}
+
 	if err := n.openComponents(cfg, env, port.Addr()); err != nil {
 		return err
 	}
@@ -106,6 +110,7 @@ func (n *Node) start(cfg Config) error {
 	b := n.backend
 	n.onStop(b.StartHTTP())
 	b.LogStart(cfg.AdminSocket)
+
 	for _, run := range []func(context.Context){
 		b.Manager.Run, b.Finder.Run, b.Leader.Run, b.Rollout.Run, b.Provisioner.Run,
 		b.Health.Run, b.Health.WatchDisk, b.KeepAnnouncing, n.forwardChanges,
@@ -121,7 +126,8 @@ func (n *Node) start(cfg Config) error {
 
 // openState locks the state directory, and reads or creates this machine's identity.
 func (n *Node) openState(cfg Config) (env membership.Env, err error) {
-	log, board := cfg.Logger, conditions.NewBoard(cfg.Logger)
+	log := cfg.Logger
+	board := conditions.NewBoard(cfg.Logger)
 	env = membership.Env{
 		Settings: cfg.Settings, Started: time.Now(),
 		Log: log, Limited: limit.NewLog(log), Board: board, Metrics: metrics.New(board, log),
@@ -133,16 +139,20 @@ func (n *Node) openState(cfg Config) (env membership.Env, err error) {
 			return env, err
 		}
 	}
+
 	cfg.State.Failpoint = cfg.Failpoint
 	if env.Dir, err = statedir.Open(cfg.Settings.StateDir, cfg.State); err != nil {
 		return env, err
 	}
 	n.onStop(func() { env.Dir.Close() })
+
 	if cfg.FirstStart.Entropy == nil {
-		cfg.FirstStart.Entropy, cfg.FirstStart.Now = cfg.Entropy, time.Now()
+		cfg.FirstStart.Entropy = cfg.Entropy
+		cfg.FirstStart.Now = time.Now()
 	}
 	record, key, err := env.Dir.Load(cfg.FirstStart)
-	env.ID, env.Key = record.NodeID, key
+	env.ID = record.NodeID
+	env.Key = key
 	return env, err
 }
 
@@ -153,10 +163,12 @@ func (n *Node) openComponents(cfg Config, env membership.Env, listen net.Addr) (
 		return err
 	}
 	n.onStop(b.Manager.Close)
+
 	if b.Finder, err = join.New(n.ctx, b.Manager); err != nil {
 		return err
 	}
 	n.onStop(b.Finder.Close)
+
 	if err := n.openConfiguration(cfg); err != nil {
 		return err
 	}
@@ -176,8 +188,11 @@ func (n *Node) openComponents(cfg Config, env membership.Env, listen net.Addr) (
 
 // openConfiguration creates the components that configure machines.
 func (n *Node) openConfiguration(cfg Config) (err error) {
-	b, dir := n.backend, n.backend.Dir.Path()
-	self, provisioned := fleetAdapter{b}, filepath.Join(dir, statedir.ProvisionedDir)
+	b := n.backend
+	dir := n.backend.Dir.Path()
+	self := fleetAdapter{b}
+	provisioned := filepath.Join(dir, statedir.ProvisionedDir)
+
 	b.Rollout = rollout.New(rollout.Config{
 		Node: self, Dir: filepath.Join(dir, statedir.RolloutDir), Home: bundle.Locate(dir), Runner: cfg.Bundles,
 		Board: b.Board, Logger: b.Log,
@@ -186,8 +201,9 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 			return bundle.Request{Name: self.Name(), Labels: cfg.Settings.Labels, Provisioned: current}
 		},
 	})
+
 	b.Agent, err = agent.Open(agent.Config{
-		Node: self, Dir: provisioned, Always: cfg.Settings.Provision.Mode == "always",
+		Node: self, Dir: provisioned, Always: cfg.Settings.Provision.Mode == config.ProvisionAlways,
 		Component: cfg.Settings.Provision.Component,
 		Name:      self.Name, Labels: cfg.Settings.Labels, Upgradable: b.Rollout.Able, Shutdown: n.shutDown,
 		Metrics: b.Metrics, Logger: b.Log, Failpoint: cfg.Failpoint,
@@ -196,6 +212,7 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 		return err
 	}
 	n.onStop(b.Agent.Close)
+
 	b.Provisioner, err = provision.New(provision.Config{
 		Node: self, Options: cfg.Settings.Provision, Agent: b.Agent, Rollout: b.Rollout,
 		Board: b.Board, Metrics: b.Metrics, Logger: b.Log, Failpoint: cfg.Failpoint,
@@ -223,9 +240,10 @@ func (n *Node) serve(what string, serve func(net.Listener) error, l net.Listener
 
 // shutDown stops the node for the leader, after the answer has had time to leave.
 func (n *Node) shutDown(message string) {
+	const answerTime = 500 * time.Millisecond
 	n.backend.Log.Warn("The leader told this node to shut down. It stays down until you start it",
 		"message", api.Sentence(message))
-	time.AfterFunc(500*time.Millisecond, n.Stop)
+	time.AfterFunc(answerTime, n.Stop)
 }
 
 // Stop stops the node and waits for that. It may be called more than once.

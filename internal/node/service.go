@@ -45,6 +45,7 @@ func (s Service) run(ctx context.Context, h host.Host, logger *slog.Logger) erro
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}
+
 	var hostName func() string
 	if s.Settings.Origins["name"] == config.OriginDefault {
 		hostName = host.Name
@@ -59,6 +60,7 @@ func (s Service) run(ctx context.Context, h host.Host, logger *slog.Logger) erro
 	if err != nil {
 		return err
 	}
+
 	n.notify(ctx, h)
 	n.Stop()
 	return n.Err()
@@ -72,6 +74,7 @@ func (n *Node) notify(ctx context.Context, h host.Host) {
 			b.Log.Warn("Cannot notify the service manager. It may restart this node", "error", err.Error())
 		}
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	context.AfterFunc(n.ctx, cancel)
@@ -81,6 +84,7 @@ func (n *Node) notify(ctx context.Context, h host.Host) {
 		b.Health.Check() // It blocks if the node hangs.
 		return nil
 	}, warn)
+
 	shown := ""
 	for p := range b.Watch(ctx) {
 		if status := p.Mode.String() + " " + p.FleetID; status != shown {

@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/metrics"
+	"pace-node/internal/join/formation"
 	"pace-node/internal/limit"
 )
 
@@ -25,8 +26,8 @@ const (
 
 // HealthFacts is the input of /healthz and /readyz.
 type HealthFacts struct {
-	Alive     bool          // the event loop is running
-	Mode      string        // solitary, pending, learner, voter
+	Alive     bool // the event loop is running
+	Mode      formation.Mode
 	LeaderID  string        // "" if unknown
 	Leader    string        // the leader's host:port
 	SilentFor time.Duration // since a leader was heard; 0 on the leader
@@ -132,13 +133,14 @@ func (h *HTTP) handler() http.Handler {
 }
 
 func (h *HTTP) health(w http.ResponseWriter, r *http.Request) {
-	f := h.cfg.Health()
+	facts := h.cfg.Health()
+	inFleet := facts.Mode == formation.Learner || facts.Mode == formation.Voter
 
 	var problem string
 	switch {
-	case r.URL.Path == "/healthz" && !f.Alive:
+	case r.URL.Path == "/healthz" && !facts.Alive:
 		problem = "the event loop is stuck"
-	case r.URL.Path == "/readyz" && (f.Mode == "learner" || f.Mode == "voter") && f.SilentFor >= silentNotReady:
+	case r.URL.Path == "/readyz" && inFleet && facts.SilentFor >= silentNotReady:
 		problem = "no leader has been heard for 90 s"
 	}
 
@@ -147,7 +149,7 @@ func (h *HTTP) health(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
 	json.NewEncoder(w).Encode(api.Health{
-		V: api.DocumentVersion, Status: cmp.Or(problem, "ok"), Mode: f.Mode,
-		LeaderID: f.LeaderID, Leader: f.Leader, SilentMS: f.SilentFor.Milliseconds(),
+		V: api.DocumentVersion, Status: cmp.Or(problem, "ok"), Mode: facts.Mode.String(),
+		LeaderID: facts.LeaderID, Leader: facts.Leader, SilentMS: facts.SilentFor.Milliseconds(),
 	})
 }

@@ -15,11 +15,13 @@ import (
 
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/metrics"
+	"pace-node/internal/join/formation"
 )
 
 func httpConfig() HTTPConfig {
 	return HTTPConfig{
-		Addr: "127.0.0.1:0", Metrics: metrics.New(nil, nil), Board: conditions.NewBoard(nil), Logger: slog.New(slog.DiscardHandler),
+		Addr: "127.0.0.1:0", Metrics: metrics.New(nil, nil), Board: conditions.NewBoard(nil),
+		Logger: slog.New(slog.DiscardHandler),
 		Page:   http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { io.Copy(io.Discard, r.Body) }),
 		Health: func() HealthFacts { return HealthFacts{Alive: true} },
 		Hosts:  func() []string { return []string{"Web1.test", ""} },
@@ -65,11 +67,11 @@ func TestHTTPHealth(t *testing.T) {
 		facts          HealthFacts
 		healthy, ready int
 	}{
-		{HealthFacts{Alive: true, Mode: "learner", SilentFor: 89 * time.Second}, 200, 200},
-		{HealthFacts{Alive: true, Mode: "learner", SilentFor: 90 * time.Second}, 200, 503},
-		{HealthFacts{Alive: true, Mode: "voter", SilentFor: time.Hour}, 200, 503},
-		{HealthFacts{Alive: true, Mode: "pending", SilentFor: time.Hour}, 200, 200},
-		{HealthFacts{Mode: "solitary"}, 503, 200},
+		{HealthFacts{Alive: true, Mode: formation.Learner, SilentFor: 89 * time.Second}, 200, 200},
+		{HealthFacts{Alive: true, Mode: formation.Learner, SilentFor: 90 * time.Second}, 200, 503},
+		{HealthFacts{Alive: true, Mode: formation.Voter, SilentFor: time.Hour}, 200, 503},
+		{HealthFacts{Alive: true, Mode: formation.Pending, SilentFor: time.Hour}, 200, 200},
+		{HealthFacts{Mode: formation.Solitary}, 503, 200},
 	} {
 		h := &HTTP{cfg: httpConfig()}
 		h.cfg.Health = func() HealthFacts { return c.facts }

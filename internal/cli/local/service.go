@@ -120,7 +120,10 @@ func (m *Machine) Service(ctx context.Context) host.State {
 // NoAnswer returns the error to show when nothing listens on the admin socket.
 func (m *Machine) NoAnswer(ctx context.Context) error {
 	failure := api.Failure{Reason: client.ErrNotRunning.Error()}
-	switch service, err := m.Service(ctx), m.besideSystemNode(); {
+	service := m.Service(ctx)
+	err := m.besideSystemNode()
+
+	switch {
 	case err != nil:
 		failure = api.FailureOf(err)
 	case !service.Installed:

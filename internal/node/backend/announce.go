@@ -29,6 +29,7 @@ func (b *Backend) Announce(ctx context.Context, peer server.Peer, a wire.Announc
 	if !ok {
 		return wire.NewError(wire.CodeNotMember, "", "")
 	}
+
 	term, err := b.Leader.Term(ctx)
 	if err == nil {
 		err = term.Announce(ctx, member.ID, a) // first, because a helper reads the labels
@@ -47,30 +48,35 @@ func (b *Backend) KeepAnnouncing(ctx context.Context) {
 	var last wire.Announce
 	var lastLeader membership.Leader
 	failures := 0
-	for p := range b.Watch(ctx) {
-		a := wire.Announce{
-			Name: p.Name, Labels: b.Settings.Labels, Endpoints: b.AnnouncedEndpoints(p),
+
+	for place := range b.Watch(ctx) {
+		announcement := wire.Announce{
+			Name: place.Name, Labels: b.Settings.Labels, Endpoints: b.AnnouncedEndpoints(place),
 			Platform: version.Platform(), Version: version.Version, Format: fleet.Format,
 			Provisions: b.Provisioner.HasHelper(),
 		}
-		if b.Rollout.HasNews() || p.Leader != lastLeader || !reflect.DeepEqual(a, last) {
+
+		if b.Rollout.HasNews() || place.Leader != lastLeader || !reflect.DeepEqual(announcement, last) {
 			clear(delivered)
 		}
-		last, lastLeader = a, p.Leader
+		last = announcement
+		lastLeader = place.Leader
 		maps.DeleteFunc(delivered, func(s *transport.Session, _ bool) bool { return s != nil && s.Err() != nil })
 
 		failed := false
-		for _, s := range b.audience(p) {
-			delivered[s] = delivered[s] || b.announceTo(ctx, p, s, a)
+		for _, s := range b.audience(place) {
+			delivered[s] = delivered[s] || b.announceTo(ctx, place, s, announcement)
 			failed = failed || !delivered[s]
 		}
 		if !failed {
 			failures = 0
 			continue
 		}
+
+		// Retry after a while, or as soon as there is a new leader.
 		failures++
 		backoff, cancel := context.WithTimeout(ctx, announceRetry.Delay(failures, b.Random()))
-		_, _ = b.Wait(backoff, func(q *membership.Place) bool { return q.Leader != p.Leader })
+		_, _ = b.Wait(backoff, func(now *membership.Place) bool { return now.Leader != place.Leader })
 		cancel()
 		b.Refresh()
 	}
@@ -81,6 +87,7 @@ func (b *Backend) audience(p *membership.Place) (sessions []*transport.Session) 
 	if p.Leader.Key.IsZero() {
 		return nil
 	}
+
 	if p.Leads() {
 		sessions = append(sessions, nil)
 	}
@@ -96,6 +103,7 @@ func (b *Backend) audience(p *membership.Place) (sessions []*transport.Session) 
 func (b *Backend) announceTo(ctx context.Context, p *membership.Place, s *transport.Session, a wire.Announce) bool {
 	ctx, cancel := context.WithTimeout(ctx, membership.CallTimeout)
 	defer cancel()
+
 	a.Agent = b.Agent.Status()
 	payload, err := json.Marshal(a)
 	if s == nil {
@@ -107,5 +115,7 @@ func (b *Backend) announceTo(ctx context.Context, p *membership.Place, s *transp
 		b.Limited.Warn("announce", "The leader did not record this machine's name, labels and address. Retrying",
 			"error", api.Sentence(err.Error()))
 	}
-	return err == nil || s != nil && s.Peer() != p.Leader.Key
+
+	toLeader := s == nil || s.Peer() == p.Leader.Key
+	return err == nil || !toLeader
 }

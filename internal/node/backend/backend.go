@@ -42,16 +42,18 @@ type Backend struct {
 
 // Access implements server.Backend.
 func (b *Backend) Access(peer server.Peer) (wire.Access, *wire.Error) {
-	p := b.Now()
-	if revision, revoked := p.Fleet.Revoked(peer.Key); revoked {
+	place := b.Now()
+	if revision, revoked := place.Fleet.Revoked(peer.Key); revoked {
 		return wire.AccessAnybody, wire.NewError(wire.CodeRevoked, fmt.Sprint(revision), api.ResetHint)
 	}
-	switch member, ok := p.Fleet.ByKey(peer.Key); {
+
+	member, ok := place.Fleet.ByKey(peer.Key)
+	switch {
 	case !ok:
 		return wire.AccessAnybody, b.MergedError(helloOf(peer).FleetID)
 	case member.Role != fleet.RoleVoter:
 		return wire.AccessMember, nil
-	case peer.Key == p.Leader.Key:
+	case peer.Key == place.Leader.Key:
 		return wire.AccessLeader, nil
 	}
 	return wire.AccessAdministrator, nil
@@ -60,7 +62,7 @@ func (b *Backend) Access(peer server.Peer) (wire.Access, *wire.Error) {
 // Knows reports whether a key is a member, is approved, or waits for approval. Its sessions may then stay open.
 func (b *Backend) Knows(key identity.PublicKey) bool {
 	term := b.Leader.Current()
-	return b.IsMember(key) || b.View().PreApprovedKey(key) || term != nil && term.Joins.Waits(key)
+	return b.IsMember(key) || b.View().PreApprovedKey(key) || (term != nil && term.Joins.Waits(key))
 }
 
 func helloOf(peer server.Peer) (hello wire.Hello) {
@@ -75,6 +77,7 @@ func (b *Backend) Hello(_ context.Context, peer server.Peer, hello wire.Hello) (
 	if merged := b.MergedError(hello.FleetID); merged != nil {
 		return wire.Hello{}, merged
 	}
+
 	own := b.OwnHello(peer.Key)
 	if s := peer.Session; s != nil {
 		own.Seen = peer.Addr.Addr().Unmap().String()
@@ -106,6 +109,7 @@ func (b *Backend) Enroll(ctx context.Context, peer server.Peer, r wire.EnrollReq
 	if err != nil {
 		return err
 	}
+
 	hello := helloOf(peer)
 	return term.Joins.Request(ctx, enroll.Request{
 		EnrollRequest: r, Source: peer.Addr.Addr(), SessionKey: peer.Key,

@@ -25,23 +25,25 @@ func (b *Backend) GetFleet(context.Context, api.Sender, api.None) (api.FleetStat
 }
 
 func (b *Backend) fleetStatus() api.FleetStatus {
-	p := b.Now()
-	v := p.Fleet
-	facts := b.Rollout.Facts(v)
+	place := b.Now()
+	view := place.Fleet
+	facts := b.Rollout.Facts(view)
 	out := api.FleetStatus{
-		V: api.DocumentVersion, FleetID: v.FleetID(), Created: v.Created(), Leader: leaderOf(p), View: b.Describe(),
-		AgeMS: ageMS(int64(v.Created())), Conditions: b.conditions(), Rollout: rollout.Describe(v, facts),
-		Members: make([]api.MemberStatus, 0, v.Len()), PreApprove: []api.PreApproved{},
+		V: api.DocumentVersion, FleetID: view.FleetID(), Created: view.Created(),
+		Leader: leaderOf(place), View: b.Describe(),
+		AgeMS: ageMS(int64(view.Created())), Conditions: b.conditions(), Rollout: rollout.Describe(view, facts),
+		Members: make([]api.MemberStatus, 0, view.Len()), PreApprove: []api.PreApproved{},
 	}
-	for member := range v.Members() {
-		out.Members = append(out.Members, b.memberStatus(p, member, facts))
+
+	for member := range view.Members() {
+		out.Members = append(out.Members, b.memberStatus(place, member, facts))
 	}
-	for _, a := range v.PreApprovals() {
+	for _, a := range view.PreApprovals() {
 		out.PreApprove = append(out.PreApprove, api.PreApproved{ID: a.ID, Key: a.Key.String(), Voter: a.Promote})
 	}
 	for _, s := range fleet.Settings {
-		value, _ := v.Setting(s.Name)
-		out.Settings = append(out.Settings, api.Setting{Name: s.Name, Value: value, Default: !v.SettingSet(s.Name)})
+		value, _ := view.Setting(s.Name)
+		out.Settings = append(out.Settings, api.Setting{Name: s.Name, Value: value, Default: !view.SettingSet(s.Name)})
 	}
 	return out
 }
@@ -55,25 +57,26 @@ func ageMS(unix int64) int64 {
 }
 
 func (b *Backend) memberStatus(p *membership.Place, m fleet.Member, facts plan.Facts) api.MemberStatus {
-	s := api.MemberStatus{
-		ID: m.ID, Key: m.Key.String(), Name: m.Name, Labels: m.Labels, Role: string(m.Role), Self: m.ID == b.ID,
+	status := api.MemberStatus{
+		ID: m.ID, Key: m.Key.String(), Name: m.Name, Labels: m.Labels, Role: m.Role, Self: m.ID == b.ID,
 		Platform: m.Platform, Version: m.Version, Endpoints: m.Endpoints, Provisioning: provisioningText(m.Provision),
 		Arrived: m.Arrived, ApprovedAt: m.ApprovedAt, ApprovedMS: ageMS(m.ApprovedAt), ApprovedBy: m.ApprovedBy,
 		Status: api.Offline, HeardMS: api.MillisecondsSince(b.LastSeen(m)),
 	}
 	if m.Role == fleet.RoleLearner {
-		s.Endpoints.Raft = b.PromotionEndpoint(m)
+		status.Endpoints.Raft = b.PromotionEndpoint(m)
 	}
+
 	// A learner has sessions only with voters, and holds no results of other machines.
 	if b.Online(m) {
-		s.Status = api.Online
+		status.Status = api.Online
 	} else if p.Mode == formation.Learner && m.Role != fleet.RoleVoter {
-		s.Status = api.Unknown
+		status.Status = api.Unknown
 	}
 	if p.Mode != formation.Learner {
-		rollout.DescribeMachine(p.Fleet, &m, facts, &s)
+		rollout.DescribeMachine(p.Fleet, &m, facts, &status)
 	}
-	return s
+	return status
 }
 
 func provisioningText(p fleet.Provision) string {
@@ -91,12 +94,15 @@ func provisioningText(p fleet.Provision) string {
 func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) (api.FleetStatus, error) {
 	out := b.fleetStatus()
 	if leader, ok := fromLeader(ctx, b, from, api.GetOverview); ok {
-		out.Members, out.Rollout, out.Waiting = leader.Members, leader.Rollout, leader.Waiting
+		out.Members = leader.Members
+		out.Rollout = leader.Rollout
+		out.Waiting = leader.Waiting
 		out.Conditions = append(out.Conditions, fleetWideConditions(leader)...)
 		for i, member := range out.Members {
 			out.Members[i].Self = member.ID == b.ID
 		}
 	}
+
 	sender, _ := b.View().ByKey(from.Key)
 	if term := b.Leader.Current(); term != nil && (from.Local || sender.Role == fleet.RoleVoter) {
 		out.Waiting = slices.DeleteFunc(term.Joins.List().Rows, func(r api.JoinRequest) bool {
@@ -109,17 +115,17 @@ func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) 
 // fleetWideConditions returns the leader's health checks that matter on every machine.
 // Their remedies are replaced, because a command to paste must not come from another machine.
 func fleetWideConditions(leader api.FleetStatus) (shared []api.ConditionStatus) {
-	for _, c := range leader.Conditions {
-		switch c.ID {
+	for _, condition := range leader.Conditions {
+		switch condition.ID {
 		case conditions.RolloutStopped.ID, conditions.ConfigurationFailing.ID:
-			c.Remedy = "pacectl rollout"
+			condition.Remedy = "pacectl rollout"
 		case conditions.BundleStoreUnwritable.ID, conditions.StateDirNearlyFull.ID:
-			c.Detail = "On the leader: " + c.Detail
-			c.Remedy = "On the leader: sudo pacectl doctor"
+			condition.Detail = "On the leader: " + condition.Detail
+			condition.Remedy = "On the leader: sudo pacectl doctor"
 		default:
 			continue
 		}
-		shared = append(shared, c)
+		shared = append(shared, condition)
 	}
 	return shared
 }
@@ -137,18 +143,19 @@ func fromLeader[T any](ctx context.Context, b *Backend, from api.Sender, op api.
 
 // GetAudit returns the fleet's history.
 func (b *Backend) GetAudit(ctx context.Context, from api.Sender, _ api.None) (api.AuditList, error) {
-	p := b.Now()
+	place := b.Now()
 	out := api.AuditList{V: api.DocumentVersion, View: b.Describe(), Entries: []api.AuditEntry{}}
-	if p.Mode == formation.Learner {
+	if place.Mode == formation.Learner {
 		if list, ok := fromLeader(ctx, b, from, api.GetAudit); ok {
 			return list, nil
 		}
 		out.Note = "Only voters keep the fleet's history. Run pacectl log on a voter"
 	}
-	for _, e := range p.Fleet.Audit() {
+
+	for _, e := range place.Fleet.Audit() {
 		key, _ := identity.ParsePublicKey(e.By)
-		actor, _ := p.Fleet.ByKey(key)
-		subject, _ := p.Fleet.Member(e.Subject)
+		actor, _ := place.Fleet.ByKey(key)
+		subject, _ := place.Fleet.Member(e.Subject)
 		out.Entries = append(out.Entries, api.AuditEntry{
 			At: e.At, Revision: e.Revision, By: e.By, ByName: actor.Name, Subject: e.Subject, Name: subject.Name,
 			Did: e.What, What: strings.TrimSpace(e.Subject + " " + e.Detail),
@@ -176,17 +183,19 @@ func (b *Backend) ListStale(_ context.Context, _ api.Sender, r api.StaleRequest)
 		V: api.DocumentVersion, View: b.Describe(), FleetID: p.FleetID, ForMS: r.ForMS,
 		ListenedMS: time.Since(p.Replica.Opened).Milliseconds(), Members: []api.StaleMember{},
 	}
-	for m := range p.Fleet.Members() {
+
+	for member := range p.Fleet.Members() {
 		silent := out.ListenedMS
-		if seen := b.LastSeen(m); !seen.IsZero() {
+		if seen := b.LastSeen(member); !seen.IsZero() {
 			silent = time.Since(seen).Milliseconds()
-		} else if !m.Arrived && m.ApprovedAt >= int64(wire.EarliestCreated) { // else the clock was not set
-			silent = max(silent, ageMS(m.ApprovedAt))
+		} else if !member.Arrived && member.ApprovedAt >= int64(wire.EarliestCreated) { // else the clock was not set
+			silent = max(silent, ageMS(member.ApprovedAt))
 		}
-		if m.ID != b.ID && silent >= r.ForMS {
+
+		if member.ID != b.ID && silent >= r.ForMS {
 			out.Members = append(out.Members, api.StaleMember{
-				ID: m.ID, Name: m.Name, Role: string(m.Role), Key: m.Key.String(),
-				SilentMS: silent, NeverArrived: !m.Arrived,
+				ID: member.ID, Name: member.Name, Role: member.Role, Key: member.Key.String(),
+				SilentMS: silent, NeverArrived: !member.Arrived,
 			})
 		}
 	}

@@ -66,16 +66,19 @@ func (b *Backend) callLeader(ctx context.Context, r api.Request) ([]byte, error)
 func (b *Backend) OpenDashboard(context.Context, api.Sender, api.None) (api.Dashboard, error) {
 	addr, err := netip.ParseAddrPort(b.httpAddr())
 	if err != nil && b.Settings.AdminListen != "" {
-		return api.Dashboard{}, api.Refuse("the web page is off, because the node cannot listen on "+b.Settings.AdminListen,
+		return api.Dashboard{}, api.Refuse(
+			"the web page is off, because the node cannot listen on "+b.Settings.AdminListen,
 			"To find the cause, run: pacectl doctor")
 	}
 	if addr.Addr().IsUnspecified() {
 		addr = netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), addr.Port())
 	}
 	if !addr.Addr().IsLoopback() {
-		return api.Dashboard{}, api.Refuse("the web page is off, because --admin-listen does not include a loopback address",
+		return api.Dashboard{}, api.Refuse(
+			"the web page is off, because --admin-listen does not include a loopback address",
 			"Restart the node with --admin-listen=127.0.0.1:6690, or 0.0.0.0:6690 for remote metrics.")
 	}
+
 	host := b.advertisedHost()
 	if host == "" || b.Settings.DiscoveryLoopback {
 		host = api.Command("{host}", b.Now().Name)
@@ -112,24 +115,26 @@ func (b *Backend) measure(s *metrics.Snapshot) {
 	b.Provisioner.Measure(s)
 	b.Rollout.Measure(s)
 
-	p := b.Now()
-	s.Set(metrics.FormationMode.With(p.Mode.String()), 1)
-	s.Set(metrics.FleetRevision, float64(p.Fleet.Revision()))
+	place := b.Now()
+	s.Set(metrics.FormationMode.With(place.Mode.String()), 1)
+	s.Set(metrics.FleetRevision, float64(place.Fleet.Revision()))
 	for _, role := range fleet.Roles {
-		s.Set(metrics.FleetMembers.With(string(role)), float64(p.Fleet.CountRole(role)))
+		s.Set(metrics.FleetMembers.With(string(role)), float64(place.Fleet.CountRole(role)))
 	}
 	for kind, count := range b.Hub.Count() {
 		s.Set(metrics.Sessions.With(kind), float64(count))
 	}
-	if p.Leads() {
+	if place.Leads() {
 		s.Set(metrics.ConsensusIsLeader, 1)
 	}
-	if raft := p.Replica.Raft; raft != nil {
+
+	if raft := place.Replica.Raft; raft != nil {
 		s.Set(metrics.ConsensusTerm, float64(raft.Term()))
 		s.SetTotal(metrics.ConsensusCommits, float64(raft.Commits()))
 		return
 	}
-	stats := p.Replica.Learner.Stats()
+
+	stats := place.Replica.Learner.Stats()
 	s.Set(metrics.FollowLag, float64(stats.Lag))
 	s.SetTotal(metrics.FollowSwitches, float64(stats.Switches))
 	s.SetTotal(metrics.FollowSnapshots, float64(stats.Snapshots))

@@ -49,29 +49,36 @@ func leaderOf(p *membership.Place) *api.Machine {
 	return &api.Machine{ID: p.Leader.ID, Name: member.Name, Endpoint: p.Leader.Endpoint}
 }
 
-func (b *Backend) nodeStatus() api.NodeStatus {
-	p := b.Now()
+// pinOf returns the --fleet-id with which another machine joins only this fleet.
+func pinOf(p *membership.Place) *formation.Pin {
 	pin := &formation.Pin{FleetID: p.FleetID}
 	for _, voter := range p.Replica.KnownVoters() {
 		if len(pin.Keys) < formation.MaxPinKeys {
 			pin.Keys = append(pin.Keys, voter.Key)
 		}
 	}
+	return pin
+}
+
+func (b *Backend) nodeStatus() api.NodeStatus {
+	place := b.Now()
 	out := api.NodeStatus{
-		V: api.DocumentVersion, Version: version.Version, NodeID: b.ID, Name: p.Name, PublicKey: p.Key.String(),
-		Mode: p.Mode.String(), FleetID: pin.String(), FleetPin: b.Settings.FleetID, Leader: leaderOf(p),
-		Voters: len(p.Fleet.Voters()), Learners: p.Fleet.CountRole(fleet.RoleLearner), View: b.Describe(),
+		V: api.DocumentVersion, Version: version.Version, NodeID: b.ID, Name: place.Name, PublicKey: place.Key.String(),
+		Mode: place.Mode.String(), FleetID: pinOf(place).String(), FleetPin: b.Settings.FleetID,
+		Leader: leaderOf(place),
+		Voters: len(place.Fleet.Voters()), Learners: place.Fleet.CountRole(fleet.RoleLearner), View: b.Describe(),
 		StateDir: b.Dir.Path(), UptimeMS: time.Since(b.Started).Milliseconds(), Conditions: b.conditions(),
-		Endpoints: api.Endpoints{Advertised: p.Endpoints.Fleet, Listen: b.ListenAddr, Admin: b.httpAddr()},
+		Endpoints: api.Endpoints{Advertised: place.Endpoints.Fleet, Listen: b.ListenAddr, Admin: b.httpAddr()},
 		Peers:     api.PeersStatus{Sessions: len(b.Hub.Sessions())},
 	}
-	if addr := p.Replica.RaftAddr(); addr != "" {
-		out.Endpoints.Raft = cmp.Or(p.Endpoints.Raft, addr)
+
+	if addr := place.Replica.RaftAddr(); addr != "" {
+		out.Endpoints.Raft = cmp.Or(place.Endpoints.Raft, addr)
 	}
 	if term := b.Leader.Current(); term != nil {
 		out.Window = term.Joins.List().Window
-	} else if p.InFleet() && !p.Leads() {
-		out.Window.AskOn = cmp.Or(p.Fleet.NameOf(p.Leader.ID), "the leader")
+	} else if place.InFleet() && !place.Leads() {
+		out.Window.AskOn = cmp.Or(place.Fleet.NameOf(place.Leader.ID), "the leader")
 	}
 	b.Finder.Status(&out)
 	return out
@@ -85,6 +92,7 @@ func (b *Backend) GetFacts(context.Context, api.Sender, api.None) (api.NodeFacts
 		if !ok {
 			continue
 		}
+
 		facts := api.SessionFacts{
 			ID: hello.ID, Address: s.RemoteAddr().Addr().Unmap().String(), Inbound: s.Inbound(),
 			ClockAheadMS: offset.Milliseconds(),
@@ -94,6 +102,7 @@ func (b *Backend) GetFacts(context.Context, api.Sender, api.None) (api.NodeFacts
 		}
 		out.Sessions = append(out.Sessions, facts)
 	}
+
 	b.Finder.Facts(&out)
 	return out, nil
 }
@@ -132,14 +141,16 @@ func (b *Backend) GetBackupPart(_ context.Context, _ api.Sender, r api.BackupReq
 
 // LogStart logs the first lines, which name every address that the node listens on.
 func (b *Backend) LogStart(adminSocket string) {
-	s, p := b.nodeStatus(), b.Now()
-	b.Log.Info("pace-node "+s.Version+" started on "+s.Name, "event", "started", "version", s.Version,
-		"node-id", s.NodeID, "name", s.Name, "key", s.PublicKey, "mode", s.Mode, "fleet", p.FleetID,
-		"listen", s.Endpoints.Listen, "listen-raft", p.Replica.RaftAddr(), "advertised", s.Endpoints.Advertised,
-		"state-dir", s.StateDir, "admin-socket", adminSocket, "admin-listen", s.Endpoints.Admin,
-		"discovery-beacons", cmp.Or(s.Discovery.Listener, "off"), "discovery-answers", s.Discovery.Answering,
-		"seeds", b.Settings.FleetSeeds, "fleet-pin", s.FleetPin)
-	if d := s.Discovery; d.On {
+	node := b.nodeStatus()
+	p := b.Now()
+	b.Log.Info("pace-node "+node.Version+" started on "+node.Name, "event", "started", "version", node.Version,
+		"node-id", node.NodeID, "name", node.Name, "key", node.PublicKey, "mode", node.Mode, "fleet", p.FleetID,
+		"listen", node.Endpoints.Listen, "listen-raft", p.Replica.RaftAddr(), "advertised", node.Endpoints.Advertised,
+		"state-dir", node.StateDir, "admin-socket", adminSocket, "admin-listen", node.Endpoints.Admin,
+		"discovery-beacons", cmp.Or(node.Discovery.Listener, "off"), "discovery-answers", node.Discovery.Answering,
+		"seeds", b.Settings.FleetSeeds, "fleet-pin", node.FleetPin)
+
+	if d := node.Discovery; d.On {
 		b.Log.Info("Discovery listens on UDP "+d.Listener+" and answers on UDP "+d.Answering, "event", "discovering")
 	}
 }

@@ -1,5 +1,6 @@
 // Package health checks this machine and its fleet, and shows the problems on the node's conditions.Board.
-// docs/conditions.md explains each one. A component raises the problems that only it can see.
+// Package api/conditions declares them, and docs/conditions.md explains each one.
+// A component raises the problems that only it can see.
 package health
 
 import (
@@ -36,7 +37,7 @@ const (
 
 // Monitor runs the health checks. It is safe for concurrent use.
 type Monitor struct {
-	m       *membership.Manager
+	manager *membership.Manager
 	board   *conditions.Board
 	finder  *join.Finder
 	checked atomic.Pointer[time.Time]
@@ -47,14 +48,14 @@ type Monitor struct {
 
 // New returns a Monitor that has not checked anything yet.
 func New(m *membership.Manager, finder *join.Finder) *Monitor {
-	h := &Monitor{m: m, board: m.Board, finder: finder}
+	h := &Monitor{manager: m, board: m.Board, finder: finder}
 	h.checked.Store(new(time.Now()))
 	return h
 }
 
 // Run checks after each change of the machine's place, until ctx ends.
 func (h *Monitor) Run(ctx context.Context) {
-	for range h.m.Watch(ctx) {
+	for range h.manager.Watch(ctx) {
 		limit.Sleep(ctx, minPause-time.Since(*h.checked.Load()))
 		h.Check()
 	}
@@ -62,9 +63,9 @@ func (h *Monitor) Run(ctx context.Context) {
 
 // Facts returns what /healthz, /readyz and the service manager's watchdog need.
 func (h *Monitor) Facts() server.HealthFacts {
-	p := h.m.Now()
+	p := h.manager.Now()
 	return server.HealthFacts{
-		Alive: time.Since(*h.checked.Load()) < stuckAfter, Mode: p.Mode.String(),
+		Alive: time.Since(*h.checked.Load()) < stuckAfter, Mode: p.Mode,
 		LeaderID: p.Leader.ID, Leader: p.Leader.Endpoint, SilentFor: p.Replica.LeaderSilence(),
 	}
 }
@@ -73,10 +74,11 @@ func (h *Monitor) Facts() server.HealthFacts {
 func (h *Monitor) Check() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if p := h.m.Now(); !p.Moving {
+	if p := h.manager.Now(); !p.Moving {
 		h.finder.CheckHealth(p, h.board.Raised(conditions.EnrollmentRequestsWaiting))
 		h.checkIdentity(p)
 		h.checkReplica(p)
+		h.checkBacklog(p.Replica)
 		h.checkClock(p)
 		h.checkVoters(p)
 		h.checkReach(p)
@@ -86,29 +88,37 @@ func (h *Monitor) Check() {
 
 // WatchDisk checks the state directory until ctx ends. It runs by itself, because a disk can hang.
 func (h *Monitor) WatchDisk(ctx context.Context) {
-	dir := h.m.Dir
 	var checked time.Time
-	for range h.m.Watch(ctx) {
-		if time.Since(checked) < diskPeriod {
-			continue
-		}
-		checked = time.Now()
-		lost := dir.Lost()
-		h.board.Set(lost != nil, conditions.StateDirLost,
-			fmt.Sprint("Restore the state directory before the next restart: ", lost), dir.Path())
-		if space, err := dir.DiskSpace(); lost == nil && err == nil {
-			detail := fmt.Sprintf("The disk is nearly full: %d MiB of %d MiB are free", space.Free>>20, space.Size>>20)
-			h.board.Set(space.Low(h.board.Raised(conditions.StateDirNearlyFull)), conditions.StateDirNearlyFull, detail, dir.Path())
+	for range h.manager.Watch(ctx) {
+		if time.Since(checked) >= diskPeriod {
+			checked = time.Now()
+			h.checkDisk()
 		}
 	}
+}
+
+func (h *Monitor) checkDisk() {
+	dir := h.manager.Dir
+	lost := dir.Lost()
+	h.board.Set(lost != nil, conditions.StateDirLost,
+		fmt.Sprint("Restore the state directory before the next restart: ", lost), dir.Path())
+
+	space, err := dir.DiskSpace()
+	if lost != nil || err != nil {
+		return
+	}
+	wasLow := h.board.Raised(conditions.StateDirNearlyFull)
+	detail := fmt.Sprintf("The disk is nearly full: %d MiB of %d MiB are free", space.Free>>20, space.Size>>20)
+	h.board.Set(space.Low(wasLow), conditions.StateDirNearlyFull, detail, dir.Path())
 }
 
 func (h *Monitor) checkIdentity(p *membership.Place) {
 	h.board.Set(len(p.RevokedIn) > 0, conditions.OwnKeyRevoked, "This machine was removed from fleet "+
 		strings.Join(p.RevokedIn, ", ")+" and needs a new identity to join it again")
-	h.board.Set(h.m.PinDisagrees(), conditions.PinDisagrees,
+	h.board.Set(h.manager.PinDisagrees(), conditions.PinDisagrees,
 		"This machine takes no work, because --fleet-id does not match its fleet "+api.Word(p.FleetID))
-	for _, pair := range h.m.Hub.Duplicates() {
+
+	for _, pair := range h.manager.Hub.Duplicates() {
 		member, _ := p.Fleet.ByKey(pair[0].Peer())
 		h.board.RaiseBriefly(conditions.IdentityCloned, fmt.Sprintf("Two machines use the key of %s: %s and %s",
 			p.NameOf(member.ID), pair[0].RemoteAddr(), pair[1].RemoteAddr()))
@@ -116,23 +126,32 @@ func (h *Monitor) checkIdentity(p *membership.Place) {
 }
 
 func (h *Monitor) checkReplica(p *membership.Place) {
-	r, oldest := p.Replica, p.Fleet.OutdatedMember()
-	detail := "No contact with a leader for " + r.LeaderSilence().Truncate(time.Second).String()
-	if r.Learner != nil && r.Learner.Status().LastError != "" {
-		detail += ". Last error: " + r.Learner.Status().LastError
+	replica := p.Replica
+	detail := "No contact with a leader for " + replica.LeaderSilence().Truncate(time.Second).String()
+	if replica.Learner != nil && replica.Learner.Status().LastError != "" {
+		detail += ". Last error: " + replica.Learner.Status().LastError
 	}
-	h.board.Set(r.LeaderSilence() >= membership.LeaderLostAfter, conditions.ConsensusLeaderSilent, detail)
-	h.board.Set(r.WriteErr() != nil, conditions.ConsensusStoreUnwritable,
-		fmt.Sprint("Cannot write the fleet's log: ", r.WriteErr()), h.m.Dir.Path())
-	h.board.Set(r.NeedsUpgrade(), conditions.FleetFormatNewer,
+	h.board.Set(replica.LeaderSilence() >= membership.LeaderLostAfter, conditions.ConsensusLeaderSilent, detail)
+	h.board.Set(replica.WriteErr() != nil, conditions.ConsensusStoreUnwritable,
+		fmt.Sprint("Cannot write the fleet's log: ", replica.WriteErr()), h.manager.Dir.Path())
+
+	oldest := p.Fleet.OutdatedMember()
+	h.board.Set(replica.NeedsUpgrade(), conditions.FleetFormatNewer,
 		"Upgrade pace-node on this machine: the fleet uses a newer data format")
 	h.board.Set(oldest != "", conditions.MixedNodeVersions, "An older version of pace-node runs on "+p.NameOf(oldest))
+}
 
-	behind := r.Behind()
-	if behind == 0 || r.NeedsUpgrade() {
+// checkBacklog reports a replica that has been behind for more than a moment.
+func (h *Monitor) checkBacklog(replica *membership.Replica) {
+	behind := replica.Behind()
+	if behind == 0 || replica.NeedsUpgrade() {
 		h.behindSince = time.Time{}
 		h.board.Clear(conditions.CatchingUp)
-	} else if h.behindSince = cmp.Or(h.behindSince, time.Now()); time.Since(h.behindSince) >= time.Second {
+		return
+	}
+
+	h.behindSince = cmp.Or(h.behindSince, time.Now())
+	if time.Since(h.behindSince) >= time.Second {
 		h.board.Raise(conditions.CatchingUp,
 			"This machine is catching up with the fleet: "+api.Plural(int(behind), "change", "changes")+" to go")
 	}
@@ -141,13 +160,16 @@ func (h *Monitor) checkReplica(p *membership.Place) {
 func (h *Monitor) checkClock(p *membership.Place) {
 	const year = 365 * 24 * time.Hour
 	offset, known := p.Replica.ClockOffset()
-	distance, direction := api.Span(offset.Abs()), "ahead of"
+
+	distance := api.Span(offset.Abs())
 	if offset.Abs() >= 2*year {
 		distance = fmt.Sprintf("%d years", offset.Abs()/year)
 	}
+	direction := "ahead of"
 	if offset < 0 {
 		direction = "behind"
 	}
+
 	h.board.Set(known && offset.Abs() > maxSkew, conditions.ClockSkewed,
 		"The leader's clock is "+distance+" "+direction+" this machine's")
 }
@@ -156,7 +178,7 @@ func (h *Monitor) checkClock(p *membership.Place) {
 // It never shows that leader's key. The leader is only a claim, and following it hands over this machine.
 func (h *Monitor) checkReach(p *membership.Place) {
 	var recovered, unknown []string
-	for _, rival := range h.m.Rivals() {
+	for _, rival := range h.manager.Rivals() {
 		if member, _ := p.Fleet.ByKey(rival.Key); rival.Epoch > 0 {
 			recovered = append(recovered, p.NameOf(member.ID)+" claims to have recovered the fleet. ")
 		} else {
@@ -174,8 +196,9 @@ func (h *Monitor) checkReach(p *membership.Place) {
 		return
 	}
 	if l := p.Replica.Learner; l != nil && l.Status().NotMember && silence >= membership.LeaderLostAfter {
-		h.board.RaiseWith(conditions.FleetUnreachable, "The fleet does not know this machine. If its disk is from before "+
-			"it left, leave again", "pacectl leave --force")
+		h.board.RaiseWith(conditions.FleetUnreachable,
+			"The fleet does not know this machine. If its disk is from before it left, leave again",
+			"pacectl leave --force")
 		return
 	}
 	h.board.Set(silence >= unreachableAfter, conditions.FleetUnreachable, fmt.Sprintf(
@@ -192,8 +215,10 @@ func (h *Monitor) checkVoters(p *membership.Place) {
 	} else {
 		h.board.Clear(conditions.SingleVoterFleet)
 	}
+
 	if settled && len(voters) == 2 {
-		h.board.RaiseWith(conditions.TwoVoterFleet, "The fleet has two voters, and stops if either fails", h.voterAdvice(p))
+		h.board.RaiseWith(conditions.TwoVoterFleet,
+			"The fleet has two voters, and stops if either fails", h.voterAdvice(p))
 	} else {
 		h.board.Clear(conditions.TwoVoterFleet)
 	}
@@ -205,16 +230,20 @@ func (h *Monitor) voterAdvice(p *membership.Place) string {
 	if p.Mode != formation.Voter { // Only voters know which learners are online.
 		return "On " + p.NameOf(cmp.Or(p.Leader.ID, voters[0].ID)) + ": pacectl status"
 	}
-	command, missing := "pacectl promote", 3-len(voters)
+
+	command := "pacectl promote"
+	missing := 3 - len(voters)
 	for member := range p.Fleet.Members() {
-		if member.Role != fleet.RoleLearner || !h.m.Online(member) {
+		if member.Role != fleet.RoleLearner || !h.manager.Online(member) {
 			continue
 		}
 		command += " MACHINE" // A voter controls the fleet, so a person must choose it.
-		if missing--; missing == 0 {
+		missing--
+		if missing == 0 {
 			return command
 		}
 	}
+
 	leader := slices.IndexFunc(voters, func(v fleet.Member) bool { return v.ID == p.Leader.ID })
 	if len(voters) == 2 && leader >= 0 {
 		return api.Command("pacectl demote {machine}", p.NameOf(voters[1-leader].ID))

@@ -31,6 +31,7 @@ func (p *Page) serveAction(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusBadRequest, errors.New("invalid request; reload the page"))
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), actionTimeout)
 	defer cancel()
 	done, err := p.act(ctx, r.PathValue("action"), machine)

@@ -54,10 +54,12 @@ func New(cfg Config) *Page {
 		tickets:  secrets{entropy: cfg.Entropy, life: 5 * time.Minute}, // enough to set up a tunnel
 		sessions: secrets{entropy: cfg.Entropy, life: 8 * time.Hour},
 	}
+
 	p.mux.Handle("GET /{$}", asset("index.html", "text/html"))
 	p.mux.Handle("GET /page.js", asset("page.js", "text/javascript"))
 	p.mux.Handle("GET /page.css", asset("page.css", "text/css"))
 	p.mux.Handle("GET /icon.svg", asset("icon.svg", "image/svg+xml"))
+
 	p.mux.HandleFunc("GET /api/state", p.serveState)
 	p.mux.HandleFunc("GET /api/machine", p.signedIn(p.serveMachine))
 	p.mux.HandleFunc("POST /api/session", p.signIn)
@@ -87,13 +89,17 @@ func asset(name, contentType string) http.HandlerFunc {
 
 // fail answers with {"error": …, "hint": …}.
 func fail(w http.ResponseWriter, status int, err error) {
-	text, hint := err.Error(), ""
+	text := err.Error()
+	hint := ""
 	if refusal, ok := errors.AsType[*wire.Error](err); ok {
-		text, hint = refusal.Text, refusal.Hint
+		text = refusal.Text
+		hint = refusal.Hint
 		if refusal.Code == wire.CodeNotLeader {
-			text, hint = "the leader is not reachable", "try again in a few seconds"
+			text = "the leader is not reachable"
+			hint = "try again in a few seconds"
 		}
 	}
+
 	w.WriteHeader(status)
 	json.NewEncoder(w).Encode(map[string]string{"error": text, "hint": hint})
 }

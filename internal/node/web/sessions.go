@@ -35,12 +35,13 @@ func (s *secrets) issue() string {
 	random := make([]byte, 32)
 	s.entropy(random)
 	token := base64.RawURLEncoding.EncodeToString(random)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.issued) == maxSecrets {
 		s.issued = s.issued[1:]
 	}
-	s.issued = append(s.issued, secret{token, time.Now().Add(s.life)})
+	s.issued = append(s.issued, secret{token: token, expires: time.Now().Add(s.life)})
 	return token
 }
 

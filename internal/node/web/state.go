@@ -60,6 +60,7 @@ func (p *Page) buildState(ctx context.Context) ([]byte, error) {
 	// Other pages share the result, so a closed tab must not cut it short.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), readTimeout)
 	defer cancel()
+
 	node, err := p.cfg.Node(ctx, api.GetNode.With(api.None{}))
 	if err != nil {
 		return nil, err
@@ -68,6 +69,7 @@ func (p *Page) buildState(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	brief, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	// Only the leader hears from every machine. The backend would ask it too, but would decode its answer.
@@ -75,6 +77,7 @@ func (p *Page) buildState(ctx context.Context) ([]byte, error) {
 	if err != nil || !json.Valid(fleet) { // Invalid JSON could add its own fields to the state.
 		fleet, err = p.cfg.Node(ctx, api.GetOverview.With(api.None{}))
 	}
+
 	const layout = `{"now":%d,"node":%s,"audit":%s,"fleet":%s}`
 	return fmt.Appendf(nil, layout, time.Now().UnixMilli(), node, audit, fleet), err
 }
