@@ -48,7 +48,8 @@ func TestPreApprovalAsAVoter(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, b := s.Founder(), s.Start()
 		b.Stop()
-		s.Must(a.Do(api.Promote.With(api.PromoteRequest{ID: b.ID(), Key: b.Key().String(), Endpoint: b.RaftEndpoint()})))
+		request := api.PromoteRequest{ID: b.ID(), Key: b.Key().String(), Endpoint: b.RaftEndpoint()}
+		s.Must(a.Do(api.Promote.With(request)))
 		s.Soon(b.Start().VotesWith(a))
 	})
 }
