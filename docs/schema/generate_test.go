@@ -48,6 +48,8 @@ var documents = []document{
 	doc[api.InviteList]("invite-list", "Invites", "`pacectl invite list`"),
 	doc[api.TrustList]("trust-list", "Trusted keys", "`pacectl trust`"),
 	doc[api.RolloutStatus]("rollout-status", "Rollout", "`pacectl rollout`"),
+	doc[api.History]("history", "History", "`pacectl history`"),
+	doc[api.PushPreview]("push-preview", "Dry run of a push", "`pacectl push --dry-run`"),
 	doc[api.QueueList]("queue-list", "Provisioning queue", "`pacectl queue`"),
 	doc[api.HelperRun]("helper-run", "Dry run of the helper", "`pacectl apply MACHINE --dry-run`"),
 	doc[api.Identity]("identity", "Identity", "`pace-node --print-identity`"),

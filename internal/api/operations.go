@@ -145,14 +145,22 @@ var (
 	Hold    = declare("hold", Admin, Change, Handlers.Hold)
 	Release = declare("release", Admin, Change, Handlers.Release)
 	Witness = declare("witness", Member, Here, Handlers.Witness)
+
+	GetSignature = declare("signature", Admin, OnLeader, Handlers.GetSignature)
+	ListFiles    = declare("files", Admin, OnLeader, Handlers.ListFiles)
+	Rollback     = declare("rollback", Admin, Change, Handlers.Rollback)
 )
 
 // RolloutHandlers is implemented in rollout.
 type RolloutHandlers interface {
-	Push(context.Context, Sender, PushRequest) (None, error)
+	Push(context.Context, Sender, PushRequest) (WantedPart, error)
 	Pause(context.Context, Sender, PauseRequest) (Done, error)
 	Resume(context.Context, Sender, None) (Done, error)
 	Hold(context.Context, Sender, MachineRef) (Done, error)
 	Release(context.Context, Sender, MachineRef) (Done, error)
 	Witness(context.Context, Sender, None) (Witnessed, error)
+
+	GetSignature(context.Context, Sender, PushRef) (Signature, error)
+	ListFiles(context.Context, Sender, FilesRequest) (FileList, error)
+	Rollback(context.Context, Sender, RollbackRequest) (None, error)
 }

@@ -5,12 +5,21 @@ import (
 	"pace-node/internal/rollout/plan"
 )
 
-// PushRequest is one part of a bundle. The last part starts the rollout.
+// PushRequest starts the upload of a bundle with its Index, or continues it with the WantedPart.
+// Once the leader has the whole file, it starts the rollout.
 type PushRequest struct {
 	Bundle fleet.Bundle `json:"bundle"`
-	Offset int64        `json:"offset"`
-	Part   []byte       `json:"part"`
+	Index  []byte       `json:"index,omitempty"` // the file's chunks; see docs/protocol.md
+	Offset int64        `json:"offset,omitempty"`
+	Part   []byte       `json:"part,omitempty"`
 	fleet.Policy
+}
+
+// WantedPart is what the leader needs next of a bundle file, in bytes. The size 0 means that the rollout has started.
+type WantedPart struct {
+	Offset int64 `json:"offset"`
+	Size   int64 `json:"size"`
+	Left   int64 `json:"left"` // all that it still needs
 }
 
 // Rollout describes the newest bundle. Each machine's state is in MemberStatus.Configuration.
@@ -20,6 +29,8 @@ type Rollout struct {
 	Started     int64  `json:"started"` // Unix seconds
 	SoakMS      int64  `json:"soak_ms"`
 	MaxFailures int    `json:"max_failures"`
+
+	History []Pushed `json:"history"` // as in History.Pushes; the first one is this bundle
 
 	// Stage is "canaries", "learners", "voters", "done", "waiting", "stopped" or "paused".
 	Stage  plan.Stage `json:"stage"`

@@ -18,6 +18,7 @@ var layers = slices.Concat(
 	pure,
 	[]string{"statedir", "host/process", "host/power", "join/invite"},
 	[]string{"rollout/bundle"}, // It runs as root, so it comes before the network.
+	[]string{"rollout/pack"},
 	[]string{"transport", "fleet/follow", "fleet/consensus", "config", "host"},
 	[]string{"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server", "node/web"},
 	[]string{"provision/agent", "rollout", "provision"},

@@ -1,22 +1,30 @@
 package cli
 
 import (
-	"bytes"
-	"context"
+	"cmp"
+	"errors"
+	"fmt"
+	"os/user"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/rollout"
 	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/rollout/pack"
 )
 
 // pushOptions are the flags of push.
 type pushOptions struct {
 	keyFile string
+	message string
+	exclude []string
+	dryRun  bool
 	limits  bundle.Limits
 	policy  fleetstate.Policy
 }
@@ -28,101 +36,162 @@ func (a *app) pushCmd() *cobra.Command {
 		Short: "Sign a configuration and roll it out",
 		Long: "Sign a folder that has an apply script. Try it on one machine per system and role, then on all.\n" +
 			"If the folder also has a check script, that must pass after apply, or the machine goes back.\n" +
+			"Files that git ignores are left out.\n" +
 			"The exit status is 1 if a machine needs attention or the rollout cannot finish.",
-		Example:     "  pacectl push site\n  pacectl push site --via=alder --canary=role=staging --soak=5m",
+		Example:     "  pacectl push site --dry-run\n  pacectl push site --via=alder --canary=role=staging --soak=5m",
 		Args:        takes(1, 1),
 		Annotations: handlesVia,
 		RunE:        func(_ *cobra.Command, args []string) error { return a.push(args[0], options) },
 	}
 
 	flags := cmd.Flags()
-	flags.StringVar(&options.keyFile, "key", "", "sign with the ssh key in `FILE` (default: your usual key)")
-	flags.StringVar(&options.policy.Canary, "canary", "", "try it first on `MACHINE`, or on one with LABEL=VALUE")
-	flags.DurationVar(&options.policy.Soak, "soak", 30*time.Second, "watch each canary and voter for `DURATION`")
-	flags.IntVar(&options.policy.MaxFailures, "max-failures", 3, "stop when `N` learners have failed")
+	addKeyFlag(flags, &options.keyFile)
+	addPolicyFlags(flags, &options.policy)
+	flags.BoolVar(&options.dryRun, "dry-run", false, "list what differs from the newest bundle, and push nothing")
+	flags.StringArrayVar(&options.exclude, "exclude", nil, "leave out the paths that match `PATTERN`; may be repeated")
+	flags.StringVarP(&options.message, "message", "m", "", "describe the push with `TEXT` (default: the commit's)")
 	flags.DurationVar(&options.limits.Timeout, "timeout", 0, "give apply `DURATION` to finish (default 30m)")
 	flags.DurationVar(&options.limits.CheckTimeout, "check-timeout", 0, "give check `DURATION` to pass (default 1m)")
 	return cmd
 }
 
+func addKeyFlag(flags *pflag.FlagSet, file *string) {
+	flags.StringVar(file, "key", "", "sign with the ssh key in `FILE` (default: your usual key)")
+}
+
+func addPolicyFlags(flags *pflag.FlagSet, policy *fleetstate.Policy) {
+	flags.StringVar(&policy.Canary, "canary", "", "try it first on `MACHINE`, or on one with LABEL=VALUE")
+	flags.DurationVar(&policy.Soak, "soak", 30*time.Second, "watch each canary and voter for `DURATION`")
+	flags.IntVar(&policy.MaxFailures, "max-failures", 3, "stop when `N` learners have failed")
+}
+
 const pushHint = "Nothing was pushed. For help, run: pacectl push --help"
 
-func (o pushOptions) validate() error {
+func checkPolicy(policy fleetstate.Policy) error {
 	switch {
-	case o.policy.Soak < 0 || o.policy.Soak > bundle.MaxSoak:
+	case policy.Soak < 0 || policy.Soak > bundle.MaxSoak:
 		return usageError(pushHint, "--soak must be between 0 and %s", bundle.MaxSoak)
-	case o.policy.MaxFailures < 1 || o.policy.MaxFailures > fleetstate.MaxSetbacks:
+	case policy.MaxFailures < 1 || policy.MaxFailures > fleetstate.MaxSetbacks:
 		return usageError(pushHint, "--max-failures must be between 1 and %d", fleetstate.MaxSetbacks)
-	case o.limits.Timeout < 0 || o.limits.CheckTimeout < 0:
-		return usageError(pushHint, "a timeout cannot be negative")
 	}
 	return nil
 }
 
-func (a *app) push(folder string, options pushOptions) error {
-	if err := options.validate(); err != nil {
-		return err
+// resolveCanary replaces a canary's name with its id.
+func (f *fleet) resolveCanary(policy fleetstate.Policy) (fleetstate.Policy, error) {
+	if policy.Canary == "" || strings.Contains(policy.Canary, "=") {
+		return policy, nil
 	}
-	file, err := a.sign(folder, options)
-	if err != nil {
-		return err
-	}
-
-	policy := options.policy
-	header, err := bundle.ReadHeader(bytes.NewReader(file))
-	if err != nil {
-		return err
-	}
-	a.progress("signed %s with %s", bundle.Version(header.Serial), header.Key)
-	if err := a.upload(file, policy); err != nil {
-		return err
-	}
-
-	if policy.Soak > quietTimeout {
-		a.progress("Each canary and voter must stay healthy for %s. To shorten that, push with --soak=5s.", policy.Soak)
-	}
-	return a.watchRollout(header.Serial)
+	m, err := f.find(policy.Canary)
+	policy.Canary = m.ID
+	return policy, err
 }
 
-// sign returns the bundle file for a folder.
-func (a *app) sign(folder string, options pushOptions) ([]byte, error) {
-	archive, err := bundle.Pack(folder)
-	if err != nil {
-		return nil, usageError(pushHint, "%v", err)
+func (a *app) push(folder string, options pushOptions) error {
+	if err := checkPolicy(options.policy); err != nil {
+		return err
 	}
+	if options.limits.Timeout < 0 || options.limits.CheckTimeout < 0 {
+		return usageError(pushHint, "a timeout cannot be negative")
+	}
+	packed, err := a.pack(folder, options.exclude)
+	if err != nil {
+		return err
+	}
+	if options.dryRun {
+		return a.previewPush(packed)
+	}
+
 	key, err := loadSigningKey(options.keyFile)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	f, err := a.fleetToSignFor()
 	if err != nil {
-		return nil, err
+		return err
+	}
+	policy, err := f.resolveCanary(options.policy)
+	if err != nil {
+		return err
 	}
 
 	serial, err := a.nextSerial(f)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return bundle.Sign(archive, f.FleetID, serial, options.limits, key)
+	header := bundle.Header{Fleet: f.FleetID, Serial: serial, Limits: options.limits, Origin: packed.Origin}
+	header.Origin.Author = authorName(options.keyFile)
+	header.Origin.Message = cmp.Or(options.message, header.Origin.Message)
+	file, err := bundle.Sign(packed.Archive, header, key)
+	if err != nil {
+		return err
+	}
+
+	a.printSigned(packed, header, key.PublicKey())
+	if err := rollout.Upload(a.ctx, a.send, file, policy, a.uploadProgress()); err != nil {
+		return err
+	}
+	if policy.Soak > quietTimeout {
+		a.progress("Each canary and voter must stay healthy for %s. To shorten that, push with --soak=5s.", policy.Soak)
+	}
+	return a.watchRollout(serial)
 }
 
-func (a *app) upload(file []byte, policy fleetstate.Policy) error {
-	if canary := policy.Canary; canary != "" && !strings.Contains(canary, "=") {
-		_, m, err := a.member(canary)
-		if err != nil {
-			return err
-		}
-		policy.Canary = m.ID
+// pack packs a folder. If its files are in the way, it lists them all.
+func (a *app) pack(folder string, exclude []string) (*pack.Packed, error) {
+	packed, err := pack.Folder(folder, exclude...)
+	obstacles, listed := errors.AsType[pack.Obstacles](err)
+	if !listed && err != nil {
+		return nil, usageError(pushHint, "%v", err)
 	}
 
-	ctx, cancel := context.WithTimeout(a.ctx, rollout.PushTimeout)
-	defer cancel()
-	for _, part := range rollout.PushRequests(file, policy) {
-		if _, err := api.Push.Call(ctx, a.send, part); err != nil {
-			return err
+	if listed {
+		const hint = "Nothing was pushed. Fix that, or leave files out with --exclude=PATTERN."
+		if a.json || len(obstacles) == 1 {
+			return nil, usageError(hint, "cannot pack %s: %s", folder, strings.Join(obstacles, "; "))
+		}
+		fmt.Fprintln(a.Stderr, strings.Join(each(obstacles, api.Sentence), "\n"))
+		return nil, usageError(hint, "cannot pack %s, because of the %d problems above", folder, len(obstacles))
+	}
+
+	for _, note := range packed.Notes {
+		a.note("%s", note)
+	}
+	return packed, nil
+}
+
+// authorName returns the comment in a key's .pub file, or else the account's name.
+func authorName(keyFile string) string {
+	if comment := bundle.KeyComment(keyFile); comment != "" {
+		return comment
+	}
+	if account, err := user.Current(); err == nil {
+		return account.Username
+	}
+	return ""
+}
+
+func (a *app) printSigned(packed *pack.Packed, header bundle.Header, key ssh.PublicKey) {
+	if len(packed.Ignored) > 0 {
+		a.progress("ignored %s", list(packed.Ignored))
+	}
+	if origin := describeOrigin(header.Origin); origin != "" {
+		a.progress("packed %s", origin)
+	}
+	a.progress("signed %s with %s", bundle.Version(header.Serial), ssh.FingerprintSHA256(key))
+}
+
+// uploadProgress returns a function that says every few seconds how much is left.
+func (a *app) uploadProgress() func(left int64) {
+	const interval = 3 * time.Second
+
+	last := time.Now()
+	return func(left int64) {
+		if time.Since(last) >= interval {
+			last = time.Now()
+			a.progress("uploading, %.1f MB left", float64(left)/1e6)
 		}
 	}
-	return nil
 }
 
 func (a *app) progress(format string, args ...any) {

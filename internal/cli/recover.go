@@ -25,7 +25,7 @@ func passphraseFlag(cmd *cobra.Command) *string {
 func (a *app) backupCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:         "backup FILE",
-		Short:       "Save this voter's key and the fleet's state, encrypted",
+		Short:       "Save this voter's key, the fleet's state and its bundle, encrypted",
 		Args:        takes(1, 1),
 		Annotations: thisMachineOnly,
 	}

@@ -14,7 +14,10 @@ import (
 )
 
 func (a *app) configurationCommands() []*cobra.Command {
-	return []*cobra.Command{a.useCmd(), a.trustCmd(), a.pushCmd(), a.rolloutCmd(), a.applyCmd(), a.setCmd()}
+	return []*cobra.Command{
+		a.useCmd(), a.trustCmd(), a.pushCmd(), a.rolloutCmd(), a.historyCmd(), a.rollbackCmd(),
+		a.applyCmd(), a.setCmd(),
+	}
 }
 
 func (a *app) rolloutCmd() *cobra.Command {
@@ -57,7 +60,7 @@ func (a *app) rollout() error {
 		f.warnIfStale(t)
 		switch {
 		case f.Rollout != nil:
-			t.line("Configuration %s was pushed %s.", f.Rollout.Bundle, since(f.Rollout.Started))
+			f.printNewestPush(t)
 		case f.leaderless() && f.View.Mode == "learner":
 			return // Only voters store the rollout.
 		default:
@@ -66,6 +69,21 @@ func (a *app) rollout() error {
 		}
 		a.printRollout(t, f)
 	})
+}
+
+// printNewestPush says who pushed which commit.
+func (f *fleet) printNewestPush(t *text) {
+	pushes := f.pushes()
+	if len(pushes) == 0 {
+		return
+	}
+
+	newest := pushes[0]
+	t.line("Configuration %s is push #%d, by %s, %s.",
+		newest.Bundle, newest.Number, authorOf(newest), since(f.Rollout.Started))
+	if origin := describeOrigin(newest.Origin); origin != "" {
+		t.line("It is %s.", origin)
+	}
 }
 
 func (f *fleet) pausedByOperator() bool {
@@ -135,6 +153,9 @@ func (a *app) printNextStep(t *text, f *fleet) {
 		t.line("\nStopped: %s. %s not touched.", r.Why, api.Plural(r.Untouched, "machine was", "machines were"))
 		if r.Remedy != resume {
 			t.line("%s", f.onVoter(a, "To see why", r.Remedy))
+		}
+		if f.lastFinishedPush() != 0 {
+			t.line("%s", f.onVoter(a, "To go back everywhere", "pacectl rollback"))
 		}
 		t.line("Push a fix. %s", f.onVoter(a, "To continue anyway", resume))
 	case r.Why != "":

@@ -36,6 +36,8 @@ type Policy struct {
 type Release struct {
 	Bundle
 	Policy
+	Origin  Origin `json:"origin,omitzero"`
+	Number  int    `json:"number"`  // counts the fleet's pushes; the state sets it
 	Signer  string `json:"signer"`  // the key's fingerprint
 	Unix    bool   `json:"unix"`    // it has an apply script for Linux and macOS
 	Windows bool   `json:"windows"` // it has one for Windows
@@ -57,6 +59,7 @@ type Rollout struct {
 	LastTurn  uint64    `json:"last_turn,omitempty"` // the revision of the latest grant
 	Spreading bool      `json:"spreading,omitempty"` // a machine other than a canary has got Newest
 	Setbacks  []Setback `json:"setbacks,omitempty"`  // oldest first
+	Earlier   []Past    `json:"earlier,omitempty"`   // the pushes before Newest, newest first
 }
 
 // Done reports whether the rollout of the newest bundle has finished. Machines that were offline may still follow.
@@ -146,7 +149,10 @@ func applyPush(ch *change, c *Command) *refusal {
 		return refuse(hintMachines, "no machine that can run the bundle matches the canary %q", release.Canary)
 	}
 
-	ch.data.Rollout = &Rollout{Newest: *release, Good: old.Good, Started: c.At, LastTurn: old.LastTurn}
+	next := &Rollout{Newest: *release, Good: old.Good, Started: c.At, LastTurn: old.LastTurn}
+	next.Earlier = old.pushedAside()
+	next.Newest.Number = old.Newest.Number + 1
+	ch.data.Rollout = next
 	ch.establish()
 	ch.audit("push", "", c.Name)
 	return nil
@@ -160,6 +166,7 @@ func (r *Release) check() *refusal {
 		checkText("digest", r.Digest, maxDigest),
 		checkText("signing key", r.Signer, maxDigest),
 		checkText("canary", r.Canary, maxDetail),
+		r.Origin.check(),
 	)
 }
 

@@ -37,6 +37,7 @@ type contact struct {
 
 	has         fleet.Bundle
 	downloading time.Time // since when; zero if it is not
+	left        int64     // bytes that the download still needs; 0 if unknown
 
 	problem  string
 	failures int // in a row
@@ -173,6 +174,7 @@ func (c *contact) describe(now time.Time) plan.Contact {
 		Connected:  now.Sub(c.announced),
 		Idle:       now.Sub(c.ended),
 		Has:        c.has,
+		Left:       c.left,
 		Problem:    c.problem,
 		BackingOff: now.Before(c.retryAt),
 	}
@@ -261,17 +263,30 @@ func (l *leader) startDownload(ctx context.Context, download plan.Download) {
 	defer l.mu.Unlock()
 	l.contactLocked(download.ID).downloading = time.Now()
 
+	ctx, done := context.WithCancel(ctx)
+	l.workers.Go(func() { l.watchDownload(ctx, download.ID) })
 	l.workers.Go(func() {
 		_, err := l.order(ctx, download.ID, order{Kind: orderPrepare, Bundle: download.Bundle})
+		done()
 
 		l.editContact(download.ID, func(c *contact) {
 			c.downloading = time.Time{}
+			c.left = 0
 			c.has = download.Bundle
 			if err != nil {
 				c.fail(reasonOf(err))
 			}
 		})
 	})
+}
+
+// watchDownload asks a machine how far its download is, until ctx ends.
+func (l *leader) watchDownload(ctx context.Context, id string) {
+	for limit.Sleep(ctx, heartbeat) {
+		if answer, err := l.order(ctx, id, order{Kind: orderLeft}); err == nil {
+			l.editContact(id, func(c *contact) { c.left = answer.Left })
+		}
+	}
 }
 
 // reasonOf returns an error's text, without the protocol's prefixes if another machine sent it.

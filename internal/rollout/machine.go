@@ -34,6 +34,7 @@ const (
 	orderPrepare orderKind = "prepare" // download it, and make sure that it could start
 	orderApply   orderKind = "apply"   // start a turn unless it has started, and say how far it is
 	orderWatch   orderKind = "watch"   // say how far a turn is; if it has not started, it never will
+	orderLeft    orderKind = "left"    // say how far the download is
 	orderOutput  orderKind = "output"  // say what the latest turn printed
 )
 
@@ -55,6 +56,7 @@ type reply struct {
 	progress
 	Unable    string `json:"unable,omitempty"`     // probe: why the machine does not accept the bundle
 	CanReboot bool   `json:"can_reboot,omitempty"` // probe
+	Left      int64  `json:"left,omitempty"`       // left: bytes
 	Output    string `json:"output,omitempty"`
 }
 
@@ -122,6 +124,8 @@ func (s *Service) execute(ctx context.Context, o order) (reply, error) {
 		return reply{}, s.download(ctx, o.Bundle)
 	case orderPrepare:
 		return reply{}, s.prepare(ctx, o.Bundle)
+	case orderLeft:
+		return reply{Left: s.downloadLeft.Load()}, nil
 	case orderApply, orderWatch:
 		return s.answerTurn(ctx, o)
 	case orderOutput:

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,7 +19,7 @@ import (
 )
 
 const (
-	// PushTimeout bounds an upload. Its last request waits for the voters to copy the file.
+	// PushTimeout bounds one request of an upload. The last one waits for the voters to copy the file.
 	PushTimeout = 10 * time.Minute
 	// abandonedAfter is how long an unfinished upload keeps other pushes out.
 	abandonedAfter = 10 * time.Second
@@ -31,57 +30,67 @@ var errOtherPush = api.Refuse("another push is in progress", "To see it, run: pa
 // upload is the one push that the leader receives at a time.
 type upload struct {
 	sync.Mutex
-	digest     string    // of the unfinished file, or ""
-	lastPart   time.Time // when it last grew
-	committing bool      // the file is complete, and is being copied to the voters
+	file       *partial  // nil between uploads
+	lastPart   time.Time // when file last grew
+	committing bool      // file is complete, and is being copied to the voters
 }
 
-// PushRequests splits a bundle file into the requests that push it, in order.
-func PushRequests(file []byte, policy fleet.Policy) (requests []api.PushRequest) {
-	b := Identify(file)
-	for part := range slices.Chunk(file, PartSize) {
-		offset := int64(len(requests)) * PartSize
-		requests = append(requests, api.PushRequest{Bundle: b, Offset: offset, Part: part, Policy: policy})
+// Push receives the index or a part of a bundle. Once the file is complete, it starts the rollout.
+func (s *Service) Push(ctx context.Context, from api.Sender, request api.PushRequest) (api.WantedPart, error) {
+	if r := s.node.View().Rollout(); r != nil && r.Newest.Digest == request.Bundle.Digest {
+		return api.WantedPart{}, nil // The desk has missed the answer to its last request.
 	}
-	return requests
-}
-
-// Push receives one part of a bundle. The last part starts the rollout.
-func (s *Service) Push(ctx context.Context, from api.Sender, request api.PushRequest) (api.None, error) {
-	if complete, err := s.receive(request); err != nil || !complete {
-		return api.None{}, err
+	if wanted, err := s.receive(request); err != nil || wanted.Size > 0 {
+		return wanted, err
 	}
 	err := s.commit(ctx, request, from.Key.String())
 
 	s.upload.Lock()
 	defer s.upload.Unlock()
+	s.upload.file = nil
 	s.upload.committing = false
-	return api.None{}, err
+	return api.WantedPart{}, err
 }
 
-// receive stores a part, and reports whether it was the last.
-func (s *Service) receive(request api.PushRequest) (complete bool, err error) {
+// receive stores what a request brings, and returns what is needed next.
+func (s *Service) receive(request api.PushRequest) (api.WantedPart, error) {
 	u := &s.upload
 	u.Lock()
 	defer u.Unlock()
 
-	otherUpload := u.digest != "" && u.digest != request.Bundle.Digest && time.Since(u.lastPart) < abandonedAfter
-	if otherUpload || u.committing {
-		return false, errOtherPush
+	otherUpload := u.file != nil && u.file.bundle != request.Bundle
+	if u.committing || (otherUpload && time.Since(u.lastPart) < abandonedAfter) {
+		return api.WantedPart{}, errOtherPush
 	}
 
-	u.digest = ""
-	if err := s.store.writePart(request.Bundle, request.Offset, request.Part); err != nil {
-		return false, s.explainDisk(err)
+	file, err := s.continueUpload(u.file, request)
+	if err != nil {
+		u.file = nil
+		return api.WantedPart{}, s.explainDisk(err)
 	}
 	s.cfg.Board.Clear(conditions.BundleStoreUnwritable)
 
-	u.committing = request.Offset+int64(len(request.Part)) == request.Bundle.Size
-	if !u.committing {
-		u.digest = request.Bundle.Digest
-		u.lastPart = time.Now()
+	offset, size := file.wanted()
+	u.file = file
+	u.lastPart = time.Now()
+	u.committing = size == 0
+	return api.WantedPart{Offset: offset, Size: size, Left: file.missingBytes()}, nil
+}
+
+func (s *Service) continueUpload(file *partial, request api.PushRequest) (_ *partial, err error) {
+	switch {
+	case len(request.Index) > 0:
+		file, err = s.store.begin(partialUpload, request.Bundle, request.Index)
+	case file == nil || file.bundle != request.Bundle:
+		err = errInterrupted
+	default:
+		err = file.add(request.Offset, request.Part)
 	}
-	return u.committing, nil
+
+	if err == nil && len(file.missing) == 0 {
+		err = file.complete()
+	}
+	return file, err
 }
 
 // explainDisk names this machine in an error of its disk, because the operator may be at another one.
@@ -144,9 +153,10 @@ func (s *Service) inspect(b fleet.Bundle) (release fleet.Release, err error) {
 	}
 
 	b.Serial = header.Serial
-	release = fleet.Release{Bundle: b, Signer: header.Key}
-	release.Unix, release.Windows, err = bundle.Systems(io.NewSectionReader(file, int64(len(header.Raw)), header.Size))
-	return release, err
+	scripts, err := bundle.FindScripts(io.NewSectionReader(file, int64(len(header.Raw)), header.Size))
+	return fleet.Release{
+		Bundle: b, Origin: header.Origin.Shortened(), Signer: header.Key, Unix: scripts.Unix, Windows: scripts.Windows,
+	}, err
 }
 
 // anyMachineTrusts asks the online machines until one accepts bundles from signer.

@@ -67,6 +67,8 @@ type Service struct {
 	upload upload
 	leader atomic.Pointer[leader] // nil unless this node leads
 
+	downloadLeft atomic.Int64 // bytes that the running download still needs
+
 	wakeLeader limit.Signal
 	wakeCopier limit.Signal
 }

@@ -10,6 +10,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"filippo.io/age"
 
@@ -24,7 +26,8 @@ const (
 
 	backupMagic    = "pace-node-backup"
 	backupFormat   = 1
-	maxBackupBytes = 2 * wire.MaxState // leaves room for base64 and the record
+	maxBackupFiles = 160 << 20                            // bytes of Backup.Files
+	maxBackupBytes = 2 * (wire.MaxState + maxBackupFiles) // leaves room for base64 and the record
 
 	// scrypt needs 2^workFactor KiB of memory. age's default of 256 MiB is too much for small boards.
 	workFactor    = 17
@@ -39,6 +42,39 @@ type Backup struct {
 	Epoch   uint64   `json:"epoch"`   // of State
 	At      int64    `json:"at"`      // Unix seconds
 	Version string   `json:"version"` // of the program that wrote it
+
+	// Files holds what State refers to, by a name such as "rollout/DIGEST". See backupFolders.
+	Files map[string][]byte `json:"files,omitempty"`
+}
+
+// backupFolders are the folders of the state directory whose files a backup may hold.
+var backupFolders = []string{RolloutDir}
+
+// AddFile reads a file of the state directory dir into the backup. The error wraps fs.ErrNotExist if it is missing.
+func (b *Backup) AddFile(dir, folder, name string) error {
+	if !validBackupFile(folder + "/" + name) {
+		return fmt.Errorf("%w: it cannot hold the file %.100q", ErrBackup, name)
+	}
+
+	room := int64(maxBackupFiles)
+	for _, data := range b.Files {
+		room -= int64(len(data))
+	}
+	data, err := readFile(filepath.Join(dir, folder, name), room)
+	if err != nil {
+		return err
+	}
+
+	if b.Files == nil {
+		b.Files = map[string][]byte{}
+	}
+	b.Files[folder+"/"+name] = data
+	return nil
+}
+
+func validBackupFile(path string) bool {
+	folder, name, _ := strings.Cut(path, "/")
+	return slices.Contains(backupFolders, folder) && plainName(name)
 }
 
 // CheckPassphrase refuses a passphrase that is too short, or that could not be typed in a terminal.
@@ -132,6 +168,11 @@ func (b *Backup) validate() error {
 	if b.Record.PublicKey != identity.NewPrivateKey(b.Seed).Public().String() {
 		return fmt.Errorf("%w: it names another key", ErrRecord)
 	}
+	for path := range b.Files {
+		if !validBackupFile(path) {
+			return fmt.Errorf("it holds the unexpected file %.100q", path)
+		}
+	}
 	return b.Record.validate()
 }
 
@@ -215,7 +256,7 @@ func Restore(path string, opt Options, backup *Backup, build func(dir string) er
 		return "", errors.Join(err, os.RemoveAll(d.file(stagingDir)))
 	}
 	d.failpoint("restore.built.after")
-	return d.replaceIdentity(RecoveredDir, KeyFile, RecordFile)
+	return d.replaceIdentity(slices.Concat(backupFolders, []string{RecoveredDir, KeyFile, RecordFile})...)
 }
 
 // stage fills stagingDir with the store, the key, and a record that starts the next epoch.
@@ -239,8 +280,24 @@ func (d *Dir) stage(backup *Backup, build func(dir string) error) error {
 	if err := WriteFileAtomic(d.file(stagingDir, KeyFile), encodeKey(backup.Seed), fileMode, nil); err != nil {
 		return err
 	}
+	if err := d.stageFiles(backup.Files); err != nil {
+		return err
+	}
 	if err := build(d.file(stagingDir, RecoveredDir)); err != nil {
 		return err
 	}
 	return WriteFileAtomic(d.file(stagingDir, RecordFile), encoded, fileMode, nil)
+}
+
+func (d *Dir) stageFiles(files map[string][]byte) error {
+	for path, data := range files {
+		path = d.file(stagingDir, path)
+		if err := MakeFolder(filepath.Dir(path)); err != nil {
+			return err
+		}
+		if err := WriteFileAtomic(path, data, fileMode, nil); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/rollout/pack"
 )
 
 // Key is an operator's key pair.
@@ -49,9 +50,9 @@ func Folder(t testing.TB, files map[string]string) string {
 // Bundle returns a signed bundle file. files must include an apply script.
 func (k Key) Bundle(t testing.TB, fleet string, serial int64, files map[string]string) []byte {
 	t.Helper()
-	archive, err := bundle.Pack(Folder(t, files))
+	packed, err := pack.Folder(Folder(t, files))
 	check(t, err)
-	file, err := bundle.Sign(archive, fleet, serial, bundle.Limits{}, k.Signer)
+	file, err := bundle.Sign(packed.Archive, bundle.Header{Fleet: fleet, Serial: serial}, k.Signer)
 	check(t, err)
 	return file
 }

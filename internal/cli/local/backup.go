@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"golang.org/x/term"
@@ -59,6 +61,10 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, runn
 		At:      time.Now().Unix(),
 		Version: version.Version,
 	}
+	missing, err := m.addBundles(&backup, view.Rollout())
+	if err != nil {
+		return api.Done{}, err
+	}
 	sealed, err := backup.Seal(passphrase)
 	if err != nil {
 		return api.Done{}, err
@@ -74,8 +80,33 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, runn
 
 	message := fmt.Sprintf("Saved this machine and fleet %s (%d machines) to %s. ",
 		view.FleetID(), view.Len(), quotePath(path))
+	if missing {
+		message += "This voter lacks the current bundle, so push again after a restore. "
+	}
 	message += "The file contains this machine's key. Store it on another machine, apart from its passphrase."
 	return api.Done{Revision: view.Revision(), Text: message}, nil
+}
+
+// addBundles adds the newest bundle and the last good one. It reports whether this machine lacks one of them.
+func (m *Machine) addBundles(backup *statedir.Backup, rollout *fleet.Rollout) (missing bool, err error) {
+	if rollout == nil {
+		return false, nil
+	}
+
+	err = m.withState(func(statedir.Options) error {
+		for _, digest := range slices.Compact([]string{rollout.Newest.Digest, rollout.Good.Digest}) {
+			if digest == "" {
+				continue
+			}
+			if err := backup.AddFile(m.Config.StateDir, statedir.RolloutDir, digest); errors.Is(err, fs.ErrNotExist) {
+				missing = true
+			} else if err != nil {
+				return fmt.Errorf("cannot add the bundle to the backup: %w", err)
+			}
+		}
+		return nil
+	})
+	return missing, err
 }
 
 // Restore replaces this machine's identity with a backup, if confirm returns nil.

@@ -2,196 +2,249 @@ package bundle
 
 import (
 	"archive/tar"
-	"bytes"
 	"compress/gzip"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"strings"
 
 	"pace-node/internal/statedir"
 )
 
+// Limits of an archive's content.
 const (
-	maxUnpacked = 256 << 20 // bytes of all files together
-	maxFiles    = 4096
-	maxPath     = 512 // bytes
+	MaxUnpacked = 256 << 20 // bytes of all files together
+	MaxEntries  = 50_000    // files, folders and links
+	maxPath     = 512       // bytes
 )
 
-var (
-	privateKey    = regexp.MustCompile(`^\s*-----BEGIN [A-Z ]*PRIVATE KEY-----`)
-	shebangWithCR = regexp.MustCompile(`^#!.*\r\n`)
-)
-
-// quota counts the files of one folder. Pack and unpack share it, so a push fails before a machine would.
-type quota struct{ files, bytes int64 }
-
-func (q *quota) add(name string, regular bool, size int64) error {
-	q.files++
-	switch {
-	case !fs.ValidPath(name) || !filepath.IsLocal(name) || strings.Contains(name, `\`) || len(name) > maxPath:
-		return fmt.Errorf("%.100q is not a valid path inside a bundle", name)
-	case !regular:
-		return fmt.Errorf("%q is not a regular file; replace it with a copy", name)
-	case q.files > maxFiles || size > maxUnpacked-q.bytes:
-		return fmt.Errorf("more than %d files or %d MiB; let apply download large files", maxFiles, maxUnpacked>>20)
+// CheckEntry returns why an archive may not hold an entry, or nil. The error does not repeat the entry's name.
+func CheckEntry(entry *tar.Header) error {
+	if !validName(entry.Name) {
+		return fmt.Errorf("its path is not valid UTF-8, leaves the folder, or has over %d bytes", maxPath)
 	}
-	q.bytes += size
+
+	switch entry.Typeflag {
+	case tar.TypeReg, tar.TypeDir:
+		return nil
+	case tar.TypeSymlink:
+		if !staysInside(entry.Name, entry.Linkname) {
+			return fmt.Errorf("it links to %.100q, outside the folder; copy that file, or let apply create the link",
+				entry.Linkname)
+		}
+		return nil
+	}
+	return errors.New("it is not a file, a folder or a symbolic link")
+}
+
+func validName(name string) bool {
+	return fs.ValidPath(name) && name != "." && len(name) <= maxPath && !strings.Contains(name, "\x00")
+}
+
+// staysInside reports whether a link's target is in the archive's folder, whatever other links it passes through.
+// The target may go up only at its start. There it passes only the link's own parents, which are real folders.
+func staysInside(link, target string) bool {
+	depth := strings.Count(link, "/")
+	for range depth {
+		if target == ".." {
+			return true
+		}
+		if rest, goesUp := strings.CutPrefix(target, "../"); goesUp {
+			target = rest
+		}
+	}
+	return target == "." || validName(target)
+}
+
+var notOnWindows = regexp.MustCompile(
+	`(?i)[\\:*?"<>|\x00-\x1f]|[. ]$|^(con|prn|aux|nul|conin\$|conout\$|(com|lpt)[0-9¹²³]) *(\.|$)`)
+
+// CheckWindowsNames returns why Windows cannot hold an entry that has passed CheckEntry, or nil.
+func CheckWindowsNames(entry *tar.Header) error {
+	for part := range strings.SplitSeq(entry.Name+"/"+entry.Linkname, "/") {
+		if part != "." && part != ".." && notOnWindows.MatchString(part) {
+			return fmt.Errorf("the name %.100q is not allowed on Windows", part)
+		}
+	}
 	return nil
 }
 
-// readFolder calls visit for each file below folder, in sorted order and without .git. Names use forward slashes.
-func readFolder(folder string, visit func(name string, mode fs.FileMode, data []byte) error) error {
-	var q quota
-	files := os.DirFS(folder)
-	return fs.WalkDir(files, ".", func(name string, entry fs.DirEntry, err error) error {
-		if err == nil && entry.IsDir() && entry.Name() == ".git" {
-			return fs.SkipDir
-		}
-		if err != nil || entry.IsDir() {
-			return err
-		}
+// Scripts says which kinds of operating system have an apply script.
+type Scripts struct{ Unix, Windows bool }
 
-		info, err := entry.Info()
-		if err != nil {
-			return err
-		}
-		if err := q.add(name, info.Mode().IsRegular(), info.Size()); err != nil {
-			return err
-		}
-
-		data, err := fs.ReadFile(files, name)
-		if err != nil {
-			return err
-		}
-		return visit(name, info.Mode(), data)
-	})
+// Add notes an entry of an archive.
+func (s *Scripts) Add(entry *tar.Header) {
+	if entry.Typeflag == tar.TypeDir {
+		return
+	}
+	onWindows := strings.ToLower(entry.Name)
+	s.Unix = s.Unix || entry.Name == applyScript
+	s.Windows = s.Windows || onWindows == applyScript+".ps1" || onWindows == applyScript+".cmd"
 }
 
-// Pack returns folder as a tar.gz. The same files always give the same bytes. Empty folders and .git are left out.
-// It fails without a usable apply script, on links and private keys, and above the size limits.
-func Pack(folder string) ([]byte, error) {
-	if _, err := os.ReadDir(folder); err != nil {
-		return nil, fmt.Errorf("cannot pack the bundle: %w", err)
-	}
-	if findScript(folder, applyScript, "linux") == "" && findScript(folder, applyScript, "windows") == "" {
-		return nil, fmt.Errorf("%s has no script named apply (for Windows: apply.ps1 or apply.cmd)", folder)
-	}
-
-	var archive bytes.Buffer
-	zipped := gzip.NewWriter(&archive)
-	files := tar.NewWriter(zipped)
-	err := readFolder(folder, func(name string, mode fs.FileMode, data []byte) error {
-		return packFile(files, name, mode, data)
-	})
-	if err := errors.Join(err, files.Close(), zipped.Close()); err != nil {
-		return nil, fmt.Errorf("cannot pack %s: %w", folder, err)
-	}
-
-	if archive.Len() > MaxArchive {
-		return nil, fmt.Errorf("%s packs to more than %d MiB; let apply download large files", folder, MaxArchive>>20)
-	}
-	return archive.Bytes(), nil
+// IsScript reports whether Linux and macOS run the entry with this name.
+func IsScript(name string) bool {
+	return name == applyScript || name == checkScript || name == undoScript
 }
 
-func packFile(files *tar.Writer, name string, mode fs.FileMode, data []byte) error {
-	isScript := name == applyScript || name == checkScript || name == undoScript
-	if privateKey.Match(data) {
-		return fmt.Errorf("%q is a private key, and every machine can read a bundle; move it elsewhere", name)
-	}
-	if isScript && shebangWithCR.Match(data) {
-		return fmt.Errorf("%q has Windows line endings (CRLF); save it with Unix line endings (LF)", name)
-	}
+// FindScripts validates a tar.gz, and returns its apply scripts.
+func FindScripts(archive io.Reader) (scripts Scripts, err error) {
+	err = readArchive(archive, func(entry *tar.Header, _ io.Reader) error {
+		scripts.Add(entry)
+		return nil
+	})
+	return scripts, err
+}
 
-	h := tar.Header{Name: name, Mode: 0o644, Size: int64(len(data))}
-	// Windows has no executable bit, so scripts are also recognized by name and first line.
-	if mode&0o100 != 0 || isScript || bytes.HasPrefix(data, []byte("#!")) {
-		h.Mode = 0o755
-	}
+// File is a file, folder or link in an archive.
+type File struct {
+	Name   string `json:"name"`   // with forward slashes; a folder's ends with one
+	Digest string `json:"digest"` // changes with the type, mode, content or target
+}
 
-	if err := files.WriteHeader(&h); err != nil {
+// List returns the entries of a tar.gz, in its order.
+func List(archive io.Reader) (files []File, err error) {
+	err = readArchive(archive, func(entry *tar.Header, content io.Reader) error {
+		sum := sha256.New()
+		fmt.Fprintf(sum, "%c %o %q\n", entry.Typeflag, entry.Mode, entry.Linkname)
+		_, err := io.Copy(sum, content)
+
+		file := File{Name: entry.Name, Digest: fmt.Sprintf("%.16x", sum.Sum(nil))}
+		if entry.Typeflag == tar.TypeDir {
+			file.Name += "/"
+		}
+		files = append(files, file)
 		return err
-	}
-	_, err := files.Write(data)
-	return err
-}
-
-// Systems reports which kinds of operating system have an apply script in a tar.gz.
-func Systems(archive io.Reader) (unix, windows bool, err error) {
-	err = readArchive(archive, func(file *tar.Header, _ io.Reader) error {
-		onWindows := strings.ToLower(file.Name)
-		unix = unix || file.Name == applyScript
-		windows = windows || onWindows == applyScript+".ps1" || onWindows == applyScript+".cmd"
-		return nil
 	})
-	return unix, windows, err
+	return files, err
 }
 
-// unpack extracts a tar.gz into a new folder. It creates only regular files, so no path can lead outside.
+// unpack extracts a tar.gz into a new folder. Links come last, so that nothing is ever written through one.
 func unpack(archive io.Reader, folder string) error {
-	return readArchive(archive, func(file *tar.Header, content io.Reader) error {
-		mode := fs.FileMode(0o644)
-		if file.Mode&0o100 != 0 {
-			mode = 0o755
+	var links []*tar.Header
+	err := readArchive(archive, func(entry *tar.Header, content io.Reader) error {
+		if err := CheckWindowsNames(entry); err != nil && runtime.GOOS == "windows" {
+			return fmt.Errorf("%w: %w", ErrDamaged, err)
 		}
-		if err := createFile(filepath.Join(folder, file.Name), mode, content); err != nil {
-			return fmt.Errorf("cannot unpack the bundle: %w", err)
+
+		target := filepath.Join(folder, entry.Name)
+		switch entry.Typeflag {
+		case tar.TypeDir:
+			return createFolder(target, unpackedMode(entry))
+		case tar.TypeSymlink:
+			links = append(links, entry)
+			return os.MkdirAll(filepath.Dir(target), 0o755)
 		}
-		return nil
+		return createFile(target, unpackedMode(entry), content)
 	})
+
+	for _, link := range links {
+		if err == nil {
+			err = os.Symlink(filepath.FromSlash(link.Linkname), filepath.Join(folder, link.Name))
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("cannot unpack the bundle: %w", err)
+	}
+	return nil
 }
 
-// readArchive calls visit for each file of a tar.gz, after validating its name, type and size.
-func readArchive(archive io.Reader, visit func(file *tar.Header, content io.Reader) error) error {
+// unpackedMode drops setuid bits and the write access of others. The owner must be able to read and delete everything.
+func unpackedMode(entry *tar.Header) fs.FileMode {
+	mode := fs.FileMode(entry.Mode) & 0o755
+	if entry.Typeflag == tar.TypeDir || runtime.GOOS == "windows" {
+		return mode | 0o700
+	}
+	return mode | 0o400
+}
+
+// readArchive calls visit for each entry of a tar.gz, after validating its name, type and size.
+func readArchive(archive io.Reader, visit func(entry *tar.Header, content io.Reader) error) error {
 	zipped, err := gzip.NewReader(archive)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 
-	// This limit also counts tar headers. The quota also counts the holes of sparse files.
-	files := tar.NewReader(io.LimitReader(zipped, maxUnpacked+maxFiles*4096))
-	var q quota
-	for {
-		h, err := files.Next()
+	// This limit also counts tar headers. The one below also counts the holes of sparse files.
+	files := tar.NewReader(io.LimitReader(zipped, MaxUnpacked+MaxEntries*4096))
+	room := int64(MaxUnpacked)
+	for count := 1; ; count++ {
+		entry, err := files.Next()
 		if err == io.EOF {
 			return nil
-		}
-		if err == nil {
-			err = q.add(h.Name, h.Typeflag == tar.TypeReg, h.Size)
-		}
-		if err != nil {
+		} else if err != nil {
 			return fmt.Errorf("%w: %w", ErrDamaged, err)
 		}
 
-		if err := visit(h, files); err != nil {
+		if entry.Typeflag == tar.TypeDir {
+			entry.Name = path.Clean(entry.Name) // tar programs end it with a slash
+		}
+		if err := CheckEntry(entry); err != nil {
+			return fmt.Errorf("%w: %.100q: %w", ErrDamaged, entry.Name, err)
+		}
+		if count > MaxEntries || entry.Size > room {
+			return fmt.Errorf("%w: it has more than %d files or %d MiB", ErrDamaged, MaxEntries, MaxUnpacked>>20)
+		}
+		room -= max(entry.Size, 0)
+
+		if err := visit(entry, files); err != nil {
 			return err
 		}
 	}
 }
 
-// createFile writes a file that must not exist yet, and syncs it.
+func createFolder(path string, mode fs.FileMode) error {
+	if err := os.MkdirAll(path, 0o755); err != nil {
+		return err
+	}
+	return os.Chmod(path, mode)
+}
+
+// createFile writes a file that must not exist yet. It gets exactly mode, whatever the umask.
 func createFile(path string, mode fs.FileMode, content io.Reader) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
+
 	_, err = io.Copy(f, content)
-	return errors.Join(err, f.Sync(), f.Close())
+	return errors.Join(err, f.Close(), os.Chmod(path, mode))
 }
 
-// syncFolders makes the names of all files below root survive a power cut.
+// syncFolders makes all files below root survive a power cut. That is faster than syncing each as it is written.
 func syncFolders(root string) error {
 	return filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil || !entry.IsDir() {
+		switch {
+		case err != nil:
 			return err
+		case entry.IsDir():
+			return statedir.SyncFolder(path)
+		case entry.Type().IsRegular():
+			return syncFile(path)
 		}
-		return statedir.SyncFolder(path)
+		return nil
 	})
+}
+
+func syncFile(path string) error {
+	access := os.O_RDONLY
+	if runtime.GOOS == "windows" { // It syncs only files that are open for writing.
+		access = os.O_WRONLY
+	}
+
+	f, err := os.OpenFile(path, access, 0)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
 }

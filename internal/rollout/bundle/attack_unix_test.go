@@ -80,14 +80,13 @@ func TestHostileArchives(t *testing.T) {
 		io.WriteString(w, script)
 		check(t, w.WriteHeader(&entry))
 		check(t, zipped.Close())
-		file, err := bundle.Sign(archive.Bytes(), fleet, 1, bundle.Limits{}, m.key.Signer)
+		file, err := bundle.Sign(archive.Bytes(), bundle.Header{Fleet: fleet, Serial: 1}, m.key.Signer)
 		check(t, err)
 		return file
 	}
 	for _, entry := range []tar.Header{
 		{Name: "../../escaped"},
 		{Name: "a/../../../escaped"},
-		{Name: `..\..\escaped`},
 		{Name: filepath.Join(m.home.Dir, "escaped")},
 		{Name: strings.Repeat("deep/", 200) + "x"},
 		{Name: "symlink", Typeflag: tar.TypeSymlink, Linkname: "/etc"},

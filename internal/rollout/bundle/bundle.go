@@ -1,4 +1,4 @@
-// Package bundle packs, signs, verifies and runs bundles. A bundle is a folder with an apply script.
+// Package bundle signs, verifies and runs bundles. A bundle is a folder with an apply script.
 //
 // A machine runs only bundles that are signed with a key that its own administrator gave it. This package enforces
 // that rule, and trusts neither the fleet nor the node that hands it the bundle.
@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/fleet"
 )
 
 // Size limits, in bytes.
@@ -56,6 +58,7 @@ type Header struct {
 	Key    string `json:"-"`      // fingerprint of the signing key: "SHA256:…"
 	Raw    []byte `json:"-"`      // the line and its signature, as read
 	Limits
+	Origin fleet.Origin `json:"origin,omitzero"`
 }
 
 // NextSerial returns the serial for a new bundle: now in Unix seconds, or last+1 if that is higher.
@@ -70,12 +73,13 @@ func NextSerial(now time.Time, last int64) int64 {
 // Version formats a serial for people, in UTC: "20261224-140205".
 func Version(serial int64) string { return time.Unix(serial, 0).UTC().Format("20060102-150405") }
 
-// Sign returns the bundle file for an archive made by Pack.
-func Sign(archive []byte, fleet string, serial int64, limits Limits, key ssh.Signer) ([]byte, error) {
+// Sign returns the bundle file for an archive made by package pack. It fills in the header's SHA256 and Size.
+func Sign(archive []byte, header Header, key ssh.Signer) ([]byte, error) {
 	sum := sha256.Sum256(archive)
-	header := Header{
-		Fleet: fleet, Serial: serial, SHA256: hex.EncodeToString(sum[:]), Size: int64(len(archive)), Limits: limits,
-	}
+	header.SHA256 = hex.EncodeToString(sum[:])
+	header.Size = int64(len(archive))
+	header.Origin = header.Origin.Shortened()
+
 	signed, err := SignDocument(BundleNamespace, header, key)
 	return slices.Concat(signed, archive), err
 }

@@ -2,6 +2,7 @@ package bundle
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -75,6 +76,16 @@ func LoadKey(file string) (Key, error) {
 		return Key{}, fmt.Errorf("%s: %w", file, err)
 	}
 	return key, nil
+}
+
+// KeyComment returns the comment in the .pub file of the key that LoadSigner would use, or "".
+func KeyComment(file string) string {
+	if file = cmp.Or(file, defaultKeyFile()); file == "" {
+		return ""
+	}
+	public, _ := os.ReadFile(strings.TrimSuffix(file, ".pub") + ".pub")
+	key, _ := ParseKey(public)
+	return key.Comment
 }
 
 // LoadSigner returns the signing key for a private key file or its .pub file.

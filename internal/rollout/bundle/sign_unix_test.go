@@ -43,7 +43,7 @@ func TestSignaturesWorkWithOpenSSH(t *testing.T) {
 		check(t, err)
 		public, err := bundle.LoadKey(path + ".pub")
 		check(t, err)
-		file, err := bundle.Sign([]byte("archive"), fleet, 1, bundle.Limits{}, signer)
+		file, err := bundle.Sign([]byte("archive"), bundle.Header{Fleet: fleet, Serial: 1}, signer)
 		check(t, err)
 		parts := strings.SplitAfterN(strings.TrimSuffix(string(file), "archive"), "\n", 2)
 		line, dir := parts[0], bundletest.Folder(t, files{"sig": parts[1], "allowed": "ops " + public.String()})
@@ -74,7 +74,7 @@ func TestDefaultKeyWithPassphraseOrAgent(t *testing.T) {
 		}
 		public, err := bundle.LoadKey("")
 		check(t, err)
-		file, err := bundle.Sign([]byte("archive"), fleet, 1, bundle.Limits{}, signer)
+		file, err := bundle.Sign([]byte("archive"), bundle.Header{Fleet: fleet, Serial: 1}, signer)
 		check(t, err)
 		h, err := bundle.ReadHeader(bytes.NewReader(file))
 		check(t, err)
@@ -110,41 +110,4 @@ func TestTwoPushesInOneSecond(t *testing.T) {
 	m.applies(m.bundle(first, "first"))
 	m.applies(m.bundle(bundle.NextSerial(now, first), "second"))
 	m.applies(m.bundle(bundle.NextSerial(now.Add(time.Minute), 0), "later"))
-}
-
-func TestPack(t *testing.T) {
-	plain, err := bundle.Pack(bundletest.Folder(t, files{"apply": "x"}))
-	check(t, err)
-	checkout := bundletest.Folder(t, files{"apply": "x", ".git/config": "token"})
-	check(t, os.Chtimes(checkout+"/apply", time.Unix(1, 0), time.Unix(1, 0)))
-	if again, err := bundle.Pack(checkout); !bytes.Equal(plain, again) {
-		t.Errorf("file times or .git changed the archive: %v", err)
-	}
-
-	key := bundletest.NewKey(t).File
-	check(t, os.Symlink(key+".pub", checkout+"/link"))
-	check(t, os.WriteFile(filepath.Dir(key)+"/apply", nil, 0o600))
-	for what, folder := range (files{"no apply": t.TempDir(), "a link": checkout, "a private key": filepath.Dir(key)}) {
-		if _, err := bundle.Pack(folder); err == nil {
-			t.Errorf("packed a folder with %s", what)
-		}
-	}
-}
-
-func TestPackRefusesPEMKeysAndCRLF(t *testing.T) {
-	for _, c := range []struct {
-		name, content string
-		packs         bool
-	}{
-		{"id_rsa", "-----BEGIN RSA PRIVATE KEY-----\n", false},
-		{"ops.pem", "-----BEGIN PRIVATE KEY-----\n", false},
-		{"ca.pem", "-----BEGIN CERTIFICATE-----\n", true},
-		{"undo", "#!/bin/sh -e\r\n", false},
-		{"apply.cmd", "echo\r\n", true},
-	} {
-		_, err := bundle.Pack(bundletest.Folder(t, files{"apply": "#!/bin/sh\n", c.name: c.content}))
-		if (err == nil) != c.packs {
-			t.Errorf("%s: error %v, want packs = %v", c.name, err, c.packs)
-		}
-	}
 }

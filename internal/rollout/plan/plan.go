@@ -31,9 +31,17 @@ type Contact struct {
 	Idle        time.Duration // since its last turn ended, as far as this leader has seen
 	Has         fleet.Bundle  // it has downloaded this bundle, and is ready to apply it
 	Downloading time.Duration // for how long; 0 if it is not downloading
+	Left        int64         // bytes that the download still needs; 0 if unknown
 	Problem     string        // why it last failed to get ready
 	BackingOff  bool          // it is too early to retry after Problem
 	Activity    string        // what its open turn is doing
+}
+
+func (c Contact) describeDownload() string {
+	if c.Left <= 0 {
+		return "still downloading the bundle"
+	}
+	return fmt.Sprintf("still downloading the bundle, %.1f MB left", float64(c.Left)/1e6)
 }
 
 // Step is where a rollout stands, and what the leader does next.
@@ -218,7 +226,7 @@ func (p *planner) explain(format, id string, args ...any) {
 // explainDelay names the first of machines if its download is slow.
 func (p *planner) explainDelay(machines []*machine) {
 	if len(machines) > 0 && machines[0].Downloading >= slowDownload {
-		p.explain("%s is still downloading the bundle", machines[0].ID)
+		p.explain("%s is %s", machines[0].ID, machines[0].describeDownload())
 		p.step.Remedy = "pacectl rollout hold " + p.view.NameOf(machines[0].ID)
 	}
 }

@@ -156,7 +156,7 @@ func stateBeforeTurn(m *fleet.Member, facts Facts) (State, string) {
 	case m.Deployment.State == fleet.TurnNotStarted:
 		return Blocked, m.Deployment.Error
 	case contact.Downloading >= slowDownload:
-		return Outdated, "it is still downloading the bundle"
+		return Outdated, "it is " + contact.describeDownload()
 	}
 	return Outdated, ""
 }

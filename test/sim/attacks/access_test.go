@@ -16,7 +16,8 @@ const (
 	learnerMay = `node fleet overview conditions audit promotion roster invites stale witness withdraw`
 	voterMay   = `joins approve reject clear-joins start-auto-approve stop-auto-approve
 		create-invite use-invite revoke-invite admit-learner promote demote remove hand-over set
-		queue queue-entry try-helper reapply push pause resume hold release`
+		queue queue-entry try-helper reapply push pause resume hold release
+		signature files rollback`
 )
 
 // reaches reports whether any verb takes a sender as far as the operation's decoder, which comes after all access

@@ -100,7 +100,7 @@ func TestLearnersOnlyReadBundlesAndStrangersGetNothing(t *testing.T) {
 		part := func(b fleet.Bundle) []byte { return sim.JSON(map[string]any{"bundle": b}) }
 		pushed := part(rollout.Identify(s.push(v1)))
 		next := s.sign(v2)
-		push := api.Push.With(rollout.PushRequests(next, s.policy)[0])
+		push := api.Push.With(api.PushRequest{Bundle: rollout.Identify(next)})
 		key := fleet.Bundle{Digest: "../" + statedir.KeyFile, Size: int64(len(learner.Disk()[statedir.KeyFile]))}
 
 		member := leader.Connect(learner.PrivateKey(), learner.Addr)

@@ -45,7 +45,7 @@ func TestFailedCanaryStopsTheRollout(t *testing.T) {
 		s.wantRuns("bad", 1)
 
 		s.rollOut(v2)
-		for _, h := range s.hosts {
+		for _, h := range s.hosts[1:] { // Only voters keep earlier bundles.
 			s.Soon(func() bool { return h.storedBundles() == 1 })
 		}
 	})
@@ -319,8 +319,8 @@ func TestSignedTimeoutLimitsApply(t *testing.T) {
 		archive := s.sign(v1)
 		header, err := bundle.ReadHeader(bytes.NewReader(archive))
 		s.Must(err)
-		limits := bundle.Limits{Timeout: applyTime / 2}
-		file, err := bundle.Sign(archive[len(header.Raw):], header.Fleet, s.serial, limits, s.key.Signer)
+		header.Timeout = applyTime / 2
+		file, err := bundle.Sign(archive[len(header.Raw):], header, s.key.Signer)
 		s.Must(err)
 
 		s.Must(s.upload(file))

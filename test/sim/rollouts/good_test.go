@@ -1,6 +1,7 @@
 package rollouts
 
 import (
+	"context"
 	"fmt"
 	"net/netip"
 	"runtime"
@@ -158,16 +159,24 @@ func TestLeaderWithAFullDiskIsNamed(t *testing.T) {
 
 func TestOneOfTwoSimultaneousPushesWins(t *testing.T) {
 	run(t, 3, 0, func(s *site) {
-		second := rollout.PushRequests(s.sign(change{name: "second", padding: rollout.PartSize}), s.policy)
-		first := rollout.PushRequests(s.sign(change{name: "first", padding: rollout.PartSize}), s.policy)
-		for part := range first {
-			s.Must(s.leader().Do(api.Push.With(first[part])))
-			s.Refused(s.leader().Do(api.Push.With(second[part])))
-		}
+		second := s.sign(change{name: "second", padding: rollout.PartSize})
+		first := s.sign(change{name: "first", padding: rollout.PartSize})
+		trySecond := func(int64) { s.Refused(s.upload(second)) }
+		s.Must(rollout.Upload(s.Context(), s.leader().API().AsAdmin, first, s.policy, trySecond))
+		s.Refused(s.upload(second))
 		s.wantRuns("first", 3)
 
 		// An upload that was given up keeps nobody out for long.
-		s.Must(s.leader().Do(api.Push.With(second[0])))
+		s.wait(15 * time.Second)
+		ctx, giveUp := context.WithCancel(s.Context())
+		untilGivenUp := func(ctx context.Context, request api.Request) ([]byte, error) {
+			if err := ctx.Err(); err != nil {
+				return nil, err
+			}
+			return s.leader().API().AsAdmin(ctx, request)
+		}
+		s.Equal(rollout.Upload(ctx, untilGivenUp, s.sign(v2), s.policy, func(int64) { giveUp() }) != nil, true)
+		s.Refused(s.upload(s.sign(v1)))
 		s.wait(15 * time.Second)
 		s.rollOut(v1)
 	})

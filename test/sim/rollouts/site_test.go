@@ -117,12 +117,7 @@ func (s *site) signAs(key bundletest.Key, fleetID string, files map[string]strin
 func (s *site) sign(c change) []byte { return s.signAs(s.key, s.leader().FleetID(), s.files(c)) }
 
 func (s *site) upload(file []byte) error {
-	for _, request := range rollout.PushRequests(file, s.policy) {
-		if err := s.leader().Do(api.Push.With(request)); err != nil {
-			return err
-		}
-	}
-	return nil
+	return rollout.Upload(s.Context(), s.leader().API().AsAdmin, file, s.policy, func(int64) {})
 }
 
 func (s *site) push(c change) []byte {

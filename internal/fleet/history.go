@@ -1,0 +1,68 @@
+package fleet
+
+import (
+	"cmp"
+	"slices"
+)
+
+// MaxHistory is how many pushes the voters keep, with the newest.
+const MaxHistory = 10
+
+// maxOrigin limits each text of an Origin, in bytes.
+const maxOrigin = 200
+
+// Origin says where a bundle came from. The desk signs it with the bundle.
+type Origin struct {
+	Author      string `json:"author,omitempty"`      // the signer's own name for itself
+	Commit      string `json:"commit,omitempty"`      // git's full hash
+	Message     string `json:"message,omitempty"`     // one line
+	Uncommitted bool   `json:"uncommitted,omitempty"` // the folder differed from Commit
+	Restores    int    `json:"restores,omitempty"`    // for a rollback, the number of the earlier push
+}
+
+// Shortened returns the origin with its texts as the state stores them.
+func (o Origin) Shortened() Origin {
+	o.Author = fit(o.Author, maxOrigin)
+	o.Commit = fit(o.Commit, maxOrigin)
+	o.Message = fit(o.Message, maxOrigin)
+	return o
+}
+
+func (o Origin) check() *refusal {
+	return cmp.Or(
+		checkText("author", o.Author, maxOrigin),
+		checkText("commit", o.Commit, maxOrigin),
+		checkText("message", o.Message, maxOrigin),
+	)
+}
+
+// Past is a push, and where its rollout stood when the next push came.
+type Past struct {
+	Release
+	Finished    bool `json:"finished,omitempty"`
+	HadSetbacks bool `json:"had_setbacks,omitempty"`
+}
+
+// History returns the pushes that are kept, newest first. The good bundle is among them, however old it is.
+func (r *Rollout) History() []Past {
+	history := r.recent()
+	isGood := func(past Past) bool { return past.Bundle == r.Good.Bundle }
+	if r.Good.Serial != 0 && !slices.ContainsFunc(history, isGood) {
+		history = append(history, Past{Release: r.Good, Finished: true})
+	}
+	return history
+}
+
+func (r *Rollout) recent() []Past {
+	newest := Past{Release: r.Newest, Finished: r.Done(), HadSetbacks: len(r.Setbacks) > 0}
+	return append([]Past{newest}, r.Earlier...)
+}
+
+// pushedAside returns the value of Earlier after the next push.
+func (r *Rollout) pushedAside() []Past {
+	if r.Newest.Serial == 0 {
+		return nil
+	}
+	recent := r.recent()
+	return recent[:min(len(recent), MaxHistory-1)]
+}

@@ -1,0 +1,99 @@
+package rollout
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"io"
+	"slices"
+
+	"github.com/restic/chunker"
+)
+
+// A bundle file is cut into chunks at places that depend only on the bytes nearby. Two versions of a folder therefore
+// share most of their chunks, and a transfer copies those from files that the receiver already has.
+
+// Chunks have 24 KiB on average. Smaller ones would make the index longer than what they save.
+const (
+	minChunk  = 8 << 10
+	maxChunk  = 64 << 10
+	chunkBits = 14 // past minChunk, a chunk ends at one in 2^chunkBits bytes
+
+	// chunkPolynomial is any irreducible polynomial. With another one, all chunks would differ once.
+	chunkPolynomial = chunker.Pol(0x3DA3358B4DC173)
+)
+
+// chunkID is the start of a chunk's SHA-256. It only finds chunks: the whole file is verified in the end.
+type chunkID [16]byte
+
+// indexEntrySize is what a chunk takes in an encoded index: its id, and its size as a big-endian u32.
+const indexEntrySize = len(chunkID{}) + 4
+
+type chunk struct {
+	id     chunkID
+	offset int64
+	size   int64
+}
+
+func (c chunk) end() int64 { return c.offset + c.size }
+
+func idOf(data []byte) chunkID {
+	sum := sha256.Sum256(data)
+	return chunkID(sum[:len(chunkID{})])
+}
+
+// index lists the chunks of a file, in order.
+type index []chunk
+
+func buildIndex(file io.Reader) (index, error) {
+	cutter := chunker.New(file, chunkPolynomial,
+		chunker.WithBoundaries(minChunk, maxChunk), chunker.WithAverageBits(chunkBits))
+
+	var chunks index
+	buffer := make([]byte, maxChunk)
+	for {
+		next, err := cutter.Next(buffer)
+		if err == io.EOF {
+			return chunks, nil
+		} else if err != nil {
+			return nil, err
+		}
+		chunks = append(chunks, chunk{id: idOf(next.Data), offset: int64(next.Start), size: int64(next.Length)})
+	}
+}
+
+func (x index) encode() []byte {
+	encoded := make([]byte, 0, len(x)*indexEntrySize)
+	for _, c := range x {
+		encoded = append(encoded, c.id[:]...)
+		encoded = binary.BigEndian.AppendUint32(encoded, uint32(c.size))
+	}
+	return encoded
+}
+
+var errInvalidIndex = errors.New("the bundle's list of chunks is invalid")
+
+// decodeIndex validates another machine's index of a file with fileSize bytes.
+func decodeIndex(encoded []byte, fileSize int64) (index, error) {
+	if len(encoded)%indexEntrySize != 0 {
+		return nil, errInvalidIndex
+	}
+
+	var chunks index
+	var offset int64
+	for entry := range slices.Chunk(encoded, indexEntrySize) {
+		c := chunk{id: chunkID(entry), offset: offset, size: int64(binary.BigEndian.Uint32(entry[len(chunkID{}):]))}
+		offset = c.end()
+
+		isLast := offset == fileSize
+		if c.size == 0 || c.size > maxChunk || (c.size < minChunk && !isLast) {
+			return nil, errInvalidIndex
+		}
+		chunks = append(chunks, c)
+	}
+
+	if offset != fileSize {
+		return nil, errInvalidIndex
+	}
+	return chunks, nil
+}

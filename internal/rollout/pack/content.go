@@ -1,0 +1,38 @@
+package pack
+
+import (
+	"bytes"
+	"errors"
+	"regexp"
+	"slices"
+
+	"pace-node/internal/rollout/bundle"
+)
+
+var (
+	// pemKey finds a private key anywhere in a file, also indented in YAML or escaped in JSON.
+	// A text that only mentions the first line does not match.
+	pemKey = regexp.MustCompile(`-----BEGIN [A-Z0-9 ]*PRIVATE KEY( BLOCK)?-----` +
+		`(\s|\\[nr]|[A-Za-z-]+: [^\n\\]*)*[A-Za-z0-9+/]{32}`)
+	ageKey   = regexp.MustCompile(`AGE-SECRET-KEY-1[0-9A-Z]{58}`)
+	puttyKey = regexp.MustCompile(`^PuTTY-User-Key-File-\d`)
+
+	shebangWithCR = regexp.MustCompile(`^#!.*\r\n`)
+)
+
+// checkContent returns why a file must not be in a bundle, or nil.
+func checkContent(name string, content []byte) error {
+	if pemKey.Match(content) || ageKey.Match(content) || puttyKey.Match(content) {
+		return errors.New("it holds a private key, and every machine can read a bundle; move it elsewhere")
+	}
+	if bundle.IsScript(name) && shebangWithCR.Match(content) {
+		return errors.New("it has Windows line endings (CRLF); save it with Unix line endings (LF)")
+	}
+	return nil
+}
+
+// isProgram reports whether Linux or macOS can run a file: a script, or an ELF, Mach-O or universal binary.
+func isProgram(content []byte) bool {
+	starts := []string{"#!", "\x7fELF", "\xcf\xfa\xed\xfe", "\xca\xfe\xba\xbe"}
+	return slices.ContainsFunc(starts, func(start string) bool { return bytes.HasPrefix(content, []byte(start)) })
+}

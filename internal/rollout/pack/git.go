@@ -1,0 +1,134 @@
+package pack
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"pace-node/internal/fleet"
+)
+
+// gitMode is the kind of an entry in git's index.
+type gitMode string
+
+const (
+	gitExecutable gitMode = "100755"
+	gitLink       gitMode = "120000"
+	gitSubmodule  gitMode = "160000"
+)
+
+// checkout is what git says about a folder. Names are relative to that folder, with forward slashes.
+type checkout struct {
+	ignored map[string]bool
+	modes   map[string]gitMode // of the tracked files
+}
+
+// open asks git about the folder that is being packed, and returns its commit.
+func (c *checkout) open(folder string) (fleet.Origin, error) {
+	c.ignored = map[string]bool{}
+	c.modes = map[string]gitMode{}
+
+	switch {
+	case inCheckout(folder):
+		if err := c.add(folder, ""); err != nil {
+			return fleet.Origin{}, err
+		}
+		return describeCommit(folder)
+	case exists(filepath.Join(folder, ".gitignore")):
+		return fleet.Origin{}, c.addWithoutRepository(folder)
+	}
+	return fleet.Origin{}, nil
+}
+
+// inCheckout reports whether folder belongs to a git checkout. One that is ignored as a whole, like build/, does not.
+func inCheckout(folder string) bool {
+	for parent := folder; !exists(filepath.Join(parent, ".git")); parent = filepath.Dir(parent) {
+		if parent == filepath.Dir(parent) {
+			return false
+		}
+	}
+
+	_, notIgnored := git(folder, "check-ignore", "--quiet", ".")
+	return notIgnored != nil || exists(filepath.Join(folder, ".git"))
+}
+
+// addWithoutRepository obeys the .gitignore of a copied checkout, which may still hold the ignored files.
+func (c *checkout) addWithoutRepository(folder string) error {
+	repository, err := os.MkdirTemp("", "pacectl")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(repository)
+
+	if _, err := git(repository, "init", "--quiet", "--bare"); err != nil {
+		return err
+	}
+	return c.add(folder, "", "--git-dir="+repository, "--work-tree=.")
+}
+
+// add records what git says about a folder, whose names start with prefix.
+func (c *checkout) add(folder, prefix string, gitFlags ...string) error {
+	list := func(flags ...string) ([]string, error) {
+		out, err := git(folder, slices.Concat(gitFlags, []string{"ls-files", "-z"}, flags)...)
+		return strings.FieldsFunc(out, func(r rune) bool { return r == 0 }), err
+	}
+
+	ignored, err := list("--others", "--ignored", "--exclude-standard", "--directory")
+	if err != nil {
+		return err
+	}
+	for _, name := range ignored {
+		c.ignored[prefix+strings.TrimSuffix(name, "/")] = true
+	}
+
+	tracked, err := list("--stage")
+	for _, line := range tracked { // "MODE HASH STAGE\tNAME"
+		mode, _, _ := strings.Cut(line, " ")
+		_, name, _ := strings.Cut(line, "\t")
+		c.modes[prefix+name] = gitMode(mode)
+	}
+	return err
+}
+
+// describeCommit returns the checkout's commit. Only changes inside folder count as uncommitted.
+func describeCommit(folder string) (fleet.Origin, error) {
+	changes, err := git(folder, "status", "--porcelain", "--untracked-files=normal", "--", ".")
+	if err != nil {
+		return fleet.Origin{}, err
+	}
+	origin := fleet.Origin{Uncommitted: changes != ""}
+
+	// This fails in a repository without commits.
+	if line, err := git(folder, "log", "-1", "--no-show-signature", "--format=%H %s"); err == nil {
+		origin.Commit, origin.Message, _ = strings.Cut(strings.TrimSpace(line), " ")
+	}
+	return origin, nil
+}
+
+// git runs git in a folder, and returns its output.
+func git(folder string, args ...string) (string, error) {
+	cmd := exec.Command("git", append([]string{"--no-optional-locks", "-c", "core.fsmonitor=false"}, args...)...)
+	cmd.Dir = folder
+	cmd.Env = slices.DeleteFunc(cmd.Environ(), namesRepository)
+	var messages bytes.Buffer
+	cmd.Stderr = &messages
+
+	out, err := cmd.Output()
+	if errors.Is(err, exec.ErrNotFound) {
+		return "", errors.New("only git knows which of its files are ignored; install git")
+	} else if err != nil {
+		return "", fmt.Errorf("git failed with %w: %s", err, strings.Join(strings.Fields(messages.String()), " "))
+	}
+	return string(out), nil
+}
+
+// namesRepository reports whether a variable points git at another repository, as those in a git hook do.
+func namesRepository(variable string) bool {
+	name, _, _ := strings.Cut(variable, "=")
+	return name == "GIT_DIR" || name == "GIT_WORK_TREE" || name == "GIT_INDEX_FILE"
+}

@@ -1,0 +1,338 @@
+// Package pack turns an operator's folder, usually a git checkout, into the archive of a bundle. It runs at the desk.
+package pack
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/rollout/bundle"
+)
+
+// Packed is a folder that is ready to be signed.
+type Packed struct {
+	Archive []byte       // a tar.gz; the same files always give the same bytes
+	Origin  fleet.Origin // without the author
+	Ignored []string     // what git ignores or exclude matches; a folder's name ends with a slash
+	Notes   []string     // what the operator may not expect
+}
+
+// Obstacles is an error that lists everything that keeps a folder from being packed, as "NAME: reason".
+type Obstacles []string
+
+func (o Obstacles) Error() string { return strings.Join(o, "\n") }
+
+// Folder packs a folder, without .git and without what git ignores. It also leaves out each path that matches a
+// pattern of exclude, in the syntax of path.Match. The error is Obstacles if files of the folder are the cause.
+func Folder(folder string, exclude ...string) (*Packed, error) {
+	p := &packer{folder: folder, exclude: exclude, knowsModes: runtime.GOOS != "windows"}
+	return p.pack()
+}
+
+type packer struct {
+	Packed
+	folder     string
+	exclude    []string
+	knowsModes bool // this system has Unix file modes
+
+	git       checkout
+	entries   []*tar.Header
+	scripts   bundle.Scripts
+	obstacles Obstacles
+}
+
+func (p *packer) pack() (*Packed, error) {
+	if err := p.prepare(); err != nil {
+		return nil, fmt.Errorf("cannot pack %s: %w", p.folder, err)
+	}
+	if err := fs.WalkDir(os.DirFS(p.folder), ".", p.visit); err != nil {
+		return nil, fmt.Errorf("cannot pack %s: %w", p.folder, err)
+	}
+	if err := p.checkWhole(); err != nil {
+		return nil, err
+	}
+
+	if err := p.writeArchive(); err != nil {
+		return nil, fmt.Errorf("cannot pack %s: %w", p.folder, err)
+	}
+	if len(p.obstacles) > 0 {
+		slices.Sort(p.obstacles)
+		return nil, p.obstacles
+	}
+	if len(p.Archive) > bundle.MaxArchive {
+		return nil, p.tooLarge(fmt.Sprintf("packs to more than %d MiB", bundle.MaxArchive>>20))
+	}
+	return &p.Packed, nil
+}
+
+func (p *packer) prepare() (err error) {
+	for i, pattern := range p.exclude {
+		p.exclude[i] = path.Clean(filepath.ToSlash(pattern))
+		if _, err := path.Match(p.exclude[i], ""); err != nil {
+			return fmt.Errorf("%q is not a valid pattern", pattern)
+		}
+	}
+
+	if p.folder, err = realPath(p.folder); err != nil {
+		return err
+	}
+	if _, err := os.ReadDir(p.folder); err != nil {
+		return err
+	}
+	p.Origin, err = p.git.open(p.folder)
+	return err
+}
+
+func realPath(folder string) (string, error) {
+	real, err := filepath.EvalSymlinks(folder)
+	if err != nil {
+		return folder, err
+	}
+	return filepath.Abs(real)
+}
+
+func (p *packer) refuse(name string, reason error) {
+	if failure, ok := errors.AsType[*fs.PathError](reason); ok {
+		reason = failure.Err
+	}
+	p.obstacles = append(p.obstacles, name+": "+reason.Error())
+}
+
+// visit is a fs.WalkDirFunc that collects the entries.
+func (p *packer) visit(name string, found fs.DirEntry, err error) error {
+	switch {
+	case err != nil:
+		p.refuse(name, err)
+		return nil
+	case name == ".":
+		return nil
+	case found.Name() == ".git": // In a submodule or a worktree, it is a file.
+		return skip(found)
+	case p.git.ignored[name] || p.excluded(name):
+		if found.IsDir() {
+			name += "/"
+		}
+		p.Ignored = append(p.Ignored, name)
+		return skip(found)
+	}
+
+	entry, err := p.describe(name, found)
+	if err == nil {
+		err = bundle.CheckEntry(entry)
+	}
+	if err != nil {
+		p.refuse(name, err)
+		return skip(found)
+	}
+	p.entries = append(p.entries, entry)
+	p.scripts.Add(entry)
+
+	if found.IsDir() {
+		return p.enter(name)
+	}
+	return nil
+}
+
+func skip(found fs.DirEntry) error {
+	if found.IsDir() {
+		return fs.SkipDir
+	}
+	return nil
+}
+
+// excluded matches a pattern without a slash in every folder, as .gitignore does.
+func (p *packer) excluded(name string) bool {
+	return slices.ContainsFunc(p.exclude, func(pattern string) bool {
+		wholePath, _ := path.Match(pattern, name)
+		lastPart, _ := path.Match(pattern, path.Base(name))
+		return wholePath || lastPart
+	})
+}
+
+// enter reads the rules of a folder that is a repository of its own.
+func (p *packer) enter(name string) error {
+	folder := filepath.Join(p.folder, name)
+	if exists(filepath.Join(folder, ".git")) {
+		return p.git.add(folder, name+"/")
+	}
+
+	if p.git.modes[name] == gitSubmodule {
+		p.Notes = append(p.Notes, "the submodule "+name+" is empty; to fill it, run: git submodule update --init")
+	}
+	return nil
+}
+
+// describe returns the archive's entry for a file, without owner or time.
+func (p *packer) describe(name string, found fs.DirEntry) (*tar.Header, error) {
+	info, err := found.Info()
+	if err != nil {
+		return nil, err
+	}
+	file := filepath.Join(p.folder, name)
+	entry := &tar.Header{Name: name, Mode: p.modeOf(name, info)}
+
+	switch {
+	case info.IsDir():
+		entry.Typeflag = tar.TypeDir
+	case info.Mode()&fs.ModeSymlink != 0:
+		target, err := os.Readlink(file)
+		return p.link(name, target), err
+	case !info.Mode().IsRegular():
+		entry.Typeflag = tar.TypeFifo // CheckEntry refuses it.
+	case !p.knowsModes && p.git.modes[name] == gitLink: // Git for Windows writes the target into a plain file.
+		target, err := os.ReadFile(file)
+		return p.link(name, string(target)), err
+	default:
+		entry.Typeflag = tar.TypeReg
+		entry.Size = info.Size()
+	}
+	return entry, nil
+}
+
+// modeOf leaves out the write access of others, which depends on the desk's umask.
+func (p *packer) modeOf(name string, info fs.FileInfo) int64 {
+	mode := int64(info.Mode().Perm()) & 0o755
+	if !p.knowsModes {
+		mode = 0o644
+		if info.IsDir() || p.git.modes[name] == gitExecutable {
+			mode = 0o755
+		}
+	}
+
+	if bundle.IsScript(name) {
+		mode |= 0o100
+	}
+	return mode
+}
+
+// link returns the entry for a symbolic link. A target in the folder becomes relative, so that it works anywhere.
+func (p *packer) link(name, target string) *tar.Header {
+	entry := &tar.Header{Typeflag: tar.TypeSymlink, Name: name, Mode: 0o755, Linkname: filepath.ToSlash(target)}
+	if path.IsAbs(entry.Linkname) && !filepath.IsAbs(target) { // a Unix path, seen on Windows
+		return entry
+	}
+
+	parent := filepath.Dir(filepath.Join(p.folder, name))
+	if !filepath.IsAbs(target) {
+		target = filepath.Join(parent, target)
+	}
+	if inFolder, err := filepath.Rel(p.folder, target); err == nil && filepath.IsLocal(inFolder) {
+		relative, _ := filepath.Rel(parent, target) // Both are in the folder, so it cannot fail.
+		entry.Linkname = filepath.ToSlash(relative)
+	}
+	return entry
+}
+
+// checkWhole looks at all entries together.
+func (p *packer) checkWhole() error {
+	var size int64
+	for _, entry := range p.entries {
+		size += entry.Size
+	}
+	if len(p.entries) > bundle.MaxEntries || size > bundle.MaxUnpacked {
+		return p.tooLarge(fmt.Sprintf("has more than %d files or %d MiB", bundle.MaxEntries, bundle.MaxUnpacked>>20))
+	}
+
+	if !p.scripts.Unix && !p.scripts.Windows {
+		reason := "the folder needs this script, or for Windows apply.ps1 or apply.cmd"
+		if slices.Contains(p.Ignored, "apply") {
+			reason = "this script is needed, but it is ignored"
+		}
+		p.refuse("apply", errors.New(reason))
+	}
+	if p.scripts.Windows {
+		p.checkForWindows()
+	}
+	return nil
+}
+
+func (p *packer) checkForWindows() {
+	seen := map[string]string{}
+	for _, entry := range p.entries {
+		folded := strings.ToLower(entry.Name)
+		if err := bundle.CheckWindowsNames(entry); err != nil {
+			p.refuse(entry.Name, err)
+		} else if other := seen[folded]; other != "" {
+			p.refuse(entry.Name, errors.New("on Windows, it is the same file as "+other))
+		}
+		seen[folded] = entry.Name
+	}
+}
+
+// tooLarge returns an error that names the largest part of the folder.
+func (p *packer) tooLarge(problem string) error {
+	const blockSize = 4096 // so that many small files count too
+
+	sizes := map[string]int64{}
+	largest := ""
+	for _, entry := range p.entries {
+		top, _, _ := strings.Cut(entry.Name, "/")
+		sizes[top] += entry.Size + blockSize
+		if sizes[top] > sizes[largest] {
+			largest = top
+		}
+	}
+	return fmt.Errorf("%s %s, and its largest part is %s; leave that out with --exclude, or let apply download it",
+		p.folder, problem, largest)
+}
+
+// writeArchive compresses each entry by itself. A file that has not changed then gives the same bytes in the next
+// archive, and machines need not download them again. Any gzip program reads the result as one stream.
+func (p *packer) writeArchive() error {
+	var archive bytes.Buffer
+	zipped := gzip.NewWriter(&archive)
+	files := tar.NewWriter(zipped)
+
+	for _, entry := range p.entries {
+		content, err := p.read(entry)
+		if err != nil {
+			p.refuse(entry.Name, err)
+			continue
+		}
+
+		if err := files.WriteHeader(entry); err != nil {
+			return err
+		}
+		_, err = files.Write(content)
+		if err := errors.Join(err, files.Flush(), zipped.Close()); err != nil {
+			return err
+		}
+		zipped.Reset(&archive)
+	}
+
+	err := errors.Join(files.Close(), zipped.Close())
+	p.Archive = archive.Bytes()
+	return err
+}
+
+// read returns an entry's content, if that may be sent to every machine. It updates the entry's size and mode.
+func (p *packer) read(entry *tar.Header) ([]byte, error) {
+	if entry.Typeflag != tar.TypeReg {
+		return nil, nil
+	}
+	content, err := os.ReadFile(filepath.Join(p.folder, entry.Name))
+	if err != nil {
+		return nil, err
+	}
+
+	entry.Size = int64(len(content))
+	if !p.knowsModes && isProgram(content) {
+		entry.Mode = 0o755
+	}
+	return content, checkContent(entry.Name, content)
+}
+
+func exists(file string) bool {
+	_, err := os.Lstat(file)
+	return err == nil
+}

@@ -1,0 +1,217 @@
+//go:build unix
+
+package pack_test
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"pace-node/internal/rollout/pack"
+	"pace-node/test/bundletest"
+)
+
+type files = map[string]string
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func equal[T any](t *testing.T, got, want T) {
+	t.Helper()
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Error(diff)
+	}
+}
+
+// shell runs a script in folder, and returns its output.
+func shell(t *testing.T, folder, script string) string {
+	t.Helper()
+	if _, err := exec.LookPath("git"); err != nil && strings.Contains(script, "git ") {
+		t.Skip("needs git")
+	}
+	t.Setenv("GIT_CONFIG_GLOBAL", os.DevNull)
+
+	const git = `git() { command git -c user.name=ops -c user.email=ops@example.net "$@"; }; `
+	cmd := exec.Command("sh", "-ec", "umask 022; "+git+script)
+	cmd.Dir = folder
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v: %s", script, err, out)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+// entries describes each entry of an archive: a file or folder by its mode, and a link by its target.
+func entries(t *testing.T, packed *pack.Packed, err error) files {
+	t.Helper()
+	check(t, err)
+	zipped, err := gzip.NewReader(bytes.NewReader(packed.Archive))
+	check(t, err)
+
+	found := files{}
+	for archive := tar.NewReader(zipped); ; {
+		entry, err := archive.Next()
+		if err == io.EOF {
+			return found
+		}
+		check(t, err)
+
+		found[entry.Name] = fmt.Sprintf("%o", entry.Mode)
+		if entry.Typeflag == tar.TypeSymlink {
+			found[entry.Name] = "-> " + entry.Linkname
+		}
+	}
+}
+
+// obstacles returns the names of the files that keep a folder from being packed.
+func obstacles(t *testing.T, folder string, exclude ...string) (names []string) {
+	t.Helper()
+	_, err := pack.Folder(folder, exclude...)
+	listed, ok := errors.AsType[pack.Obstacles](err)
+	if !ok {
+		check(t, err)
+	}
+
+	for _, obstacle := range listed {
+		name, _, _ := strings.Cut(obstacle, ": ")
+		names = append(names, name)
+	}
+	return names
+}
+
+func TestSameFilesGiveTheSameArchive(t *testing.T) {
+	first, err := pack.Folder(bundletest.Folder(t, files{"apply": "x"}))
+	check(t, err)
+
+	older := bundletest.Folder(t, files{"apply": "x"})
+	check(t, os.Chtimes(older+"/apply", time.Unix(1, 0), time.Unix(1, 0)))
+	second, err := pack.Folder(older)
+	check(t, err)
+	equal(t, second.Archive, first.Archive)
+}
+
+func TestModesFoldersAndLinksAreKept(t *testing.T) {
+	folder := t.TempDir()
+	shell(t, folder, `mkdir -m 700 private empty; touch apply private/a b shared; chmod 440 b; chmod 666 shared
+		chmod 600 private/a; ln -s ../b private/up; ln -s private into; ln -s "$(pwd -P)/b" private/absolute
+		ln -s later dangling`)
+
+	packed, err := pack.Folder(folder)
+	equal(t, entries(t, packed, err), files{
+		"apply": "744", "b": "440", "shared": "644", "empty": "700", "private": "700", "private/a": "600",
+		"private/up": "-> ../b", "private/absolute": "-> ../b", "into": "-> private", "dangling": "-> later",
+	})
+}
+
+func TestWindowsDeskPacksProgramsAndLinks(t *testing.T) {
+	folder := bundletest.Folder(t, files{
+		"apply": "", "tool": "\x7fELF", "script": "#!/bin/sh", "text": "", "marked": "", "link": "text",
+	})
+	shell(t, folder, `git init -q; git add .; git update-index --chmod=+x marked
+		git update-index --cacheinfo "120000,$(git hash-object link),link"`)
+
+	packed, err := pack.FolderOnWindows(folder)
+	equal(t, entries(t, packed, err), files{
+		"apply": "744", "tool": "755", "script": "755", "marked": "755", "text": "644", "link": "-> text",
+	})
+}
+
+func TestCheckoutLeavesOutWhatGitIgnores(t *testing.T) {
+	top := t.TempDir()
+	commit := shell(t, top, `git init -q; printf '.env\n.venv/\n*.log\n' >.gitignore
+		mkdir -p site/.venv site/new site/module; cd site; touch apply .env kept.log new/file new/.env
+		ln -s /usr/bin/python3 .venv/python
+		git add apply ../.gitignore; git add -f kept.log; git commit -qm 'tune nginx' -m 'the body'
+		(cd module; git init -q; echo token >.gitignore; touch token code); git rev-parse HEAD`)
+	t.Setenv("GIT_DIR", t.TempDir()) // as in a git hook
+
+	packed, err := pack.Folder(top + "/site")
+	equal(t, entries(t, packed, err), files{
+		"apply": "744", "kept.log": "644", "new": "755", "new/file": "644",
+		"module": "755", "module/.gitignore": "644", "module/code": "644",
+	})
+	equal(t, packed.Ignored, []string{".env", ".venv/", "module/token", "new/.env"})
+	equal(t, []any{packed.Origin.Commit, packed.Origin.Message, packed.Origin.Uncommitted},
+		[]any{commit, "tune nginx", true})
+
+	shell(t, top, "rm -r site/new site/module; touch elsewhere")
+	packed, err = pack.Folder(top + "/site")
+	check(t, err)
+	equal(t, packed.Origin.Uncommitted, false)
+}
+
+func TestIgnoreRulesWithoutACheckout(t *testing.T) {
+	top := t.TempDir()
+	shell(t, top, `mkdir -p copy repo/build; touch copy/apply copy/.env repo/build/apply
+		echo .env >copy/.gitignore; cd repo; git init -q; echo build >.gitignore`)
+
+	packed, err := pack.Folder(top + "/copy")
+	equal(t, entries(t, packed, err), files{"apply": "744", ".gitignore": "644"})
+
+	// A generated folder is ignored as a whole, and is still what the operator means.
+	packed, err = pack.Folder(top + "/repo/build")
+	equal(t, entries(t, packed, err), files{"apply": "744"})
+}
+
+func TestAllObstaclesAreListedAtOnce(t *testing.T) {
+	key, err := os.ReadFile(bundletest.NewKey(t).File)
+	check(t, err)
+	folder := bundletest.Folder(t, files{"check": "#!/bin/sh\r\n", "tests/key": string(key), `unit\x2d.mount`: ""})
+	shell(t, folder, "ln -s /etc/passwd absolute; ln -s ../.. tests/outside; mkfifo pipe; touch aux.c README readme")
+	onUnix := []string{"absolute", "apply", "check", "pipe", "tests/key", "tests/outside"}
+	equal(t, obstacles(t, folder), onUnix)
+
+	shell(t, folder, "touch apply")
+	equal(t, obstacles(t, folder, "tests/", "check", "abs*", "pipe"), nil)
+
+	shell(t, folder, "touch apply.ps1; rm readme") // Some file systems ignore case.
+	equal(t, obstacles(t, folder, "tests/", "check", "abs*", "pipe"), []string{"aux.c", `unit\x2d.mount`})
+}
+
+func TestPrivateKeysAreFoundAnywhereInAFile(t *testing.T) {
+	body := strings.Repeat("MHcCAQEE", 8)
+	block := func(kind string) string {
+		return "-----BEGIN " + kind + "-----\n" + body + "\n-----END " + kind + "-----\n"
+	}
+
+	keys := files{
+		"after-certificate": block("CERTIFICATE") + block("PRIVATE KEY"),
+		"ecparam":           block("EC PARAMETERS") + block("EC PRIVATE KEY"),
+		"encrypted":         "-----BEGIN RSA PRIVATE KEY-----\r\nProc-Type: 4,ENCRYPTED\r\nDEK-Info: AES,0\r\n\r\n" + body,
+		"pgp":               block("PGP PRIVATE KEY BLOCK"),
+		"in.yaml":           "key: |\n  " + strings.ReplaceAll(block("OPENSSH PRIVATE KEY"), "\n", "\n  "),
+		"in.json":           fmt.Sprintf(`{"private_key": %q}`, block("PRIVATE KEY")),
+		"age":               "# created today\nAGE-SECRET-KEY-1" + strings.Repeat("Q", 58),
+	}
+	for name, content := range keys {
+		equal(t, obstacles(t, bundletest.Folder(t, files{"apply": "", name: content})), []string{name})
+	}
+
+	harmless := files{
+		"apply": "", "ca.pem": block("CERTIFICATE"), "README": "It starts with -----BEGIN RSA PRIVATE KEY-----\n...",
+	}
+	equal(t, obstacles(t, bundletest.Folder(t, harmless)), nil)
+}
+
+func TestTooLargeFolderNamesItsLargestPart(t *testing.T) {
+	folder := bundletest.Folder(t, files{"apply": "", "images/disk": ""})
+	check(t, os.Truncate(filepath.Join(folder, "images/disk"), 1<<30))
+	if _, err := pack.Folder(folder); !strings.Contains(fmt.Sprint(err), "images") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -1,0 +1,71 @@
+package rollout
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
+)
+
+// This file is the desk's side of a push.
+
+// uploadRetries is how often in a row an upload may lose its connection without making progress.
+const uploadRetries = 3
+
+// Upload pushes a bundle file, and returns once its rollout has started. It sends only the parts that the leader
+// lacks, and continues after a lost connection. Before each part, it calls progress with the bytes that are left.
+func Upload(ctx context.Context, send api.Caller, file []byte, policy fleet.Policy, progress func(left int64)) error {
+	push := func(ctx context.Context, request api.PushRequest) (api.WantedPart, error) {
+		ctx, cancel := context.WithTimeout(ctx, PushTimeout)
+		defer cancel()
+
+		wanted, err := api.Push.Call(ctx, send, request)
+		if wanted.Size > 0 {
+			progress(wanted.Left)
+		}
+		return wanted, err
+	}
+	return uploadWith(ctx, push, file, policy)
+}
+
+// pushFunc delivers one request to Service.Push.
+type pushFunc func(context.Context, api.PushRequest) (api.WantedPart, error)
+
+func uploadWith(ctx context.Context, push pushFunc, file []byte, policy fleet.Policy) error {
+	chunks, err := buildIndex(bytes.NewReader(file))
+	if err != nil {
+		return err
+	}
+	first := api.PushRequest{Bundle: Identify(file), Index: chunks.encode(), Policy: policy}
+
+	request := first
+	for failures := 0; ; {
+		wanted, err := push(ctx, request)
+		if err != nil {
+			failures++
+			lostConnection := api.FailureOf(err).Code == api.CodeNoAnswer
+			if !lostConnection || failures > uploadRetries || !limit.Sleep(ctx, time.Duration(failures)*time.Second) {
+				return err
+			}
+			request = first
+			continue
+		}
+
+		if wanted.Size == 0 {
+			return nil
+		}
+		if wanted.Size < 0 || wanted.Offset < 0 || wanted.Offset > int64(len(file))-wanted.Size {
+			return errors.New("the leader asked for a part outside the bundle")
+		}
+		if request.Index == nil {
+			failures = 0
+		}
+
+		part := file[wanted.Offset : wanted.Offset+wanted.Size]
+		request = api.PushRequest{Bundle: first.Bundle, Offset: wanted.Offset, Part: part, Policy: policy}
+	}
+}

@@ -1,0 +1,81 @@
+package rollouts
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/rollout"
+	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/rollout/plan"
+	"pace-node/test/sim"
+)
+
+// rollBack signs the archive of one push, and asks the leader to roll out that of another or the same.
+func (s *site) rollBack(signed, requested int) error {
+	signature := sim.Ask(s.leader().Machine, api.GetSignature, api.PushRef{Number: signed})
+	header, err := bundle.ReadHeader(bytes.NewReader(signature.Header))
+	s.Must(err)
+
+	s.serial = bundle.NextSerial(time.Now(), s.serial)
+	header.Serial = s.serial
+	again, err := bundle.SignDocument(bundle.BundleNamespace, header, s.key.Signer)
+	s.Must(err)
+	return s.leader().Do(api.Rollback.With(api.RollbackRequest{Number: requested, Header: again, Policy: s.policy}))
+}
+
+func TestEveryVoterKeepsTheLastTenPushes(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		const pushes = fleet.MaxHistory + 2
+		for number := 1; number <= pushes; number++ {
+			s.rollOut(change{name: fmt.Sprint("v", number)})
+		}
+		history := s.leader().Fleet().Rollout.History
+		s.Equal(len(history), fleet.MaxHistory)
+		s.Equal([]int{history[0].Number, history[0].Machines, history[1].Machines}, []int{pushes, 1, 0})
+		s.Equal(s.leader().storedBundles(), fleet.MaxHistory)
+		s.Refused(s.leader().Do(api.GetSignature.With(api.PushRef{Number: 2})))
+
+		// Voters that come later copy them, so the founder is not needed.
+		founder := s.leader()
+		for range 2 {
+			voter := s.add()
+			s.Soon(founder.MakeVoter(voter.Machine).LedBy(founder.Machine))
+			s.until(patience, func() bool { return voter.storedBundles() == fleet.MaxHistory })
+		}
+		s.wantState(plan.UpToDate, s.hosts...)
+		founder.Stop()
+		s.until(patience, func() bool { return s.leader() != founder })
+
+		s.Equal(errors.Is(s.rollBack(3, 4), bundle.ErrDamaged), true)
+		s.Must(s.rollBack(3, 3))
+		founder.Start()
+		s.wantStage(plan.Done)
+		s.wantRuns("v3", 1+len(s.hosts))
+	})
+}
+
+func TestUploadContinuesAfterALostConnection(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		const parts = 8
+		requests := 0
+		losingAnswers := func(ctx context.Context, request api.Request) ([]byte, error) {
+			answer, err := s.leader().API().AsAdmin(ctx, request)
+			if requests++; requests%3 == 0 {
+				return nil, &api.NoAnswerError{Where: "the voter", Err: io.EOF}
+			}
+			return answer, err
+		}
+
+		file := s.sign(change{name: "large", padding: parts * rollout.PartSize})
+		s.Must(rollout.Upload(s.Context(), losingAnswers, file, s.policy, func(int64) {}))
+		s.wantRuns("large", 1)
+		s.Equal(requests < 3*parts, true)
+	})
+}
