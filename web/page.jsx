@@ -5,6 +5,7 @@ import { Activity } from './activity.jsx';
 import { Approve } from './approve.jsx';
 import { Attention, attentionItems } from './attention.jsx';
 import { count, duration, nameOf, number } from './format.js';
+import { History } from './history.jsx';
 import { Machines } from './machines.jsx';
 import { Panel } from './panel.jsx';
 import { Message } from './parts.jsx';
@@ -51,9 +52,11 @@ function Session() {
   );
 }
 
+const Past = () => <div class="past"><History /><Activity /></div>;
+
 function Page() {
   const { fleet, route, lost } = store;
-  const activity = useMemo(() => <Activity />, [fleet]); // too slow to redraw on every key press
+  const activity = useMemo(() => <Past />, [fleet]); // too slow to redraw on every key press
   if (!fleet) {
     return <header><div><h1>The fleet</h1><p>{lost ? 'No connection. Retrying…' : 'Loading…'}</p></div></header>;
   }

@@ -158,6 +158,15 @@ while [ -e fixed ] && [ ! -e finish ]; do sleep 0.1; done`
 	b.Activate(rowOf(birch.Status().ID))
 	b.Activate(".problem [name=reprovision]")
 	b.Shows("#rollout #done")
+
+	// Anybody on the machine may read the history.
+	alder.Run("push", site, "--key="+key.File, "--soak=0", "--message=<img> tune nginx")
+	anonymous := browser.New(t, alder.Host)
+	anonymous.Open(pageAddress)
+	anonymous.Counts("#history li", 2)
+	anonymous.Shows("#history li", "#2", "<img> tune nginx", "ops", "2 machines")
+	anonymous.Fits("the history")
+	anonymous.Axe("the history")
 }
 
 func TestPageRefusesOtherSitesAndMachines(t *testing.T) {
