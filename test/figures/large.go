@@ -93,21 +93,15 @@ var rollout = measurement{
 	},
 	rounds: 1,
 	measure: func(r *run) {
-		count, host := r.size(200, 3), lab.NewHost(r)
-		leader := r.node(host, "alder").Start()
-		pid := r.joinCrowd(r.compileCrowd(), leader, host.Dir, count-1)
+		count := r.size(200, 3)
+		leader, key := r.trustingFleet(count)
 
-		key, site, data := host.Dir+"/key", lab.TempDir(r), make([]byte, 1<<20)
+		site := lab.TempDir(r)
+		data := make([]byte, 1<<20)
 		rand.Read(data)
 		lab.WriteFile(r, site+"/data", string(data))
 		lab.Script(r, site+"/apply", "test -s data")
-		host.Run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
-		leader.Run("trust", key+".pub")
-		for i := range count - 1 {
-			host.Run("cp", leader.Dir+"/trusted-keys", fmt.Sprint(host.Dir, "/m", i))
-		}
 
-		r.awaitCalm(pid)
 		r.time("rollout-time", func() {
 			leader.Run("push", site, "--key="+key, "--soak=0")
 			leader.AwaitFleet("has rolled out the bundle", func(f lab.Fleet) bool {
@@ -115,12 +109,7 @@ var rollout = measurement{
 			})
 		})
 		r.add("rollout-leader-memory", float64(lab.UsageOf(r, leader.PID()).PeakMemory))
-		write := r.syncedWriter(data)
-		r.time("rollout-disk-limit", func() {
-			for range count {
-				lab.Check(r, write())
-			}
-		})
+		r.timeDisk("rollout-disk-limit", data, count)
 	},
 }
 
@@ -152,4 +141,70 @@ func learners(count int) measurement {
 		r.add(name+"-memory", metric("heap-B/learner"))
 		r.add(name+"-commit", metric("ns/commit"))
 	}}
+}
+
+// smallChange pushes 20 MB to 50 machines on one disk, and then again with one changed line.
+var smallChange = measurement{
+	rows: []row{
+		{"change-first-time", seconds, 0}, {"change-first-traffic", megabytes, 0},
+		{"change-small-time", seconds, 0}, {"change-small-traffic", megabytes, 10}, {"change-disk-limit", seconds, 0},
+	},
+	rounds: 1,
+	measure: func(r *run) {
+		const files = 20
+		count := r.size(50, 3)
+		leader, key := r.trustingFleet(count)
+
+		site := lab.TempDir(r)
+		data := make([]byte, r.size(20e6, files))
+		rand.Read(data)
+		for i, content := range slices.Collect(slices.Chunk(data, len(data)/files)) {
+			lab.WriteFile(r, fmt.Sprint(site, "/data", i), string(content))
+		}
+
+		for _, name := range []string{"change-first", "change-small"} {
+			lab.Script(r, site+"/apply", "echo "+name)
+			before := r.loopbackBytes(leader)
+			r.time(name+"-time", func() { leader.Run("push", site, "--key="+key, "--soak=0") })
+			r.add(name+"-traffic", r.loopbackBytes(leader)-before)
+		}
+		r.timeDisk("change-disk-limit", data, count)
+	},
+}
+
+// loopbackBytes returns all traffic in a node's network so far, in both directions.
+func (r *run) loopbackBytes(n *lab.Node) (bytes float64) {
+	table, err := os.ReadFile(fmt.Sprint("/proc/", n.PID(), "/net/dev"))
+	lab.Check(r, err)
+	_, counters, _ := strings.Cut(string(table), "lo:")
+	_, err = fmt.Sscan(counters, &bytes)
+	lab.Check(r, err)
+	return bytes
+}
+
+// trustingFleet starts a calm fleet on one disk, and returns its leader and the key that all machines trust.
+func (r *run) trustingFleet(count int) (leader *lab.Node, key string) {
+	host := lab.NewHost(r)
+	leader = r.node(host, "alder").Start()
+	pid := r.joinCrowd(r.compileCrowd(), leader, host.Dir, count-1)
+
+	key = host.Dir + "/key"
+	host.Run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
+	leader.Run("trust", key+".pub")
+	for i := range count - 1 {
+		host.Run("cp", leader.Dir+"/trusted-keys", fmt.Sprint(host.Dir, "/m", i))
+	}
+
+	r.awaitCalm(pid)
+	return leader, key
+}
+
+// timeDisk measures how long the disk needs for count durable copies of data.
+func (r *run) timeDisk(name string, data []byte, count int) {
+	write := r.syncedWriter(data)
+	r.time(name, func() {
+		for range count {
+			lab.Check(r, write())
+		}
+	})
 }
