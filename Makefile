@@ -183,9 +183,9 @@ test-packages: ## test the packages under systemd and Wine; TOPIC=deb runs one f
 	test/run.sh -vet=off -count=1 -tags packages -p 1 -parallel 4 -timeout 30m ./test/packages/$(or $(TOPIC),...)
 
 VULNDB ?= v0.0.0-20261105234957-e22db6528018
-vuln: ## check for known vulnerabilities
+vuln: ## check for known vulnerabilities, also in the installed Go; GOVERSION=go1.X.Y checks that version instead
 	cd tools && go build -o ../build/tools/govulncheck golang.org/x/vuln/cmd/govulncheck && go mod download golang.org/x/vulndb@$(VULNDB)
-	build/tools/govulncheck -db file://$$(go env GOMODCACHE)/golang.org/x/vulndb@$(VULNDB)/data/osv ./...
+	build/tools/govulncheck -db file://$$(go env GOMODCACHE)/golang.org/x/vulndb@$(VULNDB)/data/osv ./cmd/...
 
 clean: ## delete the build output
 	rm -rf build

@@ -81,6 +81,7 @@ jobs:
         with:
           go-version: stable # A release needs the latest security fixes.
       - run: sudo apt-get update && sudo apt-get install -y wixl msitools
+      - run: make vuln
       - run: make deb rpm msi pkg VERSION="${GITHUB_REF_NAME#v}"
       - uses: actions/upload-artifact@v4
         with:
