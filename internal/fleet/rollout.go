@@ -90,6 +90,7 @@ const (
 	NoEffect Effect = iota
 	Counts          // towards Policy.MaxFailures
 	StopsGroup
+	StopsVoters // that are late for a finished rollout, and the group if nothing has proved the bundle there
 	StopsRollout
 )
 
@@ -213,8 +214,9 @@ func (r *Rollout) weigh(m *Member) {
 	neverRan := deployment.State == TurnNotStarted && deployment.Turn == r.Setbacks[at].Turn
 	if deployment.succeeded() || neverRan {
 		r.Setbacks = slices.Delete(r.Setbacks, at, at+1)
-	} else {
-		r.Setbacks[at].Effect = max(r.Setbacks[at].Effect, effect)
+	} else if effect > r.Setbacks[at].Effect {
+		r.Setbacks[at].Effect = effect
+		r.Setbacks[at].Group = deployment.Group // Its role may have changed since.
 	}
 }
 
@@ -230,6 +232,8 @@ func (r *Rollout) effectOf(m *Member) Effect {
 		return NoEffect
 	case !r.Done() && m.Role != RoleLearner:
 		return StopsRollout
+	case m.Role != RoleLearner:
+		return StopsVoters
 	case deployment.Canary && (deployment.Late || needsReboot || r.Done()):
 		return StopsGroup
 	case deployment.Canary:

@@ -293,7 +293,7 @@ func (s *Service) start(ctx context.Context, o order) error {
 	if err := s.prepare(ctx, o.Bundle); err != nil {
 		return err
 	}
-	baseline, err := s.measureNetwork(ctx)
+	baseline, err := s.baseline(ctx)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
+	"pace-node/internal/rollout/bundle"
 )
 
 // A firewall rule usually spares open connections, so it shows only at the next restart. A machine therefore tests
@@ -56,7 +57,26 @@ func (p paths) problem() error {
 	return errors.New("it did not catch up with the other voters")
 }
 
-// measureNetwork returns the paths that work before apply.
+// baseline returns the paths that must work after the next apply.
+func (s *Service) baseline(ctx context.Context) (paths, error) {
+	working, err := s.measureNetwork(ctx)
+	if err != nil {
+		return 0, err
+	}
+	last, err := s.runner.Status(ctx)
+	if err != nil {
+		return 0, err
+	}
+
+	// A failed run may have left its firewall rule behind. A retry must not pass because the path is already broken.
+	mayBeDamaged := last.Phase != bundle.Applied && last.Fleet == s.node.View().FleetID()
+	if mayBeDamaged && working&pathSession != 0 {
+		working |= paths(last.Baseline)
+	}
+	return working, nil
+}
+
+// measureNetwork returns the paths that work now.
 func (s *Service) measureNetwork(ctx context.Context) (paths, error) {
 	witnesses, wanted := s.witnesses()
 	working := s.tryPaths(ctx, witnesses, wanted)

@@ -95,9 +95,9 @@ func (s *Service) Measure(out *metrics.Snapshot) {
 
 // showHealth raises or clears the leader's health checks.
 func (s *Service) showHealth(v *fleet.View, facts plan.Facts, step plan.Step) {
-	stopsGroup := func(setback fleet.Setback) bool { return setback.Effect == fleet.StopsGroup }
-	groupStopped := step.Stage != plan.Paused && slices.ContainsFunc(v.Rollout().Setbacks, stopsGroup)
-	if step.Stage == plan.Stopped || step.Stage == plan.Waiting || groupStopped {
+	stopsOthers := func(setback fleet.Setback) bool { return setback.Effect >= fleet.StopsGroup }
+	partlyStopped := step.Stage != plan.Paused && slices.ContainsFunc(v.Rollout().Setbacks, stopsOthers)
+	if step.Stage == plan.Stopped || step.Stage == plan.Waiting || partlyStopped {
 		s.cfg.Board.RaiseWith(conditions.RolloutStopped, "The rollout cannot continue: "+step.Why, step.Remedy)
 	} else {
 		s.cfg.Board.Clear(conditions.RolloutStopped)

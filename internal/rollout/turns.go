@@ -28,6 +28,7 @@ type turn struct {
 	order  order
 
 	state      fleet.TurnState // as last reported
+	started    bool            // the machine has said that its scripts run
 	rebooted   bool
 	heard      time.Time
 	phaseBegan time.Time // of order.Seen
@@ -54,6 +55,7 @@ func (l *leader) followTurnLocked(ctx context.Context, v *fleet.View, m fleet.Me
 		began:    time.Now(),
 		order:    order{Bundle: deployment.Tried, Turn: turnID(v, deployment.Turn), Upgrade: deployment.Upgrade},
 		state:    deployment.State,
+		started:  deployment.Rebooted,
 		rebooted: deployment.Rebooted,
 		heard:    time.Now(),
 	}
@@ -76,7 +78,7 @@ func (l *leader) follow(ctx context.Context, t *turn) {
 
 		request := t.order
 		request.Kind = orderWatch
-		if mayStart(v, &m.Deployment) {
+		if mayStart(v, &m.Deployment) && !t.started {
 			request.Kind = orderApply
 		}
 
@@ -107,6 +109,11 @@ func (l *leader) noteProgress(t *turn, news progress, err error) (ended bool) {
 	if err != nil || news.Turn != t.order.Turn {
 		news.State = fleet.NoTurn
 	}
+	if news.State == fleet.TurnNotStarted && t.started { // The script may have wiped the record, or the trusted keys.
+		news.State = fleet.TurnFailed
+		news.Error = "it began to apply the bundle, and then lost its record of that"
+	}
+
 	switch news.State {
 	case fleet.TurnRunning:
 		l.noteRunningLocked(t, news)
@@ -130,6 +137,7 @@ func (l *leader) noteProgress(t *turn, news progress, err error) (ended bool) {
 // noteRunningLocked commits only what the next leader needs. The phase stays in memory.
 func (l *leader) noteRunningLocked(t *turn, news progress) {
 	t.heard = time.Now()
+	t.started = t.started || news.Phase != bundle.Idle
 	if news.Phase != t.order.Seen {
 		t.order.Seen = news.Phase
 		t.phaseBegan = time.Now()

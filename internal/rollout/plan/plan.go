@@ -248,12 +248,13 @@ func (p *planner) explainNoCanary() {
 	}
 }
 
-// explainSetbacks names the machine that has stopped the rollout, or else a group.
+// explainSetbacks names the machine that has stopped the rollout, or else the voters or a group.
 func (p *planner) explainSetbacks() {
 	worst := func(effect fleet.Effect) []fleet.Setback {
 		return filter(p.rollout.Setbacks, func(s fleet.Setback) bool { return s.Effect == effect })
 	}
 	ofRollout := worst(fleet.StopsRollout)
+	ofVoters := worst(fleet.StopsVoters)
 	ofGroups := worst(fleet.StopsGroup)
 
 	var id string
@@ -264,6 +265,9 @@ func (p *planner) explainSetbacks() {
 	case p.stopped:
 		id = p.rollout.Setbacks[0].ID
 		p.explain("the limit of failures (%[2]d) is reached, and %[1]s was the first", id, p.rollout.Newest.MaxFailures)
+	case len(ofVoters) > 0:
+		id = ofVoters[0].ID
+		p.explain("%s %s, so no other voter gets the bundle", id, p.verdict(id))
 	case len(ofGroups) > 0 && (p.step.Why == "" || !p.proven):
 		id = ofGroups[0].ID
 		p.explain("%s %s, so the group %q waits", id, p.verdict(id), ofGroups[0].Group)

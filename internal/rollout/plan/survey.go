@@ -26,10 +26,11 @@ type planner struct {
 	rollout *fleet.Rollout
 	facts   Facts
 
-	stopped bool
-	proven  bool // the newest bundle has succeeded on some machine
-	slots   int  // how many machines may apply at once
-	groups  map[string]*group
+	stopped       bool
+	votersStopped bool
+	proven        bool // the newest bundle has succeeded on some machine
+	slots         int  // how many machines may apply at once
+	groups        map[string]*group
 
 	running          []*machine // they take a slot
 	learners, voters []*machine // they are due for a turn; best first
@@ -140,8 +141,13 @@ func (p *planner) surveyGroups() {
 	}
 
 	for _, setback := range p.rollout.Setbacks {
-		if setback.Effect == fleet.StopsGroup {
-			p.group(setback.Group).stopped = true
+		switch group := p.group(setback.Group); setback.Effect {
+		case fleet.StopsGroup:
+			group.stopped = true
+		case fleet.StopsVoters:
+			p.votersStopped = true
+			group.stopped = group.stopped || !group.proven
+		default:
 		}
 	}
 	if len(p.rollout.Setbacks) == fleet.MaxSetbacks { // The next failed canary could not be recorded.
@@ -211,10 +217,11 @@ func (p *planner) bundleFor(m *fleet.Member) fleet.Bundle {
 	// A machine refuses a bundle that is older than one that it has tried, unless it went back to that bundle.
 	acceptsGood := deployment.Tried.Serial <= r.Good.Serial || deployment.Serial == r.Good.Serial ||
 		deployment.State == fleet.TurnNotStarted
+	stopped := p.stopped || group.stopped || (p.votersStopped && m.Role != fleet.RoleLearner)
 
 	switch {
 	case !r.Newest.RunsOn(m):
-	case !p.stopped && !group.stopped:
+	case !stopped:
 		return r.Newest.Bundle
 	case r.Touched(m): // A retry there does not spread the bundle.
 		return r.Newest.Bundle

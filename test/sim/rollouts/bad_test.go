@@ -3,6 +3,7 @@ package rollouts
 import (
 	"bytes"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -177,6 +178,61 @@ func TestLearnerMustOpenANewConnection(t *testing.T) {
 		s.push(change{name: "firewall"})
 		s.Contains(s.wantState(plan.Failed, canary), "new connection")
 		s.wantRuns("firewall", 1)
+	})
+}
+
+// Without an undo, a firewall rule stays. The next attempt must not take the damage for the normal state.
+func TestRetryStillNeedsWhatTheFirstAttemptBroke(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		canary := s.hosts[1]
+		blocked := false
+		s.TCP.Firewall(func(from netip.Addr, _ netip.AddrPort) (dropped bool) {
+			s.locked(func() { dropped = blocked && from == canary.Addr })
+			return dropped
+		})
+
+		s.push(change{name: "firewall", apply: func(*host) error { blocked = true; return nil }})
+		s.wantState(plan.Failed, canary)
+		s.Equal(s.waitForStart("firewall", 2).Name, canary.Name)
+		s.Contains(s.wantState(plan.Failed, canary), "new connection")
+		s.wantRuns("firewall", 2)
+
+		s.policy.Canary = canary.ID()
+		s.rollOut(change{name: "repair", apply: func(*host) error { blocked = false; return nil }}) // control
+	})
+}
+
+func TestLateVoterThatFailsStopsTheOtherVoters(t *testing.T) {
+	run(t, 3, 1, func(s *site) {
+		voters := s.hosts[:3]
+		for _, h := range voters {
+			s.do(api.Hold, h)
+		}
+		broken := true
+		s.push(change{name: "bad", apply: failsIf(func(h *host) bool { return broken && slices.Contains(voters, h) })})
+		s.wantStage(plan.Done)
+
+		for _, h := range voters {
+			s.do(api.Release, h)
+		}
+		first := s.waitForStart("bad", 2)
+		s.Soon(s.leader().Reports(conditions.RolloutStopped.ID, first.Name))
+		s.wantState(plan.UpToDate, s.add())
+		s.wantRuns("bad", 3)
+
+		s.locked(func() { broken = false })
+		s.wantState(plan.UpToDate, s.hosts...)
+	})
+}
+
+// A machine that has lost its record is no machine that never started, which another canary would replace.
+func TestCanaryThatForgetsItsTurnHasFailed(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		wipe := func(h *host) error { return os.RemoveAll(h.Path("bundle")) }
+		s.push(change{name: "wipe", reboots: true, boot: wipe})
+		s.Contains(s.wantStage(plan.Stopped), s.hosts[1].Name)
+		s.wantState(plan.Failed, s.hosts[1])
+		s.wantRuns("wipe", 1)
 	})
 }
 
