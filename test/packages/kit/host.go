@@ -46,7 +46,8 @@ func BootLAN(t *testing.T, count int) []*Host {
 	t.Cleanup(func() {
 		for _, h := range hosts {
 			if t.Failed() {
-				t.Logf("host %d:\n%s", h.Number, h.Try("journalctl -n 30 -u 'pace-node*' | cut -c1-200").Output)
+				journal, _ := h.tryIfOn("journalctl -n 30 -u 'pace-node*' | cut -c1-200")
+				t.Logf("host %d:\n%s", h.Number, journal.Output)
 			}
 		}
 	})
@@ -78,21 +79,50 @@ func (h *Host) Reboot() {
 	h.PowerOn()
 }
 
+// pidFile has the process id of the host's systemd-nspawn. It outlasts a reboot, and is gone while the host is off.
+func (h *Host) pidFile() string { return fmt.Sprintf("%s/%d/pid", h.dir, h.Number) }
+
+// AwaitPowerOff waits until the host has switched itself off.
+func (h *Host) AwaitPowerOff() {
+	h.t.Helper()
+	Poll(h.t, fmt.Sprintf("host %d to power off", h.Number), func() (string, bool) {
+		_, err := os.Stat(h.pidFile())
+		return "", err != nil
+	})
+}
+
 // Try runs shell commands until one fails.
 func (h *Host) Try(commands ...string) Result {
 	h.t.Helper()
-	nspawn, err := os.ReadFile(fmt.Sprintf("%s/%d/pid", h.dir, h.Number))
+	result, on := h.tryIfOn(commands...)
+	if !on {
+		h.t.Fatal(result.Output)
+	}
+	return result
+}
+
+func (h *Host) tryIfOn(commands ...string) (result Result, on bool) {
+	h.t.Helper()
+	nspawn, err := os.ReadFile(h.pidFile())
 	systemd := onlyChild(strings.TrimSpace(string(nspawn)))
-	if err != nil || systemd == "" {
-		h.t.Fatalf("host %d is off", h.Number)
+	if err != nil || systemd == "" || !isSystemd(systemd) {
+		return Result{Output: fmt.Sprintf("host %d is off", h.Number), Status: -1}, false
 	}
 
 	env := []string{"PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8",
 		"DEBIAN_FRONTEND=noninteractive"}
 	script := "{ " + strings.Join(commands, "\n} && { ") + "\n}"
-	result := Exec(h.t, env, "nsenter", "-t", systemd, "-a", "--", "sh", "-c", script)
+	// With --all, nsenter would skip the namespaces that an exiting host has lost, and run the script on this machine.
+	result = Exec(h.t, env, "nsenter", "-t", systemd, "--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup",
+		"--", "sh", "-c", script)
 	result.command = fmt.Sprintf("host %d: %s", h.Number, strings.Join(commands, " && "))
-	return result
+	return result, true
+}
+
+// isSystemd is false while systemd-nspawn prepares a boot. Until then, its child sees this machine's files.
+func isSystemd(pid string) bool {
+	name, _ := os.ReadFile("/proc/" + pid + "/comm")
+	return string(name) == "systemd\n"
 }
 
 // Run runs shell commands that must all succeed.
@@ -101,11 +131,11 @@ func (h *Host) Run(commands ...string) Result {
 	return h.Try(commands...).Exits(0)
 }
 
-// Until retries shell commands until they all succeed.
+// Until retries shell commands until they all succeed. The host may reboot meanwhile.
 func (h *Host) Until(commands ...string) (result Result) {
 	h.t.Helper()
 	Poll(h.t, fmt.Sprintf("%q on host %d", commands, h.Number), func() (string, bool) {
-		result = h.Try(commands...)
+		result, _ = h.tryIfOn(commands...)
 		return result.Output, result.Status == 0
 	})
 	return result

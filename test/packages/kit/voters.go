@@ -10,16 +10,21 @@ import (
 )
 
 // BootVoters starts three voters with the old version. The first one can push /root/site to all of them.
-func BootVoters(t *testing.T) []*Host {
-	hosts := BootLAN(t, 3)
+func BootVoters(t *testing.T) []*Host { return BootFleet(t, Old, 3, 0) }
+
+// BootFleet starts a fleet whose voters come first. The first one can push /root/site to all machines.
+func BootFleet(t *testing.T, version string, voters, learners int) []*Host {
+	hosts := BootLAN(t, voters+learners)
 	first, key := hosts[0], bundletest.NewKey(t).File
-	first.Found(Old)
+	first.Found(version)
 	first.Trust(key)
 	first.Copy(key, "/root/ops")
 	first.Run("mkdir /root/site")
 	for _, h := range hosts[1:] {
-		h.Install(Old, first.Run("pacectl invite --key=/srv/ops.pub 2>/dev/null").Output)
+		h.Install(version, first.Run("pacectl invite --key=/srv/ops.pub 2>/dev/null").Output)
 		h.Await("mode", "learner")
+	}
+	for _, h := range hosts[1:voters] {
 		node := h.Node()
 		first.Run(fmt.Sprintf("pace-node --cluster-admit=%s=10.79.0.%d:6680@%s", node.ID, h.Number, node.Key))
 		h.Await("mode", "voter")

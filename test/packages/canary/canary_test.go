@@ -1,0 +1,262 @@
+//go:build linux && packages
+
+// Package canary pushes good and bad bundles to Debian machines that really reboot and load firewall rules.
+package canary
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/rollout/plan"
+	"pace-node/test/packages/kit"
+)
+
+func TestMain(m *testing.M) { kit.Main(m) }
+
+// site is a fleet. The operator works on its first host.
+type site struct {
+	t     *testing.T
+	hosts []*kit.Host
+	desk  *kit.Host
+}
+
+func newSite(t *testing.T, voters, learners int) *site {
+	hosts := kit.BootFleet(t, kit.New, voters, learners)
+	return &site{t: t, hosts: hosts, desk: hosts[0]}
+}
+
+func TestThreeVotersKeepTheirQuorum(t *testing.T) {
+	s := newSite(t, 3, 1)
+	s.step("firewalls", s.pushFirewalls)
+	s.step("good kernel", s.pushGoodKernel)
+}
+
+func TestBadChangesStopAtTheCanary(t *testing.T) {
+	s := newSite(t, 1, 2)
+	s.step("script that reboots", s.pushScriptThatReboots) // control
+	s.step("service that crashes later", s.pushCrashingService)
+	s.step("kernel that fails its check", s.pushFaultyKernel)
+	s.step("power off", s.pushPowerOff)
+	s.step("broken boot", s.pushBrokenBoot)
+}
+
+func (s *site) step(name string, run func()) {
+	start := time.Now()
+	run()
+	s.t.Logf("%s: %.1f s", name, time.Since(start).Seconds())
+}
+
+// newBundle empties the folder that is pushed, and writes an apply that leaves a trace.
+func (s *site) newBundle(trace string, apply ...string) {
+	s.desk.Run("rm -f /root/site/*")
+	s.desk.WriteScript("apply", append([]string{"touch /root/" + trace}, apply...)...)
+}
+
+// pushAndLeave starts a rollout without watching it.
+func (s *site) pushAndLeave(flags string) {
+	s.desk.Run("systemd-run --quiet " + kit.PushSite + " " + flags)
+}
+
+// ran returns those of hosts on which a bundle has left its trace.
+func ran(trace string, hosts []*kit.Host) []*kit.Host {
+	untouched := func(h *kit.Host) bool { return h.Try("test -e /root/"+trace).Status != 0 }
+	return slices.DeleteFunc(slices.Clone(hosts), untouched)
+}
+
+func (s *site) wantUntouched(trace string, hosts ...*kit.Host) {
+	s.t.Helper()
+	for _, h := range ran(trace, hosts) {
+		s.t.Fatalf("the bundle %q has reached host %d", trace, h.Number)
+	}
+}
+
+// await waits until the fleet's status says something about a host, and returns that.
+func (s *site) await(h *kit.Host, holds func(api.MemberStatus) bool) (member api.MemberStatus) {
+	s.t.Helper()
+	name := fmt.Sprint("host", h.Number)
+	kit.Poll(s.t, "the status of "+name, func() (string, bool) {
+		var status api.FleetStatus
+		output := s.desk.Until("pacectl status --json").Output
+		kit.Must(s.t, json.Unmarshal([]byte(output), &status))
+
+		for _, member = range status.Members {
+			if member.Name == name {
+				return output, holds(member)
+			}
+		}
+		return output, false
+	})
+	return member
+}
+
+// wantWentBack waits until a host has failed, and checks that it went back and has stopped the rollout.
+func (s *site) wantWentBack(h *kit.Host, cause string) {
+	s.t.Helper()
+	member := s.await(h, func(m api.MemberStatus) bool { return m.Configuration == plan.Failed })
+	if got := member.ConfigurationError; !strings.Contains(got, cause) || !strings.Contains(got, "(went back") {
+		s.t.Fatalf("host %d failed with %q, want %q and that it went back", h.Number, got, cause)
+	}
+	s.desk.Run("pacectl rollout --json").Contains(`"stage":"stopped"`)
+}
+
+// pushFirewalls pushes rules that spare open connections. They do not harm a learner, so the canary passes.
+func (s *site) pushFirewalls() {
+	const spareOpen = "ct state established,related accept; "
+	voters := s.hosts[:3]
+	configureVoters := func(settings ...string) {
+		for _, h := range voters {
+			h.Override("pace-node-bundle", settings...)
+			h.Run("systemctl stop pace-node-bundle.service")
+		}
+	}
+	push := func(trace, rules string) kit.Result {
+		s.newBundle(trace, "nft flush ruleset",
+			"nft 'table inet site { chain in { type filter hook input priority 0; "+spareOpen+rules+"; }; }'")
+		s.desk.WriteScript("undo", "nft flush ruleset")
+		return s.desk.Try(kit.PushSite)
+	}
+	configureVoters("Environment=PACE_CONFIRM_TIMEOUT=10s")
+
+	for _, bad := range []struct{ trace, rules string }{
+		{trace: "all-ports", rules: "policy drop"},
+		{trace: "consensus-port", rules: "tcp dport 6680 drop"},
+	} {
+		push(bad.trace, bad.rules).Fails()
+		touched := ran(bad.trace, voters)
+		if len(touched) != 1 {
+			s.t.Fatalf("the rule %q has reached %d voters", bad.rules, len(touched))
+		}
+		s.wantWentBack(touched[0], "after apply")
+		touched[0].Run("nft list ruleset").Prints()
+	}
+
+	push("control", "tcp dport { 6674, 6680 } accept; udp dport { 6681, 6682 } accept; policy drop").Exits(0)
+	configureVoters()
+}
+
+// useKernelExample makes docs/examples/kernel the folder that is pushed, with a trace of when each turn began.
+//
+// A container has no kernel of its own. So the package is a stand-in, and uname names what /boot had at the boot.
+func (s *site) useKernelExample(hosts ...*kit.Host) {
+	s.desk.Run("rm -r /root/site")
+	s.desk.Copy(kit.Root+"docs/examples/kernel", "/root/site")
+	s.desk.Run("sed -i '1a date +%s%N >>/root/kernel' /root/site/apply")
+	version := s.desk.Run("cat /root/site/version").Output
+
+	for _, h := range hosts {
+		h.Write("/srv/kernel/DEBIAN/control", "Package: linux-image-"+version, "Version: 1", "Architecture: all",
+			"Maintainer: nobody", "Description: a stand-in")
+		h.Write("/srv/kernel/boot/vmlinuz-" + version)
+		h.Run("cd /srv", "dpkg-deb -Znone -b kernel", "cp kernel/DEBIAN/control Packages",
+			`printf 'Filename: kernel.deb\nSize: %s\n' $(stat -c %s kernel.deb) >>Packages`,
+			`echo "SHA256: $(sha256sum <kernel.deb | cut -c-64)" >>Packages`,
+			"rm -f /etc/apt/sources.list.d/*", "echo 'deb [trusted=yes] file:/srv ./' >/etc/apt/sources.list")
+
+		h.Write("/etc/tmpfiles.d/booted.conf", "C! /run/booted - - - - /boot")
+		h.Write("/etc/tmpfiles.d/boots.conf", `w+! /root/boots - - - - boot\n`)
+		h.Write("/usr/local/bin/uname", "#!/bin/sh", "ls /run/booted | sed -n s/^vmlinuz-//p")
+		h.Run("chmod +x /usr/local/bin/uname", "mkdir /run/booted", "touch /root/boots")
+	}
+}
+
+// pushGoodKernel checks that each machine reboots once, and that a voter is back before the next one begins.
+func (s *site) pushGoodKernel() {
+	s.useKernelExample(s.hosts...)
+	s.desk.Run(`echo 'test -e /root/back || date +%s%N >/root/back' >>/root/site/check`)
+	s.pushAndLeave("")
+
+	type turn struct{ began, back int64 }
+	var turns []turn
+	for _, h := range s.hosts {
+		var times turn
+		recorded := h.Until("test -s /root/back", "cat /root/kernel /root/back").Output
+		_, err := fmt.Sscan(recorded, &times.began, &times.back)
+		kit.Must(s.t, err)
+		turns = append(turns, times)
+	}
+	s.desk.AwaitMachines(len(s.hosts), "configuration", "up to date")
+
+	slices.SortFunc(turns, func(a, b turn) int { return cmp.Compare(a.began, b.began) })
+	for i, next := range turns[1:] {
+		if next.began < turns[i].back {
+			s.t.Errorf("two machines were away at once: %v", turns)
+		}
+	}
+	for _, h := range s.hosts {
+		h.Run("cat /root/boots; wc -l </root/kernel").Prints("boot", "1")
+		h.Until(kit.KnowsLeader)
+	}
+}
+
+// pushScriptThatReboots checks that the shutdown does not make the script start over, even on the only voter.
+func (s *site) pushScriptThatReboots() {
+	s.newBundle("reboots", "echo run >>/root/reboots", "systemctl reboot")
+	s.pushAndLeave("")
+
+	s.desk.AwaitMachines(len(s.hosts), "configuration", "up to date")
+	for _, h := range s.hosts {
+		h.Run("cat /root/reboots").Prints("run")
+	}
+
+	s.newBundle("harmless") // The next steps go back to this one.
+	s.desk.Run(kit.PushSite)
+}
+
+func (s *site) pushCrashingService() {
+	s.newBundle("service", "systemd-run --unit=shop sh -c 'sleep 5; exit 1'")
+	s.desk.WriteScript("check", "systemctl is-active shop")
+	s.desk.WriteScript("undo", "systemctl reset-failed shop")
+
+	s.desk.Try(kit.PushSite + " --canary=host2 --soak=2m --check-timeout=10s").Fails()
+	s.wantWentBack(s.hosts[1], "check exited")
+	s.wantUntouched("service", s.hosts[0], s.hosts[2])
+}
+
+// pushFaultyKernel checks that the canary reboots once forward, and once back into its old kernel.
+func (s *site) pushFaultyKernel() {
+	canary := s.hosts[1]
+	s.useKernelExample(canary)
+	s.desk.Run(`echo 'echo no driver; exit 1' >>/root/site/check`)
+
+	s.desk.Try(kit.PushSite + " --canary=host2 --check-timeout=3s").Fails()
+	s.wantWentBack(canary, "no driver")
+	canary.Run("cat /root/boots; uname -r").Prints("boot", "boot")
+	s.wantUntouched("kernel", s.hosts[0], s.hosts[2])
+}
+
+func (s *site) pushPowerOff() {
+	s.newBundle("poweroff", "systemctl poweroff")
+	s.pushAndLeave("--canary=host2")
+	s.wantDeadCanary(s.hosts[1])
+	s.wantUntouched("poweroff", s.hosts[0], s.hosts[2])
+}
+
+// pushBrokenBoot also shows that a new push does not wait for the dead canary of the last one.
+func (s *site) pushBrokenBoot() {
+	s.newBundle("boot", "systemctl set-default poweroff.target", "shutdown -r +1")
+	s.pushAndLeave("--canary=host3")
+
+	canary := s.hosts[2]
+	s.await(canary, func(m api.MemberStatus) bool { return m.Activity == "rebooting" })
+	canary.Try("shutdown -r now") // The rollout waits for the reboot, so the test need not wait for the minute.
+	s.wantDeadCanary(canary)
+	s.wantUntouched("boot", s.hosts[0])
+
+}
+
+// wantDeadCanary checks that a host went down without having passed. Minutes later, the leader calls it missing.
+func (s *site) wantDeadCanary(canary *kit.Host) {
+	s.t.Helper()
+	canary.AwaitPowerOff()
+
+	member := s.await(canary, func(m api.MemberStatus) bool { return m.Status == api.Offline })
+	if state := member.Configuration; state != plan.Applying && state != plan.Missing {
+		s.t.Fatalf("the dead canary is shown as %q", state)
+	}
+}
