@@ -106,12 +106,12 @@ screenshots: build/pace-node build/axe/axe.min.js ## pictures of the web page in
 	PACE_SCREENSHOTS=$(CURDIR)/docs/screenshots go test -count=1 -tags e2e -run '^TestPageLooksRightEverywhere$$' ./test/e2e/layout
 
 # Avoid go run, which reports Ctrl-C as an error.
-demo: build/pace-node ## four nodes on this machine form a fleet, get their own values and apply a bundle; runs until Ctrl-C
-	@go build -o build/tools/demo ./test/demo
+demo: build/pace-node ## four nodes on this machine form a fleet, get their own values and stop a bad change; runs until Ctrl-C
+	@go build -o build/tools/ ./test/demo/...
 	@build/tools/demo -binary build/pace-node
 
 demo-check: build/pace-node ## run the demo, check each step and exit
-	@go build -o build/tools/demo ./test/demo
+	@go build -o build/tools/ ./test/demo/...
 	@build/tools/demo -binary build/pace-node -check
 
 bench: ## run all benchmarks

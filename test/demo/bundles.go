@@ -2,6 +2,8 @@ package main
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 
 	"pace-node/internal/api"
@@ -10,17 +12,21 @@ import (
 	"pace-node/internal/rollout/plan"
 )
 
-// applyScript is the bundle's script, given the folder of the machines. It installs a greeting, then tests it.
-const applyScript = `#!/bin/sh -e
-machine=%s/$PACE_NAME
-sed "s/NAME/$PACE_NAME/" motd > "$machine/motd"
-cat "$machine/motd" >> "$machine/history"
-grep -q "$PACE_NAME" "$machine/motd" || { echo "motd has no name" >&2; exit 1; }
-`
-
+// The bundle's scripts, given the demo's folder.
 const (
-	goodGreeting   = "Welcome to NAME\n"
-	brokenGreeting = "Welcome to NAEM\n"
+	applyScript = `#!/bin/sh -e
+cp page %s/machines/$PACE_NAME/page
+`
+	checkScript = `#!/bin/sh -e
+cd %s
+./greeter get "$(cat machines/$PACE_NAME/address)"
+`
+)
+
+// Templates of the service's page. The typo shows only when the service answers a request.
+const (
+	goodPage   = "Welcome to {{.Name}}"
+	brokenPage = "Welcome to {{.Nmae}}"
 )
 
 func (d *demo) trust() {
@@ -36,11 +42,30 @@ func (d *demo) trust() {
 	d.awaitQueue("dogwood", queue.StateConfirmed)
 }
 
+// startServices runs a small web service on each machine. It has no page yet.
+func (d *demo) startServices() {
+	self, err := os.Executable()
+	d.ok(err)
+	d.ok(os.Symlink(filepath.Join(filepath.Dir(self), "greeter"), d.path("greeter")))
+
+	for _, name := range names {
+		address := fmt.Sprint("127.0.0.1:", d.freePort())
+		d.write("machines/"+name+"/address", address, 0o644)
+
+		args := []string{"serve", address, "machines/" + name + "/page", name}
+		prompt(name, "./greeter", strings.Join(args, " "), "&")
+		d.background("the service on "+name, d.command(d.ctx, name, d.path("greeter"), args...))
+	}
+}
+
 func (d *demo) push() {
-	d.write("site/apply", fmt.Sprintf(applyScript, host.ShellQuote(d.path("machines"))), 0o755)
-	prompt("alder", "cat site/apply")
-	fmt.Print(d.read("site/apply"))
-	d.pushGreeting(goodGreeting, 0)
+	d.startServices()
+	d.write("site/apply", fmt.Sprintf(applyScript, host.ShellQuote(d.dir)), 0o755)
+	d.write("site/check", fmt.Sprintf(checkScript, host.ShellQuote(d.dir)), 0o755)
+	prompt("alder", "cat site/apply site/check")
+	fmt.Print(d.read("site/apply"), d.read("site/check"))
+
+	d.pushPage(goodPage, 0)
 	for _, m := range query[api.FleetStatus](d, "alder", "status").Members {
 		d.require(m.Configuration == plan.UpToDate, "%s is %q", m.Name, m.Configuration)
 	}
@@ -48,32 +73,29 @@ func (d *demo) push() {
 
 func (d *demo) pushBroken() {
 	const canary = "birch"
-	d.pushGreeting(brokenGreeting, 1, "--canary="+canary)
+	d.pushPage(brokenPage, 1, "--canary="+canary, "--check-timeout=3s")
 	d.show("alder", 0, "machines")
+
 	status := query[api.FleetStatus](d, "alder", "status")
-	d.require(status.Rollout != nil && status.Rollout.Paused, "the rollout is not paused")
+	stopped := status.Rollout != nil && status.Rollout.Stage == plan.Stopped
+	d.require(stopped && status.Rollout.Untouched == len(names)-1, "the rollout did not stop at its canary")
 	for _, m := range status.Members {
-		state, history := plan.Outdated, greeting(m.Name)
-		if m.Name == canary {
-			state, history = plan.Failed, history+brokenGreeting+history
-		}
-		d.require(m.Configuration == state, "%s is %q, want %q", m.Name, m.Configuration, state)
-		got := d.read("machines/" + m.Name + "/history")
-		d.require(got == history, "%s applied %q, want %q", m.Name, got, history)
+		failedItsCheck := m.Configuration == plan.Failed && strings.HasPrefix(m.ConfigurationError, "check ")
+		d.require(failedItsCheck == (m.Name == canary), "%s is %q: %s", m.Name, m.Configuration, m.ConfigurationError)
 	}
 }
 
-// pushGreeting pushes a greeting. Afterwards every machine must have the good one.
-func (d *demo) pushGreeting(text string, wantStatus int, flags ...string) {
-	prompt("alder", "echo '"+strings.TrimSpace(text)+"' > site/motd")
-	d.write("site/motd", text, 0o644)
-	d.show("alder", wantStatus, append([]string{"push", "site", "--key=ops", "--soak=0"}, flags...)...)
-	prompt("", "cat machines/*/motd")
+// pushPage pushes a page. Afterwards every machine must serve the good one.
+func (d *demo) pushPage(page string, wantStatus int, flags ...string) {
+	prompt("alder", "echo '"+page+"' > site/page")
+	d.write("site/page", page+"\n", 0o644)
+	d.show("alder", wantStatus, append([]string{"push", "site", "--key=ops", "--soak=3s"}, flags...)...)
+
 	for _, name := range names {
-		got := d.read("machines/" + name + "/motd")
-		fmt.Print(got)
-		d.require(got == greeting(name), "%s has the greeting %q", name, got)
+		address := d.read("machines/" + name + "/address")
+		prompt("", "./greeter get", address)
+		answer, err := d.command(d.ctx, name, d.path("greeter"), "get", address).CombinedOutput()
+		fmt.Print(string(answer))
+		d.require(err == nil && string(answer) == "Welcome to "+name+"\n", "the service on %s is broken", name)
 	}
 }
-
-func greeting(name string) string { return strings.Replace(goodGreeting, "NAME", name, 1) }

@@ -35,13 +35,13 @@ const (
 
 // demo runs nodes and commands. After the first error, which stays in err, it starts no more processes.
 type demo struct {
-	ctx    context.Context // ends on Ctrl-C and when a node exits
+	ctx    context.Context // ends on Ctrl-C and when a node or service exits
 	cancel context.CancelCauseFunc
 	err    error
 
 	binary, dir      string
 	port, beaconPort int // port is the last one handed out
-	nodes            sync.WaitGroup
+	programs         sync.WaitGroup
 }
 
 func newDemo(ctx context.Context, binary string) (*demo, error) {
@@ -59,10 +59,10 @@ func newDemo(ctx context.Context, binary string) (*demo, error) {
 	return d, nil
 }
 
-// stop ends the nodes and deletes all files.
+// stop ends the nodes and services, and deletes all files.
 func (d *demo) stop() {
 	d.cancel(nil)
-	d.nodes.Wait()
+	d.programs.Wait()
 	os.RemoveAll(d.dir)
 }
 
@@ -154,12 +154,20 @@ func (d *demo) start(machine string, flags ...string) {
 	}
 	cmd := d.command(d.ctx, machine, d.binary, flags...)
 	cmd.Stdout, cmd.Stderr = log, log
+	d.background(machine, cmd)
+	d.await(machine+" to start", func() bool { return query[api.NodeStatus](d, machine, "node").Mode != "" })
+}
+
+// background starts a program that must run for as long as the demo.
+func (d *demo) background(name string, cmd *exec.Cmd) {
+	if !d.ok(nil) {
+		return
+	}
 	if err := cmd.Start(); err != nil {
 		d.ok(err)
 		return
 	}
-	d.nodes.Go(func() { d.cancel(fmt.Errorf("%s exited: %v", machine, cmd.Wait())) })
-	d.await(machine+" to start", func() bool { return query[api.NodeStatus](d, machine, "node").Mode != "" })
+	d.programs.Go(func() { d.cancel(fmt.Errorf("%s exited: %v", name, cmd.Wait())) })
 }
 
 // pacectl runs a command on a machine and returns its exit status.

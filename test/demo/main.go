@@ -49,8 +49,8 @@ func run(ctx context.Context, binary string, check bool) error {
 		{"Enrollment: you compare each key, and approve it", d.enroll},
 		{"The queue: the leader runs your helper, and gives each machine its own values", d.provision},
 		{"Bundles: the machines trust your SSH key, and dogwood gets it with an invite", d.trust},
-		{"Bundles: one signed push configures all four", d.push},
-		{"Bundles: a push with a typo fails on its canary, which goes back", d.pushBroken},
+		{"Bundles: one signed push configures a web service on all four, and check tests it", d.push},
+		{"Bundles: apply exits with 0, but a typo breaks the service. Only the canary gets it, and goes back", d.pushBroken},
 	}
 	for i, step := range steps {
 		fmt.Printf("\n== %d. %s\n", i+1, step.title)
@@ -78,8 +78,8 @@ The fleet runs until Ctrl-C. In another terminal, try:
   pacectl status
   pacectl queue
   pacectl show birch
-  echo 'Hello from NAME' > site/motd && pacectl push site --key=ops
-  cat machines/*/motd
+  echo 'Hello from {{.Name}}' > site/page && pacectl push site --key=ops --soak=3s
+  ./greeter get "$(cat machines/birch/address)"
   pacectl log
   pacectl dashboard
 `, host.ShellQuote(d.dir), host.ShellQuote(filepath.Dir(d.binary)))
