@@ -80,12 +80,17 @@ func (s *Service) baseline(ctx context.Context) (paths, error) {
 func (s *Service) measureNetwork(ctx context.Context) (paths, error) {
 	witnesses, wanted := s.witnesses()
 	working := s.tryPaths(ctx, witnesses, wanted)
-	if working != wanted { // A path that is missed here is not protected, so rule out a short outage.
-		working |= s.tryPaths(ctx, witnesses, wanted&^working)
-	}
 
-	if working&pathSession == 0 && wanted&pathFleetOut != 0 {
-		return 0, errors.New("no voter answers")
+	// A path that is missed here is not protected. To rule out a short outage, try until nothing more turns up.
+	for working != wanted {
+		found := s.tryPaths(ctx, witnesses, wanted)
+		if found&pathSession == 0 && wanted&pathFleetOut != 0 {
+			return 0, errors.New("no voter answers")
+		}
+		if found&^working == 0 {
+			break
+		}
+		working |= found
 	}
 	return working, nil
 }

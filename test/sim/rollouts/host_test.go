@@ -26,10 +26,11 @@ const (
 // change is what a bundle does to a host.
 type change struct {
 	name               string
-	apply, check, undo script // each may be nil
-	boot               script // fails if the host does not come up
-	reboots            bool   // apply creates $PACE_REBOOT
-	padding            int    // bytes
+	apply, check, undo script           // each may be nil
+	boot               script           // fails if the host does not come up
+	firewall           func(*host) bool // whether it blocks new connections on a host, in a storm
+	reboots            bool             // apply creates $PACE_REBOOT
+	padding            int              // bytes
 }
 
 // A script runs with site.mu held.

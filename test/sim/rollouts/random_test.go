@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -65,6 +66,7 @@ func newStorm(base *sim.Sim, seed uint64) *storm {
 		s.invite()
 	}
 	s.wait(5 * time.Second)
+	s.obeyFirewalls()
 
 	s.policy.Soak = 10 * time.Second
 	s.always = func() {
@@ -74,6 +76,25 @@ func newStorm(base *sim.Sim, seed uint64) *storm {
 		s.checkStatus()
 	}
 	return s
+}
+
+// obeyFirewalls drops new connections to a voter, and from a learner, that has a change with a firewall rule.
+func (s *storm) obeyFirewalls() {
+	voters := s.hosts[:stormVoters]
+	s.TCP.Firewall(func(from netip.Addr, to netip.AddrPort) bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		blocks := func(h *host, addr netip.Addr) bool {
+			return h.Addr == addr && h.has.firewall != nil && h.has.firewall(h)
+		}
+
+		for learner := range s.roles {
+			if blocks(learner, from) {
+				return true
+			}
+		}
+		return slices.ContainsFunc(voters, func(voter *host) bool { return blocks(voter, to.Addr()) })
+	})
 }
 
 func oneOf[T any](s *storm, choices ...T) T { return choices[s.random.IntN(len(choices))] }
@@ -93,7 +114,7 @@ func (s *storm) pushRandom() {
 	hit := func(h *host) bool { return s.roles[h] == victim }
 
 	s.breaks[c.name] = victim
-	switch s.random.IntN(4) {
+	switch s.random.IntN(5) {
 	case 0:
 		c.apply = failsIf(hit)
 	case 1:
@@ -102,6 +123,8 @@ func (s *storm) pushRandom() {
 		c.reboots = true
 		c.boot = failsIf(func(h *host) bool { return hit(h) && time.Since(h.since) < 6*time.Minute })
 		c.check = failsIf(hit)
+	case 3:
+		c.firewall = hit
 	default:
 		delete(s.breaks, c.name)
 	}
