@@ -69,8 +69,12 @@ func (r *Rollout) Done() bool { return r.Good.Bundle == r.Newest.Bundle }
 func (r *Rollout) Touched(m *Member) bool {
 	deployment := &m.Deployment
 	started := deployment.State != TurnNotStarted || deployment.Failures > 0
-	return deployment.Serial == r.Newest.Serial || (deployment.Tried == r.Newest.Bundle && started) ||
-		slices.ContainsFunc(r.Setbacks, func(s Setback) bool { return s.ID == m.ID })
+	return deployment.Serial == r.Newest.Serial || (deployment.Tried == r.Newest.Bundle && started) || r.HasSetback(m.ID)
+}
+
+// HasSetback reports whether a machine's result counts against the newest bundle.
+func (r *Rollout) HasSetback(id string) bool {
+	return slices.ContainsFunc(r.Setbacks, func(s Setback) bool { return s.ID == id })
 }
 
 // Setback is a machine whose result counts against the newest bundle. It lasts until that machine succeeds, or an
@@ -90,7 +94,7 @@ const (
 	NoEffect Effect = iota
 	Counts          // towards Policy.MaxFailures
 	StopsGroup
-	StopsVoters // that are late for a finished rollout, and the group if nothing has proved the bundle there
+	StopsVoters // after the rollout has finished; also the group, if nothing has proved the bundle there
 	StopsRollout
 )
 

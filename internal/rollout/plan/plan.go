@@ -267,7 +267,7 @@ func (p *planner) explainSetbacks() {
 		p.explain("the limit of failures (%[2]d) is reached, and %[1]s was the first", id, p.rollout.Newest.MaxFailures)
 	case len(ofVoters) > 0:
 		id = ofVoters[0].ID
-		p.explain("%s %s, so no other voter gets the bundle", id, p.verdict(id))
+		p.explain("%s %s, so the other voters wait", id, p.verdict(id))
 	case len(ofGroups) > 0 && (p.step.Why == "" || !p.proven):
 		id = ofGroups[0].ID
 		p.explain("%s %s, so the group %q waits", id, p.verdict(id), ofGroups[0].Group)

@@ -217,11 +217,11 @@ func (p *planner) bundleFor(m *fleet.Member) fleet.Bundle {
 	// A machine refuses a bundle that is older than one that it has tried, unless it went back to that bundle.
 	acceptsGood := deployment.Tried.Serial <= r.Good.Serial || deployment.Serial == r.Good.Serial ||
 		deployment.State == fleet.TurnNotStarted
-	stopped := p.stopped || group.stopped || (p.votersStopped && m.Role != fleet.RoleLearner)
+	waitsForVoter := p.votersStopped && m.Role != fleet.RoleLearner && !r.HasSetback(m.ID)
 
 	switch {
-	case !r.Newest.RunsOn(m):
-	case !stopped:
+	case !r.Newest.RunsOn(m), waitsForVoter:
+	case !p.stopped && !group.stopped:
 		return r.Newest.Bundle
 	case r.Touched(m): // A retry there does not spread the bundle.
 		return r.Newest.Bundle
@@ -278,8 +278,12 @@ func (p *planner) compare(a, b *machine) int {
 		}
 		return 1
 	}
+
+	// A voter that failed may still be damaged. If it goes first, a second bad push does not cost a second voter.
+	failedVoter := func(m *machine) bool { return !m.isLearner() && m.Deployment.State.Failed() }
 	return cmp.Or(
 		prefer(func(m *machine) bool { return m.ID != p.facts.Leader }),
+		prefer(failedVoter),
 		prefer(func(m *machine) bool { return m.Problem == "" && !m.needsHelper }),
 		prefer(func(m *machine) bool { return m.Matches(p.rollout.Newest.Canary) }),
 		prefer(func(m *machine) bool { return m.CanReboot }),

@@ -225,6 +225,19 @@ func TestLateVoterThatFailsStopsTheOtherVoters(t *testing.T) {
 	})
 }
 
+func TestSecondBadPushHitsTheSameVoter(t *testing.T) {
+	run(t, 3, 0, func(s *site) {
+		s.push(change{name: "bad", apply: fails})
+		voter := s.waitForStart("bad", 1)
+		s.wantState(plan.Failed, voter)
+		voter.Restart(voter.configure) // The other one has now been connected for longer.
+		s.wait(time.Minute)
+
+		s.push(change{name: "still bad", apply: fails})
+		s.Equal(s.wantRuns("still bad", 1)[0].host.Name, voter.Name)
+	})
+}
+
 // A machine that has lost its record is no machine that never started, which another canary would replace.
 func TestCanaryThatForgetsItsTurnHasFailed(t *testing.T) {
 	run(t, 1, 2, func(s *site) {
