@@ -69,7 +69,8 @@ func (r *Rollout) Done() bool { return r.Good.Bundle == r.Newest.Bundle }
 func (r *Rollout) Touched(m *Member) bool {
 	deployment := &m.Deployment
 	started := deployment.State != TurnNotStarted || deployment.Failures > 0
-	return deployment.Serial == r.Newest.Serial || (deployment.Tried == r.Newest.Bundle && started) || r.HasSetback(m.ID)
+	return deployment.Serial == r.Newest.Serial || (deployment.Tried == r.Newest.Bundle && started) ||
+		r.HasSetback(m.ID)
 }
 
 // HasSetback reports whether a machine's result counts against the newest bundle.
