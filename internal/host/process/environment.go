@@ -15,10 +15,12 @@ import (
 // With them, a program could read the node's secrets, or report to systemd in its name.
 var privateVariable = regexp.MustCompile(`(?i)^(PACE_|NOTIFY_SOCKET=|WATCHDOG_|LISTEN_|CREDENTIALS_DIRECTORY=)`)
 
-// environment returns a program's variables: the public ones of this process, a complete PATH, a HOME, and extra.
+// environment returns a program's variables: the public ones of this process, the machine's proxy, a complete PATH,
+// a HOME, and extra.
 // Service managers differ here. launchd, for example, sets no HOME and leaves out /usr/local/bin.
 func environment(extra []string) []string {
 	env := slices.DeleteFunc(os.Environ(), privateVariable.MatchString)
+	env = append(env, proxyVariables()...)
 
 	// Missing folders go last. With Homebrew a user owns /usr/local/bin, and must not replace the system's tools.
 	path := filepath.SplitList(os.Getenv("PATH"))

@@ -1,15 +1,81 @@
 package process
 
-import "regexp"
+import (
+	"bytes"
+	"io"
+	"regexp"
+)
 
 const withheld = "[a key, withheld]"
 
 var (
 	keyBlock = regexp.MustCompile(`(?s)-----BEGIN [^\n-]*PRIVATE KEY-----.*?(-----END [^\n-]*PRIVATE KEY-----|$)`)
 	keyEnd   = regexp.MustCompile(`(?s)^.*-----END [^\n-]*PRIVATE KEY-----`)
+
+	beginMarker = regexp.MustCompile(`-----BEGIN [^\n-]{0,40}PRIVATE KEY-----`)
+	endMarker   = regexp.MustCompile(`-----END [^\n-]{0,40}PRIVATE KEY-----`)
 )
+
+// maxMarker is more bytes than the line that begins or ends a key.
+const maxMarker = 200
 
 // Redact removes PEM private keys from a text, even if their start or end was cut off.
 func Redact(s string) string {
 	return keyEnd.ReplaceAllString(keyBlock.ReplaceAllString(s, withheld), withheld)
+}
+
+// Redactor removes PEM private keys from a stream. The result does not depend on how the stream is split into writes.
+// It ignores the errors of To, because a program must not fail for a log.
+type Redactor struct {
+	To io.Writer
+
+	held  []byte // may be the start of a marker
+	inKey bool
+}
+
+// Write implements io.Writer.
+func (r *Redactor) Write(p []byte) (int, error) {
+	text := append(r.held, p...)
+	for {
+		marker := beginMarker
+		if r.inKey {
+			marker = endMarker
+		}
+		at := marker.FindIndex(text)
+		if at == nil {
+			break
+		}
+
+		r.pass(text[:at[0]])
+		r.pass([]byte(withheld))
+		r.inKey = !r.inKey
+		text = text[at[1]:]
+	}
+
+	// A marker begins with a dash, and does not span lines.
+	safe := len(text)
+	from := max(bytes.LastIndexByte(text, '\n')+1, len(text)-maxMarker)
+	if dash := bytes.IndexByte(text[from:], '-'); dash >= 0 {
+		safe = from + dash
+	}
+	r.pass(text[:safe])
+	r.held = bytes.Clone(text[safe:])
+	return len(p), nil
+}
+
+// Flush ends the stream.
+func (r *Redactor) Flush() {
+	r.pass(r.held)
+	r.held = nil
+
+	if r.inKey {
+		r.inKey = false
+		r.pass([]byte("\n[the key has no last line, so the rest is withheld too]\n"))
+	}
+}
+
+func (r *Redactor) pass(text []byte) {
+	if !r.inKey && len(text) > 0 {
+		_, _ = r.To.Write(text)
+	}
 }

@@ -8,9 +8,12 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"os"
 	"os/exec"
 	"time"
+
+	"pace-node/internal/limit"
 )
 
 // Command is a program to run.
@@ -23,6 +26,16 @@ type Command struct {
 	MaxStdout   int  // a program that prints more bytes is killed; 0 discards stdout
 	MaxStderr   int  // bytes to keep from the end of stderr
 	MergeOutput bool // sends stdout to stderr, like 1>&2
+
+	// Log gets all of stderr while the program runs. It may be nil, and must not fail.
+	Log io.Writer
+}
+
+func (c Command) log() io.Writer {
+	if c.Log == nil {
+		return io.Discard
+	}
+	return c.Log
 }
 
 // End is why a program ended.
@@ -55,11 +68,13 @@ func Run(ctx context.Context, c Command) (Result, error) {
 	cmd.Env = environment(c.Env)
 	cmd.WaitDelay = time.Second // A process that left the group may keep the pipes open.
 	cmd.Stdin = bytes.NewReader(c.Input)
-	cmd.Stderr = stderr
+
+	output := &pipes{closed: make(limit.Signal, 1)}
+	cmd.Stderr = output.to(io.MultiWriter(stderr, c.log()))
 	if c.MergeOutput {
-		cmd.Stdout = stderr
+		cmd.Stdout = cmd.Stderr
 	} else if c.MaxStdout > 0 {
-		cmd.Stdout = stdout
+		cmd.Stdout = output.to(stdout)
 	}
 
 	program, err := start(cmd, nil)
@@ -70,6 +85,7 @@ func Run(ctx context.Context, c Command) (Result, error) {
 	var result Result
 	select {
 	case <-program.exited:
+		drain(ctx, output.progress, output.closed)
 	case <-time.After(c.Timeout):
 		result.End = TimedOut
 	case <-ctx.Done():

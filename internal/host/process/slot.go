@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -23,6 +24,7 @@ const (
 const (
 	slotPoll      = 100 * time.Millisecond
 	maxSlotOutput = 256 << 20 // bytes; a program that prints more is killed before it fills the disk
+	slotPiece     = 1 << 20   // bytes to copy between two checks of that limit
 )
 
 var errLocked = errors.New("another process holds the lock")
@@ -61,19 +63,30 @@ func (s Slot) Pending() string {
 // Run waits for the pending program, and returns its result if it has this name. Otherwise it then runs c.
 //
 // If ctx is canceled, the program keeps running. If the deadline of ctx passes, it is killed.
-// c must set MergeOutput, and have no Input.
+// c must set MergeOutput, and have no Input. c.Log gets the output from its start, even of a pending program.
 func (s Slot) Run(ctx context.Context, name string, c Command) (Result, error) {
-	result, known := s.awaitOrphan(ctx, name)
+	output := &follower{path: s.path(outputFile), to: io.Discard}
+	if s.Pending() == name {
+		output.to = c.log()
+	}
+
+	result, known := s.awaitOrphan(ctx, name, output)
 	if !known {
 		program, err := s.start(name, c)
 		if err != nil {
 			// The slot needs disk space, but the script that repairs a full disk must run too.
 			return Run(ctx, c)
 		}
-		result = s.awaitChild(ctx, program)
+		output = &follower{path: s.path(outputFile), to: c.log()}
+		result = s.awaitChild(ctx, program, output)
 	}
 
-	if result.End != Canceled {
+	if result.End == Canceled {
+		output.copy(slotPiece) // The next process copies the rest, unless the machine reboots.
+	} else {
+		if output.copy(math.MaxInt64) > maxSlotOutput {
+			result = Result{End: OutputTooLarge}
+		}
 		result.Stderr = s.readOutput(c.MaxStderr)
 
 		// Without a name, nothing is pending. The next start resets whatever cannot be deleted now.
@@ -84,9 +97,9 @@ func (s Slot) Run(ctx context.Context, name string, c Command) (Result, error) {
 }
 
 // awaitOrphan waits for the program of an earlier process. It reports whether that settles the result for name.
-func (s Slot) awaitOrphan(ctx context.Context, name string) (result Result, known bool) {
+func (s Slot) awaitOrphan(ctx context.Context, name string, output *follower) (result Result, known bool) {
 	for s.busy() {
-		end, over := s.watch(ctx, nil)
+		end, over := watch(ctx, nil, output)
 		if !over {
 			continue
 		}
@@ -99,15 +112,20 @@ func (s Slot) awaitOrphan(ctx context.Context, name string) (result Result, know
 	if status, _ := s.readNumber(statusFile); status != 0 {
 		result.Exit = ExitStatus(status)
 	}
-	return result, s.Pending() == name
+	if s.Pending() != name {
+		return result, false
+	}
+	drain(ctx, output.progress, nil)
+	return result, true
 }
 
-func (s Slot) awaitChild(ctx context.Context, program *child) Result {
+func (s Slot) awaitChild(ctx context.Context, program *child, output *follower) Result {
 	for {
-		switch end, over := s.watch(ctx, program.exited); {
+		switch end, over := watch(ctx, program.exited, output); {
 		case !over:
 			continue
 		case end == Exited:
+			drain(ctx, output.progress, nil)
 			return Result{Exit: program.finish()}
 		case end == Canceled:
 			return Result{End: Canceled}
@@ -119,7 +137,7 @@ func (s Slot) awaitChild(ctx context.Context, program *child) Result {
 }
 
 // watch waits for at most slotPoll. It reports whether the wait for the program is over, and why.
-func (s Slot) watch(ctx context.Context, exited <-chan struct{}) (end End, over bool) {
+func watch(ctx context.Context, exited <-chan struct{}, output *follower) (end End, over bool) {
 	select {
 	case <-exited:
 		return Exited, true
@@ -129,9 +147,35 @@ func (s Slot) watch(ctx context.Context, exited <-chan struct{}) (end End, over 
 		}
 		return Canceled, true
 	case <-time.After(slotPoll):
-		info, err := os.Stat(s.path(outputFile))
-		return OutputTooLarge, err == nil && info.Size() > maxSlotOutput
+		return OutputTooLarge, output.copy(slotPiece) > maxSlotOutput
 	}
+}
+
+// follower copies a file while it grows.
+type follower struct {
+	path   string
+	to     io.Writer
+	copied int64
+}
+
+// copy copies up to most new bytes, and returns the file's size.
+func (f *follower) copy(most int64) int64 {
+	file, err := os.Open(f.path)
+	if err != nil {
+		return f.copied
+	}
+	defer file.Close()
+
+	size, _ := file.Seek(0, io.SeekEnd)
+	n, _ := io.Copy(f.to, io.NewSectionReader(file, f.copied, max(min(most, size-f.copied), 0)))
+	f.copied += n
+	return size
+}
+
+// progress is for drain. The file is locked for as long as any process has it open for writing.
+func (f *follower) progress() (size int64, open bool) {
+	size = f.copy(slotPiece)
+	return size, size <= maxSlotOutput && isLocked(f.path)
 }
 
 func (s Slot) start(name string, c Command) (*child, error) {
@@ -144,8 +188,9 @@ func (s Slot) start(name string, c Command) (*child, error) {
 	}
 	defer lock.Close()
 
-	// A pipe would break when this process exits.
-	output, err := os.OpenFile(s.path(outputFile), os.O_WRONLY|os.O_CREATE|os.O_TRUNC|os.O_APPEND, 0o600)
+	// A pipe to this process would break when it exits. The file is new, because an old program may still write.
+	_ = os.Remove(s.path(outputFile))
+	output, err := createOutput(s.path(outputFile))
 	if err != nil {
 		return nil, err
 	}
@@ -181,8 +226,10 @@ func (s Slot) reset(name string) error {
 }
 
 // busy reports whether a supervisor is running.
-func (s Slot) busy() bool {
-	lock, err := takeLock(s.path(lockFile))
+func (s Slot) busy() bool { return isLocked(s.path(lockFile)) }
+
+func isLocked(path string) bool {
+	lock, err := takeLock(path)
 	if err == nil {
 		lock.Close()
 	}

@@ -4,6 +4,7 @@ package process
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"syscall"
@@ -11,9 +12,19 @@ import (
 
 // supervisor returns a shell that runs argv and records its exit status.
 func (s Slot) supervisor(argv []string) (*exec.Cmd, error) {
+	// The program writes to a pipe, because "echo >/dev/stderr" would empty a file. cat copies the pipe to the file.
+	// Its size limit, in blocks of 512 bytes, holds even while no node watches. If the file or the disk is full, the
+	// rest is dropped, because a closed pipe would kill the program.
+	pipe := s.path("pipe")
+	if err := errors.Join(os.RemoveAll(pipe), syscall.Mkfifo(pipe, 0o600)); err != nil {
+		return nil, err
+	}
+	copier := fmt.Sprintf(`(ulimit -c 0; ulimit -f %d; cat || cat >/dev/null) <"$pipe" 2>/dev/null 3>&- &`,
+		maxSlotOutput/512+1)
+
 	// Descriptor 3 is the lock. The program does not get it, because a daemon that it starts would hold it forever.
-	const script = `"$@" 3>&-; code=$?; echo $code >"$0"; exit $code`
-	return exec.Command("/bin/sh", append([]string{"-c", script, s.path(statusFile)}, argv...)...), nil
+	script := `pipe=$1; shift; ` + copier + ` "$@" >"$pipe" 2>&1 3>&-; code=$?; echo $code >"$0"; exit $code`
+	return exec.Command("/bin/sh", append([]string{"-c", script, s.path(statusFile), pipe}, argv...)...), nil
 }
 
 // takeLock fails with errLocked until every process has closed the file that an earlier call returned.
@@ -32,6 +43,15 @@ func takeLock(path string) (*os.File, error) {
 		return nil, errLocked
 	}
 	return nil, err
+}
+
+// createOutput creates an empty file for appending. takeLock fails on it until every process has closed it.
+func createOutput(path string) (*os.File, error) {
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|os.O_APPEND, 0o600)
+	if err == nil {
+		_ = syscall.Flock(int(file.Fd()), syscall.LOCK_SH|syscall.LOCK_NB) // At worst, nobody waits for late output.
+	}
+	return file, err
 }
 
 // killOrphan kills a supervisor that an earlier process started, and its group.

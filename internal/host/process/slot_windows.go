@@ -50,6 +50,11 @@ func takeLock(path string) (*os.File, error) {
 	return os.NewFile(uintptr(handle), path), nil
 }
 
+// createOutput creates an empty file for appending. takeLock fails on it until every process has closed it.
+func createOutput(path string) (*os.File, error) {
+	return os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|os.O_APPEND, 0o600)
+}
+
 // killOrphan kills a supervisor that an earlier process started. It has its job's last handle, so the job dies too.
 func killOrphan(pid int) {
 	if supervisor, err := os.FindProcess(pid); err == nil {

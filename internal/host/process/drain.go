@@ -1,0 +1,75 @@
+package process
+
+import (
+	"context"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"pace-node/internal/limit"
+)
+
+// A program's children may still hold its last output when it exits. After "exec > >(tee log)", the shell does not
+// wait for tee. So the children are killed only when all have closed the output, or have had their time.
+const (
+	drainSilence = 5 * time.Second  // without new output
+	drainTimeout = 30 * time.Second // in all
+	drainMinimum = time.Second      // even if the caller is stopping
+	drainPoll    = 10 * time.Millisecond
+)
+
+// drain waits for the last output of a program that has exited. progress returns the number of bytes so far, and
+// whether any process can still write. It is called again after drainPoll, or when wake has a value.
+func drain(ctx context.Context, progress func() (size int64, open bool), wake <-chan struct{}) {
+	began := time.Now()
+	grew := began
+	for seen := int64(0); time.Since(began) < drainTimeout; {
+		size, open := progress()
+		if size != seen {
+			seen = size
+			grew = time.Now()
+		}
+
+		stopping := ctx.Err() != nil && time.Since(began) > drainMinimum
+		if !open || stopping || time.Since(grew) > drainSilence {
+			return
+		}
+
+		select {
+		case <-wake:
+		case <-time.After(drainPoll):
+		}
+	}
+}
+
+// pipes follows the output pipes of one program.
+type pipes struct {
+	size   atomic.Int64
+	open   atomic.Int32
+	closed limit.Signal // one of them was closed
+}
+
+func (p *pipes) progress() (size int64, open bool) { return p.size.Load(), p.open.Load() > 0 }
+
+// to returns a value for Stdout or Stderr of an exec.Cmd.
+func (p *pipes) to(w io.Writer) io.Writer {
+	p.open.Add(1)
+	return &pipe{all: p, to: w}
+}
+
+type pipe struct {
+	all *pipes
+	to  io.Writer
+}
+
+func (p *pipe) Write(data []byte) (int, error) {
+	p.all.size.Add(int64(len(data)))
+	return p.to.Write(data)
+}
+
+// ReadFrom takes over the copying from package exec, to learn when the last writer has closed the pipe.
+func (p *pipe) ReadFrom(r io.Reader) (int64, error) {
+	defer p.all.closed.Send()
+	defer p.all.open.Add(-1)
+	return io.Copy(struct{ io.Writer }{p}, r)
+}

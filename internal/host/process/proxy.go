@@ -1,0 +1,36 @@
+package process
+
+import (
+	"os"
+	"regexp"
+	"runtime"
+	"strings"
+)
+
+// loginVariables is where Linux keeps the variables of every login. A service does not get them.
+var loginVariables = "/etc/environment"
+
+// proxyLine matches a proxy variable in that file. Its value may be quoted, and a comment may follow.
+var proxyLine = regexp.MustCompile(
+	`(?im)^[ \t]*(?:export[ \t]+)?((?:https?|ftp|all|no)_proxy)=(?:"([^"\n]*)"|'([^'\n]*)'|([^\s#]*))`)
+
+// proxyVariables returns the machine's proxy settings. It reads them each time, because a bundle may change them.
+func proxyVariables() (env []string) {
+	if runtime.GOOS != "linux" {
+		return nil
+	}
+
+	data, _ := os.ReadFile(loginVariables) // The file is optional.
+	for _, match := range proxyLine.FindAllStringSubmatch(string(data), -1) {
+		name := match[1]
+		value := strings.Join(match[2:], "")
+
+		// The service's own setting wins, in either spelling.
+		_, hasLower := os.LookupEnv(strings.ToLower(name))
+		_, hasUpper := os.LookupEnv(strings.ToUpper(name))
+		if !hasLower && !hasUpper && !strings.ContainsRune(value, 0) {
+			env = append(env, name+"="+value)
+		}
+	}
+	return env
+}
