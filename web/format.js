@@ -29,7 +29,7 @@ export const platform = (text = '') =>
 
 // explainFailure splits a machine's error into two sentences: the cause, and the outcome if it is known.
 export function explainFailure(error = '') {
-  const [, cause, previous] = error.match(/^(?:apply exited with status \d+: )?(.*?)( \(went back to [\d-]+\))?$/s);
+  const [, cause, previous] = error.match(/^(.*?)( \(went back to [\d-]+\))?$/s);
   return {
     cause: cause && sentence(cause.replace(/^(apply|check) (?=exited|timed out|failed|did not)/, 'Its $1 script ')),
     outcome: previous ? 'It went back to the previous configuration.' : '',

@@ -2,6 +2,7 @@
 import { useState } from 'preact/hooks';
 import { auditEvents, Timeline } from './activity.jsx';
 import { ago, capital, duration, explainFailure, keyGroups, lastSeen, platform } from './format.js';
+import { Output } from './output.jsx';
 import { Action, Dialog } from './parts.jsx';
 import { act, canChange, go, loadRuns, store } from './store.js';
 
@@ -99,7 +100,7 @@ export function Panel({ machine }) {
         <p class="muted">{[capital(machine.status), machine.title.toLowerCase(), ...machine.labels].join(', ')}</p>
         {configuration === 'failed' && <Failure machine={machine} queue={queue} audit={audit} />}
         <dl>{Object.entries(facts).map(([name, value]) => value && <><dt>{name}</dt><dd>{value}</dd></>)}</dl>
-        {queue?.output && <><h3>Output of the last run</h3><pre><code>{queue.output}</code></pre></>}
+        <Output />
         <h3>History</h3>
         <Timeline events={[...audit.flatMap(historyEvents), ...(queue?.outcomes ?? []).map(runEvent)]} />
         {queue && <p><button class="plain small accent" onClick={loadRuns}>Check for newer runs</button></p>}

@@ -7,6 +7,7 @@ export const store = {
   lost: false,
   sessionEnds: Number(sessionStorage.getItem('ends')), // 0 without a session
   runs: null, // see loadRuns
+  output: null, // see loadOutput
   signInError: '',
   route: new URLSearchParams(), // the open dialog
   filter: { text: '', state: '', label: '' },
@@ -24,7 +25,7 @@ export const canChange = () => store.sessionEnds > 0 && !store.lost && store.fle
 
 function forgetSession() {
   sessionStorage.clear();
-  update({ sessionEnds: 0, runs: null });
+  update({ sessionEnds: 0, runs: null, output: null });
 }
 
 // Send the token only for what the person does, never on a timer:
@@ -109,10 +110,18 @@ export async function refresh() {
   update(changes);
 }
 
+// loadOutput fetches all that a machine's scripts printed in its latest attempt, or { error }.
+async function loadOutput(route) {
+  const path = `output?id=${encodeURIComponent(route.get('machine'))}`;
+  const answer = await request('GET', path, { token: sessionToken() }).catch(() => {}); // the header reports it
+  if (answer && route === store.route && store.sessionEnds) update({ output: answer.data });
+}
+
 // loadRuns fetches the open machine's recent runs and their output. It sends the token, so refresh must not call it.
 export async function loadRuns() {
   const { route } = store;
   if (!store.sessionEnds || !route.has('machine')) return;
+  loadOutput(route);
   const path = `machine?id=${encodeURIComponent(route.get('machine'))}`;
   const answer = await request('GET', path, { token: sessionToken() }).catch(() => {}); // the header reports it
   if (answer?.data && route === store.route) update({ runs: { ...answer.data, loaded: Date.now() } });
@@ -156,7 +165,7 @@ export const joinLink = (join) => `#/${new URLSearchParams({ approve: join.id, k
 export function go(link = '') {
   history.replaceState(null, '', location.pathname + link);
   const message = store.message?.failed ? null : store.message;
-  update({ route: new URLSearchParams(link.slice(2)), runs: null, message });
+  update({ route: new URLSearchParams(link.slice(2)), runs: null, output: null, message });
   loadRuns();
 }
 

@@ -39,6 +39,7 @@ var documents = []document{
 		"`pacectl status`, `pacectl push`, `pacectl set`, `pace-node --cluster-status`"),
 	doc[api.MemberList]("member-list", "Machines", "`pacectl machines`"),
 	doc[api.MemberShow]("member-show", "Machine", "`pacectl show`"),
+	doc[api.Output]("output", "Output of scripts", "`pacectl output`"),
 	doc[api.AuditList]("audit-list", "Log", "`pacectl log`"),
 	doc[api.DoctorReport]("doctor", "Doctor's report", "`pacectl doctor`"),
 	doc[api.Dashboard]("dashboard", "Link to the web page", "`pacectl dashboard`"),

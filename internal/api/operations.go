@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/wire"
 )
 
@@ -18,6 +19,7 @@ type Handlers struct {
 	FleetHandlers
 	QueueHandlers
 	RolloutHandlers
+	OutputHandlers
 
 	// CheckRoute returns a redirect or a refusal, unless this machine answers the route now.
 	CheckRoute func(context.Context, Route) error
@@ -135,6 +137,18 @@ type QueueHandlers interface {
 	ShowQueue(context.Context, Sender, MachineRef) (QueueShow, error)
 	TryHelper(context.Context, Sender, MachineRef) (HelperRun, error)
 	Reapply(context.Context, Sender, MachineRef) (Done, error)
+}
+
+// Operations that read what scripts have printed. OutputReader uses them.
+var (
+	GetOutput    = declare("output", Admin, OnLeader, Handlers.GetOutput)
+	GetOwnOutput = declare("own-output", Admin, Here, Handlers.GetOwnOutput)
+)
+
+// OutputHandlers is implemented in rollout.
+type OutputHandlers interface {
+	GetOutput(context.Context, Sender, OutputRequest) (bundle.Chunk, error)
+	GetOwnOutput(context.Context, Sender, OutputRequest) (bundle.Chunk, error)
 }
 
 // Operations that roll out bundles.

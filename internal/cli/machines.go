@@ -134,6 +134,13 @@ func (a *app) printMachine(t *text, f *fleet, details *api.MemberShow) {
 	}
 
 	f.printFacts(t, m)
+	if history.Output != "" {
+		t.section("END OF THE OUTPUT")
+		for line := range strings.Lines(history.Output) {
+			t.line("  %s", strings.TrimRight(line, "\r\n"))
+		}
+		t.line("\n  %s", a.hint("To read all of it: pacectl output "+f.arg(m)))
+	}
 	printHistory(t, history)
 }
 
@@ -157,13 +164,6 @@ func (f *fleet) printFacts(t *text, m member) {
 }
 
 func printHistory(t *text, history *api.QueueShow) {
-	if history.Output != "" {
-		t.section("OUTPUT OF APPLY")
-		for line := range strings.Lines(history.Output) {
-			t.line("  %s", strings.TrimRight(line, "\r\n"))
-		}
-	}
-
 	if len(history.Outcomes) > 0 {
 		t.section("HISTORY")
 		t.table(each(history.Outcomes, func(o api.QueueOutcome) []styled {

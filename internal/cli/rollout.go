@@ -162,7 +162,7 @@ func (a *app) printNextStep(t *text, f *fleet) {
 		t.line("\nWaiting: %s.", r.Why)
 		t.line("The rollout continues by itself when that changes. %s", f.onVoter(a, "What may help", r.Remedy))
 	case len(troubled) > 0:
-		t.line("\n%s", f.onVoter(a, "To see why", "pacectl show "+f.arg(troubled[0])))
+		t.line("\n%s", f.onVoter(a, "To see why", f.whyCommand(troubled[0])))
 	}
 }
 

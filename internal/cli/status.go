@@ -23,7 +23,7 @@ const (
 
 func (a *app) lookCommands() []*cobra.Command {
 	return []*cobra.Command{
-		a.statusCmd(), a.machinesCmd(), a.showCmd(), a.queueCmd(), a.logCmd(),
+		a.statusCmd(), a.machinesCmd(), a.showCmd(), a.outputCmd(), a.queueCmd(), a.logCmd(),
 		a.doctorCmd(), a.dashboardCmd(), a.nodeCmd(),
 	}
 }
@@ -188,7 +188,7 @@ func (f *fleet) problems() (problems, notes []problem) {
 	troubled := f.needingAttention()
 	for _, m := range troubled[:min(len(troubled), maxFailures)] {
 		what := f.name(m) + " " + troubles[m.Configuration] + ": " + m.ConfigurationError
-		problems = append(problems, problem{label: red("FAILED"), what: what, toFix: "pacectl show " + f.arg(m)})
+		problems = append(problems, problem{label: red("FAILED"), what: what, toFix: f.whyCommand(m)})
 	}
 	if more := len(troubled) - maxFailures; more > 0 {
 		what := api.Plural(more, "more machine needs", "more machines need") + " attention"

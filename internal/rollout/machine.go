@@ -35,7 +35,8 @@ const (
 	orderApply   orderKind = "apply"   // start a turn unless it has started, and say how far it is
 	orderWatch   orderKind = "watch"   // say how far a turn is; if it has not started, it never will
 	orderLeft    orderKind = "left"    // say how far the download is
-	orderOutput  orderKind = "output"  // say what the latest turn printed
+	orderOutput  orderKind = "output"  // say what the latest turn printed last
+	orderLog     orderKind = "log"     // send a piece of all that a turn printed
 )
 
 // order is the request of wire.VerbBundleOrder, which only the leader may send.
@@ -49,6 +50,8 @@ type order struct {
 	Upgrade  string        `json:"upgrade,omitempty"`
 	Soak     time.Duration `json:"soak_ns,omitempty"`
 	Seen     bundle.Phase  `json:"seen,omitempty"` // the phase that the leader knows
+
+	Log bundle.OutputQuery `json:"log,omitzero"`
 }
 
 // reply answers an order.
@@ -58,6 +61,8 @@ type reply struct {
 	CanReboot bool   `json:"can_reboot,omitempty"` // probe
 	Left      int64  `json:"left,omitempty"`       // left: bytes
 	Output    string `json:"output,omitempty"`
+
+	Log bundle.Chunk `json:"log,omitzero"`
 }
 
 // progress describes a machine's latest turn, and its health.
@@ -128,6 +133,9 @@ func (s *Service) execute(ctx context.Context, o order) (reply, error) {
 		return reply{Left: s.downloadLeft.Load()}, nil
 	case orderApply, orderWatch:
 		return s.answerTurn(ctx, o)
+	case orderLog:
+		chunk, err := s.readLog(ctx, o.Log)
+		return reply{Log: chunk}, err
 	case orderOutput:
 		status, err := s.runner.Status(ctx)
 		if status.Fleet != s.node.View().FleetID() { // A former fleet's output is not for this one.

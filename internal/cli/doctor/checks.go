@@ -35,6 +35,7 @@ var checks = []struct {
 	{name: "disk", run: checkDisk, conditions: topic{
 		conditions.StateDirNearlyFull, conditions.ConsensusStoreUnwritable,
 	}},
+	{name: "scripts", run: checkScripts},
 	{name: "ports", run: checkPorts, conditions: topic{conditions.AdminEndpointOff}},
 	{name: "interfaces", run: checkInterfaces, conditions: topic{
 		conditions.DiscoveryNoInterface, conditions.BeaconsFailing,
@@ -94,6 +95,19 @@ func checkDisk(f *facts) findings {
 		return found(problem, "The disk is nearly full: "+free, api.ShowDisk, f.stateDir)
 	}
 	return passed("The disk has enough space: " + free)
+}
+
+// checkScripts finds what stops every bundle. That does no harm yet on a machine that trusts no key.
+func checkScripts(f *facts) findings {
+	if f.mountErr == nil {
+		return nil
+	}
+
+	verdict := notice
+	if f.trustsKey {
+		verdict = problem
+	}
+	return found(verdict, "Bundles are blocked: "+f.mountErr.Error(), "mount | grep noexec")
 }
 
 func checkPorts(f *facts) (all findings) {

@@ -21,6 +21,7 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/host"
 	"pace-node/internal/join/formation"
+	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 )
@@ -40,6 +41,9 @@ type facts struct {
 	stateDir string
 	state    statedir.Health
 	stateErr error // why the state directory could not be checked
+
+	mountErr  error // why scripts cannot run
+	trustsKey bool
 
 	ports      []port
 	interfaces []transport.InterfaceChoice
@@ -79,6 +83,11 @@ func collect(ctx context.Context, m *local.Machine) *facts {
 	}
 
 	f.state, f.stateErr = m.ExamineState()
+	home := bundle.Locate(f.stateDir)
+	keys, _ := home.Keys()
+	f.trustsKey = len(keys) > 0
+	f.mountErr = home.CheckMount()
+
 	f.collectPorts(ctx, m.Config.Surfaces())
 
 	f.firewall = detectFirewall(ctx, runtime.GOOS, nodeProgram(), f.ports, host.Run)

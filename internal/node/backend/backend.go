@@ -21,6 +21,7 @@ import (
 	"pace-node/internal/provision"
 	"pace-node/internal/provision/agent"
 	"pace-node/internal/rollout"
+	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/wire"
 )
 
@@ -151,10 +152,17 @@ func (b *Backend) Operate(ctx context.Context, peer server.Peer, verb wire.Verb,
 		JoinHandlers:    b.Leader,
 		FleetHandlers:   b.Leader,
 		QueueHandlers:   b.Provisioner,
+		OutputHandlers:  b.Rollout,
 		RolloutHandlers: b.Rollout,
 		CheckRoute:      b.Leader.CheckRoute,
 	}
-	return handlers.Serve(ctx, from, verb, payload)
+	answer, err := handlers.Serve(ctx, from, verb, payload)
+
+	// What scripts print is only for administrators.
+	if sender, _ := b.View().ByKey(from.Key); !from.Local && sender.Role != fleet.RoleVoter {
+		answer = bundle.PublicJSON(answer)
+	}
+	return answer, err
 }
 
 // AsAdmin is an api.Caller that asks this node as its own administrator.

@@ -64,6 +64,7 @@ func TestChangesNeedALiveSession(t *testing.T) {
 		second, _ := p.Ticket()
 		unused, _ := p.Ticket()
 		call(t, p, "GET /api/machine?id=a", "", http.StatusUnauthorized)
+		call(t, p, "GET /api/output?id=a", "", http.StatusUnauthorized)
 		call(t, p, pause, "", http.StatusUnauthorized)
 		call(t, p, pause, ticket, http.StatusUnauthorized)
 		session := call(t, p, signIn, ticket, http.StatusOK).Token

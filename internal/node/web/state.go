@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/rollout/bundle"
 )
 
 const (
@@ -79,7 +80,8 @@ func (p *Page) buildState(ctx context.Context) ([]byte, error) {
 	}
 
 	const layout = `{"now":%d,"node":%s,"audit":%s,"fleet":%s}`
-	return fmt.Appendf(nil, layout, time.Now().UnixMilli(), node, audit, fleet), err
+	state := fmt.Appendf(nil, layout, time.Now().UnixMilli(), node, audit, fleet)
+	return bundle.PublicJSON(state), err // Every local account may read it.
 }
 
 // serveMachine answers with the QueueShow of ?id=, or null if the machine's history is not available.

@@ -261,6 +261,11 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 		return err
 	}
 
+	// This problem is the machine's own, so it must not count as a failure of the bundle.
+	if err := a.home.CheckMount(); err != nil {
+		return err
+	}
+
 	run := old.Status.Run + 1
 	if err := a.receive(run, header, file, j.Files); err != nil {
 		return errors.Join(err, os.RemoveAll(a.path(run, "")))
@@ -273,6 +278,7 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 		}
 	}
 
+	a.removeOldLogs(old.Status, j.Fleet)
 	s := a.newRun(old, run, header, j.Request)
 	if err := a.save(s); err != nil {
 		return err
@@ -397,7 +403,7 @@ func (a *applier) removeAllBut(keep *unpacked) {
 	entries, _ := os.ReadDir(a.home.Dir)
 	for _, entry := range entries {
 		path := filepath.Join(a.home.Dir, entry.Name())
-		isRun := entry.Name() != stateFile && entry.Name() != slotDir
+		isRun := entry.Name() != stateFile && entry.Name() != slotDir && entry.Name() != logsDir
 		if isRun && (keep == nil || path != a.path(keep.Run, "")) {
 			os.RemoveAll(path)
 		}

@@ -34,9 +34,13 @@ func (a *applier) slot() process.Slot {
 	return process.Slot{Dir: filepath.Join(a.home.Dir, slotDir), Boot: a.Power.BootID()}
 }
 
-// execute runs a script in its folder. Processes that the script leaves in the background are killed.
+// execute runs a script in its folder. Processes that the script leaves in the background are killed,
+// after they have had the time to pass on its output.
 // If the node stops, apply and undo keep running, and the same call in the next node returns their result.
 func (a *applier) execute(ctx context.Context, script string, env []string, out io.Writer) error {
+	if err := a.home.CheckMount(); err != nil {
+		return err
+	}
 	argv, err := commandLine(script)
 	if err != nil {
 		return err
@@ -47,7 +51,7 @@ func (a *applier) execute(ctx context.Context, script string, env []string, out 
 		Env:         env,
 		Timeout:     math.MaxInt64, // ctx has the deadline
 		MergeOutput: true,
-		MaxStderr:   maxOutput,
+		Log:         out,
 	}
 
 	// The root unit outlives the node anyway, and an old result of check proves nothing.
@@ -61,7 +65,6 @@ func (a *applier) execute(ctx context.Context, script string, env []string, out 
 		return err
 	}
 
-	_, _ = out.Write(result.Stderr)
 	switch result.End {
 	case process.Exited:
 		return result.Exit

@@ -126,6 +126,7 @@ type backend interface {
 	wait(ctx context.Context, run int64, phase Phase) (Status, error)
 	confirm(ctx context.Context, c confirmation) error
 	check(ctx context.Context) (Status, error)
+	output(ctx context.Context, query OutputQuery) (Chunk, error)
 	close()
 }
 

@@ -1,7 +1,6 @@
 package bundle
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -101,15 +100,21 @@ func (a *applier) runScript(b *unpacked, name string, run int64) (string, error)
 	if run != 0 {
 		env = append(env, "PACE_REBOOT="+a.path(run, rebootFile))
 	}
-	var out bytes.Buffer
-	err := a.Exec(ctx, script, env, &out)
-	output := tail(process.Redact(out.String()), maxOutput)
+
+	out := a.record(b, name)
+	defer out.section.close()
+	err := a.Exec(ctx, script, env, out)
+	if a.ctx.Err() != nil && a.isPending(b, name) {
+		return "", a.ctx.Err() // The next node continues the log.
+	}
+	out.Flush()
 
 	switch exit, exited := errors.AsType[exitError](err); {
 	case err == nil:
-		return output, nil
 	case exited && exit.ExitCode() == exitRebootRequired && run != 0:
-		return output, a.requestReboot(run)
+		err = a.requestReboot(run)
+	case a.ctx.Err() != nil:
+		err = fmt.Errorf("%s was interrupted", name)
 	case ctx.Err() != nil:
 		err = fmt.Errorf("%s timed out after %s", name, timeout)
 	case exited && exit.ExitCode() != killedBySignal:
@@ -117,8 +122,11 @@ func (a *applier) runScript(b *unpacked, name string, run int64) (string, error)
 	default:
 		err = fmt.Errorf("%s failed: %w", name, err)
 	}
-	if text := strings.TrimSpace(output); text != "" {
-		err = fmt.Errorf("%w: %s", err, head(text[strings.LastIndexByte(text, '\n')+1:], maxError/2))
+
+	out.section.finish(err)
+	output := tail(process.Redact(string(out.end.data)), maxOutput)
+	if text := strings.TrimSpace(output); err != nil && text != "" {
+		err = fmt.Errorf("%w%s", err, quote(head(text[strings.LastIndexByte(text, '\n')+1:], maxError/2)))
 	}
 	return output, err
 }

@@ -29,11 +29,14 @@ type (
 		Run     int64  `json:"run"`
 		Phase   Phase  `json:"phase"`
 		Problem string `json:"problem,omitempty"`
+
+		Output OutputQuery `json:"output,omitzero"`
 	}
 	reply struct {
 		Status  Status `json:"status"`
 		Error   string `json:"error"`
 		Refusal string `json:"refusal"` // a key of refusals
+		Chunk   Chunk  `json:"chunk,omitzero"`
 	}
 )
 
@@ -42,6 +45,7 @@ type method string
 
 const (
 	methodStart   method = "start"
+	methodOutput  method = "output"
 	methodWait    method = "wait"
 	methodConfirm method = "confirm"
 	methodCheck   method = "check"
@@ -92,17 +96,22 @@ func (c client) check(ctx context.Context) (Status, error) {
 func (client) close() {}
 
 func (c client) call(ctx context.Context, request call, file io.Reader) (Status, error) {
+	answer, err := c.exchange(ctx, request, file)
+	return answer.Status, err
+}
+
+func (c client) exchange(ctx context.Context, request call, file io.Reader) (reply, error) {
 	data, err := json.Marshal(request)
 	if err != nil {
-		return Status{}, err
+		return reply{}, err
 	}
 
 	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: c.home.Socket})
 	if err != nil {
 		if keys, err := c.home.Keys(); len(keys) == 0 {
-			return Status{}, cmp.Or(err, ErrNoKeys)
+			return reply{}, cmp.Or(err, ErrNoKeys)
 		}
-		return Status{}, fmt.Errorf("cannot reach the bundle service: %w; run: sudo systemctl start %s",
+		return reply{}, fmt.Errorf("cannot reach the bundle service: %w; run: sudo systemctl start %s",
 			err, SocketUnit)
 	}
 	defer conn.Close()
@@ -117,12 +126,12 @@ func (c client) call(ctx context.Context, request call, file io.Reader) (Status,
 
 	var r reply
 	if err := json.NewDecoder(conn).Decode(&r); err != nil {
-		return Status{}, cmp.Or(ctx.Err(), errNoReply)
+		return reply{}, cmp.Or(ctx.Err(), errNoReply)
 	}
 	if r.Error != "" {
-		return Status{}, remoteError{reply: r}
+		return reply{}, remoteError{reply: r}
 	}
-	return r.Status, nil
+	return r, nil
 }
 
 // RootUnitFlag is the only argument of pace-node in the root unit.
@@ -234,12 +243,11 @@ func (a *applier) handle(ctx context.Context, conn net.Conn) {
 	defer cancel()
 	context.AfterFunc(ctx, func() { conn.Close() })
 
-	status, err := a.dispatch(ctx, conn, cancel)
+	answer, err := a.dispatch(ctx, conn, cancel)
 	if ctx.Err() != nil {
 		return
 	}
 
-	answer := reply{Status: status}
 	if err != nil {
 		answer.Error = head(oneLine(err.Error()), maxError)
 	}
@@ -252,28 +260,32 @@ func (a *applier) handle(ctx context.Context, conn net.Conn) {
 }
 
 // dispatch reads a call and runs its method. It calls hungUp if the caller stops waiting.
-func (a *applier) dispatch(ctx context.Context, conn net.Conn, hungUp func()) (Status, error) {
+func (a *applier) dispatch(ctx context.Context, conn net.Conn, hungUp func()) (answer reply, err error) {
 	conn.SetReadDeadline(time.Now().Add(receiveTimeout))
 	var request call
 	decoder := json.NewDecoder(io.LimitReader(conn, maxCall))
 	if decoder.Decode(&request) != nil {
-		return Status{}, errors.New("invalid or oversized request to the bundle service")
+		return reply{}, errors.New("invalid or oversized request to the bundle service")
 	}
 
 	switch request.Method {
 	case methodStart:
-		return Status{}, a.start(ctx, request.Job, io.MultiReader(decoder.Buffered(), conn))
+		err = a.start(ctx, request.Job, io.MultiReader(decoder.Buffered(), conn))
 	case methodConfirm:
-		return Status{}, a.confirm(ctx, confirmation{Run: request.Run, Phase: request.Phase, Problem: request.Problem})
+		err = a.confirm(ctx, confirmation{Run: request.Run, Phase: request.Phase, Problem: request.Problem})
 	case methodCheck:
-		return a.check(ctx)
+		answer.Status, err = a.check(ctx)
+	case methodOutput:
+		answer.Chunk, err = a.output(ctx, request.Output)
 	case methodWait:
 		conn.SetReadDeadline(time.Time{})
 		go func() {
 			_, _ = conn.Read(make([]byte, 1)) // returns when either side hangs up
 			hungUp()
 		}()
-		return a.wait(ctx, request.Run, request.Phase)
+		answer.Status, err = a.wait(ctx, request.Run, request.Phase)
+	default:
+		err = errors.New("unknown request to the bundle service")
 	}
-	return Status{}, errors.New("unknown request to the bundle service")
+	return answer, err
 }

@@ -274,8 +274,12 @@ func (p *planner) explainSetbacks() {
 	default:
 		return
 	}
-	if _, member := p.view.Member(id); !member {
+
+	switch m, member := p.view.Member(id); {
+	case !member:
 		p.step.Remedy = "pacectl rollout resume"
+	case m.Deployment.State != fleet.TurnMissing:
+		p.step.Remedy = "pacectl output " + p.view.NameOf(id)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/identity"
 	"pace-node/internal/node/web"
+	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
 	"pace-node/internal/wire"
 )
@@ -29,7 +30,13 @@ type exampleFleet struct {
 	audit api.AuditList
 }
 
-const exampleError = "apply exited with status 1: No space left on /var (went back to 20261215-091044)"
+const exampleError = "apply exited with status 1: “No space left on /var” (went back to 20261215-091044)"
+
+var exampleOutput = bundle.Chunk{
+	Run: 7, Serial: time.Date(2026, 12, 24, 14, 2, 5, 0, time.UTC).Unix(), Phase: bundle.Failed,
+	Step: bundle.StepApply, Text: []byte("Installing nginx\nNo space left on /var\n"),
+	Next: bundle.Position{Section: 1}, End: bundle.Position{Section: 1},
+}
 
 func exampleID(name string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte(name))) }
 func exampleKey(n byte) string {
@@ -44,7 +51,8 @@ func (f *exampleFleet) answer(_ context.Context, r api.Request) ([]byte, error) 
 		api.GetNode.Name():     f.node,
 		api.GetOverview.Name(): f.fleet,
 		api.GetAudit.Name():    f.audit,
-		api.ShowQueue.Name():   api.QueueShow{Output: "Installing nginx\nNo space left on /var\n"},
+		api.ShowQueue.Name():   api.QueueShow{},
+		api.GetOutput.Name():   exampleOutput,
 	}[r.Name])
 }
 

@@ -139,7 +139,7 @@ while [ -e fixed ] && [ ! -e finish ]; do sleep 0.1; done`
 	b.Open(dashboard(t, alder))
 	_, err := alder.Try("push", site, "--key="+key.File, "--canary=birch", "--soak=0")
 	lab.Contains(t, fmt.Sprint(err), "ngnix")
-	b.Shows("#attention", "birch", "ngnix")
+	b.Shows("#attention", "birch", "status 100")
 	b.Shows("#attention [name=resume]")
 	b.Waits("one item for the pause", "document.querySelector('#attention').innerText.match(/paused/g).length === 1")
 	b.Click("#rollout [name=failed]")

@@ -14,7 +14,7 @@ import (
 // So a new operation fails this test until it is listed here, unless only the administrator may use it.
 const (
 	learnerMay = `node fleet overview conditions audit promotion roster invites stale witness withdraw`
-	voterMay   = `joins approve reject clear-joins start-auto-approve stop-auto-approve
+	voterMay   = `output own-output joins approve reject clear-joins start-auto-approve stop-auto-approve
 		create-invite use-invite revoke-invite admit-learner promote demote remove hand-over set
 		queue queue-entry try-helper reapply push pause resume hold release
 		signature files rollback`

@@ -1,0 +1,106 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"pace-node/internal/rollout/bundle"
+)
+
+// OutputRequest asks for the next piece of what a machine's scripts have printed.
+type OutputRequest struct {
+	ID      string          `json:"id"`
+	Attempt int64           `json:"attempt"` // 0 is the latest
+	From    bundle.Position `json:"from"`
+}
+
+// Output is what the scripts of one attempt have printed on a machine. It is the output of "pacectl output".
+type Output struct {
+	V       int    `json:"v"`
+	ID      string `json:"id"`
+	Attempt int64  `json:"attempt"`          // counts the machine's attempts from 1; 0 if it has had none
+	Bundle  string `json:"bundle,omitempty"` // such as "20261224-140205"
+	// Phase is how far the attempt is, such as "applying", "applied" or "failed". Only the latest attempt has one.
+	Phase   bundle.Phase `json:"phase,omitempty"`
+	Running bool         `json:"running"` // the scripts may print more
+	Parts   []OutputPart `json:"parts"`
+}
+
+// OutputPart is text that one script has printed, without a gap.
+type OutputPart struct {
+	Section int64 `json:"section"` // the parts from one start of a script have the same number
+	// Step is "apply", "check", "undo", "previous-apply" or "latest-check".
+	Step bundle.Step `json:"step"`
+	Cut  int64       `json:"cut_bytes"` // how much is missing before the text
+	Text string      `json:"text"`      // may contain control characters
+}
+
+// maxOutput is more bytes than the log of an attempt holds. It stops a hacked machine from sending without end.
+const maxOutput = 48 << 20
+
+// OutputReader reads the output of one attempt.
+type OutputReader struct {
+	Send Caller
+	// Own means that the machine is the node that Send asks first. It then answers even without a leader.
+	Own     bool
+	Request OutputRequest // Read moves it forward
+}
+
+// Read returns what was printed since the last call. After an error, the next call starts at the same place.
+func (r *OutputReader) Read(ctx context.Context) (Output, error) {
+	op := GetOutput
+	if r.Own {
+		op = GetOwnOutput
+	}
+
+	// The first answer sets the end, because a script may print faster than anybody reads.
+	first, err := op.Call(ctx, r.Send, r.Request)
+	if err != nil {
+		return Output{}, err
+	}
+	request := r.Request
+	request.Attempt = first.Run
+
+	var chunks []bundle.Chunk
+	for chunk, size := first, 0; chunk.Next.Compare(request.From) > 0; {
+		const overhead = 1 << 10 // limits the number of empty chunks too
+		if size += len(chunk.Text) + len(chunk.Step) + overhead; size > maxOutput {
+			return Output{}, errors.New("the machine sends more output than it can have kept")
+		}
+		chunks = append(chunks, chunk)
+		request.From = chunk.Next
+
+		if request.From.Compare(first.End) >= 0 {
+			break
+		}
+		if chunk, err = op.Call(ctx, r.Send, request); err != nil {
+			return Output{}, err
+		}
+	}
+
+	r.Request = request
+	out := Output{
+		V: DocumentVersion, ID: request.ID, Attempt: first.Run, Phase: first.Phase, Running: first.Phase.Running(),
+		Parts: joinChunks(chunks),
+	}
+	if first.Run != 0 {
+		out.Bundle = bundle.Version(first.Serial)
+	}
+	return out, nil
+}
+
+// joinChunks makes one part of all chunks that follow each other without a gap.
+func joinChunks(chunks []bundle.Chunk) []OutputPart {
+	parts := []OutputPart{}
+	var text strings.Builder
+	for i, chunk := range chunks {
+		if i == 0 || chunk.Cut != 0 || chunk.Next.Section != chunks[i-1].Next.Section {
+			parts = append(parts, OutputPart{Section: chunk.Next.Section, Step: chunk.Step, Cut: chunk.Cut})
+			text.Reset()
+		}
+		text.Write(chunk.Text)
+		parts[len(parts)-1].Text = text.String()
+	}
+	return parts
+}

@@ -1,0 +1,175 @@
+package cli
+
+import (
+	"cmp"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	"pace-node/internal/limit"
+	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/rollout/plan"
+	"pace-node/internal/wire"
+)
+
+const followPoll = 300 * time.Millisecond
+
+func (a *app) outputCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:               "output [MACHINE]",
+		Short:             "Show what a machine's scripts have printed",
+		Example:           "  pacectl output birch\n  pacectl output birch --follow",
+		Args:              takes(0, 1),
+		ValidArgsFunction: a.completeMachine,
+	}
+	follow := cmd.Flags().BoolP("follow", "f", false, "keep printing until the attempt has ended")
+	attempt := cmd.Flags().Uint32("attempt", 0, "show the attempt with this `NUMBER` instead of the latest")
+
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		f, err := a.fleet()
+		if err != nil {
+			return err
+		}
+		m, err := f.find(cmp.Or(strings.Join(args, ""), f.self.ID))
+		if err != nil {
+			return err
+		}
+
+		request := api.OutputRequest{ID: m.ID, Attempt: int64(*attempt)}
+		reader := api.OutputReader{Send: a.send, Own: m.Self, Request: request}
+		p := &outputPrinter{app: a, name: f.name(m), reader: reader}
+		output, err := p.reader.Read(a.ctx)
+		if err != nil {
+			return err
+		}
+		if output.Attempt == 0 && *attempt != 0 {
+			return refusal("unknown-attempt", "To see the latest, run: pacectl output "+f.arg(m),
+				"%s has no attempt %d; a machine keeps only its last three", p.name, *attempt)
+		}
+		return p.show(output, *follow)
+	}
+	return cmd
+}
+
+// whyCommand returns the command that best explains a machine's trouble.
+func (f *fleet) whyCommand(m member) string {
+	helperFailed := f.Rollout == nil || strings.HasSuffix(m.Provisioning, m.ConfigurationError)
+	scriptFailed := m.Configuration == plan.Unhealthy || (m.Configuration == plan.Failed && !helperFailed)
+	if scriptFailed && m.Status == api.Online {
+		return "pacectl output " + f.arg(m)
+	}
+	return "pacectl show " + f.arg(m)
+}
+
+// outputPrinter prints the output of one attempt, piece by piece.
+type outputPrinter struct {
+	*app
+	name   string
+	reader api.OutputReader
+
+	last    *api.Output // the piece that was printed last
+	section int64
+	midLine bool
+}
+
+// show prints the first piece. With follow, it goes on until the attempt has ended.
+func (p *outputPrinter) show(output api.Output, follow bool) error {
+	for {
+		final := !follow || !output.Running
+		if final || p.last == nil || len(output.Parts) > 0 || output.Phase != p.last.Phase {
+			if err := p.print(&output, func(t *text) { p.render(t, output, final) }); err != nil {
+				return err
+			}
+		}
+		if final {
+			return nil
+		}
+		p.last = new(output)
+
+		var err error
+		if output, err = p.next(); err != nil {
+			return err
+		}
+	}
+}
+
+// next waits for the next piece. It outlasts a reboot of the machine, or of the voter that was asked.
+func (p *outputPrinter) next() (api.Output, error) {
+	began := time.Now()
+	for wait := followPoll; limit.Sleep(p.ctx, wait); wait = time.Second {
+		output, err := p.reader.Read(p.ctx)
+		if err == nil || api.HasCode(err, wire.CodeRefusedByRule) || time.Since(began) > restartTimeout {
+			return output, err
+		}
+
+		if firstFailure := wait == followPoll; firstFailure && p.ctx.Err() == nil {
+			p.note("%s; still trying", api.FailureOf(err).Reason)
+		}
+		p.disconnect()
+	}
+	return api.Output{}, &api.Failure{Code: "interrupted", Exit: config.ExitFailed,
+		Reason: "stopped following, but the attempt continues", Remedy: "To see its state, run: pacectl rollout"}
+}
+
+var stepTitles = map[bundle.Step]string{
+	bundle.StepPreviousApply: "apply of the previous bundle",
+	bundle.StepLatestCheck:   "the latest check",
+}
+
+func (p *outputPrinter) render(t *text, output api.Output, final bool) {
+	switch {
+	case p.last != nil:
+	case output.Attempt == 0:
+		t.line("%s has not run a bundle yet.", bold(p.name))
+	default:
+		t.line("%s, attempt %d, configuration %s", bold(p.name), output.Attempt, output.Bundle)
+	}
+
+	for _, part := range output.Parts {
+		if part.Section != p.section {
+			p.section = part.Section
+			p.remark(t, "--- %s ---", bold(cmp.Or(stepTitles[part.Step], string(part.Step))))
+		}
+		if part.Cut > 0 {
+			p.remark(t, "--- %s ---", yellow(count(int(part.Cut), "byte")+" cut here"))
+		}
+		if part.Text != "" {
+			t.WriteString(escapeLines(part.Text))
+			p.midLine = !strings.HasSuffix(part.Text, "\n")
+		}
+	}
+
+	switch {
+	case !final:
+	case output.Running:
+		p.remark(t, "--- still %s; to see more, add --follow ---", string(output.Phase))
+	case output.Phase != bundle.Idle:
+		p.remark(t, "--- %s ---", state(string(output.Phase)))
+	}
+}
+
+// remark adds a line that is not from a script.
+func (p *outputPrinter) remark(t *text, format string, args ...any) {
+	if p.midLine {
+		t.WriteString("\n")
+		p.midLine = false
+	}
+	t.line(format, args...)
+}
+
+// escapeLines escapes all control characters except tabs and line endings.
+func escapeLines(s string) string {
+	var escaped strings.Builder
+	for s = strings.ReplaceAll(s, "\r\n", "\n"); ; {
+		end := strings.IndexAny(s, "\t\n")
+		if end < 0 {
+			return escaped.String() + api.Sentence(s)
+		}
+		escaped.WriteString(api.Sentence(s[:end]))
+		escaped.WriteByte(s[end])
+		s = s[end+1:]
+	}
+}

@@ -1,0 +1,3 @@
+package bundle
+
+func mountedNoexec(string) (bool, error) { return false, nil }
