@@ -98,19 +98,8 @@ func (f *fleet) similar(word string) []string {
 	return names.SuggestionsFor(word)
 }
 
-// matching returns the members that have a label (role=web), a state (offline, failed), a role or part of a name.
-func (f *fleet) matching(word string) []member {
-	return filter(f.Members, func(m member) bool {
-		if strings.Contains(word, "=") {
-			return slices.Contains(labels(m), word)
-		}
-		inState := word == m.Status || word == m.Configuration.String()
-		return inState || word == string(m.Role) || strings.Contains(m.Name, word)
-	})
-}
-
 func (f *fleet) uniqueName(m member) bool {
-	return m.Name != "" && f.nameUse[strings.ToLower(m.Name)] == 1
+	return m.Name != "" && f.nameUse[strings.ToLower(m.Name)] == 1 && !isTrait(m.Name)
 }
 
 // name is what people read. The id appears only if the name does not identify the machine.

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -15,12 +16,13 @@ import (
 
 func (a *app) machinesCmd() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:        "machines [FILTER]",
+		Use:        "machines [MACHINES]",
 		Short:      "List the machines",
-		Example:    "  pacectl machines role=web\n  pacectl machines failed\n  pacectl machines offline",
+		Example:    "  pacectl machines role=web\n  pacectl machines failed\n  pacectl machines voter offline",
 		SuggestFor: []string{"list", "ls", "member", "members", "nodes"},
-		Args:       takes(0, 1),
+		Args:       takes(0, math.MaxInt),
 	}
+	explainSelector(cmd)
 	offlineFor := cmd.Flags().String("offline-for", "", "only machines that are offline for `DURATION`, such as 30d")
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
@@ -28,7 +30,10 @@ func (a *app) machinesCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		members := f.matching(strings.Join(args, ""))
+		members, err := f.matching(args)
+		if err != nil {
+			return err
+		}
 		if *offlineFor != "" {
 			if members, err = a.offlineFor(members, *offlineFor); err != nil {
 				return err

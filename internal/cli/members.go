@@ -21,14 +21,16 @@ func yesFlag(cmd *cobra.Command) *bool {
 	return cmd.Flags().Bool("yes", false, "do not ask for confirmation")
 }
 
-// changeMachine returns a RunE that requests op for the machine that the argument names.
-func (a *app) changeMachine(op api.Op[api.MachineRef, api.Done]) func(*cobra.Command, []string) error {
+// changeMachines returns a RunE that requests op for each selected machine.
+func (a *app) changeMachines(op api.Op[api.MachineRef, api.Done]) func(*cobra.Command, []string) error {
 	return func(_ *cobra.Command, args []string) error {
-		_, m, err := a.member(args[0])
+		_, members, err := a.selectMachines(args)
 		if err != nil {
 			return err
 		}
-		return a.done(call(a, op, api.MachineRef{ID: m.ID}))
+		return a.changeEach(members, func(m member) (*api.Done, error) {
+			return call(a, op, api.MachineRef{ID: m.ID})
+		})
 	}
 }
 
@@ -57,39 +59,42 @@ func (a *app) changeEach(members []member, do func(member) (*api.Done, error)) e
 
 func (a *app) promoteCmd() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "promote MACHINE...",
+		Use:   "promote MACHINES",
 		Short: "Make machines voters",
 		Long: "Make machines voters. Choose machines that stay on.\n" +
 			"Three voters survive the loss of one. Two voters survive the loss of none.",
 		Example: "  pacectl promote core-2 core-3\n  pacectl promote core-2 --leader",
 	}
+	takesMachines(cmd)
+	yes := yesFlag(cmd)
 	address := cmd.Flags().String("address", "", "the `HOST:PORT` where other voters reach it")
 	leader := cmd.Flags().Bool("leader", false, "hand leadership to this voter")
 	cmd.MarkFlagsMutuallyExclusive("address", "leader")
 
-	cmd.Args = func(_ *cobra.Command, args []string) error {
-		if *leader || *address != "" {
-			return takes(1, 1)(cmd, args)
-		}
-		return takes(1, math.MaxInt)(cmd, args)
-	}
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		return a.promote(args, *address, *leader)
+		f, members, err := a.selectMachines(args)
+		switch {
+		case err != nil:
+			return err
+		case *leader && len(members) > 1:
+			return notOneMachine("--leader", members)
+		case *address != "" && len(members) > 1:
+			return notOneMachine("--address", members)
+		}
+
+		// A machine can claim any label or state, and a voter controls the fleet.
+		if !onlyNames(args) {
+			explanation := "This gives " + count(len(members), "machine") + " control of the fleet."
+			if err := a.confirm(*yes, "promote", append(each(members, f.name), explanation)...); err != nil {
+				return err
+			}
+		}
+		return a.promote(f, members, *address, *leader)
 	}
 	return cmd
 }
 
-func (a *app) promote(machines []string, address string, handOver bool) error {
-	f, err := a.fleet()
-	if err != nil {
-		return err
-	}
-	members := make([]member, len(machines))
-	for i, word := range machines {
-		if members[i], err = f.find(word); err != nil {
-			return err
-		}
-	}
+func (a *app) promote(f *fleet, members []member, address string, handOver bool) error {
 	if address != "" {
 		if err := f.checkVoterAddress(members[0].ID, address); err != nil {
 			return err
@@ -129,44 +134,57 @@ func (f *fleet) checkVoterAddress(id, address string) error {
 }
 
 func (a *app) demoteCmd() *cobra.Command {
-	return &cobra.Command{
-		Use:   "demote MACHINE",
-		Short: "Make a voter a learner",
-		Args:  takes(1, 1),
-		RunE:  a.changeMachine(api.Demote),
+	cmd := &cobra.Command{
+		Use:   "demote MACHINES",
+		Short: "Make voters learners",
+		Args:  takes(1, math.MaxInt), // --all could never succeed
+		RunE:  a.changeMachines(api.Demote),
 	}
+	explainSelector(cmd)
+	return cmd
 }
 
 func (a *app) removeCmd() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:        "remove MACHINE",
-		Short:      "Remove a machine and revoke its key for good",
+		Use:        "remove MACHINES",
+		Short:      "Remove machines and revoke their keys for good",
 		Example:    "  pacectl remove desk-5\n  pacectl remove --offline-for=30d",
 		SuggestFor: []string{"forget", "delete", "rm", "revoke"},
-		Args:       oneUnless("offline-for"),
 	}
+	explainSelector(cmd)
 	yes := yesFlag(cmd)
 	offlineFor := cmd.Flags().String("offline-for", "", "remove all learners that are offline for `DURATION`")
 
+	cmd.Args = func(_ *cobra.Command, args []string) error {
+		if *offlineFor != "" {
+			return takes(0, 0)(cmd, args)
+		}
+		return takes(1, math.MaxInt)(cmd, args)
+	}
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		f, err := a.fleet()
-		if err != nil {
+		f, members, err := a.selectMachines(args)
+		switch {
+		case err != nil:
 			return err
+		case *offlineFor != "":
+			return a.removeOffline(f, *offlineFor, *yes)
+		case len(members) == 1:
+			return a.removeOne(f, members[0], *yes)
 		}
-		if len(args) == 1 {
-			return a.removeNamed(f, args[0], *yes)
+
+		// A machine that calls itself "learner" must not take all learners with it.
+		for _, word := range filter(args, isTrait) {
+			if m, err := f.find(word); err == nil {
+				return usageError("To remove that machine, use its id: "+api.Word(m.ID),
+					"nothing was removed, because %q is also the name of a machine", word)
+			}
 		}
-		return a.removeOffline(f, *offlineFor, *yes)
+		return a.removeSeveral(f, members, *yes)
 	}
 	return cmd
 }
 
-func (a *app) removeNamed(f *fleet, machine string, yes bool) error {
-	m, err := f.find(machine)
-	if err != nil {
-		return err
-	}
-
+func (a *app) removeOne(f *fleet, m member, yes bool) error {
 	explanation := "This removes " + f.name(m) + " from the fleet and revokes its key for good."
 	if err := a.confirm(yes, f.arg(m), explanation); err != nil {
 		return err
@@ -183,12 +201,15 @@ func (a *app) removeOffline(f *fleet, offlineFor string, yes bool) error {
 	if len(learners) == 0 {
 		return a.done(&api.Done{Text: "No learner has been offline for " + offlineFor}, nil)
 	}
+	return a.removeSeveral(f, learners, yes)
+}
 
-	explanation := "This removes " + count(len(learners), "machine") + " and revokes each key for good."
-	if err := a.confirm(yes, "remove", append(each(learners, f.name), explanation)...); err != nil {
+func (a *app) removeSeveral(f *fleet, members []member, yes bool) error {
+	explanation := "This removes " + count(len(members), "machine") + " and revokes each key for good."
+	if err := a.confirm(yes, "remove", append(each(members, f.name), explanation)...); err != nil {
 		return err
 	}
-	return a.changeEach(learners, a.remove)
+	return a.changeEach(members, a.remove)
 }
 
 func (a *app) remove(m member) (*api.Done, error) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -30,13 +29,18 @@ func (a *app) rolloutCmd() *cobra.Command {
 	pause := func(*cobra.Command, []string) error { return a.done(call(a, api.Pause, api.PauseRequest{})) }
 	resume := func(*cobra.Command, []string) error { return a.done(call(a, api.Resume, api.None{})) }
 
+	hold := &cobra.Command{Use: "hold MACHINES", Short: "Keep machines out of rollouts",
+		RunE: a.changeMachines(api.Hold), ValidArgsFunction: a.completeMachine}
+	release := &cobra.Command{Use: "release MACHINES", Short: "Include held machines again",
+		RunE: a.changeMachines(api.Release), ValidArgsFunction: a.completeMachine}
+	takesMachines(hold)
+	takesMachines(release)
+
 	cmd.AddCommand(
 		&cobra.Command{Use: "pause", Short: "Configure no more machines", Args: takes(0, 0), RunE: pause},
 		&cobra.Command{Use: "resume", Short: "Continue a paused or stopped rollout", Args: takes(0, 0), RunE: resume},
-		&cobra.Command{Use: "hold MACHINE", Short: "Keep a machine out of rollouts",
-			Args: takes(1, 1), RunE: a.changeMachine(api.Hold), ValidArgsFunction: a.completeMachine},
-		&cobra.Command{Use: "release MACHINE", Short: "Include a held machine again",
-			Args: takes(1, 1), RunE: a.changeMachine(api.Release), ValidArgsFunction: a.completeMachine},
+		hold,
+		release,
 	)
 	return cmd
 }
@@ -168,55 +172,28 @@ func (a *app) printNextStep(t *text, f *fleet) {
 
 func (a *app) applyCmd() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:        "apply MACHINE|LABEL=VALUE|STATE",
+		Use:        "apply MACHINES",
 		Short:      "Apply the configuration again, now",
 		Example:    "  pacectl apply build-3\n  pacectl apply role=web\n  pacectl apply unhealthy",
 		SuggestFor: []string{"retry", "reprovision"},
-		Args:       oneUnless("all"),
 	}
-	all := cmd.Flags().Bool("all", false, "apply on every machine")
+	takesMachines(cmd)
 	dryRun := cmd.Flags().Bool("dry-run", false, "try the helper for one machine and change nothing")
 	cmd.MarkFlagsMutuallyExclusive("all", "dry-run")
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if *dryRun {
-			return a.tryHelper(args[0])
-		}
-		f, err := a.fleet()
-		if err != nil {
+		f, members, err := a.selectMachines(args)
+		switch {
+		case err != nil:
 			return err
+		case !*dryRun:
+			return a.reapply(f, members)
+		case len(members) > 1:
+			return notOneMachine("--dry-run", members)
 		}
-
-		members := f.Members
-		if !*all {
-			if members, err = f.selected(args[0]); err != nil {
-				return err
-			}
-		}
-		return a.reapply(f, members)
+		return a.tryHelper(members[0])
 	}
 	return cmd
-}
-
-// selected returns the members in a state, those with a label, or the one with a name.
-// A state wins over a name, because machines choose their own names.
-func (f *fleet) selected(word string) ([]member, error) {
-	var state plan.State
-	var members []member
-	switch {
-	case word != "" && state.UnmarshalText([]byte(word)) == nil:
-		members = f.configured(state)
-	case strings.Contains(word, "="):
-		members = f.matching(word)
-	default:
-		m, err := f.find(word)
-		return []member{m}, err
-	}
-
-	if len(members) == 0 {
-		return nil, refusal("unknown-machine", "To list them, run: pacectl machines", "no machine matches %q", word)
-	}
-	return members, nil
 }
 
 func (a *app) reapply(f *fleet, members []member) error {
@@ -231,11 +208,7 @@ func (a *app) reapply(f *fleet, members []member) error {
 	})
 }
 
-func (a *app) tryHelper(word string) error {
-	_, m, err := a.member(word)
-	if err != nil {
-		return err
-	}
+func (a *app) tryHelper(m member) error {
 	run, err := call(a, api.TryHelper, api.MachineRef{ID: m.ID})
 	if err != nil {
 		return err
