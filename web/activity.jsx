@@ -32,6 +32,7 @@ function describe({ did, what, subject = '' }) {
   switch (did) {
     case 'role': return / (voter|learner)$/.test(detail) ? <>{who} became a {detail.split(' ').at(-1)}</> : null;
     case 'set': return detail.startsWith('provision.paused=') ? null : <>Setting changed: <code>{detail}</code></>;
+    case 'label': return <>The assigned labels of {who} are now: <code>{detail}</code></>;
     case 'push': return <>Rollout of <code class="bundle">{detail.split(' ')[0]}</code> started</>;
     case 'queue-pause': return 'The rollout was paused';
     case 'queue-resume': return 'The rollout was resumed';

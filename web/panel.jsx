@@ -81,10 +81,13 @@ export function Panel({ machine }) {
   const { id, configuration } = machine;
   const queue = store.runs;
   const [question, setQuestion] = useState('');
+  const assigned = Object.entries(machine.assigned_labels ?? {}).map((pair) => pair.join('='));
   const facts = {
     Configuration: [machine.bundle, configuration === 'failed' && machine.bundle ? 'outdated' : configuration]
       .filter(Boolean).join(', ') || store.fleet.unconfigured,
     Reason: configuration !== 'failed' && machine.configuration_error,
+    'Assigned labels': assigned.join(', '),
+    'Claimed labels': machine.labels.filter((label) => !assigned.includes(label)).join(', '),
     'Last seen': lastSeen(machine),
     Version: machine.version,
     Platform: platform(machine.platform),

@@ -171,7 +171,8 @@ type MemberStatus struct {
 	Key          string            `json:"key"`
 	Name         string            `json:"name,omitempty"`
 	Labels       map[string]string `json:"labels,omitempty"`
-	Role         fleet.Role        `json:"role"` // voter, learner, voter-pending, leaving
+	Assigned     map[string]string `json:"assigned_labels,omitempty"` // the machine only claims its other labels
+	Role         fleet.Role        `json:"role"`                      // voter, learner, voter-pending, leaving
 	Platform     string            `json:"platform,omitempty"`
 	Version      string            `json:"version,omitempty"`
 	Provisioning string            `json:"provisioning,omitempty"`
@@ -191,6 +192,8 @@ type MemberStatus struct {
 	Configuration plan.State `json:"configuration,omitempty"`
 	// ConfigurationError is the short cause of a failure, or why the machine is held.
 	ConfigurationError string `json:"configuration_error,omitempty"`
+	// Awaits is "helper" or "apply" while an operator's change or request has not reached the machine.
+	Awaits plan.Awaited `json:"awaits,omitempty"`
 	// Activity says what an applying machine does now, such as "soaking, 20s left".
 	Activity string `json:"activity,omitempty"`
 	// Bundle names the last bundle that the machine applied successfully, such as "20261224-140205".

@@ -12,6 +12,8 @@ type InviteStatus struct {
 	Expires int64  `json:"expires"` // Unix seconds
 	Uses    int    `json:"uses"`    // how many machines may use it in all
 	Used    int    `json:"used"`
+
+	Labels map[string]string `json:"labels,omitempty"` // assigned to each machine that joins with it
 }
 
 // NewInvite is what pacectl invite prints.

@@ -18,6 +18,7 @@ type Handlers struct {
 	JoinHandlers
 	FleetHandlers
 	QueueHandlers
+	InputHandlers
 	RolloutHandlers
 	OutputHandlers
 
@@ -149,6 +150,16 @@ var (
 type OutputHandlers interface {
 	GetOutput(context.Context, Sender, OutputRequest) (bundle.Chunk, error)
 	GetOwnOutput(context.Context, Sender, OutputRequest) (bundle.Chunk, error)
+}
+
+// Operations on what machines are configured from.
+var (
+	Label = declare("label", Admin, Change, Handlers.Label)
+)
+
+// InputHandlers is implemented in provision.
+type InputHandlers interface {
+	Label(context.Context, Sender, LabelRequest) (Done, error)
 }
 
 // Operations that roll out bundles.

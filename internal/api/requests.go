@@ -59,6 +59,15 @@ type AutoApproveRequest struct {
 type InviteRequest struct {
 	Seconds int64 `json:"seconds"` // how long it lasts
 	Uses    int   `json:"uses"`    // for how many machines
+
+	Labels map[string]string `json:"labels,omitempty"` // to assign to those machines
+}
+
+// LabelRequest changes the labels that are assigned to a member.
+type LabelRequest struct {
+	ID     string            `json:"id"`
+	Assign map[string]string `json:"assign,omitempty"`
+	Remove []string          `json:"remove,omitempty"` // keys
 }
 
 // InviteRef names an invite.

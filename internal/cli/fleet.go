@@ -2,7 +2,6 @@ package cli
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strings"
 
@@ -129,7 +128,7 @@ func (f *fleet) role(m member) string {
 }
 
 func labels(m member) []string {
-	return each(slices.Sorted(maps.Keys(m.Labels)), func(key string) string { return key + "=" + m.Labels[key] })
+	return fleetstate.LabelWords(m.Labels)
 }
 
 func lastSeen(m member) string {

@@ -14,6 +14,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/config"
+	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/join/invite"
 	"pace-node/internal/rollout/bundle"
 )
@@ -29,7 +30,8 @@ func (a *app) inviteCmd() *cobra.Command {
 	lasts := cmd.Flags().String("for", "24h", "expire after `DURATION`, at most 365d")
 	uses := cmd.Flags().Int("uses", 1, "let `N` machines join")
 	key := cmd.Flags().String("key", "", "make the machines trust the SSH key in `FILE`")
-	cmd.RunE = func(*cobra.Command, []string) error { return a.invite(*lasts, *uses, *key) }
+	assign := cmd.Flags().StringArray("label", nil, "assign the label `KEY=VALUE` to the machines; may be repeated")
+	cmd.RunE = func(*cobra.Command, []string) error { return a.invite(*lasts, *uses, *key, *assign) }
 
 	cmd.AddCommand(&cobra.Command{
 		Use: "list", Short: "List the invites that are not expired or revoked", Args: takes(0, 0),
@@ -43,10 +45,15 @@ func (a *app) inviteCmd() *cobra.Command {
 	return cmd
 }
 
-func (a *app) invite(lasts string, uses int, keyFile string) error {
+func (a *app) invite(lasts string, uses int, keyFile string, assign []string) error {
 	lifetime, err := config.ParseDuration(lasts)
 	if err != nil {
 		return usageError("Give a duration, such as --for=7d", "invalid --for: %v", err)
+	}
+
+	request := api.InviteRequest{Seconds: int64(lifetime.Seconds()), Uses: uses}
+	if request.Labels, err = parseLabels(assign); err != nil {
+		return err
 	}
 
 	var doc api.NewInvite
@@ -60,7 +67,7 @@ func (a *app) invite(lasts string, uses int, keyFile string) error {
 		doc.Key = key.Fingerprint()
 	}
 
-	inv, err := a.requestInvite(int64(lifetime.Seconds()), uses)
+	inv, err := a.requestInvite(request)
 	if err != nil {
 		return err
 	}
@@ -87,9 +94,9 @@ func (a *app) explainInvite(doc api.NewInvite, uses int, lifetime time.Duration)
 	fmt.Fprintln(a.Stderr, "On a new machine, set PACE_JOIN when you install, or run: sudo pacectl join INVITE")
 }
 
-func (a *app) requestInvite(seconds int64, uses int) (*invite.Invite, error) {
+func (a *app) requestInvite(request api.InviteRequest) (*invite.Invite, error) {
 	if a.via == "" {
-		created, err := call(a, api.CreateInvite, api.InviteRequest{Seconds: seconds, Uses: uses})
+		created, err := call(a, api.CreateInvite, request)
 		if err != nil {
 			return nil, err
 		}
@@ -100,8 +107,11 @@ func (a *app) requestInvite(seconds int64, uses int) (*invite.Invite, error) {
 	var out, messages bytes.Buffer
 	remote := *a
 	remote.Stderr = &messages
-	err := remote.ssh(strings.NewReader(""), &out,
-		"invite", "--json", fmt.Sprintf("--for=%ds", seconds), fmt.Sprint("--uses=", uses))
+	args := []string{"invite", "--json", fmt.Sprintf("--for=%ds", request.Seconds), fmt.Sprint("--uses=", request.Uses)}
+	for _, label := range fleetstate.LabelWords(request.Labels) {
+		args = append(args, "--label="+label)
+	}
+	err := remote.ssh(strings.NewReader(""), &out, args...)
 
 	doc, err := decode[api.NewInvite](out.Bytes(), err)
 	if err != nil {
@@ -136,8 +146,9 @@ func (a *app) listInvites() error {
 		}
 		t.table(each(doc.Invites, func(i api.InviteStatus) []styled {
 			left := duration(time.Until(time.Unix(i.Expires, 0)).Milliseconds())
-			return []styled{bold(i.ID), plain(fmt.Sprint(i.Used, " of ", i.Uses)), plain("in " + left)}
-		}), 3, "ID", "USED", "EXPIRES")
+			return []styled{bold(i.ID), plain(fmt.Sprint(i.Used, " of ", i.Uses)), plain("in " + left),
+				plain(strings.Join(fleetstate.LabelWords(i.Labels), " "))}
+		}), 3, "ID", "USED", "EXPIRES", "LABELS")
 	})
 }
 

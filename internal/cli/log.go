@@ -31,6 +31,7 @@ var logSentences = map[string]string{
 	"role":                  "{name} changed role: {detail}",
 	"move":                  "{name} moved to {detail}",
 	"set":                   "{detail} was set",
+	"label":                 "The assigned labels of {name} are now: {detail}",
 	"recover":               "{name} recovered the fleet",
 	"push":                  "{detail} was pushed",
 	"apply-failed":          "{name} failed: {detail}",

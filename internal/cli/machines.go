@@ -11,6 +11,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/config"
+	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/rollout/plan"
 )
 
@@ -91,9 +92,12 @@ func state(word string) styled {
 func (f *fleet) table(t *text, members []member) {
 	rows := each(members, func(m member) []styled {
 		return []styled{bold(f.name(m)), plain(f.role(m)), state(m.Status), configuration(m.Configuration),
-			dim(lastSeen(m)), plain(m.Version), plain(strings.Join(labels(m), " "))}
+			dim(lastSeen(m)), plain(m.Version), plain(strings.Join(markedLabels(m), " "))}
 	})
 	t.table(rows, 1, "NAME", "ROLE", "STATUS", "CONFIGURATION", "LAST SEEN", "VERSION", "LABELS")
+	if slices.ContainsFunc(members, func(m member) bool { return len(m.Assigned) > 0 }) {
+		t.line("%s", dim(assignedMark+" assigned by an operator; machines claim their other labels themselves"))
+	}
 }
 
 func (a *app) showCmd() *cobra.Command {
@@ -153,7 +157,8 @@ func (a *app) printMachine(t *text, f *fleet, details *api.MemberShow) {
 func (f *fleet) printFacts(t *text, m member) {
 	facts := [][]styled{
 		{dim("Role"), plain(f.role(m))},
-		{dim("Labels"), plain(strings.Join(labels(m), " "))},
+		{dim("Assigned labels"), plain(strings.Join(fleetstate.LabelWords(m.Assigned), " "))},
+		{dim("Claimed labels"), plain(strings.Join(claimedLabels(m), " "))},
 		{dim("Configuration"), configuration(m.Configuration)},
 		{dim("Now"), plain(m.Activity)},
 		{dim("Last applied"), plain(m.Bundle)},

@@ -13,13 +13,14 @@ import (
 
 // sharedFields returns pointers to the fields that every machine holds.
 func (m *Member) sharedFields() []any {
-	return []any{&m.ID, &m.Key, &m.Name, &m.Labels, (*string)(&m.Role), &m.Platform, &m.Version, &m.Format,
-		&m.Endpoints.Fleet, &m.Endpoints.Raft, &m.ApprovedAt, &m.ApprovedBy, &m.Auto, &m.Arrived, &m.Voluntary}
+	return []any{&m.ID, &m.Key, &m.Name, &m.Claimed, (*string)(&m.Role), &m.Platform, &m.Version, &m.Format,
+		&m.Endpoints.Fleet, &m.Endpoints.Raft, &m.ApprovedAt, &m.ApprovedBy, &m.Auto, &m.Arrived, &m.Voluntary,
+		&m.Assigned, &m.Relabeled}
 }
 
 func (p *Provision) fields() []any {
 	return []any{&p.Stage, &p.LastError, &p.ErrorKind, &p.Attempts, &p.Due, &p.LastSuccess, &p.FirstSeen,
-		&p.BootID, &p.ConfigDigest, &p.Exempt, &p.FoundBy, &p.Asked, &p.Outcomes}
+		&p.BootID, &p.ConfigDigest, &p.Exempt, &p.FoundBy, &p.Asked, &p.Outcomes, &p.Inputs.Labels}
 }
 
 func (d *Deployment) fields() []any {

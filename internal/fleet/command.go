@@ -33,6 +33,7 @@ const (
 	KindLeave        Kind = "leave"
 	KindSet          Kind = "set"
 	KindAnnounce     Kind = "announce"
+	KindLabel        Kind = "label"
 	KindProvision    Kind = "provision"
 	KindEstablished  Kind = "established"
 	KindSetRole      Kind = "set-role"
@@ -71,6 +72,7 @@ var kinds = map[Kind]struct {
 	KindCreate:       {toAll, applyCreate},
 	KindApprove:      {toAll, applyApprove},
 	KindAnnounce:     {toAll, editMember(applyAnnounce)},
+	KindLabel:        {toAll, editMember(applyLabel)},
 	KindSetRole:      {toAll, editMember(applySetRole)},
 	KindMoveEndpoint: {toAll, editMember(applyMoveEndpoint)},
 	KindRecover:      {toAll, editMember(applyRecover)},
@@ -124,6 +126,8 @@ type Command struct {
 	Key       identity.PublicKey `json:"key,omitzero"`
 	Name      string             `json:"name,omitempty"`
 	Labels    map[string]string  `json:"labels,omitempty"`
+	Assigned  map[string]string  `json:"assigned,omitempty"`
+	Unassign  []string           `json:"unassign,omitempty"`
 	Platform  string             `json:"platform,omitempty"`
 	Version   string             `json:"version,omitempty"`
 	Format    int                `json:"format,omitempty"`

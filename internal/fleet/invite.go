@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"slices"
@@ -24,6 +25,8 @@ type Invite struct {
 	Uses    int    `json:"uses"`    // how many machines may use it in all
 	Used    int    `json:"used,omitempty"`
 	Revoked bool   `json:"revoked,omitempty"`
+
+	Labels map[string]string `json:"labels,omitempty"` // assigned to each machine that joins with it
 }
 
 // InviteHash returns the SHA-256 of an invite's secret, in hex.
@@ -99,7 +102,7 @@ func applyInvite(ch *change, c *Command) *refusal {
 	ch.dropEndedApprovals()
 	ch.establish()
 	ch.audit("invite", "", invite.ID())
-	return ch.checkNotMerging()
+	return cmp.Or(ch.checkNotMerging(), checkAssigned(invite.Labels))
 }
 
 func applyRevokeInvite(ch *change, c *Command) *refusal {

@@ -36,7 +36,7 @@ func applyCreate(ch *change, c *Command) *refusal {
 
 func (c *Command) newMember(role Role) Member {
 	return Member{
-		ID: c.ID, Key: c.Key, Name: c.Name, Labels: c.Labels, Role: role,
+		ID: c.ID, Key: c.Key, Name: c.Name, Claimed: c.Labels, Assigned: c.Assigned, Role: role,
 		Platform: c.Platform, Version: c.Version, Format: c.Format, Endpoints: c.Endpoints,
 		ApprovedAt: c.At, ApprovedBy: c.By, Auto: c.Auto,
 	}

@@ -66,7 +66,8 @@ func (m *Member) check() *refusal {
 		checkText("platform", m.Platform, MaxPlatform),
 		checkText("version", m.Version, MaxVersion),
 		checkText("approving key", m.ApprovedBy, maxDigest),
-		checkLabels(m.Labels),
+		checkLabels(m.Claimed, maxLabels, maxLabelBytes),
+		checkAssigned(m.Assigned),
 		checkEndpoints(m.Endpoints),
 	)
 }
@@ -96,9 +97,9 @@ func checkText(what, text string, limit int) *refusal {
 	return nil
 }
 
-func checkLabels(labels map[string]string) *refusal {
-	if len(labels) > maxLabels {
-		return refuse("Remove some labels.", "there are %d labels, but the limit is %d", len(labels), maxLabels)
+func checkLabels(labels map[string]string, maxCount, maxBytes int) *refusal {
+	if len(labels) > maxCount {
+		return refuse("Remove some labels.", "there are %d labels, but the limit is %d", len(labels), maxCount)
 	}
 
 	total := 0
@@ -113,8 +114,8 @@ func checkLabels(labels map[string]string) *refusal {
 		total += len(key) + len(labels[key])
 	}
 
-	if total > maxLabelBytes {
-		return refuse("Shorten the labels.", "the labels have %d bytes, but the limit is %d", total, maxLabelBytes)
+	if total > maxBytes {
+		return refuse("Shorten the labels.", "the labels have %d bytes, but the limit is %d", total, maxBytes)
 	}
 	return nil
 }

@@ -31,7 +31,10 @@ type Member struct {
 	ID         string
 	Key        identity.PublicKey
 	Name       string
-	Labels     map[string]string
+	Labels     map[string]string // those that count: Claimed, and Assigned over it; computed, and not stored
+	Claimed    map[string]string // by the machine itself
+	Assigned   map[string]string // by an operator
+	Relabeled  uint64            // the revision at which an operator last changed Assigned
 	Role       Role
 	Platform   string // GOOS/GOARCH
 	Version    string
@@ -58,6 +61,7 @@ type record struct {
 
 func newRecord(m Member) *record {
 	r := &record{Member: m}
+	r.Labels = MergeLabels(r.Claimed, r.Assigned)
 	shared := encoder{make([]byte, 0, 256)}
 	shared.write(r.sharedFields()...)
 	r.sharedHash = sha256.Sum256(shared.data)

@@ -18,7 +18,7 @@ func Announce(id string, a wire.Announce) Command {
 
 func applyAnnounce(_ *change, c *Command, m *Member) *refusal {
 	m.Name = c.Name
-	m.Labels = c.Labels
+	m.Claimed = c.Labels
 	m.Arrived = true
 	m.Platform = c.Platform
 	m.Version = c.Version

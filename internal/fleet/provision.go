@@ -20,6 +20,7 @@ type Provision struct {
 	FoundBy      string    `json:"found_by,omitempty"` // discovery, event or operator
 	Asked        bool      `json:"asked,omitempty"`    // a person asked for a run, which has not succeeded yet
 	Outcomes     []Outcome `json:"outcomes,omitempty"` // oldest first
+	Inputs       Inputs    `json:"inputs,omitzero"`    // the operators' changes that have reached the machine
 }
 
 // IsZero reports whether nothing is recorded.

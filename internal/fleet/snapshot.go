@@ -162,6 +162,7 @@ func (v *View) decodeMembers(data []byte) (err error) {
 		start := d.data
 		d.read(r.sharedFields()...)
 		r.sharedHash = sha256.Sum256(start[:len(start)-len(d.data)])
+		r.Labels = MergeLabels(r.Claimed, r.Assigned)
 		d.read(r.Provision.fields()...)
 		d.read(r.Deployment.fields()...)
 		if d.failed || cmp.Or(r.check(), r.Provision.check(), r.Deployment.check()) != nil {

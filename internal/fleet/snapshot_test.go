@@ -44,10 +44,16 @@ func encodeMember(m Member) string {
 func largestMember() Member {
 	word, digest, endpoint := text(maxWord), text(maxDigest), text(253)+":65535"
 	outcomes := slices.Repeat([]Outcome{{-1, word, word, text(MaxOutcomeError)}}, MaxOutcomes)
+	claimed := labels(maxLabels, maxLabelBytes/maxLabels-2)
+	assigned := labels(maxAssigned, maxAssignedBytes/maxAssigned-2)
 	return Member{
-		text(wire.MaxID), key(1), text(MaxName), labels(maxLabels, maxLabelBytes/maxLabels-2), RoleVoterPending,
+		text(wire.MaxID), key(1), text(MaxName),
+		MergeLabels(claimed, assigned), claimed, assigned, math.MaxUint64, RoleVoterPending,
 		text(MaxPlatform), text(MaxVersion), math.MaxInt, endpoints(endpoint, endpoint), -1, digest, true, true, true,
-		Provision{word, text(MaxLastError), word, math.MaxInt, -1, -2, -3, word, digest, true, word, true, outcomes},
+		Provision{
+			word, text(MaxLastError), word, math.MaxInt, -1, -2, -3, word, digest, true, word, true, outcomes,
+			Inputs{math.MaxUint64},
+		},
 		Deployment{
 			-1, text(maxGroup), text(maxDetail), text(MaxOutcomeError),
 			math.MaxUint64, Bundle{-2, digest, -3}, text(maxGroup), true, true,
@@ -72,6 +78,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 	shared := everythingElse + maxRevoked*size(revocation{key(1), math.MaxUint64})
 	voter := shared + MaxMembers*len(encodeMember(m)) +
 		maxPreApproved*size(PreApproval{name, key(1), true, escaped(MaxEndpoint), name, math.MinInt64, name}) +
+		MaxInvites*(2*maxAssignedBytes+size(m.Assigned)) +
 		maxAudit*size(AuditEntry{math.MaxUint64, math.MinInt64, name, name, name, escaped(maxDetail)})
 	m.Provision, m.Deployment = Provision{}, Deployment{}
 	learner := shared + MaxMembers*len(encodeMember(m))

@@ -67,13 +67,15 @@ func (l *leader) found(request queue.Request, status wire.QueryAnswer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if !l.queue.Needs(request.ID, status) {
+	if !l.needs(request.ID, status) {
 		return
 	}
 	if l.notePause() {
 		l.refused(request.ID, queue.Paused)
 		return
 	}
+	member, _ := l.node.View().Member(request.ID)
+	request.Inputs = member.Inputs()
 	request.BootID = status.BootID
 	l.add(request)
 }

@@ -42,6 +42,8 @@ type HelperMachine struct {
 	Platform  string            `json:"platform"`
 	Name      string            `json:"name"`
 	Labels    map[string]string `json:"labels"` // never null
+	// Assigned has the labels that an operator has assigned. The machine only claims the others. It is never null.
+	Assigned map[string]string `json:"assigned_labels"`
 }
 
 // input returns the helper's input.
@@ -55,7 +57,9 @@ func (r *run) input() []byte {
 		Platform:  r.member.Platform,
 		Name:      r.member.Name,
 		Labels:    map[string]string{},
+		Assigned:  map[string]string{},
 	}
+	maps.Copy(machine.Assigned, r.member.Assigned)
 	maps.Copy(machine.Labels, r.member.Labels)
 	if record.FirstSeen != 0 {
 		machine.FirstSeen = time.Unix(record.FirstSeen, 0).UTC().Format(time.RFC3339)

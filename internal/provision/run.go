@@ -59,6 +59,7 @@ type run struct {
 	lease     wire.Lease
 	inventory json.RawMessage
 	csr       *wire.CSRAnswer
+	reached   fleet.Inputs // see queue.Result
 	// stderr continues an error with the helper's output, which may hold secrets. It must never be committed.
 	stderr string
 }
@@ -70,7 +71,7 @@ func (s *Service) newRun(ctx context.Context, id string, record fleet.Provision)
 	member.Provision = record
 
 	lease := wire.Lease{FleetID: view.FleetID(), Epoch: view.Epoch()}
-	return &run{Service: s, ctx: ctx, member: member, lease: lease}
+	return &run{Service: s, ctx: ctx, member: member, lease: lease, reached: record.Inputs}
 }
 
 // enter starts a stage. Call leave once the stage has succeeded.
@@ -146,6 +147,7 @@ func (r *run) configure(body wire.ConfigureBody) (queue.Result, error) {
 		return queue.Result{}, errors.New("it reported an invalid digest")
 	}
 
+	r.reached.Labels = r.member.Relabeled
 	r.enter(queue.StageConfirm) // leader.report leaves this stage, after the commit.
 	return queue.Result{Outcome: queue.Provisioned, Digest: configured.Digest}, nil
 }
@@ -157,6 +159,9 @@ func (r *run) collect() error {
 	}
 	if !bytes.HasPrefix(r.inventory, []byte("{")) {
 		return errors.New("its inventory is not a JSON object")
+	}
+	if err := r.relabelInventory(); err != nil {
+		return err
 	}
 	if !r.cfg.Options.PKI {
 		return nil

@@ -60,6 +60,8 @@ func (l *leader) process(job queue.Job, releaseSlot func()) {
 	}
 	result.Stage = *r.stage.Load()
 	result.BootID = r.status.BootID
+	result.Tried = r.member.Inputs()
+	result.Reached = r.reached
 
 	l.mu.Lock()
 	result.Outcome = l.queue.Finish(time.Now(), job, result)
@@ -69,6 +71,9 @@ func (l *leader) process(job queue.Job, releaseSlot func()) {
 
 	if result.Outcome != "" && l.commitResult(job.ID) {
 		l.report(job, r, result)
+	}
+	if m, _ := l.node.View().Member(job.ID); m.Inputs().NewerThan(result.Tried) {
+		l.queueChanged(job.ID) // The queue took that change for a duplicate of this run.
 	}
 
 	l.mu.Lock()
@@ -86,7 +91,7 @@ func (l *leader) attempt(job queue.Job, r *run, releaseSlot func()) (queue.Resul
 	slow.Stop()
 
 	l.mu.Lock()
-	needed := l.queue.Needs(job.ID, r.status)
+	needed := l.needs(job.ID, r.status)
 	asked := l.queue.Record(job.ID).Asked
 	l.mu.Unlock()
 	switch {

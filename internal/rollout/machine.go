@@ -52,6 +52,9 @@ type order struct {
 	Seen     bundle.Phase  `json:"seen,omitempty"` // the phase that the leader knows
 
 	Log bundle.OutputQuery `json:"log,omitzero"`
+
+	// Labels are the assigned ones. A learner's own copy of the state may not have the latest change yet.
+	Labels map[string]string `json:"labels,omitempty"`
 }
 
 // reply answers an order.
@@ -314,6 +317,7 @@ func (s *Service) start(ctx context.Context, o order) error {
 
 	request := s.cfg.Machine()
 	request.Fleet = s.node.View().FleetID()
+	request.Labels = fleet.MergeLabels(request.Labels, o.Labels)
 	request.Attempt = o.Turn
 	request.Upgrade = o.Upgrade
 	request.Soak = o.Soak

@@ -59,6 +59,7 @@ func (l *leader) followTurnLocked(ctx context.Context, v *fleet.View, m fleet.Me
 		rebooted: deployment.Rebooted,
 		heard:    time.Now(),
 	}
+	t.order.Labels = m.Assigned
 	if deployment.Canary || m.Role != fleet.RoleLearner {
 		t.order.Soak = v.Rollout().Newest.Soak
 	}

@@ -203,7 +203,7 @@ func (t *Term) Announce(ctx context.Context, id string, a wire.Announce) error {
 
 // matches reports whether the member's entry already says what the announcement says.
 func matches(m fleet.Member, a wire.Announce) bool {
-	sameNames := m.Name == a.Name && maps.Equal(m.Labels, a.Labels)
+	sameNames := m.Name == a.Name && maps.Equal(m.Claimed, a.Labels)
 	sameBuild := m.Platform == a.Platform && m.Version == a.Version && m.Format == a.Format
 	sameRaft := a.Endpoints.Raft == "" || m.Endpoints.Raft == a.Endpoints.Raft
 	return m.Arrived && sameNames && sameBuild && sameRaft && m.Endpoints.Fleet == a.Endpoints.Fleet

@@ -337,6 +337,7 @@ func (j *Joins) addMember(ctx context.Context, row enroll.Row, auto bool) (err e
 		wire.Endpoints{Fleet: row.Endpoint, Raft: advance.Raft}, row.Format,
 		j.manager.Key.Public().String(), time.Now().Unix(), auto)
 	command.Promote = advance.Promote
+	command.Assigned = v.InviteLabels(row.ID, row.Key, command.At)
 
 	// Try it first. Otherwise a full fleet would write a refusal to its log for each retry.
 	if trial := v.Try(command); trial.Err != "" {

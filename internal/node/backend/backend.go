@@ -153,6 +153,7 @@ func (b *Backend) Operate(ctx context.Context, peer server.Peer, verb wire.Verb,
 		FleetHandlers:   b.Leader,
 		QueueHandlers:   b.Provisioner,
 		OutputHandlers:  b.Rollout,
+		InputHandlers:   b.Provisioner,
 		RolloutHandlers: b.Rollout,
 		CheckRoute:      b.Leader.CheckRoute,
 	}

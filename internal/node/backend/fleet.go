@@ -61,7 +61,7 @@ func (b *Backend) memberStatus(p *membership.Place, m fleet.Member, facts plan.F
 		ID: m.ID, Key: m.Key.String(), Name: m.Name, Labels: m.Labels, Role: m.Role, Self: m.ID == b.ID,
 		Platform: m.Platform, Version: m.Version, Endpoints: m.Endpoints, Provisioning: provisioningText(m.Provision),
 		Arrived: m.Arrived, ApprovedAt: m.ApprovedAt, ApprovedMS: ageMS(m.ApprovedAt), ApprovedBy: m.ApprovedBy,
-		Status: api.Offline, HeardMS: api.MillisecondsSince(b.LastSeen(m)),
+		Status: api.Offline, HeardMS: api.MillisecondsSince(b.LastSeen(m)), Assigned: m.Assigned,
 	}
 	if m.Role == fleet.RoleLearner {
 		status.Endpoints.Raft = b.PromotionEndpoint(m)
@@ -169,7 +169,7 @@ func (b *Backend) ListInvites(context.Context, api.Sender, api.None) (api.Invite
 	out := api.InviteList{V: api.DocumentVersion, Invites: []api.InviteStatus{}}
 	for _, i := range b.View().Invites() {
 		if i.Active(time.Now().Unix()) {
-			status := api.InviteStatus{ID: i.ID(), Expires: i.Expires, Uses: i.Uses, Used: i.Used}
+			status := api.InviteStatus{ID: i.ID(), Expires: i.Expires, Uses: i.Uses, Used: i.Used, Labels: i.Labels}
 			out.Invites = append(out.Invites, status)
 		}
 	}

@@ -60,6 +60,7 @@ type Request struct {
 	Source Source
 	Age    time.Duration // since the machine was seen
 	BootID string        // empty if unknown
+	Inputs fleet.Inputs  // the machine's current ones; a change ends any wait
 }
 
 // Job is a run that was taken from the queue. The caller must pass it to Finish.
@@ -85,6 +86,7 @@ type machine struct {
 	phase  phase
 	again  bool // another run follows the current one
 	added  time.Time
+	tried  fleet.Inputs // by its last run
 
 	due           time.Time // when it is added again, or zero
 	obstacle      Obstacle  // why it must wait until then, unless the record says so
@@ -107,7 +109,7 @@ type Queue struct {
 func New(now time.Time, cfg Config, view *fleet.View) *Queue {
 	q := &Queue{cfg: cfg, machines: map[string]*machine{}, failing: map[string]bool{}}
 	for member := range view.Members() {
-		m := &machine{id: member.ID, record: member.Provision}
+		m := &machine{id: member.ID, record: member.Provision, tried: member.Provision.Inputs}
 		q.machines[m.id] = m
 		q.trackFailing(m)
 
@@ -162,6 +164,9 @@ func (q *Queue) Add(now time.Time, request Request) Verdict {
 
 	case m.phase != idle:
 		return Duplicate
+
+	case request.Inputs.NewerThan(m.tried):
+		// The last run says nothing about the new inputs.
 
 	case now.Before(m.delayedUntil) && !force:
 		// A machine sends one event per start, and the next round may be hours away. So remember the request.

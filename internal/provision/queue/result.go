@@ -67,6 +67,8 @@ type Result struct {
 	RetryAfter  time.Duration // Deferred: replaces the backoff, unless zero
 	Digest      string        // Provisioned: of the new configuration
 	BootID      string        // empty if unknown
+	Tried       fleet.Inputs  // what the run began with
+	Reached     fleet.Inputs  // what has reached the machine, in this run or before
 }
 
 // Finish ends a job, and schedules the next attempt. It returns the outcome that it recorded, or "" for none.
@@ -118,8 +120,11 @@ func (m *machine) limitNotReady(now time.Time, outcome Outcome) Outcome {
 
 // recordAttempt adds a result to the machine's record.
 func (m *machine) recordAttempt(now time.Time, result Result) {
+	m.tried = result.Tried
+
 	record := m.record
 	record.Attempts++
+	record.Inputs = result.Reached
 	record.Stage = result.Stage
 	record.LastError = result.Error
 	record.ErrorKind = result.errorKind()

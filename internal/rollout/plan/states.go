@@ -161,6 +161,27 @@ func stateBeforeTurn(m *fleet.Member, facts Facts) (State, string) {
 	return Outdated, ""
 }
 
+// Awaited is the next thing that must happen, before an operator's change or request has reached a machine.
+type Awaited string
+
+// What a machine may wait for, in order.
+const (
+	AwaitsHelper  Awaited = "helper"
+	AwaitsApply   Awaited = "apply"
+	AwaitsNothing Awaited = ""
+)
+
+// Awaits returns what m waits for. Unlike its State, that is not hidden by an earlier failure. r may be nil.
+func Awaits(r *fleet.Rollout, m *fleet.Member, facts Facts) Awaited {
+	switch {
+	case facts.awaitsHelper(m):
+		return AwaitsHelper
+	case r != nil && r.Newest.RunsOn(m) && m.Deployment.Again:
+		return AwaitsApply
+	}
+	return AwaitsNothing
+}
+
 // Activity says what a machine that is Applying does now.
 func Activity(m *fleet.Member, facts Facts) string {
 	contact, connected := facts.Contacts[m.ID]

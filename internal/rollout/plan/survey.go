@@ -259,7 +259,7 @@ func willRetry(m *fleet.Member) bool {
 // With an upgrade, the helper waits for apply instead.
 func (f Facts) awaitsHelper(m *fleet.Member) bool {
 	provision := &m.Provision
-	unanswered := provision.ConfigDigest == "" || provision.LastError != ""
+	unanswered := provision.ConfigDigest == "" || provision.LastError != "" || m.Relabeled > provision.Inputs.Labels
 	return f.Helper && m.Deployment.Upgrade == "" && (provision.Asked || (unanswered && !provision.Exempt))
 }
 

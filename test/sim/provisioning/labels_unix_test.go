@@ -1,0 +1,47 @@
+//go:build unix
+
+package provisioning
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/node"
+	"pace-node/internal/provision"
+	"pace-node/internal/provision/queue"
+	"pace-node/internal/wire"
+	"pace-node/test/sim"
+)
+
+func TestNewLabelEndsTheHelpersWait(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		helper := s.Script(`#!/bin/sh
+input=$(cat)
+case $input in
+*'"assigned_labels":{}'*) echo '{"defer":true,"pace":{"retry_after":"24h"}}' ;;
+*) printf %s "$input" >"$0.input"; echo '{"configuration":{"a":"b"}}' ;;
+esac`)
+		leader := s.Founder(sim.Helper(helper))
+		birch := leader.AddLearner(func(c *node.Config) { c.Settings.Labels = map[string]string{"role": "web"} })
+		s.Soon(func() bool { return leader.QueueEntry(birch).State == queue.StateDeferred })
+
+		// The first change ends the deferral, and the second the delay after a success.
+		for _, role := range []string{"db", "mail"} {
+			s.Must(leader.Do(api.Label.With(api.LabelRequest{ID: birch.ID(), Assign: map[string]string{"role": role}})))
+			s.Within(queue.RestartDelay/2, func() bool { return leader.StatusOf(birch).Awaits == "" })
+
+			text, err := os.ReadFile(helper + ".input")
+			s.Must(err)
+			input, err := wire.DecodeDocument[provision.HelperInput](text)
+			s.Must(err)
+			s.Equal(input.Pace.Labels["role"], role)
+			s.Contains(input.Inventory, `"labels":{"role":"`+role+`"}`)
+		}
+
+		runs := len(leader.Entry(birch).Provision.Outcomes)
+		time.Sleep(3 * time.Minute)
+		s.Equal(len(leader.Entry(birch).Provision.Outcomes), runs)
+	})
+}
