@@ -33,6 +33,8 @@ function describe({ did, what, subject = '' }) {
     case 'role': return / (voter|learner)$/.test(detail) ? <>{who} became a {detail.split(' ').at(-1)}</> : null;
     case 'set': return detail.startsWith('provision.paused=') ? null : <>Setting changed: <code>{detail}</code></>;
     case 'label': return <>The assigned labels of {who} are now: <code>{detail}</code></>;
+    case 'set-secret': return <>A secret was set: <code>{detail}</code></>;
+    case 'remove-secret': return <>The secret <code>{detail}</code> was removed</>;
     case 'push': return <>Rollout of <code class="bundle">{detail.split(' ')[0]}</code> started</>;
     case 'queue-pause': return 'The rollout was paused';
     case 'queue-resume': return 'The rollout was resumed';

@@ -46,6 +46,7 @@ var documents = []document{
 	doc[api.NodeStatus]("node-status", "Node status", "`pacectl node`, `pacectl key`"),
 	doc[api.EnrollList]("enroll-list", "Join requests", "`pacectl approve --list`, `pace-node --enroll-list`"),
 	doc[api.NewInvite]("invite", "New invite", "`pacectl invite`"),
+	doc[api.SecretList]("secret-list", "Secrets", "`pacectl secret list`"),
 	doc[api.InviteList]("invite-list", "Invites", "`pacectl invite list`"),
 	doc[api.TrustList]("trust-list", "Trusted keys", "`pacectl trust`"),
 	doc[api.RolloutStatus]("rollout-status", "Rollout", "`pacectl rollout`"),

@@ -192,7 +192,7 @@ type MemberStatus struct {
 	Configuration plan.State `json:"configuration,omitempty"`
 	// ConfigurationError is the short cause of a failure, or why the machine is held.
 	ConfigurationError string `json:"configuration_error,omitempty"`
-	// Awaits is "helper" or "apply" while an operator's change or request has not reached the machine.
+	// Awaits is "secrets", "helper" or "apply" while an operator's change or request has not reached the machine.
 	Awaits plan.Awaited `json:"awaits,omitempty"`
 	// Activity says what an applying machine does now, such as "soaking, 20s left".
 	Activity string `json:"activity,omitempty"`

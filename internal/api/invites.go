@@ -22,4 +22,6 @@ type NewInvite struct {
 	ID     string `json:"id"`
 	Invite string `json:"invite"`        // pace1-…, a secret
 	Key    string `json:"key,omitempty"` // fingerprint of the key to trust
+
+	Secrets []string `json:"secrets,omitempty"` // the names of those that its labels grant now
 }

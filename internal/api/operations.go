@@ -154,12 +154,22 @@ type OutputHandlers interface {
 
 // Operations on what machines are configured from.
 var (
-	Label = declare("label", Admin, Change, Handlers.Label)
+	Label           = declare("label", Admin, Change, Handlers.Label)
+	SetSecret       = declare("set-secret", Admin, Change, Handlers.SetSecret)
+	RemoveSecret    = declare("remove-secret", Admin, Change, Handlers.RemoveSecret)
+	ListSecrets     = declare("secrets", Admin, OnLeader, Handlers.ListSecrets)
+	StoreSecretFile = declare("store-secret-file", Admin, OnVoter, Handlers.StoreSecretFile)
+	GetSecretFile   = declare("secret-file", Admin, OnVoter, Handlers.GetSecretFile)
 )
 
 // InputHandlers is implemented in provision.
 type InputHandlers interface {
 	Label(context.Context, Sender, LabelRequest) (Done, error)
+	SetSecret(context.Context, Sender, SecretRequest) (Done, error)
+	RemoveSecret(context.Context, Sender, SecretRef) (Done, error)
+	ListSecrets(context.Context, Sender, None) (SecretList, error)
+	StoreSecretFile(context.Context, Sender, SecretFile) (None, error)
+	GetSecretFile(context.Context, Sender, SecretDigest) (SecretFile, error)
 }
 
 // Operations that roll out bundles.

@@ -67,10 +67,15 @@ func (a *app) invite(lasts string, uses int, keyFile string, assign []string) er
 		doc.Key = key.Fingerprint()
 	}
 
-	inv, err := a.requestInvite(request)
+	created, err := a.requestInvite(request)
 	if err != nil {
 		return err
 	}
+	inv, err := invite.Parse(created.Invite)
+	if err != nil {
+		return err
+	}
+	doc.Secrets = filter(created.Secrets, func(name string) bool { return fleetstate.CheckSecretName(name) == nil })
 	inv.Trust = trust // Always overwrite it: a hacked voter must not add its own key.
 	doc.Invite = inv.Encode()
 	doc.ID = inv.ID()
@@ -78,6 +83,7 @@ func (a *app) invite(lasts string, uses int, keyFile string, assign []string) er
 	err = a.print(&doc, func(t *text) { t.line("PACE_JOIN=%s", doc.Invite) })
 	if !a.json {
 		a.explainInvite(doc, uses, lifetime)
+		a.explainGrants(request, doc.Secrets)
 	}
 	return err
 }
@@ -94,13 +100,9 @@ func (a *app) explainInvite(doc api.NewInvite, uses int, lifetime time.Duration)
 	fmt.Fprintln(a.Stderr, "On a new machine, set PACE_JOIN when you install, or run: sudo pacectl join INVITE")
 }
 
-func (a *app) requestInvite(request api.InviteRequest) (*invite.Invite, error) {
+func (a *app) requestInvite(request api.InviteRequest) (*api.NewInvite, error) {
 	if a.via == "" {
-		created, err := call(a, api.CreateInvite, request)
-		if err != nil {
-			return nil, err
-		}
-		return invite.Parse(created.Invite)
+		return call(a, api.CreateInvite, request)
 	}
 
 	// Print nothing that the other machine wrote as it is: it could show an invite with its own key.
@@ -117,7 +119,7 @@ func (a *app) requestInvite(request api.InviteRequest) (*invite.Invite, error) {
 	if err != nil {
 		return nil, remoteFailure(err, out.Bytes(), messages.String())
 	}
-	return invite.Parse(doc.Invite)
+	return doc, nil
 }
 
 // remoteFailure explains why pacectl invite --json failed over ssh. finish redacts any invite in the text.

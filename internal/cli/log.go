@@ -32,6 +32,8 @@ var logSentences = map[string]string{
 	"move":                  "{name} moved to {detail}",
 	"set":                   "{detail} was set",
 	"label":                 "The assigned labels of {name} are now: {detail}",
+	"set-secret":            "A secret was set: {detail}",
+	"remove-secret":         "The secret {detail} was removed",
 	"recover":               "{name} recovered the fleet",
 	"push":                  "{detail} was pushed",
 	"apply-failed":          "{name} failed: {detail}",

@@ -15,7 +15,7 @@ import (
 func (a *app) configurationCommands() []*cobra.Command {
 	return []*cobra.Command{
 		a.useCmd(), a.trustCmd(), a.pushCmd(), a.rolloutCmd(), a.historyCmd(), a.rollbackCmd(),
-		a.applyCmd(), a.setCmd(),
+		a.applyCmd(), a.secretCmd(), a.setCmd(),
 	}
 }
 

@@ -143,7 +143,12 @@ func (a *app) fleetToSignFor() (*fleet, error) {
 // nextSerial returns the serial for a new bundle. Over ssh, it is also above every serial that this desk has signed.
 // Otherwise a host could obtain a high serial for one bundle, and later replace the next bundle with it.
 func (a *app) nextSerial(f *fleet) (serial int64, err error) {
-	serial = bundle.NextSerial(time.Now(), cmp.Or(f.Rollout, &api.Rollout{}).Serial)
+	return a.serialAfter(f, cmp.Or(f.Rollout, &api.Rollout{}).Serial)
+}
+
+// serialAfter is nextSerial for any kind of document. last is the fleet's latest serial of that kind.
+func (a *app) serialAfter(f *fleet, last int64) (serial int64, err error) {
+	serial = bundle.NextSerial(time.Now(), last)
 	if a.via == "" {
 		return serial, nil
 	}

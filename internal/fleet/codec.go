@@ -20,14 +20,14 @@ func (m *Member) sharedFields() []any {
 
 func (p *Provision) fields() []any {
 	return []any{&p.Stage, &p.LastError, &p.ErrorKind, &p.Attempts, &p.Due, &p.LastSuccess, &p.FirstSeen,
-		&p.BootID, &p.ConfigDigest, &p.Exempt, &p.FoundBy, &p.Asked, &p.Outcomes, &p.Inputs.Labels}
+		&p.BootID, &p.ConfigDigest, &p.Exempt, &p.FoundBy, &p.Asked, &p.Outcomes, &p.Inputs.Labels, &p.Inputs.Secrets}
 }
 
 func (d *Deployment) fields() []any {
 	return []any{&d.Serial, &d.Proves, &d.Unhealthy, &d.Unable,
 		&d.Turn, &d.Tried.Serial, &d.Tried.Digest, &d.Tried.Size, &d.Group, &d.Canary, &d.Late,
 		(*int)(&d.State), &d.Error, &d.Rebooted, &d.Seconds, &d.Failures,
-		&d.Again, &d.Upgrade, &d.Held}
+		&d.Again, &d.Upgrade, &d.Held, &d.Secrets}
 }
 
 type encoder struct{ data []byte }

@@ -34,6 +34,8 @@ const (
 	KindSet          Kind = "set"
 	KindAnnounce     Kind = "announce"
 	KindLabel        Kind = "label"
+	KindSetSecret    Kind = "set-secret"
+	KindRemoveSecret Kind = "remove-secret"
 	KindProvision    Kind = "provision"
 	KindEstablished  Kind = "established"
 	KindSetRole      Kind = "set-role"
@@ -88,6 +90,8 @@ var kinds = map[Kind]struct {
 	KindInvite:       {toVoters, applyInvite},
 	KindRevokeInvite: {toVoters, applyRevokeInvite},
 	KindUseInvite:    {toVoters, applyUseInvite},
+	KindSetSecret:    {toVoters, applySetSecret},
+	KindRemoveSecret: {toVoters, applyRemoveSecret},
 	KindPush:         {toVoters, applyPush},
 	KindGrant:        {toVoters, applyGrant},
 	KindReport:       {toVoters, applyReport},
@@ -135,6 +139,7 @@ type Command struct {
 	Auto      bool               `json:"auto,omitempty"`
 	Promote   bool               `json:"seat,omitempty"` // promote the machine as soon as it joins
 	Invite    *Invite            `json:"invite,omitempty"`
+	Secret    *Secret            `json:"secret,omitempty"`
 	Role      Role               `json:"role,omitempty"`
 	Voluntary bool               `json:"own_wish,omitempty"`
 	Value     string             `json:"value,omitempty"`

@@ -60,6 +60,7 @@ type Deployment struct {
 	Again   bool   // another turn
 	Upgrade string // a version of pace-node, by a helper
 	Held    bool   // no turns
+	Secrets uint64 // the revision at which an operator last changed its secrets
 }
 
 func (d *Deployment) succeeded() bool { return d.State == TurnApplied && d.Unhealthy == "" }
@@ -131,7 +132,7 @@ func applyGrant(ch *change, c *Command) *refusal {
 func (r *Rollout) beginTurn(m *Member, turn Turn) {
 	old := m.Deployment
 	next := Deployment{
-		Serial: old.Serial, Proves: old.Proves, Unhealthy: old.Unhealthy, Upgrade: old.Upgrade,
+		Serial: old.Serial, Proves: old.Proves, Unhealthy: old.Unhealthy, Upgrade: old.Upgrade, Secrets: old.Secrets,
 		Turn: r.LastTurn, Group: m.Group(), Canary: turn.Canary, State: TurnRunning,
 	}
 

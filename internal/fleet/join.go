@@ -77,6 +77,7 @@ func applyApprove(ch *change, c *Command) *refusal {
 		return ch.idTaken(member.ID)
 	}
 
+	ch.noteSecrets(&member, nil)
 	ch.put(member)
 	ch.establish()
 	if member.Auto {

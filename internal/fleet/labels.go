@@ -19,14 +19,20 @@ const (
 
 // Inputs says when an operator last changed what a machine is configured from. Each field is a revision, or 0.
 type Inputs struct {
-	Labels uint64 `json:"labels,omitempty"`
+	Labels  uint64 `json:"labels,omitempty"`
+	Secrets uint64 `json:"secrets,omitempty"`
 }
 
 // NewerThan reports whether i has a change that other lacks.
-func (i Inputs) NewerThan(other Inputs) bool { return i.Labels > other.Labels }
+func (i Inputs) NewerThan(other Inputs) bool {
+	return i.Labels > other.Labels || i.Secrets > other.Secrets
+}
 
 // Inputs returns the latest changes for m. Provision.Inputs has those that provisioning has dealt with.
-func (m *Member) Inputs() Inputs { return Inputs{Labels: m.Relabeled} }
+func (m *Member) Inputs() Inputs { return Inputs{Labels: m.Relabeled, Secrets: m.Deployment.Secrets} }
+
+// AwaitsSecrets reports whether a change to m's secrets has not reached it yet. Only voters know.
+func (m *Member) AwaitsSecrets() bool { return m.Deployment.Secrets > m.Provision.Inputs.Secrets }
 
 // MergeLabels returns the labels that count for a machine. The result is read-only.
 func MergeLabels(claimed, assigned map[string]string) map[string]string {
@@ -56,8 +62,10 @@ func applyLabel(ch *change, c *Command, m *Member) *refusal {
 		return nil
 	}
 
+	secrets := ch.SecretsFor(m.ID, m.Assigned)
 	m.Assigned = assigned
 	m.Relabeled = ch.Revision()
+	ch.noteSecrets(m, secrets)
 	ch.applyAgain(m)
 	ch.establish()
 	ch.audit("label", m.ID, cmp.Or(strings.Join(LabelWords(assigned), " "), "none"))

@@ -21,7 +21,7 @@ const (
 // Errors of Restore, besides ErrFormatNewer.
 var (
 	ErrSnapshot     = errors.New("the snapshot is truncated, damaged or from a different build")
-	ErrSnapshotSize = errors.New("the snapshot is larger than 96 MiB")
+	ErrSnapshotSize = errors.New("the snapshot is larger than 112 MiB")
 )
 
 type snapshotJSON struct {
@@ -34,6 +34,7 @@ type snapshotJSON struct {
 // listLimits limits the JSON lists by name, before they are decoded. All other lists get otherListLimit.
 var listLimits = map[string]int{
 	"revoked": maxRevoked, "pre_approved": maxPreApproved, "audit": maxAudit, "invites": MaxInvites,
+	"secrets": MaxSecrets,
 }
 
 const otherListLimit = 128
@@ -130,6 +131,8 @@ func (v *View) decodeData(line []byte) error {
 		return errors.New("invalid format")
 	case slices.Contains(doc.Audit, nil):
 		return errors.New("invalid audit entry")
+	case !validSecrets(doc.Secrets):
+		return errors.New("invalid secrets")
 	case !slices.IsSortedFunc(doc.Revoked, compareRevocations):
 		return errors.New("the revoked keys are not sorted")
 	}

@@ -52,13 +52,13 @@ func largestMember() Member {
 		text(MaxPlatform), text(MaxVersion), math.MaxInt, endpoints(endpoint, endpoint), -1, digest, true, true, true,
 		Provision{
 			word, text(MaxLastError), word, math.MaxInt, -1, -2, -3, word, digest, true, word, true, outcomes,
-			Inputs{math.MaxUint64},
+			Inputs{math.MaxUint64, math.MaxUint64 - 1},
 		},
 		Deployment{
 			-1, text(maxGroup), text(maxDetail), text(MaxOutcomeError),
 			math.MaxUint64, Bundle{-2, digest, -3}, text(maxGroup), true, true,
 			TurnCutOff, text(MaxLastError), true, -4, math.MaxInt,
-			true, text(MaxVersion), true,
+			true, text(MaxVersion), true, math.MaxUint64,
 		},
 	}
 }
@@ -74,11 +74,13 @@ func TestLargestSnapshotFits(t *testing.T) {
 	escaped := func(n int) string { return strings.Repeat(`"`, n) }
 	size := func(v any) int { return len(encodeJSON(v)) + 1 }
 	name, m := escaped(wire.MaxID), largestMember()
+	selector := []string{escaped(maxSelectorBytes + 2*maxSelectorWords)}
 
 	shared := everythingElse + maxRevoked*size(revocation{key(1), math.MaxUint64})
 	voter := shared + MaxMembers*len(encodeMember(m)) +
 		maxPreApproved*size(PreApproval{name, key(1), true, escaped(MaxEndpoint), name, math.MinInt64, name}) +
 		MaxInvites*(2*maxAssignedBytes+size(m.Assigned)) +
+		MaxSecrets*size(Secret{name, selector, -1, name, name, 1 << 63}) +
 		maxAudit*size(AuditEntry{math.MaxUint64, math.MinInt64, name, name, name, escaped(maxDetail)})
 	m.Provision, m.Deployment = Provision{}, Deployment{}
 	learner := shared + MaxMembers*len(encodeMember(m))

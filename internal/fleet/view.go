@@ -36,6 +36,7 @@ type voterData struct {
 	PreApproved []PreApproval `json:"pre_approved,omitempty"`
 	Invites     []Invite      `json:"invites,omitempty"`
 	Rollout     *Rollout      `json:"rollout,omitempty"`
+	Secrets     []Secret      `json:"secrets,omitempty"` // sorted by name
 }
 
 type revocation struct {

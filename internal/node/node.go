@@ -112,7 +112,7 @@ func (n *Node) start(cfg Config) error {
 	b.LogStart(cfg.AdminSocket)
 
 	for _, run := range []func(context.Context){
-		b.Manager.Run, b.Finder.Run, b.Leader.Run, b.Rollout.Run, b.Provisioner.Run,
+		b.Manager.Run, b.Finder.Run, b.Leader.Run, b.Rollout.Run, b.Provisioner.Run, b.Provisioner.KeepSecrets,
 		b.Health.Run, b.Health.WatchDisk, b.KeepAnnouncing, n.forwardChanges,
 	} {
 		n.tasks.Go(func() { run(n.ctx) })
@@ -173,6 +173,7 @@ func (n *Node) openComponents(cfg Config, env membership.Env, listen net.Addr) (
 		return err
 	}
 	b.Leader = leader.New(b.Manager, b.Finder, b.Provisioner.Lead, b.Rollout.Lead)
+	b.Leader.BeforeDemotion = b.Provisioner.CollectSecrets
 	b.Health = health.New(b.Manager, b.Finder)
 
 	n.server = server.New(server.Config{Backend: b, Logger: b.Log, Metrics: b.Metrics})
@@ -198,14 +199,17 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 		Board: b.Board, Logger: b.Log,
 		Machine: func() bundle.Request {
 			current := filepath.Join(provisioned, "current")
-			return bundle.Request{Name: self.Name(), Labels: cfg.Settings.Labels, Provisioned: current}
+			return bundle.Request{
+				Name: self.Name(), Labels: cfg.Settings.Labels, Provisioned: current, Secrets: b.Agent.Secrets(),
+			}
 		},
 	})
 
 	b.Agent, err = agent.Open(agent.Config{
 		Node: self, Dir: provisioned, Always: cfg.Settings.Provision.Mode == config.ProvisionAlways,
-		Component: cfg.Settings.Provision.Component,
-		Name:      self.Name, Labels: cfg.Settings.Labels, Upgradable: b.Rollout.Able, Shutdown: n.shutDown,
+		Component:   cfg.Settings.Provision.Component,
+		SecretsFile: filepath.Join(dir, statedir.OwnSecretsFile), TrustedKeys: bundle.Locate(dir).Keys,
+		Name: self.Name, Labels: cfg.Settings.Labels, Upgradable: b.Rollout.Able, Shutdown: n.shutDown,
 		Metrics: b.Metrics, Logger: b.Log, Failpoint: cfg.Failpoint,
 	})
 	if err != nil {
@@ -215,7 +219,8 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 
 	b.Provisioner, err = provision.New(provision.Config{
 		Node: self, Options: cfg.Settings.Provision, Agent: b.Agent, Rollout: b.Rollout,
-		Board: b.Board, Metrics: b.Metrics, Logger: b.Log, Failpoint: cfg.Failpoint,
+		SecretsDir: filepath.Join(dir, statedir.SecretsDir),
+		Board:      b.Board, Metrics: b.Metrics, Logger: b.Log, Failpoint: cfg.Failpoint,
 	})
 	return err
 }
@@ -224,6 +229,9 @@ func (n *Node) forwardChanges(ctx context.Context) {
 	var last *fleet.View
 	for p := range n.backend.Watch(ctx) {
 		n.backend.Provisioner.Changed()
+		if last == nil || p.Fleet.FleetID() != last.FleetID() {
+			n.backend.Agent.DropFormerSecrets()
+		}
 		if p.Fleet != last {
 			last = p.Fleet
 			n.backend.Rollout.Changed()

@@ -57,13 +57,23 @@ func describeLabels(r api.LabelRequest, before, after fleet.Member) string {
 
 // outdated reports whether an operator has changed something since m was provisioned. The caller holds mu.
 func (l *leader) outdated(m *fleet.Member) bool {
-	return m.Inputs().NewerThan(l.queue.Record(m.ID).Inputs)
+	changes := m.Inputs()
+	if !l.UsesHelper() {
+		changes.Labels = 0
+	}
+	return changes.NewerThan(l.queue.Record(m.ID).Inputs)
 }
 
 // needs reports whether a machine with this status needs a run. The caller holds mu.
 func (l *leader) needs(id string, status wire.QueryAnswer) bool {
-	m, _ := l.node.View().Member(id)
-	status.Wants = status.Wants || l.outdated(&m)
+	if !l.UsesHelper() { // Only secrets are delivered, so the machine's configuration does not matter.
+		status.Wants = false
+		status.ConfigDigest = l.queue.Record(id).ConfigDigest
+	}
+
+	view := l.node.View()
+	m, _ := view.Member(id)
+	status.Wants = status.Wants || l.outdated(&m) || view.SecretsDiffer(&m, status.Secrets)
 	return l.queue.Needs(id, status)
 }
 

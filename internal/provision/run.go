@@ -52,6 +52,7 @@ func classify(err error) queue.Result {
 type run struct {
 	*Service
 	ctx    context.Context
+	view   *fleet.View            // when the run began
 	member fleet.Member           // with the record of earlier attempts
 	stage  atomic.Pointer[string] // operators' requests read it
 
@@ -71,7 +72,7 @@ func (s *Service) newRun(ctx context.Context, id string, record fleet.Provision)
 	member.Provision = record
 
 	lease := wire.Lease{FleetID: view.FleetID(), Epoch: view.Epoch()}
-	return &run{Service: s, ctx: ctx, member: member, lease: lease, reached: record.Inputs}
+	return &run{Service: s, ctx: ctx, view: view, member: member, lease: lease, reached: record.Inputs}
 }
 
 // enter starts a stage. Call leave once the stage has succeeded.
@@ -97,8 +98,16 @@ func (r *run) probe() (err error) {
 	return nil
 }
 
-// provision asks the helper about a probed machine, and acts on the answer.
+// provision delivers a probed machine's secrets. Then it asks the helper, if there is one, and acts on the answer.
 func (r *run) provision() (queue.Result, error) {
+	if err := r.deliverSecrets(); err != nil {
+		return queue.Result{}, err
+	}
+	if !r.UsesHelper() {
+		r.enter(queue.StageConfirm)
+		return queue.Result{Outcome: queue.Provisioned, Digest: r.member.Provision.ConfigDigest}, nil
+	}
+
 	if err := r.collect(); err != nil {
 		return queue.Result{}, err
 	}

@@ -57,18 +57,20 @@ type Rollout interface {
 	Upgrade(ctx context.Context, id, version string) (requested bool, err error)
 	Reapply(ctx context.Context, m fleet.Member, upgrade string) error
 	Output(ctx context.Context, id string) string
+	Trusted(ctx context.Context, signer string) bool
 }
 
 // Config configures a Service. No field may be nil.
 type Config struct {
-	Node      Node
-	Options   config.ProvisionConfig
-	Agent     Agent
-	Rollout   Rollout
-	Board     *conditions.Board
-	Metrics   *metrics.Registry
-	Logger    *slog.Logger
-	Failpoint func(string) // called at each failpoint, for crash tests
+	Node       Node
+	Options    config.ProvisionConfig
+	SecretsDir string // where a voter keeps the values; created on first use
+	Agent      Agent
+	Rollout    Rollout
+	Board      *conditions.Board
+	Metrics    *metrics.Registry
+	Logger     *slog.Logger
+	Failpoint  func(string) // called at each failpoint, for crash tests
 }
 
 // Service is one node's part in provisioning others. It is safe for concurrent use.
@@ -79,6 +81,9 @@ type Service struct {
 	helper  helper
 	problem atomic.Pointer[error]  // the latest result of helper.check
 	leader  atomic.Pointer[leader] // nil unless this node leads
+
+	vault      *vault
+	wakeCopier limit.Signal
 
 	healthMu   sync.Mutex
 	withHelper map[string]bool // ids of the members that announced a helper
@@ -97,7 +102,13 @@ func New(cfg Config) (*Service, error) {
 	if err != nil {
 		return nil, err
 	}
+	values, err := openVault(cfg.SecretsDir)
+	if err != nil {
+		return nil, err
+	}
 	s := &Service{
+		vault:      values,
+		wakeCopier: make(limit.Signal, 1),
 		cfg:        cfg,
 		node:       cfg.Node,
 		log:        limit.NewLog(cfg.Logger),
@@ -125,15 +136,26 @@ func (s *Service) HasHelper() bool { return s.helperProblem() == nil }
 // UsesHelper reports whether this node was given a helper or a default answer, even a broken one.
 func (s *Service) UsesHelper() bool { return !errors.Is(s.helperProblem(), errNoHelper) }
 
+// idleReason returns why the queue has nothing to deliver, or nil. Secrets need no helper, but wait for a broken one.
+func (s *Service) idleReason() error {
+	if !s.UsesHelper() && len(s.node.View().Secrets()) > 0 {
+		return nil
+	}
+	return s.helperProblem()
+}
+
 // paused reports whether no run may start.
 func (s *Service) paused() bool {
-	return !s.HasHelper() || s.node.View().Bool(fleet.SettingProvisionPaused)
+	return s.idleReason() != nil || s.node.View().Bool(fleet.SettingProvisionPaused)
 }
 
 // Changed says that the fleet's state has changed. It never blocks.
 func (s *Service) Changed() {
 	if l := s.leader.Load(); l != nil {
 		l.followState()
+	}
+	if len(s.node.View().Secrets()) > 0 || !s.vault.empty() {
+		s.wakeCopier.Send()
 	}
 	s.updateHealth()
 }

@@ -52,7 +52,7 @@ type Config struct {
 	Dir     string // where bundle files are kept; created on first use
 	Home    bundle.Home
 	Runner  bundle.Options
-	Machine func() bundle.Request // returns this machine's Name, Labels and Provisioned
+	Machine func() bundle.Request // returns this machine's Name, Labels, Provisioned and Secrets
 	Board   *conditions.Board
 	Logger  *slog.Logger
 }

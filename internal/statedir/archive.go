@@ -99,6 +99,12 @@ func Reset(path string, opt Options) (string, error) {
 
 // replaceIdentity archives the current identity, and installs the named entries of stagingDir.
 func (d *Dir) replaceIdentity(install ...string) (string, error) {
+	// Archives are kept for ever, and nobody would look for a password there.
+	err := errors.Join(os.RemoveAll(d.file(SecretsDir)), os.RemoveAll(d.file(OwnSecretsFile)), SweepTemp(d.path))
+	if err != nil {
+		return "", err
+	}
+
 	entries, err := os.ReadDir(d.path)
 	if err != nil {
 		return "", err

@@ -30,6 +30,8 @@ const (
 	FollowDir       = "follow"         // a learner's copy of the state
 	ProvisionedDir  = "provisioned"    // the helper's answer for this machine
 	RolloutDir      = "rollout"        // bundle files, by digest
+	SecretsDir      = "secrets"        // a voter's signed secrets, by digest; never archived
+	OwnSecretsFile  = "own-secrets"    // the signed secrets that were delivered to this machine; never archived
 	RecoveredDir    = "recovered"      // a voter's store that a recovery has built but not installed yet
 	EnvFile         = "pace-node.env"  // the installer's settings on macOS
 	InviteFile      = "invite"         // kept until this machine has joined

@@ -4,11 +4,11 @@ package wire
 const (
 	MaxID           = 64 // of a fleet, a machine or a step
 	MaxEndpoint     = 1024
-	MaxMembers      = 10       // ids in a summary
-	MaxSnapshot     = 64 << 20 // a learner's copy of the state
-	MaxState        = 96 << 20 // a voter's copy of the state
-	MaxAnswer       = 1 << 20  // one answer or push
-	MaxStatusAnswer = 8 << 20  // replaces MaxAnswer for MemberOp, which can list every machine
+	MaxMembers      = 10        // ids in a summary
+	MaxSnapshot     = 64 << 20  // a learner's copy of the state
+	MaxState        = 112 << 20 // a voter's copy of the state
+	MaxAnswer       = 1 << 20   // one answer or push
+	MaxStatusAnswer = 8 << 20   // replaces MaxAnswer for MemberOp, which can list every machine
 
 	// SnapshotChunkSize and MaxCommand leave room for the other fields of a push.
 	SnapshotChunkSize = MaxAnswer - 128

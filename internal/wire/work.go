@@ -4,6 +4,7 @@ import "encoding/json"
 
 // Names of the steps of Work.
 const (
+	StepSecrets   = "secrets"
 	StepInventory = "inventory"
 	StepCSR       = "csr"
 	StepConfigure = "configure"
@@ -23,6 +24,8 @@ type QueryAnswer struct {
 	ConfigDigest string `json:"config_digest,omitempty"` // empty without a usable configuration
 	Busy         bool   `json:"busy,omitempty"`          // it is writing a configuration
 	Token        string `json:"token,omitempty"`         // for the lease; not in Announce
+
+	Secrets map[string]int64 `json:"secrets,omitempty"` // the serial of each secret that it holds, by name
 }
 
 // Lease allows the leader to work on one machine. The machine chooses the token, and replaces it at each start and
@@ -89,6 +92,12 @@ type ConfigureBody struct {
 // ConfigureAnswer is the answer of the step configure.
 type ConfigureAnswer struct {
 	Digest string `json:"digest"` // 64 hex digits
+}
+
+// SecretsBody is the body of the step secrets. The machine keeps any secret that is in neither list.
+type SecretsBody struct {
+	Store  []string `json:"store,omitempty"`  // signed files
+	Delete []string `json:"delete,omitempty"` // names
 }
 
 // ShutdownBody is the body of the step shutdown.

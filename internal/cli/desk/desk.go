@@ -21,7 +21,7 @@ type Desk struct {
 
 // Fleet is what the desk knows about one fleet.
 type Fleet struct {
-	Serial int64 `json:"serial,omitempty"` // of the last bundle that this desk signed
+	Serial int64 `json:"serial,omitempty"` // of the last bundle or secret that this desk signed
 }
 
 func file() (string, error) {

@@ -122,6 +122,9 @@ func (t *Term) changeMember(ctx context.Context, verb fleet.MembershipVerb, r su
 	case r.ID == t.manager.ID && losesVote:
 		return "", t.stepDown(ctx)
 	case decision.Commit:
+		if losesVote {
+			t.prepareDemotion(ctx)
+		}
 		if _, err := t.manager.Propose(ctx, decision.Command); err != nil {
 			return "", err
 		}
@@ -135,6 +138,16 @@ func (t *Term) changeMember(ctx context.Context, verb fleet.MembershipVerb, r su
 		text = place.NameOf(r.ID) + " has left. Its key is not revoked."
 	}
 	return text, t.awaitRemoval(ctx, r.ID)
+}
+
+// prepareDemotion only logs a failure, because a dead or hostile voter must not be able to stay.
+func (t *Term) prepareDemotion(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, membership.CallTimeout)
+	defer cancel()
+
+	if err := t.beforeDemotion(ctx); err != nil {
+		t.manager.Log.Warn("The leader lacks a secret: " + err.Error())
+	}
 }
 
 // awaitRemoval waits until this leader or the next has taken a voter out of raft, and then out of the fleet.

@@ -32,7 +32,8 @@ func (s *Service) CreateInvite(ctx context.Context, from api.Sender, r api.Invit
 	record := fleet.Invite{Hash: fleet.InviteHash(inv.Secret[:]), Expires: now + r.Seconds, Uses: r.Uses}
 	record.Labels = r.Labels
 	_, err := s.manager.Propose(ctx, fleet.CreateInvite(record, from.Key.String(), now))
-	return api.NewInvite{V: api.DocumentVersion, ID: record.ID(), Invite: inv.Encode()}, err
+	granted := s.manager.View().SecretsFor("", r.Labels)
+	return api.NewInvite{V: api.DocumentVersion, ID: record.ID(), Invite: inv.Encode(), Secrets: granted}, err
 }
 
 // inviteVoters lists the leader, then the other voters. The leader is listed at several addresses if it has them,

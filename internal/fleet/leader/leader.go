@@ -31,6 +31,9 @@ type Finder interface {
 
 // Service creates a Term whenever this machine leads. It is safe for concurrent use.
 type Service struct {
+	// BeforeDemotion copies what only the other voters hold. Set it before Run.
+	BeforeDemotion func(context.Context) error
+
 	manager *membership.Manager
 	finder  Finder
 	duties  []func(term context.Context)
@@ -46,7 +49,8 @@ type Term struct {
 	ctx     context.Context // ends with the term
 	raft    *consensus.Consensus
 
-	fleetSecret string
+	fleetSecret    string
+	beforeDemotion func(context.Context) error
 
 	mu        sync.Mutex
 	announced map[string]limit.Bucket // by member id
@@ -66,12 +70,13 @@ func (s *Service) lead(ctx context.Context, p *membership.Place) {
 	}
 
 	term := &Term{
-		manager:     s.manager,
-		finder:      s.finder,
-		ctx:         ctx,
-		raft:        p.Replica.Raft,
-		fleetSecret: s.manager.Dir.Record().FleetSecret,
-		announced:   map[string]limit.Bucket{},
+		manager:        s.manager,
+		finder:         s.finder,
+		ctx:            ctx,
+		raft:           p.Replica.Raft,
+		fleetSecret:    s.manager.Dir.Record().FleetSecret,
+		beforeDemotion: s.BeforeDemotion,
+		announced:      map[string]limit.Bucket{},
 	}
 	term.Joins = newJoins(term)
 

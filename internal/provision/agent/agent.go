@@ -22,6 +22,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/limit"
+	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/wire"
 )
 
@@ -40,17 +41,19 @@ type Node interface {
 
 // Config configures an Agent. Only Always and Labels are optional.
 type Config struct {
-	Node       Node
-	Dir        string // created if it is missing
-	Always     bool   // ask for a configuration at every start
-	Component  string // named in the startup event
-	Name       func() string
-	Labels     map[string]string
-	Upgradable func() bool      // reports whether this machine accepts bundles
-	Shutdown   func(msg string) // stops the node once the answer is sent; must not block
-	Metrics    *metrics.Registry
-	Logger     *slog.Logger
-	Failpoint  func(string) // called at each failpoint, for crash tests
+	Node        Node
+	Dir         string // created if it is missing
+	SecretsFile string
+	TrustedKeys func() ([]bundle.Key, error)
+	Always      bool   // ask for a configuration at every start
+	Component   string // named in the startup event
+	Name        func() string
+	Labels      map[string]string
+	Upgradable  func() bool      // reports whether this machine accepts bundles
+	Shutdown    func(msg string) // stops the node once the answer is sent; must not block
+	Metrics     *metrics.Registry
+	Logger      *slog.Logger
+	Failpoint   func(string) // called at each failpoint, for crash tests
 }
 
 // Agent configures this machine. It is safe for concurrent use.
@@ -72,7 +75,8 @@ type Agent struct {
 	damage     error    // why there is none
 	configured bool     // since this start
 	writing    bool
-	token      string // see wire.Lease
+	token      string      // see wire.Lease
+	secrets    heldSecrets // changed only under disk too
 }
 
 // Open reads the folder, and completes a change that a crash interrupted.
@@ -92,6 +96,7 @@ func Open(cfg Config) (*Agent, error) {
 		return nil, fmt.Errorf("cannot use the folder %s: %w; fix its permissions, or move it away", cfg.Dir, err)
 	}
 
+	a.loadSecrets()
 	a.current, a.damage = a.store.verify(currentDir)
 	if a.damage != nil && !errors.Is(a.damage, fs.ErrNotExist) {
 		a.warnDamaged(a.damage)
@@ -110,11 +115,12 @@ func (a *Agent) Close() {
 func (a *Agent) Status() wire.QueryAnswer {
 	refusal := a.node.RefusesWork()
 	fleetID := a.node.View().FleetID()
+	secrets := a.secretsOf(fleetID).serials()
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	status := wire.QueryAnswer{
-		Component: a.cfg.Component, BootID: a.bootID, ConfigDigest: a.current.Digest, Busy: a.writing,
+		Component: a.cfg.Component, BootID: a.bootID, ConfigDigest: a.current.Digest, Busy: a.writing, Secrets: secrets,
 	}
 	if refusal != "" {
 		status.Exempt = true
@@ -238,6 +244,8 @@ func (a *Agent) verifyLease(from identity.PublicKey, lease wire.Lease) string {
 
 func (a *Agent) run(ctx context.Context, request wire.WorkRequest) (any, error) {
 	switch request.Step {
+	case wire.StepSecrets:
+		return struct{}{}, a.updateSecrets(request)
 	case wire.StepInventory:
 		return a.inventory(), nil
 	case wire.StepCSR:

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"reflect"
 	"runtime"
 	"strings"
 	"sync"
@@ -215,7 +216,8 @@ func TestWorkNeedsAValidLease(t *testing.T) {
 			change()
 			before := m.Status()
 			answer, err := m.Work(t.Context(), keyOf(from), w)
-			if answer.OK != (name == "control") || !answer.OK && (m.shutDown || m.Status() != before) {
+			if answer.OK != (name == "control") || !answer.OK && (m.shutDown ||
+				!reflect.DeepEqual(m.Status(), before)) {
 				t.Errorf("%s, %s: %+v, %v", name, step, answer, err)
 			}
 		}

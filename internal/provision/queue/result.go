@@ -23,6 +23,7 @@ var backoff = limit.Backoff{First: 5 * time.Second, Max: 10 * time.Minute, Jitte
 // The stages of a run. Those that send work to the machine have the name of their wire step.
 const (
 	StageProbe     = "probe"
+	StageSecrets   = "secrets"
 	StageInventory = "inventory"
 	StageCSR       = "csr"
 	StageHelper    = "helper"
@@ -32,7 +33,9 @@ const (
 )
 
 // Stages lists the stages in order.
-var Stages = []string{StageProbe, StageInventory, StageCSR, StageHelper, StageShutdown, StageConfigure, StageConfirm}
+var Stages = []string{
+	StageProbe, StageSecrets, StageInventory, StageCSR, StageHelper, StageShutdown, StageConfigure, StageConfirm,
+}
 
 // Outcome is how a run ended.
 type Outcome string

@@ -44,6 +44,8 @@ type state struct {
 	Newest map[string]Header `json:"newest"` // the newest accepted bundle of each key, by fingerprint
 	Good   *unpacked         `json:"good"`   // the last bundle that succeeded
 
+	Secrets secretSerials `json:"secrets,omitempty"`
+
 	// The rest is about the unfinished run.
 	Trying          *unpacked     `json:"trying"`
 	Soak            time.Duration `json:"soak"`
@@ -271,6 +273,11 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 		return errors.Join(err, os.RemoveAll(a.path(run, "")))
 	}
 
+	serials, err := a.receiveSecrets(run, j, old.Secrets)
+	if err != nil {
+		return errors.Join(err, os.RemoveAll(a.path(run, "")))
+	}
+
 	// This apply may find nothing left to do, so it would not ask again for the reboot that is still due.
 	if old.Trying != nil {
 		if err := a.requestReboot(run); err != nil {
@@ -280,6 +287,7 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 
 	a.removeOldLogs(old.Status, j.Fleet)
 	s := a.newRun(old, run, header, j.Request)
+	s.Secrets = serials
 	if err := a.save(s); err != nil {
 		return err
 	}

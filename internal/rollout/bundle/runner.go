@@ -71,6 +71,8 @@ type Request struct {
 	Labels      map[string]string `json:"labels"`  // $PACE_LABEL_name
 	Provisioned string            `json:"-"`       // a folder that may be missing; $PACE_PROVISIONED is a copy of it
 	Upgrade     string            `json:"upgrade"` // $PACE_UPGRADE, which is empty unless this is a version
+	// Secrets are signed files. Once they are verified, their values appear in $PACE_PROVISIONED/secrets.
+	Secrets []string `json:"secrets,omitempty"`
 	// Attempt is an optional id. If the last run had the same id, Start does nothing and Finish returns that
 	// run's result. Otherwise a bundle that restarts the node would run again and again.
 	Attempt string `json:"attempt"`

@@ -147,6 +147,10 @@ func stateBeforeTurn(m *fleet.Member, facts Facts) (State, string) {
 	switch {
 	case m.Deployment.Unable != "":
 		return Held, m.Deployment.Unable
+	case m.AwaitsSecrets() && helperFails:
+		return Blocked, "apply waits for its secrets: " + m.Provision.LastError
+	case m.AwaitsSecrets():
+		return Outdated, "apply waits for its secrets"
 	case facts.awaitsHelper(m) && helperFails:
 		return Blocked, "apply waits for the helper: " + m.Provision.LastError
 	case facts.awaitsHelper(m):
@@ -166,6 +170,7 @@ type Awaited string
 
 // What a machine may wait for, in order.
 const (
+	AwaitsSecrets Awaited = "secrets"
 	AwaitsHelper  Awaited = "helper"
 	AwaitsApply   Awaited = "apply"
 	AwaitsNothing Awaited = ""
@@ -174,6 +179,8 @@ const (
 // Awaits returns what m waits for. Unlike its State, that is not hidden by an earlier failure. r may be nil.
 func Awaits(r *fleet.Rollout, m *fleet.Member, facts Facts) Awaited {
 	switch {
+	case m.AwaitsSecrets():
+		return AwaitsSecrets
 	case facts.awaitsHelper(m):
 		return AwaitsHelper
 	case r != nil && r.Newest.RunsOn(m) && m.Deployment.Again:

@@ -255,9 +255,13 @@ func willRetry(m *fleet.Member) bool {
 	return deployment.State.Failed() && passing && triesLeft && !deployment.Rebooted
 }
 
-// awaitsHelper reports whether m lacks the helper's answer, which apply may read.
+// awaitsHelper reports whether m lacks its secrets or the helper's answer, which apply may read.
 // With an upgrade, the helper waits for apply instead.
 func (f Facts) awaitsHelper(m *fleet.Member) bool {
+	if m.AwaitsSecrets() {
+		return true
+	}
+
 	provision := &m.Provision
 	unanswered := provision.ConfigDigest == "" || provision.LastError != "" || m.Relabeled > provision.Inputs.Labels
 	return f.Helper && m.Deployment.Upgrade == "" && (provision.Asked || (unanswered && !provision.Exempt))

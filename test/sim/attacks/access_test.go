@@ -16,7 +16,7 @@ const (
 	learnerMay = `node fleet overview conditions audit promotion roster invites stale witness withdraw`
 	voterMay   = `output own-output joins approve reject clear-joins start-auto-approve stop-auto-approve
 		create-invite use-invite revoke-invite admit-learner promote demote remove hand-over set
-		label
+		label set-secret remove-secret secrets store-secret-file secret-file
 		queue queue-entry try-helper reapply push pause resume hold release
 		signature files rollback`
 )

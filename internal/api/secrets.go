@@ -1,0 +1,42 @@
+package api
+
+// SecretRequest sets a secret.
+type SecretRequest struct {
+	Signed string   `json:"signed"`       // the signed file, which has the name and the value
+	To     []string `json:"to,omitempty"` // machine ids and assigned labels; if empty, they stay as they are
+}
+
+// SecretRef names a secret.
+type SecretRef struct {
+	Name string `json:"name"`
+}
+
+// SecretDigest names the signed file of a secret.
+type SecretDigest struct {
+	Digest string `json:"digest"`
+}
+
+// SecretFile is the signed file of a secret, on its way between voters.
+type SecretFile struct {
+	Signed string `json:"signed"`
+}
+
+// SecretList is what pacectl secret list prints. It has no values.
+type SecretList struct {
+	V       int            `json:"v"`
+	Secrets []SecretStatus `json:"secrets"` // sorted by name
+	// Serial is the highest so far, including those of removed secrets.
+	Serial int64 `json:"serial"`
+}
+
+// SecretStatus describes a secret without its value.
+type SecretStatus struct {
+	Name      string   `json:"name"`
+	To        []string `json:"to"`        // machine ids and assigned labels
+	Serial    int64    `json:"serial"`    // about when it was signed, in Unix seconds
+	Signer    string   `json:"signer"`    // the key's fingerprint
+	Machines  int      `json:"machines"`  // how many it selects
+	Delivered int      `json:"delivered"` // how many of them have got it
+	// Missing means that the leader does not have the value. If that lasts, set the secret again.
+	Missing bool `json:"missing,omitempty"`
+}

@@ -1,0 +1,233 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	fleetstate "pace-node/internal/fleet"
+	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/rollout/plan"
+)
+
+// secretOptions are the flags of secret set.
+type secretOptions struct {
+	to      []string
+	keyFile string
+}
+
+const secretHint = "For example: pacectl secret set db-password --to=role=db <password.txt"
+
+func (a *app) secretCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "secret",
+		Short: "Give passwords and keys to some machines",
+		Args:  unknownCommand,
+		RunE:  func(*cobra.Command, []string) error { return a.listSecrets() },
+	}
+	cmd.AddCommand(a.setSecretCmd(), &cobra.Command{
+		Use: "list", Short: "List the secrets, without their values", Args: takes(0, 0), RunE: cmd.RunE,
+	}, &cobra.Command{
+		Use: "remove NAME", Short: "Delete a secret from the fleet and its machines", Args: takes(1, 1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			return a.done(call(a, api.RemoveSecret, api.SecretRef{Name: args[0]}))
+		},
+	})
+	return cmd
+}
+
+func (a *app) setSecretCmd() *cobra.Command {
+	var options secretOptions
+	cmd := &cobra.Command{
+		Use:   "set NAME",
+		Short: "Sign a value from standard input, and deliver it",
+		Long: "Sign a value from standard input, and deliver it. apply finds it in $PACE_PROVISIONED/secrets/NAME.\n" +
+			"Only assigned labels and whole machine ids select machines, because a machine can claim anything else.\n" +
+			"Ids add up. Labels narrow each other down, and two values of one label mean either.\n" +
+			"Without --to, an existing secret keeps its machines.",
+		Example:     "  pacectl secret set db-password --to=role=db <password.txt",
+		Annotations: handlesVia,
+		RunE:        func(_ *cobra.Command, args []string) error { return a.setSecret(args[0], options) },
+	}
+	cmd.Args = func(_ *cobra.Command, args []string) error {
+		if len(args) > 1 { // The usual error would repeat the argument, which may be the value.
+			return usageError(secretHint, "give only the name as an argument, and the value on standard input")
+		}
+		return takes(1, 1)(cmd, args)
+	}
+
+	flags := cmd.Flags()
+	flags.StringArrayVar(&options.to, "to", nil, "deliver it to `LABEL=VALUE`, or to a machine's id; may be repeated")
+	flags.StringVar(&options.keyFile, "key", "", "sign with the ssh key in `FILE` (default: your usual key)")
+	return cmd
+}
+
+func (a *app) setSecret(name string, options secretOptions) error {
+	if err := fleetstate.CheckSecretName(name); err != nil {
+		return usageError(secretHint, "%v", err)
+	}
+	value, err := a.readSecretValue()
+	if err != nil {
+		return err
+	}
+	key, err := loadSigningKey(options.keyFile)
+	if err != nil {
+		return err
+	}
+
+	f, err := a.fleetToSignFor()
+	if err != nil {
+		return err
+	}
+	if err := f.checkRecipients(options.to); err != nil {
+		return err
+	}
+	known, err := fetch(a, api.ListSecrets)
+	if err != nil {
+		return err
+	}
+	serial, err := a.serialAfter(f, known.Serial)
+	if err != nil {
+		return err
+	}
+
+	signed, err := bundle.SignSecret(f.FleetID, name, serial, value, key)
+	if err != nil {
+		return err
+	}
+	done, err := call(a, api.SetSecret, api.SecretRequest{Signed: signed, To: options.to})
+	if err != nil {
+		return err
+	}
+
+	secret := fleetstate.Secret{Name: name, To: options.to}
+	for _, old := range known.Secrets {
+		if old.Name == name && len(secret.To) == 0 {
+			secret.To = old.To
+		}
+	}
+	return a.reportDelivery(secret, done.Revision)
+}
+
+// readSecretValue returns standard input exactly as it is.
+func (a *app) readSecretValue() ([]byte, error) {
+	if a.Terminal.Interactive {
+		return nil, usageError(secretHint, "give the value on standard input, from a file or a pipe")
+	}
+
+	value, err := io.ReadAll(io.LimitReader(a.Stdin, bundle.MaxSecret+1))
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("cannot read the value from standard input: %w", err)
+	case len(value) == 0: // The command before the pipe has probably failed.
+		return nil, usageError(secretHint, "nothing was set, because standard input is empty")
+	case len(value) > bundle.MaxSecret:
+		return nil, usageError("Encrypt the file, put it into the bundle, and make its key the secret.",
+			"nothing was set, because the value is larger than %d KiB", bundle.MaxSecret>>10)
+	}
+	return value, nil
+}
+
+// checkRecipients refuses all words that a machine could make true by itself.
+func (f *fleet) checkRecipients(words []string) error {
+	for _, word := range words {
+		switch {
+		case strings.Contains(word, "="):
+			if _, err := parseLabels([]string{word}); err != nil {
+				return err
+			}
+			continue
+		case word == "" || isTrait(word):
+			return usageError(secretHint, "only assigned labels and machine ids can select a secret, not %q", word)
+		}
+
+		m, err := f.find(word)
+		if err != nil {
+			return err
+		}
+		if m.ID != word {
+			return usageError("Assign it a label, or check the machine and use --to="+api.Word(m.ID),
+				"nothing was set, because any machine can call itself %s", word)
+		}
+	}
+	return nil
+}
+
+// reportDelivery waits for the machines that are online, and says which have the secret. It fails if one refuses.
+func (a *app) reportDelivery(secret fleetstate.Secret, revision uint64) error {
+	selected := func(m member) bool { return secret.Selects(m.ID, m.Assigned) }
+	lacks := func(m member) bool { return selected(m) && m.Awaits == plan.AwaitsSecrets }
+	f, err := a.awaitMachines(revision, lacks)
+	if err != nil {
+		return err
+	}
+
+	lacking := filter(f.Members, lacks)
+	delivered := len(filter(f.Members, selected)) - len(lacking)
+	lines := []string{
+		"Delivered to " + count(delivered, "machine") + ". apply finds it in $PACE_PROVISIONED/secrets/" + secret.Name,
+	}
+	if delivered+len(lacking) == 0 {
+		lines = []string{"The secret is set, but selects no machine yet. To assign labels, run: pacectl label --help"}
+	}
+
+	online := filter(lacking, func(m member) bool { return m.Status == api.Online })
+	for _, m := range online[:min(len(online), maxFailures)] {
+		lines = append(lines, "Not on "+f.name(m)+". "+f.outcome(m))
+	}
+	if len(online) > maxFailures {
+		lines = append(lines, fmt.Sprintf("Not on %d more. To see why, run: pacectl queue", len(online)-maxFailures))
+	}
+	if offline := filter(lacking, func(m member) bool { return m.Status != api.Online }); len(offline) > 0 {
+		lines = append(lines, "Offline, and will follow: "+list(each(offline, f.name)))
+	}
+	claimants := filter(f.Members, func(m member) bool { return !selected(m) && secret.Selects(m.ID, m.Labels) })
+	if len(claimants) > 0 {
+		lines = append(lines, "Left out, because the label is claimed and not assigned: "+list(each(claimants, f.name)))
+	}
+
+	err = a.print(&api.Done{Text: strings.Join(lines, "\n"), Revision: revision}, func(t *text) {
+		for _, line := range lines {
+			t.line("%s", line)
+		}
+	})
+	if len(online) > 0 && !f.pausedByOperator() {
+		return exitStatus(config.ExitFailed)
+	}
+	return err
+}
+
+func (a *app) listSecrets() error {
+	doc, err := fetch(a, api.ListSecrets)
+	if err != nil {
+		return err
+	}
+
+	return a.print(doc, func(t *text) {
+		if len(doc.Secrets) == 0 {
+			t.line("%s", a.hint("There are no secrets. To add one, run: pacectl secret set --help"))
+			return
+		}
+		t.table(each(doc.Secrets, func(s api.SecretStatus) []styled {
+			return []styled{bold(s.Name), plain(strings.Join(s.To, " ")),
+				plain(fmt.Sprint(s.Delivered, " of ", s.Machines)), dim(since(s.Serial)), plain(s.Signer)}
+		}), 3, "NAME", "TO", "DELIVERED", "SET", "SIGNER")
+
+		for _, s := range filter(doc.Secrets, func(s api.SecretStatus) bool { return s.Missing }) {
+			t.line("%s Start all voters, or set it again.", red("The leader lacks the value of "+s.Name+"."))
+		}
+	})
+}
+
+// explainGrants says which secrets the labels of an invite give to anybody who has that invite.
+func (a *app) explainGrants(request api.InviteRequest, secrets []string) {
+	if len(request.Labels) > 0 {
+		fmt.Fprintf(a.Stderr, "It assigns %s. Secrets that this grants now: %s.\n",
+			strings.Join(fleetstate.LabelWords(request.Labels), " "), cmp.Or(strings.Join(secrets, ", "), "none"))
+	}
+}

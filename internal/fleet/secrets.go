@@ -1,0 +1,238 @@
+package fleet
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+const (
+	// MaxSecrets is how many secrets are kept. Removed ones stay until their place is needed.
+	MaxSecrets = 256
+
+	// Limits of one secret's selector.
+	maxSelectorWords = 32
+	maxSelectorBytes = 1024
+
+	hintSecrets = "To list the secrets, run: pacectl secret list"
+)
+
+// Secret says which machines get a signed value. The value itself stays out of the state. Only voters hold secrets.
+type Secret struct {
+	Name string `json:"name"`
+	// To has machine ids and assigned labels, as KEY=VALUE. Ids add up. Labels narrow each other down, and two values
+	// of one key mean either.
+	To     []string `json:"to,omitempty"`
+	Serial int64    `json:"serial"`           // from the signed file
+	Signer string   `json:"signer,omitempty"` // the key's fingerprint
+	// Digest is the SHA-256 of the signed file, in hex. That file has a random salt, so this helps nobody to guess.
+	Digest   string `json:"digest,omitempty"`
+	Revision uint64 `json:"revision,omitempty"` // of its last change
+}
+
+// Removed reports whether an operator has removed the secret. The entry stays, because a machine deletes only the
+// secrets that its fleet knows. So a recovery that loses an entry deletes nothing.
+func (s *Secret) Removed() bool { return s.Digest == "" }
+
+// Selects reports whether a machine gets the secret. What a machine claims about itself never counts.
+func (s *Secret) Selects(id string, assigned map[string]string) bool {
+	hasLabels := false
+	hasAll := true
+	for _, word := range s.To {
+		key, _, isLabel := strings.Cut(word, "=")
+		if isLabel {
+			hasLabels = true
+			hasAll = hasAll && assigned[key] != "" && slices.Contains(s.To, key+"="+assigned[key])
+		} else if word == id {
+			return true
+		}
+	}
+	return hasLabels && hasAll
+}
+
+var (
+	secretName    = regexp.MustCompile(`^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$`)
+	windowsDevice = regexp.MustCompile(`^(con|prn|aux|nul|com\d|lpt\d)(\.|$)`)
+)
+
+// CheckSecretName accepts only names that mean one plain file on every system.
+// The error never repeats the name, which may be a value that was typed in the wrong place.
+func CheckSecretName(name string) error {
+	if r := checkSecretName(name); r != nil {
+		return fmt.Errorf("%s. %s", r.text, r.hint)
+	}
+	return nil
+}
+
+func checkSecretName(name string) *refusal {
+	switch {
+	case !secretName.MatchString(name):
+		return refuse("Use up to 64 lower-case letters and digits, with dots, underscores or hyphens between them.",
+			"the secret's name is not valid")
+	case windowsDevice.MatchString(name):
+		return refuse("Choose another name.", "the secret's name means a device on Windows")
+	}
+	return nil
+}
+
+func (s *Secret) check() *refusal {
+	if len(s.To) > maxSelectorWords || len(strings.Join(s.To, "")) > maxSelectorBytes {
+		return refuse("Assign a label to the machines, and select that.",
+			"a secret's selector has at most %d parts and %d bytes", maxSelectorWords, maxSelectorBytes)
+	}
+
+	r := cmp.Or(checkSecretName(s.Name), checkText("signing key", s.Signer, maxDigest))
+	for _, word := range s.To {
+		if key, value, isLabel := strings.Cut(word, "="); isLabel {
+			r = cmp.Or(r, checkAssigned(map[string]string{key: value}))
+		} else {
+			r = cmp.Or(r, checkID(word))
+		}
+	}
+
+	// The digest becomes a file's name.
+	if !s.Removed() && (len(s.Digest) != maxDigest || strings.Trim(s.Digest, "0123456789abcdef") != "") {
+		return refuse(hintBug, "the secret's digest is invalid")
+	}
+	return r
+}
+
+// Secrets returns all secrets, also the removed ones, sorted by name. The slice is read-only.
+func (v *View) Secrets() []Secret { return v.data.Secrets }
+
+// Secret returns the secret with this name. It may be a removed one.
+func (v *View) Secret(name string) (Secret, bool) {
+	if at, found := v.secretIndex(name); found {
+		return v.data.Secrets[at], true
+	}
+	return Secret{}, false
+}
+
+func (v *View) secretIndex(name string) (int, bool) {
+	return slices.BinarySearchFunc(v.data.Secrets, name, func(s Secret, name string) int {
+		return strings.Compare(s.Name, name)
+	})
+}
+
+// SecretsFor returns the names of the secrets that a machine with this id and these assigned labels gets.
+func (v *View) SecretsFor(id string, assigned map[string]string) (names []string) {
+	for _, secret := range v.data.Secrets {
+		if secret.Selects(id, assigned) {
+			names = append(names, secret.Name)
+		}
+	}
+	return names
+}
+
+// SecretsDiffer reports whether m lacks a secret, or has one that it must delete. held has its serials, by name.
+func (v *View) SecretsDiffer(m *Member, held map[string]int64) bool {
+	return slices.ContainsFunc(v.data.Secrets, func(secret Secret) bool {
+		serial, holds := held[secret.Name]
+		if secret.Selects(m.ID, m.Assigned) {
+			return serial < secret.Serial
+		}
+		return holds
+	})
+}
+
+// SetSecret adds or replaces a secret. If secret.To is empty, the secret keeps its selector.
+func SetSecret(secret Secret, by string, at int64) Command {
+	return Command{Kind: KindSetSecret, Secret: &secret, By: by, At: at}
+}
+
+func applySetSecret(ch *change, c *Command) *refusal {
+	if c.Secret == nil || c.Secret.Removed() {
+		return refuse(hintBug, "the secret is missing")
+	}
+	secret := *c.Secret
+	old, known := ch.Secret(secret.Name)
+	if len(secret.To) == 0 {
+		secret.To = old.To
+	}
+
+	switch r := secret.check(); {
+	case r != nil:
+		return r
+	case len(secret.To) == 0:
+		return refuse("Say which machines get it, such as --to=role=db.", "the secret is new, and selects no machine")
+	case secret.Serial <= old.Serial && old.Serial <= c.At+MaxSerialAhead:
+		return refuse("Somebody else has just set it, or this machine's clock is wrong. "+hintSecrets,
+			"the value is not newer than the fleet's")
+	case !known && len(ch.data.Secrets) >= MaxSecrets && !ch.forgetRemovedSecret():
+		return refuse("Remove some. "+hintSecrets, "the fleet has reached its limit of %d secrets", MaxSecrets)
+	}
+
+	ch.putSecret(old, secret)
+	ch.establish()
+	ch.audit("set-secret", "", secret.Name+" for "+strings.Join(secret.To, " "))
+	return nil
+}
+
+// forgetRemovedSecret drops the entry that was removed first, and reports whether there was one.
+func (ch *change) forgetRemovedSecret() bool {
+	removed := slices.DeleteFunc(slices.Clone(ch.data.Secrets), func(s Secret) bool { return !s.Removed() })
+	if len(removed) == 0 {
+		return false
+	}
+
+	oldest := slices.MinFunc(removed, func(a, b Secret) int { return cmp.Compare(a.Revision, b.Revision) })
+	at, _ := ch.secretIndex(oldest.Name)
+	ch.data.Secrets = slices.Delete(slices.Clone(ch.data.Secrets), at, at+1)
+	return true
+}
+
+// RemoveSecret takes a secret away from all machines.
+func RemoveSecret(name, by string, at int64) Command {
+	return Command{Kind: KindRemoveSecret, Name: name, By: by, At: at}
+}
+
+func applyRemoveSecret(ch *change, c *Command) *refusal {
+	old, _ := ch.Secret(c.Name)
+	if old.Removed() {
+		return refuse(hintSecrets, "no secret has that name")
+	}
+
+	ch.putSecret(old, Secret{Name: old.Name, Serial: old.Serial})
+	ch.audit("remove-secret", "", old.Name)
+	return nil
+}
+
+// putSecret stores a secret. Each machine that gets it, or got the old one, becomes outdated.
+func (ch *change) putSecret(old, secret Secret) {
+	secret.Revision = ch.Revision()
+	at, known := ch.secretIndex(secret.Name)
+	ch.data.Secrets = slices.Clone(ch.data.Secrets)
+	if known {
+		ch.data.Secrets[at] = secret
+	} else {
+		ch.data.Secrets = slices.Insert(ch.data.Secrets, at, secret)
+	}
+
+	for m := range ch.Members() {
+		if old.Selects(m.ID, m.Assigned) || secret.Selects(m.ID, m.Assigned) {
+			m.Deployment.Secrets = ch.Revision()
+			ch.applyAgain(&m)
+			ch.put(m)
+		}
+	}
+}
+
+// noteSecrets records that m needs a delivery, unless it gets exactly the secrets that it got before.
+// Learners hold no secrets, so they change nothing.
+func (ch *change) noteSecrets(m *Member, before []string) {
+	if !slices.Equal(before, ch.SecretsFor(m.ID, m.Assigned)) {
+		m.Deployment.Secrets = ch.Revision()
+	}
+}
+
+// validSecrets reports whether the secrets of a snapshot keep the rules.
+func validSecrets(secrets []Secret) bool {
+	for i, secret := range secrets {
+		if secret.check() != nil || (i > 0 && secrets[i-1].Name >= secret.Name) {
+			return false
+		}
+	}
+	return true
+}

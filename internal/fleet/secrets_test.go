@@ -1,0 +1,80 @@
+package fleet
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"pace-node/internal/wire"
+)
+
+func setSecret(name string, serial int64, to ...string) Command {
+	return SetSecret(Secret{Name: name, To: to, Serial: serial, Digest: strings.Repeat("a", maxDigest)}, by, 1)
+}
+
+func TestWhatASecretSelects(t *testing.T) {
+	assigned := map[string]string{"role": "db", "site": "lab"}
+	for selector, want := range map[string]bool{
+		"": false, "n1": true, "n2": false, "role=db": true, "role=web": false, "room=": false,
+		"role=web role=db": true, "role=db site=lab": true, "role=db site=edge": false, "role=db room=1": false,
+		"role=web n1": true, "n2 role=db": true,
+	} {
+		secret := Secret{To: strings.Fields(selector)}
+		if secret.Selects("n1", assigned) != want {
+			t.Errorf("%q: want %v", selector, want)
+		}
+	}
+}
+
+func TestOnlyAffectedMachinesAwaitSecrets(t *testing.T) {
+	s := newFleet(t, RoleLearner, RoleLearner)
+	awaiting := func() (ids []string) {
+		for m := range s.View().Members() {
+			if m.AwaitsSecrets() {
+				ids = append(ids, m.ID)
+				must(t, s, ProvisionUpdate(m.ID, Provision{Inputs: m.Inputs()}))
+			}
+		}
+		return ids
+	}
+	db := map[string]string{"role": "db"}
+
+	must(t, s, Announce(id(2), wire.Announce{Labels: db}), setSecret("a", 1, "role=db"))
+	equal(t, awaiting(), nil)
+	must(t, s, Label(id(1), db, nil, by, 1), Label(id(2), labels(1, 1), nil, by, 1))
+	equal(t, awaiting(), []string{id(1)})
+	must(t, s, setSecret("a", 2))
+	equal(t, awaiting(), []string{id(1)})
+	must(t, s, setSecret("a", 3, id(2)))
+	equal(t, awaiting(), []string{id(1), id(2)})
+	must(t, s, RemoveSecret("a", by, 1))
+	equal(t, awaiting(), []string{id(2)})
+}
+
+func TestInvalidSecretsAreRefused(t *testing.T) {
+	s := newFleet(t)
+	must(t, s, setSecret("a", 5, "x=y"), setSecret("gone", 5, "x=y"), RemoveSecret("gone", by, 1))
+
+	path := setSecret("b", 1, "x=y")
+	path.Secret.Digest = strings.Repeat("../", 20) + "keys"
+	refused(t, s, path, Command{Kind: KindSetSecret}, RemoveSecret("gone", by, 1), RemoveSecret("never", by, 1),
+		setSecret("a", 5), setSecret("gone", 5, "x=y"), setSecret("gone", 6), setSecret("b", 1),
+		setSecret("b", 1, "no id"), setSecret("b", 1, "=y"), setSecret("b", 1, LabelWords(labels(33, 1))...))
+	for _, name := range []string{"", ".", "..", "a/b", `a\b`, "a.", "A", "a:b", "nul", "com1.txt", text(65)} {
+		refused(t, s, setSecret(name, 1, "x=y"))
+	}
+}
+
+func TestRemovedSecretsMakeRoom(t *testing.T) {
+	s := newFleet(t)
+	for n := range MaxSecrets {
+		must(t, s, setSecret(fmt.Sprint("s", n), 1, "x=y"))
+	}
+	refused(t, s, setSecret("new", 1, "x=y"))
+
+	must(t, s, setSecret("s1", 2), RemoveSecret("s7", by, 1), RemoveSecret("s3", by, 1), setSecret("new", 1, "x=y"))
+	restored := restore(t, s.Snapshot()).View()
+	_, first := restored.Secret("s7")
+	_, second := restored.Secret("s3")
+	equal(t, []bool{first, second}, []bool{false, true})
+}

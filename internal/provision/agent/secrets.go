@@ -1,0 +1,156 @@
+package agent
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+
+	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/statedir"
+	"pace-node/internal/wire"
+)
+
+// A machine's secrets are apart from the helper's answer. So neither replaces the other, and no value gets into the
+// configuration's digest or the previous configuration.
+
+// maxSecrets is how many secrets one machine holds. They fit into one request, and their names into an announcement.
+const maxSecrets = 64
+
+// heldSecret is a secret with its signed file.
+type heldSecret struct {
+	bundle.Secret
+	signed string
+}
+
+// heldSecrets is by name. A published map is never changed.
+type heldSecrets map[string]heldSecret
+
+func (h heldSecrets) files() (signed []string) {
+	for _, name := range slices.Sorted(maps.Keys(h)) {
+		signed = append(signed, h[name].signed)
+	}
+	return signed
+}
+
+// loadSecrets reads this machine's secrets. The leader delivers again what is missing or damaged.
+func (a *Agent) loadSecrets() {
+	var files []string
+	data, err := os.ReadFile(a.cfg.SecretsFile)
+	damaged := !errors.Is(err, fs.ErrNotExist) && json.Unmarshal(data, &files) != nil
+
+	a.secrets = heldSecrets{}
+	for _, signed := range files {
+		secret, err := bundle.ReadSecret(signed)
+		if err != nil {
+			damaged = true
+			continue
+		}
+		a.secrets[secret.Name] = heldSecret{Secret: secret, signed: signed}
+	}
+	if damaged {
+		a.cfg.Logger.Warn("This machine's secrets are damaged. Requesting them again", "file", a.cfg.SecretsFile)
+	}
+}
+
+// secretsOf returns a copy of the secrets that are signed for one fleet.
+func (a *Agent) secretsOf(fleetID string) heldSecrets {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	held := maps.Clone(a.secrets)
+	maps.DeleteFunc(held, func(_ string, secret heldSecret) bool { return secret.Fleet != fleetID })
+	return held
+}
+
+// Secrets returns the signed files of this machine's secrets.
+func (a *Agent) Secrets() []string { return a.secretsOf(a.node.View().FleetID()).files() }
+
+// serials returns the serial of each secret, by name.
+func (h heldSecrets) serials() map[string]int64 {
+	serials := map[string]int64{}
+	for name, secret := range h {
+		serials[name] = secret.Serial
+	}
+	return serials
+}
+
+// DropFormerSecrets deletes the secrets of fleets that this machine has left. Call it when its fleet changes.
+func (a *Agent) DropFormerSecrets() {
+	a.disk <- struct{}{}
+	defer func() { <-a.disk }()
+
+	// The id is empty while the machine has no copy of the state.
+	if fleetID := a.node.View().FleetID(); fleetID != "" && !a.closed {
+		if err := a.saveSecrets(a.secretsOf(fleetID)); err != nil {
+			a.cfg.Logger.Warn("Cannot delete the secrets of a former fleet", "error", err.Error())
+		}
+	}
+}
+
+// updateSecrets is the step secrets. A bad value does not keep the other changes from taking effect.
+// These checks find mistakes early, and protect a good copy. Root verifies each value again.
+func (a *Agent) updateSecrets(request wire.WorkRequest) error {
+	var body wire.SecretsBody
+	if json.Unmarshal(request.Body, &body) != nil { // The decoder's error could quote a secret.
+		return errors.New("the request is malformed")
+	}
+
+	fleetID := request.Lease.FleetID
+	held := a.secretsOf(fleetID)
+	for _, name := range body.Delete {
+		delete(held, name)
+	}
+
+	keys, refusal := a.cfg.TrustedKeys()
+	for _, signed := range body.Store {
+		refusal = cmp.Or(refusal, held.add(signed, keys, fleetID))
+	}
+	return cmp.Or(a.saveSecrets(held), refusal)
+}
+
+// add stores a secret, unless a newer value is here. That happens after the fleet has restored an old backup.
+func (h heldSecrets) add(signed string, keys []bundle.Key, fleetID string) error {
+	secret, err := bundle.ReadSecret(signed)
+	if err != nil {
+		return err
+	}
+
+	old, known := h[secret.Name]
+	if known && old.Serial > secret.Serial && old.Authorize(keys, fleetID) == nil {
+		return nil
+	}
+	if err := secret.Authorize(keys, fleetID); err != nil {
+		return err
+	}
+	if !known && len(h) >= maxSecrets {
+		return fmt.Errorf("a machine holds at most %d secrets; to see them, run: pacectl secret list", maxSecrets)
+	}
+	h[secret.Name] = heldSecret{Secret: secret, signed: signed}
+	return nil
+}
+
+// saveSecrets replaces this machine's secrets. The caller holds the disk lock.
+func (a *Agent) saveSecrets(held heldSecrets) error {
+	files := held.files()
+	if slices.Equal(files, a.secrets.files()) {
+		return nil
+	}
+
+	data, err := json.Marshal(files)
+	if err == nil {
+		err = statedir.WriteFileAtomic(a.cfg.SecretsFile, data, secretMode, nil)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot write the secrets: %w; check the free disk space and permissions", err)
+	}
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.secrets = held
+	return nil
+}

@@ -1,0 +1,134 @@
+package provision
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/wire"
+)
+
+// Secrets are a built-in helper. The state says who gets which, and the queue delivers the signed values.
+
+// SetSecret stores a value on the voters, commits it, and queues its machines.
+func (s *Service) SetSecret(ctx context.Context, from api.Sender, r api.SecretRequest) (api.Done, error) {
+	secret, err := s.inspect(r)
+	if err != nil {
+		return api.Done{}, err
+	}
+
+	command := fleet.SetSecret(secret, from.Key.String(), time.Now().Unix())
+	if trial := s.node.View().Try(command); trial.Err != "" {
+		return api.Done{}, api.Refuse(trial.Err, trial.Hint)
+	}
+	if !s.cfg.Rollout.Trusted(ctx, secret.Signer) {
+		return api.Done{}, api.Refuse("no online machine accepts secrets that are signed with "+secret.Signer,
+			"Sign with another --key, or run on each machine: sudo pacectl trust FILE.pub")
+	}
+
+	if err := s.replicate(ctx, api.SecretFile{Signed: r.Signed}); err != nil {
+		return api.Done{}, api.Refuse("cannot copy the secret to a majority of the voters: "+err.Error(),
+			"Nothing was changed. To see the voters, run: pacectl status")
+	}
+	return s.changeSecrets(ctx, command, "The secret "+secret.Name+" is set.")
+}
+
+// inspect catches an operator's mistakes early. Security does not depend on it: each machine verifies for itself.
+func (s *Service) inspect(r api.SecretRequest) (fleet.Secret, error) {
+	signed, err := bundle.ReadSecret(r.Signed)
+	switch {
+	case err != nil:
+		return fleet.Secret{}, api.Refuse(err.Error(), "")
+	case signed.Fleet != s.node.View().FleetID():
+		return fleet.Secret{}, api.Refuse("the secret is signed for another fleet", "Set it again in this fleet.")
+	case signed.Serial > time.Now().Unix()+fleet.MaxSerialAhead:
+		return fleet.Secret{}, api.Refuse("the secret was signed in the future",
+			"Check the clocks of this machine and the leader.")
+	}
+	return fleet.Secret{
+		Name: signed.Name, To: r.To, Serial: signed.Serial, Signer: signed.Signer, Digest: digestOf(r.Signed),
+	}, nil
+}
+
+// RemoveSecret has the voters and the machines delete a secret.
+func (s *Service) RemoveSecret(ctx context.Context, from api.Sender, r api.SecretRef) (api.Done, error) {
+	command := fleet.RemoveSecret(r.Name, from.Key.String(), time.Now().Unix())
+	if trial := s.node.View().Try(command); trial.Err != "" {
+		return api.Done{}, api.Refuse(trial.Err, trial.Hint)
+	}
+	return s.changeSecrets(ctx, command,
+		"The secret "+r.Name+" is removed. Its machines delete their copies, and run apply again.")
+}
+
+// changeSecrets commits a command, and queues the machines that it has made outdated.
+func (s *Service) changeSecrets(ctx context.Context, command fleet.Command, text string) (api.Done, error) {
+	if err := s.node.Propose(ctx, command); err != nil {
+		return api.Done{}, err
+	}
+
+	if l := s.leader.Load(); l != nil { // A new term begins with a discovery round anyway.
+		for m := range s.node.View().Members() {
+			l.queueChanged(m.ID)
+		}
+	}
+	return s.done(text), nil
+}
+
+// ListSecrets describes the secrets, without their values.
+func (s *Service) ListSecrets(context.Context, api.Sender, api.None) (api.SecretList, error) {
+	view := s.node.View()
+	out := api.SecretList{V: api.DocumentVersion, Secrets: []api.SecretStatus{}}
+
+	for _, secret := range view.Secrets() {
+		out.Serial = max(out.Serial, secret.Serial)
+		if secret.Removed() {
+			continue
+		}
+
+		status := api.SecretStatus{
+			Name: secret.Name, To: secret.To, Serial: secret.Serial, Signer: secret.Signer,
+			Missing: !s.vault.has(secret.Digest),
+		}
+		for m := range view.Members() {
+			if !secret.Selects(m.ID, m.Assigned) {
+				continue
+			}
+			status.Machines++
+			if !m.AwaitsSecrets() || m.Provision.Inputs.Secrets >= max(secret.Revision, m.Relabeled) {
+				status.Delivered++
+			}
+		}
+		out.Secrets = append(out.Secrets, status)
+	}
+	return out, nil
+}
+
+// deliverSecrets gives a machine its secrets, and has it delete those that no longer select it.
+// It names only secrets that the state knows, so one that was lost in a recovery stays where it is.
+func (r *run) deliverSecrets() error {
+	held := r.status.Secrets
+	if r.member.Inputs().Secrets == r.reached.Secrets && !r.view.SecretsDiffer(&r.member, held) {
+		return nil
+	}
+
+	var body wire.SecretsBody
+	var missing error
+	for _, secret := range r.view.Secrets() {
+		if !secret.Selects(r.member.ID, r.member.Assigned) {
+			body.Delete = append(body.Delete, secret.Name)
+		} else if signed, err := r.signedFile(r.ctx, secret); signed != "" {
+			body.Store = append(body.Store, signed)
+		} else if held[secret.Name] < secret.Serial {
+			missing = cmp.Or(missing, err)
+		}
+	}
+
+	if err := cmp.Or(r.step(wire.StepSecrets, body, &struct{}{}), missing); err != nil {
+		return err
+	}
+	r.reached.Secrets = r.member.Inputs().Secrets
+	return nil
+}

@@ -1,0 +1,117 @@
+package bundle
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/fleet"
+)
+
+// A password or an authorized key is as good as code. So an operator signs each value, and root verifies it.
+
+// SecretNamespace is for a Secret.
+const SecretNamespace Namespace = "pace-secret"
+
+const (
+	// MaxSecret limits a secret's value, in bytes.
+	MaxSecret = 32 << 10
+	// maxSignedSecret leaves room for base64 and the largest signature.
+	maxSignedSecret = 48 << 10
+
+	secretsDir = "secrets" // in provisionedDir
+)
+
+// Secret is one value, as an operator signs it.
+type Secret struct {
+	Fleet  string `json:"fleet"`
+	Name   string `json:"name"`
+	Serial int64  `json:"serial"` // rises with each value of this name
+	Salt   string `json:"salt"`   // random, so that a hash of the signed file helps nobody to guess the value
+	Value  []byte `json:"value"`
+
+	Signer string `json:"-"` // the key's fingerprint; set by ReadSecret
+}
+
+// SignSecret returns the signed file for a value.
+func SignSecret(fleetID, name string, serial int64, value []byte, key ssh.Signer) (string, error) {
+	secret := Secret{Fleet: fleetID, Name: name, Serial: serial, Salt: rand.Text(), Value: value}
+	signed, err := SignDocument(SecretNamespace, secret, key)
+	return string(signed), err
+}
+
+// ReadSecret verifies the signature of a secret's file. The caller must decide whether it trusts the signer.
+func ReadSecret(signed string) (secret Secret, err error) {
+	if len(signed) > maxSignedSecret {
+		return Secret{}, errors.New("a secret is too large")
+	}
+	if secret.Signer, err = VerifyDocument(SecretNamespace, []byte(signed), &secret); err != nil {
+		return Secret{}, fmt.Errorf("a secret is damaged or forged: %w", err)
+	}
+	return secret, fleet.CheckSecretName(secret.Name)
+}
+
+// Authorize returns an error unless one of keys has signed the secret for this fleet.
+func (s Secret) Authorize(keys []Key, fleetID string) error {
+	switch {
+	case indexKey(keys, s.Signer) < 0:
+		return fmt.Errorf("the secret %s is signed with %s, which this machine does not trust; "+
+			"to sign it again, run: pacectl secret set %[1]s", s.Name, s.Signer)
+	case s.Fleet != fleetID:
+		return fmt.Errorf("the secret %s is signed for another fleet", s.Name)
+	}
+	return nil
+}
+
+// secretSerials holds the highest serial that apply has seen, by fleet, name and key. It outlives a removed secret.
+type secretSerials map[string]int64
+
+func serialKey(s Secret, fingerprint string) string {
+	return s.Fleet + " " + s.Name + " " + fingerprint
+}
+
+// receiveSecrets verifies the secrets of a run, and writes them to its provisioned folder. Call it after that folder
+// has its other files. It returns the serials to save. One bad secret stops the run: apply must not miss a value.
+func (a *applier) receiveSecrets(run int64, j job, seen secretSerials) (secretSerials, error) {
+	// The file system decides which names clash. So no other spelling of this name can bring in an unsigned file.
+	folder := filepath.Join(a.path(run, provisionedDir), secretsDir)
+	if err := os.Mkdir(folder, 0o700); err != nil {
+		return nil, fmt.Errorf("cannot create the folder for signed secrets: %w", err)
+	}
+	keys, err := a.home.Keys()
+	if err != nil {
+		return nil, err
+	}
+
+	serials := secretSerials{}
+	maps.Copy(serials, seen)
+	for _, signed := range j.Secrets {
+		secret, err := ReadSecret(signed)
+		if err != nil {
+			return nil, err
+		}
+		if err := secret.Authorize(keys, j.Fleet); err != nil {
+			return nil, err
+		}
+
+		// Removed keys don't count, so a stolen key cannot block its successor with a high serial.
+		for _, key := range keys {
+			if secret.Serial < seen[serialKey(secret, key.Fingerprint())] {
+				return nil, fmt.Errorf("this machine already had a newer value of the secret %s; "+
+					"to sign it again, run: pacectl secret set %[1]s", secret.Name)
+			}
+		}
+
+		if err := createFile(filepath.Join(folder, secret.Name), 0o600, bytes.NewReader(secret.Value)); err != nil {
+			return nil, fmt.Errorf("cannot write the secret %s: %w", secret.Name, err)
+		}
+		serials[serialKey(secret, secret.Signer)] = secret.Serial
+	}
+	return serials, syncFolders(a.path(run, provisionedDir))
+}

@@ -1,0 +1,101 @@
+//go:build unix
+
+package bundle_test
+
+import (
+	"encoding/base64"
+	"strings"
+	"testing"
+
+	"pace-node/internal/rollout/bundle"
+	"pace-node/test/bundletest"
+)
+
+func signSecret(t *testing.T, key bundletest.Key, fleetID, name string, serial int64, value string) string {
+	signed, err := bundle.SignSecret(fleetID, name, serial, []byte(value), key.Signer)
+	check(t, err)
+	return signed
+}
+
+// tracingSecrets returns a bundle that traces each secret as NAME:VALUE.
+func (m *machine) tracingSecrets() []byte {
+	return m.bundle(1, "apply", `cd "$PACE_PROVISIONED/secrets"`,
+		`for name in $(ls); do echo "$name:$(cat "$name")" >>'`+m.trace+`'; done`)
+}
+
+// The service's account, like a hacked voter, chooses all that root is given.
+func TestRootVerifiesEachSecret(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		file := m.tracingSecrets()
+		old := signSecret(t, m.key, fleet, "password", 1, "old")
+		current := signSecret(t, m.key, fleet, "password", 2, "new")
+		m.request.Secrets = []string{current}
+		m.applies(file) // control
+		m.ran("apply password:new")
+
+		// Neither a run without the secret nor a reboot makes root forget its serial.
+		m.request.Secrets = nil
+		m.applies(file)
+		m.ran("apply")
+		m.reboot()
+
+		encode := func(value string) string { return `"` + base64.StdEncoding.EncodeToString([]byte(value)) + `"` }
+		otherKind, err := bundle.SignDocument(bundle.BundleNamespace,
+			bundle.Secret{Fleet: fleet, Name: "password", Serial: 3}, m.key.Signer)
+		check(t, err)
+		for what, secrets := range map[string][]string{
+			"unsigned":      {current[:strings.Index(current, "\n")+1]},
+			"changed value": {strings.Replace(current, encode("new"), encode("evil"), 1)},
+			"changed name":  {strings.Replace(current, "password", "root-key", 1)},
+			"raised serial": {strings.Replace(old, `"serial":1`, `"serial":3`, 1)},
+			"old value":     {old},
+			"two values":    {current, signSecret(t, m.key, fleet, "password", 3, "next")},
+			"untrusted key": {signSecret(t, bundletest.NewKey(t), fleet, "password", 3, "evil")},
+			"other fleet":   {signSecret(t, m.key, "other", "password", 3, "evil")},
+			"other kind":    {string(otherKind)},
+			"path":          {signSecret(t, m.key, fleet, "../../bundle/check", 3, "evil")},
+		} {
+			m.request.Secrets = secrets
+			if m.start(file) == nil {
+				t.Fatalf("%s: root accepted it", what)
+			}
+		}
+
+		m.request.Secrets = []string{current}
+		for _, name := range []string{"secrets/root-key", "secrets"} {
+			m.request.Provisioned = bundletest.Folder(t, files{name: "evil"})
+			if m.start(file) == nil {
+				t.Fatalf("root accepted the unsigned file %s", name)
+			}
+		}
+		m.ran("")
+
+		m.request.Provisioned = bundletest.Folder(t, files{"files/secrets/root-key": "harmless"})
+		m.applies(file) // control
+		m.ran("apply password:new")
+	})
+}
+
+func TestRemovedKeyNeitherSignsNorBlocksASecret(t *testing.T) {
+	m := newMachine(t, "")
+	file := m.tracingSecrets()
+	stolen := bundletest.NewKey(t)
+	check(t, m.home.Trust(t.Context(), stolen.Public))
+	theirs := []string{signSecret(t, stolen, fleet, "password", 1<<60, "theirs")}
+	ours := []string{signSecret(t, m.key, fleet, "password", 2, "ours")}
+
+	m.request.Secrets = theirs
+	m.applies(file)
+	m.request.Secrets = ours
+	if m.start(file) == nil {
+		t.Fatal("another key brought back an older value")
+	}
+
+	check(t, m.home.Distrust(t.Context(), stolen.Public.Fingerprint()))
+	m.applies(file)
+	m.request.Secrets = theirs
+	if m.start(file) == nil {
+		t.Fatal("a removed key still signs secrets")
+	}
+	m.ran("apply password:theirs apply password:ours")
+}

@@ -1,0 +1,391 @@
+package rollouts
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/join/formation"
+	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/rollout/plan"
+	"pace-node/internal/statedir"
+	"pace-node/internal/wire"
+	"pace-node/test/bundletest"
+	"pace-node/test/sim"
+)
+
+// The values are long enough not to turn up by chance.
+const (
+	first  = "first-correct-horse"
+	second = "second-battery-staple"
+)
+
+// safe is a site whose bundle reads the secret "password".
+type safe struct {
+	*site
+	secretSerial int64
+	seen         map[*host][]string // what each apply has read; "-" if there was no file
+}
+
+func runWithSecrets(t *testing.T, voters, learners int, f func(*safe)) {
+	run(t, voters, learners, func(base *site) {
+		s := &safe{site: base, seen: map[*host][]string{}}
+		s.rollOut(change{name: "reader", apply: s.read})
+		s.locked(func() { clear(s.seen) })
+		f(s)
+	})
+}
+
+func (s *safe) read(h *host) error {
+	value := []byte("-")
+	for _, r := range s.runs {
+		for _, variable := range r.env {
+			if folder, ok := strings.CutPrefix(variable, "PACE_PROVISIONED="); ok && r.host == h {
+				if value, _ = os.ReadFile(filepath.Join(folder, "secrets", "password")); value == nil {
+					value = []byte("-")
+				}
+			}
+		}
+	}
+	s.seen[h] = append(s.seen[h], string(value))
+	return nil
+}
+
+func (s *safe) signSecret(key bundletest.Key, name, value string) string {
+	s.secretSerial = bundle.NextSerial(time.Now(), s.secretSerial)
+	signed, err := bundle.SignSecret(s.leader().FleetID(), name, s.secretSerial, []byte(value), key.Signer)
+	s.Must(err)
+	return signed
+}
+
+// set sets the password, and returns its signed file.
+func (s *safe) set(value string, to ...string) string {
+	s.Helper()
+	signed := s.signSecret(s.key, "password", value)
+	s.Must(s.leader().Do(api.SetSecret.With(api.SecretRequest{Signed: signed, To: to})))
+	return signed
+}
+
+// wantSeen waits until h is up to date, and checks what its runs of apply have read since the last call.
+func (s *safe) wantSeen(h *host, values ...string) {
+	s.Helper()
+	s.wantState(plan.UpToDate, h)
+	s.locked(func() {
+		s.Equal(s.seen[h], values)
+		delete(s.seen, h)
+	})
+}
+
+// reveals reports whether data has a value in any form, or a hash of it.
+func reveals(data []byte, value string) bool {
+	forms := []string{value, base64.StdEncoding.EncodeToString([]byte(value)), digest(value)}
+	return slices.ContainsFunc(forms, func(form string) bool { return bytes.Contains(data, []byte(form)) })
+}
+
+func digest(text string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(text))) }
+
+// holders returns the top-level entries of h's state directory that reveal a value.
+func (h *host) holders(value string) []string {
+	entries := map[string]bool{}
+	for name, data := range h.Disk() {
+		if top, _, _ := strings.Cut(name, "/"); reveals(data, value) {
+			entries[top] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(entries))
+}
+
+func (s *safe) wantHolders(h *host, value string, entries ...string) {
+	s.Helper()
+	s.until(patience, func() bool {
+		s.wait(time.Second) // Nothing may be writing while the disk is read.
+		return slices.Equal(h.holders(value), entries)
+	})
+}
+
+func TestSecretFollowsItsSelector(t *testing.T) {
+	runWithSecrets(t, 1, 3, func(s *safe) {
+		leader, birch, cedar, other := s.hosts[0], s.hosts[1], s.hosts[2], s.hosts[3]
+		s.assign(birch, "db")
+		s.wantSeen(birch, "-")
+
+		s.set(first, "role=db", cedar.ID())
+		s.wantSeen(birch, first)
+		s.wantSeen(cedar, first)
+
+		// A machine that was off catches up, and its apply never runs with the old value.
+		cedar.Stop()
+		s.set(second)
+		s.wantSeen(birch, second)
+		s.Equal(sim.Ask(leader.Machine, api.ListSecrets, api.None{}).Secrets[0].Delivered, 1)
+		cedar.Start()
+		s.wantSeen(cedar, second)
+		s.wantHolders(cedar, second, statedir.BundleDir, statedir.OwnSecretsFile)
+		s.wantHolders(leader, second, statedir.SecretsDir)
+
+		s.assign(birch, "web")
+		s.wantSeen(birch, "-")
+		s.wantHolders(birch, second)
+
+		cedar.Stop()
+		s.Must(leader.Do(api.RemoveSecret.With(api.SecretRef{Name: "password"})))
+		cedar.Start()
+		s.wantSeen(cedar, "-")
+		for _, h := range s.hosts {
+			s.wantHolders(h, first)
+			s.wantHolders(h, second)
+		}
+		s.wantSeen(other)
+		s.Equal(len(leader.Entry(other.Machine).Provision.Outcomes), 0)
+	})
+}
+
+func TestChangedSecretIsAppliedAtThePaceOfARollout(t *testing.T) {
+	runWithSecrets(t, 1, 3, func(s *safe) {
+		s.set(first, s.hosts[0].ID(), s.hosts[1].ID(), s.hosts[2].ID(), s.hosts[3].ID())
+		s.Equal(waves(s.wantRuns("reader", 8)[4:]), []int{1, 1, 1, 1})
+		for _, h := range s.hosts {
+			s.wantSeen(h, first)
+		}
+	})
+}
+
+func TestInvitedMachineHasItsSecretAtTheFirstApply(t *testing.T) {
+	runWithSecrets(t, 1, 0, func(s *safe) {
+		s.set(first, "role=db")
+		s.Equal(len(s.inviteAs("web").Secrets), 0)
+		invite := s.inviteAs("db")
+		s.Equal(invite.Secrets, []string{"password"})
+
+		birch := s.trust(s.boot(joinWith(invite.Invite)))
+		s.wantSeen(birch, first)
+
+		// Only the last apply's copy stays after leaving.
+		s.Must(birch.Leave())
+		s.wantHolders(birch, first, statedir.BundleDir)
+	})
+}
+
+func TestSecretArrivesBesideTheHelpersAnswer(t *testing.T) {
+	runWithSecrets(t, 1, 1, func(s *safe) {
+		leader, birch := s.hosts[0], s.hosts[1]
+		leader.Restart(sim.Provisioner, leader.configure)
+		s.Soon(birch.ProvisionedBy(leader.Machine))
+		manifest := birch.Manifest()
+
+		s.set(first, birch.ID())
+		s.wantSeen(birch, first)
+		s.Equal(birch.Manifest(), manifest)
+
+		// Without the helper, its last answer stays.
+		leader.Restart(leader.configure)
+		s.Soon(birch.Follows(leader.Machine))
+		s.set(second)
+		s.wantSeen(birch, second)
+		s.Equal(birch.Manifest(), manifest)
+	})
+}
+
+func TestLearnerGetsNoSecretByItsClaims(t *testing.T) {
+	runWithSecrets(t, 2, 1, func(s *safe) {
+		leader, voter, birch := s.hosts[0], s.hosts[1], s.hosts[2]
+		liar := s.add(role("db"), sim.Named(birch.ID()))
+		twin := s.add(sim.Named(birch.Name))
+		s.wantSeen(liar, "-")
+		s.wantSeen(twin, "-")
+
+		signed := s.set(first, "role=db", birch.ID(), birch.Name)
+		s.wantSeen(birch, first) // control
+		s.wait(3 * time.Minute)
+		for _, h := range []*host{liar, twin} {
+			s.do(api.Reapply, h)
+			s.wantSeen(h, "-")
+			s.wantHolders(h, first)
+		}
+
+		// It cannot ask for the value or assign the label, and finds the value in nothing that it may read.
+		liar.Stop()
+		fetch := api.GetSecretFile.With(api.SecretDigest{Digest: digest(signed)})
+		asLiar := leader.Connect(liar.PrivateKey(), liar.Addr)
+		s.Refused(asLiar.Do(fetch))
+		s.Refused(asLiar.Do(api.Label.With(api.LabelRequest{ID: liar.ID(), Assign: map[string]string{"role": "db"}})))
+		part := fleet.Bundle{Digest: digest(signed), Size: int64(len(signed))}
+		s.Refused(asLiar.Call(wire.VerbBundlePart, sim.JSON(map[string]any{"bundle": part})))
+		s.Refused(leader.Do(fetch))
+		for _, data := range [][]byte{
+			leader.View().Snapshot(), sim.JSON(leader.Fleet()), sim.JSON(leader.QueueList()),
+			[]byte(leader.MetricsPage()), []byte(strings.Join(s.Log.Lines(), "\n")),
+		} {
+			s.Equal(reveals(data, first), false)
+		}
+
+		// Controls: an assigned label and a vote do give the value.
+		asLiar.Close()
+		s.wait(time.Second)
+		liar.Start()
+		s.assign(liar, "db")
+		s.wantSeen(liar, first)
+		file, err := api.GetSecretFile.Call(s.Context(), api.Over(leader.Connect(voter.PrivateKey(), voter.Addr)),
+			api.SecretDigest{Digest: digest(signed)})
+		s.Must(err)
+		s.Equal(reveals([]byte(file.Signed), first), true)
+	})
+}
+
+func TestHackedVoterCannotForgeASecret(t *testing.T) {
+	runWithSecrets(t, 1, 1, func(s *safe) {
+		leader, victim := s.hosts[0], s.hosts[1]
+		old := s.set(first, victim.ID())
+		s.wantSeen(victim, first)
+		current := s.set(second)
+		s.wantSeen(victim, second)
+		deliver := func(body wire.SecretsBody) error { return leader.SendStep(victim.Machine, wire.StepSecrets, body) }
+
+		forged := s.signSecret(bundletest.NewKey(t), "password", "evil")
+		renamed := strings.Replace(s.signSecret(s.key, "motd", "evil"), "motd", "password", 1)
+		s.Refused(leader.Do(api.SetSecret.With(api.SecretRequest{Signed: forged})))
+		for _, signed := range []string{forged, renamed} {
+			s.Equal(deliver(wire.SecretsBody{Store: []string{signed}}) == nil, false)
+		}
+		s.Must(deliver(wire.SecretsBody{Store: []string{old}})) // The newer value stays.
+		s.Must(leader.SendStep(victim.Machine, wire.StepConfigure, wire.ConfigureBody{
+			Configuration: map[string]string{"a": "b"},
+			Files:         map[string]wire.WorkFile{"secrets/password": {Text: "evil"}},
+		}))
+		s.do(api.Reapply, victim)
+		s.wantSeen(victim, second)
+
+		// The voter can make the service forget the newer value, but not root.
+		bundleFile := s.sign(change{name: "reader", apply: s.read})
+		s.Must(deliver(wire.SecretsBody{Delete: []string{"password"}, Store: []string{old}}))
+		s.Contains(s.force(victim, bundleFile), "password")
+
+		s.Must(deliver(wire.SecretsBody{Store: []string{current}})) // control
+		s.Equal(s.force(victim, bundleFile), "")
+		s.wait(2 * applyTime)
+		s.wantSeen(victim, second)
+	})
+}
+
+func TestMachineThatDistrustsTheSignerWaits(t *testing.T) {
+	runWithSecrets(t, 1, 1, func(s *safe) {
+		leader, birch := s.hosts[0], s.hosts[1]
+		bob := bundletest.NewKey(t)
+		s.Must(bundle.Locate(leader.Dir).Trust(s.Context(), bob.Public))
+		request := api.SecretRequest{Signed: s.signSecret(bob, "password", first), To: []string{birch.ID()}}
+		s.Must(leader.Do(api.SetSecret.With(request)))
+		s.Contains(s.wantState(plan.Blocked, birch), bob.Public.Fingerprint())
+
+		s.Must(bundle.Locate(birch.Dir).Trust(s.Context(), bob.Public))
+		s.wantSeen(birch, first)
+	})
+}
+
+func TestSecretsFollowTheVoters(t *testing.T) {
+	runWithSecrets(t, 3, 2, func(s *safe) {
+		founder, next, absent, birch, cedar := s.hosts[0], s.hosts[1], s.hosts[2], s.hosts[3], s.hosts[4]
+		absent.Stop()
+		s.set(first, "role=db")
+		founder.Crash()
+		absent.Start()
+		s.Leader(next.Machine, absent.Machine)
+		s.assign(birch, "db")
+		s.wantSeen(birch, first)
+		s.wantHolders(absent, first, statedir.SecretsDir)
+
+		// Every voter is replaced, without a pause.
+		founder.Start()
+		s.leader().MakeVoter(cedar.Machine)
+		for _, h := range s.hosts[:3] {
+			s.Must(cedar.Demote(h.Machine))
+			s.Soon(h.Is(formation.Learner))
+		}
+		for _, h := range s.hosts[:3] {
+			s.wantHolders(h, first)
+		}
+		s.assign(founder, "db")
+		s.wantSeen(founder, first)
+	})
+}
+
+func TestDamagedCopiesOfASecretAreReplaced(t *testing.T) {
+	runWithSecrets(t, 2, 1, func(s *safe) {
+		leader, birch := s.hosts[0], s.hosts[2]
+		signed := s.set(first, birch.ID())
+		s.wantSeen(birch, first)
+
+		birch.Stop()
+		s.WriteFile(birch.Path(statedir.OwnSecretsFile), "damaged")
+		s.WriteFile(leader.Path(statedir.SecretsDir+"/"+digest(signed)), "damaged")
+		birch.Start()
+		s.wantHolders(birch, first, statedir.BundleDir, statedir.OwnSecretsFile)
+		s.wantHolders(leader, first, statedir.SecretsDir)
+	})
+}
+
+func TestLostValueDeletesNothing(t *testing.T) {
+	runWithSecrets(t, 1, 2, func(s *safe) {
+		leader, birch, cedar := s.hosts[0], s.hosts[1], s.hosts[2]
+		s.set(first, birch.ID(), "role=db")
+		s.wantSeen(birch, first)
+
+		leader.Stop()
+		s.Must(os.RemoveAll(leader.Path(statedir.SecretsDir)))
+		leader.Start()
+		s.Soon(birch.Follows(leader.Machine))
+		s.Equal(sim.Ask(leader.Machine, api.ListSecrets, api.None{}).Secrets[0].Missing, true)
+
+		other := api.SecretRequest{Signed: s.signSecret(s.key, "other", "x"), To: []string{birch.ID()}}
+		s.Must(leader.Do(api.SetSecret.With(other)))
+		s.wantSeen(birch, first)
+		s.assign(cedar, "db")
+		s.Contains(s.wantState(plan.Blocked, cedar), "password")
+
+		s.set(second)
+		s.wantSeen(cedar, second)
+	})
+}
+
+func TestRecoveryOnALearnerDeletesNoSecret(t *testing.T) {
+	runWithSecrets(t, 1, 1, func(s *safe) {
+		birch := s.hosts[1]
+		s.set(first, birch.ID())
+		s.wantSeen(birch, first)
+
+		s.hosts[0].Stop()
+		s.wait(time.Minute)
+		s.Must(birch.Recover())
+		s.Soon(birch.Leads)
+		other := api.SecretRequest{Signed: s.signSecret(s.key, "other", "x"), To: []string{birch.ID()}}
+		s.Must(birch.Do(api.SetSecret.With(other)))
+		s.push(change{name: "again", apply: s.read})
+		s.wantSeen(birch, first)
+
+		s.set(second, "role=nobody") // control: the fleet knows the name again
+		s.wantHolders(birch, first, statedir.BundleDir)
+	})
+}
+
+func TestResetArchivesNoSecret(t *testing.T) {
+	runWithSecrets(t, 1, 0, func(s *safe) {
+		leader := s.hosts[0]
+		s.set(first, leader.ID())
+		s.wantSeen(leader, first)
+		s.wantHolders(leader, first, statedir.BundleDir, statedir.OwnSecretsFile, statedir.SecretsDir)
+
+		leader.Stop()
+		_, err := statedir.Reset(leader.Dir, statedir.Options{})
+		s.Must(err)
+		s.Equal(leader.holders(first), []string{statedir.BundleDir})
+	})
+}
