@@ -48,7 +48,7 @@ type Backup struct {
 }
 
 // backupFolders are the folders of the state directory whose files a backup may hold.
-var backupFolders = []string{RolloutDir}
+var backupFolders = []string{RolloutDir, SecretsDir}
 
 // AddFile reads a file of the state directory dir into the backup. The error wraps fs.ErrNotExist if it is missing.
 func (b *Backup) AddFile(dir, folder, name string) error {

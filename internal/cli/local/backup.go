@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/term"
@@ -65,6 +66,10 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, runn
 	if err != nil {
 		return api.Done{}, err
 	}
+	missingSecrets, err := m.addSecrets(&backup, view.Secrets())
+	if err != nil {
+		return api.Done{}, err
+	}
 	sealed, err := backup.Seal(passphrase)
 	if err != nil {
 		return api.Done{}, err
@@ -83,7 +88,12 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, runn
 	if missing {
 		message += "This voter lacks the current bundle, so push again after a restore. "
 	}
-	message += "The file contains this machine's key. Store it on another machine, apart from its passphrase."
+	if len(missingSecrets) > 0 {
+		message += "This voter lacks these secrets, so set them again after a restore: " +
+			strings.Join(missingSecrets, ", ") + ". "
+	}
+	message += "The file contains this machine's key and any secrets. " +
+		"Store it on another machine, apart from its passphrase."
 	return api.Done{Revision: view.Revision(), Text: message}, nil
 }
 
@@ -102,6 +112,26 @@ func (m *Machine) addBundles(backup *statedir.Backup, rollout *fleet.Rollout) (m
 				missing = true
 			} else if err != nil {
 				return fmt.Errorf("cannot add the bundle to the backup: %w", err)
+			}
+		}
+		return nil
+	})
+	return missing, err
+}
+
+// addSecrets adds the signed values. It returns the names of those that this machine lacks.
+func (m *Machine) addSecrets(backup *statedir.Backup, secrets []fleet.Secret) (missing []string, err error) {
+	err = m.withState(func(statedir.Options) error {
+		for _, secret := range secrets {
+			if secret.Removed() {
+				continue
+			}
+
+			err := backup.AddFile(m.Config.StateDir, statedir.SecretsDir, secret.Digest)
+			if errors.Is(err, fs.ErrNotExist) {
+				missing = append(missing, secret.Name)
+			} else if err != nil {
+				return fmt.Errorf("cannot add the secret %s to the backup: %w", secret.Name, err)
 			}
 		}
 		return nil
