@@ -118,9 +118,22 @@ func (s *Service) signedFile(ctx context.Context, secret fleet.Secret) (string, 
 		"start the voters, or run: pacectl secret set %[1]s", secret.Name)
 }
 
-// CollectSecrets fetches the values that this voter lacks. The leader also calls it before it demotes a voter, which
-// may have the only copy.
-func (s *Service) CollectSecrets(ctx context.Context) (failure error) {
+// CollectSecrets reads each value, and fetches those that are missing or damaged. The leader calls it before it demotes
+// a voter, which may have the only good copy.
+func (s *Service) CollectSecrets(ctx context.Context) error {
+	s.findDamage()
+	return s.fetchMissing(ctx)
+}
+
+// findDamage makes the vault forget the files that are damaged or gone.
+func (s *Service) findDamage() {
+	for _, secret := range s.node.View().Secrets() {
+		s.vault.read(secret.Digest)
+	}
+}
+
+// fetchMissing fetches the values that this voter lacks. It returns the first failure.
+func (s *Service) fetchMissing(ctx context.Context) (failure error) {
 	for _, secret := range s.node.View().Secrets() {
 		if !secret.Removed() && !s.vault.has(secret.Digest) {
 			_, err := s.signedFile(ctx, secret)
@@ -132,9 +145,7 @@ func (s *Service) CollectSecrets(ctx context.Context) (failure error) {
 
 // KeepSecrets makes this machine's files follow the state and its role, until ctx ends.
 func (s *Service) KeepSecrets(ctx context.Context) {
-	for _, secret := range s.node.View().Secrets() {
-		s.vault.read(secret.Digest) // This finds damage while other voters still have a copy.
-	}
+	s.findDamage()
 
 	for failures := 0; ; {
 		var again <-chan time.Time
@@ -181,5 +192,5 @@ func (s *Service) syncVault(ctx context.Context) (spared bool, err error) {
 	}
 
 	spared, err = s.vault.prune(needed, cutoff)
-	return spared, errors.Join(err, s.CollectSecrets(ctx))
+	return spared, errors.Join(err, s.fetchMissing(ctx))
 }

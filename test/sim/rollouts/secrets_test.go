@@ -333,6 +333,19 @@ func TestDamagedCopiesOfASecretAreReplaced(t *testing.T) {
 	})
 }
 
+func TestLeaderCopiesSecretsBeforeADemotion(t *testing.T) {
+	runWithSecrets(t, 2, 0, func(s *safe) {
+		leader, other := s.hosts[0], s.hosts[1]
+		signed := s.set(first, "role=db")
+		s.WriteFile(leader.Path(statedir.SecretsDir+"/"+digest(signed)), "damaged")
+
+		s.Must(leader.Demote(other.Machine))
+		s.wantHolders(other, first)
+		s.assign(other, "db")
+		s.wantSeen(other, first)
+	})
+}
+
 func TestLostValueDeletesNothing(t *testing.T) {
 	runWithSecrets(t, 1, 2, func(s *safe) {
 		leader, birch, cedar := s.hosts[0], s.hosts[1], s.hosts[2]
