@@ -237,7 +237,11 @@ func (a *app) leaveCmd() *cobra.Command {
 		if err := a.confirm(*yes || onlyWithdraws, node.Name, explanation); err != nil {
 			return err
 		}
-		return a.done(call(a, api.Leave, api.LeaveOptions{Force: *force}))
+		done, err := call(a, api.Leave, api.LeaveOptions{Force: *force})
+		if err != nil {
+			return err
+		}
+		return a.done(done, a.machine.ForgetIdentity())
 	}
 	return cmd
 }

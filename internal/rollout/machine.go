@@ -318,6 +318,7 @@ func (s *Service) start(ctx context.Context, o order) error {
 	request := s.cfg.Machine()
 	request.Fleet = s.node.View().FleetID()
 	request.Labels = fleet.MergeLabels(request.Labels, o.Labels)
+	request.Machine = s.node.ID()
 	request.Attempt = o.Turn
 	request.Upgrade = o.Upgrade
 	request.Soak = o.Soak

@@ -167,6 +167,9 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
 	if err != nil {
 		return api.Done{}, err
 	}
+	if err := m.ForgetIdentity(); err != nil {
+		return api.Done{}, err
+	}
 
 	message := fmt.Sprintf("Restored %s. Start its node to lead fleet %s in recovery epoch %d. ",
 		preview.ID, preview.FleetID, preview.Epoch)

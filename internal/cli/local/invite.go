@@ -39,6 +39,9 @@ func (m *Machine) AcceptInvite(ctx context.Context, inv *invite.Invite) (aboutKe
 		return "", err
 	}
 
+	if err := bundle.Locate(dir).ExpectFleet(inv.Fleet); err != nil {
+		return "", err
+	}
 	if len(inv.Trust) > 0 {
 		if aboutKey, err = m.trustKey(ctx, inv); err != nil {
 			return "", err

@@ -19,6 +19,7 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/host"
 	"pace-node/internal/identity"
+	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 )
@@ -141,6 +142,9 @@ func (m *Machine) Reset(context.Context) (api.Done, error) {
 	if errors.Is(err, statedir.ErrInUse) {
 		return api.Done{}, host.WithFix(err, "the node is still running", m.stopHint())
 	}
+	if err == nil {
+		err = m.ForgetIdentity()
+	}
 
 	if archive == "" {
 		return api.Done{Text: "There is no identity to reset."}, err
@@ -148,6 +152,9 @@ func (m *Machine) Reset(context.Context) (api.Done, error) {
 	return api.Done{Text: "The old identity is archived in " + quotePath(archive) +
 		". The next start creates a new one."}, err
 }
+
+// ForgetIdentity lets root accept another fleet or id for this machine.
+func (m *Machine) ForgetIdentity() error { return bundle.Locate(m.Config.StateDir).ForgetIdentity() }
 
 // quotePath quotes a path for a message. Unlike strconv.Quote, it does not double the backslashes of Windows.
 func quotePath(path string) string { return strings.ReplaceAll(strconv.Quote(path), `\\`, `\`) }

@@ -66,6 +66,7 @@ type applier struct {
 
 	betweenRuns   sync.Mutex // held during start and check
 	confirmations chan confirmation
+	identityMu    sync.Mutex // held during checkIdentity
 
 	mu      sync.Mutex
 	loaded  bool
@@ -262,6 +263,9 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 	if err := a.authorize(old, header, j.Fleet); err != nil {
 		return err
 	}
+	if err := a.checkIdentity(Identity{Fleet: j.Fleet, Machine: j.Machine}); err != nil {
+		return err
+	}
 
 	// This problem is the machine's own, so it must not count as a failure of the bundle.
 	if err := a.home.CheckMount(); err != nil {
@@ -411,8 +415,8 @@ func (a *applier) removeAllBut(keep *unpacked) {
 	entries, _ := os.ReadDir(a.home.Dir)
 	for _, entry := range entries {
 		path := filepath.Join(a.home.Dir, entry.Name())
-		isRun := entry.Name() != stateFile && entry.Name() != slotDir && entry.Name() != logsDir
-		if isRun && (keep == nil || path != a.path(keep.Run, "")) {
+		_, err := strconv.ParseInt(entry.Name(), 10, 64)
+		if isRun := err == nil; isRun && (keep == nil || path != a.path(keep.Run, "")) {
 			os.RemoveAll(path)
 		}
 	}

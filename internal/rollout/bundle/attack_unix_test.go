@@ -161,7 +161,7 @@ func TestDamagedStateRefusesBundles(t *testing.T) {
 	})
 }
 
-// A fleet's id is only a claim of the leader or the service's account.
+// Without a root unit, a fleet's id is only a claim of the leader.
 func TestSwitchingFleetsAllowsNoDowngrade(t *testing.T) {
 	bothWays(t, func(t *testing.T, m *machine) {
 		foreign := func(serial int64) []byte {
@@ -171,6 +171,7 @@ func TestSwitchingFleetsAllowsNoDowngrade(t *testing.T) {
 		m.applies(old)
 		m.applies(m.bundle(20, "current"))
 		m.request.Fleet = "other"
+		check(t, m.home.ForgetIdentity())
 		m.refuses("older, for the other fleet", foreign(15), bundle.ErrOlder)
 		m.applies(foreign(30)) // control, and the reason to use one key per fleet
 		m.request.Fleet = fleet

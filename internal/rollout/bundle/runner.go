@@ -67,6 +67,7 @@ type Status struct {
 // any character except letters, digits and _.,:@+~-, and in place of a leading -.~@+.
 type Request struct {
 	Fleet       string            `json:"fleet"`   // id of this machine's fleet
+	Machine     string            `json:"machine"` // id of this machine
 	Name        string            `json:"name"`    // $PACE_NAME
 	Labels      map[string]string `json:"labels"`  // $PACE_LABEL_name
 	Provisioned string            `json:"-"`       // a folder that may be missing; $PACE_PROVISIONED is a copy of it
@@ -154,7 +155,8 @@ func (r *Runner) CanReboot() bool { return r.canReboot }
 func (r *Runner) Close() { r.backend.close() }
 
 // Start verifies and unpacks a bundle file, and starts its apply in the background. Call Finish next.
-// The same bundle may run again. Refusals wrap ErrNoKeys, ErrUntrusted, ErrFleet, ErrOlder, ErrDamaged or ErrBusy.
+// The same bundle may run again.
+// Refusals wrap ErrNoKeys, ErrUntrusted, ErrFleet, ErrIdentity, ErrOlder, ErrDamaged or ErrBusy.
 func (r *Runner) Start(ctx context.Context, request Request, file io.Reader) error {
 	j := job{Request: request, Files: map[string][]byte{}}
 	if _, err := os.Stat(request.Provisioned); err == nil {

@@ -53,7 +53,7 @@ const (
 
 var refusals = map[string]error{
 	"no-keys": ErrNoKeys, "untrusted": ErrUntrusted, "fleet": ErrFleet,
-	"older": ErrOlder, "damaged": ErrDamaged, "busy": ErrBusy,
+	"older": ErrOlder, "damaged": ErrDamaged, "busy": ErrBusy, "identity": ErrIdentity,
 }
 
 const (
