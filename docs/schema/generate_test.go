@@ -52,6 +52,7 @@ var documents = []document{
 	doc[api.RolloutStatus]("rollout-status", "Rollout", "`pacectl rollout`"),
 	doc[api.History]("history", "History", "`pacectl history`"),
 	doc[api.PushPreview]("push-preview", "Dry run of a push", "`pacectl push --dry-run`"),
+	doc[api.RunReport]("run-report", "Results of a run", "`pacectl run`"),
 	doc[api.QueueList]("queue-list", "Provisioning queue", "`pacectl queue`"),
 	doc[api.HelperRun]("helper-run", "Dry run of the helper", "`pacectl apply MACHINE --dry-run`"),
 	doc[api.Identity]("identity", "Identity", "`pace-node --print-identity`"),

@@ -21,6 +21,7 @@ type Handlers struct {
 	InputHandlers
 	RolloutHandlers
 	OutputHandlers
+	RunHandlers
 
 	// CheckRoute returns a redirect or a refusal, unless this machine answers the route now.
 	CheckRoute func(context.Context, Route) error
@@ -170,6 +171,18 @@ type InputHandlers interface {
 	ListSecrets(context.Context, Sender, None) (SecretList, error)
 	StoreSecretFile(context.Context, Sender, SecretFile) (None, error)
 	GetSecretFile(context.Context, Sender, SecretDigest) (SecretFile, error)
+}
+
+// Operations that run signed commands.
+var (
+	RunCommand     = declare("run", Admin, Change, Handlers.RunCommand)
+	RunCommandHere = declare("run-here", Admin, Here, Handlers.RunCommandHere)
+)
+
+// RunHandlers is implemented in rollout.
+type RunHandlers interface {
+	RunCommand(context.Context, Sender, RunRequest) (RunAnswer, error)
+	RunCommandHere(context.Context, Sender, bundle.CommandOrder) (bundle.CommandResult, error)
 }
 
 // Operations that roll out bundles.

@@ -24,7 +24,7 @@ var layers = slices.Concat(
 	[]string{"provision/agent", "rollout", "provision"},
 	[]string{"fleet/membership", "join", "fleet/leader", "fleet/recovery"},
 	[]string{"node/health", "node/backend", "node"},
-	[]string{"cli/local", "cli/desk", "cli/doctor", "cli"},
+	[]string{"cli/local", "cli/desk", "cli/dispatch", "cli/doctor", "cli"},
 )
 
 // pure are the packages that decide. They use no I/O, clock, randomness, log, lock or goroutine.

@@ -37,6 +37,7 @@ var logSentences = map[string]string{
 	"recover":               "{name} recovered the fleet",
 	"push":                  "{detail} was pushed",
 	"apply-failed":          "{name} failed: {detail}",
+	"run":                   "A run was signed for {detail}",
 	"hold":                  "{name} was held",
 	"release":               "{name} was released",
 	"queue-pause":           "The rollout was paused",

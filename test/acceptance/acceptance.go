@@ -67,6 +67,7 @@ func (test Test) Run(t *testing.T) {
 	step("join and get provisioned", s.join)
 	step("a good bundle, which restarts the service", s.applyGoodBundle)
 	step("a failing bundle", s.applyFailingBundle)
+	step("signed commands", s.runCommands)
 	step("a bundle that upgrades pace-node", s.upgrade)
 	step("survive a kill", s.surviveKill)
 	step("uninstall", s.removePackage)
@@ -107,6 +108,19 @@ func (s *scenario) applyGoodBundle() {
 func (s *scenario) applyFailingBundle() {
 	s.contains(s.push(false, map[string]string{s.script: s.header + s.trace("bad") + "exit 7\n"}), "status 7")
 	s.ran("good bad good")
+}
+
+func (s *scenario) runCommands() {
+	run := func(command ...string) []string { return append([]string{"run", s.id, "--key=" + s.key}, command...) }
+	s.await(s.Leader, "2 online", "status")
+	s.contains(s.run(s.Leader, run(append([]string{"--"}, s.printTrace...)...)...), "bad")
+	s.contains(s.run(s.Leader, run("--", "pace-node", "--version")...), oldVersion)
+
+	output, ok := s.Leader.Exec(run("--json", "--", "pace-node", "--no-such-flag")...)
+	if ok {
+		s.t.Fatalf("a failing command succeeded:\n%s", output)
+	}
+	s.contains(output, `"exit_code":2`)
 }
 
 func (s *scenario) upgrade() {

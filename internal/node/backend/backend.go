@@ -155,6 +155,7 @@ func (b *Backend) Operate(ctx context.Context, peer server.Peer, verb wire.Verb,
 		OutputHandlers:  b.Rollout,
 		InputHandlers:   b.Provisioner,
 		RolloutHandlers: b.Rollout,
+		RunHandlers:     b.Rollout,
 		CheckRoute:      b.Leader.CheckRoute,
 	}
 	answer, err := handlers.Serve(ctx, from, verb, payload)

@@ -18,6 +18,7 @@ import (
 	"sync"
 	"time"
 
+	"pace-node/internal/host/process"
 	"pace-node/internal/statedir"
 )
 
@@ -67,6 +68,7 @@ type applier struct {
 	betweenRuns   sync.Mutex // held during start and check
 	confirmations chan confirmation
 	identityMu    sync.Mutex // held during checkIdentity
+	commands      commands
 
 	mu      sync.Mutex
 	loaded  bool
@@ -86,7 +88,11 @@ func newApplier(home Home, options Options) *applier {
 		Options:       options,
 		home:          home,
 		confirmations: make(chan confirmation, 1),
+		commands:      commands{byID: map[string]*execution{}},
 		changed:       make(chan struct{}),
+	}
+	if a.RunProcess == nil {
+		a.RunProcess = process.Run
 	}
 	if a.Exec == nil {
 		a.Exec = a.execute

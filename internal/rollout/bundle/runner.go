@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"pace-node/internal/host/power"
+	"pace-node/internal/host/process"
 	"pace-node/internal/limit"
 )
 
@@ -120,6 +121,8 @@ type Options struct {
 	Log            *slog.Logger  // gets one line per phase; may be nil
 	// Exec runs a script, given its full path and its PACE_ variables. Nil starts a real process.
 	Exec func(ctx context.Context, script string, env []string, out io.Writer) error
+	// RunProcess runs the program of a Command. Nil starts a real process.
+	RunProcess func(context.Context, process.Command) (process.Result, error)
 }
 
 // backend is an applier in this process, or a client of the root unit's applier.
@@ -130,6 +133,7 @@ type backend interface {
 	confirm(ctx context.Context, c confirmation) error
 	check(ctx context.Context) (Status, error)
 	output(ctx context.Context, query OutputQuery) (Chunk, error)
+	command(ctx context.Context, j commandJob) (CommandResult, error)
 	close()
 }
 

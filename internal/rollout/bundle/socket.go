@@ -30,13 +30,16 @@ type (
 		Phase   Phase  `json:"phase"`
 		Problem string `json:"problem,omitempty"`
 
-		Output OutputQuery `json:"output,omitzero"`
+		Output  OutputQuery `json:"output,omitzero"`
+		Command commandJob  `json:"command,omitzero"`
 	}
 	reply struct {
 		Status  Status `json:"status"`
 		Error   string `json:"error"`
 		Refusal string `json:"refusal"` // a key of refusals
 		Chunk   Chunk  `json:"chunk,omitzero"`
+
+		Command CommandResult `json:"command,omitzero"`
 	}
 )
 
@@ -49,6 +52,7 @@ const (
 	methodWait    method = "wait"
 	methodConfirm method = "confirm"
 	methodCheck   method = "check"
+	methodCommand method = "command"
 )
 
 var refusals = map[string]error{
@@ -91,6 +95,11 @@ func (c client) confirm(ctx context.Context, verdict confirmation) error {
 
 func (c client) check(ctx context.Context) (Status, error) {
 	return c.call(ctx, call{Method: methodCheck}, nil)
+}
+
+func (c client) command(ctx context.Context, j commandJob) (CommandResult, error) {
+	r, err := c.exchange(ctx, call{Method: methodCommand, Command: j}, nil)
+	return r.Command, err
 }
 
 func (client) close() {}
@@ -214,7 +223,7 @@ func serve(ctx context.Context, listener *net.UnixListener, home Home, o Options
 			return nil
 		case !errors.Is(err, os.ErrDeadlineExceeded):
 			return err
-		case len(slots) == 0:
+		case len(slots) == 0 && a.commands.idle():
 			if s, _, _ := a.current(); !s.Status.Phase.Running() {
 				return nil
 			}
@@ -277,6 +286,8 @@ func (a *applier) dispatch(ctx context.Context, conn net.Conn, hungUp func()) (a
 		answer.Status, err = a.check(ctx)
 	case methodOutput:
 		answer.Chunk, err = a.output(ctx, request.Output)
+	case methodCommand:
+		answer.Command, err = a.command(ctx, request.Command)
 	case methodWait:
 		conn.SetReadDeadline(time.Time{})
 		go func() {

@@ -30,7 +30,7 @@ func TestWindowsWithALinuxLeader(t *testing.T) {
 	linux.Install(kit.New, "PACE_PROVISION_DEFAULT=/etc/answer.json")
 	leader := acceptance.Machine{
 		Exec: func(args ...string) (string, bool) {
-			result := linux.Try("pacectl " + strings.Join(args, " "))
+			result := linux.Try("pacectl '" + strings.Join(args, "' '") + "'")
 			return result.Output, result.Status == 0
 		},
 		Upload: func(path string) string {

@@ -1,0 +1,59 @@
+package api
+
+import "pace-node/internal/rollout/bundle"
+
+const (
+	// MaxRunMachines limits RunRequest.Machines, and with it the leader's memory.
+	MaxRunMachines = 128
+	// RunOutputBudget is how many bytes of output fit into a RunAnswer. Each machine has an equal share.
+	RunOutputBudget = 600 << 10
+)
+
+// RunRequest has the leader pass an order on to machines. It is safe to repeat. After a refusal, nothing was sent.
+type RunRequest struct {
+	Order    bundle.CommandOrder `json:"order"`
+	Machines []string            `json:"machines"`      // ids
+	Log      bool                `json:"log,omitempty"` // first add the signed command to the fleet's log
+}
+
+// RunAnswer has one reply for each machine of a RunRequest, in the same order.
+type RunAnswer struct {
+	Replies []RunReply `json:"replies"`
+}
+
+// RunReply is a machine's result, or why there is none.
+type RunReply struct {
+	Result   bundle.CommandResult `json:"result,omitzero"`
+	TooLarge bool                 `json:"too_large,omitempty"` // the output is left out; ask for fewer machines
+	Offline  bool                 `json:"offline,omitempty"`   // the order was not sent
+	NoAnswer string               `json:"no_answer,omitempty"` // the order may have arrived
+}
+
+// RunOutcome says how a run ended on one machine.
+type RunOutcome string
+
+// The outcomes, in display order.
+const (
+	RunSucceeded RunOutcome = "succeeded"
+	RunFailed    RunOutcome = "failed"
+	RunUnknown   RunOutcome = "unknown" // the command may have run
+	RunSkipped   RunOutcome = "not run"
+)
+
+// RunReport is the output of "pacectl run".
+type RunReport struct {
+	V        int          `json:"v"`
+	Command  []string     `json:"command"`
+	Machines []RunMachine `json:"machines"` // all that were selected
+}
+
+// RunMachine is the result of a run on one machine.
+type RunMachine struct {
+	ID        string     `json:"id"`
+	Name      string     `json:"name"`
+	Outcome   RunOutcome `json:"outcome"`             // "succeeded", "failed", "unknown" or "not run"
+	Reason    string     `json:"reason,omitempty"`    // why it did not succeed
+	ExitCode  *int       `json:"exit_code,omitempty"` // absent unless the command exited
+	Output    string     `json:"output"`              // the last 64 KiB of stdout and stderr
+	Truncated bool       `json:"truncated,omitempty"` // the command printed more
+}

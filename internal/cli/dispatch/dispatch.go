@@ -1,0 +1,289 @@
+// Package dispatch is the desk's side of "pacectl run". It signs a command, sends it to the machines through the
+// leader, and asks until each machine has a result.
+//
+// A machine runs a command's id at most once, so every request can be repeated, also to a new leader.
+package dispatch
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"slices"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/api"
+	"pace-node/internal/limit"
+	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/wire"
+)
+
+const (
+	// silenceLimit is how long a machine that may have the command can stay silent. It covers an election, and a
+	// command that restarts pace-node.
+	silenceLimit = time.Minute
+	// offlineLimit replaces silenceLimit while nothing was sent to the machine.
+	offlineLimit = 10 * time.Second
+	// startWait is short, because later machines wait for it. A quick command still needs only one request.
+	startWait = time.Second
+	// roundGap is the least time between two requests for one machine.
+	roundGap = 250 * time.Millisecond
+	// largeOutputs is how many outputs of any size fit into one answer.
+	largeOutputs = api.RunOutputBudget / bundle.MaxCommandOutput
+)
+
+// Job is a command for some machines.
+type Job struct {
+	Send     api.Caller
+	Key      ssh.Signer
+	Fleet    string
+	Machines []api.MemberStatus
+	Argv     []string
+	Timeout  time.Duration
+	// Batch is how many machines run the command at once, or 0 for all. A failure ends the job after its batch.
+	Batch int
+	// Progress is told from time to time how many machines have a result. It may be nil.
+	Progress func(finished int)
+}
+
+// step is what a machine needs next.
+type step int
+
+const (
+	needsStart  step = iota // no answer says that it has the command
+	needsWatch              // it runs the command
+	needsOutput             // it has finished, but its output did not fit
+	finished
+)
+
+// target is one machine of a job.
+type target struct {
+	api.RunMachine
+	step        step
+	maybeSent   bool
+	started     time.Time
+	silentSince time.Time // zero while it answers
+}
+
+func (t *target) finish(outcome api.RunOutcome, reason string) {
+	t.step = finished
+	t.Outcome = outcome
+	t.Reason = reason
+}
+
+// giveUp ends a machine that has no result. It says "not run" only if that is certain.
+func (t *target) giveUp(reason string) {
+	if t.maybeSent {
+		t.finish(api.RunUnknown, reason)
+	} else {
+		t.finish(api.RunSkipped, reason)
+	}
+}
+
+// missed notes a request that brought no answer.
+func (t *target) missed(reason string) {
+	if t.silentSince.IsZero() {
+		t.silentSince = time.Now()
+	}
+	patience := offlineLimit
+	if t.maybeSent {
+		patience = silenceLimit
+	}
+	if time.Since(t.silentSince) >= patience {
+		t.giveUp(reason)
+	}
+}
+
+var outcomes = map[bundle.CommandState]api.RunOutcome{
+	bundle.CommandRefused:   api.RunSkipped,
+	bundle.CommandSucceeded: api.RunSucceeded,
+	bundle.CommandFailed:    api.RunFailed,
+}
+
+// update takes in the leader's reply about this machine.
+func (t *target) update(reply api.RunReply, timeout time.Duration) {
+	t.maybeSent = t.maybeSent || !reply.Offline
+	switch {
+	case reply.Offline && !t.maybeSent:
+		t.missed(api.Offline)
+		return
+	case reply.Offline:
+		t.missed("it went offline before it gave a result")
+		return
+	case reply.NoAnswer != "":
+		t.missed("it does not answer: " + reply.NoAnswer)
+		return
+	}
+
+	t.silentSince = time.Time{}
+	if t.started.IsZero() {
+		t.started = time.Now()
+	}
+	switch result := reply.Result; {
+	case result.State != bundle.CommandRunning && !reply.TooLarge:
+		t.finish(cmp.Or(outcomes[result.State], api.RunUnknown), result.Reason)
+		t.ExitCode = result.ExitCode
+		t.Output = string(result.Output)
+		t.Truncated = result.Truncated
+	case reply.TooLarge && t.step != needsOutput:
+		t.step = needsOutput
+	case time.Since(t.started) > timeout+silenceLimit:
+		t.giveUp("it gave no result after the time limit")
+	case t.step == needsStart:
+		t.step = needsWatch
+	}
+}
+
+// run is a Job in progress.
+type run struct {
+	Job
+	targets []*target
+	command bundle.Command
+	signed  string // command, with its signature
+	logged  bool
+	cutOff  bool // the last request did not reach the leader
+}
+
+// Run returns one result for each machine, also when ctx ends. After an error, the command has run nowhere.
+func (job Job) Run(ctx context.Context) ([]api.RunMachine, error) {
+	r := &run{Job: job, command: bundle.Command{
+		ID: rand.Text(), Fleet: job.Fleet, Argv: job.Argv, Timeout: job.Timeout, Began: time.Now().Unix(),
+	}}
+	for _, m := range job.Machines {
+		t := &target{RunMachine: api.RunMachine{ID: m.ID, Name: m.Name}}
+		if m.Status == api.Offline { // It stays out of the signature, so nobody can run the command there later.
+			t.giveUp(api.Offline)
+		}
+		r.targets = append(r.targets, t)
+	}
+
+	err := r.runBatches(ctx)
+	if err != nil && !slices.ContainsFunc(r.targets, func(t *target) bool { return t.maybeSent }) {
+		return nil, err
+	}
+
+	results := make([]api.RunMachine, len(r.targets))
+	for i, t := range r.targets {
+		if t.step != finished {
+			t.giveUp(err.Error())
+		}
+		results[i] = t.RunMachine
+	}
+	return results, nil
+}
+
+func needing(targets []*target, s step) []*target {
+	return slices.DeleteFunc(slices.Clone(targets), func(t *target) bool { return t.step != s })
+}
+
+func ids(targets []*target) []string {
+	out := make([]string, len(targets))
+	for i, t := range targets {
+		out[i] = t.ID
+	}
+	return out
+}
+
+// runBatches finishes every target, or returns why it stopped.
+func (r *run) runBatches(ctx context.Context) error {
+	wentWrong := func(t *target) bool { return t.Outcome == api.RunFailed || t.Outcome == api.RunUnknown }
+
+	for batch := range slices.Chunk(needing(r.targets, needsStart), cmp.Or(r.Batch, len(r.targets)+1)) {
+		if err := r.runBatch(ctx, batch); err != nil {
+			return err
+		}
+		if slices.ContainsFunc(batch, wentWrong) || r.cutOff {
+			return errors.New("an earlier batch did not succeed")
+		}
+	}
+	return nil
+}
+
+var errInterrupted = errors.New("pacectl was interrupted")
+
+func (r *run) runBatch(ctx context.Context, batch []*target) error {
+	for {
+		began := time.Now()
+		for _, s := range []step{needsWatch, needsStart, needsOutput} {
+			size := api.MaxRunMachines
+			if s == needsOutput {
+				size = largeOutputs
+			}
+			for targets := range slices.Chunk(needing(batch, s), size) {
+				if err := r.ask(ctx, s, targets); err != nil {
+					return err
+				}
+			}
+		}
+
+		if r.Progress != nil {
+			r.Progress(len(needing(r.targets, finished)))
+		}
+		if len(needing(batch, finished)) == len(batch) {
+			return nil
+		}
+		if !limit.Sleep(ctx, roundGap-time.Since(began)) {
+			return errInterrupted
+		}
+	}
+}
+
+// ask sends one request for targets that need the same step.
+func (r *run) ask(ctx context.Context, s step, targets []*target) error {
+	order := bundle.CommandOrder{ID: r.command.ID, Wait: bundle.MaxCommandWait}
+	if s == needsStart {
+		if err := r.sign(); err != nil {
+			return err
+		}
+		order.Signed = r.signed
+		order.Wait = startWait
+	}
+	if ctx.Err() != nil {
+		return errInterrupted
+	}
+
+	answer, err := api.RunCommand.Call(ctx, r.Send, api.RunRequest{Order: order, Machines: ids(targets), Log: !r.logged})
+	if err == nil && len(answer.Replies) != len(targets) {
+		err = errors.New("the leader's answer is incomplete")
+	}
+	r.cutOff = err != nil
+	if err != nil {
+		return r.noteFailure(targets, err)
+	}
+
+	r.logged = true
+	for i, t := range targets {
+		t.update(answer.Replies[i], r.Timeout)
+	}
+	return nil
+}
+
+// noteFailure notes a request that the leader did not answer. It returns err if the leader refuses the whole job.
+func (r *run) noteFailure(targets []*target, err error) error {
+	_, refused := errors.AsType[*wire.Error](err)
+	if refused && !slices.ContainsFunc(r.targets, func(t *target) bool { return t.maybeSent }) {
+		return err
+	}
+	for _, t := range targets {
+		t.maybeSent = t.maybeSent || !refused
+		t.missed(api.FailureOf(err).Reason)
+	}
+	return nil
+}
+
+// sign signs the command for all machines that have not started it, unless the last signature is still fresh.
+// So a hardware key is asked once for most jobs.
+func (r *run) sign() error {
+	now := time.Now()
+	if now.Sub(time.Unix(r.command.Signed, 0)) < bundle.CommandLifetime {
+		return nil
+	}
+
+	r.command.Signed = now.Unix()
+	r.command.Machines = ids(needing(r.targets, needsStart))
+	signed, err := bundle.SignDocument(bundle.CommandNamespace, r.command, r.Key)
+	r.signed = string(signed)
+	return err
+}

@@ -1,0 +1,339 @@
+// Package runs tests how a signed command reaches the machines of a fleet.
+package runs
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/client"
+	"pace-node/internal/cli/dispatch"
+	"pace-node/internal/host/process"
+	"pace-node/internal/limit"
+	"pace-node/internal/node"
+	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/transport"
+	"pace-node/internal/wire"
+	"pace-node/test/bundletest"
+	"pace-node/test/netsim"
+	"pace-node/test/sim"
+)
+
+func TestMain(m *testing.M) { sim.Main(m) }
+
+// site is a fleet with an operator's key. On its machines, a command takes a while and prints output.
+type site struct {
+	*sim.Sim
+	key   bundletest.Key
+	entry *sim.Machine // the voter that the desk talks to
+
+	takes   time.Duration
+	output  []byte
+	failsOn string
+
+	mu         sync.Mutex
+	starts     []string // machines' names
+	signatures int
+}
+
+func run(t *testing.T, voters, learners int, f func(*site)) {
+	sim.Run(t, func(base *sim.Sim) {
+		s := &site{Sim: base, key: bundletest.NewKey(t)}
+		leader := s.trust(s.Founder(s.system))
+		s.entry = leader
+		for range voters - 1 {
+			s.entry = s.trust(leader.AddVoter(s.system))
+		}
+		for range learners {
+			s.trust(leader.AddLearner(s.system))
+		}
+		f(s)
+	})
+}
+
+func (s *site) trust(m *sim.Machine) *sim.Machine {
+	s.Must(bundle.Locate(m.Dir).Trust(s.Context(), s.key.Public))
+	return m
+}
+
+func (s *site) system(c *node.Config) {
+	name := c.Settings.Name
+	c.Bundles.RunProcess = func(ctx context.Context, command process.Command) (process.Result, error) {
+		s.mu.Lock()
+		s.starts = append(s.starts, name)
+		takes, output, fails := s.takes, s.output, s.failsOn == name
+		s.mu.Unlock()
+
+		switch {
+		case !limit.Sleep(ctx, min(takes, command.Timeout)):
+			return process.Result{End: process.Canceled}, nil
+		case takes > command.Timeout:
+			return process.Result{End: process.TimedOut}, nil
+		case fails:
+			return process.Result{Exit: errors.New("broken")}, nil
+		}
+		return process.Result{Stderr: output}, nil
+	}
+}
+
+// PublicKey and Sign make the site a key that counts how often it is asked.
+func (s *site) PublicKey() ssh.PublicKey { return s.key.Signer.PublicKey() }
+
+func (s *site) Sign(random io.Reader, data []byte) (*ssh.Signature, error) {
+	s.signatures++
+	return s.key.Signer.Sign(random, data)
+}
+
+// job selects machines, or else all.
+func (s *site) job(machines ...*sim.Machine) dispatch.Job {
+	if len(machines) == 0 {
+		machines = s.Machines
+	}
+	desk := &client.Client{Node: s.entry.API().AsAdmin, DialLeader: s.dialLeader}
+	job := dispatch.Job{Key: s, Fleet: s.entry.FleetID(), Argv: []string{"uname", "-r"}, Timeout: time.Hour}
+	for _, m := range machines {
+		job.Machines = append(job.Machines, s.entry.StatusOf(m))
+	}
+
+	job.Send = func(ctx context.Context, request api.Request) ([]byte, error) {
+		answer, err := desk.Send(ctx, request)
+		if len(answer) > wire.MaxAnswer {
+			s.Errorf("an answer has %d bytes", len(answer))
+		}
+		return answer, err
+	}
+	return job
+}
+
+func (s *site) dialLeader(ctx context.Context, _ api.Request, endpoint string) (api.Caller, error) {
+	hub := transport.NewHub(transport.HubConfig{Key: s.entry.PrivateKey(), Dialer: s.TCP.Dialer(s.entry.Addr)})
+	s.Cleanup(hub.Close)
+	session, err := hub.Dial(ctx, endpoint, nil)
+	if err != nil {
+		return nil, &api.NoAnswerError{Where: endpoint, Err: err}
+	}
+	return client.Node(session, endpoint), nil
+}
+
+// ends runs a job, and checks the outcomes, which want lists in the job's order.
+func (s *site) ends(job dispatch.Job, want string) []api.RunMachine {
+	s.Helper()
+	results, err := job.Run(s.Context())
+	s.Must(err)
+
+	var outcomes []string
+	for _, result := range results {
+		outcomes = append(outcomes, string(result.Outcome))
+		s.Equal(result.Reason == "", result.Outcome == api.RunSucceeded)
+	}
+	if got := strings.Join(outcomes, ", "); got != want {
+		s.Fatalf("got %s, want %s\n%.2000s", got, want, sim.JSON(results))
+	}
+	return results
+}
+
+// started checks where a command has started since the last call.
+func (s *site) started(want string) {
+	s.Helper()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.Equal(strings.Join(slices.Sorted(slices.Values(s.starts)), " "), want)
+	s.starts = nil
+}
+
+// during runs a job in the background, and calls event after a while.
+func (s *site) during(job dispatch.Job, want string, after time.Duration, event func()) {
+	var desk sync.WaitGroup
+	desk.Go(func() { s.ends(job, want) })
+	time.Sleep(after)
+	event()
+	desk.Wait()
+}
+
+func TestEachMachineHasAResult(t *testing.T) {
+	run(t, 1, 3, func(s *site) {
+		s.entry.AddLearner(s.system) // It trusts no key.
+		s.trust(s.entry.AddLearner(s.system, sim.ProvisionMode("never")))
+		s.failsOn = "m02"
+		off := s.Machines[3]
+		off.Stop()
+		s.Soon(func() bool { return s.entry.StatusOf(off).Status == api.Offline })
+
+		s.ends(s.job(), "succeeded, succeeded, failed, not run, not run, not run")
+		s.started("m00 m01 m02")
+		log := sim.Ask(s.entry, api.GetAudit, api.None{}).Entries
+		s.Contains(log[len(log)-1].What, "uname -r", s.key.Public.Fingerprint())
+	})
+}
+
+func TestHangingCommandTimesOut(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		s.takes = 24 * time.Hour
+		job := s.job()
+		job.Timeout = 2 * time.Minute
+		s.ends(job, "failed, failed")
+		s.started("m00 m01")
+	})
+}
+
+func TestLargeOutputsArriveWhole(t *testing.T) {
+	run(t, 1, 12, func(s *site) {
+		s.output = bytes.Repeat([]byte{0}, bundle.MaxCommandOutput)
+		for _, result := range s.ends(s.job(), strings.Repeat("succeeded, ", 12)+"succeeded") {
+			s.Equal(result.Output == string(s.output), true)
+		}
+		s.Equal(len(s.starts), 13)
+	})
+}
+
+func TestBatchesOutlastTheSignatureAndStopAfterAFailure(t *testing.T) {
+	run(t, 1, 4, func(s *site) {
+		job := s.job()
+		job.Batch = 1
+		s.ends(job, "succeeded, succeeded, succeeded, succeeded, succeeded")
+		s.started("m00 m01 m02 m03 m04")
+		s.Equal(s.signatures, 1)
+
+		s.takes = 4 * time.Minute
+		s.failsOn = "m03"
+		s.ends(job, "succeeded, succeeded, succeeded, failed, not run")
+		s.started("m00 m01 m02 m03")
+	})
+}
+
+func TestLeaderChangeRunsNothingTwice(t *testing.T) {
+	// The leader dies before its first answer, or while the desk watches. Its own command is last in the second batch.
+	for _, after := range []time.Duration{500 * time.Millisecond, 5 * time.Second} {
+		run(t, 3, 1, func(s *site) {
+			s.takes = 20 * time.Second
+			leader := s.Machines[0]
+			job := s.job(s.Machines[1], s.Machines[3], s.Machines[2], leader)
+			job.Batch = 2
+			s.during(job, "succeeded, succeeded, succeeded, not run", after, leader.Crash)
+			s.started("m01 m02 m03")
+		})
+	}
+}
+
+func TestRebootHappensOnce(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		s.takes = time.Minute
+		returns, staysOff := s.Machines[1], s.Machines[2]
+
+		// They stop before their first answer, so the desk sends the signed command again.
+		s.during(s.job(), "succeeded, unknown, unknown", 500*time.Millisecond, func() {
+			staysOff.Stop()
+			returns.Crash()
+			returns.Start()
+		})
+		staysOff.Start()
+		time.Sleep(time.Minute)
+		s.started("m00 m01 m02")
+	})
+}
+
+func TestInterruptedDeskSaysWhatMayHaveRun(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		s.takes = time.Minute
+		ctx, cancel := context.WithTimeout(s.Context(), 10*time.Second)
+		defer cancel()
+		job := s.job()
+		job.Batch = 1
+
+		results, err := job.Run(ctx)
+		s.Must(err)
+		s.Equal(results[0].Outcome, api.RunUnknown)
+		s.Equal(results[1].Outcome, api.RunSkipped)
+	})
+}
+
+func TestHackedVoterCannotChangeRepeatOrWidenARun(t *testing.T) {
+	run(t, 2, 2, func(s *site) {
+		chosen, other := s.Machines[2], s.Machines[3]
+		force := func(victim *sim.Machine, order bundle.CommandOrder) bundle.CommandState {
+			send := api.Over(victim.Connect(s.entry.PrivateKey(), s.entry.Addr))
+			result, err := api.RunCommandHere.Call(s.Context(), send, order)
+			s.Must(err)
+			return result.State
+		}
+		// The voter takes a signed run from the desk, and keeps it.
+		intercept := func() bundle.CommandOrder {
+			var seen struct{ Request api.RunRequest }
+			job := s.job(chosen)
+			job.Send = func(_ context.Context, request api.Request) (_ []byte, err error) {
+				seen, err = wire.DecodeDocument[struct{ Request api.RunRequest }](request.Payload)
+				s.Must(err)
+				return nil, api.Refuse("no", "")
+			}
+			_, err := job.Run(s.Context())
+			s.Refused(err)
+			return seen.Request.Order
+		}
+		edited := func(order bundle.CommandOrder, old, new string) bundle.CommandOrder {
+			order.ID = strings.Replace(order.ID, old, new, 1)
+			order.Signed = strings.Replace(order.Signed, old, new, 1)
+			return order
+		}
+
+		order := intercept()
+		kept := intercept()
+		s.Equal(force(chosen, edited(order, "uname", "rm")), bundle.CommandRefused)
+		s.Equal(force(other, order), bundle.CommandRefused)
+		s.Equal(force(other, edited(order, chosen.ID(), other.ID())), bundle.CommandRefused)
+		asLearner := chosen.Connect(other.PrivateKey(), other.Addr)
+		s.Refused(asLearner.Do(api.RunCommandHere.With(order)))
+		s.started("")
+
+		s.Equal(force(chosen, order), bundle.CommandSucceeded) // control
+		s.started("m02")
+
+		force(chosen, order)
+		chosen.Restart()
+		s.Soon(chosen.LedBy(s.Machines[0]))
+		force(chosen, order)
+		s.Equal(force(chosen, edited(order, order.ID, kept.ID)), bundle.CommandRefused)
+		time.Sleep(11 * time.Minute)
+		s.Equal(force(chosen, kept), bundle.CommandRefused)
+		s.started("")
+	})
+}
+
+func TestHackedLearnerSpoilsOnlyItsOwnResult(t *testing.T) {
+	for _, answer := range []any{
+		"junk",
+		bundle.CommandResult{State: bundle.CommandRunning},
+		bundle.CommandResult{State: bundle.CommandSucceeded, Output: make([]byte, 700<<10)},
+		bundle.CommandResult{State: bundle.CommandLost, Reason: strings.Repeat("\x00", 170<<10)},
+	} {
+		run(t, 1, 1, func(s *site) {
+			hacked := s.Machines[1]
+			job := s.job()
+			job.Timeout = time.Second
+			hacked.Stop()
+
+			serve := func(_ context.Context, _ *transport.Session, stream net.Conn) {
+				if request, _, _ := netsim.ReadRequest(stream); request.Verb == wire.VerbAdminOp {
+					time.Sleep(5 * time.Second)
+					netsim.WriteReply(stream, wire.StatusOK, sim.JSON(answer))
+				}
+			}
+			dialer := s.TCP.Dialer(hacked.Addr)
+			hub := transport.NewHub(transport.HubConfig{Key: hacked.PrivateKey(), Dialer: dialer, Serve: serve})
+			defer hub.Close()
+			_, err := hub.Dial(s.Context(), s.entry.Endpoint(), nil)
+			s.Must(err)
+
+			s.Equal(len(s.ends(job, "succeeded, unknown")[1].Reason) < 1000, true)
+		})
+	}
+}
