@@ -184,6 +184,8 @@ type MemberStatus struct {
 	ApprovedBy   string            `json:"admitted_by,omitempty"`
 	ApprovedMS   int64             `json:"admitted_ms,omitempty"` // since its approval, if known
 	Status       string            `json:"status"`                // online, offline or unknown
+	// System is absent until the leader has heard from the machine since its own start.
+	System wire.System `json:"system,omitzero"`
 	// PromoteCommand is the command that promotes a learner. Only --cluster-status sets it.
 	PromoteCommand string `json:"admit,omitempty"`
 	// Configuration is "up to date", "outdated", "applying", "failed", "unhealthy", "missing", "needs reboot",

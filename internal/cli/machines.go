@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -165,12 +166,23 @@ func (f *fleet) printFacts(t *text, m member) {
 		{dim("Last seen"), plain(lastSeen(m))},
 		{dim("Version"), plain(m.Version)},
 		{dim("Platform"), plain(m.Platform)},
+		{dim("System"), plain(m.System.Name)},
+		{dim("Kernel"), plain(m.System.Kernel)},
+		{dim("Memory"), plain(gibibytes(m.System.Memory))},
 		{dim("Address"), plain(m.Endpoints.Fleet)},
 		{dim("ID"), plain(m.ID)},
 		{dim("Key"), plain(strings.Join(keyGroups(m.Key), " "))},
 	}
 	t.line("")
 	t.table(filter(facts, func(row []styled) bool { return row[1].text != "" }), 2)
+}
+
+// gibibytes formats a size, or returns "" for 0.
+func gibibytes(bytes uint64) string {
+	if bytes == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%.1f GiB", float64(bytes)/(1<<30))
 }
 
 func printHistory(t *text, history *api.QueueShow) {

@@ -37,6 +37,14 @@ type Announce struct {
 	Endpoints  Endpoints         `json:"endpoints"`
 	Agent      QueryAnswer       `json:"agent,omitzero"`       // the startup event
 	Provisions bool              `json:"provisions,omitempty"` // it has a usable helper or default
+	System     System            `json:"system,omitzero"`
+}
+
+// System describes a machine's operating system and hardware. A field is empty if the machine cannot tell.
+type System struct {
+	Name   string `json:"name,omitempty"`   // such as "Debian GNU/Linux 12 (bookworm)"
+	Kernel string `json:"kernel,omitempty"` // its version
+	Memory uint64 `json:"memory,omitempty"` // bytes
 }
 
 // RosterVoter is a voter in a Roster.

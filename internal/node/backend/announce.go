@@ -13,6 +13,7 @@ import (
 	"pace-node/internal/fleet/membership"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/limit"
+	"pace-node/internal/provision/agent"
 	"pace-node/internal/transport"
 	"pace-node/internal/version"
 	"pace-node/internal/wire"
@@ -29,6 +30,7 @@ func (b *Backend) Announce(ctx context.Context, peer server.Peer, a wire.Announc
 	if !ok {
 		return wire.NewError(wire.CodeNotMember, "", "")
 	}
+	b.systems.record(b.View(), member.ID, a.System)
 
 	term, err := b.Leader.Term(ctx)
 	if err == nil {
@@ -105,6 +107,7 @@ func (b *Backend) announceTo(ctx context.Context, p *membership.Place, s *transp
 	defer cancel()
 
 	a.Agent = b.Agent.Status()
+	a.System = agent.System()
 	payload, err := json.Marshal(a)
 	if s == nil {
 		err = b.Announce(ctx, server.Peer{Key: p.Key}, a)

@@ -39,6 +39,8 @@ type Backend struct {
 	http   atomic.Pointer[server.HTTP] // nil without --admin-listen
 	page   *web.Page
 	backup atomic.Pointer[fleet.View] // the state that a backup is fetching
+
+	systems systems
 }
 
 // Access implements server.Backend.

@@ -62,6 +62,7 @@ func (b *Backend) memberStatus(p *membership.Place, m fleet.Member, facts plan.F
 		Platform: m.Platform, Version: m.Version, Endpoints: m.Endpoints, Provisioning: provisioningText(m.Provision),
 		Arrived: m.Arrived, ApprovedAt: m.ApprovedAt, ApprovedMS: ageMS(m.ApprovedAt), ApprovedBy: m.ApprovedBy,
 		Status: api.Offline, HeardMS: api.MillisecondsSince(b.LastSeen(m)), Assigned: m.Assigned,
+		System: b.systems.of(m.ID),
 	}
 	if m.Role == fleet.RoleLearner {
 		status.Endpoints.Raft = b.PromotionEndpoint(m)

@@ -1,11 +1,13 @@
 package agent
 
 import (
+	"cmp"
 	"maps"
 	"net"
 	"os"
 	"runtime"
 	"slices"
+	"strings"
 
 	"pace-node/internal/version"
 	"pace-node/internal/wire"
@@ -49,6 +51,20 @@ func (a *Agent) inventory() wire.Inventory {
 		DataPlugins: []string{},
 		Machines:    []string{},
 	}
+}
+
+// System returns the facts that people see about this machine.
+func System() wire.System {
+	facts := systemFacts()
+	text := func(name string) string {
+		value, _ := facts[name].(string)
+		return value
+	}
+
+	plainName := strings.TrimSpace(text("distribution") + " " + text("distribution_version"))
+	system := wire.System{Name: cmp.Or(text("distribution_name"), plainName), Kernel: text("kernel")}
+	system.Memory, _ = facts["memory"].(uint64)
+	return system
 }
 
 // addresses returns this machine's addresses, except loopback and link-local ones.
