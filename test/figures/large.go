@@ -185,14 +185,19 @@ func (r *run) loopbackBytes(n *lab.Node) (bytes float64) {
 // trustingFleet starts a calm fleet on one disk, and returns its leader and the key that all machines trust.
 func (r *run) trustingFleet(count int) (leader *lab.Node, key string) {
 	host := lab.NewHost(r)
+	return r.trustingFleetIn(host, host.Dir, count)
+}
+
+// trustingFleetIn is trustingFleet with the learners' state in dir.
+func (r *run) trustingFleetIn(host *lab.Host, dir string, count int) (leader *lab.Node, key string) {
 	leader = r.node(host, "alder").Start()
-	pid := r.joinCrowd(r.compileCrowd(), leader, host.Dir, count-1)
+	pid := r.joinCrowd(r.compileCrowd(), leader, dir, count-1)
 
 	key = host.Dir + "/key"
 	host.Run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
 	leader.Run("trust", key+".pub")
 	for i := range count - 1 {
-		host.Run("cp", leader.Dir+"/trusted-keys", fmt.Sprint(host.Dir, "/m", i))
+		host.Run("cp", leader.Dir+"/trusted-keys", fmt.Sprint(dir, "/m", i))
 	}
 
 	r.awaitCalm(pid)

@@ -26,6 +26,7 @@ var (
 	megabytes    = unit{"MB", 1e6}
 	kilobytes    = unit{"kB", 1e3}
 	percent      = unit{"% of a core", 0.01}
+	ratio        = unit{"of ssh's time", 1}
 	perSecond    = unit{"a second", 1}
 )
 
@@ -40,6 +41,7 @@ type row struct {
 func measurements() []measurement {
 	return []measurement{
 		starting, joining, powerOn(30, 1), powerOn(100, 3), failover, idle, rollout, smallChange,
+		runAgainstSSH, runOnMany,
 		crowd(100), crowd(400), crowd(1000), learners(1000), learners(5000), learners(10000),
 	}
 }

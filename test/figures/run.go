@@ -1,0 +1,97 @@
+//go:build linux
+
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	"pace-node/test/lab"
+)
+
+// startSSH lets "ssh voter" on the host reach a real sshd, whose pacectl talks to leader.
+func (r *run) startSSH(host *lab.Host, leader *lab.Node, key string) {
+	host.Mount("tmpfs", "/run", "mode=0755")
+	host.Run("mkdir", "/run/sshd")
+	host.ReplaceFile("/etc/ssh/ssh_config", fmt.Sprintf(`HostName 127.0.0.1
+IdentityFile %s
+IdentityAgent none
+StrictHostKeyChecking no
+UserKnownHostsFile %s/known_hosts
+LogLevel error
+`, key, host.Dir))
+	config := lab.WriteFile(r, host.Dir+"/sshd_config", fmt.Sprintf(`ListenAddress 127.0.0.1
+HostKey %[1]s
+AuthorizedKeysFile %[1]s.pub
+StrictModes no
+UsePAM no
+MaxStartups 200
+# Another HOME keeps root's shell profile out of the measurement.
+SetEnv HOME=/run PATH=%[2]s:/usr/bin:/bin PACE_STATE_DIR=%[3]s
+`, key, filepath.Dir(r.binary()), leader.Dir))
+
+	host.Background(lab.Command("/usr/sbin/sshd", "-D", "-f", config))
+	lab.Until(r, "sshd accepts the key", func() (bool, any) {
+		_, err := host.Output(lab.Command("ssh", "voter", "true"))
+		return err == nil, err
+	})
+}
+
+// runAgainstSSH runs true on 50 machines: with pacectl over one ssh connection, and with 50 connections at once.
+var runAgainstSSH = measurement{
+	rows:   []row{{"run-50-pacectl", milliseconds, 0}, {"run-50-ssh", milliseconds, 0}, {"run-50-ratio", ratio, 0.25}},
+	rounds: 1,
+	measure: func(r *run) {
+		count := r.size(50, 3)
+		leader, key := r.trustingFleet(count)
+		host := leader.Host
+		r.startSSH(host, leader, key)
+
+		for round := range r.size(5, 1) {
+			r.time("run-50-pacectl", func() {
+				host.Run("env", "XDG_CONFIG_HOME="+host.Dir, filepath.Dir(r.binary())+"/pacectl",
+					"run", "--all", "--via=voter", "--key="+key, "--", "true")
+			})
+			r.time("run-50-ssh", func() {
+				failures := make([]error, count)
+				var clients sync.WaitGroup
+				for i := range count {
+					clients.Go(func() { _, failures[i] = host.Output(lab.Command("ssh", "voter", "true")) })
+				}
+				clients.Wait()
+				lab.Check(r, errors.Join(failures...))
+			})
+			r.add("run-50-ratio", r.values["run-50-pacectl"][round]/r.values["run-50-ssh"][round])
+		}
+	},
+}
+
+// runOnMany runs true on 1,000 machines, and then a command with the largest output.
+var runOnMany = measurement{
+	rows: []row{
+		{"run-1000-time", seconds, 0}, {"run-1000-leader-memory", megabytes, 150},
+		{"run-1000-loud-time", seconds, 0}, {"run-1000-loud-leader-memory", megabytes, 150},
+	},
+	rounds: 1,
+	measure: func(r *run) {
+		host := lab.NewHost(r)
+		dir := lab.TempDir(r)
+		host.Mount("tmpfs", dir, "mode=0700") // Real machines do not share one disk.
+		leader, key := r.trustingFleetIn(host, dir, r.size(1000, 4))
+
+		measure := func(name, script string) {
+			// This resets the peak, so that the joins do not count: see proc_pid_clear_refs(5).
+			lab.Check(r, os.WriteFile(fmt.Sprint("/proc/", leader.PID(), "/clear_refs"), []byte("5"), 0))
+			r.time(name+"-time", func() {
+				leader.Run(append([]string{"run", "--all", "--key=" + key, "--"}, strings.Fields(script)...)...)
+			})
+			r.add(name+"-leader-memory", float64(lab.UsageOf(r, leader.PID()).PeakMemory))
+		}
+		measure("run-1000", "true")
+		measure("run-1000-loud", "seq 20000")
+	},
+}
