@@ -209,7 +209,9 @@ const interrupted = "the machine or its node stopped during the command"
 
 func (a *applier) executeCommand(c Command) CommandResult {
 	command := process.Command{Argv: c.Argv, Timeout: c.Timeout, MergeOutput: true, MaxStderr: MaxCommandOutput + 1}
-	if runtime.GOOS != "windows" {
+	if runtime.GOOS == "windows" {
+		command.Argv = append([]string{process.Find(c.Argv[0])}, c.Argv[1:]...)
+	} else {
 		// The shell only sets what the service may lack: the usual umask, and a search of the complete PATH.
 		command.Argv = append([]string{"/bin/sh", "-c", `umask 022 && exec "$@"`, "run"}, c.Argv...)
 		command.Dir = "/"
