@@ -26,7 +26,8 @@ const (
 
 // keptByReset lists the entries that outlive an identity. Any other entry may hold the old id or key.
 var keptByReset = []string{
-	LockFile, ArchiveDir, SocketFile, EnvFile, TrustedKeysFile, KeyHistoryFile, BundleDir, stagingDir, "lost+found",
+	LockFile, ArchiveDir, SocketFile, EnvFile, TrustedKeysFile, KeyHistoryFile, SignersFile, BundleDir,
+	stagingDir, "lost+found",
 }
 
 // journal makes several renames atomic. It is written before the first rename, and Open replays it after a crash.

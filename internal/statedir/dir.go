@@ -37,6 +37,7 @@ const (
 	InviteFile      = "invite"         // kept until this machine has joined
 	TrustedKeysFile = "trusted-keys"   // keys that may sign bundles, unless the root unit runs them
 	KeyHistoryFile  = "key-history"    // keys that an invite may not add to TrustedKeysFile again
+	SignersFile     = "signers"        // the version of the fleet's signer list that TrustedKeysFile follows
 	BundleDir       = "bundle"         // unpacked bundles and the last result, unless the root unit runs them
 )
 

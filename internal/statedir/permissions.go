@@ -35,6 +35,7 @@ func checkPermissions(dir string, keyKind kind) error {
 
 		// While the directory was open to others, they may have planted keys or a script to run.
 		{name: TrustedKeysFile, kind: kindOwned},
+		{name: SignersFile, kind: kindOwned},
 		{name: BundleDir, kind: kindOwned},
 		{name: InviteFile, kind: kindOwned},
 		{name: EnvFile, kind: kindOwned},

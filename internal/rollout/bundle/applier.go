@@ -69,6 +69,7 @@ type applier struct {
 	confirmations chan confirmation
 	identityMu    sync.Mutex // held during checkIdentity
 	commands      commands
+	following     sync.Mutex // held while a signer list changes the keys
 
 	mu      sync.Mutex
 	loaded  bool
@@ -364,7 +365,13 @@ func (a *applier) authorize(s state, h Header, fleet string) error {
 		return nil // the machine is on this bundle already, even if a newer one failed
 	}
 
-	// Removed keys don't count, so a stolen key cannot block its successor with a high serial.
+	if minimum, err := a.home.minimumSerial(s.Newest); err != nil {
+		return err
+	} else if h.Serial < minimum {
+		return fmt.Errorf("%w: this machine already had a later one; to sign it again, run: pacectl push", ErrOlder)
+	}
+
+	// Beyond that, removed keys don't count, so a stolen key cannot block its successor with a high serial.
 	for _, key := range keys {
 		if newest := s.Newest[key.Fingerprint()]; h.Serial <= newest.Serial && !same(newest) {
 			return fmt.Errorf("%w: this machine already had %s; to sign it again, run: pacectl push",

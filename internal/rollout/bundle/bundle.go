@@ -1,7 +1,7 @@
 // Package bundle signs, verifies and runs bundles. A bundle is a folder with an apply script.
 //
-// A machine runs only bundles that are signed with a key that its own administrator gave it. This package enforces
-// that rule, and trusts neither the fleet nor the node that hands it the bundle.
+// A machine runs only bundles that are signed with a key that its own administrator gave it, or that such a key
+// has added. This package enforces that rule, and trusts neither the fleet nor the node that hands it the bundle.
 //
 // A bundle file has three parts: one line of JSON, the OpenSSH signature of that line including its newline, and a
 // tar.gz. The line holds the digest of the tar.gz, so the signature covers everything.

@@ -39,7 +39,7 @@ func (h Home) historyFile() string {
 	return filepath.Join(filepath.Dir(h.KeysFile), statedir.KeyHistoryFile)
 }
 
-// history returns the fingerprints of the keys that an invite has added, or that were removed.
+// history returns the fingerprints of the keys that an invite or a signer list has added, or that were removed.
 func (h Home) history() ([]string, error) {
 	data, err := os.ReadFile(h.historyFile())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -53,6 +53,10 @@ func (h Home) addToHistory(fingerprint string) error {
 	if err != nil || slices.Contains(history, fingerprint) {
 		return err
 	}
-	text := strings.Join(append(history, fingerprint), "\n") + "\n"
+	return h.writeHistory(append(history, fingerprint))
+}
+
+func (h Home) writeHistory(history []string) error {
+	text := strings.Join(history, "\n") + "\n"
 	return statedir.WriteFileAtomic(h.historyFile(), []byte(text), 0o644, nil)
 }

@@ -134,11 +134,13 @@ type backend interface {
 	check(ctx context.Context) (Status, error)
 	output(ctx context.Context, query OutputQuery) (Chunk, error)
 	command(ctx context.Context, j commandJob) (CommandResult, error)
+	followSigners(ctx context.Context, self Identity, versions []string) error
 	close()
 }
 
 // Runner runs bundles on this machine, one at a time. It is safe for concurrent use.
 type Runner struct {
+	home      Home
 	backend   backend
 	canReboot bool
 }
@@ -146,10 +148,10 @@ type Runner struct {
 // NewRunner returns the Runner for home. A Home must not have two Runners at once.
 func NewRunner(home Home, o Options) *Runner {
 	if home.Socket != "" {
-		return &Runner{backend: client{home: home}, canReboot: true}
+		return &Runner{home: home, backend: client{home: home}, canReboot: true}
 	}
 	a := newApplier(home, o)
-	return &Runner{backend: a, canReboot: a.Power.CanReboot()}
+	return &Runner{home: home, backend: a, canReboot: a.Power.CanReboot()}
 }
 
 // CanReboot reports whether this machine reboots when a bundle asks for it.

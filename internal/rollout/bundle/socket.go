@@ -32,6 +32,8 @@ type (
 
 		Output  OutputQuery `json:"output,omitzero"`
 		Command commandJob  `json:"command,omitzero"`
+		Self    Identity    `json:"self,omitzero"`
+		Signers []string    `json:"signers,omitempty"`
 	}
 	reply struct {
 		Status  Status `json:"status"`
@@ -53,6 +55,7 @@ const (
 	methodConfirm method = "confirm"
 	methodCheck   method = "check"
 	methodCommand method = "command"
+	methodSigners method = "signers"
 )
 
 var refusals = map[string]error{
@@ -85,6 +88,11 @@ func (c client) start(ctx context.Context, j job, file io.Reader) error {
 
 func (c client) wait(ctx context.Context, run int64, phase Phase) (Status, error) {
 	return c.call(ctx, call{Method: methodWait, Run: run, Phase: phase}, nil)
+}
+
+func (c client) followSigners(ctx context.Context, self Identity, versions []string) error {
+	_, err := c.call(ctx, call{Method: methodSigners, Self: self, Signers: versions}, nil)
+	return err
 }
 
 func (c client) confirm(ctx context.Context, verdict confirmation) error {
@@ -288,6 +296,8 @@ func (a *applier) dispatch(ctx context.Context, conn net.Conn, hungUp func()) (a
 		answer.Chunk, err = a.output(ctx, request.Output)
 	case methodCommand:
 		answer.Command, err = a.command(ctx, request.Command)
+	case methodSigners:
+		err = a.followSigners(ctx, request.Self, request.Signers)
 	case methodWait:
 		conn.SetReadDeadline(time.Time{})
 		go func() {

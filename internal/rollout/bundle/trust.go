@@ -88,6 +88,9 @@ func (h Home) Trust(ctx context.Context, key Key) error {
 	if err := checkKeyType(key); err != nil {
 		return err
 	}
+	if err := h.checkNotRemoved(key); err != nil {
+		return err
+	}
 	keys, err := h.Keys()
 	if err != nil {
 		return err

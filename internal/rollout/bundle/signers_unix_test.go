@@ -1,0 +1,212 @@
+//go:build unix
+
+package bundle_test
+
+import (
+	"os"
+	"slices"
+	"testing"
+
+	"pace-node/internal/rollout/bundle"
+	"pace-node/test/bundletest"
+)
+
+// removedAt is the serial at which these tests remove keys.
+const removedAt = 100
+
+type key = bundletest.Key
+
+func in(fleet string) bundle.Identity { return bundle.Identity{Fleet: fleet} }
+
+func adds(t *testing.T, chain bundle.Chain, by key, added ...key) bundle.Chain {
+	t.Helper()
+	var keys []bundle.Key
+	for _, k := range added {
+		keys = append(keys, k.Public)
+	}
+	chain, err := chain.Sign(fleet, keys, nil, by.Signer)
+	check(t, err)
+	return chain
+}
+
+func removes(t *testing.T, chain bundle.Chain, by, removed key) bundle.Chain {
+	t.Helper()
+	chain, err := chain.Sign(fleet, nil, map[string]int64{removed.Public.Fingerprint(): removedAt}, by.Signer)
+	check(t, err)
+	return chain
+}
+
+func (m *machine) follows(chain bundle.Chain) {
+	m.t.Helper()
+	check(m.t, m.FollowSigners(m.t.Context(), in(fleet), chain.Signed()))
+}
+
+// rejects also goes around the service's own checks, as a hacked service would.
+func (m *machine) rejects(what, fleet string, versions []string) {
+	m.t.Helper()
+	if m.FollowSigners(m.t.Context(), in(fleet), versions) == nil {
+		m.t.Fatalf("%s was accepted", what)
+	}
+	_ = bundle.ForceSigners(m.t.Context(), m.Runner, in(fleet), versions) // The caller checks the keys.
+}
+
+func (m *machine) trusts(want ...key) {
+	m.t.Helper()
+	keys, err := m.home.Keys()
+	check(m.t, err)
+	same := func(a bundle.Key, b key) bool { return a.Fingerprint() == b.Public.Fingerprint() }
+	if !slices.EqualFunc(keys, want, same) {
+		m.t.Fatalf("trusts %v, want %v", keys, want)
+	}
+}
+
+func TestOnlyASignerChangesTheSigners(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		alice, bob, hacker, local := m.key, bundletest.NewKey(t), bundletest.NewKey(t), bundletest.NewKey(t)
+		m.rejects("a list of the hacker's own", fleet, adds(t, nil, hacker, alice, hacker).Signed())
+		m.trusts(alice)
+
+		chain := adds(t, nil, alice, alice, bob)
+		m.follows(chain)
+		check(t, m.home.Trust(t.Context(), local.Public))
+
+		successor := func(by key, namespace bundle.Namespace, edit func(*bundle.SignerList)) []string {
+			list := bundle.SignerList{
+				Fleet: fleet, Number: 2, Previous: chain[0].ID,
+				Keys: []bundle.Key{alice.Public, bob.Public, hacker.Public},
+			}
+			edit(&list)
+			signed, err := bundle.SignDocument(namespace, list, by.Signer)
+			check(t, err)
+			return append(chain.Signed(), string(signed))
+		}
+		const ours = bundle.SignersNamespace
+		unchanged := func(*bundle.SignerList) {}
+		elsewhere, err := bundle.Chain{}.Sign("other", []bundle.Key{alice.Public, hacker.Public}, nil, alice.Signer)
+		check(t, err)
+
+		for what, versions := range map[string][]string{
+			"the hacker's signature": successor(hacker, ours, unchanged),
+			"a key of one machine":   successor(local, ours, unchanged),
+			"another namespace":      successor(bob, bundle.BundleNamespace, unchanged),
+			"another fleet":          successor(bob, ours, func(l *bundle.SignerList) { l.Fleet = "other" }),
+			"another predecessor":    successor(bob, ours, func(l *bundle.SignerList) { l.Previous = "" }),
+			"a key left out":         successor(bob, ours, func(l *bundle.SignerList) { l.Keys = l.Keys[1:] }),
+			"a fork":                 adds(t, nil, alice, alice, hacker).Signed(),
+			"junk":                   {"", "{}\n"},
+		} {
+			m.rejects(what, fleet, versions)
+		}
+		m.rejects("a move to another fleet", "other", elsewhere.Signed())
+		m.trusts(alice, bob, local)
+
+		check(t, m.FollowSigners(t.Context(), in(fleet), successor(bob, ours, unchanged))) // control
+		m.trusts(alice, bob, local, hacker)
+	})
+}
+
+func TestRemovedSignerRunsNothing(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		alice, bob := m.key, bundletest.NewKey(t)
+		bobs := func(serial int64) []byte {
+			return bob.Bundle(t, fleet, serial, files{"apply": m.script("bob"), "check": m.script("check")})
+		}
+		both := adds(t, nil, alice, alice, bob)
+		m.follows(both)
+		m.applies(bobs(1 << 40)) // control
+		m.ran("bob check")
+
+		m.follows(removes(t, both, alice, bob))
+		m.rejects("the version before", fleet, both.Signed())
+		m.rejects("bob's fork", fleet, removes(t, both, bob, alice).Signed())
+		if trusted, _ := m.home.TrustOnce(t.Context(), bob.Public); trusted {
+			t.Fatal("an invite brought the key back")
+		}
+		check(t, m.home.ExpectSigners(fleet, both.Latest().ID))
+		m.rejects("the version of an old invite", fleet, both.Signed())
+		if m.home.Trust(t.Context(), bob.Public) == nil {
+			t.Fatal("an install script brought the key back")
+		}
+		m.trusts(alice)
+
+		m.refuses("bob's next bundle", bobs(1<<41), bundle.ErrUntrusted)
+		_, err := m.Check(t.Context())
+		check(t, err)
+		m.ran("")
+
+		// Bob's serial counts up to his removal, and no further.
+		m.refuses("a bundle from before bob's", m.bundle(removedAt-1, "old"), bundle.ErrOlder)
+		m.applies(m.bundle(removedAt+1, "new"))
+		m.ran("new")
+	})
+}
+
+func TestLocalRemovalWins(t *testing.T) {
+	m := newMachine(t, "")
+	alice, bob, carol := m.key, bundletest.NewKey(t), bundletest.NewKey(t)
+	chain := adds(t, nil, alice, alice, bob)
+	m.follows(chain)
+	check(t, m.home.Distrust(t.Context(), bob.Public.Fingerprint()))
+
+	chain = adds(t, chain, bob, carol)
+	m.rejects("a version from the removed key", fleet, chain.Signed())
+	m.trusts(alice)
+
+	// Alice vouches for carol, but cannot bring bob back.
+	m.follows(adds(t, chain, alice))
+	m.trusts(alice, carol)
+}
+
+func TestNewMachineJoinsTheChain(t *testing.T) {
+	alice, bob, carol := bundletest.NewKey(t), bundletest.NewKey(t), bundletest.NewKey(t)
+	first := adds(t, nil, alice, alice, bob)
+	second := removes(t, first, alice, bob)
+	chain := removes(t, adds(t, second, alice, carol), carol, alice)
+
+	given := func(keys ...key) *machine {
+		m := newMachine(t, "")
+		check(t, os.Remove(m.home.KeysFile))
+		for _, k := range keys {
+			check(t, m.home.Trust(t.Context(), k.Public))
+		}
+		return m
+	}
+	for _, m := range []*machine{given(alice), given(carol), given(bob, carol)} {
+		m.follows(chain)
+		m.trusts(carol)
+	}
+
+	// An invite rules out the versions before its own, in which bob was a signer.
+	invited := given(alice)
+	check(t, invited.home.ExpectSigners(fleet, second.Latest().ID))
+	invited.rejects("an earlier version", fleet, first.Signed())
+	invited.trusts(alice)
+	invited.follows(chain)
+	invited.trusts(carol)
+
+	// An invite to another fleet ends the old list's authority.
+	check(t, invited.home.ExpectSigners("other", ""))
+	other, err := bundle.Chain{}.Sign("other", []bundle.Key{carol.Public}, nil, carol.Signer)
+	check(t, err)
+	check(t, invited.FollowSigners(t.Context(), in("other"), other.Signed()))
+
+	keyless := given()
+	check(t, keyless.home.ExpectSigners(fleet, second.Latest().ID))
+	keyless.rejects("a list on a machine that trusts nobody", fleet, chain.Signed())
+	keyless.trusts()
+}
+
+func TestServiceCannotFetchAnotherFleetsSigners(t *testing.T) {
+	m := newMachine(t, socketPath(t))
+	intern := bundletest.NewKey(t)
+	staging, err := bundle.Chain{}.Sign("staging", []bundle.Key{m.key.Public, intern.Public}, nil, m.key.Signer)
+	check(t, err)
+
+	m.applies(m.bundle(1, "first"))
+	m.rejects("the list of a fleet that shares a key", "staging", staging.Signed())
+	m.trusts(m.key)
+
+	check(t, m.home.ExpectFleet("staging")) // control
+	check(t, m.FollowSigners(t.Context(), in("staging"), staging.Signed()))
+	m.trusts(m.key, intern)
+}
