@@ -98,6 +98,7 @@ func commands(t *testing.T) map[string]func(*testscript.TestScript, bool, []stri
 		"start": start, "again": again, "term": term, "at": at, "exits": exits, "answers": answers, "await": await,
 		"capture": capture, "prints": prints, "onejson": oneJSON, "mode": mode, "conforms": conforms, "sshkey": sshKey,
 		"relay": relay, "divert": divert, "impostor": impostor,
+		"forgesigners": forgeSigners, "losesigners": loseSigners,
 	} {
 		all[name] = func(ts *testscript.TestScript, negated bool, args []string) {
 			if negated {

@@ -49,6 +49,7 @@ var documents = []document{
 	doc[api.SecretList]("secret-list", "Secrets", "`pacectl secret list`"),
 	doc[api.InviteList]("invite-list", "Invites", "`pacectl invite list`"),
 	doc[api.TrustList]("trust-list", "Trusted keys", "`pacectl trust`"),
+	doc[api.FleetSigners]("fleet-signers", "Signers", "`pacectl trust --fleet`"),
 	doc[api.RolloutStatus]("rollout-status", "Rollout", "`pacectl rollout`"),
 	doc[api.History]("history", "History", "`pacectl history`"),
 	doc[api.PushPreview]("push-preview", "Dry run of a push", "`pacectl push --dry-run`"),

@@ -20,8 +20,9 @@ type InviteStatus struct {
 type NewInvite struct {
 	V      int    `json:"v"`
 	ID     string `json:"id"`
-	Invite string `json:"invite"`        // pace1-…, a secret
-	Key    string `json:"key,omitempty"` // fingerprint of the key to trust
+	Invite string `json:"invite"`         // pace1-…, a secret
+	Key    string `json:"key,omitempty"`  // fingerprint of the key to trust
+	List   string `json:"list,omitempty"` // id of the version of the signer list
 
 	Secrets []string `json:"secrets,omitempty"` // the names of those that its labels grant now
 }

@@ -22,6 +22,7 @@ type Handlers struct {
 	RolloutHandlers
 	OutputHandlers
 	RunHandlers
+	SignerHandlers
 
 	// CheckRoute returns a redirect or a refusal, unless this machine answers the route now.
 	CheckRoute func(context.Context, Route) error
@@ -183,6 +184,20 @@ var (
 type RunHandlers interface {
 	RunCommand(context.Context, Sender, RunRequest) (RunAnswer, error)
 	RunCommandHere(context.Context, Sender, bundle.CommandOrder) (bundle.CommandResult, error)
+}
+
+// Operations that carry the signer list.
+var (
+	GetSigners    = declare("signers", Member, OnLeader, Handlers.GetSigners)
+	AddSigners    = declare("add-signers", Admin, Change, Handlers.AddSigners)
+	SurveySigners = declare("survey-signers", Admin, OnLeader, Handlers.SurveySigners)
+)
+
+// SignerHandlers is implemented in rollout.
+type SignerHandlers interface {
+	GetSigners(context.Context, Sender, None) (SignerVersions, error)
+	AddSigners(context.Context, Sender, SignersRequest) (None, error)
+	SurveySigners(context.Context, Sender, None) (SignersSurvey, error)
 }
 
 // Operations that roll out bundles.

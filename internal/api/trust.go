@@ -4,10 +4,54 @@ package api
 type TrustList struct {
 	V    int          `json:"v"`
 	Keys []TrustedKey `json:"keys"`
+	List string       `json:"list,omitempty"` // the id of the version of the fleet's signer list that it follows
 }
 
 // TrustedKey is an operator's public SSH key.
 type TrustedKey struct {
 	Fingerprint string `json:"fingerprint"` // "SHA256:…"
 	Key         string `json:"key"`         // as in a .pub file
+}
+
+// SignerVersions is every signed version of the fleet's signer list, oldest first. The reader must verify them.
+type SignerVersions struct {
+	Versions []string `json:"versions"`
+}
+
+// SignersRequest adds one version to the fleet's signer list.
+type SignersRequest struct {
+	Signed string `json:"signed"`
+	// Restore is set for an earlier version that the fleet has lost. It replaces any versions from its number on.
+	Restore bool `json:"restore,omitempty"`
+}
+
+// SignersSurvey says which machines have the latest version of the signer list, in their own words.
+type SignersSurvey struct {
+	Machines  int             `json:"machines"`
+	Following int             `json:"following"`
+	Offline   []string        `json:"offline"` // names; they follow when they return
+	Behind    []MachineBehind `json:"behind"`  // the first 100 of the other machines
+	// PushAgain is set if the fleet's bundle was signed with a key that is now removed.
+	PushAgain bool `json:"push_again"`
+}
+
+// MachineBehind is an online machine that lacks the latest version of the signer list.
+type MachineBehind struct {
+	Name string `json:"name"`
+	Why  string `json:"why"`
+}
+
+// FleetSigners is the output of "pacectl trust --fleet".
+type FleetSigners struct {
+	V       int           `json:"v"`
+	List    string        `json:"list,omitempty"` // the id of the latest version; absent if the fleet has no list
+	Signers []FleetSigner `json:"signers"`
+	SignersSurvey
+}
+
+// FleetSigner is a key in the fleet's signer list.
+type FleetSigner struct {
+	TrustedKey
+	Name    string `json:"name"`
+	AddedBy string `json:"added_by"` // a signer's name
 }

@@ -190,6 +190,12 @@ var (
 	thisMachineOrVia = map[string]string{annotationLocal: "yes", annotationVia: "yes"}
 )
 
+// actsOnThisMachine reports whether a command has annotationLocal. With --fleet, it is about the fleet instead.
+func actsOnThisMachine(cmd *cobra.Command) bool {
+	wholeFleet, _ := cmd.Flags().GetBool("fleet") // false for a command without that flag
+	return cmd.Annotations[annotationLocal] != "" && !wholeFleet
+}
+
 // prepare loads the settings for a command. With --via, it runs the command over ssh and returns an exitStatus.
 func (a *app) prepare(cmd *cobra.Command, words []string) error {
 	if cmd.Flags().Changed("via") && a.via == "" {
@@ -213,7 +219,7 @@ func (a *app) prepare(cmd *cobra.Command, words []string) error {
 		return err
 	}
 	a.nodeFlags = flags
-	return a.use(cfg, cmd.Annotations[annotationLocal] != "")
+	return a.use(cfg, actsOnThisMachine(cmd))
 }
 
 // forward runs the typed command on the --via host. It never returns nil, or cobra would run the command here too.

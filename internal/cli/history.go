@@ -270,8 +270,3 @@ func (a *app) confirmRollback(number int, header bundle.Header, yes bool) error 
 	}
 	return a.confirm(yes, "yes", append(lines, "Its apply will run again on every machine.")...)
 }
-
-// trustedSigners returns the keys that this desk trusts for a fleet.
-func (a *app) trustedSigners(_ *fleet, own ssh.PublicKey) ([]bundle.Key, error) {
-	return []bundle.Key{{PublicKey: own}}, nil
-}

@@ -29,7 +29,7 @@ func (a *app) inviteCmd() *cobra.Command {
 	}
 	lasts := cmd.Flags().String("for", "24h", "expire after `DURATION`, at most 365d")
 	uses := cmd.Flags().Int("uses", 1, "let `N` machines join")
-	key := cmd.Flags().String("key", "", "make the machines trust the SSH key in `FILE`")
+	key := cmd.Flags().String("key", "", "make the machines trust the SSH key in `FILE`, besides the fleet's signers")
 	assign := cmd.Flags().StringArray("label", nil, "assign the label `KEY=VALUE` to the machines; may be repeated")
 	cmd.RunE = func(*cobra.Command, []string) error { return a.invite(*lasts, *uses, *key, *assign) }
 
@@ -57,14 +57,13 @@ func (a *app) invite(lasts string, uses int, keyFile string, assign []string) er
 	}
 
 	var doc api.NewInvite
-	var trust []byte
+	var trust *bundle.Key
 	if keyFile != "" {
 		key, err := bundle.LoadKey(keyFile)
 		if err != nil {
 			return usageError("Name a public SSH key, such as --key=ops.pub", "%v", err)
 		}
-		trust = key.Marshal()
-		doc.Key = key.Fingerprint()
+		trust = &key
 	}
 
 	created, err := a.requestInvite(request)
@@ -76,7 +75,17 @@ func (a *app) invite(lasts string, uses int, keyFile string, assign []string) er
 		return err
 	}
 	doc.Secrets = filter(created.Secrets, func(name string) bool { return fleetstate.CheckSecretName(name) == nil })
-	inv.Trust = trust // Always overwrite it: a hacked voter must not add its own key.
+	if trust, doc.List, err = a.inviteSigners(inv.Fleet, trust); err != nil {
+		return err
+	}
+
+	// Always overwrite both: a hacked voter must not add its own key.
+	inv.Signers = doc.List
+	inv.Trust = nil
+	if trust != nil {
+		inv.Trust = trust.Marshal()
+		doc.Key = trust.Fingerprint()
+	}
 	doc.Invite = inv.Encode()
 	doc.ID = inv.ID()
 
@@ -96,6 +105,9 @@ func (a *app) explainInvite(doc api.NewInvite, uses int, lifetime time.Duration)
 		fmt.Fprintln(a.Stderr, "It has no key to trust. For bundles, add --key=FILE.pub.")
 	} else {
 		fmt.Fprintln(a.Stderr, "Key to trust:", doc.Key)
+	}
+	if doc.List != "" {
+		fmt.Fprintln(a.Stderr, "The machines also trust the fleet's signers.")
 	}
 	fmt.Fprintln(a.Stderr, "On a new machine, set PACE_JOIN when you install, or run: sudo pacectl join INVITE")
 }

@@ -11,23 +11,38 @@ import (
 )
 
 func (a *app) trustCmd() *cobra.Command {
-	var remove bool
+	var options trustOptions
 	cmd := &cobra.Command{
 		Use:   "trust [FILE.pub]",
-		Short: "Let an SSH key sign bundles for this machine, or list the keys",
+		Short: "Let an SSH key sign for this machine or the whole fleet, or list the keys",
 		Long: "Let an SSH key sign bundles for this machine. The key's owner can then run anything here.\n" +
-			"Without a file, list the trusted keys. The file - is standard input. With --via, the file is read here.",
-		Example:     "  sudo pacectl trust ops.pub\n  sudo pacectl trust --remove SHA256:k17ivk...",
+			"Without a file, list the keys. The file - is standard input. With --via, the file is read here.\n" +
+			"With --fleet, change the signers of every machine. The exit status is 1 if an online machine refuses.",
+		Example: "  sudo pacectl trust ops.pub\n  sudo pacectl trust --remove SHA256:k17ivk...\n" +
+			"  pacectl trust --fleet bob.pub\n  pacectl trust --fleet --remove bob",
 		Annotations: thisMachineOrVia,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if remove {
+			if options.remove {
 				return takes(1, 1)(cmd, args)
 			}
 			return takes(0, 1)(cmd, args)
 		},
-		RunE: func(_ *cobra.Command, args []string) error { return a.trust(strings.Join(args, ""), remove) },
+		RunE: func(_ *cobra.Command, args []string) error {
+			switch {
+			case options.fleet:
+				return a.trustFleet(strings.Join(args, ""), options)
+			case options.keyFile != "" || options.listID != "":
+				return usageError("For usage, run: pacectl trust --help", "--key and --list need --fleet")
+			}
+			return a.trust(strings.Join(args, ""), options.remove)
+		},
 	}
-	cmd.Flags().BoolVar(&remove, "remove", false, "stop trusting the key, given as a file or a fingerprint")
+
+	flags := cmd.Flags()
+	flags.BoolVar(&options.remove, "remove", false, "stop trusting the key: a file, a fingerprint, or a signer's name")
+	flags.BoolVar(&options.fleet, "fleet", false, "change or list the signers of the whole fleet")
+	flags.StringVar(&options.keyFile, "key", "", "sign the change with the ssh key in `FILE` (default: your usual key)")
+	flags.StringVar(&options.listID, "list", "", "trust the signer list with this `ID`, which a colleague gives you")
 	return cmd
 }
 
@@ -86,7 +101,11 @@ func (a *app) listTrusted(home bundle.Home) error {
 	if err != nil {
 		return err
 	}
-	doc := api.TrustList{Keys: each(keys, func(k bundle.Key) api.TrustedKey {
+	following, err := home.Following()
+	if err != nil {
+		return err
+	}
+	doc := api.TrustList{List: following.ID, Keys: each(keys, func(k bundle.Key) api.TrustedKey {
 		return api.TrustedKey{Fingerprint: k.Fingerprint(), Key: k.String()}
 	})}
 
@@ -97,6 +116,9 @@ func (a *app) listTrusted(home bundle.Home) error {
 		}
 		for _, key := range keys {
 			t.line("%s  %s", key.Fingerprint(), key.Comment)
+		}
+		if doc.List != "" {
+			t.line("It follows the fleet's signer list %s", doc.List)
 		}
 	})
 }

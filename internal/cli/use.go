@@ -89,7 +89,7 @@ func (a *app) useRememberedHost(cmd *cobra.Command) error {
 	builtIn := topLevel.HasParent() && topLevel.GroupID == "" // such as help and completion
 	namesNode := slices.ContainsFunc([]string{"via", "reached-via", "state-dir", "config", "scheduler"},
 		cmd.Flags().Changed)
-	if builtIn || namesNode || cmd.Annotations[annotationLocal] != "" {
+	if builtIn || namesNode || actsOnThisMachine(cmd) {
 		return nil
 	}
 
@@ -132,12 +132,16 @@ func (a *app) fleetToSignFor() (*fleet, error) {
 
 	return f, desk.Update(func(d *desk.Desk) error {
 		if known := d.Hosts[a.via]; known != "" && known != f.FleetID {
-			return refusal("other-fleet", "If you moved it there, run: pacectl use "+host.ShellQuote(a.via),
-				"nothing was signed, because %s was in fleet %s and now names %s", a.via, known, f.FleetID)
+			return a.otherFleet(known, f.FleetID)
 		}
 		d.Hosts[a.via] = f.FleetID
 		return nil
 	})
+}
+
+func (a *app) otherFleet(known, named string) error {
+	return refusal("other-fleet", "If you moved it there, run: pacectl use "+host.ShellQuote(a.via),
+		"nothing was signed, because %s was in fleet %s and now names %s", a.via, known, named)
 }
 
 // nextSerial returns the serial for a new bundle. Over ssh, it is also above every serial that this desk has signed.

@@ -51,6 +51,7 @@ const (
 	KindHold         Kind = "hold"
 	KindRelease      Kind = "release"
 	KindReapply      Kind = "reapply"
+	KindSigners      Kind = "signers"
 	KindEmpty        Kind = "empty"
 )
 
@@ -83,6 +84,7 @@ var kinds = map[Kind]struct {
 	KindSet:          {toAll, applySet},
 	KindEstablished:  {toAll, applyEstablished},
 	KindMergeInto:    {toAll, applyMergeInto},
+	KindSigners:      {toAll, applySigners},
 	KindProvision:    {toSubject, editMember(applyProvision)},
 	KindAudit:        {toVoters, applyAudit},
 	KindPreApprove:   {toVoters, applyPreApprove},
@@ -151,6 +153,7 @@ type Command struct {
 	Release   Release            `json:"release,omitzero"`
 	Turns     []Turn             `json:"turns,omitempty"`
 	After     uint64             `json:"after,omitempty"`
+	Replace   bool               `json:"replace,omitempty"`
 	Reports   []Report           `json:"reports,omitempty"`
 }
 

@@ -35,6 +35,7 @@ type snapshotJSON struct {
 var listLimits = map[string]int{
 	"revoked": maxRevoked, "pre_approved": maxPreApproved, "audit": maxAudit, "invites": MaxInvites,
 	"secrets": MaxSecrets,
+	"signers": maxSignerLists,
 }
 
 const otherListLimit = 128
@@ -185,6 +186,9 @@ func (v *View) Digest() [sha256.Size]byte {
 	e.write(&v.data.FleetID, &v.data.Epoch, &v.data.Settings, new(len(v.data.Revoked)))
 	for _, r := range v.data.Revoked {
 		e.write(&r.Key, &r.Revision)
+	}
+	for _, signed := range v.data.Signers {
+		e.text(signed)
 	}
 
 	hash := sha256.New()

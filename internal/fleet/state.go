@@ -1,7 +1,7 @@
 // Package fleet is the fleet's replicated state: its commands, their rules, and snapshots.
 //
 // State.Apply is deterministic: the same commands give the same bytes on every machine.
-// Learners hold only the shared part, which is the members, revoked keys, settings and epoch.
+// Learners hold only the shared part, which is the members, revoked keys, settings, signer list and epoch.
 // So a change to the shared part must never depend on anything else.
 package fleet
 

@@ -28,6 +28,7 @@ type fleetData struct {
 	Established bool              `json:"established"`
 	Revoked     []revocation      `json:"revoked,omitempty"`  // sorted by key
 	Settings    map[string]string `json:"settings,omitempty"` // without defaults
+	Signers     []string          `json:"signers,omitempty"`
 	voterData
 }
 

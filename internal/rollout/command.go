@@ -19,7 +19,7 @@ import (
 // This file carries signed commands. The desk decides who is next, and each machine remembers what it has run.
 // So the leader keeps no state, and may change at any time.
 
-// maxReason limits a machine's text in an api.RunReply, in bytes.
+// maxReason limits a machine's text in an answer about many machines, in bytes.
 const maxReason = 400
 
 // RunCommand passes an order on to machines, and returns their replies.

@@ -37,6 +37,7 @@ const (
 	orderLeft    orderKind = "left"    // say how far the download is
 	orderOutput  orderKind = "output"  // say what the latest turn printed last
 	orderLog     orderKind = "log"     // send a piece of all that a turn printed
+	orderSigners orderKind = "signers" // try the signer list again
 )
 
 // order is the request of wire.VerbBundleOrder, which only the leader may send.
@@ -49,7 +50,9 @@ type order struct {
 	Turn     string        `json:"turn,omitempty"` // unique across fleets and recoveries
 	Upgrade  string        `json:"upgrade,omitempty"`
 	Soak     time.Duration `json:"soak_ns,omitempty"`
-	Seen     bundle.Phase  `json:"seen,omitempty"` // the phase that the leader knows
+	Seen     bundle.Phase  `json:"seen,omitempty"`    // the phase that the leader knows
+	Signers  int           `json:"signers,omitempty"` // how many versions of the signer list to wait for
+	List     string        `json:"list,omitempty"`    // signers: the id of the latest one
 
 	Log bundle.OutputQuery `json:"log,omitzero"`
 
@@ -125,7 +128,13 @@ func (s *Service) execute(ctx context.Context, o order) (reply, error) {
 		return reply{}, ctx.Err()
 	}
 
+	if err := s.awaitSigners(ctx, o.Signers); err != nil {
+		return reply{}, err
+	}
+
 	switch o.Kind {
+	case orderSigners:
+		return reply{}, s.answerSigners(ctx, o.List)
 	case orderProbe:
 		return s.answerProbe(ctx, o)
 	case orderCopy:
@@ -187,6 +196,8 @@ func (s *Service) unable(signer string) string {
 	switch keys, err := s.cfg.Home.Keys(); {
 	case err != nil:
 		return err.Error()
+	case signer != "" && latestSigners(s.node.View()).Removes(signer):
+		return "the bundle's key was removed from the fleet. To sign with another, run: pacectl push FOLDER"
 	case len(keys) == 0:
 		return "it trusts no key" + remedy
 	case !slices.ContainsFunc(keys, isSigner):

@@ -71,6 +71,9 @@ type Service struct {
 
 	wakeLeader limit.Signal
 	wakeCopier limit.Signal
+
+	signers     signerState
+	wakeSigners limit.Signal
 }
 
 // New returns a Service that does nothing until Run is called.
@@ -83,6 +86,8 @@ func New(cfg Config) *Service {
 		own:        machine{turns: make(chan order, 1), loaded: make(chan struct{}), changed: make(chan struct{})},
 		wakeLeader: make(limit.Signal, 1),
 		wakeCopier: make(limit.Signal, 1),
+
+		wakeSigners: make(limit.Signal, 1),
 	}
 }
 
@@ -91,6 +96,7 @@ func (s *Service) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	tasks.Go(func() { s.runTurns(ctx) })
 	tasks.Go(func() { s.keepCopies(ctx) })
+	tasks.Go(func() { s.keepSigners(ctx) })
 
 	<-ctx.Done()
 	s.runner.Close() // It interrupts a check that runTurns may be waiting for.
@@ -99,6 +105,9 @@ func (s *Service) Run(ctx context.Context) {
 
 // Changed says that the replicated state has changed. It never blocks.
 func (s *Service) Changed() {
+	if latestOf(s.node.View()) != "" {
+		s.wakeSigners.Send()
+	}
 	if v := s.node.View(); v != nil && v.Rollout() != nil {
 		s.wakeLeader.Send()
 		s.wakeCopier.Send()
@@ -112,6 +121,7 @@ func (s *Service) name(id string) string { return api.Word(s.node.View().NameOf(
 
 // order sends an order to a machine, which may be this one.
 func (s *Service) order(ctx context.Context, id string, o order) (reply, error) {
+	o.Signers = len(versionsOf(s.node.View()))
 	if id == s.node.ID() {
 		return s.execute(ctx, o)
 	}

@@ -22,6 +22,8 @@ type Desk struct {
 // Fleet is what the desk knows about one fleet.
 type Fleet struct {
 	Serial int64 `json:"serial,omitempty"` // of the last bundle or secret that this desk signed
+	// Signers is every signed version of the signer list, so that the desk can give back what a recovery has lost.
+	Signers []string `json:"signers,omitempty"`
 }
 
 func file() (string, error) {

@@ -61,7 +61,7 @@ func createStateDir(path string, opt statedir.Options) error {
 	return dir.Close()
 }
 
-// trustKey trusts the invite's key unless it was removed, and returns a sentence that says which.
+// trustKey trusts the invite's key unless it was removed, and its signer list. It returns a sentence about the key.
 func (m *Machine) trustKey(ctx context.Context, inv *invite.Invite) (string, error) {
 	public, err := ssh.ParsePublicKey(inv.Trust)
 	if err != nil {
@@ -70,13 +70,17 @@ func (m *Machine) trustKey(ctx context.Context, inv *invite.Invite) (string, err
 	key := bundle.Key{PublicKey: public, Comment: "from an invite"}
 
 	var trusted bool
-	if home := bundle.Locate(m.Config.StateDir); home.RootUnit {
-		trusted, err = home.TrustOnce(ctx, key)
-	} else {
-		err = m.withState(func(statedir.Options) error {
-			trusted, err = home.TrustOnce(ctx, key)
+	home := bundle.Locate(m.Config.StateDir)
+	trust := func(statedir.Options) (err error) {
+		if trusted, err = home.TrustOnce(ctx, key); err != nil {
 			return err
-		})
+		}
+		return home.ExpectSigners(inv.Fleet, inv.Signers)
+	}
+	if home.RootUnit {
+		err = trust(statedir.Options{})
+	} else {
+		err = m.withState(trust)
 	}
 
 	switch {

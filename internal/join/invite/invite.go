@@ -3,7 +3,7 @@
 // An invite is "pace1-" followed by these bytes in unpadded base64url:
 //
 //	fleet id (16) | secret (16) | u8 count | count × (voter key (32) | u16 length | host:port) |
-//	u16 length | SSH public key | first 4 bytes of the SHA-256 of all that
+//	u16 length | SSH public key | signer list id (0 or 32) | first 4 bytes of the SHA-256 of all that
 //
 // The checksum detects copy mistakes, not tampering. No error of this package quotes the invite.
 package invite
@@ -55,6 +55,8 @@ type Invite struct {
 	Secret [16]byte
 	Voters []Voter // 1 to MaxVoters
 	Trust  []byte  // the key that signs bundles, in SSH wire format; empty for none
+	// Signers is the id of a version of the fleet's signer list, in hex; empty for none. It counts only with Trust.
+	Signers string
 }
 
 // Encode returns the text that Parse reads. It contains the secret, so never log it.
@@ -74,6 +76,8 @@ func (i *Invite) Encode() string {
 		addField([]byte(v.Endpoint))
 	}
 	addField(i.Trust)
+	signers, _ := hex.DecodeString(i.Signers)
+	b.AddBytes(signers)
 
 	body := b.BytesOrPanic()
 	return prefix + base64.RawURLEncoding.EncodeToString(append(body, checksum(body)...))
@@ -119,11 +123,13 @@ func decode(body cryptobyte.String) (*Invite, error) {
 		invite.Voters = append(invite.Voters, Voter{Key: key, Endpoint: string(endpoint)})
 	}
 
+	// The id of the signer list is optional, and comes last.
 	var trust cryptobyte.String
-	if !body.ReadUint16LengthPrefixed(&trust) || !body.Empty() {
+	if !body.ReadUint16LengthPrefixed(&trust) || (!body.Empty() && len(body) != sha256.Size) {
 		return nil, ErrInvalid
 	}
 	invite.Trust = trust
+	invite.Signers = hex.EncodeToString(body)
 	return &invite, nil
 }
 
@@ -168,6 +174,7 @@ func (i *Invite) Check(rec statedir.Record, fleetID string) error {
 func (i *Invite) Save(stateDir string) error {
 	stored := *i
 	stored.Trust = nil
+	stored.Signers = ""
 	return statedir.WriteFileAtomic(filepath.Join(stateDir, File), []byte(stored.Encode()), 0o600, func(string) {})
 }
 

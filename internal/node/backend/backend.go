@@ -158,6 +158,7 @@ func (b *Backend) Operate(ctx context.Context, peer server.Peer, verb wire.Verb,
 		InputHandlers:   b.Provisioner,
 		RolloutHandlers: b.Rollout,
 		RunHandlers:     b.Rollout,
+		SignerHandlers:  b.Rollout,
 		CheckRoute:      b.Leader.CheckRoute,
 	}
 	answer, err := handlers.Serve(ctx, from, verb, payload)

@@ -13,11 +13,11 @@ import (
 // What each role may do, beyond the roles before it. A stranger may do nothing, and an administrator everything.
 // So a new operation fails this test until it is listed here, unless only the administrator may use it.
 const (
-	learnerMay = `node fleet overview conditions audit promotion roster invites stale witness withdraw`
+	learnerMay = `node fleet overview conditions audit promotion roster invites stale witness withdraw signers`
 	voterMay   = `output own-output joins approve reject clear-joins start-auto-approve stop-auto-approve
 		create-invite use-invite revoke-invite admit-learner promote demote remove hand-over set
 		label set-secret remove-secret secrets store-secret-file secret-file
-		run run-here
+		run run-here add-signers survey-signers
 		queue queue-entry try-helper reapply push pause resume hold release
 		signature files rollback`
 )

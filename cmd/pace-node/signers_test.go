@@ -1,0 +1,50 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+
+	"github.com/rogpeppe/go-internal/testscript"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/client"
+	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/statedir"
+)
+
+// forgesigners NAME KEY... makes the leader NAME store a new signer list with those keys, signed with the first.
+// It sets $FORGED to the list's id.
+func forgeSigners(ts *testscript.TestScript, args []string) {
+	ctx := context.Background()
+	leader := client.Local(statedir.SocketPath(ts.MkAbs(args[0])))
+	status, err := api.GetFleet.Call(ctx, leader, api.None{})
+	ts.Check(err)
+
+	var keys []bundle.Key
+	for _, name := range args[1:] {
+		key, err := bundle.LoadKey(ts.MkAbs(name))
+		ts.Check(err)
+		key.Comment = name
+		keys = append(keys, key)
+	}
+	signer, err := bundle.LoadSigner(ts.MkAbs(args[1]), nil)
+	ts.Check(err)
+	chain, err := bundle.Chain{}.Sign(status.FleetID, keys, nil, signer)
+	ts.Check(err)
+
+	_, err = api.AddSigners.Call(ctx, leader, api.SignersRequest{Signed: chain.Latest().Signed, Restore: true})
+	ts.Check(err)
+	ts.Setenv("FORGED", chain.Latest().ID)
+}
+
+// losesigners NAME makes the leader NAME keep only the first version of the signer list, as an old backup would.
+func loseSigners(ts *testscript.TestScript, args []string) {
+	ctx := context.Background()
+	leader := client.Local(statedir.SocketPath(ts.MkAbs(args[0])))
+	stored, err := api.GetSigners.Call(ctx, leader, api.None{})
+	ts.Check(err)
+
+	_, err = api.AddSigners.Call(ctx, leader, api.SignersRequest{Signed: stored.Versions[0], Restore: true})
+	ts.Check(err)
+}

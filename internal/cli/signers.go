@@ -1,0 +1,342 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/desk"
+	"pace-node/internal/config"
+	"pace-node/internal/rollout"
+	"pace-node/internal/rollout/bundle"
+)
+
+// A hacked host can make up a whole signer list. So a desk accepts only versions that follow one that it remembers,
+// or one whose id the operator has typed.
+
+// trustOptions are the flags of trust.
+type trustOptions struct {
+	remove  bool
+	fleet   bool
+	keyFile string
+	listID  string
+}
+
+const listIDHint = `Ask a colleague for the id that "pacectl trust --fleet" prints. ` +
+	"Then run: pacectl trust --fleet --list=ID"
+
+// trustFleet adds or removes the signer that arg names. Without arg, it lists the signers.
+func (a *app) trustFleet(arg string, options trustOptions) error {
+	f, err := a.fleetToSignFor()
+	if err != nil {
+		return err
+	}
+	chain, err := a.syncSigners(f.FleetID, options.listID)
+	if err != nil {
+		return err
+	}
+
+	outcome := "In effect"
+	switch {
+	case options.remove:
+		outcome = "Removed"
+		chain, err = a.removeSigner(f.FleetID, chain, arg, options.keyFile)
+	case arg != "":
+		outcome = "Added"
+		chain, err = a.addSigner(f.FleetID, chain, arg, options.keyFile)
+	}
+	if err != nil {
+		return err
+	}
+	return a.showSigners(chain, outcome, arg != "")
+}
+
+// trustedSigners returns the keys that this desk trusts now for a fleet. own is the desk's signing key, which counts
+// unless the fleet has removed it. A desk that remembers no signer list trusts only that key.
+func (a *app) trustedSigners(f *fleet, own ssh.PublicKey) ([]bundle.Key, error) {
+	latest, err := a.knownSigners(f.FleetID)
+	if err != nil {
+		return nil, err
+	}
+
+	key := bundle.Key{PublicKey: own}
+	if latest.Has(key.Fingerprint()) || latest.Removes(key.Fingerprint()) {
+		return latest.Keys, nil
+	}
+	return append(latest.Keys, key), nil
+}
+
+// knownSigners returns the latest version of a fleet's signer list, or the zero value if this desk remembers none.
+func (a *app) knownSigners(fleetID string) (bundle.SignerList, error) {
+	d, err := desk.Load()
+	if err != nil || len(d.Fleets[fleetID].Signers) == 0 {
+		return bundle.SignerList{}, err
+	}
+	chain, err := a.syncSigners(fleetID, "")
+	return chain.Latest(), err
+}
+
+// syncSigners brings this desk and the fleet to the same signer list, and returns it.
+// id is empty, or the version that the operator has named as the right one.
+func (a *app) syncSigners(fleetID, id string) (bundle.Chain, error) {
+	d, err := desk.Load()
+	if err != nil {
+		return nil, err
+	}
+	own, err := bundle.ParseChain(fleetID, d.Fleets[fleetID].Signers)
+	if err != nil && id == "" {
+		return nil, refusal("unknown-signers", listIDHint, "this desk's memory is damaged: %v", err)
+	}
+
+	stored, err := fetch(a, api.GetSigners)
+	if err != nil {
+		return nil, err
+	}
+	theirs, invalid := bundle.ParseChain(fleetID, stored.Versions)
+
+	fleetIsAhead := theirs.Index(own.Latest().ID) >= 0
+	deskIsAhead := len(stored.Versions) == 0 || own.Index(theirs.Latest().ID) >= 0
+	namesOwn := own.Index(id) >= 0
+	namesTheirs := theirs.Index(id) >= 0
+
+	// An id that both have decides nothing. It may be an old one in a script, which must not undo a removal.
+	switch {
+	case id != "" && !namesOwn && !namesTheirs:
+		return nil, refusal("unknown-signers", "Check the id. If the fleet was restored from a backup, ask "+
+			"your colleague to run: pacectl trust --fleet", "the fleet's signer list has no version %s", id)
+	case fleetIsAhead, namesTheirs && !namesOwn:
+		a.noteNewSigners(own, theirs)
+		return theirs, rememberSigners(theirs)
+	case deskIsAhead, namesOwn && !namesTheirs:
+		return own, a.restoreSigners(own, theirs)
+	case len(own) == 0:
+		return nil, refusal("unknown-signers", listIDHint,
+			"this desk does not know the fleet's signers yet, and does not take them from the host")
+	}
+
+	reason := "the fleet's signer list does not follow the one that this desk remembers"
+	if invalid != nil {
+		reason += ": " + invalid.Error()
+	}
+	return nil, refusal("other-signers", "Ask your colleagues which is right, because a voter may be hacked. "+
+		"To give the fleet this desk's list, run: pacectl trust --fleet --list="+own.Latest().ID, "%s", reason)
+}
+
+// noteNewSigners names the keys that colleagues have added, because this desk is about to vouch for them.
+func (a *app) noteNewSigners(old, current bundle.Chain) {
+	for _, signer := range describeSigners(current) {
+		if len(old) > 0 && !old.Latest().Has(signer.Fingerprint) {
+			a.note("%s has added the signer %s, %s", signer.AddedBy, signer.Name, signer.Fingerprint)
+		}
+	}
+}
+
+func rememberSigners(chain bundle.Chain) error {
+	return desk.Update(func(d *desk.Desk) error {
+		known := d.Fleets[chain.Latest().Fleet]
+		known.Signers = chain.Signed()
+		d.Fleets[chain.Latest().Fleet] = known
+		return nil
+	})
+}
+
+// restoreSigners gives the fleet the versions that it lacks, as after a recovery from an old backup.
+func (a *app) restoreSigners(own, theirs bundle.Chain) error {
+	for _, list := range own {
+		if theirs.Index(list.ID) >= 0 {
+			continue
+		}
+		if _, err := call(a, api.AddSigners, api.SignersRequest{Signed: list.Signed, Restore: true}); err != nil {
+			return err
+		}
+		a.note("the fleet lacked version %d of the signer list, and now has it", list.Number)
+	}
+	return nil
+}
+
+func (a *app) addSigner(fleetID string, chain bundle.Chain, file, keyFile string) (bundle.Chain, error) {
+	key, err := a.readPublicKey(file)
+	if err != nil {
+		return nil, usageError("Name a public SSH key, such as bob.pub", "%v", err)
+	}
+	key.Comment = signerName(file, key.Comment)
+
+	switch latest := chain.Latest(); {
+	case latest.Has(key.Fingerprint()):
+		return chain, nil
+	case latest.Removes(key.Fingerprint()):
+		return nil, refusal("refused-by-rule", "Its owner can create a new key with: ssh-keygen -t ed25519",
+			"%s was removed, and a removed key never returns", key.Fingerprint())
+	}
+	return a.changeSigners(fleetID, chain, []bundle.Key{key}, nil, keyFile)
+}
+
+// signerName returns "bob" for bob.pub. If the file's name says nothing, it returns the key's comment.
+func signerName(file, comment string) string {
+	name := strings.TrimSuffix(filepath.Base(file), ".pub")
+	if file == "" || file == "-" || strings.HasPrefix(name, "id_") {
+		return comment
+	}
+	return name
+}
+
+func (a *app) removeSigner(fleetID string, chain bundle.Chain, word, keyFile string) (bundle.Chain, error) {
+	fingerprint, err := a.findSigner(chain, word)
+	if err != nil || chain.Latest().Removes(fingerprint) {
+		return chain, err
+	}
+	return a.changeSigners(fleetID, chain, nil, map[string]int64{fingerprint: time.Now().Unix()}, keyFile)
+}
+
+// findSigner returns the fingerprint for a name, a fingerprint or a file. The last two need not be in the list,
+// because machines may have been given that key directly.
+func (a *app) findSigner(chain bundle.Chain, word string) (string, error) {
+	if bundle.ValidFingerprint(word) {
+		return word, nil
+	}
+
+	named := filter(chain.Latest().Keys, func(key bundle.Key) bool { return key.Comment == word })
+	switch _, err := os.Stat(word); {
+	case word == "-" || strings.HasSuffix(word, ".pub") || (len(named) == 0 && err == nil):
+		key, err := a.readPublicKey(word)
+		if err != nil {
+			return "", usageError("Name a signer, a fingerprint or a public SSH key.", "%v", err)
+		}
+		return key.Fingerprint(), nil
+	case len(named) == 1:
+		return named[0].Fingerprint(), nil
+	case len(named) > 1:
+		return "", usageError("Use one of their fingerprints: "+list(each(named, bundle.Key.Fingerprint)),
+			"%s matches %s", word, count(len(named), "signer"))
+	}
+	return "", refusal("unknown-signer", "To list the signers, run: pacectl trust --fleet",
+		"there is no signer %q", word)
+}
+
+// changeSigners signs the next version, and gives it to the fleet. The first version also has the signing key.
+func (a *app) changeSigners(
+	fleetID string, chain bundle.Chain, add []bundle.Key, remove map[string]int64, keyFile string,
+) (bundle.Chain, error) {
+	signer, err := loadSigningKey(keyFile)
+	if err != nil {
+		return nil, err
+	}
+	own := bundle.Key{PublicKey: signer.PublicKey()}
+
+	if len(chain) == 0 {
+		public, _ := bundle.LoadKey(keyFile) // Only for its comment.
+		own.Comment = cmp.Or(signerName(keyFile, public.Comment), os.Getenv("USER"), os.Getenv("USERNAME"))
+		add = append(add, own)
+	} else if !chain.Latest().Has(own.Fingerprint()) {
+		return nil, refusal("refused-by-rule", "Sign with another --key, or ask a signer to add yours.",
+			"%s is not one of the fleet's signers", own.Fingerprint())
+	}
+	if _, removesOwn := remove[own.Fingerprint()]; removesOwn && len(chain.Latest().Keys) <= 1 {
+		return nil, refusal("refused-by-rule", "First add another: pacectl trust --fleet FILE.pub",
+			"the last signer cannot be removed")
+	}
+
+	if chain, err = chain.Sign(fleetID, add, remove, signer); err != nil {
+		return nil, err
+	}
+	if _, err := call(a, api.AddSigners, api.SignersRequest{Signed: chain.Latest().Signed}); err != nil {
+		return nil, err
+	}
+	return chain, rememberSigners(chain)
+}
+
+// showSigners prints the signers, and which machines have them. After a change, it fails if an online machine has not.
+func (a *app) showSigners(chain bundle.Chain, outcome string, changed bool) (err error) {
+	doc := api.FleetSigners{List: chain.Latest().ID, Signers: describeSigners(chain)}
+	if len(chain) == 0 {
+		doc.SignersSurvey = api.SignersSurvey{Offline: []string{}, Behind: []api.MachineBehind{}}
+		return a.print(&doc, func(t *text) {
+			t.line("This fleet has no signer list. Each machine trusts the keys that it was given.")
+			t.line("%s", a.hint("To add a signer on all machines, run: pacectl trust --fleet FILE.pub"))
+		})
+	}
+
+	ctx, cancel := context.WithTimeout(a.ctx, rollout.SurveyTimeout+time.Minute)
+	defer cancel()
+	if doc.SignersSurvey, err = api.SurveySigners.Call(ctx, a.send, api.None{}); err != nil {
+		a.note("the fleet has the signer list, but did not say which machines have accepted it")
+		return err
+	}
+
+	err = a.print(&doc, func(t *text) {
+		t.table(each(doc.Signers, func(s api.FleetSigner) []styled {
+			return []styled{bold(s.Name), plain(s.Fingerprint), plain(s.AddedBy)}
+		}), 3, "SIGNER", "KEY", "ADDED BY")
+		t.line("\nOn another desk, run once: pacectl trust --fleet --list=%s\n", doc.List)
+		a.explainSurvey(t, doc.SignersSurvey, outcome)
+	})
+	if err == nil && changed && len(doc.Behind) > 0 {
+		return exitStatus(config.ExitFailed)
+	}
+	return err
+}
+
+func describeSigners(chain bundle.Chain) []api.FleetSigner {
+	names := map[string]string{}
+	addedBy := map[string]string{}
+	for _, list := range slices.Backward(chain) {
+		for _, key := range list.Keys {
+			names[key.Fingerprint()] = cmp.Or(key.Comment, key.Fingerprint())
+			addedBy[key.Fingerprint()] = list.Signer
+		}
+	}
+
+	return each(chain.Latest().Keys, func(key bundle.Key) api.FleetSigner {
+		return api.FleetSigner{
+			TrustedKey: api.TrustedKey{Fingerprint: key.Fingerprint(), Key: key.String()},
+			Name:       key.Comment,
+			AddedBy:    names[addedBy[key.Fingerprint()]],
+		}
+	})
+}
+
+func (a *app) explainSurvey(t *text, survey api.SignersSurvey, outcome string) {
+	t.line("%s on %d of %s.", outcome, survey.Following, count(survey.Machines, "machine"))
+	if len(survey.Offline) > 0 {
+		t.line("Offline, and will follow: %s.", list(survey.Offline))
+	}
+	for _, m := range survey.Behind {
+		t.line("%s %s: %s", yellow("Not on"), m.Name, m.Why)
+	}
+
+	if survey.PushAgain {
+		t.line("A removed key signed the fleet's bundle. Machines no longer run its check, and cannot go back to it.")
+		t.line("%s", a.hint("Review the folder, then run: pacectl push FOLDER"))
+	}
+}
+
+// inviteSigners makes an invite name this desk's version of the signer list. key may be nil. It returns the key
+// that the machine trusts until the list arrives, or nil.
+func (a *app) inviteSigners(fleetID string, key *bundle.Key) (first *bundle.Key, listID string, err error) {
+	d, err := desk.Load()
+	if err != nil {
+		return nil, "", err
+	}
+	if known := d.Hosts[a.via]; known != "" && known != fleetID {
+		return nil, "", a.otherFleet(known, fleetID)
+	}
+
+	latest, err := a.knownSigners(fleetID)
+	switch {
+	case err != nil || latest.ID == "":
+		return key, "", err
+	case key == nil:
+		return &latest.Keys[0], latest.ID, nil
+	case latest.Removes(key.Fingerprint()):
+		return nil, "", refusal("refused-by-rule", "Leave out --key. The invite then has the fleet's signers.",
+			"the fleet has removed %s", key.Fingerprint())
+	}
+	return key, latest.ID, nil
+}

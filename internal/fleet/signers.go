@@ -1,0 +1,43 @@
+package fleet
+
+import "slices"
+
+// The fleet only carries the signer list. Desks and machines verify it, with package rollout/bundle.
+
+const (
+	maxSignerLists = 1000
+	maxSignerBytes = 2 << 20 // of all versions
+)
+
+// Signers returns every signed version of the signer list, oldest first. Read only.
+func (v *View) Signers() []string { return v.data.Signers }
+
+// AddSigners stores the version of the signer list that follows the first after versions. If replace is set, it may
+// take the place of later ones. detail is for the audit log.
+func AddSigners(signed string, after int, replace bool, detail, by string, at int64) Command {
+	return Command{
+		Kind: KindSigners, Value: signed, After: uint64(after), Replace: replace,
+		Why: fit(detail, maxDetail), By: by, At: at,
+	}
+}
+
+func applySigners(ch *change, c *Command) *refusal {
+	stored := uint64(len(ch.data.Signers))
+	if c.After > stored || (c.After < stored && !c.Replace) {
+		return refuse("Run the command again.", "somebody else has just changed the signers")
+	}
+	ch.data.Signers = slices.Concat(ch.data.Signers[:c.After], []string{c.Value})
+
+	size := 0
+	for _, signed := range ch.data.Signers {
+		size += len(encodeJSON(signed))
+	}
+	if len(ch.data.Signers) > maxSignerLists || size > maxSignerBytes {
+		return refuse("Change the keys on each machine, with pacectl trust. Or move the machines to a new fleet.",
+			"the signer list has been changed too often")
+	}
+
+	ch.establish()
+	ch.audit("signers", "", c.Why)
+	return nil
+}

@@ -1,0 +1,107 @@
+package rollouts
+
+import (
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/rollout/plan"
+	"pace-node/test/bundletest"
+)
+
+// nextSigners signs a version that has the signing key, and adds or removes another.
+func (s *site) nextSigners(chain bundle.Chain, by, other bundletest.Key, remove bool) bundle.Chain {
+	s.Helper()
+	removed := map[string]int64{}
+	if remove {
+		removed[other.Public.Fingerprint()] = time.Now().Unix()
+	}
+	chain, err := chain.Sign(s.leader().FleetID(), []bundle.Key{by.Public, other.Public}, removed, by.Signer)
+	s.Must(err)
+	return chain
+}
+
+func (s *site) publish(chain bundle.Chain) error {
+	return s.leader().Do(api.AddSigners.With(api.SignersRequest{Signed: chain.Latest().Signed}))
+}
+
+func (s *site) survey() api.SignersSurvey {
+	s.Helper()
+	survey, err := api.SurveySigners.Call(s.Context(), s.leader().API().AsAdmin, api.None{})
+	s.Must(err)
+	return survey
+}
+
+func TestMachineThatWasOffFollowsTheSigners(t *testing.T) {
+	run(t, 3, 2, func(s *site) {
+		alice, bob, carol := s.key, bundletest.NewKey(t), bundletest.NewKey(t)
+		laptop := s.hosts[4]
+		s.rollOut(v1)
+		laptop.Stop()
+		s.wait(time.Minute)
+
+		chain := s.nextSigners(nil, alice, bob, false)
+		s.Must(s.publish(chain))
+		s.Equal(s.survey().PushAgain, false)
+		rival := s.nextSigners(chain, alice, bob, true)
+		chain = s.nextSigners(chain, bob, carol, false)
+		s.Must(s.publish(chain))
+		s.Refused(s.publish(rival))
+		s.Must(s.publish(s.nextSigners(chain, carol, alice, true)))
+
+		survey := s.survey()
+		s.Equal(survey.Following, 4)
+		s.Equal(len(survey.Offline), 1)
+		s.Equal(survey.PushAgain, true)
+		s.Refused(s.upload(s.sign(change{name: "alice"})))
+
+		// The list outlives its leader.
+		s.leader().Stop()
+		s.until(patience, func() bool { return s.leader().Running() })
+		s.hosts[0].Start()
+		s.wait(time.Minute)
+		s.key = carol
+		s.push(v2)
+		s.wantStage(plan.Done)
+
+		laptop.Start()
+		s.wantState(plan.UpToDate, s.hosts...)
+		s.Equal(s.survey().Following, 5)
+		s.Equal(s.survey().PushAgain, false)
+		s.Contains(s.force(laptop, s.signAs(alice, laptop.FleetID(), s.files(v1))), bundle.ErrUntrusted.Error())
+		s.Equal(s.force(laptop, s.signAs(bob, laptop.FleetID(), s.files(v1))), "") // control
+	})
+}
+
+func TestLeaderCannotAddASigner(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		victim := s.hosts[1]
+		hacker := bundletest.NewKey(t)
+		tries := func(chain bundle.Chain) string {
+			_, err := s.leader().API().Propose(s.Context(), fleet.AddSigners(chain.Latest().Signed, 0, true, "", "", 1))
+			s.Must(err)
+			s.wait(2 * time.Minute)
+			return s.force(victim, s.signAs(hacker, victim.FleetID(), s.files(v1)))
+		}
+
+		forged := s.nextSigners(nil, hacker, s.key, false)
+		s.Refused(s.publish(forged))
+		s.Contains(tries(forged), bundle.ErrUntrusted.Error())
+		s.Equal(len(s.survey().Behind), 2)
+		s.Equal(tries(s.nextSigners(nil, s.key, hacker, false)), "") // control
+	})
+}
+
+func TestMachineFollowsOnceItTrustsASigner(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		late := s.enroll(s.boot())
+		bob := bundletest.NewKey(t)
+		s.Must(s.publish(s.nextSigners(nil, s.key, bob, false)))
+		s.Must(s.upload(s.signAs(bob, late.FleetID(), s.files(v1))))
+
+		s.wantState(plan.Held, late)
+		s.wantState(plan.UpToDate, s.trust(late))
+	})
+}
