@@ -54,7 +54,7 @@ func (s *Service) Lead(ctx context.Context) {
 			s.cfg.Logger.Debug("Cannot advance the rollout", "error", err)
 		}
 
-		tick := idleTick
+		tick := l.untilNextRetry()
 		if busy || err != nil {
 			tick = busyTick
 		}
@@ -62,6 +62,21 @@ func (s *Service) Lead(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// untilNextRetry returns how long a resting leader may sleep. A machine that has just joined often fails its first
+// probe, and must not show as blocked for a whole idleTick.
+func (l *leader) untilNextRetry() time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	wait := idleTick
+	for _, c := range l.contacts {
+		if left := time.Until(c.retryAt); left > 0 {
+			wait = min(wait, max(left, busyTick))
+		}
+	}
+	return wait
 }
 
 // step does what is due, and reports whether more will be due soon.
