@@ -33,6 +33,8 @@ type SignersSurvey struct {
 	Behind    []MachineBehind `json:"behind"`  // the first 100 of the other machines
 	// PushAgain is set if the fleet's bundle was signed with a key that is now removed.
 	PushAgain bool `json:"push_again"`
+	// SetAgain names the secrets that such a key has signed.
+	SetAgain []string `json:"set_again,omitempty"`
 }
 
 // MachineBehind is an online machine that lacks the latest version of the signer list.

@@ -186,6 +186,11 @@ func (s *Service) SurveySigners(ctx context.Context, _ api.Sender, _ api.None) (
 	if r := v.Rollout(); r != nil {
 		survey.PushAgain = latest.Removes(r.Newest.Signer) || latest.Removes(r.Good.Signer)
 	}
+	for _, secret := range v.Secrets() {
+		if !secret.Removed() && latest.Removes(secret.Signer) {
+			survey.SetAgain = append(survey.SetAgain, secret.Name)
+		}
+	}
 
 	var mu sync.Mutex
 	var asking sync.WaitGroup
