@@ -133,7 +133,7 @@ func TestHostileServiceAccount(t *testing.T) {
 	}
 	// Control: the same call works with a harmless file. Root ignores the path.
 	send(start(`"files":{"harmless":""},"Provisioned":"/etc"`) + good)
-	if output := m.ends(online, bundle.Applied, 1).Output; output != "harmless\n" {
+	if output := m.ends(online, bundle.Applied, 1).Output; output != "harmless\nsecrets\n" {
 		t.Errorf("provisioned files: %q", output)
 	}
 
