@@ -118,6 +118,7 @@ var options = &jsonschema.ForOptions{TypeSchemas: map[reflect.Type]*jsonschema.S
 	reflect.TypeFor[[]byte]():          {Type: "string", ContentEncoding: "base64"},
 	reflect.TypeFor[json.RawMessage](): {Type: "object"},
 	reflect.TypeFor[queue.State]():     {Type: "string"},
+	reflect.TypeFor[api.Presence]():    {Type: "string"},
 	reflect.TypeFor[plan.State]():      {Type: "string"},
 	reflect.TypeFor[plan.Stage]():      {Type: "string"},
 	reflect.TypeFor[duration]():        {Types: []string{"number", "string"}},

@@ -17,13 +17,6 @@ const DocumentVersion = 1
 // DefaultRaftPort is the default port of --listen-raft.
 const DefaultRaftPort = 6680
 
-// Values of MemberStatus.Status.
-const (
-	Online  = "online"
-	Offline = "offline"
-	Unknown = "unknown" // a learner without a leader cannot see other learners
-)
-
 // Durations are milliseconds, and dates are Unix seconds. Text from other machines must be escaped before it is shown.
 
 // Identity is what --print-identity prints.
@@ -183,7 +176,7 @@ type MemberStatus struct {
 	ApprovedAt   int64             `json:"admitted,omitempty"` // Unix seconds
 	ApprovedBy   string            `json:"admitted_by,omitempty"`
 	ApprovedMS   int64             `json:"admitted_ms,omitempty"` // since its approval, if known
-	Status       string            `json:"status"`                // online, offline or unknown
+	Status       Presence          `json:"status"`                // online, offline or unknown
 	// System is absent until the leader has heard from the machine since its own start.
 	System wire.System `json:"system,omitzero"`
 	// PromoteCommand is the command that promotes a learner. Only --cluster-status sets it.

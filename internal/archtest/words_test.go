@@ -7,19 +7,15 @@ import (
 	"slices"
 	"testing"
 
-	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/join/formation"
 )
 
-var comparedWord = regexp.MustCompile(`\.(Role|Mode|Status) [!=]= "([^"]+)"`)
+var comparedWord = regexp.MustCompile(`\.(Role|Mode) [!=]= "([^"]+)"`)
 
-// A role, a mode and a member's status are text in documents, so the compiler accepts any literal in a comparison.
+// A role and a mode are text in documents, so the compiler accepts any literal in a comparison.
 func TestComparedWordsExist(t *testing.T) {
-	words := map[string][]string{
-		"Mode":   formation.ModeNames,
-		"Status": {api.Online, api.Offline, api.Unknown},
-	}
+	words := map[string][]string{"Mode": formation.ModeNames}
 	for _, role := range fleet.Roles {
 		words["Role"] = append(words["Role"], string(role))
 	}

@@ -80,19 +80,16 @@ func (f *fleet) warnIfStale(t *text) {
 	}
 }
 
-func state(word string) styled {
-	switch word {
-	case "failed":
-		return red(word)
-	case api.Offline:
-		return yellow(word)
+func presence(status api.Presence) styled {
+	if status == api.Offline {
+		return yellow(status.String())
 	}
-	return plain(cmp.Or(word, "none"))
+	return plain(status.String())
 }
 
 func (f *fleet) table(t *text, members []member) {
 	rows := each(members, func(m member) []styled {
-		return []styled{bold(f.name(m)), plain(f.role(m)), state(m.Status), configuration(m.Configuration),
+		return []styled{bold(f.name(m)), plain(f.role(m)), presence(m.Status), configuration(m.Configuration),
 			dim(lastSeen(m)), plain(m.Version), plain(strings.Join(markedLabels(m), " "))}
 	})
 	t.table(rows, 1, "NAME", "ROLE", "STATUS", "CONFIGURATION", "LAST SEEN", "VERSION", "LABELS")
@@ -131,7 +128,7 @@ func (a *app) printMachine(t *text, f *fleet, details *api.MemberShow) {
 	if m.Status == api.Unknown {
 		t.line("%s is in an unknown state.", bold(f.name(m)))
 	} else {
-		t.line("%s is %s.", bold(f.name(m)), state(m.Status))
+		t.line("%s is %s.", bold(f.name(m)), presence(m.Status))
 	}
 	if m.ConfigurationError != "" {
 		t.line("\n  Configuration %s: %s", configuration(m.Configuration), m.ConfigurationError)

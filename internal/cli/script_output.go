@@ -147,7 +147,7 @@ func (p *outputPrinter) render(t *text, output api.Output, final bool) {
 	case output.Running:
 		p.remark(t, "--- still %s; to see more, add --follow ---", string(output.Phase))
 	case output.Phase != bundle.Idle:
-		p.remark(t, "--- %s ---", state(string(output.Phase)))
+		p.remark(t, "--- %s ---", phase(output.Phase))
 	}
 }
 
@@ -172,4 +172,11 @@ func escapeLines(s string) string {
 		escaped.WriteByte(s[end])
 		s = s[end+1:]
 	}
+}
+
+func phase(p bundle.Phase) styled {
+	if p == bundle.Failed {
+		return red(string(p))
+	}
+	return plain(string(p))
 }

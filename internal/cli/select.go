@@ -56,8 +56,8 @@ func parseTrait(word string) (t trait, ok bool) {
 			actual, present := m.Labels[key]
 			return present && actual == value
 		}}, true
-	case word == api.Online || word == api.Offline:
-		return trait{kind: "status", has: func(m member) bool { return m.Status == word }}, true
+	case word == api.Online.String() || word == api.Offline.String():
+		return trait{kind: "status", has: func(m member) bool { return m.Status.String() == word }}, true
 	case word == "voter" || word == "learner":
 		return trait{kind: "role", has: func(m member) bool { return string(m.Role) == word }}, true
 	case word != "" && state.UnmarshalText([]byte(strings.ReplaceAll(word, "-", " "))) == nil:

@@ -116,7 +116,7 @@ func (a *app) printStatus(t *text, f *fleet) {
 }
 
 // inState returns the members with a status, such as offline.
-func (f *fleet) inState(state string) []member {
+func (f *fleet) inState(state api.Presence) []member {
 	return filter(f.Members, func(m member) bool { return m.Status == state })
 }
 

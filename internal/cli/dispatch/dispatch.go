@@ -107,7 +107,7 @@ func (t *target) update(reply api.RunReply, timeout time.Duration) {
 	t.maybeSent = t.maybeSent || !reply.Offline
 	switch {
 	case reply.Offline && !t.maybeSent:
-		t.missed(api.Offline)
+		t.missed(api.Offline.String())
 		return
 	case reply.Offline:
 		t.missed("it went offline before it gave a result")
@@ -154,7 +154,7 @@ func (job Job) Run(ctx context.Context) ([]api.RunMachine, error) {
 	for _, m := range job.Machines {
 		t := &target{RunMachine: api.RunMachine{ID: m.ID, Name: m.Name}}
 		if m.Status == api.Offline { // It stays out of the signature, so nobody can run the command there later.
-			t.giveUp(api.Offline)
+			t.giveUp(api.Offline.String())
 		}
 		r.targets = append(r.targets, t)
 	}
