@@ -134,11 +134,11 @@ func (a *app) label(args []string, options labelOptions) error {
 			return &api.Done{Text: results[m.ID], Revision: revision}, nil
 		})
 	}
-	return a.reportLabeled(members, results, revision)
+	return a.reportLabeled(results, revision)
 }
 
 // reportLabeled waits until the machines are configured, and prints each one's result.
-func (a *app) reportLabeled(members []member, results map[string]string, revision uint64) error {
+func (a *app) reportLabeled(results map[string]string, revision uint64) error {
 	labeled := func(m member) bool { return results[m.ID] != "" }
 	f, err := a.awaitMachines(revision, func(m member) bool {
 		return labeled(m) && (m.Awaits != plan.AwaitsNothing || m.Configuration == plan.Applying)
@@ -147,7 +147,7 @@ func (a *app) reportLabeled(members []member, results map[string]string, revisio
 		return err
 	}
 
-	members = filter(f.Members, labeled)
+	members := filter(f.Members, labeled)
 	err = a.changeEach(members, func(m member) (*api.Done, error) {
 		return &api.Done{Text: strings.TrimSpace(results[m.ID] + " " + f.outcome(m)), Revision: revision}, nil
 	})

@@ -244,7 +244,8 @@ func (r *run) ask(ctx context.Context, s step, targets []*target) error {
 		return errInterrupted
 	}
 
-	answer, err := api.RunCommand.Call(ctx, r.Send, api.RunRequest{Order: order, Machines: ids(targets), Log: !r.logged})
+	request := api.RunRequest{Order: order, Machines: ids(targets), Log: !r.logged}
+	answer, err := api.RunCommand.Call(ctx, r.Send, request)
 	if err == nil && len(answer.Replies) != len(targets) {
 		err = errors.New("the leader's answer is incomplete")
 	}

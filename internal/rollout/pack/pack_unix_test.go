@@ -192,7 +192,7 @@ func TestPrivateKeysAreFoundAnywhereInAFile(t *testing.T) {
 	keys := files{
 		"after-certificate": block("CERTIFICATE") + block("PRIVATE KEY"),
 		"ecparam":           block("EC PARAMETERS") + block("EC PRIVATE KEY"),
-		"encrypted":         "-----BEGIN RSA PRIVATE KEY-----\r\nProc-Type: 4,ENCRYPTED\r\nDEK-Info: AES,0\r\n\r\n" + body,
+		"encrypted":         "-----BEGIN RSA PRIVATE KEY-----\r\nProc-Type: 4,ENCRYPTED\r\nA-B: C\r\n\r\n" + body,
 		"pgp":               block("PGP PRIVATE KEY BLOCK"),
 		"in.yaml":           "key: |\n  " + strings.ReplaceAll(block("OPENSSH PRIVATE KEY"), "\n", "\n  "),
 		"in.json":           fmt.Sprintf(`{"private_key": %q}`, block("PRIVATE KEY")),
