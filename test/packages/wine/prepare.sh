@@ -31,6 +31,7 @@ printf '{"Replace": {"%s": "%s"}}\n' "$original" "$work/wine/fd_windows.go.txt" 
 
 build() { GOOS=windows GOARCH=amd64 CGO_ENABLED=0 go build -trimpath "$@"; }
 build -o "$work/wine/netsh.exe" ./$source/netsh
+GOOS=windows GOARCH=amd64 go test -c -trimpath -vet=off -o "$work/wine/" ./internal/statedir ./internal/cli/local
 for version in 0.0.1 0.0.2; do
 	build -overlay "$work/wine/overlay.json" -ldflags "-s -w -X pace-node/internal/version.Version=$version" \
 		-o "$work/wine/$version.exe" ./cmd/pace-node

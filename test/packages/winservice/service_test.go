@@ -137,3 +137,17 @@ func TestWindowsDiscoversLinux(t *testing.T) {
 		t.Errorf("large datagrams count as failed reads:\n%s", metrics)
 	}
 }
+
+// These unit tests behave differently on Windows, or exist only there.
+func TestUnitTests(t *testing.T) {
+	w := kit.BootWine(t)
+	for program, tests := range map[string][]string{
+		"statedir.test.exe": {"TestWriteWaitsForAVirusScanner"},
+		"local.test.exe":    {"TestBackupAndRestore", "TestAnOrdinaryUserCreatesNoSecondIdentity"},
+	} {
+		w.Copy(kit.Prepared(t, "wine/"+program), `C:\`+program)
+		for _, test := range tests {
+			w.Run(`C:\`+program, "-test.v", "-test.run="+test).Contains("--- PASS: " + test)
+		}
+	}
+}
