@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -26,27 +27,31 @@ const (
 type checkout struct {
 	ignored map[string]bool
 	modes   map[string]gitMode // of the tracked files
+	asked   map[string]bool    // the folders that git has described, with all below them
+
+	ignoredAsWhole bool // the folder lies in a checkout that ignores it, like build/
 }
 
 // open asks git about the folder that is being packed, and returns its commit.
 func (c *checkout) open(folder string) (fleet.Origin, error) {
 	c.ignored = map[string]bool{}
 	c.modes = map[string]gitMode{}
+	c.asked = map[string]bool{}
 
 	switch {
-	case inCheckout(folder):
+	case c.inCheckout(folder):
 		if err := c.add(folder, ""); err != nil {
 			return fleet.Origin{}, err
 		}
 		return describeCommit(folder)
 	case exists(filepath.Join(folder, ".gitignore")):
-		return fleet.Origin{}, c.addWithoutRepository(folder)
+		return fleet.Origin{}, c.addWithoutRepository(folder, "")
 	}
 	return fleet.Origin{}, nil
 }
 
-// inCheckout reports whether folder belongs to a git checkout. One that is ignored as a whole, like build/, does not.
-func inCheckout(folder string) bool {
+// inCheckout reports whether folder belongs to a git checkout. One that is ignored as a whole does not.
+func (c *checkout) inCheckout(folder string) bool {
 	for parent := folder; !exists(filepath.Join(parent, ".git")); parent = filepath.Dir(parent) {
 		if parent == filepath.Dir(parent) {
 			return false
@@ -54,11 +59,12 @@ func inCheckout(folder string) bool {
 	}
 
 	_, notIgnored := git(folder, "check-ignore", "--quiet", ".")
-	return notIgnored != nil || exists(filepath.Join(folder, ".git"))
+	c.ignoredAsWhole = notIgnored == nil && !exists(filepath.Join(folder, ".git"))
+	return !c.ignoredAsWhole
 }
 
 // addWithoutRepository obeys the .gitignore of a copied checkout, which may still hold the ignored files.
-func (c *checkout) addWithoutRepository(folder string) error {
+func (c *checkout) addWithoutRepository(folder, prefix string) error {
 	repository, err := os.MkdirTemp("", "pacectl")
 	if err != nil {
 		return err
@@ -68,7 +74,7 @@ func (c *checkout) addWithoutRepository(folder string) error {
 	if _, err := git(repository, "init", "--quiet", "--bare"); err != nil {
 		return err
 	}
-	return c.add(folder, "", "--git-dir="+repository, "--work-tree=.")
+	return c.add(folder, prefix, "--git-dir="+repository, "--work-tree=.")
 }
 
 // add records what git says about a folder, whose names start with prefix.
@@ -78,6 +84,7 @@ func (c *checkout) add(folder, prefix string, gitFlags ...string) error {
 		return strings.FieldsFunc(out, func(r rune) bool { return r == 0 }), err
 	}
 
+	c.asked[path.Clean(prefix)] = true
 	ignored, err := list("--others", "--ignored", "--exclude-standard", "--directory")
 	if err != nil {
 		return err

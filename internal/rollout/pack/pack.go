@@ -33,7 +33,7 @@ type Obstacles []string
 func (o Obstacles) Error() string { return strings.Join(o, "\n") }
 
 // Folder packs a folder, without .git and without what git ignores. It also leaves out each path that matches a
-// pattern of exclude, in the syntax of path.Match. The error is Obstacles if files of the folder are the cause.
+// pattern of exclude; see matches. The error is Obstacles if files of the folder are the cause.
 func Folder(folder string, exclude ...string) (*Packed, error) {
 	p := &packer{folder: folder, exclude: exclude, knowsModes: runtime.GOOS != "windows"}
 	return p.pack()
@@ -45,6 +45,8 @@ type packer struct {
 	exclude    []string
 	knowsModes bool // this system has Unix file modes
 
+	typed     string          // the folder as the operator named it, with forward slashes
+	matched   map[string]bool // the patterns of exclude that have matched
 	git       checkout
 	entries   []*tar.Header
 	scripts   bundle.Scripts
@@ -72,14 +74,20 @@ func (p *packer) pack() (*Packed, error) {
 	if len(p.Archive) > bundle.MaxArchive {
 		return nil, p.tooLarge(fmt.Sprintf("packs to more than %d MiB", bundle.MaxArchive>>20))
 	}
+	p.noteSurprises()
 	return &p.Packed, nil
 }
 
 func (p *packer) prepare() (err error) {
+	p.typed = path.Clean(filepath.ToSlash(p.folder))
+	p.matched = map[string]bool{}
 	for i, pattern := range p.exclude {
 		p.exclude[i] = path.Clean(filepath.ToSlash(pattern))
 		if _, err := path.Match(p.exclude[i], ""); err != nil {
 			return fmt.Errorf("%q is not a valid pattern", pattern)
+		}
+		if strings.Contains(pattern, "**") {
+			return fmt.Errorf("%q cannot use **; a pattern without a slash matches in every folder", pattern)
 		}
 	}
 
@@ -93,12 +101,23 @@ func (p *packer) prepare() (err error) {
 	return err
 }
 
+// realPath returns an absolute path without links. The working directory may be a link too, and then its parents are
+// not those of the checkout.
 func realPath(folder string) (string, error) {
-	real, err := filepath.EvalSymlinks(folder)
+	absolute, err := filepath.Abs(folder)
+	if runtime.GOOS != "windows" && !filepath.IsAbs(folder) {
+		absolute, err = os.Getwd()
+		absolute += "/" + folder // Abs would take ".." back through the link.
+	}
 	if err != nil {
 		return folder, err
 	}
-	return filepath.Abs(real)
+
+	real, err := filepath.EvalSymlinks(absolute)
+	if err != nil {
+		return folder, err
+	}
+	return real, nil
 }
 
 func (p *packer) refuse(name string, reason error) {
@@ -118,7 +137,7 @@ func (p *packer) visit(name string, found fs.DirEntry, err error) error {
 		return nil
 	case found.Name() == ".git": // In a submodule or a worktree, it is a file.
 		return skip(found)
-	case p.git.ignored[name] || p.excluded(name):
+	case p.excluded(name) || p.git.ignored[name]:
 		if found.IsDir() {
 			name += "/"
 		}
@@ -130,16 +149,15 @@ func (p *packer) visit(name string, found fs.DirEntry, err error) error {
 	if err == nil {
 		err = bundle.CheckEntry(entry)
 	}
+	if err == nil && found.IsDir() {
+		err = p.enter(name)
+	}
 	if err != nil {
 		p.refuse(name, err)
 		return skip(found)
 	}
 	p.entries = append(p.entries, entry)
 	p.scripts.Add(entry)
-
-	if found.IsDir() {
-		return p.enter(name)
-	}
 	return nil
 }
 
@@ -150,20 +168,61 @@ func skip(found fs.DirEntry) error {
 	return nil
 }
 
-// excluded matches a pattern without a slash in every folder, as .gitignore does.
-func (p *packer) excluded(name string) bool {
-	return slices.ContainsFunc(p.exclude, func(pattern string) bool {
-		wholePath, _ := path.Match(pattern, name)
-		lastPart, _ := path.Match(pattern, path.Base(name))
-		return wholePath || lastPart
-	})
+func (p *packer) excluded(name string) (excluded bool) {
+	for _, pattern := range p.exclude {
+		if p.matches(pattern, name) {
+			p.matched[pattern] = true
+			excluded = true
+		}
+	}
+	return excluded
 }
 
-// enter reads the rules of a folder that is a repository of its own.
+// matches is path.Match, with two rules of .gitignore: a pattern without a slash matches in every folder, and one that
+// starts with a slash only at the top. A pattern may also start with the folder, as a shell completes it.
+func (p *packer) matches(pattern, name string) bool {
+	lastPart, _ := path.Match(pattern, path.Base(name))
+	fromTop, _ := path.Match(strings.TrimPrefix(pattern, "/"), name)
+	withFolder, _ := path.Match(strings.TrimPrefix(pattern, p.typed+"/"), name)
+	return lastPart || fromTop || withFolder
+}
+
+// noteSurprises says where more or less is left out than the operator may think.
+func (p *packer) noteSurprises() {
+	if p.git.ignoredAsWhole {
+		p.Notes = append(p.Notes, "git ignores this whole folder, so only the .gitignore files inside it count")
+	}
+	for _, pattern := range p.exclude {
+		if !p.matched[pattern] {
+			p.Notes = append(p.Notes, "--exclude="+pattern+" matches nothing")
+		}
+	}
+
+	leftOut := map[string]bool{}
+	for _, name := range p.Ignored {
+		leftOut[strings.TrimSuffix(name, "/")] = true
+	}
+	for _, entry := range p.entries {
+		target := path.Join(path.Dir(entry.Name), entry.Linkname)
+		if entry.Typeflag == tar.TypeSymlink && within(leftOut, target) {
+			p.Notes = append(p.Notes, entry.Name+" links to "+target+", which is left out")
+		}
+	}
+}
+
+// within reports whether a relative path or one of its parents is in a set.
+func within(set map[string]bool, name string) bool {
+	return set[name] || (name != "." && within(set, path.Dir(name)))
+}
+
+// enter reads the rules of a folder that is a repository of its own, or that no repository speaks for.
 func (p *packer) enter(name string) error {
 	folder := filepath.Join(p.folder, name)
 	if exists(filepath.Join(folder, ".git")) {
 		return p.git.add(folder, name+"/")
+	}
+	if !within(p.git.asked, name) && exists(filepath.Join(folder, ".gitignore")) {
+		return p.git.addWithoutRepository(folder, name+"/")
 	}
 
 	if p.git.modes[name] == gitSubmodule {

@@ -166,6 +166,58 @@ func TestIgnoreRulesWithoutACheckout(t *testing.T) {
 	// A generated folder is ignored as a whole, and is still what the operator means.
 	packed, err = pack.Folder(top + "/repo/build")
 	equal(t, entries(t, packed, err), files{"apply": "744"})
+	equal(t, len(packed.Notes), 1)
+
+	shell(t, top, "mkdir outer; touch outer/apply outer/.env; mv copy outer")
+	packed, err = pack.Folder(top + "/outer")
+	check(t, err)
+	equal(t, packed.Ignored, []string{"copy/.env"})
+}
+
+func TestWorkingDirectoryMayBeALink(t *testing.T) {
+	top := t.TempDir()
+	shell(t, top, `mkdir -p repo/site site; touch repo/site/apply repo/site/.env site/apply site/wrong
+		ln -s repo/site short; cd repo; git init -q; echo .env >.gitignore`)
+	t.Chdir(top + "/short")
+
+	for _, folder := range []string{".", "../site", top + "/short/"} {
+		packed, err := pack.Folder(folder)
+		equal(t, entries(t, packed, err), files{"apply": "744"})
+	}
+}
+
+func TestExcludeMatchesWhatPeopleType(t *testing.T) {
+	t.Chdir(t.TempDir())
+	shell(t, ".", "mkdir -p site/app; touch site/apply site/token site/app/token")
+
+	for pattern, want := range map[string][]string{
+		"token": {"app/token", "token"}, "/token": {"token"}, "*/token": {"app/token"},
+		"site/token": {"token"}, "./site/app/": {"app/"}, "tokn": nil,
+	} {
+		packed, err := pack.Folder("./site/", pattern)
+		check(t, err)
+		equal(t, packed.Ignored, want)
+		equal(t, len(packed.Notes) > 0, want == nil)
+	}
+
+	if _, err := pack.Folder("site", "**/token"); err == nil {
+		t.Error("** was accepted, but it matches at only one depth")
+	}
+}
+
+func TestLinkToWhatIsLeftOutGetsANote(t *testing.T) {
+	folder := t.TempDir()
+	shell(t, folder, "mkdir bin vendor; touch apply vendor/tool; ln -s ../vendor/tool bin/tool; ln -s apply check")
+
+	packed, err := pack.Folder(folder, "vendor")
+	check(t, err)
+	equal(t, len(packed.Notes), 1)
+}
+
+func TestCopiedSubmoduleIsOneObstacleAmongOthers(t *testing.T) {
+	folder := t.TempDir()
+	shell(t, folder, "git version; mkdir module; echo 'gitdir: ../../gone' >module/.git; touch apply; mkfifo pipe")
+	equal(t, obstacles(t, folder), []string{"module", "pipe"})
 }
 
 func TestAllObstaclesAreListedAtOnce(t *testing.T) {
