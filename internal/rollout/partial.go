@@ -23,7 +23,7 @@ const (
 	partialUpload   partialName = "upload.partial"
 )
 
-var errInterrupted = api.Refuse("the transfer of the bundle was interrupted", "Push again.")
+var errInterrupted = api.Busy("the transfer of the bundle was interrupted", "Push again.")
 
 // partial is a bundle file that is being put together. It is not safe for concurrent use.
 type partial struct {
@@ -165,6 +165,7 @@ func (p *partial) add(offset int64, part []byte) error {
 	}
 	_, err = file.WriteAt(part, offset)
 	if err := errors.Join(err, file.Close()); err != nil {
+		_ = os.Remove(p.path) // It may have filled the disk, and then a voter cannot write the fleet's log.
 		return err
 	}
 
@@ -192,6 +193,7 @@ func (p *partial) complete() error {
 	}
 
 	if err := errors.Join(file.Sync(), file.Close()); err != nil {
+		_ = os.Remove(p.path) // Some file systems report a full disk only now.
 		return err
 	}
 	return statedir.Rename(p.path, p.target)

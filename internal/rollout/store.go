@@ -42,9 +42,10 @@ func Identify(file []byte) fleet.Bundle {
 	return fleet.Bundle{Digest: hex.EncodeToString(sum[:]), Size: int64(len(file))}
 }
 
+// isDigest accepts only lowercase. Where file names ignore case, each other spelling would get an index in memory.
 func isDigest(name string) bool {
 	sum, err := hex.DecodeString(name)
-	return err == nil && len(sum) == sha256.Size
+	return err == nil && len(sum) == sha256.Size && hex.EncodeToString(sum) == name
 }
 
 // path validates b, which comes from another machine, and returns where its file belongs.

@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"runtime"
+	"strings"
 	"testing"
 
 	"pace-node/internal/fleet"
@@ -127,6 +129,33 @@ func TestWrongFileIsNeverStored(t *testing.T) {
 
 	l.voter = newLink(t).voter
 	l.download(t, file) // control
+}
+
+func TestTransferThatFillsTheDiskFreesItAgain(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("needs /dev/full")
+	}
+	data := noise(1, minChunk)
+	chunks, err := buildIndex(bytes.NewReader(data))
+	check(t, err)
+	file, err := newLink(t).machine.store.begin(partialUpload, Identify(data), chunks.encode())
+	check(t, err)
+
+	check(t, os.Remove(file.path))
+	check(t, os.Symlink("/dev/full", file.path))
+	if file.add(0, data) == nil {
+		t.Fatal("the disk is not full")
+	}
+	if _, err := os.Lstat(file.path); err == nil {
+		t.Error("the file is still there")
+	}
+}
+
+func TestDigestHasOneSpelling(t *testing.T) {
+	digest := Identify(nil).Digest
+	if !isDigest(digest) || isDigest(strings.ToUpper(digest)) {
+		t.Error("only the lowercase digest must be valid")
+	}
 }
 
 // A hacked leader can forge a state in which every machine needs another file.
