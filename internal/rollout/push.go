@@ -25,7 +25,12 @@ const (
 	abandonedAfter = 10 * time.Second
 )
 
-var errOtherPush = api.Refuse("another push is in progress", "To see it, run: pacectl rollout")
+var (
+	errOtherPush = api.Refuse("another push is in progress",
+		"If you have just interrupted it, push again in "+abandonedAfter.String()+". Otherwise run: pacectl rollout")
+	errStillCopying = api.Busy("the bundle has arrived, and the voters are still copying it",
+		"To see whether its rollout starts, run: pacectl rollout")
+)
 
 // upload is the one push that the leader receives at a time.
 type upload struct {
@@ -59,6 +64,9 @@ func (s *Service) receive(request api.PushRequest) (api.WantedPart, error) {
 	defer u.Unlock()
 
 	otherUpload := u.file != nil && u.file.bundle != request.Bundle
+	if u.committing && !otherUpload { // The desk has lost its connection, and asks again.
+		return api.WantedPart{}, errStillCopying
+	}
 	if u.committing || (otherUpload && time.Since(u.lastPart) < abandonedAfter) {
 		return api.WantedPart{}, errOtherPush
 	}

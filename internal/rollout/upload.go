@@ -9,15 +9,17 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
+	"pace-node/internal/wire"
 )
 
 // This file is the desk's side of a push.
 
-// uploadRetries is how often in a row an upload may lose its connection without making progress.
-const uploadRetries = 3
+// uploadRetries is how often in a row an upload may fail without making progress. The pauses add up to 36 seconds.
+const uploadRetries = 8
 
 // Upload pushes a bundle file, and returns once its rollout has started. It sends only the parts that the leader
-// lacks, and continues after a lost connection. Before each part, it calls progress with the bytes that are left.
+// lacks, and continues after a lost connection or with a new leader.
+// Before each part, it calls progress with the bytes that are left.
 func Upload(ctx context.Context, send api.Caller, file []byte, policy fleet.Policy, progress func(left int64)) error {
 	push := func(ctx context.Context, request api.PushRequest) (api.WantedPart, error) {
 		ctx, cancel := context.WithTimeout(ctx, PushTimeout)
@@ -43,12 +45,18 @@ func uploadWith(ctx context.Context, push pushFunc, file []byte, policy fleet.Po
 	first := api.PushRequest{Bundle: Identify(file), Index: chunks.encode(), Policy: policy}
 
 	request := first
+	var previous error
 	for failures := 0; ; {
 		wanted, err := push(ctx, request)
+		if previous != nil && api.HasCode(err, wire.CodeNotLeader) {
+			return previous // The push may still take effect, which "no leader" would hide.
+		}
+		previous = err
+
 		if err != nil {
 			failures++
-			lostConnection := api.FailureOf(err).Code == api.CodeNoAnswer
-			if !lostConnection || failures > uploadRetries || !limit.Sleep(ctx, time.Duration(failures)*time.Second) {
+			mayPass := api.FailureOf(err).Code == api.CodeNoAnswer || api.HasCode(err, wire.CodeBusy)
+			if !mayPass || failures > uploadRetries || !limit.Sleep(ctx, time.Duration(failures)*time.Second) {
 				return err
 			}
 			request = first

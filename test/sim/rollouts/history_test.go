@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"testing"
 	"time"
 
@@ -77,5 +78,36 @@ func TestUploadContinuesAfterALostConnection(t *testing.T) {
 		s.Must(rollout.Upload(s.Context(), losingAnswers, file, s.policy, func(int64) {}))
 		s.wantRuns("large", 1)
 		s.Equal(requests < 3*parts, true)
+	})
+}
+
+func TestUploadContinuesWithANewLeader(t *testing.T) {
+	run(t, 3, 0, func(s *site) {
+		first := s.leader()
+		toLeader := func(ctx context.Context, request api.Request) ([]byte, error) {
+			return s.leader().API().AsAdmin(ctx, request)
+		}
+		changeLeader := sync.OnceFunc(func() {
+			first.Stop()
+			s.until(patience, func() bool { return s.leader() != first })
+			first.Start()
+		})
+
+		file := s.sign(change{name: "large", padding: 2 * rollout.PartSize})
+		s.Must(rollout.Upload(s.Context(), toLeader, file, s.policy, func(int64) { changeLeader() }))
+		s.wantRuns("large", 3)
+	})
+}
+
+func TestUploadOutlastsAnOutage(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		back := time.Now().Add(20 * time.Second)
+		send := func(ctx context.Context, request api.Request) ([]byte, error) {
+			if time.Now().Before(back) {
+				return nil, &api.NoAnswerError{Where: "the voter", Err: io.EOF}
+			}
+			return s.leader().API().AsAdmin(ctx, request)
+		}
+		s.Must(rollout.Upload(s.Context(), send, s.sign(v1), s.policy, func(int64) {}))
 	})
 }
