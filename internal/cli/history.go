@@ -193,7 +193,7 @@ func (a *app) rollback(typed string, options rollbackOptions) error {
 	defer cancel()
 	request := api.RollbackRequest{Number: number, Header: signed, Policy: policy}
 	if _, err := api.Rollback.Call(ctx, a.send, request); err != nil {
-		return err
+		return a.explainNoAnswer(err)
 	}
 	return a.watchRollout(header.Serial)
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
+	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/rollout"
 	"pace-node/internal/rollout/bundle"
@@ -129,12 +130,26 @@ func (a *app) push(folder string, options pushOptions) error {
 
 	a.printSigned(packed, header, key.PublicKey())
 	if err := rollout.Upload(a.ctx, a.send, file, policy, a.uploadProgress()); err != nil {
-		return err
+		return a.explainNoAnswer(err)
 	}
 	if policy.Soak > quietTimeout {
 		a.progress("Each canary and voter must stay healthy for %s. To shorten that, push with --soak=5s.", policy.Soak)
 	}
 	return a.watchRollout(serial)
+}
+
+// explainNoAnswer says what is known after a push was cut off: the leader may have got all of it.
+func (a *app) explainNoAnswer(err error) error {
+	failure := api.FailureOf(err)
+	if failure.Code != api.CodeNoAnswer {
+		return err
+	}
+
+	if a.ctx.Err() != nil {
+		failure = api.Failure{Code: "interrupted", Exit: config.ExitFailed, Reason: "interrupted"}
+	}
+	failure.Remedy = "Another try sends only what is missing. To see whether the push has arrived, run: pacectl history"
+	return &failure
 }
 
 // pack packs a folder. If its files are in the way, it lists them all.

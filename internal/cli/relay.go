@@ -28,6 +28,8 @@ const (
 	maxRelayLine = 2 * wire.MaxStatusAnswer
 	// relayExitTimeout is how long to wait for the last messages of ssh.
 	relayExitTimeout = time.Second
+	// relaySSHOptions are -a, -T and -o. With the last, ssh ends when the link has been silent for a minute.
+	relaySSHOptions = "-aToServerAliveInterval=15"
 )
 
 type relayRequest struct {
@@ -121,7 +123,7 @@ func (a *app) sendOverSSH(ctx context.Context, request api.Request) ([]byte, err
 
 // startRelay sets a.relay. If the relay does not greet, it returns how ssh ended.
 func (a *app) startRelay(command string) (status int, err error) {
-	ssh := exec.CommandContext(a.ctx, "ssh", "-aT", "--", a.via, command)
+	ssh := exec.CommandContext(a.ctx, "ssh", relaySSHOptions, "--", a.via, command)
 	ssh.Stderr = a.Stderr
 	ssh.WaitDelay = relayExitTimeout
 	input, inputErr := ssh.StdinPipe()
