@@ -329,7 +329,7 @@ func (a *app) inviteSigners(fleetID string, key *bundle.Key) (first *bundle.Key,
 	if err != nil {
 		return nil, "", err
 	}
-	if known := d.Hosts[a.via]; known != "" && known != fleetID {
+	if known := d.Hosts[desk.Machine(a.via)]; known != "" && known != fleetID {
 		return nil, "", a.otherFleet(known, fleetID)
 	}
 

@@ -30,6 +30,8 @@ func (a *app) useCmd() *cobra.Command {
 		switch {
 		case a.via != "" || (*none && len(args) > 0):
 			return usageError("Usage: "+cmd.UseLine(), "give either a host or --none, and no --via")
+		case len(a.nodeFlags) > 0:
+			return usageError("Give it to each command, with --via.", "use cannot remember %s", a.nodeFlags[0])
 		case *none:
 			return a.forgetHost()
 		case len(args) == 0:
@@ -55,7 +57,8 @@ func (a *app) showHost() error {
 	if err != nil || d.Host == "" {
 		return a.done(&api.Done{Text: ownNodeInUse}, err)
 	}
-	return a.done(&api.Done{Text: "Commands go to " + d.Host + ", in fleet " + d.Hosts[d.Host] + "."}, nil)
+	fleetID := d.Hosts[desk.Machine(d.Host)]
+	return a.done(&api.Done{Text: "Commands go to " + d.Host + ", in fleet " + fleetID + "."}, nil)
 }
 
 func (a *app) rememberHost(name string) error {
@@ -67,11 +70,11 @@ func (a *app) rememberHost(name string) error {
 	}
 
 	err = desk.Update(func(d *desk.Desk) error {
-		if old := d.Hosts[name]; old != "" && old != f.FleetID {
+		if old := d.Hosts[desk.Machine(name)]; old != "" && old != f.FleetID {
 			a.note("%s was in fleet %s before", name, old)
 		}
 		d.Host = name
-		d.Hosts[name] = f.FleetID
+		d.Hosts[desk.Machine(name)] = f.FleetID
 		return nil
 	})
 	if err != nil {
@@ -131,10 +134,10 @@ func (a *app) fleetToSignFor() (*fleet, error) {
 	}
 
 	return f, desk.Update(func(d *desk.Desk) error {
-		if known := d.Hosts[a.via]; known != "" && known != f.FleetID {
+		if known := d.Hosts[desk.Machine(a.via)]; known != "" && known != f.FleetID {
 			return a.otherFleet(known, f.FleetID)
 		}
-		d.Hosts[a.via] = f.FleetID
+		d.Hosts[desk.Machine(a.via)] = f.FleetID
 		return nil
 	})
 }

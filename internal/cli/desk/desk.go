@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"pace-node/internal/statedir"
 )
@@ -15,7 +16,7 @@ import (
 // Desk is the content of the file pace-node/desk.json in the account's configuration folder.
 type Desk struct {
 	Host   string            `json:"host,omitempty"` // replaces --via
-	Hosts  map[string]string `json:"hosts"`          // the fleet id behind each host
+	Hosts  map[string]string `json:"hosts"`          // the fleet id behind each Machine
 	Fleets map[string]Fleet  `json:"fleets"`         // by fleet id
 }
 
@@ -25,6 +26,9 @@ type Fleet struct {
 	// Signers is every signed version of the signer list, so that the desk can give back what a recovery has lost.
 	Signers []string `json:"signers,omitempty"`
 }
+
+// Machine returns a host without its account, so that root@alder and alder must name the same fleet.
+func Machine(host string) string { return strings.ToLower(host[strings.LastIndex(host, "@")+1:]) }
 
 func file() (string, error) {
 	folder, err := os.UserConfigDir()
