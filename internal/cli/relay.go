@@ -61,8 +61,8 @@ func (a *app) serveRelay() error {
 
 	for {
 		var request relayRequest
-		if err := requests.Decode(&request); errors.Is(err, io.EOF) {
-			return nil
+		if err := requests.Decode(&request); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+			return nil // If the link broke within a request, the desk connects again.
 		} else if err != nil {
 			return err
 		}
