@@ -115,7 +115,8 @@ func (a *app) sendOverSSH(ctx context.Context, request api.Request) ([]byte, err
 	case reply.Refusal != nil:
 		return nil, reply.Refusal
 	case reply.Failure != nil:
-		reply.Failure.Exit = max(reply.Failure.Exit, 1) // The host must not turn a failure into a success.
+		// The host must not turn a failure into a success. The status 256 would be one.
+		reply.Failure.Exit = min(max(reply.Failure.Exit, 1), shellErrors-1)
 		return nil, reply.Failure
 	}
 	return reply.Answer, nil
