@@ -135,7 +135,7 @@ func applyPush(ch *change, c *Command) *refusal {
 	// A bundle from the future, pushed under a wrong clock, must not block all later pushes.
 	old := cmp.Or(ch.editRollout(), &Rollout{})
 	if release.Serial <= old.Newest.Serial && old.Newest.Serial <= c.At+MaxSerialAhead {
-		return refuse("Another push came first, or this machine's clock is wrong. To see it, run: pacectl rollout",
+		return refuse("Another push came first, or a desk's clock is wrong. To see it, run: pacectl rollout",
 			"the bundle is not newer than the fleet's")
 	}
 

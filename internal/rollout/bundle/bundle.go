@@ -62,9 +62,10 @@ type Header struct {
 }
 
 // NextSerial returns the serial for a new bundle: now in Unix seconds, or last+1 if that is higher.
-// It ignores a last that is over an hour ahead. Otherwise a hostile leader could use up the key's serials.
+// It ignores a last that is over a minute ahead. Otherwise a hostile leader could obtain a high serial for one bundle,
+// and later replace another desk's newer bundle with it.
 func NextSerial(now time.Time, last int64) int64 {
-	if last > now.Add(time.Hour).Unix() {
+	if last > now.Add(time.Minute).Unix() {
 		return now.Unix()
 	}
 	return max(now.Unix(), last+1)

@@ -7,7 +7,6 @@ import (
 	"crypto/rand"
 	"crypto/rsa"
 	"encoding/pem"
-	"math"
 	"net"
 	"os"
 	"os/exec"
@@ -106,7 +105,7 @@ func TestDefaultKeyWithPassphraseOrAgent(t *testing.T) {
 
 func TestTwoPushesInOneSecond(t *testing.T) {
 	m, now := newMachine(t, ""), time.Now()
-	first := bundle.NextSerial(now, math.MaxInt64-1) // what a hostile leader would report
+	first := bundle.NextSerial(now, now.Add(59*time.Minute).Unix()) // what a hostile leader would report
 	m.applies(m.bundle(first, "first"))
 	m.applies(m.bundle(bundle.NextSerial(now, first), "second"))
 	m.applies(m.bundle(bundle.NextSerial(now.Add(time.Minute), 0), "later"))
