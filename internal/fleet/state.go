@@ -66,12 +66,6 @@ func (s *State) Apply(encoded []byte) (Result, error) {
 	return ch.result, nil
 }
 
-// Skip adds n to the revision, as n empty commands would.
-func (s *State) Skip(n uint64) {
-	s.view = new(*s.view)
-	s.view.data.Revision += n
-}
-
 // Try returns the result that c would have now, and changes nothing. It keeps refused commands out of the log.
 func (v *View) Try(c Command) Result {
 	result, err := (&State{v}).Apply(c.Encode())

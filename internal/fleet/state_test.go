@@ -65,7 +65,7 @@ func refused(t *testing.T, s *State, commands ...Command) {
 	t.Helper()
 	for _, c := range commands {
 		want := *s
-		want.Skip(1)
+		_, _ = want.Skip(1, nil)
 		r, err := s.Apply(c.Encode())
 		if err != nil || r.Err == "" || r.Hint == "" || r.Changed != 0 || !slices.Equal(s.Snapshot(), want.Snapshot()) {
 			t.Fatalf("%s: want a clean refusal, got %v, %+v", c.Encode(), err, r)

@@ -50,19 +50,28 @@ func DecodeSnapshotChunk(b []byte) (SnapshotChunk, error) {
 type CommandPush struct {
 	Epoch          uint64
 	Prev, Revision uint64
-	Bytes          []byte // empty for a run of commands that the learner may not see
+	Bytes          []byte // empty for a run of commands that the learner does not get
+	Records        []byte // of the learners that joined or announced themselves in that run
 }
 
 // Append encodes the push.
 func (c *CommandPush) Append(dst []byte) []byte {
-	return appendFields(dst, uint8(PushCommand), c.Epoch, c.Prev, c.Revision, c.Bytes)
+	return appendFields(dst, uint8(PushCommand), c.Epoch, c.Prev, c.Revision, c.Bytes, c.Records)
 }
 
 // DecodeCommandPush is the inverse of Append.
 func DecodeCommandPush(b []byte) (CommandPush, error) {
 	r := &reader{rest: b}
 	r.require(PushKind(r.u8()) == PushCommand)
-	return finish(r, CommandPush{Epoch: r.u64(), Prev: r.u64(), Revision: r.u64(), Bytes: r.bytes(MaxCommand)})
+	push := CommandPush{
+		Epoch:    r.u64(),
+		Prev:     r.u64(),
+		Revision: r.u64(),
+		Bytes:    r.bytes(MaxCommand),
+		Records:  r.bytes(SnapshotChunkSize),
+	}
+	r.require(len(push.Bytes) == 0 || len(push.Records) == 0)
+	return finish(r, push)
 }
 
 // Heartbeat tells a learner that its voter is alive, and which machine leads.

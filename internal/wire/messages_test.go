@@ -83,7 +83,7 @@ func formats() map[string]format {
 		},
 		"command": {
 			recode(DecodeCommandPush, (*CommandPush).Append),
-			[]any{uint8(2), u64(3), u64(4), u64(5), "x"}, changes{0: {uint8(1)}},
+			[]any{uint8(2), u64(3), u64(4), u64(5), "x", ""}, changes{0: {uint8(1)}, 5: {"records"}},
 		},
 		"heartbeat": {
 			recode(DecodeHeartbeat, (*Heartbeat).Append),

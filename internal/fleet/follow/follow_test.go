@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -44,6 +45,48 @@ func TestHiddenCommitsSharePushes(t *testing.T) {
 		if n := q.v0.pushes.Load() - before; n > 3 {
 			q.Errorf("%d pushes", n)
 		}
+	})
+}
+
+func announce(id, name string) fleet.Command {
+	return fleet.Announce(id, wire.Announce{Name: name, Labels: map[string]string{name: "yes"}, Format: 1})
+}
+
+func TestJoinsInABurstSharePushes(t *testing.T) {
+	simulate(t, 1, func(q *testFleet, l *Learner) {
+		q.apply(provision("self"))
+		q.wantCurrent(l, 0, 1)
+		before := q.v0.pushes.Load()
+
+		for i := range 300 {
+			id := fmt.Sprint("m", i)
+			q.apply(approve(id), announce(id, "first"), provision(id), announce(id, id))
+			synctest.Wait()
+		}
+		q.apply(announce("self", "renamed"))
+		q.wantCurrent(l, maxBurstDelay, 1)
+
+		if n := q.v0.pushes.Load() - before; n > burstCommits+5 {
+			q.Errorf("%d pushes", n)
+		}
+		if self, _ := l.View().Member("self"); self.Provision.IsZero() {
+			q.Error("the learner's new record has erased its own result")
+		}
+		if got := slices.Collect(l.View().Named("first")); len(got) > 0 {
+			q.Errorf("%d machines are listed under their former name", len(got))
+		}
+	})
+}
+
+func TestJoinsDoNotHideTheDigestOfAResumedStream(t *testing.T) {
+	simulate(t, 1, func(q *testFleet, _ *Learner) {
+		q.stop()
+		q.apply(approve("before"))
+		q.v0.cfg.Term = sync.OnceValue(func() uint64 { // This runs between the digest and the first command.
+			q.apply(approve("after"))
+			return 3
+		})
+		q.wantCurrent(q.start("self"), 0, 0)
 	})
 }
 
@@ -214,11 +257,29 @@ func hostilePushes() [][]byte {
 	snapshot := func(id string, skip uint64) []byte {
 		state := fleet.New()
 		_, _ = state.Apply(fleet.Create(id, 1, fleet.Member{ID: "v0", Key: key("v0")}).Encode())
-		state.Skip(skip)
+		_, _ = state.Skip(skip, nil)
 		return newSnapshot(state.View(), "").pushes()[0]
+	}
+	records := func(edit func([]byte) []byte, c fleet.Command) []byte {
+		state := fleet.New()
+		_, _ = state.Apply(fleet.Create("office", 1, fleet.Member{ID: "x", Key: key("x")}).Encode())
+		_, _ = state.Apply(c.Encode())
+		_, record := state.View().LearnerRecord(state.View(), c.Encode())
+		return (&wire.CommandPush{Prev: 2, Revision: 3, Records: edit(record)}).Append(nil)
+	}
+	withKey := func(id, owner string) fleet.Command {
+		c := approve(id)
+		c.Key = key(owner)
+		return c
 	}
 	return [][]byte{
 		{},
+		records(func(b []byte) []byte { return append(b, b[:len(b)-1]...) }, approve("cut")),
+		records(func(b []byte) []byte { return bytes.Replace(b, []byte("\x07learner"), []byte("\x05voter"), 1) },
+			approve("voter")),
+		records(bytes.Clone, approve("v0")),
+		records(bytes.Clone, withKey("self", "thief")),
+		records(bytes.Clone, withKey("clone", "self")),
 		snapshot("office", 0),
 		snapshot("other", 9),
 		commandPush(2, []byte("junk")),

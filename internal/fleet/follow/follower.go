@@ -1,6 +1,7 @@
 package follow
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"sync/atomic"
@@ -25,6 +26,7 @@ type Follower struct {
 	removedAt    uint64 // the first revision without this learner; guarded by source.mu
 
 	epoch, revision uint64 // what the learner has
+	digestAt        uint64 // the learner checks its state at this revision, so no push may pass over it
 	push            func(...[]byte) error
 }
 
@@ -77,6 +79,7 @@ func (f *Follower) Run(ctx context.Context, push func(...[]byte) error) error {
 	if f.revision > 0 {
 		sum := digest()
 		first.Digest = sum[:]
+		f.digestAt = first.Revision
 	}
 	if err := push(first.Append(nil)); err != nil {
 		return err
@@ -185,27 +188,18 @@ func (f *Follower) sendSnapshot(ctx context.Context) error {
 	return nil
 }
 
-// sendCommands sends one empty push for each run of hidden entries, and one push for each other entry.
+// sendCommands sends the entries in as few writes as possible.
 func (f *Follower) sendCommands(entries []*entry) error {
 	var batch [][]byte
 	size := 0
-	for i, commit := range entries {
-		last := i == len(entries)-1
-		push := commit.pushFor(f.id)
-		if push == nil {
-			nextIsHidden := !last && entries[i+1].pushFor(f.id) == nil
-			if nextIsHidden {
-				continue
-			}
-			skip := wire.CommandPush{Epoch: f.epoch, Prev: f.revision, Revision: commit.revision}
-			push = skip.Append(nil)
-		}
-
+	for len(entries) > 0 {
+		push, count := f.nextPush(entries)
 		batch = append(batch, push)
 		size += len(push)
-		f.revision = commit.revision
+		f.revision = entries[count-1].revision
+		entries = entries[count:]
 
-		if last || size >= batchBytes {
+		if len(entries) == 0 || size >= batchBytes {
 			if err := f.push(batch...); err != nil {
 				return err
 			}
@@ -214,6 +208,43 @@ func (f *Follower) sendCommands(entries []*entry) error {
 		}
 	}
 	return nil
+}
+
+// nextPush returns a push for the first count entries.
+// Commands that the learner does not get share one push, which has the newest record of each learner that they changed.
+func (f *Follower) nextPush(entries []*entry) (push []byte, count int) {
+	if push := entries[0].pushFor(f.id); push != nil {
+		return push, 1
+	}
+
+	var records [][]byte
+	positions := map[string]int{} // in records, by learner
+	size := 0
+	for _, commit := range entries {
+		if commit.pushFor(f.id) != nil {
+			break
+		}
+		count++
+		size += len(commit.record)
+
+		if at, known := positions[commit.learner]; known {
+			records[at] = commit.record
+		} else if commit.record != nil {
+			positions[commit.learner] = len(records)
+			records = append(records, commit.record)
+		}
+		if size >= batchBytes || commit.revision == f.digestAt {
+			break
+		}
+	}
+
+	run := wire.CommandPush{
+		Epoch:    f.epoch,
+		Prev:     f.revision,
+		Revision: entries[count-1].revision,
+		Records:  bytes.Join(records, nil),
+	}
+	return run.Append(nil), count
 }
 
 func (f *Follower) heartbeat(view *fleet.View) *wire.Heartbeat {

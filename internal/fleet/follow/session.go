@@ -150,8 +150,12 @@ func (s *session) command(push []byte) error {
 		return errInvalid
 	case commit.Prev != s.staged.View().Revision():
 		return errDiverged
-	case len(commit.Bytes) == 0: // stands for commits that learners do not see
-		s.staged.Skip(commit.Revision - commit.Prev)
+	case len(commit.Bytes) == 0: // stands for commands that learners do not get
+		changed, err := s.staged.Skip(commit.Revision-commit.Prev, commit.Records)
+		if err != nil {
+			return fmt.Errorf("%w: %w", errInvalid, err)
+		}
+		s.changed |= changed
 	default:
 		result, err := s.staged.Apply(commit.Bytes)
 		if err != nil {

@@ -64,9 +64,11 @@ type Source struct {
 type entry struct {
 	revision uint64
 	offset   int    // Source.published before this entry
-	public   []byte // the push for all learners, or nil if the commit is hidden from them
+	public   []byte // the push for all learners, or nil if they do not get the command
 	subject  string // the learner that gets private instead
 	private  []byte
+	learner  string // the learner whose record all get in place of the command
+	record   []byte
 }
 
 // NewSource returns a Source with an empty state. Pass Publish to the voter's replica before that opens.
@@ -104,7 +106,7 @@ func (s *Source) Publish(command []byte, view *fleet.View, result fleet.Result) 
 		s.markRemoved()
 	}
 
-	visible := commit.public != nil || len(s.backlog) == 0
+	visible := commit.public != nil || commit.record != nil || len(s.backlog) == 0
 	if visible {
 		s.digest = sync.OnceValue(view.Digest)
 	}
@@ -147,6 +149,10 @@ func (s *Source) wakeWithin(delay time.Duration) {
 }
 
 func (e *entry) encode(command []byte, previous, view *fleet.View, result fleet.Result) {
+	if e.learner, e.record = view.LearnerRecord(previous, command); e.record != nil {
+		return
+	}
+
 	public, subject := fleet.ForLearners(command)
 	push := wire.CommandPush{Epoch: view.Epoch(), Prev: previous.Revision(), Revision: e.revision, Bytes: command}
 	if subject != "" {
@@ -182,7 +188,7 @@ func (s *Source) markRemoved() {
 
 func (s *Source) append(e *entry) {
 	s.backlog = append(s.backlog, e)
-	s.published += len(e.public) + len(e.private)
+	s.published += len(e.public) + len(e.private) + len(e.record)
 	for s.exceeds(s.backlog[0], backlogEntries, backlogBytes) {
 		s.backlog = s.backlog[1:] // Followers may still read the array, so nothing in it is overwritten.
 	}

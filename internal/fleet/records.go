@@ -1,0 +1,78 @@
+package fleet
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+)
+
+// Every learner must hear of every join, so in a large fleet most of the work of joining is done by the other learners.
+// They get the new learner's record instead of the commands. It is smaller, needs no JSON, and replaces older records.
+
+// LearnerRecord returns the shared fields of a learner that joined or announced itself with cmd, which led from
+// previous to v. It returns nil for any other command, and if other learners must see more than that record.
+func (v *View) LearnerRecord(previous *View, cmd []byte) (id string, record []byte) {
+	c, err := DecodeCommand(cmd)
+	if err != nil || (c.Kind != KindApprove && c.Kind != KindAnnounce) {
+		return "", nil
+	}
+
+	m, _ := v.Member(c.ID)
+	if m.Role != RoleLearner || !reflect.DeepEqual(previous.data.shared(), v.data.shared()) {
+		return "", nil
+	}
+
+	var e encoder
+	e.write(m.sharedFields()...)
+	return m.ID, e.data
+}
+
+// shared returns the part that learners hold, without the revision.
+func (d fleetData) shared() fleetData {
+	d.Revision = 0
+	d.voterData = voterData{}
+	return d
+}
+
+// Skip adds n to the revision, in place of n commands that a learner does not get.
+// records holds what LearnerRecord returned for them, joined together. After an error, nothing has changed.
+func (s *State) Skip(n uint64, records []byte) (Changed, error) {
+	ch := change{View: new(*s.view)}
+	ch.data.Revision += n
+
+	var m Member
+	fields := m.sharedFields()
+	for d := (decoder{data: records}); len(d.data) > 0; {
+		m = Member{}
+		if d.read(fields...); d.failed {
+			return 0, fmt.Errorf("%w: a learner's record is cut short", ErrMalformed)
+		}
+		if r := ch.putLearner(m); r != nil {
+			return 0, fmt.Errorf("%w: %s", ErrMalformed, r.text)
+		}
+	}
+
+	s.view = ch.View
+	return ch.result.Changed, nil
+}
+
+// putLearner adds a learner, or replaces its shared fields. It keeps the rules of the commands that m stands for.
+func (ch *change) putLearner(m Member) *refusal {
+	if r := cmp.Or(m.check(), ch.checkKeyFree(m.ID, m.Key)); r != nil {
+		return r
+	}
+
+	old := ch.members.get(m.ID)
+	switch {
+	case m.Role != RoleLearner || (old != nil && old.Role != RoleLearner):
+		return refuse(hintBug, "%s is not a learner", m.ID)
+	case old == nil && ch.Len() >= MaxMembers:
+		return refuse(hintBug, "the fleet has too many machines")
+	case old != nil && old.Key != m.Key:
+		return ch.idTaken(m.ID)
+	case old != nil:
+		m.Provision = old.Provision
+	}
+	ch.put(m)
+	return nil
+}
