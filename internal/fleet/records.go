@@ -40,6 +40,13 @@ func (s *State) Skip(n uint64, records []byte) (Changed, error) {
 	ch := change{View: new(*s.view)}
 	ch.data.Revision += n
 
+	if len(records) > 0 {
+		for _, index := range []*sortedList[record]{&ch.members.byID, &ch.members.byKey, &ch.members.byName} {
+			index.beginBatch()
+			defer index.endBatch()
+		}
+	}
+
 	var m Member
 	fields := m.sharedFields()
 	for d := (decoder{data: records}); len(d.data) > 0; {

@@ -14,6 +14,7 @@ const maxChunk = 128
 type sortedList[T any] struct {
 	chunks [][]*T // none is empty
 	size   int
+	batch  bool // see beginBatch
 }
 
 // A locator names a position in a sortedList. It is negative for earlier elements, and zero for a match.
@@ -70,10 +71,29 @@ func (l *sortedList[T]) put(where locator[T], item *T) {
 	case l.size == 0:
 		*l = newSortedList([]*T{item})
 	case found:
-		l.setChunk(chunk, splice(l.chunks[chunk], at, at+1, item))
+		l.setChunk(chunk, l.spliceChunk(chunk, at, at+1, item))
 	default:
-		l.setChunk(chunk, splice(l.chunks[chunk], at, at, item))
+		l.setChunk(chunk, l.spliceChunk(chunk, at, at, item))
 	}
+}
+
+// beginBatch makes put copy each chunk only once, and then write to it. Do not copy the list until endBatch.
+func (l *sortedList[T]) beginBatch() {
+	l.batch = true
+	l.chunks = slices.Clone(l.chunks)
+	for i := range l.chunks {
+		l.chunks[i] = slices.Clip(l.chunks[i]) // From now on, a chunk with spare room belongs to this list alone.
+	}
+}
+
+func (l *sortedList[T]) endBatch() { l.batch = false }
+
+// spliceChunk returns a chunk in which item replaces [from:to].
+func (l *sortedList[T]) spliceChunk(chunk, from, to int, item *T) []*T {
+	if l.batch {
+		return slices.Replace(slices.Grow(l.chunks[chunk], 1), from, to, item)
+	}
+	return splice(l.chunks[chunk], from, to, item)
 }
 
 // delete removes the first match, if there is one.
@@ -90,6 +110,8 @@ func (l *sortedList[T]) setChunk(i int, items []*T) {
 		l.chunks = splice(l.chunks, i, i+1)
 	case len(items) > maxChunk:
 		l.chunks = splice(l.chunks, i, i+1, slices.Clone(items[:maxChunk/2]), slices.Clone(items[maxChunk/2:]))
+	case l.batch:
+		l.chunks[i] = items
 	default:
 		l.chunks = splice(l.chunks, i, i+1, items)
 	}
