@@ -104,7 +104,9 @@ func (m *Registry) Handler() http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(m, collectors.NewGoCollector())
 	registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
+
+	// The page is small. Compressing it would cost more than the rest of a scrape, and a megabyte of memory.
+	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true})
 }
 
 // Describe implements prometheus.Collector. It sends nothing, so registering does not call the source.
