@@ -17,7 +17,8 @@ const (
 )
 
 // earlyRate limits early beacons, because a stranger can pose as any number of newcomers.
-var earlyRate = limit.Rate{Burst: 20, Every: 2 * time.Second}
+// The burst lasts while a room of machines starts. A newcomer that is greeted late asks the wrong machine first.
+var earlyRate = limit.Rate{Burst: 60, Every: 2 * time.Second}
 
 // announcement is this node's summary.
 type announcement struct {
@@ -102,7 +103,13 @@ func (x *Exchange) sendBeacon() {
 }
 
 // greet plans an early beacon for a newcomer. On a crowded network, only the node that it would ask does so.
+// A solitary node that knows a better one leaves it to that one, because every beacon wakes all machines.
 func (x *Exchange) greet() {
+	if x.self.State == wire.StateSolitary && !x.isBestCandidate() {
+		x.schedule.early = time.Time{}
+		return
+	}
+
 	crowded := within(x.now, x.crowdedAt, peerLife)
 	if !crowded || isLeader(&x.self.Summary) || x.isBestCandidate() {
 		x.beaconSoon(x.now)

@@ -60,7 +60,17 @@ func TestEarlyBeacons(t *testing.T) {
 		n.meet(solitary(10 + i))
 		beacons += n.wait(100 * time.Millisecond)
 	}
-	equal(t, "limited during a minute of newcomers", beacons >= 30 && beacons <= 50, true)
+	equal(t, "limited during a minute of newcomers", beacons >= 30 && beacons <= 90, true)
+}
+
+func TestSolitaryNodeGreetsOnlyWhileItIsTheBest(t *testing.T) {
+	n := newNode(t, solitary(50))
+	n.meet(solitary(60))
+	equal(t, "for a newer machine", n.wait(beaconGap), 1)
+	n.meet(solitary(61))
+	n.meet(solitary(10))
+	n.meet(solitary(62))
+	equal(t, "after an older machine has appeared", n.wait(time.Second), 0)
 }
 
 func TestCrowdHidesNoBeaconThatMatters(t *testing.T) {
