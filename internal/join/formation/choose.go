@@ -11,6 +11,8 @@ import (
 const (
 	// ChoiceAfterProof is how long a machine collects proofs before it chooses. Others greet it within about 100 ms.
 	ChoiceAfterProof = 250 * time.Millisecond
+	// maxChoice limits how long it keeps collecting while ever better solitary machines appear.
+	maxChoice = time.Second
 	// SettleAfter is how long a new fleet of one listens for other fleets before it approves anybody.
 	SettleAfter = 700 * time.Millisecond
 	// proofLife is how long a proven summary counts.
@@ -30,7 +32,7 @@ type choice struct {
 // candidate is a summary, and when it was last proven.
 type candidate struct {
 	Fleet
-	lastProof time.Time
+	firstProof, lastProof time.Time
 }
 
 func (c *choice) find(id string) *candidate {
@@ -41,6 +43,16 @@ func (c *choice) drop(id string) { c.candidates = without(c.candidates, c.find(i
 
 func (c *choice) expire(now time.Time) {
 	c.candidates = slices.DeleteFunc(c.candidates, func(f *candidate) bool { return now.Sub(f.lastProof) > proofLife })
+}
+
+// endsAt returns when to ask the best candidate. While machines start together, a better one often follows.
+// To wait for it is cheaper than to ask this one and be redirected.
+func (c *choice) endsAt(best *candidate) time.Time {
+	wait := ChoiceAfterProof
+	if best.State == wire.StateSolitary && best.Origin == OriginBeacon {
+		wait = min(wait+best.firstProof.Sub(c.firstProof), maxChoice)
+	}
+	return c.firstProof.Add(wait)
 }
 
 // knows reports whether the leader belongs to a proven fleet that is not pending.
@@ -54,8 +66,10 @@ func (c *choice) knows(leader wire.Leader) bool {
 // remember keeps the best summary of each fleet.
 func (m *Machine) remember(seen Fleet) {
 	m.choice.firstProof = cmp.Or(m.choice.firstProof, m.now)
+	next := &candidate{firstProof: m.now, lastProof: m.now}
 
 	if old := m.choice.find(seen.FleetID); old != nil {
+		next.firstProof = old.firstProof
 		sameSpeaker := old.SpeakerKey == seen.SpeakerKey
 		recent := m.now.Sub(old.lastProof) < speakerLife
 		if !sameSpeaker && recent && !m.betterSpeaker(seen, old.Fleet) {
@@ -68,7 +82,8 @@ func (m *Machine) remember(seen Fleet) {
 		m.choice.drop(seen.FleetID)
 	}
 
-	m.choice.candidates = append(m.choice.candidates, &candidate{Fleet: seen, lastProof: m.now})
+	next.Fleet = seen
+	m.choice.candidates = append(m.choice.candidates, next)
 	if len(m.choice.candidates) > maxCandidates {
 		m.evictCandidate()
 	}
@@ -94,7 +109,7 @@ func (m *Machine) betterSpeaker(a, b Fleet) bool {
 // search makes a solitary machine ask the best fleet, or look for more fleets.
 func (m *Machine) search() {
 	best := m.bestCandidate()
-	if best != nil && m.reached(m.choice.firstProof.Add(ChoiceAfterProof)) && !m.seedsDelay(best) {
+	if best != nil && m.reached(m.choice.endsAt(best)) && !m.seedsDelay(best) {
 		m.counts[CountYields]++
 		m.move(YieldDecided, Action{Target: m.targetOf(best.Fleet)})
 		return

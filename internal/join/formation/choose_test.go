@@ -39,6 +39,26 @@ func TestSolitaryMachineAsksTheBestFleet(t *testing.T) {
 	}
 }
 
+func TestMachineWaitsWhileBetterSolitaryMachinesAppear(t *testing.T) {
+	const gap = ChoiceAfterProof - time.Millisecond
+
+	d := newDriver(t, Config{}).beacon(solitary(4)).wait(gap).beacon(solitary(3)).wait(gap)
+	d.beacon(solitary(3), solitary(6)).expect("")
+	d.wait(time.Millisecond).expect("yield-decided, ask m3")
+
+	d = newDriver(t, Config{}).beacon(solitary(4)).wait(gap).beacon(established(7))
+	d.wait(time.Millisecond).expect("yield-decided, ask m7")
+
+	// A stranger can invent ever older fleets.
+	d = newDriver(t, Config{})
+	for i := range int(maxChoice/gap) + 1 {
+		older := solitary(100 - i)
+		older.Created = solitary(1).Created
+		d.beacon(older).wait(gap)
+	}
+	equal(t, "mode", d.Own().Mode, Pending)
+}
+
 func TestSourceOfTheLeadersProofIsTheFallback(t *testing.T) {
 	for speaker, want := range map[int]string{2: "10.2.0.9:1", 3: ""} {
 		f := member(speaker, 2, 2)
