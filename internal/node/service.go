@@ -10,6 +10,7 @@ import (
 	mathrand "math/rand/v2"
 	"os"
 	"runtime/debug"
+	"time"
 
 	"pace-node/internal/config"
 	"pace-node/internal/host"
@@ -41,9 +42,17 @@ func Serve(h host.Host, s Service) int {
 // gcPercent is the default for GOGC. A node allocates little, so collecting early saves memory at almost no cost.
 const gcPercent = 40
 
+// startTime is how long Go's own default applies. Starting and joining leave garbage, and one collection removes it.
+const startTime = 4 * time.Second
+
+func saveMemory() {
+	debug.SetGCPercent(gcPercent)
+	debug.FreeOSMemory()
+}
+
 func (s Service) run(ctx context.Context, h host.Host, logger *slog.Logger) error {
 	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(gcPercent)
+		defer time.AfterFunc(startTime, saveMemory).Stop()
 	}
 
 	var hostName func() string
