@@ -125,7 +125,7 @@ func (j *Joins) run(ctx context.Context) {
 		j.update(func(now time.Time) {
 			j.tick(now)
 			j.list.DropApprovals(func(r enroll.RowID) bool {
-				return before.IsMember(r.ID, r.Key) && !place.Fleet.IsMember(r.ID, r.Key)
+				return !place.Fleet.IsMember(r.ID, r.Key) && before.IsMember(r.ID, r.Key)
 			})
 			before = place.Fleet
 			approved = j.review(now, place.Fleet)

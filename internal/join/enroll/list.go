@@ -126,7 +126,14 @@ func (l *List) filter(keep func(*entry) bool) []*entry {
 func (l *List) remove(match func(*entry) bool) { l.entries = slices.DeleteFunc(l.entries, match) }
 
 // Waiting returns the number of undecided rows.
-func (l *List) Waiting() int { return len(l.filter((*entry).waiting)) }
+func (l *List) Waiting() (count int) {
+	for _, e := range l.entries {
+		if e.waiting() {
+			count++
+		}
+	}
+	return count
+}
 
 // Full reports whether a new join request must evict another one or be refused.
 func (l *List) Full() bool { return l.Waiting() >= MaxRows }
