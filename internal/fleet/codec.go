@@ -77,6 +77,7 @@ func (e *encoder) write(fields ...any) {
 type decoder struct {
 	data   []byte
 	failed bool
+	recent [64]string // the latest text of each length
 }
 
 func (d *decoder) take(n int) []byte {
@@ -105,7 +106,15 @@ func (d *decoder) atMost(limit uint64) int {
 	return int(n)
 }
 
-func (d *decoder) text() string { return string(d.take(d.atMost(MaxCommand))) }
+// text reuses a recent string if it can. Most members have the same role, platform, version and approver.
+func (d *decoder) text() string {
+	text := d.take(d.atMost(MaxCommand))
+	recent := &d.recent[len(text)%len(d.recent)]
+	if *recent != string(text) {
+		*recent = string(text)
+	}
+	return *recent
+}
 
 func (d *decoder) read(fields ...any) {
 	for _, field := range fields {

@@ -49,9 +49,11 @@ func (s *State) Skip(n uint64, records []byte) (Changed, error) {
 
 	var m Member
 	fields := m.sharedFields()
-	for d := (decoder{data: records}); len(d.data) > 0; {
+	d := decoder{data: records}
+	for len(d.data) > 0 {
 		m = Member{}
-		if d.read(fields...); d.failed {
+		d.read(fields...)
+		if d.failed {
 			return 0, fmt.Errorf("%w: a learner's record is cut short", ErrMalformed)
 		}
 		if r := ch.putLearner(m); r != nil {

@@ -43,7 +43,12 @@ func ValidID(s string) bool {
 }
 
 // ValidText reports whether s is UTF-8 without control characters or bidirectional overrides.
-func ValidText(s string) bool { return utf8.ValidString(s) && !strings.ContainsFunc(s, isControl) }
+func ValidText(s string) bool {
+	for s != "" && s[0] >= ' ' && s[0] <= '~' { // Most text is plain ASCII, and learners check that of every member.
+		s = s[1:]
+	}
+	return utf8.ValidString(s) && !strings.ContainsFunc(s, isControl)
+}
 
 func isControl(r rune) bool {
 	control := r < 0x20 || (r >= 0x7f && r <= 0x9f)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -69,8 +70,9 @@ func TestJoinsInABurstSharePushes(t *testing.T) {
 		if n := q.v0.pushes.Load() - before; n > burstCommits+5 {
 			q.Errorf("%d pushes", n)
 		}
-		if self, _ := l.View().Member("self"); self.Provision.IsZero() {
-			q.Error("the learner's new record has erased its own result")
+		self, _ := l.View().Member("self")
+		if want, _ := q.v0.state.View().Member("self"); !reflect.DeepEqual(self, want) {
+			q.Errorf("the learner has %+v, want %+v", self, want)
 		}
 		if got := slices.Collect(l.View().Named("first")); len(got) > 0 {
 			q.Errorf("%d machines are listed under their former name", len(got))
