@@ -128,7 +128,7 @@ fuzz: ## run each fuzz target for FUZZTIME
 	cd installer && ../build/tools/fuzz -time $(FUZZTIME) ./internal/linuxpkg ./macpkg ./msipkg
 
 figures: build/pace-node ## measure speed and size; BEFORE=DIR compares with a checkout, ONLY=REGEXP selects rows (needs root)
-	@go run ./test/figures -before '$(BEFORE)' -only '$(value ONLY)' | tee build/figures.md
+	@go run ./test/figures -before '$(BEFORE)' -only '$(value ONLY)' -rounds $(or $(ROUNDS),0) | tee build/figures.md
 
 DOCS := ./internal/cli ./internal/api/metrics ./docs/schema ./packaging/monitoring
 docs: ## regenerate the list of metrics, the completions and the schemas

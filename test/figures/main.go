@@ -38,6 +38,7 @@ type measurement struct {
 type options struct {
 	before, after string
 	only          *regexp.Regexp
+	rounds        int
 	quick         bool
 }
 
@@ -46,6 +47,7 @@ func main() {
 	flag.StringVar(&o.before, "before", "", "compare with the checkout in `DIR`")
 	flag.StringVar(&o.after, "after", lab.Source(""), "measure the checkout in `DIR`")
 	flag.TextVar(o.only, "only", regexp.MustCompile(""), "measure only the rows whose name matches `REGEXP`")
+	flag.IntVar(&o.rounds, "rounds", 0, "measure each row at least `N` times")
 	flag.BoolVar(&o.quick, "quick", false, "use tiny sizes and times, only to check that everything runs")
 	flag.Parse()
 
@@ -94,7 +96,7 @@ func (m measurement) compare(o options, checkouts []*checkout) (runs []*run) {
 	for _, c := range checkouts {
 		runs = append(runs, &run{options: o, checkout: c, values: map[string][]float64{}})
 	}
-	for range runs[0].size(m.rounds, 1) {
+	for range runs[0].size(max(m.rounds, o.rounds), 1) {
 		var running sync.WaitGroup
 		for _, r := range runs {
 			running.Go(func() {
