@@ -210,15 +210,12 @@ func (f *Follower) sendCommands(entries []*entry) error {
 	return nil
 }
 
-// nextPush returns a push for the first count entries.
-// Commands that the learner does not get share one push, which has the newest record of each learner that they changed.
+// nextPush returns a push for the first count entries. Commands that the learner does not get share one push.
 func (f *Follower) nextPush(entries []*entry) (push []byte, count int) {
 	if push := entries[0].pushFor(f.id); push != nil {
 		return push, 1
 	}
 
-	var records [][]byte
-	positions := map[string]int{} // in records, by learner
 	size := 0
 	for _, commit := range entries {
 		if commit.pushFor(f.id) != nil {
@@ -226,25 +223,47 @@ func (f *Follower) nextPush(entries []*entry) (push []byte, count int) {
 		}
 		count++
 		size += len(commit.record)
+		if size >= batchBytes || commit.revision == f.digestAt {
+			break
+		}
+	}
 
+	// Learners are woken together, so most need the same run.
+	run := f.source.lastRun.Load()
+	if run == nil || run.first != entries[0] || run.count != count {
+		run = encodeRun(f.epoch, entries[:count])
+		f.source.lastRun.Store(run)
+	}
+	return run.push, count
+}
+
+// encodedRun is the push that stands for count entries.
+type encodedRun struct {
+	first *entry
+	count int
+	push  []byte
+}
+
+// encodeRun includes the newest record of each learner that the entries have changed.
+func encodeRun(epoch uint64, entries []*entry) *encodedRun {
+	var records [][]byte
+	positions := map[string]int{} // in records, by learner
+	for _, commit := range entries {
 		if at, known := positions[commit.learner]; known {
 			records[at] = commit.record
 		} else if commit.record != nil {
 			positions[commit.learner] = len(records)
 			records = append(records, commit.record)
 		}
-		if size >= batchBytes || commit.revision == f.digestAt {
-			break
-		}
 	}
 
-	run := wire.CommandPush{
-		Epoch:    f.epoch,
-		Prev:     f.revision,
-		Revision: entries[count-1].revision,
+	push := wire.CommandPush{
+		Epoch:    epoch,
+		Prev:     entries[0].revision - 1,
+		Revision: entries[len(entries)-1].revision,
 		Records:  bytes.Join(records, nil),
 	}
-	return run.Append(nil), count
+	return &encodedRun{first: entries[0], count: len(entries), push: push.Append(nil)}
 }
 
 func (f *Follower) heartbeat(view *fleet.View) *wire.Heartbeat {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"pace-node/internal/fleet"
@@ -42,6 +43,7 @@ type Source struct {
 	cfg       SourceConfig
 	running   sync.WaitGroup
 	snapshots limit.Turns[string] // by learner
+	lastRun   atomic.Pointer[encodedRun]
 
 	mu        sync.Mutex
 	view      *fleet.View
