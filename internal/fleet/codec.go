@@ -30,6 +30,14 @@ func (d *Deployment) fields() []any {
 		&d.Again, &d.Upgrade, &d.Held, &d.Secrets}
 }
 
+// sortedKeys allocates nothing for an empty map, which is what most members have.
+func sortedKeys(m map[string]string) []string {
+	if len(m) == 0 {
+		return nil
+	}
+	return slices.Sorted(maps.Keys(m))
+}
+
 type encoder struct{ data []byte }
 
 func (e *encoder) number(n uint64) { e.data = binary.AppendUvarint(e.data, n) }
@@ -60,7 +68,7 @@ func (e *encoder) write(fields ...any) {
 			e.data = append(e.data, f[:]...)
 		case *map[string]string:
 			e.number(uint64(len(*f)))
-			for _, key := range slices.Sorted(maps.Keys(*f)) {
+			for _, key := range sortedKeys(*f) {
 				e.text(key)
 				e.text((*f)[key])
 			}

@@ -3,7 +3,6 @@ package fleet
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -103,7 +102,7 @@ func checkLabels(labels map[string]string, maxCount, maxBytes int) *refusal {
 	}
 
 	total := 0
-	for _, key := range slices.Sorted(maps.Keys(labels)) {
+	for _, key := range sortedKeys(labels) {
 		if len(key) > maxLabelKey || !wire.ValidID(key) {
 			return refuse("A label's key has 1 to 63 letters, digits, dots, underscores or hyphens.",
 				"the label key %q is not valid", clip(key))

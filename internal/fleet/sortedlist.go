@@ -90,10 +90,16 @@ func (l *sortedList[T]) endBatch() { l.batch = false }
 
 // spliceChunk returns a chunk in which item replaces [from:to].
 func (l *sortedList[T]) spliceChunk(chunk, from, to int, item *T) []*T {
-	if l.batch {
-		return slices.Replace(slices.Grow(l.chunks[chunk], 1), from, to, item)
+	const spareRoom = maxChunk / 8
+	items := l.chunks[chunk]
+	if !l.batch {
+		return splice(items, from, to, item)
 	}
-	return splice(l.chunks[chunk], from, to, item)
+
+	if len(items) == cap(items) {
+		items = append(make([]*T, 0, len(items)+spareRoom), items...)
+	}
+	return slices.Replace(items, from, to, item)
 }
 
 // delete removes the first match, if there is one.
