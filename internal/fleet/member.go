@@ -2,7 +2,6 @@ package fleet
 
 import (
 	"bytes"
-	"cmp"
 	"crypto/sha256"
 	"errors"
 	"slices"
@@ -68,11 +67,19 @@ func newRecord(m Member) *record {
 	return r
 }
 
+// alias leads from a member's key or name to its id. Those rarely change, so most changes touch only one index.
+type alias struct {
+	key      identity.PublicKey
+	name, id string
+}
+
+func (r *record) alias() *alias { return &alias{key: r.Key, name: r.Name, id: r.ID} }
+
 // memberTable indexes the members, so that changes and lookups stay fast in a large fleet.
 type memberTable struct {
 	byID        sortedList[record]
-	byKey       sortedList[record]
-	byName      sortedList[record] // then by id
+	byKey       sortedList[alias]
+	byName      sortedList[alias]  // then by id
 	nonLearners sortedList[record] // by id
 	readers     [Format + 2]int    // how many members have each value of reads
 }
@@ -81,29 +88,36 @@ func atID(id string) locator[record] {
 	return func(r *record) int { return strings.Compare(r.ID, id) }
 }
 
-func atKey(key identity.PublicKey) locator[record] {
-	return func(r *record) int { return bytes.Compare(r.Key[:], key[:]) }
+func atKey(key identity.PublicKey) locator[alias] {
+	return func(a *alias) int { return bytes.Compare(a.key[:], key[:]) }
 }
 
-func atName(m *record) locator[record] {
-	return func(r *record) int { return cmp.Or(strings.Compare(r.Name, m.Name), strings.Compare(r.ID, m.ID)) }
+func atName(name, id string) locator[alias] {
+	return func(a *alias) int {
+		if order := strings.Compare(a.name, name); order != 0 {
+			return order
+		}
+		return strings.Compare(a.id, id)
+	}
 }
 
-// newMemberTable indexes records, which must be sorted by id. It reorders the slice.
+// newMemberTable indexes records, which must be sorted by id.
 func newMemberTable(records []*record) (memberTable, error) {
 	table := memberTable{byID: newSortedList(records)}
+	aliases := make([]*alias, len(records))
 	for i, r := range records {
 		if i > 0 && records[i-1].ID >= r.ID {
 			return table, errors.New("the members are not sorted")
 		}
 		table.count(r)
+		aliases[i] = r.alias()
 	}
 
-	slices.SortFunc(records, func(a, b *record) int { return atName(b)(a) })
-	table.byName = newSortedList(records)
+	slices.SortFunc(aliases, func(a, b *alias) int { return atName(b.name, b.id)(a) })
+	table.byName = newSortedList(aliases)
 
-	slices.SortFunc(records, func(a, b *record) int { return atKey(b.Key)(a) })
-	table.byKey = newSortedList(slices.CompactFunc(records, func(a, b *record) bool { return a.Key == b.Key }))
+	slices.SortFunc(aliases, func(a, b *alias) int { return atKey(b.key)(a) })
+	table.byKey = newSortedList(slices.CompactFunc(aliases, func(a, b *alias) bool { return a.key == b.key }))
 	if table.byKey.size != table.byID.size {
 		return table, errors.New("two members have the same key")
 	}
@@ -112,22 +126,36 @@ func newMemberTable(records []*record) (memberTable, error) {
 
 func (t *memberTable) get(id string) *record { return t.byID.get(atID(id)) }
 
+// resolve returns the member that a stands for, or nil if a is nil.
+func (t *memberTable) resolve(a *alias) *record {
+	if a == nil {
+		return nil
+	}
+	return t.get(a.id)
+}
+
 func (t *memberTable) put(r *record) {
-	if old := t.get(r.ID); old != nil && old.Key == r.Key && old.Name == r.Name {
-		t.uncount(old) // r takes the same positions.
+	old := t.get(r.ID)
+	sameAlias := old != nil && old.Key == r.Key && old.Name == r.Name
+	if sameAlias {
+		t.uncount(old)
 	} else if old != nil {
 		t.delete(old)
 	}
+
 	t.byID.put(atID(r.ID), r)
-	t.byKey.put(atKey(r.Key), r)
-	t.byName.put(atName(r), r)
 	t.count(r)
+	if !sameAlias {
+		a := r.alias()
+		t.byKey.put(atKey(r.Key), a)
+		t.byName.put(atName(r.Name, r.ID), a)
+	}
 }
 
 func (t *memberTable) delete(r *record) {
 	t.byID.delete(atID(r.ID))
 	t.byKey.delete(atKey(r.Key))
-	t.byName.delete(atName(r))
+	t.byName.delete(atName(r.Name, r.ID))
 	t.uncount(r)
 }
 

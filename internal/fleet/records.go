@@ -1,7 +1,6 @@
 package fleet
 
 import (
-	"cmp"
 	"fmt"
 	"reflect"
 )
@@ -41,10 +40,9 @@ func (s *State) Skip(n uint64, records []byte) (Changed, error) {
 	ch.data.Revision += n
 
 	if len(records) > 0 {
-		for _, index := range []*sortedList[record]{&ch.members.byID, &ch.members.byKey, &ch.members.byName} {
-			index.beginBatch()
-			defer index.endBatch()
-		}
+		ch.members.byID.beginBatch()
+		ch.members.byKey.beginBatch()
+		ch.members.byName.beginBatch()
 	}
 
 	var m Member
@@ -61,13 +59,16 @@ func (s *State) Skip(n uint64, records []byte) (Changed, error) {
 		}
 	}
 
+	ch.members.byID.endBatch()
+	ch.members.byKey.endBatch()
+	ch.members.byName.endBatch()
 	s.view = ch.View
 	return ch.result.Changed, nil
 }
 
 // putLearner adds a learner, or replaces its shared fields. It keeps the rules of the commands that m stands for.
 func (ch *change) putLearner(m Member) *refusal {
-	if r := cmp.Or(m.check(), ch.checkKeyFree(m.ID, m.Key)); r != nil {
+	if r := m.check(); r != nil {
 		return r
 	}
 
@@ -75,12 +76,16 @@ func (ch *change) putLearner(m Member) *refusal {
 	switch {
 	case m.Role != RoleLearner || (old != nil && old.Role != RoleLearner):
 		return refuse(hintBug, "%s is not a learner", m.ID)
-	case old == nil && ch.Len() >= MaxMembers:
-		return refuse(hintBug, "the fleet has too many machines")
 	case old != nil && old.Key != m.Key:
 		return ch.idTaken(m.ID)
 	case old != nil:
 		m.Provision = old.Provision
+	case ch.Len() >= MaxMembers:
+		return refuse(hintBug, "the fleet has too many machines")
+	default:
+		if r := ch.checkKeyFree(m.ID, m.Key); r != nil {
+			return r
+		}
 	}
 	ch.put(m)
 	return nil

@@ -80,7 +80,7 @@ func (v *View) Member(id string) (Member, bool) { return memberOf(v.members.get(
 
 // ByKey returns the member with this key.
 func (v *View) ByKey(key identity.PublicKey) (Member, bool) {
-	return memberOf(v.members.byKey.get(atKey(key)))
+	return memberOf(v.members.resolve(v.members.byKey.get(atKey(key))))
 }
 
 func memberOf(r *record) (Member, bool) {
@@ -101,7 +101,10 @@ func (v *View) Members() iter.Seq[Member] { return membersOf(v.members.byID.all(
 
 // Named returns the members with this name, sorted by id.
 func (v *View) Named(name string) iter.Seq[Member] {
-	return membersOf(v.members.byName.matches(func(r *record) int { return strings.Compare(r.Name, name) }))
+	aliases := v.members.byName.matches(func(a *alias) int { return strings.Compare(a.name, name) })
+	return func(yield func(Member) bool) {
+		aliases(func(a *alias) bool { return yield(v.members.resolve(a).Member) })
+	}
 }
 
 func membersOf(records iter.Seq[*record]) iter.Seq[Member] {
