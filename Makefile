@@ -101,9 +101,10 @@ page: ## rebuild the web page's committed files from web/ (needs npm)
 bench-page: build/pace-node ## key press latency and processor use of the web page with 5,000 machines (needs root and chromium)
 	PACE_BENCH=1 go test -count=1 -v -timeout 20m -tags e2e -run TestPageBenchmark ./test/e2e/page
 
-screenshots: build/pace-node build/axe/axe.min.js ## pictures of the web page into docs/screenshots (needs root, chromium and fonts-inter)
-	@mkdir -p docs/screenshots
-	PACE_SCREENSHOTS=$(CURDIR)/docs/screenshots go test -count=1 -tags e2e -run '^TestPageLooksRightEverywhere$$' ./test/e2e/layout
+screenshots: build/pace-node build/axe/axe.min.js ## pictures of the web page into build/screenshots, and the README's (needs root, chromium and fonts-inter)
+	@mkdir -p build/screenshots
+	PACE_SCREENSHOTS=$(CURDIR)/build/screenshots go test -count=1 -tags e2e -run '^TestPageLooksRightEverywhere$$' ./test/e2e/layout
+	cp build/screenshots/desktop.png docs/screenshots/
 
 # Avoid go run, which reports Ctrl-C as an error.
 demo: build/pace-node ## four nodes on this machine form a fleet, get their own values and stop a bad change; runs until Ctrl-C

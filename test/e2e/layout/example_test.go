@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/node/web"
 	"pace-node/internal/rollout/bundle"
@@ -69,6 +70,17 @@ func (f *exampleFleet) page() *web.Page {
 	})
 }
 
+func exampleHistory() []api.Pushed {
+	push := func(number int, age int64, author, message string, outcome api.PushOutcome, machines int) api.Pushed {
+		origin := fleet.Origin{Author: author, Commit: exampleID(message), Message: message}
+		return api.Pushed{Number: number, At: minutesAgo(age), Origin: origin, Outcome: outcome, Machines: machines}
+	}
+	return []api.Pushed{
+		push(42, 14, "ops", "Install nginx 1.28", api.PushRollingOut, 13),
+		push(41, 13_000, "ci", "Rotate the logs daily", api.PushFinished, 11),
+	}
+}
+
 func newExampleFleet() *exampleFleet {
 	f := &exampleFleet{}
 	f.node = api.NodeStatus{Name: "core-1", Mode: "voter", Voters: 3, Conditions: []api.ConditionStatus{{
@@ -77,6 +89,7 @@ func newExampleFleet() *exampleFleet {
 	}}}
 	f.fleet.Leader = &api.Machine{ID: exampleID("core-1"), Name: "core-1"}
 	f.fleet.Rollout = &api.Rollout{Bundle: "20261224-140205", Started: minutesAgo(14), Canary: "web-1", MaxFailures: 3}
+	f.fleet.Rollout.History = exampleHistory()
 	for i, name := range strings.Fields(`build-1 build-2 build-3 build-4 core-1 core-2 core-3 db-1 db-2 db-3
 		desk-1 desk-2 desk-3 desk-4 desk-5 desk-6 edge-1 edge-2 web-1 web-2 web-3 web-4 web-5 web-6`) {
 		role, _, _ := strings.Cut(name, "-")
