@@ -174,16 +174,12 @@ type InputHandlers interface {
 	GetSecretFile(context.Context, Sender, SecretDigest) (SecretFile, error)
 }
 
-// Operations that run signed commands.
-var (
-	RunCommand     = declare("run", Admin, Change, Handlers.RunCommand)
-	RunCommandHere = declare("run-here", Admin, Here, Handlers.RunCommandHere)
-)
+// RunCommand runs a signed command.
+var RunCommand = declare("run", Admin, Change, Handlers.RunCommand)
 
 // RunHandlers is implemented in rollout.
 type RunHandlers interface {
 	RunCommand(context.Context, Sender, RunRequest) (RunAnswer, error)
-	RunCommandHere(context.Context, Sender, bundle.CommandOrder) (bundle.CommandResult, error)
 }
 
 // Operations that carry the signer list.

@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,7 +12,6 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/host"
 	"pace-node/internal/rollout/bundle"
-	"pace-node/internal/wire"
 )
 
 // This file carries signed commands. The desk decides who is next, and each machine remembers what it has run.
@@ -27,21 +25,20 @@ func (s *Service) RunCommand(ctx context.Context, from api.Sender, request api.R
 	if len(request.Machines) > api.MaxRunMachines {
 		return api.RunAnswer{}, api.Refuse("the request names too many machines", "Send fewer at once.")
 	}
-	if request.Log {
-		if err := s.logCommand(ctx, from, request.Order.Signed); err != nil {
+	if request.Order.Signed != "" {
+		if err := s.admitCommand(ctx, from, request); err != nil {
 			return api.RunAnswer{}, err
 		}
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, bundle.MaxCommandWait+probeTimeout)
 	defer cancel()
-	encoded := api.RunCommandHere.With(request.Order) // once, because it lists every machine
 	replies := make([]api.RunReply, len(request.Machines))
 
 	var calls sync.WaitGroup
 	for i, id := range request.Machines {
 		calls.Go(func() {
-			reply := s.passOn(ctx, id, request.Order, encoded)
+			reply := s.passOn(ctx, id, request.Order)
 			if len(reply.Result.Output) > api.RunOutputBudget/len(replies) {
 				reply.Result.Output = nil
 				reply.TooLarge = true
@@ -53,10 +50,16 @@ func (s *Service) RunCommand(ctx context.Context, from api.Sender, request api.R
 	return api.RunAnswer{Replies: replies}, nil
 }
 
-func (s *Service) logCommand(ctx context.Context, from api.Sender, signed string) error {
-	c, signer, err := bundle.ReadCommand(signed)
-	if err != nil {
+// admitCommand refuses a removed signer, whom some machines may still trust. It logs the command if the desk asks.
+func (s *Service) admitCommand(ctx context.Context, from api.Sender, request api.RunRequest) error {
+	c, signer, err := bundle.ReadCommand(request.Order.Signed)
+	switch {
+	case err != nil:
 		return api.Refuse(err.Error(), "Check that pacectl and the node have the same version.")
+	case latestSigners(s.node.View()).Removes(signer):
+		return api.Refuse("the fleet has removed the signer "+signer, "Sign with another --key.")
+	case !request.Log:
+		return nil
 	}
 
 	words := make([]string, len(c.Argv))
@@ -69,35 +72,21 @@ func (s *Service) logCommand(ctx context.Context, from api.Sender, signed string
 }
 
 // passOn asks one machine. It limits the reply, so that a hacked machine cannot spoil the answer for the others.
-func (s *Service) passOn(ctx context.Context, id string, order bundle.CommandOrder, encoded api.Request) api.RunReply {
-	var result bundle.CommandResult
-	var err error
-	switch {
-	case !s.connected(id):
+func (s *Service) passOn(ctx context.Context, id string, command bundle.CommandOrder) api.RunReply {
+	if !s.connected(id) {
 		return api.RunReply{Offline: true}
-	case id == s.node.ID():
-		result, err = s.RunCommandHere(ctx, api.Sender{}, order)
-	default:
-		result, err = decodeResult(s.caller(id)(ctx, encoded))
 	}
-
+	answer, err := s.order(ctx, id, order{Kind: orderRun, Run: command})
 	if err != nil {
 		return api.RunReply{NoAnswer: clipReason(err.Error())}
 	}
+
+	result := answer.Run
+	if !slices.Contains(bundle.CommandStates, result.State) || len(result.Output) > bundle.MaxCommandOutput {
+		return api.RunReply{NoAnswer: "its answer is invalid"}
+	}
 	result.Reason = clipReason(result.Reason)
 	return api.RunReply{Result: result}
-}
-
-func decodeResult(answer []byte, err error) (bundle.CommandResult, error) {
-	if err != nil {
-		return bundle.CommandResult{}, err
-	}
-	result, err := wire.DecodeDocument[bundle.CommandResult](answer)
-	knownState := slices.Contains(bundle.CommandStates, result.State)
-	if err != nil || !knownState || len(result.Output) > bundle.MaxCommandOutput {
-		return bundle.CommandResult{}, errors.New("its answer is invalid")
-	}
-	return result, nil
 }
 
 func clipReason(text string) string {
@@ -105,12 +94,11 @@ func clipReason(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), maxReason)], "")
 }
 
-// RunCommandHere hands an order to package bundle, which alone decides whether the command may run.
-func (s *Service) RunCommandHere(
-	ctx context.Context, _ api.Sender, order bundle.CommandOrder,
-) (bundle.CommandResult, error) {
-	if why := s.node.RefusesWork(); why != "" && order.Signed != "" {
-		return bundle.RefuseCommand(why), nil
+// answerRun hands a command to package bundle, which alone decides whether it may run.
+func (s *Service) answerRun(ctx context.Context, command bundle.CommandOrder) (reply, error) {
+	if why := s.node.RefusesWork(); why != "" && command.Signed != "" {
+		return reply{Run: bundle.RefuseCommand(why)}, nil
 	}
-	return s.runner.Command(ctx, order, bundle.Identity{Fleet: s.node.View().FleetID(), Machine: s.node.ID()})
+	result, err := s.runner.Command(ctx, command, s.identity())
+	return reply{Run: result}, err
 }

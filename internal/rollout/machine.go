@@ -38,6 +38,7 @@ const (
 	orderOutput  orderKind = "output"  // say what the latest turn printed last
 	orderLog     orderKind = "log"     // send a piece of all that a turn printed
 	orderSigners orderKind = "signers" // try the signer list again
+	orderRun     orderKind = "run"     // start a signed command unless it has started, and say how far it is
 )
 
 // order is the request of wire.VerbBundleOrder, which only the leader may send.
@@ -54,7 +55,8 @@ type order struct {
 	Signers  int           `json:"signers,omitempty"` // how many versions of the signer list to wait for
 	List     string        `json:"list,omitempty"`    // signers: the id of the latest one
 
-	Log bundle.OutputQuery `json:"log,omitzero"`
+	Log bundle.OutputQuery  `json:"log,omitzero"`
+	Run bundle.CommandOrder `json:"run,omitzero"`
 
 	// Labels are the assigned ones. A learner's own copy of the state may not have the latest change yet.
 	Labels map[string]string `json:"labels,omitempty"`
@@ -68,7 +70,8 @@ type reply struct {
 	Left      int64  `json:"left,omitempty"`       // left: bytes
 	Output    string `json:"output,omitempty"`
 
-	Log bundle.Chunk `json:"log,omitzero"`
+	Log bundle.Chunk         `json:"log,omitzero"`
+	Run bundle.CommandResult `json:"run,omitzero"`
 }
 
 // progress describes a machine's latest turn, and its health.
@@ -145,6 +148,8 @@ func (s *Service) execute(ctx context.Context, o order) (reply, error) {
 		return reply{Left: s.downloadLeft.Load()}, nil
 	case orderApply, orderWatch:
 		return s.answerTurn(ctx, o)
+	case orderRun:
+		return s.answerRun(ctx, o.Run)
 	case orderLog:
 		chunk, err := s.readLog(ctx, o.Log)
 		return reply{Log: chunk}, err

@@ -116,6 +116,10 @@ func (s *Service) Changed() {
 
 func (s *Service) connected(id string) bool { return id == s.node.ID() || s.node.Connected(id) }
 
+func (s *Service) identity() bundle.Identity {
+	return bundle.Identity{Fleet: s.node.View().FleetID(), Machine: s.node.ID()}
+}
+
 // name returns a word for a machine that is safe and unambiguous in a command.
 func (s *Service) name(id string) string { return api.Word(s.node.View().NameOf(id)) }
 

@@ -114,10 +114,11 @@ func (s *Service) awaitSigners(ctx context.Context, versions int) error {
 	}
 
 	v, err := s.awaitView(ctx, func(v *fleet.View) bool { return len(versionsOf(v)) >= versions })
-	if err == nil {
-		_ = s.followSigners(ctx, v, false) // keepSigners tries again.
+	if err != nil {
+		return err
 	}
-	return err
+	_ = s.followSigners(ctx, v, false) // keepSigners tries again.
+	return ctx.Err()                   // An interrupted try is no refusal, so the order must not go on.
 }
 
 // answerSigners returns why this machine lacks the version of the signer list with this ID.

@@ -66,7 +66,7 @@ var Verbs = []VerbInfo{
 	{Verb: VerbLocalOp, Name: "LocalOp", Access: AccessLocal, MaxRequest: 64 << 10, MaxReply: MaxAnswer},
 	{Verb: VerbRedeem, Name: "Redeem", Access: AccessAnybody, MaxRequest: 1 << 10, MaxReply: 4 << 10,
 		OncePerConnection: true},
-	{Verb: VerbBundleOrder, Name: "BundleOrder", Access: AccessLeader, MaxRequest: 4 << 10, MaxReply: 64 << 10},
+	{Verb: VerbBundleOrder, Name: "BundleOrder", Access: AccessLeader, MaxRequest: 512 << 10, MaxReply: 128 << 10},
 	{Verb: VerbBundlePart, Name: "BundlePart", Access: AccessMember, MaxRequest: 4 << 10, MaxReply: MaxAnswer},
 	{Verb: VerbFleetSummary, Name: "FleetSummary", Access: AccessAnybody, MaxRequest: 64, MaxReply: 64 << 10,
 		OncePerConnection: true},

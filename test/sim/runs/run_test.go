@@ -18,6 +18,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
 	"pace-node/internal/cli/dispatch"
+	"pace-node/internal/fleet"
 	"pace-node/internal/host/process"
 	"pace-node/internal/limit"
 	"pace-node/internal/node"
@@ -257,53 +258,145 @@ func TestInterruptedDeskSaysWhatMayHaveRun(t *testing.T) {
 	})
 }
 
+// intercept returns a signed run for a machine, as a voter sees it. Nothing runs.
+func (s *site) intercept(m *sim.Machine) bundle.CommandOrder {
+	var seen struct{ Request api.RunRequest }
+	job := s.job(m)
+	job.Send = func(_ context.Context, request api.Request) (_ []byte, err error) {
+		seen, err = wire.DecodeDocument[struct{ Request api.RunRequest }](request.Payload)
+		s.Must(err)
+		return nil, api.Refuse("no", "")
+	}
+	_, err := job.Run(s.Context())
+	s.Refused(err)
+	return seen.Request.Order
+}
+
+func orderFor(victim *sim.Machine, order bundle.CommandOrder) []byte {
+	return sim.JSON(map[string]any{"op": "run", "cluster": victim.FleetID(), "run": order})
+}
+
+// force acts as a hacked leader, which skips its own checks.
+func (s *site) force(victim *sim.Machine, order bundle.CommandOrder) bundle.CommandState {
+	answer, err := victim.API().Rollout.ServeOrder(s.Context(), orderFor(victim, order))
+	s.Must(err)
+	reply, err := wire.DecodeDocument[struct{ Run bundle.CommandResult }](answer)
+	s.Must(err)
+	return reply.Run.State
+}
+
 func TestHackedVoterCannotChangeRepeatOrWidenARun(t *testing.T) {
 	run(t, 2, 2, func(s *site) {
 		chosen, other := s.Machines[2], s.Machines[3]
-		force := func(victim *sim.Machine, order bundle.CommandOrder) bundle.CommandState {
-			send := api.Over(victim.Connect(s.entry.PrivateKey(), s.entry.Addr))
-			result, err := api.RunCommandHere.Call(s.Context(), send, order)
-			s.Must(err)
-			return result.State
-		}
-		// The voter takes a signed run from the desk, and keeps it.
-		intercept := func() bundle.CommandOrder {
-			var seen struct{ Request api.RunRequest }
-			job := s.job(chosen)
-			job.Send = func(_ context.Context, request api.Request) (_ []byte, err error) {
-				seen, err = wire.DecodeDocument[struct{ Request api.RunRequest }](request.Payload)
-				s.Must(err)
-				return nil, api.Refuse("no", "")
-			}
-			_, err := job.Run(s.Context())
-			s.Refused(err)
-			return seen.Request.Order
-		}
 		edited := func(order bundle.CommandOrder, old, new string) bundle.CommandOrder {
 			order.ID = strings.Replace(order.ID, old, new, 1)
 			order.Signed = strings.Replace(order.Signed, old, new, 1)
 			return order
 		}
 
-		order := intercept()
-		kept := intercept()
-		s.Equal(force(chosen, edited(order, "uname", "rm")), bundle.CommandRefused)
-		s.Equal(force(other, order), bundle.CommandRefused)
-		s.Equal(force(other, edited(order, chosen.ID(), other.ID())), bundle.CommandRefused)
+		order := s.intercept(chosen)
+		kept := s.intercept(chosen)
+		s.Equal(s.force(chosen, edited(order, "uname", "rm")), bundle.CommandRefused)
+		s.Equal(s.force(other, order), bundle.CommandRefused)
+		s.Equal(s.force(other, edited(order, chosen.ID(), other.ID())), bundle.CommandRefused)
 		asLearner := chosen.Connect(other.PrivateKey(), other.Addr)
-		s.Refused(asLearner.Do(api.RunCommandHere.With(order)))
+		s.Refused(asLearner.Call(wire.VerbBundleOrder, orderFor(chosen, order)))
 		s.started("")
 
-		s.Equal(force(chosen, order), bundle.CommandSucceeded) // control
+		s.Equal(s.force(chosen, order), bundle.CommandSucceeded) // control
 		s.started("m02")
 
-		force(chosen, order)
+		s.force(chosen, order)
 		chosen.Restart()
 		s.Soon(chosen.LedBy(s.Machines[0]))
-		force(chosen, order)
-		s.Equal(force(chosen, edited(order, order.ID, kept.ID)), bundle.CommandRefused)
+		s.force(chosen, order)
+		s.Equal(s.force(chosen, edited(order, order.ID, kept.ID)), bundle.CommandRefused)
 		time.Sleep(11 * time.Minute)
-		s.Equal(force(chosen, kept), bundle.CommandRefused)
+		s.Equal(s.force(chosen, kept), bundle.CommandRefused)
+		s.started("")
+	})
+}
+
+// changeSigners gives the fleet the next version of its signer list.
+func (s *site) changeSigners(chain bundle.Chain, by bundletest.Key, add []bundle.Key, remove ...string) bundle.Chain {
+	removed := map[string]int64{}
+	for _, fingerprint := range remove {
+		removed[fingerprint] = time.Now().Unix()
+	}
+	chain, err := chain.Sign(s.entry.FleetID(), add, removed, by.Signer)
+	s.Must(err)
+	s.Must(s.entry.Do(api.AddSigners.With(api.SignersRequest{Signed: chain.Latest().Signed})))
+	return chain
+}
+
+func TestRemovedSignerRunsNoCommand(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		alice, bob := bundletest.NewKey(t), s.key
+		s.Must(bundle.Locate(s.entry.Dir).Trust(s.Context(), alice.Public))
+		follows := s.Machines[1]
+		s.Must(bundle.Locate(follows.Dir).Trust(s.Context(), alice.Public))
+		s.trust(s.entry.AddLearner(s.system)) // It trusts only bob, so it cannot accept alice's list.
+
+		chain := s.changeSigners(nil, alice, []bundle.Key{alice.Public, bob.Public})
+		s.ends(s.job(), "succeeded, succeeded, succeeded") // control
+		s.started("m00 m01 m02")
+		kept := s.intercept(follows)
+
+		s.changeSigners(chain, alice, nil, bob.Public.Fingerprint())
+		s.Equal(sim.Ask(s.entry, api.SurveySigners, api.None{}).Following, 2)
+		_, err := s.job().Run(s.Context())
+		s.Refused(err)
+		s.Equal(s.force(follows, kept), bundle.CommandRefused)
+		s.started("")
+	})
+}
+
+func TestRunWaitsForTheSignerList(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		alice, bob := s.key, bundletest.NewKey(t)
+		laptop := s.Machines[1]
+		s.key = bob
+		order := s.intercept(laptop)
+		s.Equal(s.force(laptop, order), bundle.CommandRefused) // control
+
+		// The order overtakes the list, as it may on a machine that has just come back.
+		early := sim.JSON(map[string]any{"op": "run", "cluster": laptop.FleetID(), "run": order, "signers": 1})
+		var leader sync.WaitGroup
+		leader.Go(func() { _, _ = laptop.API().Rollout.ServeOrder(s.Context(), early) })
+		time.Sleep(time.Second)
+		s.changeSigners(nil, alice, []bundle.Key{alice.Public, bob.Public})
+		leader.Wait()
+		s.started("m01")
+	})
+}
+
+// A learner whose only voter has left still takes that key for its leader's, whichever fleet the voter leads now.
+func TestFormerLeaderPassesOnNoRunForAStrangersFleet(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		s.Allow("") // Both fleets have reason to warn.
+		stray, victim := s.Machines[0], s.Machines[1]
+		ask := func(order bundle.CommandOrder) api.RunReply {
+			request := api.RunRequest{Order: order, Machines: []string{victim.ID()}}
+			return sim.Ask(stray, api.RunCommand, request).Replies[0]
+		}
+		s.output = []byte("private")
+		finished := s.intercept(victim)
+		kept := s.intercept(victim)
+		s.Equal(ask(finished).Result.Output, s.output) // control
+		s.started("m01")
+
+		stranger := s.Start(sim.FoundedAt(sim.LongAgo))
+		s.Must(stranger.AutoApprove(time.Hour))
+		s.Must(stray.ForceLeave())
+		s.Within(time.Minute, stray.Follows(stranger))
+		stranger.HandOver(stranger.MakeVoter(stray))
+		claim := fleet.Command{Kind: fleet.KindApprove, ID: victim.ID(), Key: victim.Key(), Format: fleet.Format}
+		_, err := stray.Propose(s.Context(), claim)
+		s.Must(err)
+		s.Within(time.Minute, func() bool { return stray.StatusOf(victim).Status == api.Online })
+
+		s.Equal(len(ask(finished).Result.Output), 0)
+		s.Equal(ask(kept).Offline, false)
 		s.started("")
 	})
 }
@@ -312,8 +405,8 @@ func TestHackedLearnerSpoilsOnlyItsOwnResult(t *testing.T) {
 	for _, answer := range []any{
 		"junk",
 		bundle.CommandResult{State: bundle.CommandRunning},
-		bundle.CommandResult{State: bundle.CommandSucceeded, Output: make([]byte, 700<<10)},
-		bundle.CommandResult{State: bundle.CommandLost, Reason: strings.Repeat("\x00", 170<<10)},
+		bundle.CommandResult{State: bundle.CommandSucceeded, Output: make([]byte, 90<<10)},
+		bundle.CommandResult{State: bundle.CommandLost, Reason: strings.Repeat("\x00", 20<<10)},
 	} {
 		run(t, 1, 1, func(s *site) {
 			hacked := s.Machines[1]
@@ -322,9 +415,9 @@ func TestHackedLearnerSpoilsOnlyItsOwnResult(t *testing.T) {
 			hacked.Stop()
 
 			serve := func(_ context.Context, _ *transport.Session, stream net.Conn) {
-				if request, _, _ := netsim.ReadRequest(stream); request.Verb == wire.VerbAdminOp {
+				if request, _, _ := netsim.ReadRequest(stream); request.Verb == wire.VerbBundleOrder {
 					time.Sleep(5 * time.Second)
-					netsim.WriteReply(stream, wire.StatusOK, sim.JSON(answer))
+					netsim.WriteReply(stream, wire.StatusOK, sim.JSON(map[string]any{"run": answer}))
 				}
 			}
 			dialer := s.TCP.Dialer(hacked.Addr)
