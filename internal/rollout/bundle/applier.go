@@ -365,7 +365,8 @@ func (a *applier) authorize(s state, h Header, fleet string) error {
 		return nil // the machine is on this bundle already, even if a newer one failed
 	}
 
-	if minimum, err := a.home.minimumSerial(s.Newest); err != nil {
+	newestOf := func(fingerprint string) int64 { return s.Newest[fingerprint].Serial }
+	if minimum, err := a.home.minimumSerial(newestOf); err != nil {
 		return err
 	} else if h.Serial < minimum {
 		return fmt.Errorf("%w: this machine already had a later one; to sign it again, run: pacectl push", ErrOlder)

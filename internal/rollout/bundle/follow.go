@@ -202,12 +202,12 @@ func (h Home) checkNotRemoved(key Key) error {
 	return err
 }
 
-// minimumSerial returns the serial below which the bundles of removed keys make a bundle outdated. Otherwise a removal
-// would let the leader replay older bundles. A key counts only up to its removal, so it cannot block later bundles.
-func (h Home) minimumSerial(newest map[string]Header) (minimum int64, err error) {
+// minimumSerial returns the highest serial that a removed key has used, given the newest of each key. Otherwise a
+// removal would let the leader replay what is older. A key counts only up to its removal, so it blocks nothing later.
+func (h Home) minimumSerial(newest func(fingerprint string) int64) (minimum int64, err error) {
 	following, err := h.Following()
 	for fingerprint, removedAt := range following.Removed {
-		minimum = max(minimum, min(newest[fingerprint].Serial, removedAt))
+		minimum = max(minimum, min(newest(fingerprint), removedAt))
 	}
 	return minimum, err
 }

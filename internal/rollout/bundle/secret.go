@@ -100,12 +100,17 @@ func (a *applier) receiveSecrets(run int64, j job, seen secretSerials) (secretSe
 			return nil, err
 		}
 
-		// Removed keys don't count, so a stolen key cannot block its successor with a high serial.
+		newestOf := func(fingerprint string) int64 { return seen[serialKey(secret, fingerprint)] }
+		minimum, err := a.home.minimumSerial(newestOf)
+		if err != nil {
+			return nil, err
+		}
 		for _, key := range keys {
-			if secret.Serial < seen[serialKey(secret, key.Fingerprint())] {
-				return nil, fmt.Errorf("this machine already had a newer value of the secret %s; "+
-					"to sign it again, run: pacectl secret set %[1]s", secret.Name)
-			}
+			minimum = max(minimum, newestOf(key.Fingerprint()))
+		}
+		if secret.Serial < minimum {
+			return nil, fmt.Errorf("this machine already had a newer value of the secret %s; "+
+				"to sign it again, run: pacectl secret set %[1]s", secret.Name)
 		}
 
 		if err := createFile(filepath.Join(folder, secret.Name), 0o600, bytes.NewReader(secret.Value)); err != nil {

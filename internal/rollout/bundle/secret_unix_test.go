@@ -99,3 +99,32 @@ func TestRemovedKeyNeitherSignsNorBlocksASecret(t *testing.T) {
 	}
 	m.ran("apply password:theirs apply password:ours")
 }
+
+func TestRemovedSignerSetsNoSecretAndBringsNoOldOneBack(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		alice, bob := m.key, bundletest.NewKey(t)
+		file := m.tracingSecrets()
+		give := func(by key, serial int64, value string) {
+			m.request.Secrets = []string{signSecret(t, by, fleet, "password", serial, value)}
+		}
+		both := adds(t, nil, alice, alice, bob)
+		m.request.Machine = birch.Machine
+		m.follows(both)
+		give(bob, 1<<40, "bobs")
+		m.applies(file) // control
+
+		m.follows(removes(t, both, alice, bob))
+		if m.start(file) == nil {
+			t.Fatal("a removed signer's secret was accepted")
+		}
+
+		// Bob's serial counts up to his removal, and no further.
+		give(alice, removedAt-1, "leaked")
+		if m.start(file) == nil {
+			t.Fatal("the removal brought back the value that bob had replaced")
+		}
+		give(alice, removedAt+1, "new")
+		m.applies(file)
+		m.ran("apply password:bobs apply password:new")
+	})
+}

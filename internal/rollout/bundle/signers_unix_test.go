@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"testing"
+	"time"
 
 	"pace-node/internal/rollout/bundle"
 	"pace-node/test/bundletest"
@@ -16,7 +17,7 @@ const removedAt = 100
 
 type key = bundletest.Key
 
-func in(fleet string) bundle.Identity { return bundle.Identity{Fleet: fleet} }
+func in(fleet string) bundle.Identity { return bundle.Identity{Fleet: fleet, Machine: birch.Machine} }
 
 func adds(t *testing.T, chain bundle.Chain, by key, added ...key) bundle.Chain {
 	t.Helper()
@@ -112,9 +113,11 @@ func TestRemovedSignerRunsNothing(t *testing.T) {
 			return bob.Bundle(t, fleet, serial, files{"apply": m.script("bob"), "check": m.script("check")})
 		}
 		both := adds(t, nil, alice, alice, bob)
+		m.request.Machine = birch.Machine
 		m.follows(both)
 		m.applies(bobs(1 << 40)) // control
-		m.ran("bob check")
+		m.obeys(orderOf(t, bob, bundle.CommandNamespace, m.command("run")), birch, bundle.CommandSucceeded)
+		m.ran("bob check run")
 
 		m.follows(removes(t, both, alice, bob))
 		m.rejects("the version before", fleet, both.Signed())
@@ -132,6 +135,7 @@ func TestRemovedSignerRunsNothing(t *testing.T) {
 		m.refuses("bob's next bundle", bobs(1<<41), bundle.ErrUntrusted)
 		_, err := m.Check(t.Context())
 		check(t, err)
+		m.obeys(orderOf(t, bob, bundle.CommandNamespace, m.command("run")), birch, bundle.CommandRefused)
 		m.ran("")
 
 		// Bob's serial counts up to his removal, and no further.
@@ -139,6 +143,28 @@ func TestRemovedSignerRunsNothing(t *testing.T) {
 		m.applies(m.bundle(removedAt+1, "new"))
 		m.ran("new")
 	})
+}
+
+func TestGoingBackRunsNothingOfARemovedSigner(t *testing.T) {
+	m := newMachine(t, "")
+	alice, bob := m.key, bundletest.NewKey(t)
+	both := adds(t, nil, alice, alice, bob)
+	m.follows(both)
+	m.applies(bob.Bundle(t, fleet, 1, files{"apply": m.script("bob")}))
+	check(t, m.start(m.bundle(2, "bad", "false")))
+	m.ends(online, bundle.Failed, 1)
+	m.ran("bob bad undo-bad bob") // control
+
+	// The removal arrives between bob's apply and its undo.
+	check(t, m.start(bob.Bundle(t, fleet, 3, files{"apply": m.script("bob"), "undo": m.script("undo-bob")})))
+	m.options.ConfirmTimeout = time.Millisecond
+	for status := (bundle.Status{}); status.Phase != bundle.Confirming; time.Sleep(10 * time.Millisecond) {
+		status, _ = m.Status(t.Context())
+	}
+	m.follows(removes(t, both, alice, bob))
+	m.reboot()
+	m.ends(offline, bundle.Failed, 0)
+	m.ran("bob")
 }
 
 func TestLocalRemovalWins(t *testing.T) {
@@ -202,6 +228,7 @@ func TestServiceCannotFetchAnotherFleetsSigners(t *testing.T) {
 	staging, err := bundle.Chain{}.Sign("staging", []bundle.Key{m.key.Public, intern.Public}, nil, m.key.Signer)
 	check(t, err)
 
+	m.request.Machine = birch.Machine
 	m.applies(m.bundle(1, "first"))
 	m.rejects("the list of a fleet that shares a key", "staging", staging.Signed())
 	m.trusts(m.key)
