@@ -55,5 +55,5 @@ type FleetSigners struct {
 type FleetSigner struct {
 	TrustedKey
 	Name    string `json:"name"`
-	AddedBy string `json:"added_by"` // a signer's name
+	AddedBy string `json:"added_by"` // a signer's name, which "(removed)" may follow
 }

@@ -293,6 +293,11 @@ func describeSigners(chain bundle.Chain) []api.FleetSigner {
 		}
 	}
 
+	// A signer could add a key with a colleague's name, sign with it, and remove it again.
+	for fingerprint := range chain.Latest().Removed {
+		names[fingerprint] += " (removed)"
+	}
+
 	return each(chain.Latest().Keys, func(key bundle.Key) api.FleetSigner {
 		return api.FleetSigner{
 			TrustedKey: api.TrustedKey{Fingerprint: key.Fingerprint(), Key: key.String()},

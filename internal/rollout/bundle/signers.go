@@ -15,6 +15,9 @@ import (
 // SignersNamespace is for a SignerList.
 const SignersNamespace Namespace = "pace-signers"
 
+// MaxSigners limits SignerList.Keys. Root compares them pair by pair, before it knows whether it trusts the list.
+const MaxSigners = 100
+
 // SignerList is one version of the list of keys that may sign for a fleet.
 type SignerList struct {
 	Fleet    string `json:"fleet"`
@@ -53,8 +56,8 @@ func ParseSignerList(signed string) (list SignerList, err error) {
 	list.ID = fmt.Sprintf("%x", sha256.Sum256([]byte(line)))
 	list.Signed = signed
 
-	if len(list.Keys) == 0 {
-		return SignerList{}, errors.New("it has no key")
+	if len(list.Keys) == 0 || len(list.Keys) > MaxSigners {
+		return SignerList{}, fmt.Errorf("it must have 1 to %d keys", MaxSigners)
 	}
 	for i, key := range list.Keys {
 		if key.PublicKey == nil || indexKey(list.Keys[:i], key.Fingerprint()) >= 0 || list.Removes(key.Fingerprint()) {
@@ -92,10 +95,12 @@ func (l SignerList) checkAfter(previous SignerList) error {
 		return fmt.Errorf("it was signed with %s, which is not a signer", l.Signer)
 	}
 
-	// A key that was only left out would stay trusted on the machines, where no desk sees it.
 	for _, key := range previous.Keys {
-		if !l.Has(key.Fingerprint()) && !l.Removes(key.Fingerprint()) {
+		switch at := indexKey(l.Keys, key.Fingerprint()); {
+		case at < 0 && !l.Removes(key.Fingerprint()): // It would stay trusted on the machines, where no desk sees it.
 			return errors.New("it leaves out a key without removing it")
+		case at >= 0 && l.Keys[at].Comment != key.Comment: // Removing a signer by name would hit the wrong key.
+			return errors.New("it renames a key")
 		}
 	}
 	for fingerprint, serial := range previous.Removed {

@@ -83,6 +83,11 @@ func TestOnlyASignerChangesTheSigners(t *testing.T) {
 		}
 		const ours = bundle.SignersNamespace
 		unchanged := func(*bundle.SignerList) {}
+		crowded := func(l *bundle.SignerList) {
+			for len(l.Keys) <= bundle.MaxSigners {
+				l.Keys = append(l.Keys, bundletest.NewKey(t).Public)
+			}
+		}
 		elsewhere, err := bundle.Chain{}.Sign("other", []bundle.Key{alice.Public, hacker.Public}, nil, alice.Signer)
 		check(t, err)
 
@@ -93,6 +98,8 @@ func TestOnlyASignerChangesTheSigners(t *testing.T) {
 			"another fleet":          successor(bob, ours, func(l *bundle.SignerList) { l.Fleet = "other" }),
 			"another predecessor":    successor(bob, ours, func(l *bundle.SignerList) { l.Previous = "" }),
 			"a key left out":         successor(bob, ours, func(l *bundle.SignerList) { l.Keys = l.Keys[1:] }),
+			"a renamed key":          successor(bob, ours, func(l *bundle.SignerList) { l.Keys[1].Comment = "carol" }),
+			"too many keys":          successor(bob, ours, crowded),
 			"a fork":                 adds(t, nil, alice, alice, hacker).Signed(),
 			"junk":                   {"", "{}\n"},
 		} {
