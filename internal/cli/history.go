@@ -121,10 +121,9 @@ func outcome(push api.Pushed) styled {
 
 // rollbackOptions are the flags of rollback.
 type rollbackOptions struct {
-	keyFile    string
-	signerFile string
-	yes        bool
-	policy     fleetstate.Policy
+	keyFile string
+	yes     bool
+	policy  fleetstate.Policy
 }
 
 func (a *app) rollbackCmd() *cobra.Command {
@@ -134,7 +133,7 @@ func (a *app) rollbackCmd() *cobra.Command {
 		Short: "Sign an earlier push again, and roll it out",
 		Long: "Sign the files of an earlier push again, and roll them out like a new push.\n" +
 			"Without a number, go back to the last push that finished before the newest.\n" +
-			"A key that this computer trusts must have signed that push, for this fleet.",
+			"Your key, or another of the fleet's signers, must have signed that push for this fleet.",
 		Example:     "  pacectl rollback\n  pacectl rollback 41 --soak=5s",
 		SuggestFor:  []string{"revert", "undo"},
 		Args:        takes(0, 1),
@@ -145,7 +144,6 @@ func (a *app) rollbackCmd() *cobra.Command {
 	flags := cmd.Flags()
 	addKeyFlag(flags, &options.keyFile)
 	addPolicyFlags(flags, &options.policy)
-	flags.StringVar(&options.signerFile, "signer", "", "also accept a push that the key in `FILE.pub` has signed")
 	flags.BoolVar(&options.yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
@@ -171,7 +169,7 @@ func (a *app) rollback(typed string, options rollbackOptions) error {
 	if err != nil {
 		return err
 	}
-	header, err := a.verifiedPush(f, number, key.PublicKey(), options.signerFile)
+	header, err := a.verifiedPush(f, number, key.PublicKey())
 	if err != nil {
 		return err
 	}
@@ -218,17 +216,10 @@ func (f *fleet) pushNumber(typed string) (int, error) {
 
 // verifiedPush returns the header of an earlier push, if a key that this desk trusts signed it for this fleet.
 // Otherwise a hacked voter could offer its own files as an earlier push, and have them signed.
-func (a *app) verifiedPush(f *fleet, number int, own ssh.PublicKey, signerFile string) (bundle.Header, error) {
+func (a *app) verifiedPush(f *fleet, number int, own ssh.PublicKey) (bundle.Header, error) {
 	trusted, err := a.trustedSigners(f, own)
 	if err != nil {
 		return bundle.Header{}, err
-	}
-	if signerFile != "" {
-		signer, err := bundle.LoadKey(signerFile)
-		if err != nil {
-			return bundle.Header{}, usageError("Name a public SSH key, such as --signer=bob.pub", "%v", err)
-		}
-		trusted = append(trusted, signer)
 	}
 
 	signature, err := call(a, api.GetSignature, api.PushRef{Number: number})
@@ -245,8 +236,7 @@ func (a *app) verifiedPush(f *fleet, number int, own ssh.PublicKey, signerFile s
 	case header.Fleet != f.FleetID:
 		return header, refusal("untrusted", checkOut, "nothing was signed, because #%d is for another fleet", number)
 	case !slices.ContainsFunc(trusted, isSigner):
-		return header, refusal("untrusted",
-			"If that is a colleague's key, get the file from that colleague and add --signer=FILE.pub. "+checkOut,
+		return header, refusal("untrusted", checkOut+" To see the signers, run: pacectl trust --fleet",
 			"nothing was signed, because this computer does not trust the key of #%d, %s", number, header.Key)
 	}
 	return header, nil
