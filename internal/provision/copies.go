@@ -23,9 +23,15 @@ var copyBackoff = limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.Se
 
 // StoreSecretFile keeps a value that the leader is about to commit.
 func (s *Service) StoreSecretFile(_ context.Context, _ api.Sender, file api.SecretFile) (api.None, error) {
-	if _, err := bundle.ReadSecret(file.Signed); err != nil {
+	secret, err := bundle.ReadSecret(file.Signed)
+	if err != nil {
 		return api.None{}, api.Refuse(err.Error(), "")
 	}
+	// A voter that has left by force still counts in its old fleet, so each fleet could send values to the other.
+	if secret.Fleet != s.node.View().FleetID() {
+		return api.None{}, api.Refuse("the secret is signed for another fleet", "")
+	}
+
 	if err := s.vault.write(file.Signed); err != nil {
 		return api.None{}, api.Refuse(err.Error(), "")
 	}
@@ -34,6 +40,7 @@ func (s *Service) StoreSecretFile(_ context.Context, _ api.Sender, file api.Secr
 }
 
 // GetSecretFile gives a value to another voter. No command reads a value, so the admin socket gets none.
+// Only voters know the digest, so a voter that has left cannot fetch a value for a stranger's fleet.
 func (s *Service) GetSecretFile(_ context.Context, from api.Sender, r api.SecretDigest) (api.SecretFile, error) {
 	if from.Local {
 		return api.SecretFile{}, api.Refuse("only another voter may read a secret", "")

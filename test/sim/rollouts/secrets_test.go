@@ -402,3 +402,24 @@ func TestResetArchivesNoSecret(t *testing.T) {
 		s.Equal(leader.holders(first), []string{statedir.BundleDir})
 	})
 }
+
+func TestVoterThatLeftHoldsNoSecret(t *testing.T) {
+	runWithSecrets(t, 3, 0, func(s *safe) {
+		s.Allow("") // Both fleets have reason to warn.
+		leader, stray := s.hosts[0], s.hosts[2]
+		s.set(first, "role=db")
+		s.wantHolders(stray, first, statedir.SecretsDir)
+		store := func(h *host, signed string) error {
+			return h.Do(api.StoreSecretFile.With(api.SecretFile{Signed: signed}))
+		}
+		s.Must(store(stray, s.signSecret(s.key, "password", second))) // control
+
+		s.Must(stray.ForceLeave())
+		s.wantHolders(stray, first)
+		s.Refused(store(stray, s.signSecret(s.key, "password", second)))
+
+		strange, err := bundle.SignSecret("strange", "filler", 1, []byte("x"), bundletest.NewKey(t).Signer)
+		s.Must(err)
+		s.Refused(store(leader, strange))
+	})
+}
