@@ -10,6 +10,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
+	"pace-node/internal/identity"
 )
 
 type member = api.MemberStatus
@@ -54,8 +55,12 @@ const minPrefix = 6
 // refersTo reports whether a typed word is a machine's name, its id or a prefix of its id.
 func refersTo(word, id, name string) bool {
 	isPrefix := len(word) >= minPrefix && strings.HasPrefix(id, word)
-	return word == id || isPrefix || strings.EqualFold(word, name)
+	return word == id || isPrefix || (strings.EqualFold(word, name) && !looksLikeID(word))
 }
+
+// looksLikeID reports whether a word never counts as a name. Beacons reveal the id of a machine that has yet to join.
+// Another machine could take that id as its name, and get the approval or the labels.
+func looksLikeID(word string) bool { return identity.ValidGeneratedID(strings.ToLower(word)) }
 
 // find returns the one member that word refers to. Machines choose their own names, so any overlap is an
 // error, unless word is a whole id that nobody would take for a name.
@@ -98,7 +103,7 @@ func (f *fleet) similar(word string) []string {
 }
 
 func (f *fleet) uniqueName(m member) bool {
-	return m.Name != "" && f.nameUse[strings.ToLower(m.Name)] == 1 && !isTrait(m.Name)
+	return m.Name != "" && f.nameUse[strings.ToLower(m.Name)] == 1 && !isTrait(m.Name) && !looksLikeID(m.Name)
 }
 
 // name is what people read. The id appears only if the name does not identify the machine.
