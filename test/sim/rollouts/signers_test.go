@@ -56,6 +56,13 @@ func TestMachineThatWasOffFollowsTheSigners(t *testing.T) {
 		s.Equal(len(survey.Offline), 1)
 		s.Equal(survey.PushAgain, true)
 		s.Refused(s.upload(s.sign(change{name: "alice"})))
+		setSecret := func(by bundletest.Key) error {
+			signed, err := bundle.SignSecret(s.leader().FleetID(), "password", s.serial, []byte("x"), by.Signer)
+			s.Must(err)
+			return s.leader().Do(api.SetSecret.With(api.SecretRequest{Signed: signed, To: []string{"role=db"}}))
+		}
+		s.Refused(setSecret(alice))
+		s.Must(setSecret(bob)) // control
 
 		// The list outlives its leader.
 		s.leader().Stop()
