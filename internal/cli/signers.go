@@ -101,20 +101,21 @@ func (a *app) syncSigners(fleetID, id string) (bundle.Chain, error) {
 	}
 	theirs, invalid := bundle.ParseChain(fleetID, stored.Versions)
 
-	fleetIsAhead := theirs.Index(own.Latest().ID) >= 0
-	deskIsAhead := len(stored.Versions) == 0 || own.Index(theirs.Latest().ID) >= 0
+	// Normally one chain continues the other, and the longer one wins. After a fork, only the operator's id decides.
+	// An id that both have decides nothing. It may be an old one in a script, which must not undo a removal.
 	namesOwn := own.Index(id) >= 0
 	namesTheirs := theirs.Index(id) >= 0
+	fleetHasOwn := theirs.Index(own.Latest().ID) >= 0 // never on a new desk
+	deskHasTheirs := len(stored.Versions) == 0 || own.Index(theirs.Latest().ID) >= 0
 
-	// An id that both have decides nothing. It may be an old one in a script, which must not undo a removal.
 	switch {
 	case id != "" && !namesOwn && !namesTheirs:
 		return nil, refusal("unknown-signers", "Check the id. If the fleet was restored from a backup, ask "+
 			"your colleague to run: pacectl trust --fleet", "the fleet's signer list has no version %s", id)
-	case fleetIsAhead, namesTheirs && !namesOwn:
+	case fleetHasOwn || (namesTheirs && !namesOwn):
 		a.noteNewSigners(own, theirs)
 		return theirs, rememberSigners(theirs)
-	case deskIsAhead, namesOwn && !namesTheirs:
+	case deskHasTheirs || (namesOwn && !namesTheirs):
 		return own, a.restoreSigners(own, theirs)
 	case len(own) == 0:
 		return nil, refusal("unknown-signers", listIDHint,

@@ -122,6 +122,7 @@ func (h Home) planSigners(chain Chain) (old, next trustState, err error) {
 	}
 
 	own := chain.Index(old.following.ID)
+	later := chain[own+1:] // the whole chain, if this machine has none of its versions
 	switch {
 	case len(old.keys) == 0:
 		return old, old, ErrNoKeys
@@ -137,7 +138,7 @@ func (h Home) planSigners(chain Chain) (old, next trustState, err error) {
 	}
 
 	// A version from a key that this machine does not trust counts only if a trusted key signs a later one.
-	for _, list := range chain[own+1:] {
+	for _, list := range later {
 		if indexKey(next.keys, list.Signer) >= 0 {
 			next = next.accept(list)
 		}

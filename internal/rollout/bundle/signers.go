@@ -84,7 +84,7 @@ func (l SignerList) Removes(fingerprint string) bool {
 // checkAfter returns why l is not the successor of previous, which is zero for the first version.
 func (l SignerList) checkAfter(previous SignerList) error {
 	authority := previous
-	if previous.Number == 0 {
+	if previous.Number == 0 { // The first version signs itself, which proves nothing. See Chain.
 		authority = l
 	}
 
