@@ -2,6 +2,10 @@ package cli
 
 import (
 	"cmp"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -12,6 +16,7 @@ import (
 	"pace-node/internal/cli/desk"
 	"pace-node/internal/host"
 	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/statedir"
 )
 
 func (a *app) useCmd() *cobra.Command {
@@ -92,7 +97,7 @@ func (a *app) useRememberedHost(cmd *cobra.Command) error {
 	builtIn := topLevel.HasParent() && topLevel.GroupID == "" // such as help and completion
 	namesNode := slices.ContainsFunc([]string{"via", "reached-via", "state-dir", "config", "scheduler"},
 		cmd.Flags().Changed)
-	if builtIn || namesNode || actsOnThisMachine(cmd) {
+	if builtIn || namesNode || environmentNamesNode() || actsOnThisMachine(cmd) {
 		return nil
 	}
 
@@ -103,6 +108,14 @@ func (a *app) useRememberedHost(cmd *cobra.Command) error {
 	a.via = d.Host
 	a.remembered = true
 	return nil
+}
+
+// environmentNamesNode reports whether PACE_STATE_DIR leads to a node, as in the demo's shell.
+// A command that is meant for such a node must not reach the real fleet.
+func environmentNamesNode() bool {
+	dir := os.Getenv("PACE_STATE_DIR")
+	_, err := os.Stat(filepath.Join(dir, statedir.RecordFile))
+	return dir != "" && !errors.Is(err, fs.ErrNotExist)
 }
 
 // typedVia returns the --via that a suggested command needs.
