@@ -317,14 +317,15 @@ func (a *app) explainSurvey(t *text, survey api.SignersSurvey, outcome string) {
 		t.line("%s %s: %s", yellow("Not on"), m.Name, m.Why)
 	}
 
-	if survey.PushAgain {
-		t.line("A removed key signed the fleet's bundle. Machines no longer run its check, and cannot go back to it.")
-		t.line("%s", a.hint("Review the folder, then run: pacectl push FOLDER"))
-	}
+	// Secrets come first, because a push cannot finish without them.
 	if len(survey.SetAgain) > 0 {
 		t.line("A removed key signed these secrets, so apply cannot start on their machines: %s.",
 			strings.Join(survey.SetAgain, ", "))
 		t.line("%s", a.hint("Choose a new value for each, then run: pacectl secret set NAME"))
+	}
+	if survey.PushAgain {
+		t.line("A removed key signed the fleet's bundle. Machines no longer run its check, and cannot go back to it.")
+		t.line("%s", a.hint("Review the folder, then run: pacectl push FOLDER"))
 	}
 }
 
