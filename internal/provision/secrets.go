@@ -3,6 +3,7 @@ package provision
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"time"
 
 	"pace-node/internal/api"
@@ -24,9 +25,8 @@ func (s *Service) SetSecret(ctx context.Context, from api.Sender, r api.SecretRe
 	if trial := s.node.View().Try(command); trial.Err != "" {
 		return api.Done{}, api.Refuse(trial.Err, trial.Hint)
 	}
-	if !s.cfg.Rollout.Trusted(ctx, secret.Signer) {
-		return api.Done{}, api.Refuse("no online machine accepts secrets that are signed with "+secret.Signer,
-			"Sign with another --key, or run on each machine: sudo pacectl trust FILE.pub")
+	if err := s.cfg.Rollout.CheckSigner(ctx, secret.Signer); err != nil {
+		return api.Done{}, err
 	}
 
 	if err := s.replicate(ctx, api.SecretFile{Signed: r.Signed}); err != nil {
@@ -119,6 +119,9 @@ func (r *run) deliverSecrets() error {
 	for _, secret := range r.view.Secrets() {
 		if !secret.Selects(r.member.ID, r.member.Assigned) {
 			body.Delete = append(body.Delete, secret.Name)
+		} else if r.cfg.Rollout.Removed(secret.Signer) { // A machine that has just returned may still trust that key.
+			missing = cmp.Or(missing, fmt.Errorf("the fleet has removed the signer of the secret %s; "+
+				"choose a new value, and run: pacectl secret set %[1]s", secret.Name))
 		} else if signed, err := r.signedFile(r.ctx, secret); signed != "" {
 			body.Store = append(body.Store, signed)
 		} else if held[secret.Name] < secret.Serial {

@@ -57,7 +57,8 @@ type Rollout interface {
 	Upgrade(ctx context.Context, id, version string) (requested bool, err error)
 	Reapply(ctx context.Context, m fleet.Member, upgrade string) error
 	Output(ctx context.Context, id string) string
-	Trusted(ctx context.Context, signer string) bool
+	CheckSigner(ctx context.Context, signer string) error
+	Removed(signer string) bool
 }
 
 // Config configures a Service. No field may be nil.

@@ -56,8 +56,8 @@ func (s *Service) admitCommand(ctx context.Context, from api.Sender, request api
 	switch {
 	case err != nil:
 		return api.Refuse(err.Error(), "Check that pacectl and the node have the same version.")
-	case latestSigners(s.node.View()).Removes(signer):
-		return api.Refuse("the fleet has removed the signer "+signer, "Sign with another --key.")
+	case s.Removed(signer):
+		return refuseRemoved(signer)
 	case !request.Log:
 		return nil
 	}

@@ -201,7 +201,7 @@ func (s *Service) unable(signer string) string {
 	switch keys, err := s.cfg.Home.Keys(); {
 	case err != nil:
 		return err.Error()
-	case signer != "" && latestSigners(s.node.View()).Removes(signer):
+	case signer != "" && s.Removed(signer):
 		return "the bundle's key was removed from the fleet. To sign with another, run: pacectl push FOLDER"
 	case len(keys) == 0:
 		return "it trusts no key" + remedy

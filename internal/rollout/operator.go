@@ -111,11 +111,6 @@ func (s *Service) Upgrade(ctx context.Context, id, version string) (requested bo
 	return false, errors.New(cmp.Or(deployment.Error, "the bundle's apply did not install $PACE_UPGRADE"))
 }
 
-// Trusted reports whether an online machine trusts the key with this fingerprint. Only the leader can ask.
-func (s *Service) Trusted(ctx context.Context, signer string) bool {
-	return s.anyMachineTrusts(ctx, signer)
-}
-
 // Output returns the end of what a machine's latest turn printed, or "" if the machine does not answer.
 // Only the leader can ask other machines. The text is not escaped.
 func (s *Service) Output(ctx context.Context, id string) string {

@@ -126,12 +126,8 @@ func (s *Service) commit(ctx context.Context, request api.PushRequest, by string
 	if trial := s.node.View().Try(push); trial.Err != "" {
 		return api.Refuse(trial.Err, trial.Hint)
 	}
-	if latestSigners(s.node.View()).Removes(release.Signer) {
-		return api.Refuse("the fleet has removed "+release.Signer, "Sign with another --key.")
-	}
-	if !s.anyMachineTrusts(ctx, release.Signer) {
-		return api.Refuse("no online machine accepts bundles that are signed with "+release.Signer,
-			"Sign with another --key, or run on each machine: sudo pacectl trust FILE.pub")
+	if err := s.CheckSigner(ctx, release.Signer); err != nil {
+		return err
 	}
 
 	if err := s.replicate(ctx, release.Bundle); err != nil {

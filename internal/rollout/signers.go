@@ -59,6 +59,26 @@ func latestSigners(v *fleet.View) bundle.SignerList {
 	return list
 }
 
+// Removed reports whether the fleet has removed the key with this fingerprint.
+func (s *Service) Removed(signer string) bool { return latestSigners(s.node.View()).Removes(signer) }
+
+func refuseRemoved(signer string) error {
+	return api.Refuse("the fleet has removed the signer "+signer, "Sign with another --key.")
+}
+
+// CheckSigner returns an error unless an online machine accepts the key with this fingerprint. Only the leader can ask.
+func (s *Service) CheckSigner(ctx context.Context, signer string) error {
+	if s.Removed(signer) {
+		return refuseRemoved(signer)
+	}
+	if s.anyMachineTrusts(ctx, signer) {
+		return nil
+	}
+	return api.Refuse("no online machine accepts what is signed with "+signer,
+		"Sign with another --key, or ask a signer to run: pacectl trust --fleet FILE.pub. "+
+			"For the first key, run on each machine: sudo pacectl trust FILE.pub")
+}
+
 // keepSigners follows the signer list until ctx ends.
 func (s *Service) keepSigners(ctx context.Context) {
 	var retry <-chan time.Time
