@@ -7,8 +7,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/desk"
 	"pace-node/internal/cli/doctor"
 	"pace-node/internal/config"
+	"pace-node/internal/host"
 )
 
 func (a *app) doctorCmd() *cobra.Command {
@@ -22,6 +24,10 @@ func (a *app) doctorCmd() *cobra.Command {
 	all := cmd.Flags().Bool("all", false, "also list the checks that passed")
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if d, err := desk.Load(); err == nil && d.Host != "" && len(args) == 0 {
+			a.note("this checks the computer that you type on; for the host in use, add --via=%s",
+				host.ShellQuote(d.Host))
+		}
 		if len(args) > 0 {
 			if _, m, err := a.member(args[0]); err == nil { // A member's name needs no DNS.
 				args[0] = cmp.Or(m.Endpoints.Fleet, args[0])

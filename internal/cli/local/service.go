@@ -128,7 +128,7 @@ func (m *Machine) NoAnswer(ctx context.Context) error {
 		failure = api.FailureOf(err)
 	case !service.Installed:
 		failure.Remedy = "Install and start the service with: " + api.Command("sudo pace-node --install-service") +
-			" (if a node is running, check --state-dir)"
+			" (if a node is running, check --state-dir). To manage a fleet from here instead, run: pacectl use HOST"
 	case service.Running:
 		failure.Remedy = "The service is running but does not answer. Check its log: " + service.Log
 	default:
