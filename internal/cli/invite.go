@@ -93,6 +93,7 @@ func (a *app) invite(lasts string, uses int, keyFile string, assign []string) er
 	if !a.json {
 		a.explainInvite(doc, uses, lifetime)
 		a.explainGrants(request, doc.Secrets)
+		fmt.Fprintln(a.Stderr, "On a new machine, set PACE_JOIN when you install, or run: sudo pacectl join INVITE")
 	}
 	return err
 }
@@ -109,7 +110,6 @@ func (a *app) explainInvite(doc api.NewInvite, uses int, lifetime time.Duration)
 	if doc.List != "" {
 		fmt.Fprintln(a.Stderr, "The machines also trust the fleet's signers.")
 	}
-	fmt.Fprintln(a.Stderr, "On a new machine, set PACE_JOIN when you install, or run: sudo pacectl join INVITE")
 }
 
 func (a *app) requestInvite(request api.InviteRequest) (*api.NewInvite, error) {

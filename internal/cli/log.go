@@ -35,7 +35,7 @@ var logSentences = map[string]string{
 	"set-secret":            "A secret was set: {detail}",
 	"remove-secret":         "The secret {detail} was removed",
 	"recover":               "{name} recovered the fleet",
-	"signers":               "the signer list got {detail}",
+	"signers":               "The signers changed to {detail}",
 	"push":                  "{detail} was pushed",
 	"apply-failed":          "{name} failed: {detail}",
 	"run":                   "A run was signed for {detail}",

@@ -121,7 +121,10 @@ func (a *app) printQueueHints(t *text, f *fleet, status *api.QueueList) {
 		t.line("\nNote: %s", status.Note)
 	}
 
-	if failed := inQueueState(status.Entries, workqueue.StateBackingOff); len(failed) > 0 {
+	failed := filter(inQueueState(status.Entries, workqueue.StateBackingOff), func(entry api.QueueEntry) bool {
+		return !strings.Contains(entry.LastError, "run: pacectl secret") // That is not the helper's fault.
+	})
+	if len(failed) > 0 {
 		machine := f.arg(member{ID: failed[0].ID, Name: failed[0].Name})
 		t.line("\n%s", f.onVoter(a, "To test the helper", "pacectl apply "+machine+" --dry-run"))
 	}

@@ -108,11 +108,17 @@ func (f *fleet) upToDateLine() string {
 }
 
 func (f *fleet) nameWithActivity(m member) string {
-	if m.Activity == "" {
-		return f.name(m)
+	switch {
+	case m.Activity != "":
+		return f.name(m) + " (" + m.Activity + ")"
+	case followsLater(m):
+		return f.name(m) + " (offline)"
 	}
-	return f.name(m) + " (" + m.Activity + ")"
+	return f.name(m)
 }
+
+// followsLater reports whether a machine is outdated and offline. Whatever else it waits for does not matter yet.
+func followsLater(m member) bool { return m.Configuration == plan.Outdated && m.Status == api.Offline }
 
 // configuration styles a machine's state.
 func configuration(state plan.State) styled {
@@ -135,7 +141,7 @@ func (a *app) printRollout(t *text, f *fleet) {
 		width := 16 - len(state.String())
 		t.line("%s %*d  %s", configuration(state), width, len(members), list(each(members, f.nameWithActivity)))
 
-		members = filter(members, func(m member) bool { return m.ConfigurationError != "" })
+		members = filter(members, func(m member) bool { return m.ConfigurationError != "" && !followsLater(m) })
 		explained = append(explained, members[:min(len(members), maxFailures)]...)
 	}
 

@@ -169,9 +169,11 @@ func (a *app) reportDelivery(secret fleetstate.Secret, revision uint64) error {
 
 	lacking := filter(f.Members, lacks)
 	delivered := len(filter(f.Members, selected)) - len(lacking)
-	lines := []string{
-		"Delivered to " + count(delivered, "machine") + ". apply finds it in $PACE_PROVISIONED/secrets/" + secret.Name,
+	reach := count(delivered, "machine")
+	if len(lacking) > 0 {
+		reach = fmt.Sprint(delivered, " of ", count(delivered+len(lacking), "machine"))
 	}
+	lines := []string{"Delivered to " + reach + ". apply finds it in $PACE_PROVISIONED/secrets/" + secret.Name}
 	if delivered+len(lacking) == 0 {
 		lines = []string{"The secret is set, but selects no machine yet. To assign labels, run: pacectl label --help"}
 	}
