@@ -160,6 +160,9 @@ func (a *app) hint(advice string) string {
 	if otherMachine.MatchString(advice) {
 		return advice
 	}
+	if a.reachedVia != "" && strings.HasPrefix(advice, "sudo ") && os.Geteuid() > 0 { // --via cannot use sudo.
+		return "On " + a.reachedVia + ", run: " + advice
+	}
 
 	words := append([]string{"pacectl"}, a.nodeFlags...)
 	if via := a.typedVia() + a.reachedVia; via != "" {
