@@ -183,7 +183,8 @@ func (a *app) awaitMachines(revision uint64, busy func(member) bool) (*fleet, er
 			a.disconnect() // apply may restart the node.
 		} else {
 			waiting := filter(f.Members, func(m member) bool {
-				available := m.Status == api.Online && m.Configuration != plan.Held && !f.pausedByOperator()
+				heldBack := m.Configuration == plan.Held && m.Awaits != plan.AwaitsSecrets // It still gets secrets.
+				available := m.Status == api.Online && !heldBack && !f.pausedByOperator()
 				return busy(m) && (available || m.Configuration == plan.Applying)
 			})
 			if len(waiting) != remaining || len(f.configured(plan.Applying)) > 0 {
