@@ -70,12 +70,15 @@ func (h *Host) Plug() { h.control("join") }
 // CutPower kills all of the host's processes.
 func (h *Host) CutPower() { h.control("crash") }
 
-// PowerOn boots the host after CutPower.
+// PowerOff shuts the host down cleanly.
+func (h *Host) PowerOff() { h.control("off") }
+
+// PowerOn boots the host after CutPower or PowerOff.
 func (h *Host) PowerOn() { h.control("boot") }
 
 // Reboot shuts the host down cleanly and boots it.
 func (h *Host) Reboot() {
-	h.control("off")
+	h.PowerOff()
 	h.PowerOn()
 }
 

@@ -1,0 +1,81 @@
+//go:build linux && packages
+
+package daily
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/rollout/bundle"
+	"pace-node/test/bundletest"
+	"pace-node/test/packages/kit"
+)
+
+// attackRoot goes around the leader's checks: the service's account hands Bob's work straight to the laptop's root.
+// Each refusal must name Bob's key, so it has no other cause.
+func (l *lab) attackRoot() {
+	alice := l.alice.key()
+	bob := l.bob.key()
+	node := l.laptop.Node()
+	self := bundle.Identity{Fleet: node.Fleet(), Machine: node.ID}
+	now := time.Now().Unix()
+	serial := now + 60 // newer than all that the laptop has
+
+	run := func(key bundletest.Key, trace string) kit.Result {
+		command := bundle.Command{
+			ID: rand.Text(), Fleet: self.Fleet, Machines: []string{self.Machine}, Began: now, Signed: now,
+			Argv: []string{"touch", trace}, Timeout: time.Minute,
+		}
+		signed, err := bundle.SignDocument(bundle.CommandNamespace, command, key.Signer)
+		kit.Must(l.t, err)
+
+		order := bundle.CommandOrder{ID: command.ID, Signed: string(signed)}
+		return l.callRoot(object{"method": "command", "command": object{"order": order, "identity": self}}, nil)
+	}
+	push := func(key bundletest.Key, secrets ...string) kit.Result {
+		file := key.Bundle(l.t, self.Fleet, serial, map[string]string{"apply": "#!/bin/sh\ntouch /root/by-bob\n"})
+		job := bundle.Request{Fleet: self.Fleet, Machine: self.Machine, Secrets: secrets}
+		return l.callRoot(object{"method": "start", "job": job}, file)
+	}
+	secret, err := bundle.SignSecret(self.Fleet, "db-password", serial, []byte("bobs-revenge"), bob.Signer)
+	kit.Must(l.t, err)
+
+	run(bob, "/root/by-bob").Contains(l.bob.fingerprint)
+	push(bob).Contains(l.bob.fingerprint)
+	push(alice, secret).Contains(l.bob.fingerprint)
+
+	run(alice, "/root/by-alice") // control
+	l.laptop.Until("ls /root/by-*").Prints("/root/by-alice")
+}
+
+type object = map[string]any
+
+// callRoot sends a call and a file to the laptop's root unit, and returns the reply.
+func (l *lab) callRoot(call object, file []byte) kit.Result {
+	l.t.Helper()
+	request, err := json.Marshal(call)
+	kit.Must(l.t, err)
+	path := filepath.Join(l.t.TempDir(), "call")
+	kit.Must(l.t, os.WriteFile(path, append(request, file...), 0o600))
+	l.laptop.Copy(path, "/root/call")
+
+	l.laptop.Write("/srv/call.py", "import socket, sys",
+		"root = socket.socket(socket.AF_UNIX)",
+		"root.connect(sys.argv[1])",
+		"root.sendall(sys.stdin.buffer.read())",
+		"root.shutdown(socket.SHUT_WR)",
+		"print(root.makefile().readline())")
+	return l.laptop.Run("runuser -u pace-node -- python3 /srv/call.py " + kit.RootSocket + " </root/call")
+}
+
+func (p person) key() bundletest.Key {
+	p.t.Helper()
+	signer, err := ssh.ParsePrivateKey([]byte(p.desk.Run("cat ~" + p.name + "/.ssh/id_ed25519").Output))
+	kit.Must(p.t, err)
+	return bundletest.Key{Signer: signer}
+}
