@@ -19,19 +19,28 @@ if [ "$(cat "$WINEPREFIX.of" 2>/dev/null)" != "$stamp" ]; then
 	echo "$stamp" >"$WINEPREFIX.of"
 fi
 
-# Wine fails SIO_UDP_NETRESET with error 10045. Ignoring that is the only difference from the released program.
-original=$(go env GOROOT)/src/net/fd_windows.go
-if [ "$(grep -c windows.SIO_UDP_NETRESET "$original")" != 1 ]; then
-	echo "test-packages: $original has changed; update the patch in $0" >&2
-	exit 1
-fi
-sed '/windows.SIO_UDP_NETRESET/a\\t\tif err == syscall.Errno(10045) {\n\t\t\terr = nil\n\t\t}' "$original" \
-	>"$work/wine/fd_windows.go.txt"
-printf '{"Replace": {"%s": "%s"}}\n' "$original" "$work/wine/fd_windows.go.txt" >"$work/wine/overlay.json"
+# patch_go FILE PATTERN COMMAND edits the one matching line of a file of Go, and prints its entry for an overlay.
+patch_go() {
+	original=$(go env GOROOT)/src/$1
+	patched=$work/wine/$(basename "$1").txt
+	if [ "$(grep -c "$2" "$original")" != 1 ]; then
+		echo "test-packages: $original has changed; update the patch in $0" >&2
+		exit 1
+	fi
+	sed "/$2/$3" "$original" >"$patched"
+	printf '"%s": "%s"' "$original" "$patched"
+}
+
+# These are the only differences from the released program. Wine fails SIO_UDP_NETRESET with error 10045.
+# It also lacks the newer way to delete files, so Go must use the one for older versions of Windows.
+udp=$(patch_go net/fd_windows.go windows.SIO_UDP_NETRESET 'aif err == syscall.Errno(10045) { err = nil }')
+delete=$(patch_go internal/syscall/windows/at_windows.go '^var TestDeleteatFallback' 's/bool/= true/')
+echo "{\"Replace\": {$udp, $delete}}" >"$work/wine/overlay.json"
 
 build() { GOOS=windows GOARCH=amd64 CGO_ENABLED=0 go build -trimpath "$@"; }
 build -o "$work/wine/netsh.exe" ./$source/netsh
-GOOS=windows GOARCH=amd64 go test -c -trimpath -vet=off -o "$work/wine/" ./internal/statedir ./internal/cli/local
+GOOS=windows GOARCH=amd64 CGO_ENABLED=0 go test -c -trimpath -vet=off -overlay "$work/wine/overlay.json" \
+	-o "$work/wine/" ./internal/statedir ./internal/cli/local
 for version in 0.0.1 0.0.2; do
 	build -overlay "$work/wine/overlay.json" -ldflags "-s -w -X pace-node/internal/version.Version=$version" \
 		-o "$work/wine/$version.exe" ./cmd/pace-node
