@@ -108,6 +108,18 @@ func (op Op[In, Out]) With(in In) Request {
 	return Request{Name: op.name, Route: op.route, Verb: wire.Verb(op.access), Payload: payload}
 }
 
+// forwardPrefix starts the payload of a request that is marked with ForLeader.
+const forwardPrefix = `{"forward":true,`
+
+// ForLeader marks a request that this machine's node should pass on to the leader, under the machine's key.
+func (r Request) ForLeader() Request {
+	r.Payload = append([]byte(forwardPrefix), bytes.TrimPrefix(r.Payload, []byte("{"))...)
+	return r
+}
+
+// IsForLeader reports whether a payload has the mark of ForLeader.
+func IsForLeader(payload []byte) bool { return bytes.HasPrefix(payload, []byte(forwardPrefix)) }
+
 // Caller sends a request to a node and returns the encoded answer. If the node refuses, the error wraps a *wire.Error.
 type Caller func(context.Context, Request) ([]byte, error)
 

@@ -68,7 +68,20 @@ func (a *app) dialLeader(ctx context.Context, request api.Request, endpoint stri
 	} else if err := a.refuseLearner(request); err != nil {
 		return nil, err
 	}
+
+	if a.machine.Config.Scheduler == "" && !a.machine.CanDial() {
+		return a.sendThroughNode, nil
+	}
 	return a.dial(ctx, endpoint)
+}
+
+// sendThroughNode has this machine's node ask the leader.
+func (a *app) sendThroughNode(ctx context.Context, request api.Request) ([]byte, error) {
+	answer, err := a.sendLocal(ctx, request.ForLeader())
+	if silent, ok := errors.AsType[*api.NoAnswerError](err); ok {
+		silent.Where = "the leader"
+	}
+	return answer, err
 }
 
 // refuseLearner names the leader, if this machine is a learner and the leader would refuse its request.

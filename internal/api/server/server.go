@@ -33,6 +33,9 @@ const (
 
 var errGone = errors.New("the client has disconnected")
 
+// ErrNoAnswer makes the server close the stream without an answer. A refusal would claim that nothing was changed.
+var ErrNoAnswer = errors.New("the result of the request is unknown")
+
 // longAgo is a deadline that interrupts reads and writes at once.
 var longAgo = time.Unix(1, 0)
 
@@ -211,7 +214,7 @@ func (s *Server) read(r *request) ([]byte, error) {
 func (s *Server) refuse(r *request, err error) {
 	var refusal *wire.Error
 	switch {
-	case err == nil || errors.Is(err, errGone):
+	case err == nil || errors.Is(err, errGone) || errors.Is(err, ErrNoAnswer):
 		return
 	case errors.As(err, &refusal):
 	case errors.Is(err, context.DeadlineExceeded):

@@ -8,6 +8,12 @@ import (
 	"pace-node/internal/transport"
 )
 
+// CanDial reports whether this account can read the machine's key. The group pace-admin cannot.
+func (m *Machine) CanDial() bool {
+	_, _, err := m.readKey()
+	return err == nil
+}
+
 // Dial connects to another machine with this machine's key.
 // It sends no Hello, because a second session that does would look like a clone.
 func (m *Machine) Dial(ctx context.Context, endpoint string) (*Connection, error) {

@@ -4,6 +4,7 @@ package backend
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -143,6 +144,10 @@ func (b *Backend) Work(ctx context.Context, peer server.Peer, r wire.WorkRequest
 
 // Operate implements server.Backend.
 func (b *Backend) Operate(ctx context.Context, peer server.Peer, verb wire.Verb, payload []byte) ([]byte, error) {
+	if peer.Local && api.IsForLeader(payload) {
+		return b.forward(ctx, api.Request{Verb: verb, Payload: payload})
+	}
+
 	from := api.Sender{Key: peer.Key, Local: peer.Local}
 	if peer.Local {
 		from.Key = b.Key.Public()
@@ -166,6 +171,15 @@ func (b *Backend) Operate(ctx context.Context, peer server.Peer, verb wire.Verb,
 	// What scripts print is only for administrators.
 	if sender, _ := b.View().ByKey(from.Key); !from.Local && sender.Role != fleet.RoleVoter {
 		answer = bundle.PublicJSON(answer)
+	}
+	return answer, err
+}
+
+// forward asks the leader for an administrator who cannot read this machine's key.
+func (b *Backend) forward(ctx context.Context, r api.Request) ([]byte, error) {
+	answer, err := b.callLeader(ctx, r)
+	if _, refused := errors.AsType[*wire.Error](err); err != nil && !refused {
+		return nil, server.ErrNoAnswer
 	}
 	return answer, err
 }

@@ -44,7 +44,7 @@ func (b *Backend) advertisedHost() string {
 	return host
 }
 
-// callLeader forwards a request of the web page, under this machine's key.
+// callLeader forwards a request of the web page or of pacectl, under this machine's key.
 func (b *Backend) callLeader(ctx context.Context, r api.Request) ([]byte, error) {
 	p := b.Now()
 	if p.Leader.ID == "" || p.Leads() {

@@ -1,0 +1,22 @@
+//go:build linux && packages
+
+package fleet
+
+import (
+	"testing"
+
+	"pace-node/test/packages/kit"
+)
+
+// The group cannot read the machine's key, which a connection to the leader needs.
+func TestGroupChangesTheFleetOnAVoterThatDoesNotLead(t *testing.T) {
+	hosts := kit.BootFleet(t, kit.New, 2, 1)
+	leader, voter, learner := hosts[0], hosts[1], hosts[2]
+	voter.Run("useradd -G pace-admin op")
+	learner.Run("useradd -G pace-admin op")
+
+	voter.Until("su op -c 'pacectl label host3 role=db'")
+	learner.Try("su op -c 'pacectl label host3 role=web'").Fails()
+	learner.Try("su op -c 'pace-node --cluster-set=enrollment.per-source=9'").Fails()
+	leader.Run("pacectl machines role=db").Contains("host3")
+}
