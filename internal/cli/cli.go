@@ -76,6 +76,9 @@ func Run(ctx context.Context, env Env, args []string) int {
 		if err := a.useRememberedHost(cmd); err != nil {
 			return err
 		}
+		if err := a.useRememberedKey(cmd); err != nil {
+			return err
+		}
 		return a.prepare(cmd, words)
 	}
 
@@ -178,6 +181,7 @@ func oneUnless(flag string) cobra.PositionalArgs {
 const (
 	annotationLocal = "local"
 	annotationVia   = "via"
+	annotationSigns = "signs" // on a --key flag that names a signing key
 )
 
 // Annotations of commands.

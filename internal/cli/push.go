@@ -57,7 +57,8 @@ func (a *app) pushCmd() *cobra.Command {
 }
 
 func addKeyFlag(flags *pflag.FlagSet, file *string) {
-	flags.StringVar(file, "key", "", "sign with the ssh key in `FILE` (default: your usual key)")
+	flags.StringVar(file, "key", "", "sign with the ssh key in `FILE` (default: from pacectl use, or ~/.ssh)")
+	flags.Lookup("key").Annotations = map[string][]string{annotationSigns: {"yes"}}
 }
 
 func addPolicyFlags(flags *pflag.FlagSet, policy *fleetstate.Policy) {

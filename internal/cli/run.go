@@ -42,7 +42,7 @@ func (a *app) runCmd() *cobra.Command {
 	takesMachines(cmd)
 
 	flags := cmd.Flags()
-	flags.StringVar(&options.keyFile, "key", "", "sign with the ssh key in `FILE` (default: your usual key)")
+	addKeyFlag(flags, &options.keyFile)
 	flags.IntVar(&options.batch, "batch", 0, "run on `N` machines at a time, and stop after a failure (default: all)")
 	flags.DurationVar(&options.timeout, "timeout", 10*time.Minute, "kill the command after `DURATION`")
 

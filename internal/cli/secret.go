@@ -63,7 +63,7 @@ func (a *app) setSecretCmd() *cobra.Command {
 
 	flags := cmd.Flags()
 	flags.StringArrayVar(&options.to, "to", nil, "deliver it to `LABEL=VALUE`, or to a machine's id; may be repeated")
-	flags.StringVar(&options.keyFile, "key", "", "sign with the ssh key in `FILE` (default: your usual key)")
+	addKeyFlag(flags, &options.keyFile)
 	return cmd
 }
 

@@ -41,7 +41,7 @@ func (a *app) trustCmd() *cobra.Command {
 	flags := cmd.Flags()
 	flags.BoolVar(&options.remove, "remove", false, "stop trusting the key: a file, a fingerprint, or a signer's name")
 	flags.BoolVar(&options.fleet, "fleet", false, "change or list the signers of the whole fleet")
-	flags.StringVar(&options.keyFile, "key", "", "sign the change with the ssh key in `FILE` (default: your usual key)")
+	addKeyFlag(flags, &options.keyFile)
 	flags.StringVar(&options.listID, "list", "", "trust the signer list with this `ID`, which a colleague gives you")
 	return cmd
 }

@@ -25,11 +25,12 @@ func (a *app) useCmd() *cobra.Command {
 		Short: "Send this account's commands to a voter, over ssh",
 		Long: "Remember a voter and its fleet, so that commands need no --via. Without a host, show the one in use.\n" +
 			"Commands about this machine itself, such as key, trust and leave, still run here.",
-		Example:     "  pacectl use root@alder\n  pacectl use --none",
+		Example:     "  pacectl use root@alder --key=ops\n  pacectl use --none",
 		Args:        takes(0, 1),
 		Annotations: thisMachineOrVia,
 	}
 	none := cmd.Flags().Bool("none", false, "talk to this machine's own node again")
+	keyFile := cmd.Flags().String("key", "", "sign for this fleet with the ssh key in `FILE` from now on")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch {
@@ -37,12 +38,14 @@ func (a *app) useCmd() *cobra.Command {
 			return usageError("Usage: "+cmd.UseLine(), "give either a host or --none, and no --via")
 		case len(a.nodeFlags) > 0:
 			return usageError("Give it to each command, with --via.", "use cannot remember %s", a.nodeFlags[0])
+		case *keyFile != "" && len(args) == 0:
+			return usageError("For example: pacectl use root@alder --key=ops", "--key needs a host")
 		case *none:
 			return a.forgetHost()
 		case len(args) == 0:
 			return a.showHost()
 		}
-		return a.rememberHost(args[0])
+		return a.rememberHost(args[0], *keyFile)
 	}
 	return cmd
 }
@@ -63,10 +66,23 @@ func (a *app) showHost() error {
 		return a.done(&api.Done{Text: ownNodeInUse}, err)
 	}
 	fleetID := d.Hosts[desk.Machine(d.Host)]
-	return a.done(&api.Done{Text: "Commands go to " + d.Host + ", in fleet " + fleetID + "."}, nil)
+	result := "Commands go to " + d.Host + ", in fleet " + fleetID + "."
+	if key := d.Fleets[fleetID].Key; key != "" {
+		result += " You sign with " + key + "."
+	}
+	return a.done(&api.Done{Text: result}, nil)
 }
 
-func (a *app) rememberHost(name string) error {
+func (a *app) rememberHost(name, keyFile string) (err error) {
+	if keyFile != "" {
+		if _, err := bundle.LoadKey(keyFile); err != nil {
+			return usageError("Name your ssh key with --key=FILE.", "%v", err)
+		}
+		if keyFile, err = filepath.Abs(keyFile); err != nil {
+			return err
+		}
+	}
+
 	a.via = name
 	a.remembered = true
 	f, err := a.fleetOnVoter()
@@ -80,6 +96,10 @@ func (a *app) rememberHost(name string) error {
 		}
 		d.Host = name
 		d.Hosts[desk.Machine(name)] = f.FleetID
+
+		known := d.Fleets[f.FleetID]
+		known.Key = cmp.Or(keyFile, known.Key)
+		d.Fleets[f.FleetID] = known
 		return nil
 	})
 	if err != nil {
@@ -108,6 +128,21 @@ func (a *app) useRememberedHost(cmd *cobra.Command) error {
 	a.via = d.Host
 	a.remembered = true
 	return nil
+}
+
+// useRememberedKey gives a command that signs the key that the desk has for the fleet behind a.via.
+func (a *app) useRememberedKey(cmd *cobra.Command) error {
+	flag := cmd.Flags().Lookup("key")
+	lacksKey := flag != nil && flag.Annotations[annotationSigns] != nil && !flag.Changed
+	if !lacksKey || a.via == "" || actsOnThisMachine(cmd) {
+		return nil
+	}
+
+	d, err := desk.Load()
+	if err != nil {
+		return err
+	}
+	return flag.Value.Set(d.Fleets[d.Hosts[desk.Machine(a.via)]].Key)
 }
 
 // environmentNamesNode reports whether PACE_STATE_DIR leads to a node, as in the demo's shell.

@@ -23,6 +23,8 @@ type Desk struct {
 // Fleet is what the desk knows about one fleet.
 type Fleet struct {
 	Serial int64 `json:"serial,omitempty"` // of the last bundle or secret that this desk signed
+	// Key is the file that replaces --key.
+	Key string `json:"key,omitempty"`
 	// Signers is every signed version of the signer list, so that the desk can give back what a recovery has lost.
 	Signers []string `json:"signers,omitempty"`
 }
