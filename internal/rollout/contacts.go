@@ -42,6 +42,7 @@ type contact struct {
 	problem  string
 	failures int // in a row
 	retryAt  time.Time
+	stray    bool // the problem is that it does not know this leader
 
 	turn  *turn     // its open turn, or nil
 	ended time.Time // of its last turn
@@ -58,12 +59,14 @@ func (l *leader) contactLocked(id string) *contact {
 func (c *contact) fail(problem string) {
 	c.has = fleet.Bundle{}
 	c.problem = api.Sentence(problem)
+	c.stray = false
 	c.failures++
 	c.retryAt = time.Now().Add(problemBackoff.Delay(c.failures, 0))
 }
 
 func (c *contact) forgetProblem() {
 	c.problem = ""
+	c.stray = false
 	c.failures = 0
 	c.retryAt = time.Time{}
 }
@@ -73,6 +76,9 @@ func (s *Service) Announced(id string) {
 	s.editContact(id, func(c *contact) {
 		c.announced = time.Now()
 		c.stale = true
+		if c.stray { // It may follow this leader now.
+			c.retryAt = time.Time{}
+		}
 	})
 }
 
@@ -177,6 +183,7 @@ func (c *contact) describe(now time.Time) plan.Contact {
 		Left:       c.left,
 		Problem:    c.problem,
 		BackingOff: now.Before(c.retryAt),
+		Stray:      c.stray && c.failures > excusedProbes,
 	}
 	if !c.downloading.IsZero() {
 		out.Downloading = max(now.Sub(c.downloading), time.Nanosecond)
@@ -217,6 +224,10 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 	l.editContact(m.ID, func(c *contact) {
 		switch {
 		case l.newest.Bundle != release.Bundle: // The answer is about another bundle's key.
+		case m.Role == fleet.RoleLearner && api.HasCode(err, wire.CodeRosterNotApplied):
+			c.answers = false
+			c.fail("it does not follow this leader. After a recovery, run on it: pacectl recover --follow=KEY")
+			c.stray = true
 		case err != nil:
 			if m.Role == fleet.RoleVoter { // All voters wait for this one, so its backoff stays short.
 				c.failures = min(c.failures, excusedProbes-1)
@@ -224,6 +235,9 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 			c.answers = false
 			c.fail("it does not answer the leader properly: " + reasonOf(err))
 		default:
+			if c.stray {
+				c.forgetProblem()
+			}
 			if !c.answers && c.failures <= excusedProbes {
 				c.problem = ""
 			}

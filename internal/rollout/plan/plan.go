@@ -34,6 +34,7 @@ type Contact struct {
 	Left        int64         // bytes that the download still needs; 0 if unknown
 	Problem     string        // why it last failed to get ready
 	BackingOff  bool          // it is too early to retry after Problem
+	Stray       bool          // Problem is that it keeps refusing this leader, as after a recovery
 	Activity    string        // what its open turn is doing
 }
 

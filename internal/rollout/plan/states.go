@@ -98,6 +98,8 @@ func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause
 		return Unhealthy, deployment.Unhealthy
 	case deployment.Held:
 		return Held, "an operator holds it"
+	case facts.Contacts[m.ID].Stray:
+		return Blocked, facts.Contacts[m.ID].Problem
 	case lacksBundle && r.Newest.RunsOn(m):
 		return stateBeforeTurn(m, facts)
 	case queue.StateOf(*provision) == queue.StateDeferred:

@@ -389,6 +389,29 @@ func TestRecoveryOnALearnerDeletesNoSecret(t *testing.T) {
 	})
 }
 
+func TestLateFollowerOfARecoveryIsBlockedAndThenGetsItsSecret(t *testing.T) {
+	runWithSecrets(t, 3, 1, func(s *safe) {
+		s.Allow("") // A fleet that has lost its voters has reason to warn.
+		survivor, learner := s.hosts[1], s.hosts[3]
+		s.hosts[0].Stop()
+		s.hosts[2].Stop()
+		s.wait(time.Minute)
+		s.Must(survivor.Recover())
+		s.Soon(survivor.Leads)
+
+		s.wantState(plan.Blocked, learner) // It has the bundle, but would miss every change.
+		s.wait(10 * time.Minute)
+
+		s.Must(learner.Follow(survivor.Machine, ""))
+		s.set(first, learner.ID())
+		s.until(time.Minute, func() (applied bool) {
+			s.locked(func() { applied = len(s.seen[learner]) > 0 })
+			return applied
+		})
+		s.wantSeen(learner, first)
+	})
+}
+
 func TestResetArchivesNoSecret(t *testing.T) {
 	runWithSecrets(t, 1, 0, func(s *safe) {
 		leader := s.hosts[0]
