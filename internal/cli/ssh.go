@@ -80,10 +80,15 @@ func (a *app) tryPacectl(args []string, run func(command string) (status int, er
 	if status > 0 && status < shellErrors {
 		return exitStatus(status)
 	}
+
+	remedy := "Check that pace-node is installed there, and that this works: ssh " + host.ShellQuote(a.via)
+	if a.remembered {
+		remedy = "If that voter is down, choose another with \"pacectl use HOST\". " + remedy
+	}
 	return &api.Failure{
 		Code: api.CodeNoAnswer, Exit: config.ExitNoAnswer,
 		Reason: fmt.Sprintf("cannot run pacectl on %s over ssh: %v", a.via, err),
-		Remedy: "Check that pace-node is installed there, and that this works: ssh " + host.ShellQuote(a.via),
+		Remedy: remedy,
 	}
 }
 
