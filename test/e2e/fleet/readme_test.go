@@ -44,7 +44,7 @@ func TestReadme(t *testing.T) {
 		approves := strings.HasSuffix(command, "approve")
 		if approves {
 			cmd.Stdin = strings.NewReader("yes\n")
-		} else if strings.Contains(command, "--key=") {
+		} else if strings.Contains(command, "pacectl push") || strings.Contains(command, "pacectl run") {
 			cmd.Stdin = strings.NewReader(passphrase + "\n")
 		}
 
