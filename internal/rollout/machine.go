@@ -45,6 +45,7 @@ const (
 type order struct {
 	Kind     orderKind     `json:"op"`
 	Fleet    string        `json:"cluster"`            // the sender's
+	Epoch    uint64        `json:"epoch,omitempty"`    // the sender's recovery epoch
 	Signer   string        `json:"signer,omitempty"`   // probe: the key that the machine should trust
 	Revision uint64        `json:"revision,omitempty"` // probe: what a voter must have caught up with
 	Bundle   fleet.Bundle  `json:"bundle,omitzero"`
@@ -114,6 +115,10 @@ func (s *Service) ServeOrder(ctx context.Context, payload []byte) ([]byte, error
 	// A leader keeps its key when it leaves, and a stranger's fleet can make it lead again.
 	if o.Fleet != s.node.View().FleetID() {
 		return nil, api.Refuse("the order is from another fleet", "")
+	}
+	// A leader also keeps its key when it recovers the fleet, and only a person may follow a recovery.
+	if o.Epoch != s.node.View().Epoch() {
+		return nil, wire.NewError(wire.CodeRosterNotApplied, "the order is from another recovery of the fleet", "")
 	}
 
 	answer, err := s.execute(ctx, o)

@@ -131,6 +131,7 @@ func (s *Service) order(ctx context.Context, id string, o order) (reply, error) 
 	}
 
 	o.Fleet = s.node.View().FleetID()
+	o.Epoch = s.node.View().Epoch()
 	answer, err := s.call(ctx, id, wire.VerbBundleOrder, o)
 	if err != nil {
 		return reply{}, err

@@ -390,11 +390,21 @@ func TestRecoveryOnALearnerDeletesNoSecret(t *testing.T) {
 }
 
 func TestLateFollowerOfARecoveryIsBlockedAndThenGetsItsSecret(t *testing.T) {
+	t.Run("a follower survives", func(t *testing.T) { followRecoveryLate(t, false) })
+	t.Run("the leader survives", func(t *testing.T) { followRecoveryLate(t, true) })
+}
+
+func followRecoveryLate(t *testing.T, ledBefore bool) {
 	runWithSecrets(t, 3, 1, func(s *safe) {
 		s.Allow("") // A fleet that has lost its voters has reason to warn.
-		survivor, learner := s.hosts[1], s.hosts[3]
-		s.hosts[0].Stop()
-		s.hosts[2].Stop()
+		survivor := s.hosts[1]
+		learner := s.hosts[3]
+		if ledBefore { // The learner then still takes it for its leader.
+			s.hosts[0].HandOver(survivor.Machine)
+			s.wait(time.Second)
+		}
+		s.hosts[2].Crash()
+		s.hosts[0].Crash()
 		s.wait(time.Minute)
 		s.Must(survivor.Recover())
 		s.Soon(survivor.Leads)
