@@ -13,7 +13,7 @@ VERSION      ?= $(shell git describe --tags --always --dirty 2>/dev/null | sed '
 LDFLAGS      := -s -w -X pace-node/internal/version.Version=$(VERSION)
 PLATFORMS    := linux-amd64 linux-arm64 linux-arm windows-amd64 windows-arm64 darwin-amd64 darwin-arm64
 # These packages start no goroutines, so the race detector has nothing to find in them.
-SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|archtest|local|statedir
+SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|archtest|local|statedir|pack|plan
 LINT         := $(CURDIR)/build/tools/golangci-lint
 
 .PHONY: help build $(PLATFORMS) test race cover lint vet e2e page bench-page screenshots demo demo-check bench sim fuzz figures docs clean vuln packages deb rpm msi pkg acceptance lint-packages test-packages
@@ -181,7 +181,7 @@ lint-packages: ## check the built packages with lintian, rpmlint, shellcheck and
 
 test-packages: ## test the packages under systemd and Wine; TOPIC=deb runs one folder of test/packages (needs root)
 	test/packages/prepare.sh
-	test/run.sh -vet=off -count=1 -tags packages -p 1 -parallel 4 -timeout 30m ./test/packages/$(or $(TOPIC),...)
+	test/run.sh -vet=off -count=1 -tags packages -p 2 -parallel 4 -timeout 30m ./test/packages/$(or $(TOPIC),...)
 
 VULNDB ?= v0.0.0-20261105234957-e22db6528018
 vuln: ## check for known vulnerabilities, also in the installed Go; GOVERSION=go1.X.Y checks that version instead
