@@ -65,11 +65,6 @@ func wrongType(path string) error {
 	return refuse(ErrUnsafe, path+" has the wrong file type", "Move it away and start again.")
 }
 
-func writableByOthers(path, detail, command string) error {
-	return refuse(ErrUnsafe, fmt.Sprintf("%s can be written by others (%s)", path, detail),
-		"Check that nobody changed it, then run: "+command)
-}
-
 func readableByOthers(path, detail, command string) error {
 	what := fmt.Sprintf("%s can be read by others (%s), who could impersonate this machine", path, detail)
 	return refuse(ErrUnsafe, what,

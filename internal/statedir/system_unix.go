@@ -119,3 +119,8 @@ func diskSpace(path string) (DiskSpace, error) {
 func isFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
 
 func isReadOnly(err error) bool { return errors.Is(err, unix.EROFS) }
+
+func writableByOthers(path, detail, command string) error {
+	return refuse(ErrUnsafe, fmt.Sprintf("%s can be written by others (%s)", path, detail),
+		"Check that nobody changed it, then run: "+command)
+}
