@@ -251,12 +251,22 @@ func applyHold(ch *change, c *Command, m *Member) *refusal {
 	return nil
 }
 
-// Reapply requests another turn for a machine. upgrade is a version of pace-node, or empty.
-func Reapply(id, upgrade string) Command { return Command{Kind: KindReapply, ID: id, Version: upgrade} }
+// Reapply requests another turn for m. upgrade is a version of pace-node, or empty.
+func Reapply(m *Member, upgrade string) Command {
+	return Command{Kind: KindReapply, ID: m.ID, Version: upgrade, After: m.Deployment.Turn}
+}
 
 func applyReapply(ch *change, c *Command, m *Member) *refusal {
-	m.Deployment.Again = true
-	m.Deployment.Upgrade = fit(c.Version, MaxVersion)
+	deployment := &m.Deployment
+
+	// An operator's request also runs the helper, whose request for an upgrade may arrive first. One turn serves both.
+	upgradeCameFirst := deployment.Upgrade != "" && (deployment.Again || deployment.Turn != c.After)
+	if c.Version == "" && upgradeCameFirst {
+		return nil
+	}
+
+	deployment.Again = true
+	deployment.Upgrade = fit(c.Version, MaxVersion)
 	ch.result.Changed |= ChangedProvision
 	return nil
 }

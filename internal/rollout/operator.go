@@ -91,7 +91,7 @@ func (s *Service) Reapply(ctx context.Context, m fleet.Member, upgrade string) e
 		c.stale = true
 		c.forgetProblem()
 	})
-	return s.node.Propose(ctx, fleet.Reapply(m.ID, upgrade))
+	return s.node.Propose(ctx, fleet.Reapply(&m, upgrade))
 }
 
 // Upgrade has a machine apply the bundle with $PACE_UPGRADE set. Call it on the leader for as long as the machine
