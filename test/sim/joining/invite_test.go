@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pace-node/internal/api"
@@ -187,6 +188,7 @@ func TestInviteAndLeave(t *testing.T) {
 		s.Soon(hasNoInvite(b), b.WaitsAt(a))
 
 		s.Must(join(b, inv))
+		synctest.Wait() // The end of a join deletes the stored invite, which must not be the next one.
 		s.Refused(join(b, &otherFleet))
 		s.Soon(hasNoInvite(b), b.Follows(a))
 		s.Must(b.Leave())

@@ -216,7 +216,7 @@ func TestLeaderChangeRunsNothingTwice(t *testing.T) {
 	// The leader dies before its first answer, or while the desk watches. Its own command is last in the second batch.
 	for _, after := range []time.Duration{500 * time.Millisecond, 5 * time.Second} {
 		run(t, 3, 1, func(s *site) {
-			s.takes = 20 * time.Second
+			s.takes = 3 * time.Minute // By then, the next leader knows that the first is offline.
 			leader := s.Machines[0]
 			job := s.job(s.Machines[1], s.Machines[3], s.Machines[2], leader)
 			job.Batch = 2
