@@ -228,7 +228,13 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 			c.answers = false
 			c.fail("it does not follow this leader. After a recovery, run on it: pacectl recover --follow=KEY")
 			c.stray = true
+			if c.stale { // It has announced itself since this probe began.
+				c.retryAt = time.Time{}
+			}
 		case err != nil:
+			if c.stray { // Following a recovery ends its session. The long backoff was for the time before.
+				c.forgetProblem()
+			}
 			if m.Role == fleet.RoleVoter { // All voters wait for this one, so its backoff stays short.
 				c.failures = min(c.failures, excusedProbes-1)
 			}
