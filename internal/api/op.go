@@ -117,8 +117,24 @@ func (r Request) ForLeader() Request {
 	return r
 }
 
-// IsForLeader reports whether a payload has the mark of ForLeader.
-func IsForLeader(payload []byte) bool { return bytes.HasPrefix(payload, []byte(forwardPrefix)) }
+// IsForLeader reports whether a payload has the mark of ForLeader, on an operation that may have it.
+func IsForLeader(payload []byte) bool {
+	var request envelope[json.RawMessage]
+	if !bytes.HasPrefix(payload, []byte(forwardPrefix)) || json.Unmarshal(payload, &request) != nil {
+		return false
+	}
+	op := declared[request.Op]
+	return op != nil && op.mayBeForwarded()
+}
+
+// mayBeForwarded reports whether an administrator can need the leader for op. The leader takes a forwarded request for
+// the machine's own, so this leaves out what voters ask each other, such as the value of a secret.
+func (op *operation) mayBeForwarded() bool {
+	if op.route == OnVoter {
+		return op.access == Member // A learner cannot answer it.
+	}
+	return op.route != Here
+}
 
 // Caller sends a request to a node and returns the encoded answer. If the node refuses, the error wraps a *wire.Error.
 type Caller func(context.Context, Request) ([]byte, error)

@@ -56,3 +56,25 @@ func TestEveryOperationAsEveryRole(t *testing.T) {
 		}
 	})
 }
+
+func TestForwardingLendsNoRights(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		leader := s.Founder()
+		voter := leader.AddVoter()
+		learner := leader.AddLearner()
+		change := api.ClearJoins.With(api.None{}).ForLeader()
+
+		// Controls: each node forwards what its own key may ask.
+		s.Must(voter.Do(change))
+		s.Must(learner.Do(api.ListInvites.With(api.None{}).ForLeader()))
+
+		s.Refused(learner.Do(change))
+
+		// Under the voter's key, this would take the voter out of the fleet.
+		withdraw := api.Withdraw.With(api.None{}).ForLeader()
+		asLearner := voter.Connect(learner.PrivateKey(), learner.Addr)
+		s.Equal(s.Refused(asLearner.Do(withdraw)), wire.CodeNotLeader)
+		asStranger := voter.Connect(sim.Key(1), sim.Addr(100))
+		s.Equal(s.Refused(asStranger.Do(withdraw)), wire.CodeNotMember)
+	})
+}

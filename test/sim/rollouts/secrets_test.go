@@ -242,6 +242,21 @@ func TestLearnerGetsNoSecretByItsClaims(t *testing.T) {
 	})
 }
 
+// The group pace-admin can find a digest in the state, and have its node ask the leader under a voter's key.
+func TestAdminSocketGetsNoSecretThroughTheLeader(t *testing.T) {
+	runWithSecrets(t, 2, 0, func(s *safe) {
+		leader, voter := s.hosts[0], s.hosts[1]
+		signed := s.set(first, leader.ID())
+		fetch := api.GetSecretFile.With(api.SecretDigest{Digest: digest(signed)})
+
+		s.Refused(voter.Do(fetch.ForLeader()))
+
+		// Controls: the node does forward, and the leader does answer the voter's key.
+		s.Must(voter.Do(api.ListSecrets.With(api.None{}).ForLeader()))
+		s.Must(leader.Connect(voter.PrivateKey(), voter.Addr).Do(fetch))
+	})
+}
+
 func TestHackedVoterCannotForgeASecret(t *testing.T) {
 	runWithSecrets(t, 1, 1, func(s *safe) {
 		leader, victim := s.hosts[0], s.hosts[1]
