@@ -39,7 +39,7 @@ var (
 	pureImport = regexp.MustCompile(`^(pace-node|bytes|cmp|container|crypto|encoding|errors|fmt|hash|iter|maps|math|` +
 		`net/netip|reflect|regexp|slices|sort|strconv|strings|time|unicode)(/|$)`)
 	impureCode = regexp.MustCompile(`time\.(Now|Since|Until|After|Sleep|NewTimer|NewTicker|Tick)|\tgo |` +
-		`limit\.(NewLog|Sleep|Signal|Turns)`)
+		`limit\.(Majority|NewLog|Sleep|Signal|Turns)`)
 )
 
 // owners names the only package that may import a library.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"pace-node/internal/api"
@@ -67,42 +66,16 @@ func (s *Service) replicate(ctx context.Context, file api.SecretFile) error {
 		return fmt.Errorf("%s: %w", s.name(s.node.ID()), err)
 	}
 
-	var copying sync.WaitGroup
-	defer copying.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
-	voters := s.node.View().Voters()
-	results := make(chan error, len(voters))
-	for _, voter := range voters {
-		copying.Go(func() { results <- s.copyTo(ctx, voter.ID, file) })
-	}
-
-	failure := errors.New("the fleet has no voter")
-	copies := 0
-	for range voters {
-		if err := <-results; err != nil {
-			failure = err
-		} else if copies++; copies > len(voters)/2 {
+	const tries = 3 // A new voter may not know of its promotion yet.
+	return limit.Majority(ctx, s.node.View().Voters(), tries, func(ctx context.Context, voter fleet.Member) error {
+		if voter.ID == s.node.ID() {
 			return nil
 		}
-	}
-	return failure
-}
-
-// copyTo retries briefly, because a new voter may not know of its promotion yet.
-func (s *Service) copyTo(ctx context.Context, id string, file api.SecretFile) error {
-	const tries = 3
-	for failures := 1; id != s.node.ID(); failures++ {
-		_, err := api.StoreSecretFile.Call(ctx, s.caller(id), file)
-		if err == nil {
-			break
+		if _, err := api.StoreSecretFile.Call(ctx, s.caller(voter.ID), file); err != nil {
+			return fmt.Errorf("%s: %w", s.name(voter.ID), err)
 		}
-		if failures == tries || !limit.Sleep(ctx, copyBackoff.Delay(failures, 0)) {
-			return fmt.Errorf("%s: %w", s.name(id), err)
-		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // signedFile returns a secret's file. If this voter lacks it, it tries each connected voter once.

@@ -197,39 +197,14 @@ func (s *Service) anyMachineTrusts(ctx context.Context, signer string) bool {
 
 // replicate returns when a majority of the voters has b, so that any later leader can reach a copy.
 func (s *Service) replicate(ctx context.Context, b fleet.Bundle) error {
-	var copying sync.WaitGroup
-	defer copying.Wait()
 	ctx, cancel := context.WithTimeout(ctx, PushTimeout)
 	defer cancel()
 
-	voters := s.node.View().Voters()
-	results := make(chan error, len(voters))
-	for _, voter := range voters {
-		copying.Go(func() { results <- s.copyTo(ctx, voter.ID, b) })
-	}
-
-	var failure error
-	copies := 0
-	for range voters {
-		if err := <-results; err != nil {
-			failure = err
-		} else if copies++; copies > len(voters)/2 {
-			return nil
+	const tries = 4 // A voter may not know a new leader yet.
+	return limit.Majority(ctx, s.node.View().Voters(), tries, func(ctx context.Context, voter fleet.Member) error {
+		if _, err := s.order(ctx, voter.ID, order{Kind: orderCopy, Bundle: b}); err != nil {
+			return fmt.Errorf("%s: %s", s.name(voter.ID), reasonOf(err))
 		}
-	}
-	return failure
-}
-
-// copyTo has a voter download b. It retries briefly, because the voter may not know a new leader yet.
-func (s *Service) copyTo(ctx context.Context, id string, b fleet.Bundle) error {
-	const retries = 3
-	for failures := 0; ; failures++ {
-		_, err := s.order(ctx, id, order{Kind: orderCopy, Bundle: b})
-		if err == nil {
-			return nil
-		}
-		if failures == retries || !limit.Sleep(ctx, backoff(failures)) {
-			return fmt.Errorf("%s: %s", s.name(id), reasonOf(err))
-		}
-	}
+		return nil
+	})
 }

@@ -1,0 +1,41 @@
+package limit
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+)
+
+var majorityBackoff = Backoff{First: 250 * time.Millisecond, Max: 30 * time.Second}
+
+// Majority calls do for all voters at once, and up to tries times for each. When it has succeeded for more than half
+// of them, Majority cancels the other calls, waits for them and returns nil. Otherwise it returns the last failure.
+func Majority[Voter any](ctx context.Context, voters []Voter, tries int, do func(context.Context, Voter) error) error {
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	results := make(chan error, len(voters))
+	for _, voter := range voters {
+		calls.Go(func() {
+			err := do(ctx, voter)
+			for tried := 1; err != nil && tried < tries && Sleep(ctx, majorityBackoff.Delay(tried, 0)); tried++ {
+				err = do(ctx, voter)
+			}
+			results <- err
+		})
+	}
+
+	failure := errors.New("the fleet has no voter")
+	successes := 0
+	for range voters {
+		if err := <-results; err != nil {
+			failure = err
+		} else if successes++; successes > len(voters)/2 {
+			return nil
+		}
+	}
+	return failure
+}
