@@ -25,19 +25,27 @@ const (
 	SurveyTimeout = 2 * time.Minute
 	// signersTimeout is how long one machine may take to accept a list. The root unit has to start first.
 	signersTimeout = 20 * time.Second
-	// signersRetry is the wait before a machine tries a list again. An administrator may have fixed its keys.
+	// signersRetry is the wait before a machine tries a list again.
 	signersRetry = time.Minute
 
 	// maxBehind keeps a survey within one answer.
 	maxBehind = 100
 )
 
-// signerState is this machine's latest try to follow the signer list.
+// signerState is this machine's last finished try to follow the signer list.
 type signerState struct {
 	sync.Mutex
-	tried   string // the latest version at that time
-	problem error
+	tried   string // the list's latest version at that time
+	problem error  // nil if this machine accepted it
 }
+
+// whenToTry says what followSigners does with a version that it has already tried.
+type whenToTry int
+
+const (
+	tryIfNew whenToTry = iota // return the last result, because a try may start the root unit
+	tryAgain                  // try anyway, because an administrator may have fixed this machine's keys
+)
 
 func versionsOf(v *fleet.View) []string {
 	if v == nil {
@@ -79,27 +87,32 @@ func (s *Service) CheckSigner(ctx context.Context, signer string) error {
 			"For the first key, run on each machine: sudo pacectl trust FILE.pub")
 }
 
-// keepSigners follows the signer list until ctx ends.
+// keepSigners follows the signer list until ctx ends. It tries a new version at once, and a failed one again after
+// signersRetry. Changes of the state do not postpone that retry.
 func (s *Service) keepSigners(ctx context.Context) {
-	var retry <-chan time.Time
-	var due time.Time
-	for {
-		again := retry != nil && !time.Now().Before(due)
-		if err := s.followSigners(ctx, s.node.View(), again); err == nil {
+	var retry <-chan time.Time // nil unless a retry is planned
+	when := tryIfNew
+
+	for ctx.Err() == nil {
+		if err := s.followSigners(ctx, s.node.View(), when); err == nil {
 			retry = nil
-		} else if retry == nil || again {
-			due = time.Now().Add(signersRetry)
+		} else if retry == nil {
 			retry = time.After(signersRetry)
 		}
 
-		if !s.wakeSigners.Wait(ctx, retry) {
-			return
+		select {
+		case <-s.wakeSigners:
+			when = tryIfNew
+		case <-retry:
+			retry = nil
+			when = tryAgain
+		case <-ctx.Done():
 		}
 	}
 }
 
-// followSigners returns why this machine lacks v's signer list. Unless again is set, it tries each version only once.
-func (s *Service) followSigners(ctx context.Context, v *fleet.View, again bool) error {
+// followSigners has this machine accept v's signer list. It returns why the machine lacks that list, or nil.
+func (s *Service) followSigners(ctx context.Context, v *fleet.View, when whenToTry) error {
 	latest := latestOf(v)
 	if latest == "" {
 		return nil
@@ -108,7 +121,8 @@ func (s *Service) followSigners(ctx context.Context, v *fleet.View, again bool) 
 	own := &s.signers
 	own.Lock()
 	defer own.Unlock()
-	if latest == own.tried && !again {
+	isNew := latest != own.tried
+	if !isNew && when == tryIfNew {
 		return own.problem
 	}
 
@@ -118,7 +132,7 @@ func (s *Service) followSigners(ctx context.Context, v *fleet.View, again bool) 
 	if ctx.Err() != nil && err != nil { // That is no answer, so the next order must try again.
 		return err
 	}
-	if err != nil && latest != own.tried && !errors.Is(err, bundle.ErrNoKeys) {
+	if err != nil && isNew && !errors.Is(err, bundle.ErrNoKeys) {
 		s.cfg.Logger.Warn("This machine does not follow the fleet's signers: "+err.Error(), "event", "signers-refused")
 	}
 	own.tried = latest
@@ -137,8 +151,8 @@ func (s *Service) awaitSigners(ctx context.Context, versions int) error {
 	if err != nil {
 		return err
 	}
-	_ = s.followSigners(ctx, v, false) // keepSigners tries again.
-	return ctx.Err()                   // An interrupted try is no refusal, so the order must not go on.
+	_ = s.followSigners(ctx, v, tryIfNew) // keepSigners tries again.
+	return ctx.Err()                      // An interrupted try is no refusal, so the order must not go on.
 }
 
 // answerSigners returns why this machine lacks the version of the signer list with this ID.
@@ -147,7 +161,7 @@ func (s *Service) answerSigners(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	return s.followSigners(ctx, v, true)
+	return s.followSigners(ctx, v, tryAgain)
 }
 
 func (s *Service) awaitView(ctx context.Context, hasList func(*fleet.View) bool) (*fleet.View, error) {

@@ -28,8 +28,10 @@ type store struct {
 	downloading chan struct{}   // held during a download
 
 	mu      sync.Mutex
-	latest  string           // digest of the latest transfer that the fleet did not refer to yet
 	indexes map[string]index // of complete files, by digest
+	// expected is the digest of a file that prune spares, although the fleet may not refer to it yet: a push reaches
+	// the voters before it is committed. The next such transfer replaces it, so failed pushes cannot fill the disk.
+	expected string
 }
 
 func newStore(dir string, needed func() []string) *store {
@@ -119,11 +121,11 @@ func (s *store) expect(digest string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !slices.Contains(s.kept(), digest) {
-		s.latest = digest
+		s.expected = digest
 	}
 }
 
-// prune deletes all complete files but the needed ones and the latest transfer.
+// prune deletes all complete files but the needed ones and the expected one.
 // It ignores errors, because the next transfer prunes again.
 func (s *store) prune() {
 	s.mu.Lock()
@@ -132,7 +134,7 @@ func (s *store) prune() {
 	kept := s.kept()
 	entries, _ := os.ReadDir(s.dir)
 	for _, entry := range entries {
-		if name := entry.Name(); isDigest(name) && name != s.latest && !slices.Contains(kept, name) {
+		if name := entry.Name(); isDigest(name) && name != s.expected && !slices.Contains(kept, name) {
 			_ = os.Remove(filepath.Join(s.dir, name))
 			delete(s.indexes, name)
 		}
