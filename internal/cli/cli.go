@@ -46,12 +46,14 @@ type app struct {
 	connections []*local.Connection // to other machines
 	relay       *relay              // to the --via host; nil until the first request
 
-	json       bool
-	via        string   // the host to run on, over ssh
-	remembered bool     // via was not typed, but comes from pacectl use
-	reachedVia string   // on that host: the name that the person typed for it
-	nodeFlags  []string // flags that a suggested command needs to reach the same node
-	script     bool     // called through a flag of pace-node
+	json      bool
+	nodeFlags []string // flags that a suggested command needs to reach the same node
+	script    bool     // called through a flag of pace-node
+
+	// A command over ssh is two processes: pacectl at the desk starts pacectl on the host.
+	via        string // at the desk: the host, from --via or from pacectl use; empty without ssh
+	viaFromUse bool   // at the desk: nobody typed --via, so suggested commands need none
+	reachedVia string // on the host: the desk's typedVia, only for suggested commands
 }
 
 // exitStatus ends a command that has already printed its result.

@@ -165,7 +165,7 @@ func (a *app) hint(advice string) string {
 	}
 
 	words := append([]string{"pacectl"}, a.nodeFlags...)
-	if via := a.typedVia() + a.reachedVia; via != "" {
+	if via := a.typedVia(); via != "" {
 		words = append(words, "--via="+via)
 	} else if os.Getenv("SUDO_USER") != "" && os.Geteuid() == 0 {
 		words = append([]string{"sudo"}, words...)

@@ -82,7 +82,7 @@ func (a *app) tryPacectl(args []string, run func(command string) (status int, er
 	}
 
 	remedy := "Check that pace-node is installed there, and that this works: ssh " + host.ShellQuote(a.via)
-	if a.remembered {
+	if a.viaFromUse {
 		remedy = "If that voter is down, choose another with \"pacectl use HOST\". " + remedy
 	}
 	return &api.Failure{

@@ -84,7 +84,7 @@ func (a *app) rememberHost(name, keyFile string) (err error) {
 	}
 
 	a.via = name
-	a.remembered = true
+	a.viaFromUse = true
 	f, err := a.fleetOnVoter()
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func (a *app) useRememberedHost(cmd *cobra.Command) error {
 		return err
 	}
 	a.via = d.Host
-	a.remembered = true
+	a.viaFromUse = true
 	return nil
 }
 
@@ -153,12 +153,12 @@ func environmentNamesNode() bool {
 	return dir != "" && !errors.Is(err, fs.ErrNotExist)
 }
 
-// typedVia returns the --via that a suggested command needs.
+// typedVia returns the --via that the person typed, or "". It gives the same answer at the desk and on the host.
 func (a *app) typedVia() string {
-	if a.remembered {
+	if a.viaFromUse {
 		return ""
 	}
-	return a.via
+	return cmp.Or(a.via, a.reachedVia)
 }
 
 // fleetOnVoter fetches the fleet, and fails if a learner answers.
