@@ -6,12 +6,10 @@ import (
 	"math"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/rollout/plan"
 )
@@ -25,7 +23,6 @@ func (a *app) machinesCmd() *cobra.Command {
 		Args:       takes(0, math.MaxInt),
 	}
 	explainSelector(cmd)
-	offlineFor := cmd.Flags().String("offline-for", "", "only machines that are offline for `DURATION`, such as 30d")
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		f, err := a.fleet()
@@ -35,11 +32,6 @@ func (a *app) machinesCmd() *cobra.Command {
 		members, err := f.matching(args)
 		if err != nil {
 			return err
-		}
-		if *offlineFor != "" {
-			if members, err = a.offlineFor(members, *offlineFor); err != nil {
-				return err
-			}
 		}
 
 		return a.print(&api.MemberList{View: f.View, Members: members}, func(t *text) {
@@ -52,26 +44,6 @@ func (a *app) machinesCmd() *cobra.Command {
 		})
 	}
 	return cmd
-}
-
-// offlineFor keeps the members that the leader has not seen for the typed duration.
-func (a *app) offlineFor(members []member, typed string) ([]member, error) {
-	absence, err := config.ParseDuration(typed)
-	if err != nil || absence < time.Minute {
-		return nil, usageError("Use a minute or more, such as --offline-for=30d", "invalid duration %q", typed)
-	}
-
-	stale, err := call(a, api.ListStale, api.StaleRequest{ForMS: absence.Milliseconds()})
-	if err != nil {
-		return nil, err
-	}
-	if stale.ListenedMS < stale.ForMS {
-		a.note("the leader started %s and cannot know of longer absences", ago(stale.ListenedMS))
-	}
-
-	return filter(members, func(m member) bool {
-		return slices.ContainsFunc(stale.Members, func(s api.StaleMember) bool { return s.ID == m.ID })
-	}), nil
 }
 
 func (f *fleet) warnIfStale(t *text) {

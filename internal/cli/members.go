@@ -4,11 +4,14 @@ import (
 	"cmp"
 	"math"
 	"net"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/wire"
 )
@@ -202,6 +205,26 @@ func (a *app) removeOffline(f *fleet, offlineFor string, yes bool) error {
 		return a.done(&api.Done{Text: "No learner has been offline for " + offlineFor}, nil)
 	}
 	return a.removeSeveral(f, learners, yes)
+}
+
+// offlineFor keeps the members that the leader has not seen for the typed duration.
+func (a *app) offlineFor(members []member, typed string) ([]member, error) {
+	absence, err := config.ParseDuration(typed)
+	if err != nil || absence < time.Minute {
+		return nil, usageError("Use a minute or more, such as --offline-for=30d", "invalid duration %q", typed)
+	}
+
+	stale, err := call(a, api.ListStale, api.StaleRequest{ForMS: absence.Milliseconds()})
+	if err != nil {
+		return nil, err
+	}
+	if stale.ListenedMS < stale.ForMS {
+		a.note("the leader started %s and cannot know of longer absences", ago(stale.ListenedMS))
+	}
+
+	return filter(members, func(m member) bool {
+		return slices.ContainsFunc(stale.Members, func(s api.StaleMember) bool { return s.ID == m.ID })
+	}), nil
 }
 
 func (a *app) removeSeveral(f *fleet, members []member, yes bool) error {

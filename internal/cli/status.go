@@ -2,23 +2,19 @@ package cli
 
 import (
 	"cmp"
-	"fmt"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	fleetstate "pace-node/internal/fleet"
-	"pace-node/internal/limit"
 	"pace-node/internal/rollout/plan"
 )
 
 const (
-	followInterval = 2 * time.Second
-	smallFleet     = 10 // up to this size, status lists every machine
-	maxFailures    = 5  // status shows this many failed machines and counts the others
+	smallFleet  = 10 // up to this size, status lists every machine
+	maxFailures = 5  // status shows this many failed machines and counts the others
 )
 
 func (a *app) lookCommands() []*cobra.Command {
@@ -29,35 +25,12 @@ func (a *app) lookCommands() []*cobra.Command {
 }
 
 func (a *app) statusCmd() *cobra.Command {
-	cmd := &cobra.Command{
+	return &cobra.Command{
 		Use:        "status",
 		Short:      "Show the fleet's health and what needs attention",
 		SuggestFor: []string{"fleet", "watch", "health"},
 		Args:       takes(0, 0),
-	}
-	follow := cmd.Flags().Bool("follow", false, "refresh every 2 seconds, until Ctrl-C")
-
-	cmd.RunE = func(*cobra.Command, []string) error {
-		if *follow {
-			a.followStatus()
-			return nil
-		}
-		return a.status()
-	}
-	return cmd
-}
-
-// followStatus prints the status again and again, until an interrupt.
-func (a *app) followStatus() {
-	const clearScreen = "\x1b[H\x1b[J"
-	for {
-		if a.Terminal.Colour && !a.json {
-			fmt.Fprint(a.Stdout, clearScreen)
-		}
-		a.finish(a.status()) // Print an error and go on: the node may be restarting.
-		if !limit.Sleep(a.ctx, followInterval) {
-			return
-		}
+		RunE:       func(*cobra.Command, []string) error { return a.status() },
 	}
 }
 

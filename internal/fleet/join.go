@@ -68,7 +68,7 @@ func applyApprove(ch *change, c *Command) *refusal {
 	old := ch.members.get(member.ID)
 	switch {
 	case old == nil && ch.Len() >= MaxMembers:
-		return refuse("Remove machines that are gone. To find them, run: pacectl machines --offline-for=30d",
+		return refuse("Remove machines that are gone. To find them, run: pacectl machines offline",
 			"the fleet has reached its limit of %d machines", MaxMembers)
 	case old == nil: // It is new, and there is room.
 	case old.Key == member.Key: // It is a member already.
