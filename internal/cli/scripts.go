@@ -47,7 +47,7 @@ func Fail(env Env, asJSON bool, err error) int {
 }
 
 func (a *app) runFlag(name, arg string) error {
-	id, key, hasKey := strings.Cut(arg, "@")
+	id, key, _ := strings.Cut(arg, "@")
 	switch name {
 	case "help":
 		return config.Help(a.Stdout)
@@ -73,13 +73,6 @@ func (a *app) runFlag(name, arg string) error {
 		return a.printEnrollList()
 	case "enroll-approve":
 		return a.done(a.decide(api.Approve, id, key))
-	case "enroll-reject":
-		if hasKey {
-			return a.done(a.decide(api.Reject, id, key))
-		}
-		return a.done(call(a, api.Reject, api.JoinRef{ID: id}))
-	case "enroll-clear":
-		return a.done(call(a, api.ClearJoins, api.None{}))
 	case "enroll-auto-approve":
 		return a.done(a.autoApprove(arg))
 
@@ -92,8 +85,6 @@ func (a *app) runFlag(name, arg string) error {
 		return a.done(call(a, api.AdmitLearner, api.LearnerRequest{ID: id, Key: key}))
 	case "cluster-forget":
 		return a.done(call(a, api.Remove, api.MachineRef{ID: id}))
-	case "cluster-set":
-		return a.done(a.set(arg))
 	}
 	return usageError("For usage, run: pace-node --help", "unknown flag --%s", name)
 }

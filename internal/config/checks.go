@@ -137,11 +137,6 @@ func checkVoter(s string) error {
 	return expect(valid, "ID=HOST:PORT[@KEY], as --print-identity prints it")
 }
 
-func checkSetting(s string) error {
-	name, _, found := strings.Cut(s, "=")
-	return expect(found && wire.ValidID(name), "NAME=VALUE")
-}
-
 // checkWindow leaves the upper limit to the leader.
 func checkWindow(s string) error {
 	d, _ := ParseDuration(s)

@@ -81,8 +81,8 @@ func TestUsageErrors(t *testing.T) {
 	for _, args := range []string{
 		"run", "PACE_NAME=a", "--fleet-sed=x", "-x", "--listen", "--listen=:1 --listen=:2", "--scheduler=h",
 		"--print-identity --reset-identity", "--reset-identity=false", "--enroll-approve=" + fleetA,
-		"--enroll-approve=a@" + keyA[1:], "--enroll-reject=a/b", "--enroll-auto-approve=0", "--cluster-admit=x",
-		"--cluster-admit=x=h:0", "--cluster-admit=x=h:1@", "--cluster-forget=", "--cluster-set=x",
+		"--enroll-approve=a@" + keyA[1:], "--enroll-auto-approve=0", "--cluster-admit=x",
+		"--cluster-admit=x=h:0", "--cluster-admit=x=h:1@", "--cluster-forget=", "--cluster-admit-learner=a/b",
 	} {
 		_, _, err := sources{args: strings.Fields(args)}.parse()
 		if usage, ok := errors.AsType[*UsageError](err); !ok || usage.Remedy == "" {

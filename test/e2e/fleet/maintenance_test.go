@@ -28,7 +28,7 @@ func TestRestoreOnANewMachine(t *testing.T) {
 // The next version adds one kind of change. The fleet may use it only when every machine can read it.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	const newChange = "--cluster-set=format.next=true"
+	const newChange = "format.next=true"
 	current, next := lab.Built("pace-node"), lab.Built("pace-node-next")
 	lan := lab.NewLAN(t)
 	voters := lan.ThreeVoters()
@@ -36,14 +36,14 @@ func TestRollingUpgrade(t *testing.T) {
 	learner := lan.Host().Node("dogwood").Join(alder)
 
 	for _, n := range append(voters, learner) {
-		if _, err := alder.Try(newChange); err == nil {
+		if _, err := alder.Try("set", newChange); err == nil {
 			t.Fatalf("the fleet made a change that %s cannot read", n.Name)
 		}
 		n.Stop()
 		n.Binary = next
 		alder.Commit(n.Start())
 	}
-	alder.Retry(newChange)
+	alder.Retry("set", newChange)
 	alder.Commit(cedar, learner)
 
 	// A downgraded voter refuses to start, and keeps its state for the next upgrade.

@@ -33,14 +33,14 @@ func TestRemoteCommandsNeedTheRightKey(t *testing.T) {
 	// The control uses the voter's key from another machine.
 	admin := lan.Host().Node("admin")
 	admin.Dir = alder.Dir
-	for _, change := range []string{
-		"--cluster-set=" + lab.Setting + "=9",
-		"--enroll-approve=" + stranger.Asks(alder),
-		"--cluster-forget=" + learner.Status().ID,
+	for _, change := range [][]string{
+		{"set", lab.Setting + "=9", remote},
+		{"--enroll-approve=" + stranger.Asks(alder), remote},
+		{"--cluster-forget=" + learner.Status().ID, remote},
 	} {
-		stranger.Refuses(remote, change)
-		learner.Refuses(remote, change)
-		admin.Run(remote, change)
+		stranger.Refuses(change...)
+		learner.Refuses(change...)
+		admin.Run(change...)
 	}
 	learner.Refuses(remote, "--cluster-status")
 }

@@ -17,6 +17,6 @@ func TestGroupChangesTheFleetOnAVoterThatDoesNotLead(t *testing.T) {
 
 	voter.Until("su op -c 'pacectl label host3 role=db'")
 	learner.Try("su op -c 'pacectl label host3 role=web'").Fails()
-	learner.Try("su op -c 'pace-node --cluster-set=enrollment.per-source=9'").Fails()
+	learner.Try("su op -c 'pace-node --enroll-auto-approve=1h'").Fails()
 	leader.Run("pacectl machines role=db").Contains("host3")
 }

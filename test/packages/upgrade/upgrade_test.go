@@ -22,7 +22,7 @@ type fleet struct {
 // writer changes a fleet setting in a loop, and logs each success.
 const writer = `while sleep 0.2; do
 	i=$((i % 60 + 1))
-	pace-node --cluster-set=enrollment.per-source=$i >/dev/null 2>&1 && echo $i >>/root/written
+	pacectl set enrollment.per-source=$i >/dev/null 2>&1 && echo $i >>/root/written
 done`
 
 // A bundle installs the next version, one voter at a time, while every voter keeps writing.
@@ -31,7 +31,7 @@ func TestBundleUpgradesThreeVoters(t *testing.T) {
 	hosts := kit.BootVoters(t)
 	f := &fleet{t, hosts, hosts[0]}
 	const (
-		newChange = "pace-node --cluster-set=format.next=true"
+		newChange = "pacectl set format.next=true"
 		mixed     = "pacectl node --json | grep -q mixed-node-versions"
 	)
 	before := map[*kit.Host]kit.Node{}
@@ -51,7 +51,7 @@ func TestBundleUpgradesThreeVoters(t *testing.T) {
 		awaitWrites(others)
 		if upgraded != nil {
 			upgraded.Until(mixed)
-			upgraded.Try(newChange).Fails().Contains("remedy: ")
+			upgraded.Try(newChange + " --json").Fails().Contains(`"remedy"`)
 		}
 		for _, other := range others {
 			other.Run("test ! -e /root/waiting")
