@@ -53,7 +53,7 @@ const (
 type ProvisionConfig struct {
 	Interval      time.Duration
 	Workers       int // at least 1
-	Queue         int // machines
+	Queue         int // 0 = room for a whole fleet; only simulations set it
 	Helper        string
 	HelperTimeout time.Duration
 	Default       string // a helper's answer in JSON, or the path of one; "" = none
@@ -79,7 +79,6 @@ func declare() (*Config, *options) {
 
 		Provision: ProvisionConfig{
 			Interval:      time.Minute,
-			Queue:         50000,
 			HelperTimeout: 10 * time.Second,
 			Component:     "provision_mode_server",
 			Mode:          ProvisionAuto,
@@ -135,7 +134,6 @@ func (o *options) declareProvisioning(p *ProvisionConfig) {
 	o.add("provision-interval=TIME", duration(&p.Interval, time.Minute, 24*time.Hour),
 		"how often the leader looks for work")
 	o.add("provision-workers=N", number(&p.Workers, 1, 1024), "machines at a time (default: the number of cores)")
-	o.add("provision-queue=N", number(&p.Queue, 1, 1_000_000), "maximum queue length")
 	o.add("provision-component=NAME", text(&p.Component, checkComponent),
 		"name in startup events; the leader ignores other names")
 	o.add("provision-pki", boolean(&p.PKI), "pass each machine's certificate request to the helper")

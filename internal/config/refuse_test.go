@@ -44,7 +44,6 @@ func TestValidAndInvalidValues(t *testing.T) {
 		"log-level":                {{"debug", "error"}, {"warning", "Info"}},
 		"provision-interval":       {{"1min", "60s", "24h"}, {"59s", "0", "-1h", "24h1s", "1"}},
 		"provision-workers":        {{"1", "1024"}, {"0", "1025", "two"}},
-		"provision-queue":          {{"1", "1000000"}, {"0", "1000001", "9999999999999999999"}},
 		"provision-helper":         {{`/bin/h "a b" e\"f`}, {`/bin/h "a`, " "}},
 		"provision-helper-timeout": {{"100ms", "10min"}, {"99ms", "10m1s"}},
 		"provision-default":        {{"/d", ` {"a":1,"b":2}`}, {`x"`, `{a:1}`, `{"a":1}{`}},

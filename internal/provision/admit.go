@@ -105,8 +105,7 @@ func (l *leader) refused(id string, verdict queue.Verdict) {
 
 	switch verdict {
 	case queue.Full:
-		l.log.Warn("full", "The provisioning queue is full. Retrying. If this continues, raise --provision-queue",
-			"event", "queue-full", "id", id)
+		l.log.Warn("full", "The provisioning queue is full. Retrying", "event", "queue-full", "id", id)
 	case queue.Stale:
 		if _, member := l.node.View().Member(id); member {
 			l.log.Warn("stale", "A machine waited too long. Retrying. If this continues, raise --provision-workers",

@@ -136,10 +136,3 @@ groups:
           summary: "The queue on {{ $labels.instance }} is falling behind"
           description: "The oldest entry has waited {{ $value | humanizeDuration }}. Entries expire after two intervals."
           remedy: "raise --provision-workers, or speed up the helper"
-      - alert: PaceProvisioningQueueFull
-        expr: increase(pace_provision_refused_total{reason="full"}[10m]) > 0
-        labels: {severity: warning}
-        annotations:
-          summary: "The queue on {{ $labels.instance }} is full"
-          description: "New machines must wait until there is room."
-          remedy: "raise --provision-queue on every voter"

@@ -169,8 +169,6 @@ tests:
     interval: 1m
     input_series:
       - {series: 'pace_provision_oldest_entry_seconds{instance="a"}', values: '0x5 100x60'}
-      - {series: 'pace_provision_refused_total{instance="a",reason="full"}', values: '0x5 4x60'}
-      - {series: 'pace_provision_refused_total{instance="a",reason="duplicate"}', values: '0+9x60'}
     alert_rule_test:
       - {eval_time: 6m, alertname: PaceProvisioningBehind, exp_alerts: []}
       - eval_time: 9m
@@ -181,12 +179,3 @@ tests:
               summary: "The queue on a is falling behind"
               description: "The oldest entry has waited 1m 40s. Entries expire after two intervals."
               remedy: "raise --provision-workers, or speed up the helper"
-      - {eval_time: 5m, alertname: PaceProvisioningQueueFull, exp_alerts: []}
-      - eval_time: 7m
-        alertname: PaceProvisioningQueueFull
-        exp_alerts:
-          - exp_labels: {severity: warning, instance: a, reason: full}
-            exp_annotations:
-              summary: "The queue on a is full"
-              description: "New machines must wait until there is room."
-              remedy: "raise --provision-queue on every voter"
