@@ -33,7 +33,7 @@ func doc[T any](file, title, where string) document {
 	return document{file, title, reflect.TypeFor[T](), where}
 }
 
-// documents lists the published schemas.
+// documents lists what a user's script or helper reads. Messages between nodes have no schema.
 var documents = []document{
 	doc[api.FleetStatus]("cluster-status", "Fleet status",
 		"`pacectl status`, `pacectl push`, `pacectl set`, `pace-node --cluster-status`"),
@@ -66,27 +66,7 @@ var documents = []document{
 	doc[api.Health]("health", "Health", "`/healthz`, `/readyz`"),
 	doc[provision.HelperInput]("helper-input", "Helper's input", "stdin of `--provision-helper`"),
 	doc[helperAnswer]("helper-answer", "Helper's answer", "stdout of `--provision-helper`, or `--provision-default`"),
-	doc[wire.Inventory]("work-inventory", "Inventory", "in the helper's input, as a string; Work `inventory`"),
-	doc[wire.CSRAnswer]("work-csr-answer", "Certificate request", "in the helper's input; Work `csr`"),
-
-	doc[wire.Hello]("wire-hello", "Hello", "verb Hello, both ways"),
-	doc[wire.Announce]("wire-announce", "Announcement", "verb Announce"),
-	doc[wire.Roster]("wire-roster", "Roster", "verb Enroll, in an approval"),
-	doc[wire.RedeemRequest]("wire-redeem-request", "Redeem request", "verb Redeem"),
-	doc[wire.RedeemAnswer]("wire-redeem-answer", "Redeem answer", "verb Redeem"),
-	doc[wire.FollowRequest]("wire-follow-request", "Follow request", "verb Follow"),
-	doc[wire.QueryAnswer]("wire-query-answer", "Query answer", "verb Query"),
-	doc[wire.WorkRequest]("wire-work-request", "Work request", "verb Work"),
-	doc[wire.WorkAnswer]("wire-work-answer", "Work answer", "verb Work"),
-	doc[wire.ConfigureBody]("work-configure-body", "Configure request", "verb Work `configure`"),
-	doc[wire.ConfigureAnswer]("work-configure-answer", "Configure answer", "verb Work `configure`"),
-	doc[wire.ShutdownBody]("work-shutdown-body", "Shutdown request", "verb Work `shutdown`"),
-	doc[api.ConditionList]("condition-list", "Health checks", "operation `conditions`"),
-	doc[api.BackupPart]("backup-part", "Part of a backup", "operation `backup`"),
-	doc[api.StaleList]("stale-list", "Offline machines", "operation `stale`"),
-	doc[api.RecoverPreview]("recover-preview", "Recovery preview", "operation `preview-recovery`"),
-	doc[api.NodeFacts]("node-facts", "Network facts", "operation `facts`"),
-	doc[api.QueueShow]("queue-show", "Provisioning history", "operation `queue-entry`"),
+	doc[wire.Inventory]("helper-inventory", "Inventory", "in the helper's input, as a string"),
 }
 
 // A helper prints one JSON object. It needs defer, shutdown or a configuration. Unknown keys are ignored.
@@ -204,7 +184,7 @@ func generate(t *testing.T) map[string]string {
 func index() string {
 	var b strings.Builder
 	b.WriteString("# JSON schemas\n\n" +
-		"These describe the output of `--json`, a helper's JSON, and the [protocol's](../protocol.md) JSON.\n" +
+		"These describe the output of `--json` and of the health checks, and a helper's JSON.\n" +
 		"Durations are milliseconds (`…_ms`), and dates are Unix seconds. Ignore fields that you don't know.\n\n" +
 		"`make docs` writes this folder from the Go types, as JSON Schema draft 2020-12.\n\n" +
 		"| Schema | Document | Where |\n|---|---|---|\n")
