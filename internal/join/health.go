@@ -199,6 +199,9 @@ func describeForeign(warning formation.Action, place *membership.Place) foreignF
 		detail += " (seen at " + api.Word(warning.Fleet.SpeakerEndpoint) + ")"
 	}
 
+	if warning.Why == formation.WhySplitYields || warning.Why == formation.WhySplitStays {
+		detail += ". " + membership.AfterMerge
+	}
 	if warning.Why.Split() {
 		return foreignFleet{condition: conditions.FleetSplitHealing, detail: detail}
 	}

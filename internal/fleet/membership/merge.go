@@ -18,6 +18,10 @@ import (
 // mergeDelay keeps a voter in the old fleet until the order has reached the members that are online.
 const mergeDelay = 3 * time.Second
 
+// AfterMerge tells the operator what a merge leaves to do. Root's record of the fleet does not follow the service.
+const AfterMerge = "Under systemd, each machine that moves in a merge is blocked until you run there: " +
+	"sudo rm /var/lib/pace-node-bundle/identity.json"
+
 // SplitEvidence returns what it means that a machine speaks for another fleet. If it is a member, the fleet is split.
 func (p *Place) SplitEvidence(id string, key identity.PublicKey) formation.Evidence {
 	member, ok := p.Fleet.Member(id)

@@ -221,7 +221,7 @@ func (m *Manager) logMove(move Move, from *Place) {
 	switch {
 	case reason == formation.MergedInto:
 		level = slog.LevelWarn
-		msg = "The fleet has merged into " + api.ShortID(place.Target.FleetID) + ". Asking to join it"
+		msg = "The fleet has merged into " + api.ShortID(place.Target.FleetID) + ". Asking to join it. " + AfterMerge
 	case place.Mode == formation.Pending:
 		msg = fmt.Sprintf("Found the fleet %s at %s and asked to join",
 			api.ShortID(place.Target.FleetID), api.Word(hostOf(place.Target.Endpoint)))

@@ -99,7 +99,8 @@ func (a *applier) checkIdentity(claimed Identity) error {
 	otherFleet := recorded.Fleet != "" && recorded.Fleet != claimed.Fleet
 	otherMachine := recorded.Machine != "" && recorded.Machine != claimed.Machine
 	if otherFleet || otherMachine {
-		return fmt.Errorf("%w; if you expect that, run on it: sudo rm %s", ErrIdentity, a.home.identityPath())
+		return fmt.Errorf("%w; if you expect that, as after a merge, run on it: sudo rm %s",
+			ErrIdentity, a.home.identityPath())
 	}
 	return a.home.writeIdentity(claimed)
 }
