@@ -46,7 +46,7 @@ func readJournal(dir string) (journal, error) {
 	}
 
 	var j journal
-	if err := json.Unmarshal(data, &j); err != nil {
+	if err := DecodeJSON(data, &j); err != nil {
 		return journal{}, err
 	}
 	if !plainName(j.Folder) || !all(j.Archive, plainName) || !all(j.Install, plainName) {

@@ -2,9 +2,12 @@ package statedir
 
 import (
 	"bytes"
+	"io"
 	"io/fs"
 	"strings"
 	"testing"
+
+	"filippo.io/age"
 
 	"pace-node/internal/identity"
 )
@@ -47,6 +50,20 @@ func TestBackupEncryption(t *testing.T) {
 		_, err = exampleBackup().Seal([]byte(bad))
 		wantErr(t, err, ErrPassphrase)
 	}
+}
+
+func TestBackupOfALaterVersion(t *testing.T) {
+	const passphrase = "five words are a passphrase"
+	recipient, err := age.NewScryptRecipient(passphrase)
+	must(t, err)
+	recipient.SetWorkFactor(1)
+	encrypted, err := age.EncryptReader(bytes.NewReader(Seal(backupMagic, backupFormat+1, nil)), recipient)
+	must(t, err)
+	sealed, err := io.ReadAll(encrypted)
+	must(t, err)
+
+	_, err = OpenBackup(sealed, []byte(passphrase))
+	wantErr(t, err, ErrNewerFormat)
 }
 
 func TestBackupNeverReplacesAFile(t *testing.T) {

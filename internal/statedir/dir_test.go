@@ -181,6 +181,9 @@ func TestNewerRecordIsRefused(t *testing.T) {
 	d := stopped(t)
 	must(t, write(d.file(RecordFile), "pace-node-record 2 another layout"))
 	wantRefusal(t, d.path, RecordFile, ErrNewerFormat)
+
+	must(t, write(d.file(KeyFile), "a later kind of key"))
+	wantRefusal(t, d.path, RecordFile, ErrNewerFormat)
 }
 
 func TestLock(t *testing.T) {

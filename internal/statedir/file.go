@@ -147,6 +147,25 @@ func unsealJSON(magic string, known uint64, data []byte, v any) error {
 	return decoder.Decode(v)
 }
 
+// jsonFormat is the newest format of plain JSON documents that this version reads.
+const jsonFormat = 1
+
+// DecodeJSON decodes a stored or signed JSON object. Its field "format" is 1 if it is absent. A later version raises
+// it for a change that this one must not ignore, and the error is then ErrNewerFormat.
+func DecodeJSON(data []byte, v any) error {
+	var document struct {
+		Format uint64 `json:"format"`
+	}
+	if err := json.Unmarshal(data, &document); err != nil {
+		return err
+	}
+	if document.Format > jsonFormat {
+		return fmt.Errorf("%w: it has format %d, and this version reads up to %d, so upgrade pace-node",
+			ErrNewerFormat, document.Format, jsonFormat)
+	}
+	return json.Unmarshal(data, v)
+}
+
 func header(magic string, format uint64, body []byte) string {
 	return fmt.Sprintf("%s %d %x", magic, format, sha256.Sum256(body))
 }

@@ -58,10 +58,10 @@ func readIdentity(dir string) (Record, identity.PrivateKey, error) {
 	record, recordErr := readRecord(dir)
 	key, keyErr := readKey(dir)
 
-	// If both files have a problem, report the key's.
+	// If both files have a problem, report the key's. But a later version's record explains any key.
 	name := KeyFile
 	err := keyErr
-	if keyErr == nil {
+	if keyErr == nil || errors.Is(recordErr, ErrNewerFormat) {
 		name = RecordFile
 		err = recordErr
 	}

@@ -65,7 +65,7 @@ func (d *Desk) read(path string) error {
 	if err != nil {
 		return err
 	}
-	return json.Unmarshal(data, d)
+	return statedir.DecodeJSON(data, d)
 }
 
 // Update loads the desk, lets edit change it, and saves it. If edit fails, nothing is saved.

@@ -43,6 +43,11 @@ const (
 // ErrInvalid is returned for text that is not a complete invite.
 var ErrInvalid = errors.New("the invite is incomplete or mistyped; copy all of it, starting with " + prefix)
 
+// ErrNewer is returned for an invite that starts with a higher number, such as "pace2-".
+var ErrNewer = errors.New("the invite is from a later version; upgrade pace-node on this machine")
+
+var newerPrefix = regexp.MustCompile(`^pace([2-9]|[1-9]\d+)-`)
+
 // Voter is a machine that may receive the secret.
 type Voter struct {
 	Key      identity.PublicKey
@@ -88,10 +93,14 @@ func checksum(body []byte) []byte {
 	return sum[:checksumSize]
 }
 
-// Parse decodes an invite or returns ErrInvalid. It ignores white space, a byte order mark and a leading "PACE_JOIN=".
+// Parse decodes an invite, or returns ErrInvalid or ErrNewer.
+// It ignores white space, a byte order mark and a leading "PACE_JOIN=".
 func Parse(text string) (*Invite, error) {
 	text = strings.TrimPrefix(text, "\ufeff")
 	text = strings.TrimPrefix(strings.Join(strings.Fields(text), ""), "PACE_JOIN=")
+	if newerPrefix.MatchString(text) {
+		return nil, ErrNewer
+	}
 	text, ok := strings.CutPrefix(text, prefix)
 
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(text)
@@ -134,7 +143,7 @@ func decode(body cryptobyte.String) (*Invite, error) {
 }
 
 // pattern matches from the length at which the secret begins, so that a host name such as pace1-web stays readable.
-var pattern = regexp.MustCompile(prefix + `[\w-]{22,}`)
+var pattern = regexp.MustCompile(`pace\d+-[\w-]{22,}`)
 
 // Redact replaces every invite in text with the word INVITE.
 func Redact(text string) string { return pattern.ReplaceAllString(text, "INVITE") }
@@ -190,6 +199,9 @@ func Load(stateDir string) (*Invite, error) {
 	}
 
 	i, err := Parse(string(text))
+	if errors.Is(err, ErrNewer) {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%s is damaged; delete it, then run pacectl join again", path)
 	}

@@ -141,7 +141,7 @@ func (a *applier) load() (state, error) {
 	path := filepath.Join(a.home.Dir, stateFile)
 	data, err := os.ReadFile(path)
 	if err == nil {
-		err = json.Unmarshal(data, &s)
+		err = statedir.DecodeJSON(data, &s)
 	}
 	if err == nil && s.Status.Phase.Running() && s.Trying == nil {
 		err = errors.New("the running bundle is missing")

@@ -34,7 +34,7 @@ func (h Home) startOver() string { return "to start over, delete " + h.following
 func (h Home) Following() (following Following, err error) {
 	data, err := os.ReadFile(h.followingFile())
 	if err == nil {
-		err = json.Unmarshal(data, &following)
+		err = statedir.DecodeJSON(data, &following)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return Following{}, fmt.Errorf("cannot read which signer list this machine follows: %w; %s", err, h.startOver())

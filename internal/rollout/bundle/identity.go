@@ -34,7 +34,7 @@ func (h Home) identityPath() string { return filepath.Join(h.Dir, identityFile) 
 func (h Home) readIdentity() (recorded Identity, err error) {
 	data, err := os.ReadFile(h.identityPath())
 	if err == nil {
-		err = json.Unmarshal(data, &recorded)
+		err = statedir.DecodeJSON(data, &recorded)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return Identity{}, fmt.Errorf("cannot read %s: %w; to record it again, delete it", h.identityPath(), err)

@@ -63,7 +63,7 @@ func (a *applier) readLedger() (l ledger, err error) {
 	path := filepath.Join(a.home.Dir, ledgerFile)
 	data, err := os.ReadFile(path)
 	if err == nil {
-		err = json.Unmarshal(data, &l)
+		err = statedir.DecodeJSON(data, &l)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return ledger{}, fmt.Errorf("cannot read %s: %w; to forget earlier runs, delete it", path, err)

@@ -10,6 +10,8 @@ import (
 	"fmt"
 
 	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/statedir"
 )
 
 // Namespace says what a signature is for. It keeps the signature of a git commit, or of another kind of document,
@@ -56,8 +58,8 @@ func VerifyDocument(namespace Namespace, signed []byte, document any) (signer st
 	if err != nil {
 		return "", err
 	}
-	if err := json.Unmarshal(line, document); err != nil {
-		return "", fmt.Errorf("the signed text is invalid: %w", err)
+	if err := statedir.DecodeJSON(line, document); err != nil {
+		return "", fmt.Errorf("cannot read the signed text: %w", err)
 	}
 	return ssh.FingerprintSHA256(key), nil
 }
