@@ -16,7 +16,7 @@ PLATFORMS    := linux-amd64 linux-arm64 linux-arm windows-amd64 windows-arm64 da
 SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|archtest|local|statedir|pack|plan
 LINT         := $(CURDIR)/build/tools/golangci-lint
 
-.PHONY: help build $(PLATFORMS) test race cover lint vet e2e page bench-page screenshots demo demo-check bench sim fuzz figures docs clean vuln packages deb rpm msi pkg acceptance lint-packages test-packages
+.PHONY: help build $(PLATFORMS) test race cover lint vet e2e page bench-page screenshots demo demo-check bench sim fuzz figures freeze docs clean vuln packages deb rpm msi pkg acceptance lint-packages test-packages
 
 help: ## list the targets
 	@grep -hE '^[a-z][a-z0-9-]*:.*## ' $(MAKEFILE_LIST) | sort | awk 'BEGIN {FS = ":.*## "}; {printf "  make %-15s %s\n", $$1, $$2}'
@@ -130,6 +130,9 @@ fuzz: ## run each fuzz target for FUZZTIME
 
 figures: build/pace-node ## measure speed and size; BEFORE=DIR compares with a checkout, ONLY=REGEXP selects rows (needs root)
 	@go run ./test/figures -before '$(BEFORE)' -only '$(value ONLY)' -rounds $(or $(ROUNDS),0) | tee build/figures.md
+
+freeze: ## write test data that all later versions must read; set VERSION=1.2.3
+	go test -count=1 -vet=off -run '^TestThisVersion$$' ./test/compat -freeze='$(VERSION)'
 
 DOCS := ./internal/cli ./internal/api/metrics ./docs/schema ./packaging/monitoring
 docs: ## regenerate the list of metrics, the completions and the schemas

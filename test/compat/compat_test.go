@@ -1,0 +1,178 @@
+package compat
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/desk"
+	"pace-node/internal/join/invite"
+	"pace-node/internal/rollout/bundle"
+	"pace-node/test/sim"
+)
+
+func TestEarlierVersions(t *testing.T) {
+	folders, _ := filepath.Glob(filepath.Join("testdata", "[0-9]*"))
+	if len(folders) == 0 {
+		t.Fatal("testdata has no version; run: make freeze VERSION=1.2.3")
+	}
+	for _, folder := range folders {
+		t.Run(filepath.Base(folder), func(t *testing.T) { checkFolder(t, folder) })
+	}
+}
+
+// thawed is a site with copies of a version's state directories. No machine runs yet.
+type thawed struct {
+	*site
+	shown
+}
+
+func checkFolder(t *testing.T, folder string) {
+	check := func(name string, f func(thawed)) {
+		sim.Sub(t, name, func(base *sim.Sim) { f(thaw(base, folder)) })
+	}
+	check("state", thawed.checkState)
+	check("applied bundles", thawed.checkAppliedBundles)
+	check("backup", thawed.checkBackup)
+	check("bundle", thawed.checkBundle)
+	check("invite", thawed.checkInvite)
+	check("desk", thawed.checkDesk)
+}
+
+func thaw(base *sim.Sim, folder string) thawed {
+	s := thawed{site: newSite(base, folder)}
+	s.Must(json.Unmarshal(s.read(shownFile), &s.shown))
+	for i, name := range machineFiles {
+		s.Machines[i].SetDisk(s.readDisk(name))
+	}
+	time.Sleep(time.Until(s.At.Add(24 * time.Hour)))
+	return s
+}
+
+func (s thawed) startFleet() {
+	s.Helper()
+	s.voter.Start()
+	s.secondVoter.Start()
+	s.lead()
+	if !s.learner.Running() {
+		s.learner.Start()
+	}
+	s.Within(patience, s.secondVoter.VotesWith(s.voter), s.learner.Follows(s.voter))
+}
+
+func (s thawed) stillShows(today, old any) {
+	s.Helper()
+	if part := lacks(today, old); part != "" {
+		s.Errorf("this version does not show %s", part)
+	}
+}
+
+// checkState shows that an upgrade changes nothing, and that the fleet goes on.
+func (s thawed) checkState() {
+	s.learner.Start()
+	s.stillShows(s.learnersOwn(), s.Documents["learner"])
+
+	s.startFleet()
+	time.Sleep(5 * time.Minute)
+	s.stillShows(s.documents(), s.Documents)
+	for _, m := range s.Machines {
+		s.Equal(s.applied(m), []string{})
+	}
+
+	// The voter still has the file of each push.
+	for _, pushed := range s.voter.Fleet().Rollout.History {
+		sim.Ask(s.voter, api.GetSignature, api.PushRef{Number: pushed.Number})
+	}
+	s.Must(s.voter.Write(11))
+	s.Within(patience, s.secondVoter.VotesWith(s.voter), s.learner.Follows(s.voter))
+	s.Equal(s.learner.Written(), 11)
+}
+
+// checkAppliedBundles shows that a machine remembers what it has run. Root's unit keeps that in the same files.
+func (s thawed) checkAppliedBundles() {
+	s.learner.Start().Stop()
+	fleetID := s.learner.FleetID()
+
+	runner := bundle.NewRunner(bundle.Locate(s.learner.Dir), bundle.Options{})
+	older := s.key.Bundle(s.T, fleetID, 1, bundleFiles("older"))
+	refusal := runner.Start(s.Context(), bundle.Request{Fleet: fleetID}, bytes.NewReader(older))
+	result, err := runner.Command(s.Context(), bundle.CommandOrder{ID: commandID}, bundle.Identity{})
+	runner.Close()
+	s.Must(err)
+	s.Equal(result.State, bundle.CommandSucceeded)
+	s.Equal(errors.Is(refusal, bundle.ErrOlder), true)
+
+	// After a failure, it goes back to the bundle that the earlier version unpacked.
+	s.startFleet()
+	s.push(s.sign(brokenBundle))
+	s.Within(patience, s.lastApplied(s.learner, withSecret(appliedBundle)))
+	s.Equal(s.applied(s.learner), []string{withSecret(brokenBundle), withSecret(appliedBundle)})
+}
+
+// checkBackup loses both voters, and restores one on an empty disk.
+func (s thawed) checkBackup() {
+	s.Must(os.RemoveAll(s.voter.Dir))
+	confirm := func(api.RestorePreview) error { return nil }
+	_, err := pacectl(s.voter).Restore(s.Context(), s.path(backupFile), []byte(passphrase), confirm)
+	s.Must(err)
+	s.trust(s.voter).Start()
+	s.learner.Start()
+	s.followRecovery()
+
+	today := s.documents()
+	for _, name := range []string{"log", "secrets", "signers"} {
+		s.stillShows(today[name], s.Documents[name])
+	}
+	s.Equal(s.voter.Written(), 9)
+
+	// A new machine gets the bundle and the secret, which only the backup can have brought.
+	newcomer := s.voter.Enroll(s.trust(s.add().Start()))
+	s.label(newcomer, "role", "db")
+	s.Within(patience, s.lastApplied(newcomer, withSecret(appliedBundle)))
+}
+
+func (s thawed) checkBundle() {
+	file := s.read(bundleFile)
+	header, err := bundle.ReadHeader(bytes.NewReader(file))
+	s.Must(err)
+	s.Equal(header.Limits, bundle.Limits{Timeout: time.Hour, CheckTimeout: time.Minute})
+	s.Equal(header.Origin, origin(nextBundle))
+
+	s.startFleet()
+	s.push(file)
+	s.Within(patience, s.lastApplied(s.learner, withSecret(nextBundle)),
+		s.lastApplied(s.voter, nextBundle), s.lastApplied(s.secondVoter, nextBundle), s.upToDate(s.Machines...))
+}
+
+// checkInvite shows that the invite still admits a machine, labels it, and says whom it trusts.
+func (s thawed) checkInvite() {
+	s.startFleet()
+	invited, err := invite.Parse(string(s.read(inviteFile)))
+	s.Must(err)
+	newcomer := s.add()
+	_, err = pacectl(newcomer).AcceptInvite(s.Context(), invited)
+	s.Must(err)
+
+	newcomer.Start()
+	s.Within(patience, newcomer.Follows(s.voter), s.lastApplied(newcomer, withSecret(appliedBundle)))
+	s.Equal(invited.Signers, s.learnersOwn()["signer_list"])
+}
+
+func (s thawed) checkDesk() {
+	s.WriteFile(s.emptyDesk(), string(s.read(deskFile)))
+	d, err := desk.Load()
+	s.Must(err)
+
+	s.startFleet()
+	known := d.Fleets[s.voter.FleetID()]
+	s.Equal(d.Host, deskHost)
+	s.Equal(d.Hosts[desk.Machine(deskHost)], s.voter.FleetID())
+	s.Equal(known.Key, deskKey)
+	s.Equal(known.Serial, s.At.Unix())
+	s.Equal(known.Signers, sim.Ask(s.voter, api.GetSigners, api.None{}).Versions)
+}

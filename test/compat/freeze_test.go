@@ -1,0 +1,200 @@
+package compat
+
+import (
+	"context"
+	"encoding/json"
+	"flag"
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/desk"
+	"pace-node/internal/fleet"
+	"pace-node/internal/host/process"
+	"pace-node/internal/join/invite"
+	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/rollout/pack"
+	"pace-node/internal/rollout/plan"
+	"pace-node/internal/version"
+	"pace-node/test/bundletest"
+	"pace-node/test/sim"
+)
+
+var freezeAs = flag.String("freeze", "", "keep this version's data in testdata/`VERSION`")
+
+// TestThisVersion writes a version's folder and reads it again. With -freeze, it keeps the folder if that worked.
+func TestThisVersion(t *testing.T) {
+	kept := filepath.Join("testdata", *freezeAs)
+	if *freezeAs != "" {
+		if !regexp.MustCompile(`^\d+\.\d+\.\d+$`).MatchString(*freezeAs) {
+			t.Fatalf("%q is not a release's version; run: make freeze VERSION=1.2.3", *freezeAs)
+		}
+		if _, err := os.Lstat(kept); err == nil {
+			t.Fatalf("test/compat/%s exists, and a release's data must never change; use a new version", kept)
+		}
+		version.Version = *freezeAs
+	}
+
+	folder := t.TempDir()
+	sim.Run(t, func(base *sim.Sim) { newSite(base, folder).freeze() })
+	checkFolder(t, folder)
+
+	if *freezeAs != "" && !t.Failed() {
+		if err := os.CopyFS(kept, os.DirFS(folder)); err != nil {
+			t.Fatal(err, os.RemoveAll(kept))
+		}
+	}
+}
+
+// freeze gives a fleet a past, and writes all files of the folder.
+func (s *site) freeze() {
+	s.Seed = 1 // The checks use 0, so their new machines get other keys.
+	s.buildSnapshot()
+	chain := s.buildLog()
+	s.writeInvite(chain)
+	s.writeBackup()
+
+	time.Sleep(5 * time.Minute) // The learner saves its copy, and the leader its results.
+	s.Now(s.upToDate(s.voter, s.secondVoter, s.learner))
+	documents := s.documents()
+	dropPassing(documents)
+	encoded, err := json.MarshalIndent(shown{At: time.Now().UTC(), Documents: documents}, "", " ")
+	s.Must(err)
+	s.write(shownFile, append(encoded, '\n'))
+
+	s.write(bundleFile, s.sign(nextBundle))
+	s.writeDesk(chain)
+
+	s.learner.Stop()
+	s.secondVoter.Stop()
+	s.voter.Stop()
+	s.runCommand()
+	for i, name := range machineFiles {
+		s.writeDisk(name, s.Machines[i].Disk())
+	}
+}
+
+// buildSnapshot ends with a recovery, which is the quickest way to make raft store a snapshot.
+func (s *site) buildSnapshot() {
+	s.trust(s.voter.Start())
+	time.Sleep(2 * time.Second) // The older fleet wins.
+	s.voter.Enroll(s.trust(s.learner.Start()))
+	s.label(s.learner, "role", "db")
+	s.Must(s.voter.Write(7))
+	s.rollOut("first")
+
+	serial := time.Now().Unix()
+	signed, err := bundle.SignSecret(s.voter.FleetID(), secretName, serial, []byte(secretValue), s.key.Signer)
+	s.Must(err)
+	sim.Ask(s.voter, api.SetSecret, api.SecretRequest{Signed: signed, To: []string{"role=db"}})
+	s.Within(patience, s.lastApplied(s.learner, withSecret("first")), s.upToDate(s.learner))
+
+	lost := s.voter.AddVoter()
+	lost.Crash()
+	time.Sleep(time.Minute) // Until then, the lost voter counts as online.
+	s.Must(s.voter.Recover())
+	s.followRecovery()
+	s.Must(s.voter.Remove(lost))
+}
+
+// buildLog makes the changes that are only in raft's log, and returns the signer list.
+func (s *site) buildLog() (chain bundle.Chain) {
+	s.voter.MakeVoter(s.voter.Enroll(s.trust(s.secondVoter.Start())))
+	s.label(s.secondVoter, "role", "web")
+	s.Must(s.voter.Write(9))
+	s.Must(s.voter.PreApprove(sim.ID(1), sim.Key(1).Public()))
+
+	publish := func(add []bundle.Key, remove map[string]int64) {
+		var err error
+		chain, err = chain.Sign(s.voter.FleetID(), add, remove, s.key.Signer)
+		s.Must(err)
+		sim.Ask(s.voter, api.AddSigners, api.SignersRequest{Signed: chain.Latest().Signed})
+	}
+	former := s.testKey("former").Public
+	publish([]bundle.Key{s.key.Public, s.testKey("colleague").Public, former}, nil)
+	publish(nil, map[string]int64{former.Fingerprint(): time.Now().Unix()})
+
+	s.rollOut(appliedBundle)
+	return chain
+}
+
+func (s *site) sign(name string) []byte {
+	packed, err := pack.Folder(bundletest.Folder(s.T, bundleFiles(name)))
+	s.Must(err)
+	header := bundle.Header{
+		Fleet:  s.voter.FleetID(),
+		Serial: time.Now().Unix(),
+		Limits: bundle.Limits{Timeout: time.Hour, CheckTimeout: time.Minute},
+		Origin: origin(name),
+	}
+	file, err := bundle.Sign(packed.Archive, header, s.key.Signer)
+	s.Must(err)
+	return file
+}
+
+func origin(name string) fleet.Origin {
+	return fleet.Origin{Author: "ops", Commit: "0123456789abcdef0123456789abcdef01234567", Message: "Push " + name}
+}
+
+func (s *site) rollOut(name string) {
+	s.Helper()
+	s.push(s.sign(name))
+	s.Within(patience, func() bool { return s.voter.Fleet().Rollout.Stage == plan.Done }, s.upToDate(s.Running()...))
+}
+
+func (s *site) writeInvite(chain bundle.Chain) {
+	const year = 365 * 24 * 60 * 60
+	request := api.InviteRequest{Seconds: year, Uses: 3, Labels: map[string]string{"role": "db"}}
+	created, err := invite.Parse(sim.Ask(s.voter, api.CreateInvite, request).Invite)
+	s.Must(err)
+
+	created.Trust = s.key.Public.Marshal()
+	created.Signers = chain.Latest().ID
+	s.write(inviteFile, []byte("PACE_JOIN="+created.Encode()+"\n"))
+}
+
+func (s *site) writeBackup() {
+	part := sim.Ask(s.voter, api.GetBackupPart, api.BackupRequest{})
+	state := api.BackupState{Revision: part.Revision, State: part.Bytes}
+	_, err := pacectl(s.voter).Backup(s.Context(), s.path(backupFile), []byte(passphrase), state)
+	s.Must(err)
+}
+
+func (s *site) writeDesk(chain bundle.Chain) {
+	path := s.emptyDesk()
+	s.Must(desk.Update(func(d *desk.Desk) error {
+		d.Host = deskHost
+		d.Hosts[desk.Machine(deskHost)] = s.voter.FleetID()
+		d.Fleets[s.voter.FleetID()] = desk.Fleet{Serial: time.Now().Unix(), Key: deskKey, Signers: chain.Signed()}
+		return nil
+	}))
+
+	data, err := os.ReadFile(path)
+	s.Must(err)
+	s.write(deskFile, data)
+}
+
+// runCommand leaves a signed command in the stopped learner's record of runs.
+func (s *site) runCommand() {
+	now := time.Now().Unix()
+	self := bundle.Identity{Fleet: s.learner.FleetID(), Machine: s.learner.ID()}
+	command := bundle.Command{
+		ID: commandID, Fleet: self.Fleet, Machines: []string{self.Machine},
+		Argv: []string{"true"}, Timeout: time.Minute, Began: now, Signed: now,
+	}
+	signed, err := bundle.SignDocument(bundle.CommandNamespace, command, s.key.Signer)
+	s.Must(err)
+
+	succeed := func(context.Context, process.Command) (process.Result, error) {
+		return process.Result{End: process.Exited}, nil
+	}
+	runner := bundle.NewRunner(bundle.Locate(s.learner.Dir), bundle.Options{RunProcess: succeed})
+	defer runner.Close()
+	order := bundle.CommandOrder{ID: commandID, Signed: string(signed), Wait: time.Second}
+	result, err := runner.Command(s.Context(), order, self)
+	s.Must(err)
+	s.Equal(result.State, bundle.CommandSucceeded)
+}

@@ -1,0 +1,286 @@
+// Package compat checks that this version reads what earlier versions wrote. See docs/compatibility.md.
+//
+// The nodes run in the simulator, so their addresses, names and dates are the same in every year and on every machine.
+package compat
+
+import (
+	"archive/zip"
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/local"
+	"pace-node/internal/config"
+	"pace-node/internal/fleet"
+	"pace-node/internal/host"
+	"pace-node/internal/node"
+	"pace-node/internal/rollout"
+	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/rollout/plan"
+	"pace-node/test/bundletest"
+	"pace-node/test/sim"
+)
+
+func TestMain(m *testing.M) { sim.Main(m) }
+
+// The files in a version's folder, besides machineFiles.
+const (
+	backupFile = "backup"
+	bundleFile = "bundle"
+	inviteFile = "invite"
+	deskFile   = "desk.json"
+	shownFile  = "shown.json"
+)
+
+// machineFiles are the state directories of the simulation's first machines.
+var machineFiles = []string{"voter-1.zip", "voter-2.zip", "learner.zip"}
+
+// The frozen data holds these values, so they can never change.
+const (
+	passphrase  = "a public test passphrase"
+	secretName  = "password"
+	secretValue = "a-public-test-secret"
+	commandID   = "FROZENCOMMANDFROZENCOMMAND"
+	deskHost    = "root@m00"
+	deskKey     = "/home/ops/.ssh/ops"
+
+	appliedBundle = "applied" // all machines have it
+	nextBundle    = "next"    // is in bundleFile
+)
+
+// brokenBundle names a bundle whose apply fails.
+const brokenBundle = "broken"
+
+// patience is virtual time.
+const patience = 10 * time.Minute
+
+// site is a simulation whose machines record the bundles that they apply.
+type site struct {
+	*sim.Sim
+	voter, secondVoter, learner *sim.Machine
+
+	folder string // of one version
+	key    bundletest.Key
+
+	mu      sync.Mutex
+	applies map[string][]string // by machine name; see applied
+}
+
+// newSite adds the fleet's machines without starting them.
+func newSite(base *sim.Sim, folder string) *site {
+	s := &site{Sim: base, folder: folder, applies: map[string][]string{}}
+	s.key = s.testKey("ops")
+	s.voter = s.add()
+	s.secondVoter = s.add()
+	s.learner = s.add()
+	return s
+}
+
+// testKey returns a signing key that anybody can derive from its name.
+func (s *site) testKey(name string) bundletest.Key {
+	seed := sha256.Sum256([]byte("public test key of " + name))
+	signer, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(seed[:]))
+	s.Must(err)
+	return bundletest.Key{Signer: signer, Public: bundle.Key{PublicKey: signer.PublicKey(), Comment: name}}
+}
+
+func (s *site) add() *sim.Machine {
+	return s.New(sim.Provisioner, func(c *node.Config) {
+		name := c.Settings.Name
+		c.Settings.Labels = map[string]string{"rack": "rack-of-" + name}
+		c.Bundles.Exec = func(_ context.Context, script string, env []string, _ io.Writer) error {
+			return s.apply(name, script, env)
+		}
+	})
+}
+
+// apply stands in for a bundle's script. It reads a file of the bundle, and the secret.
+func (s *site) apply(machine, script string, env []string) error {
+	name, err := os.ReadFile(filepath.Join(filepath.Dir(script), "files", "name"))
+	if err != nil {
+		return err
+	}
+
+	seen := string(name)
+	for _, variable := range env {
+		if folder, ok := strings.CutPrefix(variable, "PACE_PROVISIONED="); ok {
+			if value, err := os.ReadFile(filepath.Join(folder, "secrets", secretName)); err == nil {
+				seen += "+" + string(value)
+			}
+		}
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.applies[machine] = append(s.applies[machine], seen)
+	if string(name) == brokenBundle {
+		return errors.New("it is broken")
+	}
+	return nil
+}
+
+// applied returns the name of each bundle that m has run, as withSecret returns it if m had the secret.
+func (s *site) applied(m *sim.Machine) []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.applies[m.Name])
+}
+
+func withSecret(bundleName string) string { return bundleName + "+" + secretValue }
+
+// lastApplied checks the last entry of applied.
+func (s *site) lastApplied(m *sim.Machine, want string) sim.Check {
+	return func() bool {
+		applied := s.applied(m)
+		return len(applied) > 0 && applied[len(applied)-1] == want
+	}
+}
+
+// upToDate checks that the first voter shows the machines as up to date.
+func (s *site) upToDate(machines ...*sim.Machine) sim.Check {
+	return func() bool {
+		return !slices.ContainsFunc(machines, func(m *sim.Machine) bool {
+			return s.voter.StatusOf(m).Configuration != plan.UpToDate
+		})
+	}
+}
+
+func bundleFiles(name string) map[string]string {
+	return map[string]string{"apply": "#!/bin/sh\n", "apply.ps1": "exit 0\n", "files/name": name}
+}
+
+// push uploads a bundle file to the first voter. The learner goes first.
+func (s *site) push(file []byte) {
+	s.Helper()
+	policy := fleet.Policy{Canary: s.learner.ID(), Soak: time.Second, MaxFailures: 2}
+	s.Must(rollout.Upload(s.Context(), s.voter.API().AsAdmin, file, policy, func(int64) {}))
+}
+
+// lead makes the first voter the leader.
+func (s *site) lead() {
+	s.Helper()
+	if leader := s.Leader(s.voter, s.secondVoter); leader != s.voter {
+		leader.HandOver(s.voter)
+	}
+}
+
+// followRecovery tells the learner to follow the first voter into a new epoch.
+func (s *site) followRecovery() {
+	s.Helper()
+	s.Allow("fleet-recovered-elsewhere")
+	s.Within(patience, s.learner.Reports("fleet-recovered-elsewhere"))
+	s.Must(s.learner.Follow(s.voter, s.voter.Endpoint()))
+	s.Within(patience, s.learner.Follows(s.voter))
+}
+
+func (s *site) label(m *sim.Machine, key, value string) {
+	s.Helper()
+	sim.Ask(s.voter, api.Label, api.LabelRequest{ID: m.ID(), Assign: map[string]string{key: value}})
+}
+
+func (s *site) trust(m *sim.Machine) *sim.Machine {
+	s.Must(bundle.Locate(m.Dir).Trust(s.Context(), s.key.Public))
+	return m
+}
+
+// noService is a system without a service account.
+type noService struct{ host.Host }
+
+func (noService) Account() (uid, gid int, ok bool) { return 0, 0, false }
+
+// pacectl returns what runs the commands backup, restore and join on m.
+func pacectl(m *sim.Machine) *local.Machine {
+	return local.New(noService{}, config.Config{StateDir: m.Dir, Name: m.Name})
+}
+
+// emptyDesk gives the test its own configuration folder, and returns the path of the desk's file.
+func (s *site) emptyDesk() string {
+	home := s.TempDir()
+	for _, variable := range []string{"HOME", "XDG_CONFIG_HOME", "AppData"} {
+		s.Setenv(variable, home)
+	}
+	folder, err := os.UserConfigDir()
+	s.Must(err)
+	return filepath.Join(folder, "pace-node", deskFile)
+}
+
+func (s *site) path(name string) string { return filepath.Join(s.folder, name) }
+
+func (s *site) read(name string) []byte {
+	s.Helper()
+	data, err := os.ReadFile(s.path(name))
+	s.Must(err)
+	return data
+}
+
+func (s *site) write(name string, data []byte) {
+	s.Helper()
+	s.Must(os.WriteFile(s.path(name), data, 0o644))
+}
+
+func (s *site) writeDisk(name string, disk sim.Disk) {
+	var packed bytes.Buffer
+	archive := zip.NewWriter(&packed)
+	for _, path := range slices.Sorted(maps.Keys(disk)) {
+		file, err := archive.Create(path)
+		s.Must(err)
+		_, err = file.Write(disk[path])
+		s.Must(err)
+	}
+	s.Must(archive.Close())
+	s.write(name, packed.Bytes())
+}
+
+func (s *site) readDisk(name string) sim.Disk {
+	archive, err := zip.OpenReader(s.path(name))
+	s.Must(err)
+	defer archive.Close()
+
+	disk := sim.Disk{}
+	for _, file := range archive.File {
+		disk[file.Name], err = fs.ReadFile(archive, file.Name)
+		s.Must(err)
+	}
+	return disk
+}
+
+// lacks returns the first part of the decoded JSON old that today does not have, or "". today may have more.
+func lacks(today, old any) string {
+	switch old := old.(type) {
+	case map[string]any:
+		fields, _ := today.(map[string]any)
+		for _, name := range slices.Sorted(maps.Keys(old)) {
+			if part := lacks(fields[name], old[name]); part != "" {
+				return name + ": " + part
+			}
+		}
+	case []any:
+		list, _ := today.([]any)
+		for _, entry := range old {
+			if !slices.ContainsFunc(list, func(candidate any) bool { return lacks(candidate, entry) == "" }) {
+				return fmt.Sprintf("%s, among %.3000s", sim.JSON(entry), sim.JSON(list))
+			}
+		}
+	default:
+		if today != old {
+			return fmt.Sprintf("%s, which is now %s", sim.JSON(old), sim.JSON(today))
+		}
+	}
+	return ""
+}
