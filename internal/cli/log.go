@@ -38,6 +38,7 @@ var logSentences = map[string]string{
 	"signers":               "The signers changed to {detail}",
 	"push":                  "{detail} was pushed",
 	"apply-failed":          "{name} failed: {detail}",
+	"bundle-lost":           "{name} does not have the bundle that it had applied",
 	"run":                   "A run was signed for {detail}",
 	"hold":                  "{name} was held",
 	"release":               "{name} was released",

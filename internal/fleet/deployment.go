@@ -60,7 +60,7 @@ type Deployment struct {
 	Again   bool   // another turn
 	Upgrade string // a version of pace-node, by a helper
 	Held    bool   // no turns
-	Secrets uint64 // the revision at which an operator last changed its secrets
+	Secrets uint64 // the revision at which its secrets last changed, or it may have lost them
 }
 
 func (d *Deployment) succeeded() bool { return d.State == TurnApplied && d.Unhealthy == "" }
@@ -156,8 +156,8 @@ type Report struct {
 	Unable    string `json:"unable,omitempty"` // counts only without a turn
 	Unhealthy string `json:"unhealthy,omitempty"`
 
-	Turn     uint64    `json:"turn,omitempty"` // 0 if the news is not about a turn
-	State    TurnState `json:"state,omitempty"`
+	Turn     uint64    `json:"turn,omitempty"`  // 0 if the news is not about a turn
+	State    TurnState `json:"state,omitempty"` // NoTurn if the machine has lost what the turn applied
 	Error    string    `json:"error,omitempty"`
 	Serial   int64     `json:"serial,omitempty"` // counts only after a failure
 	Rebooted bool      `json:"rebooted,omitempty"`
@@ -196,10 +196,14 @@ func applyReport(ch *change, c *Command) *refusal {
 		deployment := &m.Deployment
 		old := *deployment
 		unfinished := old.State.Open() || old.State == TurnNeedsReboot
-		if report.Turn == 0 {
+		switch {
+		case report.Turn == 0:
 			deployment.Unable = report.Unable
 			deployment.Unhealthy = report.Unhealthy
-		} else if report.Turn == old.Turn && unfinished {
+		case report.Turn != old.Turn:
+		case report.State == NoTurn && old.State == TurnApplied:
+			ch.forgetBundle(&m)
+		case report.State != NoTurn && unfinished:
 			ch.advanceTurn(deployment, report)
 		}
 		if refused := deployment.check(); refused != nil {
@@ -233,6 +237,21 @@ func (ch *change) advanceTurn(deployment *Deployment, report Report) {
 		}
 		deployment.Failures++
 		ch.audit("apply-failed", report.ID, report.Error)
+	}
+}
+
+// forgetBundle makes m a machine that never had a bundle.
+func (ch *change) forgetBundle(m *Member) {
+	old := m.Deployment
+	m.Deployment = Deployment{
+		Unable: old.Unable, Turn: old.Turn,
+		Again: old.Again, Upgrade: old.Upgrade, Held: old.Held, Secrets: old.Secrets,
+	}
+	ch.audit("bundle-lost", m.ID, "")
+
+	// It may also have lost what apply reads, so it must be provisioned first.
+	if len(ch.SecretsFor(m.ID, m.Assigned)) > 0 || m.Provision.ConfigDigest != "" {
+		m.Deployment.Secrets = ch.Revision()
 	}
 }
 

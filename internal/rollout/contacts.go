@@ -250,6 +250,11 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 			c.answers = true
 			c.canReboot = answer.CanReboot
 			l.noteAnswerLocked(m.ID, answer)
+
+			// A restored or reinstalled machine keeps its record. m is older than the answer, so no new turn misleads.
+			if known := &m.Deployment; known.State == fleet.TurnApplied && answer.lacks(known.Serial) {
+				l.reportLocked(fleet.Report{ID: m.ID, Turn: known.Turn, State: fleet.NoTurn})
+			}
 		}
 	})
 	return err == nil

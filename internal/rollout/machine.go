@@ -68,11 +68,18 @@ type reply struct {
 	progress
 	Unable    string `json:"unable,omitempty"`     // probe: why the machine does not accept the bundle
 	CanReboot bool   `json:"can_reboot,omitempty"` // probe
+	Unsure    bool   `json:"unsure,omitempty"`     // probe: the machine cannot read its record of turns now
 	Left      int64  `json:"left,omitempty"`       // left: bytes
 	Output    string `json:"output,omitempty"`
 
 	Log bundle.Chunk         `json:"log,omitzero"`
 	Run bundle.CommandResult `json:"run,omitzero"`
+}
+
+// lacks reports whether the answer to a probe shows that the machine does not have the bundle with this serial.
+func (r *reply) lacks(serial int64) bool {
+	knowsSerial := !r.Unsure && r.State != fleet.TurnRunning && r.State != fleet.TurnNotStarted
+	return knowsSerial && r.Serial != serial
 }
 
 // progress describes a machine's latest turn, and its health.
@@ -177,6 +184,7 @@ func (s *Service) answerProbe(ctx context.Context, o order) (reply, error) {
 	s.own.mu.Lock()
 	defer s.own.mu.Unlock()
 	answer := reply{progress: s.own.progress, Unable: unable, CanReboot: s.runner.CanReboot()}
+	answer.Unsure = s.own.unknown != nil
 	if o.Bundle.Serial != 0 { // A probe without a bundle is for a push that may yet be refused.
 		s.own.probed = o
 		s.own.told = answer
@@ -192,7 +200,8 @@ func (s *Service) HasNews() bool {
 
 	told := &s.own.told
 	becameAble := told.Unable != "" && s.unable(s.own.probed.Signer) == ""
-	return s.own.probed.Kind != "" && (becameAble || told.Unhealthy != s.own.progress.Unhealthy)
+	becameSure := told.Unsure && s.own.unknown == nil
+	return s.own.probed.Kind != "" && (becameAble || becameSure || told.Unhealthy != s.own.progress.Unhealthy)
 }
 
 // Able reports whether this machine accepts bundles. It reads a file.

@@ -173,8 +173,7 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
 
 	message := fmt.Sprintf("Restored %s. Start its node to lead fleet %s in recovery epoch %d. ",
 		preview.ID, preview.FleetID, preview.Epoch)
-	message += "A backup has no trusted keys. To configure a new machine, run here: " +
-		"pacectl trust FILE.pub, and then pacectl apply " + preview.ID + ". "
+	message += "A backup has no trusted keys. To configure a new machine, run here: pacectl trust FILE.pub. "
 	message += "On every other machine, run: pacectl recover --follow=" + backup.Record.PublicKey
 	if archive != "" {
 		message = "The previous identity is archived in " + quotePath(archive) + ". " + message

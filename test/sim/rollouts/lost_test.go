@@ -1,0 +1,75 @@
+package rollouts
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	"pace-node/internal/rollout/plan"
+	"pace-node/internal/statedir"
+)
+
+func TestBlankMachineGetsItsSecretsAndAppliesAgain(t *testing.T) {
+	runWithSecrets(t, 1, 1, func(s *safe) {
+		s.set(first, s.hosts[0].ID(), s.hosts[1].ID())
+		for _, h := range s.hosts {
+			s.wantSeen(h, first)
+		}
+
+		for _, h := range s.hosts {
+			h.Restart() // control
+			s.wait(3 * time.Minute)
+			s.wantSeen(h)
+
+			h.Stop()
+			for _, name := range []string{statedir.BundleDir, statedir.OwnSecretsFile, statedir.TrustedKeysFile} {
+				s.Must(os.RemoveAll(h.Path(name)))
+			}
+			h.Start()
+			s.wantState(plan.Held, h)
+			s.wait(2 * time.Minute) // It refuses its secrets meanwhile, so their next delivery is not due at once.
+			s.wantSeen(s.trust(h), first)
+		}
+	})
+}
+
+func TestMachineFromASnapshotCatchesUp(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		learner := s.hosts[1]
+		s.rollOut(v1)
+		learner.Stop()
+		snapshot := learner.Disk()
+		learner.Start()
+		s.rollOut(v2)
+
+		learner.Stop()
+		learner.SetDisk(snapshot).Start()
+		s.wantRuns("v2", 3)
+		s.wantState(plan.UpToDate, learner)
+	})
+}
+
+func TestUnreadableRecordIsNotALostBundle(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		learner := s.hosts[1]
+		s.rollOut(v1)
+		record := learner.Path(statedir.BundleDir + "/state.json")
+		saved, err := os.ReadFile(record)
+		s.Must(err)
+
+		damage := func() {
+			learner.Stop()
+			s.WriteFile(record, "{")
+			learner.Start()
+			s.wait(time.Minute)
+		}
+		damage()
+		s.WriteFile(record, string(saved))
+		s.wait(2 * time.Minute)
+		s.wantRuns("v1", 2)
+
+		damage()
+		s.Must(os.Remove(record))
+		s.wantRuns("v1", 3)
+	})
+}
