@@ -173,7 +173,7 @@ func (a *app) rollback(typed string, options rollbackOptions) error {
 	if err != nil {
 		return err
 	}
-	if err := a.confirmRollback(number, header, options.yes); err != nil {
+	if err := a.confirmRollback(f, number, header, options.yes); err != nil {
 		return err
 	}
 
@@ -186,6 +186,7 @@ func (a *app) rollback(typed string, options rollbackOptions) error {
 	if err != nil {
 		return err
 	}
+	a.printSigned(f, header, key.PublicKey())
 
 	ctx, cancel := context.WithTimeout(a.ctx, rollout.PushTimeout)
 	defer cancel()
@@ -243,7 +244,7 @@ func (a *app) verifiedPush(f *fleet, number int, own ssh.PublicKey) (bundle.Head
 }
 
 // confirmRollback shows only what is signed, because the voter chooses which push a number stands for.
-func (a *app) confirmRollback(number int, header bundle.Header, yes bool) error {
+func (a *app) confirmRollback(f *fleet, number int, header bundle.Header, yes bool) error {
 	signedAt := time.Unix(header.Serial, 0).Format("2006-01-02 15:04:05 MST")
 	lines := []string{
 		fmt.Sprintf("#%d was signed %s, at %s,", number, since(header.Serial), signedAt),
@@ -258,5 +259,6 @@ func (a *app) confirmRollback(number int, header bundle.Header, yes bool) error 
 			a.progress("%s", line)
 		}
 	}
-	return a.confirm(yes, "yes", append(lines, "Its apply will run again on every machine.")...)
+	effect := "Its apply will run again on every machine in the fleet of " + a.hostName(f) + "."
+	return a.confirm(yes, "yes", append(lines, effect)...)
 }

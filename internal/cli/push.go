@@ -121,15 +121,16 @@ func (a *app) push(folder string, options pushOptions) error {
 	if err != nil {
 		return err
 	}
+	packed.Origin.Author = authorName(options.keyFile)
+	packed.Origin.Message = cmp.Or(options.message, packed.Origin.Message)
 	header := bundle.Header{Fleet: f.FleetID, Serial: serial, Limits: options.limits, Origin: packed.Origin}
-	header.Origin.Author = authorName(options.keyFile)
-	header.Origin.Message = cmp.Or(options.message, header.Origin.Message)
 	file, err := bundle.Sign(packed.Archive, header, key)
 	if err != nil {
 		return err
 	}
 
-	a.printSigned(packed, header, key.PublicKey())
+	a.printPacked(packed)
+	a.printSigned(f, header, key.PublicKey())
 	if err := rollout.Upload(a.ctx, a.send, file, policy, a.uploadProgress()); err != nil {
 		return a.explainNoAnswer(err)
 	}
@@ -187,15 +188,22 @@ func authorName(keyFile string) string {
 	return ""
 }
 
-func (a *app) printSigned(packed *pack.Packed, header bundle.Header, key ssh.PublicKey) {
+func (a *app) printPacked(packed *pack.Packed) {
 	if len(packed.Ignored) > 0 {
 		a.progress("ignored %s", list(packed.Ignored))
 	}
-	if origin := describeOrigin(header.Origin); origin != "" {
+	if origin := describeOrigin(packed.Origin); origin != "" {
 		a.progress("packed %s", origin)
 	}
-	a.progress("signed %s with %s", bundle.Version(header.Serial), ssh.FingerprintSHA256(key))
 }
+
+func (a *app) printSigned(f *fleet, header bundle.Header, key ssh.PublicKey) {
+	a.progress("signed %s with %s, sending it to %s",
+		bundle.Version(header.Serial), ssh.FingerprintSHA256(key), a.hostName(f))
+}
+
+// hostName names the machine that a command's requests go to.
+func (a *app) hostName(f *fleet) string { return cmp.Or(a.via, f.name(f.self)) }
 
 // uploadProgress returns a function that says every few seconds how much is left.
 func (a *app) uploadProgress() func(left int64) {

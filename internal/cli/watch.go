@@ -86,6 +86,10 @@ func (w *watcher) sayIfQuiet(line string) {
 // printProgress prints the news, and returns the machines that are applying this bundle.
 func (w *watcher) printProgress(f *fleet) (applying []member) {
 	r := f.Rollout
+	if len(r.History) > 0 {
+		w.say("number", fmt.Sprintf("rolling out push #%d", r.History[0].Number))
+	}
+
 	byID := map[string]member{}
 	for _, m := range f.Members {
 		byID[m.ID] = m
