@@ -33,7 +33,7 @@ func (a *app) historyCmd() *cobra.Command {
 			if f.leaderless() && f.View.Mode == "learner" { // Only voters store the history.
 				return wire.NewError(wire.CodeNotLeader, "", "")
 			}
-			return a.print(&api.History{Pushes: f.pushes()}, func(t *text) { a.printPushes(t, f.pushes()) })
+			return a.print(&api.History{Pushes: f.pushes()}, func(t *text) { a.printPushes(t, f) })
 		},
 	}
 }
@@ -56,14 +56,17 @@ func (f *fleet) lastFinishedPush() int {
 	return 0
 }
 
-func (a *app) printPushes(t *text, pushes []api.Pushed) {
+func (a *app) printPushes(t *text, f *fleet) {
+	pushes := f.pushes()
 	if len(pushes) == 0 {
 		t.line("%s", a.hint("No bundle was pushed yet. To start, run: pacectl push FOLDER"))
 		return
 	}
 
+	signers := a.signerNames(f)
 	t.table(each(pushes, func(push api.Pushed) []styled {
-		return []styled{bold(fmt.Sprint("#", push.Number)), plain(since(push.At)), plain(authorOf(push)),
+		signer := signers.show(push.Signer, push.Author)
+		return []styled{bold(fmt.Sprint("#", push.Number)), plain(since(push.At)), plain(signer),
 			plain(shortCommit(push.Origin)), outcome(push), plain(messageOf(push.Origin))}
 	}), 6, "PUSH", "SIGNED", "BY", "COMMIT", "RESULT", "MESSAGE")
 
@@ -74,8 +77,6 @@ func (a *app) printPushes(t *text, pushes []api.Pushed) {
 		t.line("\n%s no longer kept.", api.Plural(dropped, "older push is", "older pushes are"))
 	}
 }
-
-func authorOf(push api.Pushed) string { return cmp.Or(push.Author, push.Signer) }
 
 // shortCommit returns a commit as git abbreviates it. A star marks uncommitted changes.
 func shortCommit(origin fleetstate.Origin) string {
@@ -245,10 +246,21 @@ func (a *app) verifiedPush(f *fleet, number int, own ssh.PublicKey) (bundle.Head
 
 // confirmRollback shows only what is signed, because the voter chooses which push a number stands for.
 func (a *app) confirmRollback(f *fleet, number int, header bundle.Header, yes bool) error {
+	known, err := a.knownSigners(f.FleetID)
+	if err != nil {
+		return err
+	}
+	name := header.Origin.Author
+	for _, key := range known.Keys {
+		if key.Fingerprint() == header.Key {
+			name = cmp.Or(key.Comment, name)
+		}
+	}
+
 	signedAt := time.Unix(header.Serial, 0).Format("2006-01-02 15:04:05 MST")
 	lines := []string{
 		fmt.Sprintf("#%d was signed %s, at %s,", number, since(header.Serial), signedAt),
-		fmt.Sprintf("by %s with %s.", cmp.Or(header.Origin.Author, "somebody"), header.Key),
+		"by " + showSigner(name, header.Key) + ".",
 	}
 	if origin := describeOrigin(header.Origin); origin != "" {
 		lines = append(lines, "It is "+origin+".")

@@ -80,13 +80,14 @@ func (a *app) logCmd() *cobra.Command {
 		if log.Note != "" {
 			a.note("%s", log.Note)
 		}
+		signers := a.signerNames(f)
 		return a.print(log, func(t *text) {
 			t.table(each(log.Entries, func(e api.AuditEntry) []styled {
 				when := since(e.At)
 				if *dates {
 					when = time.Unix(e.At, 0).Format(time.DateTime)
 				}
-				return []styled{dim(when), plain(cmp.Or(e.ByName, "-")), plain(logSentence(e))}
+				return []styled{dim(when), plain(cmp.Or(e.ByName, "-")), plain(signers.inLog(e))}
 			}), 3, "WHEN", "BY", "WHAT")
 		})
 	}

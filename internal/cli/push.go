@@ -198,8 +198,8 @@ func (a *app) printPacked(packed *pack.Packed) {
 }
 
 func (a *app) printSigned(f *fleet, header bundle.Header, key ssh.PublicKey) {
-	a.progress("signed %s with %s, sending it to %s",
-		bundle.Version(header.Serial), ssh.FingerprintSHA256(key), a.hostName(f))
+	signer := a.signerNames(f).show(ssh.FingerprintSHA256(key), header.Origin.Author)
+	a.progress("signed %s as %s, sending it to %s", bundle.Version(header.Serial), signer, a.hostName(f))
 }
 
 // hostName names the machine that a command's requests go to.

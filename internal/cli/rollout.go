@@ -64,7 +64,7 @@ func (a *app) rollout() error {
 		f.warnIfStale(t)
 		switch {
 		case f.Rollout != nil:
-			f.printNewestPush(t)
+			a.printNewestPush(t, f)
 		case f.leaderless() && f.View.Mode == "learner":
 			return // Only voters store the rollout.
 		default:
@@ -76,7 +76,7 @@ func (a *app) rollout() error {
 }
 
 // printNewestPush says who pushed which commit.
-func (f *fleet) printNewestPush(t *text) {
+func (a *app) printNewestPush(t *text, f *fleet) {
 	pushes := f.pushes()
 	if len(pushes) == 0 {
 		return
@@ -84,7 +84,7 @@ func (f *fleet) printNewestPush(t *text) {
 
 	newest := pushes[0]
 	t.line("Configuration %s is push #%d, by %s, %s.",
-		newest.Bundle, newest.Number, authorOf(newest), since(f.Rollout.Started))
+		newest.Bundle, newest.Number, a.signerNames(f).show(newest.Signer, newest.Author), since(f.Rollout.Started))
 	if origin := describeOrigin(newest.Origin); origin != "" {
 		t.line("It is %s.", origin)
 	}

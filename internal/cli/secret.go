@@ -209,7 +209,12 @@ func (a *app) listSecrets() error {
 	if err != nil {
 		return err
 	}
+	f, err := a.fleet()
+	if err != nil {
+		return err
+	}
 
+	signers := a.signerNames(f)
 	return a.print(doc, func(t *text) {
 		if len(doc.Secrets) == 0 {
 			t.line("%s", a.hint("There are no secrets. To add one, run: pacectl secret set --help"))
@@ -217,7 +222,8 @@ func (a *app) listSecrets() error {
 		}
 		t.table(each(doc.Secrets, func(s api.SecretStatus) []styled {
 			return []styled{bold(s.Name), plain(strings.Join(s.To, " ")),
-				plain(fmt.Sprint(s.Delivered, " of ", s.Machines)), dim(since(s.Serial)), plain(s.Signer)}
+				plain(fmt.Sprint(s.Delivered, " of ", s.Machines)), dim(since(s.Serial)),
+				plain(signers.show(s.Signer, ""))}
 		}), 3, "NAME", "TO", "DELIVERED", "SET", "SIGNER")
 
 		for _, s := range filter(doc.Secrets, func(s api.SecretStatus) bool { return s.Missing }) {

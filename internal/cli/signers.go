@@ -134,7 +134,7 @@ func (a *app) syncSigners(fleetID, id string) (bundle.Chain, error) {
 func (a *app) noteNewSigners(old, current bundle.Chain) {
 	for _, signer := range describeSigners(current) {
 		if len(old) > 0 && !old.Latest().Has(signer.Fingerprint) {
-			a.note("%s has added the signer %s, %s", signer.AddedBy, signer.Name, signer.Fingerprint)
+			a.note("%s has added the signer %s (%s)", signer.AddedBy, signer.Name, signer.Fingerprint)
 		}
 	}
 }

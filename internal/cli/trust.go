@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"io"
 	"strings"
 
@@ -115,7 +116,7 @@ func (a *app) listTrusted(home bundle.Home) error {
 			t.line("%s", a.hint("To add a key, run: pacectl trust FILE.pub"))
 		}
 		for _, key := range keys {
-			t.line("%s  %s", key.Fingerprint(), key.Comment)
+			t.line("%s (%s)", cmp.Or(key.Comment, "no name"), key.Fingerprint())
 		}
 		if doc.List != "" {
 			t.line("It follows the fleet's signer list %s", doc.List)

@@ -1,0 +1,70 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"pace-node/internal/api"
+	"pace-node/internal/rollout/bundle"
+)
+
+// showSigner is how people see a signer: "alice (SHA256:b3S9mdr+)". Anybody can choose a name, so the start of the
+// fingerprint always follows. Lists of keys and errors have the whole fingerprint.
+func showSigner(name, fingerprint string) string {
+	const shown = len("SHA256:") + 8
+	if name == "" {
+		return fingerprint
+	}
+	return fmt.Sprintf("%s (%.*s)", name, shown, fingerprint)
+}
+
+// signerNames has what a fleet calls its signers.
+type signerNames struct {
+	listed map[string]string // from the signer list, by fingerprint
+	pushes []api.Pushed      // they name the keys that are not listed
+}
+
+// signerNames asks the fleet for the names of its signers, also of removed ones. They are for display only.
+func (a *app) signerNames(f *fleet) signerNames {
+	names := signerNames{listed: map[string]string{}, pushes: f.pushes()}
+	if a.json || f.leaderless() {
+		return names
+	}
+	stored, err := fetch(a, api.GetSigners)
+	if err != nil {
+		return names // The fingerprints still say who signed.
+	}
+
+	chain, _ := bundle.ParseChain(f.FleetID, stored.Versions)
+	for _, list := range chain {
+		for _, key := range list.Keys {
+			names.listed[key.Fingerprint()] = key.Comment
+		}
+	}
+	return names
+}
+
+// show describes a signer. author is the name in the signed document, if it has one.
+func (n signerNames) show(fingerprint, author string) string {
+	signedIt := func(push api.Pushed) bool { return push.Signer == fingerprint }
+	if at := slices.IndexFunc(n.pushes, signedIt); at >= 0 {
+		author = cmp.Or(author, n.pushes[at].Author)
+	}
+	return showSigner(cmp.Or(n.listed[fingerprint], author), fingerprint)
+}
+
+// loggedSigner matches the signer in an entry of the audit log.
+var loggedSigner = regexp.MustCompile(` by (SHA256:[\w+/]{43})`)
+
+// inLog names the signer in the sentence for a log entry. Any later fingerprint may be part of a command, and stays.
+func (n signerNames) inLog(entry api.AuditEntry) string {
+	sentence := logSentence(entry)
+	found := loggedSigner.FindStringSubmatch(sentence)
+	if found == nil || !slices.Contains([]string{"push", "run", "signers"}, entry.Did) {
+		return sentence
+	}
+	return strings.Replace(sentence, found[1], n.show(found[1], ""), 1)
+}
