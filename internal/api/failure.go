@@ -39,6 +39,18 @@ type NoAnswerError struct {
 func (e *NoAnswerError) Error() string { return e.Where + " does not answer: " + e.Err.Error() }
 func (e *NoAnswerError) Unwrap() error { return e.Err }
 
+// UnsentError wraps the error of a request that has certainly not reached a node that could act on it.
+type UnsentError struct{ Err error }
+
+func (e *UnsentError) Error() string { return e.Err.Error() }
+func (e *UnsentError) Unwrap() error { return e.Err }
+
+// Unsent reports whether err is an UnsentError.
+func Unsent(err error) bool {
+	_, unsent := errors.AsType[*UnsentError](err)
+	return unsent
+}
+
 const diagnoseHint = "To look for the cause, run: pacectl doctor"
 
 // explained is a local error that carries its own fix.

@@ -37,11 +37,12 @@ type relayRequest struct {
 	Timeout time.Duration `json:"timeout_ns,omitempty"` // 0 means the usual time
 }
 
-// relayReply has one of its fields set.
+// relayReply has an answer, a refusal or a failure.
 type relayReply struct {
 	Answer  []byte       `json:"answer,omitempty"`
 	Refusal *wire.Error  `json:"refusal,omitempty"`
 	Failure *api.Failure `json:"failure,omitempty"`
+	Unsent  bool         `json:"unsent,omitempty"` // the failure is an api.UnsentError
 }
 
 func (a *app) relayCmd() *cobra.Command {
@@ -88,7 +89,7 @@ func (a *app) relayOne(request relayRequest) relayReply {
 		return relayReply{Refusal: refused}
 	}
 	a.disconnect() // The next request may find another leader.
-	return relayReply{Failure: new(api.FailureOf(err))}
+	return relayReply{Failure: new(api.FailureOf(err)), Unsent: api.Unsent(err)}
 }
 
 // relay is the desk's end of the ssh connection.
@@ -103,7 +104,7 @@ type relay struct {
 func (a *app) sendOverSSH(ctx context.Context, request api.Request) ([]byte, error) {
 	if a.relay == nil {
 		if err := a.tryPacectl([]string{"relay"}, a.startRelay); err != nil {
-			return nil, err
+			return nil, &api.UnsentError{Err: err}
 		}
 	}
 
@@ -117,6 +118,9 @@ func (a *app) sendOverSSH(ctx context.Context, request api.Request) ([]byte, err
 	case reply.Failure != nil:
 		// The host must not turn a failure into a success. The status 256 would be one.
 		reply.Failure.Exit = min(max(reply.Failure.Exit, 1), shellErrors-1)
+		if reply.Unsent {
+			return nil, &api.UnsentError{Err: reply.Failure}
+		}
 		return nil, reply.Failure
 	}
 	return reply.Answer, nil
@@ -156,8 +160,12 @@ func (r *relay) exchange(ctx context.Context, request api.Request) (reply relayR
 	if deadline, limited := ctx.Deadline(); limited {
 		message.Timeout = time.Until(deadline)
 	}
-	if err := json.NewEncoder(r.input).Encode(message); err != nil {
-		return reply, err
+	line, err := json.Marshal(message)
+	if err != nil {
+		return reply, &api.UnsentError{Err: err}
+	}
+	if written, err := r.input.Write(append(line, '\n')); written < len(line) { // The relay drops a partial request.
+		return reply, &api.UnsentError{Err: err}
 	}
 
 	if !r.replies.Scan() {

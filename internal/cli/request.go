@@ -40,7 +40,7 @@ func (a *app) send(ctx context.Context, request api.Request) (answer []byte, err
 		node := a.sendLocal
 		if endpoint := a.machine.Config.Scheduler; endpoint != "" {
 			if node, err = a.dial(ctx, endpoint); err != nil {
-				return nil, err
+				return nil, &api.UnsentError{Err: err}
 			}
 		}
 		a.client = &client.Client{Node: node, DialLeader: a.dialLeader}
@@ -52,7 +52,7 @@ func (a *app) send(ctx context.Context, request api.Request) (answer []byte, err
 func (a *app) sendLocal(ctx context.Context, request api.Request) ([]byte, error) {
 	answer, err := client.Local(a.machine.AdminPaths()...)(ctx, request)
 	if errors.Is(err, client.ErrNotRunning) {
-		return nil, a.machine.NoAnswer(ctx)
+		return nil, &api.UnsentError{Err: a.machine.NoAnswer(ctx)}
 	}
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, &api.Failure{Code: api.CodeNoAnswer, Exit: config.ExitFailed,

@@ -91,6 +91,11 @@ func (a *app) runCommand(selector, argv []string, options runOptions) error {
 		Send: a.send, Key: key, Fleet: f.FleetID, Machines: members,
 		Argv: argv, Timeout: options.timeout, Batch: options.batch, Progress: a.runProgress(len(members)),
 	}.Run(a.ctx)
+	if api.Unsent(err) {
+		failure := api.FailureOf(err)
+		failure.Reason = "nothing was run: " + failure.Reason
+		return &failure
+	}
 	if err != nil {
 		return err
 	}

@@ -54,7 +54,7 @@ func (c *Client) tryLeader(ctx context.Context, request api.Request) (answer []b
 		}
 
 		if c.leader, err = c.DialLeader(ctx, request, redirect.Text); err != nil {
-			return nil, api.FailureOf(err).Code == api.CodeNoAnswer, err
+			return nil, api.FailureOf(err).Code == api.CodeNoAnswer, &api.UnsentError{Err: err}
 		}
 	}
 

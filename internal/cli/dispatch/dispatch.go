@@ -249,11 +249,11 @@ func (r *run) ask(ctx context.Context, s step, targets []*target) error {
 	if err == nil && len(answer.Replies) != len(targets) {
 		err = errors.New("the leader's answer is incomplete")
 	}
-	r.cutOff = err != nil
 	if err != nil {
 		return r.noteFailure(targets, err)
 	}
 
+	r.cutOff = false
 	r.logged = true
 	for i, t := range targets {
 		t.update(answer.Replies[i], r.Timeout)
@@ -261,14 +261,18 @@ func (r *run) ask(ctx context.Context, s step, targets []*target) error {
 	return nil
 }
 
-// noteFailure notes a request that the leader did not answer. It returns err if the leader refuses the whole job.
+// noteFailure notes a request that the leader did not answer. It returns err if that ends the whole job.
 func (r *run) noteFailure(targets []*target, err error) error {
 	_, refused := errors.AsType[*wire.Error](err)
-	if refused && !slices.ContainsFunc(r.targets, func(t *target) bool { return t.maybeSent }) {
+	unsent := api.Unsent(err)
+	hopeless := refused || (unsent && r.cutOff) // The first failure may only be an idle connection that has ended.
+	if hopeless && !slices.ContainsFunc(r.targets, func(t *target) bool { return t.maybeSent }) {
 		return err
 	}
+
+	r.cutOff = true
 	for _, t := range targets {
-		t.maybeSent = t.maybeSent || !refused
+		t.maybeSent = t.maybeSent || (!refused && !unsent)
 		t.missed(api.FailureOf(err).Reason)
 	}
 	return nil
