@@ -49,6 +49,8 @@ type FleetSigners struct {
 	List    string        `json:"list,omitempty"` // the id of the latest version; absent if the fleet has no list
 	Signers []FleetSigner `json:"signers"`
 	SignersSurvey
+	// OpenInvites has the ids of the invites that can still be used. It is only set after a removal.
+	OpenInvites []string `json:"open_invites,omitempty"`
 }
 
 // FleetSigner is a key in the fleet's signer list.

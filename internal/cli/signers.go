@@ -55,7 +55,24 @@ func (a *app) trustFleet(arg string, options trustOptions) error {
 	if err != nil {
 		return err
 	}
-	return a.showSigners(chain, outcome, arg != "")
+
+	doc := api.FleetSigners{List: chain.Latest().ID, Signers: describeSigners(chain)}
+	if options.remove {
+		doc.OpenInvites = a.openInvites()
+	}
+	return a.showSigners(doc, outcome, arg != "")
+}
+
+// openInvites returns the ids of the invites that can still be used. Only a desk adds the key to an invite, so the
+// fleet cannot tell which of them carry a removed one.
+func (a *app) openInvites() []string {
+	doc, err := fetch(a, api.ListInvites)
+	if err != nil {
+		a.note("cannot list the invites, which may carry the removed key: %s", api.FailureOf(err).Reason)
+		return nil
+	}
+	open := filter(doc.Invites, func(i api.InviteStatus) bool { return i.Used < i.Uses })
+	return each(open, func(i api.InviteStatus) string { return i.ID })
 }
 
 // trustedSigners returns the keys that this desk trusts now for a fleet. own is the desk's signing key, which counts
@@ -254,9 +271,8 @@ func (a *app) changeSigners(
 }
 
 // showSigners prints the signers, and which machines have them. After a change, it fails if an online machine has not.
-func (a *app) showSigners(chain bundle.Chain, outcome string, changed bool) (err error) {
-	doc := api.FleetSigners{List: chain.Latest().ID, Signers: describeSigners(chain)}
-	if len(chain) == 0 {
+func (a *app) showSigners(doc api.FleetSigners, outcome string, changed bool) (err error) {
+	if doc.List == "" {
 		doc.SignersSurvey = api.SignersSurvey{Offline: []string{}, Behind: []api.MachineBehind{}}
 		return a.print(&doc, func(t *text) {
 			t.line("This fleet has no signer list. Each machine trusts the keys that it was given.")
@@ -277,6 +293,10 @@ func (a *app) showSigners(chain bundle.Chain, outcome string, changed bool) (err
 		}), 3, "SIGNER", "KEY", "ADDED BY")
 		t.line("\nOn another desk, run once: pacectl trust --fleet --list=%s\n", doc.List)
 		a.explainSurvey(t, doc.SignersSurvey, outcome)
+		if len(doc.OpenInvites) > 0 {
+			t.line("These open invites may carry the removed key: %s.", strings.Join(doc.OpenInvites, ", "))
+			t.line("%s", a.hint("Replace each with a new one, and run: pacectl invite revoke ID"))
+		}
 	})
 	if err == nil && changed && len(doc.Behind) > 0 {
 		return exitStatus(config.ExitFailed)

@@ -73,6 +73,7 @@ func (c *contact) forgetProblem() {
 
 // Announced says that a machine has connected, or has news. It never blocks for long.
 func (s *Service) Announced(id string) {
+	s.wakeRemovals.Send()
 	s.editContact(id, func(c *contact) {
 		c.announced = time.Now()
 		c.stale = true

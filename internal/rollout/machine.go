@@ -38,6 +38,7 @@ const (
 	orderOutput  orderKind = "output"  // say what the latest turn printed last
 	orderLog     orderKind = "log"     // send a piece of all that a turn printed
 	orderSigners orderKind = "signers" // try the signer list again
+	orderRemoved orderKind = "removed" // fail if you trust a removed signer
 	orderRun     orderKind = "run"     // start a signed command unless it has started, and say how far it is
 )
 
@@ -150,6 +151,8 @@ func (s *Service) execute(ctx context.Context, o order) (reply, error) {
 	switch o.Kind {
 	case orderSigners:
 		return reply{}, s.answerSigners(ctx, o.List)
+	case orderRemoved:
+		return reply{}, s.checkRemoved()
 	case orderProbe:
 		return s.answerProbe(ctx, o)
 	case orderCopy:

@@ -72,8 +72,9 @@ type Service struct {
 	wakeLeader limit.Signal
 	wakeCopier limit.Signal
 
-	signers     signerState
-	wakeSigners limit.Signal
+	signers      signerState
+	wakeSigners  limit.Signal
+	wakeRemovals limit.Signal
 }
 
 // New returns a Service that does nothing until Run is called.
@@ -87,7 +88,8 @@ func New(cfg Config) *Service {
 		wakeLeader: make(limit.Signal, 1),
 		wakeCopier: make(limit.Signal, 1),
 
-		wakeSigners: make(limit.Signal, 1),
+		wakeSigners:  make(limit.Signal, 1),
+		wakeRemovals: make(limit.Signal, 1),
 	}
 }
 
@@ -107,6 +109,7 @@ func (s *Service) Run(ctx context.Context) {
 func (s *Service) Changed() {
 	if latestOf(s.node.View()) != "" {
 		s.wakeSigners.Send()
+		s.wakeRemovals.Send()
 	}
 	if v := s.node.View(); v != nil && v.Rollout() != nil {
 		s.wakeLeader.Send()

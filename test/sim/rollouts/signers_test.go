@@ -112,3 +112,32 @@ func TestMachineFollowsOnceItTrustsASigner(t *testing.T) {
 		s.wantState(plan.UpToDate, s.trust(late))
 	})
 }
+
+func TestLeaderWarnsWhileAMachineMayTrustARemovedSigner(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		const warning = "removed-signer-trusted"
+		leader, laptop, bob := s.hosts[0], s.hosts[1], bundletest.NewKey(t)
+		s.enroll(s.boot()) // It trusts no key, so it has none to drop.
+		chain := s.nextSigners(nil, s.key, bob, false)
+		s.Must(s.publish(chain))
+		s.wait(time.Minute)
+		laptop.Stop()
+		s.During(time.Minute, leader.Clears(warning))
+
+		s.Must(s.publish(s.nextSigners(chain, s.key, bob, true)))
+		s.Soon(leader.Reports(warning, "1 machine", laptop.Name))
+		leader.Restart()
+		s.until(patience, leader.Reports(warning, "1 machine", laptop.Name))
+		laptop.Start()
+		s.until(patience, leader.Clears(warning))
+
+		// This machine trusts only bob, so it refuses the list.
+		stubborn := s.boot()
+		s.Must(bundle.Locate(stubborn.Dir).Trust(s.Context(), bob.Public))
+		s.enroll(stubborn)
+		s.wait(time.Minute)
+		s.Now(leader.Reports(warning, stubborn.Name))
+		s.trust(stubborn)
+		s.until(patience, leader.Clears(warning))
+	})
+}

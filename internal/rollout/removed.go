@@ -1,0 +1,131 @@
+package rollout
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
+	"pace-node/internal/rollout/bundle"
+)
+
+// This file is how the leader warns of machines that may still trust a removed signer. It stores nothing.
+
+const (
+	// removalGap is the least time between two looks at all machines.
+	removalGap = 250 * time.Millisecond
+	// removalMemory is how long after a removal an offline machine counts. A new leader cannot know whether it had
+	// followed before, so without a limit every laptop would raise the warning after every election.
+	removalMemory = 7 * 24 * time.Hour
+)
+
+// removal is what one leader has learned about one version of the signer list.
+type removal struct {
+	version string    // as it is stored
+	at      time.Time // of the latest removal; zero if there was none
+	quiet   time.Time // until then, machines may still be on their way to a new leader
+
+	mu      sync.Mutex               // held while several machines are asked at once
+	answers map[string]removalAnswer // by id
+}
+
+// removalAnswer is the result of asking one machine.
+type removalAnswer struct {
+	safe    bool // it trusts no removed key
+	asked   int  // how often
+	retryAt time.Time
+}
+
+func newRemoval(v *fleet.View) *removal {
+	r := &removal{version: latestOf(v), answers: map[string]removalAnswer{}}
+	if times := slices.Collect(maps.Values(latestSigners(v).Removed)); len(times) > 0 {
+		r.at = time.Unix(slices.Max(times), 0)
+	}
+	return r
+}
+
+// watchRemovals keeps conditions.RemovedSignerTrusted current, until ctx ends.
+func (s *Service) watchRemovals(ctx context.Context) {
+	defer s.cfg.Board.Clear(conditions.RemovedSignerTrusted)
+
+	r := newRemoval(s.node.View())
+	r.quiet = time.Now().Add(settleTime)
+	for {
+		v := s.node.View()
+		if latestOf(v) != r.version {
+			r = newRemoval(v)
+		}
+
+		var again <-chan time.Time
+		if doubtful := s.showRemoval(v, r); len(doubtful) > 0 {
+			s.askAboutRemoval(ctx, r, doubtful)
+			s.showRemoval(v, r)
+			again = time.After(heartbeat)
+		}
+		if !limit.Sleep(ctx, removalGap) || !s.wakeRemovals.Wait(ctx, again) {
+			return
+		}
+	}
+}
+
+// showRemoval raises or clears the warning, and returns the ids of the machines that it is about.
+func (s *Service) showRemoval(v *fleet.View, r *removal) (doubtful []string) {
+	if !r.at.IsZero() {
+		recent := time.Since(r.at) < removalMemory
+		for m := range v.Members() {
+			if !r.answers[m.ID].safe && (recent || s.connected(m.ID)) {
+				doubtful = append(doubtful, m.ID)
+			}
+		}
+	}
+
+	if len(doubtful) == 0 || time.Now().Before(r.quiet) {
+		s.cfg.Board.Clear(conditions.RemovedSignerTrusted)
+	} else {
+		detail := fmt.Sprintf("A removed signer may still be trusted on %s, such as %s",
+			api.Plural(len(doubtful), "machine", "machines"), v.NameOf(doubtful[0]))
+		s.cfg.Board.Raise(conditions.RemovedSignerTrusted, detail)
+	}
+	return doubtful
+}
+
+// askAboutRemoval asks those of the machines that are online and due.
+func (s *Service) askAboutRemoval(ctx context.Context, r *removal, ids []string) {
+	due := slices.DeleteFunc(ids, func(id string) bool {
+		return !s.connected(id) || time.Now().Before(r.answers[id].retryAt)
+	})
+
+	var asking sync.WaitGroup
+	slots := make(chan struct{}, parallelProbes)
+	for _, id := range due {
+		slots <- struct{}{}
+		asking.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, 2*signersTimeout)
+			defer cancel()
+			_, err := s.order(ctx, id, order{Kind: orderRemoved})
+			<-slots
+
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			asked := r.answers[id].asked
+			r.answers[id] = removalAnswer{safe: err == nil, asked: asked + 1, retryAt: time.Now().Add(backoff(asked))}
+		})
+	}
+	asking.Wait()
+}
+
+// checkRemoved returns an error if this machine trusts a key that the fleet has removed.
+func (s *Service) checkRemoved() error {
+	latest := latestSigners(s.node.View())
+	keys, err := s.cfg.Home.Keys()
+	if at := slices.IndexFunc(keys, func(key bundle.Key) bool { return latest.Removes(key.Fingerprint()) }); at >= 0 {
+		return fmt.Errorf("it still trusts %s", keys[at].Fingerprint())
+	}
+	return err
+}
