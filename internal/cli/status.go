@@ -75,6 +75,9 @@ func (a *app) printStatus(t *text, f *fleet) {
 	if f.Rollout != nil && current < len(f.Members) {
 		t.section("ROLLOUT (" + f.Rollout.Stage.String() + ")")
 		t.line("  %d of %d machines are up to date: %s", current, len(f.Members), a.hint("pacectl rollout"))
+		if f.Rollout.Why != "" && !conditions.RolloutStopped.In(f.Conditions) {
+			t.line("  Waiting: %s.\n  What may help: %s", f.Rollout.Why, a.hint(f.Rollout.Remedy))
+		}
 	}
 
 	offline := f.inState(api.Offline)

@@ -109,10 +109,12 @@ func (w *watcher) printProgress(f *fleet) (applying []member) {
 			", the fleet is away while a voter reboots. The rollout then continues by itself.")
 	}
 
-	if len(applying) > 0 {
-		w.sayIfQuiet(f.upToDateLine() + "; waiting for " + list(each(applying, f.nameWithActivity)))
-	} else if r.Why != "" {
-		w.sayIfQuiet("waiting: " + r.Why + ". Run: " + w.hint(r.Remedy))
+	quiet := time.Since(w.lastLine) > quietTimeout
+	if quiet && len(applying) > 0 {
+		w.say("waiting", f.upToDateLine()+"; waiting for "+list(each(applying, f.nameWithActivity)))
+	}
+	if quiet && r.Why != "" {
+		w.say("why", "waiting: "+r.Why+". What may help: "+w.hint(r.Remedy))
 	}
 	return applying
 }

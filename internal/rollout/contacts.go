@@ -154,12 +154,17 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 		Helper:   l.node.UsesHelper(),
 		Age:      now.Sub(l.pushed),
 		Contacts: make(map[string]plan.Contact, len(l.contacts)),
+		Silent:   map[string]time.Duration{},
 	}
 	complete = l.newest.Bundle == v.Rollout().Newest.Bundle
 
 	answering := 0
 	for id, c := range l.contacts {
-		if !l.connected(id) {
+		connected := l.connected(id)
+		if t := c.turn; t != nil && (!connected || now.Sub(t.heard) > heartbeat+probeTimeout) {
+			facts.Silent[id] = max(t.patience()-now.Sub(t.heard), time.Second)
+		}
+		if !connected {
 			continue
 		}
 		facts.Contacts[id] = c.describe(now)

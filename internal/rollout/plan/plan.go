@@ -21,6 +21,8 @@ type Facts struct {
 	Age      time.Duration      // since this leader first saw the newest bundle
 	Settling bool               // the leader is new, and machines may still be on their way to it
 	Contacts map[string]Contact // the connected machines, by id
+	// Silent has the machines that do not answer in their turn, by id, and how long until each counts as missing.
+	Silent map[string]time.Duration
 }
 
 // Contact is what the leader knows about a connected machine.
@@ -86,6 +88,7 @@ func Next(v *fleet.View, facts Facts) Step {
 		p.step.Stage = Done
 	}
 	p.explainSetbacks()
+	p.explainSilence()
 	return p.step
 }
 
@@ -229,6 +232,27 @@ func (p *planner) explainDelay(machines []*machine) {
 	if len(machines) > 0 && machines[0].Downloading >= slowDownload {
 		p.explain("%s is %s", machines[0].ID, machines[0].describeDownload())
 		p.step.Remedy = "pacectl rollout hold " + p.view.NameOf(machines[0].ID)
+	}
+}
+
+// explainSilence names a machine that keeps its place although it does not answer.
+func (p *planner) explainSilence() {
+	for _, m := range p.running {
+		left, silent := p.facts.Silent[m.ID]
+		if !silent || p.step.Why != "" {
+			continue
+		}
+
+		doing := "does not answer"
+		if m.Deployment.Rebooted {
+			doing = "is not back from its reboot"
+		}
+		p.explain("%s %s, and keeps its turn for another %s", m.ID, doing, left.Round(time.Second))
+
+		// The bundle may be what silenced a canary or a voter, and a reboot is normal. Nobody should pass over those.
+		if m.isLearner() && !m.Deployment.Canary && !m.Deployment.Rebooted {
+			p.step.Remedy = "pacectl rollout hold " + p.view.NameOf(m.ID)
+		}
 	}
 }
 

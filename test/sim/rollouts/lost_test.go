@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/rollout/plan"
 	"pace-node/internal/statedir"
 )
@@ -71,5 +72,25 @@ func TestUnreadableRecordIsNotALostBundle(t *testing.T) {
 		damage()
 		s.Must(os.Remove(record))
 		s.wantRuns("v1", 3)
+	})
+}
+
+func TestRolloutExplainsItsWaitForADeadLearner(t *testing.T) {
+	run(t, 1, 3, func(s *site) {
+		s.push(v1)
+		dead := s.waitForStart("v1", 2)
+		s.Equal(s.leader().Fleet().Rollout.Why, "")
+		dead.Crash()
+
+		s.until(patience, func() bool { return s.leader().Fleet().Rollout.Why != "" })
+		r := s.leader().Fleet().Rollout
+		s.Contains(r.Why, dead.Name)
+		s.Contains(r.Remedy, "hold "+dead.Name)
+		s.Equal(len(s.runsOf("v1")), 2)
+
+		// The remedy frees the only slot before the machine counts as missing.
+		s.do(api.Hold, dead)
+		s.waitForStart("v1", 3)
+		s.Equal(s.status(dead).Configuration, plan.Held)
 	})
 }
