@@ -8,7 +8,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/desk"
 	"pace-node/internal/cli/local"
+	"pace-node/internal/host"
 	"pace-node/internal/wire"
 )
 
@@ -32,6 +34,9 @@ func (a *app) backupCmd() *cobra.Command {
 	passphraseFile := passphraseFlag(cmd)
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if err := a.refuseBackupAtDesk(cmd); err != nil {
+			return err
+		}
 		if err := local.CheckBackupFile(args[0], true); err != nil {
 			return err
 		}
@@ -48,6 +53,27 @@ func (a *app) backupCmd() *cobra.Command {
 		return a.done(&done, err)
 	}
 	return cmd
+}
+
+// refuseBackupAtDesk fails if this account uses a voter, and this machine is no voter of that fleet.
+// A backup holds the voter's private key, which no request can fetch.
+func (a *app) refuseBackupAtDesk(cmd *cobra.Command) error {
+	if namesNode(cmd) {
+		return nil
+	}
+	d, err := desk.Load()
+	if err != nil || d.Host == "" {
+		return err
+	}
+
+	f, err := a.fleet()
+	if err == nil && f.FleetID == d.Hosts[desk.Machine(d.Host)] && f.View.Mode != "learner" {
+		return nil
+	}
+	return refusal("refused-by-rule",
+		"To make a file that you can copy from there, run: ssh -t "+host.ShellQuote(d.Host)+
+			" sudo pacectl backup fleet.backup",
+		"nothing was saved, because a backup is made on the voter itself, and you use %s", d.Host)
 }
 
 // fetchState downloads the fleet's state from this machine's node, in parts.

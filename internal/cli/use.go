@@ -115,9 +115,7 @@ func (a *app) useRememberedHost(cmd *cobra.Command) error {
 		topLevel = topLevel.Parent()
 	}
 	builtIn := topLevel.HasParent() && topLevel.GroupID == "" // such as help and completion
-	namesNode := slices.ContainsFunc([]string{"via", "reached-via", "state-dir", "config", "scheduler"},
-		cmd.Flags().Changed)
-	if builtIn || namesNode || environmentNamesNode() || actsOnThisMachine(cmd) {
+	if builtIn || namesNode(cmd) || actsOnThisMachine(cmd) {
 		return nil
 	}
 
@@ -128,6 +126,12 @@ func (a *app) useRememberedHost(cmd *cobra.Command) error {
 	a.via = d.Host
 	a.viaFromUse = true
 	return nil
+}
+
+// namesNode reports whether a command's flags or environment say which node it is for.
+func namesNode(cmd *cobra.Command) bool {
+	flags := []string{"via", "reached-via", "state-dir", "config", "scheduler"}
+	return slices.ContainsFunc(flags, cmd.Flags().Changed) || environmentNamesNode()
 }
 
 // useRememberedKey gives a command that signs the key that the desk has for the fleet behind a.via.

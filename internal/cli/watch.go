@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +15,7 @@ import (
 
 const (
 	watchPoll      = 100 * time.Millisecond // plus a millisecond per machine
+	reconnectPoll  = time.Second            // between two tries of ssh
 	quietTimeout   = 10 * time.Second       // after this long without output, push says what it waits for
 	stallTimeout   = 15 * time.Second       // for a rollout that waits for a canary or a voter
 	restartTimeout = 10 * time.Minute       // for a node that does not answer: the bundle may restart it
@@ -30,6 +32,11 @@ type watcher struct {
 
 // watchRollout prints what happens, until the rollout is done, stopped or stuck.
 func (a *app) watchRollout(serial int64) error {
+	// While the host reboots, each new ssh would print its error. The watcher says that once.
+	stderr := a.Stderr
+	a.Stderr = io.Discard
+	defer func() { a.Stderr = stderr }()
+
 	w := &watcher{app: a, serial: serial, poll: watchPoll, said: map[string]string{}, lastLine: time.Now()}
 	for moved := time.Now(); ; {
 		f, err := w.nextStatus()
@@ -53,6 +60,10 @@ func (a *app) watchRollout(serial int64) error {
 func (w *watcher) nextStatus() (*fleet, error) {
 	for began := time.Now(); time.Since(began) < restartTimeout && limit.Sleep(w.ctx, w.poll); {
 		switch f, err := w.fleet(); {
+		case err != nil && w.via != "" && w.ctx.Err() == nil:
+			w.disconnect()
+			w.poll = reconnectPoll
+			w.say("host", "waiting for "+w.via+", which does not answer; the rollout does not need this connection")
 		case err != nil || f.leaderless() || f.Rollout == nil || f.Rollout.Serial < w.serial:
 			w.disconnect()
 			w.sayIfQuiet("waiting for a leader")
@@ -61,6 +72,7 @@ func (w *watcher) nextStatus() (*fleet, error) {
 				"a newer push, %s, took over", f.Rollout.Bundle)
 		default:
 			w.poll = watchPoll + time.Duration(len(f.Members))*time.Millisecond
+			delete(w.said, "host")
 			return f, nil
 		}
 	}
