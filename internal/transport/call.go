@@ -98,7 +98,7 @@ func readReply(r io.Reader, want wire.Status, maxLength uint32) ([]byte, error) 
 		return nil, errProtocol
 	}
 
-	payload, err := ReadBody(r, int(length))
+	payload, err := readGrowing(r, int(length), streamWindow) // This side has asked for it.
 	if err != nil {
 		return nil, fmt.Errorf("incomplete answer: %w", err)
 	}
@@ -117,8 +117,9 @@ func decodeError(payload []byte) error {
 }
 
 // ReadBody reads length bytes. The buffer grows as bytes arrive, because the length is only the peer's claim.
-func ReadBody(r io.Reader, length int) ([]byte, error) {
-	const firstSize = 4 << 10
+func ReadBody(r io.Reader, length int) ([]byte, error) { return readGrowing(r, length, 4<<10) }
+
+func readGrowing(r io.Reader, length, firstSize int) ([]byte, error) {
 	body := []byte{}
 	for len(body) < length {
 		grown := make([]byte, min(length, max(firstSize, 2*len(body))))

@@ -29,9 +29,14 @@ const (
 	streamWindow    = 256 << 10 // the most unread bytes on a stream
 	creditStep      = 64 << 10
 	maxSendQueue    = 4 * maxFrameData // only a peer that provokes frames without reading them reaches this
-	maxRecord       = 4 << 10          // the peer's TLS buffer stays as large as the largest record
+	maxRecord       = 4 << 10          // from the end that dialed; see recordSize
 	flushTimeout    = time.Second      // to send the queued frames of a closed session
 )
+
+// sendBuffer is the send queue of a large transfer. It has room for all that Write queues at once.
+type sendBuffer [2 * (frameHeaderSize + maxFrameData)]byte
+
+var sendBuffers = sync.Pool{New: func() any { return new(sendBuffer) }}
 
 // longAgo is a deadline that interrupts reads and writes at once.
 var longAgo = time.Unix(1, 0)
@@ -68,6 +73,7 @@ func readFrame(r io.Reader) (frame, error) {
 // An idle mux has no goroutine, timer or buffer.
 type mux struct {
 	conn   net.Conn
+	dialed bool
 	ctx    context.Context // its cause is the reason why the mux ended
 	cancel context.CancelCauseFunc
 
@@ -80,7 +86,7 @@ type mux struct {
 }
 
 func newMux(ctx context.Context, conn net.Conn, dialed bool) *mux {
-	m := &mux{conn: conn, streams: map[uint32]*stream{}}
+	m := &mux{conn: conn, dialed: dialed, streams: map[uint32]*stream{}}
 	if dialed {
 		m.nextID = 1
 	}
@@ -135,6 +141,9 @@ func (m *mux) sendLocked(f frame) {
 		return
 	}
 
+	if m.queue == nil && len(f.data) > maxRecord {
+		m.queue = sendBuffers.Get().(*sendBuffer)[:0]
+	}
 	m.queue = f.append(m.queue)
 	if !m.sending {
 		m.sending = true
@@ -145,13 +154,25 @@ func (m *mux) sendLocked(f frame) {
 // flush writes until the queue is empty.
 func (m *mux) flush() {
 	for batch := m.dequeue(); batch != nil; batch = m.dequeue() {
-		for record := range slices.Chunk(batch, maxRecord) {
+		for record := range slices.Chunk(batch, m.recordSize()) {
 			if _, err := m.conn.Write(record); err != nil {
 				// The reader ends the mux, because the peer's last frames may still be unread.
 				m.conn.SetReadDeadline(time.Now().Add(flushTimeout))
 			}
 		}
+		if cap(batch) == len(sendBuffer{}) {
+			sendBuffers.Put((*sendBuffer)(batch[:cap(batch)]))
+		}
 	}
+}
+
+// recordSize limits one write. The peer's TLS buffer stays as large as the largest record. That matters only at the end
+// that accepted, which may hold thousands of sessions.
+func (m *mux) recordSize() int {
+	if m.dialed {
+		return maxRecord
+	}
+	return maxFrameData
 }
 
 // dequeue takes all queued frames. If it returns nil, flush must end, because the next send starts another.
@@ -210,10 +231,10 @@ func (m *mux) deliver(f frame) (requestBytes int, err error) {
 
 	switch f.kind {
 	case frameOpen, frameData:
-		if len(s.unread)+len(f.data) > streamWindow {
+		if s.unread.size+len(f.data) > streamWindow {
 			return 0, errProtocol
 		}
-		s.unread = append(s.unread, f.data...)
+		s.unread.add(f.data)
 		if s.cancelHandler != nil {
 			s.requestBytes += len(f.data)
 			return len(f.data), nil
@@ -236,7 +257,7 @@ type stream struct {
 	id            uint32
 	cancelHandler func() // nil if this side opened the stream
 
-	unread       []byte
+	unread       inbox
 	requestBytes int // received in all, if the peer opened the stream
 	uncredited   int // read here, but not yet reported to the peer
 	inFlight     int // sent, but not yet reported as read
@@ -249,6 +270,42 @@ type stream struct {
 	writeDeadline time.Time
 }
 
+// inbox holds the data of received frames until it is read. An empty inbox holds no memory.
+type inbox struct {
+	parts [][]byte // none is empty
+	size  int
+}
+
+// add keeps data itself. It joins small parts, because each part costs memory of its own.
+func (in *inbox) add(data []byte) {
+	const smallPart = 1 << 10
+	in.size += len(data)
+	if last := len(in.parts) - 1; last >= 0 && len(in.parts[last]) < smallPart {
+		in.parts[last] = append(in.parts[last], data...)
+	} else if len(data) > 0 {
+		in.parts = append(in.parts, data)
+	}
+}
+
+// take moves as many bytes as fit to b.
+func (in *inbox) take(b []byte) (n int) {
+	for n < len(b) && len(in.parts) > 0 {
+		copied := copy(b[n:], in.parts[0])
+		n += copied
+		in.parts[0] = in.parts[0][copied:]
+		if len(in.parts[0]) == 0 {
+			in.parts[0] = nil
+			in.parts = in.parts[1:]
+		}
+	}
+
+	in.size -= n
+	if in.size == 0 {
+		in.parts = nil
+	}
+	return n
+}
+
 func expired(deadline time.Time) bool { return !deadline.IsZero() && time.Until(deadline) <= 0 }
 
 func (s *stream) Read(b []byte) (int, error) {
@@ -256,7 +313,7 @@ func (s *stream) Read(b []byte) (int, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	for len(s.unread) == 0 {
+	for s.unread.size == 0 {
 		switch {
 		case s.closed:
 			return 0, net.ErrClosed
@@ -270,11 +327,7 @@ func (s *stream) Read(b []byte) (int, error) {
 		m.waitLocked(s.readDeadline)
 	}
 
-	n := copy(b, s.unread)
-	s.unread = s.unread[n:]
-	if len(s.unread) == 0 {
-		s.unread = nil // frees the buffer
-	}
+	n := s.unread.take(b)
 
 	// Let the peer send as much again as was read.
 	s.uncredited += n
@@ -324,7 +377,7 @@ func (s *stream) Close() error {
 			s.mux.sendLocked(frame{kind: frameClose, stream: s.id})
 		}
 		s.closed = true
-		s.unread = nil
+		s.unread = inbox{}
 	})
 }
 

@@ -42,14 +42,15 @@ func TLSConfig(key identity.PrivateKey, alpn string, want *identity.PublicKey) *
 	cert := &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: signer}
 
 	return &tls.Config{
-		MinVersion:             tls.VersionTLS13,
-		NextProtos:             []string{alpn},
-		SessionTicketsDisabled: true,
-		GetCertificate:         func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return cert, err },
-		GetClientCertificate:   func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, err },
-		ClientAuth:             tls.RequireAnyClientCert,
-		InsecureSkipVerify:     true, // Only the key identifies a machine, and VerifyConnection checks it.
-		VerifyConnection:       verifyPeer(want),
+		MinVersion:                  tls.VersionTLS13,
+		NextProtos:                  []string{alpn},
+		SessionTicketsDisabled:      true,
+		DynamicRecordSizingDisabled: true, // Small first records help only a browser, and cost system calls.
+		GetCertificate:              func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return cert, err },
+		GetClientCertificate:        func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, err },
+		ClientAuth:                  tls.RequireAnyClientCert,
+		InsecureSkipVerify:          true, // Only the key identifies a machine, and VerifyConnection checks it.
+		VerifyConnection:            verifyPeer(want),
 	}
 }
 
