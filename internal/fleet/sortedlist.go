@@ -64,6 +64,18 @@ func (l *sortedList[T]) matches(where locator[T]) iter.Seq[*T] {
 
 func (l *sortedList[T]) all() iter.Seq[*T] { return l.matches(func(*T) int { return 0 }) }
 
+func (l *sortedList[T]) backward() iter.Seq[*T] {
+	return func(yield func(*T) bool) {
+		for _, items := range slices.Backward(l.chunks) {
+			for _, item := range slices.Backward(items) {
+				if !yield(item) {
+					return
+				}
+			}
+		}
+	}
+}
+
 // put replaces the first match, or inserts item if there is none.
 func (l *sortedList[T]) put(where locator[T], item *T) {
 	chunk, at, found := l.search(where)

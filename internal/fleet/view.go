@@ -162,6 +162,9 @@ func (v *View) Revoked(key identity.PublicKey) (revision uint64, ok bool) {
 // Audit returns a copy of the audit log, oldest first.
 func (v *View) Audit() []AuditEntry { return v.AuditAfter(0) }
 
+// AuditBackward returns the audit log, newest first. The entries are read-only.
+func (v *View) AuditBackward() iter.Seq[*AuditEntry] { return v.auditLog.backward() }
+
 // AuditAfter returns a copy of the audit entries that are newer than a revision, oldest first.
 func (v *View) AuditAfter(revision uint64) []AuditEntry {
 	newer := func(entry *AuditEntry) int {

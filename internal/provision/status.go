@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"strings"
 
 	"pace-node/internal/api"
@@ -112,7 +111,7 @@ func (s *Service) show(ctx context.Context, view api.View, id string) (api.Queue
 // The reason is in an entry of its own, after that of the setting.
 func pausedBy(state *fleet.View) *api.QueuePause {
 	reason := ""
-	for _, entry := range slices.Backward(state.Audit()) {
+	for entry := range state.AuditBackward() {
 		if entry.What == "queue-pause" {
 			reason = entry.Detail
 		}
