@@ -4,18 +4,24 @@ import (
 	"encoding/binary"
 	"maps"
 	"slices"
+	"strings"
 
 	"pace-node/internal/identity"
 )
 
 // Snapshots hold members in a binary form. JSON would be slow to read, and MaxMembers would not fit in MaxSnapshot.
-// The three functions below list the fields once, for both encoding and decoding.
+// The functions below list the fields once, for both encoding and decoding.
 
 // sharedFields returns pointers to the fields that every machine holds.
 func (m *Member) sharedFields() []any {
 	return []any{&m.ID, &m.Key, &m.Name, &m.Claimed, (*string)(&m.Role), &m.Platform, &m.Version, &m.Format,
-		&m.Endpoints.Fleet, &m.Endpoints.Raft, &m.ApprovedAt, &m.ApprovedBy, &m.Auto, &m.Arrived, &m.Voluntary,
+		&m.Endpoints.Fleet, &m.Endpoints.Raft, &m.ApprovedAt, &m.ApprovedBy, &m.Auto, &m.Voluntary,
 		&m.Assigned, &m.Relabeled}
+}
+
+// privateFields returns pointers to the fields that learners do not hold of each other.
+func (m *Member) privateFields() []any {
+	return slices.Concat(m.Provision.fields(), m.Deployment.fields(), []any{&m.Awaited})
 }
 
 func (p *Provision) fields() []any {
@@ -28,6 +34,18 @@ func (d *Deployment) fields() []any {
 		&d.Turn, &d.Tried.Serial, &d.Tried.Digest, &d.Tried.Size, &d.Group, &d.Canary, &d.Late,
 		(*int)(&d.State), &d.Error, &d.Rebooted, &d.Seconds, &d.Failures,
 		&d.Again, &d.Upgrade, &d.Held, &d.Secrets}
+}
+
+// typicalMemberSize is room for most encoded members, in bytes.
+const typicalMemberSize = 256
+
+// noPrivateFields is the encoding of empty private fields. Each empty field is one zero.
+var noPrivateFields = strings.Repeat("\x00", len(new(Member).privateFields()))
+
+func (m *Member) encodePrivate() string {
+	private := encoder{make([]byte, 0, typicalMemberSize)}
+	private.write(m.privateFields()...)
+	return string(private.data)
 }
 
 // sortedKeys allocates nothing for an empty map, which is what most members have.
@@ -81,17 +99,16 @@ func (e *encoder) write(fields ...any) {
 	}
 }
 
-// decoder reads what encoder wrote. It checks every length before it allocates.
+// decoder reads what encoder wrote. It checks every length before it allocates. Decoded texts share data's memory.
 type decoder struct {
-	data   []byte
+	data   string
 	failed bool
-	recent [64]string // the latest text of each length
 }
 
-func (d *decoder) take(n int) []byte {
+func (d *decoder) take(n int) string {
 	if n < 0 || n > len(d.data) {
 		d.failed = true
-		return nil
+		return ""
 	}
 	taken := d.data[:n]
 	d.data = d.data[n:]
@@ -99,7 +116,7 @@ func (d *decoder) take(n int) []byte {
 }
 
 func (d *decoder) number() uint64 {
-	n, size := binary.Uvarint(d.data)
+	n, size := binary.Uvarint([]byte(d.data[:min(len(d.data), binary.MaxVarintLen64)]))
 	d.failed = d.failed || size <= 0
 	d.take(size)
 	return n
@@ -114,17 +131,11 @@ func (d *decoder) atMost(limit uint64) int {
 	return int(n)
 }
 
-// text reuses a recent string if it can. Most members have the same role, platform, version and approver.
-func (d *decoder) text() string {
-	text := d.take(d.atMost(MaxCommand))
-	recent := &d.recent[len(text)%len(d.recent)]
-	if *recent != string(text) {
-		*recent = string(text)
-	}
-	return *recent
-}
+func (d *decoder) text() string { return d.take(d.atMost(MaxCommand)) }
 
-func (d *decoder) read(fields ...any) {
+// read decodes the fields, and returns the data that they took.
+func (d *decoder) read(fields ...any) (encoded string) {
+	start := d.data
 	for _, field := range fields {
 		switch f := field.(type) {
 		case *string:
@@ -155,4 +166,5 @@ func (d *decoder) read(fields ...any) {
 			}
 		}
 	}
+	return start[:len(start)-len(d.data)]
 }

@@ -53,7 +53,7 @@ func (v *View) inviteIndex(id string) int {
 func (v *View) MayJoin(id string, key identity.PublicKey, now int64) bool {
 	approval, approved := v.PreApproval(id, key)
 	member := v.members.get(id)
-	idTaken := member != nil && member.Key != key
+	idTaken := member != nil && member.key() != key
 	return approved && !idTaken && v.stillValid(approval, now)
 }
 

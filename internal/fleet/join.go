@@ -26,7 +26,6 @@ func applyCreate(ch *change, c *Command) *refusal {
 	}
 
 	m := c.newMember(RoleVoter)
-	m.Arrived = true
 	ch.data.FleetID = c.FleetID
 	ch.data.Created = c.Created
 	ch.put(m)
@@ -53,6 +52,7 @@ func Approve(id string, key identity.PublicKey, name, platform, version string, 
 
 func applyApprove(ch *change, c *Command) *refusal {
 	member := c.newMember(RoleLearner)
+	member.Awaited = true
 	if c.Promote {
 		member.Role = RoleVoterPending
 	}
@@ -71,7 +71,7 @@ func applyApprove(ch *change, c *Command) *refusal {
 		return refuse("Remove machines that are gone. To find them, run: pacectl machines offline",
 			"the fleet has reached its limit of %d machines", MaxMembers)
 	case old == nil: // It is new, and there is room.
-	case old.Key == member.Key: // It is a member already.
+	case old.key() == member.Key: // It is a member already.
 		return nil
 	default:
 		return ch.idTaken(member.ID)

@@ -2,10 +2,11 @@ package fleet
 
 import (
 	"bytes"
-	"crypto/sha256"
+	"cmp"
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"pace-node/internal/identity"
 	"pace-node/internal/wire"
@@ -42,29 +43,70 @@ type Member struct {
 	ApprovedAt int64  // Unix seconds
 	ApprovedBy string // the key that approved it
 	Auto       bool   // it was auto-approved
-	Arrived    bool   // it has announced itself since the approval
 	Voluntary  bool   // it leaves at its own request, so its key will not be revoked
 
 	Provision  Provision  // held by voters and by the member itself
 	Deployment Deployment // held by voters
+	Awaited    bool       // held by voters: it has not announced itself since the approval
 }
 
 // reads returns the newest format that m reads. All formats newer than ours count as the next one.
 func (m *Member) reads() int { return min(max(m.Format, 1), Format+1) }
 
-// record is an immutable member, with the hash of its shared fields.
+// record is an immutable member. A learner holds thousands that it never reads. So a record that comes from a voter or
+// a snapshot stays encoded, which is a third of the size, until its first use.
 type record struct {
-	Member
-	sharedHash [sha256.Size]byte
+	id        string
+	shared    string // the encoded shared fields
+	private   string // the other fields, encoded; empty if they are, or if decoded is set from the start
+	decoded   atomic.Pointer[Member]
+	isLearner bool
+	reads     uint8 // see Member.reads
 }
 
 func newRecord(m Member) *record {
-	r := &record{Member: m}
-	r.Labels = MergeLabels(r.Claimed, r.Assigned)
-	shared := encoder{make([]byte, 0, 256)}
-	shared.write(r.sharedFields()...)
-	r.sharedHash = sha256.Sum256(shared.data)
+	m.Labels = MergeLabels(m.Claimed, m.Assigned)
+	shared := encoder{make([]byte, 0, typicalMemberSize)}
+	shared.write(m.sharedFields()...)
+
+	r := encodedRecord(&m, string(shared.data), "")
+	r.decoded.Store(&m)
 	return r
+}
+
+// encodedRecord returns the record of m from its encoded fields. It keeps no memory of its arguments alive.
+func encodedRecord(m *Member, shared, private string) *record {
+	r := &record{shared: strings.Clone(shared), isLearner: m.Role == RoleLearner, reads: uint8(m.reads())}
+	r.id = r.alias().id
+	if private != noPrivateFields {
+		r.private = strings.Clone(private)
+	}
+	return r
+}
+
+// member returns the decoded member, which is read-only.
+func (r *record) member() *Member {
+	if m := r.decoded.Load(); m != nil {
+		return m
+	}
+
+	m := new(Member)
+	shared := decoder{data: r.shared}
+	shared.read(m.sharedFields()...)
+	private := decoder{data: cmp.Or(r.private, noPrivateFields)}
+	private.read(m.privateFields()...)
+	m.Labels = MergeLabels(m.Claimed, m.Assigned)
+
+	r.decoded.Store(m)
+	return m
+}
+
+// encodePrivate returns the encoded private fields.
+func (r *record) encodePrivate() string {
+	if m := r.decoded.Load(); m != nil {
+		return m.encodePrivate()
+	}
+	return cmp.Or(r.private, noPrivateFields)
 }
 
 // alias leads from a member's key or name to its id. Those rarely change, so most changes touch only one index.
@@ -73,7 +115,16 @@ type alias struct {
 	name, id string
 }
 
-func (r *record) alias() *alias { return &alias{key: r.Key, name: r.Name, id: r.ID} }
+// alias decodes only the first three shared fields.
+func (r *record) alias() (a alias) {
+	d := decoder{data: r.shared}
+	a.id = d.text()
+	copy(a.key[:], d.take(len(a.key)))
+	a.name = d.text()
+	return a
+}
+
+func (r *record) key() identity.PublicKey { return r.alias().key }
 
 // memberTable indexes the members, so that changes and lookups stay fast in a large fleet.
 type memberTable struct {
@@ -85,7 +136,7 @@ type memberTable struct {
 }
 
 func atID(id string) locator[record] {
-	return func(r *record) int { return strings.Compare(r.ID, id) }
+	return func(r *record) int { return strings.Compare(r.id, id) }
 }
 
 func atKey(key identity.PublicKey) locator[alias] {
@@ -106,11 +157,11 @@ func newMemberTable(records []*record) (memberTable, error) {
 	table := memberTable{byID: newSortedList(records)}
 	aliases := make([]*alias, len(records))
 	for i, r := range records {
-		if i > 0 && records[i-1].ID >= r.ID {
+		if i > 0 && records[i-1].id >= r.id {
 			return table, errors.New("the members are not sorted")
 		}
 		table.count(r)
-		aliases[i] = r.alias()
+		aliases[i] = new(r.alias())
 	}
 
 	slices.SortFunc(aliases, func(a, b *alias) int { return atName(b.name, b.id)(a) })
@@ -135,39 +186,40 @@ func (t *memberTable) resolve(a *alias) *record {
 }
 
 func (t *memberTable) put(r *record) {
-	old := t.get(r.ID)
-	sameAlias := old != nil && old.Key == r.Key && old.Name == r.Name
+	old := t.get(r.id)
+	sameAlias := old != nil && old.alias() == r.alias()
 	if sameAlias {
 		t.uncount(old)
 	} else if old != nil {
 		t.delete(old)
 	}
 
-	t.byID.put(atID(r.ID), r)
+	t.byID.put(atID(r.id), r)
 	t.count(r)
 	if !sameAlias {
-		a := r.alias()
-		t.byKey.put(atKey(r.Key), a)
-		t.byName.put(atName(r.Name, r.ID), a)
+		a := new(r.alias())
+		t.byKey.put(atKey(a.key), a)
+		t.byName.put(atName(a.name, a.id), a)
 	}
 }
 
 func (t *memberTable) delete(r *record) {
-	t.byID.delete(atID(r.ID))
-	t.byKey.delete(atKey(r.Key))
-	t.byName.delete(atName(r.Name, r.ID))
+	a := r.alias()
+	t.byID.delete(atID(a.id))
+	t.byKey.delete(atKey(a.key))
+	t.byName.delete(atName(a.name, a.id))
 	t.uncount(r)
 }
 
 // count notes r's format and role.
 func (t *memberTable) count(r *record) {
-	t.readers[r.reads()]++
-	if r.Role != RoleLearner {
-		t.nonLearners.put(atID(r.ID), r)
+	t.readers[r.reads]++
+	if !r.isLearner {
+		t.nonLearners.put(atID(r.id), r)
 	}
 }
 
 func (t *memberTable) uncount(r *record) {
-	t.readers[r.reads()]--
-	t.nonLearners.delete(atID(r.ID))
+	t.readers[r.reads]--
+	t.nonLearners.delete(atID(r.id))
 }

@@ -19,7 +19,7 @@ func Announce(id string, a wire.Announce) Command {
 func applyAnnounce(_ *change, c *Command, m *Member) *refusal {
 	m.Name = c.Name
 	m.Claimed = c.Labels
-	m.Arrived = true
+	m.Awaited = false
 	m.Platform = c.Platform
 	m.Version = c.Version
 	m.Format = c.Format
@@ -90,17 +90,17 @@ func Remove(id, by string, at int64) Command {
 func Leave(id, by string, at int64) Command { return Command{Kind: KindLeave, ID: id, By: by, At: at} }
 
 func applyRemove(ch *change, c *Command) *refusal {
-	member := ch.members.get(c.ID)
-	if member == nil {
+	member, ok := ch.Member(c.ID)
+	if !ok {
 		return unknownMachine(c.ID)
 	}
 	if member.Role == RoleVoter || member.Role == RoleVoterPending {
 		name := ch.NameOf(member.ID)
-		return cmp.Or(ch.checkNotOnlyVoter(&member.Member),
+		return cmp.Or(ch.checkNotOnlyVoter(&member),
 			refuse("To demote and remove it, run: pacectl remove "+name, "%s is still a voter", name))
 	}
 
-	ch.members.delete(member)
+	ch.members.delete(ch.members.get(member.ID))
 	ch.result.Changed |= ChangedRoster
 	ch.audit(string(c.Kind), member.ID, member.Name)
 	if c.Kind == KindRemove {

@@ -79,7 +79,7 @@ type ReconcileInput struct {
 // Reconcile returns the most urgent step, and the member that it applies to. On a tie, the lowest id wins.
 func Reconcile(in ReconcileInput) (step ReconcileStep, id string) {
 	candidates := slices.Collect(maps.Keys(in.Raft))
-	for m := range in.View.members.nonLearners.all() {
+	for m := range membersOf(in.View.members.nonLearners.all()) {
 		candidates = append(candidates, m.ID)
 	}
 	slices.Sort(candidates)
@@ -135,7 +135,7 @@ func catchingUp(config map[string]RaftStatus) (first string) {
 func Promoting(v *View, self string, config map[string]RaftStatus) (ids []string, waits map[string]bool) {
 	waits = map[string]bool{}
 	busy := catchingUp(config)
-	for m := range v.members.nonLearners.all() {
+	for m := range membersOf(v.members.nonLearners.all()) {
 		if m.Role != RoleLeaving && config[m.ID] != RaftVoter && m.ID != self {
 			ids = append(ids, m.ID)
 			waits[m.ID] = busy != "" && busy != m.ID

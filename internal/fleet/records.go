@@ -9,21 +9,22 @@ import (
 // They get the new learner's record instead of the commands. It is smaller, needs no JSON, and replaces older records.
 
 // LearnerRecord returns the shared fields of a learner that joined or announced itself with cmd, which led from
-// previous to v. It returns nil for any other command, and if other learners must see more than that record.
+// previous to v. The record is nil if they have not changed. id is empty for any other command, and if other
+// learners must see more than that record.
 func (v *View) LearnerRecord(previous *View, cmd []byte) (id string, record []byte) {
 	c, err := DecodeCommand(cmd)
 	if err != nil || (c.Kind != KindApprove && c.Kind != KindAnnounce) {
 		return "", nil
 	}
 
-	m, _ := v.Member(c.ID)
-	if m.Role != RoleLearner || !reflect.DeepEqual(previous.data.shared(), v.data.shared()) {
+	r := v.members.get(c.ID)
+	if r == nil || !r.isLearner || !reflect.DeepEqual(previous.data.shared(), v.data.shared()) {
 		return "", nil
 	}
-
-	var e encoder
-	e.write(m.sharedFields()...)
-	return m.ID, e.data
+	if old := previous.members.get(r.id); old != nil && old.shared == r.shared {
+		return r.id, nil
+	}
+	return r.id, []byte(r.shared)
 }
 
 // shared returns the part that learners hold, without the revision.
@@ -47,14 +48,14 @@ func (s *State) Skip(n uint64, records []byte) (Changed, error) {
 
 	var m Member
 	fields := m.sharedFields()
-	d := decoder{data: records}
+	d := decoder{data: string(records)}
 	for len(d.data) > 0 {
 		m = Member{}
-		d.read(fields...)
+		shared := d.read(fields...)
 		if d.failed {
 			return 0, fmt.Errorf("%w: a learner's record is cut short", ErrMalformed)
 		}
-		if r := ch.putLearner(m); r != nil {
+		if r := ch.putLearner(&m, shared); r != nil {
 			return 0, fmt.Errorf("%w: %s", ErrMalformed, r.text)
 		}
 	}
@@ -67,19 +68,20 @@ func (s *State) Skip(n uint64, records []byte) (Changed, error) {
 }
 
 // putLearner adds a learner, or replaces its shared fields. It keeps the rules of the commands that m stands for.
-func (ch *change) putLearner(m Member) *refusal {
+func (ch *change) putLearner(m *Member, shared string) *refusal {
 	if r := m.check(); r != nil {
 		return r
 	}
 
 	old := ch.members.get(m.ID)
+	private := ""
 	switch {
-	case m.Role != RoleLearner || (old != nil && old.Role != RoleLearner):
+	case m.Role != RoleLearner || (old != nil && !old.isLearner):
 		return refuse(hintBug, "%s is not a learner", m.ID)
-	case old != nil && old.Key != m.Key:
+	case old != nil && old.key() != m.Key:
 		return ch.idTaken(m.ID)
 	case old != nil:
-		m.Provision = old.Provision
+		private = old.encodePrivate()
 	case ch.Len() >= MaxMembers:
 		return refuse(hintBug, "the fleet has too many machines")
 	default:
@@ -87,6 +89,6 @@ func (ch *change) putLearner(m Member) *refusal {
 			return r
 		}
 	}
-	ch.put(m)
+	ch.putRecord(encodedRecord(m, shared, private))
 	return nil
 }

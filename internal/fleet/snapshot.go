@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"pace-node/internal/wire"
 )
@@ -45,23 +46,24 @@ func (s *State) Snapshot() []byte { return s.view.Snapshot() }
 
 // Snapshot returns the whole state, as a voter holds it.
 func (v *View) Snapshot() []byte {
-	return v.encode(snapshotJSON{fleetData: v.data, Audit: slices.Collect(v.auditLog.all())}, func(*Member) {})
+	return v.encode(snapshotJSON{fleetData: v.data, Audit: slices.Collect(v.auditLog.all())}, (*record).encodePrivate)
 }
 
 // SnapshotFor returns the shared part of the state, and the learner's own Provision.
 func (v *View) SnapshotFor(learner string) []byte {
 	doc := snapshotJSON{fleetData: v.data}
 	doc.voterData = voterData{}
-	return v.encode(doc, func(m *Member) {
-		m.Deployment = Deployment{}
-		if m.ID != learner {
-			m.Provision = Provision{}
+	return v.encode(doc, func(r *record) string {
+		if r.id != learner {
+			return noPrivateFields
 		}
+		own := Member{Provision: r.member().Provision}
+		return own.encodePrivate()
 	})
 }
 
-func (v *View) encode(doc snapshotJSON, redact func(*Member)) []byte {
-	const typicalMemberSize = 256
+// encode returns a snapshot. private returns the encoded private fields to include for a member.
+func (v *View) encode(doc snapshotJSON, private func(*record) string) []byte {
 	if d := v.merging; d != nil {
 		doc.Order = d.Raw
 		doc.OrderRevision = d.Revision
@@ -70,12 +72,8 @@ func (v *View) encode(doc snapshotJSON, redact func(*Member)) []byte {
 	e := encoder{make([]byte, headerSize, headerSize+v.Len()*typicalMemberSize)}
 	e.data = append(append(e.data, encodeJSON(doc)...), '\n')
 
-	// The fields point into m, so one list serves all members.
-	var m Member
-	fields := slices.Concat(m.sharedFields(), m.Provision.fields(), m.Deployment.fields())
-	for m = range v.Members() {
-		redact(&m)
-		e.write(fields...)
+	for r := range v.members.byID.all() {
+		e.data = append(append(e.data, r.shared...), private(r)...)
 	}
 
 	// The header names the format in use, not ours, so that older members can still read the snapshot.
@@ -156,23 +154,28 @@ func (v *View) decodeData(line []byte) error {
 
 func (v *View) decodeMembers(data []byte) (err error) {
 	var records []*record
-	d := decoder{data: data}
+	var m Member // The fields point into m, so one list serves all members.
+	sharedFields, privateFields := m.sharedFields(), m.privateFields()
+
+	d := decoder{data: string(data)}
 	for len(d.data) > 0 {
 		if len(records) == MaxMembers {
 			return errors.New("too many members")
 		}
 
-		r := &record{}
-		start := d.data
-		d.read(r.sharedFields()...)
-		r.sharedHash = sha256.Sum256(start[:len(start)-len(d.data)])
-		r.Labels = MergeLabels(r.Claimed, r.Assigned)
-		d.read(r.Provision.fields()...)
-		d.read(r.Deployment.fields()...)
-		if d.failed || cmp.Or(r.check(), r.Provision.check(), r.Deployment.check()) != nil {
+		m = Member{}
+		shared := d.read(sharedFields...)
+		private := ""
+		if rest, empty := strings.CutPrefix(d.data, noPrivateFields); empty {
+			d.data = rest
+		} else {
+			private = d.read(privateFields...)
+		}
+
+		if d.failed || cmp.Or(m.check(), m.Provision.check(), m.Deployment.check()) != nil {
 			return fmt.Errorf("member %d is invalid", len(records))
 		}
-		records = append(records, r)
+		records = append(records, encodedRecord(&m, shared, private))
 	}
 
 	v.members, err = newMemberTable(records)
@@ -194,7 +197,8 @@ func (v *View) Digest() [sha256.Size]byte {
 	hash := sha256.New()
 	hash.Write(e.data)
 	for r := range v.members.byID.all() {
-		hash.Write(r.sharedHash[:])
+		e.data = append(e.data[:0], r.shared...)
+		hash.Write(e.data)
 	}
 	return [sha256.Size]byte(hash.Sum(nil))
 }

@@ -36,7 +36,7 @@ func withHeader(body string) []byte { return append(snapshotHeader(1, []byte(bod
 
 func encodeMember(m Member) string {
 	var e encoder
-	e.write(slices.Concat(m.sharedFields(), m.Provision.fields(), m.Deployment.fields())...)
+	e.write(slices.Concat(m.sharedFields(), m.privateFields())...)
 	return string(e.data)
 }
 
@@ -49,7 +49,7 @@ func largestMember() Member {
 	return Member{
 		text(wire.MaxID), key(1), text(MaxName),
 		MergeLabels(claimed, assigned), claimed, assigned, math.MaxUint64, RoleVoterPending,
-		text(MaxPlatform), text(MaxVersion), math.MaxInt, endpoints(endpoint, endpoint), -1, digest, true, true, true,
+		text(MaxPlatform), text(MaxVersion), math.MaxInt, endpoints(endpoint, endpoint), -1, digest, true, true,
 		Provision{
 			word, text(MaxLastError), word, math.MaxInt, -1, -2, -3, word, digest, true, word, true, outcomes,
 			Inputs{math.MaxUint64, math.MaxUint64 - 1},
@@ -60,6 +60,7 @@ func largestMember() Member {
 			TurnCutOff, text(MaxLastError), true, -4, math.MaxInt,
 			true, text(MaxVersion), true, math.MaxUint64,
 		},
+		true,
 	}
 }
 

@@ -96,10 +96,11 @@ func (ch *change) apply(c *Command) *refusal {
 }
 
 // put adds or replaces a member.
-func (ch *change) put(m Member) {
-	old := ch.members.get(m.ID)
-	r := newRecord(m)
-	if old == nil || old.sharedHash != r.sharedHash {
+func (ch *change) put(m Member) { ch.putRecord(newRecord(m)) }
+
+func (ch *change) putRecord(r *record) {
+	old := ch.members.get(r.id)
+	if old == nil || old.shared != r.shared {
 		ch.result.Changed |= ChangedRoster
 	}
 	ch.members.put(r)

@@ -87,13 +87,13 @@ func memberOf(r *record) (Member, bool) {
 	if r == nil {
 		return Member{}, false
 	}
-	return r.Member, true
+	return *r.member(), true
 }
 
 // IsMember reports whether a member has this id and this key.
 func (v *View) IsMember(id string, key identity.PublicKey) bool {
 	r := v.members.get(id)
-	return r != nil && r.Key == key
+	return r != nil && r.key() == key
 }
 
 // Members returns all members, sorted by id.
@@ -103,21 +103,21 @@ func (v *View) Members() iter.Seq[Member] { return membersOf(v.members.byID.all(
 func (v *View) Named(name string) iter.Seq[Member] {
 	aliases := v.members.byName.matches(func(a *alias) int { return strings.Compare(a.name, name) })
 	return func(yield func(Member) bool) {
-		aliases(func(a *alias) bool { return yield(v.members.resolve(a).Member) })
+		aliases(func(a *alias) bool { return yield(*v.members.resolve(a).member()) })
 	}
 }
 
 func membersOf(records iter.Seq[*record]) iter.Seq[Member] {
 	return func(yield func(Member) bool) {
-		records(func(r *record) bool { return yield(r.Member) })
+		records(func(r *record) bool { return yield(*r.member()) })
 	}
 }
 
 // NameOf returns a member's name for a message or a suggested command. It returns id instead if there is no such
 // member, or if the name is ambiguous or unsafe to paste into a shell.
 func (v *View) NameOf(id string) string {
-	m := v.members.get(id)
-	if m == nil || !wire.ValidID(m.Name) || m.Name[0] == '-' || v.members.get(m.Name) != nil {
+	m, ok := v.Member(id)
+	if !ok || !wire.ValidID(m.Name) || m.Name[0] == '-' || v.members.get(m.Name) != nil {
 		return id
 	}
 	for other := range v.Named(m.Name) {
@@ -131,8 +131,8 @@ func (v *View) NameOf(id string) string {
 // Voters returns the members with RoleVoter, sorted by id.
 func (v *View) Voters() (voters []Member) {
 	for r := range v.members.nonLearners.all() {
-		if r.Role == RoleVoter {
-			voters = append(voters, r.Member)
+		if r.member().Role == RoleVoter {
+			voters = append(voters, *r.member())
 		}
 	}
 	return voters
@@ -144,7 +144,7 @@ func (v *View) CountRole(role Role) (n int) {
 		return v.Len() - v.members.nonLearners.size
 	}
 	for r := range v.members.nonLearners.all() {
-		if r.Role == role {
+		if r.member().Role == role {
 			n++
 		}
 	}
@@ -187,7 +187,7 @@ func (v *View) Roster(id string) wire.Roster {
 	for _, m := range v.Voters() {
 		roster.Voters = append(roster.Voters, wire.RosterVoter{ID: m.ID, Key: m.Key.String(), Endpoints: m.Endpoints})
 	}
-	if m := v.members.get(id); m != nil {
+	if m, ok := v.Member(id); ok {
 		roster.Self = wire.RosterMember{
 			ID: m.ID, Key: m.Key.String(), Name: m.Name, Role: string(m.Role), Endpoints: m.Endpoints,
 			ApprovedAt: m.ApprovedAt, ApprovedBy: m.ApprovedBy,
@@ -216,8 +216,8 @@ func (v *View) OutdatedMember() string {
 		return ""
 	}
 	for r := range v.members.byID.all() {
-		if r.reads() == oldest {
-			return r.ID
+		if int(r.reads) == oldest {
+			return r.id
 		}
 	}
 	return ""

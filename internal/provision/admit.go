@@ -40,7 +40,7 @@ func (l *leader) round() {
 	for member := range l.node.View().Members() {
 		id := member.ID
 		// A new member must announce itself first, because the helper reads its labels.
-		announced := member.Arrived || id == l.node.ID()
+		announced := !member.Awaited || id == l.node.ID()
 		if !announced || !l.connected(id) {
 			continue
 		}

@@ -96,7 +96,7 @@ func (m *Machine) LedBy(leader *Machine) Check {
 // Follows checks that m is a connected learner with the leader's state.
 func (m *Machine) Follows(leader *Machine) Check {
 	return func() bool {
-		return m.Mode() == formation.Learner && Agree(m, leader)() && m.LedBy(leader)() && leader.Entry(m).Arrived &&
+		return m.Mode() == formation.Learner && Agree(m, leader)() && m.LedBy(leader)() && !leader.Entry(m).Awaited &&
 			leader.StatusOf(m).Status == api.Online
 	}
 }

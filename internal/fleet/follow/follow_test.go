@@ -265,8 +265,10 @@ func hostilePushes() [][]byte {
 	records := func(edit func([]byte) []byte, c fleet.Command) []byte {
 		state := fleet.New()
 		_, _ = state.Apply(fleet.Create("office", 1, fleet.Member{ID: "x", Key: key("x")}).Encode())
+		_, _ = state.Apply(fleet.MarkEstablished("", "", 1).Encode())
+		previous := state.View()
 		_, _ = state.Apply(c.Encode())
-		_, record := state.View().LearnerRecord(state.View(), c.Encode())
+		_, record := state.View().LearnerRecord(previous, c.Encode())
 		return (&wire.CommandPush{Prev: 2, Revision: 3, Records: edit(record)}).Append(nil)
 	}
 	withKey := func(id, owner string) fleet.Command {

@@ -249,9 +249,13 @@ func encodeRun(epoch uint64, entries []*entry) *encodedRun {
 	var records [][]byte
 	positions := map[string]int{} // in records, by learner
 	for _, commit := range entries {
+		if commit.record == nil {
+			continue
+		}
+
 		if at, known := positions[commit.learner]; known {
 			records[at] = commit.record
-		} else if commit.record != nil {
+		} else {
 			positions[commit.learner] = len(records)
 			records = append(records, commit.record)
 		}

@@ -151,7 +151,7 @@ func (s *Source) wakeWithin(delay time.Duration) {
 }
 
 func (e *entry) encode(command []byte, previous, view *fleet.View, result fleet.Result) {
-	if e.learner, e.record = view.LearnerRecord(previous, command); e.record != nil {
+	if e.learner, e.record = view.LearnerRecord(previous, command); e.learner != "" {
 		return
 	}
 

@@ -232,10 +232,8 @@ func (j *Joins) submit(ctx context.Context, r enroll.Request, later *stream) (de
 func (j *Joins) carryOut(ctx context.Context, r enroll.Request, decision enroll.Result) wire.EnrollAnswer {
 	answer := wire.EnrollAnswer{Outcome: decision.Outcome}
 	if decision.AddMember {
-		row := enroll.Row{ID: r.ID, Key: r.Key, Endpoint: r.Endpoint, Source: r.Source,
-			Name: r.Name, Platform: r.Platform, Version: r.Version, Format: r.Format}
 		answer.Outcome = wire.OutcomeApproved
-		if err := j.addMember(ctx, row, decision.Auto); err != nil {
+		if err := j.addMember(ctx, r.Row(), decision.Auto); err != nil {
 			j.warnNotSaved(err)
 			answer.Outcome = wire.OutcomePending
 		}
@@ -333,8 +331,13 @@ func (j *Joins) addMembers(ctx context.Context, rows []enroll.Row, auto bool) er
 func (j *Joins) addMember(ctx context.Context, row enroll.Row, auto bool) (err error) {
 	v := j.manager.View()
 	advance, _ := v.PreApproval(row.ID, row.Key)
-	command := fleet.Approve(row.ID, row.Key, row.Name, row.Platform, row.Version,
-		wire.Endpoints{Fleet: row.Endpoint, Raft: advance.Raft}, row.Format,
+	endpoints := wire.Endpoints{Fleet: row.Endpoint, Raft: advance.Raft}
+	if !advance.Promote {
+		// The machine will announce this endpoint. If that changes nothing, the other learners need not hear of it.
+		endpoints.Raft = cmp.Or(advance.Raft, row.RaftEndpoint)
+	}
+
+	command := fleet.Approve(row.ID, row.Key, row.Name, row.Platform, row.Version, endpoints, row.Format,
 		j.manager.Key.Public().String(), time.Now().Unix(), auto)
 	command.Promote = advance.Promote
 	command.Assigned = v.InviteLabels(row.ID, row.Key, command.At)

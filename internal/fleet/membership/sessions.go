@@ -172,6 +172,9 @@ func (m *Manager) OwnHello(to identity.PublicKey) wire.Hello {
 		Format:    fleet.Format,
 		ClockMS:   time.Now().UnixMilli(),
 	}
+	if place.Mode == formation.Pending { // When it joins, the consensus port of its fleet of one closes.
+		hello.Endpoints = m.address.endpoints("")
+	}
 	if m.IsMember(to) {
 		hello.Revision = place.Fleet.Revision()
 	}

@@ -53,6 +53,7 @@ type Row struct {
 	ID                                string
 	Key                               identity.PublicKey
 	Name, Platform, Version, Endpoint string
+	RaftEndpoint                      string // where it would listen as a voter; may be empty
 	Source                            netip.Addr
 	Age, Heard                        time.Duration // since the first request; since the last contact
 	Attempts                          int

@@ -21,9 +21,26 @@ const (
 type Request struct {
 	wire.EnrollRequest
 	Name, Platform, Version string // from Hello
+	RaftEndpoint            string // from Hello
 	Format                  int    // from Hello: the newest data format that it reads; 0 without a Hello
 	Source                  netip.Addr
 	SessionKey              identity.PublicKey
+}
+
+// Row returns the request as a row that never had to wait.
+func (r *Request) Row() Row {
+	return Row{
+		ID: r.ID, Key: r.Key, Endpoint: r.Endpoint, RaftEndpoint: r.validRaftEndpoint(), Source: r.Source,
+		Name: r.Name, Platform: r.Platform, Version: r.Version, Format: r.Format,
+	}
+}
+
+// validRaftEndpoint returns "" for an invalid endpoint. That is no reason to refuse, because a learner needs none.
+func (r *Request) validRaftEndpoint() string {
+	if len(r.RaftEndpoint) > MaxEndpoint || !wire.ValidEndpoint(r.RaftEndpoint) {
+		return ""
+	}
+	return r.RaftEndpoint
 }
 
 // Facts gives access to the fleet's current state. A nil function finds nothing.
@@ -232,6 +249,7 @@ func (l *List) update(now time.Time, e *entry, r *Request, f *Facts, entropy fun
 	e.Version = r.Version
 	e.Format = r.Format
 	e.Endpoint = r.Endpoint
+	e.RaftEndpoint = r.validRaftEndpoint()
 	e.Source = r.Source
 	e.heard = now
 	e.Attempts++

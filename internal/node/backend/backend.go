@@ -118,6 +118,7 @@ func (b *Backend) Enroll(ctx context.Context, peer server.Peer, r wire.EnrollReq
 	return term.Joins.Request(ctx, enroll.Request{
 		EnrollRequest: r, Source: peer.Addr.Addr(), SessionKey: peer.Key,
 		Name: hello.Name, Platform: hello.Platform, Version: hello.Version, Format: hello.Format,
+		RaftEndpoint: hello.Endpoints.Raft,
 	}, send)
 }
 

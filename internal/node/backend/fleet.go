@@ -57,10 +57,11 @@ func ageMS(unix int64) int64 {
 }
 
 func (b *Backend) memberStatus(p *membership.Place, m fleet.Member, facts plan.Facts) api.MemberStatus {
+	arrived := !m.Awaited || p.Replica.Learner != nil // Only voters know.
 	status := api.MemberStatus{
 		ID: m.ID, Key: m.Key.String(), Name: m.Name, Labels: m.Labels, Role: m.Role, Self: m.ID == b.ID,
 		Platform: m.Platform, Version: m.Version, Endpoints: m.Endpoints, Provisioning: provisioningText(m.Provision),
-		Arrived: m.Arrived, ApprovedAt: m.ApprovedAt, ApprovedMS: ageMS(m.ApprovedAt), ApprovedBy: m.ApprovedBy,
+		Arrived: arrived, ApprovedAt: m.ApprovedAt, ApprovedMS: ageMS(m.ApprovedAt), ApprovedBy: m.ApprovedBy,
 		Status: api.Offline, HeardMS: api.MillisecondsSince(b.LastSeen(m)), Assigned: m.Assigned,
 		System: b.systems.of(m.ID),
 	}
@@ -189,14 +190,14 @@ func (b *Backend) ListStale(_ context.Context, _ api.Sender, r api.StaleRequest)
 		silent := out.ListenedMS
 		if seen := b.LastSeen(member); !seen.IsZero() {
 			silent = time.Since(seen).Milliseconds()
-		} else if !member.Arrived && member.ApprovedAt >= int64(wire.EarliestCreated) { // else the clock was not set
+		} else if member.Awaited && member.ApprovedAt >= int64(wire.EarliestCreated) { // else the clock was not set
 			silent = max(silent, ageMS(member.ApprovedAt))
 		}
 
 		if member.ID != b.ID && silent >= r.ForMS {
 			out.Members = append(out.Members, api.StaleMember{
 				ID: member.ID, Name: member.Name, Role: member.Role, Key: member.Key.String(),
-				SilentMS: silent, NeverArrived: !member.Arrived,
+				SilentMS: silent, NeverArrived: member.Awaited,
 			})
 		}
 	}
