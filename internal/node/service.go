@@ -9,12 +9,15 @@ import (
 	"log/slog"
 	mathrand "math/rand/v2"
 	"os"
+	"runtime"
 	"runtime/debug"
 	"time"
 
 	"pace-node/internal/config"
+	"pace-node/internal/fleet/membership"
 	"pace-node/internal/host"
 	"pace-node/internal/host/power"
+	"pace-node/internal/join/formation"
 	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
@@ -55,6 +58,11 @@ func (s Service) run(ctx context.Context, h host.Host, logger *slog.Logger) erro
 		defer time.AfterFunc(startTime, saveMemory).Stop()
 	}
 
+	scales := os.Getenv("GOMAXPROCS") == ""
+	if scales {
+		runtime.GOMAXPROCS(1)
+	}
+
 	var hostName func() string
 	if s.Settings.Origins["name"] == config.OriginDefault {
 		hostName = host.Name
@@ -70,9 +78,21 @@ func (s Service) run(ctx context.Context, h host.Host, logger *slog.Logger) erro
 		return err
 	}
 
+	if scales {
+		go n.useAllProcessorsAsVoter()
+	}
 	n.notify(ctx, h)
 	n.Stop()
 	return n.Err()
+}
+
+// useAllProcessorsAsVoter lifts the limit of one processor. Only a voter serves other machines.
+// Any other node has little to do, and Go's scheduler costs it less with one processor.
+func (n *Node) useAllProcessorsAsVoter() {
+	isVoter := func(p *membership.Place) bool { return p.Mode == formation.Voter }
+	if _, err := n.backend.Wait(n.ctx, isVoter); err == nil {
+		runtime.SetDefaultGOMAXPROCS()
+	}
 }
 
 // notify keeps the service manager informed, until ctx ends or the node stops by itself.
