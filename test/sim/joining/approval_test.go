@@ -42,6 +42,22 @@ func TestApprovalArrivesAtOnce(t *testing.T) {
 	})
 }
 
+func TestOnlyVotersNoteAnArrival(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b := waiting(s)
+		b.Stop()
+		s.Must(a.Approve(b))
+		witness := a.AddLearner()
+		s.Equal(a.StatusOf(b).Arrived, false)
+		shared := witness.View().Digest()
+
+		b.Start()
+		s.Soon(b.Follows(a), sim.Agree(witness, a))
+		s.Equal(a.StatusOf(b).Arrived, true)
+		s.Equal(witness.View().Digest(), shared)
+	})
+}
+
 func TestRejectedMachineWaitsAnHour(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, b := waiting(s)
