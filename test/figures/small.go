@@ -126,6 +126,28 @@ func powerOn(count int, goal float64) measurement {
 	}}
 }
 
+// startOnly is the part of powerOn that no protocol can save: the same processes start, but never meet.
+func startOnly(count int) measurement {
+	name := fmt.Sprint("start-only-", count)
+	return measurement{rows: []row{{name, seconds, 0}}, rounds: 2, measure: func(r *run) {
+		host := lab.NewHost(r)
+		nodes := make([]*lab.Node, r.size(count, 3))
+		for i := range nodes {
+			nodes[i] = r.node(host, fmt.Sprint("m", i), "--discovery=")
+		}
+
+		r.time(name, func() {
+			for _, n := range nodes {
+				n.Launch()
+			}
+			for _, n := range nodes {
+				r.awaitHTTP(n, "/healthz")
+				n.Metric(learnerCount)
+			}
+		})
+	}}
+}
+
 // oldest returns the node whose fleet wins. It reads files, because a command for each node would take too long.
 func (r *run) oldest(nodes []*lab.Node) *lab.Node {
 	fleets := map[*lab.Node]lab.Fleet{}

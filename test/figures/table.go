@@ -40,7 +40,7 @@ type row struct {
 // measurements returns everything that can be measured, the quick ones first.
 func measurements() []measurement {
 	return []measurement{
-		starting, joining, powerOn(30, 1), powerOn(100, 3), failover, idle, rollout, smallChange,
+		starting, joining, powerOn(30, 1), powerOn(100, 3), startOnly(100), failover, idle, rollout, smallChange,
 		runAgainstSSH, runOnMany,
 		crowd(100), crowd(400), crowd(1000), learners(1000), learners(5000), learners(10000),
 	}
