@@ -72,4 +72,6 @@ type PushPreview struct {
 	Changed []string `json:"changed"` // in content, mode or target
 	Removed []string `json:"removed"`
 	Ignored []string `json:"ignored"` // by git or --exclude
+
+	LacksCommit string `json:"lacks_commit,omitempty"` // the fleet's commit, if the checkout lacks it
 }

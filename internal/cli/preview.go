@@ -14,18 +14,29 @@ import (
 )
 
 // previewPush prints how a packed folder differs from the fleet's newest bundle.
-func (a *app) previewPush(packed *pack.Packed) error {
+func (a *app) previewPush(folder string, packed *pack.Packed) error {
 	next, err := bundle.List(bytes.NewReader(packed.Archive))
 	if err != nil {
 		return err
 	}
-	current, err := a.newestFiles()
+	f, err := a.fleetOnVoter()
+	if err != nil {
+		return err
+	}
+	current, err := a.newestFiles(f)
 	if err != nil {
 		return err
 	}
 
 	preview := compareFiles(current, next)
 	preview.Ignored = append([]string{}, packed.Ignored...)
+
+	var warning []string
+	if lacked := a.lackedPush(f, folder, packed); lacked != nil {
+		preview.LacksCommit = lacked.Commit
+		warning = a.explainLacked(f, lacked)
+	}
+
 	return a.print(preview, func(t *text) {
 		printNames := func(kind string, names []string) {
 			for _, name := range withoutFullFolders(names) {
@@ -40,15 +51,17 @@ func (a *app) previewPush(packed *pack.Packed) error {
 		if len(preview.Added)+len(preview.Changed)+len(preview.Removed) == 0 {
 			t.line("The files are the same as in the newest bundle.")
 		}
+		for _, line := range warning {
+			t.line("%s", line)
+		}
 		t.line("Nothing was pushed.")
 	})
 }
 
 // newestFiles returns the files of the fleet's newest bundle, or none if nothing was pushed.
-func (a *app) newestFiles() (files []bundle.File, err error) {
-	f, err := a.fleetOnVoter()
-	if err != nil || f.Rollout == nil {
-		return nil, err
+func (a *app) newestFiles(f *fleet) (files []bundle.File, err error) {
+	if f.Rollout == nil {
+		return nil, nil
 	}
 
 	for {

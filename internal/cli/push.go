@@ -26,6 +26,7 @@ type pushOptions struct {
 	message string
 	exclude []string
 	dryRun  bool
+	yes     bool
 	limits  bundle.Limits
 	policy  fleetstate.Policy
 }
@@ -49,6 +50,7 @@ func (a *app) pushCmd() *cobra.Command {
 	addKeyFlag(flags, &options.keyFile)
 	addPolicyFlags(flags, &options.policy)
 	flags.BoolVar(&options.dryRun, "dry-run", false, "list what differs from the newest bundle, and push nothing")
+	flags.BoolVar(&options.yes, "yes", false, "push even if the checkout lacks the fleet's commit")
 	flags.StringArrayVar(&options.exclude, "exclude", nil, "leave out the paths that match `PATTERN`; may be repeated")
 	flags.StringVarP(&options.message, "message", "m", "", "describe the push with `TEXT` (default: the commit's)")
 	flags.DurationVar(&options.limits.Timeout, "timeout", 0, "give apply `DURATION` to finish (default 30m)")
@@ -101,7 +103,7 @@ func (a *app) push(folder string, options pushOptions) error {
 		return err
 	}
 	if options.dryRun {
-		return a.previewPush(packed)
+		return a.previewPush(folder, packed)
 	}
 
 	key, err := loadSigningKey(options.keyFile)
@@ -115,6 +117,11 @@ func (a *app) push(folder string, options pushOptions) error {
 	policy, err := f.resolveCanary(options.policy)
 	if err != nil {
 		return err
+	}
+	if lacked := a.lackedPush(f, folder, packed); lacked != nil {
+		if err := a.confirm(options.yes, "yes", a.explainLacked(f, lacked)...); err != nil {
+			return err
+		}
 	}
 
 	serial, err := a.nextSerial(f)
@@ -138,6 +145,31 @@ func (a *app) push(folder string, options pushOptions) error {
 		a.progress("Each canary and voter must stay healthy for %s. To shorten that, push with --soak=5s.", policy.Soak)
 	}
 	return a.watchRollout(serial)
+}
+
+// lackedPush returns the fleet's newest push if the folder's checkout lacks its commit, and otherwise nil.
+func (a *app) lackedPush(f *fleet, folder string, packed *pack.Packed) *api.Pushed {
+	pushes := f.pushes()
+	if len(pushes) == 0 || pushes[0].Commit == "" || packed.Origin.Commit == "" {
+		return nil
+	}
+
+	newest := &pushes[0]
+	switch pack.FindCommit(folder, newest.Commit) {
+	case pack.LacksCommit:
+		return newest
+	case pack.CannotTell:
+		a.note("this clone is too shallow to tell whether it has the fleet's commit, %.7s", newest.Commit)
+	}
+	return nil
+}
+
+func (a *app) explainLacked(f *fleet, lacked *api.Pushed) []string {
+	signer := a.signerNames(f).show(lacked.Signer, lacked.Author)
+	return []string{
+		fmt.Sprintf("The fleet runs %.7s by %s, which your checkout lacks.", lacked.Commit, signer),
+		"A push would undo that change on every machine. To keep it, first run: git pull",
+	}
 }
 
 // explainNoAnswer says what is known after a push was cut off: the leader may have got all of it.

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -138,4 +139,39 @@ func git(folder string, args ...string) (string, error) {
 func namesRepository(variable string) bool {
 	name, _, _ := strings.Cut(variable, "=")
 	return name == "GIT_DIR" || name == "GIT_WORK_TREE" || name == "GIT_INDEX_FILE"
+}
+
+// Ancestry says whether a checkout builds on a commit.
+type Ancestry uint8
+
+// The answers of FindCommit.
+const (
+	HasCommit   Ancestry = iota
+	LacksCommit          // a push would undo it
+	CannotTell           // the clone is shallow
+)
+
+// fullHash matches the name of a commit. The fleet supplies that, so git must never see anything else.
+var fullHash = regexp.MustCompile(`^[0-9a-f]{40,64}$`)
+
+// FindCommit reports whether the checkout around folder has all changes to that folder up to commit.
+// Changes that were rebased count, and so do the operator's own, which may have been amended.
+func FindCommit(folder, commit string) Ancestry {
+	if !fullHash.MatchString(commit) {
+		return LacksCommit
+	}
+
+	// This fails if the repository does not know the commit.
+	authors, err := git(folder, "log", "--no-show-signature", "--format=<%ae>", "--cherry-pick", "--right-only",
+		"HEAD..."+commit, "--", ".")
+	own, _ := git(folder, "config", "user.email")
+	others := strings.ReplaceAll(authors, "<"+strings.TrimSpace(own)+">\n", "")
+	if err == nil && others == "" {
+		return HasCommit
+	}
+
+	if shallow, _ := git(folder, "rev-parse", "--is-shallow-repository"); strings.TrimSpace(shallow) == "true" {
+		return CannotTell
+	}
+	return LacksCommit
 }

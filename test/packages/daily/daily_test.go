@@ -216,7 +216,8 @@ func (l *lab) addBob() {
 	l.bob.does("pacectl run --all -- true")
 	l.bob.does("echo bobs-first | pacectl secret set db-password")
 	l.laptop.Until("grep -x bobs-first /root/secrets")
-	l.bob.does(push)
+	l.bob.try(push).Exits(config.ExitUsage) // His checkout lacks Alice's commits.
+	l.bob.does(push + " --yes")
 	wantApplied("bobs-first", l.machines()...)
 }
 
@@ -262,7 +263,7 @@ func (l *lab) refuseBob() {
 func (l *lab) replaceBobsWork() {
 	l.alice.does("echo tuna | pacectl secret set db-password")
 	l.alice.commit("third")
-	l.alice.does(push)
+	l.alice.does(push + " --yes") // She drops Bob's commits on purpose.
 
 	wantApplied("third", l.machines()...)
 	l.laptop.Run("! grep bobs-last /root/applied", "cat /root/secrets").Prints("tuna")
