@@ -2,7 +2,9 @@ package cli
 
 import (
 	"cmp"
+	"errors"
 	"io"
+	"io/fs"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -40,7 +42,7 @@ func (a *app) trustCmd() *cobra.Command {
 	}
 
 	flags := cmd.Flags()
-	flags.BoolVar(&options.remove, "remove", false, "stop trusting the key: a file, a fingerprint, or a signer's name")
+	flags.BoolVar(&options.remove, "remove", false, "stop trusting a file or a fingerprint; with --fleet, also a name")
 	flags.BoolVar(&options.fleet, "fleet", false, "change or list the signers of the whole fleet")
 	addKeyFlag(flags, &options.keyFile)
 	flags.StringVar(&options.listID, "list", "", "trust the signer list with this `ID`, which a colleague gives you")
@@ -49,11 +51,22 @@ func (a *app) trustCmd() *cobra.Command {
 
 // trust adds or removes the key that arg names. Without arg, it lists the keys.
 func (a *app) trust(arg string, remove bool) (err error) {
+	if a.via == "" && a.machine.LacksNode() {
+		return refusal("no-node", "Add --via=root@HOST for one machine, or --fleet for all. "+
+			"For a node of your own that has not started yet, add --state-dir.",
+			"this computer runs no node, so it has no trusted keys")
+	}
+
 	var key bundle.Key
 	fingerprint := arg
 	isFingerprint := remove && strings.HasPrefix(arg, "SHA256:")
 	if arg != "" && !isFingerprint {
-		if key, err = a.readPublicKey(arg); err != nil {
+		key, err = a.readPublicKey(arg)
+		if remove && errors.Is(err, fs.ErrNotExist) {
+			return usageError("Name a file or a fingerprint. To remove a signer from all machines, add --fleet.",
+				"there is no file %q", arg)
+		}
+		if err != nil {
 			return err
 		}
 		fingerprint = key.Fingerprint()
@@ -79,12 +92,15 @@ func (a *app) trust(arg string, remove bool) (err error) {
 	case arg == "":
 		return a.listTrusted(home)
 	case remove:
-		result := "This machine no longer trusts " + fingerprint
+		result := a.thisMachine() + " no longer trusts " + fingerprint
 		return a.done(&api.Done{Text: result}, home.Distrust(a.ctx, fingerprint))
 	}
-	result := "This machine now runs bundles signed with " + fingerprint
+	result := a.thisMachine() + " now runs bundles signed with " + fingerprint
 	return a.done(&api.Done{Text: result}, home.Trust(a.ctx, key))
 }
+
+// thisMachine starts a sentence about this machine. A person who reads it at a desk needs the host's name.
+func (a *app) thisMachine() string { return cmp.Or(a.reachedVia, "This machine") }
 
 func (a *app) readPublicKey(file string) (bundle.Key, error) {
 	if file != "-" {
@@ -112,7 +128,7 @@ func (a *app) listTrusted(home bundle.Home) error {
 
 	return a.print(&doc, func(t *text) {
 		if len(keys) == 0 {
-			t.line("This machine trusts no key, so it runs no bundles.")
+			t.line("%s trusts no key, so it runs no bundles.", a.thisMachine())
 			t.line("%s", a.hint("To add a key, run: pacectl trust FILE.pub"))
 		}
 		for _, key := range keys {

@@ -7,7 +7,10 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"io/fs"
 	"net"
+	"os"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strconv"
@@ -60,6 +63,12 @@ func New(h host.Host, cfg config.Config) *Machine {
 		m.Config.Name = host.Name()
 	}
 	return m
+}
+
+// LacksNode reports whether the default state directory is an ordinary user's own, and no node has ever run there.
+func (m *Machine) LacksNode() bool {
+	_, err := os.Stat(filepath.Join(m.Config.StateDir, statedir.RecordFile))
+	return m.DefaultStateDir && m.host.Unprivileged() && !m.host.Installed() && errors.Is(err, fs.ErrNotExist)
 }
 
 // FirstStart returns the inputs for creating an identity.

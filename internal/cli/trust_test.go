@@ -1,0 +1,51 @@
+package cli
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"pace-node/internal/config"
+	"pace-node/internal/host"
+	"pace-node/internal/statedir"
+	"pace-node/test/bundletest"
+)
+
+// computer has no service. Its account is an ordinary one, unless root is set.
+type computer struct {
+	host.Host
+	dir  string
+	root bool
+}
+
+func (c computer) StateDir(bool) string { return c.dir }
+func (c computer) Unprivileged() bool   { return !c.root }
+func (c computer) Installed() bool      { return false }
+
+func (c computer) StoredSettings() (map[string]host.Setting, error) { return nil, nil }
+
+func TestTrustNeedsANodeThatWillUseTheKey(t *testing.T) {
+	key := bundletest.NewKey(t).File + ".pub"
+	trust := func(c computer, want int, flags ...string) {
+		t.Helper()
+		var out bytes.Buffer
+		status := Run(t.Context(), Env{Host: c, Stdout: &out, Stderr: &out}, append([]string{"trust", key}, flags...))
+		_, err := os.Stat(filepath.Join(c.dir, statedir.TrustedKeysFile))
+		if status != want || (err == nil) != (want == config.ExitOK) {
+			t.Errorf("status %d, want %d; the keys: %v\n%s", status, want, err, &out)
+		}
+	}
+	newDir := func() string { return filepath.Join(t.TempDir(), "state") }
+
+	desk := computer{dir: newDir()}
+	trust(desk, config.ExitRefused)
+	trust(desk, config.ExitOK, "--state-dir="+desk.dir)
+	trust(computer{dir: newDir(), root: true}, config.ExitOK)
+
+	// The account has run a node of its own.
+	if err := os.WriteFile(filepath.Join(desk.dir, statedir.RecordFile), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	trust(desk, config.ExitOK)
+}
