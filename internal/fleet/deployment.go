@@ -289,3 +289,6 @@ func applyReapply(ch *change, c *Command, m *Member) *refusal {
 	ch.result.Changed |= ChangedProvision
 	return nil
 }
+
+// OptedOut is the only Deployment.Unable that is a choice. Every other one is a fault in the machine's set-up.
+const OptedOut = "it runs with --provision-mode=never"

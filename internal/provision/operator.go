@@ -90,7 +90,7 @@ func (l *leader) reapply(ctx context.Context, m fleet.Member) (string, error) {
 	}
 	text := l.name(m.ID) + " will apply its configuration again."
 	if why := m.Deployment.Unable; why != "" {
-		text += " For now it is held: " + why
+		text += " For now it cannot, because " + why
 	}
 	return text, l.cfg.Rollout.Reapply(ctx, m, "")
 }

@@ -215,6 +215,10 @@ func (s *Service) unable(signer string) string {
 	const remedy = ". On that machine, run: sudo pacectl trust FILE.pub"
 	isSigner := func(key bundle.Key) bool { return signer == "" || key.Fingerprint() == signer }
 
+	if why := s.node.RefusesWork(); why != "" { // A machine that has opted out needs no key.
+		return why
+	}
+
 	switch keys, err := s.cfg.Home.Keys(); {
 	case err != nil:
 		return err.Error()
@@ -225,7 +229,7 @@ func (s *Service) unable(signer string) string {
 	case !slices.ContainsFunc(keys, isSigner):
 		return "it does not trust the bundle's key" + remedy
 	}
-	return s.node.RefusesWork()
+	return ""
 }
 
 // prepare finds this machine's own problems before its turn, when they cannot be taken for the bundle's.

@@ -53,10 +53,19 @@ func (s *Service) Hold(ctx context.Context, from api.Sender, machine api.Machine
 	return s.change(ctx, s.name(machine.ID)+" gets no bundles until you release it.", hold)
 }
 
-// Release includes a held machine again.
+// Release includes a held machine again. It says what else keeps the machine out.
 func (s *Service) Release(ctx context.Context, from api.Sender, machine api.MachineRef) (api.Done, error) {
+	m, known := s.node.View().Member(machine.ID)
+	obstacle := ""
+	if why := m.Deployment.Unable; why != "" {
+		obstacle = " It still takes no bundle, because " + why
+	}
+
+	if known && !m.Deployment.Held {
+		return s.change(ctx, "No operator holds "+s.name(machine.ID)+"."+obstacle)
+	}
 	release := fleet.Hold(machine.ID, false, from.Key.String(), time.Now().Unix())
-	return s.change(ctx, s.name(machine.ID)+" gets bundles again.", release)
+	return s.change(ctx, s.name(machine.ID)+" is released."+obstacle, release)
 }
 
 // change commits commands in order, and answers with text.

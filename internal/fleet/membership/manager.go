@@ -162,7 +162,7 @@ func (m *Manager) RefusesWork() string {
 	case m.PinDisagrees():
 		return "its fleet does not match its --fleet-id"
 	case m.Settings.Provision.Mode == config.ProvisionNever:
-		return "it runs with --provision-mode=never"
+		return fleet.OptedOut
 	}
 	return ""
 }

@@ -49,7 +49,7 @@ const (
 	Blocked // a problem of its own keeps it from starting or finishing
 	Applying
 	Outdated
-	Held
+	Held    // on purpose: by an operator, or by its own settings
 	Skipped // the bundle has no script for its system
 )
 
@@ -144,11 +144,14 @@ func stateOfTurn(m *fleet.Member, facts Facts) (State, string) {
 // stateBeforeTurn says what a machine waits for.
 func stateBeforeTurn(m *fleet.Member, facts Facts) (State, string) {
 	contact := facts.Contacts[m.ID]
+	absent := facts.Leader != "" && !contact.Answers // Only the leader knows.
 	helperFails := m.Provision.LastError != "" && queue.StateOf(m.Provision) != queue.StateDeferred
 
 	switch {
-	case m.Deployment.Unable != "":
+	case m.Deployment.Unable == fleet.OptedOut:
 		return Held, m.Deployment.Unable
+	case m.Deployment.Unable != "" && !absent: // An absent machine's reason may be about an earlier bundle.
+		return Blocked, m.Deployment.Unable
 	case m.AwaitsSecrets() && helperFails:
 		return Blocked, "apply waits for its secrets: " + m.Provision.LastError
 	case m.AwaitsSecrets():
@@ -185,7 +188,7 @@ func Awaits(r *fleet.Rollout, m *fleet.Member, facts Facts) Awaited {
 		return AwaitsSecrets
 	case facts.awaitsHelper(m):
 		return AwaitsHelper
-	case r != nil && r.Newest.RunsOn(m) && m.Deployment.Again:
+	case r != nil && r.Newest.RunsOn(m) && m.Deployment.Again && m.Deployment.Unable == "":
 		return AwaitsApply
 	}
 	return AwaitsNothing

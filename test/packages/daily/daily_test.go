@@ -248,7 +248,7 @@ func (l *lab) refuseBob() {
 	l.alice.isRefused("pacectl rollback 4 --yes")
 
 	// The fleet still offers the bundle and the secret that the laptop has missed. Neither gets there.
-	l.voter.AwaitMachines(1, "configuration", "held")
+	l.voter.Until("pacectl rollout | grep '^host3 blocked: .*key was removed'")
 	l.voter.Until(`pacectl queue --json | grep '"last_error":"[^"]*db-password'`)
 	l.alice.does("pacectl rollout && pacectl queue && pacectl secret list")
 	l.laptop.Run("! grep bobs-last /root/applied /root/secrets")

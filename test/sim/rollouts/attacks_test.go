@@ -46,8 +46,9 @@ func TestLeaderCannotForceABundleOnAnUnwillingMachine(t *testing.T) {
 		untrusting := s.enroll(s.boot())
 		never := s.add(sim.ProvisionMode("never"))
 		file := s.push(v1)
+		s.wantState(plan.Blocked, untrusting)
+		s.wantState(plan.Held, never)
 		for _, h := range []*host{untrusting, never} {
-			s.wantState(plan.Held, h)
 			if s.force(h, file) == "" || h.storedBundles() > 0 {
 				s.Errorf("%s took the bundle", h.Name)
 			}

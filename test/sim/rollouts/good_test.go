@@ -192,7 +192,24 @@ func TestPushWithAKeyThatNobodyTrustsIsRefused(t *testing.T) {
 		s.trust(s.hosts[1]) // control
 		s.push(v2)
 		s.wantStage(plan.Done)
-		s.wantState(plan.Held, s.hosts[0])
+		s.wantState(plan.Blocked, s.hosts[0])
+	})
+}
+
+func TestOfflineMachineIsNotBlamedForAnEarlierKey(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		laptop := s.hosts[1]
+		usual := s.key
+		s.key = bundletest.NewKey(t)
+		s.trust(s.hosts[0])
+		s.push(v1)
+		s.wantState(plan.Blocked, laptop)
+
+		laptop.Stop()
+		s.key = usual
+		s.push(v2)
+		s.wantStage(plan.Done)
+		s.wantState(plan.Outdated, laptop)
 	})
 }
 

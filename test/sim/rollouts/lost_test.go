@@ -27,7 +27,7 @@ func TestBlankMachineGetsItsSecretsAndAppliesAgain(t *testing.T) {
 				s.Must(os.RemoveAll(h.Path(name)))
 			}
 			h.Start()
-			s.wantState(plan.Held, h)
+			s.wantState(plan.Blocked, h)
 			s.wait(2 * time.Minute) // It refuses its secrets meanwhile, so their next delivery is not due at once.
 			s.wantSeen(s.trust(h), first)
 		}

@@ -120,7 +120,8 @@ func TestOfflineAndHeldMachinesCatchUp(t *testing.T) {
 		s.wantStage(plan.Done)
 		s.wantRuns("v1", 1)
 		s.wantState(plan.Outdated, offline)
-		s.wantState(plan.Held, held, untrusting)
+		s.wantState(plan.Held, held)
+		s.wantState(plan.Blocked, untrusting)
 
 		s.Heal()
 		s.do(api.Release, held)

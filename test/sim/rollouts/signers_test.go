@@ -108,7 +108,7 @@ func TestMachineFollowsOnceItTrustsASigner(t *testing.T) {
 		s.Must(s.publish(s.nextSigners(nil, s.key, bob, false)))
 		s.Must(s.upload(s.signAs(bob, late.FleetID(), s.files(v1))))
 
-		s.wantState(plan.Held, late)
+		s.wantState(plan.Blocked, late)
 		s.wantState(plan.UpToDate, s.trust(late))
 	})
 }
