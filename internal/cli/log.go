@@ -36,7 +36,7 @@ var logSentences = map[string]string{
 	"remove-secret":         "The secret {detail} was removed",
 	"recover":               "{name} recovered the fleet",
 	"signers":               "The signers changed to {detail}",
-	"push":                  "{detail} was pushed",
+	"push":                  "Configuration {detail}",
 	"apply-failed":          "{name} failed: {detail}",
 	"bundle-lost":           "{name} does not have the bundle that it had applied",
 	"run":                   "A run was signed for {detail}",
@@ -88,7 +88,7 @@ func (a *app) logCmd() *cobra.Command {
 					when = time.Unix(e.At, 0).Format(time.DateTime)
 				}
 				return []styled{dim(when), plain(cmp.Or(e.ByName, "-")), plain(signers.inLog(e))}
-			}), 3, "WHEN", "BY", "WHAT")
+			}), 3, "WHEN", "FROM", "WHAT")
 		})
 	}
 	return cmd

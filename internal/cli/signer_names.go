@@ -63,7 +63,7 @@ var loggedSigner = regexp.MustCompile(` by (SHA256:[\w+/]{43})`)
 func (n signerNames) inLog(entry api.AuditEntry) string {
 	sentence := logSentence(entry)
 	found := loggedSigner.FindStringSubmatch(sentence)
-	if found == nil || !slices.Contains([]string{"push", "run", "signers"}, entry.Did) {
+	if found == nil || !slices.Contains([]string{"push", "run", "set-secret", "signers"}, entry.Did) {
 		return sentence
 	}
 	return strings.Replace(sentence, found[1], n.show(found[1], ""), 1)

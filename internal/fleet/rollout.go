@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -160,7 +161,12 @@ func applyPush(ch *change, c *Command) *refusal {
 	next.Newest.Number = old.Newest.Number + 1
 	ch.data.Rollout = next
 	ch.establish()
-	ch.audit("push", "", c.Name)
+
+	detail := fmt.Sprintf("%s is push #%d", c.Name, next.Newest.Number)
+	if restores := release.Origin.Restores; restores != 0 {
+		detail += fmt.Sprintf(", a rollback to #%d", restores)
+	}
+	ch.audit("push", "", detail)
 	return nil
 }
 

@@ -166,7 +166,7 @@ func applySetSecret(ch *change, c *Command) *refusal {
 
 	ch.putSecret(old, secret)
 	ch.establish()
-	ch.audit("set-secret", "", secret.Name+" for "+strings.Join(secret.To, " "))
+	ch.audit("set-secret", "", secret.Name+", signed by "+secret.Signer+", for "+strings.Join(secret.To, " "))
 	return nil
 }
 

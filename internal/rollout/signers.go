@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -193,7 +194,8 @@ func (s *Service) AddSigners(ctx context.Context, from api.Sender, request api.S
 
 	v := s.node.View()
 	after := min(max(list.Number-1, 0), len(v.Signers()))
-	if _, err := bundle.ParseChain(v.FleetID(), append(slices.Clone(v.Signers()[:after]), request.Signed)); err != nil {
+	chain, err := bundle.ParseChain(v.FleetID(), append(slices.Clone(v.Signers()[:after]), request.Signed))
+	if err != nil {
 		return api.None{}, api.Refuse(err.Error(), hint)
 	}
 	if after == 0 && !request.Restore && !s.anyMachineTrusts(ctx, list.Signer) {
@@ -201,11 +203,8 @@ func (s *Service) AddSigners(ctx context.Context, from api.Sender, request api.S
 			"Sign with another --key, or run on each machine: sudo pacectl trust FILE.pub")
 	}
 
-	var names []string
-	for _, key := range list.Keys {
-		names = append(names, cmp.Or(key.Comment, key.Fingerprint()))
-	}
-	detail := fmt.Sprintf("version %d, signed by %s: %s", list.Number, list.Signer, strings.Join(names, ", "))
+	changes := signerChanges(chain[:after].Latest(), list)
+	detail := fmt.Sprintf("version %d, signed by %s: %s", list.Number, list.Signer, strings.Join(changes, ", "))
 	add := fleet.AddSigners(request.Signed, after, request.Restore, detail, from.Key.String(), time.Now().Unix())
 	return api.None{}, s.node.Propose(ctx, add)
 }
@@ -278,4 +277,24 @@ func (s *Service) askSigners(ctx context.Context, id, version string) (why strin
 		return ""
 	}
 	return clipReason(reasonOf(err))
+}
+
+// signerChanges says whom a version removes and adds. Removals come first, because the log cuts a long entry.
+func signerChanges(previous, next bundle.SignerList) (changes []string) {
+	names := map[string]string{}
+	for _, key := range previous.Keys {
+		names[key.Fingerprint()] = key.Comment
+	}
+
+	for _, fingerprint := range slices.Sorted(maps.Keys(next.Removed)) {
+		if !previous.Removes(fingerprint) {
+			changes = append(changes, "removed "+cmp.Or(names[fingerprint], fingerprint))
+		}
+	}
+	for _, key := range next.Keys {
+		if !previous.Has(key.Fingerprint()) {
+			changes = append(changes, "added "+cmp.Or(key.Comment, key.Fingerprint()))
+		}
+	}
+	return changes
 }
