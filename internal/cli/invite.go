@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"strings"
 	"time"
@@ -37,12 +38,31 @@ func (a *app) inviteCmd() *cobra.Command {
 		Use: "list", Short: "List the invites that are not expired or revoked", Args: takes(0, 0),
 		RunE: func(*cobra.Command, []string) error { return a.listInvites() },
 	}, &cobra.Command{
-		Use: "revoke ID", Short: "End an invite; machines that joined with it stay", Args: takes(1, 1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			return a.done(call(a, api.RevokeInvite, api.InviteRef{ID: args[0]}))
-		},
+		Use: "revoke ID...", Short: "End invites; machines that joined with them stay", Args: takes(1, math.MaxInt),
+		RunE: func(_ *cobra.Command, ids []string) error { return a.revokeInvites(ids) },
 	})
 	return cmd
+}
+
+// revokeInvites goes on after a refusal, so that one wrong id leaves no other invite open.
+func (a *app) revokeInvites(ids []string) error {
+	var result api.Done
+	var revoked []string
+	var failure error
+	for _, id := range ids {
+		if done, err := call(a, api.RevokeInvite, api.InviteRef{ID: id}); err != nil {
+			failure = cmp.Or(failure, err)
+		} else {
+			revoked = append(revoked, id)
+			result.Revision = done.Revision
+		}
+	}
+
+	if failure != nil && len(revoked) > 0 {
+		a.note("revoked only %s", strings.Join(revoked, ", "))
+	}
+	result.Text = "Revoked " + strings.Join(revoked, ", ") + ". Machines that have joined stay in the fleet."
+	return a.done(&result, failure)
 }
 
 func (a *app) invite(lasts string, uses int, keyFile string, assign []string) error {

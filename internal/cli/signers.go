@@ -293,10 +293,7 @@ func (a *app) showSigners(doc api.FleetSigners, outcome string, changed bool) (e
 		}), 3, "SIGNER", "KEY", "ADDED BY")
 		t.line("\nOn another desk, run once: pacectl trust --fleet --list=%s\n", doc.List)
 		a.explainSurvey(t, doc.SignersSurvey, outcome)
-		if len(doc.OpenInvites) > 0 {
-			t.line("These open invites may carry the removed key: %s.", strings.Join(doc.OpenInvites, ", "))
-			t.line("%s", a.hint("Replace each with a new one, and run: pacectl invite revoke ID"))
-		}
+		a.explainCleanUp(t, doc)
 	})
 	if err == nil && changed && len(doc.Behind) > 0 {
 		return exitStatus(config.ExitFailed)
@@ -336,14 +333,22 @@ func (a *app) explainSurvey(t *text, survey api.SignersSurvey, outcome string) {
 	for _, m := range survey.Behind {
 		t.line("%s %s: %s", yellow("Not on"), m.Name, m.Why)
 	}
+}
 
-	// Secrets come first, because a push cannot finish without them.
-	if len(survey.SetAgain) > 0 {
+// explainCleanUp lists what a removal leaves to do. The order matters: an open invite would get the new secrets, and
+// a push cannot finish without them.
+func (a *app) explainCleanUp(t *text, doc api.FleetSigners) {
+	if len(doc.OpenInvites) > 0 {
+		t.line("Open invites may carry the removed key, and whoever kept one can still get secrets.")
+		t.line("%s", a.hint("Before you change any secret, run: pacectl invite revoke "+
+			strings.Join(doc.OpenInvites, " ")))
+	}
+	if len(doc.SetAgain) > 0 {
 		t.line("A removed key signed these secrets, so apply cannot start on their machines: %s.",
-			strings.Join(survey.SetAgain, ", "))
+			strings.Join(doc.SetAgain, ", "))
 		t.line("%s", a.hint("Choose a new value for each, then run: pacectl secret set NAME"))
 	}
-	if survey.PushAgain {
+	if doc.PushAgain {
 		t.line("A removed key signed the fleet's bundle. Machines no longer run its check, and cannot go back to it.")
 		t.line("%s", a.hint("Review the folder, then run: pacectl push FOLDER"))
 	}
