@@ -46,6 +46,9 @@ func (a *app) runCmd() *cobra.Command {
 	flags.IntVar(&options.batch, "batch", 0, "run on `N` machines at a time, and stop after a failure (default: all)")
 	flags.DurationVar(&options.timeout, "timeout", 10*time.Minute, "kill the command after `DURATION`")
 
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
+		return usageError("Put -- before the command, as in: pacectl run --all -- uname -r", "%v", err)
+	})
 	cmd.Args = func(_ *cobra.Command, args []string) error {
 		dash := cmd.ArgsLenAtDash()
 		if dash < 0 || dash == len(args) || args[dash] == "" {
