@@ -128,7 +128,7 @@ func (a *app) sendOverSSH(ctx context.Context, request api.Request) ([]byte, err
 
 // startRelay sets a.relay. If the relay does not greet, it returns how ssh ended.
 func (a *app) startRelay(command string) (status int, err error) {
-	ssh := exec.CommandContext(a.ctx, "ssh", relaySSHOptions, "--", a.via, command)
+	ssh := a.sshCommand(relaySSHOptions, command)
 	ssh.Stderr = a.Stderr
 	ssh.WaitDelay = relayExitTimeout
 	input, inputErr := ssh.StdinPipe()

@@ -22,6 +22,14 @@ const (
 	macPacectl = "/opt/pace-node/bin/pacectl"
 
 	encodedPrefix = "--encoded="
+
+	connectTimeout = "-oConnectTimeout=10" // seconds
+)
+
+// Lines that ssh -G prints.
+var (
+	noConnectTimeout = regexp.MustCompile(`(?m)^connecttimeout none\b`)
+	sshProxy         = regexp.MustCompile(`(?m)^proxy(jump|command) `)
 )
 
 // plainArgument matches the words that mean the same to sh, cmd.exe and PowerShell.
@@ -83,7 +91,7 @@ func (a *app) tryPacectl(args []string, run func(command string) (status int, er
 
 	remedy := "Check that pace-node is installed there, and that this works: ssh " + host.ShellQuote(a.via)
 	if a.viaFromUse {
-		remedy = "If that voter is down, choose another with \"pacectl use HOST\". " + remedy
+		remedy = "If that voter is down, choose another with \"pacectl use OTHER-VOTER\". " + remedy
 	}
 	return &api.Failure{
 		Code: api.CodeNoAnswer, Exit: config.ExitNoAnswer,
@@ -92,13 +100,29 @@ func (a *app) tryPacectl(args []string, run func(command string) (status int, er
 	}
 }
 
+// sshCommand returns the ssh that runs command on the --via host.
+func (a *app) sshCommand(options, command string) *exec.Cmd {
+	args := []string{options, "--", a.via, command}
+	if a.needsConnectTimeout() {
+		args = slices.Insert(args, 1, connectTimeout)
+	}
+	return exec.CommandContext(a.ctx, "ssh", args...)
+}
+
+// needsConnectTimeout reports whether ssh would wait for a dead host as long as the system does, which takes minutes.
+// The account's own limit stands. A proxy gets none, because the time to type its password would count.
+func (a *app) needsConnectTimeout() bool {
+	settings, err := exec.CommandContext(a.ctx, "ssh", "-G", "-T", "--", a.via).Output()
+	return err == nil && noConnectTimeout.Match(settings) && !sshProxy.Match(settings)
+}
+
 func (a *app) runOverSSH(command string, stdin io.ReadSeeker, stdout io.Writer) (status int, err error) {
 	options := "-aT" // never forward the ssh agent: the host could sign bundles with it
 	if stdin == nil && a.interactive() {
 		options = "-at"
 	}
 
-	ssh := exec.CommandContext(a.ctx, "ssh", options, "--", a.via, command)
+	ssh := a.sshCommand(options, command)
 	ssh.Stdin = a.Stdin
 	ssh.Stdout = stdout
 	ssh.Stderr = a.Stderr
