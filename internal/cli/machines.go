@@ -102,6 +102,9 @@ func (a *app) printMachine(t *text, f *fleet, details *api.MemberShow) {
 	} else {
 		t.line("%s is %s.", bold(f.name(m)), presence(m.Status))
 	}
+	if advice := f.lostVoterAdvice(m); advice != "" {
+		t.line("%s", a.hint(advice))
+	}
 	if m.ConfigurationError != "" {
 		t.line("\n  Configuration %s: %s", configuration(m.Configuration), m.ConfigurationError)
 	}

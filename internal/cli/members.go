@@ -107,10 +107,26 @@ func (a *app) promote(f *fleet, members []member, address string, handOver bool)
 	if handOver {
 		return a.done(call(a, api.HandOver, api.MachineRef{ID: members[0].ID}))
 	}
-	return a.changeEach(members, func(m member) (*api.Done, error) {
+	err := a.changeEach(members, func(m member) (*api.Done, error) {
 		return call(a, api.Promote, api.PromoteRequest{ID: m.ID, Endpoint: address})
 	})
+	if err != nil {
+		return err
+	}
+
+	added := len(filter(members, isLearner))
+	votes := func(m member) bool { return m.Role == fleetstate.RoleVoter || m.Role == fleetstate.RoleVoterPending }
+	switch voters := len(filter(f.Members, votes)) + added; {
+	case added == 0:
+	case voters == 2:
+		a.note("with 2 voters, the fleet stops if either fails. Promote one more")
+	case voters%2 == 0:
+		a.note("%d voters survive no more losses than %d. Promote one more, or demote one", voters, voters-1)
+	}
+	return nil
 }
+
+func isLearner(m member) bool { return m.Role == fleetstate.RoleLearner }
 
 func hostOf(endpoint string) string {
 	host, _, _ := net.SplitHostPort(endpoint)
@@ -192,11 +208,10 @@ func (a *app) removeOne(f *fleet, m member, yes bool) error {
 	if err := a.confirm(yes, f.arg(m), explanation); err != nil {
 		return err
 	}
-	return a.done(a.remove(m))
+	return a.remove(f, []member{m})
 }
 
 func (a *app) removeOffline(f *fleet, offlineFor string, yes bool) error {
-	isLearner := func(m member) bool { return m.Role == fleetstate.RoleLearner }
 	learners, err := a.offlineFor(filter(f.Members, isLearner), offlineFor)
 	if err != nil {
 		return err
@@ -232,11 +247,50 @@ func (a *app) removeSeveral(f *fleet, members []member, yes bool) error {
 	if err := a.confirm(yes, "remove", append(each(members, f.name), explanation)...); err != nil {
 		return err
 	}
-	return a.changeEach(members, a.remove)
+	return a.remove(f, members)
 }
 
-func (a *app) remove(m member) (*api.Done, error) {
-	return call(a, api.Remove, api.MachineRef{ID: m.ID})
+// remove removes machines, and says what is left to do about them.
+func (a *app) remove(f *fleet, members []member) error {
+	var removed []member
+	err := a.changeEach(members, func(m member) (*api.Done, error) {
+		done, err := call(a, api.Remove, api.MachineRef{ID: m.ID})
+		if err == nil {
+			removed = append(removed, m)
+		}
+		return done, err
+	})
+
+	if len(removed) > 0 {
+		a.remindOfSecrets(removed)
+	}
+	for _, m := range slices.DeleteFunc(removed, isLearner) {
+		a.note("a backup of %s now has a revoked key. Take a new one, on another voter: sudo pacectl backup FILE",
+			f.name(m))
+	}
+	return err
+}
+
+// remindOfSecrets names the secrets that removed machines still have on their disks. A voter has all.
+func (a *app) remindOfSecrets(removed []member) {
+	const advice = "If a removed disk is out of your hands, change them: pacectl secret set NAME"
+	all, err := fetch(a, api.ListSecrets)
+	if err != nil {
+		a.note("a removed machine keeps any secrets that it had. %s", a.hint(advice))
+		return
+	}
+
+	var names []string
+	for _, secret := range all.Secrets {
+		selector := fleetstate.Secret{To: secret.To}
+		held := func(m member) bool { return !isLearner(m) || selector.Selects(m.ID, m.Assigned) }
+		if slices.ContainsFunc(removed, held) {
+			names = append(names, secret.Name)
+		}
+	}
+	if len(names) > 0 {
+		a.note("a removed machine had these secrets: %s. %s", strings.Join(names, ", "), a.hint(advice))
+	}
 }
 
 func (a *app) leaveCmd() *cobra.Command {

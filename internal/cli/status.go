@@ -38,6 +38,7 @@ func (a *app) statusCmd() *cobra.Command {
 type problem struct {
 	label       styled
 	what, toFix string
+	otherwise   string // advice for when toFix is impossible; may be empty
 }
 
 // severityLabels covers the severities of conditions and the verdicts of doctor.
@@ -189,7 +190,8 @@ func (f *fleet) problems() (problems, notes []problem) {
 		if m.Role == fleetstate.RoleVoter {
 			what := "The voter " + f.name(m) + " is offline"
 			toFix := "On " + f.arg(m) + ": pacectl doctor"
-			problems = append(problems, problem{label: yellow("WARNING"), what: what, toFix: toFix})
+			problems = append(problems,
+				problem{label: yellow("WARNING"), what: what, toFix: toFix, otherwise: f.lostVoterAdvice(m)})
 		}
 	}
 
@@ -204,6 +206,14 @@ func (f *fleet) problems() (problems, notes []problem) {
 	return problems, notes
 }
 
+// lostVoterAdvice says how to go on without an offline voter. It returns "" for others, and if no change is possible.
+func (f *fleet) lostVoterAdvice(m member) string {
+	if m.Role != fleetstate.RoleVoter || m.Status != api.Offline || f.leaderless() {
+		return ""
+	}
+	return "If it is gone for good: pacectl remove " + f.arg(m)
+}
+
 // printProblems wraps each description to the terminal. It never wraps a command, so that it copies well.
 func (a *app) printProblems(t *text, problems []problem) {
 	const indent = "           "
@@ -212,6 +222,9 @@ func (a *app) printProblems(t *text, problems []problem) {
 		t.line("  %s%s%s", p.label, indent[2+p.label.width():], lines[0])
 		if p.toFix != "" {
 			lines = append(lines, a.hint(p.toFix))
+		}
+		if p.otherwise != "" {
+			lines = append(lines, a.hint(p.otherwise))
 		}
 		for _, line := range lines[1:] {
 			t.line(indent+"%s", line)
