@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -122,7 +123,14 @@ func (a *app) restoreCmd() *cobra.Command {
 		done, err := a.machine.Restore(a.ctx, args[0], passphrase, func(backup api.RestorePreview) error {
 			return a.confirmRestore(backup, *yes)
 		})
-		return a.done(&done, err)
+		if err != nil {
+			return err
+		}
+		return a.print(&done, func(t *text) {
+			for line := range strings.SplitSeq(done.Text, "\n") {
+				t.line("%s", a.hint(line))
+			}
+		})
 	}
 	return cmd
 }

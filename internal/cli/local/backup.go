@@ -2,6 +2,7 @@ package local
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -171,14 +172,18 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
 		return api.Done{}, err
 	}
 
-	message := fmt.Sprintf("Restored %s. Start its node to lead fleet %s in recovery epoch %d. ",
-		preview.ID, preview.FleetID, preview.Epoch)
-	message += "A backup has no trusted keys. To configure a new machine, run here: pacectl trust FILE.pub. "
-	message += "On every other machine, run: pacectl recover --follow=" + backup.Record.PublicKey
+	var lines []string
 	if archive != "" {
-		message = "The previous identity is archived in " + quotePath(archive) + ". " + message
+		lines = append(lines, "The previous identity is archived in "+quotePath(archive)+".")
 	}
-	return api.Done{Text: message}, nil
+	lines = append(lines,
+		"Restored "+cmp.Or(preview.Name, preview.ID)+". This machine is now the fleet's only voter. Next:",
+		"  1. A backup has no trusted keys. Add yours: pacectl trust FILE.pub",
+		"  2. Start pace-node.",
+		"  3. On every other machine, run: pacectl recover --follow="+backup.Record.PublicKey,
+		"  4. On each desk, run: pacectl use THIS-HOST",
+		"  5. Remove the machines that are gone, promote two others, and take a new backup.")
+	return api.Done{Text: strings.Join(lines, "\n")}, nil
 }
 
 // previewRestore validates a backup, and describes the fleet that it would start.
