@@ -101,11 +101,11 @@ func plainFailure(err error) Failure {
 	return failure
 }
 
-// refusalOf explains a node's error frame. For some codes, the frame's text is data rather than a sentence.
+// refusalOf explains a node's error frame.
 func refusalOf(e *wire.Error) Failure {
 	failure := Failure{
 		Code:   e.Code.String(),
-		Reason: cmp.Or(e.Text, e.Code.String()),
+		Reason: e.Reason(),
 		Remedy: "For details, run: pacectl status",
 		Exit:   config.ExitRefused,
 	}
@@ -123,10 +123,6 @@ func refusalOf(e *wire.Error) Failure {
 		if e.Text != "" {
 			failure.Reason = "the leader is at " + e.Text
 		}
-	case wire.CodeRevoked:
-		failure.Reason = "this machine's key was revoked"
-	case wire.CodeMerged:
-		failure.Reason = "this fleet has merged into another one"
 	}
 
 	failure.Remedy = cmp.Or(e.Hint, failure.Remedy)

@@ -129,6 +129,19 @@ func applyRecover(ch *change, _ *Command, m *Member) *refusal {
 	return nil
 }
 
+// RecoveredSincePush reports whether the audit log has a recovery after the latest push.
+func (v *View) RecoveredSincePush() bool {
+	if v.Epoch() == 0 {
+		return false
+	}
+	for entry := range v.AuditBackward() {
+		if entry.What == "recover" || entry.What == "push" {
+			return entry.What == "recover"
+		}
+	}
+	return false
+}
+
 func unknownMachine(id string) *refusal {
 	return cmp.Or(checkID(id), refuse(hintMachines, "there is no machine %s", id))
 }

@@ -1,7 +1,6 @@
 package join
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -58,7 +57,7 @@ func explainRefusal(refusal *wire.Error, there string) (why, remedy string) {
 	case wire.CodeWaitingListFull:
 		return "it has reached its limit of join requests", there + "pacectl approve"
 	}
-	return fmt.Sprintf("it answers %.200q", cmp.Or(refusal.Text, refusal.Code.String())), there + "pacectl status"
+	return fmt.Sprintf("it answers %.200q", refusal.Reason()), there + "pacectl status"
 }
 
 // rootCause returns the innermost error, without the calls and addresses that wrap it.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 
+	"pace-node/internal/api"
 	"pace-node/internal/api/server"
 	"pace-node/internal/fleet"
 	"pace-node/internal/node/backend"
@@ -40,5 +41,13 @@ func (a fleetAdapter) Call(ctx context.Context, id string, verb wire.Verb, paylo
 	if err != nil {
 		return nil, fmt.Errorf("cannot reach the machine: %w", err)
 	}
-	return transport.Call(ctx, s, verb, payload)
+
+	// The member's advice is to reset this machine, which would discard a restored fleet.
+	answer, err := transport.Call(ctx, s, verb, payload)
+	if api.HasCode(err, wire.CodeRevoked) && a.Now().Leads() && a.View().Epoch() > 0 {
+		return nil, wire.NewError(wire.CodeRosterNotApplied,
+			"it has not followed the recovery, and knows this leader as a removed machine",
+			"On it, run: "+api.FollowKey)
+	}
+	return answer, err
 }

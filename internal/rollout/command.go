@@ -12,6 +12,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/host"
 	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/rollout/plan"
 )
 
 // This file carries signed commands. The desk decides who is next, and each machine remembers what it has run.
@@ -73,6 +74,9 @@ func (s *Service) admitCommand(ctx context.Context, from api.Sender, request api
 
 // passOn asks one machine. It limits the reply, so that a hacked machine cannot spoil the answer for the others.
 func (s *Service) passOn(ctx context.Context, id string, command bundle.CommandOrder) api.RunReply {
+	if command.Signed != "" && s.node.Strays()[id] {
+		return api.RunReply{Result: bundle.RefuseCommand(plan.StrayCause)}
+	}
 	if !s.connected(id) {
 		return api.RunReply{Offline: true}
 	}

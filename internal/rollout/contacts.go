@@ -33,6 +33,7 @@ type contact struct {
 	probing   bool
 	probed    time.Time // when the latest probe began; zero if none has since the push
 	answers   bool
+	heard     bool // it has answered this leader at least once
 	canReboot bool
 
 	has         fleet.Bundle
@@ -155,6 +156,8 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 		Age:      now.Sub(l.pushed),
 		Contacts: make(map[string]plan.Contact, len(l.contacts)),
 		Silent:   map[string]time.Duration{},
+		Strays:   l.node.Strays(),
+		Unheard:  l.unheardLocked(v),
 	}
 	complete = l.newest.Bundle == v.Rollout().Newest.Bundle
 
@@ -177,6 +180,21 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 	}
 	facts.Settling = !complete || (answering < v.Len() && now.Sub(l.since) < settleTime)
 	return facts, complete
+}
+
+// unheardLocked returns plan.Facts.Unheard.
+func (l *leader) unheardLocked(v *fleet.View) map[string]bool {
+	if !v.RecoveredSincePush() {
+		return nil
+	}
+
+	ids := map[string]bool{}
+	for m := range v.Members() {
+		if c := l.contacts[m.ID]; c == nil || !c.heard {
+			ids[m.ID] = true
+		}
+	}
+	return ids
 }
 
 func (c *contact) describe(now time.Time) plan.Contact {
@@ -254,6 +272,7 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 				c.problem = ""
 			}
 			c.answers = true
+			c.heard = true
 			c.canReboot = answer.CanReboot
 			l.noteAnswerLocked(m.ID, answer)
 
@@ -323,7 +342,7 @@ func (l *leader) watchDownload(ctx context.Context, id string) {
 // reasonOf returns an error's text, without the protocol's prefixes if another machine sent it.
 func reasonOf(err error) string {
 	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Text != "" {
-		return refusal.Text
+		return refusal.Reason()
 	}
 	return err.Error()
 }

@@ -154,18 +154,24 @@ func NewError(code ErrorCode, text, hint string) *Error {
 	return &Error{Code: code, Text: cmp.Or(text, row.Text), Hint: cmp.Or(hint, row.Hint)}
 }
 
-// Error returns the text and the hint, escaped for a terminal.
-func (e *Error) Error() string {
-	text := Printable(e.Text)
+// Reason returns what went wrong, in words. Show it instead of Text, which is data for some codes. It is not escaped.
+func (e *Error) Reason() string {
 	switch {
 	case e.Code == CodeMerged:
-		text = "this fleet has merged into another"
-	case text == "":
-		text = e.Code.String()
+		return "this fleet has merged into another"
+	case e.Code == CodeRevoked:
+		return "this machine's key was revoked"
+	case e.Text == "":
+		return e.Code.String()
 	case e.Code == CodeNotLeader:
-		text = "not the leader, which is at " + text
+		return "not the leader, which is at " + e.Text
 	}
+	return e.Text
+}
 
+// Error returns the reason and the hint, escaped for a terminal.
+func (e *Error) Error() string {
+	text := Printable(e.Reason())
 	if e.Hint != "" {
 		text += "; " + Printable(e.Hint)
 	}

@@ -231,7 +231,7 @@ func (s *Server) refuse(r *request, err error) {
 	}
 	s.cfg.Metrics.Add(metrics.RequestsRefused.With(refusal.Code.String()), 1)
 	s.cfg.Logger.Debug("Request refused",
-		"verb", r.verb.Name, "peer", from, "reason", refusal.Code.String(), "text", api.Sentence(refusal.Text))
+		"verb", r.verb.Name, "peer", from, "reason", refusal.Code.String(), "text", api.Sentence(refusal.Reason()))
 
 	_ = r.write(wire.StatusError, refusal.Append(nil)) // There is nobody left to tell about a failure.
 }

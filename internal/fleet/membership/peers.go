@@ -31,6 +31,7 @@ type peerBook struct {
 	mu       sync.Mutex
 	dialed   map[identity.PublicKey]string    // the endpoint that worked, which a machine behind NAT cannot announce
 	lastSeen map[identity.PublicKey]time.Time // when a member's last session ended
+	strays   map[identity.PublicKey]bool      // members whose last Hello for this fleet named an earlier epoch
 	rivals   []Rival
 }
 
@@ -47,6 +48,7 @@ func (b *peerBook) init(remembered []string) {
 	b.remembered = remembered
 	b.dialed = map[identity.PublicKey]string{}
 	b.lastSeen = map[identity.PublicKey]time.Time{}
+	b.strays = map[identity.PublicKey]bool{}
 }
 
 // NoteDialed remembers the endpoint at which a session with a member was opened.
@@ -76,6 +78,32 @@ func (m *Manager) LastSeen(member fleet.Member) time.Time {
 	m.peers.mu.Lock()
 	defer m.peers.mu.Unlock()
 	return m.peers.lastSeen[member.Key]
+}
+
+func (b *peerBook) noteStray(key identity.PublicKey, stray bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if stray {
+		b.strays[key] = true
+	} else {
+		delete(b.strays, key)
+	}
+}
+
+// Strays returns the ids of the members that had not followed the fleet's recovery when they last spoke.
+// It outlasts their sessions, because such a machine keeps hanging up on a leader that it does not know.
+func (m *Manager) Strays() map[string]bool {
+	view := m.View()
+	m.peers.mu.Lock()
+	defer m.peers.mu.Unlock()
+
+	ids := map[string]bool{}
+	for key := range m.peers.strays {
+		if member, ok := view.ByKey(key); ok && view.Epoch() > 0 {
+			ids[member.ID] = true
+		}
+	}
+	return ids
 }
 
 // NoteRival remembers a rival for five minutes.

@@ -186,8 +186,11 @@ func (m *Manager) NoteHello(s *transport.Session, hello wire.Hello, sent time.Ti
 	s.SetHello(hello, sent)
 
 	p := m.Now()
-	claimsRecovery := hello.FleetID == p.FleetID && hello.Epoch > p.Replica.Epoch()
-	if claimsRecovery && m.IsMember(s.Peer()) {
+	if hello.FleetID != p.FleetID || !m.IsMember(s.Peer()) {
+		return
+	}
+	m.peers.noteStray(s.Peer(), hello.Epoch < p.Replica.Epoch())
+	if hello.Epoch > p.Replica.Epoch() {
 		m.NoteRival(Rival{Key: s.Peer(), Endpoint: cmp.Or(hello.Endpoints.Fleet, s.Dialed()), Epoch: hello.Epoch})
 	}
 }

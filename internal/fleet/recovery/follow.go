@@ -92,7 +92,10 @@ func checkKey(m *membership.Manager, p *membership.Place, key identity.PublicKey
 	case key == p.Key:
 		return api.Refuse("that is this machine's own key", "Run this command on the other machines.")
 	case revoked:
-		return api.Refuse("that key was revoked when its machine was removed", api.ResetHint)
+		return api.Refuse("that key belongs to a machine that was removed, so this machine does not trust it. "+
+			"A backup from before the removal has the same key, and so does whoever has that machine's disk",
+			"Only if you restored it yourself, run pacectl leave --force, and then: "+
+				"pacectl recover --follow="+key.String()+" --address=HOST:6674")
 	case !slices.ContainsFunc(fleets, func(id string) bool { return m.Pin.Allows(id, key) }):
 		m.Metrics.Add(metrics.Formation[formation.CountPinRefusals], 1)
 		return api.Refuse("that key is not in --fleet-id",

@@ -93,7 +93,7 @@ func fail(w http.ResponseWriter, status int, err error) {
 	text := err.Error()
 	hint := ""
 	if refusal, ok := errors.AsType[*wire.Error](err); ok {
-		text = refusal.Text
+		text = refusal.Reason()
 		hint = refusal.Hint
 		if refusal.Code == wire.CodeNotLeader {
 			text = "the leader is not reachable"

@@ -23,6 +23,10 @@ type Facts struct {
 	Contacts map[string]Contact // the connected machines, by id
 	// Silent has the machines that do not answer in their turn, by id, and how long until each counts as missing.
 	Silent map[string]time.Duration
+	// Strays has the ids of the machines that have not followed the fleet's recovery.
+	Strays map[string]bool
+	// Unheard has the ids of the machines whose results may be from before a recovery, and that have not answered.
+	Unheard map[string]bool
 }
 
 // Contact is what the leader knows about a connected machine.
@@ -190,7 +194,8 @@ func (p *planner) startVoter(voters []*machine) (remain bool) {
 	case p.awaitsMachines():
 	case p.absentVoter != nil:
 		p.step.Stage = Waiting
-		p.explain("voters change only while all of them answer, and %s does not", p.absentVoter.ID)
+		p.explain("voters change only while all of them answer, and %[1]s does not. "+
+			"If it is gone for good, use pacectl remove", p.absentVoter.ID)
 	case voters[0].ready():
 		p.grant(voters[0])
 	default:

@@ -82,6 +82,9 @@ func parse[T ~uint8](value *T, names []string, text []byte) error {
 	return nil
 }
 
+// StrayCause explains a machine in Facts.Strays.
+const StrayCause = "it has not followed the recovery. On it, run: pacectl recover --follow=KEY"
+
 // StateOf returns the state of a machine's configuration, and the cause if it has one. r may be nil.
 func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause string) {
 	if state, cause = stateOfTurn(m, facts); state != Unconfigured {
@@ -98,6 +101,8 @@ func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause
 		return Unhealthy, deployment.Unhealthy
 	case deployment.Held:
 		return Held, "an operator holds it"
+	case facts.Strays[m.ID]:
+		return Blocked, StrayCause
 	case facts.Contacts[m.ID].Stray:
 		return Blocked, facts.Contacts[m.ID].Problem
 	case lacksBundle && r.Newest.RunsOn(m):
@@ -110,6 +115,8 @@ func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause
 		return Skipped, "the bundle has no script for " + m.System()
 	case facts.awaitsHelper(m):
 		return Outdated, ""
+	case facts.Unheard[m.ID]:
+		return Outdated, "the fleet was recovered, and it has not answered this leader yet"
 	case r != nil || provision.LastSuccess != 0 || provision.ConfigDigest != "":
 		return UpToDate, ""
 	}

@@ -2,12 +2,14 @@ package recovery
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet/consensus"
 	"pace-node/internal/join/formation"
+	"pace-node/internal/rollout/plan"
 	"pace-node/internal/statedir"
 	"pace-node/test/sim"
 )
@@ -53,6 +55,38 @@ func TestRestoreOnAnotherMachine(t *testing.T) {
 		s.Equal(learner.Written(), 9)
 		spare.Restart()
 		s.Soon(learner.Follows(spare))
+	})
+}
+
+func TestRestoreOfAVoterThatWasRemovedLater(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow("") // A fleet that has lost its voters has reason to warn.
+		a, b, c := s.ThreeVoters()
+		learner := a.AddLearner()
+		backup := backUp(s, a)
+		a.HandOver(b)
+		a.Stop()
+		s.Must(b.Remove(a))
+		s.Soon(learner.Revokes(a))
+		b.Stop()
+		c.Stop()
+
+		spare := s.New()
+		s.Must(restore(spare, backup))
+		s.Soon(spare.Start().Leads)
+		blocked := func() bool { return spare.StatusOf(learner).Configuration == plan.Blocked }
+		s.Within(2*time.Minute, blocked)
+		s.During(5*time.Minute, blocked, learner.Revokes(a), inEpoch(learner, 0))
+
+		refusal := learner.Follow(spare, spare.Endpoint())
+		s.Refused(refusal, "pacectl leave --force", "--follow="+spare.Key().String()+" --address=")
+		s.Equal(strings.Contains(refusal.Error(), "--reset-identity"), false)
+		s.Now(learner.Revokes(a))
+
+		s.Must(learner.ForceLeave())
+		s.During(time.Minute, sim.Not(learner.In(spare.FleetID())))
+		s.Must(learner.Follow(spare, spare.Endpoint()))
+		s.Soon(learner.Follows(spare), sim.Not(blocked))
 	})
 }
 

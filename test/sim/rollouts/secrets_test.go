@@ -424,7 +424,9 @@ func followRecoveryLate(t *testing.T, ledBefore bool) {
 		s.Must(survivor.Recover())
 		s.Soon(survivor.Leads)
 
-		s.wantState(plan.Blocked, learner) // It has the bundle, but would miss every change.
+		s.wantState(plan.Blocked, learner)     // It has the bundle, but would miss every change.
+		s.wantState(plan.Outdated, s.hosts[2]) // Its result is from before the recovery.
+		s.wantState(plan.UpToDate, survivor)
 		s.wait(10 * time.Minute)
 
 		s.Must(learner.Follow(survivor.Machine, ""))

@@ -430,3 +430,29 @@ func TestHackedLearnerSpoilsOnlyItsOwnResult(t *testing.T) {
 		})
 	}
 }
+
+func TestMachineThatRevokedTheRecoveredLeaderRunsNothing(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		s.Allow("") // A fleet that has lost its voters has reason to warn.
+		founder, removed, learner := s.Machines[0], s.Machines[1], s.Machines[2]
+		s.Soon(removed.Lists(learner))
+		removed.Stop()
+		s.Must(founder.Remove(removed))
+		s.Soon(learner.Revokes(removed))
+		founder.Stop()
+
+		s.entry = removed.Start()
+		time.Sleep(time.Minute)
+		s.Must(removed.Recover())
+		s.Within(2*time.Minute, func() bool { return removed.StatusOf(learner).Status == api.Online })
+		time.Sleep(time.Second)
+
+		results := s.ends(s.job(removed, learner), string(api.RunSucceeded+", "+api.RunSkipped))
+		s.Contains(results[1].Reason, api.FollowKey)
+
+		// Other requests reach the machine. Its refusal must not tell anybody to reset the leader.
+		refusal := removed.Do(api.GetOutput.With(api.OutputRequest{ID: learner.ID()}))
+		s.Contains(refusal.Error(), "recovery")
+		s.Equal(strings.Contains(refusal.Error(), "--reset-identity"), false)
+	})
+}
