@@ -55,11 +55,14 @@ func (s *Service) Lead(ctx context.Context) {
 			s.cfg.Logger.Debug("Cannot advance the rollout", "error", err)
 		}
 
-		tick := l.untilNextRetry()
-		if busy || err != nil {
-			tick = busyTick
+		var tick <-chan time.Time // A fleet without a rollout needs none, because Changed reports the first push.
+		switch {
+		case busy || err != nil:
+			tick = time.After(stepGap + busyTick)
+		case l.node.View().Rollout() != nil:
+			tick = time.After(stepGap + l.untilNextRetry())
 		}
-		if !limit.Sleep(ctx, stepGap) || !s.wakeLeader.Wait(ctx, time.After(tick)) {
+		if !limit.Sleep(ctx, stepGap) || !s.wakeLeader.Wait(ctx, tick) {
 			return
 		}
 	}
