@@ -48,7 +48,7 @@ func TestIdleSoleVoterPausesAndResumes(t *testing.T) {
 
 		q.apply(a, snapshotThreshold)
 		time.Sleep(10 * time.Minute)
-		if first, _ := a.store.FirstIndex(); first == 1 {
+		if first, _ := a.store.BoltStore.FirstIndex(); first == 1 {
 			q.Error("the log was not compacted")
 		}
 		q.promote(a, "n-b")

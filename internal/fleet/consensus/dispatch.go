@@ -56,7 +56,13 @@ func (c *Consensus) pause() (resume func()) {
 	if !c.deliver(raft.RPC{RespChan: response}) {
 		return func() {}
 	}
-	return func() { <-response }
+
+	resumed := make(chan struct{})
+	c.store.resumed.Store(&resumed)
+	return func() {
+		close(resumed)
+		<-response
+	}
 }
 
 // forward validates a request and passes it to raft.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -43,6 +44,7 @@ type store struct {
 	cfg     *Config
 	updates limit.Signal
 	stop    <-chan struct{}
+	resumed atomic.Pointer[chan struct{}] // closed when raft's latest pause ends; nil before the first
 
 	mu        sync.Mutex
 	failure   error // cleared when the log is written again
@@ -62,6 +64,17 @@ func openStore(cfg *Config, updates limit.Signal, stop <-chan struct{}) (*store,
 }
 
 func (s *store) Close() error { return errors.Join(s.applied.Close(), s.BoltStore.Close()) }
+
+// FirstIndex implements raft.LogStore. It waits while raft is paused.
+//
+// A leader asks every ten seconds, for a metric that nobody collects. Raft's only other need is to shorten the log
+// after a snapshot. That can wait, because the log does not grow during a pause.
+func (s *store) FirstIndex() (uint64, error) {
+	if resumed := s.resumed.Load(); resumed != nil {
+		<-*resumed
+	}
+	return s.BoltStore.FirstIndex()
+}
 
 // StoreLogs implements raft.LogStore.
 func (s *store) StoreLogs(entries []*raft.Log) error {
