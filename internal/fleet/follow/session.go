@@ -43,8 +43,9 @@ type session struct {
 func (s *session) run(ctx context.Context, subscribe Subscribe) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	watchdog := time.AfterFunc(SilenceLimit, func() { cancel(errors.New("the voter does not answer")) })
-	defer watchdog.Stop()
+	giveUp := func() { cancel(errors.New("the voter does not answer")) }
+	watchdog := time.AfterFunc(SilenceLimit, giveUp)
+	defer func() { watchdog.Stop() }()
 
 	request := wire.FollowRequest{Epoch: s.Epoch(), Revision: s.View().Revision()}
 	if s.diverged {
@@ -70,7 +71,10 @@ func (s *session) run(ctx context.Context, subscribe Subscribe) error {
 		} else if err != nil {
 			return err
 		}
-		watchdog.Reset(SilenceLimit)
+
+		// After a Reset, Go would still wake the process at the old time.
+		watchdog.Stop()
+		watchdog = time.AfterFunc(SilenceLimit, giveUp)
 	}
 }
 
