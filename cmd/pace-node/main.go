@@ -1,4 +1,8 @@
 // Command pace-node is the service. Called as pacectl, it is the command line that manages a fleet.
+//
+// Go would read the cgroup's processor limit again each time an idle node wakes up. Once at the start is enough.
+//
+//go:debug updatemaxprocs=0
 package main
 
 import (
