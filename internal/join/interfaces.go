@@ -74,7 +74,7 @@ func (f *Finder) watchInterfaces(ctx context.Context) {
 		select {
 		case <-changed:
 			limit.Sleep(ctx, max(relistDelay, relistPause-time.Since(listed)))
-		case <-time.After(relistPeriod):
+		case <-time.After(limit.UntilNext(f.manager.Started, relistPeriod)):
 		case <-ctx.Done():
 			return
 		}

@@ -109,7 +109,7 @@ func (f *Follower) register() (view *fleet.View, digest func() [32]byte, err err
 	case !source.view.IsMember(f.id, f.key):
 		return nil, nil, notMember()
 	case len(source.followers) == 0: // The timer does not run without learners.
-		source.heartbeat.Reset(HeartbeatEvery)
+		source.planHeartbeat()
 	}
 
 	if older := source.followers[f.id]; older != nil {

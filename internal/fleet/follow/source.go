@@ -2,6 +2,7 @@ package follow
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -36,6 +37,8 @@ type SourceConfig struct {
 	Leader func() (id, endpoint string) // empty during an election
 	// Silent is the time since this voter heard a leader. From HeartbeatEvery on, learners try other voters.
 	Silent func() time.Duration
+	// Started is when the node started. Heartbeats count from it, like the node's other timers. It is optional.
+	Started time.Time
 }
 
 // Source sends a voter's commits to its learners. Its methods are safe for concurrent use.
@@ -75,6 +78,7 @@ type entry struct {
 
 // NewSource returns a Source with an empty state. Pass Publish to the voter's replica before that opens.
 func NewSource(cfg SourceConfig) *Source {
+	cfg.Started = cmp.Or(cfg.Started, time.Now())
 	s := &Source{cfg: cfg, view: fleet.New().View(), followers: map[string]*Follower{}}
 	s.heartbeat = time.AfterFunc(HeartbeatEvery, s.SendHeartbeat)
 	s.heartbeat.Stop()
@@ -223,9 +227,11 @@ func (s *Source) SendHeartbeat() {
 	}
 	s.wakeAll()
 	if len(s.followers) > 0 {
-		s.heartbeat.Reset(HeartbeatEvery)
+		s.planHeartbeat()
 	}
 }
+
+func (s *Source) planHeartbeat() { s.heartbeat.Reset(limit.UntilNext(s.cfg.Started, HeartbeatEvery)) }
 
 // Close ends every Follower.Run, and waits for them.
 func (s *Source) Close() {

@@ -118,7 +118,7 @@ func (m *Manager) Run(ctx context.Context) {
 	tasks.Go(func() { m.keepRecord(ctx) })
 	tasks.Go(func() { m.dropRemoved(ctx) })
 
-	for limit.Sleep(ctx, resyncPeriod) {
+	for limit.Sleep(ctx, limit.UntilNext(m.Started, resyncPeriod)) {
 		name := m.name()
 		m.publish(func(p *Place) { p.Name = name })
 	}

@@ -38,6 +38,7 @@ func (r *Replica) openVoter(rec statedir.Record) error {
 	}
 
 	r.Source = follow.NewSource(follow.SourceConfig{
+		Started: r.manager.Started,
 		Silent: func() time.Duration {
 			if r.WriteErr() != nil { // This voter's state gets old, so its learners should follow another one.
 				return max(r.LeaderSilence(), follow.HeartbeatEvery)
