@@ -42,6 +42,10 @@ func TestIdleSoleVoterPausesAndResumes(t *testing.T) {
 
 		var answered atomic.Bool
 		go func() { answered.Store(a.raft.VerifyLeader().Error() == nil) }()
+		go func() {
+			_, _ = a.store.FirstIndex() // as raft does for its metric
+			answered.Store(true)
+		}()
 		if synctest.Wait(); answered.Load() {
 			q.Error("raft is not paused")
 		}
