@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"pace-node/internal/limit"
 )
 
 const (
@@ -53,7 +55,7 @@ func (s *Secret) Selects(id string, assigned map[string]string) bool {
 }
 
 var (
-	secretName    = regexp.MustCompile(`^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$`)
+	secretName    = limit.Pattern(`^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$`)
 	windowsDevice = regexp.MustCompile(`^(con|prn|aux|nul|com\d|lpt\d)(\.|$)`)
 )
 
@@ -68,7 +70,7 @@ func CheckSecretName(name string) error {
 
 func checkSecretName(name string) *refusal {
 	switch {
-	case !secretName.MatchString(name):
+	case !secretName().MatchString(name):
 		return refuse("Use up to 64 lower-case letters and digits, with dots, underscores or hyphens between them.",
 			"the secret's name is not valid")
 	case windowsDevice.MatchString(name):

@@ -1,5 +1,5 @@
-// Package limit has the project's backoff, token bucket, log rate limiter and cancelable waits.
-// Backoff and Bucket take time and randomness as arguments, so pure packages may use them, but nothing else here.
+// Package limit has the project's backoff, token bucket, log rate limiter, cancelable waits and lazy patterns.
+// Pure packages may use Pattern, Backoff and Bucket, which need no clock or randomness, but nothing else here.
 package limit
 
 import "time"

@@ -7,10 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"time"
 	"unicode/utf8"
 
+	"pace-node/internal/limit"
 	"pace-node/internal/provision/queue"
 	"pace-node/internal/wire"
 )
@@ -94,7 +94,7 @@ type answer struct {
 	} `json:"pace,omitzero"`
 }
 
-var versionPattern = regexp.MustCompile(`^[0-9A-Za-z][0-9A-Za-z.+~_-]{0,63}$`)
+var versionPattern = limit.Pattern(`^[0-9A-Za-z][0-9A-Za-z.+~_-]{0,63}$`)
 
 // parseAnswer reads exactly one JSON object. It does not pass on the decoder's errors, which could quote a secret.
 func parseAnswer(text []byte) (*answer, error) {
@@ -136,7 +136,7 @@ func (a *answer) validate() error {
 	switch {
 	case hasClaims && claims[0] != '{':
 		return helperErrorf(reasonInvalid, `"server_claims" must be an object`)
-	case a.Upgrade != "" && !versionPattern.MatchString(a.Upgrade):
+	case a.Upgrade != "" && !versionPattern().MatchString(a.Upgrade):
 		return helperErrorf(reasonInvalid, `"upgrade" must be a version, such as 1.4.0`)
 	case a.Pace.RetryAfter != nil && a.retryAfter() <= 0:
 		return helperErrorf(reasonInvalid, `"pace.retry_after" must be seconds above 0, or text such as "15m"`)

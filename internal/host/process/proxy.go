@@ -2,16 +2,17 @@ package process
 
 import (
 	"os"
-	"regexp"
 	"runtime"
 	"strings"
+
+	"pace-node/internal/limit"
 )
 
 // loginVariables is where Linux keeps the variables of every login. A service does not get them.
 var loginVariables = "/etc/environment"
 
 // proxyLine matches a proxy variable in that file. Its value may be quoted, and a comment may follow.
-var proxyLine = regexp.MustCompile(
+var proxyLine = limit.Pattern(
 	`(?im)^[ \t]*(?:export[ \t]+)?((?:https?|ftp|all|no)_proxy)=(?:"([^"\n]*)"|'([^'\n]*)'|([^\s#]*))`)
 
 // proxyVariables returns the machine's proxy settings. It reads them each time, because a bundle may change them.
@@ -21,7 +22,7 @@ func proxyVariables() (env []string) {
 	}
 
 	data, _ := os.ReadFile(loginVariables) // The file is optional.
-	for _, match := range proxyLine.FindAllStringSubmatch(string(data), -1) {
+	for _, match := range proxyLine().FindAllStringSubmatch(string(data), -1) {
 		name := match[1]
 		value := strings.Join(match[2:], "")
 

@@ -3,17 +3,18 @@ package process
 import (
 	"bytes"
 	"io"
-	"regexp"
+
+	"pace-node/internal/limit"
 )
 
 const withheld = "[a key, withheld]"
 
 var (
-	keyBlock = regexp.MustCompile(`(?s)-----BEGIN [^\n-]*PRIVATE KEY-----.*?(-----END [^\n-]*PRIVATE KEY-----|$)`)
-	keyEnd   = regexp.MustCompile(`(?s)^.*-----END [^\n-]*PRIVATE KEY-----`)
+	keyBlock = limit.Pattern(`(?s)-----BEGIN [^\n-]*PRIVATE KEY-----.*?(-----END [^\n-]*PRIVATE KEY-----|$)`)
+	keyEnd   = limit.Pattern(`(?s)^.*-----END [^\n-]*PRIVATE KEY-----`)
 
-	beginMarker = regexp.MustCompile(`-----BEGIN [^\n-]{0,40}PRIVATE KEY-----`)
-	endMarker   = regexp.MustCompile(`-----END [^\n-]{0,40}PRIVATE KEY-----`)
+	beginMarker = limit.Pattern(`-----BEGIN [^\n-]{0,40}PRIVATE KEY-----`)
+	endMarker   = limit.Pattern(`-----END [^\n-]{0,40}PRIVATE KEY-----`)
 )
 
 // maxMarker is more bytes than the line that begins or ends a key.
@@ -21,7 +22,7 @@ const maxMarker = 200
 
 // Redact removes PEM private keys from a text, even if their start or end was cut off.
 func Redact(s string) string {
-	return keyEnd.ReplaceAllString(keyBlock.ReplaceAllString(s, withheld), withheld)
+	return keyEnd().ReplaceAllString(keyBlock().ReplaceAllString(s, withheld), withheld)
 }
 
 // Redactor removes PEM private keys from a stream. The result does not depend on how the stream is split into writes.
@@ -37,9 +38,9 @@ type Redactor struct {
 func (r *Redactor) Write(p []byte) (int, error) {
 	text := append(r.held, p...)
 	for {
-		marker := beginMarker
+		marker := beginMarker()
 		if r.inKey {
-			marker = endMarker
+			marker = endMarker()
 		}
 		at := marker.FindIndex(text)
 		if at == nil {

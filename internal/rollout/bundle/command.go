@@ -3,9 +3,10 @@ package bundle
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"time"
+
+	"pace-node/internal/limit"
 )
 
 // CommandNamespace is for a Command.
@@ -37,7 +38,7 @@ type Command struct {
 }
 
 // validCommandID matches only what is safe as a file's name.
-var validCommandID = regexp.MustCompile(`^[A-Z2-7]{26,64}$`)
+var validCommandID = limit.Pattern(`^[A-Z2-7]{26,64}$`)
 
 // ReadCommand verifies that signer signed a Command, but not that anybody trusts that key.
 func ReadCommand(signed string) (c Command, signer string, err error) {
@@ -46,7 +47,7 @@ func ReadCommand(signed string) (c Command, signer string, err error) {
 	}
 
 	validTimeout := c.Timeout > 0 && c.Timeout <= MaxCommandTimeout
-	if !validCommandID.MatchString(c.ID) || len(c.Argv) == 0 || !validTimeout {
+	if !validCommandID().MatchString(c.ID) || len(c.Argv) == 0 || !validTimeout {
 		return Command{}, "", errors.New("the run is invalid: it needs an id, a command and a time limit")
 	}
 	return c, signer, nil

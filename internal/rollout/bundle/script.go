@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"regexp"
 	"runtime"
 	"slices"
 	"strings"
 	"unicode"
 
 	"pace-node/internal/host/process"
+	"pace-node/internal/limit"
 )
 
 // Limits of a Status, in bytes.
@@ -40,9 +40,9 @@ func findScript(folder, name, goos string) string {
 }
 
 var (
-	unsafeInName  = regexp.MustCompile(`[^A-Za-z0-9_]`)
-	unsafeInValue = regexp.MustCompile(`^[-.~@+]|[^\pL\pN_.,:@+~-]`)
-	validVersion  = regexp.MustCompile(`^(\d:)?[0-9A-Za-z]([\w.+~-]{0,62}[0-9A-Za-z])?$`)
+	unsafeInName  = limit.Pattern(`[^A-Za-z0-9_]`)
+	unsafeInValue = limit.Pattern(`^[-.~@+]|[^\pL\pN_.,:@+~-]`)
+	validVersion  = limit.Pattern(`^(\d:)?[0-9A-Za-z]([\w.+~-]{0,62}[0-9A-Za-z])?$`)
 )
 
 // environment returns the request's variables for a script. Their values are not signed, so each becomes a plain
@@ -50,10 +50,10 @@ var (
 func (r Request) environment() []string {
 	var env []string
 	set := func(name, value string) {
-		env = append(env, unsafeInName.ReplaceAllString(name, "_")+"="+unsafeInValue.ReplaceAllString(value, "_"))
+		env = append(env, unsafeInName().ReplaceAllString(name, "_")+"="+unsafeInValue().ReplaceAllString(value, "_"))
 	}
 	set("PACE_NAME", r.Name)
-	set("PACE_UPGRADE", validVersion.FindString(r.Upgrade))
+	set("PACE_UPGRADE", validVersion().FindString(r.Upgrade))
 	for name, value := range r.Labels {
 		set("PACE_LABEL_"+name, value)
 	}

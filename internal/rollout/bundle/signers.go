@@ -5,11 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/limit"
 )
 
 // SignersNamespace is for a SignerList.
@@ -42,10 +43,10 @@ func (k *Key) UnmarshalText(line []byte) (err error) {
 	return err
 }
 
-var fingerprintPattern = regexp.MustCompile(`^SHA256:[A-Za-z0-9+/]{43}$`)
+var fingerprintPattern = limit.Pattern(`^SHA256:[A-Za-z0-9+/]{43}$`)
 
 // ValidFingerprint reports whether text has the form of Key.Fingerprint.
-func ValidFingerprint(text string) bool { return fingerprintPattern.MatchString(text) }
+func ValidFingerprint(text string) bool { return fingerprintPattern().MatchString(text) }
 
 // ParseSignerList verifies the signature of one version, but not that anybody trusts its signer.
 func ParseSignerList(signed string) (list SignerList, err error) {

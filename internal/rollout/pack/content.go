@@ -6,15 +6,16 @@ import (
 	"regexp"
 	"slices"
 
+	"pace-node/internal/limit"
 	"pace-node/internal/rollout/bundle"
 )
 
 var (
 	// pemKey finds a private key anywhere in a file, also indented in YAML or escaped in JSON.
 	// A text that only mentions the first line does not match.
-	pemKey = regexp.MustCompile(`-----BEGIN [A-Z0-9 ]*PRIVATE KEY( BLOCK)?-----` +
+	pemKey = limit.Pattern(`-----BEGIN [A-Z0-9 ]*PRIVATE KEY( BLOCK)?-----` +
 		`(\s|\\[nr]|[A-Za-z-]+: [^\n\\]*)*[A-Za-z0-9+/]{32}`)
-	ageKey   = regexp.MustCompile(`AGE-SECRET-KEY-1[0-9A-Z]{58}`)
+	ageKey   = limit.Pattern(`AGE-SECRET-KEY-1[0-9A-Z]{58}`)
 	puttyKey = regexp.MustCompile(`^PuTTY-User-Key-File-\d`)
 
 	shebangWithCR = regexp.MustCompile(`^#!.*\r\n`)
@@ -22,7 +23,7 @@ var (
 
 // checkContent returns why a file must not be in a bundle, or nil.
 func checkContent(name string, content []byte) error {
-	if pemKey.Match(content) || ageKey.Match(content) || puttyKey.Match(content) {
+	if pemKey().Match(content) || ageKey().Match(content) || puttyKey.Match(content) {
 		return errors.New("it holds a private key, and every machine can read a bundle; move it elsewhere")
 	}
 	if bundle.IsScript(name) && shebangWithCR.Match(content) {
