@@ -116,8 +116,9 @@ func (h *Host) tryIfOn(commands ...string) (result Result, on bool) {
 		"DEBIAN_FRONTEND=noninteractive"}
 	script := "{ " + strings.Join(commands, "\n} && { ") + "\n}"
 	// With --all, nsenter would skip the namespaces that an exiting host has lost, and run the script on this machine.
+	// A shutdown pauses all processes. If nsenter forked, it would pause with its child, and block the host.
 	result = Exec(h.t, env, "nsenter", "-t", systemd, "--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup",
-		"--", "sh", "-c", script)
+		"--no-fork", "--", "sh", "-c", `sh -c "$0"; exit $?`, script)
 	result.command = fmt.Sprintf("host %d: %s", h.Number, strings.Join(commands, " && "))
 	return result, true
 }
