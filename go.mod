@@ -2,6 +2,9 @@ module pace-node
 
 go 1.26.0
 
+// The test hosts in there come with Go files of their own.
+ignore ./build
+
 require (
 	filippo.io/age v1.3.2
 	github.com/Microsoft/go-winio v0.6.4
