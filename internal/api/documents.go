@@ -172,7 +172,7 @@ type MemberStatus struct {
 	Endpoints    wire.Endpoints    `json:"endpoints"`
 	HeardMS      *int64            `json:"heard_ms"`           // null: not heard since this node started
 	Self         bool              `json:"self,omitempty"`     // the node that answers
-	Arrived      bool              `json:"arrived"`            // it has connected since its approval; a learner assumes so
+	Arrived      bool              `json:"arrived"`            // connected since its approval; a learner assumes so
 	ApprovedAt   int64             `json:"admitted,omitempty"` // Unix seconds
 	ApprovedBy   string            `json:"admitted_by,omitempty"`
 	ApprovedMS   int64             `json:"admitted_ms,omitempty"` // since its approval, if known
