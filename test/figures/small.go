@@ -198,6 +198,7 @@ func (r *run) loseLeader(name string, voters []*lab.Node, end func(*lab.Node)) {
 func idleRows(name string, cpu, wakeUps, memory float64) []row {
 	return []row{
 		{name + "-cpu", percent, cpu}, {name + "-wakeups", perSecond, wakeUps}, {name + "-memory", megabytes, memory},
+		{name + "-private", megabytes, 0},
 	}
 }
 
@@ -217,6 +218,7 @@ func (r *run) watch(period time.Duration, nodes map[string]*lab.Node) {
 		r.add(name+"-cpu", (after.CPU-before[name].CPU).Seconds()/elapsed)
 		r.add(name+"-wakeups", float64(after.WakeUps-before[name].WakeUps)/elapsed)
 		r.add(name+"-memory", float64(after.Memory))
+		r.add(name+"-private", float64(after.PrivateMemory))
 	}
 }
 

@@ -17,6 +17,7 @@ type Usage struct {
 	CPU                time.Duration // without child processes
 	WakeUps            int           // voluntary context switches of all threads
 	Memory, PeakMemory int           // resident bytes
+	PrivateMemory      int           // the part of Memory that is not a mapped file, such as the program
 	Files              int
 }
 
@@ -34,6 +35,7 @@ func UsageOf(t T, pid int) Usage {
 	usage := Usage{
 		CPU: time.Duration(cpu.Nano()), Files: len(files),
 		Memory: statusField(proc, "VmRSS") << 10, PeakMemory: statusField(proc, "VmHWM") << 10,
+		PrivateMemory: statusField(proc, "RssAnon") << 10,
 	}
 
 	threads, _ := filepath.Glob(proc + "/task/*")
