@@ -100,6 +100,8 @@ func (e *encoder) write(fields ...any) {
 }
 
 // decoder reads what encoder wrote. It checks every length before it allocates. Decoded texts share data's memory.
+//
+// It refuses any other encoding of the same values, because records are kept, compared and hashed as they arrived.
 type decoder struct {
 	data   string
 	failed bool
@@ -117,7 +119,8 @@ func (d *decoder) take(n int) string {
 
 func (d *decoder) number() uint64 {
 	n, size := binary.Uvarint([]byte(d.data[:min(len(d.data), binary.MaxVarintLen64)]))
-	d.failed = d.failed || size <= 0
+	padded := size > 1 && d.data[size-1] == 0
+	d.failed = d.failed || size <= 0 || padded
 	d.take(size)
 	return n
 }
@@ -132,6 +135,21 @@ func (d *decoder) atMost(limit uint64) int {
 }
 
 func (d *decoder) text() string { return d.take(d.atMost(MaxCommand)) }
+
+// labels returns nil if there are none. The keys must be in rising order, so none is empty or repeated.
+func (d *decoder) labels() (labels map[string]string) {
+	previous := ""
+	for range d.atMost(maxLabels) {
+		if labels == nil {
+			labels = map[string]string{}
+		}
+		key := d.text()
+		labels[key] = d.text()
+		d.failed = d.failed || key <= previous
+		previous = key
+	}
+	return labels
+}
 
 // read decodes the fields, and returns the data that they took.
 func (d *decoder) read(fields ...any) (encoded string) {
@@ -151,13 +169,7 @@ func (d *decoder) read(fields ...any) (encoded string) {
 		case *identity.PublicKey:
 			copy(f[:], d.take(len(f)))
 		case *map[string]string:
-			for range d.atMost(maxLabels) {
-				if *f == nil {
-					*f = map[string]string{}
-				}
-				key := d.text()
-				(*f)[key] = d.text()
-			}
+			*f = d.labels()
 		case *[]Outcome:
 			for range d.atMost(MaxOutcomes) {
 				var o Outcome

@@ -137,6 +137,27 @@ func TestForgedSnapshotsAreRefusedCheaply(t *testing.T) {
 	}
 }
 
+// A record is kept as it arrived. So an encoding that hides bytes from the checks would get around the size limits.
+func TestMembersHaveOnlyOneEncoding(t *testing.T) {
+	m := Member{ID: id(1), Key: key(1), Role: RoleLearner, Claimed: map[string]string{"a": "1", "b": "2"}}
+	const first, second = "\x01a\x011", "\x01b\x012"
+	const canonical = "\x02" + first + second
+
+	for name, labels := range map[string]string{
+		"control":       canonical,
+		"repeated":      "\x03\x01a\x80\x10" + text(2048) + first + second,
+		"unsorted":      "\x02" + second + first,
+		"padded number": "\x82\x00" + first + second,
+	} {
+		shared := strings.Replace(newRecord(m).shared, canonical, labels, 1)
+		_, skipErr := newFleet(t).Skip(1, []byte(shared))
+		_, restoreErr := Restore(withHeader("{}\n" + shared + noPrivateFields))
+		if valid := labels == canonical; (skipErr == nil) != valid || (restoreErr == nil) != valid {
+			t.Errorf("%s: as a record: %v; in a snapshot: %v", name, skipErr, restoreErr)
+		}
+	}
+}
+
 func FuzzRestore(f *testing.F) {
 	s := newFleet(f, RoleLearner)
 	must(f, s, invite(1, 1), Set(SettingPerSource, "9", by, 1), dissolve("fleet", "other", key(9), 0, 0))
@@ -145,6 +166,9 @@ func FuzzRestore(f *testing.F) {
 		Restore([]byte(body))
 		if s, err := Restore(withHeader(body)); err == nil {
 			equal(t, bytes.Equal(restore(t, s.Snapshot()).Snapshot(), s.Snapshot()), true)
+			for r := range s.view.members.byID.all() {
+				equal(t, newRecord(*r.member()).shared, r.shared)
+			}
 			for _, c := range commandsFor(1, 2, 0) {
 				s.Apply(c.Encode())
 			}
