@@ -47,7 +47,7 @@ type Member struct {
 
 	Provision  Provision  // held by voters and by the member itself
 	Deployment Deployment // held by voters
-	Awaited    bool       // held by voters: it has not announced itself since the approval
+	Awaited    bool       // it has not announced itself since the approval; reliable only on voters
 }
 
 // reads returns the newest format that m reads. All formats newer than ours count as the next one.

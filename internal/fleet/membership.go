@@ -120,7 +120,16 @@ func applyRecover(ch *change, _ *Command, m *Member) *refusal {
 		ch.put(other)
 	}
 
+	// This may be a learner's state, which has some approvals but no arrivals. Those members must not look abandoned.
+	for _, other := range slices.Collect(ch.Members()) {
+		if other.Awaited {
+			other.Awaited = false
+			ch.put(other)
+		}
+	}
+
 	m.Role = RoleVoter
+	m.Awaited = false
 	ch.data.Epoch++
 	ch.merging = nil
 	ch.data.Invites = nil // An old backup must not bring back a revoked or used invite.

@@ -237,6 +237,15 @@ func TestInvites(t *testing.T) {
 	must(t, s, invite(-1, 11))
 }
 
+// A learner may get the command that approves a machine, but never hears that the machine has arrived.
+func TestRecoveryFromALearnerAwaitsNobody(t *testing.T) {
+	learner := newFleet(t, RoleLearner, RoleLearner)
+	equal(t, member(learner, 2).Awaited, true)
+	must(t, learner, Recover(id(1), by, 1))
+	equal(t, member(learner, 1).Awaited, false)
+	equal(t, member(learner, 2).Awaited, false)
+}
+
 func TestRecover(t *testing.T) {
 	s := newFleet(t, RoleLearner, RoleVoter, RoleLeaving)
 	must(t, s, invite(1, 1), useInvite(1, 5, 1), dissolve("fleet", "other", key(9), 0, 0), Recover(id(1), by, 1))
