@@ -26,6 +26,10 @@ const (
 // problemBackoff is the wait after a machine's own problem, such as a full disk.
 var problemBackoff = limit.Backoff{First: time.Second, Max: 5 * time.Minute}
 
+// lossRate is how often a machine may lose its bundle, and apply it again at once. Each loss costs commits, a line of
+// the audit log and perhaps a reboot, and the leader has only the machine's word for it.
+var lossRate = limit.Rate{Burst: 3, Every: time.Hour}
+
 // contact is the leader's memory of one machine. leader.mu guards it.
 type contact struct {
 	announced time.Time // when it last connected or had news
@@ -47,6 +51,10 @@ type contact struct {
 
 	turn  *turn     // its open turn, or nil
 	ended time.Time // of its last turn
+
+	lostTurn   uint64       // the latest turn whose bundle it has lost
+	losses     limit.Bucket // see lossRate
+	restsUntil time.Time    // it has lost its bundle too often, and gets no turn before then
 }
 
 func (l *leader) contactLocked(id string) *contact {
@@ -139,6 +147,7 @@ func (l *leader) forgetOutdatedLocked(v *fleet.View) {
 		for _, c := range l.contacts {
 			c.answers = false
 			c.probed = time.Time{}
+			c.restsUntil = time.Time{}
 			c.forgetProblem()
 		}
 	}
@@ -209,6 +218,10 @@ func (c *contact) describe(now time.Time) plan.Contact {
 		BackingOff: now.Before(c.retryAt),
 		Stray:      c.stray && c.failures > excusedProbes,
 	}
+	if now.Before(c.restsUntil) {
+		out.Problem = "it keeps losing its bundle, so it waits an hour. To end the wait, run: pacectl apply MACHINE"
+		out.BackingOff = true
+	}
 	if !c.downloading.IsZero() {
 		out.Downloading = max(now.Sub(c.downloading), time.Nanosecond)
 	}
@@ -276,13 +289,28 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 			c.canReboot = answer.CanReboot
 			l.noteAnswerLocked(m.ID, answer)
 
-			// A restored or reinstalled machine keeps its record. m is older than the answer, so no new turn misleads.
+			// The fleet's record outlives a restore or a reinstall of the machine.
+			// m was read before the probe, so a turn that has ended since cannot look like a loss.
 			if known := &m.Deployment; known.State == fleet.TurnApplied && answer.lacks(known.Serial) {
-				l.reportLocked(fleet.Report{ID: m.ID, Turn: known.Turn, State: fleet.NoTurn})
+				l.noteLossLocked(m.ID, known.Turn)
 			}
 		}
 	})
 	return err == nil
+}
+
+// noteLossLocked reports that a machine no longer has the bundle that it applied in a turn.
+func (l *leader) noteLossLocked(id string, turn uint64) {
+	c := l.contactLocked(id)
+	if c.lostTurn == turn {
+		return
+	}
+
+	c.lostTurn = turn
+	if now := time.Now(); !c.losses.Take(now, lossRate) {
+		c.restsUntil = now.Add(lossRate.Every)
+	}
+	l.reportLocked(fleet.Report{ID: id, Turn: turn, State: fleet.NoTurn})
 }
 
 // noteAnswerLocked reports what a probe's answer adds to the fleet's state.

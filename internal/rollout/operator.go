@@ -99,6 +99,9 @@ func (s *Service) Reapply(ctx context.Context, m fleet.Member, upgrade string) e
 	s.editContact(m.ID, func(c *contact) {
 		c.stale = true
 		c.forgetProblem()
+		if upgrade == "" { // A machine can provoke the helper's request for an upgrade.
+			c.restsUntil = time.Time{}
+		}
 	})
 	return s.node.Propose(ctx, fleet.Reapply(&m, upgrade))
 }

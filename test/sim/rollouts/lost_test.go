@@ -50,6 +50,40 @@ func TestMachineFromASnapshotCatchesUp(t *testing.T) {
 	})
 }
 
+func TestMachineThatKeepsLosingItsBundleMustWait(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		learner := s.hosts[1]
+		s.rollOut(v1)
+		lose := func() {
+			s.wantState(plan.UpToDate, learner)
+			learner.Stop()
+			s.Must(os.RemoveAll(learner.Path(statedir.BundleDir)))
+			learner.Start()
+		}
+
+		for runs := 3; runs <= 5; runs++ { // control
+			lose()
+			s.wantRuns("v1", runs)
+		}
+		lose()
+		s.wait(5 * time.Minute)
+		s.wantRuns("v1", 5)
+		s.wantState(plan.Blocked, learner)
+
+		s.do(api.Reapply, learner) // An operator need not wait.
+		s.wantRuns("v1", 6)
+
+		lose()
+		s.wantState(plan.Blocked, learner)
+		s.rollOut(v2) // Nor need a new bundle.
+
+		lose()
+		s.wantState(plan.Blocked, learner)
+		s.wait(time.Hour)
+		s.wantRuns("v2", 3)
+	})
+}
+
 func TestUnreadableRecordIsNotALostBundle(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		learner := s.hosts[1]
