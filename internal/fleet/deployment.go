@@ -200,7 +200,7 @@ func applyReport(ch *change, c *Command) *refusal {
 		case report.Turn == 0:
 			deployment.Unable = report.Unable
 			deployment.Unhealthy = report.Unhealthy
-		case report.Turn != old.Turn:
+		case report.Turn != old.Turn: // The news is about an earlier turn.
 		case report.State == NoTurn && old.State == TurnApplied:
 			ch.forgetBundle(&m)
 		case report.State != NoTurn && unfinished:
@@ -240,7 +240,7 @@ func (ch *change) advanceTurn(deployment *Deployment, report Report) {
 	}
 }
 
-// forgetBundle makes m a machine that never had a bundle.
+// forgetBundle makes m a machine that never had a bundle. A hold, a request for a turn and a setback all stay.
 func (ch *change) forgetBundle(m *Member) {
 	old := m.Deployment
 	m.Deployment = Deployment{

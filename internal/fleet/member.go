@@ -56,10 +56,12 @@ func (m *Member) reads() int { return min(max(m.Format, 1), Format+1) }
 // record is an immutable member. A learner holds thousands that it never reads. So a record that comes from a voter or
 // a snapshot stays encoded, which is a third of the size, until its first use.
 type record struct {
+	shared  string                 // the encoded shared fields
+	private string                 // the encoded private fields; "" if all are empty, or if decoded came first
+	decoded atomic.Pointer[Member] // nil until the first use; views are read by many goroutines
+
+	// The indexes need these without decoding.
 	id        string
-	shared    string // the encoded shared fields
-	private   string // the other fields, encoded; empty if they are, or if decoded is set from the start
-	decoded   atomic.Pointer[Member]
 	isLearner bool
 	reads     uint8 // see Member.reads
 }

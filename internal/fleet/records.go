@@ -8,9 +8,11 @@ import (
 // Every learner must hear of every join, so in a large fleet most of the work of joining is done by the other learners.
 // They get the new learner's record instead of the commands. It is smaller, needs no JSON, and replaces older records.
 
-// LearnerRecord returns the shared fields of a learner that joined or announced itself with cmd, which led from
-// previous to v. The record is nil if they have not changed. id is empty for any other command, and if other
-// learners must see more than that record.
+// LearnerRecord returns what learners get in place of cmd, which led from previous to v:
+//
+//   - an id and a record: that learner joined or announced itself, and the record has its new shared fields.
+//   - only an id: the same, but its shared fields have not changed. Learners get nothing.
+//   - neither: no record can stand for the command. ForLearners decides.
 func (v *View) LearnerRecord(previous *View, cmd []byte) (id string, record []byte) {
 	c, err := DecodeCommand(cmd)
 	if err != nil || (c.Kind != KindApprove && c.Kind != KindAnnounce) {

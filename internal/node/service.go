@@ -58,8 +58,8 @@ func (s Service) run(ctx context.Context, h host.Host, logger *slog.Logger) erro
 		defer time.AfterFunc(startTime, saveMemory).Stop()
 	}
 
-	scales := os.Getenv("GOMAXPROCS") == ""
-	if scales {
+	choosesProcessors := os.Getenv("GOMAXPROCS") == ""
+	if choosesProcessors {
 		runtime.GOMAXPROCS(1)
 	}
 
@@ -78,7 +78,7 @@ func (s Service) run(ctx context.Context, h host.Host, logger *slog.Logger) erro
 		return err
 	}
 
-	if scales {
+	if choosesProcessors {
 		go n.useAllProcessorsAsVoter()
 	}
 	n.notify(ctx, h)
@@ -86,7 +86,7 @@ func (s Service) run(ctx context.Context, h host.Host, logger *slog.Logger) erro
 	return n.Err()
 }
 
-// useAllProcessorsAsVoter lifts the limit of one processor. Only a voter serves other machines.
+// useAllProcessorsAsVoter lifts the limit of one processor, for good. Only a voter serves other machines.
 // Any other node has little to do, and Go's scheduler costs it less with one processor.
 func (n *Node) useAllProcessorsAsVoter() {
 	isVoter := func(p *membership.Place) bool { return p.Mode == formation.Voter }

@@ -79,6 +79,7 @@ type reply struct {
 
 // lacks reports whether the answer to a probe shows that the machine does not have the bundle with this serial.
 func (r *reply) lacks(serial int64) bool {
+	// A turn that was just accepted, or that never started, leaves Serial empty.
 	knowsSerial := !r.Unsure && r.State != fleet.TurnRunning && r.State != fleet.TurnNotStarted
 	return knowsSerial && r.Serial != serial
 }

@@ -98,7 +98,8 @@ func readReply(r io.Reader, want wire.Status, maxLength uint32) ([]byte, error) 
 		return nil, errProtocol
 	}
 
-	payload, err := readGrowing(r, int(length), streamWindow) // This side has asked for it.
+	// A peer cannot send replies unasked, so the first buffer may be larger than for a request.
+	payload, err := readGrowing(r, int(length), streamWindow)
 	if err != nil {
 		return nil, fmt.Errorf("incomplete answer: %w", err)
 	}
@@ -119,6 +120,7 @@ func decodeError(payload []byte) error {
 // ReadBody reads length bytes. The buffer grows as bytes arrive, because the length is only the peer's claim.
 func ReadBody(r io.Reader, length int) ([]byte, error) { return readGrowing(r, length, 4<<10) }
 
+// readGrowing reads length bytes into a buffer that starts at firstSize, and doubles whenever it is full.
 func readGrowing(r io.Reader, length, firstSize int) ([]byte, error) {
 	body := []byte{}
 	for len(body) < length {

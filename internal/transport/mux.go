@@ -29,7 +29,7 @@ const (
 	streamWindow    = 256 << 10 // the most unread bytes on a stream
 	creditStep      = 64 << 10
 	maxSendQueue    = 4 * maxFrameData // only a peer that provokes frames without reading them reaches this
-	maxRecord       = 4 << 10          // from the end that dialed; see recordSize
+	smallRecord     = 4 << 10          // see recordSize
 	flushTimeout    = time.Second      // to send the queued frames of a closed session
 )
 
@@ -141,7 +141,7 @@ func (m *mux) sendLocked(f frame) {
 		return
 	}
 
-	if m.queue == nil && len(f.data) > maxRecord {
+	if m.queue == nil && len(f.data) > smallRecord {
 		m.queue = sendBuffers.Get().(*sendBuffer)[:0]
 	}
 	m.queue = f.append(m.queue)
@@ -160,17 +160,17 @@ func (m *mux) flush() {
 				m.conn.SetReadDeadline(time.Now().Add(flushTimeout))
 			}
 		}
-		if cap(batch) == len(sendBuffer{}) {
+		if pooled := cap(batch) == len(sendBuffer{}); pooled {
 			sendBuffers.Put((*sendBuffer)(batch[:cap(batch)]))
 		}
 	}
 }
 
-// recordSize limits one write. The peer's TLS buffer stays as large as the largest record. That matters only at the end
-// that accepted, which may hold thousands of sessions.
+// recordSize limits one write, and so one TLS record. The peer's TLS buffer stays as large as the largest record.
+// The end that accepted may hold thousands of such buffers, so the end that dialed sends it only small records.
 func (m *mux) recordSize() int {
 	if m.dialed {
-		return maxRecord
+		return smallRecord
 	}
 	return maxFrameData
 }
@@ -276,7 +276,8 @@ type inbox struct {
 	size  int
 }
 
-// add keeps data itself. It joins small parts, because each part costs memory of its own.
+// add takes data over, so the caller must not change it afterwards.
+// It extends a small last part instead, or a peer's tiny frames would cost far more memory than size says.
 func (in *inbox) add(data []byte) {
 	const smallPart = 1 << 10
 	in.size += len(data)
