@@ -33,7 +33,7 @@ func TestThisVersion(t *testing.T) {
 			t.Fatalf("%q is not a release's version; run: make freeze VERSION=1.2.3", *freezeAs)
 		}
 		if _, err := os.Lstat(kept); err == nil {
-			t.Fatalf("test/compat/%s exists, and a release's data must never change; use a new version", kept)
+			t.Fatalf("test/compat/%s exists; if that version is tagged, use a new one, and otherwise delete it", kept)
 		}
 		version.Version = *freezeAs
 	}
