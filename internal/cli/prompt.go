@@ -41,12 +41,16 @@ func (a *app) confirm(yes bool, word string, explanation ...string) error {
 	if yes {
 		return nil
 	}
-	if !a.json {
-		fmt.Fprintln(a.Stderr, strings.Join(each(explanation, api.Sentence), "\n"))
+	lines := each(explanation, api.Sentence)
+	hint := "Run it in a terminal, or add --yes."
+	if a.json { // A script sees only the error, so that must say what --yes would agree to.
+		hint = strings.Join(append(lines, hint), "\n")
+	} else {
+		fmt.Fprintln(a.Stderr, strings.Join(lines, "\n"))
 	}
 
 	if !a.interactive() {
-		return usageError("Run it in a terminal, or add --yes.", "this needs confirmation; nothing was changed")
+		return usageError(hint, "this needs confirmation; nothing was changed")
 	}
 	if answer, ok := a.ask("Type " + word + " to confirm: "); !ok || answer != word {
 		return usageError("Run it again and type "+word+".", "confirmation did not match; nothing was changed")
