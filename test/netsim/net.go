@@ -29,7 +29,8 @@ type Net struct {
 	separated func(a, b netip.Addr) bool
 	dropped   func(from netip.Addr, to netip.AddrPort) bool
 	frozen    map[netip.Addr]bool
-	changed   chan struct{} // closed and replaced on each change, to wake dialers
+	absent    map[netip.Addr]bool // addresses that their machine does not have yet
+	changed   chan struct{}       // closed and replaced on each change, to wake dialers
 	port      uint16
 	dials     uint64
 }
@@ -41,6 +42,7 @@ func NewNet() *Net {
 		conns:     map[*streamConn]struct{}{},
 		names:     map[string]netip.Addr{},
 		frozen:    map[netip.Addr]bool{},
+		absent:    map[netip.Addr]bool{},
 		changed:   make(chan struct{}),
 		port:      firstEphemeral,
 	}
@@ -74,6 +76,14 @@ func (n *Net) Freeze(addr netip.Addr, frozen bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.frozen[addr] = frozen
+	n.notify()
+}
+
+// Assign gives addr to its machine, or takes it away. Without it, dials fail at once and nothing arrives.
+func (n *Net) Assign(addr netip.Addr, assigned bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.absent[addr] = !assigned
 	n.notify()
 }
 
@@ -135,7 +145,9 @@ func (n *Net) powerOn(addr netip.Addr) {
 }
 
 // apart reports whether nothing passes between a and b. The caller holds mu.
-func (n *Net) apart(a, b netip.Addr) bool { return a != b && n.separated != nil && n.separated(a, b) }
+func (n *Net) apart(a, b netip.Addr) bool {
+	return a != b && (n.absent[a] || n.absent[b] || n.separated != nil && n.separated(a, b))
+}
 
 // Listen opens addr, which must name one address; port 0 picks a free one.
 func (n *Net) Listen(addr netip.AddrPort) (net.Listener, error) {
@@ -183,6 +195,10 @@ func (n *Net) Dialer(from netip.Addr) func(ctx context.Context, network, addr st
 				return nil, opError("dial", netip.AddrPort{}, to, err)
 			}
 			n.mu.Lock()
+			if n.absent[from] {
+				n.mu.Unlock()
+				return nil, opError("dial", netip.AddrPort{}, to, os.NewSyscallError("connect", syscall.ENETUNREACH))
+			}
 			dropped := n.dropped != nil && n.dropped(from, to)
 			if !n.apart(from, to.Addr()) && !dropped && !n.frozen[from] {
 				c, err := n.connect(from, to)

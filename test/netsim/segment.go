@@ -42,6 +42,7 @@ type Segment struct {
 	knobs     Knobs
 	separated func(a, b netip.Addr) bool
 	hostile   func(Frame) []Frame
+	absent    map[netip.Addr]bool // addresses that their machine does not have yet
 	ports     []*Port
 	nextPort  uint16
 	closed    bool
@@ -49,7 +50,7 @@ type Segment struct {
 
 // NewSegment returns an empty segment that loses nothing.
 func NewSegment(seed uint64) *Segment {
-	return &Segment{random: rand.New(rand.NewPCG(seed, seed)), nextPort: firstEphemeral}
+	return &Segment{random: rand.New(rand.NewPCG(seed, seed)), absent: map[netip.Addr]bool{}, nextPort: firstEphemeral}
 }
 
 // Set changes the loss, duplication and delay of later frames.
@@ -65,6 +66,13 @@ func (s *Segment) Partition(f func(a, b netip.Addr) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.separated = f
+}
+
+// Assign gives addr to its machine, or takes it away. Without it, nothing is sent or received. Relist notices.
+func (s *Segment) Assign(addr netip.Addr, assigned bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.absent[addr] = !assigned
 }
 
 // Hostile lets f replace each sent frame with any frames. f must not call the segment; nil removes it.
@@ -101,6 +109,7 @@ func (s *Segment) Attach(addr netip.Addr, listenPort uint16) *Port {
 		segment: s, listener: netip.AddrPortFrom(addr.Unmap(), listenPort),
 		answering: netip.AddrPortFrom(addr.Unmap(), s.nextPort),
 		received:  make(chan transport.Received, segmentQueue), up: true, listed: true,
+		addressed: !s.absent[addr.Unmap()],
 	}
 	s.nextPort++
 	s.ports = append(s.ports, p)
@@ -187,7 +196,7 @@ func (s *Segment) deliverIn(d time.Duration, to receiver, f Frame) {
 // deliver queues a copy at its receiver. The lock is held.
 func (s *Segment) deliver(to receiver, f Frame) {
 	p := to.port
-	if p.closed || !p.up {
+	if p.closed || !p.up || s.absent[p.listener.Addr()] {
 		return
 	}
 	r := transport.Received{Answering: to.answering, From: f.From, Local: p.listener.Addr()}
@@ -205,12 +214,16 @@ type Port struct {
 	received            chan transport.Received
 	// The rest is guarded by the segment's lock.
 	closed, up, listed bool
+	addressed          bool // the machine had its address at the last Relist
 }
 
 var _ transport.DatagramPort = (*Port)(nil)
 
 // Beacon sends b to every listener of the same port.
 func (p *Port) Beacon(b []byte) []transport.SendError {
+	if len(p.Interfaces()) == 0 {
+		return nil
+	}
 	to := netip.AddrPortFrom(p.broadcast(), p.listener.Port())
 	if err := p.sendable(); err != nil {
 		return []transport.SendError{{Interface: "sim0", From: p.answering.Addr(), To: to, Err: err}}
@@ -237,7 +250,7 @@ func (p *Port) sendable() error {
 	switch {
 	case p.closed:
 		return net.ErrClosed
-	case !p.up:
+	case !p.up, p.segment.absent[p.listener.Addr()]:
 		return fmt.Errorf("sim0: the link is down")
 	}
 	return nil
@@ -259,10 +272,13 @@ func (p *Port) ListenerAddr() netip.AddrPort { return p.listener }
 // AnsweringAddr returns the address and port that everything leaves from.
 func (p *Port) AnsweringAddr() netip.AddrPort { return p.answering }
 
-// Interfaces returns the one interface there is.
+// Interfaces returns the one interface there is, if it has an address.
 func (p *Port) Interfaces() []transport.InterfaceChoice {
 	p.segment.mu.Lock()
 	defer p.segment.mu.Unlock()
+	if !p.addressed {
+		return nil
+	}
 	c := transport.InterfaceChoice{
 		Name: "sim0", Addr: netip.PrefixFrom(p.answering.Addr(), segmentBits), Broadcast: p.broadcast(),
 		Used: true, Why: "used", Index: 1, Reachable: true,
@@ -280,11 +296,13 @@ func (p *Port) broadcast() netip.Addr {
 	return netip.AddrFrom16(a).Unmap()
 }
 
-// Relist reports whether the link changed since the last call.
+// Relist reports whether the link or the address changed since the last call.
 func (p *Port) Relist() bool {
 	p.segment.mu.Lock()
 	defer p.segment.mu.Unlock()
-	changed := p.listed != p.up
+	addressed := !p.segment.absent[p.listener.Addr()]
+	changed := p.listed != p.up || p.addressed != addressed
+	p.addressed = addressed
 	p.listed = p.up
 	return changed
 }

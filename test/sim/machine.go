@@ -14,6 +14,7 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/identity"
 	"pace-node/internal/join/formation"
+	"pace-node/internal/limit"
 	"pace-node/internal/node"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
@@ -31,6 +32,9 @@ type Machine struct {
 	sim     *Sim
 	options []Option
 	running atomic.Bool
+
+	noAddress   atomic.Bool
+	linkChanged limit.Signal
 }
 
 // An Option changes a node's configuration.
@@ -130,6 +134,7 @@ func (s *Sim) At(failpoint string, f func()) Option {
 func (s *Sim) New(options ...Option) *Machine {
 	name := fmt.Sprintf("m%02d", len(s.Machines))
 	m := &Machine{Name: name, Dir: filepath.Join(s.dir, name), Addr: Addr(len(s.Machines)), sim: s, options: options}
+	m.linkChanged = make(limit.Signal, 1)
 	s.Machines = append(s.Machines, m)
 	return m
 }

@@ -71,6 +71,26 @@ func (s *Sim) Cut(p Partition) {
 // Heal ends all partitions.
 func (s *Sim) Heal() { s.Cut(nil) }
 
+// LoseAddress takes m's address away until GetAddress. Call it before Start for a network that comes up late.
+func (m *Machine) LoseAddress() *Machine {
+	m.sim.Allow("consensus-leader-silent")
+	m.assignAddress(false)
+	return m
+}
+
+// GetAddress gives m its address back, and reports the change to its node. It may be called from time.AfterFunc.
+func (m *Machine) GetAddress() { m.assignAddress(true) }
+
+// HasAddress is false between LoseAddress and GetAddress.
+func (m *Machine) HasAddress() bool { return !m.noAddress.Load() }
+
+func (m *Machine) assignAddress(assigned bool) {
+	m.noAddress.Store(!assigned)
+	m.sim.UDP.Assign(m.Addr, assigned)
+	m.sim.TCP.Assign(m.Addr, assigned)
+	m.linkChanged.Send()
+}
+
 // network implements transport.Network for one start of a machine.
 type network struct {
 	m    *Machine
@@ -93,6 +113,27 @@ func (n network) Dial(ctx context.Context, network, addr string) (net.Conn, erro
 	return n.m.sim.TCP.Dialer(n.addr)(ctx, network, addr)
 }
 
-func (n network) Address() (netip.Addr, bool) { return n.addr, true }
+func (n network) Address() (netip.Addr, bool) {
+	if !n.m.HasAddress() {
+		return netip.Addr{}, false
+	}
+	return n.addr, true
+}
 
-func (n network) Addresses() []netip.Addr { return []netip.Addr{n.addr} }
+func (n network) Addresses() []netip.Addr {
+	if !n.m.HasAddress() {
+		return nil
+	}
+	return []netip.Addr{n.addr}
+}
+
+func (n network) WatchLinks(ctx context.Context, changed func()) error {
+	for {
+		select {
+		case <-n.m.linkChanged:
+			changed()
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}

@@ -134,6 +134,19 @@ func TestLearnerAddressFollowsTheRoute(t *testing.T) {
 	}
 }
 
+func TestLearnerStartsBeforeItHasAnAddress(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b := s.Pair()
+		b.Stop()
+		s.Must(a.Write(9))
+		s.During(20*time.Second, sim.Not(b.LoseAddress().Start().Follows(a)))
+		s.Equal(b.Summary().OwnEndpoint, "")
+
+		b.GetAddress()
+		s.Soon(b.Follows(a), knowsAt(a, b, b.Endpoint()))
+	})
+}
+
 func TestJoinerIsSentToTheLeadersNewAddress(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, link := newRoaming(s)
