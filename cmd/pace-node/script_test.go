@@ -49,7 +49,13 @@ func TestMain(m *testing.M) {
 			Terminal: local.Terminal{Interactive: true, Width: 60}}
 		os.Exit(cli.Run(context.Background(), env, os.Args[2:]))
 	}
-	testscript.Main(m, map[string]func(){"pace-node": command, "pacectl": command, "person": person})
+	// skewed is pacectl with a wrong clock. Its first argument is how far that clock is ahead.
+	skewed := func() {
+		ahead, _ := time.ParseDuration(os.Args[1])
+		env := cli.Env{Host: bare{newHost()}, Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, ClockError: ahead}
+		os.Exit(cli.Run(context.Background(), env, os.Args[2:]))
+	}
+	testscript.Main(m, map[string]func(){"pace-node": command, "pacectl": command, "person": person, "skewed": skewed})
 }
 
 // Absolute paths, because scripts run in other folders.

@@ -224,6 +224,8 @@ type FleetStatus struct {
 	Conditions []ConditionStatus `json:"conditions"`        // worst first
 	Waiting    []JoinRequest     `json:"waiting,omitempty"` // join requests; from GetOverview on voters
 	Joining    *PendingJoin      `json:"asks,omitempty"`    // this machine's own join request; in pacectl status
+	// LeaderClockMS is the leader's clock in Unix milliseconds. It is absent unless the leader has answered.
+	LeaderClockMS int64 `json:"leader_clock_ms,omitempty"`
 	// Rollout is absent if no bundle was pushed.
 	Rollout *Rollout `json:"rollout,omitempty"`
 }

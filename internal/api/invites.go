@@ -24,5 +24,6 @@ type NewInvite struct {
 	Key    string `json:"key,omitempty"`  // fingerprint of the key to trust
 	List   string `json:"list,omitempty"` // id of the version of the signer list
 
+	Expires int64    `json:"expires"`           // Unix seconds, by the leader's clock
 	Secrets []string `json:"secrets,omitempty"` // the names of those that its labels grant now
 }

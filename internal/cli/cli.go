@@ -13,6 +13,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -33,6 +34,7 @@ type Env struct {
 	Stdout, Stderr io.Writer
 	Terminal       local.Terminal
 	Failpoint      func(name string) // called at each failpoint of a write; may be nil
+	ClockError     time.Duration     // lets a test sign with a wrong clock
 }
 
 // app is one run of one command.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -20,6 +21,8 @@ type fleet struct {
 	*api.FleetStatus
 	self    member         // the machine that answered
 	nameUse map[string]int // how many members have each name, in lower case
+
+	leaderAhead time.Duration // the leader's clock minus this computer's; 0 if the leader has not answered
 }
 
 func (a *app) fleet() (*fleet, error) {
@@ -29,6 +32,10 @@ func (a *app) fleet() (*fleet, error) {
 	}
 
 	f := &fleet{FleetStatus: status, nameUse: map[string]int{}}
+	if status.LeaderClockMS != 0 {
+		f.leaderAhead = time.UnixMilli(status.LeaderClockMS).Sub(a.now())
+	}
+
 	slices.SortStableFunc(f.Members, func(x, y member) int { return cmp.Compare(x.Name, y.Name) })
 	for _, m := range f.Members {
 		f.nameUse[strings.ToLower(m.Name)]++

@@ -180,7 +180,7 @@ func (a *app) rollback(typed string, options rollbackOptions) error {
 
 	header.Origin.Author = authorName(options.keyFile)
 	header.Origin.Restores = number
-	if header.Serial, err = a.nextSerial(f); err != nil {
+	if header.Serial, err = a.nextSerial(f, key.PublicKey()); err != nil {
 		return err
 	}
 	signed, err := bundle.SignDocument(bundle.BundleNamespace, header, key)

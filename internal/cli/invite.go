@@ -94,6 +94,11 @@ func (a *app) invite(lasts string, uses int, keyFile string, assign []string) er
 	if err != nil {
 		return err
 	}
+	doc.Expires = created.Expires
+	if ahead := time.Unix(doc.Expires-request.Seconds, 0).Sub(a.now()); ahead.Abs() > fleetstate.MaxClockSkew {
+		a.note("%s. If you correct the leader's clock, the invite's lifetime changes", a.describeClocks(ahead))
+	}
+
 	doc.Secrets = filter(created.Secrets, func(name string) bool { return fleetstate.CheckSecretName(name) == nil })
 	if trust, doc.List, err = a.inviteSigners(inv.Fleet, trust); err != nil {
 		return err

@@ -124,7 +124,7 @@ func (a *app) push(folder string, options pushOptions) error {
 		}
 	}
 
-	serial, err := a.nextSerial(f)
+	serial, err := a.nextSerial(f, key.PublicKey())
 	if err != nil {
 		return err
 	}

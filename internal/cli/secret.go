@@ -91,7 +91,7 @@ func (a *app) setSecret(name string, options secretOptions) error {
 	if err != nil {
 		return err
 	}
-	serial, err := a.serialAfter(f, known.Serial)
+	serial, err := a.serialAfter(f, serialsToPass(known, name)...)
 	if err != nil {
 		return err
 	}
@@ -112,6 +112,13 @@ func (a *app) setSecret(name string, options secretOptions) error {
 		}
 	}
 	return a.reportDelivery(secret, done.Revision)
+}
+
+// serialsToPass returns the serials that a new value must exceed. The fleet's highest covers a removed secret of that
+// name. The secret's own serial counts too, because the highest is ignored if it is far in the future.
+func serialsToPass(known *api.SecretList, name string) []int64 {
+	named := filter(known.Secrets, func(s api.SecretStatus) bool { return s.Name == name })
+	return append(each(named, func(s api.SecretStatus) int64 { return s.Serial }), known.Serial)
 }
 
 // readSecretValue returns standard input exactly as it is.

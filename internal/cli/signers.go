@@ -34,7 +34,10 @@ const listIDHint = `Ask a colleague for the id that "pacectl trust --fleet" prin
 
 // trustFleet adds or removes the signer that arg names. Without arg, it lists the signers.
 func (a *app) trustFleet(arg string, options trustOptions) error {
-	f, err := a.fleetToSignFor()
+	f, err := a.knownFleet()
+	if err == nil && options.remove { // Only a removal has a time.
+		err = a.checkClocks(f)
+	}
 	if err != nil {
 		return err
 	}
@@ -210,7 +213,7 @@ func (a *app) removeSigner(fleetID string, chain bundle.Chain, word, keyFile str
 	if err != nil || chain.Latest().Removes(fingerprint) {
 		return chain, err
 	}
-	return a.changeSigners(fleetID, chain, nil, map[string]int64{fingerprint: time.Now().Unix()}, keyFile)
+	return a.changeSigners(fleetID, chain, nil, map[string]int64{fingerprint: a.now().Unix()}, keyFile)
 }
 
 // findSigner returns the fingerprint for a name, a fingerprint or a file. The last two need not be in the list,

@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/crypto/ssh"
@@ -177,9 +176,18 @@ func (a *app) fleetOnVoter() (*fleet, error) {
 		"only a voter can do this, and %s is a learner", f.self.Name)
 }
 
-// fleetToSignFor fetches the fleet. It fails if the --via host names another fleet than before, because a hacked host
-// could otherwise collect signatures for any fleet.
+// fleetToSignFor fetches the fleet for a command that signs a time.
 func (a *app) fleetToSignFor() (*fleet, error) {
+	f, err := a.knownFleet()
+	if err != nil {
+		return nil, err
+	}
+	return f, a.checkClocks(f)
+}
+
+// knownFleet fetches the fleet. It fails if the --via host names another fleet than before, because a hacked host
+// could otherwise collect signatures for any fleet.
+func (a *app) knownFleet() (*fleet, error) {
 	f, err := a.fleetOnVoter()
 	if err != nil || a.via == "" {
 		return f, err
@@ -197,32 +205,6 @@ func (a *app) fleetToSignFor() (*fleet, error) {
 func (a *app) otherFleet(known, named string) error {
 	return refusal("other-fleet", "If you moved it there, run: pacectl use "+host.ShellQuote(a.via),
 		"nothing was signed, because %s was in fleet %s and now names %s", a.via, known, named)
-}
-
-// nextSerial returns the serial for a new bundle. Over ssh, it is also above every serial that this desk has signed.
-// Otherwise a host could obtain a high serial for one bundle, and later replace the next bundle with it.
-func (a *app) nextSerial(f *fleet) (serial int64, err error) {
-	return a.serialAfter(f, cmp.Or(f.Rollout, &api.Rollout{}).Serial)
-}
-
-// serialAfter is nextSerial for any kind of document. last is the fleet's latest serial of that kind.
-func (a *app) serialAfter(f *fleet, last int64) (serial int64, err error) {
-	serial = bundle.NextSerial(time.Now(), last)
-	if a.via == "" {
-		return serial, nil
-	}
-
-	err = desk.Update(func(d *desk.Desk) error {
-		known := d.Fleets[f.FleetID]
-		// A serial from over a day ahead was signed under a wrong clock, and no leader has accepted it.
-		if known.Serial < time.Now().Add(24*time.Hour).Unix() {
-			serial = max(serial, known.Serial+1)
-		}
-		known.Serial = serial
-		d.Fleets[f.FleetID] = known
-		return nil
-	})
-	return serial, err
 }
 
 // loadSigningKey returns the key that --key names, or the account's usual one.

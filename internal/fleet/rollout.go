@@ -11,8 +11,6 @@ import (
 // This file records the rollout as a whole, and deployment.go each machine's part. Package rollout/plan decides.
 
 const (
-	// MaxSerialAhead is how far a serial may be ahead of the leader's clock, in seconds.
-	MaxSerialAhead = 3600
 	// MaxSetbacks limits Rollout.Setbacks, and so Policy.MaxFailures.
 	MaxSetbacks = 100
 
@@ -135,8 +133,8 @@ func applyPush(ch *change, c *Command) *refusal {
 
 	// A bundle from the future, pushed under a wrong clock, must not block all later pushes.
 	old := cmp.Or(ch.editRollout(), &Rollout{})
-	if release.Serial <= old.Newest.Serial && old.Newest.Serial <= c.At+MaxSerialAhead {
-		return refuse("Another push came first, or a desk's clock is wrong. To see it, run: pacectl rollout",
+	if release.Serial <= old.Newest.Serial && !InFuture(old.Newest.Serial, c.At) {
+		return refuse("Another push came first. To see it, run: pacectl rollout",
 			"the bundle is not newer than the fleet's")
 	}
 

@@ -159,8 +159,8 @@ func applySetSecret(ch *change, c *Command) *refusal {
 		return r
 	case len(secret.To) == 0:
 		return refuse("Say which machines get it, such as --to=role=db.", "the secret is new, and selects no machine")
-	case secret.Serial <= old.Serial && old.Serial <= c.At+MaxSerialAhead:
-		return refuse("Somebody else has just set it, or this machine's clock is wrong. "+hintSecrets,
+	case secret.Serial <= old.Serial && !InFuture(old.Serial, c.At):
+		return refuse("Somebody else has just set it. "+hintSecrets,
 			"the value is not newer than the fleet's")
 	case !known && len(ch.data.Secrets) >= MaxSecrets && !ch.forgetRemovedSecret():
 		return refuse("Remove some. "+hintSecrets, "the fleet has reached its limit of %d secrets", MaxSecrets)

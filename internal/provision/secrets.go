@@ -8,6 +8,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/rollout"
 	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/wire"
 )
@@ -28,12 +29,27 @@ func (s *Service) SetSecret(ctx context.Context, from api.Sender, r api.SecretRe
 	if err := s.cfg.Rollout.CheckSigner(ctx, secret.Signer); err != nil {
 		return api.Done{}, err
 	}
+	if err := s.checkReplaces(ctx, secret); err != nil {
+		return api.Done{}, err
+	}
 
 	if err := s.replicate(ctx, api.SecretFile{Signed: r.Signed}); err != nil {
 		return api.Done{}, api.Refuse("cannot copy the secret to a majority of the voters: "+err.Error(),
 			"Nothing was changed. To see the voters, run: pacectl status")
 	}
 	return s.changeSecrets(ctx, command, "The secret "+secret.Name+" is set.")
+}
+
+// checkReplaces refuses a value that machines would ignore, because a trusted key gave the old value a later date.
+func (s *Service) checkReplaces(ctx context.Context, secret fleet.Secret) error {
+	old, _ := s.node.View().Secret(secret.Name)
+	if old.Removed() || old.Serial < secret.Serial || s.cfg.Rollout.CheckSigner(ctx, old.Signer) != nil {
+		return nil
+	}
+
+	reason := fmt.Sprintf("the current value was signed under a wrong clock, and machines keep it until %s",
+		fleet.FormatTime(time.Unix(old.Serial, 0)))
+	return api.Refuse(reason, "Nothing was changed. Set it again after that time, or give the secret another name.")
 }
 
 // inspect catches an operator's mistakes early. Security does not depend on it: each machine verifies for itself.
@@ -44,9 +60,8 @@ func (s *Service) inspect(r api.SecretRequest) (fleet.Secret, error) {
 		return fleet.Secret{}, api.Refuse(err.Error(), "")
 	case signed.Fleet != s.node.View().FleetID():
 		return fleet.Secret{}, api.Refuse("the secret is signed for another fleet", "Set it again in this fleet.")
-	case signed.Serial > time.Now().Unix()+fleet.MaxSerialAhead:
-		return fleet.Secret{}, api.Refuse("the secret was signed in the future",
-			"Check the clocks of this machine and the leader.")
+	case fleet.InFuture(signed.Serial, time.Now().Unix()):
+		return fleet.Secret{}, rollout.RefuseFuture("secret", signed.Serial)
 	}
 	return fleet.Secret{
 		Name: signed.Name, To: r.To, Serial: signed.Serial, Signer: signed.Signer, Digest: digestOf(r.Signed),

@@ -151,9 +151,8 @@ func (s *Service) inspect(b fleet.Bundle) (release fleet.Release, err error) {
 		return release, err
 	case header.Fleet != s.node.View().FleetID():
 		return release, api.Refuse("the bundle is signed for another fleet", "Push its folder to this fleet.")
-	case header.Serial > time.Now().Unix()+fleet.MaxSerialAhead:
-		return release, api.Refuse("the bundle was signed in the future",
-			"Check the clocks of this machine and the leader.")
+	case fleet.InFuture(header.Serial, time.Now().Unix()) && !s.followsNewest(header.Serial):
+		return release, RefuseFuture("bundle", header.Serial)
 	}
 	if err := header.CopyArchive(io.Discard, content); err != nil {
 		return release, err
@@ -164,6 +163,19 @@ func (s *Service) inspect(b fleet.Bundle) (release fleet.Release, err error) {
 	return fleet.Release{
 		Bundle: b, Origin: header.Origin.Shortened(), Signer: header.Key, Unix: scripts.Unix, Windows: scripts.Windows,
 	}, err
+}
+
+// followsNewest reports whether serial is the lowest that a machine with the newest bundle accepts.
+func (s *Service) followsNewest(serial int64) bool {
+	r := s.node.View().Rollout()
+	return r != nil && serial == r.Newest.Serial+1
+}
+
+// RefuseFuture is the leader's error for a bundle or secret whose serial is ahead of its clock.
+func RefuseFuture(what string, serial int64) error {
+	reason := fmt.Sprintf("the %s was signed at %s, but the leader's clock shows %s",
+		what, fleet.FormatTime(time.Unix(serial, 0)), fleet.FormatTime(time.Now()))
+	return api.Refuse(reason, "Correct the wrong clock, and try again.")
 }
 
 // anyMachineTrusts asks the online machines until one accepts bundles from signer.

@@ -9,14 +9,13 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
+	"pace-node/internal/fleet"
 	"pace-node/internal/wire"
 )
 
 const (
 	runDoctor = "sudo pacectl doctor"
 	install   = "sudo pace-node --install-service"
-
-	maxClockSkew = 30 * time.Second
 )
 
 // topic lists the node's own health checks that belong to one check.
@@ -134,7 +133,7 @@ func checkClock(f *facts) findings {
 	differing := 0
 	for _, session := range f.network.Sessions {
 		ahead := time.Duration(session.ClockAheadMS) * time.Millisecond
-		if ahead.Abs() <= maxClockSkew {
+		if ahead.Abs() <= fleet.MaxClockSkew {
 			continue
 		}
 		differing++
@@ -146,7 +145,7 @@ func checkClock(f *facts) findings {
 }
 
 func compareClock(other string, ahead time.Duration) findings {
-	if ahead.Abs() <= maxClockSkew {
+	if ahead.Abs() <= fleet.MaxClockSkew {
 		return passed("The clocks agree")
 	}
 	detail := fmt.Sprintf("The clocks of this machine and %s differ by %s", other, ahead.Abs().Round(time.Second))

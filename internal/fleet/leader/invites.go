@@ -33,7 +33,9 @@ func (s *Service) CreateInvite(ctx context.Context, from api.Sender, r api.Invit
 	record.Labels = r.Labels
 	_, err := s.manager.Propose(ctx, fleet.CreateInvite(record, from.Key.String(), now))
 	granted := s.manager.View().SecretsFor("", r.Labels)
-	return api.NewInvite{V: api.DocumentVersion, ID: record.ID(), Invite: inv.Encode(), Secrets: granted}, err
+	return api.NewInvite{
+		V: api.DocumentVersion, ID: record.ID(), Invite: inv.Encode(), Expires: record.Expires, Secrets: granted,
+	}, err
 }
 
 // inviteVoters lists the leader, then the other voters. The leader is listed at several addresses if it has them,
@@ -68,7 +70,9 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 
 	// Anybody can send this request. Only one that spends a use may reach the leader and its disk.
 	hash := fleet.InviteHash(r.Secret)
-	if trial := place.Fleet.Try(fleet.UseInvite(hash, r.ID, key, "", time.Now().Unix())); trial.Changed == 0 {
+	leaderAhead, _ := place.Replica.ClockOffset()
+	leaderNow := time.Now().Add(leaderAhead).Unix()
+	if trial := place.Fleet.Try(fleet.UseInvite(hash, r.ID, key, "", leaderNow)); trial.Changed == 0 {
 		answer.Refused = trial.Err
 		return answer, nil
 	}

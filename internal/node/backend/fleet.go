@@ -95,7 +95,11 @@ func provisioningText(p fleet.Provision) string {
 // so other machines take those parts from it. They also add those of its health checks that stop a push.
 func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) (api.FleetStatus, error) {
 	out := b.fleetStatus()
+	if out.View.Leads {
+		out.LeaderClockMS = time.Now().UnixMilli()
+	}
 	if leader, ok := fromLeader(ctx, b, from, api.GetOverview); ok {
+		out.LeaderClockMS = leader.LeaderClockMS
 		out.Members = leader.Members
 		out.Rollout = leader.Rollout
 		out.Waiting = leader.Waiting

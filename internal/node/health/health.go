@@ -27,8 +27,6 @@ const (
 	// minPause keeps the checks cheap while the fleet changes quickly. Status requests check at once.
 	minPause   = time.Second
 	diskPeriod = 5 * time.Second
-	// maxSkew is the difference to the leader's clock that gets a warning.
-	maxSkew = 5 * time.Minute
 	// unreachableAfter is when a fleet counts as lost. Laptops are often away for hours.
 	unreachableAfter = 24 * time.Hour
 	// stuckAfter is how long the checks may stand still before the node counts as hung.
@@ -170,7 +168,7 @@ func (h *Monitor) checkClock(p *membership.Place) {
 		direction = "behind"
 	}
 
-	h.board.Set(known && offset.Abs() > maxSkew, conditions.ClockSkewed,
+	h.board.Set(known && offset.Abs() > fleet.MaxClockSkew, conditions.ClockSkewed,
 		"The leader's clock is "+distance+" "+direction+" this machine's")
 }
 

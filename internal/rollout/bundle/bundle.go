@@ -61,14 +61,20 @@ type Header struct {
 	Origin fleet.Origin `json:"origin,omitzero"`
 }
 
-// NextSerial returns the serial for a new bundle: now in Unix seconds, or last+1 if that is higher.
-// It ignores a last that is over a minute ahead. Otherwise a hostile leader could obtain a high serial for one bundle,
-// and later replace another desk's newer bundle with it.
-func NextSerial(now time.Time, last int64) int64 {
-	if last > now.Add(time.Minute).Unix() {
-		return now.Unix()
+// NextSerial returns the serial for a new bundle or secret: now in Unix seconds, or else one above the earlier serials.
+//
+// A colleague's clock can be ahead of the leader's by fleet.MaxClockSkew, and the leader's ahead of ours by as much.
+// Serials beyond that are ignored. Otherwise a hostile leader could obtain a high serial for one bundle, and later
+// replace another workstation's newer bundle with it.
+func NextSerial(now time.Time, earlier ...int64) int64 {
+	serial := now.Unix()
+	latestLeaderClock := now.Add(fleet.MaxClockSkew).Unix()
+	for _, last := range earlier {
+		if !fleet.InFuture(last-1, latestLeaderClock) { // One second allows for rounding.
+			serial = max(serial, last+1)
+		}
 	}
-	return max(now.Unix(), last+1)
+	return serial
 }
 
 // Version formats a serial for people, in UTC: "20261224-140205".

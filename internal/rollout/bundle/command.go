@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 )
 
@@ -64,9 +65,8 @@ func (c Command) allows(identity Identity, now time.Time) error {
 	case identity.Machine == "" || !slices.Contains(c.Machines, identity.Machine):
 		return errors.New("the run was signed for other machines")
 	case age < -clockTolerance || age > CommandLifetime+clockTolerance:
-		const layout = "2006-01-02 15:04 UTC"
-		return fmt.Errorf("the run was signed at %s, but the machine's clock shows %s; set both clocks, and try again",
-			signed.UTC().Format(layout), now.UTC().Format(layout))
+		return fmt.Errorf("the run was signed at %s, but the machine's clock shows %s; "+
+			"correct that clock over ssh or with a bundle", fleet.FormatTime(signed), fleet.FormatTime(now))
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/test/bundletest"
 	"pace-node/test/lab"
 )
 
@@ -68,4 +69,37 @@ func TestFleetFoundedIn1970(t *testing.T) {
 	alder.Run("--enroll-auto-approve=1s")
 	setClock(t, alder, -jump)
 	alder.Clears("enrollment-window-open")
+}
+
+func TestPushWorksAfterBothClocksWereAhead(t *testing.T) {
+	t.Parallel()
+	lan := lab.NewLAN(t)
+	alder := nodeWithClock(t, lan, "alder", 0).Found()
+	birch := nodeWithClock(t, lan, "birch", backTo1970()).Join(alder)
+	key := bundletest.NewKey(t)
+	alder.Run("trust", key.File+".pub")
+	birch.Run("trust", key.File+".pub")
+	site := t.TempDir()
+	apply := lab.Script(t, site+"/apply", "true")
+
+	// This pacectl runs on the leader, so it shares the leader's clock.
+	pacectl := lab.TempDir(t) + "/pacectl"
+	lab.Check(t, os.Symlink(alder.Binary, pacectl))
+	sign := func(arguments string) error {
+		line := fmt.Sprintf("%s %s %s --state-dir=%s --key=%s", alder.Env[0], pacectl, arguments, alder.Dir, key.File)
+		_, err := alder.Host.Output(lab.Command("sh", "-c", line))
+		return err
+	}
+	push := "push --soak=0 " + site
+	setSecret := func(name string) error { return sign("secret set --to=role=db " + name + " <" + apply) }
+
+	setClock(t, alder, jump)
+	alder.Refuses("push", site, "--key="+key.File) // This one has the right time.
+	lab.Check(t, sign(push))
+	lab.Check(t, setSecret("early"))
+
+	setClock(t, alder, 0)
+	lab.Check(t, sign(push))
+	lab.Check(t, setSecret("other"))
+	lab.Contains(t, fmt.Sprint(setSecret("early")), "exit status 4")
 }

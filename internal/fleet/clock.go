@@ -1,0 +1,13 @@
+package fleet
+
+import "time"
+
+// MaxClockSkew is how far a workstation's clock may differ from the leader's. It also limits how far the leader lets
+// a serial run ahead of its clock.
+const MaxClockSkew = time.Minute
+
+// InFuture reports whether a serial is further ahead of the leader's clock than that. Both are in Unix seconds.
+func InFuture(serial, now int64) bool { return serial > now+int64(MaxClockSkew/time.Second) }
+
+// FormatTime formats a time for a message that compares clocks.
+func FormatTime(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") }
