@@ -30,6 +30,7 @@ import (
 // Env is the process that a command runs in.
 type Env struct {
 	Host           host.Host
+	Node           api.Caller // replaces the admin socket in a simulation; may be nil
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
 	Terminal       local.Terminal

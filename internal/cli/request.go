@@ -50,6 +50,10 @@ func (a *app) send(ctx context.Context, request api.Request) (answer []byte, err
 
 // sendLocal asks this machine's node, and explains why it does not answer.
 func (a *app) sendLocal(ctx context.Context, request api.Request) ([]byte, error) {
+	if a.Node != nil {
+		return a.Node(ctx, request)
+	}
+
 	answer, err := client.Local(a.machine.AdminPaths()...)(ctx, request)
 	if errors.Is(err, client.ErrNotRunning) {
 		return nil, &api.UnsentError{Err: a.machine.NoAnswer(ctx)}

@@ -1,35 +1,33 @@
 package rollouts
 
 import (
-	"encoding/json"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
-	"os"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/bundle"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/cli"
+	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )
 
-const stormVoters = 3
-
-// storm pushes good and bad bundles during random faults, and checks the rollout's rules every second.
+// storm pushes good and bad bundles during random faults, and checks the rules in rules_test.go.
 type storm struct {
 	*site
 	random  *rand.Rand
+	voters  []*host
 	roles   map[*host]string  // "" for voters; site.mu guards it
 	names   map[string]string // of changes, by the name of their bundle
 	breaks  map[string]string // the role that each bad change breaks
 	faults  map[*host]fault
 	cutOff  []*sim.Machine
 	victims map[*host]int // how many faults each host has had
+
+	pushes   map[string]*command // the latest for each change, by name
+	troubled map[*host]time.Time // when each host last had a reason to be offline
 }
 
 // fault is something that is wrong with a host for a while.
@@ -49,7 +47,7 @@ func TestRandomRollouts(t *testing.T) {
 				s.pushRandom()
 				s.rage()
 			}
-			s.until(time.Hour, func() bool { return s.tryPush(s.goodChange("last")) })
+			s.pushLast()
 			s.rage()
 			s.settle()
 		})
@@ -57,11 +55,15 @@ func TestRandomRollouts(t *testing.T) {
 }
 
 func newStorm(base *sim.Sim, seed uint64) *storm {
+	voters := 3 - 2*int(seed%2) // three, or one
 	s := &storm{
-		site: newSite(base, stormVoters, 0), random: rand.New(rand.NewPCG(seed, 0)),
+		site: newSite(base, voters, 0), random: rand.New(rand.NewPCG(seed, 0)),
 		roles: map[*host]string{}, names: map[string]string{}, breaks: map[string]string{},
 		faults: map[*host]fault{}, victims: map[*host]int{},
+		pushes: map[string]*command{}, troubled: map[*host]time.Time{},
 	}
+	s.voters = slices.Clone(s.hosts)
+	s.UDP.Set(netsim.Knobs{Loss: oneOf(s, 0, 0.2, 0.5), MaxDelay: 50 * time.Millisecond})
 	for range 3 + s.random.IntN(3) {
 		s.invite()
 	}
@@ -71,6 +73,7 @@ func newStorm(base *sim.Sim, seed uint64) *storm {
 	s.policy.Soak = 10 * time.Second
 	s.always = func() {
 		s.endFaults()
+		s.observe()
 		s.checkVoters()
 		s.checkBadChanges()
 		s.checkStatus()
@@ -80,7 +83,6 @@ func newStorm(base *sim.Sim, seed uint64) *storm {
 
 // obeyFirewalls drops new connections to a voter, and from a learner, that has a change with a firewall rule.
 func (s *storm) obeyFirewalls() {
-	voters := s.hosts[:stormVoters]
 	s.TCP.Firewall(func(from netip.Addr, to netip.AddrPort) bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -93,7 +95,7 @@ func (s *storm) obeyFirewalls() {
 				return true
 			}
 		}
-		return slices.ContainsFunc(voters, func(voter *host) bool { return blocks(voter, to.Addr()) })
+		return slices.ContainsFunc(s.voters, func(voter *host) bool { return blocks(voter, to.Addr()) })
 	})
 }
 
@@ -109,12 +111,12 @@ func (s *storm) goodChange(name string) change {
 }
 
 func (s *storm) pushRandom() {
-	c := s.goodChange(fmt.Sprint("change ", len(s.names)))
+	c := s.goodChange(fmt.Sprint("change ", len(s.pushes)))
 	victim := oneOf(s, "web", "db", "")
 	hit := func(h *host) bool { return s.roles[h] == victim }
 
 	s.breaks[c.name] = victim
-	switch s.random.IntN(5) {
+	switch s.random.IntN(6) {
 	case 0:
 		c.apply = failsIf(hit)
 	case 1:
@@ -128,19 +130,44 @@ func (s *storm) pushRandom() {
 	default:
 		delete(s.breaks, c.name)
 	}
-	s.tryPush(c)
+	s.pushWith(c, oneOf(s, 0, 0, 0, 0, 50*time.Second, -50*time.Second, 10*time.Minute, -8*time.Hour))
 }
 
-// tryPush reports whether the push was confirmed. One that was not may still take effect.
-func (s *storm) tryPush(c change) bool {
-	if !s.leader().Running() || !s.leader().Leads() {
-		return false
+// pushWith starts pacectl push on any voter. It does not wait, so pushes overlap.
+func (s *storm) pushWith(c change, clockError time.Duration) {
+	via := oneOf(s, s.voters...)
+	s.note("push", c.name, "via", via.Name, "with the clock off by", clockError)
+
+	push := s.startCommand(via, cli.Env{ClockError: clockError}, append(s.pushArguments(c), "--json")...)
+	push.onExit = func() { s.checkVerdict(c.name, push) }
+	s.pushes[c.name] = push
+}
+
+// pushLast pushes a good change after all others. Once faults have ended, nothing that happened before may prevent it.
+func (s *storm) pushLast() {
+	const recovery = 2 * time.Minute
+	uploaded := func() bool {
+		for name, push := range s.pushes {
+			if !push.hasExited() && !s.arrived(name) {
+				return false
+			}
+		}
+		return true
 	}
-	file := s.sign(c)
-	s.names[bundle.Version(s.serial)] = c.name
-	err := s.upload(file)
-	s.note("push", c.name, bundle.Version(s.serial), err)
-	return err == nil
+
+	last := s.goodChange("last")
+	for s.until(patience, uploaded); !s.arrived(last.name); s.wait(5 * time.Second) {
+		mustWork := s.calmFor(recovery, s.voters...)
+		s.pushWith(last, 0)
+		s.until(time.Hour, uploaded)
+
+		if s.arrived(last.name) {
+			return
+		}
+		if mustWork && s.calmFor(recovery, s.voters...) {
+			s.Fatalf("without any fault, a push is refused: %s", &s.pushes[last.name].stdout)
+		}
+	}
 }
 
 func (s *storm) invite() {
@@ -152,7 +179,7 @@ func (s *storm) invite() {
 	name := oneOf(s, "web", "web", "db")
 	h := s.boot(role(name), joinWith(invite.Invite))
 	s.locked(func() { s.roles[h] = name })
-	s.trust(h)
+	s.trust(h).slowDown(oneOf(s, applyTime, applyTime, applyTime, time.Minute))
 }
 
 // rage causes a few faults. Half of them hit the machine that began to apply last.
@@ -167,7 +194,8 @@ func (s *storm) rage() {
 			}
 		})
 		if _, faulty := s.faults[h]; !faulty && h.Running() && s.leader().Running() {
-			s.strike(h, oneOf(s, "power cut", "freeze", "partition", "full disk", "leader change", "invite"))
+			s.strike(h, oneOf(s, "power cut", "late address", "freeze", "partition", "full disk", "slow apply",
+				"leader change", "invite"))
 		}
 	}
 }
@@ -181,6 +209,15 @@ func (s *storm) strike(h *host, kind string) {
 	case "power cut":
 		h.Crash()
 		end = func() { h.bootAt = time.Now() }
+	case "late address": // after a short power cut
+		h.Crash()
+		h.LoseAddress()
+		h.bootAt = time.Now().Add(time.Second)
+		lasts = oneOf[time.Duration](s, 4, 10, 30) * time.Second
+		end = h.GetAddress
+	case "slow apply":
+		h.slowDown(oneOf(s, 25*time.Second, 70*time.Second))
+		return
 	case "freeze":
 		s.TCP.Freeze(h.Addr, true)
 		end = func() { s.TCP.Freeze(h.Addr, false) }
@@ -194,7 +231,7 @@ func (s *storm) strike(h *host, kind string) {
 	case "full disk":
 		end = h.fillDisk()
 	case "leader change":
-		_ = s.leader().Do(api.HandOver.With(api.MachineRef{ID: oneOf(s, s.hosts[:stormVoters]...).ID()}))
+		_ = s.leader().Do(api.HandOver.With(api.MachineRef{ID: oneOf(s, s.voters...).ID()}))
 		return
 	case "invite":
 		s.invite()
@@ -211,109 +248,4 @@ func (s *storm) endFaults() {
 			f.end()
 		}
 	}
-}
-
-// onDisk returns the host's own record of its last run.
-func (h *host) onDisk() bundle.Status {
-	var state struct{ Status bundle.Status }
-	if data, err := os.ReadFile(h.Path("bundle/state.json")); err == nil {
-		h.site.Must(json.Unmarshal(data, &state))
-	}
-	return state.Status
-}
-
-func (s *storm) checkVoters() {
-	var busy []string
-	for _, h := range s.hosts[:stormVoters] {
-		if h.onDisk().Phase.Running() {
-			busy = append(busy, h.Name)
-		}
-	}
-	if len(busy) > 1 {
-		s.Fatalf("the voters %v apply at once", busy)
-	}
-}
-
-// checkBadChanges checks the first promise.
-func (s *storm) checkBadChanges() {
-	for name, victim := range s.breaks {
-		broken := map[string]bool{}
-		for _, r := range s.runsOf(name) {
-			if s.roles[r.host] == victim {
-				broken[r.host.Name] = true
-			}
-		}
-		if len(broken) > 1 {
-			s.Fatalf("%s has broken %v", name, broken)
-		}
-	}
-}
-
-// checkStatus compares the newest status with what the hosts really ran, and checks the second promise.
-func (s *storm) checkStatus() {
-	leader := s.leader()
-	ahead := func(h *host) bool { return h.View().Revision() > leader.View().Revision() }
-	if !leader.Running() || !leader.Leads() || slices.ContainsFunc(s.hosts[:stormVoters], ahead) {
-		return
-	}
-	v := leader.View()
-	r := v.Rollout()
-	if r == nil {
-		return
-	}
-	newest := s.names[bundle.Version(r.Newest.Serial)]
-	facts := leader.API().Rollout.Facts(v)
-
-	for _, h := range s.hosts {
-		m := leader.Entry(h.Machine)
-		state, _ := plan.StateOf(r, &m, facts)
-		victim, bad := s.breaks[newest]
-		if state == plan.UpToDate && (h.installed() != newest || (bad && s.roles[h] == victim)) {
-			s.Fatalf("%s is shown as up to date with %s, and has %q", h.Name, newest, h.installed())
-		}
-		if shown := s.names[bundle.Version(m.Deployment.Serial)]; !m.Deployment.State.Open() && shown != h.installed() {
-			s.Fatalf("%s is shown with %q, and has %q: %+v", h.Name, shown, h.installed(), m.Deployment)
-		}
-	}
-
-	if plan.IsStopped(r) && r.Spreading && len(r.Setbacks) == 1 {
-		if m, _ := v.Member(r.Setbacks[0].ID); m.Role == fleet.RoleLearner {
-			s.Fatalf("the learner %s alone has stopped the rollout", m.Name)
-		}
-	}
-}
-
-// settle waits for the last push to reach every host. A person helps only where the rules forbid a retry.
-func (s *storm) settle() {
-	s.until(time.Hour, func() bool {
-		s.wait(5 * time.Second)
-		leader := s.leader()
-		if len(s.faults) > 0 || !leader.Running() || !leader.Leads() {
-			return false
-		}
-
-		status := leader.Fleet()
-		for _, h := range s.hosts {
-			if s.needsPerson(h) {
-				s.Logf("a person retries %s: %s", h.Name, s.status(h).ConfigurationError)
-				_ = leader.Do(api.Reapply.With(api.MachineRef{ID: h.ID()}))
-			}
-		}
-		behind := func(m api.MemberStatus) bool { return m.Configuration != plan.UpToDate }
-		allJoined := len(status.Members) == len(s.hosts)
-		return status.Rollout.Done && allJoined && !slices.ContainsFunc(status.Members, behind)
-	})
-
-	for _, h := range s.hosts {
-		s.Equal(h.installed(), "last")
-	}
-}
-
-// needsPerson reports whether faults have made the last push look bad on h, in a way that is never retried.
-func (s *storm) needsPerson(h *host) bool {
-	m := s.leader().Entry(h.Machine)
-	turn := m.Deployment
-	riskyToRetry := turn.State == fleet.TurnCutOff && (turn.Rebooted || m.Role == fleet.RoleVoter)
-	rebootLoop := turn.State == fleet.TurnFailed && strings.Contains(turn.Error, "restarted") && s.victims[h] >= 3
-	return turn.Tried.Serial == s.serial && !turn.Again && (riskyToRetry || rebootLoop)
 }

@@ -30,6 +30,8 @@ type site struct {
 	serial int64        // of the last signed bundle
 	always func()       // checks rules at each tick
 
+	commands []*command // those that have not been seen to exit
+
 	mu      sync.Mutex
 	changes map[string]change // by name
 	runs    []scriptRun
@@ -154,6 +156,7 @@ func (s *site) wait(d time.Duration) {
 			h.advanceReboot()
 		}
 		synctest.Wait()
+		s.serveCommands()
 		s.always()
 	}
 }
