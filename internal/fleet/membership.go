@@ -74,6 +74,9 @@ func applySetRole(ch *change, c *Command, m *Member) *refusal {
 		return r
 	}
 
+	if m.Role == RoleVoter && c.Role == RoleLearner {
+		ch.abandonTurn(*m)
+	}
 	ch.audit("role", m.ID, string(m.Role+" → "+c.Role))
 	m.Role = c.Role
 	m.Voluntary = c.Voluntary && c.Role == RoleLeaving
@@ -100,6 +103,7 @@ func applyRemove(ch *change, c *Command) *refusal {
 			refuse("To demote and remove it, run: pacectl remove "+name, "%s is still a voter", name))
 	}
 
+	ch.abandonTurn(member)
 	ch.members.delete(ch.members.get(member.ID))
 	ch.result.Changed |= ChangedRoster
 	ch.audit(string(c.Kind), member.ID, member.Name)
@@ -116,6 +120,9 @@ func Recover(id, by string, at int64) Command {
 
 func applyRecover(ch *change, _ *Command, m *Member) *refusal {
 	for _, other := range slices.Collect(membersOf(ch.members.nonLearners.all())) {
+		if other.ID != m.ID {
+			ch.abandonTurn(other)
+		}
 		other.Role = RoleLearner
 		ch.put(other)
 	}

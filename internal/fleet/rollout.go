@@ -221,11 +221,25 @@ func (r *Rollout) weigh(m *Member) {
 
 	// A machine that vanished before apply began says nothing about the bundle.
 	neverRan := deployment.State == TurnNotStarted && deployment.Turn == r.Setbacks[at].Turn
-	if deployment.succeeded() || neverRan {
+	// A success under another role says nothing about the group that the failure has stopped.
+	proved := deployment.succeeded() && (deployment.Group == r.Setbacks[at].Group || r.Setbacks[at].Effect == Counts)
+	if proved || neverRan {
 		r.Setbacks = slices.Delete(r.Setbacks, at, at+1)
 	} else if effect > r.Setbacks[at].Effect {
 		r.Setbacks[at].Effect = effect
 		r.Setbacks[at].Group = deployment.Group // Its role may have changed since.
+	}
+}
+
+// abandonTurn counts m's running turn as if m had gone missing. Call it before m loses its membership or its vote.
+// The bundle may have cut m off, and the next machine must not take its place.
+func (ch *change) abandonTurn(m Member) {
+	if m.Deployment.State != TurnRunning { // Any other state was weighed when it was reported.
+		return
+	}
+	if r := ch.editRollout(); r != nil {
+		m.Deployment.State = TurnMissing
+		r.weigh(&m)
 	}
 }
 

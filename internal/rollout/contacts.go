@@ -9,6 +9,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
+	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
 	"pace-node/internal/wire"
 )
@@ -228,6 +229,7 @@ func (c *contact) describe(now time.Time) plan.Contact {
 	if c.turn != nil {
 		out.Idle = 0
 		out.Activity = c.turn.activity(now)
+		out.InApply = c.turn.order.Seen == bundle.Applying
 	}
 	return out
 }

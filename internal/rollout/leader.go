@@ -113,6 +113,9 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 	case next.Finish:
 		return true, l.node.Propose(ctx, fleet.FinishRollout(v.Rollout().Newest.Bundle))
 	case len(next.Grant) > 0:
+		if !l.heldCanariesAnswer(ctx, v, facts) {
+			return true, nil
+		}
 		return true, l.grant(ctx, v, next.Grant)
 	}
 	resting := next.Stage == plan.Done || next.Stage == plan.Stopped || next.Stage == plan.Paused
@@ -153,6 +156,19 @@ func (l *leader) grant(ctx context.Context, v *fleet.View, turns []fleet.Turn) e
 	}
 	l.contactMachines(ctx, l.node.View())
 	return nil
+}
+
+// heldCanariesAnswer probes each held canary that the plan has passed over. The bundle may just have cut one off.
+// After a failed probe, the next plan lets that canary keep its place.
+func (l *leader) heldCanariesAnswer(ctx context.Context, v *fleet.View, facts plan.Facts) bool {
+	for m := range v.Members() {
+		deployment := &m.Deployment
+		heldCanary := deployment.Held && deployment.Canary && deployment.State == fleet.TurnRunning
+		if heldCanary && facts.Contacts[m.ID].Answers && !l.probe(ctx, v, m) {
+			return false
+		}
+	}
+	return true
 }
 
 // hasBadNews reports whether a result has arrived since the plan was made that may stop the rollout.

@@ -42,6 +42,7 @@ type Contact struct {
 	BackingOff  bool          // it is too early to retry after Problem
 	Stray       bool          // Problem is that it keeps refusing this leader, as after a recovery
 	Activity    string        // what its open turn is doing
+	InApply     bool          // its open turn was running the apply script when it last answered
 }
 
 func (c Contact) describeDownload() string {
@@ -306,7 +307,7 @@ func (p *planner) explainSetbacks() {
 	}
 
 	switch m, member := p.view.Member(id); {
-	case !member:
+	case !member, m.Deployment.State == fleet.TurnApplied && m.Deployment.Unhealthy == "":
 		p.step.Remedy = "pacectl rollout resume"
 	case m.Deployment.State != fleet.TurnMissing:
 		p.step.Remedy = "pacectl output " + p.view.NameOf(id)
@@ -315,12 +316,20 @@ func (p *planner) explainSetbacks() {
 
 // verdict says in a few words what is wrong with a machine that has a setback.
 func (p *planner) verdict(id string) string {
-	switch m, _ := p.view.Member(id); m.Deployment.State {
+	m, member := p.view.Member(id)
+	if !member {
+		return "left the fleet before it had succeeded"
+	}
+
+	switch m.Deployment.State {
 	case fleet.TurnMissing:
 		return "stopped answering after it got the bundle"
 	case fleet.TurnNeedsReboot:
 		return "needs a reboot"
 	case fleet.TurnApplied:
+		if m.Deployment.Unhealthy == "" {
+			return "has succeeded only under another role"
+		}
 		return "is unhealthy"
 	case fleet.TurnRunning, fleet.TurnOverdue:
 		return "has not succeeded yet"

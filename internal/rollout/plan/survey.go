@@ -80,6 +80,13 @@ func (m *machine) expected() bool {
 	return m.ready() || (m.Problem == "" && m.Downloading < stuckDownload)
 }
 
+// skippedByHold reports whether an operator's hold lets other machines go ahead of this one's open turn.
+// A canary that is silent, cannot reach the voters or is reverting may be the bundle's victim, so it keeps its place.
+func (m *machine) skippedByHold() bool {
+	hangs := m.Answers && m.InApply
+	return m.Deployment.Held && (hangs || !m.Deployment.Canary)
+}
+
 // IsStopped reports whether setbacks keep the newest bundle from all further machines.
 func IsStopped(r *fleet.Rollout) bool {
 	count := map[fleet.Effect]int{}
@@ -144,6 +151,10 @@ func (p *planner) surveyGroups() {
 		switch group := p.group(setback.Group); setback.Effect {
 		case fleet.StopsGroup:
 			group.stopped = true
+			if m, member := p.view.Member(setback.ID); member { // It may have been a canary under a new role since.
+				latest := p.group(m.Deployment.Group)
+				latest.stopped = latest.stopped || !latest.proven
+			}
 		case fleet.StopsVoters:
 			p.votersStopped = true
 			group.stopped = group.stopped || !group.proven
@@ -193,7 +204,7 @@ func (p *planner) placeBusy(m *machine) {
 
 	// A new push does not wait for the previous one. Holding a learner is how an operator gets past one that hangs.
 	current := deployment.Tried == p.rollout.Newest.Bundle || deployment.Tried == p.bundleFor(&m.Member)
-	passedOver := m.isLearner() && (deployment.Held || deployment.State != fleet.TurnRunning)
+	passedOver := m.isLearner() && (m.skippedByHold() || deployment.State != fleet.TurnRunning)
 	if current && !passedOver {
 		p.running = append(p.running, m)
 		p.group(deployment.Group).busy++
