@@ -20,8 +20,9 @@ type Pushed struct {
 	Signer string `json:"signer"` // the key's fingerprint
 	fleet.Origin
 
-	Outcome  PushOutcome `json:"outcome,omitempty"` // "rolling out", "finished", "stopped" or "replaced"
-	Machines int         `json:"machines"`          // how many have it now
+	// Outcome is "rolling out", "finished", "incomplete", "stopped" or "replaced".
+	Outcome  PushOutcome `json:"outcome,omitempty"`
+	Machines int         `json:"machines"` // how many have it now
 }
 
 // PushOutcome is how the rollout of a push has ended.
@@ -30,9 +31,10 @@ type PushOutcome string
 // The outcomes of a push.
 const (
 	PushRollingOut PushOutcome = "rolling out"
-	PushFinished   PushOutcome = "finished"
-	PushStopped    PushOutcome = "stopped"  // by failures
-	PushReplaced   PushOutcome = "replaced" // by the next push, before it had finished
+	PushFinished   PushOutcome = "finished"   // every online machine has it, apart from held and skipped ones
+	PushIncomplete PushOutcome = "incomplete" // the rollout has ended, but some of those machines lack it
+	PushStopped    PushOutcome = "stopped"    // by failures
+	PushReplaced   PushOutcome = "replaced"   // by the next push, before it had finished
 )
 
 // PushRef names a push of the History.

@@ -40,6 +40,9 @@ type Rollout struct {
 	Remedy string     `json:"remedy,omitempty"` // the command that helps
 	Canary string     `json:"canary,omitempty"` // the first canary's name; empty until one is chosen
 
+	// Settling is set while it is not known which machines are online: the leader is new, or did not answer.
+	Settling bool `json:"settling,omitempty"`
+
 	Untouched int `json:"untouched"` // how many machines have not run the bundle
 	// Turns lists the canaries and voters that got the bundle, and the learners that apply it now. Oldest first.
 	Turns []RolloutTurn `json:"turns,omitempty"`

@@ -46,10 +46,11 @@ func (f *fleet) pushes() []api.Pushed {
 	return f.Rollout.History
 }
 
-// lastFinishedPush returns the number of the last push that finished before the newest, or 0.
+// lastFinishedPush returns the number of the last push before the newest whose rollout ran to its end, or 0.
+// An incomplete one counts. Otherwise a single broken machine would leave nothing to roll back to.
 func (f *fleet) lastFinishedPush() int {
 	for i, push := range f.pushes() {
-		if i > 0 && push.Outcome == api.PushFinished {
+		if i > 0 && (push.Outcome == api.PushFinished || push.Outcome == api.PushIncomplete) {
 			return push.Number
 		}
 	}
@@ -114,7 +115,7 @@ func outcome(push api.Pushed) styled {
 	if push.Machines > 0 {
 		words += ", on " + count(push.Machines, "machine")
 	}
-	if push.Outcome == api.PushStopped {
+	if push.Outcome == api.PushStopped || push.Outcome == api.PushIncomplete {
 		return red(words)
 	}
 	return plain(words)
@@ -133,7 +134,7 @@ func (a *app) rollbackCmd() *cobra.Command {
 		Use:   "rollback [NUMBER]",
 		Short: "Sign an earlier push again, and roll it out",
 		Long: "Sign the files of an earlier push again, and roll them out like a new push.\n" +
-			"Without a number, go back to the last push that finished before the newest.\n" +
+			"Without a number, go back to the last push before the newest that is finished or incomplete.\n" +
 			"Your key, or another of the fleet's signers, must have signed that push for this fleet.",
 		Example:     "  pacectl rollback\n  pacectl rollback 41 --soak=5s",
 		SuggestFor:  []string{"revert", "undo"},
@@ -195,7 +196,7 @@ func (a *app) rollback(typed string, options rollbackOptions) error {
 	if _, err := api.Rollback.Call(ctx, a.send, request); err != nil {
 		return a.explainNoAnswer(err)
 	}
-	return a.watchRollout(header.Serial)
+	return a.watchRollout(f, header.Serial)
 }
 
 const historyHint = "To list the pushes, run: pacectl history"

@@ -39,7 +39,7 @@ func (a *app) pushCmd() *cobra.Command {
 		Long: "Sign a folder that has an apply script. Try it on one machine per system and role, then on all.\n" +
 			"If the folder also has a check script, that must pass after apply, or the machine goes back.\n" +
 			"Files that git ignores are left out.\n" +
-			"The exit status is 1 if a machine needs attention or the rollout cannot finish.",
+			"The exit status is 0 only if every online machine has it, apart from held and skipped ones.",
 		Example:     "  pacectl push site --dry-run\n  pacectl push site --via=alder --canary=role=staging --soak=5m",
 		Args:        takes(1, 1),
 		Annotations: handlesVia,
@@ -144,7 +144,7 @@ func (a *app) push(folder string, options pushOptions) error {
 	if policy.Soak > quietTimeout {
 		a.progress("Each canary and voter must stay healthy for %s. To shorten that, push with --soak=5s.", policy.Soak)
 	}
-	return a.watchRollout(serial)
+	return a.watchRollout(f, serial)
 }
 
 // lackedPush returns the fleet's newest push if the folder's checkout lacks its commit, and otherwise nil.

@@ -155,6 +155,7 @@ func (a *app) printRollout(t *text, f *fleet) {
 func (a *app) printNextStep(t *text, f *fleet) {
 	const resume = "pacectl rollout resume"
 	troubled := f.needingAttention()
+	behind := filter(f.configured(plan.Outdated), f.pending)
 
 	switch r := cmp.Or(f.Rollout, &api.Rollout{}); {
 	case f.pausedByOperator():
@@ -173,6 +174,9 @@ func (a *app) printNextStep(t *text, f *fleet) {
 		t.line("The rollout continues by itself when that changes. %s", f.onVoter(a, "What may help", r.Remedy))
 	case len(troubled) > 0:
 		t.line("\n%s", f.onVoter(a, "To see why", f.whyCommand(troubled[0])))
+	case r.Done && len(behind) > 0:
+		t.line("\nNot up to date yet: %s.", list(each(behind, f.name)))
+		t.line("%s", f.onVoter(a, "To see why", "pacectl show "+f.arg(behind[0])))
 	}
 }
 

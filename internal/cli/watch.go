@@ -17,7 +17,7 @@ const (
 	watchPoll      = 100 * time.Millisecond // plus a millisecond per machine
 	reconnectPoll  = time.Second            // between two tries of ssh
 	quietTimeout   = 10 * time.Second       // after this long without output, push says what it waits for
-	stallTimeout   = 15 * time.Second       // for a rollout that waits for a canary or a voter
+	stallTimeout   = 15 * time.Second       // for a wait that may need a person
 	restartTimeout = 10 * time.Minute       // for a node that does not answer: the bundle may restart it
 )
 
@@ -30,30 +30,83 @@ type watcher struct {
 	lastLine time.Time
 }
 
-// watchRollout prints what happens, until the rollout is done, stopped or stuck.
-func (a *app) watchRollout(serial int64) error {
+// watchRollout prints what happens, until the rollout is done, stopped or stuck. before is the fleet before the push.
+func (a *app) watchRollout(before *fleet, serial int64) error {
 	// While the host reboots, each new ssh would print its error. The watcher says that once.
 	stderr := a.Stderr
 	a.Stderr = io.Discard
 	defer func() { a.Stderr = stderr }()
 
 	w := &watcher{app: a, serial: serial, poll: watchPoll, said: map[string]string{}, lastLine: time.Now()}
-	for moved := time.Now(); ; {
-		f, err := w.nextStatus()
-		if err != nil {
-			return err
-		}
-		applying := w.printProgress(f)
+	f, err := w.nextStatus()
+	if err != nil {
+		return err
+	}
+	if note := w.describeReplaced(before, f); note != "" {
+		fmt.Fprintln(stderr, "note:", api.Sentence(note))
+	}
 
-		if f.Rollout.Stage != plan.Waiting {
+	for moved := time.Now(); ; {
+		applying := w.printProgress(f)
+		if f.rolloutMoves() {
 			moved = time.Now()
 		}
+
 		stopped := f.Rollout.Paused && len(applying) == 0
 		stalled := time.Since(moved) > stallTimeout
-		if f.Rollout.Done || stopped || stalled {
+		if f.rolloutEnded() || stopped || stalled {
 			return w.printResult(f)
 		}
+		if f, err = w.nextStatus(); err != nil {
+			return err
+		}
 	}
+}
+
+// describeReplaced says that this push has taken over from a rollout that was still running, or returns "".
+func (w *watcher) describeReplaced(before, after *fleet) string {
+	pushes := after.pushes()
+	if len(pushes) < 2 {
+		return ""
+	}
+
+	// The history has no word for a rollout that continued despite failures, or that only latecomers still applied.
+	previous := pushes[1]
+	seenRunning := before.Rollout != nil && !before.Rollout.Paused && !before.Rollout.Done
+	if previous.Outcome != api.PushReplaced && !seenRunning && len(before.configured(plan.Applying)) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("push #%d by %s was still rolling out, and this push replaces it. "+
+		"Machines that are applying it finish that first",
+		previous.Number, w.signerNames(after).show(previous.Signer, previous.Author))
+}
+
+// pending reports whether a machine is on its way to its configuration, or should be.
+func (f *fleet) pending(m member) bool {
+	mayBeOnline := m.Status != api.Offline || (f.Rollout != nil && f.Rollout.Settling)
+	return m.Configuration == plan.Applying || (m.Configuration == plan.Outdated && mayBeOnline)
+}
+
+// rolloutEnded reports whether nothing is left to wait for. Done alone is too little: the leader does not keep a
+// rollout open for a machine that has just joined or returned, or that waits for its helper.
+func (f *fleet) rolloutEnded() bool {
+	return f.Rollout.Done && !slices.ContainsFunc(f.Members, f.pending)
+}
+
+// rolloutSucceeded is the verdict of push and rollback.
+func (f *fleet) rolloutSucceeded() bool { return f.rolloutEnded() && len(f.needingAttention()) == 0 }
+
+// rolloutMoves reports whether the rollout is doing something that ends by itself.
+func (f *fleet) rolloutMoves() bool {
+	if f.Rollout.Done {
+		return f.machinesMove()
+	}
+	return f.Rollout.Stage != plan.Waiting
+}
+
+// machinesMove reports whether a machine is applying, or the leader is still waiting for machines to connect.
+func (f *fleet) machinesMove() bool {
+	return len(f.configured(plan.Applying)) > 0 || (f.Rollout != nil && f.Rollout.Settling)
 }
 
 // nextStatus polls until a leader describes this push.
@@ -158,7 +211,7 @@ func (w *watcher) printResult(f *fleet) error {
 		}
 	})
 
-	if !f.Rollout.Done || len(f.needingAttention()) > 0 {
+	if !f.rolloutSucceeded() {
 		return exitStatus(config.ExitFailed)
 	}
 	return err

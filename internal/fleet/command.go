@@ -155,6 +155,9 @@ type Command struct {
 	After     uint64             `json:"after,omitempty"`
 	Replace   bool               `json:"replace,omitempty"`
 	Reports   []Report           `json:"reports,omitempty"`
+
+	// Incomplete is Past.Incomplete for the push that this one replaces. Only the leader knows who is online.
+	Incomplete bool `json:"incomplete,omitempty"`
 }
 
 // since returns the oldest format that can express c. A new kind or field needs a case here.

@@ -40,6 +40,7 @@ func (o Origin) check() *refusal {
 type Past struct {
 	Release
 	Finished    bool `json:"finished,omitempty"`
+	Incomplete  bool `json:"incomplete,omitempty"` // some machines lacked it that should have had it
 	HadSetbacks bool `json:"had_setbacks,omitempty"`
 }
 
@@ -58,11 +59,13 @@ func (r *Rollout) recent() []Past {
 	return append([]Past{newest}, r.Earlier...)
 }
 
-// pushedAside returns the value of Earlier after the next push.
-func (r *Rollout) pushedAside() []Past {
+// pushedAside returns the value of Earlier after the next push. incomplete is for the newest.
+func (r *Rollout) pushedAside(incomplete bool) []Past {
 	if r.Newest.Serial == 0 {
 		return nil
 	}
+
 	recent := r.recent()
+	recent[0].Incomplete = incomplete
 	return recent[:min(len(recent), MaxHistory-1)]
 }

@@ -155,7 +155,7 @@ func applyPush(ch *change, c *Command) *refusal {
 	}
 
 	next := &Rollout{Newest: *release, Good: old.Good, Started: c.At, LastTurn: old.LastTurn}
-	next.Earlier = old.pushedAside()
+	next.Earlier = old.pushedAside(c.Incomplete)
 	next.Newest.Number = old.Newest.Number + 1
 	ch.data.Rollout = next
 	ch.establish()

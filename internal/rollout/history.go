@@ -19,7 +19,7 @@ import (
 const historyHint = "To list the pushes that are kept, run: pacectl history"
 
 // describeHistory lists the pushes that the voters keep, newest first.
-func describeHistory(v *fleet.View) (pushes []api.Pushed) {
+func describeHistory(v *fleet.View, facts plan.Facts) (pushes []api.Pushed) {
 	r := v.Rollout()
 	machines := map[int64]int{}
 	for m := range v.Members() {
@@ -30,6 +30,8 @@ func describeHistory(v *fleet.View) (pushes []api.Pushed) {
 		pushed := describePush(past.Release)
 		pushed.Machines = machines[past.Serial]
 		switch isNewest := past.Bundle == r.Newest.Bundle; {
+		case past.Finished && (past.Incomplete || (isNewest && plan.Incomplete(v, facts))):
+			pushed.Outcome = api.PushIncomplete
 		case past.Finished:
 			pushed.Outcome = api.PushFinished
 		case (isNewest && plan.IsStopped(r)) || (!isNewest && past.HadSetbacks):

@@ -16,6 +16,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/rollout/plan"
 )
 
 const (
@@ -132,6 +133,12 @@ func (s *Service) commit(ctx context.Context, request api.PushRequest, by string
 
 	if err := s.replicate(ctx, release.Bundle); err != nil {
 		return api.Refuse("cannot copy the bundle to a majority of the voters: "+err.Error(), "pacectl status")
+	}
+
+	if v := s.node.View(); v.Rollout() != nil {
+		facts := s.Facts(v)
+		facts.Settling = false // The history keeps this for good, so it records only what is known.
+		push.Incomplete = plan.Incomplete(v, facts)
 	}
 	return s.node.Propose(ctx, push)
 }

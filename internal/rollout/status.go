@@ -34,8 +34,8 @@ func Describe(v *fleet.View, facts plan.Facts) *api.Rollout {
 	out := &api.Rollout{
 		Bundle: bundle.Version(r.Newest.Serial), Serial: r.Newest.Serial, Started: r.Started,
 		SoakMS: r.Newest.Soak.Milliseconds(), MaxFailures: r.Newest.MaxFailures,
-		History: describeHistory(v),
-		Stage:   step.Stage, Why: step.Why, Remedy: step.Remedy,
+		History: describeHistory(v, facts), Settling: facts.Settling,
+		Stage: step.Stage, Why: step.Why, Remedy: step.Remedy,
 		Paused: step.Stage == plan.Paused || step.Stage == plan.Stopped, Done: r.Done(),
 	}
 

@@ -107,6 +107,7 @@ func (p *planner) startFirstCanary() {
 	chosen := func(m *machine) bool { return m.Matches(p.rollout.Newest.Canary) }
 	learners := filter(p.learners, chosen)
 	voters := filter(p.voters, chosen)
+	occupied := filter(p.occupied, chosen)
 
 	p.slots = 1
 	p.startLearners(learners)
@@ -114,7 +115,10 @@ func (p *planner) startFirstCanary() {
 	case len(p.step.Grant) > 0:
 	case slices.ContainsFunc(learners, (*machine).expected):
 		p.explainDelay(learners)
-	case !p.startVoter(voters) && !p.awaitsMachines():
+	case p.startVoter(voters), p.awaitsMachines():
+	case len(occupied) > 0:
+		p.explainOccupied(occupied)
+	default:
 		p.explainNoCanary()
 	}
 }
@@ -143,10 +147,11 @@ func (p *planner) spread() (complete bool) {
 		return false
 	}
 
-	// Slow learners delay no other machine. But the rollout stays open, so that their failures still count.
+	// Slow and occupied learners delay no other machine. But the rollout stays open, so that their failures count.
 	slow := filter(p.learners, (*machine).expected)
+	p.explainOccupied(p.occupied)
 	p.explainDelay(slow)
-	return len(slow) == 0
+	return len(slow) == 0 && len(p.occupied) == 0
 }
 
 // startLearners grants turns while there is room, and lets as many machines again download for a later turn.
@@ -178,7 +183,9 @@ func (p *planner) startLearners(learners []*machine) {
 // startVoter grants a turn to the first of voters, if the fleet can spare it. It reports whether voters remain.
 func (p *planner) startVoter(voters []*machine) (remain bool) {
 	if busy := p.busyVoter; busy != nil {
-		if busy.Deployment.Tried != p.rollout.Newest.Bundle {
+		if busy.Deployment.State == fleet.TurnMissing { // No timeout ends this wait.
+			p.explainAbsentVoter(busy)
+		} else if busy.Deployment.Tried != p.rollout.Newest.Bundle {
 			p.explain("the voter %s is still busy with an earlier bundle", busy.ID)
 		}
 		return true
@@ -194,9 +201,7 @@ func (p *planner) startVoter(voters []*machine) (remain bool) {
 		return false
 	case p.awaitsMachines():
 	case p.absentVoter != nil:
-		p.step.Stage = Waiting
-		p.explain("voters change only while all of them answer, and %[1]s does not. "+
-			"If it is gone for good, use pacectl remove", p.absentVoter.ID)
+		p.explainAbsentVoter(p.absentVoter)
 	case voters[0].ready():
 		p.grant(voters[0])
 	default:
@@ -239,6 +244,20 @@ func (p *planner) explainDelay(machines []*machine) {
 		p.explain("%s is %s", machines[0].ID, machines[0].describeDownload())
 		p.step.Remedy = "pacectl rollout hold " + p.view.NameOf(machines[0].ID)
 	}
+}
+
+// explainOccupied names the first of learners, which all still run an earlier bundle.
+func (p *planner) explainOccupied(learners []*machine) {
+	if len(learners) > 0 {
+		p.explain("%s is still busy with an earlier bundle", learners[0].ID)
+		p.step.Remedy = "pacectl output " + p.view.NameOf(learners[0].ID)
+	}
+}
+
+func (p *planner) explainAbsentVoter(voter *machine) {
+	p.step.Stage = Waiting
+	p.explain("voters change only while all of them answer, and %[1]s does not. "+
+		"If it is gone for good, use pacectl remove", voter.ID)
 }
 
 // explainSilence names a machine that keeps its place although it does not answer.

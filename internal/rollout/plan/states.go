@@ -177,6 +177,25 @@ func stateBeforeTurn(m *fleet.Member, facts Facts) (State, string) {
 	return Outdated, ""
 }
 
+// Incomplete reports whether a machine lacks the newest bundle without an excuse. v must have a rollout.
+// A machine is excused if it is held or skipped, or if it is known to be offline and has no problem.
+func Incomplete(v *fleet.View, facts Facts) bool {
+	r := v.Rollout()
+	for m := range v.Members() {
+		if m.Deployment.Serial == r.Newest.Serial || m.Deployment.Held || !r.Newest.RunsOn(&m) {
+			continue
+		}
+
+		state, _ := StateOf(r, &m, facts)
+		_, connected := facts.Contacts[m.ID]
+		offline := state == Outdated && !connected && !facts.Settling
+		if state != Held && !offline {
+			return true
+		}
+	}
+	return false
+}
+
 // Awaited is the next thing that must happen, before an operator's change or request has reached a machine.
 type Awaited string
 

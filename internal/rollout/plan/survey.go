@@ -34,6 +34,7 @@ type planner struct {
 
 	running          []*machine // they take a slot
 	learners, voters []*machine // they are due for a turn; best first
+	occupied         []*machine // learners that are due once they have finished an earlier bundle
 	busyVoter        *machine
 	absentVoter      *machine
 
@@ -202,12 +203,19 @@ func (p *planner) placeBusy(m *machine) {
 		p.busyVoter = m
 	}
 
-	// A new push does not wait for the previous one. Holding a learner is how an operator gets past one that hangs.
-	current := deployment.Tried == p.rollout.Newest.Bundle || deployment.Tried == p.bundleFor(&m.Member)
+	// An earlier bundle takes no slot. Holding a learner is how an operator gets past one that hangs.
+	m.wants = p.bundleFor(&m.Member)
+	current := deployment.Tried == p.rollout.Newest.Bundle || deployment.Tried == m.wants
 	passedOver := m.isLearner() && (m.skippedByHold() || deployment.State != fleet.TurnRunning)
-	if current && !passedOver {
+	due := m.wants == p.rollout.Newest.Bundle && !deployment.Held && deployment.Unable == ""
+
+	switch {
+	case passedOver:
+	case current:
 		p.running = append(p.running, m)
 		p.group(deployment.Group).busy++
+	case due && m.isLearner():
+		p.occupied = append(p.occupied, m)
 	}
 }
 
@@ -312,7 +320,7 @@ func Overdue(v *fleet.View, running map[string]time.Duration) (late []fleet.Memb
 		return nil
 	}
 
-	const assumedSeconds = 600 // if the canaries have had other turns since
+	const assumedSeconds = 600 // if no canary's time is known
 	var slowest int64
 	byGroup := map[string]int64{}
 	for m := range v.Members() {
@@ -326,6 +334,11 @@ func Overdue(v *fleet.View, running map[string]time.Duration) (late []fleet.Memb
 		deployment := &m.Deployment
 		allWait := m.Role != fleet.RoleLearner || (deployment.Canary && !deployment.Late)
 		usual := time.Duration(cmp.Or(byGroup[deployment.Group], slowest, assumedSeconds)) * time.Second
+		if deployment.Tried != v.Rollout().Newest.Bundle { // Today's canaries say nothing about an earlier bundle.
+			allWait = m.Role != fleet.RoleLearner
+			usual = assumedSeconds * time.Second
+		}
+
 		if deployment.State == fleet.TurnRunning && !allWait && running[m.ID] > 3*usual+2*time.Minute {
 			late = append(late, m)
 		}
