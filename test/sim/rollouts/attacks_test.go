@@ -83,6 +83,27 @@ func TestLeaderCannotForgeABundle(t *testing.T) {
 	})
 }
 
+// A leader keeps its key when it recovers the fleet, but only a person may make a machine follow it.
+func TestOrderFromAnotherRecoveryIsRefused(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		victim := s.hosts[1]
+		file := s.sign(v1)
+		s.WriteFile(s.leader().Path(statedir.RolloutDir+"/"+rollout.Identify(file).Digest), string(file))
+		orderIn := func(epoch uint64) error {
+			_, err := victim.API().Rollout.ServeOrder(s.Context(), sim.JSON(map[string]any{
+				"op": "apply", "cluster": victim.FleetID(), "epoch": epoch,
+				"bundle": rollout.Identify(file), "turn": fmt.Sprint(epoch),
+			}))
+			return err
+		}
+
+		s.Equal(s.Refused(orderIn(victim.View().Epoch()+1)), wire.CodeRosterNotApplied)
+		s.wantRuns("v1", 0)
+		s.Must(orderIn(victim.View().Epoch())) // control
+		s.wantRuns("v1", 1)
+	})
+}
+
 func TestLabelsAffectOnlyTheirOwnMachine(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		liar := s.add(role("db"))
