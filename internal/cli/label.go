@@ -1,18 +1,13 @@
 package cli
 
 import (
-	"cmp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
-	"pace-node/internal/limit"
-	"pace-node/internal/rollout/plan"
 )
 
 // labelOptions are the flags of label.
@@ -134,75 +129,7 @@ func (a *app) label(args []string, options labelOptions) error {
 			return &api.Done{Text: results[m.ID], Revision: revision}, nil
 		})
 	}
-	return a.reportLabeled(results, revision)
-}
-
-// reportLabeled waits until the machines are configured, and prints each one's result.
-func (a *app) reportLabeled(results map[string]string, revision uint64) error {
-	labeled := func(m member) bool { return results[m.ID] != "" }
-	f, err := a.awaitMachines(revision, func(m member) bool {
-		return labeled(m) && (m.Awaits != plan.AwaitsNothing || m.Configuration == plan.Applying)
-	})
-	if err != nil {
-		return err
-	}
-
-	members := filter(f.Members, labeled)
-	err = a.changeEach(members, func(m member) (*api.Done, error) {
-		return &api.Done{Text: strings.TrimSpace(results[m.ID] + " " + f.outcome(m)), Revision: revision}, nil
-	})
-	if slices.ContainsFunc(members, func(m member) bool { return m.Configuration.NeedsAttention() }) {
-		return exitStatus(config.ExitFailed)
-	}
-	return err
-}
-
-// outcome says whether a change has reached a machine, or why not.
-func (f *fleet) outcome(m member) string {
-	switch {
-	case m.Configuration == plan.Unconfigured:
-		return ""
-	case m.Configuration == plan.UpToDate:
-		return "Configured."
-	case m.Status != api.Online:
-		return "It is offline, and will follow."
-	case f.pausedByOperator():
-		return "It will follow after: pacectl rollout resume"
-	}
-	return m.Configuration.String() + ": " + cmp.Or(m.ConfigurationError, "to see why, run: pacectl rollout")
-}
-
-// awaitMachines returns the fleet's status once no available machine is busy with the change at revision.
-// It also returns when nothing has moved for a while.
-func (a *app) awaitMachines(revision uint64, busy func(member) bool) (*fleet, error) {
-	poll := watchPoll
-	remaining := 0
-	for moved := time.Now(); time.Since(moved) < restartTimeout; {
-		f, err := a.fleet()
-		if err != nil || f.leaderless() || f.View.Revision < revision {
-			a.disconnect() // apply may restart the node.
-		} else {
-			waiting := filter(f.Members, func(m member) bool {
-				heldBack := m.Configuration == plan.Held && m.Awaits != plan.AwaitsSecrets // It still gets secrets.
-				available := m.Status == api.Online && !heldBack && !f.pausedByOperator()
-				return busy(m) && (available || m.Configuration == plan.Applying)
-			})
-			if len(waiting) != remaining || len(f.configured(plan.Applying)) > 0 {
-				moved = time.Now()
-			}
-			if len(waiting) == 0 || time.Since(moved) > stallTimeout {
-				return f, nil
-			}
-			remaining = len(waiting)
-			poll = watchPoll + time.Duration(len(f.Members))*time.Millisecond
-		}
-
-		if !limit.Sleep(a.ctx, poll) {
-			break
-		}
-	}
-	return nil, &api.Failure{Code: "interrupted", Exit: config.ExitFailed,
-		Reason: "stopped waiting, but the change is saved", Remedy: "To see the machines, run: pacectl machines"}
+	return a.reportConfigured(results, revision)
 }
 
 // claiming returns the members that claim a label, given as KEY=VALUE, without an operator having assigned it.

@@ -182,13 +182,16 @@ func (a *app) printNextStep(t *text, f *fleet) {
 
 func (a *app) applyCmd() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:        "apply MACHINES",
-		Short:      "Apply the configuration again, now",
+		Use:   "apply MACHINES",
+		Short: "Apply the configuration again, now",
+		Long: "Apply the configuration again, and wait for the result.\n" +
+			"The exit status is 0 only if every selected machine that is online and not held is then up to date.",
 		Example:    "  pacectl apply build-3\n  pacectl apply role=web\n  pacectl apply unhealthy",
 		SuggestFor: []string{"retry", "reprovision"},
 	}
 	takesMachines(cmd)
 	dryRun := cmd.Flags().Bool("dry-run", false, "try the helper for one machine and change nothing")
+	noWait := cmd.Flags().Bool("no-wait", false, "return before the machines are configured")
 	cmd.MarkFlagsMutuallyExclusive("all", "dry-run")
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
@@ -197,7 +200,7 @@ func (a *app) applyCmd() *cobra.Command {
 		case err != nil:
 			return err
 		case !*dryRun:
-			return a.reapply(f, members)
+			return a.reapply(f, members, *noWait)
 		case len(members) > 1:
 			return notOneMachine("--dry-run", members)
 		}
@@ -206,8 +209,8 @@ func (a *app) applyCmd() *cobra.Command {
 	return cmd
 }
 
-func (a *app) reapply(f *fleet, members []member) error {
-	return a.changeEach(members, func(m member) (*api.Done, error) {
+func (a *app) reapply(f *fleet, members []member, noWait bool) error {
+	request := func(m member) (*api.Done, error) {
 		done, err := call(a, api.Reapply, api.MachineRef{ID: m.ID})
 
 		leftOut := m.Configuration == plan.Held || m.Configuration == plan.Skipped
@@ -215,7 +218,25 @@ func (a *app) reapply(f *fleet, members []member) error {
 			return &api.Done{Text: f.name(m) + " was skipped: " + m.ConfigurationError}, nil
 		}
 		return done, err
-	})
+	}
+	if noWait {
+		return a.changeEach(members, request)
+	}
+
+	results := map[string]string{}
+	var revision uint64
+	for i, m := range members {
+		done, err := request(m)
+		if err != nil {
+			if i > 0 {
+				a.note("requested before the error: %s", list(each(members[:i], f.name)))
+			}
+			return err
+		}
+		results[m.ID] = f.name(m) + ":"
+		revision = max(revision, done.Revision)
+	}
+	return a.reportConfigured(results, revision)
 }
 
 func (a *app) tryHelper(m member) error {

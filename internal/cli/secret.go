@@ -34,9 +34,7 @@ func (a *app) secretCmd() *cobra.Command {
 		Use: "list", Short: "List the secrets, without their values", Args: takes(0, 0), RunE: cmd.RunE,
 	}, &cobra.Command{
 		Use: "remove NAME", Short: "Delete a secret from the fleet and its machines", Args: takes(1, 1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			return a.done(call(a, api.RemoveSecret, api.SecretRef{Name: args[0]}))
-		},
+		RunE: func(_ *cobra.Command, args []string) error { return a.removeSecret(args[0]) },
 	})
 	return cmd
 }
@@ -105,13 +103,12 @@ func (a *app) setSecret(name string, options secretOptions) error {
 		return err
 	}
 
+	old := findSecret(known, name)
 	secret := fleetstate.Secret{Name: name, To: options.to}
-	for _, old := range known.Secrets {
-		if old.Name == name && len(secret.To) == 0 {
-			secret.To = old.To
-		}
+	if len(secret.To) == 0 {
+		secret.To = old.To
 	}
-	return a.reportDelivery(secret, done.Revision)
+	return a.reportDelivery(old, secret, done.Revision)
 }
 
 // serialsToPass returns the serials that a new value must exceed. The fleet's highest covers a removed secret of that
@@ -119,6 +116,38 @@ func (a *app) setSecret(name string, options secretOptions) error {
 func serialsToPass(known *api.SecretList, name string) []int64 {
 	named := filter(known.Secrets, func(s api.SecretStatus) bool { return s.Name == name })
 	return append(each(named, func(s api.SecretStatus) int64 { return s.Serial }), known.Serial)
+}
+
+// findSecret returns a secret's selector. For an unknown name, it selects no machine.
+func findSecret(known *api.SecretList, name string) fleetstate.Secret {
+	for _, secret := range known.Secrets {
+		if secret.Name == name {
+			return fleetstate.Secret{Name: name, To: secret.To}
+		}
+	}
+	return fleetstate.Secret{Name: name}
+}
+
+func (a *app) removeSecret(name string) error {
+	known, err := fetch(a, api.ListSecrets)
+	if err != nil {
+		return err
+	}
+	done, err := call(a, api.RemoveSecret, api.SecretRef{Name: name})
+	if err != nil {
+		return err
+	}
+
+	old := findSecret(known, name)
+	hadIt := func(m member) bool { return old.Selects(m.ID, m.Assigned) }
+	f, err := a.awaitMachines(done.Revision, hadIt)
+	if err != nil {
+		return err
+	}
+
+	members := filter(f.Members, hadIt)
+	summary := "The secret " + name + " is removed, and deleted on " + describeReach(members) + "."
+	return a.printSecretChange(f, members, done.Revision, summary)
 }
 
 // readSecretValue returns standard input exactly as it is.
@@ -165,47 +194,59 @@ func (f *fleet) checkRecipients(words []string) error {
 	return nil
 }
 
-// reportDelivery waits for the machines that are online, and says which have the secret. It fails if one refuses.
-func (a *app) reportDelivery(secret fleetstate.Secret, revision uint64) error {
+// reportDelivery waits for the machines that gain or lose a secret, and says which have it.
+func (a *app) reportDelivery(old, secret fleetstate.Secret, revision uint64) error {
 	selected := func(m member) bool { return secret.Selects(m.ID, m.Assigned) }
-	lacks := func(m member) bool { return selected(m) && m.Awaits == plan.AwaitsSecrets }
-	f, err := a.awaitMachines(revision, lacks)
+	affected := func(m member) bool { return selected(m) || old.Selects(m.ID, m.Assigned) }
+	f, err := a.awaitMachines(revision, affected)
 	if err != nil {
 		return err
 	}
 
-	lacking := filter(f.Members, lacks)
-	delivered := len(filter(f.Members, selected)) - len(lacking)
-	reach := count(delivered, "machine")
-	if len(lacking) > 0 {
-		reach = fmt.Sprint(delivered, " of ", count(delivered+len(lacking), "machine"))
-	}
-	lines := []string{"Delivered to " + reach + ". apply finds it in $PACE_PROVISIONED/secrets/" + secret.Name}
-	if delivered+len(lacking) == 0 {
-		lines = []string{"The secret is set, but selects no machine yet. To assign labels, run: pacectl label --help"}
-	}
-
-	online := filter(lacking, func(m member) bool { return m.Status == api.Online })
-	for _, m := range online[:min(len(online), maxFailures)] {
-		lines = append(lines, "Not on "+f.name(m)+". "+f.outcome(m))
-	}
-	if len(online) > maxFailures {
-		lines = append(lines, fmt.Sprintf("Not on %d more. To see why, run: pacectl queue", len(online)-maxFailures))
-	}
-	if offline := filter(lacking, func(m member) bool { return m.Status != api.Online }); len(offline) > 0 {
-		lines = append(lines, "Offline, and will follow: "+list(each(offline, f.name)))
+	lines := []string{"The secret is set, but selects no machine yet. To assign labels, run: pacectl label --help"}
+	if members := filter(f.Members, selected); len(members) > 0 {
+		path := "$PACE_PROVISIONED/secrets/" + secret.Name
+		lines = []string{"Delivered to " + describeReach(members) + ". apply finds it in " + path}
 	}
 	claimants := filter(f.Members, func(m member) bool { return !selected(m) && secret.Selects(m.ID, m.Labels) })
 	if len(claimants) > 0 {
 		lines = append(lines, "Left out, because the label is claimed and not assigned: "+list(each(claimants, f.name)))
 	}
+	return a.printSecretChange(f, filter(f.Members, affected), revision, lines...)
+}
 
-	err = a.print(&api.Done{Text: strings.Join(lines, "\n"), Revision: revision}, func(t *text) {
+// describeReach says how many of members have their latest secrets: "3 machines", or "2 of 3 machines".
+func describeReach(members []member) string {
+	reached := filter(members, func(m member) bool { return m.Awaits != plan.AwaitsSecrets })
+	if len(reached) < len(members) {
+		return fmt.Sprint(len(reached), " of ", count(len(members), "machine"))
+	}
+	return count(len(members), "machine")
+}
+
+// printSecretChange prints lines, and then the affected machines that are not done. It fails if one should be.
+func (a *app) printSecretChange(f *fleet, affected []member, revision uint64, lines ...string) error {
+	lacking := filter(affected, lacksChange)
+	for _, m := range lacking[:min(len(lacking), maxFailures)] {
+		lines = append(lines, "Not done on "+f.name(m)+". "+f.outcome(m))
+	}
+	if more := len(lacking) - maxFailures; more > 0 {
+		lines = append(lines, fmt.Sprintf("Not done on %d more. To see why, run: pacectl rollout", more))
+	}
+
+	offline := filter(affected, func(m member) bool {
+		return m.Status != api.Online && m.Awaits != plan.AwaitsNothing && !lacksChange(m)
+	})
+	if len(offline) > 0 {
+		lines = append(lines, "Offline, and will follow: "+list(each(offline, f.name)))
+	}
+
+	err := a.print(&api.Done{Text: strings.Join(lines, "\n"), Revision: revision}, func(t *text) {
 		for _, line := range lines {
 			t.line("%s", line)
 		}
 	})
-	if len(online) > 0 && !f.pausedByOperator() {
+	if len(lacking) > 0 {
 		return exitStatus(config.ExitFailed)
 	}
 	return err

@@ -54,7 +54,7 @@ printf '{"configuration":{"greeting":"%s"}}' "$(cat greeting)"`)
 
 			lab.WriteFile(t, dir+"/hold", "")
 			lab.WriteFile(t, dir+"/greeting", "new")
-			voters[0].Retry("apply", "dogwood")
+			voters[0].Retry("apply", "dogwood", "--no-wait")
 			lab.Until(t, "the helper runs", func() (bool, any) {
 				_, err := os.Stat(dir + "/waiting")
 				return err == nil, err

@@ -27,7 +27,7 @@ func TestNoexecMountIsNamed(t *testing.T) {
 
 	alder.Host.Run("mount", "-o", "remount,noexec", alder.Host.Dir)
 	lab.Contains(t, says("doctor"), "with noexec")
-	alder.Run("apply", "alder")
+	alder.Run("apply", "alder", "--no-wait")
 	lab.Until(t, "the machine is blocked by its mount", func() (bool, any) {
 		status := says("show", "alder")
 		return strings.Contains(status, "blocked") && strings.Contains(status, "with noexec"), status

@@ -261,7 +261,8 @@ func (l *lab) refuseBob() {
 
 // replaceBobsWork does what the removal has asked for, in that order.
 func (l *lab) replaceBobsWork() {
-	l.alice.does("echo tuna | pacectl secret set db-password")
+	// The laptop gets the value, but cannot apply anything before the next push.
+	l.alice.try("echo tuna | pacectl secret set db-password").Exits(1).Contains("Delivered to 1 machine", "host3")
 	l.alice.commit("third")
 	l.alice.does(push + " --yes") // She drops Bob's commits on purpose.
 

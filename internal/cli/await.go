@@ -1,0 +1,94 @@
+package cli
+
+// The commands label, apply and secret make some machines apply their configuration again. They all wait the same way.
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/config"
+	"pace-node/internal/limit"
+	"pace-node/internal/rollout/plan"
+)
+
+// reportConfigured waits until the machines in results are configured, and prints each one's line and outcome.
+func (a *app) reportConfigured(results map[string]string, revision uint64) error {
+	affected := func(m member) bool { return results[m.ID] != "" }
+	f, err := a.awaitMachines(revision, affected)
+	if err != nil {
+		return err
+	}
+
+	members := filter(f.Members, affected)
+	err = a.changeEach(members, func(m member) (*api.Done, error) {
+		return &api.Done{Text: strings.TrimSpace(results[m.ID] + " " + f.outcome(m)), Revision: revision}, nil
+	})
+	if slices.ContainsFunc(members, lacksChange) {
+		return exitStatus(config.ExitFailed)
+	}
+	return err
+}
+
+// awaitsChange reports whether a machine is working on a change, or is online and has yet to.
+func awaitsChange(m member) bool {
+	heldBack := m.Configuration == plan.Held && m.Awaits != plan.AwaitsSecrets // It still gets secrets.
+	due := m.Awaits != plan.AwaitsNothing && m.Status == api.Online && !heldBack
+	return due || m.Configuration == plan.Applying
+}
+
+// lacksChange reports whether a machine makes the command that waited for it fail.
+func lacksChange(m member) bool {
+	outdated := m.Configuration == plan.Outdated && m.Status == api.Online
+	return outdated || awaitsChange(m) || m.Configuration.NeedsAttention()
+}
+
+// outcome says whether a change has reached a machine, or why not.
+func (f *fleet) outcome(m member) string {
+	switch {
+	case m.Configuration == plan.Unconfigured:
+		return ""
+	case m.Configuration == plan.UpToDate:
+		return "Configured."
+	case m.Configuration.NeedsAttention():
+	case m.Status != api.Online:
+		return "It is offline, and will follow."
+	case f.pausedByOperator():
+		return "It will follow after: pacectl rollout resume"
+	}
+	return m.Configuration.String() + ": " + cmp.Or(m.ConfigurationError, "to see why, run: pacectl rollout")
+}
+
+// awaitMachines returns the fleet's status once no affected machine awaits the change at revision.
+// It also returns when nothing has moved for a while.
+func (a *app) awaitMachines(revision uint64, affected func(member) bool) (*fleet, error) {
+	poll := watchPoll
+	remaining := 0
+	for moved := time.Now(); time.Since(moved) < restartTimeout; {
+		f, err := a.fleet()
+		if err != nil || f.leaderless() || f.View.Revision < revision {
+			a.disconnect() // apply may restart the node.
+		} else {
+			waiting := filter(f.Members, func(m member) bool {
+				canStart := !f.pausedByOperator() || m.Configuration == plan.Applying
+				return affected(m) && awaitsChange(m) && canStart
+			})
+			if len(waiting) != remaining || f.machinesMove() {
+				moved = time.Now()
+			}
+			if len(waiting) == 0 || time.Since(moved) > stallTimeout {
+				return f, nil
+			}
+			remaining = len(waiting)
+			poll = watchPoll + time.Duration(len(f.Members))*time.Millisecond
+		}
+
+		if !limit.Sleep(a.ctx, poll) {
+			break
+		}
+	}
+	return nil, &api.Failure{Code: "interrupted", Exit: config.ExitFailed,
+		Reason: "stopped waiting, but the change is saved", Remedy: "To see the machines, run: pacectl machines"}
+}

@@ -1,0 +1,156 @@
+package rollouts
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli"
+	"pace-node/internal/rollout/plan"
+	"pace-node/test/sim"
+)
+
+// These tests show that a script can trust the exit status 0, and a person the word "finished".
+
+// outcomes returns how each push has ended, newest first.
+func (s *site) outcomes() (outcomes []api.PushOutcome) {
+	for _, push := range s.leader().Fleet().Rollout.History {
+		outcomes = append(outcomes, push.Outcome)
+	}
+	return outcomes
+}
+
+func TestPushWaitsForAMachineThatIsBusyWithAnEarlierOne(t *testing.T) {
+	for name, earlier := range map[string]change{"applying": v1, "rebooting": {name: "v1", reboots: true}} {
+		// overlap returns the only db machine while it is busy with the earlier push.
+		overlap := func(s *site) *host {
+			db := s.add(role("db"))
+			if !earlier.reboots {
+				db.slowDown(40 * time.Second)
+			}
+			s.policy.Canary = db.ID()
+			s.push(earlier)
+			s.wait(2 * applyTime)
+			return db
+		}
+
+		t.Run(name+", and then fails", func(t *testing.T) {
+			run(t, 1, 1, func(s *site) {
+				db := overlap(s)
+				s.Contains(s.wantExit(s.startPush(change{name: "bad", apply: failsOn(db)}), 1), "note: push #1")
+				s.Equal(s.status(db).Configuration, plan.Failed)
+				s.Equal(s.outcomes()[0] == api.PushFinished, false)
+			})
+		})
+		t.Run(name+", and then succeeds", func(t *testing.T) {
+			run(t, 1, 1, func(s *site) {
+				db := overlap(s)
+				push := s.startPush(v2)
+				s.wait(20 * time.Second)
+				s.Equal(s.outcomes(), []api.PushOutcome{api.PushRollingOut, api.PushReplaced})
+
+				s.wantExit(push, 0)
+				s.Equal(db.installed(), "v2")
+				s.Equal(strings.Contains(s.wantExit(s.startPush(v1), 0), "note: push"), false)
+			})
+		})
+	}
+}
+
+func TestPushWaitsForItsChosenCanary(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		canary := s.hosts[1]
+		canary.slowDown(time.Minute)
+		s.push(v1)
+		s.waitForStart("v1", 1)
+		s.wantExit(s.pacectl(append(s.pushArguments(v2), "--canary="+canary.Name)...), 0)
+	})
+}
+
+func TestPushIsIncompleteWhileAnOnlineMachineLacksIt(t *testing.T) {
+	for name, add := range map[string]func(*site) *host{
+		"it trusts no key": func(s *site) *host { return s.enroll(s.boot()) },
+		"the helper defers it": func(s *site) *host {
+			leader := s.leader()
+			answer := s.TempFile(`{"configuration":{"a":"b"}}`)
+			leader.Restart(leader.configure, sim.DefaultAnswer(answer))
+			s.Soon(leader.ProvisionedBy(leader.Machine))
+			s.WriteFile(answer, `{"defer":true}`)
+			return s.add()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, 0, func(s *site) {
+				lacking := add(s)
+				s.Contains(s.wantExit(s.startPush(v1), 1), lacking.Name)
+				s.Equal(s.outcomes(), []api.PushOutcome{api.PushIncomplete})
+
+				// An incomplete push stays so in the history, and is still the one to roll back to.
+				s.wantExit(s.startPush(v2), 1)
+				s.do(api.Hold, lacking)
+				s.wantExit(s.pacectl("rollback", "--yes", "--soak=0", "--key="+s.key.File), 0)
+				s.Equal(s.leader().installed(), "v1")
+				s.Equal(s.outcomes(), []api.PushOutcome{api.PushFinished, api.PushFinished, api.PushIncomplete})
+			})
+		})
+	}
+}
+
+func TestPushWaitsForAMachineThatReturnsAtTheEnd(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		laptop := s.hosts[1]
+		laptop.slowDown(time.Minute)
+		s.wait(time.Minute)
+		laptop.Stop()
+		s.wantExit(s.startPush(v1), 0) // An offline machine delays nobody.
+		s.Equal(s.outcomes(), []api.PushOutcome{api.PushFinished})
+
+		// The command is slow to ask again, and misses the moment in which the rollout was done.
+		push := s.startPush(v2)
+		s.waitForStart("v2", 1)
+		s.Within(time.Minute, func() bool { return s.leader().Fleet().Rollout.Done })
+		s.Soon(laptop.Start().Follows(s.leader().Machine))
+		s.Equal(s.outcomes()[0], api.PushIncomplete)
+
+		s.wantExit(push, 0)
+		s.Equal(s.status(laptop).Configuration, plan.UpToDate)
+	})
+}
+
+func TestPushDoesNotWaitForEverForAMissingVoter(t *testing.T) {
+	run(t, 3, 1, func(s *site) {
+		voter := s.cutOffBy("v1", 2)
+		s.Contains(s.wantExit(s.startPush(v2), 1), voter.Name)
+	})
+}
+
+func TestCommandsWaitForTheApplyThatTheyCause(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		db := s.hosts[1]
+		broken := false
+		s.rollOut(change{name: "v1", apply: failsIf(func(*host) bool { return broken })})
+		db.slowDown(30 * time.Second)
+		start := func(args []string) *command {
+			return s.startCommand(s.leader(), cli.Env{Stdin: strings.NewReader("value")}, args...)
+		}
+
+		set := []string{"secret", "set", "password", "--to=" + db.ID(), "--key=" + s.key.File}
+		commands := [][]string{{"apply", db.Name}, set, {"secret", "remove", "password"}}
+		for _, args := range commands {
+			s.wantExit(start(args), 0)
+			s.Equal(s.status(db).Configuration, plan.UpToDate)
+		}
+
+		s.locked(func() { broken = true })
+		for _, args := range commands {
+			s.Contains(s.wantExit(start(args), 1), errScript.Error())
+		}
+
+		s.locked(func() { broken = false })
+		s.wantExit(start(commands[0]), 0)
+		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
+		s.wantExit(start(set), 1)
+		s.wantExit(s.pacectl("label", db.Name, "role=db"), 1)
+	})
+}
