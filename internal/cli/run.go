@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -32,6 +33,7 @@ func (a *app) runCmd() *cobra.Command {
 		Use:   "run MACHINES -- COMMAND...",
 		Short: "Sign a command and run it on machines",
 		Long: "Sign a command, and run it once on each machine, as root and without a shell.\n" +
+			"If the command reboots a machine, --batch waits until that machine is back, for up to --timeout.\n" +
 			"The exit status is 0 only if it succeeded on every selected machine.",
 		Example: "  pacectl run --all -- uname -r\n" +
 			"  pacectl run role=web --batch=1 -- systemctl restart nginx\n" +
@@ -90,9 +92,23 @@ func (a *app) runCommand(selector, argv []string, options runOptions) error {
 		return err
 	}
 
+	// A reboot of this machine would end pacectl, and with it all later batches.
+	if options.batch > 0 && a.via == "" && !onlyNames(selector) {
+		isSelf := func(m member) bool { return m.Self }
+		members = append(slices.DeleteFunc(slices.Clone(members), isSelf), filter(members, isSelf)...)
+	}
+
+	// While the host reboots, each new ssh would print its error.
+	terminal := *a
+	a.Stderr = io.Discard
+	defer func() { a.Stderr = terminal.Stderr }()
+
 	results, err := dispatch.Job{
 		Send: a.send, Key: key, Fleet: f.FleetID, Machines: members,
-		Argv: argv, Timeout: options.timeout, Batch: options.batch, Progress: a.runProgress(len(members)),
+		Argv: argv, Timeout: options.timeout, Batch: options.batch, Progress: terminal.runProgress(len(members)),
+		Rebooting: func(m api.RunMachine) {
+			terminal.note("waiting for %s to reboot", f.name(member{ID: m.ID, Name: m.Name}))
+		},
 	}.Run(a.ctx)
 	if api.Unsent(err) {
 		failure := api.FailureOf(err)

@@ -30,6 +30,8 @@ const (
 	startWait = time.Second
 	// roundGap is the least time between two requests for one machine.
 	roundGap = 250 * time.Millisecond
+	// rebootGap replaces roundGap while a machine reboots, or the leader cannot be reached.
+	rebootGap = 2 * time.Second
 	// largeOutputs is how many outputs of any size fit into one answer.
 	largeOutputs = api.RunOutputBudget / bundle.MaxCommandOutput
 )
@@ -43,7 +45,10 @@ type Job struct {
 	Argv     []string
 	Timeout  time.Duration
 	// Batch is how many machines run the command at once, or 0 for all. A failure ends the job after its batch.
+	// If the command reboots a machine, its batch lasts until that machine is back, for up to Timeout.
 	Batch int
+	// Rebooting is told once about each machine that a batch waits for. It may be nil.
+	Rebooting func(api.RunMachine)
 	// Progress is told from time to time how many machines have a result. It may be nil.
 	Progress func(finished int)
 }
@@ -53,7 +58,7 @@ type step int
 
 const (
 	needsStart  step = iota // no answer says that it has the command
-	needsWatch              // it runs the command
+	needsWatch              // it runs the command, or reboots after it
 	needsOutput             // it has finished, but its output did not fit
 	finished
 )
@@ -65,6 +70,7 @@ type target struct {
 	maybeSent   bool
 	started     time.Time
 	silentSince time.Time // zero while it answers
+	rebootSince time.Time // zero unless it has said that it shuts down
 }
 
 func (t *target) finish(outcome api.RunOutcome, reason string) {
@@ -82,17 +88,46 @@ func (t *target) giveUp(reason string) {
 	}
 }
 
-// missed notes a request that brought no answer.
-func (t *target) missed(reason string) {
+// missed notes a request that brought no answer from t.
+func (r *run) missed(t *target, reason string) {
 	if t.silentSince.IsZero() {
 		t.silentSince = time.Now()
 	}
-	patience := offlineLimit
-	if t.maybeSent {
-		patience = silenceLimit
-	}
-	if time.Since(t.silentSince) >= patience {
+
+	switch {
+	case !t.rebootSince.IsZero():
+		r.awaitReboot(t)
+	case time.Since(t.silentSince) >= r.patience(t):
 		t.giveUp(reason)
+	}
+}
+
+// patience returns how long t may stay silent.
+func (r *run) patience(t *target) time.Duration {
+	switch {
+	case t.maybeSent && r.Batch > 0: // A reboot can be faster than the answer that announces it.
+		return r.rebootLimit()
+	case t.maybeSent, r.wasCutOff:
+		return silenceLimit
+	}
+	return offlineLimit
+}
+
+func (r *run) rebootLimit() time.Duration { return max(r.Timeout, silenceLimit) }
+
+// awaitReboot keeps waiting for a machine that shuts down, until the time limit.
+func (r *run) awaitReboot(t *target) {
+	if t.rebootSince.IsZero() {
+		t.rebootSince = time.Now()
+		t.step = needsWatch
+		if r.Rebooting != nil {
+			r.Rebooting(t.RunMachine)
+		}
+	}
+
+	if time.Since(t.rebootSince) >= r.rebootLimit() {
+		t.finish(api.RunFailed, "the command shuts it down, and it was not back after "+api.Span(r.rebootLimit())+
+			"; to wait longer, raise --timeout")
 	}
 }
 
@@ -102,18 +137,18 @@ var outcomes = map[bundle.CommandState]api.RunOutcome{
 	bundle.CommandFailed:    api.RunFailed,
 }
 
-// update takes in the leader's reply about this machine.
-func (t *target) update(reply api.RunReply, timeout time.Duration) {
+// update takes in the leader's reply about t.
+func (r *run) update(t *target, reply api.RunReply) {
 	t.maybeSent = t.maybeSent || !reply.Offline
 	switch {
 	case reply.Offline && !t.maybeSent:
-		t.missed(api.Offline.String())
+		r.missed(t, api.Offline.String())
 		return
 	case reply.Offline:
-		t.missed("it went offline before it gave a result")
+		r.missed(t, "it went offline before it gave a result")
 		return
 	case reply.NoAnswer != "":
-		t.missed("it does not answer: " + reply.NoAnswer)
+		r.missed(t, "it does not answer: "+reply.NoAnswer)
 		return
 	}
 
@@ -122,6 +157,8 @@ func (t *target) update(reply api.RunReply, timeout time.Duration) {
 		t.started = time.Now()
 	}
 	switch result := reply.Result; {
+	case result.ShuttingDown && r.Batch > 0:
+		r.awaitReboot(t)
 	case result.State != bundle.CommandRunning && !reply.TooLarge:
 		t.finish(cmp.Or(outcomes[result.State], api.RunUnknown), result.Reason)
 		t.ExitCode = result.ExitCode
@@ -129,7 +166,7 @@ func (t *target) update(reply api.RunReply, timeout time.Duration) {
 		t.Truncated = result.Truncated
 	case reply.TooLarge && t.step != needsOutput:
 		t.step = needsOutput
-	case time.Since(t.started) > timeout+silenceLimit:
+	case time.Since(t.started) > r.Timeout+silenceLimit:
 		t.giveUp("it gave no result after the time limit")
 	case t.step == needsStart:
 		t.step = needsWatch
@@ -144,6 +181,8 @@ type run struct {
 	signed  string // command, with its signature
 	logged  bool
 	cutOff  bool // the last request did not reach the leader
+	// wasCutOff means that any request did not. Machines may then need some time to find the leader again.
+	wasCutOff bool
 }
 
 // Run returns one result for each machine, also when ctx ends. After an error, the command has run nowhere.
@@ -224,7 +263,12 @@ func (r *run) runBatch(ctx context.Context, batch []*target) error {
 		if len(needing(batch, finished)) == len(batch) {
 			return nil
 		}
-		if !limit.Sleep(ctx, roundGap-time.Since(began)) {
+
+		gap := roundGap
+		if r.cutOff || slices.ContainsFunc(batch, func(t *target) bool { return !t.rebootSince.IsZero() }) {
+			gap = rebootGap
+		}
+		if !limit.Sleep(ctx, gap-time.Since(began)) {
 			return errInterrupted
 		}
 	}
@@ -232,7 +276,7 @@ func (r *run) runBatch(ctx context.Context, batch []*target) error {
 
 // ask sends one request for targets that need the same step.
 func (r *run) ask(ctx context.Context, s step, targets []*target) error {
-	order := bundle.CommandOrder{ID: r.command.ID, Wait: bundle.MaxCommandWait}
+	order := bundle.CommandOrder{ID: r.command.ID, Wait: bundle.MaxCommandWait, Batched: r.Batch > 0}
 	if s == needsStart {
 		if err := r.sign(); err != nil {
 			return err
@@ -256,7 +300,7 @@ func (r *run) ask(ctx context.Context, s step, targets []*target) error {
 	r.cutOff = false
 	r.logged = true
 	for i, t := range targets {
-		t.update(answer.Replies[i], r.Timeout)
+		r.update(t, answer.Replies[i])
 	}
 	return nil
 }
@@ -271,9 +315,10 @@ func (r *run) noteFailure(targets []*target, err error) error {
 	}
 
 	r.cutOff = true
+	r.wasCutOff = true
 	for _, t := range targets {
 		t.maybeSent = t.maybeSent || (!refused && !unsent)
-		t.missed(api.FailureOf(err).Reason)
+		r.missed(t, api.FailureOf(err).Reason)
 	}
 	return nil
 }

@@ -76,6 +76,8 @@ type CommandOrder struct {
 	ID     string        `json:"id"`
 	Signed string        `json:"signed,omitempty"` // the Command, to start it if it is new
 	Wait   time.Duration `json:"wait_ns"`          // for its end, before answering that it runs
+	// Batched asks the machine to notice whether the command shuts it down. That delays the answer a little.
+	Batched bool `json:"batched,omitempty"`
 }
 
 // CommandState says how far a Command is on one machine.
@@ -100,6 +102,8 @@ type CommandResult struct {
 	ExitCode  *int         `json:"exit_code,omitempty"` // nil unless it exited
 	Output    []byte       `json:"output,omitempty"`    // stdout and stderr
 	Truncated bool         `json:"truncated,omitempty"` // the start of the output is missing
+	// ShuttingDown means that the command has started or scheduled a shutdown, and the next boot has not begun.
+	ShuttingDown bool `json:"shutting_down,omitempty"`
 }
 
 // RefuseCommand returns the result of a Command that does not start.

@@ -10,10 +10,12 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"pace-node/internal/host/process"
+	"pace-node/internal/limit"
 	"pace-node/internal/statedir"
 )
 
@@ -144,7 +146,7 @@ func (a *applier) findOrStart(j commandJob) (*execution, CommandResult) {
 	if err != nil {
 		return nil, RefuseCommand(err.Error())
 	}
-	started, err := a.startCommand(c, l)
+	started, err := a.startCommand(c, l, j.Order.Batched)
 	if err != nil {
 		return nil, RefuseCommand(err.Error())
 	}
@@ -174,7 +176,7 @@ func (a *applier) authorizeCommand(j commandJob, l ledger) (c Command, signer st
 }
 
 // startCommand records c, and then runs it in the background. The caller holds a.commands.mu.
-func (a *applier) startCommand(c Command, l ledger) (*execution, error) {
+func (a *applier) startCommand(c Command, l ledger, batched bool) (*execution, error) {
 	l.add(c, time.Now())
 	if err := a.home.writeJSON(ledgerFile, l); err != nil {
 		return nil, fmt.Errorf("cannot record the run: %w", err)
@@ -192,7 +194,11 @@ func (a *applier) startCommand(c Command, l ledger) (*execution, error) {
 	a.commands.running++
 	a.running.Go(func() {
 		defer close(started.ended)
-		started.result = a.executeCommand(c)
+		if batched {
+			started.result = a.executeBatched(c)
+		} else {
+			started.result = a.executeCommand(c)
+		}
 		err := a.saveResult(c.ID, started.result)
 
 		a.commands.mu.Lock()
@@ -206,6 +212,38 @@ func (a *applier) startCommand(c Command, l ledger) (*execution, error) {
 }
 
 const interrupted = "the machine or its node stopped during the command"
+
+// executeBatched is executeCommand that also notices a shutdown. One that was scheduled earlier does not count.
+func (a *applier) executeBatched(c Command) CommandResult {
+	earlier := a.Power.Shutdown()
+	result := a.executeCommand(c)
+
+	if result.State == CommandSucceeded && a.Power.BootID() != "" {
+		shutdown := a.Power.Shutdown()
+		result.ShuttingDown = (shutdown != "" && shutdown != earlier) || ordersReboot(c.Argv)
+	}
+	return result
+}
+
+// rebootCommand matches the usual ways to reboot Windows and macOS, which do not report a pending shutdown.
+var rebootCommand = limit.Pattern(`(?i)^(\S*[/\\])?(reboot$|shutdown(\.exe)?( .*)? [-/]r( |$)|` +
+	`(powershell|pwsh)(\.exe)?( -\w+)* Restart-Computer( -Force)?$)`)
+
+func ordersReboot(argv []string) bool { return rebootCommand().MatchString(strings.Join(argv, " ")) }
+
+// awaitCommandsAtShutdown gives a command that ends with "systemctl reboot" the time to exit, so that it has a result.
+func (a *applier) awaitCommandsAtShutdown() {
+	const poll = 50 * time.Millisecond
+	if a.commands.idle() || a.Power.Shutdown() == "" {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(a.ctx, shutdownGrace)
+	defer cancel()
+	for !a.commands.idle() && ctx.Err() == nil {
+		limit.Sleep(ctx, poll)
+	}
+}
 
 func (a *applier) executeCommand(c Command) CommandResult {
 	command := process.Command{Argv: c.Argv, Timeout: c.Timeout, MergeOutput: true, MaxStderr: MaxCommandOutput + 1}
@@ -244,9 +282,15 @@ func (a *applier) executeCommand(c Command) CommandResult {
 	return result
 }
 
+// resultFile is a CommandResult on disk.
+type resultFile struct {
+	CommandResult
+	Boot string `json:"boot"` // in which the command ran
+}
+
 // saveResult does not wait for the disk. After a power cut, a missing or partial file reads as CommandLost.
 func (a *applier) saveResult(id string, result CommandResult) error {
-	data, err := json.Marshal(result)
+	data, err := json.Marshal(resultFile{CommandResult: result, Boot: a.Power.BootID()})
 	if err != nil {
 		return err
 	}
@@ -259,12 +303,14 @@ func (a *applier) saveResult(id string, result CommandResult) error {
 
 // savedResult returns the result of a command in the ledger that does not run now.
 func (a *applier) savedResult(id string) CommandResult {
-	var result CommandResult
+	var saved resultFile
 	data, err := os.ReadFile(filepath.Join(a.home.Dir, resultsDir, id))
-	if err != nil || json.Unmarshal(data, &result) != nil {
+	if err != nil || json.Unmarshal(data, &saved) != nil {
 		return CommandResult{State: CommandLost, Reason: interrupted}
 	}
-	return result
+
+	saved.ShuttingDown = saved.ShuttingDown && saved.Boot == a.Power.BootID()
+	return saved.CommandResult
 }
 
 // removeOldResults leaves failures to the next command.

@@ -228,6 +228,7 @@ func serve(ctx context.Context, listener *net.UnixListener, home Home, o Options
 			})
 		case ctx.Err() != nil:
 			a.awaitScriptAtShutdown()
+			a.awaitCommandsAtShutdown()
 			return nil
 		case !errors.Is(err, os.ErrDeadlineExceeded):
 			return err

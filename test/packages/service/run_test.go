@@ -37,6 +37,11 @@ func TestRunAsRoot(t *testing.T) {
 	leader.Until(run + "true")
 	h.Run("cat /root/reboots").Prints("once")
 
+	// A batch ends only when its machine is back.
+	h.Run("touch /run/old-boot")
+	leader.Run("pacectl run host2 --batch=1 --key=/root/ops -- systemctl reboot")
+	h.Run("test ! -e /run/old-boot")
+
 	rejoin := func(resetCommand string) {
 		t.Helper()
 		h.Run("systemctl stop pace-node")

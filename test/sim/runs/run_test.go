@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -38,18 +39,22 @@ type site struct {
 	key   bundletest.Key
 	entry *sim.Machine // the voter that the desk talks to
 
+	entryAPI atomic.Pointer[api.Caller] // nil while that voter reboots
+
 	takes   time.Duration
 	output  []byte
 	failsOn string
+	reboots bool // the command starts a shutdown
 
 	mu         sync.Mutex
 	starts     []string // machines' names
 	signatures int
+	power      map[string]*power // by machine name
 }
 
 func run(t *testing.T, voters, learners int, f func(*site)) {
 	sim.Run(t, func(base *sim.Sim) {
-		s := &site{Sim: base, key: bundletest.NewKey(t)}
+		s := &site{Sim: base, key: bundletest.NewKey(t), power: map[string]*power{}}
 		leader := s.trust(s.Founder(s.system))
 		s.entry = leader
 		for range voters - 1 {
@@ -69,10 +74,13 @@ func (s *site) trust(m *sim.Machine) *sim.Machine {
 
 func (s *site) system(c *node.Config) {
 	name := c.Settings.Name
+	system := s.powerOf(name)
+	c.Bundles.Power = system
 	c.Bundles.RunProcess = func(ctx context.Context, command process.Command) (process.Result, error) {
 		s.mu.Lock()
 		s.starts = append(s.starts, name)
 		takes, output, fails := s.takes, s.output, s.failsOn == name
+		system.shuttingDown.Store(s.reboots)
 		s.mu.Unlock()
 
 		switch {
@@ -100,7 +108,8 @@ func (s *site) job(machines ...*sim.Machine) dispatch.Job {
 	if len(machines) == 0 {
 		machines = s.Machines
 	}
-	desk := &client.Client{Node: s.entry.API().AsAdmin, DialLeader: s.dialLeader}
+	s.connect()
+	desk := &client.Client{Node: s.askEntry, DialLeader: s.dialLeader}
 	job := dispatch.Job{Key: s, Fleet: s.entry.FleetID(), Argv: []string{"uname", "-r"}, Timeout: time.Hour}
 	for _, m := range machines {
 		job.Machines = append(job.Machines, s.entry.StatusOf(m))
