@@ -57,6 +57,9 @@ type app struct {
 	via        string // at the desk: the host, from --via or from pacectl use; empty without ssh
 	viaFromUse bool   // at the desk: nobody typed --via, so suggested commands need none
 	reachedVia string // on the host: the desk's typedVia, only for suggested commands
+
+	hosts      []string // from pacectl use; via is one of them
+	hostsFleet string   // the id of their fleet
 }
 
 // exitStatus ends a command that has already printed its result.

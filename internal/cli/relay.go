@@ -102,12 +102,22 @@ type relay struct {
 
 // sendOverSSH is an api.Caller for the --via host. It connects at the first request, and again after an error.
 func (a *app) sendOverSSH(ctx context.Context, request api.Request) ([]byte, error) {
-	if a.relay == nil {
-		if err := a.tryPacectl([]string{"relay"}, a.startRelay); err != nil {
-			return nil, &api.UnsentError{Err: err}
+	if a.relay != nil {
+		answer, err := a.sendToRelay(ctx, request)
+		if !api.Unsent(err) || !a.hasSeveralHosts() {
+			return answer, err
 		}
+		a.disconnect() // The request has certainly had no effect, so another host may get it.
 	}
 
+	if err := a.connect(); err != nil {
+		return nil, &api.UnsentError{Err: err}
+	}
+	return a.sendToRelay(ctx, request)
+}
+
+// sendToRelay is an api.Caller for a relay that has started.
+func (a *app) sendToRelay(ctx context.Context, request api.Request) ([]byte, error) {
 	reply, err := a.relay.exchange(ctx, request)
 	switch {
 	case err != nil:

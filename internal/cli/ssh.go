@@ -66,6 +66,14 @@ func decodeArguments(words []string) []string {
 // ssh runs pacectl with args on the --via host. If stdin is nil, the remote command gets this process's input and
 // terminal. If the remote command fails, the error is its exitStatus.
 func (a *app) ssh(stdin io.ReadSeeker, stdout io.Writer, args ...string) error {
+	// When ssh fails, nobody knows whether the command has run. So choose the host first, and run it only once.
+	if a.hasSeveralHosts() {
+		if err := a.connect(); err != nil {
+			return err
+		}
+		a.disconnect()
+	}
+
 	return a.tryPacectl(args, func(command string) (int, error) { return a.runOverSSH(command, stdin, stdout) })
 }
 
@@ -90,8 +98,10 @@ func (a *app) tryPacectl(args []string, run func(command string) (status int, er
 	}
 
 	remedy := "Check that pace-node is installed there, and that this works: ssh " + host.ShellQuote(a.via)
-	if a.viaFromUse {
-		remedy = "If that voter is down, choose another with \"pacectl use OTHER-VOTER\". " + remedy
+	if a.hasSeveralHosts() {
+		remedy = "The command may have run. Before you repeat it, run: pacectl log"
+	} else if len(a.hosts) == 1 {
+		remedy = "If that voter is down, name others with \"pacectl use HOST...\". " + remedy
 	}
 	return &api.Failure{
 		Code: api.CodeNoAnswer, Exit: config.ExitNoAnswer,

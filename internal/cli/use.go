@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"errors"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/crypto/ssh"
@@ -20,12 +22,13 @@ import (
 
 func (a *app) useCmd() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "use [HOST]",
+		Use:   "use [HOST...]",
 		Short: "Send this account's commands to a voter, over ssh",
-		Long: "Remember a voter and its fleet, so that commands need no --via. Without a host, show the one in use.\n" +
+		Long: "Remember voters and their fleet, so that commands need no --via. Without a host, show those in use.\n" +
+			"If one host does not work, a command tries the next.\n" +
 			"Commands about this machine itself, such as key, trust and leave, still run here.",
-		Example:     "  pacectl use root@alder --key=ops\n  pacectl use --none",
-		Args:        takes(0, 1),
+		Example:     "  pacectl use root@alder root@birch root@cedar --key=ops\n  pacectl use --none",
+		Args:        takes(0, math.MaxInt),
 		Annotations: thisMachineOrVia,
 	}
 	none := cmd.Flags().Bool("none", false, "talk to this machine's own node again")
@@ -44,7 +47,7 @@ func (a *app) useCmd() *cobra.Command {
 		case len(args) == 0:
 			return a.showHost()
 		}
-		return a.rememberHost(args[0], *keyFile)
+		return a.rememberHosts(args, *keyFile)
 	}
 	return cmd
 }
@@ -53,7 +56,7 @@ const ownNodeInUse = "Commands go to this machine's own node."
 
 func (a *app) forgetHost() error {
 	err := desk.Update(func(d *desk.Desk) error {
-		d.Host = ""
+		d.Use()
 		return nil
 	})
 	return a.done(&api.Done{Text: ownNodeInUse}, err)
@@ -66,13 +69,16 @@ func (a *app) showHost() error {
 	}
 	fleetID := d.Hosts[desk.Machine(d.Host)]
 	result := "Commands go to " + d.Host + ", in fleet " + fleetID + "."
+	if len(d.Spares) > 0 {
+		result += " If that fails, they go to " + strings.Join(d.Spares, " or ") + "."
+	}
 	if key := d.Fleets[fleetID].Key; key != "" {
 		result += " You sign with " + key + "."
 	}
 	return a.done(&api.Done{Text: result}, nil)
 }
 
-func (a *app) rememberHost(name, keyFile string) (err error) {
+func (a *app) rememberHosts(names []string, keyFile string) (err error) {
 	if keyFile != "" {
 		if _, err := bundle.LoadKey(keyFile); err != nil {
 			return usageError("Name your ssh key with --key=FILE.", "%v", err)
@@ -82,29 +88,63 @@ func (a *app) rememberHost(name, keyFile string) (err error) {
 		}
 	}
 
-	a.via = name
-	a.viaFromUse = true
-	f, err := a.fleetOnVoter()
+	fleetID, err := a.commonFleet(names)
 	if err != nil {
 		return err
 	}
 
 	err = desk.Update(func(d *desk.Desk) error {
-		if old := d.Hosts[desk.Machine(name)]; old != "" && old != f.FleetID {
-			a.note("%s was in fleet %s before", name, old)
+		d.Use(names...)
+		for _, name := range names {
+			if old := d.Hosts[desk.Machine(name)]; old != "" && old != fleetID {
+				a.note("%s was in fleet %s before", name, old)
+			}
+			d.Hosts[desk.Machine(name)] = fleetID
 		}
-		d.Host = name
-		d.Hosts[desk.Machine(name)] = f.FleetID
 
-		known := d.Fleets[f.FleetID]
+		known := d.Fleets[fleetID]
 		known.Key = cmp.Or(keyFile, known.Key)
-		d.Fleets[f.FleetID] = known
+		d.Fleets[fleetID] = known
 		return nil
 	})
 	if err != nil {
 		return err
 	}
 	return a.showHost()
+}
+
+// commonFleet returns the id of the fleet that the hosts are voters of. Some may be down, but not all.
+func (a *app) commonFleet(names []string) (fleetID string, err error) {
+	a.viaFromUse = true
+	var silent []string
+	var firstFailure error
+
+	for _, name := range names {
+		a.via = name
+		f, err := a.fleetOnVoter()
+		a.disconnect()
+
+		switch {
+		case err != nil && api.FailureOf(err).Code == api.CodeNoAnswer:
+			silent = append(silent, name)
+			firstFailure = cmp.Or(firstFailure, err)
+		case err != nil:
+			return "", err
+		case fleetID != "" && f.FleetID != fleetID:
+			return "", refusal("other-fleet", "Name voters of one fleet.",
+				"nothing was changed, because %s is in fleet %s, and not in %s", name, f.FleetID, fleetID)
+		default:
+			fleetID = f.FleetID
+		}
+	}
+
+	if len(silent) == len(names) {
+		return "", firstFailure
+	}
+	for _, name := range silent {
+		a.note("%s does not answer. Commands will use it only if it is a voter of fleet %s", name, fleetID)
+	}
+	return fleetID, nil
 }
 
 // useRememberedHost sets a.via from the desk, unless the command is about this machine or names a node itself.
@@ -123,6 +163,8 @@ func (a *app) useRememberedHost(cmd *cobra.Command) error {
 		return err
 	}
 	a.via = d.Host
+	a.hosts = d.InUse()
+	a.hostsFleet = d.Hosts[desk.Machine(d.Host)]
 	a.viaFromUse = true
 	return nil
 }

@@ -15,9 +15,10 @@ import (
 
 // Desk is the content of the file pace-node/desk.json in the account's configuration folder.
 type Desk struct {
-	Host   string            `json:"host,omitempty"` // replaces --via
-	Hosts  map[string]string `json:"hosts"`          // the fleet id behind each Machine
-	Fleets map[string]Fleet  `json:"fleets"`         // by fleet id
+	Host   string            `json:"host,omitempty"`   // replaces --via
+	Spares []string          `json:"spares,omitempty"` // other voters of that fleet, for when Host does not work
+	Hosts  map[string]string `json:"hosts"`            // the fleet id behind each Machine
+	Fleets map[string]Fleet  `json:"fleets"`           // by fleet id
 }
 
 // Fleet is what the desk knows about one fleet.
@@ -27,6 +28,24 @@ type Fleet struct {
 	Key string `json:"key,omitempty"`
 	// Signers is every signed version of the signer list, so that the desk can give back what a recovery has lost.
 	Signers []string `json:"signers,omitempty"`
+}
+
+// InUse returns the hosts that commands go to, in the order in which to try them.
+func (d *Desk) InUse() []string {
+	if d.Host == "" {
+		return nil
+	}
+	return append([]string{d.Host}, d.Spares...)
+}
+
+// Use sets the hosts that commands go to. Without any, they go to this machine's own node.
+func (d *Desk) Use(hosts ...string) {
+	d.Host = ""
+	d.Spares = nil
+	if len(hosts) > 0 {
+		d.Host = hosts[0]
+		d.Spares = hosts[1:]
+	}
 }
 
 // Machine returns a host without its account, so that root@alder and alder must name the same fleet.
