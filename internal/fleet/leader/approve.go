@@ -3,12 +3,14 @@ package leader
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/membership"
 	"pace-node/internal/identity"
 	"pace-node/internal/join/enroll"
 	"pace-node/internal/limit"
@@ -17,7 +19,11 @@ import (
 
 // This file has an operator's decisions on join requests. joins.go answers the machines that ask.
 
-const settlePoll = 100 * time.Millisecond
+const (
+	settlePoll = 100 * time.Millisecond
+	// arrivalWait is how long an approval waits for its machine to connect as a member.
+	arrivalWait = 5 * time.Second
+)
 
 var decisionNames = map[enroll.Decision]string{
 	enroll.Waiting: api.DecisionWaiting, enroll.ApprovedManually: api.DecisionApproved,
@@ -147,7 +153,10 @@ func (j *Joins) decide(change func(now time.Time) ([]enroll.RowID, error)) (rows
 		}
 
 		ids, refused := change(now)
-		if refused != nil {
+		if errors.Is(refused, enroll.ErrRejected) {
+			err = api.Refuse(refused.Error(),
+				"To let it join now, run pacectl invite here, and on that machine: sudo pacectl join INVITE")
+		} else if refused != nil {
 			err = api.Refuse(refused.Error(), "To see the join requests, run: pacectl approve --list")
 		}
 		rows = slices.DeleteFunc(j.list.Rows(now), func(r enroll.Row) bool { return !slices.Contains(ids, r.RowID()) })
@@ -164,10 +173,31 @@ func (j *Joins) approve(ctx context.Context, id string, key identity.PublicKey) 
 		row, err := j.list.Approve(now, id, key)
 		return []enroll.RowID{row}, err
 	})
-	if err == nil {
-		err = j.addMembers(ctx, rows, false)
+	if err != nil {
+		return "", err
 	}
-	return j.manager.Now().NameOf(id) + " has joined.", err
+	if err := j.addMembers(ctx, rows, false); err != nil {
+		return "", err
+	}
+
+	name := j.manager.Now().NameOf(id)
+	if !j.awaitArrival(ctx, id) {
+		return name + " is approved, but has not joined yet. It may be off, or no longer asking. " +
+			"To see why, run on it: pacectl status", nil
+	}
+	return name + " has joined.", nil
+}
+
+// awaitArrival reports whether an approved machine has saved its approval and connected as a member.
+func (j *Joins) awaitArrival(ctx context.Context, id string) bool {
+	ctx, cancel := context.WithTimeout(ctx, arrivalWait)
+	defer cancel()
+
+	_, err := j.manager.Wait(ctx, func(p *membership.Place) bool {
+		member, ok := p.Fleet.Member(id)
+		return ok && !member.Awaited
+	})
+	return err == nil
 }
 
 func (j *Joins) reject(ctx context.Context, id string, only, by identity.PublicKey) (string, error) {
@@ -212,7 +242,7 @@ func (j *Joins) startAutoApprove(ctx context.Context, seconds uint64, by identit
 
 	j.manager.Log.Warn("Auto-approving joins for "+api.Span(window)+". To stop, run: pacectl approve --all-for=off",
 		"event", "auto-approve", "for", window)
-	joined := api.Plural(len(rows), "waiting machine has", "waiting machines have")
-	text := fmt.Sprintf("Joins are auto-approved for %s. %s joined.", api.Span(window), joined)
+	approved := api.Plural(len(rows), "waiting machine is", "waiting machines are")
+	text := fmt.Sprintf("Joins are auto-approved for %s. %s approved.", api.Span(window), approved)
 	return text, j.addMembers(ctx, rows, true)
 }

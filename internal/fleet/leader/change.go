@@ -51,7 +51,7 @@ func (s *Service) Set(ctx context.Context, from api.Sender, r api.SetRequest) (a
 	return s.commit(ctx, fleet.Set(r.Name, r.Value, from.Key.String(), time.Now().Unix()), text)
 }
 
-// AdmitLearner approves a machine in advance. For a member, it replaces the key or takes the vote away.
+// AdmitLearner approves a machine in advance. For a voter, it takes the vote away.
 func (s *Service) AdmitLearner(ctx context.Context, from api.Sender, r api.LearnerRequest) (api.Done, error) {
 	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
 		return t.changeMember(ctx, fleet.VerbMakeLearner, subject{ID: r.ID, Key: r.Key}, from.Key)

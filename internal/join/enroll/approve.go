@@ -17,14 +17,18 @@ var (
 	ErrNoRow    = errors.New("there is no join request with that id")
 	ErrOtherKey = errors.New("the key does not match the join request")
 	ErrDecided  = errors.New("that machine is already approved")
+	ErrRejected = errors.New("that machine was rejected, so it does not ask to join for an hour; nothing was approved")
 	ErrWindow   = errors.New("auto-approve needs a duration above 0 and at most 24h, or off")
 )
 
-// Approve approves a waiting or rejected row. The caller commits the member, and then calls Committed or Failed.
+// Approve approves a waiting row. The caller commits the member, and then calls Committed or Failed.
 func (l *List) Approve(now time.Time, id string, key identity.PublicKey) (RowID, error) {
 	e, err := l.choose(now, id, &key)
 	if err != nil {
 		return RowID{}, err
+	}
+	if e.rejected() {
+		return RowID{}, ErrRejected
 	}
 	l.decide(now, e, ApprovedManually)
 	return e.RowID(), nil

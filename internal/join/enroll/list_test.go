@@ -190,7 +190,7 @@ func TestRejectionsAreBoundedAndExpire(t *testing.T) {
 	}
 	equal(t, "the oldest", l.ask(0).Outcome, wire.OutcomePending)
 	equal(t, "the second", l.ask(1).Outcome, wire.OutcomeRejected)
-	equal(t, "approve after all", errOf(l.Approve(l.now, idOf(2), keyOf(2))), nil)
+	equal(t, "approve after all", errOf(l.Approve(l.now, idOf(2), keyOf(2))), ErrRejected)
 	l.now = l.now.Add(time.Hour)
 	equal(t, "an hour later", l.ask(1).Outcome, wire.OutcomePending)
 }
