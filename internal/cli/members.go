@@ -13,6 +13,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
+	"pace-node/internal/join/formation"
 	"pace-node/internal/wire"
 )
 
@@ -310,6 +311,10 @@ func (a *app) leaveCmd() *cobra.Command {
 		}
 
 		explanation := "This takes " + node.Name + " out of its fleet. To come back, it needs a new approval."
+		if node.Mode == formation.Solitary.String() {
+			explanation = "This discards the labels, invites, secrets and bundles of the fleet that " + node.Name +
+				" is alone in. It then looks for another fleet."
+		}
 		onlyWithdraws := node.Joining != nil
 		if err := a.confirm(*yes || onlyWithdraws, node.Name, explanation); err != nil {
 			return err

@@ -20,7 +20,8 @@ func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, for
 	defer cancel()
 
 	place := m.Now()
-	if !place.InFleet() {
+	ownFleet := place.Mode == formation.Solitary && (place.Established || place.Fleet.Established())
+	if !place.InFleet() && !ownFleet {
 		return stopJoining(ctx, m, place)
 	}
 
@@ -28,8 +29,8 @@ func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, for
 	others := place.Fleet.Len() - 1
 	text := "This machine has left the fleet " + place.FleetID + ". "
 	switch {
-	case place.Mode == formation.Voter && others == 0:
-		text += "It was the only machine."
+	case ownFleet || (place.Mode == formation.Voter && others == 0):
+		text += "It was the only machine, and now looks for another fleet."
 	case place.Mode == formation.Voter && voters == 1 && !force:
 		return "", api.Refuse("this machine is the last voter of its fleet, and "+
 			api.Plural(others, "machine depends", "machines depend")+" on it",
@@ -55,7 +56,7 @@ func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, for
 	return text, err
 }
 
-// stopJoining is Leave for a machine that is solitary or pending.
+// stopJoining is Leave for a machine that is pending, or solitary with a fleet that nobody has changed.
 func stopJoining(ctx context.Context, m *membership.Manager, p *membership.Place) (string, error) {
 	if p.Mode == formation.Solitary && p.BoundTo == nil {
 		return "", api.Refuse("this machine is alone, so there is no fleet to leave",

@@ -160,6 +160,7 @@ var Transitions = []Transition{
 	// Leaving.
 	{From: Learner, On: Removed, To: Solitary, Rebuild: true},
 	{From: Voter, On: Removed, To: Solitary, Rebuild: true},
+	{From: Solitary, On: Left, To: Solitary, Rebuild: true},
 	{From: Learner, On: Left, To: Solitary, Rebuild: true},
 	{From: Voter, On: Left, To: Solitary, Rebuild: true},
 	{From: Voter, On: Disowned, To: Solitary, Rebuild: true},

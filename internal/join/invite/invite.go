@@ -173,7 +173,7 @@ func (i *Invite) Check(rec statedir.Record, fleetID string) error {
 
 	hint := "leave that fleet first: pacectl leave"
 	if rec.Mode == formation.Solitary.String() {
-		hint = "to discard that fleet, stop the node and run: pace-node --reset-identity"
+		hint = "a change on this machine made it a fleet of its own. To discard that fleet, run: pacectl leave"
 	}
 	return wire.NewError(wire.CodeRefusedByRule, "this machine is already in another fleet", hint)
 }
