@@ -35,6 +35,9 @@ func (f *Finder) receive(datagram transport.Received) {
 	}
 
 	f.sync()
+	if f.usedInterfaces() == 0 && f.manager.Now().Endpoints.Fleet == "" {
+		return // The address is not listed yet. Without beacons of its own, this machine would hear only some fleets.
+	}
 	f.deliver(f.exchange.Handle(time.Now(), socket, datagram.From, datagram.Local, datagram.Bytes))
 }
 

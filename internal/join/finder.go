@@ -7,6 +7,7 @@ package join
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -27,9 +28,13 @@ type Finder struct {
 	port    transport.DatagramPort // nil if discovery is off
 	portErr error                  // why the default port could not be opened
 
+	addresses []netip.Addr // only for readInterfaces
+
 	ctx   context.Context
 	tasks sync.WaitGroup
 	wake  limit.Signal // tells Run that the next deadline may have changed
+
+	retryInvite limit.Signal // ends the pause between two attempts to redeem the invite
 
 	// mu guards the rest. Its holder never waits for a disk or another machine; it starts a task for that.
 	mu         sync.Mutex
@@ -53,11 +58,12 @@ func New(ctx context.Context, m *membership.Manager) (*Finder, error) {
 	}
 
 	f := &Finder{
-		manager:   m,
-		ctx:       ctx,
-		wake:      make(limit.Signal, 1),
-		formation: formation.New(cfg, time.Now()),
-		health:    observations{foreign: map[string]foreignFleet{}},
+		manager:     m,
+		ctx:         ctx,
+		wake:        make(limit.Signal, 1),
+		retryInvite: make(limit.Signal, 1),
+		formation:   formation.New(cfg, time.Now()),
+		health:      observations{foreign: map[string]foreignFleet{}},
 	}
 	f.exchange = discovery.New(discovery.Config{
 		Key:        m.Key,
@@ -103,7 +109,8 @@ func formationConfig(m *membership.Manager) (formation.Config, error) {
 
 	for _, rejection := range record.Rejections {
 		left := time.Duration(rejection.LeftSeconds) * time.Second
-		cfg.Rejections = append(cfg.Rejections, formation.Rejection{FleetID: rejection.FleetID, Left: left})
+		cfg.Rejections = append(cfg.Rejections,
+			formation.Rejection{FleetID: rejection.FleetID, Left: left, ByFleet: rejection.ByFleet})
 	}
 	return cfg, nil
 }
@@ -219,6 +226,8 @@ func (f *Finder) step(event formation.Event) {
 			f.tasks.Go(func() { f.fetchSummary(action) })
 		case formation.ActLookupSRV:
 			f.tasks.Go(f.lookupSRV)
+		case formation.ActSearch:
+			f.exchange.Search(time.Now())
 		case formation.ActMove:
 			f.startMove(action)
 		case formation.ActRequest:

@@ -46,6 +46,7 @@ type observations struct {
 type foreignFleet struct {
 	condition *conditions.Condition
 	detail    string
+	separate  bool // both fleets are established, so an administrator must decide
 }
 
 // CheckHealth updates the health checks about finding and joining a fleet. asked says that other machines ask to join.
@@ -60,6 +61,21 @@ func (f *Finder) CheckHealth(place *membership.Place, asked bool) {
 	f.checkProofs()
 	f.checkSeeds()
 	f.checkJoin(place)
+	f.checkRejections(place)
+}
+
+// checkRejections explains why this machine does not ask a fleet. The time is left out: it would change every minute.
+func (f *Finder) checkRejections(place *membership.Place) {
+	var fleets []string
+	for _, rejection := range f.formation.Rejections(time.Now()) {
+		if rejection.ByFleet {
+			fleets = append(fleets, api.ShortID(rejection.FleetID))
+		}
+	}
+
+	f.manager.Board.Set(len(fleets) > 0 && !place.Established, conditions.JoinRejected,
+		"The fleet "+strings.Join(fleets, " and the fleet ")+" rejected this machine. "+
+			"It asks again an hour after that. To join sooner, give it an invite")
 }
 
 // checkJoin clears old failures, and explains why a bound machine stays alone.
@@ -183,15 +199,26 @@ func (f *Finder) checkSeeds() {
 func (f *Finder) showForeign() {
 	for _, condition := range []*conditions.Condition{conditions.ForeignFleetVisible, conditions.FleetSplitHealing} {
 		var details []string
+		var separate bool
 		for _, other := range f.health.foreign {
 			if other.condition == condition {
 				details = append(details, other.detail)
+				separate = separate || other.separate
 			}
 		}
 		slices.Sort(details)
-		f.manager.Board.Set(len(details) > 0, condition, strings.Join(details, ". "))
+
+		if separate {
+			f.manager.Board.RaiseWith(condition, strings.Join(append(details, separateAdvice), ". "),
+				"On each machine that should move: sudo pacectl leave")
+		} else {
+			f.manager.Board.Set(len(details) > 0, condition, strings.Join(details, ". "))
+		}
 	}
 }
+
+const separateAdvice = "To keep the fleets apart, give new machines an invite or --fleet-id. " +
+	"To make them one, let each machine of one fleet leave, voters last, and approve it in the other"
 
 func describeForeign(warning formation.Action, place *membership.Place) foreignFleet {
 	detail := "Fleet " + api.Word(warning.Fleet.FleetID) + " " + explainForeign(warning, place)
@@ -205,7 +232,8 @@ func describeForeign(warning formation.Action, place *membership.Place) foreignF
 	if warning.Why.Split() {
 		return foreignFleet{condition: conditions.FleetSplitHealing, detail: detail}
 	}
-	return foreignFleet{condition: conditions.ForeignFleetVisible, detail: detail}
+	separate := warning.Why == formation.WhyNeitherYields
+	return foreignFleet{condition: conditions.ForeignFleetVisible, detail: detail, separate: separate}
 }
 
 // explainForeign completes a sentence that starts with the other fleet.
@@ -222,7 +250,7 @@ func explainForeign(warning formation.Action, place *membership.Place) string {
 	case formation.WhyNeitherYields:
 		return "is a separate fleet on this network"
 	case formation.WhyPinnedFleet:
-		return "does not match --fleet-id"
+		return "is not asked, because it does not match --fleet-id"
 	case formation.WhyOrderUnpinned:
 		return "is the target of a merge ordered by the key " + key
 	}

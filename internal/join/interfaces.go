@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/config"
+	"pace-node/internal/join/formation"
 	"pace-node/internal/limit"
 	"pace-node/internal/transport"
 )
@@ -82,11 +83,21 @@ func (f *Finder) watchInterfaces(ctx context.Context) {
 		if f.port != nil {
 			f.port.Relist()
 		}
-		f.readInterfaces()
+		if gained := f.readInterfaces(); gained {
+			f.update(f.useNewAddress)
+		}
 	}
 }
 
-func (f *Finder) readInterfaces() {
+// useNewAddress announces this machine, and retries at once what may have failed without the address.
+func (f *Finder) useNewAddress() {
+	f.exchange.Search(time.Now())
+	f.step(formation.Event{Kind: formation.EvNewAddress})
+	f.retryInvite.Send()
+}
+
+// readInterfaces reports whether this machine has an address that it did not have before.
+func (f *Finder) readInterfaces() (gained bool) {
 	if f.port != nil {
 		f.mu.Lock()
 		f.interfaces = f.port.Interfaces()
@@ -101,7 +112,11 @@ func (f *Finder) readInterfaces() {
 	if lister, ok := f.manager.Network.(transport.AddressLister); ok {
 		all = lister.Addresses()
 	}
+
+	known := f.addresses
+	f.addresses = append([]netip.Addr{addr}, all...)
 	f.manager.SetAddresses(addr, all)
+	return slices.ContainsFunc(f.addresses, func(a netip.Addr) bool { return a.IsValid() && !slices.Contains(known, a) })
 }
 
 func (f *Finder) isOwnAddress(a netip.Addr) bool {

@@ -91,7 +91,14 @@ func (f *Finder) useInvite(inv *invite.Invite) <-chan error {
 // keepRedeeming goes on even after an approval, because the next leader may have a key that is not pinned yet.
 func (f *Finder) keepRedeeming(ctx context.Context, inv *invite.Invite, first chan<- error) {
 	first <- f.tryInvite(ctx, inv)
-	for attempts := 1; limit.Sleep(ctx, redeemRetry.Delay(attempts, 0)); attempts++ {
+	for attempts := 1; ; attempts++ {
+		select {
+		case <-time.After(redeemRetry.Delay(attempts, 0)):
+		case <-f.retryInvite:
+			attempts = 0
+		case <-ctx.Done():
+			return
+		}
 		_ = f.tryInvite(ctx, inv) // A health check shows the error.
 	}
 }
@@ -225,7 +232,28 @@ func (f *Finder) Join(ctx context.Context, wait bool) (string, error) {
 	if err := f.checkInvite(inv); err != nil {
 		return "", err
 	}
+	if wait {
+		if err := f.awaitLeader(ctx); err != nil {
+			return "", err
+		}
+	}
 	return f.manager.Now().Name + " has joined the fleet.", removeErr
+}
+
+// awaitLeader waits until the leader's state lists this machine. A saved approval alone may be years old.
+func (f *Finder) awaitLeader(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, membership.CallTimeout)
+	defer cancel()
+
+	_, err := f.manager.Wait(ctx, func(p *membership.Place) bool {
+		_, listed := p.Self()
+		return listed && p.HasLeader()
+	})
+	if err != nil {
+		return api.Busy("this machine was approved, but has no contact with the fleet's leader and keeps trying",
+			"To see why, run: pacectl status")
+	}
+	return nil
 }
 
 func (f *Finder) awaitJoin(ctx context.Context, first <-chan error) error {

@@ -51,10 +51,11 @@ type Joined struct {
 	Chosen bool   `json:"chosen,omitempty"` // the fleet was not trusted on first use; see formation.Own
 }
 
-// Rejection is a fleet that rejected this node.
+// Rejection is a fleet that this node does not ask for a while.
 type Rejection struct {
 	FleetID     string `json:"cluster"`
-	LeftSeconds int64  `json:"left_seconds"` // remaining wait; not a date, because clocks jump
+	LeftSeconds int64  `json:"left_seconds"`       // remaining wait; not a date, because clocks jump
+	ByFleet     bool   `json:"by_fleet,omitempty"` // false if this node has left or cancelled
 }
 
 // Recovery describes how this machine becomes the only voter of its fleet.

@@ -11,11 +11,12 @@ import (
 // The conditions that a node can raise. docs/conditions.md explains them.
 var (
 	JoinFailing               = declare("join-failing", Warning, "")
+	JoinRejected              = declare("join-rejected", Warning, "sudo pacectl join INVITE")
 	SeedFailing               = declare("seed-failing", Warning, "")
 	BeaconsFailing            = declare("beacons-failing", Warning, "sudo pacectl doctor")
 	NobodyHeard               = declare("nobody-heard", Notice, "sudo pacectl doctor")
 	CatchingUp                = declare("catching-up", Notice, "")
-	ForeignFleetVisible       = declare("foreign-fleet-visible", Warning, "pacectl node")
+	ForeignFleetVisible       = declare("foreign-fleet-visible", Warning, "On the fleet to pin: pacectl node")
 	FleetSplitHealing         = declare("fleet-split-healing", Alert, "pacectl machines")
 	EnrollmentWindowOpen      = declare("enrollment-window-open", Notice, "pacectl approve --all-for=off")
 	EnrollmentListFull        = declare("enrollment-list-full", Warning, "pacectl approve --list")

@@ -153,8 +153,9 @@ func setMode(rec *statedir.Record, move Move) {
 	rec.RevokedIn = move.RevokedIn
 	rec.Rejections = nil
 	for _, rejection := range move.Rejections {
-		rec.Rejections = append(rec.Rejections,
-			statedir.Rejection{FleetID: rejection.FleetID, LeftSeconds: int64(rejection.Left.Seconds())})
+		rec.Rejections = append(rec.Rejections, statedir.Rejection{
+			FleetID: rejection.FleetID, LeftSeconds: int64(rejection.Left.Seconds()), ByFleet: rejection.ByFleet,
+		})
 	}
 }
 

@@ -14,6 +14,12 @@ const (
 	beaconSpread = 50 * time.Millisecond
 	// beaconGap is the shortest time between two beacons. All newcomers in that time share one beacon.
 	beaconGap = 100 * time.Millisecond
+
+	// A search is several beacons, so that two lost datagrams hide no fleet. It ends before formation chooses.
+	searchBeacons = 3
+	searchGap     = 200 * time.Millisecond
+	// In a fleet above this size, so many members greet a newcomer that only the leader needs to repeat it.
+	smallFleet = 8
 )
 
 // earlyRate limits early beacons, because a stranger can pose as any number of newcomers.
@@ -32,13 +38,18 @@ type schedule struct {
 	last, regular time.Time
 	early         time.Time // zero if no early beacon is planned
 	earlyBudget   limit.Bucket
+	searchesLeft  int // beacons of the current search
 }
 
 func (s *schedule) next() time.Time {
-	if !s.early.IsZero() && s.early.Before(s.regular) {
-		return s.early
+	next := s.regular
+	if !s.early.IsZero() && s.early.Before(next) {
+		next = s.early
 	}
-	return s.regular
+	if repeat := s.last.Add(searchGap); s.searchesLeft > 0 && !s.last.IsZero() && repeat.Before(next) {
+		next = repeat
+	}
+	return next
 }
 
 // SetSelf replaces this node's summary. The member list is cut to fit a datagram.
@@ -46,12 +57,39 @@ func (x *Exchange) SetSelf(now time.Time, summary wire.Summary) {
 	old := x.self.Summary
 	x.self = newAnnouncement(summary, x.cfg.Loopback)
 
-	switch {
-	case old.FleetID != summary.FleetID:
+	if summary.State != wire.StateSolitary {
+		x.schedule.searchesLeft = 0
+	}
+
+	newFleet := old.FleetID != summary.FleetID
+	if newFleet {
 		x.peers.dropFleet(old.FleetID)
-	case isLeader(&summary) && !isLeader(&old):
+	}
+
+	switch {
+	case newFleet && summary.State == wire.StateSolitary:
+		x.peers.strangers = nil // Formation starts afresh, so it needs every proof again.
+		x.Search(now)
+	case old.OwnEndpoint != summary.OwnEndpoint && summary.OwnEndpoint != "":
+		x.Search(now)
+	case !newFleet && isLeader(&summary) && !isLeader(&old):
 		x.beaconSoon(now) // Machines that wait for approval must find the new leader.
 	}
+}
+
+// Search sends a beacon soon. A solitary node repeats it, and other machines greet each one.
+func (x *Exchange) Search(now time.Time) {
+	x.beaconSoon(now)
+	if x.self.State == wire.StateSolitary && !x.crowded(now) && x.hasSpareBeacons(now) {
+		x.schedule.searchesLeft = searchBeacons
+	}
+}
+
+func (x *Exchange) crowded(now time.Time) bool { return within(now, x.crowdedAt, peerLife) }
+
+// hasSpareBeacons keeps half of the early beacons for first greetings, which matter more than repeats.
+func (x *Exchange) hasSpareBeacons(now time.Time) bool {
+	return x.schedule.earlyBudget.Tokens(now, earlyRate) > earlyRate.Burst/2
 }
 
 // newAnnouncement encodes a summary. Without a fleet id, there is nothing to announce.
@@ -92,6 +130,7 @@ func (x *Exchange) sendBeacon() {
 	x.schedule.earlyBudget.Take(x.now, earlyRate)
 	x.schedule.last = x.now
 	x.schedule.early = time.Time{}
+	x.schedule.searchesLeft = max(0, x.schedule.searchesLeft-1)
 	x.schedule.regular = x.now.Add(beaconPeriod - beaconJitter + x.random(2*beaconJitter))
 
 	if x.self.encoded != nil {
@@ -103,16 +142,22 @@ func (x *Exchange) sendBeacon() {
 }
 
 // greet plans an early beacon for a newcomer. On a crowded network, only the node that it would ask does so.
-// A solitary node that knows a better one leaves it to that one, because every beacon wakes all machines.
 func (x *Exchange) greet() {
-	if x.self.State == wire.StateSolitary && !x.isBestCandidate() {
-		x.schedule.early = time.Time{}
-		return
-	}
-
-	crowded := within(x.now, x.crowdedAt, peerLife)
-	if !crowded || isLeader(&x.self.Summary) || x.isBestCandidate() {
+	if !x.crowded(x.now) || isLeader(&x.self.Summary) || x.isBestCandidate() {
 		x.beaconSoon(x.now)
+	}
+}
+
+// greetAgain answers a search by a machine that is known already. It has restarted, or may have missed the greeting.
+// Only a better machine answers, so two machines never greet each other in turn.
+func (x *Exchange) greetAgain(known *peer) {
+	early := within(x.now, known.lastBeacon, beaconPeriod-2*beaconJitter)
+	searches := known.summary.State == wire.StateSolitary && early
+	better := x.self.State == wire.StatePending || outranks(&x.self.Summary, &known.summary)
+
+	oneOfMany := x.self.Total > smallFleet && !isLeader(&x.self.Summary)
+	if searches && better && !oneOfMany && x.hasSpareBeacons(x.now) {
+		x.greet()
 	}
 }
 

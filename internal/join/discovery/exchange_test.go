@@ -63,14 +63,18 @@ func TestEarlyBeacons(t *testing.T) {
 	equal(t, "limited during a minute of newcomers", beacons >= 30 && beacons <= 90, true)
 }
 
-func TestSolitaryNodeGreetsOnlyWhileItIsTheBest(t *testing.T) {
-	n := newNode(t, solitary(50))
-	n.meet(solitary(60))
-	equal(t, "for a newer machine", n.wait(beaconGap), 1)
-	n.meet(solitary(61))
-	n.meet(solitary(10))
-	n.meet(solitary(62))
-	equal(t, "after an older machine has appeared", n.wait(time.Second), 0)
+func TestOnlyABetterNodeAnswersASearch(t *testing.T) {
+	for other, greetings := range map[int]int{60: 1, 40: 0} {
+		n := newNode(t, solitary(50))
+		n.meet(solitary(other))
+		equal(t, "for the first beacon", n.wait(searchGap), 1)
+		n.meet(solitary(other))
+		equal(t, "for a repeated beacon", n.wait(searchGap), greetings)
+
+		n.wait(beaconPeriod + beaconJitter)
+		n.meet(solitary(other))
+		equal(t, "for a regular beacon", n.wait(searchGap), 0)
+	}
 }
 
 func TestCrowdHidesNoBeaconThatMatters(t *testing.T) {

@@ -100,6 +100,8 @@ func (x *Exchange) refreshPeer(claim *wire.Summary, host netip.Addr) bool {
 
 	for _, stranger := range x.peers.strangers {
 		if stranger.sent(claim, host) {
+			x.greetAgain(stranger)
+
 			// An impostor's proof must not stop the challenges to the real member.
 			claimsMember := ownFleet && x.cfg.Roster(claim.Node, identity.PublicKey{}) != RosterUnknown
 			return stranger.refresh(x.now, claim, host) && !claimsMember
@@ -108,9 +110,15 @@ func (x *Exchange) refreshPeer(claim *wire.Summary, host netip.Addr) bool {
 	return false
 }
 
-// knows reports whether the key of p has a recent proof.
+// knows reports whether the key of p has a recent proof. A machine that has become solitary is a newcomer again.
 func (t *peers) knows(now time.Time, p *peer) bool {
-	same := func(old *peer) bool { return old != nil && old.key == p.key && old.proven(now) }
+	same := func(old *peer) bool {
+		if old == nil || old.key != p.key || !old.proven(now) {
+			return false
+		}
+		unchanged := old.summary.State == p.summary.State && old.summary.FleetID == p.summary.FleetID
+		return unchanged || p.summary.State != wire.StateSolitary
+	}
 	return same(t.members[p.summary.Node]) || slices.ContainsFunc(t.strangers, same)
 }
 

@@ -9,12 +9,14 @@ import (
 )
 
 const (
-	// ChoiceAfterProof is how long a machine collects proofs before it chooses. Others greet it within about 100 ms.
-	ChoiceAfterProof = 250 * time.Millisecond
+	// ChoiceAfterProof is how long a machine collects proofs once it knows a fleet to ask.
+	// It covers the three beacons of discovery's search, and the greetings that answer them.
+	ChoiceAfterProof = 750 * time.Millisecond
 	// maxChoice limits how long it keeps collecting while ever better solitary machines appear.
-	maxChoice = time.Second
+	maxChoice = 2 * ChoiceAfterProof
 	// SettleAfter is how long a new fleet of one listens for other fleets before it approves anybody.
-	SettleAfter = 700 * time.Millisecond
+	// By then, machines that started with it have chosen.
+	SettleAfter = maxChoice
 	// proofLife is how long a proven summary counts.
 	proofLife = 90 * time.Second
 	// speakerLife is how long a speaker's summary is preferred to one from an equally good speaker.
@@ -26,6 +28,7 @@ const (
 type choice struct {
 	began      time.Time
 	firstProof time.Time
+	found      time.Time    // since when there is a fleet to ask; zero if there is none
 	candidates []*candidate // one for each fleet
 }
 
@@ -50,9 +53,9 @@ func (c *choice) expire(now time.Time) {
 func (c *choice) endsAt(best *candidate) time.Time {
 	wait := ChoiceAfterProof
 	if best.State == wire.StateSolitary && best.Origin == OriginBeacon {
-		wait = min(wait+best.firstProof.Sub(c.firstProof), maxChoice)
+		wait = min(wait+max(0, best.firstProof.Sub(c.found)), maxChoice)
 	}
-	return c.firstProof.Add(wait)
+	return c.found.Add(wait)
 }
 
 // knows reports whether the leader belongs to a proven fleet that is not pending.
@@ -109,7 +112,9 @@ func (m *Machine) betterSpeaker(a, b Fleet) bool {
 // search makes a solitary machine ask the best fleet, or look for more fleets.
 func (m *Machine) search() {
 	best := m.bestCandidate()
-	if best != nil && m.reached(m.choice.endsAt(best)) && !m.seedsDelay(best) {
+	if best == nil {
+		m.choice.found = time.Time{}
+	} else if m.heardEnough(best) && !m.seedsDelay(best) {
 		m.counts[CountYields]++
 		m.move(YieldDecided, Action{Target: m.targetOf(best.Fleet)})
 		return
@@ -117,6 +122,46 @@ func (m *Machine) search() {
 
 	m.lookUpSRV()
 	m.pollSeeds()
+}
+
+// heardEnough reports whether every better fleet has had time to answer. The first call starts the search for them.
+func (m *Machine) heardEnough(best *candidate) bool {
+	if m.pin != nil || best.Origin == OriginSeed { // Nothing outranks these.
+		return true
+	}
+
+	if m.choice.found.IsZero() {
+		m.choice.found = m.now
+		m.emit(Action{Kind: ActSearch})
+		if best.Origin == OriginBeacon { // DNS outranks it, and may not have been up at the last lookup.
+			m.seeds.srvAt = m.now
+		}
+	}
+	return m.reached(m.choice.endsAt(best)) && !m.awaitsLookups(best)
+}
+
+// reconsiders reports whether a better fleet may still replace the target, which is just a machine that was heard.
+// That machine usually yields too, but not if the fleet has rejected it, or if it cannot hear the fleet.
+// A request to an established fleet stays, because any stranger can claim to be older.
+func (m *Machine) reconsiders() bool {
+	target := m.own.Target
+	chosenForIt := m.pin != nil || m.own.OldFleetID != ""
+	return target != nil && target.State == wire.StateSolitary && target.Origin == OriginBeacon && !chosenForIt
+}
+
+// switchToBetter moves the join request to a better fleet, and reports whether a move began.
+func (m *Machine) switchToBetter() bool {
+	if !m.reconsiders() {
+		return false
+	}
+
+	target := m.own.Target
+	best := m.bestCandidate()
+	if best == nil || best.FleetID == target.FleetID || !m.betterFleet(best.Fleet, target.fleet()) {
+		return false
+	}
+	m.move(BetterFleetFound, Action{Target: m.targetOf(best.Fleet)})
+	return true
 }
 
 // bestCandidate returns the fleet to ask, or nil.

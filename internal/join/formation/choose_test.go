@@ -27,7 +27,6 @@ func TestSolitaryMachineAsksTheBestFleet(t *testing.T) {
 		"undialable":         {[]Fleet{loopback}, ""},
 		"no leader":          {[]Fleet{election}, "yield-decided, ask m7"},
 		"leader knows best":  {[]Fleet{member(7, 2, 3), established(2), member(8, 2, 3)}, "yield-decided, ask m2"},
-		"pointer":            {[]Fleet{pending(2, 9)}, "fetch m9, yield-decided, ask m9"},
 		"pointer to itself":  {[]Fleet{pending(6, self)}, ""},
 		"pointer to a known": {[]Fleet{pending(7, 6), solitary(6)}, ""},
 	} {
@@ -37,6 +36,20 @@ func TestSolitaryMachineAsksTheBestFleet(t *testing.T) {
 			d.wait(1).expect(c.want)
 		})
 	}
+}
+
+func TestPointersAreFollowedBeforeTheChoice(t *testing.T) {
+	d := newDriver(t, Config{}, established(8), established(9))
+	d.beacon(solitary(1), pending(2, 9), pending(3, 8)).wait(referralDelay + pollGap)
+	d.expect("fetch m9, fetch m8, yield-decided, ask m8")
+}
+
+func TestSlowDNSOutranksABeacon(t *testing.T) {
+	d := newDriver(t, Config{SRV: true}, established(9))
+	d.beacon(established(1)).wait(DialTimeout).asks("")
+	d.step(Event{Kind: EvSRV, Endpoints: []string{endpoint(9)}}).asks(endpoint(9))
+
+	newDriver(t, Config{SRV: true}).beacon(established(1)).wait(lookupWait).asks(endpoint(1))
 }
 
 func TestMachineWaitsWhileBetterSolitaryMachinesAppear(t *testing.T) {
@@ -146,7 +159,7 @@ func TestRefusedConnectionIsRetriedSoonWithJitter(t *testing.T) {
 		"typed seed": func(o Own) *driver { return newDriver(t, Config{Own: o, Seeds: []Seed{typed(1)}}) },
 		"DNS seed":   func(o Own) *driver { return newDriver(t, Config{Own: o, Seeds: []Seed{{"a:1", OriginSRV}}}) },
 		"pointer": func(o Own) *driver {
-			return newDriver(t, Config{Own: o}).beacon(pending(2, 1)).wait(ChoiceAfterProof)
+			return newDriver(t, Config{Own: o}).beacon(pending(2, 1)).wait(referralDelay)
 		},
 		"pinned leader": func(o Own) *driver {
 			return newDriver(t, Config{Own: o, Pin: pinOf(1, 1)}).beacon(member(2, 1, 1))

@@ -15,6 +15,7 @@ const (
 	EvSummaryFailed           // Endpoint gave no valid summary: Err, and From if it had the wrong key
 	EvSRV                     // DNS answered for the name in Endpoint: Endpoints or Err
 	EvRemembered              // the record now has these Endpoints of voters
+	EvNewAddress              // this machine has got a network address
 
 	EvAnswer        // Request got a verified answer: FleetID, Outcome, From, Roster
 	EvAnswerRefused // Request got an invalid answer: Err
@@ -56,6 +57,8 @@ const (
 	ActFetchSummary ActionKind = iota + 1
 	// ActLookupSRV looks up seeds in DNS. Reply with EvSRV.
 	ActLookupSRV
+	// ActSearch sends beacons, so that every fleet on the network greets this machine.
+	ActSearch
 	// ActMove saves the record and then carries out Transition. Reply with EvMoved or EvMoveFailed.
 	ActMove
 	// ActRequest saves Target and sends it the join request number Request, replacing any open request.

@@ -80,6 +80,9 @@ func New(cfg Config, now time.Time) *Machine {
 
 	for _, rejection := range cfg.Rejections {
 		m.avoid.rejected.add(rejection.FleetID, now.Add(min(rejection.Left, RejectionFor)))
+		if rejection.ByFleet {
+			m.avoid.byFleet.add(rejection.FleetID, m.avoid.rejected[rejection.FleetID])
+		}
 	}
 	for _, id := range cfg.RevokedIn {
 		m.avoid.revoked.add(id, now)
@@ -138,6 +141,8 @@ func (m *Machine) handle(event Event) {
 	case EvRemembered:
 		m.seeds.byOrigin[OriginRemembered] = slices.Clone(event.Endpoints)
 		m.seeds.rebuild()
+	case EvNewAddress:
+		m.startOver()
 	case EvAnswer, EvAnswerRefused, EvKeyRefused, EvRedirect, EvRequestEnded:
 		m.handleReply(event)
 	case EvTrigger:
@@ -149,6 +154,26 @@ func (m *Machine) handle(event Event) {
 		m.finishMove(event.Own)
 	case EvMoveFailed:
 		m.failMove(event.Err)
+	}
+}
+
+// startOver ends all backoff, because what failed without the new address may work now.
+func (m *Machine) startOver() {
+	m.choice.began = m.now
+	m.choice.found = time.Time{}
+	if !m.choice.firstProof.IsZero() {
+		m.choice.firstProof = m.now // The wait for a typed seed counts from here.
+	}
+
+	clear(m.avoid.abandoned)
+	m.request.retryAt = m.now
+	m.seeds.srvAt = m.now
+	for _, s := range m.seeds.list.all {
+		if s.Problem == LogSeedFailed && m.own.State() != wire.StateEstablished {
+			s.due = m.now
+			s.failures = 0
+			s.tried = false
+		}
 	}
 }
 

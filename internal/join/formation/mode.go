@@ -99,6 +99,7 @@ const (
 	TargetClosed      Trigger = "target-closed"       // the same, but this machine may not follow
 	TargetPendingHere Trigger = "target-pending-here" // the join requests form a cycle, and this machine is the oldest
 	SeedAnswered      Trigger = "seed-answered"       // a typed seed names another fleet
+	BetterFleetFound  Trigger = "better-fleet-found"  // the target is a solitary machine, and a better fleet was heard
 )
 
 // Triggers that the caller sends with EvTrigger.
@@ -148,6 +149,7 @@ var Transitions = []Transition{
 	{From: Pending, On: Abandoned, To: Solitary},
 	{From: Pending, On: TargetYielded, To: Pending},
 	{From: Pending, On: SeedAnswered, To: Pending},
+	{From: Pending, On: BetterFleetFound, To: Pending},
 	{From: Pending, On: TargetPendingHere, To: Solitary},
 	{From: Pending, On: TargetClosed, To: Solitary},
 	{From: Pending, On: RequestCancelled, To: Solitary},

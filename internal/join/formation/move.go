@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"pace-node/internal/wire"
 )
 
 const (
@@ -112,10 +114,16 @@ func (m *Machine) avoidAfter(on Trigger, revoked bool) {
 	}
 
 	switch on {
-	case Rejected, RequestCancelled, Left, Disowned:
+	case Rejected:
+		m.avoid.rejected.add(fleet, m.now.Add(RejectionFor))
+		m.avoid.byFleet.add(fleet, m.now.Add(RejectionFor))
+	case RequestCancelled, Left, Disowned:
+		delete(m.avoid.byFleet, fleet)
 		m.avoid.rejected.add(fleet, m.now.Add(RejectionFor))
 	case Abandoned:
 		m.avoid.abandoned.add(fleet, m.now)
+	case TargetYielded: // Its last summary may still say that it is solitary.
+		m.choice.drop(fleet)
 	case TargetClosed:
 		m.avoid.abandoned.add(fleet, m.now)
 		m.choice.drop(fleet)
@@ -139,13 +147,15 @@ func (m *Machine) finishMove(own Own) {
 	if rebuilt && own.Mode == Solitary { // Machines heard earlier may have joined the fleet that it left.
 		m.choice = choice{began: m.now}
 	}
+	m.choice.found = time.Time{}
 	m.witnesses = nil
 	m.choice.drop(own.FleetID)
 	m.dropSeedAnswers()
 
 	delete(m.avoid.revoked, own.FleetID) // The fleet took this machine back, so the revocation was false.
 	m.dropWarnings(func(f *VisibleFleet) bool {
-		return f.FleetID == own.FleetID || (rebuilt && f.Why.Split())
+		willYield := f.Why == WhyNeitherYields && own.State() != wire.StateEstablished
+		return f.FleetID == own.FleetID || willYield || (rebuilt && f.Why.Split())
 	})
 }
 
@@ -166,6 +176,7 @@ func (m *Machine) failMove(err string) {
 // avoided holds the fleets that this machine does not ask.
 type avoided struct {
 	rejected  fleetTimes // until when
+	byFleet   fleetTimes // those of rejected that the fleet has decided, not this machine
 	abandoned fleetTimes // since when
 	revoked   fleetTimes // since when; never expires
 }
@@ -203,13 +214,14 @@ func (m *Machine) avoids(id string) bool {
 type Rejection struct {
 	FleetID string
 	Left    time.Duration
+	ByFleet bool // false if this machine has left the fleet, or cancelled its join request
 }
 
 // Rejections returns the rejections to save, sorted by fleet id.
 func (m *Machine) Rejections(now time.Time) (out []Rejection) {
 	for _, id := range m.avoid.rejected.ids() {
 		if left := m.avoid.rejected[id].Sub(now); left > 0 {
-			out = append(out, Rejection{FleetID: id, Left: left})
+			out = append(out, Rejection{FleetID: id, Left: left, ByFleet: m.avoid.byFleet.has(id)})
 		}
 	}
 	return out

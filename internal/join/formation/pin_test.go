@@ -66,7 +66,8 @@ func TestPinnedLeaderIsFoundAmongImpostors(t *testing.T) {
 
 func TestInviteReplacesTheTargetButNotThePin(t *testing.T) {
 	for pin, want := range map[*Pin]int{nil: 9, pinOf(2, 2): 2} {
-		d := waitingAt(t, Config{Pin: pin, Rejections: []Rejection{{fleetID(9), time.Hour}}}, established(2))
+		rejections := []Rejection{{FleetID: fleetID(9), Left: time.Hour}}
+		d := waitingAt(t, Config{Pin: pin, Rejections: rejections}, established(2))
 		d.serve(established(9)).Invite(pinOf(9, 9), endpoint(9), true)
 		d.wait(time.Second).asks(endpoint(want))
 	}

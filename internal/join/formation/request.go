@@ -54,7 +54,7 @@ func (m *Machine) keepRequesting() {
 		m.counts[CountJoinsAbandoned]++
 		m.move(Abandoned, Action{})
 	default:
-		if switched := m.switchToSeed(); !switched {
+		if switched := m.switchToSeed() || m.switchToBetter(); !switched {
 			m.retryRequest()
 			m.pollSeeds()
 		}

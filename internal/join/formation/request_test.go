@@ -18,7 +18,7 @@ func TestFleetIsAvoidedForAnHour(t *testing.T) {
 		d.wait(59 * time.Minute)
 		for _, d := range []*driver{d, newDriver(t, Config{Rejections: d.Rejections(d.clock)})} {
 			d.beacon(established(2)).wait(time.Minute - 1).asks("")
-			d.wait(1).asks(endpoint(2))
+			d.wait(1 + ChoiceAfterProof).asks(endpoint(2))
 		}
 	}
 }
@@ -40,11 +40,11 @@ func TestSilentFleetIsAbandoned(t *testing.T) {
 	d.step(Event{Kind: EvAnswer, FleetID: fleetID(3), Outcome: wire.OutcomeApproved}).expect("")
 	equal(t, "refused answers", d.Count(CountAdmissionsRefused), 3)
 	d.wait(1).beacon(established(2)).expect("abandoned")
-	d.wait(abandonPause).expect("yield-decided, ask m2")
+	d.wait(abandonPause + ChoiceAfterProof).expect("yield-decided, ask m2")
 }
 
 func TestRequestFollowsItsTarget(t *testing.T) {
-	impostor := pending(2, 9)
+	impostor := pending(2, 10)
 	impostor.SpeakerKey = keyOf(66)
 	for name, c := range map[string]struct {
 		heard Fleet
@@ -56,8 +56,9 @@ func TestRequestFollowsItsTarget(t *testing.T) {
 		"avoided fleet":     {member(2, 1, 1), "target-closed"},
 		"cycle of others":   {pending(2, 6), "fetch m6, fetch m7, fetch m6"},
 		"cycle, but newer":  {pending(2, self), ""},
-		"unrelated fleet":   {established(3), ""},
-		"impostor yields":   {impostor, ""},
+		"better fleet":      {established(3), "better-fleet-found, ask m3"},
+		"worse machine":     {solitary(3), ""},
+		"impostor yields":   {impostor, "fetch m10"},
 		"impostor leads it": {member(66, 2, 66), "fetch m2"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -65,6 +66,12 @@ func TestRequestFollowsItsTarget(t *testing.T) {
 			d.serve(pending(6, 7), pending(7, 6), pending(8, 9), solitary(9)).beacon(c.heard).expect(c.want)
 		})
 	}
+}
+
+// Any stranger can claim to be an older fleet.
+func TestRequestToAnEstablishedOrSeededFleetStays(t *testing.T) {
+	waitingAt(t, Config{}, established(2)).beacon(established(1), pending(3, 1)).wait(time.Minute).expect("")
+	waitingAt(t, Config{Seeds: []Seed{typed(2)}}, solitary(2)).beacon(established(1)).wait(time.Minute).expect("")
 }
 
 func TestOldestMachineBreaksACycle(t *testing.T) {

@@ -18,6 +18,10 @@ const (
 	typedSeedPeriod = 5 * time.Second
 	// pollGap is the shortest time between two polls from one list.
 	pollGap = time.Second
+	// referralDelay lets a leader's own greeting arrive, which makes the fetch unnecessary.
+	referralDelay = 250 * time.Millisecond
+	// lookupWait limits how long DNS, its seeds and referrals delay the choice: one timeout for DNS, one for a fetch.
+	lookupWait = 2 * DialTimeout
 )
 
 // Origin is how a fleet was found.
@@ -55,8 +59,9 @@ type seeds struct {
 	// referrals are leaders that other machines named. They have their own list, so strangers cannot delay a seed.
 	referrals pollList
 
-	srvAt     time.Time
-	srvFailed bool
+	srvAt      time.Time
+	srvRunning bool
+	srvFailed  bool
 }
 
 // pollList is a list of seeds, of which at most one is polled in each pollGap.
@@ -128,8 +133,8 @@ func (m *Machine) addReferral(leader wire.Leader, origin Origin, requireKey iden
 	})
 	if referral == nil {
 		referral = &seed{requireKey: requireKey}
-		if requireKey.IsZero() { // The leader's own beacon may still make the fetch unnecessary.
-			referral.due = m.choice.firstProof.Add(ChoiceAfterProof)
+		if requireKey.IsZero() {
+			referral.due = m.choice.firstProof.Add(referralDelay)
 		}
 		list.all = append(list.all, referral)
 		list.all = list.all[max(0, len(list.all)-maxReferrals):]
@@ -182,7 +187,24 @@ func (m *Machine) poll(list *pollList, needed func(*seed) bool) {
 	}
 }
 
+// awaitsLookups reports whether DNS, a seed or a referral has not answered yet, and may lead to a better fleet.
+func (m *Machine) awaitsLookups(best *candidate) bool {
+	if best.Origin != OriginBeacon {
+		return false
+	}
+
+	newSeed := slices.ContainsFunc(m.seeds.list.all, func(s *seed) bool { return !s.tried })
+	newReferral := slices.ContainsFunc(m.seeds.referrals.all, func(s *seed) bool {
+		return !s.tried && m.needsReferral(s)
+	})
+	asksDNS := m.seeds.srvRunning || (m.cfg.SRV && !m.seeds.srvAt.After(m.now))
+	return (asksDNS || newSeed || newReferral) && !m.reached(m.choice.found.Add(lookupWait))
+}
+
 func (m *Machine) seedAnswered(answer Fleet) {
+	if referral := m.seeds.referrals.find(answer.dialed); referral != nil {
+		referral.tried = true
+	}
 	if s := m.seeds.list.find(answer.dialed); s != nil {
 		s.tried = true
 		s.failures = 0
@@ -201,6 +223,7 @@ func (m *Machine) seedFailed(endpoint, err string) {
 		if s.Endpoint != endpoint {
 			continue
 		}
+		s.tried = true
 		s.failures++
 		if retry := m.retryAt(slowRetry, s.failures); retry.Before(s.due) {
 			s.due = retry
@@ -208,7 +231,6 @@ func (m *Machine) seedFailed(endpoint, err string) {
 	}
 
 	if s := m.seeds.list.find(endpoint); s != nil {
-		s.tried = true
 		s.answer = seedAnswer{}
 		m.setProblem(s, LogSeedFailed, err)
 	}
@@ -232,7 +254,8 @@ func (m *Machine) ignoreSeeds() {
 }
 
 func (m *Machine) lookUpSRV() {
-	if m.cfg.SRV && m.reached(m.seeds.srvAt) {
+	if m.cfg.SRV && !m.seeds.srvRunning && m.reached(m.seeds.srvAt) {
+		m.seeds.srvRunning = true
 		m.seeds.srvAt = m.now.Add(seedPeriod)
 		m.wakeAt(m.seeds.srvAt)
 		m.emit(Action{Kind: ActLookupSRV})
@@ -247,5 +270,6 @@ func (m *Machine) handleSRV(result Event) {
 	} else if !m.seeds.srvFailed {
 		m.log(LogSRVFailed, result.Endpoint, OriginSRV, result.Err)
 	}
+	m.seeds.srvRunning = false
 	m.seeds.srvFailed = result.Err != ""
 }

@@ -125,7 +125,13 @@ func (m *Machine) meet(seen Fleet) {
 
 func (m *Machine) isOwn(f Fleet) bool { return f.SpeakerKey == m.own.Key || f.FleetID == m.own.FleetID }
 
-func (m *Machine) classify(f Fleet) Outcome { return Classify(m.own, f, f.Evidence, m.pin) }
+func (m *Machine) classify(f Fleet) Outcome {
+	own := m.own
+	if m.reconsiders() {
+		own.Mode = Solitary
+	}
+	return Classify(own, f, f.Evidence, m.pin)
+}
 
 // dropUndialable removes loopback and wildcard endpoints, because dialing them would reach this machine.
 func (m *Machine) dropUndialable(f *Fleet) {

@@ -140,7 +140,9 @@ func (m *Machine) switchToSeed() bool {
 
 // dropSeedAnswers drops the answers that a move made stale, so that they cannot undo the move.
 func (m *Machine) dropSeedAnswers() {
-	m.seeds.referrals.all = nil
+	if !m.reconsiders() {
+		m.seeds.referrals.all = nil
+	}
 	for _, s := range m.seeds.list.all {
 		if !m.leadsToTarget(s) {
 			s.answer.target = nil

@@ -71,6 +71,44 @@ func TestRejectedMachineWaitsAnHour(t *testing.T) {
 	})
 }
 
+func TestRejectedMachineSaysSoAndNeedsAnInvite(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		const rejected = "join-rejected"
+		a, b := waiting(s)
+		s.Must(a.Reject(b.ID()))
+		s.Refused(a.Approve(b), "rejected", "pacectl invite")
+		s.Now(sim.Not(a.Lists(b)), b.Reports(rejected, api.ShortID(a.FleetID())))
+		b.Restart()
+		s.Now(b.Reports(rejected))
+
+		b.Restart(sim.InvitedBy(a))
+		s.Within(2*time.Second, b.Follows(a), b.Clears(rejected))
+
+		s.Must(b.Leave())
+		b.Restart(sim.Defaults)
+		s.Now(b.Clears(rejected))
+	})
+}
+
+func TestApprovalSaysJoinedOnlyOfAMachineThatHas(t *testing.T) {
+	for name, meanwhile := range map[string]func(*sim.Machine){
+		"waiting":   nil,
+		"stopped":   (*sim.Machine).Stop,
+		"power cut": (*sim.Machine).Crash,
+		"withdrawn": func(m *sim.Machine) { m.Leave() },
+	} {
+		sim.Sub(t, name, func(s *sim.Sim) {
+			a, b := waiting(s)
+			if meanwhile != nil {
+				meanwhile(b)
+			}
+			done := sim.Ask(a, api.Approve, api.JoinRef{ID: b.ID(), Key: b.Key()})
+			s.Equal(strings.Contains(done.Text, "has joined"), meanwhile == nil)
+			s.Equal(a.StatusOf(b).Arrived, meanwhile == nil)
+		})
+	}
+}
+
 func TestBothSidesDropARequestAfterTenSilentMinutes(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, b := waiting(s)

@@ -3,7 +3,9 @@ package joining
 
 import (
 	"errors"
+	"fmt"
 	"net/netip"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -12,7 +14,9 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/join/formation"
+	"pace-node/internal/node"
 	"pace-node/internal/wire"
+	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )
 
@@ -29,6 +33,95 @@ func TestBestFleetIsChosenInOneStep(t *testing.T) {
 		s.Within(1200*time.Millisecond, joiner.Asks(established))
 		s.Now(oldest.Is(formation.Solitary), newest.Is(formation.Solitary))
 		s.Equal(joiner.Metric("pace_formation_yields_total"), 1)
+	})
+}
+
+// rejectedNeighbour starts a fleet, and an older machine that it has rejected.
+func rejectedNeighbour(s *sim.Sim) (leader, rejected *sim.Machine) {
+	leader = s.Founder()
+	s.Must(leader.Write(5))
+	rejected = s.Start(sim.FoundedAt(sim.LongAgo))
+	s.Soon(rejected.WaitsAt(leader))
+	s.Must(leader.Reject(rejected.ID()))
+	return leader, rejected
+}
+
+func TestLostBeaconsDoNotLeadToARejectedMachine(t *testing.T) {
+	for lost := range 6 {
+		sim.Sub(t, fmt.Sprint(lost, " lost"), func(s *sim.Sim) {
+			s.Seed = uint64(lost)
+			leader, _ := rejectedNeighbour(s)
+			newcomer, left := s.New(), lost
+			s.UDP.Hostile(func(f netsim.Frame) []netsim.Frame {
+				if f.Broadcast && f.From.Addr() == newcomer.Addr && left > 0 {
+					left--
+					return nil
+				}
+				return []netsim.Frame{f}
+			})
+
+			s.Within(20*time.Second, newcomer.Start().WaitsAt(leader))
+			s.Equal(len(s.Log.Lines("on="+newcomer.Name, "mode=pending", "event=moved")), 1)
+		})
+	}
+}
+
+func TestRequestMovesFromALoneMachineToAFleet(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		leader, rejected := rejectedNeighbour(s)
+		newcomer := s.New()
+		s.UDP.Partition(sim.Between(newcomer, leader))
+		s.Soon(newcomer.Start().WaitsAt(rejected))
+		s.Heal()
+		s.Within(17*time.Second, newcomer.WaitsAt(leader))
+	})
+}
+
+func TestLateAddressEndsEveryWait(t *testing.T) {
+	for name, option := range map[string]func(*sim.Sim, *sim.Machine) sim.Option{
+		"beacon": func(*sim.Sim, *sim.Machine) sim.Option { return sim.Defaults },
+		"beacon with --advertise": func(*sim.Sim, *sim.Machine) sim.Option {
+			return func(c *node.Config) { c.Settings.Advertise = sim.Addr(1).String() }
+		},
+		"seed": func(s *sim.Sim, leader *sim.Machine) sim.Option {
+			s.UDP.Partition(sim.Everywhere)
+			return sim.Seed(leader.Endpoint())
+		},
+		"invite": func(s *sim.Sim, leader *sim.Machine) sim.Option {
+			s.UDP.Partition(sim.Everywhere)
+			return sim.InvitedBy(leader)
+		},
+	} {
+		sim.Sub(t, name, func(s *sim.Sim) {
+			leader := s.Founder()
+			s.Must(leader.AutoApprove(time.Hour))
+			late := s.New(option(s, leader)).LoseAddress().Start()
+			time.Sleep(70 * time.Second)
+			late.GetAddress()
+			s.Within(1500*time.Millisecond, late.Follows(leader))
+		})
+	}
+}
+
+func TestTimeWithoutAnAddressDoesNotCountAgainstAFleet(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		leader, _ := rejectedNeighbour(s)
+		m := s.Start()
+		s.Soon(m.WaitsAt(leader))
+		m.LoseAddress()
+		time.Sleep(formation.AbandonAfter + 2*time.Minute)
+		m.GetAddress()
+		s.Within(2*time.Second, m.Asks(leader))
+	})
+}
+
+func TestRestartedMachineIsGreetedAgain(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		leader := s.Founder()
+		m := s.Start(sim.Pin(strings.Repeat("0", 32), sim.Key(0).Public()))
+		s.During(2*time.Second, m.Is(formation.Solitary))
+		m.Restart(sim.Defaults)
+		s.Within(1500*time.Millisecond, m.WaitsAt(leader))
 	})
 }
 

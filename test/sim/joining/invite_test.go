@@ -92,6 +92,20 @@ func TestInviteSecretGoesOnlyToItsVoters(t *testing.T) {
 	})
 }
 
+func TestJoinSucceedsOnlyWithALeader(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a := s.Founder()
+		b, inv := s.Start(), newInvite(s, a, 1)
+		s.Must(join(b, inv))
+		s.Equal(b.Lists(b)(), true)
+		s.Must(join(b, inv))
+
+		a.Stop()
+		time.Sleep(time.Minute)
+		s.Refused(join(b, inv), "leader")
+	})
+}
+
 func TestInviteIsNotShownToAnImpostor(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a := s.Founder()

@@ -1,6 +1,7 @@
 package joining
 
 import (
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -64,6 +65,41 @@ func TestLastVoterLeavesLast(t *testing.T) {
 		s.Must(a.Leave())
 		s.Now(a.Is(formation.Solitary), sim.Not(a.In(old)))
 		s.Refused(a.Leave())
+	})
+}
+
+func TestLoneMachineLeavesTheFleetThatAChangeMade(t *testing.T) {
+	for _, seeded := range []bool{false, true} {
+		sim.Sub(t, fmt.Sprint("seeded ", seeded), func(s *sim.Sim) {
+			leader, _ := s.Pair()
+			s.Cut(sim.Around(s.New()))
+			lone := s.Machines[2].Start()
+			s.Must(lone.Write(5))
+			s.Heal()
+			s.Soon(lone.Reports("foreign-fleet-visible", "--fleet-id", "pacectl leave"))
+			if seeded {
+				s.UDP.Partition(sim.Around(lone))
+				lone.Restart(sim.Seed(leader.Endpoint()))
+			}
+
+			s.Must(lone.Leave())
+			s.Within(2*time.Second, lone.WaitsAt(leader), lone.Healthy)
+			leader.Enroll(lone)
+		})
+	}
+}
+
+func TestRemovedMachineAsksAFleetThatItHasHeardBefore(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b := s.Pair()
+		s.Cut(sim.Around(a, b))
+		other, _ := s.Pair()
+		s.Heal()
+		time.Sleep(20 * time.Second)
+		s.Now(b.Reports("foreign-fleet-visible"))
+
+		s.Must(a.Remove(b))
+		s.Within(2*time.Second, b.WaitsAt(other))
 	})
 }
 

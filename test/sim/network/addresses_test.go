@@ -147,6 +147,23 @@ func TestLearnerStartsBeforeItHasAnAddress(t *testing.T) {
 	})
 }
 
+func TestFounderStartsBeforeItHasAnAddress(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		founder := s.New().LoseAddress().Start()
+		time.Sleep(5 * time.Second)
+		b := s.Start()
+		time.Sleep(5 * time.Second)
+		founder.GetAddress()
+		s.Within(2*time.Second, b.WaitsAt(founder))
+
+		founder.MakeVoter(founder.Enroll(b))
+		founder.AddVoter()
+		founder.HandOver(b)
+		s.Must(b.Write(9))
+		s.Soon(sim.Agree(s.Machines...), knowsAt(b, founder, founder.Endpoint()))
+	})
+}
+
 func TestJoinerIsSentToTheLeadersNewAddress(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, link := newRoaming(s)

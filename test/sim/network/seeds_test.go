@@ -169,6 +169,24 @@ func TestSeedFromDNS(t *testing.T) {
 	})
 }
 
+func TestDNSThatComesUpLateOutranksABeacon(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Cut(sim.Everywhere)
+		near, far, joiner := s.Founder(), s.Founder(), s.New()
+		s.Must(errors.Join(near.Write(5), far.Write(5)))
+		s.TCP.Name("fleet.test", far.Addr)
+		site := &dns{records: []transport.SRV{{Target: "fleet.test.", Port: 6674}}}
+		site.broken.Store(true)
+		joiner.Start(site.option)
+		time.Sleep(5 * time.Second)
+
+		site.broken.Store(false)
+		s.Heal()
+		s.UDP.Partition(sim.Around(far))
+		s.Soon(joiner.WaitsAt(far))
+	})
+}
+
 func TestDNSFailureIsShownUntilItEnds(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		var site dns
