@@ -79,7 +79,8 @@ func TestApply(t *testing.T) {
 	scenario{birchIsLearner, func(r *trial) {
 		r.startBoth(r.birch)
 		r.setGreeting("new")
-		r.change(command(r.alder, "apply", "birch", "--no-wait"), func(lab.Fleet) bool { return r.birch.Greeting() == "new" })
+		apply := command(r.alder, "apply", "birch", "--no-wait")
+		r.change(apply, func(lab.Fleet) bool { return r.birch.Greeting() == "new" })
 	}}.test(t)
 }
 
