@@ -26,6 +26,8 @@ type turn struct {
 	number uint64
 	began  time.Time
 	order  order
+	// decisive is set for a canary or voter, whose failure alone stops other machines.
+	decisive bool
 
 	state      fleet.TurnState // as last reported
 	started    bool            // the machine has said that its scripts run
@@ -55,12 +57,13 @@ func (l *leader) followTurnLocked(ctx context.Context, v *fleet.View, m fleet.Me
 		began:    time.Now(),
 		order:    order{Bundle: deployment.Tried, Turn: turnID(v, deployment.Turn), Upgrade: deployment.Upgrade},
 		state:    deployment.State,
-		started:  deployment.Rebooted,
+		started:  deployment.Begun(),
+		decisive: deployment.Canary || m.Role != fleet.RoleLearner,
 		rebooted: deployment.Rebooted,
 		heard:    time.Now(),
 	}
 	t.order.Labels = m.Assigned
-	if deployment.Canary || m.Role != fleet.RoleLearner {
+	if t.decisive {
 		t.order.Soak = v.Rollout().Newest.Soak
 	}
 	c.turn = t
@@ -138,7 +141,8 @@ func (l *leader) noteProgress(t *turn, news progress, err error) (ended bool) {
 // noteRunningLocked commits only what the next leader needs. The phase stays in memory.
 func (l *leader) noteRunningLocked(t *turn, news progress) {
 	t.heard = time.Now()
-	t.started = t.started || news.Phase != bundle.Idle
+	justStarted := !t.started && news.Phase != bundle.Idle
+	t.started = t.started || justStarted
 	if news.Phase != t.order.Seen {
 		t.order.Seen = news.Phase
 		t.phaseBegan = time.Now()
@@ -146,17 +150,22 @@ func (l *leader) noteRunningLocked(t *turn, news progress) {
 
 	if t.state == fleet.TurnMissing {
 		l.advanceLocked(t, news)
-	} else if news.Rebooted && !t.rebooted {
-		l.advanceLocked(t, progress{State: t.state, Rebooted: true})
+	} else if (news.Rebooted && !t.rebooted) || (justStarted && t.decisive) {
+		l.advanceLocked(t, progress{State: t.state, Rebooted: news.Rebooted})
 	}
 }
 
 func (l *leader) advanceLocked(t *turn, news progress) {
 	t.state = news.State
 	t.rebooted = t.rebooted || news.Rebooted
+
+	var seconds int64
+	if t.started || !t.state.Open() {
+		seconds = max(int64(time.Since(t.began).Seconds()), 1)
+	}
 	l.reportLocked(fleet.Report{
 		ID: t.id, Turn: t.number, State: news.State, Error: news.Error, Serial: news.Serial,
-		Unhealthy: news.Unhealthy, Rebooted: t.rebooted, Seconds: int64(time.Since(t.began).Seconds()),
+		Unhealthy: news.Unhealthy, Rebooted: t.rebooted, Seconds: seconds,
 	})
 }
 

@@ -51,6 +51,27 @@ func TestSilentCanaryIsNotReplaced(t *testing.T) {
 	}
 }
 
+// A machine that never began its turn is replaced. One that was restored to its earlier state only looks like that.
+func TestNewLeaderKnowsThatARestoredCanaryHadBegun(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		canary := s.hosts[1]
+		canary.Stop()
+		snapshot := canary.Disk()
+		s.Soon(canary.Start().Follows(s.hosts[0].Machine))
+		s.policy.Canary = canary.ID()
+		s.cutOffBy("cut", 1)
+
+		s.hosts[0].Restart()
+		s.wantState(plan.Missing, canary)
+		canary.Stop()
+		s.Heal()
+		canary.SetDisk(snapshot).Start()
+
+		s.wantState(plan.Failed, canary)
+		s.wantRuns("cut", 1)
+	})
+}
+
 func TestCanaryThatLeavesStopsTheRollout(t *testing.T) {
 	run(t, 1, 2, func(s *site) {
 		s.push(v1)
@@ -139,15 +160,18 @@ func TestLateCanaryThatFailsUnderANewRoleStopsThatGroupToo(t *testing.T) {
 // A session outlives a frozen machine, so only a new request shows that it is gone.
 func TestNoVoterStartsWhileAnotherIsFrozen(t *testing.T) {
 	run(t, 3, 1, func(s *site) {
-		frozen := s.hosts[2]
-		s.do(api.Hold, frozen) // It gets no requests for its own turn.
+		next, frozen := s.hosts[1], s.hosts[2]
+		s.do(api.Hold, next)
+		s.do(api.Hold, frozen)
 		s.push(v1)
-		s.waitForStart("v1", 1)
+		s.wantStage(plan.Done)
 
 		s.TCP.Freeze(frozen.Addr, true)
-		s.wantRuns("v1", 1)
-		s.TCP.Freeze(frozen.Addr, false)
-		s.wantRuns("v1", 3)
+		s.do(api.Release, next)
+		s.During(10*time.Second, func() bool { return s.status(next).Configuration == plan.Outdated })
+
+		s.TCP.Freeze(frozen.Addr, false) // control
+		s.wantState(plan.UpToDate, next)
 	})
 }
 
