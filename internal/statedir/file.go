@@ -56,6 +56,14 @@ func writeAndClose(f *os.File, data []byte, mode fs.FileMode) error {
 	return f.Close()
 }
 
+// Remove deletes a file durably.
+func Remove(path string) error {
+	if err := os.Remove(path); err != nil {
+		return err
+	}
+	return SyncFolder(filepath.Dir(path))
+}
+
 // SweepTemp removes the temporary files that a crash left in dir. Only the folder's sole writer may call it.
 func SweepTemp(dir string) error {
 	entries, err := os.ReadDir(dir)

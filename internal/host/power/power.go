@@ -1,4 +1,4 @@
-// Package power reboots this machine, and tells one boot from the next.
+// Package power reboots this machine, tells one boot from the next, and prepares for a power cut.
 //
 // Only the installed service may reboot. Each system decides that from how this process was started, never from a
 // setting. So a test, or a node that was started by hand, cannot reboot the machine, even as root.

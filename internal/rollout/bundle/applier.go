@@ -16,6 +16,7 @@ import (
 	"runtime"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"pace-node/internal/host/process"
@@ -69,7 +70,8 @@ type applier struct {
 	confirmations chan confirmation
 	identityMu    sync.Mutex // held during checkIdentity
 	commands      commands
-	following     sync.Mutex // held while a signer list changes the keys
+	following     sync.Mutex  // held while a signer list changes the keys
+	unsaved       atomic.Bool // the disk has an earlier phase than state, so the root unit must not exit
 
 	mu      sync.Mutex
 	loaded  bool
@@ -299,11 +301,13 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 	a.removeOldLogs(old.Status, j.Fleet)
 	s := a.newRun(old, run, header, j.Request)
 	s.Secrets = serials
+
+	a.mu.Lock() // This keeps saveAgain from overwriting the new run.
+	defer a.mu.Unlock()
 	if err := a.save(s); err != nil {
 		return err
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	a.unsaved.Store(false)
 	a.launchLocked(s)
 	return nil
 }

@@ -9,3 +9,6 @@ var Serve = serve
 func ForceSigners(ctx context.Context, r *Runner, self Identity, versions []string) error {
 	return r.backend.followSigners(ctx, self, versions)
 }
+
+// NoPower is the Power of a machine that never reboots.
+type NoPower = noPower

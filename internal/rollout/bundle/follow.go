@@ -63,7 +63,7 @@ func (h Home) ExpectSigners(fleet, id string) error {
 	case id != "":
 		return h.saveFollowing(Following{Fleet: fleet, ID: id})
 	case following.Fleet != "":
-		return os.Remove(h.followingFile())
+		return statedir.Remove(h.followingFile())
 	}
 	return nil
 }

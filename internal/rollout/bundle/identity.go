@@ -75,7 +75,7 @@ func (h Home) ForgetIdentity() error {
 	if !h.keepsIdentity() {
 		return nil
 	}
-	err := os.Remove(h.identityPath())
+	err := statedir.Remove(h.identityPath())
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
 		return nil
 	}

@@ -271,8 +271,12 @@ func (a *applier) executeCommand(c Command) CommandResult {
 		result.State = CommandLost
 		result.Reason = interrupted
 	case ended.Exit == nil:
-		result.State = CommandSucceeded
 		result.ExitCode = new(0)
+		if err := a.flush(); err != nil {
+			result.Reason = head(oneLine("it ran, but "+err.Error()), maxError)
+		} else {
+			result.State = CommandSucceeded
+		}
 	case exited && exit.ExitCode() != killedBySignal:
 		result.Reason = fmt.Sprint("exit status ", exit.ExitCode())
 		result.ExitCode = new(exit.ExitCode())

@@ -21,12 +21,17 @@ const (
 	rebootTimeout = 10 * time.Minute
 	// shutdownPoll is how often a scheduled shutdown is looked up, because a person may cancel it.
 	shutdownPoll = 15 * time.Second
+	// saveRetry is the wait between tries to save the end of a run, while the disk is full.
+	saveRetry = 5 * time.Second
 )
 
 // run takes s through its phases. If the applier is closed, the current phase stays on disk for the next start.
 func (a *applier) run(s state) {
 	for s.Status.Phase.Running() {
 		next, err := a.runPhase(&s)
+		if err == nil && next == Applied {
+			err = a.saveSuccess(s)
+		}
 		if err != nil && a.ctx.Err() != nil {
 			return
 		}
@@ -35,10 +40,40 @@ func (a *applier) run(s state) {
 		}
 		s.enter(next)
 
-		if a.saveOrLog(s) && s.Trying == nil {
+		saved := next == Applied || a.saveOrLog(s)
+		if saved && s.Trying == nil {
 			a.removeAllBut(s.Good)
 		}
+		a.unsaved.Store(!saved)
 		a.publish(s)
+	}
+
+	for a.unsaved.Load() && limit.Sleep(a.ctx, saveRetry) {
+		a.saveAgain()
+	}
+}
+
+// saveSuccess saves s as Applied. A success counts only once it is on disk: after a restart, the run would otherwise
+// continue from an earlier phase, and could revert while the fleet shows the machine as up to date.
+func (a *applier) saveSuccess(s state) error {
+	// The services that apply has started may have written files since.
+	if err := a.flush(); err != nil {
+		return err
+	}
+
+	s.enter(Applied)
+	if err := a.save(s); err != nil {
+		return fmt.Errorf("the result could not be saved: %w", err)
+	}
+	return nil
+}
+
+// saveAgain saves the end of a run, unless the next run has started.
+func (a *applier) saveAgain() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.unsaved.Load() && !a.state.Status.Phase.Running() && a.save(a.state) == nil {
+		a.unsaved.Store(false)
 	}
 }
 
@@ -117,7 +152,7 @@ func (s *state) resume(boot string, scriptSurvived bool) {
 }
 
 func (a *applier) apply(s *state) (next Phase, err error) {
-	s.Status.Output, err = a.runScript(s.Trying, applyScript, s.Trying.Run)
+	s.Status.Output, err = a.runAndFlush(s.Trying, applyScript, s.Trying.Run)
 	if err != nil {
 		return Idle, err
 	}
@@ -126,6 +161,29 @@ func (a *applier) apply(s *state) (next Phase, err error) {
 		return Rebooting, nil
 	}
 	return Confirming, nil
+}
+
+// runAndFlush is runScript for a script that changes the machine. It returns once the changes are on disk, so that no
+// saved phase claims more than a power cut leaves. That includes a failed script, because undo builds on its work.
+func (a *applier) runAndFlush(b *unpacked, name string, run int64) (string, error) {
+	output, err := a.runScript(b, name, run)
+
+	interrupted := err != nil && a.ctx.Err() != nil
+	if interrupted || a.scriptPath(b, name) == "" {
+		return output, err
+	}
+	if flushErr := a.flush(); flushErr != nil && err == nil {
+		err = fmt.Errorf("%s ran, but %w", name, flushErr)
+	}
+	return output, err
+}
+
+// flush goes on while the applier closes. Otherwise a script that has just restarted the node would run again.
+func (a *applier) flush() error {
+	if err := a.Power.Flush(); err != nil {
+		return fmt.Errorf("the changes could not be written to disk: %w", err)
+	}
+	return nil
 }
 
 func (a *applier) rebootRequested(s *state) bool {
@@ -245,7 +303,7 @@ func (a *applier) revert(s *state) (Phase, error) {
 	pending := a.slot().Pending()
 	undone := hasPrevious && pending != "" && pending == a.scriptPath(s.Good, applyScript)
 	if !undone {
-		if output, err := a.runScript(s.Trying, undoScript, status.Run); a.ctx.Err() != nil {
+		if output, err := a.runAndFlush(s.Trying, undoScript, status.Run); a.ctx.Err() != nil {
 			return Failed, a.ctx.Err()
 		} else if err != nil {
 			status.addOutput(undoScript, output)
@@ -254,7 +312,7 @@ func (a *applier) revert(s *state) (Phase, error) {
 		}
 	}
 	if hasPrevious {
-		if output, err := a.runScript(s.Good, applyScript, status.Run); err != nil {
+		if output, err := a.runAndFlush(s.Good, applyScript, status.Run); err != nil {
 			status.addOutput("the previous apply", output)
 			status.failToGoBack(fmt.Errorf("the previous %w", err))
 		}

@@ -91,12 +91,13 @@ type confirmation struct {
 	Problem string // empty if the network works
 }
 
-// Power reboots a machine. power.System implements and documents it.
+// Power is what a reboot or a power cut needs of the system. power.System implements and documents it.
 type Power interface {
 	BootID() string
 	CanReboot() bool
 	Shutdown() string
 	Reboot(context.Context) error
+	Flush() error
 }
 
 // noPower is a machine that never reboots.
@@ -106,6 +107,7 @@ func (noPower) BootID() string               { return "" }
 func (noPower) CanReboot() bool              { return false }
 func (noPower) Shutdown() string             { return "" }
 func (noPower) Reboot(context.Context) error { return power.ErrNotService }
+func (noPower) Flush() error                 { return nil }
 
 // job is a Request with the content of its provisioned folder. Root never opens a path that the service controls.
 type job struct {

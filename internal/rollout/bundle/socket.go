@@ -233,7 +233,7 @@ func serve(ctx context.Context, listener *net.UnixListener, home Home, o Options
 		case !errors.Is(err, os.ErrDeadlineExceeded):
 			return err
 		case len(slots) == 0 && a.commands.idle():
-			if s, _, _ := a.current(); !s.Status.Phase.Running() {
+			if s, _, _ := a.current(); !s.Status.Phase.Running() && !a.unsaved.Load() {
 				return nil
 			}
 		}

@@ -130,7 +130,7 @@ func (h Home) writeKeys(keys []Key) error {
 		return fmt.Errorf("cannot change %s: %w", h.KeysFile, fs.ErrPermission)
 	}
 	if len(keys) == 0 {
-		return os.Remove(h.KeysFile)
+		return statedir.Remove(h.KeysFile)
 	}
 
 	folder := filepath.Dir(h.KeysFile)

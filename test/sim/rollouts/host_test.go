@@ -66,6 +66,8 @@ type host struct {
 	site *site
 
 	has       change // what the last apply installed
+	flushed   change // what a power cut would leave of that
+	diskError error  // of each flush
 	since     time.Time
 	applyTime time.Duration
 	byHand    bool // the node is not an installed service
@@ -146,6 +148,23 @@ func (h *host) Reboot(context.Context) error {
 	}
 	h.site.locked(func() { h.shutdownAt = time.Now() })
 	return nil
+}
+
+func (h *host) Flush() (err error) {
+	h.site.locked(func() {
+		if err = h.diskError; err == nil {
+			h.flushed = h.has
+		}
+	})
+	return err
+}
+
+// cutPower stops the node without a word, and loses what was not flushed.
+func (h *host) cutPower() {
+	var flushed change
+	h.site.locked(func() { flushed = h.flushed })
+	h.Crash()
+	h.site.locked(func() { h.has = flushed })
 }
 
 // advanceReboot stops or starts the node when that is due. Only the test's own goroutine may do that.

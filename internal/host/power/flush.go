@@ -1,0 +1,39 @@
+package power
+
+import (
+	"errors"
+	"fmt"
+	"time"
+)
+
+// flushTimeout limits the wait for a disk that hangs. A slow disk needs far less to write all of a system's cache.
+const flushTimeout = 5 * time.Minute
+
+// Flush returns once all that any program has written to a local disk would survive a power cut.
+//
+// It leaves network mounts alone, unlike sync(2). If their server is down, the call hangs and cannot be interrupted.
+// It also skips what this account may not flush. An error means that a disk has failed, is full or hangs.
+func (System) Flush() error { return flushAll(localVolumes(), flushVolume) }
+
+// flushAll flushes all volumes at once, so that a bad one does not keep the others waiting.
+func flushAll(volumes []string, flush func(volume string) error) error {
+	results := make([]chan error, len(volumes))
+	for i, volume := range volumes {
+		results[i] = make(chan error, 1)
+		go func() { results[i] <- flush(volume) }()
+	}
+
+	timeout := time.After(flushTimeout)
+	var failures error
+	for i, volume := range volumes {
+		select {
+		case err := <-results[i]:
+			if isDiskError(err) {
+				failures = errors.Join(failures, fmt.Errorf("%s: %w", volume, err))
+			}
+		case <-timeout:
+			return fmt.Errorf("%s did not answer within %s", volume, flushTimeout)
+		}
+	}
+	return failures
+}

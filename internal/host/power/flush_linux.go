@@ -1,0 +1,97 @@
+package power
+
+import (
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// Types of file systems. Any other type may need the network, or a program that hangs.
+var (
+	diskTypes = []string{
+		"bcachefs", "btrfs", "exfat", "ext2", "ext3", "ext4", "f2fs", "hfsplus", "jffs2", "jfs", "msdos", "nilfs2",
+		"ntfs", "ntfs3", "reiserfs", "ubifs", "vfat", "xfs", "zfs",
+	}
+	virtualTypes = []string{"autofs", "devtmpfs", "overlay", "ramfs", "tmpfs"}
+)
+
+// unescapePath undoes the escapes in the kernel's and libmount's tables.
+var unescapePath = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace
+
+// mount is a line of /proc/self/mountinfo; see proc_pid_mountinfo(5).
+type mount struct {
+	device   string
+	path     string
+	fsType   string
+	readOnly bool // the file system is, and not only this mount of it
+}
+
+func parseMounts(mountinfo string) (mounts []mount) {
+	for line := range strings.Lines(mountinfo) {
+		ofMount, ofFileSystem, _ := strings.Cut(line, " - ")
+		left := strings.Fields(ofMount)
+		right := strings.Fields(ofFileSystem)
+		if len(left) < 5 || len(right) < 2 {
+			continue
+		}
+
+		options := strings.Split(right[len(right)-1], ",")
+		mounts = append(mounts, mount{
+			device: left[2], path: unescapePath(left[4]), fsType: right[0], readOnly: options[0] == "ro",
+		})
+	}
+	return mounts
+}
+
+// networkDisks returns the paths that were mounted with the option _netdev, such as iSCSI disks.
+// The kernel does not know that option, so it comes from libmount's table.
+func networkDisks(utab string) (paths []string) {
+	for line := range strings.Lines(utab) {
+		for field := range strings.FieldsSeq(line) {
+			if path, found := strings.CutPrefix(field, "TARGET="); found && strings.Contains(line, "_netdev") {
+				paths = append(paths, unescapePath(path))
+			}
+		}
+	}
+	return paths
+}
+
+func localVolumes() []string {
+	return chooseVolumes(parseMounts(readFile("/proc/self/mountinfo")), networkDisks(readFile("/run/mount/utab")))
+}
+
+// chooseVolumes returns a path on each writable local file system. No path leads through a mount that may hang.
+// The root is always among them, because nothing works if it hangs.
+func chooseVolumes(mounts []mount, networkDisks []string) []string {
+	flushed := map[string]bool{} // by device
+	var mayHang []string
+	for _, m := range mounts {
+		isLocal := slices.Contains(diskTypes, m.fsType) || slices.Contains(virtualTypes, m.fsType)
+		if m.path == "/" {
+			flushed[m.device] = true
+		} else if !isLocal || slices.Contains(networkDisks, m.path) {
+			mayHang = append(mayHang, m.path)
+		}
+	}
+
+	volumes := []string{"/"}
+	for _, m := range mounts {
+		hides := func(other string) bool { return strings.HasPrefix(m.path+"/", other+"/") }
+		writableDisk := slices.Contains(diskTypes, m.fsType) && !m.readOnly
+		if writableDisk && !flushed[m.device] && !slices.ContainsFunc(mayHang, hides) {
+			flushed[m.device] = true
+			volumes = append(volumes, m.path)
+		}
+	}
+	return volumes
+}
+
+func flushVolume(path string) error {
+	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0) // A file can be mounted too.
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	return unix.Syncfs(fd)
+}

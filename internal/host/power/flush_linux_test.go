@@ -1,0 +1,52 @@
+package power
+
+import (
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+)
+
+func TestFlushLeavesNetworkMountsAlone(t *testing.T) {
+	const mountinfo = `21 1 8:2 / / rw shared:1 - ext4 /dev/sda2 rw
+22 21 0:20 / /proc rw - proc proc rw
+23 21 0:21 / /run rw - tmpfs tmpfs rw
+24 21 8:1 / /boot/efi rw - vfat /dev/sda1 rw
+25 21 8:2 /srv /bound rw - ext4 /dev/sda2 rw
+26 23 8:17 / /run/media/my\040disk ro - xfs /dev/sdb1 rw
+27 21 8:18 / /archive ro - ext4 /dev/sdb2 ro
+28 21 0:40 / /home rw - nfs4 files:/home rw
+29 28 8:19 / /home/scratch rw - ext4 /dev/sdb3 rw
+30 21 0:41 / /home2 rw - zfs tank/home rw
+31 21 8:20 / /covered rw - ext4 /dev/sdb4 rw
+32 31 0:42 / /covered rw - fuse.sshfs files: rw
+33 21 8:33 / /iscsi rw - ext4 /dev/sdc1 rw
+`
+	const utab = "SRC=/dev/sdc1 TARGET=/iscsi ROOT=/ OPTS=_netdev\nSRC=/dev/sda1 TARGET=/boot/efi ROOT=/ OPTS=user\n"
+
+	got := chooseVolumes(parseMounts(mountinfo), networkDisks(utab))
+	if want := []string{"/", "/boot/efi", "/run/media/my disk", "/home2"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestFlushNamesADiskThatFailsOrHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		flush := func(volume string) error {
+			if volume == "/hung" {
+				<-t.Context().Done()
+			}
+			return map[string]error{"/broken": syscall.EIO, "/private": syscall.EACCES}[volume]
+		}
+
+		if err := flushAll([]string{"/", "/private"}, flush); err != nil {
+			t.Error(err)
+		}
+		for _, bad := range []string{"/broken", "/hung"} {
+			if err := flushAll([]string{"/", bad}, flush); err == nil || !strings.Contains(err.Error(), bad) {
+				t.Errorf("%s: got %v", bad, err)
+			}
+		}
+	})
+}

@@ -1,0 +1,71 @@
+package power
+
+import (
+	"errors"
+	"strings"
+
+	"golang.org/x/sys/windows"
+	"golang.org/x/sys/windows/registry"
+)
+
+// registryVolume stands for the machine's registry, which has a cache of its own.
+const registryVolume = "the registry"
+
+var regFlushKey = windows.NewLazySystemDLL("advapi32.dll").NewProc("RegFlushKey")
+
+// localVolumes returns names such as \\?\Volume{GUID}, so it also finds volumes without a drive letter.
+func localVolumes() []string {
+	volumes := []string{registryVolume}
+	var name [windows.MAX_PATH + 1]uint16
+	search, err := windows.FindFirstVolume(&name[0], uint32(len(name)))
+	if err != nil {
+		return volumes
+	}
+	defer windows.FindVolumeClose(search)
+
+	for ; err == nil; err = windows.FindNextVolume(search, &name[0], uint32(len(name))) {
+		if windows.GetDriveType(&name[0]) == windows.DRIVE_FIXED {
+			// With its last backslash, the name would open the root folder instead.
+			volumes = append(volumes, strings.TrimSuffix(windows.UTF16ToString(name[:]), `\`))
+		}
+	}
+	return volumes
+}
+
+// flushVolume needs an administrator's rights.
+func flushVolume(volume string) error {
+	if volume == registryVolume {
+		return errors.Join(flushHive("SOFTWARE"), flushHive("SYSTEM"), flushHive("SAM"))
+	}
+
+	name, err := windows.UTF16PtrFromString(volume)
+	if err != nil {
+		return err
+	}
+	handle, err := windows.CreateFile(name, windows.GENERIC_WRITE, windows.FILE_SHARE_READ|windows.FILE_SHARE_WRITE,
+		nil, windows.OPEN_EXISTING, 0, 0)
+	if err != nil {
+		return err
+	}
+	defer windows.CloseHandle(handle)
+	return windows.FlushFileBuffers(handle)
+}
+
+func flushHive(name string) error {
+	key, err := registry.OpenKey(registry.LOCAL_MACHINE, name, registry.QUERY_VALUE)
+	if err != nil {
+		return err
+	}
+	defer key.Close()
+
+	if status, _, _ := regFlushKey.Call(uintptr(key)); status != 0 {
+		return windows.Errno(status)
+	}
+	return nil
+}
+
+// isDiskError reports whether writes were lost.
+func isDiskError(err error) bool {
+	return errors.Is(err, windows.ERROR_IO_DEVICE) || errors.Is(err, windows.ERROR_CRC) ||
+		errors.Is(err, windows.ERROR_DISK_FULL) || errors.Is(err, windows.ERROR_REGISTRY_IO_FAILED)
+}

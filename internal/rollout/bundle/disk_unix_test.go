@@ -1,0 +1,59 @@
+//go:build unix
+
+package bundle_test
+
+import (
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pace-node/internal/rollout/bundle"
+)
+
+// brokenDisk is a system that cannot flush.
+type brokenDisk struct{ bundle.NoPower }
+
+func (brokenDisk) Flush() error { return syscall.EIO }
+
+func TestCommandSucceedsOnlyOnceItsWritesAreOnDisk(t *testing.T) {
+	m := newMachine(t, "")
+	m.obeys(m.order(m.command("control")), birch, bundle.CommandSucceeded)
+
+	m.options.Power = brokenDisk{}
+	m.reboot()
+	m.obeys(m.order(m.command("lost")), birch, bundle.CommandFailed)
+	m.ran("control lost")
+}
+
+func TestResultThatCannotBeSavedIsNoSuccess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, "")
+		record := filepath.Join(m.home.Dir, "state.json")
+		scripts := 0
+		m.options.Exec = func(context.Context, string, []string, io.Writer) error {
+			if scripts++; scripts > 1 {
+				return nil
+			}
+			// No file can replace a folder, so each save now fails as on a full disk.
+			check(t, os.Rename(record, record+".old"))
+			return os.Mkdir(record, 0o700)
+		}
+		m.reboot()
+		check(t, m.start(m.bundle(1, "fills the disk")))
+		failed := m.ends(online, bundle.Failed, 0)
+
+		// Once there is room, the result is saved. So a restart does not run the bundle again.
+		check(t, os.Remove(record))
+		check(t, os.Rename(record+".old", record))
+		time.Sleep(time.Minute)
+		m.reboot()
+		if after := m.ends(online, bundle.Failed, 0); after != failed {
+			t.Errorf("after a restart: %+v", after)
+		}
+	})
+}
