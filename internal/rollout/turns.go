@@ -183,6 +183,8 @@ func (t *turn) activity(now time.Time) string {
 		return "running apply"
 	case bundle.Rebooting:
 		return "rebooting"
+	case bundle.Reconnecting:
+		return "waiting for its network after a restart"
 	case bundle.Confirming, bundle.Reconfirming:
 		return "testing new connections"
 	case bundle.Checking:

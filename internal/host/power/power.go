@@ -1,4 +1,5 @@
-// Package power reboots this machine, tells one boot from the next, and prepares for a power cut.
+// Package power reboots this machine, and tells one boot from the next.
+// It also flushes the disks before a power cut can happen, and says which parts of the network are back after one.
 //
 // Only the installed service may reboot. Each system decides that from how this process was started, never from a
 // setting. So a test, or a node that was started by hand, cannot reboot the machine, even as root.

@@ -56,6 +56,8 @@ type state struct {
 	EarlierShutdown string        `json:"earlier_shutdown"` // was scheduled before the run, so not by a script
 	RebootOrdered   bool          `json:"reboot_ordered"`   // in this phase
 	RebootedForward bool          `json:"rebooted_forward"` // as apply asked
+	Network         []string      `json:"network"`          // Power.Network, before the run
+	Interrupted     Phase         `json:"interrupted"`      // follows Reconnecting
 }
 
 // applier verifies and runs bundles, in the node or in the root unit. All arguments of its methods may be hostile.
@@ -325,6 +327,7 @@ func (a *applier) newRun(old state, run int64, header Header, request Request) s
 		Soak:            min(request.Soak, MaxSoak),
 		Boot:            a.Power.BootID(),
 		EarlierShutdown: a.Power.Shutdown(),
+		Network:         a.Power.Network(),
 	}
 	s.Trying.HasCheck = a.scriptPath(s.Trying, checkScript) != ""
 

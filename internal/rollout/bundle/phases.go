@@ -80,6 +80,8 @@ func (a *applier) saveAgain() {
 // runPhase does the work of the current phase, and returns the next one. After an error, the machine goes back.
 func (a *applier) runPhase(s *state) (Phase, error) {
 	switch phase := s.Status.Phase; {
+	case phase == Reconnecting:
+		return s.Interrupted, a.reconnect(s)
 	case phase == Reverting:
 		return a.revert(s)
 	case phase == RebootingBack:
@@ -93,7 +95,7 @@ func (a *applier) runPhase(s *state) (Phase, error) {
 		s.Status.Error = a.reboot(s).Error()
 		return NeedsReboot, a.ctx.Err()
 	case phase == Confirming:
-		return Checking, a.awaitConfirmation(s)
+		return Checking, a.confirmNetwork(s)
 	case phase == Checking && s.Soak > 0:
 		return Soaking, a.awaitHealthy(s)
 	case phase == Checking:
@@ -101,7 +103,7 @@ func (a *applier) runPhase(s *state) (Phase, error) {
 	case phase == Soaking:
 		return Reconfirming, a.soak(s)
 	default:
-		return Applied, a.awaitConfirmation(s)
+		return Applied, a.confirmNetwork(s)
 	}
 }
 
@@ -130,6 +132,11 @@ func (s *state) resume(boot string, scriptSurvived bool) {
 		s.Status.Rebooted = true
 	}
 
+	wasReconnecting := s.Status.Phase == Reconnecting
+	if wasReconnecting {
+		s.enter(s.Interrupted)
+	}
+
 	switch s.Status.Phase {
 	case Rebooting, NeedsReboot:
 		if rebooted {
@@ -144,6 +151,10 @@ func (s *state) resume(boot string, scriptSurvived bool) {
 	case Applying, Reverting:
 		if !scriptSurvived {
 			s.Restarts++
+		}
+		if rebooted || wasReconnecting {
+			s.Interrupted = s.Status.Phase
+			s.enter(Reconnecting)
 		}
 	default: // What was verified before the restart may no longer be true.
 		s.Restarts++
@@ -227,38 +238,20 @@ func (a *applier) reboot(s *state) error {
 	return fmt.Errorf("the system did not reboot within %s", rebootTimeout)
 }
 
-// awaitConfirmation waits until the node says that the network works.
-func (a *applier) awaitConfirmation(s *state) error {
-	deadline := time.After(a.ConfirmTimeout)
-	problem := "the node did not answer"
-	for {
-		select {
-		case c := <-a.confirmations:
-			if c.Run != s.Status.Run || c.Phase != s.Status.Phase {
-				continue
-			}
-			if c.Problem == "" {
-				return nil
-			}
-			problem = head(c.Problem, maxError/2)
-		case <-deadline:
-			s.Status.CutOff = true
-			return fmt.Errorf("for %s after apply, %s", a.ConfirmTimeout, problem)
-		case <-a.ctx.Done():
-			return a.ctx.Err()
-		}
-	}
-}
-
 // awaitHealthy repeats check until it passes, because services start slowly.
 func (a *applier) awaitHealthy(s *state) error {
 	began := time.Now()
+	networkDue := began.Add(networkTimeout)
 	for {
+		awaitsNetwork := s.Status.Rebooted && time.Now().Before(networkDue) && len(a.missingNetwork(s)) > 0
 		output, err := a.runScript(s.Trying, checkScript, 0)
 		if err == nil {
 			return nil
 		}
 
+		if awaitsNetwork { // The time of check starts once the network is back.
+			began = time.Now()
+		}
 		timedOut := time.Since(began) >= cmp.Or(s.Trying.CheckTimeout, DefaultCheckTimeout)
 		if timedOut || !limit.Sleep(a.ctx, checkGap) {
 			s.Status.addOutput(checkScript, output)
@@ -296,7 +289,8 @@ func (a *applier) revert(s *state) (Phase, error) {
 	}
 
 	hasPrevious := s.Good != nil && s.Good.Fleet == s.Trying.Fleet
-	canGoBack := hasPrevious || a.scriptPath(s.Trying, undoScript) != ""
+	hasUndo := a.scriptPath(s.Trying, undoScript) != ""
+	canGoBack := hasPrevious || hasUndo
 	status.WentBack = canGoBack && status.BackError == ""
 
 	// If the previous apply has restarted the node, undo has already run.
@@ -310,6 +304,9 @@ func (a *applier) revert(s *state) (Phase, error) {
 			status.failToGoBack(err)
 			a.saveOrLog(*s)
 		}
+	}
+	if hasPrevious && hasUndo && !undone { // undo may have restarted the network.
+		a.awaitNetwork(s, time.Now())
 	}
 	if hasPrevious {
 		if output, err := a.runAndFlush(s.Good, applyScript, status.Run); err != nil {

@@ -35,6 +35,9 @@ const (
 	Reverting     Phase = "reverting" // running undo, then the previous bundle's apply
 	RebootingBack Phase = "rebooting back"
 	Failed        Phase = "failed"
+
+	// Reconnecting waits for the network, before a script that a boot has interrupted starts over.
+	Reconnecting Phase = "reconnecting"
 )
 
 // Running reports whether the run moves on by itself.
@@ -98,6 +101,7 @@ type Power interface {
 	Shutdown() string
 	Reboot(context.Context) error
 	Flush() error
+	Network() []string
 }
 
 // noPower is a machine that never reboots.
@@ -108,6 +112,7 @@ func (noPower) CanReboot() bool              { return false }
 func (noPower) Shutdown() string             { return "" }
 func (noPower) Reboot(context.Context) error { return power.ErrNotService }
 func (noPower) Flush() error                 { return nil }
+func (noPower) Network() []string            { return nil }
 
 // job is a Request with the content of its provisioned folder. Root never opens a path that the service controls.
 type job struct {
@@ -217,7 +222,7 @@ func (r *Runner) nextPhase(ctx context.Context, status Status, test NetworkTest)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	if status.Phase == Confirming || status.Phase == Reconfirming {
+	if status.Phase == Confirming || status.Phase == Reconfirming || status.Phase == Reconnecting {
 		confirming.Go(func() { r.keepConfirming(ctx, status, test) })
 	}
 	return r.backend.wait(ctx, status.Run, status.Phase)

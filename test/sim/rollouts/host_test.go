@@ -73,6 +73,7 @@ type host struct {
 	byHand    bool // the node is not an installed service
 
 	boots      int
+	uplinkAt   time.Time // when it has a route to the internet, which the fleet does not need
 	shutdownAt time.Time
 	bootAt     time.Time
 }
@@ -158,6 +159,17 @@ func (h *host) Flush() (err error) {
 	})
 	return err
 }
+
+func (h *host) Network() (parts []string) {
+	h.site.locked(func() {
+		if !lacksUplink(h) {
+			parts = []string{"uplink"}
+		}
+	})
+	return parts
+}
+
+func lacksUplink(h *host) bool { return time.Now().Before(h.uplinkAt) }
 
 // cutPower stops the node without a word, and loses what was not flushed.
 func (h *host) cutPower() {

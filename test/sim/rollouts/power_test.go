@@ -3,8 +3,10 @@ package rollouts
 import (
 	"syscall"
 	"testing"
+	"time"
 
 	"pace-node/internal/rollout/plan"
+	"pace-node/test/sim"
 )
 
 func TestResultSurvivesAPowerCut(t *testing.T) {
@@ -37,5 +39,76 @@ func TestDiskThatLosesWritesFailsTheAttempt(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		s.push(change{name: "late", check: func(h *host) error { h.diskError = syscall.EIO; return nil }})
 		s.Contains(s.wantState(plan.Failed, s.hosts[0]), syscall.EIO.Error())
+	})
+}
+
+// downloads is a script that needs the internet.
+var downloads = failsIf(lacksUplink)
+
+// uplinkIn returns a script that takes the host's uplink away for a while.
+func uplinkIn(d time.Duration) script {
+	return func(h *host) error { h.uplinkAt = time.Now().Add(d); return nil }
+}
+
+// bootWithLateUplink cuts the power, and starts the host long before its uplink.
+func (h *host) bootWithLateUplink(late time.Duration) {
+	h.cutPower()
+	h.site.locked(func() { h.uplinkAt = time.Now().Add(late) })
+	h.powerOn()
+}
+
+func TestInterruptedScriptWaitsForTheNetwork(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		s.push(change{name: "good", apply: downloads})
+		h := s.waitForStart("good", 1)
+		h.bootWithLateUplink(time.Minute)
+		s.wait(10 * time.Second)
+		h.Restart() // only the node
+		s.wantState(plan.UpToDate, h)
+
+		s.push(change{name: "bad", apply: fails, undo: downloads})
+		s.waitForStart("good", 3).bootWithLateUplink(time.Minute)
+		s.Contains(s.wantState(plan.Failed, h), "went back")
+
+		// The wait ends, because the script may not need what is missing.
+		s.push(v2)
+		s.waitForStart("v2", 1).bootWithLateUplink(time.Hour)
+		s.wantState(plan.UpToDate, h)
+	})
+}
+
+// The machine has its own address at once, but its switch starts slowly.
+func TestInterruptedScriptWaitsUntilItReachesTheFleet(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		switchIsOff := false
+		s.push(change{name: "good", apply: failsIf(func(*host) bool { return switchIsOff })})
+		canary := s.waitForStart("good", 1)
+
+		canary.cutPower()
+		s.locked(func() { switchIsOff = true })
+		s.Cut(sim.Around(canary.Machine))
+		canary.powerOn()
+		s.wait(30 * time.Second)
+		s.locked(func() { switchIsOff = false })
+		s.Heal()
+		s.wantState(plan.UpToDate, s.hosts...)
+		s.wantRuns("good", 3)
+	})
+}
+
+func TestCheckWaitsForTheNetworkAfterAReboot(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		s.rollOut(change{name: "kernel", reboots: true, boot: uplinkIn(100 * time.Second), check: downloads})
+
+		s.push(change{name: "no driver", reboots: true, boot: uplinkIn(time.Hour), check: downloads})
+		s.Contains(s.wantState(plan.Failed, s.hosts[0]), "check")
+	})
+}
+
+func TestPreviousApplyWaitsForTheNetworkThatUndoRestarts(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		s.rollOut(change{name: "good", apply: downloads})
+		s.push(change{name: "bad", apply: fails, undo: uplinkIn(10 * time.Second)})
+		s.Contains(s.wantState(plan.Failed, s.hosts[0]), "went back")
 	})
 }

@@ -21,6 +21,8 @@ type power struct {
 	silent       atomic.Bool // it cannot report a shutdown, like Windows
 }
 
+func (p *power) Flush() error                 { return nil }
+func (p *power) Network() []string            { return nil }
 func (p *power) BootID() string               { return fmt.Sprint(p.boots.Load()) }
 func (p *power) CanReboot() bool              { return false }
 func (p *power) Reboot(context.Context) error { return errors.ErrUnsupported }
