@@ -132,7 +132,7 @@ func (n *Node) openState(cfg Config) (env membership.Env, err error) {
 		Settings: cfg.Settings, Started: time.Now(),
 		Log: log, Limited: limit.NewLog(log), Board: board, Metrics: metrics.New(board, log),
 		Network: cfg.Network, HostName: cfg.HostName, Entropy: cfg.Entropy, Random: cfg.Random,
-		Failpoint: cfg.Failpoint, NoSync: cfg.NoSync,
+		Failpoint: cfg.Failpoint, NoSync: cfg.NoSync, DiskError: cfg.State.DiskError,
 	}
 	if cfg.Settings.FleetID != "" {
 		if env.Pin, err = formation.ParsePin(cfg.Settings.FleetID); err != nil {

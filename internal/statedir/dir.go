@@ -55,6 +55,8 @@ const (
 // Options configures Open.
 type Options struct {
 	Failpoint func(name string) // called at each failpoint; may be nil
+	// DiskError lets tests fail the write of a "file", or report that there is no "space". It may be nil.
+	DiskError func(what string) error
 }
 
 // FirstStart holds the inputs for a new identity.
@@ -154,7 +156,17 @@ func (d *Dir) failpoint(name string) {
 	}
 }
 
+func (d *Dir) diskError(what string) error {
+	if d.options.DiskError == nil {
+		return nil
+	}
+	return d.options.DiskError(what)
+}
+
 func (d *Dir) writeFile(name string, data []byte, failpoint string) error {
+	if err := d.diskError("file"); err != nil {
+		return err
+	}
 	return WriteFileAtomic(d.file(name), data, fileMode, func(step string) { d.failpoint(failpoint + "." + step) })
 }
 

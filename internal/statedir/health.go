@@ -22,7 +22,13 @@ func (s DiskSpace) Low(wasLow bool) bool {
 }
 
 // DiskSpace returns the disk space of the directory's file system.
-func (d *Dir) DiskSpace() (DiskSpace, error) { return diskSpace(d.path) }
+func (d *Dir) DiskSpace() (DiskSpace, error) {
+	space, err := diskSpace(d.path)
+	if d.diskError("space") != nil {
+		space.Free = 0
+	}
+	return space, err
+}
 
 // Lost returns an error if the directory, the key or the record was removed or replaced since Load.
 func (d *Dir) Lost() error {

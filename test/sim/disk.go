@@ -4,7 +4,9 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"syscall"
 
 	"pace-node/internal/identity"
 	"pace-node/internal/statedir"
@@ -32,6 +34,35 @@ func (m *Machine) SetDisk(disk Disk) *Machine {
 		m.sim.WriteFile(m.Path(name), string(content))
 	}
 	return m
+}
+
+// A DiskFault lists what fails on a disk. It affects the record, the fleet's log and the free space.
+type DiskFault []string
+
+// The usual faults. The log has spare room, so it is the last to fail on a disk that fills up.
+var (
+	DiskFull     = DiskFault{"space", "file"}
+	LogFull      = DiskFault{"space", "file", "log"}
+	DiskReadOnly = DiskFault{"file", "log", "term", "vote"}
+)
+
+// BreakDisk gives m's disk a fault, also across restarts, until FixDisk.
+func (m *Machine) BreakDisk(fault DiskFault) {
+	m.sim.Allow("consensus-store-unwritable", "formation-move-refused")
+	m.fault.Store(&fault)
+}
+
+// FixDisk ends the fault of m's disk.
+func (m *Machine) FixDisk() { m.fault.Store(nil) }
+
+// DiskBroken is true between BreakDisk and FixDisk.
+func (m *Machine) DiskBroken() bool { return m.fault.Load() != nil }
+
+func (m *Machine) diskError(what string) error {
+	if fault := m.fault.Load(); fault != nil && slices.Contains(*fault, what) {
+		return syscall.ENOSPC
+	}
+	return nil
 }
 
 // Image stops the node, copies its state directory, and starts it again.

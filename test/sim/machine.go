@@ -35,6 +35,7 @@ type Machine struct {
 
 	noAddress   atomic.Bool
 	linkChanged limit.Signal
+	fault       atomic.Pointer[DiskFault]
 }
 
 // An Option changes a node's configuration.
@@ -233,6 +234,7 @@ func (m *Machine) config() node.Config {
 		},
 		Logger:  slog.New(handler).With("on", m.Name),
 		Network: network{m, m.Addr},
+		State:   statedir.Options{DiskError: m.diskError},
 		Random:  random,
 		Entropy: func(b []byte) {
 			for i := range b {

@@ -68,10 +68,9 @@ type Config struct {
 	// Open replays. The command is nil if a snapshot replaced the state. OnApply must not block, and may be nil.
 	OnApply func(command []byte, view *fleet.View, result fleet.Result)
 
-	NoSync    bool         // skips fsync, for tests
-	Failpoint func(string) // called at each failpoint; may be nil
-
-	diskError func(kind writeKind) error // lets tests fail a write
+	NoSync    bool                    // skips fsync, for tests
+	Failpoint func(string)            // called at each failpoint; may be nil
+	DiskError func(what string) error // lets tests fail a write of the "log", "term" or "vote"; may be nil
 }
 
 func (cfg *Config) failpoint(name string) {

@@ -124,8 +124,8 @@ func (s *store) write(kind writeKind, commit func() error) (err error) {
 	default:
 	}
 
-	if s.cfg.diskError != nil {
-		err = s.cfg.diskError(kind)
+	if s.cfg.DiskError != nil {
+		err = s.cfg.DiskError(string(kind))
 	}
 	if err == nil {
 		err = commit()

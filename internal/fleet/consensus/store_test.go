@@ -200,8 +200,8 @@ func TestStartAfterACrashAtEachFailpoint(t *testing.T) {
 // fullDisk fails writes of the log and of one other kind while full is set.
 func fullDisk(full *atomic.Bool, kind writeKind) func(*Config) {
 	return func(cfg *Config) {
-		cfg.diskError = func(written writeKind) error {
-			if full.Load() && (written == kind || written == writeLog) {
+		cfg.DiskError = func(what string) error {
+			if written := writeKind(what); full.Load() && (written == kind || written == writeLog) {
 				return syscall.ENOSPC
 			}
 			return nil

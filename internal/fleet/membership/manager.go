@@ -48,7 +48,8 @@ type Env struct {
 	Entropy   func([]byte)   // fills its argument with unpredictable bytes
 	Random    func() float64 // in [0, 1), for jitter
 	Failpoint func(name string)
-	NoSync    bool // skips fsync; tests only
+	NoSync    bool                    // skips fsync; tests only
+	DiskError func(what string) error // fails a write; tests only
 }
 
 // Finder is what a Manager needs from package join.

@@ -51,6 +51,7 @@ func (r *Replica) openPort(listener net.Listener, cfg consensus.Config) (*consen
 	cfg.Logger = manager.Log
 	cfg.NoSync = manager.NoSync
 	cfg.Failpoint = manager.Failpoint
+	cfg.DiskError = manager.DiskError
 
 	raft, err := consensus.Open(r.ctx, cfg)
 	if err != nil {
