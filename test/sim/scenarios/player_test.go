@@ -11,7 +11,6 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/wire"
-	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )
 
@@ -20,6 +19,7 @@ type player struct {
 	*sim.Sim
 	*checker
 	commands sync.WaitGroup
+	site     site
 }
 
 // play runs a scenario, lets the machines settle, and returns the first broken rule.
@@ -31,7 +31,7 @@ func play(t *testing.T, sc scenario) (err error) {
 		start := time.Now()
 		for _, st := range sc {
 			for len(s.Machines) <= max(st.machine, st.number) {
-				s.New(sim.Provisioner)
+				p.addMachine()
 			}
 			if p.watch(st.at - time.Since(start)); p.err == nil {
 				p.do(st)
@@ -60,11 +60,23 @@ func (p *player) do(st step) {
 	case st.action == "heal":
 		p.Heal()
 	case st.action == "loss":
-		p.UDP.Set(lossy(5 * st.number))
+		p.setLoss(lossy(5 * st.number))
+	case st.action == "route":
+		p.route()
 	case st.action == "start":
-		if !m.Running() {
-			m.Start()
-		}
+		p.start(m)
+	case st.action == "wrong-clock":
+		p.startWithWrongClock(m, st.number)
+	case st.action == "late-address":
+		p.startWithoutAddress(m, time.Duration(1+3*st.number)*time.Second)
+	case st.action == "move":
+		p.move(m)
+	case st.action == "move-voters":
+		p.moveVoters()
+	case st.action == "break-disk":
+		m.BreakDisk(diskFaults[st.number%len(diskFaults)])
+	case st.action == "fix-disks":
+		p.fixDisks()
 	case m.Running():
 		p.doOnMachine(st, m, other)
 	}
@@ -172,13 +184,11 @@ func (p *player) leaderOf(m *sim.Machine) *sim.Machine {
 	return nil
 }
 
-// settle ends all faults, and acts as an operator until no machine has anything left to do.
+// settle ends all faults, and lets the fleets heal. Then it acts as an operator until no machine has anything to do.
 func (p *player) settle() {
-	p.Heal()
-	p.UDP.Set(netsim.Knobs{})
-	for i := range p.Machines {
-		p.do(step{action: "start", machine: i})
-	}
+	p.endFaults()
+	p.awaitHealing()
+
 	for start, quiet := time.Now(), 0; quiet < 2 && p.err == nil; {
 		p.operate()
 		p.watch(20 * time.Second)
@@ -193,13 +203,13 @@ func (p *player) settle() {
 	p.checkLeaders(p.Machines)
 }
 
-// operate approves all join requests, and follows the advice of machines that know no voter any more.
+// operate approves all join requests, and follows the advice of machines that need a person.
 func (p *player) operate() {
 	for _, leader := range p.Machines {
 		for _, m := range p.Machines {
 			p.approve(leader, m)
 			switch {
-			case !leader.Leads() || !m.Reports("fleet-unreachable", leader.Endpoint())():
+			case !leader.Leads() || !p.needsPerson(m) || !m.Reports("fleet-unreachable", leader.Endpoint())():
 			case leader.Lists(m)():
 				p.background(func() { m.Follow(leader, "") })
 			default: // It was removed while it was away.

@@ -58,6 +58,7 @@ var weights = map[string]int{
 	"start": 30, "crash": 14, "stop": 8, "cut": 8, "heal": 12, "loss": 4,
 	"approve": 40, "reject": 3, "auto-approve": 5, "pre-approve": 8, "pre-approve-voter": 4,
 	"promote": 30, "demote": 8, "remove": 8, "leave": 7, "write": 3, "pause": 2, "resume": 2, "reprovision": 11,
+	"route": 1, "move": 4, "move-voters": 2, "late-address": 4, "break-disk": 4, "fix-disks": 6,
 }
 
 // draw returns a random scenario. Each one omits some actions and favours others, so that rare events meet.
@@ -74,6 +75,9 @@ func draw(seed uint64) (sc scenario) {
 	var at time.Duration
 	for i := range machines {
 		at += upTo(random, time.Second)
+		if random.IntN(8) == 0 {
+			sc = append(sc, step{at, "wrong-clock", i, random.IntN(machines)})
+		}
 		sc = append(sc, step{at, "start", i, 0})
 	}
 	for ; at < 10*time.Minute; at += upTo(random, gap) {
