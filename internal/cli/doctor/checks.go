@@ -162,8 +162,8 @@ func checkVoters(f *facts) findings {
 	case view.VotersTotal == 0:
 		return nil
 	case leaderless && !hasQuorum:
-		return found(problem, "Only "+count+". Start the others, or recover if they are lost for good",
-			"pacectl recover")
+		return found(problem, "Only "+count+". Start the others, and check the network. If they have moved, "+
+			"set --fleet-seed. If they are lost for good, see the recovery guide", "pacectl doctor {voter}")
 	}
 	return passed(count)
 }

@@ -50,6 +50,7 @@ type Term struct {
 	raft    *consensus.Consensus
 
 	fleetSecret    string
+	firstEndpoint  string // this machine's endpoint in the state when the term began
 	beforeDemotion func(context.Context) error
 
 	mu        sync.Mutex
@@ -69,18 +70,20 @@ func (s *Service) lead(ctx context.Context, p *membership.Place) {
 		s.manager.Log.Info(p.Name+" is now the leader", "event", "leading", "fleet", p.FleetID, "term", p.Term)
 	}
 
+	self, _ := p.Self()
 	term := &Term{
 		manager:        s.manager,
 		finder:         s.finder,
 		ctx:            ctx,
 		raft:           p.Replica.Raft,
 		fleetSecret:    s.manager.Dir.Record().FleetSecret,
+		firstEndpoint:  self.Endpoints.Fleet,
 		beforeDemotion: s.BeforeDemotion,
 		announced:      map[string]limit.Bucket{},
 	}
 	term.Joins = newJoins(term)
 
-	own := []func(context.Context){term.Joins.run, term.reconcileVoters, term.mergeSplits, term.announceRecovery}
+	own := []func(context.Context){term.Joins.run, term.reconcileVoters, term.mergeSplits, term.callAbsent}
 	var running sync.WaitGroup
 	for _, duty := range append(own, s.duties...) {
 		running.Go(func() { duty(ctx) })

@@ -9,6 +9,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/fleet/membership"
 	"pace-node/internal/identity"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/limit"
@@ -16,8 +17,8 @@ import (
 
 const (
 	mergeRetry = time.Minute
-	// recoveryNotice is the pause between two rounds of telling absent members about a recovery.
-	recoveryNotice = 30 * time.Second
+	// callPause is the pause between two rounds of calling absent members.
+	callPause = 30 * time.Second
 )
 
 // mergeSplits orders this fleet to merge into an older one, if one of its voters vouches for that fleet.
@@ -87,17 +88,25 @@ func (t *Term) askWitness(ctx context.Context, witness formation.Fleet) (formati
 	return answer, err
 }
 
-// announceRecovery introduces a recovered fleet's leader to the members that do not follow it yet.
-// They dial only the old voters, so they would never hear of the recovery.
-func (t *Term) announceRecovery(ctx context.Context) {
+// callAbsent connects to the members that cannot find this leader by themselves. They dial only the voters and
+// addresses that they know, so they would never hear of a recovery, or of this machine's new address.
+func (t *Term) callAbsent(ctx context.Context) {
+	needed := func(p *membership.Place) bool {
+		self, _ := p.Self()
+		return p.Fleet.Epoch() > 0 || (p.InFleet() && self.Endpoints.Fleet != t.firstEndpoint)
+	}
+	if _, err := t.manager.Wait(ctx, needed); err != nil {
+		return
+	}
+
 	var calls sync.WaitGroup
 	defer calls.Wait()
-	for epoch := t.raft.View().Epoch(); epoch > 0 && ctx.Err() == nil; limit.Sleep(ctx, recoveryNotice) {
+	for ; ctx.Err() == nil; limit.Sleep(ctx, callPause) {
 		for member := range t.manager.View().Members() {
 			if member.ID == t.manager.ID || t.manager.Follows(member) {
 				continue
 			}
-			calls.Go(func() { _, _ = t.manager.Connect(ctx, member) }) // It fails until that member follows.
+			calls.Go(func() { _, _ = t.manager.Connect(ctx, member) }) // The next round tries again.
 			if !limit.Sleep(ctx, time.Second) {
 				return
 			}

@@ -53,11 +53,15 @@ func (b *peerBook) init(remembered []string) {
 
 // NoteDialed remembers the endpoint at which a session with a member was opened.
 func (m *Manager) NoteDialed(s *transport.Session) {
-	m.peers.mu.Lock()
-	defer m.peers.mu.Unlock()
 	if s.Dialed() != "" {
-		m.peers.dialed[s.Peer()] = s.Dialed()
+		m.peers.noteWorking(s.Peer(), s.Dialed())
 	}
+}
+
+func (b *peerBook) noteWorking(key identity.PublicKey, endpoint string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.dialed[key] = endpoint
 }
 
 // NoteClosed remembers when a member's session ended.

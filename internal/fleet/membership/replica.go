@@ -63,7 +63,7 @@ func (m *Manager) openReplica(ctx context.Context) (*Replica, error) {
 
 // start runs the replica's tasks. The Place must hold the replica already.
 func (r *Replica) start() {
-	tasks := []func(context.Context){r.publishUpdates, r.connectVoters, r.obeyMergeOrders}
+	tasks := []func(context.Context){r.publishUpdates, r.connectVoters, r.keepSearching, r.obeyMergeOrders}
 	if r.Learner != nil {
 		tasks = append(tasks, r.follow, r.awaitPromotion)
 	} else {

@@ -1,0 +1,96 @@
+package network
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"pace-node/internal/transport"
+	"pace-node/test/sim"
+)
+
+const hub = "hub.test"
+
+// move restarts the machines together, each at a new address.
+func move(machines ...*sim.Machine) {
+	for _, m := range machines {
+		m.Crash()
+	}
+	for _, m := range machines {
+		m.Addr = sim.Addr(100 + int(m.Addr.As4()[3]))
+		m.Start()
+	}
+}
+
+// behindNAT drops all new connections to m.
+func behindNAT(s *sim.Sim, m *sim.Machine) {
+	s.TCP.Firewall(func(_ netip.Addr, to netip.AddrPort) bool { return to.Addr() == m.Addr })
+}
+
+func TestLearnerFindsAMovedVoterByName(t *testing.T) {
+	site := &dns{records: []transport.SRV{{Target: hub + ".", Port: 6674}}}
+	for name, option := range map[string]sim.Option{"seed": sim.Seed(hub + ":6674"), "DNS SRV": site.option} {
+		sim.Sub(t, name, func(s *sim.Sim) {
+			s.UDP.Partition(sim.Everywhere)
+			voter := s.Founder()
+			s.TCP.Name(hub, voter.Addr)
+			learner := voter.AddLearner(option)
+			behindNAT(s, learner)
+
+			move(voter)
+			s.During(5*time.Minute, sim.Not(learner.Follows(voter)))
+			s.TCP.Name(hub, voter.Addr)
+			s.Within(2*time.Minute, learner.Follows(voter), knowsAt(learner, voter, voter.Endpoint()))
+		})
+	}
+}
+
+func TestSeedCannotReplaceAVoter(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow("fleet-unreachable")
+		s.UDP.Partition(sim.Everywhere)
+		voter := s.Founder()
+		s.TCP.Name(hub, voter.Addr)
+		learner := voter.AddLearner(sim.Seed(hub + ":6674"))
+		behindNAT(s, learner)
+
+		impostor := s.Start(sim.InsiderOf(voter))
+		s.Must(impostor.PreApprove(learner.ID(), learner.Key()))
+		s.TCP.Name(hub, impostor.Addr)
+		move(voter)
+		s.During(5*time.Minute, learner.Lists(voter), sim.Not(learner.LedBy(impostor)))
+		s.Now(learner.Reports("fleet-unreachable"))
+
+		s.TCP.Name(hub, voter.Addr)
+		s.Within(2*time.Minute, learner.Follows(voter))
+	})
+}
+
+func TestMovedLeaderCallsMachinesWithoutASeed(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.UDP.Partition(sim.Everywhere)
+		voter := s.Founder()
+		learner := s.Start(sim.InvitedBy(voter))
+		s.Soon(learner.Follows(voter))
+
+		move(voter)
+		s.Soon(learner.Follows(voter), knowsAt(learner, voter, voter.Endpoint()))
+	})
+}
+
+func TestAllVotersMoveAndOneHasAName(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.UDP.Partition(sim.Everywhere)
+		seed := sim.Seed(hub + ":6674")
+		a := s.Founder()
+		s.TCP.Name(hub, a.Addr)
+		b, c, learner := a.AddVoter(seed), a.AddVoter(seed), a.AddLearner(seed)
+		behindNAT(s, learner)
+
+		move(a, b, c)
+		s.TCP.Name(hub, a.Addr)
+		s.Within(3*time.Minute, sim.Agree(s.Machines...),
+			knowsAt(a, a, a.Endpoint()), knowsAt(a, b, b.Endpoint()), knowsAt(a, c, c.Endpoint()))
+		s.Soon(learner.Follows(s.Leader(a, b, c)))
+	})
+}
