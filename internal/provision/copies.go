@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"syscall"
 	"time"
 
 	"pace-node/internal/api"
@@ -60,12 +61,24 @@ func (s *Service) caller(id string) api.Caller {
 	}
 }
 
-// replicate returns when a majority of the voters has a value, so that any later leader can reach a copy.
-func (s *Service) replicate(ctx context.Context, file api.SecretFile) error {
-	if _, err := s.StoreSecretFile(ctx, api.Sender{}, file); err != nil {
-		return fmt.Errorf("%s: %w", s.name(s.node.ID()), err)
+// storeOnLeader keeps a value that inspect has accepted. If the disk fails, another voter may take over.
+func (s *Service) storeOnLeader(ctx context.Context, signed string) error {
+	err := s.vault.write(signed)
+	if failure, ofDisk := errors.AsType[syscall.Errno](err); ofDisk {
+		name := s.name(s.node.ID())
+		cause := fmt.Sprintf("%s cannot write the secret to its disk, in %s: %v", name, s.vault.dir, failure)
+		hint := "Nothing was changed. On " + name + ": " + api.Command(api.ShowDisk, s.vault.dir)
+		return s.node.DiskFailed(ctx, cause, hint)
 	}
+	if err != nil {
+		return api.Refuse(err.Error(), "")
+	}
+	s.wakeCopier.Send()
+	return nil
+}
 
+// replicate returns when a majority of the voters has the leader's value, so that any later leader can reach a copy.
+func (s *Service) replicate(ctx context.Context, file api.SecretFile) error {
 	const tries = 3 // A new voter may not know of its promotion yet.
 	return limit.Majority(ctx, s.node.View().Voters(), tries, func(ctx context.Context, voter fleet.Member) error {
 		if voter.ID == s.node.ID() {

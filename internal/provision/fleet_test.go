@@ -73,6 +73,8 @@ func (f *testFleet) LeaderID() string         { return "leader" }
 func (f *testFleet) Connected(string) bool    { return true }
 func (f *testFleet) Describe() api.View       { return api.View{Mode: "voter", Leads: true} }
 func (f *testFleet) NotLeader() error         { return errors.New("not the leader") }
+
+func (f *testFleet) DiskFailed(_ context.Context, cause, _ string) error { return errors.New(cause) }
 func (f *testFleet) Status() wire.QueryAnswer { return wire.QueryAnswer{} }
 func (f *testFleet) Query() wire.QueryAnswer  { return wire.QueryAnswer{} }
 

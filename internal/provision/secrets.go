@@ -33,6 +33,9 @@ func (s *Service) SetSecret(ctx context.Context, from api.Sender, r api.SecretRe
 		return api.Done{}, err
 	}
 
+	if err := s.storeOnLeader(ctx, r.Signed); err != nil {
+		return api.Done{}, err
+	}
 	if err := s.replicate(ctx, api.SecretFile{Signed: r.Signed}); err != nil {
 		return api.Done{}, api.Refuse("cannot copy the secret to a majority of the voters: "+err.Error(),
 			"Nothing was changed. To see the voters, run: pacectl status")

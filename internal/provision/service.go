@@ -43,6 +43,8 @@ type Node interface {
 	Describe() api.View
 	// NotLeader returns the error that redirects a request to the leader.
 	NotLeader() error
+	// DiskFailed hands over leadership if it can. It returns the redirect, or else a refusal with cause and hint.
+	DiskFailed(ctx context.Context, cause, hint string) error
 }
 
 // Agent configures the leader's own machine. *agent.Agent implements it.

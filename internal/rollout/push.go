@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"pace-node/internal/api"
@@ -47,7 +47,7 @@ func (s *Service) Push(ctx context.Context, from api.Sender, request api.PushReq
 		return api.WantedPart{}, nil // The desk has missed the answer to its last request.
 	}
 	if wanted, err := s.receive(request); err != nil || wanted.Size > 0 {
-		return wanted, err
+		return wanted, s.explainDisk(ctx, err)
 	}
 	err := s.commit(ctx, request, from.Key.String())
 
@@ -75,7 +75,7 @@ func (s *Service) receive(request api.PushRequest) (api.WantedPart, error) {
 	file, err := s.continueUpload(u.file, request)
 	if err != nil {
 		u.file = nil
-		return api.WantedPart{}, s.explainDisk(err)
+		return api.WantedPart{}, err
 	}
 	s.cfg.Board.Clear(conditions.BundleStoreUnwritable)
 
@@ -103,16 +103,16 @@ func (s *Service) continueUpload(file *partial, request api.PushRequest) (_ *par
 }
 
 // explainDisk names this machine in an error of its disk, because the operator may be at another one.
-func (s *Service) explainDisk(err error) error {
-	failure, ok := errors.AsType[*fs.PathError](err)
+// If another voter can take over, the push continues there.
+func (s *Service) explainDisk(ctx context.Context, err error) error {
+	failure, ok := errors.AsType[syscall.Errno](err)
 	if !ok {
 		return err
 	}
 
 	name := s.name(s.node.ID())
-	cause := fmt.Sprintf("%s cannot write the bundle to its disk, in %s: %v", name, s.cfg.Dir, failure.Err)
-	s.cfg.Board.RaiseBriefly(conditions.BundleStoreUnwritable, cause)
-	return api.Refuse(cause, "Nothing was pushed. On "+name+": "+api.Command(api.ShowDisk, s.cfg.Dir))
+	cause := fmt.Sprintf("%s cannot write the bundle to its disk, in %s: %v", name, s.cfg.Dir, failure)
+	return s.node.DiskFailed(ctx, cause, "Nothing was pushed. On "+name+": "+api.Command(api.ShowDisk, s.cfg.Dir))
 }
 
 // commit validates the complete file, copies it to the voters, and starts its rollout.

@@ -46,6 +46,8 @@ type Node interface {
 	UsesHelper() bool
 	// RefusesWork returns why this machine takes no work from its fleet, or "".
 	RefusesWork() string
+	// DiskFailed hands over leadership if it can. It returns the redirect, or else a refusal with cause and hint.
+	DiskFailed(ctx context.Context, cause, hint string) error
 }
 
 // Config configures a Service.

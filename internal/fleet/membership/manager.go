@@ -118,6 +118,7 @@ func (m *Manager) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	tasks.Go(func() { m.keepRecord(ctx) })
 	tasks.Go(func() { m.dropRemoved(ctx) })
+	tasks.Go(func() { m.avoidFullDisk(ctx) })
 
 	for limit.Sleep(ctx, limit.UntilNext(m.Started, resyncPeriod)) {
 		name := m.name()

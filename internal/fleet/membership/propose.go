@@ -50,8 +50,9 @@ func (m *Manager) Propose(ctx context.Context, command fleet.Command) (fleet.Res
 
 // explainFailure turns the error of a proposal into advice for the operator, if there is any.
 func (m *Manager) explainFailure(p *Place, err error) error {
+	mayCommit := errors.Is(err, consensus.ErrLeadershipLost) || errors.Is(err, consensus.ErrTimeout)
 	switch {
-	case p.Replica.WriteErr() != nil:
+	case p.Replica.WriteErr() != nil && (!mayCommit || len(p.OtherVoters()) == 0):
 		return m.cannotWrite(p.Replica.WriteErr())
 	case errors.Is(err, consensus.ErrNotLeader), errors.Is(err, consensus.ErrClosed):
 		return m.NotLeader()
@@ -91,9 +92,14 @@ func (m *Manager) NotLeader() *wire.Error {
 	return wire.NewError(wire.CodeNotLeader, m.RouteToLeader(place), hint)
 }
 
+// cannotWrite refuses a change that was not made. If another voter can lead, the client waits for that election.
 func (m *Manager) cannotWrite(err error) *wire.Error {
-	return api.Refuse(fmt.Sprintf("this machine cannot lead, because it cannot write the fleet's log: %v", err),
-		"Free some disk space, and the node will continue. Check with: df -h "+m.Dir.Path())
+	cause := fmt.Sprintf("cannot lead, because it cannot write the fleet's log: %v", err)
+	fix := "Free some disk space, and the node will continue. Check with: df -h " + m.Dir.Path()
+	if len(m.Now().OtherVoters()) == 0 {
+		return api.Refuse("this machine "+cause, fix)
+	}
+	return wire.NewError(wire.CodeNotLeader, "", "Run the command on another voter. This one "+cause+". "+fix)
 }
 
 // VotersOnline counts the voters that this machine reaches, including itself.

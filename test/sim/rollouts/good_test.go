@@ -146,6 +146,8 @@ func TestOnlyWhatWorkedBeforeIsRequired(t *testing.T) {
 
 func TestLeaderWithAFullDiskIsNamed(t *testing.T) {
 	run(t, 2, 0, func(s *site) {
+		s.hosts[1].BreakDisk(sim.DiskFull)
+		s.Soon(s.hosts[1].Reports("state-dir-nearly-full"))
 		free := s.leader().fillDisk()
 		s.Refused(s.upload(s.sign(v1)), "m00", "disk")
 		for _, h := range s.hosts {

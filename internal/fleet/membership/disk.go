@@ -1,0 +1,67 @@
+package membership
+
+import (
+	"context"
+	"slices"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
+)
+
+// A leader stores each bundle and secret first, so it needs a working disk. Raft notices only when its own log fails.
+// That can take days, because the log's file has spare room.
+
+// diskProblems are the health checks that keep a voter from taking over. So voters with bad disks never take turns.
+var diskProblems = []*conditions.Condition{
+	conditions.StateDirNearlyFull, conditions.StateDirLost,
+	conditions.ConsensusStoreUnwritable, conditions.BundleStoreUnwritable,
+}
+
+// avoidFullDisk hands over leadership while this machine's disk is nearly full.
+func (m *Manager) avoidFullDisk(ctx context.Context) {
+	for place := range m.Watch(ctx) {
+		if place.Leads() && m.Board.Raised(conditions.StateDirNearlyFull) {
+			m.handOverToGoodDisk(ctx)
+			limit.Sleep(ctx, resyncPeriod)
+		}
+	}
+}
+
+// DiskFailed reports that this leader could not store a bundle or a secret, and returns the answer for the operator.
+// That is a redirect if a voter with a good disk has taken over, and otherwise a refusal with cause and hint.
+func (m *Manager) DiskFailed(ctx context.Context, cause, hint string) error {
+	m.Board.RaiseBriefly(conditions.BundleStoreUnwritable, cause)
+	if m.handOverToGoodDisk(ctx) {
+		return m.NotLeader()
+	}
+	return api.Refuse(cause, hint)
+}
+
+// handOverToGoodDisk reports whether another voter has taken over.
+func (m *Manager) handOverToGoodDisk(ctx context.Context) bool {
+	for _, voter := range m.Now().OtherVoters() {
+		if !m.hasGoodDisk(ctx, voter) {
+			continue
+		}
+
+		// On a read-only disk, raft steps down but cannot confirm it. So only the result counts.
+		_ = m.HandOver(ctx, voter.ID)
+		if !m.Now().Leads() {
+			m.Log.Warn("Handed over leadership, because this machine's disk is full or cannot be written",
+				"event", "handover-disk", "to", m.Now().NameOf(voter.ID))
+			return true
+		}
+	}
+	return false
+}
+
+func (m *Manager) hasGoodDisk(ctx context.Context, voter fleet.Member) bool {
+	if !m.Online(voter) {
+		return false
+	}
+	health, err := AskStatus(ctx, m, voter, api.GetConditions)
+	raised := func(problem *conditions.Condition) bool { return problem.In(health.Conditions) }
+	return err == nil && !slices.ContainsFunc(diskProblems, raised)
+}

@@ -1,0 +1,66 @@
+package rollouts
+
+import (
+	"context"
+	"os"
+	"slices"
+	"testing"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/client"
+	"pace-node/internal/rollout"
+	"pace-node/internal/rollout/plan"
+	"pace-node/internal/statedir"
+)
+
+// via sends requests to h, and follows redirects as pacectl does.
+func (s *site) via(h *host) api.Caller {
+	dial := func(_ context.Context, _ api.Request, endpoint string) (api.Caller, error) {
+		i := slices.IndexFunc(s.hosts, func(other *host) bool { return other.Endpoint() == endpoint })
+		return s.hosts[i].API().AsAdmin, nil
+	}
+	return (&client.Client{Node: h.API().AsAdmin, DialLeader: dial}).Send
+}
+
+func TestPushContinuesOnAVoterWithAWorkingDisk(t *testing.T) {
+	run(t, 3, 0, func(s *site) {
+		full := s.leader()
+		free := full.fillDisk()
+		s.Must(rollout.Upload(s.Context(), s.via(full), s.sign(change{name: "v1"}), s.policy, func(int64) {}))
+		s.Equal(full.Leads(), false)
+
+		free()
+		s.wantStage(plan.Done)
+		s.wantState(plan.UpToDate, s.hosts...)
+	})
+}
+
+func TestPushIsRefusedWhenNoVoterHasAWorkingDisk(t *testing.T) {
+	run(t, 3, 0, func(s *site) {
+		var fixes []func()
+		for _, h := range s.hosts {
+			fixes = append(fixes, h.fillDisk())
+		}
+		file := s.sign(change{name: "v1"})
+		s.Refused(rollout.Upload(s.Context(), s.via(s.hosts[0]), file, s.policy, func(int64) {}), "cannot write")
+		s.Equal(len(s.Log.Lines("event=handover-disk")), 2)
+
+		for _, fix := range fixes {
+			fix()
+		}
+		s.Must(s.upload(file))
+	})
+}
+
+func TestSecretIsSetOnAVoterWithAWorkingDisk(t *testing.T) {
+	runWithSecrets(t, 3, 0, func(s *safe) {
+		full := s.leader()
+		obstacle := s.WriteFile(full.Path(statedir.SecretsDir), "")
+		request := api.SecretRequest{Signed: s.signSecret(s.key, "password", first), To: []string{"role=db"}}
+		_, err := api.SetSecret.Call(s.Context(), s.via(full), request)
+		s.Must(err)
+
+		s.Must(os.Remove(obstacle))
+		s.wantHolders(full, first, statedir.SecretsDir)
+	})
+}
