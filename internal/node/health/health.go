@@ -187,16 +187,16 @@ func (h *Monitor) checkReach(p *membership.Place) {
 		"If you ran that recovery, follow the key that it printed. Otherwise remove that machine")
 
 	silence := p.Replica.LeaderSilence()
-	if len(unknown) > 0 && silence >= membership.LeaderLostAfter {
-		h.board.RaiseWith(conditions.FleetUnreachable,
-			"No known voter answers. An unknown machine claims to lead, at "+strings.Join(unknown, ", ")+
-				". If you replaced the voters, get the key with pacectl key on your leader", api.FollowKey)
-		return
-	}
 	if l := p.Replica.Learner; l != nil && l.Status().NotMember && silence >= membership.LeaderLostAfter {
 		h.board.RaiseWith(conditions.FleetUnreachable,
 			"The fleet does not know this machine. If its disk is from before it left, leave again",
 			"pacectl leave --force")
+		return
+	}
+	if len(unknown) > 0 && silence >= membership.LeaderLostAfter {
+		h.board.RaiseWith(conditions.FleetUnreachable,
+			"No known voter answers. An unknown machine claims to lead, at "+strings.Join(unknown, ", ")+
+				". If you replaced the voters, get the key with pacectl key on your leader", api.FollowKey)
 		return
 	}
 	h.board.Set(silence >= unreachableAfter, conditions.FleetUnreachable, fmt.Sprintf(

@@ -172,8 +172,19 @@ func (p *player) symptom(m *sim.Machine) string {
 	return ""
 }
 
-// needsPerson reports whether all other voters that m knows have lost their vote. By design, m trusts nobody else.
-func (p *player) needsPerson(m *sim.Machine) bool {
+// needsPerson reports whether m is in one of the two states that, by design, only a person may end.
+func (p *player) needsPerson(m *sim.Machine) bool { return p.knowsNoVoter(m) || p.leftUnknowingly(m) }
+
+// leftUnknowingly reports whether the fleet has carried out a learner's "leave", but the learner never saved that.
+func (p *player) leftUnknowingly(m *sim.Machine) bool {
+	toldToLeave := m.Mode() == formation.Learner && p.leaving[membership{m.FleetID(), m.Key()}]
+	return toldToLeave && slices.ContainsFunc(p.Machines, func(leader *sim.Machine) bool {
+		return leader.Leads() && leader.FleetID() == m.FleetID() && !leader.Lists(m)() && !leader.Revokes(m)()
+	})
+}
+
+// knowsNoVoter reports whether all other voters that m knows have lost their vote. It trusts nobody else.
+func (p *player) knowsNoVoter(m *sim.Machine) bool {
 	place := m.API().Now()
 	known := place.OtherVoters()
 	return len(known) > 0 && !slices.ContainsFunc(p.Machines, func(other *sim.Machine) bool {

@@ -205,6 +205,12 @@ func (p *player) settle() {
 
 // operate approves all join requests, and follows the advice of machines that need a person.
 func (p *player) operate() {
+	for _, m := range p.Machines {
+		if p.leftUnknowingly(m) && m.Reports("fleet-unreachable", "leave --force")() {
+			p.background(func() { m.ForceLeave() })
+		}
+	}
+
 	for _, leader := range p.Machines {
 		for _, m := range p.Machines {
 			p.approve(leader, m)
