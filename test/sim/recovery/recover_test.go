@@ -189,7 +189,7 @@ func TestRemovingTheRecoveredMachineEndsTheAlert(t *testing.T) {
 		founder, leader, learner := recovered(s)
 		s.Within(2*time.Minute, founder.Start().Reports(recoveredElsewhere), learner.Follows(founder))
 		s.Must(founder.Remove(leader))
-		s.Soon(founder.Healthy, learner.Healthy)
+		s.Soon(learner.Revokes(leader), founder.Healthy, learner.Healthy)
 		s.During(3*time.Minute, founder.Healthy, learner.Healthy)
 	})
 }
