@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/rollout/plan"
 )
@@ -210,11 +211,10 @@ func (a *app) applyCmd() *cobra.Command {
 }
 
 func (a *app) reapply(f *fleet, members []member, noWait bool) error {
+	leftOut := func(m member) bool { return m.Configuration == plan.Held || m.Configuration == plan.Skipped }
 	request := func(m member) (*api.Done, error) {
 		done, err := call(a, api.Reapply, api.MachineRef{ID: m.ID})
-
-		leftOut := m.Configuration == plan.Held || m.Configuration == plan.Skipped
-		if err != nil && len(members) > 1 && leftOut {
+		if err != nil && len(members) > 1 && leftOut(m) {
 			return &api.Done{Text: f.name(m) + " was skipped: " + m.ConfigurationError}, nil
 		}
 		return done, err
@@ -236,7 +236,13 @@ func (a *app) reapply(f *fleet, members []member, noWait bool) error {
 		results[m.ID] = f.name(m) + ":"
 		revision = max(revision, done.Revision)
 	}
-	return a.reportConfigured(results, revision)
+
+	canApply := func(m member) bool { return m.Status == api.Online && !leftOut(m) }
+	err := a.reportConfigured(results, revision)
+	if err == nil && !slices.ContainsFunc(members, canApply) {
+		return exitStatus(config.ExitFailed) // Nothing was applied.
+	}
+	return err
 }
 
 func (a *app) tryHelper(m member) error {

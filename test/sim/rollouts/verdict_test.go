@@ -125,6 +125,19 @@ func TestPushDoesNotWaitForEverForAMissingVoter(t *testing.T) {
 	})
 }
 
+func TestReachingNoMachineIsAFailure(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		offline := s.hosts[1]
+		s.rollOut(v1)
+		offline.Stop()
+		s.wantExit(s.pacectl("apply", "--all"), 0) // control
+		s.wantExit(s.pacectl("apply", offline.Name), 1)
+
+		s.do(api.Hold, s.hosts[0])
+		s.wantExit(s.startPush(v2), 1)
+	})
+}
+
 func TestCommandsWaitForTheApplyThatTheyCause(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		db := s.hosts[1]
