@@ -81,10 +81,14 @@ func checkPolicy(policy fleetstate.Policy) error {
 	return nil
 }
 
-// resolveCanary replaces a canary's name with its id.
+// resolveCanary replaces a canary's name with its id. A label must match a machine.
 func (f *fleet) resolveCanary(policy fleetstate.Policy) (fleetstate.Policy, error) {
-	if policy.Canary == "" || strings.Contains(policy.Canary, "=") {
+	if policy.Canary == "" {
 		return policy, nil
+	}
+	if strings.Contains(policy.Canary, "=") {
+		_, err := f.selected([]string{policy.Canary})
+		return policy, err
 	}
 	m, err := f.find(policy.Canary)
 	policy.Canary = m.ID
@@ -189,6 +193,9 @@ func (a *app) explainNoAnswer(err error) error {
 // pack packs a folder. If its files are in the way, it lists them all.
 func (a *app) pack(folder string, exclude []string) (*pack.Packed, error) {
 	packed, err := pack.Folder(folder, exclude...)
+	if err == nil && len(packed.NoInterpreter) > 0 {
+		err = packed.NoInterpreter
+	}
 	obstacles, listed := errors.AsType[pack.Obstacles](err)
 	if !listed && err != nil {
 		return nil, usageError(pushHint, "%v", err)

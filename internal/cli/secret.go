@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"io"
@@ -165,6 +166,10 @@ func (a *app) readSecretValue() ([]byte, error) {
 	case len(value) > bundle.MaxSecret:
 		return nil, usageError("Encrypt the file, put it into the bundle, and make its key the secret.",
 			"nothing was set, because the value is larger than %d KiB", bundle.MaxSecret>>10)
+	}
+
+	if bytes.HasPrefix(value, []byte("\ufeff")) || bytes.HasSuffix(value, []byte("\r\n")) {
+		a.note("the value has a byte order mark or a Windows line ending, and the machines get that too")
 	}
 	return value, nil
 }

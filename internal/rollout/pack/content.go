@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/bundle"
 )
 
 var (
@@ -17,17 +16,12 @@ var (
 		`(\s|\\[nr]|[A-Za-z-]+: [^\n\\]*)*[A-Za-z0-9+/]{32}`)
 	ageKey   = limit.Pattern(`AGE-SECRET-KEY-1[0-9A-Z]{58}`)
 	puttyKey = regexp.MustCompile(`^PuTTY-User-Key-File-\d`)
-
-	shebangWithCR = regexp.MustCompile(`^#!.*\r\n`)
 )
 
 // checkContent returns why a file must not be in a bundle, or nil.
-func checkContent(name string, content []byte) error {
+func checkContent(content []byte) error {
 	if pemKey().Match(content) || ageKey().Match(content) || puttyKey.Match(content) {
 		return errors.New("it holds a private key, and every machine can read a bundle; move it elsewhere")
-	}
-	if bundle.IsScript(name) && shebangWithCR.Match(content) {
-		return errors.New("it has Windows line endings (CRLF); save it with Unix line endings (LF)")
 	}
 	return nil
 }

@@ -30,6 +30,10 @@ type checkout struct {
 	modes   map[string]gitMode // of the tracked files
 	asked   map[string]bool    // the folders that git has described, with all below them
 
+	unmerged  map[string]bool
+	wantsCRLF map[string]bool // .gitattributes asks for Windows line endings
+	converted map[string]bool // committed with LF, but checked out with CRLF although .gitattributes does not ask
+
 	ignoredAsWhole bool // the folder lies in a checkout that ignores it, like build/
 }
 
@@ -38,6 +42,9 @@ func (c *checkout) open(folder string) (fleet.Origin, error) {
 	c.ignored = map[string]bool{}
 	c.modes = map[string]gitMode{}
 	c.asked = map[string]bool{}
+	c.unmerged = map[string]bool{}
+	c.wantsCRLF = map[string]bool{}
+	c.converted = map[string]bool{}
 
 	switch {
 	case c.inCheckout(folder):
@@ -94,11 +101,18 @@ func (c *checkout) add(folder, prefix string, gitFlags ...string) error {
 		c.ignored[prefix+strings.TrimSuffix(name, "/")] = true
 	}
 
-	tracked, err := list("--stage")
-	for _, line := range tracked { // "MODE HASH STAGE\tNAME"
-		mode, _, _ := strings.Cut(line, " ")
-		_, name, _ := strings.Cut(line, "\t")
-		c.modes[prefix+name] = gitMode(mode)
+	tracked, err := list("--stage", "--eol")
+	for _, line := range tracked { // "MODE HASH STAGE\ti/lf w/crlf attr/ATTRIBUTES\tNAME"
+		index, rest, _ := strings.Cut(line, "\t")
+		endings, name, _ := strings.Cut(rest, "\t")
+		name = prefix + name
+		mode, _, _ := strings.Cut(index, " ")
+
+		c.modes[name] = gitMode(mode)
+		c.unmerged[name] = !strings.HasSuffix(index, " 0")
+		c.wantsCRLF[name] = strings.Contains(endings, "eol=crlf")
+		c.converted[name] = strings.HasPrefix(endings, "i/lf") && strings.Contains(endings, "w/crlf") &&
+			!c.wantsCRLF[name]
 	}
 	return err
 }

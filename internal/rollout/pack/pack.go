@@ -4,6 +4,7 @@ package pack
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"errors"
 	"fmt"
@@ -25,6 +26,9 @@ type Packed struct {
 	Origin  fleet.Origin // without the author
 	Ignored []string     // what git ignores or exclude matches; a folder's name ends with a slash
 	Notes   []string     // what the operator may not expect
+
+	// NoInterpreter lists the scripts that no real machine can start.
+	NoInterpreter Obstacles
 }
 
 // Obstacles is an error that lists everything that keeps a folder from being packed, as "NAME: reason".
@@ -41,6 +45,7 @@ func Folder(folder string, exclude ...string) (*Packed, error) {
 
 type packer struct {
 	Packed
+	review
 	folder     string
 	exclude    []string
 	knowsModes bool // this system has Unix file modes
@@ -67,6 +72,7 @@ func (p *packer) pack() (*Packed, error) {
 	if err := p.writeArchive(); err != nil {
 		return nil, fmt.Errorf("cannot pack %s: %w", p.folder, err)
 	}
+	p.reviewEntries()
 	if len(p.obstacles) > 0 {
 		slices.Sort(p.obstacles)
 		return nil, p.obstacles
@@ -81,6 +87,7 @@ func (p *packer) pack() (*Packed, error) {
 func (p *packer) prepare() (err error) {
 	p.typed = path.Clean(filepath.ToSlash(p.folder))
 	p.matched = map[string]bool{}
+	p.startable = map[string]bool{}
 	for i, pattern := range p.exclude {
 		p.exclude[i] = path.Clean(filepath.ToSlash(pattern))
 		if _, err := path.Match(p.exclude[i], ""); err != nil {
@@ -127,6 +134,10 @@ func (p *packer) refuse(name string, reason error) {
 	p.obstacles = append(p.obstacles, name+": "+reason.Error())
 }
 
+func (p *packer) note(format string, args ...any) {
+	p.Notes = append(p.Notes, fmt.Sprintf(format, args...))
+}
+
 // visit is a fs.WalkDirFunc that collects the entries.
 func (p *packer) visit(name string, found fs.DirEntry, err error) error {
 	switch {
@@ -148,6 +159,9 @@ func (p *packer) visit(name string, found fs.DirEntry, err error) error {
 	entry, err := p.describe(name, found)
 	if err == nil {
 		err = bundle.CheckEntry(entry)
+	}
+	if err == nil && p.git.unmerged[name] {
+		err = errors.New("it has a merge conflict; resolve that, and add the file to git")
 	}
 	if err == nil && found.IsDir() {
 		err = p.enter(name)
@@ -197,17 +211,6 @@ func (p *packer) noteSurprises() {
 			p.Notes = append(p.Notes, "--exclude="+pattern+" matches nothing")
 		}
 	}
-
-	leftOut := map[string]bool{}
-	for _, name := range p.Ignored {
-		leftOut[strings.TrimSuffix(name, "/")] = true
-	}
-	for _, entry := range p.entries {
-		target := path.Join(path.Dir(entry.Name), entry.Linkname)
-		if entry.Typeflag == tar.TypeSymlink && within(leftOut, target) {
-			p.Notes = append(p.Notes, entry.Name+" links to "+target+", which is left out")
-		}
-	}
 }
 
 // within reports whether a relative path or one of its parents is in a set.
@@ -225,8 +228,11 @@ func (p *packer) enter(name string) error {
 		return p.git.addWithoutRepository(folder, name+"/")
 	}
 
-	if p.git.modes[name] == gitSubmodule {
-		p.Notes = append(p.Notes, "the submodule "+name+" is empty; to fill it, run: git submodule update --init")
+	if p.git.modes[name] != gitSubmodule {
+		return nil
+	}
+	if files, _ := os.ReadDir(folder); len(files) == 0 {
+		return errors.New("this submodule is empty; to fill it, run: git submodule update --init")
 	}
 	return nil
 }
@@ -309,20 +315,22 @@ func (p *packer) checkWhole() error {
 		}
 		p.refuse("apply", errors.New(reason))
 	}
-	if p.scripts.Windows {
-		p.checkForWindows()
-	}
+	p.checkNames()
 	return nil
 }
 
-func (p *packer) checkForWindows() {
+// checkNames finds the names that Windows or macOS cannot store. Any bundle with apply may be meant for Linux alone.
+func (p *packer) checkNames() {
 	seen := map[string]string{}
 	for _, entry := range p.entries {
 		folded := strings.ToLower(entry.Name)
-		if err := bundle.CheckWindowsNames(entry); err != nil {
+		switch err, other := bundle.CheckWindowsNames(entry), seen[folded]; {
+		case err != nil && p.scripts.Windows:
 			p.refuse(entry.Name, err)
-		} else if other := seen[folded]; other != "" {
+		case other != "" && p.scripts.Windows:
 			p.refuse(entry.Name, errors.New("on Windows, it is the same file as "+other))
+		case other != "":
+			p.note("%s and %s differ only in case, so a Mac cannot store both", other, entry.Name)
 		}
 		seen[folded] = entry.Name
 	}
@@ -388,7 +396,7 @@ func (p *packer) read(entry *tar.Header) ([]byte, error) {
 	if !p.knowsModes && isProgram(content) {
 		entry.Mode = 0o755
 	}
-	return content, checkContent(entry.Name, content)
+	return content, cmp.Or(checkContent(content), p.reviewFile(entry.Name, content))
 }
 
 func exists(file string) bool {

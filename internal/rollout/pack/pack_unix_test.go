@@ -267,3 +267,73 @@ func TestTooLargeFolderNamesItsLargestPart(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestScriptsFromAWindowsEditorAreRefused(t *testing.T) {
+	const mark = "\ufeff"
+	for name, content := range (files{
+		"apply": mark + "#!/bin/sh\n", "undo": "\xff\xfe#\x00!\x00", "check": "#!/bin/sh\ntrue\r\n",
+		"bin/step": "#!/bin/sh\r\n", "bin/tool": mark + "#!/bin/sh\n", "lib.sh": "A=1\r\n", "apply.cmd": mark + "exit",
+		"image.iso": "version https://git-lfs.github.com/spec/v1\noid sha256:4d7a\nsize 12345\n",
+	}) {
+		equal(t, obstacles(t, bundletest.Folder(t, withApply(name, content))), []string{name})
+	}
+
+	packed, err := pack.Folder(bundletest.Folder(t, files{
+		"apply": "#!/bin/sh\n", "installer.sh": "#!/bin/sh\nexit\n\x00\r\n",
+		"apply.ps1": mark + "#!/usr/bin/pwsh\r\n", "check.ps1": "exit 0\r\n", "undo.cmd": "exit 0\r\n",
+	}))
+	check(t, err)
+	equal(t, packed.Notes, nil)
+}
+
+func TestCheckoutWithConvertedLineEndingsIsRefused(t *testing.T) {
+	top := t.TempDir()
+	shell(t, top, `git init -q origin; cd origin; echo '#!/bin/sh' >apply; echo a | tee site.conf dos.txt >apply.ps1
+		printf 'apply eol=lf\ndos.txt eol=crlf\n' >.gitattributes; echo '.gitattributes eol=lf' >>.gitattributes
+		git add . 2>/dev/null; git commit -qm first
+		cd ..; git clone -q origin plain; git clone -q -c core.autocrlf=true origin windows`)
+
+	equal(t, obstacles(t, top+"/windows"), []string{"site.conf"})
+	equal(t, obstacles(t, top+"/plain"), nil)
+}
+
+func TestIncompleteCheckoutIsRefused(t *testing.T) {
+	folder := t.TempDir()
+	shell(t, folder, `git init -q; touch apply both; mkdir module; hash=$(git hash-object -w both)
+		printf '160000 %s 0\tmodule\n100644 %s 2\tboth\n' $hash $hash | git update-index --index-info`)
+	equal(t, obstacles(t, folder), []string{"both", "module"})
+}
+
+func TestScriptThatCannotStartIsFound(t *testing.T) {
+	folder := t.TempDir()
+	shell(t, folder, `mkdir bin; echo '#!/bin/sh' >bin/run; ln -s bin tools; ln -s tools/run apply; ln -s gone check
+		echo true >undo`)
+	equal(t, obstacles(t, folder), []string{"apply", "check"})
+
+	shell(t, folder, "chmod +x bin/run; rm check")
+	packed, err := pack.Folder(folder)
+	check(t, err)
+	equal(t, len(packed.NoInterpreter), 1)
+}
+
+func TestLikelyMistakesAreNamed(t *testing.T) {
+	for name, script := range (files{
+		"site.conf": `printf 'a\r\n' >site.conf`,
+		"dangling":  "ln -s gone dangling",
+		"loop":      "ln -s loop loop",
+		"check.sh":  "touch check.sh",
+		"step":      "cp apply step; echo ./step >>apply",
+	}) {
+		folder := t.TempDir()
+		shell(t, folder, "echo '#!/bin/sh' >apply; "+script)
+		packed, err := pack.Folder(folder)
+		check(t, err)
+		equal(t, len(packed.Notes) == 1 && strings.Contains(packed.Notes[0], name), true)
+	}
+}
+
+func withApply(name, content string) files {
+	all := files{"apply": "#!/bin/sh\n"}
+	all[name] = content
+	return all
+}

@@ -98,7 +98,7 @@ func (h *host) exec(ctx context.Context, path string, env []string, _ io.Writer)
 	}
 	h.site.mu.Lock()
 	defer h.site.mu.Unlock()
-	c := h.site.changes[string(name)]
+	c := h.site.changes[strings.TrimPrefix(string(name), "#!")]
 
 	switch strings.TrimSuffix(filepath.Base(path), ".ps1") {
 	case "check":

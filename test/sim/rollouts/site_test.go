@@ -104,7 +104,7 @@ func (s *site) files(c change) map[string]string {
 	files := map[string]string{"data": string(data)}
 	for name, present := range map[string]bool{"apply": true, "undo": true, "check": c.check != nil} {
 		if present {
-			files[name] = c.name
+			files[name] = "#!" + c.name
 			files[name+".ps1"] = c.name
 		}
 	}

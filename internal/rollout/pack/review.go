@@ -1,0 +1,154 @@
+package pack
+
+// This file finds mistakes that would otherwise show only on the machines, or never.
+
+import (
+	"archive/tar"
+	"bytes"
+	"errors"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"pace-node/internal/rollout/bundle"
+)
+
+const (
+	utf8Mark  = "\xef\xbb\xbf"
+	utf16Mark = "\xff\xfe"
+	lfsStart  = "version https://git-lfs.github.com/spec/v1"
+)
+
+var (
+	// windowsFile matches the files that only Windows reads, so they may have its line endings.
+	windowsFile = regexp.MustCompile(`(?i)\.(ps1|psm1|psd1|cmd|bat|reg|vbs|inf)$`)
+	batchScript = regexp.MustCompile(`(?i)^(apply|check|undo)\.cmd$`)
+	// scriptLookalike matches the names that people give to check and undo by mistake.
+	scriptLookalike = regexp.MustCompile(`(?i)^(check|undo)(\.sh|\.bash|\.py|\.bat)?$`)
+
+	errByteOrderMark = errors.New("it starts with a byte order mark; save it as UTF-8 without one")
+	errCRLF          = errors.New("it has Windows line endings (CRLF); save it with Unix line endings (LF)")
+)
+
+// review is what the packer remembers of the files' content.
+type review struct {
+	startable   map[string]bool // the files that Linux or macOS can start
+	scriptText  []byte          // of apply, check and undo
+	converted   []string        // git has given them Windows line endings
+	windowsText []string        // they have Windows line endings or a byte order mark for another reason
+}
+
+// reviewFile returns why a file would not work on the machines, or nil.
+func (p *packer) reviewFile(name string, content []byte) error {
+	hasMark := bytes.HasPrefix(content, []byte(utf8Mark)) || bytes.HasPrefix(content, []byte(utf16Mark))
+	isText := bytes.IndexByte(content, 0) < 0
+	hasCRLF := isText && bytes.Contains(content, []byte("\r\n"))
+	hasShebang := bytes.HasPrefix(bytes.TrimPrefix(content, []byte(utf8Mark)), []byte("#!"))
+	isScript := bundle.IsScript(name) || hasShebang || path.Ext(name) == ".sh"
+	forUnix := p.scripts.Unix || bundle.IsScript(name)
+
+	p.startable[name] = isProgram(content)
+	if bundle.IsScript(name) {
+		p.scriptText = append(p.scriptText, content...)
+	}
+
+	switch {
+	case bytes.HasPrefix(content, []byte(lfsStart)):
+		return errors.New("it is only a pointer to a file in Git LFS; to fetch the file, run: git lfs pull")
+	case hasMark && (bundle.IsScript(name) || batchScript.MatchString(name)):
+		return errByteOrderMark
+	case !forUnix || windowsFile.MatchString(name) || (p.git.wantsCRLF[name] && !isScript):
+	case hasCRLF && p.git.converted[name]:
+		p.converted = append(p.converted, name)
+	case hasMark && isScript:
+		return errByteOrderMark
+	case hasCRLF && isScript:
+		return errCRLF
+	case hasCRLF || (hasMark && isText):
+		p.windowsText = append(p.windowsText, name)
+	}
+	return nil
+}
+
+// reviewEntries runs after reviewFile has seen every file.
+func (p *packer) reviewEntries() {
+	if len(p.converted) > 0 {
+		p.refuse(several(p.converted), errors.New("committed with LF, but CRLF in this checkout; "+
+			`commit a .gitattributes with the line "* text=auto eol=lf", and clone the repository again`))
+	}
+	if len(p.windowsText) > 0 {
+		p.note("%s will reach Linux and macOS with Windows line endings or a byte order mark", several(p.windowsText))
+	}
+
+	byName := map[string]*tar.Header{".": {Typeflag: tar.TypeDir, Name: "."}}
+	for _, entry := range p.entries {
+		byName[entry.Name] = entry
+	}
+	for _, entry := range p.entries {
+		target := resolve(byName, entry.Name)
+		switch {
+		case bundle.IsScript(entry.Name) && entry.Typeflag != tar.TypeDir:
+			p.reviewScript(entry.Name, target)
+		case target == nil:
+			p.note("%s links to %s, which is not in the bundle", entry.Name, entry.Linkname)
+		case entry.Typeflag == tar.TypeReg && scriptLookalike.MatchString(entry.Name) && !p.mentioned(entry.Name):
+			p.note("%s never runs; name it check or undo, with .ps1 or .cmd for Windows", entry.Name)
+		case p.startable[target.Name] && target.Mode&0o100 == 0 && p.started(entry.Name):
+			p.note("a script starts ./%s, which is not executable; to change that, run: chmod +x %[1]s", entry.Name)
+		}
+	}
+}
+
+// reviewScript checks that Linux and macOS can start apply, check or undo. target is that file, after any links.
+func (p *packer) reviewScript(name string, target *tar.Header) {
+	switch {
+	case target == nil:
+		p.refuse(name, errors.New("it links to a file that is not in the bundle"))
+	case target.Mode&0o100 == 0:
+		p.refuse(name, fmt.Errorf("it links to %s, which is not executable", target.Name))
+	case !p.startable[target.Name]:
+		p.NoInterpreter = append(p.NoInterpreter, name+": it names no interpreter; add a first line such as #!/bin/sh")
+	}
+}
+
+// mentioned reports whether apply, check or undo contains a file's name.
+func (p *packer) mentioned(name string) bool { return bytes.Contains(p.scriptText, []byte(name)) }
+
+// started reports whether a line of apply, check or undo begins with ./name.
+func (p *packer) started(name string) bool {
+	return regexp.MustCompile(`(?m)^\s*(exec )?\./` + regexp.QuoteMeta(name) + `(\s|$)`).Match(p.scriptText)
+}
+
+// resolve follows the links in a path, and returns the entry that it leads to, or nil.
+func resolve(byName map[string]*tar.Header, name string) *tar.Header {
+	const maxLinks = 40
+
+	entry := byName["."]
+	parts := strings.Split(name, "/")
+	for links := 0; len(parts) > 0; {
+		next := byName[path.Join(entry.Name, parts[0])]
+		parts = parts[1:]
+
+		switch {
+		case next == nil || links > maxLinks:
+			return nil
+		case next.Typeflag == tar.TypeSymlink:
+			parts = slices.Concat(strings.Split(next.Linkname, "/"), parts)
+			links++
+		default:
+			entry = next
+		}
+	}
+	return entry
+}
+
+// several names the first few files, and counts the others.
+func several(names []string) string {
+	const most = 5
+	if len(names) > most {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+	}
+	return strings.Join(names, ", ")
+}
