@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -15,6 +16,7 @@ type labelOptions struct {
 	all         bool
 	trustClaims bool
 	noWait      bool
+	yes         bool
 }
 
 const labelHint = "For example: pacectl label birch role=db"
@@ -26,7 +28,8 @@ func (a *app) labelCmd() *cobra.Command {
 		Short: "Assign labels to machines, or remove them",
 		Long: "Assign labels to machines, and configure those machines again. KEY- removes a label. Others stay.\n" +
 			"An assigned label wins over one that the machine claims with its own --label.\n" +
-			"Only the first argument can select by label. Every later KEY=VALUE is assigned.",
+			"Only the first argument can select by label. Every later KEY=VALUE is assigned.\n" +
+			"If that overwrites a label on a machine that you did not name, the command asks first.",
 		Example: "  pacectl label birch cedar role=db\n  pacectl label role=db backup=daily\n" +
 			"  pacectl label --all backup-",
 		RunE: func(_ *cobra.Command, args []string) error { return a.label(args, options) },
@@ -37,6 +40,7 @@ func (a *app) labelCmd() *cobra.Command {
 	flags := cmd.Flags()
 	flags.BoolVar(&options.all, "all", false, "select every machine")
 	flags.BoolVar(&options.trustClaims, "trust-claims", false, "also select machines that only claim LABEL=VALUE")
+	flags.BoolVar(&options.yes, "yes", false, "overwrite labels without asking")
 	flags.BoolVar(&options.noWait, "no-wait", false, "return before the machines are configured")
 	return cmd
 }
@@ -109,6 +113,14 @@ func (a *app) label(args []string, options labelOptions) error {
 		}
 	}
 
+	// In other commands, every KEY=VALUE selects. So the operator may not expect these changes.
+	if lines := f.overwrittenLabels(members, change.Assign); len(lines) > 0 && !onlyNames(selectors) {
+		lines = append(lines, "Only the first argument selects by label. Every later KEY=VALUE is assigned.")
+		if err := a.confirm(options.yes, "yes", lines...); err != nil {
+			return err
+		}
+	}
+
 	results := map[string]string{}
 	var revision uint64
 	for _, m := range members {
@@ -130,6 +142,18 @@ func (a *app) label(args []string, options labelOptions) error {
 		})
 	}
 	return a.reportConfigured(results, revision)
+}
+
+// overwrittenLabels returns a sentence for each label that some of the members have with another value.
+func (f *fleet) overwrittenLabels(members []member, assign map[string]string) (lines []string) {
+	for _, key := range slices.Sorted(maps.Keys(assign)) {
+		changed := filter(members, func(m member) bool { return m.Labels[key] != "" && m.Labels[key] != assign[key] })
+		if len(changed) > 0 {
+			names := each(changed, func(m member) string { return f.name(m) + " (now " + m.Labels[key] + ")" })
+			lines = append(lines, "This sets "+key+"="+assign[key]+" on "+list(names)+".")
+		}
+	}
+	return lines
 }
 
 // claiming returns the members that claim a label, given as KEY=VALUE, without an operator having assigned it.
