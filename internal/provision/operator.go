@@ -80,10 +80,13 @@ func (s *Service) awaitTerm(ctx context.Context) *leader {
 
 // reapply runs the helper and the bundle again for one machine, as far as the fleet has them.
 func (l *leader) reapply(ctx context.Context, m fleet.Member) (string, error) {
+	if m.Deployment.Held {
+		return "", api.Refuse(l.name(m.ID)+" is held", "To release it, run: pacectl rollout release "+l.name(m.ID))
+	}
 	if r := l.node.View().Rollout(); r == nil || (l.HasHelper() && !r.Newest.RunsOn(&m)) {
 		return l.reprovision(m.ID)
 	}
-	if l.HasHelper() && !m.Deployment.Held {
+	if l.HasHelper() {
 		if _, err := l.reprovision(m.ID); err != nil {
 			return "", err
 		}
