@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"reflect"
 	"runtime"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -58,7 +60,10 @@ func (f *Finder) deliver(out discovery.Output) {
 	}
 }
 
-// sendBeacon broadcasts on every interface, and explains the first failure.
+// maxNamedInterfaces keeps a health check short on a container host, which has hundreds of interfaces.
+const maxNamedInterfaces = 4
+
+// sendBeacon broadcasts on every interface, and explains any failure.
 func (f *Finder) sendBeacon(beacon []byte) {
 	board := f.manager.Board
 	failed := f.port.Beacon(beacon)
@@ -70,13 +75,24 @@ func (f *Finder) sendBeacon(beacon []byte) {
 		return
 	}
 
-	err := failed[0].Err
-	detail := fmt.Sprintf("Discovery cannot send on %s: %v", failed[0].Interface, rootCause(err))
+	var causes []string
+	for _, failure := range failed {
+		causes = append(causes, fmt.Sprintf("on %s: %v", failure.Interface, rootCause(failure.Err)))
+	}
+	causes = slices.Compact(causes) // An interface can have several addresses.
+	if more := len(causes) - maxNamedInterfaces; more > 0 {
+		causes = append(causes[:maxNamedInterfaces], fmt.Sprintf("and on %d more", more))
+	}
+	failedWith := func(cause error) bool {
+		return slices.ContainsFunc(failed, func(e transport.SendError) bool { return errors.Is(e.Err, cause) })
+	}
+
+	detail := "Discovery cannot send " + strings.Join(causes, "; ")
 	switch {
-	case runtime.GOOS == "linux" && errors.Is(err, syscall.EPERM):
+	case runtime.GOOS == "linux" && failedWith(syscall.EPERM):
 		detail += fmt.Sprintf(". Allow outgoing UDP port %d in the firewall", failed[0].To.Port())
 		board.RaiseWith(conditions.BeaconsFailing, detail, "sudo nft list ruleset")
-	case runtime.GOOS == "darwin" && errors.Is(err, syscall.EHOSTUNREACH):
+	case runtime.GOOS == "darwin" && failedWith(syscall.EHOSTUNREACH):
 		detail += ". Only the service works without the Local Network permission"
 		board.RaiseWith(conditions.BeaconsFailing, detail, "sudo pace-node --install-service")
 	default:

@@ -101,18 +101,28 @@ func (f *Finder) checkInterfaces(place *membership.Place, searching bool) {
 	case searching && f.portErr != nil:
 		f.manager.Board.Raise(id, "Discovery could not start: "+f.portErr.Error())
 	case searching && unusable:
-		// One example for each reason is enough. A container host has hundreds of interfaces.
-		examples := map[string]string{}
-		for _, c := range slices.Backward(f.interfaces) {
-			examples[c.Why] = c.Name + ": " + c.Why
-		}
-		f.manager.Board.Raise(id, "Discovery needs a network interface with IPv4 broadcast ("+
-			strings.Join(slices.Sorted(maps.Values(examples)), "; ")+")")
+		f.manager.Board.Raise(id, "Discovery needs a network interface with IPv4 broadcast ("+f.explainSkipped()+")")
 	case unusable && place.Endpoints.Fleet == "" && !hasAddress:
 		f.manager.Board.RaiseWith(id, "This machine has no network address", "")
 	default:
 		f.manager.Board.Clear(id)
 	}
+}
+
+// explainSkipped says why each interface is not used. It names a few interfaces for each reason.
+func (f *Finder) explainSkipped() string {
+	names := map[string][]string{}
+	for _, c := range f.interfaces {
+		if len(names[c.Why]) < maxNamedInterfaces && !slices.Contains(names[c.Why], c.Name) {
+			names[c.Why] = append(names[c.Why], c.Name)
+		}
+	}
+
+	var reasons []string
+	for _, why := range slices.Sorted(maps.Keys(names)) {
+		reasons = append(reasons, strings.Join(names[why], ", ")+": "+why)
+	}
+	return strings.Join(reasons, "; ")
 }
 
 func (f *Finder) checkHeard(searching bool) {

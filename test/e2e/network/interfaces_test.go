@@ -123,3 +123,15 @@ func TestIPv6Disabled(t *testing.T) {
 	}
 	b.Node("birch").Join(a.Node("alder").Found())
 }
+
+func TestEveryBlockedInterfaceIsNamed(t *testing.T) {
+	t.Parallel()
+	host := lab.NewLAN(t).Host()
+	lab.NewLAN(t).Connect(host, "eth1", "10.2.0.2/16")
+	host.Run("nft", "add table ip block; add chain ip block out { type filter hook output priority 0; }; "+
+		"add rule ip block out udp dport 6681 drop")
+
+	alder := host.Node("alder").Start()
+	alder.Raises("beacons-failing")
+	lab.Contains(t, alder.Run("status"), "on eth0", "on eth1")
+}
