@@ -14,6 +14,7 @@ import (
 	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/join/formation"
+	"pace-node/internal/limit"
 	"pace-node/internal/wire"
 )
 
@@ -66,7 +67,8 @@ func (a *app) promoteCmd() *cobra.Command {
 		Use:   "promote MACHINES",
 		Short: "Make machines voters",
 		Long: "Make machines voters. Choose machines that stay on.\n" +
-			"Three voters survive the loss of one. Two voters survive the loss of none.",
+			"Three voters survive the loss of one. Two voters survive the loss of none.\n" +
+			"The exit status is 1 if a machine does not vote within a minute.",
 		Example: "  pacectl promote core-2 core-3\n  pacectl promote core-2 --leader",
 	}
 	takesMachines(cmd)
@@ -108,8 +110,23 @@ func (a *app) promote(f *fleet, members []member, address string, handOver bool)
 	if handOver {
 		return a.done(call(a, api.HandOver, api.MachineRef{ID: members[0].ID}))
 	}
+	var revision uint64
+	for i, m := range members {
+		done, err := call(a, api.Promote, api.PromoteRequest{ID: m.ID, Endpoint: address})
+		if err != nil {
+			if i > 0 {
+				a.note("requested before the error: %s", list(each(members[:i], f.name)))
+			}
+			return err
+		}
+		revision = done.Revision
+	}
+	if err := a.awaitVoters(f, members, revision); err != nil {
+		return err
+	}
+
 	err := a.changeEach(members, func(m member) (*api.Done, error) {
-		return call(a, api.Promote, api.PromoteRequest{ID: m.ID, Endpoint: address})
+		return &api.Done{Text: f.name(m) + " is a voter.", Revision: revision}, nil
 	})
 	if err != nil {
 		return err
@@ -125,6 +142,30 @@ func (a *app) promote(f *fleet, members []member, address string, handOver bool)
 		a.note("%d voters survive no more losses than %d. Promote one more, or demote one", voters, voters-1)
 	}
 	return nil
+}
+
+// awaitVoters waits until the promoted members vote. Until then, the fleet does not survive the loss of another voter.
+func (a *app) awaitVoters(f *fleet, members []member, revision uint64) error {
+	const timeout = time.Minute
+
+	for began := time.Now(); time.Since(began) < timeout; {
+		if now, err := a.fleet(); err == nil && now.View.Revision >= revision {
+			members = filter(members, func(m member) bool {
+				votes := func(other member) bool { return other.ID == m.ID && other.Role == fleetstate.RoleVoter }
+				return !slices.ContainsFunc(now.Members, votes)
+			})
+		}
+		if len(members) == 0 {
+			return nil
+		}
+		if !limit.Sleep(a.ctx, watchPoll+time.Duration(len(f.Members))*time.Millisecond) {
+			break
+		}
+	}
+
+	return &api.Failure{Code: "promotion-stalled", Exit: config.ExitFailed,
+		Reason: "not a voter yet: " + list(each(members, f.name)) + ". The leader keeps trying",
+		Remedy: "Check that the machine is online and that TCP port 6680 is open. For details, run: pacectl status"}
 }
 
 func isLearner(m member) bool { return m.Role == fleetstate.RoleLearner }
