@@ -46,6 +46,10 @@ func (a *app) backupCmd() *cobra.Command {
 			return err
 		}
 
+		if f, err := a.fleet(); err == nil && f.leaderless() {
+			a.note("this voter cannot reach a leader, so the backup may lack the fleet's latest changes")
+		}
+
 		passphrase, err := a.machine.Passphrase(*passphraseFile, passphrasePrompt, true)
 		if err != nil {
 			return err

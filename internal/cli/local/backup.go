@@ -95,6 +95,10 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, runn
 	}
 	message += "The file contains this machine's key and any secrets. " +
 		"Store it on another machine, apart from its passphrase."
+	if missing || len(missingSecrets) > 0 { // A nightly job looks only at the exit status.
+		return api.Done{}, host.WithFix(nil, "the backup is incomplete. "+message,
+			"Keep your earlier backup, and make another one on the leader.")
+	}
 	return api.Done{Revision: view.Revision(), Text: message}, nil
 }
 
