@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -15,9 +16,10 @@ import (
 
 func (a *app) doctorCmd() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:         "doctor [HOST]",
-		Short:       "Diagnose this machine, or the connection to another one",
-		Long:        "List problems and how to fix them. The exit status is 1 if a check failed.",
+		Use:   "doctor [HOST]",
+		Short: "Diagnose this machine, or the connection to another one",
+		Long: "List problems and how to fix them.\n" +
+			"The exit status is 1 if a check failed, or this account may not ask the node.",
 		Args:        takes(0, 1),
 		Annotations: thisMachineOnly,
 	}
@@ -39,13 +41,16 @@ func (a *app) doctorCmd() *cobra.Command {
 		}
 
 		err = a.print(&report, func(t *text) { a.printReport(t, report, *all) })
-		if err == nil && report.Verdict == "problem" {
+		if err == nil && (report.Verdict == "problem" || slices.ContainsFunc(report.Findings, skipsNode)) {
 			return exitStatus(config.ExitFailed)
 		}
 		return err
 	}
 	return cmd
 }
+
+// skipsNode reports whether doctor could not ask the node. Most other checks then see nothing.
+func skipsNode(f api.DoctorFinding) bool { return f.Check == "node" && f.Verdict == "unknown" }
 
 func (a *app) printReport(t *text, report api.DoctorReport, all bool) {
 	verdicts := map[string]int{}
@@ -60,6 +65,8 @@ func (a *app) printReport(t *text, report api.DoctorReport, all bool) {
 	bad := verdicts["problem"] + verdicts["warning"]
 	verdict := cmp.Or(report.Target, "This machine")
 	switch {
+	case bad == 0 && verdicts["unknown"] > 0:
+		verdict += " was checked only in part."
 	case bad == 0:
 		verdict += " is fine."
 	case verdicts["problem"] > 0:

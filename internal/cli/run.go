@@ -83,7 +83,7 @@ func (a *app) runCommand(selector, argv []string, options runOptions) error {
 	if err != nil {
 		return err
 	}
-	members, err := f.selected(selector)
+	members, err := a.selectIn(f, selector)
 	if err != nil {
 		return err
 	}

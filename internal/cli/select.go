@@ -127,8 +127,23 @@ func (a *app) selectMachines(words []string) (*fleet, []member, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	members, err := f.selected(words)
+	members, err := a.selectIn(f, words)
 	return f, members, err
+}
+
+// selectIn is f.selected, and names each label that no machine has. In "role=web role=bd", the first hides a typo.
+func (a *app) selectIn(f *fleet, words []string) ([]member, error) {
+	members, err := f.selected(words)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, word := range words {
+		if strings.Contains(word, "=") && len(f.withTraits([]string{word})) == 0 {
+			a.note("no machine has the label %s", word)
+		}
+	}
+	return members, nil
 }
 
 // onlyNames reports whether the person typed each selected machine.

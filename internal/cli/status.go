@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -147,9 +148,13 @@ func (f *fleet) verdict() string {
 		return "has stopped a rollout."
 	case len(f.needingAttention()) > 0:
 		return "has a problem with its configuration."
+	case slices.ContainsFunc(f.Conditions, isAlert):
+		return "has a problem."
 	}
 	return "is working."
 }
+
+func isAlert(check api.ConditionStatus) bool { return check.Severity == conditions.Alert.String() }
 
 // troubles describes the states that need attention.
 var troubles = map[plan.State]string{
