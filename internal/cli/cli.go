@@ -55,8 +55,8 @@ type app struct {
 
 	// A command over ssh is two processes: pacectl at the desk starts pacectl on the host.
 	via        string // at the desk: the host, from --via or from pacectl use; empty without ssh
-	viaFromUse bool   // at the desk: nobody typed --via, so suggested commands need none
-	reachedVia string // on the host: the desk's typedVia, only for suggested commands
+	viaFromUse bool   // on both: nobody typed --via, so suggested commands about the fleet need none
+	reachedVia string // on the host: the workstation's via, only for suggested commands
 
 	hosts      []string // from pacectl use; via is one of them
 	hostsFleet string   // the id of their fleet
@@ -146,7 +146,8 @@ func (a *app) addGlobalFlags(flags *pflag.FlagSet) {
 	flags.String("config", "", "read the node's options from `FILE`")
 	flags.String("scheduler", "", "ask the node on `HOST`, with this machine's key")
 	flags.StringVar(&a.reachedVia, "reached-via", "", "")
-	for _, name := range []string{"config", "scheduler", "reached-via"} {
+	flags.BoolVar(&a.viaFromUse, "via-from-use", false, "")
+	for _, name := range []string{"config", "scheduler", "reached-via", "via-from-use"} {
 		flags.Lookup(name).Hidden = true
 	}
 }

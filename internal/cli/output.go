@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -152,22 +153,33 @@ func (a *app) note(format string, args ...any) {
 var (
 	suggestedCommand = regexp.MustCompile(`(^|: |run )(sudo )?pacectl `)
 	otherMachine     = regexp.MustCompile(`\b[Oo]n [^:]*: |\bthere\b|^Usage: |--help`)
+	// machineCommand matches the commands that act where they are typed, even after pacectl use.
+	machineCommand = regexp.MustCompile(`pacectl (doctor|recover|leave|join|backup|restore|dashboard|trust [^-])`)
+	systemCommand  = regexp.MustCompile(`^(sudo|df|ls|mount|ping|journalctl|netstat|w32tm|dir) `)
 )
 
 // hint adds what a suggested pacectl command needs to work in the same shell: sudo, --via or --state-dir.
 // It leaves a command for another machine alone.
 func (a *app) hint(advice string) string {
-	if otherMachine.MatchString(advice) {
+	if otherMachine.MatchString(advice) || strings.Contains(advice, "pacectl use ") { // That one takes no such flags.
 		return advice
 	}
-	if a.reachedVia != "" && strings.HasPrefix(advice, "sudo ") && os.Geteuid() > 0 { // --via cannot use sudo.
-		return "On " + a.reachedVia + ", run: " + advice
+
+	// Over ssh, the advice is about the host. --via can neither use sudo nor run other programs.
+	remote := cmp.Or(a.via, a.reachedVia)
+	rootCanForward := strings.HasPrefix(advice, "sudo pacectl ") && a.reachedVia != "" && os.Geteuid() == 0
+	if remote != "" && systemCommand.MatchString(advice) && !rootCanForward {
+		return "On " + remote + ", run: " + advice
+	}
+	via := a.typedVia()
+	if machineCommand.MatchString(advice) {
+		via = remote
 	}
 
 	words := append([]string{"pacectl"}, a.nodeFlags...)
-	if via := a.typedVia(); via != "" {
+	if via != "" {
 		words = append(words, "--via="+via)
-	} else if os.Getenv("SUDO_USER") != "" && os.Geteuid() == 0 {
+	} else if os.Getenv("SUDO_USER") != "" && a.reachedVia == "" && os.Geteuid() == 0 {
 		words = append([]string{"sudo"}, words...)
 	}
 	if len(words) == 1 {

@@ -79,7 +79,12 @@ func (a *app) ssh(stdin io.ReadSeeker, stdout io.Writer, args ...string) error {
 
 // tryPacectl has run start pacectl with args on the --via host, and explains a failure.
 func (a *app) tryPacectl(args []string, run func(command string) (status int, err error)) error {
-	arguments := encodeArguments(slices.Concat([]string{"--reached-via=" + a.typedVia()}, a.nodeFlags, args))
+	origin := []string{"--reached-via=" + a.via}
+	if a.viaFromUse {
+		origin = append(origin, "--via-from-use")
+	}
+
+	arguments := encodeArguments(slices.Concat(origin, a.nodeFlags, args))
 	status, err := run("pacectl " + arguments)
 	if status == commandNotFound {
 		status, err = run(macPacectl + " " + arguments)

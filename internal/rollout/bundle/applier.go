@@ -376,13 +376,14 @@ func (a *applier) authorize(s state, h Header, fleet string) error {
 	if minimum, err := a.home.minimumSerial(newestOf); err != nil {
 		return err
 	} else if h.Serial < minimum {
-		return fmt.Errorf("%w: this machine already had a later one; to sign it again, run: pacectl push", ErrOlder)
+		return fmt.Errorf("%w: this machine already had a later one; to sign it again, run: pacectl push FOLDER",
+			ErrOlder)
 	}
 
 	// Beyond that, removed keys don't count, so a stolen key cannot block its successor with a high serial.
 	for _, key := range keys {
 		if newest := s.Newest[key.Fingerprint()]; h.Serial <= newest.Serial && !same(newest) {
-			return fmt.Errorf("%w: this machine already had %s; to sign it again, run: pacectl push",
+			return fmt.Errorf("%w: this machine already had %s; to sign it again, run: pacectl push FOLDER",
 				ErrOlder, Version(newest.Serial))
 		}
 	}
