@@ -107,7 +107,8 @@ func (s *storm) note(words ...any) {
 
 func (s *storm) goodChange(name string) change {
 	startsSlowly := func(h *host) bool { return time.Since(h.since) < 4*time.Second }
-	return change{name: name, reboots: s.random.IntN(4) == 0, check: failsIf(startsSlowly)}
+	downloads := failsIf(lacksUplink)
+	return change{name: name, reboots: s.random.IntN(4) == 0, apply: downloads, check: failsIf(startsSlowly)}
 }
 
 func (s *storm) pushRandom() {
@@ -207,13 +208,14 @@ func (s *storm) strike(h *host, kind string) {
 
 	switch kind {
 	case "power cut":
-		h.Crash()
+		h.cutPower()
 		end = func() { h.bootAt = time.Now() }
 	case "late address": // after a short power cut
-		h.Crash()
+		h.cutPower()
 		h.LoseAddress()
 		h.bootAt = time.Now().Add(time.Second)
 		lasts = oneOf[time.Duration](s, 4, 10, 30) * time.Second
+		s.locked(func() { h.uplinkAt = time.Now().Add(lasts) })
 		end = h.GetAddress
 	case "slow apply":
 		h.slowDown(oneOf(s, 25*time.Second, 70*time.Second))
