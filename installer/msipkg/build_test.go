@@ -285,7 +285,7 @@ func TestBuildRefuses(t *testing.T) {
 				`<RegistryValue Name="x" Type="integer" Value="1"/></RegistryKey>`,
 			"no property named 'ForceDeleteOnUninstall'", ErrTool},
 		"an element that is not known": {"pace-node.wxs", `<CreateFolder/>`,
-			`<CreateFolder/><Environment Id="E" Name="X" Value="1"/>`, "wixl", ErrTool},
+			`<CreateFolder/><Unknown Id="E"/>`, "wixl", ErrTool},
 		"a value that is not known": {"tables/Upgrade.idt", "$(var.Compared)", "$(var.Nothing)", "Nothing",
 			ErrPlan},
 		"a table of another name":       {"tables/Error.idt", "Error\tError", "Eror\tError", "Eror", ErrPlan},
