@@ -122,6 +122,12 @@ func (s *scenario) runCommands() {
 		s.t.Fatalf("a failing command succeeded:\n%s", output)
 	}
 	s.contains(output, `"exit_code":2`)
+
+	output, ok = s.Leader.Exec(run(append([]string{"--"}, s.leaveRunning...)...)...)
+	if ok {
+		s.t.Fatalf("a command succeeded, although its background work was killed:\n%s", output)
+	}
+	s.contains(strings.ToLower(output), s.leftover)
 }
 
 func (s *scenario) upgrade() {
@@ -147,7 +153,9 @@ func (s *scenario) surviveKill() {
 	// Only a node that is back in its fleet can apply a bundle.
 	files := map[string]string{s.script: s.header + "echo back-again\n"}
 	if s.script == "apply.cmd" && !s.Wine {
-		files = map[string]string{"apply.ps1": "Write-Output back-again"}
+		// PowerShell 5.1 needs help with UTF-8, and with a program whose stderr is redirected.
+		const script = "cmd /c 'echo warning 1>&2' 2>&1; if ('Köln'.Length -eq 4) { 'back-again' }"
+		files = map[string]string{"apply.ps1": script}
 	}
 	s.push(true, files)
 	s.await(s.Leader, "back-again", "show", s.id)

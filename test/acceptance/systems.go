@@ -21,6 +21,8 @@ type shell struct {
 	good           string                   // prints the file in Answer, adds a label, and traces "good"
 	trace          func(word string) string // returns a line that appends word to a file
 	printTrace     []string
+	leaveRunning   []string // exits with 0, and leaves the program leftover in the background
+	leftover       string
 }
 
 var posix = shell{
@@ -33,6 +35,9 @@ echo good >>/etc/pace-trace
 `,
 	trace:      func(word string) string { return "echo " + word + " >>/etc/pace-trace\n" },
 	printTrace: []string{"cat", "/etc/pace-trace"},
+
+	leaveRunning: []string{"sh", "-c", "sleep 600 &"},
+	leftover:     "sleep",
 }
 
 var batch = shell{
@@ -45,6 +50,9 @@ echo good >>C:\pace-trace
 `,
 	trace:      func(word string) string { return "echo " + word + ` >>C:\pace-trace` + "\n" },
 	printTrace: []string{"cmd", "/c", "type", `C:\pace-trace`},
+
+	leaveRunning: []string{"cmd", "/c", "start", "/b", "ping", "-n", "600", "127.0.0.1"},
+	leftover:     "ping.exe",
 }
 
 const macState = "/Library/Application Support/pace-node"

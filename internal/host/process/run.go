@@ -11,6 +11,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"time"
 
 	"pace-node/internal/limit"
@@ -26,6 +27,11 @@ type Command struct {
 	MaxStdout   int  // a program that prints more bytes is killed; 0 discards stdout
 	MaxStderr   int  // bytes to keep from the end of stderr
 	MergeOutput bool // sends stdout to stderr, like 1>&2
+
+	// ReportLeftovers waits a few seconds for the program's background processes, and fills Result.Killed.
+	ReportLeftovers bool
+	// ReportDaemons fills Result.Daemons. Set it only if this process has a cgroup of its own.
+	ReportDaemons bool
 
 	// Log gets all of stderr while the program runs. It may be nil, and must not fail.
 	Log io.Writer
@@ -54,6 +60,11 @@ type Result struct {
 	End            End
 	Exit           error // with Exited: nil for status 0
 	Stdout, Stderr []byte
+
+	// Killed names the background processes that were killed after the program had exited.
+	Killed []string
+	// Daemons names the new processes that have left the program's group. They are killed when this process's cgroup is.
+	Daemons []string
 }
 
 // Run runs a program, and then kills what is left of its group. An error means that the program did not start.
@@ -77,6 +88,11 @@ func Run(ctx context.Context, c Command) (Result, error) {
 		cmd.Stdout = output.to(stdout)
 	}
 
+	newDaemons := func() []string { return nil }
+	if c.ReportDaemons {
+		newDaemons = watchDaemons()
+	}
+
 	program, err := start(cmd, nil)
 	if err != nil {
 		return Result{}, err
@@ -85,7 +101,14 @@ func Run(ctx context.Context, c Command) (Result, error) {
 	var result Result
 	select {
 	case <-program.exited:
+		exited := time.Now()
 		drain(ctx, output.progress, output.closed)
+		if c.ReportLeftovers {
+			result.Killed = program.awaitLeftovers(ctx, exited, 0)
+		}
+		result.Daemons = slices.DeleteFunc(newDaemons(), func(name string) bool {
+			return slices.Contains(result.Killed, name)
+		})
 	case <-time.After(c.Timeout):
 		result.End = TimedOut
 	case <-ctx.Done():

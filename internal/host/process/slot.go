@@ -19,6 +19,7 @@ const (
 	pidFile    = "pid"    // of the supervisor; valid only while lockFile is locked
 	outputFile = "output" // stdout and stderr
 	statusFile = "status" // the exit status
+	copierFile = "copier" // on Unix, the pid of the process that writes outputFile
 )
 
 const (
@@ -78,7 +79,7 @@ func (s Slot) Run(ctx context.Context, name string, c Command) (Result, error) {
 			return Run(ctx, c)
 		}
 		output = &follower{path: s.path(outputFile), to: c.log()}
-		result = s.awaitChild(ctx, program, output)
+		result = s.awaitChild(ctx, program, output, c.ReportLeftovers)
 	}
 
 	if result.End == Canceled {
@@ -119,14 +120,20 @@ func (s Slot) awaitOrphan(ctx context.Context, name string, output *follower) (r
 	return result, true
 }
 
-func (s Slot) awaitChild(ctx context.Context, program *child, output *follower) Result {
+func (s Slot) awaitChild(ctx context.Context, program *child, output *follower, reportLeftovers bool) Result {
 	for {
 		switch end, over := watch(ctx, program.exited, output); {
 		case !over:
 			continue
 		case end == Exited:
+			exited := time.Now()
 			drain(ctx, output.progress, nil)
-			return Result{Exit: program.finish()}
+
+			var killed []string
+			if copier, _ := s.readNumber(copierFile); reportLeftovers {
+				killed = program.awaitLeftovers(ctx, exited, copier)
+			}
+			return Result{Exit: program.finish(), Killed: killed}
 		case end == Canceled:
 			return Result{End: Canceled}
 		default:

@@ -23,8 +23,10 @@ func (s Slot) supervisor(argv []string) (*exec.Cmd, error) {
 		maxSlotOutput/512+1)
 
 	// Descriptor 3 is the lock. The program does not get it, because a daemon that it starts would hold it forever.
-	script := `pipe=$1; shift; ` + copier + ` "$@" >"$pipe" 2>&1 3>&-; code=$?; echo $code >"$0"; exit $code`
-	return exec.Command("/bin/sh", append([]string{"-c", script, s.path(statusFile), pipe}, argv...)...), nil
+	script := `pipe=$1; copier=$2; shift 2; ` + copier + ` echo $! >"$copier"; ` +
+		`"$@" >"$pipe" 2>&1 3>&-; code=$?; echo $code >"$0"; exit $code`
+	arguments := append([]string{"-c", script, s.path(statusFile), pipe, s.path(copierFile)}, argv...)
+	return exec.Command("/bin/sh", arguments...), nil
 }
 
 // takeLock fails with errLocked until every process has closed the file that an earlier call returned.

@@ -2,6 +2,7 @@ package bundle
 
 import (
 	"archive/tar"
+	"bytes"
 	"compress/gzip"
 	"crypto/sha256"
 	"errors"
@@ -141,6 +142,14 @@ func unpack(archive io.Reader, folder string) error {
 		case tar.TypeSymlink:
 			links = append(links, entry)
 			return os.MkdirAll(filepath.Dir(target), 0o755)
+		}
+
+		if runtime.GOOS == "windows" && isPowerShell(entry.Name) {
+			script, err := io.ReadAll(content)
+			if err != nil {
+				return err
+			}
+			content = bytes.NewReader(markAsUTF8(script))
 		}
 		return createFile(target, unpackedMode(entry), content)
 	})

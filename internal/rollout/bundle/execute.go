@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"math"
 	"os"
@@ -34,8 +35,8 @@ func (a *applier) slot() process.Slot {
 	return process.Slot{Dir: filepath.Join(a.home.Dir, slotDir), Boot: a.Power.BootID()}
 }
 
-// execute runs a script in its folder. Processes that the script leaves in the background are killed,
-// after they have had the time to pass on its output.
+// execute runs a script in its folder. Processes that the script leaves in the background are killed after a few
+// seconds. That fails apply and undo, because their work is then unfinished.
 // If the node stops, apply and undo keep running, and the same call in the next node returns their result.
 func (a *applier) execute(ctx context.Context, script string, env []string, out io.Writer) error {
 	if err := a.home.CheckMount(); err != nil {
@@ -52,11 +53,15 @@ func (a *applier) execute(ctx context.Context, script string, env []string, out 
 		Timeout:     math.MaxInt64, // ctx has the deadline
 		MergeOutput: true,
 		Log:         out,
+
+		ReportLeftovers: true,
+		ReportDaemons:   a.home.RootUnit,
 	}
 
 	// The root unit outlives the node anyway, and an old result of check proves nothing.
 	var result process.Result
-	if a.home.RootUnit || strings.HasPrefix(filepath.Base(script), checkScript) {
+	isCheck := strings.HasPrefix(filepath.Base(script), checkScript)
+	if a.home.RootUnit || isCheck {
 		result, err = process.Run(ctx, command)
 	} else {
 		result, err = a.slot().Run(ctx, script, command)
@@ -65,14 +70,46 @@ func (a *applier) execute(ctx context.Context, script string, env []string, out 
 		return err
 	}
 
-	switch result.End {
-	case process.Exited:
-		return result.Exit
-	case process.OutputTooLarge:
+	switch {
+	case result.End == process.OutputTooLarge:
 		return errors.New("it printed too much, and was killed")
-	default:
+	case result.End != process.Exited:
 		return ctx.Err()
+	case result.Exit != nil && !asksForReboot(result.Exit):
+		return result.Exit // Add no notice, because the last line of the output is the script's error message.
+	case len(result.Killed) > 0 && !isCheck:
+		return errLeftRunning(result.Killed)
 	}
+	fmt.Fprint(out, leftoverNotice(result))
+	return result.Exit
+}
+
+// asksForReboot reports whether a script's exit status means "succeeded, but needs a reboot".
+func asksForReboot(err error) bool {
+	exit, exited := errors.AsType[exitError](err)
+	return exited && exit.ExitCode() == exitRebootRequired
+}
+
+// errLeftRunning is the error of a script or command that exited with 0 while its background processes still ran.
+func errLeftRunning(killed []string) error {
+	return fmt.Errorf("it left %s running, which was killed; wait for it in the script, or start it as a service",
+		listProcesses(killed))
+}
+
+// leftoverNotice returns lines for a program's output that name the processes which it left behind. It may be "".
+func leftoverNotice(result process.Result) (notice string) {
+	if len(result.Killed) > 0 {
+		notice += fmt.Sprintf("[killed what still ran in the background: %s]\n", listProcesses(result.Killed))
+	}
+	if len(result.Daemons) > 0 {
+		notice += fmt.Sprintf("[still running, and will be killed: %s; to keep a daemon, start it as a service]\n",
+			listProcesses(result.Daemons))
+	}
+	return notice
+}
+
+func listProcesses(names []string) string {
+	return head(oneLine(strings.Join(names, ", ")), maxError/4)
 }
 
 // commandLine returns the command that runs a script from within its folder.
@@ -92,22 +129,6 @@ func commandLine(script string) ([]string, error) {
 
 	// The service's own umask may be 077, which would hide every file that the script installs.
 	return []string{"/bin/sh", "-c", `umask 022 && exec "$0"`, script}, checkInterpreter(script)
-}
-
-// powerShell returns a command that fails if a cmdlet fails, or the script's last program. -File ignores both.
-func powerShell(program, script string) []string {
-	statements := []string{
-		"$ErrorActionPreference = 'Stop'",
-		"$ProgressPreference = 'SilentlyContinue'",
-		"try { [Console]::OutputEncoding = [Text.UTF8Encoding]::new() } catch {}",
-		// The status shows the last line. In PowerShell's own report, that is only the error's id.
-		"try { ./" + script + " } catch { $_.InvocationInfo.PositionMessage; $_.ToString(); exit 1 }",
-		"exit $LASTEXITCODE",
-	}
-	return []string{
-		program, "-NoProfile", "-NonInteractive", "-ExecutionPolicy", "Bypass",
-		"-Command", strings.Join(statements, "; "),
-	}
 }
 
 // checkInterpreter refuses a text file that names no existing interpreter. The shell would guess, and run it itself.

@@ -79,3 +79,30 @@ func TestScriptsDoNotInheritLaunchdsDefaults(t *testing.T) {
 	m := newMachine(t, "")
 	m.applies(m.bundle(1, "env", "test $(umask) = 0022", `test -n "$HOME"`, "echo $PATH | grep /usr/local/bin"))
 }
+
+func TestKilledBackgroundWorkIsAFailure(t *testing.T) {
+	for name, c := range map[string]struct {
+		line   string
+		killed bool
+	}{
+		"work that ends soon":                {"sleep 0.3 >/dev/null 2>&1 &", false},
+		"tee":                                {"mkfifo out; tee log <out & exec >out; echo done", false},
+		"work that holds the output":         {"sleep 600 &", true},
+		"work that does not hold the output": {"sleep 600 >/dev/null 2>&1 &", true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m := newMachine(t, "")
+			file := m.bundle(1, "apply", c.line)
+			if !c.killed {
+				m.applies(file)
+				return
+			}
+
+			check(t, m.start(file))
+			if status := m.ends(online, bundle.Failed, 0); !strings.Contains(status.Error, "sleep") {
+				t.Errorf("the error does not name the process: %q", status.Error)
+			}
+		})
+	}
+}

@@ -246,7 +246,10 @@ func (a *applier) awaitCommandsAtShutdown() {
 }
 
 func (a *applier) executeCommand(c Command) CommandResult {
-	command := process.Command{Argv: c.Argv, Timeout: c.Timeout, MergeOutput: true, MaxStderr: MaxCommandOutput + 1}
+	command := process.Command{
+		Argv: c.Argv, Timeout: c.Timeout, MergeOutput: true, MaxStderr: MaxCommandOutput + 1,
+		ReportLeftovers: true, ReportDaemons: a.home.RootUnit,
+	}
 	if runtime.GOOS == "windows" {
 		command.Argv = append([]string{process.Find(c.Argv[0])}, c.Argv[1:]...)
 	} else {
@@ -256,7 +259,7 @@ func (a *applier) executeCommand(c Command) CommandResult {
 	}
 	ended, err := a.RunProcess(a.ctx, command)
 
-	output := ended.Stderr
+	output := append(ended.Stderr, leftoverNotice(ended)...)
 	result := CommandResult{
 		State:     CommandFailed,
 		Output:    output[max(0, len(output)-MaxCommandOutput):],
@@ -270,6 +273,8 @@ func (a *applier) executeCommand(c Command) CommandResult {
 	case ended.End != process.Exited:
 		result.State = CommandLost
 		result.Reason = interrupted
+	case ended.Exit == nil && len(ended.Killed) > 0:
+		result.Reason = errLeftRunning(ended.Killed).Error()
 	case ended.Exit == nil:
 		result.ExitCode = new(0)
 		if err := a.flush(); err != nil {

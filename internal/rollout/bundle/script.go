@@ -111,7 +111,7 @@ func (a *applier) runScript(b *unpacked, name string, run int64) (string, error)
 
 	switch exit, exited := errors.AsType[exitError](err); {
 	case err == nil:
-	case exited && exit.ExitCode() == exitRebootRequired && run != 0:
+	case asksForReboot(err) && run != 0:
 		err = a.requestReboot(run)
 	case a.ctx.Err() != nil:
 		err = fmt.Errorf("%s was interrupted", name)

@@ -1,0 +1,54 @@
+package process
+
+import (
+	"context"
+	"slices"
+	"time"
+)
+
+// A leftover is a process that a program has started, and that still runs after the program has exited.
+const (
+	leftoverGrace = 5 * time.Second // from the program's exit, for its leftovers to end by themselves
+	leftoverPoll  = 100 * time.Millisecond
+)
+
+// liveProcess is a process that has not ended.
+type liveProcess struct {
+	pid    int
+	parent int // 0 if it is unknown
+	name   string
+}
+
+// awaitLeftovers waits for the group of a program that exited at the given time, and names the processes that still
+// run after leftoverGrace. It ignores the process ours, unless that is 0, and its children.
+func (c *child) awaitLeftovers(ctx context.Context, exited time.Time, ours int) []string {
+	for {
+		left := slices.DeleteFunc(c.group.members(), func(p liveProcess) bool {
+			return ours != 0 && (p.pid == ours || p.parent == ours)
+		})
+
+		waited := time.Since(exited)
+		stopping := ctx.Err() != nil && waited > drainMinimum
+		if len(left) == 0 || stopping || waited > leftoverGrace {
+			return names(left)
+		}
+		time.Sleep(leftoverPoll)
+	}
+}
+
+// watchDaemons returns a function that names the daemons which have appeared in this process's cgroup since this call.
+func watchDaemons() (appeared func() []string) {
+	before := daemons()
+	return func() []string {
+		return names(slices.DeleteFunc(daemons(), func(p liveProcess) bool { return slices.Contains(before, p) }))
+	}
+}
+
+// names returns the sorted names of processes, each name once.
+func names(processes []liveProcess) (all []string) {
+	for _, p := range processes {
+		all = append(all, p.name)
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}

@@ -1,0 +1,57 @@
+package process
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// members returns the processes of the group.
+func (g processGroup) members() []liveProcess {
+	return listProcesses(func(_, group int) bool { return group == int(g) })
+}
+
+// daemons returns the other processes of this process's cgroup whose parent is outside of it.
+func daemons() []liveProcess {
+	own, err := os.ReadFile("/proc/self/cgroup")
+	if err != nil {
+		return nil
+	}
+	inCgroup := func(pid int) bool {
+		cgroup, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // The process may have ended.
+		return bytes.Equal(cgroup, own)
+	}
+
+	others := listProcesses(func(pid, _ int) bool { return pid != os.Getpid() && inCgroup(pid) })
+	return slices.DeleteFunc(others, func(p liveProcess) bool { return inCgroup(p.parent) })
+}
+
+// listProcesses returns the processes that keep accepts, apart from zombies. The format is in proc_pid_stat(5).
+func listProcesses(keep func(pid, group int) bool) (kept []liveProcess) {
+	entries, _ := os.ReadDir("/proc")
+	for _, entry := range entries {
+		pid, err := strconv.Atoi(entry.Name())
+		if err != nil {
+			continue
+		}
+		data, _ := os.ReadFile("/proc/" + entry.Name() + "/stat") // The process may have ended.
+
+		// The name is in brackets, and may contain brackets itself.
+		_, stat, _ := strings.Cut(string(data), "(")
+		endOfName := strings.LastIndex(stat, ")")
+		if endOfName < 0 {
+			continue
+		}
+
+		var state string
+		var parent, group int
+		_, err = fmt.Sscan(stat[endOfName+1:], &state, &parent, &group)
+		if err == nil && state != "Z" && state != "X" && keep(pid, group) {
+			kept = append(kept, liveProcess{pid: pid, parent: parent, name: stat[:endOfName]})
+		}
+	}
+	return kept
+}

@@ -1,0 +1,52 @@
+package process
+
+import (
+	"errors"
+	"path/filepath"
+	"strings"
+	"unsafe"
+
+	"golang.org/x/sys/windows"
+)
+
+// members returns up to 64 processes of the job, apart from the console's host. Windows starts and ends that itself.
+func (g processGroup) members() (all []liveProcess) {
+	var list struct { // JOBOBJECT_BASIC_PROCESS_ID_LIST
+		assigned, count uint32
+		pids            [64]uintptr
+	}
+	err := windows.QueryInformationJobObject(windows.Handle(g), windows.JobObjectBasicProcessIdList,
+		uintptr(unsafe.Pointer(&list)), uint32(unsafe.Sizeof(list)), nil)
+	if err != nil && !errors.Is(err, windows.ERROR_MORE_DATA) {
+		return nil
+	}
+
+	for _, pid := range list.pids[:min(int(list.count), len(list.pids))] {
+		if name, runs := programName(uint32(pid)); runs && !strings.EqualFold(name, "conhost.exe") {
+			all = append(all, liveProcess{pid: int(pid), name: name})
+		}
+	}
+	return all
+}
+
+// programName returns the file name of a process, and whether the process still runs.
+func programName(pid uint32) (name string, runs bool) {
+	process, err := windows.OpenProcess(windows.PROCESS_QUERY_LIMITED_INFORMATION|windows.SYNCHRONIZE, false, pid)
+	if err != nil {
+		return "", false
+	}
+	defer func() { _ = windows.CloseHandle(process) }()
+	if event, _ := windows.WaitForSingleObject(process, 0); event == windows.WAIT_OBJECT_0 {
+		return "", false
+	}
+
+	path := make([]uint16, windows.MAX_LONG_PATH)
+	size := uint32(len(path))
+	if err := windows.QueryFullProcessImageName(process, 0, &path[0], &size); err != nil {
+		return "a program", true
+	}
+	return filepath.Base(windows.UTF16ToString(path[:size])), true
+}
+
+// daemons returns nothing, because no process can leave its job.
+func daemons() []liveProcess { return nil }
