@@ -8,7 +8,8 @@ New-Item -ItemType Directory -Force $folder | Out-Null
     Set-Content -Encoding UTF8 (Join-Path $folder 'settings.json')
 "Configured $env:PACE_NAME"
 
-# Install the package beside this script, if there is one. Status 3010 asks for a reboot.
+# Install the package beside this script, if there is one. Without -Wait, PowerShell would not wait for msiexec.
+# Status 3010 asks for a reboot.
 if (Test-Path example.msi) {
     $installer = Start-Process msiexec.exe '/i example.msi /qn /norestart' -Wait -PassThru
     exit $installer.ExitCode

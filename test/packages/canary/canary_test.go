@@ -169,6 +169,12 @@ func (s *site) useKernelExample(hosts ...*kit.Host) {
 func (s *site) pushGoodKernel() {
 	s.useKernelExample(s.hosts...)
 	s.desk.Run(`echo 'test -e /root/back || date +%s%N >/root/back' >>/root/site/check`)
+
+	// Automatic updates hold dpkg's lock on the first host, until apply has begun and apt-get has found it locked.
+	s.desk.Write("/root/lock.py", "import fcntl, os", "lock = open('/var/lib/dpkg/lock-frontend', 'w')",
+		"fcntl.lockf(lock, fcntl.LOCK_EX)",
+		`os.system("until grep -rqs 'held by' /var/lib/pace-node-bundle/output; do sleep 0.2; done")`)
+	s.desk.Run("systemd-run --quiet python3 /root/lock.py")
 	s.pushAndLeave("")
 
 	type turn struct{ began, back int64 }

@@ -92,7 +92,8 @@ func (f *fleet) pushUpgrade() {
 	f.first.Run("mv " + f.first.Package(kit.Next, "deb") + " /root/site/pace-node.deb")
 	f.first.WriteScript("apply", "systemctl stop pace-node", "touch /root/waiting",
 		"until [ -e /root/continue ]; do sleep 0.1; done", "systemctl start pace-node",
-		"dpkg -i pace-node.deb", "echo once >>/root/upgraded")
+		"apt-get install -qy -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confold ./pace-node.deb",
+		"echo once >>/root/upgraded")
 	f.first.Run("systemd-run --quiet sh -c 'exec >/root/push.log 2>&1; " + kit.PushSite + "; echo status=$?'")
 }
 

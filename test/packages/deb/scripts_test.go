@@ -1,0 +1,30 @@
+//go:build linux && packages
+
+package deb
+
+import (
+	"testing"
+
+	"pace-node/test/packages/kit"
+)
+
+func TestScriptsInTheRootUnit(t *testing.T) {
+	h := kit.BootFleet(t, kit.New, 1, 0)[0]
+
+	t.Log("a step runs as another user")
+	h.Run("rmdir /root/site")
+	h.Copy(kit.Root+"docs/examples/other-user", "/root/site")
+	h.Run(kit.PushSite, "pacectl output host1").Contains("running as nobody")
+
+	t.Log("a daemon that systemd will kill is named")
+	h.WriteScript("apply", "cp /bin/sleep /root/my-daemon", "setsid /root/my-daemon 600 >/dev/null 2>&1 &",
+		"until pgrep my-daemon; do sleep 0.1; done")
+	h.Run(kit.PushSite, "pacectl output host1").Contains("my-daemon")
+
+	// This is how needrestart reads its settings, and decides about a unit.
+	t.Log("needrestart leaves the root unit alone")
+	h.Write("/root/needrestart.pl", "do '/etc/needrestart/conf.d/pace-node.conf'; die $@ if $@;",
+		"while (($unit, $restart) = each %{$nrconf{override_rc}}) { print $restart if $ARGV[0] =~ $unit }")
+	h.Run("perl /root/needrestart.pl pace-node-bundle.service").Prints("0")
+	h.Run(`test -z "$(perl /root/needrestart.pl pace-node.service)"`)
+}
