@@ -16,7 +16,7 @@ PLATFORMS    := linux-amd64 linux-arm64 linux-arm windows-amd64 windows-arm64 da
 SEQUENTIAL   := wire|identity|discovery|formation|enroll|fleet|queue|doctor|archtest|local|statedir|pack|plan
 LINT         := $(CURDIR)/build/tools/golangci-lint
 
-.PHONY: help build $(PLATFORMS) test race cover lint vet e2e page bench-page screenshots demo demo-check bench sim fuzz figures freeze docs clean vuln packages deb rpm msi pkg acceptance lint-packages test-packages
+.PHONY: help build $(PLATFORMS) test race cover lint vet e2e test-arm page bench-page screenshots demo demo-check bench sim fuzz figures freeze docs clean vuln packages deb rpm msi pkg acceptance lint-packages test-packages
 
 help: ## list the targets
 	@grep -hE '^[a-z][a-z0-9-]*:.*## ' $(MAKEFILE_LIST) | sort | awk 'BEGIN {FS = ":.*## "}; {printf "  make %-15s %s\n", $$1, $$2}'
@@ -94,6 +94,9 @@ e2e: build/pace-node-next build/pace-node-crash build/pace-node-clock build/tool
 e2e: build/pace-node build/axe/axe.min.js ## run the network, browser and crash tests (needs root, dnsmasq, chromium and npm)
 	test/run.sh -tags formatnext -run TestNextFormat ./internal/fleet
 	test/run.sh -vet=off -count=1 -tags e2e -p 1 -parallel 32 ./test/e2e/... ./test/crash ./test/figures
+
+test-arm: build/pace-node linux-arm64 linux-arm ## let the ARM builds join a fleet and apply a bundle (needs root and qemu-user-static)
+	test/run.sh -vet=off -count=1 -tags e2e ./test/arm
 
 page: ## rebuild the web page's committed files from web/ (needs npm)
 	cd web && npm ci --ignore-scripts --no-audit --no-fund && node build.js
