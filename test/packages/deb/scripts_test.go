@@ -11,6 +11,12 @@ import (
 func TestScriptsInTheRootUnit(t *testing.T) {
 	h := kit.BootFleet(t, kit.New, 1, 0)[0]
 
+	t.Log("the README's helper")
+	h.Copy(kit.Root+"docs/examples/helper.sh", "/root/helper.sh")
+	h.Run("install /root/helper.sh /usr/local/bin/helper",
+		"pace-node --install-service --provision-helper=/usr/local/bin/helper")
+	h.Until("cat " + state + "/provisioned/current/configuration.json").Contains("hello, host1")
+
 	t.Log("a step runs as another user")
 	h.Run("rmdir /root/site")
 	h.Copy(kit.Root+"docs/examples/other-user", "/root/site")
