@@ -9,6 +9,11 @@ import (
 	"pace-node/internal/wire"
 )
 
+// errCopy is the answer to pacectl join on a machine that was made from another machine's disk.
+var errCopy = wire.NewError(wire.CodeKeyInUse,
+	"another running machine has this machine's key, probably because both come from one image",
+	"On the copy, create a new key and then join again: "+api.Command(api.ResetService))
+
 // explainFailure returns the likely cause of a failed request to endpoint, and what to run next.
 // name is the name that the other machine gave itself, or "".
 func explainFailure(endpoint, name string, err error) (why, remedy string) {
@@ -52,6 +57,8 @@ func explainRefusal(refusal *wire.Error, there string) (why, remedy string) {
 				api.Command("pacectl doctor {host}", refusal.Text)
 		}
 		return "it has no leader", there + "pacectl status"
+	case wire.CodeKeyInUse:
+		return errCopy.Text, api.Command(api.ResetService)
 	case wire.CodeSourceFull:
 		return "it has reached its limit of join requests from this network", there + "pacectl approve"
 	case wire.CodeWaitingListFull:

@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/join/formation"
 	"pace-node/internal/join/invite"
 	"pace-node/internal/limit"
+	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 )
 
@@ -80,6 +81,9 @@ func (f *Finder) useInvite(inv *invite.Invite) <-chan error {
 		}
 		ctx, cancel := context.WithCancel(f.ctx)
 		f.stopInvite = cancel
+		if f.request != nil {
+			f.request.copied = false // The operator may have switched the other machine off.
+		}
 
 		f.formation.Invite(inv.Pin(), "", false)
 		f.step(formation.Event{Kind: formation.EvTick})
@@ -135,6 +139,11 @@ func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem err
 		switch {
 		case ctx.Err() != nil:
 			return
+		case errors.Is(err, errCopy):
+			problem = errCopy
+			f.manager.Board.RaiseWith(conditions.InviteFailed, "Cannot use the invite: "+errCopy.Text,
+				api.Command(api.ResetService))
+			return
 		case answer == nil:
 			problem = api.Busy("cannot use the invite yet: "+api.Sentence(err.Error()),
 				"the node keeps trying. To give up, run: pacectl leave")
@@ -175,6 +184,9 @@ func (f *Finder) askVoters(ctx context.Context, inv *invite.Invite) (refusal *re
 		}
 
 		answer, err := f.redeem(ctx, inv, endpoint)
+		if errors.Is(err, errCopy) {
+			return nil, err
+		}
 		if err != nil {
 			why, _ := explainFailure(endpoint, "", err)
 			failure = cmp.Or(failure, fmt.Errorf("voter at %s: %s", endpoint, why))
@@ -196,6 +208,9 @@ func (f *Finder) redeem(ctx context.Context, inv *invite.Invite, endpoint string
 	if !inv.Pin().HasKey(session.Peer()) {
 		return nil, errors.New("the machine at that address has a key that is not in the invite")
 	}
+	if f.isCopyOf(ctx, session) {
+		return nil, errCopy
+	}
 
 	answer, err := membership.CallJSON[wire.RedeemAnswer](ctx, session, wire.VerbRedeem,
 		wire.RedeemRequest{Fleet: inv.Fleet, ID: f.manager.ID, Secret: inv.Secret[:]})
@@ -209,6 +224,24 @@ func (f *Finder) redeem(ctx context.Context, inv *invite.Invite, endpoint string
 	return &redemption{endpoint: endpoint, leader: leader, refused: wire.Printable(answer.Refused)}, nil
 }
 
+// isCopyOf reports whether the other end has this machine's key. This machine may also have dialed itself.
+func (f *Finder) isCopyOf(ctx context.Context, session *transport.Session) bool {
+	if session.Peer() != f.manager.Key.Public() || f.manager.Hello(ctx, session) != nil {
+		return false
+	}
+	other, _, _ := session.Hello()
+	return other.Instance != f.manager.OwnHello(session.Peer()).Instance
+}
+
+func (f *Finder) copyRunsAt(ctx context.Context, endpoint string) bool {
+	session, err := f.dial(ctx, endpoint)
+	if err != nil {
+		return false
+	}
+	defer session.Close(nil)
+	return f.isCopyOf(ctx, session)
+}
+
 // Join uses the invite that pacectl join has stored, and returns a sentence for the operator.
 func (f *Finder) Join(ctx context.Context, wait bool) (string, error) {
 	dir := f.manager.Dir.Path()
@@ -217,7 +250,8 @@ func (f *Finder) Join(ctx context.Context, wait bool) (string, error) {
 		return "", cmp.Or(err, errors.New("no invite is stored in "+dir))
 	}
 
-	if f.checkInvite(inv) == nil && !f.manager.Now().Established {
+	joinedBefore := f.manager.Now().Established
+	if f.checkInvite(inv) == nil && !joinedBefore {
 		first := f.useInvite(inv)
 		if !wait {
 			return "This machine is joining the fleet. To check, run: pacectl status", nil
@@ -237,7 +271,31 @@ func (f *Finder) Join(ctx context.Context, wait bool) (string, error) {
 			return "", err
 		}
 	}
+	if wait && joinedBefore {
+		if err := f.checkNotCopied(ctx, inv); err != nil {
+			return "", err
+		}
+	}
 	return f.manager.Now().Name + " has joined the fleet.", removeErr
+}
+
+// checkNotCopied asks the voters about this member's key. An image that was taken after joining sends no join request.
+func (f *Finder) checkNotCopied(ctx context.Context, inv *invite.Invite) error {
+	for _, voter := range inv.Voters {
+		if voter.Key == f.manager.Key.Public() && f.copyRunsAt(ctx, voter.Endpoint) {
+			return errCopy
+		}
+	}
+
+	for _, session := range f.manager.VoterSessions() {
+		if f.manager.Hello(ctx, session) != nil {
+			continue // awaitLeader has found a voter that answers.
+		}
+		if answer, _, _ := session.Hello(); answer.Cloned {
+			return errCopy
+		}
+	}
+	return nil
 }
 
 // awaitLeader waits until the leader's state lists this machine. A saved approval alone may be years old.
@@ -268,8 +326,12 @@ func (f *Finder) awaitJoin(ctx context.Context, first <-chan error) error {
 	case <-ctx.Done():
 	}
 
-	if _, err := f.manager.Wait(ctx, func(p *membership.Place) bool { return p.Established }); err != nil {
+	place, err := f.manager.Wait(ctx, func(p *membership.Place) bool { return p.Established || f.refusedAsCopy() })
+	if err != nil {
 		return api.Busy("this machine has not joined yet and keeps trying", "To see why, run: pacectl status")
+	}
+	if !place.Established {
+		return errCopy
 	}
 	return nil
 }

@@ -20,6 +20,9 @@ import (
 type request struct {
 	fleetID string
 	began   time.Time
+	// copied is set once the leader has found this machine's key on another one. It ends the attempts until the request
+	// is given up. Quick retries would get this machine in whenever the other one restarts.
+	copied bool
 
 	// The current attempt.
 	serial     uint64
@@ -95,6 +98,10 @@ func (a attempt) update(ctx context.Context, change func() error) error {
 
 // run sends the request, and reads answers until one is final.
 func (a attempt) run(ctx context.Context) error {
+	if a.finder.refusedAsCopy() {
+		return errCopy
+	}
+
 	session, err := a.dial(ctx)
 	if err != nil {
 		return err
@@ -126,6 +133,12 @@ func (a attempt) run(ctx context.Context) error {
 		}
 	}
 	return err
+}
+
+func (f *Finder) refusedAsCopy() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.request != nil && f.request.copied
 }
 
 func (a attempt) dial(ctx context.Context) (*transport.Session, error) {
@@ -250,6 +263,10 @@ func (a attempt) ended(err error) {
 	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Code == wire.CodeNotLeader {
 		event.Kind = formation.EvRedirect
 		event.Endpoint = refusal.Text
+	}
+	if api.HasCode(err, wire.CodeKeyInUse) && !a.request.copied {
+		a.request.copied = true
+		a.finder.manager.Refresh() // pacectl join is waiting.
 	}
 	a.finder.step(event)
 }

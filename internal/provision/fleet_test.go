@@ -68,15 +68,15 @@ func keyOf(id string) identity.PublicKey {
 	return identity.NewPrivateKey(sha256.Sum256([]byte(id))).Public()
 }
 
-func (f *testFleet) ID() string               { return "leader" }
-func (f *testFleet) LeaderID() string         { return "leader" }
-func (f *testFleet) Connected(string) bool    { return true }
-func (f *testFleet) Describe() api.View       { return api.View{Mode: "voter", Leads: true} }
-func (f *testFleet) NotLeader() error         { return errors.New("not the leader") }
+func (f *testFleet) ID() string            { return "leader" }
+func (f *testFleet) LeaderID() string      { return "leader" }
+func (f *testFleet) Connected(string) bool { return true }
+func (f *testFleet) Describe() api.View    { return api.View{Mode: "voter", Leads: true} }
+func (f *testFleet) NotLeader() error      { return errors.New("not the leader") }
 
 func (f *testFleet) DiskFailed(_ context.Context, cause, _ string) error { return errors.New(cause) }
-func (f *testFleet) Status() wire.QueryAnswer { return wire.QueryAnswer{} }
-func (f *testFleet) Query() wire.QueryAnswer  { return wire.QueryAnswer{} }
+func (f *testFleet) Status() wire.QueryAnswer                            { return wire.QueryAnswer{} }
+func (f *testFleet) Query() wire.QueryAnswer                             { return wire.QueryAnswer{} }
 
 func (f *testFleet) Work(context.Context, identity.PublicKey, wire.WorkRequest) (wire.WorkAnswer, error) {
 	panic("the leader wants no provisioning")

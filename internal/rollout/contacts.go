@@ -167,6 +167,7 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 		Contacts: make(map[string]plan.Contact, len(l.contacts)),
 		Silent:   map[string]time.Duration{},
 		Strays:   l.node.Strays(),
+		Clones:   l.node.Clones(),
 		Unheard:  l.unheardLocked(v),
 	}
 	complete = l.newest.Bundle == v.Rollout().Newest.Bundle

@@ -37,6 +37,8 @@ type Node interface {
 	Connected(id string) bool
 	// Strays returns the ids of the members that are known not to follow the fleet's recovery.
 	Strays() map[string]bool
+	// Clones returns the ids of the members whose key several running machines use.
+	Clones() map[string]bool
 	// Call sends one request over that session.
 	Call(ctx context.Context, id string, verb wire.Verb, payload []byte) ([]byte, error)
 	// ReachesFleetPort and ReachesRaftPort try a new connection to another machine.

@@ -19,7 +19,7 @@ func (s *Service) Facts(v *fleet.View) plan.Facts {
 		facts, _ := l.facts(v)
 		return facts
 	}
-	return plan.Facts{Helper: s.node.UsesHelper(), Settling: true, Strays: s.node.Strays()}
+	return plan.Facts{Helper: s.node.UsesHelper(), Settling: true, Strays: s.node.Strays(), Clones: s.node.Clones()}
 }
 
 // Describe returns the status of the rollout, or nil if nothing was pushed.

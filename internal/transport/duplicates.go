@@ -52,6 +52,35 @@ func (h *Hub) detectClone(older, newer *Session) {
 		"key", older.key.String(), "older", older.remote.String(), "newer", newer.remote.String())
 }
 
+// ClaimKey reserves the peer's key for a join request on this session, until the session ends.
+// It returns the session of another running machine that has reserved the key, or that is in the fleet with it.
+// So of several copies that ask at the same moment, exactly one gets nil.
+func (s *Session) ClaimKey(fleetID string) (holder *Session) {
+	for holder = s.tryClaim(fleetID); holder != nil; holder = s.tryClaim(fleetID) {
+		holder.ping(duplicatePingTimeout) // It may be left over from before a restart.
+		if holder.Err() == nil {
+			return holder
+		}
+	}
+	return nil
+}
+
+func (s *Session) tryClaim(fleetID string) (holder *Session) {
+	s.hub.mu.Lock()
+	defer s.hub.mu.Unlock()
+
+	own, _, _ := s.Hello()
+	holders := s.peer.open(func(other *Session) bool {
+		hello, _, greeted := other.Hello()
+		return greeted && hello.Instance != own.Instance && (other.claimed || hello.FleetID == fleetID)
+	})
+	if len(holders) > 0 {
+		return holders[0]
+	}
+	s.claimed = true
+	return nil
+}
+
 func (p *peer) clones() []*Session { return p.open(func(s *Session) bool { return s.cloned }) }
 
 // Duplicate reports whether another running node uses the same key.

@@ -39,6 +39,7 @@ type Session struct {
 	kind       sessionKind
 	serving    int32       // requests of the peer
 	cloned     bool        // it was alive together with another node's session of the same key
+	claimed    bool        // see ClaimKey
 	lastActive time.Time   // when a request of the peer last began or ended
 	idleCheck  *time.Timer // only on an inbound session whose peer is not a member
 }

@@ -25,6 +25,10 @@ type Hello struct {
 	Epoch     uint64    `json:"epoch"`              // recovery epoch
 	Revision  uint64    `json:"revision,omitempty"` // of the applied state; sent only to members
 	Seen      string    `json:"seen,omitempty"`     // in an answer: the address that the request came from
+
+	// Instance is random, and new at each start. It tells two machines with one key from two sessions of one machine.
+	Instance string `json:"instance,omitempty"`
+	Cloned   bool   `json:"cloned,omitempty"` // in an answer: another running machine has the requester's key
 }
 
 // Announce is a member's description of itself.

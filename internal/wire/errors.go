@@ -30,6 +30,7 @@ const (
 	CodeBehind // follow another voter
 	CodeNewerFormat
 	CodeMerged // text carries the signed order
+	CodeKeyInUse
 )
 
 // CodeInfo describes an error code.
@@ -128,6 +129,11 @@ var Codes = []CodeInfo{
 	{
 		Code: CodeMerged, Name: "dissolved",
 		Hint: "Its machines move to the other fleet by themselves.",
+	},
+	{
+		Code: CodeKeyInUse, Name: "key-in-use",
+		Text: "another running machine has the same key, so one of them is a copy",
+		Hint: "On the copy, stop the node and run: pace-node --reset-identity",
 	},
 }
 

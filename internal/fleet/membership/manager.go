@@ -3,6 +3,7 @@ package membership
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"log/slog"
 	"net"
@@ -67,9 +68,10 @@ type Manager struct {
 	Env
 	Hub *transport.Hub
 
-	finder  Finder
-	address ownAddress
-	peers   peerBook
+	instance string // see wire.Hello
+	finder   Finder
+	address  ownAddress
+	peers    peerBook
 
 	place      atomic.Pointer[Place]
 	publishing sync.Mutex
@@ -85,7 +87,7 @@ func New(env Env, listen net.Addr) (*Manager, error) {
 		return nil, err
 	}
 
-	m := &Manager{Env: env, saving: make(chan struct{}, 1)}
+	m := &Manager{Env: env, instance: rand.Text(), saving: make(chan struct{}, 1)}
 	m.address.init(env.Settings, listen)
 	m.peers.init(rec.Remembered)
 	m.place.Store(&Place{Own: own, RevokedIn: rec.RevokedIn, Name: m.name(), changed: make(chan struct{})})

@@ -71,6 +71,18 @@ func (m *Manager) Session(id string) (*transport.Session, error) {
 	return session, nil
 }
 
+// Clones returns the ids of the members whose key several running machines use.
+func (m *Manager) Clones() map[string]bool {
+	view := m.View()
+	ids := map[string]bool{}
+	for _, pair := range m.Hub.Duplicates() {
+		if member, ok := view.ByKey(pair[0].Peer()); ok {
+			ids[member.ID] = true
+		}
+	}
+	return ids
+}
+
 // CallJSON sends request as JSON and decodes the reply, within CallTimeout. A refusal is a *wire.Error.
 func CallJSON[Reply any](ctx context.Context, s *transport.Session, verb wire.Verb, request any) (Reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
@@ -171,6 +183,7 @@ func (m *Manager) OwnHello(to identity.PublicKey) wire.Hello {
 		Wire:      []int{wire.ProtocolVersion},
 		Format:    fleet.Format,
 		ClockMS:   time.Now().UnixMilli(),
+		Instance:  m.instance,
 	}
 	if place.Mode == formation.Pending { // When it joins, the consensus port of its fleet of one closes.
 		hello.Endpoints = m.address.endpoints("")

@@ -30,6 +30,10 @@ func (b *Backend) Announce(ctx context.Context, peer server.Peer, a wire.Announc
 	if !ok {
 		return wire.NewError(wire.CodeNotMember, "", "")
 	}
+	// A copy must not rename the member. The refusal makes the machine that remains announce itself again.
+	if peer.Session != nil && peer.Session.Duplicate() {
+		return wire.NewError(wire.CodeKeyInUse, "", "")
+	}
 	b.systems.record(b.View(), member.ID, a.System)
 
 	term, err := b.Leader.Term(ctx)
@@ -37,9 +41,7 @@ func (b *Backend) Announce(ctx context.Context, peer server.Peer, a wire.Announc
 		err = term.Announce(ctx, member.ID, a) // first, because a helper reads the labels
 		b.Rollout.Announced(member.ID)
 	}
-	if peer.Session == nil || !peer.Session.Duplicate() {
-		b.Provisioner.Announced(member.ID, a)
-	}
+	b.Provisioner.Announced(member.ID, a)
 	return err
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/server"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/leader"
@@ -85,6 +86,7 @@ func (b *Backend) Hello(_ context.Context, peer server.Peer, hello wire.Hello) (
 	own := b.OwnHello(peer.Key)
 	if s := peer.Session; s != nil {
 		own.Seen = peer.Addr.Addr().Unmap().String()
+		own.Cloned = s.Duplicate()
 		b.NoteHello(s, hello, time.Now())
 	}
 	if member, _ := b.View().ByKey(peer.Key); member.Role == fleet.RoleVoter {
@@ -113,6 +115,9 @@ func (b *Backend) Enroll(ctx context.Context, peer server.Peer, r wire.EnrollReq
 	if err != nil {
 		return err
 	}
+	if err := b.refuseCopy(peer); err != nil {
+		return err
+	}
 
 	hello := helloOf(peer)
 	return term.Joins.Request(ctx, enroll.Request{
@@ -120,6 +125,20 @@ func (b *Backend) Enroll(ctx context.Context, peer server.Peer, r wire.EnrollReq
 		Name: hello.Name, Platform: hello.Platform, Version: hello.Version, Format: hello.Format,
 		RaftEndpoint: hello.Endpoints.Raft,
 	}, send)
+}
+
+// refuseCopy refuses a join request whose key another running machine uses. A machine that copied the key of a member
+// would be approved at once, and then neither of them could get work.
+func (b *Backend) refuseCopy(peer server.Peer) error {
+	if peer.Session == nil || peer.Session.ClaimKey(b.Now().FleetID) == nil {
+		return nil
+	}
+
+	if member, ok := b.View().ByKey(peer.Key); ok { // Strangers can copy their own keys, and must not raise an alert.
+		b.Board.RaiseBriefly(conditions.IdentityCloned, fmt.Sprintf(
+			"The machine at %s cannot join, because it has the key of %s", peer.Addr.Addr(), b.Now().NameOf(member.ID)))
+	}
+	return wire.NewError(wire.CodeKeyInUse, "", "")
 }
 
 // Follow implements server.Backend.

@@ -25,6 +25,8 @@ type Facts struct {
 	Silent map[string]time.Duration
 	// Strays has the ids of the machines that have not followed the fleet's recovery.
 	Strays map[string]bool
+	// Clones has the ids whose key several running machines use. None of them gets work.
+	Clones map[string]bool
 	// Unheard has the ids of the machines whose results may be from before a recovery, and that have not answered.
 	Unheard map[string]bool
 }

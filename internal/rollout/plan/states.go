@@ -85,6 +85,8 @@ func parse[T ~uint8](value *T, names []string, text []byte) error {
 // StrayCause explains a machine in Facts.Strays.
 const StrayCause = "it has not followed the recovery. On it, run: pacectl recover --follow=KEY"
 
+const cloneCause = "several machines use its key. On each copy, stop the node and run: pace-node --reset-identity"
+
 // StateOf returns the state of a machine's configuration, and the cause if it has one. r may be nil.
 func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause string) {
 	if state, cause = stateOfTurn(m, facts); state != Unconfigured {
@@ -101,6 +103,8 @@ func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause
 		return Unhealthy, deployment.Unhealthy
 	case deployment.Held:
 		return Held, "an operator holds it"
+	case facts.Clones[m.ID]:
+		return Blocked, cloneCause
 	case facts.Strays[m.ID]:
 		return Blocked, StrayCause
 	case facts.Contacts[m.ID].Stray:

@@ -167,3 +167,19 @@ func TestCommandsWaitForTheApplyThatTheyCause(t *testing.T) {
 		s.wantExit(s.pacectl("label", db.Name, "role=db"), 1)
 	})
 }
+
+func TestPushFailsWhileTwoMachinesShareAKey(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		s.Allow("identity-cloned")
+		original := s.hosts[1]
+		twin := s.New().SetDisk(original.Image())
+		s.Soon(original.Follows(s.leader().Machine))
+		twin.Start()
+		s.Soon(s.leader().Reports("identity-cloned"))
+		s.Contains(s.wantExit(s.startPush(v1), 1), original.Name, "--reset-identity")
+
+		twin.Stop()
+		s.wantExit(s.startPush(v2), 0)
+		s.Equal(original.installed(), "v2")
+	})
+}

@@ -1,0 +1,126 @@
+package joining
+
+import (
+	"sync"
+	"testing"
+	"time"
+
+	"pace-node/internal/join/formation"
+	"pace-node/internal/statedir"
+	"pace-node/internal/wire"
+	"pace-node/test/sim"
+)
+
+const resetCommand = "--reset-identity"
+
+// copies returns stopped machines from one image, in which the node has run once.
+func copies(s *sim.Sim, count int) (all []*sim.Machine) {
+	s.Allow("identity-cloned")
+	s.UDP.Partition(sim.Everywhere)
+	template := s.Start()
+	template.Stop()
+	for range count {
+		all = append(all, s.New().SetDisk(template.Disk()))
+	}
+	return all
+}
+
+func TestOneOfSeveralCopiesJoins(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		leader, all := s.Founder(), copies(s, 3)
+		inv := newInvite(s, leader, 3)
+		results := make([]error, len(all))
+		var joins sync.WaitGroup
+		for i, m := range all {
+			m.Start()
+			joins.Go(func() { results[i] = join(m, inv) })
+		}
+		joins.Wait()
+
+		var joined, refused []*sim.Machine
+		for i, m := range all {
+			if results[i] == nil {
+				joined = append(joined, m)
+			} else {
+				s.Equal(s.Refused(results[i], resetCommand), wire.CodeKeyInUse)
+				refused = append(refused, m)
+			}
+		}
+		s.Now(func() bool { return len(joined) == 1 })
+		s.Soon(joined[0].Follows(leader))
+
+		refused[0].Stop()
+		_, err := statedir.Reset(refused[0].Dir, statedir.Options{})
+		s.Must(err)
+		s.Must(join(refused[0].Start(), inv))
+
+		joined[0].Crash()
+		s.Must(join(refused[1], inv))
+	})
+}
+
+func TestCopyIsRefusedOnEveryWayIn(t *testing.T) {
+	for _, way := range []string{"--join", "approval", "auto-approve"} {
+		sim.Sub(t, way, func(s *sim.Sim) {
+			leader, all := s.Founder(), copies(s, 2)
+			first, second := all[0], all[1]
+			option := sim.Seed(leader.Endpoint())
+			if way == "--join" {
+				option = invited(newInvite(s, leader, 2))
+			} else if way == "auto-approve" {
+				s.Must(leader.AutoApprove(time.Hour))
+			}
+
+			first.Start(option)
+			time.Sleep(time.Second)
+			s.Soon(second.Start(option).Reports("join-failing", resetCommand))
+			if way == "approval" {
+				leader.Enroll(first)
+			}
+			s.Soon(first.Follows(leader))
+
+			first.Stop()
+			s.During(2*time.Minute, sim.Not(second.Is(formation.Learner)))
+			s.Soon(first.Start().Follows(leader))
+			s.Within(15*time.Minute, leader.Reports("identity-cloned", second.Addr.String()))
+			s.Now(sim.Not(second.Is(formation.Learner)))
+		})
+	}
+}
+
+func TestCopyOfAMemberIsToldSoByJoin(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow("identity-cloned")
+		leader, member := s.Pair()
+		inv := newInvite(s, leader, 1)
+		twin := s.New().SetDisk(member.Image())
+		s.Must(join(member, inv))
+		s.Refused(join(twin.Start(), inv), resetCommand)
+	})
+}
+
+func TestCopyOfTheFounderCannotJoinIt(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		all := copies(s, 2)
+		founder, early := all[0].Start(), all[1].Start()
+		inv := newInvite(s, founder, 1)
+		time.Sleep(time.Second)
+		late := s.New().SetDisk(founder.Image()).Start()
+		time.Sleep(time.Second)
+
+		s.Refused(join(early, inv), resetCommand)
+		s.Refused(join(late, inv), resetCommand)
+		s.Must(join(founder, inv))
+	})
+}
+
+func TestRestartedMachineIsNoCopy(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		leader, m := waiting(s)
+		m.Crash()
+		m.Addr = sim.Addr(100) // Nothing resets its old connection.
+		m.Start()
+		s.During(10*time.Second, m.Clears("join-failing"))
+		leader.Enroll(m)
+	})
+}
