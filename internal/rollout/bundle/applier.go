@@ -38,6 +38,8 @@ type unpacked struct {
 	Run      int64    `json:"run"`
 	Env      []string `json:"env"`
 	HasCheck bool     `json:"has_check"`
+
+	SecretSigners map[string]string `json:"secret_signers,omitempty"` // fingerprints, by the secret's name
 }
 
 // state is saved before each phase begins, so that the phase can start over after a reboot.
@@ -278,6 +280,13 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 		return err
 	}
 
+	// A removal takes effect even if this run cannot start.
+	for _, earlier := range []*unpacked{old.Good, old.Trying} {
+		if err := a.withdrawSecrets(earlier, j.Secrets); err != nil {
+			return fmt.Errorf("cannot delete a removed secret: %w", err)
+		}
+	}
+
 	// This problem is the machine's own, so it must not count as a failure of the bundle.
 	if err := a.home.CheckMount(); err != nil {
 		return err
@@ -329,6 +338,7 @@ func (a *applier) newRun(old state, run int64, header Header, request Request) s
 		EarlierShutdown: a.Power.Shutdown(),
 		Network:         a.Power.Network(),
 	}
+	s.Trying.SecretSigners = signersOf(request.Secrets)
 	s.Trying.HasCheck = a.scriptPath(s.Trying, checkScript) != ""
 
 	maps.Copy(s.Newest, old.Newest)

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/statedir"
 )
 
 // A password or an authorized key is as good as code. So an operator signs each value, and root verifies it.
@@ -119,4 +121,48 @@ func (a *applier) receiveSecrets(run int64, j job, seen secretSerials) (secretSe
 		serials[serialKey(secret, secret.Signer)] = secret.Serial
 	}
 	return serials, syncFolders(a.path(run, provisionedDir))
+}
+
+// signersOf returns the signer of each valid secret, by name.
+func signersOf(secrets []string) map[string]string {
+	signers := map[string]string{}
+	for _, signed := range secrets {
+		if secret, err := ReadSecret(signed); err == nil {
+			signers[secret.Name] = secret.Signer
+		}
+	}
+	return signers
+}
+
+// withdrawSecrets deletes the secrets of an earlier run that the machine no longer holds, or whose signer it no longer
+// trusts. That run's scripts can start again, to revert or to check. They may fail now, but must not get those values.
+// b may be nil.
+func (a *applier) withdrawSecrets(b *unpacked, held []string) error {
+	if b == nil {
+		return nil
+	}
+	folder := filepath.Join(a.path(b.Run, provisionedDir), secretsDir)
+	files, err := os.ReadDir(folder)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	keys, err := a.home.Keys()
+	if err != nil {
+		return err
+	}
+
+	current := signersOf(held)
+	for _, file := range files {
+		signer, known := b.SecretSigners[file.Name()]
+		distrusted := known && indexKey(keys, signer) < 0
+		if current[file.Name()] != "" && !distrusted {
+			continue
+		}
+
+		path := filepath.Join(folder, file.Name())
+		if err := errors.Join(os.RemoveAll(path), statedir.SyncFolder(folder)); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -128,3 +128,33 @@ func TestRemovedSignerSetsNoSecretAndBringsNoOldOneBack(t *testing.T) {
 		m.ran("apply password:bobs apply password:new")
 	})
 }
+
+func TestNoScriptGetsAWithdrawnSecret(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		bob := bundletest.NewKey(t)
+		check(t, m.home.Trust(t.Context(), bob.Public))
+		trace := `cat "$PACE_PROVISIONED"/secrets/* >>'` + m.trace + `'`
+		good := m.key.Bundle(t, fleet, 1, files{"apply": m.script("good", trace), "check": m.script("check", trace)})
+		bad := m.bundle(2, "bad", "false")
+		kept := signSecret(t, m.key, fleet, "a", 1, "kept ")
+		bobs := signSecret(t, bob, fleet, "b", 1, "bobs ")
+		m.request.Secrets = []string{kept, bobs, signSecret(t, m.key, fleet, "c", 1, "removed ")}
+		m.applies(good)
+		m.ran("good kept bobs removed check kept bobs removed") // control
+
+		// Root learns of the removal from a run that it refuses.
+		m.request.Secrets = []string{kept, bobs, "forged"}
+		if m.start(good) == nil {
+			t.Fatal("root accepted a forged secret")
+		}
+		_, err := m.Check(t.Context())
+		check(t, err)
+		m.ran("check kept bobs")
+
+		check(t, m.home.Distrust(t.Context(), bob.Public.Fingerprint()))
+		m.request.Secrets = []string{kept, signSecret(t, m.key, fleet, "b", 2, "replaced ")}
+		check(t, m.start(bad))
+		m.ends(online, bundle.Failed, 1)
+		m.ran("bad undo-bad good kept")
+	})
+}
