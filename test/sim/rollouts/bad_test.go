@@ -181,6 +181,21 @@ func TestLearnerMustOpenANewConnection(t *testing.T) {
 	})
 }
 
+func TestFirewallThatLoadsDuringTheSoakStopsAtTheCanary(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		canary := s.hosts[1]
+		s.TCP.Firewall(func(from netip.Addr, _ netip.AddrPort) (dropped bool) {
+			s.locked(func() { dropped = from == canary.Addr && canary.has.name == "late" && crashesAfter20s(canary) })
+			return dropped
+		})
+
+		s.policy.Soak = 30 * time.Second
+		s.push(change{name: "late"})
+		s.Contains(s.wantState(plan.Failed, canary), "new connection")
+		s.wantRuns("late", 1)
+	})
+}
+
 // Without an undo, a firewall rule stays. The next attempt must not take the damage for the normal state.
 func TestRetryStillNeedsWhatTheFirstAttemptBroke(t *testing.T) {
 	run(t, 1, 2, func(s *site) {

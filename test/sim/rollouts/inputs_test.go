@@ -2,9 +2,13 @@ package rollouts
 
 import (
 	"testing"
+	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
+	"pace-node/test/bundletest"
+	"pace-node/test/sim"
 )
 
 // These tests are about what apply reads: secrets, and the helper's files.
@@ -25,5 +29,27 @@ func TestRevertingGetsNoRemovedSecret(t *testing.T) {
 
 		s.set(second, birch.ID())
 		s.wantState(plan.UpToDate, birch)
+	})
+}
+
+// A machine that was off may still trust the removed key when its secrets are delivered.
+func TestRemovedSignersSecretIsNotDelivered(t *testing.T) {
+	runWithSecrets(t, 1, 1, func(s *safe) {
+		leader, birch, bob := s.hosts[0], s.hosts[1], bundletest.NewKey(t)
+		chain := s.nextSigners(nil, s.key, bob, false)
+		s.Must(s.publish(chain))
+		s.wait(time.Minute)
+		request := api.SecretRequest{Signed: s.signSecret(bob, "password", first), To: []string{birch.ID(), "role=db"}}
+		s.Must(leader.Do(api.SetSecret.With(request)))
+		s.wantSeen(birch, first) // control
+
+		// This machine trusts only bob, so it never accepts his removal.
+		stubborn := s.boot()
+		s.Must(bundle.Locate(stubborn.Dir).Trust(s.Context(), bob.Public))
+		s.Must(s.publish(s.nextSigners(chain, s.key, bob, true)))
+		s.assign(s.enroll(stubborn), "db")
+		s.wait(3 * time.Minute)
+		s.Equal(len(stubborn.holders(first)), 0)
+		s.Equal(sim.Ask(leader.Machine, api.ListSecrets, api.None{}).Secrets[0].Delivered, 1)
 	})
 }
