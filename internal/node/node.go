@@ -197,6 +197,7 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 	b.Rollout = rollout.New(rollout.Config{
 		Node: self, Dir: filepath.Join(dir, statedir.RolloutDir), Home: bundle.Locate(dir), Runner: cfg.Bundles,
 		Board: b.Board, Logger: b.Log,
+		VerifyHelperFiles: func() error { return b.Agent.Verify() },
 		Machine: func() bundle.Request {
 			current := filepath.Join(provisioned, "current")
 			return bundle.Request{

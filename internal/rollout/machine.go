@@ -62,6 +62,10 @@ type order struct {
 
 	// Labels are the assigned ones. A learner's own copy of the state may not have the latest change yet.
 	Labels map[string]string `json:"labels,omitempty"`
+
+	// What apply must find. The fleet knows that it was delivered, but not that the machine still has it.
+	Secrets     map[string]int64 `json:"secrets,omitempty"` // the serial of each, by name
+	HelperFiles bool             `json:"helper_files,omitempty"`
 }
 
 // reply answers an order.
@@ -354,6 +358,10 @@ func (s *Service) start(ctx context.Context, o order) error {
 	defer file.Close()
 
 	request := s.cfg.Machine()
+	if err := s.checkInputs(o, request.Secrets); err != nil {
+		return err
+	}
+
 	request.Fleet = s.node.View().FleetID()
 	request.Labels = fleet.MergeLabels(request.Labels, o.Labels)
 	request.Machine = s.node.ID()
@@ -362,6 +370,29 @@ func (s *Service) start(ctx context.Context, o order) error {
 	request.Soak = o.Soak
 	request.Baseline = uint8(baseline)
 	return s.runner.Start(ctx, request, file)
+}
+
+// checkInputs fails if the machine has lost something that apply reads. Provisioning notices that too, and repairs it.
+func (s *Service) checkInputs(o order, secrets []string) error {
+	held := map[string]int64{}
+	for _, signed := range secrets {
+		if secret, err := bundle.ReadSecret(signed); err == nil {
+			held[secret.Name] = secret.Serial
+		}
+	}
+	for name, serial := range o.Secrets {
+		if held[name] < serial {
+			return fmt.Errorf("it has lost the secret %s, and waits for a new copy", api.Word(name))
+		}
+	}
+
+	if !o.HelperFiles {
+		return nil
+	}
+	if err := s.cfg.VerifyHelperFiles(); err != nil {
+		return fmt.Errorf("the helper's files are damaged, and it waits for a new copy: %w", err)
+	}
+	return nil
 }
 
 // finish follows the last run to its end.

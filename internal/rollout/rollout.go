@@ -61,6 +61,9 @@ type Config struct {
 	Machine func() bundle.Request // returns this machine's Name, Labels, Provisioned and Secrets
 	Board   *conditions.Board
 	Logger  *slog.Logger
+
+	// VerifyHelperFiles returns an error unless the folder Provisioned holds what the helper has answered.
+	VerifyHelperFiles func() error
 }
 
 // Service is one node's part in rollouts. It is safe for concurrent use.

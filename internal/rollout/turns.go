@@ -63,11 +63,24 @@ func (l *leader) followTurnLocked(ctx context.Context, v *fleet.View, m fleet.Me
 		heard:    time.Now(),
 	}
 	t.order.Labels = m.Assigned
+	t.order.Secrets = secretSerials(v, &m)
+	t.order.HelperFiles = l.node.UsesHelper() && m.Provision.ConfigDigest != "" && deployment.Upgrade == ""
 	if t.decisive {
 		t.order.Soak = v.Rollout().Newest.Soak
 	}
 	c.turn = t
 	l.workers.Go(func() { l.follow(ctx, t) })
+}
+
+// secretSerials returns the serial of each secret that m gets, by name.
+func secretSerials(v *fleet.View, m *fleet.Member) map[string]int64 {
+	serials := map[string]int64{}
+	for _, secret := range v.Secrets() {
+		if secret.Selects(m.ID, m.Assigned) {
+			serials[secret.Name] = secret.Serial
+		}
+	}
+	return serials
 }
 
 // follow asks a machine about its turn until the turn has a result, or the machine is removed.

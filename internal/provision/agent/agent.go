@@ -186,6 +186,15 @@ func (a *Agent) checkFiles() {
 	a.damage = damage
 }
 
+// Verify returns an error unless the configuration on disk is whole. It waits for a running step.
+func (a *Agent) Verify() error {
+	a.disk <- struct{}{}
+	defer func() { <-a.disk }()
+
+	_, err := a.store.verify(currentDir)
+	return err
+}
+
 func (a *Agent) warnDamaged(err error) {
 	a.cfg.Logger.Warn("The configuration on disk was changed or removed. Requesting it again", "why", err.Error())
 }

@@ -1,12 +1,14 @@
 package rollouts
 
 import (
+	"os"
 	"testing"
 	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/statedir"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )
@@ -51,5 +53,46 @@ func TestRemovedSignersSecretIsNotDelivered(t *testing.T) {
 		s.wait(3 * time.Minute)
 		s.Equal(len(stubborn.holders(first)), 0)
 		s.Equal(sim.Ask(leader.Machine, api.ListSecrets, api.None{}).Secrets[0].Delivered, 1)
+	})
+}
+
+func TestApplyWaitsForALostSecret(t *testing.T) {
+	runWithSecrets(t, 1, 1, func(s *safe) {
+		birch := s.hosts[1]
+		s.set(first, birch.ID())
+		s.wantSeen(birch, first)
+
+		// The machine cannot store a new copy at first, so its attempt comes before the repair.
+		birch.Stop()
+		file := birch.Path(statedir.OwnSecretsFile)
+		s.Must(os.Remove(file))
+		s.Must(os.Mkdir(file, 0o700))
+		s.push(change{name: "next", apply: s.read})
+		s.wantStage(plan.Done)
+		birch.Start()
+		s.wait(time.Minute)
+
+		s.Must(os.Remove(file))
+		s.wantSeen(birch, first)
+	})
+}
+
+func TestApplyWaitsUntilTheHelpersFilesAreRepaired(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		const answer = `{"configuration":{"a":"b"},"pace":{"files":{"motd":{"text":"hello"}}}}`
+		h := s.leader()
+		h.Restart(h.configure, sim.DefaultAnswer(answer))
+		s.Soon(h.ProvisionedBy(h.Machine))
+		motd := h.Path("provisioned/current/files/motd")
+		damaged := func(*host) bool {
+			text, _ := os.ReadFile(motd)
+			return string(text) != "hello"
+		}
+		s.Equal(damaged(h), false) // control
+
+		s.WriteFile(motd, "jello")
+		s.push(change{name: "reader", apply: failsIf(damaged)})
+		s.wantState(plan.UpToDate, h)
+		s.wantRuns("reader", 1)
 	})
 }
