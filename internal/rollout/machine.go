@@ -23,6 +23,8 @@ const (
 	checkInterval = 5 * time.Minute
 	// heartbeat is how long a machine waits for news before it answers about a running turn anyway.
 	heartbeat = 5 * time.Second
+	// runnerPatience is how long the runner may fail to answer before the machine is unhealthy. An upgrade needs less.
+	runnerPatience = time.Minute
 )
 
 // orderKind says what the leader wants.
@@ -110,6 +112,7 @@ type machine struct {
 	changed  chan struct{} // closed and replaced when progress changes
 	probed   order         // the latest probe,
 	told     reply         // and its answer
+	rewound  bool          // since that probe, root's record turned out to be another than this node knew
 }
 
 func (m *machine) setLocked(p progress) {
@@ -196,6 +199,7 @@ func (s *Service) answerProbe(ctx context.Context, o order) (reply, error) {
 	if o.Bundle.Serial != 0 { // A probe without a bundle is for a push that may yet be refused.
 		s.own.probed = o
 		s.own.told = answer
+		s.own.rewound = false
 	}
 	return answer, nil
 }
@@ -209,7 +213,8 @@ func (s *Service) HasNews() bool {
 	told := &s.own.told
 	becameAble := told.Unable != "" && s.unable(s.own.probed.Signer) == ""
 	becameSure := told.Unsure && s.own.unknown == nil
-	return s.own.probed.Kind != "" && (becameAble || becameSure || told.Unhealthy != s.own.progress.Unhealthy)
+	changedHealth := told.Unhealthy != s.own.progress.Unhealthy
+	return s.own.probed.Kind != "" && (becameAble || becameSure || changedHealth || s.own.rewound)
 }
 
 // Able reports whether this machine accepts bundles. It reads a file.
@@ -315,7 +320,7 @@ func (s *Service) runTurns(ctx context.Context) {
 			status = s.runTurn(ctx, o)
 		case <-checks.C:
 			if status.HasCheck {
-				s.check(ctx)
+				status = s.check(ctx, status)
 			}
 		}
 	}
@@ -419,6 +424,7 @@ func (s *Service) finish(ctx context.Context) bundle.Status {
 
 // awaitStatus repeats ask until the runner answers, or ctx ends.
 func (s *Service) awaitStatus(ctx context.Context, ask func(context.Context) (bundle.Status, error)) bundle.Status {
+	var failingSince time.Time
 	for failures := 0; ; failures++ {
 		status, err := ask(ctx)
 		if err == nil {
@@ -426,6 +432,12 @@ func (s *Service) awaitStatus(ctx context.Context, ask func(context.Context) (bu
 		}
 
 		s.observe(status, err)
+		if failures == 0 {
+			failingSince = time.Now()
+		}
+		if time.Since(failingSince) >= runnerPatience { // No check runs meanwhile, so nothing else would show it.
+			s.setHealth("cannot run bundles: " + err.Error())
+		}
 		if !limit.Sleep(ctx, backoff(failures)) {
 			return status
 		}
@@ -443,25 +455,37 @@ func (s *Service) observe(status bundle.Status, err error) {
 	}
 }
 
-func (s *Service) check(ctx context.Context) {
+// check runs check once, and returns the status of the last run. last is the status that this node knows.
+func (s *Service) check(ctx context.Context, last bundle.Status) bundle.Status {
 	status, err := s.runner.Check(ctx)
-	if ctx.Err() != nil {
-		return
+	switch {
+	case ctx.Err() != nil:
+	case err != nil:
+		s.setHealth("cannot run check: " + err.Error())
+	case status.Attempt != last.Attempt || status.Phase != last.Phase: // Root's record was deleted or replaced.
+		last = s.finish(ctx)
+		s.own.mu.Lock()
+		defer s.own.mu.Unlock()
+		s.own.rewound = true
+	default:
+		s.setHealth(status.Unhealthy)
 	}
-	if err != nil {
-		status.Unhealthy = "cannot run check: " + err.Error()
-	}
+	return last
+}
 
+// setHealth records why this machine is unhealthy, or "".
+func (s *Service) setHealth(unhealthy string) {
 	s.own.mu.Lock()
 	defer s.own.mu.Unlock()
-	switch status.Unhealthy {
+
+	switch unhealthy {
 	case s.own.progress.Unhealthy:
 	case "":
 		s.cfg.Logger.Info("This machine is healthy again", "event", "check-passed")
 	default:
-		s.cfg.Logger.Warn("This machine is unhealthy: "+status.Unhealthy, "event", "check-failed")
+		s.cfg.Logger.Warn("This machine is unhealthy: "+unhealthy, "event", "check-failed")
 	}
-	s.own.progress.Unhealthy = status.Unhealthy
+	s.own.progress.Unhealthy = unhealthy
 }
 
 func (s *Service) progressOf(status bundle.Status) progress {

@@ -99,7 +99,9 @@ func TestUnreadableRecordIsNotALostBundle(t *testing.T) {
 			s.wait(time.Minute)
 		}
 		damage()
+		s.Contains(s.wantState(plan.Unhealthy, learner), "state.json")
 		s.WriteFile(record, string(saved))
+		s.wantState(plan.UpToDate, learner)
 		s.wait(2 * time.Minute)
 		s.wantRuns("v1", 2)
 
