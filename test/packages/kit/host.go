@@ -55,10 +55,11 @@ func BootLAN(t *testing.T, count int) []*Host {
 }
 
 // control runs a command of hosts.sh with the host's number.
-func (h *Host) control(command string) {
+func (h *Host) control(command string, args ...string) {
 	h.t.Helper()
 	env := append(os.Environ(), "ROOTFS="+Prepared(h.t, "rootfs"), "LAB="+h.dir, "P="+h.prefix, "NET=10.79.0")
-	Exec(h.t, env, Root+"test/packages/kit/hosts.sh", command, fmt.Sprint(h.Number)).Exits(0)
+	argv := []string{Root + "test/packages/kit/hosts.sh", command, fmt.Sprint(h.Number)}
+	Exec(h.t, env, append(argv, args...)...).Exits(0)
 }
 
 // Unplug disconnects the network cable.
@@ -67,7 +68,16 @@ func (h *Host) Unplug() { h.control("cut") }
 // Plug connects the network cable.
 func (h *Host) Plug() { h.control("join") }
 
-// CutPower kills all of the host's processes.
+// RemoveAddress takes the host's address away, as if DHCP had not answered yet.
+func (h *Host) RemoveAddress() { h.control("unaddress") }
+
+// RestoreAddress gives the address back.
+func (h *Host) RestoreAddress() { h.control("address") }
+
+// AddDisk mounts an empty ext4 disk in a host that is off. All other files are in memory, and survive CutPower.
+func (h *Host) AddDisk(path string) { h.control("disk", path) }
+
+// CutPower kills all of the host's processes. The disk from AddDisk loses what was not synced.
 func (h *Host) CutPower() { h.control("crash") }
 
 // PowerOff shuts the host down cleanly.
