@@ -47,6 +47,10 @@ func TestResultThatCannotBeSavedIsNoSuccess(t *testing.T) {
 		check(t, m.start(m.bundle(1, "fills the disk")))
 		failed := m.ends(online, bundle.Failed, 0)
 
+		if left, _ := filepath.Glob(filepath.Join(m.home.Dir, "*", "bundle")); len(left) > 0 {
+			t.Errorf("%v still takes up room", left)
+		}
+
 		// Once there is room, the result is saved. So a restart does not run the bundle again.
 		check(t, os.Remove(record))
 		check(t, os.Rename(record+".old", record))
@@ -56,4 +60,26 @@ func TestResultThatCannotBeSavedIsNoSuccess(t *testing.T) {
 			t.Errorf("after a restart: %+v", after)
 		}
 	})
+}
+
+func TestRevertedBundleDoesNotSucceedFromAnOldRecord(t *testing.T) {
+	m := newMachine(t, "")
+	record := filepath.Join(m.home.Dir, "state.json")
+	check(t, m.start(m.key.Bundle(t, fleet, 1, files{"apply": m.script("apply")})))
+
+	var old []byte
+	m.ends(func(context.Context, uint8) error {
+		if old == nil {
+			old, _ = os.ReadFile(record)
+			check(t, os.Remove(record))
+			check(t, os.Mkdir(record, 0o700))
+		}
+		return nil
+	}, bundle.Failed, 0)
+
+	m.stop()
+	check(t, os.Remove(record))
+	check(t, os.WriteFile(record, old, 0o600))
+	m.reboot()
+	m.ends(online, bundle.Failed, 0)
 }

@@ -41,7 +41,7 @@ func (a *applier) run(s state) {
 		s.enter(next)
 
 		saved := next == Applied || a.saveOrLog(s)
-		if saved && s.Trying == nil {
+		if s.Trying == nil { // Also if the result is unsaved, because the failed bundle's folder may fill the disk.
 			a.removeAllBut(s.Good)
 		}
 		a.unsaved.Store(!saved)
@@ -94,6 +94,8 @@ func (a *applier) runPhase(s *state) (Phase, error) {
 	case phase == Rebooting:
 		s.Status.Error = a.reboot(s).Error()
 		return NeedsReboot, a.ctx.Err()
+	case phase == Confirming && s.Restarts > 0 && a.scriptPath(s.Trying, applyScript) == "":
+		return Idle, errors.New("its files are gone") // It may have been reverted while no phase could be saved.
 	case phase == Confirming:
 		return Checking, a.confirmNetwork(s)
 	case phase == Checking && s.Soak > 0:
