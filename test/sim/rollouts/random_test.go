@@ -127,6 +127,11 @@ func (s *storm) pushRandom() {
 		c.boot = failsIf(func(h *host) bool { return hit(h) && time.Since(h.since) < 6*time.Minute })
 		c.check = failsIf(hit)
 	case 3:
+		// Only what worked before apply must work afterwards. An only voter may have had nobody to test that with.
+		if victim == "" && len(s.voters) == 1 {
+			delete(s.breaks, c.name)
+			break
+		}
 		c.firewall = hit
 	default:
 		delete(s.breaks, c.name)
