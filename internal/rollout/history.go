@@ -73,13 +73,10 @@ func (s *Service) openPush(ctx context.Context, number int) (*storedPush, error)
 	}
 
 	past := history[at]
-	if err := s.download(ctx, past.Bundle); err != nil {
+	file, err := s.openVerified(ctx, past.Bundle)
+	if err != nil {
 		return nil, api.Refuse(fmt.Sprintf("the file of push #%d is gone: %s", past.Number, reasonOf(err)),
 			"Check out its commit, and push that.")
-	}
-	file, err := s.store.open(past.Bundle)
-	if err != nil {
-		return nil, err
 	}
 
 	push := &storedPush{Closer: file, archive: bufio.NewReader(file)}

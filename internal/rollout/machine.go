@@ -164,7 +164,7 @@ func (s *Service) execute(ctx context.Context, o order) (reply, error) {
 	case orderProbe:
 		return s.answerProbe(ctx, o)
 	case orderCopy:
-		return reply{}, s.download(ctx, o.Bundle)
+		return reply{}, s.download(ctx, o.Bundle, verifyInUse)
 	case orderPrepare:
 		return reply{}, s.prepare(ctx, o.Bundle)
 	case orderLeft:
@@ -255,7 +255,12 @@ func (s *Service) prepare(ctx context.Context, b fleet.Bundle) error {
 	if status.Phase.Running() {
 		return bundle.ErrBusy
 	}
-	return s.download(ctx, b)
+
+	err = s.download(ctx, b, verifyInUse)
+	if errors.Is(err, errNoCopy) {
+		return fmt.Errorf("%w. Start any offline voters, or run: pacectl push FOLDER", err)
+	}
+	return err
 }
 
 // answerTurn returns a turn's progress when the leader does not know it yet, and at the latest after a heartbeat.
@@ -356,7 +361,7 @@ func (s *Service) start(ctx context.Context, o order) error {
 		return err
 	}
 
-	file, err := s.store.open(o.Bundle)
+	file, err := s.openVerified(ctx, o.Bundle)
 	if err != nil {
 		return err
 	}

@@ -27,6 +27,7 @@ var errInterrupted = api.Busy("the transfer of the bundle was interrupted", "Pus
 
 // partial is a bundle file that is being put together. It is not safe for concurrent use.
 type partial struct {
+	store   *store
 	bundle  fleet.Bundle
 	path    string // for now
 	target  string // once it is complete
@@ -50,7 +51,7 @@ func (s *store) begin(name partialName, b fleet.Bundle, encodedIndex []byte) (*p
 	s.expect(b.Digest)
 	defer s.prune() // Only now, because the old files have chunks to give.
 
-	p := &partial{bundle: b, path: filepath.Join(s.dir, string(name)), target: target, missing: chunks}
+	p := &partial{store: s, bundle: b, path: filepath.Join(s.dir, string(name)), target: target, missing: chunks}
 	next := p.path + ".new"
 	if err := s.fill(p, next); err != nil {
 		_ = os.Remove(next) // It may have filled the disk.
@@ -196,5 +197,6 @@ func (p *partial) complete() error {
 		_ = os.Remove(p.path) // Some file systems report a full disk only now.
 		return err
 	}
+	defer p.store.forget(p.bundle.Digest)
 	return statedir.Rename(p.path, p.target)
 }

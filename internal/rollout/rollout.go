@@ -88,7 +88,7 @@ type Service struct {
 
 // New returns a Service that does nothing until Run is called.
 func New(cfg Config) *Service {
-	return &Service{
+	s := &Service{
 		cfg:        cfg,
 		node:       cfg.Node,
 		store:      newStore(cfg.Dir, func() []string { return neededDigests(cfg.Node.View()) }),
@@ -100,6 +100,8 @@ func New(cfg Config) *Service {
 		wakeSigners:  make(limit.Signal, 1),
 		wakeRemovals: make(limit.Signal, 1),
 	}
+	s.store.damaged = s.noteDamage
+	return s
 }
 
 // Run works until ctx ends.

@@ -113,7 +113,7 @@ func TestDownloadResumesAfterEachDropAndRestart(t *testing.T) {
 			t.Fatalf("not done after %d bytes of %d", l.received, b.Size)
 		}
 	}
-	if !l.machine.store.has(b) {
+	if !l.machine.store.has(b, verifyNow) {
 		t.Error("the file is missing")
 	}
 }
@@ -123,7 +123,7 @@ func TestWrongFileIsNeverStored(t *testing.T) {
 	file := noise(1, PartSize)
 	b := l.offer(t, file)
 	check(t, os.WriteFile(filepath.Join(l.voter.store.dir, b.Digest), noise(2, PartSize), 0o600))
-	if err := l.machine.downloadFrom(t.Context(), "voter", b); err == nil || l.machine.store.has(b) {
+	if err := l.machine.downloadFrom(t.Context(), "voter", b); err == nil || l.machine.store.has(b, verifyNow) {
 		t.Fatalf("the wrong file was accepted: %v", err)
 	}
 
@@ -173,7 +173,7 @@ func TestForgedStateCannotFillTheDisk(t *testing.T) {
 		t.Errorf("%d files are stored: %v", len(files), err)
 	}
 	for _, i := range []byte{0, 1, 2, last} {
-		if !l.machine.store.has(Identify([]byte{i})) {
+		if !l.machine.store.has(Identify([]byte{i}), verifyNow) {
 			t.Errorf("control: file %d was deleted", i)
 		}
 	}

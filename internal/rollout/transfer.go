@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"time"
 
@@ -19,6 +20,8 @@ const (
 	historyCopyGap = time.Minute
 )
 
+var errNoCopy = errors.New("no online voter has an undamaged copy of the bundle")
+
 // partRequest is the request of wire.VerbBundlePart. The answer is the part's bytes, or for the size 0 the index.
 type partRequest struct {
 	Bundle fleet.Bundle `json:"bundle"`
@@ -32,8 +35,8 @@ func (s *Service) ServePart(payload []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !s.store.has(r.Bundle) {
-		return nil, api.Refuse("the voter does not have the bundle", "Push it again.")
+	if !s.store.has(r.Bundle, verifyInUse) {
+		return nil, api.Refuse("the voter has no undamaged copy of the bundle", "")
 	}
 	if r.Size != 0 {
 		return s.store.readPart(r.Bundle, r.Offset, r.Size)
@@ -55,9 +58,10 @@ func (s *Service) otherVoters() []string {
 	return ids
 }
 
-// download makes sure that the store has b. It tries each connected voter once.
-func (s *Service) download(ctx context.Context, b fleet.Bundle) error {
-	if s.store.has(b) { // Do not wait for another download then.
+// download makes sure that the store has a copy of b that was verified within maxAge.
+// It tries each connected voter once.
+func (s *Service) download(ctx context.Context, b fleet.Bundle, maxAge time.Duration) error {
+	if s.store.has(b, maxAge) { // Do not wait for another download then.
 		return nil
 	}
 	select {
@@ -66,17 +70,52 @@ func (s *Service) download(ctx context.Context, b fleet.Bundle) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if s.store.has(b) {
+	if s.store.has(b, verifyInUse) {
 		return nil
 	}
 
-	err := errors.New("no connected voter has it")
+	failure := errNoCopy
 	for _, voter := range s.otherVoters() {
-		if err = s.downloadFrom(ctx, voter, b); err == nil {
+		err := s.downloadFrom(ctx, voter, b)
+		if err == nil {
 			return nil
 		}
+		if !api.HasCode(err, wire.CodeRefusedByRule) { // That code means that the voter's copy is missing or damaged.
+			failure = fmt.Errorf("cannot download the bundle: %w", err)
+		}
 	}
-	return fmt.Errorf("cannot download the bundle: %w", err)
+	return failure
+}
+
+// openVerified opens b. It first replaces a copy that is missing or damaged.
+func (s *Service) openVerified(ctx context.Context, b fleet.Bundle) (*os.File, error) {
+	if err := s.download(ctx, b, verifyNow); err != nil {
+		return nil, err
+	}
+	return s.store.open(b)
+}
+
+// CollectBundles verifies the newest bundle and the last known good one, and fetches them if necessary.
+func (s *Service) CollectBundles(ctx context.Context) error { return s.collect(ctx, verifyNow) }
+
+func (s *Service) collect(ctx context.Context, maxAge time.Duration) error {
+	r := s.node.View().Rollout()
+	if r == nil {
+		return nil
+	}
+
+	err := s.download(ctx, r.Newest.Bundle, maxAge)
+	if r.Good.Serial != 0 && r.Good.Bundle != r.Newest.Bundle {
+		err = errors.Join(err, s.download(ctx, r.Good.Bundle, maxAge))
+	}
+	return err
+}
+
+// noteDamage has a voter replace a damaged file.
+func (s *Service) noteDamage(path string) {
+	s.cfg.Logger.Warn("The file "+path+" is damaged, and will be fetched again. If this repeats, check the disk",
+		"event", "file-damaged")
+	s.wakeCopier.Send()
 }
 
 func (s *Service) downloadFrom(ctx context.Context, voter string, b fleet.Bundle) error {
@@ -127,19 +166,16 @@ func neededDigests(v *fleet.View) []string {
 	return digests
 }
 
-// keepCopies deletes a voter's old bundles, and fetches those that it missed while it was offline or a learner.
+// keepCopies deletes a voter's old bundles, and fetches those that are missing or damaged.
 func (s *Service) keepCopies(ctx context.Context) {
 	var historyCopied time.Time
-	for failures := 0; s.wakeCopier.Wait(ctx, nil) && limit.Sleep(ctx, backoff(failures)); {
+	for failures := 0; s.wakeCopier.Wait(ctx, time.After(verifyAtRest)) && limit.Sleep(ctx, backoff(failures)); {
 		r := s.node.View().Rollout()
 		if r == nil {
 			continue
 		}
 
-		err := s.download(ctx, r.Newest.Bundle)
-		if r.Good.Serial != 0 {
-			err = errors.Join(err, s.download(ctx, r.Good.Bundle))
-		}
+		err := s.collect(ctx, verifyAtRest)
 		s.store.prune()
 		if err != nil {
 			s.cfg.Logger.Debug("Cannot copy a bundle", "error", err)
@@ -152,9 +188,9 @@ func (s *Service) keepCopies(ctx context.Context) {
 		// After a restore, no voter has the earlier files. So a failure is not worth a retry of its own.
 		if time.Since(historyCopied) > historyCopyGap {
 			for _, past := range r.Earlier {
-				if !s.store.has(past.Bundle) {
+				if !s.store.has(past.Bundle, verifyAtRest) {
 					historyCopied = time.Now()
-					_ = s.download(ctx, past.Bundle)
+					_ = s.download(ctx, past.Bundle, verifyAtRest)
 				}
 			}
 		}

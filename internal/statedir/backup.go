@@ -3,6 +3,7 @@ package statedir
 import (
 	"bytes"
 	"cmp"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -50,7 +51,8 @@ type Backup struct {
 // backupFolders are the folders of the state directory whose files a backup may hold.
 var backupFolders = []string{RolloutDir, SecretsDir}
 
-// AddFile reads a file of the state directory dir into the backup. The error wraps fs.ErrNotExist if it is missing.
+// AddFile reads a file of the state directory dir into the backup. Its name must be its SHA-256.
+// The error wraps fs.ErrNotExist if the file is missing or damaged.
 func (b *Backup) AddFile(dir, folder, name string) error {
 	if !validBackupFile(folder + "/" + name) {
 		return fmt.Errorf("%w: it cannot hold the file %.100q", ErrBackup, name)
@@ -63,6 +65,9 @@ func (b *Backup) AddFile(dir, folder, name string) error {
 	data, err := readFile(filepath.Join(dir, folder, name), room)
 	if err != nil {
 		return err
+	}
+	if fmt.Sprintf("%x", sha256.Sum256(data)) != name {
+		return fmt.Errorf("%s/%s is damaged: %w", folder, name, fs.ErrNotExist)
 	}
 
 	if b.Files == nil {

@@ -87,7 +87,7 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, runn
 	message := fmt.Sprintf("Saved this machine and fleet %s (%d machines) to %s. ",
 		view.FleetID(), view.Len(), quotePath(path))
 	if missing {
-		message += "This voter lacks the current bundle, so push again after a restore. "
+		message += "This voter has no undamaged copy of the current bundle, so push again after a restore. "
 	}
 	if len(missingSecrets) > 0 {
 		message += "This voter lacks these secrets, so set them again after a restore: " +

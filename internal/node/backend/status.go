@@ -111,7 +111,7 @@ func (b *Backend) GetFacts(context.Context, api.Sender, api.None) (api.NodeFacts
 const backupPartSize = 512 << 10
 
 // GetBackupPart returns a part of the fleet's state. The request for the first part chooses the revision.
-func (b *Backend) GetBackupPart(_ context.Context, _ api.Sender, r api.BackupRequest) (api.BackupPart, error) {
+func (b *Backend) GetBackupPart(ctx context.Context, _ api.Sender, r api.BackupRequest) (api.BackupPart, error) {
 	switch p := b.Now(); {
 	case p.Mode == formation.Learner:
 		var names []string
@@ -124,6 +124,7 @@ func (b *Backend) GetBackupPart(_ context.Context, _ api.Sender, r api.BackupReq
 		return api.BackupPart{}, api.Refuse("this machine has always been alone, so there is nothing to back up",
 			"Make a backup after another machine has joined.")
 	case r.Offset == 0:
+		b.repairFiles(ctx)
 		r.Revision = p.Fleet.Revision()
 		b.backup.Store(p.Fleet)
 	}
@@ -137,6 +138,16 @@ func (b *Backend) GetBackupPart(_ context.Context, _ api.Sender, r api.BackupReq
 		V: api.DocumentVersion, FleetID: v.FleetID(), Epoch: v.Epoch(), Revision: v.Revision(), Members: v.Len(),
 		Total: uint64(len(snapshot)), Offset: r.Offset, Bytes: rest[:min(len(rest), backupPartSize)],
 	}, nil
+}
+
+// repairFiles replaces the damaged or missing files that a backup needs. The backup itself reports any that remain.
+func (b *Backend) repairFiles(ctx context.Context) {
+	const timeout = 20 * time.Second // shorter than the client's
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	_ = b.Provisioner.CollectSecrets(ctx)
+	_ = b.Rollout.CollectBundles(ctx)
 }
 
 // LogStart logs the first lines, which name every address that the node listens on.
