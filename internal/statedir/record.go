@@ -47,7 +47,7 @@ type Record struct {
 // Joined is the approval with which this node joined its fleet.
 type Joined struct {
 	Signer string `json:"signer"`           // the key that signed it; checked against the pin at every start
-	Roster []byte `json:"roster,omitempty"` // JSON, exactly as it was signed
+	Roster []byte `json:"roster,omitempty"` // JSON; a learner replaces it when the voters change
 	Chosen bool   `json:"chosen,omitempty"` // the fleet was not trusted on first use; see formation.Own
 }
 

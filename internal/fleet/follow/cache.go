@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
 	"pace-node/internal/statedir"
 )
 
@@ -49,24 +50,25 @@ func Install(dir string, noSync bool, failpoint func(string), snapshot []byte) e
 	})
 }
 
-// load reads the cache. Damage is an error, because starting again from the approval could trust a removed voter.
-func load(dir, fleetID string) (*fleet.State, error) {
-	data, err := State(dir)
+// load reads the cache. A damaged one counts as missing: LearnerConfig.Roster names the voters that have the state.
+func load(cfg *LearnerConfig) (*fleet.State, error) {
+	data, err := State(cfg.Dir)
 	if data == nil || err != nil {
 		return fleet.New(), err
 	}
 
+	path := filepath.Join(cfg.Dir, snapshotFile)
 	state, err := fleet.Restore(data)
-	if err == nil && state.View().FleetID() != fleetID {
-		err = fmt.Errorf("it belongs to fleet %q, not %q", state.View().FleetID(), fleetID)
-	}
-
-	path := filepath.Join(dir, snapshotFile)
 	switch {
 	case errors.Is(err, fleet.ErrFormatNewer):
 		return nil, fmt.Errorf("%s is from a later version: %w", path, err)
 	case err != nil:
-		return nil, fmt.Errorf("%w: %s: %v; move %s away to fetch the state again", ErrDamaged, path, err, dir)
+		limit.NewLog(cfg.Logger).Warn("load", "This machine's copy of the fleet's state is damaged. Fetching it again",
+			"file", path, "error", err)
+		return fleet.New(), nil
+	case state.View().FleetID() != cfg.FleetID:
+		return nil, fmt.Errorf("%w: %s belongs to fleet %q, not %q; move %s away to fetch the state again",
+			ErrDamaged, path, state.View().FleetID(), cfg.FleetID, cfg.Dir)
 	}
 	return state, nil
 }

@@ -389,8 +389,6 @@ func TestOpenRefuses(t *testing.T) {
 			}
 		}
 		unchanged := func(*wire.Roster) {}
-		refuses(nil, ErrDamaged, unchanged)
-		refuses(good[:len(good)/2], ErrDamaged, unchanged)
 		refuses(slices.Concat(good[:11], []byte{9}, good[12:]), fleet.ErrFormatNewer, unchanged)
 		refuses(good, ErrDamaged, func(r *wire.Roster) { r.FleetID = "other" })
 		refuses(good, nil, func(r *wire.Roster) { r.Voters = nil })

@@ -21,7 +21,7 @@ type LearnerConfig struct {
 	FleetID string
 	Self    string             // this machine's id
 	Key     identity.PublicKey // this machine's key
-	Roster  []byte             // the wire.Roster of the approval, as JSON
+	Roster  []byte             // the wire.Roster of the approval, or a later one, as JSON
 
 	OnRemoved func(revoked bool) // this machine was removed, or has left
 	OnRefused func(*wire.Error)  // a voter answered with an error
@@ -81,7 +81,7 @@ type Learner struct {
 
 // OpenLearner reads the cached state.
 func OpenLearner(cfg LearnerConfig) (*Learner, error) {
-	state, err := load(cfg.Dir, cfg.FleetID)
+	state, err := load(&cfg)
 	if err != nil {
 		return nil, err
 	}

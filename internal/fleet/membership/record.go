@@ -2,6 +2,7 @@ package membership
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"reflect"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"pace-node/internal/identity"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/statedir"
+	"pace-node/internal/wire"
 )
 
 // save changes the record on disk. Then it publishes the change, unless a move does that later with the new replica.
@@ -70,7 +72,25 @@ func (m *Manager) keepRecord(ctx context.Context) {
 			if len(others) > 0 {
 				rec.Remembered = m.peers.toRemember(others)
 			}
+			if p.Mode == formation.Learner {
+				updateRoster(rec.Joined, p)
+			}
 		})
+	}
+}
+
+// updateRoster keeps the voters in a learner's record current. A learner that loses its copy of the state trusts them,
+// and the voters of its approval may have been removed long ago.
+func updateRoster(joined *statedir.Joined, p *Place) {
+	var saved wire.Roster
+	if json.Unmarshal(joined.Roster, &saved) != nil {
+		return
+	}
+
+	current := p.Fleet.Roster(p.NodeID)
+	isNewer := fleet.ComparePosition(current.Epoch, current.Revision, saved.Epoch, saved.Revision) > 0
+	if isNewer && !slices.Equal(current.Voters, saved.Voters) {
+		joined.Roster, _ = json.Marshal(current) // It holds only strings and numbers.
 	}
 }
 

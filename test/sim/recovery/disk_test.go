@@ -183,6 +183,10 @@ func startWith(s *sim.Sim, m *sim.Machine, name string, content []byte) bool {
 		return false
 	}
 	defer m.Stop()
+	if fetchesAgain := name == "follow/snapshot" && m.View().Len() == 0; fetchesAgain {
+		m.Stop()
+		m.SetDisk(disk).Start()
+	}
 	if after := membership(); after != before {
 		s.Fatalf("%s with a damaged %s: started as %s, was %s", m.Name, name, after, before)
 	}
@@ -209,6 +213,32 @@ func TestDamagedFiles(t *testing.T) {
 		}
 		s.Soon(learner.Start().Follows(voter.Start()))
 	})
+}
+
+func TestLearnerFetchesADamagedStateFromTheCurrentVoters(t *testing.T) {
+	for name, damage := range map[string]func(sim.Disk){
+		"damaged": func(disk sim.Disk) { disk["follow/snapshot"][100] ^= 1 },
+		"lost":    func(disk sim.Disk) { delete(disk, "follow/snapshot") },
+	} {
+		sim.Sub(t, name, func(s *sim.Sim) {
+			founder, learner := s.Pair()
+			successor := founder.AddVoter()
+			stolen := founder.Image()
+			s.Must(s.Leader(founder, successor).Remove(founder))
+			s.Soon(learner.Follows(successor), learner.Revokes(founder))
+			founder.Stop()
+			learner.Stop()
+
+			disk := learner.Disk()
+			damage(disk)
+			successor.Stop()
+			founder.SetDisk(stolen).Start()
+			s.During(time.Minute, sim.Not(learner.SetDisk(disk).Start().Lists(founder)))
+
+			founder.Stop()
+			s.Soon(learner.Follows(successor.Start()))
+		})
+	}
 }
 
 // It would lead an empty fleet under the same id, without the revoked keys.
