@@ -67,9 +67,9 @@ func (b *Board) RaiseWith(condition *Condition, detail, remedy string) {
 }
 
 // RaiseBriefly raises a condition whose end cannot be observed. It clears five minutes after the last call.
-func (b *Board) RaiseBriefly(condition *Condition, detail string) {
+func (b *Board) RaiseBriefly(condition *Condition, detail string, args ...string) {
 	const lifetime = 5 * time.Minute
-	b.Raise(condition, detail)
+	b.Raise(condition, detail, args...)
 
 	b.mu.Lock()
 	defer b.mu.Unlock()

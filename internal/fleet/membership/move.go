@@ -44,7 +44,8 @@ func (m *Manager) Move(ctx context.Context, move Move) error {
 	err := m.save(func(rec *statedir.Record) error { return m.applyMove(rec, move, from) })
 	if err != nil {
 		m.publish(func(p *Place) { p.Moving = false })
-		m.Board.Raise(conditions.FormationMoveRefused,
+		// Each retry raises it again. There is no retry if the move is no longer needed.
+		m.Board.RaiseBriefly(conditions.FormationMoveRefused,
 			"Cannot write to the state directory: "+err.Error(), m.Dir.Path())
 		return err
 	}

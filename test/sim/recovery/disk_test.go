@@ -44,6 +44,18 @@ func TestNothingMovesBeforeTheRecordIsWritten(t *testing.T) {
 	})
 }
 
+func TestAlertEndsWhenTheMoveIsNoLongerNeeded(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b := s.Founder(), s.Start()
+		b.BreakDisk(sim.DiskFull)
+		s.Soon(b.Reports(moveRefused))
+		a.Stop()
+		time.Sleep(5 * time.Minute)
+		b.FixDisk()
+		s.Within(6*time.Minute, b.Clears(moveRefused))
+	})
+}
+
 func TestFullArchiveStopsJoiningButNotLeaving(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		s.Allow(moveRefused)

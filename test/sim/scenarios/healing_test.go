@@ -17,8 +17,8 @@ import (
 // This file has the faults of addresses, disks and clocks, and this rule: once all faults end, every fleet heals
 // without a person.
 
-// healingTime covers a few retries at the longest backoff, which is a minute.
-const healingTime = 4 * time.Minute
+// healingTime covers the longest backoff, which is a minute, and the five minutes for which an alert may linger.
+const healingTime = 6 * time.Minute
 
 var diskFaults = []sim.DiskFault{sim.DiskFull, sim.LogFull, sim.DiskReadOnly}
 
