@@ -37,25 +37,34 @@ type redemption struct {
 // storeInvite stores the invite of --join, and deletes a stored invite that cannot be used.
 func (f *Finder) storeInvite() error {
 	dir := f.manager.Dir
-	if text := f.manager.Settings.Join; text != "" {
-		inv, err := invite.Parse(text)
-		if err != nil {
-			return err
-		}
+	option := f.manager.Settings.Join
+	inv, err := invite.Load(dir.Path())
+	if option != "" {
+		inv, err = invite.Parse(option)
+	}
+
+	// A machine that is in a fleet needs no invite. So neither a damaged one nor a full disk may keep it from starting.
+	established := dir.Record().Established
+	if inv == nil && (err == nil || !established) {
+		return err
+	}
+	if err == nil {
+		err = f.checkInvite(inv)
+	}
+	if err != nil {
+		f.manager.Log.Warn("Ignoring the invite", "error", err.Error())
+	}
+
+	switch {
+	case established:
+		_ = invite.Remove(dir.Path()) // The next start tries again.
+		return nil
+	case err != nil:
+		return invite.Remove(dir.Path())
+	case option != "":
 		if err := inv.Save(dir.Path()); err != nil {
 			return err
 		}
-	}
-
-	inv, err := invite.Load(dir.Path())
-	if inv == nil {
-		return err
-	}
-	if err = f.checkInvite(inv); err != nil {
-		f.manager.Log.Warn("Ignoring the invite", "error", err.Error())
-	}
-	if err != nil || dir.Record().Established {
-		return invite.Remove(dir.Path())
 	}
 
 	f.formation.Invite(inv.Pin(), "", false) // Otherwise the first step could resume a request to another fleet.

@@ -209,3 +209,17 @@ func TestInviteAndLeave(t *testing.T) {
 		s.Must(join(b, inv)) // An invite skips the hour of backoff.
 	})
 }
+
+func TestMemberStartsAlthoughItCannotStoreItsInvite(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		leader := s.Founder()
+		member := s.Start(sim.InvitedBy(leader))
+		s.Soon(member.Follows(leader), hasNoInvite(member))
+		member.Stop()
+
+		s.WriteFile(member.Path(invite.File+"/obstacle"), "")
+		s.Soon(member.Start().Follows(leader))
+		member.Restart(sim.Defaults)
+		s.Soon(member.Follows(leader))
+	})
+}
