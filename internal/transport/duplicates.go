@@ -32,6 +32,22 @@ func (s *Session) classify(verb wire.VerbInfo) {
 	s.kind = kind
 }
 
+// compareInstances finds the clones that classify misses, because this node has dialed one of them.
+func (s *Session) compareInstances() {
+	s.hub.mu.Lock()
+	defer s.hub.mu.Unlock()
+
+	own, _, _ := s.Hello()
+	if own.Instance == "" || !s.hub.cfg.Admission.Member(s.key) {
+		return
+	}
+	for _, other := range s.peer.open(func(o *Session) bool { return !o.Inbound() || !s.Inbound() }) {
+		if hello, _, _ := other.Hello(); hello.Instance != "" && hello.Instance != own.Instance {
+			s.hub.spawn(func() { s.hub.detectClone(other, s) })
+		}
+	}
+}
+
 // detectClone closes the older session if it is dead, and reports a clone if both are alive.
 func (h *Hub) detectClone(older, newer *Session) {
 	if older.id > newer.id {

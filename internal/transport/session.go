@@ -86,6 +86,7 @@ func (s *Session) Close(reason error) { s.mux.cancel(cmp.Or(reason, ErrClosed)) 
 func (s *Session) SetHello(hello wire.Hello, sent time.Time) {
 	halfRoundTrip := time.Since(sent) / 2
 	s.hello.Store(&greeting{Hello: hello, at: time.Now().Add(-halfRoundTrip)})
+	s.compareInstances()
 }
 
 // Hello returns the peer's Hello, and how far its clock is ahead. The offset stays right if the local clock is set.

@@ -124,3 +124,19 @@ func TestRestartedMachineIsNoCopy(t *testing.T) {
 		leader.Enroll(m)
 	})
 }
+
+func TestCopyIsNoticedWhenTheLeaderHasCalledTheOriginal(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow("identity-cloned")
+		leader, member := s.Pair()
+		twin := s.New().SetDisk(member.Image())
+		s.UDP.Partition(sim.Everywhere)
+		member.Restart()
+		leader.Stop()
+		leader.Addr = sim.Addr(100)
+		s.Soon(member.Follows(leader.Start()))
+
+		twin.Start(sim.Seed(leader.Endpoint()))
+		s.Soon(leader.Reports("identity-cloned"))
+	})
+}
