@@ -112,7 +112,7 @@ func (s Message) String() string {
 	return [...]string{
 		LogSeedFailed:      "Cannot reach a seed. Retrying",
 		LogSeedIsSelf:      "The seed is this machine itself. Skipping it",
-		LogSeedNotFollowed: "Ignoring a seed: this machine is already in a fleet. To move it, run: pacectl leave",
+		LogSeedNotFollowed: "A seed only helps a member to find its voters. To change fleets, run: pacectl leave",
 		LogSRVFailed:       "DNS did not answer for seeds",
 		LogTargetRefused:   "The fleet does not match --fleet-id. Cancelling the join request",
 		LogAnswerRefused:   "Ignoring an unverified answer to the join request. Retrying",
