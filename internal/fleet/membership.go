@@ -31,6 +31,8 @@ func applyAnnounce(_ *change, c *Command, m *Member) *refusal {
 		m.Endpoints = wire.Endpoints{Fleet: cmp.Or(c.Endpoints.Fleet, m.Endpoints.Fleet), Raft: c.Endpoints.Raft}
 	case m.Endpoints == wire.Endpoints{}, sharesHost(m.Endpoints) && sharesHost(c.Endpoints):
 		m.Endpoints = c.Endpoints
+	case sharesHost(c.Endpoints) && c.Endpoints.Raft == m.Endpoints.Raft: // It was promoted at its new address.
+		m.Endpoints.Fleet = c.Endpoints.Fleet
 	}
 	return cmp.Or(m.check(), checkEndpoints(c.Endpoints))
 }

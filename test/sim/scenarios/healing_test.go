@@ -2,6 +2,7 @@ package scenarios
 
 import (
 	"context"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -166,10 +167,17 @@ func (p *player) symptom(m *sim.Machine) string {
 		return "it has no leader"
 	case !m.Follows(leader)() && !m.VotesWith(leader)():
 		return "it does not follow " + leader.Name
-	case leader.Entry(m).Endpoints.Fleet != m.Endpoint():
+	case leader.Entry(m).Endpoints.Fleet != m.Endpoint() && !operatorChoseAddress(leader.Entry(m), m):
 		return "the fleet has its old address"
 	}
 	return ""
+}
+
+// operatorChoseAddress reports whether m was promoted at an address that is not its own. By design, that stays.
+func operatorChoseAddress(entry fleet.Member, m *sim.Machine) bool {
+	fleetHost, _, _ := net.SplitHostPort(entry.Endpoints.Fleet)
+	raftHost, _, _ := net.SplitHostPort(entry.Endpoints.Raft)
+	return entry.Role != fleet.RoleLearner && raftHost != fleetHost && entry.Endpoints.Raft != m.RaftEndpoint()
 }
 
 // needsPerson reports whether m is in one of the two states that, by design, only a person may end.
