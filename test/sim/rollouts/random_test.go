@@ -107,7 +107,7 @@ func (s *storm) note(words ...any) {
 
 func (s *storm) goodChange(name string) change {
 	startsSlowly := func(h *host) bool { return time.Since(h.since) < 4*time.Second }
-	downloads := failsIf(lacksUplink)
+	downloads := failsIf(func(h *host) bool { return h.since.Before(h.uplinkAt) }) // as its first step
 	return change{name: name, reboots: s.random.IntN(4) == 0, apply: downloads, check: failsIf(startsSlowly)}
 }
 
