@@ -116,7 +116,8 @@ func (f *Finder) readInterfaces() (gained bool) {
 	known := f.addresses
 	f.addresses = append([]netip.Addr{addr}, all...)
 	f.manager.SetAddresses(addr, all)
-	return slices.ContainsFunc(f.addresses, func(a netip.Addr) bool { return a.IsValid() && !slices.Contains(known, a) })
+	isNew := func(a netip.Addr) bool { return a.IsValid() && !slices.Contains(known, a) }
+	return slices.ContainsFunc(f.addresses, isNew)
 }
 
 func (f *Finder) isOwnAddress(a netip.Addr) bool {

@@ -63,7 +63,7 @@ type Result struct {
 
 	// Killed names the background processes that were killed after the program had exited.
 	Killed []string
-	// Daemons names the new processes that have left the program's group. They are killed when this process's cgroup is.
+	// Daemons names the new processes that have left the program's group. They end with this process's cgroup.
 	Daemons []string
 }
 

@@ -11,7 +11,7 @@ import (
 // powerShell returns a command that fails if a cmdlet fails, or the script's last program. -File ignores both.
 func powerShell(program, script string) []string {
 	statements := []string{
-		// Do not set $ErrorActionPreference to Stop. In version 5.1, "tool 2>&1" then fails if the tool writes to stderr.
+		// Do not set $ErrorActionPreference to Stop. In version 5.1, "tool 2>&1" then fails on any output to stderr.
 		// This default applies only to cmdlets, and a script may still choose another preference.
 		"$PSDefaultParameterValues['*:ErrorAction'] = " +
 			"{ if ($ErrorActionPreference -eq 'Continue') { 'Stop' } else { $ErrorActionPreference } }",

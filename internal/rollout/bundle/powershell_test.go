@@ -46,7 +46,8 @@ func TestPowerShellFailuresCount(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			folder := t.TempDir()
-			if err := os.WriteFile(filepath.Join(folder, "apply.ps1"), markAsUTF8([]byte(c.script)), 0o600); err != nil {
+			script := markAsUTF8([]byte(c.script))
+			if err := os.WriteFile(filepath.Join(folder, "apply.ps1"), script, 0o600); err != nil {
 				t.Fatal(err)
 			}
 
