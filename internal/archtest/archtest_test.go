@@ -21,6 +21,7 @@ var layers = slices.Concat(
 	[]string{"rollout/pack"},
 	[]string{"transport", "fleet/follow", "fleet/consensus", "config", "host"},
 	[]string{"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server", "node/web"},
+	[]string{"store"}, // It knows files only by their digests, so it comes before what uses them.
 	[]string{"provision/agent", "rollout", "provision"},
 	[]string{"fleet/membership", "join", "fleet/leader", "fleet/recovery"},
 	[]string{"node/health", "node/backend", "node"},
@@ -47,6 +48,7 @@ var owners = map[string]string{
 	"github.com/hashicorp/raft": "fleet/consensus",
 	"github.com/prometheus/":    "api/metrics",
 	"github.com/spf13/cobra":    "cli",
+	"github.com/restic/chunker": "store",
 	"go.yaml.in/":               "config",
 }
 

@@ -13,13 +13,21 @@ import (
 	"pace-node/internal/join/formation"
 	"pace-node/internal/limit"
 	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/store"
 )
 
 // This file is how every voter, and no other machine, comes to hold the values of all secrets.
 
 const copyTimeout = 5 * time.Second
 
-var copyBackoff = limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.Second}
+func (s *Service) openStore() (*store.Private, error) {
+	return store.OpenPrivate(store.Config{
+		Dir: s.cfg.SecretsDir, Needs: s.neededFiles, MaxNeeded: fleet.MaxSecrets, Logger: s.cfg.Logger,
+		Sources: func() []string { return store.OtherVoters(s.node) },
+	}, s.askFile)
+}
+
+func fileOf(secret fleet.Secret) store.File { return store.File{Digest: secret.Digest} }
 
 // StoreSecretFile keeps a value that the leader is about to commit.
 func (s *Service) StoreSecretFile(_ context.Context, _ api.Sender, file api.SecretFile) (api.None, error) {
@@ -32,10 +40,9 @@ func (s *Service) StoreSecretFile(_ context.Context, _ api.Sender, file api.Secr
 		return api.None{}, api.Refuse("the secret is signed for another fleet", "")
 	}
 
-	if err := s.vault.write(file.Signed); err != nil {
+	if err := s.store.Put([]byte(file.Signed)); err != nil {
 		return api.None{}, api.Refuse(err.Error(), "")
 	}
-	s.wakeCopier.Send()
 	return api.None{}, nil
 }
 
@@ -45,11 +52,16 @@ func (s *Service) GetSecretFile(_ context.Context, from api.Sender, r api.Secret
 	if from.Local {
 		return api.SecretFile{}, api.Refuse("only another voter may read a secret", "")
 	}
-	signed, ok := s.vault.read(r.Digest)
+	signed, ok := s.store.Read(store.File{Digest: r.Digest})
 	if !ok {
 		return api.SecretFile{}, api.Refuse("this voter does not have that secret", "")
 	}
-	return api.SecretFile{Signed: signed}, nil
+	return api.SecretFile{Signed: string(signed)}, nil
+}
+
+func (s *Service) askFile(ctx context.Context, voter string, f store.File) ([]byte, error) {
+	file, err := api.GetSecretFile.Call(ctx, s.caller(voter), api.SecretDigest{Digest: f.Digest})
+	return []byte(file.Signed), err
 }
 
 // caller sends operations to another machine.
@@ -63,17 +75,16 @@ func (s *Service) caller(id string) api.Caller {
 
 // storeOnLeader keeps a value that inspect has accepted. If the disk fails, another voter may take over.
 func (s *Service) storeOnLeader(ctx context.Context, signed string) error {
-	err := s.vault.write(signed)
+	err := s.store.Put([]byte(signed))
 	if failure, ofDisk := errors.AsType[syscall.Errno](err); ofDisk {
 		name := s.name(s.node.ID())
-		cause := fmt.Sprintf("%s cannot write the secret to its disk, in %s: %v", name, s.vault.dir, failure)
-		hint := "Nothing was changed. On " + name + ": " + api.Command(api.ShowDisk, s.vault.dir)
+		cause := fmt.Sprintf("%s cannot write the secret to its disk, in %s: %v", name, s.cfg.SecretsDir, failure)
+		hint := "Nothing was changed. On " + name + ": " + api.Command(api.ShowDisk, s.cfg.SecretsDir)
 		return s.node.DiskFailed(ctx, cause, hint)
 	}
 	if err != nil {
 		return api.Refuse(err.Error(), "")
 	}
-	s.wakeCopier.Send()
 	return nil
 }
 
@@ -92,43 +103,21 @@ func (s *Service) replicate(ctx context.Context, file api.SecretFile) error {
 }
 
 // signedFile returns a secret's file. If this voter lacks it, it tries each connected voter once.
+// If it fetches the file and cannot store it, it returns both the file and an error.
 func (s *Service) signedFile(ctx context.Context, secret fleet.Secret) (string, error) {
-	if signed, ok := s.vault.read(secret.Digest); ok {
-		return signed, nil
+	signed, err := s.store.Load(ctx, fileOf(secret))
+	if signed == nil {
+		return "", fmt.Errorf("no online voter has the value of the secret %s; "+
+			"start the voters, or run: pacectl secret set %[1]s", secret.Name)
 	}
-
-	for _, voter := range s.node.View().Voters() {
-		if voter.ID == s.node.ID() || !s.node.Connected(voter.ID) {
-			continue
-		}
-		file, err := api.GetSecretFile.Call(ctx, s.caller(voter.ID), api.SecretDigest{Digest: secret.Digest})
-		if err == nil && digestOf(file.Signed) == secret.Digest {
-			defer s.wakeCopier.Send() // This machine may have been demoted meanwhile.
-			return file.Signed, s.vault.write(file.Signed)
-		}
-	}
-	return "", fmt.Errorf("no online voter has the value of the secret %s; "+
-		"start the voters, or run: pacectl secret set %[1]s", secret.Name)
+	return string(signed), err
 }
 
 // CollectSecrets reads each value, and fetches those that are missing or damaged. The leader calls it before it demotes
-// a voter, which may have the only good copy.
-func (s *Service) CollectSecrets(ctx context.Context) error {
-	s.findDamage()
-	return s.fetchMissing(ctx)
-}
-
-// findDamage makes the vault forget the files that are damaged or gone.
-func (s *Service) findDamage() {
+// a voter, which may have the only good copy. It returns the first failure.
+func (s *Service) CollectSecrets(ctx context.Context) (failure error) {
 	for _, secret := range s.node.View().Secrets() {
-		s.vault.read(secret.Digest)
-	}
-}
-
-// fetchMissing fetches the values that this voter lacks. It returns the first failure.
-func (s *Service) fetchMissing(ctx context.Context) (failure error) {
-	for _, secret := range s.node.View().Secrets() {
-		if !secret.Removed() && !s.vault.has(secret.Digest) {
+		if !secret.Removed() {
 			_, err := s.signedFile(ctx, secret)
 			failure = cmp.Or(failure, err)
 		}
@@ -137,53 +126,30 @@ func (s *Service) fetchMissing(ctx context.Context) (failure error) {
 }
 
 // KeepSecrets makes this machine's files follow the state and its role, until ctx ends.
-func (s *Service) KeepSecrets(ctx context.Context) {
-	s.findDamage()
+func (s *Service) KeepSecrets(ctx context.Context) { s.store.Run(ctx) }
 
-	for failures := 0; ; {
-		var again <-chan time.Time
-		spared, err := s.syncVault(ctx)
-		if spared {
-			again = time.After(commitGrace)
-		}
-
-		if err == nil {
-			failures = 0
-		} else {
-			failures++
-			s.cfg.Logger.Debug("Cannot update this voter's secrets", "error", err.Error())
-			limit.Sleep(ctx, copyBackoff.Delay(failures, 0))
-			s.wakeCopier.Send()
-		}
-		if !s.wakeCopier.Wait(ctx, again) {
-			return
-		}
-	}
-}
-
-// syncVault deletes and fetches files. spared means that some file still waits for its commit.
-func (s *Service) syncVault(ctx context.Context) (spared bool, err error) {
+// neededFiles returns the values of all secrets on a voter, and none on a learner.
+func (s *Service) neededFiles() *store.Needs {
 	view := s.node.View()
-	if len(view.Secrets()) == 0 && s.vault.empty() {
-		return false, nil
+	if len(view.Secrets()) == 0 && s.store.Empty() {
+		return nil
 	}
 
 	// A voter that starts may still replay the time when it was a learner. So its mode must agree.
 	status := s.node.Describe()
 	self, _ := view.Member(s.node.ID())
 	if self.Role == fleet.RoleLearner && status.Mode == formation.Learner.String() {
-		return s.vault.prune(nil, time.Now())
+		return &store.Needs{Cutoff: time.Now()}
 	}
 
-	needed := map[string]bool{}
+	needs := &store.Needs{}
 	for _, secret := range view.Secrets() {
-		needed[secret.Digest] = true
+		if !secret.Removed() {
+			needs.Required = append(needs.Required, fileOf(secret))
+		}
 	}
-	var cutoff time.Time // A voter that is out of touch cannot know what was committed.
-	if s.node.LeaderID() != "" && status.Behind == 0 {
-		cutoff = time.Now().Add(-commitGrace)
+	if s.node.LeaderID() != "" && status.Behind == 0 { // A voter that is out of touch cannot know what was committed.
+		needs.Cutoff = time.Now().Add(-store.CommitGrace)
 	}
-
-	spared, err = s.vault.prune(needed, cutoff)
-	return spared, errors.Join(err, s.fetchMissing(ctx))
+	return needs
 }

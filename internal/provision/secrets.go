@@ -10,6 +10,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout"
 	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/store"
 	"pace-node/internal/wire"
 )
 
@@ -66,9 +67,9 @@ func (s *Service) inspect(r api.SecretRequest) (fleet.Secret, error) {
 	case fleet.InFuture(signed.Serial, time.Now().Unix()):
 		return fleet.Secret{}, rollout.RefuseFuture("secret", signed.Serial)
 	}
-	return fleet.Secret{
-		Name: signed.Name, To: r.To, Serial: signed.Serial, Signer: signed.Signer, Digest: digestOf(r.Signed),
-	}, nil
+
+	digest := store.Identify([]byte(r.Signed)).Digest
+	return fleet.Secret{Name: signed.Name, To: r.To, Serial: signed.Serial, Signer: signed.Signer, Digest: digest}, nil
 }
 
 // RemoveSecret has the voters and the machines delete a secret.
@@ -108,7 +109,7 @@ func (s *Service) ListSecrets(context.Context, api.Sender, api.None) (api.Secret
 
 		status := api.SecretStatus{
 			Name: secret.Name, To: secret.To, Serial: secret.Serial, Signer: secret.Signer,
-			Missing: !s.vault.has(secret.Digest),
+			Missing: !s.store.Has(fileOf(secret)),
 		}
 		for m := range view.Members() {
 			if !secret.Selects(m.ID, m.Assigned) {

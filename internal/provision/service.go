@@ -24,6 +24,7 @@ import (
 	"pace-node/internal/identity"
 	"pace-node/internal/limit"
 	"pace-node/internal/provision/queue"
+	"pace-node/internal/store"
 	"pace-node/internal/wire"
 )
 
@@ -85,8 +86,7 @@ type Service struct {
 	problem atomic.Pointer[error]  // the latest result of helper.check
 	leader  atomic.Pointer[leader] // nil unless this node leads
 
-	vault      *vault
-	wakeCopier limit.Signal
+	store *store.Private // the signed values of secrets
 
 	healthMu   sync.Mutex
 	withHelper map[string]bool // ids of the members that announced a helper
@@ -105,18 +105,15 @@ func New(cfg Config) (*Service, error) {
 	if err != nil {
 		return nil, err
 	}
-	values, err := openVault(cfg.SecretsDir)
-	if err != nil {
-		return nil, err
-	}
 	s := &Service{
-		vault:      values,
-		wakeCopier: make(limit.Signal, 1),
 		cfg:        cfg,
 		node:       cfg.Node,
 		log:        limit.NewLog(cfg.Logger),
 		helper:     answers,
 		withHelper: map[string]bool{},
+	}
+	if s.store, err = s.openStore(); err != nil {
+		return nil, err
 	}
 	s.checkHelper()
 	return s, nil
@@ -157,8 +154,8 @@ func (s *Service) Changed() {
 	if l := s.leader.Load(); l != nil {
 		l.followState()
 	}
-	if len(s.node.View().Secrets()) > 0 || !s.vault.empty() {
-		s.wakeCopier.Send()
+	if len(s.node.View().Secrets()) > 0 || !s.store.Empty() {
+		s.store.Wake()
 	}
 	s.updateHealth()
 }

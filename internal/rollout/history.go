@@ -73,7 +73,7 @@ func (s *Service) openPush(ctx context.Context, number int) (*storedPush, error)
 	}
 
 	past := history[at]
-	file, err := s.openVerified(ctx, past.Bundle)
+	file, err := s.store.Open(ctx, fileOf(past.Bundle))
 	if err != nil {
 		return nil, api.Refuse(fmt.Sprintf("the file of push #%d is gone: %s", past.Number, reasonOf(err)),
 			"Check out its commit, and push that.")

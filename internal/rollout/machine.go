@@ -13,6 +13,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/store"
 	"pace-node/internal/wire"
 )
 
@@ -164,11 +165,11 @@ func (s *Service) execute(ctx context.Context, o order) (reply, error) {
 	case orderProbe:
 		return s.answerProbe(ctx, o)
 	case orderCopy:
-		return reply{}, s.download(ctx, o.Bundle, verifyInUse)
+		return reply{}, s.download(ctx, o.Bundle)
 	case orderPrepare:
 		return reply{}, s.prepare(ctx, o.Bundle)
 	case orderLeft:
-		return reply{Left: s.downloadLeft.Load()}, nil
+		return reply{Left: s.store.DownloadLeft()}, nil
 	case orderApply, orderWatch:
 		return s.answerTurn(ctx, o)
 	case orderRun:
@@ -256,8 +257,8 @@ func (s *Service) prepare(ctx context.Context, b fleet.Bundle) error {
 		return bundle.ErrBusy
 	}
 
-	err = s.download(ctx, b, verifyInUse)
-	if errors.Is(err, errNoCopy) {
+	err = s.download(ctx, b)
+	if errors.Is(err, store.ErrNoCopy) {
 		return fmt.Errorf("%w. Start any offline voters, or run: pacectl push FOLDER", err)
 	}
 	return err
@@ -361,7 +362,7 @@ func (s *Service) start(ctx context.Context, o order) error {
 		return err
 	}
 
-	file, err := s.openVerified(ctx, o.Bundle)
+	file, err := s.store.Open(ctx, fileOf(o.Bundle))
 	if err != nil {
 		return err
 	}

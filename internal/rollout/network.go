@@ -10,6 +10,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/store"
 )
 
 // A firewall rule usually spares open connections, so it shows only at the next restart. A machine therefore tests
@@ -107,9 +108,9 @@ func (s *Service) witnesses() (ids []string, wanted paths) {
 	v := s.node.View()
 	switch self, _ := v.Member(s.node.ID()); {
 	case self.Role != fleet.RoleVoter:
-		return s.otherVoters(), learnerPaths
+		return store.OtherVoters(s.node), learnerPaths
 	case v.CountRole(fleet.RoleVoter) > 1:
-		return s.otherVoters(), voterPaths
+		return store.OtherVoters(s.node), voterPaths
 	case v.Len() == 1:
 		return nil, 0
 	}
@@ -119,12 +120,8 @@ func (s *Service) witnesses() (ids []string, wanted paths) {
 			ids = append(ids, m.ID)
 		}
 	}
-	shuffle(ids)
-	return ids[:min(len(ids), maxLearnerWitnesses)], onlyVoterPaths
-}
-
-func shuffle(ids []string) {
 	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
+	return ids[:min(len(ids), maxLearnerWitnesses)], onlyVoterPaths
 }
 
 // tryPaths returns those of the wanted paths that work with at least one witness.

@@ -17,6 +17,7 @@ import (
 	"pace-node/internal/limit"
 	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/store"
 )
 
 const (
@@ -36,9 +37,9 @@ var (
 // upload is the one push that the leader receives at a time.
 type upload struct {
 	sync.Mutex
-	file       *partial  // nil between uploads
-	lastPart   time.Time // when file last grew
-	committing bool      // file is complete, and is being copied to the voters
+	file       *store.Transfer // nil between uploads
+	lastPart   time.Time       // when file last grew
+	committing bool            // file is complete, and is being copied to the voters
 }
 
 // Push receives the index or a part of a bundle. Once the file is complete, it starts the rollout.
@@ -64,7 +65,7 @@ func (s *Service) receive(request api.PushRequest) (api.WantedPart, error) {
 	u.Lock()
 	defer u.Unlock()
 
-	otherUpload := u.file != nil && u.file.bundle != request.Bundle
+	otherUpload := u.file != nil && u.file.File != fileOf(request.Bundle)
 	if u.committing && !otherUpload { // The desk has lost its connection, and asks again.
 		return api.WantedPart{}, errStillCopying
 	}
@@ -79,25 +80,25 @@ func (s *Service) receive(request api.PushRequest) (api.WantedPart, error) {
 	}
 	s.cfg.Board.Clear(conditions.BundleStoreUnwritable)
 
-	offset, size := file.wanted()
+	offset, size := file.Wanted()
 	u.file = file
 	u.lastPart = time.Now()
 	u.committing = size == 0
-	return api.WantedPart{Offset: offset, Size: size, Left: file.missingBytes()}, nil
+	return api.WantedPart{Offset: offset, Size: size, Left: file.Left()}, nil
 }
 
-func (s *Service) continueUpload(file *partial, request api.PushRequest) (_ *partial, err error) {
+func (s *Service) continueUpload(file *store.Transfer, request api.PushRequest) (_ *store.Transfer, err error) {
 	switch {
 	case len(request.Index) > 0:
-		file, err = s.store.begin(partialUpload, request.Bundle, request.Index)
-	case file == nil || file.bundle != request.Bundle:
-		err = errInterrupted
+		file, err = s.store.BeginUpload(fileOf(request.Bundle), request.Index)
+	case file == nil || file.File != fileOf(request.Bundle):
+		err = store.ErrInterrupted
 	default:
-		err = file.add(request.Offset, request.Part)
+		err = file.Add(request.Offset, request.Part)
 	}
 
-	if err == nil && len(file.missing) == 0 {
-		err = file.complete()
+	if err == nil && file.Left() == 0 {
+		err = file.Complete()
 	}
 	return file, err
 }
@@ -117,7 +118,7 @@ func (s *Service) explainDisk(ctx context.Context, err error) error {
 
 // commit validates the complete file, copies it to the voters, and starts its rollout.
 func (s *Service) commit(ctx context.Context, request api.PushRequest, by string) error {
-	release, err := s.inspect(request.Bundle)
+	release, err := s.inspect(ctx, request.Bundle)
 	if err != nil {
 		return err
 	}
@@ -144,8 +145,8 @@ func (s *Service) commit(ctx context.Context, request api.PushRequest, by string
 }
 
 // inspect catches an operator's mistakes early. Security does not depend on it: each machine verifies for itself.
-func (s *Service) inspect(b fleet.Bundle) (release fleet.Release, err error) {
-	file, err := s.store.open(b)
+func (s *Service) inspect(ctx context.Context, b fleet.Bundle) (release fleet.Release, err error) {
+	file, err := s.store.Open(ctx, fileOf(b))
 	if err != nil {
 		return release, err
 	}

@@ -21,6 +21,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/store"
 	"pace-node/internal/wire"
 )
 
@@ -70,16 +71,13 @@ type Config struct {
 type Service struct {
 	cfg    Config
 	node   Node
-	store  *store
+	store  *store.Shared
 	runner *bundle.Runner
 	own    machine
 	upload upload
 	leader atomic.Pointer[leader] // nil unless this node leads
 
-	downloadLeft atomic.Int64 // bytes that the running download still needs
-
 	wakeLeader limit.Signal
-	wakeCopier limit.Signal
 
 	signers      signerState
 	wakeSigners  limit.Signal
@@ -91,16 +89,14 @@ func New(cfg Config) *Service {
 	s := &Service{
 		cfg:        cfg,
 		node:       cfg.Node,
-		store:      newStore(cfg.Dir, func() []string { return neededDigests(cfg.Node.View()) }),
 		runner:     bundle.NewRunner(cfg.Home, cfg.Runner),
 		own:        machine{turns: make(chan order, 1), loaded: make(chan struct{}), changed: make(chan struct{})},
 		wakeLeader: make(limit.Signal, 1),
-		wakeCopier: make(limit.Signal, 1),
 
 		wakeSigners:  make(limit.Signal, 1),
 		wakeRemovals: make(limit.Signal, 1),
 	}
-	s.store.damaged = s.noteDamage
+	s.store = s.newStore()
 	return s
 }
 
@@ -108,7 +104,7 @@ func New(cfg Config) *Service {
 func (s *Service) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	tasks.Go(func() { s.runTurns(ctx) })
-	tasks.Go(func() { s.keepCopies(ctx) })
+	tasks.Go(func() { s.store.Run(ctx) })
 	tasks.Go(func() { s.keepSigners(ctx) })
 
 	<-ctx.Done()
@@ -124,7 +120,7 @@ func (s *Service) Changed() {
 	}
 	if v := s.node.View(); v != nil && v.Rollout() != nil {
 		s.wakeLeader.Send()
-		s.wakeCopier.Send()
+		s.store.Wake()
 	}
 }
 

@@ -1,7 +1,6 @@
 package rollout
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"time"
@@ -9,6 +8,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
+	"pace-node/internal/store"
 	"pace-node/internal/wire"
 )
 
@@ -38,11 +38,11 @@ func Upload(ctx context.Context, send api.Caller, file []byte, policy fleet.Poli
 type pushFunc func(context.Context, api.PushRequest) (api.WantedPart, error)
 
 func uploadWith(ctx context.Context, push pushFunc, file []byte, policy fleet.Policy) error {
-	chunks, err := buildIndex(bytes.NewReader(file))
+	chunks, err := store.ListChunks(file)
 	if err != nil {
 		return err
 	}
-	first := api.PushRequest{Bundle: Identify(file), Index: chunks.encode(), Policy: policy}
+	first := api.PushRequest{Bundle: Identify(file), Index: chunks, Policy: policy}
 
 	request := first
 	var previous error

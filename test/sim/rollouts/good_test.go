@@ -11,6 +11,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/rollout"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/store"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )
@@ -161,8 +162,8 @@ func TestLeaderWithAFullDiskIsNamed(t *testing.T) {
 
 func TestOneOfTwoSimultaneousPushesWins(t *testing.T) {
 	run(t, 3, 0, func(s *site) {
-		second := s.sign(change{name: "second", padding: rollout.PartSize})
-		first := s.sign(change{name: "first", padding: rollout.PartSize})
+		second := s.sign(change{name: "second", padding: store.PartSize})
+		first := s.sign(change{name: "first", padding: store.PartSize})
 		trySecond := func(int64) { s.Refused(s.upload(second)) }
 		s.Must(rollout.Upload(s.Context(), s.leader().API().AsAdmin, first, s.policy, trySecond))
 		s.Refused(s.upload(second))

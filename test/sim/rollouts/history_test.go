@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/rollout"
 	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/store"
 	"pace-node/test/sim"
 )
 
@@ -74,7 +75,7 @@ func TestUploadContinuesAfterALostConnection(t *testing.T) {
 			return answer, err
 		}
 
-		file := s.sign(change{name: "large", padding: parts * rollout.PartSize})
+		file := s.sign(change{name: "large", padding: parts * store.PartSize})
 		s.Must(rollout.Upload(s.Context(), losingAnswers, file, s.policy, func(int64) {}))
 		s.wantRuns("large", 1)
 		s.Equal(requests < 3*parts, true)
@@ -93,7 +94,7 @@ func TestUploadContinuesWithANewLeader(t *testing.T) {
 			first.Start()
 		})
 
-		file := s.sign(change{name: "large", padding: 2 * rollout.PartSize})
+		file := s.sign(change{name: "large", padding: 2 * store.PartSize})
 		s.Must(rollout.Upload(s.Context(), toLeader, file, s.policy, func(int64) { changeLeader() }))
 		s.wantRuns("large", 3)
 	})

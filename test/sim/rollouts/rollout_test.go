@@ -7,8 +7,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/rollout"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/store"
 	"pace-node/internal/version"
 	"pace-node/test/sim"
 )
@@ -52,7 +52,7 @@ func TestOrderOfMachines(t *testing.T) {
 func TestNextLeaderContinuesTheRollout(t *testing.T) {
 	run(t, 3, 2, func(s *site) {
 		first := s.leader()
-		s.push(change{name: "large", padding: 2 * rollout.PartSize})
+		s.push(change{name: "large", padding: 2 * store.PartSize})
 		s.waitForStart("large", 1)
 		first.Crash()
 		s.wantState(plan.UpToDate, s.hosts[3:]...)

@@ -219,8 +219,14 @@ func TestLearnerGetsNoSecretByItsClaims(t *testing.T) {
 		asLiar := leader.Connect(liar.PrivateKey(), liar.Addr)
 		s.Refused(asLiar.Do(fetch))
 		s.Refused(asLiar.Do(api.Label.With(api.LabelRequest{ID: liar.ID(), Assign: map[string]string{"role": "db"}})))
-		part := fleet.Bundle{Digest: digest(signed), Size: int64(len(signed))}
-		s.Refused(asLiar.Call(wire.VerbBundlePart, sim.JSON(map[string]any{"bundle": part})))
+		secret := fleet.Bundle{Digest: digest(signed), Size: int64(len(signed))}
+		outside := fleet.Bundle{Digest: "../" + statedir.SecretsDir + "/" + secret.Digest, Size: secret.Size}
+		for _, size := range []int{0, 1} { // the list of chunks, and a byte
+			part := func(b fleet.Bundle) []byte { return sim.JSON(map[string]any{"bundle": b, "size": size}) }
+			s.Refused(asLiar.Call(wire.VerbBundlePart, part(secret)))
+			s.Refused(asLiar.Call(wire.VerbBundlePart, part(outside)))
+			s.Must(asLiar.Call(wire.VerbBundlePart, part(leader.View().Rollout().Newest.Bundle))) // control
+		}
 		s.Refused(leader.Do(fetch))
 		for _, data := range [][]byte{
 			leader.View().Snapshot(), sim.JSON(leader.Fleet()), sim.JSON(leader.QueueList()),

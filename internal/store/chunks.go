@@ -1,6 +1,7 @@
-package rollout
+package store
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -60,6 +61,12 @@ func buildIndex(file io.Reader) (index, error) {
 		}
 		chunks = append(chunks, chunk{id: idOf(next.Data), offset: int64(next.Start), size: int64(next.Length)})
 	}
+}
+
+// ListChunks returns the encoded list of data's chunks, for Shared.BeginUpload.
+func ListChunks(data []byte) ([]byte, error) {
+	chunks, err := buildIndex(bytes.NewReader(data))
+	return chunks.encode(), err
 }
 
 func (x index) encode() []byte {

@@ -1,0 +1,97 @@
+package rollout
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/store"
+	"pace-node/internal/wire"
+)
+
+// This file tells package store which bundle files to keep, and carries their parts between machines.
+
+const (
+	partTimeout = time.Minute
+	// maxNeeded covers the history, the last known good bundle and two that are still being applied.
+	maxNeeded = fleet.MaxHistory + 3
+)
+
+func (s *Service) newStore() *store.Shared {
+	return store.NewShared(store.Config{
+		Dir: s.cfg.Dir, Needs: s.neededFiles, MaxNeeded: maxNeeded, Logger: s.cfg.Logger,
+		Sources: func() []string { return store.OtherVoters(s.node) },
+	}, bundle.MaxSize, s.askPart)
+}
+
+// Identify returns the digest and size of a bundle file. It leaves Serial unset.
+func Identify(file []byte) fleet.Bundle { return bundleOf(store.Identify(file)) }
+
+func bundleOf(f store.File) fleet.Bundle { return fleet.Bundle{Digest: f.Digest, Size: f.Size} }
+func fileOf(b fleet.Bundle) store.File   { return store.File{Digest: b.Digest, Size: b.Size} }
+
+// neededFiles returns the files that machines may still ask for. It returns nil on a learner, which does not know them.
+func (s *Service) neededFiles() *store.Needs {
+	v := s.node.View()
+	if v == nil || v.Rollout() == nil {
+		return nil
+	}
+
+	var files []store.File
+	add := func(b fleet.Bundle) {
+		if b.Digest != "" && !slices.Contains(files, fileOf(b)) {
+			files = append(files, fileOf(b))
+		}
+	}
+	add(v.Rollout().Newest.Bundle)
+	add(v.Rollout().Good.Bundle)
+	required := len(files) // After a restore, no voter has any other file.
+
+	for _, past := range v.Rollout().History() {
+		add(past.Bundle)
+	}
+	for m := range v.Members() {
+		if m.Deployment.State.Open() {
+			add(m.Deployment.Tried)
+		}
+	}
+	return &store.Needs{Required: files[:required], Optional: files[required:]}
+}
+
+// CollectBundles verifies the newest bundle and the last known good one, and fetches them if necessary.
+func (s *Service) CollectBundles(ctx context.Context) error { return s.store.Collect(ctx) }
+
+// download makes sure that this machine has b.
+func (s *Service) download(ctx context.Context, b fleet.Bundle) error {
+	if err := s.store.Fetch(ctx, fileOf(b)); err != nil {
+		return fmt.Errorf("cannot download the bundle: %w", err)
+	}
+	return nil
+}
+
+// partRequest is the request of wire.VerbBundlePart. The answer is the part's bytes, or for the size 0 the index.
+type partRequest struct {
+	Bundle fleet.Bundle `json:"bundle"`
+	Offset int64        `json:"offset"`
+	Size   int64        `json:"size"`
+}
+
+func (s *Service) askPart(ctx context.Context, source string, part store.Part) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, partTimeout)
+	defer cancel()
+
+	request := partRequest{Bundle: bundleOf(part.File), Offset: part.Offset, Size: part.Size}
+	return s.call(ctx, source, wire.VerbBundlePart, request)
+}
+
+// ServePart answers wire.VerbBundlePart.
+func (s *Service) ServePart(payload []byte) ([]byte, error) {
+	r, err := wire.DecodeDocument[partRequest](payload)
+	if err != nil {
+		return nil, err
+	}
+	return s.store.Serve(store.Part{File: fileOf(r.Bundle), Offset: r.Offset, Size: r.Size})
+}

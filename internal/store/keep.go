@@ -1,0 +1,171 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
+	"pace-node/internal/wire"
+)
+
+// This file keeps a store's folder in line with the fleet's state.
+
+const (
+	// CommitGrace is how long a file normally waits for the state to name it. See Needs.Cutoff.
+	CommitGrace = time.Minute
+	// optionalGap limits how often a store asks for the optional files that it lacks.
+	optionalGap = time.Minute
+)
+
+// syncBackoff is the pause between two passes over the folder. It grows while they fail.
+var syncBackoff = limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.Second}
+
+// ErrNoCopy means that no source could provide a file.
+var ErrNoCopy = errors.New("no online voter has an undamaged copy")
+
+// Needs says which files a store must hold. It deletes all others.
+type Needs struct {
+	Required []File // fetched, with retries
+	Optional []File // fetched without retries, because no machine may have them any more
+
+	// Cutoff protects files that wait for their commit. Those that arrived after it are not deleted.
+	Cutoff time.Time
+}
+
+// Node is what OtherVoters needs from a node.
+type Node interface {
+	ID() string
+	View() *fleet.View
+	Connected(id string) bool
+}
+
+// OtherVoters returns the ids of the voters that node is connected to, shuffled to spread the load.
+func OtherVoters(node Node) []string {
+	var ids []string
+	for _, m := range node.View().Voters() {
+		if m.ID != node.ID() && node.Connected(m.ID) {
+			ids = append(ids, m.ID)
+		}
+	}
+	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
+	return ids
+}
+
+// trySources calls download with each source until one succeeds.
+func (s *folder) trySources(download func(source string) error) error {
+	failure := ErrNoCopy
+	for _, source := range s.cfg.Sources() {
+		err := download(source)
+		if err == nil {
+			return nil
+		}
+		if !api.HasCode(err, wire.CodeRefusedByRule) { // That code means that the source's copy is missing or damaged.
+			failure = err
+		}
+	}
+	return failure
+}
+
+// Wake tells Run that the needs may have changed. It never blocks.
+func (s *folder) Wake() { s.wake.Send() }
+
+// Run deletes, verifies and fetches files until ctx ends.
+func (s *folder) Run(ctx context.Context) {
+	var askedForOptional time.Time
+	for failures := 0; ; {
+		needs, spared, err := s.prune(s.cfg.Needs)
+		if err = errors.Join(err, s.fetchAll(ctx, needs.Required, verifyAtRest)); err != nil {
+			s.cfg.Logger.Debug("Cannot update the files in "+s.cfg.Dir, "error", err.Error())
+			failures++
+			s.Wake()
+		} else {
+			failures = 0
+		}
+
+		lacks := func(f File) bool { return !s.Has(f) }
+		if time.Since(askedForOptional) > optionalGap && slices.ContainsFunc(needs.Optional, lacks) {
+			askedForOptional = time.Now()
+			_ = s.fetchAll(ctx, needs.Optional, verifyAtRest)
+		}
+
+		idle := verifyAtRest
+		if spared {
+			idle = CommitGrace
+		}
+		if !limit.Sleep(ctx, syncBackoff.Delay(failures+1, 0)) || !s.wake.Wait(ctx, time.After(idle)) {
+			return
+		}
+	}
+}
+
+// fetchAll tries every file, and returns the first failure.
+func (s *folder) fetchAll(ctx context.Context, files []File, maxAge time.Duration) (failure error) {
+	for _, f := range files {
+		failure = cmp.Or(failure, s.fetch(ctx, f, maxAge))
+	}
+	return failure
+}
+
+// limited returns the first count files of n.
+func (n Needs) limited(count int) Needs {
+	n.Required = n.Required[:min(len(n.Required), count)]
+	n.Optional = n.Optional[:min(len(n.Optional), count-len(n.Required))]
+	return n
+}
+
+func (n Needs) digests() map[string]bool {
+	digests := map[string]bool{}
+	for _, f := range slices.Concat(n.Required, n.Optional) {
+		digests[f.Digest] = true
+	}
+	return digests
+}
+
+// prune deletes the files that are not needed, and returns the needs that it used. If getNeeds returns nil, it does
+// nothing. spared means that some file still waits for its commit.
+func (s *folder) prune(getNeeds func() *Needs) (needs Needs, spared bool, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	all := getNeeds()
+	if all == nil {
+		return Needs{}, false, nil
+	}
+	needs = all.limited(s.cfg.MaxNeeded)
+	needed := needs.digests()
+
+	entries, err := os.ReadDir(s.cfg.Dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return needs, false, err
+	}
+
+	var failure error
+	remaining := len(entries)
+	for _, entry := range entries {
+		switch name := entry.Name(); {
+		case needed[name] || strings.Contains(name, partialSuffix):
+			delete(s.pending, name)
+		case s.pending[name].After(needs.Cutoff):
+			spared = true
+		default:
+			if err := os.RemoveAll(s.path(name)); err != nil {
+				failure = cmp.Or(failure, err)
+				continue
+			}
+			delete(s.records, name)
+			delete(s.pending, name)
+			remaining--
+		}
+	}
+	s.hasFiles.Store(remaining > 0)
+	return needs, spared, failure
+}

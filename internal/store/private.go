@@ -1,0 +1,102 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"time"
+
+	"pace-node/internal/statedir"
+)
+
+// Private is a store of small files that only voters may read, such as secrets.
+//
+// Its files travel whole. So there are no chunk lists that could reveal something about a file, and no partial files
+// that could outlive it. The caller must authorize a machine before it sends that machine the result of Read or Load.
+type Private struct {
+	*folder
+	ask AskFile
+}
+
+// AskFile requests a whole file from another machine.
+type AskFile func(ctx context.Context, source string, f File) ([]byte, error)
+
+// OpenPrivate returns a Private store. It fails if the folder exists and cannot be listed.
+func OpenPrivate(cfg Config, ask AskFile) (*Private, error) {
+	entries, err := os.ReadDir(cfg.Dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("cannot use the folder %s: %w; fix its permissions, or move it away", cfg.Dir, err)
+	}
+
+	s := &Private{folder: newFolder(cfg), ask: ask}
+	s.fetch = func(ctx context.Context, f File, maxAge time.Duration) (err error) {
+		if !s.verify(f, maxAge) {
+			_, err = s.download(ctx, f)
+		}
+		return err
+	}
+
+	s.hasFiles.Store(len(entries) > 0)
+	for _, entry := range entries { // After a restart, any file may be waiting for its commit.
+		s.pending[entry.Name()] = time.Now()
+	}
+	return s, nil
+}
+
+// Empty reports whether the store has no file. It never waits for the disk.
+func (s *Private) Empty() bool { return !s.hasFiles.Load() }
+
+// Read returns this machine's copy of f, unless it is missing or damaged.
+func (s *Private) Read(f File) (data []byte, ok bool) {
+	if !s.verify(f, verifyNow) {
+		return nil, false
+	}
+	data, err := os.ReadFile(s.path(f.Digest))
+	return data, err == nil
+}
+
+// Load is like Read, but fetches f if necessary. If it fetches f and cannot store it, it returns data and an error.
+func (s *Private) Load(ctx context.Context, f File) ([]byte, error) {
+	if data, ok := s.Read(f); ok {
+		return data, nil
+	}
+	return s.download(ctx, f)
+}
+
+func (s *Private) download(ctx context.Context, f File) (data []byte, err error) {
+	err = s.trySources(func(source string) (err error) {
+		if data, err = s.ask(ctx, source, f); err == nil && Identify(data).Digest != f.Digest {
+			return errWrongDigest
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return data, s.Put(data)
+}
+
+// Put stores a file durably. Run deletes it again unless the state names it in time.
+func (s *Private) Put(data []byte) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if entries, _ := os.ReadDir(s.cfg.Dir); len(entries) >= 2*s.cfg.MaxNeeded {
+		return errors.New("too many values wait for their commit; try again in a minute")
+	}
+
+	if err := statedir.MakeFolder(s.cfg.Dir); err != nil {
+		return err
+	}
+	digest := Identify(data).Digest
+	if err := statedir.WriteFileAtomic(s.path(digest), data, 0o600, nil); err != nil {
+		return err
+	}
+
+	delete(s.records, digest)
+	s.pending[digest] = time.Now()
+	s.hasFiles.Store(true)
+	s.Wake() // This machine may have been demoted meanwhile.
+	return nil
+}

@@ -1,0 +1,176 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"pace-node/internal/api"
+)
+
+// PartSize is the most bytes of a file that travel in one request or answer.
+const PartSize = 256 << 10
+
+// Shared is a store of large files that every member may read, such as bundles.
+// Its files travel in parts, and a receiver asks only for the chunks that it lacks.
+type Shared struct {
+	*folder
+	ask     AskPart
+	maxSize int64
+
+	downloading  chan struct{} // held during a download
+	downloadLeft atomic.Int64
+}
+
+// Part names some bytes of a file. The Size 0 stands for the file's list of chunks.
+type Part struct {
+	File         File
+	Offset, Size int64
+}
+
+// AskPart requests a part from another machine, which answers with Serve.
+type AskPart func(ctx context.Context, source string, part Part) ([]byte, error)
+
+// NewShared returns a Shared store for files of up to maxSize bytes.
+func NewShared(cfg Config, maxSize int64, ask AskPart) *Shared {
+	s := &Shared{folder: newFolder(cfg), ask: ask, maxSize: maxSize, downloading: make(chan struct{}, 1)}
+	s.fetch = s.download
+	return s
+}
+
+// validate checks a File that comes from another machine.
+func (s *Shared) validate(f File) error {
+	if !isDigest(f.Digest) || f.Size <= 0 || f.Size > s.maxSize {
+		return errors.New("the bundle's digest or size is invalid")
+	}
+	return nil
+}
+
+// Serve answers another machine's AskPart.
+func (s *Shared) Serve(part Part) ([]byte, error) {
+	if s.validate(part.File) != nil || !s.verify(part.File, verifyInUse) {
+		return nil, api.Refuse("the machine has no undamaged copy of the bundle", "")
+	}
+	if part.Size == 0 {
+		chunks, err := s.index(part.File.Digest)
+		return chunks.encode(), err
+	}
+	if part.Size < 0 || part.Size > PartSize || part.Offset < 0 || part.Offset > part.File.Size-part.Size {
+		return nil, errors.New("the part is too large, or outside the bundle")
+	}
+
+	file, err := os.Open(s.path(part.File.Digest))
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+
+	data := make([]byte, part.Size)
+	_, err = file.ReadAt(data, part.Offset)
+	return data, err
+}
+
+// index returns the chunks of a file in the store's folder. Many machines ask for them, so they are built only once.
+func (s *Shared) index(name string) (index, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.records[name]
+	if r.chunks != nil {
+		return r.chunks, nil
+	}
+
+	file, err := os.Open(s.path(name))
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+
+	r.chunks, err = buildIndex(io.LimitReader(file, s.maxSize))
+	if err == nil && isDigest(name) {
+		s.records[name] = r
+	}
+	return r.chunks, err
+}
+
+// Fetch makes sure that the store has f. It tries each source once.
+func (s *Shared) Fetch(ctx context.Context, f File) error { return s.download(ctx, f, verifyInUse) }
+
+// Open verifies f and opens it. It first replaces a copy that is missing or damaged.
+func (s *Shared) Open(ctx context.Context, f File) (*os.File, error) {
+	if err := s.download(ctx, f, verifyNow); err != nil {
+		return nil, err
+	}
+	return os.Open(s.path(f.Digest))
+}
+
+// Collect verifies the required files now, and fetches those that are missing or damaged.
+func (s *Shared) Collect(ctx context.Context) error {
+	return s.fetchAll(ctx, s.needsOrNone().Required, verifyNow)
+}
+
+// DownloadLeft returns how many bytes the running download still needs, or 0.
+func (s *Shared) DownloadLeft() int64 { return s.downloadLeft.Load() }
+
+func (s *Shared) download(ctx context.Context, f File, maxAge time.Duration) error {
+	if err := s.validate(f); err != nil {
+		return err
+	}
+	if s.verify(f, maxAge) { // Do not wait for another download then.
+		return nil
+	}
+
+	select {
+	case s.downloading <- struct{}{}:
+		defer func() { <-s.downloading }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if s.Has(f) {
+		return nil
+	}
+	return s.trySources(func(source string) error { return s.downloadFrom(ctx, source, f) })
+}
+
+func (s *Shared) downloadFrom(ctx context.Context, source string, f File) error {
+	chunks, err := s.ask(ctx, source, Part{File: f})
+	if err != nil {
+		return err
+	}
+	transfer, err := s.begin(partialDownload, f, chunks)
+	if err != nil {
+		return err
+	}
+
+	defer s.downloadLeft.Store(0)
+	for offset, size := transfer.Wanted(); size > 0; offset, size = transfer.Wanted() {
+		s.downloadLeft.Store(transfer.Left())
+		data, err := s.ask(ctx, source, Part{File: f, Offset: offset, Size: size})
+		if err != nil {
+			return err
+		}
+		if err := transfer.Add(offset, data); err != nil {
+			return err
+		}
+	}
+	return transfer.Complete()
+}
+
+// expect keeps a file from being deleted before the state names it. It replaces the last such file, so failed pushes
+// cannot fill the disk. On a learner, whose state names no files, that leaves the latest download.
+func (s *Shared) expect(digest string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.needsOrNone().limited(s.cfg.MaxNeeded).digests()[digest] {
+		s.pending = map[string]time.Time{digest: time.Now()}
+	}
+}
+
+func (s *Shared) needsOrNone() *Needs {
+	if needs := s.cfg.Needs(); needs != nil {
+		return needs
+	}
+	return &Needs{}
+}

@@ -1,0 +1,157 @@
+// Package store keeps files under their SHA-256 digests. It verifies them, fetches those that are missing or damaged
+// from other machines, and deletes those that the fleet no longer needs.
+//
+// There are two kinds of store, which differ in who may read a file. A Shared store holds bundles: it serves any part
+// of a file to any member. A Private store holds secrets: it has no method that serves parts or lists chunks.
+// Each store has its own folder, and never reads another one.
+package store
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pace-node/internal/limit"
+)
+
+// A disk can damage a file at any time. But a file may have 64 MiB, and thousands of machines may ask for it.
+// So the result of a verification is reused for a while.
+const (
+	verifyNow    time.Duration = 0              // before this machine reads the file itself
+	verifyInUse                = time.Minute    // while machines ask for the file
+	verifyAtRest               = 12 * time.Hour // while nobody does
+)
+
+// File identifies a file by its content.
+type File struct {
+	Digest string // SHA-256, in lowercase hex
+	Size   int64  // in bytes; a Private store does not need it
+}
+
+// Identify returns the digest and size of data.
+func Identify(data []byte) File {
+	sum := sha256.Sum256(data)
+	return File{Digest: hex.EncodeToString(sum[:]), Size: int64(len(data))}
+}
+
+// isDigest accepts only lowercase. Where file names ignore case, each other spelling would get a record in memory.
+func isDigest(name string) bool {
+	sum, err := hex.DecodeString(name)
+	return err == nil && len(sum) == sha256.Size && hex.EncodeToString(sum) == name
+}
+
+// Config configures either kind of store.
+type Config struct {
+	Dir string // created on first use
+
+	// Needs returns the files that the fleet's state refers to, or nil if this machine does not know them.
+	// It runs while the store is locked, so that a file is never deleted because of an outdated answer.
+	Needs func() *Needs
+	// MaxNeeded limits how many needed files are kept. Without a limit, a forged state could fill the disk.
+	MaxNeeded int
+	// Sources returns the ids of the machines to ask for a file, in order. They need not be trusted.
+	Sources func() []string
+
+	Logger *slog.Logger
+}
+
+// folder is the part that both kinds of store have in common. It is safe for concurrent use.
+type folder struct {
+	cfg Config
+	// fetch gets a file from a source, unless a copy was verified within maxAge.
+	fetch    func(ctx context.Context, f File, maxAge time.Duration) error
+	wake     limit.Signal
+	hasFiles atomic.Bool
+
+	mu      sync.Mutex
+	records map[string]record // by digest
+	// pending has the arrival times of files that the state does not name yet. A file is copied before its commit.
+	pending map[string]time.Time
+}
+
+// record is what a store remembers about a complete file, to avoid reading it again.
+type record struct {
+	verified time.Time // zero if it never was
+	modified time.Time // the file's time, when it was verified
+	damaged  bool
+	chunks   index // nil until a Shared store needs them
+}
+
+func newFolder(cfg Config) *folder {
+	return &folder{cfg: cfg, wake: make(limit.Signal, 1), records: map[string]record{}, pending: map[string]time.Time{}}
+}
+
+func (s *folder) path(name string) string { return filepath.Join(s.cfg.Dir, name) }
+
+// Has reports whether the store has f, and has not found it damaged. It rarely reads the file.
+func (s *folder) Has(f File) bool { return s.verify(f, verifyAtRest) }
+
+// verify reports whether the store has an undamaged copy of f. It reads the file unless it has done so within maxAge.
+// A damaged file stays until it is replaced, because most of its chunks are still good.
+func (s *folder) verify(f File, maxAge time.Duration) bool {
+	if !isDigest(f.Digest) { // It may come from another machine, and must not lead out of the folder.
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	r, known := s.records[f.Digest]
+	info, err := os.Stat(s.path(f.Digest))
+	if err != nil {
+		if known {
+			delete(s.records, f.Digest)
+			s.Wake()
+		}
+		return false
+	}
+
+	if time.Since(r.verified) >= maxAge || !r.modified.Equal(info.ModTime()) {
+		r = s.verifyLocked(f.Digest, info.ModTime())
+	}
+	return !r.damaged && (f.Size == 0 || f.Size == info.Size())
+}
+
+// verifyLocked reads a file, and records whether it matches its digest.
+func (s *folder) verifyLocked(digest string, modified time.Time) record {
+	last := s.records[digest]
+	next := record{verified: time.Now(), modified: modified, damaged: checkDigest(s.path(digest), digest) != nil}
+
+	switch {
+	case next.damaged && !last.damaged:
+		s.cfg.Logger.Warn("The file "+s.path(digest)+" is damaged, and will be fetched again. "+
+			"If this repeats, check the disk", "event", "file-damaged")
+		s.Wake()
+	case !next.damaged && !last.damaged && last.modified.Equal(modified):
+		next.chunks = last.chunks
+	}
+
+	s.records[digest] = next
+	return next
+}
+
+var errWrongDigest = errors.New("the file does not match its digest")
+
+func checkDigest(path, digest string) error {
+	file, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+
+	sum := sha256.New()
+	if _, err := io.Copy(sum, file); err != nil {
+		return err
+	}
+	if hex.EncodeToString(sum.Sum(nil)) != digest {
+		return errWrongDigest
+	}
+	return nil
+}

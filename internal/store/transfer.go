@@ -1,0 +1,208 @@
+package store
+
+import (
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"pace-node/internal/api"
+	"pace-node/internal/statedir"
+)
+
+// partialName is the file of one kind of transfer. There is at most one transfer of each kind at a time.
+// The file of an interrupted transfer stays, so that the next one finds its chunks.
+type partialName string
+
+const (
+	partialSuffix = ".partial"
+
+	partialDownload partialName = "download" + partialSuffix
+	partialUpload   partialName = "upload" + partialSuffix
+)
+
+// ErrInterrupted means that a part does not continue the transfer. The sender must begin again.
+var ErrInterrupted = api.Busy("the transfer of the bundle was interrupted", "Push again.")
+
+// Transfer is a file that is being put together. It is not safe for concurrent use.
+type Transfer struct {
+	File File
+
+	store   *Shared
+	path    string // until the file is complete
+	missing []chunk
+}
+
+// BeginUpload starts a transfer whose sender brings the parts. chunks is from ListChunks.
+// The caller must not use an earlier upload afterwards.
+func (s *Shared) BeginUpload(f File, chunks []byte) (*Transfer, error) {
+	return s.begin(partialUpload, f, chunks)
+}
+
+// begin starts a transfer of f, with all of its chunks that the store already has.
+func (s *Shared) begin(name partialName, f File, encodedIndex []byte) (*Transfer, error) {
+	if err := s.validate(f); err != nil {
+		return nil, err
+	}
+	chunks, err := decodeIndex(encodedIndex, f.Size)
+	if err != nil {
+		return nil, err
+	}
+	if err := statedir.MakeFolder(s.cfg.Dir); err != nil {
+		return nil, err
+	}
+
+	s.expect(f.Digest)
+	defer func() { // Prune only at the end, because the old files have chunks to give.
+		_, _, _ = s.prune(s.needsOrNone) // The next transfer tries again.
+	}()
+
+	t := &Transfer{File: f, store: s, path: s.path(string(name)), missing: chunks}
+	next := t.path + ".new"
+	if err := s.fill(t, next); err != nil {
+		_ = os.Remove(next) // It may have filled the disk.
+		return nil, err
+	}
+	return t, statedir.Rename(next, t.path)
+}
+
+// fill creates a file at path, and copies t's chunks to it from the store's other files.
+func (s *Shared) fill(t *Transfer, path string) error {
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+
+	for _, name := range s.newestFirst() {
+		if len(t.missing) == 0 || name == filepath.Base(path) {
+			continue
+		}
+		if t.missing, err = s.copyChunks(file, t.missing, name); err != nil {
+			return err
+		}
+	}
+	return file.Close()
+}
+
+// newestFirst returns the names of the store's files.
+func (s *Shared) newestFirst() []string {
+	var files []os.FileInfo
+	entries, _ := os.ReadDir(s.cfg.Dir)
+	for _, entry := range entries {
+		if info, err := entry.Info(); err == nil {
+			files = append(files, info)
+		}
+	}
+	slices.SortFunc(files, func(a, b os.FileInfo) int { return b.ModTime().Compare(a.ModTime()) })
+
+	var names []string
+	for _, file := range files {
+		names = append(names, file.Name())
+	}
+	return names
+}
+
+// copyChunks writes those wanted chunks that the named file has, and returns the rest. An unreadable file has none.
+func (s *Shared) copyChunks(to io.WriterAt, wanted []chunk, name string) (missing []chunk, err error) {
+	available, _ := s.index(name)
+	source, err := os.Open(s.path(name))
+	if err != nil {
+		return wanted, nil
+	}
+	defer source.Close()
+
+	offsets := make(map[chunkID]int64, len(available))
+	for _, c := range available {
+		offsets[c.id] = c.offset
+	}
+
+	buffer := make([]byte, maxChunk)
+	for _, c := range wanted {
+		data := buffer[:c.size]
+		offset, found := offsets[c.id]
+		if found {
+			_, err := source.ReadAt(data, offset)
+			found = err == nil && idOf(data) == c.id // The disk may have damaged it since.
+		}
+
+		if !found {
+			missing = append(missing, c)
+		} else if _, err := to.WriteAt(data, c.offset); err != nil {
+			return nil, err
+		}
+	}
+	return missing, nil
+}
+
+// Wanted returns the next part to add, or the size 0 if nothing is missing.
+// A part may span chunks that are there already, because a request for each gap would take longer.
+func (t *Transfer) Wanted() (offset, size int64) {
+	if len(t.missing) == 0 {
+		return 0, 0
+	}
+
+	offset = t.missing[0].offset
+	for _, c := range t.missing {
+		if c.end()-offset > PartSize {
+			break
+		}
+		size = c.end() - offset
+	}
+	return offset, size
+}
+
+// Left returns how many bytes are left to transfer.
+func (t *Transfer) Left() (total int64) {
+	for _, c := range t.missing {
+		total += c.size
+	}
+	return total
+}
+
+// Add writes the part that Wanted has asked for.
+func (t *Transfer) Add(offset int64, part []byte) error {
+	if wantedOffset, size := t.Wanted(); offset != wantedOffset || int64(len(part)) != size {
+		return ErrInterrupted
+	}
+
+	file, err := os.OpenFile(t.path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	_, err = file.WriteAt(part, offset)
+	if err := errors.Join(err, file.Close()); err != nil {
+		_ = os.Remove(t.path) // It may have filled the disk, and then a voter cannot write the fleet's log.
+		return err
+	}
+
+	end := offset + int64(len(part))
+	for len(t.missing) > 0 && t.missing[0].end() <= end {
+		t.missing = t.missing[1:]
+	}
+	return nil
+}
+
+// Complete verifies the file, and gives it its name durably.
+func (t *Transfer) Complete() error {
+	if err := checkDigest(t.path, t.File.Digest); errors.Is(err, errWrongDigest) {
+		return api.Refuse("the bundle does not match its digest", "Push again.")
+	} else if err != nil {
+		return err
+	}
+
+	file, err := os.OpenFile(t.path, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(file.Sync(), file.Close()); err != nil {
+		_ = os.Remove(t.path) // Some file systems report a full disk only now.
+		return err
+	}
+
+	t.store.mu.Lock()
+	defer t.store.mu.Unlock()
+	delete(t.store.records, t.File.Digest) // The record may be of a damaged copy.
+	return statedir.Rename(t.path, t.store.path(t.File.Digest))
+}
