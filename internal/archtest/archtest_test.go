@@ -38,18 +38,20 @@ var pure = []string{
 
 var (
 	pureImport = regexp.MustCompile(`^(pace-node|bytes|cmp|container|crypto|encoding|errors|fmt|hash|iter|maps|math|` +
-		`net/netip|reflect|regexp|slices|sort|strconv|strings|time|unicode)(/|$)`)
+		`net/netip|reflect|regexp|slices|sort|strconv|strings|time|unicode|` +
+		`google\.golang\.org/protobuf/encoding/protowire)(/|$)`)
 	impureCode = regexp.MustCompile(`time\.(Now|Since|Until|After|Sleep|NewTimer|NewTicker|Tick)|\tgo |` +
 		`limit\.(Majority|NewLog|Sleep|Signal|Turns)`)
 )
 
 // owners names the only package that may import a library.
 var owners = map[string]string{
-	"github.com/hashicorp/raft": "fleet/consensus",
-	"github.com/prometheus/":    "api/metrics",
-	"github.com/spf13/cobra":    "cli",
-	"github.com/restic/chunker": "store",
-	"go.yaml.in/":               "config",
+	"github.com/hashicorp/raft":  "fleet/consensus",
+	"github.com/prometheus/":     "api/metrics",
+	"github.com/spf13/cobra":     "cli",
+	"go.yaml.in/":                "config",
+	"google.golang.org/protobuf": "fleet",
+	"github.com/restic/chunker":  "store",
 }
 
 // load reads a package's files for all operating systems, without its tests.

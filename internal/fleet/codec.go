@@ -1,51 +1,87 @@
 package fleet
 
 import (
-	"encoding/binary"
 	"maps"
 	"slices"
-	"strings"
+
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"pace-node/internal/identity"
 )
 
-// Snapshots hold members in a binary form. JSON would be slow to read, and MaxMembers would not fit in MaxSnapshot.
-// The functions below list the fields once, for both encoding and decoding.
-
-// sharedFields returns pointers to the fields that every machine holds.
-func (m *Member) sharedFields() []any {
-	return []any{&m.ID, &m.Key, &m.Name, &m.Claimed, (*string)(&m.Role), &m.Platform, &m.Version, &m.Format,
-		&m.Endpoints.Fleet, &m.Endpoints.Raft, &m.ApprovedAt, &m.ApprovedBy, &m.Auto, &m.Voluntary,
-		&m.Assigned, &m.Relabeled}
-}
-
-// privateFields returns pointers to the fields that learners do not hold of each other.
-func (m *Member) privateFields() []any {
-	return slices.Concat(m.Provision.fields(), m.Deployment.fields(), []any{&m.Awaited})
-}
-
-func (p *Provision) fields() []any {
-	return []any{&p.Stage, &p.LastError, &p.ErrorKind, &p.Attempts, &p.Due, &p.LastSuccess, &p.FirstSeen,
-		&p.BootID, &p.ConfigDigest, &p.Exempt, &p.FoundBy, &p.Asked, &p.Outcomes, &p.Inputs.Labels, &p.Inputs.Secrets}
-}
-
-func (d *Deployment) fields() []any {
-	return []any{&d.Serial, &d.Proves, &d.Unhealthy, &d.Unable,
-		&d.Turn, &d.Tried.Serial, &d.Tried.Digest, &d.Tried.Size, &d.Group, &d.Canary, &d.Late,
-		(*int)(&d.State), &d.Error, &d.Rebooted, &d.Seconds, &d.Failures,
-		&d.Again, &d.Upgrade, &d.Held, &d.Secrets}
-}
+// Members are stored as numbered fields, in the wire format of Protocol Buffers. JSON would be slow to read, and
+// MaxMembers would not fit in MaxSnapshot. fields.go has the numbers.
+//
+// Records are kept, compared and hashed as they arrived, so each has only one valid encoding: the numbers rise, empty
+// fields are left out, and every varint has its shortest form. The same holds for fields that only a later version
+// knows. So all versions encode a member to the same bytes.
 
 // typicalMemberSize is room for most encoded members, in bytes.
 const typicalMemberSize = 256
 
-// noPrivateFields is the encoding of empty private fields. Each empty field is one zero.
-var noPrivateFields = strings.Repeat("\x00", len(new(Member).privateFields()))
+// encodeShared returns the encoded fields that every machine holds.
+func (m *Member) encodeShared() string {
+	return string(appendFields(make([]byte, 0, typicalMemberSize), m.sharedFields(), m.Unknown.Shared))
+}
 
+// encodePrivate returns the other encoded fields, or "" if all are empty.
 func (m *Member) encodePrivate() string {
-	private := encoder{make([]byte, 0, typicalMemberSize)}
-	private.write(m.privateFields()...)
-	return string(private.data)
+	return string(appendFields(make([]byte, 0, typicalMemberSize), m.privateFields(), m.Unknown.Private))
+}
+
+// appendFields encodes the fields that are not empty. It merges in unknown, which is what decodeFields returned.
+func appendFields(data []byte, fields []field, unknown string) []byte {
+	rest := decoder{data: unknown}
+	for _, f := range fields {
+		for rest.more() && rest.nextNumber() < f.number {
+			data = append(data, rest.field().encoded...)
+		}
+		data = appendField(data, f)
+	}
+	return append(data, rest.data...)
+}
+
+func appendField(data []byte, f field) []byte {
+	var varint uint64
+	var text string
+	switch value := f.value.(type) {
+	case *int:
+		varint = uint64(*value)
+	case *int64:
+		varint = uint64(*value)
+	case *uint64:
+		varint = *value
+	case *bool:
+		varint = protowire.EncodeBool(*value)
+	case *string:
+		text = *value
+	case *identity.PublicKey:
+		text = string(value[:])
+	case *map[string]string:
+		text = string(appendLabels(nil, *value))
+	case *[]Outcome:
+		text = string(encodeOutcomes(*value))
+	case *Details:
+		text = string(value.Encode())
+	default:
+		panic("fleet: a field has a type that cannot be encoded")
+	}
+
+	switch {
+	case varint != 0:
+		return protowire.AppendVarint(protowire.AppendTag(data, f.number, protowire.VarintType), varint)
+	case text != "":
+		return protowire.AppendString(protowire.AppendTag(data, f.number, protowire.BytesType), text)
+	}
+	return data
+}
+
+// appendLabels encodes each key and its value, sorted by key.
+func appendLabels(data []byte, labels map[string]string) []byte {
+	for _, key := range sortedKeys(labels) {
+		data = protowire.AppendString(protowire.AppendString(data, key), labels[key])
+	}
+	return data
 }
 
 // sortedKeys allocates nothing for an empty map, which is what most members have.
@@ -56,127 +92,167 @@ func sortedKeys(m map[string]string) []string {
 	return slices.Sorted(maps.Keys(m))
 }
 
-type encoder struct{ data []byte }
-
-func (e *encoder) number(n uint64) { e.data = binary.AppendUvarint(e.data, n) }
-
-func (e *encoder) text(s string) {
-	e.number(uint64(len(s)))
-	e.data = append(e.data, s...)
+func encodeOutcomes(outcomes []Outcome) (data []byte) {
+	var one []byte
+	for i := range outcomes {
+		one = appendFields(one[:0], outcomes[i].fields(), "")
+		data = protowire.AppendBytes(data, one)
+	}
+	return data
 }
 
-func (e *encoder) write(fields ...any) {
-	for _, field := range fields {
-		switch f := field.(type) {
-		case *string:
-			e.text(*f)
-		case *int:
-			e.number(uint64(*f))
-		case *int64:
-			e.number(uint64(*f))
-		case *uint64:
-			e.number(*f)
-		case *bool:
-			if *f {
-				e.number(1)
-			} else {
-				e.number(0)
-			}
-		case *identity.PublicKey:
-			e.data = append(e.data, f[:]...)
-		case *map[string]string:
-			e.number(uint64(len(*f)))
-			for _, key := range sortedKeys(*f) {
-				e.text(key)
-				e.text((*f)[key])
-			}
-		case *[]Outcome:
-			e.number(uint64(len(*f)))
-			for _, o := range *f {
-				e.write(&o.At, &o.Stage, &o.Result, &o.Error)
-			}
+// decodeFields sets the fields that data has. It returns the other fields of data, still encoded.
+// Decoded texts share data's memory.
+func decodeFields(data string, fields []field) (unknown string, ok bool) {
+	d := decoder{data: data}
+	for d.more() {
+		found := d.field()
+		for len(fields) > 0 && fields[0].number < found.number {
+			fields = fields[1:]
+		}
+
+		switch {
+		case len(fields) > 0 && fields[0].number == found.number:
+			d.require(found.decodeTo(fields[0].value))
+		case d.require(len(unknown)+len(found.encoded) <= maxUnknownBytes):
+			unknown += found.encoded
 		}
 	}
+	return unknown, !d.failed
 }
 
-// decoder reads what encoder wrote. It checks every length before it allocates. Decoded texts share data's memory.
-//
-// It refuses any other encoding of the same values, because records are kept, compared and hashed as they arrived.
-type decoder struct {
-	data   string
-	failed bool
+// rawField is one field as it arrived. It has either a varint or a text.
+type rawField struct {
+	number  protowire.Number
+	kind    protowire.Type
+	varint  uint64
+	text    string
+	encoded string // the whole field, with its number
 }
 
-func (d *decoder) take(n int) string {
-	if n < 0 || n > len(d.data) {
-		d.failed = true
-		return ""
+// decodeTo stores f's value, and reports whether it has the right type and is valid for that type.
+func (f *rawField) decodeTo(target any) (ok bool) {
+	switch target := target.(type) {
+	case *int:
+		*target = int(f.varint)
+		return f.kind == protowire.VarintType
+	case *int64:
+		*target = int64(f.varint)
+		return f.kind == protowire.VarintType
+	case *uint64:
+		*target = f.varint
+		return f.kind == protowire.VarintType
+	case *bool:
+		*target = true
+		return f.varint == 1
+	case *string:
+		*target = f.text
+		ok = true
+	case *identity.PublicKey:
+		copy(target[:], f.text)
+		ok = len(f.text) == len(target)
+	case *map[string]string:
+		*target, ok = decodeLabels(f.text)
+	case *[]Outcome:
+		*target, ok = decodeOutcomes(f.text)
+	case *Details:
+		*target, ok = decodeDetails(f.text)
 	}
-	taken := d.data[:n]
-	d.data = d.data[n:]
-	return taken
+	return ok && f.kind == protowire.BytesType
 }
 
-func (d *decoder) number() uint64 {
-	n, size := binary.Uvarint([]byte(d.data[:min(len(d.data), binary.MaxVarintLen64)]))
-	padded := size > 1 && d.data[size-1] == 0
-	d.failed = d.failed || size <= 0 || padded
-	d.take(size)
+// decodeLabels requires rising keys, so that none is empty or repeated.
+func decodeLabels(data string) (labels map[string]string, ok bool) {
+	labels = map[string]string{}
+	previous := ""
+	d := decoder{data: data}
+	for d.more() && d.require(len(labels) < maxLabels) {
+		key := d.text()
+		labels[key] = d.text()
+		d.require(key > previous)
+		previous = key
+	}
+	return labels, !d.failed
+}
+
+// decodeOutcomes refuses unknown fields. A command replaces all outcomes, so only a newer Format can add a field.
+func decodeOutcomes(data string) (outcomes []Outcome, ok bool) {
+	d := decoder{data: data}
+	for d.more() && d.require(len(outcomes) < MaxOutcomes) {
+		outcomes = append(outcomes, Outcome{})
+		unknown, valid := decodeFields(d.text(), outcomes[len(outcomes)-1].fields())
+		d.require(valid && unknown == "")
+	}
+	return outcomes, !d.failed
+}
+
+// decoder reads varints, texts and fields. It allocates nothing. After a failure, every read returns a zero value.
+type decoder struct {
+	data     string
+	previous protowire.Number // of the last field
+	failed   bool
+}
+
+func (d *decoder) more() bool { return len(d.data) > 0 }
+
+// require fails the decoder unless ok is true. It returns ok.
+func (d *decoder) require(ok bool) bool {
+	if !ok {
+		d.failed = true
+		d.data = ""
+	}
+	return ok
+}
+
+func (d *decoder) varint() uint64 {
+	n, size := protowire.ConsumeVarint([]byte(d.data))
+	if !d.require(size == protowire.SizeVarint(n)) { // After an error, size is negative.
+		return 0
+	}
+	d.data = d.data[size:]
 	return n
 }
 
-func (d *decoder) atMost(limit uint64) int {
-	n := d.number()
-	if n > limit {
-		d.failed = true
-		return 0
+// text reads a length, and then that many bytes.
+func (d *decoder) text() string {
+	size := d.varint()
+	if !d.require(size <= uint64(len(d.data))) {
+		return ""
 	}
-	return int(n)
+	text := d.data[:size]
+	d.data = d.data[size:]
+	return text
 }
 
-func (d *decoder) text() string { return d.take(d.atMost(MaxCommand)) }
-
-// labels returns nil if there are none. The keys must be in rising order, so none is empty or repeated.
-func (d *decoder) labels() (labels map[string]string) {
-	previous := ""
-	for range d.atMost(maxLabels) {
-		if labels == nil {
-			labels = map[string]string{}
-		}
-		key := d.text()
-		labels[key] = d.text()
-		d.failed = d.failed || key <= previous
-		previous = key
-	}
-	return labels
-}
-
-// read decodes the fields, and returns the data that they took.
-func (d *decoder) read(fields ...any) (encoded string) {
+// field reads the next field. It must be a varint or a text that is not empty, and have a higher number than the last.
+func (d *decoder) field() (f rawField) {
 	start := d.data
-	for _, field := range fields {
-		switch f := field.(type) {
-		case *string:
-			*f = d.text()
-		case *int:
-			*f = int(d.number())
-		case *int64:
-			*f = int64(d.number())
-		case *uint64:
-			*f = d.number()
-		case *bool:
-			*f = d.atMost(1) == 1
-		case *identity.PublicKey:
-			copy(f[:], d.take(len(f)))
-		case *map[string]string:
-			*f = d.labels()
-		case *[]Outcome:
-			for range d.atMost(MaxOutcomes) {
-				var o Outcome
-				d.read(&o.At, &o.Stage, &o.Result, &o.Error)
-				*f = append(*f, o)
-			}
-		}
+	f.number, f.kind = protowire.DecodeTag(d.varint())
+	switch f.kind {
+	case protowire.VarintType:
+		f.varint = d.varint()
+	case protowire.BytesType:
+		f.text = d.text()
+	default: // It has no value, so it is refused below.
 	}
-	return start[:len(start)-len(d.data)]
+
+	d.require(f.number > d.previous && (f.varint != 0 || f.text != ""))
+	d.previous = f.number
+	f.encoded = start[:len(start)-len(d.data)]
+	return f
+}
+
+// nextNumber returns the number of the next field, without reading that field.
+func (d *decoder) nextNumber() protowire.Number {
+	number, _, _ := protowire.ConsumeTag([]byte(d.data))
+	return number
+}
+
+// textField reads the next field if it has this number. The data must be valid.
+func (d *decoder) textField(number protowire.Number) string {
+	if d.nextNumber() != number {
+		return ""
+	}
+	d.varint()
+	return d.text()
 }

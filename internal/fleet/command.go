@@ -138,6 +138,7 @@ type Command struct {
 	Version   string             `json:"version,omitempty"`
 	Format    int                `json:"format,omitempty"`
 	Endpoints wire.Endpoints     `json:"endpoints,omitzero"`
+	Details   []byte             `json:"details,omitempty"` // see Details.Encode
 	Auto      bool               `json:"auto,omitempty"`
 	Promote   bool               `json:"seat,omitempty"` // promote the machine as soon as it joins
 	Invite    *Invite            `json:"invite,omitempty"`

@@ -36,7 +36,7 @@ func (s TurnState) Open() bool { return s == TurnRunning || s == TurnOverdue || 
 // Failed reports whether the machine tried the bundle and gave up.
 func (s TurnState) Failed() bool { return s == TurnFailed || s == TurnCutOff }
 
-// Deployment is where one machine stands with bundles. Only voters hold it. List a new field in codec.go too.
+// Deployment is where one machine stands with bundles. Only voters hold it. List a new field in fields.go too.
 type Deployment struct {
 	// What the machine has.
 	Serial    int64  // of the last bundle that succeeded; 0 if going back to it failed

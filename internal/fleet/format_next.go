@@ -8,3 +8,10 @@ const Format = 2
 var testSettings = []SettingInfo{
 	{Name: "format.next", Default: "false", Since: 2, About: "has no effect; tests the next format"},
 }
+
+// TestDetails gives a machine's record one more field.
+type TestDetails struct{ Location string }
+
+var ownTestDetails = TestDetails{Location: "known only to the next version"}
+
+func (d *TestDetails) testFields() []field { return []field{{1000, &d.Location}} }

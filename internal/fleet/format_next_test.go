@@ -25,3 +25,11 @@ func TestNextFormatWaitsForEveryMember(t *testing.T) {
 	equal(t, snapshotFormat(), 2)
 	refused(t, restore(t, s.Snapshot()), admit(2))
 }
+
+// The new field needs no new format, so it can be used while other machines run the earlier version.
+func TestNextFormatReadsItsNewField(t *testing.T) {
+	s := newFleet(t, RoleLearner)
+	must(t, s, Announce(id(0), wire.Announce{Format: Format, Details: OwnDetails().Encode()}))
+	equal(t, s.View().FormatInUse(), 1)
+	equal(t, member(restore(t, s.Snapshot()), 0).Details, Details{TestDetails: ownTestDetails})
+}

@@ -38,6 +38,10 @@ const (
 	maxDigest     = 64
 	maxWord       = 32 // the name of a stage, result or action
 	maxDetail     = 256
+
+	// Older versions enforce these two, so only a new Format can raise them.
+	maxDetailsBytes = 256 // one member's encoded Details
+	maxUnknownBytes = 256 // each part of one member's UnknownFields
 )
 
 const (

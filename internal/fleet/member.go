@@ -2,7 +2,6 @@ package fleet
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"slices"
 	"strings"
@@ -26,7 +25,7 @@ const (
 // Roles lists every role, in display order.
 var Roles = []Role{RoleVoter, RoleLearner, RoleVoterPending, RoleLeaving}
 
-// Member is one machine of the fleet. Its maps and slices are read-only. List a new field in codec.go too.
+// Member is one machine of the fleet. Its maps and slices are read-only. List a new field in fields.go too.
 type Member struct {
 	ID         string
 	Key        identity.PublicKey
@@ -44,11 +43,17 @@ type Member struct {
 	ApprovedBy string // the key that approved it
 	Auto       bool   // it was auto-approved
 	Voluntary  bool   // it leaves at its own request, so its key will not be revoked
+	Details    Details
 
 	Provision  Provision  // held by voters and by the member itself
 	Deployment Deployment // held by voters
 	Awaited    bool       // it has not announced itself since the approval; reliable only on voters
+
+	Unknown UnknownFields
 }
+
+// UnknownFields holds the encoded fields of a member that only a later version knows. Every change keeps them.
+type UnknownFields struct{ Shared, Private string }
 
 // reads returns the newest format that m reads. All formats newer than ours count as the next one.
 func (m *Member) reads() int { return min(max(m.Format, 1), Format+1) }
@@ -68,10 +73,7 @@ type record struct {
 
 func newRecord(m Member) *record {
 	m.Labels = MergeLabels(m.Claimed, m.Assigned)
-	shared := encoder{make([]byte, 0, typicalMemberSize)}
-	shared.write(m.sharedFields()...)
-
-	r := encodedRecord(&m, string(shared.data), "")
+	r := encodedRecord(&m, m.encodeShared(), "")
 	r.decoded.Store(&m)
 	return r
 }
@@ -80,9 +82,7 @@ func newRecord(m Member) *record {
 func encodedRecord(m *Member, shared, private string) *record {
 	r := &record{shared: strings.Clone(shared), isLearner: m.Role == RoleLearner, reads: uint8(m.reads())}
 	r.id = r.alias().id
-	if private != noPrivateFields {
-		r.private = strings.Clone(private)
-	}
+	r.private = strings.Clone(private)
 	return r
 }
 
@@ -93,10 +93,8 @@ func (r *record) member() *Member {
 	}
 
 	m := new(Member)
-	shared := decoder{data: r.shared}
-	shared.read(m.sharedFields()...)
-	private := decoder{data: cmp.Or(r.private, noPrivateFields)}
-	private.read(m.privateFields()...)
+	m.Unknown.Shared, _ = decodeFields(r.shared, m.sharedFields())
+	m.Unknown.Private, _ = decodeFields(r.private, m.privateFields())
 	m.Labels = MergeLabels(m.Claimed, m.Assigned)
 
 	r.decoded.Store(m)
@@ -108,7 +106,7 @@ func (r *record) encodePrivate() string {
 	if m := r.decoded.Load(); m != nil {
 		return m.encodePrivate()
 	}
-	return cmp.Or(r.private, noPrivateFields)
+	return r.private
 }
 
 // alias leads from a member's key or name to its id. Those rarely change, so most changes touch only one index.
@@ -120,9 +118,9 @@ type alias struct {
 // alias decodes only the first three shared fields.
 func (r *record) alias() (a alias) {
 	d := decoder{data: r.shared}
-	a.id = d.text()
-	copy(a.key[:], d.take(len(a.key)))
-	a.name = d.text()
+	a.id = d.textField(fieldID)
+	copy(a.key[:], d.textField(fieldKey))
+	a.name = d.textField(fieldName)
 	return a
 }
 

@@ -12,11 +12,17 @@ import (
 func Announce(id string, a wire.Announce) Command {
 	return Command{
 		Kind: KindAnnounce, ID: id, Name: a.Name, Labels: a.Labels,
-		Platform: a.Platform, Version: a.Version, Format: a.Format, Endpoints: a.Endpoints,
+		Platform: a.Platform, Version: a.Version, Format: a.Format, Endpoints: a.Endpoints, Details: a.Details,
 	}
 }
 
 func applyAnnounce(_ *change, c *Command, m *Member) *refusal {
+	details, ok := decodeDetails(string(c.Details))
+	if !ok {
+		return refuse(hintBug, "the machine's details are invalid, or longer than %d bytes", maxDetailsBytes)
+	}
+
+	m.Details = details
 	m.Name = c.Name
 	m.Claimed = c.Labels
 	m.Awaited = false

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Provision is the provisioning queue's record of one member. List a new field in codec.go too.
+// Provision is the provisioning queue's record of one member. List a new field in fields.go too.
 type Provision struct {
 	Stage        string    `json:"stage,omitempty"` // of the last attempt
 	LastError    string    `json:"last_error,omitempty"`

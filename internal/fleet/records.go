@@ -3,6 +3,8 @@ package fleet
 import (
 	"fmt"
 	"reflect"
+
+	"google.golang.org/protobuf/encoding/protowire"
 )
 
 // Every learner must hear of every join, so in a large fleet most of the work of joining is done by the other learners.
@@ -26,7 +28,7 @@ func (v *View) LearnerRecord(previous *View, cmd []byte) (id string, record []by
 	if old := previous.members.get(r.id); old != nil && old.shared == r.shared {
 		return r.id, nil
 	}
-	return r.id, []byte(r.shared)
+	return r.id, protowire.AppendString(nil, r.shared)
 }
 
 // shared returns the part that learners hold, without the revision.
@@ -51,11 +53,11 @@ func (s *State) Skip(n uint64, records []byte) (Changed, error) {
 	var m Member
 	fields := m.sharedFields()
 	d := decoder{data: string(records)}
-	for len(d.data) > 0 {
+	for d.more() {
 		m = Member{}
-		shared := d.read(fields...)
-		if d.failed {
-			return 0, fmt.Errorf("%w: a learner's record is cut short", ErrMalformed)
+		shared := d.text()
+		if _, ok := decodeFields(shared, fields); !ok || d.failed {
+			return 0, fmt.Errorf("%w: a learner's record is invalid", ErrMalformed)
 		}
 		if r := ch.putLearner(&m, shared); r != nil {
 			return 0, fmt.Errorf("%w: %s", ErrMalformed, r.text)

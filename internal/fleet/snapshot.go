@@ -8,7 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
+
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"pace-node/internal/wire"
 )
@@ -55,7 +56,7 @@ func (v *View) SnapshotFor(learner string) []byte {
 	doc.voterData = voterData{}
 	return v.encode(doc, func(r *record) string {
 		if r.id != learner {
-			return noPrivateFields
+			return ""
 		}
 		own := Member{Provision: r.member().Provision}
 		return own.encodePrivate()
@@ -69,16 +70,16 @@ func (v *View) encode(doc snapshotJSON, private func(*record) string) []byte {
 		doc.OrderRevision = d.Revision
 	}
 
-	e := encoder{make([]byte, headerSize, headerSize+v.Len()*typicalMemberSize)}
-	e.data = append(append(e.data, encodeJSON(doc)...), '\n')
+	data := make([]byte, headerSize, headerSize+v.Len()*typicalMemberSize)
+	data = append(append(data, encodeJSON(doc)...), '\n')
 
 	for r := range v.members.byID.all() {
-		e.data = append(append(e.data, r.shared...), private(r)...)
+		data = protowire.AppendString(protowire.AppendString(data, r.shared), private(r))
 	}
 
 	// The header names the format in use, not ours, so that older members can still read the snapshot.
-	copy(e.data, snapshotHeader(uint32(v.FormatInUse()), e.data[headerSize:]))
-	return e.data
+	copy(data, snapshotHeader(uint32(v.FormatInUse()), data[headerSize:]))
+	return data
 }
 
 func snapshotHeader(format uint32, body []byte) []byte {
@@ -158,21 +159,19 @@ func (v *View) decodeMembers(data []byte) (err error) {
 	sharedFields, privateFields := m.sharedFields(), m.privateFields()
 
 	d := decoder{data: string(data)}
-	for len(d.data) > 0 {
+	for d.more() {
 		if len(records) == MaxMembers {
 			return errors.New("too many members")
 		}
 
 		m = Member{}
-		shared := d.read(sharedFields...)
-		private := ""
-		if rest, empty := strings.CutPrefix(d.data, noPrivateFields); empty {
-			d.data = rest
-		} else {
-			private = d.read(privateFields...)
-		}
+		shared := d.text()
+		private := d.text()
+		_, sharedOK := decodeFields(shared, sharedFields)
+		_, privateOK := decodeFields(private, privateFields)
 
-		if d.failed || cmp.Or(m.check(), m.Provision.check(), m.Deployment.check()) != nil {
+		decoded := sharedOK && privateOK && !d.failed
+		if !decoded || cmp.Or(m.check(), m.Provision.check(), m.Deployment.check()) != nil {
 			return fmt.Errorf("member %d is invalid", len(records))
 		}
 		records = append(records, encodedRecord(&m, shared, private))
@@ -185,20 +184,23 @@ func (v *View) decodeMembers(data []byte) (err error) {
 // Digest returns a hash of the shared part, which is equal on voters and learners at the same revision.
 // It visits every member, so do not call it after each change.
 func (v *View) Digest() [sha256.Size]byte {
-	var e encoder
-	e.write(&v.data.FleetID, &v.data.Epoch, &v.data.Settings, new(len(v.data.Revoked)))
+	data := protowire.AppendString(nil, v.data.FleetID)
+	data = protowire.AppendVarint(data, v.data.Epoch)
+	data = protowire.AppendBytes(data, appendLabels(nil, v.data.Settings))
+	data = protowire.AppendVarint(data, uint64(len(v.data.Revoked)))
 	for _, r := range v.data.Revoked {
-		e.write(&r.Key, &r.Revision)
+		data = protowire.AppendVarint(append(data, r.Key[:]...), r.Revision)
 	}
+	data = protowire.AppendVarint(data, uint64(len(v.data.Signers)))
 	for _, signed := range v.data.Signers {
-		e.text(signed)
+		data = protowire.AppendString(data, signed)
 	}
 
 	hash := sha256.New()
-	hash.Write(e.data)
+	hash.Write(data)
 	for r := range v.members.byID.all() {
-		e.data = append(e.data[:0], r.shared...)
-		hash.Write(e.data)
+		data = protowire.AppendString(data[:0], r.shared)
+		hash.Write(data)
 	}
 	return [sha256.Size]byte(hash.Sum(nil))
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"pace-node/internal/wire"
 )
 
@@ -34,11 +36,23 @@ func restore(t failer, snapshot []byte) *State {
 
 func withHeader(body string) []byte { return append(snapshotHeader(1, []byte(body)), body...) }
 
-func encodeMember(m Member) string {
-	var e encoder
-	e.write(slices.Concat(m.sharedFields(), m.privateFields())...)
-	return string(e.data)
+// framed returns each text with its length before it.
+func framed(texts ...string) string {
+	var data []byte
+	for _, text := range texts {
+		data = protowire.AppendString(data, text)
+	}
+	return string(data)
 }
+
+func encodeMember(m Member) string { return framed(m.encodeShared(), m.encodePrivate()) }
+
+func encodeText(number protowire.Number, text string) string {
+	return string(appendField(nil, field{number, &text}))
+}
+
+// laterField returns an encoded field of size bytes that no version knows yet.
+func laterField(size int) string { return encodeText(2000, text(size-4)) }
 
 // largestMember names no fields, so that a new field does not compile until it is added here.
 func largestMember() Member {
@@ -50,6 +64,7 @@ func largestMember() Member {
 		text(wire.MaxID), key(1), text(MaxName),
 		MergeLabels(claimed, assigned), claimed, assigned, math.MaxUint64, RoleVoterPending,
 		text(MaxPlatform), text(MaxVersion), math.MaxInt, endpoints(endpoint, endpoint), -1, digest, true, true,
+		Details{Unknown: laterField(maxDetailsBytes)},
 		Provision{
 			word, text(MaxLastError), word, math.MaxInt, -1, -2, -3, word, digest, true, word, true, outcomes,
 			Inputs{math.MaxUint64, math.MaxUint64 - 1},
@@ -61,6 +76,7 @@ func largestMember() Member {
 			true, text(MaxVersion), true, math.MaxUint64,
 		},
 		true,
+		UnknownFields{laterField(maxUnknownBytes), laterField(maxUnknownBytes)},
 	}
 }
 
@@ -105,6 +121,14 @@ func TestRestoreDetectsDamage(t *testing.T) {
 	equal(t, errors.Is(err, ErrSnapshotSize), true)
 }
 
+func manyFields(count int) string {
+	var data []byte
+	for n := range count {
+		data = appendField(data, field{protowire.Number(100 + n), new(true)})
+	}
+	return string(data)
+}
+
 func TestForgedSnapshotsAreRefusedCheaply(t *testing.T) {
 	encode := func(n, keyNumber int, name string) string {
 		return encodeMember(Member{ID: id(n), Key: key(keyNumber), Name: name, Role: RoleVoter})
@@ -120,6 +144,7 @@ func TestForgedSnapshotsAreRefusedCheaply(t *testing.T) {
 		"truncated":     "{}\n" + one[:len(one)-1],
 		"many members":  "{}\n" + strings.Repeat(one, 10*MaxMembers),
 		"many outcomes": "{}\n" + encodeMember(Member{Provision: Provision{Outcomes: make([]Outcome, 1e6)}}),
+		"many fields":   "{}\n" + framed(manyFields(1e6), ""),
 		"long list":     `{"revoked":` + million,
 		"escaped name":  `{"cluster":"\"","AUD\u0049T":` + million,
 		"null entry":    `{"audit":[null]}`,
@@ -139,20 +164,33 @@ func TestForgedSnapshotsAreRefusedCheaply(t *testing.T) {
 
 // A record is kept as it arrived. So an encoding that hides bytes from the checks would get around the size limits.
 func TestMembersHaveOnlyOneEncoding(t *testing.T) {
-	m := Member{ID: id(1), Key: key(1), Role: RoleLearner, Claimed: map[string]string{"a": "1", "b": "2"}}
-	const first, second = "\x01a\x011", "\x01b\x012"
-	const canonical = "\x02" + first + second
+	start := (&Member{ID: id(1), Key: key(1)}).encodeShared()
+	role := encodeText(5, string(RoleLearner))
+	withLabels := func(texts ...string) string { return encodeText(4, framed(texts...)) + role }
+	const format, auto = "\x40", "\x68" // the tags of two varints
 
-	for name, labels := range map[string]string{
-		"control":       canonical,
-		"repeated":      "\x03\x01a\x80\x10" + text(2048) + first + second,
-		"unsorted":      "\x02" + second + first,
-		"padded number": "\x82\x00" + first + second,
+	for name, rest := range map[string]string{
+		"valid labels":           withLabels("a", "1", "b", "2"),
+		"valid varints":          role + format + "\x02" + auto + "\x01",
+		"valid unknown fields":   role + encodeText(90, "a") + encodeText(91, "b"),
+		"repeated label":         withLabels("a", text(2048), "a", "1"),
+		"unsorted labels":        withLabels("b", "2", "a", "1"),
+		"repeated field":         encodeText(5, text(2048)) + role,
+		"unsorted fields":        role + encodeText(3, "name"),
+		"padded varint":          role + format + "\x82\x00",
+		"padded tag":             role + "\xc0\x00\x02",
+		"zero":                   role + format + "\x00",
+		"empty text":             role + "\x32\x00",
+		"flag of 2":              role + auto + "\x02",
+		"text for a varint":      role + encodeText(8, "2"),
+		"varint for a text":      role + "\x30\x01",
+		"fixed-size field":       role + "\xd5\x05abcd",
+		"repeated unknown field": role + encodeText(90, "a") + encodeText(90, "b"),
+		"long unknown field":     role + laterField(maxUnknownBytes+1),
 	} {
-		shared := strings.Replace(newRecord(m).shared, canonical, labels, 1)
-		_, skipErr := newFleet(t).Skip(1, []byte(shared))
-		_, restoreErr := Restore(withHeader("{}\n" + shared + noPrivateFields))
-		if valid := labels == canonical; (skipErr == nil) != valid || (restoreErr == nil) != valid {
+		_, skipErr := newFleet(t).Skip(1, []byte(framed(start+rest)))
+		_, restoreErr := Restore(withHeader("{}\n" + framed(start+rest, "")))
+		if valid := strings.HasPrefix(name, "valid"); (skipErr == nil) != valid || (restoreErr == nil) != valid {
 			t.Errorf("%s: as a record: %v; in a snapshot: %v", name, skipErr, restoreErr)
 		}
 	}
@@ -162,12 +200,13 @@ func FuzzRestore(f *testing.F) {
 	s := newFleet(f, RoleLearner)
 	must(f, s, invite(1, 1), Set(SettingPerSource, "9", by, 1), dissolve("fleet", "other", key(9), 0, 0))
 	f.Add(string(s.Snapshot()[headerSize:]))
+	f.Add("{}\n" + encodeMember(largestMember()))
 	f.Fuzz(func(t *testing.T, body string) {
 		Restore([]byte(body))
 		if s, err := Restore(withHeader(body)); err == nil {
 			equal(t, bytes.Equal(restore(t, s.Snapshot()).Snapshot(), s.Snapshot()), true)
 			for r := range s.view.members.byID.all() {
-				equal(t, newRecord(*r.member()).shared, r.shared)
+				equal(t, encodeMember(*r.member()), framed(r.shared, r.private))
 			}
 			for _, c := range commandsFor(1, 2, 0) {
 				s.Apply(c.Encode())

@@ -39,6 +39,7 @@ type Announce struct {
 	Version    string            `json:"version"`
 	Format     int               `json:"format"`
 	Endpoints  Endpoints         `json:"endpoints"`
+	Details    []byte            `json:"details,omitempty"`    // encoded fleet.Details
 	Agent      QueryAnswer       `json:"agent,omitzero"`       // the startup event
 	Provisions bool              `json:"provisions,omitempty"` // it has a usable helper or default
 	System     System            `json:"system,omitzero"`

@@ -279,7 +279,7 @@ func hostilePushes() [][]byte {
 	return [][]byte{
 		{},
 		records(func(b []byte) []byte { return append(b, b[:len(b)-1]...) }, approve("cut")),
-		records(func(b []byte) []byte { return bytes.Replace(b, []byte("\x07learner"), []byte("\x05voter"), 1) },
+		records(func(b []byte) []byte { return bytes.Replace(b, []byte("learner"), []byte("leaving"), 1) },
 			approve("voter")),
 		records(bytes.Clone, approve("v0")),
 		records(bytes.Clone, withKey("self", "thief")),

@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -219,5 +220,6 @@ func matches(m fleet.Member, a wire.Announce) bool {
 	sameNames := m.Name == a.Name && maps.Equal(m.Claimed, a.Labels)
 	sameBuild := m.Platform == a.Platform && m.Version == a.Version && m.Format == a.Format
 	sameRaft := a.Endpoints.Raft == "" || m.Endpoints.Raft == a.Endpoints.Raft
-	return !m.Awaited && sameNames && sameBuild && sameRaft && m.Endpoints.Fleet == a.Endpoints.Fleet
+	sameEndpoints := sameRaft && m.Endpoints.Fleet == a.Endpoints.Fleet
+	return !m.Awaited && sameNames && sameBuild && sameEndpoints && bytes.Equal(m.Details.Encode(), a.Details)
 }

@@ -57,7 +57,7 @@ func (b *Backend) KeepAnnouncing(ctx context.Context) {
 		announcement := wire.Announce{
 			Name: place.Name, Labels: b.Settings.Labels, Endpoints: b.AnnouncedEndpoints(place),
 			Platform: version.Platform(), Version: version.Version, Format: fleet.Format,
-			Provisions: b.Provisioner.HasHelper(),
+			Provisions: b.Provisioner.HasHelper(), Details: fleet.OwnDetails().Encode(),
 		}
 
 		if b.Rollout.HasNews() || place.Leader != lastLeader || !reflect.DeepEqual(announcement, last) {

@@ -1,0 +1,91 @@
+package fleet
+
+import "google.golang.org/protobuf/encoding/protowire"
+
+// This file gives each stored field of a member its number. docs/design/state.md says how to add a field.
+// List the fields by rising number. Never change or reuse a number, and never change a field's type.
+
+// field points to a value that is stored under a number. Numbers up to 15 take one byte, and the others two.
+type field struct {
+	number protowire.Number
+	value  any
+}
+
+// The first shared fields, which the indexes read without decoding the rest.
+const (
+	fieldID protowire.Number = iota + 1
+	fieldKey
+	fieldName
+)
+
+// sharedFields lists the fields that every machine holds.
+func (m *Member) sharedFields() []field {
+	return []field{
+		{fieldID, &m.ID},
+		{fieldKey, &m.Key},
+		{fieldName, &m.Name},
+		{4, &m.Claimed},
+		{5, (*string)(&m.Role)},
+		{6, &m.Platform},
+		{7, &m.Version},
+		{8, &m.Format},
+		{9, &m.Endpoints.Fleet},
+		{10, &m.Endpoints.Raft},
+		{11, &m.ApprovedAt},
+		{12, &m.ApprovedBy},
+		{13, &m.Auto},
+		{14, &m.Assigned},
+		{15, &m.Relabeled},
+		{16, &m.Voluntary},
+		{17, &m.Details},
+	}
+}
+
+// privateFields lists the fields that learners do not hold of each other.
+func (m *Member) privateFields() []field {
+	return []field{
+		{1, &m.Provision.Stage},
+		{2, &m.Provision.LastError},
+		{3, &m.Provision.ErrorKind},
+		{4, &m.Provision.Attempts},
+		{5, &m.Provision.Due},
+		{6, &m.Provision.LastSuccess},
+		{7, &m.Provision.FirstSeen},
+		{8, &m.Provision.BootID},
+		{9, &m.Provision.ConfigDigest},
+		{10, &m.Provision.Exempt},
+		{11, &m.Provision.FoundBy},
+		{12, &m.Provision.Asked},
+		{13, &m.Provision.Outcomes},
+		{14, &m.Provision.Inputs.Labels},
+		{15, &m.Provision.Inputs.Secrets},
+		{16, &m.Deployment.Serial},
+		{17, &m.Deployment.Proves},
+		{18, &m.Deployment.Unhealthy},
+		{19, &m.Deployment.Unable},
+		{20, &m.Deployment.Turn},
+		{21, &m.Deployment.Tried.Serial},
+		{22, &m.Deployment.Tried.Digest},
+		{23, &m.Deployment.Tried.Size},
+		{24, &m.Deployment.Group},
+		{25, &m.Deployment.Canary},
+		{26, &m.Deployment.Late},
+		{27, (*int)(&m.Deployment.State)},
+		{28, &m.Deployment.Error},
+		{29, &m.Deployment.Rebooted},
+		{30, &m.Deployment.Seconds},
+		{31, &m.Deployment.Failures},
+		{32, &m.Deployment.Again},
+		{33, &m.Deployment.Upgrade},
+		{34, &m.Deployment.Held},
+		{35, &m.Deployment.Secrets},
+		{36, &m.Awaited},
+	}
+}
+
+func (o *Outcome) fields() []field {
+	return []field{{1, &o.At}, {2, &o.Stage}, {3, &o.Result}, {4, &o.Error}}
+}
+
+// fields lists the details that this version knows. Each must be a string.
+func (d *Details) fields() []field { return d.testFields() }

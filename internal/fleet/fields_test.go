@@ -1,0 +1,71 @@
+package fleet
+
+import (
+	"bytes"
+	"testing"
+
+	"pace-node/internal/wire"
+)
+
+// A field may be added anywhere, because a branch may have reserved a lower number.
+func TestAddedFieldIsReadAndKept(t *testing.T) {
+	var first, added, last string
+	today := []field{{1, &first}, {3, &last}}
+	next := []field{{1, &first}, {2, &added}, {3, &last}}
+	rewrite := func(data []byte, fields []field, edit func()) []byte {
+		first, added, last = "", "", ""
+		unknown, ok := decodeFields(string(data), fields)
+		equal(t, ok, true)
+		edit()
+		return appendFields(nil, fields, unknown)
+	}
+
+	data := rewrite(nil, today, func() { first, last = "a", "c" })
+	data = rewrite(data, next, func() { added = "b" })
+	data = rewrite(data, today, func() { last = "changed" })
+	equal(t, rewrite(data, next, func() {}), data)
+	equal(t, []string{first, added, last}, []string{"a", "b", "changed"})
+}
+
+func TestChangesKeepUnknownFields(t *testing.T) {
+	s := newFleet(t, RoleLearner, RoleLearner)
+	m := member(s, 2)
+	m.Unknown = UnknownFields{Shared: encodeText(90, "for all"), Private: encodeText(90, "for voters")}
+	s.view.members.put(newRecord(m))
+	must(t, s, Push(release(Bundle{Serial: 1, Digest: "secret"}), "", by, 1))
+
+	for _, c := range commandsFor(2, 2, 0) {
+		leader, learner := restore(t, s.Snapshot()), restore(t, s.View().SnapshotFor(id(1)))
+		applyEverywhere(t, leader, learner, c.Encode())
+		if after, stays := leader.View().Member(id(2)); stays {
+			equal(t, after.Unknown, m.Unknown)
+			equal(t, member(learner, 2).Unknown, UnknownFields{Shared: m.Unknown.Shared})
+		}
+		equal(t, bytes.Contains(leader.View().SnapshotFor(id(2)), []byte("for voters")), false)
+	}
+}
+
+func TestUnknownDetailsReachLearners(t *testing.T) {
+	s := newFleet(t, RoleLearner, RoleLearner)
+	before := s.View()
+	learner := restore(t, before.SnapshotFor(id(1)))
+	details := []byte(laterField(maxDetailsBytes))
+	announce := Announce(id(2), wire.Announce{Details: details})
+	must(t, s, announce)
+
+	_, record := s.View().LearnerRecord(before, announce.Encode())
+	_, err := learner.Skip(1, record)
+	equal(t, err, nil)
+	equal(t, member(learner, 2).Details.Encode(), details)
+	equal(t, learner.View().Digest(), s.View().Digest())
+}
+
+// A hostile machine must not store a detail that a later version knows and cannot read.
+func TestInvalidDetailsAreRefused(t *testing.T) {
+	for _, details := range []string{
+		laterField(maxDetailsBytes + 1), encodeText(1, "\x1b"), "\x08\x01", "\x0a\x05cut",
+		encodeText(2, "b") + encodeText(1, "a"),
+	} {
+		refused(t, newFleet(t, RoleLearner), Announce(id(1), wire.Announce{Details: []byte(details)}))
+	}
+}
