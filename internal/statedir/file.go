@@ -137,6 +137,7 @@ func Seal(magic string, format uint64, body []byte) []byte {
 }
 
 // unsealJSON verifies the header that Seal wrote, and decodes the body. A format above known is ErrNewerFormat.
+// Like DecodeJSON, it ignores unknown fields.
 func unsealJSON(magic string, known uint64, data []byte, v any) error {
 	line, body, _ := bytes.Cut(data, []byte("\n"))
 	var format uint64
@@ -149,17 +150,15 @@ func unsealJSON(magic string, known uint64, data []byte, v any) error {
 	case string(line) != header(magic, format, body):
 		return errors.New("its checksum is wrong")
 	}
-
-	decoder := json.NewDecoder(bytes.NewReader(body))
-	decoder.DisallowUnknownFields() // The next write would lose them.
-	return decoder.Decode(v)
+	return json.Unmarshal(body, v)
 }
 
 // jsonFormat is the newest format of plain JSON documents that this version reads.
 const jsonFormat = 1
 
-// DecodeJSON decodes a stored or signed JSON object. Its field "format" is 1 if it is absent. A later version raises
-// it for a change that this one must not ignore, and the error is then ErrNewerFormat.
+// DecodeJSON decodes a stored JSON object. It ignores unknown fields, so the next write drops them.
+// The field "format" is 1 if it is absent. A later version raises it for a change that this one must not ignore or
+// drop, and the error is then ErrNewerFormat.
 func DecodeJSON(data []byte, v any) error {
 	var document struct {
 		Format uint64 `json:"format"`

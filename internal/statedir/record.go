@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// RecordFormat is the format that this version writes, and the newest that it reads. A new field raises it.
+	// RecordFormat is the format that this version writes, and the newest that it reads.
+	// Raise it for a new field only if older versions must not ignore or drop that field.
 	RecordFormat = 1
 
 	recordMagic    = "pace-node-record"
@@ -80,7 +81,7 @@ func (r *Record) validate() error {
 		}
 	}
 
-	check("format", r.Format == RecordFormat)
+	check("format", r.Format >= 1 && r.Format <= RecordFormat)
 	check("node_id", identity.ValidGeneratedID(r.NodeID))
 	check("public_key", validKey(r.PublicKey))
 	check("mode", slices.Contains(formation.ModeNames, r.Mode))
