@@ -2,6 +2,7 @@ package bundle
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/rand"
 	"crypto/sha512"
 	"encoding/json"
@@ -58,10 +59,33 @@ func VerifyDocument(namespace Namespace, signed []byte, document any) (signer st
 	if err != nil {
 		return "", err
 	}
-	if err := statedir.DecodeJSON(line, document); err != nil {
+	if err := decodeSigned(line, document); err != nil {
 		return "", fmt.Errorf("cannot read the signed text: %w", err)
 	}
 	return ssh.FingerprintSHA256(key), nil
+}
+
+// decodeSigned decodes a signed line. An unknown field is statedir.ErrNewerFormat, because the field may be a
+// restriction that the signer relies on.
+func decodeSigned(line []byte, document any) error {
+	var fields map[string]json.RawMessage
+	if err := cmp.Or(statedir.DecodeJSON(line, document), json.Unmarshal(line, &fields)); err != nil {
+		return err
+	}
+
+	delete(fields, "format") // Any document may have it, and DecodeJSON has checked it.
+	withoutFormat, err := json.Marshal(fields)
+	if err != nil {
+		return err
+	}
+
+	// The line has been decoded once already, so only an unknown field can fail here.
+	strict := json.NewDecoder(bytes.NewReader(withoutFormat))
+	strict.DisallowUnknownFields()
+	if err := strict.Decode(document); err != nil {
+		return fmt.Errorf("%w: %.100v, so upgrade pace-node", statedir.ErrNewerFormat, err)
+	}
+	return nil
 }
 
 func signedBytes(namespace Namespace, message []byte) []byte {
