@@ -197,7 +197,7 @@ func DecodeError(b []byte) (*Error, error) {
 	r := &reader{rest: b}
 	e := &Error{Code: ErrorCode(r.u8()), Text: r.text(maxErrorText), Hint: r.text(maxErrorHint)}
 	r.require(e.Code != 0)
-	return finish(r, e)
+	return finishGrowing(r, e)
 }
 
 // NewMergedError returns an error that carries a merge order.

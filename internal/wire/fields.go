@@ -76,6 +76,15 @@ func finish[T any](r *reader, message T) (T, error) {
 	return message, nil
 }
 
+// finishGrowing is finish for a message to which a later version may add fields. It ignores those.
+// Never use it for a signed message.
+func finishGrowing[T any](r *reader, message T) (T, error) {
+	for len(r.rest) > 0 {
+		r.bytes(MaxAnswer)
+	}
+	return finish(r, message)
+}
+
 // require fails the reader unless ok is true. It returns ok.
 func (r *reader) require(ok bool) bool {
 	if !ok {

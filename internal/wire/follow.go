@@ -43,7 +43,7 @@ func DecodeSnapshotChunk(b []byte) (SnapshotChunk, error) {
 		Bytes:    r.bytes(SnapshotChunkSize),
 	}
 	r.require(chunk.Index < chunk.Count && chunk.Count <= maxSnapshotChunks)
-	return finish(r, chunk)
+	return finishGrowing(r, chunk)
 }
 
 // CommandPush moves a learner's state from revision Prev to Revision.
@@ -71,7 +71,7 @@ func DecodeCommandPush(b []byte) (CommandPush, error) {
 		Records:  r.bytes(SnapshotChunkSize),
 	}
 	r.require(len(push.Bytes) == 0 || len(push.Records) == 0)
-	return finish(r, push)
+	return finishGrowing(r, push)
 }
 
 // Heartbeat tells a learner that its voter is alive, and which machine leads.
@@ -97,7 +97,7 @@ func (h *Heartbeat) Append(dst []byte) []byte {
 func DecodeHeartbeat(b []byte) (Heartbeat, error) {
 	r := &reader{rest: b}
 	r.require(PushKind(r.u8()) == PushHeartbeat)
-	return finish(r, Heartbeat{
+	return finishGrowing(r, Heartbeat{
 		Epoch:          r.u64(),
 		FleetID:        r.id(),
 		Term:           r.u64(),

@@ -15,6 +15,9 @@ type format struct {
 	invalid changes
 }
 
+// growing names the formats to which a later version may add fields. None of them is signed.
+var growing = []string{"snapshot", "command", "heartbeat", "error of a later version"}
+
 // changes lists replacements by field number.
 type changes map[int][]any
 
@@ -106,6 +109,9 @@ func TestFormats(t *testing.T) {
 		if got, err := f.recode(valid); !bytes.Equal(got, valid) {
 			t.Errorf("%s: %q became %q, %v", name, valid, got, err)
 		}
+		if _, err := f.recode(AppendText(valid, "added")); (err == nil) != slices.Contains(growing, name) {
+			t.Errorf("%s: with an added field, the error is %v", name, err)
+		}
 		invalid := [][]byte{append(valid, 0)}
 		for size := range valid {
 			invalid = append(invalid, valid[:size])
@@ -124,7 +130,7 @@ func TestFormats(t *testing.T) {
 	}
 }
 
-// Each message has only one encoding, so a signature of its fields covers all its bytes.
+// A signed message has only one encoding, so a signature of its fields covers all its bytes.
 func FuzzMessages(f *testing.F) {
 	all := formats()
 	for _, format := range all {
@@ -134,7 +140,9 @@ func FuzzMessages(f *testing.F) {
 		ParseDatagram(b)
 		CheckLists(b, nil, 9)
 		for name, format := range all {
-			if got, err := format.recode(b); err == nil && !bytes.Equal(got, b) {
+			got, err := format.recode(b)
+			ignoredFields := slices.Contains(growing, name) && bytes.HasPrefix(b, got)
+			if err == nil && !bytes.Equal(got, b) && !ignoredFields {
 				t.Errorf("%s: became %q", name, got)
 			}
 		}

@@ -3,8 +3,9 @@
 // An invite is "pace1-" followed by these bytes in unpadded base64url:
 //
 //	fleet id (16) | secret (16) | u8 count | count × (voter key (32) | u16 length | host:port) |
-//	u16 length | SSH public key | signer list id (0 or 32) | first 4 bytes of the SHA-256 of all that
+//	u16 length | SSH public key | optional: (u16 length | signer list id) | first 4 bytes of the SHA-256 of all that
 //
+// A later version can add fields before the checksum. This version refuses them, because they may be restrictions.
 // The checksum detects copy mistakes, not tampering. No error of this package quotes the invite.
 package invite
 
@@ -43,7 +44,7 @@ const (
 // ErrInvalid is returned for text that is not a complete invite.
 var ErrInvalid = errors.New("the invite is incomplete or mistyped; copy all of it, starting with " + prefix)
 
-// ErrNewer is returned for an invite that starts with a higher number, such as "pace2-".
+// ErrNewer is returned for an invite with more fields, or one that starts with a higher number, such as "pace2-".
 var ErrNewer = errors.New("the invite is from a later version; upgrade pace-node on this machine")
 
 var newerPrefix = regexp.MustCompile(`^pace([2-9]|[1-9]\d+)-`)
@@ -81,8 +82,9 @@ func (i *Invite) Encode() string {
 		addField([]byte(v.Endpoint))
 	}
 	addField(i.Trust)
-	signers, _ := hex.DecodeString(i.Signers)
-	b.AddBytes(signers)
+	if signers, _ := hex.DecodeString(i.Signers); len(signers) > 0 {
+		addField(signers)
+	}
 
 	body := b.BytesOrPanic()
 	return prefix + base64.RawURLEncoding.EncodeToString(append(body, checksum(body)...))
@@ -132,13 +134,16 @@ func decode(body cryptobyte.String) (*Invite, error) {
 		invite.Voters = append(invite.Voters, Voter{Key: key, Endpoint: string(endpoint)})
 	}
 
-	// The id of the signer list is optional, and comes last.
-	var trust cryptobyte.String
-	if !body.ReadUint16LengthPrefixed(&trust) || (!body.Empty() && len(body) != sha256.Size) {
+	var trust, signers cryptobyte.String
+	complete = body.ReadUint16LengthPrefixed(&trust) && (body.Empty() || body.ReadUint16LengthPrefixed(&signers))
+	if !complete || (!signers.Empty() && len(signers) != sha256.Size) {
 		return nil, ErrInvalid
 	}
+	if !body.Empty() {
+		return nil, ErrNewer
+	}
 	invite.Trust = trust
-	invite.Signers = hex.EncodeToString(body)
+	invite.Signers = hex.EncodeToString(signers)
 	return &invite, nil
 }
 

@@ -1,7 +1,10 @@
 package invite
 
 import (
+	"encoding/base64"
+	"errors"
 	"reflect"
+	"slices"
 	"testing"
 
 	"pace-node/internal/identity"
@@ -27,6 +30,18 @@ func TestParseDetectsCopyMistakes(t *testing.T) {
 			if _, err := Parse(wrong); err == nil && wrong != text {
 				t.Errorf("accepted %q", wrong)
 			}
+		}
+	}
+}
+
+func TestAddedFieldAsksForAnUpgrade(t *testing.T) {
+	raw, _ := base64.RawURLEncoding.DecodeString(sample().Encode()[len(prefix):])
+	const noSigners, added = "\x00\x00", "\x00\x01x"
+	for tail, want := range map[string]error{noSigners: nil, noSigners + added: ErrNewer} {
+		body := slices.Concat(raw[:len(raw)-checksumSize], []byte(tail))
+		_, err := Parse(prefix + base64.RawURLEncoding.EncodeToString(append(body, checksum(body)...)))
+		if !errors.Is(err, want) {
+			t.Errorf("%q: got %v, want %v", tail, err, want)
 		}
 	}
 }
