@@ -26,7 +26,7 @@ build/pace-node: $(shell find cmd internal platform -name '*.go' ! -name '*_test
 	go build -ldflags '$(LDFLAGS)' -o $@ ./cmd/pace-node
 	@ln -sf pace-node build/pacectl
 
-# A simulated next version with one more state change, for testing rolling upgrades.
+# A simulated next version with one more state change and one more field, for testing rolling upgrades.
 build/pace-node-next: build/pace-node
 	go build -tags formatnext -ldflags '$(LDFLAGS)-next' -o $@ ./cmd/pace-node
 
@@ -93,6 +93,7 @@ build/axe/axe.min.js: test/axe/package.json test/axe/package-lock.json
 e2e: build/pace-node-next build/pace-node-crash build/pace-node-clock build/tools/helper-go
 e2e: build/pace-node build/axe/axe.min.js ## run the network, browser and crash tests (needs root, dnsmasq, chromium and npm)
 	test/run.sh -tags formatnext -run TestNextFormat ./internal/fleet
+	test/run.sh -vet=off -tags formatnext -run 'TestEarlierVersions/./^(state|backup)$$' ./test/compat
 	test/run.sh -vet=off -count=1 -tags e2e -p 1 -parallel 32 ./test/e2e/... ./test/crash ./test/figures
 
 test-arm: build/pace-node linux-arm64 linux-arm ## let the ARM builds join a fleet and apply a bundle (needs root and qemu-user-static)

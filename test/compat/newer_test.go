@@ -2,6 +2,7 @@ package compat
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
@@ -35,6 +36,25 @@ func TestLaterFormatsAreRefused(t *testing.T) {
 		s.Equal(errors.Is(read(laterFormat), statedir.ErrNewerFormat), true)
 	})
 
+	// A signer may rely on any field, so ignoring one could run what the signer has ruled out.
+	run("signed field", func(s *site) {
+		for namespace, document := range map[bundle.Namespace]any{
+			bundle.BundleNamespace:  new(bundle.Header),
+			bundle.CommandNamespace: new(bundle.Command),
+			bundle.SecretNamespace:  new(bundle.Secret),
+			bundle.SignersNamespace: new(bundle.SignerList),
+		} {
+			read := func(line string) error {
+				signed, err := bundle.SignDocument(namespace, json.RawMessage(line), s.key.Signer)
+				s.Must(err)
+				_, err = bundle.VerifyDocument(namespace, signed, document)
+				return err
+			}
+			s.Must(read(`{"fleet": "f"}`))
+			s.Equal(errors.Is(read(`{"fleet": "f", "only_until": 1}`), statedir.ErrNewerFormat), true)
+		}
+	})
+
 	run("invite", func(s *site) {
 		text := strings.Replace(string(s.read(inviteFile)), "pace1-", "pace99-", 1)
 		_, err := invite.Parse(text)
@@ -54,6 +74,19 @@ func TestLaterFormatsAreRefused(t *testing.T) {
 			return runner.Start(s.Context(), bundle.Request{}, bytes.NewReader(s.read(bundleFile)))
 		})
 		s.keepsLaterFile(s.learner.Path(statedir.SignersFile), func() error { return home.ExpectSigners("f", "id") })
+	})
+}
+
+// A machine whose upgrade was reverted must start again, although the later version has added a field to its record.
+func TestAddedFieldInRecordIsIgnored(t *testing.T) {
+	sim.Run(t, func(base *sim.Sim) {
+		s := thaw(base, filepath.Join("testdata", "0.1.0"))
+		path := s.learner.Path(statedir.RecordFile)
+		sealed, err := os.ReadFile(path)
+		s.Must(err)
+		_, fields, _ := strings.Cut(string(sealed), "{")
+		s.WriteFile(path, string(statedir.Seal("pace-node-record", 1, []byte(`{"added": 1,`+fields))))
+		s.startFleet()
 	})
 }
 

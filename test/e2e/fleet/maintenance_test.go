@@ -3,8 +3,16 @@
 package fleet
 
 import (
+	"bytes"
+	"context"
+	"path/filepath"
 	"testing"
 
+	"pace-node/internal/api"
+	"pace-node/internal/api/client"
+	state "pace-node/internal/fleet"
+	"pace-node/internal/fleet/follow"
+	"pace-node/internal/statedir"
 	"pace-node/test/lab"
 )
 
@@ -52,4 +60,73 @@ func TestRollingUpgrade(t *testing.T) {
 	cedar.FailsToStart("format")
 	cedar.Binary = next
 	alder.Commit(cedar.Start())
+}
+
+// The next version adds a field to a machine's record. The fleet uses it at once, whichever version leads.
+func TestMixedFleetKeepsANewField(t *testing.T) {
+	t.Parallel()
+	lan := lab.NewLAN(t)
+	node := func(name, binary string) *lab.Node {
+		n := lan.Host().Node(name)
+		n.Binary = lab.Built(binary)
+		return n
+	}
+	voters := lab.Voters(node("alder", "pace-node"), node("birch", "pace-node-next"))
+	learners := []*lab.Node{node("cedar", "pace-node"), node("dogwood", "pace-node-next")}
+	upgraded := []*lab.Node{voters[1], learners[1]}
+	for _, learner := range learners {
+		learner.Join(voters[0])
+	}
+
+	for _, leader := range voters {
+		lab.Until(t, leader.Name+" leads", func() (bool, any) {
+			_, err := leader.Try("promote", leader.Name, "--leader") // It refuses if the voter leads already.
+			return leader.Status().View.Leads, err
+		})
+
+		// The leader changes another field of the records that have the new one.
+		for _, n := range upgraded {
+			leader.Retry("label", n.Name, "led-by="+leader.Name, "--no-wait")
+		}
+		var snapshot []byte
+		lab.Until(t, "the voters have the same state", func() (bool, any) {
+			snapshot = voterState(t, voters[0])
+			return bytes.Equal(snapshot, voterState(t, voters[1])), "their snapshots differ"
+		})
+
+		// This test is built as the current version, so it does not know the field either.
+		view := restore(t, snapshot)
+		for _, n := range upgraded {
+			m, _ := view.Member(n.Status().ID)
+			lab.Contains(t, m.Details.Unknown, "known only to the next version")
+		}
+
+		// A learner saves its state when it stops.
+		for _, learner := range learners {
+			learner.Follows(leader)
+			learner.Stop()
+			saved, err := follow.State(filepath.Join(learner.Dir, statedir.FollowDir))
+			lab.Check(t, err)
+			if restore(t, saved).Digest() != restore(t, voterState(t, leader)).Digest() {
+				t.Errorf("%s has another digest than the leader %s", learner.Name, leader.Name)
+			}
+			learner.Start()
+		}
+	}
+}
+
+// voterState returns a voter's snapshot. In a small fleet, that is the first part of a backup.
+func voterState(t *testing.T, voter *lab.Node) []byte {
+	t.Helper()
+	send := client.Local(statedir.SocketPath(voter.Dir))
+	part, err := api.GetBackupPart.Call(context.Background(), send, api.BackupRequest{})
+	lab.Check(t, err)
+	return part.Bytes
+}
+
+func restore(t *testing.T, snapshot []byte) *state.View {
+	t.Helper()
+	restored, err := state.Restore(snapshot)
+	lab.Check(t, err)
+	return restored.View()
 }
