@@ -3,7 +3,7 @@ package api
 // SecretRequest sets a secret.
 type SecretRequest struct {
 	Signed string   `json:"signed"`       // the signed file, which has the name and the value
-	To     []string `json:"to,omitempty"` // machine ids and assigned labels; if empty, they stay as they are
+	To     []string `json:"to,omitempty"` // machine ids, assigned labels or "all"; if empty, they stay as they are
 }
 
 // SecretRef names a secret.
@@ -32,7 +32,7 @@ type SecretList struct {
 // SecretStatus describes a secret without its value.
 type SecretStatus struct {
 	Name      string   `json:"name"`
-	To        []string `json:"to"`        // machine ids and assigned labels
+	To        []string `json:"to"`        // machine ids, assigned labels or "all"
 	Serial    int64    `json:"serial"`    // about when it was signed, in Unix seconds
 	Signer    string   `json:"signer"`    // the key's fingerprint
 	Machines  int      `json:"machines"`  // how many it selects

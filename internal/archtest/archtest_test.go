@@ -32,7 +32,7 @@ var layers = slices.Concat(
 var pure = []string{
 	"wire", "identity",
 	"join/discovery", "join/formation", "join/enroll",
-	"fleet",
+	"selector", "fleet",
 	"provision/queue", "rollout/plan",
 }
 

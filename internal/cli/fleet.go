@@ -12,6 +12,7 @@ import (
 	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/identity"
+	"pace-node/internal/selector"
 )
 
 type member = api.MemberStatus
@@ -110,7 +111,8 @@ func (f *fleet) similar(word string) []string {
 }
 
 func (f *fleet) uniqueName(m member) bool {
-	return m.Name != "" && f.nameUse[strings.ToLower(m.Name)] == 1 && !isTrait(m.Name) && !looksLikeID(m.Name)
+	readsAsName := m.Name != "" && !selector.IsFilter(m.Name) && !looksLikeID(m.Name)
+	return readsAsName && f.nameUse[strings.ToLower(m.Name)] == 1
 }
 
 // name is what people read. The id appears only if the name does not identify the machine.

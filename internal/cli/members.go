@@ -2,7 +2,6 @@ package cli
 
 import (
 	"cmp"
-	"math"
 	"net"
 	"slices"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/limit"
+	"pace-node/internal/selector"
 	"pace-node/internal/wire"
 )
 
@@ -198,7 +198,7 @@ func (a *app) demoteCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "demote MACHINES",
 		Short: "Make voters learners",
-		Args:  takes(1, math.MaxInt), // --all could never succeed
+		Args:  checkNotAll,
 		RunE:  a.changeMachines(api.Demote),
 	}
 	explainSelector(cmd)
@@ -220,7 +220,7 @@ func (a *app) removeCmd() *cobra.Command {
 		if *offlineFor != "" {
 			return takes(0, 0)(cmd, args)
 		}
-		return takes(1, math.MaxInt)(cmd, args)
+		return checkNotAll(cmd, args)
 	}
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		f, members, err := a.selectMachines(args)
@@ -234,7 +234,7 @@ func (a *app) removeCmd() *cobra.Command {
 		}
 
 		// A machine that calls itself "learner" must not take all learners with it.
-		for _, word := range filter(args, isTrait) {
+		for _, word := range filter(args, selector.IsFilter) {
 			if m, err := f.find(word); err == nil {
 				return usageError("To remove that machine, use its id: "+api.Word(m.ID),
 					"nothing was removed, because %q is also the name of a machine", word)
@@ -324,8 +324,8 @@ func (a *app) remindOfSecrets(removed []member) {
 
 	var names []string
 	for _, secret := range all.Secrets {
-		selector := fleetstate.Secret{To: secret.To}
-		held := func(m member) bool { return !isLearner(m) || selector.Selects(m.ID, m.Assigned) }
+		stored := fleetstate.Secret{To: secret.To}
+		held := func(m member) bool { return !isLearner(m) || stored.Selects(m.ID, m.Assigned) }
 		if slices.ContainsFunc(removed, held) {
 			names = append(names, secret.Name)
 		}

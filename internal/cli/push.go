@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os/user"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"pace-node/internal/rollout"
 	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/pack"
+	"pace-node/internal/selector"
 )
 
 // pushOptions are the flags of push.
@@ -64,7 +66,7 @@ func addKeyFlag(flags *pflag.FlagSet, file *string) {
 }
 
 func addPolicyFlags(flags *pflag.FlagSet, policy *fleetstate.Policy) {
-	flags.StringVar(&policy.Canary, "canary", "", "try it first on `MACHINE`, or on one with LABEL=VALUE")
+	flags.StringVar(&policy.Canary, "canary", "", "try it first on one of `MACHINES`: a name, LABEL=VALUE or a state")
 	flags.DurationVar(&policy.Soak, "soak", 30*time.Second, "watch each canary and voter for `DURATION`")
 	flags.IntVar(&policy.MaxFailures, "max-failures", 3, "stop when `N` learners have failed")
 }
@@ -81,18 +83,21 @@ func checkPolicy(policy fleetstate.Policy) error {
 	return nil
 }
 
-// resolveCanary replaces a canary's name with its id. A label must match a machine.
+// resolveCanary turns the typed canary into what the leader stores: an id, a label, or nothing for any machine.
+// A state changes during the rollout, so it stands for one machine that has it now, if possible an online one.
 func (f *fleet) resolveCanary(policy fleetstate.Policy) (fleetstate.Policy, error) {
-	if policy.Canary == "" {
+	if policy.Canary == "" || policy.Canary == selector.AllWord {
+		policy.Canary = ""
 		return policy, nil
 	}
-	if strings.Contains(policy.Canary, "=") {
-		_, err := f.selected([]string{policy.Canary})
+	members, err := f.selected([]string{policy.Canary})
+	if err != nil || selector.KindOf(policy.Canary) == selector.Label {
 		return policy, err
 	}
-	m, err := f.find(policy.Canary)
-	policy.Canary = m.ID
-	return policy, err
+
+	firstOnline := slices.IndexFunc(members, func(m member) bool { return m.Status == api.Online })
+	policy.Canary = members[max(firstOnline, 0)].ID
+	return policy, checkSelectableID(policy.Canary)
 }
 
 func (a *app) push(folder string, options pushOptions) error {

@@ -78,12 +78,12 @@ func (o runOptions) validate(argv []string) error {
 	return nil
 }
 
-func (a *app) runCommand(selector, argv []string, options runOptions) error {
+func (a *app) runCommand(words, argv []string, options runOptions) error {
 	f, err := a.fleetToSignFor()
 	if err != nil {
 		return err
 	}
-	members, err := a.selectIn(f, selector)
+	members, err := a.selectIn(f, words)
 	if err != nil {
 		return err
 	}
@@ -93,7 +93,7 @@ func (a *app) runCommand(selector, argv []string, options runOptions) error {
 	}
 
 	// A reboot of this machine would end pacectl, and with it all later batches.
-	if options.batch > 0 && a.via == "" && !onlyNames(selector) {
+	if options.batch > 0 && a.via == "" && !onlyNames(words) {
 		isSelf := func(m member) bool { return m.Self }
 		members = append(slices.DeleteFunc(slices.Clone(members), isSelf), filter(members, isSelf)...)
 	}

@@ -14,11 +14,13 @@ import (
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/selector"
 )
 
 // secretOptions are the flags of secret set.
 type secretOptions struct {
 	to      []string
+	all     bool
 	keyFile string
 }
 
@@ -46,7 +48,8 @@ func (a *app) setSecretCmd() *cobra.Command {
 		Use:   "set NAME",
 		Short: "Sign a value from standard input, and deliver it",
 		Long: "Sign a value from standard input, and deliver it. apply finds it in $PACE_PROVISIONED/secrets/NAME.\n" +
-			"Only assigned labels and whole machine ids select machines, because a machine can claim anything else.\n" +
+			"--to takes assigned labels, whole machine ids or all, because a machine can claim anything else.\n" +
+			"With all, every machine that joins later gets the secret too.\n" +
 			"Ids add up. Labels narrow each other down, and two values of one label mean either.\n" +
 			"Without --to, an existing secret keeps its machines.",
 		Example:     "  pacectl secret set db-password --to=role=db <password.txt",
@@ -61,7 +64,9 @@ func (a *app) setSecretCmd() *cobra.Command {
 	}
 
 	flags := cmd.Flags()
-	flags.StringArrayVar(&options.to, "to", nil, "deliver it to `LABEL=VALUE`, or to a machine's id; may be repeated")
+	flags.StringArrayVar(&options.to, "to", nil, "deliver it to `MACHINES`: LABEL=VALUE, an id or all; may be repeated")
+	flags.BoolVar(&options.all, "all", false, "select every machine, like --to=all")
+	cmd.MarkFlagsMutuallyExclusive("to", "all")
 	addKeyFlag(flags, &options.keyFile)
 	return cmd
 }
@@ -69,6 +74,9 @@ func (a *app) setSecretCmd() *cobra.Command {
 func (a *app) setSecret(name string, options secretOptions) error {
 	if err := fleetstate.CheckSecretName(name); err != nil {
 		return usageError(secretHint, "%v", err)
+	}
+	if options.all {
+		options.to = []string{selector.AllWord}
 	}
 	value, err := a.readSecretValue()
 	if err != nil {
@@ -177,26 +185,33 @@ func (a *app) readSecretValue() ([]byte, error) {
 // checkRecipients refuses all words that a machine could make true by itself.
 func (f *fleet) checkRecipients(words []string) error {
 	for _, word := range words {
-		switch {
-		case strings.Contains(word, "="):
-			if _, err := parseLabels([]string{word}); err != nil {
-				return err
-			}
-			continue
-		case word == "" || isTrait(word):
-			return usageError(secretHint, "only assigned labels and machine ids can select a secret, not %q", word)
-		}
-
-		m, err := f.find(word)
-		if err != nil {
+		if err := f.checkRecipient(word); err != nil {
 			return err
-		}
-		if m.ID != word {
-			return usageError("Assign it a label, or check the machine and use --to="+api.Word(m.ID),
-				"nothing was set, because any machine can call itself %s", word)
 		}
 	}
 	return nil
+}
+
+func (f *fleet) checkRecipient(word string) error {
+	switch kind := selector.KindOf(word); {
+	case kind == selector.All:
+		return nil
+	case kind == selector.Label:
+		_, err := parseLabels([]string{word})
+		return err
+	case kind == selector.State || word == "":
+		return usageError(secretHint, "only assigned labels, machine ids and all can select a secret, not %q", word)
+	}
+
+	m, err := f.find(word)
+	if err != nil || m.ID == word {
+		return err
+	}
+	if err := checkSelectableID(m.ID); err != nil { // The advice below must never be --to=all.
+		return err
+	}
+	return usageError("Assign it a label, or check the machine and use --to="+api.Word(m.ID),
+		"nothing was set, because any machine can call itself %s", word)
 }
 
 // reportDelivery waits for the machines that gain or lose a secret, and says which have it.
@@ -285,10 +300,13 @@ func (a *app) listSecrets() error {
 	})
 }
 
-// explainGrants says which secrets the labels of an invite give to anybody who has that invite.
+// explainGrants says which secrets an invite gives to anybody who has it: by its labels, or because they are for all.
 func (a *app) explainGrants(request api.InviteRequest, secrets []string) {
+	granted := cmp.Or(strings.Join(secrets, ", "), "none")
 	if len(request.Labels) > 0 {
 		fmt.Fprintf(a.Stderr, "It assigns %s. Secrets that this grants now: %s.\n",
-			strings.Join(fleetstate.LabelWords(request.Labels), " "), cmp.Or(strings.Join(secrets, ", "), "none"))
+			strings.Join(fleetstate.LabelWords(request.Labels), " "), granted)
+	} else if len(secrets) > 0 {
+		fmt.Fprintf(a.Stderr, "Secrets that it grants now: %s.\n", granted)
 	}
 }

@@ -7,12 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"pace-node/internal/api"
-	"pace-node/internal/rollout/plan"
+	"pace-node/internal/selector"
 )
 
 // selectorHelp ends the help of every command that takes machines.
-const selectorHelp = "MACHINES are names, ids, LABEL=VALUE, or states such as failed, offline or voter.\n" +
+const selectorHelp = "MACHINES are names, ids, LABEL=VALUE, states such as failed, offline or voter, or all.\n" +
 	"Names add up. Labels and states narrow each other down, and two values of one kind mean either."
 
 // takesMachines makes a command take a selector: at least one word, or else --all. Pass the words to fleet.selected.
@@ -41,67 +40,37 @@ func checkSelector(cmd *cobra.Command, words []string) error {
 	return takes(1, math.MaxInt)(cmd, words)
 }
 
-// trait is a word of a selector that is no name.
-type trait struct {
-	kind string // traits of one kind exclude each other
-	has  func(member) bool
+// checkNotAll requires a selector, and refuses "all". It is for commands that can never succeed on every machine.
+func checkNotAll(cmd *cobra.Command, words []string) error {
+	if slices.Contains(words, selector.AllWord) {
+		return usageError("Give names, LABEL=VALUE or a state.",
+			"cannot %s all machines: a fleet needs a voter", cmd.Name())
+	}
+	return takes(1, math.MaxInt)(cmd, words)
 }
 
-// parseTrait reads a label or a state. A state wins over a name, because machines choose their own names.
-func parseTrait(word string) (t trait, ok bool) {
-	var state plan.State
-	switch key, value, isLabel := strings.Cut(word, "="); {
-	case isLabel:
-		return trait{kind: key + "=", has: func(m member) bool {
-			actual, present := m.Labels[key]
-			return present && actual == value
-		}}, true
-	case word == api.Online.String() || word == api.Offline.String():
-		return trait{kind: "status", has: func(m member) bool { return m.Status.String() == word }}, true
-	case word == "voter" || word == "learner":
-		return trait{kind: "role", has: func(m member) bool { return string(m.Role) == word }}, true
-	case word != "" && state.UnmarshalText([]byte(strings.ReplaceAll(word, "-", " "))) == nil:
-		return trait{kind: "configuration", has: func(m member) bool { return m.Configuration == state }}, true
-	}
-	return trait{}, false
-}
-
-func isTrait(word string) bool {
-	_, ok := parseTrait(word)
-	return ok
-}
-
-// withTraits returns the members that have one trait of each kind. It ignores names.
-func (f *fleet) withTraits(words []string) []member {
-	kinds := map[string][]trait{}
-	for _, word := range words {
-		if t, ok := parseTrait(word); ok {
-			kinds[t.kind] = append(kinds[t.kind], t)
-		}
-	}
-
-	members := f.Members
-	for _, traits := range kinds {
-		members = filter(members, func(m member) bool {
-			return slices.ContainsFunc(traits, func(t trait) bool { return t.has(m) })
-		})
-	}
-	return members
+// passing returns the members that pass the filters among the words. It ignores names.
+func (f *fleet) passing(words []string) []member {
+	filters := append(filter(words, selector.IsFilter), selector.AllWord)
+	return filter(f.Members, func(m member) bool {
+		states := []string{m.Status.String(), string(m.Role), m.Configuration.String()}
+		return selector.Matches(filters, selector.Machine{ID: m.ID, Labels: m.Labels, States: states})
+	})
 }
 
 // matching returns the members that a selector means, each once: the named ones as typed, then the others by name.
 // No words mean all members. An unknown name is an error.
 func (f *fleet) matching(words []string) ([]member, error) {
 	var members []member
-	for _, word := range filter(words, func(word string) bool { return !isTrait(word) }) {
+	for _, word := range filter(words, func(word string) bool { return !selector.IsFilter(word) }) {
 		m, err := f.find(word)
 		if err != nil {
 			return nil, err
 		}
 		members = append(members, m)
 	}
-	if len(words) == 0 || slices.ContainsFunc(words, isTrait) {
-		members = append(members, f.withTraits(words)...)
+	if len(words) == 0 || slices.ContainsFunc(words, selector.IsFilter) {
+		members = append(members, f.passing(words)...)
 	}
 
 	seen := map[string]bool{}
@@ -114,9 +83,9 @@ func (f *fleet) matching(words []string) ([]member, error) {
 
 // selected is matching for a command that acts. Labels and states that match nothing are an error too.
 func (f *fleet) selected(words []string) ([]member, error) {
-	if len(f.withTraits(words)) == 0 {
+	if len(f.passing(words)) == 0 {
 		return nil, refusal("unknown-machine", "To list them, run: pacectl machines",
-			"no machine matches %q", strings.Join(filter(words, isTrait), " "))
+			"no machine matches %q", strings.Join(filter(words, selector.IsFilter), " "))
 	}
 	return f.matching(words)
 }
@@ -139,7 +108,7 @@ func (a *app) selectIn(f *fleet, words []string) ([]member, error) {
 	}
 
 	for _, word := range words {
-		if strings.Contains(word, "=") && len(f.withTraits([]string{word})) == 0 {
+		if selector.KindOf(word) == selector.Label && len(f.passing([]string{word})) == 0 {
 			a.note("no machine has the label %s", word)
 		}
 	}
@@ -147,7 +116,18 @@ func (a *app) selectIn(f *fleet, words []string) ([]member, error) {
 }
 
 // onlyNames reports whether the person typed each selected machine.
-func onlyNames(words []string) bool { return len(words) > 0 && !slices.ContainsFunc(words, isTrait) }
+func onlyNames(words []string) bool {
+	return len(words) > 0 && !slices.ContainsFunc(words, selector.IsFilter)
+}
+
+// checkSelectableID refuses an id that a selector would read as a filter. A machine can choose the id "all".
+func checkSelectableID(id string) error {
+	if selector.IsFilter(id) {
+		return usageError("Assign that machine a label, and select the label.",
+			"the machine's id is %q, which would select other machines", id)
+	}
+	return nil
+}
 
 // notOneMachine is the error of a flag that takes a single machine.
 func notOneMachine(flag string, members []member) error {

@@ -4,8 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
+
+	"pace-node/internal/selector"
 )
 
 // This file records the rollout as a whole, and deployment.go each machine's part. Package rollout/plan decides.
@@ -29,6 +30,11 @@ type Policy struct {
 	Canary      string        `json:"canary,omitempty"` // who goes first: an id, LABEL=VALUE, or empty for any machine
 	Soak        time.Duration `json:"soak_ns"`          // how long a canary or voter must stay healthy
 	MaxFailures int           `json:"max_failures"`     // how many failed learners stop the rollout
+}
+
+// AllowsCanary reports whether m may be the first machine to try the bundle. Claimed labels count.
+func (p *Policy) AllowsCanary(m *Member) bool {
+	return p.Canary == "" || selector.Matches([]string{p.Canary}, selector.Machine{ID: m.ID, Labels: m.Labels})
 }
 
 // Release is a pushed bundle.
@@ -101,15 +107,6 @@ const (
 // Rollout returns the rollout, or nil if nothing was pushed. Read only.
 func (v *View) Rollout() *Rollout { return v.data.Rollout }
 
-// Matches reports whether m is selected by rule, which is an id, LABEL=VALUE, or empty for any machine.
-func (m *Member) Matches(rule string) bool {
-	if label, want, ok := strings.Cut(rule, "="); ok {
-		value, set := m.Labels[label]
-		return set && value == want
-	}
-	return rule == "" || rule == m.ID
-}
-
 // editRollout returns the writable rollout, or nil if nothing was pushed.
 func (ch *change) editRollout() *Rollout {
 	ch.result.Changed |= ChangedProvision
@@ -140,7 +137,7 @@ func applyPush(ch *change, c *Command) *refusal {
 
 	hasCanary := false
 	for m := range ch.Members() {
-		hasCanary = hasCanary || (m.Matches(release.Canary) && release.RunsOn(&m))
+		hasCanary = hasCanary || (release.AllowsCanary(&m) && release.RunsOn(&m))
 		if m.Deployment.Upgrade != "" { // The helper asks again if it still wants that version.
 			m.Deployment.Upgrade = ""
 			ch.put(m)

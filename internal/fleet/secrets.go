@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"pace-node/internal/limit"
+	"pace-node/internal/selector"
 )
 
 const (
@@ -24,8 +25,7 @@ const (
 // Secret says which machines get a signed value. The value itself stays out of the state. Only voters hold secrets.
 type Secret struct {
 	Name string `json:"name"`
-	// To has machine ids and assigned labels, as KEY=VALUE. Ids add up. Labels narrow each other down, and two values
-	// of one key mean either.
+	// To is a selector with only machine ids, assigned labels and "all". See package selector.
 	To     []string `json:"to,omitempty"`
 	Serial int64    `json:"serial"`           // from the signed file
 	Signer string   `json:"signer,omitempty"` // the key's fingerprint
@@ -40,18 +40,7 @@ func (s *Secret) Removed() bool { return s.Digest == "" }
 
 // Selects reports whether a machine gets the secret. What a machine claims about itself never counts.
 func (s *Secret) Selects(id string, assigned map[string]string) bool {
-	hasLabels := false
-	hasAll := true
-	for _, word := range s.To {
-		key, _, isLabel := strings.Cut(word, "=")
-		if isLabel {
-			hasLabels = true
-			hasAll = hasAll && assigned[key] != "" && slices.Contains(s.To, key+"="+assigned[key])
-		} else if word == id {
-			return true
-		}
-	}
-	return hasLabels && hasAll
+	return selector.Matches(s.To, selector.Machine{ID: id, Labels: assigned})
 }
 
 var (
@@ -87,10 +76,15 @@ func (s *Secret) check() *refusal {
 
 	r := cmp.Or(checkSecretName(s.Name), checkText("signing key", s.Signer, maxDigest))
 	for _, word := range s.To {
-		if key, value, isLabel := strings.Cut(word, "="); isLabel {
-			r = cmp.Or(r, checkAssigned(map[string]string{key: value}))
-		} else {
+		switch selector.KindOf(word) {
+		case selector.Name:
 			r = cmp.Or(r, checkID(word))
+		case selector.Label:
+			key, value, _ := strings.Cut(word, "=")
+			r = cmp.Or(r, checkAssigned(map[string]string{key: value}))
+		case selector.State:
+			r = cmp.Or(r, refuse("Use assigned labels, machine ids or all.", "a state cannot select a secret"))
+		case selector.All:
 		}
 	}
 

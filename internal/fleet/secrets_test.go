@@ -17,7 +17,7 @@ func TestWhatASecretSelects(t *testing.T) {
 	for selector, want := range map[string]bool{
 		"": false, "n1": true, "n2": false, "role=db": true, "role=web": false, "room=": false,
 		"role=web role=db": true, "role=db site=lab": true, "role=db site=edge": false, "role=db room=1": false,
-		"role=web n1": true, "n2 role=db": true,
+		"role=web n1": true, "n2 role=db": true, "all": true, "all role=web": false, "online": false,
 	} {
 		secret := Secret{To: strings.Fields(selector)}
 		if secret.Selects("n1", assigned) != want {
@@ -59,6 +59,7 @@ func TestInvalidSecretsAreRefused(t *testing.T) {
 	path.Secret.Digest = strings.Repeat("../", 20) + "keys"
 	refused(t, s, path, Command{Kind: KindSetSecret}, RemoveSecret("gone", by, 1), RemoveSecret("never", by, 1),
 		setSecret("a", 5), setSecret("gone", 5, "x=y"), setSecret("gone", 6), setSecret("b", 1),
+		setSecret("b", 1, "online"),
 		setSecret("b", 1, "no id"), setSecret("b", 1, "=y"), setSecret("b", 1, LabelWords(labels(33, 1))...))
 	for _, name := range []string{"", ".", "..", "a/b", `a\b`, "a.", "A", "a:b", "nul", "com1.txt", text(65)} {
 		refused(t, s, setSecret(name, 1, "x=y"))

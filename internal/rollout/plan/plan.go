@@ -106,7 +106,7 @@ func (p *planner) startFirstCanary() {
 		return
 	}
 
-	chosen := func(m *machine) bool { return m.Matches(p.rollout.Newest.Canary) }
+	chosen := func(m *machine) bool { return p.rollout.Newest.AllowsCanary(&m.Member) }
 	learners := filter(p.learners, chosen)
 	voters := filter(p.voters, chosen)
 	occupied := filter(p.occupied, chosen)
@@ -289,7 +289,7 @@ func (p *planner) explainNoCanary() {
 	p.step.Remedy = "pacectl push FOLDER"
 
 	for m := range p.view.Members() {
-		if !m.Matches(p.rollout.Newest.Canary) || !p.rollout.Newest.RunsOn(&m) {
+		if !p.rollout.Newest.AllowsCanary(&m) || !p.rollout.Newest.RunsOn(&m) {
 			continue
 		}
 		if _, cause := StateOf(p.rollout, &m, p.facts); cause != "" {

@@ -308,7 +308,7 @@ func (p *planner) compare(a, b *machine) int {
 		prefer(func(m *machine) bool { return m.ID != p.facts.Leader }),
 		prefer(failedVoter),
 		prefer(func(m *machine) bool { return m.Problem == "" && !m.needsHelper }),
-		prefer(func(m *machine) bool { return m.Matches(p.rollout.Newest.Canary) }),
+		prefer(func(m *machine) bool { return p.rollout.Newest.AllowsCanary(&m.Member) }),
 		prefer(func(m *machine) bool { return m.CanReboot }),
 		cmp.Compare(b.Connected, a.Connected),
 	)

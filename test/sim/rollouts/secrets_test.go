@@ -152,7 +152,7 @@ func TestSecretFollowsItsSelector(t *testing.T) {
 
 func TestChangedSecretIsAppliedAtThePaceOfARollout(t *testing.T) {
 	runWithSecrets(t, 1, 3, func(s *safe) {
-		s.set(first, s.hosts[0].ID(), s.hosts[1].ID(), s.hosts[2].ID(), s.hosts[3].ID())
+		s.set(first, "all")
 		s.Equal(waves(s.wantRuns("reader", 8)[4:]), []int{1, 1, 1, 1})
 		for _, h := range s.hosts {
 			s.wantSeen(h, first)

@@ -1,0 +1,106 @@
+// Package selector is the one grammar for selecting machines. Commands, canaries and secrets all use it.
+//
+// A selector is a list of words. A word names one machine, or is a filter: a label, a state or "all".
+// Named machines add up. Filters narrow each other down, but two values of one label or kind of state mean either.
+package selector
+
+import (
+	"slices"
+	"strings"
+)
+
+// Kind is the meaning of one word of a selector.
+type Kind int
+
+// The kinds of words. A state or "all" is never a name, because machines choose their own names.
+const (
+	Name  Kind = iota // a machine's name or id
+	Label             // KEY=VALUE
+	State             // such as failed, offline or voter
+	All               // AllWord
+)
+
+// AllWord is the filter that every machine passes.
+const AllWord = "all"
+
+// Machine is what a selector can test. The caller leaves out what must not count, such as claimed labels.
+type Machine struct {
+	ID     string
+	Labels map[string]string
+	States []string // as pacectl shows them, such as "online", "voter" and "up to date"
+}
+
+// stateGroups maps each state to its group. A machine has at most one state of a group.
+var stateGroups = map[string]string{
+	"online": "status", "offline": "status",
+
+	"voter": "role", "learner": "role",
+
+	"up to date": "configuration", "failed": "configuration", "unhealthy": "configuration",
+	"missing": "configuration", "needs reboot": "configuration", "blocked": "configuration",
+	"applying": "configuration", "outdated": "configuration", "held": "configuration", "skipped": "configuration",
+}
+
+// KindOf returns the meaning of a word.
+func KindOf(word string) Kind {
+	kind, _ := classify(word)
+	return kind
+}
+
+// IsFilter reports whether a word is a label, a state or "all", and so can select more than one machine.
+func IsFilter(word string) bool { return KindOf(word) != Name }
+
+// Matches reports whether the words select m. No words select no machine.
+// A name counts only if it is m's whole id. The caller resolves other names, which may be ambiguous.
+func Matches(words []string, m Machine) bool {
+	hasFilter := false
+	passesFilters := true
+	for _, word := range words {
+		kind, group := classify(word)
+		if kind == Name {
+			if word == m.ID {
+				return true
+			}
+			continue
+		}
+
+		hasFilter = true
+		passesFilters = passesFilters && slices.ContainsFunc(words, func(other string) bool {
+			return m.passes(other, group)
+		})
+	}
+	return hasFilter && passesFilters
+}
+
+// classify returns a word's kind and, for a filter, its group. Filters of one group are alternatives.
+func classify(word string) (kind Kind, group string) {
+	if at := strings.IndexByte(word, '='); at >= 0 {
+		return Label, word[:at+1]
+	}
+	if word == AllWord {
+		return All, AllWord
+	}
+	if group, isState := stateGroups[stateName(word)]; isState {
+		return State, group
+	}
+	return Name, ""
+}
+
+// stateName turns a typed state, such as "needs-reboot", into the form that pacectl shows.
+func stateName(word string) string { return strings.ReplaceAll(word, "-", " ") }
+
+// passes reports whether word is a filter of the given group, and m passes it.
+func (m Machine) passes(word, group string) bool {
+	switch kind, wordGroup := classify(word); {
+	case wordGroup != group:
+		return false
+	case kind == Label:
+		key, want, _ := strings.Cut(word, "=")
+		value, present := m.Labels[key]
+		return present && value == want
+	case kind == State:
+		return slices.Contains(m.States, stateName(word))
+	default:
+		return kind == All
+	}
+}
