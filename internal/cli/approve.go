@@ -11,6 +11,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	"pace-node/internal/identity"
+	"pace-node/internal/limit"
 	"pace-node/internal/wire"
 )
 
@@ -235,7 +236,7 @@ func (a *app) autoApprove(typed string) (*api.Done, error) {
 		return call(a, api.StopAutoApprove, api.None{})
 	}
 
-	window, err := config.ParseDuration(typed)
+	window, err := limit.ParseDuration(typed)
 	if err != nil || window <= 0 {
 		return nil, usageError("Use a duration such as 15m, or off.", "invalid duration %q", typed)
 	}

@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/join/invite"
+	"pace-node/internal/limit"
 	"pace-node/internal/rollout/bundle"
 )
 
@@ -28,7 +28,7 @@ func (a *app) inviteCmd() *cobra.Command {
 		Short:       "Create a string that lets machines join without approval",
 		Example:     "  pacectl invite --for=7d --uses=60 --key=ops.pub",
 	}
-	lasts := cmd.Flags().String("for", "24h", "expire after `DURATION`, at most 365d")
+	lasts := cmd.Flags().String("for", "24h", "expire after `DURATION`, from 1s to 365d")
 	uses := cmd.Flags().Int("uses", 1, "let `N` machines join")
 	key := cmd.Flags().String("key", "", "make the machines trust the SSH key in `FILE`, besides the fleet's signers")
 	assign := cmd.Flags().StringArray("label", nil, "assign the label `KEY=VALUE` to the machines; may be repeated")
@@ -66,7 +66,7 @@ func (a *app) revokeInvites(ids []string) error {
 }
 
 func (a *app) invite(lasts string, uses int, keyFile string, assign []string) error {
-	lifetime, err := config.ParseDuration(lasts)
+	lifetime, err := limit.ParseDuration(lasts)
 	if err != nil {
 		return usageError("Give a duration, such as --for=7d", "invalid --for: %v", err)
 	}

@@ -214,7 +214,8 @@ func (a *app) removeCmd() *cobra.Command {
 	}
 	explainSelector(cmd)
 	yes := yesFlag(cmd)
-	offlineFor := cmd.Flags().String("offline-for", "", "remove all learners that are offline for `DURATION`")
+	offlineFor := cmd.Flags().String("offline-for", "",
+		"remove all learners that are offline for `DURATION`, at least 1m")
 
 	cmd.Args = func(_ *cobra.Command, args []string) error {
 		if *offlineFor != "" {
@@ -266,7 +267,7 @@ func (a *app) removeOffline(f *fleet, offlineFor string, yes bool) error {
 
 // offlineFor keeps the members that the leader has not seen for the typed duration.
 func (a *app) offlineFor(members []member, typed string) ([]member, error) {
-	absence, err := config.ParseDuration(typed)
+	absence, err := limit.ParseDuration(typed)
 	if err != nil || absence < time.Minute {
 		return nil, usageError("Use a minute or more, such as --offline-for=30d", "invalid duration %q", typed)
 	}

@@ -55,8 +55,9 @@ func (a *app) pushCmd() *cobra.Command {
 	flags.BoolVar(&options.yes, "yes", false, "push even if the checkout lacks the fleet's commit")
 	flags.StringArrayVar(&options.exclude, "exclude", nil, "leave out the paths that match `PATTERN`; may be repeated")
 	flags.StringVarP(&options.message, "message", "m", "", "describe the push with `TEXT` (default: the commit's)")
-	flags.DurationVar(&options.limits.Timeout, "timeout", 0, "give apply `DURATION` to finish (default 30m)")
-	flags.DurationVar(&options.limits.CheckTimeout, "check-timeout", 0, "give check `DURATION` to pass (default 1m)")
+	addDurationFlag(flags, &options.limits.Timeout, "timeout", 0, "give apply `DURATION` to finish (default 30m)")
+	addDurationFlag(flags, &options.limits.CheckTimeout, "check-timeout", 0,
+		"give check `DURATION` to pass (default 1m)")
 	return cmd
 }
 
@@ -67,8 +68,10 @@ func addKeyFlag(flags *pflag.FlagSet, file *string) {
 
 func addPolicyFlags(flags *pflag.FlagSet, policy *fleetstate.Policy) {
 	flags.StringVar(&policy.Canary, "canary", "", "try it first on one of `MACHINES`: a name, LABEL=VALUE or a state")
-	flags.DurationVar(&policy.Soak, "soak", 30*time.Second, "watch each canary and voter for `DURATION`")
-	flags.IntVar(&policy.MaxFailures, "max-failures", 3, "stop when `N` learners have failed")
+	addDurationFlag(flags, &policy.Soak, "soak", 30*time.Second,
+		"watch each canary and voter for `DURATION`, at most "+api.Span(bundle.MaxSoak))
+	flags.IntVar(&policy.MaxFailures, "max-failures", 3,
+		fmt.Sprint("stop when `N` learners have failed, at most ", fleetstate.MaxSetbacks))
 }
 
 const pushHint = "Nothing was pushed. For help, run: pacectl push --help"
@@ -76,7 +79,7 @@ const pushHint = "Nothing was pushed. For help, run: pacectl push --help"
 func checkPolicy(policy fleetstate.Policy) error {
 	switch {
 	case policy.Soak < 0 || policy.Soak > bundle.MaxSoak:
-		return usageError(pushHint, "--soak must be between 0 and %s", bundle.MaxSoak)
+		return usageError(pushHint, "--soak must be between 0 and %s", api.Span(bundle.MaxSoak))
 	case policy.MaxFailures < 1 || policy.MaxFailures > fleetstate.MaxSetbacks:
 		return usageError(pushHint, "--max-failures must be between 1 and %d", fleetstate.MaxSetbacks)
 	}

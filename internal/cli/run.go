@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/dispatch"
@@ -46,9 +48,13 @@ func (a *app) runCmd() *cobra.Command {
 	flags := cmd.Flags()
 	addKeyFlag(flags, &options.keyFile)
 	flags.IntVar(&options.batch, "batch", 0, "run on `N` machines at a time, and stop after a failure (default: all)")
-	flags.DurationVar(&options.timeout, "timeout", 10*time.Minute, "kill the command after `DURATION`")
+	addDurationFlag(flags, &options.timeout, "timeout", 10*time.Minute,
+		"kill the command after `DURATION`, at most "+api.Span(bundle.MaxCommandTimeout))
 
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
+		if _, isOwnFlag := errors.AsType[*pflag.InvalidValueError](err); isOwnFlag {
+			return err
+		}
 		return usageError("Put -- before the command, as in: pacectl run --all -- uname -r", "%v", err)
 	})
 	cmd.Args = func(_ *cobra.Command, args []string) error {

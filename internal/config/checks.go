@@ -14,6 +14,7 @@ import (
 	"pace-node/internal/host/process"
 	"pace-node/internal/identity"
 	"pace-node/internal/join/formation"
+	"pace-node/internal/limit"
 	"pace-node/internal/wire"
 )
 
@@ -139,7 +140,7 @@ func checkVoter(s string) error {
 
 // checkWindow leaves the upper limit to the leader.
 func checkWindow(s string) error {
-	d, _ := ParseDuration(s)
+	d, _ := limit.ParseDuration(s)
 	return expect(d > 0 || s == "off", "a duration such as 15m or 24h, or off")
 }
 

@@ -126,13 +126,13 @@ func (o *options) declareProvisioning(p *ProvisionConfig) {
 	o.add("provision-helper=COMMAND", text(&p.Helper, checkCommand),
 		"prints a machine's configuration; runs without a shell", secret)
 	o.add("provision-helper-timeout=TIME", duration(&p.HelperTimeout, 100*time.Millisecond, 10*time.Minute),
-		"time limit for the helper")
+		"time limit for the helper, 100ms to 10m")
 	o.add("provision-default=FILE|JSON", text(&p.Default, checkAnswer),
 		"answer to use if there is no helper", isPath, secret)
 	o.add("provision-mode=MODE", choice(&p.Mode, ProvisionAuto, ProvisionAlways, ProvisionNever),
 		"auto, always (at each boot) or never")
 	o.add("provision-interval=TIME", duration(&p.Interval, time.Minute, 24*time.Hour),
-		"how often the leader looks for work")
+		"how often the leader looks for work, 1m to 24h")
 	o.add("provision-workers=N", number(&p.Workers, 1, 1024), "machines at a time (default: the number of cores)")
 	o.add("provision-component=NAME", text(&p.Component, checkComponent),
 		"name in startup events; the leader ignores other names")

@@ -3,12 +3,12 @@ package config
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"pace-node/internal/limit"
 	"pace-node/internal/wire"
 )
 
@@ -86,7 +86,7 @@ func number[T int | uint16](field *T, low, high int) value {
 
 func duration(field *time.Duration, low, high time.Duration) value {
 	return typed(field, func(s string) (time.Duration, error) {
-		d, err := ParseDuration(s)
+		d, err := limit.ParseDuration(s)
 		valid := err == nil && low <= d && d <= high
 		return d, expect(valid, fmt.Sprintf("a duration from %v to %v", low, high))
 	})
@@ -114,25 +114,4 @@ func labels(field map[string]string) value {
 		field[key] = val
 		return expect(len(field) <= 32, "at most 32 labels")
 	}}
-}
-
-var (
-	minutes = regexp.MustCompile(`([0-9.])min([0-9.]|$)`) // must not turn 15mins into 15ms
-	days    = regexp.MustCompile(`^([+-]?[0-9.]+)d(.*)$`)
-)
-
-// ParseDuration is time.ParseDuration with two more units: "min", and a leading "d" of 24 hours.
-func ParseDuration(s string) (time.Duration, error) {
-	s = minutes.ReplaceAllString(s, "${1}m${2}")
-	if match := days.FindStringSubmatch(s); match != nil {
-		if count, err := strconv.ParseFloat(match[1], 64); err == nil {
-			s = strconv.FormatFloat(count*24, 'f', -1, 64) + "h" + match[2]
-		}
-	}
-
-	d, err := time.ParseDuration(s)
-	if err != nil {
-		return 0, errors.New("expected a duration such as 90s, 15m, 1h30m or 30d")
-	}
-	return d, nil
 }

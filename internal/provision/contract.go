@@ -180,7 +180,7 @@ func (a *answer) retryAfter() time.Duration {
 		seconds := min(max(value, 0), queue.MaxRetryAfter.Seconds()) // A huge number would overflow.
 		return time.Duration(seconds * float64(time.Second))
 	case string:
-		wait, _ := time.ParseDuration(value) // validate refuses the 0 of an invalid text.
+		wait, _ := limit.ParseDuration(value) // validate refuses the 0 of an invalid text.
 		return wait
 	}
 	return 0

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"pace-node/internal/host/power"
+	"pace-node/internal/limit"
 )
 
 // The service and the root unit share only a socket. Each connection carries one call and one reply, both in JSON.
@@ -182,7 +183,7 @@ func runRootUnit(log *slog.Logger) error {
 	}
 
 	timeout := func(name string) time.Duration {
-		d, err := time.ParseDuration(os.Getenv(name))
+		d, err := limit.ParseDuration(os.Getenv(name))
 		if err != nil || d <= 0 {
 			log.Warn("Invalid duration; using the default", "variable", name)
 		}

@@ -1,0 +1,38 @@
+package cli
+
+import (
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"pace-node/internal/api"
+	"pace-node/internal/limit"
+)
+
+// addDurationFlag declares a flag that takes a duration. pflag's own type does not know days.
+// The usage must name any limit that the value has.
+func addDurationFlag(flags *pflag.FlagSet, field *time.Duration, name string, initial time.Duration, usage string) {
+	*field = initial
+	flag := flags.VarPF((*durationValue)(field), name, "", usage)
+	if initial != 0 {
+		flag.DefValue = api.Span(initial)
+	}
+}
+
+// durationValue implements pflag.Value.
+type durationValue time.Duration
+
+func (d *durationValue) Type() string { return "duration" }
+
+func (d *durationValue) Set(text string) error {
+	parsed, err := limit.ParseDuration(text)
+	*d = durationValue(parsed)
+	return err
+}
+
+func (d *durationValue) String() string {
+	if *d == 0 {
+		return "0" // pflag leaves this default out of the help.
+	}
+	return time.Duration(*d).String()
+}

@@ -1,0 +1,29 @@
+package limit
+
+import (
+	"errors"
+	"strconv"
+	"time"
+)
+
+var (
+	minutes = Pattern(`([0-9.])min([0-9.]|$)`) // must not turn 15mins into 15ms
+	days    = Pattern(`^([+-]?[0-9.]+)d(.*)$`)
+)
+
+// ParseDuration reads every duration that a person writes: in a flag, an option, a unit file or a helper's answer.
+// It is time.ParseDuration with two more units: "min", and a leading "d" of 24 hours.
+func ParseDuration(s string) (time.Duration, error) {
+	s = minutes().ReplaceAllString(s, "${1}m${2}")
+	if match := days().FindStringSubmatch(s); match != nil {
+		if count, err := strconv.ParseFloat(match[1], 64); err == nil {
+			s = strconv.FormatFloat(count*24, 'f', -1, 64) + "h" + match[2]
+		}
+	}
+
+	d, err := time.ParseDuration(s)
+	if err != nil {
+		return 0, errors.New("expected a duration such as 90s, 15m, 1h30m or 30d")
+	}
+	return d, nil
+}
