@@ -187,6 +187,8 @@ type MemberStatus struct {
 	Configuration plan.State `json:"configuration,omitempty"`
 	// ConfigurationError is the short cause of a failure, or why the machine is held.
 	ConfigurationError string `json:"configuration_error,omitempty"`
+	// LastLine is what the failed script printed last. Only pacectl sets it, and only for an administrator.
+	LastLine string `json:"last_line,omitempty"`
 	// Awaits is "secrets", "helper" or "apply" while an operator's change or request has not reached the machine.
 	Awaits plan.Awaited `json:"awaits,omitempty"`
 	// Activity says what an applying machine does now, such as "soaking, 20s left".
@@ -397,9 +399,11 @@ type AuditEntry struct {
 	Subject  string `json:"subject,omitempty"` // the affected machine's id
 	ByName   string `json:"by_name,omitempty"` // the acting machine's current name
 	Name     string `json:"name,omitempty"`    // the affected machine's current name
+	// LastLine is what a failed script printed last. Only administrators get it.
+	LastLine string `json:"last_line,omitempty"`
 }
 
-// AuditList is the answer of GetAudit, oldest first.
+// AuditList is the answer of GetAudit and GetFullAudit, oldest first.
 type AuditList struct {
 	V       int          `json:"v"`
 	View    View         `json:"view"`

@@ -39,6 +39,10 @@ var (
 	GetRoster     = declare("roster", Member, Here, Handlers.GetRoster)
 	ListInvites   = declare("invites", Member, OnVoter, Handlers.ListInvites)
 	ListStale     = declare("stale", Member, OnLeader, Handlers.ListStale)
+
+	// These add the last lines of failed scripts, which the operations above must never contain.
+	GetLastLines = declare("last-lines", Admin, Here, Handlers.GetLastLines)
+	GetFullAudit = declare("full-audit", Admin, Here, Handlers.GetFullAudit)
 )
 
 // StatusHandlers is implemented in node/backend.
@@ -52,6 +56,8 @@ type StatusHandlers interface {
 	GetRoster(context.Context, Sender, None) (wire.Roster, error)
 	ListInvites(context.Context, Sender, None) (InviteList, error)
 	ListStale(context.Context, Sender, StaleRequest) (StaleList, error)
+	GetLastLines(context.Context, Sender, None) (LastLines, error)
+	GetFullAudit(context.Context, Sender, None) (AuditList, error)
 }
 
 // Operations that act on this machine alone.

@@ -58,7 +58,7 @@ func (f *fleet) outcome(m member) string {
 	case f.pausedByOperator():
 		return "It will follow after: pacectl rollout resume"
 	}
-	return m.Configuration.String() + ": " + cmp.Or(m.ConfigurationError, "to see why, run: pacectl rollout")
+	return m.Configuration.String() + ": " + cmp.Or(cause(m), "to see why, run: pacectl rollout")
 }
 
 // awaitMachines returns the fleet's status once no affected machine awaits the change at revision.

@@ -12,6 +12,7 @@ import (
 	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/identity"
+	"pace-node/internal/rollout/plan"
 	"pace-node/internal/selector"
 )
 
@@ -44,7 +45,40 @@ func (a *app) fleet() (*fleet, error) {
 			f.self = m
 		}
 	}
+	a.addLastLines(f)
 	return f, nil
+}
+
+// addLastLines adds what the failed scripts printed last. Only administrators may read that, so an error is ignored.
+func (a *app) addLastLines(f *fleet) {
+	if isLearner(f.self) || !slices.ContainsFunc(f.Members, failedOrUnhealthy) {
+		return
+	}
+	lines, err := fetch(a, api.GetLastLines)
+	if err != nil {
+		return
+	}
+
+	for i, m := range f.Members {
+		if failedOrUnhealthy(m) {
+			f.Members[i].LastLine = lines.Machines[m.ID]
+		}
+	}
+}
+
+func failedOrUnhealthy(m member) bool {
+	return m.Configuration == plan.Failed || m.Configuration == plan.Unhealthy
+}
+
+// cause explains the state of m's configuration, or returns "".
+func cause(m member) string { return withLastLine(m.ConfigurationError, m.LastLine) }
+
+// withLastLine adds to a failure's text what the script printed last, if that is known.
+func withLastLine(failure, line string) string {
+	if line == "" {
+		return failure
+	}
+	return failure + ". Last line: “" + line + "”"
 }
 
 // member fetches the fleet and finds one machine in it.

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/wire"
 )
 
 // logSentences describes the entries of the audit log. {name} is the subject and {detail} the entry's detail.
@@ -61,7 +62,10 @@ func (a *app) logCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		log, err := fetch(a, api.GetAudit)
+		log, err := fetch(a, api.GetFullAudit)
+		if api.HasCode(err, wire.CodeRefusedByRule) { // With --scheduler, a learner may ask another machine.
+			log, err = fetch(a, api.GetAudit)
+		}
 		if err != nil {
 			return err
 		}
@@ -87,7 +91,8 @@ func (a *app) logCmd() *cobra.Command {
 				if *dates {
 					when = time.Unix(e.At, 0).Format(time.DateTime)
 				}
-				return []styled{dim(when), plain(cmp.Or(e.ByName, "-")), plain(signers.inLog(e))}
+				what := withLastLine(signers.inLog(e), e.LastLine)
+				return []styled{dim(when), plain(cmp.Or(e.ByName, "-")), plain(what)}
 			}), 3, "WHEN", "FROM", "WHAT")
 		})
 	}

@@ -11,7 +11,6 @@ import (
 
 	"pace-node/internal/api"
 	fleetstate "pace-node/internal/fleet"
-	"pace-node/internal/rollout/plan"
 )
 
 func (a *app) machinesCmd() *cobra.Command {
@@ -106,9 +105,9 @@ func (a *app) printMachine(t *text, f *fleet, details *api.MemberShow) {
 		t.line("%s", a.hint(advice))
 	}
 	if m.ConfigurationError != "" {
-		t.line("\n  Configuration %s: %s", configuration(m.Configuration), m.ConfigurationError)
+		t.line("\n  Configuration %s: %s", configuration(m.Configuration), cause(m))
 	}
-	if m.Configuration == plan.Failed || m.Configuration == plan.Unhealthy {
+	if failedOrUnhealthy(m) {
 		if due := history.Entry.DueMS; due != nil && *due > 0 {
 			t.line("  Next try in %s.", duration(*due))
 		}

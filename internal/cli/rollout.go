@@ -58,7 +58,7 @@ func (a *app) rollout() error {
 		Paused:  f.pausedByOperator() || (f.Rollout != nil && f.Rollout.Paused),
 		Machines: each(f.Members, func(m member) api.RolloutMachine {
 			return api.RolloutMachine{ID: m.ID, Name: m.Name, State: m.Configuration,
-				Why: m.ConfigurationError, Activity: m.Activity, Bundle: m.Bundle}
+				Why: cause(m), Activity: m.Activity, Bundle: m.Bundle}
 		}),
 	}
 	return a.print(status, func(t *text) {
@@ -147,7 +147,7 @@ func (a *app) printRollout(t *text, f *fleet) {
 	}
 
 	for _, m := range explained {
-		t.line("\n%s %s: %s", bold(f.name(m)), configuration(m.Configuration), m.ConfigurationError)
+		t.line("\n%s %s: %s", bold(f.name(m)), configuration(m.Configuration), cause(m))
 	}
 	a.printNextStep(t, f)
 }

@@ -169,7 +169,7 @@ var troubles = map[plan.State]string{
 func (f *fleet) problems() (problems, notes []problem) {
 	troubled := f.needingAttention()
 	for _, m := range troubled[:min(len(troubled), maxFailures)] {
-		what := f.name(m) + " " + troubles[m.Configuration] + ": " + m.ConfigurationError
+		what := f.name(m) + " " + troubles[m.Configuration] + ": " + cause(m)
 		problems = append(problems, problem{label: red("FAILED"), what: what, toFix: f.whyCommand(m)})
 	}
 	if more := len(troubled) - maxFailures; more > 0 {

@@ -191,7 +191,7 @@ func (f *fleet) turnLine(turn api.RolloutTurn, m member) string {
 		kind = "canary"
 	}
 
-	result := strings.TrimSuffix(m.Configuration.String()+": "+m.ConfigurationError, ": ")
+	result := strings.TrimSuffix(m.Configuration.String()+": "+cause(m), ": ")
 	if m.Configuration == plan.UpToDate && turn.Rebooted {
 		result += ", rebooted"
 	}

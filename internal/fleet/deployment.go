@@ -11,6 +11,9 @@ const (
 	MaxGrant   = 256
 )
 
+// maxLastLine limits the last line of a failed script, in bytes.
+const maxLastLine = 200
+
 // maxGroup limits a group's name, in bytes. Longer names that begin alike share a group.
 const maxGroup = 80
 
@@ -165,11 +168,13 @@ type Report struct {
 	Serial   int64     `json:"serial,omitempty"` // counts only after a failure
 	Rebooted bool      `json:"rebooted,omitempty"`
 	Seconds  int64     `json:"seconds,omitempty"`
+	LastLine string    `json:"last_line,omitempty"` // of the script that caused Error; only the audit log keeps it
 }
 
 // Shortened returns the report with its texts as the state stores them.
 func (r Report) Shortened() Report {
-	r.Error = fit(r.Error, MaxLastError)
+	r.LastLine = fit(r.LastLine, maxLastLine)
+	r.Error = fit(r.Error, MaxLastError-len(r.LastLine)) // They share one limit, so that MaxReports fit in a command.
 	r.Unable = fit(r.Unable, MaxOutcomeError)
 	r.Unhealthy = fit(r.Unhealthy, maxDetail)
 	return r
@@ -239,7 +244,7 @@ func (ch *change) advanceTurn(deployment *Deployment, report Report) {
 			deployment.Proves = ""
 		}
 		deployment.Failures++
-		ch.audit("apply-failed", report.ID, report.Error)
+		ch.auditWithLine("apply-failed", report.ID, report.Error, report.LastLine)
 	}
 }
 

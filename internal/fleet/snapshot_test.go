@@ -91,6 +91,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 	escaped := func(n int) string { return strings.Repeat(`"`, n) }
 	size := func(v any) int { return len(encodeJSON(v)) + 1 }
 	name, m := escaped(wire.MaxID), largestMember()
+	line := escaped(maxLastLine)
 	selector := []string{escaped(maxSelectorBytes + 2*maxSelectorWords)}
 
 	shared := everythingElse + maxRevoked*size(revocation{key(1), math.MaxUint64})
@@ -98,7 +99,7 @@ func TestLargestSnapshotFits(t *testing.T) {
 		maxPreApproved*size(PreApproval{name, key(1), true, escaped(MaxEndpoint), name, math.MinInt64, name}) +
 		MaxInvites*(2*maxAssignedBytes+size(m.Assigned)) +
 		MaxSecrets*size(Secret{name, selector, -1, name, name, 1 << 63}) +
-		maxAudit*size(AuditEntry{math.MaxUint64, math.MinInt64, name, name, name, escaped(maxDetail)})
+		maxAudit*size(AuditEntry{math.MaxUint64, math.MinInt64, name, name, name, escaped(maxDetail), line})
 	m.Provision, m.Deployment = Provision{}, Deployment{}
 	learner := shared + MaxMembers*len(encodeMember(m))
 	if voter > MaxSnapshot || learner > wire.MaxSnapshot {

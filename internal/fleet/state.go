@@ -128,7 +128,10 @@ func (ch *change) establish() {
 }
 
 // audit appends to the audit log, and drops the oldest entry if the log is full.
-func (ch *change) audit(what, subject, detail string) {
+func (ch *change) audit(what, subject, detail string) { ch.auditWithLine(what, subject, detail, "") }
+
+// auditWithLine is audit for the failure of a script, with the last line that it printed.
+func (ch *change) auditWithLine(what, subject, detail, lastLine string) {
 	first := func(*AuditEntry) int { return 0 }
 	afterLast := func(*AuditEntry) int { return -1 }
 	if ch.auditLog.size >= maxAudit {
@@ -136,7 +139,7 @@ func (ch *change) audit(what, subject, detail string) {
 	}
 	ch.auditLog.put(afterLast, &AuditEntry{
 		Revision: ch.Revision(), At: ch.cmd.At, By: ch.cmd.By,
-		What: what, Subject: subject, Detail: fit(detail, maxDetail),
+		What: what, Subject: subject, Detail: fit(detail, maxDetail), LastLine: fit(lastLine, maxLastLine),
 	})
 	ch.result.Changed |= ChangedOther
 }

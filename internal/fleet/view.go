@@ -55,6 +55,7 @@ type AuditEntry struct {
 	What     string `json:"what"`
 	Subject  string `json:"subject,omitempty"` // a member's id
 	Detail   string `json:"detail,omitempty"`
+	LastLine string `json:"last_line,omitempty"` // what a failed script printed last; only for administrators
 }
 
 // FleetID returns the fleet's id, or "" before the fleet exists.

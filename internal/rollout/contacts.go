@@ -52,6 +52,7 @@ type contact struct {
 
 	turn  *turn     // its open turn, or nil
 	ended time.Time // of its last turn
+	lines lastLines
 
 	lostTurn   uint64       // the latest turn whose bundle it has lost
 	losses     limit.Bucket // see lossRate
@@ -290,6 +291,7 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 			c.answers = true
 			c.heard = true
 			c.canReboot = answer.CanReboot
+			c.lines.note(answer.progress)
 			l.noteAnswerLocked(m.ID, answer)
 
 			// The fleet's record outlives a restore or a reinstall of the machine.

@@ -100,6 +100,10 @@ type progress struct {
 	Rebooted  bool            `json:"rebooted,omitempty"` // or is about to
 	Serial    int64           `json:"serial,omitempty"`   // of the bundle that the machine has
 	Unhealthy string          `json:"unhealthy,omitempty"`
+
+	// The last lines of the scripts that caused Error and Unhealthy. They are only for administrators.
+	ErrorLine     string `json:"error_line,omitempty"`
+	UnhealthyLine string `json:"unhealthy_line,omitempty"`
 }
 
 // machine is this machine's own state. It lets a probe be answered without starting the root unit.
@@ -289,6 +293,7 @@ func (m *machine) accept(o order) (progress, <-chan struct{}, error) {
 	defer m.mu.Unlock()
 
 	next := progress{Turn: o.Turn, State: fleet.TurnNotStarted, Unhealthy: m.progress.Unhealthy}
+	next.UnhealthyLine = m.progress.UnhealthyLine
 	switch {
 	case m.unknown != nil || m.progress.Turn == o.Turn:
 	case m.progress.State == fleet.TurnRunning || len(m.turns) > 0:
@@ -349,7 +354,10 @@ func (s *Service) runTurn(ctx context.Context, o order) bundle.Status {
 	s.own.mu.Lock()
 	defer s.own.mu.Unlock()
 	s.own.unknown = nil
-	s.own.setLocked(progress{Turn: o.Turn, State: fleet.TurnNotStarted, Error: cause, Unhealthy: status.Unhealthy})
+	s.own.setLocked(progress{
+		Turn: o.Turn, State: fleet.TurnNotStarted, Error: cause,
+		Unhealthy: status.Unhealthy, UnhealthyLine: status.UnhealthyLine,
+	})
 	return status
 }
 
@@ -422,7 +430,7 @@ func (s *Service) finish(ctx context.Context) bundle.Status {
 	case bundle.NeedsReboot:
 		s.cfg.Logger.Warn(name+" needs a reboot: "+status.Error, "event", "bundle-needs-reboot")
 	case bundle.Failed:
-		s.cfg.Logger.Warn(name+" failed: "+failureOf(status), "event", "bundle-failed")
+		s.cfg.Logger.Warn(name+" failed: "+failureOf(status), "event", "bundle-failed", "last_line", status.ErrorLine)
 	default:
 	}
 	return status
@@ -442,7 +450,7 @@ func (s *Service) awaitStatus(ctx context.Context, ask func(context.Context) (bu
 			failingSince = time.Now()
 		}
 		if time.Since(failingSince) >= runnerPatience { // No check runs meanwhile, so nothing else would show it.
-			s.setHealth("cannot run bundles: " + err.Error())
+			s.setHealth("cannot run bundles: "+err.Error(), "")
 		}
 		if !limit.Sleep(ctx, backoff(failures)) {
 			return status
@@ -467,20 +475,20 @@ func (s *Service) check(ctx context.Context, last bundle.Status) bundle.Status {
 	switch {
 	case ctx.Err() != nil:
 	case err != nil:
-		s.setHealth("cannot run check: " + err.Error())
+		s.setHealth("cannot run check: "+err.Error(), "")
 	case status.Attempt != last.Attempt || status.Phase != last.Phase: // Root's record was deleted or replaced.
 		last = s.finish(ctx)
 		s.own.mu.Lock()
 		defer s.own.mu.Unlock()
 		s.own.rewound = true
 	default:
-		s.setHealth(status.Unhealthy)
+		s.setHealth(status.Unhealthy, status.UnhealthyLine)
 	}
 	return last
 }
 
-// setHealth records why this machine is unhealthy, or "".
-func (s *Service) setHealth(unhealthy string) {
+// setHealth records why this machine is unhealthy, or "". lastLine is what check printed last.
+func (s *Service) setHealth(unhealthy, lastLine string) {
 	s.own.mu.Lock()
 	defer s.own.mu.Unlock()
 
@@ -489,9 +497,10 @@ func (s *Service) setHealth(unhealthy string) {
 	case "":
 		s.cfg.Logger.Info("This machine is healthy again", "event", "check-passed")
 	default:
-		s.cfg.Logger.Warn("This machine is unhealthy: "+unhealthy, "event", "check-failed")
+		s.cfg.Logger.Warn("This machine is unhealthy: "+unhealthy, "event", "check-failed", "last_line", lastLine)
 	}
 	s.own.progress.Unhealthy = unhealthy
+	s.own.progress.UnhealthyLine = lastLine
 }
 
 func (s *Service) progressOf(status bundle.Status) progress {
@@ -502,6 +511,8 @@ func (s *Service) progressOf(status bundle.Status) progress {
 		Serial:    status.Current,
 		Unhealthy: status.Unhealthy,
 		Rebooted:  status.Rebooted || (rebooting && s.runner.CanReboot()),
+
+		UnhealthyLine: status.UnhealthyLine,
 	}
 
 	switch status.Phase {
@@ -514,6 +525,7 @@ func (s *Service) progressOf(status bundle.Status) progress {
 	case bundle.Failed:
 		p.State = fleet.TurnFailed
 		p.Error = failureOf(status)
+		p.ErrorLine = status.ErrorLine
 		if status.CutOff && status.BackError == "" {
 			p.State = fleet.TurnCutOff
 		}

@@ -99,7 +99,7 @@ func (s *Service) showHealth(v *fleet.View, facts plan.Facts, step plan.Step) {
 	stopsOthers := func(setback fleet.Setback) bool { return setback.Effect >= fleet.StopsGroup }
 	partlyStopped := step.Stage != plan.Paused && slices.ContainsFunc(v.Rollout().Setbacks, stopsOthers)
 	if step.Stage == plan.Stopped || step.Stage == plan.Waiting || partlyStopped {
-		detail := "The rollout cannot continue: " + bundle.PublicText(step.Why) // Anybody may read health checks.
+		detail := "The rollout cannot continue: " + step.Why
 		s.cfg.Board.RaiseWith(conditions.RolloutStopped, detail, step.Remedy)
 	} else {
 		s.cfg.Board.Clear(conditions.RolloutStopped)

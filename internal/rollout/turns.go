@@ -147,6 +147,7 @@ func (l *leader) noteProgress(t *turn, news progress, err error) (ended bool) {
 	}
 
 	c.ended = time.Now()
+	c.lines.note(news)
 	l.advanceLocked(t, news)
 	return true
 }
@@ -178,7 +179,7 @@ func (l *leader) advanceLocked(t *turn, news progress) {
 	}
 	l.reportLocked(fleet.Report{
 		ID: t.id, Turn: t.number, State: news.State, Error: news.Error, Serial: news.Serial,
-		Unhealthy: news.Unhealthy, Rebooted: t.rebooted, Seconds: seconds,
+		Unhealthy: news.Unhealthy, Rebooted: t.rebooted, Seconds: seconds, LastLine: news.ErrorLine,
 	})
 }
 

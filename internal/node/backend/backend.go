@@ -23,7 +23,6 @@ import (
 	"pace-node/internal/provision"
 	"pace-node/internal/provision/agent"
 	"pace-node/internal/rollout"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/wire"
 )
 
@@ -186,13 +185,7 @@ func (b *Backend) Operate(ctx context.Context, peer server.Peer, verb wire.Verb,
 		SignerHandlers:  b.Rollout,
 		CheckRoute:      b.Leader.CheckRoute,
 	}
-	answer, err := handlers.Serve(ctx, from, verb, payload)
-
-	// What scripts print is only for administrators.
-	if sender, _ := b.View().ByKey(from.Key); !from.Local && sender.Role != fleet.RoleVoter {
-		answer = bundle.PublicJSON(answer)
-	}
-	return answer, err
+	return handlers.Serve(ctx, from, verb, payload)
 }
 
 // forward asks the leader for an administrator who cannot read this machine's key.

@@ -147,8 +147,27 @@ func fromLeader[T any](ctx context.Context, b *Backend, from api.Sender, op api.
 	return status, err == nil
 }
 
-// GetAudit returns the fleet's history.
+// GetLastLines returns what the failed scripts printed last. A voter asks the leader. A learner gets nothing.
+func (b *Backend) GetLastLines(ctx context.Context, from api.Sender, _ api.None) (api.LastLines, error) {
+	if b.Now().Mode != formation.Learner {
+		if lines, ok := fromLeader(ctx, b, from, api.GetLastLines); ok {
+			return lines, nil
+		}
+	}
+	return api.LastLines{Machines: b.Rollout.LastLines()}, nil
+}
+
+// GetAudit returns the fleet's history, without what scripts have printed.
 func (b *Backend) GetAudit(ctx context.Context, from api.Sender, _ api.None) (api.AuditList, error) {
+	list, err := b.GetFullAudit(ctx, from, api.None{})
+	for i := range list.Entries {
+		list.Entries[i].LastLine = ""
+	}
+	return list, err
+}
+
+// GetFullAudit returns the fleet's history, with the last lines of failed scripts. A learner does not get those.
+func (b *Backend) GetFullAudit(ctx context.Context, from api.Sender, _ api.None) (api.AuditList, error) {
 	place := b.Now()
 	out := api.AuditList{V: api.DocumentVersion, View: b.Describe(), Entries: []api.AuditEntry{}}
 	if place.Mode == formation.Learner {
@@ -164,7 +183,7 @@ func (b *Backend) GetAudit(ctx context.Context, from api.Sender, _ api.None) (ap
 		subject, _ := place.Fleet.Member(e.Subject)
 		out.Entries = append(out.Entries, api.AuditEntry{
 			At: e.At, Revision: e.Revision, By: e.By, ByName: actor.Name, Subject: e.Subject, Name: subject.Name,
-			Did: e.What, What: strings.TrimSpace(e.Subject + " " + e.Detail),
+			Did: e.What, What: strings.TrimSpace(e.Subject + " " + e.Detail), LastLine: e.LastLine,
 		})
 	}
 	return out, nil

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/rollout/bundle"
 )
 
 const (
@@ -56,7 +55,7 @@ func (p *Page) serveState(w http.ResponseWriter, r *http.Request) {
 }
 
 // buildState returns a JSON object: now (Unix milliseconds), node (NodeStatus), fleet (FleetStatus)
-// and audit (AuditList).
+// and audit (AuditList). Every local account may read it, so it uses only operations that every member may request.
 func (p *Page) buildState(ctx context.Context) ([]byte, error) {
 	// Other pages share the result, so a closed tab must not cut it short.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), readTimeout)
@@ -80,8 +79,7 @@ func (p *Page) buildState(ctx context.Context) ([]byte, error) {
 	}
 
 	const layout = `{"now":%d,"node":%s,"audit":%s,"fleet":%s}`
-	state := fmt.Appendf(nil, layout, time.Now().UnixMilli(), node, audit, fleet)
-	return bundle.PublicJSON(state), err // Every local account may read it.
+	return fmt.Appendf(nil, layout, time.Now().UnixMilli(), node, audit, fleet), err
 }
 
 // serveMachine answers with the QueueShow of ?id=, or null if the machine's history is not available.

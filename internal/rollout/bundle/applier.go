@@ -239,14 +239,16 @@ func (a *applier) check(context.Context) (Status, error) {
 	}
 
 	unhealthy := ""
-	if _, err := a.runScript(s.Good, checkScript, 0); err != nil {
-		unhealthy = head(oneLine(err.Error()), maxError)
+	_, checkErr := a.runScript(s.Good, checkScript, 0)
+	if checkErr != nil {
+		unhealthy = head(oneLine(checkErr.Error()), maxError)
 	}
 
 	// Only the first failure is kept. A last line with a time in it would otherwise be news at each check.
 	changed := (unhealthy == "") != (s.Status.Unhealthy == "")
 	if changed && a.ctx.Err() == nil {
 		s.Status.Unhealthy = unhealthy
+		s.Status.UnhealthyLine = lastLineOf(checkErr)
 		a.saveOrLog(s)
 		a.publish(s)
 	}
@@ -348,6 +350,7 @@ func (a *applier) newRun(old state, run int64, header Header, request Request) s
 	if s.Good != nil && s.Good.Fleet == header.Fleet {
 		s.Status.Current = s.Good.Serial
 		s.Status.Unhealthy = old.Status.Unhealthy
+		s.Status.UnhealthyLine = old.Status.UnhealthyLine
 	}
 	return s
 }

@@ -197,8 +197,8 @@ func TestOutputOfAProcessSubstitutionIsNotLost(t *testing.T) {
 	everyWay(t, func(t *testing.T, m *machine) {
 		script := "#!/usr/bin/env bash\nexec > >(text=$(cat); sleep 0.2; echo \"$text\") 2>&1\necho the error\nexit 3\n"
 		check(t, m.start(m.key.Bundle(t, fleet, 1, files{"apply": script})))
-		if status := m.ends(online, bundle.Failed, 0); !strings.Contains(status.Error, "the error") {
-			t.Errorf("error %q", status.Error)
+		if status := m.ends(online, bundle.Failed, 0); status.ErrorLine != "the error" {
+			t.Errorf("last line %q", status.ErrorLine)
 		}
 		m.hasPrinted(0, "<apply>the error\n[apply exited with status 3]\n")
 	})

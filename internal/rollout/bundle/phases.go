@@ -119,6 +119,7 @@ func (s *state) enter(phase Phase) {
 		s.Good = s.Trying
 		s.Status.Current = s.Good.Serial
 		s.Status.Unhealthy = ""
+		s.Status.UnhealthyLine = ""
 	}
 	if phase == Applied || phase == Failed {
 		s.Trying = nil
@@ -277,6 +278,7 @@ func (a *applier) soak(s *state) error {
 
 func (a *applier) beginGoingBack(s *state, cause error) Phase {
 	s.Status.Error = cause.Error()
+	s.Status.ErrorLine = lastLineOf(cause)
 	s.Restarts = 0
 	_ = os.RemoveAll(a.path(s.Status.Run, rebootFile)) // At worst, the machine reboots without need.
 	return Reverting

@@ -40,8 +40,11 @@ func TestFailedApplyGoesBack(t *testing.T) {
 		check(t, m.start(m.bundle(2, "bad", "seq 100000", "echo no package ngnix", "exit 100")))
 		status := m.ends(online, bundle.Failed, 1)
 		m.ran("good bad undo-bad good")
-		if !strings.Contains(status.Error, "100: “no package ngnix”") || len(status.Output) != 4096 {
-			t.Errorf("error %q with %d bytes of output", status.Error, len(status.Output))
+		if !strings.HasSuffix(status.Error, "100") || status.ErrorLine != "no package ngnix" {
+			t.Errorf("error %q with the last line %q", status.Error, status.ErrorLine)
+		}
+		if len(status.Output) != 4096 {
+			t.Errorf("%d bytes of output", len(status.Output))
 		}
 		m.reboot()
 		if after := m.ends(online, bundle.Failed, 1); after != status {

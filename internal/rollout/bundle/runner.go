@@ -65,6 +65,10 @@ type Status struct {
 	Current   int64  `json:"current"`   // serial of the last bundle that succeeded; 0 if going back to it failed
 	HasCheck  bool   `json:"has_check"` // Runner.Check has a script to run
 	Unhealthy string `json:"unhealthy"` // why that script fails
+
+	// The last lines of the scripts that caused Error and Unhealthy. Like Output, they are only for administrators.
+	ErrorLine     string `json:"error_line,omitempty"`
+	UnhealthyLine string `json:"unhealthy_line,omitempty"`
 }
 
 // Request describes this machine to a bundle. In Name and Labels, scripts see "_" in place of

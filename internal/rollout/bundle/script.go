@@ -125,10 +125,7 @@ func (a *applier) runScript(b *unpacked, name string, run int64) (string, error)
 
 	out.section.finish(err)
 	output := tail(process.Redact(string(out.end.data)), maxOutput)
-	if text := strings.TrimSpace(output); err != nil && text != "" {
-		err = fmt.Errorf("%w%s", err, quote(head(text[strings.LastIndexByte(text, '\n')+1:], maxError/2)))
-	}
-	return output, err
+	return output, withLastLine(err, output)
 }
 
 func head(s string, size int) string { return strings.ToValidUTF8(s[:min(len(s), size)], "") }

@@ -31,7 +31,7 @@ type exampleFleet struct {
 	audit api.AuditList
 }
 
-const exampleError = "apply exited with status 1: “No space left on /var” (went back to 20261215-091044)"
+const exampleError = "apply exited with status 1 (went back to 20261215-091044)"
 
 var exampleOutput = bundle.Chunk{
 	Run: 7, Serial: time.Date(2026, 12, 24, 14, 2, 5, 0, time.UTC).Unix(), Phase: bundle.Failed,

@@ -99,7 +99,8 @@ func (s *site) await(h *kit.Host, holds func(api.MemberStatus) bool) (member api
 func (s *site) wantWentBack(h *kit.Host, cause string) {
 	s.t.Helper()
 	member := s.await(h, func(m api.MemberStatus) bool { return m.Configuration == plan.Failed })
-	if got := member.ConfigurationError; !strings.Contains(got, cause) || !strings.Contains(got, "(went back") {
+	got := member.ConfigurationError + " " + member.LastLine
+	if !strings.Contains(got, cause) || !strings.Contains(got, "(went back") {
 		s.t.Fatalf("host %d failed with %q, want %q and that it went back", h.Number, got, cause)
 	}
 	s.desk.Run("pacectl rollout --json").Contains(`"stage":"stopped"`)

@@ -14,7 +14,8 @@ import (
 // So a new operation fails this test until it is listed here, unless only the administrator may use it.
 const (
 	learnerMay = `node fleet overview conditions audit promotion roster invites stale witness withdraw signers`
-	voterMay   = `output own-output joins approve reject clear-joins start-auto-approve stop-auto-approve
+	voterMay   = `output own-output last-lines full-audit
+		joins approve reject clear-joins start-auto-approve stop-auto-approve
 		create-invite use-invite revoke-invite admit-learner promote demote remove hand-over set
 		label set-secret remove-secret secrets store-secret-file secret-file
 		run add-signers survey-signers

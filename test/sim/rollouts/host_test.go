@@ -30,6 +30,7 @@ type change struct {
 	boot               script           // fails if the host does not come up
 	firewall           func(*host) bool // whether it blocks new connections on a host, in a storm
 	reboots            bool             // apply creates $PACE_REBOOT
+	prints             string           // the output of each script
 	padding            int              // bytes
 }
 
@@ -91,7 +92,7 @@ func (h *host) configure(c *node.Config) {
 	c.Bundles.Power = h
 }
 
-func (h *host) exec(ctx context.Context, path string, env []string, _ io.Writer) error {
+func (h *host) exec(ctx context.Context, path string, env []string, out io.Writer) error {
 	name, err := os.ReadFile(path)
 	if err != nil {
 		return err
@@ -99,6 +100,9 @@ func (h *host) exec(ctx context.Context, path string, env []string, _ io.Writer)
 	h.site.mu.Lock()
 	defer h.site.mu.Unlock()
 	c := h.site.changes[strings.TrimPrefix(string(name), "#!")]
+	if c.prints != "" {
+		_, _ = io.WriteString(out, c.prints)
+	}
 
 	switch strings.TrimSuffix(filepath.Base(path), ".ps1") {
 	case "check":

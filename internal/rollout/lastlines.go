@@ -1,0 +1,59 @@
+package rollout
+
+import (
+	"pace-node/internal/fleet"
+	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/rollout/plan"
+)
+
+// lastLines holds what a machine's failed scripts printed last. The leader keeps it apart from the errors, which every
+// member may read. A new leader gets it again with its first probe.
+type lastLines struct {
+	turn      string // the turn that failure belongs to
+	failure   string
+	unhealthy string
+}
+
+// note takes the lines from a machine's answer. An answer without a failure erases nothing, because it may be late.
+func (l *lastLines) note(news progress) {
+	if news.State.Failed() {
+		l.turn = news.Turn
+		l.failure = bundle.CleanLastLine(news.ErrorLine)
+	}
+	if news.Unhealthy != "" {
+		l.unhealthy = bundle.CleanLastLine(news.UnhealthyLine)
+	}
+}
+
+// explaining returns the line that belongs to m's current state, or "".
+func (l *lastLines) explaining(v *fleet.View, m *fleet.Member) string {
+	switch state, _ := plan.StateOf(v.Rollout(), m, plan.Facts{}); {
+	case state == plan.Unhealthy:
+		return l.unhealthy
+	case state == plan.Failed && l.turn == turnID(v, m.Deployment.Turn):
+		return l.failure
+	}
+	return ""
+}
+
+// LastLines returns the last line of each failed or unhealthy machine's script, by id. Only the leader has them.
+// Only administrators may read them.
+func (s *Service) LastLines() map[string]string {
+	lines := map[string]string{}
+	l := s.leader.Load()
+	if l == nil {
+		return lines
+	}
+
+	v := s.node.View()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for m := range v.Members() {
+		if c := l.contacts[m.ID]; c != nil {
+			if line := c.lines.explaining(v, &m); line != "" {
+				lines[m.ID] = line
+			}
+		}
+	}
+	return lines
+}

@@ -1,0 +1,68 @@
+package rollouts
+
+import (
+	"strings"
+	"testing"
+
+	"pace-node/internal/api"
+	"pace-node/internal/rollout/plan"
+	"pace-node/test/sim"
+)
+
+const privateLine = `token ”hunter2” is "invalid"`
+
+// wantLastLine waits until each running voter's administrator gets h's last line. No member's document may have it.
+func (s *site) wantLastLine(h *host, voters ...*host) {
+	s.Helper()
+	for _, voter := range voters {
+		s.until(patience, func() bool {
+			return sim.Ask(voter.Machine, api.GetLastLines, api.None{}).Machines[h.ID()] == privateLine
+		})
+	}
+
+	for _, asked := range append(voters, h) {
+		public := sim.JSON([]any{
+			sim.Ask(asked.Machine, api.GetNode, api.None{}), sim.Ask(asked.Machine, api.GetOverview, api.None{}),
+			sim.Ask(asked.Machine, api.GetConditions, api.None{}), sim.Ask(asked.Machine, api.GetAudit, api.None{}),
+		})
+		s.Equal(strings.Contains(string(public), "hunter2"), false)
+	}
+	s.Equal(len(sim.Ask(h.Machine, api.GetLastLines, api.None{}).Machines), 0)
+}
+
+func TestOnlyVotersReadTheLastLineOfAFailedApply(t *testing.T) {
+	run(t, 3, 1, func(s *site) {
+		voters := s.hosts[:3:3]
+		learner := s.hosts[3]
+		s.push(change{name: "bad", apply: fails, prints: "installing\n" + privateLine + "\n"})
+		s.wantState(plan.Failed, learner)
+		s.wantLastLine(learner, voters...)
+
+		s.Contains(string(sim.JSON(sim.Ask(s.leader().Machine, api.GetFullAudit, api.None{}))), "hunter2")
+		ofLearner := sim.JSON(sim.Ask(learner.Machine, api.GetFullAudit, api.None{}))
+		s.Contains(string(ofLearner), "apply-failed")
+		s.Equal(strings.Contains(string(ofLearner), "hunter2"), false)
+
+		// The next leader gets the line from the machine.
+		voters[0].Stop()
+		s.wantLastLine(learner, voters[1:]...)
+	})
+}
+
+func TestOnlyVotersReadTheLastLineOfAFailingCheck(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		leader := s.hosts[0]
+		learner := s.hosts[1]
+		broken := false
+		check := failsIf(func(h *host) bool { return broken && h == learner })
+		s.rollOut(change{name: "v1", check: check, prints: privateLine})
+
+		s.locked(func() { broken = true })
+		s.wantState(plan.Unhealthy, learner)
+		s.wantLastLine(learner, leader)
+
+		s.locked(func() { broken = false })
+		s.wantState(plan.UpToDate, learner)
+		s.Equal(len(sim.Ask(leader.Machine, api.GetLastLines, api.None{}).Machines), 0)
+	})
+}
