@@ -187,6 +187,8 @@ type MemberStatus struct {
 	Configuration plan.State `json:"configuration,omitempty"`
 	// ConfigurationError is the short cause of a failure, or why the machine is held.
 	ConfigurationError string `json:"configuration_error,omitempty"`
+	// BundleFailed is set if the bundle, and not the helper, is why the machine is failed or unhealthy.
+	BundleFailed bool `json:"bundle_failed,omitempty"`
 	// LastLine is what the failed script printed last. Only pacectl sets it, and only for an administrator.
 	LastLine string `json:"last_line,omitempty"`
 	// Awaits is "secrets", "helper" or "apply" while an operator's change or request has not reached the machine.

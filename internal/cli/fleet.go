@@ -12,7 +12,6 @@ import (
 	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/identity"
-	"pace-node/internal/rollout/plan"
 	"pace-node/internal/selector"
 )
 
@@ -51,7 +50,8 @@ func (a *app) fleet() (*fleet, error) {
 
 // addLastLines adds what the failed scripts printed last. Only administrators may read that, so an error is ignored.
 func (a *app) addLastLines(f *fleet) {
-	if isLearner(f.self) || !slices.ContainsFunc(f.Members, failedOrUnhealthy) {
+	bundleFailed := func(m member) bool { return m.BundleFailed }
+	if isLearner(f.self) || !slices.ContainsFunc(f.Members, bundleFailed) {
 		return
 	}
 	lines, err := fetch(a, api.GetLastLines)
@@ -60,14 +60,10 @@ func (a *app) addLastLines(f *fleet) {
 	}
 
 	for i, m := range f.Members {
-		if failedOrUnhealthy(m) {
+		if m.BundleFailed {
 			f.Members[i].LastLine = lines.Machines[m.ID]
 		}
 	}
-}
-
-func failedOrUnhealthy(m member) bool {
-	return m.Configuration == plan.Failed || m.Configuration == plan.Unhealthy
 }
 
 // cause explains the state of m's configuration, or returns "".

@@ -11,6 +11,7 @@ import (
 
 	"pace-node/internal/api"
 	fleetstate "pace-node/internal/fleet"
+	"pace-node/internal/rollout/plan"
 )
 
 func (a *app) machinesCmd() *cobra.Command {
@@ -107,7 +108,7 @@ func (a *app) printMachine(t *text, f *fleet, details *api.MemberShow) {
 	if m.ConfigurationError != "" {
 		t.line("\n  Configuration %s: %s", configuration(m.Configuration), cause(m))
 	}
-	if failedOrUnhealthy(m) {
+	if m.Configuration == plan.Failed || m.Configuration == plan.Unhealthy {
 		if due := history.Entry.DueMS; due != nil && *due > 0 {
 			t.line("  Next try in %s.", duration(*due))
 		}

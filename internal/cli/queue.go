@@ -122,7 +122,7 @@ func (a *app) printQueueHints(t *text, f *fleet, status *api.QueueList) {
 	}
 
 	failed := filter(inQueueState(status.Entries, workqueue.StateBackingOff), func(entry api.QueueEntry) bool {
-		return !strings.Contains(entry.LastError, "run: pacectl secret") // That is not the helper's fault.
+		return entry.Stage != workqueue.StageSecrets // That is not the helper's fault.
 	})
 	if len(failed) > 0 {
 		machine := f.arg(member{ID: failed[0].ID, Name: failed[0].Name})

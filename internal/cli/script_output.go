@@ -11,7 +11,6 @@ import (
 	"pace-node/internal/config"
 	"pace-node/internal/limit"
 	"pace-node/internal/rollout/bundle"
-	"pace-node/internal/rollout/plan"
 	"pace-node/internal/wire"
 )
 
@@ -56,9 +55,7 @@ func (a *app) outputCmd() *cobra.Command {
 
 // whyCommand returns the command that best explains a machine's trouble.
 func (f *fleet) whyCommand(m member) string {
-	helperFailed := f.Rollout == nil || strings.HasSuffix(m.Provisioning, m.ConfigurationError)
-	scriptFailed := m.Configuration == plan.Unhealthy || (m.Configuration == plan.Failed && !helperFailed)
-	if scriptFailed && m.Status == api.Online {
+	if m.BundleFailed && m.Status == api.Online {
 		return "pacectl output " + f.arg(m)
 	}
 	return "pacectl show " + f.arg(m)

@@ -66,6 +66,8 @@ func Describe(v *fleet.View, facts plan.Facts) *api.Rollout {
 // DescribeMachine fills in the fields of out that are about m's configuration.
 func DescribeMachine(v *fleet.View, m *fleet.Member, facts plan.Facts, out *api.MemberStatus) {
 	out.Configuration, out.ConfigurationError = plan.StateOf(v.Rollout(), m, facts)
+	attemptFailed := out.Configuration == plan.Failed && m.Deployment.State.Failed()
+	out.BundleFailed = attemptFailed || out.Configuration == plan.Unhealthy
 	out.Awaits = plan.Awaits(v.Rollout(), m, facts)
 	if out.Configuration == plan.Applying {
 		out.Activity = plan.Activity(m, facts)
