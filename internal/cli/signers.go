@@ -279,7 +279,7 @@ func (a *app) showSigners(doc api.FleetSigners, outcome string, changed bool) (e
 		doc.SignersSurvey = api.SignersSurvey{Offline: []string{}, Behind: []api.MachineBehind{}}
 		return a.print(&doc, func(t *text) {
 			t.line("This fleet has no signer list. Each machine trusts the keys that it was given.")
-			t.line("%s", a.hint("To add a signer on all machines, run: pacectl trust --fleet FILE.pub"))
+			t.line("To add a signer on all machines, run: %s", a.hint("pacectl trust --fleet FILE.pub"))
 		})
 	}
 
