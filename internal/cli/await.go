@@ -32,14 +32,15 @@ func (a *app) reportConfigured(results map[string]string, revision uint64) error
 	return err
 }
 
-// awaitsChange reports whether a machine is working on a change, or is online and has yet to.
+// awaitsChange reports whether a machine is applying a change, or is online and about to apply one.
 func awaitsChange(m member) bool {
-	heldBack := m.Configuration == plan.Held && m.Awaits != plan.AwaitsSecrets // It still gets secrets.
+	heldBack := m.Configuration == plan.Held && m.Awaits != plan.AwaitsSecrets // A hold lets secrets pass.
 	due := m.Awaits != plan.AwaitsNothing && m.Status == api.Online && !heldBack
 	return due || m.Configuration == plan.Applying
 }
 
-// lacksChange reports whether a machine makes the command that waited for it fail.
+// lacksChange reports whether a machine needs attention, or should have the change by now and does not.
+// The command then exits with status 1.
 func lacksChange(m member) bool {
 	outdated := m.Configuration == plan.Outdated && m.Status == api.Online
 	return outdated || awaitsChange(m) || m.Configuration.NeedsAttention()
@@ -62,7 +63,7 @@ func (f *fleet) outcome(m member) string {
 }
 
 // awaitMachines returns the fleet's status once no affected machine awaits the change at revision.
-// It also returns when nothing has moved for a while.
+// It also returns when no machine has made progress for stallTimeout.
 func (a *app) awaitMachines(revision uint64, affected func(member) bool) (*fleet, error) {
 	poll := watchPoll
 	remaining := 0

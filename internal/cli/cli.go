@@ -55,7 +55,7 @@ type app struct {
 
 	// A command over ssh is two processes: pacectl at the desk starts pacectl on the host.
 	via        string // at the desk: the host, from --via or from pacectl use; empty without ssh
-	viaFromUse bool   // on both: nobody typed --via, so suggested commands about the fleet need none
+	viaFromUse bool   // in both processes: nobody typed --via, so suggested commands about the fleet need none
 	reachedVia string // on the host: the workstation's via, only for suggested commands
 
 	hosts      []string // from pacectl use; via is one of them

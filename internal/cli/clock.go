@@ -24,7 +24,7 @@ func (a *app) describeClocks(leaderAhead time.Duration) string {
 		fleetstate.FormatTime(now), fleetstate.FormatTime(now.Add(leaderAhead)))
 }
 
-// checkClocks fails if this computer and the leader disagree about the time. Call it before you sign a time.
+// checkClocks fails if this computer and the leader disagree about the time. Call it before signing a timestamp.
 func (a *app) checkClocks(f *fleet) error {
 	if f.leaderAhead.Abs() <= fleetstate.MaxClockSkew {
 		return nil
@@ -51,7 +51,7 @@ func (a *app) nextSerial(f *fleet, own ssh.PublicKey) (int64, error) {
 	}
 
 	// The newest bundle was signed while the leader's clock was wrong too, and machines refuse anything older.
-	// A hacked leader could make that up to obtain a high serial, so only a trusted signature counts as proof.
+	// A hacked leader could invent that date to obtain a high serial, so require a trusted signature on it.
 	signedAt := fleetstate.FormatTime(time.Unix(last, 0))
 	if header, err := a.verifiedPush(f, pushes[0].Number, own); err == nil && header.Serial == last {
 		a.note("the fleet's bundle is dated %s, which is in the future. This one is dated a second later", signedAt)
@@ -62,7 +62,7 @@ func (a *app) nextSerial(f *fleet, own ssh.PublicKey) (int64, error) {
 	return serial, nil
 }
 
-// serialAfter returns a serial for a new bundle or secret, above the fleet's serials in earlier.
+// serialAfter returns a serial for a new bundle or secret, above the serials in earlier, which come from the fleet.
 // Over ssh, it is also above those that this workstation has signed. Otherwise a host could obtain a high serial for
 // one bundle, and later replace the next bundle with it.
 func (a *app) serialAfter(f *fleet, earlier ...int64) (serial int64, err error) {
@@ -82,7 +82,8 @@ func (a *app) serialAfter(f *fleet, earlier ...int64) (serial int64, err error) 
 	return serial, a.awaitSerial(f, serial)
 }
 
-// awaitSerial waits until the leader accepts a serial. Many signatures in a row can run ahead of the clock.
+// awaitSerial waits until serial is close enough to the leader's clock to be accepted.
+// Each signature adds at least a second to the serial, so many in a row can run ahead of the clock.
 func (a *app) awaitSerial(f *fleet, serial int64) error {
 	const noticeable = 3 * time.Second
 

@@ -89,7 +89,7 @@ func (a *app) preferHost(problems []string) {
 	old := a.hosts
 	at := slices.Index(old, a.via)
 	a.hosts = slices.Concat(old[at:], old[:at])
-	_ = desk.Update(func(d *desk.Desk) error { // The order only saves time.
+	_ = desk.Update(func(d *desk.Desk) error { // Ignore an error: the order is only an optimization.
 		if slices.Equal(d.InUse(), old) {
 			d.Use(a.hosts...)
 		}

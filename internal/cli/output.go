@@ -161,7 +161,7 @@ var (
 // hint adds what a suggested pacectl command needs to work in the same shell: sudo, --via or --state-dir.
 // It leaves a command for another machine alone.
 func (a *app) hint(advice string) string {
-	if otherMachine.MatchString(advice) || strings.Contains(advice, "pacectl use ") { // That one takes no such flags.
+	if otherMachine.MatchString(advice) || strings.Contains(advice, "pacectl use ") { // "use" takes no such flags.
 		return advice
 	}
 

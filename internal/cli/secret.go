@@ -120,8 +120,9 @@ func (a *app) setSecret(name string, options secretOptions) error {
 	return a.reportDelivery(old, secret, done.Revision)
 }
 
-// serialsToPass returns the serials that a new value must exceed. The fleet's highest covers a removed secret of that
-// name. The secret's own serial counts too, because the highest is ignored if it is far in the future.
+// serialsToPass returns the serials that a new value must exceed.
+// The fleet's highest serial is one, because a removed secret may have had the same name.
+// The secret's own serial is another, because bundle.NextSerial ignores the highest if it is far in the future.
 func serialsToPass(known *api.SecretList, name string) []int64 {
 	named := filter(known.Secrets, func(s api.SecretStatus) bool { return s.Name == name })
 	return append(each(named, func(s api.SecretStatus) int64 { return s.Serial }), known.Serial)
@@ -244,7 +245,8 @@ func describeReach(members []member) string {
 	return count(len(members), "machine")
 }
 
-// printSecretChange prints lines, and then the affected machines that are not done. It fails if one should be.
+// printSecretChange prints lines, and then the affected machines that are not done.
+// It fails if lacksChange is true for any of them.
 func (a *app) printSecretChange(f *fleet, affected []member, revision uint64, lines ...string) error {
 	lacking := filter(affected, lacksChange)
 	for _, m := range lacking[:min(len(lacking), maxFailures)] {

@@ -100,7 +100,8 @@ func (a *app) selectMachines(words []string) (*fleet, []member, error) {
 	return f, members, err
 }
 
-// selectIn is f.selected, and names each label that no machine has. In "role=web role=bd", the first hides a typo.
+// selectIn calls f.selected, and warns about each label that no machine has.
+// Otherwise the typo in "role=web role=bd" would go unnoticed, because role=web matches.
 func (a *app) selectIn(f *fleet, words []string) ([]member, error) {
 	members, err := f.selected(words)
 	if err != nil {

@@ -35,7 +35,7 @@ const listIDHint = `Ask a colleague for the id that "pacectl trust --fleet" prin
 // trustFleet adds or removes the signer that arg names. Without arg, it lists the signers.
 func (a *app) trustFleet(arg string, options trustOptions) error {
 	f, err := a.knownFleet()
-	if err == nil && options.remove { // Only a removal has a time.
+	if err == nil && options.remove { // Only a removal signs a timestamp.
 		err = a.checkClocks(f)
 	}
 	if err != nil {

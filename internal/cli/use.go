@@ -218,7 +218,7 @@ func (a *app) fleetOnVoter() (*fleet, error) {
 		"only a voter can do this, and %s is a learner", f.self.Name)
 }
 
-// fleetToSignFor fetches the fleet for a command that signs a time.
+// fleetToSignFor fetches the fleet for a command that signs a timestamp, and compares the clocks.
 func (a *app) fleetToSignFor() (*fleet, error) {
 	f, err := a.knownFleet()
 	if err != nil {

@@ -70,7 +70,8 @@ func (w *watcher) describeReplaced(before, after *fleet) string {
 		return ""
 	}
 
-	// The history has no word for a rollout that continued despite failures, or that only latecomers still applied.
+	// PushReplaced misses two cases: a rollout that continued despite failures, and a finished one that late
+	// machines were still applying. The status from before the push shows both.
 	previous := pushes[1]
 	seenRunning := before.Rollout != nil && !before.Rollout.Paused && !before.Rollout.Done
 	if previous.Outcome != api.PushReplaced && !seenRunning && len(before.configured(plan.Applying)) == 0 {
@@ -81,22 +82,22 @@ func (w *watcher) describeReplaced(before, after *fleet) string {
 		previous.Number, w.signerNames(after).show(previous.Signer, previous.Author))
 }
 
-// pending reports whether a machine is on its way to its configuration, or should be.
+// pending reports whether a machine is applying, or is outdated and may be online.
 func (f *fleet) pending(m member) bool {
 	mayBeOnline := m.Status != api.Offline || (f.Rollout != nil && f.Rollout.Settling)
 	return m.Configuration == plan.Applying || (m.Configuration == plan.Outdated && mayBeOnline)
 }
 
-// rolloutEnded reports whether nothing is left to wait for. Done alone is too little: the leader does not keep a
-// rollout open for a machine that has just joined or returned, or that waits for its helper.
+// rolloutEnded reports whether nothing is left to wait for. Rollout.Done is not enough, because the leader
+// keeps no rollout open for a machine that has just joined or returned, or that waits for its helper.
 func (f *fleet) rolloutEnded() bool {
 	return f.Rollout.Done && !slices.ContainsFunc(f.Members, f.pending)
 }
 
-// rolloutSucceeded is the verdict of push and rollback.
+// rolloutSucceeded decides the exit status of push and rollback.
 func (f *fleet) rolloutSucceeded() bool { return f.rolloutEnded() && len(f.needingAttention()) == 0 }
 
-// rolloutMoves reports whether the rollout is doing something that ends by itself.
+// rolloutMoves reports whether the rollout can make progress without an operator.
 func (f *fleet) rolloutMoves() bool {
 	if f.Rollout.Done {
 		return f.machinesMove()

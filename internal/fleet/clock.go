@@ -6,7 +6,7 @@ import "time"
 // a serial run ahead of its clock.
 const MaxClockSkew = time.Minute
 
-// InFuture reports whether a serial is further ahead of the leader's clock than that. Both are in Unix seconds.
+// InFuture reports whether serial is more than MaxClockSkew ahead of now. Both are in Unix seconds.
 func InFuture(serial, now int64) bool { return serial > now+int64(MaxClockSkew/time.Second) }
 
 // FormatTime formats a time for a message that compares clocks.

@@ -56,7 +56,7 @@ type Deployment struct {
 	State    TurnState
 	Error    string
 	Rebooted bool
-	Seconds  int64 // how long it took; see Begun for an open turn
+	Seconds  int64 // how long it took; see Begun for an open attempt
 	Failures int   // of Tried, since an operator last asked for it
 
 	// What was asked for.
@@ -68,7 +68,7 @@ type Deployment struct {
 
 func (d *Deployment) succeeded() bool { return d.State == TurnApplied && d.Unhealthy == "" }
 
-// Begun reports whether the scripts of an open turn are known to have started. Until then, its Seconds stay 0.
+// Begun reports whether the scripts of an open attempt are known to have started. Until then, Seconds is 0.
 func (d *Deployment) Begun() bool { return d.Rebooted || d.Seconds > 0 }
 
 func (d *Deployment) check() *refusal {

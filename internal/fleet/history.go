@@ -40,7 +40,7 @@ func (o Origin) check() *refusal {
 type Past struct {
 	Release
 	Finished    bool `json:"finished,omitempty"`
-	Incomplete  bool `json:"incomplete,omitempty"` // some machines lacked it that should have had it
+	Incomplete  bool `json:"incomplete,omitempty"` // see plan.Incomplete; recorded at the next push
 	HadSetbacks bool `json:"had_setbacks,omitempty"`
 }
 
@@ -59,7 +59,7 @@ func (r *Rollout) recent() []Past {
 	return append([]Past{newest}, r.Earlier...)
 }
 
-// pushedAside returns the value of Earlier after the next push. incomplete is for the newest.
+// pushedAside returns the value of Earlier after the next push. It stores incomplete in the newest entry.
 func (r *Rollout) pushedAside(incomplete bool) []Past {
 	if r.Newest.Serial == 0 {
 		return nil

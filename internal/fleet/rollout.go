@@ -228,10 +228,10 @@ func (r *Rollout) weigh(m *Member) {
 	}
 }
 
-// abandonTurn counts m's running turn as if m had gone missing. Call it before m loses its membership or its vote.
-// The bundle may have cut m off, and the next machine must not take its place.
+// abandonTurn counts m's running attempt as if m had stopped answering. Call it before m is removed or demoted.
+// The bundle may have cut m off the network, so it must not go to the next machine.
 func (ch *change) abandonTurn(m Member) {
-	if m.Deployment.State != TurnRunning { // Any other state was weighed when it was reported.
+	if m.Deployment.State != TurnRunning { // Any other state was counted when it was reported.
 		return
 	}
 	if r := ch.editRollout(); r != nil {

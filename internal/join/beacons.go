@@ -38,7 +38,8 @@ func (f *Finder) receive(datagram transport.Received) {
 
 	f.sync()
 	if f.usedInterfaces() == 0 && f.manager.Now().Endpoints.Fleet == "" {
-		return // The address is not listed yet. Without beacons of its own, this machine would hear only some fleets.
+		// The new address is not listed yet, so this machine cannot send beacons. It would hear only some fleets.
+		return
 	}
 	f.deliver(f.exchange.Handle(time.Now(), socket, datagram.From, datagram.Local, datagram.Bytes))
 }

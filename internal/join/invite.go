@@ -288,7 +288,8 @@ func (f *Finder) Join(ctx context.Context, wait bool) (string, error) {
 	return f.manager.Now().Name + " has joined the fleet.", removeErr
 }
 
-// checkNotCopied asks the voters about this member's key. An image that was taken after joining sends no join request.
+// checkNotCopied asks the voters whether another running machine has this member's key.
+// A copy of a machine that had already joined sends no join request, so the leader cannot refuse it.
 func (f *Finder) checkNotCopied(ctx context.Context, inv *invite.Invite) error {
 	for _, voter := range inv.Voters {
 		if voter.Key == f.manager.Key.Public() && f.copyRunsAt(ctx, voter.Endpoint) {

@@ -20,8 +20,8 @@ import (
 type request struct {
 	fleetID string
 	began   time.Time
-	// copied is set once the leader has found this machine's key on another one. It ends the attempts until the request
-	// is given up. Quick retries would get this machine in whenever the other one restarts.
+	// copied is set once the leader has found this machine's key on another machine. The request is then not retried.
+	// Otherwise a retry would succeed while the other machine restarts.
 	copied bool
 
 	// The current attempt.

@@ -158,8 +158,8 @@ func (l *leader) grant(ctx context.Context, v *fleet.View, turns []fleet.Turn) e
 	return nil
 }
 
-// heldCanariesAnswer probes each held canary that the plan has passed over. The bundle may just have cut one off.
-// After a failed probe, the next plan lets that canary keep its place.
+// heldCanariesAnswer probes each held canary that the plan skips, because the bundle may just have cut it off.
+// If a probe fails, the next plan waits for that canary instead of choosing another.
 func (l *leader) heldCanariesAnswer(ctx context.Context, v *fleet.View, facts plan.Facts) bool {
 	for m := range v.Members() {
 		deployment := &m.Deployment

@@ -66,7 +66,7 @@ type order struct {
 	// Labels are the assigned ones. A learner's own copy of the state may not have the latest change yet.
 	Labels map[string]string `json:"labels,omitempty"`
 
-	// What apply must find. The fleet knows that it was delivered, but not that the machine still has it.
+	// What apply must find. The leader knows what it delivered, but not whether the machine still has it.
 	Secrets     map[string]int64 `json:"secrets,omitempty"` // the serial of each, by name
 	HelperFiles bool             `json:"helper_files,omitempty"`
 }
@@ -117,7 +117,7 @@ type machine struct {
 	changed  chan struct{} // closed and replaced when progress changes
 	probed   order         // the latest probe,
 	told     reply         // and its answer
-	rewound  bool          // since that probe, root's record turned out to be another than this node knew
+	rewound  bool          // root's record was deleted or replaced since that probe
 }
 
 func (m *machine) setLocked(p progress) {

@@ -138,7 +138,7 @@ func (s *Service) commit(ctx context.Context, request api.PushRequest, by string
 
 	if v := s.node.View(); v.Rollout() != nil {
 		facts := s.Facts(v)
-		facts.Settling = false // The history keeps this for good, so it records only what is known.
+		facts.Settling = false // The history is permanent, so a machine that has not connected counts as offline.
 		push.Incomplete = plan.Incomplete(v, facts)
 	}
 	return s.node.Propose(ctx, push)

@@ -69,7 +69,7 @@ func (h *Hub) detectClone(older, newer *Session) {
 }
 
 // ClaimKey reserves the peer's key for a join request on this session, until the session ends.
-// It returns the session of another running machine that has reserved the key, or that is in the fleet with it.
+// It returns the session of another running machine that has reserved the key, or that is a member with that key.
 // So of several copies that ask at the same moment, exactly one gets nil.
 func (s *Session) ClaimKey(fleetID string) (holder *Session) {
 	for holder = s.tryClaim(fleetID); holder != nil; holder = s.tryClaim(fleetID) {

@@ -47,7 +47,7 @@ type Job struct {
 	// Batch is how many machines run the command at once, or 0 for all. A failure ends the job after its batch.
 	// If the command reboots a machine, its batch lasts until that machine is back, for up to Timeout.
 	Batch int
-	// Rebooting is told once about each machine that a batch waits for. It may be nil.
+	// Rebooting is called once for each machine that a batch waits for. It may be nil.
 	Rebooting func(api.RunMachine)
 	// Progress is told from time to time how many machines have a result. It may be nil.
 	Progress func(finished int)
@@ -102,7 +102,7 @@ func (r *run) missed(t *target, reason string) {
 	}
 }
 
-// patience returns how long t may stay silent.
+// patience returns the timeout for a machine that does not answer.
 func (r *run) patience(t *target) time.Duration {
 	switch {
 	case t.maybeSent && r.Batch > 0: // A reboot can be faster than the answer that announces it.
@@ -137,7 +137,7 @@ var outcomes = map[bundle.CommandState]api.RunOutcome{
 	bundle.CommandFailed:    api.RunFailed,
 }
 
-// update takes in the leader's reply about t.
+// update applies the leader's reply to t.
 func (r *run) update(t *target, reply api.RunReply) {
 	t.maybeSent = t.maybeSent || !reply.Offline
 	switch {
@@ -181,7 +181,7 @@ type run struct {
 	signed  string // command, with its signature
 	logged  bool
 	cutOff  bool // the last request did not reach the leader
-	// wasCutOff means that any request did not. Machines may then need some time to find the leader again.
+	// wasCutOff is set once any request has failed to reach the leader. Machines may then need time to reconnect.
 	wasCutOff bool
 }
 

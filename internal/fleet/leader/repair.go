@@ -17,7 +17,7 @@ import (
 
 const (
 	mergeRetry = time.Minute
-	// callPause is the pause between two rounds of calling absent members.
+	// callPause is the pause between two rounds of dialing absent members.
 	callPause = 30 * time.Second
 )
 

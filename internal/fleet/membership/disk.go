@@ -13,7 +13,8 @@ import (
 // A leader stores each bundle and secret first, so it needs a working disk. Raft notices only when its own log fails.
 // That can take days, because the log's file has spare room.
 
-// diskProblems are the health checks that keep a voter from taking over. So voters with bad disks never take turns.
+// diskProblems are the health checks that keep a voter from taking over as leader.
+// Otherwise voters with bad disks would pass leadership back and forth.
 var diskProblems = []*conditions.Condition{
 	conditions.StateDirNearlyFull, conditions.StateDirLost,
 	conditions.ConsensusStoreUnwritable, conditions.BundleStoreUnwritable,
@@ -46,7 +47,7 @@ func (m *Manager) handOverToGoodDisk(ctx context.Context) bool {
 			continue
 		}
 
-		// On a read-only disk, raft steps down but cannot confirm it. So only the result counts.
+		// On a read-only disk, HandOver fails although raft has stepped down. So check who leads, not the error.
 		_ = m.HandOver(ctx, voter.ID)
 		if !m.Now().Leads() {
 			m.Log.Warn("Handed over leadership, because this machine's disk is full or cannot be written",

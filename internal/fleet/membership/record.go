@@ -79,8 +79,8 @@ func (m *Manager) keepRecord(ctx context.Context) {
 	}
 }
 
-// updateRoster keeps the voters in a learner's record current. A learner that loses its copy of the state trusts them,
-// and the voters of its approval may have been removed long ago.
+// updateRoster keeps the voters in a learner's record current. A learner that loses its copy of the state trusts
+// those voters. Without updates, it would trust the voters from when it joined, even if they were removed since.
 func updateRoster(joined *statedir.Joined, p *Place) {
 	var saved wire.Roster
 	if json.Unmarshal(joined.Roster, &saved) != nil {

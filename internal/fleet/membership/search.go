@@ -9,12 +9,13 @@ import (
 	"pace-node/internal/transport"
 )
 
-// This file finds voters that have a new address, where their beacons do not arrive.
+// This file finds voters that have a new address, on networks that their beacons do not reach.
 
 // maxSearched limits how many endpoints one search asks.
 const maxSearched = 64
 
-// searchRetry begins after an election would have ended. Its jitter keeps a whole fleet from asking one seed at once.
+// searchRetry is the backoff between searches. The first delay leaves time for an election.
+// The jitter keeps a whole fleet from asking one seed at once.
 var searchRetry = limit.Backoff{First: 3 * ElectionTime, Max: time.Minute, Jitter: 0.5}
 
 // keepSearching looks for the voters while this machine does not reach a leader.

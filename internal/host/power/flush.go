@@ -9,9 +9,9 @@ import (
 // flushTimeout limits the wait for a disk that hangs. A slow disk needs far less to write all of a system's cache.
 const flushTimeout = 5 * time.Minute
 
-// Flush returns once all that any program has written to a local disk would survive a power cut.
+// Flush writes all cached data to the local disks, so that it survives a power cut.
 //
-// It leaves network mounts alone, unlike sync(2). If their server is down, the call hangs and cannot be interrupted.
+// Unlike sync(2), it skips network mounts. Flushing one whose server is down would hang and cannot be interrupted.
 // It also skips what this account may not flush. An error means that a disk has failed, is full or hangs.
 func (System) Flush() error { return flushAll(localVolumes(), flushVolume) }
 

@@ -1,5 +1,5 @@
 // Package power reboots this machine, and tells one boot from the next.
-// It also flushes the disks before a power cut can happen, and says which parts of the network are back after one.
+// It also flushes the disks, and lists the parts of the network that are up.
 //
 // Only the installed service may reboot. Each system decides that from how this process was started, never from a
 // setting. So a test, or a node that was started by hand, cannot reboot the machine, even as root.

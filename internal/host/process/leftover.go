@@ -20,7 +20,7 @@ type liveProcess struct {
 }
 
 // awaitLeftovers waits for the group of a program that exited at the given time, and names the processes that still
-// run after leftoverGrace. It ignores the process ours, unless that is 0, and its children.
+// run after leftoverGrace. ours is the pid of a process to ignore along with its children, or 0.
 func (c *child) awaitLeftovers(ctx context.Context, exited time.Time, ours int) []string {
 	for {
 		left := slices.DeleteFunc(c.group.members(), func(p liveProcess) bool {

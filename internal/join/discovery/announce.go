@@ -15,10 +15,10 @@ const (
 	// beaconGap is the shortest time between two beacons. All newcomers in that time share one beacon.
 	beaconGap = 100 * time.Millisecond
 
-	// A search is several beacons, so that two lost datagrams hide no fleet. It ends before formation chooses.
+	// A search is several beacons, so it finds a fleet even if two are lost. It ends before formation chooses.
 	searchBeacons = 3
 	searchGap     = 200 * time.Millisecond
-	// In a fleet above this size, so many members greet a newcomer that only the leader needs to repeat it.
+	// In a fleet above this size, only the leader repeats its greeting. A newcomer gets enough from the others.
 	smallFleet = 8
 )
 
@@ -149,7 +149,7 @@ func (x *Exchange) greet() {
 }
 
 // greetAgain answers a search by a machine that is known already. It has restarted, or may have missed the greeting.
-// Only a better machine answers, so two machines never greet each other in turn.
+// Only a machine that is pending or ranks higher answers, so that two machines never greet each other in a loop.
 func (x *Exchange) greetAgain(known *peer) {
 	early := within(x.now, known.lastBeacon, beaconPeriod-2*beaconJitter)
 	searches := known.summary.State == wire.StateSolitary && early

@@ -40,7 +40,7 @@ func (x *Exchange) handleBeacon(in packet) {
 
 	if !x.matters(claim) && !x.samples.Take(x.now, sampleRate) {
 		x.crowdedAt = x.now
-		x.schedule.searchesLeft = 0 // So many machines answer that a lost datagram hides nothing.
+		x.schedule.searchesLeft = 0 // On a crowded network, enough machines answer without repeats.
 		if x.self.State != wire.StateEstablished && !x.isBestCandidate() {
 			x.schedule.early = time.Time{} // A better candidate greets the newcomers.
 		}

@@ -140,9 +140,10 @@ func (m *Machine) heardEnough(best *candidate) bool {
 	return m.reached(m.choice.endsAt(best)) && !m.awaitsLookups(best)
 }
 
-// reconsiders reports whether a better fleet may still replace the target, which is just a machine that was heard.
-// That machine usually yields too, but not if the fleet has rejected it, or if it cannot hear the fleet.
-// A request to an established fleet stays, because any stranger can claim to be older.
+// reconsiders reports whether the join request may still move to a better fleet. It may if its target is a solitary
+// machine that was found by beacon. That machine usually joins the better fleet too, but not if that fleet has
+// rejected it or is out of its reach.
+// A request to an established fleet never moves, because any stranger can claim to be older.
 func (m *Machine) reconsiders() bool {
 	target := m.own.Target
 	chosenForIt := m.pin != nil || m.own.OldFleetID != ""

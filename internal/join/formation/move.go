@@ -176,7 +176,7 @@ func (m *Machine) failMove(err string) {
 // avoided holds the fleets that this machine does not ask.
 type avoided struct {
 	rejected  fleetTimes // until when
-	byFleet   fleetTimes // those of rejected that the fleet has decided, not this machine
+	byFleet   fleetTimes // the entries of rejected where the fleet rejected this machine
 	abandoned fleetTimes // since when
 	revoked   fleetTimes // since when; never expires
 }

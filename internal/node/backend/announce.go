@@ -30,7 +30,7 @@ func (b *Backend) Announce(ctx context.Context, peer server.Peer, a wire.Announc
 	if !ok {
 		return wire.NewError(wire.CodeNotMember, "", "")
 	}
-	// A copy must not rename the member. The refusal makes the machine that remains announce itself again.
+	// A copy must not rename the member. A refused machine retries, so the last one left announces itself.
 	if peer.Session != nil && peer.Session.Duplicate() {
 		return wire.NewError(wire.CodeKeyInUse, "", "")
 	}

@@ -59,7 +59,7 @@ type state struct {
 	RebootOrdered   bool          `json:"reboot_ordered"`   // in this phase
 	RebootedForward bool          `json:"rebooted_forward"` // as apply asked
 	Network         []string      `json:"network"`          // Power.Network, before the run
-	Interrupted     Phase         `json:"interrupted"`      // follows Reconnecting
+	Interrupted     Phase         `json:"interrupted"`      // the phase to resume after Reconnecting
 }
 
 // applier verifies and runs bundles, in the node or in the root unit. All arguments of its methods may be hostile.
@@ -282,7 +282,7 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 		return err
 	}
 
-	// A removal takes effect even if this run cannot start.
+	// Delete removed secrets first, so that they are gone even if this attempt cannot start.
 	for _, earlier := range []*unpacked{old.Good, old.Trying} {
 		if err := a.withdrawSecrets(earlier, j.Secrets); err != nil {
 			return fmt.Errorf("cannot delete a removed secret: %w", err)

@@ -213,7 +213,7 @@ func (a *applier) startCommand(c Command, l ledger, batched bool) (*execution, e
 
 const interrupted = "the machine or its node stopped during the command"
 
-// executeBatched is executeCommand that also notices a shutdown. One that was scheduled earlier does not count.
+// executeBatched calls executeCommand, and reports whether the command has started or scheduled a shutdown.
 func (a *applier) executeBatched(c Command) CommandResult {
 	earlier := a.Power.Shutdown()
 	result := a.executeCommand(c)

@@ -19,7 +19,7 @@ const (
 )
 
 // reconnect waits after a boot, until this machine has its network and reaches the fleet as before.
-// The second test covers a switch or router that starts more slowly than the machine.
+// Waiting for the fleet covers a switch or router that starts more slowly than the machine.
 func (a *applier) reconnect(s *state) error {
 	began := time.Now()
 	if err := a.awaitConfirmation(s, networkTimeout); err != nil && a.ctx.Err() == nil {

@@ -21,7 +21,7 @@ const (
 	rebootTimeout = 10 * time.Minute
 	// shutdownPoll is how often a scheduled shutdown is looked up, because a person may cancel it.
 	shutdownPoll = 15 * time.Second
-	// saveRetry is the wait between tries to save the end of a run, while the disk is full.
+	// saveRetry is the wait between retries to save an attempt's result, while the disk is full.
 	saveRetry = 5 * time.Second
 )
 
@@ -41,7 +41,7 @@ func (a *applier) run(s state) {
 		s.enter(next)
 
 		saved := next == Applied || a.saveOrLog(s)
-		if s.Trying == nil { // Also if the result is unsaved, because the failed bundle's folder may fill the disk.
+		if s.Trying == nil { // Clean up even if saving failed: the failed bundle's folder may have filled the disk.
 			a.removeAllBut(s.Good)
 		}
 		a.unsaved.Store(!saved)
@@ -53,8 +53,8 @@ func (a *applier) run(s state) {
 	}
 }
 
-// saveSuccess saves s as Applied. A success counts only once it is on disk: after a restart, the run would otherwise
-// continue from an earlier phase, and could revert while the fleet shows the machine as up to date.
+// saveSuccess saves s as Applied. A success counts only once it is on disk. Otherwise a restart would resume an
+// earlier phase, and the machine could revert while the fleet shows it as up to date.
 func (a *applier) saveSuccess(s state) error {
 	// The services that apply has started may have written files since.
 	if err := a.flush(); err != nil {
@@ -68,7 +68,7 @@ func (a *applier) saveSuccess(s state) error {
 	return nil
 }
 
-// saveAgain saves the end of a run, unless the next run has started.
+// saveAgain retries saving an attempt's result, unless the next attempt has started.
 func (a *applier) saveAgain() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -95,7 +95,7 @@ func (a *applier) runPhase(s *state) (Phase, error) {
 		s.Status.Error = a.reboot(s).Error()
 		return NeedsReboot, a.ctx.Err()
 	case phase == Confirming && s.Restarts > 0 && a.scriptPath(s.Trying, applyScript) == "":
-		return Idle, errors.New("its files are gone") // It may have been reverted while no phase could be saved.
+		return Idle, errors.New("its files are gone") // It may have reverted while the disk was full.
 	case phase == Confirming:
 		return Checking, a.confirmNetwork(s)
 	case phase == Checking && s.Soak > 0:
@@ -177,8 +177,8 @@ func (a *applier) apply(s *state) (next Phase, err error) {
 	return Confirming, nil
 }
 
-// runAndFlush is runScript for a script that changes the machine. It returns once the changes are on disk, so that no
-// saved phase claims more than a power cut leaves. That includes a failed script, because undo builds on its work.
+// runAndFlush is runScript for a script that changes the machine. It returns once the changes are on disk, so that a
+// power cut cannot lose the work of a saved phase. It flushes after a failed script too, because undo needs its work.
 func (a *applier) runAndFlush(b *unpacked, name string, run int64) (string, error) {
 	output, err := a.runScript(b, name, run)
 
@@ -192,7 +192,7 @@ func (a *applier) runAndFlush(b *unpacked, name string, run int64) (string, erro
 	return output, err
 }
 
-// flush goes on while the applier closes. Otherwise a script that has just restarted the node would run again.
+// flush is not canceled when the applier closes. Otherwise a script that has just restarted the node would run again.
 func (a *applier) flush() error {
 	if err := a.Power.Flush(); err != nil {
 		return fmt.Errorf("the changes could not be written to disk: %w", err)
@@ -252,7 +252,7 @@ func (a *applier) awaitHealthy(s *state) error {
 			return nil
 		}
 
-		if awaitsNetwork { // The time of check starts once the network is back.
+		if awaitsNetwork { // The timeout of check starts once the network is back.
 			began = time.Now()
 		}
 		timedOut := time.Since(began) >= cmp.Or(s.Trying.CheckTimeout, DefaultCheckTimeout)

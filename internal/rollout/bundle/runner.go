@@ -98,7 +98,7 @@ type confirmation struct {
 	Problem string // empty if the network works
 }
 
-// Power is what a reboot or a power cut needs of the system. power.System implements and documents it.
+// Power reboots a machine, flushes its disks and describes its network. power.System implements and documents it.
 type Power interface {
 	BootID() string
 	CanReboot() bool

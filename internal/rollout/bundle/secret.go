@@ -134,9 +134,9 @@ func signersOf(secrets []string) map[string]string {
 	return signers
 }
 
-// withdrawSecrets deletes the secrets of an earlier run that the machine no longer holds, or whose signer it no longer
-// trusts. That run's scripts can start again, to revert or to check. They may fail now, but must not get those values.
-// b may be nil.
+// withdrawSecrets deletes the secrets of an earlier attempt that the machine no longer holds, or whose signer it no
+// longer trusts. That attempt's scripts can run again, to revert or to check. They must not get those values, even if
+// they then fail. b may be nil.
 func (a *applier) withdrawSecrets(b *unpacked, held []string) error {
 	if b == nil {
 		return nil

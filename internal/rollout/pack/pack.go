@@ -27,7 +27,7 @@ type Packed struct {
 	Ignored []string     // what git ignores or exclude matches; a folder's name ends with a slash
 	Notes   []string     // what the operator may not expect
 
-	// NoInterpreter lists the scripts that no real machine can start.
+	// NoInterpreter lists the Unix scripts without a #! line. Folder packs them anyway, so the caller must refuse.
 	NoInterpreter Obstacles
 }
 
@@ -319,7 +319,8 @@ func (p *packer) checkWhole() error {
 	return nil
 }
 
-// checkNames finds the names that Windows or macOS cannot store. Any bundle with apply may be meant for Linux alone.
+// checkNames finds the names that Windows or macOS cannot store. A clash that affects only macOS is just a note,
+// because the bundle may be meant for Linux alone.
 func (p *packer) checkNames() {
 	seen := map[string]string{}
 	for _, entry := range p.entries {

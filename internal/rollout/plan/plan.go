@@ -44,7 +44,7 @@ type Contact struct {
 	BackingOff  bool          // it is too early to retry after Problem
 	Stray       bool          // Problem is that it keeps refusing this leader, as after a recovery
 	Activity    string        // what its open turn is doing
-	InApply     bool          // its open turn was running the apply script when it last answered
+	InApply     bool          // its open attempt was running the apply script when it last answered
 }
 
 func (c Contact) describeDownload() string {

@@ -181,8 +181,8 @@ func stateBeforeTurn(m *fleet.Member, facts Facts) (State, string) {
 	return Outdated, ""
 }
 
-// Incomplete reports whether a machine lacks the newest bundle without an excuse. v must have a rollout.
-// A machine is excused if it is held or skipped, or if it is known to be offline and has no problem.
+// Incomplete reports whether any machine lacks the newest bundle. v must have a rollout.
+// It ignores held and skipped machines, and those that are known to be offline and have no problem.
 func Incomplete(v *fleet.View, facts Facts) bool {
 	r := v.Rollout()
 	for m := range v.Members() {

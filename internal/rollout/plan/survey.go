@@ -81,8 +81,8 @@ func (m *machine) expected() bool {
 	return m.ready() || (m.Problem == "" && m.Downloading < stuckDownload)
 }
 
-// skippedByHold reports whether an operator's hold lets other machines go ahead of this one's open turn.
-// A canary that is silent, cannot reach the voters or is reverting may be the bundle's victim, so it keeps its place.
+// skippedByHold reports whether an operator's hold lets other machines go ahead of m's open attempt.
+// A canary is skipped only while it answers and apply still runs. In any other state, the bundle may have broken it.
 func (m *machine) skippedByHold() bool {
 	hangs := m.Answers && m.InApply
 	return m.Deployment.Held && (hangs || !m.Deployment.Canary)
@@ -334,7 +334,7 @@ func Overdue(v *fleet.View, running map[string]time.Duration) (late []fleet.Memb
 		deployment := &m.Deployment
 		allWait := m.Role != fleet.RoleLearner || (deployment.Canary && !deployment.Late)
 		usual := time.Duration(cmp.Or(byGroup[deployment.Group], slowest, assumedSeconds)) * time.Second
-		if deployment.Tried != v.Rollout().Newest.Bundle { // Today's canaries say nothing about an earlier bundle.
+		if deployment.Tried != v.Rollout().Newest.Bundle { // The canaries' times are for the newest bundle only.
 			allWait = m.Role != fleet.RoleLearner
 			usual = assumedSeconds * time.Second
 		}
