@@ -24,7 +24,8 @@ type mount struct {
 	device   string
 	path     string
 	fsType   string
-	readOnly bool // the file system is, and not only this mount of it
+	source   string // such as /dev/sda1
+	readOnly bool   // the file system is, and not only this mount of it
 }
 
 func parseMounts(mountinfo string) (mounts []mount) {
@@ -38,7 +39,8 @@ func parseMounts(mountinfo string) (mounts []mount) {
 
 		options := strings.Split(right[len(right)-1], ",")
 		mounts = append(mounts, mount{
-			device: left[2], path: unescapePath(left[4]), fsType: right[0], readOnly: options[0] == "ro",
+			device: left[2], path: unescapePath(left[4]), fsType: right[0], source: right[1],
+			readOnly: options[0] == "ro",
 		})
 	}
 	return mounts
@@ -64,13 +66,21 @@ func localVolumes() []string {
 // chooseVolumes returns a path on each writable local file system. No path leads through a mount that may hang.
 // The root is always among them, because nothing works if it hangs.
 func chooseVolumes(mounts []mount, networkDisks []string) []string {
+	onNetwork := map[string]bool{} // by device, because a disk may be mounted in several places
+	for _, m := range mounts {
+		isRemote := strings.HasPrefix(m.source, "/dev/nbd") || strings.HasPrefix(m.source, "/dev/rbd")
+		if isRemote || slices.Contains(networkDisks, m.path) {
+			onNetwork[m.device] = true
+		}
+	}
+
 	flushed := map[string]bool{} // by device
 	var mayHang []string
 	for _, m := range mounts {
 		isLocal := slices.Contains(diskTypes, m.fsType) || slices.Contains(virtualTypes, m.fsType)
 		if m.path == "/" {
 			flushed[m.device] = true
-		} else if !isLocal || slices.Contains(networkDisks, m.path) {
+		} else if !isLocal || onNetwork[m.device] {
 			mayHang = append(mayHang, m.path)
 		}
 	}

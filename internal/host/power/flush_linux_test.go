@@ -22,6 +22,8 @@ func TestFlushLeavesNetworkMountsAlone(t *testing.T) {
 31 21 8:20 / /covered rw - ext4 /dev/sdb4 rw
 32 31 0:42 / /covered rw - fuse.sshfs files: rw
 33 21 8:33 / /iscsi rw - ext4 /dev/sdc1 rw
+34 21 8:33 /data /srv/data rw - ext4 /dev/sdc1 rw
+35 21 252:0 / /ceph rw - xfs /dev/rbd0 rw
 `
 	const utab = "SRC=/dev/sdc1 TARGET=/iscsi ROOT=/ OPTS=_netdev\nSRC=/dev/sda1 TARGET=/boot/efi ROOT=/ OPTS=user\n"
 

@@ -32,9 +32,6 @@ func pendingShutdown() string {
 	if _, err := os.Stat("/run/systemd/system"); err != nil {
 		return ""
 	}
-	if scheduled := readFile("/run/systemd/shutdown/scheduled"); scheduled != "" {
-		return scheduled
-	}
 
 	// While a program delays the shutdown, only logind knows of it.
 	preparing := outputOf("busctl", "get-property", "org.freedesktop.login1", "/org/freedesktop/login1",
@@ -42,7 +39,9 @@ func pendingShutdown() string {
 	if preparing || outputOf("systemctl", "is-system-running") == "stopping" {
 		return "now"
 	}
-	return ""
+
+	// Read this last. A shutdown that is scheduled for tonight must not hide one that has begun.
+	return readFile("/run/systemd/shutdown/scheduled")
 }
 
 // readFile returns "" for a file that it cannot read.
