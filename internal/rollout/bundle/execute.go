@@ -92,7 +92,7 @@ func asksForReboot(err error) bool {
 
 // errLeftRunning is the error of a script or command that exited with 0 while its background processes still ran.
 func errLeftRunning(killed []string) error {
-	return fmt.Errorf("it left %s running, which was killed; wait for it in the script, or start it as a service",
+	return fmt.Errorf("its background processes were killed: %s; wait for them, or start them as services",
 		listProcesses(killed))
 }
 

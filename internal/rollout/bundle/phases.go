@@ -152,7 +152,7 @@ func (s *state) resume(boot string, scriptSurvived bool) {
 			s.enter(Failed)
 		}
 	case Applying, Reverting:
-		if !scriptSurvived {
+		if !scriptSurvived && !wasReconnecting { // No script runs while the machine waits for its network.
 			s.Restarts++
 		}
 		if rebooted || wasReconnecting {

@@ -12,8 +12,8 @@ import (
 func powerShell(program, script string) []string {
 	statements := []string{
 		// Do not set $ErrorActionPreference to Stop. In version 5.1, "tool 2>&1" then fails on any output to stderr.
-		// This default applies only to cmdlets, and a script may still choose another preference.
-		"$PSDefaultParameterValues['*:ErrorAction'] = " +
+		// This default applies only to commands named Verb-Noun, and a script may still choose another preference.
+		"$PSDefaultParameterValues['*-*:ErrorAction'] = " +
 			"{ if ($ErrorActionPreference -eq 'Continue') { 'Stop' } else { $ErrorActionPreference } }",
 		"$ProgressPreference = 'SilentlyContinue'",
 		"try { [Console]::OutputEncoding = [Text.UTF8Encoding]::new() } catch {}",

@@ -42,6 +42,9 @@ func TestPowerShellFailuresCount(t *testing.T) {
 			"$ErrorActionPreference = 'SilentlyContinue'; Copy-Item missing.txt b; 'went on'", 0, "went on"},
 		// Version 7 accepts this with any preference. Version 5.1 accepts it only if the preference is not Stop.
 		{"redirected stderr", warn + " 2>&1; $ErrorActionPreference", 0, "Continue"},
+		{"redirected stderr in an advanced script",
+			"[CmdletBinding()] param(); " + warn + " 2>&1; $ErrorActionPreference", 0, "Continue"},
+		{"failing cmdlet in an advanced script", "[CmdletBinding()] param(); Get-Item c; 'on'", 1, ""},
 		{"own status", "'Köln'; exit 3", 3, "Köln"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
