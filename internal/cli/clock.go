@@ -3,7 +3,9 @@ package cli
 // Signatures are ordered by the signer's clock. So the workstation compares its clock with the leader's first.
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -32,7 +34,8 @@ func (a *app) checkClocks(f *fleet) error {
 
 	hint := "Correct the wrong clock, and try again. On this computer: " + api.Command(api.SyncClock)
 	if f.Leader != nil {
-		hint += " (or the same on the leader, " + api.Word(f.Leader.Name) + ")"
+		hint = "Correct the wrong clock, here or on the leader " + api.Word(f.Leader.Name) +
+			", and try again. On this computer: " + api.Command(api.SyncClock)
 	}
 	return refusal("clock-skewed", hint, "nothing was signed, because the clocks differ by over a minute: %s",
 		a.describeClocks(f.leaderAhead))
@@ -44,21 +47,25 @@ func (a *app) nextSerial(f *fleet, own ssh.PublicKey) (int64, error) {
 	if len(pushes) == 0 {
 		return a.serialAfter(f)
 	}
-	last := f.Rollout.Serial
-	serial, err := a.serialAfter(f, last)
+
+	// The push with the latest date is not the newest one, if the machines have refused the newest as too old.
+	latest := slices.MaxFunc(pushes, func(a, b api.Pushed) int { return cmp.Compare(a.At, b.At) })
+	last := latest.At
+	serial, err := a.serialAfter(f, f.Rollout.Serial, last)
 	if err != nil || serial > last {
 		return serial, err
 	}
 
-	// The newest bundle was signed while the leader's clock was wrong too, and machines refuse anything older.
+	// That bundle was signed while the leader's clock was wrong too, and machines refuse anything older.
 	// A hacked leader could invent that date to obtain a high serial, so require a trusted signature on it.
 	signedAt := fleetstate.FormatTime(time.Unix(last, 0))
-	if header, err := a.verifiedPush(f, pushes[0].Number, own); err == nil && header.Serial == last {
-		a.note("the fleet's bundle is dated %s, which is in the future. This one is dated a second later", signedAt)
+	if header, err := a.verifiedPush(f, latest.Number, own); err == nil && header.Serial == last {
+		a.note("push #%d is dated %s, which is in the future. This one is dated a second later",
+			latest.Number, signedAt)
 		return last + 1, nil
 	}
-	a.note("the fleet's bundle is dated %s. Until then, machines that trust its signer refuse this one. "+
-		"If they do, ask that signer to push", signedAt)
+	a.note("push #%d is dated %s. Until then, machines that trust its signer refuse this one. "+
+		"If they do, ask that signer to push", latest.Number, signedAt)
 	return serial, nil
 }
 

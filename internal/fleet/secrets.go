@@ -190,7 +190,7 @@ func applyRemoveSecret(ch *change, c *Command) *refusal {
 		return refuse(hintSecrets, "no secret has that name")
 	}
 
-	ch.putSecret(old, Secret{Name: old.Name, Serial: old.Serial})
+	ch.putSecret(old, Secret{Name: old.Name, Serial: old.Serial, Signer: old.Signer})
 	ch.audit("remove-secret", "", old.Name)
 	return nil
 }

@@ -45,13 +45,14 @@ func (s *Service) SetSecret(ctx context.Context, from api.Sender, r api.SecretRe
 }
 
 // checkReplaces refuses a value that machines would ignore, because a trusted key gave the old value a later date.
+// Machines remember that date even after the secret was removed.
 func (s *Service) checkReplaces(ctx context.Context, secret fleet.Secret) error {
 	old, _ := s.node.View().Secret(secret.Name)
-	if old.Removed() || old.Serial < secret.Serial || s.cfg.Rollout.CheckSigner(ctx, old.Signer) != nil {
+	if old.Serial < secret.Serial || s.cfg.Rollout.CheckSigner(ctx, old.Signer) != nil {
 		return nil
 	}
 
-	reason := fmt.Sprintf("the current value was signed under a wrong clock, and machines keep it until %s",
+	reason := fmt.Sprintf("an earlier value is dated %s, in the future, so machines refuse a new one until then",
 		fleet.FormatTime(time.Unix(old.Serial, 0)))
 	return api.Refuse(reason, "Nothing was changed. Set it again after that time, or give the secret another name.")
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -159,7 +160,7 @@ func (s *Service) inspect(ctx context.Context, b fleet.Bundle) (release fleet.Re
 		return release, err
 	case header.Fleet != s.node.View().FleetID():
 		return release, api.Refuse("the bundle is signed for another fleet", "Push its folder to this fleet.")
-	case fleet.InFuture(header.Serial, time.Now().Unix()) && !s.followsNewest(header.Serial):
+	case fleet.InFuture(header.Serial, time.Now().Unix()) && !s.followsEarlierPush(header.Serial):
 		return release, RefuseFuture("bundle", header.Serial)
 	}
 	if err := header.CopyArchive(io.Discard, content); err != nil {
@@ -173,10 +174,10 @@ func (s *Service) inspect(ctx context.Context, b fleet.Bundle) (release fleet.Re
 	}, err
 }
 
-// followsNewest reports whether serial is the lowest that a machine with the newest bundle accepts.
-func (s *Service) followsNewest(serial int64) bool {
+// followsEarlierPush reports whether serial is the lowest that a machine accepts after one of the earlier pushes.
+func (s *Service) followsEarlierPush(serial int64) bool {
 	r := s.node.View().Rollout()
-	return r != nil && serial == r.Newest.Serial+1
+	return r != nil && slices.ContainsFunc(r.History(), func(past fleet.Past) bool { return serial == past.Serial+1 })
 }
 
 // RefuseFuture is the leader's error for a bundle or secret whose serial is ahead of its clock.

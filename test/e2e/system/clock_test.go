@@ -102,4 +102,15 @@ func TestPushWorksAfterBothClocksWereAhead(t *testing.T) {
 	lab.Check(t, sign(push))
 	lab.Check(t, setSecret("other"))
 	lab.Contains(t, fmt.Sprint(setSecret("early")), "exit status 4")
+	alder.Run("secret", "remove", "early")
+	lab.Contains(t, fmt.Sprint(setSecret("early")), "exit status 4")
+
+	// A colleague who does not know the first key is refused by the machines. That must not lock out the first key.
+	colleague := bundletest.NewKey(t)
+	alder.Run("trust", colleague.File+".pub")
+	birch.Run("trust", colleague.File+".pub")
+	_, err := alder.Host.Output(lab.Command("env", "HOME="+t.TempDir(), pacectl, "push", site, "--soak=0",
+		"--state-dir="+alder.Dir, "--key="+colleague.File))
+	t.Logf("the colleague's push: %v", err)
+	lab.Check(t, sign(push))
 }
