@@ -15,35 +15,36 @@ import (
 )
 
 // reportConfigured waits until the machines in results are configured, and prints each one's line and outcome.
-func (a *app) reportConfigured(results map[string]string, revision uint64) error {
+// It returns the status of those machines.
+func (a *app) reportConfigured(results map[string]string, revision uint64) ([]member, error) {
 	affected := func(m member) bool { return results[m.ID] != "" }
 	f, err := a.awaitMachines(revision, affected)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	members := filter(f.Members, affected)
 	err = a.changeEach(members, func(m member) (*api.Done, error) {
 		return &api.Done{Text: strings.TrimSpace(results[m.ID] + " " + f.outcome(m)), Revision: revision}, nil
 	})
-	if slices.ContainsFunc(members, lacksChange) {
-		return exitStatus(config.ExitFailed)
+	if slices.ContainsFunc(members, f.lacksChange) {
+		return members, exitStatus(config.ExitFailed)
 	}
-	return err
+	return members, err
 }
 
-// awaitsChange reports whether a machine is applying a change, or is online and about to apply one.
-func awaitsChange(m member) bool {
+// awaitsChange reports whether a machine is applying a change, or may be online and about to apply one.
+func (f *fleet) awaitsChange(m member) bool {
 	heldBack := m.Configuration == plan.Held && m.Awaits != plan.AwaitsSecrets // A hold lets secrets pass.
-	due := m.Awaits != plan.AwaitsNothing && m.Status == api.Online && !heldBack
+	due := m.Awaits != plan.AwaitsNothing && (m.Status == api.Online || f.settling()) && !heldBack
 	return due || m.Configuration == plan.Applying
 }
 
 // lacksChange reports whether a machine needs attention, or should have the change by now and does not.
 // The command then exits with status 1.
-func lacksChange(m member) bool {
+func (f *fleet) lacksChange(m member) bool {
 	outdated := m.Configuration == plan.Outdated && m.Status == api.Online
-	return outdated || awaitsChange(m) || m.Configuration.NeedsAttention()
+	return outdated || f.awaitsChange(m) || m.Configuration.NeedsAttention()
 }
 
 // outcome says whether a change has reached a machine, or why not.
@@ -67,16 +68,17 @@ func (f *fleet) outcome(m member) string {
 func (a *app) awaitMachines(revision uint64, affected func(member) bool) (*fleet, error) {
 	poll := watchPoll
 	remaining := 0
-	for moved := time.Now(); time.Since(moved) < restartTimeout; {
+	began := time.Now()
+	for moved := began; time.Since(moved) < restartTimeout; {
 		f, err := a.fleet()
 		if err != nil || f.leaderless() || f.View.Revision < revision {
 			a.disconnect() // apply may restart the node.
 		} else {
 			waiting := filter(f.Members, func(m member) bool {
 				canStart := !f.pausedByOperator() || m.Configuration == plan.Applying
-				return affected(m) && awaitsChange(m) && canStart
+				return affected(m) && f.awaitsChange(m) && canStart
 			})
-			if len(waiting) != remaining || f.machinesMove() {
+			if len(waiting) != remaining || f.machinesMove(time.Since(began)) {
 				moved = time.Now()
 			}
 			if len(waiting) == 0 || time.Since(moved) > stallTimeout {

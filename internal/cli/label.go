@@ -141,7 +141,8 @@ func (a *app) label(args []string, options labelOptions) error {
 			return &api.Done{Text: results[m.ID], Revision: revision}, nil
 		})
 	}
-	return a.reportConfigured(results, revision)
+	_, err = a.reportConfigured(results, revision)
+	return err
 }
 
 // overwrittenLabels returns a sentence for each label that some of the members have with another value.

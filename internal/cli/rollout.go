@@ -237,10 +237,13 @@ func (a *app) reapply(f *fleet, members []member, noWait bool) error {
 		revision = max(revision, done.Revision)
 	}
 
-	canApply := func(m member) bool { return m.Status == api.Online && !leftOut(m) }
-	err := a.reportConfigured(results, revision)
-	if err == nil && !slices.ContainsFunc(members, canApply) {
-		return exitStatus(config.ExitFailed) // Nothing was applied.
+	applied := func(m member) bool {
+		done := m.Status == api.Online || m.Configuration == plan.UpToDate
+		return done && !leftOut(m)
+	}
+	after, err := a.reportConfigured(results, revision)
+	if err == nil && !slices.ContainsFunc(after, applied) {
+		return exitStatus(config.ExitFailed)
 	}
 	return err
 }

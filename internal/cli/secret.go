@@ -248,7 +248,7 @@ func describeReach(members []member) string {
 // printSecretChange prints lines, and then the affected machines that are not done.
 // It fails if lacksChange is true for any of them.
 func (a *app) printSecretChange(f *fleet, affected []member, revision uint64, lines ...string) error {
-	lacking := filter(affected, lacksChange)
+	lacking := filter(affected, f.lacksChange)
 	for _, m := range lacking[:min(len(lacking), maxFailures)] {
 		lines = append(lines, "Not done on "+f.name(m)+". "+f.outcome(m))
 	}
@@ -257,7 +257,7 @@ func (a *app) printSecretChange(f *fleet, affected []member, revision uint64, li
 	}
 
 	offline := filter(affected, func(m member) bool {
-		return m.Status != api.Online && m.Awaits != plan.AwaitsNothing && !lacksChange(m)
+		return m.Status != api.Online && m.Awaits != plan.AwaitsNothing && !f.lacksChange(m)
 	})
 	if len(offline) > 0 {
 		lines = append(lines, "Offline, and will follow: "+list(each(offline, f.name)))

@@ -18,6 +18,7 @@ const (
 	reconnectPoll  = time.Second            // between two tries of ssh
 	quietTimeout   = 10 * time.Second       // after this long without output, push says what it waits for
 	stallTimeout   = 15 * time.Second       // for a wait that may need a person
+	settleTimeout  = 2 * time.Minute        // for machines to connect to a new leader
 	restartTimeout = 10 * time.Minute       // for a node that does not answer: the bundle may restart it
 )
 
@@ -46,9 +47,10 @@ func (a *app) watchRollout(before *fleet, serial int64) error {
 		fmt.Fprintln(stderr, "note:", api.Sentence(note))
 	}
 
-	for moved := time.Now(); ; {
+	began := time.Now()
+	for moved := began; ; {
 		applying := w.printProgress(f)
-		if f.rolloutMoves() {
+		if f.rolloutMoves(time.Since(began)) {
 			moved = time.Now()
 		}
 
@@ -84,7 +86,7 @@ func (w *watcher) describeReplaced(before, after *fleet) string {
 
 // pending reports whether a machine is applying, or is outdated and may be online.
 func (f *fleet) pending(m member) bool {
-	mayBeOnline := m.Status != api.Offline || (f.Rollout != nil && f.Rollout.Settling)
+	mayBeOnline := m.Status != api.Offline || f.settling()
 	return m.Configuration == plan.Applying || (m.Configuration == plan.Outdated && mayBeOnline)
 }
 
@@ -98,17 +100,21 @@ func (f *fleet) rolloutEnded() bool {
 func (f *fleet) rolloutSucceeded() bool { return f.rolloutEnded() && len(f.needingAttention()) == 0 }
 
 // rolloutMoves reports whether the rollout can make progress without an operator.
-func (f *fleet) rolloutMoves() bool {
+func (f *fleet) rolloutMoves(waited time.Duration) bool {
 	if f.Rollout.Done {
-		return f.machinesMove()
+		return f.machinesMove(waited)
 	}
 	return f.Rollout.Stage != plan.Waiting
 }
 
 // machinesMove reports whether a machine is applying, or the leader is still waiting for machines to connect.
-func (f *fleet) machinesMove() bool {
-	return len(f.configured(plan.Applying)) > 0 || (f.Rollout != nil && f.Rollout.Settling)
+// waited is how long the command has waited. It limits the second case, because a follower reports that for ever.
+func (f *fleet) machinesMove(waited time.Duration) bool {
+	return len(f.configured(plan.Applying)) > 0 || (f.settling() && waited < settleTimeout)
 }
+
+// settling reports whether the leader is so new that a machine which looks offline may just be reconnecting.
+func (f *fleet) settling() bool { return f.Rollout != nil && f.Rollout.Settling }
 
 // nextStatus polls until a leader describes this push.
 func (w *watcher) nextStatus() (*fleet, error) {

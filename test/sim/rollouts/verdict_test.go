@@ -183,3 +183,34 @@ func TestPushFailsWhileTwoMachinesShareAKey(t *testing.T) {
 		s.Equal(original.installed(), "v2")
 	})
 }
+
+func TestCommandsWaitForMachinesThatReconnectToANewLeader(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		leader, db := s.hosts[0], s.hosts[1]
+		broken := false
+		s.rollOut(change{name: "v1", apply: failsIf(func(*host) bool { return broken })})
+		s.locked(func() { broken = true })
+
+		s.Cut(sim.Around(db.Machine))
+		leader.Restart(leader.configure)
+		s.Soon(leader.Leads)
+		label := s.startCommand(leader, cli.Env{}, "label", db.Name, "room=b12")
+		s.wait(5 * time.Second)
+		s.Heal()
+		s.wantExit(label, 1)
+	})
+}
+
+func TestApplyFailsIfItsMachineGoesOffline(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		db := s.hosts[1]
+		s.rollOut(v1)
+		s.wait(time.Minute)
+
+		s.Cut(sim.Around(db.Machine)) // The leader has not noticed yet.
+		apply := s.startCommand(s.hosts[0], cli.Env{}, "apply", db.Name)
+		s.wait(time.Second)
+		db.Crash()
+		s.wantExit(apply, 1)
+	})
+}
