@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/desk"
 	"pace-node/internal/rollout/bundle"
 )
 
@@ -51,7 +52,7 @@ func (a *app) trustCmd() *cobra.Command {
 
 // trust adds or removes the key that arg names. Without arg, it lists the keys.
 func (a *app) trust(arg string, remove bool) (err error) {
-	if a.via == "" && a.machine.LacksNode() {
+	if a.via == "" && a.isWorkstation() {
 		return refusal("no-node", "Add --via=root@HOST for one machine, or --fleet for all. "+
 			"For a node of your own that has not started yet, add --state-dir.",
 			"this computer runs no node, so it has no trusted keys")
@@ -97,6 +98,14 @@ func (a *app) trust(arg string, remove bool) (err error) {
 	}
 	result := a.thisMachine() + " now runs bundles signed with " + fingerprint
 	return a.done(&api.Done{Text: result}, home.Trust(a.ctx, key))
+}
+
+// isWorkstation reports whether this computer runs no node, and is not about to. Root may trust a key before it
+// installs the service. But root is also the account of many CI jobs, which have run "pacectl use".
+func (a *app) isWorkstation() bool {
+	settings, err := desk.Load()
+	usesHost := err == nil && settings.Host != ""
+	return a.machine.LacksNode() || (usesHost && a.machine.NeverRanNode())
 }
 
 // thisMachine starts a sentence about this machine. A person who reads it at a desk needs the host's name.

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"pace-node/internal/cli/desk"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
 	"pace-node/internal/statedir"
@@ -26,6 +27,9 @@ func (c computer) Installed() bool      { return false }
 func (c computer) StoredSettings() (map[string]host.Setting, error) { return nil, nil }
 
 func TestTrustNeedsANodeThatWillUseTheKey(t *testing.T) {
+	for _, variable := range []string{"HOME", "XDG_CONFIG_HOME", "AppData"} {
+		t.Setenv(variable, t.TempDir())
+	}
 	key := bundletest.NewKey(t).File + ".pub"
 	trust := func(c computer, want int, flags ...string) {
 		t.Helper()
@@ -38,14 +42,20 @@ func TestTrustNeedsANodeThatWillUseTheKey(t *testing.T) {
 	}
 	newDir := func() string { return filepath.Join(t.TempDir(), "state") }
 
-	desk := computer{dir: newDir()}
-	trust(desk, config.ExitRefused)
-	trust(desk, config.ExitOK, "--state-dir="+desk.dir)
+	workstation := computer{dir: newDir()}
+	trust(workstation, config.ExitRefused)
+	trust(workstation, config.ExitOK, "--state-dir="+workstation.dir)
 	trust(computer{dir: newDir(), root: true}, config.ExitOK)
 
 	// The account has run a node of its own.
-	if err := os.WriteFile(filepath.Join(desk.dir, statedir.RecordFile), nil, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(workstation.dir, statedir.RecordFile), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	trust(desk, config.ExitOK)
+	trust(workstation, config.ExitOK)
+
+	// Root has run "pacectl use", as in a CI job.
+	if err := desk.Update(func(d *desk.Desk) error { d.Host = "root@alder"; return nil }); err != nil {
+		t.Fatal(err)
+	}
+	trust(computer{dir: newDir(), root: true}, config.ExitRefused)
 }

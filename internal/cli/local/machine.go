@@ -66,9 +66,12 @@ func New(h host.Host, cfg config.Config) *Machine {
 }
 
 // LacksNode reports whether the default state directory is an ordinary user's own, and no node has ever run there.
-func (m *Machine) LacksNode() bool {
+func (m *Machine) LacksNode() bool { return m.host.Unprivileged() && m.NeverRanNode() }
+
+// NeverRanNode reports whether no service is installed, and no node has ever run in the default state directory.
+func (m *Machine) NeverRanNode() bool {
 	_, err := os.Stat(filepath.Join(m.Config.StateDir, statedir.RecordFile))
-	return m.DefaultStateDir && m.host.Unprivileged() && !m.host.Installed() && errors.Is(err, fs.ErrNotExist)
+	return m.DefaultStateDir && !m.host.Installed() && errors.Is(err, fs.ErrNotExist)
 }
 
 // FirstStart returns the inputs for creating an identity.
