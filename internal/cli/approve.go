@@ -79,6 +79,10 @@ func (a *app) approveCmd() *cobra.Command {
 		switch {
 		case err != nil:
 			return err
+		case len(waiting) == 1 && waiting[0].Decision == api.DecisionRejected && !*onlyList:
+			return refusal("rejected",
+				"To let it join now, run pacectl invite here, and on that machine: sudo pacectl join INVITE",
+				"%s was rejected, so it does not ask to join for an hour; nothing was approved", args[0])
 		case cmd.Flags().Changed("key"):
 			return a.done(a.approveByKey(waiting, *key))
 		case a.interactive() && !*onlyList && len(waiting) > 0:

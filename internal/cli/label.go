@@ -136,6 +136,10 @@ func (a *app) label(args []string, options labelOptions) error {
 		revision = done.Revision
 	}
 
+	if wasAlone := f.View.Mode == "solitary"; wasAlone {
+		a.note("this machine is now a fleet of its own, and joins no other. To undo that, run: pacectl leave")
+	}
+
 	if options.noWait {
 		return a.changeEach(members, func(m member) (*api.Done, error) {
 			return &api.Done{Text: results[m.ID], Revision: revision}, nil

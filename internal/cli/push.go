@@ -210,7 +210,7 @@ func (a *app) pack(folder string, exclude []string) (*pack.Packed, error) {
 	}
 
 	if listed {
-		const hint = "Nothing was pushed. Fix that, or leave files out with --exclude=PATTERN."
+		const hint = "Nothing was pushed. Fix that. To leave out a file that you do not need, add --exclude=PATTERN."
 		if a.json || len(obstacles) == 1 {
 			return nil, usageError(hint, "cannot pack %s: %s", folder, strings.Join(obstacles, "; "))
 		}

@@ -250,10 +250,10 @@ func describeReach(members []member) string {
 func (a *app) printSecretChange(f *fleet, affected []member, revision uint64, lines ...string) error {
 	lacking := filter(affected, f.lacksChange)
 	for _, m := range lacking[:min(len(lacking), maxFailures)] {
-		lines = append(lines, "Not done on "+f.name(m)+". "+f.outcome(m))
+		lines = append(lines, "Not applied on "+f.name(m)+". "+f.outcome(m))
 	}
 	if more := len(lacking) - maxFailures; more > 0 {
-		lines = append(lines, fmt.Sprintf("Not done on %d more. To see why, run: pacectl rollout", more))
+		lines = append(lines, fmt.Sprintf("Not applied on %d more. To see why, run: pacectl rollout", more))
 	}
 
 	offline := filter(affected, func(m member) bool {

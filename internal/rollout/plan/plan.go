@@ -349,7 +349,7 @@ func (p *planner) verdict(id string) string {
 		return "needs a reboot"
 	case fleet.TurnApplied:
 		if m.Deployment.Unhealthy == "" {
-			return "has succeeded only under another role"
+			return "failed, and then succeeded only with a different role"
 		}
 		return "is unhealthy"
 	case fleet.TurnRunning, fleet.TurnOverdue:
