@@ -2,6 +2,7 @@ package process
 
 import (
 	"context"
+	"os"
 	"slices"
 	"time"
 )
@@ -19,8 +20,8 @@ type liveProcess struct {
 	name   string
 }
 
-// awaitLeftovers waits for the group of a program that exited at the given time, and names the processes that still
-// run after leftoverGrace. ours is the pid of a process to ignore along with its children, or 0.
+// awaitLeftovers waits for the group of a program that exited at the given time, then kills and names the processes that
+// still run after leftoverGrace. ours is the pid of a process to ignore along with its children, or 0.
 func (c *child) awaitLeftovers(ctx context.Context, exited time.Time, ours int) []string {
 	for {
 		left := slices.DeleteFunc(c.group.members(), func(p liveProcess) bool {
@@ -30,9 +31,20 @@ func (c *child) awaitLeftovers(ctx context.Context, exited time.Time, ours int) 
 		waited := time.Since(exited)
 		stopping := ctx.Err() != nil && waited > drainMinimum
 		if len(left) == 0 || stopping || waited > leftoverGrace {
+			killEach(left)
 			return names(left)
 		}
 		time.Sleep(leftoverPoll)
+	}
+}
+
+// killEach also reaches processes that killing the program's group would miss.
+func killEach(processes []liveProcess) {
+	for _, p := range processes {
+		if found, err := os.FindProcess(p.pid); err == nil {
+			_ = found.Kill() // It may just have ended.
+			_ = found.Release()
+		}
 	}
 }
 

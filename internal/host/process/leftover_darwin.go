@@ -5,11 +5,11 @@ import "golang.org/x/sys/unix"
 // zombie is SZOMB of sys/proc.h.
 const zombie = 5
 
-// members returns the processes of the group.
+// members returns the processes of the group's session. Some programs, such as timeout, start a group of their own.
 func (g processGroup) members() (all []liveProcess) {
-	processes, _ := unix.SysctlKinfoProcSlice("kern.proc.pgrp", int(g))
+	processes, _ := unix.SysctlKinfoProcSlice("kern.proc.all")
 	for _, p := range processes {
-		if p.Proc.P_stat != zombie {
+		if session, _ := unix.Getsid(int(p.Proc.P_pid)); session == int(g) && p.Proc.P_stat != zombie {
 			name := unix.ByteSliceToString(p.Proc.P_comm[:])
 			all = append(all, liveProcess{pid: int(p.Proc.P_pid), parent: int(p.Eproc.Ppid), name: name})
 		}

@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// members returns the processes of the group.
+// members returns the processes of the group's session. Some programs, such as timeout, start a group of their own.
 func (g processGroup) members() []liveProcess {
-	return listProcesses(func(_, group int) bool { return group == int(g) })
+	return listProcesses(func(_, session int) bool { return session == int(g) })
 }
 
 // daemons returns the other processes of this process's cgroup whose parent is outside of it.
@@ -30,7 +30,7 @@ func daemons() []liveProcess {
 }
 
 // listProcesses returns the processes that keep accepts, apart from zombies. The format is in proc_pid_stat(5).
-func listProcesses(keep func(pid, group int) bool) (kept []liveProcess) {
+func listProcesses(keep func(pid, session int) bool) (kept []liveProcess) {
 	entries, _ := os.ReadDir("/proc")
 	for _, entry := range entries {
 		pid, err := strconv.Atoi(entry.Name())
@@ -47,9 +47,9 @@ func listProcesses(keep func(pid, group int) bool) (kept []liveProcess) {
 		}
 
 		var state string
-		var parent, group int
-		_, err = fmt.Sscan(stat[endOfName+1:], &state, &parent, &group)
-		if err == nil && state != "Z" && state != "X" && keep(pid, group) {
+		var parent, group, session int
+		_, err = fmt.Sscan(stat[endOfName+1:], &state, &parent, &group, &session)
+		if err == nil && state != "Z" && state != "X" && keep(pid, session) {
 			kept = append(kept, liveProcess{pid: pid, parent: parent, name: stat[:endOfName]})
 		}
 	}
