@@ -40,6 +40,7 @@ type unpacked struct {
 	HasCheck bool     `json:"has_check"`
 
 	SecretSigners map[string]string `json:"secret_signers,omitempty"` // fingerprints, by the secret's name
+	ScriptDigests map[string]string `json:"script_digests,omitempty"` // as unpacked, by the script's name
 }
 
 // state is saved before each phase begins, so that the phase can start over after a reboot.
@@ -341,6 +342,7 @@ func (a *applier) newRun(old state, run int64, header Header, request Request) s
 		Network:         a.Power.Network(),
 	}
 	s.Trying.SecretSigners = signersOf(request.Secrets)
+	s.Trying.ScriptDigests = a.scriptDigests(s.Trying)
 	s.Trying.HasCheck = a.scriptPath(s.Trying, checkScript) != ""
 
 	maps.Copy(s.Newest, old.Newest)

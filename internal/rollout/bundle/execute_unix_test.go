@@ -89,6 +89,7 @@ func TestKilledBackgroundWorkIsAFailure(t *testing.T) {
 		"tee":                                {"mkfifo out; tee log <out & exec >out; echo done", false},
 		"work that holds the output":         {"sleep 600 &", true},
 		"work that does not hold the output": {"sleep 600 >/dev/null 2>&1 &", true},
+		"work in a process group of its own": {"bash -c 'set -m; sleep 600 >/dev/null 2>&1 &'", true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -104,5 +105,18 @@ func TestKilledBackgroundWorkIsAFailure(t *testing.T) {
 				t.Errorf("the error does not name the process: %q", status.Error)
 			}
 		})
+	}
+}
+
+func TestDamagedScriptDoesNotCountAsReverted(t *testing.T) {
+	m := newMachine(t, "")
+	m.applies(m.bundle(1, "good"))
+	check(t, m.start(m.bundle(2, "bad", "exit 1")))
+	m.ends(online, bundle.Failed, 1) // control
+
+	check(t, os.Truncate(filepath.Join(m.home.Dir, "1", "bundle", "apply"), int64(len("#!/bin/sh\n"))))
+	check(t, m.start(m.bundle(3, "bad", "exit 1")))
+	if status := m.ends(online, bundle.Failed, 0); status.WentBack {
+		t.Errorf("it claims to have reverted: %+v", status)
 	}
 }

@@ -3,6 +3,7 @@ package bundle
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
@@ -65,6 +66,27 @@ func (a *applier) scriptPath(b *unpacked, name string) string {
 	return findScript(a.path(b.Run, filesDir), name, runtime.GOOS)
 }
 
+// scriptDigests returns the digest of each script that b has, by name.
+// The other files get none, because a script may change its own folder.
+func (a *applier) scriptDigests(b *unpacked) map[string]string {
+	digests := map[string]string{}
+	for _, name := range []string{applyScript, checkScript, undoScript} {
+		if script := a.scriptPath(b, name); script != "" {
+			digests[name] = fileDigest(script)
+		}
+	}
+	return digests
+}
+
+// fileDigest returns a file's SHA-256 in hex, or "" if the file cannot be read.
+func fileDigest(path string) string {
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return ""
+	}
+	return fmt.Sprintf("%x", sha256.Sum256(content))
+}
+
 func (a *applier) requestReboot(run int64) error {
 	return os.WriteFile(a.path(run, rebootFile), nil, 0o600)
 }
@@ -77,12 +99,15 @@ func (a *applier) runScript(b *unpacked, name string, run int64) (string, error)
 	}
 
 	script := a.scriptPath(b, name)
-	required := name == applyScript || (name == checkScript && b.HasCheck)
+	unpackedDigest := b.ScriptDigests[name]
+	required := name == applyScript || (name == checkScript && b.HasCheck) || unpackedDigest != ""
 	switch {
 	case script == "" && required:
 		return "", fmt.Errorf("%s is missing from %s", name, a.path(b.Run, filesDir))
 	case script == "":
 		return "", nil
+	case unpackedDigest != "" && fileDigest(script) != unpackedDigest: // A truncated script would exit with 0.
+		return "", fmt.Errorf("%s was not run, because %s has changed since it was unpacked", name, script)
 	}
 	if _, err := a.checkTrust(b.Signer); err != nil {
 		return "", fmt.Errorf("%s was not run: %w", name, err)
