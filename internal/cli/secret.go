@@ -156,8 +156,11 @@ func (a *app) removeSecret(name string) error {
 	}
 
 	members := filter(f.Members, hadIt)
-	summary := "The secret " + name + " is removed, and deleted on " + describeReach(members) + "."
-	return a.printSecretChange(f, members, done.Revision, summary)
+	lines := []string{"The secret " + name + " is removed, and deleted on " + describeReach(members) + "."}
+	if held := filter(members, func(m member) bool { return m.Configuration == plan.Held }); len(held) > 0 {
+		lines = append(lines, "Held, so root keeps its copy until you release them: "+list(each(held, f.name)))
+	}
+	return a.printSecretChange(f, members, done.Revision, lines...)
 }
 
 // readSecretValue returns standard input exactly as it is.
