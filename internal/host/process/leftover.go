@@ -20,8 +20,8 @@ type liveProcess struct {
 	name   string
 }
 
-// awaitLeftovers waits for the group of a program that exited at the given time, then kills and names the processes that
-// still run after leftoverGrace. ours is the pid of a process to ignore along with its children, or 0.
+// awaitLeftovers waits for the group of a program that exited at the given time, then kills and names the processes
+// that still run after leftoverGrace. ours is the pid of a process to ignore along with its children, or 0.
 func (c *child) awaitLeftovers(ctx context.Context, exited time.Time, ours int) []string {
 	for {
 		left := slices.DeleteFunc(c.group.members(), func(p liveProcess) bool {
