@@ -51,9 +51,9 @@ test: ## run the tests that need no root
 	test/run.sh -vet=off ./...
 
 # With more than one processor, the race detector itself can crash in testing/synctest (golang/go#78156).
-# It finds races on one processor too.
+# It finds races on one processor too. Each random scenario runs one seed here, and its other seeds in "make test".
 race: ## run the tests with the race detector (needs a C compiler)
-	CGO_ENABLED=1 test/run.sh -vet=off -race -cpu 1 -timeout 30m \
+	PACE_SIM_SEEDS=1 CGO_ENABLED=1 test/run.sh -vet=off -race -cpu 1 -timeout 30m \
 		$$(go list ./... | sed 's/^pace-node/./' | grep -vE '/($(SEQUENTIAL))$$')
 
 # Every test counts for every package, because the simulator tests most of them.
