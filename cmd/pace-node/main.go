@@ -19,10 +19,10 @@ import (
 	"pace-node/internal/cli"
 	"pace-node/internal/cli/local"
 	"pace-node/internal/config"
+	"pace-node/internal/executor"
 	"pace-node/internal/host"
 	"pace-node/internal/join/invite"
 	"pace-node/internal/node"
-	"pace-node/internal/rollout/bundle"
 )
 
 func main() {
@@ -38,8 +38,8 @@ func run(h host.Host, argv []string, stdout, stderr io.Writer) int {
 		env.Terminal = local.ThisTerminal()
 		return interruptible(func(ctx context.Context) int { return cli.Run(ctx, env, argv[1:]) })
 	}
-	if len(argv) == 2 && argv[1] == bundle.RootUnitFlag {
-		return bundle.RootUnitMain(stderr)
+	if len(argv) == 2 && argv[1] == executor.RootUnitFlag {
+		return executor.RootUnitMain(stderr)
 	}
 
 	cfg, call, err := config.Parse(argv[1:], os.LookupEnv, h.StoredSettings, os.ReadFile)

@@ -9,7 +9,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/cli/sshkey"
+	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 )
 
@@ -21,16 +22,16 @@ func forgeSigners(ts *testscript.TestScript, args []string) {
 	status, err := api.GetFleet.Call(ctx, leader, api.None{})
 	ts.Check(err)
 
-	var keys []bundle.Key
+	var keys []signed.Key
 	for _, name := range args[1:] {
-		key, err := bundle.LoadKey(ts.MkAbs(name))
+		key, err := sshkey.LoadKey(ts.MkAbs(name))
 		ts.Check(err)
 		key.Comment = name
 		keys = append(keys, key)
 	}
-	signer, err := bundle.LoadSigner(ts.MkAbs(args[1]), nil)
+	signer, err := sshkey.LoadSigner(ts.MkAbs(args[1]), nil)
 	ts.Check(err)
-	chain, err := bundle.Chain{}.Sign(status.FleetID, keys, nil, signer)
+	chain, err := signed.Chain{}.Sign(status.FleetID, keys, nil, signer)
 	ts.Check(err)
 
 	_, err = api.AddSigners.Call(ctx, leader, api.SignersRequest{Signed: chain.Latest().Signed, Restore: true})

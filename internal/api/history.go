@@ -2,7 +2,7 @@ package api
 
 import (
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 )
 
 // History is the output of "pacectl history".
@@ -42,7 +42,7 @@ type PushRef struct {
 	Number int `json:"number"`
 }
 
-// Signature is the start of a bundle file, for bundle.ReadHeader.
+// Signature is the start of a bundle file, for signed.ReadHeader.
 type Signature struct {
 	Header []byte `json:"header"`
 }
@@ -63,7 +63,7 @@ type FilesRequest struct {
 type FileList struct {
 	Serial int64         `json:"serial"`
 	Total  int           `json:"total"`
-	Files  []bundle.File `json:"files"`
+	Files  []signed.File `json:"files"`
 }
 
 // PushPreview is the output of "pacectl push --dry-run". It compares a folder with the newest bundle.

@@ -3,8 +3,8 @@ package api
 import (
 	"context"
 
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/wire"
 )
 
@@ -156,8 +156,8 @@ var (
 
 // OutputHandlers is implemented in rollout.
 type OutputHandlers interface {
-	GetOutput(context.Context, Sender, OutputRequest) (bundle.Chunk, error)
-	GetOwnOutput(context.Context, Sender, OutputRequest) (bundle.Chunk, error)
+	GetOutput(context.Context, Sender, OutputRequest) (executor.Chunk, error)
+	GetOwnOutput(context.Context, Sender, OutputRequest) (executor.Chunk, error)
 }
 
 // Operations on what machines are configured from.

@@ -5,14 +5,15 @@ import (
 	"errors"
 	"strings"
 
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/executor"
+	"pace-node/internal/signed"
 )
 
 // OutputRequest asks for the next piece of what a machine's scripts have printed.
 type OutputRequest struct {
-	ID      string          `json:"id"`
-	Attempt int64           `json:"attempt"` // 0 is the latest
-	From    bundle.Position `json:"from"`
+	ID      string            `json:"id"`
+	Attempt int64             `json:"attempt"` // 0 is the latest
+	From    executor.Position `json:"from"`
 }
 
 // Output is what the scripts of one attempt have printed on a machine. It is the output of "pacectl output".
@@ -22,18 +23,18 @@ type Output struct {
 	Attempt int64  `json:"attempt"`          // counts the machine's attempts from 1; 0 if it has had none
 	Bundle  string `json:"bundle,omitempty"` // such as "20261224-140205"
 	// Phase is how far the attempt is, such as "applying", "applied" or "failed". Only the latest attempt has one.
-	Phase   bundle.Phase `json:"phase,omitempty"`
-	Running bool         `json:"running"` // the scripts may print more
-	Parts   []OutputPart `json:"parts"`
+	Phase   executor.Phase `json:"phase,omitempty"`
+	Running bool           `json:"running"` // the scripts may print more
+	Parts   []OutputPart   `json:"parts"`
 }
 
 // OutputPart is text that one script has printed, without a gap.
 type OutputPart struct {
 	Section int64 `json:"section"` // the parts from one start of a script have the same number
 	// Step is "apply", "check", "undo", "previous-apply" or "latest-check".
-	Step bundle.Step `json:"step"`
-	Cut  int64       `json:"cut_bytes"` // how much is missing before the text
-	Text string      `json:"text"`      // may contain control characters
+	Step executor.Step `json:"step"`
+	Cut  int64         `json:"cut_bytes"` // how much is missing before the text
+	Text string        `json:"text"`      // may contain control characters
 }
 
 // LastLines has the last line that the script printed on each failed or unhealthy machine.
@@ -67,7 +68,7 @@ func (r *OutputReader) Read(ctx context.Context) (Output, error) {
 	request := r.Request
 	request.Attempt = first.Run
 
-	var chunks []bundle.Chunk
+	var chunks []executor.Chunk
 	for chunk, size := first, 0; chunk.Next.Compare(request.From) > 0; {
 		const overhead = 1 << 10 // limits the number of empty chunks too
 		if size += len(chunk.Text) + len(chunk.Step) + overhead; size > maxOutput {
@@ -90,13 +91,13 @@ func (r *OutputReader) Read(ctx context.Context) (Output, error) {
 		Parts: joinChunks(chunks),
 	}
 	if first.Run != 0 {
-		out.Bundle = bundle.Version(first.Serial)
+		out.Bundle = signed.Version(first.Serial)
 	}
 	return out, nil
 }
 
 // joinChunks makes one part of all chunks that follow each other without a gap.
-func joinChunks(chunks []bundle.Chunk) []OutputPart {
+func joinChunks(chunks []executor.Chunk) []OutputPart {
 	parts := []OutputPart{}
 	var text strings.Builder
 	for i, chunk := range chunks {

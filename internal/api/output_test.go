@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"pace-node/internal/api"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/executor"
 )
 
 // endless is a machine that always has one more byte. It claims that its log ends at end.
@@ -15,10 +15,10 @@ func endless(end int64) api.Caller {
 	var offset int64
 	return func(context.Context, api.Request) ([]byte, error) {
 		offset++
-		return json.Marshal(bundle.Chunk{
-			Run: 1, Step: bundle.StepApply, Text: []byte("y"),
-			Next: bundle.Position{Section: 1, Offset: offset},
-			End:  bundle.Position{Section: 1, Offset: max(end, offset)},
+		return json.Marshal(executor.Chunk{
+			Run: 1, Step: executor.StepApply, Text: []byte("y"),
+			Next: executor.Position{Section: 1, Offset: offset},
+			End:  executor.Position{Section: 1, Offset: max(end, offset)},
 		})
 	}
 }

@@ -1,6 +1,8 @@
 package api
 
-import "pace-node/internal/rollout/bundle"
+import (
+	"pace-node/internal/executor"
+)
 
 const (
 	// MaxRunMachines limits RunRequest.Machines, and with it the leader's memory.
@@ -11,9 +13,9 @@ const (
 
 // RunRequest has the leader pass an order on to machines. It is safe to repeat. After a refusal, nothing was sent.
 type RunRequest struct {
-	Order    bundle.CommandOrder `json:"order"`
-	Machines []string            `json:"machines"`      // ids
-	Log      bool                `json:"log,omitempty"` // first add the signed command to the fleet's log
+	Order    executor.CommandOrder `json:"order"`
+	Machines []string              `json:"machines"`      // ids
+	Log      bool                  `json:"log,omitempty"` // first add the signed command to the fleet's log
 }
 
 // RunAnswer has one reply for each machine of a RunRequest, in the same order.
@@ -23,10 +25,10 @@ type RunAnswer struct {
 
 // RunReply is a machine's result, or why there is none.
 type RunReply struct {
-	Result   bundle.CommandResult `json:"result,omitzero"`
-	TooLarge bool                 `json:"too_large,omitempty"` // the output is left out; ask for fewer machines
-	Offline  bool                 `json:"offline,omitempty"`   // the order was not sent
-	NoAnswer string               `json:"no_answer,omitempty"` // the order may have arrived
+	Result   executor.CommandResult `json:"result,omitzero"`
+	TooLarge bool                   `json:"too_large,omitempty"` // the output is left out; ask for fewer machines
+	Offline  bool                   `json:"offline,omitempty"`   // the order was not sent
+	NoAnswer string                 `json:"no_answer,omitempty"` // the order may have arrived
 }
 
 // RunOutcome says how a run ended on one machine.

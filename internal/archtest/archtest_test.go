@@ -17,7 +17,7 @@ var layers = slices.Concat(
 	[]string{"version", "limit"},
 	pure,
 	[]string{"statedir", "host/process", "host/power", "join/invite"},
-	[]string{"rollout/bundle"}, // It runs as root, so it comes before the network.
+	[]string{"signed", "executor"}, // They run as root, so they come before the network.
 	[]string{"rollout/pack"},
 	[]string{"transport", "fleet/follow", "fleet/consensus", "config", "host"},
 	[]string{"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server", "node/web"},
@@ -25,7 +25,7 @@ var layers = slices.Concat(
 	[]string{"provision/agent", "rollout", "provision"},
 	[]string{"fleet/membership", "join", "fleet/leader", "fleet/recovery"},
 	[]string{"node/health", "node/backend", "node"},
-	[]string{"cli/local", "cli/desk", "cli/dispatch", "cli/doctor", "cli"},
+	[]string{"cli/sshkey", "cli/local", "cli/desk", "cli/dispatch", "cli/doctor", "cli"},
 )
 
 // pure are the packages that decide. They use no I/O, clock, randomness, log, lock or goroutine.

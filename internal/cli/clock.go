@@ -14,7 +14,7 @@ import (
 	"pace-node/internal/cli/desk"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 )
 
 func (a *app) now() time.Time { return time.Now().Add(a.ClockError) }
@@ -73,11 +73,11 @@ func (a *app) nextSerial(f *fleet, own ssh.PublicKey) (int64, error) {
 // Over ssh, it is also above those that this workstation has signed. Otherwise a host could obtain a high serial for
 // one bundle, and later replace the next bundle with it.
 func (a *app) serialAfter(f *fleet, earlier ...int64) (serial int64, err error) {
-	serial = bundle.NextSerial(a.now(), earlier...)
+	serial = signed.NextSerial(a.now(), earlier...)
 	if a.via != "" {
 		err = desk.Update(func(d *desk.Desk) error {
 			known := d.Fleets[f.FleetID]
-			serial = max(serial, bundle.NextSerial(a.now(), known.Serial))
+			serial = max(serial, signed.NextSerial(a.now(), known.Serial))
 			known.Serial = serial
 			d.Fleets[f.FleetID] = known
 			return nil

@@ -16,7 +16,7 @@ import (
 	"pace-node/internal/api"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/rollout"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 	"pace-node/internal/wire"
 )
 
@@ -184,7 +184,7 @@ func (a *app) rollback(typed string, options rollbackOptions) error {
 	if header.Serial, err = a.nextSerial(f, key.PublicKey()); err != nil {
 		return err
 	}
-	signed, err := bundle.SignDocument(bundle.BundleNamespace, header, key)
+	document, err := signed.SignDocument(signed.BundleNamespace, header, key)
 	if err != nil {
 		return err
 	}
@@ -192,7 +192,7 @@ func (a *app) rollback(typed string, options rollbackOptions) error {
 
 	ctx, cancel := context.WithTimeout(a.ctx, rollout.PushTimeout)
 	defer cancel()
-	request := api.RollbackRequest{Number: number, Header: signed, Policy: policy}
+	request := api.RollbackRequest{Number: number, Header: document, Policy: policy}
 	if _, err := api.Rollback.Call(ctx, a.send, request); err != nil {
 		return a.explainNoAnswer(err)
 	}
@@ -219,18 +219,18 @@ func (f *fleet) pushNumber(typed string) (int, error) {
 
 // verifiedPush returns the header of an earlier push, if a key that this desk trusts signed it for this fleet.
 // Otherwise a hacked voter could offer its own files as an earlier push, and have them signed.
-func (a *app) verifiedPush(f *fleet, number int, own ssh.PublicKey) (bundle.Header, error) {
+func (a *app) verifiedPush(f *fleet, number int, own ssh.PublicKey) (signed.Header, error) {
 	trusted, err := a.trustedSigners(f, own)
 	if err != nil {
-		return bundle.Header{}, err
+		return signed.Header{}, err
 	}
 
 	signature, err := call(a, api.GetSignature, api.PushRef{Number: number})
 	if err != nil {
-		return bundle.Header{}, err
+		return signed.Header{}, err
 	}
-	header, err := bundle.ReadHeader(bytes.NewReader(signature.Header))
-	isSigner := func(key bundle.Key) bool { return key.Fingerprint() == header.Key }
+	header, err := signed.ReadHeader(bytes.NewReader(signature.Header))
+	isSigner := func(key signed.Key) bool { return key.Fingerprint() == header.Key }
 
 	const checkOut = "Check out the commit that you want, and push that."
 	switch {
@@ -246,7 +246,7 @@ func (a *app) verifiedPush(f *fleet, number int, own ssh.PublicKey) (bundle.Head
 }
 
 // confirmRollback shows only what is signed, because the voter chooses which push a number stands for.
-func (a *app) confirmRollback(f *fleet, number int, header bundle.Header, yes bool) error {
+func (a *app) confirmRollback(f *fleet, number int, header signed.Header, yes bool) error {
 	known, err := a.knownSigners(f.FleetID)
 	if err != nil {
 		return err

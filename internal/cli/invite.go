@@ -14,10 +14,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/sshkey"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/join/invite"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 )
 
 func (a *app) inviteCmd() *cobra.Command {
@@ -77,9 +78,9 @@ func (a *app) invite(lasts string, uses int, keyFile string, assign []string) er
 	}
 
 	var doc api.NewInvite
-	var trust *bundle.Key
+	var trust *signed.Key
 	if keyFile != "" {
-		key, err := bundle.LoadKey(keyFile)
+		key, err := sshkey.LoadKey(keyFile)
 		if err != nil {
 			return usageError("Name a public SSH key, such as --key=ops.pub", "%v", err)
 		}

@@ -9,13 +9,13 @@ import (
 	"strings"
 
 	"pace-node/internal/api"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/pack"
+	"pace-node/internal/signed"
 )
 
 // previewPush prints how a packed folder differs from the fleet's newest bundle.
 func (a *app) previewPush(folder string, packed *pack.Packed) error {
-	next, err := bundle.List(bytes.NewReader(packed.Archive))
+	next, err := signed.List(bytes.NewReader(packed.Archive))
 	if err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func (a *app) previewPush(folder string, packed *pack.Packed) error {
 }
 
 // newestFiles returns the files of the fleet's newest bundle, or none if nothing was pushed.
-func (a *app) newestFiles(f *fleet) (files []bundle.File, err error) {
+func (a *app) newestFiles(f *fleet) (files []signed.File, err error) {
 	if f.Rollout == nil {
 		return nil, nil
 	}
@@ -69,7 +69,7 @@ func (a *app) newestFiles(f *fleet) (files []bundle.File, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if page.Serial != f.Rollout.Serial || len(page.Files) == 0 || page.Total > bundle.MaxEntries {
+		if page.Serial != f.Rollout.Serial || len(page.Files) == 0 || page.Total > signed.MaxEntries {
 			return nil, errors.New("another push came in between")
 		}
 
@@ -80,7 +80,7 @@ func (a *app) newestFiles(f *fleet) (files []bundle.File, err error) {
 	}
 }
 
-func compareFiles(current, next []bundle.File) *api.PushPreview {
+func compareFiles(current, next []signed.File) *api.PushPreview {
 	unmatched := map[string]string{}
 	for _, file := range current {
 		unmatched[file.Name] = file.Digest

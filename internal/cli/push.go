@@ -14,12 +14,14 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/config"
+	"pace-node/internal/executor"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/rollout"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/pack"
 	"pace-node/internal/selector"
+	"pace-node/internal/signed"
 )
 
 // pushOptions are the flags of push.
@@ -29,7 +31,7 @@ type pushOptions struct {
 	exclude []string
 	dryRun  bool
 	yes     bool
-	limits  bundle.Limits
+	limits  signed.Limits
 	policy  fleetstate.Policy
 }
 
@@ -69,7 +71,7 @@ func addKeyFlag(flags *pflag.FlagSet, file *string) {
 func addPolicyFlags(flags *pflag.FlagSet, policy *fleetstate.Policy) {
 	flags.StringVar(&policy.Canary, "canary", "", "try it first on one of `MACHINES`: a name, LABEL=VALUE or a state")
 	addDurationFlag(flags, &policy.Soak, "soak", 30*time.Second,
-		"watch each canary and voter for `DURATION`, at most "+api.Span(bundle.MaxSoak))
+		"watch each canary and voter for `DURATION`, at most "+api.Span(executor.MaxSoak))
 	flags.IntVar(&policy.MaxFailures, "max-failures", 3,
 		fmt.Sprint("stop when `N` learners have failed, at most ", fleetstate.MaxSetbacks))
 }
@@ -78,8 +80,8 @@ const pushHint = "Nothing was pushed. For help, run: pacectl push --help"
 
 func checkPolicy(policy fleetstate.Policy) error {
 	switch {
-	case policy.Soak < 0 || policy.Soak > bundle.MaxSoak:
-		return usageError(pushHint, "--soak must be between 0 and %s", api.Span(bundle.MaxSoak))
+	case policy.Soak < 0 || policy.Soak > executor.MaxSoak:
+		return usageError(pushHint, "--soak must be between 0 and %s", api.Span(executor.MaxSoak))
 	case policy.MaxFailures < 1 || policy.MaxFailures > fleetstate.MaxSetbacks:
 		return usageError(pushHint, "--max-failures must be between 1 and %d", fleetstate.MaxSetbacks)
 	}
@@ -142,8 +144,8 @@ func (a *app) push(folder string, options pushOptions) error {
 	}
 	packed.Origin.Author = authorName(options.keyFile)
 	packed.Origin.Message = cmp.Or(options.message, packed.Origin.Message)
-	header := bundle.Header{Fleet: f.FleetID, Serial: serial, Limits: options.limits, Origin: packed.Origin}
-	file, err := bundle.Sign(packed.Archive, header, key)
+	header := signed.Header{Fleet: f.FleetID, Serial: serial, Limits: options.limits, Origin: packed.Origin}
+	file, err := signed.Sign(packed.Archive, header, key)
 	if err != nil {
 		return err
 	}
@@ -226,7 +228,7 @@ func (a *app) pack(folder string, exclude []string) (*pack.Packed, error) {
 
 // authorName returns the comment in a key's .pub file, or else the account's name.
 func authorName(keyFile string) string {
-	if comment := bundle.KeyComment(keyFile); comment != "" {
+	if comment := sshkey.KeyComment(keyFile); comment != "" {
 		return comment
 	}
 	if account, err := user.Current(); err == nil {
@@ -244,9 +246,9 @@ func (a *app) printPacked(packed *pack.Packed) {
 	}
 }
 
-func (a *app) printSigned(f *fleet, header bundle.Header, key ssh.PublicKey) {
+func (a *app) printSigned(f *fleet, header signed.Header, key ssh.PublicKey) {
 	signer := a.signerNames(f).show(ssh.FingerprintSHA256(key), header.Origin.Author)
-	a.progress("signed %s as %s, sending it to %s", bundle.Version(header.Serial), signer, a.hostName(f))
+	a.progress("signed %s as %s, sending it to %s", signed.Version(header.Serial), signer, a.hostName(f))
 }
 
 // hostName names the machine that a command's requests go to.

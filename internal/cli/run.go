@@ -16,7 +16,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/dispatch"
 	"pace-node/internal/config"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 )
 
 // maxCommandLine leaves room in one request for the ids of the largest fleet.
@@ -49,7 +49,7 @@ func (a *app) runCmd() *cobra.Command {
 	addKeyFlag(flags, &options.keyFile)
 	flags.IntVar(&options.batch, "batch", 0, "run on `N` machines at a time, and stop after a failure (default: all)")
 	addDurationFlag(flags, &options.timeout, "timeout", 10*time.Minute,
-		"kill the command after `DURATION`, at most "+api.Span(bundle.MaxCommandTimeout))
+		"kill the command after `DURATION`, at most "+api.Span(signed.MaxCommandTimeout))
 
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		if _, isOwnFlag := errors.AsType[*pflag.InvalidValueError](err); isOwnFlag {
@@ -76,8 +76,8 @@ func (o runOptions) validate(argv []string) error {
 	switch line := strings.Join(argv, " "); {
 	case o.batch < 0:
 		return usageError(hint, "--batch cannot be negative")
-	case o.timeout <= 0 || o.timeout > bundle.MaxCommandTimeout:
-		return usageError(hint, "--timeout must be above 0 and at most %s", api.Span(bundle.MaxCommandTimeout))
+	case o.timeout <= 0 || o.timeout > signed.MaxCommandTimeout:
+		return usageError(hint, "--timeout must be above 0 and at most %s", api.Span(signed.MaxCommandTimeout))
 	case len(line) > maxCommandLine || !utf8.ValidString(line):
 		return usageError(hint, "the command must be UTF-8 text of at most %d bytes", maxCommandLine)
 	}

@@ -9,8 +9,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/config"
+	"pace-node/internal/executor"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/wire"
 )
 
@@ -111,9 +111,9 @@ func (p *outputPrinter) next() (api.Output, error) {
 		Reason: "stopped following, but the attempt continues", Remedy: "To see its state, run: pacectl rollout"}
 }
 
-var stepTitles = map[bundle.Step]string{
-	bundle.StepPreviousApply: "apply of the previous bundle",
-	bundle.StepLatestCheck:   "the latest check",
+var stepTitles = map[executor.Step]string{
+	executor.StepPreviousApply: "apply of the previous bundle",
+	executor.StepLatestCheck:   "the latest check",
 }
 
 func (p *outputPrinter) render(t *text, output api.Output, final bool) {
@@ -143,7 +143,7 @@ func (p *outputPrinter) render(t *text, output api.Output, final bool) {
 	case !final:
 	case output.Running:
 		p.remark(t, "--- still %s; to see more, add --follow ---", string(output.Phase))
-	case output.Phase != bundle.Idle:
+	case output.Phase != executor.Idle:
 		p.remark(t, "--- %s ---", phase(output.Phase))
 	}
 }
@@ -171,8 +171,8 @@ func escapeLines(s string) string {
 	}
 }
 
-func phase(p bundle.Phase) styled {
-	if p == bundle.Failed {
+func phase(p executor.Phase) styled {
+	if p == executor.Failed {
 		return red(string(p))
 	}
 	return plain(string(p))

@@ -12,9 +12,9 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/config"
 	fleetstate "pace-node/internal/fleet"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
 	"pace-node/internal/selector"
+	"pace-node/internal/signed"
 )
 
 // secretOptions are the flags of secret set.
@@ -103,11 +103,11 @@ func (a *app) setSecret(name string, options secretOptions) error {
 		return err
 	}
 
-	signed, err := bundle.SignSecret(f.FleetID, name, serial, value, key)
+	document, err := signed.SignSecret(f.FleetID, name, serial, value, key)
 	if err != nil {
 		return err
 	}
-	done, err := call(a, api.SetSecret, api.SecretRequest{Signed: signed, To: options.to})
+	done, err := call(a, api.SetSecret, api.SecretRequest{Signed: document, To: options.to})
 	if err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func (a *app) setSecret(name string, options secretOptions) error {
 
 // serialsToPass returns the serials that a new value must exceed.
 // The fleet's highest serial is one, because a removed secret may have had the same name.
-// The secret's own serial is another, because bundle.NextSerial ignores the highest if it is far in the future.
+// The secret's own serial is another, because signed.NextSerial ignores the highest if it is far in the future.
 func serialsToPass(known *api.SecretList, name string) []int64 {
 	named := filter(known.Secrets, func(s api.SecretStatus) bool { return s.Name == name })
 	return append(each(named, func(s api.SecretStatus) int64 { return s.Serial }), known.Serial)
@@ -169,15 +169,15 @@ func (a *app) readSecretValue() ([]byte, error) {
 		return nil, usageError(secretHint, "give the value on standard input, from a file or a pipe")
 	}
 
-	value, err := io.ReadAll(io.LimitReader(a.Stdin, bundle.MaxSecret+1))
+	value, err := io.ReadAll(io.LimitReader(a.Stdin, signed.MaxSecret+1))
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("cannot read the value from standard input: %w", err)
 	case len(value) == 0: // The command before the pipe has probably failed.
 		return nil, usageError(secretHint, "nothing was set, because standard input is empty")
-	case len(value) > bundle.MaxSecret:
+	case len(value) > signed.MaxSecret:
 		return nil, usageError("Encrypt the file, put it into the bundle, and make its key the secret.",
-			"nothing was set, because the value is larger than %d KiB", bundle.MaxSecret>>10)
+			"nothing was set, because the value is larger than %d KiB", signed.MaxSecret>>10)
 	}
 
 	if bytes.HasPrefix(value, []byte("\ufeff")) || bytes.HasSuffix(value, []byte("\r\n")) {

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"pace-node/internal/api"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 )
 
 // showSigner is how people see a signer: "alice (SHA256:b3S9mdr+)". Anybody can choose a name, so the start of the
@@ -38,7 +38,7 @@ func (a *app) signerNames(f *fleet) signerNames {
 		return names // The fingerprints still say who signed.
 	}
 
-	chain, _ := bundle.ParseChain(f.FleetID, stored.Versions)
+	chain, _ := signed.ParseChain(f.FleetID, stored.Versions)
 	for _, list := range chain {
 		for _, key := range list.Keys {
 			names.listed[key.Fingerprint()] = key.Comment

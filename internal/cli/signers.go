@@ -13,9 +13,10 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/desk"
+	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/config"
 	"pace-node/internal/rollout"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 )
 
 // A hacked host can make up a whole signer list. So a desk accepts only versions that follow one that it remembers,
@@ -80,13 +81,13 @@ func (a *app) openInvites() []string {
 
 // trustedSigners returns the keys that this desk trusts now for a fleet. own is the desk's signing key, which counts
 // unless the fleet has removed it. A desk that remembers no signer list trusts only that key.
-func (a *app) trustedSigners(f *fleet, own ssh.PublicKey) ([]bundle.Key, error) {
+func (a *app) trustedSigners(f *fleet, own ssh.PublicKey) ([]signed.Key, error) {
 	latest, err := a.knownSigners(f.FleetID)
 	if err != nil {
 		return nil, err
 	}
 
-	key := bundle.Key{PublicKey: own}
+	key := signed.Key{PublicKey: own}
 	if latest.Has(key.Fingerprint()) || latest.Removes(key.Fingerprint()) {
 		return latest.Keys, nil
 	}
@@ -94,10 +95,10 @@ func (a *app) trustedSigners(f *fleet, own ssh.PublicKey) ([]bundle.Key, error) 
 }
 
 // knownSigners returns the latest version of a fleet's signer list, or the zero value if this desk remembers none.
-func (a *app) knownSigners(fleetID string) (bundle.SignerList, error) {
+func (a *app) knownSigners(fleetID string) (signed.SignerList, error) {
 	d, err := desk.Load()
 	if err != nil || len(d.Fleets[fleetID].Signers) == 0 {
-		return bundle.SignerList{}, err
+		return signed.SignerList{}, err
 	}
 	chain, err := a.syncSigners(fleetID, "")
 	return chain.Latest(), err
@@ -105,12 +106,12 @@ func (a *app) knownSigners(fleetID string) (bundle.SignerList, error) {
 
 // syncSigners brings this desk and the fleet to the same signer list, and returns it.
 // id is empty, or the version that the operator has named as the right one.
-func (a *app) syncSigners(fleetID, id string) (bundle.Chain, error) {
+func (a *app) syncSigners(fleetID, id string) (signed.Chain, error) {
 	d, err := desk.Load()
 	if err != nil {
 		return nil, err
 	}
-	own, err := bundle.ParseChain(fleetID, d.Fleets[fleetID].Signers)
+	own, err := signed.ParseChain(fleetID, d.Fleets[fleetID].Signers)
 	if err != nil && id == "" {
 		return nil, refusal("unknown-signers", listIDHint, "this desk's memory is damaged: %v", err)
 	}
@@ -119,7 +120,7 @@ func (a *app) syncSigners(fleetID, id string) (bundle.Chain, error) {
 	if err != nil {
 		return nil, err
 	}
-	theirs, invalid := bundle.ParseChain(fleetID, stored.Versions)
+	theirs, invalid := signed.ParseChain(fleetID, stored.Versions)
 
 	// Normally one chain continues the other, and the longer one wins. After a fork, only the operator's id decides.
 	// An id that both have decides nothing. It may be an old one in a script, which must not undo a removal.
@@ -151,7 +152,7 @@ func (a *app) syncSigners(fleetID, id string) (bundle.Chain, error) {
 }
 
 // noteNewSigners names the keys that colleagues have added, because this desk is about to vouch for them.
-func (a *app) noteNewSigners(old, current bundle.Chain) {
+func (a *app) noteNewSigners(old, current signed.Chain) {
 	for _, signer := range describeSigners(current) {
 		if len(old) > 0 && !old.Latest().Has(signer.Fingerprint) {
 			a.note("%s has added the signer %s (%s)", signer.AddedBy, signer.Name, signer.Fingerprint)
@@ -159,7 +160,7 @@ func (a *app) noteNewSigners(old, current bundle.Chain) {
 	}
 }
 
-func rememberSigners(chain bundle.Chain) error {
+func rememberSigners(chain signed.Chain) error {
 	return desk.Update(func(d *desk.Desk) error {
 		known := d.Fleets[chain.Latest().Fleet]
 		known.Signers = chain.Signed()
@@ -169,7 +170,7 @@ func rememberSigners(chain bundle.Chain) error {
 }
 
 // restoreSigners gives the fleet the versions that it lacks, as after a recovery from an old backup.
-func (a *app) restoreSigners(own, theirs bundle.Chain) error {
+func (a *app) restoreSigners(own, theirs signed.Chain) error {
 	for _, list := range own {
 		if theirs.Index(list.ID) >= 0 {
 			continue
@@ -182,7 +183,7 @@ func (a *app) restoreSigners(own, theirs bundle.Chain) error {
 	return nil
 }
 
-func (a *app) addSigner(fleetID string, chain bundle.Chain, file, keyFile string) (bundle.Chain, error) {
+func (a *app) addSigner(fleetID string, chain signed.Chain, file, keyFile string) (signed.Chain, error) {
 	key, err := a.readPublicKey(file)
 	if err != nil {
 		return nil, usageError("Name a public SSH key, such as bob.pub", "%v", err)
@@ -196,7 +197,7 @@ func (a *app) addSigner(fleetID string, chain bundle.Chain, file, keyFile string
 		return nil, refusal("refused-by-rule", "Its owner can create a new key with: ssh-keygen -t ed25519",
 			"%s was removed, and a removed key never returns", key.Fingerprint())
 	}
-	return a.changeSigners(fleetID, chain, []bundle.Key{key}, nil, keyFile)
+	return a.changeSigners(fleetID, chain, []signed.Key{key}, nil, keyFile)
 }
 
 // signerName returns "bob" for bob.pub. If the file's name says nothing, it returns the key's comment.
@@ -208,7 +209,7 @@ func signerName(file, comment string) string {
 	return name
 }
 
-func (a *app) removeSigner(fleetID string, chain bundle.Chain, word, keyFile string) (bundle.Chain, error) {
+func (a *app) removeSigner(fleetID string, chain signed.Chain, word, keyFile string) (signed.Chain, error) {
 	fingerprint, err := a.findSigner(chain, word)
 	if err != nil || chain.Latest().Removes(fingerprint) {
 		return chain, err
@@ -218,12 +219,12 @@ func (a *app) removeSigner(fleetID string, chain bundle.Chain, word, keyFile str
 
 // findSigner returns the fingerprint for a name, a fingerprint or a file. The last two need not be in the list,
 // because machines may have been given that key directly.
-func (a *app) findSigner(chain bundle.Chain, word string) (string, error) {
-	if bundle.ValidFingerprint(word) {
+func (a *app) findSigner(chain signed.Chain, word string) (string, error) {
+	if signed.ValidFingerprint(word) {
 		return word, nil
 	}
 
-	named := filter(chain.Latest().Keys, func(key bundle.Key) bool { return key.Comment == word })
+	named := filter(chain.Latest().Keys, func(key signed.Key) bool { return key.Comment == word })
 	switch _, err := os.Stat(word); {
 	case word == "-" || strings.HasSuffix(word, ".pub") || (len(named) == 0 && err == nil):
 		key, err := a.readPublicKey(word)
@@ -234,7 +235,7 @@ func (a *app) findSigner(chain bundle.Chain, word string) (string, error) {
 	case len(named) == 1:
 		return named[0].Fingerprint(), nil
 	case len(named) > 1:
-		return "", usageError("Use one of their fingerprints: "+list(each(named, bundle.Key.Fingerprint)),
+		return "", usageError("Use one of their fingerprints: "+list(each(named, signed.Key.Fingerprint)),
 			"%s matches %s", word, count(len(named), "signer"))
 	}
 	return "", refusal("unknown-signer", "To list the signers, run: pacectl trust --fleet",
@@ -243,16 +244,16 @@ func (a *app) findSigner(chain bundle.Chain, word string) (string, error) {
 
 // changeSigners signs the next version, and gives it to the fleet. The first version also has the signing key.
 func (a *app) changeSigners(
-	fleetID string, chain bundle.Chain, add []bundle.Key, remove map[string]int64, keyFile string,
-) (bundle.Chain, error) {
+	fleetID string, chain signed.Chain, add []signed.Key, remove map[string]int64, keyFile string,
+) (signed.Chain, error) {
 	signer, err := loadSigningKey(keyFile)
 	if err != nil {
 		return nil, err
 	}
-	own := bundle.Key{PublicKey: signer.PublicKey()}
+	own := signed.Key{PublicKey: signer.PublicKey()}
 
 	if len(chain) == 0 {
-		public, _ := bundle.LoadKey(keyFile) // Only for its comment.
+		public, _ := sshkey.LoadKey(keyFile) // Only for its comment.
 		own.Comment = cmp.Or(signerName(keyFile, public.Comment), os.Getenv("USER"), os.Getenv("USERNAME"))
 		add = append(add, own)
 	} else if !chain.Latest().Has(own.Fingerprint()) {
@@ -304,7 +305,7 @@ func (a *app) showSigners(doc api.FleetSigners, outcome string, changed bool) (e
 	return err
 }
 
-func describeSigners(chain bundle.Chain) []api.FleetSigner {
+func describeSigners(chain signed.Chain) []api.FleetSigner {
 	names := map[string]string{}
 	addedBy := map[string]string{}
 	for _, list := range slices.Backward(chain) {
@@ -319,7 +320,7 @@ func describeSigners(chain bundle.Chain) []api.FleetSigner {
 		names[fingerprint] += " (removed)"
 	}
 
-	return each(chain.Latest().Keys, func(key bundle.Key) api.FleetSigner {
+	return each(chain.Latest().Keys, func(key signed.Key) api.FleetSigner {
 		return api.FleetSigner{
 			TrustedKey: api.TrustedKey{Fingerprint: key.Fingerprint(), Key: key.String()},
 			Name:       key.Comment,
@@ -359,7 +360,7 @@ func (a *app) explainCleanUp(t *text, doc api.FleetSigners) {
 
 // inviteSigners makes an invite name this desk's version of the signer list. key may be nil. It returns the key
 // that the machine trusts until the list arrives, or nil.
-func (a *app) inviteSigners(fleetID string, key *bundle.Key) (first *bundle.Key, listID string, err error) {
+func (a *app) inviteSigners(fleetID string, key *signed.Key) (first *signed.Key, listID string, err error) {
 	d, err := desk.Load()
 	if err != nil {
 		return nil, "", err

@@ -11,7 +11,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/desk"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/cli/sshkey"
+	"pace-node/internal/executor"
+	"pace-node/internal/signed"
 )
 
 func (a *app) trustCmd() *cobra.Command {
@@ -58,7 +60,7 @@ func (a *app) trust(arg string, remove bool) (err error) {
 			"this computer runs no node, so it has no trusted keys")
 	}
 
-	var key bundle.Key
+	var key signed.Key
 	fingerprint := arg
 	isFingerprint := remove && strings.HasPrefix(arg, "SHA256:")
 	if arg != "" && !isFingerprint {
@@ -88,7 +90,7 @@ func (a *app) trust(arg string, remove bool) (err error) {
 		return a.ssh(strings.NewReader(input), a.Stdout, args...)
 	}
 
-	home := bundle.Locate(a.machine.Config.StateDir)
+	home := executor.Locate(a.machine.Config.StateDir)
 	switch {
 	case arg == "":
 		return a.listTrusted(home)
@@ -111,18 +113,18 @@ func (a *app) isWorkstation() bool {
 // thisMachine starts a sentence about this machine. A person who reads it at a desk needs the host's name.
 func (a *app) thisMachine() string { return cmp.Or(a.reachedVia, "This machine") }
 
-func (a *app) readPublicKey(file string) (bundle.Key, error) {
+func (a *app) readPublicKey(file string) (signed.Key, error) {
 	if file != "-" {
-		return bundle.LoadKey(file)
+		return sshkey.LoadKey(file)
 	}
-	line, err := io.ReadAll(io.LimitReader(a.Stdin, bundle.MaxHead))
+	line, err := io.ReadAll(io.LimitReader(a.Stdin, signed.MaxHead))
 	if err != nil {
-		return bundle.Key{}, err
+		return signed.Key{}, err
 	}
-	return bundle.ParseKey(line)
+	return signed.ParseKey(line)
 }
 
-func (a *app) listTrusted(home bundle.Home) error {
+func (a *app) listTrusted(home executor.Home) error {
 	keys, err := home.Keys()
 	if err != nil {
 		return err
@@ -131,7 +133,7 @@ func (a *app) listTrusted(home bundle.Home) error {
 	if err != nil {
 		return err
 	}
-	doc := api.TrustList{List: following.ID, Keys: each(keys, func(k bundle.Key) api.TrustedKey {
+	doc := api.TrustList{List: following.ID, Keys: each(keys, func(k signed.Key) api.TrustedKey {
 		return api.TrustedKey{Fingerprint: k.Fingerprint(), Key: k.String()}
 	})}
 

@@ -15,8 +15,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/desk"
+	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/host"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/statedir"
 )
 
@@ -80,7 +80,7 @@ func (a *app) showHost() error {
 
 func (a *app) rememberHosts(names []string, keyFile string) (err error) {
 	if keyFile != "" {
-		if _, err := bundle.LoadKey(keyFile); err != nil {
+		if _, err := sshkey.LoadKey(keyFile); err != nil {
 			return usageError("Name your ssh key with --key=FILE.", "%v", err)
 		}
 		if keyFile, err = filepath.Abs(keyFile); err != nil {
@@ -251,7 +251,7 @@ func (a *app) otherFleet(known, named string) error {
 
 // loadSigningKey returns the key that --key names, or the account's usual one.
 func loadSigningKey(file string) (ssh.Signer, error) {
-	key, err := bundle.LoadSigner(file, nil)
+	key, err := sshkey.LoadSigner(file, nil)
 	if err != nil {
 		return nil, usageError("Name your ssh key with --key=FILE, or create one with ssh-keygen.", "%v", err)
 	}

@@ -2,7 +2,7 @@ package fleet
 
 import "slices"
 
-// The fleet only carries the signer list. Desks and machines verify it, with package rollout/bundle.
+// The fleet only carries the signer list. Desks and machines verify it, with package signed.
 
 const (
 	maxSignerLists = 1000

@@ -18,6 +18,7 @@ import (
 	"pace-node/internal/api/server"
 	"pace-node/internal/api/socket"
 	"pace-node/internal/config"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/leader"
 	"pace-node/internal/fleet/membership"
@@ -29,7 +30,6 @@ import (
 	"pace-node/internal/provision"
 	"pace-node/internal/provision/agent"
 	"pace-node/internal/rollout"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 )
@@ -45,7 +45,7 @@ type Config struct {
 	FirstStart  statedir.FirstStart // how a first start creates its identity
 	Entropy     func([]byte)        // fills its argument with unpredictable bytes
 	Random      func() float64      // in [0, 1), for jitter
-	Bundles     bundle.Options      // the zero value never reboots
+	Bundles     executor.Options    // the zero value never reboots
 
 	// For tests.
 	Failpoint func(name string) // called at each failpoint
@@ -195,12 +195,12 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 	provisioned := filepath.Join(dir, statedir.ProvisionedDir)
 
 	b.Rollout = rollout.New(rollout.Config{
-		Node: self, Dir: filepath.Join(dir, statedir.RolloutDir), Home: bundle.Locate(dir), Runner: cfg.Bundles,
+		Node: self, Dir: filepath.Join(dir, statedir.RolloutDir), Home: executor.Locate(dir), Runner: cfg.Bundles,
 		Board: b.Board, Logger: b.Log,
 		VerifyHelperFiles: func() error { return b.Agent.Verify() },
-		Machine: func() bundle.Request {
+		Machine: func() executor.Request {
 			current := filepath.Join(provisioned, "current")
-			return bundle.Request{
+			return executor.Request{
 				Name: self.Name(), Labels: cfg.Settings.Labels, Provisioned: current, Secrets: b.Agent.Secrets(),
 			}
 		},
@@ -209,7 +209,7 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 	b.Agent, err = agent.Open(agent.Config{
 		Node: self, Dir: provisioned, Always: cfg.Settings.Provision.Mode == config.ProvisionAlways,
 		Component:   cfg.Settings.Provision.Component,
-		SecretsFile: filepath.Join(dir, statedir.OwnSecretsFile), TrustedKeys: bundle.Locate(dir).Keys,
+		SecretsFile: filepath.Join(dir, statedir.OwnSecretsFile), TrustedKeys: executor.Locate(dir).Keys,
 		Name: self.Name, Labels: cfg.Settings.Labels, Upgradable: b.Rollout.Able, Shutdown: n.shutDown,
 		Metrics: b.Metrics, Logger: b.Log, Failpoint: cfg.Failpoint,
 	})

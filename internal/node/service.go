@@ -14,11 +14,11 @@ import (
 	"time"
 
 	"pace-node/internal/config"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet/membership"
 	"pace-node/internal/host"
 	"pace-node/internal/host/power"
 	"pace-node/internal/join/formation"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 )
@@ -72,7 +72,7 @@ func (s Service) run(ctx context.Context, h host.Host, logger *slog.Logger) erro
 		State: s.State, FirstStart: s.FirstStart,
 		Network: transport.SystemNetwork{Rules: s.Settings.DiscoveryInterfaces, Loopback: s.Settings.DiscoveryLoopback},
 		Entropy: func(b []byte) { rand.Read(b) }, Random: mathrand.Float64, Failpoint: s.Failpoint,
-		Bundles: bundle.Options{Power: power.System{}},
+		Bundles: executor.Options{Power: power.System{}},
 	})
 	if err != nil {
 		return err

@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 	"pace-node/internal/store"
 )
 
@@ -31,7 +31,7 @@ func fileOf(secret fleet.Secret) store.File { return store.File{Digest: secret.D
 
 // StoreSecretFile keeps a value that the leader is about to commit.
 func (s *Service) StoreSecretFile(_ context.Context, _ api.Sender, file api.SecretFile) (api.None, error) {
-	secret, err := bundle.ReadSecret(file.Signed)
+	secret, err := signed.ReadSecret(file.Signed)
 	if err != nil {
 		return api.None{}, api.Refuse(err.Error(), "")
 	}
@@ -52,11 +52,11 @@ func (s *Service) GetSecretFile(_ context.Context, from api.Sender, r api.Secret
 	if from.Local {
 		return api.SecretFile{}, api.Refuse("only another voter may read a secret", "")
 	}
-	signed, ok := s.store.Read(store.File{Digest: r.Digest})
+	document, ok := s.store.Read(store.File{Digest: r.Digest})
 	if !ok {
 		return api.SecretFile{}, api.Refuse("this voter does not have that secret", "")
 	}
-	return api.SecretFile{Signed: string(signed)}, nil
+	return api.SecretFile{Signed: string(document)}, nil
 }
 
 func (s *Service) askFile(ctx context.Context, voter string, f store.File) ([]byte, error) {
@@ -74,8 +74,8 @@ func (s *Service) caller(id string) api.Caller {
 }
 
 // storeOnLeader keeps a value that inspect has accepted. If the disk fails, another voter may take over.
-func (s *Service) storeOnLeader(ctx context.Context, signed string) error {
-	err := s.store.Put([]byte(signed))
+func (s *Service) storeOnLeader(ctx context.Context, document string) error {
+	err := s.store.Put([]byte(document))
 	if failure, ofDisk := errors.AsType[syscall.Errno](err); ofDisk {
 		name := s.name(s.node.ID())
 		cause := fmt.Sprintf("%s cannot write the secret to its disk, in %s: %v", name, s.cfg.SecretsDir, failure)
@@ -105,12 +105,12 @@ func (s *Service) replicate(ctx context.Context, file api.SecretFile) error {
 // signedFile returns a secret's file. If this voter lacks it, it tries each connected voter once.
 // If it fetches the file and cannot store it, it returns both the file and an error.
 func (s *Service) signedFile(ctx context.Context, secret fleet.Secret) (string, error) {
-	signed, err := s.store.Load(ctx, fileOf(secret))
-	if signed == nil {
+	document, err := s.store.Load(ctx, fileOf(secret))
+	if document == nil {
 		return "", fmt.Errorf("no online voter has the value of the secret %s; "+
 			"start the voters, or run: pacectl secret set %[1]s", secret.Name)
 	}
-	return string(signed), err
+	return string(document), err
 }
 
 // CollectSecrets reads each value, and fetches those that are missing or damaged. The leader calls it before it demotes

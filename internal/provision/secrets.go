@@ -9,7 +9,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 	"pace-node/internal/store"
 	"pace-node/internal/wire"
 )
@@ -59,18 +59,18 @@ func (s *Service) checkReplaces(ctx context.Context, secret fleet.Secret) error 
 
 // inspect catches an operator's mistakes early. Security does not depend on it: each machine verifies for itself.
 func (s *Service) inspect(r api.SecretRequest) (fleet.Secret, error) {
-	signed, err := bundle.ReadSecret(r.Signed)
+	document, err := signed.ReadSecret(r.Signed)
 	switch {
 	case err != nil:
 		return fleet.Secret{}, api.Refuse(err.Error(), "")
-	case signed.Fleet != s.node.View().FleetID():
+	case document.Fleet != s.node.View().FleetID():
 		return fleet.Secret{}, api.Refuse("the secret is signed for another fleet", "Set it again in this fleet.")
-	case fleet.InFuture(signed.Serial, time.Now().Unix()):
-		return fleet.Secret{}, rollout.RefuseFuture("secret", signed.Serial)
+	case fleet.InFuture(document.Serial, time.Now().Unix()):
+		return fleet.Secret{}, rollout.RefuseFuture("secret", document.Serial)
 	}
 
 	digest := store.Identify([]byte(r.Signed)).Digest
-	return fleet.Secret{Name: signed.Name, To: r.To, Serial: signed.Serial, Signer: signed.Signer, Digest: digest}, nil
+	return fleet.Secret{Name: document.Name, To: r.To, Serial: document.Serial, Signer: document.Signer, Digest: digest}, nil
 }
 
 // RemoveSecret has the voters and the machines delete a secret.
@@ -142,8 +142,8 @@ func (r *run) deliverSecrets() error {
 		} else if r.cfg.Rollout.Removed(secret.Signer) { // A machine that has just returned may still trust that key.
 			missing = cmp.Or(missing, fmt.Errorf("the fleet has removed the signer of the secret %s; "+
 				"choose a new value, and run: pacectl secret set %[1]s", secret.Name))
-		} else if signed, err := r.signedFile(r.ctx, secret); signed != "" {
-			body.Store = append(body.Store, signed)
+		} else if document, err := r.signedFile(r.ctx, secret); document != "" {
+			body.Store = append(body.Store, document)
 		} else if held[secret.Name] < secret.Serial {
 			missing = cmp.Or(missing, err)
 		}

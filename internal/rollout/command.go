@@ -9,10 +9,11 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/host"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/signed"
 )
 
 // This file carries signed commands. The desk decides who is next, and each machine remembers what it has run.
@@ -32,7 +33,7 @@ func (s *Service) RunCommand(ctx context.Context, from api.Sender, request api.R
 		}
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, bundle.MaxCommandWait+probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, executor.MaxCommandWait+probeTimeout)
 	defer cancel()
 	replies := make([]api.RunReply, len(request.Machines))
 
@@ -53,7 +54,7 @@ func (s *Service) RunCommand(ctx context.Context, from api.Sender, request api.R
 
 // admitCommand refuses a removed signer, whom some machines may still trust. It logs the command if the desk asks.
 func (s *Service) admitCommand(ctx context.Context, from api.Sender, request api.RunRequest) error {
-	c, signer, err := bundle.ReadCommand(request.Order.Signed)
+	c, signer, err := signed.ReadCommand(request.Order.Signed)
 	switch {
 	case err != nil:
 		return api.Refuse(err.Error(), "Check that pacectl and the node have the same version.")
@@ -73,9 +74,9 @@ func (s *Service) admitCommand(ctx context.Context, from api.Sender, request api
 }
 
 // passOn asks one machine. It limits the reply, so that a hacked machine cannot spoil the answer for the others.
-func (s *Service) passOn(ctx context.Context, id string, command bundle.CommandOrder) api.RunReply {
+func (s *Service) passOn(ctx context.Context, id string, command executor.CommandOrder) api.RunReply {
 	if command.Signed != "" && s.node.Strays()[id] {
-		return api.RunReply{Result: bundle.RefuseCommand(plan.StrayCause)}
+		return api.RunReply{Result: executor.RefuseCommand(plan.StrayCause)}
 	}
 	if !s.connected(id) {
 		return api.RunReply{Offline: true}
@@ -86,7 +87,7 @@ func (s *Service) passOn(ctx context.Context, id string, command bundle.CommandO
 	}
 
 	result := answer.Run
-	if !slices.Contains(bundle.CommandStates, result.State) || len(result.Output) > bundle.MaxCommandOutput {
+	if !slices.Contains(executor.CommandStates, result.State) || len(result.Output) > executor.MaxCommandOutput {
 		return api.RunReply{NoAnswer: "its answer is invalid"}
 	}
 	result.Reason = clipReason(result.Reason)
@@ -98,10 +99,10 @@ func clipReason(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), maxReason)], "")
 }
 
-// answerRun hands a command to package bundle, which alone decides whether it may run.
-func (s *Service) answerRun(ctx context.Context, command bundle.CommandOrder) (reply, error) {
+// answerRun hands a command to package executor, which alone decides whether it may run.
+func (s *Service) answerRun(ctx context.Context, command executor.CommandOrder) (reply, error) {
 	if why := s.node.RefusesWork(); why != "" && command.Signed != "" {
-		return reply{Run: bundle.RefuseCommand(why)}, nil
+		return reply{Run: executor.RefuseCommand(why)}, nil
 	}
 	result, err := s.runner.Command(ctx, command, s.identity())
 	return reply{Run: result}, err

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
 	"pace-node/internal/wire"
 )
@@ -231,7 +231,7 @@ func (c *contact) describe(now time.Time) plan.Contact {
 	if c.turn != nil {
 		out.Idle = 0
 		out.Activity = c.turn.activity(now)
-		out.InApply = c.turn.order.Seen == bundle.Applying
+		out.InApply = c.turn.order.Seen == executor.Applying
 	}
 	return out
 }

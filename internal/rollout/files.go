@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 	"pace-node/internal/store"
 	"pace-node/internal/wire"
 )
@@ -24,7 +24,7 @@ func (s *Service) newStore() *store.Shared {
 	return store.NewShared(store.Config{
 		Dir: s.cfg.Dir, Needs: s.neededFiles, MaxNeeded: maxNeeded, Logger: s.cfg.Logger,
 		Sources: func() []string { return store.OtherVoters(s.node) },
-	}, bundle.MaxSize, s.askPart)
+	}, signed.MaxSize, s.askPart)
 }
 
 // Identify returns the digest and size of a bundle file. It leaves Serial unset.

@@ -11,8 +11,8 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/signed"
 	"pace-node/internal/wire"
 )
 
@@ -48,7 +48,7 @@ func describeHistory(v *fleet.View, facts plan.Facts) (pushes []api.Pushed) {
 
 func describePush(release fleet.Release) api.Pushed {
 	return api.Pushed{
-		Number: release.Number, Bundle: bundle.Version(release.Serial), At: release.Serial,
+		Number: release.Number, Bundle: signed.Version(release.Serial), At: release.Serial,
 		Signer: release.Signer, Origin: release.Origin,
 	}
 }
@@ -56,7 +56,7 @@ func describePush(release fleet.Release) api.Pushed {
 // storedPush is the open file of a push.
 type storedPush struct {
 	io.Closer
-	header  bundle.Header
+	header  signed.Header
 	archive io.Reader
 }
 
@@ -80,7 +80,7 @@ func (s *Service) openPush(ctx context.Context, number int) (*storedPush, error)
 	}
 
 	push := &storedPush{Closer: file, archive: bufio.NewReader(file)}
-	if push.header, err = bundle.ReadHeader(push.archive); err != nil {
+	if push.header, err = signed.ReadHeader(push.archive); err != nil {
 		file.Close()
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func (s *Service) ListFiles(ctx context.Context, _ api.Sender, request api.Files
 	}
 	defer push.Close()
 
-	files, err := bundle.List(push.archive)
+	files, err := signed.List(push.archive)
 	if err != nil {
 		return api.FileList{}, err
 	}

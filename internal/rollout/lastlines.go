@@ -1,8 +1,8 @@
 package rollout
 
 import (
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
 )
 
@@ -18,10 +18,10 @@ type lastLines struct {
 func (l *lastLines) note(news progress) {
 	if news.State.Failed() {
 		l.turn = news.Turn
-		l.failure = bundle.CleanLastLine(news.ErrorLine)
+		l.failure = executor.CleanLastLine(news.ErrorLine)
 	}
 	if news.Unhealthy != "" {
-		l.unhealthy = bundle.CleanLastLine(news.UnhealthyLine)
+		l.unhealthy = executor.CleanLastLine(news.UnhealthyLine)
 	}
 }
 

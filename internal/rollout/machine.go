@@ -10,9 +10,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 	"pace-node/internal/store"
 	"pace-node/internal/wire"
 )
@@ -47,21 +48,21 @@ const (
 
 // order is the request of wire.VerbBundleOrder, which only the leader may send.
 type order struct {
-	Kind     orderKind     `json:"op"`
-	Fleet    string        `json:"cluster"`            // the sender's
-	Epoch    uint64        `json:"epoch,omitempty"`    // the sender's recovery epoch
-	Signer   string        `json:"signer,omitempty"`   // probe: the key that the machine should trust
-	Revision uint64        `json:"revision,omitempty"` // probe: what a voter must have caught up with
-	Bundle   fleet.Bundle  `json:"bundle,omitzero"`
-	Turn     string        `json:"turn,omitempty"` // unique across fleets and recoveries
-	Upgrade  string        `json:"upgrade,omitempty"`
-	Soak     time.Duration `json:"soak_ns,omitempty"`
-	Seen     bundle.Phase  `json:"seen,omitempty"`    // the phase that the leader knows
-	Signers  int           `json:"signers,omitempty"` // how many versions of the signer list to wait for
-	List     string        `json:"list,omitempty"`    // signers: the id of the latest one
+	Kind     orderKind      `json:"op"`
+	Fleet    string         `json:"cluster"`            // the sender's
+	Epoch    uint64         `json:"epoch,omitempty"`    // the sender's recovery epoch
+	Signer   string         `json:"signer,omitempty"`   // probe: the key that the machine should trust
+	Revision uint64         `json:"revision,omitempty"` // probe: what a voter must have caught up with
+	Bundle   fleet.Bundle   `json:"bundle,omitzero"`
+	Turn     string         `json:"turn,omitempty"` // unique across fleets and recoveries
+	Upgrade  string         `json:"upgrade,omitempty"`
+	Soak     time.Duration  `json:"soak_ns,omitempty"`
+	Seen     executor.Phase `json:"seen,omitempty"`    // the phase that the leader knows
+	Signers  int            `json:"signers,omitempty"` // how many versions of the signer list to wait for
+	List     string         `json:"list,omitempty"`    // signers: the id of the latest one
 
-	Log bundle.OutputQuery  `json:"log,omitzero"`
-	Run bundle.CommandOrder `json:"run,omitzero"`
+	Log executor.OutputQuery  `json:"log,omitzero"`
+	Run executor.CommandOrder `json:"run,omitzero"`
 
 	// Labels are the assigned ones. A learner's own copy of the state may not have the latest change yet.
 	Labels map[string]string `json:"labels,omitempty"`
@@ -80,8 +81,8 @@ type reply struct {
 	Left      int64  `json:"left,omitempty"`       // left: bytes
 	Output    string `json:"output,omitempty"`
 
-	Log bundle.Chunk         `json:"log,omitzero"`
-	Run bundle.CommandResult `json:"run,omitzero"`
+	Log executor.Chunk         `json:"log,omitzero"`
+	Run executor.CommandResult `json:"run,omitzero"`
 }
 
 // lacks reports whether the answer to a probe shows that the machine does not have the bundle with this serial.
@@ -95,7 +96,7 @@ func (r *reply) lacks(serial int64) bool {
 type progress struct {
 	Turn      string          `json:"turn,omitempty"`
 	State     fleet.TurnState `json:"state,omitempty"`
-	Phase     bundle.Phase    `json:"phase,omitempty"`
+	Phase     executor.Phase  `json:"phase,omitempty"`
 	Error     string          `json:"error,omitempty"`
 	Rebooted  bool            `json:"rebooted,omitempty"` // or is about to
 	Serial    int64           `json:"serial,omitempty"`   // of the bundle that the machine has
@@ -228,7 +229,7 @@ func (s *Service) Able() bool { return s.unable("") == "" }
 // unable returns why this machine accepts no bundle from signer, or "". An empty signer stands for any trusted key.
 func (s *Service) unable(signer string) string {
 	const remedy = ". On that machine, run: sudo pacectl trust FILE.pub"
-	isSigner := func(key bundle.Key) bool { return signer == "" || key.Fingerprint() == signer }
+	isSigner := func(key signed.Key) bool { return signer == "" || key.Fingerprint() == signer }
 
 	if why := s.node.RefusesWork(); why != "" { // A machine that has opted out needs no key.
 		return why
@@ -258,7 +259,7 @@ func (s *Service) prepare(ctx context.Context, b fleet.Bundle) error {
 		return err
 	}
 	if status.Phase.Running() {
-		return bundle.ErrBusy
+		return executor.ErrBusy
 	}
 
 	err = s.download(ctx, b)
@@ -297,7 +298,7 @@ func (m *machine) accept(o order) (progress, <-chan struct{}, error) {
 	switch {
 	case m.unknown != nil || m.progress.Turn == o.Turn:
 	case m.progress.State == fleet.TurnRunning || len(m.turns) > 0:
-		next.Error = bundle.ErrBusy.Error()
+		next.Error = executor.ErrBusy.Error()
 		return next, nil, nil
 	case o.Kind == orderWatch:
 		next.Error = "it did not get its turn in time"
@@ -337,7 +338,7 @@ func (s *Service) runTurns(ctx context.Context) {
 	}
 }
 
-func (s *Service) runTurn(ctx context.Context, o order) bundle.Status {
+func (s *Service) runTurn(ctx context.Context, o order) executor.Status {
 	// Only the runner knows whether the turn has started: an error may mean that its reply was lost.
 	startErr := s.start(ctx, o)
 	status := s.awaitStatus(ctx, s.runner.Status)
@@ -349,7 +350,7 @@ func (s *Service) runTurn(ctx context.Context, o order) bundle.Status {
 	}
 
 	cause := fmt.Sprint("apply did not start: ", startErr)
-	s.cfg.Logger.Warn("Configuration "+bundle.Version(o.Bundle.Serial)+": "+cause, "event", "bundle-not-started")
+	s.cfg.Logger.Warn("Configuration "+signed.Version(o.Bundle.Serial)+": "+cause, "event", "bundle-not-started")
 
 	s.own.mu.Lock()
 	defer s.own.mu.Unlock()
@@ -394,8 +395,8 @@ func (s *Service) start(ctx context.Context, o order) error {
 // checkInputs fails if the machine has lost something that apply reads. Provisioning notices that too, and repairs it.
 func (s *Service) checkInputs(o order, secrets []string) error {
 	held := map[string]int64{}
-	for _, signed := range secrets {
-		if secret, err := bundle.ReadSecret(signed); err == nil {
+	for _, document := range secrets {
+		if secret, err := signed.ReadSecret(document); err == nil {
 			held[secret.Name] = secret.Serial
 		}
 	}
@@ -415,21 +416,21 @@ func (s *Service) checkInputs(o order, secrets []string) error {
 }
 
 // finish follows the last run to its end.
-func (s *Service) finish(ctx context.Context) bundle.Status {
-	status := s.awaitStatus(ctx, func(ctx context.Context) (bundle.Status, error) {
-		return s.runner.Finish(ctx, s.testNetwork, func(status bundle.Status) { s.observe(status, nil) })
+func (s *Service) finish(ctx context.Context) executor.Status {
+	status := s.awaitStatus(ctx, func(ctx context.Context) (executor.Status, error) {
+		return s.runner.Finish(ctx, s.testNetwork, func(status executor.Status) { s.observe(status, nil) })
 	})
 	if ctx.Err() != nil {
 		return status
 	}
 	s.observe(status, nil)
 
-	switch name := "Configuration " + bundle.Version(status.Serial); status.Phase {
-	case bundle.Applied:
+	switch name := "Configuration " + signed.Version(status.Serial); status.Phase {
+	case executor.Applied:
 		s.cfg.Logger.Info(name+" applied", "event", "bundle-applied")
-	case bundle.NeedsReboot:
+	case executor.NeedsReboot:
 		s.cfg.Logger.Warn(name+" needs a reboot: "+status.Error, "event", "bundle-needs-reboot")
-	case bundle.Failed:
+	case executor.Failed:
 		s.cfg.Logger.Warn(name+" failed: "+failureOf(status), "event", "bundle-failed", "last_line", status.ErrorLine)
 	default:
 	}
@@ -437,7 +438,7 @@ func (s *Service) finish(ctx context.Context) bundle.Status {
 }
 
 // awaitStatus repeats ask until the runner answers, or ctx ends.
-func (s *Service) awaitStatus(ctx context.Context, ask func(context.Context) (bundle.Status, error)) bundle.Status {
+func (s *Service) awaitStatus(ctx context.Context, ask func(context.Context) (executor.Status, error)) executor.Status {
 	var failingSince time.Time
 	for failures := 0; ; failures++ {
 		status, err := ask(ctx)
@@ -459,7 +460,7 @@ func (s *Service) awaitStatus(ctx context.Context, ask func(context.Context) (bu
 }
 
 // observe records the runner's answer.
-func (s *Service) observe(status bundle.Status, err error) {
+func (s *Service) observe(status executor.Status, err error) {
 	s.own.mu.Lock()
 	defer s.own.mu.Unlock()
 
@@ -470,7 +471,7 @@ func (s *Service) observe(status bundle.Status, err error) {
 }
 
 // check runs check once, and returns the status of the last run. last is the status that this node knows.
-func (s *Service) check(ctx context.Context, last bundle.Status) bundle.Status {
+func (s *Service) check(ctx context.Context, last executor.Status) executor.Status {
 	status, err := s.runner.Check(ctx)
 	switch {
 	case ctx.Err() != nil:
@@ -503,8 +504,8 @@ func (s *Service) setHealth(unhealthy, lastLine string) {
 	s.own.progress.UnhealthyLine = lastLine
 }
 
-func (s *Service) progressOf(status bundle.Status) progress {
-	rebooting := status.Phase == bundle.Rebooting || status.Phase == bundle.RebootingBack
+func (s *Service) progressOf(status executor.Status) progress {
+	rebooting := status.Phase == executor.Rebooting || status.Phase == executor.RebootingBack
 	p := progress{
 		Turn:      status.Attempt,
 		Phase:     status.Phase,
@@ -516,13 +517,13 @@ func (s *Service) progressOf(status bundle.Status) progress {
 	}
 
 	switch status.Phase {
-	case bundle.Idle:
-	case bundle.Applied:
+	case executor.Idle:
+	case executor.Applied:
 		p.State = fleet.TurnApplied
-	case bundle.NeedsReboot:
+	case executor.NeedsReboot:
 		p.State = fleet.TurnNeedsReboot
 		p.Error = status.Error
-	case bundle.Failed:
+	case executor.Failed:
 		p.State = fleet.TurnFailed
 		p.Error = failureOf(status)
 		p.ErrorLine = status.ErrorLine
@@ -536,14 +537,14 @@ func (s *Service) progressOf(status bundle.Status) progress {
 }
 
 // failureOf says why a run failed, and where that left the machine.
-func failureOf(status bundle.Status) string {
+func failureOf(status executor.Status) string {
 	switch {
 	case status.BackError != "":
 		return status.Error + " (going back failed: " + status.BackError + ")"
 	case status.WentBack && status.Current == status.Serial:
 		return status.Error + " (the same bundle was applied again)"
 	case status.WentBack && status.Current != 0:
-		return status.Error + " (went back to " + bundle.Version(status.Current) + ")"
+		return status.Error + " (went back to " + signed.Version(status.Current) + ")"
 	case status.WentBack:
 		return status.Error + " (went back)"
 	}

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/store"
 )
 
@@ -70,7 +70,7 @@ func (s *Service) baseline(ctx context.Context) (paths, error) {
 	}
 
 	// A failed run may have left its firewall rule behind. A retry must not pass because the path is already broken.
-	mayBeDamaged := last.Phase != bundle.Applied && last.Fleet == s.node.View().FleetID()
+	mayBeDamaged := last.Phase != executor.Applied && last.Fleet == s.node.View().FleetID()
 	if mayBeDamaged && working&pathSession != 0 {
 		working |= paths(last.Baseline)
 	}
@@ -96,7 +96,7 @@ func (s *Service) measureNetwork(ctx context.Context) (paths, error) {
 	return working, nil
 }
 
-// testNetwork implements bundle.NetworkTest.
+// testNetwork implements executor.NetworkTest.
 func (s *Service) testNetwork(ctx context.Context, baseline uint8) error {
 	witnesses, wanted := s.witnesses()
 	wanted &= paths(baseline)

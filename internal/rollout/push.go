@@ -16,8 +16,8 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/signed"
 	"pace-node/internal/store"
 )
 
@@ -125,7 +125,7 @@ func (s *Service) commit(ctx context.Context, request api.PushRequest, by string
 	}
 	release.Policy = request.Policy
 
-	push := fleet.Push(release, bundle.Version(release.Serial)+" signed by "+release.Signer, by, time.Now().Unix())
+	push := fleet.Push(release, signed.Version(release.Serial)+" signed by "+release.Signer, by, time.Now().Unix())
 	if trial := s.node.View().Try(push); trial.Err != "" {
 		return api.Refuse(trial.Err, trial.Hint)
 	}
@@ -154,7 +154,7 @@ func (s *Service) inspect(ctx context.Context, b fleet.Bundle) (release fleet.Re
 	defer file.Close()
 
 	content := bufio.NewReader(file)
-	header, err := bundle.ReadHeader(content)
+	header, err := signed.ReadHeader(content)
 	switch {
 	case err != nil:
 		return release, err
@@ -168,7 +168,7 @@ func (s *Service) inspect(ctx context.Context, b fleet.Bundle) (release fleet.Re
 	}
 
 	b.Serial = header.Serial
-	scripts, err := bundle.FindScripts(io.NewSectionReader(file, int64(len(header.Raw)), header.Size))
+	scripts, err := signed.FindScripts(io.NewSectionReader(file, int64(len(header.Raw)), header.Size))
 	return fleet.Release{
 		Bundle: b, Origin: header.Origin.Shortened(), Signer: header.Key, Unix: scripts.Unix, Windows: scripts.Windows,
 	}, err

@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 )
 
 // This file is how the leader warns of machines that may still trust a removed signer. It stores nothing.
@@ -124,7 +124,7 @@ func (s *Service) askAboutRemoval(ctx context.Context, r *removal, ids []string)
 func (s *Service) checkRemoved() error {
 	latest := latestSigners(s.node.View())
 	keys, err := s.cfg.Home.Keys()
-	if at := slices.IndexFunc(keys, func(key bundle.Key) bool { return latest.Removes(key.Fingerprint()) }); at >= 0 {
+	if at := slices.IndexFunc(keys, func(key signed.Key) bool { return latest.Removes(key.Fingerprint()) }); at >= 0 {
 		return fmt.Errorf("it still trusts %s", keys[at].Fingerprint())
 	}
 	return err

@@ -2,7 +2,7 @@
 //
 // An operator uploads a bundle to the leader. The leader has the voters copy it, and records its digest in the
 // replicated state. The leader then grants turns by the rules in package plan. A machine fetches the file from a voter
-// before its turn, and hands it to package bundle, which alone decides whether it may run.
+// before its turn, and hands it to package executor, which alone decides whether it may run.
 //
 // A turn is committed before it starts, and asking a machine twice for one turn runs it once. So the leader can change
 // and any node can restart at any time.
@@ -18,9 +18,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/store"
 	"pace-node/internal/wire"
 )
@@ -57,9 +57,9 @@ type Node interface {
 type Config struct {
 	Node    Node
 	Dir     string // where bundle files are kept; created on first use
-	Home    bundle.Home
-	Runner  bundle.Options
-	Machine func() bundle.Request // returns this machine's Name, Labels, Provisioned and Secrets
+	Home    executor.Home
+	Runner  executor.Options
+	Machine func() executor.Request // returns this machine's Name, Labels, Provisioned and Secrets
 	Board   *conditions.Board
 	Logger  *slog.Logger
 
@@ -72,7 +72,7 @@ type Service struct {
 	cfg    Config
 	node   Node
 	store  *store.Shared
-	runner *bundle.Runner
+	runner *executor.Runner
 	own    machine
 	upload upload
 	leader atomic.Pointer[leader] // nil unless this node leads
@@ -89,7 +89,7 @@ func New(cfg Config) *Service {
 	s := &Service{
 		cfg:        cfg,
 		node:       cfg.Node,
-		runner:     bundle.NewRunner(cfg.Home, cfg.Runner),
+		runner:     executor.NewRunner(cfg.Home, cfg.Runner),
 		own:        machine{turns: make(chan order, 1), loaded: make(chan struct{}), changed: make(chan struct{})},
 		wakeLeader: make(limit.Signal, 1),
 
@@ -126,8 +126,8 @@ func (s *Service) Changed() {
 
 func (s *Service) connected(id string) bool { return id == s.node.ID() || s.node.Connected(id) }
 
-func (s *Service) identity() bundle.Identity {
-	return bundle.Identity{Fleet: s.node.View().FleetID(), Machine: s.node.ID()}
+func (s *Service) identity() executor.Identity {
+	return executor.Identity{Fleet: s.node.View().FleetID(), Machine: s.node.ID()}
 }
 
 // name returns a word for a machine that is safe and unambiguous in a command.

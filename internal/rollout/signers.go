@@ -12,9 +12,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 	"pace-node/internal/wire"
 )
 
@@ -63,8 +64,8 @@ func latestOf(v *fleet.View) string {
 }
 
 // latestSigners returns the fleet's word on the signers, or the zero value. Use it only to refuse.
-func latestSigners(v *fleet.View) bundle.SignerList {
-	list, _ := bundle.ParseSignerList(latestOf(v))
+func latestSigners(v *fleet.View) signed.SignerList {
+	list, _ := signed.ParseSignerList(latestOf(v))
 	return list
 }
 
@@ -129,11 +130,11 @@ func (s *Service) followSigners(ctx context.Context, v *fleet.View, when whenToT
 
 	ctx, cancel := context.WithTimeout(ctx, signersTimeout)
 	defer cancel()
-	err := s.runner.FollowSigners(ctx, bundle.Identity{Fleet: v.FleetID(), Machine: s.node.ID()}, v.Signers())
+	err := s.runner.FollowSigners(ctx, executor.Identity{Fleet: v.FleetID(), Machine: s.node.ID()}, v.Signers())
 	if ctx.Err() != nil && err != nil { // That is no answer, so the next order must try again.
 		return err
 	}
-	if err != nil && isNew && !errors.Is(err, bundle.ErrNoKeys) {
+	if err != nil && isNew && !errors.Is(err, executor.ErrNoKeys) {
 		s.cfg.Logger.Warn("This machine does not follow the fleet's signers: "+err.Error(), "event", "signers-refused")
 	}
 	own.tried = latest
@@ -187,14 +188,14 @@ func (s *Service) GetSigners(context.Context, api.Sender, api.None) (api.SignerV
 // AddSigners stores a version of the signer list. Its checks catch mistakes. Security does not depend on them.
 func (s *Service) AddSigners(ctx context.Context, from api.Sender, request api.SignersRequest) (api.None, error) {
 	const hint = "Nothing was changed. To see the signers, run: pacectl trust --fleet"
-	list, err := bundle.ParseSignerList(request.Signed)
+	list, err := signed.ParseSignerList(request.Signed)
 	if err != nil {
 		return api.None{}, api.Refuse("the signer list is invalid: "+err.Error(), hint)
 	}
 
 	v := s.node.View()
 	after := min(max(list.Number-1, 0), len(v.Signers()))
-	chain, err := bundle.ParseChain(v.FleetID(), append(slices.Clone(v.Signers()[:after]), request.Signed))
+	chain, err := signed.ParseChain(v.FleetID(), append(slices.Clone(v.Signers()[:after]), request.Signed))
 	if err != nil {
 		return api.None{}, api.Refuse(err.Error(), hint)
 	}
@@ -280,7 +281,7 @@ func (s *Service) askSigners(ctx context.Context, id, version string) (why strin
 }
 
 // signerChanges says whom a version removes and adds. Removals come first, because the log cuts a long entry.
-func signerChanges(previous, next bundle.SignerList) (changes []string) {
+func signerChanges(previous, next signed.SignerList) (changes []string) {
 	names := map[string]string{}
 	for _, key := range previous.Keys {
 		names[key.Fingerprint()] = key.Comment

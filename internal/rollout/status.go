@@ -9,8 +9,8 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/signed"
 )
 
 // Facts returns what this node knows besides v. Only the leader is in contact with the machines.
@@ -32,7 +32,7 @@ func Describe(v *fleet.View, facts plan.Facts) *api.Rollout {
 
 	step := plan.Next(v, facts)
 	out := &api.Rollout{
-		Bundle: bundle.Version(r.Newest.Serial), Serial: r.Newest.Serial, Started: r.Started,
+		Bundle: signed.Version(r.Newest.Serial), Serial: r.Newest.Serial, Started: r.Started,
 		SoakMS: r.Newest.Soak.Milliseconds(), MaxFailures: r.Newest.MaxFailures,
 		History: describeHistory(v, facts), Settling: facts.Settling,
 		Stage: step.Stage, Why: step.Why, Remedy: step.Remedy,
@@ -73,7 +73,7 @@ func DescribeMachine(v *fleet.View, m *fleet.Member, facts plan.Facts, out *api.
 		out.Activity = plan.Activity(m, facts)
 	}
 	if serial := m.Deployment.Serial; serial != 0 {
-		out.Bundle = bundle.Version(serial)
+		out.Bundle = signed.Version(serial)
 	}
 }
 

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/bundle"
 )
 
 // This file is how the leader follows a turn to its result.
@@ -155,7 +155,7 @@ func (l *leader) noteProgress(t *turn, news progress, err error) (ended bool) {
 // noteRunningLocked commits only what the next leader needs. The phase stays in memory.
 func (l *leader) noteRunningLocked(t *turn, news progress) {
 	t.heard = time.Now()
-	justStarted := !t.started && news.Phase != bundle.Idle
+	justStarted := !t.started && news.Phase != executor.Idle
 	t.started = t.started || justStarted
 	if news.Phase != t.order.Seen {
 		t.order.Seen = news.Phase
@@ -193,20 +193,20 @@ func (t *turn) patience() time.Duration {
 // activity says in a few words what the machine does.
 func (t *turn) activity(now time.Time) string {
 	switch t.order.Seen {
-	case bundle.Applying:
+	case executor.Applying:
 		return "running apply"
-	case bundle.Rebooting:
+	case executor.Rebooting:
 		return "rebooting"
-	case bundle.Reconnecting:
+	case executor.Reconnecting:
 		return "waiting for its network after a restart"
-	case bundle.Confirming, bundle.Reconfirming:
+	case executor.Confirming, executor.Reconfirming:
 		return "testing new connections"
-	case bundle.Checking:
+	case executor.Checking:
 		return "waiting for check to pass"
-	case bundle.Soaking:
+	case executor.Soaking:
 		left := max(t.order.Soak-now.Sub(t.phaseBegan), 0)
 		return fmt.Sprintf("soaking, %s left", left.Round(time.Second))
-	case bundle.Reverting, bundle.RebootingBack:
+	case executor.Reverting, executor.RebootingBack:
 		return "going back"
 	default:
 		return "starting"

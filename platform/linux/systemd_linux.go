@@ -9,8 +9,8 @@ import (
 	"regexp"
 	"strings"
 
+	"pace-node/internal/executor"
 	"pace-node/internal/host"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/packaging"
 )
 
@@ -62,7 +62,7 @@ func (s systemd) enabled(ctx context.Context, name string) bool {
 func (s systemd) Lookup(name string) (exists, ours bool) {
 	exists = s.packaged(name) || host.Exists(s.path(unit(name)))
 	ours = s.wrote(unit(name)) || (name == serviceName && s.packaged(name))
-	return exists, ours && unit(name) != bundle.ServiceUnit
+	return exists, ours && unit(name) != executor.ServiceUnit
 }
 
 func (s systemd) Query(ctx context.Context, name string) host.State {
@@ -154,7 +154,7 @@ func (s systemd) provideUnits(ctx context.Context, r host.Registration, outcome 
 
 // createDirs creates the folder for trusted keys, and a state directory that systemd does not create itself.
 func (s systemd) createDirs(r host.Registration, outcome *host.Outcome) error {
-	if keys := s.root + filepath.Dir(bundle.RootKeysFile); os.Mkdir(keys, 0o755) == nil {
+	if keys := s.root + filepath.Dir(executor.RootKeysFile); os.Mkdir(keys, 0o755) == nil {
 		if err := os.Chmod(keys, 0o755); err != nil { // The service must read it, whatever the umask.
 			return err
 		}
@@ -180,9 +180,9 @@ func (s systemd) writeUnits(ctx context.Context, r host.Registration, outcome *h
 		node = strings.Replace(node, "[Service]\n", "[Service]\nReadWritePaths="+quotePath(r.StateDir)+"\n", 1)
 	}
 	units := map[string]string{
-		unit(r.Name):       node,
-		bundle.SocketUnit:  packaging.BundleSocket,
-		bundle.ServiceUnit: packaging.BundleService,
+		unit(r.Name):         node,
+		executor.SocketUnit:  packaging.BundleSocket,
+		executor.ServiceUnit: packaging.BundleService,
 	}
 
 	changed := false
@@ -215,14 +215,14 @@ func (s systemd) removeUnits(ctx context.Context, name string, outcome *host.Out
 		return nil
 	}
 
-	for _, file := range []string{bundle.SocketUnit, bundle.ServiceUnit, unit(name)} {
+	for _, file := range []string{executor.SocketUnit, executor.ServiceUnit, unit(name)} {
 		if s.wrote(file) {
 			if err := os.Remove(s.path(file)); err != nil {
 				return err
 			}
 		}
 	}
-	os.Remove(s.root + filepath.Dir(bundle.RootKeysFile)) // only if it is empty
+	os.Remove(s.root + filepath.Dir(executor.RootKeysFile)) // only if it is empty
 
 	outcome.Changef("removed %s", s.path(unit(name)))
 	return s.reload(ctx)
@@ -256,11 +256,11 @@ func (s systemd) Unregister(ctx context.Context, name string, outcome *host.Outc
 		return nil
 	}
 
-	if s.active(ctx, bundle.SocketUnit) {
-		if err := s.systemctl(ctx, "stop", bundle.SocketUnit); err != nil {
+	if s.active(ctx, executor.SocketUnit) {
+		if err := s.systemctl(ctx, "stop", executor.SocketUnit); err != nil {
 			return err
 		}
-		outcome.Changef("stopped %s", bundle.SocketUnit)
+		outcome.Changef("stopped %s", executor.SocketUnit)
 	}
 
 	if s.enabled(ctx, name) {

@@ -10,14 +10,14 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/pack"
+	"pace-node/internal/signed"
 )
 
 // Key is an operator's key pair.
 type Key struct {
 	Signer ssh.Signer
-	Public bundle.Key
+	Public signed.Key
 	File   string // the private key; the public key is in File + ".pub"
 }
 
@@ -30,7 +30,7 @@ func NewKey(t testing.TB) Key {
 	check(t, err)
 	block, err := ssh.MarshalPrivateKey(private, "ops")
 	check(t, err)
-	public := bundle.Key{PublicKey: signer.PublicKey(), Comment: "ops"}
+	public := signed.Key{PublicKey: signer.PublicKey(), Comment: "ops"}
 	folder := Folder(t, map[string]string{"ops": string(pem.EncodeToMemory(block)), "ops.pub": public.String() + "\n"})
 	return Key{signer, public, filepath.Join(folder, "ops")}
 }
@@ -52,7 +52,7 @@ func (k Key) Bundle(t testing.TB, fleet string, serial int64, files map[string]s
 	t.Helper()
 	packed, err := pack.Folder(Folder(t, files))
 	check(t, err)
-	file, err := bundle.Sign(packed.Archive, bundle.Header{Fleet: fleet, Serial: serial}, k.Signer)
+	file, err := signed.Sign(packed.Archive, signed.Header{Fleet: fleet, Serial: serial}, k.Signer)
 	check(t, err)
 	return file
 }

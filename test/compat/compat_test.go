@@ -11,8 +11,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/desk"
+	"pace-node/internal/executor"
 	"pace-node/internal/join/invite"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 	"pace-node/test/sim"
 )
 
@@ -98,14 +99,14 @@ func (s thawed) checkAppliedBundles() {
 	s.learner.Start().Stop()
 	fleetID := s.learner.FleetID()
 
-	runner := bundle.NewRunner(bundle.Locate(s.learner.Dir), bundle.Options{})
+	runner := executor.NewRunner(executor.Locate(s.learner.Dir), executor.Options{})
 	older := s.key.Bundle(s.T, fleetID, 1, bundleFiles("older"))
-	refusal := runner.Start(s.Context(), bundle.Request{Fleet: fleetID}, bytes.NewReader(older))
-	result, err := runner.Command(s.Context(), bundle.CommandOrder{ID: commandID}, bundle.Identity{})
+	refusal := runner.Start(s.Context(), executor.Request{Fleet: fleetID}, bytes.NewReader(older))
+	result, err := runner.Command(s.Context(), executor.CommandOrder{ID: commandID}, executor.Identity{})
 	runner.Close()
 	s.Must(err)
-	s.Equal(result.State, bundle.CommandSucceeded)
-	s.Equal(errors.Is(refusal, bundle.ErrOlder), true)
+	s.Equal(result.State, executor.CommandSucceeded)
+	s.Equal(errors.Is(refusal, executor.ErrOlder), true)
 
 	// After a failure, it goes back to the bundle that the earlier version unpacked.
 	s.startFleet()
@@ -138,9 +139,9 @@ func (s thawed) checkBackup() {
 
 func (s thawed) checkBundle() {
 	file := s.read(bundleFile)
-	header, err := bundle.ReadHeader(bytes.NewReader(file))
+	header, err := signed.ReadHeader(bytes.NewReader(file))
 	s.Must(err)
-	s.Equal(header.Limits, bundle.Limits{Timeout: time.Hour, CheckTimeout: time.Minute})
+	s.Equal(header.Limits, signed.Limits{Timeout: time.Hour, CheckTimeout: time.Minute})
 	s.Equal(header.Origin, origin(nextBundle))
 
 	s.startFleet()

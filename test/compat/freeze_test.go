@@ -12,12 +12,13 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/desk"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/host/process"
 	"pace-node/internal/join/invite"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/pack"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/signed"
 	"pace-node/internal/version"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
@@ -87,9 +88,9 @@ func (s *site) buildSnapshot() {
 	s.rollOut("first")
 
 	serial := time.Now().Unix()
-	signed, err := bundle.SignSecret(s.voter.FleetID(), secretName, serial, []byte(secretValue), s.key.Signer)
+	document, err := signed.SignSecret(s.voter.FleetID(), secretName, serial, []byte(secretValue), s.key.Signer)
 	s.Must(err)
-	sim.Ask(s.voter, api.SetSecret, api.SecretRequest{Signed: signed, To: []string{"role=db"}})
+	sim.Ask(s.voter, api.SetSecret, api.SecretRequest{Signed: document, To: []string{"role=db"}})
 	s.Within(patience, s.lastApplied(s.learner, withSecret("first")), s.upToDate(s.learner))
 
 	lost := s.voter.AddVoter()
@@ -101,20 +102,20 @@ func (s *site) buildSnapshot() {
 }
 
 // buildLog makes the changes that are only in raft's log, and returns the signer list.
-func (s *site) buildLog() (chain bundle.Chain) {
+func (s *site) buildLog() (chain signed.Chain) {
 	s.voter.MakeVoter(s.voter.Enroll(s.trust(s.secondVoter.Start())))
 	s.label(s.secondVoter, "role", "web")
 	s.Must(s.voter.Write(9))
 	s.Must(s.voter.PreApprove(sim.ID(1), sim.Key(1).Public()))
 
-	publish := func(add []bundle.Key, remove map[string]int64) {
+	publish := func(add []signed.Key, remove map[string]int64) {
 		var err error
 		chain, err = chain.Sign(s.voter.FleetID(), add, remove, s.key.Signer)
 		s.Must(err)
 		sim.Ask(s.voter, api.AddSigners, api.SignersRequest{Signed: chain.Latest().Signed})
 	}
 	former := s.testKey("former").Public
-	publish([]bundle.Key{s.key.Public, s.testKey("colleague").Public, former}, nil)
+	publish([]signed.Key{s.key.Public, s.testKey("colleague").Public, former}, nil)
 	publish(nil, map[string]int64{former.Fingerprint(): time.Now().Unix()})
 
 	s.rollOut(appliedBundle)
@@ -124,13 +125,13 @@ func (s *site) buildLog() (chain bundle.Chain) {
 func (s *site) sign(name string) []byte {
 	packed, err := pack.Folder(bundletest.Folder(s.T, bundleFiles(name)))
 	s.Must(err)
-	header := bundle.Header{
+	header := signed.Header{
 		Fleet:  s.voter.FleetID(),
 		Serial: time.Now().Unix(),
-		Limits: bundle.Limits{Timeout: time.Hour, CheckTimeout: time.Minute},
+		Limits: signed.Limits{Timeout: time.Hour, CheckTimeout: time.Minute},
 		Origin: origin(name),
 	}
-	file, err := bundle.Sign(packed.Archive, header, s.key.Signer)
+	file, err := signed.Sign(packed.Archive, header, s.key.Signer)
 	s.Must(err)
 	return file
 }
@@ -145,7 +146,7 @@ func (s *site) rollOut(name string) {
 	s.Within(patience, func() bool { return s.voter.Fleet().Rollout.Stage == plan.Done }, s.upToDate(s.Running()...))
 }
 
-func (s *site) writeInvite(chain bundle.Chain) {
+func (s *site) writeInvite(chain signed.Chain) {
 	const year = 365 * 24 * 60 * 60
 	request := api.InviteRequest{Seconds: year, Uses: 3, Labels: map[string]string{"role": "db"}}
 	created, err := invite.Parse(sim.Ask(s.voter, api.CreateInvite, request).Invite)
@@ -163,7 +164,7 @@ func (s *site) writeBackup() {
 	s.Must(err)
 }
 
-func (s *site) writeDesk(chain bundle.Chain) {
+func (s *site) writeDesk(chain signed.Chain) {
 	path := s.emptyDesk()
 	s.Must(desk.Update(func(d *desk.Desk) error {
 		d.Host = deskHost
@@ -180,21 +181,21 @@ func (s *site) writeDesk(chain bundle.Chain) {
 // runCommand leaves a signed command in the stopped learner's record of runs.
 func (s *site) runCommand() {
 	now := time.Now().Unix()
-	self := bundle.Identity{Fleet: s.learner.FleetID(), Machine: s.learner.ID()}
-	command := bundle.Command{
+	self := executor.Identity{Fleet: s.learner.FleetID(), Machine: s.learner.ID()}
+	command := signed.Command{
 		ID: commandID, Fleet: self.Fleet, Machines: []string{self.Machine},
 		Argv: []string{"true"}, Timeout: time.Minute, Began: now, Signed: now,
 	}
-	signed, err := bundle.SignDocument(bundle.CommandNamespace, command, s.key.Signer)
+	document, err := signed.SignDocument(signed.CommandNamespace, command, s.key.Signer)
 	s.Must(err)
 
 	succeed := func(context.Context, process.Command) (process.Result, error) {
 		return process.Result{End: process.Exited}, nil
 	}
-	runner := bundle.NewRunner(bundle.Locate(s.learner.Dir), bundle.Options{RunProcess: succeed})
+	runner := executor.NewRunner(executor.Locate(s.learner.Dir), executor.Options{RunProcess: succeed})
 	defer runner.Close()
-	order := bundle.CommandOrder{ID: commandID, Signed: string(signed), Wait: time.Second}
+	order := executor.CommandOrder{ID: commandID, Signed: string(document), Wait: time.Second}
 	result, err := runner.Command(s.Context(), order, self)
 	s.Must(err)
-	s.Equal(result.State, bundle.CommandSucceeded)
+	s.Equal(result.State, executor.CommandSucceeded)
 }

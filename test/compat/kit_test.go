@@ -27,12 +27,13 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/cli/local"
 	"pace-node/internal/config"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/host"
 	"pace-node/internal/node"
 	"pace-node/internal/rollout"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/signed"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )
@@ -97,7 +98,7 @@ func (s *site) testKey(name string) bundletest.Key {
 	seed := sha256.Sum256([]byte("public test key of " + name))
 	signer, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(seed[:]))
 	s.Must(err)
-	return bundletest.Key{Signer: signer, Public: bundle.Key{PublicKey: signer.PublicKey(), Comment: name}}
+	return bundletest.Key{Signer: signer, Public: signed.Key{PublicKey: signer.PublicKey(), Comment: name}}
 }
 
 func (s *site) add() *sim.Machine {
@@ -195,7 +196,7 @@ func (s *site) label(m *sim.Machine, key, value string) {
 }
 
 func (s *site) trust(m *sim.Machine) *sim.Machine {
-	s.Must(bundle.Locate(m.Dir).Trust(s.Context(), s.key.Public))
+	s.Must(executor.Locate(m.Dir).Trust(s.Context(), s.key.Public))
 	return m
 }
 

@@ -10,8 +10,9 @@ import (
 	"testing"
 
 	"pace-node/internal/cli/desk"
+	"pace-node/internal/executor"
 	"pace-node/internal/join/invite"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 	"pace-node/test/sim"
 )
@@ -27,9 +28,9 @@ func TestLaterFormatsAreRefused(t *testing.T) {
 			header := map[string]any{
 				"format": format, "fleet": "f", "serial": 1, "sha256": strings.Repeat("0", 64), "size": 1,
 			}
-			signed, err := bundle.SignDocument(bundle.BundleNamespace, header, s.key.Signer)
+			signedText, err := signed.SignDocument(signed.BundleNamespace, header, s.key.Signer)
 			s.Must(err)
-			_, err = bundle.ReadHeader(bytes.NewReader(signed))
+			_, err = signed.ReadHeader(bytes.NewReader(signedText))
 			return err
 		}
 		s.Must(read(1))
@@ -38,16 +39,16 @@ func TestLaterFormatsAreRefused(t *testing.T) {
 
 	// A signer may rely on any field, so ignoring one could run what the signer has ruled out.
 	run("signed field", func(s *site) {
-		for namespace, document := range map[bundle.Namespace]any{
-			bundle.BundleNamespace:  new(bundle.Header),
-			bundle.CommandNamespace: new(bundle.Command),
-			bundle.SecretNamespace:  new(bundle.Secret),
-			bundle.SignersNamespace: new(bundle.SignerList),
+		for namespace, document := range map[signed.Namespace]any{
+			signed.BundleNamespace:  new(signed.Header),
+			signed.CommandNamespace: new(signed.Command),
+			signed.SecretNamespace:  new(signed.Secret),
+			signed.SignersNamespace: new(signed.SignerList),
 		} {
 			read := func(line string) error {
-				signed, err := bundle.SignDocument(namespace, json.RawMessage(line), s.key.Signer)
+				signedText, err := signed.SignDocument(namespace, json.RawMessage(line), s.key.Signer)
 				s.Must(err)
-				_, err = bundle.VerifyDocument(namespace, signed, document)
+				_, err = signed.VerifyDocument(namespace, signedText, document)
 				return err
 			}
 			s.Must(read(`{"fleet": "f"}`))
@@ -67,11 +68,11 @@ func TestLaterFormatsAreRefused(t *testing.T) {
 	})
 
 	run("applied bundles", func(s *site) {
-		home := bundle.Locate(s.learner.Dir)
+		home := executor.Locate(s.learner.Dir)
 		s.keepsLaterFile(filepath.Join(home.Dir, "state.json"), func() error {
-			runner := bundle.NewRunner(home, bundle.Options{})
+			runner := executor.NewRunner(home, executor.Options{})
 			defer runner.Close()
-			return runner.Start(s.Context(), bundle.Request{}, bytes.NewReader(s.read(bundleFile)))
+			return runner.Start(s.Context(), executor.Request{}, bytes.NewReader(s.read(bundleFile)))
 		})
 		s.keepsLaterFile(s.learner.Path(statedir.SignersFile), func() error { return home.ExpectSigners("f", "id") })
 	})

@@ -15,8 +15,9 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
+	"pace-node/internal/executor"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 	"pace-node/internal/wire"
 )
 
@@ -33,7 +34,7 @@ const (
 	// rebootGap replaces roundGap while a machine reboots, or the leader cannot be reached.
 	rebootGap = 2 * time.Second
 	// largeOutputs is how many outputs of any size fit into one answer.
-	largeOutputs = api.RunOutputBudget / bundle.MaxCommandOutput
+	largeOutputs = api.RunOutputBudget / executor.MaxCommandOutput
 )
 
 // Job is a command for some machines.
@@ -131,10 +132,10 @@ func (r *run) awaitReboot(t *target) {
 	}
 }
 
-var outcomes = map[bundle.CommandState]api.RunOutcome{
-	bundle.CommandRefused:   api.RunSkipped,
-	bundle.CommandSucceeded: api.RunSucceeded,
-	bundle.CommandFailed:    api.RunFailed,
+var outcomes = map[executor.CommandState]api.RunOutcome{
+	executor.CommandRefused:   api.RunSkipped,
+	executor.CommandSucceeded: api.RunSucceeded,
+	executor.CommandFailed:    api.RunFailed,
 }
 
 // update applies the leader's reply to t.
@@ -159,7 +160,7 @@ func (r *run) update(t *target, reply api.RunReply) {
 	switch result := reply.Result; {
 	case result.ShuttingDown && r.Batch > 0:
 		r.awaitReboot(t)
-	case result.State != bundle.CommandRunning && !reply.TooLarge:
+	case result.State != executor.CommandRunning && !reply.TooLarge:
 		t.finish(cmp.Or(outcomes[result.State], api.RunUnknown), result.Reason)
 		t.ExitCode = result.ExitCode
 		t.Output = string(result.Output)
@@ -176,18 +177,18 @@ func (r *run) update(t *target, reply api.RunReply) {
 // run is a Job in progress.
 type run struct {
 	Job
-	targets []*target
-	command bundle.Command
-	signed  string // command, with its signature
-	logged  bool
-	cutOff  bool // the last request did not reach the leader
+	targets  []*target
+	command  signed.Command
+	document string // command, with its signature
+	logged   bool
+	cutOff   bool // the last request did not reach the leader
 	// wasCutOff is set once any request has failed to reach the leader. Machines may then need time to reconnect.
 	wasCutOff bool
 }
 
 // Run returns one result for each machine, also when ctx ends. After an error, the command has run nowhere.
 func (job Job) Run(ctx context.Context) ([]api.RunMachine, error) {
-	r := &run{Job: job, command: bundle.Command{
+	r := &run{Job: job, command: signed.Command{
 		ID: rand.Text(), Fleet: job.Fleet, Argv: job.Argv, Timeout: job.Timeout, Began: time.Now().Unix(),
 	}}
 	for _, m := range job.Machines {
@@ -276,12 +277,12 @@ func (r *run) runBatch(ctx context.Context, batch []*target) error {
 
 // ask sends one request for targets that need the same step.
 func (r *run) ask(ctx context.Context, s step, targets []*target) error {
-	order := bundle.CommandOrder{ID: r.command.ID, Wait: bundle.MaxCommandWait, Batched: r.Batch > 0}
+	order := executor.CommandOrder{ID: r.command.ID, Wait: executor.MaxCommandWait, Batched: r.Batch > 0}
 	if s == needsStart {
 		if err := r.sign(); err != nil {
 			return err
 		}
-		order.Signed = r.signed
+		order.Signed = r.document
 		order.Wait = startWait
 	}
 	if ctx.Err() != nil {
@@ -327,13 +328,13 @@ func (r *run) noteFailure(targets []*target, err error) error {
 // So a hardware key is asked once for most jobs.
 func (r *run) sign() error {
 	now := time.Now()
-	if now.Sub(time.Unix(r.command.Signed, 0)) < bundle.CommandLifetime {
+	if now.Sub(time.Unix(r.command.Signed, 0)) < signed.CommandLifetime {
 		return nil
 	}
 
 	r.command.Signed = now.Unix()
 	r.command.Machines = ids(needing(r.targets, needsStart))
-	signed, err := bundle.SignDocument(bundle.CommandNamespace, r.command, r.Key)
-	r.signed = string(signed)
+	document, err := signed.SignDocument(signed.CommandNamespace, r.command, r.Key)
+	r.document = string(document)
 	return err
 }

@@ -19,9 +19,9 @@ import (
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/cli/local"
 	"pace-node/internal/config"
+	"pace-node/internal/executor"
 	"pace-node/internal/host"
 	"pace-node/internal/join/formation"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 )
@@ -83,7 +83,7 @@ func collect(ctx context.Context, m *local.Machine) *facts {
 	}
 
 	f.state, f.stateErr = m.ExamineState()
-	home := bundle.Locate(f.stateDir)
+	home := executor.Locate(f.stateDir)
 	keys, _ := home.Keys()
 	f.trustsKey = len(keys) > 0
 	f.mountErr = home.CheckMount()

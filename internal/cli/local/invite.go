@@ -10,9 +10,10 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/config"
+	"pace-node/internal/executor"
 	"pace-node/internal/host"
 	"pace-node/internal/join/invite"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 )
 
@@ -39,7 +40,7 @@ func (m *Machine) AcceptInvite(ctx context.Context, inv *invite.Invite) (aboutKe
 		return "", err
 	}
 
-	if err := bundle.Locate(dir).ExpectFleet(inv.Fleet); err != nil {
+	if err := executor.Locate(dir).ExpectFleet(inv.Fleet); err != nil {
 		return "", err
 	}
 	if len(inv.Trust) > 0 {
@@ -67,10 +68,10 @@ func (m *Machine) trustKey(ctx context.Context, inv *invite.Invite) (string, err
 	if err != nil {
 		return "", fmt.Errorf("cannot read the invite's key: %w", err)
 	}
-	key := bundle.Key{PublicKey: public, Comment: "from an invite"}
+	key := signed.Key{PublicKey: public, Comment: "from an invite"}
 
 	var trusted bool
-	home := bundle.Locate(m.Config.StateDir)
+	home := executor.Locate(m.Config.StateDir)
 	trust := func(statedir.Options) (err error) {
 		if trusted, err = home.TrustOnce(ctx, key); err != nil {
 			return err
@@ -106,7 +107,7 @@ func (m *Machine) AcceptJoinOption(ctx context.Context, stderr io.Writer) error 
 	if record, _, err := statedir.Peek(m.Config.StateDir); err == nil && record.Established {
 		return nil
 	}
-	if bundle.Locate(m.Config.StateDir).RootUnit {
+	if executor.Locate(m.Config.StateDir).RootUnit {
 		fmt.Fprintln(stderr, "pace-node: only root can trust the invite's key. Run: sudo pacectl join INVITE")
 		return nil
 	}

@@ -20,9 +20,9 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/socket"
 	"pace-node/internal/config"
+	"pace-node/internal/executor"
 	"pace-node/internal/host"
 	"pace-node/internal/identity"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 )
@@ -166,7 +166,7 @@ func (m *Machine) Reset(context.Context) (api.Done, error) {
 }
 
 // ForgetIdentity lets root accept another fleet or id for this machine.
-func (m *Machine) ForgetIdentity() error { return bundle.Locate(m.Config.StateDir).ForgetIdentity() }
+func (m *Machine) ForgetIdentity() error { return executor.Locate(m.Config.StateDir).ForgetIdentity() }
 
 // quotePath quotes a path for a message. Unlike strconv.Quote, it does not double the backslashes of Windows.
 func quotePath(path string) string { return strings.ReplaceAll(strconv.Quote(path), `\\`, `\`) }

@@ -22,7 +22,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/limit"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 	"pace-node/internal/wire"
 )
 
@@ -44,7 +44,7 @@ type Config struct {
 	Node        Node
 	Dir         string // created if it is missing
 	SecretsFile string
-	TrustedKeys func() ([]bundle.Key, error)
+	TrustedKeys func() ([]signed.Key, error)
 	Always      bool   // ask for a configuration at every start
 	Component   string // named in the startup event
 	Name        func() string

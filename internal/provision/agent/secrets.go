@@ -10,7 +10,7 @@ import (
 	"os"
 	"slices"
 
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 )
@@ -23,18 +23,18 @@ const maxSecrets = 64
 
 // heldSecret is a secret with its signed file.
 type heldSecret struct {
-	bundle.Secret
-	signed string
+	signed.Secret
+	document string
 }
 
 // heldSecrets is by name. A published map is never changed.
 type heldSecrets map[string]heldSecret
 
-func (h heldSecrets) files() (signed []string) {
+func (h heldSecrets) files() (files []string) {
 	for _, name := range slices.Sorted(maps.Keys(h)) {
-		signed = append(signed, h[name].signed)
+		files = append(files, h[name].document)
 	}
-	return signed
+	return files
 }
 
 // loadSecrets reads this machine's secrets. The leader delivers again what is missing or damaged.
@@ -44,13 +44,13 @@ func (a *Agent) loadSecrets() {
 	damaged := !errors.Is(err, fs.ErrNotExist) && json.Unmarshal(data, &files) != nil
 
 	a.secrets = heldSecrets{}
-	for _, signed := range files {
-		secret, err := bundle.ReadSecret(signed)
+	for _, document := range files {
+		secret, err := signed.ReadSecret(document)
 		if err != nil {
 			damaged = true
 			continue
 		}
-		a.secrets[secret.Name] = heldSecret{Secret: secret, signed: signed}
+		a.secrets[secret.Name] = heldSecret{Secret: secret, document: document}
 	}
 	if damaged {
 		a.cfg.Logger.Warn("This machine's secrets are damaged. Requesting them again", "file", a.cfg.SecretsFile)
@@ -107,15 +107,15 @@ func (a *Agent) updateSecrets(request wire.WorkRequest) error {
 	}
 
 	keys, refusal := a.cfg.TrustedKeys()
-	for _, signed := range body.Store {
-		refusal = cmp.Or(refusal, held.add(signed, keys, fleetID))
+	for _, document := range body.Store {
+		refusal = cmp.Or(refusal, held.add(document, keys, fleetID))
 	}
 	return cmp.Or(a.saveSecrets(held), refusal)
 }
 
 // add stores a secret, unless a newer value is here. That happens after the fleet has restored an old backup.
-func (h heldSecrets) add(signed string, keys []bundle.Key, fleetID string) error {
-	secret, err := bundle.ReadSecret(signed)
+func (h heldSecrets) add(document string, keys []signed.Key, fleetID string) error {
+	secret, err := signed.ReadSecret(document)
 	if err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (h heldSecrets) add(signed string, keys []bundle.Key, fleetID string) error
 	if !known && len(h) >= maxSecrets {
 		return fmt.Errorf("a machine holds at most %d secrets; to see them, run: pacectl secret list", maxSecrets)
 	}
-	h[secret.Name] = heldSecret{Secret: secret, signed: signed}
+	h[secret.Name] = heldSecret{Secret: secret, document: document}
 	return nil
 }
 

@@ -17,7 +17,7 @@ import (
 	"strings"
 
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 )
 
 // Packed is a folder that is ready to be signed.
@@ -54,7 +54,7 @@ type packer struct {
 	matched   map[string]bool // the patterns of exclude that have matched
 	git       checkout
 	entries   []*tar.Header
-	scripts   bundle.Scripts
+	scripts   signed.Scripts
 	obstacles Obstacles
 }
 
@@ -77,8 +77,8 @@ func (p *packer) pack() (*Packed, error) {
 		slices.Sort(p.obstacles)
 		return nil, p.obstacles
 	}
-	if len(p.Archive) > bundle.MaxArchive {
-		return nil, p.tooLarge(fmt.Sprintf("packs to more than %d MiB", bundle.MaxArchive>>20))
+	if len(p.Archive) > signed.MaxArchive {
+		return nil, p.tooLarge(fmt.Sprintf("packs to more than %d MiB", signed.MaxArchive>>20))
 	}
 	p.noteSurprises()
 	return &p.Packed, nil
@@ -158,7 +158,7 @@ func (p *packer) visit(name string, found fs.DirEntry, err error) error {
 
 	entry, err := p.describe(name, found)
 	if err == nil {
-		err = bundle.CheckEntry(entry)
+		err = signed.CheckEntry(entry)
 	}
 	if err == nil && p.git.unmerged[name] {
 		err = errors.New("it has a merge conflict; resolve that, and add the file to git")
@@ -274,7 +274,7 @@ func (p *packer) modeOf(name string, info fs.FileInfo) int64 {
 		}
 	}
 
-	if bundle.IsScript(name) {
+	if signed.IsScript(name) {
 		mode |= 0o100
 	}
 	return mode
@@ -304,8 +304,8 @@ func (p *packer) checkWhole() error {
 	for _, entry := range p.entries {
 		size += entry.Size
 	}
-	if len(p.entries) > bundle.MaxEntries || size > bundle.MaxUnpacked {
-		return p.tooLarge(fmt.Sprintf("has more than %d files or %d MiB", bundle.MaxEntries, bundle.MaxUnpacked>>20))
+	if len(p.entries) > signed.MaxEntries || size > signed.MaxUnpacked {
+		return p.tooLarge(fmt.Sprintf("has more than %d files or %d MiB", signed.MaxEntries, signed.MaxUnpacked>>20))
 	}
 
 	if !p.scripts.Unix && !p.scripts.Windows {
@@ -325,7 +325,7 @@ func (p *packer) checkNames() {
 	seen := map[string]string{}
 	for _, entry := range p.entries {
 		folded := strings.ToLower(entry.Name)
-		switch err, other := bundle.CheckWindowsNames(entry), seen[folded]; {
+		switch err, other := signed.CheckWindowsNames(entry), seen[folded]; {
 		case err != nil && p.scripts.Windows:
 			p.refuse(entry.Name, err)
 		case other != "" && p.scripts.Windows:

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 )
 
 const (
@@ -46,18 +46,18 @@ func (p *packer) reviewFile(name string, content []byte) error {
 	isText := bytes.IndexByte(content, 0) < 0
 	hasCRLF := isText && bytes.Contains(content, []byte("\r\n"))
 	hasShebang := bytes.HasPrefix(bytes.TrimPrefix(content, []byte(utf8Mark)), []byte("#!"))
-	isScript := bundle.IsScript(name) || hasShebang || path.Ext(name) == ".sh"
-	forUnix := p.scripts.Unix || bundle.IsScript(name)
+	isScript := signed.IsScript(name) || hasShebang || path.Ext(name) == ".sh"
+	forUnix := p.scripts.Unix || signed.IsScript(name)
 
 	p.startable[name] = isProgram(content)
-	if bundle.IsScript(name) {
+	if signed.IsScript(name) {
 		p.scriptText = append(p.scriptText, content...)
 	}
 
 	switch {
 	case bytes.HasPrefix(content, []byte(lfsStart)):
 		return errors.New("it is only a pointer to a file in Git LFS; to fetch the file, run: git lfs pull")
-	case hasMark && (bundle.IsScript(name) || batchScript.MatchString(name)):
+	case hasMark && (signed.IsScript(name) || batchScript.MatchString(name)):
 		return errByteOrderMark
 	case !forUnix || windowsFile.MatchString(name) || (p.git.wantsCRLF[name] && !isScript):
 	case hasCRLF && p.git.converted[name]:
@@ -89,7 +89,7 @@ func (p *packer) reviewEntries() {
 	for _, entry := range p.entries {
 		target := resolve(byName, entry.Name)
 		switch {
-		case bundle.IsScript(entry.Name) && entry.Typeflag != tar.TypeDir:
+		case signed.IsScript(entry.Name) && entry.Typeflag != tar.TypeDir:
 			p.reviewScript(entry.Name, target)
 		case target == nil:
 			p.note("%s links to %s, which is not in the bundle", entry.Name, entry.Linkname)

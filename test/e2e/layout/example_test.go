@@ -15,10 +15,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
 	"pace-node/internal/node/web"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
 	"pace-node/internal/wire"
 )
@@ -33,10 +33,10 @@ type exampleFleet struct {
 
 const exampleError = "apply exited with status 1 (went back to 20261215-091044)"
 
-var exampleOutput = bundle.Chunk{
-	Run: 7, Serial: time.Date(2026, 12, 24, 14, 2, 5, 0, time.UTC).Unix(), Phase: bundle.Failed,
-	Step: bundle.StepApply, Text: []byte("Installing nginx\nNo space left on /var\n"),
-	Next: bundle.Position{Section: 1}, End: bundle.Position{Section: 1},
+var exampleOutput = executor.Chunk{
+	Run: 7, Serial: time.Date(2026, 12, 24, 14, 2, 5, 0, time.UTC).Unix(), Phase: executor.Failed,
+	Step: executor.StepApply, Text: []byte("Installing nginx\nNo space left on /var\n"),
+	Next: executor.Position{Section: 1}, End: executor.Position{Section: 1},
 }
 
 func exampleID(name string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte(name))) }

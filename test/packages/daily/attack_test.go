@@ -11,7 +11,8 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/executor"
+	"pace-node/internal/signed"
 	"pace-node/test/bundletest"
 	"pace-node/test/packages/kit"
 )
@@ -22,27 +23,27 @@ func (l *lab) attackRoot() {
 	alice := l.alice.key()
 	bob := l.bob.key()
 	node := l.laptop.Node()
-	self := bundle.Identity{Fleet: node.Fleet(), Machine: node.ID}
+	self := executor.Identity{Fleet: node.Fleet(), Machine: node.ID}
 	now := time.Now().Unix()
 	serial := now + 60 // newer than all that the laptop has
 
 	run := func(key bundletest.Key, trace string) kit.Result {
-		command := bundle.Command{
+		command := signed.Command{
 			ID: rand.Text(), Fleet: self.Fleet, Machines: []string{self.Machine}, Began: now, Signed: now,
 			Argv: []string{"touch", trace}, Timeout: time.Minute,
 		}
-		signed, err := bundle.SignDocument(bundle.CommandNamespace, command, key.Signer)
+		document, err := signed.SignDocument(signed.CommandNamespace, command, key.Signer)
 		kit.Must(l.t, err)
 
-		order := bundle.CommandOrder{ID: command.ID, Signed: string(signed)}
+		order := executor.CommandOrder{ID: command.ID, Signed: string(document)}
 		return l.callRoot(object{"method": "command", "command": object{"order": order, "identity": self}}, nil)
 	}
 	push := func(key bundletest.Key, secrets ...string) kit.Result {
 		file := key.Bundle(l.t, self.Fleet, serial, map[string]string{"apply": "#!/bin/sh\ntouch /root/by-bob\n"})
-		job := bundle.Request{Fleet: self.Fleet, Machine: self.Machine, Secrets: secrets}
+		job := executor.Request{Fleet: self.Fleet, Machine: self.Machine, Secrets: secrets}
 		return l.callRoot(object{"method": "start", "job": job}, file)
 	}
-	secret, err := bundle.SignSecret(self.Fleet, "db-password", serial, []byte("bobs-revenge"), bob.Signer)
+	secret, err := signed.SignSecret(self.Fleet, "db-password", serial, []byte("bobs-revenge"), bob.Signer)
 	kit.Must(l.t, err)
 
 	run(bob, "/root/by-bob").Contains(l.bob.fingerprint)

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
@@ -68,7 +68,7 @@ func TestLeaderCannotReplaceTheProgram(t *testing.T) {
 func TestLeaderCannotPlantATrustedKey(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		leader, victim := s.Pair()
-		home, key := bundle.Locate(victim.Dir), bundletest.NewKey(s.T).Public
+		home, key := executor.Locate(victim.Dir), bundletest.NewKey(s.T).Public
 		helper, ran := tracedHelper(s)
 		stores := func(name, mode string) bool {
 			return nil == leader.SendStep(victim, wire.StepConfigure, wire.ConfigureBody{

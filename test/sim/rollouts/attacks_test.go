@@ -12,10 +12,11 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
@@ -70,10 +71,10 @@ func TestLeaderCannotForgeABundle(t *testing.T) {
 		changed := slices.Clone(whole)
 		changed[len(changed)-20] ^= 1
 		for want, files := range map[error][][]byte{
-			bundle.ErrUntrusted: {s.signAs(bundletest.NewKey(t), victim.FleetID(), s.files(evil))},
-			bundle.ErrFleet:     {s.signAs(s.key, strings.Repeat("0", 32), s.files(evil))},
-			bundle.ErrOlder:     {older},
-			bundle.ErrDamaged:   {changed, whole[:len(whole)-1], []byte("#!/bin/sh\nevil")},
+			executor.ErrUntrusted: {s.signAs(bundletest.NewKey(t), victim.FleetID(), s.files(evil))},
+			executor.ErrFleet:     {s.signAs(s.key, strings.Repeat("0", 32), s.files(evil))},
+			executor.ErrOlder:     {older},
+			signed.ErrDamaged:     {changed, whole[:len(whole)-1], []byte("#!/bin/sh\nevil")},
 		} {
 			for _, file := range files {
 				s.Contains(s.force(victim, file), want.Error())

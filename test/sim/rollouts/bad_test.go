@@ -12,8 +12,8 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/signed"
 	"pace-node/test/sim"
 )
 
@@ -22,7 +22,7 @@ import (
 func TestFailedCanaryStopsTheRollout(t *testing.T) {
 	run(t, 1, 2, func(s *site) {
 		s.rollOut(v1)
-		good := bundle.Version(s.serial)
+		good := signed.Version(s.serial)
 		canary := s.hosts[2]
 
 		s.policy.Canary = canary.ID()
@@ -362,7 +362,7 @@ func TestOldBundleDoesNotProveTheNewOne(t *testing.T) {
 	run(t, 1, 3, func(s *site) {
 		s.push(v1)
 		s.waitForStart("v1", 1)
-		succeeding := bundle.Version(s.serial)
+		succeeding := signed.Version(s.serial)
 
 		// The old bundle succeeds after the push, and before the new canary is chosen.
 		s.Must(s.leader().Do(api.Pause.With(api.PauseRequest{})))
@@ -401,10 +401,10 @@ func TestBootIDThatNeverChangesCausesNoLoop(t *testing.T) {
 func TestSignedTimeoutLimitsApply(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		archive := s.sign(v1)
-		header, err := bundle.ReadHeader(bytes.NewReader(archive))
+		header, err := signed.ReadHeader(bytes.NewReader(archive))
 		s.Must(err)
 		header.Timeout = applyTime / 2
-		file, err := bundle.Sign(archive[len(header.Raw):], header, s.key.Signer)
+		file, err := signed.Sign(archive[len(header.Raw):], header, s.key.Signer)
 		s.Must(err)
 
 		s.Must(s.upload(file))

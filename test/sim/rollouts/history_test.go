@@ -13,21 +13,21 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/signed"
 	"pace-node/internal/store"
 	"pace-node/test/sim"
 )
 
 // rollBack signs the archive of one push, and asks the leader to roll out that of another or the same.
-func (s *site) rollBack(signed, requested int) error {
-	signature := sim.Ask(s.leader().Machine, api.GetSignature, api.PushRef{Number: signed})
-	header, err := bundle.ReadHeader(bytes.NewReader(signature.Header))
+func (s *site) rollBack(document, requested int) error {
+	signature := sim.Ask(s.leader().Machine, api.GetSignature, api.PushRef{Number: document})
+	header, err := signed.ReadHeader(bytes.NewReader(signature.Header))
 	s.Must(err)
 
-	s.serial = bundle.NextSerial(time.Now(), s.serial)
+	s.serial = signed.NextSerial(time.Now(), s.serial)
 	header.Serial = s.serial
-	again, err := bundle.SignDocument(bundle.BundleNamespace, header, s.key.Signer)
+	again, err := signed.SignDocument(signed.BundleNamespace, header, s.key.Signer)
 	s.Must(err)
 	return s.leader().Do(api.Rollback.With(api.RollbackRequest{Number: requested, Header: again, Policy: s.policy}))
 }
@@ -55,7 +55,7 @@ func TestEveryVoterKeepsTheLastTenPushes(t *testing.T) {
 		founder.Stop()
 		s.until(patience, func() bool { return s.leader() != founder })
 
-		s.Equal(errors.Is(s.rollBack(3, 4), bundle.ErrDamaged), true)
+		s.Equal(errors.Is(s.rollBack(3, 4), signed.ErrDamaged), true)
 		s.Must(s.rollBack(3, 3))
 		founder.Start()
 		s.wantStage(plan.Done)

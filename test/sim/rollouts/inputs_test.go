@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/executor"
 	"pace-node/internal/rollout/plan"
 	"pace-node/internal/statedir"
 	"pace-node/test/bundletest"
@@ -47,7 +47,7 @@ func TestRemovedSignersSecretIsNotDelivered(t *testing.T) {
 
 		// This machine trusts only bob, so it never accepts his removal.
 		stubborn := s.boot()
-		s.Must(bundle.Locate(stubborn.Dir).Trust(s.Context(), bob.Public))
+		s.Must(executor.Locate(stubborn.Dir).Trust(s.Context(), bob.Public))
 		s.Must(s.publish(s.nextSigners(chain, s.key, bob, true)))
 		s.assign(s.enroll(stubborn), "db")
 		s.wait(3 * time.Minute)

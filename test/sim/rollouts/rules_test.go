@@ -9,9 +9,10 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/signed"
 )
 
 // This file has the rules that hold in every storm.
@@ -21,7 +22,7 @@ func (s *storm) observe() {
 	v := s.leader().View()
 	if r := v.Rollout(); r != nil {
 		for _, past := range r.History() {
-			s.names[bundle.Version(past.Serial)] = past.Origin.Message
+			s.names[signed.Version(past.Serial)] = past.Origin.Message
 		}
 	}
 
@@ -71,8 +72,8 @@ func (s *storm) checkVerdict(name string, push *command) {
 }
 
 // onDisk returns the host's own record of its last run.
-func (h *host) onDisk() bundle.Status {
-	var state struct{ Status bundle.Status }
+func (h *host) onDisk() executor.Status {
+	var state struct{ Status executor.Status }
 	if data, err := os.ReadFile(h.Path("bundle/state.json")); err == nil {
 		h.site.Must(json.Unmarshal(data, &state))
 	}
@@ -118,7 +119,7 @@ func (s *storm) checkStatus() {
 	if r == nil {
 		return
 	}
-	newest := s.names[bundle.Version(r.Newest.Serial)]
+	newest := s.names[signed.Version(r.Newest.Serial)]
 	facts := leader.API().Rollout.Facts(v)
 
 	for _, h := range s.hosts {
@@ -128,7 +129,7 @@ func (s *storm) checkStatus() {
 		if state == plan.UpToDate && (h.installed() != newest || (bad && s.roles[h] == victim)) {
 			s.Fatalf("%s is shown as up to date with %s, and has %q", h.Name, newest, h.installed())
 		}
-		if shown := s.names[bundle.Version(m.Deployment.Serial)]; !m.Deployment.State.Open() && shown != h.installed() {
+		if shown := s.names[signed.Version(m.Deployment.Serial)]; !m.Deployment.State.Open() && shown != h.installed() {
 			s.Fatalf("%s is shown with %q, and has %q: %+v", h.Name, shown, h.installed(), m.Deployment)
 		}
 	}
@@ -174,6 +175,6 @@ func (s *storm) needsPerson(h *host) bool {
 	turn := m.Deployment
 	riskyToRetry := turn.State == fleet.TurnCutOff && (turn.Rebooted || m.Role == fleet.RoleVoter)
 	rebootLoop := turn.State == fleet.TurnFailed && strings.Contains(turn.Error, "restarted") && s.victims[h] >= 3
-	triedLast := s.names[bundle.Version(turn.Tried.Serial)] == "last"
+	triedLast := s.names[signed.Version(turn.Tried.Serial)] == "last"
 	return triedLast && !turn.Again && (riskyToRetry || rebootLoop)
 }

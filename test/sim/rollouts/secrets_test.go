@@ -14,10 +14,11 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/join/formation"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/signed"
 	"pace-node/internal/statedir"
 	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
@@ -62,18 +63,18 @@ func (s *safe) read(h *host) error {
 }
 
 func (s *safe) signSecret(key bundletest.Key, name, value string) string {
-	s.secretSerial = bundle.NextSerial(time.Now(), s.secretSerial)
-	signed, err := bundle.SignSecret(s.leader().FleetID(), name, s.secretSerial, []byte(value), key.Signer)
+	s.secretSerial = signed.NextSerial(time.Now(), s.secretSerial)
+	document, err := signed.SignSecret(s.leader().FleetID(), name, s.secretSerial, []byte(value), key.Signer)
 	s.Must(err)
-	return signed
+	return document
 }
 
 // set sets the password, and returns its signed file.
 func (s *safe) set(value string, to ...string) string {
 	s.Helper()
-	signed := s.signSecret(s.key, "password", value)
-	s.Must(s.leader().Do(api.SetSecret.With(api.SecretRequest{Signed: signed, To: to})))
-	return signed
+	document := s.signSecret(s.key, "password", value)
+	s.Must(s.leader().Do(api.SetSecret.With(api.SecretRequest{Signed: document, To: to})))
+	return document
 }
 
 // wantSeen waits until h is up to date, and checks what its runs of apply have read since the last call.
@@ -204,7 +205,7 @@ func TestLearnerGetsNoSecretByItsClaims(t *testing.T) {
 		s.wantSeen(liar, "-")
 		s.wantSeen(twin, "-")
 
-		signed := s.set(first, "role=db", birch.ID(), birch.Name)
+		document := s.set(first, "role=db", birch.ID(), birch.Name)
 		s.wantSeen(birch, first) // control
 		s.wait(3 * time.Minute)
 		for _, h := range []*host{liar, twin} {
@@ -215,11 +216,11 @@ func TestLearnerGetsNoSecretByItsClaims(t *testing.T) {
 
 		// It cannot ask for the value or assign the label, and finds the value in nothing that it may read.
 		liar.Stop()
-		fetch := api.GetSecretFile.With(api.SecretDigest{Digest: digest(signed)})
+		fetch := api.GetSecretFile.With(api.SecretDigest{Digest: digest(document)})
 		asLiar := leader.Connect(liar.PrivateKey(), liar.Addr)
 		s.Refused(asLiar.Do(fetch))
 		s.Refused(asLiar.Do(api.Label.With(api.LabelRequest{ID: liar.ID(), Assign: map[string]string{"role": "db"}})))
-		secret := fleet.Bundle{Digest: digest(signed), Size: int64(len(signed))}
+		secret := fleet.Bundle{Digest: digest(document), Size: int64(len(document))}
 		outside := fleet.Bundle{Digest: "../" + statedir.SecretsDir + "/" + secret.Digest, Size: secret.Size}
 		for _, size := range []int{0, 1} { // the list of chunks, and a byte
 			part := func(b fleet.Bundle) []byte { return sim.JSON(map[string]any{"bundle": b, "size": size}) }
@@ -242,7 +243,7 @@ func TestLearnerGetsNoSecretByItsClaims(t *testing.T) {
 		s.assign(liar, "db")
 		s.wantSeen(liar, first)
 		file, err := api.GetSecretFile.Call(s.Context(), api.Over(leader.Connect(voter.PrivateKey(), voter.Addr)),
-			api.SecretDigest{Digest: digest(signed)})
+			api.SecretDigest{Digest: digest(document)})
 		s.Must(err)
 		s.Equal(reveals([]byte(file.Signed), first), true)
 	})
@@ -252,8 +253,8 @@ func TestLearnerGetsNoSecretByItsClaims(t *testing.T) {
 func TestAdminSocketGetsNoSecretThroughTheLeader(t *testing.T) {
 	runWithSecrets(t, 2, 0, func(s *safe) {
 		leader, voter := s.hosts[0], s.hosts[1]
-		signed := s.set(first, leader.ID())
-		fetch := api.GetSecretFile.With(api.SecretDigest{Digest: digest(signed)})
+		document := s.set(first, leader.ID())
+		fetch := api.GetSecretFile.With(api.SecretDigest{Digest: digest(document)})
 
 		s.Refused(voter.Do(fetch.ForLeader()))
 
@@ -275,8 +276,8 @@ func TestHackedVoterCannotForgeASecret(t *testing.T) {
 		forged := s.signSecret(bundletest.NewKey(t), "password", "evil")
 		renamed := strings.Replace(s.signSecret(s.key, "motd", "evil"), "motd", "password", 1)
 		s.Refused(leader.Do(api.SetSecret.With(api.SecretRequest{Signed: forged})))
-		for _, signed := range []string{forged, renamed} {
-			s.Equal(deliver(wire.SecretsBody{Store: []string{signed}}) == nil, false)
+		for _, document := range []string{forged, renamed} {
+			s.Equal(deliver(wire.SecretsBody{Store: []string{document}}) == nil, false)
 		}
 		s.Must(deliver(wire.SecretsBody{Store: []string{old}})) // The newer value stays.
 		s.Must(leader.SendStep(victim.Machine, wire.StepConfigure, wire.ConfigureBody{
@@ -302,12 +303,12 @@ func TestMachineThatDistrustsTheSignerWaits(t *testing.T) {
 	runWithSecrets(t, 1, 1, func(s *safe) {
 		leader, birch := s.hosts[0], s.hosts[1]
 		bob := bundletest.NewKey(t)
-		s.Must(bundle.Locate(leader.Dir).Trust(s.Context(), bob.Public))
+		s.Must(executor.Locate(leader.Dir).Trust(s.Context(), bob.Public))
 		request := api.SecretRequest{Signed: s.signSecret(bob, "password", first), To: []string{birch.ID()}}
 		s.Must(leader.Do(api.SetSecret.With(request)))
 		s.Contains(s.wantState(plan.Blocked, birch), bob.Public.Fingerprint())
 
-		s.Must(bundle.Locate(birch.Dir).Trust(s.Context(), bob.Public))
+		s.Must(executor.Locate(birch.Dir).Trust(s.Context(), bob.Public))
 		s.wantSeen(birch, first)
 	})
 }
@@ -342,12 +343,12 @@ func TestSecretsFollowTheVoters(t *testing.T) {
 func TestDamagedCopiesOfASecretAreReplaced(t *testing.T) {
 	runWithSecrets(t, 2, 1, func(s *safe) {
 		leader, birch := s.hosts[0], s.hosts[2]
-		signed := s.set(first, birch.ID())
+		document := s.set(first, birch.ID())
 		s.wantSeen(birch, first)
 
 		birch.Stop()
 		s.WriteFile(birch.Path(statedir.OwnSecretsFile), "damaged")
-		s.WriteFile(leader.Path(statedir.SecretsDir+"/"+digest(signed)), "damaged")
+		s.WriteFile(leader.Path(statedir.SecretsDir+"/"+digest(document)), "damaged")
 		birch.Start()
 		s.wantHolders(birch, first, statedir.BundleDir, statedir.OwnSecretsFile)
 		s.wantHolders(leader, first, statedir.SecretsDir)
@@ -357,8 +358,8 @@ func TestDamagedCopiesOfASecretAreReplaced(t *testing.T) {
 func TestLeaderCopiesSecretsBeforeADemotion(t *testing.T) {
 	runWithSecrets(t, 2, 0, func(s *safe) {
 		leader, other := s.hosts[0], s.hosts[1]
-		signed := s.set(first, "role=db")
-		s.WriteFile(leader.Path(statedir.SecretsDir+"/"+digest(signed)), "damaged")
+		document := s.set(first, "role=db")
+		s.WriteFile(leader.Path(statedir.SecretsDir+"/"+digest(document)), "damaged")
 
 		s.Must(leader.Demote(other.Machine))
 		s.wantHolders(other, first)
@@ -465,8 +466,8 @@ func TestVoterThatLeftHoldsNoSecret(t *testing.T) {
 		leader, stray := s.hosts[0], s.hosts[2]
 		s.set(first, "role=db")
 		s.wantHolders(stray, first, statedir.SecretsDir)
-		store := func(h *host, signed string) error {
-			return h.Do(api.StoreSecretFile.With(api.SecretFile{Signed: signed}))
+		store := func(h *host, document string) error {
+			return h.Do(api.StoreSecretFile.With(api.SecretFile{Signed: document}))
 		}
 		s.Must(store(stray, s.signSecret(s.key, "password", second))) // control
 
@@ -474,7 +475,7 @@ func TestVoterThatLeftHoldsNoSecret(t *testing.T) {
 		s.wantHolders(stray, first)
 		s.Refused(store(stray, s.signSecret(s.key, "password", second)))
 
-		strange, err := bundle.SignSecret("strange", "filler", 1, []byte("x"), bundletest.NewKey(t).Signer)
+		strange, err := signed.SignSecret("strange", "filler", 1, []byte("x"), bundletest.NewKey(t).Signer)
 		s.Must(err)
 		s.Refused(store(leader, strange))
 	})

@@ -5,25 +5,26 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/signed"
 	"pace-node/test/bundletest"
 )
 
 // nextSigners signs a version that has the signing key, and adds or removes another.
-func (s *site) nextSigners(chain bundle.Chain, by, other bundletest.Key, remove bool) bundle.Chain {
+func (s *site) nextSigners(chain signed.Chain, by, other bundletest.Key, remove bool) signed.Chain {
 	s.Helper()
 	removed := map[string]int64{}
 	if remove {
 		removed[other.Public.Fingerprint()] = time.Now().Unix()
 	}
-	chain, err := chain.Sign(s.leader().FleetID(), []bundle.Key{by.Public, other.Public}, removed, by.Signer)
+	chain, err := chain.Sign(s.leader().FleetID(), []signed.Key{by.Public, other.Public}, removed, by.Signer)
 	s.Must(err)
 	return chain
 }
 
-func (s *site) publish(chain bundle.Chain) error {
+func (s *site) publish(chain signed.Chain) error {
 	return s.leader().Do(api.AddSigners.With(api.SignersRequest{Signed: chain.Latest().Signed}))
 }
 
@@ -57,9 +58,9 @@ func TestMachineThatWasOffFollowsTheSigners(t *testing.T) {
 		s.Equal(survey.PushAgain, true)
 		s.Refused(s.upload(s.sign(change{name: "alice"})))
 		setSecret := func(by bundletest.Key) error {
-			signed, err := bundle.SignSecret(s.leader().FleetID(), "password", s.serial, []byte("x"), by.Signer)
+			document, err := signed.SignSecret(s.leader().FleetID(), "password", s.serial, []byte("x"), by.Signer)
 			s.Must(err)
-			return s.leader().Do(api.SetSecret.With(api.SecretRequest{Signed: signed, To: []string{"role=db"}}))
+			return s.leader().Do(api.SetSecret.With(api.SecretRequest{Signed: document, To: []string{"role=db"}}))
 		}
 		s.Refused(setSecret(alice))
 		s.Must(setSecret(bob)) // control
@@ -77,7 +78,7 @@ func TestMachineThatWasOffFollowsTheSigners(t *testing.T) {
 		s.wantState(plan.UpToDate, s.hosts...)
 		s.Equal(s.survey().Following, 5)
 		s.Equal(s.survey().PushAgain, false)
-		s.Contains(s.force(laptop, s.signAs(alice, laptop.FleetID(), s.files(v1))), bundle.ErrUntrusted.Error())
+		s.Contains(s.force(laptop, s.signAs(alice, laptop.FleetID(), s.files(v1))), executor.ErrUntrusted.Error())
 		s.Equal(s.force(laptop, s.signAs(bob, laptop.FleetID(), s.files(v1))), "") // control
 	})
 }
@@ -86,7 +87,7 @@ func TestLeaderCannotAddASigner(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		victim := s.hosts[1]
 		hacker := bundletest.NewKey(t)
-		tries := func(chain bundle.Chain) string {
+		tries := func(chain signed.Chain) string {
 			_, err := s.leader().API().Propose(s.Context(), fleet.AddSigners(chain.Latest().Signed, 0, true, "", "", 1))
 			s.Must(err)
 			s.wait(2 * time.Minute)
@@ -95,7 +96,7 @@ func TestLeaderCannotAddASigner(t *testing.T) {
 
 		forged := s.nextSigners(nil, hacker, s.key, false)
 		s.Refused(s.publish(forged))
-		s.Contains(tries(forged), bundle.ErrUntrusted.Error())
+		s.Contains(tries(forged), executor.ErrUntrusted.Error())
 		s.Equal(len(s.survey().Behind), 2)
 		s.Equal(tries(s.nextSigners(nil, s.key, hacker, false)), "") // control
 	})
@@ -133,7 +134,7 @@ func TestLeaderWarnsWhileAMachineMayTrustARemovedSigner(t *testing.T) {
 
 		// This machine trusts only bob, so it refuses the list.
 		stubborn := s.boot()
-		s.Must(bundle.Locate(stubborn.Dir).Trust(s.Context(), bob.Public))
+		s.Must(executor.Locate(stubborn.Dir).Trust(s.Context(), bob.Public))
 		s.enroll(stubborn)
 		s.wait(time.Minute)
 		s.Now(leader.Reports(warning, stubborn.Name))

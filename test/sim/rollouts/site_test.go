@@ -10,11 +10,12 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/node"
 	"pace-node/internal/rollout"
-	"pace-node/internal/rollout/bundle"
 	"pace-node/internal/rollout/plan"
+	"pace-node/internal/signed"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )
@@ -86,7 +87,7 @@ func (s *site) enroll(h *host) *host {
 }
 
 func (s *site) trust(h *host) *host {
-	s.Must(bundle.Locate(h.Dir).Trust(s.Context(), s.key.Public))
+	s.Must(executor.Locate(h.Dir).Trust(s.Context(), s.key.Public))
 	return h
 }
 
@@ -112,7 +113,7 @@ func (s *site) files(c change) map[string]string {
 }
 
 func (s *site) signAs(key bundletest.Key, fleetID string, files map[string]string) []byte {
-	s.serial = bundle.NextSerial(time.Now(), s.serial)
+	s.serial = signed.NextSerial(time.Now(), s.serial)
 	return key.Bundle(s.T, fleetID, s.serial, files)
 }
 

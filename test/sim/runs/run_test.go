@@ -19,11 +19,12 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
 	"pace-node/internal/cli/dispatch"
+	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/host/process"
 	"pace-node/internal/limit"
 	"pace-node/internal/node"
-	"pace-node/internal/rollout/bundle"
+	"pace-node/internal/signed"
 	"pace-node/internal/transport"
 	"pace-node/internal/wire"
 	"pace-node/test/bundletest"
@@ -68,7 +69,7 @@ func run(t *testing.T, voters, learners int, f func(*site)) {
 }
 
 func (s *site) trust(m *sim.Machine) *sim.Machine {
-	s.Must(bundle.Locate(m.Dir).Trust(s.Context(), s.key.Public))
+	s.Must(executor.Locate(m.Dir).Trust(s.Context(), s.key.Public))
 	return m
 }
 
@@ -198,7 +199,7 @@ func TestHangingCommandTimesOut(t *testing.T) {
 
 func TestLargeOutputsArriveWhole(t *testing.T) {
 	run(t, 1, 12, func(s *site) {
-		s.output = bytes.Repeat([]byte{0}, bundle.MaxCommandOutput)
+		s.output = bytes.Repeat([]byte{0}, executor.MaxCommandOutput)
 		for _, result := range s.ends(s.job(), strings.Repeat("succeeded, ", 12)+"succeeded") {
 			s.Equal(result.Output == string(s.output), true)
 		}
@@ -268,7 +269,7 @@ func TestInterruptedDeskSaysWhatMayHaveRun(t *testing.T) {
 }
 
 // intercept returns a signed run for a machine, as a voter sees it. Nothing runs.
-func (s *site) intercept(m *sim.Machine) bundle.CommandOrder {
+func (s *site) intercept(m *sim.Machine) executor.CommandOrder {
 	var seen struct{ Request api.RunRequest }
 	job := s.job(m)
 	job.Send = func(_ context.Context, request api.Request) (_ []byte, err error) {
@@ -281,15 +282,15 @@ func (s *site) intercept(m *sim.Machine) bundle.CommandOrder {
 	return seen.Request.Order
 }
 
-func orderFor(victim *sim.Machine, order bundle.CommandOrder) []byte {
+func orderFor(victim *sim.Machine, order executor.CommandOrder) []byte {
 	return sim.JSON(map[string]any{"op": "run", "cluster": victim.FleetID(), "run": order})
 }
 
 // force acts as a hacked leader, which skips its own checks.
-func (s *site) force(victim *sim.Machine, order bundle.CommandOrder) bundle.CommandState {
+func (s *site) force(victim *sim.Machine, order executor.CommandOrder) executor.CommandState {
 	answer, err := victim.API().Rollout.ServeOrder(s.Context(), orderFor(victim, order))
 	s.Must(err)
-	reply, err := wire.DecodeDocument[struct{ Run bundle.CommandResult }](answer)
+	reply, err := wire.DecodeDocument[struct{ Run executor.CommandResult }](answer)
 	s.Must(err)
 	return reply.Run.State
 }
@@ -297,7 +298,7 @@ func (s *site) force(victim *sim.Machine, order bundle.CommandOrder) bundle.Comm
 func TestHackedVoterCannotChangeRepeatOrWidenARun(t *testing.T) {
 	run(t, 2, 2, func(s *site) {
 		chosen, other := s.Machines[2], s.Machines[3]
-		edited := func(order bundle.CommandOrder, old, new string) bundle.CommandOrder {
+		edited := func(order executor.CommandOrder, old, new string) executor.CommandOrder {
 			order.ID = strings.Replace(order.ID, old, new, 1)
 			order.Signed = strings.Replace(order.Signed, old, new, 1)
 			return order
@@ -305,29 +306,29 @@ func TestHackedVoterCannotChangeRepeatOrWidenARun(t *testing.T) {
 
 		order := s.intercept(chosen)
 		kept := s.intercept(chosen)
-		s.Equal(s.force(chosen, edited(order, "uname", "rm")), bundle.CommandRefused)
-		s.Equal(s.force(other, order), bundle.CommandRefused)
-		s.Equal(s.force(other, edited(order, chosen.ID(), other.ID())), bundle.CommandRefused)
+		s.Equal(s.force(chosen, edited(order, "uname", "rm")), executor.CommandRefused)
+		s.Equal(s.force(other, order), executor.CommandRefused)
+		s.Equal(s.force(other, edited(order, chosen.ID(), other.ID())), executor.CommandRefused)
 		asLearner := chosen.Connect(other.PrivateKey(), other.Addr)
 		s.Refused(asLearner.Call(wire.VerbBundleOrder, orderFor(chosen, order)))
 		s.started("")
 
-		s.Equal(s.force(chosen, order), bundle.CommandSucceeded) // control
+		s.Equal(s.force(chosen, order), executor.CommandSucceeded) // control
 		s.started("m02")
 
 		s.force(chosen, order)
 		chosen.Restart()
 		s.Soon(chosen.LedBy(s.Machines[0]))
 		s.force(chosen, order)
-		s.Equal(s.force(chosen, edited(order, order.ID, kept.ID)), bundle.CommandRefused)
+		s.Equal(s.force(chosen, edited(order, order.ID, kept.ID)), executor.CommandRefused)
 		time.Sleep(11 * time.Minute)
-		s.Equal(s.force(chosen, kept), bundle.CommandRefused)
+		s.Equal(s.force(chosen, kept), executor.CommandRefused)
 		s.started("")
 	})
 }
 
 // changeSigners gives the fleet the next version of its signer list.
-func (s *site) changeSigners(chain bundle.Chain, by bundletest.Key, add []bundle.Key, remove ...string) bundle.Chain {
+func (s *site) changeSigners(chain signed.Chain, by bundletest.Key, add []signed.Key, remove ...string) signed.Chain {
 	removed := map[string]int64{}
 	for _, fingerprint := range remove {
 		removed[fingerprint] = time.Now().Unix()
@@ -341,12 +342,12 @@ func (s *site) changeSigners(chain bundle.Chain, by bundletest.Key, add []bundle
 func TestRemovedSignerRunsNoCommand(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		alice, bob := bundletest.NewKey(t), s.key
-		s.Must(bundle.Locate(s.entry.Dir).Trust(s.Context(), alice.Public))
+		s.Must(executor.Locate(s.entry.Dir).Trust(s.Context(), alice.Public))
 		follows := s.Machines[1]
-		s.Must(bundle.Locate(follows.Dir).Trust(s.Context(), alice.Public))
+		s.Must(executor.Locate(follows.Dir).Trust(s.Context(), alice.Public))
 		s.trust(s.entry.AddLearner(s.system)) // It trusts only bob, so it cannot accept alice's list.
 
-		chain := s.changeSigners(nil, alice, []bundle.Key{alice.Public, bob.Public})
+		chain := s.changeSigners(nil, alice, []signed.Key{alice.Public, bob.Public})
 		s.ends(s.job(), "succeeded, succeeded, succeeded") // control
 		s.started("m00 m01 m02")
 		kept := s.intercept(follows)
@@ -355,7 +356,7 @@ func TestRemovedSignerRunsNoCommand(t *testing.T) {
 		s.Equal(sim.Ask(s.entry, api.SurveySigners, api.None{}).Following, 2)
 		_, err := s.job().Run(s.Context())
 		s.Refused(err)
-		s.Equal(s.force(follows, kept), bundle.CommandRefused)
+		s.Equal(s.force(follows, kept), executor.CommandRefused)
 		s.started("")
 	})
 }
@@ -366,14 +367,14 @@ func TestRunWaitsForTheSignerList(t *testing.T) {
 		laptop := s.Machines[1]
 		s.key = bob
 		order := s.intercept(laptop)
-		s.Equal(s.force(laptop, order), bundle.CommandRefused) // control
+		s.Equal(s.force(laptop, order), executor.CommandRefused) // control
 
 		// The order overtakes the list, as it may on a machine that has just come back.
 		early := sim.JSON(map[string]any{"op": "run", "cluster": laptop.FleetID(), "run": order, "signers": 1})
 		var leader sync.WaitGroup
 		leader.Go(func() { _, _ = laptop.API().Rollout.ServeOrder(s.Context(), early) })
 		time.Sleep(time.Second)
-		s.changeSigners(nil, alice, []bundle.Key{alice.Public, bob.Public})
+		s.changeSigners(nil, alice, []signed.Key{alice.Public, bob.Public})
 		leader.Wait()
 		s.started("m01")
 	})
@@ -384,7 +385,7 @@ func TestFormerLeaderPassesOnNoRunForAStrangersFleet(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		s.Allow("") // Both fleets have reason to warn.
 		stray, victim := s.Machines[0], s.Machines[1]
-		ask := func(order bundle.CommandOrder) api.RunReply {
+		ask := func(order executor.CommandOrder) api.RunReply {
 			request := api.RunRequest{Order: order, Machines: []string{victim.ID()}}
 			return sim.Ask(stray, api.RunCommand, request).Replies[0]
 		}
@@ -413,9 +414,9 @@ func TestFormerLeaderPassesOnNoRunForAStrangersFleet(t *testing.T) {
 func TestHackedLearnerSpoilsOnlyItsOwnResult(t *testing.T) {
 	for _, answer := range []any{
 		"junk",
-		bundle.CommandResult{State: bundle.CommandRunning},
-		bundle.CommandResult{State: bundle.CommandSucceeded, Output: make([]byte, 90<<10)},
-		bundle.CommandResult{State: bundle.CommandLost, Reason: strings.Repeat("\x00", 20<<10)},
+		executor.CommandResult{State: executor.CommandRunning},
+		executor.CommandResult{State: executor.CommandSucceeded, Output: make([]byte, 90<<10)},
+		executor.CommandResult{State: executor.CommandLost, Reason: strings.Repeat("\x00", 20<<10)},
 	} {
 		run(t, 1, 1, func(s *site) {
 			hacked := s.Machines[1]

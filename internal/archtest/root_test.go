@@ -1,0 +1,29 @@
+package archtest
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// usedByRoot lists every package of ours that executor may import, directly or not. An audit of root covers them.
+var usedByRoot = []string{
+	"signed", "host/power", "host/process", "statedir", "limit",
+	"fleet", "selector", "identity", "wire", "join/formation", // pure types and rules
+}
+
+// forbiddenForRoot matches the libraries for HTTP, TLS, consensus and the ssh agent.
+var forbiddenForRoot = regexp.MustCompile(
+	`^(net/http|net/rpc|crypto/tls|github\.com/hashicorp|github\.com/prometheus|golang\.org/x/crypto/ssh/agent)(/|$)`)
+
+func TestRootHasNoNetworkCode(t *testing.T) {
+	for _, name := range append([]string{"executor"}, usedByRoot...) {
+		for _, path := range load(t, name).Imports {
+			ours, isOurs := strings.CutPrefix(path, "pace-node/internal/")
+			if (isOurs && !slices.Contains(usedByRoot, ours)) || forbiddenForRoot.MatchString(path) {
+				t.Errorf("%s runs as root, so it must not import %s", name, path)
+			}
+		}
+	}
+}

@@ -1,0 +1,163 @@
+// Package sshkey loads an operator's SSH key on a workstation, from a file or the ssh agent.
+package sshkey
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+
+	"golang.org/x/crypto/ssh"
+	"golang.org/x/crypto/ssh/agent"
+	"golang.org/x/term"
+
+	"pace-node/internal/host/process"
+	"pace-node/internal/signed"
+)
+
+// LoadKey returns the public key of a public or private key file. It never asks for a passphrase.
+// For "", it returns the key that LoadSigner would use.
+func LoadKey(file string) (signed.Key, error) {
+	if file == "" {
+		file = defaultKeyFile()
+	}
+	if file == "" {
+		signer, err := LoadSigner("", nil)
+		if err != nil {
+			return signed.Key{}, err
+		}
+		return signed.ParseKey(ssh.MarshalAuthorizedKey(signer.PublicKey()))
+	}
+
+	data, err := os.ReadFile(file)
+	if err != nil {
+		return signed.Key{}, fmt.Errorf("cannot read the key: %w", err)
+	}
+
+	// A private key file holds its public key, but older formats encrypt that too.
+	var locked *ssh.PassphraseMissingError
+	if signer, err := ssh.ParsePrivateKey(data); err == nil {
+		data = ssh.MarshalAuthorizedKey(signer.PublicKey())
+	} else if errors.As(err, &locked) && locked.PublicKey != nil {
+		data = ssh.MarshalAuthorizedKey(locked.PublicKey)
+	} else if public, err := os.ReadFile(file + ".pub"); err == nil {
+		data = public
+	}
+
+	key, err := signed.ParseKey(data)
+	if err != nil {
+		return signed.Key{}, fmt.Errorf("%s: %w", file, err)
+	}
+	return key, nil
+}
+
+// KeyComment returns the comment in the .pub file of the key that LoadSigner would use, or "".
+func KeyComment(file string) string {
+	if file = cmp.Or(file, defaultKeyFile()); file == "" {
+		return ""
+	}
+	public, _ := os.ReadFile(strings.TrimSuffix(file, ".pub") + ".pub")
+	key, _ := signed.ParseKey(public)
+	return key.Comment
+}
+
+// LoadSigner returns the signing key for a private key file or its .pub file.
+// For "", it uses the first of ~/.ssh/id_ed25519, id_ecdsa, id_rsa and id_*_sk, or else the ssh agent's first key.
+//
+// If the file alone cannot sign, LoadSigner tries the ssh agent and then calls passphrase. A nil passphrase asks on
+// the terminal. A key from the agent keeps its connection open.
+func LoadSigner(file string, passphrase func(file string) ([]byte, error)) (ssh.Signer, error) {
+	if file == "" {
+		file = defaultKeyFile()
+	}
+	if file == "" {
+		if signer := agentSigner(nil); signer != nil {
+			return signer, nil
+		}
+		return nil, errors.New("no key in ~/.ssh or the ssh agent")
+	}
+
+	private := strings.TrimSuffix(file, ".pub")
+	var signer ssh.Signer
+	data, err := os.ReadFile(private)
+	if err == nil {
+		if signer, err = ssh.ParsePrivateKey(data); err == nil {
+			return signer, nil
+		}
+	}
+
+	// The agent goes first, because it needs no passphrase.
+	if public, err := LoadKey(file); err == nil {
+		if signer := agentSigner(public); signer != nil {
+			return signer, nil
+		}
+	}
+
+	if _, locked := errors.AsType[*ssh.PassphraseMissingError](err); locked {
+		if passphrase == nil {
+			passphrase = askPassphrase
+		}
+		var secret []byte
+		if secret, err = passphrase(private); err == nil {
+			signer, err = ssh.ParsePrivateKeyWithPassphrase(data, secret)
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot sign with %s: %w; pass another --key, or load it with ssh-add", private, err)
+	}
+	return signer, nil
+}
+
+func defaultKeyFile() string {
+	home, err := os.UserHomeDir()
+	if err != nil {
+		return ""
+	}
+
+	for _, name := range []string{"id_ed25519", "id_ecdsa", "id_rsa", "id_ed25519_sk", "id_ecdsa_sk"} {
+		path := filepath.Join(home, ".ssh", name)
+		if info, err := os.Stat(path); err == nil && !info.IsDir() {
+			return path
+		}
+	}
+	return ""
+}
+
+// agentSigner returns the ssh agent's signer for want, or its first usable one if want is nil. It may return nil.
+func agentSigner(want ssh.PublicKey) ssh.Signer {
+	conn, err := dialAgent()
+	if err != nil {
+		return nil
+	}
+
+	// Without Close, the client sends and reads in turn. A Windows pipe cannot do both at once.
+	signers, _ := agent.NewClient(struct{ io.ReadWriter }{conn}).Signers()
+	for _, signer := range signers {
+		key := signer.PublicKey()
+		if signed.CheckKeyType(key) == nil && (want == nil || bytes.Equal(want.Marshal(), key.Marshal())) {
+			return signer
+		}
+	}
+	conn.Close()
+	return nil
+}
+
+func dialAgent() (io.ReadWriteCloser, error) {
+	if runtime.GOOS == "windows" {
+		return os.OpenFile(`\\.\pipe\openssh-ssh-agent`, os.O_RDWR, 0)
+	}
+	return net.Dial("unix", os.Getenv("SSH_AUTH_SOCK"))
+}
+
+func askPassphrase(file string) ([]byte, error) {
+	if !term.IsTerminal(int(os.Stdin.Fd())) {
+		return nil, errors.New("the key needs a passphrase, and there is no terminal")
+	}
+	return process.AskPassphrase("Passphrase for " + file + ": ")
+}

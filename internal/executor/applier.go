@@ -1,0 +1,470 @@
+package executor
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pace-node/internal/host/process"
+	"pace-node/internal/signed"
+	"pace-node/internal/statedir"
+)
+
+// Reasons to refuse a bundle, besides signed.ErrDamaged. Nothing has run when one of them is returned.
+var (
+	ErrNoKeys    = errors.New("this machine trusts no key; run on it: pacectl trust FILE.pub")
+	ErrUntrusted = errors.New("the signing key is not trusted")
+	ErrFleet     = errors.New("the bundle was signed for another fleet")
+	ErrOlder     = errors.New("the bundle is outdated")
+	ErrBusy      = errors.New("another bundle is being applied")
+)
+
+// Home.Dir holds stateFile and one numbered folder per run, with the other names in it.
+const (
+	stateFile      = "state.json"
+	filesDir       = "bundle"
+	provisionedDir = "provisioned"
+	rebootFile     = "reboot" // $PACE_REBOOT
+)
+
+// unpacked is a verified bundle on disk.
+type unpacked struct {
+	signed.Header
+	Signer   string   `json:"signer"` // Header.Key, which JSON leaves out
+	Run      int64    `json:"run"`
+	Env      []string `json:"env"`
+	HasCheck bool     `json:"has_check"`
+
+	SecretSigners map[string]string `json:"secret_signers,omitempty"` // fingerprints, by the secret's name
+	ScriptDigests map[string]string `json:"script_digests,omitempty"` // as unpacked, by the script's name
+}
+
+// state is saved before each phase begins, so that the phase can start over after a reboot.
+type state struct {
+	Status Status                   `json:"status"`
+	Newest map[string]signed.Header `json:"newest"` // the newest accepted bundle of each key, by fingerprint
+	Good   *unpacked                `json:"good"`   // the last bundle that succeeded
+
+	Secrets secretSerials `json:"secrets,omitempty"`
+
+	// The rest is about the unfinished run.
+	Trying          *unpacked     `json:"trying"`
+	Soak            time.Duration `json:"soak"`
+	Restarts        int           `json:"restarts"` // unplanned ones; going back counts from zero
+	Boot            string        `json:"boot"`
+	EarlierShutdown string        `json:"earlier_shutdown"` // was scheduled before the run, so not by a script
+	RebootOrdered   bool          `json:"reboot_ordered"`   // in this phase
+	RebootedForward bool          `json:"rebooted_forward"` // as apply asked
+	Network         []string      `json:"network"`          // Power.Network, before the run
+	Interrupted     Phase         `json:"interrupted"`      // the phase to resume after Reconnecting
+}
+
+// applier verifies and runs bundles, in the node or in the root unit. All arguments of its methods may be hostile.
+type applier struct {
+	Options
+	home    Home
+	ctx     context.Context // ends with close
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	betweenRuns   sync.Mutex // held during start and check
+	confirmations chan confirmation
+	identityMu    sync.Mutex // held during checkIdentity
+	commands      commands
+	following     sync.Mutex  // held while a signer list changes the keys
+	unsaved       atomic.Bool // the disk has an earlier phase than state, so the root unit must not exit
+
+	mu      sync.Mutex
+	loaded  bool
+	state   state
+	changed chan struct{} // closed and replaced when state changes
+}
+
+func newApplier(home Home, options Options) *applier {
+	options.ApplyTimeout = cmp.Or(options.ApplyTimeout, 30*time.Minute)
+	options.ConfirmTimeout = cmp.Or(options.ConfirmTimeout, 5*time.Minute)
+	options.Log = cmp.Or(options.Log, slog.New(slog.DiscardHandler))
+	if options.Power == nil {
+		options.Power = noPower{}
+	}
+
+	a := &applier{
+		Options:       options,
+		home:          home,
+		confirmations: make(chan confirmation, 1),
+		commands:      commands{byID: map[string]*execution{}},
+		changed:       make(chan struct{}),
+	}
+	if a.RunProcess == nil {
+		a.RunProcess = process.Run
+	}
+	if a.Exec == nil {
+		a.Exec = a.execute
+	}
+	a.ctx, a.cancel = context.WithCancel(context.Background())
+	return a
+}
+
+func (a *applier) close() {
+	a.mu.Lock()
+	a.cancel()
+	a.mu.Unlock()
+	a.running.Wait()
+}
+
+func (a *applier) path(run int64, name string) string {
+	return filepath.Join(a.home.Dir, strconv.FormatInt(run, 10), name)
+}
+
+// current returns the state and a channel that is closed when it changes. The first call resumes an interrupted run.
+func (a *applier) current() (state, <-chan struct{}, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.loaded {
+		return a.state, a.changed, nil
+	}
+
+	s, err := a.load()
+	if err != nil {
+		return state{}, nil, err
+	}
+	a.state = s
+	a.loaded = true
+
+	if s.Trying != nil {
+		s.resume(a.Power.BootID(), a.slot().Pending() != "")
+		a.saveOrLog(s)
+		a.launchLocked(s)
+	}
+	return a.state, a.changed, nil
+}
+
+func (a *applier) load() (state, error) {
+	var s state
+	path := filepath.Join(a.home.Dir, stateFile)
+	data, err := os.ReadFile(path)
+	if err == nil {
+		err = statedir.DecodeJSON(data, &s)
+	}
+	if err == nil && s.Status.Phase.Running() && s.Trying == nil {
+		err = errors.New("the running bundle is missing")
+	}
+
+	// Starting empty would accept old bundles again, so a person has to decide that.
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return state{}, fmt.Errorf("cannot read %s: %w; to forget earlier bundles, delete it", path, err)
+	}
+	return s, nil
+}
+
+func (a *applier) save(s state) error {
+	data, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	return statedir.WriteFileAtomic(filepath.Join(a.home.Dir, stateFile), data, 0o600, nil)
+}
+
+// saveOrLog reports whether s was saved. A run goes on regardless: a bundle that filled the disk must be undone too.
+func (a *applier) saveOrLog(s state) bool {
+	err := a.save(s)
+	if err != nil {
+		a.Log.Error("Cannot save the bundle's progress", "error", err)
+	}
+	return err == nil
+}
+
+func (a *applier) publish(s state) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.publishLocked(s)
+}
+
+func (a *applier) publishLocked(s state) {
+	a.state = s
+	close(a.changed)
+	a.changed = make(chan struct{})
+
+	attributes := []any{"bundle", signed.Version(s.Status.Serial)}
+	if s.Status.Error != "" {
+		attributes = append(attributes, "error", s.Status.Error, "output", s.Status.Output)
+	}
+	a.Log.Info("Bundle "+string(s.Status.Phase), attributes...)
+}
+
+func (a *applier) launchLocked(s state) {
+	a.publishLocked(s)
+	if a.ctx.Err() == nil {
+		a.running.Go(func() { a.run(s) })
+	}
+}
+
+func (a *applier) wait(ctx context.Context, run int64, phase Phase) (Status, error) {
+	for {
+		s, changed, err := a.current()
+		if err != nil || !phase.Running() || s.Status.Run != run || s.Status.Phase != phase {
+			return s.Status, err
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return s.Status, ctx.Err()
+		case <-a.ctx.Done():
+			return s.Status, a.ctx.Err()
+		}
+	}
+}
+
+func (a *applier) confirm(_ context.Context, c confirmation) error {
+	select {
+	case a.confirmations <- c:
+		return nil
+	default:
+		return ErrBusy
+	}
+}
+
+func (a *applier) check(context.Context) (Status, error) {
+	if !a.betweenRuns.TryLock() {
+		return Status{}, ErrBusy
+	}
+	defer a.betweenRuns.Unlock()
+
+	s, _, err := a.current()
+	if err != nil || !s.Status.HasCheck || s.Good == nil {
+		return s.Status, err
+	}
+
+	unhealthy := ""
+	_, checkErr := a.runScript(s.Good, signed.CheckScript, 0)
+	if checkErr != nil {
+		unhealthy = head(signed.OneLine(checkErr.Error()), maxError)
+	}
+
+	// Only the first failure is kept. A last line with a time in it would otherwise be news at each check.
+	changed := (unhealthy == "") != (s.Status.Unhealthy == "")
+	if changed && a.ctx.Err() == nil {
+		s.Status.Unhealthy = unhealthy
+		s.Status.UnhealthyLine = lastLineOf(checkErr)
+		a.saveOrLog(s)
+		a.publish(s)
+	}
+	return s.Status, nil
+}
+
+func (a *applier) start(_ context.Context, j job, file io.Reader) error {
+	if !a.betweenRuns.TryLock() {
+		return ErrBusy
+	}
+	defer a.betweenRuns.Unlock()
+
+	old, _, err := a.current()
+	switch {
+	case err != nil:
+		return err
+	case j.Attempt != "" && j.Attempt == old.Status.Attempt && j.Fleet == old.Status.Fleet:
+		return nil
+	case old.Status.Phase.Running():
+		return ErrBusy
+	}
+
+	header, err := signed.ReadHeader(file)
+	if err != nil {
+		return err
+	}
+	if err := a.authorize(old, header, j.Fleet); err != nil {
+		return err
+	}
+	if err := a.checkIdentity(Identity{Fleet: j.Fleet, Machine: j.Machine}); err != nil {
+		return err
+	}
+
+	// Delete removed secrets first, so that they are gone even if this attempt cannot start.
+	for _, earlier := range []*unpacked{old.Good, old.Trying} {
+		if err := a.withdrawSecrets(earlier, j.Secrets); err != nil {
+			return fmt.Errorf("cannot delete a removed secret: %w", err)
+		}
+	}
+
+	// This problem is the machine's own, so it must not count as a failure of the bundle.
+	if err := a.home.CheckMount(); err != nil {
+		return err
+	}
+
+	run := old.Status.Run + 1
+	if err := a.receive(run, header, file, j.Files); err != nil {
+		return errors.Join(err, os.RemoveAll(a.path(run, "")))
+	}
+
+	serials, err := a.receiveSecrets(run, j, old.Secrets)
+	if err != nil {
+		return errors.Join(err, os.RemoveAll(a.path(run, "")))
+	}
+
+	// This apply may find nothing left to do, so it would not ask again for the reboot that is still due.
+	if old.Trying != nil {
+		if err := a.requestReboot(run); err != nil {
+			return err
+		}
+	}
+
+	a.removeOldLogs(old.Status, j.Fleet)
+	s := a.newRun(old, run, header, j.Request)
+	s.Secrets = serials
+
+	a.mu.Lock() // This keeps saveAgain from overwriting the new run.
+	defer a.mu.Unlock()
+	if err := a.save(s); err != nil {
+		return err
+	}
+	a.unsaved.Store(false)
+	a.launchLocked(s)
+	return nil
+}
+
+// newRun returns the state in which an unpacked bundle starts.
+func (a *applier) newRun(old state, run int64, header signed.Header, request Request) state {
+	s := state{
+		Status: Status{
+			Phase: Applying, Run: run, Fleet: header.Fleet, Serial: header.Serial,
+			Attempt: request.Attempt, Baseline: request.Baseline,
+		},
+		Newest:          map[string]signed.Header{},
+		Good:            old.Good,
+		Trying:          &unpacked{Header: header, Signer: header.Key, Run: run, Env: request.environment()},
+		Soak:            min(request.Soak, MaxSoak),
+		Boot:            a.Power.BootID(),
+		EarlierShutdown: a.Power.Shutdown(),
+		Network:         a.Power.Network(),
+	}
+	s.Trying.SecretSigners = signersOf(request.Secrets)
+	s.Trying.ScriptDigests = a.scriptDigests(s.Trying)
+	s.Trying.HasCheck = a.scriptPath(s.Trying, signed.CheckScript) != ""
+
+	maps.Copy(s.Newest, old.Newest)
+	if header.Serial > s.Newest[header.Key].Serial {
+		s.Newest[header.Key] = header
+	}
+	if s.Good != nil && s.Good.Fleet == header.Fleet {
+		s.Status.Current = s.Good.Serial
+		s.Status.Unhealthy = old.Status.Unhealthy
+		s.Status.UnhealthyLine = old.Status.UnhealthyLine
+	}
+	return s
+}
+
+// checkTrust returns all trusted keys, or an error if fingerprint is not one of them.
+func (a *applier) checkTrust(fingerprint string) ([]signed.Key, error) {
+	keys, err := a.home.Keys()
+	switch {
+	case err != nil:
+		return nil, err
+	case len(keys) == 0:
+		return nil, ErrNoKeys
+	case signed.IndexKey(keys, fingerprint) < 0:
+		return nil, fmt.Errorf("%w: %s; to list this machine's keys, run on it: pacectl trust",
+			ErrUntrusted, fingerprint)
+	}
+	return keys, nil
+}
+
+// authorize decides whether this machine may run the bundle with header h.
+func (a *applier) authorize(s state, h signed.Header, fleet string) error {
+	keys, err := a.checkTrust(h.Key)
+	if err != nil {
+		return err
+	}
+	if h.Fleet != fleet {
+		return ErrFleet
+	}
+
+	same := func(o signed.Header) bool { return o.Fleet == h.Fleet && o.Serial == h.Serial && o.SHA256 == h.SHA256 }
+	if s.Good != nil && same(s.Good.Header) {
+		return nil // the machine is on this bundle already, even if a newer one failed
+	}
+
+	newestOf := func(fingerprint string) int64 { return s.Newest[fingerprint].Serial }
+	if minimum, err := a.home.minimumSerial(newestOf); err != nil {
+		return err
+	} else if h.Serial < minimum {
+		return fmt.Errorf("%w: this machine already had a later one; to sign it again, run: pacectl push FOLDER",
+			ErrOlder)
+	}
+
+	// Beyond that, removed keys don't count, so a stolen key cannot block its successor with a high serial.
+	for _, key := range keys {
+		if newest := s.Newest[key.Fingerprint()]; h.Serial <= newest.Serial && !same(newest) {
+			return fmt.Errorf("%w: this machine already had %s; to sign it again, run: pacectl push FOLDER",
+				ErrOlder, signed.Version(newest.Serial))
+		}
+	}
+	return nil
+}
+
+// receive fills the folder of a run. It parses the archive only after verifying its own copy.
+func (a *applier) receive(run int64, h signed.Header, file io.Reader, provisioned map[string][]byte) error {
+	if err := statedir.MakeFolder(a.home.Dir); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(a.path(run, "")); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(a.path(run, provisionedDir), 0o700); err != nil {
+		return err
+	}
+
+	archive, err := os.Create(a.path(run, "archive"))
+	if err != nil {
+		return err
+	}
+	defer os.Remove(archive.Name())
+	defer archive.Close()
+	if err := h.CopyArchive(archive, file); err != nil {
+		return err
+	}
+
+	if err := unpack(io.NewSectionReader(archive, 0, h.Size), a.path(run, filesDir)); err != nil {
+		return err
+	}
+	if findScript(a.path(run, filesDir), signed.ApplyScript, runtime.GOOS) == "" {
+		return fmt.Errorf("the bundle has no script for %s; add apply, or for Windows apply.ps1", runtime.GOOS)
+	}
+
+	var q quota
+	for name, data := range provisioned {
+		err := q.add(name, true, int64(len(data)))
+		if err == nil {
+			err = createFile(filepath.Join(a.path(run, provisionedDir), name), 0o600, bytes.NewReader(data))
+		}
+		if err != nil {
+			return fmt.Errorf("cannot copy the provisioned files: %w", err)
+		}
+	}
+	return syncFolders(a.path(run, ""))
+}
+
+// removeAllBut deletes the folders of all runs except that of keep, which may be nil. The next run retries failures.
+func (a *applier) removeAllBut(keep *unpacked) {
+	entries, _ := os.ReadDir(a.home.Dir)
+	for _, entry := range entries {
+		path := filepath.Join(a.home.Dir, entry.Name())
+		_, err := strconv.ParseInt(entry.Name(), 10, 64)
+		if isRun := err == nil; isRun && (keep == nil || path != a.path(keep.Run, "")) {
+			os.RemoveAll(path)
+		}
+	}
+}

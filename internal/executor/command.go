@@ -1,0 +1,54 @@
+package executor
+
+import (
+	"time"
+
+	"pace-node/internal/signed"
+)
+
+const (
+	// MaxCommandOutput is how many bytes are kept from the end of a command's output.
+	MaxCommandOutput = 64 << 10
+	// MaxCommandWait limits CommandOrder.Wait.
+	MaxCommandWait = 3 * time.Second
+)
+
+// CommandOrder asks a machine for the result of a Command. It is safe to repeat.
+type CommandOrder struct {
+	ID     string        `json:"id"`
+	Signed string        `json:"signed,omitempty"` // the Command, to start it if it is new
+	Wait   time.Duration `json:"wait_ns"`          // for its end, before answering that it runs
+	// Batched asks the machine to notice whether the command shuts it down. That delays the answer a little.
+	Batched bool `json:"batched,omitempty"`
+}
+
+// CommandState says how far a Command is on one machine.
+type CommandState string
+
+// The states. All but CommandRunning are final.
+const (
+	CommandRefused   CommandState = "refused" // nothing has run
+	CommandRunning   CommandState = "running"
+	CommandSucceeded CommandState = "succeeded"
+	CommandFailed    CommandState = "failed"
+	CommandLost      CommandState = "lost" // it may have run, but its end is unknown
+)
+
+// CommandStates lists every CommandState.
+var CommandStates = []CommandState{CommandRefused, CommandRunning, CommandSucceeded, CommandFailed, CommandLost}
+
+// CommandResult answers a CommandOrder.
+type CommandResult struct {
+	State     CommandState `json:"state"`
+	Reason    string       `json:"reason,omitempty"`    // why it did not succeed
+	ExitCode  *int         `json:"exit_code,omitempty"` // nil unless it exited
+	Output    []byte       `json:"output,omitempty"`    // stdout and stderr
+	Truncated bool         `json:"truncated,omitempty"` // the start of the output is missing
+	// ShuttingDown means that the command has started or scheduled a shutdown, and the next boot has not begun.
+	ShuttingDown bool `json:"shutting_down,omitempty"`
+}
+
+// RefuseCommand returns the result of a Command that does not start.
+func RefuseCommand(reason string) CommandResult {
+	return CommandResult{State: CommandRefused, Reason: head(signed.OneLine(reason), maxError)}
+}

@@ -1,0 +1,178 @@
+//go:build unix
+
+package executor_test
+
+import (
+	"crypto/rand"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"pace-node/internal/executor"
+	"pace-node/internal/signed"
+	"pace-node/test/bundletest"
+)
+
+var birch = executor.Identity{Fleet: fleet, Machine: "birch"}
+
+// command returns a fresh command for birch that traces word and then runs lines.
+func (m *machine) command(word string, lines ...string) signed.Command {
+	now := time.Now().Unix()
+	return signed.Command{
+		ID: rand.Text(), Fleet: fleet, Machines: []string{birch.Machine},
+		Argv: []string{"sh", "-c", m.script(word, lines...)}, Timeout: time.Hour, Began: now, Signed: now,
+	}
+}
+
+func orderOf(t *testing.T, key bundletest.Key, namespace signed.Namespace, c signed.Command) executor.CommandOrder {
+	document, err := signed.SignDocument(namespace, c, key.Signer)
+	check(t, err)
+	return executor.CommandOrder{ID: c.ID, Signed: string(document), Wait: time.Second}
+}
+
+func (m *machine) order(c signed.Command) executor.CommandOrder {
+	return orderOf(m.t, m.key, signed.CommandNamespace, c)
+}
+
+// obeys repeats an order until the command has ended.
+func (m *machine) obeys(order executor.CommandOrder, as executor.Identity, want executor.CommandState) executor.CommandResult {
+	m.t.Helper()
+	for {
+		result, err := m.Command(m.t.Context(), order, as)
+		check(m.t, err)
+		if result.State == want {
+			return result
+		}
+		if result.State != executor.CommandRunning {
+			m.t.Fatalf("got %q (%s), want %q", result.State, result.Reason, want)
+		}
+	}
+}
+
+func TestForgedCommandsRunNowhere(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		c := m.command("good")
+		good := m.order(c)
+		changed := func(old, new string) executor.CommandOrder {
+			order := good
+			order.Signed = strings.Replace(good.Signed, old, new, 1)
+			return order
+		}
+		signedWith := func(edit func(*signed.Command)) executor.CommandOrder {
+			other := m.command("evil")
+			edit(&other)
+			return m.order(other)
+		}
+		const hour = 3600
+
+		for name, order := range map[string]executor.CommandOrder{
+			"changed command": changed("echo good", "echo evil"),
+			"added machine":   changed(`["birch"]`, `["birch","cedar"]`),
+			"new id":          {ID: rand.Text(), Signed: good.Signed},
+			"untrusted key":   orderOf(t, bundletest.NewKey(t), signed.CommandNamespace, c),
+			"other namespace": orderOf(t, m.key, signed.BundleNamespace, c),
+			"other machine":   signedWith(func(c *signed.Command) { c.Machines = []string{"cedar"} }),
+			"other fleet":     signedWith(func(c *signed.Command) { c.Fleet = "staging" }),
+			"expired":         signedWith(func(c *signed.Command) { c.Signed -= hour }),
+			"from the future": signedWith(func(c *signed.Command) { c.Signed += hour }),
+			"path as id":      signedWith(func(c *signed.Command) { c.ID = "../state.json" }),
+		} {
+			t.Log(name)
+			m.obeys(order, birch, executor.CommandRefused)
+		}
+		m.ran("")
+
+		m.obeys(good, birch, executor.CommandSucceeded) // control
+		m.reboot()
+		m.request.Machine = birch.Machine
+		m.applies(m.bundle(1, "bundle")) // It cleans up the same folder.
+		m.obeys(good, birch, executor.CommandSucceeded)
+		m.ran("good bundle")
+	})
+}
+
+func TestServiceCannotPoseAsTheMachineOfACommand(t *testing.T) {
+	m := newMachine(t, socketPath(t))
+	m.obeys(m.order(m.command("first")), birch, executor.CommandSucceeded)
+
+	cedar := executor.Identity{Fleet: fleet, Machine: "cedar"}
+	c := m.command("second")
+	c.Machines = []string{cedar.Machine}
+	m.obeys(m.order(c), cedar, executor.CommandRefused)
+	m.ran("first")
+
+	check(t, m.home.ForgetIdentity()) // control
+	m.obeys(m.order(c), cedar, executor.CommandSucceeded)
+}
+
+func TestInterruptedCommandNeverResumes(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		order := m.order(m.command("reboot", "sleep 3600"))
+		order.Wait = 20 * time.Millisecond
+		for trace := []byte{}; len(trace) == 0; trace, _ = os.ReadFile(m.trace) {
+			m.obeys(order, birch, executor.CommandRunning)
+		}
+		m.reboot()
+		m.obeys(order, birch, executor.CommandLost)
+
+		// A power cut leaves no result.
+		check(t, os.RemoveAll(filepath.Join(m.home.Dir, "command-results")))
+		m.obeys(order, birch, executor.CommandLost)
+		m.ran("reboot")
+	})
+}
+
+func TestForgottenCommandDoesNotRunAgain(t *testing.T) {
+	m := newMachine(t, "")
+	long := m.command("long")
+	long.Began -= 2 * 24 * 3600
+	m.obeys(m.order(long), birch, executor.CommandSucceeded)
+	m.obeys(m.order(m.command("next")), birch, executor.CommandSucceeded)
+	m.obeys(m.order(long), birch, executor.CommandRefused)
+	m.ran("long next")
+}
+
+func TestOutputIsLimited(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		result := m.obeys(m.order(m.command("much", "yes | head -c 1000000", "echo end >&2", "exit 3")),
+			birch, executor.CommandFailed)
+		keptTheEnd := len(result.Output) == executor.MaxCommandOutput && strings.HasSuffix(string(result.Output), "end\n")
+		if !keptTheEnd || !result.Truncated || *result.ExitCode != 3 {
+			t.Errorf("got %d bytes, truncated: %v, %s", len(result.Output), result.Truncated, result.Reason)
+		}
+	})
+}
+
+func TestRootUnitStaysForACommand(t *testing.T) {
+	m := newMachine(t, socketPath(t))
+	m.stop()
+	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: m.home.Socket})
+	check(t, err)
+
+	// The unit would exit after each idle moment. Like systemd, this starts it again.
+	exited := make(chan struct{})
+	go func() {
+		defer close(exited)
+		for t.Context().Err() == nil {
+			file, _ := listener.File()
+			inherited, _ := net.FileListener(file)
+			file.Close()
+			_ = executor.Serve(t.Context(), inherited.(*net.UnixListener), m.home, m.options, 20*time.Millisecond)
+		}
+		listener.Close()
+	}()
+	t.Cleanup(func() { <-exited })
+
+	order := m.order(m.command("slow", "sleep 0.5", "echo finished >>"+m.trace))
+	order.Wait = 0
+	m.obeys(order, birch, executor.CommandRunning)
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
+		if trace, _ := os.ReadFile(m.trace); strings.Contains(string(trace), "finished") {
+			break
+		}
+	}
+	m.ran("slow finished")
+}

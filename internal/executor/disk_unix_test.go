@@ -1,0 +1,85 @@
+//go:build unix
+
+package executor_test
+
+import (
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pace-node/internal/executor"
+)
+
+// brokenDisk is a system that cannot flush.
+type brokenDisk struct{ executor.NoPower }
+
+func (brokenDisk) Flush() error { return syscall.EIO }
+
+func TestCommandSucceedsOnlyOnceItsWritesAreOnDisk(t *testing.T) {
+	m := newMachine(t, "")
+	m.obeys(m.order(m.command("control")), birch, executor.CommandSucceeded)
+
+	m.options.Power = brokenDisk{}
+	m.reboot()
+	m.obeys(m.order(m.command("lost")), birch, executor.CommandFailed)
+	m.ran("control lost")
+}
+
+func TestResultThatCannotBeSavedIsNoSuccess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, "")
+		record := filepath.Join(m.home.Dir, "state.json")
+		scripts := 0
+		m.options.Exec = func(context.Context, string, []string, io.Writer) error {
+			if scripts++; scripts > 1 {
+				return nil
+			}
+			// No file can replace a folder, so each save now fails as on a full disk.
+			check(t, os.Rename(record, record+".old"))
+			return os.Mkdir(record, 0o700)
+		}
+		m.reboot()
+		check(t, m.start(m.bundle(1, "fills the disk")))
+		failed := m.ends(online, executor.Failed, 0)
+
+		if left, _ := filepath.Glob(filepath.Join(m.home.Dir, "*", "bundle")); len(left) > 0 {
+			t.Errorf("%v still takes up room", left)
+		}
+
+		// Once there is room, the result is saved. So a restart does not run the bundle again.
+		check(t, os.Remove(record))
+		check(t, os.Rename(record+".old", record))
+		time.Sleep(time.Minute)
+		m.reboot()
+		if after := m.ends(online, executor.Failed, 0); after != failed {
+			t.Errorf("after a restart: %+v", after)
+		}
+	})
+}
+
+func TestRevertedBundleDoesNotSucceedFromAnOldRecord(t *testing.T) {
+	m := newMachine(t, "")
+	record := filepath.Join(m.home.Dir, "state.json")
+	check(t, m.start(m.key.Bundle(t, fleet, 1, files{"apply": m.script("apply")})))
+
+	var old []byte
+	m.ends(func(context.Context, uint8) error {
+		if old == nil {
+			old, _ = os.ReadFile(record)
+			check(t, os.Remove(record))
+			check(t, os.Mkdir(record, 0o700))
+		}
+		return nil
+	}, executor.Failed, 0)
+
+	m.stop()
+	check(t, os.Remove(record))
+	check(t, os.WriteFile(record, old, 0o600))
+	m.reboot()
+	m.ends(online, executor.Failed, 0)
+}

@@ -1,0 +1,18 @@
+// Package executor is all that pace-node does as root for the fleet: it verifies, unpacks and runs bundles and
+// commands, reboots, and reverts.
+//
+// A machine runs only what is signed with a key that its own administrator gave it, or that such a key has added.
+// This package enforces that rule. It trusts neither the fleet nor the node that hands it a request. Package signed has
+// the formats. Neither package may import network, consensus, HTTP or ssh agent code; package archtest checks that.
+//
+// Under systemd, the node has no privileges, and this package runs in a root unit of its own. Elsewhere it runs inside
+// the node. To audit it, read these files in order:
+//
+//   - socket.go: the root unit's entry point, and every request that it accepts
+//   - trust.go, follow.go and identity.go: the trusted keys, the signer list, and this machine's fleet and id
+//   - applier.go, secret.go and unpack.go: what is verified before a bundle starts
+//   - phases.go, script.go and execute.go: running the scripts, rebooting and reverting
+//   - ledger.go: signed commands
+//
+// runner.go is the node's side, which runs without privileges under systemd.
+package executor

@@ -1,0 +1,155 @@
+package executor
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"pace-node/internal/host/process"
+	"pace-node/internal/signed"
+)
+
+// slotDir, in Home.Dir, belongs to the script that is running.
+const slotDir = "running"
+
+// exitError is the error of a script that ran and failed.
+type exitError interface {
+	error
+	ExitCode() int
+}
+
+// killedBySignal is the ExitCode of a script that did not exit.
+const killedBySignal = -1
+
+var errNoInterpreter = errors.New(
+	"its interpreter was not found; use a first line such as #!/bin/sh, and Unix line endings")
+
+// slot holds the script that may outlive this process, under its path.
+func (a *applier) slot() process.Slot {
+	return process.Slot{Dir: filepath.Join(a.home.Dir, slotDir), Boot: a.Power.BootID()}
+}
+
+// execute runs a script in its folder. Processes that the script leaves in the background are killed after a few
+// seconds. That fails apply and undo, because their work is then unfinished.
+// If the node stops, apply and undo keep running, and the same call in the next node returns their result.
+func (a *applier) execute(ctx context.Context, script string, env []string, out io.Writer) error {
+	if err := a.home.CheckMount(); err != nil {
+		return err
+	}
+	argv, err := commandLine(script)
+	if err != nil {
+		return err
+	}
+	command := process.Command{
+		Argv:        argv,
+		Dir:         filepath.Dir(script),
+		Env:         env,
+		Timeout:     math.MaxInt64, // ctx has the deadline
+		MergeOutput: true,
+		Log:         out,
+
+		ReportLeftovers: true,
+		ReportDaemons:   a.home.RootUnit,
+	}
+
+	// The root unit outlives the node anyway, and an old result of check proves nothing.
+	var result process.Result
+	isCheck := strings.HasPrefix(filepath.Base(script), signed.CheckScript)
+	if a.home.RootUnit || isCheck {
+		result, err = process.Run(ctx, command)
+	} else {
+		result, err = a.slot().Run(ctx, script, command)
+	}
+	if err != nil {
+		return err
+	}
+
+	switch {
+	case result.End == process.OutputTooLarge:
+		return errors.New("it printed too much, and was killed")
+	case result.End != process.Exited:
+		return ctx.Err()
+	case result.Exit != nil && !asksForReboot(result.Exit):
+		return result.Exit // Add no notice, because the last line of the output is the script's error message.
+	case len(result.Killed) > 0 && !isCheck:
+		return errLeftRunning(result.Killed)
+	}
+	fmt.Fprint(out, leftoverNotice(result))
+	return result.Exit
+}
+
+// asksForReboot reports whether a script's exit status means "succeeded, but needs a reboot".
+func asksForReboot(err error) bool {
+	exit, exited := errors.AsType[exitError](err)
+	return exited && exit.ExitCode() == exitRebootRequired
+}
+
+// errLeftRunning is the error of a script or command that exited with 0 while its background processes still ran.
+func errLeftRunning(killed []string) error {
+	return fmt.Errorf("its background processes were killed: %s; wait for them, or start them as services",
+		listProcesses(killed))
+}
+
+// leftoverNotice returns lines for a program's output that name the processes which it left behind. It may be "".
+func leftoverNotice(result process.Result) (notice string) {
+	if len(result.Killed) > 0 {
+		notice += fmt.Sprintf("[killed what still ran in the background: %s]\n", listProcesses(result.Killed))
+	}
+	if len(result.Daemons) > 0 {
+		notice += fmt.Sprintf("[still running, and will be killed: %s; to keep a daemon, start it as a service]\n",
+			listProcesses(result.Daemons))
+	}
+	return notice
+}
+
+func listProcesses(names []string) string {
+	return head(signed.OneLine(strings.Join(names, ", ")), maxError/4)
+}
+
+// commandLine returns the command that runs a script from within its folder.
+func commandLine(script string) ([]string, error) {
+	name := filepath.Base(script)
+	system := filepath.Join(os.Getenv("SystemRoot"), "System32")
+	switch filepath.Ext(name) {
+	case ".ps1":
+		return powerShell(filepath.Join(system, "WindowsPowerShell", "v1.0", "powershell.exe"), name), nil
+	case ".cmd":
+		return []string{filepath.Join(system, "cmd.exe"), "/d", "/c", `.\` + name}, nil
+	}
+
+	// A child forked during unpacking holds the script open until it calls exec, so wait for it: go.dev/issue/22315.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+
+	// The service's own umask may be 077, which would hide every file that the script installs.
+	return []string{"/bin/sh", "-c", `umask 022 && exec "$0"`, script}, checkInterpreter(script)
+}
+
+// checkInterpreter refuses a text file that names no existing interpreter. The shell would guess, and run it itself.
+func checkInterpreter(script string) error {
+	content, err := os.ReadFile(script)
+	if err != nil {
+		return err
+	}
+	if isBinary := bytes.IndexByte(content, 0) >= 0; isBinary {
+		return nil
+	}
+
+	firstLine, _, _ := strings.Cut(string(content), "\n")
+	command, hasShebang := strings.CutPrefix(firstLine, "#!")
+	words := strings.Fields(command)
+	if !hasShebang || len(words) == 0 || strings.HasSuffix(firstLine, "\r") {
+		return errNoInterpreter
+	}
+	if _, err := os.Stat(words[0]); err != nil && filepath.IsAbs(words[0]) {
+		return errNoInterpreter
+	}
+	return nil
+}

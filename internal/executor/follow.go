@@ -1,0 +1,215 @@
+package executor
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"pace-node/internal/signed"
+	"pace-node/internal/statedir"
+)
+
+// This file is how a machine follows its fleet's signer list. The list only edits Home.KeysFile, so that file alone
+// says who is trusted.
+
+// Following names the version of a signer list that a machine has accepted, or that its invite told it to accept.
+type Following struct {
+	Fleet   string           `json:"fleet"`
+	ID      string           `json:"id"`
+	Removed map[string]int64 `json:"removed,omitempty"` // from that version, once it has arrived
+}
+
+func (h Home) followingFile() string {
+	return filepath.Join(filepath.Dir(h.KeysFile), statedir.SignersFile)
+}
+
+// startOver is the manual fix for a machine that follows the wrong list.
+func (h Home) startOver() string { return "to start over, delete " + h.followingFile() + " on it" }
+
+// Following returns the zero value if this machine follows no list.
+func (h Home) Following() (following Following, err error) {
+	data, err := os.ReadFile(h.followingFile())
+	if err == nil {
+		err = statedir.DecodeJSON(data, &following)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return Following{}, fmt.Errorf("cannot read which signer list this machine follows: %w; %s", err, h.startOver())
+	}
+	return following, nil
+}
+
+func (h Home) saveFollowing(following Following) error {
+	data, err := json.Marshal(following)
+	if err != nil {
+		return err
+	}
+	return statedir.WriteFileAtomic(h.followingFile(), append(data, '\n'), 0o644, nil)
+}
+
+// ExpectSigners obeys an invite: this machine will accept the fleet's signer list from the version with this ID on.
+// id is empty if the invite names no version. A machine that has a version of that fleet's list keeps it, because
+// the invite may be older.
+func (h Home) ExpectSigners(fleet, id string) error {
+	following, err := h.Following()
+	if err != nil || following.Fleet == fleet {
+		return err
+	}
+
+	switch {
+	case id != "":
+		return h.saveFollowing(Following{Fleet: fleet, ID: id})
+	case following.Fleet != "":
+		return statedir.Remove(h.followingFile())
+	}
+	return nil
+}
+
+// trustState is all that a signer list changes on a machine.
+type trustState struct {
+	following Following
+	keys      []signed.Key
+	history   []string
+}
+
+func (h Home) trustState() (t trustState, err error) {
+	if t.keys, err = h.Keys(); err != nil {
+		return t, err
+	}
+	if t.history, err = h.history(); err != nil {
+		return t, err
+	}
+	t.following, err = h.Following()
+	return t, err
+}
+
+// accept returns the state after a version. It never adds a key that this machine has removed.
+func (t trustState) accept(list signed.SignerList) trustState {
+	next := trustState{
+		following: Following{Fleet: list.Fleet, ID: list.ID, Removed: list.Removed},
+		keys:      slices.DeleteFunc(slices.Clone(t.keys), func(k signed.Key) bool { return list.Removes(k.Fingerprint()) }),
+		history:   slices.Clone(t.history),
+	}
+
+	for _, key := range list.Keys {
+		if signed.IndexKey(next.keys, key.Fingerprint()) < 0 && !slices.Contains(t.history, key.Fingerprint()) {
+			next.keys = append(next.keys, key)
+		}
+		next.history = append(next.history, key.Fingerprint())
+	}
+	for fingerprint := range list.Removed {
+		next.history = append(next.history, fingerprint)
+	}
+
+	slices.Sort(next.history)
+	next.history = slices.Compact(next.history)
+	return next
+}
+
+func (t trustState) same(other trustState) bool {
+	sameKey := func(a, b signed.Key) bool { return a.Fingerprint() == b.Fingerprint() }
+	return t.following.ID == other.following.ID && len(t.following.Removed) == len(other.following.Removed) &&
+		slices.EqualFunc(t.keys, other.keys, sameKey) && len(t.history) == len(other.history)
+}
+
+// planSigners returns this machine's state before and after a chain. It changes nothing.
+func (h Home) planSigners(chain signed.Chain) (old, next trustState, err error) {
+	if old, err = h.trustState(); err != nil {
+		return old, old, err
+	}
+
+	own := chain.Index(old.following.ID)
+	later := chain[own+1:] // the whole chain, if this machine has none of its versions
+	switch {
+	case len(old.keys) == 0:
+		return old, old, ErrNoKeys
+	case old.following.ID == "":
+		next = old
+	case own >= 0:
+		next = old.accept(chain[own]) // This completes an invite, or a write that was interrupted.
+	case old.following.Fleet != chain.Latest().Fleet:
+		return old, old, errors.New("it follows the signer list of another fleet; " + h.startOver())
+	default:
+		return old, old, errors.New("it has a version of the signer list that the fleet lacks; " +
+			"at the desk that signed that version, run: pacectl trust --fleet")
+	}
+
+	// A version from a key that this machine does not trust counts only if a trusted key signs a later one.
+	for _, list := range later {
+		if signed.IndexKey(next.keys, list.Signer) >= 0 {
+			next = next.accept(list)
+		}
+	}
+	return old, next, nil
+}
+
+func (a *applier) followSigners(_ context.Context, self Identity, versions []string) error {
+	chain, err := signed.ParseChain(self.Fleet, versions)
+	if err != nil {
+		return err
+	}
+
+	a.following.Lock()
+	defer a.following.Unlock()
+	old, next, err := a.home.planSigners(chain)
+	if err != nil || next.same(old) {
+		return err
+	}
+	if err := a.checkIdentity(self); err != nil {
+		return err
+	}
+
+	// After a crash between these writes, the saved version lets the next call finish.
+	// The history is last, because a key that is only there counts as removed.
+	if err := a.home.saveFollowing(next.following); err != nil {
+		return err
+	}
+	if err := a.home.writeKeys(next.keys); err != nil {
+		return err
+	}
+	a.Log.Info("Accepted a signer list", "event", "signers-changed", "list", next.following.ID, "keys", len(next.keys))
+	return a.home.writeHistory(next.history)
+}
+
+// FollowSigners updates the trusted keys from all versions of the fleet's signer list. It returns nil if this machine
+// then has the latest version. It starts the root unit only if something changes.
+func (r *Runner) FollowSigners(ctx context.Context, self Identity, versions []string) error {
+	chain, err := signed.ParseChain(self.Fleet, versions)
+	if err != nil {
+		return err
+	}
+	old, next, err := r.home.planSigners(chain)
+	if err == nil && !next.same(old) {
+		err = r.backend.followSigners(ctx, self, versions)
+	}
+
+	if latest := chain.Latest(); err == nil && next.following.ID != latest.ID {
+		return fmt.Errorf("it does not trust %s, which signed the signer list; run on it: pacectl trust FILE.pub",
+			latest.Signer)
+	}
+	return err
+}
+
+// checkNotRemoved fails for a key that the fleet's signers have removed.
+func (h Home) checkNotRemoved(key signed.Key) error {
+	following, err := h.Following()
+	if _, removed := following.Removed[key.Fingerprint()]; removed {
+		return fmt.Errorf("the fleet has removed %s for good; use a new key. If the fleet is wrong, delete %s",
+			key.Fingerprint(), h.followingFile())
+	}
+	return err
+}
+
+// minimumSerial returns the highest serial that a removed key has used, given the newest of each key. Otherwise a
+// removal would let the leader replay what is older. A key counts only up to its removal, so it blocks nothing later.
+func (h Home) minimumSerial(newest func(fingerprint string) int64) (minimum int64, err error) {
+	following, err := h.Following()
+	for fingerprint, removedAt := range following.Removed {
+		minimum = max(minimum, min(newest(fingerprint), removedAt))
+	}
+	return minimum, err
+}

@@ -1,0 +1,63 @@
+package executor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"pace-node/internal/signed"
+	"pace-node/internal/statedir"
+)
+
+// TrustOnce is Trust for the key of an invite. It returns false if that key was trusted before and has been removed.
+// Invites stay in settings and install scripts, so a restart or an upgrade must not undo the removal.
+func (h Home) TrustOnce(ctx context.Context, key signed.Key) (trusted bool, err error) {
+	keys, err := h.Keys()
+	if err != nil {
+		return false, err
+	}
+	history, err := h.history()
+	if err != nil {
+		return false, err
+	}
+
+	fingerprint := key.Fingerprint()
+	if removed := slices.Contains(history, fingerprint) && signed.IndexKey(keys, fingerprint) < 0; removed {
+		return false, nil
+	}
+	if err := h.Trust(ctx, key); err != nil {
+		return false, err
+	}
+	return true, h.addToHistory(fingerprint) // This also covers a key that is later deleted with an editor.
+}
+
+func (h Home) historyFile() string {
+	return filepath.Join(filepath.Dir(h.KeysFile), statedir.KeyHistoryFile)
+}
+
+// history returns the fingerprints of the keys that an invite or a signer list has added, or that were removed.
+func (h Home) history() ([]string, error) {
+	data, err := os.ReadFile(h.historyFile())
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("cannot tell which keys were removed: %w", err)
+	}
+	return strings.Fields(string(data)), nil
+}
+
+func (h Home) addToHistory(fingerprint string) error {
+	history, err := h.history()
+	if err != nil || slices.Contains(history, fingerprint) {
+		return err
+	}
+	return h.writeHistory(append(history, fingerprint))
+}
+
+func (h Home) writeHistory(history []string) error {
+	text := strings.Join(history, "\n") + "\n"
+	return statedir.WriteFileAtomic(h.historyFile(), []byte(text), 0o644, nil)
+}

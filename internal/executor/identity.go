@@ -1,0 +1,106 @@
+package executor
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"pace-node/internal/statedir"
+)
+
+// The service tells root which fleet and machine this is. A hacked service could name others, and so use what was
+// signed for them. So root records the first answer, and only the machine's administrator can change the record.
+//
+// Without a root unit there is no record, because the node could rewrite it.
+
+// identityFile, in Home.Dir, holds an Identity.
+const identityFile = "identity.json"
+
+// Identity says which machine of which fleet this is. In root's record, an empty field is not known yet.
+type Identity struct {
+	Fleet   string `json:"fleet"`
+	Machine string `json:"machine"`
+}
+
+// ErrIdentity means that the service names another fleet or machine than root has recorded.
+var ErrIdentity = errors.New("this machine's fleet or id has changed")
+
+func (h Home) keepsIdentity() bool  { return h.Socket != "" }
+func (h Home) identityPath() string { return filepath.Join(h.Dir, identityFile) }
+
+func (h Home) readIdentity() (recorded Identity, err error) {
+	data, err := os.ReadFile(h.identityPath())
+	if err == nil {
+		err = statedir.DecodeJSON(data, &recorded)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return Identity{}, fmt.Errorf("cannot read %s: %w; to record it again, delete it", h.identityPath(), err)
+	}
+	return recorded, nil
+}
+
+func (h Home) writeIdentity(identity Identity) error {
+	return h.writeJSON(identityFile, identity)
+}
+
+// writeJSON durably replaces a file in Home.Dir.
+func (h Home) writeJSON(name string, content any) error {
+	data, err := json.Marshal(content)
+	if err != nil {
+		return err
+	}
+	if err := statedir.MakeFolder(h.Dir); err != nil {
+		return err
+	}
+	return statedir.WriteFileAtomic(filepath.Join(h.Dir, name), data, 0o600, nil)
+}
+
+// ExpectFleet records the fleet that the administrator has told this machine to join.
+func (h Home) ExpectFleet(fleet string) error {
+	if !h.keepsIdentity() {
+		return nil
+	}
+	if recorded, err := h.readIdentity(); err == nil && recorded.Fleet == fleet {
+		return nil
+	}
+	return h.writeIdentity(Identity{Fleet: fleet})
+}
+
+// ForgetIdentity deletes root's record, after the administrator has changed this machine's fleet or id.
+// It does nothing for other accounts. The error of the next signed request then says what to do.
+func (h Home) ForgetIdentity() error {
+	if !h.keepsIdentity() {
+		return nil
+	}
+	err := statedir.Remove(h.identityPath())
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
+		return nil
+	}
+	return err
+}
+
+// checkIdentity returns an error unless the service's claim agrees with root's record. It records what was unknown.
+// So call it last: after verifying that a trusted key signed the request, and for the claimed fleet.
+func (a *applier) checkIdentity(claimed Identity) error {
+	if !a.home.keepsIdentity() {
+		return nil
+	}
+	a.identityMu.Lock()
+	defer a.identityMu.Unlock()
+
+	recorded, err := a.home.readIdentity()
+	if err != nil || recorded == claimed {
+		return err
+	}
+
+	otherFleet := recorded.Fleet != "" && recorded.Fleet != claimed.Fleet
+	otherMachine := recorded.Machine != "" && recorded.Machine != claimed.Machine
+	if otherFleet || otherMachine {
+		return fmt.Errorf("%w; if you expect that, as after a merge, run on it: sudo rm %s",
+			ErrIdentity, a.home.identityPath())
+	}
+	return a.home.writeIdentity(claimed)
+}

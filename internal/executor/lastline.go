@@ -1,0 +1,38 @@
+package executor
+
+import (
+	"errors"
+	"strings"
+
+	"pace-node/internal/signed"
+)
+
+// maxLastLine limits the last line of a script's output, in bytes.
+const maxLastLine = 200
+
+// scriptError is the error of a script, with the last line that the script printed.
+// Only administrators may read that line, but every member may read errors. So the error's text never contains it.
+type scriptError struct {
+	error
+	lastLine string
+}
+
+func (e scriptError) Unwrap() error { return e.error }
+
+// withLastLine attaches the last line of a script's output to its error, which may be nil.
+func withLastLine(err error, output string) error {
+	if err == nil {
+		return nil
+	}
+	text := strings.TrimSpace(output)
+	return scriptError{error: err, lastLine: CleanLastLine(text[strings.LastIndexByte(text, '\n')+1:])}
+}
+
+// lastLineOf returns the last line of the script that caused err, or "".
+func lastLineOf(err error) string {
+	script, _ := errors.AsType[scriptError](err)
+	return script.lastLine
+}
+
+// CleanLastLine makes a line of a script's output short and printable.
+func CleanLastLine(line string) string { return head(signed.OneLine(line), maxLastLine) }

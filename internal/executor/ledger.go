@@ -1,0 +1,336 @@
+package executor
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"pace-node/internal/host/process"
+	"pace-node/internal/limit"
+	"pace-node/internal/signed"
+	"pace-node/internal/statedir"
+)
+
+// This file runs signed commands. They have no part in the state of bundles, and may run beside one.
+
+// Names in Home.Dir.
+const (
+	ledgerFile = "commands.json"
+	resultsDir = "command-results" // one file per Command.ID
+)
+
+const (
+	// ledgerMemory is how long the ledger lists a command.
+	ledgerMemory = 24 * time.Hour
+	// keptResults is how many results stay on disk, for a desk that asks after a restart.
+	keptResults = 32
+)
+
+// ledger lists the commands that have started. It is saved before each start, so nothing runs twice.
+type ledger struct {
+	Started []ledgerEntry `json:"started"` // oldest first
+	// Forgotten is the latest Began of all dropped entries. So not even a clock that goes back allows a repeat.
+	Forgotten int64 `json:"forgotten"`
+}
+
+type ledgerEntry struct {
+	ID    string `json:"id"`
+	Began int64  `json:"began"`
+}
+
+func (l *ledger) has(id string) bool {
+	return slices.ContainsFunc(l.Started, func(entry ledgerEntry) bool { return entry.ID == id })
+}
+
+func (l *ledger) add(c signed.Command, now time.Time) {
+	l.Started = slices.DeleteFunc(l.Started, func(entry ledgerEntry) bool {
+		isOld := entry.Began < now.Add(-ledgerMemory).Unix()
+		if isOld {
+			l.Forgotten = max(l.Forgotten, entry.Began)
+		}
+		return isOld
+	})
+	l.Started = append(l.Started, ledgerEntry{ID: c.ID, Began: c.Began})
+}
+
+func (a *applier) readLedger() (l ledger, err error) {
+	path := filepath.Join(a.home.Dir, ledgerFile)
+	data, err := os.ReadFile(path)
+	if err == nil {
+		err = statedir.DecodeJSON(data, &l)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return ledger{}, fmt.Errorf("cannot read %s: %w; to forget earlier runs, delete it", path, err)
+	}
+	return l, nil
+}
+
+// commands holds the commands that run, and those whose result could not be saved.
+type commands struct {
+	mu      sync.Mutex
+	byID    map[string]*execution
+	running int
+}
+
+// execution is one started command.
+type execution struct {
+	ended  chan struct{}
+	result CommandResult // set before ended is closed
+}
+
+func (c *commands) idle() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.running == 0
+}
+
+// commandJob is an order, and the service's claim of who received it.
+type commandJob struct {
+	Order    CommandOrder `json:"order"`
+	Identity Identity     `json:"identity"`
+}
+
+// Command starts a signed command unless it has started before, and says how far it is.
+// After an error, that is unknown, so ask again.
+func (r *Runner) Command(ctx context.Context, order CommandOrder, identity Identity) (CommandResult, error) {
+	result, err := r.backend.command(ctx, commandJob{Order: order, Identity: identity})
+	if errors.Is(err, ErrNoKeys) && order.Signed != "" { // The root unit does not listen.
+		return RefuseCommand(err.Error()), nil
+	}
+	return result, err
+}
+
+func (a *applier) command(ctx context.Context, j commandJob) (CommandResult, error) {
+	started, result := a.findOrStart(j)
+	if started == nil {
+		return result, nil
+	}
+
+	select {
+	case <-started.ended:
+		return started.result, nil
+	case <-time.After(min(j.Order.Wait, MaxCommandWait)):
+		return CommandResult{State: CommandRunning}, nil
+	case <-ctx.Done():
+		return CommandResult{}, ctx.Err()
+	}
+}
+
+// findOrStart returns the order's execution in this process, or else its final result.
+func (a *applier) findOrStart(j commandJob) (*execution, CommandResult) {
+	a.commands.mu.Lock()
+	defer a.commands.mu.Unlock()
+	if started := a.commands.byID[j.Order.ID]; started != nil {
+		return started, CommandResult{}
+	}
+
+	l, err := a.readLedger()
+	switch {
+	case l.has(j.Order.ID):
+		return nil, a.savedResult(j.Order.ID)
+	case j.Order.Signed == "":
+		return nil, CommandResult{State: CommandLost, Reason: "the machine has no record of the run"}
+	case err != nil:
+		return nil, RefuseCommand(err.Error())
+	}
+
+	c, signer, err := a.authorizeCommand(j, l)
+	if err != nil {
+		return nil, RefuseCommand(err.Error())
+	}
+	started, err := a.startCommand(c, l, j.Order.Batched)
+	if err != nil {
+		return nil, RefuseCommand(err.Error())
+	}
+	a.Log.Info("Running a signed command", "event", "run", "command", fmt.Sprintf("%q", c.Argv), "signer", signer)
+	return started, CommandResult{}
+}
+
+// authorizeCommand returns the job's command, if this machine may run it now.
+func (a *applier) authorizeCommand(j commandJob, l ledger) (c signed.Command, signer string, err error) {
+	if c, signer, err = signed.ReadCommand(j.Order.Signed); err != nil {
+		return c, signer, err
+	}
+	if c.ID != j.Order.ID {
+		return c, signer, errors.New("the run was signed under another id")
+	}
+	if _, err := a.checkTrust(signer); err != nil {
+		return c, signer, err
+	}
+	if err := c.Allows(j.Identity.Fleet, j.Identity.Machine, time.Now()); err != nil {
+		return c, signer, err
+	}
+	if c.Began <= l.Forgotten {
+		return c, signer, fmt.Errorf("the run is older than the machine's record of runs; "+
+			"if its clock was wrong, delete %s", filepath.Join(a.home.Dir, ledgerFile))
+	}
+	return c, signer, a.checkIdentity(j.Identity)
+}
+
+// startCommand records c, and then runs it in the background. The caller holds a.commands.mu.
+func (a *applier) startCommand(c signed.Command, l ledger, batched bool) (*execution, error) {
+	l.add(c, time.Now())
+	if err := a.home.writeJSON(ledgerFile, l); err != nil {
+		return nil, fmt.Errorf("cannot record the run: %w", err)
+	}
+	a.removeOldResults(l)
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.ctx.Err() != nil {
+		return nil, errors.New("the machine or its node is stopping")
+	}
+
+	started := &execution{ended: make(chan struct{})}
+	a.commands.byID[c.ID] = started
+	a.commands.running++
+	a.running.Go(func() {
+		defer close(started.ended)
+		if batched {
+			started.result = a.executeBatched(c)
+		} else {
+			started.result = a.executeCommand(c)
+		}
+		err := a.saveResult(c.ID, started.result)
+
+		a.commands.mu.Lock()
+		defer a.commands.mu.Unlock()
+		a.commands.running--
+		if err == nil {
+			delete(a.commands.byID, c.ID)
+		}
+	})
+	return started, nil
+}
+
+const interrupted = "the machine or its node stopped during the command"
+
+// executeBatched calls executeCommand, and reports whether the command has started or scheduled a shutdown.
+func (a *applier) executeBatched(c signed.Command) CommandResult {
+	earlier := a.Power.Shutdown()
+	result := a.executeCommand(c)
+
+	if result.State == CommandSucceeded && a.Power.BootID() != "" {
+		shutdown := a.Power.Shutdown()
+		result.ShuttingDown = (shutdown != "" && shutdown != earlier) || ordersReboot(c.Argv)
+	}
+	return result
+}
+
+// rebootCommand matches the usual ways to reboot Windows and macOS, which do not report a pending shutdown.
+var rebootCommand = limit.Pattern(`(?i)^(\S*[/\\])?(reboot$|shutdown(\.exe)?( .*)? [-/]r( |$)|` +
+	`(powershell|pwsh)(\.exe)?( -\w+)* Restart-Computer( -Force)?$)`)
+
+func ordersReboot(argv []string) bool { return rebootCommand().MatchString(strings.Join(argv, " ")) }
+
+// awaitCommandsAtShutdown gives a command that ends with "systemctl reboot" the time to exit, so that it has a result.
+func (a *applier) awaitCommandsAtShutdown() {
+	const poll = 50 * time.Millisecond
+	if a.commands.idle() || a.Power.Shutdown() == "" {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(a.ctx, shutdownGrace)
+	defer cancel()
+	for !a.commands.idle() && ctx.Err() == nil {
+		limit.Sleep(ctx, poll)
+	}
+}
+
+func (a *applier) executeCommand(c signed.Command) CommandResult {
+	command := process.Command{
+		Argv: c.Argv, Timeout: c.Timeout, MergeOutput: true, MaxStderr: MaxCommandOutput + 1,
+		ReportLeftovers: true, ReportDaemons: a.home.RootUnit,
+	}
+	if runtime.GOOS == "windows" {
+		command.Argv = append([]string{process.Find(c.Argv[0])}, c.Argv[1:]...)
+	} else {
+		// The shell only sets what the service may lack: the usual umask, and a search of the complete PATH.
+		command.Argv = append([]string{"/bin/sh", "-c", `umask 022 && exec "$@"`, "run"}, c.Argv...)
+		command.Dir = "/"
+	}
+	ended, err := a.RunProcess(a.ctx, command)
+
+	output := append(ended.Stderr, leftoverNotice(ended)...)
+	result := CommandResult{
+		State:     CommandFailed,
+		Output:    output[max(0, len(output)-MaxCommandOutput):],
+		Truncated: len(output) > MaxCommandOutput,
+	}
+	switch exit, exited := errors.AsType[exitError](ended.Exit); {
+	case err != nil:
+		result.Reason = head(signed.OneLine(err.Error()), maxError)
+	case ended.End == process.TimedOut:
+		result.Reason = fmt.Sprint("timed out after ", c.Timeout)
+	case ended.End != process.Exited:
+		result.State = CommandLost
+		result.Reason = interrupted
+	case ended.Exit == nil && len(ended.Killed) > 0:
+		result.Reason = errLeftRunning(ended.Killed).Error()
+	case ended.Exit == nil:
+		result.ExitCode = new(0)
+		if err := a.flush(); err != nil {
+			result.Reason = head(signed.OneLine("it ran, but "+err.Error()), maxError)
+		} else {
+			result.State = CommandSucceeded
+		}
+	case exited && exit.ExitCode() != killedBySignal:
+		result.Reason = fmt.Sprint("exit status ", exit.ExitCode())
+		result.ExitCode = new(exit.ExitCode())
+	default:
+		result.Reason = ended.Exit.Error()
+	}
+	return result
+}
+
+// resultFile is a CommandResult on disk.
+type resultFile struct {
+	CommandResult
+	Boot string `json:"boot"` // in which the command ran
+}
+
+// saveResult does not wait for the disk. After a power cut, a missing or partial file reads as CommandLost.
+func (a *applier) saveResult(id string, result CommandResult) error {
+	data, err := json.Marshal(resultFile{CommandResult: result, Boot: a.Power.BootID()})
+	if err != nil {
+		return err
+	}
+	folder := filepath.Join(a.home.Dir, resultsDir)
+	if err := statedir.MakeFolder(folder); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(folder, id), data, 0o600)
+}
+
+// savedResult returns the result of a command in the ledger that does not run now.
+func (a *applier) savedResult(id string) CommandResult {
+	var saved resultFile
+	data, err := os.ReadFile(filepath.Join(a.home.Dir, resultsDir, id))
+	if err != nil || json.Unmarshal(data, &saved) != nil {
+		return CommandResult{State: CommandLost, Reason: interrupted}
+	}
+
+	saved.ShuttingDown = saved.ShuttingDown && saved.Boot == a.Power.BootID()
+	return saved.CommandResult
+}
+
+// removeOldResults leaves failures to the next command.
+func (a *applier) removeOldResults(l ledger) {
+	newest := ledger{Started: l.Started[max(0, len(l.Started)-keptResults):]}
+	folder := filepath.Join(a.home.Dir, resultsDir)
+	files, _ := os.ReadDir(folder)
+	for _, file := range files {
+		if !newest.has(file.Name()) {
+			os.Remove(filepath.Join(folder, file.Name()))
+		}
+	}
+}

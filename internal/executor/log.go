@@ -1,0 +1,220 @@
+package executor
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"pace-node/internal/signed"
+)
+
+// A run's log holds what its scripts have printed. It is the folder logsDir/RUN-SERIAL in Home.Dir.
+//
+// Each start of a script is a section of the log, and a section consists of segment files. Their names say where they
+// belong, so there is no index that a crash could damage. A gap between two segments is output that was cut.
+const (
+	logsDir       = "output"
+	logFormat     = "%d-%d"    // run and serial
+	segmentFormat = "%d-%d-%s" // section, offset and step
+
+	keptLogs     = 3
+	segmentSize  = 1 << 20 // bytes
+	keptSegments = 3       // of each section: the first one and the last two
+)
+
+// Step says which script has printed a section of a log.
+type Step string
+
+// The steps of a run.
+const (
+	StepApply         Step = signed.ApplyScript
+	StepCheck         Step = signed.CheckScript // all tries in a row are one section
+	StepUndo          Step = signed.UndoScript
+	StepPreviousApply Step = "previous-apply"
+	StepLatestCheck   Step = "latest-check" // after the run has ended; each one replaces the one before
+)
+
+// Position is a place in a log. The zero value is its start.
+type Position struct {
+	Section int64 `json:"section"` // counts from 1
+	Offset  int64 `json:"offset"`  // in bytes, including those that were cut
+}
+
+// Compare returns a negative number if p comes before other, and a positive one if it comes after.
+func (p Position) Compare(other Position) int {
+	return cmp.Or(cmp.Compare(p.Section, other.Section), cmp.Compare(p.Offset, other.Offset))
+}
+
+// runLog names the log of one run.
+type runLog struct {
+	run    int64
+	serial int64
+	dir    string
+}
+
+func (a *applier) logOf(run, serial int64) runLog {
+	dir := filepath.Join(a.home.Dir, logsDir, fmt.Sprintf(logFormat, run, serial))
+	return runLog{run: run, serial: serial, dir: dir}
+}
+
+// logs returns the logs on disk.
+func (a *applier) logs() (logs []runLog) {
+	entries, _ := os.ReadDir(filepath.Join(a.home.Dir, logsDir))
+	for _, entry := range entries {
+		var run, serial int64
+		if _, err := fmt.Sscanf(entry.Name(), logFormat, &run, &serial); err == nil {
+			logs = append(logs, a.logOf(run, serial))
+		}
+	}
+	return logs
+}
+
+// removeOldLogs makes room for the run after last, in a fleet. What was printed for another fleet is not for this one.
+func (a *applier) removeOldLogs(last Status, fleet string) {
+	for _, log := range a.logs() {
+		recent := log.run <= last.Run && log.run > last.Run+1-keptLogs
+		if !recent || last.Fleet != fleet {
+			_ = os.RemoveAll(log.dir) // The next run tries again.
+		}
+	}
+}
+
+// segment is one file of a log.
+type segment struct {
+	start Position
+	step  Step
+	size  int64
+}
+
+func (s segment) end() Position {
+	return Position{Section: s.start.Section, Offset: s.start.Offset + s.size}
+}
+
+func (l runLog) path(s segment) string {
+	return filepath.Join(l.dir, fmt.Sprintf(segmentFormat, s.start.Section, s.start.Offset, s.step))
+}
+
+// segments returns the log's segments in order.
+func (l runLog) segments() (all []segment) {
+	entries, _ := os.ReadDir(l.dir)
+	for _, entry := range entries {
+		var s segment
+		if _, err := fmt.Sscanf(entry.Name(), segmentFormat, &s.start.Section, &s.start.Offset, &s.step); err != nil {
+			continue
+		}
+		// On Windows, a folder's listing may have an old size for an open file.
+		if info, err := os.Stat(l.path(s)); err == nil {
+			s.size = info.Size()
+			all = append(all, s)
+		}
+	}
+	slices.SortFunc(all, func(x, y segment) int { return x.start.Compare(y.start) })
+	return all
+}
+
+func (l runLog) section(number int64) []segment {
+	return slices.DeleteFunc(l.segments(), func(s segment) bool { return s.start.Section != number })
+}
+
+func (l runLog) remove(segments []segment) {
+	for _, s := range segments {
+		_ = os.Remove(l.path(s)) // At worst it stays until the whole log is removed.
+	}
+}
+
+// sectionWriter appends to one section. It never fails: a script must run even if the disk is full.
+// What cannot be written becomes a gap.
+type sectionWriter struct {
+	log     runLog
+	current segment
+	file    *os.File // nil if it cannot be opened
+	skip    int64    // bytes that the section already has
+	midLine bool
+}
+
+// open starts a section for a step, or continues the last one. resumed means that the script has outlived an earlier
+// node. Its output is then written again from its start.
+func (l runLog) open(step Step, resumed bool) *sectionWriter {
+	var last segment
+	if all := l.segments(); len(all) > 0 {
+		last = all[len(all)-1]
+	}
+
+	w := &sectionWriter{log: l, current: segment{start: Position{Section: last.start.Section + 1}, step: step}}
+	switch {
+	case last.step != step:
+	case resumed:
+		w.current = last
+		w.skip = last.end().Offset
+	case step == StepCheck:
+		w.current = last
+	case step == StepLatestCheck:
+		l.remove(l.section(last.start.Section))
+	}
+	w.openFile()
+	return w
+}
+
+func (w *sectionWriter) openFile() {
+	_ = os.MkdirAll(w.log.dir, 0o700)
+	w.file, _ = os.OpenFile(w.log.path(w.current), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+}
+
+func (w *sectionWriter) close() {
+	_ = w.file.Close() // Like Write, this accepts a nil file.
+}
+
+func (w *sectionWriter) Write(p []byte) (int, error) {
+	if len(p) > 0 {
+		w.midLine = p[len(p)-1] != '\n'
+	}
+	skipped := min(w.skip, int64(len(p)))
+	w.skip -= skipped
+
+	for rest := p[skipped:]; len(rest) > 0; {
+		size := len(rest)
+		room := int(max(segmentSize-w.current.size, 0))
+		full := size > room
+		if full { // If the line ends soon, the segment ends with it.
+			size = room + bytes.IndexByte(rest[room:min(size, room+maxOutput)], '\n') + 1
+		}
+
+		written, err := w.file.Write(rest[:size])
+		next := w.current.end().Offset + int64(size)
+		w.current.size += int64(written)
+		if full || err != nil {
+			w.startSegment(next)
+		}
+		rest = rest[size:]
+	}
+	return len(p), nil
+}
+
+// startSegment continues at an offset, and cuts the middle out of a section that has grown too long.
+func (w *sectionWriter) startSegment(offset int64) {
+	w.close()
+	if w.current.size == 0 {
+		w.log.remove([]segment{w.current})
+	}
+	if all := w.log.section(w.current.start.Section); len(all) >= keptSegments {
+		w.log.remove(all[1 : len(all)-keptSegments+2])
+	}
+
+	w.current.start.Offset = offset
+	w.current.size = 0
+	w.openFile()
+}
+
+// finish ends the script's last line, and says why the script has failed, if it has.
+func (w *sectionWriter) finish(failure error) {
+	w.skip = 0
+	if w.midLine {
+		fmt.Fprintln(w)
+	}
+	if failure != nil {
+		fmt.Fprintf(w, "[%s]\n", failure)
+	}
+}

@@ -1,0 +1,81 @@
+package executor
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"pace-node/internal/limit"
+)
+
+// The service does not wait for the network at boot, and a script that downloads fails at once without it.
+// So an attempt remembers the network that it began with, and waits for that network before a script needs it.
+
+const (
+	// networkTimeout limits that wait, because the bundle may have changed the network. systemd waits as long at boot.
+	networkTimeout = 2 * time.Minute
+	networkPoll    = 500 * time.Millisecond
+)
+
+// reconnect waits after a boot, until this machine has its network and reaches the fleet as before.
+// Waiting for the fleet covers a switch or router that starts more slowly than the machine.
+func (a *applier) reconnect(s *state) error {
+	began := time.Now()
+	if err := a.awaitConfirmation(s, networkTimeout); err != nil && a.ctx.Err() == nil {
+		a.Log.Warn("Continuing without a connection to the fleet", "error", err)
+	}
+	a.awaitNetwork(s, began)
+	return a.ctx.Err()
+}
+
+// awaitNetwork waits until no part of the network is missing, or networkTimeout has passed since began.
+func (a *applier) awaitNetwork(s *state, began time.Time) {
+	for missing := a.missingNetwork(s); len(missing) > 0; missing = a.missingNetwork(s) {
+		if time.Since(began) >= networkTimeout {
+			a.Log.Warn("Continuing without a part of the network", "missing", missing)
+			return
+		}
+		if !limit.Sleep(a.ctx, networkPoll) {
+			return
+		}
+	}
+}
+
+// missingNetwork returns the parts of the network that were up when the attempt began, and are not now.
+func (a *applier) missingNetwork(s *state) []string {
+	now := a.Power.Network()
+	return slices.DeleteFunc(slices.Clone(s.Network), func(part string) bool { return slices.Contains(now, part) })
+}
+
+// confirmNetwork fails the attempt unless the node says in time that the network works.
+func (a *applier) confirmNetwork(s *state) error {
+	err := a.awaitConfirmation(s, a.ConfirmTimeout)
+	if err == nil || a.ctx.Err() != nil {
+		return err
+	}
+	s.Status.CutOff = true
+	return fmt.Errorf("for %s after apply, %w", a.ConfirmTimeout, err)
+}
+
+// awaitConfirmation waits until the node says that the network works. After timeout, it returns the last problem.
+func (a *applier) awaitConfirmation(s *state, timeout time.Duration) error {
+	deadline := time.After(timeout)
+	problem := "the node did not answer"
+	for {
+		select {
+		case c := <-a.confirmations:
+			if c.Run != s.Status.Run || c.Phase != s.Status.Phase {
+				continue
+			}
+			if c.Problem == "" {
+				return nil
+			}
+			problem = head(c.Problem, maxError/2)
+		case <-deadline:
+			return errors.New(problem)
+		case <-a.ctx.Done():
+			return a.ctx.Err()
+		}
+	}
+}

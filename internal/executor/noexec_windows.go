@@ -1,0 +1,3 @@
+package executor
+
+func mountedNoexec(string) (bool, error) { return false, nil }

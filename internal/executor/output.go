@@ -1,0 +1,175 @@
+package executor
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"unicode/utf8"
+
+	"pace-node/internal/host/process"
+	"pace-node/internal/signed"
+)
+
+// maxChunk is the most bytes in a Chunk. In base64, it must fit into the answer to the leader's order.
+const maxChunk = 44 << 10
+
+// OutputQuery asks for the next Chunk of what a run's scripts have printed.
+type OutputQuery struct {
+	Fleet string   `json:"fleet"` // runs for other fleets are not shown
+	Run   int64    `json:"run"`   // 0 is the last one
+	From  Position `json:"from"`
+}
+
+// Chunk is a piece of a run's log, from one section. Private keys were removed, but control characters were not.
+type Chunk struct {
+	Run    int64 `json:"run"` // 0 if there is no such run, or its log is gone
+	Serial int64 `json:"serial"`
+	Phase  Phase `json:"phase"` // Idle for any run but the last
+
+	Step Step     `json:"step"` // empty if there is nothing new
+	Cut  int64    `json:"cut"`  // how many bytes are missing before Text
+	Text []byte   `json:"text"`
+	Next Position `json:"next"` // where Text ends
+	End  Position `json:"end"`  // where the log ends for now
+}
+
+// Output returns the next piece of a run's log. It does not wait for more.
+func (r *Runner) Output(ctx context.Context, query OutputQuery) (Chunk, error) {
+	chunk, err := r.backend.output(ctx, query)
+	if errors.Is(err, ErrNoKeys) {
+		return Chunk{}, nil
+	}
+	return chunk, err
+}
+
+func (c client) output(ctx context.Context, query OutputQuery) (Chunk, error) {
+	answer, err := c.exchange(ctx, call{Method: methodOutput, Output: query}, nil)
+	return answer.Chunk, err
+}
+
+func (a *applier) output(_ context.Context, query OutputQuery) (Chunk, error) {
+	// The phase is read first. So if the run has ended, the log is complete.
+	s, _, err := a.current()
+	if err != nil || s.Status.Run == 0 || s.Status.Fleet != query.Fleet {
+		return Chunk{}, err
+	}
+
+	log := a.logOf(s.Status.Run, s.Status.Serial)
+	phase := s.Status.Phase
+	if query.Run != 0 && query.Run != log.run {
+		logs := a.logs()
+		found := slices.IndexFunc(logs, func(l runLog) bool { return l.run == query.Run })
+		if found < 0 || query.Run > log.run {
+			return Chunk{}, nil
+		}
+		log = logs[found]
+		phase = Idle
+	}
+
+	// A script that prints fast can have a segment cut between the listing and the reading.
+	const tries = 10
+	for try := 1; ; try++ {
+		chunk, err := log.read(query.From, phase)
+		if !errors.Is(err, fs.ErrNotExist) || try == tries {
+			return chunk, err
+		}
+	}
+}
+
+// read returns the chunk that follows a position.
+func (l runLog) read(from Position, phase Phase) (Chunk, error) {
+	chunk := Chunk{Run: l.run, Serial: l.serial, Phase: phase, Next: from, End: from}
+	all := l.segments()
+	found := slices.IndexFunc(all, func(s segment) bool { return s.end().Compare(from) > 0 })
+	if found < 0 {
+		return chunk, nil
+	}
+
+	s := all[found]
+	if s.start.Section != from.Section {
+		from = Position{Section: s.start.Section}
+	}
+	offset := max(from.Offset, s.start.Offset)
+	text, err := l.readSegment(s, offset)
+	if err != nil {
+		return Chunk{}, fmt.Errorf("cannot read the output: %w", err)
+	}
+
+	chunk.End = all[len(all)-1].end()
+	reachesEnd := offset+int64(len(text)) == s.end().Offset
+	growing := phase.Running() && found == len(all)-1
+	if !reachesEnd || growing {
+		text = wholeCharacters(text)
+	}
+
+	chunk.Step = s.step
+	chunk.Cut = offset - max(from.Offset, 0)
+	chunk.Text = text
+	chunk.Next = Position{Section: s.start.Section, Offset: offset + int64(len(text))}
+	if reachesEnd && growing {
+		chunk.End = chunk.Next
+	}
+	return chunk, nil
+}
+
+func (l runLog) readSegment(s segment, offset int64) ([]byte, error) {
+	file, err := os.Open(l.path(s))
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return io.ReadAll(io.NewSectionReader(file, offset-s.start.Offset, min(s.end().Offset-offset, maxChunk)))
+}
+
+// wholeCharacters leaves out the first bytes of a character, or of a Windows line ending, whose rest is still to come.
+func wholeCharacters(text []byte) []byte {
+	for start := len(text) - 1; start >= max(len(text)-utf8.UTFMax, 0); start-- {
+		if utf8.RuneStart(text[start]) && !utf8.FullRune(text[start:]) {
+			return text[:start]
+		}
+	}
+	return bytes.TrimSuffix(text, []byte("\r"))
+}
+
+// recorder takes what one script prints. It writes the log, and keeps the end for the Status.
+type recorder struct {
+	process.Redactor
+	section *sectionWriter
+	end     endWriter
+}
+
+// record starts recording a script of b, in the log of the last run.
+func (a *applier) record(b *unpacked, name string) *recorder {
+	s, _, _ := a.current() // Scripts run only after the state was loaded.
+
+	step := Step(name)
+	switch {
+	case name == signed.ApplyScript && b.Run != s.Status.Run:
+		step = StepPreviousApply
+	case name == signed.CheckScript && !s.Status.Phase.Running():
+		step = StepLatestCheck
+	}
+
+	r := &recorder{section: a.logOf(s.Status.Run, s.Status.Serial).open(step, a.isPending(b, name))}
+	r.To = io.MultiWriter(r.section, &r.end)
+	return r
+}
+
+// isPending reports whether a script of b was started, and a node has yet to collect its result.
+func (a *applier) isPending(b *unpacked, name string) bool {
+	return a.slot().Pending() == a.scriptPath(b, name)
+}
+
+// endWriter keeps the last maxOutput bytes.
+type endWriter struct{ data []byte }
+
+func (w *endWriter) Write(p []byte) (int, error) {
+	w.data = append(w.data, p[max(len(p)-maxOutput, 0):]...)
+	w.data = w.data[max(len(w.data)-maxOutput, 0):]
+	return len(p), nil
+}

@@ -1,0 +1,344 @@
+package executor
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"pace-node/internal/limit"
+	"pace-node/internal/signed"
+)
+
+const (
+	// maxRestarts is how many unplanned restarts make a run fail. It ends the loop when a script always reboots.
+	maxRestarts = 3
+	// checkGap is the wait between two runs of check, while a machine has not succeeded yet.
+	checkGap = 2 * time.Second
+	// rebootNotice gives the leader time to hear of a reboot, so that it waits longer for the machine.
+	rebootNotice = 2 * time.Second
+	// rebootTimeout is how long the system may take to stop this process, once it has agreed to reboot.
+	rebootTimeout = 10 * time.Minute
+	// shutdownPoll is how often a scheduled shutdown is looked up, because a person may cancel it.
+	shutdownPoll = 15 * time.Second
+	// saveRetry is the wait between retries to save an attempt's result, while the disk is full.
+	saveRetry = 5 * time.Second
+)
+
+// run takes s through its phases. If the applier is closed, the current phase stays on disk for the next start.
+func (a *applier) run(s state) {
+	for s.Status.Phase.Running() {
+		next, err := a.runPhase(&s)
+		if err == nil && next == Applied {
+			err = a.saveSuccess(s)
+		}
+		if err != nil && a.ctx.Err() != nil {
+			return
+		}
+		if err != nil {
+			next = a.beginGoingBack(&s, err)
+		}
+		s.enter(next)
+
+		saved := next == Applied || a.saveOrLog(s)
+		if s.Trying == nil { // Clean up even if saving failed: the failed bundle's folder may have filled the disk.
+			a.removeAllBut(s.Good)
+		}
+		a.unsaved.Store(!saved)
+		a.publish(s)
+	}
+
+	for a.unsaved.Load() && limit.Sleep(a.ctx, saveRetry) {
+		a.saveAgain()
+	}
+}
+
+// saveSuccess saves s as Applied. A success counts only once it is on disk. Otherwise a restart would resume an
+// earlier phase, and the machine could revert while the fleet shows it as up to date.
+func (a *applier) saveSuccess(s state) error {
+	// The services that apply has started may have written files since.
+	if err := a.flush(); err != nil {
+		return err
+	}
+
+	s.enter(Applied)
+	if err := a.save(s); err != nil {
+		return fmt.Errorf("the result could not be saved: %w", err)
+	}
+	return nil
+}
+
+// saveAgain retries saving an attempt's result, unless the next attempt has started.
+func (a *applier) saveAgain() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.unsaved.Load() && !a.state.Status.Phase.Running() && a.save(a.state) == nil {
+		a.unsaved.Store(false)
+	}
+}
+
+// runPhase does the work of the current phase, and returns the next one. After an error, the machine goes back.
+func (a *applier) runPhase(s *state) (Phase, error) {
+	switch phase := s.Status.Phase; {
+	case phase == Reconnecting:
+		return s.Interrupted, a.reconnect(s)
+	case phase == Reverting:
+		return a.revert(s)
+	case phase == RebootingBack:
+		s.Status.failToGoBack(fmt.Errorf("it needs a reboot: %w", a.reboot(s)))
+		return Failed, a.ctx.Err()
+	case s.Restarts >= maxRestarts:
+		return Idle, fmt.Errorf("the machine or the node restarted %d times", s.Restarts)
+	case phase == Applying:
+		return a.apply(s)
+	case phase == Rebooting:
+		s.Status.Error = a.reboot(s).Error()
+		return NeedsReboot, a.ctx.Err()
+	case phase == Confirming && s.Restarts > 0 && a.scriptPath(s.Trying, signed.ApplyScript) == "":
+		return Idle, errors.New("its files are gone") // It may have reverted while the disk was full.
+	case phase == Confirming:
+		return Checking, a.confirmNetwork(s)
+	case phase == Checking && s.Soak > 0:
+		return Soaking, a.awaitHealthy(s)
+	case phase == Checking:
+		return Applied, a.awaitHealthy(s)
+	case phase == Soaking:
+		return Reconfirming, a.soak(s)
+	default:
+		return Applied, a.confirmNetwork(s)
+	}
+}
+
+// enter moves s to a phase.
+func (s *state) enter(phase Phase) {
+	s.Status.Phase = phase
+	s.RebootOrdered = false
+	s.Status.Error = head(signed.OneLine(s.Status.Error), maxError)
+
+	if phase == Applied {
+		s.Good = s.Trying
+		s.Status.Current = s.Good.Serial
+		s.Status.Unhealthy = ""
+		s.Status.UnhealthyLine = ""
+	}
+	if phase == Applied || phase == Failed {
+		s.Trying = nil
+		s.Status.HasCheck = s.Status.Current != 0 && s.Good != nil && s.Good.HasCheck
+	}
+}
+
+// resume decides where an unfinished run continues after this process has restarted. boot is the current boot's id.
+func (s *state) resume(boot string, scriptSurvived bool) {
+	rebooted := boot != s.Boot
+	if rebooted {
+		s.Boot = boot
+		s.Status.Rebooted = true
+	}
+
+	wasReconnecting := s.Status.Phase == Reconnecting
+	if wasReconnecting {
+		s.enter(s.Interrupted)
+	}
+
+	switch s.Status.Phase {
+	case Rebooting, NeedsReboot:
+		if rebooted {
+			s.RebootedForward = true
+			s.Status.Error = ""
+			s.enter(Confirming)
+		}
+	case RebootingBack:
+		if rebooted {
+			s.enter(Failed)
+		}
+	case Applying, Reverting:
+		if !scriptSurvived && !wasReconnecting { // No script runs while the machine waits for its network.
+			s.Restarts++
+		}
+		if rebooted || wasReconnecting {
+			s.Interrupted = s.Status.Phase
+			s.enter(Reconnecting)
+		}
+	default: // What was verified before the restart may no longer be true.
+		s.Restarts++
+		s.enter(Confirming)
+	}
+}
+
+func (a *applier) apply(s *state) (next Phase, err error) {
+	s.Status.Output, err = a.runAndFlush(s.Trying, signed.ApplyScript, s.Trying.Run)
+	if err != nil {
+		return Idle, err
+	}
+
+	if a.rebootRequested(s) || a.scriptShutsDown(s) {
+		return Rebooting, nil
+	}
+	return Confirming, nil
+}
+
+// runAndFlush is runScript for a script that changes the machine. It returns once the changes are on disk, so that a
+// power cut cannot lose the work of a saved phase. It flushes after a failed script too, because undo needs its work.
+func (a *applier) runAndFlush(b *unpacked, name string, run int64) (string, error) {
+	output, err := a.runScript(b, name, run)
+
+	interrupted := err != nil && a.ctx.Err() != nil
+	if interrupted || a.scriptPath(b, name) == "" {
+		return output, err
+	}
+	if flushErr := a.flush(); flushErr != nil && err == nil {
+		err = fmt.Errorf("%s ran, but %w", name, flushErr)
+	}
+	return output, err
+}
+
+// flush is not canceled when the applier closes. Otherwise a script that has just restarted the node would run again.
+func (a *applier) flush() error {
+	if err := a.Power.Flush(); err != nil {
+		return fmt.Errorf("the changes could not be written to disk: %w", err)
+	}
+	return nil
+}
+
+func (a *applier) rebootRequested(s *state) bool {
+	_, err := os.Lstat(a.path(s.Status.Run, rebootFile))
+	return err == nil
+}
+
+// scriptShutsDown reports whether a shutdown was started or scheduled since the run began.
+func (a *applier) scriptShutsDown(s *state) bool {
+	shutdown := a.Power.Shutdown()
+	return shutdown != "" && shutdown != s.EarlierShutdown
+}
+
+// reboot waits for the system to stop this process. It always returns an error, which says why that did not happen.
+func (a *applier) reboot(s *state) error {
+	if a.scriptShutsDown(s) {
+		for a.scriptShutsDown(s) {
+			if !limit.Sleep(a.ctx, shutdownPoll) {
+				return a.ctx.Err()
+			}
+		}
+		return errors.New("the scheduled shutdown was cancelled")
+	}
+
+	// The order is saved first, and never repeated. So not even a boot id that stays the same causes a loop.
+	if s.RebootOrdered {
+		return errors.New("a reboot was ordered, but the system reports no new boot")
+	}
+	if a.Power.CanReboot() && !limit.Sleep(a.ctx, rebootNotice) {
+		return a.ctx.Err()
+	}
+	s.RebootOrdered = true
+	if err := a.save(*s); err != nil {
+		return err
+	}
+	if err := a.Power.Reboot(a.ctx); err != nil {
+		return err
+	}
+
+	limit.Sleep(a.ctx, rebootTimeout)
+	return fmt.Errorf("the system did not reboot within %s", rebootTimeout)
+}
+
+// awaitHealthy repeats check until it passes, because services start slowly.
+func (a *applier) awaitHealthy(s *state) error {
+	began := time.Now()
+	networkDue := began.Add(networkTimeout)
+	for {
+		awaitsNetwork := s.Status.Rebooted && time.Now().Before(networkDue) && len(a.missingNetwork(s)) > 0
+		output, err := a.runScript(s.Trying, signed.CheckScript, 0)
+		if err == nil {
+			return nil
+		}
+
+		if awaitsNetwork { // The timeout of check starts once the network is back.
+			began = time.Now()
+		}
+		timedOut := time.Since(began) >= cmp.Or(s.Trying.CheckTimeout, signed.DefaultCheckTimeout)
+		if timedOut || !limit.Sleep(a.ctx, checkGap) {
+			s.Status.addOutput(signed.CheckScript, output)
+			return err
+		}
+	}
+}
+
+// soak repeats check until the soak time is over. One failure is enough, because a crashing service comes and goes.
+func (a *applier) soak(s *state) error {
+	for began := time.Now(); time.Since(began) < s.Soak; {
+		limit.Sleep(a.ctx, min(checkGap, s.Soak-time.Since(began)))
+
+		if output, err := a.runScript(s.Trying, signed.CheckScript, 0); err != nil {
+			s.Status.addOutput(signed.CheckScript, output)
+			return fmt.Errorf("after %s, %w", time.Since(began).Round(time.Second), err)
+		}
+	}
+	return nil
+}
+
+func (a *applier) beginGoingBack(s *state, cause error) Phase {
+	s.Status.Error = cause.Error()
+	s.Status.ErrorLine = lastLineOf(cause)
+	s.Restarts = 0
+	_ = os.RemoveAll(a.path(s.Status.Run, rebootFile)) // At worst, the machine reboots without need.
+	return Reverting
+}
+
+// revert runs the failed bundle's undo, and then the previous bundle's apply.
+func (a *applier) revert(s *state) (Phase, error) {
+	status := &s.Status
+	if s.Restarts >= maxRestarts {
+		status.failToGoBack(fmt.Errorf("it was interrupted by %d restarts", s.Restarts))
+		return Failed, nil
+	}
+
+	hasPrevious := s.Good != nil && s.Good.Fleet == s.Trying.Fleet
+	hasUndo := a.scriptPath(s.Trying, signed.UndoScript) != ""
+	canGoBack := hasPrevious || hasUndo
+	status.WentBack = canGoBack && status.BackError == ""
+
+	// If the previous apply has restarted the node, undo has already run.
+	pending := a.slot().Pending()
+	undone := hasPrevious && pending != "" && pending == a.scriptPath(s.Good, signed.ApplyScript)
+	if !undone {
+		if output, err := a.runAndFlush(s.Trying, signed.UndoScript, status.Run); a.ctx.Err() != nil {
+			return Failed, a.ctx.Err()
+		} else if err != nil {
+			status.addOutput(signed.UndoScript, output)
+			status.failToGoBack(err)
+			a.saveOrLog(*s)
+		}
+	}
+	if hasPrevious && hasUndo && !undone { // undo may have restarted the network.
+		a.awaitNetwork(s, time.Now())
+	}
+	if hasPrevious {
+		if output, err := a.runAndFlush(s.Good, signed.ApplyScript, status.Run); err != nil {
+			status.addOutput("the previous apply", output)
+			status.failToGoBack(fmt.Errorf("the previous %w", err))
+		}
+	}
+
+	// A change that took a reboot to arrive takes one to leave. But a half-reverted machine may not boot at all.
+	needsReboot := status.WentBack && (s.RebootedForward || a.rebootRequested(s))
+	switch {
+	case status.BackError != "":
+		return Failed, a.ctx.Err() // A script that was interrupted has not failed.
+	case needsReboot || a.scriptShutsDown(s):
+		return RebootingBack, nil
+	}
+	return Failed, nil
+}
+
+// failToGoBack records that the machine has neither bundle. The first cause is kept.
+func (s *Status) failToGoBack(cause error) {
+	s.BackError = cmp.Or(s.BackError, head(signed.OneLine(cause.Error()), maxError))
+	s.WentBack = false
+	s.Current = 0
+}
+
+// addOutput appends what another script than apply has printed.
+func (s *Status) addOutput(script, output string) {
+	s.Output = tail(s.Output+"\n--- "+script+" ---\n"+tail(output, maxOutput/4), maxOutput)
+}

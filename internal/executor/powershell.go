@@ -1,0 +1,47 @@
+package executor
+
+import (
+	"bytes"
+	"path"
+	"slices"
+	"strings"
+	"unicode/utf8"
+)
+
+// powerShell returns a command that fails if a cmdlet fails, or the script's last program. -File ignores both.
+func powerShell(program, script string) []string {
+	statements := []string{
+		// Do not set $ErrorActionPreference to Stop. In version 5.1, "tool 2>&1" then fails on any output to stderr.
+		// This default applies only to commands named Verb-Noun, and a script may still choose another preference.
+		"$PSDefaultParameterValues['*-*:ErrorAction'] = " +
+			"{ if ($ErrorActionPreference -eq 'Continue') { 'Stop' } else { $ErrorActionPreference } }",
+		"$ProgressPreference = 'SilentlyContinue'",
+		"try { [Console]::OutputEncoding = [Text.UTF8Encoding]::new() } catch {}",
+		// The status shows the last line. In PowerShell's own report, that is only the error's id.
+		"try { ./" + script + " } catch { $_.InvocationInfo.PositionMessage; $_.ToString(); exit 1 }",
+		"exit $LASTEXITCODE",
+	}
+	return []string{
+		program, "-NoProfile", "-NonInteractive", "-ExecutionPolicy", "Bypass",
+		"-Command", strings.Join(statements, "; "),
+	}
+}
+
+// isPowerShell reports whether a file's name is that of a PowerShell script, module or data file.
+func isPowerShell(name string) bool {
+	return slices.Contains([]string{".ps1", ".psm1", ".psd1"}, strings.ToLower(path.Ext(name)))
+}
+
+// markAsUTF8 puts a byte order mark before a UTF-8 script that needs one. Without the mark, PowerShell 5.1 reads the
+// script in the system's ANSI code page. A script with an Authenticode signature stays as it is, and so stays valid.
+func markAsUTF8(script []byte) []byte {
+	const byteOrderMark = "\ufeff"
+
+	isASCII := utf8.RuneCount(script) == len(script)
+	isMarked := bytes.HasPrefix(script, []byte(byteOrderMark))
+	isSigned := bytes.Contains(script, []byte("\n# SIG # Begin signature block"))
+	if !utf8.Valid(script) || isASCII || isMarked || isSigned {
+		return script
+	}
+	return append([]byte(byteOrderMark), script...)
+}

@@ -1,0 +1,55 @@
+package executor
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"pace-node/internal/signed"
+)
+
+// quota validates the provisioned files. They are not signed, so only regular files with plain names pass.
+type quota struct{ files, bytes int64 }
+
+func (q *quota) add(name string, regular bool, size int64) error {
+	const mostFiles = 4096
+
+	q.files++
+	switch {
+	case !signed.ValidPath(name) || !filepath.IsLocal(name) || strings.Contains(name, `\`):
+		return fmt.Errorf("%.100q is not a valid path", name)
+	case !regular:
+		return fmt.Errorf("%q is not a regular file", name)
+	case q.files > mostFiles || size > signed.MaxUnpacked-q.bytes:
+		return fmt.Errorf("more than %d files or %d MiB", mostFiles, signed.MaxUnpacked>>20)
+	}
+	q.bytes += size
+	return nil
+}
+
+// readFolder calls visit for each file below folder, in sorted order. Names use forward slashes.
+func readFolder(folder string, visit func(name string, mode fs.FileMode, data []byte) error) error {
+	var q quota
+	files := os.DirFS(folder)
+	return fs.WalkDir(files, ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+
+		info, err := entry.Info()
+		if err != nil {
+			return err
+		}
+		if err := q.add(name, info.Mode().IsRegular(), info.Size()); err != nil {
+			return err
+		}
+
+		data, err := fs.ReadFile(files, name)
+		if err != nil {
+			return err
+		}
+		return visit(name, info.Mode(), data)
+	})
+}

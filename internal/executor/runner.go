@@ -1,0 +1,251 @@
+package executor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"sync"
+	"time"
+
+	"pace-node/internal/host/power"
+	"pace-node/internal/host/process"
+	"pace-node/internal/limit"
+)
+
+// Phase is how far a run has come.
+type Phase string
+
+// A run goes through these phases in order, and skips those that it does not need.
+// After a failure in any of them, it continues with Reverting.
+const (
+	Idle         Phase = "" // no bundle has run yet
+	Applying     Phase = "applying"
+	Rebooting    Phase = "rebooting"
+	NeedsReboot  Phase = "needs reboot" // the run rests until a person reboots, or another run replaces it
+	Confirming   Phase = "confirming"   // waiting for the node to confirm that the network works
+	Checking     Phase = "checking"     // waiting for check to pass
+	Soaking      Phase = "soaking"      // check must keep passing
+	Reconfirming Phase = "reconfirming" // the network must still work after the soak
+	Applied      Phase = "applied"
+
+	Reverting     Phase = "reverting" // running undo, then the previous bundle's apply
+	RebootingBack Phase = "rebooting back"
+	Failed        Phase = "failed"
+
+	// Reconnecting waits for the network, before a script that a boot has interrupted starts over.
+	Reconnecting Phase = "reconnecting"
+)
+
+// Running reports whether the run moves on by itself.
+func (p Phase) Running() bool { return p != Idle && p != NeedsReboot && p != Applied && p != Failed }
+
+// MaxSoak limits Request.Soak, because a machine takes no other bundle while it soaks.
+const MaxSoak = time.Hour
+
+// Status describes the last run on this machine. It survives restarts. Each error is one line of at most 400 bytes.
+type Status struct {
+	Phase    Phase  `json:"phase"`
+	Run      int64  `json:"run"`      // counts this machine's runs, from 1
+	Attempt  string `json:"attempt"`  // from the Request
+	Baseline uint8  `json:"baseline"` // from the Request
+	Fleet    string `json:"fleet"`
+	Serial   int64  `json:"serial"`
+	Rebooted bool   `json:"rebooted"` // during the run, for any reason
+	Output   string `json:"output"`   // the last 4 KiB of stdout and stderr; may contain control characters
+
+	Error     string `json:"error"`      // why the run failed, or why the machine did not reboot
+	CutOff    bool   `json:"cut_off"`    // the run failed because the network was not confirmed
+	WentBack  bool   `json:"went_back"`  // there was an undo or a previous bundle, and none of them failed
+	BackError string `json:"back_error"` // why going back failed
+
+	Current   int64  `json:"current"`   // serial of the last bundle that succeeded; 0 if going back to it failed
+	HasCheck  bool   `json:"has_check"` // Runner.Check has a script to run
+	Unhealthy string `json:"unhealthy"` // why that script fails
+
+	// The last lines of the scripts that caused Error and Unhealthy. Like Output, they are only for administrators.
+	ErrorLine     string `json:"error_line,omitempty"`
+	UnhealthyLine string `json:"unhealthy_line,omitempty"`
+}
+
+// Request describes this machine to a bundle. In Name and Labels, scripts see "_" in place of
+// any character except letters, digits and _.,:@+~-, and in place of a leading -.~@+.
+type Request struct {
+	Fleet       string            `json:"fleet"`   // id of this machine's fleet
+	Machine     string            `json:"machine"` // id of this machine
+	Name        string            `json:"name"`    // $PACE_NAME
+	Labels      map[string]string `json:"labels"`  // $PACE_LABEL_name
+	Provisioned string            `json:"-"`       // a folder that may be missing; $PACE_PROVISIONED is a copy of it
+	Upgrade     string            `json:"upgrade"` // $PACE_UPGRADE, which is empty unless this is a version
+	// Secrets are signed files. Once they are verified, their values appear in $PACE_PROVISIONED/secrets.
+	Secrets []string `json:"secrets,omitempty"`
+	// Attempt is an optional id. If the last run had the same id, Start does nothing and Finish returns that
+	// run's result. Otherwise a bundle that restarts the node would run again and again.
+	Attempt string `json:"attempt"`
+	// Soak is how long check must keep passing.
+	Soak time.Duration `json:"soak"`
+	// Baseline is the caller's note of which connections worked before the run. It is only stored.
+	Baseline uint8 `json:"baseline"`
+}
+
+// confirmation is the node's verdict on the network, for one phase of one run.
+type confirmation struct {
+	Run     int64
+	Phase   Phase
+	Problem string // empty if the network works
+}
+
+// Power reboots a machine, flushes its disks and describes its network. power.System implements and documents it.
+type Power interface {
+	BootID() string
+	CanReboot() bool
+	Shutdown() string
+	Reboot(context.Context) error
+	Flush() error
+	Network() []string
+}
+
+// noPower is a machine that never reboots.
+type noPower struct{}
+
+func (noPower) BootID() string               { return "" }
+func (noPower) CanReboot() bool              { return false }
+func (noPower) Shutdown() string             { return "" }
+func (noPower) Reboot(context.Context) error { return power.ErrNotService }
+func (noPower) Flush() error                 { return nil }
+func (noPower) Network() []string            { return nil }
+
+// job is a Request with the content of its provisioned folder. Root never opens a path that the service controls.
+type job struct {
+	Request
+	Files map[string][]byte `json:"files"`
+}
+
+// Options adjust how bundles run in this process. They don't affect the root unit.
+type Options struct {
+	ApplyTimeout   time.Duration // unless the bundle has its own; 0 means 30 minutes
+	ConfirmTimeout time.Duration // for the network to work after apply; 0 means 5 minutes
+	Power          Power         // nil never reboots
+	Log            *slog.Logger  // gets one line per phase; may be nil
+	// Exec runs a script, given its full path and its PACE_ variables. Nil starts a real process.
+	Exec func(ctx context.Context, script string, env []string, out io.Writer) error
+	// RunProcess runs the program of a Command. Nil starts a real process.
+	RunProcess func(context.Context, process.Command) (process.Result, error)
+}
+
+// backend is an applier in this process, or a client of the root unit's applier.
+type backend interface {
+	start(ctx context.Context, j job, file io.Reader) error
+	// wait returns the status once run has left phase. For a phase that is not Running, it returns at once.
+	wait(ctx context.Context, run int64, phase Phase) (Status, error)
+	confirm(ctx context.Context, c confirmation) error
+	check(ctx context.Context) (Status, error)
+	output(ctx context.Context, query OutputQuery) (Chunk, error)
+	command(ctx context.Context, j commandJob) (CommandResult, error)
+	followSigners(ctx context.Context, self Identity, versions []string) error
+	close()
+}
+
+// Runner runs bundles on this machine, one at a time. It is safe for concurrent use.
+type Runner struct {
+	home      Home
+	backend   backend
+	canReboot bool
+}
+
+// NewRunner returns the Runner for home. A Home must not have two Runners at once.
+func NewRunner(home Home, o Options) *Runner {
+	if home.Socket != "" {
+		return &Runner{home: home, backend: client{home: home}, canReboot: true}
+	}
+	a := newApplier(home, o)
+	return &Runner{home: home, backend: a, canReboot: a.Power.CanReboot()}
+}
+
+// CanReboot reports whether this machine reboots when a bundle asks for it.
+func (r *Runner) CanReboot() bool { return r.canReboot }
+
+// Close leaves a running apply or undo to the next Runner, which waits for it. The root unit keeps running.
+func (r *Runner) Close() { r.backend.close() }
+
+// Start verifies and unpacks a bundle file, and starts its apply in the background. Call Finish next.
+// The same bundle may run again.
+// Refusals wrap ErrNoKeys, ErrUntrusted, ErrFleet, ErrIdentity, ErrOlder, ErrDamaged or ErrBusy.
+func (r *Runner) Start(ctx context.Context, request Request, file io.Reader) error {
+	j := job{Request: request, Files: map[string][]byte{}}
+	if _, err := os.Stat(request.Provisioned); err == nil {
+		err := readFolder(request.Provisioned, func(name string, _ fs.FileMode, data []byte) error {
+			j.Files[name] = data
+			return nil
+		})
+		if err != nil {
+			return fmt.Errorf("cannot read %s: %w", request.Provisioned, err)
+		}
+	}
+	return r.backend.start(ctx, j, file)
+}
+
+// Status returns the status of the last run without waiting for its end. It may start the root unit, so don't poll.
+func (r *Runner) Status(ctx context.Context) (Status, error) {
+	status, err := r.backend.wait(ctx, 0, Idle)
+	if errors.Is(err, ErrNoKeys) {
+		return Status{}, nil
+	}
+	return status, err
+}
+
+// Check runs the current bundle's check once, unless a run is unfinished. The result is Status.Unhealthy.
+func (r *Runner) Check(ctx context.Context) (Status, error) { return r.backend.check(ctx) }
+
+// NetworkTest returns nil if the network works as well as before a run. baseline is from that run's Request.
+type NetworkTest func(ctx context.Context, baseline uint8) error
+
+// Finish waits until the last run has ended, and passes its phases to observe. Call it after Start, and when the
+// node starts. A failed run is a Status, not an error.
+//
+// After apply, Finish repeats test until it passes. If that takes too long, the machine goes back.
+func (r *Runner) Finish(ctx context.Context, test NetworkTest, observe func(Status)) (Status, error) {
+	status, err := r.Status(ctx)
+	for err == nil && status.Phase.Running() {
+		observe(status)
+
+		status, err = r.nextPhase(ctx, status, test)
+		if errors.Is(err, errNoReply) && limit.Sleep(ctx, time.Second) {
+			status, err = r.backend.wait(ctx, 0, Idle) // systemd restarts the root unit, which resumes the run
+		}
+	}
+	return status, err
+}
+
+func (r *Runner) nextPhase(ctx context.Context, status Status, test NetworkTest) (Status, error) {
+	var confirming sync.WaitGroup
+	defer confirming.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	if status.Phase == Confirming || status.Phase == Reconfirming || status.Phase == Reconnecting {
+		confirming.Go(func() { r.keepConfirming(ctx, status, test) })
+	}
+	return r.backend.wait(ctx, status.Run, status.Phase)
+}
+
+// keepConfirming passes on the results of test until ctx ends with the phase.
+func (r *Runner) keepConfirming(ctx context.Context, status Status, test NetworkTest) {
+	retry := limit.Backoff{First: 250 * time.Millisecond, Max: 5 * time.Second}
+	for tries := 1; ; tries++ {
+		verdict := confirmation{Run: status.Run, Phase: status.Phase}
+		if err := test(ctx, status.Baseline); err != nil {
+			verdict.Problem = err.Error()
+		}
+
+		if ctx.Err() == nil {
+			_ = r.backend.confirm(ctx, verdict) // If the verdict is lost, the phase lasts and the loop repeats it.
+		}
+		if !limit.Sleep(ctx, retry.Delay(tries, 0)) {
+			return
+		}
+	}
+}

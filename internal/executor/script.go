@@ -1,0 +1,162 @@
+package executor
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+
+	"pace-node/internal/host/process"
+	"pace-node/internal/limit"
+	"pace-node/internal/signed"
+)
+
+// Limits of a Status, in bytes.
+const (
+	maxOutput = 4 << 10
+	maxError  = 400
+)
+
+// exitRebootRequired is how Windows installers say that they succeeded and need a reboot.
+const exitRebootRequired = 3010
+
+// findScript returns the path of a script for an operating system, or "".
+func findScript(folder, name, goos string) string {
+	if goos == "windows" {
+		return firstFile(folder, name+".ps1", name+".cmd")
+	}
+	return firstFile(folder, name)
+}
+
+var (
+	unsafeInName  = limit.Pattern(`[^A-Za-z0-9_]`)
+	unsafeInValue = limit.Pattern(`^[-.~@+]|[^\pL\pN_.,:@+~-]`)
+	validVersion  = limit.Pattern(`^(\d:)?[0-9A-Za-z]([\w.+~-]{0,62}[0-9A-Za-z])?$`)
+)
+
+// environment returns the request's variables for a script. Their values are not signed, so each becomes a plain
+// word that cannot be a path, an option, or shell or template syntax.
+func (r Request) environment() []string {
+	var env []string
+	set := func(name, value string) {
+		env = append(env, unsafeInName().ReplaceAllString(name, "_")+"="+unsafeInValue().ReplaceAllString(value, "_"))
+	}
+	set("PACE_NAME", r.Name)
+	set("PACE_UPGRADE", validVersion().FindString(r.Upgrade))
+	for name, value := range r.Labels {
+		set("PACE_LABEL_"+name, value)
+	}
+	slices.Sort(env)
+	return env
+}
+
+func (a *applier) scriptPath(b *unpacked, name string) string {
+	return findScript(a.path(b.Run, filesDir), name, runtime.GOOS)
+}
+
+// scriptDigests returns the digest of each script that b has, by name.
+// The other files get none, because a script may change its own folder.
+func (a *applier) scriptDigests(b *unpacked) map[string]string {
+	digests := map[string]string{}
+	for _, name := range []string{signed.ApplyScript, signed.CheckScript, signed.UndoScript} {
+		if script := a.scriptPath(b, name); script != "" {
+			digests[name] = fileDigest(script)
+		}
+	}
+	return digests
+}
+
+// fileDigest returns a file's SHA-256 in hex, or "" if the file cannot be read.
+func fileDigest(path string) string {
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return ""
+	}
+	return fmt.Sprintf("%x", sha256.Sum256(content))
+}
+
+func (a *applier) requestReboot(run int64) error {
+	return os.WriteFile(a.path(run, rebootFile), nil, 0o600)
+}
+
+// runScript runs a script of b, if b has it. It returns the end of the output. The error starts with name.
+// The script may request a reboot for run, unless that is 0.
+func (a *applier) runScript(b *unpacked, name string, run int64) (string, error) {
+	if err := a.ctx.Err(); err != nil {
+		return "", err
+	}
+
+	script := a.scriptPath(b, name)
+	unpackedDigest := b.ScriptDigests[name]
+	required := name == signed.ApplyScript || (name == signed.CheckScript && b.HasCheck) || unpackedDigest != ""
+	switch {
+	case script == "" && required:
+		return "", fmt.Errorf("%s is missing from %s", name, a.path(b.Run, filesDir))
+	case script == "":
+		return "", nil
+	case unpackedDigest != "" && fileDigest(script) != unpackedDigest: // A truncated script would exit with 0.
+		return "", fmt.Errorf("%s was not run, because %s has changed since it was unpacked", name, script)
+	}
+	if _, err := a.checkTrust(b.Signer); err != nil {
+		return "", fmt.Errorf("%s was not run: %w", name, err)
+	}
+
+	timeout := cmp.Or(b.Timeout, a.ApplyTimeout)
+	if name == signed.CheckScript {
+		timeout = cmp.Or(b.CheckTimeout, signed.DefaultCheckTimeout)
+	}
+	ctx, cancel := context.WithTimeout(a.ctx, timeout)
+	defer cancel()
+
+	env := append(slices.Clone(b.Env),
+		"PACE_BUNDLE="+signed.Version(b.Serial), "PACE_PROVISIONED="+a.path(b.Run, provisionedDir))
+	if run != 0 {
+		env = append(env, "PACE_REBOOT="+a.path(run, rebootFile))
+	}
+
+	out := a.record(b, name)
+	defer out.section.close()
+	err := a.Exec(ctx, script, env, out)
+	if a.ctx.Err() != nil && a.isPending(b, name) {
+		return "", a.ctx.Err() // The next node continues the log.
+	}
+	out.Flush()
+
+	switch exit, exited := errors.AsType[exitError](err); {
+	case err == nil:
+	case asksForReboot(err) && run != 0:
+		err = a.requestReboot(run)
+	case a.ctx.Err() != nil:
+		err = fmt.Errorf("%s was interrupted", name)
+	case ctx.Err() != nil:
+		err = fmt.Errorf("%s timed out after %s", name, timeout)
+	case exited && exit.ExitCode() != killedBySignal:
+		err = fmt.Errorf("%s exited with status %d", name, exit.ExitCode())
+	default:
+		err = fmt.Errorf("%s failed: %w", name, err)
+	}
+
+	out.section.finish(err)
+	output := tail(process.Redact(string(out.end.data)), maxOutput)
+	return output, withLastLine(err, output)
+}
+
+func head(s string, size int) string { return strings.ToValidUTF8(s[:min(len(s), size)], "") }
+func tail(s string, size int) string { return strings.ToValidUTF8(s[max(0, len(s)-size):], "") }
+
+// firstFile returns the path of the first name that is a file in folder, or "".
+func firstFile(folder string, names ...string) string {
+	for _, name := range names {
+		path := filepath.Join(folder, name)
+		if info, err := os.Stat(path); err == nil && !info.IsDir() {
+			return path
+		}
+	}
+	return ""
+}

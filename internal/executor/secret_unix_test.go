@@ -1,0 +1,161 @@
+//go:build unix
+
+package executor_test
+
+import (
+	"encoding/base64"
+	"strings"
+	"testing"
+
+	"pace-node/internal/executor"
+	"pace-node/internal/signed"
+	"pace-node/test/bundletest"
+)
+
+func signSecret(t *testing.T, key bundletest.Key, fleetID, name string, serial int64, value string) string {
+	document, err := signed.SignSecret(fleetID, name, serial, []byte(value), key.Signer)
+	check(t, err)
+	return document
+}
+
+// tracingSecrets returns a bundle that traces each secret as NAME:VALUE.
+func (m *machine) tracingSecrets() []byte {
+	return m.bundle(1, "apply", `cd "$PACE_PROVISIONED/secrets"`,
+		`for name in $(ls); do echo "$name:$(cat "$name")" >>'`+m.trace+`'; done`)
+}
+
+// The service's account, like a hacked voter, chooses all that root is given.
+func TestRootVerifiesEachSecret(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		file := m.tracingSecrets()
+		old := signSecret(t, m.key, fleet, "password", 1, "old")
+		current := signSecret(t, m.key, fleet, "password", 2, "new")
+		m.request.Secrets = []string{current}
+		m.applies(file) // control
+		m.ran("apply password:new")
+
+		// Neither a run without the secret nor a reboot makes root forget its serial.
+		m.request.Secrets = nil
+		m.applies(file)
+		m.ran("apply")
+		m.reboot()
+
+		encode := func(value string) string { return `"` + base64.StdEncoding.EncodeToString([]byte(value)) + `"` }
+		otherKind, err := signed.SignDocument(signed.BundleNamespace,
+			signed.Secret{Fleet: fleet, Name: "password", Serial: 3}, m.key.Signer)
+		check(t, err)
+		for what, secrets := range map[string][]string{
+			"unsigned":      {current[:strings.Index(current, "\n")+1]},
+			"changed value": {strings.Replace(current, encode("new"), encode("evil"), 1)},
+			"changed name":  {strings.Replace(current, "password", "root-key", 1)},
+			"raised serial": {strings.Replace(old, `"serial":1`, `"serial":3`, 1)},
+			"old value":     {old},
+			"two values":    {current, signSecret(t, m.key, fleet, "password", 3, "next")},
+			"untrusted key": {signSecret(t, bundletest.NewKey(t), fleet, "password", 3, "evil")},
+			"other fleet":   {signSecret(t, m.key, "other", "password", 3, "evil")},
+			"other kind":    {string(otherKind)},
+			"path":          {signSecret(t, m.key, fleet, "../../bundle/check", 3, "evil")},
+		} {
+			m.request.Secrets = secrets
+			if m.start(file) == nil {
+				t.Fatalf("%s: root accepted it", what)
+			}
+		}
+
+		m.request.Secrets = []string{current}
+		for _, name := range []string{"secrets/root-key", "secrets"} {
+			m.request.Provisioned = bundletest.Folder(t, files{name: "evil"})
+			if m.start(file) == nil {
+				t.Fatalf("root accepted the unsigned file %s", name)
+			}
+		}
+		m.ran("")
+
+		m.request.Provisioned = bundletest.Folder(t, files{"files/secrets/root-key": "harmless"})
+		m.applies(file) // control
+		m.ran("apply password:new")
+	})
+}
+
+func TestRemovedKeyNeitherSignsNorBlocksASecret(t *testing.T) {
+	m := newMachine(t, "")
+	file := m.tracingSecrets()
+	stolen := bundletest.NewKey(t)
+	check(t, m.home.Trust(t.Context(), stolen.Public))
+	theirs := []string{signSecret(t, stolen, fleet, "password", 1<<60, "theirs")}
+	ours := []string{signSecret(t, m.key, fleet, "password", 2, "ours")}
+
+	m.request.Secrets = theirs
+	m.applies(file)
+	m.request.Secrets = ours
+	if m.start(file) == nil {
+		t.Fatal("another key brought back an older value")
+	}
+
+	check(t, m.home.Distrust(t.Context(), stolen.Public.Fingerprint()))
+	m.applies(file)
+	m.request.Secrets = theirs
+	if m.start(file) == nil {
+		t.Fatal("a removed key still signs secrets")
+	}
+	m.ran("apply password:theirs apply password:ours")
+}
+
+func TestRemovedSignerSetsNoSecretAndBringsNoOldOneBack(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		alice, bob := m.key, bundletest.NewKey(t)
+		file := m.tracingSecrets()
+		give := func(by key, serial int64, value string) {
+			m.request.Secrets = []string{signSecret(t, by, fleet, "password", serial, value)}
+		}
+		both := adds(t, nil, alice, alice, bob)
+		m.request.Machine = birch.Machine
+		m.follows(both)
+		give(bob, 1<<40, "bobs")
+		m.applies(file) // control
+
+		m.follows(removes(t, both, alice, bob))
+		if m.start(file) == nil {
+			t.Fatal("a removed signer's secret was accepted")
+		}
+
+		// Bob's serial counts up to his removal, and no further.
+		give(alice, removedAt-1, "leaked")
+		if m.start(file) == nil {
+			t.Fatal("the removal brought back the value that bob had replaced")
+		}
+		give(alice, removedAt+1, "new")
+		m.applies(file)
+		m.ran("apply password:bobs apply password:new")
+	})
+}
+
+func TestNoScriptGetsAWithdrawnSecret(t *testing.T) {
+	bothWays(t, func(t *testing.T, m *machine) {
+		bob := bundletest.NewKey(t)
+		check(t, m.home.Trust(t.Context(), bob.Public))
+		trace := `cat "$PACE_PROVISIONED"/secrets/* >>'` + m.trace + `'`
+		good := m.key.Bundle(t, fleet, 1, files{"apply": m.script("good", trace), "check": m.script("check", trace)})
+		bad := m.bundle(2, "bad", "false")
+		kept := signSecret(t, m.key, fleet, "a", 1, "kept ")
+		bobs := signSecret(t, bob, fleet, "b", 1, "bobs ")
+		m.request.Secrets = []string{kept, bobs, signSecret(t, m.key, fleet, "c", 1, "removed ")}
+		m.applies(good)
+		m.ran("good kept bobs removed check kept bobs removed") // control
+
+		// Root learns of the removal from a run that it refuses.
+		m.request.Secrets = []string{kept, bobs, "forged"}
+		if m.start(good) == nil {
+			t.Fatal("root accepted a forged secret")
+		}
+		_, err := m.Check(t.Context())
+		check(t, err)
+		m.ran("check kept bobs")
+
+		check(t, m.home.Distrust(t.Context(), bob.Public.Fingerprint()))
+		m.request.Secrets = []string{kept, signSecret(t, m.key, fleet, "b", 2, "replaced ")}
+		check(t, m.start(bad))
+		m.ends(online, executor.Failed, 1)
+		m.ran("bad undo-bad good kept")
+	})
+}

@@ -1,0 +1,158 @@
+package executor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"pace-node/internal/signed"
+	"pace-node/internal/statedir"
+)
+
+// Home is where a machine keeps its trusted keys and unpacked bundles.
+type Home struct {
+	KeysFile string // one public SSH key per line
+	Dir      string
+	RootUnit bool   // both belong to root, and a systemd unit runs the bundles
+	Socket   string // of that unit
+}
+
+// The systemd units that run bundles as root. They start only if RootKeysFile exists.
+const (
+	SocketUnit   = "pace-node-bundle.socket"
+	ServiceUnit  = "pace-node-bundle.service"
+	RootKeysFile = "/etc/pace-node/trusted-keys"
+)
+
+var rootHome = Home{
+	KeysFile: RootKeysFile,
+	Dir:      "/var/lib/pace-node-bundle",
+	RootUnit: true,
+	Socket:   "/run/pace-node-bundle.sock",
+}
+
+// Locate returns the Home of the node with that state directory. The systemd service uses the root unit.
+// Any other node keeps keys and bundles in its state directory and runs bundles under its own account.
+func Locate(stateDir string) Home {
+	if usesRootUnit(stateDir) {
+		return rootHome
+	}
+	if abs, err := filepath.Abs(stateDir); err == nil {
+		stateDir = abs
+	}
+	return Home{
+		KeysFile: filepath.Join(stateDir, statedir.TrustedKeysFile),
+		Dir:      filepath.Join(stateDir, statedir.BundleDir),
+	}
+}
+
+// Keys returns the trusted keys; none if the file is missing. It fails if other accounts can change the file.
+func (h Home) Keys() ([]signed.Key, error) {
+	data, err := os.ReadFile(h.KeysFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err == nil {
+		err = h.checkPermissions()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot use the trusted keys: %w", err)
+	}
+
+	var keys []signed.Key
+	for i, line := range strings.Split(strings.TrimPrefix(string(data), "\ufeff"), "\n") {
+		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+			continue
+		}
+		key, err := signed.ParseKey([]byte(line))
+		if err != nil {
+			return nil, fmt.Errorf("%s line %d: %w", h.KeysFile, i+1, err)
+		}
+		keys = append(keys, key)
+	}
+	return keys, nil
+}
+
+// Trust lets key sign bundles for this machine, and starts the root unit's socket, if any. It is safe to repeat.
+// The error wraps fs.ErrPermission if this account may not change the keys.
+func (h Home) Trust(ctx context.Context, key signed.Key) error {
+	if err := signed.CheckKeyType(key); err != nil {
+		return err
+	}
+	if err := h.checkNotRemoved(key); err != nil {
+		return err
+	}
+	keys, err := h.Keys()
+	if err != nil {
+		return err
+	}
+
+	if signed.IndexKey(keys, key.Fingerprint()) < 0 {
+		keys = append(keys, key)
+	}
+	if err := h.writeKeys(keys); err != nil {
+		return err
+	}
+	return h.systemctl(ctx, "start", SocketUnit)
+}
+
+// Distrust removes a key. No script that it signed starts afterwards. Removing the last key stops the root unit.
+func (h Home) Distrust(ctx context.Context, fingerprint string) error {
+	keys, err := h.Keys()
+	if err != nil {
+		return err
+	}
+	if signed.IndexKey(keys, fingerprint) < 0 {
+		return fmt.Errorf("%s is not a trusted key; to list the keys, run: pacectl trust", fingerprint)
+	}
+
+	if err := h.addToHistory(fingerprint); err != nil {
+		return err
+	}
+	keys = slices.DeleteFunc(keys, func(k signed.Key) bool { return k.Fingerprint() == fingerprint })
+	if err := h.writeKeys(keys); err != nil || len(keys) > 0 {
+		return err
+	}
+	return h.systemctl(ctx, "stop", SocketUnit)
+}
+
+func (h Home) writeKeys(keys []signed.Key) error {
+	if h.RootUnit && os.Geteuid() != 0 {
+		return fmt.Errorf("cannot change %s: %w", h.KeysFile, fs.ErrPermission)
+	}
+	if len(keys) == 0 {
+		return statedir.Remove(h.KeysFile)
+	}
+
+	folder := filepath.Dir(h.KeysFile)
+	if err := os.MkdirAll(filepath.Dir(folder), 0o755); err != nil {
+		return err
+	}
+	if err := statedir.MakeFolder(folder); err != nil {
+		return err
+	}
+
+	var text []byte
+	for _, key := range keys {
+		text = fmt.Appendln(text, key)
+	}
+	return statedir.WriteFileAtomic(h.KeysFile, text, 0o644, nil)
+}
+
+func (h Home) systemctl(ctx context.Context, args ...string) error {
+	// While an image is being built, systemd is not running.
+	if _, err := os.Stat("/run/systemd/system"); err != nil || !h.RootUnit {
+		return nil
+	}
+	if out, err := exec.CommandContext(ctx, "systemctl", args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("saved the keys, but systemctl %s failed: %w: %s",
+			strings.Join(args, " "), err, signed.OneLine(string(out)))
+	}
+	return nil
+}

@@ -1,0 +1,49 @@
+//go:build unix
+
+package executor
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"os/user"
+	"path/filepath"
+	"syscall"
+)
+
+func owner(info fs.FileInfo) uint32 { return info.Sys().(*syscall.Stat_t).Uid }
+
+// usesRootUnit reports whether the root unit is installed and stateDir belongs to the service's account.
+func usesRootUnit(stateDir string) bool {
+	if firstFile("/", "usr/lib/systemd/system/"+SocketUnit, "etc/systemd/system/"+SocketUnit) == "" {
+		return false
+	}
+	if filepath.Clean(stateDir) == "/var/lib/pace-node" {
+		return true
+	}
+	account, err := user.Lookup("pace-node")
+	if err != nil {
+		return false
+	}
+	info, err := os.Lstat(stateDir)
+	return err == nil && fmt.Sprint(owner(info)) == account.Uid
+}
+
+// checkPermissions fails if anybody but root can change the root unit's keys.
+// Other keys are in the state directory, which the node checks when it starts.
+func (h Home) checkPermissions() error {
+	if !h.RootUnit {
+		return nil
+	}
+	for _, path := range []string{h.KeysFile, filepath.Dir(h.KeysFile)} {
+		info, err := os.Stat(path)
+		if err != nil {
+			return err
+		}
+		if owner(info) != 0 || info.Mode()&0o022 != 0 {
+			return fmt.Errorf("other accounts can change %[1]s; check the keys, then run: "+
+				"sudo chown root %[1]s && sudo chmod go-w %[1]s", path)
+		}
+	}
+	return nil
+}

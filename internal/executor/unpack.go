@@ -1,0 +1,112 @@
+package executor
+
+import (
+	"archive/tar"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+
+	"pace-node/internal/signed"
+	"pace-node/internal/statedir"
+)
+
+// unpack extracts a tar.gz into a new folder. Links come last, so that nothing is ever written through one.
+func unpack(archive io.Reader, folder string) error {
+	var links []*tar.Header
+	err := signed.ReadArchive(archive, func(entry *tar.Header, content io.Reader) error {
+		if err := signed.CheckWindowsNames(entry); err != nil && runtime.GOOS == "windows" {
+			return fmt.Errorf("%w: %w", signed.ErrDamaged, err)
+		}
+
+		target := filepath.Join(folder, entry.Name)
+		switch entry.Typeflag {
+		case tar.TypeDir:
+			return createFolder(target, unpackedMode(entry))
+		case tar.TypeSymlink:
+			links = append(links, entry)
+			return os.MkdirAll(filepath.Dir(target), 0o755)
+		}
+
+		if runtime.GOOS == "windows" && isPowerShell(entry.Name) {
+			script, err := io.ReadAll(content)
+			if err != nil {
+				return err
+			}
+			content = bytes.NewReader(markAsUTF8(script))
+		}
+		return createFile(target, unpackedMode(entry), content)
+	})
+
+	for _, link := range links {
+		if err == nil {
+			err = os.Symlink(filepath.FromSlash(link.Linkname), filepath.Join(folder, link.Name))
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("cannot unpack the bundle: %w", err)
+	}
+	return nil
+}
+
+// unpackedMode drops setuid bits and the write access of others. The owner must be able to read and delete everything.
+func unpackedMode(entry *tar.Header) fs.FileMode {
+	mode := fs.FileMode(entry.Mode) & 0o755
+	if entry.Typeflag == tar.TypeDir || runtime.GOOS == "windows" {
+		return mode | 0o700
+	}
+	return mode | 0o400
+}
+
+func createFolder(path string, mode fs.FileMode) error {
+	if err := os.MkdirAll(path, 0o755); err != nil {
+		return err
+	}
+	return os.Chmod(path, mode)
+}
+
+// createFile writes a file that must not exist yet. It gets exactly mode, whatever the umask.
+func createFile(path string, mode fs.FileMode, content io.Reader) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+
+	_, err = io.Copy(f, content)
+	return errors.Join(err, f.Close(), os.Chmod(path, mode))
+}
+
+// syncFolders makes all files below root survive a power cut. That is faster than syncing each as it is written.
+func syncFolders(root string) error {
+	return filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir():
+			return statedir.SyncFolder(path)
+		case entry.Type().IsRegular():
+			return syncFile(path)
+		}
+		return nil
+	})
+}
+
+func syncFile(path string) error {
+	access := os.O_RDONLY
+	if runtime.GOOS == "windows" { // It syncs only files that are open for writing.
+		access = os.O_WRONLY
+	}
+
+	f, err := os.OpenFile(path, access, 0)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}

@@ -1,3 +1,0 @@
-package bundle
-
-func mountedNoexec(string) (bool, error) { return false, nil }

@@ -1,6 +1,0 @@
-package bundle
-
-func usesRootUnit(string) bool { return false }
-
-// checkPermissions has nothing to do: the keys are in the state directory, which the node checks when it starts.
-func (Home) checkPermissions() error { return nil }

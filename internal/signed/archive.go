@@ -1,0 +1,165 @@
+package signed
+
+import (
+	"archive/tar"
+	"compress/gzip"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"regexp"
+	"strings"
+)
+
+// Limits of an archive's content.
+const (
+	MaxUnpacked = 256 << 20 // bytes of all files together
+	MaxEntries  = 50_000    // files, folders and links
+	maxPath     = 512       // bytes
+)
+
+// The scripts of a bundle. On Windows, their names end in .ps1 or .cmd.
+const (
+	ApplyScript = "apply"
+	CheckScript = "check"
+	UndoScript  = "undo"
+)
+
+// CheckEntry returns why an archive may not hold an entry, or nil. The error does not repeat the entry's name.
+func CheckEntry(entry *tar.Header) error {
+	if !ValidPath(entry.Name) {
+		return fmt.Errorf("its path is not valid UTF-8, leaves the folder, or has over %d bytes", maxPath)
+	}
+
+	switch entry.Typeflag {
+	case tar.TypeReg, tar.TypeDir:
+		return nil
+	case tar.TypeSymlink:
+		if !staysInside(entry.Name, entry.Linkname) {
+			return fmt.Errorf("it links to %.100q, outside the folder; copy that file, or let apply create the link",
+				entry.Linkname)
+		}
+		return nil
+	}
+	return errors.New("it is not a file, a folder or a symbolic link")
+}
+
+// ValidPath reports whether name is a relative path with forward slashes that stays inside its folder.
+func ValidPath(name string) bool {
+	return fs.ValidPath(name) && name != "." && len(name) <= maxPath && !strings.Contains(name, "\x00")
+}
+
+// staysInside reports whether a link's target is in the archive's folder, whatever other links it passes through.
+// The target may go up only at its start. There it passes only the link's own parents, which are real folders.
+func staysInside(link, target string) bool {
+	depth := strings.Count(link, "/")
+	for range depth {
+		if target == ".." {
+			return true
+		}
+		if rest, goesUp := strings.CutPrefix(target, "../"); goesUp {
+			target = rest
+		}
+	}
+	return target == "." || ValidPath(target)
+}
+
+var notOnWindows = regexp.MustCompile(
+	`(?i)[\\:*?"<>|\x00-\x1f]|[. ]$|^(con|prn|aux|nul|conin\$|conout\$|(com|lpt)[0-9¹²³]) *(\.|$)`)
+
+// CheckWindowsNames returns why Windows cannot hold an entry that has passed CheckEntry, or nil.
+func CheckWindowsNames(entry *tar.Header) error {
+	for part := range strings.SplitSeq(entry.Name+"/"+entry.Linkname, "/") {
+		if part != "." && part != ".." && notOnWindows.MatchString(part) {
+			return fmt.Errorf("the name %.100q is not allowed on Windows", part)
+		}
+	}
+	return nil
+}
+
+// Scripts says which kinds of operating system have an apply script.
+type Scripts struct{ Unix, Windows bool }
+
+// Add notes an entry of an archive.
+func (s *Scripts) Add(entry *tar.Header) {
+	if entry.Typeflag == tar.TypeDir {
+		return
+	}
+	onWindows := strings.ToLower(entry.Name)
+	s.Unix = s.Unix || entry.Name == ApplyScript
+	s.Windows = s.Windows || onWindows == ApplyScript+".ps1" || onWindows == ApplyScript+".cmd"
+}
+
+// IsScript reports whether Linux and macOS run the entry with this name.
+func IsScript(name string) bool {
+	return name == ApplyScript || name == CheckScript || name == UndoScript
+}
+
+// FindScripts validates a tar.gz, and returns its apply scripts.
+func FindScripts(archive io.Reader) (scripts Scripts, err error) {
+	err = ReadArchive(archive, func(entry *tar.Header, _ io.Reader) error {
+		scripts.Add(entry)
+		return nil
+	})
+	return scripts, err
+}
+
+// File is a file, folder or link in an archive.
+type File struct {
+	Name   string `json:"name"`   // with forward slashes; a folder's ends with one
+	Digest string `json:"digest"` // changes with the type, mode, content or target
+}
+
+// List returns the entries of a tar.gz, in its order.
+func List(archive io.Reader) (files []File, err error) {
+	err = ReadArchive(archive, func(entry *tar.Header, content io.Reader) error {
+		sum := sha256.New()
+		fmt.Fprintf(sum, "%c %o %q\n", entry.Typeflag, entry.Mode, entry.Linkname)
+		_, err := io.Copy(sum, content)
+
+		file := File{Name: entry.Name, Digest: fmt.Sprintf("%.16x", sum.Sum(nil))}
+		if entry.Typeflag == tar.TypeDir {
+			file.Name += "/"
+		}
+		files = append(files, file)
+		return err
+	})
+	return files, err
+}
+
+// ReadArchive calls visit for each entry of a tar.gz, after validating its name, type and size.
+func ReadArchive(archive io.Reader, visit func(entry *tar.Header, content io.Reader) error) error {
+	zipped, err := gzip.NewReader(archive)
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrDamaged, err)
+	}
+
+	// This limit also counts tar headers. The one below also counts the holes of sparse files.
+	files := tar.NewReader(io.LimitReader(zipped, MaxUnpacked+MaxEntries*4096))
+	room := int64(MaxUnpacked)
+	for count := 1; ; count++ {
+		entry, err := files.Next()
+		if err == io.EOF {
+			return nil
+		} else if err != nil {
+			return fmt.Errorf("%w: %w", ErrDamaged, err)
+		}
+
+		if entry.Typeflag == tar.TypeDir {
+			entry.Name = path.Clean(entry.Name) // tar programs end it with a slash
+		}
+		if err := CheckEntry(entry); err != nil {
+			return fmt.Errorf("%w: %.100q: %w", ErrDamaged, entry.Name, err)
+		}
+		if count > MaxEntries || entry.Size > room {
+			return fmt.Errorf("%w: it has more than %d files or %d MiB", ErrDamaged, MaxEntries, MaxUnpacked>>20)
+		}
+		room -= max(entry.Size, 0)
+
+		if err := visit(entry, files); err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,126 @@
+package signed
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/fleet"
+)
+
+// A bundle is a folder with an apply script. Its file has three parts: one line of JSON, the OpenSSH signature of that
+// line including its newline, and a tar.gz. The line holds the digest of the tar.gz, so the signature covers it too.
+
+// Size limits of a bundle file, in bytes.
+const (
+	MaxHead    = 8 << 10  // the JSON line and its signature
+	MaxArchive = 64 << 20 // the tar.gz
+	MaxSize    = MaxHead + MaxArchive
+)
+
+// ErrDamaged means that a bundle file is malformed, or is not what was signed.
+var ErrDamaged = errors.New("the bundle is invalid")
+
+// DefaultCheckTimeout is how long check may take to pass, unless the bundle says otherwise.
+const DefaultCheckTimeout = time.Minute
+
+// Limits are a bundle's time limits. Zero means the machine's default.
+// They are signed, or a hacked leader could kill apply at a moment of its choice.
+type Limits struct {
+	Timeout      time.Duration `json:"timeout_ns,omitempty"`       // for apply and undo
+	CheckTimeout time.Duration `json:"check_timeout_ns,omitempty"` // for check to pass
+}
+
+// Header is the signed part of a bundle file.
+type Header struct {
+	Fleet  string `json:"fleet"`  // fleet id
+	Serial int64  `json:"serial"` // see NextSerial
+	SHA256 string `json:"sha256"` // of the tar.gz, in lowercase hex
+	Size   int64  `json:"size"`   // of the tar.gz, in bytes
+	Key    string `json:"-"`      // fingerprint of the signing key: "SHA256:…"
+	Raw    []byte `json:"-"`      // the line and its signature, as read
+	Limits
+	Origin fleet.Origin `json:"origin,omitzero"`
+}
+
+// NextSerial returns the serial for a new bundle or secret: now in Unix seconds, or else one above the earlier serials.
+//
+// A colleague's clock can be ahead of the leader's by fleet.MaxClockSkew, and the leader's ahead of ours by as much.
+// Serials beyond that are ignored. Otherwise a hostile leader could obtain a high serial for one bundle, and later
+// replace another workstation's newer bundle with it.
+func NextSerial(now time.Time, earlier ...int64) int64 {
+	serial := now.Unix()
+	latestLeaderClock := now.Add(fleet.MaxClockSkew).Unix()
+	for _, last := range earlier {
+		if !fleet.InFuture(last-1, latestLeaderClock) { // One second allows for rounding.
+			serial = max(serial, last+1)
+		}
+	}
+	return serial
+}
+
+// Version formats a serial for people, in UTC: "20261224-140205".
+func Version(serial int64) string { return time.Unix(serial, 0).UTC().Format("20060102-150405") }
+
+// Sign returns the bundle file for an archive made by package pack. It fills in the header's SHA256 and Size.
+func Sign(archive []byte, header Header, key ssh.Signer) ([]byte, error) {
+	sum := sha256.Sum256(archive)
+	header.SHA256 = hex.EncodeToString(sum[:])
+	header.Size = int64(len(archive))
+	header.Origin = header.Origin.Shortened()
+
+	signed, err := SignDocument(BundleNamespace, header, key)
+	return slices.Concat(signed, archive), err
+}
+
+// ReadHeader reads the start of a bundle file and leaves r at the tar.gz. It verifies that Header.Key signed the
+// header, but not that anybody trusts that key. Errors wrap ErrDamaged.
+func ReadHeader(r io.Reader) (Header, error) {
+	var h Header
+	var next [1]byte
+	for !bytes.HasSuffix(h.Raw, []byte("\n-----END "+signatureType+"-----\n")) {
+		if _, err := io.ReadFull(r, next[:]); err != nil || len(h.Raw) == MaxHead {
+			return Header{}, fmt.Errorf("%w: the signature is missing or incomplete", ErrDamaged)
+		}
+		h.Raw = append(h.Raw, next[0])
+	}
+
+	key, err := VerifyDocument(BundleNamespace, h.Raw, &h)
+	if err != nil {
+		return Header{}, fmt.Errorf("%w: %w", ErrDamaged, err)
+	}
+	h.Key = key
+
+	if !h.valid() {
+		return Header{}, fmt.Errorf("%w: the header needs fleet, serial, sha256 and a size up to 64 MiB", ErrDamaged)
+	}
+	return h, nil
+}
+
+func (h Header) valid() bool {
+	sum, _ := hex.DecodeString(h.SHA256)
+	digest := len(sum) == sha256.Size && hex.EncodeToString(sum) == h.SHA256
+	return digest && h.Fleet != "" && h.Serial > 0 && h.Size > 0 && h.Size <= MaxArchive
+}
+
+// CopyArchive copies h.Size bytes from r to w. The error wraps ErrDamaged if they are not the signed archive.
+// After any error, discard what was written.
+func (h Header) CopyArchive(w io.Writer, r io.Reader) error {
+	sum := sha256.New()
+	switch n, err := io.CopyN(io.MultiWriter(w, sum), r, h.Size); {
+	case errors.Is(err, io.EOF):
+		return fmt.Errorf("%w: the archive ends after %d of %d bytes", ErrDamaged, n, h.Size)
+	case err != nil:
+		return fmt.Errorf("cannot copy the bundle: %w", err)
+	case hex.EncodeToString(sum.Sum(nil)) != h.SHA256:
+		return fmt.Errorf("%w: the archive was changed after signing", ErrDamaged)
+	}
+	return nil
+}

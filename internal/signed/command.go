@@ -1,0 +1,68 @@
+package signed
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/limit"
+)
+
+// CommandNamespace is for a Command.
+const CommandNamespace Namespace = "pace-run"
+
+const (
+	// CommandLifetime is how long after signing a desk may send a Command.
+	CommandLifetime = 5 * time.Minute
+	// clockTolerance is how far the clocks of the desk and a machine may differ.
+	clockTolerance = 5 * time.Minute
+	// MaxCommandTimeout limits Command.Timeout.
+	MaxCommandTimeout = 24 * time.Hour
+)
+
+// Command is what "pacectl run" signs. A machine runs each ID at most once.
+// A long run is signed again for the remaining machines, with the same ID and Began.
+type Command struct {
+	ID       string        `json:"id"` // from crypto/rand.Text
+	Fleet    string        `json:"fleet"`
+	Machines []string      `json:"machines"` // ids
+	Argv     []string      `json:"argv"`
+	Timeout  time.Duration `json:"timeout_ns"`
+	Began    int64         `json:"began"`  // Unix seconds of the first signature
+	Signed   int64         `json:"signed"` // Unix seconds of this one
+}
+
+// validCommandID matches only what is safe as a file's name.
+var validCommandID = limit.Pattern(`^[A-Z2-7]{26,64}$`)
+
+// ReadCommand verifies that signer signed a Command, but not that anybody trusts that key.
+func ReadCommand(signed string) (c Command, signer string, err error) {
+	if signer, err = VerifyDocument(CommandNamespace, []byte(signed), &c); err != nil {
+		return Command{}, "", fmt.Errorf("the run is invalid: %w", err)
+	}
+
+	validTimeout := c.Timeout > 0 && c.Timeout <= MaxCommandTimeout
+	if !validCommandID().MatchString(c.ID) || len(c.Argv) == 0 || !validTimeout {
+		return Command{}, "", errors.New("the run is invalid: it needs an id, a command and a time limit")
+	}
+	return c, signer, nil
+}
+
+// Allows returns an error unless c is meant for the machine with these ids at that time.
+func (c Command) Allows(fleetID, machineID string, now time.Time) error {
+	signed := time.Unix(c.Signed, 0)
+	age := now.Sub(signed)
+
+	switch {
+	case fleetID == "" || c.Fleet != fleetID:
+		return errors.New("the run was signed for another fleet")
+	case machineID == "" || !slices.Contains(c.Machines, machineID):
+		return errors.New("the run was signed for other machines")
+	case age < -clockTolerance || age > CommandLifetime+clockTolerance:
+		return fmt.Errorf("the run was signed at %s, but the machine's clock shows %s; "+
+			"correct that clock over ssh or with a bundle", fleet.FormatTime(signed), fleet.FormatTime(now))
+	}
+	return nil
+}

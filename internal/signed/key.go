@@ -1,0 +1,54 @@
+package signed
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"strings"
+	"unicode"
+
+	"golang.org/x/crypto/ssh"
+)
+
+// Key is an operator's public SSH key.
+type Key struct {
+	ssh.PublicKey
+	Comment string
+}
+
+// Fingerprint returns "SHA256:…", as ssh-keygen -l prints it.
+func (k Key) Fingerprint() string { return ssh.FingerprintSHA256(k.PublicKey) }
+
+// String returns the key as the line of a .pub file, without the newline.
+func (k Key) String() string {
+	return OneLine(string(ssh.MarshalAuthorizedKey(k.PublicKey)) + k.Comment)
+}
+
+// ParseKey parses the content of a .pub file: exactly one key, without authorized_keys options.
+func ParseKey(line []byte) (Key, error) {
+	key, comment, options, rest, err := ssh.ParseAuthorizedKey(bytes.TrimPrefix(line, []byte("\ufeff")))
+	if err != nil || len(options) > 0 || len(bytes.TrimSpace(rest)) > 0 {
+		return Key{}, errors.New("expected one public SSH key, such as the content of ~/.ssh/id_ed25519.pub")
+	}
+	return Key{PublicKey: key, Comment: OneLine(comment)}, CheckKeyType(key)
+}
+
+// MarshalText implements encoding.TextMarshaler.
+func (k Key) MarshalText() ([]byte, error) { return []byte(k.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (k *Key) UnmarshalText(line []byte) (err error) {
+	*k, err = ParseKey(line)
+	return err
+}
+
+// IndexKey returns the position of the key with this fingerprint, or -1.
+func IndexKey(keys []Key, fingerprint string) int {
+	return slices.IndexFunc(keys, func(k Key) bool { return k.Fingerprint() == fingerprint })
+}
+
+// OneLine replaces each run of spaces and unprintable characters with one space.
+func OneLine(s string) string {
+	words := strings.FieldsFunc(s, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) })
+	return strings.ToValidUTF8(strings.Join(words, " "), "")
+}

@@ -1,0 +1,64 @@
+package signed
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+
+	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/fleet"
+)
+
+// A password or an authorized key is as good as code. So an operator signs each value, and root verifies it.
+
+// SecretNamespace is for a Secret.
+const SecretNamespace Namespace = "pace-secret"
+
+const (
+	// MaxSecret limits a secret's value, in bytes.
+	MaxSecret = 32 << 10
+	// maxSignedSecret leaves room for base64 and the largest signature.
+	maxSignedSecret = 48 << 10
+)
+
+// Secret is one value, as an operator signs it.
+type Secret struct {
+	Fleet  string `json:"fleet"`
+	Name   string `json:"name"`
+	Serial int64  `json:"serial"` // rises with each value of this name
+	Salt   string `json:"salt"`   // random, so that a hash of the signed file helps nobody to guess the value
+	Value  []byte `json:"value"`
+
+	Signer string `json:"-"` // the key's fingerprint; set by ReadSecret
+}
+
+// SignSecret returns the signed file for a value.
+func SignSecret(fleetID, name string, serial int64, value []byte, key ssh.Signer) (string, error) {
+	secret := Secret{Fleet: fleetID, Name: name, Serial: serial, Salt: rand.Text(), Value: value}
+	signed, err := SignDocument(SecretNamespace, secret, key)
+	return string(signed), err
+}
+
+// ReadSecret verifies the signature of a secret's file. The caller must decide whether it trusts the signer.
+func ReadSecret(signed string) (secret Secret, err error) {
+	if len(signed) > maxSignedSecret {
+		return Secret{}, errors.New("a secret is too large")
+	}
+	if secret.Signer, err = VerifyDocument(SecretNamespace, []byte(signed), &secret); err != nil {
+		return Secret{}, fmt.Errorf("a secret is damaged or forged: %w", err)
+	}
+	return secret, fleet.CheckSecretName(secret.Name)
+}
+
+// Authorize returns an error unless one of keys has signed the secret for this fleet.
+func (s Secret) Authorize(keys []Key, fleetID string) error {
+	switch {
+	case IndexKey(keys, s.Signer) < 0:
+		return fmt.Errorf("the secret %s is signed with %s, which this machine does not trust; "+
+			"to sign it again, run: pacectl secret set %[1]s", s.Name, s.Signer)
+	case s.Fleet != fleetID:
+		return fmt.Errorf("the secret %s is signed for another fleet", s.Name)
+	}
+	return nil
+}

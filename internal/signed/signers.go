@@ -1,0 +1,173 @@
+package signed
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/limit"
+)
+
+// SignersNamespace is for a SignerList.
+const SignersNamespace Namespace = "pace-signers"
+
+// MaxSigners limits SignerList.Keys. Root compares them pair by pair, before it knows whether it trusts the list.
+const MaxSigners = 100
+
+// SignerList is one version of the list of keys that may sign for a fleet.
+type SignerList struct {
+	Fleet    string `json:"fleet"`
+	Number   int    `json:"number"`             // from 1
+	Previous string `json:"previous,omitempty"` // the ID of the version before
+	Keys     []Key  `json:"keys"`
+	// Removed has the fingerprint of every key that was ever removed, with the time of its removal as a serial.
+	// A removed key never returns.
+	Removed map[string]int64 `json:"removed,omitempty"`
+
+	ID     string `json:"-"` // SHA-256 of the JSON line and its newline, in hex
+	Signer string `json:"-"` // fingerprint
+	Signed string `json:"-"` // the line and its signature
+}
+
+var fingerprintPattern = limit.Pattern(`^SHA256:[A-Za-z0-9+/]{43}$`)
+
+// ValidFingerprint reports whether text has the form of Key.Fingerprint.
+func ValidFingerprint(text string) bool { return fingerprintPattern().MatchString(text) }
+
+// ParseSignerList verifies the signature of one version, but not that anybody trusts its signer.
+func ParseSignerList(signed string) (list SignerList, err error) {
+	if list.Signer, err = VerifyDocument(SignersNamespace, []byte(signed), &list); err != nil {
+		return SignerList{}, err
+	}
+	line := signed[:strings.IndexByte(signed, '\n')+1]
+	list.ID = fmt.Sprintf("%x", sha256.Sum256([]byte(line)))
+	list.Signed = signed
+
+	if len(list.Keys) == 0 || len(list.Keys) > MaxSigners {
+		return SignerList{}, fmt.Errorf("it must have 1 to %d keys", MaxSigners)
+	}
+	for i, key := range list.Keys {
+		if key.PublicKey == nil || IndexKey(list.Keys[:i], key.Fingerprint()) >= 0 || list.Removes(key.Fingerprint()) {
+			return SignerList{}, errors.New("it has a key that is empty, repeated or removed")
+		}
+	}
+	for fingerprint := range list.Removed {
+		if !ValidFingerprint(fingerprint) {
+			return SignerList{}, errors.New("it has an invalid fingerprint")
+		}
+	}
+	return list, nil
+}
+
+// Has reports whether a key is in the list.
+func (l SignerList) Has(fingerprint string) bool { return IndexKey(l.Keys, fingerprint) >= 0 }
+
+// Removes reports whether this version or an earlier one has removed a key.
+func (l SignerList) Removes(fingerprint string) bool {
+	_, removed := l.Removed[fingerprint]
+	return removed
+}
+
+// checkAfter returns why l is not the successor of previous, which is zero for the first version.
+func (l SignerList) checkAfter(previous SignerList) error {
+	authority := previous
+	if previous.Number == 0 { // The first version signs itself, which proves nothing. See Chain.
+		authority = l
+	}
+
+	switch {
+	case l.Number != previous.Number+1 || l.Previous != previous.ID:
+		return errors.New("it does not follow the version before")
+	case !authority.Has(l.Signer):
+		return fmt.Errorf("it was signed with %s, which is not a signer", l.Signer)
+	}
+
+	for _, key := range previous.Keys {
+		switch at := IndexKey(l.Keys, key.Fingerprint()); {
+		case at < 0 && !l.Removes(key.Fingerprint()): // It would stay trusted on the machines, where no desk sees it.
+			return errors.New("it leaves out a key without removing it")
+		case at >= 0 && l.Keys[at].Comment != key.Comment: // Removing a signer by name would hit the wrong key.
+			return errors.New("it renames a key")
+		}
+	}
+	for fingerprint, serial := range previous.Removed {
+		if !l.Removes(fingerprint) || l.Removed[fingerprint] != serial {
+			return errors.New("it changes an earlier removal")
+		}
+	}
+	return nil
+}
+
+// Chain is all versions of a fleet's SignerList, oldest first. Anybody can make a valid one. It means something only
+// from a version on that the reader knows by its ID, or that was signed with a key that the reader trusts.
+type Chain []SignerList
+
+// ParseChain verifies that each version is for the fleet, and is signed with a key of the version before.
+func ParseChain(fleet string, versions []string) (chain Chain, err error) {
+	for _, signed := range versions {
+		if chain, err = chain.extend(fleet, signed); err != nil {
+			return nil, err
+		}
+	}
+	return chain, nil
+}
+
+func (c Chain) extend(fleet, signed string) (Chain, error) {
+	list, err := ParseSignerList(signed)
+	if err == nil && list.Fleet != fleet {
+		err = errors.New("it is for another fleet")
+	}
+	if err == nil {
+		err = list.checkAfter(c.Latest())
+	}
+	if err != nil {
+		return nil, fmt.Errorf("version %d of the signer list is invalid: %w", len(c)+1, err)
+	}
+	return append(c, list), nil
+}
+
+// Latest returns the last version, or the zero value.
+func (c Chain) Latest() SignerList {
+	if len(c) == 0 {
+		return SignerList{}
+	}
+	return c[len(c)-1]
+}
+
+// Index returns the position of the version with this ID, or -1.
+func (c Chain) Index(id string) int {
+	return slices.IndexFunc(c, func(list SignerList) bool { return list.ID == id })
+}
+
+// Signed returns what ParseChain reads.
+func (c Chain) Signed() (versions []string) {
+	for _, list := range c {
+		versions = append(versions, list.Signed)
+	}
+	return versions
+}
+
+// Sign returns the chain with one more version, which adds keys and removes others. remove is like SignerList.Removed.
+func (c Chain) Sign(fleet string, add []Key, remove map[string]int64, key ssh.Signer) (Chain, error) {
+	latest := c.Latest()
+	next := SignerList{Fleet: fleet, Number: latest.Number + 1, Previous: latest.ID, Removed: map[string]int64{}}
+	maps.Copy(next.Removed, remove)
+	maps.Copy(next.Removed, latest.Removed)
+
+	for _, candidate := range slices.Concat(latest.Keys, add) {
+		if _, removed := remove[candidate.Fingerprint()]; !removed && !next.Has(candidate.Fingerprint()) {
+			next.Keys = append(next.Keys, candidate)
+		}
+	}
+
+	signed, err := SignDocument(SignersNamespace, next, key)
+	if err != nil {
+		return nil, err
+	}
+	return slices.Clip(c).extend(fleet, string(signed))
+}

@@ -1,0 +1,164 @@
+package signed
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/rand"
+	"crypto/sha512"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+
+	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/statedir"
+)
+
+// Namespace says what a signature is for. It keeps the signature of a git commit, or of another kind of document,
+// from counting here.
+type Namespace string
+
+// BundleNamespace is for a bundle's Header.
+const BundleNamespace Namespace = "pace-bundle"
+
+const (
+	signatureMagic = "SSHSIG"
+	signatureType  = "SSH SIGNATURE"
+	signatureHash  = "sha512"
+)
+
+// envelope is a signature as OpenSSH's PROTOCOL.sshsig defines it.
+type envelope struct {
+	Version                   uint32
+	Key                       []byte
+	Namespace, Reserved, Hash string
+	Signature                 []byte
+}
+
+// SignDocument returns document as one line of JSON, followed by the OpenSSH signature of that line and its newline.
+func SignDocument(namespace Namespace, document any, key ssh.Signer) ([]byte, error) {
+	line, err := json.Marshal(document)
+	if err != nil {
+		return nil, err
+	}
+	line = append(line, '\n')
+
+	signature, err := signSSH(namespace, line, key)
+	if err != nil {
+		return nil, fmt.Errorf("cannot sign with %s: %w", ssh.FingerprintSHA256(key.PublicKey()), err)
+	}
+	return append(line, signature...), nil
+}
+
+// VerifyDocument decodes what SignDocument returned into document, a pointer. It returns the fingerprint of the key
+// that signed. The caller must decide whether it trusts that key.
+func VerifyDocument(namespace Namespace, signed []byte, document any) (signer string, err error) {
+	line := signed[:bytes.IndexByte(signed, '\n')+1]
+	key, err := verifySSH(namespace, line, signed[len(line):])
+	if err != nil {
+		return "", err
+	}
+	if err := decodeSigned(line, document); err != nil {
+		return "", fmt.Errorf("cannot read the signed text: %w", err)
+	}
+	return ssh.FingerprintSHA256(key), nil
+}
+
+// decodeSigned decodes a signed line. An unknown field is statedir.ErrNewerFormat, because the field may be a
+// restriction that the signer relies on.
+func decodeSigned(line []byte, document any) error {
+	var fields map[string]json.RawMessage
+	if err := cmp.Or(statedir.DecodeJSON(line, document), json.Unmarshal(line, &fields)); err != nil {
+		return err
+	}
+
+	delete(fields, "format") // Any document may have it, and DecodeJSON has checked it.
+	withoutFormat, err := json.Marshal(fields)
+	if err != nil {
+		return err
+	}
+
+	// The line has been decoded once already, so only an unknown field can fail here.
+	strict := json.NewDecoder(bytes.NewReader(withoutFormat))
+	strict.DisallowUnknownFields()
+	if err := strict.Decode(document); err != nil {
+		return fmt.Errorf("%w: %.100v, so upgrade pace-node", statedir.ErrNewerFormat, err)
+	}
+	return nil
+}
+
+func signedBytes(namespace Namespace, message []byte) []byte {
+	digest := sha512.Sum512(message)
+	return append([]byte(signatureMagic), ssh.Marshal(struct {
+		Namespace, Reserved, Hash string
+		Digest                    []byte
+	}{Namespace: string(namespace), Hash: signatureHash, Digest: digest[:]})...)
+}
+
+// signSSH does what `ssh-keygen -Y sign -n NAMESPACE` does.
+func signSSH(namespace Namespace, message []byte, key ssh.Signer) ([]byte, error) {
+	err := CheckKeyType(key.PublicKey())
+	if err != nil {
+		return nil, err
+	}
+
+	// RSA keys would sign with SHA-1 by default.
+	var sig *ssh.Signature
+	if rsa, ok := key.(ssh.AlgorithmSigner); ok && key.PublicKey().Type() == ssh.KeyAlgoRSA {
+		sig, err = rsa.SignWithAlgorithm(rand.Reader, signedBytes(namespace, message), ssh.KeyAlgoRSASHA512)
+	} else {
+		sig, err = key.Sign(rand.Reader, signedBytes(namespace, message))
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	body := ssh.Marshal(envelope{
+		Version:   1,
+		Key:       key.PublicKey().Marshal(),
+		Namespace: string(namespace),
+		Hash:      signatureHash,
+		Signature: ssh.Marshal(sig),
+	})
+	return pem.EncodeToMemory(&pem.Block{Type: signatureType, Bytes: append([]byte(signatureMagic), body...)}), nil
+}
+
+// verifySSH returns the key that signed message. The caller decides whether it trusts that key.
+func verifySSH(namespace Namespace, message, armored []byte) (ssh.PublicKey, error) {
+	malformed := errors.New("the signature is malformed")
+	block, rest := pem.Decode(armored)
+	if block == nil || block.Type != signatureType || len(rest) > 0 {
+		return nil, malformed
+	}
+
+	var e envelope
+	var sig ssh.Signature
+	body, ok := bytes.CutPrefix(block.Bytes, []byte(signatureMagic))
+	if !ok || ssh.Unmarshal(body, &e) != nil || e.Version != 1 || ssh.Unmarshal(e.Signature, &sig) != nil {
+		return nil, malformed
+	}
+
+	key, err := ssh.ParsePublicKey(e.Key)
+	switch {
+	case err != nil || CheckKeyType(key) != nil:
+		return nil, malformed
+	case e.Namespace != string(namespace) || e.Hash != signatureHash:
+		return nil, fmt.Errorf("the signature must use namespace %s and %s", namespace, signatureHash)
+	case sig.Format == ssh.KeyAlgoRSA:
+		return nil, errors.New("the signature uses SHA-1")
+	case key.Verify(signedBytes(namespace, message), &sig) != nil:
+		return nil, errors.New("the text was changed after signing")
+	}
+	return key, nil
+}
+
+// CheckKeyType refuses DSA, which is weak, and certificates, whose restrictions nothing here would enforce.
+func CheckKeyType(key ssh.PublicKey) error {
+	switch key.Type() {
+	case ssh.KeyAlgoED25519, ssh.KeyAlgoSKED25519, ssh.KeyAlgoRSA,
+		ssh.KeyAlgoECDSA256, ssh.KeyAlgoECDSA384, ssh.KeyAlgoECDSA521, ssh.KeyAlgoSKECDSA256:
+		return nil
+	}
+	return fmt.Errorf("key type %s is not supported; create a key with: ssh-keygen -t ed25519", key.Type())
+}
