@@ -44,12 +44,12 @@ type Rollout struct {
 	Settling bool `json:"settling,omitempty"`
 
 	Untouched int `json:"untouched"` // how many machines have not run the bundle
-	// Turns lists the canaries and voters that got the bundle, and the learners that apply it now. Oldest first.
-	Turns []RolloutTurn `json:"turns,omitempty"`
+	// Attempts lists the canaries and voters that got the bundle, and the learners that apply it now. Oldest first.
+	Attempts []RolloutAttempt `json:"attempts,omitempty"`
 }
 
-// RolloutTurn is one machine's attempt at the newest bundle.
-type RolloutTurn struct {
+// RolloutAttempt is one machine's attempt at the newest bundle.
+type RolloutAttempt struct {
 	ID       string `json:"id"`
 	Group    string `json:"group"` // such as "linux role=web"
 	Canary   bool   `json:"canary,omitempty"`

@@ -25,7 +25,7 @@ var layers = slices.Concat(
 	[]string{"provision/agent", "rollout", "provision"},
 	[]string{"fleet/membership", "join", "fleet/leader", "fleet/recovery"},
 	[]string{"node/health", "node/backend", "node"},
-	[]string{"cli/sshkey", "cli/local", "cli/desk", "cli/dispatch", "cli/doctor", "cli"},
+	[]string{"cli/sshkey", "cli/local", "cli/workstation", "cli/dispatch", "cli/doctor", "cli"},
 )
 
 // pure are the packages that decide. They use no I/O, clock, randomness, log, lock or goroutine.
@@ -41,7 +41,7 @@ var (
 		`net/netip|reflect|regexp|slices|sort|strconv|strings|time|unicode|` +
 		`google\.golang\.org/protobuf/encoding/protowire)(/|$)`)
 	impureCode = regexp.MustCompile(`time\.(Now|Since|Until|After|Sleep|NewTimer|NewTicker|Tick)|\tgo |` +
-		`limit\.(Majority|NewLog|Sleep|Signal|Turns)`)
+		`limit\.(Majority|NewLog|Sleep|Signal|KeyedLock)`)
 )
 
 // owners names the only package that may import a library.

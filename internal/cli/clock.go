@@ -11,7 +11,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli/desk"
+	"pace-node/internal/cli/workstation"
 	fleetstate "pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/signed"
@@ -75,7 +75,7 @@ func (a *app) nextSerial(f *fleet, own ssh.PublicKey) (int64, error) {
 func (a *app) serialAfter(f *fleet, earlier ...int64) (serial int64, err error) {
 	serial = signed.NextSerial(a.now(), earlier...)
 	if a.via != "" {
-		err = desk.Update(func(d *desk.Desk) error {
+		err = workstation.Update(func(d *workstation.State) error {
 			known := d.Fleets[f.FleetID]
 			serial = max(serial, signed.NextSerial(a.now(), known.Serial))
 			known.Serial = serial

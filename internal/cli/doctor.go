@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli/desk"
 	"pace-node/internal/cli/doctor"
+	"pace-node/internal/cli/workstation"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
 )
@@ -26,7 +26,7 @@ func (a *app) doctorCmd() *cobra.Command {
 	all := cmd.Flags().Bool("all", false, "also list the checks that passed")
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if d, err := desk.Load(); err == nil && d.Host != "" && len(args) == 0 {
+		if d, err := workstation.Load(); err == nil && d.Host != "" && len(args) == 0 {
 			a.note("this checks the computer that you type on; for the host in use, add --via=%s",
 				host.ShellQuote(d.Host))
 		}

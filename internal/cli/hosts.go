@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli/desk"
+	"pace-node/internal/cli/workstation"
 	"pace-node/internal/config"
 	"pace-node/internal/join/formation"
 )
@@ -89,7 +89,7 @@ func (a *app) preferHost(problems []string) {
 	old := a.hosts
 	at := slices.Index(old, a.via)
 	a.hosts = slices.Concat(old[at:], old[:at])
-	_ = desk.Update(func(d *desk.Desk) error { // Ignore an error: the order is only an optimization.
+	_ = workstation.Update(func(d *workstation.State) error { // Ignore an error: the order is only an optimization.
 		if slices.Equal(d.InUse(), old) {
 			d.Use(a.hosts...)
 		}

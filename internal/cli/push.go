@@ -73,7 +73,7 @@ func addPolicyFlags(flags *pflag.FlagSet, policy *fleetstate.Policy) {
 	addDurationFlag(flags, &policy.Soak, "soak", 30*time.Second,
 		"watch each canary and voter for `DURATION`, at most "+api.Span(executor.MaxSoak))
 	flags.IntVar(&policy.MaxFailures, "max-failures", 3,
-		fmt.Sprint("stop when `N` learners have failed, at most ", fleetstate.MaxSetbacks))
+		fmt.Sprint("stop when `N` learners have failed, at most ", fleetstate.MaxRecordedFailures))
 }
 
 const pushHint = "Nothing was pushed. For help, run: pacectl push --help"
@@ -82,8 +82,8 @@ func checkPolicy(policy fleetstate.Policy) error {
 	switch {
 	case policy.Soak < 0 || policy.Soak > executor.MaxSoak:
 		return usageError(pushHint, "--soak must be between 0 and %s", api.Span(executor.MaxSoak))
-	case policy.MaxFailures < 1 || policy.MaxFailures > fleetstate.MaxSetbacks:
-		return usageError(pushHint, "--max-failures must be between 1 and %d", fleetstate.MaxSetbacks)
+	case policy.MaxFailures < 1 || policy.MaxFailures > fleetstate.MaxRecordedFailures:
+		return usageError(pushHint, "--max-failures must be between 1 and %d", fleetstate.MaxRecordedFailures)
 	}
 	return nil
 }

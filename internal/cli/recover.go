@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli/desk"
 	"pace-node/internal/cli/local"
+	"pace-node/internal/cli/workstation"
 	"pace-node/internal/host"
 	"pace-node/internal/wire"
 )
@@ -35,7 +35,7 @@ func (a *app) backupCmd() *cobra.Command {
 	passphraseFile := passphraseFlag(cmd)
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if err := a.refuseBackupAtDesk(cmd); err != nil {
+		if err := a.refuseBackupOnWorkstation(cmd); err != nil {
 			return err
 		}
 		if err := local.CheckBackupFile(args[0], true); err != nil {
@@ -60,19 +60,19 @@ func (a *app) backupCmd() *cobra.Command {
 	return cmd
 }
 
-// refuseBackupAtDesk fails if this account uses a voter, and this machine is no voter of that fleet.
+// refuseBackupOnWorkstation fails if this account uses a voter, and this machine is no voter of that fleet.
 // A backup holds the voter's private key, which no request can fetch.
-func (a *app) refuseBackupAtDesk(cmd *cobra.Command) error {
+func (a *app) refuseBackupOnWorkstation(cmd *cobra.Command) error {
 	if namesNode(cmd) {
 		return nil
 	}
-	d, err := desk.Load()
+	d, err := workstation.Load()
 	if err != nil || d.Host == "" {
 		return err
 	}
 
 	f, err := a.fleet()
-	if err == nil && f.FleetID == d.Hosts[desk.Machine(d.Host)] && f.View.Mode != "learner" {
+	if err == nil && f.FleetID == d.Hosts[workstation.Machine(d.Host)] && f.View.Mode != "learner" {
 		return nil
 	}
 	return refusal("refused-by-rule",

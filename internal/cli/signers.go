@@ -12,8 +12,8 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli/desk"
 	"pace-node/internal/cli/sshkey"
+	"pace-node/internal/cli/workstation"
 	"pace-node/internal/config"
 	"pace-node/internal/rollout"
 	"pace-node/internal/signed"
@@ -96,7 +96,7 @@ func (a *app) trustedSigners(f *fleet, own ssh.PublicKey) ([]signed.Key, error) 
 
 // knownSigners returns the latest version of a fleet's signer list, or the zero value if this desk remembers none.
 func (a *app) knownSigners(fleetID string) (signed.SignerList, error) {
-	d, err := desk.Load()
+	d, err := workstation.Load()
 	if err != nil || len(d.Fleets[fleetID].Signers) == 0 {
 		return signed.SignerList{}, err
 	}
@@ -107,7 +107,7 @@ func (a *app) knownSigners(fleetID string) (signed.SignerList, error) {
 // syncSigners brings this desk and the fleet to the same signer list, and returns it.
 // id is empty, or the version that the operator has named as the right one.
 func (a *app) syncSigners(fleetID, id string) (signed.Chain, error) {
-	d, err := desk.Load()
+	d, err := workstation.Load()
 	if err != nil {
 		return nil, err
 	}
@@ -127,7 +127,7 @@ func (a *app) syncSigners(fleetID, id string) (signed.Chain, error) {
 	namesOwn := own.Index(id) >= 0
 	namesTheirs := theirs.Index(id) >= 0
 	fleetHasOwn := theirs.Index(own.Latest().ID) >= 0 // never on a new desk
-	deskHasTheirs := len(stored.Versions) == 0 || own.Index(theirs.Latest().ID) >= 0
+	workstationHasTheirs := len(stored.Versions) == 0 || own.Index(theirs.Latest().ID) >= 0
 
 	switch {
 	case id != "" && !namesOwn && !namesTheirs:
@@ -136,7 +136,7 @@ func (a *app) syncSigners(fleetID, id string) (signed.Chain, error) {
 	case fleetHasOwn || (namesTheirs && !namesOwn):
 		a.noteNewSigners(own, theirs)
 		return theirs, rememberSigners(theirs)
-	case deskHasTheirs || (namesOwn && !namesTheirs):
+	case workstationHasTheirs || (namesOwn && !namesTheirs):
 		return own, a.restoreSigners(own, theirs)
 	case len(own) == 0:
 		return nil, refusal("unknown-signers", listIDHint,
@@ -161,7 +161,7 @@ func (a *app) noteNewSigners(old, current signed.Chain) {
 }
 
 func rememberSigners(chain signed.Chain) error {
-	return desk.Update(func(d *desk.Desk) error {
+	return workstation.Update(func(d *workstation.State) error {
 		known := d.Fleets[chain.Latest().Fleet]
 		known.Signers = chain.Signed()
 		d.Fleets[chain.Latest().Fleet] = known
@@ -361,11 +361,11 @@ func (a *app) explainCleanUp(t *text, doc api.FleetSigners) {
 // inviteSigners makes an invite name this desk's version of the signer list. key may be nil. It returns the key
 // that the machine trusts until the list arrives, or nil.
 func (a *app) inviteSigners(fleetID string, key *signed.Key) (first *signed.Key, listID string, err error) {
-	d, err := desk.Load()
+	d, err := workstation.Load()
 	if err != nil {
 		return nil, "", err
 	}
-	if known := d.Hosts[desk.Machine(a.via)]; known != "" && known != fleetID {
+	if known := d.Hosts[workstation.Machine(a.via)]; known != "" && known != fleetID {
 		return nil, "", a.otherFleet(known, fleetID)
 	}
 

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli/desk"
 	"pace-node/internal/cli/sshkey"
+	"pace-node/internal/cli/workstation"
 	"pace-node/internal/executor"
 	"pace-node/internal/signed"
 )
@@ -105,7 +105,7 @@ func (a *app) trust(arg string, remove bool) (err error) {
 // isWorkstation reports whether this computer runs no node, and is not about to. Root may trust a key before it
 // installs the service. But root is also the account of many CI jobs, which have run "pacectl use".
 func (a *app) isWorkstation() bool {
-	settings, err := desk.Load()
+	settings, err := workstation.Load()
 	usesHost := err == nil && settings.Host != ""
 	return a.machine.LacksNode() || (usesHost && a.machine.NeverRanNode())
 }

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"pace-node/internal/cli/desk"
+	"pace-node/internal/cli/workstation"
 	"pace-node/internal/config"
 	"pace-node/internal/host"
 	"pace-node/internal/statedir"
@@ -42,19 +42,19 @@ func TestTrustNeedsANodeThatWillUseTheKey(t *testing.T) {
 	}
 	newDir := func() string { return filepath.Join(t.TempDir(), "state") }
 
-	workstation := computer{dir: newDir()}
-	trust(workstation, config.ExitRefused)
-	trust(workstation, config.ExitOK, "--state-dir="+workstation.dir)
+	laptop := computer{dir: newDir()}
+	trust(laptop, config.ExitRefused)
+	trust(laptop, config.ExitOK, "--state-dir="+laptop.dir)
 	trust(computer{dir: newDir(), root: true}, config.ExitOK)
 
 	// The account has run a node of its own.
-	if err := os.WriteFile(filepath.Join(workstation.dir, statedir.RecordFile), nil, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(laptop.dir, statedir.RecordFile), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	trust(workstation, config.ExitOK)
+	trust(laptop, config.ExitOK)
 
 	// Root has run "pacectl use", as in a CI job.
-	if err := desk.Update(func(d *desk.Desk) error { d.Host = "root@alder"; return nil }); err != nil {
+	if err := workstation.Update(func(d *workstation.State) error { d.Host = "root@alder"; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	trust(computer{dir: newDir(), root: true}, config.ExitRefused)

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli/desk"
 	"pace-node/internal/cli/sshkey"
+	"pace-node/internal/cli/workstation"
 	"pace-node/internal/host"
 	"pace-node/internal/statedir"
 )
@@ -55,7 +55,7 @@ func (a *app) useCmd() *cobra.Command {
 const ownNodeInUse = "Commands go to this machine's own node."
 
 func (a *app) forgetHost() error {
-	err := desk.Update(func(d *desk.Desk) error {
+	err := workstation.Update(func(d *workstation.State) error {
 		d.Use()
 		return nil
 	})
@@ -63,11 +63,11 @@ func (a *app) forgetHost() error {
 }
 
 func (a *app) showHost() error {
-	d, err := desk.Load()
+	d, err := workstation.Load()
 	if err != nil || d.Host == "" {
 		return a.done(&api.Done{Text: ownNodeInUse}, err)
 	}
-	fleetID := d.Hosts[desk.Machine(d.Host)]
+	fleetID := d.Hosts[workstation.Machine(d.Host)]
 	result := "Commands go to " + d.Host + ", in fleet " + fleetID + "."
 	if len(d.Spares) > 0 {
 		result += " If that fails, they go to " + strings.Join(d.Spares, " or ") + "."
@@ -93,13 +93,13 @@ func (a *app) rememberHosts(names []string, keyFile string) (err error) {
 		return err
 	}
 
-	err = desk.Update(func(d *desk.Desk) error {
+	err = workstation.Update(func(d *workstation.State) error {
 		d.Use(names...)
 		for _, name := range names {
-			if old := d.Hosts[desk.Machine(name)]; old != "" && old != fleetID {
+			if old := d.Hosts[workstation.Machine(name)]; old != "" && old != fleetID {
 				a.note("%s was in fleet %s before", name, old)
 			}
-			d.Hosts[desk.Machine(name)] = fleetID
+			d.Hosts[workstation.Machine(name)] = fleetID
 		}
 
 		known := d.Fleets[fleetID]
@@ -158,13 +158,13 @@ func (a *app) useRememberedHost(cmd *cobra.Command) error {
 		return nil
 	}
 
-	d, err := desk.Load()
+	d, err := workstation.Load()
 	if err != nil {
 		return err
 	}
 	a.via = d.Host
 	a.hosts = d.InUse()
-	a.hostsFleet = d.Hosts[desk.Machine(d.Host)]
+	a.hostsFleet = d.Hosts[workstation.Machine(d.Host)]
 	a.viaFromUse = true
 	return nil
 }
@@ -183,11 +183,11 @@ func (a *app) useRememberedKey(cmd *cobra.Command) error {
 		return nil
 	}
 
-	d, err := desk.Load()
+	d, err := workstation.Load()
 	if err != nil {
 		return err
 	}
-	return flag.Value.Set(d.Fleets[d.Hosts[desk.Machine(a.via)]].Key)
+	return flag.Value.Set(d.Fleets[d.Hosts[workstation.Machine(a.via)]].Key)
 }
 
 // environmentNamesNode reports whether PACE_STATE_DIR leads to a node, as in the demo's shell.
@@ -235,11 +235,11 @@ func (a *app) knownFleet() (*fleet, error) {
 		return f, err
 	}
 
-	return f, desk.Update(func(d *desk.Desk) error {
-		if known := d.Hosts[desk.Machine(a.via)]; known != "" && known != f.FleetID {
+	return f, workstation.Update(func(d *workstation.State) error {
+		if known := d.Hosts[workstation.Machine(a.via)]; known != "" && known != f.FleetID {
 			return a.otherFleet(known, f.FleetID)
 		}
-		d.Hosts[desk.Machine(a.via)] = f.FleetID
+		d.Hosts[workstation.Machine(a.via)] = f.FleetID
 		return nil
 	})
 }

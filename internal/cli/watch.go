@@ -167,16 +167,16 @@ func (w *watcher) printProgress(f *fleet) (applying []member) {
 		byID[m.ID] = m
 	}
 
-	for _, turn := range r.Turns {
-		if m := byID[turn.ID]; m.Configuration == plan.Applying {
+	for _, attempt := range r.Attempts {
+		if m := byID[attempt.ID]; m.Configuration == plan.Applying {
 			applying = append(applying, m)
 		} else {
-			w.say(m.ID, f.turnLine(turn, m))
+			w.say(m.ID, f.attemptLine(attempt, m))
 		}
 	}
 
-	rebooted := func(turn api.RolloutTurn) bool { return turn.Rebooted }
-	if f.View.VotersTotal <= 2 && !r.Done && !r.Paused && slices.ContainsFunc(r.Turns, rebooted) {
+	rebooted := func(attempt api.RolloutAttempt) bool { return attempt.Rebooted }
+	if f.View.VotersTotal <= 2 && !r.Done && !r.Paused && slices.ContainsFunc(r.Attempts, rebooted) {
 		w.say("away", "This bundle reboots. With "+count(f.View.VotersTotal, "voter")+
 			", the fleet is away while a voter reboots. The rollout then continues by itself.")
 	}
@@ -191,21 +191,21 @@ func (w *watcher) printProgress(f *fleet) (applying []member) {
 	return applying
 }
 
-// turnLine describes a turn's result: "canary  linux role=db  cedar  up to date, rebooted, healthy for 30s".
-func (f *fleet) turnLine(turn api.RolloutTurn, m member) string {
+// attemptLine describes a turn's result: "canary  linux role=db  cedar  up to date, rebooted, healthy for 30s".
+func (f *fleet) attemptLine(attempt api.RolloutAttempt, m member) string {
 	kind := fmt.Sprint(m.Role)
-	if turn.Canary {
+	if attempt.Canary {
 		kind = "canary"
 	}
 
 	result := strings.TrimSuffix(m.Configuration.String()+": "+cause(m), ": ")
-	if m.Configuration == plan.UpToDate && turn.Rebooted {
+	if m.Configuration == plan.UpToDate && attempt.Rebooted {
 		result += ", rebooted"
 	}
 	if m.Configuration == plan.UpToDate && f.Rollout.SoakMS > 0 {
 		result += fmt.Sprint(", healthy for ", time.Duration(f.Rollout.SoakMS)*time.Millisecond)
 	}
-	return fmt.Sprintf("%-7s %-16s %-12s %s", kind, turn.Group, f.name(m), result)
+	return fmt.Sprintf("%-7s %-16s %-12s %s", kind, attempt.Group, f.name(m), result)
 }
 
 // printResult prints where the rollout has ended. It fails unless all is well.

@@ -116,7 +116,7 @@ func TestDamagedScriptDoesNotCountAsReverted(t *testing.T) {
 
 	check(t, os.Truncate(filepath.Join(m.home.Dir, "1", "bundle", "apply"), int64(len("#!/bin/sh\n"))))
 	check(t, m.start(m.bundle(3, "bad", "exit 1")))
-	if status := m.ends(online, executor.Failed, 0); status.WentBack {
+	if status := m.ends(online, executor.Failed, 0); status.Reverted {
 		t.Errorf("it claims to have reverted: %+v", status)
 	}
 }

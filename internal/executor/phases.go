@@ -37,7 +37,7 @@ func (a *applier) run(s state) {
 			return
 		}
 		if err != nil {
-			next = a.beginGoingBack(&s, err)
+			next = a.beginRevert(&s, err)
 		}
 		s.enter(next)
 
@@ -85,8 +85,8 @@ func (a *applier) runPhase(s *state) (Phase, error) {
 		return s.Interrupted, a.reconnect(s)
 	case phase == Reverting:
 		return a.revert(s)
-	case phase == RebootingBack:
-		s.Status.failToGoBack(fmt.Errorf("it needs a reboot: %w", a.reboot(s)))
+	case phase == RebootingToRevert:
+		s.Status.failToRevert(fmt.Errorf("it needs a reboot: %w", a.reboot(s)))
 		return Failed, a.ctx.Err()
 	case s.Restarts >= maxRestarts:
 		return Idle, fmt.Errorf("the machine or the node restarted %d times", s.Restarts)
@@ -148,7 +148,7 @@ func (s *state) resume(boot string, scriptSurvived bool) {
 			s.Status.Error = ""
 			s.enter(Confirming)
 		}
-	case RebootingBack:
+	case RebootingToRevert:
 		if rebooted {
 			s.enter(Failed)
 		}
@@ -277,7 +277,7 @@ func (a *applier) soak(s *state) error {
 	return nil
 }
 
-func (a *applier) beginGoingBack(s *state, cause error) Phase {
+func (a *applier) beginRevert(s *state, cause error) Phase {
 	s.Status.Error = cause.Error()
 	s.Status.ErrorLine = lastLineOf(cause)
 	s.Restarts = 0
@@ -289,14 +289,14 @@ func (a *applier) beginGoingBack(s *state, cause error) Phase {
 func (a *applier) revert(s *state) (Phase, error) {
 	status := &s.Status
 	if s.Restarts >= maxRestarts {
-		status.failToGoBack(fmt.Errorf("it was interrupted by %d restarts", s.Restarts))
+		status.failToRevert(fmt.Errorf("it was interrupted by %d restarts", s.Restarts))
 		return Failed, nil
 	}
 
 	hasPrevious := s.Good != nil && s.Good.Fleet == s.Trying.Fleet
 	hasUndo := a.scriptPath(s.Trying, signed.UndoScript) != ""
-	canGoBack := hasPrevious || hasUndo
-	status.WentBack = canGoBack && status.BackError == ""
+	canRevert := hasPrevious || hasUndo
+	status.Reverted = canRevert && status.RevertError == ""
 
 	// If the previous apply has restarted the node, undo has already run.
 	pending := a.slot().Pending()
@@ -306,7 +306,7 @@ func (a *applier) revert(s *state) (Phase, error) {
 			return Failed, a.ctx.Err()
 		} else if err != nil {
 			status.addOutput(signed.UndoScript, output)
-			status.failToGoBack(err)
+			status.failToRevert(err)
 			a.saveOrLog(*s)
 		}
 	}
@@ -316,25 +316,25 @@ func (a *applier) revert(s *state) (Phase, error) {
 	if hasPrevious {
 		if output, err := a.runAndFlush(s.Good, signed.ApplyScript, status.Run); err != nil {
 			status.addOutput("the previous apply", output)
-			status.failToGoBack(fmt.Errorf("the previous %w", err))
+			status.failToRevert(fmt.Errorf("the previous %w", err))
 		}
 	}
 
 	// A change that took a reboot to arrive takes one to leave. But a half-reverted machine may not boot at all.
-	needsReboot := status.WentBack && (s.RebootedForward || a.rebootRequested(s))
+	needsReboot := status.Reverted && (s.RebootedForward || a.rebootRequested(s))
 	switch {
-	case status.BackError != "":
+	case status.RevertError != "":
 		return Failed, a.ctx.Err() // A script that was interrupted has not failed.
 	case needsReboot || a.scriptShutsDown(s):
-		return RebootingBack, nil
+		return RebootingToRevert, nil
 	}
 	return Failed, nil
 }
 
-// failToGoBack records that the machine has neither bundle. The first cause is kept.
-func (s *Status) failToGoBack(cause error) {
-	s.BackError = cmp.Or(s.BackError, head(signed.OneLine(cause.Error()), maxError))
-	s.WentBack = false
+// failToRevert records that the machine has neither bundle. The first cause is kept.
+func (s *Status) failToRevert(cause error) {
+	s.RevertError = cmp.Or(s.RevertError, head(signed.OneLine(cause.Error()), maxError))
+	s.Reverted = false
 	s.Current = 0
 }
 

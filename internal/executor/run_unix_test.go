@@ -33,7 +33,7 @@ func TestApplySeesItsMachine(t *testing.T) {
 	})
 }
 
-func TestFailedApplyGoesBack(t *testing.T) {
+func TestFailedApplyReverts(t *testing.T) {
 	bothWays(t, func(t *testing.T, m *machine) {
 		good := m.bundle(1, "good")
 		m.applies(good)
@@ -57,7 +57,7 @@ func TestFailedApplyGoesBack(t *testing.T) {
 	})
 }
 
-func TestMachineThatIsCutOffGoesBack(t *testing.T) {
+func TestMachineThatIsCutOffReverts(t *testing.T) {
 	bothWays(t, func(t *testing.T, m *machine) {
 		m.applies(m.bundle(1, "good"))
 		m.options.ConfirmTimeout = 20 * time.Millisecond

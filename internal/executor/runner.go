@@ -32,9 +32,9 @@ const (
 	Reconfirming Phase = "reconfirming" // the network must still work after the soak
 	Applied      Phase = "applied"
 
-	Reverting     Phase = "reverting" // running undo, then the previous bundle's apply
-	RebootingBack Phase = "rebooting back"
-	Failed        Phase = "failed"
+	Reverting         Phase = "reverting" // running undo, then the previous bundle's apply
+	RebootingToRevert Phase = "rebooting back"
+	Failed            Phase = "failed"
 
 	// Reconnecting waits for the network, before a script that a boot has interrupted starts over.
 	Reconnecting Phase = "reconnecting"
@@ -57,10 +57,10 @@ type Status struct {
 	Rebooted bool   `json:"rebooted"` // during the run, for any reason
 	Output   string `json:"output"`   // the last 4 KiB of stdout and stderr; may contain control characters
 
-	Error     string `json:"error"`      // why the run failed, or why the machine did not reboot
-	CutOff    bool   `json:"cut_off"`    // the run failed because the network was not confirmed
-	WentBack  bool   `json:"went_back"`  // there was an undo or a previous bundle, and none of them failed
-	BackError string `json:"back_error"` // why going back failed
+	Error       string `json:"error"`        // why the run failed, or why the machine did not reboot
+	CutOff      bool   `json:"cut_off"`      // the run failed because the network was not confirmed
+	Reverted    bool   `json:"reverted"`     // there was an undo or a previous bundle, and none of them failed
+	RevertError string `json:"revert_error"` // why going back failed
 
 	Current   int64  `json:"current"`   // serial of the last bundle that succeeded; 0 if going back to it failed
 	HasCheck  bool   `json:"has_check"` // Runner.Check has a script to run

@@ -155,7 +155,7 @@ func TestRemovedSignerRunsNothing(t *testing.T) {
 	})
 }
 
-func TestGoingBackRunsNothingOfARemovedSigner(t *testing.T) {
+func TestRevertRunsNothingOfARemovedSigner(t *testing.T) {
 	m := newMachine(t, "")
 	alice, bob := m.key, bundletest.NewKey(t)
 	both := adds(t, nil, alice, alice, bob)

@@ -152,7 +152,7 @@ type Command struct {
 	Order     []byte             `json:"order,omitempty"`
 	Bundle    Bundle             `json:"bundle,omitzero"`
 	Release   Release            `json:"release,omitzero"`
-	Turns     []Turn             `json:"turns,omitempty"`
+	Attempts  []Attempt          `json:"attempts,omitempty"`
 	After     uint64             `json:"after,omitempty"`
 	Replace   bool               `json:"replace,omitempty"`
 	Reports   []Report           `json:"reports,omitempty"`

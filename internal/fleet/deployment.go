@@ -17,27 +17,29 @@ const maxLastLine = 200
 // maxGroup limits a group's name, in bytes. Longer names that begin alike share a group.
 const maxGroup = 80
 
-// TurnState is how far a turn has come. A turn is the leader's permission for one machine to apply one bundle once.
-type TurnState int
+// AttemptState is how far a turn has come. A turn is the leader's permission for one machine to apply one bundle once.
+type AttemptState int
 
 // The states of a turn. The numbers are stored and sent.
 const (
-	NoTurn          TurnState = iota
-	TurnRunning               // granted, and without a result
-	TurnOverdue               // it runs far longer than on the canary
-	TurnMissing               // the machine stopped answering
-	TurnNeedsReboot           // apply asked for a reboot, which is left to a person
-	TurnNotStarted            // no script has run, which is the machine's problem and not the bundle's
-	TurnApplied
-	TurnFailed
-	TurnCutOff // it failed only because the machine lost its network
+	NoAttempt          AttemptState = iota
+	AttemptRunning                  // granted, and without a result
+	AttemptOverdue                  // it runs far longer than on the canary
+	AttemptMissing                  // the machine stopped answering
+	AttemptNeedsReboot              // apply asked for a reboot, which is left to a person
+	AttemptNotStarted               // no script has run, which is the machine's problem and not the bundle's
+	AttemptApplied
+	AttemptFailed
+	AttemptCutOff // it failed only because the machine lost its network
 )
 
 // Open reports whether a script of the turn may be running.
-func (s TurnState) Open() bool { return s == TurnRunning || s == TurnOverdue || s == TurnMissing }
+func (s AttemptState) Open() bool {
+	return s == AttemptRunning || s == AttemptOverdue || s == AttemptMissing
+}
 
 // Failed reports whether the machine tried the bundle and gave up.
-func (s TurnState) Failed() bool { return s == TurnFailed || s == TurnCutOff }
+func (s AttemptState) Failed() bool { return s == AttemptFailed || s == AttemptCutOff }
 
 // Deployment is where one machine stands with bundles. Only voters hold it. List a new field in fields.go too.
 type Deployment struct {
@@ -48,12 +50,12 @@ type Deployment struct {
 	Unable    string // why the machine does not accept the newest bundle, such as not trusting its key
 
 	// Its latest turn.
-	Turn     uint64 // the revision that granted it
+	Attempt  uint64 // the revision that granted it
 	Tried    Bundle
 	Group    string // at the grant, because a script may change the labels
 	Canary   bool
 	Late     bool // the rollout had moved on without this machine, or without its group
-	State    TurnState
+	State    AttemptState
 	Error    string
 	Rebooted bool
 	Seconds  int64 // how long it took; see Begun for an open attempt
@@ -66,13 +68,13 @@ type Deployment struct {
 	Secrets uint64 // the revision at which its secrets last changed, or it may have lost them
 }
 
-func (d *Deployment) succeeded() bool { return d.State == TurnApplied && d.Unhealthy == "" }
+func (d *Deployment) succeeded() bool { return d.State == AttemptApplied && d.Unhealthy == "" }
 
 // Begun reports whether the scripts of an open attempt are known to have started. Until then, Seconds is 0.
 func (d *Deployment) Begun() bool { return d.Rebooted || d.Seconds > 0 }
 
 func (d *Deployment) check() *refusal {
-	if d.State < NoTurn || d.State > TurnCutOff || d.Failures < 0 {
+	if d.State < NoAttempt || d.State > AttemptCutOff || d.Failures < 0 {
 		return refuse(hintBug, "the turn's state or number of failures is out of range")
 	}
 	return cmp.Or(
@@ -100,55 +102,55 @@ func (m *Member) Group() string {
 	return m.System()
 }
 
-// Turn is one machine's part of a grant.
-type Turn struct {
+// Attempt is one machine's part of a grant.
+type Attempt struct {
 	ID     string `json:"id"`
 	Serial int64  `json:"serial"` // of the newest or the good bundle
 	Canary bool   `json:"canary,omitempty"`
 }
 
-// Grant starts turns. after is the Rollout.LastTurn that they were planned with.
-func Grant(turns []Turn, after uint64) Command {
-	return Command{Kind: KindGrant, Turns: turns, After: after}
+// Grant starts turns. after is the Rollout.LastAttempt that they were planned with.
+func Grant(attempts []Attempt, after uint64) Command {
+	return Command{Kind: KindGrant, Attempts: attempts, After: after}
 }
 
 // applyGrant checks again what may have changed since the leader planned the turns.
 func applyGrant(ch *change, c *Command) *refusal {
 	r := ch.editRollout()
 	// A grant that timed out may still be committed. The next one must not add a second canary or voter.
-	if r == nil || r.LastTurn != c.After || ch.Bool(SettingProvisionPaused) {
+	if r == nil || r.LastAttempt != c.After || ch.Bool(SettingProvisionPaused) {
 		return refuse(hintRollout, "the rollout was paused, or has moved on")
 	}
-	r.LastTurn = ch.Revision()
+	r.LastAttempt = ch.Revision()
 
-	for _, turn := range c.Turns {
-		m, ok := ch.Member(turn.ID)
+	for _, attempt := range c.Attempts {
+		m, ok := ch.Member(attempt.ID)
 		switch {
 		case !ok || m.Deployment.Held || m.Deployment.State.Open():
-			return refuse(hintRollout, "%s is removed, held or applying", clip(turn.ID))
-		case turn.Serial != r.Newest.Serial && turn.Serial != r.Good.Serial:
+			return refuse(hintRollout, "%s is removed, held or applying", clip(attempt.ID))
+		case attempt.Serial != r.Newest.Serial && attempt.Serial != r.Good.Serial:
 			return refuse(hintRollout, "the bundle was replaced")
 		}
-		r.beginTurn(&m, turn)
+		r.beginAttempt(&m, attempt)
 		ch.put(m)
 	}
 	return nil
 }
 
-func (r *Rollout) beginTurn(m *Member, turn Turn) {
+func (r *Rollout) beginAttempt(m *Member, attempt Attempt) {
 	old := m.Deployment
 	next := Deployment{
 		Serial: old.Serial, Proves: old.Proves, Unhealthy: old.Unhealthy, Upgrade: old.Upgrade, Secrets: old.Secrets,
-		Turn: r.LastTurn, Group: m.Group(), Canary: turn.Canary, State: TurnRunning,
+		Attempt: r.LastAttempt, Group: m.Group(), Canary: attempt.Canary, State: AttemptRunning,
 	}
 
-	if turn.Serial == r.Good.Serial {
+	if attempt.Serial == r.Good.Serial {
 		next.Tried = r.Good.Bundle
 		next.Late = true
 	} else {
 		next.Tried = r.Newest.Bundle
-		next.Late = turn.Canary && r.Spreading
-		r.Spreading = r.Spreading || (!turn.Canary && old.Serial != turn.Serial)
+		next.Late = attempt.Canary && r.Spreading
+		r.Spreading = r.Spreading || (!attempt.Canary && old.Serial != attempt.Serial)
 	}
 	if next.Tried == old.Tried && !old.Again {
 		next.Failures = old.Failures
@@ -162,13 +164,13 @@ type Report struct {
 	Unable    string `json:"unable,omitempty"` // counts only without a turn
 	Unhealthy string `json:"unhealthy,omitempty"`
 
-	Turn     uint64    `json:"turn,omitempty"`  // 0 if the news is not about a turn
-	State    TurnState `json:"state,omitempty"` // NoTurn if the machine has lost what the turn applied
-	Error    string    `json:"error,omitempty"`
-	Serial   int64     `json:"serial,omitempty"` // counts only after a failure
-	Rebooted bool      `json:"rebooted,omitempty"`
-	Seconds  int64     `json:"seconds,omitempty"`
-	LastLine string    `json:"last_line,omitempty"` // of the script that caused Error; only the audit log keeps it
+	Attempt  uint64       `json:"attempt,omitempty"` // 0 if the news is not about a turn
+	State    AttemptState `json:"state,omitempty"`   // NoAttempt if the machine has lost what the turn applied
+	Error    string       `json:"error,omitempty"`
+	Serial   int64        `json:"serial,omitempty"` // counts only after a failure
+	Rebooted bool         `json:"rebooted,omitempty"`
+	Seconds  int64        `json:"seconds,omitempty"`
+	LastLine string       `json:"last_line,omitempty"` // of the script that caused Error; only the audit log keeps it
 }
 
 // Shortened returns the report with its texts as the state stores them.
@@ -203,16 +205,16 @@ func applyReport(ch *change, c *Command) *refusal {
 
 		deployment := &m.Deployment
 		old := *deployment
-		unfinished := old.State.Open() || old.State == TurnNeedsReboot
+		unfinished := old.State.Open() || old.State == AttemptNeedsReboot
 		switch {
-		case report.Turn == 0:
+		case report.Attempt == 0:
 			deployment.Unable = report.Unable
 			deployment.Unhealthy = report.Unhealthy
-		case report.Turn != old.Turn: // The news is about an earlier turn.
-		case report.State == NoTurn && old.State == TurnApplied:
+		case report.Attempt != old.Attempt: // The news is about an earlier turn.
+		case report.State == NoAttempt && old.State == AttemptApplied:
 			ch.forgetBundle(&m)
-		case report.State != NoTurn && unfinished:
-			ch.advanceTurn(deployment, report)
+		case report.State != NoAttempt && unfinished:
+			ch.advanceAttempt(deployment, report)
 		}
 		if refused := deployment.check(); refused != nil {
 			return refused
@@ -227,14 +229,14 @@ func applyReport(ch *change, c *Command) *refusal {
 	return nil
 }
 
-func (ch *change) advanceTurn(deployment *Deployment, report Report) {
+func (ch *change) advanceAttempt(deployment *Deployment, report Report) {
 	deployment.State = report.State
 	deployment.Error = report.Error
 	deployment.Rebooted = deployment.Rebooted || report.Rebooted
 	deployment.Seconds = report.Seconds
 
 	switch {
-	case report.State == TurnApplied:
+	case report.State == AttemptApplied:
 		deployment.Serial = deployment.Tried.Serial
 		deployment.Proves = deployment.Group
 		deployment.Unhealthy = report.Unhealthy
@@ -252,7 +254,7 @@ func (ch *change) advanceTurn(deployment *Deployment, report Report) {
 func (ch *change) forgetBundle(m *Member) {
 	old := m.Deployment
 	m.Deployment = Deployment{
-		Unable: old.Unable, Turn: old.Turn,
+		Unable: old.Unable, Attempt: old.Attempt,
 		Again: old.Again, Upgrade: old.Upgrade, Held: old.Held, Secrets: old.Secrets,
 	}
 	ch.audit("bundle-lost", m.ID, "")
@@ -280,14 +282,14 @@ func applyHold(ch *change, c *Command, m *Member) *refusal {
 
 // Reapply requests another turn for m. upgrade is a version of pace-node, or empty.
 func Reapply(m *Member, upgrade string) Command {
-	return Command{Kind: KindReapply, ID: m.ID, Version: upgrade, After: m.Deployment.Turn}
+	return Command{Kind: KindReapply, ID: m.ID, Version: upgrade, After: m.Deployment.Attempt}
 }
 
 func applyReapply(ch *change, c *Command, m *Member) *refusal {
 	deployment := &m.Deployment
 
 	// An operator's request also runs the helper, whose request for an upgrade may arrive first. One turn serves both.
-	upgradeCameFirst := deployment.Upgrade != "" && (deployment.Again || deployment.Turn != c.After)
+	upgradeCameFirst := deployment.Upgrade != "" && (deployment.Again || deployment.Attempt != c.After)
 	if c.Version == "" && upgradeCameFirst {
 		return nil
 	}

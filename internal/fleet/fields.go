@@ -63,7 +63,7 @@ func (m *Member) privateFields() []field {
 		{17, &m.Deployment.Proves},
 		{18, &m.Deployment.Unhealthy},
 		{19, &m.Deployment.Unable},
-		{20, &m.Deployment.Turn},
+		{20, &m.Deployment.Attempt},
 		{21, &m.Deployment.Tried.Serial},
 		{22, &m.Deployment.Tried.Digest},
 		{23, &m.Deployment.Tried.Size},

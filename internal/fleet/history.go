@@ -41,7 +41,7 @@ type Past struct {
 	Release
 	Finished    bool `json:"finished,omitempty"`
 	Incomplete  bool `json:"incomplete,omitempty"` // see plan.Incomplete; recorded at the next push
-	HadSetbacks bool `json:"had_setbacks,omitempty"`
+	HadFailures bool `json:"had_failures,omitempty"`
 }
 
 // History returns the pushes that are kept, newest first. The good bundle is among them, however old it is.
@@ -55,7 +55,7 @@ func (r *Rollout) History() []Past {
 }
 
 func (r *Rollout) recent() []Past {
-	newest := Past{Release: r.Newest, Finished: r.Done(), HadSetbacks: len(r.Setbacks) > 0}
+	newest := Past{Release: r.Newest, Finished: r.Done(), HadFailures: len(r.Failures) > 0}
 	return append([]Past{newest}, r.Earlier...)
 }
 

@@ -83,7 +83,7 @@ func applySetRole(ch *change, c *Command, m *Member) *refusal {
 	}
 
 	if m.Role == RoleVoter && c.Role == RoleLearner {
-		ch.abandonTurn(*m)
+		ch.abandonAttempt(*m)
 	}
 	ch.audit("role", m.ID, string(m.Role+" → "+c.Role))
 	m.Role = c.Role
@@ -111,7 +111,7 @@ func applyRemove(ch *change, c *Command) *refusal {
 			refuse("To demote and remove it, run: pacectl remove "+name, "%s is still a voter", name))
 	}
 
-	ch.abandonTurn(member)
+	ch.abandonAttempt(member)
 	ch.members.delete(ch.members.get(member.ID))
 	ch.result.Changed |= ChangedRoster
 	ch.audit(string(c.Kind), member.ID, member.Name)
@@ -129,7 +129,7 @@ func Recover(id, by string, at int64) Command {
 func applyRecover(ch *change, _ *Command, m *Member) *refusal {
 	for _, other := range slices.Collect(membersOf(ch.members.nonLearners.all())) {
 		if other.ID != m.ID {
-			ch.abandonTurn(other)
+			ch.abandonAttempt(other)
 		}
 		other.Role = RoleLearner
 		ch.put(other)

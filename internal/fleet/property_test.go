@@ -12,7 +12,7 @@ import (
 )
 
 // commandsFor returns commands about machine n. Texts that learner 1 must never see contain "secret".
-func commandsFor(n, variant int, turn uint64) []Command {
+func commandsFor(n, variant int, attempt uint64) []Command {
 	bundle, k := Bundle{Serial: int64(1 + variant%2), Digest: "secret"}, key(variant)
 	provision := Provision{LastError: "secret", Attempts: variant}
 	if n == 1 {
@@ -28,8 +28,8 @@ func commandsFor(n, variant int, turn uint64) []Command {
 		preApprove(id(n), k, true, "secret", 1), {Kind: KindUnapprove, ID: id(n)}, Audit("secret", "", "", by, 1),
 		invite(0, 1), useInvite(0, n, 1), RevokeInvite(invite(0, 1).Invite.ID(), by, 1),
 		Push(release(bundle), "", by, 1), FinishRollout(bundle),
-		Grant([]Turn{{ID: id(n), Serial: bundle.Serial}, {ID: id(variant), Serial: bundle.Serial}}, turn),
-		Reported([]Report{{ID: id(n), Turn: turn, State: TurnFailed, Error: text(variant % 2), Unable: "secret"}}, 1),
+		Grant([]Attempt{{ID: id(n), Serial: bundle.Serial}, {ID: id(variant), Serial: bundle.Serial}}, attempt),
+		Reported([]Report{{ID: id(n), Attempt: attempt, State: AttemptFailed, Error: text(variant % 2), Unable: "secret"}}, 1),
 		ResumeRollout(), Hold(id(n), variant == 0, by, 1), Reapply(&Member{ID: id(n)}, "secret"),
 		Label(id(n), labels(3*variant, 1), []string{"00"}, by, 1),
 		setSecret(fmt.Sprint("secret", variant%2), int64(variant), id(n), "01=x"), RemoveSecret("secret0", by, 1),
@@ -78,7 +78,7 @@ func TestReplicasAgree(t *testing.T) {
 		leader, learner := new(*start), restore(t, start.View().SnapshotFor(id(1)))
 		for range 50 {
 			n, variant := rapid.IntRange(0, 5).Draw(t, "machine"), rapid.IntRange(0, 7).Draw(t, "variant")
-			c := rapid.SampledFrom(commandsFor(n, variant, member(leader, n).Deployment.Turn)).Draw(t, "command")
+			c := rapid.SampledFrom(commandsFor(n, variant, member(leader, n).Deployment.Attempt)).Draw(t, "command")
 			applyEverywhere(t, leader, learner, c.Encode())
 
 			sent, _ := ForLearners(c.Encode())

@@ -12,8 +12,8 @@ import (
 // This file records the rollout as a whole, and deployment.go each machine's part. Package rollout/plan decides.
 
 const (
-	// MaxSetbacks limits Rollout.Setbacks, and so Policy.MaxFailures.
-	MaxSetbacks = 100
+	// MaxRecordedFailures limits Rollout.Setbacks, and so Policy.MaxFailures.
+	MaxRecordedFailures = 100
 
 	hintRollout = "pacectl rollout"
 )
@@ -58,13 +58,13 @@ func (r *Release) RunsOn(m *Member) bool {
 
 // Rollout is the progress of the newest bundle. Only voters hold it.
 type Rollout struct {
-	Newest    Release   `json:"newest"`
-	Good      Release   `json:"good,omitzero"`       // the last bundle whose rollout finished
-	Started   int64     `json:"started"`             // Unix seconds
-	LastTurn  uint64    `json:"last_turn,omitempty"` // the revision of the latest grant
-	Spreading bool      `json:"spreading,omitempty"` // a machine other than a canary has got Newest
-	Setbacks  []Setback `json:"setbacks,omitempty"`  // oldest first
-	Earlier   []Past    `json:"earlier,omitempty"`   // the pushes before Newest, newest first
+	Newest      Release   `json:"newest"`
+	Good        Release   `json:"good,omitzero"`          // the last bundle whose rollout finished
+	Started     int64     `json:"started"`                // Unix seconds
+	LastAttempt uint64    `json:"last_attempt,omitempty"` // the revision of the latest grant
+	Spreading   bool      `json:"spreading,omitempty"`    // a machine other than a canary has got Newest
+	Failures    []Failure `json:"failures,omitempty"`     // oldest first
+	Earlier     []Past    `json:"earlier,omitempty"`      // the pushes before Newest, newest first
 }
 
 // Done reports whether the rollout of the newest bundle has finished. Machines that were offline may still follow.
@@ -73,23 +73,23 @@ func (r *Rollout) Done() bool { return r.Good.Bundle == r.Newest.Bundle }
 // Touched reports whether m has run the newest bundle, or may have.
 func (r *Rollout) Touched(m *Member) bool {
 	deployment := &m.Deployment
-	started := deployment.State != TurnNotStarted || deployment.Failures > 0
+	started := deployment.State != AttemptNotStarted || deployment.Failures > 0
 	return deployment.Serial == r.Newest.Serial || (deployment.Tried == r.Newest.Bundle && started) ||
-		r.HasSetback(m.ID)
+		r.HasFailure(m.ID)
 }
 
-// HasSetback reports whether a machine's result counts against the newest bundle.
-func (r *Rollout) HasSetback(id string) bool {
-	return slices.ContainsFunc(r.Setbacks, func(s Setback) bool { return s.ID == id })
+// HasFailure reports whether a machine's result counts against the newest bundle.
+func (r *Rollout) HasFailure(id string) bool {
+	return slices.ContainsFunc(r.Failures, func(s Failure) bool { return s.ID == id })
 }
 
-// Setback is a machine whose result counts against the newest bundle. It lasts until that machine succeeds, or an
+// Failure is a machine whose result counts against the newest bundle. It lasts until that machine succeeds, or an
 // operator resumes. It outlives the member, so that removing a dead canary does not send the bundle to the next one.
-type Setback struct {
-	ID     string `json:"id"`
-	Turn   uint64 `json:"turn"`
-	Group  string `json:"group"`
-	Effect Effect `json:"effect"`
+type Failure struct {
+	ID      string `json:"id"`
+	Attempt uint64 `json:"attempt"`
+	Group   string `json:"group"`
+	Effect  Effect `json:"effect"`
 }
 
 // Effect is what a Setback does to the rollout.
@@ -112,7 +112,7 @@ func (ch *change) editRollout() *Rollout {
 	ch.result.Changed |= ChangedProvision
 	if old := ch.data.Rollout; old != nil {
 		ch.data.Rollout = new(*old)
-		ch.data.Rollout.Setbacks = slices.Clone(old.Setbacks)
+		ch.data.Rollout.Failures = slices.Clone(old.Failures)
 	}
 	return ch.data.Rollout
 }
@@ -151,7 +151,7 @@ func applyPush(ch *change, c *Command) *refusal {
 		return refuse(hintMachines, "no machine that can run the bundle matches the canary %q", release.Canary)
 	}
 
-	next := &Rollout{Newest: *release, Good: old.Good, Started: c.At, LastTurn: old.LastTurn}
+	next := &Rollout{Newest: *release, Good: old.Good, Started: c.At, LastAttempt: old.LastAttempt}
 	next.Earlier = old.pushedAside(c.Incomplete)
 	next.Newest.Number = old.Newest.Number + 1
 	ch.data.Rollout = next
@@ -166,8 +166,8 @@ func applyPush(ch *change, c *Command) *refusal {
 }
 
 func (r *Release) check() *refusal {
-	if r.MaxFailures < 1 || r.MaxFailures > MaxSetbacks {
-		return refuse("Push again with another --max-failures.", "the limit of failures must be 1 to %d", MaxSetbacks)
+	if r.MaxFailures < 1 || r.MaxFailures > MaxRecordedFailures {
+		return refuse("Push again with another --max-failures.", "the limit of failures must be 1 to %d", MaxRecordedFailures)
 	}
 	return cmp.Or(
 		checkText("digest", r.Digest, maxDigest),
@@ -183,7 +183,7 @@ func FinishRollout(b Bundle) Command { return Command{Kind: KindFinish, Bundle: 
 func applyFinish(ch *change, c *Command) *refusal {
 	if r := ch.editRollout(); r != nil && r.Newest.Bundle == c.Bundle {
 		r.Good = r.Newest
-		r.Setbacks = slices.DeleteFunc(r.Setbacks, func(s Setback) bool { return s.Effect != StopsGroup })
+		r.Failures = slices.DeleteFunc(r.Failures, func(s Failure) bool { return s.Effect != StopsGroup })
 	}
 	return nil
 }
@@ -193,7 +193,7 @@ func ResumeRollout() Command { return Command{Kind: KindResume} }
 
 func applyResume(ch *change, _ *Command) *refusal {
 	if r := ch.editRollout(); r != nil {
-		r.Setbacks = nil
+		r.Failures = nil
 		r.Newest.Canary = ""
 	}
 	return nil
@@ -207,35 +207,35 @@ func (r *Rollout) weigh(m *Member) {
 	}
 
 	effect := r.effectOf(m)
-	at := slices.IndexFunc(r.Setbacks, func(s Setback) bool { return s.ID == m.ID })
+	at := slices.IndexFunc(r.Failures, func(s Failure) bool { return s.ID == m.ID })
 	if at < 0 {
-		if effect != NoEffect && len(r.Setbacks) < MaxSetbacks {
-			setback := Setback{ID: m.ID, Turn: deployment.Turn, Group: deployment.Group, Effect: effect}
-			r.Setbacks = append(r.Setbacks, setback)
+		if effect != NoEffect && len(r.Failures) < MaxRecordedFailures {
+			failure := Failure{ID: m.ID, Attempt: deployment.Attempt, Group: deployment.Group, Effect: effect}
+			r.Failures = append(r.Failures, failure)
 		}
 		return
 	}
 
 	// A machine that vanished before apply began says nothing about the bundle.
-	neverRan := deployment.State == TurnNotStarted && deployment.Turn == r.Setbacks[at].Turn
+	neverRan := deployment.State == AttemptNotStarted && deployment.Attempt == r.Failures[at].Attempt
 	// A success under another role says nothing about the group that the failure has stopped.
-	proved := deployment.succeeded() && (deployment.Group == r.Setbacks[at].Group || r.Setbacks[at].Effect == Counts)
+	proved := deployment.succeeded() && (deployment.Group == r.Failures[at].Group || r.Failures[at].Effect == Counts)
 	if proved || neverRan {
-		r.Setbacks = slices.Delete(r.Setbacks, at, at+1)
-	} else if effect > r.Setbacks[at].Effect {
-		r.Setbacks[at].Effect = effect
-		r.Setbacks[at].Group = deployment.Group // Its role may have changed since.
+		r.Failures = slices.Delete(r.Failures, at, at+1)
+	} else if effect > r.Failures[at].Effect {
+		r.Failures[at].Effect = effect
+		r.Failures[at].Group = deployment.Group // Its role may have changed since.
 	}
 }
 
-// abandonTurn counts m's running attempt as if m had stopped answering. Call it before m is removed or demoted.
+// abandonAttempt counts m's running attempt as if m had stopped answering. Call it before m is removed or demoted.
 // The bundle may have cut m off the network, so it must not go to the next machine.
-func (ch *change) abandonTurn(m Member) {
-	if m.Deployment.State != TurnRunning { // Any other state was counted when it was reported.
+func (ch *change) abandonAttempt(m Member) {
+	if m.Deployment.State != AttemptRunning { // Any other state was counted when it was reported.
 		return
 	}
 	if r := ch.editRollout(); r != nil {
-		m.Deployment.State = TurnMissing
+		m.Deployment.State = AttemptMissing
 		r.weigh(&m)
 	}
 }
@@ -243,12 +243,12 @@ func (ch *change) abandonTurn(m Member) {
 // effectOf returns what m's latest turn does to the rollout.
 func (r *Rollout) effectOf(m *Member) Effect {
 	deployment := &m.Deployment
-	needsReboot := deployment.State == TurnNeedsReboot
+	needsReboot := deployment.State == AttemptNeedsReboot
 
 	switch {
-	case deployment.succeeded(), deployment.State == TurnRunning, deployment.State == TurnNotStarted:
+	case deployment.succeeded(), deployment.State == AttemptRunning, deployment.State == AttemptNotStarted:
 		return NoEffect
-	case r.Done() && deployment.State == TurnApplied: // It became unhealthy after the rollout.
+	case r.Done() && deployment.State == AttemptApplied: // It became unhealthy after the rollout.
 		return NoEffect
 	case !r.Done() && m.Role != RoleLearner:
 		return StopsRollout

@@ -139,10 +139,10 @@ func (l *leader) commit(id string) error {
 	if l.commits[id] == nil {
 		l.commits[id] = make(semaphore, 1)
 	}
-	turn := l.commits[id]
+	lock := l.commits[id]
 	l.mu.Unlock()
 
-	release, ok := turn.acquire(l.term)
+	release, ok := lock.acquire(l.term)
 	if !ok {
 		return l.node.NotLeader()
 	}

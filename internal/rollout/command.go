@@ -75,8 +75,8 @@ func (s *Service) admitCommand(ctx context.Context, from api.Sender, request api
 
 // passOn asks one machine. It limits the reply, so that a hacked machine cannot spoil the answer for the others.
 func (s *Service) passOn(ctx context.Context, id string, command executor.CommandOrder) api.RunReply {
-	if command.Signed != "" && s.node.Strays()[id] {
-		return api.RunReply{Result: executor.RefuseCommand(plan.StrayCause)}
+	if command.Signed != "" && s.node.StaleEpoch()[id] {
+		return api.RunReply{Result: executor.RefuseCommand(plan.StaleEpochCause)}
 	}
 	if !s.connected(id) {
 		return api.RunReply{Offline: true}

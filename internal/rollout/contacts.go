@@ -45,18 +45,18 @@ type contact struct {
 	downloading time.Time // since when; zero if it is not
 	left        int64     // bytes that the download still needs; 0 if unknown
 
-	problem  string
-	failures int // in a row
-	retryAt  time.Time
-	stray    bool // the problem is that it does not know this leader
+	problem    string
+	failures   int // in a row
+	retryAt    time.Time
+	staleEpoch bool // the problem is that it does not know this leader
 
-	turn  *turn     // its open turn, or nil
-	ended time.Time // of its last turn
-	lines lastLines
+	attempt *attempt  // its open turn, or nil
+	ended   time.Time // of its last turn
+	lines   lastLines
 
-	lostTurn   uint64       // the latest turn whose bundle it has lost
-	losses     limit.Bucket // see lossRate
-	restsUntil time.Time    // it has lost its bundle too often, and gets no turn before then
+	lostAttempt uint64       // the latest turn whose bundle it has lost
+	losses      limit.Bucket // see lossRate
+	restsUntil  time.Time    // it has lost its bundle too often, and gets no turn before then
 }
 
 func (l *leader) contactLocked(id string) *contact {
@@ -70,14 +70,14 @@ func (l *leader) contactLocked(id string) *contact {
 func (c *contact) fail(problem string) {
 	c.has = fleet.Bundle{}
 	c.problem = api.Sentence(problem)
-	c.stray = false
+	c.staleEpoch = false
 	c.failures++
 	c.retryAt = time.Now().Add(problemBackoff.Delay(c.failures, 0))
 }
 
 func (c *contact) forgetProblem() {
 	c.problem = ""
-	c.stray = false
+	c.staleEpoch = false
 	c.failures = 0
 	c.retryAt = time.Time{}
 }
@@ -88,7 +88,7 @@ func (s *Service) Announced(id string) {
 	s.editContact(id, func(c *contact) {
 		c.announced = time.Now()
 		c.stale = true
-		if c.stray { // It may follow this leader now.
+		if c.staleEpoch { // It may follow this leader now.
 			c.retryAt = time.Time{}
 		}
 	})
@@ -116,9 +116,9 @@ func (l *leader) contactMachines(ctx context.Context, v *fleet.View) {
 	running := map[string]time.Duration{}
 	for m := range v.Members() {
 		c := l.contactLocked(m.ID)
-		l.followTurnLocked(ctx, v, m, c)
-		if c.turn != nil && c.turn.state == fleet.TurnRunning {
-			running[m.ID] = time.Since(c.turn.began)
+		l.followAttemptLocked(ctx, v, m, c)
+		if c.attempt != nil && c.attempt.state == fleet.AttemptRunning {
+			running[m.ID] = time.Since(c.attempt.began)
 		}
 
 		if !l.connected(m.ID) {
@@ -130,7 +130,7 @@ func (l *leader) contactMachines(ctx context.Context, v *fleet.View) {
 	}
 
 	for _, m := range plan.Overdue(v, running) {
-		l.advanceLocked(l.contacts[m.ID].turn, progress{State: fleet.TurnOverdue})
+		l.advanceLocked(l.contacts[m.ID].attempt, progress{State: fleet.AttemptOverdue})
 	}
 }
 
@@ -162,21 +162,21 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 
 	now := time.Now()
 	facts = plan.Facts{
-		Leader:   l.node.ID(),
-		Helper:   l.node.UsesHelper(),
-		Age:      now.Sub(l.pushed),
-		Contacts: make(map[string]plan.Contact, len(l.contacts)),
-		Silent:   map[string]time.Duration{},
-		Strays:   l.node.Strays(),
-		Clones:   l.node.Clones(),
-		Unheard:  l.unheardLocked(v),
+		Leader:     l.node.ID(),
+		Helper:     l.node.UsesHelper(),
+		Age:        now.Sub(l.pushed),
+		Contacts:   make(map[string]plan.Contact, len(l.contacts)),
+		Silent:     map[string]time.Duration{},
+		StaleEpoch: l.node.StaleEpoch(),
+		Clones:     l.node.Clones(),
+		Unheard:    l.unheardLocked(v),
 	}
 	complete = l.newest.Bundle == v.Rollout().Newest.Bundle
 
 	answering := 0
 	for id, c := range l.contacts {
 		connected := l.connected(id)
-		if t := c.turn; t != nil && (!connected || now.Sub(t.heard) > heartbeat+probeTimeout) {
+		if t := c.attempt; t != nil && (!connected || now.Sub(t.heard) > heartbeat+probeTimeout) {
 			facts.Silent[id] = max(t.patience()-now.Sub(t.heard), time.Second)
 		}
 		if !connected {
@@ -186,7 +186,7 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 
 		if c.answers {
 			answering++
-		} else if c.failures == 0 && c.turn == nil && facts.Age < 2*probeTimeout {
+		} else if c.failures == 0 && c.attempt == nil && facts.Age < 2*probeTimeout {
 			complete = false
 		}
 	}
@@ -219,7 +219,7 @@ func (c *contact) describe(now time.Time) plan.Contact {
 		Left:       c.left,
 		Problem:    c.problem,
 		BackingOff: now.Before(c.retryAt),
-		Stray:      c.stray && c.failures > excusedProbes,
+		StaleEpoch: c.staleEpoch && c.failures > excusedProbes,
 	}
 	if now.Before(c.restsUntil) {
 		out.Problem = "it keeps losing its bundle, so it waits an hour. To end the wait, run: pacectl apply MACHINE"
@@ -228,10 +228,10 @@ func (c *contact) describe(now time.Time) plan.Contact {
 	if !c.downloading.IsZero() {
 		out.Downloading = max(now.Sub(c.downloading), time.Nanosecond)
 	}
-	if c.turn != nil {
+	if c.attempt != nil {
 		out.Idle = 0
-		out.Activity = c.turn.activity(now)
-		out.InApply = c.turn.order.Seen == executor.Applying
+		out.Activity = c.attempt.activity(now)
+		out.InApply = c.attempt.order.Seen == executor.Applying
 	}
 	return out
 }
@@ -268,12 +268,12 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 		case m.Role == fleet.RoleLearner && api.HasCode(err, wire.CodeRosterNotApplied):
 			c.answers = false
 			c.fail("it does not follow this leader. After a recovery, run on it: pacectl recover --follow=KEY")
-			c.stray = true
+			c.staleEpoch = true
 			if c.stale { // It has announced itself since this probe began.
 				c.retryAt = time.Time{}
 			}
 		case err != nil:
-			if c.stray { // Following a recovery ends its session. The long backoff was for the time before.
+			if c.staleEpoch { // Following a recovery ends its session. The long backoff was for the time before.
 				c.forgetProblem()
 			}
 			if m.Role == fleet.RoleVoter { // All voters wait for this one, so its backoff stays short.
@@ -282,7 +282,7 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 			c.answers = false
 			c.fail("it does not answer the leader properly: " + reasonOf(err))
 		default:
-			if c.stray {
+			if c.staleEpoch {
 				c.forgetProblem()
 			}
 			if !c.answers && c.failures <= excusedProbes {
@@ -296,8 +296,8 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 
 			// The fleet's record outlives a restore or a reinstall of the machine.
 			// m was read before the probe, so a turn that has ended since cannot look like a loss.
-			if known := &m.Deployment; known.State == fleet.TurnApplied && answer.lacks(known.Serial) {
-				l.noteLossLocked(m.ID, known.Turn)
+			if known := &m.Deployment; known.State == fleet.AttemptApplied && answer.lacks(known.Serial) {
+				l.noteLossLocked(m.ID, known.Attempt)
 			}
 		}
 	})
@@ -305,17 +305,17 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 }
 
 // noteLossLocked reports that a machine no longer has the bundle that it applied in a turn.
-func (l *leader) noteLossLocked(id string, turn uint64) {
+func (l *leader) noteLossLocked(id string, attempt uint64) {
 	c := l.contactLocked(id)
-	if c.lostTurn == turn {
+	if c.lostAttempt == attempt {
 		return
 	}
 
-	c.lostTurn = turn
+	c.lostAttempt = attempt
 	if now := time.Now(); !c.losses.Take(now, lossRate) {
 		c.restsUntil = now.Add(lossRate.Every)
 	}
-	l.reportLocked(fleet.Report{ID: id, Turn: turn, State: fleet.NoTurn})
+	l.reportLocked(fleet.Report{ID: id, Attempt: attempt, State: fleet.NoAttempt})
 }
 
 // noteAnswerLocked reports what a probe's answer adds to the fleet's state.
@@ -333,10 +333,10 @@ func (l *leader) noteAnswerLocked(id string, answer reply) {
 	}
 
 	// After a person has rebooted the machine, its turn goes on.
-	movedOn := answer.Turn == turnID(v, known.Turn) && answer.State != fleet.TurnNeedsReboot
-	if known.State == fleet.TurnNeedsReboot && movedOn {
-		l.contactLocked(id).turn = nil
-		l.reportLocked(fleet.Report{ID: id, Turn: known.Turn, State: fleet.TurnRunning, Rebooted: true})
+	movedOn := answer.Attempt == attemptID(v, known.Attempt) && answer.State != fleet.AttemptNeedsReboot
+	if known.State == fleet.AttemptNeedsReboot && movedOn {
+		l.contactLocked(id).attempt = nil
+		l.reportLocked(fleet.Report{ID: id, Attempt: known.Attempt, State: fleet.AttemptRunning, Rebooted: true})
 	}
 }
 

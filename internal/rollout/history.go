@@ -34,7 +34,7 @@ func describeHistory(v *fleet.View, facts plan.Facts) (pushes []api.Pushed) {
 			pushed.Outcome = api.PushIncomplete
 		case past.Finished:
 			pushed.Outcome = api.PushFinished
-		case (isNewest && plan.IsStopped(r)) || (!isNewest && past.HadSetbacks):
+		case (isNewest && plan.IsStopped(r)) || (!isNewest && past.HadFailures):
 			pushed.Outcome = api.PushStopped
 		case isNewest:
 			pushed.Outcome = api.PushRollingOut

@@ -9,7 +9,7 @@ import (
 // lastLines holds what a machine's failed scripts printed last. The leader keeps it apart from the errors, which every
 // member may read. A new leader gets it again with its first probe.
 type lastLines struct {
-	turn      string // the turn that failure belongs to
+	attempt   string // the turn that failure belongs to
 	failure   string
 	unhealthy string
 }
@@ -17,7 +17,7 @@ type lastLines struct {
 // note takes the lines from a machine's answer. An answer without a failure erases nothing, because it may be late.
 func (l *lastLines) note(news progress) {
 	if news.State.Failed() {
-		l.turn = news.Turn
+		l.attempt = news.Attempt
 		l.failure = executor.CleanLastLine(news.ErrorLine)
 	}
 	if news.Unhealthy != "" {
@@ -30,7 +30,7 @@ func (l *lastLines) explaining(v *fleet.View, m *fleet.Member) string {
 	switch state, _ := plan.StateOf(v.Rollout(), m, plan.Facts{}); {
 	case state == plan.Unhealthy:
 		return l.unhealthy
-	case state == plan.Failed && l.turn == turnID(v, m.Deployment.Turn):
+	case state == plan.Failed && l.attempt == attemptID(v, m.Deployment.Attempt):
 		return l.failure
 	}
 	return ""

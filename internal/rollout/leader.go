@@ -124,11 +124,11 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 
 // grant commits the turns whose machines answer now, because a session outlives a machine that lost power.
 // A voter's turn needs an answer from every voter.
-func (l *leader) grant(ctx context.Context, v *fleet.View, turns []fleet.Turn) error {
+func (l *leader) grant(ctx context.Context, v *fleet.View, attempts []fleet.Attempt) error {
 	var doubtful sync.Map // of turns
 	var probes sync.WaitGroup
-	for _, turn := range turns {
-		m, _ := v.Member(turn.ID)
+	for _, attempt := range attempts {
+		m, _ := v.Member(attempt.ID)
 		needed := []fleet.Member{m}
 		if m.Role != fleet.RoleLearner {
 			needed = append(needed, v.Voters()...)
@@ -137,21 +137,21 @@ func (l *leader) grant(ctx context.Context, v *fleet.View, turns []fleet.Turn) e
 		for _, machine := range needed {
 			probes.Go(func() {
 				if !l.probe(ctx, v, machine) {
-					doubtful.Store(turn, true)
+					doubtful.Store(attempt, true)
 				}
 			})
 		}
 	}
 	probes.Wait()
 
-	turns = slices.DeleteFunc(turns, func(turn fleet.Turn) bool {
-		_, found := doubtful.Load(turn)
+	attempts = slices.DeleteFunc(attempts, func(attempt fleet.Attempt) bool {
+		_, found := doubtful.Load(attempt)
 		return found
 	})
-	if len(turns) == 0 || l.hasBadNews() {
+	if len(attempts) == 0 || l.hasBadNews() {
 		return nil
 	}
-	if err := l.node.Propose(ctx, fleet.Grant(turns, v.Rollout().LastTurn)); err != nil {
+	if err := l.node.Propose(ctx, fleet.Grant(attempts, v.Rollout().LastAttempt)); err != nil {
 		return err
 	}
 	l.contactMachines(ctx, l.node.View())
@@ -163,7 +163,7 @@ func (l *leader) grant(ctx context.Context, v *fleet.View, turns []fleet.Turn) e
 func (l *leader) heldCanariesAnswer(ctx context.Context, v *fleet.View, facts plan.Facts) bool {
 	for m := range v.Members() {
 		deployment := &m.Deployment
-		heldCanary := deployment.Held && deployment.Canary && deployment.State == fleet.TurnRunning
+		heldCanary := deployment.Held && deployment.Canary && deployment.State == fleet.AttemptRunning
 		if heldCanary && facts.Contacts[m.ID].Answers && !l.probe(ctx, v, m) {
 			return false
 		}
@@ -176,7 +176,7 @@ func (l *leader) hasBadNews() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.ContainsFunc(l.reports, func(r fleet.Report) bool {
-		return r.State.Failed() || r.State == fleet.TurnMissing
+		return r.State.Failed() || r.State == fleet.AttemptMissing
 	})
 }
 

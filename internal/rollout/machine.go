@@ -25,8 +25,8 @@ const (
 	checkInterval = 5 * time.Minute
 	// heartbeat is how long a machine waits for news before it answers about a running turn anyway.
 	heartbeat = 5 * time.Second
-	// runnerPatience is how long the runner may fail to answer before the machine is unhealthy. An upgrade needs less.
-	runnerPatience = time.Minute
+	// runnerTimeout is how long the runner may fail to answer before the machine is unhealthy. An upgrade needs less.
+	runnerTimeout = time.Minute
 )
 
 // orderKind says what the leader wants.
@@ -54,7 +54,7 @@ type order struct {
 	Signer   string         `json:"signer,omitempty"`   // probe: the key that the machine should trust
 	Revision uint64         `json:"revision,omitempty"` // probe: what a voter must have caught up with
 	Bundle   fleet.Bundle   `json:"bundle,omitzero"`
-	Turn     string         `json:"turn,omitempty"` // unique across fleets and recoveries
+	Attempt  string         `json:"attempt,omitempty"` // unique across fleets and recoveries
 	Upgrade  string         `json:"upgrade,omitempty"`
 	Soak     time.Duration  `json:"soak_ns,omitempty"`
 	Seen     executor.Phase `json:"seen,omitempty"`    // the phase that the leader knows
@@ -88,19 +88,19 @@ type reply struct {
 // lacks reports whether the answer to a probe shows that the machine does not have the bundle with this serial.
 func (r *reply) lacks(serial int64) bool {
 	// A turn that was just accepted, or that never started, leaves Serial empty.
-	knowsSerial := !r.Unsure && r.State != fleet.TurnRunning && r.State != fleet.TurnNotStarted
+	knowsSerial := !r.Unsure && r.State != fleet.AttemptRunning && r.State != fleet.AttemptNotStarted
 	return knowsSerial && r.Serial != serial
 }
 
 // progress describes a machine's latest turn, and its health.
 type progress struct {
-	Turn      string          `json:"turn,omitempty"`
-	State     fleet.TurnState `json:"state,omitempty"`
-	Phase     executor.Phase  `json:"phase,omitempty"`
-	Error     string          `json:"error,omitempty"`
-	Rebooted  bool            `json:"rebooted,omitempty"` // or is about to
-	Serial    int64           `json:"serial,omitempty"`   // of the bundle that the machine has
-	Unhealthy string          `json:"unhealthy,omitempty"`
+	Attempt   string             `json:"attempt,omitempty"`
+	State     fleet.AttemptState `json:"state,omitempty"`
+	Phase     executor.Phase     `json:"phase,omitempty"`
+	Error     string             `json:"error,omitempty"`
+	Rebooted  bool               `json:"rebooted,omitempty"` // or is about to
+	Serial    int64              `json:"serial,omitempty"`   // of the bundle that the machine has
+	Unhealthy string             `json:"unhealthy,omitempty"`
 
 	// The last lines of the scripts that caused Error and Unhealthy. They are only for administrators.
 	ErrorLine     string `json:"error_line,omitempty"`
@@ -109,16 +109,16 @@ type progress struct {
 
 // machine is this machine's own state. It lets a probe be answered without starting the root unit.
 type machine struct {
-	turns  chan order    // accepted, and not yet started
-	loaded chan struct{} // closed after the first try to read the last run
+	attempts chan order    // accepted, and not yet started
+	loaded   chan struct{} // closed after the first try to read the last run
 
-	mu       sync.Mutex
-	progress progress
-	unknown  error         // why progress cannot be trusted
-	changed  chan struct{} // closed and replaced when progress changes
-	probed   order         // the latest probe,
-	told     reply         // and its answer
-	rewound  bool          // root's record was deleted or replaced since that probe
+	mu             sync.Mutex
+	progress       progress
+	unknown        error         // why progress cannot be trusted
+	changed        chan struct{} // closed and replaced when progress changes
+	probed         order         // the latest probe,
+	told           reply         // and its answer
+	recordReplaced bool          // root's record was deleted or replaced since that probe
 }
 
 func (m *machine) setLocked(p progress) {
@@ -176,7 +176,7 @@ func (s *Service) execute(ctx context.Context, o order) (reply, error) {
 	case orderLeft:
 		return reply{Left: s.store.DownloadLeft()}, nil
 	case orderApply, orderWatch:
-		return s.answerTurn(ctx, o)
+		return s.answerAttempt(ctx, o)
 	case orderRun:
 		return s.answerRun(ctx, o.Run)
 	case orderLog:
@@ -205,7 +205,7 @@ func (s *Service) answerProbe(ctx context.Context, o order) (reply, error) {
 	if o.Bundle.Serial != 0 { // A probe without a bundle is for a push that may yet be refused.
 		s.own.probed = o
 		s.own.told = answer
-		s.own.rewound = false
+		s.own.recordReplaced = false
 	}
 	return answer, nil
 }
@@ -220,7 +220,7 @@ func (s *Service) HasNews() bool {
 	becameAble := told.Unable != "" && s.unable(s.own.probed.Signer) == ""
 	becameSure := told.Unsure && s.own.unknown == nil
 	changedHealth := told.Unhealthy != s.own.progress.Unhealthy
-	return s.own.probed.Kind != "" && (becameAble || becameSure || changedHealth || s.own.rewound)
+	return s.own.probed.Kind != "" && (becameAble || becameSure || changedHealth || s.own.recordReplaced)
 }
 
 // Able reports whether this machine accepts bundles. It reads a file.
@@ -269,12 +269,12 @@ func (s *Service) prepare(ctx context.Context, b fleet.Bundle) error {
 	return err
 }
 
-// answerTurn returns a turn's progress when the leader does not know it yet, and at the latest after a heartbeat.
-func (s *Service) answerTurn(ctx context.Context, o order) (reply, error) {
+// answerAttempt returns a turn's progress when the leader does not know it yet, and at the latest after a heartbeat.
+func (s *Service) answerAttempt(ctx context.Context, o order) (reply, error) {
 	timeout := time.After(heartbeat)
 	for {
 		current, changed, err := s.own.accept(o)
-		if err != nil || current.State != fleet.TurnRunning || current.Phase != o.Seen {
+		if err != nil || current.State != fleet.AttemptRunning || current.Phase != o.Seen {
 			return reply{progress: current}, err
 		}
 
@@ -293,26 +293,26 @@ func (m *machine) accept(o order) (progress, <-chan struct{}, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	next := progress{Turn: o.Turn, State: fleet.TurnNotStarted, Unhealthy: m.progress.Unhealthy}
+	next := progress{Attempt: o.Attempt, State: fleet.AttemptNotStarted, Unhealthy: m.progress.Unhealthy}
 	next.UnhealthyLine = m.progress.UnhealthyLine
 	switch {
-	case m.unknown != nil || m.progress.Turn == o.Turn:
-	case m.progress.State == fleet.TurnRunning || len(m.turns) > 0:
+	case m.unknown != nil || m.progress.Attempt == o.Attempt:
+	case m.progress.State == fleet.AttemptRunning || len(m.attempts) > 0:
 		next.Error = executor.ErrBusy.Error()
 		return next, nil, nil
 	case o.Kind == orderWatch:
 		next.Error = "it did not get its turn in time"
 		m.setLocked(next) // A delayed order to apply now gets the same answer.
 	default:
-		next.State = fleet.TurnRunning
+		next.State = fleet.AttemptRunning
 		m.setLocked(next)
-		m.turns <- o
+		m.attempts <- o
 	}
 	return m.progress, m.changed, m.unknown
 }
 
-// runTurns runs turns, and check between them. One goroutine does both, so they never overlap.
-func (s *Service) runTurns(ctx context.Context) {
+// runAttempts runs turns, and check between them. One goroutine does both, so they never overlap.
+func (s *Service) runAttempts(ctx context.Context) {
 	status, err := s.runner.Status(ctx)
 	s.observe(status, err)
 	close(s.own.loaded)
@@ -328,8 +328,8 @@ func (s *Service) runTurns(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case o := <-s.own.turns:
-			status = s.runTurn(ctx, o)
+		case o := <-s.own.attempts:
+			status = s.runAttempt(ctx, o)
 		case <-checks.C:
 			if status.HasCheck {
 				status = s.check(ctx, status)
@@ -338,14 +338,14 @@ func (s *Service) runTurns(ctx context.Context) {
 	}
 }
 
-func (s *Service) runTurn(ctx context.Context, o order) executor.Status {
+func (s *Service) runAttempt(ctx context.Context, o order) executor.Status {
 	// Only the runner knows whether the turn has started: an error may mean that its reply was lost.
 	startErr := s.start(ctx, o)
 	status := s.awaitStatus(ctx, s.runner.Status)
 	if ctx.Err() != nil {
 		return status // Stopping is not a result. The leader asks again after the restart.
 	}
-	if status.Attempt == o.Turn {
+	if status.Attempt == o.Attempt {
 		return s.finish(ctx)
 	}
 
@@ -356,7 +356,7 @@ func (s *Service) runTurn(ctx context.Context, o order) executor.Status {
 	defer s.own.mu.Unlock()
 	s.own.unknown = nil
 	s.own.setLocked(progress{
-		Turn: o.Turn, State: fleet.TurnNotStarted, Error: cause,
+		Attempt: o.Attempt, State: fleet.AttemptNotStarted, Error: cause,
 		Unhealthy: status.Unhealthy, UnhealthyLine: status.UnhealthyLine,
 	})
 	return status
@@ -385,7 +385,7 @@ func (s *Service) start(ctx context.Context, o order) error {
 	request.Fleet = s.node.View().FleetID()
 	request.Labels = fleet.MergeLabels(request.Labels, o.Labels)
 	request.Machine = s.node.ID()
-	request.Attempt = o.Turn
+	request.Attempt = o.Attempt
 	request.Upgrade = o.Upgrade
 	request.Soak = o.Soak
 	request.Baseline = uint8(baseline)
@@ -450,7 +450,7 @@ func (s *Service) awaitStatus(ctx context.Context, ask func(context.Context) (ex
 		if failures == 0 {
 			failingSince = time.Now()
 		}
-		if time.Since(failingSince) >= runnerPatience { // No check runs meanwhile, so nothing else would show it.
+		if time.Since(failingSince) >= runnerTimeout { // No check runs meanwhile, so nothing else would show it.
 			s.setHealth("cannot run bundles: "+err.Error(), "")
 		}
 		if !limit.Sleep(ctx, backoff(failures)) {
@@ -481,7 +481,7 @@ func (s *Service) check(ctx context.Context, last executor.Status) executor.Stat
 		last = s.finish(ctx)
 		s.own.mu.Lock()
 		defer s.own.mu.Unlock()
-		s.own.rewound = true
+		s.own.recordReplaced = true
 	default:
 		s.setHealth(status.Unhealthy, status.UnhealthyLine)
 	}
@@ -505,9 +505,9 @@ func (s *Service) setHealth(unhealthy, lastLine string) {
 }
 
 func (s *Service) progressOf(status executor.Status) progress {
-	rebooting := status.Phase == executor.Rebooting || status.Phase == executor.RebootingBack
+	rebooting := status.Phase == executor.Rebooting || status.Phase == executor.RebootingToRevert
 	p := progress{
-		Turn:      status.Attempt,
+		Attempt:   status.Attempt,
 		Phase:     status.Phase,
 		Serial:    status.Current,
 		Unhealthy: status.Unhealthy,
@@ -519,19 +519,19 @@ func (s *Service) progressOf(status executor.Status) progress {
 	switch status.Phase {
 	case executor.Idle:
 	case executor.Applied:
-		p.State = fleet.TurnApplied
+		p.State = fleet.AttemptApplied
 	case executor.NeedsReboot:
-		p.State = fleet.TurnNeedsReboot
+		p.State = fleet.AttemptNeedsReboot
 		p.Error = status.Error
 	case executor.Failed:
-		p.State = fleet.TurnFailed
+		p.State = fleet.AttemptFailed
 		p.Error = failureOf(status)
 		p.ErrorLine = status.ErrorLine
-		if status.CutOff && status.BackError == "" {
-			p.State = fleet.TurnCutOff
+		if status.CutOff && status.RevertError == "" {
+			p.State = fleet.AttemptCutOff
 		}
 	default:
-		p.State = fleet.TurnRunning
+		p.State = fleet.AttemptRunning
 	}
 	return p
 }
@@ -539,13 +539,13 @@ func (s *Service) progressOf(status executor.Status) progress {
 // failureOf says why a run failed, and where that left the machine.
 func failureOf(status executor.Status) string {
 	switch {
-	case status.BackError != "":
-		return status.Error + " (going back failed: " + status.BackError + ")"
-	case status.WentBack && status.Current == status.Serial:
+	case status.RevertError != "":
+		return status.Error + " (going back failed: " + status.RevertError + ")"
+	case status.Reverted && status.Current == status.Serial:
 		return status.Error + " (the same bundle was applied again)"
-	case status.WentBack && status.Current != 0:
+	case status.Reverted && status.Current != 0:
 		return status.Error + " (went back to " + signed.Version(status.Current) + ")"
-	case status.WentBack:
+	case status.Reverted:
 		return status.Error + " (went back)"
 	}
 	return status.Error + " (nothing to go back to)"

@@ -36,8 +36,8 @@ type Node interface {
 	Propose(context.Context, fleet.Command) error
 	// Connected reports whether there is a session with another machine.
 	Connected(id string) bool
-	// Strays returns the ids of the members that are known not to follow the fleet's recovery.
-	Strays() map[string]bool
+	// StaleEpoch returns the ids of the members that are known not to follow the fleet's recovery.
+	StaleEpoch() map[string]bool
 	// Clones returns the ids of the members whose key several running machines use.
 	Clones() map[string]bool
 	// Call sends one request over that session.
@@ -90,7 +90,7 @@ func New(cfg Config) *Service {
 		cfg:        cfg,
 		node:       cfg.Node,
 		runner:     executor.NewRunner(cfg.Home, cfg.Runner),
-		own:        machine{turns: make(chan order, 1), loaded: make(chan struct{}), changed: make(chan struct{})},
+		own:        machine{attempts: make(chan order, 1), loaded: make(chan struct{}), changed: make(chan struct{})},
 		wakeLeader: make(limit.Signal, 1),
 
 		wakeSigners:  make(limit.Signal, 1),
@@ -103,12 +103,12 @@ func New(cfg Config) *Service {
 // Run works until ctx ends.
 func (s *Service) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
-	tasks.Go(func() { s.runTurns(ctx) })
+	tasks.Go(func() { s.runAttempts(ctx) })
 	tasks.Go(func() { s.store.Run(ctx) })
 	tasks.Go(func() { s.keepSigners(ctx) })
 
 	<-ctx.Done()
-	s.runner.Close() // It interrupts a check that runTurns may be waiting for.
+	s.runner.Close() // It interrupts a check that runAttempts may be waiting for.
 	tasks.Wait()
 }
 

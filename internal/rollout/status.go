@@ -19,7 +19,7 @@ func (s *Service) Facts(v *fleet.View) plan.Facts {
 		facts, _ := l.facts(v)
 		return facts
 	}
-	return plan.Facts{Helper: s.node.UsesHelper(), Settling: true, Strays: s.node.Strays(), Clones: s.node.Clones()}
+	return plan.Facts{Helper: s.node.UsesHelper(), Settling: true, StaleEpoch: s.node.StaleEpoch(), Clones: s.node.Clones()}
 }
 
 // Describe returns the status of the rollout, or nil if nothing was pushed.
@@ -50,13 +50,13 @@ func Describe(v *fleet.View, facts plan.Facts) *api.Rollout {
 	}
 
 	slices.SortStableFunc(listed, func(a, b fleet.Member) int {
-		return cmp.Compare(a.Deployment.Turn, b.Deployment.Turn)
+		return cmp.Compare(a.Deployment.Attempt, b.Deployment.Attempt)
 	})
 	for _, m := range listed {
-		turn := m.Deployment
-		out.Turns = append(out.Turns,
-			api.RolloutTurn{ID: m.ID, Group: turn.Group, Canary: turn.Canary, Rebooted: turn.Rebooted})
-		if turn.Canary {
+		attempt := m.Deployment
+		out.Attempts = append(out.Attempts,
+			api.RolloutAttempt{ID: m.ID, Group: attempt.Group, Canary: attempt.Canary, Rebooted: attempt.Rebooted})
+		if attempt.Canary {
 			out.Canary = cmp.Or(out.Canary, m.Name, m.ID)
 		}
 	}
@@ -98,8 +98,8 @@ func (s *Service) Measure(out *metrics.Snapshot) {
 
 // showHealth raises or clears the leader's health checks.
 func (s *Service) showHealth(v *fleet.View, facts plan.Facts, step plan.Step) {
-	stopsOthers := func(setback fleet.Setback) bool { return setback.Effect >= fleet.StopsGroup }
-	partlyStopped := step.Stage != plan.Paused && slices.ContainsFunc(v.Rollout().Setbacks, stopsOthers)
+	stopsOthers := func(failure fleet.Failure) bool { return failure.Effect >= fleet.StopsGroup }
+	partlyStopped := step.Stage != plan.Paused && slices.ContainsFunc(v.Rollout().Failures, stopsOthers)
 	if step.Stage == plan.Stopped || step.Stage == plan.Waiting || partlyStopped {
 		detail := "The rollout cannot continue: " + step.Why
 		s.cfg.Board.RaiseWith(conditions.RolloutStopped, detail, step.Remedy)

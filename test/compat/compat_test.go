@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli/desk"
+	"pace-node/internal/cli/workstation"
 	"pace-node/internal/executor"
 	"pace-node/internal/join/invite"
 	"pace-node/internal/signed"
@@ -42,7 +42,7 @@ func checkFolder(t *testing.T, folder string) {
 	check("backup", thawed.checkBackup)
 	check("bundle", thawed.checkBundle)
 	check("invite", thawed.checkInvite)
-	check("desk", thawed.checkDesk)
+	check("workstation", thawed.checkWorkstation)
 }
 
 func thaw(base *sim.Sim, folder string) thawed {
@@ -164,16 +164,16 @@ func (s thawed) checkInvite() {
 	s.Equal(invited.Signers, s.learnersOwn()["signer_list"])
 }
 
-func (s thawed) checkDesk() {
-	s.WriteFile(s.emptyDesk(), string(s.read(deskFile)))
-	d, err := desk.Load()
+func (s thawed) checkWorkstation() {
+	s.WriteFile(s.emptyWorkstation(), string(s.read(workstationFile)))
+	d, err := workstation.Load()
 	s.Must(err)
 
 	s.startFleet()
 	known := d.Fleets[s.voter.FleetID()]
-	s.Equal(d.Host, deskHost)
-	s.Equal(d.Hosts[desk.Machine(deskHost)], s.voter.FleetID())
-	s.Equal(known.Key, deskKey)
+	s.Equal(d.Host, workstationHost)
+	s.Equal(d.Hosts[workstation.Machine(workstationHost)], s.voter.FleetID())
+	s.Equal(known.Key, workstationKey)
 	s.Equal(known.Serial, s.At.Unix())
 	s.Equal(known.Signers, sim.Ask(s.voter, api.GetSigners, api.None{}).Versions)
 }

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
-	"pace-node/internal/cli/desk"
+	"pace-node/internal/cli/workstation"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/host/process"
@@ -67,7 +67,7 @@ func (s *site) freeze() {
 	s.write(shownFile, append(encoded, '\n'))
 
 	s.write(bundleFile, s.sign(nextBundle))
-	s.writeDesk(chain)
+	s.writeWorkstation(chain)
 
 	s.learner.Stop()
 	s.secondVoter.Stop()
@@ -164,18 +164,18 @@ func (s *site) writeBackup() {
 	s.Must(err)
 }
 
-func (s *site) writeDesk(chain signed.Chain) {
-	path := s.emptyDesk()
-	s.Must(desk.Update(func(d *desk.Desk) error {
-		d.Host = deskHost
-		d.Hosts[desk.Machine(deskHost)] = s.voter.FleetID()
-		d.Fleets[s.voter.FleetID()] = desk.Fleet{Serial: time.Now().Unix(), Key: deskKey, Signers: chain.Signed()}
+func (s *site) writeWorkstation(chain signed.Chain) {
+	path := s.emptyWorkstation()
+	s.Must(workstation.Update(func(d *workstation.State) error {
+		d.Host = workstationHost
+		d.Hosts[workstation.Machine(workstationHost)] = s.voter.FleetID()
+		d.Fleets[s.voter.FleetID()] = workstation.Fleet{Serial: time.Now().Unix(), Key: workstationKey, Signers: chain.Signed()}
 		return nil
 	}))
 
 	data, err := os.ReadFile(path)
 	s.Must(err)
-	s.write(deskFile, data)
+	s.write(workstationFile, data)
 }
 
 // runCommand leaves a signed command in the stopped learner's record of runs.

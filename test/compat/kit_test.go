@@ -42,11 +42,11 @@ func TestMain(m *testing.M) { sim.Main(m) }
 
 // The files in a version's folder, besides machineFiles.
 const (
-	backupFile = "backup"
-	bundleFile = "bundle"
-	inviteFile = "invite"
-	deskFile   = "desk.json"
-	shownFile  = "shown.json"
+	backupFile      = "backup"
+	bundleFile      = "bundle"
+	inviteFile      = "invite"
+	workstationFile = "workstation.json"
+	shownFile       = "shown.json"
 )
 
 // machineFiles are the state directories of the simulation's first machines.
@@ -54,12 +54,12 @@ var machineFiles = []string{"voter-1.zip", "voter-2.zip", "learner.zip"}
 
 // The frozen data holds these values, so they can never change.
 const (
-	passphrase  = "a public test passphrase"
-	secretName  = "password"
-	secretValue = "a-public-test-secret"
-	commandID   = "FROZENCOMMANDFROZENCOMMAND"
-	deskHost    = "root@m00"
-	deskKey     = "/home/ops/.ssh/ops"
+	passphrase      = "a public test passphrase"
+	secretName      = "password"
+	secretValue     = "a-public-test-secret"
+	commandID       = "FROZENCOMMANDFROZENCOMMAND"
+	workstationHost = "root@m00"
+	workstationKey  = "/home/ops/.ssh/ops"
 
 	appliedBundle = "applied" // all machines have it
 	nextBundle    = "next"    // is in bundleFile
@@ -210,15 +210,15 @@ func pacectl(m *sim.Machine) *local.Machine {
 	return local.New(noService{}, config.Config{StateDir: m.Dir, Name: m.Name})
 }
 
-// emptyDesk gives the test its own configuration folder, and returns the path of the desk's file.
-func (s *site) emptyDesk() string {
+// emptyWorkstation gives the test its own configuration folder, and returns the path of the desk's file.
+func (s *site) emptyWorkstation() string {
 	home := s.TempDir()
 	for _, variable := range []string{"HOME", "XDG_CONFIG_HOME", "AppData"} {
 		s.Setenv(variable, home)
 	}
 	folder, err := os.UserConfigDir()
 	s.Must(err)
-	return filepath.Join(folder, "pace-node", deskFile)
+	return filepath.Join(folder, "pace-node", workstationFile)
 }
 
 func (s *site) path(name string) string { return filepath.Join(s.folder, name) }

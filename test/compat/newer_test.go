@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"pace-node/internal/cli/desk"
+	"pace-node/internal/cli/workstation"
 	"pace-node/internal/executor"
 	"pace-node/internal/join/invite"
 	"pace-node/internal/signed"
@@ -64,7 +64,7 @@ func TestLaterFormatsAreRefused(t *testing.T) {
 	})
 
 	run("desk", func(s *site) {
-		s.keepsLaterFile(s.emptyDesk(), func() error { return desk.Update(func(*desk.Desk) error { return nil }) })
+		s.keepsLaterFile(s.emptyWorkstation(), func() error { return workstation.Update(func(*workstation.State) error { return nil }) })
 	})
 
 	run("applied bundles", func(s *site) {

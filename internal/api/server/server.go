@@ -54,7 +54,7 @@ type Server struct {
 	mu      sync.Mutex // orders running.Add before running.Wait
 	running sync.WaitGroup
 
-	learnerTurns limit.Turns[identity.PublicKey]
+	learnerLocks limit.KeyedLock[identity.PublicKey]
 }
 
 // New returns a server. Call ServeStream or ServeAdmin to use it.
@@ -151,11 +151,11 @@ func (s *Server) handle(r *request) error {
 
 	// A tiny request can cost megabytes to answer. So a learner must read each answer before the next is built.
 	if kind, _ := s.classify(r.peer); kind == kindLearner && r.verb.Verb == wire.VerbMemberOp {
-		endTurn, err := s.learnerTurns.Take(r.ctx, r.peer.Key)
+		unlock, err := s.learnerLocks.Take(r.ctx, r.peer.Key)
 		if err != nil {
 			return err
 		}
-		defer endTurn()
+		defer unlock()
 	}
 
 	// Check again: the role may have changed since the header arrived.

@@ -172,11 +172,11 @@ func (f *Follower) catchUp(ctx context.Context) (done bool, err error) {
 
 // sendSnapshot waits for the learner's older streams. Otherwise each could hold its own copy of the state in memory.
 func (f *Follower) sendSnapshot(ctx context.Context) error {
-	endTurn, err := f.source.snapshots.Take(ctx, f.id)
+	endAttempt, err := f.source.snapshots.Take(ctx, f.id)
 	if err != nil {
 		return err
 	}
-	defer endTurn()
+	defer endAttempt()
 
 	snapshot := f.source.snapshotFor(f.id)
 	for _, chunk := range snapshot.pushes() {

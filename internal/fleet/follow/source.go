@@ -45,7 +45,7 @@ type SourceConfig struct {
 type Source struct {
 	cfg       SourceConfig
 	running   sync.WaitGroup
-	snapshots limit.Turns[string] // by learner
+	snapshots limit.KeyedLock[string] // by learner
 	lastRun   atomic.Pointer[encodedRun]
 
 	mu        sync.Mutex

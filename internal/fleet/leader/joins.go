@@ -25,7 +25,7 @@ import (
 type Joins struct {
 	term    *Term
 	manager *membership.Manager
-	turn    chan struct{} // Strangers queue here, so that operators never wait behind a flood.
+	attempt chan struct{} // Strangers queue here, so that operators never wait behind a flood.
 
 	// waiting is the set of keys that wait for a decision. The hub reads it under its own lock.
 	waiting atomic.Pointer[map[identity.PublicKey]bool]
@@ -48,7 +48,7 @@ type ending struct {
 }
 
 func newJoins(t *Term) *Joins {
-	j := &Joins{term: t, manager: t.manager, turn: make(chan struct{}, 1), streams: map[enroll.RowID][]*stream{}}
+	j := &Joins{term: t, manager: t.manager, attempt: make(chan struct{}, 1), streams: map[enroll.RowID][]*stream{}}
 	j.waiting.Store(new(map[identity.PublicKey]bool))
 	j.list = enroll.NewList(enroll.ListConfig{
 		Count:      func(counter enroll.Counter) { t.manager.Metrics.Add(metrics.Enrollment[counter], 1) },
@@ -210,8 +210,8 @@ func (j *Joins) Request(ctx context.Context, r enroll.Request, send func(wire.En
 // submit gives a request to the list, when its turn comes. If the machine must wait, later gets the next answers.
 func (j *Joins) submit(ctx context.Context, r enroll.Request, later *stream) (decision enroll.Result, err error) {
 	select {
-	case j.turn <- struct{}{}:
-		defer func() { <-j.turn }()
+	case j.attempt <- struct{}{}:
+		defer func() { <-j.attempt }()
 	case <-ctx.Done():
 		return decision, ctx.Err()
 	}

@@ -83,7 +83,7 @@ func (s *Service) lead(ctx context.Context, p *membership.Place) {
 	}
 	term.Joins = newJoins(term)
 
-	own := []func(context.Context){term.Joins.run, term.reconcileVoters, term.mergeSplits, term.callAbsent}
+	own := []func(context.Context){term.Joins.run, term.reconcileVoters, term.mergeSplits, term.dialAbsent}
 	var running sync.WaitGroup
 	for _, duty := range append(own, s.duties...) {
 		running.Go(func() { duty(ctx) })

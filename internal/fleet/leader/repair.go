@@ -88,9 +88,9 @@ func (t *Term) askWitness(ctx context.Context, witness formation.Fleet) (formati
 	return answer, err
 }
 
-// callAbsent connects to the members that cannot find this leader by themselves. They dial only the voters and
+// dialAbsent connects to the members that cannot find this leader by themselves. They dial only the voters and
 // addresses that they know, so they would never hear of a recovery, or of this machine's new address.
-func (t *Term) callAbsent(ctx context.Context) {
+func (t *Term) dialAbsent(ctx context.Context) {
 	needed := func(p *membership.Place) bool {
 		self, _ := p.Self()
 		return p.Fleet.Epoch() > 0 || (p.InFleet() && self.Endpoints.Fleet != t.firstEndpoint)

@@ -28,11 +28,11 @@ const (
 type peerBook struct {
 	remembered []string // the voters' endpoints in the record, as of the start
 
-	mu       sync.Mutex
-	dialed   map[identity.PublicKey]string    // the endpoint that worked, which a machine behind NAT cannot announce
-	lastSeen map[identity.PublicKey]time.Time // when a member's last session ended
-	strays   map[identity.PublicKey]bool      // members whose last Hello for this fleet named an earlier epoch
-	rivals   []Rival
+	mu         sync.Mutex
+	dialed     map[identity.PublicKey]string    // the endpoint that worked, which a machine behind NAT cannot announce
+	lastSeen   map[identity.PublicKey]time.Time // when a member's last session ended
+	staleEpoch map[identity.PublicKey]bool      // members whose last Hello for this fleet named an earlier epoch
+	rivals     []Rival
 }
 
 // Rival is a machine that claims to be a voter of this fleet, against this machine's state.
@@ -48,7 +48,7 @@ func (b *peerBook) init(remembered []string) {
 	b.remembered = remembered
 	b.dialed = map[identity.PublicKey]string{}
 	b.lastSeen = map[identity.PublicKey]time.Time{}
-	b.strays = map[identity.PublicKey]bool{}
+	b.staleEpoch = map[identity.PublicKey]bool{}
 }
 
 // NoteDialed remembers the endpoint at which a session with a member was opened.
@@ -84,25 +84,25 @@ func (m *Manager) LastSeen(member fleet.Member) time.Time {
 	return m.peers.lastSeen[member.Key]
 }
 
-func (b *peerBook) noteStray(key identity.PublicKey, stray bool) {
+func (b *peerBook) noteStaleEpoch(key identity.PublicKey, staleEpoch bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if stray {
-		b.strays[key] = true
+	if staleEpoch {
+		b.staleEpoch[key] = true
 	} else {
-		delete(b.strays, key)
+		delete(b.staleEpoch, key)
 	}
 }
 
-// Strays returns the ids of the members that had not followed the fleet's recovery when they last spoke.
+// StaleEpoch returns the ids of the members that had not followed the fleet's recovery when they last spoke.
 // It outlasts their sessions, because such a machine keeps hanging up on a leader that it does not know.
-func (m *Manager) Strays() map[string]bool {
+func (m *Manager) StaleEpoch() map[string]bool {
 	view := m.View()
 	m.peers.mu.Lock()
 	defer m.peers.mu.Unlock()
 
 	ids := map[string]bool{}
-	for key := range m.peers.strays {
+	for key := range m.peers.staleEpoch {
 		if member, ok := view.ByKey(key); ok && view.Epoch() > 0 {
 			ids[member.ID] = true
 		}

@@ -202,7 +202,7 @@ func (m *Manager) NoteHello(s *transport.Session, hello wire.Hello, sent time.Ti
 	if hello.FleetID != p.FleetID || !m.IsMember(s.Peer()) {
 		return
 	}
-	m.peers.noteStray(s.Peer(), hello.Epoch < p.Replica.Epoch())
+	m.peers.noteStaleEpoch(s.Peer(), hello.Epoch < p.Replica.Epoch())
 	if hello.Epoch > p.Replica.Epoch() {
 		m.NoteRival(Rival{Key: s.Peer(), Endpoint: cmp.Or(hello.Endpoints.Fleet, s.Dialed()), Epoch: hello.Epoch})
 	}

@@ -84,12 +84,12 @@ func (b *Backend) OpenDashboard(context.Context, api.Sender, api.None) (api.Dash
 		host = api.Command("{host}", b.Now().Name)
 	}
 
-	desk := b.tunnelAddress()
+	workstation := b.tunnelAddress()
 	token, life := b.page.Ticket()
 	return api.Dashboard{
 		V: api.DocumentVersion, URL: "http://" + addr.String() + "/#token=" + token, LifeMS: life.Milliseconds(),
-		Tunnel:    fmt.Sprintf("ssh -N -o ExitOnForwardFailure=yes -L %s:%s %s", desk, addr, host),
-		TunnelURL: "http://" + desk + "/#token=" + token,
+		Tunnel:    fmt.Sprintf("ssh -N -o ExitOnForwardFailure=yes -L %s:%s %s", workstation, addr, host),
+		TunnelURL: "http://" + workstation + "/#token=" + token,
 	}, nil
 }
 

@@ -118,7 +118,7 @@ func TestModesFoldersAndLinksAreKept(t *testing.T) {
 	})
 }
 
-func TestWindowsDeskPacksProgramsAndLinks(t *testing.T) {
+func TestWindowsWorkstationPacksProgramsAndLinks(t *testing.T) {
 	folder := bundletest.Folder(t, files{
 		"apply": "", "tool": "\x7fELF", "script": "#!/bin/sh", "text": "", "marked": "", "link": "text",
 	})

@@ -23,8 +23,8 @@ type Facts struct {
 	Contacts map[string]Contact // the connected machines, by id
 	// Silent has the machines that do not answer in their turn, by id, and how long until each counts as missing.
 	Silent map[string]time.Duration
-	// Strays has the ids of the machines that have not followed the fleet's recovery.
-	Strays map[string]bool
+	// StaleEpoch has the ids of the machines that have not followed the fleet's recovery.
+	StaleEpoch map[string]bool
 	// Clones has the ids whose key several running machines use. None of them gets work.
 	Clones map[string]bool
 	// Unheard has the ids of the machines whose results may be from before a recovery, and that have not answered.
@@ -42,7 +42,7 @@ type Contact struct {
 	Left        int64         // bytes that the download still needs; 0 if unknown
 	Problem     string        // why it last failed to get ready
 	BackingOff  bool          // it is too early to retry after Problem
-	Stray       bool          // Problem is that it keeps refusing this leader, as after a recovery
+	StaleEpoch  bool          // Problem is that it keeps refusing this leader, as after a recovery
 	Activity    string        // what its open turn is doing
 	InApply     bool          // its open attempt was running the apply script when it last answered
 }
@@ -61,7 +61,7 @@ type Step struct {
 	Remedy string // the command that helps with Why
 
 	Download []Download
-	Grant    []fleet.Turn
+	Grant    []fleet.Attempt
 	Finish   bool
 }
 
@@ -94,7 +94,7 @@ func Next(v *fleet.View, facts Facts) Step {
 	if p.rollout.Done() {
 		p.step.Stage = Done
 	}
-	p.explainSetbacks()
+	p.explainFailures()
 	p.explainSilence()
 	return p.step
 }
@@ -185,7 +185,7 @@ func (p *planner) startLearners(learners []*machine) {
 // startVoter grants a turn to the first of voters, if the fleet can spare it. It reports whether voters remain.
 func (p *planner) startVoter(voters []*machine) (remain bool) {
 	if busy := p.busyVoter; busy != nil {
-		if busy.Deployment.State == fleet.TurnMissing { // No timeout ends this wait.
+		if busy.Deployment.State == fleet.AttemptMissing { // No timeout ends this wait.
 			p.explainAbsentVoter(busy)
 		} else if busy.Deployment.Tried != p.rollout.Newest.Bundle {
 			p.explain("the voter %s is still busy with an earlier bundle", busy.ID)
@@ -222,7 +222,7 @@ func (p *planner) awaitsMachines() bool {
 }
 
 func (p *planner) grant(m *machine) {
-	p.step.Grant = append(p.step.Grant, fleet.Turn{ID: m.ID, Serial: m.wants.Serial, Canary: p.isCanary(m)})
+	p.step.Grant = append(p.step.Grant, fleet.Attempt{ID: m.ID, Serial: m.wants.Serial, Canary: p.isCanary(m)})
 	p.running = append(p.running, m)
 	p.groups[m.group].busy++
 }
@@ -300,10 +300,10 @@ func (p *planner) explainNoCanary() {
 	}
 }
 
-// explainSetbacks names the machine that has stopped the rollout, or else the voters or a group.
-func (p *planner) explainSetbacks() {
-	worst := func(effect fleet.Effect) []fleet.Setback {
-		return filter(p.rollout.Setbacks, func(s fleet.Setback) bool { return s.Effect == effect })
+// explainFailures names the machine that has stopped the rollout, or else the voters or a group.
+func (p *planner) explainFailures() {
+	worst := func(effect fleet.Effect) []fleet.Failure {
+		return filter(p.rollout.Failures, func(s fleet.Failure) bool { return s.Effect == effect })
 	}
 	ofRollout := worst(fleet.StopsRollout)
 	ofVoters := worst(fleet.StopsVoters)
@@ -315,7 +315,7 @@ func (p *planner) explainSetbacks() {
 		id = ofRollout[0].ID
 		p.explain("%s %s", id, p.verdict(id))
 	case p.stopped:
-		id = p.rollout.Setbacks[0].ID
+		id = p.rollout.Failures[0].ID
 		p.explain("the limit of failures (%[2]d) is reached, and %[1]s was the first", id, p.rollout.Newest.MaxFailures)
 	case len(ofVoters) > 0:
 		id = ofVoters[0].ID
@@ -328,9 +328,9 @@ func (p *planner) explainSetbacks() {
 	}
 
 	switch m, member := p.view.Member(id); {
-	case !member, m.Deployment.State == fleet.TurnApplied && m.Deployment.Unhealthy == "":
+	case !member, m.Deployment.State == fleet.AttemptApplied && m.Deployment.Unhealthy == "":
 		p.step.Remedy = "pacectl rollout resume"
-	case m.Deployment.State != fleet.TurnMissing:
+	case m.Deployment.State != fleet.AttemptMissing:
 		p.step.Remedy = "pacectl output " + p.view.NameOf(id)
 	}
 }
@@ -343,16 +343,16 @@ func (p *planner) verdict(id string) string {
 	}
 
 	switch m.Deployment.State {
-	case fleet.TurnMissing:
+	case fleet.AttemptMissing:
 		return "stopped answering after it got the bundle"
-	case fleet.TurnNeedsReboot:
+	case fleet.AttemptNeedsReboot:
 		return "needs a reboot"
-	case fleet.TurnApplied:
+	case fleet.AttemptApplied:
 		if m.Deployment.Unhealthy == "" {
 			return "failed, and then succeeded only with a different role"
 		}
 		return "is unhealthy"
-	case fleet.TurnRunning, fleet.TurnOverdue:
+	case fleet.AttemptRunning, fleet.AttemptOverdue:
 		return "has not succeeded yet"
 	default:
 		return "failed"

@@ -52,18 +52,18 @@ func (m *model) add(kind fleet.Kind, role string) (id string) {
 }
 
 // wave grants the next turns and ends them all in one way. It counts them by role.
-func (m *model) wave(result fleet.TurnState) map[string]int {
-	turns := Next(m.state.View(), m.facts).Grant
-	m.commit(fleet.Grant(turns, m.state.View().Rollout().LastTurn))
+func (m *model) wave(result fleet.AttemptState) map[string]int {
+	attempts := Next(m.state.View(), m.facts).Grant
+	m.commit(fleet.Grant(attempts, m.state.View().Rollout().LastAttempt))
 	if more := Next(m.state.View(), m.facts).Grant; len(more) > 0 {
-		m.t.Fatalf("%v start beside %v", more, turns)
+		m.t.Fatalf("%v start beside %v", more, attempts)
 	}
 
 	roles := map[string]int{}
-	for _, turn := range turns {
-		member, _ := m.state.View().Member(turn.ID)
+	for _, attempt := range attempts {
+		member, _ := m.state.View().Member(attempt.ID)
 		roles[member.Labels["role"]]++
-		m.commit(fleet.Reported([]fleet.Report{{ID: turn.ID, Turn: member.Deployment.Turn, State: result}}, 1))
+		m.commit(fleet.Reported([]fleet.Report{{ID: attempt.ID, Attempt: member.Deployment.Attempt, State: result}}, 1))
 	}
 	return roles
 }
@@ -73,7 +73,7 @@ func TestATenthOfTheFleetAndHalfOfAGroup(t *testing.T) {
 	for _, want := range []string{
 		"map[db:1]", "map[mail:1 web:1]", "map[db:2 web:4]", "map[db:2 web:4]", "map[web:6]",
 	} {
-		if got := fmt.Sprint(m.wave(fleet.TurnApplied)); got != want {
+		if got := fmt.Sprint(m.wave(fleet.AttemptApplied)); got != want {
 			t.Fatalf("got %s, want %s", got, want)
 		}
 	}
@@ -81,7 +81,7 @@ func TestATenthOfTheFleetAndHalfOfAGroup(t *testing.T) {
 
 func TestRetriesEndAfterADay(t *testing.T) {
 	m := newModel(t, nil)
-	m.wave(fleet.TurnApplied)
+	m.wave(fleet.AttemptApplied)
 	m.commit(fleet.FinishRollout(pushed))
 	laptop := m.add(fleet.KindApprove, "laptop")
 
@@ -89,7 +89,7 @@ func TestRetriesEndAfterADay(t *testing.T) {
 	var last time.Duration
 	for now := time.Duration(0); now < 72*time.Hour; now += 10 * time.Minute {
 		m.facts.Contacts[laptop] = Contact{Answers: true, Has: pushed, Idle: now - last}
-		if len(m.wave(fleet.TurnFailed)) > 0 {
+		if len(m.wave(fleet.AttemptFailed)) > 0 {
 			tries++
 			last = now
 		}
@@ -102,7 +102,9 @@ func TestRetriesEndAfterADay(t *testing.T) {
 // A grant whose commit timed out may still take effect after the leader has planned another.
 func TestOnlyOneOfTwoPlansIsGranted(t *testing.T) {
 	m := newModel(t, map[string]int{"web": 2})
-	grant := func(id string) fleet.Command { return fleet.Grant([]fleet.Turn{{ID: id, Serial: 1, Canary: true}}, 0) }
+	grant := func(id string) fleet.Command {
+		return fleet.Grant([]fleet.Attempt{{ID: id, Serial: 1, Canary: true}}, 0)
+	}
 	m.commit(grant("web1"))
 	if m.state.View().Try(grant("web2")).Err == "" {
 		t.Error("there are two canaries")

@@ -82,21 +82,21 @@ func parse[T ~uint8](value *T, names []string, text []byte) error {
 	return nil
 }
 
-// StrayCause explains a machine in Facts.Strays.
-const StrayCause = "it has not followed the recovery. On it, run: pacectl recover --follow=KEY"
+// StaleEpochCause explains a machine in Facts.Strays.
+const StaleEpochCause = "it has not followed the recovery. On it, run: pacectl recover --follow=KEY"
 
 const cloneCause = "several machines use its key. On each copy, stop the node and run: pace-node --reset-identity"
 
 // StateOf returns the state of a machine's configuration, and the cause if it has one. r may be nil.
 func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause string) {
-	if state, cause = stateOfTurn(m, facts); state != Unconfigured {
+	if state, cause = stateOfAttempt(m, facts); state != Unconfigured {
 		return state, cause
 	}
 
 	deployment := &m.Deployment
 	provision := &m.Provision
 	lacksBundle := r != nil &&
-		(deployment.Serial != r.Newest.Serial || deployment.Again || deployment.State == fleet.TurnNotStarted)
+		(deployment.Serial != r.Newest.Serial || deployment.Again || deployment.State == fleet.AttemptNotStarted)
 
 	switch {
 	case deployment.Unhealthy != "":
@@ -105,12 +105,12 @@ func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause
 		return Held, "an operator holds it"
 	case facts.Clones[m.ID]:
 		return Blocked, cloneCause
-	case facts.Strays[m.ID]:
-		return Blocked, StrayCause
-	case facts.Contacts[m.ID].Stray:
+	case facts.StaleEpoch[m.ID]:
+		return Blocked, StaleEpochCause
+	case facts.Contacts[m.ID].StaleEpoch:
 		return Blocked, facts.Contacts[m.ID].Problem
 	case lacksBundle && r.Newest.RunsOn(m):
-		return stateBeforeTurn(m, facts)
+		return stateBeforeAttempt(m, facts)
 	case queue.StateOf(*provision) == queue.StateDeferred:
 		return Outdated, provision.LastError
 	case provision.LastError != "":
@@ -127,20 +127,20 @@ func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause
 	return Unconfigured, ""
 }
 
-// stateOfTurn describes a machine whose latest turn is unfinished or has failed. For others, it returns Unconfigured.
+// stateOfAttempt describes a machine whose latest turn is unfinished or has failed. For others, it returns Unconfigured.
 // A failure shows until the next turn, because a new push alone repairs nothing.
-func stateOfTurn(m *fleet.Member, facts Facts) (State, string) {
+func stateOfAttempt(m *fleet.Member, facts Facts) (State, string) {
 	switch deployment := &m.Deployment; {
-	case deployment.State == fleet.TurnMissing:
+	case deployment.State == fleet.AttemptMissing:
 		return Missing, "it stopped answering after it got the bundle"
 	case deployment.Held && deployment.State.Open() && m.Role == fleet.RoleLearner:
 		return Held, "an operator holds it, and its apply is still running"
-	case deployment.State == fleet.TurnOverdue:
+	case deployment.State == fleet.AttemptOverdue:
 		return Blocked, "it takes far longer than its canary"
-	case deployment.State == fleet.TurnRunning:
+	case deployment.State == fleet.AttemptRunning:
 		return Applying, ""
 	case deployment.Held:
-	case deployment.State == fleet.TurnNeedsReboot:
+	case deployment.State == fleet.AttemptNeedsReboot:
 		return NeedsReboot, deployment.Error + ". To continue, reboot it"
 	case deployment.State.Failed() && facts.Contacts[m.ID].Problem != "":
 		return Failed, deployment.Error + ". It cannot try again: " + facts.Contacts[m.ID].Problem
@@ -152,8 +152,8 @@ func stateOfTurn(m *fleet.Member, facts Facts) (State, string) {
 	return Unconfigured, ""
 }
 
-// stateBeforeTurn says what a machine waits for.
-func stateBeforeTurn(m *fleet.Member, facts Facts) (State, string) {
+// stateBeforeAttempt says what a machine waits for.
+func stateBeforeAttempt(m *fleet.Member, facts Facts) (State, string) {
 	contact := facts.Contacts[m.ID]
 	absent := facts.Leader != "" && !contact.Answers // Only the leader knows.
 	helperFails := m.Provision.LastError != "" && queue.StateOf(m.Provision) != queue.StateDeferred
@@ -173,7 +173,7 @@ func stateBeforeTurn(m *fleet.Member, facts Facts) (State, string) {
 		return Outdated, "apply waits for the helper: " + cmp.Or(m.Provision.LastError, "it has not answered yet")
 	case contact.Problem != "":
 		return Blocked, contact.Problem
-	case m.Deployment.State == fleet.TurnNotStarted:
+	case m.Deployment.State == fleet.AttemptNotStarted:
 		return Blocked, m.Deployment.Error
 	case contact.Downloading >= slowDownload:
 		return Outdated, "it is " + contact.describeDownload()

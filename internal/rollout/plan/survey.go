@@ -91,12 +91,12 @@ func (m *machine) skippedByHold() bool {
 // IsStopped reports whether setbacks keep the newest bundle from all further machines.
 func IsStopped(r *fleet.Rollout) bool {
 	count := map[fleet.Effect]int{}
-	for _, setback := range r.Setbacks {
-		count[setback.Effect]++
+	for _, failure := range r.Failures {
+		count[failure.Effect]++
 	}
 
-	tooMany := count[fleet.Counts] >= r.Newest.MaxFailures || len(r.Setbacks) == fleet.MaxSetbacks
-	return !r.Done() && len(r.Setbacks) > 0 && (count[fleet.StopsRollout] > 0 || tooMany)
+	tooMany := count[fleet.Counts] >= r.Newest.MaxFailures || len(r.Failures) == fleet.MaxRecordedFailures
+	return !r.Done() && len(r.Failures) > 0 && (count[fleet.StopsRollout] > 0 || tooMany)
 }
 
 // survey sorts the members.
@@ -113,7 +113,7 @@ func survey(v *fleet.View, facts Facts) *planner {
 
 	for member := range v.Members() {
 		deployment := &member.Deployment
-		finished := deployment.State == fleet.TurnApplied && !needs(&member, p.rollout.Newest.Bundle, 0)
+		finished := deployment.State == fleet.AttemptApplied && !needs(&member, p.rollout.Newest.Bundle, 0)
 		if !finished || member.Role != fleet.RoleLearner {
 			p.place(&machine{Member: member, Contact: facts.Contacts[member.ID], group: member.Group()})
 		}
@@ -134,7 +134,7 @@ func (p *planner) group(name string) *group {
 func (p *planner) surveyGroups() {
 	for m := range p.view.Members() {
 		own := p.group(m.Group())
-		if p.facts.Contacts[m.ID].Answers || m.Deployment.State == fleet.TurnRunning {
+		if p.facts.Contacts[m.ID].Answers || m.Deployment.State == fleet.AttemptRunning {
 			own.online++
 		}
 
@@ -148,11 +148,11 @@ func (p *planner) surveyGroups() {
 		}
 	}
 
-	for _, setback := range p.rollout.Setbacks {
-		switch group := p.group(setback.Group); setback.Effect {
+	for _, failure := range p.rollout.Failures {
+		switch group := p.group(failure.Group); failure.Effect {
 		case fleet.StopsGroup:
 			group.stopped = true
-			if m, member := p.view.Member(setback.ID); member { // It may have been a canary under a new role since.
+			if m, member := p.view.Member(failure.ID); member { // It may have been a canary under a new role since.
 				latest := p.group(m.Deployment.Group)
 				latest.stopped = latest.stopped || !latest.proven
 			}
@@ -162,7 +162,7 @@ func (p *planner) surveyGroups() {
 		default:
 		}
 	}
-	if len(p.rollout.Setbacks) == fleet.MaxSetbacks { // The next failed canary could not be recorded.
+	if len(p.rollout.Failures) == fleet.MaxRecordedFailures { // The next failed canary could not be recorded.
 		for _, group := range p.groups {
 			group.stopped = group.stopped || !group.proven
 		}
@@ -206,7 +206,7 @@ func (p *planner) placeBusy(m *machine) {
 	// An earlier bundle takes no slot. Holding a learner is how an operator gets past one that hangs.
 	m.wants = p.bundleFor(&m.Member)
 	current := deployment.Tried == p.rollout.Newest.Bundle || deployment.Tried == m.wants
-	passedOver := m.isLearner() && (m.skippedByHold() || deployment.State != fleet.TurnRunning)
+	passedOver := m.isLearner() && (m.skippedByHold() || deployment.State != fleet.AttemptRunning)
 	due := m.wants == p.rollout.Newest.Bundle && !deployment.Held && deployment.Unable == ""
 
 	switch {
@@ -222,7 +222,7 @@ func (p *planner) placeBusy(m *machine) {
 // BundleFor returns the bundle that m would apply in its next turn, or the zero value. v must have a rollout.
 func BundleFor(v *fleet.View, m *fleet.Member) fleet.Bundle {
 	p := &planner{view: v, rollout: v.Rollout(), stopped: IsStopped(v.Rollout()), groups: map[string]*group{}}
-	if len(p.rollout.Setbacks) > 0 { // Otherwise the groups do not matter, and a large fleet is slow to survey.
+	if len(p.rollout.Failures) > 0 { // Otherwise the groups do not matter, and a large fleet is slow to survey.
 		p.surveyGroups()
 	}
 	return p.bundleFor(m)
@@ -235,8 +235,8 @@ func (p *planner) bundleFor(m *fleet.Member) fleet.Bundle {
 
 	// A machine refuses a bundle that is older than one that it has tried, unless it went back to that bundle.
 	acceptsGood := deployment.Tried.Serial <= r.Good.Serial || deployment.Serial == r.Good.Serial ||
-		deployment.State == fleet.TurnNotStarted
-	waitsForVoter := p.votersStopped && m.Role != fleet.RoleLearner && !r.HasSetback(m.ID)
+		deployment.State == fleet.AttemptNotStarted
+	waitsForVoter := p.votersStopped && m.Role != fleet.RoleLearner && !r.HasFailure(m.ID)
 
 	switch {
 	case !r.Newest.RunsOn(m), waitsForVoter:
@@ -262,14 +262,14 @@ func needs(m *fleet.Member, b fleet.Bundle, idle time.Duration) bool {
 	case willRetry(m):
 		return idle >= retryDelays[deployment.Failures-1]
 	default:
-		return deployment.State == fleet.TurnNotStarted
+		return deployment.State == fleet.AttemptNotStarted
 	}
 }
 
 // willRetry reports whether m has failed in a way that often passes. A machine that rebooted is left in peace.
 func willRetry(m *fleet.Member) bool {
 	deployment := &m.Deployment
-	passing := deployment.Late || (deployment.State == fleet.TurnCutOff && m.Role == fleet.RoleLearner)
+	passing := deployment.Late || (deployment.State == fleet.AttemptCutOff && m.Role == fleet.RoleLearner)
 	triesLeft := deployment.Failures > 0 && deployment.Failures <= len(retryDelays)
 	return deployment.State.Failed() && passing && triesLeft && !deployment.Rebooted
 }
@@ -324,7 +324,7 @@ func Overdue(v *fleet.View, running map[string]time.Duration) (late []fleet.Memb
 	var slowest int64
 	byGroup := map[string]int64{}
 	for m := range v.Members() {
-		if done := &m.Deployment; done.Canary && done.State == fleet.TurnApplied {
+		if done := &m.Deployment; done.Canary && done.State == fleet.AttemptApplied {
 			byGroup[done.Group] = max(byGroup[done.Group], done.Seconds, 1)
 			slowest = max(slowest, done.Seconds, 1)
 		}
@@ -339,7 +339,7 @@ func Overdue(v *fleet.View, running map[string]time.Duration) (late []fleet.Memb
 			usual = assumedSeconds * time.Second
 		}
 
-		if deployment.State == fleet.TurnRunning && !allWait && running[m.ID] > 3*usual+2*time.Minute {
+		if deployment.State == fleet.AttemptRunning && !allWait && running[m.ID] > 3*usual+2*time.Minute {
 			late = append(late, m)
 		}
 	}

@@ -53,13 +53,13 @@ func TestHackedPageCannotTakeOverTheNextTunnel(t *testing.T) {
 	t.Parallel()
 	lan := lab.NewLAN(t)
 	voter := lan.Host().Node("alder").Found()
-	desk := lan.Host()
-	b := browser.New(t, desk)
+	workstation := lan.Host()
+	b := browser.New(t, workstation)
 	b.Expects("") // The worker's update fails once its tunnel is closed.
 
 	// The hacked machine prints any port that it likes, even one that the voter has used before.
 	poisoned := tunnelLink(t, voter)
-	hacked := desk.Serve(poisoned.Host, http.HandlerFunc(hackedPage))
+	hacked := workstation.Serve(poisoned.Host, http.HandlerFunc(hackedPage))
 	b.Open("http://" + poisoned.Host)
 	browser.Eval[bool](b, `navigator.serviceWorker.register('/worker.js')
 		.then(() => navigator.serviceWorker.ready).then(() => true)`)
@@ -69,12 +69,12 @@ func TestHackedPageCannotTakeOverTheNextTunnel(t *testing.T) {
 	if link.Host == poisoned.Host { // by chance, once in 38,912 runs
 		link = tunnelLink(t, voter)
 	}
-	desk.Serve(link.Host, tunnelTo(voter))
+	workstation.Serve(link.Host, tunnelTo(voter))
 	b.Open(link.String())
 	b.Shows("[name=sign-out]")
 
 	// Control: on the same port, the worker gets the voter's link.
-	desk.Serve(poisoned.Host, tunnelTo(voter))
+	workstation.Serve(poisoned.Host, tunnelTo(voter))
 	b.Open(poisoned.String())
 	b.Shows("#stolen")
 }

@@ -21,14 +21,14 @@ func TestMain(m *testing.M) { kit.Main(m) }
 
 // site is a fleet. The operator works on its first host.
 type site struct {
-	t     *testing.T
-	hosts []*kit.Host
-	desk  *kit.Host
+	t           *testing.T
+	hosts       []*kit.Host
+	workstation *kit.Host
 }
 
 func newSite(t *testing.T, voters, learners int) *site {
 	hosts := kit.BootFleet(t, kit.New, voters, learners)
-	return &site{t: t, hosts: hosts, desk: hosts[0]}
+	return &site{t: t, hosts: hosts, workstation: hosts[0]}
 }
 
 func TestThreeVotersKeepTheirQuorum(t *testing.T) {
@@ -54,13 +54,13 @@ func (s *site) step(name string, run func()) {
 
 // newBundle empties the folder that is pushed, and writes an apply that leaves a trace.
 func (s *site) newBundle(trace string, apply ...string) {
-	s.desk.Run("rm -f /root/site/*")
-	s.desk.WriteScript("apply", append([]string{"touch /root/" + trace}, apply...)...)
+	s.workstation.Run("rm -f /root/site/*")
+	s.workstation.WriteScript("apply", append([]string{"touch /root/" + trace}, apply...)...)
 }
 
 // pushAndLeave starts a rollout without watching it.
 func (s *site) pushAndLeave(flags string) {
-	s.desk.Run("systemd-run --quiet " + kit.PushSite + " " + flags)
+	s.workstation.Run("systemd-run --quiet " + kit.PushSite + " " + flags)
 }
 
 // ran returns those of hosts on which a bundle has left its trace.
@@ -82,7 +82,7 @@ func (s *site) await(h *kit.Host, holds func(api.MemberStatus) bool) (member api
 	name := fmt.Sprint("host", h.Number)
 	kit.Poll(s.t, "the status of "+name, func() (string, bool) {
 		var status api.FleetStatus
-		output := s.desk.Until("pacectl status --json").Output
+		output := s.workstation.Until("pacectl status --json").Output
 		kit.Must(s.t, json.Unmarshal([]byte(output), &status))
 
 		for _, member = range status.Members {
@@ -95,15 +95,15 @@ func (s *site) await(h *kit.Host, holds func(api.MemberStatus) bool) (member api
 	return member
 }
 
-// wantWentBack waits until a host has failed, and checks that it went back and has stopped the rollout.
-func (s *site) wantWentBack(h *kit.Host, cause string) {
+// wantReverted waits until a host has failed, and checks that it went back and has stopped the rollout.
+func (s *site) wantReverted(h *kit.Host, cause string) {
 	s.t.Helper()
 	member := s.await(h, func(m api.MemberStatus) bool { return m.Configuration == plan.Failed })
 	got := member.ConfigurationError + " " + member.LastLine
 	if !strings.Contains(got, cause) || !strings.Contains(got, "(went back") {
 		s.t.Fatalf("host %d failed with %q, want %q and that it went back", h.Number, got, cause)
 	}
-	s.desk.Run("pacectl rollout --json").Contains(`"stage":"stopped"`)
+	s.workstation.Run("pacectl rollout --json").Contains(`"stage":"stopped"`)
 }
 
 // pushFirewalls pushes rules that spare open connections. They do not harm a learner, so the canary passes.
@@ -119,8 +119,8 @@ func (s *site) pushFirewalls() {
 	push := func(trace, rules string) kit.Result {
 		s.newBundle(trace, "nft flush ruleset",
 			"nft 'table inet site { chain in { type filter hook input priority 0; "+spareOpen+rules+"; }; }'")
-		s.desk.WriteScript("undo", "nft flush ruleset")
-		return s.desk.Try(kit.PushSite)
+		s.workstation.WriteScript("undo", "nft flush ruleset")
+		return s.workstation.Try(kit.PushSite)
 	}
 	configureVoters("Environment=PACE_CONFIRM_TIMEOUT=10s")
 
@@ -133,7 +133,7 @@ func (s *site) pushFirewalls() {
 		if len(touched) != 1 {
 			s.t.Fatalf("the rule %q has reached %d voters", bad.rules, len(touched))
 		}
-		s.wantWentBack(touched[0], "after apply")
+		s.wantReverted(touched[0], "after apply")
 		touched[0].Run("nft list ruleset").Prints()
 	}
 
@@ -145,10 +145,10 @@ func (s *site) pushFirewalls() {
 //
 // A container has no kernel of its own. So the package is a stand-in, and uname names what /boot had at the boot.
 func (s *site) useKernelExample(hosts ...*kit.Host) {
-	s.desk.Run("rm -r /root/site")
-	s.desk.Copy(kit.Root+"docs/examples/kernel", "/root/site")
-	s.desk.Run("sed -i '1a date +%s%N >>/root/kernel' /root/site/apply")
-	version := s.desk.Run("cat /root/site/version").Output
+	s.workstation.Run("rm -r /root/site")
+	s.workstation.Copy(kit.Root+"docs/examples/kernel", "/root/site")
+	s.workstation.Run("sed -i '1a date +%s%N >>/root/kernel' /root/site/apply")
+	version := s.workstation.Run("cat /root/site/version").Output
 
 	for _, h := range hosts {
 		h.Write("/srv/kernel/DEBIAN/control", "Package: linux-image-"+version, "Version: 1", "Architecture: all",
@@ -169,30 +169,30 @@ func (s *site) useKernelExample(hosts ...*kit.Host) {
 // pushGoodKernel checks that each machine reboots once, and that a voter is back before the next one begins.
 func (s *site) pushGoodKernel() {
 	s.useKernelExample(s.hosts...)
-	s.desk.Run(`echo 'test -e /root/back || date +%s%N >/root/back' >>/root/site/check`)
+	s.workstation.Run(`echo 'test -e /root/back || date +%s%N >/root/back' >>/root/site/check`)
 
 	// Automatic updates hold dpkg's lock on the first host, until apply has begun and apt-get has found it locked.
-	s.desk.Write("/root/lock.py", "import fcntl, os", "lock = open('/var/lib/dpkg/lock-frontend', 'w')",
+	s.workstation.Write("/root/lock.py", "import fcntl, os", "lock = open('/var/lib/dpkg/lock-frontend', 'w')",
 		"fcntl.lockf(lock, fcntl.LOCK_EX)",
 		`os.system("until grep -rqs 'held by' /var/lib/pace-node-bundle/output; do sleep 0.2; done")`)
-	s.desk.Run("systemd-run --quiet python3 /root/lock.py")
+	s.workstation.Run("systemd-run --quiet python3 /root/lock.py")
 	s.pushAndLeave("")
 
-	type turn struct{ began, back int64 }
-	var turns []turn
+	type attempt struct{ began, back int64 }
+	var attempts []attempt
 	for _, h := range s.hosts {
-		var times turn
+		var times attempt
 		recorded := h.Until("test -s /root/back", "cat /root/kernel /root/back").Output
 		_, err := fmt.Sscan(recorded, &times.began, &times.back)
 		kit.Must(s.t, err)
-		turns = append(turns, times)
+		attempts = append(attempts, times)
 	}
-	s.desk.AwaitMachines(len(s.hosts), "configuration", "up to date")
+	s.workstation.AwaitMachines(len(s.hosts), "configuration", "up to date")
 
-	slices.SortFunc(turns, func(a, b turn) int { return cmp.Compare(a.began, b.began) })
-	for i, next := range turns[1:] {
-		if next.began < turns[i].back {
-			s.t.Errorf("two machines were away at once: %v", turns)
+	slices.SortFunc(attempts, func(a, b attempt) int { return cmp.Compare(a.began, b.began) })
+	for i, next := range attempts[1:] {
+		if next.began < attempts[i].back {
+			s.t.Errorf("two machines were away at once: %v", attempts)
 		}
 	}
 	for _, h := range s.hosts {
@@ -206,22 +206,22 @@ func (s *site) pushScriptThatReboots() {
 	s.newBundle("reboots", "echo run >>/root/reboots", "systemctl reboot")
 	s.pushAndLeave("")
 
-	s.desk.AwaitMachines(len(s.hosts), "configuration", "up to date")
+	s.workstation.AwaitMachines(len(s.hosts), "configuration", "up to date")
 	for _, h := range s.hosts {
 		h.Run("cat /root/reboots").Prints("run")
 	}
 
 	s.newBundle("harmless") // The next steps go back to this one.
-	s.desk.Run(kit.PushSite)
+	s.workstation.Run(kit.PushSite)
 }
 
 func (s *site) pushCrashingService() {
 	s.newBundle("service", "systemd-run --unit=shop sh -c 'sleep 5; exit 1'")
-	s.desk.WriteScript("check", "systemctl is-active shop")
-	s.desk.WriteScript("undo", "systemctl reset-failed shop")
+	s.workstation.WriteScript("check", "systemctl is-active shop")
+	s.workstation.WriteScript("undo", "systemctl reset-failed shop")
 
-	s.desk.Try(kit.PushSite + " --canary=host2 --soak=2m --check-timeout=10s").Fails()
-	s.wantWentBack(s.hosts[1], "check exited")
+	s.workstation.Try(kit.PushSite + " --canary=host2 --soak=2m --check-timeout=10s").Fails()
+	s.wantReverted(s.hosts[1], "check exited")
 	s.wantUntouched("service", s.hosts[0], s.hosts[2])
 }
 
@@ -229,10 +229,10 @@ func (s *site) pushCrashingService() {
 func (s *site) pushFaultyKernel() {
 	canary := s.hosts[1]
 	s.useKernelExample(canary)
-	s.desk.Run(`echo 'echo no driver; exit 1' >>/root/site/check`)
+	s.workstation.Run(`echo 'echo no driver; exit 1' >>/root/site/check`)
 
-	s.desk.Try(kit.PushSite + " --canary=host2 --check-timeout=3s").Fails()
-	s.wantWentBack(canary, "no driver")
+	s.workstation.Try(kit.PushSite + " --canary=host2 --check-timeout=3s").Fails()
+	s.wantReverted(canary, "no driver")
 	canary.Run("cat /root/boots; uname -r").Prints("boot", "boot")
 	s.wantUntouched("kernel", s.hosts[0], s.hosts[2])
 }

@@ -76,7 +76,7 @@ func (l *lab) callRoot(call object, file []byte) kit.Result {
 
 func (p person) key() bundletest.Key {
 	p.t.Helper()
-	signer, err := ssh.ParsePrivateKey([]byte(p.desk.Run("cat ~" + p.name + "/.ssh/id_ed25519").Output))
+	signer, err := ssh.ParsePrivateKey([]byte(p.workstation.Run("cat ~" + p.name + "/.ssh/id_ed25519").Output))
 	kit.Must(p.t, err)
 	return bundletest.Key{Signer: signer}
 }

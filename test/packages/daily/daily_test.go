@@ -19,10 +19,10 @@ func TestMain(m *testing.M) { kit.Main(m) }
 type lab struct {
 	t *testing.T
 
-	voter  *kit.Host // host1
-	server *kit.Host // host2
-	laptop *kit.Host // host3, which is off for a while
-	desk   *kit.Host
+	voter       *kit.Host // host1
+	server      *kit.Host // host2
+	laptop      *kit.Host // host3, which is off for a while
+	workstation *kit.Host
 
 	alice person
 	bob   person
@@ -30,9 +30,9 @@ type lab struct {
 
 func TestDailyWork(t *testing.T) {
 	hosts := kit.BootLAN(t, 4)
-	l := &lab{t: t, voter: hosts[0], server: hosts[1], laptop: hosts[2], desk: hosts[3]}
+	l := &lab{t: t, voter: hosts[0], server: hosts[1], laptop: hosts[2], workstation: hosts[3]}
 
-	l.step("use", l.openDesks)
+	l.step("use", l.openWorkstations)
 	l.step("invite", l.inviteMachines)
 	l.step("push and output", l.pushAndFollow)
 	l.step("history and rollback", l.rollBack)
@@ -63,7 +63,7 @@ type person struct {
 // try types a command in the person's home folder. With -v, the test prints a transcript.
 func (p person) try(command string) kit.Result {
 	p.t.Helper()
-	result := p.desk.Try("runuser -l " + p.name + " -c '" + strings.ReplaceAll(command, "'", `'\''`) + "'")
+	result := p.workstation.Try("runuser -l " + p.name + " -c '" + strings.ReplaceAll(command, "'", `'\''`) + "'")
 	p.t.Logf("%s$ %s\n%s", p.name, command, result.Output)
 	return result
 }
@@ -81,17 +81,17 @@ func (p person) isRefused(command string) {
 // newPerson creates a key that both logs in and signs, and a checkout of the site.
 func (l *lab) newPerson(name string) person {
 	p := person{lab: l, name: name}
-	l.desk.Run("useradd -m " + name)
+	l.workstation.Run("useradd -m " + name)
 	p.does("ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519 -C $USER && cp .ssh/id_ed25519.pub /tmp/$USER.pub")
 	p.does("printf 'Host host1\\nHostName 10.79.0.1\\nStrictHostKeyChecking accept-new\\n' >.ssh/config")
 	p.does("git config --global user.name $USER && git config --global user.email $USER@example.org")
 	p.does("git init -q -b main site && mkdir site/nginx site/.venv && touch site/.env site/.venv/python")
 	p.does("printf '.env\\n.venv/\\n' >site/.gitignore")
-	l.desk.Write("/home/"+name+"/site/apply", applyScript)
-	p.fingerprint = l.desk.Run("ssh-keygen -lf /tmp/" + name + ".pub | cut -d' ' -f2").Output
+	l.workstation.Write("/home/"+name+"/site/apply", applyScript)
+	p.fingerprint = l.workstation.Run("ssh-keygen -lf /tmp/" + name + ".pub | cut -d' ' -f2").Output
 
 	l.voter.Run("useradd -m -G pace-admin " + name)
-	l.voter.Write("/home/"+name+"/.ssh/authorized_keys", l.desk.Run("cat /tmp/"+name+".pub").Output)
+	l.voter.Write("/home/"+name+"/.ssh/authorized_keys", l.workstation.Run("cat /tmp/"+name+".pub").Output)
 	return p
 }
 
@@ -118,10 +118,10 @@ func wantApplied(text string, hosts ...*kit.Host) {
 
 const push = "pacectl push site --soak=0"
 
-func (l *lab) openDesks() {
+func (l *lab) openWorkstations() {
 	l.voter.Found(kit.New)
 	l.voter.Run("systemctl start ssh")
-	l.desk.Run("dpkg -x "+l.desk.Package(kit.New, "deb")+" /tmp/deb", "cp -a /tmp/deb/usr/bin/* /usr/bin")
+	l.workstation.Run("dpkg -x "+l.workstation.Package(kit.New, "deb")+" /tmp/deb", "cp -a /tmp/deb/usr/bin/* /usr/bin")
 	l.alice = l.newPerson("alice")
 	l.bob = l.newPerson("bob")
 
@@ -137,7 +137,7 @@ func (l *lab) openDesks() {
 
 func (l *lab) inviteMachines() {
 	l.alice.does("pacectl invite --label=role=web --uses=10 --key=/tmp/alice.pub >invite")
-	invite := l.desk.Run("cat /home/alice/invite").Output
+	invite := l.workstation.Run("cat /home/alice/invite").Output
 	l.server.Install(kit.New, invite)
 	l.laptop.Install(kit.New, invite)
 
@@ -158,10 +158,10 @@ func (l *lab) pushAndFollow() {
 	l.alice.does("(" + push + " --canary=host2; echo $? >pushed) >push.log 2>&1 &")
 	l.voter.Until("pacectl output host2 | grep -q 'installing second'")
 	l.alice.does("(pacectl output host2 --follow; echo $? >followed) >output.log 2>&1 &")
-	l.desk.Until("grep 'installing second' /home/alice/output.log", "test ! -e /home/alice/followed")
+	l.workstation.Until("grep 'installing second' /home/alice/output.log", "test ! -e /home/alice/followed")
 	l.server.Run("rm /run/hold")
 
-	l.desk.Until("cd /home/alice", "test -s pushed", "test -s followed")
+	l.workstation.Until("cd /home/alice", "test -s pushed", "test -s followed")
 	l.alice.does("cat output.log && exit $(cat followed)").Contains("installing second\ninstalled\n")
 	l.alice.does("cat push.log && exit $(cat pushed)")
 	wantApplied("second", l.machines()...)

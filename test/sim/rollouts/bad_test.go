@@ -254,7 +254,7 @@ func TestSecondBadPushHitsTheSameVoter(t *testing.T) {
 }
 
 // A machine that has lost its record is no machine that never started, which another canary would replace.
-func TestCanaryThatForgetsItsTurnHasFailed(t *testing.T) {
+func TestCanaryThatForgetsItsAttemptHasFailed(t *testing.T) {
 	run(t, 1, 2, func(s *site) {
 		wipe := func(h *host) error { return os.RemoveAll(h.Path("bundle")) }
 		s.push(change{name: "wipe", reboots: true, boot: wipe})
@@ -326,7 +326,7 @@ func TestLateCanaryStopsOnlyItsGroup(t *testing.T) {
 	})
 }
 
-func TestFailedUndoIsNotCalledGoingBack(t *testing.T) {
+func TestFailedUndoIsNotCalledReverted(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		s.rollOut(v1)
 		s.push(change{name: "bad", apply: fails, undo: fails})
@@ -374,12 +374,12 @@ func TestOldBundleDoesNotProveTheNewOne(t *testing.T) {
 	})
 }
 
-func TestStaleReportDoesNotEndTheCurrentTurn(t *testing.T) {
+func TestStaleReportDoesNotEndTheCurrentAttempt(t *testing.T) {
 	run(t, 1, 2, func(s *site) {
 		canary := s.hosts[1]
 		s.rollOut(v1)
-		turn := s.leader().Entry(canary.Machine).Deployment.Turn
-		stale := []fleet.Report{{ID: canary.ID(), Turn: turn, State: fleet.TurnApplied}}
+		attempt := s.leader().Entry(canary.Machine).Deployment.Attempt
+		stale := []fleet.Report{{ID: canary.ID(), Attempt: attempt, State: fleet.AttemptApplied}}
 
 		// A leader repeats its reports after a commit that timed out.
 		s.push(change{name: "bad", apply: fails})

@@ -15,9 +15,9 @@ import (
 
 // command is the real pacectl, running in the background. Its node answers one request per tick.
 type command struct {
-	via    *host
-	turn   chan api.Caller
-	onExit func() // may be nil
+	via     *host
+	attempt chan api.Caller
+	onExit  func() // may be nil
 
 	// These are valid once exited is closed.
 	exited         chan struct{}
@@ -35,7 +35,7 @@ func (workstation) StoredSettings() (map[string]system.Setting, error) { return 
 
 // startCommand starts pacectl, which talks to the node of via.
 func (s *site) startCommand(via *host, env cli.Env, args ...string) *command {
-	c := &command{via: via, turn: make(chan api.Caller), exited: make(chan struct{})}
+	c := &command{via: via, attempt: make(chan api.Caller), exited: make(chan struct{})}
 	env.Host = workstation{}
 	env.Node = c.send
 	env.Stdout = &c.stdout
@@ -65,7 +65,7 @@ func (s *site) startPush(c change) *command { return s.pacectl(s.pushArguments(c
 
 func (c *command) send(ctx context.Context, request api.Request) ([]byte, error) {
 	select {
-	case node := <-c.turn:
+	case node := <-c.attempt:
 		return node(ctx, request)
 	case <-ctx.Done():
 		return nil, ctx.Err()
@@ -84,7 +84,7 @@ func (s *site) serveCommands() {
 			node = c.via.API().AsAdmin
 		}
 		select {
-		case c.turn <- node:
+		case c.attempt <- node:
 			synctest.Wait()
 		default:
 		}

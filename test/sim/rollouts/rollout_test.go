@@ -67,8 +67,8 @@ func TestBundleMayRestartEveryNode(t *testing.T) {
 	for _, voters := range []int{1, 3} {
 		run(t, voters, 1, func(s *site) {
 			s.push(v1)
-			for turn := range s.hosts { // An interrupted script starts over, so each machine runs twice.
-				h := s.waitForStart("v1", 2*turn+1)
+			for attempt := range s.hosts { // An interrupted script starts over, so each machine runs twice.
+				h := s.waitForStart("v1", 2*attempt+1)
 				h.Stop()
 				s.wait(2 * applyTime)
 				h.Start()

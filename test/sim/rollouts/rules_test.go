@@ -134,8 +134,8 @@ func (s *storm) checkStatus() {
 		}
 	}
 
-	if plan.IsStopped(r) && r.Spreading && len(r.Setbacks) == 1 {
-		if m, _ := v.Member(r.Setbacks[0].ID); m.Role == fleet.RoleLearner {
+	if plan.IsStopped(r) && r.Spreading && len(r.Failures) == 1 {
+		if m, _ := v.Member(r.Failures[0].ID); m.Role == fleet.RoleLearner {
 			s.Fatalf("the learner %s alone has stopped the rollout", m.Name)
 		}
 	}
@@ -172,9 +172,9 @@ func (s *storm) settle() {
 // needsPerson reports whether faults have made the last push look bad on h, in a way that is never retried.
 func (s *storm) needsPerson(h *host) bool {
 	m := s.leader().Entry(h.Machine)
-	turn := m.Deployment
-	riskyToRetry := turn.State == fleet.TurnCutOff && (turn.Rebooted || m.Role == fleet.RoleVoter)
-	rebootLoop := turn.State == fleet.TurnFailed && strings.Contains(turn.Error, "restarted") && s.victims[h] >= 3
-	triedLast := s.names[signed.Version(turn.Tried.Serial)] == "last"
-	return triedLast && !turn.Again && (riskyToRetry || rebootLoop)
+	attempt := m.Deployment
+	riskyToRetry := attempt.State == fleet.AttemptCutOff && (attempt.Rebooted || m.Role == fleet.RoleVoter)
+	rebootLoop := attempt.State == fleet.AttemptFailed && strings.Contains(attempt.Error, "restarted") && s.victims[h] >= 3
+	triedLast := s.names[signed.Version(attempt.Tried.Serial)] == "last"
+	return triedLast && !attempt.Again && (riskyToRetry || rebootLoop)
 }

@@ -110,14 +110,14 @@ func (s *site) job(machines ...*sim.Machine) dispatch.Job {
 		machines = s.Machines
 	}
 	s.connect()
-	desk := &client.Client{Node: s.askEntry, DialLeader: s.dialLeader}
+	workstation := &client.Client{Node: s.askEntry, DialLeader: s.dialLeader}
 	job := dispatch.Job{Key: s, Fleet: s.entry.FleetID(), Argv: []string{"uname", "-r"}, Timeout: time.Hour}
 	for _, m := range machines {
 		job.Machines = append(job.Machines, s.entry.StatusOf(m))
 	}
 
 	job.Send = func(ctx context.Context, request api.Request) ([]byte, error) {
-		answer, err := desk.Send(ctx, request)
+		answer, err := workstation.Send(ctx, request)
 		if len(answer) > wire.MaxAnswer {
 			s.Errorf("an answer has %d bytes", len(answer))
 		}
@@ -164,11 +164,11 @@ func (s *site) started(want string) {
 
 // during runs a job in the background, and calls event after a while.
 func (s *site) during(job dispatch.Job, want string, after time.Duration, event func()) {
-	var desk sync.WaitGroup
-	desk.Go(func() { s.ends(job, want) })
+	var workstation sync.WaitGroup
+	workstation.Go(func() { s.ends(job, want) })
 	time.Sleep(after)
 	event()
-	desk.Wait()
+	workstation.Wait()
 }
 
 func TestEachMachineHasAResult(t *testing.T) {
@@ -253,7 +253,7 @@ func TestRebootHappensOnce(t *testing.T) {
 	})
 }
 
-func TestInterruptedDeskSaysWhatMayHaveRun(t *testing.T) {
+func TestInterruptedWorkstationSaysWhatMayHaveRun(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		s.takes = time.Minute
 		ctx, cancel := context.WithTimeout(s.Context(), 10*time.Second)

@@ -1,7 +1,7 @@
 // Package desk is what an operator's own computer remembers about fleets, as ssh remembers hosts.
 //
 // A hacked host can claim anything. So the desk signs only for the fleet that it first saw behind that host.
-package desk
+package workstation
 
 import (
 	"encoding/json"
@@ -13,8 +13,8 @@ import (
 	"pace-node/internal/statedir"
 )
 
-// Desk is the content of the file pace-node/desk.json in the account's configuration folder.
-type Desk struct {
+// State is the content of the file pace-node/workstation.json in the account's configuration folder.
+type State struct {
 	Host   string            `json:"host,omitempty"`   // replaces --via
 	Spares []string          `json:"spares,omitempty"` // other voters of that fleet, for when Host does not work
 	Hosts  map[string]string `json:"hosts"`            // the fleet id behind each Machine
@@ -31,7 +31,7 @@ type Fleet struct {
 }
 
 // InUse returns the hosts that commands go to, in the order in which to try them.
-func (d *Desk) InUse() []string {
+func (d *State) InUse() []string {
 	if d.Host == "" {
 		return nil
 	}
@@ -39,7 +39,7 @@ func (d *Desk) InUse() []string {
 }
 
 // Use sets the hosts that commands go to. Without any, they go to this machine's own node.
-func (d *Desk) Use(hosts ...string) {
+func (d *State) Use(hosts ...string) {
 	d.Host = ""
 	d.Spares = nil
 	if len(hosts) > 0 {
@@ -53,12 +53,12 @@ func Machine(host string) string { return strings.ToLower(host[strings.LastIndex
 
 func file() (string, error) {
 	folder, err := os.UserConfigDir()
-	return filepath.Join(folder, "pace-node", "desk.json"), err
+	return filepath.Join(folder, "pace-node", "workstation.json"), err
 }
 
 // Load reads this account's desk. It is empty if there is no file yet, or no home folder.
-func Load() (*Desk, error) {
-	d := &Desk{}
+func Load() (*State, error) {
+	d := &State{}
 	if path, err := file(); err == nil {
 		if err := d.read(path); err != nil {
 			return nil, fmt.Errorf("cannot read %s: %w; repair it, or delete it and run: pacectl use HOST", path, err)
@@ -74,7 +74,7 @@ func Load() (*Desk, error) {
 	return d, nil
 }
 
-func (d *Desk) read(path string) error {
+func (d *State) read(path string) error {
 	// Any error means that there is no desk yet. Services often inherit a HOME that they may not enter.
 	if _, err := os.Stat(path); err != nil {
 		return nil
@@ -88,7 +88,7 @@ func (d *Desk) read(path string) error {
 }
 
 // Update loads the desk, lets edit change it, and saves it. If edit fails, nothing is saved.
-func Update(edit func(*Desk) error) error {
+func Update(edit func(*State) error) error {
 	d, err := Load()
 	if err != nil {
 		return err
@@ -103,7 +103,7 @@ func Update(edit func(*Desk) error) error {
 	return nil
 }
 
-func (d *Desk) save() error {
+func (d *State) save() error {
 	path, err := file()
 	if err != nil {
 		return err

@@ -5,13 +5,13 @@ import (
 	"sync"
 )
 
-// Turns lets one caller at a time work for each key. It holds no memory for an idle key. The zero value is ready.
-type Turns[Key comparable] struct {
+// KeyedLock lets one caller at a time work for each key. It holds no memory for an idle key. The zero value is ready.
+type KeyedLock[Key comparable] struct {
 	taken sync.Map // from Key to a channel that is closed when the turn ends
 }
 
 // Take waits for the key's turn, which lasts until end is called. It fails only if ctx ends first.
-func (t *Turns[Key]) Take(ctx context.Context, key Key) (end func(), err error) {
+func (t *KeyedLock[Key]) Take(ctx context.Context, key Key) (end func(), err error) {
 	ended := make(chan struct{})
 	for ctx.Err() == nil {
 		current, busy := t.taken.LoadOrStore(key, ended)

@@ -16,59 +16,59 @@ const (
 	// A machine is missing after this long without an answer. Its turn stays open, so it can still succeed.
 	missingAfter       = time.Minute
 	missingAfterReboot = 5 * time.Minute
-	// turnRetry is the wait before a machine that did not answer is asked again.
-	turnRetry = time.Second
+	// attemptRetry is the wait before a machine that did not answer is asked again.
+	attemptRetry = time.Second
 )
 
-// turn is an open turn that a goroutine follows. leader.mu guards the fields that change.
-type turn struct {
+// attempt is an open turn that a goroutine follows. leader.mu guards the fields that change.
+type attempt struct {
 	id     string // the machine's
 	number uint64
 	began  time.Time
 	order  order
-	// decisive is set for a canary or voter, whose failure alone stops other machines.
-	decisive bool
+	// canaryOrVoter is set for a canary or voter, whose failure alone stops other machines.
+	canaryOrVoter bool
 
-	state      fleet.TurnState // as last reported
-	started    bool            // the machine has said that its scripts run
+	state      fleet.AttemptState // as last reported
+	started    bool               // the machine has said that its scripts run
 	rebooted   bool
 	heard      time.Time
 	phaseBegan time.Time // of order.Seen
 }
 
-func turnID(v *fleet.View, number uint64) string {
+func attemptID(v *fleet.View, number uint64) string {
 	return fmt.Sprintf("%s-%d-%d", v.FleetID(), v.Epoch(), number)
 }
 
-// followTurnLocked makes sure that a goroutine follows m's turn while that is open.
-func (l *leader) followTurnLocked(ctx context.Context, v *fleet.View, m fleet.Member, c *contact) {
+// followAttemptLocked makes sure that a goroutine follows m's turn while that is open.
+func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m fleet.Member, c *contact) {
 	deployment := &m.Deployment
 	if !deployment.State.Open() {
-		c.turn = nil
+		c.attempt = nil
 		return
 	}
-	if c.turn != nil && c.turn.number == deployment.Turn {
+	if c.attempt != nil && c.attempt.number == deployment.Attempt {
 		return
 	}
 
-	t := &turn{
-		id:       m.ID,
-		number:   deployment.Turn,
-		began:    time.Now(),
-		order:    order{Bundle: deployment.Tried, Turn: turnID(v, deployment.Turn), Upgrade: deployment.Upgrade},
-		state:    deployment.State,
-		started:  deployment.Begun(),
-		decisive: deployment.Canary || m.Role != fleet.RoleLearner,
-		rebooted: deployment.Rebooted,
-		heard:    time.Now(),
+	t := &attempt{
+		id:            m.ID,
+		number:        deployment.Attempt,
+		began:         time.Now(),
+		order:         order{Bundle: deployment.Tried, Attempt: attemptID(v, deployment.Attempt), Upgrade: deployment.Upgrade},
+		state:         deployment.State,
+		started:       deployment.Begun(),
+		canaryOrVoter: deployment.Canary || m.Role != fleet.RoleLearner,
+		rebooted:      deployment.Rebooted,
+		heard:         time.Now(),
 	}
 	t.order.Labels = m.Assigned
 	t.order.Secrets = secretSerials(v, &m)
 	t.order.HelperFiles = l.node.UsesHelper() && m.Provision.ConfigDigest != "" && deployment.Upgrade == ""
-	if t.decisive {
+	if t.canaryOrVoter {
 		t.order.Soak = v.Rollout().Newest.Soak
 	}
-	c.turn = t
+	c.attempt = t
 	l.workers.Go(func() { l.follow(ctx, t) })
 }
 
@@ -84,12 +84,12 @@ func secretSerials(v *fleet.View, m *fleet.Member) map[string]int64 {
 }
 
 // follow asks a machine about its turn until the turn has a result, or the machine is removed.
-func (l *leader) follow(ctx context.Context, t *turn) {
-	retry := limit.Backoff{First: time.Millisecond, Max: turnRetry}
+func (l *leader) follow(ctx context.Context, t *attempt) {
+	retry := limit.Backoff{First: time.Millisecond, Max: attemptRetry}
 	for asked := 1; ; asked++ {
 		v := l.node.View()
 		m, member := v.Member(t.id)
-		if !member || v.Rollout() == nil || m.Deployment.Turn != t.number {
+		if !member || v.Rollout() == nil || m.Deployment.Attempt != t.number {
 			return
 		}
 
@@ -114,34 +114,34 @@ func (l *leader) follow(ctx context.Context, t *turn) {
 func mayStart(v *fleet.View, deployment *fleet.Deployment) bool {
 	r := v.Rollout()
 	current := deployment.Tried == r.Newest.Bundle || deployment.Tried == r.Good.Bundle
-	return current && deployment.State == fleet.TurnRunning && !deployment.Held
+	return current && deployment.State == fleet.AttemptRunning && !deployment.Held
 }
 
 // noteProgress records a machine's answer, or the lack of one. It reports whether the turn has ended.
-func (l *leader) noteProgress(t *turn, news progress, err error) (ended bool) {
+func (l *leader) noteProgress(t *attempt, news progress, err error) (ended bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := l.contactLocked(t.id)
 
-	if err != nil || news.Turn != t.order.Turn {
-		news.State = fleet.NoTurn
+	if err != nil || news.Attempt != t.order.Attempt {
+		news.State = fleet.NoAttempt
 	}
-	if news.State == fleet.TurnNotStarted && t.started { // The script may have wiped the record, or the trusted keys.
-		news.State = fleet.TurnFailed
+	if news.State == fleet.AttemptNotStarted && t.started { // The script may have wiped the record, or the trusted keys.
+		news.State = fleet.AttemptFailed
 		news.Error = "it began to apply the bundle, and then lost its record of that"
 	}
 
 	switch news.State {
-	case fleet.TurnRunning:
+	case fleet.AttemptRunning:
 		l.noteRunningLocked(t, news)
 		return false
-	case fleet.TurnNotStarted:
+	case fleet.AttemptNotStarted:
 		c.fail(news.Error)
-	case fleet.TurnApplied, fleet.TurnFailed, fleet.TurnCutOff, fleet.TurnNeedsReboot:
+	case fleet.AttemptApplied, fleet.AttemptFailed, fleet.AttemptCutOff, fleet.AttemptNeedsReboot:
 		c.forgetProblem()
 	default: // An invalid answer counts as none.
-		if t.state != fleet.TurnMissing && time.Since(t.heard) > t.patience() {
-			l.advanceLocked(t, progress{State: fleet.TurnMissing})
+		if t.state != fleet.AttemptMissing && time.Since(t.heard) > t.patience() {
+			l.advanceLocked(t, progress{State: fleet.AttemptMissing})
 		}
 		return false
 	}
@@ -153,7 +153,7 @@ func (l *leader) noteProgress(t *turn, news progress, err error) (ended bool) {
 }
 
 // noteRunningLocked commits only what the next leader needs. The phase stays in memory.
-func (l *leader) noteRunningLocked(t *turn, news progress) {
+func (l *leader) noteRunningLocked(t *attempt, news progress) {
 	t.heard = time.Now()
 	justStarted := !t.started && news.Phase != executor.Idle
 	t.started = t.started || justStarted
@@ -162,14 +162,14 @@ func (l *leader) noteRunningLocked(t *turn, news progress) {
 		t.phaseBegan = time.Now()
 	}
 
-	if t.state == fleet.TurnMissing {
+	if t.state == fleet.AttemptMissing {
 		l.advanceLocked(t, news)
-	} else if (news.Rebooted && !t.rebooted) || (justStarted && t.decisive) {
+	} else if (news.Rebooted && !t.rebooted) || (justStarted && t.canaryOrVoter) {
 		l.advanceLocked(t, progress{State: t.state, Rebooted: news.Rebooted})
 	}
 }
 
-func (l *leader) advanceLocked(t *turn, news progress) {
+func (l *leader) advanceLocked(t *attempt, news progress) {
 	t.state = news.State
 	t.rebooted = t.rebooted || news.Rebooted
 
@@ -178,12 +178,12 @@ func (l *leader) advanceLocked(t *turn, news progress) {
 		seconds = max(int64(time.Since(t.began).Seconds()), 1)
 	}
 	l.reportLocked(fleet.Report{
-		ID: t.id, Turn: t.number, State: news.State, Error: news.Error, Serial: news.Serial,
+		ID: t.id, Attempt: t.number, State: news.State, Error: news.Error, Serial: news.Serial,
 		Unhealthy: news.Unhealthy, Rebooted: t.rebooted, Seconds: seconds, LastLine: news.ErrorLine,
 	})
 }
 
-func (t *turn) patience() time.Duration {
+func (t *attempt) patience() time.Duration {
 	if t.rebooted {
 		return missingAfterReboot
 	}
@@ -191,7 +191,7 @@ func (t *turn) patience() time.Duration {
 }
 
 // activity says in a few words what the machine does.
-func (t *turn) activity(now time.Time) string {
+func (t *attempt) activity(now time.Time) string {
 	switch t.order.Seen {
 	case executor.Applying:
 		return "running apply"
@@ -206,7 +206,7 @@ func (t *turn) activity(now time.Time) string {
 	case executor.Soaking:
 		left := max(t.order.Soak-now.Sub(t.phaseBegan), 0)
 		return fmt.Sprintf("soaking, %s left", left.Round(time.Second))
-	case executor.Reverting, executor.RebootingBack:
+	case executor.Reverting, executor.RebootingToRevert:
 		return "going back"
 	default:
 		return "starting"
