@@ -11,8 +11,9 @@ import (
 
 // Admission tells the hub which limits apply to a key that dials in. There are three levels:
 //   - A member gets the full quota.
-//   - A known non-member, which is approved or on the waiting list, gets a small quota.
-//   - Any other key is a stranger. It gets the small quota too, and its session needs a slot and is closed when idle.
+//   - A known non-member, whose join request is approved or still waiting, gets a small quota.
+//   - Any other key is a stranger. It gets the small quota too.
+//     Its session also needs one of maxStrangers slots, and is closed when idle.
 //
 // The functions must be fast, and must not call the hub.
 type Admission struct {
@@ -20,7 +21,8 @@ type Admission struct {
 	Member func(identity.PublicKey) bool // nil means the same as Known
 }
 
-// handleInbound starts an inbound session. A stranger waits for a slot, so that a crowd is served in turn.
+// handleInbound starts an inbound session. A stranger waits for a free slot instead of being refused, because many new
+// machines may connect at once.
 func (h *Hub) handleInbound(ctx context.Context, conn keyConn) error {
 	session := h.newSession(conn, "")
 	session.slot = slot{
@@ -78,7 +80,7 @@ func (s *Session) checkIdle() {
 		s.Close(refuseFirstRequestLate)
 	case left <= 0:
 		s.Close(errIdle)
-	case !s.hub.strangers.add(&s.slot): // It has no slot if it was known before.
+	case !s.hub.strangers.add(&s.slot): // A key that has only now become a stranger has no slot yet.
 		s.Close(refuseStrangersFull)
 	default:
 		s.idleCheck.Reset(min(left, strangerIdleTimeout))

@@ -20,7 +20,7 @@ type Opener interface {
 	Open(ctx context.Context) (net.Conn, error)
 }
 
-// Call sends a request and returns its answer. If the peer refuses, the error wraps a *wire.Error.
+// Call sends a request of the type verb, and returns its answer. If the peer refuses, the error wraps a *wire.Error.
 func Call(ctx context.Context, to Opener, verb wire.Verb, payload []byte) ([]byte, error) {
 	answer, _, stop, err := Subscribe(ctx, to, verb, payload)
 	if err != nil {
@@ -35,7 +35,8 @@ func Call(ctx context.Context, to Opener, verb wire.Verb, payload []byte) ([]byt
 	return answer, nil
 }
 
-// Subscribe is like Call, but keeps the stream open. next returns each push, and wraps io.EOF after the last.
+// Subscribe is like Call, but keeps the stream open. next returns each further message that the peer pushes.
+// After the last one, its error wraps io.EOF.
 // The caller must call stop, which also interrupts next.
 func Subscribe(
 	ctx context.Context, to Opener, verb wire.Verb, payload []byte,
@@ -134,7 +135,7 @@ func readGrowing(r io.Reader, length, firstSize int) ([]byte, error) {
 	return body, nil
 }
 
-// HeaderError explains the code that wire.ParseRequestHeader returned for header.
+// HeaderError builds the error reply for a request header that wire.ParseRequestHeader rejected with code.
 func HeaderError(code wire.ErrorCode, info wire.VerbInfo, header [wire.RequestHeaderSize]byte) *wire.Error {
 	switch code {
 	case wire.CodeTooLarge:

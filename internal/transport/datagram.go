@@ -29,7 +29,9 @@ const (
 // loopbackGroup replaces the broadcast address where the loopback interface cannot broadcast.
 var loopbackGroup = netip.MustParseAddr("239.255.66.81")
 
-// DatagramPort is the pair of discovery sockets. The listener only receives beacons, and is shared by all nodes of a
+// DatagramPort is the pair of UDP sockets for discovery. A node broadcasts beacons to announce itself.
+// A receiver sends a challenge, and the node answers with a signed proof of its key.
+// The listener only receives beacons, and is shared by all nodes of a
 // machine. The reply socket sends everything, and receives challenges and proofs.
 type DatagramPort interface {
 	// Beacon broadcasts b on each used interface. It logs and returns the failures.
@@ -40,7 +42,7 @@ type DatagramPort interface {
 	Receive() <-chan Received
 	ListenerAddr() netip.AddrPort
 	AnsweringAddr() netip.AddrPort
-	// Interfaces returns the current choice. The caller must not modify it.
+	// Interfaces says for each local address whether it sends beacons. The caller must not modify the result.
 	Interfaces() []InterfaceChoice
 	// Relist lists the interfaces again, and reports whether anything changed.
 	Relist() bool
@@ -143,7 +145,7 @@ func (d *Datagrams) open(listen netip.AddrPort) (err error) {
 		return fmt.Errorf("discovery listener (--discovery): %w", err)
 	}
 
-	// With a socket for each address, the others still work, and Relist retries the failed one.
+	// With one socket per address, a failure is not fatal: the other addresses work, and Relist retries.
 	if err := d.bindReplies(); err != nil && (!d.perAddress || d.rules.Loopback) {
 		return fmt.Errorf("discovery reply socket (--discovery-reply-port): %w", err)
 	}
@@ -251,12 +253,12 @@ func (d *Datagrams) bindReplies() (failed error) {
 			continue
 		}
 		d.replies[addr] = conn
-		d.replyPort = addrPort(conn.LocalAddr()).Port() // If the kernel chose it, the next sockets use it too.
+		d.replyPort = addrPort(conn.LocalAddr()).Port() // Later sockets reuse a port that the kernel chose.
 	}
 	return failed
 }
 
-// list updates the choice of interfaces. A failure keeps the old one, because the network may still be starting.
+// list chooses the interfaces again. A failure keeps the previous choice, because the network may still be starting.
 func (d *Datagrams) list() (changed bool) {
 	choices, defaultLink, err := CurrentInterfaces(d.rules)
 	if err != nil {

@@ -12,7 +12,7 @@ import "errors"
 var (
 	// ErrClosed means that this side closed the session or the port.
 	ErrClosed = errors.New("closed")
-	// ErrFrameTooLarge means that a request exceeds its verb's limit. It was not sent.
+	// ErrFrameTooLarge means that a request exceeds the size limit for its type. It was not sent.
 	ErrFrameTooLarge = errors.New("frame too large")
 
 	errProtocol     = errors.New("the other machine does not follow the protocol")

@@ -6,7 +6,7 @@ import (
 	"pace-node/internal/wire"
 )
 
-// classify updates the session's kind from a request in either direction.
+// classify notes whether a request, sent or received, shows that the peer is a node and not a tool such as pacectl.
 // A second node that connects with a member's key is either that machine after a restart, or a clone of it.
 func (s *Session) classify(verb wire.VerbInfo) {
 	kind := kindNode
@@ -21,7 +21,7 @@ func (s *Session) classify(verb wire.VerbInfo) {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
 	if kind <= s.kind {
-		return // Later requests can only show more about a session.
+		return // The kind only rises: a node also sends the requests that tools send.
 	}
 
 	if kind == kindNode && s.Inbound() && !s.nonMember() {
@@ -32,7 +32,8 @@ func (s *Session) classify(verb wire.VerbInfo) {
 	s.kind = kind
 }
 
-// compareInstances finds the clones that classify misses, because this node has dialed one of them.
+// compareInstances looks for clones by the instance id in Hello, which differs for each running process.
+// It covers the sessions that this node dialed, because classify compares only inbound sessions.
 func (s *Session) compareInstances() {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
@@ -70,7 +71,7 @@ func (h *Hub) detectClone(older, newer *Session) {
 
 // ClaimKey reserves the peer's key for a join request on this session, until the session ends.
 // It returns the session of another running machine that has reserved the key, or that is a member with that key.
-// So of several copies that ask at the same moment, exactly one gets nil.
+// So if several clones send a join request at the same moment, exactly one gets nil.
 func (s *Session) ClaimKey(fleetID string) (holder *Session) {
 	for holder = s.tryClaim(fleetID); holder != nil; holder = s.tryClaim(fleetID) {
 		holder.ping(duplicatePingTimeout) // It may be left over from before a restart.

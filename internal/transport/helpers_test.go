@@ -28,7 +28,7 @@ const (
 	server = iota + 1
 	member
 	otherMember
-	waiting // known, but not a member
+	waiting // has a join request, but is not a member
 	stranger
 	endpoint = "10.0.0.1:6674"
 )

@@ -40,7 +40,7 @@ type Hub struct {
 	lastID  uint64
 }
 
-// peer holds the sessions of one key, and how much of its quota is in use.
+// peer holds the sessions of one key, and counts the requests and bytes that the key uses of its quota.
 type peer struct {
 	// sessions is oldest first. A closed session stays until its handlers return, so reconnecting resets no quota.
 	sessions []*Session
@@ -194,7 +194,8 @@ func (h *Hub) Sessions() []*Session {
 	return slices.DeleteFunc(all, func(s *Session) bool { return s.Err() != nil })
 }
 
-// SessionKinds are the labels of pace_sessions{kind}.
+// SessionKinds are the labels of the metric pace_sessions{kind}.
+// A stranger is a peer that dialed in, and is neither a member nor has a join request.
 var SessionKinds = []string{"inbound", "outbound", "stranger"}
 
 // Count returns the number of open sessions for each of SessionKinds.
@@ -218,7 +219,8 @@ func (h *Hub) newSession(conn keyConn, dialed string) *Session {
 	return &Session{hub: h, mux: mux, key: conn.key, remote: addrPort(conn.RemoteAddr()), dialed: dialed}
 }
 
-// start registers a session and runs it. It uses a new goroutine, because the handshake has grown the caller's stack.
+// start registers a session and runs it. It uses a new goroutine to save memory: the TLS handshake has grown the
+// caller's stack, and a session lives long.
 func (h *Hub) start(session *Session) error {
 	h.register(session)
 	if !h.spawn(func() { h.run(session) }) {

@@ -104,7 +104,7 @@ func (r InterfaceRules) hasNames() bool {
 	return slices.ContainsFunc(r.Include, func(rule string) bool { return !strings.HasPrefix(rule, "!") })
 }
 
-// literals hides the characters that are special to path.Match but occur in interface names.
+// literals replaces the characters that are special to path.Match but occur in interface names.
 var literals = strings.NewReplacer("[", "\x01", `\`, "\x02", "/", "\x03")
 
 // allows applies Include. It ignores case, as Windows does.
@@ -179,7 +179,7 @@ func chooseInterfaces(links []link, rules InterfaceRules, defaultLink string) (c
 		}
 	}
 
-	// Guess only if the administrator has not chosen.
+	// Skip virtual interfaces only if the administrator has named no interface or address.
 	if !rules.hasNames() && !rules.hasExact() {
 		dropVirtual(choices, defaultLink)
 	}
@@ -239,7 +239,8 @@ func IsVirtual(name string) bool {
 	return slices.ContainsFunc(virtualPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
-// broadcastAddr returns the configured broadcast address if it is in the subnet, and otherwise the subnet's last.
+// broadcastAddr returns the configured broadcast address if it is in the subnet, and otherwise the subnet's last
+// address.
 func (a linkAddr) broadcastAddr() netip.Addr {
 	if a.prefix.Contains(a.broadcast) && a.broadcast != a.prefix.Addr() {
 		return a.broadcast

@@ -6,16 +6,16 @@ import (
 	"pace-node/internal/limit"
 )
 
-// Connections whose key is unproven or unknown. See pool for what happens at the limits.
+// These limits apply to connections whose key is unproven or unknown. At a limit, pool evicts an older connection.
 const (
 	maxHandshakes     = 1024 // a whole site may connect at once, from one address
 	maxRaftHandshakes = 256
 	maxHandshakeBytes = 16 << 10 // an honest peer sends 2 KiB; crypto/tls would buffer 256 KiB
-	// maxStrangers limits the sessions of keys that are neither members nor on the waiting list.
+	// maxStrangers limits the sessions of strangers: keys that are neither members nor have a join request.
 	maxStrangers = 128
 
 	evictionGrace        = 3 * time.Second // enough for a join request on a poor link
-	handshakeTimeout     = 5 * time.Second // includes a stranger's wait for room, and the header of a raft connection
+	handshakeTimeout     = 5 * time.Second // includes a stranger's wait for a slot, and the header of a raft connection
 	strangerIdleTimeout  = 10 * time.Second
 	strangerReplyTimeout = 30 * time.Second // replaces strangerIdleTimeout while a request is being served
 )
@@ -52,6 +52,6 @@ var (
 
 	// socketBackoff keeps a repeating socket error from using a whole core.
 	socketBackoff = limit.Backoff{First: 5 * time.Millisecond, Max: time.Second}
-	// slotBackoff is how often a waiting stranger checks for room.
+	// slotBackoff is how often a waiting stranger checks for a free slot.
 	slotBackoff = limit.Backoff{First: 20 * time.Millisecond, Max: 500 * time.Millisecond, Jitter: 0.5}
 )

@@ -69,7 +69,7 @@ func readFrame(r io.Reader) (frame, error) {
 	return f, err
 }
 
-// mux carries streams over one connection. Its owner reads the frames, and so can limit what the peer sends.
+// mux carries streams over one connection. The Session reads the frames, so that it can limit what the peer sends.
 // An idle mux has no goroutine, timer or buffer.
 type mux struct {
 	conn   net.Conn
@@ -218,7 +218,7 @@ func (m *mux) accept(id uint32, cancel func()) (*stream, error) {
 }
 
 // deliver passes a frame to its stream, or drops it if the stream is closed.
-// It returns how many bytes it added to a request of the peer.
+// If the peer opened the stream, it returns the number of bytes added, which count against the peer's quota.
 func (m *mux) deliver(f frame) (requestBytes int, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -276,8 +276,8 @@ type inbox struct {
 	size  int
 }
 
-// add takes data over, so the caller must not change it afterwards.
-// It extends a small last part instead, or a peer's tiny frames would cost far more memory than size says.
+// add keeps data without copying it, so the caller must not change it afterwards.
+// If the last part is small, data is appended to it. Otherwise tiny frames would use far more memory than size counts.
 func (in *inbox) add(data []byte) {
 	const smallPart = 1 << 10
 	in.size += len(data)
@@ -330,7 +330,7 @@ func (s *stream) Read(b []byte) (int, error) {
 
 	n := s.unread.take(b)
 
-	// Let the peer send as much again as was read.
+	// Flow control: allow the peer to send as many more bytes as were read.
 	s.uncredited += n
 	for s.uncredited >= creditStep {
 		s.uncredited -= creditStep

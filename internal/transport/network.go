@@ -18,7 +18,7 @@ type Network interface {
 	Address() (netip.Addr, bool)
 }
 
-// SeedFinder is a Network that can ask DNS for the seeds of this machine's site.
+// SeedFinder is a Network that can ask DNS for seeds: the addresses at which a new machine finds its fleet.
 type SeedFinder interface {
 	// LookupSRV queries a service under this machine's DNS suffix. Without a suffix, it sends no query.
 	LookupSRV(ctx context.Context, service, proto string) (suffix string, records []SRV, err error)
@@ -30,7 +30,7 @@ type AddressLister interface {
 	Addresses() []netip.Addr
 }
 
-// LinkWatcher is a Network that reports changes.
+// LinkWatcher is a Network that reports when the machine's interfaces change.
 type LinkWatcher interface {
 	// WatchLinks calls changed after each change of a link, address or route, until ctx ends.
 	WatchLinks(ctx context.Context, changed func()) error
@@ -46,7 +46,7 @@ type SystemNetwork struct {
 func (s SystemNetwork) Datagrams(cfg DatagramConfig) (DatagramPort, error) {
 	port, err := OpenDatagrams(cfg)
 	if err != nil {
-		return nil, err // not the nil pointer, which an interface would hide
+		return nil, err // Returning port would give a non-nil interface that holds a nil pointer.
 	}
 	return port, nil
 }

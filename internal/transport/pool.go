@@ -7,10 +7,11 @@ import (
 	"time"
 )
 
-// pool limits a kind of connection that anybody can open, and shares the room fairly between source addresses.
+// pool limits a kind of connection that anybody can open, and shares its slots fairly between source addresses.
 //
-// One source may use all the room. When the pool is full, a new connection evicts the oldest one of the busiest source.
-// That happens at once if the new connection's source is clearly less busy, and otherwise after evictionGrace.
+// One source may use all slots. When the pool is full, a new connection evicts the oldest one of the busiest source.
+// That happens at once if the new connection's source holds at least two slots fewer.
+// Otherwise the evicted connection must be older than evictionGrace.
 type pool struct {
 	size int
 

@@ -25,7 +25,8 @@ type RaftConfig struct {
 	Logger          *slog.Logger        // optional
 	Refused         func(reason string) // optional: counts refusals
 
-	// Epoch returns the current recovery epoch. Nil means 0.
+	// Epoch returns the recovery epoch, which rises each time the fleet is recovered from a lost majority.
+	// Connections from another epoch are refused. Nil means 0.
 	Epoch func() uint64
 	// Guard returns an error unless peer is the key of h.Source, and that member takes part in consensus.
 	Guard func(h wire.RaftStreamHeader, peer identity.PublicKey) error
@@ -135,7 +136,8 @@ func (l *RaftLayer) track(c *raftConn) error {
 	return context.Cause(l.ctx)
 }
 
-// Dial connects to a node. It tries the node's endpoints in turn, and then the one that worked last.
+// Dial connects to a node. It tries the node's endpoints in turn, and then the endpoint that worked last, if that is no
+// longer listed.
 func (l *RaftLayer) Dial(ctx context.Context, id string) (net.Conn, error) {
 	endpoints, key, err := l.cfg.Resolve(id)
 	if err != nil {

@@ -46,7 +46,7 @@ var refusalTexts = map[refusal]string{
 	refusePeerKey:           "the machine at that address has an unexpected key",
 }
 
-// RefusalReasons returns the labels of pace_sessions_refused_total{reason}.
+// RefusalReasons returns the labels of the metric pace_sessions_refused_total{reason}.
 func RefusalReasons() (labels []string) {
 	for _, r := range slices.Sorted(maps.Keys(refusalTexts)) {
 		labels = append(labels, string(r))

@@ -33,18 +33,18 @@ type Session struct {
 
 	// Only the reading goroutine uses these.
 	frames   limit.Bucket
-	usedOnce bool // a verb that is allowed once per connection
+	usedOnce bool // the peer has sent a request that is allowed only once per connection
 
 	// The hub's lock guards these.
 	kind       sessionKind
-	serving    int32       // requests of the peer
-	cloned     bool        // it was alive together with another node's session of the same key
-	claimed    bool        // see ClaimKey
+	serving    int32       // how many of the peer's requests are being handled
+	cloned     bool        // another running node had a session with the same key at the same time
+	claimed    bool        // a join request on this session has reserved the key; see ClaimKey
 	lastActive time.Time   // when a request of the peer last began or ended
 	idleCheck  *time.Timer // only on an inbound session whose peer is not a member
 }
 
-// sessionKind says what the requests so far show about a session.
+// sessionKind says whether the peer is a node or a tool, as far as the session's requests show.
 type sessionKind uint8
 
 const (
@@ -82,7 +82,8 @@ func (s *Session) Err() error { return context.Cause(s.mux.ctx) }
 // Close ends the session without blocking. What was already written is still sent. The reason may be nil.
 func (s *Session) Close(reason error) { s.mux.cancel(cmp.Or(reason, ErrClosed)) }
 
-// SetHello stores the peer's Hello. sent is when this side asked for it, or now if the peer sent it first.
+// SetHello stores the peer's Hello. sent is when this side requested it, or now if the peer sent it unasked.
+// Half the round trip is used to estimate the peer's clock.
 func (s *Session) SetHello(hello wire.Hello, sent time.Time) {
 	halfRoundTrip := time.Since(sent) / 2
 	s.hello.Store(&greeting{Hello: hello, at: time.Now().Add(-halfRoundTrip)})
@@ -121,7 +122,8 @@ func (s *Session) ping(timeout time.Duration) {
 	}
 }
 
-// suspect pings the peer in the background. TCP keep-alive cannot detect a frozen process.
+// suspect pings the peer in the background, after a request got no answer in time.
+// TCP keep-alive cannot detect a frozen process, because its kernel still answers.
 func (s *Session) suspect() {
 	if s.pinging.CompareAndSwap(false, true) {
 		s.hub.spawn(func() {
@@ -134,7 +136,7 @@ func (s *Session) suspect() {
 // nonMember reports whether the peer dialed and is not a member.
 func (s *Session) nonMember() bool { return s.Inbound() && !s.hub.cfg.Admission.Member(s.key) }
 
-// stranger reports whether the peer dialed and is neither a member, approved nor on the waiting list.
+// stranger reports whether the peer dialed and is neither a member nor has a waiting or approved join request.
 func (s *Session) stranger() bool { return s.Inbound() && !s.hub.cfg.Admission.Known(s.key) }
 
 func (s *Session) quota() quota {
@@ -236,7 +238,7 @@ type replyStream struct {
 	session *Session
 }
 
-// Write needs whole replies, because it may send an error instead.
+// Write must be given a whole reply, because it sends an error reply instead if the peer is over its quota.
 func (r replyStream) Write(b []byte) (int, error) {
 	size := int64(len(b))
 	if size <= smallReply {

@@ -23,15 +23,15 @@ const (
 	ProtocolRaft    = "pace-raft/1"
 )
 
-// PeerKeyError means that the wrong machine answered.
+// PeerKeyError means that the machine at the dialed address has another key than expected.
 type PeerKeyError struct{ Got, Want identity.PublicKey }
 
 func (e *PeerKeyError) Error() string {
 	return fmt.Sprintf("the machine that answered has key %s, not %s", e.Got, e.Want)
 }
 
-// TLSConfig returns the configuration of a machine with the given key. The peer must have the key want, unless that is
-// nil. Servers use the same configuration.
+// TLSConfig returns the TLS settings of a machine with the given key. The peer must have the key want, unless that is
+// nil. Clients and servers use the same settings.
 func TLSConfig(key identity.PrivateKey, alpn string, want *identity.PublicKey) *tls.Config {
 	signer := key.Ed25519()
 	never := time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC) // RFC 5280
