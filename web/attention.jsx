@@ -1,4 +1,4 @@
-// Needs attention: each item is a sentence and the one thing to do.
+// The section "Needs attention". Each item describes one problem, and offers one action.
 import { ago, capital, count, duration, explainFailure, nameOf, names, sentence } from './format.js';
 import { Action, Copy, Icon, Section } from './parts.jsx';
 import { canChange, inState, joinLink, machineLink, showMachines, store, troubledStates } from './store.js';
@@ -113,7 +113,8 @@ function healthCheck({ id, severity, detail, remedy }, node) {
   };
 }
 
-// Bundles and helpers have separate health checks, but share the items for failures and for a pause.
+// Bundles and the provisioning helper have separate health checks. The page shows both kinds as the same items,
+// so this maps the id of a bundle's health check to the id of the item that replaces it.
 const sharedItems = { 'configuration-failing': 'provisioning-failing', 'rollout-stopped': 'provisioning-paused' };
 const replaces = (item, check) => item.id === check.id || item.id === sharedItems[check.id];
 

@@ -1,4 +1,4 @@
-// Turns values into words.
+// Formats numbers, durations and names for display.
 
 export const number = new Intl.NumberFormat('en').format;
 export const count = (n, one, many = `${one}s`) => `${number(n)} ${n === 1 ? one : many}`;

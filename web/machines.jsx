@@ -5,7 +5,7 @@ import { Icon, MachineLink } from './parts.jsx';
 import { hasState, showMachines, store, troubledStates, update } from './store.js';
 
 const pageSize = 30; // drawing more rows makes typing slow
-const maxLabels = 200; // in the menu; the search finds the others
+const maxLabels = 200; // in the label menu; the search box still finds the other labels
 const states = [
   'online', 'offline', 'up to date', 'behind', 'outdated', 'applying', 'failed', ...troubledStates, 'held', 'skipped',
 ];

@@ -1,11 +1,11 @@
 // What a machine's scripts have printed. Only a person who is signed in can read it.
 import { useMemo } from 'preact/hooks';
 import { capital, count, sentence } from './format.js';
-import { loadRuns, store } from './store.js';
+import { loadMachineDetails, store } from './store.js';
 
 const titles = { 'previous-apply': 'apply of the previous bundle', 'latest-check': 'the latest check' };
 
-// Control characters are shown as pacectl shows them.
+// Control characters are shown as escapes such as \x1b, as in pacectl.
 const escaped = (text) => text.replaceAll('\r\n', '\n')
   .replace(/[^\P{Cc}\t\n]/gu, (char) => `\\x${char.charCodeAt(0).toString(16).padStart(2, '0')}`);
 
@@ -53,7 +53,7 @@ export function Output() {
     <section id="output">
       <h3>Output</h3>
       <Attempt output={output} />
-      <p><button name="reload-output" class="plain small accent" onClick={loadRuns}>Check for newer output</button></p>
+      <p><button name="reload-output" class="plain small accent" onClick={loadMachineDetails}>Check for newer output</button></p>
     </section>
   );
 }

@@ -65,7 +65,7 @@ function Page() {
   const badge = lost ? 'no connection' : urgent.length;
   document.title = badge ? `(${badge}) The fleet` : 'The fleet';
   const machine = fleet.byID.get(route.get('machine'));
-  // The key is part of the address, so it cannot change while a person compares it.
+  // The key is part of the URL, so an attacker cannot swap the request while the user compares the key.
   const join = fleet.joins.find((j) => j.id === route.get('approve') && j.key === route.get('key'));
   const unknown = inState('unknown').length;
   return (

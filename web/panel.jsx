@@ -4,7 +4,7 @@ import { auditEvents, Timeline } from './activity.jsx';
 import { ago, capital, duration, explainFailure, keyGroups, lastSeen, platform } from './format.js';
 import { Output } from './output.jsx';
 import { Action, Dialog } from './parts.jsx';
-import { act, canChange, go, loadRuns, store } from './store.js';
+import { act, canChange, go, loadMachineDetails, store } from './store.js';
 
 const questions = {
   remove: (name) => ({
@@ -71,7 +71,7 @@ function Failure({ machine, queue, audit }) {
       <h3 class="bad">Configuration failed {last > 0 && ago(store.fleet.now - last * 1000)}</h3>
       <p>{cause}</p>
       {outcome && <p class="small muted">{outcome}</p>}
-      {due > 0 && <p class="small muted">The next try is in {duration(due)}.</p>}
+      {due > 0 && <p class="small muted">The next retry is in {duration(due)}.</p>}
       <p><Action name="reprovision" id={machine.id} primary>Try again now</Action></p>
     </div>
   );
@@ -109,7 +109,7 @@ export function Panel({ machine }) {
         <Output />
         <h3>History</h3>
         <Timeline events={[...audit.flatMap(historyEvents), ...(queue?.outcomes ?? []).map(runEvent)]} />
-        {queue && <p><button class="plain small accent" onClick={loadRuns}>Check for newer runs</button></p>}
+        {queue && <p><button class="plain small accent" onClick={loadMachineDetails}>Check for newer runs</button></p>}
         {canChange() && (
           <p class="row actions">
             <button class="quiet danger" {...asks('remove')}>Remove…</button>

@@ -61,7 +61,7 @@ export const Message = () => (
   </p>
 );
 
-// Dialog opens with the focus on its title, so a stray Enter confirms nothing.
+// Dialog opens with the focus on its title, so an accidental Enter confirms nothing.
 export function Dialog({ id, title, onClose = go, children }) {
   const ref = useRef();
   useLayoutEffect(() => {

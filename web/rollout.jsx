@@ -77,7 +77,7 @@ function Progress() {
           && ` The rollout stops when a canary, a voter or ${count(rollout.max_failures, 'learner')} fail.`}
       </p>
       {rollout && paused && (
-        <p class="small muted">Push a fix, or go back with <code>pacectl rollback</code></p>
+        <p class="small muted">Push a fix, or roll back with <code>pacectl rollback</code></p>
       )}
       {!paused && <p><Action name="pause" done="The rollout is paused.">Pause</Action></p>}
     </div>

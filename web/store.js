@@ -4,12 +4,12 @@ import { capital, nameOf, sentence } from './format.js';
 export const store = {
   fleet: null, // see toFleet
   updated: 0, // when the node last answered, by the browser's clock
-  lost: false,
+  lost: false, // the last request to the node failed
   sessionEnds: Number(sessionStorage.getItem('ends')), // 0 without a session
-  runs: null, // see loadRuns
+  runs: null, // see loadMachineDetails
   output: null, // see loadOutput
   signInError: '',
-  route: new URLSearchParams(), // the open dialog
+  route: new URLSearchParams(), // the URL's fragment, which names the open dialog
   filter: { text: '', state: '', label: '' },
   message: null, // { text, failed }
   busy: false,
@@ -28,8 +28,8 @@ function forgetSession() {
   update({ sessionEnds: 0, runs: null, output: null });
 }
 
-// Send the token only for what the person does, never on a timer:
-// after an ssh tunnel drops, another user of this computer can listen on its port.
+// Send the session token only when the user acts, never on a timer. If an ssh tunnel drops, another account
+// on this computer can listen on the tunnel's port, and would receive the token.
 const sessionToken = () => sessionStorage.getItem('token');
 
 async function request(method, path, { body, token } = {}) {
@@ -68,7 +68,7 @@ function toFleet({ now, node, fleet, audit }) {
     leader: fleet.leader,
     rollout: fleet.rollout,
     paused: fleet.rollout?.paused || fleet.settings?.some((s) => s.name === 'provision.paused' && s.value === 'true'),
-    unconfigured: fleet.view.mode === 'learner' ? 'unknown' : 'not configured', // a learner has no such records
+    unconfigured: fleet.view.mode === 'learner' ? 'unknown' : 'not configured', // only voters store this
     joins: fleet.waiting ?? [],
     audit: audit.entries ?? [],
     byState: {}, // filled by inState
@@ -90,11 +90,11 @@ export function inState(state) {
 let refreshTimer;
 let newestRefresh = 0;
 
-// refresh polls at the pace that the node asks for. A hidden tab polls once a minute, to keep its title current.
+// refresh polls at the interval that the node asks for. A hidden tab polls once a minute, to keep its title current.
 export async function refresh() {
   clearTimeout(refreshTimer);
   if (store.sessionEnds && store.sessionEnds < Date.now()) forgetSession();
-  const turn = ++newestRefresh;
+  const sequence = ++newestRefresh;
   let changes;
   let wait = 2000;
   try {
@@ -105,7 +105,7 @@ export async function refresh() {
     forgetSession();
     changes = { lost: true };
   }
-  if (turn !== newestRefresh) return;
+  if (sequence !== newestRefresh) return;
   refreshTimer = setTimeout(refresh, document.hidden ? 60_000 : wait);
   update(changes);
 }
@@ -113,17 +113,18 @@ export async function refresh() {
 // loadOutput fetches all that a machine's scripts printed in its latest attempt, or { error }.
 async function loadOutput(route) {
   const path = `output?id=${encodeURIComponent(route.get('machine'))}`;
-  const answer = await request('GET', path, { token: sessionToken() }).catch(() => {}); // the header reports it
+  const answer = await request('GET', path, { token: sessionToken() }).catch(() => {}); // the page header shows errors
   if (answer && route === store.route && store.sessionEnds) update({ output: answer.data });
 }
 
-// loadRuns fetches the open machine's recent runs and their output. It sends the token, so refresh must not call it.
-export async function loadRuns() {
+// loadMachineDetails fetches the provisioning history and script output of the machine in the side panel.
+// It sends the session token, so refresh must not call it.
+export async function loadMachineDetails() {
   const { route } = store;
   if (!store.sessionEnds || !route.has('machine')) return;
   loadOutput(route);
   const path = `machine?id=${encodeURIComponent(route.get('machine'))}`;
-  const answer = await request('GET', path, { token: sessionToken() }).catch(() => {}); // the header reports it
+  const answer = await request('GET', path, { token: sessionToken() }).catch(() => {}); // the page header shows errors
   if (answer?.data && route === store.route) update({ runs: { ...answer.data, loaded: Date.now() } });
 }
 
@@ -146,7 +147,7 @@ export async function act(action, body = {}, done = '') {
     say(error.message, true);
     return false;
   } finally {
-    loadRuns();
+    loadMachineDetails();
     await refresh();
     update({ busy: false });
   }
@@ -157,7 +158,7 @@ export async function signOut() {
   forgetSession();
 }
 
-// The open dialog is part of the address, so Back closes it and a link opens it.
+// The open dialog is part of the URL, so Back closes it and a link opens it.
 // "#/" tells accessibility tools that these are routes, not links to an element.
 export const machineLink = (machine) => `#/machine=${encodeURIComponent(machine.id)}`;
 export const joinLink = (join) => `#/${new URLSearchParams({ approve: join.id, key: join.key })}`;
@@ -166,7 +167,7 @@ export function go(link = '') {
   history.replaceState(null, '', location.pathname + link);
   const message = store.message?.failed ? null : store.message;
   update({ route: new URLSearchParams(link.slice(2)), runs: null, output: null, message });
-  loadRuns();
+  loadMachineDetails();
 }
 
 export async function followAddress() {
@@ -190,5 +191,5 @@ export function showMachines(state) {
   document.getElementById('h-machines').focus();
 }
 
-// The states of a machine's configuration, other than 'failed', that a person should look at.
+// The states of a machine's configuration, other than 'failed', that need attention.
 export const troubledStates = ['unhealthy', 'missing', 'needs reboot', 'blocked'];

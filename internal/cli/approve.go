@@ -55,9 +55,9 @@ func (a *app) keyCmd() *cobra.Command {
 func (a *app) approveCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "approve [MACHINE]",
-		Short: "Let machines join the fleet, after you compare their keys",
+		Short: "Approve join requests, after you compare the machines' keys",
 		Example: "  pacectl approve                    review all join requests\n" +
-			"  pacectl approve desk-7 --key=KEY   approve one without a question\n" +
+			"  pacectl approve hazel --key=KEY    approve one without a prompt\n" +
 			"  pacectl approve --all-for=15m      auto-approve joins for 15 minutes",
 		SuggestFor: []string{"enroll", "accept", "add", "admit"},
 		Args:       takes(0, 1),
@@ -96,8 +96,8 @@ func (a *app) approveCmd() *cobra.Command {
 	return cmd
 }
 
-// joinRequests returns the leader's list and the requests that wait. If args names a machine, it returns that
-// machine's requests instead, including a rejected one, and fails if there are none.
+// joinRequests returns the leader's whole list of join requests, and the undecided requests in it. If args names a
+// machine, the second result is that machine's undecided or rejected requests, and it is an error if there are none.
 func (a *app) joinRequests(args []string) (*api.EnrollList, []joinRequest, error) {
 	all, err := fetch(a, api.ListJoins)
 	if err != nil {
@@ -142,7 +142,7 @@ func (a *app) printRequests(t *text, all *api.EnrollList, waiting []joinRequest)
 	t.line("\nCompare with \"pacectl key\" on the machine, then run: %s", a.hint("pacectl approve NAME --key=KEY"))
 }
 
-// warnAbout adds what is suspicious about a join request.
+// warnAbout adds a warning line for each suspicious fact about a join request.
 func warnAbout(t *text, r joinRequest) {
 	warn := func(suspicious bool, why string) {
 		if suspicious {
@@ -154,7 +154,7 @@ func warnAbout(t *text, r joinRequest) {
 	warn(r.AddressDiffers, "says it is at "+r.Endpoint+", but asks from "+r.Source)
 }
 
-// review asks about each request. Only the whole word "yes" approves.
+// review asks the operator to approve, reject or skip each join request. Only the whole word "yes" approves.
 func (a *app) review(waiting []joinRequest) error {
 	for i, request := range waiting {
 		a.presentRequest(request, i+1, len(waiting))

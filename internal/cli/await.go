@@ -1,6 +1,7 @@
 package cli
 
-// The commands label, apply and secret make some machines apply their configuration again. They all wait the same way.
+// The commands label, apply and secret make some machines apply their configuration again: the pushed bundle, their
+// secrets, or the data from the provisioning helper. This file waits for the outcome.
 
 import (
 	"cmp"
@@ -14,8 +15,8 @@ import (
 	"pace-node/internal/rollout/plan"
 )
 
-// reportConfigured waits until the machines in results are configured, and prints each one's line and outcome.
-// It returns the status of those machines.
+// reportConfigured waits until some machines have applied the fleet's state at revision, and returns their status.
+// results maps each machine's id to the start of its output line. The outcome is appended to that line.
 func (a *app) reportConfigured(results map[string]string, revision uint64) ([]member, error) {
 	affected := func(m member) bool { return results[m.ID] != "" }
 	f, err := a.awaitMachines(revision, affected)
@@ -33,9 +34,10 @@ func (a *app) reportConfigured(results map[string]string, revision uint64) ([]me
 	return members, err
 }
 
-// awaitsChange reports whether a machine is applying a change, or may be online and about to apply one.
+// awaitsChange reports whether a machine is applying a change, or is about to apply one. Just after an election, a
+// machine that looks offline counts too, because it may only be reconnecting.
 func (f *fleet) awaitsChange(m member) bool {
-	heldBack := m.Configuration == plan.Held && m.Awaits != plan.AwaitsSecrets // A hold lets secrets pass.
+	heldBack := m.Configuration == plan.Held && m.Awaits != plan.AwaitsSecrets // Held machines still get secrets.
 	due := m.Awaits != plan.AwaitsNothing && (m.Status == api.Online || f.settling()) && !heldBack
 	return due || m.Configuration == plan.Applying
 }
@@ -69,19 +71,19 @@ func (a *app) awaitMachines(revision uint64, affected func(member) bool) (*fleet
 	poll := watchPoll
 	remaining := 0
 	began := time.Now()
-	for moved := began; time.Since(moved) < restartTimeout; {
+	for lastProgress := began; time.Since(lastProgress) < restartTimeout; {
 		f, err := a.fleet()
 		if err != nil || f.leaderless() || f.View.Revision < revision {
-			a.disconnect() // apply may restart the node.
+			a.disconnect() // The bundle's apply script may restart the node, so connect again.
 		} else {
 			waiting := filter(f.Members, func(m member) bool {
 				canStart := !f.pausedByOperator() || m.Configuration == plan.Applying
 				return affected(m) && f.awaitsChange(m) && canStart
 			})
 			if len(waiting) != remaining || f.machinesMove(time.Since(began)) {
-				moved = time.Now()
+				lastProgress = time.Now()
 			}
-			if len(waiting) == 0 || time.Since(moved) > stallTimeout {
+			if len(waiting) == 0 || time.Since(lastProgress) > stallTimeout {
 				return f, nil
 			}
 			remaining = len(waiting)

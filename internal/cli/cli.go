@@ -1,7 +1,7 @@
 // Package cli is the command line: pacectl for people, and the one-shot flags of pace-node for scripts.
 //
-// A command fetches one document from the node and prints it, as text or with --json as JSON. The text of pacectl may
-// change with any version. The JSON and the lines in scripts.go may not.
+// Most commands fetch a document from the node and print it, as text or with --json as JSON. The text of pacectl may
+// change with any version. The JSON, and the lines that scripts.go prints, must stay compatible.
 package cli
 
 import (
@@ -27,18 +27,18 @@ import (
 	"pace-node/internal/version"
 )
 
-// Env is the process that a command runs in.
+// Env holds a command's surroundings: the operating system, the standard streams and hooks for tests.
 type Env struct {
 	Host           host.Host
 	Node           api.Caller // replaces the admin socket in a simulation; may be nil
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
 	Terminal       local.Terminal
-	Failpoint      func(name string) // called at each failpoint of a write; may be nil
-	ClockError     time.Duration     // lets a test sign with a wrong clock
+	Failpoint      func(name string) // lets a test crash between the steps of a write; may be nil
+	ClockError     time.Duration     // is added to the time, so that a test can sign with a wrong clock
 }
 
-// app is one run of one command.
+// app holds the state of one invocation of pacectl.
 type app struct {
 	Env
 	ctx     context.Context
@@ -51,15 +51,15 @@ type app struct {
 
 	json      bool
 	nodeFlags []string // flags that a suggested command needs to reach the same node
-	script    bool     // called through a flag of pace-node
+	script    bool     // started as "pace-node --FLAG", so the output has the stable format for scripts
 
-	// A command over ssh is two processes: pacectl at the desk starts pacectl on the host.
-	via        string // at the desk: the host, from --via or from pacectl use; empty without ssh
-	viaFromUse bool   // in both processes: nobody typed --via, so suggested commands about the fleet need none
-	reachedVia string // on the host: the workstation's via, only for suggested commands
+	// A command over ssh is two processes: pacectl on the operator's workstation starts pacectl on the host.
+	via        string // on the workstation: the host, from --via or from pacectl use; empty without ssh
+	viaFromUse bool   // in both processes: the host came from pacectl use, so hints need no --via
+	reachedVia string // on the host: the name under which the workstation reached it; only for hints
 
-	hosts      []string // from pacectl use; via is one of them
-	hostsFleet string   // the id of their fleet
+	hosts      []string // the voters that pacectl use has saved; via is one of them
+	hostsFleet string   // the id of the fleet that those voters belong to
 }
 
 // exitStatus ends a command that has already printed its result.
@@ -74,7 +74,7 @@ func Run(ctx context.Context, env Env, args []string) int {
 	root := a.commands()
 	root.SetArgs(append([]string{}, args...)) // cobra reads os.Args if given nil
 
-	// Cobra returns its own errors and those of a command alike. Errors before this hook are usage errors.
+	// Cobra returns parse errors and a command's errors in the same way. Only parse errors occur before this hook.
 	parsed := false
 	root.PersistentPreRunE = func(cmd *cobra.Command, words []string) error {
 		if err := cmd.ValidateFlagGroups(); err != nil {
@@ -186,24 +186,24 @@ func oneUnless(flag string) cobra.PositionalArgs {
 	}
 }
 
-// The keys of annotations.
+// The keys of the cobra annotations that mark commands and flags.
 const (
 	annotationLocal = "local"
 	annotationVia   = "via"
 	annotationSigns = "signs" // on a --key flag that names a signing key
 )
 
-// Annotations of commands.
+// These values for cobra.Command.Annotations say on which machine a command runs.
 var (
 	// thisMachineOnly marks a command that acts on the machine it runs on, so --scheduler cannot redirect it.
 	thisMachineOnly = map[string]string{annotationLocal: "yes"}
-	// handlesVia marks a command that reads local files, so it runs here. Only its requests go over ssh.
+	// handlesVia marks a command that reads local files, so it runs locally. Only its requests go over ssh.
 	handlesVia = map[string]string{annotationVia: "yes"}
 	// thisMachineOrVia combines both.
 	thisMachineOrVia = map[string]string{annotationLocal: "yes", annotationVia: "yes"}
 )
 
-// actsOnThisMachine reports whether a command has annotationLocal. With --fleet, it is about the fleet instead.
+// actsOnThisMachine reports whether a command acts on the machine where it runs. "trust --fleet" does not.
 func actsOnThisMachine(cmd *cobra.Command) bool {
 	wholeFleet, _ := cmd.Flags().GetBool("fleet") // false for a command without that flag
 	return cmd.Annotations[annotationLocal] != "" && !wholeFleet
@@ -250,7 +250,7 @@ func (a *app) forward(cmd *cobra.Command, words []string) error {
 	return exitStatus(config.ExitOK)
 }
 
-// use adopts the settings. If localOnly is set, they must not name another machine.
+// use makes cfg the command's settings. If localOnly is set, --scheduler must not redirect it to another machine.
 func (a *app) use(cfg config.Config, localOnly bool) error {
 	a.json = a.json || cfg.JSON
 	if localOnly && cfg.Scheduler != "" {

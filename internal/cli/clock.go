@@ -1,6 +1,8 @@
 package cli
 
-// Signatures are ordered by the signer's clock. So the workstation compares its clock with the leader's first.
+// Each signed bundle or secret has a serial: the signer's clock in Unix seconds, raised above all earlier serials.
+// Machines refuse a lower serial than they have seen, so a wrong clock would block later pushes. The workstation
+// therefore compares its clock with the leader's before it signs.
 
 import (
 	"cmp"
@@ -19,7 +21,7 @@ import (
 
 func (a *app) now() time.Time { return time.Now().Add(a.ClockError) }
 
-// describeClocks names both clocks, given how far the leader's is ahead of this computer's.
+// describeClocks returns a phrase with this computer's time and the leader's time.
 func (a *app) describeClocks(leaderAhead time.Duration) string {
 	now := a.now()
 	return fmt.Sprintf("this computer's clock shows %s, and the leader's shows %s",
@@ -48,7 +50,7 @@ func (a *app) nextSerial(f *fleet, own ssh.PublicKey) (int64, error) {
 		return a.serialAfter(f)
 	}
 
-	// The push with the latest date is not the newest one, if the machines have refused the newest as too old.
+	// Search the whole history: the last push may have a lower serial than an earlier one, and have been refused.
 	latest := slices.MaxFunc(pushes, func(a, b api.Pushed) int { return cmp.Compare(a.At, b.At) })
 	last := latest.At
 	serial, err := a.serialAfter(f, f.Rollout.Serial, last)
@@ -56,8 +58,9 @@ func (a *app) nextSerial(f *fleet, own ssh.PublicKey) (int64, error) {
 		return serial, err
 	}
 
-	// That bundle was signed while the leader's clock was wrong too, and machines refuse anything older.
-	// A hacked leader could invent that date to obtain a high serial, so require a trusted signature on it.
+	// The highest serial is in the future, because the signer's and the leader's clocks were both wrong. Machines
+	// refuse any lower serial, so the new one must exceed it. But a hacked leader could invent that serial, so require
+	// a trusted signature on it.
 	signedAt := fleetstate.FormatTime(time.Unix(last, 0))
 	if header, err := a.verifiedPush(f, latest.Number, own); err == nil && header.Serial == last {
 		a.note("push #%d is dated %s, which is in the future. This one is dated a second later",
@@ -69,9 +72,9 @@ func (a *app) nextSerial(f *fleet, own ssh.PublicKey) (int64, error) {
 	return serial, nil
 }
 
-// serialAfter returns a serial for a new bundle or secret, above the serials in earlier, which come from the fleet.
-// Over ssh, it is also above those that this workstation has signed. Otherwise a host could obtain a high serial for
-// one bundle, and later replace the next bundle with it.
+// serialAfter returns a serial for a new bundle or secret. It exceeds the serials in earlier, which the fleet reported.
+// Over ssh, it also exceeds every serial that this workstation has signed. Otherwise a hacked host could get one bundle
+// signed with a high serial, and later replay it over a newer bundle.
 func (a *app) serialAfter(f *fleet, earlier ...int64) (serial int64, err error) {
 	serial = signed.NextSerial(a.now(), earlier...)
 	if a.via != "" {

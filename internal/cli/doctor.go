@@ -31,7 +31,7 @@ func (a *app) doctorCmd() *cobra.Command {
 				host.ShellQuote(d.Host))
 		}
 		if len(args) > 0 {
-			if _, m, err := a.member(args[0]); err == nil { // A member's name needs no DNS.
+			if _, m, err := a.member(args[0]); err == nil { // A member's name may not be in DNS, so use its address.
 				args[0] = cmp.Or(m.Endpoints.Fleet, args[0])
 			}
 		}
@@ -49,7 +49,7 @@ func (a *app) doctorCmd() *cobra.Command {
 	return cmd
 }
 
-// skipsNode reports whether doctor could not ask the node. Most other checks then see nothing.
+// skipsNode reports whether a finding says that doctor could not query the node. Most other checks need its answer.
 func skipsNode(f api.DoctorFinding) bool { return f.Check == "node" && f.Verdict == "unknown" }
 
 func (a *app) printReport(t *text, report api.DoctorReport, all bool) {

@@ -20,7 +20,7 @@ type member = api.MemberStatus
 // fleet is the fleet's status, with its members sorted by name.
 type fleet struct {
 	*api.FleetStatus
-	self    member         // the machine that answered
+	self    member         // the machine whose node sent this status
 	nameUse map[string]int // how many members have each name, in lower case
 
 	leaderAhead time.Duration // the leader's clock minus this computer's; 0 if the leader has not answered
@@ -66,7 +66,7 @@ func (a *app) addLastLines(f *fleet) {
 	}
 }
 
-// cause explains the state of m's configuration, or returns "".
+// cause says why m is not up to date, for example with the error of its apply script. It may return "".
 func cause(m member) string { return withLastLine(m.ConfigurationError, m.LastLine) }
 
 // withLastLine adds to a failure's text what the script printed last, if that is known.
@@ -96,12 +96,13 @@ func refersTo(word, id, name string) bool {
 	return word == id || isPrefix || (strings.EqualFold(word, name) && !looksLikeID(word))
 }
 
-// looksLikeID reports whether a word never counts as a name. Beacons reveal the id of a machine that has yet to join.
-// Another machine could take that id as its name, and get the approval or the labels.
+// looksLikeID reports whether a word has the form of a generated machine id. Such a word never matches a name.
+// Discovery broadcasts reveal the id of a machine that has yet to join. An attacker could take that id as its name, and
+// get the approval or the labels that were meant for that machine.
 func looksLikeID(word string) bool { return identity.ValidGeneratedID(strings.ToLower(word)) }
 
-// find returns the one member that word refers to. Machines choose their own names, so any overlap is an
-// error, unless word is a whole id that nobody would take for a name.
+// find returns the one member that word refers to. Machines choose their own names, so it is an error if several match.
+// The exception is an exact id of 32 or more characters, which nobody would mean as a name.
 func (f *fleet) find(word string) (member, error) {
 	found := filter(f.Members, func(m member) bool { return refersTo(word, m.ID, m.Name) })
 	const usualID = 32
@@ -145,7 +146,7 @@ func (f *fleet) uniqueName(m member) bool {
 	return readsAsName && f.nameUse[strings.ToLower(m.Name)] == 1
 }
 
-// name is what people read. The id appears only if the name does not identify the machine.
+// name returns a machine's name for display. If the name is ambiguous, the start of the id follows it.
 func (f *fleet) name(m member) string {
 	if f.uniqueName(m) {
 		return m.Name
@@ -153,7 +154,7 @@ func (f *fleet) name(m member) string {
 	return strings.TrimSpace(m.Name + " (" + m.ID[:min(len(m.ID), minPrefix)] + ")")
 }
 
-// arg names a machine in a command to paste.
+// arg returns a machine's name or id as an argument for a suggested command. It is safe in a shell.
 func (f *fleet) arg(m member) string {
 	if f.uniqueName(m) && api.Pasteable(m.Name) {
 		return m.Name

@@ -46,8 +46,8 @@ func (f *fleet) pushes() []api.Pushed {
 	return f.Rollout.History
 }
 
-// lastFinishedPush returns the number of the last push before the newest whose rollout ran to its end, or 0.
-// An incomplete one counts. Otherwise a single broken machine would leave nothing to roll back to.
+// lastFinishedPush returns the number of the latest finished push, not counting the newest push, or 0 if there is none.
+// A push that failed on a few machines counts as finished. Otherwise one broken machine would prevent any rollback.
 func (f *fleet) lastFinishedPush() int {
 	for i, push := range f.pushes() {
 		if i > 0 && (push.Outcome == api.PushFinished || push.Outcome == api.PushIncomplete) {
@@ -134,7 +134,7 @@ func (a *app) rollbackCmd() *cobra.Command {
 		Use:   "rollback [NUMBER]",
 		Short: "Sign an earlier push again, and roll it out",
 		Long: "Sign the files of an earlier push again, and roll them out like a new push.\n" +
-			"Without a number, go back to the last push before the newest that is finished or incomplete.\n" +
+			"Without a number, roll back to the latest earlier push that is finished or incomplete.\n" +
 			"Your key, or another of the fleet's signers, must have signed that push for this fleet.",
 		Example:     "  pacectl rollback\n  pacectl rollback 41 --soak=5s",
 		SuggestFor:  []string{"revert", "undo"},
@@ -214,10 +214,10 @@ func (f *fleet) pushNumber(typed string) (int, error) {
 	if number := f.lastFinishedPush(); number != 0 {
 		return number, nil
 	}
-	return 0, refusal("refused-by-rule", historyHint, "no earlier push has finished, so there is none to go back to")
+	return 0, refusal("refused-by-rule", historyHint, "no earlier push has finished, so there is none to roll back to")
 }
 
-// verifiedPush returns the header of an earlier push, if a key that this desk trusts signed it for this fleet.
+// verifiedPush returns the header of an earlier push, if a key that this workstation trusts signed it for this fleet.
 // Otherwise a hacked voter could offer its own files as an earlier push, and have them signed.
 func (a *app) verifiedPush(f *fleet, number int, own ssh.PublicKey) (signed.Header, error) {
 	trusted, err := a.trustedSigners(f, own)
@@ -245,7 +245,8 @@ func (a *app) verifiedPush(f *fleet, number int, own ssh.PublicKey) (signed.Head
 	return header, nil
 }
 
-// confirmRollback shows only what is signed, because the voter chooses which push a number stands for.
+// confirmRollback describes an earlier push and asks for confirmation. It shows only signed facts, because a hacked
+// voter could return any signed push for that number.
 func (a *app) confirmRollback(f *fleet, number int, header signed.Header, yes bool) error {
 	known, err := a.knownSigners(f.FleetID)
 	if err != nil {

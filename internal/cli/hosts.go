@@ -1,6 +1,7 @@
 package cli
 
-// "pacectl use" can name several hosts. A command chooses one before it sends anything, so no change is repeated.
+// "pacectl use" can save several ssh hosts. A command chooses a working host before it sends its first request, so that
+// no change is sent twice.
 
 import (
 	"context"
@@ -20,7 +21,8 @@ const probeTimeout = 10 * time.Second
 
 func (a *app) hasSeveralHosts() bool { return len(a.hosts) > 1 }
 
-// connect starts the relay. Of several hosts, it takes the first voter that has a leader.
+// connect starts "pacectl relay" over ssh, which passes requests to the host's node. If there are several hosts,
+// it chooses the first voter that has a leader.
 func (a *app) connect() error {
 	if !a.hasSeveralHosts() {
 		return a.tryPacectl([]string{"relay"}, a.startRelay)
@@ -48,7 +50,7 @@ func (a *app) connect() error {
 		}
 	}
 
-	if withoutLeader != "" { // It can still wait for an election, or show the status.
+	if withoutLeader != "" { // A voter without a leader can still wait for an election, or show the status.
 		a.via = withoutLeader
 		return a.tryPacectl([]string{"relay"}, a.startRelay)
 	}

@@ -39,13 +39,13 @@ func (a *app) inviteCmd() *cobra.Command {
 		Use: "list", Short: "List the invites that are not expired or revoked", Args: takes(0, 0),
 		RunE: func(*cobra.Command, []string) error { return a.listInvites() },
 	}, &cobra.Command{
-		Use: "revoke ID...", Short: "End invites; machines that joined with them stay", Args: takes(1, math.MaxInt),
+		Use: "revoke ID...", Short: "Revoke invites; machines that joined with them stay", Args: takes(1, math.MaxInt),
 		RunE: func(_ *cobra.Command, ids []string) error { return a.revokeInvites(ids) },
 	})
 	return cmd
 }
 
-// revokeInvites goes on after a refusal, so that one wrong id leaves no other invite open.
+// revokeInvites continues after an error, so that one mistyped id does not leave the other invites valid.
 func (a *app) revokeInvites(ids []string) error {
 	var result api.Done
 	var revoked []string
@@ -105,7 +105,7 @@ func (a *app) invite(lasts string, uses int, keyFile string, assign []string) er
 		return err
 	}
 
-	// Always overwrite both: a hacked voter must not add its own key.
+	// Always overwrite the invite's signer list and key, because a hacked voter could have put its own there.
 	inv.Signers = doc.List
 	inv.Trust = nil
 	if trust != nil {
@@ -143,7 +143,7 @@ func (a *app) requestInvite(request api.InviteRequest) (*api.NewInvite, error) {
 		return call(a, api.CreateInvite, request)
 	}
 
-	// Print nothing that the other machine wrote as it is: it could show an invite with its own key.
+	// Capture the host's output instead of printing it. A hacked host could print an invite that trusts its own key.
 	var out, messages bytes.Buffer
 	remote := *a
 	remote.Stderr = &messages

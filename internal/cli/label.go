@@ -104,7 +104,8 @@ func (a *app) label(args []string, options labelOptions) error {
 		return err
 	}
 
-	// An assigned label is trusted, so a machine must not get one by its own claim.
+	// A machine can claim any label with its own --label option. Labels that an operator assigns grant secrets,
+	// so a claim alone must not earn one.
 	if !options.all && !options.trustClaims && len(change.Assign) > 0 {
 		if claimants := claiming(members, selectors[0]); len(claimants) > 0 {
 			return refusal("only-claimed", "If you trust these machines, name them, or add --trust-claims.",

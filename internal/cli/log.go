@@ -99,7 +99,8 @@ func (a *app) logCmd() *cobra.Command {
 	return cmd
 }
 
-// events adds join requests and offline machines to the audit log, and names the machines that have left.
+// events returns the audit log with extra entries for current join requests and offline machines.
+// It also fills in the names of machines that are no longer members.
 func (f *fleet) events(log []api.AuditEntry) []api.AuditEntry {
 	formerNames := map[string]string{}
 	for i, entry := range slices.Backward(log) {

@@ -86,7 +86,7 @@ func (a *app) showCmd() *cobra.Command {
 			}
 
 			details := &api.MemberShow{View: f.View, Member: m}
-			details.Queue, _ = call(a, api.ShowQueue, api.MachineRef{ID: m.ID}) // a learner has only its own history
+			details.Queue, _ = call(a, api.ShowQueue, api.MachineRef{ID: m.ID}) // A learner fails for other machines.
 			return a.print(details, func(t *text) { a.printMachine(t, f, details) })
 		},
 	}
@@ -110,7 +110,7 @@ func (a *app) printMachine(t *text, f *fleet, details *api.MemberShow) {
 	}
 	if m.Configuration == plan.Failed || m.Configuration == plan.Unhealthy {
 		if due := history.Entry.DueMS; due != nil && *due > 0 {
-			t.line("  Next try in %s.", duration(*due))
+			t.line("  Next retry in %s.", duration(*due))
 		}
 		t.line("  %s", f.onVoter(a, "To try again now", "pacectl apply "+f.arg(m)))
 	}

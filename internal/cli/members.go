@@ -88,7 +88,7 @@ func (a *app) promoteCmd() *cobra.Command {
 			return notOneMachine("--address", members)
 		}
 
-		// A machine can claim any label or state, and a voter controls the fleet.
+		// Voters control the fleet, and a machine can fake a label or state to get selected. So show the selection.
 		if !onlyNames(args) {
 			explanation := "This gives " + count(len(members), "machine") + " control of the fleet."
 			if err := a.confirm(*yes, "promote", append(each(members, f.name), explanation)...); err != nil {
@@ -209,7 +209,7 @@ func (a *app) removeCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "remove MACHINES",
 		Short:      "Remove machines and revoke their keys for good",
-		Example:    "  pacectl remove desk-5\n  pacectl remove --offline-for=30d",
+		Example:    "  pacectl remove hazel\n  pacectl remove --offline-for=30d",
 		SuggestFor: []string{"forget", "delete", "rm", "revoke"},
 	}
 	explainSelector(cmd)
@@ -234,7 +234,7 @@ func (a *app) removeCmd() *cobra.Command {
 			return a.removeOne(f, members[0], *yes)
 		}
 
-		// A machine that calls itself "learner" must not take all learners with it.
+		// A machine can name itself "learner". An operator who means that machine must not remove all learners.
 		for _, word := range filter(args, selector.IsFilter) {
 			if m, err := f.find(word); err == nil {
 				return usageError("To remove that machine, use its id: "+api.Word(m.ID),
@@ -293,7 +293,7 @@ func (a *app) removeSeveral(f *fleet, members []member, yes bool) error {
 	return a.remove(f, members)
 }
 
-// remove removes machines, and says what is left to do about them.
+// remove removes machines, and reminds the operator to change their secrets and replace their backups.
 func (a *app) remove(f *fleet, members []member) error {
 	var removed []member
 	err := a.changeEach(members, func(m member) (*api.Done, error) {
@@ -314,9 +314,9 @@ func (a *app) remove(f *fleet, members []member) error {
 	return err
 }
 
-// remindOfSecrets names the secrets that removed machines still have on their disks. A voter has all.
+// remindOfSecrets names the secrets that removed machines still have on their disks. A voter stores every secret.
 func (a *app) remindOfSecrets(removed []member) {
-	const advice = "If a removed disk is out of your hands, change them: pacectl secret set NAME"
+	const advice = "If you no longer control its disk, change them: pacectl secret set NAME"
 	all, err := fetch(a, api.ListSecrets)
 	if err != nil {
 		a.note("a removed machine keeps any secrets that it had. %s", a.hint(advice))

@@ -22,7 +22,7 @@ type text struct {
 	local.Terminal
 }
 
-// styled is a string with an ANSI style. The style only repeats what the words say.
+// styled is a string with an ANSI style. A style never carries meaning alone, because colour may be off.
 type styled struct{ code, text string }
 
 func plain(s string) styled  { return styled{text: s} }
@@ -98,7 +98,7 @@ func (t *text) columnWidths(rows [][]styled, keep int) []int {
 	return widths
 }
 
-// key adds a public key in the one shape that people compare: four groups of four characters per line.
+// key adds a public key in the layout that is used wherever keys are compared: four groups of four characters per line.
 func (t *text) key(key string) {
 	t.line("")
 	for groups := range slices.Chunk(keyGroups(key), 4) {

@@ -70,7 +70,7 @@ func (a *app) newestFiles(f *fleet) (files []signed.File, err error) {
 			return nil, err
 		}
 		if page.Serial != f.Rollout.Serial || len(page.Files) == 0 || page.Total > signed.MaxEntries {
-			return nil, errors.New("another push came in between")
+			return nil, errors.New("another push arrived during the comparison; try again")
 		}
 
 		files = append(files, page.Files...)
@@ -100,7 +100,7 @@ func compareFiles(current, next []signed.File) *api.PushPreview {
 	return preview
 }
 
-// withoutFullFolders drops each folder whose content is listed too.
+// withoutFullFolders drops each folder that has an entry in names, so that only files and empty folders remain.
 func withoutFullFolders(names []string) []string {
 	parents := map[string]bool{}
 	for _, name := range names {

@@ -36,7 +36,7 @@ func (a *app) ask(question string) (answer string, ok bool) {
 	return answer, ok
 }
 
-// confirm explains a change that cannot be undone and has the person type word, unless yes is set.
+// confirm explains a change that cannot be undone and makes the user type word, unless yes is set.
 func (a *app) confirm(yes bool, word string, explanation ...string) error {
 	if yes {
 		return nil

@@ -41,7 +41,7 @@ func (a *app) pushCmd() *cobra.Command {
 		Use:   "push FOLDER",
 		Short: "Sign a configuration and roll it out",
 		Long: "Sign a folder that has an apply script. Try it on one machine per system and role, then on all.\n" +
-			"If the folder also has a check script, that must pass after apply, or the machine goes back.\n" +
+			"If the folder also has a check script, that must pass after apply, or the machine reverts.\n" +
 			"Files that git ignores are left out.\n" +
 			"The exit status is 0 only if every online machine has it, apart from held and skipped ones.",
 		Example:     "  pacectl push site --dry-run\n  pacectl push site --via=alder --canary=role=staging --soak=5m",
@@ -71,7 +71,7 @@ func addKeyFlag(flags *pflag.FlagSet, file *string) {
 func addPolicyFlags(flags *pflag.FlagSet, policy *fleetstate.Policy) {
 	flags.StringVar(&policy.Canary, "canary", "", "try it first on one of `MACHINES`: a name, LABEL=VALUE or a state")
 	addDurationFlag(flags, &policy.Soak, "soak", 30*time.Second,
-		"watch each canary and voter for `DURATION`, at most "+api.Span(executor.MaxSoak))
+		"require each canary and voter to stay healthy for `DURATION`, at most "+api.Span(executor.MaxSoak))
 	flags.IntVar(&policy.MaxFailures, "max-failures", 3,
 		fmt.Sprint("stop when `N` learners have failed, at most ", fleetstate.MaxRecordedFailures))
 }
@@ -88,8 +88,9 @@ func checkPolicy(policy fleetstate.Policy) error {
 	return nil
 }
 
-// resolveCanary turns the typed canary into what the leader stores: an id, a label, or nothing for any machine.
-// A state changes during the rollout, so it stands for one machine that has it now, if possible an online one.
+// resolveCanary turns --canary, which selects the machine that gets a bundle first, into what the leader stores: an id,
+// a label, or "" for any machine. A state such as "failed" changes during the rollout, so it is resolved now to one
+// machine in that state, if possible an online one.
 func (f *fleet) resolveCanary(policy fleetstate.Policy) (fleetstate.Policy, error) {
 	if policy.Canary == "" || policy.Canary == selector.AllWord {
 		policy.Canary = ""
@@ -186,7 +187,7 @@ func (a *app) explainLacked(f *fleet, lacked *api.Pushed) []string {
 	}
 }
 
-// explainNoAnswer says what is known after a push was cut off: the leader may have got all of it.
+// explainNoAnswer adds advice to the error of an interrupted upload. The leader may still have received all of it.
 func (a *app) explainNoAnswer(err error) error {
 	failure := api.FailureOf(err)
 	if failure.Code != api.CodeNoAnswer {
@@ -196,11 +197,11 @@ func (a *app) explainNoAnswer(err error) error {
 	if a.ctx.Err() != nil {
 		failure = api.Failure{Code: "interrupted", Exit: config.ExitFailed, Reason: "interrupted"}
 	}
-	failure.Remedy = "Another try sends only what is missing. To see whether the push has arrived, run: pacectl history"
+	failure.Remedy = "A retry sends only what is missing. To see whether the push has arrived, run: pacectl history"
 	return &failure
 }
 
-// pack packs a folder. If its files are in the way, it lists them all.
+// pack packs a folder. If some files cannot be packed, it lists them all.
 func (a *app) pack(folder string, exclude []string) (*pack.Packed, error) {
 	packed, err := pack.Folder(folder, exclude...)
 	if err == nil && len(packed.NoInterpreter) > 0 {

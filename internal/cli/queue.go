@@ -35,7 +35,7 @@ var queueSources = map[workqueue.Source]string{
 func (a *app) queueCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "queue",
-		Short: "Show which machines wait for their own values, and why",
+		Short: "Show which machines wait for the provisioning helper, and why",
 		Long: "Show the provisioning queue. The leader finds a machine by discovery or by its startup event.\n" +
 			"It then runs your helper (--provision-helper), and sends the answer to that machine.",
 		SuggestFor: []string{"provision", "provisioning"},
@@ -111,7 +111,7 @@ func queueDetails(entry api.QueueEntry) string {
 	case entry.State == workqueue.StateConfirmed && entry.LastSuccessMS != nil:
 		return ago(*entry.LastSuccessMS)
 	case entry.DueMS != nil && *entry.DueMS >= 1000:
-		return entry.Why + " (next try in " + duration(*entry.DueMS) + ")"
+		return entry.Why + " (next retry in " + duration(*entry.DueMS) + ")"
 	}
 	return entry.Why
 }
@@ -122,7 +122,7 @@ func (a *app) printQueueHints(t *text, f *fleet, status *api.QueueList) {
 	}
 
 	failed := filter(inQueueState(status.Entries, workqueue.StateBackingOff), func(entry api.QueueEntry) bool {
-		return entry.Stage != workqueue.StageSecrets // That is not the helper's fault.
+		return entry.Stage != workqueue.StageSecrets // The helper program is not involved in delivering secrets.
 	})
 	if len(failed) > 0 {
 		machine := f.arg(member{ID: failed[0].ID, Name: failed[0].Name})

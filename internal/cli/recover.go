@@ -60,7 +60,7 @@ func (a *app) backupCmd() *cobra.Command {
 	return cmd
 }
 
-// refuseBackupOnWorkstation fails if this account uses a voter, and this machine is no voter of that fleet.
+// refuseBackupOnWorkstation fails if "pacectl use" points at a fleet, and this machine is not one of its voters.
 // A backup holds the voter's private key, which no request can fetch.
 func (a *app) refuseBackupOnWorkstation(cmd *cobra.Command) error {
 	if namesNode(cmd) {

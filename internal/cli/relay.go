@@ -18,8 +18,8 @@ import (
 	"pace-node/internal/wire"
 )
 
-// A command that signs must run at the desk, where the key is. It sends its requests through "pacectl relay" on the
-// --via host, over one ssh connection. Each request and each reply is one line of JSON.
+// A command that signs must run on the workstation, where the key is. It sends its requests through "pacectl relay"
+// on the --via host, over one ssh connection. Each request and each reply is one line of JSON.
 
 const (
 	// relayGreeting is the relay's first line. Whatever the host's shell prints before it is skipped.
@@ -28,21 +28,21 @@ const (
 	maxRelayLine = 2 * wire.MaxStatusAnswer
 	// relayExitTimeout is how long to wait for the last messages of ssh.
 	relayExitTimeout = time.Second
-	// relaySSHOptions are -a, -T and -o. With the last, ssh ends when the link has been silent for a minute.
+	// relaySSHOptions turn off agent forwarding and the terminal, and end ssh after a minute of silence.
 	relaySSHOptions = "-aToServerAliveInterval=15"
 )
 
 type relayRequest struct {
 	Request api.Request   `json:"request"`
-	Timeout time.Duration `json:"timeout_ns,omitempty"` // 0 means the usual time
+	Timeout time.Duration `json:"timeout_ns,omitempty"` // 0 means the operation's default timeout
 }
 
-// relayReply has an answer, a refusal or a failure.
+// relayReply has one of three results: the node's answer, the node's refusal, or a failure to reach the node.
 type relayReply struct {
 	Answer  []byte       `json:"answer,omitempty"`
 	Refusal *wire.Error  `json:"refusal,omitempty"`
 	Failure *api.Failure `json:"failure,omitempty"`
-	Unsent  bool         `json:"unsent,omitempty"` // the failure is an api.UnsentError
+	Unsent  bool         `json:"unsent,omitempty"` // the request never left the host, so it had no effect
 }
 
 func (a *app) relayCmd() *cobra.Command {
@@ -63,7 +63,7 @@ func (a *app) serveRelay() error {
 	for {
 		var request relayRequest
 		if err := requests.Decode(&request); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			return nil // If the link broke within a request, the desk connects again.
+			return nil // If the link broke within a request, the workstation connects again.
 		} else if err != nil {
 			return err
 		}
@@ -92,7 +92,7 @@ func (a *app) relayOne(request relayRequest) relayReply {
 	return relayReply{Failure: new(api.FailureOf(err)), Unsent: api.Unsent(err)}
 }
 
-// relay is the desk's end of the ssh connection.
+// relay is the workstation's end of the ssh connection.
 type relay struct {
 	ssh     *exec.Cmd
 	input   io.WriteCloser
@@ -126,7 +126,7 @@ func (a *app) sendToRelay(ctx context.Context, request api.Request) ([]byte, err
 	case reply.Refusal != nil:
 		return nil, reply.Refusal
 	case reply.Failure != nil:
-		// The host must not turn a failure into a success. The status 256 would be one.
+		// The host must not turn a failure into a success. A shell would read the exit status 256 as 0.
 		reply.Failure.Exit = min(max(reply.Failure.Exit, 1), shellErrors-1)
 		if reply.Unsent {
 			return nil, &api.UnsentError{Err: reply.Failure}
@@ -136,7 +136,7 @@ func (a *app) sendToRelay(ctx context.Context, request api.Request) ([]byte, err
 	return reply.Answer, nil
 }
 
-// startRelay sets a.relay. If the relay does not greet, it returns how ssh ended.
+// startRelay sets a.relay. If the relay's greeting never arrives, it returns ssh's exit status and error.
 func (a *app) startRelay(command string) (status int, err error) {
 	ssh := a.sshCommand(relaySSHOptions, command)
 	ssh.Stderr = a.Stderr

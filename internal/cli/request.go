@@ -88,7 +88,7 @@ func (a *app) sendThroughNode(ctx context.Context, request api.Request) ([]byte,
 	return answer, err
 }
 
-// refuseLearner names the leader, if this machine is a learner and the leader would refuse its request.
+// refuseLearner fails early if this machine is a learner and the request needs a voter. The error names the leader.
 func (a *app) refuseLearner(request api.Request) error {
 	node, err := fetch(a, api.GetNode)
 	local := a.machine.Config.Scheduler == ""
@@ -100,7 +100,7 @@ func (a *app) refuseLearner(request api.Request) error {
 		"only a voter can do this, and %s is a learner", node.Name)
 }
 
-// dial connects to another member of this fleet, until disconnect.
+// dial connects to another member of this fleet. The connection stays open until a.disconnect.
 func (a *app) dial(ctx context.Context, endpoint string) (api.Caller, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()

@@ -118,10 +118,10 @@ func (f *fleet) nameWithActivity(m member) string {
 	return f.name(m)
 }
 
-// followsLater reports whether a machine is outdated and offline. Whatever else it waits for does not matter yet.
+// followsLater reports whether a machine is outdated and offline. It catches up when it is online again.
 func followsLater(m member) bool { return m.Configuration == plan.Outdated && m.Status == api.Offline }
 
-// configuration styles a machine's state.
+// configuration returns a machine's rollout state for display, in red if it needs attention.
 func configuration(state plan.State) styled {
 	if state.NeedsAttention() {
 		return red(state.String())
@@ -152,7 +152,7 @@ func (a *app) printRollout(t *text, f *fleet) {
 	a.printNextStep(t, f)
 }
 
-// printNextStep says why nothing moves, and which command helps.
+// printNextStep says why the rollout makes no progress, and which command helps.
 func (a *app) printNextStep(t *text, f *fleet) {
 	const resume = "pacectl rollout resume"
 	troubled := f.needingAttention()
@@ -167,7 +167,7 @@ func (a *app) printNextStep(t *text, f *fleet) {
 			t.line("%s", f.onVoter(a, "To see why", r.Remedy))
 		}
 		if f.lastFinishedPush() != 0 {
-			t.line("%s", f.onVoter(a, "To go back everywhere", "pacectl rollback"))
+			t.line("%s", f.onVoter(a, "To roll back all machines", "pacectl rollback"))
 		}
 		t.line("Push a fix. %s", f.onVoter(a, "To continue anyway", resume))
 	case r.Why != "":
@@ -191,7 +191,7 @@ func (a *app) applyCmd() *cobra.Command {
 		SuggestFor: []string{"retry", "reprovision"},
 	}
 	takesMachines(cmd)
-	dryRun := cmd.Flags().Bool("dry-run", false, "try the helper for one machine and change nothing")
+	dryRun := cmd.Flags().Bool("dry-run", false, "run the provisioning helper for one machine and change nothing")
 	noWait := cmd.Flags().Bool("no-wait", false, "return before the machines are configured")
 	cmd.MarkFlagsMutuallyExclusive("all", "dry-run")
 

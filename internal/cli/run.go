@@ -104,7 +104,7 @@ func (a *app) runCommand(words, argv []string, options runOptions) error {
 		members = append(slices.DeleteFunc(slices.Clone(members), isSelf), filter(members, isSelf)...)
 	}
 
-	// While the host reboots, each new ssh would print its error.
+	// Hide the messages of ssh. If the command reboots the --via host, every reconnect would print an error.
 	terminal := *a
 	a.Stderr = io.Discard
 	defer func() { a.Stderr = terminal.Stderr }()
@@ -135,14 +135,14 @@ func (a *app) runCommand(words, argv []string, options runOptions) error {
 	return nil
 }
 
-// runProgress returns a function that tells a waiting person how far a run is.
+// runProgress returns a function that prints, on a terminal, how many machines have finished the command.
 func (a *app) runProgress(total int) func(finished int) {
 	const gap = 5 * time.Second
 	last := time.Now()
 	shown := -1
 	return func(finished int) {
-		isNews := finished != shown && finished < total
-		if a.interactive() && isNews && time.Since(last) >= gap {
+		changed := finished != shown && finished < total
+		if a.interactive() && changed && time.Since(last) >= gap {
 			fmt.Fprintf(a.Stderr, "%d of %d finished\n", finished, total)
 			last = time.Now()
 			shown = finished

@@ -61,7 +61,7 @@ func (f *fleet) whyCommand(m member) string {
 	return "pacectl show " + f.arg(m)
 }
 
-// outputPrinter prints the output of one attempt, piece by piece.
+// outputPrinter prints the output of one attempt to apply a bundle, as that output arrives.
 type outputPrinter struct {
 	*app
 	name   string
@@ -72,7 +72,7 @@ type outputPrinter struct {
 	midLine bool
 }
 
-// show prints the first piece. With follow, it goes on until the attempt has ended.
+// show prints the output so far. With follow, it keeps printing until the attempt has ended.
 func (p *outputPrinter) show(output api.Output, follow bool) error {
 	for {
 		final := !follow || !output.Running
@@ -93,7 +93,7 @@ func (p *outputPrinter) show(output api.Output, follow bool) error {
 	}
 }
 
-// next waits for the next piece. It outlasts a reboot of the machine, or of the voter that was asked.
+// next polls for more output. It retries errors, because the machine or the voter in between may be rebooting.
 func (p *outputPrinter) next() (api.Output, error) {
 	began := time.Now()
 	for wait := followPoll; limit.Sleep(p.ctx, wait); wait = time.Second {

@@ -1,6 +1,6 @@
 package cli
 
-// Scripts parse the lines that this file prints. Add to them if you must, but never change them.
+// Users' scripts parse the lines that this file prints. You may add lines, but never change an existing format.
 
 import (
 	"cmp"
@@ -25,7 +25,8 @@ func RunFlag(ctx context.Context, env Env, cfg config.Config, call config.OneSho
 	a := &app{Env: env, ctx: ctx, script: true}
 	local := !strings.HasPrefix(call.Name, "enroll-") && !strings.HasPrefix(call.Name, "cluster-")
 
-	// A stored --scheduler must not get in the way of a local flag. A typed one is a mistake, which a.use reports.
+	// --scheduler sends requests to another machine, which makes no sense for a flag that acts locally.
+	// Ignore it if it comes from the stored settings. If it was typed, a.use reports the mistake.
 	if cfg.Origins["scheduler"] == config.OriginFlag && call.Name != "check-arguments" {
 		a.nodeFlags = append(a.nodeFlags, "--scheduler="+cfg.Scheduler)
 	} else if local {
@@ -210,7 +211,7 @@ func (a *app) printEnrollList() error {
 		return err
 	}
 	for i, request := range joins.Rows {
-		joins.Rows[i].Approve = "" // Never offer a command that the other machine wrote.
+		joins.Rows[i].Approve = "" // Build the command here: the leader could send any text.
 		if request.Decision == api.DecisionWaiting {
 			joins.Rows[i].Approve = a.flagCommand("enroll-approve", request.ID+"@"+request.Key)
 		}
@@ -256,7 +257,7 @@ func joinRequestLines(t *text, r joinRequest) {
 	}
 }
 
-// viewLine says whose state an answer shows, and how current it is.
+// viewLine says whether an answer came from the leader or from a replica, and how old the replica's state is.
 func viewLine(view api.View) string {
 	line := "of the leader itself, current"
 	if !view.Leads {
@@ -292,7 +293,7 @@ func (a *app) printFleetStatus() error {
 	}
 
 	for i, m := range status.Members {
-		status.Members[i].PromoteCommand = "" // Never offer a command that the other machine wrote.
+		status.Members[i].PromoteCommand = "" // Build the command here: the leader could send any text.
 		if m.Role == fleetstate.RoleLearner && m.RaftEndpoint() != "" {
 			status.Members[i].PromoteCommand = a.flagCommand("cluster-admit", m.ID+"="+m.RaftEndpoint()+"@"+m.Key)
 		}
@@ -354,7 +355,7 @@ func memberLines(t *text, m member) {
 func (a *app) nodeCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "node",
-		Short: "Show this node's details and the fleet's pin, one per line",
+		Short: "Show this node's details and the value for --fleet-id, one per line",
 		Args:  takes(0, 0),
 		RunE: func(*cobra.Command, []string) error {
 			node, err := fetch(a, api.GetNode)

@@ -120,9 +120,9 @@ func (a *app) setSecret(name string, options secretOptions) error {
 	return a.reportDelivery(old, secret, done.Revision)
 }
 
-// serialsToPass returns the serials that a new value must exceed.
-// The fleet's highest serial is one, because a removed secret may have had the same name.
-// The secret's own serial is another, because signed.NextSerial ignores the highest if it is far in the future.
+// serialsToPass returns the serials (signed timestamps) that a secret's new value must exceed. It includes the fleet's
+// highest serial, because a removed secret may have had the same name. It also includes the secret's own serial,
+// because signed.NextSerial ignores the highest if that is far in the future.
 func serialsToPass(known *api.SecretList, name string) []int64 {
 	named := filter(known.Secrets, func(s api.SecretStatus) bool { return s.Name == name })
 	return append(each(named, func(s api.SecretStatus) int64 { return s.Serial }), known.Serial)
@@ -186,7 +186,7 @@ func (a *app) readSecretValue() ([]byte, error) {
 	return value, nil
 }
 
-// checkRecipients refuses all words that a machine could make true by itself.
+// checkRecipients validates --to. It refuses names and states, because a machine could fake them to get the secret.
 func (f *fleet) checkRecipients(words []string) error {
 	for _, word := range words {
 		if err := f.checkRecipient(word); err != nil {
@@ -249,7 +249,7 @@ func describeReach(members []member) string {
 }
 
 // printSecretChange prints lines, and then the affected machines that are not done.
-// It fails if lacksChange is true for any of them.
+// It returns exit status 1 if an online machine lacks the change, or if any of the machines needs attention.
 func (a *app) printSecretChange(f *fleet, affected []member, revision uint64, lines ...string) error {
 	lacking := filter(affected, f.lacksChange)
 	for _, m := range lacking[:min(len(lacking), maxFailures)] {

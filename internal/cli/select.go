@@ -29,7 +29,7 @@ func explainSelector(cmd *cobra.Command) {
 	cmd.Long += "\n\n" + selectorHelp
 }
 
-// checkSelector requires either words or --all. So no words mean all machines only if the person said so.
+// checkSelector requires either words or --all. A forgotten argument must not select all machines.
 func checkSelector(cmd *cobra.Command, words []string) error {
 	switch all, _ := cmd.Flags().GetBool("all"); {
 	case all:
@@ -49,7 +49,7 @@ func checkNotAll(cmd *cobra.Command, words []string) error {
 	return takes(1, math.MaxInt)(cmd, words)
 }
 
-// passing returns the members that pass the filters among the words. It ignores names.
+// passing returns the members that match the labels and states in words. It ignores names and ids.
 func (f *fleet) passing(words []string) []member {
 	filters := append(filter(words, selector.IsFilter), selector.AllWord)
 	return filter(f.Members, func(m member) bool {
@@ -81,7 +81,7 @@ func (f *fleet) matching(words []string) ([]member, error) {
 	}), nil
 }
 
-// selected is matching for a command that acts. Labels and states that match nothing are an error too.
+// selected is like matching, but for a command that changes machines: it also fails if labels and states match nothing.
 func (f *fleet) selected(words []string) ([]member, error) {
 	if len(f.passing(words)) == 0 {
 		return nil, refusal("unknown-machine", "To list them, run: pacectl machines",
@@ -116,7 +116,7 @@ func (a *app) selectIn(f *fleet, words []string) ([]member, error) {
 	return members, nil
 }
 
-// onlyNames reports whether the person typed each selected machine.
+// onlyNames reports whether a selector has only names and ids, and no label, state or "all".
 func onlyNames(words []string) bool {
 	return len(words) > 0 && !slices.ContainsFunc(words, selector.IsFilter)
 }

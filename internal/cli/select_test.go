@@ -8,7 +8,7 @@ import (
 	fleetstate "pace-node/internal/fleet"
 )
 
-// A machine chooses its own id. With the id "all", it must not turn a choice of itself into a choice of every machine.
+// A machine chooses its own id. If that id is "all", selecting the machine must not select every machine.
 func TestIDThatReadsAsAFilterIsNeverSelected(t *testing.T) {
 	for id, usable := range map[string]bool{"db-1": true, "all": false} {
 		f := &fleet{FleetStatus: &api.FleetStatus{Members: []member{{ID: id, Name: "birch"}}}}

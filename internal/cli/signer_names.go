@@ -21,10 +21,10 @@ func showSigner(name, fingerprint string) string {
 	return fmt.Sprintf("%s (%.*s)", name, shown, fingerprint)
 }
 
-// signerNames has what a fleet calls its signers.
+// signerNames maps the fingerprints of signing keys to their owners' names.
 type signerNames struct {
 	listed map[string]string // from the signer list, by fingerprint
-	pushes []api.Pushed      // they name the keys that are not listed
+	pushes []api.Pushed      // their authors give names to the keys that are not in the list
 }
 
 // signerNames asks the fleet for the names of its signers, also of removed ones. They are for display only.

@@ -19,8 +19,9 @@ import (
 	"pace-node/internal/signed"
 )
 
-// A hacked host can make up a whole signer list. So a desk accepts only versions that follow one that it remembers,
-// or one whose id the operator has typed.
+// The signer list says which keys may sign for the fleet. Each version is signed by a key in the version before it. A
+// hacked host can make up a whole chain of versions. So a workstation accepts only versions that follow one that it
+// remembers, or one whose id the operator has typed.
 
 // trustOptions are the flags of trust.
 type trustOptions struct {
@@ -67,8 +68,8 @@ func (a *app) trustFleet(arg string, options trustOptions) error {
 	return a.showSigners(doc, outcome, arg != "")
 }
 
-// openInvites returns the ids of the invites that can still be used. Only a desk adds the key to an invite, so the
-// fleet cannot tell which of them carry a removed one.
+// openInvites returns the ids of the invites that can still be used. A workstation adds the trusted key to an invite
+// after the fleet has created it, so the fleet cannot tell which invites carry a removed key.
 func (a *app) openInvites() []string {
 	doc, err := fetch(a, api.ListInvites)
 	if err != nil {
@@ -79,8 +80,8 @@ func (a *app) openInvites() []string {
 	return each(open, func(i api.InviteStatus) string { return i.ID })
 }
 
-// trustedSigners returns the keys that this desk trusts now for a fleet. own is the desk's signing key, which counts
-// unless the fleet has removed it. A desk that remembers no signer list trusts only that key.
+// trustedSigners returns the keys that this workstation now trusts for a fleet. own is the operator's signing key,
+// which counts unless the fleet has removed it. A workstation that remembers no signer list trusts only that key.
 func (a *app) trustedSigners(f *fleet, own ssh.PublicKey) ([]signed.Key, error) {
 	latest, err := a.knownSigners(f.FleetID)
 	if err != nil {
@@ -94,7 +95,7 @@ func (a *app) trustedSigners(f *fleet, own ssh.PublicKey) ([]signed.Key, error) 
 	return append(latest.Keys, key), nil
 }
 
-// knownSigners returns the latest version of a fleet's signer list, or the zero value if this desk remembers none.
+// knownSigners returns the latest version of a fleet's signer list, or the zero value if none is remembered.
 func (a *app) knownSigners(fleetID string) (signed.SignerList, error) {
 	d, err := workstation.Load()
 	if err != nil || len(d.Fleets[fleetID].Signers) == 0 {
@@ -104,7 +105,7 @@ func (a *app) knownSigners(fleetID string) (signed.SignerList, error) {
 	return chain.Latest(), err
 }
 
-// syncSigners brings this desk and the fleet to the same signer list, and returns it.
+// syncSigners brings this workstation and the fleet to the same signer list, and returns it.
 // id is empty, or the version that the operator has named as the right one.
 func (a *app) syncSigners(fleetID, id string) (signed.Chain, error) {
 	d, err := workstation.Load()
@@ -113,7 +114,7 @@ func (a *app) syncSigners(fleetID, id string) (signed.Chain, error) {
 	}
 	own, err := signed.ParseChain(fleetID, d.Fleets[fleetID].Signers)
 	if err != nil && id == "" {
-		return nil, refusal("unknown-signers", listIDHint, "this desk's memory is damaged: %v", err)
+		return nil, refusal("unknown-signers", listIDHint, "the saved copy of the signer list is damaged: %v", err)
 	}
 
 	stored, err := fetch(a, api.GetSigners)
@@ -122,11 +123,12 @@ func (a *app) syncSigners(fleetID, id string) (signed.Chain, error) {
 	}
 	theirs, invalid := signed.ParseChain(fleetID, stored.Versions)
 
-	// Normally one chain continues the other, and the longer one wins. After a fork, only the operator's id decides.
-	// An id that both have decides nothing. It may be an old one in a script, which must not undo a removal.
+	// Normally one chain of versions continues the other, and the longer chain wins. If they have forked, the chain
+	// that has the typed id wins. An id that is in both chains decides nothing: it may be an old id in a script, which
+	// must not undo a removal.
 	namesOwn := own.Index(id) >= 0
 	namesTheirs := theirs.Index(id) >= 0
-	fleetHasOwn := theirs.Index(own.Latest().ID) >= 0 // never on a new desk
+	fleetHasOwn := theirs.Index(own.Latest().ID) >= 0 // never on a new workstation
 	workstationHasTheirs := len(stored.Versions) == 0 || own.Index(theirs.Latest().ID) >= 0
 
 	switch {
@@ -140,18 +142,18 @@ func (a *app) syncSigners(fleetID, id string) (signed.Chain, error) {
 		return own, a.restoreSigners(own, theirs)
 	case len(own) == 0:
 		return nil, refusal("unknown-signers", listIDHint,
-			"this desk does not know the fleet's signers yet, and does not take them from the host")
+			"this workstation does not know the fleet's signers yet, and does not take them from the host")
 	}
 
-	reason := "the fleet's signer list does not follow the one that this desk remembers"
+	reason := "the fleet's signer list does not follow the one that this workstation remembers"
 	if invalid != nil {
 		reason += ": " + invalid.Error()
 	}
 	return nil, refusal("other-signers", "Ask your colleagues which is right, because a voter may be hacked. "+
-		"To give the fleet this desk's list, run: pacectl trust --fleet --list="+own.Latest().ID, "%s", reason)
+		"To give the fleet this workstation's list, run: pacectl trust --fleet --list="+own.Latest().ID, "%s", reason)
 }
 
-// noteNewSigners names the keys that colleagues have added, because this desk is about to vouch for them.
+// noteNewSigners prints the keys that colleagues have added, because this workstation is about to trust them.
 func (a *app) noteNewSigners(old, current signed.Chain) {
 	for _, signer := range describeSigners(current) {
 		if len(old) > 0 && !old.Latest().Has(signer.Fingerprint) {
@@ -274,7 +276,8 @@ func (a *app) changeSigners(
 	return chain, rememberSigners(chain)
 }
 
-// showSigners prints the signers, and which machines have them. After a change, it fails if an online machine has not.
+// showSigners prints the signers, and how many machines have accepted the list.
+// After a change, it fails if an online machine has not accepted it.
 func (a *app) showSigners(doc api.FleetSigners, outcome string, changed bool) (err error) {
 	if doc.List == "" {
 		doc.SignersSurvey = api.SignersSurvey{Offline: []string{}, Behind: []api.MachineBehind{}}
@@ -295,7 +298,7 @@ func (a *app) showSigners(doc api.FleetSigners, outcome string, changed bool) (e
 		t.table(each(doc.Signers, func(s api.FleetSigner) []styled {
 			return []styled{bold(s.Name), plain(s.Fingerprint), plain(s.AddedBy)}
 		}), 3, "SIGNER", "KEY", "ADDED BY")
-		t.line("\nOn another desk, run once: pacectl trust --fleet --list=%s\n", doc.List)
+		t.line("\nOn another workstation, run once: pacectl trust --fleet --list=%s\n", doc.List)
 		a.explainSurvey(t, doc.SignersSurvey, outcome)
 		a.explainCleanUp(t, doc)
 	})
@@ -339,8 +342,8 @@ func (a *app) explainSurvey(t *text, survey api.SignersSurvey, outcome string) {
 	}
 }
 
-// explainCleanUp lists what a removal leaves to do. The order matters: an open invite would get the new secrets, and
-// a push cannot finish without them.
+// explainCleanUp lists what the operator must do after removing a signer. The order matters: a machine that joins with
+// an open invite would get the new secrets, and a push cannot finish until the secrets are set again.
 func (a *app) explainCleanUp(t *text, doc api.FleetSigners) {
 	if len(doc.OpenInvites) > 0 {
 		t.line("Open invites may carry the removed key, and whoever kept one can still get secrets.")
@@ -353,13 +356,13 @@ func (a *app) explainCleanUp(t *text, doc api.FleetSigners) {
 		t.line("%s", a.hint("Choose a new value for each, then run: pacectl secret set NAME"))
 	}
 	if doc.PushAgain {
-		t.line("A removed key signed the fleet's bundle. Machines no longer run its check, and cannot go back to it.")
+		t.line("A removed key signed the fleet's bundle. Machines no longer run its check, and cannot revert to it.")
 		t.line("%s", a.hint("Review the folder, then run: pacectl push FOLDER"))
 	}
 }
 
-// inviteSigners makes an invite name this desk's version of the signer list. key may be nil. It returns the key
-// that the machine trusts until the list arrives, or nil.
+// inviteSigners returns what a new invite makes machines trust. first is the key that they trust at once, and listID is
+// this workstation's version of the signer list. key is the --key option. It, and both results, may be empty.
 func (a *app) inviteSigners(fleetID string, key *signed.Key) (first *signed.Key, listID string, err error) {
 	d, err := workstation.Load()
 	if err != nil {

@@ -56,7 +56,8 @@ func decodeArguments(words []string) []string {
 		}
 	}
 
-	// Only the ssh method starts with this flag. In any other command, a machine's name must not turn into a flag.
+	// Only a command that pacectl sent over ssh starts with this flag. Decode no other command, because a pasted
+	// machine name such as "--encoded=…" could turn into any flag.
 	if len(args) == 0 || !strings.HasPrefix(args[0], "--reached-via=") {
 		return words
 	}
@@ -77,7 +78,8 @@ func (a *app) ssh(stdin io.ReadSeeker, stdout io.Writer, args ...string) error {
 	return a.tryPacectl(args, func(command string) (int, error) { return a.runOverSSH(command, stdin, stdout) })
 }
 
-// tryPacectl has run start pacectl with args on the --via host, and explains a failure.
+// tryPacectl builds the command line for pacectl on the --via host, and passes it to run. If pacectl is not in
+// the host's PATH, it retries with the path on macOS. It turns a failure of ssh into an error with advice.
 func (a *app) tryPacectl(args []string, run func(command string) (status int, err error)) error {
 	origin := []string{"--reached-via=" + a.via}
 	if a.viaFromUse {
@@ -125,7 +127,7 @@ func (a *app) sshCommand(options, command string) *exec.Cmd {
 }
 
 // needsConnectTimeout reports whether ssh would wait for a dead host as long as the system does, which takes minutes.
-// The account's own limit stands. A proxy gets none, because the time to type its password would count.
+// It is false if the user has set ConnectTimeout. It is also false with a proxy, whose password prompt could time out.
 func (a *app) needsConnectTimeout() bool {
 	settings, err := exec.CommandContext(a.ctx, "ssh", "-G", "-T", "--", a.via).Output()
 	return err == nil && noConnectTimeout.Match(settings) && !sshProxy.Match(settings)

@@ -35,7 +35,7 @@ func (a *app) statusCmd() *cobra.Command {
 	}
 }
 
-// problem is one thing that needs a person, with one command to paste.
+// problem is one thing that needs the operator's attention, with a command that helps.
 type problem struct {
 	label       styled
 	what, toFix string
@@ -102,7 +102,7 @@ func (f *fleet) leaderless() bool { return f.Leader == nil || f.View.LeaderSilen
 
 func joinFails(raised []api.ConditionStatus) bool { return conditions.JoinFailing.In(raised) }
 
-// summary answers "is it working?".
+// summary adds the first lines of the status, which say whether the fleet is working.
 func (f *fleet) summary(t *text, problems int) {
 	self := f.name(f.self)
 	attention := ""
@@ -165,7 +165,7 @@ var troubles = map[plan.State]string{
 	plan.Blocked:     "is blocked",
 }
 
-// problems returns what needs a person, and the notices that can wait.
+// problems returns what needs the operator's attention, and the notices that can wait.
 func (f *fleet) problems() (problems, notes []problem) {
 	troubled := f.needingAttention()
 	for _, m := range troubled[:min(len(troubled), maxFailures)] {
@@ -182,7 +182,7 @@ func (f *fleet) problems() (problems, notes []problem) {
 		switch {
 		case conditions.EnrollmentRequestsWaiting.Is(check), conditions.ConfigurationFailing.Is(check),
 			conditions.ProvisioningFailing.Is(check) && len(troubled) > 0:
-			// These have lines of their own.
+			// Skip these: this function lists the failed machines and the join requests itself.
 		case check.Severity == conditions.Notice.String():
 			notes = append(notes, item)
 		default:
@@ -211,7 +211,7 @@ func (f *fleet) problems() (problems, notes []problem) {
 	return problems, notes
 }
 
-// lostVoterAdvice says how to go on without an offline voter. It returns "" for others, and if no change is possible.
+// lostVoterAdvice says how to remove an offline voter. It returns "" for other machines, and if there is no leader.
 func (f *fleet) lostVoterAdvice(m member) string {
 	if m.Role != fleetstate.RoleVoter || m.Status != api.Offline || f.leaderless() {
 		return ""

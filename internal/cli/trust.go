@@ -110,7 +110,7 @@ func (a *app) isWorkstation() bool {
 	return a.machine.LacksNode() || (usesHost && a.machine.NeverRanNode())
 }
 
-// thisMachine starts a sentence about this machine. A person who reads it at a desk needs the host's name.
+// thisMachine returns the subject for a sentence about this machine. Over ssh, that is the host's name.
 func (a *app) thisMachine() string { return cmp.Or(a.reachedVia, "This machine") }
 
 func (a *app) readPublicKey(file string) (signed.Key, error) {

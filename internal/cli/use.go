@@ -147,7 +147,8 @@ func (a *app) commonFleet(names []string) (fleetID string, err error) {
 	return fleetID, nil
 }
 
-// useRememberedHost sets a.via from the desk, unless the command is about this machine or names a node itself.
+// useRememberedHost sets a.via to the host that "pacectl use" has saved. It does nothing if the command is about
+// this machine, or names a node itself.
 func (a *app) useRememberedHost(cmd *cobra.Command) error {
 	topLevel := cmd
 	for topLevel.HasParent() && topLevel.Parent().HasParent() {
@@ -175,7 +176,7 @@ func namesNode(cmd *cobra.Command) bool {
 	return slices.ContainsFunc(flags, cmd.Flags().Changed) || environmentNamesNode()
 }
 
-// useRememberedKey gives a command that signs the key that the desk has for the fleet behind a.via.
+// useRememberedKey defaults the --key flag to the key that "pacectl use --key" has saved for the fleet behind a.via.
 func (a *app) useRememberedKey(cmd *cobra.Command) error {
 	flag := cmd.Flags().Lookup("key")
 	lacksKey := flag != nil && flag.Annotations[annotationSigns] != nil && !flag.Changed
@@ -198,7 +199,7 @@ func environmentNamesNode() bool {
 	return dir != "" && !errors.Is(err, fs.ErrNotExist)
 }
 
-// typedVia returns the --via that the person typed, or "". It gives the same answer at the desk and on the host.
+// typedVia returns the --via that the user typed, or "". The workstation and the host get the same result.
 func (a *app) typedVia() string {
 	if a.viaFromUse {
 		return ""

@@ -15,9 +15,9 @@ import (
 
 const (
 	watchPoll      = 100 * time.Millisecond // plus a millisecond per machine
-	reconnectPoll  = time.Second            // between two tries of ssh
+	reconnectPoll  = time.Second            // between two attempts to reconnect over ssh
 	quietTimeout   = 10 * time.Second       // after this long without output, push says what it waits for
-	stallTimeout   = 15 * time.Second       // for a wait that may need a person
+	stallTimeout   = 15 * time.Second       // without progress, after which the operator probably has to act
 	settleTimeout  = 2 * time.Minute        // for machines to connect to a new leader
 	restartTimeout = 10 * time.Minute       // for a node that does not answer: the bundle may restart it
 )
@@ -25,20 +25,20 @@ const (
 // watcher prints the progress of one push.
 type watcher struct {
 	*app
-	serial   int64
-	poll     time.Duration
-	said     map[string]string // the last line on each topic
-	lastLine time.Time
+	serial      int64
+	poll        time.Duration
+	lastByTopic map[string]string // the last line that was printed on each topic, to avoid repeats
+	lastLine    time.Time
 }
 
 // watchRollout prints what happens, until the rollout is done, stopped or stuck. before is the fleet before the push.
 func (a *app) watchRollout(before *fleet, serial int64) error {
-	// While the host reboots, each new ssh would print its error. The watcher says that once.
+	// Hide the messages of ssh. While the --via host reboots, every reconnect would print an error.
 	stderr := a.Stderr
 	a.Stderr = io.Discard
 	defer func() { a.Stderr = stderr }()
 
-	w := &watcher{app: a, serial: serial, poll: watchPoll, said: map[string]string{}, lastLine: time.Now()}
+	w := &watcher{app: a, serial: serial, poll: watchPoll, lastByTopic: map[string]string{}, lastLine: time.Now()}
 	f, err := w.nextStatus()
 	if err != nil {
 		return err
@@ -48,14 +48,14 @@ func (a *app) watchRollout(before *fleet, serial int64) error {
 	}
 
 	began := time.Now()
-	for moved := began; ; {
+	for lastProgress := began; ; {
 		applying := w.printProgress(f)
 		if f.rolloutMoves(time.Since(began)) {
-			moved = time.Now()
+			lastProgress = time.Now()
 		}
 
 		stopped := f.Rollout.Paused && len(applying) == 0
-		stalled := time.Since(moved) > stallTimeout
+		stalled := time.Since(lastProgress) > stallTimeout
 		if f.rolloutEnded() || stopped || stalled {
 			return w.printResult(f)
 		}
@@ -108,7 +108,7 @@ func (f *fleet) rolloutMoves(waited time.Duration) bool {
 }
 
 // machinesMove reports whether a machine is applying, or the leader is still waiting for machines to connect.
-// waited is how long the command has waited. It limits the second case, because a follower reports that for ever.
+// waited is how long the command has waited. It limits the second case, which a non-leader reports for ever.
 func (f *fleet) machinesMove(waited time.Duration) bool {
 	return len(f.configured(plan.Applying)) > 0 || (f.settling() && waited < settleTimeout)
 }
@@ -132,7 +132,7 @@ func (w *watcher) nextStatus() (*fleet, error) {
 				"a newer push, %s, took over", f.Rollout.Bundle)
 		default:
 			w.poll = watchPoll + time.Duration(len(f.Members))*time.Millisecond
-			delete(w.said, "host")
+			delete(w.lastByTopic, "host")
 			return f, nil
 		}
 	}
@@ -142,8 +142,8 @@ func (w *watcher) nextStatus() (*fleet, error) {
 
 // say prints a line, unless it repeats the last one on its topic.
 func (w *watcher) say(topic, line string) {
-	if w.said[topic] != line {
-		w.said[topic] = line
+	if w.lastByTopic[topic] != line {
+		w.lastByTopic[topic] = line
 		w.lastLine = time.Now()
 		w.progress("%s", line)
 	}
@@ -155,7 +155,7 @@ func (w *watcher) sayIfQuiet(line string) {
 	}
 }
 
-// printProgress prints the news, and returns the machines that are applying this bundle.
+// printProgress prints what has changed since the last poll, and returns the machines that are applying this bundle.
 func (w *watcher) printProgress(f *fleet) (applying []member) {
 	r := f.Rollout
 	if len(r.History) > 0 {
@@ -178,7 +178,7 @@ func (w *watcher) printProgress(f *fleet) (applying []member) {
 	rebooted := func(attempt api.RolloutAttempt) bool { return attempt.Rebooted }
 	if f.View.VotersTotal <= 2 && !r.Done && !r.Paused && slices.ContainsFunc(r.Attempts, rebooted) {
 		w.say("away", "This bundle reboots. With "+count(f.View.VotersTotal, "voter")+
-			", the fleet is away while a voter reboots. The rollout then continues by itself.")
+			", the fleet has no leader while a voter reboots. The rollout then continues by itself.")
 	}
 
 	quiet := time.Since(w.lastLine) > quietTimeout
@@ -191,7 +191,7 @@ func (w *watcher) printProgress(f *fleet) (applying []member) {
 	return applying
 }
 
-// attemptLine describes a turn's result: "canary  linux role=db  cedar  up to date, rebooted, healthy for 30s".
+// attemptLine describes one result: "canary  linux role=db  cedar  up to date, rebooted, healthy for 30s".
 func (f *fleet) attemptLine(attempt api.RolloutAttempt, m member) string {
 	kind := fmt.Sprint(m.Role)
 	if attempt.Canary {

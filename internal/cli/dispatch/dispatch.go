@@ -1,7 +1,7 @@
-// Package dispatch is the desk's side of "pacectl run". It signs a command, sends it to the machines through the
-// leader, and asks until each machine has a result.
+// Package dispatch is the client side of "pacectl run". It signs a command, sends it to the machines through the
+// leader, and polls until each machine has a result.
 //
-// A machine runs a command's id at most once, so every request can be repeated, also to a new leader.
+// A machine runs each command id at most once, so it is safe to repeat any request, also to a new leader.
 package dispatch
 
 import (
@@ -22,18 +22,19 @@ import (
 )
 
 const (
-	// silenceLimit is how long a machine that may have the command can stay silent. It covers an election, and a
-	// command that restarts pace-node.
+	// silenceLimit is the timeout for a machine that may have received the command and does not answer. It is long
+	// enough for an election, or for a command that restarts pace-node.
 	silenceLimit = time.Minute
 	// offlineLimit replaces silenceLimit while nothing was sent to the machine.
 	offlineLimit = 10 * time.Second
-	// startWait is short, because later machines wait for it. A quick command still needs only one request.
+	// startWait is how long the request that starts the command waits for its result. It is short, because the requests
+	// for further machines queue behind it. A quick command still needs only one request.
 	startWait = time.Second
 	// roundGap is the least time between two requests for one machine.
 	roundGap = 250 * time.Millisecond
 	// rebootGap replaces roundGap while a machine reboots, or the leader cannot be reached.
 	rebootGap = 2 * time.Second
-	// largeOutputs is how many outputs of any size fit into one answer.
+	// largeOutputs is how many outputs of the maximum size fit into one answer from the leader.
 	largeOutputs = api.RunOutputBudget / executor.MaxCommandOutput
 )
 
@@ -50,17 +51,17 @@ type Job struct {
 	Batch int
 	// Rebooting is called once for each machine that a batch waits for. It may be nil.
 	Rebooting func(api.RunMachine)
-	// Progress is told from time to time how many machines have a result. It may be nil.
+	// Progress is called after each round of polling, with the number of finished machines. It may be nil.
 	Progress func(finished int)
 }
 
-// step is what a machine needs next.
+// step says which request to send to a machine next.
 type step int
 
 const (
-	needsStart  step = iota // no answer says that it has the command
+	needsStart  step = iota // it has not confirmed that it received the command
 	needsWatch              // it runs the command, or reboots after it
-	needsOutput             // it has finished, but its output did not fit
+	needsOutput             // it has finished, but its output did not fit into the leader's answer
 	finished
 )
 
@@ -80,7 +81,7 @@ func (t *target) finish(outcome api.RunOutcome, reason string) {
 	t.Reason = reason
 }
 
-// giveUp ends a machine that has no result. It says "not run" only if that is certain.
+// giveUp stops waiting for a machine without a result. The outcome is "not run" only if nothing was sent to it.
 func (t *target) giveUp(reason string) {
 	if t.maybeSent {
 		t.finish(api.RunUnknown, reason)
@@ -89,7 +90,7 @@ func (t *target) giveUp(reason string) {
 	}
 }
 
-// missed notes a request that brought no answer from t.
+// missed records that t did not answer a request, and gives up on t after a timeout.
 func (r *run) missed(t *target, reason string) {
 	if t.silentSince.IsZero() {
 		t.silentSince = time.Now()
@@ -193,7 +194,7 @@ func (job Job) Run(ctx context.Context) ([]api.RunMachine, error) {
 	}}
 	for _, m := range job.Machines {
 		t := &target{RunMachine: api.RunMachine{ID: m.ID, Name: m.Name}}
-		if m.Status == api.Offline { // It stays out of the signature, so nobody can run the command there later.
+		if m.Status == api.Offline { // Leave it out of the signature, so nobody can run the command on it later.
 			t.giveUp(api.Offline.String())
 		}
 		r.targets = append(r.targets, t)
@@ -306,7 +307,7 @@ func (r *run) ask(ctx context.Context, s step, targets []*target) error {
 	return nil
 }
 
-// noteFailure notes a request that the leader did not answer. It returns err if that ends the whole job.
+// noteFailure records a request that the leader refused or did not answer. It returns err to end the whole job.
 func (r *run) noteFailure(targets []*target, err error) error {
 	_, refused := errors.AsType[*wire.Error](err)
 	unsent := api.Unsent(err)

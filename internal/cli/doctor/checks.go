@@ -18,14 +18,14 @@ const (
 	install   = "sudo pace-node --install-service"
 )
 
-// topic lists the node's own health checks that belong to one check.
+// topic lists health checks of the running node. Doctor reports them under the name of one of its own checks.
 type topic []*conditions.Condition
 
 // checks lists the checks of this machine.
 var checks = []struct {
 	name       string
 	run        func(*facts) findings // returns nothing if the check does not apply
-	conditions topic                 // "fleet" gets those that no check lists
+	conditions topic                 // health checks that are in no topic appear under "fleet"
 }{
 	{name: "node", run: checkNode},
 	{name: "state-directory", run: checkState, conditions: topic{
@@ -96,7 +96,8 @@ func checkDisk(f *facts) findings {
 	return passed("The disk has enough space: " + free)
 }
 
-// checkScripts finds what stops every bundle. That does no harm yet on a machine that trusts no key.
+// checkScripts finds a mount option, such as noexec, that keeps every bundle from running. On a machine that trusts no
+// signing key this is only a notice, because that machine runs no bundles anyway.
 func checkScripts(f *facts) findings {
 	if f.mountErr == nil {
 		return nil
@@ -124,7 +125,7 @@ func checkPorts(f *facts) (all findings) {
 	return all
 }
 
-// checkClock blames this machine only if at least half of its sessions disagree with it.
+// checkClock warns only if at least half of the connected machines have a different time. Otherwise they are wrong.
 func checkClock(f *facts) findings {
 	if f.now.Unix() < int64(wire.EarliestCreated) {
 		return found(problem, "The date is wrong: "+f.now.UTC().Format(time.DateOnly), api.SyncClock)

@@ -28,7 +28,7 @@ func rank(verdict string) int {
 
 type findings []api.DoctorFinding
 
-// found returns one finding. remedy and args are passed to api.Command.
+// found returns one finding. remedy is a command, in which args replace placeholders such as {host}.
 func found(verdict, detail, remedy string, args ...string) findings {
 	return findings{{Verdict: verdict, Detail: detail, Remedy: api.Command(remedy, args...)}}
 }
@@ -53,7 +53,7 @@ func (all findings) worst() int {
 	return worst
 }
 
-// report puts the worst finding first.
+// report returns the findings as a report, with the worst finding first.
 func (all findings) report(target string) api.DoctorReport {
 	slices.SortStableFunc(all, func(a, b api.DoctorFinding) int { return rank(b.Verdict) - rank(a.Verdict) })
 	return api.DoctorReport{Target: target, Verdict: all[0].Verdict, Findings: all}
@@ -67,7 +67,8 @@ func Diagnose(ctx context.Context, m *local.Machine, target string) (api.DoctorR
 	return examine(collect(ctx, m)), nil
 }
 
-// examine merges the checks with the node's own health checks. A check adds only what is worse.
+// examine runs doctor's checks, and merges the results with the health checks that the node reports. If both cover one
+// topic, doctor's result appears only if it is more severe.
 func examine(f *facts) api.DoctorReport {
 	raised := map[string]findings{}
 	for _, c := range f.node.Conditions {
@@ -104,7 +105,7 @@ var verdicts = map[string]string{
 	conditions.Alert.String():   problem,
 }
 
-// fromCondition adapts a health check for somebody who is looking for a fault.
+// fromCondition turns a health check into a finding. Some become more severe, because the user is looking for a fault.
 func fromCondition(c api.ConditionStatus) findings {
 	verdict := verdicts[c.Severity]
 	switch {

@@ -26,10 +26,10 @@ import (
 	"pace-node/internal/transport"
 )
 
-// probeTimeout limits each question to DNS or to another machine.
+// probeTimeout limits each DNS lookup, and each request to another machine.
 const probeTimeout = 5 * time.Second
 
-// facts is the input of the checks.
+// facts holds all that doctor has collected about this machine. The checks read nothing else.
 type facts struct {
 	now time.Time
 

@@ -37,7 +37,8 @@ type firewall struct {
 	args   []string // for the fix: nft's family, table and chain, or the program on macOS
 }
 
-// detectFirewall asks the tools that manage other firewalls first. Only Windows' rules are compared with ports.
+// detectFirewall finds the active firewall. It tries firewalld and ufw first, because they are front ends to nftables
+// and iptables. Only on Windows does it check every port; elsewhere it looks for one typical rule.
 func detectFirewall(ctx context.Context, goos, program string, ports []port, run host.Runner) firewall {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -163,7 +164,7 @@ func checkFirewall(f *facts) findings {
 		return passed("The firewall (" + string(kind) + ") has a rule for the node")
 	}
 
-	// Without a symptom, the firewall may well have a rule that this check does not understand.
+	// If discovery works, the firewall probably has a rule that this check does not recognize. So it is only a notice.
 	verdict := notice
 	if blocked || f.raised(conditions.NobodyHeard) {
 		verdict = warning

@@ -70,7 +70,7 @@ func checkNAT(f *facts) findings {
 		return a.IsLoopback() || slices.ContainsFunc(f.interfaces, has)
 	}
 
-	// Whoever advertises a name or a foreign address knows about the NAT.
+	// If --advertise names a host name or an address of no local interface, the operator already knows about the NAT.
 	advertised := f.node.Endpoints.Advertised
 	at, err := netip.ParseAddrPort(advertised)
 	advertisesOwn := err == nil && own(at.Addr())

@@ -78,7 +78,7 @@ func (r *remote) checkTCP(ctx context.Context) findings {
 	return passed("TCP port " + r.port + " is open")
 }
 
-// checkIdentity uses a throwaway key, because a second session with the real key would look like a clone.
+// checkIdentity uses a throwaway key, because a second session with the real key would look like a cloned machine.
 func (r *remote) checkIdentity(ctx context.Context) findings {
 	var seed [32]byte
 	rand.Read(seed[:])
@@ -102,7 +102,8 @@ func (r *remote) checkIdentity(ctx context.Context) findings {
 	return passed("The machine is " + r.hello.Name + ", with the key " + session.Peer().String())
 }
 
-// query ignores the summary's signature, because the session already proves the machine's key.
+// query fetches the machine's version, clock and fleet summary. It does not verify the summary's signature, because
+// the TLS session already proves the machine's key.
 func (r *remote) query(ctx context.Context, session *transport.Session) error {
 	reply, err := transport.Call(ctx, session, wire.VerbFleetSummary, wire.AppendField(nil, make([]byte, 32)))
 	if err != nil {
@@ -144,7 +145,8 @@ func (r *remote) checkUDP(ctx context.Context) findings {
 	return found(notice, "UDP port 6681 does not answer, so joining needs a seed", doctorThere, r.host)
 }
 
-// answersBeacon sends the beacon of a made-up fleet and waits for a challenge. Without a proof, it has no effect.
+// answersBeacon sends a discovery beacon for a made-up fleet, and reports whether the machine replies with a challenge.
+// The challenge is never answered, so the machine does not act on the beacon.
 func answersBeacon(address string) bool {
 	to, err := net.ResolveUDPAddr("udp4", address)
 	if err != nil {

@@ -35,7 +35,7 @@ func CheckBackupFile(file string, create bool) error {
 	return err
 }
 
-// Backup writes an encrypted file with the record and key from disk, and the state from the running node.
+// Backup writes an encrypted file with this machine's identity from disk, and the fleet's state from its node.
 func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, running api.BackupState) (api.Done, error) {
 	record, key, err := m.readKey()
 	if err != nil {
@@ -102,7 +102,7 @@ func (m *Machine) Backup(_ context.Context, file string, passphrase []byte, runn
 	return api.Done{Revision: view.Revision(), Text: message}, nil
 }
 
-// addBundles adds the newest bundle and the last good one. It reports whether this machine lacks one of them.
+// addBundles adds the newest bundle and the last known good bundle. It reports whether this machine lacks either.
 func (m *Machine) addBundles(backup *statedir.Backup, rollout *fleet.Rollout) (missing bool, err error) {
 	if rollout == nil {
 		return false, nil
@@ -185,7 +185,7 @@ func (m *Machine) Restore(_ context.Context, file string, passphrase []byte,
 		"  1. A backup has no trusted keys. Add yours: pacectl trust FILE.pub",
 		"  2. Start pace-node.",
 		"  3. On every other machine, run: pacectl recover --follow="+backup.Record.PublicKey,
-		"  4. On each desk, run: pacectl use THIS-HOST",
+		"  4. On each workstation, run: pacectl use THIS-HOST",
 		"  5. Remove the machines that are gone, promote two others, and take a new backup.")
 	return api.Done{Text: strings.Join(lines, "\n")}, nil
 }
@@ -222,7 +222,7 @@ func (m *Machine) installBackup(backup *statedir.Backup, preview api.RestorePrev
 		return "", err
 	}
 
-	backup.Epoch = preview.Epoch - 1 // The state decides the epoch, not the backup's header.
+	backup.Epoch = preview.Epoch - 1 // Take the number of recoveries from the saved state, not from the header.
 	buildStore := func(dir string) error {
 		log := slog.New(slog.DiscardHandler)
 		store := consensus.Build{

@@ -89,7 +89,7 @@ func TestBackupAndRestore(t *testing.T) {
 	if err != nil || got.NodeID != record.NodeID || gotKey != key || got.Recovery == nil || got.Recovery.Epoch != 1 {
 		t.Errorf("%v %+v", err, got)
 	}
-	// A node that runs is not disturbed.
+	// A restore must not touch the state directory of a running node.
 	d, err := statedir.Open(other.Config.StateDir, statedir.Options{})
 	if err != nil {
 		t.Fatal(err)

@@ -15,7 +15,7 @@ func (m *Machine) CanDial() bool {
 }
 
 // Dial connects to another machine with this machine's key.
-// It sends no Hello, because a second session that does would look like a clone.
+// It skips the Hello request, because a second session that sends one would look like a cloned machine.
 func (m *Machine) Dial(ctx context.Context, endpoint string) (*Connection, error) {
 	_, key, err := m.readKey()
 	if err != nil {
@@ -32,7 +32,7 @@ func (m *Machine) Dial(ctx context.Context, endpoint string) (*Connection, error
 	return &Connection{Session: session, hub: hub}, nil
 }
 
-// Connection is a session that owns its hub.
+// Connection is a TLS session to another machine, with the transport.Hub that was created only for this session.
 type Connection struct {
 	*transport.Session
 	hub *transport.Hub

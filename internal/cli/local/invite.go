@@ -93,8 +93,8 @@ func (m *Machine) trustKey(ctx context.Context, inv *invite.Invite) (string, err
 	return "The invite's key was removed from this machine. To trust it again, run: pacectl trust FILE.pub", nil
 }
 
-// AcceptJoinOption trusts the key of --join before a node starts. The sandboxed service only prints a warning.
-// A machine that is in a fleet ignores the key.
+// AcceptJoinOption trusts the key of --join before a node starts. The sandboxed service may not, and only warns.
+// A machine that has already joined or founded a fleet ignores the key.
 func (m *Machine) AcceptJoinOption(ctx context.Context, stderr io.Writer) error {
 	if m.Config.Join == "" {
 		return nil

@@ -43,13 +43,13 @@ func sudo() string {
 	return "Run it with sudo"
 }
 
-// Machine is the local machine with its configuration.
+// Machine runs commands on the local machine's state directory and service.
 type Machine struct {
 	host host.Host
 	// Config has the default state directory and name filled in.
 	Config          config.Config
 	DefaultStateDir bool // the state directory is the default one
-	// Failpoint is called at each failpoint. It may be nil.
+	// Failpoint is called between the steps of a write, so that a test can crash there. It may be nil.
 	Failpoint func(string)
 }
 
@@ -165,7 +165,8 @@ func (m *Machine) Reset(context.Context) (api.Done, error) {
 		". The next start creates a new one."}, err
 }
 
-// ForgetIdentity lets root accept another fleet or id for this machine.
+// ForgetIdentity deletes the fleet id and machine id that the executor has stored. The executor runs signed code as
+// root, and refuses code for any other fleet or machine until then.
 func (m *Machine) ForgetIdentity() error { return executor.Locate(m.Config.StateDir).ForgetIdentity() }
 
 // quotePath quotes a path for a message. Unlike strconv.Quote, it does not double the backslashes of Windows.

@@ -103,7 +103,8 @@ func repeatAsAdministrator() string {
 	return command
 }
 
-// Service describes the service for a hint. It reports none for an explicit state directory, or after a timeout.
+// Service returns the OS service's state, and the commands that start and stop it. It returns the zero value if
+// --state-dir names another node, or if the service manager does not answer in time.
 func (m *Machine) Service(ctx context.Context) host.State {
 	if !m.DefaultStateDir {
 		return host.State{}

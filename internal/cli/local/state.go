@@ -100,7 +100,7 @@ func (m *Machine) createServiceDir() error {
 	return nil
 }
 
-// readKey reads this machine's record and private key, also while its node runs.
+// readKey reads this machine's saved membership and its private key. It also works while the node is running.
 func (m *Machine) readKey() (record statedir.Record, key identity.PrivateKey, err error) {
 	err = m.withState(func(statedir.Options) (err error) {
 		record, key, err = statedir.PeekKey(m.Config.StateDir)

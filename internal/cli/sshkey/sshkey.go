@@ -136,7 +136,7 @@ func agentSigner(want ssh.PublicKey) ssh.Signer {
 		return nil
 	}
 
-	// Without Close, the client sends and reads in turn. A Windows pipe cannot do both at once.
+	// Hide the Close method, so that the client does not read while it writes. A Windows pipe cannot do both at once.
 	signers, _ := agent.NewClient(struct{ io.ReadWriter }{conn}).Signers()
 	for _, signer := range signers {
 		key := signer.PublicKey()

@@ -1,6 +1,6 @@
-// Package desk is what an operator's own computer remembers about fleets, as ssh remembers hosts.
+// Package workstation stores what an operator's own computer remembers about fleets, as ssh remembers host keys.
 //
-// A hacked host can claim anything. So the desk signs only for the fleet that it first saw behind that host.
+// A hacked host can claim to be in any fleet. So pacectl signs only for the fleet that it first saw behind that host.
 package workstation
 
 import (
@@ -15,18 +15,18 @@ import (
 
 // State is the content of the file pace-node/workstation.json in the account's configuration folder.
 type State struct {
-	Host   string            `json:"host,omitempty"`   // replaces --via
+	Host   string            `json:"host,omitempty"`   // the default for --via
 	Spares []string          `json:"spares,omitempty"` // other voters of that fleet, for when Host does not work
-	Hosts  map[string]string `json:"hosts"`            // the fleet id behind each Machine
+	Hosts  map[string]string `json:"hosts"`            // the fleet id of each host, by Machine(host)
 	Fleets map[string]Fleet  `json:"fleets"`           // by fleet id
 }
 
-// Fleet is what the desk knows about one fleet.
+// Fleet is what the workstation knows about one fleet.
 type Fleet struct {
-	Serial int64 `json:"serial,omitempty"` // of the last bundle or secret that this desk signed
-	// Key is the file that replaces --key.
+	Serial int64 `json:"serial,omitempty"` // of the last bundle or secret that this workstation signed
+	// Key is the path of the signing key, and the default for --key.
 	Key string `json:"key,omitempty"`
-	// Signers is every signed version of the signer list, so that the desk can give back what a recovery has lost.
+	// Signers is every signed version of the signer list, so that versions that the fleet has lost can be restored.
 	Signers []string `json:"signers,omitempty"`
 }
 
@@ -56,7 +56,7 @@ func file() (string, error) {
 	return filepath.Join(folder, "pace-node", "workstation.json"), err
 }
 
-// Load reads this account's desk. It is empty if there is no file yet, or no home folder.
+// Load reads this account's State. It is empty if there is no file yet, or no home folder.
 func Load() (*State, error) {
 	d := &State{}
 	if path, err := file(); err == nil {
@@ -75,7 +75,7 @@ func Load() (*State, error) {
 }
 
 func (d *State) read(path string) error {
-	// Any error means that there is no desk yet. Services often inherit a HOME that they may not enter.
+	// Any error means that there is no file yet. Services often inherit a HOME that they may not enter.
 	if _, err := os.Stat(path); err != nil {
 		return nil
 	}
@@ -87,7 +87,7 @@ func (d *State) read(path string) error {
 	return statedir.DecodeJSON(data, d)
 }
 
-// Update loads the desk, lets edit change it, and saves it. If edit fails, nothing is saved.
+// Update loads the State, lets edit change it, and saves it. If edit fails, nothing is saved.
 func Update(edit func(*State) error) error {
 	d, err := Load()
 	if err != nil {
