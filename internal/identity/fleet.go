@@ -7,9 +7,10 @@ import (
 )
 
 // Every beacon reveals a fleet's id. So the id is the hash of a secret, which a machine gets with its approval.
-// Otherwise a stranger could copy the id, approve a former voter, and speak to the real fleet with that voter's key.
+// Otherwise an attacker could start a fleet with the same id, and approve a former voter of the real fleet.
+// Through that machine, which the real fleet still trusts, the attacker could then send it requests.
 
-// hashedSuffix ends every fleet id that has a secret. A fleet with a random id has nothing to prove.
+// hashedSuffix ends every fleet id that has a secret. An id without it is plain random, and needs no secret.
 const hashedSuffix = "f1ee70"
 
 // NewFleet returns the id and the secret of a new fleet.

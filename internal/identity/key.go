@@ -70,7 +70,7 @@ func fromHex(s string) PublicKey {
 	return PublicKey(b)
 }
 
-// Check refuses points of small order, and second encodings of a point. crypto/ed25519 accepts both.
+// Check refuses points of small order, and non-canonical encodings of a point. crypto/ed25519 accepts both.
 func (k PublicKey) Check() error {
 	y := k
 	y[31] &= 0x7f // A key is a y coordinate and a sign bit.

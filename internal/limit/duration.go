@@ -11,7 +11,7 @@ var (
 	days    = Pattern(`^([+-]?[0-9.]+)d(.*)$`)
 )
 
-// ParseDuration reads every duration that a person writes: in a flag, an option, a unit file or a helper's answer.
+// ParseDuration reads every duration that a person writes: in a flag, an option, a unit file or a script's output.
 // It is time.ParseDuration with two more units: "min", and a leading "d" of 24 hours.
 func ParseDuration(s string) (time.Duration, error) {
 	s = minutes().ReplaceAllString(s, "${1}m${2}")

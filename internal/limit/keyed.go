@@ -7,10 +7,10 @@ import (
 
 // KeyedLock lets one caller at a time work for each key. It holds no memory for an idle key. The zero value is ready.
 type KeyedLock[Key comparable] struct {
-	taken sync.Map // from Key to a channel that is closed when the turn ends
+	taken sync.Map // from Key to a channel that is closed when the key is unlocked
 }
 
-// Take waits for the key's turn, which lasts until end is called. It fails only if ctx ends first.
+// Take locks key until end is called. It waits while another caller holds the key, and fails only if ctx ends first.
 func (t *KeyedLock[Key]) Take(ctx context.Context, key Key) (end func(), err error) {
 	ended := make(chan struct{})
 	for ctx.Err() == nil {

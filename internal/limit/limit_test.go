@@ -46,7 +46,7 @@ func TestLogCountsRepeatsAndBoundsKeys(t *testing.T) {
 	})
 }
 
-func TestUntilNextKeepsTheBeat(t *testing.T) {
+func TestUntilNextDoesNotDrift(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		for _, step := range []struct{ work, want time.Duration }{{0, 10}, {3, 20}, {25, 50}} {

@@ -11,7 +11,7 @@ import (
 
 const (
 	logInterval = time.Minute
-	maxLogKeys  = 256 // further keys share one entry, so a key may come from the network
+	maxLogKeys  = 256 // further keys share one entry, so keys from the network cannot fill memory
 )
 
 // Log writes at most one line a minute for each key. The line's "count" attribute is the number of calls since the

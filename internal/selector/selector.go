@@ -1,7 +1,8 @@
 // Package selector is the one grammar for selecting machines. Commands, canaries and secrets all use it.
 //
 // A selector is a list of words. A word names one machine, or is a filter: a label, a state or "all".
-// Named machines add up. Filters narrow each other down, but two values of one label or kind of state mean either.
+// A machine is selected if it is named, or if it passes all filters.
+// Two values of one label are alternatives, and so are two states of one group, such as "failed" and "unhealthy".
 package selector
 
 import (
@@ -23,7 +24,8 @@ const (
 // AllWord is the filter that every machine passes.
 const AllWord = "all"
 
-// Machine is what a selector can test. The caller leaves out what must not count, such as claimed labels.
+// Machine is what a selector can test. The caller leaves out what must not count, such as labels that the machine gave
+// itself.
 type Machine struct {
 	ID     string
 	Labels map[string]string

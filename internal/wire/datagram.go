@@ -22,7 +22,7 @@ const (
 
 func (k Kind) String() string { return enumName(k, "beacon", "challenge", "proof") }
 
-// Verdict is the result of ParseDatagram.
+// Verdict says whether ParseDatagram accepted a datagram, and if not, why.
 type Verdict uint8
 
 // The results of ParseDatagram.
@@ -69,7 +69,7 @@ func encodeDatagram(kind Kind, size int, fields ...any) []byte {
 	return b[:size]
 }
 
-// Beacon announces a fleet, without proof.
+// Beacon is the broadcast by which a node announces its fleet. It is unsigned, so a receiver sends a Challenge.
 type Beacon struct {
 	Summary Summary
 }
@@ -110,7 +110,7 @@ func DecodeChallenge(payload []byte) (Challenge, error) {
 	return finish(r, c)
 }
 
-// Proof is a signed summary that answers a challenge.
+// Proof answers a Challenge. The node signs its Summary and the challenge's nonce, which proves that it has Key.
 type Proof struct {
 	Summary    Summary
 	Raw        []byte // the encoded summary

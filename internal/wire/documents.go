@@ -5,13 +5,13 @@ import (
 	"fmt"
 )
 
-// Endpoints holds a node's session endpoint and consensus endpoint.
+// Endpoints holds the host:port of a node's two TCP ports: Fleet for requests, and Raft for consensus.
 type Endpoints struct {
 	Fleet string `json:"fc"`
 	Raft  string `json:"raft,omitempty"` // voters only
 }
 
-// Hello is the request and the answer of Hello.
+// Hello is how two nodes introduce themselves on a session. It is both the request and the answer of VerbHello.
 type Hello struct {
 	ID        string    `json:"id"`
 	FleetID   string    `json:"cluster"`
@@ -22,11 +22,12 @@ type Hello struct {
 	Format    int       `json:"format"` // highest command format that it can read
 	Endpoints Endpoints `json:"endpoints"`
 	ClockMS   int64     `json:"clock_ms"`           // Unix milliseconds
-	Epoch     uint64    `json:"epoch"`              // recovery epoch
+	Epoch     uint64    `json:"epoch"`              // how often the fleet was recovered from a lost majority
 	Revision  uint64    `json:"revision,omitempty"` // of the applied state; sent only to members
 	Seen      string    `json:"seen,omitempty"`     // in an answer: the address that the request came from
 
-	// Instance is random, and new at each start. It tells two machines with one key from two sessions of one machine.
+	// Instance is random, and new at each start. Two sessions with one key but different instances may come from a
+	// cloned machine.
 	Instance string `json:"instance,omitempty"`
 	Cloned   bool   `json:"cloned,omitempty"` // in an answer: another running machine has the requester's key
 }
@@ -40,8 +41,8 @@ type Announce struct {
 	Format     int               `json:"format"`
 	Endpoints  Endpoints         `json:"endpoints"`
 	Details    []byte            `json:"details,omitempty"`    // encoded fleet.Details
-	Agent      QueryAnswer       `json:"agent,omitzero"`       // the startup event
-	Provisions bool              `json:"provisions,omitempty"` // it has a usable helper or default
+	Agent      QueryAnswer       `json:"agent,omitzero"`       // whether it wants provisioning
+	Provisions bool              `json:"provisions,omitempty"` // it has a helper script or a default answer
 	System     System            `json:"system,omitzero"`
 }
 
@@ -70,7 +71,7 @@ type RosterMember struct {
 	ApprovedBy string    `json:"admitted_by,omitempty"`
 }
 
-// Roster is what an approved machine needs to start following its fleet.
+// Roster lists a fleet's voters and one member, the receiver. An approved machine needs it to fetch the fleet's state.
 type Roster struct {
 	FleetID  string        `json:"cluster"`
 	Created  uint64        `json:"created"` // Unix seconds
@@ -95,7 +96,7 @@ type RedeemAnswer struct {
 	Refused   string `json:"refused,omitempty"` // the reason; empty if the machine is approved
 }
 
-// FollowRequest is the position of a learner's state.
+// FollowRequest asks a voter for all changes to the fleet's state. It says which revision the learner already has.
 type FollowRequest struct {
 	Epoch    uint64 `json:"epoch"`
 	Revision uint64 `json:"revision"`

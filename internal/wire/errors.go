@@ -27,9 +27,9 @@ const (
 	CodeRosterNotApplied
 	CodeRefusedByRule
 	CodeBusy
-	CodeBehind // follow another voter
+	CodeBehind // this voter's state is older than the learner's, which should follow another voter
 	CodeNewerFormat
-	CodeMerged // text carries the signed order
+	CodeMerged // the fleet has merged into another; text carries the signed MergeOrder
 	CodeKeyInUse
 )
 
@@ -50,7 +50,7 @@ var Codes = []CodeInfo{
 	},
 	{
 		Code: CodeUnknownVerb, Name: "unknown-verb",
-		Text: "this node does not know that verb",
+		Text: "this node does not know that type of request",
 		Hint: "Install the same version on both sides.",
 	},
 	{
@@ -60,7 +60,7 @@ var Codes = []CodeInfo{
 	},
 	{
 		Code: CodeTooLarge, Name: "too-large",
-		Text: "the request is larger than its verb allows",
+		Text: "the request is larger than its type allows",
 		Hint: "Send a smaller request.",
 	},
 	{
@@ -69,7 +69,7 @@ var Codes = []CodeInfo{
 	},
 	{
 		Code: CodeNotMember, Name: "not-a-member",
-		Text: "this key is not in the fleet's roster",
+		Text: "this key does not belong to a member of the fleet",
 		Hint: "This machine must join first. On a voter, run: pacectl approve",
 	},
 	{

@@ -53,7 +53,7 @@ func appendFields(dst []byte, values ...any) []byte {
 	return dst
 }
 
-// optional returns the content of a field that is empty unless present.
+// optional returns the bytes of an optional field: v if it is present, and otherwise none.
 func optional(v [32]byte, present bool) []byte {
 	if !present {
 		return nil
@@ -76,7 +76,7 @@ func finish[T any](r *reader, message T) (T, error) {
 	return message, nil
 }
 
-// finishGrowing is finish for a message to which a later version may add fields. It ignores those.
+// finishGrowing is finish for a message to which a later version may add fields. It skips the extra fields.
 // Never use it for a signed message.
 func finishGrowing[T any](r *reader, message T) (T, error) {
 	for len(r.rest) > 0 {

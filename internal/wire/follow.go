@@ -1,6 +1,6 @@
 package wire
 
-// PushKind is the first field of a push of Follow.
+// PushKind is the first field of a push: a message that a voter sends to a learner on a Follow stream.
 type PushKind uint8
 
 // The kinds of push.
@@ -50,8 +50,8 @@ func DecodeSnapshotChunk(b []byte) (SnapshotChunk, error) {
 type CommandPush struct {
 	Epoch          uint64
 	Prev, Revision uint64
-	Bytes          []byte // empty for a run of commands that the learner does not get
-	Records        []byte // of the learners that joined or announced themselves in that run
+	Bytes          []byte // the command; empty if the push replaces commands that the learner does not get
+	Records        []byte // the member records of the learners that those commands added or changed
 }
 
 // Append encodes the push.

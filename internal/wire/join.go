@@ -81,7 +81,7 @@ func DecodeEnrollAnswer(b []byte) (EnrollAnswer, error) {
 	return finish(r, answer)
 }
 
-// MergeOrder tells the members of OldFleetID to join the fleet Survivor.
+// MergeOrder tells the members of OldFleetID to join the fleet whose id is Survivor. It reunites a split fleet.
 type MergeOrder struct {
 	OldFleetID, Survivor string
 	LeaderID             string // of Survivor

@@ -11,12 +11,12 @@ func (m Message) Bytes() []byte { return m.bytes }
 
 func labeled(label string) []byte { return AppendText(make([]byte, 0, 512), label) }
 
-// DiscoveryProofMessage is what a proof signs.
+// DiscoveryProofMessage is what a node signs to answer a discovery challenge.
 func DiscoveryProofMessage(challengerFleet string, nonce [32]byte, summary []byte, key [32]byte) Message {
 	return Message{bytes: appendFields(labeled("fastcache-discovery-proof-v3"), challengerFleet, nonce, summary, key)}
 }
 
-// FleetSummaryMessage is what the answer to FleetSummary signs.
+// FleetSummaryMessage is what a node signs when it describes its fleet in answer to a FleetSummary request.
 func FleetSummaryMessage(nonce [32]byte, summary []byte, key [32]byte) Message {
 	return Message{bytes: appendFields(labeled("fastcache-fleet-summary-v1"), nonce, summary, key)}
 }

@@ -8,7 +8,7 @@ type SummaryState uint8
 // The states of a summary.
 const (
 	StateSolitary    SummaryState = 1 // a new fleet of one machine
-	StateEstablished SummaryState = 2 // a fleet that does not join others
+	StateEstablished SummaryState = 2 // a fleet that is in use, and so never asks to join another
 	StatePending     SummaryState = 3 // the sender has asked to join another fleet
 )
 
@@ -39,7 +39,7 @@ type Summary struct {
 	OwnEndpoint  string   // the sender's session endpoint
 }
 
-// encodedLeader returns the one of Leader and Pointer that is sent.
+// encodedLeader returns the field that is sent. Leader and Pointer share one position in the encoding.
 func (s *Summary) encodedLeader() *Leader {
 	if s.State == StatePending {
 		return &s.Pointer
@@ -133,7 +133,7 @@ type FleetSummaryAnswer struct {
 	Raw       []byte  // the encoded summary
 	Key       [32]byte
 	Signature [64]byte
-	Vouch     *[64]byte // signs VouchMessage; nil unless the sender vouches for its fleet
+	Vouch     *[64]byte // signs VouchMessage; nil unless the sender's administrator chose this fleet
 }
 
 // Append encodes the answer.

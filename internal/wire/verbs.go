@@ -72,7 +72,7 @@ var Verbs = []VerbInfo{
 		OncePerConnection: true},
 }
 
-// LookupVerb returns the row of v.
+// LookupVerb returns v's entry in Verbs.
 func LookupVerb(v Verb) (VerbInfo, bool) {
 	for i := range Verbs {
 		if Verbs[i].Verb == v {

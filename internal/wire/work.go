@@ -2,7 +2,7 @@ package wire
 
 import "encoding/json"
 
-// Names of the steps of Work.
+// The steps of provisioning. The leader sends each to a machine in a Work request.
 const (
 	StepSecrets   = "secrets"
 	StepInventory = "inventory"
@@ -14,22 +14,23 @@ const (
 // ComponentProvision is the default of --provision-component.
 const ComponentProvision = "provision_mode_server"
 
-// QueryAnswer says whether a machine wants provisioning.
+// QueryAnswer says whether a machine wants provisioning: its own settings and files, which the leader gets from a
+// helper script, and its secrets.
 type QueryAnswer struct {
 	Wants        bool   `json:"wants"`
-	Exempt       bool   `json:"exempt,omitempty"`        // it takes no work
-	Why          string `json:"why,omitempty"`           // the reason for either
+	Exempt       bool   `json:"exempt,omitempty"`        // it refuses provisioning
+	Why          string `json:"why,omitempty"`           // the reason for Wants or Exempt
 	Component    string `json:"component,omitempty"`     // its --provision-component
 	BootID       string `json:"boot_id,omitempty"`       // 32 hex digits, new at each start
-	ConfigDigest string `json:"config_digest,omitempty"` // empty without a usable configuration
-	Busy         bool   `json:"busy,omitempty"`          // it is writing a configuration
+	ConfigDigest string `json:"config_digest,omitempty"` // of the helper's answer that it holds, if usable
+	Busy         bool   `json:"busy,omitempty"`          // it is writing the helper's answer to disk
 	Token        string `json:"token,omitempty"`         // for the lease; not in Announce
 
-	Secrets map[string]int64 `json:"secrets,omitempty"` // the serial of each secret that it holds, by name
+	Secrets map[string]int64 `json:"secrets,omitempty"` // the version number of each secret that it holds
 }
 
-// Lease allows the leader to work on one machine. The machine chooses the token, and replaces it at each start and
-// each configure. So a delayed request cannot overwrite newer work, and no clock is needed.
+// Lease holds a fencing token for provisioning one machine. The machine replaces the token at each start and
+// each configure step. So a delayed request cannot overwrite newer work, and no clock is needed.
 type Lease struct {
 	FleetID string `json:"cluster"`
 	Epoch   uint64 `json:"epoch"`
@@ -63,14 +64,14 @@ type Inventory struct {
 	Version        string         `json:"version"`
 }
 
-// CSRAnswer is the answer of the step csr.
+// CSRAnswer is the answer of the step csr: a certificate signing request.
 type CSRAnswer struct {
 	CSR       string `json:"csr"`        // PEM, PKCS #10
 	PublicKey string `json:"public_key"` // PEM, PKIX
 	SSLDir    string `json:"ssldir"`     // where the machine will store the certificate
 }
 
-// WorkFile is one file of a configuration.
+// WorkFile is one file that the helper wants written on the machine.
 type WorkFile struct {
 	Text string `json:"text"`
 	Mode string `json:"mode,omitempty"` // four octal digits, as in "0644"; "": the machine's default
