@@ -112,18 +112,18 @@ type JoinHandlers interface {
 
 // Operations that change members, roles and settings.
 var (
-	AdmitLearner = declare("admit-learner", Admin, Change, Handlers.AdmitLearner)
-	Promote      = declare("promote", Admin, Change, Handlers.Promote)
-	Demote       = declare("demote", Admin, Change, Handlers.Demote)
-	Remove       = declare("remove", Admin, Change, Handlers.Remove)
-	Withdraw     = declare("withdraw", Member, Change, Handlers.Withdraw)
-	HandOver     = declare("hand-over", Admin, Change, Handlers.HandOver)
-	Set          = declare("set", Admin, Change, Handlers.Set)
+	MakeLearner = declare("admit-learner", Admin, Change, Handlers.MakeLearner)
+	Promote     = declare("promote", Admin, Change, Handlers.Promote)
+	Demote      = declare("demote", Admin, Change, Handlers.Demote)
+	Remove      = declare("remove", Admin, Change, Handlers.Remove)
+	Withdraw    = declare("withdraw", Member, Change, Handlers.Withdraw)
+	HandOver    = declare("hand-over", Admin, Change, Handlers.HandOver)
+	Set         = declare("set", Admin, Change, Handlers.Set)
 )
 
 // FleetHandlers is implemented in fleet/leader.
 type FleetHandlers interface {
-	AdmitLearner(context.Context, Sender, LearnerRequest) (Done, error)
+	MakeLearner(context.Context, Sender, LearnerRequest) (Done, error)
 	Promote(context.Context, Sender, PromoteRequest) (Done, error)
 	Demote(context.Context, Sender, MachineRef) (Done, error)
 	Remove(context.Context, Sender, MachineRef) (Done, error)

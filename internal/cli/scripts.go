@@ -83,7 +83,7 @@ func (a *app) runFlag(name, arg string) error {
 		id, address, _ := strings.Cut(id, "=")
 		return a.admitVoter(id, address, key)
 	case "cluster-admit-learner":
-		return a.done(call(a, api.AdmitLearner, api.LearnerRequest{ID: id, Key: key}))
+		return a.done(call(a, api.MakeLearner, api.LearnerRequest{ID: id, Key: key}))
 	case "cluster-forget":
 		return a.done(call(a, api.Remove, api.MachineRef{ID: id}))
 	}

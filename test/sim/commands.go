@@ -62,7 +62,7 @@ func (m *Machine) AutoApprove(d time.Duration) error {
 
 // PreApprove approves an id and a key in advance.
 func (m *Machine) PreApprove(id string, key identity.PublicKey) error {
-	return m.Do(api.AdmitLearner.With(api.LearnerRequest{ID: id, Key: key.String()}))
+	return m.Do(api.MakeLearner.With(api.LearnerRequest{ID: id, Key: key.String()}))
 }
 
 // Promote starts the promotion of a learner.

@@ -59,7 +59,8 @@ type Config struct {
 	Bootstrap *Bootstrap
 	// Promoting is set while this machine is being promoted. A missing store is created empty, for the leader to fill.
 	Promoting bool
-	// Epoch is set after a recovery. If the state's epoch is lower, Open commits the recovery in the name of the
+	// Epoch counts the fleet's recoveries from a lost majority, and is set only right after one.
+	// If the state's epoch is lower, Open commits the recovery in the name of the
 	// key RecoveredBy.
 	Epoch       uint64
 	RecoveredBy string
@@ -105,7 +106,7 @@ type Consensus struct {
 	transport *transport
 
 	updates    limit.Signal
-	wake       limit.Signal  // makes dispatch look at raft again
+	wake       limit.Signal  // makes dispatch resume raft if it is paused
 	stop       chan struct{} // closed to end dispatch
 	dispatcher sync.WaitGroup
 	requests   requests
@@ -195,7 +196,7 @@ func (c *Consensus) soleVoter() bool {
 	return len(servers) > 0
 }
 
-// leadAlone elects the sole voter without waiting for a timeout. It then creates or recovers the fleet if needed.
+// leadAlone elects the only voter without waiting for a timeout. It then creates or recovers the fleet if needed.
 func (c *Consensus) leadAlone(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
@@ -281,7 +282,7 @@ func (c *Consensus) LastContact() time.Duration {
 	return time.Since(cmp.Or(c.raft.LastContact(), c.opened))
 }
 
-// Configuration returns raft's latest configuration, by machine id.
+// Configuration returns the servers that raft replicates to, by machine id, and whether each has a vote.
 func (c *Consensus) Configuration() map[string]fleet.RaftStatus {
 	suffrage := map[string]fleet.RaftStatus{}
 	for _, server := range c.servers() {

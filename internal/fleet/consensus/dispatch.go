@@ -49,8 +49,8 @@ func (c *Consensus) leadsWithoutPeers() bool { return c.IsLeader() && len(c.serv
 // pause blocks raft's main loop until resume is called. Call resume exactly once.
 //
 // A leader checks its lease several times a second even without peers, and raft cannot change that interval while
-// it runs. That would be most of an idle machine's wake-ups. So pause sends an empty request, and does not read
-// raft's refusal yet.
+// it runs. That would be most of an idle machine's wake-ups. So pause sends an invalid request, and does not read
+// the error reply until resume. Raft blocks on sending that reply.
 func (c *Consensus) pause() (resume func()) {
 	response := make(chan raft.RPCResponse)
 	if !c.deliver(raft.RPC{RespChan: response}) {
@@ -74,10 +74,11 @@ func (c *Consensus) forward(rpc raft.RPC) {
 	before := c.servers()
 	c.deliver(rpc)
 	if request, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && len(request.Entries) == 0 {
-		return // Without entries, the configuration cannot have changed.
+		return // Without entries, the list of servers cannot have changed.
 	}
 
-	// A follower's raft does not report a new configuration. It has finished a request when it takes the next one.
+	// On a follower, raft does not report that its list of servers changed. So send it a dummy request and compare.
+	// Raft accepts the dummy only after it has finished the real request.
 	c.deliver(raft.RPC{RespChan: discardResponse()})
 	if !slices.Equal(before, c.servers()) {
 		c.updates.Send()

@@ -23,7 +23,7 @@ const (
 	logFile       = "raft.db"     // the log, the term and the vote
 	newLogFile    = "raft.db.new" // logFile while it is being created
 	ownerFile     = "cluster"     // the fleet's id
-	recoveredFile = "recovered"   // the epoch of the recovery that built the store
+	recoveredFile = "recovered"   // if pacectl recover built the store: the number of that recovery
 	appliedFile   = "applied"     // the index of the last applied entry, and its CRC-32
 )
 
@@ -54,7 +54,7 @@ func openSnapshots(cfg *Config) (raft.SnapshotStore, error) {
 	return raft.NewFileSnapshotStoreWithLogger(cfg.Dir, snapshotsKept, newRaftLogger(cfg.Logger))
 }
 
-// onlyVoter returns the configuration in which id is the only server.
+// onlyVoter returns the raft configuration in which id is the only server.
 func onlyVoter(id string) raft.Configuration {
 	return raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(id), Address: raft.ServerAddress(id)}}}
 }
@@ -80,7 +80,7 @@ func createIfMissing(cfg *Config) error {
 	return nil
 }
 
-// create makes a store. The log gets its name last, so a crash never leaves an incomplete store.
+// create makes a store. The log file is renamed into place last, so a crash never leaves an incomplete store.
 func create(cfg *Config, fill func(*raftboltdb.BoltStore) error) error {
 	if err := statedir.MakeFolder(cfg.Dir); err != nil {
 		return err

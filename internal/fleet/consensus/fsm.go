@@ -16,7 +16,7 @@ import (
 	"pace-node/internal/limit"
 )
 
-// fsm is raft's state machine. It applies commands to a fleet.State, and publishes the views.
+// fsm is raft's state machine. It applies commands to a fleet.State, and publishes a read-only view after each.
 type fsm struct {
 	cfg           *Config
 	updates, wake limit.Signal
@@ -81,9 +81,9 @@ func (f *fsm) publish(command []byte, result fleet.Result) {
 }
 
 // logAudit copies new audit entries to this machine's own log.
-// The fleet keeps only the newest ones, so a hostile voter can push its traces out of the state.
+// The fleet keeps only the newest ones, so a hostile voter could hide its actions by adding many more.
 func (f *fsm) logAudit(before, after *fleet.View) {
-	loading := f.applied == nil // An earlier run has logged these entries.
+	loading := f.applied == nil // These entries were logged before the restart.
 	if loading || !after.Established() {
 		return
 	}
@@ -139,7 +139,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	if f.replaying { // Raft would label the state with an index that is too low.
 		return nil, raft.ErrNothingNewToSnapshot
 	}
-	f.wake.Send() // Raft needs its main loop next.
+	f.wake.Send() // Resume raft if it is paused, because it needs its main loop to finish the snapshot.
 	return snapshot{view: f.state.View()}, f.err()
 }
 

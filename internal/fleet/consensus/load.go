@@ -15,7 +15,8 @@ import (
 // load validates the store without changing it, and brings f to the last applied entry.
 // With uncommitted, it applies the whole log.
 //
-// Raft replays its log only once there is a leader. But to elect one, a voter needs the other voters' keys.
+// Raft replays its log only once there is a leader. But an election needs the other voters' keys, which are in the log.
+// So load replays it before raft starts.
 func load(cfg *Config, f *fsm, uncommitted bool) error {
 	owner, err := Owner(cfg.Dir)
 	switch {
@@ -94,7 +95,8 @@ func loadLog(cfg *Config, f *fsm, uncommitted bool) (err error) {
 	return replayLog(cfg, f, db, uncommitted)
 }
 
-// replayLog validates every entry after the snapshot, and applies those that load asks for.
+// replayLog validates every entry after the snapshot, and applies those that were applied before the restart.
+// With uncommitted, it applies all.
 func replayLog(cfg *Config, f *fsm, db *raftboltdb.BoltStore, uncommitted bool) error {
 	_, _ = db.GetUint64([]byte("LastVoteTerm")) // A short value must panic here, and not in raft.
 	term, _ := db.GetUint64(keyTerm)            // Without a term, checkEntry refuses every entry.

@@ -63,14 +63,14 @@ func (c *Consensus) AddVoter(ctx context.Context, id string) error {
 	})
 }
 
-// RemoveServer removes a member from raft's configuration.
+// RemoveServer removes a member from raft's list of servers.
 func (c *Consensus) RemoveServer(ctx context.Context, id string) error {
 	return c.reconfigure(ctx, func() raft.Future { return c.raft.RemoveServer(raft.ServerID(id), 0, timeLeft(ctx)) })
 }
 
 func (c *Consensus) reconfigure(ctx context.Context, start func() raft.Future) error {
-	c.cfg.failpoint("seats.before")
-	defer c.cfg.failpoint("seats.after")
+	c.cfg.failpoint("voters.before")
+	defer c.cfg.failpoint("voters.after")
 	defer c.updates.Send()
 	return c.call(ctx, start)
 }

@@ -13,12 +13,12 @@ import (
 	"pace-node/internal/fleet"
 )
 
-// Build creates the store for a recovery, with NodeID as the only voter.
+// Build creates the store for a fleet that has lost its majority, with NodeID as the only voter.
 // The caller then moves the store into place, and opens it with Config.Epoch.
 type Build struct {
 	Dir             string // must not exist, but its parent must
 	NodeID, FleetID string
-	Epoch           uint64 // the epoch after the recovery
+	Epoch           uint64 // how often the fleet was recovered, including this time
 	Logger          *slog.Logger
 	NoSync          bool         // skips fsync, for tests
 	Failpoint       func(string) // called at each failpoint; may be nil
@@ -50,7 +50,7 @@ func (b Build) write(view *fleet.View) error {
 		return err
 	}
 
-	// The log can start again, because no replication crosses epochs.
+	// Index and term can restart at 1, because voters from before the recovery cannot connect to this one.
 	const (
 		index = 1
 		term  = 1

@@ -21,7 +21,7 @@ const (
 // dialError means that a request was not sent.
 type dialError struct{ error }
 
-// redialer decides whether a call to an unreachable voter goes on.
+// redialer decides whether to keep retrying a call to an unreachable voter.
 type redialer struct {
 	raft         atomic.Pointer[raft.Raft]
 	lastTransfer atomic.Pointer[time.Time]

@@ -67,8 +67,8 @@ func (s *store) Close() error { return errors.Join(s.applied.Close(), s.BoltStor
 
 // FirstIndex implements raft.LogStore. It waits while raft is paused.
 //
-// A leader asks every ten seconds, for a metric that nobody collects. Raft's only other need is to shorten the log
-// after a snapshot. That can wait, because the log does not grow during a pause.
+// A leader calls it every ten seconds for an unused metric, which would wake an idle process. Raft's only other use is
+// to shorten the log after a snapshot. That can wait, because the log does not grow during a pause.
 func (s *store) FirstIndex() (uint64, error) {
 	if resumed := s.resumed.Load(); resumed != nil {
 		<-*resumed
@@ -131,7 +131,7 @@ func (s *store) write(kind writeKind, commit func() error) (err error) {
 		err = commit()
 	}
 	if err == nil && kind != writeLog {
-		return nil // A term or vote often fits on a full disk.
+		return nil // A term or vote often fits on a full disk, so this success does not clear the failure.
 	}
 
 	s.mu.Lock()

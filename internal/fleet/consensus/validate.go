@@ -46,7 +46,7 @@ func (c *ceiling) check(name string, value uint64) error {
 }
 
 // validator checks messages from other voters. Raft stores them unchecked, and panics on some at every later start.
-// It cannot detect a well-formed lie.
+// The validator cannot detect a message that is well-formed but false.
 type validator struct {
 	fsm         *fsm
 	snapshots   raft.SnapshotStore
@@ -66,7 +66,7 @@ func (v *validator) allow(rpc *raft.RPC) bool {
 	}
 
 	if errors.Is(err, fleet.ErrFormatNewer) {
-		v.fsm.fail(err) // Nothing is stored, so a restart undoes a false claim.
+		v.fsm.fail(err) // Nothing is stored, so if the sender lied about the format, a restart fixes this voter.
 	} else {
 		v.log.Warn("invalid", "Refused an invalid message from another voter, which may be broken or compromised",
 			"error", fmt.Sprintf("%.200s", err))

@@ -15,7 +15,7 @@ import (
 	"pace-node/internal/fleet"
 )
 
-// thief speaks raft as the voter n-c. Its victim is n-b.
+// thief has stolen the key of the voter n-c, and sends forged raft messages to n-b.
 type thief struct {
 	*raft.NetworkTransport
 	q *testFleet

@@ -50,7 +50,8 @@ func Install(dir string, noSync bool, failpoint func(string), snapshot []byte) e
 	})
 }
 
-// load reads the cache. A damaged one counts as missing: LearnerConfig.Roster names the voters that have the state.
+// load reads the learner's cached state. A damaged cache counts as missing, because the learner can fetch the state
+// again from the voters in LearnerConfig.Roster.
 func load(cfg *LearnerConfig) (*fleet.State, error) {
 	data, err := State(cfg.Dir)
 	if data == nil || err != nil {

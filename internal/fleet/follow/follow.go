@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// HeartbeatEvery is the longest time between two pushes to a learner.
+	// HeartbeatEvery is the longest time between two messages (pushes) from a voter to its learner.
 	HeartbeatEvery = 10 * time.Second
 	// SilenceLimit is how long a learner waits for a push before it tries another voter.
 	SilenceLimit = 15 * time.Second

@@ -26,7 +26,7 @@ type Follower struct {
 	removedAt    uint64 // the first revision without this learner; guarded by source.mu
 
 	epoch, revision uint64 // what the learner has
-	digestAt        uint64 // the learner checks its state at this revision, so no push may pass over it
+	digestAt        uint64 // the learner checks its state at this revision, so a push must end exactly there
 	push            func(...[]byte) error
 }
 
@@ -74,7 +74,8 @@ func (f *Follower) Run(ctx context.Context, push func(...[]byte) error) error {
 	}
 	defer f.unregister()
 
-	// A learner that resumes may have another history, if a voter's disk was rolled back. The digest shows that.
+	// A learner that resumes may have another history, if a voter's disk was rolled back.
+	// The learner detects that by comparing the digest with its own state's.
 	first := f.heartbeat(view)
 	if f.revision > 0 {
 		sum := digest()
@@ -151,7 +152,7 @@ func (f *Follower) catchUp(ctx context.Context) (done bool, err error) {
 	case needsSnapshot && removedAt > 0:
 		return false, notMember()
 	case needsSnapshot:
-		f.wake.Send() // Commands may follow it.
+		f.wake.Send() // Run again for the commands that came after the snapshot.
 		return false, f.sendSnapshot(ctx)
 	}
 
@@ -170,13 +171,14 @@ func (f *Follower) catchUp(ctx context.Context) (done bool, err error) {
 	return false, f.push(f.heartbeat(view).Append(nil))
 }
 
-// sendSnapshot waits for the learner's older streams. Otherwise each could hold its own copy of the state in memory.
+// sendSnapshot sends the whole state, on one stream of a learner at a time.
+// Otherwise each of its streams could hold a copy of the state in this voter's memory.
 func (f *Follower) sendSnapshot(ctx context.Context) error {
-	endAttempt, err := f.source.snapshots.Take(ctx, f.id)
+	unlock, err := f.source.snapshots.Take(ctx, f.id)
 	if err != nil {
 		return err
 	}
-	defer endAttempt()
+	defer unlock()
 
 	snapshot := f.source.snapshotFor(f.id)
 	for _, chunk := range snapshot.pushes() {
@@ -228,7 +230,7 @@ func (f *Follower) nextPush(entries []*entry) (push []byte, count int) {
 		}
 	}
 
-	// Learners are woken together, so most need the same run.
+	// Learners are woken together, so most need the same range of entries. Reuse its encoding.
 	run := f.source.lastRun.Load()
 	if run == nil || run.first != entries[0] || run.count != count {
 		run = encodeRun(f.epoch, entries[:count])
@@ -237,14 +239,14 @@ func (f *Follower) nextPush(entries []*entry) (push []byte, count int) {
 	return run.push, count
 }
 
-// encodedRun is the push that stands for count entries.
+// encodedRun is one push that replaces count consecutive entries, whose commands learners do not get.
 type encodedRun struct {
 	first *entry
 	count int
 	push  []byte
 }
 
-// encodeRun includes the newest record of each learner that the entries have changed.
+// encodeRun includes the newest member record of each learner that the entries have changed.
 func encodeRun(epoch uint64, entries []*entry) *encodedRun {
 	var records [][]byte
 	positions := map[string]int{} // in records, by learner

@@ -21,7 +21,7 @@ type LearnerConfig struct {
 	FleetID string
 	Self    string             // this machine's id
 	Key     identity.PublicKey // this machine's key
-	Roster  []byte             // the wire.Roster of the approval, or a later one, as JSON
+	Roster  []byte             // the voters as of the approval or later, as a wire.Roster in JSON
 
 	OnRemoved func(revoked bool) // this machine was removed, or has left
 	OnRefused func(*wire.Error)  // a voter answered with an error
@@ -35,7 +35,7 @@ type LearnerConfig struct {
 // Status describes a learner's connection to its fleet.
 type Status struct {
 	Following string    // the voter's id, or "" while disconnected
-	Heard     time.Time // of the latest push
+	Heard     time.Time // when the latest message from a voter arrived
 	LastError string    // why the previous stream ended; safe to print
 	Frozen    bool      // the fleet uses a newer format, so only heartbeats are read
 	NotMember bool      // since the last push, a voter has refused this machine as unknown
@@ -46,7 +46,7 @@ type Status struct {
 	Term           uint64
 	VoterRevision  uint64
 	LeaderSilent   time.Duration // since the voter last heard its leader
-	voterClock     time.Time     // the voter's date at heartbeatAt
+	voterClock     time.Time     // the voter's clock at heartbeatAt
 	heartbeatAt    time.Time
 }
 
@@ -128,7 +128,7 @@ func (l *Learner) Voters() []fleet.Member {
 	return l.firstVoters
 }
 
-// Epoch returns the recovery epoch of the applied state, or else of the approval.
+// Epoch returns how often the fleet was recovered, according to the applied state or else the approval.
 func (l *Learner) Epoch() uint64 {
 	if view := l.View(); view.FleetID() != "" {
 		return view.Epoch()

@@ -44,7 +44,7 @@ func (l *Learner) Run(ctx context.Context, subscribe Subscribe) {
 				if !errors.Is(err, errInvalid) {
 					failures = 1
 				}
-				break // The voters may have changed, and all learners may have lost this one together.
+				break // Wait and sort again: the voters may have changed, and other learners reconnect too.
 			}
 		}
 
@@ -54,8 +54,9 @@ func (l *Learner) Run(ctx context.Context, subscribe Subscribe) {
 	}
 }
 
-// dialOrder starts with the leader, which has each commit first. Until that is known, the approver is the best guess.
-// Voters that this machine has left come last, in the order in which it left them.
+// dialOrder starts with the leader, which has each commit first.
+// Until the leader is known, the voter that approved this machine is the best guess.
+// Voters that this machine followed before come last, the most recent at the end.
 func (l *Learner) dialOrder() []fleet.Member {
 	voters := slices.Clone(l.Voters())
 	leader := l.Status().LeaderID
@@ -91,7 +92,7 @@ func (l *Learner) handleRefusal(err error) error {
 	switch refusal.Code {
 	case wire.CodeRevoked:
 		return l.removed(true)
-	case wire.CodeNotMember: // The voter may be behind, so only a person decides to leave.
+	case wire.CodeNotMember: // The voter may be behind, so do not leave. The administrator decides that.
 		l.setStatus(func(s *Status) { s.NotMember = true })
 	case wire.CodeNewerFormat:
 		l.freeze(err)

@@ -30,7 +30,7 @@ type session struct {
 	*Learner
 	voter   fleet.Member
 	started time.Time
-	heard   bool // a push has arrived
+	heard   bool // the voter has pushed at least one message
 
 	// Pushes change staged. It becomes the learner's state only when publish accepts it.
 	staged  fleet.State
@@ -138,7 +138,8 @@ func (s *session) heartbeat(push []byte) error {
 		return s.publish()
 	}
 
-	// Stay for a while in any case. If no voter has a leader, learners would otherwise keep switching.
+	// Switch away from a voter that has no leader, but not at once.
+	// Otherwise learners would keep switching while no voter has a leader.
 	stayed := time.Since(s.started) >= SilenceLimit
 	leaderless := silent >= HeartbeatEvery
 	if stayed && leaderless && len(s.Voters()) > 1 {
@@ -204,7 +205,7 @@ func (s *session) publish() error {
 	old := s.View()
 	view := s.staged.View()
 	if view.FleetID() != s.cfg.FleetID || view.Epoch() != s.Epoch() || len(view.Voters()) == 0 {
-		return errInvalid // Only this machine's administrator may change its epoch.
+		return errInvalid // Only this machine's administrator may accept a recovery, which raises the epoch.
 	}
 
 	if s.verify != nil {
@@ -238,7 +239,7 @@ func (s *session) publish() error {
 	return s.checkRoles(view)
 }
 
-// mustSaveNow reports a change that a crash must not undo: whom this machine trusts, or its own place in the fleet.
+// mustSaveNow reports a change that a crash must not undo: the voters, revoked keys, a merge, or this machine's role.
 func (s *session) mustSaveNow(old, view *fleet.View) bool {
 	before, _ := old.Member(s.cfg.Self)
 	after, _ := view.Member(s.cfg.Self)
@@ -249,7 +250,8 @@ func (s *session) mustSaveNow(old, view *fleet.View) bool {
 	return !sameVoters || after.Role != before.Role || revokedOrMerging
 }
 
-// checkRoles returns an error if this machine is no longer a member, or the followed one no longer a voter.
+// checkRoles returns an error if this machine is no longer a member, or if the machine that it follows is no longer a
+// voter.
 func (s *session) checkRoles(view *fleet.View) error {
 	self, _ := view.Member(s.cfg.Self)
 	voter, _ := view.ByKey(s.voter.Key)

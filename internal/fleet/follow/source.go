@@ -18,7 +18,8 @@ const (
 	backlogEntries = 2048
 	backlogBytes   = 8 << 20
 
-	// hiddenDelay, times the number of learners, is how long a commit waits if it only raises their revision.
+	// A commit is hidden if learners get nothing of it but the new revision number.
+	// It waits for hiddenDelay times the number of learners.
 	// So such commits cost about 100 writes a second in a fleet of any size.
 	hiddenDelay = 10 * time.Millisecond
 
@@ -27,7 +28,7 @@ const (
 	burstDelay    = 2 * time.Millisecond // for each learner
 	maxBurstDelay = 2 * time.Second
 
-	// snapshotReuse is for how many revisions an encoded snapshot is reused.
+	// An encoded snapshot is reused until it is snapshotReuse revisions old.
 	snapshotReuse = 128
 )
 
@@ -70,9 +71,9 @@ type entry struct {
 	revision uint64
 	offset   int    // Source.published before this entry
 	public   []byte // the push for all learners, or nil if they do not get the command
-	subject  string // the learner that gets private instead
+	subject  string // the learner that the command is about; it gets private instead of public
 	private  []byte
-	learner  string // the learner whose record all get in place of the command
+	learner  string // if set, all learners get this learner's member record instead of the command
 	record   []byte
 }
 
@@ -251,8 +252,9 @@ type encodedSnapshot struct {
 	pushes func() [][]byte
 }
 
-// snapshotFor returns a snapshot that the backlog continues. Joiners share one, because they have no private record.
-// It may be older than the learner's approval.
+// snapshotFor returns a snapshot from which the backlog leads to the current state.
+// New learners share one snapshot, because the state holds no provisioning result that only they may see.
+// The shared snapshot may be older than the learner's approval.
 func (s *Source) snapshotFor(learner string) *encodedSnapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()

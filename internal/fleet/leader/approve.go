@@ -17,7 +17,7 @@ import (
 	"pace-node/internal/wire"
 )
 
-// This file has an operator's decisions on join requests. joins.go answers the machines that ask.
+// This file has an operator's decisions on join requests. joins.go answers the machines that send them.
 
 const (
 	settlePoll = 100 * time.Millisecond
@@ -76,7 +76,7 @@ func (s *Service) ListJoins(ctx context.Context, _ api.Sender, _ api.None) (api.
 	return term.Joins.List(), nil
 }
 
-// Approve lets a waiting machine join.
+// Approve approves a join request.
 func (s *Service) Approve(ctx context.Context, _ api.Sender, r api.JoinRef) (api.Done, error) {
 	// An approval right after the start could split machines that started together into two fleets.
 	for s.finder.Settling() {
@@ -99,7 +99,7 @@ func (s *Service) StartAutoApprove(ctx context.Context, from api.Sender, r api.A
 	return s.changeJoins(ctx, func(j *Joins) (string, error) { return j.startAutoApprove(ctx, r.Seconds, from.Key) })
 }
 
-// StopAutoApprove makes join requests wait for a person again.
+// StopAutoApprove makes join requests wait for manual approval again.
 func (s *Service) StopAutoApprove(ctx context.Context, from api.Sender, _ api.None) (api.Done, error) {
 	return s.changeJoins(ctx, func(j *Joins) (string, error) {
 		j.update(j.list.StopAutoApprove)
@@ -145,7 +145,7 @@ func (j *Joins) refusal() error {
 	return place.RefuseIfPending()
 }
 
-// decide changes the list, and returns the rows that the change names.
+// decide runs change on the list of join requests, and returns the requests whose ids change returns.
 func (j *Joins) decide(change func(now time.Time) ([]enroll.RowID, error)) (rows []enroll.Row, err error) {
 	j.update(func(now time.Time) {
 		if err = j.refusal(); err != nil {
@@ -222,7 +222,7 @@ func (j *Joins) reject(ctx context.Context, id string, only, by identity.PublicK
 	return api.Word(name) + " is rejected. It can ask again in an hour.", err
 }
 
-// startAutoApprove first marks the fleet as established, so that this machine does not ask to join another one.
+// startAutoApprove first marks the fleet as established, which means that this machine never asks to join another.
 func (j *Joins) startAutoApprove(ctx context.Context, seconds uint64, by identity.PublicKey) (string, error) {
 	window, err := enroll.AutoApproveDuration(seconds)
 	if err != nil {

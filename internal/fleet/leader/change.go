@@ -21,7 +21,7 @@ import (
 // announceRate limits how often one member changes its own entry. Every change goes to every machine.
 var announceRate = limit.Rate{Burst: 16, Every: time.Second}
 
-// change runs a change in the current term. do returns a sentence for the operator.
+// change runs do if this machine is the leader, within ProposeTimeout. do returns a sentence for the operator.
 func (s *Service) change(ctx context.Context, do func(context.Context, *Term) (string, error)) (api.Done, error) {
 	term, err := s.Term(ctx)
 	if err != nil {
@@ -33,7 +33,7 @@ func (s *Service) change(ctx context.Context, do func(context.Context, *Term) (s
 	return s.done(do(ctx, term))
 }
 
-// commit is a change that takes one command. text is the sentence for the operator.
+// commit proposes one command. text is the sentence for the operator.
 func (s *Service) commit(ctx context.Context, command fleet.Command, text string) (api.Done, error) {
 	_, err := s.manager.Propose(ctx, command)
 	return s.done(text, err)
@@ -52,8 +52,8 @@ func (s *Service) Set(ctx context.Context, from api.Sender, r api.SetRequest) (a
 	return s.commit(ctx, fleet.Set(r.Name, r.Value, from.Key.String(), time.Now().Unix()), text)
 }
 
-// AdmitLearner approves a machine in advance. For a voter, it takes the vote away.
-func (s *Service) AdmitLearner(ctx context.Context, from api.Sender, r api.LearnerRequest) (api.Done, error) {
+// MakeLearner approves a machine in advance. If the machine is a voter, it demotes it.
+func (s *Service) MakeLearner(ctx context.Context, from api.Sender, r api.LearnerRequest) (api.Done, error) {
 	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
 		return t.changeMember(ctx, fleet.VerbMakeLearner, subject{ID: r.ID, Key: r.Key}, from.Key)
 	})
@@ -71,7 +71,7 @@ func (s *Service) Promote(ctx context.Context, from api.Sender, r api.PromoteReq
 
 // Demote makes a voter a learner.
 func (s *Service) Demote(ctx context.Context, from api.Sender, r api.MachineRef) (api.Done, error) {
-	return s.AdmitLearner(ctx, from, api.LearnerRequest{ID: r.ID})
+	return s.MakeLearner(ctx, from, api.LearnerRequest{ID: r.ID})
 }
 
 // Remove removes a member and revokes its key.
@@ -141,7 +141,8 @@ func (t *Term) changeMember(ctx context.Context, verb fleet.MembershipVerb, r su
 	return text, t.awaitRemoval(ctx, r.ID)
 }
 
-// prepareDemotion only logs a failure, because a dead or hostile voter must not be able to stay.
+// prepareDemotion copies the secrets that only other voters hold.
+// It only logs a failure, because a dead or hostile voter must not be able to block its own demotion.
 func (t *Term) prepareDemotion(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, membership.CallTimeout)
 	defer cancel()

@@ -68,7 +68,7 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 		return answer, nil
 	}
 
-	// Anybody can send this request. Only one that spends a use may reach the leader and its disk.
+	// Anybody can send this request. So try the invite locally, and forward only a valid one to the leader.
 	hash := fleet.InviteHash(r.Secret)
 	leaderAhead, _ := place.Replica.ClockOffset()
 	leaderNow := time.Now().Add(leaderAhead).Unix()
@@ -91,7 +91,8 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 	return answer, err
 }
 
-// UseInvite commits a use that a voter has forwarded. The leader's clock decides whether the invite has expired.
+// UseInvite commits the use of an invite that a voter has forwarded.
+// The leader's clock decides whether the invite has expired.
 func (s *Service) UseInvite(ctx context.Context, from api.Sender, r api.InviteUse) (api.Done, error) {
 	return s.commit(ctx, fleet.UseInvite(r.Hash, r.ID, r.Key, from.Key.String(), time.Now().Unix()), "")
 }

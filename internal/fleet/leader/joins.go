@@ -21,11 +21,11 @@ import (
 	"pace-node/internal/wire"
 )
 
-// Joins holds the join requests of one term. Package enroll has the rules. It is safe for concurrent use.
+// Joins holds the join requests of one term of leadership. Package enroll has the rules. It is safe for concurrent use.
 type Joins struct {
 	term    *Term
 	manager *membership.Manager
-	attempt chan struct{} // Strangers queue here, so that operators never wait behind a flood.
+	gate    chan struct{} // Join requests queue here and not at mu, so operators never wait behind a flood.
 
 	// waiting is the set of keys that wait for a decision. The hub reads it under its own lock.
 	waiting atomic.Pointer[map[identity.PublicKey]bool]
@@ -48,7 +48,7 @@ type ending struct {
 }
 
 func newJoins(t *Term) *Joins {
-	j := &Joins{term: t, manager: t.manager, attempt: make(chan struct{}, 1), streams: map[enroll.RowID][]*stream{}}
+	j := &Joins{term: t, manager: t.manager, gate: make(chan struct{}, 1), streams: map[enroll.RowID][]*stream{}}
 	j.waiting.Store(new(map[identity.PublicKey]bool))
 	j.list = enroll.NewList(enroll.ListConfig{
 		Count:      func(counter enroll.Counter) { t.manager.Metrics.Add(metrics.Enrollment[counter], 1) },
@@ -62,7 +62,7 @@ func newJoins(t *Term) *Joins {
 // Waits reports whether a key waits for a decision.
 func (j *Joins) Waits(key identity.PublicKey) bool { return (*j.waiting.Load())[key] }
 
-// update runs change with the lock held, then shows the list's new state.
+// update runs change with the lock held, then updates the waiting keys and the health checks.
 func (j *Joins) update(change func(now time.Time)) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -100,7 +100,7 @@ func (j *Joins) showConditions(now time.Time) {
 		fmt.Sprintf("Every join request is auto-approved for another %d min", enroll.MinutesLeft(left)))
 }
 
-// Redirect returns where join requests must go instead of this machine, or nil if it takes them.
+// Redirect returns where join requests must go instead of this machine, or nil if it accepts them.
 func Redirect(p *membership.Place) *wire.Error {
 	const hint = "This machine does not accept join requests."
 	merge := p.Fleet.Merging()
@@ -115,7 +115,8 @@ func Redirect(p *membership.Place) *wire.Error {
 	return nil
 }
 
-// run makes the requests follow the clock and the fleet's state. A machine with an open stream does not ask again.
+// run expires and approves waiting requests as time passes and the fleet's state changes.
+// The leader must do that by itself, because a machine does not repeat its request while its stream is open.
 func (j *Joins) run(ctx context.Context) {
 	defer j.update(func(time.Time) {}) // This redirects the open streams.
 
@@ -207,11 +208,11 @@ func (j *Joins) Request(ctx context.Context, r enroll.Request, send func(wire.En
 	return later.serve(ctx, signAndSend)
 }
 
-// submit gives a request to the list, when its turn comes. If the machine must wait, later gets the next answers.
+// submit passes requests to the list, one at a time. If the machine must wait, later gets the next answers.
 func (j *Joins) submit(ctx context.Context, r enroll.Request, later *stream) (decision enroll.Result, err error) {
 	select {
-	case j.attempt <- struct{}{}:
-		defer func() { <-j.attempt }()
+	case j.gate <- struct{}{}:
+		defer func() { <-j.gate }()
 	case <-ctx.Done():
 		return decision, ctx.Err()
 	}
@@ -327,13 +328,13 @@ func (j *Joins) addMembers(ctx context.Context, rows []enroll.Row, auto bool) er
 	return cmp.Or(errs...)
 }
 
-// addMember commits a new member, and only then tells it.
+// addMember commits a new member, and only then tells the machine that it is approved.
 func (j *Joins) addMember(ctx context.Context, row enroll.Row, auto bool) (err error) {
 	v := j.manager.View()
 	advance, _ := v.PreApproval(row.ID, row.Key)
 	endpoints := wire.Endpoints{Fleet: row.Endpoint, Raft: advance.Raft}
 	if !advance.Promote {
-		// The machine will announce this endpoint. If that changes nothing, the other learners need not hear of it.
+		// Store the endpoint that the machine will announce. Its announcement then need not be sent to all learners.
 		endpoints.Raft = cmp.Or(advance.Raft, row.RaftEndpoint)
 	}
 
@@ -368,6 +369,6 @@ func (j *Joins) addMember(ctx context.Context, row enroll.Row, auto bool) (err e
 }
 
 func (j *Joins) warnNotSaved(err error) {
-	j.manager.Limited.Warn("admit", "Cannot save an approval. The machine has not joined yet",
+	j.manager.Limited.Warn("approve", "Cannot save an approval. The machine has not joined yet",
 		"error", api.Sentence(err.Error()))
 }

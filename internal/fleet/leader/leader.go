@@ -25,13 +25,15 @@ import (
 
 // Finder is what a leader needs from package join.
 type Finder interface {
+	// Settling reports whether this machine has just started, and is still looking for an existing fleet.
 	Settling() bool
+	// Witnesses returns the other fleets that voters of this fleet say they are in. Each is evidence of a split.
 	Witnesses() []formation.Fleet
 }
 
 // Service creates a Term whenever this machine leads. It is safe for concurrent use.
 type Service struct {
-	// BeforeDemotion copies what only the other voters hold. Set it before Run.
+	// BeforeDemotion copies the secrets that only the other voters hold. Set it before Run.
 	BeforeDemotion func(context.Context) error
 
 	manager *membership.Manager
@@ -119,7 +121,8 @@ func (s *Service) Term(ctx context.Context) (*Term, error) {
 	return nil, ctx.Err()
 }
 
-// CheckRoute returns a redirect or a refusal, unless this machine answers the route now.
+// CheckRoute returns nil if this machine may answer an operation now. route says which machine must answer it, such as
+// any voter or the leader. Otherwise the error is a redirect or a refusal.
 func (s *Service) CheckRoute(ctx context.Context, route api.Route) error {
 	if route == api.Here || (route == api.OnVoter && s.manager.Now().Mode != formation.Learner) {
 		return nil

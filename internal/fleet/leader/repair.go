@@ -21,7 +21,8 @@ const (
 	callPause = 30 * time.Second
 )
 
-// mergeSplits orders this fleet to merge into an older one, if one of its voters vouches for that fleet.
+// mergeSplits orders this fleet to merge into an older one, if one of its voters says that it is in that fleet.
+// Such a voter is called a witness. Its administrator must have chosen the older fleet.
 func (t *Term) mergeSplits(ctx context.Context) {
 	for place := range t.manager.Watch(ctx) {
 		witnesses := t.finder.Witnesses()
@@ -78,7 +79,7 @@ func (t *Term) orderMerge(ctx context.Context, witness formation.Fleet) error {
 	return nil
 }
 
-// askWitness fetches a voter's summary, and requires that voter's key.
+// askWitness fetches a voter's signed description of its fleet, and requires that voter's key.
 func (t *Term) askWitness(ctx context.Context, witness formation.Fleet) (formation.Fleet, error) {
 	answer, err := t.manager.FetchSummary(ctx, witness.SpeakerEndpoint, &witness.SpeakerKey, formation.OriginBeacon)
 	heardAt := formation.AtSource(witness.SpeakerEndpoint, witness.From.Addr())

@@ -30,7 +30,7 @@ type promotion struct {
 	timedOut bool
 }
 
-// reconcileVoters makes raft's configuration follow the roles in the fleet's state, one change at a time.
+// reconcileVoters makes raft's list of servers follow the roles in the fleet's state, one change at a time.
 func (t *Term) reconcileVoters(ctx context.Context) {
 	defer t.manager.Board.Clear(conditions.PromotionStalled)
 	promotions := map[string]*promotion{} // by member id
@@ -68,7 +68,8 @@ func (t *Term) reconcileOnce(ctx context.Context, promotions map[string]*promoti
 	return step != fleet.StepHandOver
 }
 
-// askProgress asks the learners whose turn it is, and updates promotions.
+// askProgress asks each learner that is being promoted how far it is, and updates promotions.
+// It skips the learners that wait for an earlier promotion.
 func (t *Term) askProgress(ctx context.Context, in fleet.ReconcileInput,
 	promotions map[string]*promotion) map[string]fleet.Progress {
 	progress := map[string]fleet.Progress{}

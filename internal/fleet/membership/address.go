@@ -22,9 +22,9 @@ type ownAddress struct {
 
 	mu        sync.Mutex
 	current   netip.Addr   // the address that this machine routes from
-	previous  netip.Addr   // the one that it has moved away from; old sessions may still use it
+	previous  netip.Addr   // the previous value of current; old sessions may still use it
 	others    []netip.Addr // all but current, such as one in a VPN
-	preferred netip.Addr   // the one of others that this voter announced last
+	preferred netip.Addr   // the address in others that this voter announced last
 }
 
 func (a *ownAddress) init(settings config.Config, listen net.Addr) {
@@ -94,7 +94,7 @@ func (m *Manager) OwnEndpoints(p *Place, n int) []string {
 }
 
 // AnnouncedEndpoints returns the endpoints that the fleet's state should hold for this machine.
-// A voter with several addresses announces one at which its fleet reaches it, such as that in a VPN.
+// A voter with several addresses announces an address at which its fleet reaches it, such as its VPN address.
 func (m *Manager) AnnouncedEndpoints(p *Place) wire.Endpoints {
 	self, ok := p.Self()
 	alternatives := m.address.alternatives()
@@ -102,7 +102,7 @@ func (m *Manager) AnnouncedEndpoints(p *Place) wire.Endpoints {
 		return p.Endpoints
 	}
 
-	// The recorded address stays while it is used, or while nobody is connected.
+	// Keep the address in the fleet's state while a session uses it, or while no member is connected.
 	addr, _ := netip.ParseAddr(hostOf(self.Endpoints.Fleet))
 	if used := m.addressesInUse(p); len(used) > 0 && !slices.Contains(used, addr) {
 		addr = used[0]
@@ -120,7 +120,8 @@ func (m *Manager) AnnouncedEndpoints(p *Place) wire.Endpoints {
 	}
 }
 
-// addressesInUse returns this machine's ends of its sessions with voters. A sole voter samples its learners instead.
+// addressesInUse returns the local addresses of the sessions with other voters.
+// If there is no other voter, it samples the sessions with learners.
 func (m *Manager) addressesInUse(p *Place) (used []netip.Addr) {
 	const sample = 32
 	members := p.Fleet.Members()
@@ -139,7 +140,7 @@ func (m *Manager) addressesInUse(p *Place) (used []netip.Addr) {
 	return used
 }
 
-// leaderEndpoint returns where this machine, as the leader, tells others to go.
+// leaderEndpoint returns the endpoint that this machine gives to others while it is the leader.
 func (a *ownAddress) leaderEndpoint(p *Place) string {
 	self, _ := p.Self()
 	recorded, _ := netip.ParseAddr(hostOf(self.Endpoints.Fleet))
@@ -150,7 +151,8 @@ func (a *ownAddress) leaderEndpoint(p *Place) string {
 }
 
 // PromotionEndpoint returns the consensus endpoint at which to promote a learner, or "" if none is known.
-// The address of its session beats an announced IP address, which may be on a network that only the learner has.
+// It prefers the source address of the learner's session to the IP address that the learner announced.
+// The announced address may be on a network that only the learner can reach.
 func (m *Manager) PromotionEndpoint(learner fleet.Member) string {
 	host := hostOf(cmp.Or(learner.Endpoints.Raft, learner.Endpoints.Fleet))
 	_, err := netip.ParseAddr(host)

@@ -10,7 +10,8 @@ import (
 	"pace-node/internal/limit"
 )
 
-// A leader stores each bundle and secret first, so it needs a working disk. Raft notices only when its own log fails.
+// A leader stores each bundle and secret first, so it needs a working disk.
+// Raft notices a full disk only when its own log cannot be written.
 // That can take days, because the log's file has spare room.
 
 // diskProblems are the health checks that keep a voter from taking over as leader.

@@ -70,12 +70,13 @@ func (r *Replica) subscribe(
 	return next, nil
 }
 
-// awaitPromotion keeps the consensus port open while the state gives this learner any other role.
-// Raft then fills its log, but the machine applies only what it follows until it has become a voter.
+// awaitPromotion keeps the consensus port open while the fleet's state says that this learner is to be a voter.
+// Raft then fills its log. Until the promotion is complete, the machine still uses its learner's copy of the state.
 func (r *Replica) awaitPromotion(ctx context.Context) {
 	promoted := func(p *Place) bool {
 		self, ok := p.Self()
-		// After a demotion, the state may be older than the roster, and still name this machine as a voter.
+		// After a demotion, the state may be older than the saved list of voters, and still name this machine as a
+		// voter.
 		return ok && self.Role != fleet.RoleLearner && r.newerRoster() == nil
 	}
 
@@ -94,7 +95,7 @@ func (r *Replica) awaitPromotion(ctx context.Context) {
 	}
 }
 
-// advancePromotion takes one step: it opens the port, or changes the mode once raft has caught up.
+// advancePromotion takes one step: it opens the port, or makes this machine a voter once raft has caught up.
 func (r *Replica) advancePromotion(ctx context.Context, p *Place) error {
 	port := r.port.Load()
 	if port == nil {
@@ -109,7 +110,7 @@ func (r *Replica) advancePromotion(ctx context.Context, p *Place) error {
 
 	port.layer.Recheck()
 	if port.raft.IsLeader() {
-		// It won an election before it finished joining. It cannot commit, so it hands leadership on.
+		// This machine won an election before its promotion was complete. It cannot commit yet, so it hands over.
 		ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 		defer cancel()
 		_ = port.raft.Transfer(ctx, "") // The next poll tries again.

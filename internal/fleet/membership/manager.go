@@ -27,7 +27,8 @@ import (
 	"pace-node/internal/wire"
 )
 
-// resyncPeriod is the longest time between two places. Watchers rely on it, so that an idle node needs only one timer.
+// resyncPeriod is the longest time until the Manager publishes a new Place, even if nothing has changed.
+// Callers of Watch use that for their periodic work, so an idle node needs only one timer.
 const resyncPeriod = 10 * time.Second
 
 // Env is what all components of a node share. It does not change while the node runs.
@@ -36,7 +37,7 @@ type Env struct {
 	Key      identity.PrivateKey
 	Dir      *statedir.Dir
 	Settings config.Config
-	Pin      *formation.Pin // of --fleet-id; nil allows every fleet
+	Pin      *formation.Pin // the fleet and keys that --fleet-id allows; nil allows every fleet
 	Started  time.Time
 
 	Log     *slog.Logger
@@ -55,15 +56,17 @@ type Env struct {
 
 // Finder is what a Manager needs from package join.
 type Finder interface {
-	// Trigger asks formation for a change of mode, which ends in a call of Manager.Move. It does not wait.
+	// Trigger asks package formation to change this machine's role or fleet, which ends in a call of Manager.Move.
+	// It does not wait.
 	// It does nothing if the replica that gave the reason is no longer in use.
-	// If the record cannot be saved, formation keeps the event and retries.
+	// If the change cannot be saved, formation keeps the event and retries.
 	Trigger(from *Replica, e formation.Event)
 	// Lookup returns the endpoints that a member has recently proved by discovery, and the source of that proof.
 	Lookup(id string) (wire.Endpoints, netip.Addr)
 }
 
-// Manager owns this machine's record and replica, and publishes its Place. It is safe for concurrent use.
+// Manager owns this machine's record (its membership, as saved in formation.json) and its replica of the fleet's state.
+// It publishes both as a Place. It is safe for concurrent use.
 type Manager struct {
 	Env
 	Hub *transport.Hub
@@ -94,7 +97,7 @@ func New(env Env, listen net.Addr) (*Manager, error) {
 	return m, nil
 }
 
-// Open opens the replica. It first finishes a move that a crash has interrupted.
+// Open opens the replica. It first finishes a change of role or fleet that a crash has interrupted.
 func (m *Manager) Open(ctx context.Context, hub *transport.Hub, finder Finder) error {
 	m.Hub = hub
 	m.finder = finder
@@ -141,7 +144,7 @@ func (m *Manager) name() string {
 func (m *Manager) View() *fleet.View { return m.Now().Fleet }
 
 // PinDisagrees reports whether --fleet-id rejects this machine's fleet, or the key that approved this machine.
-// Such a machine takes no work.
+// Such a machine refuses provisioning and bundles.
 func (m *Manager) PinDisagrees() bool {
 	p := m.Now()
 	return p.State() == wire.StateEstablished && !m.Pin.Allows(p.FleetID, cmp.Or(p.ApprovedBy, p.Key))
@@ -160,7 +163,7 @@ func (e *Env) Listen(addr, flag string) (net.Listener, error) {
 
 func (e *Env) path(name string) string { return filepath.Join(e.Dir.Path(), name) }
 
-// RefusesWork returns why this machine takes no work from its fleet, or "".
+// RefusesWork returns why this machine refuses provisioning and bundles from its fleet, or "".
 func (m *Manager) RefusesWork() string {
 	switch {
 	case m.PinDisagrees():

@@ -13,16 +13,19 @@ import (
 	"pace-node/internal/wire"
 )
 
-// This file obeys an order to merge into another fleet. Package leader gives that order.
+// When a fleet has split, the leader of one part signs a merge order, which tells its members to join the other part.
+// This file carries out that order on a member.
 
 // mergeDelay keeps a voter in the old fleet until the order has reached the members that are online.
 const mergeDelay = 3 * time.Second
 
-// AfterMerge tells the operator what a merge leaves to do. Root's record of the fleet does not follow the service.
+// AfterMerge tells the operator what to do after a merge.
+// Root saves the fleet's id in its own file, which the unprivileged service cannot change.
 const AfterMerge = "Under systemd, each machine that moves in a merge is blocked until you run there: " +
 	"sudo rm /var/lib/pace-node-bundle/identity.json"
 
-// SplitEvidence returns what it means that a machine speaks for another fleet. If it is a member, the fleet is split.
+// SplitEvidence classifies a machine that says it is in another fleet.
+// If it is also a voter or a learner of this fleet, that is evidence that this fleet has split.
 func (p *Place) SplitEvidence(id string, key identity.PublicKey) formation.Evidence {
 	member, ok := p.Fleet.Member(id)
 	switch {
@@ -47,7 +50,8 @@ func (r *Replica) obeyMergeOrders(ctx context.Context) {
 	}
 }
 
-// noteRefusal obeys the merge order in a voter's refusal, if there is one. That is how an offline machine learns of it.
+// noteRefusal obeys the merge order in a voter's refusal, if there is one.
+// That is how a machine that was offline learns of the merge.
 func (r *Replica) noteRefusal(err error) {
 	refusal, ok := errors.AsType[*wire.Error](err)
 	if !ok || refusal.Code != wire.CodeMerged {
@@ -94,7 +98,8 @@ func (r *Replica) obey(order *wire.MergeOrder) {
 	})
 }
 
-// MergedError returns the order that ended the fleet fleetID as a refusal, or nil if this machine obeyed no such order.
+// MergedError returns the error for a request that still names this machine's former fleet, fleetID.
+// The error carries the merge order. It is nil unless this machine left that fleet in a merge.
 func (m *Manager) MergedError(fleetID string) *wire.Error {
 	if fleetID == "" || fleetID != m.Now().OldFleetID {
 		return nil

@@ -22,14 +22,16 @@ import (
 // reopenDelay is the wait before a replica that failed to open is tried again.
 const reopenDelay = 5 * time.Second
 
-// Move is a change of mode that formation has decided.
+// Move is a change of this machine's mode (solitary, pending, learner or voter) or fleet.
+// Package formation decides on it.
 type Move struct {
 	formation.Action
 	Rejections []formation.Rejection // fleets to avoid for a while
 	RevokedIn  []string              // fleets that have revoked this machine's key
 }
 
-// Move saves the new record, then replaces the replica if the move needs that. Only one Move may run at a time.
+// Move saves the change to the record in formation.json, then replaces the replica if the move needs that.
+// Only one Move may run at a time.
 // An error means that nothing has changed, or that ctx has ended and the next start finishes the move.
 func (m *Manager) Move(ctx context.Context, move Move) error {
 	from := m.Now()
@@ -44,7 +46,7 @@ func (m *Manager) Move(ctx context.Context, move Move) error {
 	err := m.save(func(rec *statedir.Record) error { return m.applyMove(rec, move, from) })
 	if err != nil {
 		m.publish(func(p *Place) { p.Moving = false })
-		// Each retry raises it again. There is no retry if the move is no longer needed.
+		// The warning expires by itself, because retries stop if the move is no longer needed. Each retry renews it.
 		m.Board.RaiseBriefly(conditions.FormationMoveRefused,
 			"Cannot write to the state directory: "+err.Error(), m.Dir.Path())
 		return err
@@ -74,7 +76,7 @@ func (m *Manager) replaceReplica(ctx context.Context, old *Replica, reason forma
 		return err
 	}
 
-	// The record is saved, so there is no way back. Retry until the new replica opens.
+	// The record is saved, so the move cannot be undone. Retry until the new replica opens.
 	for {
 		replica, err := m.openReplica(ctx)
 		if err == nil {
@@ -160,7 +162,7 @@ func setMode(rec *statedir.Record, move Move) {
 	}
 }
 
-// becomeLearner gives a demoted voter what a learner starts from: a cached state, and a roster of the voters.
+// becomeLearner gives a demoted voter what a learner starts from: a cached state, and a list of the voters.
 func (m *Manager) becomeLearner(rec *statedir.Record, from *Place) error {
 	if err := m.keepState(from.Replica); err != nil {
 		return err
@@ -246,7 +248,7 @@ func (m *Manager) logMove(move Move, from *Place) {
 }
 
 // Request makes the move that an operator has asked for, and waits until it is done.
-// from is the place in which the operator's request was checked.
+// from is the Place against which the caller validated the request.
 func (m *Manager) Request(ctx context.Context, from *Place, event formation.Event) (*Place, error) {
 	event.Kind = formation.EvTrigger
 	m.finder.Trigger(from.Replica, event)

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// maxDials limits how many endpoints of one member are tried in a row, so that the next voter gets its turn.
+	// maxDials limits how many endpoints of one member are tried in a row, so that the next voter is tried soon.
 	maxDials = 4
 
 	maxRivals   = 16
@@ -26,21 +26,21 @@ const (
 
 // peerBook is what this process has learned about other machines, outside of the fleet's state.
 type peerBook struct {
-	remembered []string // the voters' endpoints in the record, as of the start
+	remembered []string // the voters' endpoints that were saved on disk when the node started
 
 	mu         sync.Mutex
 	dialed     map[identity.PublicKey]string    // the endpoint that worked, which a machine behind NAT cannot announce
 	lastSeen   map[identity.PublicKey]time.Time // when a member's last session ended
-	staleEpoch map[identity.PublicKey]bool      // members whose last Hello for this fleet named an earlier epoch
+	staleEpoch map[identity.PublicKey]bool      // members whose last Hello was from before the last recovery
 	rivals     []Rival
 }
 
-// Rival is a machine that claims to be a voter of this fleet, against this machine's state.
-// It may have recovered the fleet, or it may lie. Only a person can decide to follow it.
+// Rival is a machine that claims to be a voter of this fleet, although this machine's state disagrees.
+// It may have recovered the fleet, or it may lie. Only the administrator can decide to follow it.
 type Rival struct {
 	Key      identity.PublicKey
 	Endpoint string
-	Epoch    uint64 // its recovery epoch, if it is a member and has named a newer one; otherwise 0
+	Epoch    uint64 // the count of recoveries that it reports, if that is higher and it is a member; else 0
 	seen     time.Time
 }
 
@@ -95,7 +95,7 @@ func (b *peerBook) noteStaleEpoch(key identity.PublicKey, staleEpoch bool) {
 }
 
 // StaleEpoch returns the ids of the members that had not followed the fleet's recovery when they last spoke.
-// It outlasts their sessions, because such a machine keeps hanging up on a leader that it does not know.
+// A member stays listed after its session ends, because it keeps disconnecting from a leader that it does not know.
 func (m *Manager) StaleEpoch() map[string]bool {
 	view := m.View()
 	m.peers.mu.Lock()
@@ -123,7 +123,7 @@ func (m *Manager) NoteRival(rival Rival) {
 		return
 	}
 
-	// The highest epochs come first, so strangers cannot crowd out a member that has recovered the fleet.
+	// The highest epochs come first, so non-members cannot crowd out a member that has recovered the fleet.
 	book.rivals = append(book.rivals, rival)
 	slices.SortStableFunc(book.rivals, func(x, y Rival) int { return cmp.Compare(y.Epoch, x.Epoch) })
 	book.rivals = book.rivals[:min(len(book.rivals), maxRivals)]
@@ -164,7 +164,7 @@ func (m *Manager) EndpointsOf(member fleet.Member) []string {
 		all = append(all, formation.AtSource(proven.Fleet, source))
 	}
 
-	// The record does not say whose endpoints it has. Try those at which no machine has answered yet.
+	// The saved endpoints do not say which voter each belongs to. Try those at which no machine has answered yet.
 	taken := slices.Collect(maps.Values(book.dialed))
 	for _, known := range book.remembered {
 		if !slices.Contains(taken, known) {
@@ -218,7 +218,7 @@ func (b *peerBook) toRemember(voters []fleet.Member) []string {
 	var all, older []string
 	for _, voter := range voters {
 		all = append(all, b.dialed[voter.Key], voter.Endpoints.Fleet)
-		if b.dialed[voter.Key] == "" { // It was not reached yet, so an older endpoint may be the only way.
+		if b.dialed[voter.Key] == "" { // Not reached yet, so keep the older endpoints: one may still work.
 			older = b.remembered
 		}
 	}
@@ -238,7 +238,7 @@ func firstEndpoints(all []string, n int) (first []string) {
 // removalGrace gives a removed machine time to receive the change that removes it.
 const removalGrace = 400 * time.Millisecond
 
-// dropRemoved closes the sessions of revoked keys, and drops machines that are no longer members.
+// dropRemoved closes the sessions of revoked keys, and applies the limits for non-members to removed machines.
 func (m *Manager) dropRemoved(ctx context.Context) {
 	var checked *fleet.View
 	for place := range m.Watch(ctx) {

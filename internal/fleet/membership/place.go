@@ -18,16 +18,17 @@ import (
 	"pace-node/internal/wire"
 )
 
-// Place is where this machine stands at one moment. It never changes; the Manager replaces it.
+// Place is a snapshot of this machine's membership: its fleet, role and leader.
+// It never changes; the Manager replaces it.
 type Place struct {
-	formation.Own // mode, fleet id and join target, as saved in the state directory
+	formation.Own // mode (such as learner), fleet id and the fleet it asks to join, as saved on disk
 
 	RevokedIn []string       // fleets that have revoked this machine's key
 	Name      string         // this machine's name
 	Endpoints wire.Endpoints // where other machines reach it; empty without a network address
 	Fleet     *fleet.View    // the replicated state; empty on a new learner until its first snapshot
 	Leader    Leader         // zero if no leader is known
-	Term      uint64         // not zero while this machine leads
+	Term      uint64         // raft's term while this machine leads, and otherwise 0
 	Replica   *Replica
 	Moving    bool // Replica is being replaced
 
@@ -88,7 +89,7 @@ func (p *Place) NameOf(id string) string {
 func (m *Manager) Now() *Place { return m.place.Load() }
 
 // Watch yields the newest Place at once, after each change, and at least every ten seconds, until ctx ends.
-// A slow reader skips places, so it must act on what is true now, not on what has changed.
+// A slow reader misses some, so it must act on what is true now, not on what has changed.
 func (m *Manager) Watch(ctx context.Context) iter.Seq[*Place] {
 	return func(yield func(*Place) bool) {
 		for p := m.Now(); ctx.Err() == nil && yield(p); p = m.Now() {

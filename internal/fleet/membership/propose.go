@@ -149,7 +149,7 @@ func (m *Manager) HandOver(ctx context.Context, id string) error {
 }
 
 // RefuseIfPending refuses a change to the fleet of a machine that waits to join another one.
-// The change would establish its fleet of one, which ends the join request.
+// The change would make this machine's own fleet permanent, which cancels its join request.
 func (p *Place) RefuseIfPending() error {
 	if p.Target == nil {
 		return nil

@@ -81,7 +81,7 @@ func (r *Replica) RaftAddr() string {
 }
 
 // authorize decides whether to serve an incoming raft stream. Raft itself trusts every connection.
-// A demoted voter is served while raft's configuration names it, because it may have the longest log.
+// A demoted voter is served while raft still lists it as a server, because it may have the longest log.
 func (r *Replica) authorize(header wire.RaftStreamHeader, key identity.PublicKey) error {
 	if err := r.checkKey(header.Source, key); err != nil {
 		return err

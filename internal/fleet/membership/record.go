@@ -14,7 +14,8 @@ import (
 	"pace-node/internal/wire"
 )
 
-// save changes the record on disk. Then it publishes the change, unless a move does that later with the new replica.
+// save changes the record: this machine's membership, as saved in formation.json. Then it publishes a new Place.
+// During a move (a change of role or fleet), Move publishes it later, together with the new replica.
 func (m *Manager) save(edit func(*statedir.Record) error) error {
 	m.saving <- struct{}{}
 	defer func() { <-m.saving }()
@@ -103,7 +104,7 @@ func (m *Manager) Redirect(target *formation.Target) {
 	})
 }
 
-// ownOf converts a record to formation's types.
+// ownOf converts the saved record to the form that package formation uses.
 func ownOf(rec statedir.Record, key identity.PublicKey) (own formation.Own, err error) {
 	mode, ok := formation.ParseMode(rec.Mode)
 	if !ok {

@@ -30,15 +30,15 @@ type Replica struct {
 
 	port      atomic.Pointer[raftPort]    // nil on a learner, except during its promotion
 	portError atomic.Pointer[error]       // why a promotion could not open the port
-	roster    atomic.Pointer[wire.Roster] // a voter's list of the voters, which may be newer than the state
-	order     atomic.Pointer[[]byte]      // the merge order that this machine obeys
+	roster    atomic.Pointer[wire.Roster] // the voters as another voter listed them; may be newer than the state
+	order     atomic.Pointer[[]byte]      // the signed order to merge into another fleet, once received
 
 	ctx   context.Context
 	stop  context.CancelFunc
 	tasks sync.WaitGroup
 }
 
-// openReplica makes the stores match the record, and opens the one that the record's mode uses.
+// openReplica makes the stores on disk match the saved membership. Then it opens the learner's or the voter's store.
 func (m *Manager) openReplica(ctx context.Context) (*Replica, error) {
 	if err := m.prepareStores(); err != nil {
 		return nil, err
@@ -109,7 +109,7 @@ func (r *Replica) publishUpdates(ctx context.Context) {
 	}
 }
 
-// trigger asks for a change of mode because of what this replica has learned.
+// trigger asks for a change of this machine's role or fleet because of what this replica has learned.
 func (r *Replica) trigger(t formation.Trigger) {
 	r.manager.finder.Trigger(r, formation.Event{Kind: formation.EvTrigger, Trigger: t})
 }
@@ -142,7 +142,7 @@ func (r *Replica) Epoch() uint64 {
 	return r.View().Epoch()
 }
 
-// newerRoster returns the roster if it is ahead of the state, and otherwise nil.
+// newerRoster returns the list of voters in r.roster if it is newer than the state, and otherwise nil.
 func (r *Replica) newerRoster() *wire.Roster {
 	roster := r.roster.Load()
 	view := r.View()
@@ -153,9 +153,10 @@ func (r *Replica) newerRoster() *wire.Roster {
 }
 
 // KnownVoters returns the voters in the state, and those that only a newer roster names.
-// Without these, a machine that is behind could not accept the state from them. Only one voter vouches for them.
+// A machine that is behind needs the new voters, or it would refuse the state that they send.
+// Those entries are less trustworthy, because a single voter supplied the roster.
 func (r *Replica) KnownVoters() []fleet.Member {
-	if r.Learner != nil { // It uses its approval only until it has a state.
+	if r.Learner != nil { // A learner uses its roster only until it has a state.
 		return r.Learner.Voters()
 	}
 
@@ -208,7 +209,7 @@ func (r *Replica) leader() (Leader, uint64) {
 // LeaderLostAfter is the silence after which the fleet counts as having no leader.
 const LeaderLostAfter = 90 * time.Second
 
-// LeaderSilence returns for how long no leader was heard. It is zero on the leader.
+// LeaderSilence returns the time since a leader was last heard. It is zero on the leader.
 func (r *Replica) LeaderSilence() time.Duration {
 	if r.Learner == nil {
 		return r.Raft.LastContact()
@@ -216,7 +217,7 @@ func (r *Replica) LeaderSilence() time.Duration {
 	return max(r.Age(), r.Learner.Status().LeaderSilent)
 }
 
-// Age returns for how long a learner has heard no voter. It is zero on a voter.
+// Age returns the time since a learner last heard from a voter. It is zero on a voter.
 func (r *Replica) Age() time.Duration {
 	if r.Learner == nil {
 		return 0
@@ -230,7 +231,7 @@ func (r *Replica) Behind() uint64 {
 		return r.Learner.Stats().Lag
 	}
 
-	// Raft's heartbeats carry no commit index, so the voters' introductions must tell.
+	// Raft's heartbeats carry no commit index, so use the revision in each voter's Hello.
 	applied := r.View().Revision()
 	newest := applied
 	for _, session := range r.manager.VoterSessions() {

@@ -39,8 +39,9 @@ func (m *Manager) lacksLeader() bool {
 	return p.InFleet() && !p.Leads() && !reachesLeader
 }
 
-// search asks the seeds, the voters that still answer, and the leaders that these name.
-// They only suggest addresses. An address is used once a known voter has proved its key there.
+// search asks for the leader's address: at the configured seed addresses, at the voters that still answer, and at each
+// leader that an answer names.
+// The answers are only hints. An address is used once a known voter has proved its key there.
 func (r *Replica) search(ctx context.Context) {
 	manager := r.manager
 	endpoints := manager.seeds(ctx)

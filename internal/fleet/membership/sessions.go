@@ -43,6 +43,7 @@ func (m *Manager) Online(member fleet.Member) bool {
 }
 
 // Follows reports whether another member is online, and has last reported that it is in this fleet and recovery epoch.
+// The epoch counts the fleet's recoveries from a lost majority.
 func (m *Manager) Follows(member fleet.Member) bool {
 	s := m.Hub.ByKey(member.Key)
 	return s != nil && m.checkHello(s) == nil
@@ -109,7 +110,7 @@ func (m *Manager) Dial(ctx context.Context, key identity.PublicKey, endpoints []
 	lastErr := errors.New("its address is unknown")
 	for i, address := range endpoints {
 		timeout := formation.DialTimeout
-		if i == len(endpoints)-1 { // No other endpoint is waiting for its turn.
+		if i == len(endpoints)-1 { // No other endpoint is left to try.
 			timeout = CallTimeout
 		}
 
@@ -169,7 +170,7 @@ func (m *Manager) Hello(ctx context.Context, session *transport.Session) error {
 	return err
 }
 
-// OwnHello returns this machine's introduction to a key. Only members learn the revision.
+// OwnHello returns the Hello that this machine sends to the machine with the key to. Only members learn the revision.
 func (m *Manager) OwnHello(to identity.PublicKey) wire.Hello {
 	place := m.Now()
 	hello := wire.Hello{
@@ -208,7 +209,7 @@ func (m *Manager) NoteHello(s *transport.Session, hello wire.Hello, sent time.Ti
 	}
 }
 
-// FetchSummary asks the machine at endpoint for its signed fleet summary. want is the required key, or nil.
+// FetchSummary asks the machine at endpoint for a signed description of its fleet. want is the required key, or nil.
 func (m *Manager) FetchSummary(ctx context.Context, endpoint string, want *identity.PublicKey,
 	origin formation.Origin) (formation.Fleet, error) {
 	ctx, cancel := context.WithTimeout(ctx, formation.DialTimeout)

@@ -11,7 +11,8 @@ import (
 	"pace-node/internal/statedir"
 )
 
-// prepareStores does the work on the stores that the record asks for. After a crash, it continues where it stopped.
+// prepareStores archives the stores of a former fleet, or installs a recovered store, if formation.json says so.
+// After a crash, it continues where it stopped.
 func (m *Manager) prepareStores() error {
 	rec := m.Dir.Record()
 	if rec.Recovery != nil {

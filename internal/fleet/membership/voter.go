@@ -21,11 +21,11 @@ const (
 	ElectionTime = 3 * time.Second
 	// demotedAfter is how long a voter hears no leader before it believes other voters that it was demoted.
 	demotedAfter = 30 * time.Second
-	// StatusTimeout limits a question to one member while others wait for their turn.
+	// StatusTimeout limits a status request. It is short, because callers ask several members one after another.
 	StatusTimeout = 2 * time.Second
 	// clockPeriod is how often a voter compares its clock with the leader's.
 	clockPeriod = 10 * time.Second
-	// maxRoster limits how many machines another voter can make this one dial.
+	// maxRoster limits a roster: the list of voters that another voter sends. This machine dials all of them.
 	maxRoster = 64
 )
 
@@ -56,7 +56,7 @@ func (r *Replica) openVoter(rec statedir.Record) error {
 	if rec.Recovery != nil {
 		cfg.Epoch = rec.Recovery.Epoch
 	}
-	// An established fleet is never founded again. With an empty store, it would forget its revoked keys.
+	// Never create a fleet again once it was in use. With an empty store, it would forget its revoked keys.
 	if !rec.Established {
 		cfg.Bootstrap = &consensus.Bootstrap{Created: rec.Created, Member: manager.asFounder(listener.Addr().String())}
 	}
@@ -82,11 +82,11 @@ func (m *Manager) asFounder(raftAddr string) fleet.Member {
 	}
 }
 
-// watchOwnRole changes the mode when the state no longer agrees with it.
+// watchOwnRole makes this voter become a learner or leave, when the fleet's state says it was demoted or removed.
 func (r *Replica) watchOwnRole(ctx context.Context) {
 	for place := range r.manager.Watch(ctx) {
 		if leader, _ := place.Fleet.Member(place.Leader.ID); leader.Role == fleet.RoleVoter && place.HasLeader() {
-			r.roster.Store(nil) // It is no longer needed. With a false revision, it would stay newer for ever.
+			r.roster.Store(nil) // The state is current now. A roster with a forged revision must not stay.
 		}
 		r.port.Load().layer.Recheck()
 
@@ -99,7 +99,7 @@ func (r *Replica) watchOwnRole(ctx context.Context) {
 			_, revoked := place.Fleet.Revoked(place.Key)
 			r.removed(revoked)
 		case self.Role == fleet.RoleLearner && !place.Leads():
-			// Until raft's configuration drops this machine, the next leader may need its vote.
+			// Until raft's list of servers drops this machine, the next leader may need its vote.
 			if servers := r.Raft.Configuration(); servers != nil && servers[self.ID] == fleet.RaftAbsent {
 				r.trigger(formation.Demoted)
 			}
@@ -202,7 +202,7 @@ func (r *Replica) showsDemotion(roster wire.Roster, sender fleet.Member) bool {
 	return isThisMachine && isLearner && fromVoter && r.LeaderSilence() >= demotedAfter
 }
 
-// stillInFleet asks a voter again which fleet it is in. It may have moved since its session began.
+// stillInFleet asks a voter again which fleet it is in. It may have joined another since its session began.
 func (r *Replica) stillInFleet(ctx context.Context, voter fleet.Member) bool {
 	s := r.manager.Hub.ByKey(voter.Key)
 	return s != nil && r.manager.Hello(ctx, s) == nil && r.manager.checkHello(s) == nil

@@ -17,7 +17,7 @@ import (
 )
 
 // Follow replaces this machine's state with that of the leader that has the key. endpoint may be empty.
-// It follows a recovery, and also undoes what a hostile voter has told this machine.
+// Use it after that machine has recovered the fleet, or to replace a state that a hostile voter has forged.
 func Follow(ctx context.Context, m *membership.Manager, keyText, endpoint string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -40,7 +40,7 @@ func Follow(ctx context.Context, m *membership.Manager, keyText, endpoint string
 	hello, _, _ := session.Hello()
 	if !slices.Contains(fleets, hello.FleetID) || !m.Pin.Allows(hello.FleetID, key) {
 		return "", api.Refuse("that machine is in fleet "+api.Word(hello.FleetID)+", but this one is in "+place.FleetID,
-			"To let this machine join that fleet, run: pacectl leave")
+			"To join that fleet with this machine, run: pacectl leave")
 	}
 
 	raw, err := fetchRoster(ctx, m, session, hello.FleetID)
@@ -104,7 +104,7 @@ func checkKey(m *membership.Manager, p *membership.Place, key identity.PublicKey
 	return nil
 }
 
-// dialLeader opens a new session, because an old one may be dead, or show an earlier epoch.
+// dialLeader opens a new session, because an old one may be dead, or its Hello may be from before the recovery.
 func dialLeader(ctx context.Context, m *membership.Manager, key identity.PublicKey,
 	endpoint string) (*transport.Session, error) {
 	var endpoints []string
@@ -172,7 +172,8 @@ func fetchRoster(ctx context.Context, m *membership.Manager, s *transport.Sessio
 }
 
 // checkNewer protects this machine's state from an older one.
-// Within one epoch, a learner may always fetch the state again. Its copy may be forged, and it has no vote to lose.
+// The epoch counts the fleet's recoveries. Within one epoch, a learner may always fetch the state again.
+// Its copy may be forged, and it has no vote to lose.
 func checkNewer(p *membership.Place, key identity.PublicKey, roster wire.Roster) error {
 	const discard = "To discard this machine's state, run pacectl leave --force, then repeat this with --address."
 	epoch := p.Replica.Epoch()

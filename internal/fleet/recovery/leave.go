@@ -56,7 +56,7 @@ func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, for
 	return text, err
 }
 
-// stopJoining is Leave for a machine that is pending, or solitary with a fleet that nobody has changed.
+// stopJoining is Leave for a machine that waits for approval, or that is alone in a fleet that was never used.
 func stopJoining(ctx context.Context, m *membership.Manager, p *membership.Place) (string, error) {
 	if p.Mode == formation.Solitary && p.BoundTo == nil {
 		return "", api.Refuse("this machine is alone, so there is no fleet to leave",

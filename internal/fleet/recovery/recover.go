@@ -1,4 +1,4 @@
-// Package recovery has the commands that an operator runs on a machine to change that machine's place:
+// Package recovery has the commands that an operator runs on a machine to change that machine's membership:
 // leave a fleet, recover a fleet that has lost its voters, and follow such a recovery.
 //
 // Each returns a sentence for the operator, or an error with a hint. No other machine may cause them.
@@ -22,7 +22,8 @@ const timeout = 30 * time.Second
 // maxRevision leaves a recovered fleet room for four billion changes before its revision overflows.
 const maxRevision = 1<<64 - 1<<32
 
-// Recover makes this machine the only voter of its fleet, in the next recovery epoch. confirm must be the fleet's id.
+// Recover makes this machine the only voter of its fleet, and raises the recovery epoch, which counts recoveries.
+// confirm must be the fleet's id.
 func Recover(ctx context.Context, m *membership.Manager, confirm string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -121,7 +121,7 @@ func (p *player) doOnLeader(st step, leader, m *sim.Machine) {
 		p.autoApproving(leader, d)
 		p.background(func() { leader.AutoApprove(d) })
 	case "pre-approve", "pre-approve-voter":
-		r := api.AdmitLearner.With(api.LearnerRequest{ID: id, Key: key.String()})
+		r := api.MakeLearner.With(api.LearnerRequest{ID: id, Key: key.String()})
 		if st.action == "pre-approve-voter" {
 			r = api.Promote.With(api.PromoteRequest{ID: id, Key: key.String(), Endpoint: m.RaftEndpoint()})
 		}

@@ -62,7 +62,7 @@ func TestDemotedVoterKeepsVotingWhileThereIsNoLeader(t *testing.T) {
 		s.Allow("consensus-leader-silent", "fleet-unreachable")
 		var armed atomic.Bool
 		a, b := s.Founder(), s.New()
-		b.Start(s.At("consensus.seats.before", func() {
+		b.Start(s.At("consensus.voters.before", func() {
 			if armed.Swap(false) {
 				time.Sleep(time.Second) // The demotion reaches a.
 				blockConsensus(s, a, b)
