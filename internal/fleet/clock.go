@@ -2,8 +2,8 @@ package fleet
 
 import "time"
 
-// MaxClockSkew is how far a workstation's clock may differ from the leader's. It also limits how far the leader lets
-// a serial run ahead of its clock.
+// MaxClockSkew is how far a workstation's clock may differ from the leader's. It also limits how far a serial, the
+// signing time of a bundle or secret, may be ahead of the leader's clock.
 const MaxClockSkew = time.Minute
 
 // InFuture reports whether serial is more than MaxClockSkew ahead of now. Both are in Unix seconds.

@@ -61,7 +61,7 @@ type audience uint8
 const (
 	toVoters  audience = iota
 	toSubject          // voters, and the member that Command.ID names
-	toAll              // required for a command that changes the shared part
+	toAll              // required if it changes the shared part, which learners hold too
 )
 
 type applyFunc func(*change, *Command) *refusal
@@ -216,7 +216,8 @@ func DecodeCommand(b []byte) (Command, error) {
 	return c, nil
 }
 
-// EmptyCommand returns a command that only adds 1 to the revision.
+// EmptyCommand returns a command that only adds 1 to the revision. Learners get it in place of a command that they may
+// not see.
 func EmptyCommand(format int) []byte { return fmt.Appendf(nil, `{"v":%d,"kind":"empty"}`, format) }
 
 // ForLearners returns what learners receive for cmd. If subject is not empty, that learner receives cmd itself.

@@ -115,7 +115,8 @@ func decideRemoval(m *Member, voluntary bool) Decision {
 	case m.Role == RoleLearner:
 		text := "is removed, and its key is revoked: " + m.Key.String()
 		decision = Decision{Command: Command{Kind: KindRemove}, Text: text}
-	case m.Role == RoleLeaving && (voluntary || !m.Voluntary): // A machine cannot escape revocation by leaving.
+	// A machine that is being removed cannot escape the revocation of its key by leaving.
+	case m.Role == RoleLeaving && (voluntary || !m.Voluntary):
 		decision.Command = Command{}
 		decision.Text = "is already being removed."
 	case voluntary:
@@ -127,7 +128,7 @@ func decideRemoval(m *Member, voluntary bool) Decision {
 }
 
 func decideRole(m *Member, promote bool, raft string) Decision {
-	// If both endpoints share a host, they move together.
+	// If the fleet and consensus endpoints have the same host, a new host applies to both.
 	var move Command
 	if raft != "" && raft != m.Endpoints.Raft {
 		move.Kind = KindMoveEndpoint

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// MaxInvites is how many invites are kept. Expired and revoked ones stay until their place is needed.
+	// MaxInvites is how many invites are stored. Expired and revoked ones are deleted only to make room for new ones.
 	MaxInvites = 256
 	// MaxInviteSeconds is the longest life of an invite: 365 days.
 	MaxInviteSeconds = 365 * 24 * 60 * 60

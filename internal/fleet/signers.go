@@ -2,7 +2,8 @@ package fleet
 
 import "slices"
 
-// The fleet only carries the signer list. Desks and machines verify it, with package signed.
+// The signer list names the keys that may sign for the fleet. The fleet's state only stores it. Workstations and
+// machines verify it, with package signed.
 
 const (
 	maxSignerLists = 1000

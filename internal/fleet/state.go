@@ -144,7 +144,8 @@ func (ch *change) auditWithLine(what, subject, detail, lastLine string) {
 	ch.result.Changed |= ChangedOther
 }
 
-// MarkEstablished makes the fleet established for good. why goes to the audit log.
+// MarkEstablished records permanently that somebody uses this fleet, so that it never joins another one by itself. why
+// goes to the audit log.
 func MarkEstablished(why, by string, at int64) Command {
 	return Command{Kind: KindEstablished, Why: fit(why, maxDetail), By: by, At: at}
 }

@@ -64,7 +64,8 @@ func (v *View) FleetID() string { return v.data.FleetID }
 // Created returns the fleet's creation time, in Unix seconds.
 func (v *View) Created() uint64 { return v.data.Created }
 
-// Epoch returns the number of recoveries.
+// Epoch returns how often the fleet was recovered after losing most voters. Machines obey only a leader of their own
+// epoch.
 func (v *View) Epoch() uint64 { return v.data.Epoch }
 
 // Revision returns the number of applied commands.
@@ -182,7 +183,7 @@ func (v *View) AuditAfter(revision uint64) []AuditEntry {
 	return entries
 }
 
-// Roster returns what an approved machine is told: the voters and its own record. Self is zero for an unknown id.
+// Roster returns what a newly approved machine is told: the voters and its own record. Self is zero for an unknown id.
 func (v *View) Roster(id string) wire.Roster {
 	roster := wire.Roster{FleetID: v.FleetID(), Created: v.Created(), Epoch: v.Epoch(), Revision: v.Revision()}
 	for _, m := range v.Voters() {

@@ -9,7 +9,7 @@ import (
 	"pace-node/internal/wire"
 )
 
-// discover runs a round at once, at each interval, and after each pause.
+// discover queries all members for whether they need provisioning: now, at each interval, and after each pause.
 func (l *leader) discover() {
 	for {
 		l.mu.Lock()
@@ -39,7 +39,7 @@ func (l *leader) round() {
 	slots := make(semaphore, parallelQueries)
 	for member := range l.node.View().Members() {
 		id := member.ID
-		// A new member must announce itself first, because the helper reads its labels.
+		// Skip a new member until it has announced itself, because the helper needs the labels in its announcement.
 		announced := !member.Awaited || id == l.node.ID()
 		if !announced || !l.connected(id) {
 			continue
@@ -62,7 +62,7 @@ func (l *leader) round() {
 	}
 }
 
-// found queues a machine if its status calls for a run.
+// found queues a machine if its status shows that it needs provisioning.
 func (l *leader) found(request queue.Request, status wire.QueryAnswer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -99,7 +99,7 @@ func (l *leader) add(request queue.Request) queue.Verdict {
 	return verdict
 }
 
-// refused counts a refusal. It also logs those that mean that the leader cannot keep up.
+// refused counts a request that the queue rejected. It also logs rejections that mean that the leader is overloaded.
 func (l *leader) refused(id string, verdict queue.Verdict) {
 	l.count(metrics.ProvisionRefused.With(string(verdict)))
 

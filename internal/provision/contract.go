@@ -15,7 +15,8 @@ import (
 	"pace-node/internal/wire"
 )
 
-// HelperInput is what a helper reads on stdin. It is compatible with Choria's provisioner.
+// HelperInput is what the helper, the administrator's provisioning program, reads on stdin. It is compatible with
+// Choria's provisioner.
 type HelperInput struct {
 	Identity      string          `json:"identity"` // the machine's id
 	CSR           *wire.CSRAnswer `json:"csr"`      // null without --provision-pki
@@ -42,7 +43,8 @@ type HelperMachine struct {
 	Platform  string            `json:"platform"`
 	Name      string            `json:"name"`
 	Labels    map[string]string `json:"labels"` // never null
-	// Assigned has the labels that an operator has assigned. The machine only claims the others. It is never null.
+	// Assigned has only the labels that an operator has assigned. Labels also has those that the machine reports about
+	// itself, which prove nothing. It is never null.
 	Assigned map[string]string `json:"assigned_labels"`
 }
 

@@ -16,7 +16,7 @@ import (
 	"pace-node/internal/store"
 )
 
-// This file is how every voter, and no other machine, comes to hold the values of all secrets.
+// This file copies the values of all secrets to every voter. No other machine gets them all.
 
 const copyTimeout = 5 * time.Second
 
@@ -35,7 +35,8 @@ func (s *Service) StoreSecretFile(_ context.Context, _ api.Sender, file api.Secr
 	if err != nil {
 		return api.None{}, api.Refuse(err.Error(), "")
 	}
-	// A voter that has left by force still counts in its old fleet, so each fleet could send values to the other.
+	// Refuse another fleet's secret. After "leave --force", a voter still counts as one in its old fleet, so either
+	// fleet could send it values.
 	if secret.Fleet != s.node.View().FleetID() {
 		return api.None{}, api.Refuse("the secret is signed for another fleet", "")
 	}
@@ -46,8 +47,9 @@ func (s *Service) StoreSecretFile(_ context.Context, _ api.Sender, file api.Secr
 	return api.None{}, nil
 }
 
-// GetSecretFile gives a value to another voter. No command reads a value, so the admin socket gets none.
-// Only voters know the digest, so a voter that has left cannot fetch a value for a stranger's fleet.
+// GetSecretFile returns a secret's signed value to another voter. It refuses the admin socket, because no command may
+// read a value. The request must name the file's digest, which only current voters know. So a former voter cannot fetch
+// a value.
 func (s *Service) GetSecretFile(_ context.Context, from api.Sender, r api.SecretDigest) (api.SecretFile, error) {
 	if from.Local {
 		return api.SecretFile{}, api.Refuse("only another voter may read a secret", "")
@@ -73,7 +75,7 @@ func (s *Service) caller(id string) api.Caller {
 	}
 }
 
-// storeOnLeader keeps a value that inspect has accepted. If the disk fails, another voter may take over.
+// storeOnLeader saves a validated secret on the leader's disk. If the disk fails, another voter may become the leader.
 func (s *Service) storeOnLeader(ctx context.Context, document string) error {
 	err := s.store.Put([]byte(document))
 	if failure, ofDisk := errors.AsType[syscall.Errno](err); ofDisk {
@@ -125,7 +127,7 @@ func (s *Service) CollectSecrets(ctx context.Context) (failure error) {
 	return failure
 }
 
-// KeepSecrets makes this machine's files follow the state and its role, until ctx ends.
+// KeepSecrets fetches and deletes secret files until ctx ends, so that a voter holds all of them and a learner none.
 func (s *Service) KeepSecrets(ctx context.Context) { s.store.Run(ctx) }
 
 // neededFiles returns the values of all secrets on a voter, and none on a learner.
@@ -135,7 +137,8 @@ func (s *Service) neededFiles() *store.Needs {
 		return nil
 	}
 
-	// A voter that starts may still replay the time when it was a learner. So its mode must agree.
+	// A voter that is starting may replay log entries from when it was a learner. So delete its files only if its
+	// current mode is not voter either.
 	status := s.node.Describe()
 	self, _ := view.Member(s.node.ID())
 	if self.Role == fleet.RoleLearner && status.Mode == formation.Learner.String() {

@@ -55,7 +55,7 @@ func describeLabels(r api.LabelRequest, before, after fleet.Member) string {
 	return strings.Join(changes, ", ")
 }
 
-// outdated reports whether an operator has changed something since m was provisioned. The caller holds mu.
+// outdated reports whether m's labels or secrets have changed since it was provisioned. The caller holds mu.
 func (l *leader) outdated(m *fleet.Member) bool {
 	changes := m.Inputs()
 	if !l.UsesHelper() {
@@ -91,7 +91,8 @@ func (l *leader) queueChanged(id string) {
 	}
 }
 
-// relabelInventory puts the labels that count into the facts, because the machine reports only those that it claims.
+// relabelInventory adds the labels that an operator assigned to the inventory's facts. The machine reports only its own
+// labels.
 func (r *run) relabelInventory() error {
 	if len(r.member.Assigned) == 0 {
 		return nil

@@ -22,7 +22,7 @@ const (
 
 var commitBackoff = limit.Backoff{First: time.Second, Max: time.Minute}
 
-// leader runs the queue for one term. admit.go fills the queue, and workers.go empties it.
+// leader runs the provisioning queue for one raft term. admit.go fills the queue, and workers.go empties it.
 type leader struct {
 	*Service
 	term           context.Context
@@ -92,7 +92,7 @@ func (l *leader) followState() {
 
 	paused := l.paused()
 	if l.wasPaused && !paused {
-		l.wakeRound.Send() // Events were dropped during the pause.
+		l.wakeRound.Send() // Query all members again, because startup events were dropped during the pause.
 		l.wakeDispatcher.Send()
 	}
 	l.wasPaused = paused

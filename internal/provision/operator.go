@@ -17,7 +17,7 @@ const (
 	leaderTimeout = 2 * time.Second
 )
 
-// Reapply configures a machine again.
+// Reapply answers "pacectl apply": it runs the helper and the bundle again for a machine.
 func (s *Service) Reapply(ctx context.Context, from api.Sender, r api.MachineRef) (api.Done, error) {
 	l, member, err := s.leaderFor(ctx, r.ID)
 	if err != nil {
@@ -44,7 +44,8 @@ func (s *Service) TryHelper(ctx context.Context, from api.Sender, r api.MachineR
 	return *run, nil
 }
 
-// leaderFor returns this node's leader, and the member that an operation names.
+// leaderFor returns this node's queue for the current term, and the member with this id. It fails unless this node
+// leads.
 func (s *Service) leaderFor(ctx context.Context, id string) (*leader, fleet.Member, error) {
 	l := s.awaitTerm(ctx)
 	if l == nil {
@@ -65,7 +66,8 @@ func (s *Service) audit(ctx context.Context, from api.Sender, what, subject, det
 	}
 }
 
-// awaitTerm returns this node's leader, or nil. It covers the moment between an election and the call of Lead.
+// awaitTerm returns this node's queue for the current term, or nil. After an election, it waits briefly for Lead to
+// create the queue.
 func (s *Service) awaitTerm(ctx context.Context) *leader {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
@@ -143,7 +145,7 @@ func (l *leader) dryRun(ctx context.Context, id string, local bool) (*api.Helper
 	return nil, api.Refuse(text, "Nothing was changed. Fix this, then run: pacectl apply "+l.name(id)+" --dry-run")
 }
 
-// try is provision for a dry run: the machine validates the answer, but does not store it.
+// try does the steps of run.provision as a dry run: the machine validates the helper's answer, but does not store it.
 func (r *run) try() (*api.HelperRun, error) {
 	if err := r.probe(); err != nil {
 		return nil, err

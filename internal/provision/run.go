@@ -48,7 +48,7 @@ func classify(err error) queue.Result {
 	return result
 }
 
-// run is one attempt to configure a machine.
+// run is one attempt to provision a machine: to deliver its secrets and the helper's answer.
 type run struct {
 	*Service
 	ctx    context.Context
@@ -61,7 +61,8 @@ type run struct {
 	inventory json.RawMessage
 	csr       *wire.CSRAnswer
 	reached   fleet.Inputs // see queue.Result
-	// stderr continues an error with the helper's output, which may hold secrets. It must never be committed.
+	// stderr is the helper's standard error, which is appended to errors for administrators. It may hold secrets, so
+	// never commit it.
 	stderr string
 }
 
@@ -83,7 +84,7 @@ func (r *run) enter(stage string) {
 
 func (r *run) leave() { r.cfg.Failpoint("provision." + *r.stage.Load() + ".after") }
 
-// probe fetches the machine's status and its lease.
+// probe fetches the machine's status, with the fencing token that later steps must present (see wire.Lease).
 func (r *run) probe() (err error) {
 	r.enter(queue.StageProbe)
 	if r.status, err = r.query(r.ctx, r.member.ID); err != nil {
@@ -146,7 +147,7 @@ func (r *run) askHelper() (*answer, error) {
 	return reply, nil
 }
 
-// configure has the machine store its configuration.
+// configure sends the helper's answer to the machine, which stores it.
 func (r *run) configure(body wire.ConfigureBody) (queue.Result, error) {
 	var configured wire.ConfigureAnswer
 	if err := r.step(wire.StepConfigure, body, &configured); err != nil {

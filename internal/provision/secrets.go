@@ -14,7 +14,8 @@ import (
 	"pace-node/internal/wire"
 )
 
-// Secrets are a built-in helper. The state says who gets which, and the queue delivers the signed values.
+// Secrets are delivered by the provisioning queue, with or without a helper program. The fleet's state says which
+// machine gets which secret.
 
 // SetSecret stores a value on the voters, commits it, and queues its machines.
 func (s *Service) SetSecret(ctx context.Context, from api.Sender, r api.SecretRequest) (api.Done, error) {
@@ -57,7 +58,8 @@ func (s *Service) checkReplaces(ctx context.Context, secret fleet.Secret) error 
 	return api.Refuse(reason, "Nothing was changed. Set it again after that time, or give the secret another name.")
 }
 
-// inspect catches an operator's mistakes early. Security does not depend on it: each machine verifies for itself.
+// inspect validates a request to set a secret, to catch an operator's mistakes early. Security does not depend on it,
+// because each machine verifies the signature itself.
 func (s *Service) inspect(r api.SecretRequest) (fleet.Secret, error) {
 	document, err := signed.ReadSecret(r.Signed)
 	switch {
@@ -89,7 +91,7 @@ func (s *Service) changeSecrets(ctx context.Context, command fleet.Command, text
 		return api.Done{}, err
 	}
 
-	if l := s.leader.Load(); l != nil { // A new term begins with a discovery round anyway.
+	if l := s.leader.Load(); l != nil { // Without a queue, do nothing: a new leader queries all members anyway.
 		for m := range s.node.View().Members() {
 			l.queueChanged(m.ID)
 		}
@@ -126,8 +128,8 @@ func (s *Service) ListSecrets(context.Context, api.Sender, api.None) (api.Secret
 	return out, nil
 }
 
-// deliverSecrets gives a machine its secrets, and has it delete those that no longer select it.
-// It names only secrets that the state knows, so one that was lost in a recovery stays where it is.
+// deliverSecrets sends a machine its secrets, and the names of those that it must delete. It names only secrets that
+// the fleet's state lists. So a machine keeps a secret that the fleet lost in a recovery.
 func (r *run) deliverSecrets() error {
 	held := r.status.Secrets
 	if r.member.Inputs().Secrets == r.reached.Secrets && !r.view.SecretsDiffer(&r.member, held) {

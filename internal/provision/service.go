@@ -1,7 +1,8 @@
-// Package provision is the leader's side of provisioning. It finds the machines that need a configuration, runs the
-// helper for each, and sends the answer to the machine's agent.
+// Package provision is the leader's side of provisioning, which gives each machine its own data: secrets, settings and
+// certificates. It finds the machines that need data, runs the helper (a program that the administrator provides) for
+// each, and sends the answer to package agent on the machine. Bundles are separate: see package rollout.
 //
-// Package queue decides the order and the retries. The queue and its workers live for one term. Results are
+// Package queue decides the order and the retries. The queue and its workers live for one raft term. Results are
 // committed, so the next leader continues from the fleet's state.
 package provision
 
@@ -89,7 +90,7 @@ type Service struct {
 	store *store.Private // the signed values of secrets
 
 	healthMu   sync.Mutex
-	withHelper map[string]bool // ids of the members that announced a helper
+	withHelper map[string]bool // ids of the members that say that they have a helper
 }
 
 // New returns a Service. It fails if --provision-default is invalid.
@@ -144,7 +145,7 @@ func (s *Service) idleReason() error {
 	return s.helperProblem()
 }
 
-// paused reports whether no run may start.
+// paused reports whether an operator has paused provisioning.
 func (s *Service) paused() bool {
 	return s.idleReason() != nil || s.node.View().Bool(fleet.SettingProvisionPaused)
 }
@@ -160,7 +161,7 @@ func (s *Service) Changed() {
 	s.updateHealth()
 }
 
-// Announced handles a member's announcement, which is also its startup event. It never blocks.
+// Announced handles the message that a member sends when it starts or reconnects. It never blocks.
 func (s *Service) Announced(id string, event wire.Announce) {
 	if id == s.node.ID() {
 		return
@@ -175,7 +176,7 @@ func (s *Service) Announced(id string, event wire.Announce) {
 	s.healthMu.Unlock()
 	s.updateHealth()
 
-	// The component selects only events. A discovery round finds the other machines too.
+	// --provision-component filters only these startup events. The periodic query still finds all machines.
 	if l := s.leader.Load(); l != nil && event.Agent.Component == s.cfg.Options.Component {
 		l.found(queue.Request{ID: id, Source: queue.SourceEvent}, event.Agent)
 	}

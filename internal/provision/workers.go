@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/provision/queue"
 )
 
-// dispatch starts a goroutine for each job, until the term ends. A job holds a slot until it gets a worker.
+// dispatch starts a goroutine for each job, until the term ends. A semaphore limits the jobs that wait for a worker.
 func (l *leader) dispatch(wg *sync.WaitGroup) {
 	slots := make(semaphore, parallelQueries)
 	for {
@@ -73,7 +73,7 @@ func (l *leader) process(job queue.Job, releaseSlot func()) {
 		l.report(job, r, result)
 	}
 	if m, _ := l.node.View().Member(job.ID); m.Inputs().NewerThan(result.Tried) {
-		l.queueChanged(job.ID) // The queue took that change for a duplicate of this run.
+		l.queueChanged(job.ID) // An operator's change during this run was dropped as a duplicate, so queue it now.
 	}
 
 	l.mu.Lock()

@@ -89,7 +89,7 @@ func (l SignerList) checkAfter(previous SignerList) error {
 
 	for _, key := range previous.Keys {
 		switch at := IndexKey(l.Keys, key.Fingerprint()); {
-		case at < 0 && !l.Removes(key.Fingerprint()): // It would stay trusted on the machines, where no desk sees it.
+		case at < 0 && !l.Removes(key.Fingerprint()): // Machines would still trust it, unseen by operators.
 			return errors.New("it leaves out a key without removing it")
 		case at >= 0 && l.Keys[at].Comment != key.Comment: // Removing a signer by name would hit the wrong key.
 			return errors.New("it renames a key")
@@ -103,8 +103,8 @@ func (l SignerList) checkAfter(previous SignerList) error {
 	return nil
 }
 
-// Chain is all versions of a fleet's SignerList, oldest first. Anybody can make a valid one. It means something only
-// from a version on that the reader knows by its ID, or that was signed with a key that the reader trusts.
+// Chain is all versions of a fleet's SignerList, oldest first. Anybody can create a valid chain. Trust a chain only
+// from a version whose ID you already know, or that a trusted key has signed.
 type Chain []SignerList
 
 // ParseChain verifies that each version is for the fleet, and is signed with a key of the version before.

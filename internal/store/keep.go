@@ -20,7 +20,7 @@ import (
 // This file keeps a store's folder in line with the fleet's state.
 
 const (
-	// CommitGrace is how long a file normally waits for the state to name it. See Needs.Cutoff.
+	// CommitGrace is how long a new file is kept although the fleet's state does not name it yet. See Needs.Cutoff.
 	CommitGrace = time.Minute
 	// optionalGap limits how often a store asks for the optional files that it lacks.
 	optionalGap = time.Minute
@@ -37,7 +37,8 @@ type Needs struct {
 	Required []File // fetched, with retries
 	Optional []File // fetched without retries, because no machine may have them any more
 
-	// Cutoff protects files that wait for their commit. Those that arrived after it are not deleted.
+	// Cutoff protects new files that the fleet's state does not name yet. Files that arrived after this time are not
+	// deleted.
 	Cutoff time.Time
 }
 

@@ -158,8 +158,8 @@ func (s *Shared) downloadFrom(ctx context.Context, source string, f File) error 
 	return transfer.Complete()
 }
 
-// expect keeps a file from being deleted before the state names it. It replaces the last such file, so failed pushes
-// cannot fill the disk. On a learner, whose state names no files, that leaves the latest download.
+// expect keeps a file from being deleted before the fleet's state names it. Only one file is protected at a time, so
+// failed pushes cannot fill the disk. A learner's state names no files, so a learner keeps only its latest download.
 func (s *Shared) expect(digest string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

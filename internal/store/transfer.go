@@ -54,7 +54,7 @@ func (s *Shared) begin(name partialName, f File, encodedIndex []byte) (*Transfer
 	}
 
 	s.expect(f.Digest)
-	defer func() { // Prune only at the end, because the old files have chunks to give.
+	defer func() { // Prune only at the end, because chunks are copied from the old files.
 		_, _, _ = s.prune(s.needsOrNone) // The next transfer tries again.
 	}()
 

@@ -1,8 +1,9 @@
-// Package agent is a machine's side of provisioning. It reports whether the machine needs a configuration, and runs
-// the steps that the leader sends.
+// Package agent is a machine's side of provisioning. It reports whether the machine needs a configuration, and runs the
+// steps that the leader sends. Here, a configuration is the files and settings that the leader's helper program
+// returned for this machine. It is never executed.
 //
-// After a failure or a crash, the machine has the whole old configuration or the whole new one.
-// Settings, keys and file contents never appear in logs or errors.
+// After a failure or a crash, the machine has the whole old configuration or the whole new one. Settings, keys and file
+// contents never appear in logs or errors.
 package agent
 
 import (
@@ -26,7 +27,8 @@ import (
 	"pace-node/internal/wire"
 )
 
-// checkGap is the minimum time between two checks of the files. Discovery rounds are further apart.
+// checkGap is the minimum time between two checks of the stored files. The leader's periodic queries are further apart,
+// so each of them causes a check.
 const checkGap = 30 * time.Second
 
 // Node is what an Agent needs from its node. Any goroutine may call the methods.
@@ -75,8 +77,8 @@ type Agent struct {
 	damage     error    // why there is none
 	configured bool     // since this start
 	writing    bool
-	token      string      // see wire.Lease
-	secrets    heldSecrets // changed only under disk too
+	token      string      // the fencing token that the leader must present; see wire.Lease
+	secrets    heldSecrets // a writer must hold both disk and mu
 }
 
 // Open reads the folder, and completes a change that a crash interrupted.
@@ -232,7 +234,8 @@ func (a *Agent) Work(ctx context.Context, from identity.PublicKey, w wire.WorkRe
 	return wire.WorkAnswer{OK: true, Body: body}, err
 }
 
-// verifyLease checks a lease against the fleet's state. It returns the reason for refusing it, or "".
+// verifyLease checks that a request comes from the current leader of this fleet, with the current fencing token. It
+// returns the reason for refusing the request, or "".
 func (a *Agent) verifyLease(from identity.PublicKey, lease wire.Lease) string {
 	view := a.node.View()
 	sender, member := view.ByKey(from)
@@ -273,7 +276,7 @@ func (a *Agent) run(ctx context.Context, request wire.WorkRequest) (any, error) 
 	return nil, errors.New("unknown step; install the leader's version on this machine")
 }
 
-// configure validates a configuration and installs it.
+// configure validates the files and settings that the helper returned, and installs them.
 func (a *Agent) configure(ctx context.Context, request wire.WorkRequest) (digest string, err error) {
 	var body wire.ConfigureBody
 	if json.Unmarshal(request.Body, &body) != nil { // The decoder's error could quote a secret.
@@ -302,7 +305,7 @@ func (a *Agent) configure(ctx context.Context, request wire.WorkRequest) (digest
 // install writes a configuration. It releases mu meanwhile, so that Status answers on a slow disk.
 func (a *Agent) install(ctx context.Context, next manifest, files []file) error {
 	a.mu.Lock()
-	a.token = randomID() // This ends every lease, so a delayed request cannot overwrite the result.
+	a.token = randomID() // A new fencing token keeps a delayed request from overwriting the result.
 	a.writing = true
 	a.mu.Unlock()
 

@@ -15,8 +15,8 @@ import (
 	"pace-node/internal/wire"
 )
 
-// A machine's secrets are apart from the helper's answer. So neither replaces the other, and no value gets into the
-// configuration's digest or the previous configuration.
+// Secrets are stored separately from the helper's answer. So neither replaces the other, and no secret ends up in the
+// answer's digest or in the copy of the previous answer.
 
 // maxSecrets is how many secrets one machine holds. They fit into one request, and their names into an announcement.
 const maxSecrets = 64
@@ -92,8 +92,8 @@ func (a *Agent) DropFormerSecrets() {
 	}
 }
 
-// updateSecrets is the step secrets. A bad value does not keep the other changes from taking effect.
-// These checks find mistakes early, and protect a good copy. Root verifies each value again.
+// updateSecrets handles the leader's "secrets" step. If one value is invalid, the other changes still take effect.
+// These checks find mistakes early, and protect a valid copy. Root verifies each value again.
 func (a *Agent) updateSecrets(request wire.WorkRequest) error {
 	var body wire.SecretsBody
 	if json.Unmarshal(request.Body, &body) != nil { // The decoder's error could quote a secret.

@@ -15,7 +15,8 @@ import (
 	"pace-node/internal/statedir"
 )
 
-// Names in the agent's folder. A configuration moves from staging to current, previous and discard.
+// Names in the agent's folder. A configuration (the helper's answer) moves from staging to current, previous and
+// discard.
 const (
 	stagingDir   = "staging"
 	currentDir   = "current"
@@ -89,7 +90,7 @@ func (s store) prepare() error {
 		return err
 	}
 
-	// A crash interrupted a swap. Go forward if the new configuration is whole, and back if not.
+	// A crash interrupted a swap. Install the new configuration if it is complete, and otherwise restore the old one.
 	if !s.exists(currentDir) && s.exists(stagingDir) {
 		from := stagingDir
 		if _, err := s.verify(stagingDir); err != nil {

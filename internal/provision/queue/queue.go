@@ -1,4 +1,5 @@
-// Package queue decides which machine is configured next, and when a failed one is retried.
+// Package queue decides which machine is provisioned next, and when a failed one is retried. A run is one attempt to
+// deliver a machine's secrets and the helper's answer.
 //
 // The package is pure. Time and randomness are arguments, and the caller serializes all calls.
 package queue
@@ -11,7 +12,8 @@ import (
 )
 
 const (
-	// RestartDelay is how long a finished machine counts as a duplicate, so that it can restart in peace.
+	// RestartDelay is how long new requests for a provisioned machine are dropped as duplicates. That gives it time to
+	// restart.
 	RestartDelay = time.Minute
 	// staleIntervals is how many discovery intervals a job may wait before it is refused.
 	staleIntervals = 2
@@ -60,7 +62,7 @@ type Request struct {
 	Source Source
 	Age    time.Duration // since the machine was seen
 	BootID string        // empty if unknown
-	Inputs fleet.Inputs  // the machine's current ones; a change ends any wait
+	Inputs fleet.Inputs  // when the machine's labels and secrets last changed; a change skips any backoff
 }
 
 // Job is a run that was taken from the queue. The caller must pass it to Finish.
@@ -166,10 +168,10 @@ func (q *Queue) Add(now time.Time, request Request) Verdict {
 		return Duplicate
 
 	case request.Inputs.NewerThan(m.tried):
-		// The last run says nothing about the new inputs.
+		// The labels or secrets have changed since the last run, so its backoff does not apply.
 
 	case now.Before(m.delayedUntil) && !force:
-		// A machine sends one event per start, and the next round may be hours away. So remember the request.
+		// Remember the request, because a machine sends one event per start, and the next query may be hours away.
 		if m.restarted(request) && m.due.IsZero() {
 			m.foundBy(request.Source)
 			q.schedule(m, m.delayedUntil, request.Source, Restarting)

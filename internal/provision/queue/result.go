@@ -44,7 +44,7 @@ type Outcome string
 const (
 	Provisioned Outcome = "provisioned"
 	ShutDown    Outcome = "shutdown"
-	Upgraded    Outcome = "upgraded" // no RestartDelay, so the next round configures the machine
+	Upgraded    Outcome = "upgraded" // no RestartDelay, so the next query of all members queues the machine again
 	Deferred    Outcome = "deferred" // by the helper
 	Error       Outcome = "error"
 	Exempt      Outcome = "exempt" // the machine takes no work
@@ -70,8 +70,8 @@ type Result struct {
 	RetryAfter  time.Duration // Deferred: replaces the backoff, unless zero
 	Digest      string        // Provisioned: of the new configuration
 	BootID      string        // empty if unknown
-	Tried       fleet.Inputs  // what the run began with
-	Reached     fleet.Inputs  // what has reached the machine, in this run or before
+	Tried       fleet.Inputs  // the changes of labels and secrets that the run tried to deliver
+	Reached     fleet.Inputs  // the changes that the machine has, from this run or an earlier one
 }
 
 // Finish ends a job, and schedules the next attempt. It returns the outcome that it recorded, or "" for none.
@@ -186,7 +186,8 @@ func (q *Queue) retryWait(attempts int, result Result) time.Duration {
 
 	wait := backoff.Delay(attempts, q.cfg.Random())
 	if result.errorKind() == kindTransient {
-		// A fix must work within one round. An offline machine can wait longer, because it announces its return.
+		// Retry within one discovery interval, so that a fix takes effect soon. An offline machine can wait longer,
+		// because it announces its return.
 		return min(wait, q.cfg.Interval)
 	}
 	return wait

@@ -1,4 +1,5 @@
-// Package pack turns an operator's folder, usually a git checkout, into the archive of a bundle. It runs at the desk.
+// Package pack turns an operator's folder, usually a git checkout, into the archive of a bundle. It runs on the
+// operator's workstation.
 package pack
 
 import (
@@ -218,7 +219,7 @@ func within(set map[string]bool, name string) bool {
 	return set[name] || (name != "." && within(set, path.Dir(name)))
 }
 
-// enter reads the rules of a folder that is a repository of its own, or that no repository speaks for.
+// enter reads the ignore rules of a folder that is a git repository of its own, or that belongs to none.
 func (p *packer) enter(name string) error {
 	folder := filepath.Join(p.folder, name)
 	if exists(filepath.Join(folder, ".git")) {
@@ -264,7 +265,7 @@ func (p *packer) describe(name string, found fs.DirEntry) (*tar.Header, error) {
 	return entry, nil
 }
 
-// modeOf leaves out the write access of others, which depends on the desk's umask.
+// modeOf returns a file's mode without write access for others, which would depend on the workstation's umask.
 func (p *packer) modeOf(name string, info fs.FileInfo) int64 {
 	mode := int64(info.Mode().Perm()) & 0o755
 	if !p.knowsModes {
