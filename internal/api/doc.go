@@ -1,3 +1,3 @@
-// Package api declares how people and nodes ask a node: the operations, their requests, and the JSON documents that
-// answer them. Start with operations.go.
+// Package api declares the operations that pacectl, the web page and other nodes can request from a node, with their
+// JSON requests and answers. Start with operations.go.
 package api

@@ -62,7 +62,8 @@ type AutoApprove struct {
 	Armed   bool  `json:"armed"`
 	LeftMS  int64 `json:"left_ms,omitempty"`
 	ArmedAt int64 `json:"armed_at,omitempty"` // Unix seconds
-	// AskOn is the machine to ask instead, if this one is not the leader. Only the leader knows the window.
+	// AskOn is the machine to ask instead, if this one is not the leader. Only the leader knows whether auto-approve is
+	// on.
 	AskOn string `json:"ask_on,omitempty"`
 }
 
@@ -84,7 +85,7 @@ type BackupState struct {
 type RestorePreview struct {
 	FleetID  string
 	Name, ID string
-	Epoch    uint64 // the recovery epoch after the restore
+	Epoch    uint64 // how often the fleet has been recovered, including this restore
 	Revision uint64
 	Members  int
 	At       int64 // Unix seconds; when it was written
@@ -160,12 +161,13 @@ type View struct {
 
 // MemberStatus is one member.
 type MemberStatus struct {
-	ID           string            `json:"id"`
-	Key          string            `json:"key"`
-	Name         string            `json:"name,omitempty"`
-	Labels       map[string]string `json:"labels,omitempty"`
-	Assigned     map[string]string `json:"assigned_labels,omitempty"` // the machine only claims its other labels
-	Role         fleet.Role        `json:"role"`                      // voter, learner, voter-pending, leaving
+	ID     string            `json:"id"`
+	Key    string            `json:"key"`
+	Name   string            `json:"name,omitempty"`
+	Labels map[string]string `json:"labels,omitempty"`
+	// set by an operator; the machine reports its other labels itself
+	Assigned     map[string]string `json:"assigned_labels,omitempty"`
+	Role         fleet.Role        `json:"role"` // voter, learner, voter-pending, leaving
 	Platform     string            `json:"platform,omitempty"`
 	Version      string            `json:"version,omitempty"`
 	Provisioning string            `json:"provisioning,omitempty"`
@@ -189,7 +191,8 @@ type MemberStatus struct {
 	ConfigurationError string `json:"configuration_error,omitempty"`
 	// BundleFailed is set if the bundle, and not the helper, is why the machine is failed or unhealthy.
 	BundleFailed bool `json:"bundle_failed,omitempty"`
-	// LastLine is what the failed script printed last. Only pacectl sets it, and only for an administrator.
+	// LastLine is the last line that the failed script printed. Nodes leave it empty. pacectl adds it for
+	// administrators.
 	LastLine string `json:"last_line,omitempty"`
 	// Awaits is "secrets", "helper" or "apply" while an operator's change or request has not reached the machine.
 	Awaits plan.Awaited `json:"awaits,omitempty"`
@@ -254,7 +257,7 @@ type ConditionStatus struct {
 type RecoverPreview struct {
 	V       int            `json:"v"`
 	FleetID string         `json:"cluster"`
-	Epoch   uint64         `json:"epoch"` // the new recovery epoch
+	Epoch   uint64         `json:"epoch"` // how often the fleet has been recovered, including this recovery
 	View    View           `json:"view"`
 	Voters  []RecoverVoter `json:"voters"`  // without this machine
 	Members int            `json:"members"` // including this machine
@@ -305,7 +308,7 @@ type NodeStatus struct {
 	Name      string       `json:"name"`
 	PublicKey string       `json:"public_key"`
 	FleetID   string       `json:"fleet_id"`  // the value for --fleet-id; "" if no voter is known
-	FleetPin  string       `json:"fleet_pin"` // the pin that is set, "" if none
+	FleetPin  string       `json:"fleet_pin"` // this machine's own --fleet-id; "" if it has none
 	Leader    *Machine     `json:"leader"`    // null if no leader is heard
 	View      View         `json:"view"`
 	Voters    int          `json:"voters"`
@@ -359,7 +362,7 @@ type PendingJoin struct {
 	LeaderName string `json:"leader_name,omitempty"`
 }
 
-// SeedStatus is one seed and the result of contacting it.
+// SeedStatus is one seed, an address at which this machine looks for a fleet, and the result of contacting it.
 type SeedStatus struct {
 	Endpoint string `json:"endpoint"`
 	Origin   string `json:"origin"`
@@ -413,7 +416,7 @@ type AuditList struct {
 	Note    string       `json:"note,omitempty"` // why the list is empty here, and where to ask
 }
 
-// QueueEntry is one machine in the provisioning queue.
+// QueueEntry is one machine in the provisioning queue, which delivers secrets and the helper's answers.
 type QueueEntry struct {
 	ID   string `json:"id"`
 	Name string `json:"name,omitempty"`

@@ -42,7 +42,7 @@ type PushRef struct {
 	Number int `json:"number"`
 }
 
-// Signature is the start of a bundle file, for signed.ReadHeader.
+// Signature is the signed header of a bundle file, without the archive. signed.ReadHeader reads it.
 type Signature struct {
 	Header []byte `json:"header"`
 }

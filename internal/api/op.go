@@ -13,8 +13,8 @@ import (
 	"pace-node/internal/wire"
 )
 
-// Access says who may request an operation. Each level has its own verb, so a node checks access from the frame's
-// header, before it reads the body.
+// Access says who may request an operation. Each level has its own verb, the request type in a frame's header. So a
+// node checks access before it reads the body.
 type Access wire.Verb
 
 // The access levels. A machine's own administrator has all three.
@@ -32,8 +32,8 @@ const (
 	Here     Route = iota // the machine that is asked
 	OnVoter               // any voter
 	OnLeader              // the leader
-	// Change is OnLeader for an operation that changes the fleet. A machine that waits to join another fleet refuses
-	// it, because a change would establish its own fleet and end the join request.
+	// Change is like OnLeader, for an operation that changes the fleet. A machine that waits to join another fleet
+	// refuses it: any change would make the machine keep its own fleet, and cancel its join request.
 	Change
 )
 
@@ -127,8 +127,9 @@ func IsForLeader(payload []byte) bool {
 	return op != nil && op.mayBeForwarded()
 }
 
-// mayBeForwarded reports whether an administrator can need the leader for op. The leader takes a forwarded request for
-// the machine's own, so this leaves out what voters ask each other, such as the value of a secret.
+// mayBeForwarded reports whether a node may forward op to the leader for its administrator. The leader cannot tell a
+// forwarded request from the node's own. So operations that only voters request from each other, such as reading a
+// secret's value, are never forwarded.
 func (op *operation) mayBeForwarded() bool {
 	if op.route == OnVoter {
 		return op.access == Member // A learner cannot answer it.

@@ -40,7 +40,8 @@ var (
 	ListInvites   = declare("invites", Member, OnVoter, Handlers.ListInvites)
 	ListStale     = declare("stale", Member, OnLeader, Handlers.ListStale)
 
-	// These add the last lines of failed scripts, which the operations above must never contain.
+	// The next operations need Admin, because they return the output of scripts. Member operations must never include
+	// it.
 	GetLastLines = declare("last-lines", Admin, Here, Handlers.GetLastLines)
 	GetFullAudit = declare("full-audit", Admin, Here, Handlers.GetFullAudit)
 )
@@ -160,7 +161,7 @@ type OutputHandlers interface {
 	GetOwnOutput(context.Context, Sender, OutputRequest) (executor.Chunk, error)
 }
 
-// Operations on what machines are configured from.
+// Operations that change labels and secrets.
 var (
 	Label           = declare("label", Admin, Change, Handlers.Label)
 	SetSecret       = declare("set-secret", Admin, Change, Handlers.SetSecret)

@@ -31,7 +31,8 @@ type Output struct {
 // OutputPart is text that one script has printed, without a gap.
 type OutputPart struct {
 	Section int64 `json:"section"` // the parts from one start of a script have the same number
-	// Step is "apply", "check", "undo", "previous-apply" or "latest-check".
+	// Step is the script: "apply", "check", "undo", "previous-apply" (the previous bundle's apply, run to revert) or
+	// "latest-check" (the periodic check after the attempt).
 	Step executor.Step `json:"step"`
 	Cut  int64         `json:"cut_bytes"` // how much is missing before the text
 	Text string        `json:"text"`      // may contain control characters
@@ -60,7 +61,7 @@ func (r *OutputReader) Read(ctx context.Context) (Output, error) {
 		op = GetOwnOutput
 	}
 
-	// The first answer sets the end, because a script may print faster than anybody reads.
+	// Read only up to the end that the first answer reports, because a script may print faster than we read.
 	first, err := op.Call(ctx, r.Send, r.Request)
 	if err != nil {
 		return Output{}, err

@@ -35,7 +35,7 @@ type Rollout struct {
 	// Stage is "canaries", "learners", "voters", "done", "waiting", "stopped" or "paused".
 	Stage  plan.Stage `json:"stage"`
 	Paused bool       `json:"paused"`           // the stage is "stopped" or "paused"
-	Done   bool       `json:"done"`             // every available machine has had its turn, even if some failed
+	Done   bool       `json:"done"`             // every available machine has had an attempt, even if some failed
 	Why    string     `json:"why,omitempty"`    // what the rollout, or one group, waits for
 	Remedy string     `json:"remedy,omitempty"` // the command that helps
 	Canary string     `json:"canary,omitempty"` // the first canary's name; empty until one is chosen

@@ -36,7 +36,7 @@ type SecretStatus struct {
 	Serial    int64    `json:"serial"`    // about when it was signed, in Unix seconds
 	Signer    string   `json:"signer"`    // the key's fingerprint
 	Machines  int      `json:"machines"`  // how many it selects
-	Delivered int      `json:"delivered"` // how many of them have got it
+	Delivered int      `json:"delivered"` // how many of those machines have received it
 	// Missing means that the leader does not have the value. If that lasts, set the secret again.
 	Missing bool `json:"missing,omitempty"`
 }

@@ -25,7 +25,7 @@ type SignersRequest struct {
 	Restore bool `json:"restore,omitempty"`
 }
 
-// SignersSurvey says which machines have the latest version of the signer list, in their own words.
+// SignersSurvey says which machines report that they have the latest version of the signer list.
 type SignersSurvey struct {
 	Machines  int             `json:"machines"`
 	Following int             `json:"following"`

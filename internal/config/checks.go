@@ -138,7 +138,7 @@ func checkVoter(s string) error {
 	return expect(valid, "ID=HOST:PORT[@KEY], as --print-identity prints it")
 }
 
-// checkWindow leaves the upper limit to the leader.
+// checkWindow validates the duration of auto-approve. The leader checks the upper limit.
 func checkWindow(s string) error {
 	d, _ := limit.ParseDuration(s)
 	return expect(d > 0 || s == "off", "a duration such as 15m or 24h, or off")

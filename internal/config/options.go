@@ -23,7 +23,7 @@ type Config struct {
 	DiscoveryLoopback   bool
 
 	FleetSeeds []string // host:port each
-	FleetID    string   // the pin, as formation.ParsePin reads it; "" = none
+	FleetID    string   // the only fleet to join, as formation.ParsePin reads it; "" = any
 	Join       string   // an invite, which is a secret; "" = none
 
 	LogLevel  string // debug, info, warn or error

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Scopes say who can reach a surface if no firewall is in the way.
+// Scopes say who can reach a port if no firewall is in the way.
 const (
 	ScopeLoopback = "loopback" // this machine
 	ScopeSegment  = "segment"  // the local networks

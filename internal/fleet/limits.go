@@ -39,7 +39,7 @@ const (
 	maxWord       = 32 // the name of a stage, result or action
 	maxDetail     = 256
 
-	// Older versions enforce these two, so only a new Format can raise them.
+	// Only a new Format can raise the next two limits, because older versions enforce them too.
 	maxDetailsBytes = 256 // one member's encoded Details
 	maxUnknownBytes = 256 // each part of one member's UnknownFields
 )

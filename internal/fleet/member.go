@@ -30,9 +30,9 @@ type Member struct {
 	ID         string
 	Key        identity.PublicKey
 	Name       string
-	Labels     map[string]string // those that count: Claimed, and Assigned over it; computed, and not stored
-	Claimed    map[string]string // by the machine itself
-	Assigned   map[string]string // by an operator
+	Labels     map[string]string // Claimed, overridden by Assigned; computed, and not stored
+	Claimed    map[string]string // labels that the machine reports about itself; they prove nothing
+	Assigned   map[string]string // labels that an operator has assigned
 	Relabeled  uint64            // the revision at which an operator last changed Assigned
 	Role       Role
 	Platform   string // GOOS/GOARCH
@@ -47,7 +47,7 @@ type Member struct {
 
 	Provision  Provision  // held by voters and by the member itself
 	Deployment Deployment // held by voters
-	Awaited    bool       // it has not announced itself since the approval; reliable only on voters
+	Awaited    bool       // it has not connected since its approval; reliable only on voters
 
 	Unknown UnknownFields
 }
@@ -109,7 +109,8 @@ func (r *record) encodePrivate() string {
 	return r.private
 }
 
-// alias leads from a member's key or name to its id. Those rarely change, so most changes touch only one index.
+// alias maps a member's key or name to its id. Keys and names rarely change, so most changes touch only the index by
+// id.
 type alias struct {
 	key      identity.PublicKey
 	name, id string

@@ -30,8 +30,8 @@ func applyAnnounce(_ *change, c *Command, m *Member) *refusal {
 	m.Version = c.Version
 	m.Format = c.Format
 
-	// A voter moves only if both endpoints share a host, before and after.
-	// So an announcement cannot point consensus at a stranger, or undo an operator's choice.
+	// A voter's consensus endpoint follows its announced address only if both endpoints have the same host, before and
+	// after. So an announcement cannot point raft at another machine, or undo an operator's choice.
 	switch {
 	case m.Role == RoleLearner:
 		m.Endpoints = wire.Endpoints{Fleet: cmp.Or(c.Endpoints.Fleet, m.Endpoints.Fleet), Raft: c.Endpoints.Raft}
@@ -121,7 +121,7 @@ func applyRemove(ch *change, c *Command) *refusal {
 	return nil
 }
 
-// Recover starts the next epoch, in which id is the only voter.
+// Recover starts the next recovery epoch, in which the member id is the only voter.
 func Recover(id, by string, at int64) Command {
 	return Command{Kind: KindRecover, ID: id, By: by, At: at}
 }
@@ -135,7 +135,8 @@ func applyRecover(ch *change, _ *Command, m *Member) *refusal {
 		ch.put(other)
 	}
 
-	// This may be a learner's state, which has some approvals but no arrivals. Those members must not look abandoned.
+	// The state may come from a learner, which hears of approvals but not of first connections. Clear the flag, or
+	// those members would seem never to have connected.
 	for _, other := range slices.Collect(ch.Members()) {
 		if other.Awaited {
 			other.Awaited = false

@@ -29,8 +29,8 @@ func SignMerge(fleetID, survivor, leader string, leaderKey identity.PublicKey, e
 // OrderRefusals lists the reasons that CheckOrder returns. They are also metric labels.
 var OrderRefusals = []string{"other-cluster", "into-itself", "signer-not-a-voter", "leader-key", "bad-signature"}
 
-// CheckOrder returns why a member must refuse an order, or "". It does not check the pin.
-// member is View.Member, or looks in the approval if the machine has no state yet.
+// CheckOrder returns why a member must refuse a merge order, or "". It does not check --fleet-id. member looks up the
+// signer: in the fleet's state, or in the join approval if the machine has no state yet.
 func CheckOrder(fleetID string, member func(id string) (Member, bool), o *wire.MergeOrder) string {
 	signer, known := member(o.Signer)
 	switch {

@@ -7,20 +7,22 @@ import (
 
 // Provision is the provisioning queue's record of one member. List a new field in fields.go too.
 type Provision struct {
-	Stage        string    `json:"stage,omitempty"` // of the last attempt
-	LastError    string    `json:"last_error,omitempty"`
-	ErrorKind    string    `json:"error_kind,omitempty"`
-	Attempts     int       `json:"attempts,omitempty"`
-	Due          int64     `json:"due,omitempty"`          // Unix seconds; 0 if no retry is planned
-	LastSuccess  int64     `json:"last_success,omitempty"` // Unix seconds
-	FirstSeen    int64     `json:"first_seen,omitempty"`   // Unix seconds; a success resets it
-	BootID       string    `json:"boot_id,omitempty"`
-	ConfigDigest string    `json:"config_digest,omitempty"`
-	Exempt       bool      `json:"exempt,omitempty"`   // the machine accepts no provisioning
-	FoundBy      string    `json:"found_by,omitempty"` // discovery, event or operator
-	Asked        bool      `json:"asked,omitempty"`    // a person asked for a run, which has not succeeded yet
-	Outcomes     []Outcome `json:"outcomes,omitempty"` // oldest first
-	Inputs       Inputs    `json:"inputs,omitzero"`    // the operators' changes that have reached the machine
+	Stage        string `json:"stage,omitempty"` // of the last attempt
+	LastError    string `json:"last_error,omitempty"`
+	ErrorKind    string `json:"error_kind,omitempty"`
+	Attempts     int    `json:"attempts,omitempty"`
+	Due          int64  `json:"due,omitempty"`          // Unix seconds; 0 if no retry is planned
+	LastSuccess  int64  `json:"last_success,omitempty"` // Unix seconds
+	FirstSeen    int64  `json:"first_seen,omitempty"`   // Unix seconds; a success resets it
+	BootID       string `json:"boot_id,omitempty"`
+	ConfigDigest string `json:"config_digest,omitempty"`
+	Exempt       bool   `json:"exempt,omitempty"`   // the machine accepts no provisioning
+	FoundBy      string `json:"found_by,omitempty"` // discovery, event or operator
+	// an operator requested provisioning, which has not succeeded yet
+	Asked    bool      `json:"asked,omitempty"`
+	Outcomes []Outcome `json:"outcomes,omitempty"` // oldest first
+	// the changes of labels and secrets that the machine has received
+	Inputs Inputs `json:"inputs,omitzero"`
 }
 
 // IsZero reports whether nothing is recorded.

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// Every learner must hear of every join, so in a large fleet most of the work of joining is done by the other learners.
-// They get the new learner's record instead of the commands. It is smaller, needs no JSON, and replaces older records.
+// Every learner must learn of every join, which is most of the cost of a join in a large fleet. So learners receive the
+// new member's record instead of the commands. A record is smaller, needs no JSON, and replaces older records.
 
 // LearnerRecord returns what learners get in place of cmd, which led from previous to v:
 //

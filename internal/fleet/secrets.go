@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// MaxSecrets is how many secrets are kept. Removed ones stay until their place is needed.
+	// MaxSecrets is how many secrets are stored. Entries of removed secrets are deleted only to make room for new ones.
 	MaxSecrets = 256
 
 	// Limits of one secret's selector.
@@ -29,7 +29,8 @@ type Secret struct {
 	To     []string `json:"to,omitempty"`
 	Serial int64    `json:"serial"`           // from the signed file
 	Signer string   `json:"signer,omitempty"` // the key's fingerprint
-	// Digest is the SHA-256 of the signed file, in hex. That file has a random salt, so this helps nobody to guess.
+	// Digest is the SHA-256 of the signed file, in hex. The file has a random salt, so the digest does not reveal the
+	// value.
 	Digest   string `json:"digest,omitempty"`
 	Revision uint64 `json:"revision,omitempty"` // of its last change
 }

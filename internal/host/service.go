@@ -193,7 +193,7 @@ func (s Service) store(settings []config.ServiceSetting, outcome *Outcome) error
 		keys = append(keys, setting.Key)
 		values[setting.Key] = setting.Text()
 
-		// Somebody who meant to add to a list must learn what it lost.
+		// Report the items that a list loses, because the administrator may have meant to add to it.
 		lost := func(item string) bool { return !slices.Contains(strings.Fields(setting.Text()), item) }
 		if setting.List && slices.ContainsFunc(strings.Fields(old.Value), lost) {
 			outcome.Notef("%s was replaced. Its old value was %q", setting.Key, old.Value)

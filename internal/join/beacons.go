@@ -44,7 +44,7 @@ func (f *Finder) receive(datagram transport.Received) {
 	f.deliver(f.exchange.Handle(time.Now(), socket, datagram.From, datagram.Local, datagram.Bytes))
 }
 
-// deliver carries out what discovery has decided.
+// deliver sends the datagrams that package discovery has returned, and handles its events.
 func (f *Finder) deliver(out discovery.Output) {
 	if out.Beacon != nil {
 		f.sendBeacon(out.Beacon)
@@ -133,7 +133,8 @@ func (f *Finder) discovered(event discovery.Event) {
 	}
 }
 
-// logUnknownKey waits first, except on the leader. A new member's beacon can arrive before its approval does.
+// logUnknownKey logs a machine that claims to be in this fleet but is no member. Except on the leader, it waits first,
+// because a new member's beacon can arrive before its approval does.
 func (f *Finder) logUnknownKey(event discovery.Event) {
 	const replicationTime = 3 * time.Second
 	if !f.manager.Now().Leads() && !limit.Sleep(f.ctx, replicationTime) {
@@ -173,7 +174,8 @@ func (f *Finder) advertise(place *membership.Place) {
 	f.exchange.SetRetained(retained)
 }
 
-// summarize describes a place to other machines. A pending machine points at the fleet that it has asked.
+// summarize returns the public description of this machine's fleet. While the machine waits to join another fleet, the
+// summary names that fleet's leader.
 func summarize(place *membership.Place) wire.Summary {
 	summary := wire.Summary{
 		FleetID:     place.FleetID,
@@ -220,12 +222,14 @@ func listedMembers(place *membership.Place) (ids []string) {
 	return ids
 }
 
-// SignedSummary answers a machine that uses this one as a seed, or that asks it to vouch for its fleet.
+// SignedSummary returns this machine's signed description of its fleet. Machines request it from a seed, and before a
+// merge.
 func (f *Finder) SignedSummary(nonce [32]byte) (wire.FleetSummaryAnswer, error) {
 	answer := wire.FleetSummaryAnswer{Key: f.manager.Key.Public()}
 	var vouches bool
 	f.update(func() {
-		// Both come from one place. Otherwise a machine that is moving could vouch for the wrong fleet.
+		// Take both values from one snapshot of the membership. Otherwise a machine that is changing fleets could vouch
+		// for the wrong one.
 		answer.Summary = f.summary
 		vouches = f.synced.Chosen && f.summary.State == wire.StateEstablished
 	})

@@ -48,7 +48,8 @@ func explainFailure(endpoint, name string, err error) (why, remedy string) {
 	return rootCause(err).Error(), api.Command("pacectl doctor {host}", endpoint)
 }
 
-// explainRefusal never passes on the refusal's hint: a stranger must not choose a command to paste.
+// explainRefusal explains why another machine refused a join request. It drops that machine's hint, because an
+// untrusted machine must not choose a command for the user to paste.
 func explainRefusal(refusal *wire.Error, there string) (why, remedy string) {
 	switch refusal.Code {
 	case wire.CodeNotLeader:

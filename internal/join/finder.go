@@ -39,8 +39,8 @@ type Finder struct {
 	// mu guards the rest. Its holder never waits for a disk or another machine; it starts a task for that.
 	mu         sync.Mutex
 	exchange   *discovery.Exchange
-	formation  *formation.Machine
-	synced     *membership.Place   // the last place that exchange and formation were told of
+	formation  *formation.FSM
+	synced     *membership.Place   // the last membership that discovery and formation were given
 	moving     bool                // a move, which is a change of mode, is being saved
 	replacing  *membership.Replica // the replica that this move replaces, if any
 	summary    wire.Summary
@@ -190,7 +190,7 @@ func (f *Finder) update(change func()) {
 // report gives formation an event from a task.
 func (f *Finder) report(e formation.Event) { f.update(func() { f.step(e) }) }
 
-// sync tells discovery and formation of the newest place.
+// sync passes this machine's current fleet, role and leader to discovery and formation.
 func (f *Finder) sync() {
 	place := f.manager.Now()
 	if place == f.synced || f.moving {
@@ -248,7 +248,7 @@ func (f *Finder) step(event formation.Event) {
 	}
 }
 
-// startMove runs a move in a task, because it waits for the disk.
+// startMove saves a change of mode, such as from solitary to pending. It runs in a task, because it waits for the disk.
 func (f *Finder) startMove(action formation.Action) {
 	move := membership.Move{
 		Action:     action,
@@ -296,7 +296,8 @@ func (f *Finder) Settling() bool {
 	return f.formation.Settling(time.Now())
 }
 
-// Witnesses returns the summaries of this fleet's voters that were heard in an older fleet.
+// Witnesses returns the summaries of this fleet's voters that now announce an older fleet. They suggest that the fleet
+// has split.
 func (f *Finder) Witnesses() []formation.Fleet {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -46,7 +46,7 @@ type observations struct {
 type foreignFleet struct {
 	condition *conditions.Condition
 	detail    string
-	separate  bool // both fleets are established, so an administrator must decide
+	separate  bool // both fleets are in use, so neither joins the other by itself
 }
 
 // CheckHealth updates the health checks about finding and joining a fleet. asked says that other machines ask to join.
@@ -78,7 +78,8 @@ func (f *Finder) checkRejections(place *membership.Place) {
 			"It asks again an hour after that. To join sooner, give it an invite")
 }
 
-// checkJoin clears old failures, and explains why a bound machine stays alone.
+// checkJoin clears old join failures. It also explains why a machine that may only rejoin its former fleet is still
+// alone.
 func (f *Finder) checkJoin(place *membership.Place) {
 	switch {
 	case place.BoundTo != nil && place.State() == wire.StateSolitary:

@@ -19,8 +19,8 @@ import (
 	"pace-node/internal/wire"
 )
 
-// An invite pins formation to its fleet, and its secret is traded for an approval in advance.
-// The join request itself is the normal one, so it waits for a person if the invite is refused.
+// An invite restricts this machine to one fleet. The machine redeems the invite's secret for a pre-approval, and then
+// sends a normal join request. If the invite is refused, that request waits for an operator.
 
 // joinTimeout is how long pacectl join waits. The node keeps trying after that.
 const joinTimeout = 25 * time.Second

@@ -142,7 +142,8 @@ func (f *Finder) refusedAsCopy() bool {
 }
 
 func (a attempt) dial(ctx context.Context) (*transport.Session, error) {
-	// If an approval could not be saved, its session is still open. A second one would look like a clone.
+	// Close the previous session, which stays open if an approval could not be saved. Two sessions with one key would
+	// look like a clone.
 	var stale *transport.Session
 	_ = a.update(ctx, func() error {
 		if a.request.outcome == wire.OutcomeApproved {
@@ -167,7 +168,7 @@ func (f *Finder) dial(ctx context.Context, endpoint string) (*transport.Session,
 	return f.manager.Hub.Dial(ctx, endpoint, nil)
 }
 
-// prepare verifies that the session's machine may speak for the fleet, and returns the signed request.
+// prepare verifies that the machine at the other end belongs to the requested fleet, and returns the signed request.
 func (a attempt) prepare(ctx context.Context, session *transport.Session) (payload []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, membership.CallTimeout)
 	defer cancel()
@@ -244,7 +245,7 @@ func (a attempt) verify(payload []byte, leader identity.PublicKey) (wire.EnrollA
 		return answer, err
 	}
 
-	outcome, err := a.request.joiner.Answer(answer, leader)
+	outcome, err := a.request.joiner.VerifyAnswer(answer, leader)
 	if err != nil || outcome != wire.OutcomeApproved {
 		return answer, err
 	}

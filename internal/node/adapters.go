@@ -42,7 +42,8 @@ func (a fleetAdapter) Call(ctx context.Context, id string, verb wire.Verb, paylo
 		return nil, fmt.Errorf("cannot reach the machine: %w", err)
 	}
 
-	// The member's advice is to reset this machine, which would discard a restored fleet.
+	// Replace the hint of a member that refuses us. It says to reset this machine, which would discard a restored
+	// fleet.
 	answer, err := transport.Call(ctx, s, verb, payload)
 	if api.HasCode(err, wire.CodeRevoked) && a.Now().Leads() && a.View().Epoch() > 0 {
 		return nil, wire.NewError(wire.CodeRosterNotApplied,

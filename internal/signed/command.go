@@ -14,9 +14,9 @@ import (
 const CommandNamespace Namespace = "pace-run"
 
 const (
-	// CommandLifetime is how long after signing a desk may send a Command.
+	// CommandLifetime is how long after signing a workstation may send a Command.
 	CommandLifetime = 5 * time.Minute
-	// clockTolerance is how far the clocks of the desk and a machine may differ.
+	// clockTolerance is how far the clocks of the workstation and a machine may differ.
 	clockTolerance = 5 * time.Minute
 	// MaxCommandTimeout limits Command.Timeout.
 	MaxCommandTimeout = 24 * time.Hour

@@ -100,7 +100,7 @@ func Reset(path string, opt Options) (string, error) {
 
 // replaceIdentity archives the current identity, and installs the named entries of stagingDir.
 func (d *Dir) replaceIdentity(install ...string) (string, error) {
-	// Archives are kept for ever, and nobody would look for a password there.
+	// Delete secrets instead of archiving them. Archives are kept for ever, and nobody expects passwords there.
 	err := errors.Join(os.RemoveAll(d.file(SecretsDir)), os.RemoveAll(d.file(OwnSecretsFile)), SweepTemp(d.path))
 	if err != nil {
 		return "", err
@@ -211,8 +211,9 @@ func moveOnce(from, to string) error {
 
 // CheckArchive returns ErrArchiveFull if the archive is larger than MaxArchive, or than the free disk space.
 //
-// Only a person deletes archives, but a stranger's fleet can approve and remove a machine repeatedly.
-// So a machine checks this before it joins a fleet. Leaving a fleet must always work.
+// Each change of fleet adds to the archive, and only an administrator deletes from it. A hostile fleet could fill the
+// disk by approving and removing this machine repeatedly. So call this before joining a fleet, but not before leaving
+// one.
 func (d *Dir) CheckArchive() error {
 	limit := uint64(MaxArchive)
 	if space, err := d.DiskSpace(); err == nil && space.Size > 0 {

@@ -23,7 +23,7 @@ import (
 const (
 	LockFile        = "node.lock"      // locked by the process that uses the directory; holds its pid
 	KeyFile         = "node-key"       // the private key
-	RecordFile      = "formation.json" // see Record
+	RecordFile      = "formation.json" // this node's fleet and mode; see Record
 	ArchiveDir      = "archive"        // replaced stores and identities
 	SocketFile      = "admin.sock"     // the admin socket, unless a package provides a folder for it
 	ConsensusDir    = "consensus"      // a voter's log, term and snapshots

@@ -58,7 +58,8 @@ func readIdentity(dir string) (Record, identity.PrivateKey, error) {
 	record, recordErr := readRecord(dir)
 	key, keyErr := readKey(dir)
 
-	// If both files have a problem, report the key's. But a later version's record explains any key.
+	// If both files have a problem, report the key file's. But if a later version wrote the record, report that: the
+	// key may be in a newer format too.
 	name := KeyFile
 	err := keyErr
 	if keyErr == nil || errors.Is(recordErr, ErrNewerFormat) {

@@ -56,7 +56,8 @@ func unsafeLink(path string) error {
 		"Set --state-dir to the real path, or replace the link with its target.")
 }
 
-// foreign refuses what another account controls. The fix must never be to take it over, along with what was planted.
+// foreign returns the error for a path that another account controls. fix must not suggest chown, which would adopt any
+// files that the account has planted.
 func foreign(what, fix string) error {
 	return refuse(ErrUnsafe, what+", who may have planted keys or scripts in it", fix)
 }
@@ -112,8 +113,8 @@ func (a acl) outsider(rights uint32, alsoTrusted string) string {
 	return ""
 }
 
-// visited reports whether this is the service's private folder, except that single accounts were given access.
-// Only an administrator can do that. Explorer does it when one opens the folder and clicks Continue.
+// visited reports whether this is the service's private folder with added access for single accounts. Explorer adds
+// that access when an administrator opens the folder and clicks Continue.
 func (a acl) visited() bool {
 	if a.link || !a.dir || !a.protected || !privileged(a.owner, "") {
 		return false

@@ -49,7 +49,7 @@ type Record struct {
 type Joined struct {
 	Signer string `json:"signer"`           // the key that signed it; checked against the pin at every start
 	Roster []byte `json:"roster,omitempty"` // JSON; a learner replaces it when the voters change
-	Chosen bool   `json:"chosen,omitempty"` // the fleet was not trusted on first use; see formation.Own
+	Chosen bool   `json:"chosen,omitempty"` // joined by --fleet-id or an invite, and not by trust on first use
 }
 
 // Rejection is a fleet that this node does not ask for a while.

@@ -109,7 +109,8 @@ func checkPath(path string, want kind) error {
 		return err
 	}
 
-	// A visitor's access must not stay, or their programs could become SYSTEM without a prompt.
+	// Remove access that Explorer has added for an administrator's account. Otherwise that account's programs could
+	// become SYSTEM without a prompt.
 	list, err := readACL(path, 0)
 	if err == nil && list.visited() && windows.GetCurrentProcessToken().IsElevated() {
 		if err := makePrivateAgain(path); err != nil {

@@ -14,7 +14,7 @@ import (
 // logInterval limits how often the log reports that one condition was raised, changed or cleared.
 const logInterval = time.Minute
 
-// Board holds the state of all conditions. It is safe for concurrent use.
+// Board holds the current result of every health check (Condition). It is safe for concurrent use.
 type Board struct {
 	logger *slog.Logger
 	mu     sync.Mutex

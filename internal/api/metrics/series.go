@@ -89,7 +89,7 @@ var (
 		by("reason", []string{"not_leader", "wrong_fleet", "expired"})
 )
 
-// Provisioning.
+// Provisioning: delivering secrets and the helper's answer to each machine. Bundle rollouts are separate.
 var (
 	ProvisionDiscoverCycles = counter("pace_provision_discover_cycles_total",
 		"Rounds of broadcast discovery, not counting paused ones.")

@@ -83,7 +83,7 @@ func (s *Server) authorize(p Peer, verb wire.VerbInfo) error {
 		const reset = "to join again, run pace-node --reset-identity on the removed machine"
 		return wire.NewError(denied.Code, denied.Text, cmp.Or(denied.Hint, reset))
 	case denied != nil && denied.Code == wire.CodeMerged:
-		return denied // It tells a former member where the fleet went.
+		return denied // The error tells a former member which fleet this one merged into.
 	case denied != nil && denied.Code == wire.CodeNotMember:
 		return wire.NewError(denied.Code, denied.Text, cmp.Or(denied.Hint, approve))
 	case kind == kindStranger:

@@ -128,7 +128,8 @@ func (s *Server) ServeStream(ctx context.Context, p Peer, stream net.Conn) {
 
 	r := &request{ctx: ctx, peer: p, stream: stream}
 	s.refuse(r, s.handle(r))
-	if r.follow != nil { // It runs here, on a shallow stack, because a voter has one for each learner.
+	// Serve followers here, on a shallow stack, because a voter has one such goroutine for each learner.
+	if r.follow != nil {
 		if err := r.follow(r.pushToFollower); ctx.Err() == nil {
 			s.refuse(r, err)
 		}

@@ -34,8 +34,8 @@ func Listen(path string) (net.Listener, error) {
 		return nil, fmt.Errorf("cannot open the admin pipe %s: %w", path, err)
 	}
 
-	// The library's first instance only reserves the name, and is never served. Windows lets no client connect to it.
-	// Wine does, so take that place before a client hangs in it.
+	// The library's first pipe instance only reserves the name, and is never served. Windows lets no client connect to
+	// it, but Wine does. So connect to it here, or a client could hang in it.
 	if unserved, err := os.OpenFile(path, os.O_RDWR, 0); err == nil {
 		unserved.Close()
 	}

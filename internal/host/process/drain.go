@@ -9,8 +9,8 @@ import (
 	"pace-node/internal/limit"
 )
 
-// A program's children may still hold its last output when it exits. After "exec > >(tee log)", the shell does not
-// wait for tee. So the children are killed only when all have closed the output, or have had their time.
+// A program's children may still hold its last output when it exits. After "exec > >(tee log)", the shell does not wait
+// for tee. So the children are killed only after all have closed the output, or after these timeouts.
 const (
 	drainSilence = 5 * time.Second  // without new output
 	drainTimeout = 30 * time.Second // in all

@@ -75,7 +75,7 @@ func (s Slot) Run(ctx context.Context, name string, c Command) (Result, error) {
 	if !known {
 		program, err := s.start(name, c)
 		if err != nil {
-			// The slot needs disk space, but the script that repairs a full disk must run too.
+			// Run without the Slot's files. They need disk space, but a script that repairs a full disk must run too.
 			return Run(ctx, c)
 		}
 		output = &follower{path: s.path(outputFile), to: c.log()}
@@ -97,7 +97,8 @@ func (s Slot) Run(ctx context.Context, name string, c Command) (Result, error) {
 	return result, nil
 }
 
-// awaitOrphan waits for the program of an earlier process. It reports whether that settles the result for name.
+// awaitOrphan waits for a program that an earlier process started. known is true if result is the answer for name:
+// either that program was name, or the wait was cut short.
 func (s Slot) awaitOrphan(ctx context.Context, name string, output *follower) (result Result, known bool) {
 	for s.busy() {
 		end, over := watch(ctx, nil, output)

@@ -18,12 +18,12 @@ const (
 	// A search is several beacons, so it finds a fleet even if two are lost. It ends before formation chooses.
 	searchBeacons = 3
 	searchGap     = 200 * time.Millisecond
-	// In a fleet above this size, only the leader repeats its greeting. A newcomer gets enough from the others.
+	// A greeting is an early beacon for a newcomer. In a fleet above this size, only the leader repeats its greeting.
 	smallFleet = 8
 )
 
-// earlyRate limits early beacons, because a stranger can pose as any number of newcomers.
-// The burst lasts while a room of machines starts. A newcomer that is greeted late asks the wrong machine first.
+// earlyRate limits early beacons, because an attacker can pose as any number of newcomers. The burst is large enough
+// for a room of machines that start together. A newcomer that gets its beacon late asks the wrong machine first.
 var earlyRate = limit.Rate{Burst: 60, Every: 2 * time.Second}
 
 // announcement is this node's summary.
@@ -68,7 +68,7 @@ func (x *Exchange) SetSelf(now time.Time, summary wire.Summary) {
 
 	switch {
 	case newFleet && summary.State == wire.StateSolitary:
-		x.peers.strangers = nil // Formation starts afresh, so it needs every proof again.
+		x.peers.strangers = nil // Formation has discarded its candidates, so it needs every proof again.
 		x.Search(now)
 	case old.OwnEndpoint != summary.OwnEndpoint && summary.OwnEndpoint != "":
 		x.Search(now)
@@ -77,7 +77,7 @@ func (x *Exchange) SetSelf(now time.Time, summary wire.Summary) {
 	}
 }
 
-// Search sends a beacon soon. A solitary node repeats it, and other machines greet each one.
+// Search sends a beacon soon, to which other machines reply with early beacons. A node without a fleet repeats it.
 func (x *Exchange) Search(now time.Time) {
 	x.beaconSoon(now)
 	if x.self.State == wire.StateSolitary && !x.crowded(now) && x.hasSpareBeacons(now) {
@@ -141,7 +141,8 @@ func (x *Exchange) sendBeacon() {
 	}
 }
 
-// greet plans an early beacon for a newcomer. On a crowded network, only the node that it would ask does so.
+// greet plans an early beacon for a newly heard machine. On a crowded network, only the node that the newcomer would
+// ask to join sends one.
 func (x *Exchange) greet() {
 	if !x.crowded(x.now) || isLeader(&x.self.Summary) || x.isBestCandidate() {
 		x.beaconSoon(x.now)

@@ -8,7 +8,7 @@ import (
 	"pace-node/internal/wire"
 )
 
-// wantedCandidates is how many of the best machines a solitary node verifies.
+// wantedCandidates is how many of the best machines a node without a fleet verifies.
 const wantedCandidates = 3
 
 // sampleRate limits challenges of beacons that cannot change a decision. On a small network, it covers every machine.
@@ -42,7 +42,7 @@ func (x *Exchange) handleBeacon(in packet) {
 		x.crowdedAt = x.now
 		x.schedule.searchesLeft = 0 // On a crowded network, enough machines answer without repeats.
 		if x.self.State != wire.StateEstablished && !x.isBestCandidate() {
-			x.schedule.early = time.Time{} // A better candidate greets the newcomers.
+			x.schedule.early = time.Time{} // Cancel the early beacon: newcomers will hear from that better machine.
 		}
 		return
 	}

@@ -114,7 +114,8 @@ var Counters = [counterKinds]CounterRow{
 // Count returns the value of a counter.
 func (x *Exchange) Count(c Counter) uint64 { return x.counts[c] }
 
-// SendFailed takes a datagram of the last Output out of its sent counter. Call it before the next Count.
+// SendFailed decrements the sent counter for a datagram of the last Output that could not be sent. Call it before the
+// next Count.
 func (x *Exchange) SendFailed(datagram []byte) {
 	switch kind, _, _ := wire.ParseDatagram(datagram); kind {
 	case wire.KindBeacon:

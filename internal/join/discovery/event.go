@@ -46,7 +46,7 @@ type Event struct {
 	Kind   EventKind
 	From   netip.AddrPort
 	Reason string // for EventSummaryWithheld, and for EventUnknownKey if a member has the id
-	Count  uint64 // how many warnings this one stands for
+	Count  uint64 // how many occurrences were merged into this event
 
 	// These are set only after a valid signature.
 	Summary wire.Summary

@@ -156,8 +156,8 @@ func (x *Exchange) addMember(member *peer) {
 	}
 }
 
-// trackMoves warns if two machines seem to share a member's key.
-// A laptop may move away and back, but only copies return twice in a row.
+// trackMoves warns if two machines seem to share a member's key. A laptop may change its address and change back. Only
+// clones alternate between addresses twice in a row.
 func (x *Exchange) trackMoves(old, member *peer) {
 	member.moves = slices.DeleteFunc(old.moves, func(m move) bool { return !within(x.now, m.at, peerLife) })
 	from := old.summary.OwnEndpoint

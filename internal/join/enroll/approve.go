@@ -58,7 +58,7 @@ func (l *List) choose(now time.Time, id string, key *identity.PublicKey) (*entry
 	row := l.entries[at]
 	switch {
 	case key != nil && row.Key != *key:
-		return nil, ErrOtherKey // It does not name the request's key, which would invite a retry without comparing.
+		return nil, ErrOtherKey // The error hides the request's key, so that the operator must compare keys.
 	case row.approved():
 		return nil, fmt.Errorf("%w: %q", ErrDecided, id)
 	}
@@ -107,7 +107,7 @@ func (l *List) Review(now time.Time, f Facts) (members []RowID) {
 		if f.IsMember != nil && f.IsMember(e.ID, e.Key) {
 			l.decide(now, e, ApprovedManually)
 			members = append(members, e.RowID())
-		} else if e.NameOf != "" { // Only these, because a search by name is expensive.
+		} else if e.NameOf != "" { // Only rows with a name clash, because a search by name is expensive.
 			e.markNameClash(&f)
 		}
 	}

@@ -35,8 +35,9 @@ func (j *Joiner) Request(key identity.PrivateKey) wire.EnrollRequest {
 	return r
 }
 
-// Answer verifies an answer and returns its outcome. leader is a key that has proved a summary of the fleet.
-func (j *Joiner) Answer(answer wire.EnrollAnswer, leader identity.PublicKey) (wire.Outcome, error) {
+// VerifyAnswer verifies the leader's answer and returns its outcome. leader is a key that has signed a summary of the
+// fleet.
+func (j *Joiner) VerifyAnswer(answer wire.EnrollAnswer, leader identity.PublicKey) (wire.Outcome, error) {
 	request := &j.request
 	signer := identity.PublicKey(answer.Signer)
 	knownOutcome := answer.Outcome >= wire.OutcomePending && answer.Outcome <= wire.OutcomeRevoked

@@ -37,15 +37,15 @@ func TestOnlyTheSignedAnswerToThisRequestCounts(t *testing.T) {
 		"no roster":       signed(wire.EnrollAnswer{Outcome: wire.OutcomeApproved}, 50, ask),
 		"unknown outcome": signed(wire.EnrollAnswer{Outcome: 9}, 50, ask),
 	} {
-		equal(t, name+" is accepted", errOf(ask.Answer(answer, keyOf(50))) == nil, false)
+		equal(t, name+" is accepted", errOf(ask.VerifyAnswer(answer, keyOf(50))) == nil, false)
 	}
-	equal(t, "valid answer", errOf(ask.Answer(signed(approval, 50, ask), keyOf(50))), nil)
+	equal(t, "valid answer", errOf(ask.VerifyAnswer(signed(approval, 50, ask), keyOf(50))), nil)
 }
 
 func TestRetryCarriesTheChallenge(t *testing.T) {
 	ask := newAsk()
 	pending := wire.EnrollAnswer{Outcome: wire.OutcomePending, Challenge: [32]byte{7}, HasChallenge: true}
-	equal(t, "answer", errOf(ask.Answer(signed(pending, 50, ask), keyOf(50))), nil)
+	equal(t, "answer", errOf(ask.VerifyAnswer(signed(pending, 50, ask), keyOf(50))), nil)
 	r := ask.Again([32]byte{2}, "moved:1").Request(privateKey(1))
 	equal(t, "challenge", r.Challenge, pending.Challenge)
 	equal(t, "signature", identity.Verify(keyOf(1), r.Message(), r.Signature), true)
@@ -122,11 +122,11 @@ func TestVectors(t *testing.T) {
 			if v.Challenge != "" {
 				ans.Challenge, ans.HasChallenge = [32]byte(unhex(t, v.Challenge)), true
 			}
-			if got, err := ask.Answer(ans, b.Public()); err != nil || got != v.Outcome {
+			if got, err := ask.VerifyAnswer(ans, b.Public()); err != nil || got != v.Outcome {
 				t.Errorf("%s: %v, %v", v.Name, got, err)
 			}
 			ans.Signature[0] ^= 1
-			if _, err := ask.Answer(ans, b.Public()); err == nil {
+			if _, err := ask.VerifyAnswer(ans, b.Public()); err == nil {
 				t.Errorf("%s: a forgery is accepted", v.Name)
 			}
 		default:

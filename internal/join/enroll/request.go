@@ -83,7 +83,7 @@ func CheckID(id string, key identity.PublicKey) *wire.Error {
 	if id == key.MachineID() {
 		return nil
 	}
-	// The fix is in the text, because a joining machine does not show a stranger's hint.
+	// Put the fix into the text, because a joining machine does not show hints from an untrusted machine.
 	return wire.NewError(wire.CodeRefusedByRule,
 		"the machine's id does not belong to its key; stop its node and run pace-node --reset-identity", "")
 }
@@ -210,8 +210,9 @@ func (l *List) enqueue(now time.Time, r *Request, f *Facts, entropy func([]byte)
 	return result
 }
 
-// findRoom applies the limits to a new request. A full list evicts the newest row of the busiest source, if that has
-// at least two rows more. So no source loses its oldest row, and two sources never evict each other in turn.
+// findRoom applies the limits to a new request. A full list evicts the newest row of the source with the most rows, if
+// that source has at least two more than the new request's. So no source loses its oldest row, and two sources never
+// keep evicting each other.
 func (l *List) findRoom(r *Request) (victim *entry, refusal Result) {
 	rows := map[netip.Prefix]int{}
 	for _, e := range l.filter((*entry).waiting) {

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// ChoiceAfterProof is how long a machine collects proofs once it knows a fleet to ask.
-	// It covers the three beacons of discovery's search, and the greetings that answer them.
+	// ChoiceAfterProof is how long a machine listens for better fleets after it has verified the first one. It covers
+	// the three beacons of discovery's search, and the replies to them.
 	ChoiceAfterProof = 750 * time.Millisecond
 	// maxChoice limits how long it keeps collecting while ever better solitary machines appear.
 	maxChoice = 2 * ChoiceAfterProof
@@ -19,12 +19,13 @@ const (
 	SettleAfter = maxChoice
 	// proofLife is how long a proven summary counts.
 	proofLife = 90 * time.Second
-	// speakerLife is how long a speaker's summary is preferred to one from an equally good speaker.
+	// speakerLife is how long a fleet's summary from one machine is preferred to an equally good one from another
+	// machine.
 	speakerLife   = 30 * time.Second
 	maxCandidates = 32
 )
 
-// choice is what a fleet of one has learned about other fleets.
+// choice is what a machine that is still alone has learned about other fleets.
 type choice struct {
 	began      time.Time
 	firstProof time.Time
@@ -67,7 +68,7 @@ func (c *choice) knows(leader wire.Leader) bool {
 }
 
 // remember keeps the best summary of each fleet.
-func (m *Machine) remember(seen Fleet) {
+func (m *FSM) remember(seen Fleet) {
 	m.choice.firstProof = cmp.Or(m.choice.firstProof, m.now)
 	next := &candidate{firstProof: m.now, lastProof: m.now}
 
@@ -78,7 +79,7 @@ func (m *Machine) remember(seen Fleet) {
 		if !sameSpeaker && recent && !m.betterSpeaker(seen, old.Fleet) {
 			return
 		}
-		if sameSpeaker && old.Origin < seen.Origin { // A beacon does not undo that a seed found it.
+		if sameSpeaker && old.Origin < seen.Origin { // A fleet that a seed found outranks one from a beacon.
 			seen.Origin = old.Origin
 			seen.dialed = old.dialed
 		}
@@ -93,7 +94,7 @@ func (m *Machine) remember(seen Fleet) {
 }
 
 // evictCandidate drops the worst fleet, but never the pinned one.
-func (m *Machine) evictCandidate() {
+func (m *FSM) evictCandidate() {
 	worst := slices.MaxFunc(m.choice.candidates, func(a, b *candidate) int {
 		return cmp.Or(prefer(m.pin.isFor(a.FleetID), m.pin.isFor(b.FleetID)), rank(a.Fleet, b.Fleet))
 	})
@@ -101,7 +102,7 @@ func (m *Machine) evictCandidate() {
 	m.counts[CountFleetsOverBound]++
 }
 
-func (m *Machine) betterSpeaker(a, b Fleet) bool {
+func (m *FSM) betterSpeaker(a, b Fleet) bool {
 	return cmp.Or(
 		prefer(m.pin.HasKey(a.SpeakerKey), m.pin.HasKey(b.SpeakerKey)),
 		cmp.Compare(a.Origin, b.Origin),
@@ -109,8 +110,8 @@ func (m *Machine) betterSpeaker(a, b Fleet) bool {
 	) < 0
 }
 
-// search makes a solitary machine ask the best fleet, or look for more fleets.
-func (m *Machine) search() {
+// search makes a solitary machine, which is alone in its own fleet, ask to join the best fleet or look for more fleets.
+func (m *FSM) search() {
 	best := m.bestCandidate()
 	if best == nil {
 		m.choice.found = time.Time{}
@@ -125,8 +126,8 @@ func (m *Machine) search() {
 }
 
 // heardEnough reports whether every better fleet has had time to answer. The first call starts the search for them.
-func (m *Machine) heardEnough(best *candidate) bool {
-	if m.pin != nil || best.Origin == OriginSeed { // Nothing outranks these.
+func (m *FSM) heardEnough(best *candidate) bool {
+	if m.pin != nil || best.Origin == OriginSeed { // No other fleet can outrank a pinned fleet or a seed's.
 		return true
 	}
 
@@ -144,14 +145,14 @@ func (m *Machine) heardEnough(best *candidate) bool {
 // machine that was found by beacon. That machine usually joins the better fleet too, but not if that fleet has
 // rejected it or is out of its reach.
 // A request to an established fleet never moves, because any stranger can claim to be older.
-func (m *Machine) reconsiders() bool {
+func (m *FSM) reconsiders() bool {
 	target := m.own.Target
 	chosenForIt := m.pin != nil || m.own.OldFleetID != ""
 	return target != nil && target.State == wire.StateSolitary && target.Origin == OriginBeacon && !chosenForIt
 }
 
 // switchToBetter moves the join request to a better fleet, and reports whether a move began.
-func (m *Machine) switchToBetter() bool {
+func (m *FSM) switchToBetter() bool {
 	if !m.reconsiders() {
 		return false
 	}
@@ -166,7 +167,7 @@ func (m *Machine) switchToBetter() bool {
 }
 
 // bestCandidate returns the fleet to ask, or nil.
-func (m *Machine) bestCandidate() (best *candidate) {
+func (m *FSM) bestCandidate() (best *candidate) {
 	for _, other := range m.choice.candidates {
 		// The machines of a fleet that has merged are about to leave it too.
 		merged := other.FleetID == m.own.OldFleetID && other.Origin != OriginSeed
@@ -182,7 +183,7 @@ func (m *Machine) bestCandidate() (best *candidate) {
 	return best
 }
 
-func (m *Machine) betterFleet(a, b Fleet) bool {
+func (m *FSM) betterFleet(a, b Fleet) bool {
 	return cmp.Or(
 		prefer(a.Origin == OriginSeed, b.Origin == OriginSeed),
 		prefer(!m.avoid.abandoned.has(a.FleetID), !m.avoid.abandoned.has(b.FleetID)),
@@ -190,9 +191,9 @@ func (m *Machine) betterFleet(a, b Fleet) bool {
 	) < 0
 }
 
-// Settling reports whether approvals must wait, because this fleet of one may still join another.
-// An early approval would leave two established fleets, and neither would yield.
-func (m *Machine) Settling(now time.Time) bool {
+// Settling reports whether approvals must wait, because this fleet of one may still join another. An approval makes a
+// fleet established, and two established fleets never join each other by themselves.
+func (m *FSM) Settling(now time.Time) bool {
 	if m.own.State() != wire.StateSolitary {
 		return false
 	}

@@ -1,6 +1,6 @@
 package formation
 
-// Counter names a counter of the Machine.
+// Counter names a counter of the FSM.
 type Counter uint8
 
 // Counters.

@@ -8,7 +8,7 @@ import (
 	"pace-node/internal/wire"
 )
 
-// Fleet is a proven summary of a fleet. The speaker is the machine that signed it.
+// Fleet is a verified summary: the public description of a fleet. The speaker is the machine that signed it.
 type Fleet struct {
 	FleetID string
 	Created uint64 // Unix seconds, as claimed
@@ -23,7 +23,7 @@ type Fleet struct {
 	Origin   Origin
 	From     netip.AddrPort // the source of the proof; may be invalid
 	Evidence Evidence
-	Vouched  bool // the speaker signed that its fleet is Own.Chosen; never set for a beacon
+	Vouched  bool // the speaker founded this fleet, or joined by pin or invite; never set for a beacon
 
 	dialed string // the endpoint that it was fetched from; empty for a beacon
 }
@@ -81,7 +81,8 @@ func (o Outcome) yields() bool { return o == Yield || o == TieBreakYield }
 
 type encounter struct{ own, seen wire.SummaryState }
 
-// encounters says who yields to whom. For all other pairs, the machine stays.
+// encounters says which machine asks to join the other's fleet, by the states of both. For all other pairs, the machine
+// stays.
 var encounters = map[encounter]Outcome{
 	{own: wire.StateSolitary, seen: wire.StateEstablished}:    Yield,
 	{own: wire.StateSolitary, seen: wire.StateSolitary}:       TieBreakYield,

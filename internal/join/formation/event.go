@@ -29,7 +29,7 @@ const (
 	EvMoveFailed  // the record could not be saved, and nothing changed: Err
 )
 
-// Event is an input of the Machine.
+// Event is an input of the FSM.
 type Event struct {
 	Kind      EventKind
 	Fleet     Fleet
@@ -57,7 +57,7 @@ const (
 	ActFetchSummary ActionKind = iota + 1
 	// ActLookupSRV looks up seeds in DNS. Reply with EvSRV.
 	ActLookupSRV
-	// ActSearch sends beacons, so that every fleet on the network greets this machine.
+	// ActSearch sends beacons, so that every fleet on the network replies with its own.
 	ActSearch
 	// ActMove saves the record and then carries out Transition. Reply with EvMoved or EvMoveFailed.
 	ActMove

@@ -21,7 +21,7 @@ type Why uint8
 // Reasons. Those for a split come last.
 const (
 	WhyNeitherYields  Why = iota + 1 // both fleets are established
-	WhyPinnedFleet                   // the pin names another fleet
+	WhyPinnedFleet                   // --fleet-id or an invite names another fleet
 	WhyPinnedKey                     // the fleet names a leader whose key is not pinned
 	WhyAnswerUnpinned                // an unpinned key answered the join request
 	WhyLeaderUnpinned                // the machine at the leader's address has an unpinned key
@@ -42,12 +42,12 @@ type VisibleFleet struct {
 	LastProof time.Time
 }
 
-func (m *Machine) warningAbout(id string) *VisibleFleet {
+func (m *FSM) warningAbout(id string) *VisibleFleet {
 	return first(m.foreign, func(f *VisibleFleet) bool { return f.FleetID == id })
 }
 
 // warn raises or renews a warning. In a full table, only the pinned fleet or a voter's key evicts the oldest one.
-func (m *Machine) warn(warning VisibleFleet) {
+func (m *FSM) warn(warning VisibleFleet) {
 	if m.pinnedByInvite() || m.bound() { // This machine is on its way into one fleet, so others need no attention.
 		return
 	}
@@ -69,7 +69,7 @@ func (m *Machine) warn(warning VisibleFleet) {
 	}
 }
 
-func (m *Machine) dropWarnings(match func(*VisibleFleet) bool) {
+func (m *FSM) dropWarnings(match func(*VisibleFleet) bool) {
 	for _, warning := range slices.Clone(m.foreign) {
 		if match(warning) {
 			m.foreign = without(m.foreign, warning)
@@ -79,13 +79,14 @@ func (m *Machine) dropWarnings(match func(*VisibleFleet) bool) {
 }
 
 // ForeignClear reports whether this machine has listened long enough, and has no warning about another fleet.
-func (m *Machine) ForeignClear(now time.Time) bool {
+func (m *FSM) ForeignClear(now time.Time) bool {
 	return len(m.foreign) == 0 && now.Sub(m.started) >= ForeignQuiet
 }
 
 // meetEstablished warns about another established fleet.
-func (m *Machine) meetEstablished(seen Fleet) {
-	// Anybody can claim the fleet's id. So a weaker speaker neither changes nor renews what a member has signed.
+func (m *FSM) meetEstablished(seen Fleet) {
+	// Anybody can claim the fleet's id. So a summary with weaker evidence neither changes nor renews a warning that a
+	// member's key caused.
 	if old := m.warningAbout(seen.FleetID); old != nil && old.Evidence > seen.Evidence {
 		return
 	}

@@ -88,9 +88,9 @@ func recordAfter(own Own, a Action) Own {
 	return own
 }
 
-// driver runs one Machine. It completes moves and fetches at once, and keeps a trace of them.
+// driver runs one FSM. It completes moves and fetches at once, and keeps a trace of them.
 type driver struct {
-	*Machine
+	*FSM
 	t        *testing.T
 	clock    time.Time
 	online   map[string]Fleet // by endpoint; all other fetches fail
@@ -102,7 +102,7 @@ type driver struct {
 
 func newDriver(t *testing.T, cfg Config, online ...Fleet) *driver {
 	cfg.Own = cmp.Or(cfg.Own, ownOf(self, Solitary))
-	d := &driver{Machine: New(cfg, start), t: t, clock: start,
+	d := &driver{FSM: New(cfg, start), t: t, clock: start,
 		online: map[string]Fleet{}, logged: map[Message]int{}, warnings: map[string]Action{}}
 	d.serve(online...)
 	d.wait(0)

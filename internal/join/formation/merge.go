@@ -13,7 +13,7 @@ import (
 // So the leader asks the witness, and merges only if CheckMerge accepts the answer.
 
 // addWitness keeps one summary for each voter, so a voter in a stranger's fleet cannot hide a real split.
-func (m *Machine) addWitness(f Fleet) {
+func (m *FSM) addWitness(f Fleet) {
 	m.witnesses = slices.DeleteFunc(m.witnesses, func(old candidate) bool {
 		return old.SpeakerKey == f.SpeakerKey || m.now.Sub(old.lastProof) >= proofLife
 	})
@@ -21,7 +21,7 @@ func (m *Machine) addWitness(f Fleet) {
 }
 
 // Witnesses returns the summaries of the voters that the leader should ask, oldest fleet first.
-func (m *Machine) Witnesses(now time.Time) (recent []Fleet) {
+func (m *FSM) Witnesses(now time.Time) (recent []Fleet) {
 	for _, witness := range m.witnesses {
 		if now.Sub(witness.lastProof) < proofLife {
 			recent = append(recent, witness.Fleet)

@@ -46,11 +46,11 @@ type Own struct {
 	Target      *Target            // set while pending
 	OldFleetID  string             // the fleet that this machine left in a merge
 
-	// Chosen says that this machine founded its fleet, or joined it by pin or invite.
-	// Only then does it vouch for the fleet, and so let other machines follow it there.
+	// Chosen says that this machine founded its fleet, or joined it by --fleet-id or an invite. Only then may other
+	// machines merge into this fleet on its word.
 	Chosen bool
-	// BoundTo is set on a member that lost its fleet without a command, as in a merge. It works like a pin,
-	// because trust on first use is only for a first join. It is read-only.
+	// BoundTo is the only fleet that this machine may join. It is set on a member that lost its fleet without a
+	// command, as in a merge. Only a machine's first join may trust any fleet. It is read-only.
 	BoundTo *Pin
 }
 
@@ -89,14 +89,14 @@ func (t *Target) clone() *Target {
 // Trigger is the reason for a change of mode.
 type Trigger string
 
-// Triggers that the Machine decides itself.
+// Triggers that the FSM decides itself.
 const (
 	YieldDecided      Trigger = "yield-decided" // it chose a fleet to join
 	Approved          Trigger = "approved"
 	Rejected          Trigger = "rejected"
 	Abandoned         Trigger = "abandoned"           // no signed answer came for AbandonAfter
 	TargetYielded     Trigger = "target-yielded"      // the target is joining another fleet
-	TargetClosed      Trigger = "target-closed"       // the same, but this machine may not follow
+	TargetClosed      Trigger = "target-closed"       // like TargetYielded, but this machine may not follow
 	TargetPendingHere Trigger = "target-pending-here" // the join requests form a cycle, and this machine is the oldest
 	SeedAnswered      Trigger = "seed-answered"       // a typed seed names another fleet
 	BetterFleetFound  Trigger = "better-fleet-found"  // the target is a solitary machine, and a better fleet was heard

@@ -18,7 +18,7 @@ const (
 	maxAvoided = 64
 )
 
-// moves makes sure that only one change of mode runs at a time.
+// moves makes sure that only one move, a change of mode, runs at a time.
 type moves struct {
 	running  *Transition
 	cause    Event   // of the running move, if the caller triggered it
@@ -27,9 +27,9 @@ type moves struct {
 	finished time.Time
 }
 
-func (m *Machine) canMove() bool { return m.moves.running == nil && m.reached(m.moves.retryAt) }
+func (m *FSM) canMove() bool { return m.moves.running == nil && m.reached(m.moves.retryAt) }
 
-func (m *Machine) queueTrigger(event Event) {
+func (m *FSM) queueTrigger(event Event) {
 	lacksTarget := event.Trigger == MergedInto && event.Target == nil
 	if !event.Trigger.external() || lacksTarget {
 		m.counts[CountMovesIgnored]++
@@ -43,7 +43,7 @@ func (m *Machine) queueTrigger(event Event) {
 }
 
 // runTriggers starts the first queued move that applies.
-func (m *Machine) runTriggers() {
+func (m *FSM) runTriggers() {
 	for len(m.moves.queue) > 0 && m.canMove() {
 		event := m.moves.queue[0]
 		m.moves.queue = m.moves.queue[1:]
@@ -62,7 +62,7 @@ func (m *Machine) runTriggers() {
 }
 
 // moveIntoFleet starts a merge or follows a recovery. Both lead into a fleet, so the pin applies.
-func (m *Machine) moveIntoFleet(event Event) {
+func (m *FSM) moveIntoFleet(event Event) {
 	fleet := m.own.FleetID
 	if event.Target != nil {
 		fleet = event.Target.FleetID
@@ -80,7 +80,7 @@ func (m *Machine) moveIntoFleet(event Event) {
 }
 
 // move starts a transition. It updates the avoided fleets first, so that the caller saves them with the record.
-func (m *Machine) move(on Trigger, action Action) {
+func (m *FSM) move(on Trigger, action Action) {
 	transition, ok := Next(m.own.Mode, on)
 	if !ok {
 		m.counts[CountMovesIgnored]++
@@ -102,8 +102,8 @@ func (m *Machine) move(on Trigger, action Action) {
 	m.emit(action)
 }
 
-// avoidAfter keeps the machine from asking the fleet that it now turns away from.
-func (m *Machine) avoidAfter(on Trigger, revoked bool) {
+// avoidAfter keeps the machine from asking again the fleet that it has just left or given up on.
+func (m *FSM) avoidAfter(on Trigger, revoked bool) {
 	fleet := m.own.FleetID
 	if m.own.Target != nil {
 		fleet = m.own.Target.FleetID
@@ -131,7 +131,7 @@ func (m *Machine) avoidAfter(on Trigger, revoked bool) {
 }
 
 // finishMove adopts the saved record, and drops the state that belonged to the old mode.
-func (m *Machine) finishMove(own Own) {
+func (m *FSM) finishMove(own Own) {
 	changed := m.moves.running != nil || own.Mode != m.own.Mode
 	m.own = own
 	m.own.Target = own.Target.clone()
@@ -159,8 +159,8 @@ func (m *Machine) finishMove(own Own) {
 	})
 }
 
-// failMove plans a retry. Only the caller's triggers are queued, because the Machine repeats its own decisions.
-func (m *Machine) failMove(err string) {
+// failMove plans a retry. Only the caller's triggers are queued, because the FSM repeats its own decisions.
+func (m *FSM) failMove(err string) {
 	if m.moves.running == nil {
 		return
 	}
@@ -205,7 +205,7 @@ func (a *avoided) expire(now time.Time) {
 }
 
 // avoids reports whether a fleet must not be asked now.
-func (m *Machine) avoids(id string) bool {
+func (m *FSM) avoids(id string) bool {
 	until := later(m.avoid.rejected[id], m.avoid.abandoned[id].Add(abandonPause))
 	return m.avoid.revoked.has(id) || !m.reached(until)
 }
@@ -218,7 +218,7 @@ type Rejection struct {
 }
 
 // Rejections returns the rejections to save, sorted by fleet id.
-func (m *Machine) Rejections(now time.Time) (out []Rejection) {
+func (m *FSM) Rejections(now time.Time) (out []Rejection) {
 	for _, id := range m.avoid.rejected.ids() {
 		if left := m.avoid.rejected[id].Sub(now); left > 0 {
 			out = append(out, Rejection{FleetID: id, Left: left, ByFleet: m.avoid.byFleet.has(id)})
@@ -228,4 +228,4 @@ func (m *Machine) Rejections(now time.Time) (out []Rejection) {
 }
 
 // Revoked returns the sorted ids of the fleets that have revoked this machine's key.
-func (m *Machine) Revoked() []string { return m.avoid.revoked.ids() }
+func (m *FSM) Revoked() []string { return m.avoid.revoked.ids() }

@@ -30,7 +30,7 @@ type task struct {
 }
 
 type host struct {
-	*Machine
+	*FSM
 	net      *network
 	number   int
 	addr     netip.AddrPort
@@ -64,7 +64,7 @@ func (n *network) find(at string) *host {
 }
 
 func (n *network) powerOn(number int, mode Mode, seeds ...Seed) {
-	h := &host{net: n, number: number, Machine: New(Config{Own: ownOf(number, mode), Seeds: seeds}, n.now),
+	h := &host{net: n, number: number, FSM: New(Config{Own: ownOf(number, mode), Seeds: seeds}, n.now),
 		addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(number)}), 9)}
 	entropy := rand.NewChaCha8(keyOf(number))
 	h.exchange = discovery.New(discovery.Config{

@@ -85,23 +85,23 @@ func (p *Pin) with(keys ...identity.PublicKey) *Pin {
 }
 
 // Pin returns the pin in force, or nil. It is read-only.
-func (m *Machine) Pin() *Pin { return m.pin }
+func (m *FSM) Pin() *Pin { return m.pin }
 
 // adminPin returns the pin that this machine's administrator gave it, or nil.
-func (m *Machine) adminPin() *Pin { return cmp.Or(m.cfg.Pin, m.invitePin) }
+func (m *FSM) adminPin() *Pin { return cmp.Or(m.cfg.Pin, m.invitePin) }
 
 // chosen reports whether a join would be Own.Chosen. A merge order does not count: a stranger's fleet can give one.
-func (m *Machine) chosen() bool { return m.adminPin() != nil }
+func (m *FSM) chosen() bool { return m.adminPin() != nil }
 
 // bound reports whether the pin in force is Own.BoundTo.
-func (m *Machine) bound() bool {
+func (m *FSM) bound() bool {
 	return m.own.BoundTo != nil && !m.chosen() && m.own.State() != wire.StateEstablished
 }
 
-func (m *Machine) pinnedByInvite() bool { return m.cfg.Pin == nil && m.invitePin != nil }
+func (m *FSM) pinnedByInvite() bool { return m.cfg.Pin == nil && m.invitePin != nil }
 
 // updatePin puts --fleet-id in force, or else an invite, or else Own.BoundTo.
-func (m *Machine) updatePin() {
+func (m *FSM) updatePin() {
 	m.pin = m.adminPin()
 	if !m.bound() {
 		return
@@ -113,8 +113,9 @@ func (m *Machine) updatePin() {
 	}
 }
 
-// pinNextLeader lets a bound machine trust the leader that a pinned key names, because no person maintains its pin.
-func (m *Machine) pinNextLeader(f Fleet) {
+// pinNextLeader adds the leader that a pinned key names to a pin from Own.BoundTo. No administrator maintains that pin,
+// so it must follow elections by itself.
+func (m *FSM) pinNextLeader(f Fleet) {
 	if m.bound() && f.Leader.HasKey && m.pin.Allows(f.FleetID, f.SpeakerKey) {
 		m.pin = m.pin.with(f.Leader.Key)
 	}
@@ -122,7 +123,7 @@ func (m *Machine) pinNextLeader(f Fleet) {
 
 // Invite sets the pin and the optional seed of an invite, and makes a tick due. A nil pin ends the invite.
 // An invite never widens a configured pin. approved ends any backoff from that fleet.
-func (m *Machine) Invite(pin *Pin, seed string, approved bool) {
+func (m *FSM) Invite(pin *Pin, seed string, approved bool) {
 	m.invitePin = pin
 	m.updatePin()
 	m.next = m.now
@@ -138,7 +139,7 @@ func (m *Machine) Invite(pin *Pin, seed string, approved bool) {
 
 // checkPin reports whether the pin allows acting on a summary, and warns about a refusal.
 // Learners are not pinned. If one names a pinned leader, that leader is asked for its own summary.
-func (m *Machine) checkPin(seen Fleet) bool {
+func (m *FSM) checkPin(seen Fleet) bool {
 	switch {
 	case m.pin.Allows(seen.FleetID, seen.SpeakerKey):
 		return true
@@ -154,17 +155,17 @@ func (m *Machine) checkPin(seen Fleet) bool {
 	return false
 }
 
-func (m *Machine) namesPinnedLeader(f Fleet) bool {
+func (m *FSM) namesPinnedLeader(f Fleet) bool {
 	return m.pin.HasKey(f.Leader.Key) && f.Leader.Endpoint != ""
 }
 
-// isImpostor reports whether f claims the pinned fleet's id with no pinned key to show, before this machine has joined.
-func (m *Machine) isImpostor(f Fleet) bool {
+// isImpostor reports whether f claims the pinned fleet's id without any pinned key, before this machine has joined.
+func (m *FSM) isImpostor(f Fleet) bool {
 	claimsID := m.own.State() != wire.StateEstablished && m.pin.isFor(f.FleetID)
 	return claimsID && !m.pin.HasKey(f.SpeakerKey) && !m.namesPinnedLeader(f)
 }
 
-func (m *Machine) refuseByPin(f Fleet, why Why, missing identity.PublicKey) {
+func (m *FSM) refuseByPin(f Fleet, why Why, missing identity.PublicKey) {
 	m.counts[CountPinRefusals]++
 	m.warn(VisibleFleet{Fleet: f, Why: why, PinKey: missing})
 }

@@ -38,12 +38,12 @@ func (r *request) lost() bool { return r.unanswered >= lostAfter }
 
 func (r *request) probes(endpoint string) bool { return r.probe != nil && r.probe.endpoint == endpoint }
 
-func (m *Machine) requesting() bool {
+func (m *FSM) requesting() bool {
 	return m.own.Mode == Pending && m.own.Target != nil && m.moves.running == nil
 }
 
 // keepRequesting keeps the join request open, or gives it up.
-func (m *Machine) keepRequesting() {
+func (m *FSM) keepRequesting() {
 	target := m.own.Target
 	switch {
 	case target == nil:
@@ -62,7 +62,7 @@ func (m *Machine) keepRequesting() {
 }
 
 // retryRequest starts the next attempt if it is due, or if a lost leader has a successor.
-func (m *Machine) retryRequest() {
+func (m *FSM) retryRequest() {
 	if m.request.lost() && m.request.successor != nil {
 		m.updateLeader(*m.request.successor)
 	}
@@ -72,7 +72,7 @@ func (m *Machine) retryRequest() {
 }
 
 // cancelUnpinned cancels a join request that is older than the pin.
-func (m *Machine) cancelUnpinned(target *Target) {
+func (m *FSM) cancelUnpinned(target *Target) {
 	if m.bound() { // Cancelling would end the binding.
 		m.move(TargetClosed, Action{})
 		return
@@ -92,7 +92,7 @@ func (m *Machine) cancelUnpinned(target *Target) {
 	m.move(RequestCancelled, Action{})
 }
 
-func (m *Machine) openRequest(redirects int) {
+func (m *FSM) openRequest(redirects int) {
 	m.request.open = true
 	m.request.answered = false
 	m.request.resumed = false
@@ -102,7 +102,7 @@ func (m *Machine) openRequest(redirects int) {
 	m.emit(Action{Kind: ActRequest, Target: m.own.Target.clone(), Request: m.requests})
 }
 
-func (m *Machine) closeRequest() {
+func (m *FSM) closeRequest() {
 	if m.request.open {
 		m.emit(Action{Kind: ActStopRequest, Request: m.requests})
 	}
@@ -112,7 +112,7 @@ func (m *Machine) closeRequest() {
 }
 
 // handleReply takes an event of the join request.
-func (m *Machine) handleReply(reply Event) {
+func (m *FSM) handleReply(reply Event) {
 	target := m.own.Target
 	current := m.requesting() && (reply.Request == 0 || reply.Request == m.requests)
 	if reply.Kind == EvAnswer && (!current || reply.FleetID != target.FleetID) {
@@ -144,7 +144,7 @@ func (m *Machine) handleReply(reply Event) {
 	}
 }
 
-func (m *Machine) handleAnswer(answer Event) {
+func (m *FSM) handleAnswer(answer Event) {
 	if !m.pin.Allows(answer.FleetID, answer.From) {
 		m.refuseSigner(answer, WhyAnswerUnpinned)
 		return
@@ -165,7 +165,7 @@ func (m *Machine) handleAnswer(answer Event) {
 	}
 }
 
-func (m *Machine) refuseSigner(reply Event, why Why) {
+func (m *FSM) refuseSigner(reply Event, why Why) {
 	if m.pin == nil {
 		return
 	}
@@ -177,7 +177,7 @@ func (m *Machine) refuseSigner(reply Event, why Why) {
 }
 
 // planRetry records the end of an attempt.
-func (m *Machine) planRetry(listFull bool) {
+func (m *FSM) planRetry(listFull bool) {
 	m.request.open = false
 	if !m.request.answered {
 		m.request.failures++

@@ -18,7 +18,8 @@ const (
 	typedSeedPeriod = 5 * time.Second
 	// pollGap is the shortest time between two polls from one list.
 	pollGap = time.Second
-	// referralDelay lets a leader's own greeting arrive, which makes the fetch unnecessary.
+	// referralDelay is the wait before fetching from a leader that another machine named. That leader's own beacon
+	// usually arrives first.
 	referralDelay = 250 * time.Millisecond
 	// lookupWait limits how long DNS, its seeds and referrals delay the choice: one timeout for DNS, one for a fetch.
 	lookupWait = 2 * DialTimeout
@@ -29,7 +30,7 @@ type Origin uint8
 
 // Origins, most preferred first.
 const (
-	OriginSeed       Origin = iota // a typed seed: from --fleet-seed or an invite
+	OriginSeed       Origin = iota // given by an administrator: --fleet-seed or an invite
 	OriginRemembered               // a voter of a former fleet
 	OriginSRV
 	OriginBeacon
@@ -118,7 +119,7 @@ func (s *seeds) rebuild() {
 }
 
 // Seeds returns the seeds in dial order.
-func (m *Machine) Seeds() (out []SeedStatus) {
+func (m *FSM) Seeds() (out []SeedStatus) {
 	for _, s := range m.seeds.list.all {
 		out = append(out, s.SeedStatus)
 	}
@@ -126,7 +127,7 @@ func (m *Machine) Seeds() (out []SeedStatus) {
 }
 
 // addReferral polls a leader for as long as other machines name it. A full list drops its oldest entry.
-func (m *Machine) addReferral(leader wire.Leader, origin Origin, requireKey identity.PublicKey) *seed {
+func (m *FSM) addReferral(leader wire.Leader, origin Origin, requireKey identity.PublicKey) *seed {
 	list := &m.seeds.referrals
 	referral := first(list.all, func(s *seed) bool {
 		return s.Endpoint == leader.Endpoint && s.requireKey == requireKey
@@ -146,25 +147,25 @@ func (m *Machine) addReferral(leader wire.Leader, origin Origin, requireKey iden
 	return referral
 }
 
-func (m *Machine) pollSeeds() {
+func (m *FSM) pollSeeds() {
 	m.poll(&m.seeds.list, m.needsSeed)
 	m.poll(&m.seeds.referrals, m.needsReferral)
 }
 
-func (m *Machine) needsSeed(s *seed) bool {
+func (m *FSM) needsSeed(s *seed) bool {
 	searching := m.own.Mode == Solitary || m.request.lost()
 	mayReplaceTarget := s.typed && !m.waitsAt(s)
 	return (searching || mayReplaceTarget) && s.Problem != LogSeedIsSelf
 }
 
-func (m *Machine) needsReferral(s *seed) bool {
+func (m *FSM) needsReferral(s *seed) bool {
 	stillNamed := m.now.Sub(s.namedAt) <= proofLife
 	pinned := !s.requireKey.IsZero()
 	return stillNamed && (pinned || !m.choice.knows(s.leader))
 }
 
 // poll fetches from the needed seed that has been due longest. Of new seeds, the typed ones come first.
-func (m *Machine) poll(list *pollList, needed func(*seed) bool) {
+func (m *FSM) poll(list *pollList, needed func(*seed) bool) {
 	candidates := slices.DeleteFunc(slices.Clone(list.all), func(s *seed) bool { return !needed(s) })
 	for len(candidates) > 0 {
 		next := slices.MinFunc(candidates, func(a, b *seed) int {
@@ -188,7 +189,7 @@ func (m *Machine) poll(list *pollList, needed func(*seed) bool) {
 }
 
 // awaitsLookups reports whether DNS, a seed or a referral has not answered yet, and may lead to a better fleet.
-func (m *Machine) awaitsLookups(best *candidate) bool {
+func (m *FSM) awaitsLookups(best *candidate) bool {
 	if best.Origin != OriginBeacon {
 		return false
 	}
@@ -201,7 +202,7 @@ func (m *Machine) awaitsLookups(best *candidate) bool {
 	return (asksDNS || newSeed || newReferral) && !m.reached(m.choice.found.Add(lookupWait))
 }
 
-func (m *Machine) seedAnswered(answer Fleet) {
+func (m *FSM) seedAnswered(answer Fleet) {
 	if referral := m.seeds.referrals.find(answer.dialed); referral != nil {
 		referral.tried = true
 	}
@@ -218,7 +219,7 @@ func (m *Machine) seedAnswered(answer Fleet) {
 }
 
 // seedFailed brings the next poll forward, because a busy leader refuses connections only briefly.
-func (m *Machine) seedFailed(endpoint, err string) {
+func (m *FSM) seedFailed(endpoint, err string) {
 	for _, s := range slices.Concat(m.seeds.list.all, m.seeds.referrals.all) {
 		if s.Endpoint != endpoint {
 			continue
@@ -237,7 +238,7 @@ func (m *Machine) seedFailed(endpoint, err string) {
 }
 
 // setProblem logs a seed's problem when it changes.
-func (m *Machine) setProblem(s *seed, problem Message, err string) {
+func (m *FSM) setProblem(s *seed, problem Message, err string) {
 	if s.Problem != problem {
 		s.Problem = problem
 		m.log(problem, s.Endpoint, s.Origin, err)
@@ -245,7 +246,7 @@ func (m *Machine) setProblem(s *seed, problem Message, err string) {
 }
 
 // ignoreSeeds warns about typed seeds on a machine that is already in a fleet, unless they are its voters.
-func (m *Machine) ignoreSeeds() {
+func (m *FSM) ignoreSeeds() {
 	for _, s := range m.seeds.list.all {
 		if s.Origin == OriginSeed && !s.tried {
 			m.setProblem(s, LogSeedNotFollowed, "")
@@ -253,7 +254,7 @@ func (m *Machine) ignoreSeeds() {
 	}
 }
 
-func (m *Machine) lookUpSRV() {
+func (m *FSM) lookUpSRV() {
 	if m.cfg.SRV && !m.seeds.srvRunning && m.reached(m.seeds.srvAt) {
 		m.seeds.srvRunning = true
 		m.seeds.srvAt = m.now.Add(seedPeriod)
@@ -263,7 +264,7 @@ func (m *Machine) lookUpSRV() {
 }
 
 // handleSRV takes the result of a lookup. After a failure, the earlier seeds stay.
-func (m *Machine) handleSRV(result Event) {
+func (m *FSM) handleSRV(result Event) {
 	if result.Err == "" {
 		m.seeds.byOrigin[OriginSRV] = slices.Clone(result.Endpoints[:min(len(result.Endpoints), maxSRV)])
 		m.seeds.rebuild()

@@ -24,7 +24,7 @@ func (f *fetch) refuses(key identity.PublicKey) bool {
 }
 
 // fetch asks an endpoint for its summary. If a fetch is already running there, its result serves both purposes.
-func (m *Machine) fetch(endpoint string, origin Origin, requireKey identity.PublicKey) {
+func (m *FSM) fetch(endpoint string, origin Origin, requireKey identity.PublicKey) {
 	if running := first(m.fetches, func(f *fetch) bool { return f.Endpoint == endpoint }); running != nil {
 		running.Origin = min(running.Origin, origin)
 		return
@@ -41,13 +41,13 @@ func (m *Machine) fetch(endpoint string, origin Origin, requireKey identity.Publ
 }
 
 // takeFetch removes and returns the running fetch of an endpoint, or nil.
-func (m *Machine) takeFetch(endpoint string) *fetch {
+func (m *FSM) takeFetch(endpoint string) *fetch {
 	f := first(m.fetches, func(f *fetch) bool { return f.Endpoint == endpoint })
 	m.fetches = without(m.fetches, f)
 	return f
 }
 
-func (m *Machine) expireFetches() {
+func (m *FSM) expireFetches() {
 	for _, f := range slices.Clone(m.fetches) {
 		if m.reached(f.deadline) {
 			m.fetchFailed(m.takeFetch(f.Endpoint), Event{Err: "no answer within 3 s"})
@@ -55,7 +55,7 @@ func (m *Machine) expireFetches() {
 	}
 }
 
-func (m *Machine) fetchFailed(failed *fetch, result Event) {
+func (m *FSM) fetchFailed(failed *fetch, result Event) {
 	if failed == nil {
 		return
 	}
@@ -80,7 +80,7 @@ func (m *Machine) fetchFailed(failed *fetch, result Event) {
 }
 
 // handleSummary takes a proven summary from a beacon, or from a fetch of endpoint.
-func (m *Machine) handleSummary(seen Fleet, endpoint string) {
+func (m *FSM) handleSummary(seen Fleet, endpoint string) {
 	seen.dialed = endpoint
 	m.dropUndialable(&seen)
 
@@ -105,8 +105,8 @@ func (m *Machine) handleSummary(seen Fleet, endpoint string) {
 	}
 }
 
-// meet takes note of another fleet. Whether to ask it is decided later, among all candidates.
-func (m *Machine) meet(seen Fleet) {
+// meet records another fleet as a candidate. Whether to ask to join it is decided later, among all candidates.
+func (m *FSM) meet(seen Fleet) {
 	m.pinNextLeader(seen)
 	m.remember(seen)
 
@@ -123,9 +123,9 @@ func (m *Machine) meet(seen Fleet) {
 	}
 }
 
-func (m *Machine) isOwn(f Fleet) bool { return f.SpeakerKey == m.own.Key || f.FleetID == m.own.FleetID }
+func (m *FSM) isOwn(f Fleet) bool { return f.SpeakerKey == m.own.Key || f.FleetID == m.own.FleetID }
 
-func (m *Machine) classify(f Fleet) Outcome {
+func (m *FSM) classify(f Fleet) Outcome {
 	own := m.own
 	if m.reconsiders() {
 		own.Mode = Solitary
@@ -134,7 +134,7 @@ func (m *Machine) classify(f Fleet) Outcome {
 }
 
 // dropUndialable removes loopback and wildcard endpoints, because dialing them would reach this machine.
-func (m *Machine) dropUndialable(f *Fleet) {
+func (m *FSM) dropUndialable(f *Fleet) {
 	if m.cfg.LoopbackOK && f.From.Addr().Unmap().IsLoopback() {
 		return
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// maxChain limits how many pending machines are followed from the target.
+	// maxChain limits how many machines are followed when the target itself waits to join another machine, and so on.
 	maxChain      = 8
 	maxTargetKeys = 8
 	// targetSilent is the time without a signed answer after which any member may name the leader.
@@ -29,7 +29,7 @@ type probe struct {
 }
 
 // targetOf returns where to send a join request. The endpoint is empty if there is no way to reach the fleet.
-func (m *Machine) targetOf(seen Fleet) *Target {
+func (m *FSM) targetOf(seen Fleet) *Target {
 	target := &Target{
 		FleetID:  seen.FleetID,
 		Created:  seen.Created,
@@ -72,7 +72,7 @@ func (t *Target) fleet() Fleet {
 }
 
 // trackTarget uses a summary to keep the join request aimed at a leader.
-func (m *Machine) trackTarget(seen Fleet) {
+func (m *FSM) trackTarget(seen Fleet) {
 	var finished probe
 	if m.request.probes(seen.dialed) {
 		finished = *m.request.probe
@@ -92,7 +92,7 @@ func (m *Machine) trackTarget(seen Fleet) {
 
 // hearOtherMember takes a summary of the target's fleet that none of the target's keys has signed.
 // Anybody can claim a fleet's id, so only a pinned key can move a request that is being answered.
-func (m *Machine) hearOtherMember(seen Fleet) {
+func (m *FSM) hearOtherMember(seen Fleet) {
 	silent := m.now.Sub(m.request.lastAnswer) >= targetSilent
 	if silent || m.pin.HasKey(seen.SpeakerKey) {
 		m.updateLeader(seen)
@@ -113,7 +113,7 @@ func (m *Machine) hearOtherMember(seen Fleet) {
 
 // followRedirect takes the summary of the machine that a redirect named.
 // A redirect is unsigned, so it cannot end the request. Only the target's own summary can.
-func (m *Machine) followRedirect(seen Fleet) {
+func (m *FSM) followRedirect(seen Fleet) {
 	switch {
 	case m.isOwn(seen) || seen.State == wire.StatePending:
 		m.probeTarget()
@@ -130,7 +130,7 @@ func (m *Machine) followRedirect(seen Fleet) {
 }
 
 // follow takes a summary of the target, or of the machine that a chain of pending machines leads to.
-func (m *Machine) follow(seen Fleet, chain []Fleet) {
+func (m *FSM) follow(seen Fleet, chain []Fleet) {
 	switch {
 	case seen.SpeakerKey == m.own.Key && chain != nil:
 		m.breakCycle(chain)
@@ -149,7 +149,7 @@ func (m *Machine) follow(seen Fleet, chain []Fleet) {
 }
 
 // followPointer probes the machine that a pending machine has asked.
-func (m *Machine) followPointer(pending Fleet, chain []Fleet) {
+func (m *FSM) followPointer(pending Fleet, chain []Fleet) {
 	visited := slices.ContainsFunc(chain, func(other Fleet) bool { return other.FleetID == pending.FleetID })
 	chain = append(chain, pending)
 
@@ -162,14 +162,14 @@ func (m *Machine) followPointer(pending Fleet, chain []Fleet) {
 }
 
 // breakCycle handles machines that wait for each other. The one that wins every tie-break stops asking.
-func (m *Machine) breakCycle(others []Fleet) {
+func (m *FSM) breakCycle(others []Fleet) {
 	if !slices.ContainsFunc(others, func(f Fleet) bool { return winsTieBreak(m.own, f, m.pin) }) {
 		m.move(TargetPendingHere, Action{})
 	}
 }
 
 // updateLeader takes a newer summary of the target's fleet, and asks again if the leader has changed.
-func (m *Machine) updateLeader(seen Fleet) {
+func (m *FSM) updateLeader(seen Fleet) {
 	m.request.successor = nil
 	if !m.checkPin(seen) {
 		return
@@ -182,7 +182,7 @@ func (m *Machine) updateLeader(seen Fleet) {
 }
 
 // aimAt points the target at the leader that a summary names, and reports whether that is another machine.
-func (m *Machine) aimAt(seen Fleet) (changed bool) {
+func (m *FSM) aimAt(seen Fleet) (changed bool) {
 	next := m.targetOf(seen)
 	if next.Endpoint == "" {
 		return false
@@ -212,10 +212,10 @@ func (m *Machine) aimAt(seen Fleet) (changed bool) {
 	return changed
 }
 
-func (m *Machine) probeTarget() { m.startProbe(probe{endpoint: m.own.Target.Endpoint}) }
+func (m *FSM) probeTarget() { m.startProbe(probe{endpoint: m.own.Target.Endpoint}) }
 
 // startProbe starts a probe unless another one is running. A chain counts against the rate limit only once.
-func (m *Machine) startProbe(next probe) {
+func (m *FSM) startProbe(next probe) {
 	if m.request.probe != nil || next.endpoint == "" {
 		return
 	}
@@ -228,7 +228,7 @@ func (m *Machine) startProbe(next probe) {
 }
 
 // probeFailed counts the target as lost if it is unreachable at all of its addresses.
-func (m *Machine) probeFailed(endpoint string) {
+func (m *FSM) probeFailed(endpoint string) {
 	if !m.requesting() || !m.request.probes(endpoint) {
 		return
 	}

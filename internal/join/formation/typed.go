@@ -10,8 +10,8 @@ import (
 
 // A typed seed is one that a person gave: with --fleet-seed, or in an invite. It outranks every beacon.
 
-// TypedSeedWait is how long a silent typed seed delays a join request to another fleet.
-// That fleet may auto-approve, and a join is final. So a typed seed stays preferred until the machine is a member.
+// TypedSeedWait is how long a typed seed that does not answer delays a join request to another fleet. That other fleet
+// may auto-approve, and a join is final. So a typed seed stays preferred until the machine is a member.
 const TypedSeedWait = 30 * time.Second
 
 // seedAnswer is where a typed seed leads.
@@ -22,20 +22,20 @@ type seedAnswer struct {
 }
 
 // prefersSeed reports whether typed seeds decide which fleet is asked. A pin or a merge already names one.
-func (m *Machine) prefersSeed() bool {
+func (m *FSM) prefersSeed() bool {
 	return m.pin == nil && (m.own.Mode != Pending || m.own.OldFleetID == "")
 }
 
-func (m *Machine) anyTypedSeed(match func(*seed) bool) bool {
+func (m *FSM) anyTypedSeed(match func(*seed) bool) bool {
 	return slices.ContainsFunc(m.seeds.list.all, func(s *seed) bool { return s.typed && match(s) })
 }
 
-func (m *Machine) typedSeedsTried() bool {
+func (m *FSM) typedSeedsTried() bool {
 	return !m.anyTypedSeed(func(s *seed) bool { return !s.tried })
 }
 
 // resolveTypedSeeds records where a fetched summary leads. A pending seed leads to the fleet that it asked.
-func (m *Machine) resolveTypedSeeds(seen Fleet) {
+func (m *FSM) resolveTypedSeeds(seen Fleet) {
 	seen.Origin = OriginSeed
 	for _, s := range m.seeds.list.all {
 		direct := seen.dialed == s.Endpoint
@@ -46,7 +46,7 @@ func (m *Machine) resolveTypedSeeds(seen Fleet) {
 }
 
 // resolve updates one seed's answer. direct says that the summary is the seed's own, not that of the fleet it asked.
-func (m *Machine) resolve(answer *seedAnswer, seen Fleet, direct bool) {
+func (m *FSM) resolve(answer *seedAnswer, seen Fleet, direct bool) {
 	if direct && answer.pointer != seen.Pointer.Endpoint {
 		*answer = seedAnswer{pointer: seen.Pointer.Endpoint}
 	}
@@ -62,20 +62,20 @@ func (m *Machine) resolve(answer *seedAnswer, seen Fleet, direct bool) {
 		answer.resolved = false
 		answer.target = nil
 	case m.anyTypedSeed(func(other *seed) bool { return other.Endpoint == answer.pointer }):
-		// That seed is polled anyway. Fetching here would loop if two seeds point at each other.
+		// Do not fetch: that seed is polled anyway, and two seeds that point at each other would cause a loop.
 	default:
 		m.fetch(answer.pointer, OriginSeed, identity.PublicKey{})
 	}
 }
 
 // awaitsSeed reports whether a typed seed is unresolved, and the wait that began at since is still running.
-func (m *Machine) awaitsSeed(since time.Time) bool {
+func (m *FSM) awaitsSeed(since time.Time) bool {
 	unresolved := m.anyTypedSeed(func(s *seed) bool { return s.Problem != LogSeedIsSelf && !s.answer.resolved })
 	return unresolved && !m.reached(since.Add(TypedSeedWait))
 }
 
 // seedsDelay reports whether a solitary machine must not ask its best candidate yet.
-func (m *Machine) seedsDelay(best *candidate) bool {
+func (m *FSM) seedsDelay(best *candidate) bool {
 	if !m.typedSeedsTried() {
 		return true
 	}
@@ -83,7 +83,8 @@ func (m *Machine) seedsDelay(best *candidate) bool {
 		return false
 	}
 
-	// A timeout at a seed's fleet is retried, not replaced: a stranger can cause one by filling the waiting list.
+	// After a timeout, retry the seed's fleet instead of choosing another. An attacker can cause timeouts by filling
+	// the waiting list.
 	for _, c := range m.choice.candidates {
 		retryAt := m.avoid.abandoned[c.FleetID].Add(abandonPause)
 		if c.Origin == OriginSeed && c.State != wire.StatePending && !m.reached(retryAt) {
@@ -96,24 +97,24 @@ func (m *Machine) seedsDelay(best *candidate) bool {
 }
 
 // seedsDelayResume reports whether a join request from before the restart must wait for the typed seeds.
-func (m *Machine) seedsDelayResume() bool {
+func (m *FSM) seedsDelayResume() bool {
 	return m.request.resumed && m.prefersSeed() && !m.anyTypedSeed(m.leadsToTarget) && m.awaitsSeed(m.started)
 }
 
 // leadsToTarget reports whether the target came from a typed seed, and s still names its fleet.
-func (m *Machine) leadsToTarget(s *seed) bool {
+func (m *FSM) leadsToTarget(s *seed) bool {
 	target := m.own.Target
 	fromSeed := target != nil && target.Origin == OriginSeed
 	return fromSeed && s.answer.target != nil && s.answer.target.FleetID == target.FleetID
 }
 
 // waitsAt reports whether the join request goes to the seed itself, which makes polling it unnecessary.
-func (m *Machine) waitsAt(s *seed) bool {
+func (m *FSM) waitsAt(s *seed) bool {
 	return m.leadsToTarget(s) && (s.Endpoint == m.own.Target.Endpoint || s.Endpoint == m.own.Target.Fallback)
 }
 
 // switchToSeed moves the join request to a typed seed's fleet, and reports whether a move began.
-func (m *Machine) switchToSeed() bool {
+func (m *FSM) switchToSeed() bool {
 	if !m.prefersSeed() || !m.typedSeedsTried() || m.anyTypedSeed(m.leadsToTarget) {
 		return false
 	}
@@ -139,7 +140,7 @@ func (m *Machine) switchToSeed() bool {
 }
 
 // dropSeedAnswers drops the answers that a move made stale, so that they cannot undo the move.
-func (m *Machine) dropSeedAnswers() {
+func (m *FSM) dropSeedAnswers() {
 	if !m.reconsiders() {
 		m.seeds.referrals.all = nil
 	}

@@ -30,7 +30,8 @@ func (b *Backend) Announce(ctx context.Context, peer server.Peer, a wire.Announc
 	if !ok {
 		return wire.NewError(wire.CodeNotMember, "", "")
 	}
-	// A copy must not rename the member. A refused machine retries, so the last one left announces itself.
+	// A clone with the same key must not rename the member. Refused machines retry, so the remaining machine announces
+	// itself once its clones are gone.
 	if peer.Session != nil && peer.Session.Duplicate() {
 		return wire.NewError(wire.CodeKeyInUse, "", "")
 	}
@@ -86,7 +87,8 @@ func (b *Backend) KeepAnnouncing(ctx context.Context) {
 	}
 }
 
-// audience returns the sessions to announce on. Until this machine knows the leader's key, it would refuse its work.
+// audience returns the sessions to announce on. It waits until this machine knows the leader's key, because it would
+// refuse the leader's provisioning requests before that.
 func (b *Backend) audience(p *membership.Place) (sessions []*transport.Session) {
 	if p.Leader.Key.IsZero() {
 		return nil
@@ -103,7 +105,8 @@ func (b *Backend) audience(p *membership.Place) (sessions []*transport.Session) 
 	return sessions
 }
 
-// announceTo reports whether the announcement is done. Only one to the leader is worth a retry.
+// announceTo sends the announcement on one session. It returns false if it must be retried, which only applies to the
+// leader's session.
 func (b *Backend) announceTo(ctx context.Context, p *membership.Place, s *transport.Session, a wire.Announce) bool {
 	ctx, cancel := context.WithTimeout(ctx, membership.CallTimeout)
 	defer cancel()

@@ -133,7 +133,7 @@ func (b *Backend) refuseCopy(peer server.Peer) error {
 		return nil
 	}
 
-	if member, ok := b.View().ByKey(peer.Key); ok { // Strangers can copy their own keys, and must not raise an alert.
+	if member, ok := b.View().ByKey(peer.Key); ok { // Only for members: anybody can copy a key of their own.
 		b.Board.RaiseBriefly(conditions.IdentityCloned, fmt.Sprintf(
 			"The machine at %s cannot join, because it has the key of %s", peer.Addr.Addr(), b.Now().NameOf(member.ID)))
 	}

@@ -91,8 +91,8 @@ func provisioningText(p fleet.Provision) string {
 	return "-"
 }
 
-// GetOverview is the fleet's status for people. Only the leader knows every machine's state and the join requests,
-// so other machines take those parts from it. They also add those of its health checks that stop a push.
+// GetOverview returns the fleet's status for people. Only the leader knows every machine's state and the join requests,
+// so other machines fetch those parts from it. They also add the leader's health checks that block a push.
 func (b *Backend) GetOverview(ctx context.Context, from api.Sender, _ api.None) (api.FleetStatus, error) {
 	out := b.fleetStatus()
 	if out.View.Leads {

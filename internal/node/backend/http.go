@@ -93,8 +93,8 @@ func (b *Backend) OpenDashboard(context.Context, api.Sender, api.None) (api.Dash
 	}, nil
 }
 
-// tunnelAddress returns where a tunnel should listen at the desk. Each link gets a port that no machine can predict.
-// Pages on one port share a browser origin, so a hacked machine's page could leave a script for the next page.
+// tunnelAddress returns where an ssh tunnel should listen on the workstation. Each link gets a port that no machine can
+// predict. Pages on one port share a browser origin, so a hacked machine's page could leave a script for the next page.
 func (b *Backend) tunnelAddress() string {
 	const (
 		firstPort = 10240 // Browsers refuse some lower ports.

@@ -51,7 +51,7 @@ func New(m *membership.Manager, finder *join.Finder) *Monitor {
 	return h
 }
 
-// Run checks after each change of the machine's place, until ctx ends.
+// Run repeats the checks whenever this machine's fleet, role or leader changes, until ctx ends.
 func (h *Monitor) Run(ctx context.Context) {
 	for range h.manager.Watch(ctx) {
 		limit.Sleep(ctx, minPause-time.Since(*h.checked.Load()))
@@ -172,8 +172,9 @@ func (h *Monitor) checkClock(p *membership.Place) {
 		"The leader's clock is "+distance+" "+direction+" this machine's")
 }
 
-// checkReach reports a fleet that is lost, or that goes on under a leader which this machine does not know.
-// It never shows that leader's key. The leader is only a claim, and following it hands over this machine.
+// checkReach reports a fleet that is unreachable, or that was recovered under a leader that this machine does not know.
+// It never shows that leader's key: the claim is unverified, and following a false leader gives it control of this
+// machine.
 func (h *Monitor) checkReach(p *membership.Place) {
 	var recovered, unknown []string
 	for _, rival := range h.manager.Rivals() {
@@ -235,7 +236,7 @@ func (h *Monitor) voterAdvice(p *membership.Place) string {
 		if member.Role != fleet.RoleLearner || !h.manager.Online(member) {
 			continue
 		}
-		command += " MACHINE" // A voter controls the fleet, so a person must choose it.
+		command += " MACHINE" // A voter controls the fleet, so the operator must choose it.
 		missing--
 		if missing == 0 {
 			return command

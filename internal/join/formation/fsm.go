@@ -1,10 +1,11 @@
 // Package formation decides which fleet a machine joins, and when the machine changes its mode.
 //
-// A solitary machine collects proven summaries from beacons and seeds (seeds.go), and picks the best (choose.go).
-// Of two fleets that meet, the one that yields asks to join the other (encounter.go).
-// It then keeps a join request open, and follows its target until a leader decides (request.go, target.go).
-// A pin limits that choice (pin.go). A member only warns about other fleets, unless its own has split (foreign.go,
-// merge.go). Every change of mode is a row of one table (mode.go, move.go).
+// A new machine is solitary: alone in its own fleet. It collects summaries, the signed descriptions of other fleets,
+// from beacons and seed addresses (seeds.go), and picks the best (choose.go). When two fleets meet, one yields: it asks
+// to join the other (encounter.go). The machine then keeps a join request open until that fleet's leader decides
+// (request.go, target.go). A pin, from --fleet-id or an invite, limits the choice to one fleet (pin.go). A member only
+// warns about other fleets, unless its own has split (foreign.go, merge.go). Every change of mode is a row of one table
+// (mode.go, move.go).
 //
 // The package is pure: events and the time come in, and actions go out. All deadlines use elapsed time.
 package formation
@@ -28,7 +29,7 @@ var (
 	slowRetry  = limit.Backoff{First: 2 * time.Second, Max: seedPeriod, Jitter: 0.5}
 )
 
-// Config is the saved record and the options that a Machine starts with.
+// Config is the saved record and the options that an FSM starts with.
 type Config struct {
 	Own        Own
 	Pin        *Pin
@@ -39,8 +40,8 @@ type Config struct {
 	LoopbackOK bool     // allows several nodes on one machine (--discovery-loopback)
 }
 
-// Machine is the state machine of formation. It is not safe for concurrent use.
-type Machine struct {
+// FSM is the state machine of formation. It is not safe for concurrent use.
+type FSM struct {
 	cfg       Config
 	own       Own
 	pin       *Pin // the one in force; see updatePin
@@ -65,9 +66,9 @@ type Machine struct {
 	counts   [counters]uint64
 }
 
-// New returns a Machine whose first tick is due at once.
-func New(cfg Config, now time.Time) *Machine {
-	m := &Machine{cfg: cfg, own: cfg.Own, started: now, now: now, next: now}
+// New returns an FSM whose first tick is due at once.
+func New(cfg Config, now time.Time) *FSM {
+	m := &FSM{cfg: cfg, own: cfg.Own, started: now, now: now, next: now}
 	m.own.Target = cfg.Own.Target.clone()
 	m.updatePin()
 	m.choice.began = now
@@ -91,27 +92,27 @@ func New(cfg Config, now time.Time) *Machine {
 }
 
 // Own returns a copy of this machine's membership.
-func (m *Machine) Own() Own {
+func (m *FSM) Own() Own {
 	own := m.own
 	own.Target = own.Target.clone()
 	return own
 }
 
 // Count returns the value of a counter.
-func (m *Machine) Count(c Counter) uint64 { return m.counts[c] }
+func (m *FSM) Count(c Counter) uint64 { return m.counts[c] }
 
 // Next returns when EvTick is due. For an idle machine, that is a day away.
-func (m *Machine) Next(now time.Time) time.Time { return later(m.next, now) }
+func (m *FSM) Next(now time.Time) time.Time { return later(m.next, now) }
 
 // Step handles an event, and returns the actions to carry out in order. At most one of them is a move.
-func (m *Machine) Step(now time.Time, event Event) []Action {
+func (m *FSM) Step(now time.Time, event Event) []Action {
 	m.now = now
 	m.out = nil
 	m.choice.expire(now)
 	m.avoid.expire(now)
 	m.handle(event)
 
-	// Each rule below asks reached about its deadlines, which moves next forward.
+	// Each rule below calls m.reached with its deadlines, which sets m.next to the earliest one.
 	m.next = now.Add(idleWait)
 	m.expireFetches()
 	m.runTriggers()
@@ -130,7 +131,7 @@ func (m *Machine) Step(now time.Time, event Event) []Action {
 	return m.out
 }
 
-func (m *Machine) handle(event Event) {
+func (m *FSM) handle(event Event) {
 	switch event.Kind {
 	case EvProven:
 		m.handleSummary(event.Fleet, event.Endpoint)
@@ -158,7 +159,7 @@ func (m *Machine) handle(event Event) {
 }
 
 // startOver ends all backoff, because what failed without the new address may work now.
-func (m *Machine) startOver() {
+func (m *FSM) startOver() {
 	m.choice.began = m.now
 	m.choice.found = time.Time{}
 	if !m.choice.firstProof.IsZero() {
@@ -177,14 +178,14 @@ func (m *Machine) startOver() {
 	}
 }
 
-func (m *Machine) emit(a Action) { m.out = append(m.out, a) }
+func (m *FSM) emit(a Action) { m.out = append(m.out, a) }
 
-func (m *Machine) log(message Message, endpoint string, origin Origin, err string) {
+func (m *FSM) log(message Message, endpoint string, origin Origin, err string) {
 	m.emit(Action{Kind: ActLog, Message: message, Endpoint: endpoint, Origin: origin, Err: err})
 }
 
 // reached reports whether a deadline has passed. If not, it plans a tick, so Next needs no copy of the rules.
-func (m *Machine) reached(deadline time.Time) bool {
+func (m *FSM) reached(deadline time.Time) bool {
 	if !m.now.Before(deadline) {
 		return true
 	}
@@ -192,14 +193,14 @@ func (m *Machine) reached(deadline time.Time) bool {
 	return false
 }
 
-func (m *Machine) wakeAt(t time.Time) {
+func (m *FSM) wakeAt(t time.Time) {
 	if t.Before(m.next) {
 		m.next = t
 	}
 }
 
 // retryAt returns the time of the next attempt. The jitter comes from the key, so it differs between machines.
-func (m *Machine) retryAt(backoff limit.Backoff, failures int) time.Time {
+func (m *FSM) retryAt(backoff limit.Backoff, failures int) time.Time {
 	m.retries++
 	sum := sha256.Sum256(binary.BigEndian.AppendUint64(m.own.Key[:], m.retries))
 	jitter := float64(binary.BigEndian.Uint32(sum[:])) / (1 << 32)
