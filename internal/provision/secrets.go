@@ -72,7 +72,9 @@ func (s *Service) inspect(r api.SecretRequest) (fleet.Secret, error) {
 	}
 
 	digest := store.Identify([]byte(r.Signed)).Digest
-	return fleet.Secret{Name: document.Name, To: r.To, Serial: document.Serial, Signer: document.Signer, Digest: digest}, nil
+	return fleet.Secret{
+		Name: document.Name, To: r.To, Serial: document.Serial, Signer: document.Signer, Digest: digest,
+	}, nil
 }
 
 // RemoveSecret has the voters and the machines delete a secret.

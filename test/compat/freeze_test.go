@@ -169,7 +169,9 @@ func (s *site) writeWorkstation(chain signed.Chain) {
 	s.Must(workstation.Update(func(d *workstation.State) error {
 		d.Host = workstationHost
 		d.Hosts[workstation.Machine(workstationHost)] = s.voter.FleetID()
-		d.Fleets[s.voter.FleetID()] = workstation.Fleet{Serial: time.Now().Unix(), Key: workstationKey, Signers: chain.Signed()}
+		d.Fleets[s.voter.FleetID()] = workstation.Fleet{
+			Serial: time.Now().Unix(), Key: workstationKey, Signers: chain.Signed(),
+		}
 		return nil
 	}))
 

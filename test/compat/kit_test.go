@@ -210,7 +210,7 @@ func pacectl(m *sim.Machine) *local.Machine {
 	return local.New(noService{}, config.Config{StateDir: m.Dir, Name: m.Name})
 }
 
-// emptyWorkstation gives the test its own configuration folder, and returns the path of the desk's file.
+// emptyWorkstation gives the test its own configuration folder, and returns the path of the workstation's file.
 func (s *site) emptyWorkstation() string {
 	home := s.TempDir()
 	for _, variable := range []string{"HOME", "XDG_CONFIG_HOME", "AppData"} {

@@ -63,8 +63,10 @@ func TestLaterFormatsAreRefused(t *testing.T) {
 		s.Equal(invite.Redact(text), "PACE_JOIN=INVITE\n")
 	})
 
-	run("desk", func(s *site) {
-		s.keepsLaterFile(s.emptyWorkstation(), func() error { return workstation.Update(func(*workstation.State) error { return nil }) })
+	run("workstation", func(s *site) {
+		s.keepsLaterFile(s.emptyWorkstation(), func() error {
+			return workstation.Update(func(*workstation.State) error { return nil })
+		})
 	})
 
 	run("applied bundles", func(s *site) {

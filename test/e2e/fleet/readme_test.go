@@ -17,8 +17,7 @@ import (
 
 const passphrase = "correct horse battery"
 
-// TestReadme types the README's commands into terminals at a desk and on two machines. Both must end up configured.
-// The signing key must be encrypted, and the machines must do without it.
+// TestReadme types the README's commands on a workstation and on two machines. Both must end up configured.
 func TestReadme(t *testing.T) {
 	t.Parallel()
 	readme, err := os.ReadFile(lab.Source("README.md"))
@@ -28,12 +27,12 @@ func TestReadme(t *testing.T) {
 	alder := lan.Host().Node("alder").Found()
 	birch := lan.Host().Node("birch").Start()
 	birch.Asks(alder)
-	nodes := map[string]*lab.Node{"alder": alder, "birch": birch, "desk": lan.Host().Node("desk")}
-	homes := map[string]string{"alder": t.TempDir(), "birch": t.TempDir(), "desk": t.TempDir()}
+	nodes := map[string]*lab.Node{"alder": alder, "birch": birch, "laptop": lan.Host().Node("laptop")}
+	homes := map[string]string{"alder": t.TempDir(), "birch": t.TempDir(), "laptop": t.TempDir()}
 	motds := t.TempDir()
 	tools := sshTools(t, alder, birch)
 
-	typed := regexp.MustCompile(`(?m)^(alder|birch|desk)\$ (.*)`)
+	typed := regexp.MustCompile(`(?m)^(alder|birch|laptop)\$ (.*)`)
 	for _, line := range typed.FindAllStringSubmatch(string(readme), -1) {
 		node := nodes[line[1]]
 		command := strings.ReplaceAll(line[2], "/etc/motd", motds+"/$PACE_NAME")
@@ -56,7 +55,7 @@ func TestReadme(t *testing.T) {
 		}
 	}
 
-	key, err := os.ReadFile(filepath.Join(homes["desk"], "ops"))
+	key, err := os.ReadFile(filepath.Join(homes["laptop"], "ops"))
 	lab.Check(t, err)
 	_, err = ssh.ParsePrivateKeyWithPassphrase(key, []byte(passphrase)) // This fails for an unencrypted key.
 	lab.Check(t, err)

@@ -1,6 +1,6 @@
 //go:build linux && packages
 
-// Package daily does the work that docs/daily-work.md describes: from a desk, over ssh, on Debian machines.
+// Package daily does the work that docs/daily-work.md describes: from a workstation, over ssh, on Debian machines.
 package daily
 
 import (
@@ -15,7 +15,7 @@ import (
 
 func TestMain(m *testing.M) { kit.Main(m) }
 
-// lab is a fleet of three machines, and a desk that two people share. No node runs on the desk.
+// lab is a fleet of three machines, and a workstation that two people share. No node runs on the workstation.
 type lab struct {
 	t *testing.T
 
@@ -53,7 +53,7 @@ func (l *lab) step(name string, run func()) {
 
 func (l *lab) machines() []*kit.Host { return []*kit.Host{l.voter, l.server, l.laptop} }
 
-// person is an account on the desk. Its account on the voter has no rights but those of the group pace-admin.
+// person is an account on the workstation. Its account on the voter has no rights but those of the group pace-admin.
 type person struct {
 	*lab
 	name        string
@@ -153,7 +153,7 @@ func (l *lab) pushAndFollow() {
 	l.alice.commit("second")
 	l.alice.does("pacectl push site --dry-run").Contains("nginx/site.conf", ".env", ".venv/").Omits("apply")
 
-	// The script cannot end before the desk has seen its first line.
+	// The script cannot end before the workstation has seen its first line.
 	l.server.Run("touch /run/hold")
 	l.alice.does("(" + push + " --canary=host2; echo $? >pushed) >push.log 2>&1 &")
 	l.voter.Until("pacectl output host2 | grep -q 'installing second'")

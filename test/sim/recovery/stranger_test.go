@@ -20,31 +20,31 @@ func startStranger(s *sim.Sim, options ...sim.Option) *sim.Machine {
 	return stranger
 }
 
-// site is a fleet of three voters and a learner. One voter is about to stray.
+// site is a fleet of three voters and a learner. One voter is about to join another fleet.
 type site struct {
-	leader, voter, stray, learner *sim.Machine
+	leader, voter, defector, learner *sim.Machine
 
 	fleetID   string
-	blankDisk sim.Disk // of stray, from before it joined
+	blankDisk sim.Disk // of defector, from before it joined
 }
 
 func newSite(s *sim.Sim) (x site) {
 	s.Helper()
 	x.leader = s.Founder()
-	x.stray = s.Start()
-	x.blankDisk = x.stray.Image()
-	x.leader.MakeVoter(x.leader.Enroll(x.stray))
+	x.defector = s.Start()
+	x.blankDisk = x.defector.Image()
+	x.leader.MakeVoter(x.leader.Enroll(x.defector))
 	x.voter = x.leader.AddVoter()
 	x.learner = x.leader.AddLearner()
 	x.fleetID = x.leader.FleetID()
 	return x
 }
 
-// rollBack gives stray its blank disk, and lets it find only the stranger.
+// rollBack gives defector its blank disk, and lets it find only the stranger.
 func (x site) rollBack(s *sim.Sim, stranger *sim.Machine) {
-	x.stray.Stop()
-	s.Cut(sim.Around(x.stray, stranger))
-	x.stray.SetDisk(x.blankDisk).Start()
+	x.defector.Stop()
+	s.Cut(sim.Around(x.defector, stranger))
+	x.defector.SetDisk(x.blankDisk).Start()
 }
 
 func (x site) intact() bool {
@@ -53,41 +53,41 @@ func (x site) intact() bool {
 
 func TestFleetDoesNotFollowAVoterThatTrustedOnFirstUse(t *testing.T) {
 	// Each case does something more with the voter once the stranger has it.
-	for name, then := range map[string]func(s *sim.Sim, stray, stranger *sim.Machine){
+	for name, then := range map[string]func(s *sim.Sim, defector, stranger *sim.Machine){
 		"as a learner": func(*sim.Sim, *sim.Machine, *sim.Machine) {},
-		"as the only voter": func(s *sim.Sim, stray, stranger *sim.Machine) {
-			stranger.HandOver(stranger.MakeVoter(stray))
-			s.Must(stray.Demote(stranger))
-			s.Soon(stranger.Follows(stray))
-			stray.Restart()
+		"as the only voter": func(s *sim.Sim, defector, stranger *sim.Machine) {
+			stranger.HandOver(stranger.MakeVoter(defector))
+			s.Must(defector.Demote(stranger))
+			s.Soon(stranger.Follows(defector))
+			defector.Restart()
 		},
-		"demoted": func(s *sim.Sim, stray, stranger *sim.Machine) {
-			s.Must(stranger.Demote(stranger.MakeVoter(stray)))
-			s.Soon(stray.Follows(stranger))
+		"demoted": func(s *sim.Sim, defector, stranger *sim.Machine) {
+			s.Must(stranger.Demote(stranger.MakeVoter(defector)))
+			s.Soon(defector.Follows(stranger))
 		},
-		"merged into a second stranger": func(s *sim.Sim, stray, stranger *sim.Machine) {
+		"merged into a second stranger": func(s *sim.Sim, defector, stranger *sim.Machine) {
 			second := startStranger(s)
-			s.Cut(sim.Around(stray, stranger, second))
+			s.Cut(sim.Around(defector, stranger, second))
 			order := split{older: second}.order(stranger.FleetID(), second.FleetID(), stranger)
 			_, err := stranger.Propose(s.Context(), fleet.MergeInto(order.Append(nil), stranger.Key().String(), 1))
 			s.Must(err)
-			s.Soon(stray.Follows(second))
+			s.Soon(defector.Follows(second))
 		},
 	} {
 		sim.Sub(t, name, func(s *sim.Sim) {
 			x := newSite(s)
 			stranger := startStranger(s)
 			if name == "as a learner" {
-				s.Must(x.stray.ForceLeave())
+				s.Must(x.defector.ForceLeave())
 			} else {
 				x.rollBack(s, stranger)
 			}
-			s.Soon(x.stray.Follows(stranger))
-			then(s, x.stray, stranger)
+			s.Soon(x.defector.Follows(stranger))
+			then(s, x.defector, stranger)
 
 			s.Heal()
 			s.During(2*time.Minute, x.intact)
-			s.Now(x.leader.Reports(splitHealing, x.stray.Name))
+			s.Now(x.leader.Reports(splitHealing, x.defector.Name))
 		})
 	}
 }
@@ -95,10 +95,10 @@ func TestFleetDoesNotFollowAVoterThatTrustedOnFirstUse(t *testing.T) {
 func TestFleetFollowsAVoterThatWasInvited(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		x := newSite(s)
-		s.Must(x.stray.ForceLeave())
-		x.stray.Stop()
+		s.Must(x.defector.ForceLeave())
+		x.defector.Stop()
 		older := startStranger(s)
-		x.stray.Start(sim.InvitedBy(older))
+		x.defector.Start(sim.InvitedBy(older))
 		s.Within(2*time.Minute, older.LeadsAll)
 	})
 }
@@ -106,10 +106,10 @@ func TestFleetFollowsAVoterThatWasInvited(t *testing.T) {
 func TestOnlyTheVoterTellsTheAgeOfItsFleet(t *testing.T) {
 	sim.Sub(t, "an impostor says older", func(s *sim.Sim) {
 		x := newSite(s)
-		s.Must(x.stray.ForceLeave())
-		s.Must(x.stray.Write(5))
+		s.Must(x.defector.ForceLeave())
+		s.Must(x.defector.Write(5))
 		s.Soon(x.leader.Reports(splitHealing))
-		startStranger(s, sim.InsiderOf(x.stray))
+		startStranger(s, sim.InsiderOf(x.defector))
 		s.During(2*time.Minute, x.intact)
 	})
 	sim.Sub(t, "its founder says older", func(s *sim.Sim) {
@@ -132,13 +132,14 @@ func TestVoterDoesNotJoinACopyOfItsFleetsID(t *testing.T) {
 	sim.Sub(t, "without the secret", func(s *sim.Sim) {
 		x := newSite(s)
 		x.rollBack(s, startStranger(s, sim.PosingAs(x.fleetID)))
-		s.During(time.Minute, sim.Not(x.stray.In(x.fleetID)))
-		s.Now(x.stray.Counted("pace_formation_admissions_refused_total"), x.stray.Reports("join-failing", "impostor"))
+		s.During(time.Minute, sim.Not(x.defector.In(x.fleetID)))
+		s.Now(x.defector.Counted("pace_formation_admissions_refused_total"))
+		s.Now(x.defector.Reports("join-failing", "impostor"))
 	})
 	sim.Sub(t, "with the secret", func(s *sim.Sim) {
 		x := newSite(s)
 		x.rollBack(s, startStranger(s, sim.InsiderOf(x.learner)))
-		s.Soon(x.stray.In(x.fleetID))
+		s.Soon(x.defector.In(x.fleetID))
 	})
 }
 

@@ -463,17 +463,17 @@ func TestResetArchivesNoSecret(t *testing.T) {
 func TestVoterThatLeftHoldsNoSecret(t *testing.T) {
 	runWithSecrets(t, 3, 0, func(s *safe) {
 		s.Allow("") // Both fleets have reason to warn.
-		leader, stray := s.hosts[0], s.hosts[2]
+		leader, defector := s.hosts[0], s.hosts[2]
 		s.set(first, "role=db")
-		s.wantHolders(stray, first, statedir.SecretsDir)
+		s.wantHolders(defector, first, statedir.SecretsDir)
 		store := func(h *host, document string) error {
 			return h.Do(api.StoreSecretFile.With(api.SecretFile{Signed: document}))
 		}
-		s.Must(store(stray, s.signSecret(s.key, "password", second))) // control
+		s.Must(store(defector, s.signSecret(s.key, "password", second))) // control
 
-		s.Must(stray.ForceLeave())
-		s.wantHolders(stray, first)
-		s.Refused(store(stray, s.signSecret(s.key, "password", second)))
+		s.Must(defector.ForceLeave())
+		s.wantHolders(defector, first)
+		s.Refused(store(defector, s.signSecret(s.key, "password", second)))
 
 		strange, err := signed.SignSecret("strange", "filler", 1, []byte("x"), bundletest.NewKey(t).Signer)
 		s.Must(err)

@@ -33,24 +33,24 @@ func TestFormerLeaderGivesNoOrdersForAStrangersFleet(t *testing.T) {
 	t.Run("for the stranger's", func(t *testing.T) {
 		run(t, 1, 1, func(s *site) {
 			s.Allow("") // Both fleets have reason to warn.
-			stray, victim, file := begin(s)
-			release := stray.View().Rollout().Newest
+			defector, victim, file := begin(s)
+			release := defector.View().Rollout().Newest
 
 			stranger := s.Start(sim.FoundedAt(sim.LongAgo))
 			s.Must(stranger.AutoApprove(time.Hour))
-			s.Must(stray.ForceLeave())
-			s.Within(time.Minute, stray.Follows(stranger))
-			stranger.HandOver(stranger.MakeVoter(stray.Machine))
+			s.Must(defector.ForceLeave())
+			s.Within(time.Minute, defector.Follows(stranger))
+			stranger.HandOver(stranger.MakeVoter(defector.Machine))
 
 			// As a voter, the stranger can forge any history. Beacons have told it the victim's key.
-			s.WriteFile(stray.Path(statedir.RolloutDir+"/"+release.Digest), string(file))
+			s.WriteFile(defector.Path(statedir.RolloutDir+"/"+release.Digest), string(file))
 			claim := fleet.Command{Kind: fleet.KindApprove, ID: victim.ID(), Key: victim.Key(), Format: fleet.Format}
 			for _, command := range []fleet.Command{claim, fleet.Push(release, "", "", 1)} {
-				_, err := stray.Propose(s.Context(), command)
+				_, err := defector.Propose(s.Context(), command)
 				s.Must(err)
 			}
 
-			s.Within(time.Minute, func() bool { return stray.StatusOf(victim.Machine).Status == api.Online })
+			s.Within(time.Minute, func() bool { return defector.StatusOf(victim.Machine).Status == api.Online })
 			s.wait(2 * time.Minute)
 			s.Equal(victim.installed(), "")
 		})

@@ -38,7 +38,7 @@ func TestMain(m *testing.M) { sim.Main(m) }
 type site struct {
 	*sim.Sim
 	key   bundletest.Key
-	entry *sim.Machine // the voter that the desk talks to
+	entry *sim.Machine // the voter that the workstation talks to
 
 	entryAPI atomic.Pointer[api.Caller] // nil while that voter reboots
 
@@ -223,7 +223,7 @@ func TestBatchesOutlastTheSignatureAndStopAfterAFailure(t *testing.T) {
 }
 
 func TestLeaderChangeRunsNothingTwice(t *testing.T) {
-	// The leader dies before its first answer, or while the desk watches. Its own command is last in the second batch.
+	// The leader dies before its first answer, or while pacectl watches. Its own command is last in the second batch.
 	for _, after := range []time.Duration{500 * time.Millisecond, 5 * time.Second} {
 		run(t, 3, 1, func(s *site) {
 			s.takes = 3 * time.Minute // By then, the next leader knows that the first is offline.
@@ -241,7 +241,7 @@ func TestRebootHappensOnce(t *testing.T) {
 		s.takes = time.Minute
 		returns, staysOff := s.Machines[1], s.Machines[2]
 
-		// They stop before their first answer, so the desk sends the signed command again.
+		// They stop before their first answer, so the workstation sends the signed command again.
 		s.during(s.job(), "succeeded, unknown, unknown", 500*time.Millisecond, func() {
 			staysOff.Stop()
 			returns.Crash()
@@ -384,10 +384,10 @@ func TestRunWaitsForTheSignerList(t *testing.T) {
 func TestFormerLeaderPassesOnNoRunForAStrangersFleet(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		s.Allow("") // Both fleets have reason to warn.
-		stray, victim := s.Machines[0], s.Machines[1]
+		defector, victim := s.Machines[0], s.Machines[1]
 		ask := func(order executor.CommandOrder) api.RunReply {
 			request := api.RunRequest{Order: order, Machines: []string{victim.ID()}}
-			return sim.Ask(stray, api.RunCommand, request).Replies[0]
+			return sim.Ask(defector, api.RunCommand, request).Replies[0]
 		}
 		s.output = []byte("private")
 		finished := s.intercept(victim)
@@ -397,13 +397,13 @@ func TestFormerLeaderPassesOnNoRunForAStrangersFleet(t *testing.T) {
 
 		stranger := s.Start(sim.FoundedAt(sim.LongAgo))
 		s.Must(stranger.AutoApprove(time.Hour))
-		s.Must(stray.ForceLeave())
-		s.Within(time.Minute, stray.Follows(stranger))
-		stranger.HandOver(stranger.MakeVoter(stray))
+		s.Must(defector.ForceLeave())
+		s.Within(time.Minute, defector.Follows(stranger))
+		stranger.HandOver(stranger.MakeVoter(defector))
 		claim := fleet.Command{Kind: fleet.KindApprove, ID: victim.ID(), Key: victim.Key(), Format: fleet.Format}
-		_, err := stray.Propose(s.Context(), claim)
+		_, err := defector.Propose(s.Context(), claim)
 		s.Must(err)
-		s.Within(time.Minute, func() bool { return stray.StatusOf(victim).Status == api.Online })
+		s.Within(time.Minute, func() bool { return defector.StatusOf(victim).Status == api.Online })
 
 		s.Equal(len(ask(finished).Result.Output), 0)
 		s.Equal(ask(kept).Offline, false)

@@ -33,9 +33,9 @@ func TestStrangerGetsOnlySolitaryMachines(t *testing.T) {
 		x := newSiege(s, random)
 
 		// The control: the stranger does get a voter that leaves.
-		stray := x.ours[1]
-		x.forceLeave(stray)
-		s.Soon(stray.Follows(x.stranger))
+		defector := x.ours[1]
+		x.forceLeave(defector)
+		s.Soon(defector.Follows(x.stranger))
 
 		for range 25 {
 			x.watch(upTo(random, 20*time.Second))
