@@ -156,7 +156,7 @@ func fetchRoster(ctx context.Context, m *membership.Manager, s *transport.Sessio
 
 	answer, err := wire.DecodeEnrollAnswer(reply)
 	if err == nil {
-		_, err = joiner.Answer(answer, s.Peer())
+		_, err = joiner.VerifyAnswer(answer, s.Peer())
 	}
 	switch {
 	case err != nil:
