@@ -32,9 +32,7 @@ func (s setting) refuse(value string, err error) error {
 	if s.option.has(secret) {
 		value = ""
 	}
-	// Package formation appends the value to its errors.
-	why := strings.TrimSuffix(err.Error(), ": "+quote(value))
-	return &InvalidError{Where: s.where, Key: s.option.key(s.origin), Value: value, Why: why}
+	return &InvalidError{Where: s.where, Key: s.option.key(s.origin), Value: value, Why: err.Error()}
 }
 
 // load applies every source, and then checks the result. The functions are those of Parse.

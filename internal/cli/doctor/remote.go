@@ -37,7 +37,8 @@ type remote struct {
 func diagnoseRemote(ctx context.Context, m *local.Machine, target string) (api.DoctorReport, error) {
 	endpoint, err := formation.ParseSeed(target)
 	if err != nil {
-		return api.DoctorReport{}, host.WithFix(err, "invalid host: "+err.Error(), "pacectl doctor HOST[:PORT]")
+		what := fmt.Sprintf("invalid host %.80q: %v", target, err)
+		return api.DoctorReport{}, host.WithFix(err, what, "pacectl doctor HOST[:PORT]")
 	}
 
 	var r remote

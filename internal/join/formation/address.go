@@ -2,6 +2,7 @@ package formation
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -23,7 +24,7 @@ const (
 	maxDNSLabel = 63
 )
 
-// ParseSeed parses HOST[:PORT], and returns HOST:PORT.
+// ParseSeed parses HOST[:PORT], and returns HOST:PORT. The error does not repeat the text.
 func ParseSeed(text string) (string, error) {
 	host, port := splitEndpoint(text)
 	endpoint := host + ":" + port
@@ -50,7 +51,7 @@ func ParseSeed(text string) (string, error) {
 	default:
 		return endpoint, nil
 	}
-	return "", fmt.Errorf("%s: %.80q", problem, text)
+	return "", errors.New(problem)
 }
 
 // splitEndpoint splits HOST[:PORT]. An IPv6 host keeps its brackets.

@@ -2,6 +2,7 @@ package formation
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -26,8 +27,7 @@ func ParsePin(text string) (*Pin, error) {
 	keys := strings.Split(list, ",")
 	switch {
 	case list == "":
-		return nil, fmt.Errorf(
-			"expected ID@KEY, but there is no key; copy fleet-id from pacectl node on a voter: %.80q", text)
+		return nil, errors.New("expected ID@KEY, but there is no key; copy fleet-id from pacectl node on a voter")
 	case !identity.ValidGeneratedID(id):
 		return nil, fmt.Errorf("the fleet's id must be 32 lowercase hex digits: %.80q", id)
 	case len(keys) > MaxPinKeys:
