@@ -100,7 +100,7 @@ var options = &jsonschema.ForOptions{TypeSchemas: map[reflect.Type]*jsonschema.S
 	reflect.TypeFor[queue.State]():     {Type: "string"},
 	reflect.TypeFor[api.Presence]():    {Type: "string"},
 	reflect.TypeFor[plan.State]():      {Type: "string"},
-	reflect.TypeFor[plan.Stage]():      {Type: "string"},
+	reflect.TypeFor[plan.Progress]():   {Type: "string"},
 	reflect.TypeFor[duration]():        {Types: []string{"number", "string"}},
 }}
 

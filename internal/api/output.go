@@ -67,7 +67,7 @@ func (r *OutputReader) Read(ctx context.Context) (Output, error) {
 		return Output{}, err
 	}
 	request := r.Request
-	request.Attempt = first.Run
+	request.Attempt = first.Attempt
 
 	var chunks []executor.Chunk
 	for chunk, size := first, 0; chunk.Next.Compare(request.From) > 0; {
@@ -88,10 +88,10 @@ func (r *OutputReader) Read(ctx context.Context) (Output, error) {
 
 	r.Request = request
 	out := Output{
-		V: DocumentVersion, ID: request.ID, Attempt: first.Run, Phase: first.Phase, Running: first.Phase.Running(),
+		V: DocumentVersion, ID: request.ID, Attempt: first.Attempt, Phase: first.Phase, Running: first.Phase.Running(),
 		Parts: joinChunks(chunks),
 	}
-	if first.Run != 0 {
+	if first.Attempt != 0 {
 		out.Bundle = signed.Version(first.Serial)
 	}
 	return out, nil

@@ -16,7 +16,7 @@ func endless(end int64) api.Caller {
 	return func(context.Context, api.Request) ([]byte, error) {
 		offset++
 		return json.Marshal(executor.Chunk{
-			Run: 1, Step: executor.StepApply, Text: []byte("y"),
+			Attempt: 1, Step: executor.StepApply, Text: []byte("y"),
 			Next: executor.Position{Section: 1, Offset: offset},
 			End:  executor.Position{Section: 1, Offset: max(end, offset)},
 		})

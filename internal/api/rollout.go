@@ -32,13 +32,13 @@ type Rollout struct {
 
 	History []Pushed `json:"history"` // as in History.Pushes; the first one is this bundle
 
-	// Stage is "canaries", "learners", "voters", "done", "waiting", "stopped" or "paused".
-	Stage  plan.Stage `json:"stage"`
-	Paused bool       `json:"paused"`           // the stage is "stopped" or "paused"
-	Done   bool       `json:"done"`             // every available machine has had an attempt, even if some failed
-	Why    string     `json:"why,omitempty"`    // what the rollout, or one group, waits for
-	Remedy string     `json:"remedy,omitempty"` // the command that helps
-	Canary string     `json:"canary,omitempty"` // the first canary's name; empty until one is chosen
+	// Progress is "canaries", "learners", "voters", "done", "waiting", "stopped" or "paused".
+	Progress plan.Progress `json:"progress"`
+	Paused   bool          `json:"paused"`           // the progress is "stopped" or "paused"
+	Done     bool          `json:"done"`             // every available machine has had an attempt, even if some failed
+	Why      string        `json:"why,omitempty"`    // what the rollout, or one group, waits for
+	Remedy   string        `json:"remedy,omitempty"` // the command that helps
+	Canary   string        `json:"canary,omitempty"` // the first canary's name; empty until one is chosen
 
 	// Settling is set while it is not known which machines are online: the leader is new, or did not answer.
 	Settling bool `json:"settling,omitempty"`

@@ -45,8 +45,7 @@ func (f *fleet) awaitsChange(m member) bool {
 // lacksChange reports whether a machine needs attention, or should have the change by now and does not.
 // The command then exits with status 1.
 func (f *fleet) lacksChange(m member) bool {
-	outdated := m.Configuration == plan.Outdated && m.Status == api.Online
-	return outdated || f.awaitsChange(m) || m.Configuration.NeedsAttention()
+	return m.Configuration.LacksChange(f.mayBeOnline(m)) || f.awaitsChange(m)
 }
 
 // outcome says whether a change has reached a machine, or why not.

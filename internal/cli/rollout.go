@@ -161,7 +161,7 @@ func (a *app) printNextStep(t *text, f *fleet) {
 	switch r := cmp.Or(f.Rollout, &api.Rollout{}); {
 	case f.pausedByOperator():
 		t.line("\nAn operator paused the rollout.\n%s", f.onVoter(a, "To resume", resume))
-	case r.Stage == plan.Stopped:
+	case r.Progress == plan.Stopped:
 		t.line("\nStopped: %s. %s not touched.", r.Why, api.Plural(r.Untouched, "machine was", "machines were"))
 		if r.Remedy != resume {
 			t.line("%s", f.onVoter(a, "To see why", r.Remedy))

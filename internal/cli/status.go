@@ -75,7 +75,7 @@ func (a *app) printStatus(t *text, f *fleet) {
 
 	current := len(f.configured(plan.UpToDate))
 	if f.Rollout != nil && current < len(f.Members) {
-		t.section("ROLLOUT (" + f.Rollout.Stage.String() + ")")
+		t.section("ROLLOUT (" + f.Rollout.Progress.String() + ")")
 		t.line("  %d of %d machines are up to date: %s", current, len(f.Members), a.hint("pacectl rollout"))
 		if f.Rollout.Why != "" && !conditions.RolloutStopped.In(f.Conditions) {
 			t.line("  Waiting: %s.\n  What may help: %s", f.Rollout.Why, a.hint(f.Rollout.Remedy))
@@ -144,7 +144,7 @@ func (f *fleet) summary(t *text, problems int) {
 // verdict ends a sentence about a fleet that has a leader.
 func (f *fleet) verdict() string {
 	switch {
-	case f.Rollout != nil && f.Rollout.Stage == plan.Stopped:
+	case f.Rollout != nil && f.Rollout.Progress == plan.Stopped:
 		return "has stopped a rollout."
 	case len(f.needingAttention()) > 0:
 		return "has a problem with its configuration."

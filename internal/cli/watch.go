@@ -85,10 +85,9 @@ func (w *watcher) describeReplaced(before, after *fleet) string {
 }
 
 // pending reports whether a machine is applying, or is outdated and may be online.
-func (f *fleet) pending(m member) bool {
-	mayBeOnline := m.Status != api.Offline || f.settling()
-	return m.Configuration == plan.Applying || (m.Configuration == plan.Outdated && mayBeOnline)
-}
+func (f *fleet) pending(m member) bool { return m.Configuration.Pending(f.mayBeOnline(m)) }
+
+func (f *fleet) mayBeOnline(m member) bool { return m.Status != api.Offline || f.settling() }
 
 // rolloutEnded reports whether nothing is left to wait for. Rollout.Done is not enough, because the leader
 // keeps no rollout open for a machine that has just joined or returned, or that waits for its helper.
@@ -104,7 +103,7 @@ func (f *fleet) rolloutMoves(waited time.Duration) bool {
 	if f.Rollout.Done {
 		return f.machinesMove(waited)
 	}
-	return f.Rollout.Stage != plan.Waiting
+	return f.Rollout.Progress != plan.Waiting
 }
 
 // machinesMove reports whether a machine is applying, or the leader is still waiting for machines to connect.

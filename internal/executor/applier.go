@@ -33,7 +33,7 @@ var (
 	ErrBusy      = errors.New("another bundle is being applied")
 )
 
-// Home.Dir holds stateFile and one numbered folder per run, with the other names in it.
+// Home.Dir holds stateFile and one folder per attempt, named by its number. The other names are inside that folder.
 const (
 	stateFile      = "state.json"
 	filesDir       = "bundle"
@@ -45,7 +45,7 @@ const (
 type unpacked struct {
 	signed.Header
 	Signer   string   `json:"signer"` // Header.Key, which JSON leaves out
-	Run      int64    `json:"run"`
+	Attempt  int64    `json:"attempt"`
 	Env      []string `json:"env"`
 	HasCheck bool     `json:"has_check"`
 
@@ -55,21 +55,21 @@ type unpacked struct {
 
 // state is saved before each phase begins, so that the phase can start over after a reboot.
 type state struct {
-	Status Status                   `json:"status"`
-	Newest map[string]signed.Header `json:"newest"` // the newest accepted bundle of each key, by fingerprint
-	Good   *unpacked                `json:"good"`   // the last bundle that succeeded
+	Status   Status                   `json:"status"`
+	Newest   map[string]signed.Header `json:"newest"` // the newest accepted bundle of each key, by fingerprint
+	LastGood *unpacked                `json:"good"`   // the last bundle that succeeded
 
 	Secrets secretSerials `json:"secrets,omitempty"`
 
-	// The rest is about the unfinished run.
+	// The rest is about the unfinished attempt.
 	Trying          *unpacked     `json:"trying"`
 	Soak            time.Duration `json:"soak"`
-	Restarts        int           `json:"restarts"` // unplanned ones; going back counts from zero
-	Boot            string        `json:"boot"`
-	EarlierShutdown string        `json:"earlier_shutdown"` // was scheduled before the run, so not by a script
-	RebootOrdered   bool          `json:"reboot_ordered"`   // in this phase
-	RebootedForward bool          `json:"rebooted_forward"` // as apply asked
-	Network         []string      `json:"network"`          // Power.Network, before the run
+	Restarts        int           `json:"restarts"`         // unplanned restarts; a revert resets the count
+	Boot            string        `json:"boot"`             // the id of the system's current boot
+	EarlierShutdown string        `json:"earlier_shutdown"` // a shutdown scheduled before the attempt began
+	RebootOrdered   bool          `json:"reboot_ordered"`   // the current phase has ordered a reboot
+	RebootedForward bool          `json:"rebooted_forward"` // apply asked for a reboot, and it has happened
+	Network         []string      `json:"network"`          // Power.Network, before the attempt
 	Interrupted     Phase         `json:"interrupted"`      // the phase to resume after Reconnecting
 }
 
@@ -81,12 +81,12 @@ type applier struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
-	betweenRuns   sync.Mutex // held during start and check
-	confirmations chan confirmation
-	identityMu    sync.Mutex // held during checkIdentity
-	commands      commands
-	following     sync.Mutex  // held while a signer list changes the keys
-	unsaved       atomic.Bool // the disk has an earlier phase than state, so the root unit must not exit
+	betweenAttempts sync.Mutex // held during start and check
+	confirmations   chan confirmation
+	identityMu      sync.Mutex // held during checkIdentity
+	commands        commands
+	following       sync.Mutex  // held while a signer list changes the keys
+	unsaved         atomic.Bool // the disk has an earlier phase than state, so the root unit must not exit
 
 	mu      sync.Mutex
 	loaded  bool
@@ -126,11 +126,11 @@ func (a *applier) close() {
 	a.running.Wait()
 }
 
-func (a *applier) path(run int64, name string) string {
-	return filepath.Join(a.home.Dir, strconv.FormatInt(run, 10), name)
+func (a *applier) path(attempt int64, name string) string {
+	return filepath.Join(a.home.Dir, strconv.FormatInt(attempt, 10), name)
 }
 
-// current returns the state and a channel that is closed when it changes. The first call resumes an interrupted run.
+// current returns the state and a channel that is closed when it changes. The first call resumes an attempt.
 func (a *applier) current() (state, <-chan struct{}, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -164,7 +164,7 @@ func (a *applier) load() (state, error) {
 		err = errors.New("the running bundle is missing")
 	}
 
-	// Starting empty would accept old bundles again, so a person has to decide that.
+	// Starting empty would accept old bundles again, so only the administrator may delete the file.
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return state{}, fmt.Errorf("cannot read %s: %w; to forget earlier bundles, delete it", path, err)
 	}
@@ -179,7 +179,7 @@ func (a *applier) save(s state) error {
 	return statedir.WriteFileAtomic(filepath.Join(a.home.Dir, stateFile), data, 0o600, nil)
 }
 
-// saveOrLog reports whether s was saved. A run goes on regardless: a bundle that filled the disk must be undone too.
+// saveOrLog reports whether s was saved. The attempt continues anyway, to revert a bundle that filled the disk.
 func (a *applier) saveOrLog(s state) bool {
 	err := a.save(s)
 	if err != nil {
@@ -213,10 +213,10 @@ func (a *applier) launchLocked(s state) {
 	}
 }
 
-func (a *applier) wait(ctx context.Context, run int64, phase Phase) (Status, error) {
+func (a *applier) wait(ctx context.Context, attempt int64, phase Phase) (Status, error) {
 	for {
 		s, changed, err := a.current()
-		if err != nil || !phase.Running() || s.Status.Run != run || s.Status.Phase != phase {
+		if err != nil || !phase.Running() || s.Status.Attempt != attempt || s.Status.Phase != phase {
 			return s.Status, err
 		}
 		select {
@@ -239,23 +239,23 @@ func (a *applier) confirm(_ context.Context, c confirmation) error {
 }
 
 func (a *applier) check(context.Context) (Status, error) {
-	if !a.betweenRuns.TryLock() {
+	if !a.betweenAttempts.TryLock() {
 		return Status{}, ErrBusy
 	}
-	defer a.betweenRuns.Unlock()
+	defer a.betweenAttempts.Unlock()
 
 	s, _, err := a.current()
-	if err != nil || !s.Status.HasCheck || s.Good == nil {
+	if err != nil || !s.Status.HasCheck || s.LastGood == nil {
 		return s.Status, err
 	}
 
 	unhealthy := ""
-	_, checkErr := a.runScript(s.Good, signed.CheckScript, 0)
+	_, checkErr := a.runScript(s.LastGood, signed.CheckScript, 0)
 	if checkErr != nil {
 		unhealthy = head(signed.OneLine(checkErr.Error()), maxError)
 	}
 
-	// Only the first failure is kept. A last line with a time in it would otherwise be news at each check.
+	// Only the first failure is kept. A last line with a time in it would otherwise cost a commit at each check.
 	changed := (unhealthy == "") != (s.Status.Unhealthy == "")
 	if changed && a.ctx.Err() == nil {
 		s.Status.Unhealthy = unhealthy
@@ -267,16 +267,16 @@ func (a *applier) check(context.Context) (Status, error) {
 }
 
 func (a *applier) start(_ context.Context, j job, file io.Reader) error {
-	if !a.betweenRuns.TryLock() {
+	if !a.betweenAttempts.TryLock() {
 		return ErrBusy
 	}
-	defer a.betweenRuns.Unlock()
+	defer a.betweenAttempts.Unlock()
 
 	old, _, err := a.current()
 	switch {
 	case err != nil:
 		return err
-	case j.Attempt != "" && j.Attempt == old.Status.Attempt && j.Fleet == old.Status.Fleet:
+	case j.GrantID != "" && j.GrantID == old.Status.GrantID && j.Fleet == old.Status.Fleet:
 		return nil
 	case old.Status.Phase.Running():
 		return ErrBusy
@@ -294,7 +294,7 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 	}
 
 	// Delete removed secrets first, so that they are gone even if this attempt cannot start.
-	for _, earlier := range []*unpacked{old.Good, old.Trying} {
+	for _, earlier := range []*unpacked{old.LastGood, old.Trying} {
 		if err := a.withdrawSecrets(earlier, j.Secrets); err != nil {
 			return fmt.Errorf("cannot delete a removed secret: %w", err)
 		}
@@ -305,28 +305,28 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 		return err
 	}
 
-	run := old.Status.Run + 1
-	if err := a.receive(run, header, file, j.Files); err != nil {
-		return errors.Join(err, os.RemoveAll(a.path(run, "")))
+	attempt := old.Status.Attempt + 1
+	if err := a.receive(attempt, header, file, j.Files); err != nil {
+		return errors.Join(err, os.RemoveAll(a.path(attempt, "")))
 	}
 
-	serials, err := a.receiveSecrets(run, j, old.Secrets)
+	serials, err := a.receiveSecrets(attempt, j, old.Secrets)
 	if err != nil {
-		return errors.Join(err, os.RemoveAll(a.path(run, "")))
+		return errors.Join(err, os.RemoveAll(a.path(attempt, "")))
 	}
 
 	// This apply may find nothing left to do, so it would not ask again for the reboot that is still due.
 	if old.Trying != nil {
-		if err := a.requestReboot(run); err != nil {
+		if err := a.requestReboot(attempt); err != nil {
 			return err
 		}
 	}
 
 	a.removeOldLogs(old.Status, j.Fleet)
-	s := a.newRun(old, run, header, j.Request)
+	s := a.newAttempt(old, attempt, header, j.Request)
 	s.Secrets = serials
 
-	a.mu.Lock() // This keeps saveAgain from overwriting the new run.
+	a.mu.Lock() // This keeps saveAgain from overwriting the new attempt.
 	defer a.mu.Unlock()
 	if err := a.save(s); err != nil {
 		return err
@@ -336,16 +336,16 @@ func (a *applier) start(_ context.Context, j job, file io.Reader) error {
 	return nil
 }
 
-// newRun returns the state in which an unpacked bundle starts.
-func (a *applier) newRun(old state, run int64, header signed.Header, request Request) state {
+// newAttempt returns the state in which an unpacked bundle starts.
+func (a *applier) newAttempt(old state, attempt int64, header signed.Header, request Request) state {
 	s := state{
 		Status: Status{
-			Phase: Applying, Run: run, Fleet: header.Fleet, Serial: header.Serial,
-			Attempt: request.Attempt, Baseline: request.Baseline,
+			Phase: Applying, Attempt: attempt, Fleet: header.Fleet, Serial: header.Serial,
+			GrantID: request.GrantID, Baseline: request.Baseline,
 		},
 		Newest:          map[string]signed.Header{},
-		Good:            old.Good,
-		Trying:          &unpacked{Header: header, Signer: header.Key, Run: run, Env: request.environment()},
+		LastGood:        old.LastGood,
+		Trying:          &unpacked{Header: header, Signer: header.Key, Attempt: attempt, Env: request.environment()},
 		Soak:            min(request.Soak, MaxSoak),
 		Boot:            a.Power.BootID(),
 		EarlierShutdown: a.Power.Shutdown(),
@@ -359,8 +359,8 @@ func (a *applier) newRun(old state, run int64, header signed.Header, request Req
 	if header.Serial > s.Newest[header.Key].Serial {
 		s.Newest[header.Key] = header
 	}
-	if s.Good != nil && s.Good.Fleet == header.Fleet {
-		s.Status.Current = s.Good.Serial
+	if s.LastGood != nil && s.LastGood.Fleet == header.Fleet {
+		s.Status.Current = s.LastGood.Serial
 		s.Status.Unhealthy = old.Status.Unhealthy
 		s.Status.UnhealthyLine = old.Status.UnhealthyLine
 	}
@@ -393,7 +393,7 @@ func (a *applier) authorize(s state, h signed.Header, fleet string) error {
 	}
 
 	same := func(o signed.Header) bool { return o.Fleet == h.Fleet && o.Serial == h.Serial && o.SHA256 == h.SHA256 }
-	if s.Good != nil && same(s.Good.Header) {
+	if s.LastGood != nil && same(s.LastGood.Header) {
 		return nil // the machine is on this bundle already, even if a newer one failed
 	}
 
@@ -415,19 +415,19 @@ func (a *applier) authorize(s state, h signed.Header, fleet string) error {
 	return nil
 }
 
-// receive fills the folder of a run. It parses the archive only after verifying its own copy.
-func (a *applier) receive(run int64, h signed.Header, file io.Reader, provisioned map[string][]byte) error {
+// receive fills the folder of an attempt. It parses the archive only after verifying its own copy.
+func (a *applier) receive(attempt int64, h signed.Header, file io.Reader, provisioned map[string][]byte) error {
 	if err := statedir.MakeFolder(a.home.Dir); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(a.path(run, "")); err != nil {
+	if err := os.RemoveAll(a.path(attempt, "")); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(a.path(run, provisionedDir), 0o700); err != nil {
+	if err := os.MkdirAll(a.path(attempt, provisionedDir), 0o700); err != nil {
 		return err
 	}
 
-	archive, err := os.Create(a.path(run, "archive"))
+	archive, err := os.Create(a.path(attempt, "archive"))
 	if err != nil {
 		return err
 	}
@@ -437,10 +437,10 @@ func (a *applier) receive(run int64, h signed.Header, file io.Reader, provisione
 		return err
 	}
 
-	if err := unpack(io.NewSectionReader(archive, 0, h.Size), a.path(run, filesDir)); err != nil {
+	if err := unpack(io.NewSectionReader(archive, 0, h.Size), a.path(attempt, filesDir)); err != nil {
 		return err
 	}
-	if findScript(a.path(run, filesDir), signed.ApplyScript, runtime.GOOS) == "" {
+	if findScript(a.path(attempt, filesDir), signed.ApplyScript, runtime.GOOS) == "" {
 		return fmt.Errorf("the bundle has no script for %s; add apply, or for Windows apply.ps1", runtime.GOOS)
 	}
 
@@ -448,22 +448,22 @@ func (a *applier) receive(run int64, h signed.Header, file io.Reader, provisione
 	for name, data := range provisioned {
 		err := q.add(name, true, int64(len(data)))
 		if err == nil {
-			err = createFile(filepath.Join(a.path(run, provisionedDir), name), 0o600, bytes.NewReader(data))
+			err = createFile(filepath.Join(a.path(attempt, provisionedDir), name), 0o600, bytes.NewReader(data))
 		}
 		if err != nil {
 			return fmt.Errorf("cannot copy the provisioned files: %w", err)
 		}
 	}
-	return syncFolders(a.path(run, ""))
+	return syncFolders(a.path(attempt, ""))
 }
 
-// removeAllBut deletes the folders of all runs except that of keep, which may be nil. The next run retries failures.
+// removeAllBut deletes the folders of all attempts except keep's. keep may be nil. A later call retries failures.
 func (a *applier) removeAllBut(keep *unpacked) {
 	entries, _ := os.ReadDir(a.home.Dir)
 	for _, entry := range entries {
 		path := filepath.Join(a.home.Dir, entry.Name())
 		_, err := strconv.ParseInt(entry.Name(), 10, 64)
-		if isRun := err == nil; isRun && (keep == nil || path != a.path(keep.Run, "")) {
+		if isAttempt := err == nil; isAttempt && (keep == nil || path != a.path(keep.Attempt, "")) {
 			os.RemoveAll(path)
 		}
 	}

@@ -61,7 +61,7 @@ func TestStolenKeyWorksUntilRemoved(t *testing.T) {
 		check(t, m.home.Trust(t.Context(), m.key.Public))
 		m.refuses("removed key", stolen, executor.ErrUntrusted)
 
-		// The thief's serial blocks nothing, and going back does not run the thief's bundle.
+		// The thief's serial blocks nothing, and reverting does not run the thief's bundle.
 		check(t, m.start(m.bundle(1, "broken", "false")))
 		m.ends(online, executor.Failed, 0)
 		m.applies(m.bundle(2, "fixed"))
@@ -124,7 +124,7 @@ func TestHostileServiceAccount(t *testing.T) {
 	for _, attack := range []string{
 		"\x00\xff",
 		`{"method":"trust"}`,
-		`{"method":"confirm","run":1}`,
+		`{"method":"confirm","attempt":1}`,
 		start(`"name":"`+strings.Repeat("x", 9<<20)+`"`) + good,
 		start(`"files":{"../bundle/planted":""}`) + good,
 		start(`"files":{"/planted":""}`) + good,

@@ -38,7 +38,9 @@ func (m *machine) order(c signed.Command) executor.CommandOrder {
 }
 
 // obeys repeats an order until the command has ended.
-func (m *machine) obeys(order executor.CommandOrder, as executor.Identity, want executor.CommandState) executor.CommandResult {
+func (m *machine) obeys(
+	order executor.CommandOrder, as executor.Identity, want executor.CommandState,
+) executor.CommandResult {
 	m.t.Helper()
 	for {
 		result, err := m.Command(m.t.Context(), order, as)
@@ -139,7 +141,8 @@ func TestOutputIsLimited(t *testing.T) {
 	bothWays(t, func(t *testing.T, m *machine) {
 		result := m.obeys(m.order(m.command("much", "yes | head -c 1000000", "echo end >&2", "exit 3")),
 			birch, executor.CommandFailed)
-		keptTheEnd := len(result.Output) == executor.MaxCommandOutput && strings.HasSuffix(string(result.Output), "end\n")
+		keptTheEnd := len(result.Output) == executor.MaxCommandOutput &&
+			strings.HasSuffix(string(result.Output), "end\n")
 		if !keptTheEnd || !result.Truncated || *result.ExitCode != 3 {
 			t.Errorf("got %d bytes, truncated: %v, %s", len(result.Output), result.Truncated, result.Reason)
 		}

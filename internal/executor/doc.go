@@ -1,6 +1,8 @@
 // Package executor is all that pace-node does as root for the fleet: it verifies, unpacks and runs bundles and
 // commands, reboots, and reverts.
 //
+// An attempt is one try of one bundle. A bundle's serial is its signed version number, which rises with each push.
+//
 // A machine runs only what is signed with a key that its own administrator gave it, or that such a key has added.
 // This package enforces that rule. It trusts neither the fleet nor the node that hands it a request. Package signed has
 // the formats. Neither package may import network, consensus, HTTP or ssh agent code; package archtest checks that.

@@ -14,14 +14,14 @@ import (
 	"pace-node/internal/statedir"
 )
 
-// This file is how a machine follows its fleet's signer list. The list only edits Home.KeysFile, so that file alone
-// says who is trusted.
+// This file is how a machine follows its fleet's signer list: a chain of signed versions that name the trusted keys.
+// The list only edits Home.KeysFile, so that file alone says who is trusted.
 
 // Following names the version of a signer list that a machine has accepted, or that its invite told it to accept.
 type Following struct {
 	Fleet   string           `json:"fleet"`
 	ID      string           `json:"id"`
-	Removed map[string]int64 `json:"removed,omitempty"` // from that version, once it has arrived
+	Removed map[string]int64 `json:"removed,omitempty"` // the serial at which each key was removed, by fingerprint
 }
 
 func (h Home) followingFile() string {
@@ -89,9 +89,10 @@ func (h Home) trustState() (t trustState, err error) {
 
 // accept returns the state after a version. It never adds a key that this machine has removed.
 func (t trustState) accept(list signed.SignerList) trustState {
+	removed := func(k signed.Key) bool { return list.Removes(k.Fingerprint()) }
 	next := trustState{
 		following: Following{Fleet: list.Fleet, ID: list.ID, Removed: list.Removed},
-		keys:      slices.DeleteFunc(slices.Clone(t.keys), func(k signed.Key) bool { return list.Removes(k.Fingerprint()) }),
+		keys:      slices.DeleteFunc(slices.Clone(t.keys), removed),
 		history:   slices.Clone(t.history),
 	}
 
@@ -135,7 +136,7 @@ func (h Home) planSigners(chain signed.Chain) (old, next trustState, err error) 
 		return old, old, errors.New("it follows the signer list of another fleet; " + h.startOver())
 	default:
 		return old, old, errors.New("it has a version of the signer list that the fleet lacks; " +
-			"at the desk that signed that version, run: pacectl trust --fleet")
+			"on the workstation that signed that version, run: pacectl trust --fleet")
 	}
 
 	// A version from a key that this machine does not trust counts only if a trusted key signs a later one.
@@ -204,8 +205,9 @@ func (h Home) checkNotRemoved(key signed.Key) error {
 	return err
 }
 
-// minimumSerial returns the highest serial that a removed key has used, given the newest of each key. Otherwise a
-// removal would let the leader replay what is older. A key counts only up to its removal, so it blocks nothing later.
+// minimumSerial returns the highest serial that a removed key has used. newest returns a key's highest serial.
+// Anything older is refused, or removing a key would let the leader replay old bundles and secrets.
+// A key's serials count only up to its removal, so a stolen key cannot block later pushes.
 func (h Home) minimumSerial(newest func(fingerprint string) int64) (minimum int64, err error) {
 	following, err := h.Following()
 	for fingerprint, removedAt := range following.Removed {

@@ -11,8 +11,8 @@ import (
 	"pace-node/internal/statedir"
 )
 
-// The service tells root which fleet and machine this is. A hacked service could name others, and so use what was
-// signed for them. So root records the first answer, and only the machine's administrator can change the record.
+// The unprivileged node (the service) tells root which fleet and machine this is. A hacked service could name others,
+// and so use what was signed for them. So root records the first answer, which only the administrator can change.
 //
 // Without a root unit there is no record, because the node could rewrite it.
 

@@ -20,7 +20,7 @@ import (
 	"pace-node/internal/statedir"
 )
 
-// This file runs signed commands. They have no part in the state of bundles, and may run beside one.
+// This file runs the signed commands of "pacectl run". They are independent of bundles, and may run beside one.
 
 // Names in Home.Dir.
 const (
@@ -31,14 +31,14 @@ const (
 const (
 	// ledgerMemory is how long the ledger lists a command.
 	ledgerMemory = 24 * time.Hour
-	// keptResults is how many results stay on disk, for a desk that asks after a restart.
+	// keptResults is how many results stay on disk, for a workstation that asks after a restart.
 	keptResults = 32
 )
 
 // ledger lists the commands that have started. It is saved before each start, so nothing runs twice.
 type ledger struct {
 	Started []ledgerEntry `json:"started"` // oldest first
-	// Forgotten is the latest Began of all dropped entries. So not even a clock that goes back allows a repeat.
+	// Forgotten is the latest Began of all dropped entries. Older commands are refused, whatever the clock says.
 	Forgotten int64 `json:"forgotten"`
 }
 
@@ -93,7 +93,7 @@ func (c *commands) idle() bool {
 	return c.running == 0
 }
 
-// commandJob is an order, and the service's claim of who received it.
+// commandJob is a command, with the fleet and machine that the unprivileged node says this is.
 type commandJob struct {
 	Order    CommandOrder `json:"order"`
 	Identity Identity     `json:"identity"`
@@ -323,7 +323,7 @@ func (a *applier) savedResult(id string) CommandResult {
 	return saved.CommandResult
 }
 
-// removeOldResults leaves failures to the next command.
+// removeOldResults ignores errors, because the next command tries again.
 func (a *applier) removeOldResults(l ledger) {
 	newest := ledger{Started: l.Started[max(0, len(l.Started)-keptResults):]}
 	folder := filepath.Join(a.home.Dir, resultsDir)

@@ -11,13 +11,13 @@ import (
 	"pace-node/internal/signed"
 )
 
-// A run's log holds what its scripts have printed. It is the folder logsDir/RUN-SERIAL in Home.Dir.
+// An attempt's log holds what its scripts have printed. It is the folder logsDir/ATTEMPT-SERIAL in Home.Dir.
 //
 // Each start of a script is a section of the log, and a section consists of segment files. Their names say where they
 // belong, so there is no index that a crash could damage. A gap between two segments is output that was cut.
 const (
 	logsDir       = "output"
-	logFormat     = "%d-%d"    // run and serial
+	logFormat     = "%d-%d"    // the attempt's number, and the bundle's serial
 	segmentFormat = "%d-%d-%s" // section, offset and step
 
 	keptLogs     = 3
@@ -28,13 +28,13 @@ const (
 // Step says which script has printed a section of a log.
 type Step string
 
-// The steps of a run.
+// The steps of an attempt.
 const (
 	StepApply         Step = signed.ApplyScript
 	StepCheck         Step = signed.CheckScript // all tries in a row are one section
 	StepUndo          Step = signed.UndoScript
-	StepPreviousApply Step = "previous-apply"
-	StepLatestCheck   Step = "latest-check" // after the run has ended; each one replaces the one before
+	StepPreviousApply Step = "previous-apply" // the last known good bundle's apply, during a revert
+	StepLatestCheck   Step = "latest-check"   // the periodic check after the attempt; only the latest is kept
 )
 
 // Position is a place in a log. The zero value is its start.
@@ -48,36 +48,36 @@ func (p Position) Compare(other Position) int {
 	return cmp.Or(cmp.Compare(p.Section, other.Section), cmp.Compare(p.Offset, other.Offset))
 }
 
-// runLog names the log of one run.
-type runLog struct {
-	run    int64
-	serial int64
-	dir    string
+// attemptLog names the log of one attempt.
+type attemptLog struct {
+	attempt int64
+	serial  int64
+	dir     string
 }
 
-func (a *applier) logOf(run, serial int64) runLog {
-	dir := filepath.Join(a.home.Dir, logsDir, fmt.Sprintf(logFormat, run, serial))
-	return runLog{run: run, serial: serial, dir: dir}
+func (a *applier) logOf(attempt, serial int64) attemptLog {
+	dir := filepath.Join(a.home.Dir, logsDir, fmt.Sprintf(logFormat, attempt, serial))
+	return attemptLog{attempt: attempt, serial: serial, dir: dir}
 }
 
 // logs returns the logs on disk.
-func (a *applier) logs() (logs []runLog) {
+func (a *applier) logs() (logs []attemptLog) {
 	entries, _ := os.ReadDir(filepath.Join(a.home.Dir, logsDir))
 	for _, entry := range entries {
-		var run, serial int64
-		if _, err := fmt.Sscanf(entry.Name(), logFormat, &run, &serial); err == nil {
-			logs = append(logs, a.logOf(run, serial))
+		var attempt, serial int64
+		if _, err := fmt.Sscanf(entry.Name(), logFormat, &attempt, &serial); err == nil {
+			logs = append(logs, a.logOf(attempt, serial))
 		}
 	}
 	return logs
 }
 
-// removeOldLogs makes room for the run after last, in a fleet. What was printed for another fleet is not for this one.
+// removeOldLogs makes room for the attempt after last. It also deletes all logs if the fleet has changed.
 func (a *applier) removeOldLogs(last Status, fleet string) {
 	for _, log := range a.logs() {
-		recent := log.run <= last.Run && log.run > last.Run+1-keptLogs
+		recent := log.attempt <= last.Attempt && log.attempt > last.Attempt+1-keptLogs
 		if !recent || last.Fleet != fleet {
-			_ = os.RemoveAll(log.dir) // The next run tries again.
+			_ = os.RemoveAll(log.dir) // The next attempt tries again.
 		}
 	}
 }
@@ -93,12 +93,12 @@ func (s segment) end() Position {
 	return Position{Section: s.start.Section, Offset: s.start.Offset + s.size}
 }
 
-func (l runLog) path(s segment) string {
+func (l attemptLog) path(s segment) string {
 	return filepath.Join(l.dir, fmt.Sprintf(segmentFormat, s.start.Section, s.start.Offset, s.step))
 }
 
 // segments returns the log's segments in order.
-func (l runLog) segments() (all []segment) {
+func (l attemptLog) segments() (all []segment) {
 	entries, _ := os.ReadDir(l.dir)
 	for _, entry := range entries {
 		var s segment
@@ -115,11 +115,11 @@ func (l runLog) segments() (all []segment) {
 	return all
 }
 
-func (l runLog) section(number int64) []segment {
+func (l attemptLog) section(number int64) []segment {
 	return slices.DeleteFunc(l.segments(), func(s segment) bool { return s.start.Section != number })
 }
 
-func (l runLog) remove(segments []segment) {
+func (l attemptLog) remove(segments []segment) {
 	for _, s := range segments {
 		_ = os.Remove(l.path(s)) // At worst it stays until the whole log is removed.
 	}
@@ -128,7 +128,7 @@ func (l runLog) remove(segments []segment) {
 // sectionWriter appends to one section. It never fails: a script must run even if the disk is full.
 // What cannot be written becomes a gap.
 type sectionWriter struct {
-	log     runLog
+	log     attemptLog
 	current segment
 	file    *os.File // nil if it cannot be opened
 	skip    int64    // bytes that the section already has
@@ -137,7 +137,7 @@ type sectionWriter struct {
 
 // open starts a section for a step, or continues the last one. resumed means that the script has outlived an earlier
 // node. Its output is then written again from its start.
-func (l runLog) open(step Step, resumed bool) *sectionWriter {
+func (l attemptLog) open(step Step, resumed bool) *sectionWriter {
 	var last segment
 	if all := l.segments(); len(all) > 0 {
 		last = all[len(all)-1]

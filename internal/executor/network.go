@@ -65,7 +65,7 @@ func (a *applier) awaitConfirmation(s *state, timeout time.Duration) error {
 	for {
 		select {
 		case c := <-a.confirmations:
-			if c.Run != s.Status.Run || c.Phase != s.Status.Phase {
+			if c.Attempt != s.Status.Attempt || c.Phase != s.Status.Phase {
 				continue
 			}
 			if c.Problem == "" {

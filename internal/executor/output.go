@@ -18,18 +18,18 @@ import (
 // maxChunk is the most bytes in a Chunk. In base64, it must fit into the answer to the leader's order.
 const maxChunk = 44 << 10
 
-// OutputQuery asks for the next Chunk of what a run's scripts have printed.
+// OutputQuery asks for the next Chunk of what an attempt's scripts have printed.
 type OutputQuery struct {
-	Fleet string   `json:"fleet"` // runs for other fleets are not shown
-	Run   int64    `json:"run"`   // 0 is the last one
-	From  Position `json:"from"`
+	Fleet   string   `json:"fleet"`   // attempts for other fleets are not shown
+	Attempt int64    `json:"attempt"` // 0 is the last one
+	From    Position `json:"from"`
 }
 
-// Chunk is a piece of a run's log, from one section. Private keys were removed, but control characters were not.
+// Chunk is a piece of an attempt's log, from one script. Private keys were removed, but control characters were not.
 type Chunk struct {
-	Run    int64 `json:"run"` // 0 if there is no such run, or its log is gone
-	Serial int64 `json:"serial"`
-	Phase  Phase `json:"phase"` // Idle for any run but the last
+	Attempt int64 `json:"attempt"` // 0 if there is no such attempt, or its log is gone
+	Serial  int64 `json:"serial"`
+	Phase   Phase `json:"phase"` // Idle for any attempt but the last
 
 	Step Step     `json:"step"` // empty if there is nothing new
 	Cut  int64    `json:"cut"`  // how many bytes are missing before Text
@@ -38,7 +38,7 @@ type Chunk struct {
 	End  Position `json:"end"`  // where the log ends for now
 }
 
-// Output returns the next piece of a run's log. It does not wait for more.
+// Output returns the next piece of an attempt's log. It does not wait for more.
 func (r *Runner) Output(ctx context.Context, query OutputQuery) (Chunk, error) {
 	chunk, err := r.backend.output(ctx, query)
 	if errors.Is(err, ErrNoKeys) {
@@ -53,18 +53,18 @@ func (c client) output(ctx context.Context, query OutputQuery) (Chunk, error) {
 }
 
 func (a *applier) output(_ context.Context, query OutputQuery) (Chunk, error) {
-	// The phase is read first. So if the run has ended, the log is complete.
+	// The phase is read first. So if the attempt has ended, the log is complete.
 	s, _, err := a.current()
-	if err != nil || s.Status.Run == 0 || s.Status.Fleet != query.Fleet {
+	if err != nil || s.Status.Attempt == 0 || s.Status.Fleet != query.Fleet {
 		return Chunk{}, err
 	}
 
-	log := a.logOf(s.Status.Run, s.Status.Serial)
+	log := a.logOf(s.Status.Attempt, s.Status.Serial)
 	phase := s.Status.Phase
-	if query.Run != 0 && query.Run != log.run {
+	if query.Attempt != 0 && query.Attempt != log.attempt {
 		logs := a.logs()
-		found := slices.IndexFunc(logs, func(l runLog) bool { return l.run == query.Run })
-		if found < 0 || query.Run > log.run {
+		found := slices.IndexFunc(logs, func(l attemptLog) bool { return l.attempt == query.Attempt })
+		if found < 0 || query.Attempt > log.attempt {
 			return Chunk{}, nil
 		}
 		log = logs[found]
@@ -82,8 +82,8 @@ func (a *applier) output(_ context.Context, query OutputQuery) (Chunk, error) {
 }
 
 // read returns the chunk that follows a position.
-func (l runLog) read(from Position, phase Phase) (Chunk, error) {
-	chunk := Chunk{Run: l.run, Serial: l.serial, Phase: phase, Next: from, End: from}
+func (l attemptLog) read(from Position, phase Phase) (Chunk, error) {
+	chunk := Chunk{Attempt: l.attempt, Serial: l.serial, Phase: phase, Next: from, End: from}
 	all := l.segments()
 	found := slices.IndexFunc(all, func(s segment) bool { return s.end().Compare(from) > 0 })
 	if found < 0 {
@@ -117,7 +117,7 @@ func (l runLog) read(from Position, phase Phase) (Chunk, error) {
 	return chunk, nil
 }
 
-func (l runLog) readSegment(s segment, offset int64) ([]byte, error) {
+func (l attemptLog) readSegment(s segment, offset int64) ([]byte, error) {
 	file, err := os.Open(l.path(s))
 	if err != nil {
 		return nil, err
@@ -143,19 +143,19 @@ type recorder struct {
 	end     endWriter
 }
 
-// record starts recording a script of b, in the log of the last run.
+// record starts recording a script of b, in the log of the last attempt.
 func (a *applier) record(b *unpacked, name string) *recorder {
 	s, _, _ := a.current() // Scripts run only after the state was loaded.
 
 	step := Step(name)
 	switch {
-	case name == signed.ApplyScript && b.Run != s.Status.Run:
+	case name == signed.ApplyScript && b.Attempt != s.Status.Attempt:
 		step = StepPreviousApply
 	case name == signed.CheckScript && !s.Status.Phase.Running():
 		step = StepLatestCheck
 	}
 
-	r := &recorder{section: a.logOf(s.Status.Run, s.Status.Serial).open(step, a.isPending(b, name))}
+	r := &recorder{section: a.logOf(s.Status.Attempt, s.Status.Serial).open(step, a.isPending(b, name))}
 	r.To = io.MultiWriter(r.section, &r.end)
 	return r
 }

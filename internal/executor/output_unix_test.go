@@ -17,11 +17,11 @@ import (
 	"pace-node/internal/executor"
 )
 
-// printed returns the log of a run. <STEP> starts a section, and <cut N> stands for missing bytes.
-func (m *machine) printed(run int64) string {
+// printed returns the log of an attempt. <STEP> starts a section, and <cut N> stands for missing bytes.
+func (m *machine) printed(attempt int64) string {
 	m.t.Helper()
 	var text strings.Builder
-	for query := (executor.OutputQuery{Fleet: fleet, Run: run}); ; {
+	for query := (executor.OutputQuery{Fleet: fleet, Attempt: attempt}); ; {
 		chunk, err := m.Output(m.t.Context(), query)
 		check(m.t, err)
 		if chunk.Next == query.From {
@@ -42,14 +42,15 @@ func (m *machine) printed(run int64) string {
 	}
 }
 
-func (m *machine) hasPrinted(run int64, want string) {
+func (m *machine) hasPrinted(attempt int64, want string) {
 	m.t.Helper()
-	if got := m.printed(run); got != want {
-		m.t.Errorf("run %d printed %d bytes, want %d:\n%.300q\nwant:\n%.300q", run, len(got), len(want), got, want)
+	if got := m.printed(attempt); got != want {
+		m.t.Errorf("attempt %d printed %d bytes, want %d:\n%.300q\nwant:\n%.300q",
+			attempt, len(got), len(want), got, want)
 	}
 }
 
-// awaitPrinted waits until the last run's log ends with a text.
+// awaitPrinted waits until the last attempt's log ends with a text.
 func (m *machine) awaitPrinted(end string) {
 	m.t.Helper()
 	for began := time.Now(); !strings.HasSuffix(m.printed(0), end); time.Sleep(10 * time.Millisecond) {
@@ -101,7 +102,8 @@ func TestLogHasEveryLineOfEveryScript(t *testing.T) {
 			"[apply exited with status 9]\n"+
 			"<undo>[a key, withheld]\n<previous-apply>installed\n<latest-check>fine\n")
 
-		if chunk, err := m.Output(t.Context(), executor.OutputQuery{Fleet: "another"}); err != nil || chunk.Run != 0 {
+		chunk, err := m.Output(t.Context(), executor.OutputQuery{Fleet: "another"})
+		if err != nil || chunk.Attempt != 0 {
 			t.Errorf("another fleet reads %+v, %v", chunk, err)
 		}
 	})
@@ -117,7 +119,8 @@ func TestOnlyRecentLogsOfThisFleetAreKept(t *testing.T) {
 
 	m.request.Fleet = "another"
 	m.applies(m.key.Bundle(t, "another", 5, files{"apply": m.script("apply")}))
-	if chunk, err := m.Output(t.Context(), executor.OutputQuery{Fleet: "another", Run: 4}); err != nil || chunk.Run != 0 {
+	chunk, err := m.Output(t.Context(), executor.OutputQuery{Fleet: "another", Attempt: 4})
+	if err != nil || chunk.Attempt != 0 {
 		t.Errorf("the next fleet reads %+v, %v", chunk, err)
 	}
 }

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// maxRestarts is how many unplanned restarts make a run fail. It ends the loop when a script always reboots.
+	// maxRestarts is how many unplanned restarts fail an attempt. It ends the loop of a script that always reboots.
 	maxRestarts = 3
 	// checkGap is the wait between two runs of check, while a machine has not succeeded yet.
 	checkGap = 2 * time.Second
@@ -43,7 +43,7 @@ func (a *applier) run(s state) {
 
 		saved := next == Applied || a.saveOrLog(s)
 		if s.Trying == nil { // Clean up even if saving failed: the failed bundle's folder may have filled the disk.
-			a.removeAllBut(s.Good)
+			a.removeAllBut(s.LastGood)
 		}
 		a.unsaved.Store(!saved)
 		a.publish(s)
@@ -78,7 +78,7 @@ func (a *applier) saveAgain() {
 	}
 }
 
-// runPhase does the work of the current phase, and returns the next one. After an error, the machine goes back.
+// runPhase does the work of the current phase, and returns the next one. After an error, the machine reverts.
 func (a *applier) runPhase(s *state) (Phase, error) {
 	switch phase := s.Status.Phase; {
 	case phase == Reconnecting:
@@ -117,18 +117,18 @@ func (s *state) enter(phase Phase) {
 	s.Status.Error = head(signed.OneLine(s.Status.Error), maxError)
 
 	if phase == Applied {
-		s.Good = s.Trying
-		s.Status.Current = s.Good.Serial
+		s.LastGood = s.Trying
+		s.Status.Current = s.LastGood.Serial
 		s.Status.Unhealthy = ""
 		s.Status.UnhealthyLine = ""
 	}
 	if phase == Applied || phase == Failed {
 		s.Trying = nil
-		s.Status.HasCheck = s.Status.Current != 0 && s.Good != nil && s.Good.HasCheck
+		s.Status.HasCheck = s.Status.Current != 0 && s.LastGood != nil && s.LastGood.HasCheck
 	}
 }
 
-// resume decides where an unfinished run continues after this process has restarted. boot is the current boot's id.
+// resume decides where an unfinished attempt continues after this process has restarted. boot is the boot's id.
 func (s *state) resume(boot string, scriptSurvived bool) {
 	rebooted := boot != s.Boot
 	if rebooted {
@@ -167,7 +167,7 @@ func (s *state) resume(boot string, scriptSurvived bool) {
 }
 
 func (a *applier) apply(s *state) (next Phase, err error) {
-	s.Status.Output, err = a.runAndFlush(s.Trying, signed.ApplyScript, s.Trying.Run)
+	s.Status.Output, err = a.runAndFlush(s.Trying, signed.ApplyScript, s.Trying.Attempt)
 	if err != nil {
 		return Idle, err
 	}
@@ -180,8 +180,8 @@ func (a *applier) apply(s *state) (next Phase, err error) {
 
 // runAndFlush is runScript for a script that changes the machine. It returns once the changes are on disk, so that a
 // power cut cannot lose the work of a saved phase. It flushes after a failed script too, because undo needs its work.
-func (a *applier) runAndFlush(b *unpacked, name string, run int64) (string, error) {
-	output, err := a.runScript(b, name, run)
+func (a *applier) runAndFlush(b *unpacked, name string, attempt int64) (string, error) {
+	output, err := a.runScript(b, name, attempt)
 
 	interrupted := err != nil && a.ctx.Err() != nil
 	if interrupted || a.scriptPath(b, name) == "" {
@@ -202,11 +202,11 @@ func (a *applier) flush() error {
 }
 
 func (a *applier) rebootRequested(s *state) bool {
-	_, err := os.Lstat(a.path(s.Status.Run, rebootFile))
+	_, err := os.Lstat(a.path(s.Status.Attempt, rebootFile))
 	return err == nil
 }
 
-// scriptShutsDown reports whether a shutdown was started or scheduled since the run began.
+// scriptShutsDown reports whether a shutdown was started or scheduled since the attempt began.
 func (a *applier) scriptShutsDown(s *state) bool {
 	shutdown := a.Power.Shutdown()
 	return shutdown != "" && shutdown != s.EarlierShutdown
@@ -223,7 +223,7 @@ func (a *applier) reboot(s *state) error {
 		return errors.New("the scheduled shutdown was cancelled")
 	}
 
-	// The order is saved first, and never repeated. So not even a boot id that stays the same causes a loop.
+	// Save the request before rebooting, and never repeat it. Then even an unchanged boot id causes no reboot loop.
 	if s.RebootOrdered {
 		return errors.New("a reboot was ordered, but the system reports no new boot")
 	}
@@ -281,7 +281,7 @@ func (a *applier) beginRevert(s *state, cause error) Phase {
 	s.Status.Error = cause.Error()
 	s.Status.ErrorLine = lastLineOf(cause)
 	s.Restarts = 0
-	_ = os.RemoveAll(a.path(s.Status.Run, rebootFile)) // At worst, the machine reboots without need.
+	_ = os.RemoveAll(a.path(s.Status.Attempt, rebootFile)) // At worst, the machine reboots without need.
 	return Reverting
 }
 
@@ -293,16 +293,16 @@ func (a *applier) revert(s *state) (Phase, error) {
 		return Failed, nil
 	}
 
-	hasPrevious := s.Good != nil && s.Good.Fleet == s.Trying.Fleet
+	hasPrevious := s.LastGood != nil && s.LastGood.Fleet == s.Trying.Fleet
 	hasUndo := a.scriptPath(s.Trying, signed.UndoScript) != ""
 	canRevert := hasPrevious || hasUndo
 	status.Reverted = canRevert && status.RevertError == ""
 
 	// If the previous apply has restarted the node, undo has already run.
 	pending := a.slot().Pending()
-	undone := hasPrevious && pending != "" && pending == a.scriptPath(s.Good, signed.ApplyScript)
+	undone := hasPrevious && pending != "" && pending == a.scriptPath(s.LastGood, signed.ApplyScript)
 	if !undone {
-		if output, err := a.runAndFlush(s.Trying, signed.UndoScript, status.Run); a.ctx.Err() != nil {
+		if output, err := a.runAndFlush(s.Trying, signed.UndoScript, status.Attempt); a.ctx.Err() != nil {
 			return Failed, a.ctx.Err()
 		} else if err != nil {
 			status.addOutput(signed.UndoScript, output)
@@ -314,13 +314,13 @@ func (a *applier) revert(s *state) (Phase, error) {
 		a.awaitNetwork(s, time.Now())
 	}
 	if hasPrevious {
-		if output, err := a.runAndFlush(s.Good, signed.ApplyScript, status.Run); err != nil {
+		if output, err := a.runAndFlush(s.LastGood, signed.ApplyScript, status.Attempt); err != nil {
 			status.addOutput("the previous apply", output)
 			status.failToRevert(fmt.Errorf("the previous %w", err))
 		}
 	}
 
-	// A change that took a reboot to arrive takes one to leave. But a half-reverted machine may not boot at all.
+	// If applying needed a reboot, so does reverting. But a half-reverted machine may not boot at all.
 	needsReboot := status.Reverted && (s.RebootedForward || a.rebootRequested(s))
 	switch {
 	case status.RevertError != "":
@@ -338,7 +338,7 @@ func (s *Status) failToRevert(cause error) {
 	s.Current = 0
 }
 
-// addOutput appends what another script than apply has printed.
+// addOutput appends the output of a script other than the attempt's own apply.
 func (s *Status) addOutput(script, output string) {
 	s.Output = tail(s.Output+"\n--- "+script+" ---\n"+tail(output, maxOutput/4), maxOutput)
 }

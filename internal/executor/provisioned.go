@@ -10,7 +10,7 @@ import (
 	"pace-node/internal/signed"
 )
 
-// quota validates the provisioned files. They are not signed, so only regular files with plain names pass.
+// quota validates the files from the leader's helper. They are not signed, so only plain, regular files pass.
 type quota struct{ files, bytes int64 }
 
 func (q *quota) add(name string, regular bool, size int64) error {

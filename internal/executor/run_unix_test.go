@@ -95,7 +95,7 @@ func TestHangingApplyTimesOut(t *testing.T) {
 func TestRestartAfterApplyDoesNotRunItAgain(t *testing.T) {
 	bothWays(t, func(t *testing.T, m *machine) {
 		upgrade := m.bundle(1, "upgrade")
-		m.request.Attempt = "first"
+		m.request.GrantID = "first"
 		check(t, m.start(upgrade))
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
@@ -104,7 +104,7 @@ func TestRestartAfterApplyDoesNotRunItAgain(t *testing.T) {
 		m.applies(upgrade)
 		m.applies(upgrade)
 		m.ran("upgrade")
-		m.request.Attempt = "second"
+		m.request.GrantID = "second"
 		m.applies(upgrade)
 		m.ran("upgrade")
 	})

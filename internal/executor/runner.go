@@ -16,16 +16,16 @@ import (
 	"pace-node/internal/limit"
 )
 
-// Phase is how far a run has come.
+// Phase is how far an attempt has come on this machine. An attempt is one try of one bundle.
 type Phase string
 
-// A run goes through these phases in order, and skips those that it does not need.
+// An attempt goes through these phases in order, and skips those that it does not need.
 // After a failure in any of them, it continues with Reverting.
 const (
 	Idle         Phase = "" // no bundle has run yet
 	Applying     Phase = "applying"
 	Rebooting    Phase = "rebooting"
-	NeedsReboot  Phase = "needs reboot" // the run rests until a person reboots, or another run replaces it
+	NeedsReboot  Phase = "needs reboot" // waiting until somebody reboots, or another attempt starts
 	Confirming   Phase = "confirming"   // waiting for the node to confirm that the network works
 	Checking     Phase = "checking"     // waiting for check to pass
 	Soaking      Phase = "soaking"      // check must keep passing
@@ -40,29 +40,29 @@ const (
 	Reconnecting Phase = "reconnecting"
 )
 
-// Running reports whether the run moves on by itself.
+// Running reports whether the attempt continues by itself.
 func (p Phase) Running() bool { return p != Idle && p != NeedsReboot && p != Applied && p != Failed }
 
 // MaxSoak limits Request.Soak, because a machine takes no other bundle while it soaks.
 const MaxSoak = time.Hour
 
-// Status describes the last run on this machine. It survives restarts. Each error is one line of at most 400 bytes.
+// Status describes this machine's last attempt. It survives restarts. Each error is one line of at most 400 bytes.
 type Status struct {
 	Phase    Phase  `json:"phase"`
-	Run      int64  `json:"run"`      // counts this machine's runs, from 1
-	Attempt  string `json:"attempt"`  // from the Request
+	Attempt  int64  `json:"attempt"`  // counts this machine's attempts from 1, as "pacectl output" shows
+	GrantID  string `json:"grant_id"` // from the Request
 	Baseline uint8  `json:"baseline"` // from the Request
 	Fleet    string `json:"fleet"`
 	Serial   int64  `json:"serial"`
-	Rebooted bool   `json:"rebooted"` // during the run, for any reason
+	Rebooted bool   `json:"rebooted"` // during the attempt, for any reason
 	Output   string `json:"output"`   // the last 4 KiB of stdout and stderr; may contain control characters
 
-	Error       string `json:"error"`        // why the run failed, or why the machine did not reboot
-	CutOff      bool   `json:"cut_off"`      // the run failed because the network was not confirmed
-	Reverted    bool   `json:"reverted"`     // there was an undo or a previous bundle, and none of them failed
-	RevertError string `json:"revert_error"` // why going back failed
+	Error       string `json:"error"`        // why the attempt failed, or why the machine did not reboot
+	CutOff      bool   `json:"cut_off"`      // it failed because the network was not confirmed
+	Reverted    bool   `json:"reverted"`     // undo or the previous bundle's apply ran, and neither failed
+	RevertError string `json:"revert_error"` // why reverting failed
 
-	Current   int64  `json:"current"`   // serial of the last bundle that succeeded; 0 if going back to it failed
+	Current   int64  `json:"current"`   // serial of the last bundle that succeeded; 0 if reverting to it failed
 	HasCheck  bool   `json:"has_check"` // Runner.Check has a script to run
 	Unhealthy string `json:"unhealthy"` // why that script fails
 
@@ -82,18 +82,18 @@ type Request struct {
 	Upgrade     string            `json:"upgrade"` // $PACE_UPGRADE, which is empty unless this is a version
 	// Secrets are signed files. Once they are verified, their values appear in $PACE_PROVISIONED/secrets.
 	Secrets []string `json:"secrets,omitempty"`
-	// Attempt is an optional id. If the last run had the same id, Start does nothing and Finish returns that
-	// run's result. Otherwise a bundle that restarts the node would run again and again.
-	Attempt string `json:"attempt"`
+	// GrantID is the leader's id for this attempt, and is optional. If the last attempt had the same id, Start does
+	// nothing and Finish returns its result. Otherwise a bundle that restarts the node would run again and again.
+	GrantID string `json:"grant_id"`
 	// Soak is how long check must keep passing.
 	Soak time.Duration `json:"soak"`
-	// Baseline is the caller's note of which connections worked before the run. It is only stored.
+	// Baseline is the caller's note of which connections worked before the attempt. It is only stored.
 	Baseline uint8 `json:"baseline"`
 }
 
-// confirmation is the node's verdict on the network, for one phase of one run.
+// confirmation is the result of the node's network test, for one phase of one attempt.
 type confirmation struct {
-	Run     int64
+	Attempt int64
 	Phase   Phase
 	Problem string // empty if the network works
 }
@@ -139,8 +139,8 @@ type Options struct {
 // backend is an applier in this process, or a client of the root unit's applier.
 type backend interface {
 	start(ctx context.Context, j job, file io.Reader) error
-	// wait returns the status once run has left phase. For a phase that is not Running, it returns at once.
-	wait(ctx context.Context, run int64, phase Phase) (Status, error)
+	// wait returns the status once attempt has left phase. For a phase that is not Running, it returns at once.
+	wait(ctx context.Context, attempt int64, phase Phase) (Status, error)
 	confirm(ctx context.Context, c confirmation) error
 	check(ctx context.Context) (Status, error)
 	output(ctx context.Context, query OutputQuery) (Chunk, error)
@@ -188,7 +188,7 @@ func (r *Runner) Start(ctx context.Context, request Request, file io.Reader) err
 	return r.backend.start(ctx, j, file)
 }
 
-// Status returns the status of the last run without waiting for its end. It may start the root unit, so don't poll.
+// Status returns the status of the last attempt without waiting. It may start the root unit, so don't poll.
 func (r *Runner) Status(ctx context.Context) (Status, error) {
 	status, err := r.backend.wait(ctx, 0, Idle)
 	if errors.Is(err, ErrNoKeys) {
@@ -197,16 +197,16 @@ func (r *Runner) Status(ctx context.Context) (Status, error) {
 	return status, err
 }
 
-// Check runs the current bundle's check once, unless a run is unfinished. The result is Status.Unhealthy.
+// Check runs the current bundle's check once, unless an attempt is unfinished. The result is Status.Unhealthy.
 func (r *Runner) Check(ctx context.Context) (Status, error) { return r.backend.check(ctx) }
 
-// NetworkTest returns nil if the network works as well as before a run. baseline is from that run's Request.
+// NetworkTest returns nil if the network works as well as before an attempt. baseline is from its Request.
 type NetworkTest func(ctx context.Context, baseline uint8) error
 
-// Finish waits until the last run has ended, and passes its phases to observe. Call it after Start, and when the
-// node starts. A failed run is a Status, not an error.
+// Finish waits until the last attempt has ended, and passes its phases to observe. Call it after Start, and when the
+// node starts. A failed attempt is a Status, not an error.
 //
-// After apply, Finish repeats test until it passes. If that takes too long, the machine goes back.
+// After apply, Finish repeats test until it passes. If that takes too long, the machine reverts.
 func (r *Runner) Finish(ctx context.Context, test NetworkTest, observe func(Status)) (Status, error) {
 	status, err := r.Status(ctx)
 	for err == nil && status.Phase.Running() {
@@ -214,7 +214,7 @@ func (r *Runner) Finish(ctx context.Context, test NetworkTest, observe func(Stat
 
 		status, err = r.nextPhase(ctx, status, test)
 		if errors.Is(err, errNoReply) && limit.Sleep(ctx, time.Second) {
-			status, err = r.backend.wait(ctx, 0, Idle) // systemd restarts the root unit, which resumes the run
+			status, err = r.backend.wait(ctx, 0, Idle) // systemd restarts the root unit, which resumes the attempt
 		}
 	}
 	return status, err
@@ -229,14 +229,14 @@ func (r *Runner) nextPhase(ctx context.Context, status Status, test NetworkTest)
 	if status.Phase == Confirming || status.Phase == Reconfirming || status.Phase == Reconnecting {
 		confirming.Go(func() { r.keepConfirming(ctx, status, test) })
 	}
-	return r.backend.wait(ctx, status.Run, status.Phase)
+	return r.backend.wait(ctx, status.Attempt, status.Phase)
 }
 
 // keepConfirming passes on the results of test until ctx ends with the phase.
 func (r *Runner) keepConfirming(ctx context.Context, status Status, test NetworkTest) {
 	retry := limit.Backoff{First: 250 * time.Millisecond, Max: 5 * time.Second}
 	for tries := 1; ; tries++ {
-		verdict := confirmation{Run: status.Run, Phase: status.Phase}
+		verdict := confirmation{Attempt: status.Attempt, Phase: status.Phase}
 		if err := test(ctx, status.Baseline); err != nil {
 			verdict.Problem = err.Error()
 		}

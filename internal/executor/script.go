@@ -57,7 +57,7 @@ func (r Request) environment() []string {
 }
 
 func (a *applier) scriptPath(b *unpacked, name string) string {
-	return findScript(a.path(b.Run, filesDir), name, runtime.GOOS)
+	return findScript(a.path(b.Attempt, filesDir), name, runtime.GOOS)
 }
 
 // scriptDigests returns the digest of each script that b has, by name.
@@ -81,13 +81,13 @@ func fileDigest(path string) string {
 	return fmt.Sprintf("%x", sha256.Sum256(content))
 }
 
-func (a *applier) requestReboot(run int64) error {
-	return os.WriteFile(a.path(run, rebootFile), nil, 0o600)
+func (a *applier) requestReboot(attempt int64) error {
+	return os.WriteFile(a.path(attempt, rebootFile), nil, 0o600)
 }
 
 // runScript runs a script of b, if b has it. It returns the end of the output. The error starts with name.
-// The script may request a reboot for run, unless that is 0.
-func (a *applier) runScript(b *unpacked, name string, run int64) (string, error) {
+// The script may request a reboot for the attempt with that number. With 0, it may not.
+func (a *applier) runScript(b *unpacked, name string, attempt int64) (string, error) {
 	if err := a.ctx.Err(); err != nil {
 		return "", err
 	}
@@ -97,7 +97,7 @@ func (a *applier) runScript(b *unpacked, name string, run int64) (string, error)
 	required := name == signed.ApplyScript || (name == signed.CheckScript && b.HasCheck) || unpackedDigest != ""
 	switch {
 	case script == "" && required:
-		return "", fmt.Errorf("%s is missing from %s", name, a.path(b.Run, filesDir))
+		return "", fmt.Errorf("%s is missing from %s", name, a.path(b.Attempt, filesDir))
 	case script == "":
 		return "", nil
 	case unpackedDigest != "" && fileDigest(script) != unpackedDigest: // A truncated script would exit with 0.
@@ -115,9 +115,9 @@ func (a *applier) runScript(b *unpacked, name string, run int64) (string, error)
 	defer cancel()
 
 	env := append(slices.Clone(b.Env),
-		"PACE_BUNDLE="+signed.Version(b.Serial), "PACE_PROVISIONED="+a.path(b.Run, provisionedDir))
-	if run != 0 {
-		env = append(env, "PACE_REBOOT="+a.path(run, rebootFile))
+		"PACE_BUNDLE="+signed.Version(b.Serial), "PACE_PROVISIONED="+a.path(b.Attempt, provisionedDir))
+	if attempt != 0 {
+		env = append(env, "PACE_REBOOT="+a.path(attempt, rebootFile))
 	}
 
 	out := a.record(b, name)
@@ -130,8 +130,8 @@ func (a *applier) runScript(b *unpacked, name string, run int64) (string, error)
 
 	switch exit, exited := errors.AsType[exitError](err); {
 	case err == nil:
-	case asksForReboot(err) && run != 0:
-		err = a.requestReboot(run)
+	case asksForReboot(err) && attempt != 0:
+		err = a.requestReboot(attempt)
 	case a.ctx.Err() != nil:
 		err = fmt.Errorf("%s was interrupted", name)
 	case ctx.Err() != nil:

@@ -22,11 +22,11 @@ func serialKey(s signed.Secret, fingerprint string) string {
 	return s.Fleet + " " + s.Name + " " + fingerprint
 }
 
-// receiveSecrets verifies the secrets of a run, and writes them to its provisioned folder. Call it after that folder
-// has its other files. It returns the serials to save. One bad secret stops the run: apply must not miss a value.
-func (a *applier) receiveSecrets(run int64, j job, seen secretSerials) (secretSerials, error) {
+// receiveSecrets verifies an attempt's secrets, and writes them to its provisioned folder. Call it after that folder
+// has its other files. It returns the serials to save. One bad secret stops the attempt: apply must not miss a value.
+func (a *applier) receiveSecrets(attempt int64, j job, seen secretSerials) (secretSerials, error) {
 	// The file system decides which names clash. So no other spelling of this name can bring in an unsigned file.
-	folder := filepath.Join(a.path(run, provisionedDir), secretsDir)
+	folder := filepath.Join(a.path(attempt, provisionedDir), secretsDir)
 	if err := os.Mkdir(folder, 0o700); err != nil {
 		return nil, fmt.Errorf("cannot create the folder for signed secrets: %w", err)
 	}
@@ -64,7 +64,7 @@ func (a *applier) receiveSecrets(run int64, j job, seen secretSerials) (secretSe
 		}
 		serials[serialKey(secret, secret.Signer)] = secret.Serial
 	}
-	return serials, syncFolders(a.path(run, provisionedDir))
+	return serials, syncFolders(a.path(attempt, provisionedDir))
 }
 
 // signersOf returns the signer of each valid secret, by name.
@@ -85,7 +85,7 @@ func (a *applier) withdrawSecrets(b *unpacked, held []string) error {
 	if b == nil {
 		return nil
 	}
-	folder := filepath.Join(a.path(b.Run, provisionedDir), secretsDir)
+	folder := filepath.Join(a.path(b.Attempt, provisionedDir), secretsDir)
 	files, err := os.ReadDir(folder)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

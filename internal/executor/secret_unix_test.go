@@ -34,7 +34,7 @@ func TestRootVerifiesEachSecret(t *testing.T) {
 		m.applies(file) // control
 		m.ran("apply password:new")
 
-		// Neither a run without the secret nor a reboot makes root forget its serial.
+		// Neither an attempt without the secret nor a reboot makes root forget its serial.
 		m.request.Secrets = nil
 		m.applies(file)
 		m.ran("apply")
@@ -143,7 +143,7 @@ func TestNoScriptGetsAWithdrawnSecret(t *testing.T) {
 		m.applies(good)
 		m.ran("good kept bobs removed check kept bobs removed") // control
 
-		// Root learns of the removal from a run that it refuses.
+		// Root learns of the removal from an attempt that it refuses.
 		m.request.Secrets = []string{kept, bobs, "forged"}
 		if m.start(good) == nil {
 			t.Fatal("root accepted a forged secret")

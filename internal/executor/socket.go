@@ -21,14 +21,15 @@ import (
 	"pace-node/internal/signed"
 )
 
-// The service and the root unit share only a socket. Each connection carries one call and one reply, both in JSON.
+// Under systemd, the node is a service without privileges, and a second unit, the root unit, runs scripts for it.
+// The two share only a socket. Each connection carries one call and one reply, both in JSON.
 // The bundle file directly follows a "start" call. During an upgrade the two sides run different versions, so
 // fields may be added but never changed.
 type (
 	call struct {
 		Method  method `json:"method"`
 		Job     job    `json:"job,omitzero"`
-		Run     int64  `json:"run"`
+		Attempt int64  `json:"attempt"`
 		Phase   Phase  `json:"phase"`
 		Problem string `json:"problem,omitempty"`
 
@@ -88,8 +89,8 @@ func (c client) start(ctx context.Context, j job, file io.Reader) error {
 	return err
 }
 
-func (c client) wait(ctx context.Context, run int64, phase Phase) (Status, error) {
-	return c.call(ctx, call{Method: methodWait, Run: run, Phase: phase}, nil)
+func (c client) wait(ctx context.Context, attempt int64, phase Phase) (Status, error) {
+	return c.call(ctx, call{Method: methodWait, Attempt: attempt, Phase: phase}, nil)
 }
 
 func (c client) followSigners(ctx context.Context, self Identity, versions []string) error {
@@ -98,7 +99,7 @@ func (c client) followSigners(ctx context.Context, self Identity, versions []str
 }
 
 func (c client) confirm(ctx context.Context, verdict confirmation) error {
-	request := call{Method: methodConfirm, Run: verdict.Run, Phase: verdict.Phase, Problem: verdict.Problem}
+	request := call{Method: methodConfirm, Attempt: verdict.Attempt, Phase: verdict.Phase, Problem: verdict.Problem}
 	_, err := c.call(ctx, request, nil)
 	return err
 }
@@ -202,7 +203,7 @@ func runRootUnit(log *slog.Logger) error {
 	return serve(ctx, unix, rootHome, options, idleTimeout)
 }
 
-// serve resumes an interrupted run and answers calls. It returns when ctx ends or it has nothing to do.
+// serve resumes an interrupted attempt and answers calls. It returns when ctx ends or it has nothing to do.
 // systemd keeps the socket open and starts the program again, in its newest version, for the next call.
 func serve(ctx context.Context, listener *net.UnixListener, home Home, o Options, idle time.Duration) error {
 	a := newApplier(home, o)
@@ -253,7 +254,7 @@ func (a *applier) awaitScriptAtShutdown() {
 
 	ctx, cancel := context.WithTimeout(a.ctx, shutdownGrace)
 	defer cancel()
-	_, _ = a.wait(ctx, s.Status.Run, s.Status.Phase)
+	_, _ = a.wait(ctx, s.Status.Attempt, s.Status.Phase)
 }
 
 // handle answers the one call on conn.
@@ -292,7 +293,7 @@ func (a *applier) dispatch(ctx context.Context, conn net.Conn, hungUp func()) (a
 	case methodStart:
 		err = a.start(ctx, request.Job, io.MultiReader(decoder.Buffered(), conn))
 	case methodConfirm:
-		err = a.confirm(ctx, confirmation{Run: request.Run, Phase: request.Phase, Problem: request.Problem})
+		err = a.confirm(ctx, confirmation{Attempt: request.Attempt, Phase: request.Phase, Problem: request.Problem})
 	case methodCheck:
 		answer.Status, err = a.check(ctx)
 	case methodOutput:
@@ -307,7 +308,7 @@ func (a *applier) dispatch(ctx context.Context, conn net.Conn, hungUp func()) (a
 			_, _ = conn.Read(make([]byte, 1)) // returns when either side hangs up
 			hungUp()
 		}()
-		answer.Status, err = a.wait(ctx, request.Run, request.Phase)
+		answer.Status, err = a.wait(ctx, request.Attempt, request.Phase)
 	default:
 		err = errors.New("unknown request to the bundle service")
 	}

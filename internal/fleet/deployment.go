@@ -5,7 +5,12 @@ import (
 	"strings"
 )
 
-// How many machines always fit into one command.
+// This file records each machine's part in the rollout, and rollout.go the rollout as a whole.
+//
+// A group is machines that are alike; see Member.Group. A canary is the first machine of its group to try a bundle.
+// A serial is a bundle's version number, which rises with each push.
+
+// The most reports, and the most granted attempts, that one command may hold.
 const (
 	MaxReports = 32
 	MaxGrant   = 256
@@ -14,26 +19,27 @@ const (
 // maxLastLine limits the last line of a failed script, in bytes.
 const maxLastLine = 200
 
-// maxGroup limits a group's name, in bytes. Longer names that begin alike share a group.
+// maxGroup limits a group's name, in bytes. Names are cut there, so two long ones may become one group.
 const maxGroup = 80
 
-// AttemptState is how far a turn has come. A turn is the leader's permission for one machine to apply one bundle once.
+// AttemptState is what the fleet knows about an attempt: one try of one bundle on one machine.
+// The leader grants each attempt. A change of state costs a commit, so the finer executor.Phase is not replicated.
 type AttemptState int
 
-// The states of a turn. The numbers are stored and sent.
+// The states of an attempt. The numbers are stored and sent.
 const (
 	NoAttempt          AttemptState = iota
 	AttemptRunning                  // granted, and without a result
-	AttemptOverdue                  // it runs far longer than on the canary
-	AttemptMissing                  // the machine stopped answering
-	AttemptNeedsReboot              // apply asked for a reboot, which is left to a person
+	AttemptOverdue                  // still running, and has taken far longer than the canary's attempt
+	AttemptMissing                  // the machine stopped answering, and may still be running it
+	AttemptNeedsReboot              // apply asked for a reboot, and the machine cannot reboot by itself
 	AttemptNotStarted               // no script has run, which is the machine's problem and not the bundle's
 	AttemptApplied
 	AttemptFailed
-	AttemptCutOff // it failed only because the machine lost its network
+	AttemptCutOff // failed, but only because the machine lost its network
 )
 
-// Open reports whether a script of the turn may be running.
+// Open reports whether a script of the attempt may be running.
 func (s AttemptState) Open() bool {
 	return s == AttemptRunning || s == AttemptOverdue || s == AttemptMissing
 }
@@ -41,31 +47,32 @@ func (s AttemptState) Open() bool {
 // Failed reports whether the machine tried the bundle and gave up.
 func (s AttemptState) Failed() bool { return s == AttemptFailed || s == AttemptCutOff }
 
-// Deployment is where one machine stands with bundles. Only voters hold it. List a new field in fields.go too.
+// Deployment is one machine's bundle, health and latest attempt. Only voters hold it.
+// List a new field in fields.go too.
 type Deployment struct {
 	// What the machine has.
-	Serial    int64  // of the last bundle that succeeded; 0 if going back to it failed
-	Proves    string // the group that the machine was in for that bundle
-	Unhealthy string // why that bundle's check fails
+	Serial    int64  // of the last bundle that succeeded; 0 if reverting to it failed
+	Proves    string // the machine's group at that success, where the bundle now needs no canary
+	Unhealthy string // why that bundle's check script fails
 	Unable    string // why the machine does not accept the newest bundle, such as not trusting its key
 
-	// Its latest turn.
+	// Its latest attempt.
 	Attempt  uint64 // the revision that granted it
 	Tried    Bundle
-	Group    string // at the grant, because a script may change the labels
+	Group    string // the machine's group at the grant; a script may change its labels later
 	Canary   bool
-	Late     bool // the rollout had moved on without this machine, or without its group
+	Late     bool // granted after the rollout had finished, or to a canary after the other groups had gone ahead
 	State    AttemptState
 	Error    string
 	Rebooted bool
 	Seconds  int64 // how long it took; see Begun for an open attempt
-	Failures int   // of Tried, since an operator last asked for it
+	Failures int   // failed attempts at Tried in a row; a request for another attempt resets the count
 
-	// What was asked for.
-	Again   bool   // another turn
-	Upgrade string // a version of pace-node, by a helper
-	Held    bool   // no turns
-	Secrets uint64 // the revision at which its secrets last changed, or it may have lost them
+	// Requests from operators and from the helper, which is the program that provisions machines.
+	Again   bool   // apply the bundle again, even if the machine has it
+	Upgrade string // the version of pace-node that the helper wants apply to install
+	Held    bool   // grant no attempts
+	Secrets uint64 // the revision at which its secrets last changed, or were found to be possibly lost
 }
 
 func (d *Deployment) succeeded() bool { return d.State == AttemptApplied && d.Unhealthy == "" }
@@ -75,7 +82,7 @@ func (d *Deployment) Begun() bool { return d.Rebooted || d.Seconds > 0 }
 
 func (d *Deployment) check() *refusal {
 	if d.State < NoAttempt || d.State > AttemptCutOff || d.Failures < 0 {
-		return refuse(hintBug, "the turn's state or number of failures is out of range")
+		return refuse(hintBug, "the attempt's state or number of failures is out of range")
 	}
 	return cmp.Or(
 		checkText("digest", d.Tried.Digest, maxDigest),
@@ -102,22 +109,22 @@ func (m *Member) Group() string {
 	return m.System()
 }
 
-// Attempt is one machine's part of a grant.
+// Attempt is the leader's permission for one machine to apply one bundle once.
 type Attempt struct {
 	ID     string `json:"id"`
-	Serial int64  `json:"serial"` // of the newest or the good bundle
+	Serial int64  `json:"serial"` // of the newest or the last known good bundle
 	Canary bool   `json:"canary,omitempty"`
 }
 
-// Grant starts turns. after is the Rollout.LastAttempt that they were planned with.
+// Grant starts attempts. after is the Rollout.LastAttempt that the planner saw. If it has changed, the grant fails.
 func Grant(attempts []Attempt, after uint64) Command {
 	return Command{Kind: KindGrant, Attempts: attempts, After: after}
 }
 
-// applyGrant checks again what may have changed since the leader planned the turns.
+// applyGrant checks again what may have changed since the leader planned the attempts.
 func applyGrant(ch *change, c *Command) *refusal {
 	r := ch.editRollout()
-	// A grant that timed out may still be committed. The next one must not add a second canary or voter.
+	// A grant that timed out may still be committed. A grant planned without it could start a second canary.
 	if r == nil || r.LastAttempt != c.After || ch.Bool(SettingProvisionPaused) {
 		return refuse(hintRollout, "the rollout was paused, or has moved on")
 	}
@@ -128,7 +135,7 @@ func applyGrant(ch *change, c *Command) *refusal {
 		switch {
 		case !ok || m.Deployment.Held || m.Deployment.State.Open():
 			return refuse(hintRollout, "%s is removed, held or applying", clip(attempt.ID))
-		case attempt.Serial != r.Newest.Serial && attempt.Serial != r.Good.Serial:
+		case attempt.Serial != r.Newest.Serial && attempt.Serial != r.LastGood.Serial:
 			return refuse(hintRollout, "the bundle was replaced")
 		}
 		r.beginAttempt(&m, attempt)
@@ -144,8 +151,8 @@ func (r *Rollout) beginAttempt(m *Member, attempt Attempt) {
 		Attempt: r.LastAttempt, Group: m.Group(), Canary: attempt.Canary, State: AttemptRunning,
 	}
 
-	if attempt.Serial == r.Good.Serial {
-		next.Tried = r.Good.Bundle
+	if attempt.Serial == r.LastGood.Serial {
+		next.Tried = r.LastGood.Bundle
 		next.Late = true
 	} else {
 		next.Tried = r.Newest.Bundle
@@ -158,16 +165,16 @@ func (r *Rollout) beginAttempt(m *Member, attempt Attempt) {
 	m.Deployment = next
 }
 
-// Report is news about one machine. Its fields go to those of the Deployment.
+// Report is what the leader has learned about one machine. Its fields update the Deployment's fields of the same name.
 type Report struct {
 	ID        string `json:"id"`
-	Unable    string `json:"unable,omitempty"` // counts only without a turn
+	Unable    string `json:"unable,omitempty"` // ignored unless Attempt is 0
 	Unhealthy string `json:"unhealthy,omitempty"`
 
-	Attempt  uint64       `json:"attempt,omitempty"` // 0 if the news is not about a turn
-	State    AttemptState `json:"state,omitempty"`   // NoAttempt if the machine has lost what the turn applied
+	Attempt  uint64       `json:"attempt,omitempty"` // 0 if the report is not about an attempt
+	State    AttemptState `json:"state,omitempty"`   // NoAttempt if the machine has lost its bundle
 	Error    string       `json:"error,omitempty"`
-	Serial   int64        `json:"serial,omitempty"` // counts only after a failure
+	Serial   int64        `json:"serial,omitempty"` // the bundle that a failed machine is left with
 	Rebooted bool         `json:"rebooted,omitempty"`
 	Seconds  int64        `json:"seconds,omitempty"`
 	LastLine string       `json:"last_line,omitempty"` // of the script that caused Error; only the audit log keeps it
@@ -210,7 +217,7 @@ func applyReport(ch *change, c *Command) *refusal {
 		case report.Attempt == 0:
 			deployment.Unable = report.Unable
 			deployment.Unhealthy = report.Unhealthy
-		case report.Attempt != old.Attempt: // The news is about an earlier turn.
+		case report.Attempt != old.Attempt: // The report is about an earlier attempt.
 		case report.State == NoAttempt && old.State == AttemptApplied:
 			ch.forgetBundle(&m)
 		case report.State != NoAttempt && unfinished:
@@ -220,9 +227,9 @@ func applyReport(ch *change, c *Command) *refusal {
 			return refused
 		}
 
-		// Old news must not bring back a setback that an operator has dismissed.
+		// A repeated report must not bring back a failure that an operator has dismissed with "rollout resume".
 		if deployment.State != old.State || deployment.succeeded() != old.succeeded() {
-			r.weigh(&m)
+			r.updateFailures(&m)
 		}
 		ch.put(m)
 	}
@@ -250,7 +257,7 @@ func (ch *change) advanceAttempt(deployment *Deployment, report Report) {
 	}
 }
 
-// forgetBundle makes m a machine that never had a bundle. A hold, a request for a turn and a setback all stay.
+// forgetBundle makes m a machine that never had a bundle. Its hold, requests and recorded failure stay.
 func (ch *change) forgetBundle(m *Member) {
 	old := m.Deployment
 	m.Deployment = Deployment{
@@ -259,7 +266,7 @@ func (ch *change) forgetBundle(m *Member) {
 	}
 	ch.audit("bundle-lost", m.ID, "")
 
-	// It may also have lost what apply reads, so it must be provisioned first.
+	// It may also have lost its secrets and the helper's files. apply reads them, so they are delivered again first.
 	if len(ch.SecretsFor(m.ID, m.Assigned)) > 0 || m.Provision.ConfigDigest != "" {
 		m.Deployment.Secrets = ch.Revision()
 	}
@@ -280,7 +287,7 @@ func applyHold(ch *change, c *Command, m *Member) *refusal {
 	return nil
 }
 
-// Reapply requests another turn for m. upgrade is a version of pace-node, or empty.
+// Reapply requests another attempt for m. upgrade is the version of pace-node to install, or empty.
 func Reapply(m *Member, upgrade string) Command {
 	return Command{Kind: KindReapply, ID: m.ID, Version: upgrade, After: m.Deployment.Attempt}
 }
@@ -288,7 +295,7 @@ func Reapply(m *Member, upgrade string) Command {
 func applyReapply(ch *change, c *Command, m *Member) *refusal {
 	deployment := &m.Deployment
 
-	// An operator's request also runs the helper, whose request for an upgrade may arrive first. One turn serves both.
+	// "pacectl apply" also runs the helper, whose request for an upgrade may arrive first. One attempt serves both.
 	upgradeCameFirst := deployment.Upgrade != "" && (deployment.Again || deployment.Attempt != c.After)
 	if c.Version == "" && upgradeCameFirst {
 		return nil
@@ -300,5 +307,5 @@ func applyReapply(ch *change, c *Command, m *Member) *refusal {
 	return nil
 }
 
-// OptedOut is the only Deployment.Unable that is a choice. Every other one is a fault in the machine's set-up.
+// OptedOut is the Deployment.Unable of a machine that refuses bundles on purpose. Any other value is a fault.
 const OptedOut = "it runs with --provision-mode=never"

@@ -11,9 +11,9 @@ const MaxHistory = 10
 // maxOrigin limits each text of an Origin, in bytes.
 const maxOrigin = 200
 
-// Origin says where a bundle came from. The desk signs it with the bundle.
+// Origin says where a bundle came from. The operator's workstation signs it with the bundle.
 type Origin struct {
-	Author      string `json:"author,omitempty"`      // the signer's own name for itself
+	Author      string `json:"author,omitempty"`      // the name that the signer gave; nothing verifies it
 	Commit      string `json:"commit,omitempty"`      // git's full hash
 	Message     string `json:"message,omitempty"`     // one line
 	Uncommitted bool   `json:"uncommitted,omitempty"` // the folder differed from Commit
@@ -39,17 +39,17 @@ func (o Origin) check() *refusal {
 // Past is a push, and where its rollout stood when the next push came.
 type Past struct {
 	Release
-	Finished    bool `json:"finished,omitempty"`
-	Incomplete  bool `json:"incomplete,omitempty"` // see plan.Incomplete; recorded at the next push
+	Finished    bool `json:"finished,omitempty"`   // the leader waited for no more machines
+	Incomplete  bool `json:"incomplete,omitempty"` // an online or failed machine lacked the bundle
 	HadFailures bool `json:"had_failures,omitempty"`
 }
 
-// History returns the pushes that are kept, newest first. The good bundle is among them, however old it is.
+// History returns the pushes that are kept, newest first. They always include the last known good bundle.
 func (r *Rollout) History() []Past {
 	history := r.recent()
-	isGood := func(past Past) bool { return past.Bundle == r.Good.Bundle }
-	if r.Good.Serial != 0 && !slices.ContainsFunc(history, isGood) {
-		history = append(history, Past{Release: r.Good, Finished: true})
+	isGood := func(past Past) bool { return past.Bundle == r.LastGood.Bundle }
+	if r.LastGood.Serial != 0 && !slices.ContainsFunc(history, isGood) {
+		history = append(history, Past{Release: r.LastGood, Finished: true})
 	}
 	return history
 }
@@ -59,8 +59,8 @@ func (r *Rollout) recent() []Past {
 	return append([]Past{newest}, r.Earlier...)
 }
 
-// pushedAside returns the value of Earlier after the next push. It stores incomplete in the newest entry.
-func (r *Rollout) pushedAside(incomplete bool) []Past {
+// earlierAfterPush returns the value of Earlier after the next push. It stores incomplete in the newest entry.
+func (r *Rollout) earlierAfterPush(incomplete bool) []Past {
 	if r.Newest.Serial == 0 {
 		return nil
 	}

@@ -10,29 +10,32 @@ import (
 )
 
 // This file records the rollout as a whole, and deployment.go each machine's part. Package rollout/plan decides.
+//
+// A group is machines that are alike; see Member.Group. A canary is the first machine of its group to try a bundle.
 
 const (
-	// MaxRecordedFailures limits Rollout.Setbacks, and so Policy.MaxFailures.
+	// MaxRecordedFailures limits Rollout.Failures, and so Policy.MaxFailures.
 	MaxRecordedFailures = 100
 
 	hintRollout = "pacectl rollout"
 )
 
-// Bundle identifies a signed bundle's file, which itself stays out of the log.
+// Bundle identifies a signed bundle's file, which is stored outside the replicated log.
 type Bundle struct {
-	Serial int64  `json:"serial"` // from the signed header; 0 means no bundle
+	Serial int64  `json:"serial"` // the signed version number, which rises with each push; 0 means no bundle
 	Digest string `json:"digest"` // SHA-256 of the whole file, in hex
 	Size   int64  `json:"size"`   // of the whole file, in bytes
 }
 
 // Policy is an operator's choice of how a bundle is rolled out.
 type Policy struct {
-	Canary      string        `json:"canary,omitempty"` // who goes first: an id, LABEL=VALUE, or empty for any machine
+	Canary      string        `json:"canary,omitempty"` // the first canary: an id, LABEL=VALUE, or empty for any
 	Soak        time.Duration `json:"soak_ns"`          // how long a canary or voter must stay healthy
 	MaxFailures int           `json:"max_failures"`     // how many failed learners stop the rollout
 }
 
-// AllowsCanary reports whether m may be the first machine to try the bundle. Claimed labels count.
+// AllowsCanary reports whether m may be the first machine to try the bundle.
+// Labels that a machine gave itself count as well as those that an operator assigned.
 func (p *Policy) AllowsCanary(m *Member) bool {
 	return p.Canary == "" || selector.Matches([]string{p.Canary}, selector.Machine{ID: m.ID, Labels: m.Labels})
 }
@@ -59,7 +62,7 @@ func (r *Release) RunsOn(m *Member) bool {
 // Rollout is the progress of the newest bundle. Only voters hold it.
 type Rollout struct {
 	Newest      Release   `json:"newest"`
-	Good        Release   `json:"good,omitzero"`          // the last bundle whose rollout finished
+	LastGood    Release   `json:"good,omitzero"`          // the last known good bundle: the last whose rollout finished
 	Started     int64     `json:"started"`                // Unix seconds
 	LastAttempt uint64    `json:"last_attempt,omitempty"` // the revision of the latest grant
 	Spreading   bool      `json:"spreading,omitempty"`    // a machine other than a canary has got Newest
@@ -68,7 +71,7 @@ type Rollout struct {
 }
 
 // Done reports whether the rollout of the newest bundle has finished. Machines that were offline may still follow.
-func (r *Rollout) Done() bool { return r.Good.Bundle == r.Newest.Bundle }
+func (r *Rollout) Done() bool { return r.LastGood.Bundle == r.Newest.Bundle }
 
 // Touched reports whether m has run the newest bundle, or may have.
 func (r *Rollout) Touched(m *Member) bool {
@@ -92,16 +95,16 @@ type Failure struct {
 	Effect  Effect `json:"effect"`
 }
 
-// Effect is what a Setback does to the rollout.
+// Effect is what a Failure does to the rollout.
 type Effect int
 
 // The effects, mildest first.
 const (
-	NoEffect Effect = iota
-	Counts          // towards Policy.MaxFailures
-	StopsGroup
-	StopsVoters // after the rollout has finished; also the group, if nothing has proved the bundle there
-	StopsRollout
+	NoEffect     Effect = iota
+	Counts              // it counts towards Policy.MaxFailures
+	StopsGroup          // no other machine of its group gets the bundle
+	StopsVoters         // no other voter gets it, nor does the group if the bundle has yet to succeed there
+	StopsRollout        // no other machine gets it
 )
 
 // Rollout returns the rollout, or nil if nothing was pushed. Read only.
@@ -151,8 +154,8 @@ func applyPush(ch *change, c *Command) *refusal {
 		return refuse(hintMachines, "no machine that can run the bundle matches the canary %q", release.Canary)
 	}
 
-	next := &Rollout{Newest: *release, Good: old.Good, Started: c.At, LastAttempt: old.LastAttempt}
-	next.Earlier = old.pushedAside(c.Incomplete)
+	next := &Rollout{Newest: *release, LastGood: old.LastGood, Started: c.At, LastAttempt: old.LastAttempt}
+	next.Earlier = old.earlierAfterPush(c.Incomplete)
 	next.Newest.Number = old.Newest.Number + 1
 	ch.data.Rollout = next
 	ch.establish()
@@ -167,7 +170,8 @@ func applyPush(ch *change, c *Command) *refusal {
 
 func (r *Release) check() *refusal {
 	if r.MaxFailures < 1 || r.MaxFailures > MaxRecordedFailures {
-		return refuse("Push again with another --max-failures.", "the limit of failures must be 1 to %d", MaxRecordedFailures)
+		return refuse("Push again with another --max-failures.",
+			"the limit of failures must be 1 to %d", MaxRecordedFailures)
 	}
 	return cmp.Or(
 		checkText("digest", r.Digest, maxDigest),
@@ -177,18 +181,18 @@ func (r *Release) check() *refusal {
 	)
 }
 
-// FinishRollout makes b the good bundle.
+// FinishRollout makes b the last known good bundle, unless a newer push has replaced it.
 func FinishRollout(b Bundle) Command { return Command{Kind: KindFinish, Bundle: b} }
 
 func applyFinish(ch *change, c *Command) *refusal {
 	if r := ch.editRollout(); r != nil && r.Newest.Bundle == c.Bundle {
-		r.Good = r.Newest
+		r.LastGood = r.Newest
 		r.Failures = slices.DeleteFunc(r.Failures, func(s Failure) bool { return s.Effect != StopsGroup })
 	}
 	return nil
 }
 
-// ResumeRollout forgets the setbacks. If a canary failed, another machine of its group becomes the canary.
+// ResumeRollout forgets the failures. If a canary failed, another machine of its group becomes the canary.
 func ResumeRollout() Command { return Command{Kind: KindResume} }
 
 func applyResume(ch *change, _ *Command) *refusal {
@@ -199,8 +203,8 @@ func applyResume(ch *change, _ *Command) *refusal {
 	return nil
 }
 
-// weigh updates the setbacks after news from m.
-func (r *Rollout) weigh(m *Member) {
+// updateFailures adds, worsens or removes m's entry in Failures, after a report about m.
+func (r *Rollout) updateFailures(m *Member) {
 	deployment := &m.Deployment
 	if deployment.Tried != r.Newest.Bundle {
 		return
@@ -236,11 +240,11 @@ func (ch *change) abandonAttempt(m Member) {
 	}
 	if r := ch.editRollout(); r != nil {
 		m.Deployment.State = AttemptMissing
-		r.weigh(&m)
+		r.updateFailures(&m)
 	}
 }
 
-// effectOf returns what m's latest turn does to the rollout.
+// effectOf returns what m's latest attempt does to the rollout.
 func (r *Rollout) effectOf(m *Member) Effect {
 	deployment := &m.Deployment
 	needsReboot := deployment.State == AttemptNeedsReboot

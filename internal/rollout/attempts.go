@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -113,7 +114,7 @@ func (l *leader) follow(ctx context.Context, t *attempt) {
 // mayStart reports whether a turn is still wanted, in case its machine has not begun it.
 func mayStart(v *fleet.View, deployment *fleet.Deployment) bool {
 	r := v.Rollout()
-	current := deployment.Tried == r.Newest.Bundle || deployment.Tried == r.Good.Bundle
+	current := deployment.Tried == r.Newest.Bundle || deployment.Tried == r.LastGood.Bundle
 	return current && deployment.State == fleet.AttemptRunning && !deployment.Held
 }
 
@@ -192,23 +193,10 @@ func (t *attempt) patience() time.Duration {
 
 // activity says in a few words what the machine does.
 func (t *attempt) activity(now time.Time) string {
-	switch t.order.Seen {
-	case executor.Applying:
-		return "running apply"
-	case executor.Rebooting:
-		return "rebooting"
-	case executor.Reconnecting:
-		return "waiting for its network after a restart"
-	case executor.Confirming, executor.Reconfirming:
-		return "testing new connections"
-	case executor.Checking:
-		return "waiting for check to pass"
-	case executor.Soaking:
+	activity := cmp.Or(phases[t.order.Seen].activity, "starting")
+	if t.order.Seen == executor.Soaking {
 		left := max(t.order.Soak-now.Sub(t.phaseBegan), 0)
-		return fmt.Sprintf("soaking, %s left", left.Round(time.Second))
-	case executor.Reverting, executor.RebootingToRevert:
-		return "going back"
-	default:
-		return "starting"
+		return fmt.Sprintf("%s, %s left", activity, left.Round(time.Second))
 	}
+	return activity
 }

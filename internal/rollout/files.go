@@ -47,7 +47,7 @@ func (s *Service) neededFiles() *store.Needs {
 		}
 	}
 	add(v.Rollout().Newest.Bundle)
-	add(v.Rollout().Good.Bundle)
+	add(v.Rollout().LastGood.Bundle)
 	required := len(files) // After a restore, no voter has any other file.
 
 	for _, past := range v.Rollout().History() {

@@ -118,7 +118,7 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 		}
 		return true, l.grant(ctx, v, next.Grant)
 	}
-	resting := next.Stage == plan.Done || next.Stage == plan.Stopped || next.Stage == plan.Paused
+	resting := next.Progress == plan.Done || next.Progress == plan.Stopped || next.Progress == plan.Paused
 	return !resting, nil
 }
 

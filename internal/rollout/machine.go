@@ -345,7 +345,7 @@ func (s *Service) runAttempt(ctx context.Context, o order) executor.Status {
 	if ctx.Err() != nil {
 		return status // Stopping is not a result. The leader asks again after the restart.
 	}
-	if status.Attempt == o.Attempt {
+	if status.GrantID == o.Attempt {
 		return s.finish(ctx)
 	}
 
@@ -385,7 +385,7 @@ func (s *Service) start(ctx context.Context, o order) error {
 	request.Fleet = s.node.View().FleetID()
 	request.Labels = fleet.MergeLabels(request.Labels, o.Labels)
 	request.Machine = s.node.ID()
-	request.Attempt = o.Attempt
+	request.GrantID = o.Attempt
 	request.Upgrade = o.Upgrade
 	request.Soak = o.Soak
 	request.Baseline = uint8(baseline)
@@ -477,7 +477,7 @@ func (s *Service) check(ctx context.Context, last executor.Status) executor.Stat
 	case ctx.Err() != nil:
 	case err != nil:
 		s.setHealth("cannot run check: "+err.Error(), "")
-	case status.Attempt != last.Attempt || status.Phase != last.Phase: // Root's record was deleted or replaced.
+	case status.GrantID != last.GrantID || status.Phase != last.Phase: // Root's record was deleted or replaced.
 		last = s.finish(ctx)
 		s.own.mu.Lock()
 		defer s.own.mu.Unlock()
@@ -507,7 +507,8 @@ func (s *Service) setHealth(unhealthy, lastLine string) {
 func (s *Service) progressOf(status executor.Status) progress {
 	rebooting := status.Phase == executor.Rebooting || status.Phase == executor.RebootingToRevert
 	p := progress{
-		Attempt:   status.Attempt,
+		Attempt:   status.GrantID,
+		State:     attemptState(status),
 		Phase:     status.Phase,
 		Serial:    status.Current,
 		Unhealthy: status.Unhealthy,
@@ -516,22 +517,12 @@ func (s *Service) progressOf(status executor.Status) progress {
 		UnhealthyLine: status.UnhealthyLine,
 	}
 
-	switch status.Phase {
-	case executor.Idle:
-	case executor.Applied:
-		p.State = fleet.AttemptApplied
-	case executor.NeedsReboot:
-		p.State = fleet.AttemptNeedsReboot
+	if status.Phase == executor.NeedsReboot {
 		p.Error = status.Error
-	case executor.Failed:
-		p.State = fleet.AttemptFailed
+	}
+	if status.Phase == executor.Failed {
 		p.Error = failureOf(status)
 		p.ErrorLine = status.ErrorLine
-		if status.CutOff && status.RevertError == "" {
-			p.State = fleet.AttemptCutOff
-		}
-	default:
-		p.State = fleet.AttemptRunning
 	}
 	return p
 }

@@ -25,7 +25,7 @@ func (s *Service) GetOutput(ctx context.Context, _ api.Sender, request api.Outpu
 
 	ctx, cancel := context.WithTimeout(ctx, outputTimeout)
 	defer cancel()
-	query := executor.OutputQuery{Run: request.Attempt, From: request.From}
+	query := executor.OutputQuery{Attempt: request.Attempt, From: request.From}
 	answer, err := s.order(ctx, request.ID, order{Kind: orderLog, Log: query})
 	if err != nil {
 		cause := api.Sentence(fmt.Sprintf("%.400s", err))
@@ -36,7 +36,7 @@ func (s *Service) GetOutput(ctx context.Context, _ api.Sender, request api.Outpu
 
 // GetOwnOutput is GetOutput for this machine. It needs no leader, because a bundle may have cut the machine off.
 func (s *Service) GetOwnOutput(ctx context.Context, _ api.Sender, request api.OutputRequest) (executor.Chunk, error) {
-	return s.readLog(ctx, executor.OutputQuery{Run: request.Attempt, From: request.From})
+	return s.readLog(ctx, executor.OutputQuery{Attempt: request.Attempt, From: request.From})
 }
 
 func (s *Service) readLog(ctx context.Context, query executor.OutputQuery) (executor.Chunk, error) {

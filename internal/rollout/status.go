@@ -19,7 +19,9 @@ func (s *Service) Facts(v *fleet.View) plan.Facts {
 		facts, _ := l.facts(v)
 		return facts
 	}
-	return plan.Facts{Helper: s.node.UsesHelper(), Settling: true, StaleEpoch: s.node.StaleEpoch(), Clones: s.node.Clones()}
+	return plan.Facts{
+		Helper: s.node.UsesHelper(), Settling: true, StaleEpoch: s.node.StaleEpoch(), Clones: s.node.Clones(),
+	}
 }
 
 // Describe returns the status of the rollout, or nil if nothing was pushed.
@@ -35,8 +37,8 @@ func Describe(v *fleet.View, facts plan.Facts) *api.Rollout {
 		Bundle: signed.Version(r.Newest.Serial), Serial: r.Newest.Serial, Started: r.Started,
 		SoakMS: r.Newest.Soak.Milliseconds(), MaxFailures: r.Newest.MaxFailures,
 		History: describeHistory(v, facts), Settling: facts.Settling,
-		Stage: step.Stage, Why: step.Why, Remedy: step.Remedy,
-		Paused: step.Stage == plan.Paused || step.Stage == plan.Stopped, Done: r.Done(),
+		Progress: step.Progress, Why: step.Why, Remedy: step.Remedy,
+		Paused: step.Progress == plan.Paused || step.Progress == plan.Stopped, Done: r.Done(),
 	}
 
 	var listed []fleet.Member
@@ -84,7 +86,7 @@ func (s *Service) Measure(out *metrics.Snapshot) {
 		return
 	}
 	facts := s.Facts(v)
-	out.Set(metrics.RolloutStage.With(plan.Next(v, facts).Stage.String()), 1)
+	out.Set(metrics.RolloutProgress.With(plan.Next(v, facts).Progress.String()), 1)
 
 	machines := map[plan.State]float64{}
 	for m := range v.Members() {
@@ -99,8 +101,8 @@ func (s *Service) Measure(out *metrics.Snapshot) {
 // showHealth raises or clears the leader's health checks.
 func (s *Service) showHealth(v *fleet.View, facts plan.Facts, step plan.Step) {
 	stopsOthers := func(failure fleet.Failure) bool { return failure.Effect >= fleet.StopsGroup }
-	partlyStopped := step.Stage != plan.Paused && slices.ContainsFunc(v.Rollout().Failures, stopsOthers)
-	if step.Stage == plan.Stopped || step.Stage == plan.Waiting || partlyStopped {
+	partlyStopped := step.Progress != plan.Paused && slices.ContainsFunc(v.Rollout().Failures, stopsOthers)
+	if step.Progress == plan.Stopped || step.Progress == plan.Waiting || partlyStopped {
 		detail := "The rollout cannot continue: " + step.Why
 		s.cfg.Board.RaiseWith(conditions.RolloutStopped, detail, step.Remedy)
 	} else {

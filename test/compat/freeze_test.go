@@ -143,7 +143,7 @@ func origin(name string) fleet.Origin {
 func (s *site) rollOut(name string) {
 	s.Helper()
 	s.push(s.sign(name))
-	s.Within(patience, func() bool { return s.voter.Fleet().Rollout.Stage == plan.Done }, s.upToDate(s.Running()...))
+	s.Within(patience, func() bool { return s.voter.Fleet().Rollout.Progress == plan.Done }, s.upToDate(s.Running()...))
 }
 
 func (s *site) writeInvite(chain signed.Chain) {

@@ -77,7 +77,7 @@ func (d *demo) pushBroken() {
 	d.show("alder", 0, "machines")
 
 	status := query[api.FleetStatus](d, "alder", "status")
-	stopped := status.Rollout != nil && status.Rollout.Stage == plan.Stopped
+	stopped := status.Rollout != nil && status.Rollout.Progress == plan.Stopped
 	d.require(stopped && status.Rollout.Untouched == len(names)-1, "the rollout did not stop at its canary")
 	for _, m := range status.Members {
 		failedItsCheck := m.Configuration == plan.Failed && strings.HasPrefix(m.ConfigurationError, "check ")

@@ -143,8 +143,8 @@ var (
 
 // Rollouts.
 var (
-	RolloutStage = gauge("pace_rollout_stage", "1 for the stage of the newest bundle's rollout. Only on the leader.").
-			by("stage", plan.StageNames)
+	RolloutProgress = gauge("pace_rollout_progress", "1 for where the newest rollout stands. Only on the leader.").
+			by("progress", plan.ProgressNames)
 	RolloutMachines = gauge("pace_rollout_machines",
 		"Machines by the state of their configuration. Only on the leader, after a push.").
 		by("state", plan.StateNames[plan.UpToDate:])

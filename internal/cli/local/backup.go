@@ -109,7 +109,7 @@ func (m *Machine) addBundles(backup *statedir.Backup, rollout *fleet.Rollout) (m
 	}
 
 	err = m.withState(func(statedir.Options) error {
-		for _, digest := range slices.Compact([]string{rollout.Newest.Digest, rollout.Good.Digest}) {
+		for _, digest := range slices.Compact([]string{rollout.Newest.Digest, rollout.LastGood.Digest}) {
 			if digest == "" {
 				continue
 			}

@@ -1,6 +1,9 @@
 // Package plan decides which machine applies a bundle next, and says where a rollout stands. It is pure.
 //
-// It keeps two promises. Where they conflict, the first wins:
+// An attempt is one try of one bundle on one machine. A group is machines that are alike, and its canary is the first
+// of them to try a bundle. Voters are the machines that replicate the fleet's state, and learners are all others.
+//
+// The planner keeps two promises. Where they conflict, the first wins:
 //
 //  1. A bad change stops at its canary.
 //  2. Once the canaries have passed, no single learner stops a good change.
@@ -17,17 +20,17 @@ import (
 // Facts is what the leader knows besides the replicated state.
 type Facts struct {
 	Leader   string             // id
-	Helper   bool               // a helper or a default answer provisions machines
+	Helper   bool               // the leader delivers files from a helper program, which apply may read
 	Age      time.Duration      // since this leader first saw the newest bundle
-	Settling bool               // the leader is new, and machines may still be on their way to it
+	Settling bool               // the leader is new, so machines that look offline may still be reconnecting
 	Contacts map[string]Contact // the connected machines, by id
-	// Silent has the machines that do not answer in their turn, by id, and how long until each counts as missing.
+	// Silent has the machines that do not answer during an attempt, by id, with the time until each counts as missing.
 	Silent map[string]time.Duration
-	// StaleEpoch has the ids of the machines that have not followed the fleet's recovery.
+	// StaleEpoch has the ids of the machines that have not followed the fleet's last "pacectl recover".
 	StaleEpoch map[string]bool
-	// Clones has the ids whose key several running machines use. None of them gets work.
+	// Clones has the ids whose key several running machines use. Those machines get no attempts.
 	Clones map[string]bool
-	// Unheard has the ids of the machines whose results may be from before a recovery, and that have not answered.
+	// Unheard has the ids of the machines that have not answered since a recovery. Their results may be outdated.
 	Unheard map[string]bool
 }
 
@@ -36,14 +39,14 @@ type Contact struct {
 	Answers     bool // it answered the latest probe
 	CanReboot   bool
 	Connected   time.Duration // for how long
-	Idle        time.Duration // since its last turn ended, as far as this leader has seen
+	Idle        time.Duration // since its last attempt ended, as far as this leader has seen
 	Has         fleet.Bundle  // it has downloaded this bundle, and is ready to apply it
 	Downloading time.Duration // for how long; 0 if it is not downloading
 	Left        int64         // bytes that the download still needs; 0 if unknown
-	Problem     string        // why it last failed to get ready
+	Problem     string        // why its last probe, download or start failed
 	BackingOff  bool          // it is too early to retry after Problem
 	StaleEpoch  bool          // Problem is that it keeps refusing this leader, as after a recovery
-	Activity    string        // what its open turn is doing
+	Activity    string        // what its open attempt is doing
 	InApply     bool          // its open attempt was running the apply script when it last answered
 }
 
@@ -56,16 +59,16 @@ func (c Contact) describeDownload() string {
 
 // Step is where a rollout stands, and what the leader does next.
 type Step struct {
-	Stage  Stage
-	Why    string // what the rollout, or one of its groups, waits for; empty while everything moves
-	Remedy string // the command that helps with Why
+	Progress Progress
+	Why      string // what the rollout, or one of its groups, waits for; empty while everything moves
+	Remedy   string // the command that helps with Why
 
 	Download []Download
 	Grant    []fleet.Attempt
 	Finish   bool
 }
 
-// Download tells a machine to get ready for its turn.
+// Download tells a machine to fetch a bundle, before its attempt is granted.
 type Download struct {
 	ID     string
 	Bundle fleet.Bundle
@@ -78,21 +81,21 @@ func Next(v *fleet.View, facts Facts) Step {
 	p := survey(v, facts)
 	switch {
 	case v.Bool(fleet.SettingProvisionPaused):
-		return Step{Stage: Paused, Why: "an operator paused the rollout", Remedy: "pacectl rollout resume"}
+		return Step{Progress: Paused, Why: "an operator paused the rollout", Remedy: "pacectl rollout resume"}
 	case p.stopped:
-		p.spread() // Only retries and the good bundle are due.
-		p.step.Stage = Stopped
+		p.spread() // Only retries and the last known good bundle are due.
+		p.step.Progress = Stopped
 	case !p.proven && !p.rollout.Done():
 		p.startFirstCanary()
 	case p.canariesPending():
-		p.step.Stage = Canaries
+		p.step.Progress = Canaries
 		p.startLearners(filter(p.learners, p.isCanary))
 	default:
 		p.step.Finish = p.spread() && !p.rollout.Done()
 	}
 
 	if p.rollout.Done() {
-		p.step.Stage = Done
+		p.step.Progress = Done
 	}
 	p.explainFailures()
 	p.explainSilence()
@@ -101,7 +104,7 @@ func Next(v *fleet.View, facts Facts) Step {
 
 // startFirstCanary picks the machine that tries the bundle before any other.
 func (p *planner) startFirstCanary() {
-	p.step.Stage = Canaries
+	p.step.Progress = Canaries
 	if len(p.running) > 0 {
 		return
 	}
@@ -136,27 +139,28 @@ func (p *planner) canariesPending() bool {
 	return slices.ContainsFunc(p.running, running) || slices.ContainsFunc(p.learners, next)
 }
 
-// spread starts learners or, after them, a voter. It reports whether there is nobody left to wait for.
+// spread starts learners or, after them, a voter. It reports whether no machine is left to wait for.
 func (p *planner) spread() (complete bool) {
-	p.step.Stage = Learners
+	p.step.Progress = Learners
 	p.startLearners(p.learners)
 	if slices.ContainsFunc(p.running, (*machine).isLearner) || slices.ContainsFunc(p.learners, (*machine).imminent) {
 		return false
 	}
 
-	p.step.Stage = Voters
+	p.step.Progress = Voters
 	if p.startVoter(p.voters) || p.awaitsMachines() {
 		return false
 	}
 
-	// Slow and occupied learners delay no other machine. But the rollout stays open, so that their failures count.
+	// Learners that download slowly, or still run an earlier bundle, delay no other machine.
+	// But the rollout stays open, so that their failures count.
 	slow := filter(p.learners, (*machine).expected)
 	p.explainOccupied(p.occupied)
 	p.explainDelay(slow)
 	return len(slow) == 0 && len(p.occupied) == 0
 }
 
-// startLearners grants turns while there is room, and lets as many machines again download for a later turn.
+// startLearners grants attempts while slots are free. As many machines again download the bundle in advance.
 func (p *planner) startLearners(learners []*machine) {
 	free := min(p.slots-len(p.running), fleet.MaxGrant)
 	ahead := 2 * p.slots
@@ -173,7 +177,7 @@ func (p *planner) startLearners(learners []*machine) {
 			p.download(m) // It reserves nothing, so it delays nobody.
 		case ahead > 0 && room > -group.limit():
 			p.download(m)
-			group.busy++ // The place is reserved, or the fastest download would choose the canary.
+			group.busy++ // Reserve its slot. Otherwise the fastest download would choose the canary.
 			ahead--
 			if room > 0 {
 				free--
@@ -182,7 +186,7 @@ func (p *planner) startLearners(learners []*machine) {
 	}
 }
 
-// startVoter grants a turn to the first of voters, if the fleet can spare it. It reports whether voters remain.
+// startVoter grants an attempt to the first of voters, if the fleet can spare it. It reports whether voters remain.
 func (p *planner) startVoter(voters []*machine) (remain bool) {
 	if busy := p.busyVoter; busy != nil {
 		if busy.Deployment.State == fleet.AttemptMissing { // No timeout ends this wait.
@@ -212,7 +216,7 @@ func (p *planner) startVoter(voters []*machine) (remain bool) {
 	return true
 }
 
-// awaitsMachines reports whether it is too early to take the missing machines for offline.
+// awaitsMachines reports whether it is too early to treat the machines that do not answer as offline.
 func (p *planner) awaitsMachines() bool {
 	if p.facts.Settling && !p.rollout.Done() {
 		p.step.Why = "the leader is waiting for the machines to answer"
@@ -233,7 +237,7 @@ func (p *planner) download(m *machine) {
 	}
 }
 
-// explain says what the rollout waits for. The format's first verb is the machine's name.
+// explain says what the rollout waits for. The format's first argument is the name of the machine id.
 func (p *planner) explain(format, id string, args ...any) {
 	name := p.view.NameOf(id)
 	p.step.Why = fmt.Sprintf(format, append([]any{name}, args...)...)
@@ -257,12 +261,12 @@ func (p *planner) explainOccupied(learners []*machine) {
 }
 
 func (p *planner) explainAbsentVoter(voter *machine) {
-	p.step.Stage = Waiting
+	p.step.Progress = Waiting
 	p.explain("voters change only while all of them answer, and %[1]s does not. "+
 		"If it is gone for good, use pacectl remove", voter.ID)
 }
 
-// explainSilence names a machine that keeps its place although it does not answer.
+// explainSilence names a machine that keeps its slot although it does not answer.
 func (p *planner) explainSilence() {
 	for _, m := range p.running {
 		left, silent := p.facts.Silent[m.ID]
@@ -274,9 +278,9 @@ func (p *planner) explainSilence() {
 		if m.Deployment.Rebooted {
 			doing = "is not back from its reboot"
 		}
-		p.explain("%s %s, and keeps its turn for another %s", m.ID, doing, left.Round(time.Second))
+		p.explain("%s %s, and the rollout waits for it for another %s", m.ID, doing, left.Round(time.Second))
 
-		// The bundle may be what silenced a canary or a voter, and a reboot is normal. Nobody should pass over those.
+		// Do not suggest skipping a canary or voter, which the bundle may have broken, or a machine that reboots.
 		if m.isLearner() && !m.Deployment.Canary && !m.Deployment.Rebooted {
 			p.step.Remedy = "pacectl rollout hold " + p.view.NameOf(m.ID)
 		}
@@ -284,7 +288,7 @@ func (p *planner) explainSilence() {
 }
 
 func (p *planner) explainNoCanary() {
-	p.step.Stage = Waiting
+	p.step.Progress = Waiting
 	p.step.Why = "no machine can be the canary"
 	p.step.Remedy = "pacectl push FOLDER"
 
@@ -313,16 +317,16 @@ func (p *planner) explainFailures() {
 	switch {
 	case len(ofRollout) > 0:
 		id = ofRollout[0].ID
-		p.explain("%s %s", id, p.verdict(id))
+		p.explain("%s %s", id, p.describeFailure(id))
 	case p.stopped:
 		id = p.rollout.Failures[0].ID
 		p.explain("the limit of failures (%[2]d) is reached, and %[1]s was the first", id, p.rollout.Newest.MaxFailures)
 	case len(ofVoters) > 0:
 		id = ofVoters[0].ID
-		p.explain("%s %s, so the other voters wait", id, p.verdict(id))
+		p.explain("%s %s, so the other voters wait", id, p.describeFailure(id))
 	case len(ofGroups) > 0 && (p.step.Why == "" || !p.proven):
 		id = ofGroups[0].ID
-		p.explain("%s %s, so the group %q waits", id, p.verdict(id), ofGroups[0].Group)
+		p.explain("%s %s, so the group %q waits", id, p.describeFailure(id), ofGroups[0].Group)
 	default:
 		return
 	}
@@ -335,8 +339,8 @@ func (p *planner) explainFailures() {
 	}
 }
 
-// verdict says in a few words what is wrong with a machine that has a setback.
-func (p *planner) verdict(id string) string {
+// describeFailure says in a few words what is wrong with a machine in Rollout.Failures.
+func (p *planner) describeFailure(id string) string {
 	m, member := p.view.Member(id)
 	if !member {
 		return "left the fleet before it had succeeded"

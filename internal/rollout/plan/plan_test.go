@@ -51,7 +51,7 @@ func (m *model) add(kind fleet.Kind, role string) (id string) {
 	return id
 }
 
-// wave grants the next turns and ends them all in one way. It counts them by role.
+// wave grants the next attempts and ends them all in one way. It counts them by role.
 func (m *model) wave(result fleet.AttemptState) map[string]int {
 	attempts := Next(m.state.View(), m.facts).Grant
 	m.commit(fleet.Grant(attempts, m.state.View().Rollout().LastAttempt))

@@ -9,42 +9,43 @@ import (
 	"pace-node/internal/provision/queue"
 )
 
-// Stage is where a rollout stands.
-type Stage uint8
+// Progress is where a rollout stands. It is computed, and never stored.
+type Progress uint8
 
-// The stages. A rollout that goes well passes through the first four.
+// The values of Progress. A rollout that goes well passes through the first four.
 const (
-	Canaries Stage = iota
+	Canaries Progress = iota
 	Learners
 	Voters
-	Done    // every machine that was available has had its turn; latecomers still follow
+	Done    // every machine that was available has had an attempt; machines that were offline still follow
 	Waiting // for a canary or a voter; it continues by itself
-	Stopped // by setbacks
+	Stopped // by failures
 	Paused  // by an operator
 )
 
-// StageNames has the word for each Stage.
-var StageNames = []string{"canaries", "learners", "voters", "done", "waiting", "stopped", "paused"}
+// ProgressNames has the word for each Progress.
+var ProgressNames = []string{"canaries", "learners", "voters", "done", "waiting", "stopped", "paused"}
 
-// String returns the stage's word.
-func (s Stage) String() string { return StageNames[s] }
+// String returns the word from ProgressNames.
+func (s Progress) String() string { return ProgressNames[s] }
 
 // MarshalText implements encoding.TextMarshaler.
-func (s Stage) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+func (s Progress) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
-func (s *Stage) UnmarshalText(text []byte) error { return parse(s, StageNames, text) }
+func (s *Progress) UnmarshalText(text []byte) error { return parse(s, ProgressNames, text) }
 
-// State is the state of a machine's configuration, as people and scripts see it. It covers bundles and helpers.
+// State is a machine's state as "pacectl status" shows it. It is computed from the machine's latest attempt, its
+// health, its hold, and the delivery of its secrets and of the files from the helper program.
 type State uint8
 
 // The states, in display order.
 const (
-	Unconfigured State = iota // nothing configures the machine
+	Unconfigured State = iota // no bundle was pushed, and no helper has answered
 	UpToDate
 	Failed
-	Unhealthy // its check fails
-	Missing   // it stopped answering during its turn
+	Unhealthy // its check script fails
+	Missing   // it stopped answering during its attempt
 	NeedsReboot
 	Blocked // a problem of its own keeps it from starting or finishing
 	Applying
@@ -73,6 +74,16 @@ func (s State) NeedsAttention() bool {
 	return s == Failed || s == Unhealthy || s == Missing || s == NeedsReboot || s == Blocked
 }
 
+// Pending reports whether the machine is applying a change, or can be expected to apply one soon.
+// mayBeOnline is false only if the machine is known to be offline.
+func (s State) Pending(mayBeOnline bool) bool { return s == Applying || (s == Outdated && mayBeOnline) }
+
+// LacksChange reports whether the machine keeps a change from counting as complete. The exit status of commands and
+// the history both follow this rule. It excuses held and skipped machines, and offline ones that have no problem.
+func (s State) LacksChange(mayBeOnline bool) bool {
+	return s.Pending(mayBeOnline) || s.NeedsAttention()
+}
+
 func parse[T ~uint8](value *T, names []string, text []byte) error {
 	index := slices.Index(names, string(text))
 	if index < 0 {
@@ -82,7 +93,7 @@ func parse[T ~uint8](value *T, names []string, text []byte) error {
 	return nil
 }
 
-// StaleEpochCause explains a machine in Facts.Strays.
+// StaleEpochCause explains a machine in Facts.StaleEpoch.
 const StaleEpochCause = "it has not followed the recovery. On it, run: pacectl recover --follow=KEY"
 
 const cloneCause = "several machines use its key. On each copy, stop the node and run: pace-node --reset-identity"
@@ -127,8 +138,8 @@ func StateOf(r *fleet.Rollout, m *fleet.Member, facts Facts) (state State, cause
 	return Unconfigured, ""
 }
 
-// stateOfAttempt describes a machine whose latest turn is unfinished or has failed. For others, it returns Unconfigured.
-// A failure shows until the next turn, because a new push alone repairs nothing.
+// stateOfAttempt describes a machine whose latest attempt is unfinished or has failed. Otherwise it returns
+// Unconfigured. A failure shows until the next attempt, because a new push alone repairs nothing.
 func stateOfAttempt(m *fleet.Member, facts Facts) (State, string) {
 	switch deployment := &m.Deployment; {
 	case deployment.State == fleet.AttemptMissing:
@@ -152,7 +163,7 @@ func stateOfAttempt(m *fleet.Member, facts Facts) (State, string) {
 	return Unconfigured, ""
 }
 
-// stateBeforeAttempt says what a machine waits for.
+// stateBeforeAttempt describes a machine that is due for an attempt, and says what it waits for.
 func stateBeforeAttempt(m *fleet.Member, facts Facts) (State, string) {
 	contact := facts.Contacts[m.ID]
 	absent := facts.Leader != "" && !contact.Answers // Only the leader knows.
@@ -181,8 +192,8 @@ func stateBeforeAttempt(m *fleet.Member, facts Facts) (State, string) {
 	return Outdated, ""
 }
 
-// Incomplete reports whether any machine lacks the newest bundle. v must have a rollout.
-// It ignores held and skipped machines, and those that are known to be offline and have no problem.
+// Incomplete reports whether State.LacksChange holds for any machine without the newest bundle.
+// v must have a rollout.
 func Incomplete(v *fleet.View, facts Facts) bool {
 	r := v.Rollout()
 	for m := range v.Members() {
@@ -192,8 +203,7 @@ func Incomplete(v *fleet.View, facts Facts) bool {
 
 		state, _ := StateOf(r, &m, facts)
 		_, connected := facts.Contacts[m.ID]
-		offline := state == Outdated && !connected && !facts.Settling
-		if state != Held && !offline {
+		if state.LacksChange(connected || facts.Settling) {
 			return true
 		}
 	}
@@ -211,7 +221,7 @@ const (
 	AwaitsNothing Awaited = ""
 )
 
-// Awaits returns what m waits for. Unlike its State, that is not hidden by an earlier failure. r may be nil.
+// Awaits returns what m waits for. An earlier failure hides that in its State, but not here. r may be nil.
 func Awaits(r *fleet.Rollout, m *fleet.Member, facts Facts) Awaited {
 	switch {
 	case m.AwaitsSecrets():

@@ -13,7 +13,7 @@ const (
 	slowDownload = 10 * time.Second
 	// stuckDownload is how long the end of the rollout waits for it.
 	stuckDownload = 10 * time.Minute
-	// helperWait is how long after a push the rollout waits for the helper's first answers.
+	// helperWait is how long after a push the rollout waits for a machine's secrets and helper files.
 	helperWait = 30 * time.Second
 )
 
@@ -32,11 +32,11 @@ type planner struct {
 	slots         int  // how many machines may apply at once
 	groups        map[string]*group
 
-	running          []*machine // they take a slot
-	learners, voters []*machine // they are due for a turn; best first
+	running          []*machine // each takes a slot
+	learners, voters []*machine // due for an attempt, in the order of compare
 	occupied         []*machine // learners that are due once they have finished an earlier bundle
-	busyVoter        *machine
-	absentVoter      *machine
+	busyVoter        *machine   // a voter with an open attempt
+	absentVoter      *machine   // a voter that does not answer
 
 	step Step
 }
@@ -46,8 +46,8 @@ type group struct {
 	online  int
 	busy    int // machines that apply, or are about to
 	stopped bool
-	proven  bool // for the newest bundle
-	hasGood bool // the good bundle has succeeded here
+	proven  bool // the newest bundle has succeeded here, so it needs no canary
+	hasGood bool // the last known good bundle has succeeded here
 }
 
 // limit returns how many of the group may apply at once.
@@ -73,10 +73,10 @@ func (m *machine) isLearner() bool { return m.Role == fleet.RoleLearner }
 // ready reports whether the machine can start now.
 func (m *machine) ready() bool { return m.Has == m.wants && !m.needsHelper }
 
-// imminent reports whether the machine can start in a moment, so that it keeps its place in the order.
+// imminent reports whether the machine can start in a moment, so that it keeps its position in the queue.
 func (m *machine) imminent() bool { return m.expected() && m.Downloading < slowDownload }
 
-// expected reports whether the machine is on its way to a turn.
+// expected reports whether the machine will probably become ready without an operator's help.
 func (m *machine) expected() bool {
 	return m.ready() || (m.Problem == "" && m.Downloading < stuckDownload)
 }
@@ -88,7 +88,7 @@ func (m *machine) skippedByHold() bool {
 	return m.Deployment.Held && (hangs || !m.Deployment.Canary)
 }
 
-// IsStopped reports whether setbacks keep the newest bundle from all further machines.
+// IsStopped reports whether failures keep the newest bundle from all further machines.
 func IsStopped(r *fleet.Rollout) bool {
 	count := map[fleet.Effect]int{}
 	for _, failure := range r.Failures {
@@ -99,7 +99,7 @@ func IsStopped(r *fleet.Rollout) bool {
 	return !r.Done() && len(r.Failures) > 0 && (count[fleet.StopsRollout] > 0 || tooMany)
 }
 
-// survey sorts the members.
+// survey sorts the members into the planner's lists.
 func survey(v *fleet.View, facts Facts) *planner {
 	p := &planner{
 		view:    v,
@@ -115,7 +115,7 @@ func survey(v *fleet.View, facts Facts) *planner {
 		deployment := &member.Deployment
 		finished := deployment.State == fleet.AttemptApplied && !needs(&member, p.rollout.Newest.Bundle, 0)
 		if !finished || member.Role != fleet.RoleLearner {
-			p.place(&machine{Member: member, Contact: facts.Contacts[member.ID], group: member.Group()})
+			p.classify(&machine{Member: member, Contact: facts.Contacts[member.ID], group: member.Group()})
 		}
 	}
 
@@ -143,7 +143,7 @@ func (p *planner) surveyGroups() {
 		case deployment.Serial == p.rollout.Newest.Serial:
 			p.group(deployment.Proves).proven = true
 			p.proven = true
-		case deployment.Serial == p.rollout.Good.Serial:
+		case deployment.Serial == p.rollout.LastGood.Serial:
 			p.group(deployment.Proves).hasGood = true
 		}
 	}
@@ -169,14 +169,14 @@ func (p *planner) surveyGroups() {
 	}
 }
 
-// place adds m to the lists that it belongs in.
-func (p *planner) place(m *machine) {
+// classify adds m to the planner's lists that it belongs in.
+func (p *planner) classify(m *machine) {
 	deployment := &m.Deployment
 	if m.Role == fleet.RoleVoter && !m.Answers {
 		p.absentVoter = m
 	}
 	if deployment.State.Open() {
-		p.placeBusy(m)
+		p.classifyBusy(m)
 		return
 	}
 
@@ -194,8 +194,8 @@ func (p *planner) place(m *machine) {
 	}
 }
 
-// placeBusy decides who waits for an open turn.
-func (p *planner) placeBusy(m *machine) {
+// classifyBusy decides whether other machines must wait for m's open attempt.
+func (p *planner) classifyBusy(m *machine) {
 	deployment := &m.Deployment
 
 	// The quorum is at stake until a voter has a result, whichever bundle it runs and even if it is held.
@@ -219,7 +219,7 @@ func (p *planner) placeBusy(m *machine) {
 	}
 }
 
-// BundleFor returns the bundle that m would apply in its next turn, or the zero value. v must have a rollout.
+// BundleFor returns the bundle that m would apply in its next attempt, or the zero value. v must have a rollout.
 func BundleFor(v *fleet.View, m *fleet.Member) fleet.Bundle {
 	p := &planner{view: v, rollout: v.Rollout(), stopped: IsStopped(v.Rollout()), groups: map[string]*group{}}
 	if len(p.rollout.Failures) > 0 { // Otherwise the groups do not matter, and a large fleet is slow to survey.
@@ -233,8 +233,8 @@ func (p *planner) bundleFor(m *fleet.Member) fleet.Bundle {
 	deployment := &m.Deployment
 	group := p.group(m.Group())
 
-	// A machine refuses a bundle that is older than one that it has tried, unless it went back to that bundle.
-	acceptsGood := deployment.Tried.Serial <= r.Good.Serial || deployment.Serial == r.Good.Serial ||
+	// A machine refuses a bundle that is older than one that it has tried, unless it reverted to that bundle.
+	acceptsGood := deployment.Tried.Serial <= r.LastGood.Serial || deployment.Serial == r.LastGood.Serial ||
 		deployment.State == fleet.AttemptNotStarted
 	waitsForVoter := p.votersStopped && m.Role != fleet.RoleLearner && !r.HasFailure(m.ID)
 
@@ -242,15 +242,15 @@ func (p *planner) bundleFor(m *fleet.Member) fleet.Bundle {
 	case !r.Newest.RunsOn(m), waitsForVoter:
 	case !p.stopped && !group.stopped:
 		return r.Newest.Bundle
-	case r.Touched(m): // A retry there does not spread the bundle.
+	case r.Touched(m): // It already ran this bundle, so retrying is safe while the rollout is stopped.
 		return r.Newest.Bundle
 	case group.hasGood && acceptsGood:
-		return r.Good.Bundle
+		return r.LastGood.Bundle
 	}
 	return fleet.Bundle{}
 }
 
-// needs reports whether m, whose last turn ended idle ago, should apply b.
+// needs reports whether m should apply b now. idle is the time since its last attempt ended.
 func needs(m *fleet.Member, b fleet.Bundle, idle time.Duration) bool {
 	switch deployment := &m.Deployment; {
 	case b.Serial == 0:
@@ -266,16 +266,17 @@ func needs(m *fleet.Member, b fleet.Bundle, idle time.Duration) bool {
 	}
 }
 
-// willRetry reports whether m has failed in a way that often passes. A machine that rebooted is left in peace.
+// willRetry reports whether m has a failure that is probably transient: other machines have succeeded, or it only
+// lost its network. Never retry after a reboot, to avoid a reboot loop.
 func willRetry(m *fleet.Member) bool {
 	deployment := &m.Deployment
-	passing := deployment.Late || (deployment.State == fleet.AttemptCutOff && m.Role == fleet.RoleLearner)
+	transient := deployment.Late || (deployment.State == fleet.AttemptCutOff && m.Role == fleet.RoleLearner)
 	triesLeft := deployment.Failures > 0 && deployment.Failures <= len(retryDelays)
-	return deployment.State.Failed() && passing && triesLeft && !deployment.Rebooted
+	return deployment.State.Failed() && transient && triesLeft && !deployment.Rebooted
 }
 
-// awaitsHelper reports whether m lacks its secrets or the helper's answer, which apply may read.
-// With an upgrade, the helper waits for apply instead.
+// awaitsHelper reports whether m lacks its secrets or the files from the helper program, which apply may read.
+// If the helper has asked for an upgrade, the order is reversed: the helper waits for apply.
 func (f Facts) awaitsHelper(m *fleet.Member) bool {
 	if m.AwaitsSecrets() {
 		return true
@@ -290,7 +291,7 @@ func (p *planner) isCanary(m *machine) bool {
 	return m.wants == p.rollout.Newest.Bundle && !p.groups[m.group].proven
 }
 
-// compare orders machines by who goes first, and so who becomes a canary.
+// compare orders machines by which goes first. The first of each group becomes its canary.
 func (p *planner) compare(a, b *machine) int {
 	prefer := func(good func(*machine) bool) int {
 		switch {
@@ -314,7 +315,7 @@ func (p *planner) compare(a, b *machine) int {
 	)
 }
 
-// Overdue lists the learners that take far longer than their canary. running says how long each turn has lasted.
+// Overdue lists the learners that take far longer than their canary. running says how long each attempt has lasted.
 func Overdue(v *fleet.View, running map[string]time.Duration) (late []fleet.Member) {
 	if len(running) == 0 {
 		return nil

@@ -34,7 +34,7 @@ type exampleFleet struct {
 const exampleError = "apply exited with status 1 (went back to 20261215-091044)"
 
 var exampleOutput = executor.Chunk{
-	Run: 7, Serial: time.Date(2026, 12, 24, 14, 2, 5, 0, time.UTC).Unix(), Phase: executor.Failed,
+	Attempt: 7, Serial: time.Date(2026, 12, 24, 14, 2, 5, 0, time.UTC).Unix(), Phase: executor.Failed,
 	Step: executor.StepApply, Text: []byte("Installing nginx\nNo space left on /var\n"),
 	Next: executor.Position{Section: 1}, End: executor.Position{Section: 1},
 }

@@ -103,7 +103,7 @@ func (s *site) wantReverted(h *kit.Host, cause string) {
 	if !strings.Contains(got, cause) || !strings.Contains(got, "(went back") {
 		s.t.Fatalf("host %d failed with %q, want %q and that it went back", h.Number, got, cause)
 	}
-	s.workstation.Run("pacectl rollout --json").Contains(`"stage":"stopped"`)
+	s.workstation.Run("pacectl rollout --json").Contains(`"progress":"stopped"`)
 }
 
 // pushFirewalls pushes rules that spare open connections. They do not harm a learner, so the canary passes.

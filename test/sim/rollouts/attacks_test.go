@@ -167,7 +167,7 @@ func TestLearnerThatAnswersWithJunkIsNamedAndSkipped(t *testing.T) {
 		})
 
 		s.push(v1)
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 		s.wait(5 * time.Minute)
 		s.wantRuns("v1", 2)
 		s.Equal(s.status(s.hosts[1]).Configuration, plan.Blocked)
@@ -188,6 +188,6 @@ func TestEndlessDownloadDelaysNobodyElse(t *testing.T) {
 		s.wait(time.Minute)
 		s.Equal(len(s.runsOf("v1")), 2)
 		s.Contains(s.leader().Fleet().Rollout.Why, s.hosts[1].Name)
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 	})
 }

@@ -27,7 +27,7 @@ func TestFailedCanaryStopsTheRollout(t *testing.T) {
 
 		s.policy.Canary = canary.ID()
 		s.push(change{name: "bad", apply: fails})
-		s.Contains(s.wantStage(plan.Stopped), canary.Name)
+		s.Contains(s.wantProgress(plan.Stopped), canary.Name)
 		s.Contains(s.wantState(plan.Failed, canary), "went back to "+good)
 		s.Equal(canary.installed(), "v1")
 		s.Equal(s.status(canary).Bundle, good)
@@ -57,13 +57,13 @@ func TestThreeFailedLearnersStopTheRollout(t *testing.T) {
 		s.push(change{name: "two", apply: failsOn(s.hosts[2:4]...)})
 		s.wantState(plan.Failed, s.hosts[2])
 		s.do(api.Reapply, s.hosts[2]) // a third failure, but not a third machine
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 
 		s.push(change{name: "four", apply: failsOn(s.hosts[2:]...)})
-		s.wantStage(plan.Stopped)
+		s.wantProgress(plan.Stopped)
 		s.wantRuns("four", 4)
 		s.resume()
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 		s.wantRuns("four", 6)
 	})
 }
@@ -80,7 +80,7 @@ func TestBadKernelKillsOnlyTheCanary(t *testing.T) {
 		run(t, 1, 3, func(s *site) {
 			s.push(kernel)
 			canary := s.waitForStart(kernel.name, 1)
-			s.Contains(s.wantStage(plan.Stopped), canary.Name)
+			s.Contains(s.wantProgress(plan.Stopped), canary.Name)
 			s.wantState(plan.Missing, canary)
 
 			s.Must(s.leader().Remove(canary.Machine)) // That proves nothing either.
@@ -115,7 +115,7 @@ func TestNodeThatCannotRebootProvesNothing(t *testing.T) {
 		s.push(change{name: "kernel", reboots: true})
 		s.wantState(plan.NeedsReboot, canary)
 		canary.Restart() // only the node
-		s.Contains(s.wantStage(plan.Waiting), canary.Name)
+		s.Contains(s.wantProgress(plan.Waiting), canary.Name)
 		s.wantRuns("kernel", 1)
 
 		canary.Stop()
@@ -163,7 +163,7 @@ func TestFirewallStopsAtTheFirstVoter(t *testing.T) {
 		run(t, test.voters, 1, func(s *site) {
 			s.push(s.firewall(test.ports...))
 			voter := s.waitForStart("firewall", 2)
-			s.Contains(s.wantStage(plan.Stopped), voter.Name)
+			s.Contains(s.wantProgress(plan.Stopped), voter.Name)
 			s.Contains(s.wantState(plan.Failed, voter), "new connection", "went back")
 			s.wantRuns("firewall", 2)
 		})
@@ -225,7 +225,7 @@ func TestLateVoterThatFailsStopsTheOtherVoters(t *testing.T) {
 		}
 		broken := true
 		s.push(change{name: "bad", apply: failsIf(func(h *host) bool { return broken && slices.Contains(voters, h) })})
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 
 		for _, h := range voters {
 			s.do(api.Release, h)
@@ -258,7 +258,7 @@ func TestCanaryThatForgetsItsAttemptHasFailed(t *testing.T) {
 	run(t, 1, 2, func(s *site) {
 		wipe := func(h *host) error { return os.RemoveAll(h.Path("bundle")) }
 		s.push(change{name: "wipe", reboots: true, boot: wipe})
-		s.Contains(s.wantStage(plan.Stopped), s.hosts[1].Name)
+		s.Contains(s.wantProgress(plan.Stopped), s.hosts[1].Name)
 		s.wantState(plan.Failed, s.hosts[1])
 		s.wantRuns("wipe", 1)
 	})
@@ -300,7 +300,7 @@ func TestEachGroupHasItsOwnCanary(t *testing.T) {
 		run(t, 1, 2, func(s *site) {
 			group := []*host{add(s), add(s), add(s)}
 			s.push(change{name: "bad", apply: failsOn(group...)})
-			s.Contains(s.wantStage(plan.Stopped), group[0].Name)
+			s.Contains(s.wantProgress(plan.Stopped), group[0].Name)
 			s.Equal(waves(s.wantRuns("bad", 2)), []int{1, 1})
 			s.Equal(s.leader().Fleet().Rollout.Untouched, 4)
 		})
@@ -314,7 +314,7 @@ func TestLateCanaryStopsOnlyItsGroup(t *testing.T) {
 		first.Stop()
 		second.Stop()
 		s.push(change{name: "bad", apply: failsOn(first, second)})
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 
 		first.Start()
 		s.waitForStart("bad", 3)
@@ -369,7 +369,7 @@ func TestOldBundleDoesNotProveTheNewOne(t *testing.T) {
 		s.push(change{name: "bad", apply: fails})
 		s.Soon(func() bool { return s.status(s.hosts[1]).Bundle == succeeding })
 		s.resume()
-		s.wantStage(plan.Stopped)
+		s.wantProgress(plan.Stopped)
 		s.wantRuns("bad", 1)
 	})
 }
@@ -420,7 +420,7 @@ func TestCanaryThatTurnsUnhealthyStopsTheRollout(t *testing.T) {
 		leaks := func(h *host) bool { return h == canary && time.Since(h.since) > 3*time.Minute }
 
 		s.push(change{name: "leak", check: failsIf(leaks)})
-		s.Contains(s.wantStage(plan.Stopped), canary.Name, "unhealthy")
+		s.Contains(s.wantProgress(plan.Stopped), canary.Name, "unhealthy")
 		s.wantState(plan.UpToDate, s.hosts[2])
 		s.wantRuns("leak", 2)
 	})

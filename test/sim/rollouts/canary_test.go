@@ -41,7 +41,7 @@ func TestSilentCanaryIsNotReplaced(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			run(t, 1, 2, func(s *site) {
 				act(s, s.cutOffBy("cut", 1))
-				s.wantStage(plan.Stopped)
+				s.wantProgress(plan.Stopped)
 				s.wantRuns("cut", 1)
 
 				s.resume() // control
@@ -76,7 +76,7 @@ func TestCanaryThatLeavesStopsTheRollout(t *testing.T) {
 	run(t, 1, 2, func(s *site) {
 		s.push(v1)
 		s.Must(s.waitForStart("v1", 1).Leave())
-		s.wantStage(plan.Stopped)
+		s.wantProgress(plan.Stopped)
 		s.wantRuns("v1", 1)
 	})
 }
@@ -84,7 +84,7 @@ func TestCanaryThatLeavesStopsTheRollout(t *testing.T) {
 func TestRemovingABusyLearnerStopsNothing(t *testing.T) {
 	run(t, 1, 3, func(s *site) {
 		s.Must(s.leader().Remove(s.cutOffBy("v1", 2).Machine))
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 	})
 }
 
@@ -120,7 +120,7 @@ func TestSilentVoterIsNotFollowedByAnother(t *testing.T) {
 				s.Must(test.act(s.hosts[0].Machine, victim.Machine))
 				s.wait(2 * time.Minute)
 				s.wantRuns("cut", 2)
-				s.wantStage(plan.Stopped)
+				s.wantProgress(plan.Stopped)
 			})
 		})
 	}
@@ -132,7 +132,7 @@ func TestSuccessUnderAnotherRoleDoesNotClearAFailure(t *testing.T) {
 		s.add(role("db"))
 		broken := true
 		s.push(change{name: "bad", apply: failsIf(func(*host) bool { return broken })})
-		s.wantStage(plan.Stopped)
+		s.wantProgress(plan.Stopped)
 
 		s.locked(func() { broken = false })
 		s.assign(canary, "web")
@@ -140,7 +140,7 @@ func TestSuccessUnderAnotherRoleDoesNotClearAFailure(t *testing.T) {
 		s.wantRuns("bad", 2)
 
 		s.resume() // control
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 	})
 }
 
@@ -164,7 +164,7 @@ func TestNoVoterStartsWhileAnotherIsFrozen(t *testing.T) {
 		s.do(api.Hold, next)
 		s.do(api.Hold, frozen)
 		s.push(v1)
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 
 		s.TCP.Freeze(frozen.Addr, true)
 		s.do(api.Release, next)
@@ -183,7 +183,7 @@ func TestFrozenLearnerDoesNotBecomeTheCanary(t *testing.T) {
 
 		s.TCP.Freeze(s.hosts[2].Addr, true) // It has the file, and is next.
 		s.do(api.Hold, hanging)
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 	})
 }
 
@@ -200,7 +200,7 @@ func TestFailureJustBeforeAGrantCancelsIt(t *testing.T) {
 		s.wait(4 * time.Second)
 		s.TCP.Freeze(next.Addr, false)
 
-		s.wantStage(plan.Stopped)
+		s.wantProgress(plan.Stopped)
 		s.wantRuns("bad", 1)
 	})
 }

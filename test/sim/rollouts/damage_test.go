@@ -40,7 +40,7 @@ func (h *host) holds(file []byte) sim.Check {
 
 func (s *site) rollOutFile(c change) []byte {
 	file := s.push(c)
-	s.wantStage(plan.Done)
+	s.wantProgress(plan.Done)
 	s.wantState(plan.UpToDate, s.hosts...)
 	return file
 }

@@ -30,7 +30,7 @@ func TestPushContinuesOnAVoterWithAWorkingDisk(t *testing.T) {
 		s.Equal(full.Leads(), false)
 
 		free()
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 		s.wantState(plan.UpToDate, s.hosts...)
 	})
 }

@@ -25,7 +25,7 @@ func TestNewPushDoesNotWaitForAVanishedLearner(t *testing.T) {
 
 		s.push(v2)
 		s.until(time.Second, func() bool { return len(s.runsOf("v2")) > 0 })
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 		s.Heal()
 		s.wantState(plan.UpToDate, s.hosts...)
 	})
@@ -38,7 +38,7 @@ func TestFrozenCanaryIsOfflineAndMayReturn(t *testing.T) {
 		s.TCP.Freeze(canary.Addr, true)
 		s.Soon(func() bool { return s.status(canary).Status == api.Offline })
 		s.wantState(plan.Missing, canary)
-		s.wantStage(plan.Stopped)
+		s.wantProgress(plan.Stopped)
 
 		s.TCP.Freeze(canary.Addr, false)
 		s.wantState(plan.UpToDate, s.hosts...)
@@ -69,7 +69,7 @@ func TestVanishedAndHangingLearnersFreeTheirSlots(t *testing.T) {
 		vanished := s.waitForStart("v1", 2)
 		vanished.Crash()
 
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 		s.wantState(plan.Missing, vanished)
 		s.wantState(plan.Blocked, hanging)
 		s.wantState(plan.UpToDate, s.hosts[0], s.hosts[4])
@@ -84,7 +84,7 @@ func TestHoldingAHangingCanaryChoosesAnother(t *testing.T) {
 		s.wantRuns("v1", 1)
 
 		s.do(api.Hold, s.hosts[1])
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 	})
 }
 
@@ -93,7 +93,7 @@ func TestCanaryWithAFullDiskIsReplaced(t *testing.T) {
 		full := s.hosts[1]
 		free := full.fillDisk()
 		s.push(v1)
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 		s.Contains(s.wantState(plan.Blocked, full), "cannot download")
 		s.Equal(s.leader().Fleet().Rollout.Canary, s.hosts[2].Name)
 
@@ -106,7 +106,7 @@ func TestCanaryThatCannotUnpackIsReplaced(t *testing.T) {
 	run(t, 1, 2, func(s *site) {
 		s.WriteFile(s.hosts[1].Path("bundle"), "")
 		s.push(v1)
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 		s.Contains(s.wantState(plan.Blocked, s.hosts[1]), "did not start")
 		s.wantRuns("v1", 2)
 	})
@@ -119,7 +119,7 @@ func TestLatecomersRetry(t *testing.T) {
 
 		s.locked(func() { mirrorDown = true })
 		s.wantState(plan.Failed, s.add(), s.add(), s.add())
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 
 		s.locked(func() { mirrorDown = false })
 		s.add()
@@ -194,7 +194,7 @@ func TestPushWithAKeyThatNobodyTrustsIsRefused(t *testing.T) {
 
 		s.trust(s.hosts[1]) // control
 		s.push(v2)
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 		s.wantState(plan.Blocked, s.hosts[0])
 	})
 }
@@ -211,7 +211,7 @@ func TestOfflineMachineIsNotBlamedForAnEarlierKey(t *testing.T) {
 		laptop.Stop()
 		s.key = usual
 		s.push(v2)
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 		s.wantState(plan.Outdated, laptop)
 	})
 }
@@ -229,7 +229,7 @@ func TestSystemWithoutAScriptIsSkipped(t *testing.T) {
 		delete(files, script)
 
 		s.Must(s.upload(s.signAs(s.key, s.leader().FleetID(), files)))
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 		s.wantState(plan.Skipped, s.hosts[1:]...)
 		s.wantRuns("v1", 1)
 		s.Now(s.leader().Healthy)

@@ -58,7 +58,7 @@ func TestEveryVoterKeepsTheLastTenPushes(t *testing.T) {
 		s.Equal(errors.Is(s.rollBack(3, 4), signed.ErrDamaged), true)
 		s.Must(s.rollBack(3, 3))
 		founder.Start()
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 		s.wantRuns("v3", 1+len(s.hosts))
 	})
 }

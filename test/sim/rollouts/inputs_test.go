@@ -68,7 +68,7 @@ func TestApplyWaitsForALostSecret(t *testing.T) {
 		s.Must(os.Remove(file))
 		s.Must(os.Mkdir(file, 0o700))
 		s.push(change{name: "next", apply: s.read})
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 		birch.Start()
 		s.wait(time.Minute)
 

@@ -38,7 +38,7 @@ func TestOrderOfMachines(t *testing.T) {
 
 		absent.Stop()
 		s.resume()
-		s.Contains(s.wantStage(plan.Waiting), absent.Name)
+		s.Contains(s.wantProgress(plan.Waiting), absent.Name)
 		s.wantRuns("v1", 8)
 		absent.Start()
 
@@ -58,7 +58,7 @@ func TestNextLeaderContinuesTheRollout(t *testing.T) {
 		s.wantState(plan.UpToDate, s.hosts[3:]...)
 
 		first.Start()
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 		s.wantRuns("large", 5) // The canary was asked by two leaders, and ran once.
 	})
 }
@@ -73,7 +73,7 @@ func TestBundleMayRestartEveryNode(t *testing.T) {
 				s.wait(2 * applyTime)
 				h.Start()
 			}
-			s.wantStage(plan.Done)
+			s.wantProgress(plan.Done)
 			s.wantRuns("v1", 2*len(s.hosts))
 			s.wantState(plan.UpToDate, s.hosts...)
 		})
@@ -117,7 +117,7 @@ func TestOfflineAndHeldMachinesCatchUp(t *testing.T) {
 		s.Cut(sim.Around(offline.Machine))
 
 		s.push(v1)
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 		s.wantRuns("v1", 1)
 		s.wantState(plan.Outdated, offline)
 		s.wantState(plan.Held, held)
@@ -159,7 +159,8 @@ func TestEveryLeaderReportsAStoppedRollout(t *testing.T) {
 
 		s.leader().Stop()
 		next := s.Leader(s.Running()...)
-		s.Soon(next.Reports(conditions.RolloutStopped.ID, "m03"), next.Counts(`pace_rollout_stage{stage="stopped"}`, 1))
+		s.Soon(next.Reports(conditions.RolloutStopped.ID, "m03"),
+			next.Counts(`pace_rollout_progress{progress="stopped"}`, 1))
 		s.push(v1)
 		s.Soon(next.Clears(conditions.RolloutStopped.ID))
 	})

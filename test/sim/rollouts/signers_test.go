@@ -72,7 +72,7 @@ func TestMachineThatWasOffFollowsTheSigners(t *testing.T) {
 		s.wait(time.Minute)
 		s.key = carol
 		s.push(v2)
-		s.wantStage(plan.Done)
+		s.wantProgress(plan.Done)
 
 		laptop.Start()
 		s.wantState(plan.UpToDate, s.hosts...)

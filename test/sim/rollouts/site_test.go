@@ -134,7 +134,7 @@ func (s *site) push(c change) []byte {
 func (s *site) rollOut(c change) {
 	s.Helper()
 	s.push(c)
-	s.wantStage(plan.Done)
+	s.wantProgress(plan.Done)
 	s.wantState(plan.UpToDate, s.hosts...)
 }
 
@@ -203,12 +203,12 @@ func (s *site) wantRuns(name string, count int) []scriptRun {
 	return s.runsOf(name)
 }
 
-// wantStage waits for a stage of the last push, and returns what the rollout waits for.
-func (s *site) wantStage(stage plan.Stage) (why string) {
+// wantProgress waits until the last push has come so far, and returns what the rollout waits for.
+func (s *site) wantProgress(progress plan.Progress) (why string) {
 	s.Helper()
 	s.until(patience, func() bool {
 		r := s.leader().Fleet().Rollout
-		return s.leader().Running() && r != nil && r.Serial == s.serial && r.Stage == stage
+		return s.leader().Running() && r != nil && r.Serial == s.serial && r.Progress == progress
 	})
 	return s.leader().Fleet().Rollout.Why
 }

@@ -1,0 +1,39 @@
+package rollout
+
+import (
+	"pace-node/internal/executor"
+	"pace-node/internal/fleet"
+)
+
+// phases maps each phase of an attempt on its machine to the state that the leader commits.
+// Most phases share one state, so that they cost no commit. Status shows their activity instead.
+var phases = map[executor.Phase]struct {
+	state    fleet.AttemptState
+	activity string
+}{
+	executor.Idle:              {fleet.NoAttempt, ""},
+	executor.Applying:          {fleet.AttemptRunning, "running apply"},
+	executor.Rebooting:         {fleet.AttemptRunning, "rebooting"},
+	executor.Reconnecting:      {fleet.AttemptRunning, "waiting for its network after a restart"},
+	executor.Confirming:        {fleet.AttemptRunning, "testing new connections"},
+	executor.Checking:          {fleet.AttemptRunning, "waiting for check to pass"},
+	executor.Soaking:           {fleet.AttemptRunning, "soaking"},
+	executor.Reconfirming:      {fleet.AttemptRunning, "testing new connections"},
+	executor.Reverting:         {fleet.AttemptRunning, "reverting"},
+	executor.RebootingToRevert: {fleet.AttemptRunning, "reverting"},
+	executor.NeedsReboot:       {fleet.AttemptNeedsReboot, ""},
+	executor.Applied:           {fleet.AttemptApplied, ""},
+	executor.Failed:            {fleet.AttemptFailed, ""},
+}
+
+// attemptState returns the state that the leader commits for a machine's status.
+func attemptState(status executor.Status) fleet.AttemptState {
+	phase, known := phases[status.Phase]
+	switch {
+	case !known: // During an upgrade, the root unit may be newer than this node.
+		return fleet.AttemptRunning
+	case phase.state == fleet.AttemptFailed && status.CutOff && status.RevertError == "":
+		return fleet.AttemptCutOff
+	}
+	return phase.state
+}
