@@ -23,19 +23,18 @@ const aboutMachine = {
 };
 
 // describe returns an audit entry in words, or null if another entry says the same.
-function describe({ did, what, subject = '' }) {
-  const detail = what.slice(subject.length).trim();
+function describe({ did, detail = '', subject = '' }) {
   const machine = store.fleet.byID.get(subject);
   const formerName = ['approve', 'approve-auto', 'forget', 'leave'].includes(did) && detail;
   const who = machine ? <MachineLink machine={machine} /> : <b>{formerName || subject.slice(0, 8)}</b>;
   if (aboutMachine[did]) return <>{who} {aboutMachine[did]}</>;
   switch (did) {
-    case 'role': return / (voter|learner)$/.test(detail) ? <>{who} became a {detail.split(' ').at(-1)}</> : null;
+    case 'role': return <>{who} changed its role: {detail}</>;
     case 'set': return detail.startsWith('provision.paused=') ? null : <>Setting changed: <code>{detail}</code></>;
     case 'label': return <>The assigned labels of {who} are now: <code>{detail}</code></>;
     case 'set-secret': return <>A secret was set: <code>{detail}</code></>;
     case 'remove-secret': return <>The secret <code>{detail}</code> was removed</>;
-    case 'push': return <>Rollout of <code class="bundle">{detail.split(' ')[0]}</code> started</>;
+    case 'push': return `Configuration ${detail}`;
     case 'queue-pause': return 'The rollout was paused';
     case 'queue-resume': return 'The rollout was resumed';
     case 'invite': return 'An invite was created';
@@ -63,7 +62,7 @@ export function Timeline({ events }) {
           <li>
             <span>{text}</span>
             <time dateTime={new Date(at).toJSON()} title={new Date(at).toLocaleString()}>
-              {ago(store.fleet.now - at).replace(/minutes?/, 'min')}
+              {ago(store.fleet.now - at, true)}
             </time>
           </li>
         ))}

@@ -1,14 +1,9 @@
 // The section "Needs attention". Each item describes one problem, and offers one action.
-import { ago, capital, count, duration, explainFailure, nameOf, names, sentence } from './format.js';
+import { ago, capital, count, duration, nameOf, names, sentence } from './format.js';
 import { Action, Copy, Icon, Section } from './parts.jsx';
 import { canChange, inState, joinLink, machineLink, showMachines, store, troubledStates } from './store.js';
 
 const show = (machine) => <a class="button" href={machineLink(machine)}><span>Show {machine.name}</span></a>;
-
-function failureText(machine) {
-  const { cause, outcome } = explainFailure(machine.configuration_error);
-  return `${cause} ${outcome}`;
-}
 
 function failures() {
   const failed = inState('failed');
@@ -26,7 +21,7 @@ function failures() {
     key: machine.id,
     icon: 'bad',
     title: `${machine.name} could not apply its configuration`,
-    text: failureText(machine),
+    text: sentence(machine.configuration_error ?? 'No reason is known'),
     action: show(machine),
   }));
 }
@@ -96,20 +91,14 @@ const ownRequest = ({ node }) => node.asks?.heard_ms != null && !raised(node, 'j
   action: <Copy text="pacectl approve">Copy command</Copy>,
 };
 
-function healthCheck({ id, severity, detail, remedy }, node) {
-  const [title, ...rest] = detail
-    .replace(/^The (disk|state directory)\b/, (subject) => `${subject} of ${node.name}`)
-    .replace(/^This machine\b/, () => node.name)
-    .split(/(?<=\.) /);
-  // Split at the last colon, so that no part of a machine's name ends up in the command.
-  const [, where = node.name, command] = remedy.match(/^(?:On (.*): )?(.*)$/s);
+function healthCheck({ id, severity, detail, remedy, run_on: runOn }, node) {
   return {
     id,
     icon: { alert: 'bad', warning: 'warn' }[severity] ?? 'info',
     serious: severity === 'alert',
-    title: title.replace(/\.$/, ''),
-    text: <>{rest.join(' ')} {remedy ? <>On {where}, run: <code>{command}</code></> : `Seen on ${node.name}.`}</>,
-    action: remedy && <Copy text={command}>Copy command</Copy>,
+    title: `${capital(id.replaceAll('-', ' '))}, on ${node.name}`,
+    text: <>{sentence(detail)} {remedy && <>On {runOn ?? node.name}, run: <code>{remedy}</code></>}</>,
+    action: remedy && <Copy text={remedy}>Copy command</Copy>,
   };
 }
 

@@ -11,12 +11,13 @@ export const keyGroups = (key) => key.match(/.{1,4}/g);
 
 const units = [['day', 86_400_000], ['hour', 3_600_000], ['minute', 60_000], ['second', 1000]];
 
-export function duration(ms) {
+export function duration(ms, short = false) {
   const [unit, size] = units.find(([, size]) => ms >= size) ?? units.at(-1);
-  return count(Math.max(1, Math.floor(ms / size)), unit);
+  const amount = Math.max(1, Math.floor(ms / size));
+  return short && unit === 'minute' ? `${amount} min` : count(amount, unit);
 }
 
-export const ago = (ms) => (ms < 60_000 ? 'just now' : `${duration(ms)} ago`);
+export const ago = (ms, short) => (ms < 60_000 ? 'just now' : `${duration(ms, short)} ago`);
 
 export function lastSeen(machine) {
   if (machine.status === 'online') return 'now';
@@ -26,15 +27,6 @@ export function lastSeen(machine) {
 
 export const platform = (text = '') =>
   text.replace(/^(linux|windows|darwin)\//, (_, system) => `${system === 'darwin' ? 'macOS' : capital(system)}, `);
-
-// explainFailure splits a machine's error into two sentences: the cause, and the outcome if it is known.
-export function explainFailure(error = '') {
-  const [, cause, previous] = error.match(/^(.*?)( \(went back to [\d-]+\))?$/s);
-  return {
-    cause: cause && sentence(cause.replace(/^(apply|check) (?=exited|timed out|failed|did not)/, 'Its $1 script ')),
-    outcome: previous ? 'It went back to the previous configuration.' : '',
-  };
-}
 
 // names lists up to three machines: "a, b, c, and 4 more".
 export function names(machines) {

@@ -23,7 +23,7 @@ function Push({ push }) {
         </p>
       </div>
       <time dateTime={new Date(at).toJSON()} title={new Date(at).toLocaleString()}>
-        {ago(store.fleet.now - at).replace(/minutes?/, 'min')}
+        {ago(store.fleet.now - at, true)}
       </time>
     </li>
   );

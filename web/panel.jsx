@@ -1,7 +1,7 @@
 // The side panel with one machine's details.
 import { useState } from 'preact/hooks';
 import { auditEvents, Timeline } from './activity.jsx';
-import { ago, capital, duration, explainFailure, keyGroups, lastSeen, platform } from './format.js';
+import { ago, capital, duration, keyGroups, lastSeen, platform } from './format.js';
 import { Output } from './output.jsx';
 import { Action, Dialog } from './parts.jsx';
 import { act, canChange, go, loadMachineDetails, store } from './store.js';
@@ -58,19 +58,17 @@ const runEvent = ({ at, outcome, error }) => ({
 });
 
 const historyEvents = (entry) => (entry.did === 'apply-failed'
-  ? [{ at: entry.at * 1000, text: failed(explainFailure(entry.what.slice(entry.subject.length).trim()).cause) }]
+  ? [{ at: entry.at * 1000, text: failed(entry.detail) }]
   : auditEvents([entry]));
 
 function Failure({ machine, queue, audit }) {
   const last = Math.max(0, ...[...audit, ...queue?.outcomes ?? []]
     .filter((event) => event.error || event.did === 'apply-failed').map((event) => event.at));
   const due = queue ? queue.loaded + queue.entry.due_ms - Date.now() : 0;
-  const { cause, outcome } = explainFailure(machine.configuration_error);
   return (
     <div class="problem">
       <h3 class="bad">Configuration failed {last > 0 && ago(store.fleet.now - last * 1000)}</h3>
-      <p>{cause}</p>
-      {outcome && <p class="small muted">{outcome}</p>}
+      <p>{machine.configuration_error}</p>
       {due > 0 && <p class="small muted">The next retry is in {duration(due)}.</p>}
       <p><Action name="reprovision" id={machine.id} primary>Try again now</Action></p>
     </div>

@@ -58,3 +58,11 @@ func Command(template string, args ...string) string {
 		return strings.ToUpper(strings.Trim(name, "{}"))
 	})
 }
+
+// OnMachine returns a command with the machine to run it on, for display. machine may be empty.
+func OnMachine(machine, command string) string {
+	if machine == "" || command == "" {
+		return command
+	}
+	return "On " + machine + ": " + command
+}

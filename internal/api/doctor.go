@@ -14,4 +14,5 @@ type DoctorFinding struct {
 	Verdict string `json:"verdict"`          // ok, unknown, notice, warning, problem
 	Detail  string `json:"detail"`           // a sentence
 	Remedy  string `json:"remedy,omitempty"` // a command to paste
+	RunOn   string `json:"run_on,omitempty"` // the machine to run Remedy on, if it is not this one
 }

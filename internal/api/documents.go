@@ -170,15 +170,19 @@ type MemberStatus struct {
 	Role         fleet.Role        `json:"role"` // voter, learner, voter-pending, leaving
 	Platform     string            `json:"platform,omitempty"`
 	Version      string            `json:"version,omitempty"`
-	Provisioning string            `json:"provisioning,omitempty"`
-	Endpoints    wire.Endpoints    `json:"endpoints"`
-	HeardMS      *int64            `json:"heard_ms"`           // null: not heard since this node started
-	Self         bool              `json:"self,omitempty"`     // the node that answers
-	Arrived      bool              `json:"arrived"`            // connected since its approval; a learner assumes so
-	ApprovedAt   int64             `json:"admitted,omitempty"` // Unix seconds
-	ApprovedBy   string            `json:"admitted_by,omitempty"`
-	ApprovedMS   int64             `json:"admitted_ms,omitempty"` // since its approval, if known
-	Status       Presence          `json:"status"`                // online, offline or unknown
+	Provisioning string            `json:"provisioning,omitempty"` // provisioned, failing or -
+
+	// ProvisioningError says why the helper's data or a secret has not reached the machine.
+	ProvisioningError string `json:"provisioning_error,omitempty"`
+
+	Endpoints  wire.Endpoints `json:"endpoints"`
+	HeardMS    *int64         `json:"heard_ms"`           // null: not heard since this node started
+	Self       bool           `json:"self,omitempty"`     // the node that answers
+	Arrived    bool           `json:"arrived"`            // connected since its approval; a learner assumes so
+	ApprovedAt int64          `json:"admitted,omitempty"` // Unix seconds
+	ApprovedBy string         `json:"admitted_by,omitempty"`
+	ApprovedMS int64          `json:"admitted_ms,omitempty"` // since its approval, if known
+	Status     Presence       `json:"status"`                // online, offline or unknown
 	// System is absent until the leader has heard from the machine since its own start.
 	System wire.System `json:"system,omitzero"`
 	// PromoteCommand is the command that promotes a learner. Only --cluster-status sets it.
@@ -249,7 +253,8 @@ type ConditionStatus struct {
 	ID       string `json:"id"`
 	Severity string `json:"severity"` // notice, warning, alert
 	Detail   string `json:"detail"`
-	Remedy   string `json:"remedy"`
+	Remedy   string `json:"remedy"`           // a command to paste; may be empty
+	RunOn    string `json:"run_on,omitempty"` // the machine to run Remedy on, if it is not this one
 	SinceMS  int64  `json:"since_ms"`
 }
 
@@ -399,7 +404,8 @@ type AuditEntry struct {
 	At       int64  `json:"at"` // Unix seconds, the leader's clock
 	By       string `json:"by"` // usually the key of the machine that acted
 	Did      string `json:"did"`
-	What     string `json:"what"`
+	What     string `json:"what"` // Subject and Detail, joined by a space
+	Detail   string `json:"detail,omitempty"`
 	Revision uint64 `json:"revision"`
 	Subject  string `json:"subject,omitempty"` // the affected machine's id
 	ByName   string `json:"by_name,omitempty"` // the acting machine's current name

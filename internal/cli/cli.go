@@ -279,7 +279,8 @@ func (a *app) finish(err error) int {
 	case a.json:
 		_ = a.print(&api.FailureDocument{Error: failure}, nil) // the status reports the failure anyway
 	case a.script:
-		fmt.Fprintf(a.Stderr, "pace-node: %s\nremedy: %s\n", api.Sentence(failure.Reason), api.Sentence(failure.Remedy))
+		remedy := api.Sentence(a.hint(failure.Remedy))
+		fmt.Fprintf(a.Stderr, "pace-node: %s\nremedy: %s\n", api.Sentence(failure.Reason), remedy)
 	default:
 		t := &text{Terminal: a.Terminal}
 		t.line("%s %s", red("error:"), failure.Reason)

@@ -58,7 +58,8 @@ func (a *app) printReport(t *text, report api.DoctorReport, all bool) {
 	for _, f := range report.Findings {
 		verdicts[f.Verdict]++
 		if all || f.Verdict != "ok" {
-			findings = append(findings, problem{label: severityLabels[f.Verdict], what: f.Detail, toFix: f.Remedy})
+			findings = append(findings,
+				problem{label: severityLabels[f.Verdict], what: f.Detail, toFix: f.Remedy, runOn: f.RunOn})
 		}
 	}
 

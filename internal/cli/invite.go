@@ -215,7 +215,7 @@ func (a *app) join(typed string, noWait bool) error {
 	}
 	inv, err := invite.Parse(typed)
 	if err != nil {
-		return usageError("To create an invite, run this on a voter: pacectl invite", "%v", err)
+		return usageError("To create an invite, run this on a voter: sudo pacectl invite", "%v", err)
 	}
 
 	if a.via != "" {

@@ -105,7 +105,7 @@ func (f *fleet) events(log []api.AuditEntry) []api.AuditEntry {
 	formerNames := map[string]string{}
 	for i, entry := range slices.Backward(log) {
 		if entry.Did == "forget" || entry.Did == "leave" {
-			formerNames[entry.Subject] = logDetail(entry)
+			formerNames[entry.Subject] = entry.Detail
 		}
 		log[i].Name = cmp.Or(entry.Name, formerNames[entry.Subject])
 	}
@@ -126,11 +126,7 @@ func (f *fleet) events(log []api.AuditEntry) []api.AuditEntry {
 	return log
 }
 
-func logDetail(e api.AuditEntry) string {
-	return strings.TrimSpace(strings.TrimPrefix(e.What, e.Subject))
-}
-
 func logSentence(e api.AuditEntry) string {
 	sentence := cmp.Or(logSentences[e.Did], e.Did+": {name} {detail}")
-	return strings.NewReplacer("{name}", cmp.Or(e.Name, e.Subject), "{detail}", logDetail(e)).Replace(sentence)
+	return strings.NewReplacer("{name}", cmp.Or(e.Name, e.Subject), "{detail}", e.Detail).Replace(sentence)
 }

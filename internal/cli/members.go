@@ -319,7 +319,7 @@ func (a *app) remindOfSecrets(removed []member) {
 	const advice = "If you no longer control its disk, change them: pacectl secret set NAME"
 	all, err := fetch(a, api.ListSecrets)
 	if err != nil {
-		a.note("a removed machine keeps any secrets that it had. %s", a.hint(advice))
+		a.note("a removed machine keeps any secrets that it had. %s", advice)
 		return
 	}
 
@@ -332,7 +332,7 @@ func (a *app) remindOfSecrets(removed []member) {
 		}
 	}
 	if len(names) > 0 {
-		a.note("a removed machine had these secrets: %s. %s", strings.Join(names, ", "), a.hint(advice))
+		a.note("a removed machine had these secrets: %s. %s", strings.Join(names, ", "), advice)
 	}
 }
 

@@ -1,10 +1,8 @@
 package cli
 
 import (
-	"cmp"
 	"fmt"
 	"io"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,7 +11,6 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/local"
-	"pace-node/internal/host"
 )
 
 // text collects output for people. It escapes every string argument, so other machines cannot control the terminal.
@@ -147,47 +144,7 @@ func (a *app) done(result *api.Done, err error) error {
 
 // note prints a remark on stderr.
 func (a *app) note(format string, args ...any) {
-	fmt.Fprintln(a.Stderr, "note:", api.Sentence(fmt.Sprintf(format, args...)))
-}
-
-var (
-	suggestedCommand = regexp.MustCompile(`(^|: |run )(sudo )?pacectl `)
-	otherMachine     = regexp.MustCompile(`\b[Oo]n [^:]*: |\bthere\b|^Usage: |--help`)
-	// machineCommand matches the commands that act where they are typed, even after pacectl use.
-	machineCommand = regexp.MustCompile(`pacectl (doctor|recover|leave|join|backup|restore|dashboard|trust [^-])`)
-	systemCommand  = regexp.MustCompile(`^(sudo|df|ls|mount|ping|journalctl|netstat|w32tm|dir) `)
-)
-
-// hint adds what a suggested pacectl command needs to work in the same shell: sudo, --via or --state-dir.
-// It leaves a command for another machine alone.
-func (a *app) hint(advice string) string {
-	if otherMachine.MatchString(advice) || strings.Contains(advice, "pacectl use ") { // "use" takes no such flags.
-		return advice
-	}
-
-	// Over ssh, the advice is about the host. --via can neither use sudo nor run other programs.
-	remote := cmp.Or(a.via, a.reachedVia)
-	rootCanForward := strings.HasPrefix(advice, "sudo pacectl ") && a.reachedVia != "" && os.Geteuid() == 0
-	if remote != "" && systemCommand.MatchString(advice) && !rootCanForward {
-		return "On " + remote + ", run: " + advice
-	}
-	via := a.typedVia()
-	if machineCommand.MatchString(advice) {
-		via = remote
-	}
-
-	words := append([]string{"pacectl"}, a.nodeFlags...)
-	if via != "" {
-		words = append(words, "--via="+via)
-	} else if os.Getenv("SUDO_USER") != "" && a.reachedVia == "" && os.Geteuid() == 0 {
-		words = append([]string{"sudo"}, words...)
-	}
-	if len(words) == 1 {
-		return advice
-	}
-
-	command := strings.Join(each(words, host.ShellQuote), " ")
-	return suggestedCommand.ReplaceAllString(advice, "${1}"+strings.ReplaceAll(command, "$", "$$")+" ")
+	fmt.Fprintln(a.Stderr, "note:", api.Sentence(a.hint(fmt.Sprintf(format, args...))))
 }
 
 // duration rounds milliseconds down to one unit: "3 days".

@@ -329,7 +329,7 @@ func (a *app) fleetLines(t *text, status *api.FleetStatus) {
 		t.line("setting %s", columns)
 	}
 	for _, check := range status.Conditions {
-		t.line("condition %s\nremedy %s", conditionLine(check), a.hint(check.Remedy))
+		t.line("condition %s\nremedy %s", conditionLine(check), a.remedy(check.RunOn, check.Remedy))
 	}
 }
 
@@ -341,8 +341,8 @@ func memberLines(t *text, m member) {
 		seen = "never arrived"
 	}
 
-	state, _, _ := strings.Cut(m.Provisioning, ":")
-	columns := words(m.ID, m.Name, string(m.Role), m.Platform, m.Version, state, m.Endpoints.Fleet, m.RaftEndpoint())
+	columns := words(m.ID, m.Name, string(m.Role), m.Platform, m.Version, m.Provisioning,
+		m.Endpoints.Fleet, m.RaftEndpoint())
 	t.line("%s %s", columns, seen)
 	if len(m.Labels) > 0 {
 		t.line("labels %s", words(labels(m)...))
@@ -371,7 +371,7 @@ func (a *app) nodeCmd() *cobra.Command {
 					t.line("conditions  none")
 				}
 				for _, check := range node.Conditions {
-					t.line("conditions  %s\nremedy  %s", conditionLine(check), a.hint(check.Remedy))
+					t.line("conditions  %s\nremedy  %s", conditionLine(check), a.remedy(check.RunOn, check.Remedy))
 				}
 			})
 		},

@@ -268,7 +268,7 @@ func (a *app) printSecretChange(f *fleet, affected []member, revision uint64, li
 
 	err := a.print(&api.Done{Text: strings.Join(lines, "\n"), Revision: revision}, func(t *text) {
 		for _, line := range lines {
-			t.line("%s", line)
+			t.line("%s", a.hint(line))
 		}
 	})
 	if len(lacking) > 0 {

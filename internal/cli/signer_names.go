@@ -56,15 +56,14 @@ func (n signerNames) show(fingerprint, author string) string {
 	return showSigner(cmp.Or(n.listed[fingerprint], author), fingerprint)
 }
 
-// loggedSigner matches the signer in an entry of the audit log.
-var loggedSigner = regexp.MustCompile(` by (SHA256:[\w+/]{43})`)
+var fingerprintPattern = regexp.MustCompile(`SHA256:[\w+/]{43}`)
 
-// inLog names the signer in the sentence for a log entry. Any later fingerprint may be part of a command, and stays.
+// inLog returns the sentence for a log entry, with the name of the signer added to the first key fingerprint.
+// A later fingerprint may be part of a command that was run, so it stays as it is.
 func (n signerNames) inLog(entry api.AuditEntry) string {
-	sentence := logSentence(entry)
-	found := loggedSigner.FindStringSubmatch(sentence)
-	if found == nil || !slices.Contains([]string{"push", "run", "set-secret", "signers"}, entry.Did) {
-		return sentence
+	signer := fingerprintPattern.FindString(entry.Detail)
+	if signer != "" && slices.Contains([]string{"push", "run", "set-secret", "signers"}, entry.Did) {
+		entry.Detail = strings.Replace(entry.Detail, signer, n.show(signer, ""), 1)
 	}
-	return strings.Replace(sentence, found[1], n.show(found[1], ""), 1)
+	return logSentence(entry)
 }

@@ -39,6 +39,7 @@ func (a *app) statusCmd() *cobra.Command {
 type problem struct {
 	label       styled
 	what, toFix string
+	runOn       string // the machine to run toFix on, if it is not the node's own
 	otherwise   string // advice for when toFix is impossible; may be empty
 }
 
@@ -178,7 +179,8 @@ func (f *fleet) problems() (problems, notes []problem) {
 	}
 
 	for _, check := range f.Conditions {
-		item := problem{label: severityLabels[check.Severity], what: check.Detail, toFix: check.Remedy}
+		item := problem{label: severityLabels[check.Severity], what: check.Detail,
+			toFix: check.Remedy, runOn: check.RunOn}
 		switch {
 		case conditions.EnrollmentRequestsWaiting.Is(check), conditions.ConfigurationFailing.Is(check),
 			conditions.ProvisioningFailing.Is(check) && len(troubled) > 0:
@@ -194,9 +196,8 @@ func (f *fleet) problems() (problems, notes []problem) {
 	for _, m := range f.inState(api.Offline) {
 		if m.Role == fleetstate.RoleVoter {
 			what := "The voter " + f.name(m) + " is offline"
-			toFix := "On " + f.arg(m) + ": pacectl doctor"
-			problems = append(problems,
-				problem{label: yellow("WARNING"), what: what, toFix: toFix, otherwise: f.lostVoterAdvice(m)})
+			problems = append(problems, problem{label: yellow("WARNING"), what: what,
+				toFix: "sudo pacectl doctor", runOn: f.arg(m), otherwise: f.lostVoterAdvice(m)})
 		}
 	}
 
@@ -226,7 +227,7 @@ func (a *app) printProblems(t *text, problems []problem) {
 		lines := wrap(p.what, t.Width-len(indent))
 		t.line("  %s%s%s", p.label, indent[2+p.label.width():], lines[0])
 		if p.toFix != "" {
-			lines = append(lines, a.hint(p.toFix))
+			lines = append(lines, a.remedy(p.runOn, p.toFix))
 		}
 		if p.otherwise != "" {
 			lines = append(lines, a.hint(p.otherwise))

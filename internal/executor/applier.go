@@ -26,7 +26,7 @@ import (
 
 // Reasons to refuse a bundle, besides signed.ErrDamaged. Nothing has run when one of them is returned.
 var (
-	ErrNoKeys    = errors.New("this machine trusts no key; run on it: pacectl trust FILE.pub")
+	ErrNoKeys    = errors.New("this machine trusts no key; run on it: sudo pacectl trust FILE.pub")
 	ErrUntrusted = errors.New("the signing key is not trusted")
 	ErrFleet     = errors.New("the bundle was signed for another fleet")
 	ErrOlder     = errors.New("the bundle is outdated")
@@ -376,7 +376,7 @@ func (a *applier) checkTrust(fingerprint string) ([]signed.Key, error) {
 	case len(keys) == 0:
 		return nil, ErrNoKeys
 	case signed.IndexKey(keys, fingerprint) < 0:
-		return nil, fmt.Errorf("%w: %s; to list this machine's keys, run on it: pacectl trust",
+		return nil, fmt.Errorf("%w: %s; to list this machine's keys, run on it: sudo pacectl trust",
 			ErrUntrusted, fingerprint)
 	}
 	return keys, nil

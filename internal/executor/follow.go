@@ -189,7 +189,7 @@ func (r *Runner) FollowSigners(ctx context.Context, self Identity, versions []st
 	}
 
 	if latest := chain.Latest(); err == nil && next.following.ID != latest.ID {
-		return fmt.Errorf("it does not trust %s, which signed the signer list; run on it: pacectl trust FILE.pub",
+		return fmt.Errorf("it does not trust %s, which signed the signer list; run on it: sudo pacectl trust FILE.pub",
 			latest.Signer)
 	}
 	return err

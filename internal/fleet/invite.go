@@ -15,7 +15,7 @@ const (
 	// MaxInviteSeconds is the longest life of an invite: 365 days.
 	MaxInviteSeconds = 365 * 24 * 60 * 60
 
-	hintNewInvite = "create a new invite on a voter: pacectl invite"
+	hintNewInvite = "create a new invite on a voter: sudo pacectl invite"
 )
 
 // Invite lets machines that know a secret approve themselves as learners. Only voters hold invites.

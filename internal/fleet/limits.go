@@ -85,7 +85,7 @@ func checkID(id string) *refusal {
 
 func checkKey(key identity.PublicKey) *refusal {
 	if key.Check() != nil {
-		return refuse("To see a machine's key, run on that machine: pacectl key", "the key is missing or invalid")
+		return refuse("To see a machine's key, run on that machine: sudo pacectl key", "the key is missing or invalid")
 	}
 	return nil
 }

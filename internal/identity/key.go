@@ -17,7 +17,7 @@ var (
 	ErrSmallOrder = errors.New("weak key: it has small order, so anybody could sign with it")
 
 	errNotCanonical = errors.New("invalid key: its encoding is not canonical")
-	errKeyText      = errors.New("a key has 43 characters of base64url; run pacectl key on that machine")
+	errKeyText      = errors.New("a key has 43 characters of base64url; run sudo pacectl key on that machine")
 )
 
 // PublicKey is an Ed25519 public key.

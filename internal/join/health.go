@@ -163,9 +163,9 @@ func (f *Finder) noteJoinFailure(endpoint, name string, err error) {
 	}
 
 	if time.Since(f.health.firstFailure) >= joinFailingAfter {
-		why, remedy := explainFailure(endpoint, name, err)
-		f.manager.Board.RaiseWith(conditions.JoinFailing,
-			"Cannot join the fleet at "+api.Word(endpoint)+": "+why, remedy)
+		why, runOn, remedy := explainFailure(endpoint, name, err)
+		f.manager.Board.RaiseOn(conditions.JoinFailing,
+			"Cannot join the fleet at "+api.Word(endpoint)+": "+why, runOn, remedy)
 	}
 }
 
@@ -203,8 +203,9 @@ func (f *Finder) checkSeeds() {
 		f.manager.Board.Clear(conditions.SeedFailing)
 		return
 	}
-	why, remedy := explainFailure(failed, "", f.health.seeds[failed])
-	f.manager.Board.RaiseWith(conditions.SeedFailing, "Cannot reach the seed "+api.Word(failed)+": "+why, remedy)
+	why, runOn, remedy := explainFailure(failed, "", f.health.seeds[failed])
+	f.manager.Board.RaiseOn(conditions.SeedFailing,
+		"Cannot reach the seed "+api.Word(failed)+": "+why, runOn, remedy)
 }
 
 func (f *Finder) showForeign() {
@@ -220,8 +221,8 @@ func (f *Finder) showForeign() {
 		slices.Sort(details)
 
 		if separate {
-			f.manager.Board.RaiseWith(condition, strings.Join(append(details, separateAdvice), ". "),
-				"On each machine that should move: sudo pacectl leave")
+			f.manager.Board.RaiseOn(condition, strings.Join(append(details, separateAdvice), ". "),
+				"each machine that should move", "sudo pacectl leave")
 		} else {
 			f.manager.Board.Set(len(details) > 0, condition, strings.Join(details, ". "))
 		}

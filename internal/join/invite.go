@@ -161,7 +161,7 @@ func (f *Finder) tryInvite(ctx context.Context, inv *invite.Invite) (problem err
 			return
 		case answer.refused != "":
 			why := answer.refused + ", so this machine needs approval to join"
-			problem = api.Refuse(why, "on a voter, run pacectl approve, or create a new invite with pacectl invite")
+			problem = api.Refuse(why, "on a voter, run sudo pacectl approve, or create a new one: sudo pacectl invite")
 			f.manager.Board.Raise(conditions.InviteFailed, "The invite was refused: "+why)
 		default:
 			f.manager.Board.Clear(conditions.InviteFailed)
@@ -197,7 +197,7 @@ func (f *Finder) askVoters(ctx context.Context, inv *invite.Invite) (refusal *re
 			return nil, err
 		}
 		if err != nil {
-			why, _ := explainFailure(endpoint, "", err)
+			why, _, _ := explainFailure(endpoint, "", err)
 			failure = cmp.Or(failure, fmt.Errorf("voter at %s: %s", endpoint, why))
 		} else if answer.refused == "" {
 			return answer, nil

@@ -64,7 +64,7 @@ func (s *Service) list(view api.View) api.QueueList {
 		if leader := s.node.LeaderID(); leader != "" {
 			where = s.name(leader)
 		}
-		out.Note = learnerNote + ". To see all machines, run pacectl queue on " + where
+		out.Note = learnerNote + ". To see all machines, run sudo pacectl queue on " + where
 	}
 
 	for member := range state.Members() {

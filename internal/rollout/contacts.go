@@ -267,7 +267,7 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 		case l.newest.Bundle != release.Bundle: // The answer is about another bundle's key.
 		case m.Role == fleet.RoleLearner && api.HasCode(err, wire.CodeRosterNotApplied):
 			c.answers = false
-			c.fail("it does not follow this leader. After a recovery, run on it: pacectl recover --follow=KEY")
+			c.fail("it does not follow this leader. After a recovery, run on it: sudo pacectl recover --follow=KEY")
 			c.staleEpoch = true
 			if c.stale { // It has announced itself since this probe began.
 				c.retryAt = time.Time{}

@@ -70,7 +70,7 @@ var Codes = []CodeInfo{
 	{
 		Code: CodeNotMember, Name: "not-a-member",
 		Text: "this key does not belong to a member of the fleet",
-		Hint: "This machine must join first. On a voter, run: pacectl approve",
+		Hint: "This machine must join first. On a voter, run: sudo pacectl approve",
 	},
 	{
 		Code: CodeRevoked, Name: "revoked",
@@ -79,22 +79,22 @@ var Codes = []CodeInfo{
 	{
 		Code: CodeWaitingListFull, Name: "waiting-list-full",
 		Text: "the waiting list is full",
-		Hint: "On a voter, run: pacectl approve",
+		Hint: "On a voter, run: sudo pacectl approve",
 	},
 	{
 		Code: CodeSourceFull, Name: "source-full",
 		Text: "too many machines of this network are waiting",
-		Hint: "On a voter, run: pacectl approve",
+		Hint: "On a voter, run: sudo pacectl approve",
 	},
 	{
 		Code: CodeKeyMismatch, Name: "key-mismatch",
 		Text: "the key does not match the session's key",
-		Hint: "Compare the keys. On that machine, run: pacectl key",
+		Hint: "Compare the keys. On that machine, run: sudo pacectl key",
 	},
 	{
 		Code: CodeBadSignature, Name: "bad-signature",
 		Text: "the signature does not verify",
-		Hint: "Compare the keys. On that machine, run: pacectl key",
+		Hint: "Compare the keys. On that machine, run: sudo pacectl key",
 	},
 	{
 		Code: CodeLeaseRefused, Name: "lease-refused",

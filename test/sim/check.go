@@ -142,7 +142,7 @@ func (m *Machine) Revokes(other *Machine) Check {
 func (m *Machine) Reports(id string, parts ...string) Check {
 	return func() bool {
 		return slices.ContainsFunc(m.Health().List(), func(c api.ConditionStatus) bool {
-			return c.ID == id && containsAll(c.Detail+" "+c.Remedy, parts)
+			return c.ID == id && containsAll(c.Detail+" "+api.OnMachine(c.RunOn, c.Remedy), parts)
 		})
 	}
 }

@@ -25,6 +25,7 @@ type conditionState struct {
 	condition      *Condition
 	raised         bool
 	detail, remedy string
+	runOn          string
 	since          time.Time
 	logged         map[string]time.Time // by event
 	unlogged       int                  // how often it was raised or cleared since the last log line
@@ -43,16 +44,21 @@ func NewBoard(logger *slog.Logger) *Board {
 
 // Raise raises or updates a condition with its usual remedy, filled with args. detail is one plain sentence.
 func (b *Board) Raise(condition *Condition, detail string, args ...string) {
-	b.RaiseWith(condition, detail, api.Command(condition.Remedy, args...))
+	b.RaiseOn(condition, detail, condition.RunOn, api.Command(condition.Remedy, args...))
 }
 
 // RaiseWith is Raise with another remedy, which must be safe to paste.
 func (b *Board) RaiseWith(condition *Condition, detail, remedy string) {
+	b.RaiseOn(condition, detail, "", remedy)
+}
+
+// RaiseOn is RaiseWith for a remedy that must run on another machine. runOn names or describes that machine.
+func (b *Board) RaiseOn(condition *Condition, detail, runOn, remedy string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
 	state := b.states[condition]
-	if state.raised && state.detail == detail && state.remedy == remedy {
+	if state.raised && state.detail == detail && state.remedy == remedy && state.runOn == runOn {
 		return
 	}
 
@@ -63,6 +69,7 @@ func (b *Board) RaiseWith(condition *Condition, detail, remedy string) {
 	}
 	state.detail = detail
 	state.remedy = remedy
+	state.runOn = runOn
 	b.log(state)
 }
 
@@ -119,7 +126,7 @@ func (b *Board) log(c *conditionState) {
 
 	attrs := []any{"event", event, "id", c.condition.ID, "severity", c.condition.Severity.String()}
 	if c.raised {
-		attrs = append(attrs, "detail", api.Sentence(c.detail), "remedy", c.remedy)
+		attrs = append(attrs, "detail", api.Sentence(c.detail), "remedy", api.OnMachine(c.runOn, c.remedy))
 	}
 	if c.unlogged > 1 {
 		attrs = append(attrs, "count", c.unlogged)
@@ -156,7 +163,7 @@ func (c *conditionState) message() string {
 	case !c.raised:
 		return "Resolved: " + strings.ReplaceAll(c.condition.ID, "-", " ")
 	case c.remedy != "":
-		return api.Sentence(c.detail) + ". Next step: " + c.remedy
+		return api.Sentence(c.detail) + ". Next step: " + api.OnMachine(c.runOn, c.remedy)
 	}
 	return api.Sentence(c.detail)
 }
@@ -188,7 +195,7 @@ func (b *Board) List() []api.ConditionStatus {
 		for _, condition := range All {
 			if c := b.states[condition]; c.raised && condition.Severity == severity {
 				out = append(out, api.ConditionStatus{ID: condition.ID, Severity: severity.String(), Detail: c.detail,
-					Remedy: c.remedy, SinceMS: time.Since(c.since).Milliseconds()})
+					Remedy: c.remedy, RunOn: c.runOn, SinceMS: time.Since(c.since).Milliseconds()})
 			}
 		}
 	}

@@ -16,7 +16,7 @@ var (
 	BeaconsFailing            = declare("beacons-failing", Warning, "sudo pacectl doctor")
 	NobodyHeard               = declare("nobody-heard", Notice, "sudo pacectl doctor")
 	CatchingUp                = declare("catching-up", Notice, "")
-	ForeignFleetVisible       = declare("foreign-fleet-visible", Warning, "On the fleet to pin: pacectl node")
+	ForeignFleetVisible       = declare("foreign-fleet-visible", Warning, "pacectl node").on("the fleet to pin")
 	FleetSplitHealing         = declare("fleet-split-healing", Alert, "pacectl machines")
 	EnrollmentWindowOpen      = declare("enrollment-window-open", Notice, "pacectl approve --all-for=off")
 	EnrollmentListFull        = declare("enrollment-list-full", Warning, "pacectl approve --list")
@@ -31,9 +31,9 @@ var (
 	ConsensusStoreUnwritable  = declare("consensus-store-unwritable", Alert, api.ShowDisk)
 	SingleVoterFleet          = declare("single-voter-fleet", Notice, "")
 	TwoVoterFleet             = declare("two-voter-fleet", Warning, "")
-	PromotionStalled          = declare("promotion-stalled", Warning, "On {machine}: sudo pacectl doctor")
+	PromotionStalled          = declare("promotion-stalled", Warning, "sudo pacectl doctor")
 	ClockSkewed               = declare("clock-skewed", Warning, api.SyncClock)
-	IdentityCloned            = declare("identity-cloned", Alert, "On the copy: "+api.ResetService)
+	IdentityCloned            = declare("identity-cloned", Alert, api.ResetService).on("the copy")
 	PeersNeverAuthenticated   = declare("peers-never-authenticated", Warning, "sudo pacectl doctor")
 	DiscoveryNoInterface      = declare("discovery-no-interface", Warning, api.SetSeed)
 	MixedNodeVersions         = declare("mixed-node-versions", Notice, "pacectl machines")
@@ -68,6 +68,7 @@ type Condition struct {
 	ID       string
 	Severity Severity
 	Remedy   string // the usual fix, as a template for api.Command; empty if there is no usual fix
+	RunOn    string // the machine to run Remedy on; empty for this machine
 }
 
 // All lists every condition, in the order above.
@@ -77,6 +78,11 @@ func declare(id string, severity Severity, remedy string) *Condition {
 	condition := &Condition{ID: id, Severity: severity, Remedy: remedy}
 	All = append(All, condition)
 	return condition
+}
+
+func (c *Condition) on(machine string) *Condition {
+	c.RunOn = machine
+	return c
 }
 
 // In reports whether a status document lists the condition.

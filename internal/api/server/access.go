@@ -74,7 +74,7 @@ func allowed(verb wire.VerbInfo, kind peerKind) bool {
 
 // authorize returns why p may not send the verb now, or nil.
 func (s *Server) authorize(p Peer, verb wire.VerbInfo) error {
-	const approve = "to add the machine, run pacectl approve on a voter"
+	const approve = "to add the machine, run sudo pacectl approve on a voter"
 	kind, denied := s.classify(p)
 	switch {
 	case allowed(verb, kind):

@@ -175,7 +175,7 @@ func checkFleet(f *facts) findings {
 	case !f.running():
 		return nil
 	case join != nil && join.LeaderName != "":
-		return found(notice, "This machine is waiting for approval", "On {leader}: pacectl approve", join.LeaderName)
+		return found(notice, "This machine is waiting for approval", "pacectl approve").on(api.Word(join.LeaderName))
 	case join != nil && join.Endpoint != "":
 		return found(notice, "The fleet at "+join.Endpoint+" has not answered the join request yet",
 			"pacectl doctor {host}", join.Endpoint)

@@ -33,6 +33,14 @@ func found(verdict, detail, remedy string, args ...string) findings {
 	return findings{{Verdict: verdict, Detail: detail, Remedy: api.Command(remedy, args...)}}
 }
 
+// on says that the remedies must run on another machine.
+func (all findings) on(machine string) findings {
+	for i := range all {
+		all[i].RunOn = machine
+	}
+	return all
+}
+
 func passed(detail string) findings { return found(ok, detail, "") }
 
 // add appends the results of a check, and reports whether they are free of problems.
@@ -110,12 +118,13 @@ func fromCondition(c api.ConditionStatus) findings {
 	verdict := verdicts[c.Severity]
 	switch {
 	case conditions.NobodyHeard.Is(c):
-		c.Remedy = "On the other machine: " + runDoctor
+		c.Remedy = runDoctor
+		c.RunOn = "the other machine"
 		c.Detail += ". Across a router, start the node with --fleet-seed=HOST"
-	case c.Remedy == api.Command(runDoctor): // The user is already running it.
+	case c.Remedy == api.Command(runDoctor) && c.RunOn == "": // The user is already running it.
 		c.Remedy = ""
 	case conditions.JoinFailing.Is(c), conditions.SeedFailing.Is(c), conditions.StateDirNearlyFull.Is(c):
 		verdict = problem
 	}
-	return found(cmp.Or(verdict, unknown), c.Detail, c.Remedy)
+	return found(cmp.Or(verdict, unknown), c.Detail, c.Remedy).on(c.RunOn)
 }

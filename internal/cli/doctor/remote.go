@@ -21,8 +21,6 @@ import (
 	"pace-node/internal/wire"
 )
 
-const doctorThere = "On {host}: " + runDoctor
-
 // remote checks another machine. checkIdentity fills in the fields that later checks need.
 type remote struct {
 	host, port string
@@ -73,7 +71,7 @@ func (r *remote) checkTCP(ctx context.Context) findings {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(r.host, r.port))
 	if err != nil {
 		detail := "TCP port " + r.port + " is unreachable: " + cause(err) + ". Check the firewall on both machines"
-		return found(problem, detail, doctorThere, r.host)
+		return found(problem, detail, runDoctor).on(r.host)
 	}
 	conn.Close()
 	return passed("TCP port " + r.port + " is open")
@@ -98,7 +96,7 @@ func (r *remote) checkIdentity(ctx context.Context) findings {
 			api.PingLarge, r.host)
 	case err != nil:
 		return found(problem, "The program on port "+r.port+" is not pace-node, or refuses this machine: "+cause(err),
-			doctorThere, r.host)
+			runDoctor).on(r.host)
 	}
 	return passed("The machine is " + r.hello.Name + ", with the key " + session.Peer().String())
 }
@@ -143,7 +141,7 @@ func (r *remote) checkUDP(ctx context.Context) findings {
 			return passed("UDP port 6681 answers")
 		}
 	}
-	return found(notice, "UDP port 6681 does not answer, so joining needs a seed", doctorThere, r.host)
+	return found(notice, "UDP port 6681 does not answer, so joining needs a seed", runDoctor).on(r.host)
 }
 
 // answersBeacon sends a discovery beacon for a made-up fleet, and reports whether the machine replies with a challenge.
@@ -181,20 +179,20 @@ func (r *remote) checkConsensus(ctx context.Context) findings {
 	address := net.JoinHostPort(r.host, port)
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 	if err != nil {
-		return found(warning, "The consensus port "+address+" is unreachable: "+cause(err), doctorThere, r.host)
+		return found(warning, "The consensus port "+address+" is unreachable: "+cause(err), runDoctor).on(r.host)
 	}
 	conn.Close()
 	return passed("The consensus port " + address + " is open")
 }
 
 func (r *remote) checkFleet() findings {
-	const statusThere = "On {host}: pacectl status"
+	const showStatus = "sudo pacectl status"
 	ownFleet, _, _ := strings.Cut(r.local.FleetID, "@")
 	switch {
 	case r.summary.State == wire.StatePending:
-		return found(notice, "The machine is trying to join a fleet", statusThere, r.host)
+		return found(notice, "The machine is trying to join a fleet", showStatus).on(r.host)
 	case r.summary.Leader.ID == "":
-		return found(warning, "The machine's fleet has no leader", statusThere, r.host)
+		return found(warning, "The machine's fleet has no leader", showStatus).on(r.host)
 	case ownFleet != "" && ownFleet != r.summary.FleetID:
 		return found(notice, "The machine is in another fleet, "+r.summary.FleetID, "")
 	}

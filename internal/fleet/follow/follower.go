@@ -61,7 +61,7 @@ func recovered(view *fleet.View) error {
 }
 
 func notMember() error {
-	return wire.NewError(wire.CodeNotMember, "", "The machine must join first. On a voter, run: pacectl approve")
+	return wire.NewError(wire.CodeNotMember, "", "The machine must join first. On a voter, run: sudo pacectl approve")
 }
 
 // Run keeps the learner up to date. It returns nil after it has sent the command that removes the learner.

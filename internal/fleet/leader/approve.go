@@ -183,7 +183,7 @@ func (j *Joins) approve(ctx context.Context, id string, key identity.PublicKey) 
 	name := j.manager.Now().NameOf(id)
 	if !j.awaitArrival(ctx, id) {
 		return name + " is approved, but has not joined yet. It may be off, or no longer asking. " +
-			"To see why, run on it: pacectl status", nil
+			"To see why, run on it: sudo pacectl status", nil
 	}
 	return name + " has joined.", nil
 }

@@ -109,7 +109,7 @@ func (t *Term) changeMember(ctx context.Context, verb fleet.MembershipVerb, r su
 	if r.Key != "" {
 		parsed, err := identity.ParsePublicKey(r.Key)
 		if err != nil {
-			return "", api.Refuse(err.Error(), "To see a machine's key, run on that machine: pacectl key")
+			return "", api.Refuse(err.Error(), "To see a machine's key, run on that machine: sudo pacectl key")
 		}
 		key = &parsed
 	}

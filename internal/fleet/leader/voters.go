@@ -155,7 +155,12 @@ func (t *Term) showStalled(promotions map[string]*promotion) {
 		names = append(names, name)
 	}
 
-	t.manager.Board.Set(len(details) > 0, conditions.PromotionStalled, strings.Join(details, ". "), names...)
+	if len(details) == 0 {
+		t.manager.Board.Clear(conditions.PromotionStalled)
+		return
+	}
+	t.manager.Board.RaiseOn(conditions.PromotionStalled, strings.Join(details, ". "),
+		api.Word(names[0]), api.Command(conditions.PromotionStalled.Remedy))
 }
 
 func whyStalled(learner fleet.Member, r *fleet.PromotionReport) string {

@@ -18,7 +18,7 @@ const (
 	ProposeTimeout = 30 * time.Second
 
 	// QuorumHint is the advice for a fleet that has lost its majority.
-	QuorumHint = "Start the other voters. If they are lost for good, run on one remaining machine: pacectl recover"
+	QuorumHint = "Start the other voters. If they are lost for good, run on one remaining machine: sudo pacectl recover"
 )
 
 // Propose commits a command, which only the leader can do. After success, Now includes the change.

@@ -24,7 +24,8 @@ func Follow(ctx context.Context, m *membership.Manager, keyText, endpoint string
 
 	key, err := identity.ParsePublicKey(keyText)
 	if err != nil {
-		return "", api.Refuse(err.Error(), "To get the key, run on the machine that recovered the fleet: pacectl key")
+		return "", api.Refuse(err.Error(),
+			"To get the key, run on the machine that recovered the fleet: sudo pacectl key")
 	}
 
 	place := m.Now()
@@ -147,7 +148,7 @@ func fetchRoster(ctx context.Context, m *membership.Manager, s *transport.Sessio
 	reply, _, done, err := transport.Subscribe(ctx, s, wire.VerbEnroll, request.Append(nil))
 	if api.HasCode(err, wire.CodeNotLeader) {
 		return nil, api.Refuse("that machine does not lead the recovered fleet",
-			"Use the leader's key. To find the leader, run on that machine: pacectl status")
+			"Use the leader's key. To find the leader, run on that machine: sudo pacectl status")
 	}
 	if err != nil {
 		return nil, api.Busy("the machine with that key did not answer: "+err.Error(), "Run the command again.")
@@ -189,7 +190,8 @@ func checkNewer(p *membership.Place, key identity.PublicKey, roster wire.Roster)
 	case roster.Epoch < epoch || roster.Revision <= revision:
 		text := fmt.Sprintf("that machine's state (epoch %d, revision %d) is older than this one's (%d, %d)",
 			roster.Epoch, roster.Revision, epoch, revision)
-		return api.Refuse(text, "On that machine, run pacectl recover --follow=KEY with this machine's key. "+discard)
+		return api.Refuse(text,
+			"On that machine, run sudo pacectl recover --follow=KEY with this machine's key. "+discard)
 	}
 	return nil
 }

@@ -37,9 +37,9 @@ func Leave(ctx context.Context, m *membership.Manager, lead *leader.Service, for
 			fleet.PromoteHint+" (or leave the fleet without a voter: pacectl leave --force)")
 	case place.Mode == formation.Voter && voters == 1:
 		text += api.Plural(others, "machine is", "machines are") +
-			" left without a voter. On one of them, run: pacectl recover"
+			" left without a voter. On one of them, run: sudo pacectl recover"
 	case force:
-		text += fmt.Sprintf("The fleet still lists it as a %s. On a voter, run: pacectl remove %s",
+		text += fmt.Sprintf("The fleet still lists it as a %s. On a voter, run: sudo pacectl remove %s",
 			place.Mode, place.NameOf(m.ID))
 	default:
 		text += "Its key is not revoked. It will not ask to join that fleet for an hour."

@@ -47,7 +47,8 @@ func Recover(ctx context.Context, m *membership.Manager, confirm string) (string
 		return "", err
 	}
 	return fmt.Sprintf("This machine is now the only voter of fleet %s, in recovery epoch %d. "+
-		"On every other machine, run: pacectl recover --follow=%s", place.FleetID, place.Fleet.Epoch(), place.Key), nil
+		"On every other machine, run: sudo pacectl recover --follow=%s",
+		place.FleetID, place.Fleet.Epoch(), place.Key), nil
 }
 
 // checkRecovery refuses a recovery that is impossible, or that would split a working fleet.

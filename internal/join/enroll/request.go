@@ -227,7 +227,7 @@ func (l *List) findRoom(r *Request) (victim *entry, refusal Result) {
 	switch {
 	case rows[source] >= limit && !l.sameMachine(r):
 		return nil, refuse(RefusalSource, wire.CodeSourceFull,
-			"Approve or reject them, or raise the limit on a voter: pacectl set enrollment.per-source=64",
+			"Approve or reject them, or raise the limit on a voter: sudo pacectl set enrollment.per-source=64",
 			"%d machines from %s are already waiting, which is the limit (enrollment.per-source)", limit, source)
 	case !l.Full():
 		return nil, Result{}

@@ -61,7 +61,8 @@ func (b *Backend) memberStatus(p *membership.Place, m fleet.Member, facts plan.F
 	status := api.MemberStatus{
 		ID: m.ID, Key: m.Key.String(), Name: m.Name, Labels: m.Labels, Role: m.Role, Self: m.ID == b.ID,
 		Platform: m.Platform, Version: m.Version, Endpoints: m.Endpoints, Provisioning: provisioningText(m.Provision),
-		Arrived: arrived, ApprovedAt: m.ApprovedAt, ApprovedMS: ageMS(m.ApprovedAt), ApprovedBy: m.ApprovedBy,
+		ProvisioningError: m.Provision.LastError,
+		Arrived:           arrived, ApprovedAt: m.ApprovedAt, ApprovedMS: ageMS(m.ApprovedAt), ApprovedBy: m.ApprovedBy,
 		Status: api.Offline, HeardMS: api.MillisecondsSince(b.LastSeen(m)), Assigned: m.Assigned,
 		System: b.systems.of(m.ID),
 	}
@@ -84,7 +85,7 @@ func (b *Backend) memberStatus(p *membership.Place, m fleet.Member, facts plan.F
 func provisioningText(p fleet.Provision) string {
 	switch {
 	case p.LastError != "":
-		return "failing: " + p.LastError
+		return "failing"
 	case p.LastSuccess != 0:
 		return "provisioned"
 	}
@@ -125,9 +126,11 @@ func fleetWideConditions(leader api.FleetStatus) (shared []api.ConditionStatus) 
 		switch condition.ID {
 		case conditions.RolloutStopped.ID, conditions.ConfigurationFailing.ID:
 			condition.Remedy = "pacectl rollout"
+			condition.RunOn = ""
 		case conditions.BundleStoreUnwritable.ID, conditions.StateDirNearlyFull.ID:
 			condition.Detail = "On the leader: " + condition.Detail
-			condition.Remedy = "On the leader: sudo pacectl doctor"
+			condition.Remedy = "sudo pacectl doctor"
+			condition.RunOn = "the leader"
 		default:
 			continue
 		}
@@ -174,7 +177,7 @@ func (b *Backend) GetFullAudit(ctx context.Context, from api.Sender, _ api.None)
 		if list, ok := fromLeader(ctx, b, from, api.GetAudit); ok {
 			return list, nil
 		}
-		out.Note = "Only voters keep the fleet's history. Run pacectl log on a voter"
+		out.Note = "Only voters keep the fleet's history. Run sudo pacectl log on a voter"
 	}
 
 	for _, e := range place.Fleet.Audit() {
@@ -183,7 +186,7 @@ func (b *Backend) GetFullAudit(ctx context.Context, from api.Sender, _ api.None)
 		subject, _ := place.Fleet.Member(e.Subject)
 		out.Entries = append(out.Entries, api.AuditEntry{
 			At: e.At, Revision: e.Revision, By: e.By, ByName: actor.Name, Subject: e.Subject, Name: subject.Name,
-			Did: e.What, What: strings.TrimSpace(e.Subject + " " + e.Detail), LastLine: e.LastLine,
+			Did: e.What, What: strings.TrimSpace(e.Subject + " " + e.Detail), Detail: e.Detail, LastLine: e.LastLine,
 		})
 	}
 	return out, nil

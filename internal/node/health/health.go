@@ -210,26 +210,33 @@ func (h *Monitor) checkVoters(p *membership.Place) {
 	settled := p.Fleet.CountRole(fleet.RoleVoterPending) == 0
 	if settled && len(voters) == 1 && p.Fleet.CountRole(fleet.RoleLearner) >= 2 {
 		detail := "The fleet depends on its only voter, " + p.NameOf(voters[0].ID)
-		h.board.RaiseWith(conditions.SingleVoterFleet, detail, h.voterAdvice(p))
+		h.raiseVoterCount(p, conditions.SingleVoterFleet, detail)
 	} else {
 		h.board.Clear(conditions.SingleVoterFleet)
 	}
 
 	if settled && len(voters) == 2 {
-		h.board.RaiseWith(conditions.TwoVoterFleet,
-			"The fleet has two voters, and stops if either fails", h.voterAdvice(p))
+		h.raiseVoterCount(p, conditions.TwoVoterFleet, "The fleet has two voters, and stops if either fails")
 	} else {
 		h.board.Clear(conditions.TwoVoterFleet)
 	}
 }
 
+// raiseVoterCount raises a health check about too few voters, with advice on how to get more.
+func (h *Monitor) raiseVoterCount(p *membership.Place, condition *conditions.Condition, detail string) {
+	if p.Mode == formation.Voter {
+		h.board.RaiseWith(condition, detail, h.voterAdvice(p))
+		return
+	}
+
+	// Only voters know which learners are online.
+	voter := p.NameOf(cmp.Or(p.Leader.ID, p.Fleet.Voters()[0].ID))
+	h.board.RaiseOn(condition, detail, voter, "sudo pacectl status")
+}
+
 // voterAdvice returns a command that leads from one or two voters to three or one, or "". It never leads to two.
 func (h *Monitor) voterAdvice(p *membership.Place) string {
 	voters := p.Fleet.Voters()
-	if p.Mode != formation.Voter { // Only voters know which learners are online.
-		return "On " + p.NameOf(cmp.Or(p.Leader.ID, voters[0].ID)) + ": pacectl status"
-	}
-
 	command := "pacectl promote"
 	missing := 3 - len(voters)
 	for member := range p.Fleet.Members() {

@@ -220,7 +220,7 @@ func (a *Agent) Work(ctx context.Context, from identity.PublicKey, w wire.WorkRe
 	if reason := a.verifyLease(from, w.Lease); reason != "" {
 		a.cfg.Metrics.Add(metrics.LeasesRefused.With(reason), 1)
 		return wire.WorkAnswer{}, wire.NewError(wire.CodeLeaseRefused, "invalid lease: "+reason,
-			"If this continues, run on that machine: pacectl status")
+			"If this continues, run on that machine: sudo pacectl status")
 	}
 
 	result, err := a.run(ctx, w)

@@ -125,8 +125,8 @@ func newExampleFleet() *exampleFleet {
 	}
 	voter, failed := exampleID("core-3"), exampleID("build-3")
 	f.audit.Entries = append(f.audit.Entries,
-		api.AuditEntry{At: minutesAgo(1500), Did: "role", Subject: voter, What: voter + " learner → voter"},
-		api.AuditEntry{At: minutesAgo(2), Did: "apply-failed", Subject: failed, What: failed + " " + exampleError},
-		api.AuditEntry{At: minutesAgo(14), Did: "push", What: f.fleet.Rollout.Bundle})
+		api.AuditEntry{At: minutesAgo(1500), Did: "role", Subject: voter, Detail: "learner → voter"},
+		api.AuditEntry{At: minutesAgo(2), Did: "apply-failed", Subject: failed, Detail: exampleError},
+		api.AuditEntry{At: minutesAgo(14), Did: "push", Detail: f.fleet.Rollout.Bundle})
 	return f
 }

@@ -73,7 +73,8 @@ func TestPageLooksRightEverywhere(t *testing.T) {
 		m := &f.fleet.Members[2]
 		m.Name, m.Version, m.ConfigurationError = "\u202e"+long, long, long+long
 		m.Labels[long], f.fleet.Waiting[0].Name = long, long
-		f.node.Conditions[0].Remedy = "On a: reboot; b: uptime"
+		f.node.Conditions[0].RunOn = "a: reboot; b"
+		f.node.Conditions[0].Remedy = "uptime"
 	})
 	b.Click("[name=remove]")
 	b.Shows("#confirm", "\ufffd"+long)
