@@ -184,7 +184,7 @@ type InputHandlers interface {
 // RunCommand runs a signed command.
 var RunCommand = declare("run", Admin, Change, Handlers.RunCommand)
 
-// RunHandlers is implemented in rollout.
+// RunHandlers is implemented in command.
 type RunHandlers interface {
 	RunCommand(context.Context, Sender, RunRequest) (RunAnswer, error)
 }
@@ -196,7 +196,7 @@ var (
 	SurveySigners = declare("survey-signers", Admin, OnLeader, Handlers.SurveySigners)
 )
 
-// SignerHandlers is implemented in rollout.
+// SignerHandlers is implemented in signers.
 type SignerHandlers interface {
 	GetSigners(context.Context, Sender, None) (SignerVersions, error)
 	AddSigners(context.Context, Sender, SignersRequest) (None, error)

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
+	"pace-node/internal/fleet"
 	"pace-node/internal/wire"
 )
 
@@ -27,6 +29,29 @@ func Unsupported(op string) *wire.Error {
 // Malformed refuses a request that cannot be decoded. name is its verb or operation.
 func Malformed(name string, err error) *wire.Error {
 	return wire.NewError(wire.CodeMalformed, fmt.Sprintf("invalid %s request: %v", name, err), "")
+}
+
+// RefuseFuture is the leader's error for a signed document whose serial, a Unix time, is ahead of the leader's clock.
+// what names the document, such as "bundle".
+func RefuseFuture(what string, serial int64) error {
+	reason := fmt.Sprintf("the %s was signed at %s, but the leader's clock shows %s",
+		what, fleet.FormatTime(time.Unix(serial, 0)), fleet.FormatTime(time.Now()))
+	return Refuse(reason, "Correct the wrong clock, and try again.")
+}
+
+// ReasonOf returns an error's text. If another machine sent the error, it leaves out the hint.
+func ReasonOf(err error) string {
+	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Text != "" {
+		return refusal.Reason()
+	}
+	return err.Error()
+}
+
+// ClipReason escapes and shortens one machine's text, for an answer about many machines.
+func ClipReason(text string) string {
+	const maxReason = 400 // bytes
+	text = Sentence(text[:min(len(text), maxReason)])
+	return strings.ToValidUTF8(text[:min(len(text), maxReason)], "")
 }
 
 // HasCode reports whether err is a *wire.Error with one of the codes.

@@ -22,7 +22,7 @@ var layers = slices.Concat(
 	[]string{"transport", "fleet/follow", "fleet/consensus", "config", "host"},
 	[]string{"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server", "node/web"},
 	[]string{"store"}, // It knows files only by their digests, so it comes before what uses them.
-	[]string{"provision/agent", "rollout", "provision"},
+	[]string{"signers", "provision/agent", "provision", "rollout", "command"},
 	[]string{"fleet/membership", "join", "fleet/leader", "fleet/recovery"},
 	[]string{"node/health", "node/backend", "node"},
 	[]string{"cli/sshkey", "cli/local", "cli/workstation", "cli/dispatch", "cli/doctor", "cli"},

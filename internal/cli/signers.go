@@ -15,8 +15,8 @@ import (
 	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/config"
-	"pace-node/internal/rollout"
 	"pace-node/internal/signed"
+	"pace-node/internal/signers"
 )
 
 // The signer list says which keys may sign for the fleet. Each version is signed by a key in the version before it. A
@@ -287,7 +287,7 @@ func (a *app) showSigners(doc api.FleetSigners, outcome string, changed bool) (e
 		})
 	}
 
-	ctx, cancel := context.WithTimeout(a.ctx, rollout.SurveyTimeout+time.Minute)
+	ctx, cancel := context.WithTimeout(a.ctx, signers.SurveyTimeout+time.Minute)
 	defer cancel()
 	if doc.SignersSurvey, err = api.SurveySigners.Call(ctx, a.send, api.None{}); err != nil {
 		a.note("the fleet has the signer list, but did not say which machines have accepted it")

@@ -23,6 +23,8 @@ type OutputQuery struct {
 	Fleet   string   `json:"fleet"`   // attempts for other fleets are not shown
 	Attempt int64    `json:"attempt"` // 0 is the last one
 	From    Position `json:"from"`
+	// Tail asks only for the last 4 KiB that the latest attempt's scripts have printed. The Chunk then has only Text.
+	Tail bool `json:"tail,omitempty"`
 }
 
 // Chunk is a piece of an attempt's log, from one script. Private keys were removed, but control characters were not.
@@ -57,6 +59,9 @@ func (a *applier) output(_ context.Context, query OutputQuery) (Chunk, error) {
 	s, _, err := a.current()
 	if err != nil || s.Status.Attempt == 0 || s.Status.Fleet != query.Fleet {
 		return Chunk{}, err
+	}
+	if query.Tail {
+		return Chunk{Text: []byte(s.Status.Output)}, nil
 	}
 
 	log := a.logOf(s.Status.Attempt, s.Status.Serial)

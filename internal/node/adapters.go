@@ -17,7 +17,7 @@ func (n *Node) serveStream(ctx context.Context, s *transport.Session, stream net
 	n.server.ServeStream(ctx, server.Peer{Key: s.Peer(), Addr: s.RemoteAddr(), Session: s}, stream)
 }
 
-// fleetAdapter implements agent.Node, provision.Node and rollout.Node.
+// fleetAdapter implements the interface Node of the packages agent, provision, rollout, signers and command.
 type fleetAdapter struct{ *backend.Backend }
 
 func (a fleetAdapter) ID() string       { return a.Backend.ID }
@@ -33,10 +33,14 @@ func (a fleetAdapter) Propose(ctx context.Context, c fleet.Command) error {
 
 func (a fleetAdapter) Connected(id string) bool {
 	_, err := a.Session(id)
-	return err == nil
+	return err == nil || id == a.ID()
 }
 
 func (a fleetAdapter) Call(ctx context.Context, id string, verb wire.Verb, payload []byte) ([]byte, error) {
+	if id == a.ID() && verb == wire.VerbOrder {
+		return a.Order(ctx, server.Peer{Key: a.Key.Public()}, payload)
+	}
+
 	s, err := a.Session(id)
 	if err != nil {
 		return nil, fmt.Errorf("cannot reach the machine: %w", err)

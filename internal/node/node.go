@@ -17,6 +17,7 @@ import (
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/api/server"
 	"pace-node/internal/api/socket"
+	"pace-node/internal/command"
 	"pace-node/internal/config"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
@@ -30,6 +31,7 @@ import (
 	"pace-node/internal/provision"
 	"pace-node/internal/provision/agent"
 	"pace-node/internal/rollout"
+	"pace-node/internal/signers"
 	"pace-node/internal/statedir"
 	"pace-node/internal/transport"
 )
@@ -112,7 +114,8 @@ func (n *Node) start(cfg Config) error {
 	b.LogStart(cfg.AdminSocket)
 
 	for _, run := range []func(context.Context){
-		b.Manager.Run, b.Finder.Run, b.Leader.Run, b.Rollout.Run, b.Provisioner.Run, b.Provisioner.KeepSecrets,
+		b.Manager.Run, b.Finder.Run, b.Leader.Run, b.Signers.Run, b.Rollout.Run,
+		b.Provisioner.Run, b.Provisioner.KeepSecrets,
 		b.Health.Run, b.Health.WatchDisk, b.KeepAnnouncing, n.forwardChanges,
 	} {
 		n.tasks.Go(func() { run(n.ctx) })
@@ -172,7 +175,7 @@ func (n *Node) openComponents(cfg Config, env membership.Env, listen net.Addr) (
 	if err := n.openConfiguration(cfg); err != nil {
 		return err
 	}
-	b.Leader = leader.New(b.Manager, b.Finder, b.Provisioner.Lead, b.Rollout.Lead)
+	b.Leader = leader.New(b.Manager, b.Finder, b.Provisioner.Lead, b.Rollout.Lead, b.Signers.Lead)
 	b.Leader.BeforeDemotion = b.Provisioner.CollectSecrets
 	b.Health = health.New(b.Manager, b.Finder)
 
@@ -194,8 +197,22 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 	self := fleetAdapter{b}
 	provisioned := filepath.Join(dir, statedir.ProvisionedDir)
 
+	// Close the runner before the tasks have ended, because one of them may be waiting for a script.
+	home := executor.Locate(dir)
+	runner := executor.NewRunner(home, cfg.Bundles)
+	n.tasks.Go(func() {
+		<-n.ctx.Done()
+		runner.Close()
+	})
+
+	b.Signers = signers.New(signers.Config{
+		Node: self, Home: home, Runner: runner, Board: b.Board, Logger: b.Log,
+		KeysChanged: func(id string) { b.Rollout.ProbeAgain(id) },
+	})
+	b.Commands = command.New(command.Config{Node: self, Runner: runner, Signers: b.Signers})
+
 	b.Rollout = rollout.New(rollout.Config{
-		Node: self, Dir: filepath.Join(dir, statedir.RolloutDir), Home: executor.Locate(dir), Runner: cfg.Bundles,
+		Node: self, Dir: filepath.Join(dir, statedir.RolloutDir), Runner: runner, Signers: b.Signers,
 		Board: b.Board, Logger: b.Log,
 		VerifyHelperFiles: func() error { return b.Agent.Verify() },
 		Machine: func() executor.Request {
@@ -209,7 +226,7 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 	b.Agent, err = agent.Open(agent.Config{
 		Node: self, Dir: provisioned, Always: cfg.Settings.Provision.Mode == config.ProvisionAlways,
 		Component:   cfg.Settings.Provision.Component,
-		SecretsFile: filepath.Join(dir, statedir.OwnSecretsFile), TrustedKeys: executor.Locate(dir).Keys,
+		SecretsFile: filepath.Join(dir, statedir.OwnSecretsFile), TrustedKeys: home.Keys,
 		Name: self.Name, Labels: cfg.Settings.Labels, Upgradable: b.Rollout.Able, Shutdown: n.shutDown,
 		Metrics: b.Metrics, Logger: b.Log, Failpoint: cfg.Failpoint,
 	})
@@ -219,7 +236,7 @@ func (n *Node) openConfiguration(cfg Config) (err error) {
 	n.onStop(b.Agent.Close)
 
 	b.Provisioner, err = provision.New(provision.Config{
-		Node: self, Options: cfg.Settings.Provision, Agent: b.Agent, Rollout: b.Rollout,
+		Node: self, Options: cfg.Settings.Provision, Agent: b.Agent, Rollout: b.Rollout, Signers: b.Signers,
 		SecretsDir: filepath.Join(dir, statedir.SecretsDir),
 		Board:      b.Board, Metrics: b.Metrics, Logger: b.Log, Failpoint: cfg.Failpoint,
 	})
@@ -235,6 +252,7 @@ func (n *Node) forwardChanges(ctx context.Context) {
 		}
 		if p.Fleet != last {
 			last = p.Fleet
+			n.backend.Signers.Changed()
 			n.backend.Rollout.Changed()
 		}
 	}

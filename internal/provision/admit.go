@@ -41,7 +41,7 @@ func (l *leader) round() {
 		id := member.ID
 		// Skip a new member until it has announced itself, because the helper needs the labels in its announcement.
 		announced := !member.Awaited || id == l.node.ID()
-		if !announced || !l.connected(id) {
+		if !announced || !l.node.Connected(id) {
 			continue
 		}
 

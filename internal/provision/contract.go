@@ -55,7 +55,7 @@ func (r *run) input() []byte {
 		Attempt:   record.Attempts + 1,
 		LastError: record.LastError,
 		BootID:    r.status.BootID,
-		FleetID:   r.lease.FleetID,
+		FleetID:   r.view.FleetID(),
 		Platform:  r.member.Platform,
 		Name:      r.member.Name,
 		Labels:    map[string]string{},

@@ -109,7 +109,7 @@ func (l *leader) whyNotFound(id string) string {
 		return ""
 	case l.paused():
 		return whyPaused
-	case !l.connected(id):
+	case !l.node.Connected(id):
 		return "it is offline"
 	}
 	return "the next discovery round will ask it"

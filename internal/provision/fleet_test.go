@@ -3,7 +3,6 @@ package provision
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -76,11 +75,6 @@ func (f *testFleet) NotLeader() error      { return errors.New("not the leader")
 
 func (f *testFleet) DiskFailed(_ context.Context, cause, _ string) error { return errors.New(cause) }
 func (f *testFleet) Status() wire.QueryAnswer                            { return wire.QueryAnswer{} }
-func (f *testFleet) Query() wire.QueryAnswer                             { return wire.QueryAnswer{} }
-
-func (f *testFleet) Work(context.Context, identity.PublicKey, wire.WorkRequest) (wire.WorkAnswer, error) {
-	panic("the leader wants no provisioning")
-}
 
 func (f *testFleet) View() *fleet.View {
 	f.mu.Lock()
@@ -102,29 +96,36 @@ func (f *testFleet) Propose(_ context.Context, c fleet.Command) error {
 }
 
 func (f *testFleet) Call(ctx context.Context, id string, _ wire.Verb, payload []byte) ([]byte, error) {
-	w := wire.WorkRequest{Step: "query"}
-	_ = json.Unmarshal(payload, &w)
-	answer, err := f.serve(id, w)
+	answer, err := f.serve(id, must(wire.DecodeDocument[order](payload)))
 	if errors.Is(err, errHang) {
 		<-ctx.Done()
 	}
 	return encode(answer), err
 }
 
-func (f *testFleet) serve(id string, w wire.WorkRequest) (any, error) {
+// order is what the machines in memory read of the leader's orders.
+type order struct {
+	Order   string
+	Request api.Step[wire.ConfigureBody]
+}
+
+func (f *testFleet) serve(id string, o order) (any, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	m := f.machines[id]
+	bootID := strings.Repeat("0", 32)
 	switch {
-	case m.faults[w.Step] != nil:
-		return nil, m.faults[w.Step]
-	case w.Step == "query":
-		return wire.QueryAnswer{Wants: m.digest == "", ConfigDigest: m.digest, BootID: strings.Repeat("0", 32)}, nil
-	case w.Step == wire.StepConfigure && !must(wire.DecodeDocument[wire.ConfigureBody](w.Body)).DryRun:
+	case id == "leader":
+		return wire.QueryAnswer{BootID: bootID}, nil
+	case m.faults[o.Order] != nil:
+		return nil, m.faults[o.Order]
+	case o.Order == "query":
+		return wire.QueryAnswer{Wants: m.digest == "", ConfigDigest: m.digest, BootID: bootID}, nil
+	case o.Order == "configure" && !o.Request.Body.DryRun:
 		m.configured++
-		m.digest = fmt.Sprintf("%x", sha256.Sum256(w.Body))
+		m.digest = fmt.Sprintf("%x", sha256.Sum256(encode(o.Request.Body)))
 	}
-	return wire.WorkAnswer{OK: true, Body: encode(wire.ConfigureAnswer{Digest: m.digest})}, nil
+	return wire.ConfigureAnswer{Digest: m.digest}, nil
 }
 
 // elect ends the current term, and starts the next.

@@ -80,7 +80,7 @@ func (l *leader) needs(id string, status wire.QueryAnswer) bool {
 // queueChanged queues a machine at once if it is outdated. An offline machine is found when it returns.
 func (l *leader) queueChanged(id string) {
 	m, _ := l.node.View().Member(id)
-	if m.Awaited || !l.connected(id) {
+	if m.Awaited || !l.node.Connected(id) {
 		return
 	}
 

@@ -127,7 +127,7 @@ func (l *leader) dryRun(ctx context.Context, id string, local bool) (*api.Helper
 		return nil, api.Refuse(err.Error(),
 			"On the leader, run: sudo pace-node --install-service --provision-helper=PATH")
 	}
-	if !l.connected(id) {
+	if !l.node.Connected(id) {
 		return nil, api.Refuse(l.name(id)+" is offline", "For details, run: pacectl show "+l.name(id))
 	}
 
@@ -165,7 +165,7 @@ func (r *run) try() (*api.HelperRun, error) {
 	if !reply.Defer && !reply.Shutdown {
 		body := reply.body()
 		body.DryRun = true
-		err = r.step(wire.StepConfigure, body, &struct{}{})
+		_, err = step(r, api.OrderConfigure, body)
 	}
 
 	reply.redact()

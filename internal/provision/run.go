@@ -2,7 +2,6 @@ package provision
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -57,7 +56,6 @@ type run struct {
 	stage  atomic.Pointer[string] // operators' requests read it
 
 	status    wire.QueryAnswer
-	lease     wire.Lease
 	inventory json.RawMessage
 	csr       *wire.CSRAnswer
 	reached   fleet.Inputs // see queue.Result
@@ -72,8 +70,7 @@ func (s *Service) newRun(ctx context.Context, id string, record fleet.Provision)
 	member.ID = id // The machine may just have been removed.
 	member.Provision = record
 
-	lease := wire.Lease{FleetID: view.FleetID(), Epoch: view.Epoch()}
-	return &run{Service: s, ctx: ctx, view: view, member: member, lease: lease, reached: record.Inputs}
+	return &run{Service: s, ctx: ctx, view: view, member: member, reached: record.Inputs}
 }
 
 // enter starts a stage. Call leave once the stage has succeeded.
@@ -94,7 +91,6 @@ func (r *run) probe() (err error) {
 		return api.Busy("it is still writing an earlier configuration", "")
 	}
 
-	r.lease.Token = r.status.Token
 	r.leave()
 	return nil
 }
@@ -125,7 +121,7 @@ func (r *run) provision() (queue.Result, error) {
 		}
 		return result, nil
 	case reply.Shutdown:
-		err := r.step(wire.StepShutdown, wire.ShutdownBody{Msg: reply.Msg}, &struct{}{})
+		_, err := step(r, api.OrderShutdown, wire.ShutdownBody{Msg: reply.Msg})
 		return queue.Result{Outcome: queue.ShutDown}, err
 	case reply.Upgrade != "" && !r.runsVersion(reply.Upgrade):
 		return r.upgrade(reply.Upgrade)
@@ -149,8 +145,8 @@ func (r *run) askHelper() (*answer, error) {
 
 // configure sends the helper's answer to the machine, which stores it.
 func (r *run) configure(body wire.ConfigureBody) (queue.Result, error) {
-	var configured wire.ConfigureAnswer
-	if err := r.step(wire.StepConfigure, body, &configured); err != nil {
+	configured, err := step(r, api.OrderConfigure, body)
+	if err != nil {
 		return queue.Result{}, err
 	}
 	if !isHex(configured.Digest, sha256.Size) {
@@ -163,8 +159,8 @@ func (r *run) configure(body wire.ConfigureBody) (queue.Result, error) {
 }
 
 // collect fetches what the helper needs from the machine.
-func (r *run) collect() error {
-	if err := r.step(wire.StepInventory, struct{}{}, &r.inventory); err != nil {
+func (r *run) collect() (err error) {
+	if r.inventory, err = step(r, api.OrderInventory, api.None{}); err != nil {
 		return err
 	}
 	if !bytes.HasPrefix(r.inventory, []byte("{")) {
@@ -178,7 +174,7 @@ func (r *run) collect() error {
 	}
 
 	r.csr = &wire.CSRAnswer{}
-	if err := r.step(wire.StepCSR, struct{}{}, r.csr); err != nil {
+	if *r.csr, err = step(r, api.OrderCSR, api.None{}); err != nil {
 		return err
 	}
 	r.csr.SSLDir = wire.Printable(r.csr.SSLDir)
@@ -219,49 +215,29 @@ func (r *run) upgrade(version string) (queue.Result, error) {
 	return queue.Result{Outcome: queue.Upgraded}, nil
 }
 
-// step runs one step on the machine, and decodes its answer into out.
-func (r *run) step(step string, body, out any) error {
-	r.enter(step)
+// step runs one step on the machine, under the lease from the probe. The order's name is also the run's stage.
+func step[Body, Out any](r *run, order api.Order[api.Step[Body], Out], body Body) (Out, error) {
+	r.enter(order.Name())
 	timeout := stepTimeout
-	if step == wire.StepConfigure {
+	if order.Name() == api.OrderConfigure.Name() {
 		timeout = configureTimeout
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, timeout)
 	defer cancel()
 
-	request := wire.WorkRequest{Step: step, Lease: r.lease, Body: encode(body)}
-	var answer wire.WorkAnswer
-	var err error
-	if r.member.ID == r.node.ID() {
-		answer, err = r.cfg.Agent.Work(ctx, r.member.Key, request)
-	} else {
-		err = r.call(ctx, r.member.ID, step, wire.VerbWork, encode(request), &answer)
+	answer, err := send(ctx, r.Service, order, r.member.ID, api.Step[Body]{Lease: r.status.Lease, Body: body})
+	if err == nil {
+		r.leave()
 	}
-	if err != nil {
-		return err
-	}
-
-	if !answer.OK {
-		return fmt.Errorf("%s failed on the machine: %s", step, cmp.Or(answer.Error, "no reason given"))
-	}
-	if json.Unmarshal(answer.Body, out) != nil {
-		return fmt.Errorf("its answer to %s is malformed", step)
-	}
-	r.leave()
-	return nil
+	return answer, err
 }
 
 // query returns a machine's status. It retries briefly, because the machine may not have heard of this leader yet.
 func (s *Service) query(ctx context.Context, id string) (wire.QueryAnswer, error) {
-	if id == s.node.ID() {
-		return s.cfg.Agent.Query(), nil
-	}
-
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	for failures := 1; ; failures++ {
-		var status wire.QueryAnswer
-		err := s.call(ctx, id, "query", wire.VerbQuery, nil, &status)
+		status, err := send(ctx, s, api.OrderQuery, id, api.None{})
 		if err == nil && !isHex(status.BootID, bootIDSize) {
 			err = errors.New("it reported an invalid boot id")
 		}
@@ -276,27 +252,28 @@ func (s *Service) query(ctx context.Context, id string) (wire.QueryAnswer, error
 	}
 }
 
-// call sends a request to another machine, and measures it under the label rpc.
-func (s *Service) call(ctx context.Context, id, rpc string, verb wire.Verb, payload []byte, out any) error {
+// send sends an order to a machine, measures it, and names it in the error.
+func send[In, Out any](ctx context.Context, s *Service, order api.Order[In, Out], id string, in In) (out Out, _ error) {
 	if err := ctx.Err(); err != nil {
-		return err
+		return out, err
 	}
 
+	name := order.Name()
 	start := time.Now()
-	answer, err := s.node.Call(ctx, id, verb, payload)
-	s.cfg.Metrics.Observe(metrics.ProvisionRPCSeconds.With(rpc), time.Since(start))
+	out, err := order.Send(ctx, s.node, id, in)
+	s.cfg.Metrics.Observe(metrics.ProvisionRPCSeconds.With(name), time.Since(start))
 	if err == nil {
-		return json.Unmarshal(answer, out)
+		return out, nil
 	}
 
-	s.count(metrics.ProvisionRPCErrors.With(rpc))
-	if _, refused := errors.AsType[*wire.Error](err); refused {
-		return fmt.Errorf("%s was refused: %w", rpc, err)
+	s.count(metrics.ProvisionRPCErrors.With(name))
+	if _, refused := errors.AsType[*wire.Error](err); refused || errors.Is(err, api.ErrInvalidAnswer) {
+		return out, fmt.Errorf("%s failed on the machine: %w", name, err)
 	}
 	if ctx.Err() != nil {
-		err = fmt.Errorf("it did not answer %s in time", rpc)
+		err = fmt.Errorf("it did not answer %s in time", name)
 	}
-	return unreachable{err}
+	return out, unreachable{err}
 }
 
 // isHex reports whether s is exactly size bytes in lower-case hex.

@@ -8,7 +8,6 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/rollout"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
 	"pace-node/internal/wire"
@@ -28,7 +27,7 @@ func (s *Service) SetSecret(ctx context.Context, from api.Sender, r api.SecretRe
 	if trial := s.node.View().Try(command); trial.Err != "" {
 		return api.Done{}, api.Refuse(trial.Err, trial.Hint)
 	}
-	if err := s.cfg.Rollout.CheckSigner(ctx, secret.Signer); err != nil {
+	if err := s.cfg.Signers.Check(ctx, secret.Signer); err != nil {
 		return api.Done{}, err
 	}
 	if err := s.checkReplaces(ctx, secret); err != nil {
@@ -49,7 +48,7 @@ func (s *Service) SetSecret(ctx context.Context, from api.Sender, r api.SecretRe
 // Machines remember that date even after the secret was removed.
 func (s *Service) checkReplaces(ctx context.Context, secret fleet.Secret) error {
 	old, _ := s.node.View().Secret(secret.Name)
-	if old.Serial < secret.Serial || s.cfg.Rollout.CheckSigner(ctx, old.Signer) != nil {
+	if old.Serial < secret.Serial || s.cfg.Signers.Check(ctx, old.Signer) != nil {
 		return nil
 	}
 
@@ -68,7 +67,7 @@ func (s *Service) inspect(r api.SecretRequest) (fleet.Secret, error) {
 	case document.Fleet != s.node.View().FleetID():
 		return fleet.Secret{}, api.Refuse("the secret is signed for another fleet", "Set it again in this fleet.")
 	case fleet.InFuture(document.Serial, time.Now().Unix()):
-		return fleet.Secret{}, rollout.RefuseFuture("secret", document.Serial)
+		return fleet.Secret{}, api.RefuseFuture("secret", document.Serial)
 	}
 
 	digest := store.Identify([]byte(r.Signed)).Digest
@@ -143,7 +142,7 @@ func (r *run) deliverSecrets() error {
 	for _, secret := range r.view.Secrets() {
 		if !secret.Selects(r.member.ID, r.member.Assigned) {
 			body.Delete = append(body.Delete, secret.Name)
-		} else if r.cfg.Rollout.Removed(secret.Signer) { // A machine that has just returned may still trust that key.
+		} else if r.cfg.Signers.Removed(secret.Signer) { // A machine that has just returned may still trust that key.
 			missing = cmp.Or(missing, fmt.Errorf("the fleet has removed the signer of the secret %s; "+
 				"choose a new value, and run: pacectl secret set %[1]s", secret.Name))
 		} else if document, err := r.signedFile(r.ctx, secret); document != "" {
@@ -153,8 +152,8 @@ func (r *run) deliverSecrets() error {
 		}
 	}
 
-	if err := cmp.Or(r.step(wire.StepSecrets, body, &struct{}{}), missing); err != nil {
-		return err
+	if _, err := step(r, api.OrderSecrets, body); err != nil || missing != nil {
+		return cmp.Or(err, missing)
 	}
 	r.reached.Secrets = r.member.Inputs().Secrets
 	return nil

@@ -22,9 +22,9 @@ import (
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/config"
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
 	"pace-node/internal/limit"
 	"pace-node/internal/provision/queue"
+	"pace-node/internal/signers"
 	"pace-node/internal/store"
 	"pace-node/internal/wire"
 )
@@ -32,15 +32,13 @@ import (
 // Node is what a Service needs from its node. Any goroutine may call the methods.
 type Node interface {
 	ID() string
-	View() *fleet.View
+	api.Link
 	// LeaderID returns the leader that this machine knows, or "".
 	LeaderID() string
 	// Propose commits a command, and returns once View includes it. It fails unless this node leads.
 	Propose(context.Context, fleet.Command) error
-	// Connected reports whether there is a session with another machine.
+	// Connected reports whether id is this machine, or there is a session with that machine.
 	Connected(id string) bool
-	// Call sends one request over that session.
-	Call(ctx context.Context, id string, verb wire.Verb, payload []byte) ([]byte, error)
 	// Describe returns this node's mode, and how current its state is.
 	Describe() api.View
 	// NotLeader returns the error that redirects a request to the leader.
@@ -49,20 +47,16 @@ type Node interface {
 	DiskFailed(ctx context.Context, cause, hint string) error
 }
 
-// Agent configures the leader's own machine. *agent.Agent implements it.
+// Agent configures this machine. *agent.Agent implements it.
 type Agent interface {
 	Status() wire.QueryAnswer
-	Query() wire.QueryAnswer
-	Work(ctx context.Context, from identity.PublicKey, w wire.WorkRequest) (wire.WorkAnswer, error)
 }
 
 // Rollout applies bundles. *rollout.Service implements it.
 type Rollout interface {
 	Upgrade(ctx context.Context, id, version string) (requested bool, err error)
 	Reapply(ctx context.Context, m fleet.Member, upgrade string) error
-	Output(ctx context.Context, id string) string
-	CheckSigner(ctx context.Context, signer string) error
-	Removed(signer string) bool
+	OutputTail(ctx context.Context, id string) string
 }
 
 // Config configures a Service. No field may be nil.
@@ -72,6 +66,7 @@ type Config struct {
 	SecretsDir string // where a voter keeps the values; created on first use
 	Agent      Agent
 	Rollout    Rollout
+	Signers    *signers.Service
 	Board      *conditions.Board
 	Metrics    *metrics.Registry
 	Logger     *slog.Logger
@@ -253,8 +248,6 @@ func (s *Service) Measure(out *metrics.Snapshot) {
 }
 
 func (s *Service) count(counter metrics.Counter) { s.cfg.Metrics.Add(counter, 1) }
-
-func (s *Service) connected(id string) bool { return id == s.node.ID() || s.node.Connected(id) }
 
 // name returns a word for a machine that is safe and unambiguous in a command.
 func (s *Service) name(id string) string { return api.Word(s.node.View().NameOf(id)) }

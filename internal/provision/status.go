@@ -102,7 +102,7 @@ func (s *Service) show(ctx context.Context, view api.View, id string) (api.Queue
 	ownOutput := self && !view.Leads
 	hasApplied := m.Deployment.Tried.Serial != 0
 	if ownOutput || (view.Leads && hasApplied) {
-		out.Output = s.cfg.Rollout.Output(ctx, id)
+		out.Output = s.cfg.Rollout.OutputTail(ctx, id)
 	}
 	return out, nil
 }

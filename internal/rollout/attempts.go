@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
@@ -26,7 +27,7 @@ type attempt struct {
 	id     string // the machine's
 	number uint64
 	began  time.Time
-	order  order
+	order  api.AttemptRequest
 	// canaryOrVoter is set for a canary or voter, whose failure alone stops other machines.
 	canaryOrVoter bool
 
@@ -56,13 +57,15 @@ func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m fleet
 		id:            m.ID,
 		number:        deployment.Attempt,
 		began:         time.Now(),
-		order:         order{Bundle: deployment.Tried, Attempt: attemptID(v, deployment.Attempt), Upgrade: deployment.Upgrade},
 		state:         deployment.State,
 		started:       deployment.Begun(),
 		canaryOrVoter: deployment.Canary || m.Role != fleet.RoleLearner,
 		rebooted:      deployment.Rebooted,
 		heard:         time.Now(),
 	}
+	t.order.Bundle = deployment.Tried
+	t.order.Attempt = attemptID(v, deployment.Attempt)
+	t.order.Upgrade = deployment.Upgrade
 	t.order.Labels = m.Assigned
 	t.order.Secrets = secretSerials(v, &m)
 	t.order.HelperFiles = l.node.UsesHelper() && m.Provision.ConfigDigest != "" && deployment.Upgrade == ""
@@ -94,18 +97,17 @@ func (l *leader) follow(ctx context.Context, t *attempt) {
 			return
 		}
 
-		request := t.order
-		request.Kind = orderWatch
+		order := api.OrderWatch
 		if mayStart(v, &m.Deployment) && !t.started {
-			request.Kind = orderApply
+			order = api.OrderApply
 		}
 
 		// A request that times out also makes the session test the other end. So a frozen machine goes offline.
 		call, cancel := context.WithTimeout(ctx, heartbeat+probeTimeout)
-		answer, err := l.order(call, t.id, request)
+		answer, err := order.Send(call, l.node, t.id, t.order)
 		cancel()
 
-		if ctx.Err() != nil || l.noteProgress(t, answer.progress, err) || !limit.Sleep(ctx, retry.Delay(asked, 0)) {
+		if ctx.Err() != nil || l.noteProgress(t, answer, err) || !limit.Sleep(ctx, retry.Delay(asked, 0)) {
 			return
 		}
 	}
@@ -119,7 +121,7 @@ func mayStart(v *fleet.View, deployment *fleet.Deployment) bool {
 }
 
 // noteProgress records a machine's answer, or the lack of one. It reports whether the turn has ended.
-func (l *leader) noteProgress(t *attempt, news progress, err error) (ended bool) {
+func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := l.contactLocked(t.id)
@@ -142,7 +144,7 @@ func (l *leader) noteProgress(t *attempt, news progress, err error) (ended bool)
 		c.forgetProblem()
 	default: // An invalid answer counts as none.
 		if t.state != fleet.AttemptMissing && time.Since(t.heard) > t.patience() {
-			l.advanceLocked(t, progress{State: fleet.AttemptMissing})
+			l.advanceLocked(t, api.Progress{State: fleet.AttemptMissing})
 		}
 		return false
 	}
@@ -154,7 +156,7 @@ func (l *leader) noteProgress(t *attempt, news progress, err error) (ended bool)
 }
 
 // noteRunningLocked commits only what the next leader needs. The phase stays in memory.
-func (l *leader) noteRunningLocked(t *attempt, news progress) {
+func (l *leader) noteRunningLocked(t *attempt, news api.Progress) {
 	t.heard = time.Now()
 	justStarted := !t.started && news.Phase != executor.Idle
 	t.started = t.started || justStarted
@@ -166,11 +168,11 @@ func (l *leader) noteRunningLocked(t *attempt, news progress) {
 	if t.state == fleet.AttemptMissing {
 		l.advanceLocked(t, news)
 	} else if (news.Rebooted && !t.rebooted) || (justStarted && t.canaryOrVoter) {
-		l.advanceLocked(t, progress{State: t.state, Rebooted: news.Rebooted})
+		l.advanceLocked(t, api.Progress{State: t.state, Rebooted: news.Rebooted})
 	}
 }
 
-func (l *leader) advanceLocked(t *attempt, news progress) {
+func (l *leader) advanceLocked(t *attempt, news api.Progress) {
 	t.state = news.State
 	t.rebooted = t.rebooted || news.Rebooted
 

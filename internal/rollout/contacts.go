@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"time"
 
@@ -84,7 +83,6 @@ func (c *contact) forgetProblem() {
 
 // Announced says that a machine has connected, or has news. It never blocks for long.
 func (s *Service) Announced(id string) {
-	s.wakeRemovals.Send()
 	s.editContact(id, func(c *contact) {
 		c.announced = time.Now()
 		c.stale = true
@@ -93,6 +91,9 @@ func (s *Service) Announced(id string) {
 		}
 	})
 }
+
+// ProbeAgain makes the leader probe a machine soon, because its answer may have changed.
+func (s *Service) ProbeAgain(id string) { s.editContact(id, func(c *contact) { c.stale = true }) }
 
 // editContact changes what the leader remembers of a machine. On other machines, it does nothing.
 func (s *Service) editContact(id string, edit func(*contact)) {
@@ -121,7 +122,7 @@ func (l *leader) contactMachines(ctx context.Context, v *fleet.View) {
 			running[m.ID] = time.Since(c.attempt.began)
 		}
 
-		if !l.connected(m.ID) {
+		if !l.node.Connected(m.ID) {
 			c.answers = false
 			c.forgetProblem()
 		} else if (c.stale || !c.answers) && !c.probing && !time.Now().Before(c.retryAt) {
@@ -130,7 +131,7 @@ func (l *leader) contactMachines(ctx context.Context, v *fleet.View) {
 	}
 
 	for _, m := range plan.Overdue(v, running) {
-		l.advanceLocked(l.contacts[m.ID].attempt, progress{State: fleet.AttemptOverdue})
+		l.advanceLocked(l.contacts[m.ID].attempt, api.Progress{State: fleet.AttemptOverdue})
 	}
 }
 
@@ -175,7 +176,7 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 
 	answering := 0
 	for id, c := range l.contacts {
-		connected := l.connected(id)
+		connected := l.node.Connected(id)
 		if t := c.attempt; t != nil && (!connected || now.Sub(t.heard) > heartbeat+probeTimeout) {
 			facts.Silent[id] = max(t.patience()-now.Sub(t.heard), time.Second)
 		}
@@ -254,13 +255,13 @@ func (l *leader) startProbeLocked(ctx context.Context, v *fleet.View, m fleet.Me
 // probe asks a machine how it is, and reports whether it answered.
 func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool {
 	release := v.Rollout().Newest
-	request := order{Kind: orderProbe, Bundle: release.Bundle, Signer: release.Signer}
+	request := api.ProbeRequest{Signer: release.Signer}
 	if m.Role == fleet.RoleVoter {
 		request.Revision = v.Revision()
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	answer, err := l.order(ctx, m.ID, request)
+	answer, err := api.OrderProbe.Send(ctx, l.node, m.ID, request)
 
 	l.editContact(m.ID, func(c *contact) {
 		switch {
@@ -280,7 +281,7 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 				c.failures = min(c.failures, excusedProbes-1)
 			}
 			c.answers = false
-			c.fail("it does not answer the leader properly: " + reasonOf(err))
+			c.fail("it does not answer the leader properly: " + api.ReasonOf(err))
 		default:
 			if c.staleEpoch {
 				c.forgetProblem()
@@ -291,12 +292,12 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 			c.answers = true
 			c.heard = true
 			c.canReboot = answer.CanReboot
-			c.lines.note(answer.progress)
+			c.lines.note(answer.Progress)
 			l.noteAnswerLocked(m.ID, answer)
 
 			// The fleet's record outlives a restore or a reinstall of the machine.
 			// m was read before the probe, so a turn that has ended since cannot look like a loss.
-			if known := &m.Deployment; known.State == fleet.AttemptApplied && answer.lacks(known.Serial) {
+			if known := &m.Deployment; known.State == fleet.AttemptApplied && answer.Lacks(known.Serial) {
 				l.noteLossLocked(m.ID, known.Attempt)
 			}
 		}
@@ -319,7 +320,7 @@ func (l *leader) noteLossLocked(id string, attempt uint64) {
 }
 
 // noteAnswerLocked reports what a probe's answer adds to the fleet's state.
-func (l *leader) noteAnswerLocked(id string, answer reply) {
+func (l *leader) noteAnswerLocked(id string, answer api.ProbeAnswer) {
 	v := l.node.View()
 	m, _ := v.Member(id)
 	known := &m.Deployment
@@ -349,7 +350,7 @@ func (l *leader) startDownload(ctx context.Context, download plan.Download) {
 	ctx, done := context.WithCancel(ctx)
 	l.workers.Go(func() { l.watchDownload(ctx, download.ID) })
 	l.workers.Go(func() {
-		_, err := l.order(ctx, download.ID, order{Kind: orderPrepare, Bundle: download.Bundle})
+		_, err := api.OrderPrepare.Send(ctx, l.node, download.ID, download.Bundle)
 		done()
 
 		l.editContact(download.ID, func(c *contact) {
@@ -357,7 +358,7 @@ func (l *leader) startDownload(ctx context.Context, download plan.Download) {
 			c.left = 0
 			c.has = download.Bundle
 			if err != nil {
-				c.fail(reasonOf(err))
+				c.fail(api.ReasonOf(err))
 			}
 		})
 	})
@@ -366,16 +367,8 @@ func (l *leader) startDownload(ctx context.Context, download plan.Download) {
 // watchDownload asks a machine how far its download is, until ctx ends.
 func (l *leader) watchDownload(ctx context.Context, id string) {
 	for limit.Sleep(ctx, heartbeat) {
-		if answer, err := l.order(ctx, id, order{Kind: orderLeft}); err == nil {
+		if answer, err := api.OrderLeft.Send(ctx, l.node, id, api.None{}); err == nil {
 			l.editContact(id, func(c *contact) { c.left = answer.Left })
 		}
 	}
-}
-
-// reasonOf returns an error's text, without the protocol's prefixes if another machine sent it.
-func reasonOf(err error) string {
-	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Text != "" {
-		return refusal.Reason()
-	}
-	return err.Error()
 }

@@ -75,7 +75,7 @@ func (s *Service) openPush(ctx context.Context, number int) (*storedPush, error)
 	past := history[at]
 	file, err := s.store.Open(ctx, fileOf(past.Bundle))
 	if err != nil {
-		return nil, api.Refuse(fmt.Sprintf("the file of push #%d is gone: %s", past.Number, reasonOf(err)),
+		return nil, api.Refuse(fmt.Sprintf("the file of push #%d is gone: %s", past.Number, api.ReasonOf(err)),
 			"Check out its commit, and push that.")
 	}
 

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"pace-node/internal/api"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/rollout/plan"
@@ -15,7 +16,7 @@ type lastLines struct {
 }
 
 // note takes the lines from a machine's answer. An answer without a failure erases nothing, because it may be late.
-func (l *lastLines) note(news progress) {
+func (l *lastLines) note(news api.Progress) {
 	if news.State.Failed() {
 		l.attempt = news.Attempt
 		l.failure = executor.CleanLastLine(news.ErrorLine)

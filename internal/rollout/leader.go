@@ -47,7 +47,6 @@ func (s *Service) Lead(ctx context.Context) {
 	defer s.clearHealth()
 	defer s.leader.Store(nil)
 	defer l.workers.Wait()
-	l.workers.Go(func() { s.watchRemovals(ctx) })
 
 	for {
 		busy, err := l.step(ctx)

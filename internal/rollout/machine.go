@@ -2,10 +2,8 @@ package rollout
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -15,7 +13,6 @@ import (
 	"pace-node/internal/limit"
 	"pace-node/internal/signed"
 	"pace-node/internal/store"
-	"pace-node/internal/wire"
 )
 
 // This file is what every machine does: it answers the leader's orders, runs its turns, and repeats check.
@@ -29,184 +26,59 @@ const (
 	runnerTimeout = time.Minute
 )
 
-// orderKind says what the leader wants.
-type orderKind string
-
-const (
-	orderProbe   orderKind = "probe"   // say how you are
-	orderCopy    orderKind = "copy"    // download a bundle
-	orderPrepare orderKind = "prepare" // download it, and make sure that it could start
-	orderApply   orderKind = "apply"   // start a turn unless it has started, and say how far it is
-	orderWatch   orderKind = "watch"   // say how far a turn is; if it has not started, it never will
-	orderLeft    orderKind = "left"    // say how far the download is
-	orderOutput  orderKind = "output"  // say what the latest turn printed last
-	orderLog     orderKind = "log"     // send a piece of all that a turn printed
-	orderSigners orderKind = "signers" // try the signer list again
-	orderRemoved orderKind = "removed" // fail if you trust a removed signer
-	orderRun     orderKind = "run"     // start a signed command unless it has started, and say how far it is
-)
-
-// order is the request of wire.VerbBundleOrder, which only the leader may send.
-type order struct {
-	Kind     orderKind      `json:"op"`
-	Fleet    string         `json:"cluster"`            // the sender's
-	Epoch    uint64         `json:"epoch,omitempty"`    // the sender's recovery epoch
-	Signer   string         `json:"signer,omitempty"`   // probe: the key that the machine should trust
-	Revision uint64         `json:"revision,omitempty"` // probe: what a voter must have caught up with
-	Bundle   fleet.Bundle   `json:"bundle,omitzero"`
-	Attempt  string         `json:"attempt,omitempty"` // unique across fleets and recoveries
-	Upgrade  string         `json:"upgrade,omitempty"`
-	Soak     time.Duration  `json:"soak_ns,omitempty"`
-	Seen     executor.Phase `json:"seen,omitempty"`    // the phase that the leader knows
-	Signers  int            `json:"signers,omitempty"` // how many versions of the signer list to wait for
-	List     string         `json:"list,omitempty"`    // signers: the id of the latest one
-
-	Log executor.OutputQuery  `json:"log,omitzero"`
-	Run executor.CommandOrder `json:"run,omitzero"`
-
-	// Labels are the assigned ones. A learner's own copy of the state may not have the latest change yet.
-	Labels map[string]string `json:"labels,omitempty"`
-
-	// What apply must find. The leader knows what it delivered, but not whether the machine still has it.
-	Secrets     map[string]int64 `json:"secrets,omitempty"` // the serial of each, by name
-	HelperFiles bool             `json:"helper_files,omitempty"`
-}
-
-// reply answers an order.
-type reply struct {
-	progress
-	Unable    string `json:"unable,omitempty"`     // probe: why the machine does not accept the bundle
-	CanReboot bool   `json:"can_reboot,omitempty"` // probe
-	Unsure    bool   `json:"unsure,omitempty"`     // probe: the machine cannot read its record of turns now
-	Left      int64  `json:"left,omitempty"`       // left: bytes
-	Output    string `json:"output,omitempty"`
-
-	Log executor.Chunk         `json:"log,omitzero"`
-	Run executor.CommandResult `json:"run,omitzero"`
-}
-
-// lacks reports whether the answer to a probe shows that the machine does not have the bundle with this serial.
-func (r *reply) lacks(serial int64) bool {
-	// A turn that was just accepted, or that never started, leaves Serial empty.
-	knowsSerial := !r.Unsure && r.State != fleet.AttemptRunning && r.State != fleet.AttemptNotStarted
-	return knowsSerial && r.Serial != serial
-}
-
-// progress describes a machine's latest turn, and its health.
-type progress struct {
-	Attempt   string             `json:"attempt,omitempty"`
-	State     fleet.AttemptState `json:"state,omitempty"`
-	Phase     executor.Phase     `json:"phase,omitempty"`
-	Error     string             `json:"error,omitempty"`
-	Rebooted  bool               `json:"rebooted,omitempty"` // or is about to
-	Serial    int64              `json:"serial,omitempty"`   // of the bundle that the machine has
-	Unhealthy string             `json:"unhealthy,omitempty"`
-
-	// The last lines of the scripts that caused Error and Unhealthy. They are only for administrators.
-	ErrorLine     string `json:"error_line,omitempty"`
-	UnhealthyLine string `json:"unhealthy_line,omitempty"`
-}
-
 // machine is this machine's own state. It lets a probe be answered without starting the root unit.
 type machine struct {
-	attempts chan order    // accepted, and not yet started
-	loaded   chan struct{} // closed after the first try to read the last run
+	attempts chan api.AttemptRequest // accepted, and not yet started
+	loaded   chan struct{}           // closed after the first try to read the last run
 
 	mu             sync.Mutex
-	progress       progress
-	unknown        error         // why progress cannot be trusted
-	changed        chan struct{} // closed and replaced when progress changes
-	probed         order         // the latest probe,
-	told           reply         // and its answer
-	recordReplaced bool          // root's record was deleted or replaced since that probe
+	progress       api.Progress
+	unknown        error             // why progress cannot be trusted
+	changed        chan struct{}     // closed and replaced when progress changes
+	probed         *api.ProbeRequest // the latest probe,
+	told           api.ProbeAnswer   // and its answer
+	recordReplaced bool              // root's record was deleted or replaced since that probe
 }
 
-func (m *machine) setLocked(p progress) {
+func newMachine() *machine {
+	return &machine{
+		attempts: make(chan api.AttemptRequest, 1), loaded: make(chan struct{}), changed: make(chan struct{}),
+	}
+}
+
+func (m *machine) setLocked(p api.Progress) {
 	m.progress = p
 	close(m.changed)
 	m.changed = make(chan struct{})
 }
 
-// ServeOrder answers wire.VerbBundleOrder.
-func (s *Service) ServeOrder(ctx context.Context, payload []byte) ([]byte, error) {
-	o, err := wire.DecodeDocument[order](payload)
-	if err != nil {
-		return nil, err
-	}
-
-	// A leader keeps its key when it leaves, and a stranger's fleet can make it lead again.
-	if o.Fleet != s.node.View().FleetID() {
-		return nil, api.Refuse("the order is from another fleet", "")
-	}
-	// A leader also keeps its key when it recovers the fleet, and only a person may follow a recovery.
-	if o.Epoch != s.node.View().Epoch() {
-		return nil, wire.NewError(wire.CodeRosterNotApplied, "the order is from another recovery of the fleet", "")
-	}
-
-	answer, err := s.execute(ctx, o)
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(answer)
-}
-
-// execute carries out an order. After an error, the leader asks again.
-func (s *Service) execute(ctx context.Context, o order) (reply, error) {
+// awaitLoaded waits until this node has tried once to read its latest attempt from the runner.
+func (m *machine) awaitLoaded(ctx context.Context) error {
 	select {
-	case <-s.own.loaded:
+	case <-m.loaded:
+		return nil
 	case <-ctx.Done():
-		return reply{}, ctx.Err()
+		return ctx.Err()
 	}
-
-	if err := s.awaitSigners(ctx, o.Signers); err != nil {
-		return reply{}, err
-	}
-
-	switch o.Kind {
-	case orderSigners:
-		return reply{}, s.answerSigners(ctx, o.List)
-	case orderRemoved:
-		return reply{}, s.checkRemoved()
-	case orderProbe:
-		return s.answerProbe(ctx, o)
-	case orderCopy:
-		return reply{}, s.download(ctx, o.Bundle)
-	case orderPrepare:
-		return reply{}, s.prepare(ctx, o.Bundle)
-	case orderLeft:
-		return reply{Left: s.store.DownloadLeft()}, nil
-	case orderApply, orderWatch:
-		return s.answerAttempt(ctx, o)
-	case orderRun:
-		return s.answerRun(ctx, o.Run)
-	case orderLog:
-		chunk, err := s.readLog(ctx, o.Log)
-		return reply{Log: chunk}, err
-	case orderOutput:
-		status, err := s.runner.Status(ctx)
-		if status.Fleet != s.node.View().FleetID() { // A former fleet's output is not for this one.
-			return reply{}, err
-		}
-		return reply{Output: status.Output}, err
-	}
-	return reply{}, fmt.Errorf("unknown order %q", wire.Printable(string(o.Kind)))
 }
 
-func (s *Service) answerProbe(ctx context.Context, o order) (reply, error) {
-	if !s.catchUp(ctx, o.Revision) {
-		return reply{}, errors.New("it is behind the other voters")
+// Probe tells the leader this machine's state. It remembers the answer for HasNews.
+func (s *Service) Probe(ctx context.Context, request api.ProbeRequest) (api.ProbeAnswer, error) {
+	if err := s.own.awaitLoaded(ctx); err != nil {
+		return api.ProbeAnswer{}, err
 	}
-	unable := s.unable(o.Signer)
+	if !s.catchUp(ctx, request.Revision) {
+		return api.ProbeAnswer{}, errors.New("it is behind the other voters")
+	}
+	unable := s.cfg.Signers.Refusal(request.Signer)
 
 	s.own.mu.Lock()
 	defer s.own.mu.Unlock()
-	answer := reply{progress: s.own.progress, Unable: unable, CanReboot: s.runner.CanReboot()}
+	answer := api.ProbeAnswer{Progress: s.own.progress, Unable: unable, CanReboot: s.runner.CanReboot()}
 	answer.Unsure = s.own.unknown != nil
-	if o.Bundle.Serial != 0 { // A probe without a bundle is for a push that may yet be refused.
-		s.own.probed = o
-		s.own.told = answer
-		s.own.recordReplaced = false
-	}
+	s.own.probed = &request
+	s.own.told = answer
+	s.own.recordReplaced = false
 	return answer, nil
 }
 
@@ -217,40 +89,33 @@ func (s *Service) HasNews() bool {
 	defer s.own.mu.Unlock()
 
 	told := &s.own.told
-	becameAble := told.Unable != "" && s.unable(s.own.probed.Signer) == ""
+	becameAble := told.Unable != "" && s.cfg.Signers.Refusal(s.own.probed.Signer) == ""
 	becameSure := told.Unsure && s.own.unknown == nil
 	changedHealth := told.Unhealthy != s.own.progress.Unhealthy
-	return s.own.probed.Kind != "" && (becameAble || becameSure || changedHealth || s.own.recordReplaced)
+	return s.own.probed != nil && (becameAble || becameSure || changedHealth || s.own.recordReplaced)
 }
 
 // Able reports whether this machine accepts bundles. It reads a file.
-func (s *Service) Able() bool { return s.unable("") == "" }
+func (s *Service) Able() bool { return s.cfg.Signers.Refusal("") == "" }
 
-// unable returns why this machine accepts no bundle from signer, or "". An empty signer stands for any trusted key.
-func (s *Service) unable(signer string) string {
-	const remedy = ". On that machine, run: sudo pacectl trust FILE.pub"
-	isSigner := func(key signed.Key) bool { return signer == "" || key.Fingerprint() == signer }
+// CopyBundle downloads a bundle, so that this voter can serve it.
+func (s *Service) CopyBundle(ctx context.Context, b fleet.Bundle) (api.None, error) {
+	return api.None{}, s.download(ctx, b)
+}
 
-	if why := s.node.RefusesWork(); why != "" { // A machine that has opted out needs no key.
-		return why
-	}
+// DownloadLeft says how much of the running download is still missing.
+func (s *Service) DownloadLeft(context.Context, api.None) (api.DownloadProgress, error) {
+	return api.DownloadProgress{Left: s.store.DownloadLeft()}, nil
+}
 
-	switch keys, err := s.cfg.Home.Keys(); {
-	case err != nil:
-		return err.Error()
-	case signer != "" && s.Removed(signer):
-		return "the bundle's key was removed from the fleet. To sign with another, run: pacectl push FOLDER"
-	case len(keys) == 0:
-		return "it trusts no key" + remedy
-	case !slices.ContainsFunc(keys, isSigner):
-		return "it does not trust the bundle's key" + remedy
-	}
-	return ""
+// Prepare downloads a bundle, and fails if an attempt could not start now.
+func (s *Service) Prepare(ctx context.Context, b fleet.Bundle) (api.None, error) {
+	return api.None{}, s.prepare(ctx, b)
 }
 
 // prepare finds this machine's own problems before its turn, when they cannot be taken for the bundle's.
 func (s *Service) prepare(ctx context.Context, b fleet.Bundle) error {
-	if why := s.unable(""); why != "" {
+	if why := s.cfg.Signers.Refusal(""); why != "" {
 		return errors.New(why)
 	}
 
@@ -269,38 +134,52 @@ func (s *Service) prepare(ctx context.Context, b fleet.Bundle) error {
 	return err
 }
 
+// Apply starts an attempt unless it has started, and returns its progress.
+func (s *Service) Apply(ctx context.Context, request api.AttemptRequest) (api.Progress, error) {
+	return s.answerAttempt(ctx, request, true)
+}
+
+// WatchAttempt returns an attempt's progress. If the attempt has not started, it never will.
+func (s *Service) WatchAttempt(ctx context.Context, request api.AttemptRequest) (api.Progress, error) {
+	return s.answerAttempt(ctx, request, false)
+}
+
 // answerAttempt returns a turn's progress when the leader does not know it yet, and at the latest after a heartbeat.
-func (s *Service) answerAttempt(ctx context.Context, o order) (reply, error) {
+func (s *Service) answerAttempt(ctx context.Context, o api.AttemptRequest, mayStart bool) (api.Progress, error) {
+	if err := s.own.awaitLoaded(ctx); err != nil {
+		return api.Progress{}, err
+	}
+
 	timeout := time.After(heartbeat)
 	for {
-		current, changed, err := s.own.accept(o)
+		current, changed, err := s.own.accept(o, mayStart)
 		if err != nil || current.State != fleet.AttemptRunning || current.Phase != o.Seen {
-			return reply{progress: current}, err
+			return current, err
 		}
 
 		select {
 		case <-changed:
 		case <-timeout:
-			return reply{progress: current}, nil
+			return current, nil
 		case <-ctx.Done():
-			return reply{}, ctx.Err()
+			return api.Progress{}, ctx.Err()
 		}
 	}
 }
 
 // accept returns the progress of the order's turn. It starts a new turn, which then outlives the request.
-func (m *machine) accept(o order) (progress, <-chan struct{}, error) {
+func (m *machine) accept(o api.AttemptRequest, mayStart bool) (api.Progress, <-chan struct{}, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	next := progress{Attempt: o.Attempt, State: fleet.AttemptNotStarted, Unhealthy: m.progress.Unhealthy}
+	next := api.Progress{Attempt: o.Attempt, State: fleet.AttemptNotStarted, Unhealthy: m.progress.Unhealthy}
 	next.UnhealthyLine = m.progress.UnhealthyLine
 	switch {
 	case m.unknown != nil || m.progress.Attempt == o.Attempt:
 	case m.progress.State == fleet.AttemptRunning || len(m.attempts) > 0:
 		next.Error = executor.ErrBusy.Error()
 		return next, nil, nil
-	case o.Kind == orderWatch:
+	case !mayStart:
 		next.Error = "it did not get its turn in time"
 		m.setLocked(next) // A delayed order to apply now gets the same answer.
 	default:
@@ -338,7 +217,7 @@ func (s *Service) runAttempts(ctx context.Context) {
 	}
 }
 
-func (s *Service) runAttempt(ctx context.Context, o order) executor.Status {
+func (s *Service) runAttempt(ctx context.Context, o api.AttemptRequest) executor.Status {
 	// Only the runner knows whether the turn has started: an error may mean that its reply was lost.
 	startErr := s.start(ctx, o)
 	status := s.awaitStatus(ctx, s.runner.Status)
@@ -355,14 +234,14 @@ func (s *Service) runAttempt(ctx context.Context, o order) executor.Status {
 	s.own.mu.Lock()
 	defer s.own.mu.Unlock()
 	s.own.unknown = nil
-	s.own.setLocked(progress{
+	s.own.setLocked(api.Progress{
 		Attempt: o.Attempt, State: fleet.AttemptNotStarted, Error: cause,
 		Unhealthy: status.Unhealthy, UnhealthyLine: status.UnhealthyLine,
 	})
 	return status
 }
 
-func (s *Service) start(ctx context.Context, o order) error {
+func (s *Service) start(ctx context.Context, o api.AttemptRequest) error {
 	if err := s.prepare(ctx, o.Bundle); err != nil {
 		return err
 	}
@@ -393,7 +272,7 @@ func (s *Service) start(ctx context.Context, o order) error {
 }
 
 // checkInputs fails if the machine has lost something that apply reads. Provisioning notices that too, and repairs it.
-func (s *Service) checkInputs(o order, secrets []string) error {
+func (s *Service) checkInputs(o api.AttemptRequest, secrets []string) error {
 	held := map[string]int64{}
 	for _, document := range secrets {
 		if secret, err := signed.ReadSecret(document); err == nil {
@@ -504,9 +383,9 @@ func (s *Service) setHealth(unhealthy, lastLine string) {
 	s.own.progress.UnhealthyLine = lastLine
 }
 
-func (s *Service) progressOf(status executor.Status) progress {
+func (s *Service) progressOf(status executor.Status) api.Progress {
 	rebooting := status.Phase == executor.Rebooting || status.Phase == executor.RebootingToRevert
-	p := progress{
+	p := api.Progress{
 		Attempt:   status.GrantID,
 		State:     attemptState(status),
 		Phase:     status.Phase,

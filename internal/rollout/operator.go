@@ -122,17 +122,3 @@ func (s *Service) Upgrade(ctx context.Context, id, version string) (requested bo
 	}
 	return false, errors.New(cmp.Or(deployment.Error, "the bundle's apply did not install $PACE_UPGRADE"))
 }
-
-// Output returns the end of what a machine's latest turn printed, or "" if the machine does not answer.
-// Only the leader can ask other machines. The text is not escaped.
-func (s *Service) Output(ctx context.Context, id string) string {
-	const (
-		timeout   = 1500 * time.Millisecond
-		maxOutput = 16 << 10
-	)
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-
-	answer, _ := s.order(ctx, id, order{Kind: orderOutput})
-	return answer.Output[max(0, len(answer.Output)-maxOutput):]
-}

@@ -9,8 +9,14 @@ import (
 	"pace-node/internal/executor"
 )
 
-// outputTimeout leaves a slow link the time for one piece of output.
-const outputTimeout = 20 * time.Second
+const (
+	// outputTimeout leaves a slow link the time for one piece of output.
+	outputTimeout = 20 * time.Second
+	// tailTimeout is short, because "pacectl show" must also work for a machine that does not answer.
+	tailTimeout = 1500 * time.Millisecond
+	// maxTail limits what a hacked machine can add to "pacectl show", in bytes.
+	maxTail = 16 << 10
+)
 
 // GetOutput fetches a piece of what a machine's scripts have printed. Only the leader can ask other machines.
 func (s *Service) GetOutput(ctx context.Context, _ api.Sender, request api.OutputRequest) (executor.Chunk, error) {
@@ -19,27 +25,44 @@ func (s *Service) GetOutput(ctx context.Context, _ api.Sender, request api.Outpu
 	}
 	name := s.name(request.ID)
 	hint := "Each machine keeps its own output. Try again later, or run on " + name + ": sudo pacectl output"
-	if !s.connected(request.ID) {
+	if !s.node.Connected(request.ID) {
 		return executor.Chunk{}, api.Busy(name+" is offline", hint)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, outputTimeout)
 	defer cancel()
 	query := executor.OutputQuery{Attempt: request.Attempt, From: request.From}
-	answer, err := s.order(ctx, request.ID, order{Kind: orderLog, Log: query})
+	answer, err := api.OrderOutput.Send(ctx, s.node, request.ID, query)
 	if err != nil {
 		cause := api.Sentence(fmt.Sprintf("%.400s", err))
 		return executor.Chunk{}, api.Busy("cannot get the output of "+name+": "+cause, hint)
 	}
-	return answer.Log, nil
+	return answer, nil
 }
 
 // GetOwnOutput is GetOutput for this machine. It needs no leader, because a bundle may have cut the machine off.
 func (s *Service) GetOwnOutput(ctx context.Context, _ api.Sender, request api.OutputRequest) (executor.Chunk, error) {
-	return s.readLog(ctx, executor.OutputQuery{Attempt: request.Attempt, From: request.From})
+	return s.ReadOutput(ctx, executor.OutputQuery{Attempt: request.Attempt, From: request.From})
 }
 
-func (s *Service) readLog(ctx context.Context, query executor.OutputQuery) (executor.Chunk, error) {
+// OutputTail returns the end of what a machine's latest attempt printed, or "" if the machine does not answer.
+// Only the leader can ask other machines. The text is not escaped.
+func (s *Service) OutputTail(ctx context.Context, id string) string {
+	ctx, cancel := context.WithTimeout(ctx, tailTimeout)
+	defer cancel()
+
+	query := executor.OutputQuery{Tail: true}
+	var chunk executor.Chunk
+	if id == s.node.ID() { // An order would fail unless this machine leads.
+		chunk, _ = s.ReadOutput(ctx, query)
+	} else {
+		chunk, _ = api.OrderOutput.Send(ctx, s.node, id, query)
+	}
+	return string(chunk.Text[max(0, len(chunk.Text)-maxTail):])
+}
+
+// ReadOutput returns a piece of what this machine's scripts have printed for its current fleet.
+func (s *Service) ReadOutput(ctx context.Context, query executor.OutputQuery) (executor.Chunk, error) {
 	query.Fleet = s.node.View().FleetID()
 	return s.runner.Output(ctx, query)
 }

@@ -8,7 +8,6 @@ import (
 	"io"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -129,7 +128,7 @@ func (s *Service) commit(ctx context.Context, request api.PushRequest, by string
 	if trial := s.node.View().Try(push); trial.Err != "" {
 		return api.Refuse(trial.Err, trial.Hint)
 	}
-	if err := s.CheckSigner(ctx, release.Signer); err != nil {
+	if err := s.cfg.Signers.Check(ctx, release.Signer); err != nil {
 		return err
 	}
 
@@ -161,7 +160,7 @@ func (s *Service) inspect(ctx context.Context, b fleet.Bundle) (release fleet.Re
 	case header.Fleet != s.node.View().FleetID():
 		return release, api.Refuse("the bundle is signed for another fleet", "Push its folder to this fleet.")
 	case fleet.InFuture(header.Serial, time.Now().Unix()) && !s.followsEarlierPush(header.Serial):
-		return release, RefuseFuture("bundle", header.Serial)
+		return release, api.RefuseFuture("bundle", header.Serial)
 	}
 	if err := header.CopyArchive(io.Discard, content); err != nil {
 		return release, err
@@ -180,42 +179,6 @@ func (s *Service) followsEarlierPush(serial int64) bool {
 	return r != nil && slices.ContainsFunc(r.History(), func(past fleet.Past) bool { return serial == past.Serial+1 })
 }
 
-// RefuseFuture is the leader's error for a bundle or secret whose serial is ahead of its clock.
-func RefuseFuture(what string, serial int64) error {
-	reason := fmt.Sprintf("the %s was signed at %s, but the leader's clock shows %s",
-		what, fleet.FormatTime(time.Unix(serial, 0)), fleet.FormatTime(time.Now()))
-	return api.Refuse(reason, "Correct the wrong clock, and try again.")
-}
-
-// anyMachineTrusts asks the online machines until one accepts bundles from signer.
-func (s *Service) anyMachineTrusts(ctx context.Context, signer string) bool {
-	if s.unable(signer) == "" {
-		return true
-	}
-	ctx, found := context.WithCancel(ctx)
-	defer found()
-
-	var trusted atomic.Bool
-	var probes sync.WaitGroup
-	slots := make(chan struct{}, parallelProbes)
-	for m := range s.node.View().Members() {
-		slots <- struct{}{}
-		probes.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-			defer cancel()
-
-			answer, err := s.order(ctx, m.ID, order{Kind: orderProbe, Signer: signer})
-			if err == nil && answer.Unable == "" {
-				trusted.Store(true)
-				found()
-			}
-			<-slots
-		})
-	}
-	probes.Wait()
-	return trusted.Load()
-}
-
 // replicate returns when a majority of the voters has b, so that any later leader can reach a copy.
 func (s *Service) replicate(ctx context.Context, b fleet.Bundle) error {
 	ctx, cancel := context.WithTimeout(ctx, PushTimeout)
@@ -223,8 +186,8 @@ func (s *Service) replicate(ctx context.Context, b fleet.Bundle) error {
 
 	const tries = 4 // A voter may not know a new leader yet.
 	return limit.Majority(ctx, s.node.View().Voters(), tries, func(ctx context.Context, voter fleet.Member) error {
-		if _, err := s.order(ctx, voter.ID, order{Kind: orderCopy, Bundle: b}); err != nil {
-			return fmt.Errorf("%s: %s", s.name(voter.ID), reasonOf(err))
+		if _, err := api.OrderCopy.Send(ctx, s.node, voter.ID, b); err != nil {
+			return fmt.Errorf("%s: %s", s.name(voter.ID), api.ReasonOf(err))
 		}
 		return nil
 	})

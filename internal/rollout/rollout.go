@@ -21,6 +21,7 @@ import (
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
+	"pace-node/internal/signers"
 	"pace-node/internal/store"
 	"pace-node/internal/wire"
 )
@@ -31,24 +32,20 @@ const probeTimeout = 5 * time.Second
 // Node is what a Service needs from its node. Any goroutine may call the methods.
 type Node interface {
 	ID() string
-	View() *fleet.View
+	api.Link
 	// Propose commits a command. It fails unless this node leads.
 	Propose(context.Context, fleet.Command) error
-	// Connected reports whether there is a session with another machine.
+	// Connected reports whether id is this machine, or there is a session with that machine.
 	Connected(id string) bool
 	// StaleEpoch returns the ids of the members that are known not to follow the fleet's recovery.
 	StaleEpoch() map[string]bool
 	// Clones returns the ids of the members whose key several running machines use.
 	Clones() map[string]bool
-	// Call sends one request over that session.
-	Call(ctx context.Context, id string, verb wire.Verb, payload []byte) ([]byte, error)
 	// ReachesFleetPort and ReachesRaftPort try a new connection to another machine.
 	ReachesFleetPort(ctx context.Context, id string) bool
 	ReachesRaftPort(ctx context.Context, id string) bool
 	// UsesHelper reports whether this node was given a helper or a default answer, even a broken one.
 	UsesHelper() bool
-	// RefusesWork returns why this machine takes no work from its fleet, or "".
-	RefusesWork() string
 	// DiskFailed hands over leadership if it can. It returns the redirect, or else a refusal with cause and hint.
 	DiskFailed(ctx context.Context, cause, hint string) error
 }
@@ -57,8 +54,8 @@ type Node interface {
 type Config struct {
 	Node    Node
 	Dir     string // where bundle files are kept; created on first use
-	Home    executor.Home
-	Runner  executor.Options
+	Runner  *executor.Runner
+	Signers *signers.Service
 	Machine func() executor.Request // returns this machine's Name, Labels, Provisioned and Secrets
 	Board   *conditions.Board
 	Logger  *slog.Logger
@@ -73,15 +70,11 @@ type Service struct {
 	node   Node
 	store  *store.Shared
 	runner *executor.Runner
-	own    machine
+	own    *machine
 	upload upload
 	leader atomic.Pointer[leader] // nil unless this node leads
 
 	wakeLeader limit.Signal
-
-	signers      signerState
-	wakeSigners  limit.Signal
-	wakeRemovals limit.Signal
 }
 
 // New returns a Service that does nothing until Run is called.
@@ -89,12 +82,9 @@ func New(cfg Config) *Service {
 	s := &Service{
 		cfg:        cfg,
 		node:       cfg.Node,
-		runner:     executor.NewRunner(cfg.Home, cfg.Runner),
-		own:        machine{attempts: make(chan order, 1), loaded: make(chan struct{}), changed: make(chan struct{})},
+		runner:     cfg.Runner,
+		own:        newMachine(),
 		wakeLeader: make(limit.Signal, 1),
-
-		wakeSigners:  make(limit.Signal, 1),
-		wakeRemovals: make(limit.Signal, 1),
 	}
 	s.store = s.newStore()
 	return s
@@ -105,49 +95,19 @@ func (s *Service) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	tasks.Go(func() { s.runAttempts(ctx) })
 	tasks.Go(func() { s.store.Run(ctx) })
-	tasks.Go(func() { s.keepSigners(ctx) })
-
-	<-ctx.Done()
-	s.runner.Close() // It interrupts a check that runAttempts may be waiting for.
 	tasks.Wait()
 }
 
 // Changed says that the replicated state has changed. It never blocks.
 func (s *Service) Changed() {
-	if latestOf(s.node.View()) != "" {
-		s.wakeSigners.Send()
-		s.wakeRemovals.Send()
-	}
 	if v := s.node.View(); v != nil && v.Rollout() != nil {
 		s.wakeLeader.Send()
 		s.store.Wake()
 	}
 }
 
-func (s *Service) connected(id string) bool { return id == s.node.ID() || s.node.Connected(id) }
-
-func (s *Service) identity() executor.Identity {
-	return executor.Identity{Fleet: s.node.View().FleetID(), Machine: s.node.ID()}
-}
-
 // name returns a word for a machine that is safe and unambiguous in a command.
 func (s *Service) name(id string) string { return api.Word(s.node.View().NameOf(id)) }
-
-// order sends an order to a machine, which may be this one.
-func (s *Service) order(ctx context.Context, id string, o order) (reply, error) {
-	o.Signers = len(versionsOf(s.node.View()))
-	if id == s.node.ID() {
-		return s.execute(ctx, o)
-	}
-
-	o.Fleet = s.node.View().FleetID()
-	o.Epoch = s.node.View().Epoch()
-	answer, err := s.call(ctx, id, wire.VerbBundleOrder, o)
-	if err != nil {
-		return reply{}, err
-	}
-	return wire.DecodeDocument[reply](answer)
-}
 
 func (s *Service) call(ctx context.Context, id string, verb wire.Verb, request any) ([]byte, error) {
 	payload, err := json.Marshal(request)

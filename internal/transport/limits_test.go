@@ -225,7 +225,7 @@ func TestReconnectingDoesNotResetTheRequestQuota(t *testing.T) {
 func TestNonMembersMaySendLessThanMembers(t *testing.T) {
 	for _, attack := range []func(net.Conn){
 		func(conn net.Conn) { conn.Write(slices.Repeat(transport.Frame(transport.FramePing, 1, nil), 200)) },
-		func(conn net.Conn) { send(conn, 1, wire.AppendRequest(nil, wire.VerbWork, make([]byte, 99<<10))) },
+		func(conn net.Conn) { send(conn, 1, wire.AppendRequest(nil, wire.VerbOrder, make([]byte, 99<<10))) },
 	} {
 		simulate(t, func(l *lab) {
 			attack(l.raw(member))
@@ -260,7 +260,7 @@ func TestProtocolViolationsEndTheSession(t *testing.T) {
 }
 
 func TestOneKeyCannotFillMemory(t *testing.T) {
-	work := wire.AppendRequest(nil, wire.VerbWork, make([]byte, 4<<20))
+	work := wire.AppendRequest(nil, wire.VerbOrder, make([]byte, 4<<20))
 	for name, request := range map[string][]byte{
 		"claimed length":    work[:wire.RequestHeaderSize],
 		"unfinished bodies": work[:1<<20],

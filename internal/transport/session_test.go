@@ -29,7 +29,7 @@ func TestConcurrentLargeCallsInBothDirections(t *testing.T) {
 				calls.Go(func() {
 					sent := make([]byte, i*10_001)
 					rand.Read(sent)
-					got, err := transport.Call(l.Context(), ends[i%2], wire.VerbWork, sent)
+					got, err := transport.Call(l.Context(), ends[i%2], wire.VerbOrder, sent)
 					if err != nil || !bytes.Equal(got, sent) {
 						l.Errorf("sent %d bytes, got %d: %v", len(sent), len(got), err)
 					}
@@ -71,7 +71,7 @@ func TestRefusalArrivesDespiteUnsentBodyAndClosedSession(t *testing.T) {
 			netsim.WriteError(stream, wire.NewError(wire.CodeRevoked, "", ""))
 			l.hub.ByKey(key(member).Public()).Close(nil)
 		}
-		_, err := transport.Call(l.Context(), l.dial(member), wire.VerbWork, make([]byte, 1<<20))
+		_, err := transport.Call(l.Context(), l.dial(member), wire.VerbOrder, make([]byte, 1<<20))
 		l.wantCode(err, wire.CodeRevoked)
 	})
 }

@@ -20,13 +20,11 @@ const (
 	VerbFollow       Verb = 0x12
 	VerbHello        Verb = 0x13
 	VerbAnnounce     Verb = 0x14
-	VerbQuery        Verb = 0x16
-	VerbWork         Verb = 0x17
+	VerbOrder        Verb = 0x17
 	VerbMemberOp     Verb = 0x18
 	VerbAdminOp      Verb = 0x19
 	VerbLocalOp      Verb = 0x1A
 	VerbRedeem       Verb = 0x1B
-	VerbBundleOrder  Verb = 0x1D
 	VerbBundlePart   Verb = 0x1E
 	VerbFleetSummary Verb = 0x1F
 )
@@ -38,7 +36,7 @@ type Access uint8
 const (
 	AccessAnybody Access = iota
 	AccessMember
-	AccessLeader
+	AccessVoter
 	AccessAdministrator // a voter, or a client of the admin socket
 	AccessLocal         // only a client of the admin socket
 )
@@ -59,14 +57,12 @@ var Verbs = []VerbInfo{
 	{Verb: VerbFollow, Name: "Follow", Access: AccessMember, MaxRequest: 64 << 10, MaxReply: MaxAnswer},
 	{Verb: VerbHello, Name: "Hello", Access: AccessAnybody, MaxRequest: 4 << 10, MaxReply: MaxAnswer},
 	{Verb: VerbAnnounce, Name: "Announce", Access: AccessMember, MaxRequest: 16 << 10, MaxReply: MaxAnswer},
-	{Verb: VerbQuery, Name: "Query", Access: AccessLeader, MaxRequest: 4 << 10, MaxReply: MaxAnswer},
-	{Verb: VerbWork, Name: "Work", Access: AccessLeader, MaxRequest: 4 << 20, MaxReply: MaxAnswer},
+	{Verb: VerbOrder, Name: "Order", Access: AccessVoter, MaxRequest: 4 << 20, MaxReply: 128 << 10},
 	{Verb: VerbMemberOp, Name: "MemberOp", Access: AccessMember, MaxRequest: 64 << 10, MaxReply: MaxStatusAnswer},
 	{Verb: VerbAdminOp, Name: "AdminOp", Access: AccessAdministrator, MaxRequest: 512 << 10, MaxReply: MaxAnswer},
 	{Verb: VerbLocalOp, Name: "LocalOp", Access: AccessLocal, MaxRequest: 64 << 10, MaxReply: MaxAnswer},
 	{Verb: VerbRedeem, Name: "Redeem", Access: AccessAnybody, MaxRequest: 1 << 10, MaxReply: 4 << 10,
 		OncePerConnection: true},
-	{Verb: VerbBundleOrder, Name: "BundleOrder", Access: AccessLeader, MaxRequest: 512 << 10, MaxReply: 128 << 10},
 	{Verb: VerbBundlePart, Name: "BundlePart", Access: AccessMember, MaxRequest: 4 << 10, MaxReply: MaxAnswer},
 	{Verb: VerbFleetSummary, Name: "FleetSummary", Access: AccessAnybody, MaxRequest: 64, MaxReply: 64 << 10,
 		OncePerConnection: true},

@@ -2,15 +2,6 @@ package wire
 
 import "encoding/json"
 
-// The steps of provisioning. The leader sends each to a machine in a Work request.
-const (
-	StepSecrets   = "secrets"
-	StepInventory = "inventory"
-	StepCSR       = "csr"
-	StepConfigure = "configure"
-	StepShutdown  = "shutdown"
-)
-
 // ComponentProvision is the default of --provision-component.
 const ComponentProvision = "provision_mode_server"
 
@@ -22,33 +13,15 @@ type QueryAnswer struct {
 	Why          string `json:"why,omitempty"`           // the reason for Wants or Exempt
 	Component    string `json:"component,omitempty"`     // its --provision-component
 	BootID       string `json:"boot_id,omitempty"`       // 32 hex digits, new at each start
-	ConfigDigest string `json:"config_digest,omitempty"` // of the helper's answer that it holds, if usable
-	Busy         bool   `json:"busy,omitempty"`          // it is writing the helper's answer to disk
-	Token        string `json:"token,omitempty"`         // for the lease; not in Announce
+	ConfigDigest string `json:"config_digest,omitempty"` // empty without a usable configuration
+	Busy         bool   `json:"busy,omitempty"`          // it is writing a configuration
+
+	// Lease allows the leader to run steps on the machine. The machine replaces it at each start, with each
+	// configuration, and when its fleet or recovery epoch changes. So a delayed request cannot overwrite newer work,
+	// and no clock is needed. It is empty in an Announce.
+	Lease string `json:"lease,omitempty"`
 
 	Secrets map[string]int64 `json:"secrets,omitempty"` // the version number of each secret that it holds
-}
-
-// Lease holds a fencing token for provisioning one machine. The machine replaces the token at each start and
-// each configure step. So a delayed request cannot overwrite newer work, and no clock is needed.
-type Lease struct {
-	FleetID string `json:"cluster"`
-	Epoch   uint64 `json:"epoch"`
-	Token   string `json:"token"`
-}
-
-// WorkRequest is the request of VerbWork.
-type WorkRequest struct {
-	Step  string          `json:"step"`
-	Lease Lease           `json:"lease"`
-	Body  json.RawMessage `json:"body,omitempty"`
-}
-
-// WorkAnswer is the result of a step.
-type WorkAnswer struct {
-	OK    bool            `json:"ok"`
-	Error string          `json:"error,omitempty"`
-	Body  json.RawMessage `json:"body,omitempty"`
 }
 
 // Inventory is the answer of the step inventory. Lists are never null.

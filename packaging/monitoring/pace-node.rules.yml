@@ -73,10 +73,10 @@ groups:
           description: "It has been missing {{ $value }} revisions for ten minutes."
           remedy: "on that machine: pacectl doctor"
       - alert: PaceLeasesRefused
-        expr: sum by (instance, reason) (increase(pace_leases_refused_total[15m])) > 0
+        expr: sum by (instance) (increase(pace_leases_refused_total[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refused work from the leader: {{ $labels.reason }}"
+          summary: "{{ $labels.instance }} refused work from the leader"
           description: "A provisioning step came with an invalid lease."
           remedy: "on that machine: pacectl status"
   - name: pace-node-provisioning

@@ -89,8 +89,7 @@ tests:
       - {series: 'pace_discovery_proofs_refused_forged_total{instance="a"}', values: '0x5 1x60'}
       - {series: 'pace_discovery_proofs_refused_revoked_key_total{instance="a"}', values: '0x5 1x60'}
       - {series: 'pace_follow_lag{instance="b"}', values: '0x5 3x60'}
-      - {series: 'pace_leases_refused_total{instance="b",reason="expired"}', values: '0x5 1x60'}
-      - {series: 'pace_leases_refused_total{instance="b",reason="not_leader"}', values: '0x60'}
+      - {series: 'pace_leases_refused_total{instance="b"}', values: '0x5 1x60'}
     alert_rule_test:
       - {eval_time: 59m, alertname: PaceEnrollmentWaiting, exp_alerts: []}
       - eval_time: 61m
@@ -131,9 +130,9 @@ tests:
       - eval_time: 7m
         alertname: PaceLeasesRefused
         exp_alerts:
-          - exp_labels: {severity: warning, instance: b, reason: expired}
+          - exp_labels: {severity: warning, instance: b}
             exp_annotations:
-              summary: "b refused work from the leader: expired"
+              summary: "b refused work from the leader"
               description: "A provisioning step came with an invalid lease."
               remedy: "on that machine: pacectl status"
   - name: the helper

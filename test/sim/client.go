@@ -3,7 +3,6 @@ package sim
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"net"
 	"net/netip"
 	"strings"
@@ -96,14 +95,23 @@ func (m *Machine) SendJoinRequest(id string, key identity.PrivateKey, from netip
 // Peer returns m as the sender of a request.
 func (m *Machine) Peer() server.Peer { return server.Peer{Key: m.Key()} }
 
-// SendStep sends any step with a valid lease, as a hacked leader could. A failed step is an error.
-func (m *Machine) SendStep(target *Machine, step string, body any) error {
-	lease := wire.Lease{FleetID: m.FleetID(), Epoch: m.View().Epoch(), Token: target.Query().Token}
-	request := wire.WorkRequest{Step: step, Lease: lease, Body: JSON(body)}
-	answer, err := target.API().Work(m.sim.Context(), m.Peer(), request)
-	if err == nil && !answer.OK {
-		return errors.New(answer.Error)
-	}
+// orderLink delivers orders straight to one node, without a session.
+type orderLink struct{ from, target *Machine }
+
+func (l orderLink) View() *fleet.View { return l.from.View() }
+
+func (l orderLink) Call(ctx context.Context, _ string, _ wire.Verb, payload []byte) ([]byte, error) {
+	return l.target.API().Order(ctx, l.from.Peer(), payload)
+}
+
+// SendOrder sends any order under the key of from, as a hacked leader could.
+func SendOrder[In, Out any](from, target *Machine, order api.Order[In, Out], in In) (Out, error) {
+	return order.Send(from.sim.Context(), orderLink{from: from, target: target}, "", in)
+}
+
+// SendStep is SendOrder for a step of provisioning. It adds a valid lease.
+func SendStep[Body, Out any](from, target *Machine, order api.Order[api.Step[Body], Out], body Body) error {
+	_, err := SendOrder(from, target, order, api.Step[Body]{Lease: target.Query().Lease, Body: body})
 	return err
 }
 
@@ -111,7 +119,7 @@ func (m *Machine) SendStep(target *Machine, step string, body any) error {
 func (m *Machine) TakesWorkFrom(leader *Machine) Check {
 	return func() bool {
 		body := wire.ConfigureBody{Configuration: map[string]string{"a": "b"}}
-		return leader.SendStep(m, wire.StepConfigure, body) == nil
+		return SendStep(leader, m, api.OrderConfigure, body) == nil
 	}
 }
 

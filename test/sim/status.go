@@ -67,7 +67,7 @@ func (m *Machine) QueueEntry(member *Machine) api.QueueEntry {
 
 // Query returns whether m wants to be provisioned.
 func (m *Machine) Query() wire.QueryAnswer {
-	answer, err := m.API().Query(m.sim.Context(), Admin)
+	answer, err := m.API().Agent.Query(m.sim.Context(), api.None{})
 	m.sim.Must(err)
 	return answer
 }

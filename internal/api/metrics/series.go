@@ -85,8 +85,7 @@ var (
 	ConsensusCommits = counter("pace_consensus_commits_total",
 		"Entries committed while this node was a voter.")
 	LeasesRefused = counter("pace_leases_refused_total",
-		"Refused leases.").
-		by("reason", []string{"not_leader", "wrong_fleet", "expired"})
+		"Provisioning steps that this machine refused, because their lease had expired.")
 )
 
 // Provisioning: delivering secrets and the helper's answer to each machine. Bundle rollouts are separate.

@@ -26,7 +26,6 @@ const (
 	kindRevoked  peerKind = "a removed machine"
 	kindLearner  peerKind = "a learner"
 	kindVoter    peerKind = "a voter"
-	kindLeader   peerKind = "the leader"
 	kindLocal    peerKind = "the admin socket"
 )
 
@@ -43,10 +42,8 @@ func (s *Server) classify(p Peer) (peerKind, *wire.Error) {
 		return kindStranger, denied
 	case role == wire.AccessMember:
 		return kindLearner, nil
-	case role == wire.AccessAdministrator:
+	case role == wire.AccessVoter:
 		return kindVoter, nil
-	case role == wire.AccessLeader:
-		return kindLeader, nil
 	}
 	return kindStranger, nil
 }
@@ -54,7 +51,7 @@ func (s *Server) classify(p Peer) (peerKind, *wire.Error) {
 // allowed reports whether this kind of peer may send the verb.
 func allowed(verb wire.VerbInfo, kind peerKind) bool {
 	local := kind == kindLocal
-	voter := kind == kindVoter || kind == kindLeader
+	voter := kind == kindVoter
 
 	// The admin socket has no key, so it cannot join, follow or announce.
 	switch verb.Access {
@@ -64,8 +61,8 @@ func allowed(verb wire.VerbInfo, kind peerKind) bool {
 		return voter || kind == kindLearner || (local && verb.Verb == wire.VerbMemberOp)
 	case wire.AccessAdministrator:
 		return voter || local
-	case wire.AccessLeader:
-		return kind == kindLeader
+	case wire.AccessVoter:
+		return voter
 	case wire.AccessLocal:
 		return local
 	}
@@ -90,10 +87,10 @@ func (s *Server) authorize(p Peer, verb wire.VerbInfo) error {
 		return wire.NewError(wire.CodeNotMember, "this machine is not in the fleet", approve)
 	case verb.Access == wire.AccessLocal:
 		return api.Refuse("other machines may not make this request", "Run the command on that machine.")
-	case kind != kindLocal && verb.Access == wire.AccessLeader:
-		// The sender may have won an election that this node has not heard of yet.
+	case kind != kindLocal && verb.Access == wire.AccessVoter:
+		// The sender may have been promoted, and this node has not heard of that yet.
 		return wire.NewError(wire.CodeRosterNotApplied,
-			"only the leader may send "+verb.Name+", and the sender is not known to lead", "try again in a few seconds")
+			"only voters may send "+verb.Name+", and the sender is not known as one", "try again in a few seconds")
 	default:
 		return wire.NewError(wire.CodeRefusedByRule,
 			string(kind)+" may not make this request", "run it on a voter; pacectl machines lists them")

@@ -22,19 +22,18 @@ func TestEveryVerbByEveryPeer(t *testing.T) {
 		{"stranger", fakeNode{}},
 		{"removed", fakeNode{denied: wire.NewError(revoked, "17", "")}},
 		{"learner", fakeNode{access: wire.AccessMember}},
-		{"voter", fakeNode{access: wire.AccessAdministrator}},
-		{"leader", fakeNode{access: wire.AccessLeader}},
+		{"voter", fakeNode{access: wire.AccessVoter}},
 		{"socket", fakeNode{}},
 	}
-	want := map[string][6]wire.ErrorCode{}
-	for verbs, codes := range map[string][6]wire.ErrorCode{
-		"Hello Redeem FleetSummary":  {yes, yes, yes, yes, yes, yes},
-		"Enroll":                     {yes, yes, yes, yes, yes, no},
-		"MemberOp":                   {join, revoked, yes, yes, yes, yes},
-		"Follow Announce BundlePart": {join, revoked, yes, yes, yes, no},
-		"LocalOp":                    {join, revoked, no, no, no, yes},
-		"AdminOp":                    {join, revoked, no, yes, yes, yes},
-		"Query Work BundleOrder":     {join, revoked, retry, retry, yes, no},
+	want := map[string][5]wire.ErrorCode{}
+	for verbs, codes := range map[string][5]wire.ErrorCode{
+		"Hello Redeem FleetSummary":  {yes, yes, yes, yes, yes},
+		"Enroll":                     {yes, yes, yes, yes, no},
+		"MemberOp":                   {join, revoked, yes, yes, yes},
+		"Follow Announce BundlePart": {join, revoked, yes, yes, no},
+		"LocalOp":                    {join, revoked, no, no, yes},
+		"AdminOp":                    {join, revoked, no, yes, yes},
+		"Order":                      {join, revoked, retry, yes, no},
 	} {
 		for verb := range strings.FieldsSeq(verbs) {
 			want[verb] = codes

@@ -12,7 +12,7 @@ import (
 // Documents may hold raw text from other machines, so escape it before printing.
 type Backend interface {
 	// Access returns the current role of p's key: AccessAnybody for a stranger, AccessMember for a learner,
-	// AccessAdministrator for a voter, or AccessLeader. A removed machine gets CodeRevoked. p is never local.
+	// or AccessVoter. A removed machine gets CodeRevoked. p is never local.
 	Access(p Peer) (wire.Access, *wire.Error)
 
 	// Hello stores the peer's Hello with the session and returns this node's.
@@ -25,11 +25,11 @@ type Backend interface {
 	// A voter runs one serve for each learner, so keep its stack small.
 	Follow(ctx context.Context, p Peer, r wire.FollowRequest) (serve func(push func(...[]byte) error) error, err error)
 	Announce(ctx context.Context, p Peer, a wire.Announce) error
-	Query(ctx context.Context, p Peer) (wire.QueryAnswer, error)
-	Work(ctx context.Context, p Peer, w wire.WorkRequest) (wire.WorkAnswer, error)
+	// Order answers the verb that carries the orders of package api. It must check that the peer may send the order.
+	Order(ctx context.Context, p Peer, payload []byte) ([]byte, error)
 	// Operate answers MemberOp, AdminOp and LocalOp, which carry the operations of package api.
 	Operate(ctx context.Context, p Peer, verb wire.Verb, payload []byte) ([]byte, error)
-	// Bundle answers BundleOrder and BundlePart. Package rollout defines their payloads.
-	Bundle(ctx context.Context, p Peer, verb wire.Verb, payload []byte) ([]byte, error)
+	// BundlePart returns a part of a bundle file. Package rollout defines the payloads.
+	BundlePart(ctx context.Context, p Peer, payload []byte) ([]byte, error)
 	FleetSummary(ctx context.Context, p Peer, nonce [32]byte) (wire.FleetSummaryAnswer, error)
 }

@@ -26,7 +26,11 @@ func (f fakeNode) Access(Peer) (wire.Access, *wire.Error) { return f.access, f.d
 
 func (fakeNode) Hello(_ context.Context, _ Peer, h wire.Hello) (wire.Hello, error) { return h, nil }
 
-func (fakeNode) Bundle(context.Context, Peer, wire.Verb, []byte) ([]byte, error) {
+func (fakeNode) Order(context.Context, Peer, []byte) ([]byte, error) {
+	return nil, wire.NewError(wire.CodeMalformed, "", "")
+}
+
+func (fakeNode) BundlePart(context.Context, Peer, []byte) ([]byte, error) {
 	return nil, wire.NewError(wire.CodeMalformed, "", "")
 }
 

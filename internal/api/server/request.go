@@ -74,21 +74,17 @@ type handler func(ctx context.Context, b Backend, r *request, body []byte) error
 
 // handlers has an entry for every row of wire.Verbs.
 var handlers = map[wire.Verb]handler{
-	wire.VerbEnroll:      handleEnroll,
-	wire.VerbFollow:      handleFollow,
-	wire.VerbBundleOrder: raw(Backend.Bundle),
-	wire.VerbBundlePart:  raw(Backend.Bundle),
-	wire.VerbRedeem:      document(Backend.Redeem),
-	wire.VerbHello:       document(Backend.Hello),
-	wire.VerbWork:        document(Backend.Work),
-	wire.VerbMemberOp:    raw(Backend.Operate),
-	wire.VerbAdminOp:     raw(Backend.Operate),
-	wire.VerbLocalOp:     raw(Backend.Operate),
+	wire.VerbEnroll:     handleEnroll,
+	wire.VerbFollow:     handleFollow,
+	wire.VerbBundlePart: unary(undecoded, Backend.BundlePart),
+	wire.VerbRedeem:     document(Backend.Redeem),
+	wire.VerbHello:      document(Backend.Hello),
+	wire.VerbOrder:      unary(undecoded, Backend.Order),
+	wire.VerbMemberOp:   raw(Backend.Operate),
+	wire.VerbAdminOp:    raw(Backend.Operate),
+	wire.VerbLocalOp:    raw(Backend.Operate),
 	wire.VerbAnnounce: document(func(b Backend, ctx context.Context, p Peer, a wire.Announce) ([]byte, error) {
 		return nil, b.Announce(ctx, p, a)
-	}),
-	wire.VerbQuery: document(func(b Backend, ctx context.Context, p Peer, _ struct{}) (wire.QueryAnswer, error) {
-		return b.Query(ctx, p)
 	}),
 	wire.VerbFleetSummary: unary(wire.DecodeFleetSummaryRequest,
 		func(b Backend, ctx context.Context, p Peer, r wire.FleetSummaryRequest) ([]byte, error) {
@@ -124,6 +120,9 @@ func unary[In, Out any](decode func([]byte) (In, error), call backendCall[In, Ou
 		return r.write(wire.StatusOK, answer)
 	}
 }
+
+// undecoded is the decoder for a payload that the backend decodes itself.
+func undecoded(body []byte) ([]byte, error) { return body, nil }
 
 // document is unary for a JSON request. An empty body means an empty document.
 func document[In, Out any](call backendCall[In, Out]) handler {

@@ -41,6 +41,7 @@ func (b *Backend) Announce(ctx context.Context, peer server.Peer, a wire.Announc
 	if err == nil {
 		err = term.Announce(ctx, member.ID, a) // first, because a helper reads the labels
 		b.Rollout.Announced(member.ID)
+		b.Signers.Announced()
 	}
 	b.Provisioner.Announced(member.ID, a)
 	return err

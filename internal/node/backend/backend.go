@@ -12,6 +12,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/api/server"
+	"pace-node/internal/command"
 	"pace-node/internal/fleet"
 	"pace-node/internal/fleet/leader"
 	"pace-node/internal/fleet/membership"
@@ -23,6 +24,7 @@ import (
 	"pace-node/internal/provision"
 	"pace-node/internal/provision/agent"
 	"pace-node/internal/rollout"
+	"pace-node/internal/signers"
 	"pace-node/internal/wire"
 )
 
@@ -34,6 +36,8 @@ type Backend struct {
 	Agent       *agent.Agent
 	Provisioner *provision.Service
 	Rollout     *rollout.Service
+	Signers     *signers.Service
+	Commands    *command.Service
 	Health      *health.Monitor
 	ListenAddr  string // of the fleet port
 
@@ -57,10 +61,8 @@ func (b *Backend) Access(peer server.Peer) (wire.Access, *wire.Error) {
 		return wire.AccessAnybody, b.MergedError(helloOf(peer).FleetID)
 	case member.Role != fleet.RoleVoter:
 		return wire.AccessMember, nil
-	case peer.Key == place.Leader.Key:
-		return wire.AccessLeader, nil
 	}
-	return wire.AccessAdministrator, nil
+	return wire.AccessVoter, nil
 }
 
 // Knows reports whether a key is a member, is approved, or waits for approval. Its sessions may then stay open.
@@ -151,14 +153,18 @@ func (b *Backend) Follow(ctx context.Context, peer server.Peer, r wire.FollowReq
 	return p.Replica.Feed(ctx, member.ID, r)
 }
 
-// Query implements server.Backend.
-func (b *Backend) Query(context.Context, server.Peer) (wire.QueryAnswer, error) {
-	return b.Agent.Query(), nil
-}
-
-// Work implements server.Backend.
-func (b *Backend) Work(ctx context.Context, peer server.Peer, r wire.WorkRequest) (wire.WorkAnswer, error) {
-	return b.Agent.Work(ctx, peer.Key, r)
+// Order implements server.Backend.
+func (b *Backend) Order(ctx context.Context, peer server.Peer, payload []byte) ([]byte, error) {
+	place := b.Now()
+	handlers := api.OrderHandlers{
+		ProvisionOrders: b.Agent,
+		RolloutOrders:   b.Rollout,
+		SignerOrders:    b.Signers,
+		CommandOrders:   b.Commands,
+		State:           place.Fleet,
+		Leader:          place.Leader.Key,
+	}
+	return handlers.Serve(ctx, peer.Key, payload)
 }
 
 // Operate implements server.Backend.
@@ -181,8 +187,8 @@ func (b *Backend) Operate(ctx context.Context, peer server.Peer, verb wire.Verb,
 		OutputHandlers:  b.Rollout,
 		InputHandlers:   b.Provisioner,
 		RolloutHandlers: b.Rollout,
-		RunHandlers:     b.Rollout,
-		SignerHandlers:  b.Rollout,
+		RunHandlers:     b.Commands,
+		SignerHandlers:  b.Signers,
 		CheckRoute:      b.Leader.CheckRoute,
 	}
 	return handlers.Serve(ctx, from, verb, payload)
@@ -202,10 +208,7 @@ func (b *Backend) AsAdmin(ctx context.Context, r api.Request) ([]byte, error) {
 	return b.Operate(ctx, server.Peer{Local: true}, r.Verb, r.Payload)
 }
 
-// Bundle implements server.Backend.
-func (b *Backend) Bundle(ctx context.Context, _ server.Peer, verb wire.Verb, payload []byte) ([]byte, error) {
-	if verb == wire.VerbBundlePart {
-		return b.Rollout.ServePart(payload)
-	}
-	return b.Rollout.ServeOrder(ctx, payload)
+// BundlePart implements server.Backend.
+func (b *Backend) BundlePart(_ context.Context, _ server.Peer, payload []byte) ([]byte, error) {
+	return b.Rollout.ServePart(payload)
 }

@@ -21,7 +21,6 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
-	"pace-node/internal/identity"
 	"pace-node/internal/limit"
 	"pace-node/internal/signed"
 	"pace-node/internal/wire"
@@ -35,8 +34,6 @@ const checkGap = 30 * time.Second
 type Node interface {
 	ID() string
 	View() *fleet.View
-	// LeaderID returns the leader that this machine knows, or "".
-	LeaderID() string
 	// RefusesWork returns why this machine takes no work from its fleet, or "".
 	RefusesWork() string
 }
@@ -77,7 +74,7 @@ type Agent struct {
 	damage     error    // why there is none
 	configured bool     // since this start
 	writing    bool
-	token      string      // the fencing token that the leader must present; see wire.Lease
+	token      string      // the random part of the lease
 	secrets    heldSecrets // a writer must hold both disk and mu
 }
 
@@ -149,8 +146,8 @@ func (a *Agent) whyWanted(fleetID string) string {
 	return ""
 }
 
-// Query answers the leader's wire.VerbQuery. It checks the files first, so the agent needs no timer.
-func (a *Agent) Query() wire.QueryAnswer {
+// Query returns the Status with a lease. It checks the files first, so the agent needs no timer.
+func (a *Agent) Query(context.Context, api.None) (wire.QueryAnswer, error) {
 	select {
 	case a.disk <- struct{}{}:
 		a.checkFiles()
@@ -159,10 +156,15 @@ func (a *Agent) Query() wire.QueryAnswer {
 	}
 
 	status := a.Status()
+	status.Lease = a.lease(a.node.View())
+	return status, nil
+}
+
+// lease returns the only lease that is valid now. See wire.QueryAnswer.
+func (a *Agent) lease(v *fleet.View) string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	status.Token = a.token
-	return status
+	return fmt.Sprintf("%s-%d-%s", v.FleetID(), v.Epoch(), a.token)
 }
 
 // checkFiles reports damage only if two checks in a row find it. One check could catch a program in mid-write.
@@ -201,96 +203,90 @@ func (a *Agent) warnDamaged(err error) {
 	a.cfg.Logger.Warn("The configuration on disk was changed or removed. Requesting it again", "why", err.Error())
 }
 
-// Work answers wire.VerbWork. from is the key that the sender has proved. Steps run one at a time.
-// An error means that the step did not start. A step that fails is reported in the answer.
-func (a *Agent) Work(ctx context.Context, from identity.PublicKey, w wire.WorkRequest) (wire.WorkAnswer, error) {
+// step runs work, unless the lease is invalid or this machine takes no work. Steps run one at a time.
+// work gets the id of the fleet that the lease is for.
+func (a *Agent) step(ctx context.Context, name, lease string, work func(fleetID string) error) error {
 	select {
 	case a.disk <- struct{}{}:
 		defer func() { <-a.disk }()
 	case <-ctx.Done():
-		return wire.WorkAnswer{}, ctx.Err()
+		return ctx.Err()
 	}
 
 	if a.closed {
-		return wire.WorkAnswer{}, api.Busy("this node is stopping", "")
+		return api.Busy("this node is stopping", "")
 	}
 	if why := a.node.RefusesWork(); why != "" {
-		return wire.WorkAnswer{}, api.Refuse("this machine takes no work: "+why, "")
+		return api.Refuse("this machine takes no work: "+why, "")
 	}
-	if reason := a.verifyLease(from, w.Lease); reason != "" {
-		a.cfg.Metrics.Add(metrics.LeasesRefused.With(reason), 1)
-		return wire.WorkAnswer{}, wire.NewError(wire.CodeLeaseRefused, "invalid lease: "+reason,
+	v := a.node.View()
+	if lease != a.lease(v) {
+		a.cfg.Metrics.Add(metrics.LeasesRefused, 1)
+		return wire.NewError(wire.CodeLeaseRefused, "the lease has expired",
 			"If this continues, run on that machine: sudo pacectl status")
 	}
 
-	result, err := a.run(ctx, w)
-	if err != nil {
+	if err := work(v.FleetID()); err != nil {
 		text := wire.Printable(err.Error())
-		step := api.Word(w.Step)
-		a.log.Warn("step", "Cannot run the step "+step+": "+text, "event", "step-failed", "step", step)
-		return wire.WorkAnswer{Error: text}, nil
+		a.log.Warn("step", "Cannot run the step "+name+": "+text, "event", "step-failed", "step", name)
+		return &wire.Error{Code: wire.CodeRefusedByRule, Text: text}
 	}
-	body, err := json.Marshal(result)
-	return wire.WorkAnswer{OK: true, Body: body}, err
+	return nil
 }
 
-// verifyLease checks that a request comes from the current leader of this fleet, with the current fencing token. It
-// returns the reason for refusing the request, or "".
-func (a *Agent) verifyLease(from identity.PublicKey, lease wire.Lease) string {
-	view := a.node.View()
-	sender, member := view.ByKey(from)
-	fromLeader := member && sender.Role == fleet.RoleVoter && sender.ID == a.node.LeaderID()
-
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	switch {
-	case !fromLeader:
-		return "not_leader"
-	case lease.FleetID != view.FleetID() || lease.Epoch != view.Epoch():
-		return "wrong_fleet"
-	case lease.Token != a.token:
-		return "expired"
-	}
-	return ""
+// UpdateSecrets stores and deletes this machine's secrets.
+func (a *Agent) UpdateSecrets(ctx context.Context, s api.Step[wire.SecretsBody]) (api.None, error) {
+	return api.None{}, a.step(ctx, api.OrderSecrets.Name(), s.Lease, func(fleetID string) error {
+		return a.updateSecrets(fleetID, s.Body)
+	})
 }
 
-func (a *Agent) run(ctx context.Context, request wire.WorkRequest) (any, error) {
-	switch request.Step {
-	case wire.StepSecrets:
-		return struct{}{}, a.updateSecrets(request)
-	case wire.StepInventory:
-		return a.inventory(), nil
-	case wire.StepCSR:
-		return a.store.certificateRequest(a.node.ID())
-	case wire.StepConfigure:
-		digest, err := a.configure(ctx, request)
-		return wire.ConfigureAnswer{Digest: digest}, err
-	case wire.StepShutdown:
-		body, err := wire.DecodeDocument[wire.ShutdownBody](request.Body)
-		if err != nil {
-			return nil, err
-		}
-		a.cfg.Shutdown(body.Msg)
-		return struct{}{}, nil
-	}
-	return nil, errors.New("unknown step; install the leader's version on this machine")
+// Inventory describes this machine to the leader's helper.
+func (a *Agent) Inventory(ctx context.Context, s api.Step[api.None]) (inventory json.RawMessage, err error) {
+	err = a.step(ctx, api.OrderInventory.Name(), s.Lease, func(string) (err error) {
+		inventory, err = json.Marshal(a.inventory())
+		return err
+	})
+	return inventory, err
 }
 
-// configure validates the files and settings that the helper returned, and installs them.
-func (a *Agent) configure(ctx context.Context, request wire.WorkRequest) (digest string, err error) {
-	var body wire.ConfigureBody
-	if json.Unmarshal(request.Body, &body) != nil { // The decoder's error could quote a secret.
-		return "", errors.New("the request is malformed")
-	}
+// RequestCertificate returns a certificate request, for the leader's helper to sign.
+func (a *Agent) RequestCertificate(ctx context.Context, s api.Step[api.None]) (answer wire.CSRAnswer, err error) {
+	err = a.step(ctx, api.OrderCSR.Name(), s.Lease, func(string) (err error) {
+		answer, err = a.store.certificateRequest(a.node.ID())
+		return err
+	})
+	return answer, err
+}
+
+// Shutdown stops this node, because the leader's helper has asked for that.
+func (a *Agent) Shutdown(ctx context.Context, s api.Step[wire.ShutdownBody]) (api.None, error) {
+	return api.None{}, a.step(ctx, api.OrderShutdown.Name(), s.Lease, func(string) error {
+		a.cfg.Shutdown(s.Body.Msg)
+		return nil
+	})
+}
+
+// Configure validates the helper's answer, and installs it as this machine's configuration.
+func (a *Agent) Configure(ctx context.Context, s api.Step[wire.ConfigureBody]) (wire.ConfigureAnswer, error) {
+	var answer wire.ConfigureAnswer
+	err := a.step(ctx, api.OrderConfigure.Name(), s.Lease, func(fleetID string) (err error) {
+		answer.Digest, err = a.configure(ctx, fleetID, &s.Body)
+		return err
+	})
+	return answer, err
+}
+
+func (a *Agent) configure(ctx context.Context, fleetID string, body *wire.ConfigureBody) (digest string, err error) {
 	if body.Certificate != "" && body.Key == "" {
 		body.Key = a.store.keyFor(body.Certificate)
 	}
-	files, err := plan(&body)
+	files, err := plan(body)
 	if err != nil {
 		return "", err
 	}
 
-	next := newManifest(request.Lease.FleetID, files)
+	next := newManifest(fleetID, files)
 	if body.DryRun {
 		return next.Digest, nil
 	}

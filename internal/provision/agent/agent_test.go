@@ -2,19 +2,20 @@ package agent
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"reflect"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/identity"
@@ -26,31 +27,30 @@ func keyOf(id string) identity.PublicKey { return identity.NewPrivateKey([32]byt
 // machine is an agent on the learner "m", whose fleet has one voter.
 type machine struct {
 	*Agent
-	t                    *testing.T
-	view                 *fleet.View
-	dir, leader, refusal string
-	always, shutDown     bool
-	at                   map[string]func() // by failpoint
+	t                *testing.T
+	view             *fleet.View
+	dir, refusal     string
+	always, shutDown bool
+	at               map[string]func() // by failpoint
 }
 
 func (m *machine) ID() string          { return "m" }
 func (m *machine) View() *fleet.View   { return m.view }
-func (m *machine) LeaderID() string    { return m.leader }
 func (m *machine) RefusesWork() string { return m.refusal }
 
 func setup(t *testing.T) *machine {
-	m := &machine{t: t, dir: filepath.Join(t.TempDir(), "provisioned"), leader: "voter"}
+	m := &machine{t: t, dir: filepath.Join(t.TempDir(), "provisioned")}
 	m.join("first")
 	m.restart()
 	return m
 }
 
-func (m *machine) join(fleetID string) {
+func (m *machine) join(fleetID string, more ...fleet.Command) {
 	s := fleet.New()
-	for _, c := range []fleet.Command{
+	for _, c := range append([]fleet.Command{
 		fleet.Create(fleetID, 1, fleet.Member{ID: "voter", Key: keyOf("voter")}),
 		fleet.Approve("m", keyOf("m"), "", "", "", wire.Endpoints{}, 1, "", 1, false),
-	} {
+	}, more...) {
 		equal(m.t, must(s.Apply(c.Encode())).Err, "")
 	}
 	m.view = s.View()
@@ -70,13 +70,15 @@ func (m *machine) restart() {
 	}))
 }
 
-func (m *machine) request(step string, body any) wire.WorkRequest {
-	lease := wire.Lease{FleetID: m.view.FleetID(), Epoch: m.view.Epoch(), Token: m.Query().Token}
-	return wire.WorkRequest{Step: step, Lease: lease, Body: must(json.Marshal(body))}
+func (m *machine) query() wire.QueryAnswer { return must(m.Query(m.t.Context(), api.None{})) }
+
+func leased[Body any](m *machine, body Body) api.Step[Body] {
+	return api.Step[Body]{Lease: m.query().Lease, Body: body}
 }
 
-func (m *machine) step(step string, body any) wire.WorkAnswer {
-	return must(m.Work(m.t.Context(), keyOf("voter"), m.request(step, body)))
+func (m *machine) send(b wire.ConfigureBody) error {
+	_, err := m.Configure(m.t.Context(), leased(m, b))
+	return err
 }
 
 // body returns a configuration whose file "files/d/f" holds text.
@@ -89,7 +91,7 @@ func body(text string) wire.ConfigureBody {
 
 func (m *machine) install(b wire.ConfigureBody) {
 	m.t.Helper()
-	equal(m.t, m.step(wire.StepConfigure, b).Error, "")
+	equal(m.t, m.send(b), nil)
 }
 
 func (m *machine) file(name string) string { return string(must(os.ReadFile(m.store.path(name)))) }
@@ -182,8 +184,8 @@ func TestDamageIsFoundAndRepaired(t *testing.T) {
 			equal(t, damage(m.dir), nil)
 			for _, want := range []bool{false, true} {
 				time.Sleep(time.Minute)
-				equal(t, m.Query().Wants, want)
-				equal(t, m.Query().Wants, want)
+				equal(t, m.query().Wants, want)
+				equal(t, m.query().Wants, want)
 			}
 			m.restart()
 			equal(t, m.Status().Wants, true)
@@ -193,51 +195,50 @@ func TestDamageIsFoundAndRepaired(t *testing.T) {
 	}
 }
 
-func TestWorkNeedsAValidLease(t *testing.T) {
+func TestStepNeedsAValidLease(t *testing.T) {
 	var m *machine
-	var from string
-	var w wire.WorkRequest
+	var lease string
 	for name, change := range map[string]func(){
 		"control":             func() {},
-		"no token":            func() { w.Lease.Token = "" },
+		"no lease":            func() { lease = "" },
 		"another fleet":       func() { m.join("second") },
-		"another epoch":       func() { w.Lease.Epoch++ },
-		"former leader":       func() { m.leader = "next" },
-		"learner":             func() { from, m.leader = "m", "m" },
-		"stranger":            func() { from, m.leader = "stranger", "" },
+		"another epoch":       func() { m.join("first", fleet.Command{Kind: fleet.KindRecover, ID: "voter"}) },
 		"overtaken":           func() { m.install(body("newer")) },
 		"from before a start": func() { m.restart() },
 		"mode never":          func() { m.refusal = "never" },
 		"stopping":            func() { m.Close() },
 	} {
-		for _, step := range []string{wire.StepCSR, wire.StepConfigure, wire.StepShutdown} {
-			m, from = setup(t), "voter"
-			w = m.request(step, body("a"))
-			change()
-			before := m.Status()
-			answer, err := m.Work(t.Context(), keyOf(from), w)
-			if answer.OK != (name == "control") || !answer.OK && (m.shutDown ||
-				!reflect.DeepEqual(m.Status(), before)) {
-				t.Errorf("%s, %s: %+v, %v", name, step, answer, err)
-			}
+		m = setup(t)
+		lease = m.query().Lease
+		change()
+		before := m.Status()
+
+		_, csrErr := m.RequestCertificate(t.Context(), api.Step[api.None]{Lease: lease})
+		_, shutdownErr := m.Shutdown(t.Context(), api.Step[wire.ShutdownBody]{Lease: lease})
+		_, configureErr := m.Configure(t.Context(), api.Step[wire.ConfigureBody]{Lease: lease, Body: body("a")})
+
+		configured := !reflect.DeepEqual(m.Status(), before)
+		effects := []bool{csrErr == nil, shutdownErr == nil, configureErr == nil, m.shutDown, configured}
+		if slices.Contains(effects, name != "control") {
+			t.Errorf("%s: %v", name, effects)
 		}
 	}
 }
 
 func TestLeaseIsGoodForOneConfiguration(t *testing.T) {
 	m, dry := setup(t), body("dry")
-	w := m.request(wire.StepConfigure, body("a"))
+	step := leased(m, body("a"))
 	dry.DryRun = true
 	m.install(dry)
 	equal(t, m.store.exists(currentDir), false)
 
 	var wg sync.WaitGroup
-	var answers [2]wire.WorkAnswer
-	for i := range answers {
-		wg.Go(func() { answers[i], _ = m.Work(t.Context(), keyOf("voter"), w) })
+	var errs [2]error
+	for i := range errs {
+		wg.Go(func() { _, errs[i] = m.Configure(t.Context(), step) })
 	}
 	wg.Wait()
-	equal(t, answers[0].OK, !answers[1].OK)
+	equal(t, errs[0] == nil, errs[1] != nil)
 }
 
 // crash abandons a configure step at a failpoint.
@@ -246,7 +247,7 @@ func (m *machine) crash(failpoint string) {
 	m.install(body("old"))
 	m.at[failpoint] = runtime.Goexit
 	var wg sync.WaitGroup
-	wg.Go(func() { m.t.Errorf("%s was not reached: %+v", failpoint, m.step(wire.StepConfigure, body("new"))) })
+	wg.Go(func() { m.t.Errorf("%s was not reached: %v", failpoint, m.send(body("new"))) })
 	wg.Wait()
 }
 
@@ -280,13 +281,15 @@ func TestFailedStepKeepsTheOldConfiguration(t *testing.T) {
 		{"agent.stage.file.after": cancel},
 	} {
 		m.at = faults
-		equal(t, must(m.Work(ctx, keyOf("voter"), m.request(wire.StepConfigure, body("new")))).OK, false)
+		_, err := m.Configure(ctx, leased(m, body("new")))
+		equal(t, err != nil, true)
 		m.has("old")
 	}
 }
 
 func TestInventory(t *testing.T) {
-	text := setup(t).step(wire.StepInventory, nil).Body
+	m := setup(t)
+	text := must(m.Inventory(t.Context(), leased(m, api.None{})))
 	equal(t, must(wire.DecodeDocument[wire.Inventory](text)).Facts["id"], "m")
 	equal(t, strings.Contains(string(text), ":null"), false)
 }

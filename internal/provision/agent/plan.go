@@ -16,8 +16,8 @@ import (
 	"pace-node/internal/wire"
 )
 
-// Limits of a configuration, which is the helper's answer for one machine. The size limit of wire.VerbWork bounds the
-// contents.
+// Limits of a configuration, which is the helper's answer for one machine. The size limit of wire.VerbOrder bounds
+// the contents.
 const (
 	maxSettings    = 4096
 	maxSettingName = 256

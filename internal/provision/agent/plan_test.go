@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"pace-node/internal/api"
 	"pace-node/internal/wire"
 )
 
@@ -31,18 +32,18 @@ func TestInvalidConfigurationChangesNothing(t *testing.T) {
 	certificate, key := newPair()
 	otherCertificate, otherKey := newPair()
 	var b wire.ConfigureBody
-	try := func(change func()) wire.WorkAnswer {
+	try := func(change func()) error {
 		b = body("SECRET")
 		b.Certificate, b.Key = certificate, key
 		change()
-		return m.step(wire.StepConfigure, b)
+		return m.send(b)
 	}
 	refused := func(change func(string), values ...string) {
 		t.Helper()
 		for _, v := range values {
-			a := try(func() { change(v) })
-			if a.OK || strings.Contains(a.Error, "SECRET") || strings.Contains(a.Error, key[50:80]) {
-				t.Errorf("%.80q: %+v", v, a)
+			err := try(func() { change(v) })
+			if err == nil || strings.Contains(err.Error(), "SECRET") || strings.Contains(err.Error(), key[50:80]) {
+				t.Errorf("%.80q: %v", v, err)
 			}
 		}
 	}
@@ -67,9 +68,8 @@ func TestInvalidConfigurationChangesNothing(t *testing.T) {
 			b.Files[fmt.Sprint(i)] = wire.WorkFile{}
 		}
 	}, "too many files")
-	equal(t, m.step("upgrade", nil).OK, false)
 	m.has("old")
-	equal(t, try(func() { b.Certificate += "issuer:\n" + otherCertificate }).Error, "")
+	equal(t, try(func() { b.Certificate += "issuer:\n" + otherCertificate }), nil)
 }
 
 func TestNamesDependOnTheSystem(t *testing.T) {
@@ -84,7 +84,7 @@ func TestNamesDependOnTheSystem(t *testing.T) {
 
 func TestCertificateForTheMachinesOwnKey(t *testing.T) {
 	m, b := setup(t), body("a")
-	ask := func() wire.CSRAnswer { return must(wire.DecodeDocument[wire.CSRAnswer](m.step("csr", nil).Body)) }
+	ask := func() wire.CSRAnswer { return must(m.RequestCertificate(t.Context(), leased(m, api.None{}))) }
 	first := ask()
 	m.restart()
 	equal(t, ask().PublicKey, first.PublicKey)

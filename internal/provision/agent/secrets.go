@@ -94,13 +94,7 @@ func (a *Agent) DropFormerSecrets() {
 
 // updateSecrets handles the leader's "secrets" step. If one value is invalid, the other changes still take effect.
 // These checks find mistakes early, and protect a valid copy. Root verifies each value again.
-func (a *Agent) updateSecrets(request wire.WorkRequest) error {
-	var body wire.SecretsBody
-	if json.Unmarshal(request.Body, &body) != nil { // The decoder's error could quote a secret.
-		return errors.New("the request is malformed")
-	}
-
-	fleetID := request.Lease.FleetID
+func (a *Agent) updateSecrets(fleetID string, body wire.SecretsBody) error {
 	held := a.secretsOf(fleetID)
 	for _, name := range body.Delete {
 		delete(held, name)

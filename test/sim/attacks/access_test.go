@@ -79,3 +79,31 @@ func TestForwardingLendsNoRights(t *testing.T) {
 		s.Equal(s.Refused(asStranger.Do(withdraw)), wire.CodeNotMember)
 	})
 }
+
+// A leader keeps its key when it leaves or recovers the fleet, so the key alone must not be enough.
+// The request is invalid, so an order that passes all checks gets as far as its decoder, and no further.
+func TestEveryOrderFromEverySender(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		leader := s.Founder()
+		voter := leader.AddVoter()
+		target := leader.AddLearner()
+		learner := leader.AddLearner()
+		s.Soon(target.Lists(learner), target.LedBy(leader))
+		fleetID, epoch := target.FleetID(), target.View().Epoch()
+
+		for _, order := range api.OrderNames() {
+			check := func(sender string, from *sim.Machine, fleetID string, epoch uint64, want bool) {
+				payload := sim.JSON(map[string]any{"order": order, "cluster": fleetID, "epoch": epoch, "request": 0})
+				_, err := target.API().Order(s.Context(), from.Peer(), payload)
+				if got := s.Refused(err) == wire.CodeMalformed; got != want {
+					s.Errorf("%s may send %q: %v, want %v", sender, order, got, want)
+				}
+			}
+			check("the leader", leader, fleetID, epoch, true)
+			check("another voter", voter, fleetID, epoch, false)
+			check("a learner", learner, fleetID, epoch, false)
+			check("the leader of another fleet", leader, strings.Repeat("0", 32), epoch, false)
+			check("the leader after a recovery", leader, fleetID, epoch+1, false)
+		}
+	})
+}

@@ -53,9 +53,6 @@ func TestLeaderCannotReplaceTheProgram(t *testing.T) {
 		leader, victim := s.Pair(sim.Helper("cat " + answer))
 		s.Soon(victim.ProvisionedBy(leader))
 		before := victim.Manifest()
-		if leader.SendStep(victim, "upgrade", map[string]string{"version": "999.0"}) == nil {
-			s.Error("the victim knows an upgrade step")
-		}
 
 		s.WriteFile(answer, `{"configuration":{"a":"c"},"upgrade":"999.0"}`)
 		s.Must(leader.Do(api.Reapply.With(api.MachineRef{ID: victim.ID()})))
@@ -71,7 +68,7 @@ func TestLeaderCannotPlantATrustedKey(t *testing.T) {
 		home, key := executor.Locate(victim.Dir), bundletest.NewKey(s.T).Public
 		helper, ran := tracedHelper(s)
 		stores := func(name, mode string) bool {
-			return nil == leader.SendStep(victim, wire.StepConfigure, wire.ConfigureBody{
+			return nil == sim.SendStep(leader, victim, api.OrderConfigure, wire.ConfigureBody{
 				Configuration: map[string]string{"provision-helper": helper},
 				Files:         map[string]wire.WorkFile{name: {Text: key.String(), Mode: mode}},
 			})

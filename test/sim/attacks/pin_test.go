@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/join/formation"
 	"pace-node/internal/node"
-	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
 
@@ -122,7 +122,7 @@ func TestMemberWithTheWrongPinTakesNoWork(t *testing.T) {
 			sim.Pin(a.FleetID(), sim.Key(0).Public()),
 		} {
 			s.Soon(b.Start(wrong).Follows(a), b.Reports("pin-disagrees"))
-			s.Contains(fmt.Sprint(a.SendStep(b, wire.StepInventory, nil)), "--fleet-id")
+			s.Contains(fmt.Sprint(sim.SendStep(a, b, api.OrderInventory, api.None{})), "--fleet-id")
 			s.Now(sim.Not(b.TakesWorkFrom(a)))
 			s.During(2*time.Minute, func() bool { return !b.Query().Wants && b.Manifest() == "" })
 			b.Stop()

@@ -119,7 +119,7 @@ func liveMiB() uint64 {
 }
 
 func TestLearnerCannotFillAVotersMemory(t *testing.T) {
-	work := wire.AppendRequest(nil, wire.VerbWork, make([]byte, 4<<20))
+	work := wire.AppendRequest(nil, wire.VerbOrder, make([]byte, 4<<20))
 	status := wire.AppendRequest(nil, wire.VerbMemberOp, make([]byte, 64<<10))
 	for name, request := range map[string][]byte{
 		"forbidden verb, header only":   work[:wire.RequestHeaderSize],
@@ -151,7 +151,7 @@ func TestForbiddenVerbIsRefusedFromItsHeader(t *testing.T) {
 		stream, err := client.Open(s.Context())
 		s.Must(err)
 		defer stream.Close()
-		stream.Write(wire.AppendRequest(nil, wire.VerbWork, body)[:wire.RequestHeaderSize])
+		stream.Write(wire.AppendRequest(nil, wire.VerbOrder, body)[:wire.RequestHeaderSize])
 		stream.SetReadDeadline(time.Now().Add(time.Second))
 		var status [1]byte
 		_, err = stream.Read(status[:])
@@ -161,7 +161,7 @@ func TestForbiddenVerbIsRefusedFromItsHeader(t *testing.T) {
 		// Five bodies exceed the memory limit, unless finished requests stop counting.
 		// The code asks for a retry, because the sender may have become the leader by now.
 		for range 5 {
-			s.Equal(s.Refused(client.Call(wire.VerbWork, body)), wire.CodeRosterNotApplied)
+			s.Equal(s.Refused(client.Call(wire.VerbOrder, body)), wire.CodeRosterNotApplied)
 		}
 	})
 }

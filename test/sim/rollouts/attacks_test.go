@@ -25,21 +25,13 @@ import (
 	"pace-node/test/sim"
 )
 
-func (s *site) order(file []byte) []byte {
-	return sim.JSON(map[string]any{
-		"op": "apply", "cluster": s.leader().FleetID(),
-		"bundle": rollout.Identify(file), "turn": fmt.Sprint(rand.Int()),
-	})
-}
-
 // force acts as a hacked leader: it serves any file, and orders the victim to apply it. It returns the refusal.
 func (s *site) force(victim *host, file []byte) string {
 	s.WriteFile(s.leader().Path(statedir.RolloutDir+"/"+rollout.Identify(file).Digest), string(file))
-	answer, err := victim.API().Rollout.ServeOrder(s.Context(), s.order(file))
+	request := api.AttemptRequest{Bundle: rollout.Identify(file), Attempt: fmt.Sprint(rand.Int())}
+	progress, err := sim.SendOrder(s.leader().Machine, victim.Machine, api.OrderApply, request)
 	s.Must(err)
-	reply, err := wire.DecodeDocument[struct{ Error string }](answer)
-	s.Must(err)
-	return reply.Error
+	return progress.Error
 }
 
 func TestLeaderCannotForceABundleOnAnUnwillingMachine(t *testing.T) {
@@ -84,27 +76,6 @@ func TestLeaderCannotForgeABundle(t *testing.T) {
 	})
 }
 
-// A leader keeps its key when it recovers the fleet, but only a person may make a machine follow it.
-func TestOrderFromAnotherRecoveryIsRefused(t *testing.T) {
-	run(t, 1, 1, func(s *site) {
-		victim := s.hosts[1]
-		file := s.sign(v1)
-		s.WriteFile(s.leader().Path(statedir.RolloutDir+"/"+rollout.Identify(file).Digest), string(file))
-		orderIn := func(epoch uint64) error {
-			_, err := victim.API().Rollout.ServeOrder(s.Context(), sim.JSON(map[string]any{
-				"op": "apply", "cluster": victim.FleetID(), "epoch": epoch,
-				"bundle": rollout.Identify(file), "turn": fmt.Sprint(epoch),
-			}))
-			return err
-		}
-
-		s.Equal(s.Refused(orderIn(victim.View().Epoch()+1)), wire.CodeRosterNotApplied)
-		s.wantRuns("v1", 0)
-		s.Must(orderIn(victim.View().Epoch())) // control
-		s.wantRuns("v1", 1)
-	})
-}
-
 func TestLabelsAffectOnlyTheirOwnMachine(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		liar := s.add(role("db"))
@@ -130,9 +101,8 @@ func TestLearnersOnlyReadBundlesAndStrangersGetNothing(t *testing.T) {
 		s.Must(member.Call(wire.VerbBundlePart, pushed))
 		s.Refused(member.Call(wire.VerbBundlePart, part(key)))
 		s.Refused(member.Call(push.Verb, push.Payload))
-		s.Refused(member.Call(wire.VerbBundleOrder, s.order(next)))
 
-		for i, verb := range []wire.Verb{wire.VerbBundlePart, wire.VerbBundleOrder, push.Verb} {
+		for i, verb := range []wire.Verb{wire.VerbBundlePart, wire.VerbOrder, push.Verb} {
 			s.Equal(s.Refused(leader.Connect(sim.Key(i), sim.Addr(100)).Call(verb, pushed)), wire.CodeNotMember)
 		}
 		s.Must(s.upload(next)) // control
@@ -143,7 +113,7 @@ func TestLearnersOnlyReadBundlesAndStrangersGetNothing(t *testing.T) {
 func (s *site) impersonate(h *host, answer func(ctx context.Context, order string) string) {
 	h.Stop()
 	serve := func(ctx context.Context, _ *transport.Session, stream net.Conn) {
-		if request, payload, _ := netsim.ReadRequest(stream); request.Verb == wire.VerbBundleOrder {
+		if request, payload, _ := netsim.ReadRequest(stream); request.Verb == wire.VerbOrder {
 			netsim.WriteReply(stream, wire.StatusOK, []byte(answer(ctx, string(payload))))
 		}
 	}

@@ -271,7 +271,9 @@ func TestHackedVoterCannotForgeASecret(t *testing.T) {
 		s.wantSeen(victim, first)
 		current := s.set(second)
 		s.wantSeen(victim, second)
-		deliver := func(body wire.SecretsBody) error { return leader.SendStep(victim.Machine, wire.StepSecrets, body) }
+		deliver := func(body wire.SecretsBody) error {
+			return sim.SendStep(leader.Machine, victim.Machine, api.OrderSecrets, body)
+		}
 
 		forged := s.signSecret(bundletest.NewKey(t), "password", "evil")
 		renamed := strings.Replace(s.signSecret(s.key, "motd", "evil"), "motd", "password", 1)
@@ -280,7 +282,7 @@ func TestHackedVoterCannotForgeASecret(t *testing.T) {
 			s.Equal(deliver(wire.SecretsBody{Store: []string{document}}) == nil, false)
 		}
 		s.Must(deliver(wire.SecretsBody{Store: []string{old}})) // The newer value stays.
-		s.Must(leader.SendStep(victim.Machine, wire.StepConfigure, wire.ConfigureBody{
+		s.Must(sim.SendStep(leader.Machine, victim.Machine, api.OrderConfigure, wire.ConfigureBody{
 			Configuration: map[string]string{"a": "b"},
 			Files:         map[string]wire.WorkFile{"secrets/password": {Text: "evil"}},
 		}))

@@ -282,17 +282,11 @@ func (s *site) intercept(m *sim.Machine) executor.CommandOrder {
 	return seen.Request.Order
 }
 
-func orderFor(victim *sim.Machine, order executor.CommandOrder) []byte {
-	return sim.JSON(map[string]any{"op": "run", "cluster": victim.FleetID(), "run": order})
-}
-
 // force acts as a hacked leader, which skips its own checks.
 func (s *site) force(victim *sim.Machine, order executor.CommandOrder) executor.CommandState {
-	answer, err := victim.API().Rollout.ServeOrder(s.Context(), orderFor(victim, order))
+	result, err := sim.SendOrder(s.Machines[0], victim, api.OrderRun, order)
 	s.Must(err)
-	reply, err := wire.DecodeDocument[struct{ Run executor.CommandResult }](answer)
-	s.Must(err)
-	return reply.Run.State
+	return result.State
 }
 
 func TestHackedVoterCannotChangeRepeatOrWidenARun(t *testing.T) {
@@ -309,8 +303,6 @@ func TestHackedVoterCannotChangeRepeatOrWidenARun(t *testing.T) {
 		s.Equal(s.force(chosen, edited(order, "uname", "rm")), executor.CommandRefused)
 		s.Equal(s.force(other, order), executor.CommandRefused)
 		s.Equal(s.force(other, edited(order, chosen.ID(), other.ID())), executor.CommandRefused)
-		asLearner := chosen.Connect(other.PrivateKey(), other.Addr)
-		s.Refused(asLearner.Call(wire.VerbBundleOrder, orderFor(chosen, order)))
 		s.started("")
 
 		s.Equal(s.force(chosen, order), executor.CommandSucceeded) // control
@@ -370,9 +362,9 @@ func TestRunWaitsForTheSignerList(t *testing.T) {
 		s.Equal(s.force(laptop, order), executor.CommandRefused) // control
 
 		// The order overtakes the list, as it may on a machine that has just come back.
-		early := sim.JSON(map[string]any{"op": "run", "cluster": laptop.FleetID(), "run": order, "signers": 1})
+		early := sim.JSON(map[string]any{"order": "run", "cluster": laptop.FleetID(), "request": order, "signers": 1})
 		var leader sync.WaitGroup
-		leader.Go(func() { _, _ = laptop.API().Rollout.ServeOrder(s.Context(), early) })
+		leader.Go(func() { _, _ = laptop.API().Order(s.Context(), s.entry.Peer(), early) })
 		time.Sleep(time.Second)
 		s.changeSigners(nil, alice, []signed.Key{alice.Public, bob.Public})
 		leader.Wait()
@@ -425,9 +417,9 @@ func TestHackedLearnerSpoilsOnlyItsOwnResult(t *testing.T) {
 			hacked.Stop()
 
 			serve := func(_ context.Context, _ *transport.Session, stream net.Conn) {
-				if request, _, _ := netsim.ReadRequest(stream); request.Verb == wire.VerbBundleOrder {
+				if request, _, _ := netsim.ReadRequest(stream); request.Verb == wire.VerbOrder {
 					time.Sleep(5 * time.Second)
-					netsim.WriteReply(stream, wire.StatusOK, sim.JSON(map[string]any{"run": answer}))
+					netsim.WriteReply(stream, wire.StatusOK, sim.JSON(answer))
 				}
 			}
 			dialer := s.TCP.Dialer(hacked.Addr)

@@ -7,7 +7,6 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/join/formation"
-	"pace-node/internal/wire"
 	"pace-node/test/sim"
 )
 
@@ -31,7 +30,7 @@ func TestRequestsBetweenTwoModes(t *testing.T) {
 			wg.Go(func() { b.Write(9) })
 			wg.Go(func() { b.Do(api.HandOver.With(api.MachineRef{})) })
 			wg.Go(func() { b.MetricsPage() })
-			wg.Go(func() { a.SendStep(b, wire.StepInventory, nil) })
+			wg.Go(func() { sim.SendStep(a, b, api.OrderInventory, api.None{}) })
 			time.Sleep(3 * time.Second)
 		}))
 

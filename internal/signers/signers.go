@@ -1,26 +1,30 @@
-package rollout
+// Package signers carries the signer list, which says whose keys may sign what the machines run.
+//
+// The list is in the state that all members share. Each machine hands it to package executor, which alone decides
+// whether to accept it. The leader's own checks only catch mistakes early.
+package signers
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/limit"
 	"pace-node/internal/signed"
 	"pace-node/internal/wire"
 )
-
-// This file carries the signer list. It is in the state that all members share, and each machine hands it to package
-// bundle, which alone decides whether to accept it.
 
 const (
 	// SurveyTimeout bounds SurveySigners. Machines that have not answered by then count as behind.
@@ -32,7 +36,64 @@ const (
 
 	// maxBehind keeps a survey within one answer.
 	maxBehind = 100
+	// parallelOrders is how many machines the leader asks at once.
+	parallelOrders = 64
+	// trustsTimeout is how long a machine may take to say whether it trusts a key.
+	trustsTimeout = 5 * time.Second
 )
+
+// orderRetry is the wait before the leader asks a machine again.
+var orderRetry = limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.Second}
+
+// Node is what a Service needs from its node. Any goroutine may call the methods.
+type Node interface {
+	api.Link
+	ID() string
+	// Propose commits a command. It fails unless this node leads.
+	Propose(context.Context, fleet.Command) error
+	// Connected reports whether id is this machine, or there is a session with that machine.
+	Connected(id string) bool
+	// RefusesWork returns why this machine takes no work from its fleet, or "".
+	RefusesWork() string
+}
+
+// Config configures a Service. No field may be nil.
+type Config struct {
+	Node   Node
+	Home   executor.Home // has the keys that this machine trusts
+	Runner *executor.Runner
+	Board  *conditions.Board
+	Logger *slog.Logger
+
+	// KeysChanged is called on the leader when the machine with this id may trust other keys than before.
+	KeysChanged func(id string)
+}
+
+// Service is one node's part in carrying the signer list. It is safe for concurrent use.
+type Service struct {
+	cfg  Config
+	node Node
+	own  signerState
+
+	wakeSigners  limit.Signal
+	wakeRemovals limit.Signal
+}
+
+// New returns a Service that does nothing until Run is called.
+func New(cfg Config) *Service {
+	return &Service{cfg: cfg, node: cfg.Node, wakeSigners: make(limit.Signal, 1), wakeRemovals: make(limit.Signal, 1)}
+}
+
+// Changed says that the fleet's state has changed. It never blocks.
+func (s *Service) Changed() {
+	if latestOf(s.node.View()) != "" {
+		s.wakeSigners.Send()
+		s.wakeRemovals.Send()
+	}
+}
+
+// Announced tells the leader that a machine has connected, or that its state has changed. It never blocks.
+func (s *Service) Announced() { s.wakeRemovals.Send() }
 
 // signerState is this machine's last finished try to follow the signer list.
 type signerState struct {
@@ -63,7 +124,7 @@ func latestOf(v *fleet.View) string {
 	return ""
 }
 
-// latestSigners returns the fleet's word on the signers, or the zero value. Use it only to refuse.
+// latestSigners returns the newest signer list in v, or the zero value. It is not verified, so use it only to refuse.
 func latestSigners(v *fleet.View) signed.SignerList {
 	list, _ := signed.ParseSignerList(latestOf(v))
 	return list
@@ -72,14 +133,15 @@ func latestSigners(v *fleet.View) signed.SignerList {
 // Removed reports whether the fleet has removed the key with this fingerprint.
 func (s *Service) Removed(signer string) bool { return latestSigners(s.node.View()).Removes(signer) }
 
-func refuseRemoved(signer string) error {
+// RefuseRemoved is the error for a document that a removed key has signed.
+func RefuseRemoved(signer string) error {
 	return api.Refuse("the fleet has removed the signer "+signer, "Sign with another --key.")
 }
 
-// CheckSigner returns an error unless an online machine accepts the key with this fingerprint. Only the leader can ask.
-func (s *Service) CheckSigner(ctx context.Context, signer string) error {
+// Check returns an error unless an online machine accepts the key with this fingerprint. Only the leader can ask.
+func (s *Service) Check(ctx context.Context, signer string) error {
 	if s.Removed(signer) {
-		return refuseRemoved(signer)
+		return RefuseRemoved(signer)
 	}
 	if s.anyMachineTrusts(ctx, signer) {
 		return nil
@@ -89,9 +151,68 @@ func (s *Service) CheckSigner(ctx context.Context, signer string) error {
 			"For the first key, run on each machine: sudo pacectl trust FILE.pub")
 }
 
-// keepSigners follows the signer list until ctx ends. It tries a new version at once, and a failed one again after
+// anyMachineTrusts asks the online machines until one accepts what signer has signed.
+func (s *Service) anyMachineTrusts(ctx context.Context, signer string) bool {
+	if s.Refusal(signer) == "" {
+		return true
+	}
+	ctx, found := context.WithCancel(ctx)
+	defer found()
+
+	var trusted atomic.Bool
+	var asking sync.WaitGroup
+	slots := make(chan struct{}, parallelOrders)
+	for m := range s.node.View().Members() {
+		slots <- struct{}{}
+		asking.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, trustsTimeout)
+			defer cancel()
+
+			if _, err := api.OrderTrusts.Send(ctx, s.node, m.ID, api.SignerRef{Fingerprint: signer}); err == nil {
+				trusted.Store(true)
+				found()
+			}
+			<-slots
+		})
+	}
+	asking.Wait()
+	return trusted.Load()
+}
+
+// CheckTrusted fails unless this machine accepts what a key has signed.
+func (s *Service) CheckTrusted(_ context.Context, signer api.SignerRef) (api.None, error) {
+	if why := s.Refusal(signer.Fingerprint); why != "" {
+		return api.None{}, errors.New(why)
+	}
+	return api.None{}, nil
+}
+
+// Refusal returns why this machine accepts no bundle from signer, or "". An empty signer stands for any trusted key.
+// It reads a file.
+func (s *Service) Refusal(signer string) string {
+	const remedy = ". On that machine, run: sudo pacectl trust FILE.pub"
+	isSigner := func(key signed.Key) bool { return signer == "" || key.Fingerprint() == signer }
+
+	if why := s.node.RefusesWork(); why != "" { // A machine that has opted out needs no key.
+		return why
+	}
+
+	switch keys, err := s.cfg.Home.Keys(); {
+	case err != nil:
+		return err.Error()
+	case signer != "" && s.Removed(signer):
+		return "the bundle's key was removed from the fleet. To sign with another, run: pacectl push FOLDER"
+	case len(keys) == 0:
+		return "it trusts no key" + remedy
+	case !slices.ContainsFunc(keys, isSigner):
+		return "it does not trust the bundle's key" + remedy
+	}
+	return ""
+}
+
+// Run follows the signer list until ctx ends. It tries a new version at once, and a failed one again after
 // signersRetry. Changes of the state do not postpone that retry.
-func (s *Service) keepSigners(ctx context.Context) {
+func (s *Service) Run(ctx context.Context) {
 	var retry <-chan time.Time // nil unless a retry is planned
 	when := tryIfNew
 
@@ -120,7 +241,7 @@ func (s *Service) followSigners(ctx context.Context, v *fleet.View, when whenToT
 		return nil
 	}
 
-	own := &s.signers
+	own := &s.own
 	own.Lock()
 	defer own.Unlock()
 	isNew := latest != own.tried
@@ -130,8 +251,8 @@ func (s *Service) followSigners(ctx context.Context, v *fleet.View, when whenToT
 
 	ctx, cancel := context.WithTimeout(ctx, signersTimeout)
 	defer cancel()
-	err := s.runner.FollowSigners(ctx, executor.Identity{Fleet: v.FleetID(), Machine: s.node.ID()}, v.Signers())
-	if ctx.Err() != nil && err != nil { // That is no answer, so the next order must try again.
+	err := s.cfg.Runner.FollowSigners(ctx, executor.Identity{Fleet: v.FleetID(), Machine: s.node.ID()}, v.Signers())
+	if ctx.Err() != nil && err != nil { // Do not cache a timeout: the next order retries.
 		return err
 	}
 	if err != nil && isNew && !errors.Is(err, executor.ErrNoKeys) {
@@ -142,9 +263,9 @@ func (s *Service) followSigners(ctx context.Context, v *fleet.View, when whenToT
 	return err
 }
 
-// awaitSigners lets this machine catch up with the leader's signer list, which has that many versions.
+// AwaitSigners lets this machine catch up with the leader's signer list, which has that many versions.
 // A machine that cannot accept the list goes on with the keys that it has.
-func (s *Service) awaitSigners(ctx context.Context, versions int) error {
+func (s *Service) AwaitSigners(ctx context.Context, versions int) error {
 	if versions == 0 {
 		return nil
 	}
@@ -153,17 +274,17 @@ func (s *Service) awaitSigners(ctx context.Context, versions int) error {
 	if err != nil {
 		return err
 	}
-	_ = s.followSigners(ctx, v, tryIfNew) // keepSigners tries again.
+	_ = s.followSigners(ctx, v, tryIfNew) // Run tries again.
 	return ctx.Err()                      // An interrupted try is no refusal, so the order must not go on.
 }
 
-// answerSigners returns why this machine lacks the version of the signer list with this ID.
-func (s *Service) answerSigners(ctx context.Context, id string) error {
-	v, err := s.awaitView(ctx, func(v *fleet.View) bool { return latestSigners(v).ID == id })
+// RetrySigners tries again to accept a version of the signer list. The error says why this machine lacks it.
+func (s *Service) RetrySigners(ctx context.Context, list api.SignerListRef) (api.None, error) {
+	v, err := s.awaitView(ctx, func(v *fleet.View) bool { return latestSigners(v).ID == list.ID })
 	if err != nil {
-		return err
+		return api.None{}, err
 	}
-	return s.followSigners(ctx, v, tryAgain)
+	return api.None{}, s.followSigners(ctx, v, tryAgain)
 }
 
 func (s *Service) awaitView(ctx context.Context, hasList func(*fleet.View) bool) (*fleet.View, error) {
@@ -229,10 +350,10 @@ func (s *Service) SurveySigners(ctx context.Context, _ api.Sender, _ api.None) (
 
 	var mu sync.Mutex
 	var asking sync.WaitGroup
-	slots := make(chan struct{}, parallelProbes)
+	slots := make(chan struct{}, parallelOrders)
 	for m := range v.Members() {
-		if !s.connected(m.ID) {
-			survey.Offline = append(survey.Offline, s.name(m.ID))
+		if !s.node.Connected(m.ID) {
+			survey.Offline = append(survey.Offline, api.Word(v.NameOf(m.ID)))
 			continue
 		}
 
@@ -246,7 +367,7 @@ func (s *Service) SurveySigners(ctx context.Context, _ api.Sender, _ api.None) (
 			if why == "" {
 				survey.Following++
 			} else if len(survey.Behind) < maxBehind {
-				survey.Behind = append(survey.Behind, api.MachineBehind{Name: s.name(m.ID), Why: why})
+				survey.Behind = append(survey.Behind, api.MachineBehind{Name: api.Word(v.NameOf(m.ID)), Why: why})
 			}
 		})
 	}
@@ -266,18 +387,18 @@ func (s *Service) askSigners(ctx context.Context, id, version string) (why strin
 	const retries = 5
 	var err error
 	for failures := 0; ; failures++ {
-		_, err = s.order(ctx, id, order{Kind: orderSigners, List: version})
+		_, err = api.OrderSigners.Send(ctx, s.node, id, api.SignerListRef{ID: version})
 		tooEarly := api.HasCode(err, wire.CodeNotMember) || api.HasCode(err, wire.CodeRosterNotApplied)
-		if !tooEarly || failures == retries || !limit.Sleep(ctx, backoff(failures)) {
+		if !tooEarly || failures == retries || !limit.Sleep(ctx, orderRetry.Delay(failures+1, 0)) {
 			break
 		}
 	}
-	s.editContact(id, func(c *contact) { c.stale = true }) // It may now accept the bundle, or refuse it.
+	s.cfg.KeysChanged(id)
 
 	if err == nil {
 		return ""
 	}
-	return clipReason(reasonOf(err))
+	return api.ClipReason(api.ReasonOf(err))
 }
 
 // signerChanges says whom a version removes and adds. Removals come first, because the log cuts a long entry.

@@ -1,4 +1,4 @@
-package rollout
+package signers
 
 import (
 	"context"
@@ -18,10 +18,14 @@ import (
 // This file is how the leader warns of machines that may still trust a removed signer. It stores nothing.
 
 const (
-	// removalGap is the least time between two looks at all machines.
+	// removalGap is the minimum time between two scans of all machines.
 	removalGap = 250 * time.Millisecond
-	// removalMemory is how long after a removal an offline machine counts. A new leader cannot know whether it had
-	// followed before, so without a limit every laptop would raise the warning after every election.
+	// removalRetry is the time between two scans while any machine may still trust a removed key.
+	removalRetry = 5 * time.Second
+	// reconnectTime is how long a new leader lets machines reconnect before it warns of them.
+	reconnectTime = 40 * time.Second
+	// removalMemory is how long after a removal an offline machine counts. A new leader cannot know whether that
+	// machine has accepted the list. Without a limit, every laptop would raise the warning after every election.
 	removalMemory = 7 * 24 * time.Hour
 )
 
@@ -29,7 +33,7 @@ const (
 type removal struct {
 	version string    // as it is stored
 	at      time.Time // of the latest removal; zero if there was none
-	quiet   time.Time // until then, machines may still be on their way to a new leader
+	quiet   time.Time // no warning before this time; see reconnectTime
 
 	mu      sync.Mutex               // held while several machines are asked at once
 	answers map[string]removalAnswer // by id
@@ -50,12 +54,12 @@ func newRemoval(v *fleet.View) *removal {
 	return r
 }
 
-// watchRemovals keeps conditions.RemovedSignerTrusted current, until ctx ends.
-func (s *Service) watchRemovals(ctx context.Context) {
+// Lead keeps conditions.RemovedSignerTrusted current for one term of leadership, which ends with ctx.
+func (s *Service) Lead(ctx context.Context) {
 	defer s.cfg.Board.Clear(conditions.RemovedSignerTrusted)
 
 	r := newRemoval(s.node.View())
-	r.quiet = time.Now().Add(settleTime)
+	r.quiet = time.Now().Add(reconnectTime)
 	for {
 		v := s.node.View()
 		if latestOf(v) != r.version {
@@ -66,7 +70,7 @@ func (s *Service) watchRemovals(ctx context.Context) {
 		if doubtful := s.showRemoval(v, r); len(doubtful) > 0 {
 			s.askAboutRemoval(ctx, r, doubtful)
 			s.showRemoval(v, r)
-			again = time.After(heartbeat)
+			again = time.After(removalRetry)
 		}
 		if !limit.Sleep(ctx, removalGap) || !s.wakeRemovals.Wait(ctx, again) {
 			return
@@ -79,7 +83,7 @@ func (s *Service) showRemoval(v *fleet.View, r *removal) (doubtful []string) {
 	if !r.at.IsZero() {
 		recent := time.Since(r.at) < removalMemory
 		for m := range v.Members() {
-			if !r.answers[m.ID].safe && (recent || s.connected(m.ID)) {
+			if !r.answers[m.ID].safe && (recent || s.node.Connected(m.ID)) {
 				doubtful = append(doubtful, m.ID)
 			}
 		}
@@ -95,37 +99,38 @@ func (s *Service) showRemoval(v *fleet.View, r *removal) (doubtful []string) {
 	return doubtful
 }
 
-// askAboutRemoval asks those of the machines that are online and due.
+// askAboutRemoval asks each of the machines that is online and not in backoff.
 func (s *Service) askAboutRemoval(ctx context.Context, r *removal, ids []string) {
 	due := slices.DeleteFunc(ids, func(id string) bool {
-		return !s.connected(id) || time.Now().Before(r.answers[id].retryAt)
+		return !s.node.Connected(id) || time.Now().Before(r.answers[id].retryAt)
 	})
 
 	var asking sync.WaitGroup
-	slots := make(chan struct{}, parallelProbes)
+	slots := make(chan struct{}, parallelOrders)
 	for _, id := range due {
 		slots <- struct{}{}
 		asking.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, 2*signersTimeout)
 			defer cancel()
-			_, err := s.order(ctx, id, order{Kind: orderRemoved})
+			_, err := api.OrderRemoved.Send(ctx, s.node, id, api.None{})
 			<-slots
 
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			asked := r.answers[id].asked
-			r.answers[id] = removalAnswer{safe: err == nil, asked: asked + 1, retryAt: time.Now().Add(backoff(asked))}
+			asked := r.answers[id].asked + 1
+			retryAt := time.Now().Add(orderRetry.Delay(asked, 0))
+			r.answers[id] = removalAnswer{safe: err == nil, asked: asked, retryAt: retryAt}
 		})
 	}
 	asking.Wait()
 }
 
-// checkRemoved returns an error if this machine trusts a key that the fleet has removed.
-func (s *Service) checkRemoved() error {
+// CheckRemoved fails if this machine trusts a key that the fleet has removed.
+func (s *Service) CheckRemoved(context.Context, api.None) (api.None, error) {
 	latest := latestSigners(s.node.View())
 	keys, err := s.cfg.Home.Keys()
 	if at := slices.IndexFunc(keys, func(key signed.Key) bool { return latest.Removes(key.Fingerprint()) }); at >= 0 {
-		return fmt.Errorf("it still trusts %s", keys[at].Fingerprint())
+		return api.None{}, fmt.Errorf("it still trusts %s", keys[at].Fingerprint())
 	}
-	return err
+	return api.None{}, err
 }

@@ -1,4 +1,8 @@
-package rollout
+// Package command carries the signed commands of "pacectl run" from the leader to the machines.
+//
+// The workstation decides which machine is next, and each machine remembers what it has run. So the leader can change
+// at any time.
+package command
 
 import (
 	"context"
@@ -14,13 +18,41 @@ import (
 	"pace-node/internal/host"
 	"pace-node/internal/rollout/plan"
 	"pace-node/internal/signed"
+	"pace-node/internal/signers"
 )
 
-// This file carries signed commands. The desk decides who is next, and each machine remembers what it has run.
-// So the leader keeps no state, and may change at any time.
+// answerTimeout is how long a machine may take to answer, on top of the wait that the order asks for.
+const answerTimeout = 5 * time.Second
 
-// maxReason limits a machine's text in an answer about many machines, in bytes.
-const maxReason = 400
+// Node is what a Service needs from its node. Any goroutine may call the methods.
+type Node interface {
+	api.Link
+	ID() string
+	// Propose commits a command. It fails unless this node leads.
+	Propose(context.Context, fleet.Command) error
+	// Connected reports whether id is this machine, or there is a session with that machine.
+	Connected(id string) bool
+	// StaleEpoch returns the ids of the machines that have not followed the fleet's last recovery.
+	StaleEpoch() map[string]bool
+	// RefusesWork returns why this machine takes no work from its fleet, or "".
+	RefusesWork() string
+}
+
+// Config configures a Service. No field may be nil.
+type Config struct {
+	Node    Node
+	Runner  *executor.Runner
+	Signers *signers.Service
+}
+
+// Service is one node's part in running commands. It is safe for concurrent use.
+type Service struct {
+	cfg  Config
+	node Node
+}
+
+// New returns a Service.
+func New(cfg Config) *Service { return &Service{cfg: cfg, node: cfg.Node} }
 
 // RunCommand passes an order on to machines, and returns their replies.
 func (s *Service) RunCommand(ctx context.Context, from api.Sender, request api.RunRequest) (api.RunAnswer, error) {
@@ -33,7 +65,7 @@ func (s *Service) RunCommand(ctx context.Context, from api.Sender, request api.R
 		}
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, executor.MaxCommandWait+probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, executor.MaxCommandWait+answerTimeout)
 	defer cancel()
 	replies := make([]api.RunReply, len(request.Machines))
 
@@ -58,8 +90,8 @@ func (s *Service) admitCommand(ctx context.Context, from api.Sender, request api
 	switch {
 	case err != nil:
 		return api.Refuse(err.Error(), "Check that pacectl and the node have the same version.")
-	case s.Removed(signer):
-		return refuseRemoved(signer)
+	case s.cfg.Signers.Removed(signer):
+		return signers.RefuseRemoved(signer)
 	case !request.Log:
 		return nil
 	}
@@ -78,32 +110,25 @@ func (s *Service) passOn(ctx context.Context, id string, command executor.Comman
 	if command.Signed != "" && s.node.StaleEpoch()[id] {
 		return api.RunReply{Result: executor.RefuseCommand(plan.StaleEpochCause)}
 	}
-	if !s.connected(id) {
+	if !s.node.Connected(id) {
 		return api.RunReply{Offline: true}
 	}
-	answer, err := s.order(ctx, id, order{Kind: orderRun, Run: command})
+	result, err := api.OrderRun.Send(ctx, s.node, id, command)
 	if err != nil {
-		return api.RunReply{NoAnswer: clipReason(err.Error())}
+		return api.RunReply{NoAnswer: api.ClipReason(err.Error())}
 	}
 
-	result := answer.Run
 	if !slices.Contains(executor.CommandStates, result.State) || len(result.Output) > executor.MaxCommandOutput {
-		return api.RunReply{NoAnswer: "its answer is invalid"}
+		return api.RunReply{NoAnswer: api.ErrInvalidAnswer.Error()}
 	}
-	result.Reason = clipReason(result.Reason)
+	result.Reason = api.ClipReason(result.Reason)
 	return api.RunReply{Result: result}
 }
 
-func clipReason(text string) string {
-	text = api.Sentence(text[:min(len(text), maxReason)])
-	return strings.ToValidUTF8(text[:min(len(text), maxReason)], "")
-}
-
-// answerRun hands a command to package executor, which alone decides whether it may run.
-func (s *Service) answerRun(ctx context.Context, command executor.CommandOrder) (reply, error) {
-	if why := s.node.RefusesWork(); why != "" && command.Signed != "" {
-		return reply{Run: executor.RefuseCommand(why)}, nil
+// Execute hands a command to package executor, which alone decides whether it may run on this machine.
+func (s *Service) Execute(ctx context.Context, order executor.CommandOrder) (executor.CommandResult, error) {
+	if why := s.node.RefusesWork(); why != "" && order.Signed != "" {
+		return executor.RefuseCommand(why), nil
 	}
-	result, err := s.runner.Command(ctx, command, s.identity())
-	return reply{Run: result}, err
+	return s.cfg.Runner.Command(ctx, order, executor.Identity{Fleet: s.node.View().FleetID(), Machine: s.node.ID()})
 }

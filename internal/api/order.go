@@ -1,0 +1,157 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/identity"
+	"pace-node/internal/wire"
+)
+
+// Order is a request from the leader to one machine. It takes an In and answers with an Out.
+// orders.go declares them all.
+type Order[In, Out any] struct{ *order }
+
+// order is an Order without its types.
+type order struct {
+	name  string
+	rules orderRules
+	serve func(context.Context, OrderHandlers, json.RawMessage) (any, error)
+}
+
+// orderRules is a set of conditions that a machine checks before it carries out an order.
+// Every order must also come from a voter of the machine's own fleet and recovery epoch.
+type orderRules uint8
+
+const (
+	// fromLeader requires that the sender is the leader that the machine knows.
+	fromLeader orderRules = 1 << iota
+	// afterSigners makes the machine wait for the sender's signer list, and try to accept it.
+	// Use it if the answer depends on which keys the machine trusts.
+	afterSigners
+)
+
+// declaredOrders holds every order by name.
+var declaredOrders = map[string]*order{}
+
+// OrderNames returns the name of every order.
+func OrderNames() []string { return slices.Sorted(maps.Keys(declaredOrders)) }
+
+// declareOrder creates an order. It takes its types from handler, which is a method of OrderHandlers.
+func declareOrder[In, Out any](
+	name string, rules orderRules, handler func(OrderHandlers, context.Context, In) (Out, error),
+) Order[In, Out] {
+	if declaredOrders[name] != nil {
+		panic("two orders are named " + name)
+	}
+
+	serve := func(ctx context.Context, handlers OrderHandlers, body json.RawMessage) (any, error) {
+		var in In
+		if json.Unmarshal(body, &in) != nil {
+			return nil, Malformed(name, errUndecodable)
+		}
+		return handler(handlers, ctx, in)
+	}
+	declaredOrders[name] = &order{name: name, rules: rules, serve: serve}
+	return Order[In, Out]{declaredOrders[name]}
+}
+
+// errUndecodable replaces the error of the JSON decoder, which could quote a secret.
+var errUndecodable = errors.New("it cannot be decoded")
+
+// ErrInvalidAnswer means that a machine has answered an order, but the answer cannot be decoded.
+var ErrInvalidAnswer = errors.New("its answer is invalid")
+
+// Name returns the order's name in the protocol.
+func (o *order) Name() string { return o.name }
+
+// orderEnvelope is the payload of wire.VerbOrder.
+type orderEnvelope[In any] struct {
+	Name    string `json:"order"`
+	Fleet   string `json:"cluster"`           // the sender's fleet id
+	Epoch   uint64 `json:"epoch,omitempty"`   // how often the sender's fleet was recovered
+	Signers int    `json:"signers,omitempty"` // how many versions the sender's signer list has
+	Request In     `json:"request"`
+}
+
+// Link is how a node reaches the machines of its fleet.
+type Link interface {
+	View() *fleet.View
+	// Call sends one request to the machine with this id. An order may also go to the node's own machine.
+	Call(ctx context.Context, id string, verb wire.Verb, payload []byte) ([]byte, error)
+}
+
+// Send sends the order to the machine with this id, and decodes its answer.
+// The machine may be hacked, so validate the answer before you use it.
+func (o Order[In, Out]) Send(ctx context.Context, link Link, id string, in In) (Out, error) {
+	var none, out Out
+	v := link.View()
+	payload, err := encodeDocument(orderEnvelope[In]{
+		Name: o.name, Fleet: v.FleetID(), Epoch: v.Epoch(), Signers: len(v.Signers()), Request: in,
+	})
+	if err != nil {
+		return none, err
+	}
+
+	answer, err := link.Call(ctx, id, wire.VerbOrder, payload)
+	if err != nil {
+		return none, err
+	}
+	if json.Unmarshal(answer, &out) != nil {
+		return none, ErrInvalidAnswer
+	}
+	return out, nil
+}
+
+// Serve checks the order in payload, carries it out, and returns the encoded answer.
+// from is the key that the sender has proved.
+func (h OrderHandlers) Serve(ctx context.Context, from identity.PublicKey, payload []byte) ([]byte, error) {
+	received := orderEnvelope[json.RawMessage]{Request: []byte("{}")}
+	if json.Unmarshal(payload, &received) != nil {
+		return nil, Malformed(wire.VerbOrder.String(), errUndecodable)
+	}
+	o := declaredOrders[received.Name]
+	if o == nil {
+		return nil, Refuse("this version does not know the order "+Word(received.Name),
+			"Install the leader's version on that machine.")
+	}
+
+	if err := h.authorize(from, o.rules, received); err != nil {
+		return nil, err
+	}
+	if o.rules&afterSigners != 0 {
+		if err := h.AwaitSigners(ctx, received.Signers); err != nil {
+			return nil, err
+		}
+	}
+
+	answer, err := o.serve(ctx, h, received.Request)
+	if err != nil {
+		return nil, err
+	}
+	return encodeDocument(answer)
+}
+
+// authorize is the one check of an order's sender, fleet and recovery epoch.
+func (h OrderHandlers) authorize(from identity.PublicKey, rules orderRules, o orderEnvelope[json.RawMessage]) error {
+	sender, member := h.State.ByKey(from)
+	isVoter := member && sender.Role == fleet.RoleVoter
+
+	switch {
+	case !isVoter || (rules&fromLeader != 0 && from != h.Leader):
+		// The code allows a retry, because the sender may have won an election that this machine has not heard of.
+		return wire.NewError(wire.CodeRosterNotApplied,
+			"only the leader may send orders, and the sender is not known to lead", "try again in a few seconds")
+	case o.Fleet != h.State.FleetID():
+		// A leader keeps its key when it leaves, and it may then become the leader of an attacker's fleet.
+		return Refuse("the order is from another fleet", "")
+	case o.Epoch != h.State.Epoch():
+		// A leader also keeps its key when it recovers the fleet. Only an administrator may follow a recovery.
+		return wire.NewError(wire.CodeRosterNotApplied, "the order is from another recovery of the fleet", "")
+	}
+	return nil
+}

@@ -1,0 +1,168 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"time"
+
+	"pace-node/internal/executor"
+	"pace-node/internal/fleet"
+	"pace-node/internal/identity"
+	"pace-node/internal/wire"
+)
+
+// OrderHandlers are the components that carry out orders, which are the leader's requests to one machine.
+// The node does not compile if one of them lacks a method.
+//
+// An order is a method of one of these interfaces, which gives its types, and a line above that interface, which
+// gives its name and rules.
+type OrderHandlers struct {
+	ProvisionOrders
+	RolloutOrders
+	SignerOrders
+	CommandOrders
+
+	State  *fleet.View        // this machine's copy of the fleet's state
+	Leader identity.PublicKey // of the leader that this machine knows; zero if it knows none
+}
+
+// Orders that deliver secrets and the helper's answer. Each Step needs the lease from the answer to OrderQuery.
+var (
+	OrderQuery     = declareOrder("query", fromLeader, OrderHandlers.Query)
+	OrderSecrets   = declareOrder("secrets", fromLeader, OrderHandlers.UpdateSecrets)
+	OrderInventory = declareOrder("inventory", fromLeader, OrderHandlers.Inventory)
+	OrderCSR       = declareOrder("csr", fromLeader, OrderHandlers.RequestCertificate)
+	OrderConfigure = declareOrder("configure", fromLeader, OrderHandlers.Configure)
+	OrderShutdown  = declareOrder("shutdown", fromLeader, OrderHandlers.Shutdown)
+)
+
+// ProvisionOrders is implemented in provision/agent.
+type ProvisionOrders interface {
+	Query(context.Context, None) (wire.QueryAnswer, error)
+	UpdateSecrets(context.Context, Step[wire.SecretsBody]) (None, error)
+	// Inventory answers with a wire.Inventory. It stays encoded, so that the helper gets a newer machine's fields too.
+	Inventory(context.Context, Step[None]) (json.RawMessage, error)
+	RequestCertificate(context.Context, Step[None]) (wire.CSRAnswer, error)
+	Configure(context.Context, Step[wire.ConfigureBody]) (wire.ConfigureAnswer, error)
+	Shutdown(context.Context, Step[wire.ShutdownBody]) (None, error)
+}
+
+// Step is the request of one step of provisioning.
+type Step[Body any] struct {
+	Lease string `json:"lease"` // from wire.QueryAnswer
+	Body  Body   `json:"body"`
+}
+
+// Orders that roll out bundles.
+var (
+	OrderProbe   = declareOrder("probe", fromLeader|afterSigners, OrderHandlers.Probe)
+	OrderCopy    = declareOrder("copy", fromLeader, OrderHandlers.CopyBundle)
+	OrderPrepare = declareOrder("prepare", fromLeader|afterSigners, OrderHandlers.Prepare)
+	OrderLeft    = declareOrder("left", fromLeader, OrderHandlers.DownloadLeft)
+	OrderApply   = declareOrder("apply", fromLeader|afterSigners, OrderHandlers.Apply)
+	OrderWatch   = declareOrder("watch", fromLeader, OrderHandlers.WatchAttempt)
+	OrderOutput  = declareOrder("output", fromLeader, OrderHandlers.ReadOutput)
+)
+
+// RolloutOrders is implemented in rollout.
+type RolloutOrders interface {
+	Probe(context.Context, ProbeRequest) (ProbeAnswer, error)
+	CopyBundle(context.Context, fleet.Bundle) (None, error)
+	Prepare(context.Context, fleet.Bundle) (None, error)
+	DownloadLeft(context.Context, None) (DownloadProgress, error)
+	Apply(context.Context, AttemptRequest) (Progress, error)
+	WatchAttempt(context.Context, AttemptRequest) (Progress, error)
+	ReadOutput(context.Context, executor.OutputQuery) (executor.Chunk, error)
+}
+
+// ProbeRequest asks a machine for its state, before the leader plans a rollout's next step.
+type ProbeRequest struct {
+	Signer   string `json:"signer"`             // the fingerprint of the newest bundle's key
+	Revision uint64 `json:"revision,omitempty"` // a voter answers only once its state has this revision
+}
+
+// ProbeAnswer is a machine's state.
+type ProbeAnswer struct {
+	Progress
+	Unable    string `json:"unable,omitempty"` // why the machine does not accept the bundle
+	CanReboot bool   `json:"can_reboot,omitempty"`
+	Unsure    bool   `json:"unsure,omitempty"` // the machine cannot read its latest attempt, so Progress may be wrong
+}
+
+// Lacks reports whether the machine certainly does not have the bundle with this serial.
+func (a *ProbeAnswer) Lacks(serial int64) bool {
+	// An attempt that was just accepted, or that never started, leaves Serial empty.
+	knowsSerial := !a.Unsure && a.State != fleet.AttemptRunning && a.State != fleet.AttemptNotStarted
+	return knowsSerial && a.Serial != serial
+}
+
+// DownloadProgress says how far a machine's download of a bundle is.
+type DownloadProgress struct {
+	Left int64 `json:"left"` // bytes
+}
+
+// AttemptRequest describes one attempt: one try of one bundle on one machine.
+type AttemptRequest struct {
+	Bundle  fleet.Bundle   `json:"bundle"`
+	Attempt string         `json:"attempt"`           // an id that is unique across fleets and recoveries
+	Upgrade string         `json:"upgrade,omitempty"` // $PACE_UPGRADE
+	Soak    time.Duration  `json:"soak_ns,omitempty"` // how long check must keep passing
+	Seen    executor.Phase `json:"seen,omitempty"`    // the phase that the leader knows; the answer waits for another
+
+	// Labels are those that an operator has assigned. A learner's copy of the state may lack the latest change.
+	Labels map[string]string `json:"labels,omitempty"`
+
+	// What apply must find. The leader knows what it delivered, but not whether the machine still has it.
+	Secrets     map[string]int64 `json:"secrets,omitempty"` // the serial of each, by name
+	HelperFiles bool             `json:"helper_files,omitempty"`
+}
+
+// Progress describes a machine's latest attempt, and its health.
+type Progress struct {
+	Attempt   string             `json:"attempt,omitempty"`
+	State     fleet.AttemptState `json:"state,omitempty"`
+	Phase     executor.Phase     `json:"phase,omitempty"`
+	Error     string             `json:"error,omitempty"`
+	Rebooted  bool               `json:"rebooted,omitempty"`  // or is about to
+	Serial    int64              `json:"serial,omitempty"`    // of the bundle that the machine has
+	Unhealthy string             `json:"unhealthy,omitempty"` // why check fails
+
+	// The last lines of the scripts that caused Error and Unhealthy. They are only for administrators.
+	ErrorLine     string `json:"error_line,omitempty"`
+	UnhealthyLine string `json:"unhealthy_line,omitempty"`
+}
+
+// Orders about the keys that a machine trusts. Each answers with an error that says what is wrong.
+var (
+	OrderSigners = declareOrder("signers", fromLeader|afterSigners, OrderHandlers.RetrySigners)
+	OrderTrusts  = declareOrder("trusts", fromLeader|afterSigners, OrderHandlers.CheckTrusted)
+	OrderRemoved = declareOrder("removed", fromLeader|afterSigners, OrderHandlers.CheckRemoved)
+)
+
+// SignerOrders is implemented in signers.
+type SignerOrders interface {
+	RetrySigners(context.Context, SignerListRef) (None, error)
+	CheckTrusted(context.Context, SignerRef) (None, error)
+	CheckRemoved(context.Context, None) (None, error)
+
+	// AwaitSigners is no order. It implements the rule afterSigners.
+	AwaitSigners(ctx context.Context, versions int) error
+}
+
+// SignerListRef names a version of the signer list.
+type SignerListRef struct {
+	ID string `json:"id"`
+}
+
+// SignerRef names a signing key.
+type SignerRef struct {
+	Fingerprint string `json:"fingerprint"`
+}
+
+// OrderRun starts a signed command unless it has started, and says how far it is.
+var OrderRun = declareOrder("run", fromLeader|afterSigners, OrderHandlers.Execute)
+
+// CommandOrders is implemented in command.
+type CommandOrders interface {
+	Execute(context.Context, executor.CommandOrder) (executor.CommandResult, error)
+}
