@@ -84,7 +84,7 @@ func (s *Service) RunCommand(ctx context.Context, from api.Sender, request api.R
 	return api.RunAnswer{Replies: replies}, nil
 }
 
-// admitCommand refuses a removed signer, whom some machines may still trust. It logs the command if the desk asks.
+// admitCommand refuses a removed signer, whom some machines may still trust. It logs the command if the request asks.
 func (s *Service) admitCommand(ctx context.Context, from api.Sender, request api.RunRequest) error {
 	c, signer, err := signed.ReadCommand(request.Order.Signed)
 	switch {

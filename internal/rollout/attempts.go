@@ -12,37 +12,39 @@ import (
 	"pace-node/internal/limit"
 )
 
-// This file is how the leader follows a turn to its result.
+// This file is how the leader follows an attempt to its result. An attempt is one try of one bundle on one machine.
+// It is open from the moment that the leader grants it until it has a result.
 
 const (
-	// A machine is missing after this long without an answer. Its turn stays open, so it can still succeed.
+	// A machine is missing after this long without an answer. Its attempt stays open, and can still succeed.
 	missingAfter       = time.Minute
 	missingAfterReboot = 5 * time.Minute
 	// attemptRetry is the wait before a machine that did not answer is asked again.
 	attemptRetry = time.Second
 )
 
-// attempt is an open turn that a goroutine follows. leader.mu guards the fields that change.
+// attempt is an open attempt that a goroutine follows. leader.mu guards the fields that change.
 type attempt struct {
-	id     string // the machine's
+	id     string // the machine's id
 	number uint64
 	began  time.Time
 	order  api.AttemptRequest
-	// canaryOrVoter is set for a canary or voter, whose failure alone stops other machines.
+	// canaryOrVoter is set for a canary or a voter. A single failure of such a machine stops other machines.
 	canaryOrVoter bool
 
 	state      fleet.AttemptState // as last reported
 	started    bool               // the machine has said that its scripts run
 	rebooted   bool
-	heard      time.Time
-	phaseBegan time.Time // of order.Seen
+	heard      time.Time // when the machine last reported progress
+	phaseBegan time.Time // when the phase order.Seen began
 }
 
+// attemptID makes the number of an attempt unique across fleets and recoveries.
 func attemptID(v *fleet.View, number uint64) string {
 	return fmt.Sprintf("%s-%d-%d", v.FleetID(), v.Epoch(), number)
 }
 
-// followAttemptLocked makes sure that a goroutine follows m's turn while that is open.
+// followAttemptLocked makes sure that a goroutine follows m's attempt while it is open.
 func (l *leader) followAttemptLocked(ctx context.Context, v *fleet.View, m fleet.Member, c *contact) {
 	deployment := &m.Deployment
 	if !deployment.State.Open() {
@@ -87,7 +89,7 @@ func secretSerials(v *fleet.View, m *fleet.Member) map[string]int64 {
 	return serials
 }
 
-// follow asks a machine about its turn until the turn has a result, or the machine is removed.
+// follow asks a machine about its attempt until the attempt has a result, or the machine is removed.
 func (l *leader) follow(ctx context.Context, t *attempt) {
 	retry := limit.Backoff{First: time.Millisecond, Max: attemptRetry}
 	for asked := 1; ; asked++ {
@@ -102,7 +104,7 @@ func (l *leader) follow(ctx context.Context, t *attempt) {
 			order = api.OrderApply
 		}
 
-		// A request that times out also makes the session test the other end. So a frozen machine goes offline.
+		// After a timeout, the session pings the machine. So a frozen machine is marked as offline.
 		call, cancel := context.WithTimeout(ctx, heartbeat+probeTimeout)
 		answer, err := order.Send(call, l.node, t.id, t.order)
 		cancel()
@@ -113,14 +115,14 @@ func (l *leader) follow(ctx context.Context, t *attempt) {
 	}
 }
 
-// mayStart reports whether a turn is still wanted, in case its machine has not begun it.
+// mayStart reports whether an attempt should still start, if its machine has not started it yet.
 func mayStart(v *fleet.View, deployment *fleet.Deployment) bool {
 	r := v.Rollout()
 	current := deployment.Tried == r.Newest.Bundle || deployment.Tried == r.LastGood.Bundle
 	return current && deployment.State == fleet.AttemptRunning && !deployment.Held
 }
 
-// noteProgress records a machine's answer, or the lack of one. It reports whether the turn has ended.
+// noteProgress records a machine's answer, or the lack of one. It reports whether the attempt has ended.
 func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -129,7 +131,8 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 	if err != nil || news.Attempt != t.order.Attempt {
 		news.State = fleet.NoAttempt
 	}
-	if news.State == fleet.AttemptNotStarted && t.started { // The script may have wiped the record, or the trusted keys.
+	// The script may have deleted the runner's state, or the trusted keys.
+	if news.State == fleet.AttemptNotStarted && t.started {
 		news.State = fleet.AttemptFailed
 		news.Error = "it began to apply the bundle, and then lost its record of that"
 	}
@@ -186,6 +189,7 @@ func (l *leader) advanceLocked(t *attempt, news api.Progress) {
 	})
 }
 
+// patience returns how long the machine may stay silent before it counts as missing.
 func (t *attempt) patience() time.Duration {
 	if t.rebooted {
 		return missingAfterReboot

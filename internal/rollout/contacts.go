@@ -13,11 +13,14 @@ import (
 	"pace-node/internal/wire"
 )
 
-// This file is how the leader gets machines ready. Each request has its own goroutine, so no machine delays another.
+// This file is how the leader gets machines ready for an attempt, which is one try of one bundle on one machine.
+// It probes each machine for its state, and has it download the bundle. Each request has its own goroutine, so no
+// machine delays another.
 
 const (
 	parallelProbes = 64
-	// excusedProbes is how many probes a machine may fail and keep its place. That is normal after an election.
+	// excusedProbes is how many probes in a row a machine may fail before that counts as a lasting problem.
+	// A few failures are normal after an election.
 	excusedProbes = 2
 	// probeGap limits how often a machine's announcements make the leader probe it, and commit its answer.
 	probeGap = time.Second
@@ -26,36 +29,36 @@ const (
 // problemBackoff is the wait after a machine's own problem, such as a full disk.
 var problemBackoff = limit.Backoff{First: time.Second, Max: 5 * time.Minute}
 
-// lossRate is how often a machine may lose its bundle, and apply it again at once. Each loss costs commits, a line of
-// the audit log and perhaps a reboot, and the leader has only the machine's word for it.
+// lossRate limits how often a machine that reports its bundle as lost may apply it again. Each loss costs commits, an
+// entry in the audit log and perhaps a reboot. The leader cannot verify the report.
 var lossRate = limit.Rate{Burst: 3, Every: time.Hour}
 
 // contact is the leader's memory of one machine. leader.mu guards it.
 type contact struct {
-	announced time.Time // when it last connected or had news
+	announced time.Time // when it last connected, or announced a change
 	stale     bool      // it must be probed again
 	probing   bool
 	probed    time.Time // when the latest probe began; zero if none has since the push
-	answers   bool
-	heard     bool // it has answered this leader at least once
+	answers   bool      // its latest probe succeeded
+	heard     bool      // it has answered this leader at least once
 	canReboot bool
 
-	has         fleet.Bundle
-	downloading time.Time // since when; zero if it is not
-	left        int64     // bytes that the download still needs; 0 if unknown
+	has         fleet.Bundle // the bundle that it has downloaded
+	downloading time.Time    // since when; zero if it is not
+	left        int64        // bytes that the download still needs; 0 if unknown
 
 	problem    string
 	failures   int // in a row
 	retryAt    time.Time
-	staleEpoch bool // the problem is that it does not know this leader
+	staleEpoch bool // it does not know this leader, perhaps because it has not followed a recovery
 
-	attempt *attempt  // its open turn, or nil
-	ended   time.Time // of its last turn
+	attempt *attempt  // nil unless it has an attempt without a result
+	ended   time.Time // when its last attempt ended
 	lines   lastLines
 
-	lostAttempt uint64       // the latest turn whose bundle it has lost
+	lostAttempt uint64       // the latest attempt whose bundle it has lost
 	losses      limit.Bucket // see lossRate
-	restsUntil  time.Time    // it has lost its bundle too often, and gets no turn before then
+	restsUntil  time.Time    // it has lost its bundle too often, and gets no attempt before then
 }
 
 func (l *leader) contactLocked(id string) *contact {
@@ -65,7 +68,7 @@ func (l *leader) contactLocked(id string) *contact {
 	return l.contacts[id]
 }
 
-// fail records a problem of the machine's own.
+// fail records a problem that is not the bundle's fault, and starts a backoff.
 func (c *contact) fail(problem string) {
 	c.has = fleet.Bundle{}
 	c.problem = api.Sentence(problem)
@@ -81,7 +84,7 @@ func (c *contact) forgetProblem() {
 	c.retryAt = time.Time{}
 }
 
-// Announced says that a machine has connected, or has news. It never blocks for long.
+// Announced says that a machine has connected, or that its state has changed. It never blocks for long.
 func (s *Service) Announced(id string) {
 	s.editContact(id, func(c *contact) {
 		c.announced = time.Now()
@@ -105,7 +108,7 @@ func (s *Service) editContact(id string, edit func(*contact)) {
 	}
 }
 
-// contactMachines starts the probes that are due, and follows each open turn, also one that another leader granted.
+// contactMachines starts the probes that are due, and follows each open attempt, even an earlier leader's.
 func (l *leader) contactMachines(ctx context.Context, v *fleet.View) {
 	if v.Rollout() == nil {
 		return
@@ -135,7 +138,7 @@ func (l *leader) contactMachines(ctx context.Context, v *fleet.View) {
 	}
 }
 
-// forgetOutdatedLocked drops removed machines, and gives all others a fresh start after a push.
+// forgetOutdatedLocked drops removed machines, and clears every machine's problem and backoff after a push.
 func (l *leader) forgetOutdatedLocked(v *fleet.View) {
 	if len(l.contacts) > v.Len() {
 		maps.DeleteFunc(l.contacts, func(id string, _ *contact) bool {
@@ -195,7 +198,7 @@ func (l *leader) facts(v *fleet.View) (facts plan.Facts, complete bool) {
 	return facts, complete
 }
 
-// unheardLocked returns plan.Facts.Unheard.
+// unheardLocked returns the machines that have not answered this leader, if the fleet was recovered since the push.
 func (l *leader) unheardLocked(v *fleet.View) map[string]bool {
 	if !v.RecoveredSincePush() {
 		return nil
@@ -295,8 +298,8 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 			c.lines.note(answer.Progress)
 			l.noteAnswerLocked(m.ID, answer)
 
-			// The fleet's record outlives a restore or a reinstall of the machine.
-			// m was read before the probe, so a turn that has ended since cannot look like a loss.
+			// After a restore or a reinstall, the fleet's state still says that the machine has the bundle.
+			// m was read before the probe, so an attempt that has ended since then cannot look like a loss.
 			if known := &m.Deployment; known.State == fleet.AttemptApplied && answer.Lacks(known.Serial) {
 				l.noteLossLocked(m.ID, known.Attempt)
 			}
@@ -305,7 +308,7 @@ func (l *leader) probe(ctx context.Context, v *fleet.View, m fleet.Member) bool 
 	return err == nil
 }
 
-// noteLossLocked reports that a machine no longer has the bundle that it applied in a turn.
+// noteLossLocked reports that a machine no longer has the bundle that it applied in an attempt.
 func (l *leader) noteLossLocked(id string, attempt uint64) {
 	c := l.contactLocked(id)
 	if c.lostAttempt == attempt {
@@ -326,14 +329,14 @@ func (l *leader) noteAnswerLocked(id string, answer api.ProbeAnswer) {
 	known := &m.Deployment
 
 	news := fleet.Report{ID: id, Unable: answer.Unable}
-	if known.Serial != 0 || known.State.Open() { // Otherwise the check is a former fleet's.
+	if known.Serial != 0 || known.State.Open() { // Otherwise the check script is from a former fleet's bundle.
 		news.Unhealthy = answer.Unhealthy
 	}
 	if news = news.Shortened(); news.Unable != known.Unable || news.Unhealthy != known.Unhealthy {
 		l.reportLocked(news)
 	}
 
-	// After a person has rebooted the machine, its turn goes on.
+	// After somebody has rebooted the machine by hand, its attempt continues.
 	movedOn := answer.Attempt == attemptID(v, known.Attempt) && answer.State != fleet.AttemptNeedsReboot
 	if known.State == fleet.AttemptNeedsReboot && movedOn {
 		l.contactLocked(id).attempt = nil
@@ -341,7 +344,7 @@ func (l *leader) noteAnswerLocked(id string, answer api.ProbeAnswer) {
 	}
 }
 
-// startDownload has a machine get ready. There is no timeout, because each part of the file has its own.
+// startDownload orders a machine to download a bundle. It sets no timeout, because each part of the file has one.
 func (l *leader) startDownload(ctx context.Context, download plan.Download) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

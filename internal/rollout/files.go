@@ -33,7 +33,8 @@ func Identify(file []byte) fleet.Bundle { return bundleOf(store.Identify(file)) 
 func bundleOf(f store.File) fleet.Bundle { return fleet.Bundle{Digest: f.Digest, Size: f.Size} }
 func fileOf(b fleet.Bundle) store.File   { return store.File{Digest: b.Digest, Size: b.Size} }
 
-// neededFiles returns the files that machines may still ask for. It returns nil on a learner, which does not know them.
+// neededFiles returns the files that machines may still ask for. On a learner it returns nil, because the
+// rollout is not part of a learner's state.
 func (s *Service) neededFiles() *store.Needs {
 	v := s.node.View()
 	if v == nil || v.Rollout() == nil {
@@ -48,7 +49,7 @@ func (s *Service) neededFiles() *store.Needs {
 	}
 	add(v.Rollout().Newest.Bundle)
 	add(v.Rollout().LastGood.Bundle)
-	required := len(files) // After a restore, no voter has any other file.
+	required := len(files) // A backup holds only these two, so after a restore no voter has the others.
 
 	for _, past := range v.Rollout().History() {
 		add(past.Bundle)

@@ -133,7 +133,7 @@ func (s *Service) Rollback(ctx context.Context, from api.Sender, request api.Rol
 		return api.None{}, err
 	}
 
-	// It takes the way of any other push, which also verifies that the header fits the archive.
+	// Handle it like any other push, which also verifies that the header matches the archive.
 	here := func(ctx context.Context, part api.PushRequest) (api.WantedPart, error) {
 		return s.Push(ctx, from, part)
 	}

@@ -7,10 +7,10 @@ import (
 	"pace-node/internal/rollout/plan"
 )
 
-// lastLines holds what a machine's failed scripts printed last. The leader keeps it apart from the errors, which every
-// member may read. A new leader gets it again with its first probe.
+// lastLines holds what a machine's failed scripts printed last. A line may contain a secret, so it stays out of the
+// replicated errors, which every member may read. A new leader gets the lines again with its first probe.
 type lastLines struct {
-	attempt   string // the turn that failure belongs to
+	attempt   string // the attempt that failure belongs to
 	failure   string
 	unhealthy string
 }

@@ -17,14 +17,15 @@ const (
 	// Without events, a step follows after busyTick while machines are working, and otherwise after idleTick.
 	busyTick = time.Second
 	idleTick = 15 * time.Second
-	// settleTime is how long a new leader waits for machines to reconnect before it takes them for offline.
+	// settleTime is how long a new leader waits for machines to reconnect before it counts them as offline.
 	settleTime = 40 * time.Second
 )
 
-// leader gathers facts, asks package plan, and commits turns and their results. It lives for one term.
+// leader gathers facts, asks package plan, and commits attempts and their results. It lives for one term of leadership.
+// An attempt is one try of one bundle on one machine.
 type leader struct {
 	*Service
-	since   time.Time
+	since   time.Time // when the term began
 	workers sync.WaitGroup
 	probing chan struct{} // limits the probes that run at once
 
@@ -67,7 +68,7 @@ func (s *Service) Lead(ctx context.Context) {
 	}
 }
 
-// untilNextRetry returns how long a resting leader may sleep. A machine that has just joined often fails its first
+// untilNextRetry returns how long an idle leader may sleep. A machine that has just joined often fails its first
 // probe, and must not show as blocked for a whole idleTick.
 func (l *leader) untilNextRetry() time.Duration {
 	l.mu.Lock()
@@ -88,7 +89,7 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 		return false, nil
 	}
 
-	// Facts are taken before the commit. So the state has all that a machine said in the answers that they count.
+	// Take the facts before the commit. Then the state includes the reports from every answer that the facts count.
 	asked := l.node.View()
 	l.contactMachines(ctx, asked)
 	facts, complete := l.facts(asked)
@@ -121,10 +122,10 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 	return !resting, nil
 }
 
-// grant commits the turns whose machines answer now, because a session outlives a machine that lost power.
-// A voter's turn needs an answer from every voter.
+// grant commits the attempts whose machines answer a probe now. An open session proves nothing, because it outlives a
+// machine that lost power. A voter's attempt needs an answer from every voter.
 func (l *leader) grant(ctx context.Context, v *fleet.View, attempts []fleet.Attempt) error {
-	var doubtful sync.Map // of turns
+	var doubtful sync.Map // of fleet.Attempt
 	var probes sync.WaitGroup
 	for _, attempt := range attempts {
 		m, _ := v.Member(attempt.ID)
@@ -157,7 +158,8 @@ func (l *leader) grant(ctx context.Context, v *fleet.View, attempts []fleet.Atte
 	return nil
 }
 
-// heldCanariesAnswer probes each held canary that the plan skips, because the bundle may just have cut it off.
+// heldCanariesAnswer probes each canary that an operator has put on hold during its attempt. The plan skips such a
+// canary, but the bundle may just have broken its network.
 // If a probe fails, the next plan waits for that canary instead of choosing another.
 func (l *leader) heldCanariesAnswer(ctx context.Context, v *fleet.View, facts plan.Facts) bool {
 	for m := range v.Members() {
@@ -170,7 +172,7 @@ func (l *leader) heldCanariesAnswer(ctx context.Context, v *fleet.View, facts pl
 	return true
 }
 
-// hasBadNews reports whether a result has arrived since the plan was made that may stop the rollout.
+// hasBadNews reports whether an uncommitted report may stop the rollout. The plan does not know such a report.
 func (l *leader) hasBadNews() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -15,29 +15,31 @@ import (
 	"pace-node/internal/store"
 )
 
-// This file is what every machine does: it answers the leader's orders, runs its turns, and repeats check.
+// This file is what every machine does: it answers the leader's orders, runs attempts, and repeats the bundle's check
+// script. An attempt is one try of one bundle on this machine. The runner is the part that runs scripts as root.
 
 const (
-	// checkInterval is how often a machine runs check between turns.
+	// checkInterval is how often a machine runs check between attempts.
 	checkInterval = 5 * time.Minute
-	// heartbeat is how long a machine waits for news before it answers about a running turn anyway.
+	// heartbeat is the longest that a machine delays its answer about a running attempt whose phase has not changed.
 	heartbeat = 5 * time.Second
-	// runnerTimeout is how long the runner may fail to answer before the machine is unhealthy. An upgrade needs less.
+	// runnerTimeout is how long the runner may fail to answer before the machine is unhealthy.
+	// An upgrade of pace-node interrupts the runner for less than that.
 	runnerTimeout = time.Minute
 )
 
 // machine is this machine's own state. It lets a probe be answered without starting the root unit.
 type machine struct {
 	attempts chan api.AttemptRequest // accepted, and not yet started
-	loaded   chan struct{}           // closed after the first try to read the last run
+	loaded   chan struct{}           // closed after the first try to read the latest attempt from the runner
 
 	mu             sync.Mutex
 	progress       api.Progress
 	unknown        error             // why progress cannot be trusted
 	changed        chan struct{}     // closed and replaced when progress changes
-	probed         *api.ProbeRequest // the latest probe,
-	told           api.ProbeAnswer   // and its answer
-	recordReplaced bool              // root's record was deleted or replaced since that probe
+	probed         *api.ProbeRequest // the latest probe; nil before the first
+	told           api.ProbeAnswer   // the answer to that probe
+	recordReplaced bool              // the runner's state file was deleted or replaced since that probe
 }
 
 func newMachine() *machine {
@@ -83,7 +85,7 @@ func (s *Service) Probe(ctx context.Context, request api.ProbeRequest) (api.Prob
 }
 
 // HasNews reports whether this machine would answer the leader's last probe differently now.
-// The node should then announce itself. HasNews may read a file.
+// The node should then announce itself. This method may read a file.
 func (s *Service) HasNews() bool {
 	s.own.mu.Lock()
 	defer s.own.mu.Unlock()
@@ -113,7 +115,7 @@ func (s *Service) Prepare(ctx context.Context, b fleet.Bundle) (api.None, error)
 	return api.None{}, s.prepare(ctx, b)
 }
 
-// prepare finds this machine's own problems before its turn, when they cannot be taken for the bundle's.
+// prepare finds this machine's own problems before an attempt, so that they do not count as failures of the bundle.
 func (s *Service) prepare(ctx context.Context, b fleet.Bundle) error {
 	if why := s.cfg.Signers.Refusal(""); why != "" {
 		return errors.New(why)
@@ -144,7 +146,7 @@ func (s *Service) WatchAttempt(ctx context.Context, request api.AttemptRequest) 
 	return s.answerAttempt(ctx, request, false)
 }
 
-// answerAttempt returns a turn's progress when the leader does not know it yet, and at the latest after a heartbeat.
+// answerAttempt returns an attempt's progress once its phase differs from o.Seen, or after a heartbeat.
 func (s *Service) answerAttempt(ctx context.Context, o api.AttemptRequest, mayStart bool) (api.Progress, error) {
 	if err := s.own.awaitLoaded(ctx); err != nil {
 		return api.Progress{}, err
@@ -167,7 +169,7 @@ func (s *Service) answerAttempt(ctx context.Context, o api.AttemptRequest, maySt
 	}
 }
 
-// accept returns the progress of the order's turn. It starts a new turn, which then outlives the request.
+// accept returns the progress of o's attempt. If mayStart is set, it starts a new one, which outlives the request.
 func (m *machine) accept(o api.AttemptRequest, mayStart bool) (api.Progress, <-chan struct{}, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -180,7 +182,7 @@ func (m *machine) accept(o api.AttemptRequest, mayStart bool) (api.Progress, <-c
 		next.Error = executor.ErrBusy.Error()
 		return next, nil, nil
 	case !mayStart:
-		next.Error = "it did not get its turn in time"
+		next.Error = "the order to apply did not reach it in time"
 		m.setLocked(next) // A delayed order to apply now gets the same answer.
 	default:
 		next.State = fleet.AttemptRunning
@@ -190,13 +192,13 @@ func (m *machine) accept(o api.AttemptRequest, mayStart bool) (api.Progress, <-c
 	return m.progress, m.changed, m.unknown
 }
 
-// runAttempts runs turns, and check between them. One goroutine does both, so they never overlap.
+// runAttempts runs attempts, and check between them. One goroutine does both, so they never overlap.
 func (s *Service) runAttempts(ctx context.Context) {
 	status, err := s.runner.Status(ctx)
 	s.observe(status, err)
 	close(s.own.loaded)
 
-	// A run that restarted this node must be confirmed, or it is undone.
+	// If an attempt has restarted this node, the node must confirm that the network works. Otherwise it is reverted.
 	if err != nil || status.Phase.Running() {
 		status = s.finish(ctx)
 	}
@@ -218,7 +220,7 @@ func (s *Service) runAttempts(ctx context.Context) {
 }
 
 func (s *Service) runAttempt(ctx context.Context, o api.AttemptRequest) executor.Status {
-	// Only the runner knows whether the turn has started: an error may mean that its reply was lost.
+	// Only the runner knows whether the attempt has started: an error may mean that its reply was lost.
 	startErr := s.start(ctx, o)
 	status := s.awaitStatus(ctx, s.runner.Status)
 	if ctx.Err() != nil {
@@ -271,7 +273,8 @@ func (s *Service) start(ctx context.Context, o api.AttemptRequest) error {
 	return s.runner.Start(ctx, request, file)
 }
 
-// checkInputs fails if the machine has lost something that apply reads. Provisioning notices that too, and repairs it.
+// checkInputs fails if this machine has lost a secret or one of the helper's files, which apply reads.
+// The leader's provisioning queue notices that too, and delivers a new copy.
 func (s *Service) checkInputs(o api.AttemptRequest, secrets []string) error {
 	held := map[string]int64{}
 	for _, document := range secrets {
@@ -294,7 +297,7 @@ func (s *Service) checkInputs(o api.AttemptRequest, secrets []string) error {
 	return nil
 }
 
-// finish follows the last run to its end.
+// finish waits until the latest attempt has ended, and logs its result.
 func (s *Service) finish(ctx context.Context) executor.Status {
 	status := s.awaitStatus(ctx, func(ctx context.Context) (executor.Status, error) {
 		return s.runner.Finish(ctx, s.testNetwork, func(status executor.Status) { s.observe(status, nil) })
@@ -349,14 +352,14 @@ func (s *Service) observe(status executor.Status, err error) {
 	}
 }
 
-// check runs check once, and returns the status of the last run. last is the status that this node knows.
+// check runs check once, and returns the status of the latest attempt. last is the status before the check.
 func (s *Service) check(ctx context.Context, last executor.Status) executor.Status {
 	status, err := s.runner.Check(ctx)
 	switch {
 	case ctx.Err() != nil:
 	case err != nil:
 		s.setHealth("cannot run check: "+err.Error(), "")
-	case status.GrantID != last.GrantID || status.Phase != last.Phase: // Root's record was deleted or replaced.
+	case status.GrantID != last.GrantID || status.Phase != last.Phase: // The state file was deleted or replaced.
 		last = s.finish(ctx)
 		s.own.mu.Lock()
 		defer s.own.mu.Unlock()
@@ -406,17 +409,17 @@ func (s *Service) progressOf(status executor.Status) api.Progress {
 	return p
 }
 
-// failureOf says why a run failed, and where that left the machine.
+// failureOf says why an attempt failed, and which bundle the machine has now.
 func failureOf(status executor.Status) string {
 	switch {
 	case status.RevertError != "":
-		return status.Error + " (going back failed: " + status.RevertError + ")"
+		return status.Error + " (reverting failed: " + status.RevertError + ")"
 	case status.Reverted && status.Current == status.Serial:
 		return status.Error + " (the same bundle was applied again)"
 	case status.Reverted && status.Current != 0:
-		return status.Error + " (went back to " + signed.Version(status.Current) + ")"
+		return status.Error + " (reverted to " + signed.Version(status.Current) + ")"
 	case status.Reverted:
-		return status.Error + " (went back)"
+		return status.Error + " (reverted)"
 	}
-	return status.Error + " (nothing to go back to)"
+	return status.Error + " (nothing to revert to)"
 }

@@ -13,26 +13,28 @@ import (
 	"pace-node/internal/store"
 )
 
-// A firewall rule usually spares open connections, so it shows only at the next restart. A machine therefore tests
-// new connections with another machine, its witness. After apply, all that worked before must work again.
+// A new firewall rule usually spares open connections, so its harm would show only at the next restart. A machine
+// therefore tests new connections with another machine, called its witness. Each kind of connection that worked
+// before the apply script must also work after it.
 
 const (
-	// witnessTimeout covers a witness that tries several addresses in vain.
+	// witnessTimeout covers a witness that tries several addresses, and times out on each.
 	witnessTimeout = 30 * time.Second
 	// maxLearnerWitnesses is how many learners a fleet's only voter asks in one test.
 	maxLearnerWitnesses = 3
 )
 
-// paths is a set of ways in which this machine and its witnesses reach each other. It is stored across upgrades.
+// paths is a set of ways in which this machine and its witnesses reach each other. The runner stores the value, so
+// the bits must keep their meaning across upgrades.
 type paths uint8
 
 const (
-	pathSession paths = 1 << iota // a witness answers, on any connection
-	pathFleetOut
-	pathFleetIn
-	pathRaftOut
+	pathSession  paths = 1 << iota // a witness answers, on any connection
+	pathFleetOut                   // this machine can connect to a witness's fleet port
+	pathFleetIn                    // a witness can connect to this machine's fleet port
+	pathRaftOut                    // the same for the consensus port
 	pathRaftIn
-	pathCaughtUp
+	pathCaughtUp // this voter receives the commits that the witness has
 
 	learnerPaths   = pathSession | pathFleetOut
 	onlyVoterPaths = pathSession | pathFleetIn
@@ -69,7 +71,7 @@ func (s *Service) baseline(ctx context.Context) (paths, error) {
 		return 0, err
 	}
 
-	// A failed run may have left its firewall rule behind. A retry must not pass because the path is already broken.
+	// A failed attempt may have left a firewall rule behind. A retry must then fail too, and not skip that path.
 	mayBeDamaged := last.Phase != executor.Applied && last.Fleet == s.node.View().FleetID()
 	if mayBeDamaged && working&pathSession != 0 {
 		working |= paths(last.Baseline)
@@ -82,7 +84,7 @@ func (s *Service) measureNetwork(ctx context.Context) (paths, error) {
 	witnesses, wanted := s.witnesses()
 	working := s.tryPaths(ctx, witnesses, wanted)
 
-	// A path that is missed here is not protected. To rule out a short outage, try until nothing more turns up.
+	// A path that fails here is not tested after apply. To rule out a short outage, retry until no new path works.
 	for working != wanted {
 		found := s.tryPaths(ctx, witnesses, wanted)
 		if found&pathSession == 0 && wanted&pathFleetOut != 0 {
@@ -103,7 +105,7 @@ func (s *Service) testNetwork(ctx context.Context, baseline uint8) error {
 	return (wanted &^ s.tryPaths(ctx, witnesses, wanted)).problem()
 }
 
-// witnesses returns whom this machine can test its network with, and which paths its role needs.
+// witnesses returns the machines that can test this one, and the paths that its role needs.
 func (s *Service) witnesses() (ids []string, wanted paths) {
 	v := s.node.View()
 	switch self, _ := v.Member(s.node.ID()); {
@@ -124,7 +126,7 @@ func (s *Service) witnesses() (ids []string, wanted paths) {
 	return ids[:min(len(ids), maxLearnerWitnesses)], onlyVoterPaths
 }
 
-// tryPaths returns those of the wanted paths that work with at least one witness.
+// tryPaths returns the wanted paths that work with at least one witness.
 func (s *Service) tryPaths(ctx context.Context, witnesses []string, wanted paths) (working paths) {
 	for _, id := range witnesses {
 		if working != wanted {

@@ -13,7 +13,7 @@ import (
 
 const progressHint = "To see the progress, run: pacectl rollout"
 
-// Pause stops granting turns. The provisioning queue obeys the same setting.
+// Pause stops new attempts to apply a bundle. The provisioning queue obeys the same setting.
 func (s *Service) Pause(ctx context.Context, from api.Sender, request api.PauseRequest) (api.Done, error) {
 	if s.node.View().Bool(fleet.SettingProvisionPaused) {
 		return api.Done{}, api.Refuse("the rollout is already paused", progressHint)
@@ -27,7 +27,7 @@ func (s *Service) Pause(ctx context.Context, from api.Sender, request api.PauseR
 }
 
 // Resume ends a pause, or else continues despite failures.
-// It never does both, because a canary may have failed unseen during the pause.
+// It never does both, because a canary may have failed during the pause, without the operator noticing.
 func (s *Service) Resume(ctx context.Context, from api.Sender, _ api.None) (api.Done, error) {
 	by := from.Key.String()
 	now := time.Now().Unix()
@@ -53,7 +53,7 @@ func (s *Service) Hold(ctx context.Context, from api.Sender, machine api.Machine
 	return s.change(ctx, s.name(machine.ID)+" gets no bundles until you release it.", hold)
 }
 
-// Release includes a held machine again. It says what else keeps the machine out.
+// Release ends a Hold. The answer says if the machine still takes no bundle for another reason.
 func (s *Service) Release(ctx context.Context, from api.Sender, machine api.MachineRef) (api.Done, error) {
 	m, known := s.node.View().Member(machine.ID)
 	obstacle := ""
@@ -78,7 +78,7 @@ func (s *Service) change(ctx context.Context, text string, commands ...fleet.Com
 	return api.Done{V: api.DocumentVersion, Text: text, Revision: s.node.View().Revision()}, nil
 }
 
-// Reapply requests another turn for m, on the leader. It fails if the machine would not get one.
+// Reapply asks for m to apply its bundle again. Call it on the leader. It fails if the machine would get no attempt.
 func (s *Service) Reapply(ctx context.Context, m fleet.Member, upgrade string) error {
 	v := s.node.View()
 	name := s.name(m.ID)
@@ -99,7 +99,7 @@ func (s *Service) Reapply(ctx context.Context, m fleet.Member, upgrade string) e
 	s.editContact(m.ID, func(c *contact) {
 		c.stale = true
 		c.forgetProblem()
-		if upgrade == "" { // A machine can provoke the helper's request for an upgrade.
+		if upgrade == "" { // Only an operator may end the wait: a machine can make the helper ask for an upgrade.
 			c.restsUntil = time.Time{}
 		}
 	})

@@ -23,7 +23,7 @@ import (
 const (
 	// PushTimeout bounds one request of an upload. The last one waits for the voters to copy the file.
 	PushTimeout = 10 * time.Minute
-	// abandonedAfter is how long an unfinished upload keeps other pushes out.
+	// abandonedAfter is how long an unfinished upload blocks other pushes.
 	abandonedAfter = 10 * time.Second
 )
 
@@ -45,7 +45,7 @@ type upload struct {
 // Push receives the index or a part of a bundle. Once the file is complete, it starts the rollout.
 func (s *Service) Push(ctx context.Context, from api.Sender, request api.PushRequest) (api.WantedPart, error) {
 	if r := s.node.View().Rollout(); r != nil && r.Newest.Digest == request.Bundle.Digest {
-		return api.WantedPart{}, nil // The desk has missed the answer to its last request.
+		return api.WantedPart{}, nil // The workstation has missed the answer to its last request.
 	}
 	if wanted, err := s.receive(request); err != nil || wanted.Size > 0 {
 		return wanted, s.explainDisk(ctx, err)
@@ -59,14 +59,14 @@ func (s *Service) Push(ctx context.Context, from api.Sender, request api.PushReq
 	return api.WantedPart{}, err
 }
 
-// receive stores what a request brings, and returns what is needed next.
+// receive stores the request's index or part, and returns the part that the leader needs next.
 func (s *Service) receive(request api.PushRequest) (api.WantedPart, error) {
 	u := &s.upload
 	u.Lock()
 	defer u.Unlock()
 
 	otherUpload := u.file != nil && u.file.File != fileOf(request.Bundle)
-	if u.committing && !otherUpload { // The desk has lost its connection, and asks again.
+	if u.committing && !otherUpload { // The workstation has lost its connection, and asks again.
 		return api.WantedPart{}, errStillCopying
 	}
 	if u.committing || (otherUpload && time.Since(u.lastPart) < abandonedAfter) {
@@ -103,7 +103,7 @@ func (s *Service) continueUpload(file *store.Transfer, request api.PushRequest) 
 	return file, err
 }
 
-// explainDisk names this machine in an error of its disk, because the operator may be at another one.
+// explainDisk adds this machine's name to a disk error, because the operator may be on another machine.
 // If another voter can take over, the push continues there.
 func (s *Service) explainDisk(ctx context.Context, err error) error {
 	failure, ok := errors.AsType[syscall.Errno](err)
@@ -173,7 +173,8 @@ func (s *Service) inspect(ctx context.Context, b fleet.Bundle) (release fleet.Re
 	}, err
 }
 
-// followsEarlierPush reports whether serial is the lowest that a machine accepts after one of the earlier pushes.
+// followsEarlierPush reports whether serial is that of an earlier push plus 1. A serial is normally the signing time.
+// If an earlier one is in the future, this is the only way to replace that bundle.
 func (s *Service) followsEarlierPush(serial int64) bool {
 	r := s.node.View().Rollout()
 	return r != nil && slices.ContainsFunc(r.History(), func(past fleet.Past) bool { return serial == past.Serial+1 })

@@ -1,11 +1,12 @@
 // Package rollout brings signed bundles to the machines of a fleet.
 //
 // An operator uploads a bundle to the leader. The leader has the voters copy it, and records its digest in the
-// replicated state. The leader then grants turns by the rules in package plan. A machine fetches the file from a voter
-// before its turn, and hands it to package executor, which alone decides whether it may run.
+// replicated state. The leader then grants attempts by the rules in package plan. An attempt is one try of one bundle
+// on one machine. The machine fetches the file from a voter first, and hands it to package executor, which alone
+// decides whether it may run.
 //
-// A turn is committed before it starts, and asking a machine twice for one turn runs it once. So the leader can change
-// and any node can restart at any time.
+// An attempt is committed before it starts, and a machine that is asked twice for one attempt runs it once. So the
+// leader can change, and any node can restart, at any time.
 package rollout
 
 import (
@@ -37,16 +38,17 @@ type Node interface {
 	Propose(context.Context, fleet.Command) error
 	// Connected reports whether id is this machine, or there is a session with that machine.
 	Connected(id string) bool
-	// StaleEpoch returns the ids of the members that are known not to follow the fleet's recovery.
+	// StaleEpoch returns the ids of the machines that have not followed the fleet's last recovery.
 	StaleEpoch() map[string]bool
 	// Clones returns the ids of the members whose key several running machines use.
 	Clones() map[string]bool
 	// ReachesFleetPort and ReachesRaftPort try a new connection to another machine.
 	ReachesFleetPort(ctx context.Context, id string) bool
 	ReachesRaftPort(ctx context.Context, id string) bool
-	// UsesHelper reports whether this node was given a helper or a default answer, even a broken one.
+	// UsesHelper reports whether this node has --provision-helper or --provision-default, even a broken one.
 	UsesHelper() bool
-	// DiskFailed hands over leadership if it can. It returns the redirect, or else a refusal with cause and hint.
+	// DiskFailed makes another voter the leader, and returns a redirect to it.
+	// If no voter takes over, it returns a refusal with cause and hint.
 	DiskFailed(ctx context.Context, cause, hint string) error
 }
 
@@ -60,7 +62,7 @@ type Config struct {
 	Board   *conditions.Board
 	Logger  *slog.Logger
 
-	// VerifyHelperFiles returns an error unless the folder Provisioned holds what the helper has answered.
+	// VerifyHelperFiles returns an error unless the files from the provisioning helper are intact on this machine.
 	VerifyHelperFiles func() error
 }
 
@@ -124,7 +126,7 @@ func (s *Service) caller(id string) api.Caller {
 	}
 }
 
-// backoff returns the wait after a number of earlier failures.
+// backoff returns the wait before a retry. failures counts the failures before the latest one.
 func backoff(failures int) time.Duration {
 	return limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.Second}.Delay(failures+1, 0)
 }

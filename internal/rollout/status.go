@@ -13,7 +13,7 @@ import (
 	"pace-node/internal/signed"
 )
 
-// Facts returns what this node knows besides v. Only the leader is in contact with the machines.
+// Facts returns the planner's input that is not in v. Only the leader knows which machines answer.
 func (s *Service) Facts(v *fleet.View) plan.Facts {
 	if l := s.leader.Load(); l != nil && v.Rollout() != nil {
 		facts, _ := l.facts(v)
@@ -65,7 +65,7 @@ func Describe(v *fleet.View, facts plan.Facts) *api.Rollout {
 	return out
 }
 
-// DescribeMachine fills in the fields of out that are about m's configuration.
+// DescribeMachine fills in the fields of out that are about m's bundle.
 func DescribeMachine(v *fleet.View, m *fleet.Member, facts plan.Facts, out *api.MemberStatus) {
 	out.Configuration, out.ConfigurationError = plan.StateOf(v.Rollout(), m, facts)
 	attemptFailed := out.Configuration == plan.Failed && m.Deployment.State.Failed()

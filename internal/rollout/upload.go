@@ -12,7 +12,7 @@ import (
 	"pace-node/internal/wire"
 )
 
-// This file is the desk's side of a push.
+// This file is the workstation's side of a push.
 
 // uploadRetries is how often in a row an upload may fail without making progress. The pauses add up to 36 seconds.
 const uploadRetries = 8
@@ -55,8 +55,8 @@ func uploadWith(ctx context.Context, push pushFunc, file []byte, policy fleet.Po
 
 		if err != nil {
 			failures++
-			mayPass := api.FailureOf(err).Code == api.CodeNoAnswer || api.HasCode(err, wire.CodeBusy)
-			if !mayPass || failures > uploadRetries || !limit.Sleep(ctx, time.Duration(failures)*time.Second) {
+			transient := api.FailureOf(err).Code == api.CodeNoAnswer || api.HasCode(err, wire.CodeBusy)
+			if !transient || failures > uploadRetries || !limit.Sleep(ctx, time.Duration(failures)*time.Second) {
 				return err
 			}
 			request = first

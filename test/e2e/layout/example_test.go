@@ -31,7 +31,7 @@ type exampleFleet struct {
 	audit api.AuditList
 }
 
-const exampleError = "apply exited with status 1 (went back to 20261215-091044)"
+const exampleError = "apply exited with status 1 (reverted to 20261215-091044)"
 
 var exampleOutput = executor.Chunk{
 	Attempt: 7, Serial: time.Date(2026, 12, 24, 14, 2, 5, 0, time.UTC).Unix(), Phase: executor.Failed,

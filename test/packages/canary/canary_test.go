@@ -95,13 +95,13 @@ func (s *site) await(h *kit.Host, holds func(api.MemberStatus) bool) (member api
 	return member
 }
 
-// wantReverted waits until a host has failed, and checks that it went back and has stopped the rollout.
+// wantReverted waits until a host has failed, and checks that it reverted and has stopped the rollout.
 func (s *site) wantReverted(h *kit.Host, cause string) {
 	s.t.Helper()
 	member := s.await(h, func(m api.MemberStatus) bool { return m.Configuration == plan.Failed })
 	got := member.ConfigurationError + " " + member.LastLine
-	if !strings.Contains(got, cause) || !strings.Contains(got, "(went back") {
-		s.t.Fatalf("host %d failed with %q, want %q and that it went back", h.Number, got, cause)
+	if !strings.Contains(got, cause) || !strings.Contains(got, "(reverted") {
+		s.t.Fatalf("host %d failed with %q, want %q and that it reverted", h.Number, got, cause)
 	}
 	s.workstation.Run("pacectl rollout --json").Contains(`"progress":"stopped"`)
 }

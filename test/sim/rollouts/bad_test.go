@@ -28,7 +28,7 @@ func TestFailedCanaryStopsTheRollout(t *testing.T) {
 		s.policy.Canary = canary.ID()
 		s.push(change{name: "bad", apply: fails})
 		s.Contains(s.wantProgress(plan.Stopped), canary.Name)
-		s.Contains(s.wantState(plan.Failed, canary), "went back to "+good)
+		s.Contains(s.wantState(plan.Failed, canary), "reverted to "+good)
 		s.Equal(canary.installed(), "v1")
 		s.Equal(s.status(canary).Bundle, good)
 
@@ -95,7 +95,7 @@ func TestMachineRebootsOnceForwardAndOnceBack(t *testing.T) {
 		canary := s.hosts[1]
 		s.rollOut(v1)
 		s.push(change{name: "driver", reboots: true, check: failsIf(func(h *host) bool { return h.boots > 0 })})
-		s.Contains(s.wantState(plan.Failed, canary), "went back")
+		s.Contains(s.wantState(plan.Failed, canary), "reverted")
 
 		s.wait(3 * time.Minute)
 		s.Equal(canary.BootID(), 2)
@@ -164,7 +164,7 @@ func TestFirewallStopsAtTheFirstVoter(t *testing.T) {
 			s.push(s.firewall(test.ports...))
 			voter := s.waitForStart("firewall", 2)
 			s.Contains(s.wantProgress(plan.Stopped), voter.Name)
-			s.Contains(s.wantState(plan.Failed, voter), "new connection", "went back")
+			s.Contains(s.wantState(plan.Failed, voter), "new connection", "reverted")
 			s.wantRuns("firewall", 2)
 		})
 	}
@@ -332,8 +332,8 @@ func TestFailedUndoIsNotCalledReverted(t *testing.T) {
 		s.push(change{name: "bad", apply: fails, undo: fails})
 
 		cause := s.wantState(plan.Failed, s.hosts[1])
-		s.Contains(cause, "going back failed")
-		s.Equal(strings.Contains(cause, "went back"), false)
+		s.Contains(cause, "reverting failed")
+		s.Equal(strings.Contains(cause, "(reverted"), false)
 		s.Equal(s.status(s.hosts[1]).Bundle, "")
 	})
 }

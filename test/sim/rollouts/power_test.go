@@ -68,7 +68,7 @@ func TestInterruptedScriptWaitsForTheNetwork(t *testing.T) {
 
 		s.push(change{name: "bad", apply: fails, undo: downloads})
 		s.waitForStart("good", 3).bootWithLateUplink(time.Minute)
-		s.Contains(s.wantState(plan.Failed, h), "went back")
+		s.Contains(s.wantState(plan.Failed, h), "reverted")
 
 		// The wait ends, because the script may not need what is missing.
 		s.push(v2)
@@ -109,6 +109,6 @@ func TestPreviousApplyWaitsForTheNetworkThatUndoRestarts(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		s.rollOut(change{name: "good", apply: downloads})
 		s.push(change{name: "bad", apply: fails, undo: uplinkIn(10 * time.Second)})
-		s.Contains(s.wantState(plan.Failed, s.hosts[0]), "went back")
+		s.Contains(s.wantState(plan.Failed, s.hosts[0]), "reverted")
 	})
 }
